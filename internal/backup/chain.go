@@ -5,6 +5,7 @@ import (
 	"errors"
 	"time"
 
+	"holdfast.dev/holdfast/internal/api/backuptypes"
 	"holdfast.dev/holdfast/internal/backup/backupfile"
 	"holdfast.dev/holdfast/internal/backup/blobstore"
 	"holdfast.dev/holdfast/internal/store/state"
@@ -18,10 +19,10 @@ type chain struct {
 	keys     uint32 // the backupfile.KeysTag of new files
 	store    blobstore.Store
 
-	history backupfile.History // history of new files; 0 until the destination has been read
-	at      state.Position     // newest entry backed up; zero if a full backup must come first
-	base    backupfile.Name    // newest full backup that the chain continues; zero if none
-	tip     backupfile.Name    // most recently written or discovered file
+	history backuptypes.History // history of new files; 0 until the destination has been read
+	at      state.Position      // newest entry backed up; zero if a full backup must come first
+	base    backupfile.Name     // newest full backup that the chain continues; zero if none
+	tip     backupfile.Name     // most recently written or discovered file
 
 	retryAt, nextLog time.Time
 	checks           checks
@@ -91,7 +92,7 @@ func (s *Service) resetChain() {
 	s.chain = chain{}
 	s.holdLog(scheduleHolder, 0)
 	s.mu.Lock()
-	s.last, s.lastRevision = Progress{}, 0
+	s.last, s.lastRevision = backuptypes.Progress{}, 0
 	s.mu.Unlock()
 }
 
@@ -116,7 +117,7 @@ func (s *Service) prepare(ctx context.Context, schedule *Schedule, term uint64) 
 	}
 	s.cancelFull()
 	*c = chain{schedule: schedule, term: term, keys: keys, store: store}
-	s.updateProgress(func(p *Progress) { *p = Progress{Failed: p.Failed, Since: p.Since} })
+	s.updateProgress(func(p *backuptypes.Progress) { *p = backuptypes.Progress{Failed: p.Failed, Since: p.Since} })
 	return nil
 }
 
@@ -143,7 +144,7 @@ func (s *Service) step(ctx, stepCtx context.Context, now time.Time) error {
 	// Calls to RunDue are subject to jitter. Set the deadline slightly early so that the next
 	// incremental backup is not delayed by a whole tick.
 	c.nextLog = now.Add(c.schedule.Log - 100*time.Millisecond)
-	s.updateProgress(func(p *Progress) {
+	s.updateProgress(func(p *backuptypes.Progress) {
 		if c.base.Index != 0 {
 			p.Covered, p.Base, p.Index, p.Broken = now.UTC(), c.base.String(), c.at.Index, time.Time{}
 		}

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"time"
 
+	"holdfast.dev/holdfast/internal/api/backuptypes"
 	"holdfast.dev/holdfast/internal/backup/backupfile"
 	"holdfast.dev/holdfast/internal/backup/backupplan"
 	"holdfast.dev/holdfast/internal/base/fault"
@@ -68,7 +69,7 @@ func (s *Service) check(ctx context.Context, now time.Time, copying bool) error 
 		}
 		if cluster := plan.Cluster(s.o.Cluster); c.intact(cluster) {
 			k.chain, k.chainCost = now, listingCost(plan)
-			s.updateProgress(func(p *Progress) { p.Checked = now.UTC() })
+			s.updateProgress(func(p *backuptypes.Progress) { p.Checked = now.UTC() })
 			return nil
 		}
 	case !copying:
@@ -123,14 +124,14 @@ func (s *Service) checkAll(ctx context.Context, now time.Time) error {
 	if err != nil {
 		return err
 	}
-	s.updateProgress(func(p *Progress) { p.Missing = missing })
+	s.updateProgress(func(p *backuptypes.Progress) { p.Missing = missing })
 	if c.history == 0 || c.base.Index != 0 && !c.intact(cluster) {
 		if err := s.resume(ctx, cluster, now); err != nil {
 			return err
 		}
 	}
 	k.all, k.chain, k.allCost, k.chainCost = now, now, listingCost(plan), 0
-	s.updateProgress(func(p *Progress) {
+	s.updateProgress(func(p *backuptypes.Progress) {
 		if c.base.Index != 0 {
 			p.State, p.Checked = c.base.Time, now.UTC()
 			p.Gap, p.Abandoned = c.losses(cluster)
@@ -141,7 +142,7 @@ func (s *Service) checkAll(ctx context.Context, now time.Time) error {
 
 // losses returns the newest gap before the chain, and the newest history that the cluster abandoned
 // by reverting to an older copy of its data. The chain must be intact.
-func (c *chain) losses(cluster *backupplan.Cluster) (gap *backupplan.Gap, abandoned *backupfile.History) {
+func (c *chain) losses(cluster *backupplan.Cluster) (gap *backuptypes.Gap, abandoned *backuptypes.History) {
 	for i, h := range cluster.Histories {
 		for _, g := range h.Gaps() {
 			if h.ID != c.history || g.FromIndex < c.base.Index {
@@ -170,7 +171,9 @@ func (s *Service) resume(ctx context.Context, cluster *backupplan.Cluster, now t
 		return err
 	}
 	// The progress reported so far is no longer valid.
-	s.updateProgress(func(p *Progress) { p.State, p.Covered, p.Checked, p.Base = time.Time{}, time.Time{}, time.Time{}, "" })
+	s.updateProgress(func(p *backuptypes.Progress) {
+		p.State, p.Covered, p.Checked, p.Base = time.Time{}, time.Time{}, time.Time{}, ""
+	})
 	h, err := s.ownHistory(ctx, cluster)
 	if err != nil {
 		return err
@@ -193,7 +196,7 @@ func (s *Service) resume(ctx context.Context, cluster *backupplan.Cluster, now t
 	s.holdLog(scheduleHolder, c.at.Index)
 	if working && c.base.Index == 0 {
 		s.o.Log.Warn("the chain of backup files at the destination is broken; taking a new full backup", "to", c.schedule.To)
-		s.updateProgress(func(p *Progress) { p.Broken = now.UTC() })
+		s.updateProgress(func(p *backuptypes.Progress) { p.Broken = now.UTC() })
 		if now.Sub(k.broken).Abs() > 4*longestPause {
 			k.breaks = 0
 		}
@@ -250,7 +253,7 @@ func (s *Service) continueFiles(h *backupplan.History) {
 	base := span.Full[len(span.Full)-1]
 	if base.Keys == c.keys && !slices.ContainsFunc(h.Chain(base.Index), func(f *backupplan.File) bool { return f.Keys != c.keys }) {
 		c.base = base.Name
-		s.updateProgress(func(p *Progress) { p.Covered, p.Base, p.Index = span.Until, base.String(), c.at.Index })
+		s.updateProgress(func(p *backuptypes.Progress) { p.Covered, p.Base, p.Index = span.Until, base.String(), c.at.Index })
 	}
 }
 
@@ -259,8 +262,8 @@ func positionOf(i backupfile.Info) state.Position {
 }
 
 // nextHistory returns an ID that sorts after all histories of a cluster.
-func nextHistory(cluster *backupplan.Cluster) backupfile.History {
-	var newest backupfile.History
+func nextHistory(cluster *backupplan.Cluster) backuptypes.History {
+	var newest backuptypes.History
 	if cluster != nil {
 		for _, h := range cluster.Histories {
 			newest = max(newest, h.ID)

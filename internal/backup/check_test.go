@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"holdfast.dev/holdfast/internal/api/backuptypes"
 	"holdfast.dev/holdfast/internal/backup/backupfile"
 	"holdfast.dev/holdfast/internal/backup/backupplan"
 	"holdfast.dev/holdfast/internal/backup/blobstore"
@@ -290,7 +291,7 @@ func TestNewKeys(t *testing.T) {
 		t.Fatal(err)
 	}
 	l.writeCovered()
-	if _, err := l.SetSchedule(t.Context(), l.o.System, ScheduleRequest{To: "place", Every: 3600, Log: 1, Keep: 7200, Recipients: []string{recipient}}); err != nil {
+	if _, err := l.SetSchedule(t.Context(), l.o.System, backuptypes.ScheduleRequest{To: "place", Every: 3600, Log: 1, Keep: 7200, Recipients: []string{recipient}}); err != nil {
 		t.Fatal(err)
 	}
 	l.writeCovered()

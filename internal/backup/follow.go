@@ -10,6 +10,7 @@ import (
 	"time"
 	"unicode/utf8"
 
+	"holdfast.dev/holdfast/internal/api/backuptypes"
 	"holdfast.dev/holdfast/internal/backup/backupfile"
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/base/wire"
@@ -209,16 +210,6 @@ func StandbySpan() storage.Span {
 
 const standbyPrefix = "standby/"
 
-// Standby is the cluster's record of a standby.
-type Standby struct {
-	Name        string    `json:"name"`
-	Since       time.Time `json:"since"`                 // when it first connected
-	Seen        time.Time `json:"seen"`                  // when it was last seen, updated every minute
-	By          string    `json:"by"`                    // certificate or user that it authenticates as
-	Certificate string    `json:"certificate,omitempty"` // ISSUER/SERIAL
-	Public      []string  `json:"public,omitempty"`      // see FollowRequest
-}
-
 // maxPublic is the maximum number of public addresses recorded for a standby.
 const maxPublic = 8
 
@@ -229,7 +220,7 @@ func (f *follower) recordSeen(ctx context.Context, now time.Time) {
 		return
 	}
 	f.lastRecorded = now
-	row := Standby{Name: f.r.Standby, Since: now.UTC().Truncate(time.Second)}
+	row := backuptypes.Standby{Name: f.r.Standby, Since: now.UTC().Truncate(time.Second)}
 	_, err := f.s.readJSON(ctx, standbyPrefix+f.r.Standby, true, &row)
 	if err == nil {
 		row.By, row.Seen, row.Public = f.by.String(), now.UTC().Truncate(time.Second), f.r.Public[:min(len(f.r.Public), maxPublic)]
@@ -244,12 +235,12 @@ func (f *follower) recordSeen(ctx context.Context, now time.Time) {
 }
 
 // Standbys lists the standbys that follow the cluster or have followed it in the past.
-func (s *Service) Standbys(ctx context.Context) ([]Standby, error) {
+func (s *Service) Standbys(ctx context.Context) ([]backuptypes.Standby, error) {
 	page, err := s.o.Core.Range(ctx, s.o.System, core.RangeRequest{Space: mvcc.SpaceCA, Serializable: true, Query: mvcc.Query{Span: StandbySpan(), NoCount: true}})
 	if err != nil {
 		return nil, err
 	}
-	list := make([]Standby, len(page.KVs))
+	list := make([]backuptypes.Standby, len(page.KVs))
 	for i := range page.KVs {
 		if err := decodeRow(&page.KVs[i], &list[i]); err != nil {
 			return nil, err

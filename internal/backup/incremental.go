@@ -5,6 +5,7 @@ import (
 	"context"
 	"time"
 
+	"holdfast.dev/holdfast/internal/api/backuptypes"
 	"holdfast.dev/holdfast/internal/backup/backupfile"
 	"holdfast.dev/holdfast/internal/store/replica"
 	"holdfast.dev/holdfast/internal/store/state"
@@ -35,7 +36,7 @@ func (s *Service) copyLog(ctx context.Context) (complete bool, err error) {
 			s.o.Log.Warn("the log was truncated before it was backed up; taking a new full backup", "after-entry", c.at.Index)
 			s.cancelFull() // the entries that follow it may have been truncated too
 			c.at, c.base = state.Position{}, backupfile.Name{}
-			s.updateProgress(func(p *Progress) { p.Broken = begun.UTC() })
+			s.updateProgress(func(p *backuptypes.Progress) { p.Broken = begun.UTC() })
 		}
 		if err != nil || len(entries) == 0 {
 			return false, err

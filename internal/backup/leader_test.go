@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"holdfast.dev/holdfast/internal/api/backuptypes"
 	"holdfast.dev/holdfast/internal/backup/backupplan"
 	"holdfast.dev/holdfast/internal/backup/blobstore"
 	"holdfast.dev/holdfast/internal/security/policy"
@@ -149,7 +150,7 @@ func (l *leader) awaitFull() {
 
 func (l *leader) schedule(credentials map[string]string) {
 	l.t.Helper()
-	_, err := l.SetSchedule(l.t.Context(), l.o.System, ScheduleRequest{To: "place", Every: 3600, Log: 1, Keep: 7200, Credentials: credentials})
+	_, err := l.SetSchedule(l.t.Context(), l.o.System, backuptypes.ScheduleRequest{To: "place", Every: 3600, Log: 1, Keep: 7200, Credentials: credentials})
 	if err != nil {
 		l.t.Fatal(err)
 	}

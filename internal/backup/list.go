@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"time"
 
+	"holdfast.dev/holdfast/internal/api/backuptypes"
 	"holdfast.dev/holdfast/internal/backup/backupfile"
 	"holdfast.dev/holdfast/internal/backup/backupplan"
 	"holdfast.dev/holdfast/internal/backup/blobstore"
@@ -19,11 +20,11 @@ var (
 
 // List returns what can be restored from the destination of the schedule, as this member sees it
 // now.
-func (s *Service) List(ctx context.Context, who policy.Principal) (*backupplan.Listing, error) {
+func (s *Service) List(ctx context.Context, who policy.Principal) (*backuptypes.Listing, error) {
 	if err := s.o.Core.Permit(who, policy.StatusRead); err != nil {
 		return nil, err
 	}
-	var l *backupplan.Listing
+	var l *backuptypes.Listing
 	err := s.readDestination(ctx, func(schedule *Schedule, store blobstore.Store) error {
 		newest, err := s.newestFull(ctx)
 		if err == nil {
@@ -75,23 +76,16 @@ func (s *Service) readDestination(ctx context.Context, read func(*Schedule, blob
 	return nil
 }
 
-// Checked is a Status that has been compared with the files at the destination.
-type Checked struct {
-	Status
-	// Problems is empty if the cluster's recent writes can be restored.
-	Problems []string `json:"problems"`
-}
-
 // lateAfter is how long an incremental backup may be overdue before Check reports it.
 const lateAfter = time.Minute
 
 // Check returns the status, and compares it with the files that are at the destination now.
-func (s *Service) Check(ctx context.Context, who policy.Principal) (*Checked, error) {
+func (s *Service) Check(ctx context.Context, who policy.Principal) (*backuptypes.Checked, error) {
 	status, err := s.Status(ctx, who)
 	if err != nil {
 		return nil, err
 	}
-	out := &Checked{Status: *status, Problems: []string{}}
+	out := &backuptypes.Checked{Status: *status, Problems: []string{}}
 	add := func(format string, args ...any) { out.Problems = append(out.Problems, fmt.Sprintf(format, args...)) }
 	p := status.Progress
 	switch {

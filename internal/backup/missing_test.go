@@ -2,6 +2,8 @@ package backup
 
 import (
 	"testing"
+
+	"holdfast.dev/holdfast/internal/api/backuptypes"
 )
 
 func TestSuccessorMissesNoFileOfFormerCluster(t *testing.T) {
@@ -20,7 +22,7 @@ func TestFilesThatAreGone(t *testing.T) {
 	t.Parallel()
 	l := newLeader(t)
 	const day = 86400
-	if _, err := l.SetSchedule(t.Context(), l.o.System, ScheduleRequest{To: "place", Every: day, Log: 1, Keep: day}); err != nil {
+	if _, err := l.SetSchedule(t.Context(), l.o.System, backuptypes.ScheduleRequest{To: "place", Every: day, Log: 1, Keep: day}); err != nil {
 		t.Fatal(err)
 	}
 	covered := l.covered

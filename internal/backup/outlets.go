@@ -9,6 +9,7 @@ import (
 	"strings"
 	"time"
 
+	"holdfast.dev/holdfast/internal/api/backuptypes"
 	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/base/shell"
@@ -16,13 +17,6 @@ import (
 )
 
 // This file describes everything that receives backups as credentials.
-
-// Additions records who chose the destination and each recipient of a schedule. Schedule.By is only
-// the author of the latest change. An earlier release drops the record when it changes the schedule.
-type Additions struct {
-	Destination pkitypes.Addition            `json:"destination,omitzero"`
-	Recipients  map[string]pkitypes.Addition `json:"recipients,omitempty"`
-}
 
 func (s *Service) additionBy(who policy.Principal) pkitypes.Addition {
 	a := pkitypes.Addition{By: who.String(), Created: s.o.Now().UTC().Truncate(time.Second)}
@@ -34,9 +28,9 @@ func (s *Service) additionBy(who policy.Principal) pkitypes.Addition {
 
 // attribute sets s.Added. Whatever the previous schedule, which may be nil, already had keeps its
 // record, even if that record is missing.
-func (s *Schedule) attribute(previous *ScheduleView, now pkitypes.Addition) {
-	previous = cmp.Or(previous, new(ScheduleView))
-	s.Added = Additions{Destination: now, Recipients: map[string]pkitypes.Addition{}}
+func (s *Schedule) attribute(previous *backuptypes.ScheduleView, now pkitypes.Addition) {
+	previous = cmp.Or(previous, new(backuptypes.ScheduleView))
+	s.Added = backuptypes.Additions{Destination: now, Recipients: map[string]pkitypes.Addition{}}
 	if previous.To == s.To && (previous.Resolved == "" || previous.Resolved == s.Resolved) {
 		s.Added.Destination = previous.Added.Destination
 	}

@@ -7,6 +7,7 @@ import (
 
 	"filippo.io/age"
 
+	"holdfast.dev/holdfast/internal/api/backuptypes"
 	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/base/wire"
 	"holdfast.dev/holdfast/internal/security/policy"
@@ -17,7 +18,7 @@ import (
 func TestChangeDoesNotClaimEarlierOutlets(t *testing.T) {
 	t.Parallel()
 	s := Schedule{To: "/a", Recipients: []string{"old", "new"}}
-	s.attribute(&ScheduleView{To: "/a", By: "bob", Recipients: []string{"old"}}, pkitypes.Addition{By: "ann"})
+	s.attribute(&backuptypes.ScheduleView{To: "/a", By: "bob", Recipients: []string{"old"}}, pkitypes.Addition{By: "ann"})
 	if a := s.Added; a.Destination.By != "" || a.Recipients["old"].By != "" || a.Recipients["new"].By != "ann" {
 		t.Errorf("got %+v", a)
 	}

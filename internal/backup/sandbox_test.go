@@ -7,6 +7,7 @@ import (
 	"strings"
 	"testing"
 
+	"holdfast.dev/holdfast/internal/api/backuptypes"
 	"holdfast.dev/holdfast/internal/base/fault"
 )
 
@@ -79,10 +80,10 @@ func TestScheduleInsideDataDirectory(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, to := range []string{l.o.DataDir, filepath.Join(l.o.DataDir, "a", "b"), filepath.Join(link, "backups")} {
-		if _, err := l.ChangeSchedule(t.Context(), l.o.System, ScheduleChange{To: to}); !errors.Is(err, errLostAtStop) {
+		if _, err := l.ChangeSchedule(t.Context(), l.o.System, backuptypes.ScheduleChange{To: to}); !errors.Is(err, errLostAtStop) {
 			t.Errorf("%s: %v", to, err)
 		}
 	}
-	l.change(ScheduleChange{To: l.o.DataDir + "-backups"})
-	l.change(ScheduleChange{To: filepath.Dir(l.o.DataDir)})
+	l.change(backuptypes.ScheduleChange{To: l.o.DataDir + "-backups"})
+	l.change(backuptypes.ScheduleChange{To: filepath.Dir(l.o.DataDir)})
 }

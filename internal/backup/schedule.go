@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"time"
 
+	"holdfast.dev/holdfast/internal/api/backuptypes"
 	"holdfast.dev/holdfast/internal/backup/blobstore"
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/security/certs"
@@ -26,8 +27,8 @@ type Schedule struct {
 	Created    time.Time     `json:"created"`
 	// Resolved is To with the endpoint and region that are stored with the credentials, if there
 	// are any. It is for display only.
-	Resolved string    `json:"resolved,omitempty"`
-	Added    Additions `json:"added,omitzero"`
+	Resolved string                `json:"resolved,omitempty"`
+	Added    backuptypes.Additions `json:"added,omitzero"`
 
 	revision int64 // revision of the schedule row, which changes on every update
 }
@@ -60,30 +61,13 @@ func (s *Schedule) validate() error {
 	return err
 }
 
-// ScheduleRequest replaces the whole schedule. It is sent by the CLI of older releases. Durations
-// are in seconds. An empty To removes the schedule.
-type ScheduleRequest struct {
-	To         string   `json:"to"`
-	Every      int64    `json:"every,omitempty"`
-	Log        int64    `json:"log,omitempty"`
-	Keep       int64    `json:"keep,omitempty"`
-	Recipients []string `json:"recipients,omitempty"`
-	// Credentials holds environment variables. The variables are stored with the schedule if the
-	// cluster can store secrets. Otherwise, the variables must be set in the environment of each
-	// member.
-	Credentials map[string]string `json:"credentials,omitempty"`
-	// OverSocket is true if the request arrived over a Unix socket, where file permissions control
-	// access.
-	OverSocket bool `json:"-"`
-}
-
 // SetSchedule applies r and returns the resulting backup status.
-func (s *Service) SetSchedule(ctx context.Context, who policy.Principal, r ScheduleRequest) (*Status, error) {
+func (s *Service) SetSchedule(ctx context.Context, who policy.Principal, r backuptypes.ScheduleRequest) (*backuptypes.Status, error) {
 	var err error
 	if r.To == "" {
 		err = s.removeSchedule(ctx, who)
 	} else {
-		_, err = s.putSchedule(ctx, who, r.To, r.OverSocket, r.replace)
+		_, err = s.putSchedule(ctx, who, r.To, r.OverSocket, func(have stored) (draft, error) { return replacement(r, have) })
 	}
 	if err != nil {
 		return nil, err
@@ -94,12 +78,12 @@ func (s *Service) SetSchedule(ctx context.Context, who policy.Principal, r Sched
 // errKeepReset is returned for a request that probably shortens the retention period by accident.
 var errKeepReset = fault.New(fault.Conflict, "the request would reset the retention period to its default, and older backups would be deleted")
 
-func (r ScheduleRequest) replace(have stored) (draft, error) {
+func replacement(r backuptypes.ScheduleRequest, have stored) (draft, error) {
 	// The CLI of older releases sends the default when --keep is omitted.
 	if v := have.view; v != nil && v.To == r.To && r.Keep == seconds(DefaultKeep) && v.Keep > r.Keep {
-		return draft{}, errKeepReset.WithHint("add --keep %s. To shorten the period to exactly %s, use a holdfast binary of the same release as the members", durationText(v.Keep), durationText(r.Keep))
+		return draft{}, errKeepReset.WithHint("add --keep %s. To shorten the period to exactly %s, use a holdfast binary of the same release as the members", backuptypes.DurationText(v.Keep), backuptypes.DurationText(r.Keep))
 	}
-	view := ScheduleView{To: r.To, Every: r.Every, Log: r.Log, Keep: r.Keep, Recipients: r.Recipients}
+	view := backuptypes.ScheduleView{To: r.To, Every: r.Every, Log: r.Log, Keep: r.Keep, Recipients: r.Recipients}
 	return draft{view: view, settings: r.Credentials, probe: true}, nil
 }
 
@@ -115,14 +99,14 @@ var errScheduleContended = fault.New(fault.Conflict, "the backup schedule was ch
 
 // stored is a snapshot of the stored schedule and its S3 settings.
 type stored struct {
-	view      *ScheduleView // nil if there is no schedule
+	view      *backuptypes.ScheduleView // nil if there is no schedule
 	settings  blobstore.Settings
 	unchanged []state.Compare // conditions that hold until either row changes
 }
 
 // draft is a requested schedule that has not been stored yet.
 type draft struct {
-	view     ScheduleView
+	view     backuptypes.ScheduleView
 	settings blobstore.Settings
 	probe    bool // the request specifies a destination or credentials
 	// keepImplied is true if the request sets a new destination without specifying a retention
@@ -132,7 +116,7 @@ type draft struct {
 
 // putSchedule applies edit to the stored schedule and stores the result. If another request changes
 // the schedule concurrently, putSchedule retries with the new schedule.
-func (s *Service) putSchedule(ctx context.Context, who policy.Principal, to string, overSocket bool, edit func(stored) (draft, error)) (*ScheduleResult, error) {
+func (s *Service) putSchedule(ctx context.Context, who policy.Principal, to string, overSocket bool, edit func(stored) (draft, error)) (*backuptypes.ScheduleResult, error) {
 	subject := fmt.Sprintf("to %q", to)
 	if to == "" {
 		subject = "to the same destination"
@@ -169,7 +153,7 @@ func (s *Service) putSchedule(ctx context.Context, who policy.Principal, to stri
 		if done, err := s.writeSchedule(ctx, who, have, want); err != nil {
 			return nil, err
 		} else if done {
-			return &ScheduleResult{
+			return &backuptypes.ScheduleResult{
 				Previous: have.view, PreviousS3: have.settings.Summary(), S3: want.settings.Summary(),
 				NewKeys: !have.settings.SameKeys(want.settings), Destination: report,
 			}, nil
@@ -217,7 +201,7 @@ func (s *Service) openSettings(row *mvcc.KV) (settings blobstore.Settings, err e
 // unchanged schedule is also written, because the new revision makes the leader recheck the
 // destination.
 func (s *Service) writeSchedule(ctx context.Context, who policy.Principal, have stored, want draft) (done bool, err error) {
-	schedule := want.view.schedule()
+	schedule := scheduleOf(want.view)
 	schedule.By, schedule.Created = who.String(), s.o.Now().UTC().Truncate(time.Second)
 	if resolved := want.settings.Resolve(schedule.To); resolved != schedule.To {
 		schedule.Resolved = resolved

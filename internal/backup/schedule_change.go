@@ -1,56 +1,25 @@
 package backup
 
 import (
-	"cmp"
 	"context"
 	"crypto/rand"
 	"errors"
-	"fmt"
 	"math"
 	"slices"
-	"strings"
 	"time"
 
+	"holdfast.dev/holdfast/internal/api/backuptypes"
 	"holdfast.dev/holdfast/internal/backup/backupfile"
 	"holdfast.dev/holdfast/internal/backup/blobstore"
 	"holdfast.dev/holdfast/internal/base/fault"
-	"holdfast.dev/holdfast/internal/base/shell"
 	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/policy"
 )
 
-// ScheduleChange creates a schedule or updates the specified settings of the existing schedule.
-// Durations are in seconds.
-type ScheduleChange struct {
-	To    string `json:"to,omitempty"`
-	Every *int64 `json:"every,omitempty"`
-	Log   *int64 `json:"log,omitempty"`
-	Keep  *int64 `json:"keep,omitempty"`
-	// Recipients replaces the stored list unless it is nil.
-	Recipients []string `json:"recipients,omitzero"`
-	// Credentials are the S3 settings in the caller's environment.
-	Credentials blobstore.Settings `json:"credentials,omitempty"`
-	// MemberCredentials deletes the stored access key, so that each member uses its own.
-	MemberCredentials bool `json:"memberCredentials,omitempty"`
-	// OverSocket has the same meaning as in ScheduleRequest.
-	OverSocket bool `json:"-"`
-}
-
-// ScheduleResult holds the status after a ScheduleChange, and the previous settings.
-type ScheduleResult struct {
-	Status
-	Previous   *ScheduleView     `json:"previous,omitempty"`
-	PreviousS3 blobstore.Summary `json:"previousS3,omitzero"`
-	S3         blobstore.Summary `json:"s3,omitzero"`
-	NewKeys    bool              `json:"newKeys,omitempty"` // the access key, its secret or its token changed
-	// Destination is nil if the change specified neither a destination nor credentials.
-	Destination *blobstore.Report `json:"destination,omitempty"`
-}
-
 // ChangeSchedule applies c to the stored schedule.
-func (s *Service) ChangeSchedule(ctx context.Context, who policy.Principal, c ScheduleChange) (*ScheduleResult, error) {
+func (s *Service) ChangeSchedule(ctx context.Context, who policy.Principal, c backuptypes.ScheduleChange) (*backuptypes.ScheduleResult, error) {
 	result, err := s.putSchedule(ctx, who, c.To, c.OverSocket, func(have stored) (d draft, err error) {
-		if d.view, err = c.Apply(have.view); err != nil {
+		if d.view, err = ApplyChange(c, have.view); err != nil {
 			return d, err
 		}
 		from := ""
@@ -83,9 +52,9 @@ func (s *Service) ChangeSchedule(ctx context.Context, who policy.Principal, c Sc
 var errNoSchedule = fault.New(fault.NotFound, "there is no backup schedule to change").
 	WithHint("specify a destination to create one: holdfast backup schedule TO")
 
-// Apply returns the result of applying c to have, or to the defaults if have is nil.
-func (c ScheduleChange) Apply(have *ScheduleView) (ScheduleView, error) {
-	v := ScheduleView{Every: seconds(DefaultEvery), Log: seconds(DefaultLog), Keep: seconds(DefaultKeep)}
+// ApplyChange returns the result of applying c to have, or to the defaults if have is nil.
+func ApplyChange(c backuptypes.ScheduleChange, have *backuptypes.ScheduleView) (backuptypes.ScheduleView, error) {
+	v := backuptypes.ScheduleView{Every: seconds(DefaultEvery), Log: seconds(DefaultLog), Keep: seconds(DefaultKeep)}
 	if have != nil {
 		v = *have
 	} else if c.To == "" {
@@ -109,22 +78,11 @@ func (c ScheduleChange) Apply(have *ScheduleView) (ScheduleView, error) {
 	return v, nil
 }
 
-// Command returns the command that sets this schedule, with every setting except the credentials.
-func (v *ScheduleView) Command() string {
-	var b strings.Builder
-	fmt.Fprintf(&b, "holdfast backup schedule %s --every %s --log-every %s --keep %s",
-		shell.Quote(cmp.Or(v.Resolved, v.To)), durationText(v.Every), durationText(v.Log), durationText(v.Keep))
-	for _, r := range v.Recipients {
-		b.WriteString(" --recipient " + shell.Quote(r))
-	}
-	return b.String()
+func (s *Schedule) view() *backuptypes.ScheduleView {
+	return &backuptypes.ScheduleView{To: s.To, Every: seconds(s.Every), Log: seconds(s.Log), Keep: seconds(s.Keep), Recipients: s.Recipients, By: s.By, Created: s.Created, Resolved: s.Resolved, Added: s.Added}
 }
 
-func (s *Schedule) view() *ScheduleView {
-	return &ScheduleView{To: s.To, Every: seconds(s.Every), Log: seconds(s.Log), Keep: seconds(s.Keep), Recipients: s.Recipients, By: s.By, Created: s.Created, Resolved: s.Resolved, Added: s.Added}
-}
-
-func (v *ScheduleView) schedule() *Schedule {
+func scheduleOf(v backuptypes.ScheduleView) *Schedule {
 	return &Schedule{To: v.To, Every: duration(v.Every), Log: duration(v.Log), Keep: duration(v.Keep), Recipients: v.Recipients}
 }
 
@@ -135,8 +93,6 @@ func seconds(d time.Duration) int64 { return int64(d / time.Second) }
 func duration(n int64) time.Duration {
 	return time.Duration(min(max(n, 0), seconds(math.MaxInt64))) * time.Second
 }
-
-func durationText(seconds int64) string { return certs.Duration(duration(seconds)).String() }
 
 // errUnwritable is returned for a schedule whose destination the member cannot use.
 var errUnwritable = fault.New(fault.Invalid, "the member cannot write to the backup destination")
@@ -150,8 +106,8 @@ const probeWait = 8 * time.Second
 
 // checkDraft rejects a schedule that cannot work, and returns the result of probing the
 // destination.
-func (s *Service) checkDraft(ctx context.Context, want draft) (*blobstore.Report, error) {
-	schedule := want.view.schedule()
+func (s *Service) checkDraft(ctx context.Context, want draft) (*backuptypes.DestinationReport, error) {
+	schedule := scheduleOf(want.view)
 	if err := schedule.validate(); err != nil {
 		return nil, err
 	}
@@ -171,7 +127,7 @@ func (s *Service) checkDraft(ctx context.Context, want draft) (*blobstore.Report
 		return nil, err
 	}
 	store, err := s.open(schedule.To, want.settings.Over(s.o.Getenv))
-	var report *blobstore.Report
+	var report *backuptypes.DestinationReport
 	if err == nil {
 		report, err = blobstore.Probe(ctx, store, probeName+"-"+rand.Text())
 	}

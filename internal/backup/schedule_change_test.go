@@ -9,6 +9,7 @@ import (
 
 	"filippo.io/age"
 
+	"holdfast.dev/holdfast/internal/api/backuptypes"
 	"holdfast.dev/holdfast/internal/backup/backupfile"
 	"holdfast.dev/holdfast/internal/backup/blobstore"
 	"holdfast.dev/holdfast/internal/base/fault"
@@ -16,7 +17,7 @@ import (
 
 func days(n int64) *int64 { return new(n * 24 * 3600) }
 
-func (l *leader) change(c ScheduleChange) *ScheduleResult {
+func (l *leader) change(c backuptypes.ScheduleChange) *backuptypes.ScheduleResult {
 	l.t.Helper()
 	r, err := l.ChangeSchedule(l.t.Context(), l.o.System, c)
 	if err != nil {
@@ -28,7 +29,7 @@ func (l *leader) change(c ScheduleChange) *ScheduleResult {
 func TestChangeOnlyWhatIsGiven(t *testing.T) {
 	t.Parallel()
 	l := newLeader(t)
-	if _, err := l.ChangeSchedule(t.Context(), l.o.System, ScheduleChange{Keep: days(1)}); !errors.Is(err, errNoSchedule) {
+	if _, err := l.ChangeSchedule(t.Context(), l.o.System, backuptypes.ScheduleChange{Keep: days(1)}); !errors.Is(err, errNoSchedule) {
 		t.Errorf("without a schedule: %v", err)
 	}
 	key, err := age.GenerateX25519Identity()
@@ -37,13 +38,13 @@ func TestChangeOnlyWhatIsGiven(t *testing.T) {
 	}
 	recipient := key.Recipient().String()
 	for _, step := range []struct {
-		change ScheduleChange
+		change backuptypes.ScheduleChange
 		want   string
 	}{
-		{ScheduleChange{To: "/a", Keep: days(90), Recipients: []string{recipient}}, "/a --every 1d --log-every 5s --keep 90d --recipient " + recipient},
-		{ScheduleChange{To: "/a"}, "/a --every 1d --log-every 5s --keep 90d --recipient " + recipient},
-		{ScheduleChange{Every: days(2), Log: new(int64(60))}, "/a --every 2d --log-every 1m --keep 90d --recipient " + recipient},
-		{ScheduleChange{To: "/b c", Recipients: []string{}}, "'/b c' --every 2d --log-every 1m --keep 90d"},
+		{backuptypes.ScheduleChange{To: "/a", Keep: days(90), Recipients: []string{recipient}}, "/a --every 1d --log-every 5s --keep 90d --recipient " + recipient},
+		{backuptypes.ScheduleChange{To: "/a"}, "/a --every 1d --log-every 5s --keep 90d --recipient " + recipient},
+		{backuptypes.ScheduleChange{Every: days(2), Log: new(int64(60))}, "/a --every 2d --log-every 1m --keep 90d --recipient " + recipient},
+		{backuptypes.ScheduleChange{To: "/b c", Recipients: []string{}}, "'/b c' --every 2d --log-every 1m --keep 90d"},
 	} {
 		l.change(step.change)
 		row, err := l.row(t.Context(), scheduleRow, false)
@@ -54,7 +55,7 @@ func TestChangeOnlyWhatIsGiven(t *testing.T) {
 			t.Errorf("after %+v: %s, %v; want %s", step.change, got, err, step.want)
 		}
 	}
-	if _, err := l.ChangeSchedule(t.Context(), l.o.System, ScheduleChange{Keep: days(0)}); err == nil {
+	if _, err := l.ChangeSchedule(t.Context(), l.o.System, backuptypes.ScheduleChange{Keep: days(0)}); err == nil {
 		t.Error("--keep 0 is accepted")
 	}
 }
@@ -68,16 +69,16 @@ func TestChangeKeepsCredentials(t *testing.T) {
 		return l.store, nil
 	}
 	const one, two = "s3://b/x?endpoint=https://one", "s3://b/x?endpoint=https://two"
-	l.change(ScheduleChange{To: one, Credentials: blobstore.Settings{"AWS_ACCESS_KEY_ID": "id", "AWS_SECRET_ACCESS_KEY": "secret"}})
-	l.change(ScheduleChange{Keep: days(30)})
-	if r := l.change(ScheduleChange{To: one}); r.NewKeys {
+	l.change(backuptypes.ScheduleChange{To: one, Credentials: blobstore.Settings{"AWS_ACCESS_KEY_ID": "id", "AWS_SECRET_ACCESS_KEY": "secret"}})
+	l.change(backuptypes.ScheduleChange{Keep: days(30)})
+	if r := l.change(backuptypes.ScheduleChange{To: one}); r.NewKeys {
 		t.Error("scheduling again reports new keys")
 	}
-	if _, err := l.ChangeSchedule(t.Context(), l.o.System, ScheduleChange{To: two}); !errors.Is(err, blobstore.ErrOtherEndpoint) {
+	if _, err := l.ChangeSchedule(t.Context(), l.o.System, backuptypes.ScheduleChange{To: two}); !errors.Is(err, blobstore.ErrOtherEndpoint) {
 		t.Errorf("another endpoint: %v", err)
 	}
-	l.change(ScheduleChange{To: two, MemberCredentials: true})
-	l.change(ScheduleChange{To: one})
+	l.change(backuptypes.ScheduleChange{To: two, MemberCredentials: true})
+	l.change(backuptypes.ScheduleChange{To: one})
 	if want := []string{one + " id", one + " id", two + " ", one + " "}; !reflect.DeepEqual(opened, want) {
 		t.Errorf("opened %q, want %q", opened, want)
 	}
@@ -88,8 +89,8 @@ func TestChangeKeepsCredentials(t *testing.T) {
 func TestCommandNamesStoredEndpoint(t *testing.T) {
 	t.Parallel()
 	l := newLeader(t)
-	l.change(ScheduleChange{To: "s3://b/x", Credentials: blobstore.Settings{"AWS_ENDPOINT_URL": "https://one:9000", "AWS_REGION": "r"}})
-	if got := l.change(ScheduleChange{Keep: days(30)}).Schedule.Command(); !strings.Contains(got, " 's3://b/x?endpoint=https://one:9000&region=r' ") {
+	l.change(backuptypes.ScheduleChange{To: "s3://b/x", Credentials: blobstore.Settings{"AWS_ENDPOINT_URL": "https://one:9000", "AWS_REGION": "r"}})
+	if got := l.change(backuptypes.ScheduleChange{Keep: days(30)}).Schedule.Command(); !strings.Contains(got, " 's3://b/x?endpoint=https://one:9000&region=r' ") {
 		t.Errorf("got %s", got)
 	}
 }
@@ -98,16 +99,16 @@ func TestCommandNamesStoredEndpoint(t *testing.T) {
 func TestConcurrentChanges(t *testing.T) {
 	t.Parallel()
 	l := newLeader(t)
-	l.change(ScheduleChange{To: "/a"})
+	l.change(backuptypes.ScheduleChange{To: "/a"})
 	raced := false
 	l.open = func(string, func(string) string) (blobstore.Store, error) {
 		if !raced {
 			raced = true
-			l.change(ScheduleChange{Keep: days(90)})
+			l.change(backuptypes.ScheduleChange{Keep: days(90)})
 		}
 		return l.store, nil
 	}
-	if v := l.change(ScheduleChange{To: "/b"}).Schedule; v.To != "/b" || v.Keep != *days(90) {
+	if v := l.change(backuptypes.ScheduleChange{To: "/b"}).Schedule; v.To != "/b" || v.Keep != *days(90) {
 		t.Errorf("one change is lost: %+v", v)
 	}
 }
@@ -123,22 +124,22 @@ func TestDefaultKeepSparesExistingBackups(t *testing.T) {
 	}
 	add(l.o.Cluster+1, 80)
 	add(l.o.Cluster, 15)
-	l.change(ScheduleChange{To: "/a"}) // retention would keep that one
-	if _, err := l.SetSchedule(t.Context(), l.o.System, ScheduleRequest{}); err != nil {
+	l.change(backuptypes.ScheduleChange{To: "/a"}) // retention would keep that one
+	if _, err := l.SetSchedule(t.Context(), l.o.System, backuptypes.ScheduleRequest{}); err != nil {
 		t.Fatal(err)
 	}
 	add(l.o.Cluster, 60)
-	if _, err := l.ChangeSchedule(t.Context(), l.o.System, ScheduleChange{To: "/a"}); !errors.Is(err, errKeepNeeded) || !strings.Contains(fault.From(err).Hint, "--keep 61d") {
+	if _, err := l.ChangeSchedule(t.Context(), l.o.System, backuptypes.ScheduleChange{To: "/a"}); !errors.Is(err, errKeepNeeded) || !strings.Contains(fault.From(err).Hint, "--keep 61d") {
 		t.Errorf("without --keep: %#v", err)
 	}
-	l.change(ScheduleChange{To: "/a", Keep: days(14)})
+	l.change(backuptypes.ScheduleChange{To: "/a", Keep: days(14)})
 }
 
 func TestEarlierCommandDoesNotResetKeep(t *testing.T) {
 	t.Parallel()
 	l := newLeader(t)
-	l.change(ScheduleChange{To: "/a", Keep: days(90)})
-	r := ScheduleRequest{To: "/a", Every: 86400, Log: 5, Keep: *days(14)}
+	l.change(backuptypes.ScheduleChange{To: "/a", Keep: days(90)})
+	r := backuptypes.ScheduleRequest{To: "/a", Every: 86400, Log: 5, Keep: *days(14)}
 	if _, err := l.SetSchedule(t.Context(), l.o.System, r); !errors.Is(err, errKeepReset) {
 		t.Errorf("with its default: %v", err)
 	}

@@ -6,6 +6,7 @@ import (
 	"io"
 	"testing"
 
+	"holdfast.dev/holdfast/internal/api/backuptypes"
 	"holdfast.dev/holdfast/internal/backup/blobstore"
 	"holdfast.dev/holdfast/internal/base/fault"
 )
@@ -16,7 +17,7 @@ func TestChangeWithinASecond(t *testing.T) {
 	l := newLeader(t)
 	l.schedule(nil)
 	l.RunDue(t.Context())
-	if _, err := l.SetSchedule(t.Context(), l.o.System, ScheduleRequest{To: "place", Every: 600, Log: 30, Keep: 900}); err != nil {
+	if _, err := l.SetSchedule(t.Context(), l.o.System, backuptypes.ScheduleRequest{To: "place", Every: 600, Log: 30, Keep: 900}); err != nil {
 		t.Fatal(err)
 	}
 	l.RunDue(t.Context())
@@ -33,7 +34,7 @@ func TestProgressOfAnotherPlace(t *testing.T) {
 	l.until("the first state", func() bool { return !l.Progress().Covered.IsZero() })
 	l.schedule(nil)
 	s, err := l.Status(t.Context(), l.o.System)
-	if err != nil || *s.Progress != (Progress{}) {
+	if err != nil || *s.Progress != (backuptypes.Progress{}) {
 		t.Errorf("a schedule that has not begun: %+v, %v", s.Progress, err)
 	}
 	l.store.decide(func(context.Context, string, io.Reader) error { return errors.New("full") })
@@ -52,7 +53,7 @@ func TestKeyThatMayNotDelete(t *testing.T) {
 		l.open = func(string, func(string) string) (blobstore.Store, error) {
 			return stubborn{l.store, fault.New(kind, "it cannot be removed")}, nil
 		}
-		_, err := l.SetSchedule(t.Context(), l.o.System, ScheduleRequest{To: "place", Every: 3600, Log: 1, Keep: 7200})
+		_, err := l.SetSchedule(t.Context(), l.o.System, backuptypes.ScheduleRequest{To: "place", Every: 3600, Log: 1, Keep: 7200})
 		if (err == nil) != want {
 			t.Errorf("%v: %v", kind, err)
 		}

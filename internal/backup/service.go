@@ -13,6 +13,7 @@ import (
 
 	"filippo.io/age"
 
+	"holdfast.dev/holdfast/internal/api/backuptypes"
 	"holdfast.dev/holdfast/internal/backup/backupfile"
 	"holdfast.dev/holdfast/internal/backup/blobstore"
 	"holdfast.dev/holdfast/internal/base/fault"
@@ -58,7 +59,7 @@ type Options struct {
 	AuthHint string
 	// Reported returns the progress that the leader last reported to this member, or nil if it is
 	// unknown.
-	Reported func() *Progress
+	Reported func() *backuptypes.Progress
 	// Abandoned returns the value of backupfile.Info.Abandoned. It is nil in modes without failover.
 	Abandoned func(context.Context) ([]string, error)
 	// RootKey returns the key of the cluster's root CA as PEM. ok is false on members that do not
@@ -75,7 +76,7 @@ type Service struct {
 
 	mu           sync.Mutex
 	chain        chain // state of the scheduled backups
-	last         Progress
+	last         backuptypes.Progress
 	lastRevision int64     // revision of the schedule that last describes
 	pendingSince time.Time // start of the pending request to the destination; zero if none
 
@@ -251,7 +252,7 @@ type Request struct {
 	Recipients []string // offline recipients, in addition to the recovery code
 	Local      bool     // back up this member's local state, even without a quorum
 
-	history backupfile.History // set for scheduled backups only
+	history backuptypes.History // set for scheduled backups only
 }
 
 // Write writes a full backup to w. The backup is a consistent snapshot of the state. A caller that

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"time"
 
+	"holdfast.dev/holdfast/internal/api/backuptypes"
 	"holdfast.dev/holdfast/internal/backup/blobstore"
 )
 
@@ -66,17 +67,17 @@ func (s *Service) resetProgressFor(schedule *Schedule) bool {
 	if s.lastRevision == schedule.revision {
 		return false
 	}
-	s.last, s.lastRevision = Progress{}, schedule.revision
+	s.last, s.lastRevision = backuptypes.Progress{}, schedule.revision
 	return true
 }
 
 // progressOf returns the progress of schedule, or the zero value if the schedule has not started.
-func (s *Service) progressOf(schedule *Schedule) Progress {
+func (s *Service) progressOf(schedule *Schedule) backuptypes.Progress {
 	p := s.Progress()
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.lastRevision != schedule.revision {
-		return Progress{}
+		return backuptypes.Progress{}
 	}
 	return p
 }

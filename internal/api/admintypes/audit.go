@@ -165,3 +165,15 @@ var issuerDigest = regexp.MustCompile(`\b([0-9a-f]{8})[0-9a-f]{56}/`)
 // ShortenIssuers abbreviates the issuers of the certificates in the subject of an audit event. The
 // first digits of the issuer and the serial number are enough to identify a certificate.
 func ShortenIssuers(subject string) string { return issuerDigest.ReplaceAllString(subject, "$1…/") }
+
+// AuditExport describes the export progress of one target.
+type AuditExport struct {
+	Target   string     `json:"target"`
+	Sent     uint64     `json:"sent"`               // sequence number of the last delivered event
+	Pending  uint64     `json:"pending"`            // events not yet delivered
+	Since    *time.Time `json:"since,omitempty"`    // when the oldest pending event started waiting
+	Error    string     `json:"error,omitempty"`    // error of the last attempt
+	Failures uint64     `json:"failures"`           // failed attempts since the member started
+	Missed   uint64     `json:"missed,omitempty"`   // events deleted from the audit log before they could be sent
+	MissedAt *time.Time `json:"missedAt,omitempty"` // when missed events were last detected
+}

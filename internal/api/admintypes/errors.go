@@ -52,3 +52,6 @@ func DecodeFault(status int, body []byte) error {
 	}
 	return f
 }
+
+// ErrSealOnly is the response of SealOnly to all other requests.
+var ErrSealOnly = fault.New(fault.Unsupported, "this admin socket serves only `holdfast seal`")

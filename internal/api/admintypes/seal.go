@@ -152,3 +152,12 @@ type SealProblem struct {
 	Text   string `json:"text"`
 	Hint   string `json:"hint"`
 }
+
+// Sealing describes the status of encryption at rest.
+type Sealing struct {
+	Fingerprint string   `json:"fingerprint"` // fingerprint of the keyring's root key
+	Generation  uint32   `json:"generation"`
+	Key         string   `json:"key"` // location of the KEK that unlocked the keyring
+	Slots       []string `json:"slots"`
+	Protects    string   `json:"protects"`
+}

@@ -9,6 +9,7 @@ import (
 
 	"filippo.io/age"
 
+	"holdfast.dev/holdfast/internal/api/backuptypes"
 	"holdfast.dev/holdfast/internal/base/fault"
 )
 
@@ -82,7 +83,7 @@ func FuzzHistory(f *testing.F) {
 		f.Add([]byte(text))
 	}
 	f.Fuzz(func(t *testing.T, text []byte) {
-		var h, again History
+		var h, again backuptypes.History
 		if h.UnmarshalText(text) != nil {
 			return
 		}

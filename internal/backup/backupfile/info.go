@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"filippo.io/age"
+
+	"holdfast.dev/holdfast/internal/api/backuptypes"
 )
 
 // Kind identifies the content of a file.
@@ -38,10 +40,10 @@ type Info struct {
 
 	// Digest and Origin complete the state.Position of the newest entry. Both fields are 0 below
 	// feature level 7.
-	Digest     uint64   `json:"digest,string,omitempty"`
-	Origin     uint64   `json:"origin,string,omitempty"`
-	History    History  `json:"history,omitempty"`    // scheduled backups only
-	Recipients []string `json:"recipients,omitempty"` // KindState only: offline recipients, shortened by RecipientLabel
+	Digest     uint64              `json:"digest,string,omitempty"`
+	Origin     uint64              `json:"origin,string,omitempty"`
+	History    backuptypes.History `json:"history,omitempty"`    // scheduled backups only
+	Recipients []string            `json:"recipients,omitempty"` // KindState only: offline recipients, shortened by RecipientLabel
 
 	Succession Succession `json:"succession,omitempty"` // set once the signing key has been rotated
 

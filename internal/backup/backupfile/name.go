@@ -9,6 +9,8 @@ import (
 	"strconv"
 	"strings"
 	"time"
+
+	"holdfast.dev/holdfast/internal/api/backuptypes"
 )
 
 // Name is the parsed name of a scheduled backup file. The names alone are enough to find the files
@@ -21,7 +23,7 @@ type Name struct {
 	Time    time.Time
 
 	// Earlier releases wrote names without the following fields.
-	History History
+	History backuptypes.History
 	Keys    uint32 // see KeysTag
 	Bytes   uint64 // KindLog only: file size
 }
@@ -63,7 +65,7 @@ func ParseName(text string) (Name, bool) {
 	at, err := time.Parse(nameTime, m[4])
 	n := Name{
 		Kind: Kind(m[8]), Cluster: number(m[1], 16), Index: number(m[2], 16), From: number(m[3], 16), Time: at,
-		History: History(number(m[5], 16)), Keys: uint32(number(m[6], 16)), Bytes: number(m[7], 10),
+		History: backuptypes.History(number(m[5], 16)), Keys: uint32(number(m[6], 16)), Bytes: number(m[7], 10),
 	}
 	return n, err == nil && n.String() == text
 }
@@ -73,30 +75,4 @@ func ParseName(text string) (Name, bool) {
 func KeysTag(code string, recipients []string) uint32 {
 	sum := sha256.Sum256([]byte(code + "\n" + strings.Join(slices.Sorted(slices.Values(recipients)), "\n")))
 	return binary.BigEndian.Uint32(sum[:])
-}
-
-// History identifies the files of a cluster that are known to be parts of one log. Its upper 24
-// bits count the histories at a destination, and its lower 32 bits are random. The files of earlier
-// releases belong to history 0.
-type History uint64
-
-// Next returns the ID of a history that begins after h.
-func (h History) Next(random uint32) History {
-	return min(h>>32+1, 1<<24-1)<<32 | History(random)
-}
-
-// String returns the ID as 14 hexadecimal digits.
-func (h History) String() string { return fmt.Sprintf("%014x", uint64(h)) }
-
-// MarshalText implements encoding.TextMarshaler.
-func (h History) MarshalText() ([]byte, error) { return []byte(h.String()), nil }
-
-// UnmarshalText implements encoding.TextUnmarshaler. Leading zeros are optional.
-func (h *History) UnmarshalText(text []byte) error {
-	v, err := strconv.ParseUint(string(text), 16, 56)
-	if err != nil {
-		return fmt.Errorf("invalid history ID %q: expected 14 hexadecimal digits", text)
-	}
-	*h = History(v)
-	return nil
 }

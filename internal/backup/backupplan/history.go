@@ -5,13 +5,13 @@ import (
 	"slices"
 	"time"
 
-	"holdfast.dev/holdfast/internal/backup/backupfile"
+	"holdfast.dev/holdfast/internal/api/backuptypes"
 )
 
 // History is a set of files that belong to the same log. Files from different histories are never
 // combined, even if their indexes line up.
 type History struct {
-	ID backupfile.History
+	ID backuptypes.History
 	// Files is never empty. It is sorted by index, with a full backup after the incremental backup
 	// that ends at the same index.
 	Files []*File
@@ -124,28 +124,20 @@ func (h *History) SpanAt(index uint64) (Span, bool) {
 	return Span{}, false
 }
 
-// Gap is a part of a history that cannot be restored, although a later file shows that it existed.
-type Gap struct {
-	From       time.Time `json:"from"`
-	Until      time.Time `json:"until"`
-	FromIndex  uint64    `json:"fromIndex"`
-	UntilIndex uint64    `json:"untilIndex"`
-}
-
 // Gaps returns the parts of h between its spans and after the last span. The period before the
 // first span is not a gap, because retention deletes the oldest files.
-func (h *History) Gaps() (gaps []Gap) {
+func (h *History) Gaps() (gaps []backuptypes.Gap) {
 	spans := h.Spans()
 	if len(spans) == 0 {
 		first := h.Files[0]
-		return []Gap{{first.Time, h.Until(), cmp.Or(first.From, first.Index), h.Last().Index}}
+		return []backuptypes.Gap{{From: first.Time, Until: h.Until(), FromIndex: cmp.Or(first.From, first.Index), UntilIndex: h.Last().Index}}
 	}
 	for i, s := range spans {
 		if i+1 < len(spans) {
 			next := spans[i+1].Full[0]
-			gaps = append(gaps, Gap{s.Until, next.Time, s.End.Index, next.Index})
+			gaps = append(gaps, backuptypes.Gap{From: s.Until, Until: next.Time, FromIndex: s.End.Index, UntilIndex: next.Index})
 		} else if last := h.Last(); last.Index > s.End.Index {
-			gaps = append(gaps, Gap{s.Until, last.Time, s.End.Index, last.Index})
+			gaps = append(gaps, backuptypes.Gap{From: s.Until, Until: last.Time, FromIndex: s.End.Index, UntilIndex: last.Index})
 		}
 	}
 	return gaps

@@ -8,97 +8,41 @@ import (
 	"strings"
 	"time"
 
+	"holdfast.dev/holdfast/internal/api/backuptypes"
 	"holdfast.dev/holdfast/internal/backup/backupfile"
 	"holdfast.dev/holdfast/internal/backup/blobstore"
 )
 
-// Listing is the view of a plan that `holdfast backup list` prints.
-type Listing struct {
-	Destination string          `json:"destination"`
-	Checked     time.Time       `json:"checked"`           // when the destination was listed
-	Current     string          `json:"current,omitempty"` // ID of the cluster that served the request, if any
-	Clusters    []ListedCluster `json:"clusters"`          // oldest first
-	Manual      []ListedFile    `json:"manual"`            // manual backups
-	Unusable    []UnusableFile  `json:"unusable"`
-}
-
-// ListedCluster is the listing of a Cluster.
-type ListedCluster struct {
-	ID        string          `json:"id"`
-	Histories []ListedHistory `json:"histories"` // oldest first
-}
-
-// ListedHistory is the listing of a History.
-type ListedHistory struct {
-	ID     backupfile.History `json:"id"`
-	Files  int                `json:"files"`
-	Bytes  int64              `json:"bytes"`
-	Ranges []Range            `json:"ranges"`
-	Gaps   []Gap              `json:"gaps"`
-}
-
-// Range is a part of a Span that can be restored with a single key.
-type Range struct {
-	From        time.Time    `json:"from"`
-	Until       time.Time    `json:"until"`
-	FromIndex   uint64       `json:"fromIndex"`
-	UntilIndex  uint64       `json:"untilIndex"`
-	Code        string       `json:"code,omitempty"` // the ID of the recovery code
-	Recipients  []string     `json:"recipients,omitempty"`
-	Full        []ListedFile `json:"fullBackups"`
-	Incremental int          `json:"incrementalBackups"`
-}
-
-// ListedFile describes a full backup.
-type ListedFile struct {
-	File       string    `json:"file"`
-	Cluster    string    `json:"cluster"`
-	Time       time.Time `json:"time"`
-	Index      uint64    `json:"index"`
-	Revision   int64     `json:"revision"`
-	Bytes      int64     `json:"bytes"`
-	Code       string    `json:"code,omitempty"`
-	Recipients []string  `json:"recipients,omitempty"`
-	// SizeChecked is false if only a verification can tell whether the file is complete.
-	SizeChecked bool `json:"sizeChecked"`
-}
-
-// UnusableFile is a backup file that cannot be read.
-type UnusableFile struct {
-	File   string `json:"file"`
-	Reason string `json:"reason"`
-}
-
 // List describes everything that can be restored from a destination. now is the time just before
 // the call. For written, see Read.
-func List(ctx context.Context, store blobstore.Store, destination string, now time.Time, written ...blobstore.Object) (*Listing, error) {
+func List(ctx context.Context, store blobstore.Store, destination string, now time.Time, written ...blobstore.Object) (*backuptypes.Listing, error) {
 	p, err := Read(ctx, store, "", written...)
 	if err != nil {
 		return nil, err
 	}
-	l := &Listing{Destination: destination, Checked: now.UTC(), Clusters: []ListedCluster{}, Unusable: []UnusableFile{}}
+	l := &backuptypes.Listing{Destination: destination, Checked: now.UTC(), Clusters: []backuptypes.ListedCluster{}, Unusable: []backuptypes.UnusableFile{}}
 	for _, c := range p.Clusters {
-		listed := ListedCluster{ID: fmt.Sprintf("%016x", c.ID)}
+		listed := backuptypes.ListedCluster{ID: fmt.Sprintf("%016x", c.ID)}
 		for _, h := range c.Histories {
-			listed.Histories = append(listed.Histories, l.history(h))
+			listed.Histories = append(listed.Histories, listHistory(l, h))
 		}
 		l.Clusters = append(l.Clusters, listed)
 	}
-	var unusable []UnusableFile
+	var unusable []backuptypes.UnusableFile
 	l.Manual, unusable, err = p.Manual(ctx, store)
 	l.Unusable = append(l.Unusable, unusable...)
 	return l, err
 }
 
-func (l *Listing) history(h *History) ListedHistory {
-	out := ListedHistory{ID: h.ID, Files: len(h.Files), Ranges: []Range{}, Gaps: append([]Gap{}, h.Gaps()...)}
+func listHistory(l *backuptypes.Listing, h *History) backuptypes.ListedHistory {
+	out := backuptypes.ListedHistory{ID: h.ID, Files: len(h.Files), Ranges: []backuptypes.Range{}, Gaps: append([]backuptypes.Gap{}, h.Gaps()...)}
 	for _, s := range h.Spans() {
 		out.Ranges = append(out.Ranges, s.Ranges()...)
 	}
 	for _, f := range h.Files {
 		out.Bytes += f.Size
 		if f.Problem != nil {
-			l.Unusable = append(l.Unusable, UnusableFile{f.String(), Reason(f.Problem)})
+			l.Unusable = append(l.Unusable, backuptypes.UnusableFile{File: f.String(), Reason: Reason(f.Problem)})
 		}
 	}
 	return out
@@ -106,11 +50,11 @@ func (l *Listing) history(h *History) ListedHistory {
 
 // Ranges splits a span wherever the recovery code or the recipients changed. The entries between
 // two ranges, usually a few seconds' worth, can be restored only with the keys of both ranges.
-func (s Span) Ranges() (ranges []Range) {
+func (s Span) Ranges() (ranges []backuptypes.Range) {
 	chain := s.Chain
 	for full := s.Full; len(full) > 0; {
 		first := full[0]
-		r := Range{From: first.Time, FromIndex: first.Index, UntilIndex: first.Index, Code: first.Header.Code, Recipients: first.Header.Recipients}
+		r := backuptypes.Range{From: first.Time, FromIndex: first.Index, UntilIndex: first.Index, Code: first.Header.Code, Recipients: first.Header.Recipients}
 		for len(chain) > 0 && chain[0].Index <= first.Index {
 			chain = chain[1:]
 		}
@@ -136,8 +80,8 @@ func (s Span) Ranges() (ranges []Range) {
 	return ranges
 }
 
-func listed(name string, size int64, i *backupfile.Info) ListedFile {
-	return ListedFile{
+func listed(name string, size int64, i *backupfile.Info) backuptypes.ListedFile {
+	return backuptypes.ListedFile{
 		File: name, Cluster: fmt.Sprintf("%016x", i.Cluster), Time: i.Time, Index: i.Index, Revision: i.Revision, Bytes: size,
 		Code: i.Code, Recipients: i.Recipients, SizeChecked: i.ChecksSize(),
 	}
@@ -145,7 +89,7 @@ func listed(name string, size int64, i *backupfile.Info) ListedFile {
 
 // Manual reads the headers of the files that were not written by a schedule, and returns the full
 // backups among them, oldest first.
-func (p *Plan) Manual(ctx context.Context, store blobstore.Store) (manual []ListedFile, unusable []UnusableFile, err error) {
+func (p *Plan) Manual(ctx context.Context, store blobstore.Store) (manual []backuptypes.ListedFile, unusable []backuptypes.UnusableFile, err error) {
 	type result struct {
 		blobstore.Object
 		info backupfile.Info
@@ -167,16 +111,16 @@ func (p *Plan) Manual(ctx context.Context, store blobstore.Store) (manual []List
 	if err != nil {
 		return nil, nil, err
 	}
-	manual = []ListedFile{}
+	manual = []backuptypes.ListedFile{}
 	for _, r := range results {
 		switch {
 		case r.err == nil && r.info.Kind == backupfile.KindState:
 			manual = append(manual, listed(r.Name, r.Bytes, &r.info))
 		case r.err == nil:
 		case strings.HasSuffix(r.Name, ".backup") || r.Bytes > 0 && errors.Is(r.err, backupfile.ErrCorrupt):
-			unusable = append(unusable, UnusableFile{r.Name, Reason(r.err)})
+			unusable = append(unusable, backuptypes.UnusableFile{File: r.Name, Reason: Reason(r.err)})
 		}
 	}
-	slices.SortStableFunc(manual, func(a, b ListedFile) int { return a.Time.Compare(b.Time) })
+	slices.SortStableFunc(manual, func(a, b backuptypes.ListedFile) int { return a.Time.Compare(b.Time) })
 	return manual, unusable, nil
 }

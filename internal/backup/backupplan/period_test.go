@@ -3,16 +3,18 @@ package backupplan
 import (
 	"testing"
 	"time"
+
+	"holdfast.dev/holdfast/internal/api/backuptypes"
 )
 
 func TestPeriods(t *testing.T) {
 	t.Parallel()
-	keyed := func(code string, from, until int64) Range {
-		return Range{From: time.Unix(from, 0), Until: time.Unix(until, 0), FromIndex: uint64(from), UntilIndex: uint64(until), Code: code}
+	keyed := func(code string, from, until int64) backuptypes.Range {
+		return backuptypes.Range{From: time.Unix(from, 0), Until: time.Unix(until, 0), FromIndex: uint64(from), UntilIndex: uint64(until), Code: code}
 	}
-	l := Listing{Clusters: []ListedCluster{{ID: "c", Histories: []ListedHistory{
-		{ID: 1, Ranges: []Range{keyed("a", 10, 20), keyed("b", 22, 30), keyed("b", 40, 50)}, Gaps: []Gap{{FromIndex: 30, UntilIndex: 40}}},
-		{ID: 2, Ranges: []Range{keyed("c", 60, 60)}},
+	l := backuptypes.Listing{Clusters: []backuptypes.ListedCluster{{ID: "c", Histories: []backuptypes.ListedHistory{
+		{ID: 1, Ranges: []backuptypes.Range{keyed("a", 10, 20), keyed("b", 22, 30), keyed("b", 40, 50)}, Gaps: []backuptypes.Gap{{FromIndex: 30, UntilIndex: 40}}},
+		{ID: 2, Ranges: []backuptypes.Range{keyed("c", 60, 60)}},
 	}}}}
 	periods := l.Periods()
 	if len(periods) != 3 {

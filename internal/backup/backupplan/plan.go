@@ -19,6 +19,7 @@ import (
 	"strings"
 	"sync"
 
+	"holdfast.dev/holdfast/internal/api/backuptypes"
 	"holdfast.dev/holdfast/internal/backup/backupfile"
 	"holdfast.dev/holdfast/internal/backup/blobstore"
 	"holdfast.dev/holdfast/internal/base/fault"
@@ -99,7 +100,7 @@ func inaccessible(files []*File) error {
 // New returns the plan for a listing without reading any headers. For written, see Read.
 func New(list []blobstore.Object, written ...blobstore.Object) *Plan {
 	p := &Plan{}
-	clusters := map[uint64]map[backupfile.History]*History{}
+	clusters := map[uint64]map[backuptypes.History]*History{}
 	for _, o := range list {
 		n, ok := backupfile.ParseName(o.Name)
 		if !ok {
@@ -107,7 +108,7 @@ func New(list []blobstore.Object, written ...blobstore.Object) *Plan {
 			continue
 		}
 		if clusters[n.Cluster] == nil {
-			clusters[n.Cluster] = map[backupfile.History]*History{}
+			clusters[n.Cluster] = map[backuptypes.History]*History{}
 		}
 		h := clusters[n.Cluster][n.History]
 		if h == nil {
@@ -163,7 +164,7 @@ func (p *Plan) Cluster(id uint64) *Cluster {
 func (c *Cluster) Newest() *History { return c.Histories[len(c.Histories)-1] }
 
 // History returns a history by its ID, or nil if there is none. c may be nil.
-func (c *Cluster) History(id backupfile.History) *History {
+func (c *Cluster) History(id backuptypes.History) *History {
 	if c == nil {
 		return nil
 	}

@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"holdfast.dev/holdfast/internal/api/backuptypes"
 	"holdfast.dev/holdfast/internal/backup/backupfile"
 	"holdfast.dev/holdfast/internal/backup/blobstore"
 )
@@ -19,7 +20,7 @@ func at(minute int) time.Time { return time.Date(2026, 12, 22, 0, minute, 0, 0, 
 func planOf(t *testing.T, files string) *Plan {
 	t.Helper()
 	var list []blobstore.Object
-	history := backupfile.History(1)
+	history := backuptypes.History(1)
 	for _, word := range strings.Fields(files) {
 		if word == "|" {
 			history++
@@ -82,11 +83,11 @@ func TestSelect(t *testing.T) {
 		continued = "F10@0 10-20@5 | F20@10 20-30@20"
 		clones    = "F10@0 10-40@30 | F14@10 14-30@20"
 	)
-	first := backupfile.History(1)
+	first := backuptypes.History(1)
 	for _, c := range []struct {
 		files   string
 		target  Target
-		history backupfile.History
+		history backuptypes.History
 		err     error
 	}{
 		{putBack, Target{}, 2, nil},

@@ -6,7 +6,7 @@ import (
 	"strings"
 	"time"
 
-	"holdfast.dev/holdfast/internal/backup/backupfile"
+	"holdfast.dev/holdfast/internal/api/backuptypes"
 	"holdfast.dev/holdfast/internal/base/fault"
 )
 
@@ -14,7 +14,7 @@ import (
 // at a destination that was not abandoned.
 type Target struct {
 	Cluster  uint64
-	History  *backupfile.History
+	History  *backuptypes.History
 	Time     time.Time
 	Revision int64 // etcd revision
 }

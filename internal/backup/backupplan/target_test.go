@@ -4,6 +4,7 @@ import (
 	"errors"
 	"testing"
 
+	"holdfast.dev/holdfast/internal/api/backuptypes"
 	"holdfast.dev/holdfast/internal/backup/backupfile"
 	"holdfast.dev/holdfast/internal/backup/blobstore"
 )
@@ -55,13 +56,13 @@ func TestHistorySelectsItsCluster(t *testing.T) {
 	for _, f := range p.withoutHeader(1) {
 		f.Header = new(backupfile.Info)
 	}
-	if c, h, err := p.Select(Target{History: new(backupfile.History(7))}, at(1)); err != nil || c.ID != 1 || h.ID != 7 {
+	if c, h, err := p.Select(Target{History: new(backuptypes.History(7))}, at(1)); err != nil || c.ID != 1 || h.ID != 7 {
 		t.Errorf("history 7 selects %+v and %+v: %v", c, h, err)
 	}
-	if _, _, err := p.Select(Target{History: new(backupfile.History(8))}, at(1)); !errors.Is(err, errSeveralClusters) {
+	if _, _, err := p.Select(Target{History: new(backuptypes.History(8))}, at(1)); !errors.Is(err, errSeveralClusters) {
 		t.Errorf("a history of two clusters: %v", err)
 	}
-	if _, _, err := p.Select(Target{Cluster: 2, History: new(backupfile.History(7))}, at(1)); !errors.Is(err, ErrNothing) {
+	if _, _, err := p.Select(Target{Cluster: 2, History: new(backuptypes.History(7))}, at(1)); !errors.Is(err, ErrNothing) {
 		t.Errorf("a history of another cluster: %v", err)
 	}
 }

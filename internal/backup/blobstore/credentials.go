@@ -11,6 +11,7 @@ import (
 
 	"github.com/minio/minio-go/v7/pkg/credentials"
 
+	"holdfast.dev/holdfast/internal/api/backuptypes"
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/base/userfile"
 )
@@ -224,18 +225,9 @@ func (s Settings) Update(from, to string, given Settings, getenv func(string) st
 	return given, nil
 }
 
-// Summary describes Settings without revealing secrets. A field is empty if the setting is not
-// stored.
-type Summary struct {
-	Key      string `json:"key,omitempty"` // last characters of the access key ID
-	Endpoint string `json:"endpoint,omitempty"`
-	Region   string `json:"region,omitempty"`
-	CA       string `json:"ca,omitempty"`
-}
-
 // Summary returns a description of s that is safe to display.
-func (s Settings) Summary() Summary {
-	out := Summary{Endpoint: cmp.Or(s[s3Endpoint], s[anyEndpoint]), Region: cmp.Or(s[regionName], s[defaultRegion])}
+func (s Settings) Summary() backuptypes.S3Summary {
+	out := backuptypes.S3Summary{Endpoint: cmp.Or(s[s3Endpoint], s[anyEndpoint]), Region: cmp.Or(s[regionName], s[defaultRegion])}
 	if id := s[keyID]; s.HasKeys() {
 		out.Key = "..." + id[max(0, len(id)-4):]
 	}

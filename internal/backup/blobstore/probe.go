@@ -11,54 +11,20 @@ import (
 
 	"github.com/minio/minio-go/v7"
 
+	"holdfast.dev/holdfast/internal/api/backuptypes"
 	"holdfast.dev/holdfast/internal/base/fault"
 )
-
-// Outcome is the result of one operation attempted by Probe.
-type Outcome string
-
-// Values of Outcome.
-const (
-	Allowed Outcome = "allowed"
-	Refused Outcome = "refused"
-	Unknown Outcome = "unknown" // the attempt failed for another reason
-)
-
-// Report describes the capabilities that Probe detected in addition to writing, reading and
-// listing.
-type Report struct {
-	Delete Outcome `json:"delete"`
-	// S3 is nil for a directory.
-	S3 *BucketReport `json:"s3,omitempty"`
-}
-
-// BucketReport is the part of a Report that only applies to S3.
-type BucketReport struct {
-	// ConditionalWrites is true if the store refused to replace a file when If-None-Match was set.
-	ConditionalWrites bool `json:"conditionalWrites"`
-	// Overwrite is the outcome of replacing a file without If-None-Match, as an attacker would.
-	Overwrite Outcome `json:"overwrite"`
-	// Versioning is true if the store assigned a version ID to the file.
-	Versioning bool `json:"versioning"`
-	// ObjectLock is the retention mode of the file, or the bucket's default mode if the file has no
-	// mode. ObjectLock is empty if no mode is set or the credentials lack permission to read the
-	// mode.
-	ObjectLock  string    `json:"objectLock,omitempty"`
-	LockedUntil time.Time `json:"lockedUntil,omitzero"`
-	// AbortUploads is the outcome of listing multipart uploads and aborting one.
-	AbortUploads Outcome `json:"abortUploads"`
-}
 
 const probeContent = "Holdfast wrote this file to test a backup destination. It may be deleted.\n"
 
 // Probe tests every operation that a backup schedule needs, using a new file with the given name.
 // It fails if the file cannot be written, read or listed. The file is left behind if it cannot be
 // deleted.
-func Probe(ctx context.Context, s Store, name string) (*Report, error) {
+func Probe(ctx context.Context, s Store, name string) (*backuptypes.DestinationReport, error) {
 	if err := s.Put(ctx, name, strings.NewReader(probeContent)); err != nil {
 		return nil, withPermissionHint(err, "s3:PutObject")
 	}
-	r := &Report{Delete: Allowed}
+	r := &backuptypes.DestinationReport{Delete: backuptypes.Allowed}
 	err := withPermissionHint(Confirm(ctx, s, name, []byte(probeContent), int64(len(probeContent))), "s3:GetObject")
 	if b, ok := s.(*bucket); ok && err == nil {
 		r.S3, err = b.probe(ctx, name)
@@ -66,7 +32,7 @@ func Probe(ctx context.Context, s Store, name string) (*Report, error) {
 		_, err = ListAfter(ctx, s, name, "")
 	}
 	if removal := s.Remove(ctx, name); removal != nil && fault.From(removal).Kind == fault.Denied {
-		r.Delete = Refused
+		r.Delete = backuptypes.Refused
 	} else if err == nil {
 		err = removal
 	}
@@ -84,7 +50,7 @@ func withPermissionHint(err error, permission string) error {
 	return err
 }
 
-func (b *bucket) probe(ctx context.Context, name string) (*BucketReport, error) {
+func (b *bucket) probe(ctx context.Context, name string) (*backuptypes.BucketReport, error) {
 	key := b.prefix + name
 	if err := b.probeListing(ctx, key); err != nil {
 		return nil, withPermissionHint(err, "s3:ListBucket")
@@ -93,7 +59,7 @@ func (b *bucket) probe(ctx context.Context, name string) (*BucketReport, error) 
 	if err != nil {
 		return nil, withPermissionHint(b.explain(err, name), "s3:GetObject")
 	}
-	r := &BucketReport{Versioning: info.VersionID != "" && info.VersionID != "null"}
+	r := &backuptypes.BucketReport{Versioning: info.VersionID != "" && info.VersionID != "null"}
 	if mode := info.Metadata.Get("X-Amz-Object-Lock-Mode"); minio.RetentionMode(mode).IsValid() {
 		r.ObjectLock = mode
 		r.LockedUntil, _ = time.Parse(time.RFC3339, info.Metadata.Get("X-Amz-Object-Lock-Retain-Until-Date")) // zero if the header is absent
@@ -145,14 +111,14 @@ func (b *bucket) probeListing(ctx context.Context, key string) error {
 	return errors.New("a file that was just written does not appear in the listing")
 }
 
-func outcomeOf(err error) Outcome {
+func outcomeOf(err error) backuptypes.Outcome {
 	switch r := minio.ToErrorResponse(err); {
 	case err == nil:
-		return Allowed
+		return backuptypes.Allowed
 	case locked(r) || r.StatusCode == http.StatusForbidden:
-		return Refused
+		return backuptypes.Refused
 	}
-	return Unknown
+	return backuptypes.Unknown
 }
 
 // ErrDiffers means that a stored file does not match the data that was written.

@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"holdfast.dev/holdfast/internal/api/backuptypes"
 	"holdfast.dev/holdfast/internal/backup/blobstore/s3test"
 	"holdfast.dev/holdfast/internal/base/fault"
 )
@@ -16,23 +17,23 @@ func TestProbe(t *testing.T) {
 	until := time.Date(2030, 1, 2, 3, 4, 5, 0, time.UTC)
 	for name, c := range map[string]struct {
 		server *s3test.S3
-		delete Outcome
-		want   BucketReport
+		delete backuptypes.Outcome
+		want   backuptypes.BucketReport
 	}{
-		"plain":   {&s3test.S3{}, Allowed, BucketReport{ConditionalWrites: true, Overwrite: Allowed, AbortUploads: Allowed}},
-		"ignores": {&s3test.S3{Condition: "ignore"}, Allowed, BucketReport{Overwrite: Allowed, AbortUploads: Allowed}},
+		"plain":   {&s3test.S3{}, backuptypes.Allowed, backuptypes.BucketReport{ConditionalWrites: true, Overwrite: backuptypes.Allowed, AbortUploads: backuptypes.Allowed}},
+		"ignores": {&s3test.S3{Condition: "ignore"}, backuptypes.Allowed, backuptypes.BucketReport{Overwrite: backuptypes.Allowed, AbortUploads: backuptypes.Allowed}},
 		"retention policy": {
-			&s3test.S3{Condition: "reject", Locked: "RetentionPolicyNotMet"}, Refused, BucketReport{Overwrite: Refused, AbortUploads: Allowed},
+			&s3test.S3{Condition: "reject", Locked: "RetentionPolicyNotMet"}, backuptypes.Refused, backuptypes.BucketReport{Overwrite: backuptypes.Refused, AbortUploads: backuptypes.Allowed},
 		},
 		"write but not delete": {
-			&s3test.S3{Denied: []string{"DeleteObject", "ListBucketMultipartUploads"}}, Refused,
-			BucketReport{ConditionalWrites: true, Overwrite: Allowed, AbortUploads: Refused},
+			&s3test.S3{Denied: []string{"DeleteObject", "ListBucketMultipartUploads"}}, backuptypes.Refused,
+			backuptypes.BucketReport{ConditionalWrites: true, Overwrite: backuptypes.Allowed, AbortUploads: backuptypes.Refused},
 		},
 		"Object Lock": {
 			&s3test.S3{Header: http.Header{
 				"X-Amz-Version-Id": {"v"}, "X-Amz-Object-Lock-Mode": {"COMPLIANCE"}, "X-Amz-Object-Lock-Retain-Until-Date": {"2030-01-02T03:04:05.000Z"},
-			}}, Allowed,
-			BucketReport{ConditionalWrites: true, Overwrite: Allowed, Versioning: true, ObjectLock: "COMPLIANCE", LockedUntil: until, AbortUploads: Allowed},
+			}}, backuptypes.Allowed,
+			backuptypes.BucketReport{ConditionalWrites: true, Overwrite: backuptypes.Allowed, Versioning: true, ObjectLock: "COMPLIANCE", LockedUntil: until, AbortUploads: backuptypes.Allowed},
 		},
 	} {
 		r, err := Probe(t.Context(), serve(t, c.server), "probe")
@@ -42,7 +43,7 @@ func TestProbe(t *testing.T) {
 		if r.Delete != c.delete || *r.S3 != c.want {
 			t.Errorf("%s: delete %s, %+v; want %s, %+v", name, r.Delete, *r.S3, c.delete, c.want)
 		}
-		if len(c.server.Uploads()) > 0 || c.delete == Allowed && len(c.server.Files()) > 0 {
+		if len(c.server.Uploads()) > 0 || c.delete == backuptypes.Allowed && len(c.server.Files()) > 0 {
 			t.Errorf("%s: left %q and %q", name, c.server.Files(), c.server.Uploads())
 		}
 	}

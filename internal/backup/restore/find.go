@@ -8,6 +8,7 @@ import (
 	"io/fs"
 	"time"
 
+	"holdfast.dev/holdfast/internal/api/backuptypes"
 	"holdfast.dev/holdfast/internal/backup/backupfile"
 	"holdfast.dev/holdfast/internal/backup/backupplan"
 	"holdfast.dev/holdfast/internal/backup/blobstore"
@@ -20,11 +21,11 @@ type Options struct {
 	Stdin io.Reader
 	Keys  backupfile.Keys
 
-	Cluster     uint64              // 0 selects the only cluster at the destination
-	History     *backupfile.History // nil selects the history that contains the target
-	Time        time.Time           // target time; zero selects the newest state
-	Revision    int64               // target etcd revision; 0 if unset
-	MinRevision int64               // fail if the restored revision is lower than this
+	Cluster     uint64               // 0 selects the only cluster at the destination
+	History     *backuptypes.History // nil selects the history that contains the target
+	Time        time.Time            // target time; zero selects the newest state
+	Revision    int64                // target etcd revision; 0 if unset
+	MinRevision int64                // fail if the restored revision is lower than this
 	// StopAtGap allows restoring the newest state before a gap, even though later files exist.
 	StopAtGap bool
 

@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 	"testing"
 
+	"holdfast.dev/holdfast/internal/api/backuptypes"
 	"holdfast.dev/holdfast/internal/backup"
 	"holdfast.dev/holdfast/internal/backup/backupfile"
 	"holdfast.dev/holdfast/internal/base/fault"
@@ -30,7 +31,7 @@ func TestSingleFileRefusesPointInTime(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "backup")
 	check(t, os.WriteFile(file, nil, 0o600))
 	for _, from := range []string{file, "-"} {
-		for _, o := range []Options{{Revision: 2}, {Time: onemember.Now()}, {History: new(backupfile.History)}} {
+		for _, o := range []Options{{Revision: 2}, {Time: onemember.Now()}, {History: new(backuptypes.History)}} {
 			o.From = from
 			if _, err := Find(t.Context(), o); err == nil || fault.From(err).Kind != fault.Invalid {
 				t.Errorf("%+v: got %v, want an invalid request", o, err)

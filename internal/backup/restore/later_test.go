@@ -7,7 +7,7 @@ import (
 
 	"filippo.io/age"
 
-	"holdfast.dev/holdfast/internal/backup"
+	"holdfast.dev/holdfast/internal/api/backuptypes"
 	"holdfast.dev/holdfast/internal/backup/backupfile"
 )
 
@@ -16,7 +16,7 @@ func TestLaterFilesMayHaveRotatedSigner(t *testing.T) {
 	identity, err := age.GenerateHybridIdentity()
 	check(t, err)
 	s := newScheduled(t)
-	_, err = s.service.SetSchedule(t.Context(), testSystem(), backup.ScheduleRequest{
+	_, err = s.service.SetSchedule(t.Context(), testSystem(), backuptypes.ScheduleRequest{
 		To: s.dir, Every: 86400, Log: 1, Keep: 30 * 86400, Recipients: []string{identity.Recipient().String()}, OverSocket: true,
 	})
 	check(t, err)

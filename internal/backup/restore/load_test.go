@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"holdfast.dev/holdfast/internal/api/backuptypes"
 	"holdfast.dev/holdfast/internal/backup"
 	"holdfast.dev/holdfast/internal/backup/backupfile"
 	"holdfast.dev/holdfast/internal/backup/backupplan"
@@ -46,7 +47,7 @@ func newScheduled(t testing.TB) *scheduled {
 
 func (s *scheduled) schedule() {
 	s.newCode()
-	_, err := s.service.SetSchedule(s.t.Context(), testSystem(), backup.ScheduleRequest{To: s.dir, Every: 86400, Log: 1, Keep: 30 * 86400, OverSocket: true})
+	_, err := s.service.SetSchedule(s.t.Context(), testSystem(), backuptypes.ScheduleRequest{To: s.dir, Every: 86400, Log: 1, Keep: 30 * 86400, OverSocket: true})
 	check(s.t, err)
 	s.cover()
 }

@@ -10,7 +10,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"holdfast.dev/holdfast/internal/backup"
+	"holdfast.dev/holdfast/internal/api/backuptypes"
 	"holdfast.dev/holdfast/internal/base/shell"
 	"holdfast.dev/holdfast/internal/base/userfile"
 	"holdfast.dev/holdfast/internal/cli/cmdutil"
@@ -75,8 +75,8 @@ For point-in-time recovery, use "holdfast backup schedule".`,
 			if err := printWritten(cmd, file, output); err != nil {
 				return err
 			}
-			var s backup.RecoveryStatus
-			if err := members.Call(cmd.Context(), "backup/recovery", nil, &s); err == nil && s.RootKey == backup.RootKeyMissing {
+			var s backuptypes.RecoveryStatus
+			if err := members.Call(cmd.Context(), "backup/recovery", nil, &s); err == nil && s.RootKey == backuptypes.RootKeyMissing {
 				fmt.Fprintln(cmd.ErrOrStderr(), "the backup does not contain the root CA key: the member that holds the key has not run since the recovery code was created")
 			}
 			return nil

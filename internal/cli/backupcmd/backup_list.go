@@ -14,6 +14,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"holdfast.dev/holdfast/internal/api/admintypes"
+	"holdfast.dev/holdfast/internal/api/backuptypes"
 	"holdfast.dev/holdfast/internal/backup/backupplan"
 	"holdfast.dev/holdfast/internal/backup/blobstore"
 	"holdfast.dev/holdfast/internal/base/userfile"
@@ -38,7 +39,7 @@ all files of a range exist. To verify the contents of the files, use
 		Example: `  holdfast backup list
   holdfast backup list s3://backups/production`,
 		RunE: func(cmd *cobra.Command, args []string) error {
-			l := new(backupplan.Listing)
+			l := new(backuptypes.Listing)
 			var err error
 			if len(args) == 0 {
 				err = askDestination(cmd.Context(), &t, "backup/list", l)
@@ -91,7 +92,7 @@ func openDestination(ctx context.Context, destination string) (blobstore.Store, 
 	return store, err
 }
 
-func listBackups(ctx context.Context, destination string) (*backupplan.Listing, error) {
+func listBackups(ctx context.Context, destination string) (*backuptypes.Listing, error) {
 	store, err := openDestination(ctx, destination)
 	if err != nil {
 		return nil, err
@@ -99,7 +100,7 @@ func listBackups(ctx context.Context, destination string) (*backupplan.Listing, 
 	return backupplan.List(ctx, store, destination, time.Now())
 }
 
-func printListing(out io.Writer, l *backupplan.Listing) error {
+func printListing(out io.Writer, l *backuptypes.Listing) error {
 	w := cmdutil.NewTable(out)
 	w.Printf("%s, as of %s\n", l.Destination, cmdutil.FormatTime(l.Checked))
 	if len(l.Clusters)+len(l.Manual)+len(l.Unusable) == 0 {
@@ -143,7 +144,7 @@ func printListing(out io.Writer, l *backupplan.Listing) error {
 }
 
 // printHistory prints the ranges and gaps of a history in log order.
-func printHistory(w *cmdutil.Table, h backupplan.ListedHistory) {
+func printHistory(w *cmdutil.Table, h backuptypes.ListedHistory) {
 	gaps := h.Gaps
 	printGaps := func(before uint64) {
 		for ; len(gaps) > 0 && gaps[0].UntilIndex <= before; gaps = gaps[1:] {
@@ -161,7 +162,7 @@ func printHistory(w *cmdutil.Table, h backupplan.ListedHistory) {
 	printGaps(^uint64(0))
 }
 
-func describeSize(f backupplan.ListedFile) string {
+func describeSize(f backuptypes.ListedFile) string {
 	if !f.SizeChecked {
 		return userfile.RoundedSize(f.Bytes) + " (earlier release; only `backup verify` can detect truncation)"
 	}

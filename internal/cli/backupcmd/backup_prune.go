@@ -9,7 +9,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"holdfast.dev/holdfast/internal/backup"
+	"holdfast.dev/holdfast/internal/api/backuptypes"
 	"holdfast.dev/holdfast/internal/backup/backupplan"
 	"holdfast.dev/holdfast/internal/backup/blobstore"
 	"holdfast.dev/holdfast/internal/base/shell"
@@ -132,7 +132,7 @@ func (p *pruneFlags) refuseNeeded(ctx context.Context, plan *backupplan.Plan, cl
 	// Two running clusters may share a destination, so ask the current cluster if it is reachable.
 	ctx, cancel := context.WithTimeout(ctx, 3*time.Second)
 	defer cancel()
-	var s backup.Status
+	var s backuptypes.Status
 	if cmdutil.Call(ctx, &p.t, "backup/schedule", nil, &s) == nil && s.Cluster == node.HexID(cluster.ID) && s.Schedule != nil {
 		return cmdutil.WithHint(errors.New("the specified cluster is running and has a backup schedule"), hint)
 	}

@@ -13,6 +13,7 @@ import (
 
 	"filippo.io/age"
 
+	"holdfast.dev/holdfast/internal/api/backuptypes"
 	"holdfast.dev/holdfast/internal/backup/backupfile"
 	"holdfast.dev/holdfast/internal/backup/backupplan"
 	"holdfast.dev/holdfast/internal/backup/blobstore"
@@ -22,7 +23,7 @@ import (
 // TestPruneRefusesNeededFiles prunes the first history of cluster 1.
 func TestPruneRefusesNeededFiles(t *testing.T) {
 	t.Parallel()
-	file := func(kind backupfile.Kind, cluster uint64, history backupfile.History, index uint64, second int64) blobstore.Object {
+	file := func(kind backupfile.Kind, cluster uint64, history backuptypes.History, index uint64, second int64) blobstore.Object {
 		n := backupfile.Name{Kind: kind, Cluster: cluster, History: history, Index: index, Time: time.Unix(second, 0)}
 		return blobstore.Object{Name: n.String(), Bytes: 1}
 	}

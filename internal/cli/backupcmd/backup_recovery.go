@@ -6,7 +6,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"holdfast.dev/holdfast/internal/backup"
+	"holdfast.dev/holdfast/internal/api/backuptypes"
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/cli/cmdutil"
 )
@@ -63,7 +63,7 @@ directory recovery code, use "holdfast seal recovery create".`,
 		Use: "show", Short: "Show the active code's ID and the backup signing key", Args: cobra.NoArgs,
 		Example: "  holdfast backup recovery show",
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			var s backup.RecoveryStatus
+			var s backuptypes.RecoveryStatus
 			if err := cmdutil.Call(cmd.Context(), &shown, "backup/recovery", nil, &s); err != nil {
 				return err
 			}
@@ -76,9 +76,9 @@ directory recovery code, use "holdfast seal recovery create".`,
 			w := cmdutil.NewTable(cmd.OutOrStdout())
 			w.Printf("code\t%s\ncreated\t%s by %s\nsigner\t%s\n", s.Code, s.Created.Format(time.RFC3339), s.By, s.Signer)
 			switch s.RootKey {
-			case backup.RootKeyKept:
+			case backuptypes.RootKeyKept:
 				w.Printf("root CA key\tin every backup\n")
-			case backup.RootKeyMissing:
+			case backuptypes.RootKeyMissing:
 				w.Printf("root CA key\tnot in backups: the member that holds the key has not run since the code was created\n")
 			}
 			return w.Flush()

@@ -16,6 +16,7 @@ import (
 
 	"holdfast.dev/holdfast/internal/api/adminclient"
 	"holdfast.dev/holdfast/internal/api/admintypes"
+	"holdfast.dev/holdfast/internal/api/backuptypes"
 	"holdfast.dev/holdfast/internal/backup"
 	"holdfast.dev/holdfast/internal/backup/blobstore"
 	"holdfast.dev/holdfast/internal/base/shell"
@@ -95,7 +96,7 @@ func (o *scheduleFlags) run(cmd *cobra.Command, t *cmdutil.Target, args []string
 	}
 	if len(args) == 1 {
 		if refusal := checkScheduleMove(cmd, args[0]); refusal != nil {
-			var before backup.Status
+			var before backuptypes.Status
 			if err := members.Call(cmd.Context(), "backup/schedule", nil, &before); err != nil {
 				return err
 			}
@@ -104,7 +105,7 @@ func (o *scheduleFlags) run(cmd *cobra.Command, t *cmdutil.Target, args []string
 			}
 		}
 	}
-	var r backup.ScheduleResult
+	var r backuptypes.ScheduleResult
 	err = members.Call(cmd.Context(), "backup/schedule/change", change, &r)
 	if errors.Is(err, admintypes.ErrNoRoute) {
 		r, err = changeOnEarlierRelease(cmd.Context(), members, change)
@@ -112,21 +113,21 @@ func (o *scheduleFlags) run(cmd *cobra.Command, t *cmdutil.Target, args []string
 	if err != nil {
 		return err
 	}
-	if change.Credentials.Temporary() {
+	if blobstore.Settings(change.Credentials).Temporary() {
 		fmt.Fprintln(cmd.ErrOrStderr(), "CAUTION: these credentials are temporary (AWS_SESSION_TOKEN), and backups will fail when they expire. Use permanent credentials or --member-credentials")
 	}
 	return o.print(cmd, &r)
 }
 
 // change returns the schedule change that the command line specifies.
-func (o *scheduleFlags) change(cmd *cobra.Command, args []string) (c backup.ScheduleChange, err error) {
+func (o *scheduleFlags) change(cmd *cobra.Command, args []string) (c backuptypes.ScheduleChange, err error) {
 	given := func(flag string, d time.Duration) *int64 {
 		if !cmd.Flags().Changed(flag) {
 			return nil
 		}
 		return new(int64(d / time.Second))
 	}
-	c = backup.ScheduleChange{Every: given("every", o.every), Log: given("log-every", o.log), Keep: given("keep", o.keep), MemberCredentials: o.memberCredentials}
+	c = backuptypes.ScheduleChange{Every: given("every", o.every), Log: given("log-every", o.log), Keep: given("keep", o.keep), MemberCredentials: o.memberCredentials}
 	if cmd.Flags().Changed("recipient") {
 		if c.Recipients, err = cmdutil.ListFromFlag("recipient", o.recipients); err != nil {
 			return c, err
@@ -149,26 +150,26 @@ func (o *scheduleFlags) change(cmd *cobra.Command, args []string) (c backup.Sche
 
 // changeOnEarlierRelease applies a change through a member that runs an earlier release and can
 // only replace the whole schedule.
-func changeOnEarlierRelease(ctx context.Context, members *adminclient.Client, c backup.ScheduleChange) (r backup.ScheduleResult, err error) {
-	var before backup.Status
+func changeOnEarlierRelease(ctx context.Context, members *adminclient.Client, c backuptypes.ScheduleChange) (r backuptypes.ScheduleResult, err error) {
+	var before backuptypes.Status
 	if err := members.Call(ctx, "backup/schedule", nil, &before); err != nil {
 		return r, err
 	}
 	r.Previous = before.Schedule
-	want, err := c.Apply(before.Schedule)
+	want, err := backup.ApplyChange(c, before.Schedule)
 	if err != nil {
 		return r, err
 	}
 	keepsNoSecrets := before.Recovery.Code != "" && before.Recovery.RootKey == ""
 	mayHaveKeys := before.Schedule != nil && blobstore.IsURL(before.Schedule.To) && !keepsNoSecrets
-	if mayHaveKeys && blobstore.IsURL(want.To) && !c.Credentials.HasKeys() && !c.MemberCredentials {
+	if mayHaveKeys && blobstore.IsURL(want.To) && !blobstore.Settings(c.Credentials).HasKeys() && !c.MemberCredentials {
 		return r, cmdutil.WithHint(
 			errors.New("the member runs an earlier release, which would delete the stored S3 credentials; nothing was changed"),
 			"repeat the command with the destination and either credentials in the environment or --member-credentials, or upgrade the members first",
 		)
 	}
-	r.NewKeys = c.Credentials.HasKeys() // the previously stored credentials are unknown
-	request := backup.ScheduleRequest{To: want.To, Every: want.Every, Log: want.Log, Keep: want.Keep, Recipients: want.Recipients, Credentials: c.Credentials}
+	r.NewKeys = blobstore.Settings(c.Credentials).HasKeys() // the previously stored credentials are unknown
+	request := backuptypes.ScheduleRequest{To: want.To, Every: want.Every, Log: want.Log, Keep: want.Keep, Recipients: want.Recipients, Credentials: c.Credentials}
 	err = members.Call(ctx, "backup/schedule", request, &r.Status)
 	return r, err
 }
@@ -179,18 +180,18 @@ func (o *scheduleFlags) end(cmd *cobra.Command, t *cmdutil.Target) error {
 	if err != nil {
 		return err
 	}
-	var before backup.Status
+	var before backuptypes.Status
 	if err := members.Call(cmd.Context(), "backup/schedule", nil, &before); err != nil {
 		return err
 	}
-	r := backup.ScheduleResult{Previous: before.Schedule}
-	if err := members.Call(cmd.Context(), "backup/schedule", backup.ScheduleRequest{}, &r.Status); err != nil {
+	r := backuptypes.ScheduleResult{Previous: before.Schedule}
+	if err := members.Call(cmd.Context(), "backup/schedule", backuptypes.ScheduleRequest{}, &r.Status); err != nil {
 		return err
 	}
 	return o.print(cmd, &r)
 }
 
-func (o *scheduleFlags) print(cmd *cobra.Command, r *backup.ScheduleResult) error {
+func (o *scheduleFlags) print(cmd *cobra.Command, r *backuptypes.ScheduleResult) error {
 	w := cmd.OutOrStdout()
 	changes := cmdutil.SettingChanges(scheduleSettings(r.Previous, r.PreviousS3), scheduleSettings(r.Schedule, r.S3))
 	if r.NewKeys && r.PreviousS3.Key == r.S3.Key {
@@ -198,7 +199,7 @@ func (o *scheduleFlags) print(cmd *cobra.Command, r *backup.ScheduleResult) erro
 	}
 	if o.output == "json" {
 		return cmdutil.PrintJSON(w, struct {
-			*backup.ScheduleResult
+			*backuptypes.ScheduleResult
 			Changes []string `json:"changes"`
 		}{r, append([]string{}, changes...)})
 	}
@@ -230,7 +231,7 @@ func (o *scheduleFlags) print(cmd *cobra.Command, r *backup.ScheduleResult) erro
 
 func secondsText(n int64) string { return cmdutil.FormatDuration(time.Duration(n) * time.Second) }
 
-func scheduleSettings(v *backup.ScheduleView, s3 blobstore.Summary) []cmdutil.Setting {
+func scheduleSettings(v *backuptypes.ScheduleView, s3 backuptypes.S3Summary) []cmdutil.Setting {
 	if v == nil {
 		return nil
 	}
@@ -248,7 +249,7 @@ func scheduleSettings(v *backup.ScheduleView, s3 blobstore.Summary) []cmdutil.Se
 }
 
 // printProbe prints the results of the member's test of the destination.
-func printProbe(w io.Writer, r *blobstore.Report) {
+func printProbe(w io.Writer, r *backuptypes.DestinationReport) {
 	line := func(what, text string) { fmt.Fprintf(w, "  %-20s%s\n", what, text) }
 	either := func(is bool, yes, no string) string {
 		if is {
@@ -259,20 +260,20 @@ func printProbe(w io.Writer, r *blobstore.Report) {
 	const unknown = "unknown: the attempt failed for another reason"
 	fmt.Fprintln(w, "tested the destination with a file:")
 	line("write, read, list", "allowed")
-	line("delete", either(r.Delete == blobstore.Allowed, "allowed", "refused: --keep cannot delete old backups until this is allowed, and the test file remains"))
+	line("delete", either(r.Delete == backuptypes.Allowed, "allowed", "refused: --keep cannot delete old backups until this is allowed, and the test file remains"))
 	b := r.S3
 	if b == nil {
 		return
 	}
 	line("If-None-Match", either(b.ConditionalWrites, "honoured", "not observed: Holdfast checks that a name is free before it writes"))
-	line("overwrite", cmp.Or(map[blobstore.Outcome]string{
-		blobstore.Allowed: either(b.Versioning, "allowed, and the previous version remains", "allowed: an attacker with these credentials can destroy backups"),
-		blobstore.Refused: "refused",
+	line("overwrite", cmp.Or(map[backuptypes.Outcome]string{
+		backuptypes.Allowed: either(b.Versioning, "allowed, and the previous version remains", "allowed: an attacker with these credentials can destroy backups"),
+		backuptypes.Refused: "refused",
 	}[b.Overwrite], unknown))
 	line("versioning", either(b.Versioning, "on: use a lifecycle rule to expire noncurrent versions", "not observed"))
 	line("Object Lock", either(b.ObjectLock != "", b.ObjectLock+" until "+b.LockedUntil.UTC().Format(time.RFC3339), "not observed (detecting it requires s3:GetBucketObjectLockConfiguration)"))
-	line("abort uploads", cmp.Or(map[blobstore.Outcome]string{
-		blobstore.Allowed: "allowed",
-		blobstore.Refused: "refused: use a lifecycle rule to abort incomplete multipart uploads",
+	line("abort uploads", cmp.Or(map[backuptypes.Outcome]string{
+		backuptypes.Allowed: "allowed",
+		backuptypes.Refused: "refused: use a lifecycle rule to abort incomplete multipart uploads",
 	}[b.AbortUploads], unknown))
 }

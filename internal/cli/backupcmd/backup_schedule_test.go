@@ -12,7 +12,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"holdfast.dev/holdfast/internal/api/admintypes"
-	"holdfast.dev/holdfast/internal/backup"
+	"holdfast.dev/holdfast/internal/api/backuptypes"
 	"holdfast.dev/holdfast/internal/cli/cmdutil"
 )
 
@@ -21,18 +21,18 @@ func TestScheduleOnEarlierRelease(t *testing.T) {
 	t.Setenv("HOME", t.TempDir())
 	t.Setenv("XDG_CONFIG_HOME", "")
 	var mu sync.Mutex
-	stored := backup.ScheduleView{To: "/a", Every: 86400, Log: 5, Keep: 90 * 86400, Recipients: []string{"age1x"}}
+	stored := backuptypes.ScheduleView{To: "/a", Every: 86400, Log: 5, Keep: 90 * 86400, Recipients: []string{"age1x"}}
 	mux := http.NewServeMux()
 	mux.HandleFunc(admintypes.AdminPrefix+"backup/schedule", func(w http.ResponseWriter, r *http.Request) {
 		mu.Lock()
 		defer mu.Unlock()
 		if r.Method == http.MethodPost {
-			stored = backup.ScheduleView{}
+			stored = backuptypes.ScheduleView{}
 			if err := json.NewDecoder(r.Body).Decode(&stored); err != nil {
 				t.Error(err)
 			}
 		}
-		if err := json.NewEncoder(w).Encode(backup.Status{Schedule: &stored}); err != nil {
+		if err := json.NewEncoder(w).Encode(backuptypes.Status{Schedule: &stored}); err != nil {
 			t.Error(err)
 		}
 	})
@@ -60,12 +60,12 @@ func TestScheduleOnEarlierRelease(t *testing.T) {
 
 func TestScheduleChangeOmitsUnknownProgress(t *testing.T) {
 	t.Parallel()
-	schedule, at := &backup.ScheduleView{To: "/a"}, time.Unix(1e9, 0)
-	for progress, shown := range map[*backup.Progress]bool{{}: false, {State: at, Covered: at}: true} {
+	schedule, at := &backuptypes.ScheduleView{To: "/a"}, time.Unix(1e9, 0)
+	for progress, shown := range map[*backuptypes.Progress]bool{{}: false, {State: at, Covered: at}: true} {
 		var out strings.Builder
 		cmd := &cobra.Command{}
 		cmd.SetOut(&out)
-		r := backup.ScheduleResult{Previous: schedule, Status: backup.Status{Schedule: schedule, Progress: progress}}
+		r := backuptypes.ScheduleResult{Previous: schedule, Status: backuptypes.Status{Schedule: schedule, Progress: progress}}
 		if err := new(scheduleFlags).print(cmd, &r); err != nil || strings.Contains(out.String(), "latest full backup") != shown {
 			t.Errorf("%+v: %v\n%s", progress, err, &out)
 		}

@@ -9,7 +9,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"holdfast.dev/holdfast/internal/api/admintypes"
-	"holdfast.dev/holdfast/internal/backup"
+	"holdfast.dev/holdfast/internal/api/backuptypes"
 	"holdfast.dev/holdfast/internal/cli/cmdutil"
 )
 
@@ -34,7 +34,7 @@ destination immediately. The command prints only problems, and exits with status
 			if check {
 				return checkBackups(cmd, &t, output)
 			}
-			var s backup.Status
+			var s backuptypes.Status
 			if err := cmdutil.Call(cmd.Context(), &t, "backup/schedule", nil, &s); err != nil {
 				return err
 			}
@@ -49,7 +49,7 @@ destination immediately. The command prints only problems, and exits with status
 }
 
 func checkBackups(cmd *cobra.Command, t *cmdutil.Target, output string) error {
-	var c backup.Checked
+	var c backuptypes.Checked
 	err := askDestination(cmd.Context(), t, "backup/check", &c)
 	if errors.Is(err, admintypes.ErrNoRoute) {
 		return cmdutil.WithHint(errors.New("the member runs an earlier release, which cannot check its backups"), "upgrade the member, or run: holdfast backup verify FROM")
@@ -74,7 +74,7 @@ func checkBackups(cmd *cobra.Command, t *cmdutil.Target, output string) error {
 	return err
 }
 
-func printBackups(out io.Writer, s *backup.Status, output string) error {
+func printBackups(out io.Writer, s *backuptypes.Status, output string) error {
 	if output == "json" {
 		return cmdutil.PrintJSON(out, s)
 	}

@@ -7,6 +7,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"holdfast.dev/holdfast/internal/api/backuptypes"
 	"holdfast.dev/holdfast/internal/backup/backupfile"
 	"holdfast.dev/holdfast/internal/backup/restore"
 	"holdfast.dev/holdfast/internal/cli/cmdutil"
@@ -65,12 +66,12 @@ func printVerified(cmd *cobra.Command, l *restore.Loaded, o restore.Options, out
 	}
 	if output == "json" {
 		out := struct {
-			Cluster  string             `json:"cluster"`
-			History  backupfile.History `json:"history,omitempty"`
-			Full     time.Time          `json:"fullBackup"`
-			Revision int64              `json:"revision,omitempty"` // omitted if only a restore can determine it
-			Time     time.Time          `json:"time,omitzero"`
-			Files    int                `json:"files"`
+			Cluster  string              `json:"cluster"`
+			History  backuptypes.History `json:"history,omitempty"`
+			Full     time.Time           `json:"fullBackup"`
+			Revision int64               `json:"revision,omitempty"` // omitted if only a restore can determine it
+			Time     time.Time           `json:"time,omitzero"`
+			Files    int                 `json:"files"`
 		}{node.HexID(l.Info.Cluster), l.Info.History, l.Info.Time, l.Revision, until.UTC(), l.Files}
 		if l.RevisionUnknown {
 			out.Revision = 0

@@ -7,10 +7,10 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/base/config"
 	"holdfast.dev/holdfast/internal/cli/clustercmd"
 	"holdfast.dev/holdfast/internal/cli/cmdutil"
-	"holdfast.dev/holdfast/internal/server/datadir"
 	"holdfast.dev/holdfast/internal/server/node"
 	"holdfast.dev/holdfast/internal/server/service"
 )
@@ -19,7 +19,7 @@ import (
 type serviceRestore struct {
 	unit *clustercmd.Service
 	*clustercmd.Replacement
-	sealing datadir.Sealing // reported by the started member
+	sealing admintypes.Sealing // reported by the started member
 }
 
 // finish starts the service on the restored data, waits until it serves the restored cluster, and

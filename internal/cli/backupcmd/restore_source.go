@@ -12,6 +12,7 @@ import (
 	"filippo.io/age"
 	"github.com/spf13/cobra"
 
+	"holdfast.dev/holdfast/internal/api/backuptypes"
 	"holdfast.dev/holdfast/internal/backup/backupfile"
 	"holdfast.dev/holdfast/internal/backup/backupplan"
 	"holdfast.dev/holdfast/internal/backup/restore"
@@ -104,14 +105,14 @@ func askCode(cmd *cobra.Command, stdinTaken bool) (seal.Secret, error) {
 // selection contains the flags that select a cluster and a history at a destination.
 type selection struct{ cluster, history string }
 
-func (s *selection) parse() (cluster uint64, history *backupfile.History, err error) {
+func (s *selection) parse() (cluster uint64, history *backuptypes.History, err error) {
 	if s.cluster != "" {
 		if cluster, err = strconv.ParseUint(s.cluster, 16, 64); err != nil || cluster == 0 {
 			return 0, nil, cmdutil.UsageError(fmt.Errorf("--cluster %q: expected an ID of 16 hexadecimal digits", s.cluster))
 		}
 	}
 	if s.history != "" {
-		history = new(backupfile.History)
+		history = new(backuptypes.History)
 		if err := history.UnmarshalText([]byte(s.history)); err != nil {
 			return 0, nil, cmdutil.UsageError(fmt.Errorf("--history: %w", err))
 		}

@@ -15,6 +15,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"holdfast.dev/holdfast/internal/api/adminclient"
+	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/base/config"
 	"holdfast.dev/holdfast/internal/base/contexts"
 	"holdfast.dev/holdfast/internal/cli/cmdutil"
@@ -306,7 +307,7 @@ func ServiceKey(unit *config.Config) string {
 
 // PrintSealing prints where the KEK of a new member is, and what encryption at rest protects with
 // that KEK. It prints nothing if a process of an earlier release has not reported the KEK.
-func PrintSealing(w io.Writer, s datadir.Sealing) {
+func PrintSealing(w io.Writer, s admintypes.Sealing) {
 	if s.Key == "" {
 		return
 	}

@@ -16,10 +16,8 @@ import (
 	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/base/userfile"
 	"holdfast.dev/holdfast/internal/cli/cmdutil"
-	"holdfast.dev/holdfast/internal/pki/acme"
 	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/pemfile"
-	"holdfast.dev/holdfast/internal/server/adminapi"
 )
 
 // NewCA returns the command `holdfast ca`.
@@ -188,9 +186,9 @@ func newCAInit() *cobra.Command {
 			if err := request.Write([]byte(i.CSR)); err != nil {
 				return cmdutil.WithHint(err, "the CA was created; to print its CSR, run: holdfast ca show "+i.Name+" --output csr")
 			}
-			var served adminapi.ACMEAnswer
+			var served pkitypes.ACMEAnswer
 			if serveACME {
-				if err = cmdutil.Call(cmd.Context(), &t.Target, admintypes.AuthorityPath(i.Name, "/acme"), acme.Settings{On: true}, &served); err == nil {
+				if err = cmdutil.Call(cmd.Context(), &t.Target, admintypes.AuthorityPath(i.Name, "/acme"), pkitypes.ACMESettings{On: true}, &served); err == nil {
 					err = writeRoots(roots, &served)
 				}
 				if err != nil {

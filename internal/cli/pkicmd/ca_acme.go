@@ -10,9 +10,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"holdfast.dev/holdfast/internal/api/admintypes"
+	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/cli/cmdutil"
-	"holdfast.dev/holdfast/internal/pki/acme"
-	"holdfast.dev/holdfast/internal/server/adminapi"
 )
 
 func newCAACME() *cobra.Command {
@@ -55,7 +54,7 @@ remove a setting, use --external=false, --network none, --profile none or
 			if key {
 				return newACMEKey(cmd, &t, path)
 			}
-			if _, err := f.apply(cmd, acme.Settings{}); err != nil {
+			if _, err := f.apply(cmd, pkitypes.ACMESettings{}); err != nil {
 				return err
 			}
 			roots, err := cmdutil.CreateFile(rootOut, 0o644)
@@ -63,21 +62,21 @@ remove a setting, use --external=false, --network none, --profile none or
 				return err
 			}
 			defer roots.Discard()
-			var now adminapi.ACMEAnswer
+			var now pkitypes.ACMEAnswer
 			if err := cmdutil.Call(cmd.Context(), &t.Target, path, nil, &now); err != nil {
 				return err
 			}
 			if changes {
-				before := acmeSettings(now.Settings)
-				to, err := f.apply(cmd, now.Settings)
+				before := acmeSettings(now.ACMESettings)
+				to, err := f.apply(cmd, now.ACMESettings)
 				if err != nil {
 					return err
 				}
-				now = adminapi.ACMEAnswer{}
+				now = pkitypes.ACMEAnswer{}
 				if err := cmdutil.Call(cmd.Context(), &t.Target, path, to, &now); err != nil {
 					return err
 				}
-				cmdutil.PrintChanges(cmdutil.Notes(cmd), "the ACME settings of "+args[0], cmdutil.SettingChanges(before, acmeSettings(now.Settings)))
+				cmdutil.PrintChanges(cmdutil.Notes(cmd), "the ACME settings of "+args[0], cmdutil.SettingChanges(before, acmeSettings(now.ACMESettings)))
 			}
 			if err := writeRoots(roots, &now); err != nil {
 				return err
@@ -109,7 +108,7 @@ type acmeFlags struct {
 }
 
 // apply returns s updated with the flags that were set.
-func (f *acmeFlags) apply(cmd *cobra.Command, s acme.Settings) (acme.Settings, error) {
+func (f *acmeFlags) apply(cmd *cobra.Command, s pkitypes.ACMESettings) (pkitypes.ACMESettings, error) {
 	given := cmd.Flags().Changed
 	s.On = f.on || s.On && !f.off
 	if given("external") {
@@ -141,7 +140,7 @@ func (f *acmeFlags) apply(cmd *cobra.Command, s acme.Settings) (acme.Settings, e
 	return s, err
 }
 
-func acmeSettings(s acme.Settings) []cmdutil.Setting {
+func acmeSettings(s pkitypes.ACMESettings) []cmdutil.Setting {
 	return []cmdutil.Setting{
 		{Name: "ACME", Value: cmdutil.OnOff(s.On)}, {Name: "external", Value: cmdutil.OnOff(s.External)},
 		{Name: "networks", Value: strings.Trim(fmt.Sprint(s.Networks), "[]")}, {Name: "resolver", Value: s.Resolver}, {Name: "profiles", Value: strings.Join(s.Profiles, ", ")},
@@ -150,7 +149,7 @@ func acmeSettings(s acme.Settings) []cmdutil.Setting {
 
 // newACMEKey creates and prints a key for external account binding.
 func newACMEKey(cmd *cobra.Command, t *authorityTarget, path string) (err error) {
-	var key acme.ExternalKey
+	var key pkitypes.ACMEKey
 	if err := cmdutil.Call(cmd.Context(), &t.Target, path+"/keys", struct{}{}, &key); err != nil {
 		return err
 	}
@@ -166,7 +165,7 @@ func newACMEKey(cmd *cobra.Command, t *authorityTarget, path string) (err error)
 const rootOutHelp = "write the root certificates that ACME clients must trust to this new `file`"
 
 // writeRoots writes the roots that ACME clients must trust to file, if --root-out was set.
-func writeRoots(file *cmdutil.PendingFiles, served *adminapi.ACMEAnswer) error {
+func writeRoots(file *cmdutil.PendingFiles, served *pkitypes.ACMEAnswer) error {
 	if len(file.Files) > 0 && served.Roots == "" {
 		return cmdutil.WithHint(errors.New("the member runs an earlier release, which does not send its roots"), "run `holdfast ca show root --output ca`")
 	}
@@ -175,7 +174,7 @@ func writeRoots(file *cmdutil.PendingFiles, served *adminapi.ACMEAnswer) error {
 
 // printACME prints the ACME settings. rootFile is the file that the roots were written to, or
 // empty.
-func printACME(cmd *cobra.Command, name string, now *adminapi.ACMEAnswer, rootFile string) error {
+func printACME(cmd *cobra.Command, name string, now *pkitypes.ACMEAnswer, rootFile string) error {
 	w := cmd.OutOrStdout()
 	if !now.On {
 		fmt.Fprintf(w, "ACME is off for %s; to enable it, run: holdfast ca acme %s --on\n", name, name)

@@ -13,9 +13,7 @@ import (
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/cli/cmdutil"
-	"holdfast.dev/holdfast/internal/pki/authority"
 	"holdfast.dev/holdfast/internal/security/certs"
-	"holdfast.dev/holdfast/internal/server/adminapi"
 )
 
 const grantHelp = `Create a grant, which allows a host, job or team to request certificates from
@@ -94,7 +92,7 @@ func newCAGrant() *cobra.Command {
 			if b.OIDC, err = oidc.read(); err != nil {
 				return err
 			}
-			var g adminapi.GrantAnswer
+			var g pkitypes.GrantAnswer
 			if err := cmdutil.Call(cmd.Context(), &t.Target, admintypes.AuthorityPath(args[0], "/grants"), b, &g); err != nil {
 				return err
 			}
@@ -125,7 +123,7 @@ func newCAGrant() *cobra.Command {
 // printGrant prints the secret of a new grant. If printing fails, printGrant revokes the grant,
 // because part of the secret may have been written and the grant would otherwise be listed as
 // usable.
-func printGrant(cmd *cobra.Command, t *authorityTarget, g *adminapi.GrantAnswer) (err error) {
+func printGrant(cmd *cobra.Command, t *authorityTarget, g *pkitypes.GrantAnswer) (err error) {
 	text := g.Token + "\n"
 	switch {
 	case t.output == "json":
@@ -148,7 +146,7 @@ func printGrant(cmd *cobra.Command, t *authorityTarget, g *adminapi.GrantAnswer)
 	err = fmt.Errorf("cannot write grant %s: %w", g.ID, err)
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(cmd.Context()), cmdutil.WithdrawTimeout)
 	defer cancel()
-	if cmdutil.Call(ctx, &t.Target, "ca/grants/"+url.PathEscape(g.ID)+"/revoke", struct{}{}, new(authority.Grant)) != nil {
+	if cmdutil.Call(ctx, &t.Target, "ca/grants/"+url.PathEscape(g.ID)+"/revoke", struct{}{}, new(pkitypes.Grant)) != nil {
 		return cmdutil.WithHint(err, "revoking the grant also failed; run: holdfast ca revoke-grant "+g.ID)
 	}
 	return cmdutil.WithHint(err, "the grant was revoked; fix the output destination and run the command again")
@@ -156,7 +154,7 @@ func printGrant(cmd *cobra.Command, t *authorityTarget, g *adminapi.GrantAnswer)
 
 // cfsslConfig returns a cfssl configuration that uses the members as remote signers. cfssl tries
 // the members in order until a member responds.
-func cfsslConfig(g *adminapi.GrantAnswer) any {
+func cfsslConfig(g *pkitypes.GrantAnswer) any {
 	type object = map[string]any
 	return object{
 		"signing":   object{"default": object{"auth_remote": object{"remote": g.Authority, "auth_key": g.Authority}}},
@@ -166,7 +164,7 @@ func cfsslConfig(g *adminapi.GrantAnswer) any {
 }
 
 // describeGrant returns a description of what a grant allows.
-func describeGrant(g *authority.Grant) string {
+func describeGrant(g *pkitypes.Grant) string {
 	number := "certificates"
 	if g.Uses > 0 {
 		number = fmt.Sprintf("%d of %d certificates", g.Uses-g.Used, g.Uses)
@@ -195,13 +193,13 @@ func newCAGrants() *cobra.Command {
 			if len(args) > 0 {
 				query.Set("authority", args[0])
 			}
-			all := []authority.Grant{}
+			all := []pkitypes.Grant{}
 			tw := cmdutil.NewTable(cmd.OutOrStdout())
 			if t.output == "text" {
 				tw.Printf("ID\tTO\tEXPIRES\tMAY REQUEST\n")
 			}
 			for {
-				var page authority.GrantPage
+				var page pkitypes.GrantPage
 				if err := cmdutil.Call(cmd.Context(), &t.Target, "ca/grants?"+query.Encode(), nil, &page); err != nil {
 					return err
 				}
@@ -290,8 +288,8 @@ these certificates and their renewals.`,
 // revokeGrant revokes a grant. If certificates is true, revokeGrant also revokes the certificates
 // issued with the grant, one page at a time. On error, the result contains the certificates revoked
 // so far.
-func revokeGrant(ctx context.Context, t *cmdutil.Target, id string, certificates bool, reason string) (*authority.Grant, []pkitypes.Revoked, error) {
-	path, g, all := "ca/grants/"+url.PathEscape(id), new(authority.Grant), []pkitypes.Revoked{}
+func revokeGrant(ctx context.Context, t *cmdutil.Target, id string, certificates bool, reason string) (*pkitypes.Grant, []pkitypes.Revoked, error) {
+	path, g, all := "ca/grants/"+url.PathEscape(id), new(pkitypes.Grant), []pkitypes.Revoked{}
 	if err := cmdutil.Call(ctx, t, path+"/revoke", struct{}{}, g); err != nil {
 		return nil, nil, err
 	}

@@ -12,6 +12,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"holdfast.dev/holdfast/internal/api/adminclient"
+	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/base/userfile"
 	"holdfast.dev/holdfast/internal/cli/cmdutil"
 	"holdfast.dev/holdfast/internal/pki/certlog"
@@ -146,7 +147,7 @@ if the cluster omits an entry.`,
 			if err != nil {
 				return err
 			}
-			err = certlog.FetchEntries(cmd.Context(), v.members, v.current, v.saved.Size, func(e certlog.Entry) error {
+			err = certlog.FetchEntries(cmd.Context(), v.members, v.current, v.saved.Size, func(e pkitypes.LogEntry) error {
 				if t.output == "json" {
 					return cmdutil.JSONLines(cmd.OutOrStdout()).Encode(describeEntry(e))
 				}
@@ -182,7 +183,7 @@ type loggedCertificate struct {
 	Leaf     []byte    `json:"leaf"`
 }
 
-func describeEntry(e certlog.Entry) loggedCertificate {
+func describeEntry(e pkitypes.LogEntry) loggedCertificate {
 	l := loggedCertificate{Index: e.Index, Leaf: e.Leaf}
 	if name, ok := e.Record(); ok {
 		l.Note = fmt.Sprintf("only the issuer's key and the serial number are recorded: %q", name)
@@ -218,7 +219,7 @@ func (l loggedCertificate) String() string {
 
 // logProof is an inclusion proof for a certificate, which can be verified offline.
 type logProof struct {
-	certlog.Entry
+	pkitypes.LogEntry
 	Checkpoint string `json:"checkpoint"`
 }
 
@@ -248,7 +249,7 @@ against a checkpoint of the log.`,
 				return fmt.Errorf("%s: %w", args[0], err)
 			}
 			var v logView
-			var e certlog.Entry
+			var e pkitypes.LogEntry
 			if cmd.Flags().Changed("proof") {
 				cmdutil.WarnUnused(cmd, "with --proof")
 				v.current, e, err = verifySavedProof(saved, kept, chain[0])
@@ -272,7 +273,7 @@ against a checkpoint of the log.`,
 }
 
 // verifySavedProof verifies the inclusion proof in file.
-func verifySavedProof(file, keptFile string, cert *x509.Certificate) (in certlog.Checkpoint, e certlog.Entry, err error) {
+func verifySavedProof(file, keptFile string, cert *x509.Certificate) (in certlog.Checkpoint, e pkitypes.LogEntry, err error) {
 	if keptFile == "" {
 		return in, e, cmdutil.UsageError(errors.New("--proof requires --checkpoint FILE to identify the trusted log"))
 	}
@@ -295,5 +296,5 @@ func verifySavedProof(file, keptFile string, cert *x509.Certificate) (in certlog
 		return in, e, err
 	}
 	p.Leaf = cert.Raw
-	return in, p.Entry, in.Includes(p.Entry)
+	return in, p.LogEntry, in.Includes(p.LogEntry)
 }

@@ -9,13 +9,12 @@ import (
 	"github.com/spf13/cobra"
 
 	"holdfast.dev/holdfast/internal/api/admintypes"
+	"holdfast.dev/holdfast/internal/api/backuptypes"
 	"holdfast.dev/holdfast/internal/api/pkitypes"
-	"holdfast.dev/holdfast/internal/backup"
 	"holdfast.dev/holdfast/internal/base/config"
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/cli/cmdutil"
 	"holdfast.dev/holdfast/internal/consul/gossipkeys"
-	"holdfast.dev/holdfast/internal/server/adminapi"
 )
 
 // The possible outcomes for a secret in `holdfast rotate --all`.
@@ -170,7 +169,7 @@ func (p *rotationPlan) plan(ctx context.Context) error {
 func (p *rotationPlan) explainMode(ctx context.Context, err error) error {
 	var status struct{ Mode config.Mode }
 	what := "this admin socket belongs to `holdfast etcd`, a Consul agent or a standby"
-	if !errors.Is(err, adminapi.ErrSealOnly) {
+	if !errors.Is(err, admintypes.ErrSealOnly) {
 		if fault.From(err).Kind == fault.Unavailable || cmdutil.Call(ctx, p.t, admintypes.PathStatus, nil, &status) != nil {
 			return err
 		}
@@ -216,7 +215,7 @@ func swarmSteps(name string, swarms []string) string {
 // admin does not confirm the new code.
 func (p *rotationPlan) planBackups(ctx context.Context) error {
 	const what = "keys of backups"
-	var s backup.Status
+	var s backuptypes.Status
 	statusErr := cmdutil.Call(ctx, p.t, "backup/schedule", nil, &s)
 	if s.Schedule != nil && strings.HasPrefix(s.Schedule.To, "s3:") {
 		p.addManualStep("backup destination", "has an access key that every member knows: create a new key at the provider, run `holdfast backup schedule` with it, and delete the previous key", nil)

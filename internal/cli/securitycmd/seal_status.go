@@ -11,8 +11,6 @@ import (
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/base/userfile"
 	"holdfast.dev/holdfast/internal/cli/cmdutil"
-	"holdfast.dev/holdfast/internal/server/adminapi"
-	"holdfast.dev/holdfast/internal/server/datadir"
 	"holdfast.dev/holdfast/internal/server/node"
 )
 
@@ -63,7 +61,7 @@ func (t *sealTarget) printFirstStatus(cmd *cobra.Command) error {
 	}
 	var status node.Status
 	summaryErr := cmdutil.Call(cmd.Context(), &t.Target, admintypes.PathStatus, nil, &status)
-	if summaryErr != nil && !errors.Is(summaryErr, admintypes.ErrNoRoute) && !errors.Is(summaryErr, adminapi.ErrSealOnly) { // not every endpoint has a status route
+	if summaryErr != nil && !errors.Is(summaryErr, admintypes.ErrNoRoute) && !errors.Is(summaryErr, admintypes.ErrSealOnly) { // not every endpoint has a status route
 		return summaryErr
 	}
 	s, err := t.call(cmd.Context(), admintypes.SealRequest{Op: admintypes.SealStatus, Member: status.Member})
@@ -92,7 +90,7 @@ func printField(w io.Writer, name, value string) {
 	fmt.Fprintf(w, "%-12s %s\n", name, cmdutil.Printable(value))
 }
 
-func printSealing(w io.Writer, s datadir.Sealing) {
+func printSealing(w io.Writer, s admintypes.Sealing) {
 	printField(w, "fingerprint", s.Fingerprint)
 	printField(w, "generation", fmt.Sprint(s.Generation))
 	printField(w, "opened by", s.Key)
@@ -106,7 +104,7 @@ func printSealState(w io.Writer, s admintypes.SealState) {
 	if s.Member != "" {
 		printField(w, "member", s.Member)
 	}
-	printSealing(w, datadir.Sealing{Fingerprint: s.Fingerprint, Generation: s.Generation, Key: s.Key, Protects: s.Protects, Slots: newResult("", s).Summary})
+	printSealing(w, admintypes.Sealing{Fingerprint: s.Fingerprint, Generation: s.Generation, Key: s.Key, Protects: s.Protects, Slots: newResult("", s).Summary})
 	for _, g := range s.Generations {
 		printField(w, "files", fmt.Sprintf("generation %d: %d files, %s", g.Number, g.Files, userfile.RoundedSize(g.Bytes)))
 	}

@@ -4,7 +4,7 @@ import (
 	"slices"
 	"time"
 
-	"holdfast.dev/holdfast/internal/backup/backupplan"
+	"holdfast.dev/holdfast/internal/api/backuptypes"
 	"holdfast.dev/holdfast/internal/base/shell"
 	"holdfast.dev/holdfast/internal/console/web"
 )
@@ -85,7 +85,7 @@ func (l *listing) way(p period, at time.Time) way {
 	if len(l.Clusters) > 1 {
 		words = append(words, "--cluster", p.Cluster)
 	}
-	if slices.ContainsFunc(l.Clusters, func(c backupplan.ListedCluster) bool { return c.ID == p.Cluster && len(c.Histories) > 1 }) {
+	if slices.ContainsFunc(l.Clusters, func(c backuptypes.ListedCluster) bool { return c.ID == p.Cluster && len(c.Histories) > 1 }) {
 		words = append(words, "--history", p.History.String())
 	}
 	w.Command = shell.Join(append(words, "--data-dir", "restored.data")...)

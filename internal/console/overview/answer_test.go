@@ -6,36 +6,35 @@ import (
 	"time"
 	_ "time/tzdata"
 
-	"holdfast.dev/holdfast/internal/backup"
+	"holdfast.dev/holdfast/internal/api/backuptypes"
 	"holdfast.dev/holdfast/internal/backup/backupfile"
-	"holdfast.dev/holdfast/internal/backup/backupplan"
 )
 
 func minute(n uint64) time.Time { return time.Date(2026, 1, 1, 0, int(n), 0, 0, time.UTC) }
 
 // listedRange returns a range of a log that gains one entry per minute.
-func listedRange(from, until uint64) backupplan.Range {
-	return backupplan.Range{From: minute(from), Until: minute(until), FromIndex: from, UntilIndex: until}
+func listedRange(from, until uint64) backuptypes.Range {
+	return backuptypes.Range{From: minute(from), Until: minute(until), FromIndex: from, UntilIndex: until}
 }
 
 func TestAnswer(t *testing.T) {
 	t.Parallel()
-	plan := &backupplan.Listing{Destination: "/b c", Current: "new", Clusters: []backupplan.ListedCluster{
-		{ID: "old", Histories: []backupplan.ListedHistory{{ID: 1, Ranges: []backupplan.Range{listedRange(2, 4)}}, {ID: 2, Ranges: []backupplan.Range{listedRange(5, 12)}}}},
-		{ID: "new", Histories: []backupplan.ListedHistory{{
-			ID: 1, Ranges: []backupplan.Range{listedRange(10, 20), listedRange(30, 40)}, Gaps: []backupplan.Gap{{FromIndex: 20, UntilIndex: 30}},
+	plan := &backuptypes.Listing{Destination: "/b c", Current: "new", Clusters: []backuptypes.ListedCluster{
+		{ID: "old", Histories: []backuptypes.ListedHistory{{ID: 1, Ranges: []backuptypes.Range{listedRange(2, 4)}}, {ID: 2, Ranges: []backuptypes.Range{listedRange(5, 12)}}}},
+		{ID: "new", Histories: []backuptypes.ListedHistory{{
+			ID: 1, Ranges: []backuptypes.Range{listedRange(10, 20), listedRange(30, 40)}, Gaps: []backuptypes.Gap{{FromIndex: 20, UntilIndex: 30}},
 		}}},
 	}}
-	progress := func(history backupfile.History, index uint64) *backup.Progress {
+	progress := func(history backuptypes.History, index uint64) *backuptypes.Progress {
 		base := backupfile.Name{Kind: backupfile.KindState, Cluster: 1, Index: 30, Time: minute(30), History: history}
-		return &backup.Progress{Base: base.String(), Index: index, Covered: minute(50)}
+		return &backuptypes.Progress{Base: base.String(), Index: index, Covered: minute(50)}
 	}
 	command := func(at, source string) string {
 		return "holdfast restore '/b c' --at 2026-01-01T00:" + at + ":00Z --cluster " + source + " --data-dir restored.data"
 	}
 	for _, c := range []struct {
 		name          string
-		progress      *backup.Progress
+		progress      *backuptypes.Progress
 		at            uint64
 		reason        string
 		before, after uint64
@@ -51,7 +50,7 @@ func TestAnswer(t *testing.T) {
 		{name: "idle", progress: progress(1, 40), at: 45, commands: []string{command("40", "new")}},
 		{name: "two clusters", at: 11, commands: []string{command("11", "new"), command("11", "old --history 00000000000002")}},
 	} {
-		a := newListing(plan, backup.Status{Progress: c.progress}).answer(minute(c.at), minute(60))
+		a := newListing(plan, backuptypes.Status{Progress: c.progress}).answer(minute(c.at), minute(60))
 		var commands []string
 		for _, w := range a.Ways {
 			commands = append(commands, w.Command)
@@ -67,10 +66,10 @@ func TestAnswer(t *testing.T) {
 
 func TestCommandNamesTheStoredEndpoint(t *testing.T) {
 	t.Parallel()
-	plan := &backupplan.Listing{Destination: "s3://b/p", Current: "c", Clusters: []backupplan.ListedCluster{
-		{ID: "c", Histories: []backupplan.ListedHistory{{ID: 1, Ranges: []backupplan.Range{listedRange(2, 4)}}}},
+	plan := &backuptypes.Listing{Destination: "s3://b/p", Current: "c", Clusters: []backuptypes.ListedCluster{
+		{ID: "c", Histories: []backuptypes.ListedHistory{{ID: 1, Ranges: []backuptypes.Range{listedRange(2, 4)}}}},
 	}}
-	status := backup.Status{Schedule: &backup.ScheduleView{To: "s3://b/p", Resolved: "s3://b/p?endpoint=https://s3.example"}}
+	status := backuptypes.Status{Schedule: &backuptypes.ScheduleView{To: "s3://b/p", Resolved: "s3://b/p?endpoint=https://s3.example"}}
 	const want = "holdfast restore 's3://b/p?endpoint=https://s3.example' --at 2026-01-01T00:03:00Z --data-dir restored.data"
 	if got := newListing(plan, status).answer(minute(3), minute(60)).Ways[0].Command; got != want {
 		t.Errorf("got %s, want %s", got, want)

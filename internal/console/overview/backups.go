@@ -7,7 +7,7 @@ import (
 	"strings"
 	"time"
 
-	"holdfast.dev/holdfast/internal/backup"
+	"holdfast.dev/holdfast/internal/api/backuptypes"
 	"holdfast.dev/holdfast/internal/backup/backupplan"
 	"holdfast.dev/holdfast/internal/console/web"
 )
@@ -21,7 +21,7 @@ const (
 // backupsPage is the data of the template "backups". Its parts refresh themselves, so that a time
 // such as "5m ago" is resolved only once.
 type backupsPage struct {
-	Status   backup.Status
+	Status   backuptypes.Status
 	Question string
 	At       string // the question as an instant
 	Mistake  string // why the question cannot be answered
@@ -29,7 +29,7 @@ type backupsPage struct {
 	Skip     int
 }
 
-func backupStatus(r *web.Request) (status backup.Status, err error) {
+func backupStatus(r *web.Request) (status backuptypes.Status, err error) {
 	ctx, cancel := r.Brief()
 	defer cancel()
 	err = r.Cluster.Call(ctx, "backup/schedule", nil, &status)
@@ -96,11 +96,11 @@ func every(seconds int64) string { return "Every " + strings.TrimPrefix(interval
 func (s *section) backupCheck(r *web.Request) (web.View, error) {
 	ctx, cancel := context.WithTimeout(r.Context(), slowWait)
 	defer cancel()
-	c, _ := s.check.get(ctx, (*call[*backup.Checked]).resting, func(ctx context.Context) (*backup.Checked, error) {
-		checked := new(backup.Checked)
+	c, _ := s.check.get(ctx, (*call[*backuptypes.Checked]).resting, func(ctx context.Context) (*backuptypes.Checked, error) {
+		checked := new(backuptypes.Checked)
 		return checked, callLong(ctx, r, "backup/check", checked)
 	})
-	return slowView(c, "The check of the backups", func(checked *backup.Checked) web.View {
+	return slowView(c, "The check of the backups", func(checked *backuptypes.Checked) web.View {
 		view := web.View{Template: "backup-check", Data: checked, Refresh: nextListing(c)}
 		if len(checked.Problems) > 0 { // the first backup of a new schedule takes only seconds
 			view.Refresh = max(c.rest(), statusEvery)
@@ -117,8 +117,8 @@ type timelinePart struct {
 	Sources      bool // the rows belong to several clusters or histories
 	Total        int
 	First, Next  string
-	Full, Manual excerpt[backupplan.ListedFile]
-	Unusable     excerpt[backupplan.UnusableFile]
+	Full, Manual excerpt[backuptypes.ListedFile]
+	Unusable     excerpt[backuptypes.UnusableFile]
 }
 
 // excerpt is the beginning of a list of files.
@@ -132,8 +132,8 @@ func firstFiles[T any](list []T) excerpt[T] {
 	return excerpt[T]{list[:n], len(list) - n}
 }
 
-func newestFiles(list []backupplan.ListedFile) excerpt[backupplan.ListedFile] {
-	return firstFiles(slices.SortedStableFunc(slices.Values(list), func(a, b backupplan.ListedFile) int { return b.Time.Compare(a.Time) }))
+func newestFiles(list []backuptypes.ListedFile) excerpt[backuptypes.ListedFile] {
+	return firstFiles(slices.SortedStableFunc(slices.Values(list), func(a, b backuptypes.ListedFile) int { return b.Time.Compare(a.Time) }))
 }
 
 func (s *section) timeline(r *web.Request) (web.View, error) {
@@ -142,9 +142,9 @@ func (s *section) timeline(r *web.Request) (web.View, error) {
 	return slowView(c, "The timeline", func(l *listing) web.View {
 		clusters := slices.Clone(l.Clusters)
 		slices.Reverse(clusters)
-		slices.SortStableFunc(clusters, func(a, b backupplan.ListedCluster) int { return l.rank(a.ID) - l.rank(b.ID) })
+		slices.SortStableFunc(clusters, func(a, b backuptypes.ListedCluster) int { return l.rank(a.ID) - l.rank(b.ID) })
 		rows := l.rows()
-		var full []backupplan.ListedFile
+		var full []backuptypes.ListedFile
 		for _, r := range rows {
 			full = append(full, r.Full...)
 		}
@@ -184,7 +184,7 @@ type summaryPart struct {
 func (s *section) backupSummary(r *web.Request) (web.View, error) {
 	c := s.currentListing(r, time.Time{})
 	return slowView(c, "The timeline", func(l *listing) web.View {
-		current := slices.DeleteFunc(slices.Clone(l.Clusters), func(c backupplan.ListedCluster) bool { return c.ID != l.Current })
+		current := slices.DeleteFunc(slices.Clone(l.Clusters), func(c backuptypes.ListedCluster) bool { return c.ID != l.Current })
 		part := summaryPart{Drawing: newTimeline(l, current, time.Time{}, r.Location)}
 		for _, r := range l.rows() {
 			switch {

@@ -7,15 +7,14 @@ import (
 	"time"
 
 	"holdfast.dev/holdfast/internal/api/adminclient"
-	"holdfast.dev/holdfast/internal/backup"
+	"holdfast.dev/holdfast/internal/api/backuptypes"
 	"holdfast.dev/holdfast/internal/backup/backupfile"
-	"holdfast.dev/holdfast/internal/backup/backupplan"
 	"holdfast.dev/holdfast/internal/console/web"
 )
 
 // listing is the restore plan of the backup destination.
 type listing struct {
-	*backupplan.Listing
+	*backuptypes.Listing
 	periods []period // those of the current cluster first, and then the newest first
 	// source is Destination with the S3 endpoint and region that the cluster has stored. Without
 	// them, a command on another host would look for the bucket at Amazon.
@@ -24,7 +23,7 @@ type listing struct {
 
 // period is a period in which each time can be restored.
 type period struct {
-	backupplan.Period
+	backuptypes.Period
 	// End is Until, or a later time up to which the cluster is known to have written nothing. The
 	// state at such a time is the state at Until.
 	End time.Time
@@ -33,7 +32,7 @@ type period struct {
 // newListing combines the plan with the schedule and the leader's progress, which may be nil. An idle
 // cluster writes no files, so only the leader can tell that the newest file is still current. Its
 // word counts only if the files at the destination reach exactly the log entry that it names.
-func newListing(l *backupplan.Listing, status backup.Status) *listing {
+func newListing(l *backuptypes.Listing, status backuptypes.Status) *listing {
 	out, progress := &listing{Listing: l, source: l.Destination}, status.Progress
 	if s := status.Schedule; s != nil && s.To == l.Destination {
 		out.source = cmp.Or(s.Resolved, s.To)
@@ -72,11 +71,11 @@ func (s *section) currentListing(r *web.Request, needed time.Time) *call[*listin
 	reuse := func(c *call[*listing]) bool { return c.resting() && covers(c) }
 	c, _ := s.listing.get(ctx, reuse, func(ctx context.Context) (*listing, error) {
 		// The progress is read first, so that the listing contains all files that it refers to.
-		var status backup.Status
+		var status backuptypes.Status
 		if err := r.Cluster.Call(ctx, "backup/schedule", nil, &status); err != nil {
 			return nil, err
 		}
-		l := new(backupplan.Listing)
+		l := new(backuptypes.Listing)
 		if err := callLong(ctx, r, "backup/list", l); err != nil {
 			return nil, err
 		}

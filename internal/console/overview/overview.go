@@ -10,7 +10,7 @@ import (
 	"html/template"
 	"strings"
 
-	"holdfast.dev/holdfast/internal/backup"
+	"holdfast.dev/holdfast/internal/api/backuptypes"
 	"holdfast.dev/holdfast/internal/backup/backupplan"
 	"holdfast.dev/holdfast/internal/console/web"
 	"holdfast.dev/holdfast/internal/server/node"
@@ -25,7 +25,7 @@ type section struct {
 	status  shared[*node.Status]
 	sample  shared[sample]
 	listing shared[*listing]
-	check   shared[*backup.Checked]
+	check   shared[*backuptypes.Checked]
 	history history
 }
 

@@ -7,7 +7,7 @@ import (
 	"strings"
 	"time"
 
-	"holdfast.dev/holdfast/internal/backup"
+	"holdfast.dev/holdfast/internal/api/backuptypes"
 	"holdfast.dev/holdfast/internal/base/diskspace"
 	"holdfast.dev/holdfast/internal/console/backend"
 	"holdfast.dev/holdfast/internal/console/web"
@@ -72,7 +72,7 @@ type memberRow struct {
 }
 
 type standbyRow struct {
-	backup.Standby
+	backuptypes.Standby
 	Missing bool
 }
 

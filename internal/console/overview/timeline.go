@@ -5,7 +5,7 @@ import (
 	"slices"
 	"time"
 
-	"holdfast.dev/holdfast/internal/backup/backupplan"
+	"holdfast.dev/holdfast/internal/api/backuptypes"
 )
 
 // Limits of a timeline. The table below it lists everything.
@@ -41,10 +41,10 @@ type bar struct {
 type tick struct{ X, Label string }
 
 // newTimeline draws the clusters of l, or returns nil if they have no backups. asked may be zero.
-func newTimeline(l *listing, clusters []backupplan.ListedCluster, asked time.Time, zone *time.Location) *timeline {
+func newTimeline(l *listing, clusters []backuptypes.ListedCluster, asked time.Time, zone *time.Location) *timeline {
 	t := &timeline{until: l.Checked}
 	rows := slices.DeleteFunc(l.rows(), func(r row) bool {
-		return !slices.ContainsFunc(clusters, func(c backupplan.ListedCluster) bool { return c.ID == r.Cluster })
+		return !slices.ContainsFunc(clusters, func(c backuptypes.ListedCluster) bool { return c.ID == r.Cluster })
 	})
 	if len(rows) == 0 {
 		return nil
@@ -160,7 +160,7 @@ type row struct {
 	Cluster, History string
 	Gap              bool
 	From, Until      time.Time
-	Full             []backupplan.ListedFile
+	Full             []backuptypes.ListedFile
 	Incremental      int
 	Codes            []string
 }

@@ -124,7 +124,7 @@ func newHouse(t testing.TB) *house {
 		h.members[i], h.webs[i] = s, httptest.NewTLSServer(s)
 		t.Cleanup(h.webs[i].Close)
 	}
-	check(t, h.members[0].Change(t.Context(), h.admin, "web", Settings{On: true}))
+	check(t, h.members[0].Change(t.Context(), h.admin, "web", pkitypes.ACMESettings{On: true}))
 	return h
 }
 
@@ -391,11 +391,11 @@ func TestMessages(t *testing.T) {
 		t.Errorf("an authority that is off: %d", w.Code)
 	}
 	for _, name := range []string{"client", "member", "admin", "root"} {
-		if err := h.members[0].Change(t.Context(), h.admin, name, Settings{On: true}); err == nil {
+		if err := h.members[0].Change(t.Context(), h.admin, name, pkitypes.ACMESettings{On: true}); err == nil {
 			t.Errorf("ACME is on for the cluster's own authority %s", name)
 		}
 	}
-	if err := h.members[0].Change(t.Context(), policy.Principal{}, "web", Settings{On: true}); err == nil {
+	if err := h.members[0].Change(t.Context(), policy.Principal{}, "web", pkitypes.ACMESettings{On: true}); err == nil {
 		t.Error("a stranger changes the settings")
 	}
 }
@@ -494,7 +494,7 @@ func TestNeverConnects(t *testing.T) {
 	for _, m := range h.members {
 		m.dial.allowed = func(netip.Addr) bool { return true }
 	}
-	check(t, h.members[0].Change(t.Context(), h.admin, "web", Settings{On: true, Networks: []netip.Prefix{netip.MustParsePrefix("10.0.0.0/8")}}))
+	check(t, h.members[0].Change(t.Context(), h.admin, "web", pkitypes.ACMESettings{On: true, Networks: []netip.Prefix{netip.MustParsePrefix("10.0.0.0/8")}}))
 	_, path, _ = s.begin("127.0.0.1")
 	if w, _ := s.post(0, path, s.sign(path, "{}", nil)); !strings.Contains(w.Body.String(), errBlockedAddress.Error()) || touched.Load() != 0 {
 		t.Errorf("%s, after %d requests outside the networks of the settings", w.Body, touched.Load())
@@ -515,7 +515,7 @@ func TestExternal(t *testing.T) {
 	t.Parallel()
 	h := newHouse(t)
 	m := h.members[0]
-	check(t, m.Change(t.Context(), h.admin, "web", Settings{On: true, External: true}))
+	check(t, m.Change(t.Context(), h.admin, "web", pkitypes.ACMESettings{On: true, External: true}))
 	made, err := m.NewExternalKey(t.Context(), h.admin, "web")
 	check(t, err)
 	secret, err := encoding.DecodeString(made.Key)

@@ -166,7 +166,7 @@ func (s *Server) Clients(ctx context.Context) (clients []string, err error) {
 		return nil, err
 	}
 	for _, kv := range page.KVs {
-		var settings Settings
+		var settings pkitypes.ACMESettings
 		if err := json.Unmarshal(kv.Value, &settings); err != nil {
 			return nil, fmt.Errorf("cannot decode row %s: %w", kv.Key, err)
 		}

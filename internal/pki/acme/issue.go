@@ -74,7 +74,7 @@ func (s *Server) finalize(c *call, o *order) error {
 		return problemOf(err, "badCSR")
 	}
 	profile := cmp.Or(o.Profile, "server")
-	if !slices.Contains(c.settings.profiles(), profile) {
+	if !slices.Contains(c.settings.Offered(), profile) {
 		return refusal(http.StatusBadRequest, "invalidProfile", "the order's profile is no longer offered")
 	}
 	out, err := s.o.Authority.Signing.Enrol(c.ctx, s.o.Account(c.account.id), authority.SignRequest{

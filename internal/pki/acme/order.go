@@ -137,7 +137,7 @@ func (s *Server) newOrder(c *call, _ string) error {
 	if err := c.decode(&req); err != nil {
 		return err
 	}
-	offered := c.settings.profiles()
+	offered := c.settings.Offered()
 	switch {
 	case len(req.Identifiers) == 0 || len(req.Identifiers) > maxNames:
 		return malformed("an order must have 1 to 100 identifiers")

@@ -132,7 +132,7 @@ func TestProfiles(t *testing.T) {
 	h := newHouse(t)
 	s := newSender(h)
 	offer := func(profiles ...string) error {
-		return h.members[0].Change(t.Context(), h.admin, "web", Settings{On: true, Profiles: profiles})
+		return h.members[0].Change(t.Context(), h.admin, "web", pkitypes.ACMESettings{On: true, Profiles: profiles})
 	}
 	for _, profile := range []string{"client", "unknown"} {
 		if o := s.order(orderOf("127.0.0.1", fmt.Sprintf(`,"profile":%q`, profile))); o.problem != "invalidProfile" {
@@ -237,10 +237,10 @@ func TestShortRenewalWindow(t *testing.T) {
 func TestSettingsRoundTrip(t *testing.T) {
 	t.Parallel()
 	h := newHouse(t)
-	want := Settings{On: true, External: true, Networks: []netip.Prefix{netip.MustParsePrefix("127.0.0.0/8")}, Resolver: "127.0.0.1:5353", Profiles: []string{"client"}}
+	want := pkitypes.ACMESettings{On: true, External: true, Networks: []netip.Prefix{netip.MustParsePrefix("127.0.0.0/8")}, Resolver: "127.0.0.1:5353", Profiles: []string{"client"}}
 	check(t, h.members[0].Change(t.Context(), h.admin, "web", want))
-	for _, edit := range []func(*Settings){
-		func(s *Settings) { s.On = false }, func(s *Settings) { s.On = true }, func(s *Settings) { s.External = false }, func(s *Settings) { s.Profiles = nil },
+	for _, edit := range []func(*pkitypes.ACMESettings){
+		func(s *pkitypes.ACMESettings) { s.On = false }, func(s *pkitypes.ACMESettings) { s.On = true }, func(s *pkitypes.ACMESettings) { s.External = false }, func(s *pkitypes.ACMESettings) { s.Profiles = nil },
 	} {
 		now, err := h.members[1].Settings(t.Context(), h.admin, "web")
 		check(t, err)

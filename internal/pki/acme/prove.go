@@ -17,6 +17,7 @@ import (
 	"syscall"
 	"time"
 
+	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/security/authn"
 )
 
@@ -88,7 +89,7 @@ type dialer struct {
 	resolver    *net.Resolver
 }
 
-func (d dialer) with(s *Settings) dialer {
+func (d dialer) with(s *pkitypes.ACMESettings) dialer {
 	d.networks, d.resolver = s.Networks, &net.Resolver{PreferGo: true}
 	if s.Resolver != "" {
 		d.resolver.Dial = func(ctx context.Context, network, _ string) (net.Conn, error) {

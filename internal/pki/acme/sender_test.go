@@ -18,6 +18,8 @@ import (
 	"time"
 
 	"github.com/miekg/dns"
+
+	"holdfast.dev/holdfast/internal/api/pkitypes"
 )
 
 const base = "https://m/acme/web/"
@@ -181,7 +183,7 @@ func (h *house) resolve(known string) (asked func() []string) {
 	go server.ActivateAndServe() // it ends with the test
 	<-started
 	h.t.Cleanup(func() { check(h.t, server.Shutdown()) })
-	check(h.t, h.members[0].Change(h.t.Context(), h.admin, "web", Settings{On: true, Resolver: socket.LocalAddr().String()}))
+	check(h.t, h.members[0].Change(h.t.Context(), h.admin, "web", pkitypes.ACMESettings{On: true, Resolver: socket.LocalAddr().String()}))
 	return func() []string {
 		mu.Lock()
 		defer mu.Unlock()

@@ -15,6 +15,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/pki/authority"
 	"holdfast.dev/holdfast/internal/security/authn"
@@ -72,7 +73,7 @@ type call struct {
 	w        http.ResponseWriter
 	r        *http.Request
 	name     string // name of the CA
-	settings *Settings
+	settings *pkitypes.ACMESettings
 
 	// The following fields are set only for POST requests.
 	message *signed
@@ -186,7 +187,7 @@ func (s *Server) serveDirectory(c *call) error {
 		return err
 	}
 	profiles := map[string]string{}
-	for _, name := range c.settings.profiles() {
+	for _, name := range c.settings.Offered() {
 		form, _ := n.Policy.Form(name)
 		profiles[name] = "extended key usages: " + form.Usages()
 	}

@@ -16,23 +16,6 @@ import (
 	"holdfast.dev/holdfast/internal/store/state"
 )
 
-// Settings holds the ACME settings of a CA. The zero value disables ACME.
-type Settings struct {
-	On       bool           `json:"on"`
-	External bool           `json:"external,omitempty"` // require external account binding
-	Networks []netip.Prefix `json:"networks,omitempty"` // networks that validation may connect to; empty allows all that are not blocked
-	Resolver string         `json:"resolver,omitempty"` // IP:PORT of a DNS server; empty uses the member's resolver
-	Profiles []string       `json:"profiles,omitempty"` // selectable profiles, default first; empty means "server"
-}
-
-// profiles returns the profiles that clients can choose, the default first.
-func (s *Settings) profiles() []string {
-	if len(s.Profiles) == 0 {
-		return []string{"server"}
-	}
-	return s.Profiles
-}
-
 // ErrSettings is returned for invalid settings.
 var ErrSettings = fault.New(fault.Invalid, "the ACME settings cannot be used")
 
@@ -51,14 +34,14 @@ type external struct {
 	Account string    `json:"account,omitempty"` // account that used the key; statusRevoked if an admin revoked it
 }
 
-func (s *Server) settings(ctx context.Context, name string) (*Settings, row, error) {
-	out := new(Settings)
+func (s *Server) settings(ctx context.Context, name string) (*pkitypes.ACMESettings, row, error) {
+	out := new(pkitypes.ACMESettings)
 	r, err := s.read(ctx, settingsRows+name, out)
 	return out, r, err
 }
 
 // Settings returns the ACME settings of a CA.
-func (s *Server) Settings(ctx context.Context, who policy.Principal, name string) (*Settings, error) {
+func (s *Server) Settings(ctx context.Context, who policy.Principal, name string) (*pkitypes.ACMESettings, error) {
 	if err := s.o.Authority.MayRead(who); err != nil {
 		return nil, err
 	}
@@ -70,7 +53,7 @@ func (s *Server) Settings(ctx context.Context, who policy.Principal, name string
 }
 
 // Change replaces the ACME settings of a CA.
-func (s *Server) Change(ctx context.Context, who policy.Principal, name string, to Settings) error {
+func (s *Server) Change(ctx context.Context, who policy.Principal, name string, to pkitypes.ACMESettings) error {
 	ctx, err := s.o.Authority.AdministerCA(ctx, who, policy.CAManage, name, actionSettings, fmt.Sprintf("%s: %+v", name, to))
 	if err != nil {
 		return err
@@ -83,7 +66,7 @@ func (s *Server) Change(ctx context.Context, who policy.Principal, name string, 
 		if n.Mode == pkitypes.ModeRole || n.Mode == pkitypes.ModeRoot {
 			return ErrSettings.WithHint("%s is a built-in CA whose certificates grant access to the cluster; create a separate CA for ACME (holdfast ca init NAME)", name)
 		}
-		for _, profile := range to.profiles() {
+		for _, profile := range to.Offered() {
 			if err := certs.WithName(n.Policy.CheckProven(profile), n.Name); err != nil {
 				return err
 			}
@@ -111,15 +94,8 @@ func (s *Server) Change(ctx context.Context, who policy.Principal, name string, 
 	return s.write(ctx, change{r, to})
 }
 
-// ExternalKey holds the external account binding (EAB) credentials that an ACME client needs to
-// register. It must be kept secret until it has been used.
-type ExternalKey struct {
-	ID  string `json:"id"`  // certbot: --eab-kid
-	Key string `json:"key"` // certbot: --eab-hmac-key
-}
-
 // NewExternalKey creates an EAB key that can be used to register one account.
-func (s *Server) NewExternalKey(ctx context.Context, who policy.Principal, name string) (*ExternalKey, error) {
+func (s *Server) NewExternalKey(ctx context.Context, who policy.Principal, name string) (*pkitypes.ACMEKey, error) {
 	id, err := s.newID()
 	if err != nil {
 		return nil, err
@@ -145,5 +121,5 @@ func (s *Server) NewExternalKey(ctx context.Context, who policy.Principal, name 
 	if err := s.write(ctx, change{r, external{Secret: sealed, Created: s.o.Now().UTC(), By: who.String(), Parent: authority.ParentOf(who)}}); err != nil {
 		return nil, err
 	}
-	return &ExternalKey{ID: id, Key: encoding.EncodeToString(secret)}, nil
+	return &pkitypes.ACMEKey{ID: id, Key: encoding.EncodeToString(secret)}, nil
 }

@@ -53,7 +53,7 @@ func noteCertificate(ctx context.Context, cert *x509.Certificate, name policy.Ce
 	}
 }
 
-func noteGrant(ctx context.Context, g *Grant) {
+func noteGrant(ctx context.Context, g *pkitypes.Grant) {
 	NoteCredential(ctx, fmt.Sprintf("grant %s to %q", g.ID, g.To), true)
 }
 

@@ -65,11 +65,11 @@ func (gs *Grants) eachAuthKey(ctx context.Context, each func(*mvcc.KV, authKeyRe
 
 // newAuthKey generates the auth key of g and returns the row that stores it. It also deletes the
 // keys of expired and revoked grants.
-func (gs *Grants) newAuthKey(ctx context.Context, g *Grant) (*state.Put, error) {
+func (gs *Grants) newAuthKey(ctx context.Context, g *pkitypes.Grant) (*state.Put, error) {
 	valid := 0
 	err := gs.eachAuthKey(ctx, func(kv *mvcc.KV, r authKeyRecord) error {
 		other, err := gs.FindGrant(ctx, r.Grant)
-		if err == nil && other.checkActive(gs.o.Now()) != nil {
+		if err == nil && !other.Active(gs.o.Now()) {
 			return gs.remove(ctx, []*mvcc.KV{kv})
 		}
 		valid++
@@ -94,7 +94,7 @@ func (gs *Grants) newAuthKey(ctx context.Context, g *Grant) (*state.Put, error) 
 
 // GrantOfKey returns the cfssl grant that authenticates a request. proven reports whether the
 // request proves possession of the given key.
-func (gs *Grants) GrantOfKey(ctx context.Context, proven func(key []byte) bool) (g *Grant, err error) {
+func (gs *Grants) GrantOfKey(ctx context.Context, proven func(key []byte) bool) (g *pkitypes.Grant, err error) {
 	NoteCredential(ctx, "unknown cfssl auth key", false)
 	err = gs.eachAuthKey(ctx, func(_ *mvcc.KV, r authKeyRecord) error {
 		key, err := gs.o.Secrets.Open(authKeyPurpose, authKeyPrefix+r.Grant, r.Sealed)
@@ -109,7 +109,7 @@ func (gs *Grants) GrantOfKey(ctx context.Context, proven func(key []byte) bool) 
 	if g != nil {
 		noteGrant(ctx, g)
 	}
-	if g == nil || g.checkActive(gs.o.Now()) != nil {
+	if g == nil || !g.Active(gs.o.Now()) {
 		return nil, errAuthKey
 	}
 	return g, nil

@@ -46,7 +46,7 @@ func (h *house) obtain(host string, sign func(SignRequest) (*Signed, error)) hel
 	return held{s.Chain[0], key}
 }
 
-func (h *house) withGrant(g *Grant) func(SignRequest) (*Signed, error) {
+func (h *house) withGrant(g *pkitypes.Grant) func(SignRequest) (*Signed, error) {
 	return func(r SignRequest) (*Signed, error) {
 		return h.Signing.Request(h.t.Context(), policy.Principal{}, g, r)
 	}

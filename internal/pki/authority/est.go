@@ -177,7 +177,7 @@ func (e *EST) EnrolHolder(ctx context.Context, name string, presented *x509.Cert
 // enrol issues a certificate under a grant. An EST request cannot select a profile, so enrol uses
 // the profile in the EST settings. If the grant does not allow that profile, enrol uses the first
 // profile that the grant allows.
-func (e *EST) enrol(ctx context.Context, name string, g *Grant, r SignRequest) (*Signed, error) {
+func (e *EST) enrol(ctx context.Context, name string, g *pkitypes.Grant, r SignRequest) (*Signed, error) {
 	s, err := e.EST(ctx, g.Authority)
 	if err != nil {
 		return nil, err

@@ -38,33 +38,11 @@ type GrantRequest struct {
 	Uses      int           // maximum number of certificates; 0 means unlimited
 }
 
-// Grant permits a non-admin to request certificates from one CA.
-type Grant struct {
-	ID        string          `json:"id"`
-	Authority string          `json:"authority"`
-	To        string          `json:"to"`
-	Client    bool            `json:"client,omitempty"`
-	CFSSL     bool            `json:"cfssl,omitempty"`
-	AuthKey   []byte          `json:"-"` // cfssl secret; set only when the grant is created
-	OIDC      *idtoken.Issuer `json:"oidc,omitempty"`
-	Limits    certs.Limits    `json:"limits"`
-	Created   time.Time       `json:"created"`
-	By        string          `json:"by"`
-	Parent    string          `json:"parent,omitempty"` // ISSUER/SERIAL of the creator's certificate
-	Expires   time.Time       `json:"expires"`
-	Uses      int             `json:"uses,omitempty"` // 0 means unlimited
-	Used      int             `json:"used,omitempty"` // counted only if Uses is not 0
-	Revoked   *time.Time      `json:"revoked,omitempty"`
-	// Invalidated is set in lists if a restore or a failover has deleted the token or the cfssl key.
-	Invalidated bool `json:"invalidated,omitempty"`
-
-	revision int64
-}
-
 // grantRecord is the row of a grant.
 type grantRecord struct {
-	Grant
+	pkitypes.Grant
 	RevokedBy string `json:"revokedBy,omitempty"`
+	revision  int64
 }
 
 // These prefixes hold the grants by ID, the IDs of client grants by CA and common name, and the
@@ -92,16 +70,11 @@ func grantedKey(id string, c policy.Certificate) []byte {
 }
 
 // checkActive returns an error if g has expired or been revoked.
-func (g *Grant) checkActive(now time.Time) error {
-	if g.Revoked != nil || !now.Before(g.Expires) {
+func checkActive(g *pkitypes.Grant, now time.Time) error {
+	if !g.Active(now) {
 		return noGrant()
 	}
 	return nil
-}
-
-// hasUsesLeft reports whether g is active and has not reached its certificate limit.
-func (g *Grant) hasUsesLeft(now time.Time) bool {
-	return g.checkActive(now) == nil && (g.Uses == 0 || g.Used < g.Uses)
 }
 
 func noGrant() error {
@@ -119,7 +92,7 @@ type Grants struct {
 // Grant creates a grant to request certificates from a CA. The returned token is empty for client
 // certificate, cfssl and OIDC grants. For token grants, only the token's hash is stored. The
 // grant's limits can only narrow the CA's policy, which is evaluated again for each request.
-func (gs *Grants) Grant(ctx context.Context, who policy.Principal, r GrantRequest) (*Grant, certs.Token, error) {
+func (gs *Grants) Grant(ctx context.Context, who policy.Principal, r GrantRequest) (*pkitypes.Grant, certs.Token, error) {
 	none := certs.Token{}
 	ctx, err := gs.permitOn(ctx, who, policy.CAManage, r.Authority, actionGrant)
 	if err != nil {
@@ -152,7 +125,7 @@ func (gs *Grants) Grant(ctx context.Context, who policy.Principal, r GrantReques
 		return nil, none, err
 	}
 	now := gs.o.Now().UTC().Truncate(time.Second)
-	record := grantRecord{Grant: Grant{
+	record := grantRecord{Grant: pkitypes.Grant{
 		Authority: n.Name, To: r.To, Client: r.Client, CFSSL: r.CFSSL, OIDC: r.OIDC, Created: now, By: who.String(), Parent: ParentOf(who), Expires: now.Add(r.Life), Uses: r.Uses,
 	}}
 	if r.OIDC == nil {
@@ -182,7 +155,7 @@ func (gs *Grants) Grant(ctx context.Context, who policy.Principal, r GrantReques
 	return gs.storeGrant(ctx, who, &record, token)
 }
 
-func (gs *Grants) storeGrant(ctx context.Context, who policy.Principal, r *grantRecord, token certs.Token) (*Grant, certs.Token, error) {
+func (gs *Grants) storeGrant(ctx context.Context, who policy.Principal, r *grantRecord, token certs.Token) (*pkitypes.Grant, certs.Token, error) {
 	row, err := putJSON(grantKey(r.ID), r)
 	if err != nil {
 		return nil, token, err
@@ -219,7 +192,7 @@ func (gs *Grants) storeGrant(ctx context.Context, who policy.Principal, r *grant
 			if err != nil {
 				return nil, token, err
 			}
-			if old.hasUsesLeft(gs.o.Now()) {
+			if old.HasUsesLeft(gs.o.Now()) {
 				return nil, token, pkitypes.ErrGrantExists.WithHint("revoke the existing grant first: holdfast ca revoke-grant %s", old.ID)
 			}
 		}
@@ -244,7 +217,7 @@ func (gs *Grants) storeGrant(ctx context.Context, who policy.Principal, r *grant
 
 // FindGrant returns the grant with the given ID. It performs no authentication, so a caller that
 // uses the grant must already have identified its holder.
-func (gs *Grants) FindGrant(ctx context.Context, id string) (*Grant, error) {
+func (gs *Grants) FindGrant(ctx context.Context, id string) (*pkitypes.Grant, error) {
 	r, err := gs.grant(ctx, id)
 	if err != nil {
 		return nil, err
@@ -277,7 +250,7 @@ func parseGrant(kv *mvcc.KV) (*grantRecord, error) {
 }
 
 // GrantOfToken returns the grant of a request token.
-func (gs *Grants) GrantOfToken(ctx context.Context, token certs.Token) (*Grant, error) {
+func (gs *Grants) GrantOfToken(ctx context.Context, token certs.Token) (*pkitypes.Grant, error) {
 	id := fmt.Sprintf("%016x", token.ID)
 	NoteCredential(ctx, token.String(), false)
 	data, err := gs.row(ctx, grantTokenKey(id))
@@ -299,11 +272,11 @@ func (gs *Grants) GrantOfToken(ctx context.Context, token certs.Token) (*Grant, 
 		return nil, err
 	}
 	noteGrant(ctx, g)
-	return g, g.checkActive(gs.o.Now())
+	return g, checkActive(g, gs.o.Now())
 }
 
 // grantOfClient returns the grant for the holder of a client certificate, or nil if there is none.
-func (gs *Grants) grantOfClient(ctx context.Context, who policy.Principal, authority string) (*Grant, error) {
+func (gs *Grants) grantOfClient(ctx context.Context, who policy.Principal, authority string) (*pkitypes.Grant, error) {
 	if who.Kind() != policy.Holder || who.Role() != policy.RoleClient {
 		return nil, nil
 	}
@@ -312,7 +285,7 @@ func (gs *Grants) grantOfClient(ctx context.Context, who policy.Principal, autho
 
 // grantOfName returns the grant for client certificates with the given common name, or nil if there
 // is none.
-func (gs *Grants) grantOfName(ctx context.Context, name, authority string) (*Grant, error) {
+func (gs *Grants) grantOfName(ctx context.Context, name, authority string) (*pkitypes.Grant, error) {
 	if name == "" || !validName(authority) {
 		return nil, nil
 	}
@@ -321,7 +294,7 @@ func (gs *Grants) grantOfName(ctx context.Context, name, authority string) (*Gra
 		return nil, err
 	}
 	g, err := gs.FindGrant(ctx, string(id))
-	if err != nil || !g.Client || g.To != name || g.Authority != authority || g.checkActive(gs.o.Now()) != nil {
+	if err != nil || !g.Client || g.To != name || g.Authority != authority || !g.Active(gs.o.Now()) {
 		return nil, err
 	}
 	return g, nil
@@ -335,7 +308,7 @@ func (gs *Grants) usable(ctx context.Context, id string) (*grantRecord, error) {
 	}
 	r, err := gs.grant(ctx, id)
 	if err == nil {
-		err = r.checkActive(gs.o.Now())
+		err = checkActive(&r.Grant, gs.o.Now())
 	}
 	return r, err
 }
@@ -397,17 +370,10 @@ func (gs *Grants) inherit(ctx context.Context, i *issuance, form certs.Form) err
 	return r.Limits.AllowRenewal(form, i.leaf)
 }
 
-// GrantPage is a page of grants, ordered by ID. Next is the start of the next page, and is empty on
-// the last page.
-type GrantPage struct {
-	Grants []Grant `json:"grants"`
-	Next   string  `json:"next,omitempty"`
-}
-
 // Grants lists the grants of a CA, starting at the ID from. If authority is empty, it lists the
 // grants of all CAs.
-func (gs *Grants) Grants(ctx context.Context, authority, from string) (*GrantPage, error) {
-	out, seen := &GrantPage{Grants: []Grant{}}, 0
+func (gs *Grants) Grants(ctx context.Context, authority, from string) (*pkitypes.GrantPage, error) {
+	out, seen := &pkitypes.GrantPage{Grants: []pkitypes.Grant{}}, 0
 	err := gs.scan(ctx, storage.Span{Start: grantKey(from), End: []byte("grant0")}, false, func(kv *mvcc.KV) error {
 		r, err := parseGrant(kv)
 		if err != nil {
@@ -431,7 +397,7 @@ func (gs *Grants) Grants(ctx context.Context, authority, from string) (*GrantPag
 
 // RevokeGrant revokes a grant. The grant can no longer be used, and the certificates issued under
 // it can no longer be renewed.
-func (gs *Grants) RevokeGrant(ctx context.Context, who policy.Principal, id string) (*Grant, error) {
+func (gs *Grants) RevokeGrant(ctx context.Context, who policy.Principal, id string) (*pkitypes.Grant, error) {
 	ctx, err := gs.permit(ctx, who, policy.CARevoke, actionRevokeGrant)
 	if err != nil {
 		return nil, err

@@ -82,7 +82,7 @@ var beforePath = regexp.MustCompile(`^[^{]*://(\{[^}]*\}|[^/{])*`)
 
 // oidcGrants returns the usable OIDC grants of a CA, and the index rows of the grants that are no
 // longer usable.
-func (gs *Grants) oidcGrants(ctx context.Context, authority string) (list []*Grant, over []*mvcc.KV, err error) {
+func (gs *Grants) oidcGrants(ctx context.Context, authority string) (list []*pkitypes.Grant, over []*mvcc.KV, err error) {
 	prefix := oidcPrefix + authority + "/"
 	err = gs.scan(ctx, storage.Span{Start: []byte(prefix), End: []byte(oidcPrefix + authority + "0")}, false, func(index *mvcc.KV) error {
 		kv, err := gs.getKV(ctx, grantKey(string(index.Key[len(prefix):])), true)
@@ -90,7 +90,7 @@ func (gs *Grants) oidcGrants(ctx context.Context, authority string) (list []*Gra
 			return err
 		}
 		r, err := parseGrant(kv)
-		if err == nil && r.OIDC != nil && r.hasUsesLeft(gs.o.Now()) {
+		if err == nil && r.OIDC != nil && r.HasUsesLeft(gs.o.Now()) {
 			list = append(list, &r.Grant)
 		} else {
 			over = append(over, index)
@@ -102,7 +102,7 @@ func (gs *Grants) oidcGrants(ctx context.Context, authority string) (list []*Gra
 
 // indexOIDC returns the index row for a new OIDC grant. It also deletes the index rows of grants
 // that are no longer usable.
-func (gs *Grants) indexOIDC(ctx context.Context, g *Grant) (*state.Put, error) {
+func (gs *Grants) indexOIDC(ctx context.Context, g *pkitypes.Grant) (*state.Put, error) {
 	if err := gs.requireLevel(ctx, credentialLevel); err != nil {
 		return nil, err
 	}

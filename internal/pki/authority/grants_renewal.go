@@ -3,6 +3,8 @@ package authority
 import (
 	"context"
 	"crypto/x509"
+
+	"holdfast.dev/holdfast/internal/api/pkitypes"
 )
 
 // Earlier releases could issue a client certificate for a common name that its grant does not
@@ -10,7 +12,7 @@ import (
 // before they expire.
 
 // exceeds reports whether the limits of g prevent the renewal of a certificate issued by n.
-func (r *issuedRecord) exceeds(g *Grant, n *CA) bool {
+func (r *issuedRecord) exceeds(g *pkitypes.Grant, n *CA) bool {
 	form, err := n.profile(r.Profile)
 	if err != nil { // the CA's policy rejects the renewal first
 		return false

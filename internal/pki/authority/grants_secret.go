@@ -3,6 +3,7 @@ package authority
 import (
 	"context"
 
+	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/store/storage"
 )
 
@@ -16,8 +17,8 @@ func JoinTokenSpans() []storage.Span {
 
 // invalidated reports whether a restore or a failover has deleted the request token or the cfssl key
 // of a grant that would otherwise be usable.
-func (b *base) invalidated(ctx context.Context, g *Grant) (bool, error) {
-	if g.Client || g.OIDC != nil || !g.hasUsesLeft(b.o.Now()) {
+func (b *base) invalidated(ctx context.Context, g *pkitypes.Grant) (bool, error) {
+	if g.Client || g.OIDC != nil || !g.HasUsesLeft(b.o.Now()) {
 		return false, nil
 	}
 	secret := grantTokenKey(g.ID)

@@ -14,7 +14,7 @@ import (
 	"holdfast.dev/holdfast/internal/security/policy"
 )
 
-func (h *house) grantTo(r GrantRequest) (*Grant, certs.Token) {
+func (h *house) grantTo(r GrantRequest) (*pkitypes.Grant, certs.Token) {
 	h.t.Helper()
 	if r.Life == 0 {
 		r.Life = time.Hour

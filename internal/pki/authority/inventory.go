@@ -218,7 +218,7 @@ func (in *Inventory) grantRenews(ctx context.Context, n *CA, r *issuedRecord) (b
 
 func (in *Inventory) readGrant(ctx context.Context, id string, value []byte) (*pkitypes.Credential, error) {
 	g, err := parseGrant(&mvcc.KV{Key: grantKey(id), Value: value})
-	if err != nil || !g.hasUsesLeft(in.o.Now()) {
+	if err != nil || !g.HasUsesLeft(in.o.Now()) {
 		return nil, err
 	}
 	c := &pkitypes.Credential{

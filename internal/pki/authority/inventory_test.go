@@ -50,7 +50,7 @@ func TestInventory(t *testing.T) {
 	_, err = h.Joining.CreateToken(ctx, h.admin, time.Hour)
 	h.check(err)
 	issuer := newTokenIssuer(h)
-	var grants []*Grant
+	var grants []*pkitypes.Grant
 	for _, r := range []GrantRequest{{To: "token"}, {To: "bob", Client: true}, {To: "cfssl", CFSSL: true}, {To: "pods", OIDC: issuer.trust()}, {To: "once", Uses: 1}} {
 		r.Authority = "web"
 		g, _ := h.grantTo(r)

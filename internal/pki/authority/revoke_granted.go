@@ -18,7 +18,7 @@ import (
 // RevokeOwn revokes a certificate on behalf of the holder of g, whom the caller must have
 // authenticated. The certificate must have been issued under g, or renewed from such a certificate.
 // keyID is the certificate's authority key identifier in hexadecimal, or empty.
-func (rv *Revoker) RevokeOwn(ctx context.Context, g *Grant, keyID string, serial *big.Int, reason int) error {
+func (rv *Revoker) RevokeOwn(ctx context.Context, g *pkitypes.Grant, keyID string, serial *big.Int, reason int) error {
 	n, err := rv.directory.Lookup(ctx, g.Authority)
 	if err != nil {
 		return err

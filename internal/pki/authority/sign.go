@@ -337,7 +337,7 @@ func (s *Signing) pruneRequests(ctx context.Context) error {
 
 // Request is like Sign for the holder of g, whom the caller must have authenticated. who identifies
 // the holder if it has a certificate. If r specifies a CA, that CA must match the CA of the grant.
-func (s *Signing) Request(ctx context.Context, who policy.Principal, g *Grant, r SignRequest) (*Signed, error) {
+func (s *Signing) Request(ctx context.Context, who policy.Principal, g *pkitypes.Grant, r SignRequest) (*Signed, error) {
 	if err := s.own.ready(); err != nil {
 		return nil, err
 	}

@@ -1,7 +1,6 @@
 package certlog
 
 import (
-	"bytes"
 	"crypto/ed25519"
 	"encoding/hex"
 	"fmt"
@@ -11,6 +10,7 @@ import (
 	"golang.org/x/mod/sumdb/note"
 	"golang.org/x/mod/sumdb/tlog"
 
+	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/base/userfile"
 )
@@ -97,15 +97,9 @@ func (c Checkpoint) SameLog(kept Checkpoint) error {
 	return nil
 }
 
-// Head is the newest checkpoint, with a consistency proof from an earlier checkpoint.
-type Head struct {
-	Checkpoint  string         `json:"checkpoint"`
-	Consistency tlog.TreeProof `json:"consistency,omitempty"`
-}
-
-// Continues verifies that the log is an append-only extension of kept, and returns the new
+// continues verifies that the log is an append-only extension of kept, and returns the new
 // checkpoint.
-func (h Head) Continues(kept Checkpoint) (Checkpoint, error) {
+func continues(h pkitypes.LogHead, kept Checkpoint) (Checkpoint, error) {
 	now, err := ParseCheckpoint(h.Checkpoint)
 	if err == nil {
 		err = now.SameLog(kept)
@@ -120,26 +114,8 @@ func (h Head) Continues(kept Checkpoint) (Checkpoint, error) {
 	return now, nil
 }
 
-// Entry is a log entry with its inclusion proof.
-type Entry struct {
-	Index int64            `json:"index"`
-	Leaf  []byte           `json:"leaf"` // DER certificate, or a placeholder (see Record)
-	Proof tlog.RecordProof `json:"proof"`
-}
-
-// recordLeaf is the prefix of the leaf for a record that has no certificate. A DER certificate
-// never starts with these bytes.
-const recordLeaf = "record "
-
-// Record returns ISSUER/SERIAL if the entry is a placeholder for a certificate of which nothing
-// else is known.
-func (e Entry) Record() (name string, ok bool) {
-	rest, ok := bytes.CutPrefix(e.Leaf, []byte(recordLeaf))
-	return string(rest), ok
-}
-
 // Includes verifies the inclusion proof of e against the checkpoint.
-func (c Checkpoint) Includes(e Entry) error {
+func (c Checkpoint) Includes(e pkitypes.LogEntry) error {
 	if tlog.CheckRecord(e.Proof, c.Size, c.Root, e.Index, tlog.RecordHash(e.Leaf)) != nil {
 		return ErrBadProof.WithHint("entry %d of %d is a different certificate, or the proof was modified", e.Index, c.Size)
 	}

@@ -6,35 +6,26 @@ import (
 	"fmt"
 
 	"holdfast.dev/holdfast/internal/api/adminclient"
+	"holdfast.dev/holdfast/internal/api/pkitypes"
 )
-
-// FindBody is the request body for looking up the log entry of a certificate.
-type FindBody struct {
-	Certificate []byte `json:"certificate"` // DER
-}
-
-// EntriesAnswer is one page of log entries.
-type EntriesAnswer struct {
-	Entries []Entry `json:"entries"`
-}
 
 // FetchCheckpoint returns the newest checkpoint of the certificate log. Unless kept is the zero
 // value, it verifies that the log is consistent with kept.
 func FetchCheckpoint(ctx context.Context, c *adminclient.Client, kept Checkpoint) (Checkpoint, error) {
-	var head Head
+	var head pkitypes.LogHead
 	if err := c.Call(ctx, fmt.Sprintf("ca/log/head?size=%d", kept.Size), nil, &head); err != nil {
 		return Checkpoint{}, err
 	}
 	if kept == (Checkpoint{}) {
 		return ParseCheckpoint(head.Checkpoint)
 	}
-	return head.Continues(kept)
+	return continues(head, kept)
 }
 
 // FetchEntry returns the entry of a certificate, verified against a checkpoint.
-func FetchEntry(ctx context.Context, c *adminclient.Client, in Checkpoint, cert *x509.Certificate) (Entry, error) {
-	var e Entry
-	if err := c.Call(ctx, fmt.Sprintf("ca/log/find?size=%d", in.Size), FindBody{Certificate: cert.Raw}, &e); err != nil {
+func FetchEntry(ctx context.Context, c *adminclient.Client, in Checkpoint, cert *x509.Certificate) (pkitypes.LogEntry, error) {
+	var e pkitypes.LogEntry
+	if err := c.Call(ctx, fmt.Sprintf("ca/log/find?size=%d", in.Size), pkitypes.LogFind{Certificate: cert.Raw}, &e); err != nil {
 		return e, err
 	}
 	e.Leaf = cert.Raw // reject a proof for a different certificate
@@ -42,9 +33,9 @@ func FetchEntry(ctx context.Context, c *adminclient.Client, in Checkpoint, cert 
 }
 
 // FetchEntries verifies every entry of a checkpoint, starting at index from, and passes it to each.
-func FetchEntries(ctx context.Context, c *adminclient.Client, in Checkpoint, from int64, each func(Entry) error) error {
+func FetchEntries(ctx context.Context, c *adminclient.Client, in Checkpoint, from int64, each func(pkitypes.LogEntry) error) error {
 	for from < in.Size {
-		var page EntriesAnswer
+		var page pkitypes.LogEntries
 		if err := c.Call(ctx, fmt.Sprintf("ca/log/entries?size=%d&from=%d", in.Size, from), nil, &page); err != nil {
 			return err
 		}

@@ -17,6 +17,7 @@ import (
 
 	"golang.org/x/mod/sumdb/tlog"
 
+	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/store/mvcc"
 	"holdfast.dev/holdfast/internal/store/state"
@@ -83,7 +84,7 @@ func (f *fixture) checkpoint() Checkpoint {
 func (f *fixture) continues(kept Checkpoint) error {
 	h, err := f.Head(f.t.Context(), kept.Size)
 	check(f.t, err)
-	_, err = h.Continues(kept)
+	_, err = continues(h, kept)
 	return err
 }
 
@@ -120,7 +121,7 @@ func TestRewritten(t *testing.T) {
 	}
 	e, err := honest.Find(t.Context(), 3, "01", honest.leaves[1])
 	check(t, err)
-	for _, wrong := range []Entry{{0, e.Leaf, e.Proof}, {-1, e.Leaf, e.Proof}, {1, honest.leaves[0], e.Proof}, {1, e.Leaf, e.Proof[1:]}} {
+	for _, wrong := range []pkitypes.LogEntry{{Index: 0, Leaf: e.Leaf, Proof: e.Proof}, {Index: -1, Leaf: e.Leaf, Proof: e.Proof}, {Index: 1, Leaf: honest.leaves[0], Proof: e.Proof}, {Index: 1, Leaf: e.Leaf, Proof: e.Proof[1:]}} {
 		if err := kept.Includes(wrong); !errors.Is(err, ErrBadProof) {
 			t.Errorf("a wrong proof: %v", err)
 		}

@@ -7,6 +7,7 @@ import (
 
 	"golang.org/x/mod/sumdb/tlog"
 
+	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/store/mvcc"
 	"holdfast.dev/holdfast/internal/store/storage"
@@ -24,12 +25,12 @@ const pageBytes = 256 << 10
 // Head returns a checkpoint that includes all certificates issued before the call, with a
 // consistency proof from the tree of size since. If the log is smaller than since, no proof is
 // returned, and the checkpoint serves as evidence that the log has shrunk.
-func (l *Log) Head(ctx context.Context, since int64) (Head, error) {
+func (l *Log) Head(ctx context.Context, since int64) (pkitypes.LogHead, error) {
 	h, err := l.catchUp(ctx, false)
 	if err != nil {
-		return Head{}, err
+		return pkitypes.LogHead{}, err
 	}
-	out := Head{Checkpoint: h.Checkpoint}
+	out := pkitypes.LogHead{Checkpoint: h.Checkpoint}
 	if 0 < since && since <= h.Size {
 		t := &tree{rows: l.rows}
 		out.Consistency, err = tlog.ProveTree(h.Size, since, t.hashes(ctx))
@@ -49,7 +50,7 @@ func (l *Log) open(ctx context.Context, size int64) (*tree, error) {
 
 // Entries returns a page of entries starting at index from, with inclusion proofs for the tree of
 // the given size.
-func (l *Log) Entries(ctx context.Context, size, from int64) ([]Entry, error) {
+func (l *Log) Entries(ctx context.Context, size, from int64) ([]pkitypes.LogEntry, error) {
 	t, err := l.open(ctx, size)
 	if err != nil {
 		return nil, err
@@ -57,7 +58,7 @@ func (l *Log) Entries(ctx context.Context, size, from int64) ([]Entry, error) {
 	if from < 0 || from > size {
 		return nil, ErrRange.WithHint("%d is not between 0 and %d", from, size)
 	}
-	out := []Entry{}
+	out := []pkitypes.LogEntry{}
 	for index, room := from, pageBytes; index < size && room > 0; index++ {
 		e, err := t.entry(ctx, size, index)
 		if err != nil {
@@ -70,33 +71,33 @@ func (l *Log) Entries(ctx context.Context, size, from int64) ([]Entry, error) {
 
 // Find returns the entry of a certificate, with an inclusion proof for the tree of the given size.
 // serial is in lower-case hexadecimal.
-func (l *Log) Find(ctx context.Context, size int64, serial string, der []byte) (Entry, error) {
+func (l *Log) Find(ctx context.Context, size int64, serial string, der []byte) (pkitypes.LogEntry, error) {
 	t, err := l.open(ctx, size)
 	if err != nil {
-		return Entry{}, err
+		return pkitypes.LogEntry{}, err
 	}
 	// Records are keyed by the issuer's key, which the certificate does not contain. There are few
 	// issuers, so try each issuer.
 	for rest := recordSpan(); ; {
 		next, err := l.rows.first(ctx, mvcc.Query{Span: rest, KeysOnly: true})
 		if err != nil {
-			return Entry{}, err
+			return pkitypes.LogEntry{}, err
 		}
 		if next == nil {
-			return Entry{}, ErrNotLogged.WithHint("the certificate was not issued by this cluster, was issued after the backup from which the cluster was restored, or is recorded only by serial number (holdfast ca log list)")
+			return pkitypes.LogEntry{}, ErrNotLogged.WithHint("the certificate was not issued by this cluster, was issued after the backup from which the cluster was restored, or is recorded only by serial number (holdfast ca log list)")
 		}
 		issuer, _, _ := strings.Cut(nameOf(next), "/")
 		rest.Start = []byte(recordPrefix + issuer + "0")
 		record, err := l.rows.first(ctx, mvcc.Query{Span: storage.KeySpan([]byte(recordPrefix + issuer + "/" + serial))})
 		if err != nil {
-			return Entry{}, err
+			return pkitypes.LogEntry{}, err
 		}
 		if record == nil || string(leafOf(record)) != string(der) {
 			continue
 		}
 		index, err := t.search(ctx, size, nameOf(record), record.ModRevision)
 		if err != nil {
-			return Entry{}, err
+			return pkitypes.LogEntry{}, err
 		}
 		if index >= 0 {
 			return t.entry(ctx, size, index)
@@ -106,10 +107,10 @@ func (l *Log) Find(ctx context.Context, size int64, serial string, der []byte) (
 
 // entry returns an entry with its proof. It reads the record as originally written, unless that
 // revision has been compacted.
-func (t *tree) entry(ctx context.Context, size, index int64) (Entry, error) {
+func (t *tree) entry(ctx context.Context, size, index int64) (pkitypes.LogEntry, error) {
 	name, revision, err := t.at(ctx, index)
 	if err != nil {
-		return Entry{}, err
+		return pkitypes.LogEntry{}, err
 	}
 	key := storage.KeySpan([]byte(recordPrefix + name))
 	record, err := t.rows.first(ctx, mvcc.Query{Span: key, Revision: revision})
@@ -117,11 +118,11 @@ func (t *tree) entry(ctx context.Context, size, index int64) (Entry, error) {
 		record, err = t.rows.first(ctx, mvcc.Query{Span: key})
 	}
 	if err != nil {
-		return Entry{}, err
+		return pkitypes.LogEntry{}, err
 	}
 	if record == nil {
-		return Entry{}, errCorrupt.WithHint("the record of entry %d is missing", index)
+		return pkitypes.LogEntry{}, errCorrupt.WithHint("the record of entry %d is missing", index)
 	}
 	proof, err := tlog.ProveRecord(size, index, t.hashes(ctx))
-	return Entry{Index: index, Leaf: leafOf(record), Proof: proof}, err
+	return pkitypes.LogEntry{Index: index, Leaf: leafOf(record), Proof: proof}, err
 }

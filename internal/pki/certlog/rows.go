@@ -7,6 +7,7 @@ import (
 	"encoding/json"
 	"fmt"
 
+	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/store/core"
 	"holdfast.dev/holdfast/internal/store/mvcc"
@@ -43,7 +44,7 @@ func leafOf(record *mvcc.KV) []byte {
 		DER []byte `json:"der"`
 	}
 	if err := json.Unmarshal(record.Value, &r); err != nil || len(r.DER) == 0 {
-		return []byte(recordLeaf + nameOf(record))
+		return []byte(pkitypes.RecordLeaf + nameOf(record))
 	}
 	return r.DER
 }

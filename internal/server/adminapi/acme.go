@@ -10,13 +10,6 @@ import (
 	"holdfast.dev/holdfast/internal/security/certs"
 )
 
-// ACMEAnswer describes the ACME settings and endpoints of a CA.
-type ACMEAnswer struct {
-	acme.Settings
-	Directories []string `json:"directories,omitempty"` // directory URLs, one per member
-	Roots       string   `json:"roots,omitempty"`       // PEM roots that clients must trust to reach the directories
-}
-
 // handleACME registers these routes under ca/authorities/NAME:
 //
 //	GET  /acme       -> ACMEAnswer
@@ -36,7 +29,7 @@ func (a *API) handleACME(mux *http.ServeMux) {
 	}
 	handle(http.MethodGet, "", a.acmeSettings)
 	mux.HandleFunc("POST "+base, func(w http.ResponseWriter, r *http.Request) {
-		var to acme.Settings
+		var to pkitypes.ACMESettings
 		if !readJSON(w, r, &to) {
 			return
 		}
@@ -62,7 +55,7 @@ func (a *API) acmeSettings(ctx context.Context, s *acme.Server, r *http.Request)
 	if err != nil {
 		return nil, err
 	}
-	out := &ACMEAnswer{Settings: *now, Roots: string(certs.EncodeCertificates(a.o.Authority.ClusterIssuers.PublicRoots()...))}
+	out := &pkitypes.ACMEAnswer{ACMESettings: *now, Roots: string(certs.EncodeCertificates(a.o.Authority.ClusterIssuers.PublicRoots()...))}
 	if now.On {
 		for _, member := range a.o.Authority.Describer.Members() {
 			out.Directories = append(out.Directories, "https://"+member+acme.Prefix+name+"/directory")

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"holdfast.dev/holdfast/internal/api/admintypes"
+	"holdfast.dev/holdfast/internal/api/backuptypes"
 	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/backup"
 	"holdfast.dev/holdfast/internal/security/policy"
@@ -66,26 +67,26 @@ func (b backups) register(mux *http.ServeMux) {
 		return s.List(r.Context(), who)
 	})
 	mux.HandleFunc("POST "+admintypes.AdminPrefix+"backup/schedule", func(w http.ResponseWriter, r *http.Request) {
-		req := backup.ScheduleRequest{}
+		req := backuptypes.ScheduleRequest{}
 		if !readJSON(w, r, &req) {
 			return
 		}
 		req.OverSocket = overSocket(r.Context())
 		s, err := b.service()
-		var answer *backup.Status
+		var answer *backuptypes.Status
 		if err == nil {
 			answer, err = s.SetSchedule(r.Context(), b.principal(r.Context()), req)
 		}
 		answerJSON(w, answer, err)
 	})
 	mux.HandleFunc("POST "+admintypes.AdminPrefix+"backup/schedule/change", func(w http.ResponseWriter, r *http.Request) {
-		var change backup.ScheduleChange
+		var change backuptypes.ScheduleChange
 		if !readJSON(w, r, &change) {
 			return
 		}
 		change.OverSocket = overSocket(r.Context())
 		s, err := b.service()
-		var answer *backup.ScheduleResult
+		var answer *backuptypes.ScheduleResult
 		if err == nil {
 			answer, err = s.ChangeSchedule(r.Context(), b.principal(r.Context()), change)
 		}

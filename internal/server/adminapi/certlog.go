@@ -34,11 +34,11 @@ func (a *API) handleLog(mux *http.ServeMux) {
 	handle("GET", "entries", func(w http.ResponseWriter, r *http.Request, log *certlog.Log, size int64) {
 		if from, ok := queryCount(w, r, "from"); ok {
 			entries, err := log.Entries(r.Context(), size, from)
-			answerJSON(w, certlog.EntriesAnswer{Entries: entries}, err)
+			answerJSON(w, pkitypes.LogEntries{Entries: entries}, err)
 		}
 	})
 	handle("POST", "find", func(w http.ResponseWriter, r *http.Request, log *certlog.Log, size int64) {
-		var b certlog.FindBody
+		var b pkitypes.LogFind
 		if !readJSON(w, r, &b) {
 			return
 		}

@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"holdfast.dev/holdfast/internal/api/adminclient"
+	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/pki/authority"
 	"holdfast.dev/holdfast/internal/pki/certlog"
 	"holdfast.dev/holdfast/internal/testutil/fuzztest/onemember"
@@ -46,8 +47,8 @@ func TestLogClientVerifies(t *testing.T) {
 	if _, err := certlog.FetchEntry(ctx, liar(second), now, certs[0]); !errors.Is(err, certlog.ErrBadProof) {
 		t.Errorf("the proof of another certificate: %v", err)
 	}
-	for _, page := range [][]certlog.Entry{nil, {second}} {
-		if err := certlog.FetchEntries(ctx, liar(certlog.EntriesAnswer{Entries: page}), now, 0, func(certlog.Entry) error { return nil }); !errors.Is(err, certlog.ErrBadProof) {
+	for _, page := range [][]pkitypes.LogEntry{nil, {second}} {
+		if err := certlog.FetchEntries(ctx, liar(pkitypes.LogEntries{Entries: page}), now, 0, func(pkitypes.LogEntry) error { return nil }); !errors.Is(err, certlog.ErrBadProof) {
 			t.Errorf("a page of %d without the first entry: %v", len(page), err)
 		}
 	}

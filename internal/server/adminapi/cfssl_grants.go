@@ -114,7 +114,7 @@ func (c cfsslRemote) sign(r *http.Request) (answer cfsslAnswer, err error) {
 }
 
 // toSignRequest converts the request to a signing request under the grant g.
-func (r *cfsslRequest) toSignRequest(g *authority.Grant, now time.Time) (out authority.SignRequest, err error) {
+func (r *cfsslRequest) toSignRequest(g *pkitypes.Grant, now time.Time) (out authority.SignRequest, err error) {
 	if r.CRL != "" || r.Precert || hasValue(r.Serial) || hasValue(r.Extensions) || !r.NotBefore.IsZero() {
 		return out, pkitypes.ErrBadRequest.WithHint("crl_override, ReturnPrecert, serial, extensions and NotBefore cannot be set in a request")
 	}

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"holdfast.dev/holdfast/internal/api/admintypes"
+	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/testutil/fuzztest/onemember"
 )
@@ -28,7 +29,7 @@ type cfsslClient struct {
 func newCFSSLClient(t testing.TB, a *API, csr string) cfsslClient {
 	t.Helper()
 	w := post(a.AdminHandler(), admintypes.AdminPrefix+"ca/authorities/web/grants", `{"to":"x","cfssl":true,"life":"1d","limits":{"profiles":["server"],"hosts":["*.example"]}}`)
-	var g GrantAnswer
+	var g pkitypes.GrantAnswer
 	if err := json.Unmarshal(w.Body.Bytes(), &g); err != nil || len(g.Key) != 64 || g.Token != "" {
 		t.Fatalf("%s (%v)", w.Body, err)
 	}

@@ -13,17 +13,6 @@ import (
 	"holdfast.dev/holdfast/internal/security/policy"
 )
 
-// GrantAnswer is a grant with its token, which is a secret.
-type GrantAnswer struct {
-	authority.Grant
-	Token string `json:"token,omitempty"`
-
-	Key     string   `json:"authKey,omitempty"` // secret cfssl auth key, in hexadecimal
-	Remotes []string `json:"remotes,omitempty"` // addresses at which cfssl can use the key
-
-	Origin *pkitypes.Origin `json:"origin,omitempty"` // for an OIDC grant, where workloads send their requests
-}
-
 // handleGrants registers these admin routes:
 //
 //	POST ca/authorities/NAME/grants       GrantBody -> GrantAnswer
@@ -44,7 +33,7 @@ func (a *API) handleGrants(mux *http.ServeMux) {
 			writeFault(w, err)
 			return
 		}
-		answer := GrantAnswer{Grant: *g, Token: token.Text(), Key: hex.EncodeToString(g.AuthKey)}
+		answer := pkitypes.GrantAnswer{Grant: *g, Token: token.Text(), Key: hex.EncodeToString(g.AuthKey)}
 		if g.CFSSL {
 			for _, member := range own.Describer.Members() {
 				answer.Remotes = append(answer.Remotes, "https://"+member)
@@ -57,7 +46,7 @@ func (a *API) handleGrants(mux *http.ServeMux) {
 	})
 	mux.HandleFunc("GET "+admintypes.AdminPrefix+"ca/grants", func(w http.ResponseWriter, r *http.Request) {
 		err := own.MayRead(a.o.Principal(r.Context()))
-		var page *authority.GrantPage
+		var page *pkitypes.GrantPage
 		if err == nil {
 			page, err = own.Grants.Grants(r.Context(), r.URL.Query().Get("authority"), r.URL.Query().Get("from"))
 		}

@@ -19,9 +19,6 @@ type Host interface {
 
 var errNotLocal = fault.New(fault.Denied, "this request is accepted only on the member's admin socket")
 
-// ErrSealOnly is the response of SealOnly to all other requests.
-var ErrSealOnly = fault.New(fault.Unsupported, "this admin socket serves only `holdfast seal`")
-
 // WithHost adds the routes that only an admin socket serves to next.
 func WithHost(h Host, next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -46,7 +43,7 @@ func WithHost(h Host, next http.Handler) http.Handler {
 func SealOnly(seal http.Handler, hint string) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.Path != admintypes.AdminPrefix+admintypes.PathSeal && !strings.HasPrefix(r.URL.Path, admintypes.AdminPrefix+pathRecovery+"/") {
-			writeFault(w, ErrSealOnly.WithHint("%s", hint))
+			writeFault(w, admintypes.ErrSealOnly.WithHint("%s", hint))
 			return
 		}
 		seal.ServeHTTP(w, r)

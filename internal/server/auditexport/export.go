@@ -24,6 +24,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/base/config"
 	"holdfast.dev/holdfast/internal/base/wait"
 	"holdfast.dev/holdfast/internal/security/audit"
@@ -101,24 +102,12 @@ func (e *Exporter) Run(ctx context.Context) {
 // Disable is called instead of Run. It removes all targets from the status.
 func (e *Exporter) Disable() { e.disabled.Store(true) }
 
-// Status describes the export progress of one target.
-type Status struct {
-	Target   string     `json:"target"`
-	Sent     uint64     `json:"sent"`               // sequence number of the last delivered event
-	Pending  uint64     `json:"pending"`            // events not yet delivered
-	Since    *time.Time `json:"since,omitempty"`    // when the oldest pending event started waiting
-	Error    string     `json:"error,omitempty"`    // error of the last attempt
-	Failures uint64     `json:"failures"`           // failed attempts since the member started
-	Missed   uint64     `json:"missed,omitempty"`   // events deleted from the audit log before they could be sent
-	MissedAt *time.Time `json:"missedAt,omitempty"` // when missed events were last detected
-}
-
 // Status returns the status of all targets.
-func (e *Exporter) Status() []Status {
+func (e *Exporter) Status() []admintypes.AuditExport {
 	if e.disabled.Load() {
 		return nil
 	}
-	out := make([]Status, 0, len(e.targets))
+	out := make([]admintypes.AuditExport, 0, len(e.targets))
 	for _, t := range e.targets {
 		out = append(out, t.status())
 	}
@@ -148,9 +137,9 @@ type target struct {
 	failures uint64
 }
 
-func (t *target) status() Status {
+func (t *target) status() admintypes.AuditExport {
 	m := t.o.Record.Mark(t.name)
-	s := Status{Target: t.label, Sent: m.Seq, Missed: m.Missed}
+	s := admintypes.AuditExport{Target: t.label, Sent: m.Seq, Missed: m.Missed}
 	if last := t.o.Record.Last(); last > m.Seq {
 		s.Pending = last - m.Seq
 	}

@@ -14,7 +14,7 @@ import (
 	"testing"
 	"time"
 
-	"holdfast.dev/holdfast/internal/backup"
+	"holdfast.dev/holdfast/internal/api/backuptypes"
 	"holdfast.dev/holdfast/internal/backup/backupfile"
 	"holdfast.dev/holdfast/internal/backup/restore"
 	"holdfast.dev/holdfast/internal/security/seal"
@@ -92,7 +92,7 @@ func TestBackupAndRestore(t *testing.T) {
 	written := time.Now()
 	for _, server := range []*testAgent{one, two} { // one of them does not lead
 		testkit.Until(t, server.Config.Name+" tells of a copy", func() bool {
-			var s backup.Status
+			var s backuptypes.Status
 			_, text := server.admin(t, "", "GET", "backup/schedule", "")
 			return json.Unmarshal(text, &s) == nil && s.Progress != nil && s.Progress.Covered.After(written)
 		})

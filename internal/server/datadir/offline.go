@@ -14,6 +14,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
+	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/base/config"
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/security/audit"
@@ -88,18 +89,9 @@ func (o ownedFS) Create(name string, category vfs.DiskWriteCategory) (vfs.File, 
 	return f, nil
 }
 
-// Sealing describes the status of encryption at rest.
-type Sealing struct {
-	Fingerprint string   `json:"fingerprint"` // fingerprint of the keyring's root key
-	Generation  uint32   `json:"generation"`
-	Key         string   `json:"key"` // location of the KEK that unlocked the keyring
-	Slots       []string `json:"slots"`
-	Protects    string   `json:"protects"`
-}
-
 // Sealing describes the keyring.
-func (d *Dir) Sealing() Sealing {
-	s := Sealing{
+func (d *Dir) Sealing() admintypes.Sealing {
+	s := admintypes.Sealing{
 		Fingerprint: d.ring.Fingerprint(), Generation: d.ring.Generation(), Key: d.key.String(), Protects: d.keys.protects(), Slots: []string{},
 	}
 	for _, slot := range d.ring.Slots() {

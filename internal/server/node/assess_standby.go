@@ -4,7 +4,7 @@ import (
 	"context"
 	"time"
 
-	"holdfast.dev/holdfast/internal/backup"
+	"holdfast.dev/holdfast/internal/api/backuptypes"
 	"holdfast.dev/holdfast/internal/store/state"
 )
 
@@ -42,9 +42,11 @@ func (o *overview) assessStandbys(ctx context.Context, s *Status, r *state.ReadO
 }
 
 // StandbyMissing reports whether the status lists b as a problem.
-func StandbyMissing(b backup.Standby, now time.Time) bool { return now.Sub(b.Seen) > standbyMissing }
+func StandbyMissing(b backuptypes.Standby, now time.Time) bool {
+	return now.Sub(b.Seen) > standbyMissing
+}
 
-func missingStandbys(list []backup.Standby, now time.Time) (needs []StatusNeed) {
+func missingStandbys(list []backuptypes.Standby, now time.Time) (needs []StatusNeed) {
 	for _, b := range list {
 		if StandbyMissing(b, now) {
 			needs = append(needs, StatusNeed{

@@ -7,6 +7,7 @@ import (
 	"os"
 	"time"
 
+	"holdfast.dev/holdfast/internal/api/backuptypes"
 	"holdfast.dev/holdfast/internal/backup"
 	"holdfast.dev/holdfast/internal/base/config"
 	"holdfast.dev/holdfast/internal/pki/authority"
@@ -19,7 +20,7 @@ func (n *Node) newBackups(a authority.Options) *backup.Service {
 	o := backup.Options{
 		Core: n.core, Replica: replicaLog{func() *replica.Replica { return n.replica }}, System: system, Cluster: n.disk.store.Cluster(), Mode: string(n.config.Mode), Token: n.disk.info.Token,
 		Release: Version, DataDir: n.config.DataDir, Now: n.env.Now, Getenv: os.Getenv, Log: n.log,
-		Reported: func() *backup.Progress { return n.reports.backups() },
+		Reported: func() *backuptypes.Progress { return n.reports.backups() },
 		AuthHint: "use a client certificate, or enable authentication (`holdfast ctl auth enable`) and pass --user",
 	}
 	if n.config.Mode == config.ModeConsul {
@@ -123,7 +124,7 @@ func outdatedNeed(m state.Member) StatusNeed {
 
 // backupAdvice reports gaps and abandoned histories in earlier backups. These conditions do not put
 // current writes at risk.
-func backupAdvice(p *backup.Progress) (advice []StatusNeed) {
+func backupAdvice(p *backuptypes.Progress) (advice []StatusNeed) {
 	if p != nil && p.Gap != nil {
 		advice = append(advice, StatusNeed{
 			What:   fmt.Sprintf("the backups have a gap: no point in time from %s until %s can be restored", p.Gap.From.Format(time.RFC3339), p.Gap.Until.Format(time.RFC3339)),
@@ -140,7 +141,7 @@ func backupAdvice(p *backup.Progress) (advice []StatusNeed) {
 }
 
 // backupNeeds reports scheduled backups that are late, failing or missing.
-func backupNeeds(b *backup.Status, now time.Time) (needs []StatusNeed) {
+func backupNeeds(b *backuptypes.Status, now time.Time) (needs []StatusNeed) {
 	p := b.Progress
 	if p == nil { // there is no leader, which is reported elsewhere
 		return nil

@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"holdfast.dev/holdfast/internal/backup"
+	"holdfast.dev/holdfast/internal/api/backuptypes"
 )
 
 // TestBackupNeeds: what status says of the backups of a schedule.
@@ -14,17 +14,17 @@ func TestBackupNeeds(t *testing.T) {
 	now := time.Date(2026, 5, 1, 12, 0, 0, 0, time.UTC)
 	long := now.Add(-time.Hour)
 	for name, test := range map[string]struct {
-		progress *backup.Progress
+		progress *backuptypes.Progress
 		want     []string
 	}{
 		"no leader":          {nil, nil},
-		"all is well":        {&backup.Progress{State: long, Covered: now}, nil},
-		"it fails for a bit": {&backup.Progress{Covered: now, Failed: "full", Since: now}, nil},
-		"it fails for long":  {&backup.Progress{Covered: long, Failed: "full", Since: long}, []string{"are failing: full; writes since 2026-05-01 11:00"}},
-		"files are gone":     {&backup.Progress{Covered: now, Missing: long}, []string{"the backup taken at 2026-05-01 11:00:00 UTC is missing from /mnt/b"}},
-		"both":               {&backup.Progress{Covered: long, Failed: "full", Since: long, Missing: long}, []string{"is missing", "are failing: full"}},
+		"all is well":        {&backuptypes.Progress{State: long, Covered: now}, nil},
+		"it fails for a bit": {&backuptypes.Progress{Covered: now, Failed: "full", Since: now}, nil},
+		"it fails for long":  {&backuptypes.Progress{Covered: long, Failed: "full", Since: long}, []string{"are failing: full; writes since 2026-05-01 11:00"}},
+		"files are gone":     {&backuptypes.Progress{Covered: now, Missing: long}, []string{"the backup taken at 2026-05-01 11:00:00 UTC is missing from /mnt/b"}},
+		"both":               {&backuptypes.Progress{Covered: long, Failed: "full", Since: long, Missing: long}, []string{"is missing", "are failing: full"}},
 	} {
-		needs := backupNeeds(&backup.Status{Schedule: &backup.ScheduleView{To: "/mnt/b", Log: 5}, Progress: test.progress}, now)
+		needs := backupNeeds(&backuptypes.Status{Schedule: &backuptypes.ScheduleView{To: "/mnt/b", Log: 5}, Progress: test.progress}, now)
 		if len(needs) != len(test.want) {
 			t.Errorf("%s: %+v", name, needs)
 			continue

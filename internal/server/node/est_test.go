@@ -21,7 +21,6 @@ import (
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/security/certs"
-	"holdfast.dev/holdfast/internal/server/adminapi"
 	"holdfast.dev/holdfast/internal/testutil/clustertest/inprocess"
 	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
@@ -117,9 +116,9 @@ func estRequest(t *testing.T, name string, hosts ...string) (string, crypto.Sign
 	return base64.StdEncoding.EncodeToString(block.Bytes), key
 }
 
-func (c caller) grant(name string, b admintypes.GrantBody) adminapi.GrantAnswer {
+func (c caller) grant(name string, b admintypes.GrantBody) pkitypes.GrantAnswer {
 	c.m.t.Helper()
-	var g adminapi.GrantAnswer
+	var g pkitypes.GrantAnswer
 	if b.Life == 0 {
 		b.Life = certs.Duration(24 * time.Hour)
 	}

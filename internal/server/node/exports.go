@@ -5,6 +5,7 @@ import (
 	"os"
 	"time"
 
+	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/base/config"
 	"holdfast.dev/holdfast/internal/server/auditexport"
 )
@@ -92,7 +93,7 @@ func auditNeeds(name string, r *auditReport) (needs []StatusNeed) {
 	return needs
 }
 
-func collectExports(e metricWriter, all []auditexport.Status, now time.Time) {
+func collectExports(e metricWriter, all []admintypes.AuditExport, now time.Time) {
 	for _, t := range all {
 		lag := 0.0
 		if t.Since != nil {

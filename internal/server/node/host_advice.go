@@ -8,13 +8,13 @@ import (
 	"slices"
 	"strings"
 
+	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/base/config"
 	"holdfast.dev/holdfast/internal/base/contexts"
 	"holdfast.dev/holdfast/internal/base/shell"
 	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/security/seal"
-	"holdfast.dev/holdfast/internal/server/datadir"
 )
 
 const copyAdministers = ", so a copy of this disk can administer the cluster"
@@ -39,7 +39,7 @@ func (r *renewal) advice() []StatusNeed {
 func (n *Node) AdminKeys() []StatusNeed { return n.renewal.keyAdvice() }
 
 // Sealing describes the member's keyring.
-func (n *Node) Sealing() datadir.Sealing { return n.data.Sealing() }
+func (n *Node) Sealing() admintypes.Sealing { return n.data.Sealing() }
 
 // keyAdvice returns recommendations about the unencrypted admin keys on this member's host.
 func (r *renewal) keyAdvice() (advice []StatusNeed) {

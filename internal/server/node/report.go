@@ -16,7 +16,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"holdfast.dev/holdfast/internal/api/admintypes"
-	"holdfast.dev/holdfast/internal/backup"
+	"holdfast.dev/holdfast/internal/api/backuptypes"
 	"holdfast.dev/holdfast/internal/base/config"
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/pki/kmskeys"
@@ -60,7 +60,7 @@ type memberReport struct {
 	Disk         *diskReport              `json:"disk,omitempty"`   // nil in earlier releases
 	Certificates []StatusCertificate      `json:"certificates"`
 	Silent       map[string]int64         `json:"silent"`                 // seconds since it last heard from each peer, by ID
-	Backups      *backup.Progress         `json:"backups,omitempty"`      // progress of scheduled backups; only on the leader
+	Backups      *backuptypes.Progress    `json:"backups,omitempty"`      // progress of scheduled backups; only on the leader
 	RecoveryCode bool                     `json:"recoveryCode,omitempty"` // its keyring has a recovery code
 	Audit        *auditReport             `json:"audit,omitempty"`        // set if the audit log export has problems
 	KMSRefusals  []kmskeys.Refusal        `json:"kmsRefusals,omitempty"`  // attempts to decrypt with disabled keys
@@ -307,7 +307,7 @@ func reserveOf(c *config.Config) int64 {
 }
 
 // backups returns the progress of scheduled backups as last reported by the leader, or nil.
-func (r *reports) backups() *backup.Progress {
+func (r *reports) backups() *backuptypes.Progress {
 	for _, p := range r.replica.Status().Peers {
 		if c := r.contacts.of(p.ID); c.answers && c.report != nil && c.report.Backups != nil {
 			return c.report.Backups

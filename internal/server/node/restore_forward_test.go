@@ -11,10 +11,9 @@ import (
 	"time"
 
 	"holdfast.dev/holdfast/internal/api/admintypes"
+	"holdfast.dev/holdfast/internal/api/backuptypes"
 	"holdfast.dev/holdfast/internal/api/pkitypes"
-	"holdfast.dev/holdfast/internal/backup"
 	"holdfast.dev/holdfast/internal/backup/restore"
-	"holdfast.dev/holdfast/internal/pki/authority"
 	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/server/node"
 	"holdfast.dev/holdfast/internal/testutil/testkit"
@@ -43,7 +42,7 @@ func TestForwardOnlyState(t *testing.T) {
 	covered := func() time.Time {
 		now := time.Now()
 		testkit.Until(t, "an incremental backup", func() bool {
-			var s backup.Status
+			var s backuptypes.Status
 			m.admin(http.MethodGet, "backup/schedule", "", &s)
 			return s.Progress != nil && s.Progress.Covered.After(now)
 		})
@@ -104,7 +103,7 @@ func TestForwardOnlyState(t *testing.T) {
 				t.Errorf("decrypted %q; the current key is %s, want %s", plain.Plaintext, again.KeyID, sealed.KeyID)
 			}
 
-			var grants authority.GrantPage
+			var grants pkitypes.GrantPage
 			x.admin(http.MethodGet, "ca/grants", "", &grants)
 			csr, _ := signingRequest(t, "a", "a.example")
 			status, text := x.authorities().do(http.MethodPost, "/old/sign", admintypes.SignBody{Profile: "server", CSR: csr}, nil)

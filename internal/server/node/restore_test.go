@@ -16,7 +16,7 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"holdfast.dev/holdfast/internal/backup"
+	"holdfast.dev/holdfast/internal/api/backuptypes"
 	"holdfast.dev/holdfast/internal/backup/backupfile"
 	"holdfast.dev/holdfast/internal/backup/restore"
 	"holdfast.dev/holdfast/internal/security/certs"
@@ -204,7 +204,7 @@ func TestScheduleToBadPlace(t *testing.T) {
 	if status != http.StatusBadRequest || !strings.Contains(string(text), "cannot write") || !strings.Contains(string(text), "not a directory") {
 		t.Errorf("%d %s", status, text)
 	}
-	var s backup.Status
+	var s backuptypes.Status
 	if m.admin(http.MethodGet, "backup/schedule", "", &s); s.Schedule != nil {
 		t.Errorf("scheduled to %q", s.Schedule.To)
 	}
@@ -236,7 +236,7 @@ func TestMoments(t *testing.T) {
 	covered := func(since time.Time) {
 		t.Helper()
 		testkit.Until(t, "a copy of the log", func() bool {
-			var s backup.Status
+			var s backuptypes.Status
 			m.admin(http.MethodGet, "backup/schedule", "", &s)
 			return s.Progress != nil && s.Progress.Covered.After(since)
 		})

@@ -10,8 +10,8 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"holdfast.dev/holdfast/internal/api/admintypes"
+	"holdfast.dev/holdfast/internal/api/backuptypes"
 	"holdfast.dev/holdfast/internal/api/pkitypes"
-	"holdfast.dev/holdfast/internal/backup"
 	"holdfast.dev/holdfast/internal/backup/backupfile"
 	"holdfast.dev/holdfast/internal/backup/restore"
 	"holdfast.dev/holdfast/internal/testutil/testkit"
@@ -112,7 +112,7 @@ func TestRestoreAcrossSecrets(t *testing.T) {
 	covered := func(since time.Time) {
 		t.Helper()
 		testkit.Until(t, "a copy of the log", func() bool {
-			var s backup.Status
+			var s backuptypes.Status
 			m.admin(http.MethodGet, "backup/schedule", "", &s)
 			return s.Progress != nil && s.Progress.Covered.After(since)
 		})

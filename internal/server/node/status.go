@@ -7,52 +7,50 @@ import (
 	"time"
 
 	"holdfast.dev/holdfast/internal/api/admintypes"
-	"holdfast.dev/holdfast/internal/backup"
+	"holdfast.dev/holdfast/internal/api/backuptypes"
 	"holdfast.dev/holdfast/internal/base/userfile"
 	"holdfast.dev/holdfast/internal/consul/gossipkeys"
 	"holdfast.dev/holdfast/internal/pki/authority"
 	"holdfast.dev/holdfast/internal/security/authn"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/server/adminapi"
-	"holdfast.dev/holdfast/internal/server/auditexport"
-	"holdfast.dev/holdfast/internal/server/datadir"
 	"holdfast.dev/holdfast/internal/store/core"
 )
 
 // Status is the response to a status request. Its JSON field names are stable.
 type Status struct {
-	Mode         string               `json:"mode"`
-	Name         string               `json:"name"`
-	Version      string               `json:"version"`
-	Cluster      string               `json:"cluster"`
-	Member       string               `json:"member"`
-	Leader       string               `json:"leader,omitempty"`
-	Term         uint64               `json:"term"`
-	Revision     int64                `json:"revision"`
-	RaftIndex    uint64               `json:"raftIndex"`
-	AppliedIndex uint64               `json:"appliedIndex"`
-	FeatureLevel uint32               `json:"featureLevel"`
-	Learner      bool                 `json:"learner"`
-	Size         int64                `json:"sizeBytes"`
-	SizeInUse    int64                `json:"sizeInUseBytes"`
-	Quota        int64                `json:"quotaBytes"`
-	Members      []StatusMember       `json:"members"`
-	Alarms       []string             `json:"alarms"`
-	Sealing      datadir.Sealing      `json:"sealing"`
-	Certificates []StatusCertificate  `json:"certificates"`
-	Connections  int                  `json:"connections"`
-	AdminSocket  string               `json:"adminSocket,omitempty"` // path on this member's host
-	Weakenings   []string             `json:"weakenings"`
-	Damage       int64                `json:"damagedFiles"` // corrupt files found by the scrub and not yet replaced
-	Encryption   *StatusEncryption    `json:"encryption,omitempty"`
-	Backups      *backup.Status       `json:"backups,omitempty"`
-	Audit        []auditexport.Status `json:"audit,omitempty"` // this member's audit log export targets
-	ReadOnly     *StatusReadOnly      `json:"readOnly,omitempty"`
-	DrillOf      string               `json:"drillOf,omitempty"`      // the original cluster, after `restore --drill`
-	TookOverFrom []string             `json:"tookOverFrom,omitempty"` // cluster IDs, oldest first
+	Mode         string                   `json:"mode"`
+	Name         string                   `json:"name"`
+	Version      string                   `json:"version"`
+	Cluster      string                   `json:"cluster"`
+	Member       string                   `json:"member"`
+	Leader       string                   `json:"leader,omitempty"`
+	Term         uint64                   `json:"term"`
+	Revision     int64                    `json:"revision"`
+	RaftIndex    uint64                   `json:"raftIndex"`
+	AppliedIndex uint64                   `json:"appliedIndex"`
+	FeatureLevel uint32                   `json:"featureLevel"`
+	Learner      bool                     `json:"learner"`
+	Size         int64                    `json:"sizeBytes"`
+	SizeInUse    int64                    `json:"sizeInUseBytes"`
+	Quota        int64                    `json:"quotaBytes"`
+	Members      []StatusMember           `json:"members"`
+	Alarms       []string                 `json:"alarms"`
+	Sealing      admintypes.Sealing       `json:"sealing"`
+	Certificates []StatusCertificate      `json:"certificates"`
+	Connections  int                      `json:"connections"`
+	AdminSocket  string                   `json:"adminSocket,omitempty"` // path on this member's host
+	Weakenings   []string                 `json:"weakenings"`
+	Damage       int64                    `json:"damagedFiles"` // corrupt files found by the scrub and not yet replaced
+	Encryption   *StatusEncryption        `json:"encryption,omitempty"`
+	Backups      *backuptypes.Status      `json:"backups,omitempty"`
+	Audit        []admintypes.AuditExport `json:"audit,omitempty"` // this member's audit log export targets
+	ReadOnly     *StatusReadOnly          `json:"readOnly,omitempty"`
+	DrillOf      string                   `json:"drillOf,omitempty"`      // the original cluster, after `restore --drill`
+	TookOverFrom []string                 `json:"tookOverFrom,omitempty"` // cluster IDs, oldest first
 	// ReplacedMemberOf is the cluster that this host was a member of before `follow --replace`.
 	ReplacedMemberOf string                  `json:"replacedMemberOf,omitempty"`
-	Standbys         []backup.Standby        `json:"standbys,omitempty"`
+	Standbys         []backuptypes.Standby   `json:"standbys,omitempty"`
 	Upgrade          *admintypes.UpgradeInfo `json:"upgrade,omitempty"` // set while the cluster may have mixed versions
 	// Refused is the number of commands that all members rejected because they trigger a bug in
 	// this release. RefusedEntry is the latest log entry with such a command, as INDEX:HASH.

@@ -10,7 +10,6 @@ import (
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/security/seal"
-	"holdfast.dev/holdfast/internal/server/datadir"
 	"holdfast.dev/holdfast/internal/server/node"
 )
 
@@ -43,8 +42,8 @@ type TakenOver struct {
 	RootKey    bool      `json:"rootKey"`
 	Checked    bool      `json:"checked"` // false only from standbys of earlier releases, which do not wait for the write
 
-	Sealing datadir.Sealing   `json:"sealing,omitzero"` // the keyring, which the member inherits from the standby
-	Advice  []node.StatusNeed `json:"advice,omitempty"` // about Consul agents, and the unencrypted admin keys on this host
+	Sealing admintypes.Sealing `json:"sealing,omitzero"` // the keyring, which the member inherits from the standby
+	Advice  []node.StatusNeed  `json:"advice,omitempty"` // about Consul agents, and the unencrypted admin keys on this host
 }
 
 // TakeOver asks Run to fail over and waits for the result. If ctx is canceled before the copy is

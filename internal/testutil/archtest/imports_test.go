@@ -47,7 +47,7 @@ var restrictedImports = []restrictedImport{
 	{"github.com/coreos/go-oidc", []string{"security/idtoken"}, "there is one OIDC verifier"},
 	{"github.com/google/go-tpm", []string{"security/keyprovider"}, "only keyprovider sends commands to a TPM"},
 	{"github.com/miekg/dns", []string{"consul/dnsapi"}, "only dnsapi speaks DNS"},
-	{"golang.org/x/mod", []string{"pki/certlog"}, "only the certificate log uses Merkle trees and signed notes"},
+	{"golang.org/x/mod", []string{"pki/certlog", "api/pkitypes"}, "only the certificate log uses Merkle trees and signed notes"},
 	{"github.com/minio/minio-go", []string{"backup/blobstore"}, "only blobstore speaks S3"},
 	{"filippo.io/age", []string{"backup/backupfile", "backup", "cli/..."}, "it encrypts backups; other packages only need the recipient type"},
 	{"github.com/cespare/xxhash", []string{"store/state"}, "it computes the history digest on every write"},

@@ -1,0 +1,142 @@
+package backuptypes
+
+import (
+	"fmt"
+	"slices"
+	"strconv"
+	"time"
+)
+
+// History identifies the files of a cluster that are known to be parts of one log. Its upper 24
+// bits count the histories at a destination, and its lower 32 bits are random. The files of earlier
+// releases belong to history 0.
+type History uint64
+
+// Next returns the ID of a history that begins after h.
+func (h History) Next(random uint32) History {
+	return min(h>>32+1, 1<<24-1)<<32 | History(random)
+}
+
+// String returns the ID as 14 hexadecimal digits.
+func (h History) String() string { return fmt.Sprintf("%014x", uint64(h)) }
+
+// MarshalText implements encoding.TextMarshaler.
+func (h History) MarshalText() ([]byte, error) { return []byte(h.String()), nil }
+
+// UnmarshalText implements encoding.TextUnmarshaler. Leading zeros are optional.
+func (h *History) UnmarshalText(text []byte) error {
+	v, err := strconv.ParseUint(string(text), 16, 56)
+	if err != nil {
+		return fmt.Errorf("invalid history ID %q: expected 14 hexadecimal digits", text)
+	}
+	*h = History(v)
+	return nil
+}
+
+// Gap is a part of a history that cannot be restored, although a later file shows that it existed.
+type Gap struct {
+	From       time.Time `json:"from"`
+	Until      time.Time `json:"until"`
+	FromIndex  uint64    `json:"fromIndex"`
+	UntilIndex uint64    `json:"untilIndex"`
+}
+
+// Listing is the view of a plan that `holdfast backup list` prints.
+type Listing struct {
+	Destination string          `json:"destination"`
+	Checked     time.Time       `json:"checked"`           // when the destination was listed
+	Current     string          `json:"current,omitempty"` // ID of the cluster that served the request, if any
+	Clusters    []ListedCluster `json:"clusters"`          // oldest first
+	Manual      []ListedFile    `json:"manual"`            // manual backups
+	Unusable    []UnusableFile  `json:"unusable"`
+}
+
+// ListedCluster is the listing of a Cluster.
+type ListedCluster struct {
+	ID        string          `json:"id"`
+	Histories []ListedHistory `json:"histories"` // oldest first
+}
+
+// ListedHistory is the listing of a History.
+type ListedHistory struct {
+	ID     History `json:"id"`
+	Files  int     `json:"files"`
+	Bytes  int64   `json:"bytes"`
+	Ranges []Range `json:"ranges"`
+	Gaps   []Gap   `json:"gaps"`
+}
+
+// Range is a part of a Span that can be restored with a single key.
+type Range struct {
+	From        time.Time    `json:"from"`
+	Until       time.Time    `json:"until"`
+	FromIndex   uint64       `json:"fromIndex"`
+	UntilIndex  uint64       `json:"untilIndex"`
+	Code        string       `json:"code,omitempty"` // the ID of the recovery code
+	Recipients  []string     `json:"recipients,omitempty"`
+	Full        []ListedFile `json:"fullBackups"`
+	Incremental int          `json:"incrementalBackups"`
+}
+
+// ListedFile describes a full backup.
+type ListedFile struct {
+	File       string    `json:"file"`
+	Cluster    string    `json:"cluster"`
+	Time       time.Time `json:"time"`
+	Index      uint64    `json:"index"`
+	Revision   int64     `json:"revision"`
+	Bytes      int64     `json:"bytes"`
+	Code       string    `json:"code,omitempty"`
+	Recipients []string  `json:"recipients,omitempty"`
+	// SizeChecked is false if only a verification can tell whether the file is complete.
+	SizeChecked bool `json:"sizeChecked"`
+}
+
+// UnusableFile is a backup file that cannot be read.
+type UnusableFile struct {
+	File   string `json:"file"`
+	Reason string `json:"reason"`
+}
+
+// Period is a Span as a Listing describes it: each time from From to Until can be restored.
+type Period struct {
+	Cluster     string
+	History     History
+	From, Until time.Time
+	Ranges      []Range // oldest first; never empty
+}
+
+// Periods returns the periods of all clusters and histories, in the order of the listing. Ranges
+// that differ only in their keys form one period.
+func (l *Listing) Periods() (periods []Period) {
+	for _, c := range l.Clusters {
+		for _, h := range c.Histories {
+			for i, r := range h.Ranges {
+				if i == 0 || slices.ContainsFunc(h.Gaps, func(g Gap) bool { return g.UntilIndex == r.FromIndex }) {
+					periods = append(periods, Period{Cluster: c.ID, History: h.ID, From: r.From})
+				}
+				p := &periods[len(periods)-1]
+				p.Until, p.Ranges = r.Until, append(p.Ranges, r)
+			}
+		}
+	}
+	return periods
+}
+
+// Needs returns the ranges whose keys are needed to restore the time t: one range, or two if t lies
+// between them. It returns nil if p does not contain t.
+func (p Period) Needs(t time.Time) []Range {
+	if t.After(p.Until) {
+		return nil
+	}
+	for i, r := range slices.Backward(p.Ranges) {
+		switch {
+		case t.Before(r.From):
+		case t.After(r.Until):
+			return p.Ranges[i : i+2]
+		default:
+			return p.Ranges[i : i+1]
+		}
+	}
+	return nil
+}

@@ -1,0 +1,68 @@
+package backuptypes
+
+import "time"
+
+// Standby is the cluster's record of a standby.
+type Standby struct {
+	Name        string    `json:"name"`
+	Since       time.Time `json:"since"`                 // when it first connected
+	Seen        time.Time `json:"seen"`                  // when it was last seen, updated every minute
+	By          string    `json:"by"`                    // certificate or user that it authenticates as
+	Certificate string    `json:"certificate,omitempty"` // ISSUER/SERIAL
+	Public      []string  `json:"public,omitempty"`      // see FollowRequest
+}
+
+// Checked is a Status that has been compared with the files at the destination.
+type Checked struct {
+	Status
+	// Problems is empty if the cluster's recent writes can be restored.
+	Problems []string `json:"problems"`
+}
+
+// Progress describes the progress of scheduled backups. Only the leader tracks it.
+type Progress struct {
+	State time.Time `json:"state"` // time of the newest full backup
+	// Covered is the time up to which all writes are in an unbroken chain of files.
+	Covered time.Time `json:"covered"`
+	// Checked is when the whole chain was last verified to exist at the destination.
+	Checked time.Time `json:"checked,omitzero"`
+	// Base is the full backup that the chain starts with, and Index the newest entry in the chain.
+	Base  string `json:"base,omitempty"`
+	Index uint64 `json:"index,omitempty"`
+	// Broken is the time at which a break in the backup chain was detected. The field is reset when
+	// a new chain has been created.
+	Broken time.Time `json:"broken,omitzero"`
+
+	Failed string    `json:"failed,omitempty"`
+	Since  time.Time `json:"since,omitzero"` // time of the first consecutive failure
+	// Missing is the time of a full backup that has disappeared from the destination.
+	Missing time.Time `json:"missing,omitzero"`
+	// Gap is the newest part of the cluster's history that cannot be restored.
+	Gap *Gap `json:"gap,omitempty"`
+	// Abandoned is a history at the destination with writes that the cluster does not have.
+	Abandoned *History `json:"abandoned,omitempty"`
+}
+
+// RecoveryStatus describes the recovery code and the key that signs backups. It contains no
+// secrets.
+type RecoveryStatus struct {
+	Code    string    `json:"code,omitempty"` // ID of the recovery code; empty if there is none
+	Created time.Time `json:"created,omitzero"`
+	By      string    `json:"by,omitempty"`
+	Signer  string    `json:"signer,omitempty"`  // empty until the first backup
+	RootKey string    `json:"rootKey,omitempty"` // RootKeyKept or RootKeyMissing; empty if the cluster has no root CA
+}
+
+// Values of RecoveryStatus.RootKey.
+const (
+	RootKeyKept    = "kept"    // every backup includes the root CA key
+	RootKeyMissing = "missing" // the member that holds the key has not run since the recovery code was created
+)
+
+// Status is the backup status of a cluster.
+type Status struct {
+	Cluster  string         `json:"cluster,omitempty"`
+	Recovery RecoveryStatus `json:"recovery"`
+	Schedule *ScheduleView  `json:"schedule,omitempty"`
+	Progress *Progress      `json:"progress,omitempty"` // set only if there is a schedule and a leader
+}
