@@ -107,13 +107,7 @@ func openBlock(b pemfile.Block, password func() (string, error)) (any, error) {
 }
 
 func plainKey(der []byte) (any, error) {
-	if key, err := x509.ParsePKCS8PrivateKey(der); err == nil {
-		return key, nil
-	}
-	if key, err := x509.ParsePKCS1PrivateKey(der); err == nil {
-		return key, nil
-	}
-	if key, err := x509.ParseECPrivateKey(der); err == nil {
+	if key := pemfile.ParsePrivateKey(der); key != nil {
 		return key, nil
 	}
 	return nil, errors.New("the file is corrupt, or is neither PKCS #12 nor an RSA, P-256, P-384 or P-521 key (explicit curve parameters are not supported)")

@@ -4,10 +4,6 @@ import (
 	"bytes"
 	"cmp"
 	"context"
-	"crypto/ecdsa"
-	"crypto/ed25519"
-	"crypto/rsa"
-	"crypto/x509"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -112,26 +108,13 @@ func parsePublicKeys(texts []string) (*oidc.StaticKeySet, error) {
 // parsePublicKey parses a PEM public key, or the public key of a PEM certificate.
 func parsePublicKey(text string) (key any, err error) {
 	block, err := pemfile.FindOne([]byte(text), pemfile.PublicKey|pemfile.Certificate, pemfile.Parameters)
-	switch {
-	case err != nil:
-	case block.Kind == pemfile.Certificate:
-		var cert *x509.Certificate
-		if cert, err = x509.ParseCertificate(block.Bytes); err == nil {
-			key = cert.PublicKey
-		}
-	default:
-		if key, err = x509.ParsePKCS1PublicKey(block.Bytes); err != nil {
-			key, err = x509.ParsePKIXPublicKey(block.Bytes)
-		}
+	if err == nil {
+		key, err = block.PublicKey()
 	}
-	if err != nil {
-		return nil, err
+	if err == nil && pemfile.KeyType(key) == "" {
+		return nil, errors.New("the key is not an RSA, ECDSA or Ed25519 key")
 	}
-	switch key.(type) {
-	case *rsa.PublicKey, *ecdsa.PublicKey, ed25519.PublicKey:
-		return key, nil
-	}
-	return nil, errors.New("the key is not an RSA, ECDSA or Ed25519 key")
+	return key, err
 }
 
 // Plaintext reports whether the keys of t are fetched without TLS.

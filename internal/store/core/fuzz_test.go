@@ -90,7 +90,7 @@ func FuzzTokenOptions(f *testing.F) {
 		if err != nil || tokens == nil {
 			return
 		}
-		if tokens.ttl <= 0 || tokens.method == nil || tokens.method.Alg() == "none" || tokens.verifyKey == nil {
+		if tokens.ttl <= 0 || tokens.method == "" || tokens.method == "none" || tokens.verifyKey == nil {
 			t.Fatalf("%q was taken as %+v", spec, tokens)
 		}
 		now := time.Unix(1_700_000_000, 0)

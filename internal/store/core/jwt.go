@@ -2,12 +2,15 @@ package core
 
 import (
 	"crypto"
+	"crypto/sha256"
+	"encoding/base64"
 	"errors"
 	"fmt"
 	"strings"
 	"time"
 
-	"github.com/golang-jwt/jwt/v5"
+	"github.com/go-jose/go-jose/v4"
+	"github.com/go-jose/go-jose/v4/jwt"
 
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/base/userfile"
@@ -19,9 +22,16 @@ var errVerifyOnly = fault.New(fault.Unsupported, "this member can verify tokens 
 
 const defaultJWTTTL = 5 * time.Minute
 
+// jwtKeyTypes maps each of etcd's signing methods to the type of its key.
+var jwtKeyTypes = map[jose.SignatureAlgorithm]string{
+	jose.HS256: "HMAC", jose.HS384: "HMAC", jose.HS512: "HMAC",
+	jose.RS256: "RSA", jose.RS384: "RSA", jose.RS512: "RSA", jose.PS256: "RSA", jose.PS384: "RSA", jose.PS512: "RSA",
+	jose.ES256: "ECDSA", jose.ES384: "ECDSA", jose.ES512: "ECDSA", jose.EdDSA: "Ed25519",
+}
+
 // jwtTokens signs and verifies etcd's JWTs, which have the claims username, revision and exp.
 type jwtTokens struct {
-	method    jwt.SigningMethod
+	method    jose.SignatureAlgorithm
 	signKey   any // nil if this member only verifies tokens
 	verifyKey any
 	ttl       time.Duration
@@ -59,8 +69,8 @@ func parseJWTOptions(rest string, readFile func(string) ([]byte, error)) (*jwtTo
 		}
 		opts[name] = value
 	}
-	t := &jwtTokens{ttl: defaultJWTTTL, method: jwt.GetSigningMethod(opts["sign-method"])}
-	if t.method == nil || t.method == jwt.SigningMethodNone {
+	t := &jwtTokens{ttl: defaultJWTTTL, method: jose.SignatureAlgorithm(opts["sign-method"])}
+	if jwtKeyTypes[t.method] == "" {
 		return nil, fmt.Errorf("jwt option sign-method: unknown method %q", opts["sign-method"])
 	}
 	if s, ok := opts["ttl"]; ok {
@@ -99,11 +109,15 @@ func parseJWTOptions(rest string, readFile func(string) ([]byte, error)) (*jwtTo
 }
 
 func (t *jwtTokens) setKeys(pub, priv []byte) error {
-	if _, ok := t.method.(*jwt.SigningMethodHMAC); ok {
+	if jwtKeyTypes[t.method] == "HMAC" {
 		if len(priv) == 0 {
 			return errors.New("jwt with HMAC requires priv-key")
 		}
-		t.signKey, t.verifyKey = priv, priv
+		// etcd accepts keys that go-jose rejects as too short. HMAC itself pads a key with zeros to
+		// its block size (RFC 2104), so padding to the smallest block size changes no signature.
+		key := make([]byte, max(len(priv), sha256.BlockSize))
+		copy(key, priv)
+		t.signKey, t.verifyKey = key, key
 		return nil
 	}
 	if len(priv) > 0 {
@@ -137,24 +151,11 @@ func (t *jwtTokens) parsePrivate(data []byte) (crypto.Signer, error) {
 	if block.Encrypted {
 		return nil, pemfile.ErrEncrypted
 	}
-	text := block.Text()
-	switch t.method.(type) {
-	case *jwt.SigningMethodRSA, *jwt.SigningMethodRSAPSS:
-		return jwt.ParseRSAPrivateKeyFromPEM(text)
-	case *jwt.SigningMethodECDSA:
-		return jwt.ParseECPrivateKeyFromPEM(text)
-	case *jwt.SigningMethodEd25519:
-		key, err := jwt.ParseEdPrivateKeyFromPEM(text)
-		if err != nil {
-			return nil, err
-		}
-		signer, ok := key.(crypto.Signer)
-		if !ok {
-			return nil, errors.New("not a signing key")
-		}
-		return signer, nil
+	signer, ok := pemfile.ParsePrivateKey(block.Bytes).(crypto.Signer)
+	if !ok || pemfile.KeyType(signer.Public()) != jwtKeyTypes[t.method] {
+		return nil, fmt.Errorf("key is not a valid %s private key", jwtKeyTypes[t.method])
 	}
-	return nil, fmt.Errorf("sign-method %s is not supported", t.method.Alg())
+	return signer, nil
 }
 
 func (t *jwtTokens) parsePublic(data []byte) (crypto.PublicKey, error) {
@@ -165,25 +166,22 @@ func (t *jwtTokens) parsePublic(data []byte) (crypto.PublicKey, error) {
 	if len(found) > 1 && found[0].Kind != pemfile.Certificate { // the blocks after a certificate are its chain
 		return nil, errors.New("the file contains more than one public key")
 	}
-	text := found[0].Text()
-	switch t.method.(type) {
-	case *jwt.SigningMethodRSA, *jwt.SigningMethodRSAPSS:
-		return jwt.ParseRSAPublicKeyFromPEM(text)
-	case *jwt.SigningMethodECDSA:
-		return jwt.ParseECPublicKeyFromPEM(text)
-	case *jwt.SigningMethodEd25519:
-		return jwt.ParseEdPublicKeyFromPEM(text)
+	key, err := found[0].PublicKey()
+	if err == nil && pemfile.KeyType(key) != jwtKeyTypes[t.method] {
+		return nil, fmt.Errorf("key is not a valid %s public key", jwtKeyTypes[t.method])
 	}
-	return nil, fmt.Errorf("sign-method %s is not supported", t.method.Alg())
+	return key, err
 }
 
 func (t *jwtTokens) sign(user string, revision uint64, now time.Time) (string, error) {
 	if t.signKey == nil {
 		return "", errVerifyOnly
 	}
-	token, err := jwt.NewWithClaims(t.method, jwt.MapClaims{
-		"username": user, "revision": revision, "exp": now.Add(t.ttl).Unix(),
-	}).SignedString(t.signKey)
+	var token string
+	signer, err := jose.NewSigner(jose.SigningKey{Algorithm: t.method, Key: t.signKey}, new(jose.SignerOptions).WithType("JWT"))
+	if err == nil {
+		token, err = jwt.Signed(signer).Claims(map[string]any{"username": user, "revision": revision, "exp": now.Add(t.ttl).Unix()}).Serialize()
+	}
 	if err != nil {
 		return "", fmt.Errorf("core: failed to sign a token: %w", err)
 	}
@@ -192,16 +190,24 @@ func (t *jwtTokens) sign(user string, revision uint64, now time.Time) (string, e
 
 // verify checks the signature and expiry of a token and returns the token's user and auth revision.
 func (t *jwtTokens) verify(token string, now time.Time) (user string, revision uint64, ok bool) {
-	claims := jwt.MapClaims{}
-	parsed, err := jwt.ParseWithClaims(token, claims, func(*jwt.Token) (any, error) { return t.verifyKey, nil },
-		jwt.WithValidMethods([]string{t.method.Alg()}), jwt.WithTimeFunc(func() time.Time { return now }), jwt.WithExpirationRequired())
-	if err != nil || !parsed.Valid {
-		return "", 0, false
+	// go-jose verifies the decoded parts, so it would accept other encodings of a signed token.
+	for part := range strings.SplitSeq(token, ".") {
+		if _, err := base64.RawURLEncoding.Strict().DecodeString(part); err != nil || strings.ContainsAny(part, "\r\n") {
+			return "", 0, false
+		}
 	}
-	user, ok = claims["username"].(string)
-	number, isNumber := claims["revision"].(float64)
-	if !ok || user == "" || !isNumber || number < 0 || number > 1<<53 {
-		return "", 0, false
+	claims := struct {
+		User      string          `json:"username"`
+		Revision  float64         `json:"revision"`
+		Expiry    jwt.NumericDate `json:"exp"`
+		NotBefore jwt.NumericDate `json:"nbf"`
+	}{Revision: -1}
+	parsed, err := jwt.ParseSigned(token, []jose.SignatureAlgorithm{t.method})
+	switch {
+	case err != nil, parsed.Claims(t.verifyKey, &claims) != nil:
+	case !now.Before(claims.Expiry.Time()), now.Before(claims.NotBefore.Time()):
+	case claims.User != "" && claims.Revision >= 0 && claims.Revision <= 1<<53:
+		return claims.User, uint64(claims.Revision), true
 	}
-	return user, uint64(number), true
+	return "", 0, false
 }

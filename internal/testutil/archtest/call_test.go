@@ -26,7 +26,7 @@ var foreign = map[string]*regexp.Regexp{
 	"golang.org/x/crypto/cryptobyte":   regexp.MustCompile(`^(Read|Skip|Copy)`),
 	"google.golang.org/protobuf/proto": regexp.MustCompile(`^Unmarshal`),
 	"google.golang.org/protobuf/encoding/protowire": regexp.MustCompile(`^Consume`),
-	"github.com/golang-jwt/jwt/v5":                  regexp.MustCompile(`^Parse`),
+	"github.com/go-jose/go-jose/v4/jwt":             regexp.MustCompile(`^Parse`),
 	"github.com/miekg/dns":                          regexp.MustCompile(`^(Unpack|IsDomainName|SplitDomainName|ReadMsg)`),
 	"github.com/hashicorp/go-bexpr":                 regexp.MustCompile(`^Create`),
 	"github.com/hashicorp/hcl":                      regexp.MustCompile(`^(Parse|Decode|Unmarshal)`),
