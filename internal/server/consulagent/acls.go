@@ -330,13 +330,13 @@ func (a *Agent) insecureACLSettings() (out []string) {
 		out = append(out, "acl: "+mismatch)
 	}
 	if !c.Server && !c.ACL.Enabled && a.enforcedPolicy().Mode != policy.ACLOff {
-		return []string{"acl: the servers enforce ACLs, but acl.enabled is not set here, so any client of the HTTP API can inspect, reload and stop this agent"}
+		return append(out, "acl: the servers enforce ACLs, but acl.enabled is not set here, so any client of the HTTP API can inspect, reload and stop this agent")
 	}
 	if !a.acl.tokens.Enabled() {
 		if c.Identity != "" {
-			return []string{"any client that can reach the HTTP API can read the catalog"}
+			return append(out, "any client that can reach the HTTP API can read the catalog")
 		}
-		return []string{"Consul's access rules apply: ACLs are disabled, so any client that can reach the HTTP API or the RPC port has full access"}
+		return append(out, "Consul's access rules apply: ACLs are disabled, so any client that can reach the HTTP API or the RPC port has full access")
 	}
 	if c.Server && a.acl.tokens.Mode() == policy.ACLAllow {
 		out = append(out, "acl: default_policy is allow, so a request without a token may do everything that no rule denies, except manage ACLs")

@@ -222,6 +222,7 @@ func TestServerWithoutACLBlockKeepsAnUnrecordedPolicy(t *testing.T) {
 	second.Launch() // until it votes, it can forward requests only to the server without ACLs
 	second.refusesUntil(t, "the second server decides", func() bool { return second.as(t, "", "PUT kv/a 1").status == 403 })
 	first.AwaitLog("but ACLs are enabled on second")
+	first.want(t, "", "GET agent/self", 200, "acl: this server allows every request, but ACLs are enabled on second")
 
 	third := aclAgent(t, "third", first, true)
 	third.Start()
