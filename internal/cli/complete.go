@@ -22,7 +22,6 @@ import (
 	"holdfast.dev/holdfast/internal/cli/consulcmd"
 	"holdfast.dev/holdfast/internal/clients/doctor"
 	"holdfast.dev/holdfast/internal/security/certs"
-	"holdfast.dev/holdfast/internal/server/node"
 )
 
 func newCompletion() *cobra.Command {
@@ -232,7 +231,7 @@ func completeProfiles(ctx context.Context, cmd *cobra.Command, args []string) []
 
 // completeMembers returns the names of the members, or the ID of a member that has no name yet.
 func completeMembers(ctx context.Context, cmd *cobra.Command, _ []string) (out []string) {
-	var s node.Status
+	var s admintypes.Status
 	if !fetchForCompletion(ctx, cmd, "status", &s) {
 		return nil
 	}

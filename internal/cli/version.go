@@ -9,7 +9,7 @@ import (
 
 	"holdfast.dev/holdfast/internal/cli/cmdutil"
 	"holdfast.dev/holdfast/internal/etcd/etcdflags"
-	"holdfast.dev/holdfast/internal/server/node"
+	"holdfast.dev/holdfast/internal/server/member"
 )
 
 func newVersion(revision string) *cobra.Command {
@@ -18,7 +18,7 @@ func newVersion(revision string) *cobra.Command {
 		Example: "  holdfast version -o json",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			return cmdutil.PrintResult(cmd, map[string]string{
-				"version": node.Version, "etcdAPI": etcdflags.Version, "revision": revision,
+				"version": member.Version, "etcdAPI": etcdflags.Version, "revision": revision,
 				"go": runtime.Version(), "platform": runtime.GOOS + "/" + runtime.GOARCH,
 			}, "%s", versionText(revision))
 		},
@@ -29,7 +29,7 @@ func newVersion(revision string) *cobra.Command {
 
 // versionText returns the output of `holdfast version` and `holdfast --version`.
 func versionText(revision string) string {
-	text := fmt.Sprintf("Holdfast %s\netcd API %s\n", node.Version, etcdflags.Version)
+	text := fmt.Sprintf("Holdfast %s\netcd API %s\n", member.Version, etcdflags.Version)
 	if revision != "" {
 		text += fmt.Sprintf("revision %s\n", revision)
 	}

@@ -219,7 +219,7 @@ func (y *tally) log(t *testing.T) {
 
 // oneStrike runs a lifetime over a copy of base with one operation failing, and starts the member again on what is left: on
 // everything that was written, or on what was synced only.
-func (m *member) oneStrike(base *vfs.MemFS, l *ledger, s *strike, y *tally) {
+func (m *testMember) oneStrike(base *vfs.MemFS, l *ledger, s *strike, y *tally) {
 	t := m.c.t
 	l = l.copy()
 	m.disk = newDisk(image(base))
@@ -283,7 +283,7 @@ func (m *member) oneStrike(base *vfs.MemFS, l *ledger, s *strike, y *tally) {
 }
 
 // judge decides what came of a fault that a running member met.
-func (m *member) judge(s *strike, y *tally) {
+func (m *testMember) judge(s *strike, y *tally) {
 	if m.node == nil { // it was struck while it ended
 		y.add("struck while it ended")
 		return
@@ -314,7 +314,7 @@ func TestIOErrors(t *testing.T) {
 	boundHeap(t)
 	s := seed(t)
 	workers := record.Pick(2, 6) // they mostly wait
-	var pool []*member
+	var pool []*testMember
 	for i := range workers {
 		pool = append(pool, newCluster(t, 1, newRand(s, uint64(i))).members[0])
 	}

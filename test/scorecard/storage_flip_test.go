@@ -192,7 +192,7 @@ func filesBelow(mem *vfs.MemFS, dir string) (out []file) {
 }
 
 // live has the member live three lives and returns what its disk holds: after an end in order, and after a power cut.
-func live(t *testing.T, m *member, seed uint64, kek seal.KEK) []*original {
+func live(t *testing.T, m *testMember, seed uint64, kek seal.KEK) []*original {
 	t.Helper()
 	m.config.Raft.CatchUpEntries = 64 // more than one run writes, so that its reserved segment is not trimmed
 	l := newLedger()
@@ -376,7 +376,7 @@ func TestBitFlips(t *testing.T) {
 }
 
 // decides starts a whole member on a changed copy that its parts do not notice: it refuses, or serves every acknowledged byte.
-func (m *member) decides(p flipper) (where string, wrong error) {
+func (m *testMember) decides(p flipper) (where string, wrong error) {
 	mem := image(p.o.mem)
 	b, err := mem.UnsafeGetFileDataBuffer(p.f.path)
 	if err != nil {
@@ -423,7 +423,7 @@ func (o *original) position(rng *rand.Rand, bytewise bool) flipper {
 
 // servesWrong starts a whole member on a changed copy. It may refuse, to start or to read (then it ends too); what it serves is
 // right. It reports whether it refused.
-func (m *member) servesWrong(t *testing.T, p flipper) bool {
+func (m *testMember) servesWrong(t *testing.T, p flipper) bool {
 	t.Helper()
 	mem := image(p.o.mem)
 	b, err := mem.UnsafeGetFileDataBuffer(p.f.path)

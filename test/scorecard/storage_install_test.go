@@ -40,7 +40,7 @@ type reception struct {
 }
 
 // expect is a reception by a member that has one state.
-func (m *member) expect() (*reception, error) {
+func (m *testMember) expect() (*reception, error) {
 	names, err := m.disk.mem.List(m.config.DataDir)
 	if err != nil {
 		return nil, err
@@ -105,11 +105,11 @@ const (
 )
 
 // lag makes the victim miss so much that it needs a snapshot.
-func (c *cluster) lag(victim *member, l *ledger) error {
+func (c *cluster) lag(victim *testMember, l *ledger) error {
 	old := victim.disk
 	victim.drop()
 	victim.disk = newDisk(old.mem)
-	var others []*member
+	var others []*testMember
 	for _, m := range c.members {
 		if m != victim {
 			others = append(others, m)
@@ -202,7 +202,7 @@ func TestInstallInterrupted(t *testing.T) {
 
 // interrupt has the victim need a snapshot, interrupts the reception, and wants it to converge. It returns how it was
 // interrupted; empty: it got through before.
-func (c *cluster) interrupt(victim *member, l *ledger, x interruption, round int) string {
+func (c *cluster) interrupt(victim *testMember, l *ledger, x interruption, round int) string {
 	t := c.t
 	t.Helper()
 	check(t, c.lag(victim, l))
@@ -271,7 +271,7 @@ func (c *cluster) interrupt(victim *member, l *ledger, x interruption, round int
 }
 
 // waitForIt waits until the interruption has come, or the member is through.
-func (c *cluster) waitForIt(m *member, k *strike, powered chan struct{}) {
+func (c *cluster) waitForIt(m *testMember, k *strike, powered chan struct{}) {
 	if m.node == nil {
 		return // it met it at the start
 	}
@@ -302,7 +302,7 @@ func (c *cluster) waitForIt(m *member, k *strike, powered chan struct{}) {
 }
 
 // installed waits until the member has installed a snapshot.
-func installed(m *member) error {
+func installed(m *testMember) error {
 	return testkit.Poll(m.c.t.Context(), testkit.Patience, func() error {
 		if !strings.Contains(m.log.String(), "installed a snapshot") {
 			return fmt.Errorf("%s has not installed a snapshot", m.config.Name)

@@ -28,6 +28,7 @@ import (
 
 	"holdfast.dev/holdfast/internal/base/config"
 	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/server/member"
 	"holdfast.dev/holdfast/internal/server/node"
 	"holdfast.dev/holdfast/internal/testutil/testkit"
 	"holdfast.dev/holdfast/test/scorecard/record"
@@ -217,8 +218,8 @@ func (r *relay) cut() {
 	}
 }
 
-// member is one member: its disk and its configuration outlive its runs.
-type member struct {
+// testMember is one member: its disk and its configuration outlive its runs.
+type testMember struct {
 	c      *cluster
 	config *config.Config
 	relay  *relay
@@ -230,7 +231,7 @@ type member struct {
 // cluster is members of `holdfast etcd` in this process, each on a memory disk.
 type cluster struct {
 	t       *testing.T
-	members []*member
+	members []*testMember
 	rng     *rand.Rand
 }
 
@@ -241,7 +242,7 @@ func newCluster(t *testing.T, size int, rng *rand.Rand, change ...func(*config.C
 	dir := t.TempDir()
 	var initial []string
 	for i := range size {
-		m := &member{c: c, config: config.Etcd(), relay: newRelay(t), disk: newDisk(vfs.NewCrashableMem())}
+		m := &testMember{c: c, config: config.Etcd(), relay: newRelay(t), disk: newDisk(vfs.NewCrashableMem())}
 		o := m.config
 		o.Name = fmt.Sprintf("m%d", i)
 		o.DataDir = "/" + o.Name
@@ -261,7 +262,7 @@ func newCluster(t *testing.T, size int, rng *rand.Rand, change ...func(*config.C
 		m.config.Bootstrap.InitialCluster = strings.Join(initial, ",")
 	}
 	t.Cleanup(func() {
-		if t.Failed() && slices.ContainsFunc(c.members, func(m *member) bool { return m.node != nil }) {
+		if t.Failed() && slices.ContainsFunc(c.members, func(m *testMember) bool { return m.node != nil }) {
 			t.Log(c.logs())
 		}
 		for _, m := range c.members {
@@ -273,7 +274,7 @@ func newCluster(t *testing.T, size int, rng *rand.Rand, change ...func(*config.C
 
 // launch starts the member over its disk and returns when its listeners are open, or it refuses. A port that another program
 // takes meanwhile is no refusal.
-func (m *member) launch() error {
+func (m *testMember) launch() error {
 	m.c.t.Helper()
 	for {
 		if err := m.launchOnce(); err == nil || !errors.Is(err, syscall.EADDRINUSE) {
@@ -282,7 +283,7 @@ func (m *member) launch() error {
 	}
 }
 
-func (m *member) launchOnce() error {
+func (m *testMember) launchOnce() error {
 	o := *m.config
 	// A test starts more members than there are ports, so the claims end once the member listens.
 	var ports [2]int
@@ -305,7 +306,7 @@ func (m *member) launchOnce() error {
 	if os.Getenv("SCORECARD_DEBUG") != "" {
 		level = slog.LevelDebug
 	}
-	env := node.System(slog.New(slog.NewTextHandler(m.log, &slog.HandlerOptions{Level: level})))
+	env := member.System(slog.New(slog.NewTextHandler(m.log, &slog.HandlerOptions{Level: level})))
 	env.FS, env.Mounts, env.UserConfigDir = m.disk, nil, ""
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
@@ -318,7 +319,7 @@ func (m *member) launchOnce() error {
 var errSlow = errors.New("not ready in time")
 
 // ready waits until the member serves.
-func (m *member) ready(limit time.Duration) error {
+func (m *testMember) ready(limit time.Duration) error {
 	t := time.NewTimer(limit)
 	defer t.Stop()
 	select {
@@ -335,7 +336,7 @@ func (m *member) ready(limit time.Duration) error {
 const readyLimit = 3 * time.Minute
 
 // start launches the member and waits until it serves.
-func (m *member) start() error {
+func (m *testMember) start() error {
 	if err := m.launch(); err != nil {
 		return err
 	}
@@ -343,7 +344,7 @@ func (m *member) start() error {
 }
 
 // mustStart is start, and failing is the end of the test.
-func (m *member) mustStart() {
+func (m *testMember) mustStart() {
 	m.c.t.Helper()
 	if err := m.start(); err != nil {
 		m.c.t.Fatalf("%s does not start: %s\n%s", m.config.Name, text(err), tail(m.log))
@@ -356,7 +357,7 @@ func tail(l *tap) string {
 }
 
 // stop ends the member in order and returns why it had ended before, if it had.
-func (m *member) stop() error {
+func (m *testMember) stop() error {
 	if m.node == nil {
 		return nil
 	}
@@ -368,7 +369,7 @@ func (m *member) stop() error {
 }
 
 // drop ends the member in no order: what it still does is of no account, because its disk is not the one that is used.
-func (m *member) drop() {
+func (m *testMember) drop() {
 	if m.node == nil {
 		return
 	}
@@ -391,13 +392,13 @@ func (m *member) drop() {
 }
 
 // abandon is drop without waiting: nothing that the member still does can reach the next run of it.
-func (m *member) abandon() { m.leave(false) }
+func (m *testMember) abandon() { m.leave(false) }
 
 // release is abandon, and what the disk holds is let go when the member has ended: one that stands still for good would keep it in
 // memory.
-func (m *member) release() { m.leave(true) }
+func (m *testMember) release() { m.leave(true) }
 
-func (m *member) leave(wipe bool) {
+func (m *testMember) leave(wipe bool) {
 	if n := m.node; n != nil {
 		ctx, cancel := context.WithCancel(context.Background())
 		cancel()
@@ -451,7 +452,7 @@ func (c *cluster) logs() string {
 }
 
 // dial connects to the running members that are given.
-func dial(members ...*member) (*clientv3.Client, error) {
+func dial(members ...*testMember) (*clientv3.Client, error) {
 	var endpoints []string
 	for _, m := range members {
 		if m.node != nil {

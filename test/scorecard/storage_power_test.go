@@ -21,7 +21,7 @@ var errPower = errors.New("the power is cut")
 // holds when power comes back: what was synced, and of the rest keep percent of its blocks and names. While the disks stand
 // still nothing may be acknowledged that is not durable; whoever acknowledges early is caught here. With dead the disks stay
 // dead; otherwise whatever runs on them runs on, in a world that nobody looks at.
-func (c *cluster) cutPower(members []*member, l *ledger, keep int, dead bool) {
+func (c *cluster) cutPower(members []*testMember, l *ledger, keep int, dead bool) {
 	for _, m := range members {
 		m.disk.gate.Lock()
 	}
@@ -52,7 +52,7 @@ func (c *cluster) cutPower(members []*member, l *ledger, keep int, dead bool) {
 }
 
 // after returns a channel that is closed at the n-th operation of any of the members' disks from now on.
-func after(members []*member, n int64) <-chan struct{} {
+func after(members []*testMember, n int64) <-chan struct{} {
 	reached := make(chan struct{})
 	var once sync.Once
 	base := int64(0)

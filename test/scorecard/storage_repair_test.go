@@ -133,7 +133,7 @@ func (c *cluster) fillTables(l *ledger, rng *rand.Rand) error {
 
 // flipTable flips a bit in the rows of the largest table of a member that does not run: not in what says where they are.
 // Each part, from 0 to 2, is in other blocks.
-func (m *member) flipTable(t *testing.T, rng *rand.Rand, part int) string {
+func (m *testMember) flipTable(t *testing.T, rng *rand.Rand, part int) string {
 	t.Helper()
 	var f file
 	for _, x := range m.stateFiles() {
@@ -147,7 +147,7 @@ func (m *member) flipTable(t *testing.T, rng *rand.Rand, part int) string {
 	return f.path
 }
 
-func (m *member) gone(path string) func() bool {
+func (m *testMember) gone(path string) func() bool {
 	return func() bool { _, err := m.disk.mem.Stat(path); return errors.Is(err, os.ErrNotExist) }
 }
 
@@ -177,12 +177,12 @@ func (c *cluster) fill(l *ledger, rng *rand.Rand) error {
 }
 
 // stateFiles lists the files of the member's state in which a bit can flip.
-func (m *member) stateFiles() []file {
+func (m *testMember) stateFiles() []file {
 	return slices.DeleteFunc(filesBelow(m.disk.mem, m.config.DataDir), func(f file) bool { return !strings.Contains(f.path, "/state-") || f.used == 0 })
 }
 
 // damageAndRepair flips a bit in a member's state and waits until that is repaired. It returns the kind of file, and what came of it.
-func (m *member) damageAndRepair(t *testing.T, l *ledger, rng *rand.Rand, running bool) (class, what string) {
+func (m *testMember) damageAndRepair(t *testing.T, l *ledger, rng *rand.Rand, running bool) (class, what string) {
 	t.Helper()
 	if !running {
 		check(t, m.stop())
@@ -224,7 +224,7 @@ func (m *member) damageAndRepair(t *testing.T, l *ledger, rng *rand.Rand, runnin
 }
 
 // repairs waits until the damaged file is gone, if the member has begun to replace its state.
-func (m *member) repairs(limit time.Duration, gone func() bool) bool {
+func (m *testMember) repairs(limit time.Duration, gone func() bool) bool {
 	return testkit.Poll(m.c.t.Context(), limit, func() error {
 		switch {
 		case gone():
@@ -237,7 +237,7 @@ func (m *member) repairs(limit time.Duration, gone func() bool) bool {
 }
 
 // named reports whether a scrub of the stopped member names a file.
-func (m *member) named(t *testing.T, path string) bool {
+func (m *testMember) named(t *testing.T, path string) bool {
 	t.Helper()
 	kek, err := seal.FileKEK(strings.TrimPrefix(m.config.Seal.KEK, "file:"), false)
 	check(t, err)
@@ -247,7 +247,7 @@ func (m *member) named(t *testing.T, path string) bool {
 }
 
 // readsRight reads every key from this member, which may ask for a moment, and compares with what was acknowledged.
-func (m *member) readsRight(t *testing.T, l *ledger) {
+func (m *testMember) readsRight(t *testing.T, l *ledger) {
 	t.Helper()
 	cl, err := dial(m)
 	check(t, err)

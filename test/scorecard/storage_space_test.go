@@ -50,7 +50,7 @@ type spaceTally struct {
 }
 
 // oneFull lets the disk run full at one operation of a lifetime, sees what the member does then, and gives it space again.
-func (m *member) oneFull(base *vfs.MemFS, l *ledger, f *full, y *spaceTally, kek seal.KEK) {
+func (m *testMember) oneFull(base *vfs.MemFS, l *ledger, f *full, y *spaceTally, kek seal.KEK) {
 	t := m.c.t
 	l = l.copy()
 	m.disk = newDisk(image(base))

@@ -27,7 +27,7 @@ type lastWrite struct {
 }
 
 // watchWrites keeps the newest write of every kind of file. After a call of next, writes are kept under another name, beside those before.
-func watchWrites(m *member, l *ledger, when string, into map[string]*lastWrite) (next func(when string)) {
+func watchWrites(m *testMember, l *ledger, when string, into map[string]*lastWrite) (next func(when string)) {
 	var mu sync.Mutex
 	d := m.disk
 	d.onOp(func(o op) *trouble {
@@ -166,7 +166,7 @@ func (w *lastWrite) tearings(i int, rng *rand.Rand) (all []tearing) {
 }
 
 // boots starts the member on mem and reads everything. It returns what is wrong, in words.
-func (m *member) boots(mem *vfs.MemFS, l *ledger) string {
+func (m *testMember) boots(mem *vfs.MemFS, l *ledger) string {
 	m.disk = newDisk(mem)
 	defer m.release()
 	if err := m.start(); err != nil {
@@ -188,9 +188,9 @@ func (m *member) boots(mem *vfs.MemFS, l *ledger) string {
 }
 
 // twins are members that open copies of one disk, one at a time each.
-func twins(t *testing.T, n int, rng *rand.Rand) []*member {
+func twins(t *testing.T, n int, rng *rand.Rand) []*testMember {
 	t.Helper()
-	var pool []*member
+	var pool []*testMember
 	for range n {
 		pool = append(pool, newCluster(t, 1, rng).members[0])
 	}

@@ -338,7 +338,7 @@ func TestReleasable(t *testing.T) {
 			t.Errorf("%s: expected %q, got %v", version, text, err)
 		}
 	}
-	write("internal/server/node/status.go", "package node\n\nconst Version = \"1.2.3\"\n")
+	write("internal/server/member/env.go", "package member\n\nconst Version = \"1.2.3\"\n")
 	write("CHANGELOG.md", "# Changes\n\n## 1.2.3, not released yet\n")
 	git("init", "-q")
 	expect("1.2.3", "not committed")

@@ -48,14 +48,14 @@ func releasable(ctx context.Context, root, version, tag string) error {
 	if changed != "" {
 		return fmt.Errorf("a release is built from a clean clone; these files are not committed:\n%s", changed)
 	}
-	source, err := os.ReadFile(filepath.Join(root, "internal/server/node/status.go"))
+	source, err := os.ReadFile(filepath.Join(root, "internal/server/member/env.go"))
 	if err != nil {
 		return err
 	}
 	if m := regexp.MustCompile(`(?m)^const Version = "(.*)"$`).FindSubmatch(source); m == nil {
-		return errors.New("internal/server/node/status.go has no line const Version")
+		return errors.New("internal/server/member/env.go has no line const Version")
 	} else if string(m[1]) != version {
-		return fmt.Errorf("VERSION=%s, but the program says %s: change const Version in internal/server/node/status.go, or VERSION", version, m[1])
+		return fmt.Errorf("VERSION=%s, but the program says %s: change const Version in internal/server/member/env.go, or VERSION", version, m[1])
 	}
 	changes, err := os.ReadFile(filepath.Join(root, "CHANGELOG.md"))
 	if err != nil {

@@ -9,13 +9,13 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/api/backuptypes"
 	"holdfast.dev/holdfast/internal/backup/backupplan"
 	"holdfast.dev/holdfast/internal/backup/blobstore"
 	"holdfast.dev/holdfast/internal/base/shell"
 	"holdfast.dev/holdfast/internal/base/userfile"
 	"holdfast.dev/holdfast/internal/cli/cmdutil"
-	"holdfast.dev/holdfast/internal/server/node"
 )
 
 // pruneFlags holds the flags of `holdfast backup prune`.
@@ -98,7 +98,7 @@ func (p *pruneFlags) run(cmd *cobra.Command, destination string) error {
 		bytes += f.Size
 	}
 	what := fmt.Sprintf("%d files (%s) of cluster %s, written from %s until %s",
-		len(files), userfile.RoundedSize(bytes), node.HexID(id), cmdutil.FormatTime(files[0].Time), cmdutil.FormatTime(histories[len(histories)-1].Until()))
+		len(files), userfile.RoundedSize(bytes), admintypes.HexID(id), cmdutil.FormatTime(files[0].Time), cmdutil.FormatTime(histories[len(histories)-1].Until()))
 	switch {
 	case p.yes:
 	case !cmdutil.OnTerminal(cmd):
@@ -127,13 +127,13 @@ func (p *pruneFlags) refuseNeeded(ctx context.Context, plan *backupplan.Plan, cl
 		return nil
 	}
 	if former := plan.Predecessor(cluster); former != nil {
-		return cmdutil.WithHint(fmt.Errorf("the specified cluster is the successor of cluster %s after a failover or restore and may contain the newest data", node.HexID(former.ID)), hint)
+		return cmdutil.WithHint(fmt.Errorf("the specified cluster is the successor of cluster %s after a failover or restore and may contain the newest data", admintypes.HexID(former.ID)), hint)
 	}
 	// Two running clusters may share a destination, so ask the current cluster if it is reachable.
 	ctx, cancel := context.WithTimeout(ctx, 3*time.Second)
 	defer cancel()
 	var s backuptypes.Status
-	if cmdutil.Call(ctx, &p.t, "backup/schedule", nil, &s) == nil && s.Cluster == node.HexID(cluster.ID) && s.Schedule != nil {
+	if cmdutil.Call(ctx, &p.t, "backup/schedule", nil, &s) == nil && s.Cluster == admintypes.HexID(cluster.ID) && s.Schedule != nil {
 		return cmdutil.WithHint(errors.New("the specified cluster is running and has a backup schedule"), hint)
 	}
 	return nil
@@ -163,7 +163,7 @@ func (p *pruneFlags) remove(cmd *cobra.Command, store blobstore.Store, files []*
 		)
 	}
 	if p.output == "json" {
-		return cmdutil.PrintJSON(cmd.OutOrStdout(), map[string]any{"cluster": node.HexID(files[0].Cluster), "deleted": len(files)})
+		return cmdutil.PrintJSON(cmd.OutOrStdout(), map[string]any{"cluster": admintypes.HexID(files[0].Cluster), "deleted": len(files)})
 	}
 	fmt.Fprintln(cmd.OutOrStdout(), "deleted", what)
 	return nil

@@ -7,11 +7,11 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/api/backuptypes"
 	"holdfast.dev/holdfast/internal/backup/backupfile"
 	"holdfast.dev/holdfast/internal/backup/restore"
 	"holdfast.dev/holdfast/internal/cli/cmdutil"
-	"holdfast.dev/holdfast/internal/server/node"
 )
 
 func newBackupVerify() *cobra.Command {
@@ -72,7 +72,7 @@ func printVerified(cmd *cobra.Command, l *restore.Loaded, o restore.Options, out
 			Revision int64               `json:"revision,omitempty"` // omitted if only a restore can determine it
 			Time     time.Time           `json:"time,omitzero"`
 			Files    int                 `json:"files"`
-		}{node.HexID(l.Info.Cluster), l.Info.History, l.Info.Time, l.Revision, until.UTC(), l.Files}
+		}{admintypes.HexID(l.Info.Cluster), l.Info.History, l.Info.Time, l.Revision, until.UTC(), l.Files}
 		if l.RevisionUnknown {
 			out.Revision = 0
 		}

@@ -10,13 +10,15 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/base/config"
 	"holdfast.dev/holdfast/internal/base/limits"
 	"holdfast.dev/holdfast/internal/base/userfile"
 	"holdfast.dev/holdfast/internal/cli/cmdutil"
 	"holdfast.dev/holdfast/internal/etcd/etcdimport"
 	"holdfast.dev/holdfast/internal/server/logs"
-	"holdfast.dev/holdfast/internal/server/node"
+	"holdfast.dev/holdfast/internal/server/member"
+	"holdfast.dev/holdfast/internal/server/rebuild"
 	"holdfast.dev/holdfast/internal/store/storage"
 )
 
@@ -149,7 +151,7 @@ func runImport(cmd *cobra.Command, c *config.Config, source string, load func(co
 	if err != nil {
 		return nil, 0, err
 	}
-	cluster, err = node.Import(cmd.Context(), c, node.System(slog.New(log.Handler())), source, func(e *storage.Engine) (err error) {
+	cluster, err = rebuild.Import(cmd.Context(), c, member.System(slog.New(log.Handler())), source, func(e *storage.Engine) (err error) {
 		r, err = load(cmd.Context(), e)
 		return err
 	})
@@ -163,7 +165,7 @@ func reportImport(cmd *cobra.Command, c *config.Config, cluster uint64, r *etcdi
 		return err
 	}
 	return cmdutil.PrintIfJSON(cmd, map[string]any{
-		"cluster": node.HexID(cluster), "dataDir": c.DataDir, "revision": r.Revision,
+		"cluster": admintypes.HexID(cluster), "dataDir": c.DataDir, "revision": r.Revision,
 		"keys": r.Keys, "bytes": r.Bytes, "leases": r.Leases, "users": r.Users, "roles": r.Roles,
 	})
 }
@@ -179,7 +181,7 @@ func printImported(w io.Writer, c *config.Config, cluster uint64, r *etcdimport.
 	if r.Members > 1 {
 		fmt.Fprintf(w, "etcd had %d members, and only one member's data was imported; if another member stopped at a newer revision, import that member instead\n", r.Members)
 	}
-	fmt.Fprintf(w, "created cluster %s in %s\n", node.HexID(cluster), c.DataDir)
+	fmt.Fprintf(w, "created cluster %s in %s\n", admintypes.HexID(cluster), c.DataDir)
 	fmt.Fprintln(w, "the cluster has one member: import on this host only, and let other members join with empty directories")
 	if err := printKeyLocation(w, c); err != nil {
 		return err

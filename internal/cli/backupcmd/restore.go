@@ -18,7 +18,8 @@ import (
 	"holdfast.dev/holdfast/internal/cli/clustercmd"
 	"holdfast.dev/holdfast/internal/cli/cmdutil"
 	"holdfast.dev/holdfast/internal/server/logs"
-	"holdfast.dev/holdfast/internal/server/node"
+	"holdfast.dev/holdfast/internal/server/member"
+	"holdfast.dev/holdfast/internal/server/rebuild"
 )
 
 var errRestoreInterrupted = cmdutil.WithHint(
@@ -65,7 +66,7 @@ func NewRestore() *cobra.Command {
 	var how restoreFlags
 	var forService, replace bool
 	run := func(cmd *cobra.Command, source string, s *serviceRestore) (err error) {
-		var r *node.Restored
+		var r *rebuild.Restored
 		defer func() {
 			if err != nil && r == nil && cmd.Context().Err() != nil {
 				err = errRestoreInterrupted
@@ -229,7 +230,7 @@ func (m *restoredMember) printStart(w io.Writer, c *config.Config) error {
 	return nil
 }
 
-func runRestore(cmd *cobra.Command, c *config.Config, from *restore.Source, how restoreFlags, p *cmdutil.Progress) (*node.Restored, error) {
+func runRestore(cmd *cobra.Command, c *config.Config, from *restore.Source, how restoreFlags, p *cmdutil.Progress) (*rebuild.Restored, error) {
 	log, err := logs.Open(config.Log{Level: "warn", Format: "text"}, logs.Streams{Stdout: cmd.ErrOrStderr(), Stderr: cmd.ErrOrStderr(), Now: time.Now})
 	if err != nil {
 		return nil, err
@@ -238,13 +239,13 @@ func runRestore(cmd *cobra.Command, c *config.Config, from *restore.Source, how 
 	if err != nil {
 		return nil, err
 	}
-	env := node.System(slog.New(log.Handler()))
+	env := member.System(slog.New(log.Handler()))
 	host := hostKeys{userDir: env.UserConfigDir, service: clustercmd.ServiceKey(clustercmd.ServiceDefaults())}
 	keyFile, err := host.inherit(cmd.ErrOrStderr(), c)
 	if err != nil {
 		return nil, err
 	}
-	r, err := node.Restore(cmd.Context(), c, env, from, options)
+	r, err := rebuild.Restore(cmd.Context(), c, env, from, options)
 	p.End()
 	if err != nil && keyFile != "" && !hasKeyring(c.DataDir) {
 		err = errors.Join(err, os.Remove(keyFile))

@@ -10,12 +10,13 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/backup/restore"
 	"holdfast.dev/holdfast/internal/base/config"
 	"holdfast.dev/holdfast/internal/base/userfile"
 	"holdfast.dev/holdfast/internal/cli/cmdutil"
 	"holdfast.dev/holdfast/internal/security/pemfile"
-	"holdfast.dev/holdfast/internal/server/node"
+	"holdfast.dev/holdfast/internal/server/rebuild"
 )
 
 // restoreFlags holds the flags that control what a restore carries over and how it reports the
@@ -35,8 +36,8 @@ func (f *restoreFlags) define(cmd *cobra.Command) {
 	cmdutil.AddOutputFlag(cmd, &f.output)
 }
 
-func (f *restoreFlags) options() (*node.RestoreOptions, error) {
-	o := &node.RestoreOptions{SkipLaterRevocations: f.skip, Drill: f.drill}
+func (f *restoreFlags) options() (*rebuild.RestoreOptions, error) {
+	o := &rebuild.RestoreOptions{SkipLaterRevocations: f.skip, Drill: f.drill}
 	for _, name := range f.crls {
 		text, err := userfile.ReadFile(name, pemfile.MaxSize)
 		if err != nil {
@@ -73,9 +74,9 @@ type unreadableInterval struct {
 	Covered bool      `json:"covered"` // a later full backup covers the interval
 }
 
-func newRestoreReport(c *config.Config, r *node.Restored) restoreReport {
+func newRestoreReport(c *config.Config, r *rebuild.Restored) restoreReport {
 	out := restoreReport{
-		Cluster: node.HexID(r.Cluster), FormerCluster: node.HexID(r.Info.Cluster), Time: r.Moment().UTC(), Revision: r.Revision, DataDir: c.DataDir,
+		Cluster: admintypes.HexID(r.Cluster), FormerCluster: admintypes.HexID(r.Info.Cluster), Time: r.Moment().UTC(), Revision: r.Revision, DataDir: c.DataDir,
 		Carried: r.Carried, FromCRLs: r.FromCRLs, KnownUntil: r.Known.UTC(), Unreadable: []unreadableInterval{},
 		RootKey: r.RootKey, Drill: r.Drill, WasReadOnly: r.WasReadOnly, Standbys: append([]string{}, r.Standbys...), Schedule: r.ScheduleCommand,
 	}
@@ -90,7 +91,7 @@ func newRestoreReport(c *config.Config, r *node.Restored) restoreReport {
 
 // report prints the result of a restore, and then calls printNext to print the next steps. With
 // JSON output, the next steps are written to standard error.
-func (f *restoreFlags) report(cmd *cobra.Command, c *config.Config, r *node.Restored, printNext func(io.Writer, *config.Config) error) error {
+func (f *restoreFlags) report(cmd *cobra.Command, c *config.Config, r *rebuild.Restored, printNext func(io.Writer, *config.Config) error) error {
 	w := cmd.OutOrStdout()
 	if f.output == "json" {
 		if err := cmdutil.PrintJSON(w, newRestoreReport(c, r)); err != nil {
@@ -108,10 +109,10 @@ func (f *restoreFlags) report(cmd *cobra.Command, c *config.Config, r *node.Rest
 		return err
 	}
 	if c.Mode == config.ModeServer && r.Drill {
-		fmt.Fprintf(w, "pass --context %s to the commands of the drill, so that they cannot reach another cluster\n", node.HexID(r.Cluster))
+		fmt.Fprintf(w, "pass --context %s to the commands of the drill, so that they cannot reach another cluster\n", admintypes.HexID(r.Cluster))
 		return nil
 	}
-	cmdutil.PrintContextSwitch(w, node.HexID(r.Info.Cluster))
+	cmdutil.PrintContextSwitch(w, admintypes.HexID(r.Info.Cluster))
 	return nil
 }
 
@@ -133,9 +134,9 @@ func printDrill(w io.Writer, c *config.Config) {
 	fmt.Fprintln(w, "  - it contains the original data, including passwords, tokens and KMS keys, so delete it after the drill")
 }
 
-func printRestored(w io.Writer, c *config.Config, r *node.Restored) {
-	fmt.Fprintf(w, "restored cluster %s as of %s, revision %d\n", node.HexID(r.Info.Cluster), r.Moment().UTC().Format(time.RFC3339), r.Revision)
-	fmt.Fprintf(w, "created cluster %s in %s\n", node.HexID(r.Cluster), c.DataDir)
+func printRestored(w io.Writer, c *config.Config, r *rebuild.Restored) {
+	fmt.Fprintf(w, "restored cluster %s as of %s, revision %d\n", admintypes.HexID(r.Info.Cluster), r.Moment().UTC().Format(time.RFC3339), r.Revision)
+	fmt.Fprintf(w, "created cluster %s in %s\n", admintypes.HexID(r.Cluster), c.DataDir)
 	printTallies(w, "carried over from after the restore point:", r.Carried.Kept)
 	printTallies(w, "NOT carried over because of --skip-later-revocations (repeat any that were intended):", r.Carried.Skipped)
 	if r.FromCRLs > 0 {
@@ -206,7 +207,7 @@ func timeOr(t time.Time, otherwise string) string {
 }
 
 // printUnreadable prints the time ranges of the later backups that could not be read.
-func printUnreadable(w io.Writer, c *config.Config, r *node.Restored) {
+func printUnreadable(w io.Writer, c *config.Config, r *rebuild.Restored) {
 	if len(r.Unreadable) > 0 {
 		fmt.Fprintln(w, "\nthese later backups could not be read:")
 	}
@@ -224,7 +225,7 @@ func printUnreadable(w io.Writer, c *config.Config, r *node.Restored) {
 
 // printUnknownPeriods prints the time ranges from which revocations and keys could not be carried
 // over.
-func printUnknownPeriods(w io.Writer, c *config.Config, r *node.Restored) {
+func printUnknownPeriods(w io.Writer, c *config.Config, r *rebuild.Restored) {
 	printUnreadable(w, c, r)
 	switch known := timeOr(r.Known, "that moment"); c.Mode {
 	case config.ModeServer:
@@ -236,7 +237,7 @@ func printUnknownPeriods(w io.Writer, c *config.Config, r *node.Restored) {
 	}
 }
 
-func printDifferences(w io.Writer, c *config.Config, r *node.Restored) {
+func printDifferences(w io.Writer, c *config.Config, r *rebuild.Restored) {
 	fmt.Fprintln(w, "\nother effects of the restore:")
 	item := func(format string, args ...any) { fmt.Fprintf(w, "  - "+format+"\n", args...) }
 	if r.WasReadOnly {

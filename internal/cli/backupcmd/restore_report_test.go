@@ -17,13 +17,13 @@ import (
 	"holdfast.dev/holdfast/internal/backup/restore"
 	"holdfast.dev/holdfast/internal/base/config"
 	"holdfast.dev/holdfast/internal/cli/cmdutil"
-	"holdfast.dev/holdfast/internal/server/node"
+	"holdfast.dev/holdfast/internal/server/rebuild"
 )
 
 func TestRestoreReport(t *testing.T) {
 	t.Parallel()
 	at := func(minute int) time.Time { return time.Date(2030, 1, 1, 0, minute, 0, 0, time.UTC) }
-	r := &node.Restored{
+	r := &rebuild.Restored{
 		Loaded: &restore.Loaded{Time: at(1), Revision: 7, Known: at(9), Unreadable: []restore.Interval{
 			{From: at(2), Until: at(3), Reason: "files are missing", Covered: true}, {From: at(4), Until: at(5), Reason: "wrong code"},
 		}},

@@ -11,7 +11,7 @@ import (
 	"holdfast.dev/holdfast/internal/base/config"
 	"holdfast.dev/holdfast/internal/cli/clustercmd"
 	"holdfast.dev/holdfast/internal/cli/cmdutil"
-	"holdfast.dev/holdfast/internal/server/node"
+	"holdfast.dev/holdfast/internal/server/rebuild"
 	"holdfast.dev/holdfast/internal/server/service"
 )
 
@@ -24,9 +24,9 @@ type serviceRestore struct {
 
 // finish starts the service on the restored data, waits until it serves the restored cluster, and
 // prints the report.
-func (s *serviceRestore) finish(cmd *cobra.Command, r *node.Restored, how restoreFlags) error {
-	err := s.Commit(cmd.Context(), service.Once{}, s.unit.Serves(func(status *node.Status) error {
-		if status.Cluster != node.HexID(r.Cluster) {
+func (s *serviceRestore) finish(cmd *cobra.Command, r *rebuild.Restored, how restoreFlags) error {
+	err := s.Commit(cmd.Context(), service.Once{}, s.unit.Serves(func(status *admintypes.Status) error {
+		if status.Cluster != admintypes.HexID(r.Cluster) {
 			return fmt.Errorf("cluster %s responded instead of the restored cluster", status.Cluster)
 		}
 		s.sealing = status.Sealing

@@ -12,7 +12,6 @@ import (
 	"holdfast.dev/holdfast/internal/base/contexts"
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/cli/cmdutil"
-	"holdfast.dev/holdfast/internal/server/node"
 )
 
 func newContextRemoveKey() *cobra.Command {
@@ -69,7 +68,7 @@ func findAdminSocket(ctx context.Context, t *cmdutil.Target) (string, error) {
 		return "", cmdutil.WithHint(errors.New("no member to connect to"), hint)
 	}
 	c.Endpoints = c.Endpoints[:1] // the others are members on other hosts
-	ask := func(c contexts.Context) (s node.Status, err error) {
+	ask := func(c contexts.Context) (s admintypes.Status, err error) {
 		member, err := t.ClientFor(c)
 		if err == nil {
 			err = member.Status(ctx, &s)

@@ -15,10 +15,10 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/base/contexts"
 	"holdfast.dev/holdfast/internal/cli/cmdutil"
 	"holdfast.dev/holdfast/internal/security/authn"
-	"holdfast.dev/holdfast/internal/server/node"
 )
 
 // NewCtl returns the command `holdfast ctl`.
@@ -169,7 +169,7 @@ func memberToRemove(args []string) (id string, ok bool) {
 	}
 	for _, arg := range args[at+2:] {
 		if n, err := strconv.ParseUint(arg, 16, 64); err == nil {
-			return node.HexID(n), true
+			return admintypes.HexID(n), true
 		}
 	}
 	return "", false
@@ -181,7 +181,7 @@ func memberToRemove(args []string) (id string, ok bool) {
 func avoidMember(t *cmdutil.Target, c contexts.Context, id string) []string {
 	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
 	defer cancel()
-	var s node.Status
+	var s admintypes.Status
 	if members, err := t.ClientFor(c); err != nil || members.Status(ctx, &s) != nil {
 		return c.Endpoints
 	}
@@ -191,9 +191,9 @@ func avoidMember(t *cmdutil.Target, c contexts.Context, id string) []string {
 // otherEndpoints returns the endpoints that do not belong to the member id, or all endpoints if no
 // other endpoint exists. An endpoint that no member advertises is assumed to be a local address of
 // the member that sent s.
-func otherEndpoints(s *node.Status, endpoints []string, id string) []string {
+func otherEndpoints(s *admintypes.Status, endpoints []string, id string) []string {
 	others := slices.DeleteFunc(slices.Clone(endpoints), func(e string) bool {
-		if at := slices.IndexFunc(s.Members, func(m node.StatusMember) bool { return slices.Contains(m.ClientURLs, e) }); at >= 0 {
+		if at := slices.IndexFunc(s.Members, func(m admintypes.StatusMember) bool { return slices.Contains(m.ClientURLs, e) }); at >= 0 {
 			return s.Members[at].ID == id
 		}
 		return s.Member == id

@@ -9,8 +9,8 @@ import (
 	"testing"
 	"time"
 
+	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/base/contexts"
-	"holdfast.dev/holdfast/internal/server/node"
 	"holdfast.dev/holdfast/internal/testutil/testca"
 	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
@@ -74,8 +74,8 @@ func servePlain(t *testing.T, address string) (stop func()) {
 
 func TestRemovalAvoidsTheRemovedMember(t *testing.T) {
 	t.Parallel()
-	a, b := node.HexID(0xa), node.HexID(0xb)
-	s := &node.Status{Member: a, Members: []node.StatusMember{{ID: a, ClientURLs: []string{"a"}}, {ID: b, ClientURLs: []string{"b"}}}}
+	a, b := admintypes.HexID(0xa), admintypes.HexID(0xb)
+	s := &admintypes.Status{Member: a, Members: []admintypes.StatusMember{{ID: a, ClientURLs: []string{"a"}}, {ID: b, ClientURLs: []string{"b"}}}}
 	for _, c := range []struct{ args, endpoints, want string }{
 		{"member remove b", "local a b", "local a"},
 		{"-w json member remove --debug 0a", "local a b", "b"},

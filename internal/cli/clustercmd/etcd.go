@@ -18,7 +18,7 @@ import (
 	"holdfast.dev/holdfast/internal/cli/cmdutil"
 	"holdfast.dev/holdfast/internal/etcd/etcdflags"
 	"holdfast.dev/holdfast/internal/server/logs"
-	"holdfast.dev/holdfast/internal/server/node"
+	"holdfast.dev/holdfast/internal/server/member"
 )
 
 // NewEtcd returns the command `holdfast etcd`.
@@ -51,7 +51,7 @@ func RunEtcd(args []string, revision string) int {
 	}
 	stdout := cmdutil.NewCheckedOutput(os.Stdout)
 	result, err := etcdflags.Parse(args, etcdflags.Options{
-		Environ: os.Environ(), Stdout: stdout, Stderr: os.Stderr, ReadFile: userfile.ReadConfig, DefaultHost: node.DefaultHost, Build: revision,
+		Environ: os.Environ(), Stdout: stdout, Stderr: os.Stderr, ReadFile: userfile.ReadConfig, DefaultHost: member.DefaultHost, Build: revision,
 	})
 	var exit etcdflags.ExitError
 	if errors.As(err, &exit) {
@@ -72,8 +72,8 @@ func RunEtcd(args []string, revision string) int {
 	}
 	if err == nil {
 		log.LogAttrs(ctx, slog.LevelInfo, "starting an etcd server", append([]slog.Attr{
-			slog.String("etcd-version", etcdflags.Version), slog.String("holdfast-version", node.Version)}, result.Settings...)...)
-		err = serve(ctx, result.Config, node.System(log.Logger))
+			slog.String("etcd-version", etcdflags.Version), slog.String("holdfast-version", member.Version)}, result.Settings...)...)
+		err = serve(ctx, result.Config, member.System(log.Logger))
 	} else {
 		log.LogAttrs(ctx, slog.LevelWarn, "failed to verify flags", slog.Any("error", err))
 	}

@@ -12,9 +12,10 @@ import (
 	"holdfast.dev/holdfast/internal/base/contexts"
 	"holdfast.dev/holdfast/internal/cli/cmdutil"
 	"holdfast.dev/holdfast/internal/server/datadir"
+	"holdfast.dev/holdfast/internal/server/failover"
 	"holdfast.dev/holdfast/internal/server/gctune"
 	"holdfast.dev/holdfast/internal/server/logs"
-	"holdfast.dev/holdfast/internal/server/node"
+	"holdfast.dev/holdfast/internal/server/member"
 	"holdfast.dev/holdfast/internal/server/standby"
 )
 
@@ -100,7 +101,7 @@ func runFollow(cmd *cobra.Command, c *config.Config, f *serverFlags, t *standbyF
 		return errors.Join(targetErr, log.Close())
 	}
 	if t.Endpoints == "" && t.Context == "" && t.CertFile == "" {
-		if isStandby, _ := node.HoldsStandby(final.DataDir); isStandby {
+		if isStandby, _ := failover.HoldsStandby(final.DataDir); isStandby {
 			from = nil // the current context may belong to a different cluster
 		}
 	} else if targetErr != nil {
@@ -110,7 +111,7 @@ func runFollow(cmd *cobra.Command, c *config.Config, f *serverFlags, t *standbyF
 	if err = datadir.RefuseRoot(final.DataDir); err == nil || !t.replace {
 		err = runStandby(cmd.Context(), final, log, from, t.replace)
 	}
-	if errors.Is(err, node.ErrNoStandby) && targetErr != nil {
+	if errors.Is(err, failover.ErrNoStandby) && targetErr != nil {
 		err = targetErr
 	}
 	return errors.Join(err, log.Close())
@@ -118,8 +119,8 @@ func runFollow(cmd *cobra.Command, c *config.Config, f *serverFlags, t *standbyF
 
 // runStandby runs the standby in the data directory. If the standby becomes a member, runStandby
 // then runs that member.
-func runStandby(ctx context.Context, c *config.Config, log *logs.Log, from *node.RemoteCluster, replace bool) error {
-	env := node.System(log.Logger)
+func runStandby(ctx context.Context, c *config.Config, log *logs.Log, from *failover.RemoteCluster, replace bool) error {
+	env := member.System(log.Logger)
 	m, err := standby.Run(ctx, standby.Options{Config: c, Env: env, From: from, Replace: replace}, func() { cmdutil.NotifySystemd("READY=1") })
 	if err != nil || m == nil {
 		return err
@@ -127,7 +128,7 @@ func runStandby(ctx context.Context, c *config.Config, log *logs.Log, from *node
 	if m.Node != nil {
 		stop := gctune.Pace()
 		err := AwaitMember(ctx, m.Node, env.Log)
-		if stop(); !errors.Is(err, node.ErrStartAgain) {
+		if stop(); !errors.Is(err, member.ErrStartAgain) {
 			return err
 		}
 	}
@@ -142,15 +143,15 @@ var errNoCluster = cmdutil.WithHint(errors.New("a standby requires the cluster's
 
 // onlyEndpoints returns the cluster at --endpoints without a certificate, which the data directory
 // must then supply. It returns nil if there are no endpoints.
-func onlyEndpoints(t *cmdutil.Target) *node.RemoteCluster {
+func onlyEndpoints(t *cmdutil.Target) *failover.RemoteCluster {
 	if endpoints := t.WithEnvironment().Endpoints; endpoints != "" && t.Context == "" {
-		return &node.RemoteCluster{Endpoints: strings.Split(endpoints, ",")}
+		return &failover.RemoteCluster{Endpoints: strings.Split(endpoints, ",")}
 	}
 	return nil
 }
 
 // followedCluster returns the cluster that the flags and the client context select.
-func followedCluster(t *cmdutil.Target) (*node.RemoteCluster, error) {
+func followedCluster(t *cmdutil.Target) (*failover.RemoteCluster, error) {
 	c, err := t.Resolve()
 	switch {
 	case errors.Is(err, cmdutil.ErrUsage), errors.Is(err, cmdutil.ErrNoAdminKey), err != nil && t.Context != "":
@@ -158,7 +159,7 @@ func followedCluster(t *cmdutil.Target) (*node.RemoteCluster, error) {
 	case err != nil, len(c.Endpoints) == 0, c.CertFile == "":
 		return nil, errNoCluster
 	}
-	from := &node.RemoteCluster{Endpoints: c.Endpoints}
+	from := &failover.RemoteCluster{Endpoints: c.Endpoints}
 	for _, file := range []struct {
 		to   *string
 		from string

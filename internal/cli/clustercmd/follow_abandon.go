@@ -13,7 +13,7 @@ import (
 	"holdfast.dev/holdfast/internal/base/shell"
 	"holdfast.dev/holdfast/internal/cli/cmdutil"
 	"holdfast.dev/holdfast/internal/server/datadir"
-	"holdfast.dev/holdfast/internal/server/node"
+	"holdfast.dev/holdfast/internal/server/failover"
 	"holdfast.dev/holdfast/internal/server/service"
 	"holdfast.dev/holdfast/internal/server/standby"
 )
@@ -77,7 +77,7 @@ func (f *abandonFlags) hasCertificate() bool {
 }
 
 // withCertificate returns the previous cluster with the certificate that the flags select.
-func (f *abandonFlags) withCertificate() (*node.RemoteCluster, error) {
+func (f *abandonFlags) withCertificate() (*failover.RemoteCluster, error) {
 	if t := f.target.WithEnvironment(); t.Endpoints == "" && t.Context == "" {
 		return nil, cmdutil.UsageError(errors.New("certificate files require --endpoints with the client URLs of the previous cluster"))
 	}

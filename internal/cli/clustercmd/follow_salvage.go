@@ -12,7 +12,7 @@ import (
 
 	"holdfast.dev/holdfast/internal/base/config"
 	"holdfast.dev/holdfast/internal/server/datadir"
-	"holdfast.dev/holdfast/internal/server/node"
+	"holdfast.dev/holdfast/internal/server/member"
 	"holdfast.dev/holdfast/internal/server/standby"
 )
 
@@ -42,7 +42,7 @@ By default, the peer and public listeners use free loopback ports.`,
 			if err != nil || log == nil {
 				return err
 			}
-			return errors.Join(salvage(cmd.Context(), final, node.System(log.Logger)), log.Close())
+			return errors.Join(salvage(cmd.Context(), final, member.System(log.Logger)), log.Close())
 		},
 	}
 	f.define(cmd.Flags(), c)
@@ -50,7 +50,7 @@ By default, the peer and public listeners use free loopback ports.`,
 	return cmd
 }
 
-func salvage(ctx context.Context, c *config.Config, env node.Env) (err error) {
+func salvage(ctx context.Context, c *config.Config, env member.Env) (err error) {
 	if info, err := os.Lstat(filepath.Clean(c.DataDir)); err == nil && info.Mode()&fs.ModeSymlink != 0 && os.Geteuid() == 0 {
 		return datadir.ErrLink.WithHint("%s is a link; specify the directory that was set aside", c.DataDir)
 	}

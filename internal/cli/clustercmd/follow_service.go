@@ -15,12 +15,14 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/base/config"
 	"holdfast.dev/holdfast/internal/cli/cmdutil"
 	"holdfast.dev/holdfast/internal/security/seal"
 	"holdfast.dev/holdfast/internal/server/datadir"
+	"holdfast.dev/holdfast/internal/server/failover"
 	"holdfast.dev/holdfast/internal/server/logs"
-	"holdfast.dev/holdfast/internal/server/node"
+	"holdfast.dev/holdfast/internal/server/member"
 	"holdfast.dev/holdfast/internal/server/service"
 	"holdfast.dev/holdfast/internal/server/standby"
 )
@@ -54,16 +56,16 @@ func followService(cmd *cobra.Command, t *cmdutil.Target, replace bool) error {
 }
 
 // quietEnv returns the environment for a standby that runs within a command, and logs only errors.
-func quietEnv(cmd *cobra.Command) (node.Env, error) {
+func quietEnv(cmd *cobra.Command) (member.Env, error) {
 	log, err := logs.Open(config.Log{Level: "error", Format: "text"}, logs.Streams{Stdout: cmd.ErrOrStderr(), Stderr: cmd.ErrOrStderr(), Now: time.Now})
 	if err != nil {
-		return node.Env{}, err
+		return member.Env{}, err
 	}
-	return node.System(log.Logger), nil
+	return member.System(log.Logger), nil
 }
 
 // memberEnv returns the environment in which root opens the service's current data directory.
-func (p *Service) memberEnv(ctx context.Context, env node.Env) (_ node.Env, err error) {
+func (p *Service) memberEnv(ctx context.Context, env member.Env) (_ member.Env, err error) {
 	env.UserConfigDir = ""
 	if env.FS, err = datadir.Confine(env.FS, p.Config.DataDir); err != nil {
 		return env, err
@@ -73,10 +75,10 @@ func (p *Service) memberEnv(ctx context.Context, env node.Env) (_ node.Env, err 
 
 // clusterToFollow returns the cluster that t selects. If the service has a member, that member
 // supplies a certificate that t lacks, and must not be a promoted standby that is still in charge.
-func (p *Service) clusterToFollow(ctx context.Context, env node.Env, t *cmdutil.Target) (*node.RemoteCluster, error) {
+func (p *Service) clusterToFollow(ctx context.Context, env member.Env, t *cmdutil.Target) (*failover.RemoteCluster, error) {
 	from, targetErr := followedCluster(t)
 	given := cmp.Or(from, onlyEndpoints(t))
-	isStandby, _ := node.HoldsStandby(p.Config.DataDir)
+	isStandby, _ := failover.HoldsStandby(p.Config.DataDir)
 	if _, err := os.Stat(filepath.Join(p.Config.DataDir, "CURRENT")); err != nil || isStandby || given == nil || errors.Is(targetErr, cmdutil.ErrUsage) {
 		return from, targetErr
 	}
@@ -84,7 +86,7 @@ func (p *Service) clusterToFollow(ctx context.Context, env node.Env, t *cmdutil.
 	if err != nil {
 		return nil, err
 	}
-	m, err := node.InspectMember(p.Config, env)
+	m, err := failover.InspectMember(p.Config, env)
 	if errors.Is(err, seal.ErrUnavailable) {
 		return nil, err
 	}
@@ -94,14 +96,14 @@ func (p *Service) clusterToFollow(ctx context.Context, env node.Env, t *cmdutil.
 	if err := standby.RefusePromoted(ctx, env, m, *given, "--service"); err != nil {
 		return nil, err
 	}
-	if accepted, s, _ := standby.Reach(ctx, env, m, *given, func(*node.Status) bool { return true }); s != nil {
+	if accepted, s, _ := standby.Reach(ctx, env, m, *given, func(*admintypes.Status) bool { return true }); s != nil {
 		return accepted, nil
 	}
 	return from, targetErr
 }
 
 // follow copies the cluster described by from, and then starts the service as its standby.
-func (p *Service) follow(cmd *cobra.Command, env node.Env, r *Replacement, from *node.RemoteCluster) (err error) {
+func (p *Service) follow(cmd *cobra.Command, env member.Env, r *Replacement, from *failover.RemoteCluster) (err error) {
 	ctx := cmd.Context()
 	if err := from.CopyCertificates(r.Credentials); err != nil { // the standby renews the copies
 		return err
@@ -136,7 +138,7 @@ func (p *Service) follow(cmd *cobra.Command, env node.Env, r *Replacement, from 
 }
 
 // resolve determines which cluster the standby should follow when it replaces the service's member.
-func (p *Service) resolve(ctx context.Context, env node.Env, from *node.RemoteCluster) (*node.RemoteCluster, error) {
+func (p *Service) resolve(ctx context.Context, env member.Env, from *failover.RemoteCluster) (*failover.RemoteCluster, error) {
 	var cluster string
 	var siblings []string
 	if s, err := p.status(ctx); err == nil {
@@ -149,7 +151,7 @@ func (p *Service) resolve(ctx context.Context, env node.Env, from *node.RemoteCl
 	left, _ := strconv.ParseUint(cluster, 16, 64) // 0 if there is no member
 	next, err := standby.Resolve(ctx, env, from, left, siblings)
 	if err != nil {
-		if s, _, _ := from.Locate(ctx, env, func(s *node.Status) bool { return s.Cluster == cluster }); s != nil {
+		if s, _, _ := from.Locate(ctx, env, func(s *admintypes.Status) bool { return s.Cluster == cluster }); s != nil {
 			return nil, cmdutil.WithHint(fmt.Errorf("this host is a member of cluster %s and cannot also follow it; nothing was changed", cluster), "specify the endpoints of the other cluster, or run this command on the standby's host")
 		}
 		return nil, err
@@ -196,8 +198,8 @@ func copyCluster(ctx context.Context, o standby.Options, progress io.Writer) (er
 }
 
 // storeStandby creates the standby in the new directory if necessary, and stores from in it.
-func (r *Replacement) storeStandby(env node.Env, from *node.RemoteCluster) error {
-	dir, err := node.OpenStandby(r.Config, env, from)
+func (r *Replacement) storeStandby(env member.Env, from *failover.RemoteCluster) error {
+	dir, err := failover.OpenStandby(r.Config, env, from)
 	if err != nil {
 		return err
 	}
@@ -230,7 +232,7 @@ func askLocal(ctx context.Context, dir, path string, body, into any) error {
 
 // useServiceKey adjusts c and env to use the service's KEK if the data directory is a copy that the
 // service moved aside.
-func useServiceKey(c *config.Config, env *node.Env) {
+func useServiceKey(c *config.Config, env *member.Env) {
 	dir, _, aside := strings.Cut(c.DataDir, ".replaced-")
 	if unit := ServiceDefaults(); aside && c.Seal.KEK == "" && IsServiceDir(dir, unit) {
 		c.Seal.KEK = ServiceKey(unit)

@@ -10,11 +10,13 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
+	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/base/config"
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/base/shell"
 	"holdfast.dev/holdfast/internal/cli/cmdutil"
 	"holdfast.dev/holdfast/internal/server/datadir"
+	"holdfast.dev/holdfast/internal/server/failover"
 	"holdfast.dev/holdfast/internal/server/node"
 	"holdfast.dev/holdfast/internal/server/standby"
 )
@@ -140,8 +142,8 @@ func runStopped(cmd *cobra.Command, c *config.Config, dryRun bool, call func(*st
 	o := standby.Options{Config: c, Env: env, KeptConfig: true, DryRun: dryRun}
 	cmd.Flags().Visit(func(fl *pflag.Flag) { o.KeptConfig = o.KeptConfig && !fl.Hidden })
 	s, err := standby.New(o)
-	if errors.Is(err, node.ErrIsMember) {
-		return node.ErrIsMember.WithHint("a standby becomes a member after a failover; run `holdfast status` to see its cluster")
+	if errors.Is(err, failover.ErrIsMember) {
+		return failover.ErrIsMember.WithHint("a standby becomes a member after a failover; run `holdfast status` to see its cluster")
 	}
 	if err != nil {
 		return err
@@ -196,7 +198,7 @@ func printTakenOver(w io.Writer, t *standby.TakenOver, dataDir string, running b
 	return err
 }
 
-func printSteps(w io.Writer, steps []node.StatusNeed) {
+func printSteps(w io.Writer, steps []admintypes.StatusNeed) {
 	for _, a := range steps {
 		fmt.Fprintf(w, "%s: %s\n", cmdutil.Printable(a.What), cmdutil.Printable(a.Remedy))
 	}

@@ -14,7 +14,6 @@ import (
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/base/userfile"
 	"holdfast.dev/holdfast/internal/cli/cmdutil"
-	"holdfast.dev/holdfast/internal/server/node"
 )
 
 // NewJoin returns the command `holdfast join`.
@@ -131,7 +130,7 @@ func awaitJoined(ctx context.Context, out io.Writer, joined admintypes.JoinedAns
 
 // joinedStatus returns the status of the new cluster. An error is returned until the member has
 // written a context for the new cluster and has become a voter.
-func joinedStatus(ctx context.Context, joined admintypes.JoinedAnswer) (*node.Status, error) {
+func joinedStatus(ctx context.Context, joined admintypes.JoinedAnswer) (*admintypes.Status, error) {
 	c, err := cmdutil.CurrentContext(joined.Cluster)
 	if err != nil {
 		if service, none := cmdutil.CurrentContext(""); none == nil && service.Name == "" { // its socket stays the same
@@ -141,7 +140,7 @@ func joinedStatus(ctx context.Context, joined admintypes.JoinedAnswer) (*node.St
 	if err != nil {
 		return nil, fmt.Errorf("there is no client context for cluster %s yet", joined.Cluster)
 	}
-	var s node.Status
+	var s admintypes.Status
 	if err := adminclient.New(cmdutil.ClientOptions(c)).Status(ctx, &s); err != nil {
 		return nil, err
 	}

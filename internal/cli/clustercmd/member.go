@@ -7,8 +7,8 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/cli/cmdutil"
-	"holdfast.dev/holdfast/internal/server/node"
 )
 
 // NewMember returns the command `holdfast member`.
@@ -53,16 +53,16 @@ func newMemberList() *cobra.Command {
 	return cmd
 }
 
-func clusterStatus(cmd *cobra.Command, t *cmdutil.Target) (*node.Status, error) {
+func clusterStatus(cmd *cobra.Command, t *cmdutil.Target) (*admintypes.Status, error) {
 	client, err := t.Client()
 	if err != nil {
 		return nil, err
 	}
-	s := new(node.Status)
+	s := new(admintypes.Status)
 	return s, client.Status(cmd.Context(), s)
 }
 
-func printMembers(w io.Writer, members []node.StatusMember) error {
+func printMembers(w io.Writer, members []admintypes.StatusMember) error {
 	tw := cmdutil.NewTable(w)
 	tw.Printf("ID\tNAME\tROLE\tSTATE\tPEER URLS\tCLIENT URLS\n")
 	for _, m := range members {

@@ -13,10 +13,10 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.uber.org/zap"
 
+	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/base/config"
 	"holdfast.dev/holdfast/internal/cli/cmdutil"
 	"holdfast.dev/holdfast/internal/security/authn"
-	"holdfast.dev/holdfast/internal/server/node"
 )
 
 // removeTimeout is the timeout of the request that removes a member.
@@ -64,24 +64,24 @@ would break quorum.`,
 
 // findMember returns the unique member that has the given name or hexadecimal ID. Leading zeros of
 // an ID are optional, because etcdctl omits them.
-func findMember(members []node.StatusMember, nameOrID string) (node.StatusMember, error) {
+func findMember(members []admintypes.StatusMember, nameOrID string) (admintypes.StatusMember, error) {
 	id, notID := strconv.ParseUint(nameOrID, 16, 64)
-	found := slices.DeleteFunc(slices.Clone(members), func(m node.StatusMember) bool {
-		return (nameOrID == "" || m.Name != nameOrID) && (notID != nil || m.ID != node.HexID(id))
+	found := slices.DeleteFunc(slices.Clone(members), func(m admintypes.StatusMember) bool {
+		return (nameOrID == "" || m.Name != nameOrID) && (notID != nil || m.ID != admintypes.HexID(id))
 	})
 	const hint = "run `holdfast member list` to see the names and IDs"
 	switch len(found) {
 	case 0:
-		return node.StatusMember{}, cmdutil.WithHint(fmt.Errorf("no member has the name or ID %q", nameOrID), hint)
+		return admintypes.StatusMember{}, cmdutil.WithHint(fmt.Errorf("no member has the name or ID %q", nameOrID), hint)
 	case 1:
 		return found[0], nil
 	}
-	return node.StatusMember{}, cmdutil.WithHint(fmt.Errorf("%q matches %d members", nameOrID, len(found)), "specify the ID; "+hint)
+	return admintypes.StatusMember{}, cmdutil.WithHint(fmt.Errorf("%q matches %d members", nameOrID, len(found)), "specify the ID; "+hint)
 }
 
 // removeMember calls etcd's MemberRemove, and returns the number of members that remain. queried
 // is true if m has answered the command's previous request.
-func removeMember(ctx context.Context, t *cmdutil.Target, m node.StatusMember, queried bool) (remaining int, err error) {
+func removeMember(ctx context.Context, t *cmdutil.Target, m admintypes.StatusMember, queried bool) (remaining int, err error) {
 	id, err := strconv.ParseUint(m.ID, 16, 64)
 	if err != nil {
 		return 0, fmt.Errorf("the cluster reports an invalid member ID: %w", err)
@@ -142,7 +142,7 @@ func explainRemoval(err error) error {
 }
 
 // removalText returns a message that names the removed member and lists the next steps.
-func removalText(s *node.Status, m node.StatusMember, remaining int) string {
+func removalText(s *admintypes.Status, m admintypes.StatusMember, remaining int) string {
 	name := m.ID
 	if m.Name != "" {
 		name = fmt.Sprintf("%s (%s)", cmdutil.Printable(m.Name), m.ID)

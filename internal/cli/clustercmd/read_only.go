@@ -7,7 +7,6 @@ import (
 
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/cli/cmdutil"
-	"holdfast.dev/holdfast/internal/server/node"
 )
 
 // NewReadOnly returns the command `holdfast read-only`.
@@ -52,7 +51,7 @@ func newReadOnlyChange(on bool, use, short string) *cobra.Command {
 				return err
 			}
 			done := "the cluster accepts writes"
-			var s node.Status
+			var s admintypes.Status
 			if on {
 				done = "the cluster is read-only; run holdfast read-only off to accept writes again"
 			} else if members.Status(cmd.Context(), &s) == nil && len(s.AlarmDetails) > 0 {

@@ -15,8 +15,10 @@ import (
 
 	"holdfast.dev/holdfast/internal/base/config"
 	"holdfast.dev/holdfast/internal/cli/cmdutil"
+	"holdfast.dev/holdfast/internal/server/failover"
 	"holdfast.dev/holdfast/internal/server/gctune"
 	"holdfast.dev/holdfast/internal/server/logs"
+	"holdfast.dev/holdfast/internal/server/member"
 	"holdfast.dev/holdfast/internal/server/node"
 )
 
@@ -157,12 +159,12 @@ func runServer(cmd *cobra.Command, c *config.Config, f *serverFlags, orStandby b
 	if err != nil || log == nil {
 		return err
 	}
-	env := node.System(log.Logger)
+	env := member.System(log.Logger)
 	env.ServerCommand = true
 	if cmdutil.IsTerminal(os.Stderr) {
 		env.ShowRecoveryCode = func(code string) { cmdutil.ShowRecoveryCode(cmd.ErrOrStderr(), code) }
 	}
-	if isStandby, _ := node.HoldsStandby(final.DataDir); isStandby && orStandby && !final.Bootstrap.ForceNewCluster {
+	if isStandby, _ := failover.HoldsStandby(final.DataDir); isStandby && orStandby && !final.Bootstrap.ForceNewCluster {
 		return errors.Join(runStandby(cmd.Context(), final, log, nil, false), log.Close())
 	}
 	return errors.Join(serve(cmd.Context(), final, env), log.Close())
@@ -299,7 +301,7 @@ func (f *serverFlags) load(cmd *cobra.Command, flags *config.Config) (*config.Co
 
 // serve runs a member until ctx is canceled or the member stops. If the member stops in order to
 // join another cluster, serve restarts the member.
-func serve(ctx context.Context, c *config.Config, env node.Env) error {
+func serve(ctx context.Context, c *config.Config, env member.Env) error {
 	defer gctune.Pace()()
 	for {
 		n, err := node.Start(ctx, c, env)
@@ -310,7 +312,7 @@ func serve(ctx context.Context, c *config.Config, env node.Env) error {
 		if err != nil {
 			return err
 		}
-		if err := AwaitMember(ctx, n, env.Log); !errors.Is(err, node.ErrStartAgain) {
+		if err := AwaitMember(ctx, n, env.Log); !errors.Is(err, member.ErrStartAgain) {
 			return err
 		}
 		if ctx.Err() != nil {

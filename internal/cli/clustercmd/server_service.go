@@ -8,11 +8,12 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
+	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/base/config"
 	"holdfast.dev/holdfast/internal/cli/cmdutil"
 	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/server/datadir"
-	"holdfast.dev/holdfast/internal/server/node"
+	"holdfast.dev/holdfast/internal/server/failover"
 	"holdfast.dev/holdfast/internal/server/service"
 )
 
@@ -71,7 +72,7 @@ func (s *serviceFlags) change(cmd *cobra.Command, flags *config.Config) error {
 // force makes the service's member the only member of its cluster.
 func (p *Service) force(cmd *cobra.Command) error {
 	ctx := cmd.Context()
-	if standby, _ := node.HoldsStandby(p.Config.DataDir); standby {
+	if standby, _ := failover.HoldsStandby(p.Config.DataDir); standby {
 		return cmdutil.WithHint(errors.New("the service runs a standby, not a member"), "to fail over to the standby, run `holdfast follow take-over`")
 	}
 	// The member also checks this at startup. Checking now avoids stopping a healthy member.
@@ -89,9 +90,9 @@ func (p *Service) force(cmd *cobra.Command) error {
 		return err
 	}
 	// Restart without the flag, because it can take effect again only after such a start.
-	var alone *node.Status
+	var alone *admintypes.Status
 	if err = p.Restart(ctx, service.Once{}); err == nil {
-		err = awaitService(ctx, p.Serves(func(s *node.Status) error {
+		err = awaitService(ctx, p.Serves(func(s *admintypes.Status) error {
 			if alone = s; len(s.Members) != 1 {
 				return fmt.Errorf("the cluster has %d members", len(s.Members))
 			}
@@ -107,7 +108,7 @@ func (p *Service) force(cmd *cobra.Command) error {
 }
 
 // refuseForce returns an error if s shows that another member is reachable.
-func refuseForce(s *node.Status) error {
+func refuseForce(s *admintypes.Status) error {
 	for _, m := range s.Members {
 		if m.ID != s.Member && m.Answers {
 			return cmdutil.WithHint(fmt.Errorf("--force-new-cluster is refused: another member of the cluster is running (%q); nothing was changed", m.Name),
@@ -134,8 +135,8 @@ func (p *Service) join(cmd *cobra.Command, r *Replacement, token string) error {
 	if err := errors.Join(data.Reserve(), data.Close()); err != nil {
 		return err
 	}
-	var joined *node.Status
-	err = r.Commit(cmd.Context(), service.Once{Variable: "HOLDFAST_JOIN=" + token}, p.Serves(func(s *node.Status) error {
+	var joined *admintypes.Status
+	err = r.Commit(cmd.Context(), service.Once{Variable: "HOLDFAST_JOIN=" + token}, p.Serves(func(s *admintypes.Status) error {
 		if joined = s; len(s.Members) < 2 {
 			return errors.New("the cluster has no other members")
 		}

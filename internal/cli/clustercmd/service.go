@@ -21,7 +21,7 @@ import (
 	"holdfast.dev/holdfast/internal/cli/cmdutil"
 	"holdfast.dev/holdfast/internal/security/keyprovider"
 	"holdfast.dev/holdfast/internal/server/datadir"
-	"holdfast.dev/holdfast/internal/server/node"
+	"holdfast.dev/holdfast/internal/server/failover"
 	"holdfast.dev/holdfast/internal/server/service"
 )
 
@@ -113,7 +113,7 @@ func (p *Service) context() (contexts.Context, error) {
 }
 
 // status returns the status of the service's own member.
-func (p *Service) status(ctx context.Context) (*node.Status, error) {
+func (p *Service) status(ctx context.Context) (*admintypes.Status, error) {
 	c, err := p.context()
 	if err != nil {
 		return nil, err
@@ -121,7 +121,7 @@ func (p *Service) status(ctx context.Context) (*node.Status, error) {
 	c.Endpoints = c.Endpoints[:min(1, len(c.Endpoints))] // the rest belong to other members
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
 	defer cancel()
-	s := new(node.Status)
+	s := new(admintypes.Status)
 	return s, adminclient.New(cmdutil.ClientOptions(c)).Status(ctx, s)
 }
 
@@ -131,7 +131,7 @@ func (p *Service) describeData(ctx context.Context) string {
 	if names, err := os.ReadDir(p.Config.DataDir); len(names) == 0 && (err == nil || errors.Is(err, os.ErrNotExist)) {
 		return ""
 	}
-	if standby, _ := node.HoldsStandby(p.Config.DataDir); standby {
+	if standby, _ := failover.HoldsStandby(p.Config.DataDir); standby {
 		return "a standby's copy of a cluster"
 	}
 	s, err := p.status(ctx)
@@ -247,7 +247,7 @@ func awaitService(ctx context.Context, observe func(context.Context) error) erro
 
 // Serves returns a function that checks that the service's member is a voter, that its cluster has
 // a leader, and that ok accepts its status.
-func (p *Service) Serves(ok func(*node.Status) error) func(context.Context) error {
+func (p *Service) Serves(ok func(*admintypes.Status) error) func(context.Context) error {
 	return func(ctx context.Context) error {
 		s, err := p.status(ctx)
 		switch {

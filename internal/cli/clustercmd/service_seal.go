@@ -14,7 +14,7 @@ import (
 	"holdfast.dev/holdfast/internal/base/config"
 	"holdfast.dev/holdfast/internal/base/contexts"
 	"holdfast.dev/holdfast/internal/cli/cmdutil"
-	"holdfast.dev/holdfast/internal/server/node"
+	"holdfast.dev/holdfast/internal/server/failover"
 	"holdfast.dev/holdfast/internal/server/service"
 )
 
@@ -38,7 +38,7 @@ func (p *Service) sealContext() (contexts.Context, error) {
 			return contexts.Context{Endpoints: []string{contexts.SocketScheme + socket}}, nil
 		}
 	}
-	if isStandby, _ := node.HoldsStandby(p.Config.DataDir); isStandby {
+	if isStandby, _ := failover.HoldsStandby(p.Config.DataDir); isStandby {
 		return contexts.Context{}, cmdutil.WithHint(errors.New("the service's standby has no admin socket"), "check listen.admin-socket in "+packagedConfig+", and restart the service")
 	}
 	c, err := p.context()
@@ -49,7 +49,7 @@ func (p *Service) sealContext() (contexts.Context, error) {
 // CheckQuorum returns an error if a restart of the service would stop writes only because other
 // members are unreachable.
 func (p *Service) CheckQuorum(ctx context.Context) error {
-	if isStandby, _ := node.HoldsStandby(p.Config.DataDir); isStandby {
+	if isStandby, _ := failover.HoldsStandby(p.Config.DataDir); isStandby {
 		return nil
 	}
 	s, err := p.status(ctx)

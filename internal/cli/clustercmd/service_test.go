@@ -8,9 +8,9 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/base/config"
 	"holdfast.dev/holdfast/internal/cli/cmdutil"
-	"holdfast.dev/holdfast/internal/server/node"
 	"holdfast.dev/holdfast/internal/server/service"
 )
 
@@ -52,7 +52,7 @@ func TestServiceDataNeedsAgreement(t *testing.T) {
 func TestRefuseForce(t *testing.T) {
 	t.Parallel()
 	for _, answers := range []bool{false, true} {
-		s := &node.Status{Member: "1", Members: []node.StatusMember{{ID: "1", Answers: true}, {ID: "2", Answers: answers}}}
+		s := &admintypes.Status{Member: "1", Members: []admintypes.StatusMember{{ID: "1", Answers: true}, {ID: "2", Answers: answers}}}
 		if err := refuseForce(s); (err != nil) != answers {
 			t.Errorf("the other member answers: %t; got %v", answers, err)
 		}

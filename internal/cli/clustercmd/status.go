@@ -8,8 +8,8 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/cli/cmdutil"
-	"holdfast.dev/holdfast/internal/server/node"
 )
 
 // NewStatus returns the command `holdfast status`.
@@ -45,7 +45,7 @@ problems, and exits with status 1 if a problem is found or no member responds.
 			if err != nil {
 				return err
 			}
-			var s node.Status
+			var s admintypes.Status
 			if err := members.Status(cmd.Context(), &s); err != nil {
 				return err
 			}
@@ -71,7 +71,7 @@ problems, and exits with status 1 if a problem is found or no member responds.
 }
 
 // printProblems prints the problems that require operator action.
-func printProblems(w io.Writer, s *node.Status) error {
+func printProblems(w io.Writer, s *admintypes.Status) error {
 	if len(s.Needs) == 0 {
 		summary, detail := s.Verdict()
 		_, err := fmt.Fprintf(w, "%s; %s\n", summary, detail)
@@ -87,7 +87,7 @@ func printProblems(w io.Writer, s *node.Status) error {
 }
 
 // printStatus prints s as text.
-func printStatus(w io.Writer, s *node.Status, now time.Time) error {
+func printStatus(w io.Writer, s *admintypes.Status, now time.Time) error {
 	if err := printProblems(w, s); err != nil {
 		return err
 	}
@@ -177,7 +177,7 @@ func printStatus(w io.Writer, s *node.Status, now time.Time) error {
 }
 
 // reachability describes whether m is reachable.
-func reachability(s *node.Status, m node.StatusMember) string {
+func reachability(s *admintypes.Status, m admintypes.StatusMember) string {
 	switch {
 	case s.Quorum.Voters == 0: // earlier releases do not report reachability
 		return ""
@@ -193,7 +193,7 @@ func reachability(s *node.Status, m node.StatusMember) string {
 	return "UNREACHABLE"
 }
 
-func printCertificates(tw *cmdutil.Table, s *node.Status, now time.Time) {
+func printCertificates(tw *cmdutil.Table, s *admintypes.Status, now time.Time) {
 	if len(s.Certificates) == 0 {
 		return
 	}

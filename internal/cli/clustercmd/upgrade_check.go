@@ -11,7 +11,6 @@ import (
 	"holdfast.dev/holdfast/internal/api/adminclient"
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/cli/cmdutil"
-	"holdfast.dev/holdfast/internal/server/node"
 )
 
 func newUpgradeCheck() *cobra.Command {
@@ -70,7 +69,7 @@ too, and for the key provider.`,
 
 // checkMember returns an error if the member that answers must not be restarted.
 func checkMember(ctx context.Context, members *adminclient.Client) error {
-	var s node.Status
+	var s admintypes.Status
 	if err := members.Status(ctx, &s); err != nil {
 		return err
 	}
@@ -79,7 +78,7 @@ func checkMember(ctx context.Context, members *adminclient.Client) error {
 	}
 	// Have the member test its KEK now. If it declines, the periodic test counts.
 	if keys, err := members.Seal(ctx, admintypes.SealRequest{Op: admintypes.SealStatus, Member: s.Member}); err == nil {
-		s.RestartBlocker = node.RestartBlocker(keys)
+		s.RestartBlocker = admintypes.RestartBlocker(keys)
 	}
 	return checkSafeRestart(&s)
 }
@@ -105,7 +104,7 @@ func awaitSafeRestart(ctx context.Context, limit, pause time.Duration, check fun
 
 // checkSafeRestart returns an error if the member could not open its keyring again, or if restarting
 // one member would break quorum only because other members are unreachable.
-func checkSafeRestart(s *node.Status) error {
+func checkSafeRestart(s *admintypes.Status) error {
 	if b := s.RestartBlocker; b != nil {
 		return cmdutil.WithHint(fmt.Errorf("member %s must not be restarted: %s", cmdutil.Printable(s.Name), cmdutil.Printable(b.What)), cmdutil.Printable(b.Remedy))
 	}
@@ -117,7 +116,7 @@ func checkSafeRestart(s *node.Status) error {
 	return checkQuorum(s)
 }
 
-func checkQuorum(s *node.Status) error {
+func checkQuorum(s *admintypes.Status) error {
 	q := s.Quorum
 	if s.Learner || q.Answer == q.Voters || q.Answer != q.Needed {
 		return nil // this includes a cluster that has already lost quorum

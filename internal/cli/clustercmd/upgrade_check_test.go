@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"holdfast.dev/holdfast/internal/api/admintypes"
-	"holdfast.dev/holdfast/internal/server/node"
 )
 
 func TestSpare(t *testing.T) {
@@ -28,7 +27,7 @@ func TestSpare(t *testing.T) {
 		{"one of five, two are silent", 5, 3, 3, false, false},
 		{"a member of a release that does not count", 0, 0, 0, false, true},
 	} {
-		s := node.Status{Learner: c.learner, Quorum: node.StatusQuorum{Voters: c.voters, Answer: c.answer, Needed: c.needed}}
+		s := admintypes.Status{Learner: c.learner, Quorum: admintypes.StatusQuorum{Voters: c.voters, Answer: c.answer, Needed: c.needed}}
 		if err := checkSafeRestart(&s); (err == nil) != c.ok {
 			t.Errorf("%s: %v", c.name, err)
 		}
@@ -38,8 +37,8 @@ func TestSpare(t *testing.T) {
 // TestAwaitSpare: a member that is being restarted comes back, and the next one may go.
 func TestAwaitSpare(t *testing.T) {
 	t.Parallel()
-	silent := node.Status{Quorum: node.StatusQuorum{Voters: 3, Answer: 2, Needed: 2}}
-	whole := node.Status{Quorum: node.StatusQuorum{Voters: 3, Answer: 3, Needed: 2}}
+	silent := admintypes.Status{Quorum: admintypes.StatusQuorum{Voters: 3, Answer: 2, Needed: 2}}
+	whole := admintypes.Status{Quorum: admintypes.StatusQuorum{Voters: 3, Answer: 3, Needed: 2}}
 	asked := 0
 	err := awaitSafeRestart(t.Context(), time.Hour, time.Microsecond, func(context.Context) error {
 		switch asked++; asked {
@@ -82,7 +81,7 @@ func TestRestartNeedsOneWorkingKey(t *testing.T) {
 		"an unrelated key problem": {nil, admintypes.SealReencryptionBlocked, true},
 	} {
 		keys := admintypes.SealState{Slots: c.slots, Problems: []admintypes.SealProblem{{Reason: c.reason}}}
-		if err := checkSafeRestart(&node.Status{Learner: true, RestartBlocker: node.RestartBlocker(keys)}); (err == nil) != c.ok {
+		if err := checkSafeRestart(&admintypes.Status{Learner: true, RestartBlocker: admintypes.RestartBlocker(keys)}); (err == nil) != c.ok {
 			t.Errorf("%s: %v", name, err)
 		}
 	}

@@ -25,7 +25,7 @@ import (
 	"holdfast.dev/holdfast/internal/server/discovery"
 	"holdfast.dev/holdfast/internal/server/gctune"
 	"holdfast.dev/holdfast/internal/server/logs"
-	"holdfast.dev/holdfast/internal/server/node"
+	"holdfast.dev/holdfast/internal/server/member"
 )
 
 // NewConsul returns the command `holdfast consul`.
@@ -188,7 +188,7 @@ func consulAgent(args []string, std streams) error { return runAgent(args, std, 
 
 // runAgent runs an agent until a signal stops it.
 func runAgent(args []string, std streams, o consulconf.Options) error {
-	o.DefaultHost = node.DefaultHost
+	o.DefaultHost = member.DefaultHost
 	result, err := consulconf.Parse(args, o)
 	var f *fault.Error
 	switch {
@@ -212,11 +212,11 @@ func runAgent(args []string, std streams, o consulconf.Options) error {
 	for _, w := range result.Warnings {
 		log.Warn(w)
 	}
-	env := node.System(log.Logger)
+	env := member.System(log.Logger)
 	if cmdutil.IsTerminal(os.Stderr) {
 		env.ShowRecoveryCode = func(code string) { cmdutil.ShowRecoveryCode(std.err, code) }
 	}
-	log.Info("starting a Consul agent", "consul-version", discovery.ConsulVersion, "holdfast-version", node.Version, "node", result.Config.Name, "data-dir", result.Config.DataDir)
+	log.Info("starting a Consul agent", "consul-version", discovery.ConsulVersion, "holdfast-version", member.Version, "node", result.Config.Name, "data-dir", result.Config.DataDir)
 	signals := make(chan os.Signal, 4)
 	signal.Notify(signals, os.Interrupt, syscall.SIGTERM, syscall.SIGHUP)
 	defer signal.Stop(signals)

@@ -34,7 +34,7 @@ import (
 	"holdfast.dev/holdfast/internal/server/consulagent"
 	"holdfast.dev/holdfast/internal/server/discovery"
 	"holdfast.dev/holdfast/internal/server/logs"
-	"holdfast.dev/holdfast/internal/server/node"
+	"holdfast.dev/holdfast/internal/server/member"
 )
 
 // consulClient calls an agent over its HTTP API.
@@ -378,9 +378,9 @@ func consulVersion(args []string, std streams, revision string) error {
 	case "json":
 		return json.NewEncoder(std.out).Encode(struct {
 			Version, Revision, HumanVersion, Holdfast string
-		}{discovery.ConsulVersion, revision, discovery.ConsulVersion, node.Version})
+		}{discovery.ConsulVersion, revision, discovery.ConsulVersion, member.Version})
 	case "pretty":
-		fmt.Fprintf(std.out, "Consul v%s\nserved by Holdfast %s\n", discovery.ConsulVersion, node.Version)
+		fmt.Fprintf(std.out, "Consul v%s\nserved by Holdfast %s\n", discovery.ConsulVersion, member.Version)
 		return nil
 	}
 	return fmt.Errorf("-format %q: expected pretty or json", *format)
@@ -397,13 +397,13 @@ func consulValidate(args []string, std streams) error {
 	}
 	o := consulconf.System()
 	o.Format, o.AllowPlaintext, o.Identity = *format, *plaintext, *identity
-	o.DefaultHost = node.DefaultHost
+	o.DefaultHost = member.DefaultHost
 	result, err := consulconf.ParseFiles(set.Args(), o)
 	if err == nil {
 		err = logs.CheckFacility(result.Config.Log.Syslog)
 	}
 	if err == nil {
-		err = consulagent.Check(context.Background(), result.Config, node.System(slog.New(slog.DiscardHandler)))
+		err = consulagent.Check(context.Background(), result.Config, member.System(slog.New(slog.DiscardHandler)))
 		if errors.Is(err, fs.ErrNotExist) { // the file may exist only on the agent's host
 			result.Warnings = append(result.Warnings, fmt.Sprintf("the agent would not start on this host: %v", err))
 			err = nil

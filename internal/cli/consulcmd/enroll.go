@@ -25,7 +25,6 @@ import (
 	"holdfast.dev/holdfast/internal/base/userfile"
 	"holdfast.dev/holdfast/internal/cli/cmdutil"
 	"holdfast.dev/holdfast/internal/security/certs"
-	"holdfast.dev/holdfast/internal/server/node"
 	"holdfast.dev/holdfast/internal/store/state"
 )
 
@@ -110,14 +109,14 @@ func (e *enrolling) run(ctx context.Context) error {
 
 // checkCluster returns an error if an agent with this name could not work in the cluster.
 func (e *enrolling) checkCluster(ctx context.Context) error {
-	var status node.Status
+	var status admintypes.Status
 	if err := cmdutil.Call(ctx, &e.target, admintypes.PathStatus, nil, &status); err != nil {
 		return err
 	}
 	if status.FeatureLevel < state.AgentLevel {
 		return state.ErrFeatureLevel.WithHint("upgrade all members to this release and finish the upgrade; see: holdfast upgrade status")
 	}
-	if slices.ContainsFunc(status.Members, func(m node.StatusMember) bool { return strings.EqualFold(m.Name, e.Name) }) {
+	if slices.ContainsFunc(status.Members, func(m admintypes.StatusMember) bool { return strings.EqualFold(m.Name, e.Name) }) {
 		return cmdutil.WithHint(fmt.Errorf("%s is the name of a member", e.Name), "choose another node name for the agent")
 	}
 	var trust pkitypes.Trust

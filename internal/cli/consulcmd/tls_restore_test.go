@@ -9,7 +9,7 @@ import (
 	"holdfast.dev/holdfast/internal/backup/backupfile"
 	"holdfast.dev/holdfast/internal/backup/restore"
 	"holdfast.dev/holdfast/internal/security/seal"
-	"holdfast.dev/holdfast/internal/server/node"
+	"holdfast.dev/holdfast/internal/server/rebuild"
 )
 
 // TestRestoredServerRequiresTLS starts a restored server with its plaintext configuration.
@@ -37,7 +37,7 @@ func TestRestoredServerRequiresTLS(t *testing.T) {
 	code := seal.NewSecret([]byte(recovery.Code))
 	from, err := restore.Find(t.Context(), restore.Options{From: writeTemp(t, "backup", backup), Keys: backupfile.Keys{Code: &code}, Getenv: os.Getenv})
 	check(err)
-	_, err = node.Restore(t.Context(), s1.Config, s1.Env, from, nil)
+	_, err = rebuild.Restore(t.Context(), s1.Config, s1.Env, from, nil)
 	check(err)
 	for range 2 {
 		s1.Stop()

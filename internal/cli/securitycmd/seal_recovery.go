@@ -14,7 +14,6 @@ import (
 	"holdfast.dev/holdfast/internal/cli/cmdutil"
 	"holdfast.dev/holdfast/internal/security/seal"
 	"holdfast.dev/holdfast/internal/server/datadir"
-	"holdfast.dev/holdfast/internal/server/node"
 )
 
 const codeActive = "the code is active and will not be shown again: write it down and store it away from the host"
@@ -96,7 +95,7 @@ func (t *sealTarget) ticketOwner(ctx context.Context, ticket string) (title, mem
 	if !isMember && owner != "" {
 		return "data directory " + owner, ""
 	}
-	var s node.Status
+	var s admintypes.Status
 	if cmdutil.Call(ctx, &t.Target, admintypes.PathStatus, nil, &s) == nil { // otherwise the ID names the member
 		id := strings.TrimLeft(cmp.Or(member, s.Member), "0")
 		for _, m := range s.Members {

@@ -11,7 +11,6 @@ import (
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/base/userfile"
 	"holdfast.dev/holdfast/internal/cli/cmdutil"
-	"holdfast.dev/holdfast/internal/server/node"
 )
 
 func newSealStatus() *cobra.Command {
@@ -59,7 +58,7 @@ func (t *sealTarget) printFirstStatus(cmd *cobra.Command) error {
 	if t.offline != (offlineFlags{}) {
 		fmt.Fprintln(cmd.ErrOrStderr(), "warning: --seal-kek and --made-by have no effect without --data-dir")
 	}
-	var status node.Status
+	var status admintypes.Status
 	summaryErr := cmdutil.Call(cmd.Context(), &t.Target, admintypes.PathStatus, nil, &status)
 	if summaryErr != nil && !errors.Is(summaryErr, admintypes.ErrNoRoute) && !errors.Is(summaryErr, admintypes.ErrSealOnly) { // not every endpoint has a status route
 		return summaryErr

@@ -21,6 +21,7 @@ import (
 	"holdfast.dev/holdfast/internal/cli/cmdutil"
 	"holdfast.dev/holdfast/internal/security/authn"
 	"holdfast.dev/holdfast/internal/server/logs"
+	"holdfast.dev/holdfast/internal/server/member"
 	"holdfast.dev/holdfast/internal/server/node"
 )
 
@@ -77,7 +78,7 @@ func runDemo(cmd *cobra.Command, once bool) (err error) {
 	if err != nil {
 		return err
 	}
-	env := node.System(log.Logger)
+	env := member.System(log.Logger)
 	env.UserConfigDir = filepath.Join(dir, "config")
 	fmt.Fprintf(out, "Starting a secure server in the empty directory %s ...\n\n", c.DataDir)
 	n, err := node.Start(ctx, c, env)

@@ -5,10 +5,10 @@ import (
 	"strings"
 	"time"
 
+	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/base/config"
 	"holdfast.dev/holdfast/internal/console/web"
-	"holdfast.dev/holdfast/internal/server/node"
 )
 
 const (
@@ -63,8 +63,8 @@ func byExpiry(a, b expiryRow) int { return a.NotAfter.Compare(b.NotAfter) }
 
 // memberExpiry returns the first member certificate to expire among those that are renewed
 // automatically, and the first among those that are not.
-func memberExpiry(s *node.Status) (rows []expiryRow) {
-	add := func(name string, c node.StatusCertificate) {
+func memberExpiry(s *admintypes.Status) (rows []expiryRow) {
+	add := func(name string, c admintypes.StatusCertificate) {
 		row := expiryRow{Kind: "Member", Name: name, NotAfter: c.NotAfter, Renewal: "manual"}
 		if c.RenewsItself {
 			row.Renewal = "automatic"

@@ -10,10 +10,10 @@ import (
 	"html/template"
 	"strings"
 
+	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/api/backuptypes"
 	"holdfast.dev/holdfast/internal/backup/backupplan"
 	"holdfast.dev/holdfast/internal/console/web"
-	"holdfast.dev/holdfast/internal/server/node"
 )
 
 //go:embed *.html style.css
@@ -22,7 +22,7 @@ var files embed.FS
 // section holds what the tabs of a console share. All tabs act for the same user, because the
 // section is not part of the console of a Consul agent.
 type section struct {
-	status  shared[*node.Status]
+	status  shared[*admintypes.Status]
 	sample  shared[sample]
 	listing shared[*listing]
 	check   shared[*backuptypes.Checked]

@@ -7,11 +7,11 @@ import (
 	"strings"
 	"time"
 
+	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/api/backuptypes"
 	"holdfast.dev/holdfast/internal/base/diskspace"
 	"holdfast.dev/holdfast/internal/console/backend"
 	"holdfast.dev/holdfast/internal/console/web"
-	"holdfast.dev/holdfast/internal/server/node"
 )
 
 // Refresh intervals. Each status request makes the member probe all other members.
@@ -24,11 +24,11 @@ const (
 const shownProblems = 5
 
 // currentStatus returns a status that is at most maxAge old.
-func (s *section) currentStatus(r *web.Request, maxAge time.Duration) (*node.Status, error) {
+func (s *section) currentStatus(r *web.Request, maxAge time.Duration) (*admintypes.Status, error) {
 	ctx, cancel := r.Brief()
 	defer cancel()
-	return s.status.recent(ctx, maxAge, func(ctx context.Context) (*node.Status, error) {
-		status := new(node.Status)
+	return s.status.recent(ctx, maxAge, func(ctx context.Context) (*admintypes.Status, error) {
+		status := new(admintypes.Status)
 		return status, r.Cluster.Status(ctx, status)
 	})
 }
@@ -38,10 +38,10 @@ type verdict struct {
 	Level           string // ok, warn or bad
 	Summary, Detail string
 	Count           int
-	First, More     []node.StatusNeed
+	First, More     []admintypes.StatusNeed
 }
 
-func verdictOf(s *node.Status) verdict {
+func verdictOf(s *admintypes.Status) verdict {
 	n := min(len(s.Needs), shownProblems)
 	v := verdict{Level: "warn", Count: len(s.Needs), First: s.Needs[:n], More: s.Needs[n:]}
 	v.Summary, v.Detail = s.Verdict()
@@ -56,14 +56,14 @@ func verdictOf(s *node.Status) verdict {
 
 // overviewPage is the data of the template "overview".
 type overviewPage struct {
-	*node.Status
+	*admintypes.Status
 	Result    verdict
 	Rows      []memberRow
 	Followers []standbyRow
 }
 
 type memberRow struct {
-	node.StatusMember
+	admintypes.StatusMember
 	Queried bool
 	Known   bool   // the member's applied index is known
 	Lag     uint64 // log entries behind the member that has applied the most
@@ -85,12 +85,12 @@ func (s *section) overview(r *web.Request) (web.View, error) {
 	}
 	page := overviewPage{Status: status, Result: verdictOf(status), Rows: memberRows(status)}
 	for _, b := range status.Standbys {
-		page.Followers = append(page.Followers, standbyRow{b, node.StandbyMissing(b, time.Now())})
+		page.Followers = append(page.Followers, standbyRow{b, admintypes.StandbyMissing(b, time.Now())})
 	}
 	return web.View{Template: "overview", Title: "Overview", Data: page, Refresh: statusEvery}, nil
 }
 
-func memberRows(s *node.Status) (rows []memberRow) {
+func memberRows(s *admintypes.Status) (rows []memberRow) {
 	var newest uint64
 	for _, m := range s.Members {
 		newest = max(newest, m.AppliedIndex)

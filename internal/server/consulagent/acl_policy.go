@@ -11,6 +11,7 @@ import (
 	"holdfast.dev/holdfast/internal/base/wait"
 	"holdfast.dev/holdfast/internal/consul/agent"
 	"holdfast.dev/holdfast/internal/security/policy"
+	"holdfast.dev/holdfast/internal/server/health"
 	"holdfast.dev/holdfast/internal/server/node"
 	"holdfast.dev/holdfast/internal/store/access"
 	"holdfast.dev/holdfast/internal/store/core"
@@ -36,7 +37,7 @@ func (a *Agent) configuredPolicy() access.ACLSettings {
 func (a *Agent) enforcedPolicy() access.ACLSettings {
 	s := a.configuredPolicy().Stricter(*a.acl.learned.Load())
 	if n := a.member.Load(); n != nil {
-		s = s.Stricter(n.Core().Access.Enforcement().Policy)
+		s = s.Stricter(n.Core.Access.Enforcement().Policy)
 	}
 	return s
 }
@@ -149,7 +150,7 @@ func (a *Agent) followPolicy() {
 		if n.Raft().Leader == 0 {
 			continue
 		}
-		if n != current && n.Core().ConfirmTrust(a.ctx) != nil {
+		if n != current && n.Core.ConfirmTrust(a.ctx) != nil {
 			continue
 		}
 		current = n
@@ -163,12 +164,12 @@ func (a *Agent) followPolicy() {
 		if err != nil {
 			delay = 5 * time.Second
 		}
-		if s := a.configuredPolicy().Stricter(n.Core().Access.Enforcement().Policy); s.Mode != policy.ACLOff || a.mayDisableACLs(n) {
+		if s := a.configuredPolicy().Stricter(n.Core.Access.Enforcement().Policy); s.Mode != policy.ACLOff || a.mayDisableACLs(n) {
 			a.learnPolicy(s)
 		}
 		now := a.policyMismatch()
 		if now != "" && now != mismatch {
-			a.log.Warn("this server's ACL settings differ from the cluster's ACL policy", "mismatch", now, "hint", node.ACLMismatchRemedy)
+			a.log.Warn("this server's ACL settings differ from the cluster's ACL policy", "mismatch", now, "hint", health.ACLMismatchRemedy)
 		}
 		mismatch = now
 	}
@@ -177,11 +178,11 @@ func (a *Agent) followPolicy() {
 // reportPolicy adds this server's settings to the record, and updates the record's policy if all
 // voters agree.
 func (a *Agent) reportPolicy(n *node.Node) error {
-	c, record := a.config.Consul, n.Core().Access.Enforcement()
+	c, record := a.config.Consul, n.Core.Access.Enforcement()
 	if record.ModifyIndex == 0 && !c.ACL.Enabled {
 		return nil
 	}
-	servers, err := n.Core().Servers(a.ctx, a.system)
+	servers, err := n.Core.Servers(a.ctx, a.system)
 	if err != nil {
 		return err
 	}
@@ -191,8 +192,8 @@ func (a *Agent) reportPolicy(n *node.Node) error {
 	}
 	own := access.ServerReport{NodeID: c.NodeID, Member: n.MemberID(), Settings: a.configuredPolicy(), Deliberate: c.ACL.Enabled || c.ACL.Disabled}
 	op, due := record.Report(n.ClusterID(), n.Last().Epoch, voters, own)
-	if change := (access.Change{Ops: []access.Op{op}}); due && n.Core().Access.Supports(change) {
-		_, err = n.Core().Access.Change(a.ctx, a.system, change)
+	if change := (access.Change{Ops: []access.Op{op}}); due && n.Core.Access.Supports(change) {
+		_, err = n.Core.Access.Change(a.ctx, a.system, change)
 	}
 	return err
 }
@@ -240,7 +241,7 @@ func (a *Agent) mayDisableACLs(n *node.Node) bool {
 		return true
 	}
 	_, off := a.announcedACLs()
-	servers, err := n.Core().Servers(a.ctx, a.system)
+	servers, err := n.Core.Servers(a.ctx, a.system)
 	return err == nil && !slices.ContainsFunc(servers, func(s core.Server) bool {
 		return s.Voter && s.ID != n.MemberID() && !slices.Contains(off, s.Name)
 	})

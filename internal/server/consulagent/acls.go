@@ -169,7 +169,7 @@ func (a *Agent) enableACLs(n *node.Node) error {
 	}
 	ctx, cancel := context.WithTimeout(a.ctx, holdTime)
 	defer cancel()
-	return n.Core().Access.EnableACLs(ctx, a.system, c.Datacenter, management)
+	return n.Core.Access.EnableACLs(ctx, a.system, c.Datacenter, management)
 }
 
 func (a *Agent) aclsPrepared() bool {
@@ -246,7 +246,7 @@ func (s readyStore) RestoreConsul(ctx context.Context, who policy.Principal, r *
 // identifyOn resolves the token of who on this server's member.
 func (a *Agent) identifyOn(ctx context.Context, n *node.Node, who policy.Principal, serializable bool) (core.Caller, error) {
 	return askMember(ctx, a, n, false, func(clusterDirectory) (core.Caller, error) {
-		return n.Core().Identify(ctx, a.underPolicy(who), serializable)
+		return n.Core.Identify(ctx, a.underPolicy(who), serializable)
 	})
 }
 
@@ -308,7 +308,7 @@ func (a *Agent) serveACL(ctx context.Context, who policy.Principal, r aclapi.Req
 // recordRefusal writes a denial of one of this agent's endpoints to the audit log of its member.
 func (a *Agent) recordRefusal(who policy.Principal, action string, err error) {
 	if n := a.member.Load(); n != nil {
-		n.Core().RecordRefusal(who, action, err)
+		n.Core.RecordRefusal(who, action, err)
 	}
 }
 
@@ -381,7 +381,7 @@ func (a *Agent) removeWithoutToken(ctx context.Context, n *node.Node) error {
 		case <-ctx.Done():
 		}
 	})
-	err := n.Core().Membership.RemoveServer(ctx, a.system, n.MemberID())
+	err := n.Core.Membership.RemoveServer(ctx, a.system, n.MemberID())
 	if errors.Is(context.Cause(ctx), errStopped) {
 		return nil
 	}

@@ -44,7 +44,7 @@ func (a *Agent) identifyAdmin(r *http.Request) (policy.Principal, error) {
 // ownCore returns the core of this server's member. A client agent has none.
 func (a *Agent) ownCore() (*core.Core, error) {
 	if n := a.member.Load(); n != nil {
-		return n.Core(), nil
+		return n.Core, nil
 	}
 	return nil, ErrNoCluster.WithHint("send the request to a server; client agents have no state")
 }
@@ -52,7 +52,7 @@ func (a *Agent) ownCore() (*core.Core, error) {
 // ownBackups returns the backup service of this server's member. A client agent has none.
 func (a *Agent) ownBackups() (*backup.Service, error) {
 	if n := a.member.Load(); n != nil {
-		return n.Backups(), nil
+		return n.Backups, nil
 	}
 	return nil, ErrNoCluster.WithHint("send the request to a server; client agents have no state")
 }
@@ -70,7 +70,7 @@ func (a *Agent) outlets(ctx context.Context) ([]pkitypes.Credential, error) {
 // and no audit log.
 func (a *Agent) ownRecord() (*core.Core, *audit.Record, error) {
 	if n := a.member.Load(); n != nil {
-		return n.Core(), n.Record(), nil
+		return n.Core, n.Record, nil
 	}
 	return nil, nil, ErrNoCluster.WithHint("send the request to a server; client agents have no audit log")
 }

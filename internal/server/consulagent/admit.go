@@ -6,6 +6,7 @@ import (
 	"net/netip"
 	"slices"
 
+	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/consul/agentapi"
 	"holdfast.dev/holdfast/internal/security/policy"
@@ -54,11 +55,11 @@ func (a *Agent) admit(ctx context.Context, who policy.Principal, j agentapi.Join
 	if err != nil {
 		return agentapi.JoinAnswer{}, err
 	}
-	members, err := n.Core().Membership.Members(ctx, a.system, true)
+	members, err := n.Core.Membership.Members(ctx, a.system, true)
 	if err != nil {
 		return agentapi.JoinAnswer{}, err
 	}
-	status, err := n.Core().Status(ctx, a.system)
+	status, err := n.Core.Status(ctx, a.system)
 	if err != nil {
 		return agentapi.JoinAnswer{}, err
 	}
@@ -74,7 +75,7 @@ func (a *Agent) admit(ctx context.Context, who policy.Principal, j agentapi.Join
 // just confirmed that it has no data. An unreachable member with the same name at another address
 // stays until Autopilot replaces it with the new server.
 func (a *Agent) addServer(ctx context.Context, n *node.Node, name, peerURL string) (uint64, error) {
-	members, err := n.Core().Membership.Members(ctx, a.system, true)
+	members, err := n.Core.Membership.Members(ctx, a.system, true)
 	if err != nil {
 		return 0, err
 	}
@@ -91,14 +92,14 @@ func (a *Agent) addServer(ctx context.Context, n *node.Node, name, peerURL strin
 		}
 	}
 	if former.ID != 0 {
-		a.log.Warn("replacing a member with an empty server at the same address", "server", name, "address", peerURL, "former", former.Name, "member", node.HexID(former.ID))
-		if _, err := n.Core().Membership.MemberRemove(ctx, a.system, former.ID); err != nil {
+		a.log.Warn("replacing a member with an empty server at the same address", "server", name, "address", peerURL, "former", former.Name, "member", admintypes.HexID(former.ID))
+		if _, err := n.Core.Membership.MemberRemove(ctx, a.system, former.ID); err != nil {
 			return 0, err
 		}
 	}
-	added, _, err := n.Core().Membership.MemberAdd(ctx, a.system, []string{peerURL}, true)
+	added, _, err := n.Core.Membership.MemberAdd(ctx, a.system, []string{peerURL}, true)
 	if err == nil {
-		a.log.Info("admitted a server", "server", name, "address", peerURL, "member", node.HexID(added.ID))
+		a.log.Info("admitted a server", "server", name, "address", peerURL, "member", admintypes.HexID(added.ID))
 	}
 	return added.ID, err
 }

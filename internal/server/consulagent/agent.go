@@ -31,6 +31,8 @@ import (
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/server/datadir"
 	"holdfast.dev/holdfast/internal/server/discovery"
+	"holdfast.dev/holdfast/internal/server/hostadmin"
+	"holdfast.dev/holdfast/internal/server/member"
 	"holdfast.dev/holdfast/internal/server/node"
 	"holdfast.dev/holdfast/internal/store/catalog"
 	"holdfast.dev/holdfast/internal/store/replica"
@@ -53,7 +55,7 @@ type Hooks struct {
 type Agent struct {
 	config *config.Config
 	hooks  Hooks
-	env    node.Env
+	env    member.Env
 	log    *slog.Logger
 	system policy.Principal
 
@@ -61,7 +63,7 @@ type Agent struct {
 	blocking   atomic.Int64 // blocking queries in progress on this server
 	cutOff     atomic.Bool  // no server responded to this agent's last probe
 	data       *datadir.Dir
-	seal       *node.SealSocket // nil without -admin-socket
+	seal       *hostadmin.SealSocket // nil without -admin-socket
 	registry   *authn.Registry
 	rpc, web   *authn.Identity // nil if that listener has no TLS
 	serverCAs  *authn.Identity // verifies servers for auto_encrypt.tls; nil without that key
@@ -116,7 +118,7 @@ var errLeft = errors.New("left")
 
 // Start opens an agent and runs it. Start returns once the sockets are open. The Ready channel is
 // closed when the agent has found a leader.
-func Start(ctx context.Context, c *config.Config, env node.Env, hooks Hooks) (*Agent, error) {
+func Start(ctx context.Context, c *config.Config, env member.Env, hooks Hooks) (*Agent, error) {
 	a := &Agent{
 		config: c, hooks: hooks, env: env, log: env.Log, system: policy.NewSystem("holdfast"), registry: authn.NewRegistry(),
 		ready: make(chan struct{}), done: make(chan struct{}), contacted: make(chan struct{}),
@@ -125,7 +127,7 @@ func Start(ctx context.Context, c *config.Config, env node.Env, hooks Hooks) (*A
 	for _, step := range []func(context.Context) error{a.openDataDir, a.importConsul, a.openTLS, a.openEnrollment, a.openMetrics, a.openACLs, a.openIssued, a.openRPC, a.openDiscovery, a.finishImport, a.writePlainFiles, a.openMember, a.ensureRoot, a.openAdminSocket, a.writePid} {
 		if err := step(ctx); err != nil {
 			a.cancel(err)
-			return nil, errors.Join(node.Advise(err), a.closeParts())
+			return nil, errors.Join(member.Advise(err), a.closeParts())
 		}
 	}
 	node.LogInsecureSettings(a.log, a.insecureSettings())
@@ -140,7 +142,7 @@ func (a *Agent) openDataDir(ctx context.Context) (err error) {
 }
 
 func (a *Agent) openAdminSocket(ctx context.Context) (err error) {
-	a.seal, err = node.ServeSeal(ctx, a.config, a.env, a.data, a.binder(), a.member.Load)
+	a.seal, err = hostadmin.ServeSeal(ctx, a.config, a.env, a.data, a.binder(), a.sharedMember)
 	return err
 }
 
@@ -561,7 +563,7 @@ func (a *Agent) end() error {
 	if errors.Is(cause, errStopped) || errors.Is(cause, errLeft) {
 		cause = nil
 	}
-	return errors.Join(node.Advise(cause), a.closeParts())
+	return errors.Join(member.Advise(cause), a.closeParts())
 }
 
 // closeParts closes all open components in reverse order.
@@ -681,5 +683,13 @@ func (a *Agent) writePid(context.Context) error {
 		return fmt.Errorf("pid_file: %w", err)
 	}
 	a.pid = name
+	return nil
+}
+
+// sharedMember returns the components of the running member, or nil if there is none.
+func (a *Agent) sharedMember() *member.Member {
+	if n := a.member.Load(); n != nil {
+		return n.Member
+	}
 	return nil
 }

@@ -41,7 +41,7 @@ func (a *Agent) approveOwn(ctx context.Context, who policy.Principal, r agentapi
 		return agentapi.ErrNotMember
 	}
 	_, err := askMember(ctx, a, n, false, func(clusterDirectory) (any, error) {
-		return nil, agentapi.Approve(ctx, n.Core(), a.underPolicy(who), r)
+		return nil, agentapi.Approve(ctx, n.Core, a.underPolicy(who), r)
 	})
 	return err
 }

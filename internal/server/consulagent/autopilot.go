@@ -28,7 +28,7 @@ func (a *Agent) runAutopilot() {
 		gossip := departed.observe(a.discovery.Load().Agent().Members())
 		if n := a.member.Load(); n != nil {
 			ctx, cancel := context.WithTimeout(a.ctx, autopilotTimeout)
-			err := n.Core().Membership.RunAutopilot(ctx, gossip)
+			err := n.Core.Membership.RunAutopilot(ctx, gossip)
 			cancel()
 			switch {
 			case err == nil || a.ctx.Err() != nil || !n.IsLeader():

@@ -18,7 +18,7 @@ import (
 	"holdfast.dev/holdfast/internal/backup/backupfile"
 	"holdfast.dev/holdfast/internal/backup/restore"
 	"holdfast.dev/holdfast/internal/security/seal"
-	"holdfast.dev/holdfast/internal/server/node"
+	"holdfast.dev/holdfast/internal/server/rebuild"
 	"holdfast.dev/holdfast/internal/testutil/clustertest/inprocess"
 	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
@@ -106,7 +106,7 @@ func TestBackupAndRestore(t *testing.T) {
 	from, err := restore.Find(t.Context(), restore.Options{From: place, Keys: backupfile.Keys{Code: &code}, Getenv: os.Getenv})
 	check(t, err)
 	own := *one.Config
-	r, err := node.Restore(t.Context(), &own, one.Env, from, nil)
+	r, err := rebuild.Restore(t.Context(), &own, one.Env, from, nil)
 	check(t, err)
 	if r.BackedUpTo != place {
 		t.Errorf("backed up to %q", r.BackedUpTo)

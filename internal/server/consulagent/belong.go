@@ -8,6 +8,7 @@ import (
 
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/base/wait"
+	"holdfast.dev/holdfast/internal/server/joining"
 	"holdfast.dev/holdfast/internal/server/node"
 	"holdfast.dev/holdfast/internal/store/replica"
 	"holdfast.dev/holdfast/internal/store/state"
@@ -50,7 +51,7 @@ func (a *Agent) openMember(ctx context.Context) error {
 // startMember runs the member in the data directory. If f is not nil, startMember first creates
 // that member, setting aside the data of a removed member. startMember starts nothing if the
 // existing member was removed.
-func (a *Agent) startMember(ctx context.Context, f *node.NewMember) error {
+func (a *Agent) startMember(ctx context.Context, f *joining.NewMember) error {
 	b := node.AgentResources{Data: a.data, Registry: a.registry, Listener: a.peers.listen(), Peer: a.rpc, Enrolled: a.enrolled(), New: f}
 	if f == nil && a.recovery != nil {
 		b.Recover = a.recover
@@ -146,7 +147,7 @@ func (a *Agent) maintainMembership() {
 // track locates peers that have moved, and stops the member if its cluster has continued without
 // it. The method sends no requests while all servers are connected.
 func (a *Agent) track(n *node.Node) error {
-	members, err := n.Core().Membership.Members(a.ctx, a.system, false)
+	members, err := n.Core.Membership.Members(a.ctx, a.system, false)
 	if err != nil {
 		return nil // the member is stopping
 	}

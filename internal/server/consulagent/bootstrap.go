@@ -6,10 +6,11 @@ import (
 	"slices"
 	"time"
 
+	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/consul/agent"
 	"holdfast.dev/holdfast/internal/consul/agentapi"
-	"holdfast.dev/holdfast/internal/server/node"
+	"holdfast.dev/holdfast/internal/server/joining"
 	"holdfast.dev/holdfast/internal/store/state"
 )
 
@@ -158,7 +159,7 @@ func (a *Agent) bootstrapAlone(ctx context.Context) error {
 
 // createPlanned creates this server's member according to a plan.
 func (a *Agent) createPlanned(ctx context.Context, p *plan) error {
-	f := &node.NewMember{Cluster: p.Cluster, Level: p.Level, Members: p.members(a.peerURL)}
+	f := &joining.NewMember{Cluster: p.Cluster, Level: p.Level, Members: p.members(a.peerURL)}
 	for i, m := range f.Members {
 		if !m.Learner {
 			f.Voters = append(f.Voters, m.ID)
@@ -173,7 +174,7 @@ func (a *Agent) createPlanned(ctx context.Context, p *plan) error {
 	if err := a.data.RefuseReserved("let this server join its cluster, or restore a backup"); err != nil {
 		return err
 	}
-	a.log.Info("bootstrapping a new cluster", "cluster", node.HexID(f.Cluster), "server", a.config.Name, "voters", len(f.Voters))
+	a.log.Info("bootstrapping a new cluster", "cluster", admintypes.HexID(f.Cluster), "server", a.config.Name, "voters", len(f.Voters))
 	return a.startMember(ctx, f)
 }
 
@@ -184,11 +185,11 @@ func (a *Agent) requestJoin(ctx context.Context) error {
 	if err != nil {
 		return fmt.Errorf("joining the cluster: %w", err)
 	}
-	f := &node.NewMember{Cluster: answer.Cluster, Member: answer.Member, Level: answer.Level}
+	f := &joining.NewMember{Cluster: answer.Cluster, Member: answer.Member, Level: answer.Level}
 	for _, m := range answer.Members {
 		f.Members = append(f.Members, state.Member{ID: m.ID, Name: m.Name, PeerURLs: []string{a.peerURL(m.Address)}, Learner: m.Learner})
 	}
-	a.log.Info("this server was admitted to the cluster", "cluster", node.HexID(f.Cluster), "member", node.HexID(f.Member))
+	a.log.Info("this server was admitted to the cluster", "cluster", admintypes.HexID(f.Cluster), "member", admintypes.HexID(f.Member))
 	return a.startMember(ctx, f)
 }
 

@@ -12,11 +12,11 @@ import (
 	"holdfast.dev/holdfast/internal/base/config"
 	"holdfast.dev/holdfast/internal/consul/dnsapi"
 	"holdfast.dev/holdfast/internal/security/authn"
-	"holdfast.dev/holdfast/internal/server/node"
+	"holdfast.dev/holdfast/internal/server/member"
 )
 
 // Check validates a configuration as Start does, but without opening sockets or writing files.
-func Check(ctx context.Context, c *config.Config, env node.Env) error {
+func Check(ctx context.Context, c *config.Config, env member.Env) error {
 	dns := dnsSettings(c.Consul)
 	dns.Directory, dns.Datacenter, dns.Now, dns.Intn = agentDirectory{}, c.Consul.Datacenter, env.Now, rand.IntN
 	if _, err := dnsapi.New(dns); err != nil && len(c.Consul.DNS) > 0 {

@@ -30,7 +30,7 @@ type clusterDirectory interface {
 // leader may have received the write.
 func askMember[T any](ctx context.Context, a *Agent, n *node.Node, write bool, call func(clusterDirectory) (T, error)) (T, error) {
 	began := a.env.Now()
-	result, err := onceReady(ctx, a, func() (T, error) { return call(n.Core().Directory()) })
+	result, err := onceReady(ctx, a, func() (T, error) { return call(n.Core.Directory()) })
 	if err != nil && fault.From(err).Kind == fault.Unavailable {
 		if s := n.Raft(); s.Leader == 0 && !(write && s.NoLeaderSince.After(began)) {
 			err = core.ErrNoLeader
@@ -140,7 +140,7 @@ func (o serverDirectory) RenewSession(ctx context.Context, who policy.Principal,
 // admission from a leader.
 func (o serverDirectory) Servers(ctx context.Context, who policy.Principal) ([]core.Server, error) {
 	if n := o.a.member.Load(); n != nil {
-		return n.Core().Servers(ctx, who)
+		return n.Core.Servers(ctx, who)
 	}
 	if p := o.a.formation.Load(); p != nil && p.Seen && !o.a.leaderSeen.Load() {
 		return nil, core.ErrNoLeader

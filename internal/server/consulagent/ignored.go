@@ -26,7 +26,7 @@ func (a *Agent) logIgnoredSettings() {
 	if n == nil || c.Expect == 0 {
 		return
 	}
-	members, err := n.Core().Membership.Members(a.ctx, a.system, false)
+	members, err := n.Core.Membership.Members(a.ctx, a.system, false)
 	if err == nil && len(members) > 0 && len(members) < c.Expect {
 		a.log.Warn("bootstrap_expect has no effect: this server already belongs to a cluster", "bootstrap_expect", c.Expect, "members", len(members), "hint",
 			"to add a server, start it with an empty data directory and have it join this cluster's gossip (retry_join)")
@@ -50,9 +50,9 @@ func (a *Agent) findOtherClusters(n *node.Node, own standing, answers []standing
 		if s.joined {
 			// An earlier release does not report its cluster ID, and the local member list may be
 			// older than its response.
-			members, err := n.Core().Membership.Members(ctx, a.system, false)
+			members, err := n.Core.Membership.Members(ctx, a.system, false)
 			if err == nil && !isMember(members, s.contact) {
-				members, err = n.Core().Membership.Members(ctx, a.system, true)
+				members, err = n.Core.Membership.Members(ctx, a.system, true)
 			}
 			apart = err == nil && !isMember(members, s.contact)
 		}

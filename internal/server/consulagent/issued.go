@@ -78,7 +78,7 @@ func (a *Agent) reconnect(outdated func(net.Conn) bool) {
 
 func (a *Agent) issuedStore() (agenttls.Store, error) {
 	if n := a.member.Load(); n != nil {
-		return n.Core().Membership, nil
+		return n.Core.Membership, nil
 	}
 	return nil, agentapi.ErrNotMember
 }
@@ -145,7 +145,7 @@ func (a *Agent) operateTLS(ctx context.Context, who policy.Principal, cmd agentt
 	if who, err = a.resolved(ctx, n, who, false); err != nil {
 		return status, err
 	}
-	members := n.Core().Membership
+	members := n.Core.Membership
 	if cmd.Verb == agenttls.Show {
 		err = members.Permit(who, policy.MemberList)
 	} else {

@@ -20,7 +20,7 @@ func (a *Agent) newKeyring() *gossipkeys.Service {
 	return gossipkeys.NewService(gossipkeys.Options{
 		Core: func() (*core.Core, error) {
 			if n := a.voter(); n != nil {
-				return n.Core(), nil
+				return n.Core, nil
 			}
 			return nil, agentapi.ErrNotMember
 		},

@@ -38,7 +38,7 @@ func (a *Agent) resign(ctx context.Context) {
 			return
 		}
 		if err = a.removeServer(ctx, a.system, n, n.MemberID()); errors.Is(err, autopilot.ErrOldLeader) {
-			_, err = n.Core().Membership.MemberRemove(ctx, a.system, n.MemberID())
+			_, err = n.Core.Membership.MemberRemove(ctx, a.system, n.MemberID())
 		}
 		if err == nil {
 			return

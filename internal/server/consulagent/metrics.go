@@ -120,7 +120,7 @@ func (a *Agent) keepMeasuring() {
 			}
 			a.measureMember(s)
 			if i%countPeriod == 0 {
-				a.countCatalog(n.Core())
+				a.countCatalog(n.Core)
 			}
 		}
 		select {

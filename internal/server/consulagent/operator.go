@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/base/autopilot"
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/base/wait"
@@ -28,7 +29,7 @@ func (o agentOperator) Operate(ctx context.Context, who policy.Principal, r auto
 	a := o.a
 	n := a.member.Load()
 	switch {
-	case n != nil && (r.Stale || a.local.Load() && !n.Core().Learner()):
+	case n != nil && (r.Stale || a.local.Load() && !n.Core.Learner()):
 		return a.operate(ctx, who, n, r)
 	case a.config.Consul.Server && r.Stale && r.Verb == autopilot.ListPeers:
 		return autopilot.Answer{}, nil // no cluster yet, so no peers
@@ -46,7 +47,7 @@ type serverOperator struct{ a *Agent }
 // Operate implements agentapi.Operator.
 func (o serverOperator) Operate(ctx context.Context, who policy.Principal, r autopilot.Request) (autopilot.Answer, error) {
 	n := o.a.member.Load()
-	if n == nil || !o.a.local.Load() || n.Core().Learner() {
+	if n == nil || !o.a.local.Load() || n.Core.Learner() {
 		return autopilot.Answer{}, agentapi.ErrNotMember
 	}
 	return o.a.operate(ctx, who, n, r)
@@ -59,17 +60,17 @@ func (a *Agent) operate(ctx context.Context, who policy.Principal, n *node.Node,
 		return answer, err
 	}
 	if !r.Verb.Reads() && who.ACL() != policy.ACLOff { // before the request can fail for another reason
-		if err := n.Core().Permit(who, policy.MemberRemove); err != nil {
+		if err := n.Core.Permit(who, policy.MemberRemove); err != nil {
 			return answer, err
 		}
 	}
 	if r.Verb == autopilot.SetConfig {
-		answer.Done, err = n.Core().Membership.SetAutopilot(ctx, who, r.Config, r.CAS)
+		answer.Done, err = n.Core.Membership.SetAutopilot(ctx, who, r.Config, r.CAS)
 		return answer, err
 	}
-	c, err := n.Core().Membership.Autopilot(ctx, who, r.Stale)
+	c, err := n.Core.Membership.Autopilot(ctx, who, r.Stale)
 	if errors.Is(err, autopilot.ErrOldLeader) && r.Verb == autopilot.ListPeers { // upgrade scripts need to find the leader
-		c, err = n.Core().Membership.Autopilot(ctx, who, true)
+		c, err = n.Core.Membership.Autopilot(ctx, who, true)
 	}
 	if err == nil && !r.Verb.Reads() {
 		c, err = settled(ctx, who, n)
@@ -94,7 +95,7 @@ func (a *Agent) operate(ctx context.Context, who policy.Principal, n *node.Node,
 	case autopilot.TransferLeader:
 		next, err := c.Successor(id)
 		if err == nil {
-			err = n.Core().Membership.TransferLeadership(ctx, who, next.ID)
+			err = n.Core.Membership.TransferLeadership(ctx, who, next.ID)
 		}
 		return answer, err
 	}
@@ -106,7 +107,7 @@ func (a *Agent) operate(ctx context.Context, who policy.Principal, n *node.Node,
 func settled(ctx context.Context, who policy.Principal, n *node.Node) (autopilot.Cluster, error) {
 	connecting := func(s autopilot.Server) bool { return s.Voter && !s.Answered && s.Silent < 3*time.Second }
 	for {
-		c, err := n.Core().Membership.Autopilot(ctx, who, false)
+		c, err := n.Core.Membership.Autopilot(ctx, who, false)
 		if err != nil || !slices.ContainsFunc(c.Servers, connecting) || !wait.For(ctx, leaderPeriod) {
 			return c, err
 		}
@@ -119,7 +120,7 @@ func chosen(servers []autopilot.Server, nodes map[uint64]autopilot.Node, r autop
 		return 0, nil
 	}
 	for _, s := range servers {
-		if r.ID == "" && s.Address == r.Address || r.ID != "" && (strings.EqualFold(nodes[s.ID].ID, r.ID) || node.HexID(s.ID) == r.ID) {
+		if r.ID == "" && s.Address == r.Address || r.ID != "" && (strings.EqualFold(nodes[s.ID].ID, r.ID) || admintypes.HexID(s.ID) == r.ID) {
 			return s.ID, nil
 		}
 	}
@@ -131,7 +132,7 @@ func (a *Agent) removeServer(ctx context.Context, who policy.Principal, n *node.
 	if id == n.MemberID() {
 		return a.removeOwn(ctx, who, n)
 	}
-	err := n.Core().Membership.RemoveServer(ctx, who, id)
+	err := n.Core.Membership.RemoveServer(ctx, who, id)
 	if err == nil || fault.From(err).Kind != fault.Conflict {
 		return err
 	}
@@ -140,24 +141,24 @@ func (a *Agent) removeServer(ctx context.Context, who policy.Principal, n *node.
 	if _, err := settled(ctx, who, n); err != nil {
 		return err
 	}
-	return n.Core().Membership.RemoveServer(ctx, who, id)
+	return n.Core.Membership.RemoveServer(ctx, who, id)
 }
 
 // removeOwn asks another server to remove n, because n loses its connections before the leader's
 // response would arrive. If n is the leader, n transfers leadership first. The transfer also
 // reveals whether the new leader supports Autopilot.
 func (a *Agent) removeOwn(ctx context.Context, who policy.Principal, n *node.Node) error {
-	c, err := n.Core().Membership.Autopilot(ctx, who, false)
+	c, err := n.Core.Membership.Autopilot(ctx, who, false)
 	if err != nil {
 		return err
 	}
 	if change, err := c.Removal(n.MemberID()); err == nil && change.Server.Leader {
 		next, err := c.Successor(0)
 		if err == nil {
-			err = n.Core().Membership.TransferLeadership(ctx, who, next.ID)
+			err = n.Core.Membership.TransferLeadership(ctx, who, next.ID)
 		}
 		if err == nil {
-			_, err = n.Core().Membership.Autopilot(ctx, who, false)
+			_, err = n.Core.Membership.Autopilot(ctx, who, false)
 		}
 		if err != nil {
 			return err
@@ -167,7 +168,7 @@ func (a *Agent) removeOwn(ctx context.Context, who policy.Principal, n *node.Nod
 	if own && a.acl.tokens.Enabled() {
 		return a.removeWithoutToken(ctx, n)
 	}
-	_, err = a.client.Operate(ctx, who, autopilot.Request{Verb: autopilot.RemovePeer, ID: node.HexID(n.MemberID())})
+	_, err = a.client.Operate(ctx, who, autopilot.Request{Verb: autopilot.RemovePeer, ID: admintypes.HexID(n.MemberID())})
 	if own && err != nil && fault.From(err).Kind == fault.Denied { // the other server already has ACLs
 		return a.removeWithoutToken(ctx, n)
 	}
@@ -180,9 +181,9 @@ func (a *Agent) describe(ctx context.Context, n *node.Node, servers []autopilot.
 	members := a.discovery.Load().Agent().Members()
 	nodes := make(map[uint64]autopilot.Node, len(servers))
 	for _, s := range servers {
-		d := autopilot.Node{ID: node.HexID(s.ID), Status: "none"}
+		d := autopilot.Node{ID: admintypes.HexID(s.ID), Status: "none"}
 		var listed catalog.Node
-		found, err := n.Core().Lookups.Lookup(ctx, a.system, core.LookupRequest{Query: catalog.Query{Kind: catalog.QueryNode, Name: s.Name}, Serializable: true})
+		found, err := n.Core.Lookups.Lookup(ctx, a.system, core.LookupRequest{Query: catalog.Query{Kind: catalog.QueryNode, Name: s.Name}, Serializable: true})
 		if err == nil && len(found.Nodes) == 1 {
 			listed = found.Nodes[0]
 		}

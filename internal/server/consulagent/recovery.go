@@ -13,6 +13,7 @@ import (
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/base/userfile"
 	"holdfast.dev/holdfast/internal/base/wait"
+	"holdfast.dev/holdfast/internal/server/joining"
 	"holdfast.dev/holdfast/internal/server/node"
 	"holdfast.dev/holdfast/internal/store/state"
 )
@@ -114,7 +115,7 @@ func (a *Agent) retirePeersFile(outcome string) error {
 }
 
 // recover implements node.AgentResources.Recover.
-func (a *Agent) recover(ctx context.Context, m node.Survivor) (alone bool, err error) {
+func (a *Agent) recover(ctx context.Context, m joining.Survivor) (alone bool, err error) {
 	if a.recovery.listed == nil && !m.Flag {
 		return false, nil
 	}

@@ -14,12 +14,12 @@ import (
 )
 
 // moveTo gives a stopped member another peer port.
-func (m *member) moveTo(port string) {
+func (m *testMember) moveTo(port string) {
 	m.Config.Listen.Peer = config.MustURLs("https://127.0.0.1:" + port)
 }
 
 // listed waits until the list of members that m serves has urls for the member of a name.
-func (m *member) listed(name string, urls []string) {
+func (m *testMember) listed(name string, urls []string) {
 	m.t.Helper()
 	cl := m.client()
 	testkit.Eventually(m.t, "the member list is updated", func() error {

@@ -13,7 +13,7 @@ import (
 )
 
 // record reads the audit record of a stopped member.
-func (m *member) record() (events []audit.Event) {
+func (m *testMember) record() (events []audit.Event) {
 	m.t.Helper()
 	d, err := datadir.OpenExisting(m.Config, m.Env.DataDir())
 	check(m.t, err)

@@ -33,7 +33,7 @@ func blobKey(i int) string { return fmt.Sprintf("large/%02d", i) }
 func blobValue(i, version int) string { return valueOf(i) + valueOf(version<<8|i) }
 
 // blobFiles returns the paths of the member's blob files.
-func (m *member) blobFiles() []string {
+func (m *testMember) blobFiles() []string {
 	m.t.Helper()
 	paths, err := filepath.Glob(filepath.Join(m.Config.DataDir, "state-*", "*.blob"))
 	check(m.t, err)
@@ -41,7 +41,7 @@ func (m *member) blobFiles() []string {
 }
 
 // fillBlobs writes large values and moves them to blob files.
-func fillBlobs(t *testing.T, cl *clientv3.Client, members ...*member) {
+func fillBlobs(t *testing.T, cl *clientv3.Client, members ...*testMember) {
 	t.Helper()
 	for i := range blobKeys {
 		put(t, cl, blobKey(i), blobValue(i, 0))
@@ -77,7 +77,7 @@ func wantBlobs(t *testing.T, cl *clientv3.Client, replaced int) {
 }
 
 // wantRepaired waits until the member has replaced its state, which contained the file at path.
-func wantRepaired(t *testing.T, m *member, path string) {
+func wantRepaired(t *testing.T, m *testMember, path string) {
 	t.Helper()
 	m.AwaitLog("replaced the corrupt state")
 	wantBlobs(t, dial(t, m), 0)
@@ -92,7 +92,7 @@ func wantRepaired(t *testing.T, m *member, path string) {
 }
 
 // blobCluster starts three members with blob files, and returns one of them.
-func blobCluster(t *testing.T) *member {
+func blobCluster(t *testing.T) *testMember {
 	t.Helper()
 	members := etcdCluster(t, 3, func(_ int, c *config.Config) { c.Seal.ScrubBytesPerSecond = 0 })
 	inprocess.Start(members...)

@@ -38,11 +38,11 @@ import (
 
 // caller sends administrative requests about named authorities with one certificate.
 type caller struct {
-	m    *member
+	m    *testMember
 	conf *tls.Config
 }
 
-func (m *member) authorities() caller { return caller{m, m.clientTLS()} }
+func (m *testMember) authorities() caller { return caller{m, m.clientTLS()} }
 
 // do returns the status, and the reason and hint of an error.
 func (c caller) do(method, path string, body, into any) (int, string) {
@@ -118,9 +118,9 @@ func (c caller) certified(authority, profile, name string, hosts ...string) (*tl
 }
 
 // list reads an authority's revocation list from the public port, without a certificate.
-func (m *member) list(name string) (*x509.RevocationList, []byte) {
+func (m *testMember) list(name string) (*x509.RevocationList, []byte) {
 	m.t.Helper()
-	c := &http.Client{Transport: &http.Transport{TLSClientConfig: &tls.Config{InsecureSkipVerify: true}, DisableKeepAlives: true}, Timeout: testkit.Patience} //nolint:gosec // the list is signed
+	c := &http.Client{Transport: &http.Transport{TLSClientConfig: &tls.Config{InsecureSkipVerify: true}, DisableKeepAlives: true}, Timeout: testkit.Patience} // the list is signed
 	resp, err := c.Get(m.Config.Listen.Public[0].String() + "/v1/crl/" + name + ".crl")
 	check(m.t, err)
 	defer resp.Body.Close()
@@ -469,7 +469,7 @@ func TestEnrol(t *testing.T) {
 // member that is removed has its certificates revoked; and every member writes the same list.
 func TestMemberRevocation(t *testing.T) {
 	t.Parallel()
-	members := []*member{server(t, "one"), server(t, "two"), server(t, "three")}
+	members := []*testMember{server(t, "one"), server(t, "two"), server(t, "three")}
 	formCluster(members...)
 	one, two, three := members[0], members[1], members[2]
 	c := one.authorities()
@@ -545,7 +545,7 @@ func (s *stuck) Write(b []byte) (int, error) {
 }
 
 // slowReaders checks that clients that request a list and do not read it cannot block others.
-func slowReaders(t *testing.T, m *member) {
+func slowReaders(t *testing.T, m *testMember) {
 	t.Helper()
 	ask := func(w http.ResponseWriter) {
 		m.Node.PublicHandlerForTest().ServeHTTP(w, httptest.NewRequestWithContext(timeout(t), http.MethodGet, "/v1/crl/web.crl", nil))

@@ -4,17 +4,17 @@ import (
 	"math"
 	"time"
 
-	"holdfast.dev/holdfast/internal/base/config"
 	"holdfast.dev/holdfast/internal/server/bootstrap"
+	"holdfast.dev/holdfast/internal/server/member"
 	"holdfast.dev/holdfast/internal/store/core"
 	"holdfast.dev/holdfast/internal/store/state"
 	"holdfast.dev/holdfast/internal/store/storage"
 )
 
 // coreOptions translates the configuration for core.
-func (n *Node) coreOptions(m *state.Machine, so state.Options) (core.Options, error) {
-	c := n.config
-	boot, err := bootstrap.RandomID(n.env.Rand)
+func (n *Node) coreOptions(m *state.Machine) (core.Options, error) {
+	c := n.Config
+	boot, err := bootstrap.RandomID(n.Env.Rand)
 	if err != nil {
 		return core.Options{}, err
 	}
@@ -23,27 +23,27 @@ func (n *Node) coreOptions(m *state.Machine, so state.Options) (core.Options, er
 		return core.Options{}, err
 	}
 	o := core.Options{
-		Machine: m, NewEngine: n.disk.openEngine,
-		OpenState: func(e *storage.Engine) (*state.Machine, error) { return n.disk.openMachine(e, so) },
-		Member:    n.disk.store.Member(), Boot: boot, Clock: n.env.Now, Rand: n.env.Rand, Logger: n.log, Audit: n.record,
+		Machine: m, NewEngine: n.OpenEngine,
+		OpenState: func(e *storage.Engine) (*state.Machine, error) { return n.OpenMachine(e, n.stateOptions) },
+		Member:    n.MemberID(), Boot: boot, Clock: n.Env.Now, Rand: n.Env.Rand, Logger: n.Log, Audit: n.Record,
 		Limits: core.Limits{
 			RequestBytes: int64(c.Limits.MaxRequestBytes), TxnOps: int(c.Limits.MaxTxnOps), QuotaBytes: c.Limits.QuotaBytes,
 			ReserveBytes: c.Limits.ReserveBytes, MaxLearners: learners(c.Raft.MaxLearners),
 		},
-		FreeDisk: n.disk.free, DiskSize: n.disk.size, AuditPrefixes: prefixes(c.Audit.Prefixes),
+		FreeDisk: n.Free, DiskSize: n.Size, AuditPrefixes: prefixes(c.Audit.Prefixes),
 		Election: c.Raft.Election, StaleTrust: c.TLS.StaleTrust,
-		ClusterToken: n.disk.info.Token, NoStrictReconfig: !c.Raft.StrictReconfig,
-		AuthToken: c.Auth.Token, ReadFile: readFile, TokenTTL: time.Duration(c.Auth.TokenTTL) * time.Second, BcryptCost: int(c.Auth.BcryptCost),
+		ClusterToken: n.Info.Token, NoStrictReconfig: !c.Raft.StrictReconfig,
+		AuthToken: c.Auth.Token, ReadFile: member.ReadFile, TokenTTL: time.Duration(c.Auth.TokenTTL) * time.Second, BcryptCost: int(c.Auth.BcryptCost),
 		ProgressInterval: c.Watch.ProgressInterval, CheckpointInterval: checkpointInterval, CorruptInterval: c.Checks.CorruptCheckInterval,
 		Compaction: core.AutoCompaction{Period: period, Revisions: revisions},
 		SweepRows:  int(min(c.Compaction.BatchLimit, math.MaxInt32)), SweepPause: c.Compaction.SleepInterval,
-		OnRevoked: n.access.closeRevoked, DelayRefusals: true,
+		OnRevoked: n.CloseRevoked, DelayRefusals: true,
 	}
-	if c.Mode == config.ModeConsul {
+	if c.Consul != nil {
 		o.Autopilot = &c.Consul.Autopilot
 	}
-	if n.tracer != nil {
-		o.Tracer = n.tracer
+	if n.Tracer != nil {
+		o.Tracer = n.Tracer
 	}
 	return o, nil
 }

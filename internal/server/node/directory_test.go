@@ -23,7 +23,7 @@ import (
 func TestReplaceDeadDisk(t *testing.T) {
 	testkit.Slow(t)
 	t.Parallel()
-	members := []*member{server(t, "m0"), server(t, "m1"), server(t, "m2")}
+	members := []*testMember{server(t, "m0"), server(t, "m1"), server(t, "m2")}
 	for _, m := range members {
 		m.Config.Raft.StrictReconfig = true
 	}
@@ -59,7 +59,7 @@ func TestReplaceDeadDisk(t *testing.T) {
 }
 
 // memberNamed is the only member of a name.
-func (m *member) memberNamed(name string) *etcdserverpb.Member {
+func (m *testMember) memberNamed(name string) *etcdserverpb.Member {
 	m.t.Helper()
 	list, err := m.anyClient().MemberList(timeout(m.t))
 	check(m.t, err)
@@ -107,7 +107,7 @@ func TestReinstalledMember(t *testing.T) {
 // TestCopyOfSoleMember starts a copy of the only member's directory at another address: only the running member can refuse it.
 func TestCopyOfSoleMember(t *testing.T) {
 	t.Parallel()
-	for _, pair := range [][2]*member{{server(t, "one"), server(t, "one")}, {etcdCluster(t, 1)[0], etcdCluster(t, 1)[0]}} {
+	for _, pair := range [][2]*testMember{{server(t, "one"), server(t, "one")}, {etcdCluster(t, 1)[0], etcdCluster(t, 1)[0]}} {
 		one, second := pair[0], pair[1]
 		one.Config.Seal.KEK = "file:" + one.Config.DataDir + ".key"
 		second.Config.Seal.KEK = one.Config.Seal.KEK

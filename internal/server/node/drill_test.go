@@ -7,7 +7,7 @@ import (
 	"holdfast.dev/holdfast/internal/backup/backupfile"
 	"holdfast.dev/holdfast/internal/backup/restore"
 	"holdfast.dev/holdfast/internal/server/datadir"
-	"holdfast.dev/holdfast/internal/server/node"
+	"holdfast.dev/holdfast/internal/server/rebuild"
 )
 
 // Without the mark in its directory, a Consul server would join the original cluster's agents.
@@ -21,7 +21,7 @@ func TestBackupOfDrillRestoresAsDrill(t *testing.T) {
 		check(t, err)
 		m.Stop()
 		m = server(t, "copy")
-		_, err = node.Restore(t.Context(), m.Config, m.Env, from, &node.RestoreOptions{Drill: step.flag})
+		_, err = rebuild.Restore(t.Context(), m.Config, m.Env, from, &rebuild.RestoreOptions{Drill: step.flag})
 		check(t, err)
 		dir, err := datadir.Peek(m.Config, m.Env.DataDir())
 		check(t, err)

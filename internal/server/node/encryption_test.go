@@ -12,15 +12,15 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/base/config"
 	"holdfast.dev/holdfast/internal/server/datadir"
-	"holdfast.dev/holdfast/internal/server/node"
 	"holdfast.dev/holdfast/internal/store/replica"
 	"holdfast.dev/holdfast/internal/store/storage"
 )
 
 // encryptWith writes a configuration for secrets, aesgcm keys in order and then identity.
-func (m *member) encryptWith(names ...string) {
+func (m *testMember) encryptWith(names ...string) {
 	m.t.Helper()
 	var providers []string
 	for _, name := range names {
@@ -33,7 +33,7 @@ func (m *member) encryptWith(names ...string) {
 	m.Config.Seal.EncryptionConfig = file
 }
 
-func (m *member) storedAs(key string) string {
+func (m *testMember) storedAs(key string) string {
 	m.t.Helper()
 	var s struct{ Value []byte }
 	if code := m.admin(http.MethodPost, "encryption/stored", fmt.Sprintf(`{"key":%q}`, base64.StdEncoding.EncodeToString([]byte(key))), &s); code != http.StatusOK {
@@ -59,7 +59,7 @@ func TestEncryptionOnEveryMember(t *testing.T) {
 	three.Start()
 	ctx := timeout(t)
 	prefix := "k8s:enc:aesgcm:v1:key1:"
-	for i, m := range []*member{one, two, three} {
+	for i, m := range []*testMember{one, two, three} {
 		cl := m.client()
 		got, err := cl.Get(ctx, key)
 		check(t, err)
@@ -111,18 +111,18 @@ func TestEncryptionOnEveryMember(t *testing.T) {
 	if stored := two.storedAs(key); !strings.HasPrefix(stored, "k8s:enc:aesgcm:v1:key2:") {
 		t.Errorf("after a restart with the older file: %q", stored)
 	}
-	var s node.Status
+	var s admintypes.Status
 	if one.admin(http.MethodGet, "status", "", &s); s.Encryption == nil || s.Encryption.Members != 2 || s.Encryption.Same != 1 {
 		t.Errorf("%+v", s.Encryption)
 	}
-	for _, m := range []*member{one, two, three} {
+	for _, m := range []*testMember{one, two, three} {
 		m.Stop()
 		m.holdsNo(canary)
 	}
 }
 
 // holdsNo checks that text is not in any row or log entry of a stopped member.
-func (m *member) holdsNo(text string) {
+func (m *testMember) holdsNo(text string) {
 	m.t.Helper()
 	d, err := datadir.OpenExisting(m.Config, m.Env.DataDir())
 	check(m.t, err)

@@ -27,7 +27,7 @@ import (
 
 // device is a client of EST.
 type device struct {
-	m     *member
+	m     *testMember
 	token string           // its password; empty: it has none
 	own   *tls.Certificate // that it shows; nil: none
 	kind  string           // of the body; empty: the right one
@@ -287,7 +287,7 @@ openssl verify -CAfile curl-ca.pem curl-1.pem curl-2.pem
 	})
 	t.Run("strongSwan", func(t *testing.T) {
 		needs(t, "pki", "curl", "openssl")
-		if out, _ := exec.CommandContext(t.Context(), "pki", "--help").CombinedOutput(); !strings.Contains(string(out), "--estca") { //nolint:errcheck // other programs have that name
+		if out, _ := exec.CommandContext(t.Context(), "pki", "--help").CombinedOutput(); !strings.Contains(string(out), "--estca") { // other programs have that name
 			t.Skip("pki is not strongSwan's, or older than 5.9.8")
 		}
 		out := run(t, fmt.Sprintf(request, "swan")+`

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 
+	"holdfast.dev/holdfast/internal/server/member"
 	"holdfast.dev/holdfast/internal/store/core"
 	"holdfast.dev/holdfast/internal/store/mvcc"
 	"holdfast.dev/holdfast/internal/store/storage"
@@ -11,7 +12,7 @@ import (
 
 // KeyMaterialForTest returns the names of the current rows that hold keys, by their values.
 func (n *Node) KeyMaterialForTest(ctx context.Context) (map[string]string, error) {
-	page, err := n.core.Range(ctx, system, core.RangeRequest{Space: mvcc.SpaceCA, Query: mvcc.Query{Span: storage.Span{Start: []byte{0}}}})
+	page, err := n.Core.Range(ctx, member.Self, core.RangeRequest{Space: mvcc.SpaceCA, Query: mvcc.Query{Span: storage.Span{Start: []byte{0}}}})
 	names := map[string]string{}
 	for _, kv := range page.KVs {
 		for _, prefix := range []string{"secret/", "backup/root-key", "backup/recovery"} {
@@ -25,7 +26,7 @@ func (n *Node) KeyMaterialForTest(ctx context.Context) (map[string]string, error
 
 // RawStateForTest returns a snapshot, which contains every row of the storage engine.
 func (n *Node) RawStateForTest() ([]byte, error) {
-	s, err := n.core.Snapshot()
+	s, err := n.Core.Snapshot()
 	if err != nil {
 		return nil, err
 	}

@@ -14,7 +14,7 @@ import (
 )
 
 // anyClient asks m as its kind of cluster is asked.
-func (m *member) anyClient() *clientv3.Client {
+func (m *testMember) anyClient() *clientv3.Client {
 	if m.Config.Mode == config.ModeEtcd {
 		return dial(m.t, m)
 	}
@@ -26,9 +26,9 @@ func (m *member) anyClient() *clientv3.Client {
 func TestForceOnce(t *testing.T) {
 	testkit.Slow(t)
 	t.Parallel()
-	for name, start := range map[string]func(*testing.T) []*member{
-		"server": func(t *testing.T) []*member { return servers(t, 3) },
-		"etcd": func(t *testing.T) []*member {
+	for name, start := range map[string]func(*testing.T) []*testMember{
+		"server": func(t *testing.T) []*testMember { return servers(t, 3) },
+		"etcd": func(t *testing.T) []*testMember {
 			members := etcdCluster(t, 3)
 			inprocess.Start(members...)
 			return members
@@ -37,7 +37,7 @@ func TestForceOnce(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			members := start(t)
-			sole, others := members[1], []*member{members[0], members[2]}
+			sole, others := members[1], []*testMember{members[0], members[2]}
 			put(t, members[0].anyClient(), "k", "v")
 			wantKey(t, sole.anyClient(), "k", "v") // the other two members can commit the write without this one
 			sole.Stop()
@@ -111,7 +111,7 @@ func TestRefusedForceDoesNotPreventRepair(t *testing.T) {
 }
 
 // rearmForce starts a stopped member once without --force-new-cluster, and sets the flag again.
-func (m *member) rearmForce() {
+func (m *testMember) rearmForce() {
 	m.Config.Bootstrap.ForceNewCluster = false
 	m.Launch()
 	m.Stop()

@@ -12,7 +12,7 @@ import (
 )
 
 // rotateGossip replaces the key, and waits until so many agents have it.
-func (m *member) rotateGossip(agents int) {
+func (m *testMember) rotateGossip(agents int) {
 	m.t.Helper()
 	body := "{}"
 	testkit.Eventually(m.t, "the agents have the new gossip key", func() error {
@@ -27,7 +27,7 @@ func (m *member) rotateGossip(agents int) {
 	})
 }
 
-func (m *member) gossipKey() string {
+func (m *testMember) gossipKey() string {
 	m.t.Helper()
 	var answer admintypes.KeyAnswer
 	m.admin(http.MethodGet, "gossip-key", "", &answer)
@@ -39,7 +39,7 @@ func TestRotateGossipKey(t *testing.T) {
 	testkit.Slow(t)
 	t.Parallel()
 	one, two, silent := server(t, "one"), server(t, "two"), server(t, "silent")
-	for _, m := range []*member{one, two} {
+	for _, m := range []*testMember{one, two} {
 		m.Config.Listen.Gossip = inprocess.Address(t)
 	}
 	one.Start()

@@ -4,7 +4,7 @@ import (
 	"errors"
 	"testing"
 
-	"holdfast.dev/holdfast/internal/server/node"
+	"holdfast.dev/holdfast/internal/server/rebuild"
 	"holdfast.dev/holdfast/internal/store/mvcc"
 	"holdfast.dev/holdfast/internal/store/storage"
 )
@@ -23,13 +23,13 @@ func TestImport(t *testing.T) {
 			return errors.Join(l.Close(), end)
 		}
 	}
-	if _, err := node.Import(t.Context(), m.Config, m.Env, "etcd", fill(broken)); !errors.Is(err, broken) {
+	if _, err := rebuild.Import(t.Context(), m.Config, m.Env, "etcd", fill(broken)); !errors.Is(err, broken) {
 		t.Fatalf("the import: %v", err)
 	}
 	m.StartFails("was interrupted")
-	_, err := node.Import(t.Context(), m.Config, m.Env, "etcd", fill(nil))
+	_, err := rebuild.Import(t.Context(), m.Config, m.Env, "etcd", fill(nil))
 	check(t, err)
-	if _, err := node.Import(t.Context(), m.Config, m.Env, "etcd", fill(nil)); err == nil {
+	if _, err := rebuild.Import(t.Context(), m.Config, m.Env, "etcd", fill(nil)); err == nil {
 		t.Error("imported over a member")
 	}
 	m.Start()

@@ -35,14 +35,14 @@ import (
 )
 
 // as is TLS with a certificate that the cluster issued.
-func (m *member) as(r certs.Request) (*tls.Config, policy.Certificate) {
+func (m *testMember) as(r certs.Request) (*tls.Config, policy.Certificate) {
 	m.t.Helper()
 	pair, err := m.Node.IssueForTest(timeout(m.t), r)
 	check(m.t, err)
 	return m.showing(pair), certs.Name(pair.Chain[0], pair.Chain[1])
 }
 
-func (m *member) showing(pair authn.Pair) *tls.Config {
+func (m *testMember) showing(pair authn.Pair) *tls.Config {
 	conf := m.clientTLS()
 	own := tls.Certificate{PrivateKey: pair.Key}
 	for _, c := range pair.Chain {
@@ -185,7 +185,7 @@ func TestTokenMakesOneMember(t *testing.T) {
 	m := server(t, "one")
 	m.Config.Raft.MaxLearners = 16 // so that it is not this bound that holds
 	m.Start()
-	c := &http.Client{Transport: &http.Transport{TLSClientConfig: &tls.Config{InsecureSkipVerify: true}}, Timeout: testkit.Patience} //nolint:gosec // a stranger does not verify
+	c := &http.Client{Transport: &http.Transport{TLSClientConfig: &tls.Config{InsecureSkipVerify: true}}, Timeout: testkit.Patience} // a stranger does not verify
 	defer c.CloseIdleConnections()
 	key, err := certs.GenerateKey(m.Env.Rand)
 	check(t, err)
@@ -342,7 +342,7 @@ func alive(ctx context.Context, conf *tls.Config, at string) error {
 	}
 	var b [1]byte
 	_, err = c.Read(b[:])
-	if ne, ok := err.(interface{ Timeout() bool }); ok && ne.Timeout() { //nolint:errorlint // what tls returns
+	if ne, ok := err.(interface{ Timeout() bool }); ok && ne.Timeout() { // what tls returns
 		return nil
 	}
 	return err

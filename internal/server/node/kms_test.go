@@ -14,25 +14,25 @@ import (
 	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/security/audit"
 	"holdfast.dev/holdfast/internal/server/datadir"
-	"holdfast.dev/holdfast/internal/server/node"
+	"holdfast.dev/holdfast/internal/server/failover"
 	"holdfast.dev/holdfast/internal/store/storage"
 	"holdfast.dev/holdfast/internal/testutil/clustertest/inprocess"
 	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
 // answers sends an admin request with a JSON body, and checks the response.
-func (m *member) answers(path, body string, status int, text string) {
+func (m *testMember) answers(path, body string, status int, text string) {
 	m.t.Helper()
 	if code, data := m.adminAnswer(http.MethodPost, path, body); code != status || !strings.Contains(string(data), text) {
 		m.t.Fatalf("%s on %s: got %d %s, want %d with %q", path, m.Config.Name, code, data, status, text)
 	}
 }
 
-func (m *member) needsKMSKey(id string) bool {
+func (m *testMember) needsKMSKey(id string) bool {
 	m.t.Helper()
-	var s node.Status
+	var s admintypes.Status
 	m.admin(http.MethodGet, "status", "", &s)
-	return slices.ContainsFunc(s.Needs, func(n node.StatusNeed) bool {
+	return slices.ContainsFunc(s.Needs, func(n admintypes.StatusNeed) bool {
 		return n.Reason == "kms-key-disabled" && strings.Contains(n.Remedy, "holdfast kms enable "+id)
 	})
 }
@@ -58,7 +58,7 @@ func TestDisabledKMSKey(t *testing.T) {
 	one.replaceSecret()
 	one.answers("kms/decrypt", decrypt, http.StatusConflict, remedy)
 
-	s, err := node.OpenStandby(next.Config, next.Env, one.asFollowed())
+	s, err := failover.OpenStandby(next.Config, next.Env, one.asFollowed())
 	check(t, err)
 	recipient, err := s.Recipient()
 	check(t, err)
@@ -70,7 +70,7 @@ func TestDisabledKMSKey(t *testing.T) {
 	next.Start()
 	next.answers("kms/decrypt", decrypt, http.StatusConflict, remedy)
 
-	for _, m := range []*member{next, two} {
+	for _, m := range []*testMember{next, two} {
 		m.answers("kms/enable", `{"key":"1"}`, http.StatusOK, "")
 		m.answers("kms/decrypt", decrypt, http.StatusOK, "c2VlZA==")
 		if m.needsKMSKey(sealed.KeyID) {
@@ -98,7 +98,7 @@ func TestSupersededKeysLeaveTheState(t *testing.T) {
 	one.encryptWith("key1")
 	one.Config.Listen.Gossip = inprocess.Address(t)
 	removed.Config.Seal.EncryptionConfig = one.Config.Seal.EncryptionConfig
-	for _, m := range []*member{one, two, removed} {
+	for _, m := range []*testMember{one, two, removed} {
 		m.Env.Now = clock.Now
 	}
 	formCluster(one, two, removed)
@@ -151,7 +151,7 @@ func TestSupersededKeysLeaveTheState(t *testing.T) {
 		}
 		return n
 	}
-	raw := func(m *member) []byte {
+	raw := func(m *testMember) []byte {
 		data, err := m.Node.RawStateForTest()
 		check(t, err)
 		return data
@@ -171,7 +171,7 @@ func TestSupersededKeysLeaveTheState(t *testing.T) {
 		t.Errorf("a Secret is stored as %q", stored)
 	}
 	two.answers("kms/encrypt", `{"plaintext":"c2VlZA=="}`, http.StatusOK, "")
-	for _, m := range []*member{two, one} {
+	for _, m := range []*testMember{two, one} {
 		m.Stop()
 		d, err := datadir.OpenExisting(m.Config, m.Env.DataDir())
 		check(t, err)

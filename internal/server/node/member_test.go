@@ -20,17 +20,19 @@ func check(t *testing.T, err error) {
 	}
 }
 
-// member adds the requests of this package's tests to a member.
-type member struct {
+// testMember adds the requests of this package's tests to a member.
+type testMember struct {
 	*inprocess.Member
 	t *testing.T
 }
 
 // server configures a member of `holdfast server`.
-func server(t *testing.T, name string) *member { return &member{inprocess.NewServer(t, name), t} }
+func server(t *testing.T, name string) *testMember {
+	return &testMember{inprocess.NewServer(t, name), t}
+}
 
 // servers starts a cluster of `holdfast server`.
-func servers(t *testing.T, size int) (members []*member) {
+func servers(t *testing.T, size int) (members []*testMember) {
 	t.Helper()
 	for i := range size {
 		members = append(members, server(t, fmt.Sprint("m", i)))
@@ -40,7 +42,7 @@ func servers(t *testing.T, size int) (members []*member) {
 }
 
 // formCluster starts the first member, and joins the others to it.
-func formCluster(members ...*member) {
+func formCluster(members ...*testMember) {
 	members[0].t.Helper()
 	for i, m := range members {
 		if i > 0 {
@@ -52,15 +54,15 @@ func formCluster(members ...*member) {
 }
 
 // etcdCluster configures a cluster of `holdfast etcd`.
-func etcdCluster(t *testing.T, size int, edits ...func(i int, c *config.Config)) (members []*member) {
+func etcdCluster(t *testing.T, size int, edits ...func(i int, c *config.Config)) (members []*testMember) {
 	for _, m := range inprocess.NewEtcd(t, size, edits...) {
-		members = append(members, &member{m, t})
+		members = append(members, &testMember{m, t})
 	}
 	return members
 }
 
 // dial connects to the members in the clear.
-func dial(t *testing.T, members ...*member) *clientv3.Client {
+func dial(t *testing.T, members ...*testMember) *clientv3.Client {
 	t.Helper()
 	var endpoints []string
 	for _, m := range members {

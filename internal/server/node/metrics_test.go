@@ -104,7 +104,7 @@ func questions(expr string) (out []question) {
 }
 
 // scrape reads the metrics of a member.
-func (m *member) scrape() map[string]*dto.MetricFamily {
+func (m *testMember) scrape() map[string]*dto.MetricFamily {
 	m.t.Helper()
 	req, err := http.NewRequestWithContext(timeout(m.t), http.MethodGet, m.Config.Advertise.Client[0].String()+"/metrics", nil)
 	check(m.t, err)
@@ -180,7 +180,7 @@ func TestMetricsOfAlerts(t *testing.T) {
 	members := etcdCluster(t, 3, func(_ int, c *config.Config) { c.Web.MetricsLevel = "extensive" })
 	inprocess.Start(members...)
 	lead := inprocess.Settle(members...)
-	i := slices.IndexFunc(members, func(m *member) bool { return m != lead })
+	i := slices.IndexFunc(members, func(m *testMember) bool { return m != lead })
 	m := members[i]
 	cl := dial(t, m)
 	put(t, cl, "before", "v")

@@ -157,7 +157,7 @@ func TestThreeMembers(t *testing.T) {
 	if took := time.Since(begin); took > 10*time.Second { // it has waited for its clients
 		t.Errorf("the leader's stop took %s", took)
 	}
-	var rest []*member
+	var rest []*testMember
 	for _, m := range members {
 		if m != lead {
 			rest = append(rest, m)
@@ -276,7 +276,7 @@ func TestOneLimitOfTheLog(t *testing.T) {
 			if late.Log.Contains("installed a snapshot") {
 				t.Error("it needed a snapshot")
 			}
-			if engine, _ := members[0].Node.Core().Storage(mvcc.SpaceEtcd); limits[0] != 50 && engine.Flushes > 2 {
+			if engine, _ := members[0].Node.Core.Storage(mvcc.SpaceEtcd); limits[0] != 50 && engine.Flushes > 2 {
 				t.Errorf("%d flushes", engine.Flushes)
 			}
 			if segments, _ := filepath.Glob(filepath.Join(members[0].Config.DataDir, "log", "*.seg")); len(segments) == 0 || len(segments) > 2 {

@@ -8,7 +8,6 @@ import (
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/base/config"
-	"holdfast.dev/holdfast/internal/server/node"
 	"holdfast.dev/holdfast/internal/testutil/clustertest/inprocess"
 	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
@@ -37,7 +36,7 @@ func TestPlainObjects(t *testing.T) {
 			t.Errorf("%s: %d %q, want %d", path, resp.StatusCode, body, want)
 		}
 	}
-	var s node.Status
+	var s admintypes.Status
 	if code := m.admin(http.MethodGet, "status", "", &s); code != http.StatusOK || len(s.Weakenings) != 0 {
 		t.Errorf("status: %d, weakenings %v", code, s.Weakenings)
 	}

@@ -13,14 +13,14 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 
+	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/security/policy"
-	"holdfast.dev/holdfast/internal/server/node"
 	"holdfast.dev/holdfast/internal/testutil/clustertest/inprocess"
 	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
 // probe requests a health endpoint of the member.
-func (m *member) probe(path string) (ok bool, body string) {
+func (m *testMember) probe(path string) (ok bool, body string) {
 	m.t.Helper()
 	req, err := http.NewRequestWithContext(timeout(m.t), http.MethodGet, m.Config.Advertise.Client[0].String()+path, nil)
 	check(m.t, err)
@@ -38,7 +38,7 @@ func TestSlowDiskIsNotReady(t *testing.T) {
 	testkit.Slow(t)
 	t.Parallel()
 	members := etcdCluster(t, 3)
-	var slowMember atomic.Pointer[member]
+	var slowMember atomic.Pointer[testMember]
 	for _, m := range members {
 		// The files are in memory, so that a busy disk of the host cannot make the peers slow.
 		m.Env.FS = errorfs.Wrap(vfs.NewMem(), errorfs.InjectorFunc(func(op errorfs.Op) error {
@@ -50,13 +50,13 @@ func TestSlowDiskIsNotReady(t *testing.T) {
 	}
 	inprocess.Start(members...)
 	slow := inprocess.Settle(members...)
-	others := slices.DeleteFunc(slices.Clone(members), func(m *member) bool { return m == slow })
+	others := slices.DeleteFunc(slices.Clone(members), func(m *testMember) bool { return m == slow })
 	cl := dial(t, others...)
 	// A status request makes the member compare its disk without waiting for the next round.
-	problem := func(m *member) string {
+	problem := func(m *testMember) string {
 		s, err := m.Node.Status(timeout(t), policy.NewSystem("test"))
 		check(t, err)
-		if i := slices.IndexFunc(s.Needs, func(n node.StatusNeed) bool { return n.Reason == "disk-slow" }); i >= 0 {
+		if i := slices.IndexFunc(s.Needs, func(n admintypes.StatusNeed) bool { return n.Reason == "disk-slow" }); i >= 0 {
 			return s.Needs[i].What
 		}
 		return ""

@@ -18,7 +18,6 @@ import (
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/security/authn"
 	"holdfast.dev/holdfast/internal/security/certs"
-	"holdfast.dev/holdfast/internal/server/node"
 	"holdfast.dev/holdfast/internal/testutil/clustertest/inprocess"
 	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
@@ -106,12 +105,12 @@ func TestStatusNamesEndingCertificates(t *testing.T) {
 	csr, key := signingRequest(t, "a.example", "a.example")
 	var first admintypes.SignAnswer
 	c.must(http.MethodPost, "/web/sign", admintypes.SignBody{Profile: "server", CSR: csr}, &first)
-	needs := func() (list []node.StatusNeed) {
-		var s node.Status
+	needs := func() (list []admintypes.StatusNeed) {
+		var s admintypes.Status
 		if code := m.admin(http.MethodGet, "status", "", &s); code != http.StatusOK {
 			t.Fatalf("status %d", code)
 		}
-		return slices.DeleteFunc(s.Needs, func(n node.StatusNeed) bool { return n.Reason != "issued-certificate-ends" })
+		return slices.DeleteFunc(s.Needs, func(n admintypes.StatusNeed) bool { return n.Reason != "issued-certificate-ends" })
 	}
 	if got := needs(); len(got) != 0 {
 		t.Errorf("on the first day: %+v", got)
@@ -131,7 +130,7 @@ func TestStatusNamesEndingCertificates(t *testing.T) {
 }
 
 // served is the certificate that a member shows at its public port.
-func (m *member) served() *x509.Certificate {
+func (m *testMember) served() *x509.Certificate {
 	m.t.Helper()
 	conf := m.clientTLS()
 	h := &http.Client{Transport: &http.Transport{TLSClientConfig: conf, DisableKeepAlives: true}, Timeout: testkit.Patience}

@@ -20,10 +20,10 @@ import (
 )
 
 // flipBit changes one bit in the middle of the largest file of a member's state whose name has that in it.
-func flipBit(t *testing.T, m *member, name string) string { return flipBitAt(t, m, name, 0.5) }
+func flipBit(t *testing.T, m *testMember, name string) string { return flipBitAt(t, m, name, 0.5) }
 
 // flipBitAt does so at a place from 0 to 1 in the file.
-func flipBitAt(t *testing.T, m *member, name string, place float64) string {
+func flipBitAt(t *testing.T, m *testMember, name string, place float64) string {
 	t.Helper()
 	files, err := filepath.Glob(filepath.Join(m.Config.DataDir, "state-*", "*"+name+"*"))
 	check(t, err)
@@ -53,7 +53,7 @@ func valueOf(i int) string {
 }
 
 // fill writes keys and has them flushed, so that tables hold them.
-func fill(t *testing.T, members []*member, keys int) {
+func fill(t *testing.T, members []*testMember, keys int) {
 	t.Helper()
 	cl := dial(t, members...)
 	for i := range keys {
@@ -67,7 +67,7 @@ func fill(t *testing.T, members []*member, keys int) {
 }
 
 // wantFilled reads from one member alone what fill has written, without asking the others.
-func wantFilled(t *testing.T, m *member, keys int) {
+func wantFilled(t *testing.T, m *testMember, keys int) {
 	t.Helper()
 	resp, err := dial(t, m).Get(timeout(t), "k", clientv3.WithPrefix(), clientv3.WithSerializable())
 	check(t, err)
@@ -182,7 +182,7 @@ func TestDamageOfSoleMember(t *testing.T) {
 	t.Parallel()
 	m := etcdCluster(t, 1)[0]
 	m.Start()
-	fill(t, []*member{m}, 300)
+	fill(t, []*testMember{m}, 300)
 	m.Stop()
 	flipBit(t, m, "MANIFEST-")
 	m.StartFails("corrupt")

@@ -15,7 +15,7 @@ import (
 	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/backup/restore"
 	"holdfast.dev/holdfast/internal/security/certs"
-	"holdfast.dev/holdfast/internal/server/node"
+	"holdfast.dev/holdfast/internal/server/rebuild"
 	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
@@ -24,7 +24,7 @@ import (
 func TestForwardOnlyState(t *testing.T) {
 	testkit.Slow(t)
 	t.Parallel()
-	post := func(m *member, path, body string, into any) {
+	post := func(m *testMember, path, body string, into any) {
 		m.t.Helper()
 		if status := m.admin(http.MethodPost, path, body, into); status != http.StatusOK {
 			m.t.Fatalf("%s: %d", path, status)
@@ -76,7 +76,7 @@ func TestForwardOnlyState(t *testing.T) {
 			o.Keys.Code = code
 			from, err := restore.Find(t.Context(), o)
 			check(t, err)
-			r, err := node.Restore(t.Context(), x.Config, x.Env, from, &node.RestoreOptions{SkipLaterRevocations: skip})
+			r, err := rebuild.Restore(t.Context(), x.Config, x.Env, from, &rebuild.RestoreOptions{SkipLaterRevocations: skip})
 			check(t, err)
 			if undone := r.Carried.Undone; len(undone) != 1 || !slices.Equal(undone[0].Commands, []string{"holdfast rotate ca web"}) {
 				t.Errorf("undone: %+v", undone)

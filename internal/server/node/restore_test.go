@@ -21,12 +21,12 @@ import (
 	"holdfast.dev/holdfast/internal/backup/restore"
 	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/seal"
-	"holdfast.dev/holdfast/internal/server/node"
+	"holdfast.dev/holdfast/internal/server/rebuild"
 	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
 // recoveryCode creates the recovery code of a cluster's backups.
-func (m *member) recoveryCode() *seal.Secret {
+func (m *testMember) recoveryCode() *seal.Secret {
 	m.t.Helper()
 	var answer struct{ Code string }
 	if code := m.admin(http.MethodPost, "backup/recovery", "{}", &answer); code != http.StatusOK {
@@ -37,7 +37,7 @@ func (m *member) recoveryCode() *seal.Secret {
 }
 
 // download sends an administrative GET and returns the answer unchanged.
-func (m *member) download(path string) (int, []byte) {
+func (m *testMember) download(path string) (int, []byte) {
 	m.t.Helper()
 	tr := &http.Transport{DisableKeepAlives: true}
 	if strings.HasPrefix(m.Config.Listen.Client[0].String(), "https") {
@@ -53,7 +53,7 @@ func (m *member) download(path string) (int, []byte) {
 	return resp.StatusCode, data
 }
 
-func (m *member) backup() string {
+func (m *testMember) backup() string {
 	m.t.Helper()
 	status, data := m.download("backup")
 	if status != http.StatusOK {
@@ -65,21 +65,21 @@ func (m *member) backup() string {
 }
 
 // restored creates this member's directory from a backup.
-func (m *member) restored(o restore.Options) *node.Restored {
+func (m *testMember) restored(o restore.Options) *rebuild.Restored {
 	m.t.Helper()
 	r, err := m.restore(o)
 	check(m.t, err)
 	return r
 }
 
-func (m *member) restore(o restore.Options) (*node.Restored, error) {
+func (m *testMember) restore(o restore.Options) (*rebuild.Restored, error) {
 	m.t.Helper()
 	o.Getenv = func(string) string { return "" }
 	from, err := restore.Find(m.t.Context(), o)
 	if err != nil {
 		return nil, err
 	}
-	return node.Restore(m.t.Context(), m.Config, m.Env, from, nil)
+	return rebuild.Restore(m.t.Context(), m.Config, m.Env, from, nil)
 }
 
 // TestBackupAndRestore loses a whole cluster and restores its backup on another host, with only the recovery code.
@@ -211,7 +211,7 @@ func TestScheduleToBadPlace(t *testing.T) {
 }
 
 // laterState puts one more whole state into the place of a schedule, as the next day brings it.
-func (m *member) laterState(place string) {
+func (m *testMember) laterState(place string) {
 	m.t.Helper()
 	_, data := m.download("backup")
 	info, err := backupfile.ReadInfo(bytes.NewReader(data))
@@ -373,7 +373,7 @@ func TestRestoreInterrupted(t *testing.T) {
 	o := restore.Options{From: file, Keys: backupfile.Keys{Code: code}, Progress: func(int64) { cancel() }, Getenv: os.Getenv}
 	from, err := restore.Find(ctx, o)
 	check(t, err)
-	if _, err := node.Restore(ctx, next.Config, next.Env, from, nil); err == nil {
+	if _, err := rebuild.Restore(ctx, next.Config, next.Env, from, nil); err == nil {
 		t.Fatal("an interrupted restore succeeded")
 	}
 	next.restored(restore.Options{From: file, Keys: backupfile.Keys{Code: code}})
@@ -409,7 +409,7 @@ func TestLeftoverMember(t *testing.T) {
 // TestListNumbersAfterRestore: a list of the restored cluster is newer, by its number, than all of the former one.
 func TestListNumbersAfterRestore(t *testing.T) {
 	t.Parallel()
-	revoke := func(m *member) int64 {
+	revoke := func(m *testMember) int64 {
 		c := m.authorities()
 		_, cert := c.certified("client", "", "leaver")
 		c.must(http.MethodPost, "/client/revoke", map[string]string{"serial": cert.SerialNumber.Text(16)}, nil)
@@ -431,7 +431,7 @@ func TestListNumbersAfterRestore(t *testing.T) {
 }
 
 // carried returns how many changes of a kind a restore has carried over.
-func carried(r *node.Restored, kind string) int {
+func carried(r *rebuild.Restored, kind string) int {
 	for _, t := range r.Carried.Kept {
 		if t.Kind == kind {
 			return t.Count

@@ -18,7 +18,7 @@ import (
 	"holdfast.dev/holdfast/internal/base/wire"
 	"holdfast.dev/holdfast/internal/security/authn"
 	"holdfast.dev/holdfast/internal/security/seal"
-	"holdfast.dev/holdfast/internal/server/node"
+	"holdfast.dev/holdfast/internal/server/failover"
 	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
@@ -30,7 +30,7 @@ func TestBackupWhileStaged(t *testing.T) {
 	code := m.recoveryCode()
 	csr, _ := signingRequest(t, "holder")
 	m.authorities().must(http.MethodPost, "/client/sign", admintypes.SignBody{CSR: csr}, nil) // the rotation waits for it
-	step := func(m *member, step string) {
+	step := func(m *testMember, step string) {
 		t.Helper()
 		if status, data := m.adminAnswer(http.MethodPost, "ca/rotation", `{"step":"`+step+`"}`); status != http.StatusOK {
 			t.Fatalf("%s: %d %s", step, status, data)
@@ -67,7 +67,7 @@ func TestBackupKeysReplaced(t *testing.T) {
 	before := m.backup()
 
 	other := server(t, "standby")
-	s, err := node.OpenStandby(other.Config, other.Env, m.asFollowed())
+	s, err := failover.OpenStandby(other.Config, other.Env, m.asFollowed())
 	check(t, err)
 	defer func() { check(t, s.Close()) }()
 	recipient, err := s.Recipient()

@@ -17,7 +17,7 @@ import (
 )
 
 // rotate replaces the cluster's authority and waits until nothing of the former one is accepted.
-func (m *member) rotate(generation int) {
+func (m *testMember) rotate(generation int) {
 	m.t.Helper()
 	if code, data := m.adminAnswer(http.MethodPost, "ca/rotation", `{"step":"stage"}`); code != http.StatusOK {
 		m.t.Fatalf("%d: %s", code, data)

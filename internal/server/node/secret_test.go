@@ -18,7 +18,7 @@ import (
 )
 
 // replaceSecret replaces the cluster secret and waits until the former one opens nothing.
-func (m *member) replaceSecret() {
+func (m *testMember) replaceSecret() {
 	m.t.Helper()
 	former := m.Node.SecretsForTest()
 	var s admintypes.SecretRotation
@@ -47,7 +47,7 @@ func TestReplaceClusterSecret(t *testing.T) {
 	const secret = "/registry/secrets/one/s1"
 	one, two, three := server(t, "one"), server(t, "two"), server(t, "three")
 	one.encryptWith("key1")
-	for _, m := range []*member{one, two, three} {
+	for _, m := range []*testMember{one, two, three} {
 		m.Config.Seal.EncryptionConfig = one.Config.Seal.EncryptionConfig
 	}
 	formCluster(one, two, three)
@@ -68,7 +68,7 @@ func TestReplaceClusterSecret(t *testing.T) {
 	two.replaceSecret()
 	one.replaceSecret()
 
-	sign := func(m *member, name string) {
+	sign := func(m *testMember, name string) {
 		t.Helper()
 		csr, _ := signingRequest(t, "a.example", "a.example")
 		m.authorities().must(http.MethodPost, "/"+name+"/sign", admintypes.SignBody{Profile: "server", CSR: csr}, nil)

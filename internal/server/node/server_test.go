@@ -19,17 +19,17 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/base/config"
 	"holdfast.dev/holdfast/internal/base/contexts"
 	"holdfast.dev/holdfast/internal/security/authn"
 	"holdfast.dev/holdfast/internal/server/datadir"
-	"holdfast.dev/holdfast/internal/server/node"
 	"holdfast.dev/holdfast/internal/testutil/clustertest/inprocess"
 	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
 // outbound returns the certificate of the member's client context.
-func (m *member) outbound() authn.Outbound {
+func (m *testMember) outbound() authn.Outbound {
 	m.t.Helper()
 	f, err := contexts.Load(m.Env.UserConfigDir)
 	check(m.t, err)
@@ -39,19 +39,19 @@ func (m *member) outbound() authn.Outbound {
 }
 
 // clientTLS returns the TLS configuration from the client context that the member has written.
-func (m *member) clientTLS() *tls.Config {
+func (m *testMember) clientTLS() *tls.Config {
 	m.t.Helper()
 	conf, err := authn.OutboundConfig(m.outbound(), authn.Env{Now: m.Env.Now, Rand: rand.Reader})
 	check(m.t, err)
 	return conf
 }
 
-func (m *member) client() *clientv3.Client {
+func (m *testMember) client() *clientv3.Client {
 	return connect(m.t, clientv3.Config{Endpoints: m.Config.Listen.Client.Strings(), TLS: m.clientTLS()})
 }
 
 // admin calls Holdfast's own administration with the member's client context.
-func (m *member) admin(method, path, body string, into any) int {
+func (m *testMember) admin(method, path, body string, into any) int {
 	m.t.Helper()
 	status, data := m.adminAnswer(method, path, body)
 	if into != nil && status == http.StatusOK {
@@ -60,7 +60,7 @@ func (m *member) admin(method, path, body string, into any) int {
 	return status
 }
 
-func (m *member) adminAnswer(method, path, body string) (status int, data []byte) {
+func (m *testMember) adminAnswer(method, path, body string) (status int, data []byte) {
 	m.t.Helper()
 	c := &http.Client{Transport: &http.Transport{TLSClientConfig: m.clientTLS(), DisableKeepAlives: true}, Timeout: testkit.Patience}
 	req, err := http.NewRequestWithContext(m.t.Context(), method, m.Config.Listen.Client[0].String()+"/holdfast/v1/"+path, strings.NewReader(body))
@@ -73,7 +73,7 @@ func (m *member) adminAnswer(method, path, body string) (status int, data []byte
 	return resp.StatusCode, data
 }
 
-func (m *member) token() string {
+func (m *testMember) token() string {
 	m.t.Helper()
 	var answer struct{ Token string }
 	if code := m.admin(http.MethodPost, "tokens", "{}", &answer); code != http.StatusOK {
@@ -93,7 +93,7 @@ func TestServer(t *testing.T) {
 	put(t, cl, "k", "v")
 	wantKey(t, cl, "k", "v")
 
-	var s node.Status
+	var s admintypes.Status
 	if code := m.admin(http.MethodGet, "status", "", &s); code != http.StatusOK {
 		t.Fatalf("status: %d", code)
 	}
@@ -106,7 +106,7 @@ func TestServer(t *testing.T) {
 		}
 	}
 	// Without a certificate nothing is served on the data port, and the public port serves no data.
-	bare := &tls.Config{InsecureSkipVerify: true} //nolint:gosec // it is the refusal that is tested
+	bare := &tls.Config{InsecureSkipVerify: true} // it is the refusal that is tested
 	plain := &http.Client{Transport: &http.Transport{TLSClientConfig: bare, DisableKeepAlives: true}, Timeout: testkit.Patience}
 	if resp, err := plain.Get(m.Config.Listen.Client[0].String() + "/version"); err == nil {
 		resp.Body.Close()
@@ -222,8 +222,8 @@ func TestForceNewServer(t *testing.T) {
 	two.Launch()
 	two.AwaitLog("this member is not connected to any peer")
 	two.Stop()
-	var next *member
-	for i, sole := range []*member{one, two} {
+	var next *testMember
+	for i, sole := range []*testMember{one, two} {
 		sole.Config.Join, sole.Config.Bootstrap.ForceNewCluster = "", true
 		if i == 1 {
 			sole.StartFails("another member of the cluster is running")
@@ -262,13 +262,13 @@ func TestRenewal(t *testing.T) {
 }
 
 // serial is that of the certificate on the data port.
-func (m *member) serial() string {
+func (m *testMember) serial() string {
 	m.t.Helper()
 	return m.shown().SerialNumber.String()
 }
 
 // shown is the certificate on the data port.
-func (m *member) shown() (cert *x509.Certificate) {
+func (m *testMember) shown() (cert *x509.Certificate) {
 	m.t.Helper()
 	conf := m.clientTLS()
 	conf.VerifyConnection = func(cs tls.ConnectionState) error {
@@ -374,7 +374,7 @@ func TestPublicBadInput(t *testing.T) {
 	t.Parallel()
 	m := server(t, "one")
 	m.Start()
-	c := &http.Client{Transport: &http.Transport{TLSClientConfig: &tls.Config{InsecureSkipVerify: true}}, Timeout: testkit.Patience} //nolint:gosec // a stranger does not verify
+	c := &http.Client{Transport: &http.Transport{TLSClientConfig: &tls.Config{InsecureSkipVerify: true}}, Timeout: testkit.Patience} // a stranger does not verify
 	defer c.CloseIdleConnections()
 	post := func(body string) (int, string) {
 		t.Helper()

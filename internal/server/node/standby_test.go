@@ -2,10 +2,7 @@ package node_test
 
 import (
 	"bytes"
-	"context"
-	"crypto/rand"
 	"errors"
-	"io"
 	"log/slog"
 	"net/http"
 	"net/url"
@@ -16,11 +13,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 
-	"holdfast.dev/holdfast/internal/api/adminclient"
-	"holdfast.dev/holdfast/internal/backup"
-	"holdfast.dev/holdfast/internal/base/wire"
-	"holdfast.dev/holdfast/internal/security/authn"
-	"holdfast.dev/holdfast/internal/server/node"
+	"holdfast.dev/holdfast/internal/server/failover"
 	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
@@ -35,13 +28,13 @@ func TestStandbyCutOff(t *testing.T) {
 	next := server(t, "two")
 	disk := vfs.NewCrashableMem()
 	var log *slog.Logger
-	open := func(fs vfs.FS) (*node.Standby, error) {
+	open := func(fs vfs.FS) (*failover.Standby, error) {
 		env := next.Env
 		env.FS = fs
 		if log != nil {
 			env.Log = log
 		}
-		return node.OpenStandby(next.Config, env, m.asFollowed())
+		return failover.OpenStandby(next.Config, env, m.asFollowed())
 	}
 	s, err := open(disk)
 	check(t, err)
@@ -51,7 +44,7 @@ func TestStandbyCutOff(t *testing.T) {
 	if status != http.StatusOK {
 		t.Fatalf("%d %s", status, file)
 	}
-	begin := func(s *node.Standby) error { return s.Begin(t.Context(), bytes.NewReader(file), func(int64) {}) }
+	begin := func(s *failover.Standby) error { return s.Begin(t.Context(), bytes.NewReader(file), func(int64) {}) }
 	check(t, begin(s))
 	revision := s.Revision()
 	if age := next.Env.Now().Sub(s.LastEntryTime()); age > time.Hour {
@@ -69,9 +62,9 @@ func TestStandbyCutOff(t *testing.T) {
 	}
 
 	lost := errors.New("the power is gone")
-	for name, step := range map[string]func(*node.Standby) error{
+	for name, step := range map[string]func(*failover.Standby) error{
 		"copy": begin,
-		"take over": func(s *node.Standby) error {
+		"take over": func(s *failover.Standby) error {
 			_, err := s.TakeOver(nil, nil)
 			return err
 		},
@@ -104,7 +97,7 @@ func TestStandbyCutOff(t *testing.T) {
 			}
 
 			s, err = open(after)
-			if errors.Is(err, node.ErrIsMember) {
+			if errors.Is(err, failover.ErrIsMember) {
 				if name == "copy" {
 					t.Fatalf("%s, cut at step %d: it is a member", name, cuts)
 				}
@@ -123,7 +116,7 @@ func TestStandbyCutOff(t *testing.T) {
 				t.Errorf("%s, cut at step %d: the next take-over: %v", name, cuts, err)
 			}
 			check(t, s.Close())
-			if _, err := open(after); !errors.Is(err, node.ErrIsMember) {
+			if _, err := open(after); !errors.Is(err, failover.ErrIsMember) {
 				t.Errorf("%s, cut at step %d: after the take-over: %v", name, cuts, err)
 			}
 			if cuts == 0 {
@@ -137,52 +130,6 @@ func TestStandbyCutOff(t *testing.T) {
 	}
 }
 
-// TestStandbySweeps: a standby deletes what the cluster has compacted, or its disk would fill.
-func TestStandbySweeps(t *testing.T) {
-	t.Parallel()
-	m := server(t, "one")
-	m.Start()
-	next := server(t, "two")
-	s, err := node.OpenStandby(next.Config, next.Env, m.asFollowed())
-	check(t, err)
-	defer func() { check(t, s.Close()) }()
-	recipient, err := s.Recipient()
-	check(t, err)
-	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
-	defer cancel()
-	out, in := io.Pipe()
-	from := adminclient.New(adminclient.Options{Endpoints: m.Config.Listen.Client.Strings(), TLS: m.outbound(), Env: authn.Env{Now: time.Now, Rand: rand.Reader}})
-	go func() {
-		in.CloseWithError(backup.FollowCluster(ctx, from, backup.FollowRequest{Standby: "two", Recipient: recipient}, in))
-	}()
-	defer out.Close()
-	files := wire.NewPartReader(out)
-	check(t, files.Next())
-	check(t, s.Begin(ctx, files, func(int64) {}))
-	before, err := s.RowsForTest()
-	check(t, err)
-
-	const writes = 300
-	cl, revision := m.client(), int64(0)
-	for range writes {
-		r, err := cl.Put(ctx, "k", "v")
-		check(t, err)
-		revision = r.Header.Revision
-	}
-	_, err = cl.Compact(ctx, revision)
-	check(t, err)
-	for rows := before + writes; rows >= before+writes; {
-		check(t, files.Next())
-		_, err := s.Apply(files)
-		check(t, err)
-		if s.Revision() < revision {
-			continue
-		}
-		rows, err = s.RowsForTest()
-		check(t, err)
-	}
-}
-
 // changesDisk reports whether an operation can change what is there after a power cut.
 func changesDisk(k errorfs.OpKind) bool {
 	switch k {
@@ -193,7 +140,7 @@ func changesDisk(k errorfs.OpKind) bool {
 }
 
 // startsOn starts the member on a disk and reads a key.
-func startsOn(t *testing.T, m *member, fs vfs.FS) {
+func startsOn(t *testing.T, m *testMember, fs vfs.FS) {
 	t.Helper()
 	m.Env.FS = fs
 	m.Start()
@@ -202,7 +149,7 @@ func startsOn(t *testing.T, m *member, fs vfs.FS) {
 }
 
 // asFollowed returns the endpoints and the certificate with which a standby follows m.
-func (m *member) asFollowed() *node.RemoteCluster {
+func (m *testMember) asFollowed() *failover.RemoteCluster {
 	files := m.outbound()
-	return &node.RemoteCluster{Endpoints: m.Config.Listen.Client.Strings(), CAFile: files.CAFile, CertFile: files.CertFile, KeyFile: files.KeyFile}
+	return &failover.RemoteCluster{Endpoints: m.Config.Listen.Client.Strings(), CAFile: files.CAFile, CertFile: files.CertFile, KeyFile: files.KeyFile}
 }

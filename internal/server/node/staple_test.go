@@ -13,7 +13,7 @@ import (
 )
 
 // stapled returns what the OCSP answer in a handshake says, or -1 if there is none. It has to be about the certificate that is shown.
-func (m *member) stapled(address string) (status int, shown policy.Certificate) {
+func (m *testMember) stapled(address string) (status int, shown policy.Certificate) {
 	m.t.Helper()
 	conf := m.clientTLS()
 	conf.InsecureSkipVerify, conf.VerifyConnection = true, nil

@@ -10,7 +10,7 @@ import (
 
 	"holdfast.dev/holdfast/internal/base/config"
 	"holdfast.dev/holdfast/internal/base/contexts"
-	"holdfast.dev/holdfast/internal/server/node"
+	"holdfast.dev/holdfast/internal/server/failover"
 )
 
 // TestJoinOrNothing: a member that should join never creates a cluster, even without a usable token.
@@ -18,10 +18,10 @@ func TestJoinOrNothing(t *testing.T) {
 	t.Parallel()
 	empty := filepath.Join(t.TempDir(), "token")
 	check(t, os.WriteFile(empty, []byte("\n"), 0o600))
-	for name, spoil := range map[string]func(m *member){
-		"empty file":     func(m *member) { m.Config.JoinFile = empty },
-		"no file":        func(m *member) { m.Config.JoinFile = empty + "-missing" },
-		"empty variable": func(m *member) { m.Config.MustJoin = true },
+	for name, spoil := range map[string]func(m *testMember){
+		"empty file":     func(m *testMember) { m.Config.JoinFile = empty },
+		"no file":        func(m *testMember) { m.Config.JoinFile = empty + "-missing" },
+		"empty variable": func(m *testMember) { m.Config.MustJoin = true },
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -40,7 +40,7 @@ func TestJoinOrNothing(t *testing.T) {
 func TestFailbackJoinsOrNothing(t *testing.T) {
 	t.Parallel()
 	one, two := server(t, "one"), server(t, "two")
-	check(t, node.MarkJoining(two.Config, two.Env, node.RemoteCluster{Left: 1}, true))
+	check(t, failover.MarkJoining(two.Config, two.Env, failover.RemoteCluster{Left: 1}, true))
 	two.StartFails("cannot create an empty cluster")
 	formCluster(one, two)
 }

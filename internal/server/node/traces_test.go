@@ -112,7 +112,7 @@ func TestTraces(t *testing.T) {
 	cl := dial(t, members[0])
 	status, err := cl.Status(timeout(t), cl.Endpoints()[0])
 	check(t, err)
-	var leader, asked, other *member
+	var leader, asked, other *testMember
 	for _, m := range members[:3] {
 		switch {
 		case m.Node.MemberID() == status.Leader:
@@ -135,7 +135,7 @@ func TestTraces(t *testing.T) {
 	check(t, err)
 	_, err = cl.Put(traced(t, trace, parent), "secret-key", "secret-value")
 	check(t, err)
-	at := func(m *member, names ...string) (out []string) {
+	at := func(m *testMember, names ...string) (out []string) {
 		for _, name := range names {
 			out = append(out, m.Config.Name+": "+name)
 		}
@@ -144,7 +144,7 @@ func TestTraces(t *testing.T) {
 	log := []string{"sync log", "commit", "apply"}
 	const root = "etcdserverpb.KV/Put"
 	spans := c.wait(t, trace, slices.Concat(at(asked, root, "queue", "forward to leader"), at(asked, log...), at(leader, log...), at(other, log...))...)
-	of := func(m *member, name string) collectedSpan { return spans[m.Config.Name+": "+name] }
+	of := func(m *testMember, name string) collectedSpan { return spans[m.Config.Name+": "+name] }
 	call := of(asked, root)
 	if call.parent != parent || call.service != "etcd" {
 		t.Errorf("the call's span: %+v", call)

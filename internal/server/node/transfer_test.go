@@ -16,17 +16,18 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 
+	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/base/config"
 	"holdfast.dev/holdfast/internal/base/contexts"
 	"holdfast.dev/holdfast/internal/security/audit"
 	"holdfast.dev/holdfast/internal/server/datadir"
-	"holdfast.dev/holdfast/internal/server/node"
+	"holdfast.dev/holdfast/internal/server/member"
 	"holdfast.dev/holdfast/internal/testutil/clustertest/inprocess"
 	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
 // goOver has the member join the cluster of the token. It returns the answer, or the refusal with its hint.
-func (m *member) goOver(token string) (status int, text string) {
+func (m *testMember) goOver(token string) (status int, text string) {
 	m.t.Helper()
 	body, err := json.Marshal(map[string]string{"token": token})
 	check(m.t, err)
@@ -35,7 +36,7 @@ func (m *member) goOver(token string) (status int, text string) {
 }
 
 // consul sends a request to the member's port for Consul's API.
-func (m *member) consul(method, path, body string) {
+func (m *testMember) consul(method, path, body string) {
 	m.t.Helper()
 	c := &http.Client{Transport: &http.Transport{TLSClientConfig: m.clientTLS(), DisableKeepAlives: true}, Timeout: testkit.Patience}
 	req, err := http.NewRequestWithContext(m.t.Context(), method, m.Config.Listen.Consul[0].String()+path, strings.NewReader(body))
@@ -141,14 +142,14 @@ func TestTransferAfterRefusal(t *testing.T) {
 	if status, text := two.goOver(token); status != http.StatusOK {
 		t.Fatalf("%d %s", status, text)
 	}
-	if err := two.Wait(); !errors.Is(err, node.ErrStartAgain) {
+	if err := two.Wait(); !errors.Is(err, member.ErrStartAgain) {
 		t.Fatal(err)
 	}
 	two.Start()
 }
 
 // removeUnnamed removes the members that were admitted and have never started.
-func removeUnnamed(t *testing.T, m *member) error {
+func removeUnnamed(t *testing.T, m *testMember) error {
 	cl := m.client()
 	list, err := cl.MemberList(timeout(t))
 	for _, x := range list.Members {
@@ -209,13 +210,13 @@ func TestTransfer(t *testing.T) {
 	if status := two.admin(http.MethodPost, "recovery", "{}", &recovery); status != http.StatusOK {
 		t.Fatal(status)
 	}
-	left := node.HexID(two.Node.ClusterID())
+	left := admintypes.HexID(two.Node.ClusterID())
 	var joined struct{ Left, Cluster, Member string }
 	status, text := two.goOver(one.token())
-	if err := json.Unmarshal([]byte(text), &joined); err != nil || status != http.StatusOK || joined.Left != left || joined.Cluster != node.HexID(one.Node.ClusterID()) {
+	if err := json.Unmarshal([]byte(text), &joined); err != nil || status != http.StatusOK || joined.Left != left || joined.Cluster != admintypes.HexID(one.Node.ClusterID()) {
 		t.Fatalf("%d %s %v", status, text, err)
 	}
-	if err := two.Wait(); !errors.Is(err, node.ErrStartAgain) {
+	if err := two.Wait(); !errors.Is(err, member.ErrStartAgain) {
 		t.Fatalf("it ended with %v\n%s", err, two.Log)
 	}
 
@@ -246,7 +247,7 @@ func TestTransfer(t *testing.T) {
 		if err := two.TryLaunch(); err != nil {
 			t.Fatalf("cut at step %d: %v\n%s", cuts, err, two.Log)
 		}
-		if got := node.HexID(two.Node.ClusterID()); got != joined.Cluster || node.HexID(two.Node.MemberID()) != joined.Member {
+		if got := admintypes.HexID(two.Node.ClusterID()); got != joined.Cluster || admintypes.HexID(two.Node.MemberID()) != joined.Member {
 			t.Errorf("cut at step %d: it is a member of %s", cuts, got)
 		}
 		two.Stop()

@@ -27,7 +27,7 @@ func TestYearOff(t *testing.T) {
 	testkit.Slow(t)
 	t.Parallel()
 	later := func() time.Time { return time.Now().Add(366 * 24 * time.Hour) }
-	members := []*member{server(t, "one"), server(t, "two"), server(t, "three")}
+	members := []*testMember{server(t, "one"), server(t, "two"), server(t, "three")}
 	formCluster(members...)
 	put(t, members[2].client(), "k", "v")
 	c := members[0].authorities()
@@ -96,7 +96,7 @@ func TestExpiredMember(t *testing.T) {
 }
 
 // leaf returns the certificate in the member's client context.
-func (m *member) leaf() *x509.Certificate {
+func (m *testMember) leaf() *x509.Certificate {
 	m.t.Helper()
 	text, err := os.ReadFile(m.outbound().CertFile)
 	check(m.t, err)

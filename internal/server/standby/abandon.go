@@ -10,7 +10,8 @@ import (
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/server/datadir"
-	"holdfast.dev/holdfast/internal/server/node"
+	"holdfast.dev/holdfast/internal/server/failover"
+	"holdfast.dev/holdfast/internal/server/member"
 )
 
 // Abandoned is the result of abandoning a failover.
@@ -29,10 +30,10 @@ type Abandoned struct {
 // Abandonment is a failover that has passed the checks for being abandoned.
 type Abandonment struct {
 	Abandoned
-	From *node.RemoteCluster // the cluster to follow again
+	From *failover.RemoteCluster // the cluster to follow again
 
 	o      Options
-	member *node.StoredMember
+	member *failover.StoredMember
 }
 
 var (
@@ -46,17 +47,17 @@ var (
 // changes nothing, and the member on this host may still be running. If o.From is nil, the host
 // follows the same endpoints as before the failover.
 func PlanAbandon(ctx context.Context, o Options) (*Abandonment, error) {
-	if is, _ := node.HoldsStandby(o.Config.DataDir); is {
+	if is, _ := failover.HoldsStandby(o.Config.DataDir); is {
 		return nil, errNoFailover.WithHint("%s already belongs to a standby; nothing was changed", o.Config.DataDir)
 	}
 	if _, err := os.Stat(filepath.Join(o.Config.DataDir, "CURRENT")); err != nil {
 		return nil, errNoFailover.WithHint("run this command on the host of the promoted standby, with its --data-dir (%v)", err)
 	}
-	m, err := node.InspectMember(o.Config, o.Env)
+	m, err := failover.InspectMember(o.Config, o.Env)
 	if err != nil {
 		return nil, err
 	}
-	var from node.RemoteCluster
+	var from failover.RemoteCluster
 	if o.From != nil {
 		from = *o.From
 	}
@@ -71,21 +72,21 @@ func PlanAbandon(ctx context.Context, o Options) (*Abandonment, error) {
 	case len(m.Credentials(from)) == 0:
 		return nil, errNoCertificate.WithHint("run `holdfast ca issue admin --name standby --out DIR` on that cluster, and pass the files with --cacert, --client-cert and --client-key")
 	}
-	other := func(s *node.Status) bool {
-		return s.Cluster == node.HexID(m.Cluster) && s.Member != node.HexID(m.Member)
+	other := func(s *admintypes.Status) bool {
+		return s.Cluster == admintypes.HexID(m.Cluster) && s.Member != admintypes.HexID(m.Member)
 	}
 	if _, s, address := Reach(ctx, o.Env, m, *from.At(m.Members...), other); s != nil {
 		return nil, errMembersRun.WithHint("stop the member at %s and all other members of cluster %s first; nothing was changed", address, s.Cluster)
 	}
 	from.Cluster = m.Former
-	next, s, _ := Reach(ctx, o.Env, m, from, func(s *node.Status) bool {
-		return from.Is(s) || s.Succeeds(m.Former) && s.Cluster != node.HexID(m.Cluster)
+	next, s, _ := Reach(ctx, o.Env, m, from, func(s *admintypes.Status) bool {
+		return from.Is(s) || s.Succeeds(m.Former) && s.Cluster != admintypes.HexID(m.Cluster)
 	})
 	// A settled cluster fences nothing, so it can wait. It may also be the only cluster that is left.
 	// Only the previous cluster can refuse the other members of an unsettled cluster.
 	if (m.Settled || len(m.Members) > 0) && (s == nil || s.Quorum.CanLose < 0) {
 		return nil, errNoPredecessor.WithHint("start a majority of cluster %s, or specify its --endpoints and a certificate that it accepts; nothing was changed. "+
-			"To follow a restored or unrelated cluster instead, stop the member and move its data directory away", node.HexID(m.Former))
+			"To follow a restored or unrelated cluster instead, stop the member and move its data directory away", admintypes.HexID(m.Former))
 	}
 	if s != nil {
 		next.Cluster, next.Members = from.Successor(" (cluster "+s.Cluster+")").Cluster, s.ClientURLs()
@@ -93,7 +94,7 @@ func PlanAbandon(ctx context.Context, o Options) (*Abandonment, error) {
 	if next.Left = m.Cluster; s == nil || !s.Succeeds(m.Cluster) {
 		next.Abandoned, next.Failover = m.Name(), m.Failover
 	}
-	result := Abandoned{Cluster: node.HexID(m.Cluster), Former: node.HexID(next.Cluster), Members: slices.Clone(m.Members)}
+	result := Abandoned{Cluster: admintypes.HexID(m.Cluster), Former: admintypes.HexID(next.Cluster), Members: slices.Clone(m.Members)}
 	return &Abandonment{Abandoned: result, From: next, o: o, member: m}, ctx.Err()
 }
 
@@ -118,7 +119,7 @@ func (a *Abandonment) Commit(ctx context.Context) error {
 		return nil
 	}
 	a.From.Abandoned, a.Reported = "", true
-	s, _, _ := a.From.Locate(context.WithoutCancel(ctx), a.o.Env, func(s *node.Status) bool { return a.From.Is(s) && s.ReadOnly == nil })
+	s, _, _ := a.From.Locate(context.WithoutCancel(ctx), a.o.Env, func(s *admintypes.Status) bool { return a.From.Is(s) && s.ReadOnly == nil })
 	a.Writable = s != nil
 	return nil
 }
@@ -154,7 +155,7 @@ func (a *Abandonment) Replace(ctx context.Context) (err error) {
 
 // reportAbandoned tells the cluster about from.Abandoned, if it is set. The cluster becomes writable
 // if it is read-only for that successor.
-func reportAbandoned(ctx context.Context, env node.Env, from *node.RemoteCluster) error {
+func reportAbandoned(ctx context.Context, env member.Env, from *failover.RemoteCluster) error {
 	if from.Abandoned == "" {
 		return nil
 	}

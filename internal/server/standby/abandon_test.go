@@ -9,7 +9,7 @@ import (
 
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/server/datadir"
-	"holdfast.dev/holdfast/internal/server/node"
+	"holdfast.dev/holdfast/internal/server/failover"
 	"holdfast.dev/holdfast/internal/testutil/clustertest/inprocess"
 	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
@@ -128,7 +128,7 @@ func TestAbandonClusterWithSeveralMembers(t *testing.T) {
 	others[1].serve()
 	testkit.Until(t, "b3 is refused and read-only", func() bool {
 		s := others[1].cluster()
-		return s.ReadOnly != nil && slices.ContainsFunc(s.Needs, func(n node.StatusNeed) bool { return strings.Contains(n.What, "was abandoned") })
+		return s.ReadOnly != nil && slices.ContainsFunc(s.Needs, func(n admintypes.StatusNeed) bool { return strings.Contains(n.What, "was abandoned") })
 	})
 	if !a.writable() {
 		t.Error("the remaining members have made the cluster read-only")
@@ -170,7 +170,7 @@ func TestFailbackWithoutCertificateFiles(t *testing.T) {
 		must(t, os.Remove(file))
 	}
 	a.stop()
-	a.from = &node.RemoteCluster{Endpoints: []string{b.endpoint()}}
+	a.from = &failover.RemoteCluster{Endpoints: []string{b.endpoint()}}
 	restartAsStandby := func(h, of *host) {
 		for range 2 {
 			h.stop()
@@ -199,7 +199,7 @@ func TestDryRunChangesNothing(t *testing.T) {
 	}
 	b.catchUp(a.serve())
 	must(t, a.setReadOnly(admintypes.ReadOnlyChange{On: true, Successor: b.endpoint() + " (cluster 01)"}))
-	wantError(t, dryRun(TakeOver{}), node.ErrSucceeded)
+	wantError(t, dryRun(TakeOver{}), failover.ErrSucceeded)
 }
 
 func TestFailoverOfRevertedStandbyFencesAfterAbandon(t *testing.T) {

@@ -19,7 +19,7 @@ import (
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/security/authn"
 	"holdfast.dev/holdfast/internal/server/datadir"
-	"holdfast.dev/holdfast/internal/server/node"
+	"holdfast.dev/holdfast/internal/server/failover"
 )
 
 // A running standby is controlled through a unix socket in its data directory, which only the
@@ -39,7 +39,7 @@ func notRunning(dir string) error {
 	if abs, err := filepath.Abs(dir); err == nil {
 		dir = abs
 	}
-	standby, err := node.HoldsStandby(dir)
+	standby, err := failover.HoldsStandby(dir)
 	switch {
 	case errors.Is(err, fs.ErrPermission):
 		return errOtherUser.WithHint("run this command as the user that runs the standby")

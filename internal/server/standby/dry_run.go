@@ -6,8 +6,9 @@ import (
 	"slices"
 	"time"
 
+	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/base/fault"
-	"holdfast.dev/holdfast/internal/server/node"
+	"holdfast.dev/holdfast/internal/server/failover"
 )
 
 // DryRun describes the failover that TakeOver would perform now.
@@ -20,7 +21,7 @@ type DryRun struct {
 	Diverged    bool      `json:"diverged,omitempty"`
 	CodeChecked bool      `json:"codeChecked"` // a recovery code was given, and is correct
 
-	Advice []node.StatusNeed `json:"advice,omitempty"` // about the Consul agents that would not follow
+	Advice []admintypes.StatusNeed `json:"advice,omitempty"` // about the Consul agents that would not follow
 }
 
 var errUnfinished = fault.New(fault.Conflict, "an earlier failover was interrupted").WithHint("start the standby to complete or roll back that failover")
@@ -41,7 +42,7 @@ func (f *Follower) dryRun(ctx context.Context, t TakeOver) (*DryRun, error) {
 		return nil, err
 	}
 	from := f.dir.From()
-	cluster, _, err := from.Locate(ctx, f.o.Env, func(s *node.Status) bool { return from.Is(s) && s.Leader != "" })
+	cluster, _, err := from.Locate(ctx, f.o.Env, func(s *admintypes.Status) bool { return from.Is(s) && s.Leader != "" })
 	switch {
 	case ctx.Err() != nil:
 		return nil, errCanceled
@@ -50,7 +51,7 @@ func (f *Follower) dryRun(ctx context.Context, t TakeOver) (*DryRun, error) {
 	case cluster == nil && !t.Lost:
 		return nil, f.adviseLost(fmt.Errorf("%w: no member with a leader responds", errNotAnswering))
 	case cluster != nil && successorOf(cluster) != "" && !f.dir.IsOwn(successorOf(cluster)):
-		return nil, node.ErrSucceeded.WithHint("the new cluster is at %s", successorOf(cluster))
+		return nil, failover.ErrSucceeded.WithHint("the new cluster is at %s", successorOf(cluster))
 	case cluster != nil:
 		if err := f.dir.CheckAccepted(); err != nil {
 			return nil, err
@@ -63,7 +64,7 @@ func (f *Follower) dryRun(ctx context.Context, t TakeOver) (*DryRun, error) {
 		d.Covered = s.Covered
 	}
 	if cluster != nil {
-		d.Advice = slices.DeleteFunc(cluster.Advice, func(a node.StatusNeed) bool { return a.Reason != node.AdviceUnenrolled })
+		d.Advice = slices.DeleteFunc(cluster.Advice, func(a admintypes.StatusNeed) bool { return a.Reason != admintypes.AdviceUnenrolled })
 	}
 	return d, nil
 }

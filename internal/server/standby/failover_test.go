@@ -13,7 +13,7 @@ import (
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/base/config"
 	"holdfast.dev/holdfast/internal/base/fault"
-	"holdfast.dev/holdfast/internal/server/node"
+	"holdfast.dev/holdfast/internal/server/failover"
 	"holdfast.dev/holdfast/internal/testutil/clustertest/inprocess"
 	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
@@ -164,13 +164,13 @@ func TestSecondStandby(t *testing.T) {
 	b.mustTakeOver(false)
 	c.await("it knows", func(s Status) bool { return hasProblem(s, "another cluster has taken over") })
 	_, err := c.takeOver(false)
-	wantError(t, err, node.ErrSucceeded)
+	wantError(t, err, failover.ErrSucceeded)
 	if a.writable() {
 		t.Fatal("the refused take-over has made the cluster writable")
 	}
 	a.stop()
 	_, err = c.takeOver(true)
-	wantError(t, err, node.ErrSucceeded)
+	wantError(t, err, failover.ErrSucceeded)
 	c.reseed()
 	c.catchUp(b)
 	c.stop()

@@ -8,18 +8,21 @@ import (
 	"time"
 
 	"holdfast.dev/holdfast/internal/api/adminclient"
+	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/base/config"
 	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/server/failover"
+	"holdfast.dev/holdfast/internal/server/member"
 	"holdfast.dev/holdfast/internal/server/node"
 )
 
 // Options configures a Follower.
 type Options struct {
 	Config *config.Config // configuration of the member that the standby becomes
-	Env    node.Env
+	Env    member.Env
 	// From is the cluster to follow. If From is nil, the standby follows the same cluster as
 	// before.
-	From *node.RemoteCluster
+	From *failover.RemoteCluster
 	// Replace lets Run set a former member's data aside.
 	Replace bool
 	// KeptConfig replaces Config with the configuration of the standby's last start.
@@ -32,7 +35,7 @@ type Options struct {
 type Follower struct {
 	o             Options
 	log           *slog.Logger
-	dir           *node.Standby
+	dir           *failover.Standby
 	requests      chan request
 	needsFullCopy bool // a new full copy is needed; used only by follow
 
@@ -60,7 +63,7 @@ const (
 // New opens or creates the data directory of a standby. New returns node.ErrIsMember if the
 // directory belongs to a member.
 func New(o Options) (*Follower, error) {
-	dir, err := node.OpenStandby(o.Config, o.Env, o.From)
+	dir, err := failover.OpenStandby(o.Config, o.Env, o.From)
 	if err != nil {
 		return nil, err
 	}
@@ -102,7 +105,7 @@ func (f *Follower) updateProgress(covered time.Time) {
 	defer f.mu.Unlock()
 	s := &f.status
 	if cluster := f.dir.Followed().Cluster; cluster != 0 {
-		s.Cluster = node.HexID(cluster)
+		s.Cluster = admintypes.HexID(cluster)
 	}
 	s.Index = f.dir.Position().Index
 	s.Revision = f.dir.Revision()

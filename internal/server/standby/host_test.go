@@ -20,6 +20,7 @@ import (
 	"holdfast.dev/holdfast/internal/base/contexts"
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/security/certs"
+	"holdfast.dev/holdfast/internal/server/failover"
 	"holdfast.dev/holdfast/internal/server/node"
 	"holdfast.dev/holdfast/internal/testutil/clustertest/inprocess"
 	"holdfast.dev/holdfast/internal/testutil/testkit"
@@ -29,7 +30,7 @@ import (
 type host struct {
 	*inprocess.Member
 	t    *testing.T
-	from *node.RemoteCluster // what the command line of its standby says
+	from *failover.RemoteCluster // what the command line of its standby says
 
 	// These are set while its standby is running.
 	cancel context.CancelFunc
@@ -74,22 +75,22 @@ func (h *host) serve() *host {
 }
 
 // admin returns the client context that the host's member has written.
-func (h *host) admin() *node.RemoteCluster {
+func (h *host) admin() *failover.RemoteCluster {
 	h.t.Helper()
 	file, err := contexts.Load(h.Env.UserConfigDir)
 	must(h.t, err)
 	c := file.Contexts[len(file.Contexts)-1]
 	if c.Local() {
-		return &node.RemoteCluster{Endpoints: c.Sockets()}
+		return &failover.RemoteCluster{Endpoints: c.Sockets()}
 	}
-	return &node.RemoteCluster{Endpoints: []string{h.endpoint()}, CAFile: c.CAFile, CertFile: c.CertFile, KeyFile: c.KeyFile}
+	return &failover.RemoteCluster{Endpoints: []string{h.endpoint()}, CAFile: c.CAFile, CertFile: c.CertFile, KeyFile: c.KeyFile}
 }
 
 func (h *host) call(path string, body, into any) error {
 	return h.admin().Client(h.Env).Call(h.t.Context(), path, body, into)
 }
 
-func (h *host) cluster() (s node.Status) {
+func (h *host) cluster() (s admintypes.Status) {
 	h.t.Helper()
 	must(h.t, h.admin().Client(h.Env).Status(h.t.Context(), &s))
 	return s
@@ -139,7 +140,7 @@ func standbyOf(member *host, name string, adjust ...func(*config.Config)) *host 
 		must(t, os.WriteFile(filepath.Join(h.Dir, file), []byte(text), 0o600))
 		return filepath.Join(h.Dir, file)
 	}
-	h.from = &node.RemoteCluster{
+	h.from = &failover.RemoteCluster{
 		Endpoints: []string{member.endpoint()},
 		CAFile:    write("ca.pem", answer.CA), CertFile: write("cert.pem", answer.Certificate), KeyFile: write("key.pem", string(keyText)),
 	}

@@ -14,7 +14,7 @@ import (
 	"holdfast.dev/holdfast/internal/base/config"
 	"holdfast.dev/holdfast/internal/base/contexts"
 	"holdfast.dev/holdfast/internal/server/datadir"
-	"holdfast.dev/holdfast/internal/server/node"
+	"holdfast.dev/holdfast/internal/server/failover"
 	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
@@ -40,13 +40,13 @@ func TestFailoverWithoutKeyFiles(t *testing.T) {
 	if err != nil || len(sockets) != 1 {
 		t.Fatalf("the standby's admin sockets: %v, %v", sockets, err)
 	}
-	local := (&node.RemoteCluster{Endpoints: []string{contexts.SocketScheme + sockets[0]}}).Client(b.Env)
+	local := (&failover.RemoteCluster{Endpoints: []string{contexts.SocketScheme + sockets[0]}}).Client(b.Env)
 	var keys admintypes.SealState
 	must(t, local.Call(t.Context(), admintypes.PathSeal, admintypes.SealRequest{Op: admintypes.SealRotateData}, &keys))
 	if keys.Generation != 2 {
 		t.Errorf("got generation %d after a rotation, want 2", keys.Generation)
 	}
-	wantText(t, local.Status(t.Context(), new(node.Status)), "this host runs a standby")
+	wantText(t, local.Status(t.Context(), new(admintypes.Status)), "this host runs a standby")
 
 	a.stop()
 	b.mustTakeOver(true)
@@ -62,8 +62,8 @@ func TestFailoverWithoutKeyFiles(t *testing.T) {
 // A failback replaces a member that used only the admin socket, and leaves keys on the other host.
 func TestFailbackAndAdminKeys(t *testing.T) {
 	t.Parallel()
-	names := func(advice []node.StatusNeed, file string) bool {
-		return slices.ContainsFunc(advice, func(a node.StatusNeed) bool { return strings.Contains(a.What, file) })
+	names := func(advice []admintypes.StatusNeed, file string) bool {
+		return slices.ContainsFunc(advice, func(a admintypes.StatusNeed) bool { return strings.Contains(a.What, file) })
 	}
 	a := newHost(t, "a")
 	a.Config.Auth.AdminKey = config.AdminKeyNone
@@ -103,7 +103,7 @@ func TestFailoverNeedsTheKEK(t *testing.T) {
 	must(t, os.Rename(keys, keys+".moved"))
 	sockets, err := filepath.Glob(filepath.Join(b.Env.UserConfigDir, "holdfast", "run", "*.sock"))
 	must(t, err)
-	_, err = (&node.RemoteCluster{Endpoints: []string{contexts.SocketScheme + sockets[0]}}).Client(b.Env).Seal(t.Context(), admintypes.SealRequest{Op: admintypes.SealStatus})
+	_, err = (&failover.RemoteCluster{Endpoints: []string{contexts.SocketScheme + sockets[0]}}).Client(b.Env).Seal(t.Context(), admintypes.SealRequest{Op: admintypes.SealStatus})
 	must(t, err)
 	_, err = b.takeOver(false)
 	wantText(t, err, "does not open the keyring")

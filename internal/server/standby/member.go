@@ -4,9 +4,11 @@ import (
 	"context"
 	"strings"
 
+	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/base/shell"
-	"holdfast.dev/holdfast/internal/server/node"
+	"holdfast.dev/holdfast/internal/server/failover"
+	"holdfast.dev/holdfast/internal/server/member"
 )
 
 var (
@@ -20,7 +22,7 @@ var (
 // to a standby. The command line that ran the standby also restarts the member, so --replace counts
 // only if it is new.
 func checkMember(ctx context.Context, o Options) (start bool, err error) {
-	m, err := node.InspectMember(o.Config, o.Env)
+	m, err := failover.InspectMember(o.Config, o.Env)
 	if err != nil {
 		return false, err
 	}
@@ -29,7 +31,7 @@ func checkMember(ctx context.Context, o Options) (start bool, err error) {
 			return false, err
 		}
 	}
-	var given node.RemoteCluster
+	var given failover.RemoteCluster
 	if o.From != nil {
 		given = *o.From
 	}
@@ -53,15 +55,15 @@ func checkMember(ctx context.Context, o Options) (start bool, err error) {
 		}
 		return false, errFormerMember.WithHint("another cluster, at %s, has taken over from this member's cluster. %s", successor, replace)
 	case !o.Replace:
-		return false, errOwnMember.WithHint("%s contains data of cluster %s. %s", o.Config.DataDir, node.HexID(m.Cluster), replace)
+		return false, errOwnMember.WithHint("%s contains data of cluster %s. %s", o.Config.DataDir, admintypes.HexID(m.Cluster), replace)
 	case m.HadReplace && !m.ByServer:
 		return false, errFormerMember.WithHint("another cluster, at %s, has taken over from this member's cluster, but --replace is left over from an earlier start. "+
 			"To set the member's data aside and follow the other cluster, run the command once without --replace, and then add the flag again. %s", successor, serve)
 	case o.From == nil:
-		return false, node.ErrNoStandby
+		return false, failover.ErrNoStandby
 	}
 	given.Members = given.Successor(m.Successor).Endpoints
-	from, _, _ := Reach(ctx, o.Env, m, given, func(s *node.Status) bool { return s.Cluster != node.HexID(m.Cluster) })
+	from, _, _ := Reach(ctx, o.Env, m, given, func(s *admintypes.Status) bool { return s.Cluster != admintypes.HexID(m.Cluster) })
 	next, err := Resolve(ctx, o.Env, from, m.Cluster, m.Members)
 	if err == nil {
 		err = m.SaveCertificates(next)
@@ -75,11 +77,11 @@ func checkMember(ctx context.Context, o Options) (start bool, err error) {
 // replaceIsNew reports whether --replace was added after the promotion. Earlier releases did not
 // record the flag, and their command lines must keep working. The flag of such a member counts as
 // new only if the previous cluster accepts writes, which a member in use would have prevented.
-func replaceIsNew(ctx context.Context, env node.Env, m *node.StoredMember, from node.RemoteCluster) bool {
+func replaceIsNew(ctx context.Context, env member.Env, m *failover.StoredMember, from failover.RemoteCluster) bool {
 	if !m.ReplaceUnknown {
 		return !m.HadReplace
 	}
-	_, s, _ := Reach(ctx, env, m, from, func(s *node.Status) bool { return s.Cluster == node.HexID(m.Former) && s.ReadOnly == nil })
+	_, s, _ := Reach(ctx, env, m, from, func(s *admintypes.Status) bool { return s.Cluster == admintypes.HexID(m.Former) && s.ReadOnly == nil })
 	return s != nil
 }
 
@@ -95,23 +97,23 @@ func abandonFlags(o Options) string {
 // RefusePromoted returns an error if a failover created m and no other cluster has taken over since.
 // It contacts from only if the member's cluster has had a standby. The hint passes flags to
 // `holdfast follow abandon`.
-func RefusePromoted(ctx context.Context, env node.Env, m *node.StoredMember, from node.RemoteCluster, flags string) error {
+func RefusePromoted(ctx context.Context, env member.Env, m *failover.StoredMember, from failover.RemoteCluster, flags string) error {
 	if !m.Promoted || m.Successor != "" || m.HadStandby && findSuccessor(ctx, env, m, from) != "" {
 		return nil
 	}
 	if len(from.Endpoints) > 0 {
 		flags += " --endpoints " + shell.Quote(strings.Join(from.Endpoints, ","))
 	}
-	return errPromoted.WithHint("nothing was changed. To give up cluster %s and its writes, and make this host a standby again, run `holdfast follow abandon %s`", node.HexID(m.Cluster), flags)
+	return errPromoted.WithHint("nothing was changed. To give up cluster %s and its writes, and make this host a standby again, run `holdfast follow abandon %s`", admintypes.HexID(m.Cluster), flags)
 }
 
 // findSuccessor returns the name of the cluster that has taken over from the member's cluster, or "".
 // A member that was lost or killed does not know its successor, so the other cluster is asked.
-func findSuccessor(ctx context.Context, env node.Env, m *node.StoredMember, from node.RemoteCluster) string {
+func findSuccessor(ctx context.Context, env member.Env, m *failover.StoredMember, from failover.RemoteCluster) string {
 	if m.Successor != "" {
 		return m.Successor
 	}
-	if _, s, address := Reach(ctx, env, m, from, func(s *node.Status) bool { return s.Succeeds(m.Cluster) }); s != nil {
+	if _, s, address := Reach(ctx, env, m, from, func(s *admintypes.Status) bool { return s.Succeeds(m.Cluster) }); s != nil {
 		return address + " (cluster " + s.Cluster + ")"
 	}
 	return ""
@@ -120,7 +122,7 @@ func findSuccessor(ctx context.Context, env node.Env, m *node.StoredMember, from
 // Reach looks for a cluster that match accepts, with each certificate that the member's host can use.
 // It returns from with the accepted certificate, the cluster's status and its address. If there is no
 // such cluster, the status is nil and the certificate is the preferred choice.
-func Reach(ctx context.Context, env node.Env, m *node.StoredMember, from node.RemoteCluster, match func(*node.Status) bool) (*node.RemoteCluster, *node.Status, string) {
+func Reach(ctx context.Context, env member.Env, m *failover.StoredMember, from failover.RemoteCluster, match func(*admintypes.Status) bool) (*failover.RemoteCluster, *admintypes.Status, string) {
 	choices := m.Credentials(from)
 	for _, choice := range choices {
 		s, address, err := choice.Locate(ctx, env, match)

@@ -8,11 +8,12 @@ import (
 	"regexp"
 	"time"
 
+	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/backup"
 	"holdfast.dev/holdfast/internal/base/diskspace"
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/base/wire"
-	"holdfast.dev/holdfast/internal/server/node"
+	"holdfast.dev/holdfast/internal/server/failover"
 )
 
 // keepFollowing follows the cluster and reconnects as needed. keepFollowing returns nil when ctx is
@@ -73,7 +74,7 @@ func (f *Follower) noteDisconnect(err error) {
 	before := f.Status()
 	text := oneLine(err)
 	hint := fault.From(err).Hint
-	if errors.Is(err, node.ErrOtherCluster) {
+	if errors.Is(err, failover.ErrOtherCluster) {
 		hint = "if the followed cluster was restored or has failed over, run `holdfast follow reseed` to set this copy aside and follow the new cluster"
 	}
 	f.setState(StateWaiting, text, hint)
@@ -152,7 +153,7 @@ func (f *Follower) receive(ctx context.Context, in *wire.PartReader, full bool) 
 		}
 		if f.Status().State != StateFollowing {
 			f.setState(StateFollowing, "", "")
-			f.log.Info("the standby is following the cluster", "cluster", node.HexID(f.dir.Followed().Cluster), "revision", f.dir.Revision())
+			f.log.Info("the standby is following the cluster", "cluster", admintypes.HexID(f.dir.Followed().Cluster), "revision", f.dir.Revision())
 		}
 		f.updateProgress(covered)
 		after := f.dir.Position()
@@ -198,7 +199,7 @@ func (f *Follower) receiveFullState(ctx context.Context, in io.Reader) error {
 	}
 	f.needsFullCopy = false
 	f.updateProgress(f.dir.Followed().Time)
-	f.log.Info("copied the cluster's full state", "cluster", node.HexID(f.dir.Followed().Cluster), "revision", f.dir.Revision(),
+	f.log.Info("copied the cluster's full state", "cluster", admintypes.HexID(f.dir.Followed().Cluster), "revision", f.dir.Revision(),
 		"received", fmt.Sprintf("%d KiB", total>>10), "took", f.o.Env.Now().Sub(start).Round(time.Millisecond))
 	return nil
 }

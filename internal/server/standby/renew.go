@@ -20,7 +20,8 @@ import (
 	"holdfast.dev/holdfast/internal/base/faultinject"
 	"holdfast.dev/holdfast/internal/security/authn"
 	"holdfast.dev/holdfast/internal/security/certs"
-	"holdfast.dev/holdfast/internal/server/node"
+	"holdfast.dev/holdfast/internal/server/failover"
+	"holdfast.dev/holdfast/internal/server/member"
 )
 
 const (
@@ -75,7 +76,7 @@ func (f *Follower) keepAccess(ctx context.Context) {
 func (f *Follower) noteSuccessor(t *pkitypes.Trust) {
 	var endpoints []string
 	var problem error
-	if slices.Contains(t.Ancestors, node.HexID(f.followed())) {
+	if slices.Contains(t.Ancestors, admintypes.HexID(f.followed())) {
 		endpoints, problem = t.Endpoints, fmt.Errorf("to follow cluster %s, run `holdfast follow reseed`", t.Cluster)
 	}
 	f.mu.Lock()
@@ -87,7 +88,7 @@ func (f *Follower) noteSuccessor(t *pkitypes.Trust) {
 // access connects a standby to the tracker of the other host programs. It implements
 // hostcert.ClientPort with the followed cluster.
 type access struct {
-	env   node.Env
+	env   member.Env
 	store hostcert.Store
 	agent *hostcert.Keeper
 
@@ -97,7 +98,7 @@ type access struct {
 
 // refresh updates the files. The method returns the members' client URLs if the cluster is
 // reachable.
-func (a *access) refresh(ctx context.Context, from *node.RemoteCluster) (members []string, err error) {
+func (a *access) refresh(ctx context.Context, from *failover.RemoteCluster) (members []string, err error) {
 	a.member, a.found = nil, pkitypes.Trust{}
 	status, address, unreached := from.Locate(ctx, a.env, from.Is)
 	if status != nil {
@@ -113,7 +114,7 @@ func (a *access) refresh(ctx context.Context, from *node.RemoteCluster) (members
 	if err = a.agent.Check(ctx); status != nil {
 		return members, err
 	}
-	if a.found.Cluster == node.HexID(from.Cluster) {
+	if a.found.Cluster == admintypes.HexID(from.Cluster) {
 		return a.found.Endpoints, err
 	}
 	if fault.From(unreached).Kind != fault.Denied {
@@ -167,7 +168,7 @@ func (a *access) Renew(ctx context.Context, _ []byte) (r pkitypes.EnrolResponse,
 }
 
 // newCredential requests an admin certificate for a new key, so the result is not a renewal.
-func newCredential(ctx context.Context, env node.Env, member *adminclient.Client) (*admintypes.HostCredential, error) {
+func newCredential(ctx context.Context, env member.Env, member *adminclient.Client) (*admintypes.HostCredential, error) {
 	key, err := certs.GenerateKey(env.Rand)
 	if err != nil {
 		return nil, err
@@ -180,7 +181,7 @@ func newCredential(ctx context.Context, env node.Env, member *adminclient.Client
 	return &admintypes.HostCredential{CA: answer.CA, Cert: answer.Certificate, Key: string(text)}, err
 }
 
-func signAdmin(ctx context.Context, env node.Env, member *adminclient.Client, request *x509.CertificateRequest, key crypto.Signer) (*admintypes.SignAnswer, error) {
+func signAdmin(ctx context.Context, env member.Env, member *adminclient.Client, request *x509.CertificateRequest, key crypto.Signer) (*admintypes.SignAnswer, error) {
 	csr, err := x509.CreateCertificateRequest(env.Rand, request, key)
 	if err != nil {
 		return nil, err

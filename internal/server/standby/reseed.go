@@ -9,7 +9,7 @@ import (
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/server/datadir"
-	"holdfast.dev/holdfast/internal/server/node"
+	"holdfast.dev/holdfast/internal/server/failover"
 )
 
 // Reseeded is the result of a reseed.
@@ -73,7 +73,7 @@ func (f *Follower) joinSibling(ctx context.Context) (*Member, error) {
 		return nil, nil
 	}
 	s, address, _ := by.Locate(ctx, f.o.Env, by.Is)
-	if s == nil || s.ReadOnly != nil || !sibling && s.ReplacedMemberOf != node.HexID(from.Left) {
+	if s == nil || s.ReadOnly != nil || !sibling && s.ReplacedMemberOf != admintypes.HexID(from.Left) {
 		return nil, nil
 	}
 	var answer admintypes.TokenAnswer
@@ -89,7 +89,7 @@ func (f *Follower) joinSibling(ctx context.Context) (*Member, error) {
 		return nil, err
 	}
 	f.log.Warn("another former member has taken over; joining its cluster", "cluster", s.Cluster, "copy-set-aside", aside)
-	return &Member{Join: answer.Token}, node.MarkJoining(f.o.Config, f.o.Env, from, f.o.Replace)
+	return &Member{Join: answer.Token}, failover.MarkJoining(f.o.Config, f.o.Env, from, f.o.Replace)
 }
 
 var errNotSetAside = fault.New(fault.Conflict, "the data directory is not a copy that was set aside")
@@ -100,8 +100,8 @@ func Salvage(ctx context.Context, o Options) (revision int64, err error) {
 	if !datadir.IsSetAside(o.Config.DataDir) {
 		return 0, errNotSetAside.WithHint("run `holdfast follow reseed`, which sets the standby's copy aside and prints its path")
 	}
-	dir, err := node.OpenStandby(o.Config, o.Env, nil)
-	if errors.Is(err, node.ErrIsMember) {
+	dir, err := failover.OpenStandby(o.Config, o.Env, nil)
+	if errors.Is(err, failover.ErrIsMember) {
 		return 0, salvageMember(o)
 	}
 	if err != nil {
@@ -121,7 +121,7 @@ func Salvage(ctx context.Context, o Options) (revision int64, err error) {
 // salvageMember accepts a member that was salvaged before or abandoned, because neither affects
 // another cluster.
 func salvageMember(o Options) error {
-	m, err := node.InspectMember(o.Config, o.Env)
+	m, err := failover.InspectMember(o.Config, o.Env)
 	switch {
 	case err != nil:
 		return err

@@ -5,8 +5,11 @@ import (
 	"errors"
 	"slices"
 
+	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/server/datadir"
+	"holdfast.dev/holdfast/internal/server/failover"
+	"holdfast.dev/holdfast/internal/server/member"
 	"holdfast.dev/holdfast/internal/server/node"
 )
 
@@ -22,7 +25,7 @@ func Run(ctx context.Context, o Options, ready func()) (*Member, error) {
 	o.Env = o.Env.Starting(ctx)
 	for {
 		f, err := datadir.Await(ctx, o.Env.Log, func() (*Follower, error) { return New(o) })
-		if errors.Is(err, node.ErrIsMember) {
+		if errors.Is(err, failover.ErrIsMember) {
 			start, err := checkMember(ctx, o)
 			if err != nil {
 				return nil, err
@@ -59,7 +62,7 @@ var errNoSuccessor = fault.New(fault.Conflict, "no other running cluster was fou
 
 // Resolve finds the cluster to follow for a standby that replaces a member. The left argument is
 // the ID of that member's cluster, and siblings lists the client URLs of its members.
-func Resolve(ctx context.Context, env node.Env, from *node.RemoteCluster, left uint64, siblings []string) (*node.RemoteCluster, error) {
+func Resolve(ctx context.Context, env member.Env, from *failover.RemoteCluster, left uint64, siblings []string) (*failover.RemoteCluster, error) {
 	next, s, err := current(ctx, env, from, left)
 	if err != nil {
 		return nil, fault.Advise(err, errNoSuccessor.WithHint("nothing was changed. Specify the cluster to follow with --endpoints. "+
@@ -79,13 +82,13 @@ func Resolve(ctx context.Context, env node.Env, from *node.RemoteCluster, left u
 // failedBack reports whether the cluster that sent s resulted from a failback of the cluster with
 // the ID left. A failback is detected if the sending cluster runs on a host of the cluster left and
 // a different cluster was active in the meantime.
-func failedBack(s *node.Status, left uint64, siblings []string) bool {
-	return s.Succeeds(left) && s.TookOverFrom[len(s.TookOverFrom)-1] != node.HexID(left) &&
+func failedBack(s *admintypes.Status, left uint64, siblings []string) bool {
+	return s.Succeeds(left) && s.TookOverFrom[len(s.TookOverFrom)-1] != admintypes.HexID(left) &&
 		slices.ContainsFunc(s.ClientURLs(), func(u string) bool { return slices.Contains(siblings, u) })
 }
 
 // successorOf returns the name of the cluster that has taken over from the cluster that sent s.
-func successorOf(s *node.Status) string {
+func successorOf(s *admintypes.Status) string {
 	if s.ReadOnly == nil {
 		return ""
 	}
@@ -97,9 +100,9 @@ const maxTakeOvers = 8
 
 // current finds the cluster to follow: the cluster at the addresses in from, or its last reachable
 // successor. The function skips the cluster with the ID except.
-func current(ctx context.Context, env node.Env, from *node.RemoteCluster, except uint64) (*node.RemoteCluster, *node.Status, error) {
-	other := func(s *node.Status) bool { return s.Cluster != node.HexID(except) }
-	s, address, err := from.Locate(ctx, env, func(s *node.Status) bool { return other(s) && successorOf(s) == "" })
+func current(ctx context.Context, env member.Env, from *failover.RemoteCluster, except uint64) (*failover.RemoteCluster, *admintypes.Status, error) {
+	other := func(s *admintypes.Status) bool { return s.Cluster != admintypes.HexID(except) }
+	s, address, err := from.Locate(ctx, env, func(s *admintypes.Status) bool { return other(s) && successorOf(s) == "" })
 	if err != nil {
 		s, address, err = from.Locate(ctx, env, other)
 	}
@@ -108,7 +111,7 @@ func current(ctx context.Context, env node.Env, from *node.RemoteCluster, except
 	}
 	for range maxTakeOvers {
 		by := from.Successor(successorOf(s))
-		next, at, err := by.Locate(ctx, env, func(s *node.Status) bool { return other(s) && by.Is(s) })
+		next, at, err := by.Locate(ctx, env, func(s *admintypes.Status) bool { return other(s) && by.Is(s) })
 		if err != nil {
 			break
 		}
@@ -121,13 +124,13 @@ func current(ctx context.Context, env node.Env, from *node.RemoteCluster, except
 
 // setAside moves the contents of the data directory aside and creates an empty standby in their
 // place. Once the data has moved, its new path is returned even if a later step fails.
-func setAside(o Options, from *node.RemoteCluster) (string, error) {
+func setAside(o Options, from *failover.RemoteCluster) (string, error) {
 	aside, err := datadir.SetAside(o.Config.DataDir, o.Env.Now())
 	if err != nil {
 		return aside, err
 	}
 	o.Env.Log.Warn("moved the previous data aside; delete it when you no longer need it", "path", aside)
-	dir, err := node.OpenStandby(o.Config, o.Env, from)
+	dir, err := failover.OpenStandby(o.Config, o.Env, from)
 	if err != nil {
 		return aside, err
 	}

@@ -13,8 +13,9 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 
+	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/base/fault"
-	"holdfast.dev/holdfast/internal/server/node"
+	"holdfast.dev/holdfast/internal/server/failover"
 )
 
 // Status describes a standby. Its JSON field names are stable.
@@ -35,7 +36,7 @@ type Status struct {
 	// Problems lists why the standby is not ready for a failover. Earlier releases omit the field.
 	Problems []string `json:"problems"`
 	// Advice lists the unencrypted admin keys on the standby's host. Follower.Status omits it.
-	Advice []node.StatusNeed `json:"advice,omitempty"`
+	Advice []admintypes.StatusNeed `json:"advice,omitempty"`
 
 	readOnly bool // the cluster is read-only according to the copy
 	reserved bool // the cluster names this standby as its successor
@@ -120,7 +121,7 @@ func (f *Follower) keepChecking(ctx context.Context) {
 			return
 		}
 		f.setProblem(problemStart, err)
-		if err := f.dir.CheckAccepted(); !errors.Is(err, node.ErrNoCopy) {
+		if err := f.dir.CheckAccepted(); !errors.Is(err, failover.ErrNoCopy) {
 			f.setProblem(problemRefused, err)
 		}
 		pause := time.Minute
@@ -146,7 +147,7 @@ func (f *Follower) keepMetrics(ctx context.Context) {
 		serving := time.AfterFunc(retryPause, func() { f.setProblem(problemMetrics, nil) })
 		err := f.dir.ServeMetrics(ctx, mux)
 		serving.Stop()
-		if !errors.Is(err, node.ErrNoCopy) {
+		if !errors.Is(err, failover.ErrNoCopy) {
 			f.setProblem(problemMetrics, err)
 		}
 		select {

@@ -10,6 +10,7 @@ import (
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/security/seal"
+	"holdfast.dev/holdfast/internal/server/failover"
 	"holdfast.dev/holdfast/internal/server/node"
 )
 
@@ -42,8 +43,8 @@ type TakenOver struct {
 	RootKey    bool      `json:"rootKey"`
 	Checked    bool      `json:"checked"` // false only from standbys of earlier releases, which do not wait for the write
 
-	Sealing admintypes.Sealing `json:"sealing,omitzero"` // the keyring, which the member inherits from the standby
-	Advice  []node.StatusNeed  `json:"advice,omitempty"` // about Consul agents, and the unencrypted admin keys on this host
+	Sealing admintypes.Sealing      `json:"sealing,omitzero"` // the keyring, which the member inherits from the standby
+	Advice  []admintypes.StatusNeed `json:"advice,omitempty"` // about Consul agents, and the unencrypted admin keys on this host
 }
 
 // TakeOver asks Run to fail over and waits for the result. If ctx is canceled before the copy is
@@ -78,10 +79,10 @@ const (
 // attempt is the state of one failover attempt.
 type attempt struct {
 	TakeOver
-	former            *node.RemoteCluster // set if writes may be lost
-	readOnlyRequested bool                // the cluster may have become read-only
-	readOnlyConfirmed bool                // the cluster is known to be read-only
-	index             uint64              // index of the entry that made it read-only
+	former            *failover.RemoteCluster // set if writes may be lost
+	readOnlyRequested bool                    // the cluster may have become read-only
+	readOnlyConfirmed bool                    // the cluster is known to be read-only
+	index             uint64                  // index of the entry that made it read-only
 	diverged          bool
 }
 
@@ -120,7 +121,7 @@ func withOutcome(err error, outcome string) error {
 func (f *Follower) check(ctx context.Context, a *attempt) error {
 	switch s := f.Status(); {
 	case s.Index == 0:
-		return node.ErrNoCopy
+		return failover.ErrNoCopy
 	case s.State == StateCopying && a.Code != "": // the state needed to check the code is being replaced
 		return errCopying
 	}
@@ -140,11 +141,11 @@ func (f *Follower) check(ctx context.Context, a *attempt) error {
 		return nil
 	}
 	from.Members = slices.Concat(from.Members, by.Endpoints)
-	s, address, _ := from.Locate(ctx, f.o.Env, func(s *node.Status) bool {
+	s, address, _ := from.Locate(ctx, f.o.Env, func(s *admintypes.Status) bool {
 		return s.Succeeds(followed) || by.Cluster != 0 && by.Is(s) || by.Cluster == 0 && from.Is(s)
 	})
 	if s != nil && !from.Is(s) {
-		return node.ErrSucceeded.WithHint("cluster %s is running at %s. To follow it, run `holdfast follow reseed`", s.Cluster, address)
+		return failover.ErrSucceeded.WithHint("cluster %s is running at %s. To follow it, run `holdfast follow reseed`", s.Cluster, address)
 	}
 	return nil
 }
@@ -199,7 +200,7 @@ func (f *Follower) stopCluster(ctx context.Context, a *attempt) error {
 		} else if errors.Is(err, errNoProgress) {
 			err = errWritesMissing
 		}
-	case errors.Is(err, node.ErrSucceeded):
+	case errors.Is(err, failover.ErrSucceeded):
 		return err
 	case a.Lost && from.Refuses(err):
 		return fault.Advise(err, errNotLost.WithHint("clients could write to both clusters. Fix the cause or stop the cluster's members, and try again"))
@@ -294,9 +295,9 @@ func (f *Follower) commit(ctx context.Context, a *attempt) (*TakenOver, *node.No
 		return nil, nil, f.rollBack(ctx, a, errors.Join(err, stop(member)))
 	}
 	t := &TakenOver{
-		Former: node.HexID(restored.Info.Cluster), Cluster: node.HexID(restored.Cluster), Revision: restored.Revision,
+		Former: admintypes.HexID(restored.Info.Cluster), Cluster: admintypes.HexID(restored.Cluster), Revision: restored.Revision,
 		Complete: a.former == nil, GrantsKept: a.former == nil, Diverged: a.diverged, RootKey: restored.RootKey, Checked: true,
-		Sealing: member.Sealing(), Advice: append(member.AgentSteps(context.WithoutCancel(ctx)), member.AdminKeys()...),
+		Sealing: member.Data.Sealing(), Advice: append(member.Health.AgentSteps(context.WithoutCancel(ctx)), member.AdminKeys()...),
 	}
 	if a.former != nil {
 		t.Covered = a.former.Covered

@@ -9,7 +9,7 @@ import (
 
 	"holdfast.dev/holdfast/internal/base/config"
 	"holdfast.dev/holdfast/internal/consul/consulconf"
-	"holdfast.dev/holdfast/internal/server/node"
+	"holdfast.dev/holdfast/internal/server/member"
 	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
@@ -31,7 +31,7 @@ func Address(t testing.TB) string {
 
 func newMember(t testing.TB, name string, c *config.Config) *Member {
 	t.Helper()
-	m := &Member{t: t, Config: c, Env: node.System(nil), Dir: testkit.SocketDir(t), History: testkit.NewLog(t, name)}
+	m := &Member{t: t, Config: c, Env: member.System(nil), Dir: testkit.SocketDir(t), History: testkit.NewLog(t, name)}
 	c.Name, c.DataDir, c.Raft.Heartbeat = name, filepath.Join(m.Dir, "data"), heartbeat
 	m.Env.FS, m.Env.SegmentBytes = unsyncedFS{m.Env.FS}, segmentBytes
 	m.Env.UserConfigDir, m.Env.ServiceSocket, m.Env.TPM = "", "", ""

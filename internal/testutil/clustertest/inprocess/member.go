@@ -16,6 +16,7 @@ import (
 	"holdfast.dev/holdfast/internal/base/config"
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/server/consulagent"
+	"holdfast.dev/holdfast/internal/server/member"
 	"holdfast.dev/holdfast/internal/server/node"
 	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
@@ -24,7 +25,7 @@ import (
 type Member struct {
 	Config *config.Config
 	HCL    string // if set, every start replaces Config with this Consul configuration
-	Env    node.Env
+	Env    member.Env
 	Dir    string // contains the data directory and the user's configuration directory
 
 	Log     *testkit.Log // since the latest start

@@ -3,8 +3,8 @@ package inprocess
 import (
 	"fmt"
 
+	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/security/policy"
-	"holdfast.dev/holdfast/internal/server/node"
 	"holdfast.dev/holdfast/internal/testutil/clustertest"
 	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
@@ -66,18 +66,18 @@ func (m *Member) view() (v clustertest.View, err error) {
 		return v, fmt.Errorf("%s is not a member of a cluster", m.Config.Name)
 	}
 	ctx, who := m.t.Context(), policy.NewSystem("test")
-	s, err := n.Core().Status(ctx, who)
+	s, err := n.Core.Status(ctx, who)
 	if err != nil {
 		return v, err
 	}
 	v = clustertest.View{
-		Self: node.HexID(s.Header.Member), Leader: node.HexID(s.Leader), Applied: s.AppliedIndex,
+		Self: admintypes.HexID(s.Header.Member), Leader: admintypes.HexID(s.Leader), Applied: s.AppliedIndex,
 		Level: s.FeatureLevel, Raising: s.Upgrade.Level != 0 && s.Upgrade.Until.IsZero(),
 	}
-	members, err := n.Core().Membership.Members(ctx, who, false)
+	members, err := n.Core.Membership.Members(ctx, who, false)
 	for _, member := range members {
 		if !member.Learner {
-			v.Voters = append(v.Voters, node.HexID(member.ID))
+			v.Voters = append(v.Voters, admintypes.HexID(member.ID))
 		}
 	}
 	return v, err

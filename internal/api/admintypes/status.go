@@ -1,0 +1,207 @@
+package admintypes
+
+import (
+	"fmt"
+	"slices"
+	"time"
+
+	"holdfast.dev/holdfast/internal/api/backuptypes"
+)
+
+// NameOf formats a member's name and ID for use in messages.
+func (s *Status) NameOf(id string) string {
+	for _, m := range s.Members {
+		if m.ID == id && m.Name != "" {
+			return m.Name + " (" + id + ")"
+		}
+	}
+	return id
+}
+
+// AdviceUnenrolled is the reason of the advice about Consul agents that are not enrolled.
+const AdviceUnenrolled = "agent-unenrolled"
+
+// StatusReadOnly describes a read-only cluster, which rejects client writes.
+type StatusReadOnly struct {
+	Since     time.Time `json:"since"`
+	Successor string    `json:"successor,omitempty"` // address of the cluster that took over, if any
+}
+
+// standbyMissing is how long a standby can be disconnected before the status reports it.
+const standbyMissing = 5 * time.Minute
+
+// StandbyMissing reports whether the status lists b as a problem.
+func StandbyMissing(b backuptypes.Standby, now time.Time) bool {
+	return now.Sub(b.Seen) > standbyMissing
+}
+
+// StatusEncryption describes the active encryption configuration.
+type StatusEncryption struct {
+	EncryptionStatus
+	File string `json:"file,omitempty"` // this member's configuration file
+}
+
+// Succeeds reports whether this cluster has taken over from the given cluster, directly or
+// indirectly.
+func (s *Status) Succeeds(cluster uint64) bool {
+	return slices.Contains(s.TookOverFrom, HexID(cluster))
+}
+
+// ClientURLs returns the client URLs of all members.
+func (s *Status) ClientURLs() (urls []string) {
+	for _, m := range s.Members {
+		urls = append(urls, m.ClientURLs...)
+	}
+	return urls
+}
+
+// Status is the response to a status request. Its JSON field names are stable.
+type Status struct {
+	Mode         string              `json:"mode"`
+	Name         string              `json:"name"`
+	Version      string              `json:"version"`
+	Cluster      string              `json:"cluster"`
+	Member       string              `json:"member"`
+	Leader       string              `json:"leader,omitempty"`
+	Term         uint64              `json:"term"`
+	Revision     int64               `json:"revision"`
+	RaftIndex    uint64              `json:"raftIndex"`
+	AppliedIndex uint64              `json:"appliedIndex"`
+	FeatureLevel uint32              `json:"featureLevel"`
+	Learner      bool                `json:"learner"`
+	Size         int64               `json:"sizeBytes"`
+	SizeInUse    int64               `json:"sizeInUseBytes"`
+	Quota        int64               `json:"quotaBytes"`
+	Members      []StatusMember      `json:"members"`
+	Alarms       []string            `json:"alarms"`
+	Sealing      Sealing             `json:"sealing"`
+	Certificates []StatusCertificate `json:"certificates"`
+	Connections  int                 `json:"connections"`
+	AdminSocket  string              `json:"adminSocket,omitempty"` // path on this member's host
+	Weakenings   []string            `json:"weakenings"`
+	Damage       int64               `json:"damagedFiles"` // corrupt files found by the scrub and not yet replaced
+	Encryption   *StatusEncryption   `json:"encryption,omitempty"`
+	Backups      *backuptypes.Status `json:"backups,omitempty"`
+	Audit        []AuditExport       `json:"audit,omitempty"` // this member's audit log export targets
+	ReadOnly     *StatusReadOnly     `json:"readOnly,omitempty"`
+	DrillOf      string              `json:"drillOf,omitempty"`      // the original cluster, after `restore --drill`
+	TookOverFrom []string            `json:"tookOverFrom,omitempty"` // cluster IDs, oldest first
+	// ReplacedMemberOf is the cluster that this host was a member of before `follow --replace`.
+	ReplacedMemberOf string                `json:"replacedMemberOf,omitempty"`
+	Standbys         []backuptypes.Standby `json:"standbys,omitempty"`
+	Upgrade          *UpgradeInfo          `json:"upgrade,omitempty"` // set while the cluster may have mixed versions
+	// Refused is the number of commands that all members rejected because they trigger a bug in
+	// this release. RefusedEntry is the latest log entry with such a command, as INDEX:HASH.
+	Refused      uint64 `json:"refusedCommands"`
+	RefusedEntry string `json:"refusedEntry,omitempty"`
+
+	Needs        []StatusNeed  `json:"needs"`  // problems that an operator has to solve
+	Advice       []StatusNeed  `json:"advice"` // recommendations that are not urgent
+	Quorum       StatusQuorum  `json:"quorum"`
+	AlarmDetails []StatusAlarm `json:"alarmDetails"`
+	CutOff       bool          `json:"cutOff"` // this member cannot reach any peer, so its status may be stale
+	// RestartBlocker is set if no configured key would open this member's keyring at a restart.
+	RestartBlocker *StatusNeed `json:"restartBlocker,omitempty"`
+
+	Largest     int64 `json:"-"` // maximum quota that one request can use
+	ProvenPeers bool  `json:"-"` // under `holdfast etcd`: peers authenticate with CA-signed certificates
+}
+
+// Healthy reports whether the member has looked for problems and has found none.
+func (s *Status) Healthy() bool { return len(s.Needs) == 0 && s.Quorum.Voters > 0 }
+
+// Verdict returns the summary with which `holdfast status` and the console begin, and the clause
+// that follows the summary.
+func (s *Status) Verdict() (summary, detail string) {
+	switch {
+	case s.Quorum.Voters == 0:
+		return "the queried member runs an earlier release that does not report problems", "upgrade it"
+	case len(s.Needs) == 0:
+		return "no problems found", s.Quorum.Text
+	case len(s.Needs) == 1:
+		return "1 problem found", s.Quorum.Text
+	}
+	return fmt.Sprintf("%d problems found", len(s.Needs)), s.Quorum.Text
+}
+
+// StatusNeed describes a problem or recommendation, together with its remedy.
+type StatusNeed struct {
+	Reason string `json:"reason,omitempty"` // stable identifier; empty for recommendations
+	What   string `json:"what"`
+	Remedy string `json:"remedy"`
+}
+
+// StatusQuorum describes how many more member failures the cluster tolerates. Voters is 0 in
+// responses from earlier releases.
+type StatusQuorum struct {
+	Voters  int    `json:"voters"`
+	Answer  int    `json:"answering"` // reachable voters
+	Needed  int    `json:"needed"`
+	CanLose int    `json:"canLose"` // voter failures tolerated before writes stop; -1 without a quorum
+	Text    string `json:"text"`
+}
+
+// StatusAlarm is an alarm with its cause and its remedy.
+type StatusAlarm struct {
+	Alarm  string `json:"alarm"`
+	Member string `json:"member"`
+	Cause  string `json:"cause"`
+	Remedy string `json:"remedy"`
+}
+
+// StatusMember is one member of the cluster.
+type StatusMember struct {
+	ID         string   `json:"id"`
+	Name       string   `json:"name"`
+	PeerURLs   []string `json:"peerURLs"`
+	ClientURLs []string `json:"clientURLs"`
+	Learner    bool     `json:"learner"`
+	Leader     bool     `json:"leader"`
+
+	Answers      bool       `json:"answers"`             // reachable from the reporting member
+	LastHeard    *time.Time `json:"lastHeard,omitempty"` // if unreachable, when any member last heard from it; nil if unknown
+	Version      string     `json:"version,omitempty"`
+	AppliedIndex uint64     `json:"appliedIndex,omitempty"`
+	Repairs      bool       `json:"repairs,omitempty"` // replacing its corrupt state with a copy from another member
+
+	// The following fields are nil if the member is unreachable or does not report them.
+	Disk        *StatusDisk        `json:"disk,omitempty"`
+	Certificate *StatusCertificate `json:"nextCertificate,omitempty"` // its certificate that expires first
+}
+
+// StatusDisk describes the file system of a member's data directory.
+type StatusDisk struct {
+	Free    int64 `json:"freeBytes"`
+	Total   int64 `json:"totalBytes,omitempty"` // 0 if the member runs an earlier release
+	Reserve int64 `json:"reserveBytes"`         // free space below which the member raises NOSPACE; negative if disabled
+}
+
+// StatusCertificate is one of this member's certificates.
+type StatusCertificate struct {
+	Side         string    `json:"side"`
+	Use          string    `json:"use"`
+	Subject      string    `json:"subject"`
+	NotBefore    time.Time `json:"notBefore"`
+	NotAfter     time.Time `json:"notAfter"`
+	RenewsItself bool      `json:"renewsItself"`
+}
+
+// HexID formats a cluster or member ID for use in messages.
+func HexID(id uint64) string { return fmt.Sprintf("%016x", id) }
+
+// RestartBlocker returns the problem that would keep a keyring closed at the next start, or nil. If
+// the source lists several keys, one working key is enough.
+func RestartBlocker(keys SealState) *StatusNeed {
+	if slices.ContainsFunc(keys.Slots, func(s SealSlot) bool { return s.InUse && !s.Unavailable }) {
+		return nil
+	}
+	for _, p := range keys.Problems {
+		if p.Reason == SealProviderUnavailable || p.Reason == SealSourceMismatch {
+			return &StatusNeed{Reason: p.Reason, What: p.Text, Remedy: p.Hint}
+		}
+	}
+	return nil
+}
+
+// ReasonFormer is the reason of a problem with the cluster on the other side of a failover.
+const ReasonFormer = "former-cluster"

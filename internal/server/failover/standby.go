@@ -1,0 +1,422 @@
+package failover
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"io"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"sync"
+	"time"
+
+	"holdfast.dev/holdfast/internal/backup/backupfile"
+	"holdfast.dev/holdfast/internal/backup/restore"
+	"holdfast.dev/holdfast/internal/base/config"
+	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/security/seal"
+	"holdfast.dev/holdfast/internal/server/datadir"
+	"holdfast.dev/holdfast/internal/server/hostadmin"
+	"holdfast.dev/holdfast/internal/server/member"
+	"holdfast.dev/holdfast/internal/server/rebuild"
+	"holdfast.dev/holdfast/internal/store/mvcc"
+	"holdfast.dev/holdfast/internal/store/replica"
+	"holdfast.dev/holdfast/internal/store/state"
+	"holdfast.dev/holdfast/internal/store/storage"
+)
+
+// Standby manages the data directory of a standby. The directory holds a copy of another cluster's
+// state, encrypted with this host's key and kept up to date from that cluster's Raft log. TakeOver
+// converts the standby into the first member of a new cluster.
+//
+// A Standby must be used from one goroutine. The exceptions are ServeMetrics, Broken, the Check
+// methods and the methods that access standbyNotes.
+type Standby struct {
+	n               *rebuild.Builder
+	f               following
+	loaded          *restore.Loaded // secrets that decrypt the state
+	engine          *storage.Engine // nil until there is a state
+	machine         *state.Machine
+	applied         state.Position // the last applied entry
+	takeOverStarted bool           // TakeOver is incomplete and may have modified the state
+	machineMu       sync.RWMutex   // held to replace machine, and to read it from other goroutines
+	converting      bool           // machine is closed for a failover; guarded by machineMu
+	broken          chan error     // the first storage engine error
+	boxes           *seal.Boxes    // the cluster secrets; guarded by machineMu
+
+	sealSocket *hostadmin.SealSocket // nil unless ServeSeal has opened it
+
+	notesMu sync.Mutex
+	notes   standbyNotes
+
+	portsMu       sync.Mutex // held while the member's ports are opened or closed
+	servesMetrics bool
+}
+
+// following is stored in an encrypted file whose presence marks the data directory as belonging to
+// a standby rather than a member.
+type following struct {
+	Identity string             `json:"identity"` // age identity that the followed cluster encrypts to
+	Signer   []byte             `json:"signer,omitempty"`
+	From     RemoteCluster      `json:"from"` // how to reach the cluster
+	Info     backupfile.Info    `json:"info"`
+	Secrets  backupfile.Secrets `json:"secrets"`
+}
+
+// ErrIsMember means that the data directory belongs to a member, which may be a promoted standby.
+var ErrIsMember = fault.New(fault.Conflict, "the data directory already holds a member")
+
+// ErrNoStandby means that the data directory is empty.
+var ErrNoStandby = fault.New(fault.NotFound, "there is no standby in the data directory")
+
+// HoldsStandby reports whether dir is the data directory of a standby. HoldsStandby works while the
+// standby is running.
+func HoldsStandby(dir string) (bool, error) {
+	_, err := os.Stat(filepath.Join(dir, datadir.SealedFiles, datadir.StandbyName))
+	if errors.Is(err, fs.ErrNotExist) {
+		return false, nil
+	}
+	return err == nil, err
+}
+
+// OpenStandby opens or creates the data directory of a standby that follows the cluster from. If
+// from is nil, the standby follows the same cluster as before.
+func OpenStandby(c *config.Config, env member.Env, from *RemoteCluster) (*Standby, error) {
+	own := *c // later becomes the member's configuration
+	member.DeriveServer(&own)
+	data, err := datadir.Open(&own, env.DataDir())
+	if err != nil {
+		return nil, err
+	}
+	s := &Standby{n: rebuild.NewBuilder(&own, env, data), broken: make(chan error, 1)}
+	s.n.Fail = func(err error) {
+		env.Log.Error("the standby cannot continue", "error", err)
+		select {
+		case s.broken <- err:
+		default:
+		}
+	}
+	if err := s.open(from); err != nil {
+		return nil, errors.Join(err, s.Close())
+	}
+	return s, nil
+}
+
+func (s *Standby) open(from *RemoteCluster) error {
+	n := s.n
+	exists, err := n.Data.LoadJSON(datadir.StandbyName, &s.f)
+	switch {
+	case err != nil:
+		return err
+	case exists:
+	case !n.Data.Fresh():
+		return ErrIsMember.WithHint("choose an empty directory; %s was not modified", n.Data.Root())
+	case from == nil || from.CertFile == "":
+		return ErrNoStandby.WithHint("start a standby with: holdfast follow --data-dir %s", n.Data.Root())
+	default:
+		if err := from.checkFiles(n.Env); err != nil { // first start only: an existing standby can fail over without them
+			return err
+		}
+		if s.f.Identity, err = backupfile.NewIdentity(); err != nil {
+			return err
+		}
+	}
+	if err := s.openNotes(from); err != nil {
+		return err
+	}
+	if n.Data.Fresh() {
+		return nil
+	}
+	o := n.Data.StoreOptions()
+	o.SegmentBytes = 1 << 20 // nothing is written to this log
+	if n.Store, err = replica.Open(o); err != nil {
+		return err
+	}
+	n.Store.Finish()
+	if s.f.Info.Cluster == 0 {
+		return nil // interrupted while writing the initial state
+	}
+	return s.openState()
+}
+
+// Keys returns the manager of the standby's keys.
+func (s *Standby) Keys() *datadir.Keys { return s.n.Data.Keys() }
+
+// openState opens the state in the data directory.
+func (s *Standby) openState() error {
+	s.loaded = &restore.Loaded{Secrets: s.f.Secrets}
+	o, err := s.loaded.Options()
+	if err != nil {
+		return err
+	}
+	e, err := s.n.OpenEngine(s.n.Store.StateDir())
+	if err != nil {
+		return err
+	}
+	m, err := state.Open(e, o)
+	if err != nil {
+		return errors.Join(err, e.Close())
+	}
+	head, err := m.Head()
+	if err != nil {
+		return errors.Join(err, m.Close(), e.Close())
+	}
+	s.machineMu.Lock()
+	defer s.machineMu.Unlock()
+	if s.boxes, err = s.loaded.Keys(); err != nil {
+		return errors.Join(err, m.Close(), e.Close())
+	}
+	s.applied = head.Position
+	s.engine, s.machine, s.takeOverStarted = e, m, m.ClusterID() == s.n.ClusterID()
+	return nil
+}
+
+// Interrupted reports whether an earlier TakeOver was interrupted. An interrupted failover cannot
+// be undone, and TakeOver must be called again before any other operation.
+func (s *Standby) Interrupted() bool { return s.takeOverStarted }
+
+// PreviousCluster returns the cluster that was passed to the interrupted TakeOver.
+func (s *Standby) PreviousCluster() (*RemoteCluster, error) {
+	f := new(RemoteCluster)
+	if ok, err := s.n.Data.LoadJSON(formerName, f); err != nil || !ok {
+		return nil, err
+	}
+	return f, nil
+}
+
+func (s *Standby) closeState() error {
+	if s.engine == nil {
+		return nil
+	}
+	s.machineMu.Lock()
+	defer s.machineMu.Unlock()
+	var err error
+	if s.machine != nil {
+		err = s.machine.Close()
+	}
+	err = errors.Join(err, s.engine.Close())
+	s.engine, s.machine = nil, nil
+	return err
+}
+
+// Recipient returns the public key that the followed cluster must encrypt to.
+func (s *Standby) Recipient() (string, error) {
+	_, recipient, err := backupfile.IdentityKeys(s.f.Identity)
+	return recipient, err
+}
+
+// keys returns the keys that decrypt and verify data from the cluster. The key that signed the
+// initial state must sign all later data, until that key designates a successor key.
+func (s *Standby) keys() (backupfile.Keys, error) {
+	k, _, err := backupfile.IdentityKeys(s.f.Identity)
+	k.Signer, k.Successors = s.f.Signer, true
+	k.AnySigner = k.Signer == nil // the TLS connection authenticates the cluster
+	return k, err
+}
+
+// Name returns the name that identifies this standby as the successor of the followed cluster. The
+// standby must have a state.
+func (s *Standby) Name() string { return ownName(s.n.Config, s.n.ClusterID()) }
+
+// ReadOnly reports whether the cluster is read-only according to the copy, and returns its
+// successor.
+func (s *Standby) ReadOnly() (on bool, successor string) {
+	if s.machine == nil || s.machine.ReadOnly() == nil {
+		return false, ""
+	}
+	return true, s.machine.ReadOnly().Successor
+}
+
+// IsOwn reports whether successor names the cluster that this standby becomes in a failover. IsOwn
+// ignores the address, which may have changed.
+func (s *Standby) IsOwn(successor string) bool {
+	return s.n.Store != nil && new(RemoteCluster).Successor(successor).Cluster == s.n.ClusterID()
+}
+
+// Position returns the standby's last applied entry, or zero if it has no state.
+func (s *Standby) Position() state.Position { return s.applied }
+
+// Followed describes the cluster at the time of its last full state transfer.
+func (s *Standby) Followed() backupfile.Info { return s.f.Info }
+
+// Revision returns the revision of the etcd space.
+func (s *Standby) Revision() int64 {
+	if s.machine == nil {
+		return 0
+	}
+	return s.machine.Space(mvcc.SpaceEtcd).Revision()
+}
+
+// LastEntryTime returns the time of the last applied entry. The standby has every write that was
+// acknowledged before that time.
+func (s *Standby) LastEntryTime() time.Time {
+	if s.machine == nil || s.machine.Time() == 0 {
+		return time.Time{}
+	}
+	return time.UnixMilli(s.machine.Time()).UTC()
+}
+
+// Begin reads a full state from file and replaces the current state with it. On failure, the
+// current state is kept.
+func (s *Standby) Begin(ctx context.Context, file io.Reader, progress func(int64)) error {
+	keys, err := s.keys()
+	if err != nil {
+		return err
+	}
+	from, err := restore.Find(ctx, restore.Options{From: "-", Stdin: file, Keys: keys, Progress: progress})
+	if err != nil {
+		return err
+	}
+	mode, err := from.Mode(ctx)
+	if err != nil {
+		return err
+	}
+	if mode != string(config.ModeServer) {
+		return errOnlyServer.WithHint("this cluster runs `holdfast %s`: use `holdfast backup schedule` to keep a remote copy of its data", mode)
+	}
+	var loaded *restore.Loaded
+	fill := func(e *storage.Engine) (err error) {
+		if loaded, err = from.Load(ctx, e); err != nil || s.f.Info.Cluster == loaded.Info.Cluster {
+			return err
+		}
+		return s.Keys().RefuseProvidersOf(ctx, func() (uint64, error) { return loaded.Info.Cluster, nil })
+	}
+	if s.n.Store == nil {
+		f, err := s.n.Creator.First()
+		if err != nil {
+			return err
+		}
+		if err := s.n.CreateFilled(f, fill); err != nil {
+			return err
+		}
+		s.n.Store.Finish()
+	} else {
+		build := func(dir string) error { return s.n.FillState(dir, fill) }
+		if err := s.n.Store.Rebuild(build); err != nil {
+			return err
+		}
+		if err := s.closeState(); err != nil {
+			return err
+		}
+	}
+	s.f.Info, s.f.Secrets, s.f.Signer = loaded.Info, loaded.Secrets, loaded.Info.Signer
+	if err := s.n.Data.StoreJSON(datadir.StandbyName, &s.f); err != nil {
+		return err
+	}
+	if err := s.note(func(n *standbyNotes) { n.From.Cluster = loaded.Info.Cluster }); err != nil {
+		return err
+	}
+	return s.openState()
+}
+
+// errOnlyServer means that the cluster has no CA for a standby to take over.
+var errOnlyServer = fault.New(fault.Unsupported, "a standby can only follow a cluster that runs `holdfast server`")
+
+// errNewerCluster means that this version cannot apply the followed cluster's log entries.
+var errNewerCluster = fault.New(fault.Unsupported, "the followed cluster runs a newer version")
+
+// Apply reads and applies one file of log entries. Apply returns the time up to which the standby
+// has all acknowledged writes.
+func (s *Standby) Apply(file io.Reader) (covered time.Time, err error) {
+	keys, err := s.keys()
+	if err != nil {
+		return covered, err
+	}
+	r, err := backupfile.Open(file, keys)
+	if err != nil {
+		return covered, err
+	}
+	defer r.Close()
+	if r.Info.Kind != backupfile.KindLog || r.Info.Cluster != s.f.Info.Cluster || r.Info.From != s.applied.Index {
+		return covered, backupfile.ErrCorrupt.WithHint("the file does not contain the next part of the log")
+	}
+	var entries []state.Entry
+	for in := backupfile.NewEntries(r, r.Info.From); ; {
+		e, err := in.Next()
+		if errors.Is(err, io.EOF) {
+			break
+		}
+		if err != nil {
+			return covered, err
+		}
+		entries = append(entries, state.Entry{Index: e.Index, Term: e.Term, Data: e.Data, Conf: e.Conf})
+	}
+	if len(entries) == 0 {
+		return r.Info.Time, s.sweep()
+	}
+	if err := s.learn(r.Secrets, r.Info.Signer); err != nil {
+		return covered, err
+	}
+	if _, err := s.machine.Apply(entries); err != nil {
+		if errors.Is(err, state.ErrDecode) || errors.Is(err, state.ErrLevelUnknown) {
+			return covered, errNewerCluster.WithHint("install the same version on this host and restart the standby (%v)", err)
+		}
+		return covered, err
+	}
+	head, err := s.machine.Head()
+	if err != nil {
+		return covered, err
+	}
+	s.applied = head.Position
+	return r.Info.Time, s.sweep()
+}
+
+// learn stores the secrets and the signer that arrived with a file of log entries. The method must
+// be called before those entries are applied.
+func (s *Standby) learn(sent backupfile.Secrets, signer []byte) error {
+	changed, err := s.loaded.AddSecrets(sent)
+	if err != nil || !changed && bytes.Equal(signer, s.f.Signer) {
+		return err
+	}
+	s.f.Secrets, s.f.Signer = s.loaded.Secrets, signer
+	return s.n.Data.StoreJSON(datadir.StandbyName, &s.f)
+}
+
+const (
+	sweepFor  = 50 * time.Millisecond // maximum time that a sweep pauses replication
+	sweepRows = 2000                  // rows per step
+)
+
+// sweep deletes compacted data. On a member, core does this instead.
+func (s *Standby) sweep() error {
+	end := s.n.Env.Now().Add(sweepFor)
+	for _, id := range mvcc.Spaces() {
+		for more := true; more; {
+			var err error
+			if more, err = s.machine.Space(id).Sweep(s.engine, sweepRows); err != nil {
+				return err
+			}
+			if more && s.n.Env.Now().After(end) {
+				return nil
+			}
+		}
+	}
+	return nil
+}
+
+// Broken returns a channel that receives the first disk error. After that error, any other method
+// may hang.
+func (s *Standby) Broken() <-chan error { return s.broken }
+
+// Flush syncs the applied entries to disk.
+func (s *Standby) Flush() error {
+	if s.engine == nil {
+		return nil
+	}
+	return s.engine.Flush()
+}
+
+// Close closes the directory. A standby that has not taken over can be opened again.
+func (s *Standby) Close() error {
+	errs := []error{s.sealSocket.Close()}
+	if s.engine != nil {
+		errs = append(errs, s.engine.Flush())
+	}
+	errs = append(errs, s.closeState())
+	if s.n.Store != nil {
+		errs = append(errs, s.n.Store.Close())
+	}
+	errs = append(errs, s.n.Data.Close())
+	return errors.Join(errs...)
+}

@@ -1,0 +1,245 @@
+package failover
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"os"
+	"slices"
+
+	"holdfast.dev/holdfast/internal/api/admintypes"
+	"holdfast.dev/holdfast/internal/backup"
+	"holdfast.dev/holdfast/internal/backup/backupfile"
+	"holdfast.dev/holdfast/internal/backup/restore"
+	"holdfast.dev/holdfast/internal/base/config"
+	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/security/audit"
+	"holdfast.dev/holdfast/internal/security/seal"
+	"holdfast.dev/holdfast/internal/server/bootstrap"
+	"holdfast.dev/holdfast/internal/server/datadir"
+	"holdfast.dev/holdfast/internal/server/member"
+	"holdfast.dev/holdfast/internal/server/memberkeys"
+	"holdfast.dev/holdfast/internal/server/rebuild"
+	"holdfast.dev/holdfast/internal/store/core"
+	"holdfast.dev/holdfast/internal/store/mvcc"
+	"holdfast.dev/holdfast/internal/store/storage"
+)
+
+// Actions of the first event in the audit log of a former standby.
+const (
+	actionTakeOver = "take over"
+	actionSalvage  = "salvage"
+)
+
+var (
+	errDiskFull  = fault.New(fault.Exhausted, "the disk of the data directory is nearly full")
+	errOverQuota = fault.New(fault.Exhausted, "the data exceeds the member's quota")
+)
+
+// CheckStart returns an error if the standby, once promoted to a member, would fail to start or
+// would reject writes. CheckStart has no side effects.
+func (s *Standby) CheckStart(ctx context.Context) error {
+	d := s.n.Disk
+	if err := s.checkPorts(ctx); err != nil {
+		return member.Advise(err)
+	}
+	if b := admintypes.RestartBlocker(s.Keys().State()); b != nil { // the member opens the keyring again
+		return fault.New(fault.Conflict, b.What).WithHint("%s", b.Remedy)
+	}
+	if _, err := memberkeys.OpenEncryption(d.Config.Seal, d.Env.Log); err != nil {
+		return err
+	}
+	targets, err := d.Config.Audit.Targets()
+	if err != nil {
+		return err
+	}
+	for _, t := range targets {
+		for _, name := range []string{t.CAFile, t.CertFile, t.KeyFile, t.TokenFile} {
+			if _, err := os.Stat(name); name != "" && err != nil {
+				return fmt.Errorf("--audit-to: %w", err)
+			}
+		}
+	}
+	if free, err := d.Free(); err == nil && free < member.ReserveOf(d.Config) {
+		return errDiskFull.WithHint("%d bytes are free, but a member needs %d to accept writes: free up disk space", free, member.ReserveOf(d.Config))
+	}
+	if quota := (core.Limits{QuotaBytes: d.Config.Limits.QuotaBytes}).Quota(); quota >= 0 && s.size() >= quota {
+		return errOverQuota.WithHint("the copy uses %d bytes: raise limits.quota-bytes in the standby's configuration", s.size())
+	}
+	if _, err := s.serverIdentity(nil); err != nil && !errors.Is(err, ErrNoCopy) {
+		return fmt.Errorf("cannot issue the member's certificate: %w", err)
+	}
+	return nil
+}
+
+// size returns the number of bytes in the copy that count against the quota.
+func (s *Standby) size() int64 {
+	s.machineMu.RLock()
+	defer s.machineMu.RUnlock()
+	if s.machine == nil {
+		return 0
+	}
+	return s.machine.Space(mvcc.SpaceEtcd).Bytes()
+}
+
+// checkPorts verifies that all of the member's ports can be opened.
+func (s *Standby) checkPorts(ctx context.Context) error {
+	s.portsMu.Lock()
+	defer s.portsMu.Unlock()
+	c := *s.n.Config
+	if s.servesMetrics {
+		c.Listen.Metrics = nil
+	}
+	c.Listen.HTTP = slices.Concat(c.Listen.HTTP, c.Listen.Consul)
+	for _, urls := range c.Listen.CFSSL {
+		c.Listen.HTTP = append(c.Listen.HTTP, urls...)
+	}
+	if err := member.TryPorts(ctx, &c); err != nil {
+		return err
+	}
+	var sockets net.ListenConfig
+	for _, address := range []string{c.Listen.DNS, c.Listen.Gossip} {
+		if address == "" {
+			continue
+		}
+		tcp, err := sockets.Listen(ctx, "tcp", address)
+		if err != nil {
+			return err
+		}
+		udp, err := sockets.ListenPacket(ctx, "udp", address)
+		if err == nil {
+			err = udp.Close()
+		}
+		if err := errors.Join(err, tcp.Close()); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// Salvage converts the standby into the only member of a separate, read-only cluster. Salvage does
+// not affect the followed cluster.
+func (s *Standby) Salvage() (*rebuild.Restored, error) {
+	if s.machine == nil {
+		return nil, ErrNoCopy
+	}
+	return s.convert(rebuild.Conversion{ReadOnlyFor: successorName(s.f.From.Endpoints[0], s.f.Info.Cluster)}, nil, nil)
+}
+
+// ErrNoCopy means that a standby has not received a full state yet.
+var ErrNoCopy = fault.New(fault.Conflict, "the standby has not received a full copy of the cluster's state yet")
+
+// TakeOver converts the standby into the first member of a new cluster, which `holdfast server` can
+// then start. If TakeOver is interrupted, the caller must call TakeOver again.
+//
+// The previous cluster, former, is remembered until it is known to be read-only. A nil former means
+// that the previous cluster is already read-only and that the standby has all its writes, so
+// revisions continue without a gap. If code is the cluster's backup recovery code, the new member
+// also gets the cluster's root key.
+func (s *Standby) TakeOver(former *RemoteCluster, code *seal.Secret) (*rebuild.Restored, error) {
+	l := newLineage(s.f.Info.Cluster, s.From(), s.noted().Replace)
+	if former != nil {
+		if !s.takeOverStarted {
+			id, err := bootstrap.RandomID(s.n.Env.Rand)
+			if err != nil {
+				return nil, err
+			}
+			former.Failover = admintypes.HexID(id)
+		}
+		l.Failover = former.Failover
+	}
+	if err := s.n.Data.StoreJSON(member.LineageName, l); err != nil {
+		return nil, err
+	}
+	return s.convert(rebuild.Conversion{Successor: true, Complete: former == nil}, former, code)
+}
+
+func (s *Standby) convert(how rebuild.Conversion, former *RemoteCluster, code *seal.Secret) (*rebuild.Restored, error) {
+	n := s.n
+	if s.machine == nil {
+		return nil, ErrNoCopy
+	}
+	r := &rebuild.Restored{Cluster: n.ClusterID(), Member: n.MemberID(), Loaded: &restore.Loaded{Info: s.f.Info, Secrets: s.f.Secrets, Revision: s.Revision()}}
+	var err error
+	if r.Decrypt, err = s.rootOpener(code); err != nil {
+		return nil, err
+	}
+	if r.Encryption, err = s.machine.EncryptionInForce(); err != nil {
+		return nil, err
+	}
+	n.Config.Mode = config.Mode(s.f.Info.Mode)
+	s.machineMu.Lock()
+	s.converting = true
+	s.machineMu.Unlock()
+	if err := s.machine.Close(); err != nil {
+		return nil, err
+	}
+	switch {
+	case s.takeOverStarted:
+	case former == nil:
+		err = n.Data.Remove(formerName)
+	default:
+		how.Gap = rebuild.RevisionGap
+		err = n.Data.StoreJSON(formerName, former)
+	}
+	if err != nil {
+		return nil, err
+	}
+	s.takeOverStarted = true
+	f := &bootstrap.Member{Info: bootstrap.Info{Cluster: r.Cluster, Member: r.Member}}
+	if err := errors.Join(n.ConvertState(s.engine, f, r, how), s.engine.Flush()); err != nil {
+		return nil, err
+	}
+	n.Info.Token = r.Info.Token
+	if !n.Data.HasAuditRecord() {
+		origin := audit.Event{Action: actionTakeOver, Subject: fmt.Sprintf("cluster %s at revision %d", admintypes.HexID(r.Info.Cluster), r.Revision)}
+		if !how.Successor {
+			origin.Action = actionSalvage
+		}
+		if err := errors.Join(n.KeepInfo(), n.RecordOrigin(origin)); err != nil {
+			return nil, err
+		}
+	}
+	s.machine = nil
+	if err := n.Data.Remove(datadir.StandbyName); err != nil {
+		return nil, err
+	}
+	return r, n.Data.Remove(notesName)
+}
+
+// CheckCode returns an error if TakeOver would reject the recovery code.
+func (s *Standby) CheckCode(code *seal.Secret) error {
+	_, err := s.rootOpener(code)
+	return err
+}
+
+// rootOpener returns a function that decrypts the cluster's root key with the recovery code.
+func (s *Standby) rootOpener(code *seal.Secret) (func([]byte) ([]byte, error), error) {
+	if code == nil {
+		return func([]byte) ([]byte, error) { return nil, backupfile.ErrWrongCode }, nil
+	}
+	s.machineMu.RLock()
+	defer s.machineMu.RUnlock()
+	if s.machine == nil {
+		return nil, ErrNoCopy
+	}
+	kvs, err := restore.RowsOf(s.machine)(storage.KeySpan([]byte(backup.RecoveryRow)))
+	if err != nil {
+		return nil, err
+	}
+	if len(kvs) == 0 {
+		return nil, errNoCode
+	}
+	return backup.RootOpener(kvs[0].Value, *code)
+}
+
+var errNoCode = fault.New(fault.NotFound, "the cluster has no backup recovery code").WithHint("fail over without a recovery code")
+
+// PublicEndpoints returns the HOST:PORT of each public port that the standby opens after a
+// failover.
+func (*Standby) PublicEndpoints(c *config.Config) []string {
+	own := *c
+	member.DeriveServer(&own)
+	return member.PublicEndpoints(&own)
+}

@@ -1,0 +1,422 @@
+package failover
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"holdfast.dev/holdfast/internal/api/admintypes"
+	"holdfast.dev/holdfast/internal/api/pkitypes"
+	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/base/faultinject"
+	"holdfast.dev/holdfast/internal/security/policy"
+	"holdfast.dev/holdfast/internal/server/hostadmin"
+	"holdfast.dev/holdfast/internal/server/member"
+	"holdfast.dev/holdfast/internal/store/core"
+	"holdfast.dev/holdfast/internal/store/mvcc"
+	"holdfast.dev/holdfast/internal/store/state"
+	"holdfast.dev/holdfast/internal/store/storage"
+)
+
+const (
+	successionKey   = "succession" // key of the successionRow in SpaceCA
+	formerName      = "former"     // encrypted file with a RemoteCluster that is not yet in the row
+	successionPause = 5 * time.Second
+)
+
+// successionRow records a cluster's predecessors and its successor. The row is replicated, so it
+// outlives the member that performed the failover. A later failover inherits the row.
+type successionRow struct {
+	Cluster   uint64          `json:"cluster"`             // owner of the row; a restored cluster ignores it
+	Ancestors []uint64        `json:"ancestors,omitempty"` // oldest first
+	Formers   []RemoteCluster `json:"formers,omitempty"`   // clusters that may still accept writes
+	Successor *RemoteCluster  `json:"successor,omitempty"` // with its last known members
+	Abandoned []uint64        `json:"abandoned,omitempty"` // successors that may no longer take over, oldest first
+	Undone    []string        `json:"undone,omitempty"`    // the IDs of their unplanned failovers, oldest first
+	Dismissed []uint64        `json:"dismissed,omitempty"` // successors that `read-only off` gave up, oldest first
+}
+
+// Succession prevents the clusters on both sides of a failover from accepting writes at the same
+// time.
+type Succession struct {
+	*member.Member
+}
+
+// load returns the row, merged with the files that a failover left in the data directory. The
+// method also returns the stored row, which is zero if there is none.
+func (c Succession) load(ctx context.Context, serializable bool) (row successionRow, stored mvcc.KV, err error) {
+	q := mvcc.Query{Span: storage.KeySpan([]byte(successionKey)), NoCount: true}
+	page, err := c.Core.Range(ctx, member.Self, core.RangeRequest{Space: mvcc.SpaceCA, Serializable: serializable, Query: q})
+	if err == nil && len(page.KVs) > 0 {
+		stored = page.KVs[0]
+		err = json.Unmarshal(stored.Value, &row)
+	}
+	if err != nil {
+		return row, stored, err
+	}
+	if own := c.ClusterID(); row.Cluster != own {
+		var l member.Lineage
+		if _, err := c.Data.LoadJSON(member.LineageName, &l); err != nil {
+			return row, stored, err
+		}
+		if row.Cluster != l.Former {
+			row = successionRow{}
+		}
+		if l.Former != 0 {
+			row.Ancestors = append(row.Ancestors, l.Former)
+		}
+		row.Cluster, row.Successor = own, nil
+		row.accept(own)
+	}
+	var f RemoteCluster
+	exists, err := c.Data.LoadJSON(formerName, &f)
+	if exists && !slices.ContainsFunc(row.Formers, func(o RemoteCluster) bool { return o.Cluster == f.Cluster }) {
+		row.Formers = append(row.Formers, f)
+	}
+	return row, stored, err
+}
+
+func (r *successionRow) drop(cluster uint64) {
+	r.Formers = slices.DeleteFunc(r.Formers, func(f RemoteCluster) bool { return f.Cluster == cluster })
+}
+
+// update applies change to the row, and writes the row only if it has changed.
+func (c Succession) update(ctx context.Context, change func(*successionRow)) error {
+	for {
+		row, stored, err := c.load(ctx, false)
+		if err != nil {
+			return err
+		}
+		change(&row)
+		value, err := json.Marshal(row)
+		if err != nil {
+			return err
+		}
+		key := []byte(successionKey)
+		if !bytes.Equal(value, stored.Value) {
+			res, err := c.Core.Txn(ctx, member.Self, &state.Txn{
+				Space:   mvcc.SpaceCA,
+				Compare: []state.Compare{{Span: storage.KeySpan(key), Target: state.CompareMod, Result: state.CompareEqual, Number: stored.ModRevision}},
+				Success: []state.Op{{Put: &state.Put{Space: mvcc.SpaceCA, Key: key, Value: value}}},
+			}, false)
+			if err != nil {
+				return err
+			}
+			if !res.Succeeded {
+				continue
+			}
+		}
+		return c.Data.Remove(formerName)
+	}
+}
+
+// Run loops until the member stops. On the leader, the loop makes previous clusters read-only when
+// they return and keeps the successor's addresses up to date.
+func (c Succession) Run() {
+	life := c.Life
+	if !life.AwaitReady() {
+		return
+	}
+	for stored, lastLogged := false, ""; life.Ctx.Err() == nil; {
+		ctx, cancel := context.WithTimeout(life.Ctx, time.Minute)
+		row, _, err := c.load(ctx, true)
+		if err == nil && !stored && len(row.Ancestors)+len(row.Formers) > 0 {
+			err = c.update(ctx, func(*successionRow) {})
+		}
+		stored = stored || err == nil
+		if err == nil && c.IsLeader() {
+			err = c.watchSuccessor(ctx, &row)
+			for _, f := range row.Formers {
+				err = errors.Join(err, c.fence(ctx, &row, f))
+			}
+		}
+		cancel()
+		if err != nil && life.Ctx.Err() == nil && err.Error() != lastLogged {
+			lastLogged = err.Error()
+			life.Log.Warn("failed to check this cluster's predecessors and successor; retrying", "error", err)
+		}
+		select {
+		case <-life.Ctx.Done():
+		case <-time.After(successionPause):
+		}
+	}
+}
+
+// withCredentials returns f with the admin certificate of this member's host. The member renews
+// that certificate. Related clusters accept the certificate because they have the same issuers.
+func (c Succession) withCredentials(f RemoteCluster) *RemoteCluster {
+	if own, err := hostadmin.LoadCredential(c.Disk, c.ClusterID()); err == nil {
+		f.host = own
+	}
+	return &f
+}
+
+// fence makes a previous cluster read-only if it is reachable, so that its clients notice the
+// failover.
+func (c Succession) fence(ctx context.Context, row *successionRow, f RemoteCluster) error {
+	if f.Rival != "" {
+		return nil
+	}
+	if c.absorbed(ctx, &f) {
+		return c.update(ctx, func(r *successionRow) { r.drop(f.Cluster) })
+	}
+	env, at := c.Env, c.withCredentials(f)
+	if f.Dismissed {
+		if due, err := c.dismissalDue(ctx, row, at); err != nil || !due {
+			return err
+		}
+	}
+	_, err := at.Client(env).SetReadOnly(ctx, admintypes.ReadOnlyChange{Cluster: f.Cluster, On: true, Successor: ownName(c.Config, row.Cluster), Failover: f.Failover})
+	var refusal *fault.Error
+	switch {
+	case errors.Is(err, ErrSucceeded):
+		s, _, err := at.Locate(ctx, env, at.Is)
+		if err != nil || s.ReadOnly == nil {
+			return err
+		}
+		if by := at.Successor(s.ReadOnly.Successor).Cluster; f.Dismissed || by == row.Cluster || slices.Contains(row.Ancestors, by) {
+			return c.update(ctx, func(r *successionRow) { r.drop(f.Cluster) })
+		}
+		f.Rival = s.ReadOnly.Successor
+		env.Log.Error("another cluster has also taken over from the previous cluster; clients may write to both clusters", "other", f.Rival)
+	case err == nil:
+		err := c.update(ctx, func(r *successionRow) { r.drop(f.Cluster) })
+		env.Log.Warn("the previous cluster came back and is now read-only; writes that it accepted since the failover are not in this cluster",
+			"cluster", admintypes.HexID(f.Cluster), "since", f.Since.UTC().Format(time.RFC3339))
+		return err
+	case errors.As(err, &refusal) && refusal.Kind != fault.Unavailable && f.Refusal != err.Error():
+		f.Refusal = err.Error()
+		env.Log.Error("the previous cluster is running but refuses to become read-only", "error", err, "hint", refusal.Hint)
+	default:
+		return nil
+	}
+	return c.update(ctx, func(r *successionRow) {
+		if i := slices.IndexFunc(r.Formers, func(o RemoteCluster) bool { return o.Cluster == f.Cluster }); i >= 0 {
+			r.Formers[i] = f
+		}
+	})
+}
+
+// absorbed reports whether a failback has moved all members of a previous cluster into this
+// cluster.
+func (c Succession) absorbed(ctx context.Context, f *RemoteCluster) bool {
+	members, err := c.Members(ctx)
+	if err != nil || len(f.Members) == 0 || c.Left() != f.Cluster {
+		return false
+	}
+	return !slices.ContainsFunc(f.Members, func(url string) bool {
+		return !slices.ContainsFunc(members, func(m state.Member) bool { return slices.Contains(m.ClientURLs, url) })
+	})
+}
+
+// dismissalDue reports whether a dismissed successor has returned and must be made read-only. A
+// standby keeps its cluster ID, so the same ID may instead belong to a legitimate later failover.
+func (c Succession) dismissalDue(ctx context.Context, row *successionRow, f *RemoteCluster) (bool, error) {
+	s, _, unanswered := f.Locate(ctx, c.Env, f.Is)
+	own, err := c.Core.ReadOnly(ctx, member.Self, 0) // read second, since a failover changes this cluster first
+	switch {
+	case err != nil:
+		return false, err
+	case own != nil && f.Successor(own.Successor).Cluster == f.Cluster && !slices.Contains(row.Abandoned, f.Cluster):
+		return false, c.update(ctx, func(r *successionRow) { r.drop(f.Cluster) })
+	case unanswered != nil:
+		return fault.From(unanswered).Kind == fault.Denied, nil // fence records the refusal
+	}
+	undecided := func(n admintypes.StatusNeed) bool {
+		return n.Reason == admintypes.ReasonFormer && !strings.Contains(n.What, errAbandoned.Reason)
+	}
+	return !slices.ContainsFunc(s.Needs, undecided), nil
+}
+
+// successorOf returns the connection details of the named successor.
+func (c Succession) successorOf(row *successionRow, name string) *RemoteCluster {
+	f := new(RemoteCluster).Successor(name)
+	if row.Successor != nil && row.Successor.Cluster == f.Cluster {
+		f.Members = row.Successor.Members
+	}
+	return f
+}
+
+// locateSuccessor looks for the successor, or for a cluster that has in turn taken over from it.
+func (c Succession) locateSuccessor(ctx context.Context, f *RemoteCluster) (*admintypes.Status, string, error) {
+	return c.withCredentials(*f).Locate(ctx, c.Env, func(s *admintypes.Status) bool { return f.Is(s) || s.Succeeds(c.ClusterID()) })
+}
+
+// watchSuccessor records the successor's members, so that the successor can still be found after
+// its membership changes.
+func (c Succession) watchSuccessor(ctx context.Context, row *successionRow) error {
+	own, err := c.Core.Status(ctx, member.Self)
+	if err != nil || own.ReadOnly == nil || own.ReadOnly.Successor == "" {
+		return err
+	}
+	f := c.successorOf(row, own.ReadOnly.Successor)
+	s, _, _ := c.locateSuccessor(ctx, f)
+	if s == nil {
+		return nil
+	}
+	members := s.ClientURLs()
+	if s.ReadOnly != nil {
+		members = append(members, f.Successor(s.ReadOnly.Successor).Endpoints...)
+	}
+	if slices.Equal(members, f.Members) {
+		return nil
+	}
+	f.Members = members
+	return c.update(ctx, func(r *successionRow) { r.Successor = f })
+}
+
+var errSuccessorAnswers = fault.New(fault.Conflict, "the cluster that took over is still running")
+
+const forceAdvice = "To allow two writable clusters, run `holdfast read-only off --force`"
+
+// SetReadOnly implements adminapi.Options.SetReadOnly.
+func (c Succession) SetReadOnly(ctx context.Context, who policy.Principal, r admintypes.ReadOnlyChange) (uint64, error) {
+	current, err := c.Core.ReadOnly(ctx, who, r.Cluster) // also checks the permission
+	if err != nil {
+		return 0, err
+	}
+	if r.On {
+		err = c.refuseAbandoned(ctx, r.Successor, r.Failover)
+	} else if r.Withdraw != "" {
+		current, err = c.withdraw(ctx, who, r, current)
+	} else if current != nil && current.Successor != "" && !r.Force && !faultinject.ReviveFormer.Planted() {
+		err = c.dismiss(ctx, current.Successor)
+	}
+	if err != nil || !r.On && current == nil { // proposing an entry could undo a concurrent failover
+		return 0, err
+	}
+	return c.Core.SetReadOnly(ctx, who, r.Cluster, &state.SetReadOnly{On: r.On, Successor: r.Successor})
+}
+
+// withdraw handles a successor that gives up its failover. It returns current if the cluster is
+// read-only for that successor, and nil otherwise.
+func (c Succession) withdraw(ctx context.Context, who policy.Principal, r admintypes.ReadOnlyChange, current *state.ReadOnly) (*state.ReadOnly, error) {
+	by := new(RemoteCluster).Successor(r.Withdraw)
+	if current != nil && by.Successor(current.Successor).Cluster == by.Cluster {
+		by.Members = by.Successor(current.Successor).Endpoints
+		brief, cancel := context.WithTimeout(ctx, 2*time.Second)
+		defer cancel()
+		if s, address, _ := c.locateSuccessor(brief, by); s != nil { // the request may come from a copy of the standby's disk
+			return nil, errSuccessorAnswers.WithHint("cluster %s is running at %s", s.Cluster, address)
+		}
+	} else {
+		current = nil
+	}
+	if !r.Abandon {
+		return current, nil
+	}
+	if err := c.Core.RecordControl(who, "abandon failover", "cluster "+admintypes.HexID(by.Cluster)); err != nil {
+		return nil, err
+	}
+	return current, c.recordAbandoned(ctx, r.Withdraw, r.Failover)
+}
+
+// dismiss returns an error if the successor is reachable. An unreachable successor is made
+// read-only when it becomes reachable again.
+func (c Succession) dismiss(ctx context.Context, name string) error {
+	row, _, err := c.load(ctx, false)
+	if err != nil {
+		return err
+	}
+	f := c.successorOf(&row, name)
+	s, address, err := c.locateSuccessor(ctx, f)
+	switch {
+	case s != nil:
+		return errSuccessorAnswers.WithHint("cluster %s has taken over and is running at %s, so clients could write to both clusters. "+
+			"To fail back, stop this member and run `holdfast follow --replace` on its host. %s", s.Cluster, address, forceAdvice)
+	case ctx.Err() != nil:
+		return ctx.Err()
+	case fault.From(err).Kind == fault.Denied:
+		return errSuccessorAnswers.WithHint("a server is running at the successor's address but no longer shares this cluster's certificates (%v). "+
+			"Stop that server first. %s", err, forceAdvice)
+	case f.Cluster == 0:
+		return nil
+	}
+	f.Dismissed, f.Since = true, c.Env.Now().UTC().Truncate(time.Second)
+	return c.update(ctx, func(r *successionRow) {
+		r.drop(f.Cluster)
+		r.Formers, r.Successor, r.Dismissed = append(r.Formers, *f), nil, remember(r.Dismissed, f.Cluster)
+	})
+}
+
+// Assess adds to s the cluster's predecessors and any clusters that may still accept writes.
+func (c Succession) Assess(ctx context.Context, s *admintypes.Status) {
+	row, _, err := c.load(ctx, true)
+	if err != nil {
+		c.Env.Log.Warn("failed to read this cluster's failover history", "error", err)
+		return
+	}
+	if left := c.Left(); left != 0 {
+		s.ReplacedMemberOf = admintypes.HexID(left)
+	}
+	for _, id := range row.Ancestors {
+		s.TookOverFrom = append(s.TookOverFrom, admintypes.HexID(id))
+	}
+	for _, f := range row.Formers {
+		need, at := admintypes.StatusNeed{Reason: admintypes.ReasonFormer}, strings.Join(f.Addresses(), ",")
+		switch {
+		case f.Rival != "":
+			need.What = "two clusters have taken over from the same cluster: this cluster and the cluster at " + f.Rival + ". Clients may write to both, and writes are not replicated between them"
+			need.Remedy = "choose one cluster and stop the other. Then run `holdfast follow forget former` on the remaining cluster"
+		case strings.Contains(f.Refusal, errAbandoned.Reason):
+			need.What = errAbandoned.Reason + ", and the previous cluster (" + at + ") is in use"
+			need.Remedy = "stop the members of this cluster, and point its clients at the previous cluster"
+		case f.Refusal != "":
+			need.What = "the previous cluster is running, refuses to become read-only, and may accept writes: " + f.Refusal
+			need.Remedy = "stop that cluster or run `holdfast read-only on` against it. Then run `holdfast follow forget former` against this cluster"
+		case f.Dismissed:
+			s.Advice = append(s.Advice, admintypes.StatusNeed{
+				What:   fmt.Sprintf("cluster %s (%s) previously took over from this cluster and will be made read-only if it returns", admintypes.HexID(f.Cluster), at),
+				Remedy: "if it is permanently gone, run `holdfast follow forget former`",
+			})
+			continue
+		default:
+			need.What = "the previous cluster (" + at + ") has been unreachable since the failover; if it comes back, clients could still write to it"
+			need.Remedy = "this cluster will make the previous cluster read-only as soon as it responds. If the previous cluster is permanently gone, run `holdfast follow forget former`. " +
+				"If the failover was a drill or a mistake, stop this member and run `holdfast follow abandon`"
+		}
+		s.Needs = append(s.Needs, need)
+	}
+}
+
+// Forget records that the previous clusters will never come back. The method first makes a final
+// attempt to make the previous clusters read-only, in case a cluster has just become reachable.
+func (c Succession) Forget(ctx context.Context) error {
+	row, _, err := c.load(ctx, false)
+	if err != nil {
+		return err
+	}
+	if len(row.Formers) == 0 {
+		return admintypes.ErrNoFormer
+	}
+	last, cancel := context.WithTimeout(ctx, 3*time.Second)
+	defer cancel()
+	for _, f := range row.Formers {
+		if err := c.fence(last, &row, f); err != nil && last.Err() == nil {
+			return err
+		}
+	}
+	return c.update(ctx, func(r *successionRow) { r.Formers = nil })
+}
+
+// Describe adds the cluster's predecessors and its successor to t.
+func (c Succession) Describe(ctx context.Context, t *pkitypes.Trust) error {
+	row, _, err := c.load(ctx, true)
+	for _, id := range row.Ancestors {
+		t.Ancestors = append(t.Ancestors, admintypes.HexID(id))
+	}
+	t.Dismissed = row.givenUp()
+	if err != nil || !t.TakenOver {
+		return err
+	}
+	own, err := c.Core.Status(ctx, member.Self)
+	if err == nil && own.ReadOnly != nil {
+		t.Successor = admintypes.HexID(new(RemoteCluster).Successor(own.ReadOnly.Successor).Cluster)
+	}
+	return err
+}

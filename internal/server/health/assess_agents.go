@@ -1,0 +1,125 @@
+package health
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"holdfast.dev/holdfast/internal/api/admintypes"
+	"holdfast.dev/holdfast/internal/api/pkitypes"
+	"holdfast.dev/holdfast/internal/server/memberagent"
+	"holdfast.dev/holdfast/internal/store/state"
+)
+
+// agentCatchUp is how long an enrolled agent may take to adopt a phase of a rotation.
+const agentCatchUp = 20 * time.Second
+
+const (
+	revokeAgentAdvice = "If a host is gone, run `holdfast ca revoke agent --name NAME`"
+	enrollAgainAdvice = "check that each agent runs and can reach the members' public, peer and gossip ports. If the cluster was restored or has new addresses, " +
+		"run `holdfast consul enroll NAME -out DIR` and copy the files into the agent's -identity directory"
+	gossipRemedy = "restart the members with --listen-gossip ADDRESS:8301"
+)
+
+func agentNames(agents []pkitypes.Agent) string { return pkitypes.AgentNames(agents, len(agents)) }
+
+// assessAgents reports the Consul agents that have lost contact or are behind in a rotation.
+func (o *Monitor) assessAgents(ctx context.Context, s *admintypes.Status) {
+	// The agents do not belong to a drill, or to a cluster that has been replaced.
+	if o.Authority == nil || o.Authority.ClusterIssuers.Root() == nil || o.Core.FailedOver() || s.DrillOf != "" {
+		return
+	}
+	r, err := o.Authority.ClusterRotation.Agents(ctx)
+	if err != nil {
+		s.Needs = append(s.Needs, admintypes.StatusNeed{Reason: needAgentSilent, What: fmt.Sprintf("cannot read the Consul agents: %v", err), Remedy: "check this member's log"})
+		return
+	}
+	if s.FeatureLevel >= state.AgentLevel { // earlier releases do not record the agents that call them
+		s.Needs = append(s.Needs, agentNeeds(needAgentSilent, "have lost contact with the cluster", r.Lost)...)
+	}
+	if o.Env.Now().Sub(r.Since) < agentCatchUp {
+		r.Behind = slices.DeleteFunc(r.Behind, func(a pkitypes.Agent) bool { return a.Enrolled })
+	}
+	behind := "are behind in the rotation of the cluster CA, because they still use a certificate of the previous CA"
+	if r.Phase == pkitypes.Staged {
+		behind = "delay the rotation of the cluster CA, because they are not known to trust the new CA"
+	}
+	s.Needs = append(s.Needs, agentNeeds(needAgentBehind, behind, r.Behind)...)
+	s.Advice = append(s.Advice, unenrolledAdvice(r.Unenrolled)...)
+	s.Advice = append(s.Advice, o.gossipExposure(ctx)...)
+	if r.InContact == 0 {
+		return
+	}
+	if names, err := o.GossipKeys.Behind(ctx); err != nil {
+		s.Advice = append(s.Advice, admintypes.StatusNeed{What: fmt.Sprintf("cannot determine which Consul agents have the current gossip keyring: %v", err), Remedy: "check this member's log"})
+	} else if len(names) > 0 {
+		s.Needs = append(s.Needs, admintypes.StatusNeed{
+			Reason: needAgentBehind, What: fmt.Sprintf("Consul agents have not confirmed the current gossip keyring (%d): %q", len(names), names[:min(len(names), 20)]),
+			Remedy: "check each agent's log, and that the agent can write to its data directory. " + revokeAgentAdvice,
+		})
+	}
+	if d, err := memberagent.Describe(ctx, o.Member); err == nil && len(d.Gossip) == 0 {
+		s.Needs = append(s.Needs, admintypes.StatusNeed{Reason: needAgentSilent, What: "no member takes part in gossip, so the failure of a Consul agent's host is not detected", Remedy: gossipRemedy})
+	}
+}
+
+// gossipExposure advises a rotation for as long as a removed host may know a gossip key.
+func (o *Monitor) gossipExposure(ctx context.Context) []admintypes.StatusNeed {
+	ctx, cancel := context.WithTimeout(ctx, time.Second) // status must also respond without a quorum
+	defer cancel()
+	advice := admintypes.StatusNeed{Remedy: "run `holdfast rotate gossip`"}
+	switch e, err := o.GossipKeys.Exposure(ctx); {
+	case err != nil:
+		advice = admintypes.StatusNeed{What: fmt.Sprintf("cannot determine whether a revoked host knows the gossip key: %v", err), Remedy: "check this member's log"}
+	case e.Member != "":
+		advice.What = fmt.Sprintf("a removed member (%s) may know the gossip key", e.Member)
+		if e.CAFirst {
+			advice.Remedy = "after a rotation of the cluster CA has finished, " + advice.Remedy
+		}
+	case len(e.Hosts) > 0:
+		advice.What = fmt.Sprintf("revoked hosts may know the gossip key (%d): %q", len(e.Hosts), e.Hosts[:min(len(e.Hosts), 20)])
+	default:
+		return nil
+	}
+	return []admintypes.StatusNeed{advice}
+}
+
+// agentNeeds describes a problem separately for enrolled and other agents, whose remedies differ.
+func agentNeeds(reason, problem string, agents []pkitypes.Agent) (needs []admintypes.StatusNeed) {
+	for _, group := range []struct {
+		enrolled     bool
+		kind, remedy string
+	}{{true, "", enrollAgainAdvice}, {false, "are not enrolled and ", pkitypes.EnrollAdvice}} {
+		if some := slices.DeleteFunc(slices.Clone(agents), func(a pkitypes.Agent) bool { return a.Enrolled != group.enrolled }); len(some) > 0 {
+			needs = append(needs, admintypes.StatusNeed{Reason: reason, What: "these Consul agents " + group.kind + problem + ": " + agentNames(some), Remedy: group.remedy + ". " + revokeAgentAdvice})
+		}
+	}
+	return needs
+}
+
+func unenrolledAdvice(agents []pkitypes.Agent) []admintypes.StatusNeed {
+	if len(agents) == 0 {
+		return nil
+	}
+	return []admintypes.StatusNeed{{
+		Reason: admintypes.AdviceUnenrolled, Remedy: pkitypes.EnrollAdvice,
+		What: "Consul agents that are not enrolled follow neither a failover nor a CA rotation (" + agentNames(agents) + ")",
+	}}
+}
+
+// AgentSteps returns what the Consul agents need after a failover to this member.
+func (o *Monitor) AgentSteps(ctx context.Context) []admintypes.StatusNeed {
+	r, err := o.Authority.ClusterRotation.Agents(ctx)
+	if err != nil {
+		return []admintypes.StatusNeed{{What: fmt.Sprintf("cannot read the Consul agents (%v)", err), Remedy: "run `holdfast status`"}}
+	}
+	steps := unenrolledAdvice(r.Unenrolled)
+	if slices.ContainsFunc(r.Lost, func(a pkitypes.Agent) bool { return a.Enrolled }) {
+		steps = append(steps, admintypes.StatusNeed{What: "enrolled Consul agents switch to this cluster if they can reach it", Remedy: "`holdfast status` names the agents that have not switched"})
+	}
+	if len(r.Lost)+r.InContact > 0 && o.Config.Listen.Gossip == "" {
+		steps = append(steps, admintypes.StatusNeed{What: "this member takes no part in gossip, which Consul agents need", Remedy: gossipRemedy})
+	}
+	return steps
+}

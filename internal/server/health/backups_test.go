@@ -1,0 +1,38 @@
+package health
+
+import (
+	"strings"
+	"testing"
+	"time"
+
+	"holdfast.dev/holdfast/internal/api/backuptypes"
+)
+
+// TestBackupNeeds: what status says of the backups of a schedule.
+func TestBackupNeeds(t *testing.T) {
+	t.Parallel()
+	now := time.Date(2026, 5, 1, 12, 0, 0, 0, time.UTC)
+	long := now.Add(-time.Hour)
+	for name, test := range map[string]struct {
+		progress *backuptypes.Progress
+		want     []string
+	}{
+		"no leader":          {nil, nil},
+		"all is well":        {&backuptypes.Progress{State: long, Covered: now}, nil},
+		"it fails for a bit": {&backuptypes.Progress{Covered: now, Failed: "full", Since: now}, nil},
+		"it fails for long":  {&backuptypes.Progress{Covered: long, Failed: "full", Since: long}, []string{"are failing: full; writes since 2026-05-01 11:00"}},
+		"files are gone":     {&backuptypes.Progress{Covered: now, Missing: long}, []string{"the backup taken at 2026-05-01 11:00:00 UTC is missing from /mnt/b"}},
+		"both":               {&backuptypes.Progress{Covered: long, Failed: "full", Since: long, Missing: long}, []string{"is missing", "are failing: full"}},
+	} {
+		needs := backupNeeds(&backuptypes.Status{Schedule: &backuptypes.ScheduleView{To: "/mnt/b", Log: 5}, Progress: test.progress}, now)
+		if len(needs) != len(test.want) {
+			t.Errorf("%s: %+v", name, needs)
+			continue
+		}
+		for i, want := range test.want {
+			if !strings.Contains(needs[i].What, want) {
+				t.Errorf("%s: %q, want %q", name, needs[i].What, want)
+			}
+		}
+	}
+}

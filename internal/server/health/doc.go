@@ -1,0 +1,3 @@
+// Package health exchanges reports between members, and derives the status and the metrics from
+// them.
+package health

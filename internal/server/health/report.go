@@ -1,0 +1,290 @@
+package health
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"time"
+	"unicode"
+
+	"holdfast.dev/holdfast/internal/api/admintypes"
+	"holdfast.dev/holdfast/internal/api/backuptypes"
+	"holdfast.dev/holdfast/internal/base/config"
+	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/pki/kmskeys"
+	"holdfast.dev/holdfast/internal/security/certs"
+	"holdfast.dev/holdfast/internal/security/policy"
+	"holdfast.dev/holdfast/internal/store/replica"
+	"holdfast.dev/holdfast/internal/store/state"
+)
+
+// No single member knows the health of the whole cluster, so members request reports from each
+// other every few seconds and whenever a client requests the status. Each request contains the
+// sender's address, which lets members with an outdated member list find a member that has moved.
+// The format is described in docs/formats/peer-calls.md.
+
+const (
+	MethodReport  = "node/report"
+	reportEvery   = 5 * time.Second
+	reportPause   = 200 * time.Millisecond // minimum interval between rounds
+	reportTimeout = 2 * time.Second        // a member that takes longer is considered unreachable
+	maxReport     = 256 << 10              // maximum size in bytes of a request or response
+	maxAddresses  = 16
+)
+
+// introduction is the request for a report. introduction contains the sender's address.
+type introduction struct {
+	PeerURLs []string `json:"peerURLs"`
+}
+
+// memberReport is a member's report about itself. New versions only add fields.
+type memberReport struct {
+	Version      string                         `json:"version"`
+	Level        uint32                         `json:"level"` // highest feature level that its build supports
+	Leader       string                         `json:"leader"`
+	AppliedIndex uint64                         `json:"appliedIndex"`
+	FreeDisk     int64                          `json:"freeDisk"` // -1 if unknown
+	TotalDisk    int64                          `json:"totalDisk,omitempty"`
+	Reserve      int64                          `json:"reserve"`
+	Damage       int64                          `json:"damagedFiles"`
+	Repair       *memberRepair                  `json:"repair,omitempty"` // set while a corrupt state is being repaired
+	Disk         *diskReport                    `json:"disk,omitempty"`   // nil in earlier releases
+	Certificates []admintypes.StatusCertificate `json:"certificates"`
+	Silent       map[string]int64               `json:"silent"`                 // seconds since it last heard from each peer, by ID
+	Backups      *backuptypes.Progress          `json:"backups,omitempty"`      // progress of scheduled backups; only on the leader
+	RecoveryCode bool                           `json:"recoveryCode,omitempty"` // its keyring has a recovery code
+	Audit        *auditReport                   `json:"audit,omitempty"`        // set if the audit log export has problems
+	KMSRefusals  []kmskeys.Refusal              `json:"kmsRefusals,omitempty"`  // attempts to decrypt with disabled keys
+	Moved        map[string][]string            `json:"moved,omitempty"`        // addresses reported by peers that differ from the member list
+	Public       []string                       `json:"public,omitempty"`       // HOST:PORT of its public ports
+	Keys         []admintypes.SealProblem       `json:"keys,omitempty"`         // problems with the keys of its data directory
+	Advice       []admintypes.StatusNeed        `json:"advice,omitempty"`       // recommendations about files on its host
+	Host         *hostReport                    `json:"host,omitempty"`         // nil in earlier releases
+}
+
+// contact holds what this member has learned about a peer outside the Raft log.
+type contact struct {
+	probed  bool
+	answers bool          // it responded to the last request
+	report  *memberReport // latest report; nil if there is none or its release sends none
+}
+
+// contacts holds the contact of each peer.
+type contacts struct {
+	mu sync.Mutex // leaf lock
+	by map[uint64]contact
+}
+
+func (c *contacts) of(id uint64) contact {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.by[id]
+}
+
+func (c *contacts) update(id uint64, f func(*contact)) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	x := c.by[id]
+	f(&x)
+	c.by[id] = x
+}
+
+// answers reports whether the member with the given ID responded to the last report request.
+func (c *contacts) answers(id string) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for member, x := range c.by {
+		if admintypes.HexID(member) == id {
+			return x.answers
+		}
+	}
+	return false
+}
+
+// Run requests reports periodically until the member stops. It counts the problems after each
+// round.
+func (o *Monitor) Run() {
+	paceReports(o.Life.Ctx, o.Life.Ready, o.returned, func() {
+		o.askAll(o.Life.Ctx)
+		o.needs.update(o.Life.Ctx, o)
+	})
+}
+
+// paceReports calls round every reportEvery, or sooner after a signal on returned, until ctx is
+// canceled. Until a round has started with the member ready, the interval is only reportPause. The
+// shorter interval is used because peers may need this member's address, and an earlier round may
+// have missed running members.
+func paceReports(ctx context.Context, ready, returned <-chan struct{}, round func()) {
+	for {
+		var rest time.Duration
+		select {
+		case <-ready:
+			rest = reportEvery - reportPause
+		default:
+		}
+		round()
+		select {
+		case <-ctx.Done():
+			return
+		case <-time.After(reportPause):
+		}
+		select {
+		case <-ctx.Done():
+			return
+		case <-returned:
+		case <-time.After(rest):
+		}
+	}
+}
+
+// askAll requests reports from all other members concurrently, and returns when each has responded
+// or timed out.
+func (o *Monitor) askAll(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, reportTimeout)
+	defer cancel()
+	question, err := json.Marshal(introduction{PeerURLs: o.Addresses.Own()})
+	if err != nil {
+		o.Log.Error("failed to encode the report request", "error", err)
+		return
+	}
+	var asking sync.WaitGroup
+	status := o.Replica.Status()
+	answers := make([]*memberReport, len(status.Peers))
+	for i, p := range status.Peers {
+		asking.Go(func() { answers[i] = o.ask(ctx, p.ID, question) })
+	}
+	asking.Wait()
+	if !errors.Is(ctx.Err(), context.Canceled) { // a canceled round says nothing about the peers
+		o.disks.compare(status, answers)
+	}
+}
+
+// ask requests the report of one member. It returns nil if the member did not send a report.
+func (o *Monitor) ask(ctx context.Context, id uint64, question []byte) *memberReport {
+	begin := time.Now()
+	answer, err := o.Replica.Call(ctx, id, MethodReport, question)
+	answers := err == nil || fault.From(err).Kind == fault.Unsupported // older releases without reports return Unsupported
+	if answers {
+		o.metrics.roundTrips.WithLabelValues(strconv.FormatUint(id, 16)).Observe(time.Since(begin).Seconds())
+	}
+	var report *memberReport
+	if err == nil {
+		report, err = decodeReport(answer)
+		if err != nil {
+			o.Log.Warn("failed to decode a member's report", "member", admintypes.HexID(id), "error", err)
+		}
+	}
+	o.contacts.update(id, func(x *contact) {
+		x.probed, x.answers = true, answers
+		if report != nil {
+			x.report = report
+		}
+	})
+	if report != nil {
+		o.learn(report.Moved)
+	}
+	return report
+}
+
+// learn stores the peer addresses that another member has reported. Two members that have both
+// moved can find each other only through a third member.
+func (o *Monitor) learn(moved map[string][]string) {
+	for _, p := range o.Replica.Status().Peers {
+		urls := moved[admintypes.HexID(p.ID)]
+		if len(urls) > 0 && len(urls) <= maxAddresses && !o.contacts.of(p.ID).answers { // a reachable member reports its own address
+			o.Addresses.SetReported(p.ID, urls)
+		}
+	}
+}
+
+var errReport = errors.New("invalid member report")
+
+// decodeReport decodes a member's report.
+func decodeReport(data []byte) (*memberReport, error) {
+	r := new(memberReport)
+	if len(data) > maxReport {
+		return nil, errReport
+	}
+	if err := json.Unmarshal(data, r); err != nil {
+		return nil, fmt.Errorf("%w: %w", errReport, err)
+	}
+	// The status prints these strings, and without TLS any host could send a report, so only plain
+	// words are accepted.
+	if !isWord(strings.ReplaceAll(r.Version, ".", "")) {
+		return nil, errReport
+	}
+	for _, c := range r.Certificates {
+		if !isWord(c.Side) || !isWord(c.Use) {
+			return nil, errReport
+		}
+	}
+	r.Public = validEndpoints(r.Public)
+	return r, nil
+}
+
+// validEndpoints returns the valid HOST:PORT values among the first maxAddresses addresses. The
+// endpoints are sent to client hosts together with issued certificates.
+func validEndpoints(addresses []string) []string {
+	return slices.DeleteFunc(addresses[:min(len(addresses), maxAddresses)], func(p string) bool {
+		host, port, err := net.SplitHostPort(p)
+		return err != nil || !certs.ValidHost(host) && net.ParseIP(host) == nil || !isWord(port)
+	})
+}
+
+func isWord(s string) bool {
+	return len(s) <= 32 && !strings.ContainsFunc(s, func(r rune) bool {
+		return r > unicode.MaxASCII || !unicode.IsLetter(r) && !unicode.IsDigit(r) && r != '-'
+	})
+}
+
+// decodeIntroduction decodes a report request and returns the sender's addresses.
+func decodeIntroduction(data []byte) ([]string, error) {
+	var i introduction
+	if len(data) > maxReport {
+		return nil, errReport
+	}
+	if err := json.Unmarshal(data, &i); err != nil || len(i.PeerURLs) > maxAddresses {
+		return nil, errReport
+	}
+	for _, u := range i.PeerURLs {
+		if _, err := config.ParseURLs(u); err != nil {
+			return nil, errReport
+		}
+	}
+	return i.PeerURLs, nil
+}
+
+// serve handles a report request from another member.
+func (o *Monitor) serve(ctx context.Context, from policy.Principal, question []byte) ([]byte, error) {
+	if from.Kind() != policy.Member {
+		return nil, state.ErrPermissionDenied
+	}
+	urls, err := decodeIntroduction(question)
+	if err != nil {
+		return nil, fault.New(fault.Invalid, "invalid report request")
+	}
+	o.Addresses.SetReported(replica.Caller(ctx), urls)
+	if !o.contacts.of(replica.Caller(ctx)).answers {
+		select {
+		case o.returned <- struct{}{}:
+		default:
+		}
+	}
+	return json.Marshal(o.report())
+}
+
+// BackupProgress returns the progress of scheduled backups as last reported by the leader, or nil.
+func (o *Monitor) BackupProgress() *backuptypes.Progress {
+	for _, p := range o.Replica.Status().Peers {
+		if c := o.contacts.of(p.ID); c.answers && c.report != nil && c.report.Backups != nil {
+			return c.report.Backups
+		}
+	}
+	return nil
+}

@@ -1,0 +1,40 @@
+package health
+
+import (
+	"context"
+	"slices"
+	"testing"
+	"testing/synctest"
+	"time"
+)
+
+// TestPaceReports checks on a virtual clock that holdfast_needs does not keep the result of a round
+// from before the member was ready, or from before a silent member returned.
+func TestPaceReports(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		ctx, stop := context.WithCancel(t.Context())
+		defer stop()
+		ready, returned := make(chan struct{}), make(chan struct{}, 1)
+		begin := time.Now()
+		var rounds []time.Duration
+		paceReports(ctx, ready, returned, func() {
+			rounds = append(rounds, time.Since(begin))
+			switch len(rounds) {
+			case 2:
+				close(ready) // during a round, which may have missed the other members
+			case 4:
+				returned <- struct{}{}
+			case 6:
+				stop()
+			}
+		})
+		want := []time.Duration{
+			0, reportPause, 2 * reportPause, 2*reportPause + reportEvery,
+			3*reportPause + reportEvery, 3*reportPause + 2*reportEvery,
+		}
+		if !slices.Equal(rounds, want) {
+			t.Errorf("rounds began at %v, want %v", rounds, want)
+		}
+	})
+}

@@ -1,0 +1,382 @@
+package joining
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"path/filepath"
+	"reflect"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+
+	"holdfast.dev/holdfast/internal/api/admintypes"
+	"holdfast.dev/holdfast/internal/base/config"
+	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/base/shell"
+	"holdfast.dev/holdfast/internal/base/wait"
+	"holdfast.dev/holdfast/internal/etcd/etcdimport"
+	"holdfast.dev/holdfast/internal/security/audit"
+	"holdfast.dev/holdfast/internal/server/bootstrap"
+	"holdfast.dev/holdfast/internal/server/datadir"
+	"holdfast.dev/holdfast/internal/server/member"
+	"holdfast.dev/holdfast/internal/server/peerapi"
+	"holdfast.dev/holdfast/internal/store/replica"
+	"holdfast.dev/holdfast/internal/store/state"
+	"holdfast.dev/holdfast/internal/store/storage"
+)
+
+const (
+	etcdRecordName = "etcd" // encrypted file that stores the bootstrap.EtcdRecord
+
+	// importedIndex is the lowest log index of an imported state. It is not 1, because a member
+	// that bootstraps an empty state from etcd's flags can get the same IDs, and Raft would assume
+	// that both members have the same data at index 1.
+	importedIndex = 2
+)
+
+// EtcdDir executes the action that package bootstrap chooses for the data directory of `holdfast
+// etcd`.
+type EtcdDir struct {
+	*member.Member
+	creator *bootstrap.Creator
+	stored  atomic.Pointer[bootstrap.EtcdRecord] // the version on disk
+}
+
+// open opens the member's log like disk.open, but first imports etcd's data or sets previous data
+// aside if necessary.
+func (e *EtcdDir) open(ctx context.Context, create func(context.Context) (*bootstrap.Member, error)) error {
+	d := e.Disk
+	f, err := e.find(ctx)
+	if err != nil {
+		return err
+	}
+	action, err := f.Decide()
+	if err != nil {
+		return err
+	}
+	unenforced := refuseUnenforced(d.Config.TLS.Unenforced)
+	if unenforced != nil && (f.Member == nil || action == bootstrap.Import || action == bootstrap.Rejoin) {
+		return unenforced
+	}
+	var record bootstrap.EtcdRecord
+	if f.Record != nil && f.Member != nil {
+		record = bootstrap.EtcdRecord{Origin: f.Record.Origin, LogDir: f.Record.LogDir, Peers: f.Record.Peers, Rivals: f.Record.Rivals}
+	}
+	switch action {
+	case bootstrap.Import:
+		return e.importFiles(ctx, f)
+	case bootstrap.Retire:
+		err = d.Data.RetireEtcd(record.LogDir, d.Env.Now())
+	case bootstrap.Rejoin:
+		var joined *bootstrap.Member
+		if joined, err = create(ctx); err == nil {
+			err = e.setAside("this member was added again after it had been removed from its cluster")
+		}
+		create, record.Origin, record.Rivals = func(context.Context) (*bootstrap.Member, error) { return joined, nil }, nil, nil
+	case bootstrap.Open, bootstrap.Tolerate:
+		if f.Member != nil {
+			err = e.checkRival(admintypes.HexID(f.Member.Cluster))
+		}
+	}
+	if err != nil {
+		return err
+	}
+	if f.Files != nil && action != bootstrap.Retire {
+		record.Tolerated = f.Files.Fingerprint
+		need := ignoredEtcdFiles(f.Files.Path)
+		d.Env.Log.Warn(need.What, "hint", need.Remedy)
+	}
+	if err := d.Open(ctx, create); err != nil {
+		return err
+	}
+	if unenforced != nil && d.Store.Last().Index <= 1 { // created, for example by a restore, but has never served
+		return unenforced
+	}
+	if action != bootstrap.Rejoin { // the stored record was set aside
+		e.stored.Store(f.Record)
+	}
+	return e.keep(record)
+}
+
+// refuseUnenforced returns the error for a new member that has any of the given settings. An
+// existing member only reports them, so that an upgrade causes no outage.
+func refuseUnenforced(settings []string) error {
+	if len(settings) == 0 {
+		return nil
+	}
+	return fault.New(fault.Invalid, "a removed security setting would leave this new member open to everyone").
+		WithHint("%s. If the setting belongs to another program, remove it from this member's environment", strings.Join(settings, "; "))
+}
+
+// find gathers the facts that package bootstrap needs to choose an action.
+func (e *EtcdDir) find(ctx context.Context) (f *bootstrap.Findings, err error) {
+	c, data := e.Config, e.Data
+	f = &bootstrap.Findings{Dir: data.Root(), Existing: c.Bootstrap.State == "existing", PeerURLs: c.Advertise.Peer.Strings()}
+	if f.Files, err = data.EtcdFiles(); err != nil {
+		return nil, err
+	}
+	record, info := new(bootstrap.EtcdRecord), &bootstrap.Info{}
+	hasRecord, err := data.LoadJSON(etcdRecordName, record)
+	if err != nil {
+		return nil, err
+	}
+	hasInfo, err := data.LoadJSON(datadir.MemberName, info)
+	if err != nil {
+		return nil, fmt.Errorf("member identity file: %w", err)
+	}
+	if hasRecord {
+		f.Record = record
+	}
+	if !hasInfo && record.Importing != "" { // crashed before writing memberInfo
+		info.Mode = config.ModeEtcd
+	}
+	if !data.Fresh() || hasInfo {
+		f.Member = info
+	}
+	f.Opened, f.Wrote = data.LastRun()
+	var restored []state.Member
+	if f.Member != nil && f.Files != nil && f.Files.Fingerprint != record.Tolerated {
+		if db, m, err := etcdimport.OpenMember(f.Files.Path, e.logDir(f.Files)); err == nil { // on error, it is not etcdutl's output
+			f.Restored, restored = m.Restored, m.Members
+			if err := db.Close(); err != nil {
+				return nil, err
+			}
+		}
+	}
+	e.creator.AskPeers(ctx, f, restored)
+	return f, ctx.Err() // if the start was canceled, the peers were not queried
+}
+
+// logDir returns --wal-dir, unless the snapshot was restored without that flag.
+func (e *EtcdDir) logDir(files *datadir.EtcdFiles) string {
+	dir, inside := e.Config.Bootstrap.WALDir, filepath.Join(files.Path, "wal")
+	if dir == "" || !etcdimport.HasLog(dir) && etcdimport.HasLog(inside) {
+		return inside
+	}
+	if abs, err := filepath.Abs(dir); err == nil {
+		return abs
+	}
+	return dir
+}
+
+// keep stores the record if it has changed.
+func (e *EtcdDir) keep(r bootstrap.EtcdRecord) error {
+	if old := e.stored.Load(); old != nil && reflect.DeepEqual(*old, r) {
+		return nil
+	}
+	if err := e.Data.StoreJSON(etcdRecordName, r); err != nil {
+		return err
+	}
+	e.stored.Store(&r)
+	return nil
+}
+
+func (e *EtcdDir) setAside(why string) error {
+	aside, err := e.Data.SetAside(e.Env.Now())
+	if err == nil {
+		e.Env.Log.Warn("moved the previous data aside: "+why, "path", aside, "hint", "delete it when you no longer need it")
+	}
+	return err
+}
+
+// importFiles creates the member from etcd's files. Neither those files nor Holdfast's previous
+// data are modified until the members agree.
+func (e *EtcdDir) importFiles(ctx context.Context, f *bootstrap.Findings) (err error) {
+	d := e.Disk
+	if f.Member == nil {
+		if err := d.Data.Reserve(); err != nil {
+			return err
+		}
+	}
+	db, m, err := etcdimport.OpenMember(f.Files.Path, e.logDir(f.Files))
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, db.Close()) }() // its lock keeps etcd from starting until the files are renamed
+	offer := peerapi.Offer{
+		Cluster: m.Cluster, Member: m.ID, Members: m.Members, Restored: m.Restored, Corrupt: m.Corrupt,
+		Applied: m.Applied, Unapplied: m.Unapplied, Term: m.Term, Last: m.Last, Commit: m.Commit,
+	}
+	previous := bootstrap.Previous{Voters: m.Voters}
+	if f.Record != nil {
+		previous.Peers = slices.Concat(f.Record.Peers, f.Record.Rivals)
+	}
+	if f.Member != nil {
+		offer.Former = f.Member.Cluster
+	}
+	if offer.Digest, offer.Revision, err = db.Digest(); err != nil {
+		return err
+	}
+	d.Env.Log.Info("found etcd's data", "path", f.Files.Path, "restored-snapshot", m.Restored, "applied-index", m.Applied, "revision", offer.Revision, "members", len(m.Members))
+	if err := e.creator.Fit(ctx, &offer); err != nil {
+		return err
+	}
+	record := bootstrap.EtcdRecord{Importing: f.Files.Fingerprint, LogDir: m.LogDir}
+	snapshot := fmt.Sprint(f.Files.Fingerprint, "/", f.Files.Made.UnixNano()) // a repeated restore is a new decision
+	if offer.Alone && offer.Restored {
+		if err := e.checkRival(snapshot); err != nil {
+			return err
+		}
+		stored, err := db.KubeadmPeers(d.Config.Advertise.Peer.Strings())
+		if err != nil {
+			return err
+		}
+		previous.Peers = slices.Concat(previous.Peers, stored)
+		record.Rivals = previous.Peers
+	}
+	peers, waiting := &member.Peers{Life: e.Life}, &peerapi.Waiting{Offer: offer}
+	if err := peers.BindForOffer(ctx, e.Binder(), d.Config, e.TLS.Peer, waiting.Handler(d.Env.Log)); err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, peers.Close()) }()
+	origin, err := e.creator.Meet(ctx, waiting, previous)
+	if err != nil {
+		return e.rememberRival(snapshot, err)
+	}
+	origin.Replaced, origin.Time, record.Origin = offer.Former, d.Env.Now().UTC(), origin
+	waiting.Chosen.Store(origin)
+	defer e.announce(ctx, origin)()
+	if origin.Term == 0 && !offer.Restored {
+		d.Env.Log.Warn("the Raft term and index start again, because another member runs an earlier Holdfast release", "hint", "restart clients that compare terms, such as Patroni")
+	}
+	if f.Member != nil {
+		if err := e.setAside("a snapshot was restored into the data directory"); err != nil {
+			return err
+		}
+		d.Env.Log.Warn("the restored cluster has no backup schedule, because snapshots do not contain the schedule",
+			"hint", "if the previous cluster had a schedule, run `holdfast backup recovery create` and `holdfast backup schedule TO` again")
+	}
+	if err := e.keep(record); err != nil {
+		return err
+	}
+	if err := e.create(ctx, origin, bootstrap.Imported(origin, &offer), db, f.Files.Path); err != nil {
+		return err
+	}
+	if err := d.Data.RetireEtcd(m.LogDir, d.Env.Now()); err != nil {
+		return err
+	}
+	need := retiredEtcdFiles(d.Data.RetiredEtcd(m.LogDir))
+	d.Env.Log.Warn(need.What, "hint", need.Remedy)
+	record.Importing = ""
+	return e.keep(record)
+}
+
+// announce tells the other members about a restored cluster until stop is called. Once the member
+// runs, notePeers takes over.
+func (e *EtcdDir) announce(ctx context.Context, origin *peerapi.Origin) (stop func()) {
+	ctx, cancel := context.WithCancel(ctx)
+	var running sync.WaitGroup
+	running.Go(func() {
+		for again := true; again; again = wait.For(ctx, member.SlowPeriod) {
+			e.creator.Expect(ctx, origin, func(uint64) bool { return true })
+		}
+	})
+	return func() { cancel(); running.Wait() }
+}
+
+// create creates the Raft log and state of the imported member.
+func (e *EtcdDir) create(ctx context.Context, origin *peerapi.Origin, f *bootstrap.Member, db *etcdimport.Database, source string) (err error) {
+	d := e.Disk
+	index, term := max(origin.Index, importedIndex), max(origin.Term, 1)
+	fill := func(engine *storage.Engine) error {
+		if err := state.Bootstrap(engine, f.Cluster, f.Members, f.Level, false); err != nil {
+			return err
+		}
+		if len(f.Voters) == 0 {
+			d.Env.Log.Info("the cluster starts from another member's data, which the leader will send to this member", "cluster", admintypes.HexID(f.Cluster))
+			return nil
+		}
+		r, err := db.Load(ctx, engine, func(int64) {})
+		if err != nil {
+			return err
+		}
+		d.Env.Log.Info("imported etcd's data", "cluster", admintypes.HexID(f.Cluster), "revision", r.Revision, "keys", r.Keys, "leases", r.Leases, "users", r.Users, "roles", r.Roles)
+		return state.StartAt(engine, index, term)
+	}
+	boot := replica.Bootstrap{Cluster: f.Cluster, Member: f.Member, Voters: f.Voters, Index: index, Term: term}
+	if d.Store, err = replica.Create(d.StoreOptions(), boot, func(dir string) error { return d.FillState(dir, fill) }); err != nil {
+		return err
+	}
+	if err := d.KeepInfo(); err != nil {
+		return err
+	}
+	return d.RecordOrigin(audit.Event{Action: "import", Subject: source})
+}
+
+// NotePeers stores the addresses of the other members, so that a restore can ask whether they still
+// have a quorum even if this member's state is unreadable. It also announces a restored cluster to
+// the members that have not started yet, and stops a member that turns out to be a second cluster.
+func (e *EtcdDir) NotePeers(context.Context) {
+	s := e.Core.State()
+	if s.Applied == 0 { // without a state, the member list may be incomplete
+		return
+	}
+	record := *e.stored.Load()
+	record.Peers = nil
+	for _, m := range s.Members {
+		if m.ID != e.MemberID() {
+			record.Peers = append(record.Peers, m.URLs...)
+		}
+	}
+	if len(s.Members) > 1 {
+		record.Rivals = nil
+	} else if len(record.Rivals) > 0 {
+		if err := e.creator.CheckRivals(e.Life.Ctx, record.Origin, record.Rivals); err != nil {
+			e.Life.Fail(e.rememberRival(admintypes.HexID(e.ClusterID()), err))
+			return
+		}
+	}
+	if err := e.keep(record); err != nil {
+		e.Env.Log.Debug("failed to store the addresses of the other members", "error", err)
+	}
+	e.creator.Expect(e.Life.Ctx, record.Origin, func(id uint64) bool {
+		return slices.ContainsFunc(s.Members, func(m replica.Peer) bool { return m.ID == id && m.Directory == 0 })
+	})
+}
+
+// Advice returns recommendations about etcd's files in the data directory. The receiver may be nil.
+func (e *EtcdDir) Advice() (advice []admintypes.StatusNeed) {
+	if e == nil {
+		return nil
+	}
+	if paths := e.Data.RetiredEtcd(e.stored.Load().LogDir); len(paths) > 0 {
+		advice = append(advice, retiredEtcdFiles(paths))
+	}
+	if files, _ := e.Data.EtcdFiles(); files != nil { // read errors are reported at startup
+		advice = append(advice, ignoredEtcdFiles(files.Path))
+	}
+	return advice
+}
+
+func retiredEtcdFiles(paths []string) admintypes.StatusNeed {
+	words := make([]string, len(paths))
+	for i, path := range paths {
+		words[i] = shell.Quote(path)
+	}
+	return admintypes.StatusNeed{
+		What:   "etcd's files were imported and renamed, but still contain its data in plaintext",
+		Remedy: "when you no longer need to roll back to etcd, run `rm -rf " + strings.Join(words, " ") + "`",
+	}
+}
+
+func ignoredEtcdFiles(path string) admintypes.StatusNeed {
+	return admintypes.StatusNeed{
+		What: "the data directory contains etcd's member/ directory, whose data is not being served",
+		Remedy: "move " + path + " out of the data directory. To serve its data instead, stop all members and move everything else out of the data directory " +
+			"(docs/guides/migrating-from-etcd.md)",
+	}
+}
+
+// WarnIfAlone logs a warning if the cluster has a single member although --initial-cluster lists
+// several.
+func (e *EtcdDir) WarnIfAlone() {
+	b := e.Config.Bootstrap
+	peers, _ := config.ParseInitialCluster(b.InitialCluster) // empty when discovery is used
+	if s := e.Core.State(); len(peers) > 1 && len(s.Members) == 1 && s.Applied > 0 && !b.ForceNewCluster {
+		e.Env.Log.Warn("this member is running as a single-member cluster, without the other members listed in --initial-cluster", "initial-cluster", b.InitialCluster,
+			"hint", "the flag only applies to an empty data directory. If the other members should belong to this cluster, add each with `etcdctl member add` and start it "+
+				"with an empty data directory; otherwise remove those members from the flag")
+	}
+}

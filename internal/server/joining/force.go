@@ -1,0 +1,305 @@
+package joining
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"holdfast.dev/holdfast/internal/api/admintypes"
+	"holdfast.dev/holdfast/internal/base/config"
+	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/server/bootstrap"
+	"holdfast.dev/holdfast/internal/server/member"
+	"holdfast.dev/holdfast/internal/server/memberkeys"
+	"holdfast.dev/holdfast/internal/store/replica"
+	"holdfast.dev/holdfast/internal/store/state"
+)
+
+// forcedName names the encrypted file which records that --force-new-cluster was applied or
+// refused. The flag is easily left in a unit file, and a supervisor repeats a refused start until
+// the other members happen to be down. The flag is therefore ignored until the member has been
+// started once without it.
+const forcedName = "forced"
+
+// The contents of the file forcedName.
+const (
+	forceApplied = "\x01"
+	forceRefused = "\x02"
+)
+
+// forceRequested reports whether --force-new-cluster takes effect at this start.
+func forceRequested(d *member.Disk) (bool, error) {
+	outcome, spent, err := d.Data.Load(forcedName)
+	switch asked := d.Config.Bootstrap.ForceNewCluster; {
+	case err != nil || !spent:
+		return asked, err
+	case !asked:
+		return false, d.Data.Remove(forcedName)
+	}
+	what := "applied"
+	if string(outcome) == forceRefused {
+		what = "refused"
+	}
+	d.Env.Log.Warn("ignoring --force-new-cluster because it was "+what+" at an earlier start; remove the flag", "hint", "the flag takes effect again after one start without it")
+	return false, nil
+}
+
+// disarmForce records that --force-new-cluster was refused, and adds that to the refusal's hint.
+func disarmForce(d *member.Disk, refusal error) error {
+	if err := d.Data.Store(forcedName, []byte(forceRefused)); err != nil {
+		return errors.Join(refusal, err)
+	}
+	f := fault.From(refusal)
+	return f.WithHint("%s. The flag is now ignored until the member has been started once without it; that start needs no quorum", f.Hint)
+}
+
+var errOthersAnswer = fault.New(fault.Conflict, "--force-new-cluster is refused: another member of the cluster is running")
+
+var errForceRemoved = fault.New(fault.Conflict, "--force-new-cluster is refused: this member was removed from its cluster").
+	WithHint("use the flag on a member that was not removed, or restore a backup with `holdfast restore`")
+
+// Survivor describes a stopped member that may have to continue as a single-member cluster.
+type Survivor struct {
+	Cluster, Member uint64
+	Last            replica.Position
+	Members         []state.Member // from its state and log; excludes the member itself if it was removed
+	Flag            bool           // --force-new-cluster is set and has not been applied yet
+}
+
+// ForcedStart turns a stopped member into the only member of its cluster.
+type ForcedStart struct {
+	*member.Member
+	Encryption *memberkeys.Encryption                        // nil if the cluster has no secret to encrypt with
+	Recover    func(context.Context, Survivor) (bool, error) // AgentResources.Recover; if nil, the flag decides unless a peer responds
+}
+
+// Run makes this member the only member of its cluster if --force-new-cluster or its Consul agent
+// requests a forced recovery. The member keeps its data, all other members are removed, and a
+// learner becomes a voter. Every entry in the log is treated as committed.
+func (s *ForcedStart) Run(ctx context.Context) error {
+	data, flag := s.Data, s.Force
+	if !data.Fresh() && (flag || s.Recover != nil) {
+		known, err := s.readMembers()
+		if err != nil {
+			return err
+		}
+		alone, err := s.decide(ctx, known, flag)
+		if err != nil && flag && fault.From(err).Kind == fault.Conflict && !errors.Is(err, replica.ErrRemoved) {
+			return disarmForce(s.Disk, err)
+		}
+		if err == nil && alone {
+			err = s.continueAlone(known)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	if !flag {
+		return nil
+	}
+	return data.Store(forcedName, []byte(forceApplied)) // safe to repeat after a crash: no member can have joined yet
+}
+
+// decide reports whether the member may continue alone. A Consul agent queries the other servers
+// itself, because the agent can discover servers through gossip.
+func (s *ForcedStart) decide(ctx context.Context, known *knownMembers, flag bool) (bool, error) {
+	store := s.Store
+	if s.Recover != nil {
+		return s.Recover(ctx, Survivor{Cluster: store.Cluster(), Member: store.Member(), Last: store.Last(), Members: slices.Collect(maps.Values(known.present)), Flag: flag})
+	}
+	others := maps.Clone(known.present)
+	delete(others, store.Member())
+	return true, cmp.Or(s.refuseWhileOthersAnswer(ctx, others), context.Cause(ctx)) // an interrupted probe proves nothing
+}
+
+func (s *ForcedStart) continueAlone(known *knownMembers) error {
+	self := s.MemberID()
+	learner, ok := known.learner[self]
+	if _, present := known.present[self]; !ok || !present && len(known.present) > 0 { // the state machine never removes the last member
+		return errForceRemoved
+	}
+	delete(known.learner, self)
+	delete(known.present, self)
+	if s.Encryption != nil {
+		if err := s.Encryption.KeepInForce(s.Data, s.Core); err != nil {
+			return err
+		}
+	}
+	changes, err := s.soleChanges(learner, known.learner)
+	if err != nil || len(changes) == 0 {
+		return err
+	}
+	if err := s.Store.Force(changes); err != nil {
+		return err
+	}
+	var removed []string
+	for _, m := range known.present {
+		removed = append(removed, describe(m))
+	}
+	slices.Sort(removed)
+	args := []any{"removed", strings.Join(removed, ", "), "last-entry", known.last}
+	if !known.written.IsZero() {
+		args = append(args, "written", known.written.UTC().Format(time.RFC3339))
+	}
+	s.Env.Log.Warn("forced a new cluster with only this member: it keeps all its data, but writes that only the other members had are lost. "+
+		"Never restart the other members with their old data", args...)
+	return nil
+}
+
+// describe formats a member for messages. A member that has never started has no name, so its peer
+// URLs are used instead.
+func describe(m state.Member) string {
+	return fmt.Sprintf("%s (%s)", cmp.Or(m.Name, strings.Join(m.PeerURLs, ",")), admintypes.HexID(m.ID))
+}
+
+// soleChanges returns the membership changes that leave this member as the only voter.
+func (s *ForcedStart) soleChanges(learner bool, others map[uint64]bool) (changes []replica.Change, err error) {
+	boot, err := bootstrap.RandomID(s.Env.Rand)
+	if err != nil {
+		return nil, err
+	}
+	add := func(kind replica.ChangeKind, op state.ConfOp, id uint64) error {
+		change := state.ConfChange{Op: op, Member: state.Member{ID: id}}
+		proposal := state.Proposal{Member: s.MemberID(), Boot: boot, Seq: uint64(len(changes)) + 1}
+		data, err := state.EncodeConf(state.ConfCommand{Proposal: proposal, Who: member.Self, Change: change})
+		changes = append(changes, replica.Change{Kind: kind, Member: id, Data: data})
+		return err
+	}
+	if learner {
+		err = add(replica.AddVoter, state.ConfPromote, s.MemberID())
+	}
+	for id := range others {
+		err = errors.Join(err, add(replica.Remove, state.ConfRemove, id))
+	}
+	return changes, err
+}
+
+// peerResponseTimeout is how long to wait for the other members to respond.
+const peerResponseTimeout = 3 * time.Second
+
+// refuseWhileOthersAnswer returns an error if another member responds at its address in the member
+// list, --peers or --initial-cluster.
+func (s *ForcedStart) refuseWhileOthersAnswer(ctx context.Context, others map[uint64]state.Member) error {
+	ctx, cancel := context.WithTimeout(ctx, peerResponseTimeout)
+	defer cancel()
+	var asked sync.WaitGroup
+	found := make(chan string, 1)
+	for _, m := range others {
+		for _, u := range slices.Concat(m.PeerURLs, configuredPeerURLs(s.Config, m.Name)) {
+			asked.Go(func() {
+				if s.answersAt(ctx, m.ID, u) {
+					select {
+					case found <- fmt.Sprintf("%s, at %s", describe(m), u):
+						cancel()
+					default:
+					}
+				}
+			})
+		}
+	}
+	asked.Wait()
+	select {
+	case who := <-found:
+		return errOthersAnswer.WithHint("the running member is %s. While a majority of the members remains, there is no need to force a new cluster: remove the lost members and add new members. "+
+			"If the majority is permanently lost, first stop all other members. If the other members have continued without this member, move %s away and join as a new member", who, s.Data.Root())
+	default:
+		return nil
+	}
+}
+
+// answersAt reports whether a member of this cluster is running at url. Under `holdfast server` the
+// peer's certificate is sufficient proof. A peer that has removed this member reveals only its
+// certificate.
+func (s *ForcedStart) answersAt(ctx context.Context, member uint64, url string) bool {
+	conn, err := s.Dialer().Dial(ctx, member, url)
+	if err != nil {
+		return false
+	}
+	defer conn.Close()
+	defer context.AfterFunc(ctx, func() { _ = conn.Close() })()
+	return s.Config.Mode == config.ModeServer || s.Store.AnswersAt(conn)
+}
+
+// knownMembers is the cluster membership according to a stopped member's state and log.
+type knownMembers struct {
+	present map[uint64]state.Member // members after applying the log, assuming that no change is rejected
+	learner map[uint64]bool         // every possible member, and whether it may be a learner
+	last    uint64                  // index of the newest entry
+	written time.Time               // time of the newest write, or zero if the log has none
+}
+
+// readMembers reads the membership from the state, which can be far behind, and from the log. Every
+// possible member will be removed. A removal that the state machine rejects is harmless, so this
+// function does not need to predict the outcome of each change.
+func (s *ForcedStart) readMembers() (*knownMembers, error) {
+	members, err := s.Members(context.Background())
+	if err != nil {
+		return nil, err
+	}
+	k := &knownMembers{present: map[uint64]state.Member{}, learner: map[uint64]bool{}}
+	for _, m := range members {
+		k.present[m.ID], k.learner[m.ID] = m, m.Learner
+	}
+	applied := s.Core.State().Applied
+	err = replica.ReadLog(s.Env.FS, s.Data.Root(), s.Data.Ring(), func(e replica.Logged) error {
+		k.last = max(k.last, e.Index, e.Missing)
+		if len(e.Data) > 0 {
+			k.readBatch(e.Data)
+		}
+		if e.Conf == nil || e.Index <= applied {
+			return nil
+		}
+		c, err := state.DecodeConf(e.Conf)
+		if err != nil {
+			return err
+		}
+		k.follow(c.Change)
+		return nil
+	})
+	return k, err
+}
+
+// readBatch extracts the details needed for log messages: the time of the write and the names of
+// members.
+func (k *knownMembers) readBatch(data []byte) {
+	b, err := state.DecodeBatch(data)
+	if err != nil {
+		return // reported when the batch is applied
+	}
+	k.written = time.UnixMilli(b.Time)
+	for _, c := range b.Calls {
+		if p, ok := c.Request.(*state.MemberPublish); ok {
+			if m, ok := k.present[p.ID]; ok {
+				m.Name = p.Name
+				k.present[p.ID] = m
+			}
+		}
+	}
+}
+
+func (k *knownMembers) follow(c state.ConfChange) {
+	id := c.Member.ID
+	switch c.Op {
+	case state.ConfAdd:
+		k.present[id] = c.Member
+		k.learner[id] = k.learner[id] || c.Member.Learner
+	case state.ConfRemove:
+		delete(k.present, id)
+	case state.ConfUpdate:
+		if m, ok := k.present[id]; ok {
+			m.PeerURLs = c.Member.PeerURLs
+			k.present[id] = m
+		}
+	case state.ConfPromote:
+		if m, ok := k.present[id]; ok {
+			m.Learner = false
+			k.present[id] = m
+		}
+	}
+}

@@ -1,0 +1,82 @@
+package joining
+
+import (
+	"context"
+	"errors"
+
+	"holdfast.dev/holdfast/internal/base/config"
+	"holdfast.dev/holdfast/internal/server/bootstrap"
+	"holdfast.dev/holdfast/internal/server/member"
+	"holdfast.dev/holdfast/internal/store/state"
+)
+
+func creatorOf(m *member.Member) *bootstrap.Creator {
+	return &bootstrap.Creator{Config: m.Config, Data: m.Data, Env: m.AuthnEnv(), Peers: m.Dialer()}
+}
+
+// create bootstraps or joins a cluster for a member whose data directory is empty.
+func create(ctx context.Context, c *bootstrap.Creator) (*bootstrap.Member, error) {
+	if c.Config.Joins() {
+		if err := member.TryPorts(ctx, c.Config); err != nil {
+			return nil, err
+		}
+	} else if c.Config.Mode == config.ModeServer {
+		if err := c.Data.RefuseReserved("run the interrupted command again, or join a cluster: run `holdfast token create` on one of its members, " +
+			"then `holdfast server --join-file TOKEN` on this host (with the package, add --service --replace)"); err != nil {
+			return nil, err
+		}
+	}
+	return c.Member(ctx)
+}
+
+// OpenServer opens the log of a member of `holdfast server`, or creates the member.
+func OpenServer(ctx context.Context, m *member.Member) (err error) {
+	if m.Force, err = forceRequested(m.Disk); err != nil {
+		return err
+	}
+	return m.Open(ctx, func(ctx context.Context) (*bootstrap.Member, error) { return create(ctx, creatorOf(m)) })
+}
+
+// OpenEtcd opens the log of a member of `holdfast etcd`, or creates the member, possibly from
+// etcd's files.
+func OpenEtcd(ctx context.Context, m *member.Member) (e *EtcdDir, err error) {
+	if m.Force, err = forceRequested(m.Disk); err != nil {
+		return nil, err
+	}
+	e = &EtcdDir{Member: m, creator: creatorOf(m)}
+	if m.Force != m.Config.Bootstrap.ForceNewCluster { // an import of etcd's data must ignore the flag too
+		e.creator.Config = new(*m.Config)
+		e.creator.Config.Bootstrap.ForceNewCluster = false
+	}
+	err = e.open(ctx, func(ctx context.Context) (*bootstrap.Member, error) { return create(ctx, e.creator) })
+	if errors.Is(err, errOthersAnswer) {
+		err = disarmForce(m.Disk, err)
+	}
+	return e, err
+}
+
+// OpenConsul opens the log of a Consul server. If created is not nil, OpenConsul creates that
+// member instead, and sets aside the data of a member that the cluster has removed.
+func OpenConsul(ctx context.Context, m *member.Member, created *NewMember) (err error) {
+	if created != nil {
+		if err := m.Data.SetAsideMember(m.Env.Now()); err != nil {
+			return err
+		}
+	}
+	if m.Force, err = forceRequested(m.Disk); err != nil {
+		return err
+	}
+	return m.Open(ctx, func(context.Context) (*bootstrap.Member, error) { return created.bootstrap(), nil })
+}
+
+// NewMember describes a member to create.
+type NewMember struct {
+	Cluster, Member uint64
+	Voters          []uint64 // the initial voters of a new cluster; empty for a joining member
+	Members         []state.Member
+	Level           uint32 // feature level
+}
+
+func (m *NewMember) bootstrap() *bootstrap.Member {
+	return &bootstrap.Member{Info: bootstrap.Info{Cluster: m.Cluster, Member: m.Member}, Voters: m.Voters, Members: m.Members, Level: m.Level}
+}

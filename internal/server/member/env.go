@@ -1,0 +1,130 @@
+package member
+
+import (
+	"context"
+	"crypto/rand"
+	"io"
+	"log/slog"
+	"net"
+	"os"
+	"path/filepath"
+	"strings"
+	"time"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"holdfast.dev/holdfast/internal/base/contexts"
+	"holdfast.dev/holdfast/internal/base/faultinject"
+	"holdfast.dev/holdfast/internal/base/userfile"
+	"holdfast.dev/holdfast/internal/server/bootstrap"
+	"holdfast.dev/holdfast/internal/server/datadir"
+)
+
+// Env is a member's environment: its file system, clock, source of randomness and logger.
+type Env struct {
+	starting context.Context // see Starting
+
+	FS   vfs.FS // holds the data directory
+	Log  *slog.Logger
+	Now  func() time.Time // wall clock with a monotonic reading
+	Rand io.Reader        // cryptographically secure
+	// UserConfigDir is the directory for the key of `holdfast server` and for client contexts.
+	// UserConfigDir is empty if the user has no such directory.
+	UserConfigDir string
+	// ServiceSocket is the default admin socket if this process is the packaged service.
+	ServiceSocket string
+	// Mounts checks the file systems of the data directory and of a new key. If Mounts is nil, any
+	// key location is accepted.
+	Mounts func(data, key string) (datadir.Placement, error)
+	// ShowRecoveryCode displays a recovery code once on a terminal. If ShowRecoveryCode is nil, no
+	// code is created.
+	ShowRecoveryCode func(code string)
+	// TPM is the device of the host's TPM 2.0, or empty if there is none.
+	TPM string
+	// ServerCommand is true if `holdfast server` has started the member, and not `holdfast follow`.
+	ServerCommand bool
+	// SegmentBytes is the size of a Raft log segment, or 0 for the default. Only tests set it.
+	SegmentBytes int64
+}
+
+// System returns the Env backed by the operating system.
+func System(log *slog.Logger) Env {
+	dir := datadir.System(log)
+	return Env{FS: dir.FS, Log: log, Now: now, Rand: rand.Reader, UserConfigDir: dir.UserConfigDir, Mounts: dir.Mounts, TPM: dir.TPM, ServiceSocket: serviceSocket()}
+}
+
+// DataDir returns the environment for package datadir.
+func (e Env) DataDir() datadir.Env {
+	return datadir.Env{FS: e.FS, Log: e.Log, UserConfigDir: e.UserConfigDir, Mounts: e.Mounts, ShowRecoveryCode: e.ShowRecoveryCode, TPM: e.TPM, Starting: e.starting}
+}
+
+// Starting returns an Env in which ctx cancels the wait for a key provider's answer while a data
+// directory is being opened.
+func (e Env) Starting(ctx context.Context) Env {
+	e.starting = ctx
+	return e
+}
+
+// now returns the host's current time. Fault injection builds can step this clock.
+func now() time.Time { return faultinject.Step(time.Now()) }
+
+// lanHost returns an address of this host for networks without a default route. lanHost reports
+// false if the host has only loopback addresses.
+func lanHost() (host string, ok bool) {
+	addresses, err := net.InterfaceAddrs()
+	if err != nil {
+		return "", false
+	}
+	return firstHost(addresses)
+}
+
+// firstHost returns the first global unicast address, preferring IPv4 as DefaultHost does.
+func firstHost(addresses []net.Addr) (host string, ok bool) {
+	for _, a := range addresses {
+		n, isNet := a.(*net.IPNet)
+		if !isNet || !n.IP.IsGlobalUnicast() {
+			continue
+		}
+		if n.IP.To4() != nil {
+			return n.IP.String(), true
+		}
+		if !ok {
+			host, ok = n.IP.String(), true
+		}
+	}
+	return host, ok
+}
+
+// DefaultHost returns this host's address on its default route, or false if there is no default
+// route. DefaultHost sends no packets.
+func DefaultHost() (host string, ok bool) {
+	c, err := net.Dial("udp", "192.0.2.1:9")
+	if err != nil {
+		return "", false
+	}
+	defer c.Close()
+	a, ok := c.LocalAddr().(*net.UDPAddr)
+	if !ok || a.IP.IsLoopback() || a.IP.IsUnspecified() {
+		return "", false
+	}
+	return a.IP.String(), true
+}
+
+// serviceSocket returns the admin socket of the packaged service if systemd has created its
+// directory for this process, and "" otherwise.
+func serviceSocket() string {
+	for dir := range strings.SplitSeq(os.Getenv("RUNTIME_DIRECTORY"), ":") {
+		if dir == filepath.Dir(contexts.ServiceSocket) {
+			return contexts.ServiceSocket
+		}
+	}
+	return ""
+}
+
+// RandomID returns a random ID for a new cluster or member.
+func (e Env) RandomID() (uint64, error) { return bootstrap.RandomID(e.Rand) }
+
+// Version is the Holdfast version.
+const Version = "0.1.0"
+
+func ReadFile(name string) ([]byte, error) { return userfile.ReadFile(name, userfile.MaxConfig) }

@@ -1,0 +1,91 @@
+package member
+
+import (
+	"cmp"
+	"context"
+	"crypto/x509"
+	"log/slog"
+	"slices"
+
+	"holdfast.dev/holdfast/internal/api/admintypes"
+	"holdfast.dev/holdfast/internal/backup"
+	"holdfast.dev/holdfast/internal/base/budget"
+	"holdfast.dev/holdfast/internal/base/config"
+	"holdfast.dev/holdfast/internal/pki/authority"
+	"holdfast.dev/holdfast/internal/security/audit"
+	"holdfast.dev/holdfast/internal/security/authn"
+	"holdfast.dev/holdfast/internal/security/policy"
+	"holdfast.dev/holdfast/internal/server/tracing"
+	"holdfast.dev/holdfast/internal/store/core"
+	"holdfast.dev/holdfast/internal/store/repair"
+	"holdfast.dev/holdfast/internal/store/replica"
+	"holdfast.dev/holdfast/internal/store/state"
+)
+
+// Self is the principal for operations that the member initiates itself.
+var Self = policy.NewSystem("holdfast")
+
+// Member holds the components that all parts of a running member share. Package node sets each
+// field once, before the member serves requests or starts its background tasks.
+type Member struct {
+	*Disk
+	Log      *slog.Logger
+	Life     *Lifetime
+	Registry *authn.Registry
+	Keeper   *repair.Keeper // repairs a corrupt state
+	Answers  *budget.Budget // memory limit for large responses, shared by all APIs
+
+	TLS       Identities
+	Tracer    *tracing.Tracer // nil if tracing is disabled
+	Stateless bool            // the state could not be opened at startup
+	Record    *audit.Record
+	Core      *core.Core
+	Authority *authority.Authority // nil if a Consul agent runs the member
+	Backups   *backup.Service
+	Replica   *replica.Replica
+
+	// OnAccepted, if not nil, is called for the certificate of each client that connects.
+	OnAccepted func(policy.Certificate, *x509.Certificate)
+}
+
+// New returns a member whose components are not open yet.
+func New(ctx context.Context, c *config.Config, env Env, r *authn.Registry) *Member {
+	m := &Member{Log: env.Log, Life: newLifetime(ctx, env.Log), Registry: r, Keeper: repair.NewKeeper(), Answers: budget.New(budget.Options{})}
+	m.Disk = &Disk{Config: c, Env: env, Fail: m.Life.Fail, OnCorrupt: m.Keeper.Report}
+	return m
+}
+
+// IsLeader reports whether the member is the leader.
+func (m *Member) IsLeader() bool { return m.Replica.Status().Self }
+
+// Members returns the members of the cluster, from the local state.
+func (m *Member) Members(ctx context.Context) ([]state.Member, error) {
+	return m.Core.Membership.Members(ctx, Self, false)
+}
+
+// MemberNames returns the names of all members of the cluster, from the local state.
+func (m *Member) MemberNames(ctx context.Context) (names []string, err error) {
+	members, err := m.Members(ctx)
+	for _, x := range members {
+		names = append(names, x.Name)
+	}
+	return names, err
+}
+
+// UniqueNames returns a unique name for each member: its name if possible, and otherwise its ID.
+func UniqueNames(members []state.Member) (names []string) {
+	for _, x := range members {
+		name := cmp.Or(x.Name, admintypes.HexID(x.ID))
+		if slices.ContainsFunc(members, func(o state.Member) bool { return o.ID != x.ID && o.Name == name }) {
+			name = admintypes.HexID(x.ID)
+		}
+		names = append(names, name)
+	}
+	return names
+}
+
+// ReserveOf returns the free disk space below which a member with this configuration raises
+// NOSPACE. A negative value disables the check.
+func ReserveOf(c *config.Config) int64 {
+	return core.Limits{ReserveBytes: c.Limits.ReserveBytes}.Reserve()
+}

@@ -1,0 +1,81 @@
+package memberagent
+
+import (
+	"context"
+	"crypto/x509"
+	"time"
+
+	"holdfast.dev/holdfast/internal/api/admintypes"
+	"holdfast.dev/holdfast/internal/api/pkitypes"
+	"holdfast.dev/holdfast/internal/consul/agent"
+	"holdfast.dev/holdfast/internal/pki/authority"
+	"holdfast.dev/holdfast/internal/security/authn"
+	"holdfast.dev/holdfast/internal/security/certs"
+	"holdfast.dev/holdfast/internal/security/policy"
+	"holdfast.dev/holdfast/internal/server/member"
+	"holdfast.dev/holdfast/internal/store/core"
+	"holdfast.dev/holdfast/internal/store/mvcc"
+	"holdfast.dev/holdfast/internal/store/storage"
+)
+
+// This file tells enrolled Consul agents where the members are, and records which agents call them.
+
+// Describe returns what an agent needs to reach the members, from the local state.
+func Describe(ctx context.Context, m *member.Member) (*pkitypes.Discovery, error) {
+	servers, err := m.Core.Servers(ctx, member.Self)
+	if err != nil {
+		return nil, err
+	}
+	page, err := m.Core.Range(ctx, member.Self, core.RangeRequest{
+		Space: mvcc.SpaceCA, Serializable: true, Query: mvcc.Query{Span: storage.Span{Start: []byte(gossipRows), End: []byte(gossipRowsEnd)}, NoCount: true},
+	})
+	if err != nil {
+		return nil, err
+	}
+	gossip := map[string]string{}
+	for _, kv := range page.KVs {
+		gossip[string(kv.Key)] = string(kv.Value)
+	}
+	trusted := m.Authority.ClusterIssuers.Trusted()
+	issuers := []*x509.Certificate{trusted.Signs.Issuers[policy.RoleMember]}
+	if trusted.Other != nil {
+		issuers = append(issuers, trusted.Other.Issuers[policy.RoleMember])
+	}
+	d := &pkitypes.Discovery{Issuers: string(certs.EncodeCertificates(issuers...))}
+	for _, s := range servers {
+		if s.Voter && s.Address != "" {
+			d.Servers = append(d.Servers, pkitypes.DiscoveryServer{ID: s.ID, RPC: s.Address})
+			if at := gossip[gossipRows+admintypes.HexID(s.ID)]; at != "" {
+				d.Gossip = append(d.Gossip, at)
+			}
+		}
+	}
+	return d, nil
+}
+
+// RecordAgents stores which agents this member hears from.
+func (d *Agent) RecordAgents(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
+	defer cancel()
+	if err := d.Authority.AgentContacts.Record(ctx, d.agentSightings); err != nil {
+		d.Log.Debug("failed to record the contact with Consul agents; retrying", "error", err)
+	}
+}
+
+func (d *Agent) agentSightings() authority.AgentSightings {
+	s := authority.AgentSightings{Connected: map[policy.Certificate]bool{}}
+	for _, l := range d.Registry.Incoming() {
+		if l.Side == authn.PeerSide && l.Principal.Role() == policy.RoleAgent {
+			s.Connected[l.Certificates[0]] = true
+		}
+	}
+	if a := d.gossipAgent(); a != nil {
+		s.Left = map[string]bool{}
+		for _, m := range a.Members() {
+			if m.Status == agent.MemberAlive || m.Status == agent.MemberLeft {
+				s.Left[m.Name] = m.Status == agent.MemberLeft
+			}
+		}
+	}
+	return s
+}

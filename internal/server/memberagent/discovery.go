@@ -1,0 +1,267 @@
+package memberagent
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"slices"
+	"strconv"
+	"sync/atomic"
+	"time"
+
+	"holdfast.dev/holdfast/internal/api/admintypes"
+	"holdfast.dev/holdfast/internal/consul/agent"
+	"holdfast.dev/holdfast/internal/consul/agentapi"
+	"holdfast.dev/holdfast/internal/consul/consulapi"
+	"holdfast.dev/holdfast/internal/consul/dnsapi"
+	"holdfast.dev/holdfast/internal/consul/gossipkeys"
+	"holdfast.dev/holdfast/internal/security/authn"
+	"holdfast.dev/holdfast/internal/security/listeners"
+	"holdfast.dev/holdfast/internal/server/discovery"
+	"holdfast.dev/holdfast/internal/server/member"
+	"holdfast.dev/holdfast/internal/store/catalog"
+	"holdfast.dev/holdfast/internal/store/core"
+	"holdfast.dev/holdfast/internal/store/mvcc"
+	"holdfast.dev/holdfast/internal/store/state"
+	"holdfast.dev/holdfast/internal/store/storage"
+)
+
+// Under `holdfast server`, service discovery offers the interfaces of a Consul agent but uses
+// certificates instead of ACLs. The gossip key is a secret stored in the cluster, and each member
+// publishes its gossip address in a row.
+
+const (
+	serverDatacenter = "dc1"
+	serverDomain     = "consul"
+	gossipRows       = "gossip-address/" // key prefix in SpaceCA, followed by the member ID
+	gossipRowsEnd    = "gossip-address0"
+	gossipEvery      = 5 * time.Second
+)
+
+// Agent serves discovery on a member of `holdfast server`.
+type Agent struct {
+	*member.Member
+	Keys   *gossipkeys.Service
+	opened atomic.Pointer[discovery.Server]
+}
+
+// New returns the discovery services of m. Its gossip keys are encrypted with secrets.
+func New(m *member.Member, secrets gossipkeys.Secrets) *Agent {
+	d := &Agent{Member: m}
+	d.Keys = gossipkeys.NewService(gossipkeys.Options{
+		Core: func() (*core.Core, error) { return m.Core, nil }, Agent: d.gossipAgent,
+		Issuer: poolIssuer{m}, Secrets: secrets, System: member.Self, Now: m.Env.Now, Rand: m.Env.Rand, Log: m.Log,
+		LastRemoved: m.Authority.Removals.LastRemoved,
+	})
+	return d
+}
+
+// gossipAgent returns the member's agent if it takes part in gossip, and nil otherwise.
+func (d *Agent) gossipAgent() *agent.Agent {
+	if s := d.opened.Load(); s != nil && d.Config.Listen.Gossip != "" {
+		return s.Agent()
+	}
+	return nil
+}
+
+// Pending reports whether discovery is configured but not served yet.
+func (d *Agent) Pending() bool {
+	l := d.Config.Listen
+	return (len(l.Consul) > 0 || l.DNS != "" || l.Gossip != "") && d.opened.Load() == nil
+}
+
+// ServeAgents serves RPCs from Consul client agents. Callers need a certificate with the agent
+// role.
+func (d *Agent) ServeAgents(rpc net.Listener) {
+	s := agentapi.NewServer(agentapi.ServerOptions{
+		Directory: d.Core.Directory(), Principal: discovery.PrincipalOf, Identify: d.Core.Identify, Approve: approver(d.Core),
+		Contact: d.Authority.AgentContacts.Note, Keyring: d.Keys, Log: d.Log,
+	})
+	d.Life.WatchGate(listeners.IgnoreClosed(s.Serve(d.Life.Ctx, rpc)))
+}
+
+// Run starts the configured discovery services once the CA is ready, and runs until the member
+// stops.
+func (d *Agent) Run() {
+	if !d.Pending() || !d.Life.AwaitReady() {
+		return
+	}
+	f, err := d.open(d.Life.Ctx)
+	if err != nil {
+		if d.Life.Ctx.Err() == nil {
+			d.Life.Fail(fmt.Errorf("discovery: %w", err))
+		}
+		return
+	}
+	f.Run()
+	d.opened.Store(f)
+	defer d.opened.Store(nil)
+	d.Log.Info("serving discovery", "consul", d.Config.Listen.Consul.String(), "dns", d.Config.Listen.DNS, "gossip", d.Config.Listen.Gossip)
+	if d.Config.Listen.Gossip != "" {
+		fetch := func(ctx context.Context, q gossipkeys.Query) (gossipkeys.Keyring, error) {
+			return d.Keys.FetchKeyring(ctx, member.Self, q)
+		}
+		d.Life.Work.Go(func() { (&gossipkeys.Follower{Agent: f.Agent, Fetch: fetch, Log: d.Life.Log}).Run(d.Life.Ctx) })
+		d.Life.Work.Go(func() { d.Keys.Run(d.Life.Ctx) })
+	}
+	look := time.NewTicker(gossipEvery)
+	defer look.Stop()
+	for d.Life.Ctx.Err() == nil {
+		if d.Config.Listen.Gossip != "" {
+			if err := d.joinGossip(f); err != nil && d.Life.Ctx.Err() == nil {
+				d.Log.Warn("failed to join gossip with some members; retrying", "error", err)
+			}
+		}
+		select {
+		case <-d.Life.Ctx.Done():
+		case <-look.C:
+		}
+	}
+	if err := f.Close(); err != nil {
+		d.Log.Warn("failed to close discovery", "error", err)
+	}
+}
+
+func (d *Agent) open(ctx context.Context) (*discovery.Server, error) {
+	c := d.Config
+	id, err := discovery.NodeID(d.Data, d.Env.Rand, "")
+	if err != nil {
+		return nil, err
+	}
+	host, err := addressOf(ctx, c.Advertise.Host)
+	if err != nil {
+		return nil, err
+	}
+	gossip, err := d.gossip(ctx, id, host)
+	if err != nil {
+		return nil, err
+	}
+	o := discovery.Options{
+		Data: d.Data, Log: d.Life.Log, Now: d.Env.Now, Rand: d.Env.Rand, Directory: d.Core.Directory(), Who: member.Self, Server: true, Gossip: gossip, Answers: d.Answers, UpdateInterval: 5 * time.Minute,
+		Binder: d.Binder(),
+		Node: catalog.Node{ID: id, Name: c.Name, Address: host, Datacenter: serverDatacenter, TaggedAddresses: discovery.TaggedAddresses(host, nil),
+			Meta: map[string]string{"consul-network-segment": "", "consul-version": discovery.ConsulVersion}},
+		Leader: d.IsLeader, Members: d.MemberNames,
+		Failed: d.Life.Fail, DNSOptions: dnsapi.Options{Domain: serverDomain, MaxStale: dnsapi.AnyAge, SOA: dnsapi.DefaultSOA()},
+		API: consulapi.Options{Version: discovery.ConsulVersion, DefaultPolicy: "deny", Roots: d.roots, Admit: d.Core.CheckTrust, Refused: d.Core.RecordRefusal, Approve: approver(d.Core),
+			Snapshots: consulapi.NewLocalSnapshots(func() (consulapi.Store, error) { return d.Core.Copies, nil }, serverDatacenter, d.Life.Log)},
+	}
+	o.Binder.Sockets = nil // the socket options apply only to etcd's ports
+	if gossip != nil {
+		o.API.Keyring = d.Keys.OperateKeyring
+	}
+	if d.Tracer != nil {
+		o.API.Tracer = d.Tracer
+	}
+	if c.Listen.DNS != "" {
+		o.DNS = []string{c.Listen.DNS}
+	}
+	if len(c.Listen.Consul) > 0 {
+		o.HTTP = []discovery.HTTP{{URLs: c.Listen.Consul.Strings(), Streams: listeners.WebStreams,
+			Gate: authn.GateOptions{Side: authn.DiscoverySide, Routes: authn.ServeWeb, TLS: d.TLS.Discovery}}}
+	}
+	return discovery.Open(ctx, o)
+}
+
+// addressOf resolves host, a name or an IP address, to an IP address.
+func addressOf(ctx context.Context, host string) (string, error) {
+	if net.ParseIP(host) != nil {
+		return host, nil
+	}
+	found, err := net.DefaultResolver.LookupHost(ctx, host)
+	if err == nil && len(found) == 0 {
+		err = errors.New("the host name has no IP address")
+	}
+	if err != nil {
+		return "", fmt.Errorf("--advertise-host %s: %w", host, err)
+	}
+	return found[0], nil
+}
+
+// gossip returns this member's gossip options, or nil if gossip is not configured.
+func (d *Agent) gossip(ctx context.Context, id, host string) (*agent.GossipOptions, error) {
+	if d.Config.Listen.Gossip == "" {
+		return nil, nil
+	}
+	bind, text, err := net.SplitHostPort(d.Config.Listen.Gossip)
+	if err != nil {
+		return nil, err
+	}
+	port, err := strconv.ParseUint(text, 10, 16)
+	if err != nil {
+		return nil, fmt.Errorf("--listen-gossip: %w", err)
+	}
+	if ip := net.ParseIP(bind); ip != nil && !ip.IsUnspecified() {
+		host = bind
+	} else if bind == "" {
+		bind = "0.0.0.0"
+	}
+	key, err := d.Keys.PrimaryKey(ctx)
+	if err != nil {
+		return nil, fmt.Errorf("reading the cluster's gossip key: %w", err)
+	}
+	address := net.JoinHostPort(host, text)
+	if _, err := d.Core.Put(ctx, member.Self, &state.Put{Space: mvcc.SpaceCA, Key: []byte(gossipRows + admintypes.HexID(d.MemberID())), Value: []byte(address)}); err != nil {
+		return nil, fmt.Errorf("writing the gossip address of this member: %w", err)
+	}
+	return &agent.GossipOptions{
+		Bind: bind, Port: int(port), Advertise: host, Key: key,
+		Tags: map[string]string{
+			"role": "consul", "dc": serverDatacenter, "id": id, "port": d.Config.Advertise.Peer[0].Port(), "raft_vsn": "3", "cluster": admintypes.HexID(d.ClusterID()),
+			"vsn": "2", "vsn_min": "2", "vsn_max": "3", "build": discovery.ConsulVersion + ":holdfast", "segment": "",
+		},
+	}, nil
+}
+
+// joinGossip joins the members that have published a gossip address but are not yet visible to this
+// member.
+func (d *Agent) joinGossip(f *discovery.Server) error {
+	ctx, cancel := context.WithTimeout(d.Life.Ctx, gossipEvery)
+	defer cancel()
+	page, err := d.Core.Range(ctx, member.Self, core.RangeRequest{
+		Space: mvcc.SpaceCA, Query: mvcc.Query{Span: storage.Span{Start: []byte(gossipRows), End: []byte(gossipRowsEnd)}, NoCount: true},
+	})
+	if err != nil {
+		return err
+	}
+	seen := f.Agent().Members()
+	members, err := d.Members(ctx)
+	if err != nil {
+		return err
+	}
+	var errs []error
+	for _, kv := range page.KVs {
+		at := string(kv.Value)
+		known := slices.ContainsFunc(seen, func(m agent.Member) bool {
+			return m.Status == agent.MemberAlive && net.JoinHostPort(m.Addr, strconv.Itoa(int(m.Port))) == at
+		})
+		current := slices.ContainsFunc(members, func(m state.Member) bool { return gossipRows+admintypes.HexID(m.ID) == string(kv.Key) })
+		if known || !current {
+			continue
+		}
+		if _, err := f.Agent().Join([]string{at}); err != nil {
+			errs = append(errs, err)
+		}
+	}
+	if len(errs) > 0 { // the key may have been rotated before this member joined
+		key, err := d.Keys.PrimaryKey(ctx)
+		if err == nil {
+			err = f.Agent().AdoptKey(key)
+		}
+		errs = append(errs, err)
+	}
+	return errors.Join(errs...)
+}
+
+// roots returns the cluster's root certificate, or both roots during a rotation.
+func (d *Agent) roots(context.Context) (consulapi.Roots, error) {
+	out := consulapi.Roots{Index: 1, TrustDomain: discovery.TrustDomain("", d.ClusterID())}
+	out.Certificates = append(out.Certificates, d.Authority.ClusterIssuers.Roots()...)
+	// The index is the same on all members. It increases when the newest root is added, when that
+	// root begins to sign, and when the previous root is removed.
+	for i, root := range out.Certificates {
+		out.Index = max(out.Index, uint64(4*root.NotBefore.Unix())-uint64(i+len(out.Certificates)))
+	}
+	return out, nil
+}

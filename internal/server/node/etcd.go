@@ -1,0 +1,55 @@
+package node
+
+import (
+	"context"
+
+	"holdfast.dev/holdfast/internal/backup"
+	"holdfast.dev/holdfast/internal/pki/authority"
+	"holdfast.dev/holdfast/internal/pki/kmskeys"
+	"holdfast.dev/holdfast/internal/server/adminapi"
+	"holdfast.dev/holdfast/internal/server/hostadmin"
+	"holdfast.dev/holdfast/internal/server/joining"
+	"holdfast.dev/holdfast/internal/server/member"
+	"holdfast.dev/holdfast/internal/server/memberagent"
+)
+
+// This file contains the parts that only `holdfast etcd` has.
+
+func (n *Node) openCertificateFiles(context.Context) (err error) {
+	n.TLS, err = member.OpenIdentities(n.Config, n.Data, n.AuthnEnv())
+	return err
+}
+
+func (n *Node) openEtcdLog(ctx context.Context) (err error) {
+	n.onClose(n.closeLog)
+	n.Health.Etcd, err = joining.OpenEtcd(ctx, n.Member)
+	return err
+}
+
+// openEtcdServices creates the services without a cluster secret, so the CA stores nothing.
+func (n *Node) openEtcdServices(context.Context) error {
+	n.Authority, n.Backups = authority.New(n.authorityOptions()), backup.New(n.backupOptions())
+	n.agents, n.Health.KMSKeys = memberagent.New(n.Member, noSecrets{}), kmskeys.New(n.kmsOptions())
+	n.background(n.runBackups)
+	return nil
+}
+
+func (n *Node) bindEtcdPeers(ctx context.Context) error {
+	n.onClose(n.peers.Close)
+	n.onStart(func() { n.peers.Serve(n.Health.Etcd.Handler()) })
+	n.everySecond(n.Health.Etcd.NotePeers)
+	return n.peers.Bind(ctx, n.Binder(), n.Config, n.TLS.Peer)
+}
+
+func (n *Node) bindEtcdClients(ctx context.Context) error {
+	n.clients.etcdRules = true
+	n.warnings = append(n.warnings, "etcd's access rules apply: while user authentication is disabled, any client that can reach the client port has full access")
+	n.admin = adminapi.New(n.adminOptions())
+	return n.bindClients(ctx, withKeys(n.keyService(), withUsers(n.Core, n.admin.AdminHandler())))
+}
+
+func (n *Node) bindSealSocket(ctx context.Context) error {
+	s, err := hostadmin.ServeSeal(ctx, n.Config, n.Env, n.Data, n.Binder(), func() *member.Member { return n.Member })
+	n.onClose(s.Close)
+	return err
+}

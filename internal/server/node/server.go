@@ -1,0 +1,150 @@
+package node
+
+import (
+	"context"
+	"errors"
+
+	"holdfast.dev/holdfast/internal/api/pkitypes"
+	"holdfast.dev/holdfast/internal/backup"
+	"holdfast.dev/holdfast/internal/pki/acme"
+	"holdfast.dev/holdfast/internal/pki/authority"
+	"holdfast.dev/holdfast/internal/pki/kmskeys"
+	"holdfast.dev/holdfast/internal/pki/pkiapi"
+	"holdfast.dev/holdfast/internal/security/authn"
+	"holdfast.dev/holdfast/internal/security/policy"
+	"holdfast.dev/holdfast/internal/server/adminapi"
+	"holdfast.dev/holdfast/internal/server/cfsslport"
+	"holdfast.dev/holdfast/internal/server/datadir"
+	"holdfast.dev/holdfast/internal/server/failover"
+	"holdfast.dev/holdfast/internal/server/hostadmin"
+	"holdfast.dev/holdfast/internal/server/joining"
+	"holdfast.dev/holdfast/internal/server/member"
+	"holdfast.dev/holdfast/internal/server/memberagent"
+	"holdfast.dev/holdfast/internal/server/membercert"
+	"holdfast.dev/holdfast/internal/server/memberkeys"
+	"holdfast.dev/holdfast/internal/server/subjects"
+)
+
+// This file contains the parts that only `holdfast server` has.
+
+func (n *Node) openServerLog(ctx context.Context) error {
+	n.onClose(n.closeLog)
+	return joining.OpenServer(ctx, n.Member)
+}
+
+// openCertificates loads the member's certificates and the cluster secret.
+func (n *Node) openCertificates(context.Context) (err error) {
+	if n.pki, err = membercert.Open(n.Member); err != nil {
+		return err
+	}
+	if err := joining.RefuseOtherCluster(n.Member, n.pki.Current().Trusted); err != nil {
+		return err
+	}
+	n.secret = &memberkeys.Secret{Member: n.Member, Keys: n.pki.Secret}
+	n.stateOptions.Unseal = n.secret.Unseal // decrypts the rows that hold encryption configurations
+	n.recovery.Encryption, n.closeExpired = n.encryption, true
+	return n.encryption.LoadKept(n.Data)
+}
+
+// openAuthority creates the CAs and the other services that use the cluster secret.
+func (n *Node) openAuthority(context.Context) error {
+	secrets, history := n.pki.Secret, failover.Succession{Member: n.Member}
+	b := n.backupOptions()
+	b.Secrets, b.Secret, b.RootKey, b.NextRootKey, b.Abandoned = secrets, secrets.Keys, n.pki.RootKey, n.pki.NextRootKey, history.GivenUp
+	n.Backups = backup.New(b)
+	if !datadir.Confined(n.Env.FS) { // root must not write to a destination that the data names
+		n.background(n.runBackups)
+	}
+
+	n.host = &hostadmin.Host{Member: n.Member}
+	n.renewal = &membercert.Renewal{Member: n.Member, Certificates: n.pki, KeepContext: n.host.KeepContext}
+	o := n.authorityOptions()
+	o.Secrets, o.Secret = secrets, secrets.Keys
+	o.RootKey, o.KeepRootKey, o.BackUpRootKey = n.pki.RootKey, n.pki.KeepRootKey, n.Backups.SealNextRootKey
+	o.Standbys, o.Locate, o.Outlets = n.Health.StandbyEndpoints, n.Health.Locate, n.Health.Outlets
+	o.Credentials = append(acme.CredentialRows(), subjects.TokenCredentials(n.Core, member.Self))
+	o.Discovery = func(ctx context.Context) (*pkitypes.Discovery, error) { return memberagent.Describe(ctx, n.Member) }
+	o.ACMEClients = func(ctx context.Context) ([]string, error) { return n.renewal.ACME.Clients(ctx) }
+	n.Authority = authority.New(o)
+	n.renewal.ACME = acme.New(acme.Options{
+		Authority: n.Authority, Core: n.Core, System: member.Self, Secrets: secrets, Env: n.AuthnEnv(), Log: n.Log,
+		Account: func(id string) policy.Principal { return policy.NewSystem(authority.ACMEAccount + id) },
+	})
+
+	k := n.kmsOptions()
+	k.Secrets = secrets
+	n.agents = memberagent.New(n.Member, secrets)
+	n.Health.KMSKeys, n.Health.GossipKeys, n.Health.Host = kmskeys.New(k), n.agents.Keys, n.host
+	n.OnAccepted, n.startup.Prepare = n.renewal.NoteUse, n.prepareServer
+	n.background(n.renewal.StoreLastUses, history.Run, history.KeepClusterView, n.agents.Run)
+	n.everySecond(n.renewal.RecordUnknown)
+	n.everySecond(n.agents.RecordAgents)
+	return nil
+}
+
+// prepareServer is the last step before the member is ready. It is repeated until it succeeds.
+func (n *Node) prepareServer(ctx context.Context) error {
+	if err := n.secret.Follow(ctx); err != nil { // before this member encrypts anything
+		return err
+	}
+	if err := n.renewal.SetUp(ctx); err != nil {
+		return err
+	}
+	if err := (failover.Succession{Member: n.Member}).Yield(ctx); err != nil {
+		return err
+	}
+	n.pki.Staple(ctx)
+	if err := n.Core.ConfirmTrust(ctx); err != nil { // a ready member must be able to serve all clients
+		return err
+	}
+	return n.encryption.Declare(ctx, n.Core, n.MemberID(), n.pki.Secret)
+}
+
+func (n *Node) bindServerPeers(ctx context.Context) error {
+	n.peers.Secured = true
+	n.onClose(n.peers.Close)
+	n.onStart(func() { n.peers.Serve(nil) })
+	n.background(func() { n.agents.ServeAgents(n.peers.RPC) })
+	return n.peers.Bind(ctx, n.Binder(), n.Config, n.TLS.Peer)
+}
+
+// shareSecrets serves the peer calls that require members to authenticate each other.
+func (n *Node) shareSecrets(context.Context) error {
+	n.secret.Attach()
+	n.Replica.Handle(memberkeys.MethodSeal, memberkeys.Keys{Member: n.Member}.Serve)
+	n.background(n.secret.Run)
+	return nil
+}
+
+// bindServerClients opens the client ports, and the ports that serve the CAs.
+func (n *Node) bindServerClients(ctx context.Context) error {
+	o := n.adminOptions()
+	o.ACME, o.ReplaceSecret, o.SecretReplaced, o.Seal = n.renewal.ACME, n.secret.Rotate, n.secret.Describe, memberkeys.Keys{Member: n.Member}.Do
+	n.admin = adminapi.New(o)
+	if err := n.bindClients(ctx, withKeys(n.keyService(), n.agents.WithConsul(n.admin.AdminHandler()))); err != nil {
+		return err
+	}
+	n.pki.Responder = pkiapi.New(pkiapi.Options{Authority: n.Authority, Now: n.Env.Now, Log: n.Log, SendCRL: n.admin.SendList})
+	n.everySecond(n.pki.Staple)
+	if len(n.Config.Listen.CFSSL) > 0 {
+		n.background((&cfsslport.Server{Member: n.Member, Admin: n.admin}).Run)
+	}
+	f, l := n.clients, n.Config.Listen
+	public := authn.GateOptions{Side: authn.PublicSide, Routes: authn.ServeWeb, TLS: n.TLS.Public, RequestCert: n.Authority.EST.ServesEST}
+	return errors.Join(
+		f.bind(ctx, l.Public, public, f.waitUntilReady(n.admin.PublicHandler())),
+		f.bind(ctx, l.PKI, authn.GateOptions{Side: authn.PKISide, Routes: authn.ServeWeb}, f.waitUntilReady(n.pki.Responder)))
+}
+
+// bindAdminSocket serves the client APIs to local admins.
+func (n *Node) bindAdminSocket(ctx context.Context) error {
+	s, err := hostadmin.OpenSocket(ctx, n.Config, n.Env, n.Data.Root(), n.Binder(), authn.ServeGRPC|authn.ServeWeb)
+	if s == nil {
+		return err
+	}
+	f := n.clients
+	p := clientPart{gate: s.Gate, grpc: true, local: true, web: member.NewWebServer(adminapi.WithHost(n.host, f.web), authn.ClientSide, n.Config, n.Log)}
+	f.gates, f.webs, f.parts = append(f.gates, s.Gate), append(f.webs, p.web), append(f.parts, p)
+	n.host.Socket = s.Path
+	return nil
+}

@@ -1,0 +1,139 @@
+package node
+
+import (
+	"context"
+	"os"
+
+	"holdfast.dev/holdfast/internal/api/pkitypes"
+	"holdfast.dev/holdfast/internal/backup"
+	"holdfast.dev/holdfast/internal/base/wait"
+	"holdfast.dev/holdfast/internal/pki/authority"
+	"holdfast.dev/holdfast/internal/pki/kmskeys"
+	"holdfast.dev/holdfast/internal/security/idtoken"
+	"holdfast.dev/holdfast/internal/security/policy"
+	"holdfast.dev/holdfast/internal/server/adminapi"
+	"holdfast.dev/holdfast/internal/server/auditexport"
+	"holdfast.dev/holdfast/internal/server/failover"
+	"holdfast.dev/holdfast/internal/server/health"
+	"holdfast.dev/holdfast/internal/server/joining"
+	"holdfast.dev/holdfast/internal/server/member"
+	"holdfast.dev/holdfast/internal/server/membercert"
+	"holdfast.dev/holdfast/internal/server/subjects"
+	"holdfast.dev/holdfast/internal/store/replica"
+)
+
+// This file returns the options that the services of all modes have in common.
+
+func (n *Node) authorityOptions() authority.Options {
+	return authority.Options{
+		Core: n.Core, System: member.Self, Cluster: n.ClusterID(), Member: n.MemberID(), Now: n.Env.Now, Rand: n.Env.Rand, Log: n.Log,
+		Endpoints: func() []string { return member.PublicEndpoints(n.Config) }, AllEndpoints: n.Health.AllPublicEndpoints,
+		Tokens: idtoken.NewVerifier(n.AuthnEnv()), Refused: func(r authority.PublicRefusal) { n.Core.RecordRefused(member.PublicRefusal(r)) },
+		Secrets: noSecrets{}, Secret: func() []byte { return nil },
+	}
+}
+
+// noSecrets refuses to store secrets, because the cluster's peers are not authenticated.
+type noSecrets struct{}
+
+// Seal implements authority.Secrets.
+func (noSecrets) Seal(string, string, []byte) ([]byte, error) { return nil, pkitypes.ErrNoAuthority }
+
+// Open implements authority.Secrets.
+func (noSecrets) Open(string, string, []byte) ([]byte, error) { return nil, pkitypes.ErrNoAuthority }
+
+func (n *Node) adminOptions() adminapi.Options {
+	s := failover.Succession{Member: n.Member}
+	return adminapi.Options{
+		Backups: n.Backups, Record: n.Record, Connected: (&health.Connections{Member: n.Member}).All,
+		Authority: n.Authority, Core: n.Core, Member: n.MemberID(), Now: n.Env.Now, Log: n.Log,
+		Principal: callerOf, Status: func(ctx context.Context, who policy.Principal) (any, error) { return n.Status(ctx, who) }, Keyring: n.Data,
+		Subjects:        subjects.New(subjects.Options{Mode: n.Config.Mode, Core: n.Core, Authority: n.Authority, Backups: n.Backups, Consul: member.ConsulEndpoint(n.Config), AdminGroups: n.Health.AdminGroups}),
+		RotateGossipKey: n.agents.RotateGossipKey, GossipKey: n.agents.Keys.PrimaryKey,
+		ForgetFormer: s.Forget, SetReadOnly: s.SetReadOnly, Join: (&joining.Transfer{Member: n.Member}).Join,
+	}
+}
+
+func (n *Node) kmsOptions() kmskeys.Options {
+	return kmskeys.Options{
+		Core: n.Core, System: member.Self, Cluster: n.ClusterID(), Now: n.Env.Now, Rand: n.Env.Rand, Log: n.Log,
+		DependsOn: n.Data.Keys().Clusters, Certify: membercert.KMSCertificates{Member: n.Member}.Issue,
+	}
+}
+
+func (n *Node) backupOptions() backup.Options {
+	return backup.Options{
+		Core: n.Core, Replica: replicaLog{func() *replica.Replica { return n.Replica }}, System: member.Self, Cluster: n.ClusterID(), Mode: string(n.Config.Mode), Token: n.Info.Token,
+		Release: member.Version, DataDir: n.Config.DataDir, Now: n.Env.Now, Getenv: os.Getenv, Log: n.Log, Reported: n.Health.BackupProgress,
+		AuthHint: "use a client certificate, or enable authentication (`holdfast ctl auth enable`) and pass --user",
+	}
+}
+
+// runBackups runs the backup schedule while this member is the leader. If this member has the
+// cluster's root key, runBackups also adds that key to the backups.
+func (n *Node) runBackups() {
+	if !n.Life.AwaitReady() {
+		return
+	}
+	n.Life.Every(member.SlowPeriod, func(ctx context.Context) {
+		if n.Backups.RunDue(ctx); n.pki == nil {
+			return
+		}
+		if err := n.Backups.KeepRootKey(ctx); err != nil && ctx.Err() == nil {
+			n.Log.Warn("failed to add the cluster's root key to the backups; retrying", "error", err)
+		}
+	})
+}
+
+// replicaLog implements backup.Log. replicaLog looks up the replica on each call, because the
+// replica is opened after the backup service.
+type replicaLog struct{ replica func() *replica.Replica }
+
+// ReadIndex implements backup.Log.
+func (l replicaLog) ReadIndex(ctx context.Context) (uint64, error) { return l.replica().ReadIndex(ctx) }
+
+// AppliedAfter implements backup.Log.
+func (l replicaLog) AppliedAfter(index, maxBytes uint64) ([]replica.Entry, bool, error) {
+	return l.replica().AppliedAfter(index, maxBytes)
+}
+
+// Hold implements backup.Log.
+func (l replicaLog) Hold(index uint64) { l.replica().Hold(index) }
+
+// Status implements backup.Log.
+func (l replicaLog) Status() replica.Status { return l.replica().Status() }
+
+// exportAudit sends the audit log to the configured targets, unless the cluster is a drill. A
+// member without a state waits for one before it decides.
+func (n *Node) exportAudit() {
+	for ctx := n.Life.Ctx; len(n.Config.Audit.To) > 0; {
+		if n.Core.State().Applied > 0 {
+			of, err := n.Backups.DrillOf(ctx)
+			if of != "" {
+				n.Health.Exports.Disable()
+				n.Log.Warn("ignoring --audit-to, because this cluster is a drill", "drill-of", of)
+				return
+			}
+			if err == nil {
+				n.Health.Exports.Run(ctx)
+				return
+			}
+		}
+		if !wait.For(ctx, member.ClockPeriod) {
+			return
+		}
+	}
+}
+
+// newExports returns the exporter that sends the audit log to the configured targets.
+func (n *Node) newExports() (*auditexport.Exporter, error) {
+	targets, err := n.Config.Audit.Targets()
+	if err != nil {
+		return nil, err
+	}
+	host, err := os.Hostname()
+	if err != nil {
+		host = n.Config.Name
+	}
+	return auditexport.New(auditexport.Options{Record: n.Record, Targets: targets, Host: host, Env: n.AuthnEnv()}), nil
+}

@@ -1,0 +1,44 @@
+package rebuild
+
+import (
+	"holdfast.dev/holdfast/internal/backup"
+	"holdfast.dev/holdfast/internal/backup/restore"
+	"holdfast.dev/holdfast/internal/base/config"
+	"holdfast.dev/holdfast/internal/pki/authority"
+	"holdfast.dev/holdfast/internal/security/certs"
+	"holdfast.dev/holdfast/internal/server/member"
+	"holdfast.dev/holdfast/internal/store/state"
+)
+
+// A drill is a restored copy that cannot affect the original cluster, even if it is started with
+// that cluster's configuration.
+
+// isolate turns the restored state into the state of a drill.
+func (n *Builder) isolate(m *state.Machine, r *Restored) error {
+	requests := backup.MarkDrill(r.Info.Cluster)
+	if config.Mode(r.Info.Mode) == config.ModeServer {
+		keys, err := r.Keys()
+		if err != nil {
+			return err
+		}
+		if _, err := authority.BootstrapFromRows(rowOf(m), keys); err != nil { // a real restore would fail
+			return err
+		}
+		replace, err := authority.ReplaceKeys(restore.RowsOf(m), keys, certs.Source{Now: n.Env.Now(), Rand: n.Env.Rand})
+		if err != nil {
+			return err
+		}
+		requests = append(requests, replace...)
+	}
+	return restore.Commit(m, member.Self, requests...)
+}
+
+// markDrill makes the data directory agree with the restored state. The backup may come from a
+// drill, and an interrupted drill may have left the file behind.
+func (n *Builder) markDrill(m *state.Machine) error {
+	of, err := rowOf(m)([]byte(backup.DrillRow))
+	if err != nil {
+		return err
+	}
+	return n.Data.MarkDrill(of != nil)
+}

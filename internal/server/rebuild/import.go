@@ -1,0 +1,90 @@
+package rebuild
+
+import (
+	"context"
+	"errors"
+
+	"holdfast.dev/holdfast/internal/base/config"
+	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/security/audit"
+	"holdfast.dev/holdfast/internal/server/bootstrap"
+	"holdfast.dev/holdfast/internal/server/datadir"
+	"holdfast.dev/holdfast/internal/server/member"
+	"holdfast.dev/holdfast/internal/store/repair"
+	"holdfast.dev/holdfast/internal/store/state"
+	"holdfast.dev/holdfast/internal/store/storage"
+)
+
+// Import creates the first member of a new cluster from the data of another store, which fill
+// writes into the new state. The source argument identifies that store in the audit log. Import
+// does not start the member.
+func Import(ctx context.Context, c *config.Config, env member.Env, source string, fill func(*storage.Engine) error) (cluster uint64, err error) {
+	n, err := openForFilling(c, env)
+	if err != nil {
+		return 0, err
+	}
+	defer func() { err = errors.Join(err, n.Data.Close()) }()
+	f, err := n.Creator.NewCluster(ctx)
+	if err != nil {
+		return 0, err
+	}
+	if err := n.CreateFilled(f, func(e *storage.Engine) error {
+		if err := state.Bootstrap(e, f.Cluster, f.Members, f.Level, f.Secure); err != nil {
+			return err
+		}
+		if err := fill(e); err != nil {
+			return err
+		}
+		return member.ApplyEmpty(e)
+	}); err != nil {
+		return 0, err
+	}
+	return f.Cluster, n.finish(audit.Event{Action: "import", Subject: source})
+}
+
+// Builder is the first member of a new cluster whose state comes from a backup or from another
+// store. The member is not running.
+type Builder struct {
+	*member.Disk
+	Creator *bootstrap.Creator
+}
+
+// openForFilling opens an empty data directory for a filledMember.
+func openForFilling(c *config.Config, env member.Env) (*Builder, error) {
+	member.DeriveServer(c)
+	c.Bootstrap.Restore = true
+	defer func() { c.Bootstrap.Restore = false }() // the caller may reuse c to start a member
+	data, err := datadir.Open(c, env.DataDir())
+	if err != nil {
+		return nil, err
+	}
+	if !data.Fresh() {
+		err := fault.New(fault.Conflict, "the data directory already holds a member").WithHint("choose an empty directory; %s was not modified", data.Root())
+		return nil, errors.Join(err, data.Close())
+	}
+	return NewBuilder(c, env, data), nil
+}
+
+func NewBuilder(c *config.Config, env member.Env, data *datadir.Dir) *Builder {
+	return &Builder{
+		Disk: &member.Disk{
+			Config: c, Env: env, Data: data,
+			Fail:      func(err error) { env.Log.Error("the member cannot continue", "error", err) },
+			OnCorrupt: func(repair.Corruption) {}, // the read returns an error too
+		},
+		Creator: &bootstrap.Creator{Config: c, Data: data, Env: (&member.Member{Disk: &member.Disk{Env: env}}).AuthnEnv()},
+	}
+}
+
+// finish writes the remaining files that a member needs besides its state. No member can start in
+// the directory until finish has completed.
+func (n *Builder) finish(origin audit.Event) error {
+	err := n.KeepInfo()
+	if err == nil {
+		err = n.RecordOrigin(origin)
+	}
+	if err = errors.Join(err, n.Store.Close()); err != nil {
+		return err
+	}
+	return n.Data.Filled()
+}

@@ -1,0 +1,294 @@
+package rebuild
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"holdfast.dev/holdfast/internal/api/admintypes"
+	"holdfast.dev/holdfast/internal/backup"
+	"holdfast.dev/holdfast/internal/backup/restore"
+	"holdfast.dev/holdfast/internal/base/config"
+	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/consul/agenttls"
+	"holdfast.dev/holdfast/internal/pki/authority"
+	"holdfast.dev/holdfast/internal/security/audit"
+	"holdfast.dev/holdfast/internal/server/bootstrap"
+	"holdfast.dev/holdfast/internal/server/member"
+	"holdfast.dev/holdfast/internal/server/memberkeys"
+	"holdfast.dev/holdfast/internal/store/mvcc"
+	"holdfast.dev/holdfast/internal/store/state"
+	"holdfast.dev/holdfast/internal/store/storage"
+)
+
+// RevisionGap is added to the backup's revision in a restored cluster. The gap exceeds the number
+// of revisions that any cluster can have written since its backup.
+const RevisionGap = 1_000_000_000
+
+// Restored describes the result of a restore.
+type Restored struct {
+	*restore.Loaded
+	Cluster, Member uint64
+	RootKey         bool   // the cluster's root key was restored from the backup
+	BackedUpTo      string // the previous cluster's backup destination, if it had a schedule
+
+	// Only Restore sets the fields below.
+	Carried         *restore.Carried
+	FromCRLs        int              // revocations found only in RestoreOptions.CRLs
+	ScheduleCommand string           // command that recreates the previous cluster's last schedule, if any
+	Standbys        []string         // the previous cluster's standbys, sorted
+	Recovery        *backup.Recovery // the current recovery code, or nil
+	WasReadOnly     bool
+	Drill           bool // the new cluster has its own keys, and cannot affect the previous cluster
+}
+
+// RestoreOptions selects what a restore preserves.
+type RestoreOptions struct {
+	CRLs                 [][]byte // contents of CRL files whose entries are also revoked
+	SkipLaterRevocations bool     // ignore revocations in later backups
+	Drill                bool     // see Restored.Drill
+}
+
+// Restore creates the first member of a new cluster from a backup, in an empty data directory.
+// Restore does not start the member. The options may be nil.
+func Restore(ctx context.Context, c *config.Config, env member.Env, from *restore.Source, o *RestoreOptions) (r *Restored, err error) {
+	n, err := openForFilling(c, env)
+	if err != nil {
+		return nil, err
+	}
+	defer func() { err = errors.Join(err, n.Data.Close()) }()
+	f, err := n.Creator.First()
+	if err != nil {
+		return nil, err
+	}
+	r = &Restored{Cluster: f.Cluster, Member: f.Member}
+	err = n.CreateFilled(f, func(e *storage.Engine) (err error) {
+		if r.Loaded, err = from.Load(ctx, e); err != nil {
+			return err
+		}
+		if err := n.carryOver(e, r, cmp.Or(o, &RestoreOptions{})); err != nil {
+			return err
+		}
+		return n.ConvertState(e, f, r, Conversion{Gap: RevisionGap})
+	})
+	if err != nil {
+		return nil, err
+	}
+	n.Info.Token = r.Info.Token
+	origin := audit.Event{Action: "restore", Subject: fmt.Sprintf("cluster %s as of %s, revision %d", admintypes.HexID(r.Info.Cluster), r.Moment().UTC().Format(time.RFC3339), r.Revision)}
+	return r, n.finish(origin)
+}
+
+// Conversion describes how a new cluster differs from the previous cluster.
+type Conversion struct {
+	Gap         int64  // offset added to the previous cluster's revision
+	ReadOnlyFor string // if not empty, the new cluster is read-only and names this successor
+	Successor   bool   // it replaces the previous cluster; otherwise it may be a test alongside it
+	Complete    bool   // it has every write of the previous cluster, including all revocations of grants
+}
+
+// ConvertState turns the state in e into the state of a new cluster, and creates the files of its
+// only member. It is safe to call convertState again after an interruption.
+func (n *Builder) ConvertState(e *storage.Engine, f *bootstrap.Member, r *Restored, how Conversion) error {
+	if made := config.Mode(r.Info.Mode); made != n.Config.Mode {
+		return fault.New(fault.Invalid, "the backup is from a different server mode").WithHint("the backup was created by `holdfast %s`", made)
+	}
+	member := state.Member{ID: f.Member, Name: n.Config.Name, PeerURLs: n.Config.Advertise.Peer.Strings()}
+	if err := state.NewCluster(e, f.Cluster, member, how.Gap); err != nil {
+		return err
+	}
+	o, err := r.Options()
+	if err != nil {
+		return err
+	}
+	m, err := state.Open(e, o)
+	if err != nil {
+		return err
+	}
+	if m.Applied() == 0 {
+		err = n.firstEntry(m, f.Member, how)
+	}
+	if err == nil && n.Config.Mode == config.ModeServer {
+		err = n.createIdentity(m, f, r)
+	}
+	return errors.Join(err, m.Close())
+}
+
+// carryOver copies state that must never be rolled back, such as revocations, from later backups
+// and CRLs into the restored state in e.
+func (n *Builder) carryOver(e *storage.Engine, r *Restored, o *RestoreOptions) (err error) {
+	options, err := r.Options()
+	if err != nil {
+		return err
+	}
+	m, err := state.Open(e, options)
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, m.Close()) }()
+	r.WasReadOnly = m.ReadOnly() != nil
+	if r.Carried, err = r.Later.CarryOver(m, member.Self, o.SkipLaterRevocations); err != nil {
+		return err
+	}
+	for _, text := range o.CRLs {
+		listed, err := authority.RevocationsFromCRLs(text, restore.RowsOf(m))
+		if err != nil {
+			return err
+		}
+		r.FromCRLs += len(listed)
+		if err := restore.Commit(m, member.Self, append(listed, authority.InvalidateCRLs(listed)...)...); err != nil {
+			return err
+		}
+	}
+	if r.Drill = o.Drill; r.Drill {
+		err = n.isolate(m, r)
+	} else {
+		err = r.describe(restore.RowsOf(m))
+	}
+	if err != nil {
+		return err
+	}
+	if err := agenttls.PrepareRestored(n.Data, r.Carried.AgentTLSRequired); err != nil {
+		return err
+	}
+	return n.markDrill(m)
+}
+
+// describe records the previous cluster's standbys and backup schedule, which the new cluster
+// lacks, and the current recovery code.
+func (r *Restored) describe(rows func(storage.Span) ([]mvcc.KV, error)) error {
+	schedule, err1 := rows(storage.KeySpan(backup.ScheduleRows()[0]))
+	recovery, err2 := rows(storage.KeySpan([]byte(backup.RecoveryRow)))
+	standbys, err3 := rows(backup.StandbySpan())
+	if err := errors.Join(err1, err2, err3); err != nil {
+		return err
+	}
+	r.Standbys = slices.Clone(r.Carried.Standbys)
+	for _, kv := range standbys {
+		r.Standbys = append(r.Standbys, string(kv.Key[len(backup.StandbySpan().Start):]))
+	}
+	slices.Sort(r.Standbys)
+	r.Standbys = slices.Compact(r.Standbys)
+	if len(recovery) > 0 {
+		if err := json.Unmarshal(recovery[0].Value, &r.Recovery); err != nil {
+			return fmt.Errorf("decoding row %s: %w", backup.RecoveryRow, err)
+		}
+	}
+	row := r.Carried.Schedule
+	if row == nil && len(schedule) > 0 {
+		row = schedule[0].Value
+	}
+	if row == nil {
+		return nil
+	}
+	r.BackedUpTo, err1 = backup.ScheduledTo(row)
+	r.ScheduleCommand, err2 = backup.ScheduleCommand(row)
+	return errors.Join(err1, err2)
+}
+
+// firstEntry applies the first entry of the new cluster. The entry deletes the previous cluster's
+// join tokens and standby records, and advances the CRL numbers. The entry also deletes the backup
+// schedule, except in a failover.
+func (n *Builder) firstEntry(m *state.Machine, id uint64, how Conversion) error {
+	gone := []storage.Span{authority.TokenSpan(), backup.StandbySpan()}
+	if how.Complete {
+		gone = append(authority.JoinTokenSpans(), backup.StandbySpan())
+	}
+	if !how.Successor {
+		for _, key := range backup.ScheduleRows() {
+			gone = append(gone, storage.KeySpan(key))
+		}
+	}
+	var calls []state.Call
+	for _, span := range gone {
+		calls = append(calls, state.Call{Who: member.Self, Request: &state.Delete{Space: mvcc.SpaceCA, Span: span}})
+	}
+	floors, err := authority.SkipCRLNumbers(restore.RowsOf(m))
+	if err != nil {
+		return err
+	}
+	for _, p := range floors {
+		calls = append(calls, state.Call{Who: member.Self, Request: p})
+	}
+	if how.ReadOnlyFor != "" {
+		calls = append(calls, state.Call{Who: member.Self, Request: &state.SetReadOnly{On: true, Successor: how.ReadOnlyFor}})
+	}
+	boot, err := bootstrap.RandomID(n.Env.Rand)
+	if err != nil {
+		return err
+	}
+	data, err := state.EncodeBatch(state.Proposal{Member: id, Boot: boot, Seq: 1}, calls)
+	if err != nil {
+		return err
+	}
+	state.StampBatch(data, n.Env.Now().UnixMilli())
+	out, err := m.Apply([]state.Entry{{Index: 1, Term: 1, Data: data}})
+	if err != nil {
+		return err
+	}
+	for _, b := range out.Batches {
+		for _, result := range b.Results {
+			err = errors.Join(err, result.Err)
+		}
+	}
+	return err
+}
+
+// createIdentity issues the certificates of a `holdfast server` member from the restored CA, and
+// stores them along with the cluster's secrets.
+func (n *Builder) createIdentity(m *state.Machine, f *bootstrap.Member, r *Restored) error {
+	if r.Encryption != nil {
+		if err := n.Data.Store(memberkeys.KeptEncryptionName, r.Encryption); err != nil {
+			return err
+		}
+	}
+	if r.Drill {
+		return n.Creator.CertifyWithNewCA(f, r.Secrets.Cluster)
+	}
+	row := rowOf(m)
+	keys, err := r.Keys()
+	if err != nil {
+		return err
+	}
+	own, err := authority.BootstrapFromRows(row, keys)
+	if err != nil {
+		return err
+	}
+	if err := n.Creator.Certify(own, f, r.Secrets.Cluster); err != nil {
+		return err
+	}
+	for name, file := range map[string]string{backup.RootKeyRow: bootstrap.RootKeyFile, backup.NextRootKeyRow: bootstrap.NextRootKeyFile} {
+		sealed, err := row([]byte(name))
+		if err != nil {
+			return err
+		}
+		if sealed == nil {
+			continue
+		}
+		key, err := backup.OpenRootKey(sealed, r.Decrypt)
+		if err != nil {
+			n.Env.Log.Warn("the backup contains no cluster root key for this recovery code; the cluster works without that key until its issuers need renewal", "row", name, "error", err)
+			continue
+		}
+		if err := n.Data.Store(file, key); err != nil {
+			return err
+		}
+		r.RootKey = r.RootKey || name == backup.RootKeyRow
+	}
+	return nil
+}
+
+// rowOf returns a function that reads the value of a row of SpaceCA, or nil if there is no such row.
+func rowOf(m *state.Machine) func(key []byte) ([]byte, error) {
+	return func(key []byte) ([]byte, error) {
+		kvs, err := restore.RowsOf(m)(storage.KeySpan(key))
+		if err != nil || len(kvs) == 0 {
+			return nil, err
+		}
+		return kvs[0].Value, nil
+	}
+}
