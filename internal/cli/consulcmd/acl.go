@@ -11,10 +11,10 @@ import (
 	"net/url"
 	"strings"
 
+	"holdfast.dev/holdfast/internal/api/consultypes"
 	"holdfast.dev/holdfast/internal/base/userfile"
 	"holdfast.dev/holdfast/internal/cli/cmdutil"
 	"holdfast.dev/holdfast/internal/clients/consulclient"
-	"holdfast.dev/holdfast/internal/consul/aclapi"
 	"holdfast.dev/holdfast/internal/store/access"
 )
 
@@ -377,7 +377,7 @@ func (k aclKind) remove(args []string, std streams) error {
 		return a.fail(fmt.Sprintf("Error deleting %s %q", k.noun, key), err)
 	}
 	fmt.Fprintf(std.out, "%s %q deleted successfully\n", capitalized(k.noun), key)
-	if text, err := url.PathUnescape(answer.Header.Get(aclapi.WarningHeader)); err == nil && text != "" {
+	if text, err := url.PathUnescape(answer.Header.Get(consultypes.WarningHeader)); err == nil && text != "" {
 		fmt.Fprintln(std.err, "WARNING:", text)
 	}
 	return answer.Body.Close()

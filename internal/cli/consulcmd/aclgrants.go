@@ -6,53 +6,25 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+
+	"holdfast.dev/holdfast/internal/api/consultypes"
 )
 
-// aclGrants holds the sources of permissions of a token or a role, in Consul's JSON.
-type aclGrants struct {
-	Policies          []aclLink         `json:",omitempty"`
-	Roles             []aclLink         `json:",omitempty"`
-	ServiceIdentities []serviceIdentity `json:",omitempty"`
-	NodeIdentities    []nodeIdentity    `json:",omitempty"`
-	TemplatedPolicies []templatedPolicy `json:",omitempty"`
-}
-
-type aclLink struct {
-	ID, Name string `json:",omitempty"`
-}
-
-type serviceIdentity struct {
-	ServiceName string
-	Datacenters []string `json:",omitempty"`
-}
-
-type nodeIdentity struct{ NodeName, Datacenter string }
-
-type templatedPolicy struct {
-	TemplateName      string
-	TemplateVariables templateVariables `json:",omitzero"`
-	Datacenters       []string          `json:",omitempty"`
-}
-
-type templateVariables struct {
-	Name string `json:",omitempty"`
-}
-
-func (g aclGrants) count() int {
+func countGrants(g consultypes.Grants) int {
 	return len(g.Policies) + len(g.Roles) + len(g.ServiceIdentities) + len(g.NodeIdentities) + len(g.TemplatedPolicies)
 }
 
-func (p *page) grants(g aclGrants) {
-	link := func(l aclLink) { p.line("%s - %s", l.ID, l.Name) }
+func (p *page) grants(g consultypes.Grants) {
+	link := func(l consultypes.Link) { p.line("%s - %s", l.ID, l.Name) }
 	section(p, "Policies", listIndent, g.Policies, link)
 	section(p, "Roles", listIndent, g.Roles, link)
-	section(p, "Service Identities", listIndent, g.ServiceIdentities, func(s serviceIdentity) {
+	section(p, "Service Identities", listIndent, g.ServiceIdentities, func(s consultypes.ServiceIdentity) {
 		p.line("%s (Datacenters: %s)", s.ServiceName, datacentersOrAll(s.Datacenters))
 	})
-	section(p, "Node Identities", listIndent, g.NodeIdentities, func(n nodeIdentity) {
+	section(p, "Node Identities", listIndent, g.NodeIdentities, func(n consultypes.NodeIdentity) {
 		p.line("%s (Datacenter: %s)", n.NodeName, n.Datacenter)
 	})
-	section(p, "Templated Policies", listIndent, g.TemplatedPolicies, func(t templatedPolicy) {
+	section(p, "Templated Policies", listIndent, g.TemplatedPolicies, func(t consultypes.TemplatedPolicy) {
 		p.line("%s", t.TemplateName)
 		if t.TemplateVariables.Name != "" {
 			p.line(listIndent+"Name: %s", t.TemplateVariables.Name)
@@ -62,7 +34,7 @@ func (p *page) grants(g aclGrants) {
 }
 
 // variableFlag defines the flag for the variable of a templated policy.
-func variableFlag(set *flag.FlagSet, name, separator string, v *templateVariables) {
+func variableFlag(set *flag.FlagSet, name, separator string, v *consultypes.TemplateVariables) {
 	set.Func(name, "variable of the templated policy, as `name"+separator+"VALUE`", func(text string) error {
 		key, value, _ := strings.Cut(text, separator)
 		switch {
@@ -78,7 +50,7 @@ func variableFlag(set *flag.FlagSet, name, separator string, v *templateVariable
 
 // grantFlags defines the flags that collect policies, roles and identities in g. prefix precedes
 // the name of each flag, and verb begins its usage.
-func grantFlags(set *flag.FlagSet, g *aclGrants, prefix, verb string, withRoles bool) {
+func grantFlags(set *flag.FlagSet, g *consultypes.Grants, prefix, verb string, withRoles bool) {
 	define := func(name, usage string, add func(text string) error) {
 		set.Func(prefix+name, verb+" "+usage+"; may be repeated", func(text string) error {
 			if text == "" {
@@ -87,13 +59,13 @@ func grantFlags(set *flag.FlagSet, g *aclGrants, prefix, verb string, withRoles 
 			return add(text)
 		})
 	}
-	links := func(noun string, list *[]aclLink) {
+	links := func(noun string, list *[]consultypes.Link) {
 		define(noun+"-id", "the "+noun+" with this `ID` or ID prefix", func(id string) error {
-			*list = append(*list, aclLink{ID: id})
+			*list = append(*list, consultypes.Link{ID: id})
 			return nil
 		})
 		define(noun+"-name", "the "+noun+" with this `name`", func(name string) error {
-			*list = append(*list, aclLink{Name: name})
+			*list = append(*list, consultypes.Link{Name: name})
 			return nil
 		})
 	}
@@ -103,7 +75,7 @@ func grantFlags(set *flag.FlagSet, g *aclGrants, prefix, verb string, withRoles 
 	}
 	define("service-identity", "the service identity `NAME[:DC,...]`", func(text string) error {
 		name, datacenters, limited := strings.Cut(text, ":")
-		s := serviceIdentity{ServiceName: name}
+		s := consultypes.ServiceIdentity{ServiceName: name}
 		if limited {
 			s.Datacenters = strings.Split(datacenters, ",")
 		}
@@ -118,30 +90,30 @@ func grantFlags(set *flag.FlagSet, g *aclGrants, prefix, verb string, withRoles 
 		if name == "" || datacenter == "" || strings.ContainsAny(datacenter, ":,") {
 			return errors.New("expected NAME:DATACENTER")
 		}
-		g.NodeIdentities = append(g.NodeIdentities, nodeIdentity{name, datacenter})
+		g.NodeIdentities = append(g.NodeIdentities, consultypes.NodeIdentity{NodeName: name, Datacenter: datacenter})
 		return nil
 	})
 	templateFlag(set, g, prefix+"templated-policy", verb+" the templated policy with this `name`; see -var")
 }
 
-func templateFlag(set *flag.FlagSet, g *aclGrants, name, usage string) {
+func templateFlag(set *flag.FlagSet, g *consultypes.Grants, name, usage string) {
 	set.Func(name, usage, func(text string) error {
 		if text == "" || len(g.TemplatedPolicies) > 0 {
 			return errors.New("expected the name of one templated policy")
 		}
-		g.TemplatedPolicies = []templatedPolicy{{TemplateName: text}}
+		g.TemplatedPolicies = []consultypes.TemplatedPolicy{{TemplateName: text}}
 		return nil
 	})
 }
 
 // complete adds the variables to the templated policies in all, and expands the ID prefixes.
-func (a *aclCall) complete(variables templateVariables, all ...*aclGrants) (err error) {
+func (a *aclCall) complete(variables consultypes.TemplateVariables, all ...*consultypes.Grants) (err error) {
 	used := false
 	for _, g := range all {
 		for i := range g.TemplatedPolicies {
 			g.TemplatedPolicies[i].TemplateVariables, used = variables, true
 		}
-		for k, links := range map[aclKind][]aclLink{aclPolicies: g.Policies, aclRoles: g.Roles} {
+		for k, links := range map[aclKind][]consultypes.Link{aclPolicies: g.Policies, aclRoles: g.Roles} {
 			for i, l := range links {
 				if l.ID == "" {
 					continue
@@ -158,16 +130,16 @@ func (a *aclCall) complete(variables templateVariables, all ...*aclGrants) (err 
 	return nil
 }
 
-// add adds more to g. A service identity replaces an identity of the same service.
-func (g *aclGrants) add(more aclGrants) {
-	sameLink := func(old, l aclLink) bool {
+// addGrants adds more to g. A service identity replaces an identity of the same service.
+func addGrants(g *consultypes.Grants, more consultypes.Grants) {
+	sameLink := func(old, l consultypes.Link) bool {
 		return l.ID != "" && old.ID == l.ID || l.Name != "" && strings.EqualFold(old.Name, l.Name)
 	}
 	g.Policies = merged(g.Policies, more.Policies, sameLink)
 	g.Roles = merged(g.Roles, more.Roles, sameLink)
-	g.ServiceIdentities = merged(g.ServiceIdentities, more.ServiceIdentities, func(a, b serviceIdentity) bool { return a.ServiceName == b.ServiceName })
-	g.NodeIdentities = merged(g.NodeIdentities, more.NodeIdentities, func(a, b nodeIdentity) bool { return a == b })
-	g.TemplatedPolicies = merged(g.TemplatedPolicies, more.TemplatedPolicies, func(a, b templatedPolicy) bool {
+	g.ServiceIdentities = merged(g.ServiceIdentities, more.ServiceIdentities, func(a, b consultypes.ServiceIdentity) bool { return a.ServiceName == b.ServiceName })
+	g.NodeIdentities = merged(g.NodeIdentities, more.NodeIdentities, func(a, b consultypes.NodeIdentity) bool { return a == b })
+	g.TemplatedPolicies = merged(g.TemplatedPolicies, more.TemplatedPolicies, func(a, b consultypes.TemplatedPolicy) bool {
 		return a.TemplateName == b.TemplateName && a.TemplateVariables == b.TemplateVariables
 	})
 }
@@ -184,18 +156,12 @@ func merged[T any](list, more []T, same func(old, item T) bool) []T {
 	return list
 }
 
-// aclRole is a role in Consul's JSON.
-type aclRole struct {
-	ID                string `json:",omitempty"`
-	Name, Description string
-	aclGrants
-	aclMeta
-}
+type aclRole consultypes.Role
 
 func (o aclRole) details(p *page) {
 	p.field("Description", o.Description)
-	p.metadata(o.aclMeta)
-	p.grants(o.aclGrants)
+	p.metadata(o.Version)
+	p.grants(o.Grants)
 }
 
 func (o aclRole) describe(p *page) {
@@ -216,15 +182,15 @@ func (o aclRole) summarize(p *page) {
 func aclRoleCreate(args []string, std streams) error {
 	a := newACLCall("acl role create", std).withOutput()
 	var o aclRole
-	var variables templateVariables
+	var variables consultypes.TemplateVariables
 	a.StringVar(&o.Name, "name", "", "name of the role (required)")
 	a.StringVar(&o.Description, "description", "", "description of the role")
-	grantFlags(a.FlagSet, &o.aclGrants, "", "grant", false)
+	grantFlags(a.FlagSet, &o.Grants, "", "grant", false)
 	variableFlag(a.FlagSet, "var", ":", &variables)
 	if err := a.begin(args, "name"); err != nil {
 		return err
 	}
-	if err := a.complete(variables, &o.aclGrants); err != nil {
+	if err := a.complete(variables, &o.Grants); err != nil {
 		return err
 	}
 	return storeACL(a, aclRoles, "", o)
@@ -234,8 +200,8 @@ const replaceTemplateUsage = "replace all templated policies with the one of thi
 
 func aclRoleUpdate(args []string, std streams) error {
 	a := newACLCall("acl role update", std).withOutput().selecting(aclRoles)
-	var added, replacing aclGrants
-	var variables templateVariables
+	var added, replacing consultypes.Grants
+	var variables consultypes.TemplateVariables
 	a.String("description", "", "description of the role")
 	grantFlags(a.FlagSet, &added, "", "add", false)
 	templateFlag(a.FlagSet, &added, "append-templated-policy", "same as -templated-policy `name`")
@@ -245,7 +211,7 @@ func aclRoleUpdate(args []string, std streams) error {
 	if err := a.begin(args); err != nil {
 		return err
 	}
-	if replacing.count() > 0 && len(added.TemplatedPolicies) > 0 {
+	if countGrants(replacing) > 0 && len(added.TemplatedPolicies) > 0 {
 		return std.fail(cannotCombine("templated policies"))
 	}
 	o, err := currentACL[aclRole](a, aclRoles)
@@ -258,12 +224,12 @@ func aclRoleUpdate(args []string, std streams) error {
 	if *noMerge {
 		o = aclRole{ID: o.ID, Name: o.Name}
 	}
-	if replacing.count() > 0 {
+	if countGrants(replacing) > 0 {
 		o.TemplatedPolicies = replacing.TemplatedPolicies
 	}
 	a.override(&o.Name, "name")
 	a.override(&o.Description, "description")
-	o.add(added)
+	addGrants(&o.Grants, added)
 	return storeACL(a, aclRoles, o.ID, o)
 }
 

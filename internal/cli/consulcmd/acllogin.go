@@ -7,27 +7,28 @@ import (
 	"net/http"
 	"os"
 	"path/filepath"
+	"time"
 
+	"holdfast.dev/holdfast/internal/api/consultypes"
 	"holdfast.dev/holdfast/internal/base/userfile"
 	"holdfast.dev/holdfast/internal/cli/cmdutil"
 	"holdfast.dev/holdfast/internal/clients/consulclient"
 )
 
-// aclMethod is an auth method in Consul's JSON.
 type aclMethod struct {
-	Name, Type, Description                 string
-	DisplayName, MaxTokenTTL, TokenLocality string `json:",omitempty"`
-	Config                                  map[string]json.RawMessage
-	aclMeta
+	consultypes.AuthMethod
+	Config map[string]json.RawMessage // decoded, so that flags can set its keys
 }
 
 func (o aclMethod) details(p *page) {
 	p.field("Type", o.Type)
 	p.optional("DisplayName", o.DisplayName)
 	p.field("Description", o.Description)
-	p.optional("MaxTokenTTL", o.MaxTokenTTL)
+	if o.MaxTokenTTL != 0 {
+		p.field("MaxTokenTTL", time.Duration(o.MaxTokenTTL).String())
+	}
 	p.optional("TokenLocality", o.TokenLocality)
-	p.metadata(o.aclMeta)
+	p.metadata(consultypes.Version{Indexes: o.Indexes})
 }
 
 func (o aclMethod) describe(p *page) {
@@ -48,12 +49,9 @@ func methodFlags(a *aclCall) func(*aclMethod) error {
 	a.String("display-name", "", "name to show in user interfaces")
 	a.String("token-locality", "", "whether logins create local or global tokens (default local)")
 	config := a.String("config", "", "the configuration in JSON, @FILE, or - for standard input")
-	var ttl string
-	a.Func("max-token-ttl", "`duration` after which the tokens of logins expire (default: never)", func(text string) error {
-		d, err := userfile.ParseDuration(text)
-		if ttl = ""; d != 0 {
-			ttl = d.String()
-		}
+	var ttl time.Duration
+	a.Func("max-token-ttl", "`duration` after which the tokens of logins expire (default: never)", func(text string) (err error) {
+		ttl, err = userfile.ParseDuration(text)
 		return err
 	})
 	kubernetes := [][2]string{{"kubernetes-host", "Host"}, {"kubernetes-ca-cert", "CACert"}, {"kubernetes-service-account-jwt", "ServiceAccountJWT"}}
@@ -65,7 +63,7 @@ func methodFlags(a *aclCall) func(*aclMethod) error {
 		a.override(&o.DisplayName, "display-name")
 		a.override(&o.TokenLocality, "token-locality")
 		if a.given("max-token-ttl") {
-			o.MaxTokenTTL = ttl
+			o.MaxTokenTTL = consultypes.TTL(ttl)
 		}
 		if a.given("config") {
 			text, err := textArg(*config, a.std)
@@ -121,7 +119,7 @@ func aclMethodUpdate(args []string, std streams) error {
 		return err
 	}
 	if *noMerge {
-		o = aclMethod{Name: o.Name, Type: o.Type}
+		o = aclMethod{AuthMethod: consultypes.AuthMethod{Name: o.Name, Type: o.Type}}
 	}
 	if err := apply(&o); err != nil {
 		return err
@@ -129,13 +127,7 @@ func aclMethodUpdate(args []string, std streams) error {
 	return storeACL(a, aclMethods, o.Name, o)
 }
 
-// aclBinding is a binding rule in Consul's JSON.
-type aclBinding struct {
-	ID                                                    string `json:",omitempty"`
-	AuthMethod, Description, Selector, BindType, BindName string
-	BindVars                                              templateVariables `json:",omitzero"`
-	aclMeta
-}
+type aclBinding consultypes.BindingRule
 
 func (o aclBinding) details(p *page) {
 	p.field("AuthMethod", o.AuthMethod)
@@ -146,7 +138,7 @@ func (o aclBinding) details(p *page) {
 		p.field("BindVars", "Name="+o.BindVars.Name)
 	}
 	p.field("Selector", o.Selector)
-	p.metadata(o.aclMeta)
+	p.metadata(consultypes.Version{Indexes: o.Indexes})
 }
 
 func (o aclBinding) describe(p *page) {
@@ -163,7 +155,7 @@ const defaultBindType = "service"
 // bindingFlags defines the flags that describe a binding rule, and returns the function that
 // applies them.
 func bindingFlags(a *aclCall) func(*aclBinding) {
-	var variables templateVariables
+	var variables consultypes.TemplateVariables
 	a.String("description", "", "description of the binding rule")
 	a.String("selector", "", "expression that selects logins by their claims (default: all)")
 	a.String("bind-type", defaultBindType, "service, node, role, policy or templated-policy")
@@ -212,10 +204,7 @@ func aclBindingUpdate(args []string, std streams) error {
 // consulLogin exchanges a bearer token for an ACL token, and writes the ACL token to a file.
 func consulLogin(args []string, std streams) error {
 	a := newACLCall("login", std)
-	login := struct {
-		AuthMethod, BearerToken string
-		Meta                    map[string]string `json:",omitempty"`
-	}{Meta: map[string]string{}}
+	login := consultypes.Login{Meta: map[string]string{}}
 	a.StringVar(&login.AuthMethod, "method", "", "name of the auth method (required)")
 	bearer := a.String("bearer-token-file", "", "file that contains the JWT (required)")
 	sink := a.String("token-sink-file", "", "file that receives the secret of the new token (required)")

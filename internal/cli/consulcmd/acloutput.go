@@ -7,6 +7,7 @@ import (
 	"strconv"
 	"strings"
 
+	"holdfast.dev/holdfast/internal/api/consultypes"
 	"holdfast.dev/holdfast/internal/cli/cmdutil"
 )
 
@@ -88,13 +89,7 @@ func section[T any](p *page, title, indent string, items []T, write func(T)) {
 	})
 }
 
-// aclMeta holds the fields that the server maintains.
-type aclMeta struct {
-	Hash                     []byte `json:",omitempty"`
-	CreateIndex, ModifyIndex uint64 `json:",omitempty"`
-}
-
-func (p *page) metadata(m aclMeta) {
+func (p *page) metadata(m consultypes.Version) {
 	if p.meta {
 		p.optional("Hash", hex.EncodeToString(m.Hash))
 		p.field("Create Index", strconv.FormatUint(m.CreateIndex, 10))

@@ -8,22 +8,17 @@ import (
 	"slices"
 	"strings"
 
+	"holdfast.dev/holdfast/internal/api/consultypes"
 	"holdfast.dev/holdfast/internal/clients/consulclient"
 	"holdfast.dev/holdfast/internal/store/access"
 )
 
-// aclPolicy is a policy in Consul's JSON.
-type aclPolicy struct {
-	ID                       string `json:",omitempty"`
-	Name, Description, Rules string
-	Datacenters              []string
-	aclMeta
-}
+type aclPolicy consultypes.Policy
 
 func (o aclPolicy) details(p *page) {
 	p.field("Description", o.Description)
 	p.field("Datacenters", strings.Join(o.Datacenters, ", "))
-	p.metadata(o.aclMeta)
+	p.metadata(o.Version)
 }
 
 func (o aclPolicy) describe(p *page) {
@@ -90,7 +85,7 @@ func aclPolicyUpdate(args []string, std streams) error {
 		return err
 	}
 	if *noMerge {
-		o = aclPolicy{ID: o.ID, Name: o.Name}
+		o = aclPolicy{PolicyEntry: consultypes.PolicyEntry{ID: o.ID, Name: o.Name}}
 	}
 	if err := apply(&o); err != nil {
 		return err
@@ -98,8 +93,7 @@ func aclPolicyUpdate(args []string, std streams) error {
 	return storeACL(a, aclPolicies, o.ID, o)
 }
 
-// aclTemplate is the description of a templated policy in Consul's JSON.
-type aclTemplate struct{ TemplateName, Description, Schema, Template string }
+type aclTemplate consultypes.Template
 
 func (o aclTemplate) describe(p *page) {
 	p.width = len("Input variables: ")
@@ -167,7 +161,7 @@ func aclTemplateRead(args []string, std streams) error {
 func aclTemplatePreview(args []string, std streams) error {
 	a := newACLCall("acl templated-policy preview", std).withFormat()
 	name := a.String("name", "", "name of the templated policy (required)")
-	var variables templateVariables
+	var variables consultypes.TemplateVariables
 	variableFlag(a.FlagSet, "var", ":", &variables)
 	if err := a.begin(args, "name"); err != nil {
 		return err

@@ -9,23 +9,13 @@ import (
 	"strings"
 	"time"
 
+	"holdfast.dev/holdfast/internal/api/consultypes"
 	"holdfast.dev/holdfast/internal/base/userfile"
 	"holdfast.dev/holdfast/internal/clients/consulclient"
 	"holdfast.dev/holdfast/internal/store/access"
 )
 
-// aclToken is a token in Consul's JSON.
-type aclToken struct {
-	AccessorID, SecretID string `json:",omitempty"`
-	Description          string
-	Local                bool
-	AuthMethod           string        `json:",omitempty"`
-	ExpirationTTL        time.Duration `json:",omitempty"`
-
-	CreateTime, ExpirationTime, LastUsedTime time.Time `json:",omitzero"`
-	aclGrants
-	aclMeta
-}
+type aclToken consultypes.Token
 
 func (o aclToken) header(p *page) {
 	p.width = tokenWidth
@@ -41,30 +31,23 @@ func (o aclToken) header(p *page) {
 	if !o.LastUsedTime.IsZero() {
 		p.field("Last Used Time", o.LastUsedTime.String())
 	}
-	p.metadata(o.aclMeta)
+	p.metadata(o.Version)
 }
 
 func (o aclToken) describe(p *page) {
 	o.header(p)
-	p.grants(o.aclGrants)
+	p.grants(o.Grants)
 	p.line("")
 }
 
 func (o aclToken) summarize(p *page) { o.describe(p) }
 
-// expandedToken is a token with the policies and roles that it links to.
-type expandedToken struct {
-	aclToken
-	ExpandedPolicies []aclPolicy
-	ExpandedRoles    []aclRole
-
-	AgentACLDefaultPolicy, AgentACLDownPolicy, ResolvedByAgent string
-}
+type expandedToken consultypes.ExpandedToken
 
 func (o expandedToken) explain(p *page) {
-	o.header(p)
+	aclToken(o.Token).header(p)
 	p.width = 0
-	o.explainGrants(p, o.aclGrants)
+	o.explainGrants(p, o.Grants)
 	p.line("=== End of Authorizer Layer 0: Token ===")
 	p.line("=== Start of Authorizer Layer 2: Agent Configuration Defaults (Inherited) ===")
 	p.field("Resolved By Agent", strconv.Quote(o.ResolvedByAgent))
@@ -76,7 +59,7 @@ func (o expandedToken) explain(p *page) {
 }
 
 // explainGrants writes the rules of everything in g.
-func (o expandedToken) explainGrants(p *page, g aclGrants) {
+func (o expandedToken) explainGrants(p *page, g consultypes.Grants) {
 	rules := func(source string) {
 		p.line("\tRules:")
 		p.nested("\t\t", func() { p.block(strings.TrimSpace(source)) })
@@ -86,22 +69,22 @@ func (o expandedToken) explainGrants(p *page, g aclGrants) {
 		granted, _ := i.Rules()
 		rules(access.Source(granted))
 	}
-	section(p, "Policies", "\t", g.Policies, func(l aclLink) {
+	section(p, "Policies", "\t", g.Policies, func(l consultypes.Link) {
 		p.line("Policy Name: %s\n"+p.indent+"\tID: %s", l.Name, l.ID)
-		if i := slices.IndexFunc(o.ExpandedPolicies, func(e aclPolicy) bool { return e.ID == l.ID }); i >= 0 {
+		if i := slices.IndexFunc(o.ExpandedPolicies, func(e consultypes.Policy) bool { return e.ID == l.ID }); i >= 0 {
 			p.line("\tDescription: %s", o.ExpandedPolicies[i].Description)
 			rules(o.ExpandedPolicies[i].Rules)
 		}
 	})
-	section(p, "Service Identities", "\t", g.ServiceIdentities, func(s serviceIdentity) {
+	section(p, "Service Identities", "\t", g.ServiceIdentities, func(s consultypes.ServiceIdentity) {
 		p.line("Name: %s (Datacenters: %s)", s.ServiceName, datacentersOrAll(s.Datacenters))
 		identity(access.Identity{Kind: access.ServiceIdentity, Name: s.ServiceName})
 	})
-	section(p, "Node Identities", "\t", g.NodeIdentities, func(n nodeIdentity) {
+	section(p, "Node Identities", "\t", g.NodeIdentities, func(n consultypes.NodeIdentity) {
 		p.line("Name: %s (Datacenter: %s)", n.NodeName, n.Datacenter)
 		identity(access.Identity{Kind: access.NodeIdentity, Name: n.NodeName})
 	})
-	section(p, "Templated Policies", "\t", g.TemplatedPolicies, func(t templatedPolicy) {
+	section(p, "Templated Policies", "\t", g.TemplatedPolicies, func(t consultypes.TemplatedPolicy) {
 		p.line("%s", t.TemplateName)
 		p.nested("\t", func() {
 			p.optional("Name", t.TemplateVariables.Name)
@@ -109,13 +92,13 @@ func (o expandedToken) explainGrants(p *page, g aclGrants) {
 		})
 		identity(access.Identity{Kind: access.TemplatedPolicy, Template: t.TemplateName, Name: t.TemplateVariables.Name})
 	})
-	section(p, "Roles", "\t", g.Roles, func(l aclLink) {
+	section(p, "Roles", "\t", g.Roles, func(l consultypes.Link) {
 		p.line("Role Name: %s\n"+p.indent+"\tID: %s", l.Name, l.ID)
-		if i := slices.IndexFunc(o.ExpandedRoles, func(e aclRole) bool { return e.ID == l.ID }); i >= 0 {
+		if i := slices.IndexFunc(o.ExpandedRoles, func(e consultypes.Role) bool { return e.ID == l.ID }); i >= 0 {
 			role := o.ExpandedRoles[i]
 			role.Roles = nil // a role cannot contain roles
 			p.line("\tDescription: %s", role.Description)
-			p.nested("\t", func() { o.explainGrants(p, role.aclGrants) })
+			p.nested("\t", func() { o.explainGrants(p, role.Grants) })
 		}
 	})
 }
@@ -123,24 +106,25 @@ func (o expandedToken) explainGrants(p *page, g aclGrants) {
 func aclTokenCreate(args []string, std streams) error {
 	a := newACLCall("acl token create", std).withOutput()
 	var o aclToken
-	var variables templateVariables
+	var variables consultypes.TemplateVariables
 	a.StringVar(&o.AccessorID, "accessor", "", "accessor ID of the token, a `UUID` (default: random)")
 	a.StringVar(&o.SecretID, "secret", "", "secret of the token, a `UUID` (default: random)")
 	a.StringVar(&o.Description, "description", "", "description of the token")
 	a.BoolVar(&o.Local, "local", false, "mark the token as local to this datacenter")
-	a.Func("expires-ttl", "`duration` after which the token expires (default: never)", func(text string) (err error) {
-		o.ExpirationTTL, err = userfile.ParseDuration(text)
+	a.Func("expires-ttl", "`duration` after which the token expires (default: never)", func(text string) error {
+		ttl, err := userfile.ParseDuration(text)
+		o.ExpirationTTL = consultypes.TTL(ttl)
 		return err
 	})
-	grantFlags(a.FlagSet, &o.aclGrants, "", "grant", true)
+	grantFlags(a.FlagSet, &o.Grants, "", "grant", true)
 	variableFlag(a.FlagSet, "var", ":", &variables)
 	if err := a.begin(args); err != nil {
 		return err
 	}
-	if o.count() == 0 {
+	if countGrants(o.Grants) == 0 {
 		return std.fail("Cannot create a token without specifying -policy-name, -policy-id, -role-name, -role-id, -service-identity, -node-identity, or -templated-policy at least once")
 	}
-	if err := a.complete(variables, &o.aclGrants); err != nil {
+	if err := a.complete(variables, &o.Grants); err != nil {
 		return err
 	}
 	return storeACL(a, aclTokens, "", o)
@@ -187,7 +171,7 @@ func aclTokenRead(args []string, std streams) error {
 		}
 		a.id = own.AccessorID // only the endpoint for an accessor ID expands a token
 	}
-	query, describe := url.Values{}, func(o expandedToken, p *page) { o.describe(p) }
+	query, describe := url.Values{}, func(o expandedToken, p *page) { aclToken(o.Token).describe(p) }
 	if *expanded {
 		query, describe = url.Values{"expanded": {"true"}}, expandedToken.explain
 	}
@@ -200,8 +184,8 @@ func aclTokenRead(args []string, std streams) error {
 
 func aclTokenUpdate(args []string, std streams) error {
 	a := newACLCall("acl token update", std).withOutput().selecting(aclTokens)
-	var replacing, added aclGrants
-	var variables templateVariables
+	var replacing, added consultypes.Grants
+	var variables consultypes.TemplateVariables
 	a.String("description", "", "description of the token")
 	grantFlags(a.FlagSet, &replacing, "", "set", true)
 	grantFlags(a.FlagSet, &added, "append-", "add", true)
@@ -224,7 +208,7 @@ func aclTokenUpdate(args []string, std streams) error {
 		return err
 	}
 	if *noMerge {
-		o.aclGrants = aclGrants{}
+		o.Grants = consultypes.Grants{}
 	}
 	if conflict := cmp.Or(
 		makeRoom("policies", &o.Policies, replacing.Policies, added.Policies, *policies),
@@ -235,8 +219,8 @@ func aclTokenUpdate(args []string, std streams) error {
 	); conflict != "" {
 		return std.fail(conflict)
 	}
-	o.add(replacing)
-	o.add(added)
+	addGrants(&o.Grants, replacing)
+	addGrants(&o.Grants, added)
 	a.override(&o.Description, "description")
 	o.LastUsedTime = time.Time{} // Consul does not know this field
 	return storeACL(a, aclTokens, o.AccessorID, o)

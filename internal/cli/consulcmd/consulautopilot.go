@@ -12,7 +12,9 @@ import (
 	"net/url"
 	"slices"
 	"strconv"
+	"time"
 
+	"holdfast.dev/holdfast/internal/api/consultypes"
 	"holdfast.dev/holdfast/internal/base/userfile"
 	"holdfast.dev/holdfast/internal/cli/cmdutil"
 	"holdfast.dev/holdfast/internal/clients/consulclient"
@@ -29,26 +31,17 @@ func consulAutopilot(args []string, std streams) error {
 	})
 }
 
-// autopilotConfig is the body of operator/autopilot/configuration.
-type autopilotConfig struct {
-	CleanupDeadServers, DisableUpgradeMigration   bool
-	LastContactThreshold, ServerStabilizationTime string
-	MaxTrailingLogs, MinQuorum                    uint64
-	RedundancyZoneTag, UpgradeVersionTag          string
-	ModifyIndex                                   uint64
-}
-
 func consulGetAutopilot(args []string, std streams) error {
 	set, c := clientFlags("operator autopilot get-config")
 	if err := parse(set, args, std, "operator autopilot get-config [flags]", 0, 0); err != nil {
 		return err
 	}
-	var a autopilotConfig
+	var a consultypes.AutopilotConfig
 	if err := c.getJSON(autopilotPath+"configuration", &a); err != nil {
 		return fmt.Errorf("failed to query the Autopilot configuration: %w", err)
 	}
 	fmt.Fprintf(std.out, "CleanupDeadServers = %t\nLastContactThreshold = %s\nMaxTrailingLogs = %d\nMinQuorum = %d\nServerStabilizationTime = %s\n",
-		a.CleanupDeadServers, a.LastContactThreshold, a.MaxTrailingLogs, a.MinQuorum, a.ServerStabilizationTime)
+		a.CleanupDeadServers, time.Duration(a.LastContactThreshold), a.MaxTrailingLogs, a.MinQuorum, time.Duration(a.ServerStabilizationTime))
 	fmt.Fprintf(std.out, "RedundancyZoneTag = %q\nDisableUpgradeMigration = %t\nUpgradeVersionTag = %q\n", a.RedundancyZoneTag, a.DisableUpgradeMigration, a.UpgradeVersionTag)
 	return nil
 }
@@ -56,7 +49,7 @@ func consulGetAutopilot(args []string, std streams) error {
 // consulSetAutopilot changes the settings whose flags are set, and keeps the other settings.
 func consulSetAutopilot(args []string, std streams) error {
 	set, c := clientFlags("operator autopilot set-config")
-	var a autopilotConfig
+	var a consultypes.AutopilotConfig
 	var changes []func()
 	changeFlag(set, &changes, &a.CleanupDeadServers, parseSwitch, "cleanup-dead-servers", "`true|false`: remove a dead server when a new server replaces it")
 	changeFlag(set, &changes, &a.LastContactThreshold, parsePeriod, "last-contact-threshold", "maximum `duration` without a heartbeat response before a server is considered unhealthy")
@@ -123,22 +116,12 @@ func parseCount(text string) (uint64, error) {
 	return n, nil
 }
 
-func parsePeriod(text string) (string, error) {
+func parsePeriod(text string) (consultypes.Period, error) {
 	d, err := userfile.ParseDuration(text)
 	if err != nil || d < 0 {
-		return "", errors.New("expected a duration such as 200ms or 10s")
+		return 0, errors.New("expected a duration such as 200ms or 10s")
 	}
-	return d.String(), nil
-}
-
-// autopilotServer is a server in the responses of operator/autopilot/state and
-// operator/autopilot/health.
-type autopilotServer struct {
-	ID, Name, Address, Version, LastContact  string
-	Status, NodeType, NodeStatus, SerfStatus string
-	Healthy, Leader, Voter                   bool
-	LastTerm, LastIndex                      uint64
-	Meta                                     map[string]string
+	return consultypes.Period(d), nil
 }
 
 // queryAutopilot implements the common part of the state and health commands. The decoded response
@@ -170,13 +153,7 @@ func queryAutopilot(name string, args []string, std streams, into any) (pretty b
 }
 
 func consulAutopilotState(args []string, std streams) error {
-	var state struct {
-		Healthy                                      bool
-		FailureTolerance, OptimisticFailureTolerance int
-		Leader                                       string
-		Voters                                       []string
-		Servers                                      map[string]autopilotServer
-	}
+	var state consultypes.AutopilotState
 	if pretty, err := queryAutopilot("state", args, std, &state); !pretty {
 		return err
 	}
@@ -192,7 +169,7 @@ func consulAutopilotState(args []string, std streams) error {
 	return nil
 }
 
-func printAutopilotServer(w io.Writer, s autopilotServer) {
+func printAutopilotServer(w io.Writer, s consultypes.ServerState) {
 	fmt.Fprintf(w, "   %s\n", cmdutil.Printable(s.ID))
 	for _, row := range [][2]any{
 		{"Name:", s.Name}, {"Address:", s.Address}, {"Version:", s.Version}, {"Status:", s.Status}, {"Node Type:", s.NodeType}, {"Node Status:", s.NodeStatus},
@@ -209,11 +186,7 @@ func printAutopilotServer(w io.Writer, s autopilotServer) {
 }
 
 func consulAutopilotHealth(args []string, std streams) error {
-	var health struct {
-		Healthy          bool
-		FailureTolerance int
-		Servers          []autopilotServer
-	}
+	var health consultypes.AutopilotHealth
 	pretty, err := queryAutopilot("health", args, std, &health)
 	if pretty {
 		fmt.Fprintf(std.out, "Healthy: %t\nFailureTolerance: %d\n\n", health.Healthy, health.FailureTolerance)

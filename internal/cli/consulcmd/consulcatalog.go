@@ -12,6 +12,7 @@ import (
 	"slices"
 	"strings"
 
+	"holdfast.dev/holdfast/internal/api/consultypes"
 	"holdfast.dev/holdfast/internal/cli/cmdutil"
 )
 
@@ -139,12 +140,7 @@ func (c *consulClient) serviceTags(node string, q url.Values) (map[string][]stri
 	if node == "" {
 		return callJSON[map[string][]string](c, http.MethodGet, "/v1/catalog/services", q, nil)
 	}
-	found, err := callJSON[struct {
-		Services map[string]struct {
-			Service string
-			Tags    []string
-		}
-	}](c, http.MethodGet, "/v1/catalog/node/"+url.PathEscape(node), q, nil)
+	found, err := callJSON[consultypes.NodeServices](c, http.MethodGet, "/v1/catalog/node/"+url.PathEscape(node), q, nil)
 	services := map[string][]string{}
 	for _, s := range found.Services {
 		services[s.Service] = append(services[s.Service], s.Tags...)

@@ -7,16 +7,9 @@ import (
 	"maps"
 	"net/http"
 	"slices"
-)
 
-// keyringResponse is one keyring in the response of operator/keyring.
-type keyringResponse struct {
-	WAN               bool
-	Datacenter        string
-	Messages          map[string]string
-	Keys, PrimaryKeys map[string]int
-	NumNodes          int
-}
+	"holdfast.dev/holdfast/internal/api/consultypes"
+)
 
 // consulKeyring lists, installs, activates or removes the gossip encryption keys of a running
 // cluster.
@@ -45,7 +38,7 @@ func consulKeyring(args []string, std streams) error {
 		if err == nil {
 			body, err = c.call(method, "/v1/operator/keyring", nil, body)
 		}
-		var r keyringResponse
+		var r consultypes.GossipKeys
 		if err == nil && len(body) > 0 {
 			err = json.Unmarshal(body, &r)
 		}
@@ -63,7 +56,7 @@ func consulKeyring(args []string, std streams) error {
 		return change(http.MethodDelete, "Removing gossip encryption key...", *remove)
 	}
 	fmt.Fprintln(std.out, "==> Gathering installed encryption keys...")
-	var rings []keyringResponse
+	var rings []consultypes.GossipKeys
 	if err := c.getJSON("/v1/operator/keyring", &rings); err != nil {
 		return err
 	}

@@ -10,18 +10,11 @@ import (
 	"strconv"
 	"strings"
 
+	"holdfast.dev/holdfast/internal/api/consultypes"
 	"holdfast.dev/holdfast/internal/cli/cmdutil"
 )
 
-// consulMember is a member in the response of agent/members.
-type consulMember struct {
-	Name, Addr string
-	Port       uint16
-	Tags       map[string]string
-	Status     int
-}
-
-func (m consulMember) status() string {
+func memberStatus(m consultypes.Member) string {
 	if names := []string{"none", "alive", "leaving", "left", "failed"}; m.Status >= 0 && m.Status < len(names) {
 		return names[m.Status]
 	}
@@ -48,20 +41,20 @@ func consulMembers(args []string, std streams) error {
 	if *wan {
 		q.Set("wan", "1")
 	}
-	members, err := callJSON[[]consulMember](c, http.MethodGet, "/v1/agent/members", q, nil)
+	members, err := callJSON[[]consultypes.Member](c, http.MethodGet, "/v1/agent/members", q, nil)
 	if err != nil {
 		return err
 	}
-	if members = slices.DeleteFunc(members, func(m consulMember) bool { return !status.MatchString(m.status()) }); len(members) == 0 {
+	if members = slices.DeleteFunc(members, func(m consultypes.Member) bool { return !status.MatchString(memberStatus(m)) }); len(members) == 0 {
 		return cmdutil.ExitCode(2)
 	}
-	slices.SortFunc(members, func(a, b consulMember) int { return strings.Compare(a.Name, b.Name) })
+	slices.SortFunc(members, func(a, b consultypes.Member) int { return strings.Compare(a.Name, b.Name) })
 	rows := [][]string{{"Node", "Address", "Status", "Type", "Build", "Protocol", "DC", "Partition", "Segment"}}
 	if *detailed {
 		rows[0] = append(rows[0][:3], "Tags")
 	}
 	for _, m := range members {
-		row := []string{m.Name, net.JoinHostPort(m.Addr, strconv.Itoa(int(m.Port))), m.status()}
+		row := []string{m.Name, net.JoinHostPort(m.Addr, strconv.Itoa(int(m.Port))), memberStatus(m)}
 		if *detailed {
 			rows = append(rows, append(row, joinPairs(m.Tags, ",")))
 			continue

@@ -8,6 +8,7 @@ import (
 	"net/url"
 	"slices"
 
+	"holdfast.dev/holdfast/internal/api/consultypes"
 	"holdfast.dev/holdfast/internal/cli/cmdutil"
 	"holdfast.dev/holdfast/internal/clients/consulclient"
 )
@@ -27,20 +28,13 @@ func consulRaft(args []string, std streams) error {
 	})
 }
 
-// raftPeer is a server in the response of operator/raft/configuration.
-type raftPeer struct {
-	ID, Node, Address, ProtocolVersion string
-	Leader, Voter                      bool
-	LastIndex                          uint64
-}
-
 func consulListPeers(args []string, std streams) error {
 	set, c := clientFlags("operator raft list-peers")
 	detailed := set.Bool("detailed", false, "also show how far each server is behind the leader")
 	if err := parse(set, args, std, "operator raft list-peers [flags]", 0, 0); err != nil {
 		return err
 	}
-	var raft struct{ Servers []raftPeer }
+	var raft consultypes.RaftConfiguration
 	if err := c.getJSON("/v1/operator/raft/configuration", &raft); err != nil {
 		err = fmt.Errorf("getting peers: %w", err)
 		if status := (*consulclient.StatusError)(nil); errors.As(err, &status) && status.Code == http.StatusInternalServerError && !c.stale {
@@ -48,7 +42,9 @@ func consulListPeers(args []string, std streams) error {
 		}
 		return err
 	}
-	slices.SortFunc(raft.Servers, func(a, b raftPeer) int { return cmp.Or(cmp.Compare(a.Node, b.Node), cmp.Compare(a.ID, b.ID)) })
+	slices.SortFunc(raft.Servers, func(a, b consultypes.RaftServer) int {
+		return cmp.Or(cmp.Compare(a.Node, b.Node), cmp.Compare(a.ID, b.ID))
+	})
 	var newest uint64
 	for _, s := range raft.Servers {
 		newest = max(newest, s.LastIndex)

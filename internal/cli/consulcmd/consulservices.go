@@ -13,6 +13,7 @@ import (
 	"strconv"
 	"strings"
 
+	"holdfast.dev/holdfast/internal/api/consultypes"
 	"holdfast.dev/holdfast/internal/cli/cmdutil"
 	"holdfast.dev/holdfast/internal/clients/consulclient"
 	"holdfast.dev/holdfast/internal/consul/agent"
@@ -157,15 +158,15 @@ func consulMaint(args []string, std streams) error {
 }
 
 func (c *consulClient) showMaintenance(std streams) error {
-	checks, err := callJSON[map[string]struct{ Node, ServiceID, Notes string }](c, http.MethodGet, "/v1/agent/checks", nil, nil)
+	checks, err := callJSON[map[string]consultypes.Check](c, http.MethodGet, "/v1/agent/checks", nil, nil)
 	if err != nil {
 		return std.failWith("Error getting checks", err)
 	}
 	for _, id := range slices.Sorted(maps.Keys(checks)) {
 		switch k := checks[id]; {
-		case id == agent.NodeMaintenanceID:
+		case id == consultypes.NodeMaintenanceID:
 			fmt.Fprintf(std.out, "Node:\n  Name:   %s\n  Reason: %s\n\n", cmdutil.Printable(k.Node), cmdutil.Printable(k.Notes))
-		case strings.HasPrefix(id, agent.ServiceMaintenanceID):
+		case strings.HasPrefix(id, consultypes.ServiceMaintenanceID):
 			fmt.Fprintf(std.out, "Service:\n  ID:     %s\n  Reason: %s\n\n", cmdutil.Printable(k.ServiceID), cmdutil.Printable(k.Notes))
 		}
 	}

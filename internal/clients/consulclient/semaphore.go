@@ -10,6 +10,8 @@ import (
 	"path"
 	"slices"
 	"strconv"
+
+	"holdfast.dev/holdfast/internal/api/consultypes"
 )
 
 // semaphore is a lock with several holders. Its main entry lists the holders and is updated with
@@ -17,24 +19,18 @@ import (
 // contenders can detect when the session is invalidated.
 type semaphore struct{ *Lock }
 
-// holders is the value of a semaphore's main entry.
-type holders struct {
-	Limit   int
-	Holders map[string]bool
-}
-
 func (s semaphore) contender() string { return path.Join(path.Dir(s.o.Key()), s.session) }
 
 // holders returns the value of the main entry, omitting holders whose sessions were invalidated.
-func (s semaphore) holders(entries []Pair) (holders, error) {
-	main, h := s.main(entries), holders{Limit: s.o.Limit}
+func (s semaphore) holders(entries []Pair) (consultypes.Semaphore, error) {
+	main, h := s.main(entries), consultypes.Semaphore{Limit: s.o.Limit}
 	if main.ModifyIndex != 0 && main.Flags != semaphoreFlags {
 		//lint:ignore ST1005 Consul's text
 		return h, errors.New("Existing key does not match semaphore use")
 	}
 	if len(main.Value) > 0 {
 		var err error
-		if h, err = Decode[holders](main.Value); err != nil {
+		if h, err = Decode[consultypes.Semaphore](main.Value); err != nil {
 			return h, fmt.Errorf("%s does not contain a valid semaphore: %w", main.Key, err)
 		}
 	}
@@ -51,7 +47,7 @@ func (s semaphore) holders(entries []Pair) (holders, error) {
 }
 
 // store replaces the main entry, unless it has changed since entries were read.
-func (s semaphore) store(ctx context.Context, entries []Pair, h holders) (bool, error) {
+func (s semaphore) store(ctx context.Context, entries []Pair, h consultypes.Semaphore) (bool, error) {
 	value, err := json.Marshal(h)
 	if err != nil {
 		return false, err

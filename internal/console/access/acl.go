@@ -5,71 +5,22 @@ import (
 	"context"
 	"net/url"
 	"slices"
-	"time"
 
+	"holdfast.dev/holdfast/internal/api/consultypes"
 	"holdfast.dev/holdfast/internal/console/backend"
 	"holdfast.dev/holdfast/internal/console/web"
 )
 
-// managementPolicy is the ID of Consul's built-in policy global-management.
-const managementPolicy = "00000000-0000-0000-0000-000000000001"
-
-// aclLink refers to a policy or a role.
-type aclLink struct{ ID, Name string }
-
-// aclGrants are the sources of the permissions of a token or a role.
-type aclGrants struct {
-	Policies, Roles   []aclLink
-	ServiceIdentities []struct{ ServiceName string }
-	NodeIdentities    []struct{ NodeName string }
-	TemplatedPolicies []struct {
-		TemplateName      string
-		TemplateVariables struct{ Name string }
-	}
-}
-
-// Identities describes the permissions that come from neither a policy nor a role.
-func (g aclGrants) Identities() (all []string) {
-	for _, i := range g.ServiceIdentities {
-		all = append(all, "service "+i.ServiceName)
-	}
-	for _, i := range g.NodeIdentities {
-		all = append(all, "node "+i.NodeName)
-	}
-	for _, t := range g.TemplatedPolicies {
-		all = append(all, t.TemplateName+" "+t.TemplateVariables.Name)
-	}
-	return all
-}
-
-// Management reports whether g links the policy global-management.
-func (g aclGrants) Management() bool {
-	return slices.ContainsFunc(g.Policies, func(l aclLink) bool { return l.ID == managementPolicy })
-}
-
-func (g aclGrants) contains(filter string) bool {
+func grantsContain(g consultypes.Grants, filter string) bool {
 	return contains(filter, g.Identities()...) ||
-		slices.ContainsFunc(slices.Concat(g.Policies, g.Roles), func(l aclLink) bool { return contains(filter, l.ID, l.Name) })
+		slices.ContainsFunc(slices.Concat(g.Policies, g.Roles), func(l consultypes.Link) bool { return contains(filter, l.ID, l.Name) })
 }
 
 // aclToken is a Consul ACL token. It has no field for the secret, so no page can show the secret.
 type aclToken struct {
-	AccessorID, Description, AuthMethod      string
-	CreateTime, ExpirationTime, LastUsedTime time.Time
-	aclGrants
+	AccessorID string
+	consultypes.TokenDetails
 }
-
-// aclRole is a Consul ACL role.
-type aclRole struct {
-	ID, Name, Description string
-	aclGrants
-}
-
-// aclPolicy is a Consul ACL policy. Lists omit the rules.
-type aclPolicy struct{ ID, Name, Description, Rules string }
-
-// Management reports whether p is the policy global-management.
-func (p aclPolicy) Management() bool { return p.ID == managementPolicy }
 
 // aclList describes a tab that lists ACL objects.
 type aclList[T any] struct {
@@ -96,7 +47,7 @@ func listACLTokens(ctx context.Context, r *web.Request, v viewer) (web.View, err
 	return aclList[aclToken]{
 		"access", "Tokens", "token", "tokens",
 		func(t aclToken, q string) bool {
-			return contains(q, t.AccessorID, t.Description, t.AuthMethod) || t.contains(q)
+			return contains(q, t.AccessorID, t.Description, t.AuthMethod) || grantsContain(t.Grants, q)
 		},
 		func(a, b aclToken) int {
 			return cmp.Or(b.CreateTime.Compare(a.CreateTime), cmp.Compare(a.AccessorID, b.AccessorID))
@@ -105,33 +56,32 @@ func listACLTokens(ctx context.Context, r *web.Request, v viewer) (web.View, err
 }
 
 func listACLRoles(ctx context.Context, r *web.Request, v viewer) (web.View, error) {
-	return aclList[aclRole]{
+	return aclList[consultypes.Role]{
 		"access/roles", "Roles", "role", "roles",
-		func(role aclRole, q string) bool {
-			return contains(q, role.ID, role.Name, role.Description) || role.contains(q)
+		func(role consultypes.Role, q string) bool {
+			return contains(q, role.ID, role.Name, role.Description) || grantsContain(role.Grants, q)
 		},
-		func(a, b aclRole) int { return cmp.Compare(a.Name, b.Name) },
+		func(a, b consultypes.Role) int { return cmp.Compare(a.Name, b.Name) },
 	}.serve(ctx, r, v)
 }
 
 func listACLPolicies(ctx context.Context, r *web.Request, v viewer) (web.View, error) {
-	return aclList[aclPolicy]{
+	return aclList[consultypes.Policy]{
 		"access/policies", "Policies", "policy", "policies",
-		func(p aclPolicy, q string) bool { return contains(q, p.ID, p.Name, p.Description) },
-		func(a, b aclPolicy) int { return cmp.Compare(a.Name, b.Name) },
+		func(p consultypes.Policy, q string) bool { return contains(q, p.ID, p.Name, p.Description) },
+		func(a, b consultypes.Policy) int { return cmp.Compare(a.Name, b.Name) },
 	}.serve(ctx, r, v)
 }
 
 // expandedToken is a token with all policies that apply to it, including those of its roles.
 type expandedToken struct {
 	aclToken
-	ExpandedPolicies      []aclPolicy
-	AgentACLDefaultPolicy string
+	consultypes.Expansion
 }
 
 // Admin reports whether the token has the policy global-management, directly or through a role.
 func (t expandedToken) Admin() bool {
-	return slices.ContainsFunc(t.ExpandedPolicies, aclPolicy.Management)
+	return slices.ContainsFunc(t.ExpandedPolicies, consultypes.Policy.Management)
 }
 
 func fetchACLToken(ctx context.Context, r *web.Request, id string) (t expandedToken, err error) {
@@ -175,7 +125,7 @@ func showACLPolicy(ctx context.Context, r *web.Request, v viewer) (web.View, err
 	if id == "" {
 		return web.View{Redirect: "access/policies"}, nil
 	}
-	var p aclPolicy
+	var p consultypes.Policy
 	_, err := r.Consul.Get(ctx, "acl/policy/"+backend.Escape(id), nil, &p)
 	switch {
 	case aclNotFound(err) || err == nil && p.ID == "":

@@ -9,11 +9,9 @@ import (
 	"time"
 
 	"holdfast.dev/holdfast/internal/api/adminclient"
+	"holdfast.dev/holdfast/internal/api/consultypes"
 	"holdfast.dev/holdfast/internal/base/fault"
 )
-
-// TokenHeader is the request header that carries a Consul ACL token.
-const TokenHeader = "X-Consul-Token"
 
 // The API's memory budget does not cover the copies that pages make of its responses, so only
 // largePages requests at a time may read more than smallPage bytes.
@@ -66,7 +64,7 @@ func (p InProcess) For(from *http.Request) Consul {
 			return adminclient.RawResponse{}, err
 		}
 		r.Host, r.RemoteAddr, r.TLS = from.Host, from.RemoteAddr, from.TLS
-		for _, name := range []string{TokenHeader, "Authorization"} {
+		for _, name := range []string{consultypes.TokenHeader, "Authorization"} {
 			r.Header[name] = from.Header[name]
 		}
 		w := &recorder{RawResponse: adminclient.RawResponse{Status: http.StatusOK, Header: http.Header{}}, admit: admit}

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strconv"
 
+	"holdfast.dev/holdfast/internal/api/consultypes"
 	"holdfast.dev/holdfast/internal/console/backend"
 )
 
@@ -16,16 +17,8 @@ type consulStore struct {
 	followed *snapshots
 }
 
-// consulEntry is a KV entry in a response.
-type consulEntry struct {
-	Key, Session             string
-	Value                    []byte
-	Flags, LockIndex         uint64
-	CreateIndex, ModifyIndex int64
-}
-
-func (c consulEntry) entry() entry {
-	return entry{Key: c.Key, Value: string(c.Value), Created: c.CreateIndex, Modified: c.ModifyIndex, Flags: c.Flags, LockIndex: c.LockIndex, Session: c.Session}
+func consulEntry(c consultypes.KVEntry) entry {
+	return entry{Key: c.Key, Value: string(c.Value), Created: int64(c.CreateIndex), Modified: int64(c.ModifyIndex), Flags: c.Flags, LockIndex: c.LockIndex, Session: c.Session}
 }
 
 func kvPath(key string) string { return "kv/" + backend.Escape(key) }
@@ -37,7 +30,7 @@ func (c consulStore) read(ctx context.Context, s span, query url.Values) (b batc
 	query.Set("from", s.from)
 	query.Set("escape-keys", "")
 	var names []string
-	var entries []consulEntry
+	var entries []consultypes.KVEntry
 	var into any = &entries
 	if query.Has("keys") {
 		into = &names
@@ -50,7 +43,7 @@ func (c consulStore) read(ctx context.Context, s span, query url.Values) (b batc
 		b.entries = append(b.entries, entry{Key: name})
 	}
 	for _, e := range entries {
-		b.entries = append(b.entries, e.entry())
+		b.entries = append(b.entries, consulEntry(e))
 	}
 	b.Next, b.Filtered = unescape(meta.Header.Get("X-Holdfast-Next")), meta.Filtered
 	if b.Unpaged = meta.Header.Get("X-Holdfast-Limit") == ""; b.Unpaged {
@@ -98,9 +91,9 @@ func (c consulStore) scan(ctx context.Context, s span) (batch, error) {
 
 // get ignores the revision, because the API serves only the latest version.
 func (c consulStore) get(ctx context.Context, key string, _ int64) (found entry, err error) {
-	var entries []consulEntry
+	var entries []consultypes.KVEntry
 	if _, err = c.api.Get(ctx, kvPath(key), nil, &entries); len(entries) > 0 {
-		found = entries[0].entry()
+		found = consulEntry(entries[0])
 	}
 	found.Key = key // JSON has replaced bytes that are not UTF-8
 	return found, err

@@ -7,7 +7,7 @@ import (
 	"strconv"
 	"strings"
 
-	"holdfast.dev/holdfast/internal/consul/agent"
+	"holdfast.dev/holdfast/internal/api/consultypes"
 )
 
 // state is the health of a check, an instance, a service or a node. Lists show higher values first.
@@ -39,35 +39,14 @@ func (s state) Failing() bool { return s > passing }
 // param returns the value of the parameter that filters by the state.
 func (s state) param() string { return strings.ToLower(strings.ReplaceAll(s.String(), " ", "-")) }
 
-// node, service, check and instance are the parts of the Consul API's objects that pages show.
-type node struct {
-	ID, Node, Address, Datacenter string
-	TaggedAddresses, Meta         map[string]string
-}
+// node is embedded in pages. Its name must not hide the field Node from their templates.
+type node consultypes.Node
 
-type service struct {
-	ID, Service, Kind   string
-	Address, SocketPath string
-	Port                int
-	Tags                []string
-	Meta                map[string]string
-	TaggedAddresses     map[string]struct {
-		Address string
-		Port    int
-	}
-	Weights struct{ Passing, Warning int }
-}
-
-type check struct {
-	Node, CheckID, Name    string
-	Status, Notes, Output  string
-	ServiceID, ServiceName string
-	Type, Interval         string
-}
+type check consultypes.Check
 
 type instance struct {
 	Node    node
-	Service service
+	Service consultypes.Service
 	Checks  []check // of the node and of the instance
 }
 
@@ -78,7 +57,7 @@ func (c check) State() state {
 		return passing
 	case c.Status == "warning":
 		return warning
-	case c.CheckID == agent.NodeMaintenanceID || c.CheckID == agent.ServiceMaintenanceID+c.ServiceID:
+	case c.CheckID == consultypes.NodeMaintenanceID || c.CheckID == consultypes.ServiceMaintenanceID+c.ServiceID:
 		return maintenance
 	}
 	return critical
@@ -142,10 +121,8 @@ func (i instance) texts() []string {
 	return slices.Concat([]string{i.Service.ID, i.Service.Service, i.Node.Node, i.Address()}, i.Service.Tags, pairs(i.Service.Meta))
 }
 
-// tally counts instances by state. Its fields are those of the endpoint holdfast/services.
-type tally struct {
-	Passing, Warning, Critical, Maintenance, Unchecked int
-}
+// tally counts instances by state.
+type tally consultypes.Tally
 
 func (t *tally) add(s state) {
 	switch s {

@@ -9,6 +9,7 @@ import (
 	"strconv"
 	"strings"
 
+	"holdfast.dev/holdfast/internal/api/consultypes"
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/console/backend"
 	"holdfast.dev/holdfast/internal/console/web"
@@ -30,19 +31,15 @@ func showLocks(r *web.Request) (web.View, error) {
 
 // heldLock is a KV entry that a session holds.
 type heldLock struct {
-	Key, Session string
-	RawKey       []byte
-
-	Holder    *session   `json:"-"` // nil if the user may not read the session
-	Semaphore *semaphore `json:"-"` // set if the entry belongs to a contender for a semaphore
+	consultypes.HeldLock
+	Holder    *session               `json:"-"` // nil if the user may not read the session
+	Semaphore *consultypes.Semaphore `json:"-"` // set if the entry belongs to a contender for a semaphore
 }
 
 // lockList is the response of holdfast/locks.
 type lockList struct {
-	Locks     []heldLock
-	More      bool
-	Total     int
-	BySession map[string]int
+	consultypes.LockList
+	Locks []heldLock
 }
 
 var errNoLockList = fault.New(fault.Unsupported, "the server runs an earlier release, which cannot list locks")
@@ -108,18 +105,12 @@ func listConsulLocks(request *web.Request) (web.View, error) {
 	return r.live("consul-locks", "", p), nil
 }
 
-// entry is a KV entry in a response.
-type entry struct {
-	Session string
-	Value   []byte
-}
-
 // entry reads a KV entry. It returns the zero value if the entry is missing or not readable.
-func (r *reader) entry(ctx context.Context, key string) (entry, error) {
-	var found []entry
+func (r *reader) entry(ctx context.Context, key string) (consultypes.KVEntry, error) {
+	var found []consultypes.KVEntry
 	_, err := r.get(ctx, "kv/"+backend.Escape(key), nil, &found)
 	if _, err = absent(err); err != nil || len(found) == 0 {
-		return entry{}, err
+		return consultypes.KVEntry{}, err
 	}
 	return found[0], nil
 }
@@ -132,7 +123,7 @@ func (r *reader) locksAt(ctx context.Context, keys ...string) (locks []heldLock,
 			return nil, err
 		}
 		if e.Session != "" {
-			locks = append(locks, heldLock{Key: key, Session: e.Session})
+			locks = append(locks, heldLock{HeldLock: consultypes.HeldLock{Key: key, Session: e.Session}})
 		}
 	}
 	return locks, nil
@@ -156,23 +147,16 @@ func (r *reader) describe(ctx context.Context, locks []heldLock) error {
 	return r.addSemaphores(ctx, locks)
 }
 
-// semaphore is the value of a semaphore's main entry. Each contender holds the entry PREFIX/SESSION,
-// whether it has a slot or is waiting for one.
-type semaphore struct {
-	Limit   int
-	Holders map[string]bool
-}
-
 // semaphoreOf returns nil unless value describes a semaphore.
-func semaphoreOf(value []byte) *semaphore {
-	if s := new(semaphore); json.Unmarshal(value, s) == nil && s.Limit > 0 {
+func semaphoreOf(value []byte) *consultypes.Semaphore {
+	if s := new(consultypes.Semaphore); json.Unmarshal(value, s) == nil && s.Limit > 0 {
 		return s
 	}
 	return nil
 }
 
 func (r *reader) addSemaphores(ctx context.Context, locks []heldLock) error {
-	byPrefix := map[string]*semaphore{}
+	byPrefix := map[string]*consultypes.Semaphore{}
 	for i := range locks {
 		prefix, ok := strings.CutSuffix(locks[i].Key, locks[i].Session)
 		if !ok {

@@ -5,12 +5,13 @@ import (
 	"net/url"
 	"slices"
 
+	"holdfast.dev/holdfast/internal/api/consultypes"
+	"holdfast.dev/holdfast/internal/base/ascii"
 	"holdfast.dev/holdfast/internal/console/backend"
 	"holdfast.dev/holdfast/internal/console/web"
-	"holdfast.dev/holdfast/internal/store/catalog"
 )
 
-func sameName(a, b string) bool { return catalog.Fold(a) == catalog.Fold(b) }
+func sameName(a, b string) bool { return ascii.Lower(a) == ascii.Lower(b) }
 
 // nodeRow is a node with the state of its own checks and those of its services.
 type nodeRow struct {
@@ -38,11 +39,11 @@ func listNodes(request *web.Request) (web.View, error) {
 	}
 	byNode := map[string][]check{}
 	for _, c := range checks {
-		byNode[catalog.Fold(c.Node)] = append(byNode[catalog.Fold(c.Node)], c)
+		byNode[ascii.Lower(c.Node)] = append(byNode[ascii.Lower(c.Node)], c)
 	}
 	p, rows := nodesPage{Seen: r.seen}, make([]nodeRow, len(nodes))
 	for i, n := range nodes {
-		checks := byNode[catalog.Fold(n.Node)]
+		checks := byNode[ascii.Lower(n.Node)]
 		rows[i] = nodeRow{n, nodeState(checks), failing(checks)}
 		p.Nodes.add(rows[i].State)
 	}
@@ -72,26 +73,23 @@ type nodeDetails struct {
 }
 
 func (r *reader) node(ctx context.Context, name string) (nodeDetails, error) {
-	var found struct {
-		Node     *node
-		Services []service
-	}
+	var found consultypes.NodeServiceList
 	if _, err := r.get(ctx, "catalog/node-services/"+backend.Escape(name), nil, &found); err != nil {
 		return nodeDetails{}, err
 	}
 	if found.Node == nil {
 		return nodeDetails{}, r.missing("node", name, "the node may have left the cluster; look for it under Nodes")
 	}
-	d := nodeDetails{node: *found.Node}
+	d := nodeDetails{node: node(*found.Node)}
 	if _, err := r.get(ctx, "health/node/"+backend.Escape(name), nil, &d.checks); err != nil {
 		return nodeDetails{}, err
 	}
 	byService := map[string][]check{}
 	for _, c := range d.checks {
-		byService[catalog.Fold(c.ServiceID)] = append(byService[catalog.Fold(c.ServiceID)], c)
+		byService[ascii.Lower(c.ServiceID)] = append(byService[ascii.Lower(c.ServiceID)], c)
 	}
 	for _, s := range found.Services {
-		d.instances = append(d.instances, instance{d.node, s, slices.Concat(byService[""], byService[catalog.Fold(s.ID)])})
+		d.instances = append(d.instances, instance{d.node, s, slices.Concat(byService[""], byService[ascii.Lower(s.ID)])})
 	}
 	return d, nil
 }

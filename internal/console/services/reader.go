@@ -8,10 +8,10 @@ import (
 	"time"
 
 	"holdfast.dev/holdfast/internal/api/adminclient"
+	"holdfast.dev/holdfast/internal/api/consultypes"
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/base/shell"
 	"holdfast.dev/holdfast/internal/console/web"
-	"holdfast.dev/holdfast/internal/consul/consulapi"
 )
 
 // visibility describes why a page may lack objects that exist.
@@ -55,7 +55,7 @@ func (r *reader) get(ctx context.Context, path string, query url.Values, into an
 	r.seen.Filtered = r.seen.Filtered || m.Filtered
 	r.seen.DefaultDeny = m.Header.Get("X-Consul-Default-ACL-Policy") == "deny"
 	r.seen.RemoteAgent = r.Cluster != nil && r.Cluster.IsAgent()
-	hasToken := consulapi.TokenOf(r.Header) != ""
+	hasToken := consultypes.TokenOf(r.Header) != ""
 	r.seen.Anonymous = r.Cluster == nil && r.seen.DefaultDeny && !hasToken
 	return m.Found, nil
 }

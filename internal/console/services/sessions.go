@@ -9,18 +9,12 @@ import (
 	"strconv"
 	"time"
 
+	"holdfast.dev/holdfast/internal/api/consultypes"
 	"holdfast.dev/holdfast/internal/console/backend"
 	"holdfast.dev/holdfast/internal/console/web"
 )
 
-// session is a Consul session.
-type session struct {
-	ID, Name, Node string
-	Behavior, TTL  string
-	LockDelay      time.Duration
-	NodeChecks     []string
-	ServiceChecks  []struct{ ID string }
-}
+type session consultypes.Session
 
 // Title returns the name of the session, or the beginning of its ID.
 func (s session) Title() string { return cmp.Or(s.Name, s.ID[:min(len(s.ID), 8)]) }

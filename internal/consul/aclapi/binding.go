@@ -9,6 +9,7 @@ import (
 	"strings"
 	"sync"
 
+	"holdfast.dev/holdfast/internal/api/consultypes"
 	"holdfast.dev/holdfast/internal/consul/selector"
 	"holdfast.dev/holdfast/internal/store/access"
 )
@@ -22,19 +23,15 @@ const (
 	bindTemplate = "templated-policy"
 )
 
-type bindingRuleJSON struct {
-	ID, Description, AuthMethod, Selector string
-	BindType, BindName                    string
-	BindVars                              *templateVariables `json:",omitempty"`
-	access.Indexes
-}
-
-func bindingRuleOf(r *access.BindingRule) bindingRuleJSON {
-	return bindingRuleJSON{r.ID, r.Description, r.AuthMethod, r.Selector, r.BindType, r.BindName, variablesOf(r.BindVarName), r.Indexes}
+func bindingRuleOf(r *access.BindingRule) consultypes.BindingRule {
+	return consultypes.BindingRule{
+		ID: r.ID, Description: r.Description, AuthMethod: r.AuthMethod, Selector: r.Selector, BindType: r.BindType, BindName: r.BindName,
+		BindVars: consultypes.TemplateVariables{Name: r.BindVarName}, Indexes: consultypes.Indexes(r.Indexes),
+	}
 }
 
 func (c *call) listBindingRules() (any, error) {
-	list, method := []bindingRuleJSON{}, c.query.Get("authmethod")
+	list, method := []consultypes.BindingRule{}, c.query.Get("authmethod")
 	for _, r := range access.All[*access.BindingRule](c.view) {
 		if method == "" || r.AuthMethod == method {
 			list = append(list, bindingRuleOf(r))
@@ -53,7 +50,7 @@ func (c *call) getBindingRule() (any, error) {
 
 func (c *call) putBindingRule() (any, error) {
 	var r struct {
-		bindingRuleJSON
+		consultypes.BindingRule
 		tenancy
 	}
 	if err := c.decode(&r); err != nil {
@@ -74,7 +71,7 @@ func (c *call) putBindingRule() (any, error) {
 	}
 	rule := &access.BindingRule{
 		ID: id, Description: r.Description, AuthMethod: r.AuthMethod, Selector: r.Selector,
-		BindType: r.BindType, BindName: r.BindName, BindVarName: r.BindVars.name(),
+		BindType: r.BindType, BindName: r.BindName, BindVarName: r.BindVars.Name,
 	}
 	if err := c.checkBindingRule(rule); err != nil {
 		return nil, invalid("Invalid Binding Rule: %v", err)

@@ -9,6 +9,7 @@ import (
 	"strconv"
 	"time"
 
+	"holdfast.dev/holdfast/internal/api/consultypes"
 	"holdfast.dev/holdfast/internal/base/userfile"
 	"holdfast.dev/holdfast/internal/store/access"
 )
@@ -51,7 +52,7 @@ func (c *call) bootstrap() (any, error) {
 	}
 	return struct {
 		ID string // the secret, for clients of the legacy ACL system
-		tokenJSON
+		consultypes.Token
 	}{t.SecretID, c.tokenOf(stored.(*access.Token))}, nil
 }
 

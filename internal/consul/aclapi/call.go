@@ -14,6 +14,7 @@ import (
 	"strings"
 	"time"
 
+	"holdfast.dev/holdfast/internal/api/consultypes"
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/base/uuid"
 	"holdfast.dev/holdfast/internal/security/policy"
@@ -155,23 +156,11 @@ func (c *call) decode(v any) error {
 	if len(bytes.TrimSpace(c.body)) == 0 {
 		return nil
 	}
-	if err := decodeStrictly(c.body, v); err != nil {
+	if err := consultypes.DecodeStrictly(c.body, v); err != nil {
 		return badRequest("Request decode failed: %v", err)
 	}
 	if t, ok := v.(interface{ isDefault() bool }); ok && !t.isDefault() {
 		return badRequest(`namespaces and partitions are an Enterprise feature; only "default" is supported`)
-	}
-	return nil
-}
-
-func decodeStrictly(data []byte, v any) error {
-	dec := json.NewDecoder(bytes.NewReader(data))
-	dec.DisallowUnknownFields()
-	if err := dec.Decode(v); err != nil {
-		return err
-	}
-	if _, err := dec.Token(); err != io.EOF {
-		return errors.New("unexpected data after the JSON value")
 	}
 	return nil
 }

@@ -6,11 +6,9 @@ import (
 	"net/url"
 	"slices"
 	"strings"
-)
 
-// WarningHeader is the response header that names the agent certificates that outlive a deleted
-// token. Its text is escaped like a path segment. The body must stay as Consul's clients expect it.
-const WarningHeader = "X-Holdfast-Warning"
+	"holdfast.dev/holdfast/internal/api/consultypes"
+)
 
 // maxWarning keeps the header within the limits of common proxies. The log has the complete text.
 const maxWarning = 1500
@@ -45,5 +43,5 @@ func (c *call) nameCertificates(deleted func(accessor string) bool) {
 	if len(text) > maxWarning {
 		text = text[:strings.LastIndexAny(text[:maxWarning], ",\n")] + " ...\n`holdfast consul tls host list` shows all agents with their tokens."
 	}
-	c.header[WarningHeader] = url.PathEscape(text)
+	c.header[consultypes.WarningHeader] = url.PathEscape(text)
 }

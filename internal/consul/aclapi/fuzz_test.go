@@ -6,6 +6,7 @@ import (
 	"strings"
 	"testing"
 
+	"holdfast.dev/holdfast/internal/api/consultypes"
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/store/access"
@@ -86,7 +87,7 @@ func FuzzValues(f *testing.F) {
 		f.Add([]byte(text))
 	}
 	f.Fuzz(func(t *testing.T, data []byte) {
-		var d, sameDuration duration
+		var d, sameDuration consultypes.TTL
 		if d.UnmarshalJSON(data) == nil {
 			if text, _ := json.Marshal(d); sameDuration.UnmarshalJSON(text) != nil || sameDuration != d {
 				t.Errorf("%s is the duration %d, and then %d", data, d, sameDuration)

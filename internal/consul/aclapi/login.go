@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"holdfast.dev/holdfast/internal/api/consultypes"
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/security/idtoken"
 	"holdfast.dev/holdfast/internal/store/access"
@@ -28,8 +29,7 @@ var (
 )
 
 type loginRequest struct {
-	AuthMethod, BearerToken string
-	Meta                    map[string]string
+	consultypes.Login
 	tenancy
 }
 

@@ -13,6 +13,7 @@ import (
 	"sync"
 	"time"
 
+	"holdfast.dev/holdfast/internal/api/consultypes"
 	"holdfast.dev/holdfast/internal/security/idtoken"
 	"holdfast.dev/holdfast/internal/store/access"
 )
@@ -20,30 +21,19 @@ import (
 // jwtType is the only supported type of auth method.
 const jwtType = "jwt"
 
-// methodEntry is an auth method in a list.
-type methodEntry struct {
-	Name, Type    string
-	DisplayName   string   `json:",omitempty"`
-	Description   string   `json:",omitempty"`
-	MaxTokenTTL   duration `json:",omitempty"`
-	TokenLocality string   `json:",omitempty"`
-	access.Indexes
-}
-
-type methodJSON struct {
-	methodEntry
-	Config json.RawMessage
-}
-
-func methodOf(m *access.AuthMethod) methodJSON {
-	entry := methodEntry{m.Name, m.Type, m.DisplayName, m.Description, duration(m.MaxTokenTTL), m.TokenLocality, m.Indexes}
-	return methodJSON{entry, json.RawMessage(cmp.Or(m.Config, "null"))}
+func methodOf(m *access.AuthMethod) consultypes.AuthMethod {
+	return consultypes.AuthMethod{
+		Name: m.Name, Type: m.Type, DisplayName: m.DisplayName, Description: m.Description, MaxTokenTTL: consultypes.TTL(m.MaxTokenTTL),
+		TokenLocality: m.TokenLocality, Indexes: consultypes.Indexes(m.Indexes), Config: json.RawMessage(cmp.Or(m.Config, "null")),
+	}
 }
 
 func (c *call) listMethods() (any, error) {
-	list := []methodEntry{}
+	list := []consultypes.AuthMethod{}
 	for _, m := range access.All[*access.AuthMethod](c.view) {
-		list = append(list, methodOf(m).methodEntry)
+		entry := methodOf(m)
+		entry.Config = nil
+		list = append(list, entry)
 	}
 	return list, nil
 }
@@ -59,7 +49,7 @@ func (c *call) getMethod() (any, error) {
 // putMethod creates or replaces an auth method. As in Consul, both paths do both.
 func (c *call) putMethod() (any, error) {
 	var r struct {
-		methodJSON
+		consultypes.AuthMethod
 		tenancy
 		NamespaceRules []json.RawMessage
 	}
@@ -143,7 +133,7 @@ func parseJWTMethod(config string) (*jwtMethod, error) {
 		JWTValidationPubKeys, BoundAudiences, JWTSupportedAlgs                  stringList
 		JWKSURL, JWKSCACert, OIDCDiscoveryURL, OIDCDiscoveryCACert, BoundIssuer string
 		ClaimMappings, ListClaimMappings                                        map[string]string
-		ExpirationLeeway, NotBeforeLeeway, ClockSkewLeeway                      duration
+		ExpirationLeeway, NotBeforeLeeway, ClockSkewLeeway                      consultypes.TTL
 
 		// Consul's Go client sends the fields of the type oidc with empty values.
 		OIDCClientID, OIDCClientSecret                 string
@@ -151,7 +141,7 @@ func parseJWTMethod(config string) (*jwtMethod, error) {
 		OIDCClientAssertion                            map[string]any
 		OIDCClientUsePKCE, VerboseOIDCLogging          bool
 	}
-	if err := decodeStrictly([]byte(config), &c); err != nil {
+	if err := consultypes.DecodeStrictly([]byte(config), &c); err != nil {
 		return nil, fmt.Errorf("error decoding Config: %w", err)
 	}
 	if c.OIDCClientID+c.OIDCClientSecret != "" || len(c.OIDCScopes)+len(c.OIDCACRValues)+len(c.AllowedRedirectURIs)+len(c.OIDCClientAssertion) > 0 ||

@@ -4,24 +4,13 @@ import (
 	"encoding/hex"
 	"net/http"
 
+	"holdfast.dev/holdfast/internal/api/consultypes"
 	"holdfast.dev/holdfast/internal/consul/aclrules"
 	"holdfast.dev/holdfast/internal/store/access"
 )
 
-// policyEntry is a policy in a list.
-type policyEntry struct {
-	ID, Name, Description string
-	Datacenters           []string
-	version
-}
-
-type policyJSON struct {
-	policyEntry
-	Rules string
-}
-
-func policyOf(p *access.Policy) policyJSON {
-	w := policyJSON{policyEntry{ID: p.ID, Name: p.Name, Description: p.Description, version: versionOf(p)}, p.Source}
+func policyOf(p *access.Policy) consultypes.Policy {
+	w := consultypes.Policy{PolicyEntry: consultypes.PolicyEntry{ID: p.ID, Name: p.Name, Description: p.Description, Version: versionOf(p)}, Rules: p.Source}
 	if len(p.Datacenters) > 0 {
 		w.Datacenters = p.Datacenters
 	}
@@ -29,9 +18,9 @@ func policyOf(p *access.Policy) policyJSON {
 }
 
 func (c *call) listPolicies() (any, error) {
-	list := []policyEntry{}
+	list := []consultypes.PolicyEntry{}
 	for _, p := range access.All[*access.Policy](c.view) {
-		list = append(list, policyOf(p).policyEntry)
+		list = append(list, policyOf(p).PolicyEntry)
 	}
 	return list, nil
 }
@@ -53,7 +42,7 @@ func (c *call) getPolicyByName() (any, error) {
 
 func (c *call) putPolicy() (any, error) {
 	var r struct {
-		policyJSON
+		consultypes.Policy
 		tenancy
 	}
 	if err := c.decode(&r); err != nil {
@@ -83,19 +72,12 @@ func (c *call) putPolicy() (any, error) {
 
 func (c *call) deletePolicy() (any, error) { return c.remove(access.KindPolicy) }
 
-type roleJSON struct {
-	ID, Name, Description string
-	Policies              []access.Link `json:",omitempty"`
-	identities
-	version
-}
-
-func (c *call) roleOf(r *access.Role) roleJSON {
-	return roleJSON{r.ID, r.Name, r.Description, c.view.Links(access.KindPolicy, r.Policies), identitiesOf(r.Identities), versionOf(r)}
+func (c *call) roleOf(r *access.Role) consultypes.Role {
+	return consultypes.Role{ID: r.ID, Name: r.Name, Description: r.Description, Grants: c.grantsOf(r.Policies, nil, r.Identities), Version: versionOf(r)}
 }
 
 func (c *call) listRoles() (any, error) {
-	list := []roleJSON{}
+	list := []consultypes.Role{}
 	for _, r := range access.All[*access.Role](c.view) {
 		if c.linksTo(access.KindPolicy, r.Policies, c.query.Get("policy")) {
 			list = append(list, c.roleOf(r))
@@ -121,11 +103,14 @@ func (c *call) getRoleByName() (any, error) {
 
 func (c *call) putRole() (any, error) {
 	var r struct {
-		roleJSON
+		consultypes.Role
 		tenancy
 	}
 	if err := c.decode(&r); err != nil {
 		return nil, err
+	}
+	if r.Roles != nil {
+		return nil, badRequest(`Request decode failed: json: unknown field "Roles"`)
 	}
 	id, err := c.targetID(access.KindRole, r.ID)
 	if err != nil {
@@ -134,7 +119,7 @@ func (c *call) putRole() (any, error) {
 	if other := c.view.RoleByName(r.Name); other != nil && other.ID != id {
 		return nil, invalid("Invalid Role: A Role with Name %q already exists", r.Name)
 	}
-	role, err := store(c, &access.Role{ID: id, Name: r.Name, Description: r.Description, Policies: r.Policies, Identities: r.stored()}, c.name != "")
+	role, err := store(c, &access.Role{ID: id, Name: r.Name, Description: r.Description, Policies: linksAs[access.Link](r.Policies), Identities: identitiesOf(r.Grants)}, c.name != "")
 	if err != nil {
 		return nil, err
 	}
@@ -142,10 +127,6 @@ func (c *call) putRole() (any, error) {
 }
 
 func (c *call) deleteRole() (any, error) { return c.remove(access.KindRole) }
-
-type templateJSON struct {
-	TemplateName, Schema, Template, Description string
-}
 
 // variableSchema is the JSON schema of the variables of a template that has the variable Name.
 const variableSchema = `{
@@ -156,8 +137,8 @@ const variableSchema = `{
 	}
 }`
 
-func templateOf(t access.Template) templateJSON {
-	w := templateJSON{TemplateName: t.Name, Template: access.Source(t.Rules("{{.Name}}")), Description: t.Description}
+func templateOf(t access.Template) consultypes.Template {
+	w := consultypes.Template{TemplateName: t.Name, Template: access.Source(t.Rules("{{.Name}}")), Description: t.Description}
 	if t.HasVariable {
 		w.Schema = variableSchema
 	}
@@ -165,7 +146,7 @@ func templateOf(t access.Template) templateJSON {
 }
 
 func (c *call) listTemplates() (any, error) {
-	all := map[string]templateJSON{}
+	all := map[string]consultypes.Template{}
 	for _, t := range access.Templates() {
 		all[t.Name] = templateOf(t)
 	}
@@ -193,7 +174,7 @@ func (c *call) previewTemplate() (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	var v templateVariables
+	var v consultypes.TemplateVariables
 	if err := c.decode(&v); err != nil {
 		return nil, err
 	}
@@ -204,7 +185,7 @@ func (c *call) previewTemplate() (any, error) {
 }
 
 // syntheticPolicy presents an identity as a policy, whose ID is derived from its contents.
-func syntheticPolicy(i access.Identity) policyJSON {
+func syntheticPolicy(i access.Identity) consultypes.Policy {
 	rules, source := i.Rules()
 	w := policyOf(&access.Policy{Description: "synthetic policy generated from " + source, Source: access.Source(rules), Datacenters: i.Datacenters})
 	w.ID = hex.EncodeToString(w.Hash[:16])

@@ -180,6 +180,7 @@ func TestInvalidRequests(t *testing.T) {
 	}{
 		{400, "unknown field", "PUT token", `{"ExpiresTTL":"1h"}`},
 		{400, "Enterprise", "PUT token", `{"Namespace":"team"}`},
+		{400, "unknown field", "PUT role", `{"Name":"nested","Roles":[{"Name":"a"}]}`},
 		{400, "duration", "PUT token", `{"ExpirationTTL":"soon"}`},
 		{500, "less than 1m0s", "PUT token", `{"ExpirationTTL":"-1h"}`},
 		{500, "less than 1m0s", "PUT token", `{"ExpirationTime":"1970-01-01T00:00:00Z"}`},

@@ -10,6 +10,7 @@ import (
 	"strings"
 	"time"
 
+	"holdfast.dev/holdfast/internal/api/consultypes"
 	"holdfast.dev/holdfast/internal/base/uuid"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/store/access"
@@ -26,52 +27,27 @@ const (
 
 var uuidSyntax = regexp.MustCompile(`^[0-9a-fA-F]{8}(-[0-9a-fA-F]{4}){3}-[0-9a-fA-F]{12}$`)
 
-type tokenJSON struct {
-	AccessorID, SecretID, Description string
-	Policies                          []access.Link `json:",omitempty"`
-	Roles                             []access.Link `json:",omitempty"`
-	identities
-	Local          bool
-	AuthMethod     string     `json:",omitempty"`
-	ExpirationTime *time.Time `json:",omitempty"`
-	CreateTime     time.Time
-	LastUsedTime   *time.Time `json:",omitempty"`
-	version
-}
-
 // tokenRequest adds the fields that occur only in requests.
 type tokenRequest struct {
-	tokenJSON
+	consultypes.Token
 	tenancy
-	ExpirationTTL       duration
 	AuthMethodNamespace string
 	Rules               string // of a legacy token; older clients send an empty value
 }
 
-type expandedToken struct {
-	ExpandedPolicies []policyJSON
-	ExpandedRoles    []roleJSON
-
-	NamespaceDefaultPolicyIDs, NamespaceDefaultRoleIDs []string
-
-	AgentACLDefaultPolicy, AgentACLDownPolicy, ResolvedByAgent string
-	tokenJSON
-}
-
 // tokenOf returns the JSON form of t, including its secret.
-func (c *call) tokenOf(t *access.Token) tokenJSON {
+func (c *call) tokenOf(t *access.Token) consultypes.Token {
 	public := *t
 	public.SecretID = "" // a caller that sees only the hash must not be able to test guesses against it
-	return tokenJSON{
-		AccessorID: t.AccessorID, SecretID: t.SecretID, Description: t.Description,
-		Policies: c.view.Links(access.KindPolicy, t.Policies), Roles: c.view.Links(access.KindRole, t.Roles), identities: identitiesOf(t.Identities),
+	return consultypes.Token{AccessorID: t.AccessorID, SecretID: t.SecretID, TokenDetails: consultypes.TokenDetails{
+		Description: t.Description, Grants: c.grantsOf(t.Policies, t.Roles, t.Identities),
 		Local: t.Local, AuthMethod: t.AuthMethod, ExpirationTime: optionalTime(t.Expires),
-		CreateTime: time.UnixMilli(t.Created).UTC(), LastUsedTime: optionalTime(t.LastUsed), version: versionOf(&public),
-	}
+		CreateTime: time.UnixMilli(t.Created).UTC(), LastUsedTime: optionalTime(t.LastUsed), Version: versionOf(&public),
+	}}
 }
 
 // redact hides the secrets of tokens unless the caller may write ACLs.
-func (c *call) redact(tokens []tokenJSON) []tokenJSON {
+func (c *call) redact(tokens []consultypes.Token) []consultypes.Token {
 	if c.checkWrite() != nil {
 		for i := range tokens {
 			tokens[i].SecretID = hiddenSecret
@@ -94,7 +70,7 @@ func (c *call) getToken() (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	return c.expand(t, c.redact([]tokenJSON{c.tokenOf(t)})[0])
+	return c.expand(t, c.redact([]consultypes.Token{c.tokenOf(t)})[0])
 }
 
 func (c *call) ownToken() (any, error) {
@@ -111,7 +87,7 @@ func (c *call) ownToken() (any, error) {
 
 // expand returns shown, which is the JSON form of t. If the request asks for it, expand adds all
 // policies and roles of t.
-func (c *call) expand(t *access.Token, shown tokenJSON) (any, error) {
+func (c *call) expand(t *access.Token, shown consultypes.Token) (any, error) {
 	wanted, err := strconv.ParseBool(cmp.Or(c.query.Get("expanded"), "true"))
 	if err != nil {
 		return nil, refuse(http.StatusBadRequest, "Invalid value for ?expanded")
@@ -119,7 +95,7 @@ func (c *call) expand(t *access.Token, shown tokenJSON) (any, error) {
 	if !wanted || !c.query.Has("expanded") {
 		return shown, nil
 	}
-	e := expandedToken{tokenJSON: shown, AgentACLDefaultPolicy: "deny", AgentACLDownPolicy: cmp.Or(c.o.DownPolicy, "extend-cache"), ResolvedByAgent: c.o.Node}
+	e := consultypes.Expansion{AgentACLDefaultPolicy: "deny", AgentACLDownPolicy: cmp.Or(c.o.DownPolicy, "extend-cache"), ResolvedByAgent: c.o.Node}
 	if c.who.ACL() == policy.ACLAllow {
 		e.AgentACLDefaultPolicy = "allow"
 	}
@@ -137,7 +113,7 @@ func (c *call) expand(t *access.Token, shown tokenJSON) (any, error) {
 	for _, i := range distinct(all) {
 		e.ExpandedPolicies = append(e.ExpandedPolicies, syntheticPolicy(i))
 	}
-	return e, nil
+	return consultypes.ExpandedToken{Expansion: e, Token: shown}, nil
 }
 
 func (c *call) listTokens() (any, error) {
@@ -148,7 +124,7 @@ func (c *call) listTokens() (any, error) {
 	isService := func(i access.Identity) bool {
 		return i.Name == service && (i.Kind == access.ServiceIdentity || i.Template == "builtin/service")
 	}
-	list, now := []tokenJSON{}, c.o.Now().UnixMilli()
+	list, now := []consultypes.Token{}, c.o.Now().UnixMilli()
 	for _, t := range access.All[*access.Token](c.view) {
 		switch {
 		case t.ExpiredAt(now), method != "" && t.AuthMethod != method, service != "" && !slices.ContainsFunc(t.Identities, isService):
@@ -174,10 +150,7 @@ func (c *call) decodeToken() (*tokenRequest, *access.Token, error) {
 	if r.Rules != "" {
 		return nil, nil, invalid("Rules cannot be specified for this token; create a policy and link it")
 	}
-	if r.ExpirationTime != nil && r.ExpirationTime.IsZero() {
-		r.ExpirationTime = nil
-	}
-	return &r, &access.Token{Description: r.Description, Policies: r.Policies, Roles: r.Roles, Identities: r.stored()}, nil
+	return &r, &access.Token{Description: r.Description, Policies: linksAs[access.Link](r.Policies), Roles: linksAs[access.Link](r.Roles), Identities: identitiesOf(r.Grants)}, nil
 }
 
 func (c *call) createToken() (any, error) {
@@ -200,12 +173,12 @@ func (r *tokenRequest) expiry(now time.Time) (int64, error) {
 	ttl := time.Duration(r.ExpirationTTL)
 	at := now.Add(ttl)
 	switch {
-	case ttl == 0 && r.ExpirationTime == nil:
+	case ttl == 0 && r.ExpirationTime.IsZero():
 		return 0, nil
-	case ttl != 0 && r.ExpirationTime != nil:
+	case ttl != 0 && !r.ExpirationTime.IsZero():
 		return 0, invalid("Token Expiration TTL and Expiration Time cannot both be set")
-	case r.ExpirationTime != nil:
-		at, ttl = *r.ExpirationTime, r.ExpirationTime.Sub(now)
+	case !r.ExpirationTime.IsZero():
+		at, ttl = r.ExpirationTime, r.ExpirationTime.Sub(now)
 	}
 	return at.UnixMilli(), checkTTL("ExpirationTime", ttl)
 }
@@ -276,7 +249,7 @@ func (c *call) putToken() (any, error) {
 	case r.AuthMethod != "" && r.AuthMethod != old.AuthMethod:
 		return nil, invalid("Cannot change AuthMethod of %s", old.AccessorID)
 	// Terraform sends the time back in whole seconds.
-	case r.ExpirationTTL != 0, r.ExpirationTime != nil && (old.Expires == 0 || r.ExpirationTime.Unix() != old.Expires/1000):
+	case r.ExpirationTTL != 0, !r.ExpirationTime.IsZero() && (old.Expires == 0 || r.ExpirationTime.Unix() != old.Expires/1000):
 		return nil, invalid("Cannot change expiration time of %s", old.AccessorID)
 	}
 	return c.storeToken(t, true)

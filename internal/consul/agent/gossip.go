@@ -13,6 +13,8 @@ import (
 
 	metrics "github.com/hashicorp/go-metrics"
 	"github.com/hashicorp/serf/serf"
+
+	"holdfast.dev/holdfast/internal/api/consultypes"
 )
 
 const (
@@ -368,8 +370,8 @@ func (g *gossip) leave() error {
 	return g.serf.Leave()
 }
 
-func toMember(m serf.Member) Member {
-	return Member{
+func toMember(m serf.Member) consultypes.Member {
+	return consultypes.Member{
 		Name: m.Name, Addr: m.Addr.String(), Port: m.Port, Tags: m.Tags, Status: int(m.Status),
 		ProtocolMin: m.ProtocolMin, ProtocolMax: m.ProtocolMax, ProtocolCur: m.ProtocolCur,
 		DelegateMin: m.DelegateMin, DelegateMax: m.DelegateMax, DelegateCur: m.DelegateCur,

@@ -18,6 +18,7 @@ import (
 	"github.com/hashicorp/memberlist"
 	"github.com/hashicorp/serf/serf"
 
+	"holdfast.dev/holdfast/internal/api/consultypes"
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/store/catalog"
 	"holdfast.dev/holdfast/internal/testutil/testkit"
@@ -446,7 +447,7 @@ func TestKeyring(t *testing.T) {
 	b = build(t, ob)
 	stop = start(t, b)
 	testkit.Until(t, "the restarted agent finds its way back by itself, at another port", func() bool {
-		return statusOf(b, "node-01") == MemberAlive && slices.ContainsFunc(a.Members(), func(m Member) bool {
+		return statusOf(b, "node-01") == MemberAlive && slices.ContainsFunc(a.Members(), func(m consultypes.Member) bool {
 			return m.Name == "node-02" && m.Status == MemberAlive && m.Port == b.Self().Port
 		})
 	})

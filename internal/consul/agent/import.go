@@ -7,6 +7,8 @@ import (
 	"net"
 	"slices"
 	"time"
+
+	"holdfast.dev/holdfast/internal/api/consultypes"
 )
 
 // Imported is the state that an agent takes over from Consul.
@@ -48,7 +50,7 @@ func (m *Imported) Screen(scripts bool) (problems []string) {
 			delete(m.Checks, id)
 			continue
 		}
-		if c.kind() == "" && (id == NodeMaintenanceID || id == ServiceMaintenanceID+c.ServiceID) {
+		if c.kind() == "" && (id == consultypes.NodeMaintenanceID || id == consultypes.ServiceMaintenanceID+c.ServiceID) {
 			m.Checks[id] = CheckDefinition{ID: id, Name: c.Name, Notes: c.Notes, ServiceID: c.ServiceID, Token: c.Token, Status: Critical}
 			continue
 		}

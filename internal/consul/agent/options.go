@@ -7,6 +7,7 @@ import (
 	"net"
 	"time"
 
+	"holdfast.dev/holdfast/internal/api/consultypes"
 	"holdfast.dev/holdfast/internal/consul/agenttoken"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/store/catalog"
@@ -107,10 +108,10 @@ type GossipOptions struct {
 	quick                          bool        // for tests: detect failures in fractions of a second
 
 	// The following functions may be nil.
-	OnFirstJoinAttempt func()                // called once after the first join attempt, whether or not it succeeded
-	OnMember           func(Member)          // called for every member announcement, even if gossip keeps another address for the name; must not block
-	OnAnnouncement     func(string)          // called with the text of Announce, which is not authenticated; must not block
-	OnLeave            func(context.Context) // called by Leave before the other agents are notified
+	OnFirstJoinAttempt func()                   // called once after the first join attempt, whether or not it succeeded
+	OnMember           func(consultypes.Member) // called for every member announcement, even if gossip keeps another address for the name; must not block
+	OnAnnouncement     func(string)             // called with the text of Announce, which is not authenticated; must not block
+	OnLeave            func(context.Context)    // called by Leave before the other agents are notified
 }
 
 const (

@@ -9,6 +9,7 @@ import (
 
 	"github.com/hashicorp/serf/serf"
 
+	"holdfast.dev/holdfast/internal/api/consultypes"
 	"holdfast.dev/holdfast/internal/base/fault"
 )
 
@@ -18,24 +19,24 @@ func noGossip() *Error {
 
 // Self returns this agent as a gossip member. If gossip is disabled, the member is derived from the
 // node.
-func (a *Agent) Self() Member {
+func (a *Agent) Self() consultypes.Member {
 	if a.gossip == nil {
-		return Member{Name: a.o.Node.Name, Addr: a.o.Node.Address, Tags: map[string]string{"dc": a.o.Node.Datacenter, "id": a.o.Node.ID}, Status: MemberAlive}
+		return consultypes.Member{Name: a.o.Node.Name, Addr: a.o.Node.Address, Tags: map[string]string{"dc": a.o.Node.Datacenter, "id": a.o.Node.ID}, Status: MemberAlive}
 	}
 	return toMember(a.gossip.serf.LocalMember())
 }
 
 // Members returns all gossip members, including this agent, sorted by name.
-func (a *Agent) Members() []Member {
+func (a *Agent) Members() []consultypes.Member {
 	if a.gossip == nil {
-		return []Member{a.Self()}
+		return []consultypes.Member{a.Self()}
 	}
 	known := a.gossip.serf.Members()
-	members := make([]Member, 0, len(known))
+	members := make([]consultypes.Member, 0, len(known))
 	for _, m := range known {
 		members = append(members, toMember(m))
 	}
-	slices.SortFunc(members, func(x, y Member) int { return strings.Compare(x.Name, y.Name) })
+	slices.SortFunc(members, func(x, y consultypes.Member) int { return strings.Compare(x.Name, y.Name) })
 	return members
 }
 

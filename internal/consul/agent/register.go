@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"holdfast.dev/holdfast/internal/api/consultypes"
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/store/catalog"
@@ -73,7 +74,7 @@ func (a *Agent) addService(by Requester, def ServiceDefinition, s *catalog.Servi
 	if err := a.adoptLocked(); err != nil {
 		return err
 	}
-	named := map[string]bool{ServiceMaintenanceID + s.ID: true}
+	named := map[string]bool{consultypes.ServiceMaintenanceID + s.ID: true}
 	for _, c := range checks {
 		named[c.ID] = true
 		if err := a.addCheckLocked(c, local); err != nil {
@@ -275,7 +276,7 @@ func (a *Agent) ServiceMaintenance(ctx context.Context, by Requester, id string,
 	if reason == "" {
 		reason = "Maintenance mode is enabled for this service, but no reason was provided. This is a default message."
 	}
-	return a.maintain(ctx, by, &CheckDefinition{ID: ServiceMaintenanceID + id, Name: maintenanceService, ServiceID: id, Notes: reason}, on)
+	return a.maintain(ctx, by, &CheckDefinition{ID: consultypes.ServiceMaintenanceID + id, Name: maintenanceService, ServiceID: id, Notes: reason}, on)
 }
 
 // NodeMaintenance enables or disables maintenance mode for the node.
@@ -283,7 +284,7 @@ func (a *Agent) NodeMaintenance(ctx context.Context, by Requester, on bool, reas
 	if reason == "" {
 		reason = "Maintenance mode is enabled for this node, but no reason was provided. This is a default message."
 	}
-	return a.maintain(ctx, by, &CheckDefinition{ID: NodeMaintenanceID, Name: maintenanceNode, Notes: reason}, on)
+	return a.maintain(ctx, by, &CheckDefinition{ID: consultypes.NodeMaintenanceID, Name: maintenanceNode, Notes: reason}, on)
 }
 
 func (a *Agent) maintain(ctx context.Context, by Requester, def *CheckDefinition, on bool) error {
@@ -299,7 +300,7 @@ func (a *Agent) maintain(ctx context.Context, by Requester, def *CheckDefinition
 
 // maintainLocked adds or removes a maintenance check, which is always critical and has no probe.
 func (a *Agent) maintainLocked(by Requester, def *CheckDefinition, on bool) error {
-	if def.ID != NodeMaintenanceID && a.mu.services[def.ServiceID] == nil {
+	if def.ID != consultypes.NodeMaintenanceID && a.mu.services[def.ServiceID] == nil {
 		return unknownService(def.ServiceID)
 	}
 	if err := a.permitOwnerLocked(by, def.ServiceID); err != nil {

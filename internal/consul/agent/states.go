@@ -7,13 +7,11 @@ import (
 
 // IDs and names of the checks and services that agents and the leader register automatically.
 const (
-	SerfHealth           = catalog.SerfHealth      // node check that the leader derives from gossip
-	ConsulService        = "consul"                // service registered for every server
-	NodeMaintenanceID    = "_node_maintenance"     // node maintenance check
-	ServiceMaintenanceID = "_service_maintenance:" // service maintenance check; followed by the service ID
-	maintenanceNode      = "Node Maintenance Mode" // check names
-	maintenanceService   = "Service Maintenance Mode"
-	serfHealthName       = "Serf Health Status"
+	SerfHealth         = catalog.SerfHealth      // node check that the leader derives from gossip
+	ConsulService      = "consul"                // service registered for every server
+	maintenanceNode    = "Node Maintenance Mode" // check names
+	maintenanceService = "Service Maintenance Mode"
+	serfHealthName     = "Serf Health Status"
 )
 
 // ServiceState is the state of a local service. The indexes in Service are unset, because only the
@@ -26,17 +24,6 @@ type ServiceState struct {
 // CheckState is the state of a local check.
 type CheckState struct {
 	catalog.Check
-}
-
-// Member is a gossip member.
-type Member struct {
-	Name                                  string
-	Addr                                  string
-	Port                                  uint16
-	Tags                                  map[string]string
-	Status                                int // as in Consul: 0 none, 1 alive, 2 leaving, 3 left, 4 failed
-	ProtocolMin, ProtocolMax, ProtocolCur uint8
-	DelegateMin, DelegateMax, DelegateCur uint8
 }
 
 // Values of Member.Status.

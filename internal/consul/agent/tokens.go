@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"strings"
 
+	"holdfast.dev/holdfast/internal/api/consultypes"
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/consul/agenttoken"
 	"holdfast.dev/holdfast/internal/security/policy"
@@ -83,12 +84,12 @@ func (a *Agent) permitServiceLocked(by Requester, id string) error {
 
 // permitCheckLocked is like permitServiceLocked, but for a check.
 func (a *Agent) permitCheckLocked(by Requester, id string) error {
-	if strings.EqualFold(id, SerfHealth) || strings.EqualFold(id, NodeMaintenanceID) {
+	if strings.EqualFold(id, SerfHealth) || strings.EqualFold(id, consultypes.NodeMaintenanceID) {
 		if err := a.permitOwnerLocked(by, ""); err != nil {
 			return err
 		}
 	}
-	if n := len(ServiceMaintenanceID); len(id) > n && strings.EqualFold(id[:n], ServiceMaintenanceID) {
+	if n := len(consultypes.ServiceMaintenanceID); len(id) > n && strings.EqualFold(id[:n], consultypes.ServiceMaintenanceID) {
 		if err := a.permitServiceLocked(by, id[n:]); err != nil {
 			return err
 		}

@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"holdfast.dev/holdfast/internal/api/consultypes"
 	"holdfast.dev/holdfast/internal/security/policy"
 )
 
@@ -32,7 +33,7 @@ func TestManagedIDsNeedTheirOwnPermission(t *testing.T) {
 	registered(t, a, `{"Name":"web"}`)
 	registered(t, a, `{"Name":"db"}`)
 	for id, want := range map[string]error{
-		"own": nil, "serfhealth": errNotWeb, NodeMaintenanceID: errNotWeb, ServiceMaintenanceID + "DB": errNotWeb,
+		"own": nil, "serfhealth": errNotWeb, consultypes.NodeMaintenanceID: errNotWeb, consultypes.ServiceMaintenanceID + "DB": errNotWeb,
 	} {
 		def := CheckDefinition{ID: id, Name: "c", TTL: Duration(time.Minute)}
 		if err := a.RegisterService(t.Context(), webOnly{}, ServiceDefinition{Name: "web", Checks: []CheckDefinition{def}}, false); !errors.Is(err, want) {

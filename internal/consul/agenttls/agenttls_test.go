@@ -13,6 +13,7 @@ import (
 	"testing"
 	"time"
 
+	"holdfast.dev/holdfast/internal/api/consultypes"
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/consul/agent"
 	"holdfast.dev/holdfast/internal/security/authn"
@@ -32,7 +33,7 @@ type lab struct {
 	t       testing.TB
 	now     time.Time
 	rows    map[string]core.AgentTLSRow
-	members []agent.Member
+	members []consultypes.Member
 	acls    bool
 	tokens  map[string]string // secret to the node that it may write
 	server  *machine
@@ -83,7 +84,7 @@ func (m *machine) LoadJSON(_ string, v any) (bool, error) {
 	return true, json.Unmarshal(m.doc, v)
 }
 func (m *machine) StoreJSON(_ string, v any) (err error) { m.doc, err = json.Marshal(v); return err }
-func (m *machine) Members() []agent.Member               { return m.lab.members }
+func (m *machine) Members() []consultypes.Member         { return m.lab.members }
 func (m *machine) Announce(string) error                 { return nil }
 func (m *machine) Encrypted() bool                       { return m.fixed || m.level >= agent.GossipRequire }
 func (m *machine) GossipKeys() ([][]byte, bool)          { return m.keys, m.fixed }
@@ -112,7 +113,7 @@ func newLab(t testing.TB, issuing bool) *lab {
 
 func (l *lab) add(name, role string, o Options) *machine {
 	m := &machine{lab: l, dir: l.t.TempDir()}
-	l.members = append(l.members, agent.Member{Name: name, Status: agent.MemberAlive, Tags: map[string]string{"id": name, "role": role}})
+	l.members = append(l.members, consultypes.Member{Name: name, Status: agent.MemberAlive, Tags: map[string]string{"id": name, "role": role}})
 	o.Node, o.Domain, o.Data = name, "dc1.consul", m
 	o.Env = authn.Env{Now: func() time.Time { return l.now }, Rand: rand.Reader, Log: slog.New(slog.DiscardHandler), Registry: authn.NewRegistry()}
 	o.NodeID, o.Gossip, o.Token = func() string { return name }, func() Gossip { return m }, func() string { return m.token }

@@ -15,6 +15,7 @@ import (
 	"strings"
 	"sync"
 
+	"holdfast.dev/holdfast/internal/api/consultypes"
 	"holdfast.dev/holdfast/internal/consul/agent"
 	"holdfast.dev/holdfast/internal/security/authn"
 	"holdfast.dev/holdfast/internal/security/certs"
@@ -43,7 +44,7 @@ type Directory interface {
 // Gossip is the part of an agent that holds the gossip keys and knows the other agents.
 type Gossip interface {
 	gossipKeys
-	Members() []agent.Member
+	Members() []consultypes.Member
 	Announce(text string) error
 }
 

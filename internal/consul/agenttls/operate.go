@@ -10,6 +10,7 @@ import (
 	"strings"
 	"time"
 
+	"holdfast.dev/holdfast/internal/api/consultypes"
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/consul/agent"
 )
@@ -161,7 +162,7 @@ func (s *Service) execute(ctx context.Context, rows *records, voters []string, c
 // mayRevoke returns an error if the node is unknown, or if the other live voters are no quorum.
 func (s *Service) mayRevoke(ctx context.Context, rows *records, voters []string, node string) error {
 	members := s.local.gossip().Members()
-	if _, known := rows.read[hostPrefix+node]; !known && !slices.ContainsFunc(members, func(m agent.Member) bool { return m.Name == node }) {
+	if _, known := rows.read[hostPrefix+node]; !known && !slices.ContainsFunc(members, func(m consultypes.Member) bool { return m.Name == node }) {
 		return errNoSuchHost
 	}
 	if s.local.o.Issuing || !slices.Contains(voters, node) { // with files, Raft does not depend on issued certificates

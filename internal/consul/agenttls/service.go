@@ -10,6 +10,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"holdfast.dev/holdfast/internal/api/consultypes"
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/base/wait"
 	"holdfast.dev/holdfast/internal/consul/agent"
@@ -176,7 +177,7 @@ func (e *enrollment) inGossip() error {
 	return errUnknownNode
 }
 
-func isServer(m agent.Member) bool { return m.Tags["role"] == "consul" }
+func isServer(m consultypes.Member) bool { return m.Tags["role"] == "consul" }
 
 // knowsGossipKey reports whether the caller has proved that it knows a gossip key. possible is
 // false if this server's gossip is not fully encrypted, in which case such a proof has no value.

@@ -7,6 +7,7 @@ import (
 	"net/http"
 	"strings"
 
+	"holdfast.dev/holdfast/internal/api/consultypes"
 	"holdfast.dev/holdfast/internal/consul/aclapi"
 	"holdfast.dev/holdfast/internal/consul/agentapi"
 	"holdfast.dev/holdfast/internal/consul/agenttoken"
@@ -79,7 +80,7 @@ func (c *call) agentToken() error {
 		return err
 	}
 	var body struct{ Token string }
-	if decodeStrictly(data, &body) != nil || len(body.Token) > access.MaxSecretBytes {
+	if consultypes.DecodeStrictly(data, &body) != nil || len(body.Token) > access.MaxSecretBytes {
 		return refuse(http.StatusBadRequest, `Request decode failed: expected {"Token": "SECRET"}, with a secret of at most %d bytes`, access.MaxSecretBytes)
 	}
 	if err := c.api.o.Tokens.Set(slot, body.Token); err != nil {

@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strconv"
 
+	"holdfast.dev/holdfast/internal/api/consultypes"
 	"holdfast.dev/holdfast/internal/consul/agent"
 	"holdfast.dev/holdfast/internal/security/policy"
 )
@@ -59,13 +60,13 @@ func (c *call) agentSelf() error {
 	return c.ok(struct {
 		Config      config
 		DebugConfig map[string]any
-		Member      member
+		Member      consultypes.Member
 		Stats       map[string]map[string]string
 		Meta        map[string]string
 	}{
 		config{a.o.Datacenter, a.o.Datacenter, a.o.Node, a.o.NodeID, a.o.Server, a.o.Version, revision, date},
 		shown,
-		wireMember(a.o.Agent.Self()),
+		a.o.Agent.Self(),
 		c.stats(),
 		n.Meta,
 	})
@@ -112,7 +113,7 @@ func (c *call) agentMembers() error {
 	if s := c.query.Get("segment"); s != "" && s != "_all" {
 		return refuse(http.StatusBadRequest, "Invalid query parameter: \"segment\" - network segments are an Enterprise feature")
 	}
-	out := []member{}
+	out := []consultypes.Member{}
 	for _, m := range c.api.o.Agent.Members() {
 		if !c.shows(policy.Node, m.Name) {
 			continue
@@ -123,7 +124,7 @@ func (c *call) agentMembers() error {
 			}
 			m.Name += "." + c.api.o.Datacenter
 		}
-		out = append(out, wireMember(m))
+		out = append(out, m)
 	}
 	out, err = applyFilter(c.query.Get("filter"), out)
 	if err != nil {
@@ -333,8 +334,8 @@ func (c *call) agentServiceDeregister() error {
 }
 
 // localChecks returns the agent's checks, sorted by ID.
-func (c *call) localChecks() []check {
-	var out []check
+func (c *call) localChecks() []consultypes.Check {
+	var out []consultypes.Check
 	for _, k := range c.api.o.Agent.Checks() {
 		out = append(out, wireCheck(&k.Check))
 	}
@@ -343,7 +344,7 @@ func (c *call) localChecks() []check {
 
 // showsCheck reports whether the caller may read a check of this agent. As in Consul, a service's
 // check requires no permission on the node here.
-func (c *call) showsCheck(k *check) bool {
+func (c *call) showsCheck(k *consultypes.Check) bool {
 	if k.ServiceID != "" {
 		return c.shows(policy.Service, k.ServiceName)
 	}
@@ -351,11 +352,11 @@ func (c *call) showsCheck(k *check) bool {
 }
 
 func (c *call) agentChecks() error {
-	checks, err := applyFilter(c.query.Get("filter"), slices.DeleteFunc(c.localChecks(), func(k check) bool { return !c.showsCheck(&k) }))
+	checks, err := applyFilter(c.query.Get("filter"), slices.DeleteFunc(c.localChecks(), func(k consultypes.Check) bool { return !c.showsCheck(&k) }))
 	if err != nil {
 		return err
 	}
-	out := make(map[string]check, len(checks))
+	out := make(map[string]consultypes.Check, len(checks))
 	for _, k := range checks {
 		out[k.CheckID] = k
 	}

@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"holdfast.dev/holdfast/internal/api/consultypes"
 	"holdfast.dev/holdfast/internal/consul/agent"
 )
 
@@ -85,14 +86,14 @@ func TestAgentServices(t *testing.T) {
 // The hash is Consul's own, so that a client that keeps one over a change of servers keeps its place.
 func TestContentHash(t *testing.T) {
 	t.Parallel()
-	s := agentService{ID: "foo", Service: "foo", Tags: []string{"bar", "baz"}, Port: 8000, Weights: weights{1, 1}, Meta: map[string]string{}, Datacenter: "dc1"}
+	s := agentService{ID: "foo", Service: "foo", Tags: []string{"bar", "baz"}, Port: 8000, Weights: consultypes.Weights{1, 1}, Meta: map[string]string{}, Datacenter: "dc1"}
 	if got := s.contentHash(); got != "c4bb6737c185ed93" { // of HashiCorp's TestAPI_AgentService
 		t.Errorf("%s", got)
 	}
 	seen := map[string]bool{s.contentHash(): true}
 	for _, change := range []func(*agentService){
 		func(s *agentService) { s.Port++ }, func(s *agentService) { s.Tags = []string{"baz", "bar"} }, func(s *agentService) { s.Meta = map[string]string{"a": "b"} },
-		func(s *agentService) { s.TaggedAddresses = map[string]address{"lan": {"1.1.1.1", 1}} }, func(s *agentService) { s.EnableTagOverride = true },
+		func(s *agentService) { s.TaggedAddresses = map[string]consultypes.Address{"lan": {"1.1.1.1", 1}} }, func(s *agentService) { s.EnableTagOverride = true },
 		func(s *agentService) { s.Weights.Warning = 2 }, func(s *agentService) { s.SocketPath = "/x" }, func(s *agentService) { s.Kind = "k" },
 	} {
 		other := s
@@ -158,7 +159,7 @@ func TestAgentSelf(t *testing.T) {
 			Server                                bool
 		}
 		DebugConfig map[string]any
-		Member      member
+		Member      consultypes.Member
 		Meta        map[string]string
 		Stats       map[string]map[string]string
 	}
@@ -170,7 +171,7 @@ func TestAgentSelf(t *testing.T) {
 	if a := l.do("PUT", "/v1/agent/reload", ""); a.status != 500 || a.body != "line 3 is wrong" {
 		t.Errorf("%d %s", a.status, a.body)
 	}
-	var members []member
+	var members []consultypes.Member
 	l.ok("GET", "/v1/agent/members", "").into(t, &members)
 	if len(members) != 1 || members[0].Name != "dev1" {
 		t.Errorf("%+v", members)
@@ -209,14 +210,14 @@ func TestEvents(t *testing.T) {
 		done := make(chan answer, 1)
 		go func() { done <- l.do("GET", fmt.Sprintf("/v1/event/list?index=%d&wait=60s", last), "") }()
 		l.waiting(1)
-		var fired event
+		var fired agent.Event
 		a := l.ok("PUT", "/v1/event/fire/"+name+"?node=.*&tag=", fmt.Sprint("pay", i))
 		a.into(t, &fired)
 		if fired.Name != name || string(fired.Payload) != fmt.Sprint("pay", i) || fired.NodeFilter != ".*" || fired.Version != 1 || !uuidForm.MatchString(fired.ID) {
 			t.Fatalf("%s", a.body)
 		}
 		woken := <-done
-		var events []event
+		var events []agent.Event
 		woken.into(t, &events)
 		last = woken.index(t)
 		if len(events) == 0 || events[len(events)-1].ID != fired.ID || string(events[len(events)-1].Payload) != fmt.Sprint("pay", i) {
@@ -227,7 +228,7 @@ func TestEvents(t *testing.T) {
 	if !large {
 		t.Error("no index was large")
 	}
-	var events []event
+	var events []agent.Event
 	l.ok("GET", "/v1/event/list?name=deploy", "").into(t, &events)
 	for _, e := range events {
 		if e.Name != "deploy" {
@@ -248,7 +249,7 @@ func TestGossipEndpoints(t *testing.T) {
 	t.Parallel()
 	left := make(chan struct{})
 	l := startWith(t, &agent.GossipOptions{Bind: "127.0.0.1", Plaintext: true, Tags: map[string]string{"role": "consul", "dc": "dc1"}}, func(o *Options) { o.Left = func() { close(left) } })
-	var members []member
+	var members []consultypes.Member
 	l.ok("GET", "/v1/agent/members?filter=Tags.dc==dc1", "").into(t, &members)
 	if len(members) != 1 || members[0].Status != agent.MemberAlive || members[0].Port == 0 {
 		t.Fatalf("%+v", members)
@@ -273,7 +274,7 @@ func TestWANMembers(t *testing.T) {
 	t.Parallel()
 	for role, want := range map[string]string{"consul": "dev1.dc1", "node": ""} {
 		l := startWith(t, &agent.GossipOptions{Bind: "127.0.0.1", Plaintext: true, Tags: map[string]string{"role": role, "dc": "dc1"}}, func(o *Options) { o.Server = role == "consul" })
-		var members []member
+		var members []consultypes.Member
 		l.ok("GET", "/v1/agent/members?wan=1", "").into(t, &members)
 		got := ""
 		for _, m := range members {

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strings"
 
+	"holdfast.dev/holdfast/internal/api/consultypes"
 	"holdfast.dev/holdfast/internal/security/policy"
 )
 
@@ -12,7 +13,7 @@ import (
 type localHealth struct {
 	AggregatedStatus string
 	Service          agentService
-	Checks           []check
+	Checks           []consultypes.Check
 }
 
 // localHealths returns the health of the matching local services, sorted by ID. Node-level checks
@@ -25,7 +26,7 @@ func (c *call) localHealths(match func(s *agentService) bool) []localHealth {
 		if !match(&w) {
 			continue
 		}
-		h := localHealth{Service: w, Checks: []check{}}
+		h := localHealth{Service: w, Checks: []consultypes.Check{}}
 		for _, k := range checks {
 			if k.ServiceID == "" || k.ServiceID == w.ID {
 				h.Checks = append(h.Checks, k)
@@ -33,7 +34,7 @@ func (c *call) localHealths(match func(s *agentService) bool) []localHealth {
 		}
 		h.AggregatedStatus = aggregated(h.Checks) // hidden checks count, so that a load balancer sees the true status
 		if c.caller.MayRead(policy.Service, w.Service) {
-			h.Checks = slices.DeleteFunc(h.Checks, func(k check) bool { return !c.showsCheck(&k) })
+			h.Checks = slices.DeleteFunc(h.Checks, func(k consultypes.Check) bool { return !c.showsCheck(&k) })
 		}
 		out = append(out, h)
 	}

@@ -6,7 +6,7 @@ import (
 	"hash/fnv"
 	"strings"
 
-	"holdfast.dev/holdfast/internal/consul/agent"
+	"holdfast.dev/holdfast/internal/api/consultypes"
 	"holdfast.dev/holdfast/internal/store/catalog"
 )
 
@@ -20,9 +20,9 @@ type agentService struct {
 	Port              int
 	Ports             any `json:",omitempty" bexpr:"-"`
 	Address           string
-	SocketPath        string             `json:",omitempty"`
-	TaggedAddresses   map[string]address `json:",omitempty"`
-	Weights           weights
+	SocketPath        string                         `json:",omitempty"`
+	TaggedAddresses   map[string]consultypes.Address `json:",omitempty"`
+	Weights           consultypes.Weights
 	EnableTagOverride bool
 	ContentHash       string `json:",omitempty" bexpr:"-"`
 	Datacenter        string `bexpr:"-"`
@@ -31,7 +31,7 @@ type agentService struct {
 
 func (a *API) wireOwnService(s *catalog.Service) agentService {
 	out := agentService{Kind: s.Kind, ID: s.ID, Service: s.Name, Tags: list(s.Tags), Meta: s.Meta, Port: s.Port, Address: s.Address, SocketPath: s.SocketPath,
-		TaggedAddresses: addresses(s.TaggedAddresses), Weights: weights(s.Weights), EnableTagOverride: s.EnableTagOverride, Datacenter: a.o.Datacenter}
+		TaggedAddresses: addresses(s.TaggedAddresses), Weights: consultypes.Weights(s.Weights), EnableTagOverride: s.EnableTagOverride, Datacenter: a.o.Datacenter}
 	if out.Meta == nil {
 		out.Meta = map[string]string{}
 	}
@@ -101,29 +101,12 @@ func hashStruct(name string, fields map[string]uint64) uint64 {
 	return h
 }
 
-// member is a gossip member.
-type member struct {
-	Name        string
-	Addr        string
-	Port        uint16
-	Tags        map[string]string
-	Status      int
-	ProtocolMin uint8
-	ProtocolMax uint8
-	ProtocolCur uint8
-	DelegateMin uint8
-	DelegateMax uint8
-	DelegateCur uint8
-}
-
-func wireMember(m agent.Member) member { return member(m) }
-
 // aggregated returns the worst status among checks: maintenance, critical, warning or passing.
-func aggregated(checks []check) string {
+func aggregated(checks []consultypes.Check) string {
 	worst := "passing"
 	for _, k := range checks {
 		status := k.Status
-		if k.CheckID == agent.NodeMaintenanceID || strings.HasPrefix(k.CheckID, agent.ServiceMaintenanceID) {
+		if k.CheckID == consultypes.NodeMaintenanceID || strings.HasPrefix(k.CheckID, consultypes.ServiceMaintenanceID) {
 			status = "maintenance"
 		}
 		if healthRank(status) > healthRank(worst) {

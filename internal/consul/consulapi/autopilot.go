@@ -7,50 +7,15 @@ import (
 	"strconv"
 	"time"
 
+	"holdfast.dev/holdfast/internal/api/consultypes"
 	"holdfast.dev/holdfast/internal/base/autopilot"
 )
 
-// readableDuration is encoded as a string such as "200ms". Decoding also accepts a number of
-// nanoseconds.
-type readableDuration time.Duration
-
-// MarshalJSON implements json.Marshaler.
-func (d readableDuration) MarshalJSON() ([]byte, error) {
-	return json.Marshal(time.Duration(d).String())
-}
-
-// UnmarshalJSON implements json.Unmarshaler.
-func (d *readableDuration) UnmarshalJSON(data []byte) error {
-	if json.Unmarshal(data, (*time.Duration)(d)) == nil { // a number, or null
-		return nil
-	}
-	var text string
-	if json.Unmarshal(data, &text) == nil {
-		if parsed, err := time.ParseDuration(text); err == nil {
-			*d = readableDuration(parsed)
-			return nil
-		}
-	}
-	return errors.New(`invalid duration: use a value such as "200ms"`)
-}
-
-// autopilotConfig is the JSON representation of the Autopilot configuration.
-type autopilotConfig struct {
-	CleanupDeadServers       bool
-	LastContactThreshold     readableDuration
-	MaxTrailingLogs          uint64
-	MinQuorum                uint64
-	ServerStabilizationTime  readableDuration
-	RedundancyZoneTag        string
-	DisableUpgradeMigration  bool
-	UpgradeVersionTag        string
-	CreateIndex, ModifyIndex uint64
-}
-
-func wireAutopilot(s autopilot.Stored) autopilotConfig {
-	return autopilotConfig{
-		s.CleanupDeadServers, readableDuration(s.LastContactThreshold), s.MaxTrailingLogs, s.MinQuorum, readableDuration(s.ServerStabilizationTime),
-		s.RedundancyZoneTag, s.DisableUpgradeMigration, s.UpgradeVersionTag, s.CreateIndex, s.ModifyIndex,
+func wireAutopilot(s autopilot.Stored) consultypes.AutopilotConfig {
+	return consultypes.AutopilotConfig{
+		CleanupDeadServers: s.CleanupDeadServers, LastContactThreshold: consultypes.Period(s.LastContactThreshold), MaxTrailingLogs: s.MaxTrailingLogs,
+		MinQuorum: s.MinQuorum, ServerStabilizationTime: consultypes.Period(s.ServerStabilizationTime), RedundancyZoneTag: s.RedundancyZoneTag,
+		DisableUpgradeMigration: s.DisableUpgradeMigration, UpgradeVersionTag: s.UpgradeVersionTag, CreateIndex: s.CreateIndex, ModifyIndex: s.ModifyIndex,
 	}
 }
 
@@ -70,7 +35,7 @@ func (c *call) autopilotSet() error {
 		return err
 	}
 	w := wireAutopilot(autopilot.Stored{Config: autopilot.Defaults()})
-	if err := decodeStrictly(data, &w); err != nil {
+	if err := consultypes.DecodeStrictly(data, &w); err != nil {
 		if wrong := (*json.UnmarshalTypeError)(nil); errors.As(err, &wrong) {
 			return refuse(http.StatusBadRequest, "Error parsing autopilot config: unexpected %s at %q: send an object in the format that GET returns", wrong.Value, wrong.Field)
 		}
@@ -98,19 +63,10 @@ func (c *call) autopilotSet() error {
 	return c.ok(answer.Done)
 }
 
-// serverHealth has the fields that autopilot/health and autopilot/state share.
-type serverHealth struct {
-	ID, Name, Address, Version string
-	LastContact                readableDuration
-	LastTerm, LastIndex        uint64
-	Healthy                    bool
-	StableSince                time.Time
-}
-
-func wireHealth(a *autopilot.Answer, s autopilot.Server) serverHealth {
+func wireHealth(a *autopilot.Answer, s autopilot.Server) consultypes.AutopilotServer {
 	n := a.Nodes[s.ID]
-	h := serverHealth{
-		ID: n.ID, Name: nameOf(s), Address: s.Address, Version: n.Version, LastContact: readableDuration(s.Silent),
+	h := consultypes.AutopilotServer{
+		ID: n.ID, Name: nameOf(s), Address: s.Address, Version: n.Version, LastContact: s.Silent.String(),
 		LastIndex: s.Index, Healthy: s.Healthy, StableSince: s.StableSince.UTC().Truncate(time.Second),
 	}
 	if s.Index > 0 { // the server has acknowledged an entry in this term
@@ -126,18 +82,9 @@ func (c *call) autopilotHealth() error {
 	if err != nil {
 		return err
 	}
-	type server struct {
-		serverHealth
-		SerfStatus    string
-		Leader, Voter bool
-	}
-	out := struct {
-		Healthy          bool
-		FailureTolerance int
-		Servers          []server
-	}{Healthy: answer.Cluster.Healthy(), FailureTolerance: answer.Cluster.FailureTolerance()}
+	out := consultypes.AutopilotHealth{Healthy: answer.Cluster.Healthy(), FailureTolerance: answer.Cluster.FailureTolerance()}
 	for _, s := range answer.Cluster.Servers {
-		out.Servers = append(out.Servers, server{wireHealth(&answer, s), answer.Nodes[s.ID].Status, s.Leader, s.Voter})
+		out.Servers = append(out.Servers, consultypes.ServerHealth{AutopilotServer: wireHealth(&answer, s), SerfStatus: answer.Nodes[s.ID].Status, Leader: s.Leader, Voter: s.Voter})
 	}
 	if !out.Healthy {
 		return c.json(http.StatusTooManyRequests, out)
@@ -150,20 +97,8 @@ func (c *call) autopilotState() error {
 	if err != nil {
 		return err
 	}
-	type server struct {
-		serverHealth
-		NodeStatus, Status, NodeType string
-		ReadReplica                  bool
-		Meta                         map[string]string
-	}
 	tolerance := answer.Cluster.FailureTolerance()
-	out := struct {
-		Healthy                                      bool
-		FailureTolerance, OptimisticFailureTolerance int // they differ only with redundancy zones
-		Servers                                      map[string]server
-		Leader                                       string
-		Voters                                       []string
-	}{Healthy: answer.Cluster.Healthy(), FailureTolerance: tolerance, OptimisticFailureTolerance: tolerance, Servers: map[string]server{}}
+	out := consultypes.AutopilotState{Healthy: answer.Cluster.Healthy(), FailureTolerance: tolerance, OptimisticFailureTolerance: tolerance, Servers: map[string]consultypes.ServerState{}}
 	for _, s := range answer.Cluster.Servers {
 		n, status := answer.Nodes[s.ID], "non-voter"
 		if s.Voter {
@@ -172,7 +107,7 @@ func (c *call) autopilotState() error {
 		if s.Leader {
 			status, out.Leader = "leader", n.ID
 		}
-		out.Servers[n.ID] = server{serverHealth: wireHealth(&answer, s), NodeStatus: n.Status, Status: status, NodeType: "voter", Meta: n.Meta}
+		out.Servers[n.ID] = consultypes.ServerState{AutopilotServer: wireHealth(&answer, s), NodeStatus: n.Status, Status: status, NodeType: "voter", Meta: n.Meta}
 	}
 	return c.ok(out)
 }

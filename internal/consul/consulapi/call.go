@@ -2,7 +2,6 @@ package consulapi
 
 import (
 	"bytes"
-	"encoding/json"
 	"errors"
 	"io"
 	"net/http"
@@ -11,6 +10,7 @@ import (
 	"strings"
 	"time"
 
+	"holdfast.dev/holdfast/internal/api/consultypes"
 	"holdfast.dev/holdfast/internal/consul/agenttoken"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/store/catalog"
@@ -282,21 +282,8 @@ func (c *call) decode(v any, mayBeEmpty bool) error {
 	if len(bytes.TrimSpace(data)) == 0 && mayBeEmpty {
 		return nil
 	}
-	if err := decodeStrictly(data, v); err != nil {
+	if err := consultypes.DecodeStrictly(data, v); err != nil {
 		return refuse(http.StatusBadRequest, "Request decode failed: %v", err)
-	}
-	return nil
-}
-
-// decodeStrictly decodes exactly one JSON value without unknown fields.
-func decodeStrictly(data []byte, v any) error {
-	dec := json.NewDecoder(bytes.NewReader(data))
-	dec.DisallowUnknownFields()
-	if err := dec.Decode(v); err != nil {
-		return err
-	}
-	if _, err := dec.Token(); err != io.EOF {
-		return errors.New("unexpected data after the JSON value")
 	}
 	return nil
 }

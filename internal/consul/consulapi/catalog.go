@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 
+	"holdfast.dev/holdfast/internal/api/consultypes"
 	"holdfast.dev/holdfast/internal/store/catalog"
 	"holdfast.dev/holdfast/internal/store/core"
 )
@@ -59,7 +60,7 @@ func (c *call) catalogNodes() error {
 	if err != nil {
 		return err
 	}
-	out := []node{}
+	out := []consultypes.Node{}
 	for i := range found.Nodes {
 		if c.hasMeta(&found.Nodes[i]) {
 			out = append(out, c.api.wireNode(&found.Nodes[i]))
@@ -68,7 +69,7 @@ func (c *call) catalogNodes() error {
 	if out, err = applyFilter(c.read.filter, out); err != nil {
 		return err
 	}
-	nearest(c, out, func(n *node) string { return n.Node })
+	nearest(c, out, func(n *consultypes.Node) string { return n.Node })
 	return c.writeCatalog(found, out)
 }
 
@@ -82,7 +83,7 @@ func (c *call) coordinateNodes() error {
 	if err != nil {
 		return err
 	}
-	return c.writeCatalog(found, []node{})
+	return c.writeCatalog(found, []consultypes.Node{})
 }
 
 func (c *call) catalogServices() error {
@@ -187,7 +188,7 @@ func (c *call) catalogService() error {
 }
 
 // nodeAndServices runs the query that catalog/node and catalog/node-services share.
-func (c *call) nodeAndServices() (found core.Answer, at *node, services []nodeService, err error) {
+func (c *call) nodeAndServices() (found core.Answer, at *consultypes.Node, services []consultypes.Service, err error) {
 	if err = c.needName("Missing node name"); err != nil {
 		return found, nil, nil, err
 	}
@@ -197,7 +198,7 @@ func (c *call) nodeAndServices() (found core.Answer, at *node, services []nodeSe
 	if found, err = c.lookup(catalog.Query{Kind: catalog.QueryNode, Name: c.name}); err != nil {
 		return found, nil, nil, err
 	}
-	services = []nodeService{}
+	services = []consultypes.Service{}
 	if len(found.Nodes) > 0 && c.hasMeta(&found.Nodes[0]) {
 		n := c.api.wireNode(&found.Nodes[0])
 		at = &n
@@ -217,14 +218,11 @@ func (c *call) catalogNode() error {
 	if at == nil {
 		return c.writeCatalog(found, nil)
 	}
-	byID := make(map[string]nodeService, len(services))
+	byID := make(map[string]consultypes.Service, len(services))
 	for _, s := range services {
 		byID[s.ID] = s
 	}
-	return c.writeCatalog(found, struct {
-		Node     *node
-		Services map[string]nodeService
-	}{at, byID})
+	return c.writeCatalog(found, consultypes.NodeServices{Node: at, Services: byID})
 }
 
 func (c *call) catalogNodeServices() error {
@@ -232,10 +230,7 @@ func (c *call) catalogNodeServices() error {
 	if err != nil {
 		return err
 	}
-	return c.writeCatalog(found, struct {
-		Node     *node
-		Services []nodeService
-	}{at, services})
+	return c.writeCatalog(found, consultypes.NodeServiceList{Node: at, Services: services})
 }
 
 func (c *call) healthNode() error {
@@ -276,7 +271,7 @@ func (c *call) checksOf(kind catalog.Kind, missing string) error {
 	if err != nil {
 		return err
 	}
-	nearest(c, out, func(k *check) string { return k.Node })
+	nearest(c, out, func(k *consultypes.Check) string { return k.Node })
 	return c.writeCatalog(found, out)
 }
 

@@ -10,23 +10,11 @@ import (
 	"holdfast.dev/holdfast/internal/security/policy"
 )
 
-// event is the JSON representation of a user event.
-type event struct {
-	ID            string
-	Name          string
-	Payload       []byte
-	NodeFilter    string
-	ServiceFilter string
-	TagFilter     string
-	Version       int
-	LTime         uint64
-}
-
-func wireEvent(e agent.Event) event {
+func wireEvent(e agent.Event) agent.Event {
 	if len(e.Payload) == 0 {
 		e.Payload = nil
 	}
-	return event(e)
+	return e
 }
 
 func (c *call) eventFire() error {
@@ -72,7 +60,7 @@ func (c *call) eventList() error {
 			events, index, changed = c.visibleEvents()
 		}
 	}
-	out := make([]event, len(events))
+	out := make([]agent.Event, len(events))
 	for i := range events {
 		out[i] = wireEvent(events[i])
 	}

@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"holdfast.dev/holdfast/internal/api/consultypes"
 	"holdfast.dev/holdfast/internal/testutil/fuzztest"
 	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
@@ -139,7 +140,7 @@ func TestFiltersThatAreNone(t *testing.T) {
 // What is spelled again means the same: quotes, paths with dots, every operator.
 func TestSpelling(t *testing.T) {
 	t.Parallel()
-	v := instance{Node: node{Node: "n", Meta: map[string]string{"a.b": `q"uo`, "c": "`"}}, Service: nodeService{ID: "s", Tags: []string{"x\\"}}, Checks: []check{{Status: "passing"}, {Status: "warning", Output: "line\nfeed"}}}
+	v := instance{Node: consultypes.Node{Node: "n", Meta: map[string]string{"a.b": `q"uo`, "c": "`"}}, Service: consultypes.Service{ID: "s", Tags: []string{"x\\"}}, Checks: []consultypes.Check{{Status: "passing"}, {Status: "warning", Output: "line\nfeed"}}}
 	for expression, want := range map[string]bool{
 		"Node.Meta[\"a.b\"] == `q\"uo`":                                                       true,
 		"Node.Meta.c == \"`\"":                                                                true,
@@ -186,7 +187,7 @@ func FuzzFilter(f *testing.F) {
 	for _, s := range []string{"Node.Node == a", "Checks.Status == `x`", "any Checks as k { k.Name == \"\\u0022\" }", "not a in Service.Tags and (Node.Meta.x is empty)"} {
 		f.Add(s)
 	}
-	v := instance{Node: node{Node: "n", Meta: map[string]string{"a": "b"}}, Checks: []check{{Status: "passing"}}}
+	v := instance{Node: consultypes.Node{Node: "n", Meta: map[string]string{"a": "b"}}, Checks: []consultypes.Check{{Status: "passing"}}}
 	f.Fuzz(func(t *testing.T, expression string) {
 		size := len(expression)
 		// Each parenthesis around the rest costs many times as much, up to a limit: docs/compat/consul.md.

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"testing"
 
+	"holdfast.dev/holdfast/internal/api/consultypes"
 	"holdfast.dev/holdfast/internal/store/catalog"
 )
 
@@ -25,7 +26,7 @@ func FuzzBodies(f *testing.F) {
 	f.Fuzz(func(t *testing.T, body []byte) {
 		var ops []catalog.Op
 		var reg registration
-		if decodeStrictly(body, &reg) == nil {
+		if consultypes.DecodeStrictly(body, &reg) == nil {
 			ops, _ = a.ops(&reg)
 		}
 		var raw []txnOp
@@ -37,7 +38,7 @@ func FuzzBodies(f *testing.F) {
 			}
 		}
 		var s sessionRequest
-		if decodeStrictly(body, &s) == nil && s.LockDelay < 0 {
+		if consultypes.DecodeStrictly(body, &s) == nil && s.LockDelay < 0 {
 			t.Errorf("lock delay %d", s.LockDelay)
 		}
 		var ids checkIDs

@@ -13,6 +13,7 @@ import (
 	"testing"
 	"time"
 
+	"holdfast.dev/holdfast/internal/api/consultypes"
 	"holdfast.dev/holdfast/internal/store/catalog"
 	"holdfast.dev/holdfast/internal/testutil/fuzztest"
 )
@@ -89,13 +90,13 @@ func FuzzForms(f *testing.F) {
 	a := &API{o: Options{Datacenter: "dc1"}, large: make(chan struct{}, 1)}
 	f.Fuzz(func(t *testing.T, data []byte) {
 		fuzztest.Bounded(t, len(data), func() {
-			var period readableDuration
+			var period consultypes.Period
 			if period.UnmarshalJSON(data) != nil && period != 0 {
 				t.Errorf("%s was refused, and is the duration %d", data, period)
 			}
-			var pilot, pilotBack autopilotConfig
-			if decodeStrictly(data, &pilot) == nil {
-				if again, err := json.Marshal(pilot); err != nil || decodeStrictly(again, &pilotBack) != nil || pilotBack != pilot {
+			var pilot, pilotBack consultypes.AutopilotConfig
+			if consultypes.DecodeStrictly(data, &pilot) == nil {
+				if again, err := json.Marshal(pilot); err != nil || consultypes.DecodeStrictly(again, &pilotBack) != nil || pilotBack != pilot {
 					t.Errorf("%s is %+v, and %+v after writing it (%v)", data, pilot, pilotBack, err)
 				}
 			}

@@ -5,21 +5,11 @@ import (
 	"encoding/json"
 	"net/http"
 
+	"holdfast.dev/holdfast/internal/api/consultypes"
 	"holdfast.dev/holdfast/internal/consul/agent"
 	"holdfast.dev/holdfast/internal/consul/gossipkeys"
 	"holdfast.dev/holdfast/internal/security/policy"
 )
-
-// keyring is the JSON representation of a datacenter's gossip keys.
-type keyring struct {
-	WAN         bool
-	Datacenter  string
-	Segment     string
-	Messages    map[string]string `json:",omitempty"`
-	Keys        map[string]int
-	PrimaryKeys map[string]int
-	NumNodes    int
-}
 
 // Keyring sends a keyring operation to a server, which authorizes and audits it.
 type Keyring func(ctx context.Context, who policy.Principal, cmd gossipkeys.Command) (gossipkeys.Result, error)
@@ -56,7 +46,7 @@ func (c *call) keyringList() error {
 			return c.gossipFailed(err)
 		}
 	}
-	return c.ok([]keyring{{Datacenter: c.api.o.Datacenter, Messages: r.Messages, Keys: r.Keys, PrimaryKeys: r.PrimaryKeys, NumNodes: r.NumNodes}})
+	return c.ok([]consultypes.GossipKeys{{Datacenter: c.api.o.Datacenter, Messages: r.Messages, Keys: r.Keys, PrimaryKeys: r.PrimaryKeys, NumNodes: r.NumNodes}})
 }
 
 // keyringChange returns a handler that applies a keyring operation to the key in the request body.

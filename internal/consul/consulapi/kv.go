@@ -5,23 +5,13 @@ import (
 	"net/url"
 	"strconv"
 
+	"holdfast.dev/holdfast/internal/api/consultypes"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/store/catalog"
 )
 
-// kvEntry is the JSON representation of a KV entry.
-type kvEntry struct {
-	LockIndex   uint64
-	Key         string
-	Flags       uint64
-	Value       []byte
-	Session     string `json:",omitempty"`
-	CreateIndex uint64
-	ModifyIndex uint64
-}
-
-func wireKVEntry(p *catalog.Pair) kvEntry {
-	out := kvEntry{LockIndex: p.LockIndex, Key: p.Key, Flags: p.Flags, Session: p.Session, CreateIndex: p.CreateIndex, ModifyIndex: p.ModifyIndex}
+func wireKVEntry(p *catalog.Pair) consultypes.KVEntry {
+	out := consultypes.KVEntry{LockIndex: p.LockIndex, Key: p.Key, Flags: p.Flags, Session: p.Session, CreateIndex: p.CreateIndex, ModifyIndex: p.ModifyIndex}
 	if len(p.Value) > 0 { // an empty value is null, as in Consul
 		out.Value = p.Value
 	}

@@ -6,6 +6,7 @@ import (
 	"math"
 	"testing"
 
+	"holdfast.dev/holdfast/internal/api/consultypes"
 	"holdfast.dev/holdfast/internal/store/catalog"
 )
 
@@ -21,7 +22,7 @@ func TestEncodeKVEntries(t *testing.T) {
 		pairs = append(pairs, catalog.Pair{Key: text, Session: text, Value: bytes.Repeat([]byte{byte(c)}, c%5)})
 	}
 	for _, some := range [][]catalog.Pair{pairs[:1], pairs} {
-		var entries []kvEntry
+		var entries []consultypes.KVEntry
 		for i := range some {
 			entries = append(entries, wireKVEntry(&some[i]))
 		}

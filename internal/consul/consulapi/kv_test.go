@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"holdfast.dev/holdfast/internal/api/consultypes"
 	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
@@ -140,7 +141,7 @@ func TestIndexOfKeyIsItsOwn(t *testing.T) {
 		l.ok("PUT", fmt.Sprintf("/v1/kv/other%d", i), "x")
 	}
 	a := l.get("/v1/kv/mine")
-	var got []kvEntry
+	var got []consultypes.KVEntry
 	a.into(t, &got)
 	if a.index(t) != index || got[0].ModifyIndex != index {
 		t.Fatalf("index %d, ModifyIndex %d, want %d", a.index(t), got[0].ModifyIndex, index)

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"unicode/utf8"
 
+	"holdfast.dev/holdfast/internal/api/consultypes"
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/store/catalog"
 )
@@ -17,20 +18,6 @@ const (
 	defaultLocks = 100
 	maxLocks     = 1000
 )
-
-// lockList is the response of holdfast/locks.
-type lockList struct {
-	Locks     []heldLock
-	More      bool
-	Total     int
-	BySession map[string]int `json:",omitempty"`
-}
-
-type heldLock struct {
-	Key     string
-	RawKey  []byte `json:",omitempty"` // set if JSON cannot represent Key
-	Session string
-}
 
 // locks lists the KV entries that sessions hold. With Consul's endpoints, a client would have to
 // read the whole KV store to find them.
@@ -45,7 +32,7 @@ func (c *call) locks() error {
 			return refuse(http.StatusBadRequest, "Invalid limit: expected a number from 1 to %d", maxLocks)
 		}
 	}
-	q, out := catalog.Query{Kind: catalog.QueryLocks}, lockList{Locks: []heldLock{}, BySession: map[string]int{}}
+	q, out := catalog.Query{Kind: catalog.QueryLocks}, consultypes.LockList{Locks: []consultypes.HeldLock{}, BySession: map[string]int{}}
 	for _, id := range c.query["session"] {
 		out.BySession[id] = 0
 	}
@@ -70,10 +57,10 @@ func (c *call) locks() error {
 			out.BySession[p.Session]++
 		}
 		if p.Key > after {
-			out.Locks = append(out.Locks, heldLock{Key: p.Key, Session: p.Session})
+			out.Locks = append(out.Locks, consultypes.HeldLock{Key: p.Key, Session: p.Session})
 		}
 	}
-	slices.SortFunc(out.Locks, func(a, b heldLock) int { return strings.Compare(a.Key, b.Key) })
+	slices.SortFunc(out.Locks, func(a, b consultypes.HeldLock) int { return strings.Compare(a.Key, b.Key) })
 	if out.More = len(out.Locks) > limit; out.More {
 		out.Locks = out.Locks[:limit]
 	}

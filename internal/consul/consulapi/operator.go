@@ -6,6 +6,7 @@ import (
 	"errors"
 	"net/http"
 
+	"holdfast.dev/holdfast/internal/api/consultypes"
 	"holdfast.dev/holdfast/internal/base/autopilot"
 	"holdfast.dev/holdfast/internal/security/policy"
 )
@@ -66,21 +67,11 @@ func (c *call) raftConfiguration() error {
 	if err != nil {
 		return err
 	}
-	type server struct {
-		ID, Node, Address string
-		Leader            bool
-		ProtocolVersion   string
-		Voter             bool
-		LastIndex         uint64
-	}
-	servers := []server{}
+	servers := []consultypes.RaftServer{}
 	for _, s := range answer.Cluster.Servers {
-		servers = append(servers, server{answer.Nodes[s.ID].ID, nameOf(s), s.Address, s.Leader, "3", s.Voter, s.Index})
+		servers = append(servers, consultypes.RaftServer{ID: answer.Nodes[s.ID].ID, Node: nameOf(s), Address: s.Address, Leader: s.Leader, ProtocolVersion: "3", Voter: s.Voter, LastIndex: s.Index})
 	}
-	return c.ok(struct {
-		Servers []server
-		Index   uint64 // 0, as in Consul
-	}{Servers: servers})
+	return c.ok(consultypes.RaftConfiguration{Servers: servers})
 }
 
 func (c *call) raftRemovePeer() error {

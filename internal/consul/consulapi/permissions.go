@@ -4,9 +4,9 @@ import (
 	"context"
 	"crypto/subtle"
 	"net/http"
-	"strings"
 	"time"
 
+	"holdfast.dev/holdfast/internal/api/consultypes"
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/consul/agenttoken"
 	"holdfast.dev/holdfast/internal/security/policy"
@@ -33,7 +33,7 @@ func (c *call) presentToken() error {
 		return nil
 	}
 	if c.token = c.query.Get("token"); c.token == "" {
-		c.token = TokenOf(c.r.Header)
+		c.token = consultypes.TokenOf(c.r.Header)
 	}
 	secret := c.token
 	if secret == "" {
@@ -56,17 +56,6 @@ func (c *call) presentToken() error {
 
 var errNoSubjectToken = refuse(http.StatusForbidden, "Permission denied: an enrolled agent makes changes only for a caller with a token. "+
 	"An application needs a token from `holdfast access add NAME --service SERVICE --consul-token`. To manage the agent itself, use its acl.tokens.agent_recovery")
-
-// TokenOf returns the ACL token in the headers of a request, or "" if there is none.
-func TokenOf(h http.Header) string {
-	if token := h.Get("X-Consul-Token"); token != "" {
-		return token
-	}
-	if scheme, token, _ := strings.Cut(h.Get("Authorization"), " "); strings.EqualFold(scheme, "Bearer") {
-		return strings.TrimSpace(token)
-	}
-	return ""
-}
 
 // identify sets c.caller. If serializable is set, the permissions may be slightly out of date.
 func (c *call) identify(ctx context.Context, serializable bool) error {

@@ -2,14 +2,13 @@ package consulapi
 
 import (
 	"encoding/json"
-	"fmt"
 	"net/http"
 	"net/netip"
 	"reflect"
 	"regexp"
 	"strings"
-	"time"
 
+	"holdfast.dev/holdfast/internal/consul/agent"
 	"holdfast.dev/holdfast/internal/store/catalog"
 )
 
@@ -83,12 +82,12 @@ type checkBody struct {
 // definition tells external programs how to run a catalog check. Holdfast stores and returns the
 // definition without interpreting it.
 type definition struct {
-	Interval                               readable            `json:",omitempty"`
-	Timeout                                readable            `json:",omitempty"`
-	DeregisterCriticalServiceAfter         readable            `json:",omitempty"`
-	IntervalDuration                       readable            `json:",omitempty"`
-	TimeoutDuration                        readable            `json:",omitempty"`
-	DeregisterCriticalServiceAfterDuration readable            `json:",omitempty"`
+	Interval                               agent.Duration      `json:",omitempty"`
+	Timeout                                agent.Duration      `json:",omitempty"`
+	DeregisterCriticalServiceAfter         agent.Duration      `json:",omitempty"`
+	IntervalDuration                       agent.Duration      `json:",omitempty"`
+	TimeoutDuration                        agent.Duration      `json:",omitempty"`
+	DeregisterCriticalServiceAfterDuration agent.Duration      `json:",omitempty"`
 	HTTP                                   string              `json:",omitempty"`
 	Header                                 map[string][]string `json:",omitempty"`
 	Method                                 string              `json:",omitempty"`
@@ -104,7 +103,7 @@ type definition struct {
 	H2PING                                 string              `json:",omitempty"`
 	H2PingUseTLS                           bool                `json:",omitempty"`
 	OSService                              string              `json:",omitempty"`
-	TTL                                    readable            `json:",omitempty"`
+	TTL                                    agent.Duration      `json:",omitempty"`
 	ScriptArgs                             []string            `json:",omitempty"`
 	DockerContainerID                      string              `json:",omitempty"`
 	Shell                                  string              `json:",omitempty"`
@@ -113,40 +112,13 @@ type definition struct {
 	SessionName                            string              `json:",omitempty"`
 }
 
-// readable is a duration that is encoded as a string. Decoding also accepts a number of
-// nanoseconds.
-type readable time.Duration
-
-// MarshalJSON returns text such as "10s".
-func (d readable) MarshalJSON() ([]byte, error) { return json.Marshal(time.Duration(d).String()) }
-
-// UnmarshalJSON accepts "10s", "" or a number of nanoseconds.
-func (d *readable) UnmarshalJSON(data []byte) error {
-	var text string
-	if json.Unmarshal(data, &text) == nil {
-		if text == "" {
-			*d = 0
-			return nil
-		}
-		parsed, err := time.ParseDuration(text)
-		*d = readable(parsed)
-		return err
-	}
-	var n int64
-	if err := json.Unmarshal(data, &n); err != nil {
-		return fmt.Errorf("invalid duration %s", data)
-	}
-	*d = readable(n)
-	return nil
-}
-
 // pack returns the stored form of the definition and the check type. The stored form of an empty
 // definition is nil.
 func (d *definition) pack() (data []byte, kind string, err error) {
 	if d == nil {
 		return nil, "", nil
 	}
-	for _, both := range [...]struct{ plain, other *readable }{{&d.Interval, &d.IntervalDuration}, {&d.Timeout, &d.TimeoutDuration}, {&d.DeregisterCriticalServiceAfter, &d.DeregisterCriticalServiceAfterDuration}} {
+	for _, both := range [...]struct{ plain, other *agent.Duration }{{&d.Interval, &d.IntervalDuration}, {&d.Timeout, &d.TimeoutDuration}, {&d.DeregisterCriticalServiceAfter, &d.DeregisterCriticalServiceAfterDuration}} {
 		if *both.other != 0 {
 			*both.plain, *both.other = *both.other, 0
 		}

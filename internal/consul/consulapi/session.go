@@ -9,41 +9,23 @@ import (
 	"slices"
 	"time"
 
+	"holdfast.dev/holdfast/internal/api/consultypes"
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/base/uuid"
 	"holdfast.dev/holdfast/internal/store/catalog"
 )
 
-// session is the JSON representation of a session.
-type session struct {
-	ID            string
-	Name          string
-	Node          string
-	LockDelay     int64 // nanoseconds
-	Behavior      string
-	TTL           string
-	NodeChecks    []string
-	ServiceChecks []serviceCheck
-	CreateIndex   uint64
-	ModifyIndex   uint64
-}
-
-type serviceCheck struct {
-	ID        string
-	Namespace string
-}
-
-func wireSession(s *catalog.Session) session {
-	out := session{ID: s.ID, Name: s.Name, Node: s.Node, LockDelay: s.LockDelay, Behavior: s.Behavior, TTL: s.TTL,
+func wireSession(s *catalog.Session) consultypes.Session {
+	out := consultypes.Session{ID: s.ID, Name: s.Name, Node: s.Node, LockDelay: time.Duration(s.LockDelay), Behavior: s.Behavior, TTL: s.TTL,
 		NodeChecks: list(s.NodeChecks), CreateIndex: s.CreateIndex, ModifyIndex: s.ModifyIndex}
 	for _, sc := range s.ServiceChecks {
-		out.ServiceChecks = append(out.ServiceChecks, serviceCheck(sc))
+		out.ServiceChecks = append(out.ServiceChecks, consultypes.ServiceCheck(sc))
 	}
 	return out
 }
 
-func wireSessions(of []catalog.Session) []session {
-	out := make([]session, len(of))
+func wireSessions(of []catalog.Session) []consultypes.Session {
+	out := make([]consultypes.Session, len(of))
 	for i := range of {
 		out[i] = wireSession(&of[i])
 	}
@@ -60,7 +42,7 @@ type sessionRequest struct {
 	Behavior      string
 	TTL           string
 	NodeChecks    checkIDs
-	ServiceChecks []serviceCheck
+	ServiceChecks []consultypes.ServiceCheck
 	Checks        checkIDs // legacy field for checks of any kind; added to NodeChecks
 	Namespace     string
 	Partition     string
@@ -230,7 +212,7 @@ func (c *call) sessionRenew() error {
 	if err != nil {
 		return err
 	}
-	return c.ok([]session{wireSession(&s)})
+	return c.ok([]consultypes.Session{wireSession(&s)})
 }
 
 func (c *call) sessionInfo() error {

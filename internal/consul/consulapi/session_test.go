@@ -6,6 +6,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"holdfast.dev/holdfast/internal/api/consultypes"
 )
 
 func TestSession(t *testing.T) {
@@ -52,7 +54,7 @@ func TestSession(t *testing.T) {
 		{"PUT", "/v1/kv/lock?acquire=" + id, "l1", 200, "true"},
 		{"PUT", "/v1/kv/lock?acquire=" + id, "l2", 200, "true"},
 	})
-	var held []kvEntry
+	var held []consultypes.KVEntry
 	l.get("/v1/kv/lock").into(t, &held)
 	if held[0].Session != id || held[0].LockIndex != 1 || string(held[0].Value) != "l2" {
 		t.Errorf("held: %+v", held[0])
@@ -73,31 +75,31 @@ func TestSessionForms(t *testing.T) {
 	t.Parallel()
 	l := start(t, nil)
 	l.ok("PUT", "/v1/catalog/register", `{"Node":"dev1","SkipNodeUpdate":true,"Service":{"Service":"db"},"Check":{"CheckID":"db:1","Status":"passing","ServiceID":"db"}}`)
-	for body, want := range map[string]session{
-		``:   {LockDelay: int64(15 * time.Second), NodeChecks: []string{"serfHealth"}},
-		`{}`: {LockDelay: int64(15 * time.Second), NodeChecks: []string{"serfHealth"}},
-		`{"CreateIndex":null,"ID":null,"Name":"x","Node":null,"LockDelay":5000000000,"Behavior":null,"Checks":["serfHealth"],"TTL":null}`: {LockDelay: int64(5 * time.Second), NodeChecks: []string{"serfHealth"}}, // Rust's consul
-		`{"ID":"11111111-2222-3333-4444-555555555555","CreateIndex":7,"ModifyIndex":7}`:                                                   {LockDelay: int64(15 * time.Second), NodeChecks: []string{"serfHealth"}},
-		`{"LockDelay":null}`:                                              {LockDelay: int64(15 * time.Second), NodeChecks: []string{"serfHealth"}},
+	for body, want := range map[string]consultypes.Session{
+		``:   {LockDelay: 15 * time.Second, NodeChecks: []string{"serfHealth"}},
+		`{}`: {LockDelay: 15 * time.Second, NodeChecks: []string{"serfHealth"}},
+		`{"CreateIndex":null,"ID":null,"Name":"x","Node":null,"LockDelay":5000000000,"Behavior":null,"Checks":["serfHealth"],"TTL":null}`: {LockDelay: 5 * time.Second, NodeChecks: []string{"serfHealth"}}, // Rust's consul
+		`{"ID":"11111111-2222-3333-4444-555555555555","CreateIndex":7,"ModifyIndex":7}`:                                                   {LockDelay: 15 * time.Second, NodeChecks: []string{"serfHealth"}},
+		`{"LockDelay":null}`:                                              {LockDelay: 15 * time.Second, NodeChecks: []string{"serfHealth"}},
 		`{"LockDelay":0}`:                                                 {LockDelay: 0, NodeChecks: []string{"serfHealth"}},
 		`{"LockDelay":"0s"}`:                                              {LockDelay: 0, NodeChecks: []string{"serfHealth"}},
 		`{"LockDelay":"0s","Checks":null}`:                                {LockDelay: 0, NodeChecks: []string{}},
 		`{"LockDelay":"0s","NodeChecks":null}`:                            {LockDelay: 0, NodeChecks: []string{}},
 		`{"LockDelay":"0s","Checks":["db:1"]}`:                            {LockDelay: 0, NodeChecks: []string{"serfHealth", "db:1"}},
 		`{"LockDelay":"0s","Checks":["db:1"],"NodeChecks":[]}`:            {LockDelay: 0, NodeChecks: []string{"db:1"}},
-		`{"LockDelay":"120s","Checks":[]}`:                                {LockDelay: int64(120 * time.Second), NodeChecks: []string{}},
-		`{"LockDelay":15,"NodeChecks":[]}`:                                {LockDelay: int64(15 * time.Second), NodeChecks: []string{}},
-		`{"LockDelay":"0.001s","NodeChecks":[]}`:                          {LockDelay: int64(time.Millisecond), NodeChecks: []string{}}, // Patroni
-		`{"lockdelay":"1ms","nodechecks":[]}`:                             {LockDelay: int64(time.Millisecond), NodeChecks: []string{}},
-		`{"LockDelay":15000000000,"Checks":[]}`:                           {LockDelay: int64(15 * time.Second), NodeChecks: []string{}},
-		`{"LockDelay":"15000ms","Checks":["serfHealth"],"NodeChecks":[]}`: {LockDelay: int64(15 * time.Second), NodeChecks: []string{"serfHealth"}},
+		`{"LockDelay":"120s","Checks":[]}`:                                {LockDelay: 120 * time.Second, NodeChecks: []string{}},
+		`{"LockDelay":15,"NodeChecks":[]}`:                                {LockDelay: 15 * time.Second, NodeChecks: []string{}},
+		`{"LockDelay":"0.001s","NodeChecks":[]}`:                          {LockDelay: time.Millisecond, NodeChecks: []string{}}, // Patroni
+		`{"lockdelay":"1ms","nodechecks":[]}`:                             {LockDelay: time.Millisecond, NodeChecks: []string{}},
+		`{"LockDelay":15000000000,"Checks":[]}`:                           {LockDelay: 15 * time.Second, NodeChecks: []string{}},
+		`{"LockDelay":"15000ms","Checks":["serfHealth"],"NodeChecks":[]}`: {LockDelay: 15 * time.Second, NodeChecks: []string{"serfHealth"}},
 	} {
 		var made struct{ ID string }
 		l.ok("PUT", "/v1/session/create", body).into(t, &made)
 		if strings.HasPrefix(made.ID, "11111111") {
 			t.Errorf("%s: the ID is the client's", body)
 		}
-		var got []session
+		var got []consultypes.Session
 		l.get("/v1/session/info/"+made.ID).into(t, &got)
 		if len(got) != 1 || got[0].LockDelay != want.LockDelay {
 			t.Errorf("%s: lock delay %+v, want %d", body, got, want.LockDelay)
@@ -115,7 +117,7 @@ func TestSessionForms(t *testing.T) {
 			t.Errorf("%s: %d %s", body, a.status, a.body)
 		}
 	}
-	var all []session
+	var all []consultypes.Session
 	l.get("/v1/session/list").into(t, &all)
 	for i := 1; i < len(all); i++ {
 		if all[i-1].ID >= all[i].ID {
@@ -135,7 +137,7 @@ func TestSessionServiceChecks(t *testing.T) {
 	l.ok("PUT", "/v1/catalog/register", `{"Node":"dev1","SkipNodeUpdate":true,"Service":{"ID":"redisV2","Service":"redis"},"Checks":[{"Node":"dev1","CheckID":"redis:alive","Status":"passing","ServiceID":"redisV2"}]}`)
 	var made struct{ ID string }
 	l.ok("PUT", "/v1/session/create", body).into(t, &made)
-	var got []session
+	var got []consultypes.Session
 	l.get("/v1/session/info/"+made.ID).into(t, &got)
 	if len(got) != 1 || len(got[0].ServiceChecks) != 1 || got[0].ServiceChecks[0].ID != "redis:alive" || len(got[0].NodeChecks) != 1 {
 		t.Errorf("%+v", got)

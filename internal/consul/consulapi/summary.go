@@ -5,17 +5,18 @@ import (
 	"net/http"
 	"slices"
 
-	"holdfast.dev/holdfast/internal/consul/agent"
+	"holdfast.dev/holdfast/internal/api/consultypes"
+	"holdfast.dev/holdfast/internal/base/ascii"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/store/catalog"
 )
 
 // serviceSummary is one element of holdfast/services.
 type serviceSummary struct {
-	Name                                               string
-	Tags                                               []string
-	Passing, Warning, Critical, Maintenance, Unchecked int
-	Failing                                            string `json:",omitempty"`
+	Name string
+	Tags []string
+	consultypes.Tally
+	Failing string `json:",omitempty"`
 
 	worst *catalog.Check
 }
@@ -56,15 +57,15 @@ func summarize(found *catalog.Answer, checks []catalog.Check) []*serviceSummary 
 	worst := map[[2]string]*catalog.Check{} // by node and service ID, which is empty for the node
 	for i := range checks {
 		k := &checks[i]
-		owner := [2]string{catalog.Fold(k.Node), catalog.Fold(k.ServiceID)}
+		owner := [2]string{ascii.Lower(k.Node), ascii.Lower(k.ServiceID)}
 		worst[owner] = worse(worst[owner], k)
 	}
 	out, byName := []*serviceSummary{}, map[string]*serviceSummary{}
 	for _, name := range slices.Sorted(maps.Keys(found.Names)) {
-		s := byName[catalog.Fold(name)]
+		s := byName[ascii.Lower(name)]
 		if s == nil {
 			s = &serviceSummary{Name: name, Tags: []string{}}
-			out, byName[catalog.Fold(name)] = append(out, s), s
+			out, byName[ascii.Lower(name)] = append(out, s), s
 		}
 		s.Tags = append(s.Tags, found.Names[name]...)
 		slices.Sort(s.Tags)
@@ -72,8 +73,8 @@ func summarize(found *catalog.Answer, checks []catalog.Check) []*serviceSummary 
 	}
 	for i := range found.Services {
 		in := &found.Services[i]
-		if s, node := byName[catalog.Fold(in.Name)], catalog.Fold(in.Node); s != nil {
-			s.count(worse(worst[[2]string{node, ""}], worst[[2]string{node, catalog.Fold(in.ID)}]))
+		if s, node := byName[ascii.Lower(in.Name)], ascii.Lower(in.Node); s != nil {
+			s.count(worse(worst[[2]string{node, ""}], worst[[2]string{node, ascii.Lower(in.ID)}]))
 		}
 	}
 	return out
@@ -118,7 +119,7 @@ func severity(k *catalog.Check) int {
 		return passing
 	case k.Status == catalog.Warning:
 		return warning
-	case k.ID == agent.NodeMaintenanceID || k.ID == agent.ServiceMaintenanceID+k.ServiceID:
+	case k.ID == consultypes.NodeMaintenanceID || k.ID == consultypes.ServiceMaintenanceID+k.ServiceID:
 		return maintenance
 	}
 	return critical

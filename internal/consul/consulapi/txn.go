@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"net/http"
 
+	"holdfast.dev/holdfast/internal/api/consultypes"
 	"holdfast.dev/holdfast/internal/store/catalog"
 )
 
@@ -52,10 +53,10 @@ type nodeBody struct {
 
 // txnResult is the result of one operation. One of the four fields is set.
 type txnResult struct {
-	KV      *kvEntry     `json:",omitempty"`
-	Node    *node        `json:",omitempty"`
-	Service *nodeService `json:",omitempty"`
-	Check   *check       `json:",omitempty"`
+	KV      *consultypes.KVEntry `json:",omitempty"`
+	Node    *consultypes.Node    `json:",omitempty"`
+	Service *consultypes.Service `json:",omitempty"`
+	Check   *consultypes.Check   `json:",omitempty"`
 }
 
 type txnError struct {

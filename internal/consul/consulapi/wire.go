@@ -2,59 +2,12 @@ package consulapi
 
 import (
 	"encoding/json"
+	"slices"
 	"strings"
 
+	"holdfast.dev/holdfast/internal/api/consultypes"
 	"holdfast.dev/holdfast/internal/store/catalog"
 )
-
-// This file defines the JSON representation of the catalog. Filters refer to these field names.
-// Field order, null values and omitted fields match Consul.
-
-// node is a catalog node.
-type node struct {
-	ID              string
-	Node            string
-	Address         string
-	Datacenter      string
-	TaggedAddresses map[string]string
-	Meta            map[string]string
-	Locality        any    `json:",omitempty" bexpr:"-"`
-	CreateIndex     uint64 `bexpr:"-"`
-	ModifyIndex     uint64 `bexpr:"-"`
-}
-
-// address is one tagged address of a service.
-type address struct {
-	Address string
-	Port    int
-}
-
-type weights struct {
-	Passing int
-	Warning int
-}
-
-// nodeService is a service in the responses of health/service, catalog/node and transactions.
-type nodeService struct {
-	Kind              string `json:",omitempty"`
-	ID                string
-	Service           string
-	Tags              []string
-	Address           string
-	TaggedAddresses   map[string]address `json:",omitempty"`
-	Meta              map[string]string
-	Port              int
-	Ports             any    `json:",omitempty" bexpr:"-"`
-	SocketPath        string `json:",omitempty"`
-	Weights           weights
-	EnableTagOverride bool
-	Proxy             any
-	Connect           any
-	Locality          any `json:",omitempty" bexpr:"-"`
-	PeerName          string
-	CreateIndex       uint64 `bexpr:"-"`
-	ModifyIndex       uint64 `bexpr:"-"`
-}
 
 // serviceNode is a service instance in the response of catalog/service.
 type serviceNode struct {
@@ -69,8 +22,8 @@ type serviceNode struct {
 	ServiceName              string
 	ServiceTags              []string
 	ServiceAddress           string
-	ServiceTaggedAddresses   map[string]address `json:",omitempty"`
-	ServiceWeights           weights
+	ServiceTaggedAddresses   map[string]consultypes.Address `json:",omitempty"`
+	ServiceWeights           consultypes.Weights
 	ServiceMeta              map[string]string
 	ServicePort              int
 	ServicePorts             any `json:",omitempty" bexpr:"-"`
@@ -83,31 +36,11 @@ type serviceNode struct {
 	ModifyIndex              uint64 `bexpr:"-"`
 }
 
-// check is a catalog check.
-type check struct {
-	Node        string
-	CheckID     string
-	Name        string
-	Status      string
-	Notes       string
-	Output      string
-	ServiceID   string
-	ServiceName string
-	ServiceTags []string
-	Type        string
-	Interval    string
-	Timeout     string
-	ExposedPort int
-	Definition  json.RawMessage `bexpr:"-"`
-	CreateIndex uint64          `bexpr:"-"`
-	ModifyIndex uint64          `bexpr:"-"`
-}
-
 // instance is one element of health/service.
 type instance struct {
-	Node    node
-	Service nodeService
-	Checks  []check
+	Node    consultypes.Node
+	Service consultypes.Service
+	Checks  []consultypes.Check
 }
 
 // extra holds the pass-through fields that the catalog stores in Extra without interpreting them.
@@ -164,19 +97,19 @@ func nilIfEmpty(m map[string]string) map[string]string {
 	return m
 }
 
-func addresses(m map[string]catalog.Address) map[string]address {
+func addresses(m map[string]catalog.Address) map[string]consultypes.Address {
 	if len(m) == 0 {
 		return nil
 	}
-	out := make(map[string]address, len(m))
+	out := make(map[string]consultypes.Address, len(m))
 	for k, v := range m {
-		out[k] = address(v)
+		out[k] = consultypes.Address(v)
 	}
 	return out
 }
 
-func (a *API) wireNode(n *catalog.Node) node {
-	out := node{ID: n.ID, Node: n.Name, Address: n.Address, Datacenter: n.Datacenter, TaggedAddresses: nilIfEmpty(n.TaggedAddresses), Meta: nilIfEmpty(n.Meta), CreateIndex: n.CreateIndex, ModifyIndex: n.ModifyIndex}
+func (a *API) wireNode(n *catalog.Node) consultypes.Node {
+	out := consultypes.Node{ID: n.ID, Node: n.Name, Address: n.Address, Datacenter: n.Datacenter, TaggedAddresses: nilIfEmpty(n.TaggedAddresses), Meta: nilIfEmpty(n.Meta), CreateIndex: n.CreateIndex, ModifyIndex: n.ModifyIndex}
 	if out.Datacenter == "" {
 		out.Datacenter = a.o.Datacenter
 	}
@@ -186,10 +119,10 @@ func (a *API) wireNode(n *catalog.Node) node {
 	return out
 }
 
-func wireService(s *catalog.Service) nodeService {
+func wireService(s *catalog.Service) consultypes.Service {
 	e := readExtra(s.Extra)
-	return nodeService{Kind: s.Kind, ID: s.ID, Service: s.Name, Tags: list(s.Tags), Address: s.Address, TaggedAddresses: addresses(s.TaggedAddresses),
-		Meta: nilIfEmpty(s.Meta), Port: s.Port, Ports: e.Ports, SocketPath: s.SocketPath, Weights: weights(s.Weights), EnableTagOverride: s.EnableTagOverride,
+	return consultypes.Service{Kind: s.Kind, ID: s.ID, Service: s.Name, Tags: list(s.Tags), Address: s.Address, TaggedAddresses: addresses(s.TaggedAddresses),
+		Meta: nilIfEmpty(s.Meta), Port: s.Port, Ports: e.Ports, SocketPath: s.SocketPath, Weights: consultypes.Weights(s.Weights), EnableTagOverride: s.EnableTagOverride,
 		Proxy: e.Proxy, Connect: e.Connect, Locality: e.Locality, CreateIndex: s.CreateIndex, ModifyIndex: s.ModifyIndex}
 }
 
@@ -198,13 +131,13 @@ func (a *API) wireServiceNode(n *catalog.Node, s *catalog.Service) serviceNode {
 	at := a.wireNode(n)
 	return serviceNode{ID: at.ID, Node: at.Node, Address: at.Address, Datacenter: at.Datacenter, TaggedAddresses: at.TaggedAddresses, NodeMeta: at.Meta,
 		ServiceKind: s.Kind, ServiceID: s.ID, ServiceName: s.Name, ServiceTags: list(s.Tags), ServiceAddress: s.Address,
-		ServiceTaggedAddresses: addresses(s.TaggedAddresses), ServiceWeights: weights(s.Weights), ServiceMeta: nilIfEmpty(s.Meta), ServicePort: s.Port,
+		ServiceTaggedAddresses: addresses(s.TaggedAddresses), ServiceWeights: consultypes.Weights(s.Weights), ServiceMeta: nilIfEmpty(s.Meta), ServicePort: s.Port,
 		ServicePorts: e.Ports, ServiceSocketPath: s.SocketPath, ServiceEnableTagOverride: s.EnableTagOverride,
 		ServiceProxy: e.Proxy, ServiceConnect: e.Connect, ServiceLocality: e.Locality, CreateIndex: s.CreateIndex, ModifyIndex: s.ModifyIndex}
 }
 
-func wireCheck(k *catalog.Check) check {
-	out := check{Node: k.Node, CheckID: k.ID, Name: k.Name, Status: k.Status, Notes: k.Notes, Output: k.Output, ServiceID: k.ServiceID,
+func wireCheck(k *catalog.Check) consultypes.Check {
+	out := consultypes.Check{Node: k.Node, CheckID: k.ID, Name: k.Name, Status: k.Status, Notes: k.Notes, Output: k.Output, ServiceID: k.ServiceID,
 		ServiceName: k.ServiceName, ServiceTags: list(k.ServiceTags), Type: k.Type, Interval: k.Interval, Timeout: k.Timeout,
 		ExposedPort: k.ExposedPort, Definition: json.RawMessage("{}"), CreateIndex: k.CreateIndex, ModifyIndex: k.ModifyIndex}
 	if len(k.Definition) > 0 && json.Valid(k.Definition) {
@@ -213,8 +146,8 @@ func wireCheck(k *catalog.Check) check {
 	return out
 }
 
-func wireChecks(of []catalog.Check) []check {
-	out := make([]check, len(of))
+func wireChecks(of []catalog.Check) []consultypes.Check {
+	out := make([]consultypes.Check, len(of))
 	for i := range of {
 		out[i] = wireCheck(&of[i])
 	}
@@ -225,11 +158,7 @@ func wireChecks(of []catalog.Check) []check {
 // case.
 func hasTags(has, tags []string) bool {
 	for _, t := range tags {
-		found := false
-		for _, h := range has {
-			found = found || strings.EqualFold(h, t)
-		}
-		if !found {
+		if !slices.ContainsFunc(has, func(h string) bool { return strings.EqualFold(h, t) }) {
 			return false
 		}
 	}

@@ -8,6 +8,7 @@ import (
 
 	"github.com/miekg/dns"
 
+	"holdfast.dev/holdfast/internal/base/ascii"
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/store/catalog"
 	"holdfast.dev/holdfast/internal/store/core"
@@ -87,7 +88,7 @@ func seconds(d time.Duration) uint32 {
 
 // resolve answers a query for a name in our domain. owner is the name as spelled in the query.
 func (s *Server) resolve(ctx context.Context, p queryName, owner string, qtype uint16, depth int) (sections, error) {
-	if p.datacenter != "" && p.datacenter != lower(s.o.Datacenter) {
+	if p.datacenter != "" && p.datacenter != ascii.Lower(s.o.Datacenter) {
 		p.kind = kindUnknown
 	}
 	switch p.kind {
@@ -123,7 +124,7 @@ func unknown(below bool) sections {
 }
 
 // endsIn reports whether name is a subdomain of end.
-func endsIn(name, end string) bool { return strings.HasSuffix(lower(name), "."+end) }
+func endsIn(name, end string) bool { return strings.HasSuffix(ascii.Lower(name), "."+end) }
 
 // lookup queries the directory with a stale read. If the result is older than MaxStale, lookup
 // repeats the query as a consistent read.
@@ -328,11 +329,11 @@ func ofFamily(qtype uint16, address, v4, v6 string) string {
 func (s *Server) serviceTTL(name string) time.Duration {
 	best, longest := time.Duration(0), -1
 	for pattern, ttl := range s.o.ServiceTTL {
-		if lower(pattern) == name {
+		if ascii.Lower(pattern) == name {
 			return ttl
 		}
 		prefix, ok := strings.CutSuffix(pattern, "*")
-		if ok && len(prefix) > longest && strings.HasPrefix(name, lower(prefix)) {
+		if ok && len(prefix) > longest && strings.HasPrefix(name, ascii.Lower(prefix)) {
 			best, longest = ttl, len(prefix)
 		}
 	}

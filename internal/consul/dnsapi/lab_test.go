@@ -13,6 +13,7 @@ import (
 
 	"github.com/miekg/dns"
 
+	"holdfast.dev/holdfast/internal/base/ascii"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/store/catalog"
 	"holdfast.dev/holdfast/internal/store/core"
@@ -60,7 +61,7 @@ func (b *book) Lookup(_ context.Context, who policy.Principal, r core.LookupRequ
 	default:
 		b.fresh.Add(1)
 	}
-	named := func(name string) bool { return lower(name) == lower(r.Query.Name) }
+	named := func(name string) bool { return ascii.Lower(name) == ascii.Lower(r.Query.Name) }
 	switch r.Query.Kind {
 	case catalog.QueryNodes:
 		f.Nodes = b.nodes

@@ -6,6 +6,8 @@ import (
 	"strings"
 
 	"github.com/miekg/dns"
+
+	"holdfast.dev/holdfast/internal/base/ascii"
 )
 
 // lookupKind is the type of lookup that a name in our domain represents.
@@ -53,7 +55,7 @@ func parseName(name string, domains []string) (queryName, bool) {
 		p := queryName{domain: d}
 		labels = labels[:n]
 		for i, l := range labels {
-			labels[i] = lower(plainLabel(l))
+			labels[i] = ascii.Lower(plainLabel(l))
 		}
 		p.parse(labels)
 		return p, true
@@ -159,7 +161,7 @@ func (p *queryName) hexAddress(what []string) {
 
 // reverse parses a name below in-addr.arpa or ip6.arpa.
 func reverse(name string) (netip.Addr, bool) {
-	labels := dns.SplitDomainName(lower(name))
+	labels := dns.SplitDomainName(ascii.Lower(name))
 	n := len(labels)
 	if n < 2 || labels[n-1] != "arpa" {
 		return netip.Addr{}, false
@@ -203,20 +205,6 @@ func parseAddress(text string) (netip.Addr, bool) {
 	}
 	ip, err := netip.ParseAddr(strings.Trim(text, "[]"))
 	return ip.Unmap().WithZone(""), err == nil
-}
-
-// lower converts ASCII letters to lower case, as DNS does.
-func lower(s string) string {
-	if !strings.ContainsFunc(s, func(r rune) bool { return 'A' <= r && r <= 'Z' }) {
-		return s
-	}
-	b := []byte(s)
-	for i, c := range b {
-		if 'A' <= c && c <= 'Z' {
-			b[i] = c + 'a' - 'A'
-		}
-	}
-	return string(b)
 }
 
 // plainLabel decodes the \DDD and \X escapes that miekg/dns uses in a label.

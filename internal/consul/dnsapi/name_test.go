@@ -6,6 +6,8 @@ import (
 	"testing"
 
 	"github.com/miekg/dns"
+
+	"holdfast.dev/holdfast/internal/base/ascii"
 )
 
 func TestParseName(t *testing.T) {
@@ -108,7 +110,7 @@ func FuzzName(f *testing.F) {
 			}
 		}
 		if a, ok := reverse(q); ok {
-			if back, err := dns.ReverseAddr(a.String()); err != nil || back != lower(q) {
+			if back, err := dns.ReverseAddr(a.String()); err != nil || back != ascii.Lower(q) {
 				t.Errorf("%q is the address %v, which is %q", q, a, back)
 			}
 		}

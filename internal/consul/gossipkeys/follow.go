@@ -8,6 +8,7 @@ import (
 	"slices"
 	"time"
 
+	"holdfast.dev/holdfast/internal/api/consultypes"
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/base/wait"
 	"holdfast.dev/holdfast/internal/consul/agent"
@@ -78,7 +79,7 @@ func (f *Follower) step(ctx context.Context) (again bool, err error) {
 		return false, err
 	}
 	a, f.version = f.Agent(), k.Version
-	stranded := !slices.ContainsFunc(a.Members(), func(m agent.Member) bool { return m.Status == agent.MemberAlive && m.Tags["role"] == "consul" })
+	stranded := !slices.ContainsFunc(a.Members(), func(m consultypes.Member) bool { return m.Status == agent.MemberAlive && m.Tags["role"] == "consul" })
 	if !k.Replicated && !own.Replicated && !stranded {
 		k.Keys = nil // gossip may have brought newer keys
 	}

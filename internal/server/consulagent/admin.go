@@ -4,6 +4,7 @@ import (
 	"context"
 	"net/http"
 
+	"holdfast.dev/holdfast/internal/api/consultypes"
 	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/backup"
 	"holdfast.dev/holdfast/internal/consul/agenttoken"
@@ -29,7 +30,7 @@ func (a *Agent) identifyAdmin(r *http.Request) (policy.Principal, error) {
 	if err := a.awaitPolicy(r.Context()); err != nil {
 		return policy.Principal{}, err
 	}
-	secret := consulapi.TokenOf(r.Header)
+	secret := consultypes.TokenOf(r.Header)
 	if secret == "" {
 		secret = a.acl.tokens.Get(agenttoken.Default)
 	}

@@ -18,6 +18,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"holdfast.dev/holdfast/internal/api/consultypes"
 	"holdfast.dev/holdfast/internal/base/config"
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/consul/agent"
@@ -404,7 +405,7 @@ func (a *Agent) gossip() (*agent.GossipOptions, error) {
 		g.Tags[clusterTag] = a.enrollment.view.Load().Cluster
 		g.Fetched = true
 	}
-	g.OnMember = func(m agent.Member) { a.claims.note(m, a.env.Now()) }
+	g.OnMember = func(m consultypes.Member) { a.claims.note(m, a.env.Now()) }
 	if c.Server {
 		g.Tags["role"], g.Tags["port"], g.Tags["raft_vsn"] = "consul", strconv.Itoa(c.RPCPort), "3"
 		g.Rejoin = true // even without retry_join: a server that has left cannot join another cluster

@@ -6,6 +6,7 @@ import (
 	"strconv"
 	"time"
 
+	"holdfast.dev/holdfast/internal/api/consultypes"
 	"holdfast.dev/holdfast/internal/base/autopilot"
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/consul/agent"
@@ -56,7 +57,7 @@ type departures struct {
 // maxKnown bounds departures.known in clusters whose servers keep getting new names.
 const maxKnown = 256
 
-func (d *departures) observe(members []agent.Member) (g autopilot.Gossip) {
+func (d *departures) observe(members []consultypes.Member) (g autopilot.Gossip) {
 	var present []string
 	for _, m := range members {
 		if m.Tags["role"] != "consul" {

@@ -7,6 +7,7 @@ import (
 	"strconv"
 	"time"
 
+	"holdfast.dev/holdfast/internal/api/consultypes"
 	"holdfast.dev/holdfast/internal/base/wait"
 	"holdfast.dev/holdfast/internal/consul/agent"
 )
@@ -48,7 +49,7 @@ func (a *Agent) followView() {
 // An attempt cannot be interrupted, so joinMembers stops early if the agent stops or has a new view.
 func (a *Agent) joinMembers(addresses []string) (err error) {
 	local := a.discovery.Load().Agent()
-	if slices.ContainsFunc(local.Members(), func(m agent.Member) bool {
+	if slices.ContainsFunc(local.Members(), func(m consultypes.Member) bool {
 		return m.Status == agent.MemberAlive && slices.Contains(addresses, net.JoinHostPort(m.Addr, strconv.Itoa(int(m.Port))))
 	}) {
 		return nil

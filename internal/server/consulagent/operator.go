@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"holdfast.dev/holdfast/internal/api/admintypes"
+	"holdfast.dev/holdfast/internal/api/consultypes"
 	"holdfast.dev/holdfast/internal/base/autopilot"
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/base/wait"
@@ -187,7 +188,7 @@ func (a *Agent) describe(ctx context.Context, n *node.Node, servers []autopilot.
 		if err == nil && len(found.Nodes) == 1 {
 			listed = found.Nodes[0]
 		}
-		if i := slices.IndexFunc(members, func(m agent.Member) bool {
+		if i := slices.IndexFunc(members, func(m consultypes.Member) bool {
 			return (m.Name == s.Name || s.Name == "") && net.JoinHostPort(m.Addr, m.Tags["port"]) == s.Address
 		}); i >= 0 {
 			m := members[i]
@@ -201,7 +202,7 @@ func (a *Agent) describe(ctx context.Context, n *node.Node, servers []autopilot.
 	return nodes
 }
 
-func statusName(m agent.Member) string {
+func statusName(m consultypes.Member) string {
 	switch m.Status {
 	case agent.MemberAlive:
 		return "alive"

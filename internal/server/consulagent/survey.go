@@ -12,6 +12,7 @@ import (
 	"sync"
 	"time"
 
+	"holdfast.dev/holdfast/internal/api/consultypes"
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/consul/agent"
 	"holdfast.dev/holdfast/internal/consul/agentapi"
@@ -144,7 +145,7 @@ func (a *Agent) contact() contact {
 
 // contactOf returns the contact of a gossip member. The ok result is false if the member is not a
 // server.
-func contactOf(m agent.Member) (c contact, ok bool) {
+func contactOf(m consultypes.Member) (c contact, ok bool) {
 	port, err := strconv.ParseUint(m.Tags["port"], 10, 16)
 	if err != nil || m.Tags["role"] != "consul" {
 		return c, false
@@ -168,7 +169,7 @@ type claim struct {
 // claimLife is how long a claim is kept. By then, gossip has accepted any genuine claim.
 const claimLife = 5 * time.Minute
 
-func (c *claims) note(m agent.Member, now time.Time) {
+func (c *claims) note(m consultypes.Member, now time.Time) {
 	claimed, ok := contactOf(m)
 	if !ok || m.Status == agent.MemberLeft {
 		return

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"holdfast.dev/holdfast/internal/api/admintypes"
+	"holdfast.dev/holdfast/internal/api/consultypes"
 	"holdfast.dev/holdfast/internal/consul/agent"
 	"holdfast.dev/holdfast/internal/consul/agentapi"
 	"holdfast.dev/holdfast/internal/consul/consulapi"
@@ -233,7 +234,7 @@ func (d *Agent) joinGossip(f *discovery.Server) error {
 	var errs []error
 	for _, kv := range page.KVs {
 		at := string(kv.Value)
-		known := slices.ContainsFunc(seen, func(m agent.Member) bool {
+		known := slices.ContainsFunc(seen, func(m consultypes.Member) bool {
 			return m.Status == agent.MemberAlive && net.JoinHostPort(m.Addr, strconv.Itoa(int(m.Port))) == at
 		})
 		current := slices.ContainsFunc(members, func(m state.Member) bool { return gossipRows+admintypes.HexID(m.ID) == string(kv.Key) })

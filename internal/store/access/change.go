@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"slices"
 
+	"holdfast.dev/holdfast/internal/base/ascii"
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/security/policy"
 )
@@ -290,7 +291,7 @@ func (e *editor) resolve(kind Kind, links []Link) (resolved []Link, _ *fault.Err
 	for _, l := range links {
 		found, by, given := e.View.objects[kind].get(l.ID), "ID", l.ID
 		if l.ID == "" {
-			found, by, given = e.View.aliases[kind].get(fold(l.Name)), "name", l.Name
+			found, by, given = e.View.aliases[kind].get(ascii.Lower(l.Name)), "name", l.Name
 		}
 		if found == nil {
 			return nil, ErrInvalid.WithHint("No such ACL %s with %s %+q", kind, by, given)

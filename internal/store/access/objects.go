@@ -1,6 +1,7 @@
 package access
 
 import (
+	"holdfast.dev/holdfast/internal/base/ascii"
 	"holdfast.dev/holdfast/internal/security/policy"
 )
 
@@ -249,20 +250,9 @@ func alias(o Object) string {
 	case *SubjectToken:
 		return o.Digest
 	case *Policy:
-		return fold(o.Name)
+		return ascii.Lower(o.Name)
 	case *Role:
-		return fold(o.Name)
+		return ascii.Lower(o.Name)
 	}
 	return ""
-}
-
-// fold converts ASCII letters to lower case. Valid names contain no other letters.
-func fold(name string) string {
-	b := []byte(name)
-	for i, c := range b {
-		if c >= 'A' && c <= 'Z' {
-			b[i] = c + 'a' - 'A'
-		}
-	}
-	return string(b)
 }

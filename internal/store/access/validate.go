@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strings"
 
+	"holdfast.dev/holdfast/internal/base/ascii"
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/security/policy"
 )
@@ -175,7 +176,7 @@ func validIdentities(identities []Identity) *fault.Error {
 
 // ValidIdentityName reports whether name can be the name in a service or node identity.
 func ValidIdentityName(name string) bool {
-	return validName(name, maxIdentityName, "-_") && fold(name) == name && alphanumeric(name[0]) && alphanumeric(name[len(name)-1])
+	return validName(name, maxIdentityName, "-_") && ascii.Lower(name) == name && alphanumeric(name[0]) && alphanumeric(name[len(name)-1])
 }
 
 // ValidSubjectName reports whether name can be the name of a subject.

@@ -6,6 +6,7 @@ import (
 	"sync"
 	"sync/atomic"
 
+	"holdfast.dev/holdfast/internal/base/ascii"
 	"holdfast.dev/holdfast/internal/security/policy"
 )
 
@@ -165,12 +166,12 @@ func (v *View) TokenBySecret(secret string) *Token {
 
 // PolicyByName returns the policy with the given name, or nil.
 func (v *View) PolicyByName(name string) *Policy {
-	return typed[*Policy](v.aliases[KindPolicy].get(fold(name)))
+	return typed[*Policy](v.aliases[KindPolicy].get(ascii.Lower(name)))
 }
 
 // RoleByName returns the role with the given name, or nil.
 func (v *View) RoleByName(name string) *Role {
-	return typed[*Role](v.aliases[KindRole].get(fold(name)))
+	return typed[*Role](v.aliases[KindRole].get(ascii.Lower(name)))
 }
 
 // Links returns links with their current names, and omits links to deleted objects. kind is
@@ -243,7 +244,7 @@ func (v *View) tokenRules(t *Token) *policy.Rules {
 func (v *View) merge(t *Token) *policy.Rules {
 	var rules []policy.Rule
 	applies := func(datacenters []string) bool {
-		return len(datacenters) == 0 || slices.ContainsFunc(datacenters, func(dc string) bool { return fold(dc) == fold(v.Datacenter()) })
+		return len(datacenters) == 0 || slices.ContainsFunc(datacenters, func(dc string) bool { return ascii.Lower(dc) == ascii.Lower(v.Datacenter()) })
 	}
 	seen := map[string]bool{}
 	add := func(policies []Link, identities []Identity) {

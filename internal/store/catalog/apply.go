@@ -5,6 +5,7 @@ import (
 	"maps"
 	"slices"
 
+	"holdfast.dev/holdfast/internal/base/ascii"
 	"holdfast.dev/holdfast/internal/store/mvcc"
 )
 
@@ -163,16 +164,16 @@ func mismatch(format string, args ...any) *Failure { return failure(Mismatch, fo
 
 // topic records that the subject of a topic has changed.
 func (a *application) topic(topic byte, name string, by byte) {
-	name = fold(name)
+	name = ascii.Lower(name)
 	a.topics[string(topicKey(topic, name))] = liveness{table: by, name: name}
 }
 
 // recheckTopic records that the row that a topic depends on may have been deleted, in which case
 // the topic must be deleted too.
 func (a *application) recheckTopic(topic byte, name string, by byte) {
-	key := string(topicKey(topic, fold(name)))
+	key := string(topicKey(topic, ascii.Lower(name)))
 	if _, ok := a.topics[key]; !ok {
-		a.topics[key] = liveness{table: by, name: fold(name), quiet: true}
+		a.topics[key] = liveness{table: by, name: ascii.Lower(name), quiet: true}
 	}
 }
 
@@ -182,7 +183,7 @@ func (a *application) topicAll(topic byte) { a.topics[string(topicKey(topic, "")
 func (a *application) nodeChanged(node string) {
 	a.topicAll(topicNodes)
 	a.topic(topicNode, node, tableNode)
-	a.changedNodes[fold(node)] = true
+	a.changedNodes[ascii.Lower(node)] = true
 }
 
 // serviceChanged records a change to a service's row.
@@ -199,7 +200,7 @@ func (a *application) checkChanged(c *Check) {
 	a.topics[string(topicKey(topicStates, anyState))] = liveness{}
 	a.topics[string(topicKey(topicStates, c.Status))] = liveness{}
 	if c.ServiceID == "" {
-		a.changedNodes[fold(c.Node)] = a.changedNodes[fold(c.Node)]
+		a.changedNodes[ascii.Lower(c.Node)] = a.changedNodes[ascii.Lower(c.Node)]
 		return
 	}
 	a.topic(topicInstances, c.ServiceName, tableInstance)

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"strings"
 
+	"holdfast.dev/holdfast/internal/base/ascii"
 	"holdfast.dev/holdfast/internal/store/mvcc"
 	"holdfast.dev/holdfast/internal/store/storage"
 )
@@ -25,21 +26,21 @@ func Watched(q Query) (mvcc.SpaceID, []storage.Span) {
 	case QueryNodes:
 		return one(topicNodes, "")
 	case QueryNode:
-		return one(topicNode, fold(q.Name))
+		return one(topicNode, ascii.Lower(q.Name))
 	case QueryServiceNames:
 		return one(topicServices, "")
 	case QueryInstances:
-		return one(topicInstances, fold(q.Name))
+		return one(topicInstances, ascii.Lower(q.Name))
 	case QueryNodeChecks:
-		return one(topicNodeChecks, fold(q.Name))
+		return one(topicNodeChecks, ascii.Lower(q.Name))
 	case QueryServiceChecks:
-		return one(topicServiceChecks, fold(q.Name))
+		return one(topicServiceChecks, ascii.Lower(q.Name))
 	case QueryChecksInState:
 		return one(topicStates, q.Name)
 	case QuerySession:
 		return mvcc.SpaceCatalog, []storage.Span{storage.KeySpan(rowKey(tableSession, q.Name))}
 	case QueryNodeSessions:
-		return one(topicNodeSessions, fold(q.Name))
+		return one(topicNodeSessions, ascii.Lower(q.Name))
 	case QuerySessions:
 		return one(topicSessions, "")
 	case QueryLocks:
@@ -125,7 +126,7 @@ func (l *answerBuilder) answer(q Query) (err error) {
 	case QueryInstances:
 		return l.instances(q.Name)
 	case QueryNodeChecks:
-		l.Checks, err = listOf(l.space, rows(tableCheck, fold(q.Name)), readCheck)
+		l.Checks, err = listOf(l.space, rows(tableCheck, ascii.Lower(q.Name)), readCheck)
 	case QueryServiceChecks:
 		return l.serviceChecks(q.Name)
 	case QueryChecksInState:
@@ -204,12 +205,12 @@ func (l *answerBuilder) keys(prefix, separator string) error {
 }
 
 func (l *answerBuilder) node(name string) error {
-	n, ok, err := getRow(l.space, rowKey(tableNode, fold(name)), readNode)
+	n, ok, err := getRow(l.space, rowKey(tableNode, ascii.Lower(name)), readNode)
 	if err != nil || !ok {
 		return err
 	}
 	l.Nodes = []Node{n}
-	l.Services, err = listOf(l.space, rows(tableService, fold(name)), readService)
+	l.Services, err = listOf(l.space, rows(tableService, ascii.Lower(name)), readService)
 	return err
 }
 
@@ -233,7 +234,7 @@ func (l *answerBuilder) serviceNames() (err error) {
 				l.Names[s.Name] = append(l.Names[s.Name], tag)
 			}
 		}
-		if name := fold(s.Node); i == 0 || name != last {
+		if name := ascii.Lower(s.Node); i == 0 || name != last {
 			n, ok, err := getRow(l.space, rowKey(tableNode, name), readNode)
 			if err != nil {
 				return err
@@ -250,7 +251,7 @@ func (l *answerBuilder) serviceNames() (err error) {
 // instances reads the instances of a service from the service name index, which is sorted by node
 // and then by service ID.
 func (l *answerBuilder) instances(name string) error {
-	index, err := l.list(rows(tableInstance, fold(name)))
+	index, err := l.list(rows(tableInstance, ascii.Lower(name)))
 	if err != nil {
 		return err
 	}
@@ -309,7 +310,7 @@ func (l *answerBuilder) checksOn(node string) (nodeCheckSet, error) {
 	}
 	list, err := readAll(page.KVs, readCheck)
 	for i := range list {
-		id := fold(list[i].ServiceID)
+		id := ascii.Lower(list[i].ServiceID)
 		on.of[id] = append(on.of[id], list[i])
 	}
 	on.all = true
@@ -385,7 +386,7 @@ func (l *answerBuilder) session(id string) error {
 }
 
 func (l *answerBuilder) nodeSessions(node string) error {
-	index, err := l.list(rows(tableNodeSess, fold(node)))
+	index, err := l.list(rows(tableNodeSess, ascii.Lower(node)))
 	if err != nil {
 		return err
 	}

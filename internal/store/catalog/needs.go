@@ -3,6 +3,7 @@ package catalog
 import (
 	"bytes"
 
+	"holdfast.dev/holdfast/internal/base/ascii"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/store/mvcc"
 )
@@ -74,7 +75,7 @@ func stored[T any](rows RowReader, key []byte, read func(*mvcc.KV) (T, error)) (
 // are case-sensitive but the catalog is not, so another spelling must not evade a rule.
 func nodeNames(rows RowReader, verb policy.Verb, space policy.Space, name string) (Needs, error) {
 	needs := Needs{{Verb: verb, Space: space, Name: name}}
-	n, ok, err := stored(rows, rowKey(tableNode, fold(name)), readNode)
+	n, ok, err := stored(rows, rowKey(tableNode, ascii.Lower(name)), readNode)
 	if ok && n.Name != name {
 		needs[1] = Need{Verb: verb, Space: space, Name: n.Name}
 	}
@@ -88,7 +89,7 @@ func nodeNeeds(ops []Op, i int, verb policy.Verb, rows RowReader) (Needs, error)
 		return needs, err
 	}
 	if op.Node.ID != "" {
-		owner, ok, err := rows.CatalogRow(rowKey(tableNodeID, fold(op.Node.ID)))
+		owner, ok, err := rows.CatalogRow(rowKey(tableNodeID, ascii.Lower(op.Node.ID)))
 		if err != nil {
 			return needs, err
 		}
@@ -103,7 +104,7 @@ func nodeNeeds(ops []Op, i int, verb policy.Verb, rows RowReader) (Needs, error)
 		return needs, nil
 	}
 	// Registering a service or check repeats the node, and needs no permission on an unchanged node.
-	cur, ok, err := stored(rows, rowKey(tableNode, fold(op.Node.Name)), readNode)
+	cur, ok, err := stored(rows, rowKey(tableNode, ascii.Lower(op.Node.Name)), readNode)
 	if err != nil || !ok {
 		return needs, err
 	}
@@ -113,7 +114,7 @@ func nodeNeeds(ops []Op, i int, verb policy.Verb, rows RowReader) (Needs, error)
 	}
 	// An earlier operation may have deleted the node. The update is then not skipped, and would
 	// delete any other node that has the given ID.
-	skipped := op.SkipNodeUpdate && (i == 0 || fold(next.ID) == fold(cur.ID))
+	skipped := op.SkipNodeUpdate && (i == 0 || ascii.Lower(next.ID) == ascii.Lower(cur.ID))
 	if skipped || bytes.Equal(nodeRow(next), nodeRow(cur)) {
 		return Needs{}, nil
 	}
@@ -129,7 +130,7 @@ func serviceID(op *Op) string {
 }
 
 func serviceNeeds(op *Op, verb policy.Verb, rows RowReader) (needs Needs, err error) {
-	cur, ok, err := stored(rows, rowKey(tableService, fold(op.Service.Node), fold(serviceID(op))), readService)
+	cur, ok, err := stored(rows, rowKey(tableService, ascii.Lower(op.Service.Node), ascii.Lower(serviceID(op))), readService)
 	if ok {
 		needs[0] = Need{Verb: verb, Space: policy.Service, Name: cur.Name}
 	}
@@ -150,7 +151,7 @@ func checkNeeds(ops []Op, i int, verb policy.Verb, rows RowReader) (needs Needs,
 	if id == "" && op.Verb.Grows() {
 		id = c.Name
 	}
-	cur, ok, err := stored(rows, rowKey(tableCheck, fold(c.Node), fold(id)), readCheck)
+	cur, ok, err := stored(rows, rowKey(tableCheck, ascii.Lower(c.Node), ascii.Lower(id)), readCheck)
 	if err != nil {
 		return needs, err
 	}
@@ -189,9 +190,9 @@ func checkedService(ops []Op, i int, rows RowReader) (name string, ok bool, err 
 	if c.ServiceID == "" {
 		return "", false, nil
 	}
-	node, id := fold(c.Node), fold(c.ServiceID)
+	node, id := ascii.Lower(c.Node), ascii.Lower(c.ServiceID)
 	for j := i - 1; j >= max(0, i-maxLookBehind); j-- {
-		if op := &ops[j]; op.Service != nil && op.Verb.Grows() && fold(op.Service.Node) == node && fold(serviceID(op)) == id {
+		if op := &ops[j]; op.Service != nil && op.Verb.Grows() && ascii.Lower(op.Service.Node) == node && ascii.Lower(serviceID(op)) == id {
 			return op.Service.Name, true, nil
 		}
 	}

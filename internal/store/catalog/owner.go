@@ -1,6 +1,9 @@
 package catalog
 
-import "holdfast.dev/holdfast/internal/store/mvcc"
+import (
+	"holdfast.dev/holdfast/internal/base/ascii"
+	"holdfast.dev/holdfast/internal/store/mvcc"
+)
 
 // BelongsTo reports whether op can change only the node with the given name and that node's
 // services, checks and sessions. The name must match the registered spelling exactly: names that
@@ -15,7 +18,7 @@ func (op *Op) BelongsTo(name string, get func(key []byte) (mvcc.KV, bool, error)
 	case subjectNode:
 		node = op.Node.Name
 		if op.Node.ID != "" { // using another node's ID would rename that node
-			owner, ok, err := get(rowKey(tableNodeID, fold(op.Node.ID)))
+			owner, ok, err := get(rowKey(tableNodeID, ascii.Lower(op.Node.ID)))
 			if err != nil || ok && string(owner.Value) != name {
 				return false, err
 			}
@@ -39,7 +42,7 @@ func (op *Op) BelongsTo(name string, get func(key []byte) (mvcc.KV, bool, error)
 	if node != name {
 		return false, nil
 	}
-	kv, ok, err := get(rowKey(tableNode, fold(name)))
+	kv, ok, err := get(rowKey(tableNode, ascii.Lower(name)))
 	if err != nil || !ok {
 		return !ok && err == nil, err
 	}

@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"testing"
+
+	"holdfast.dev/holdfast/internal/base/ascii"
 )
 
 // drawing draws operations over few names, so that they meet.
@@ -44,7 +46,7 @@ func (d drawing) op() Op {
 		return Op{Verb: verb, Pair: &p}
 	case 4:
 		name := d.node()
-		n := Node{Name: name, Address: d.of("1", "2"), ID: d.of("", "", "ID1", "id1", "id2"), ModifyIndex: d.index(d.m.nodes[fold(name)].ModifyIndex)}
+		n := Node{Name: name, Address: d.of("1", "2"), ID: d.of("", "", "ID1", "id1", "id2"), ModifyIndex: d.index(d.m.nodes[ascii.Lower(name)].ModifyIndex)}
 		op := Op{Verb: NodeSet + Verb(d.IntN(5)), Node: &n}
 		if op.Verb == NodeDelete && d.IntN(3) > 0 {
 			op.Verb = NodeSet

@@ -3,6 +3,7 @@ package catalog
 import (
 	"slices"
 
+	"holdfast.dev/holdfast/internal/base/ascii"
 	"holdfast.dev/holdfast/internal/store/mvcc"
 )
 
@@ -100,8 +101,8 @@ func (a *application) setNode(n, cur *Node, ok bool, r *Result) (*Failure, error
 			return nil, err
 		}
 	}
-	renames := known && fold(owner) != fold(n.Name)
-	if ok && cur.ID != "" && fold(cur.ID) != fold(n.ID) || ok && renames {
+	renames := known && ascii.Lower(owner) != ascii.Lower(n.Name)
+	if ok && cur.ID != "" && ascii.Lower(cur.ID) != ascii.Lower(n.ID) || ok && renames {
 		serf, exists, err := a.check(cur.Name, SerfHealth)
 		if err != nil {
 			return nil, err
@@ -121,19 +122,19 @@ func (a *application) setNode(n, cur *Node, ok bool, r *Result) (*Failure, error
 			}
 		}
 	}
-	if ok && cur.ID != "" && fold(cur.ID) != fold(n.ID) {
-		if _, err := a.drop(rowKey(tableNodeID, fold(cur.ID))); err != nil {
+	if ok && cur.ID != "" && ascii.Lower(cur.ID) != ascii.Lower(n.ID) {
+		if _, err := a.drop(rowKey(tableNodeID, ascii.Lower(cur.ID))); err != nil {
 			return nil, err
 		}
 	}
-	kv, changed, err := a.cat.put(rowKey(tableNode, fold(n.Name)), nodeRow(*n))
+	kv, changed, err := a.cat.put(rowKey(tableNode, ascii.Lower(n.Name)), nodeRow(*n))
 	if err != nil {
 		return nil, err
 	}
 	if changed {
 		a.nodeChanged(n.Name)
 		if n.ID != "" {
-			if _, _, err := a.cat.put(rowKey(tableNodeID, fold(n.ID)), []byte(n.Name)); err != nil {
+			if _, _, err := a.cat.put(rowKey(tableNodeID, ascii.Lower(n.ID)), []byte(n.Name)); err != nil {
 				return nil, err
 			}
 		}
@@ -145,7 +146,7 @@ func (a *application) setNode(n, cur *Node, ok bool, r *Result) (*Failure, error
 
 // deleteNode deletes a node with its services, checks and sessions.
 func (a *application) deleteNode(n *Node) error {
-	if err := a.endSessionsOf(tableNodeSess, fold(n.Name)); err != nil {
+	if err := a.endSessionsOf(tableNodeSess, ascii.Lower(n.Name)); err != nil {
 		return err
 	}
 	// Delete all checks first to avoid an additional index lookup for each service.
@@ -168,11 +169,11 @@ func (a *application) deleteNode(n *Node) error {
 		}
 	}
 	if n.ID != "" {
-		if _, err := a.drop(rowKey(tableNodeID, fold(n.ID))); err != nil {
+		if _, err := a.drop(rowKey(tableNodeID, ascii.Lower(n.ID))); err != nil {
 			return err
 		}
 	}
-	a.cat.remove(rowKey(tableNode, fold(n.Name)))
+	a.cat.remove(rowKey(tableNode, ascii.Lower(n.Name)))
 	a.nodeChanged(n.Name)
 	a.recheckTopic(topicNodeChecks, n.Name, tableNode)
 	a.recheckTopic(topicNodeSessions, n.Name, tableNode)
@@ -230,7 +231,7 @@ func (a *application) setService(s, cur *Service, ok bool, r *Result) (*Failure,
 		return missing("Missing node registration"), nil
 	}
 	s.Node = node.Name
-	kv, changed, err := a.cat.put(rowKey(tableService, fold(s.Node), fold(s.ID)), serviceRow(*s))
+	kv, changed, err := a.cat.put(rowKey(tableService, ascii.Lower(s.Node), ascii.Lower(s.ID)), serviceRow(*s))
 	if err != nil {
 		return nil, err
 	}
@@ -240,7 +241,7 @@ func (a *application) setService(s, cur *Service, ok bool, r *Result) (*Failure,
 		return nil, nil
 	}
 	a.serviceChanged(s)
-	if ok && fold(cur.Name) != fold(s.Name) {
+	if ok && ascii.Lower(cur.Name) != ascii.Lower(s.Name) {
 		a.serviceChanged(cur)
 		a.recheckTopic(topicServiceChecks, cur.Name, tableInstance)
 		if _, err := a.drop(instanceKey(cur)); err != nil {
@@ -257,7 +258,7 @@ func (a *application) setService(s, cur *Service, ok bool, r *Result) (*Failure,
 }
 
 func instanceKey(s *Service) []byte {
-	return rowKey(tableInstance, fold(s.Name), fold(s.Node), fold(s.ID))
+	return rowKey(tableInstance, ascii.Lower(s.Name), ascii.Lower(s.Node), ascii.Lower(s.ID))
 }
 
 // relabelChecks copies a service's name and tags to its checks.
@@ -295,7 +296,7 @@ func (a *application) deleteService(s *Service) error {
 
 // dropService deletes a service whose checks are already deleted.
 func (a *application) dropService(s *Service) error {
-	a.cat.remove(rowKey(tableService, fold(s.Node), fold(s.ID)))
+	a.cat.remove(rowKey(tableService, ascii.Lower(s.Node), ascii.Lower(s.ID)))
 	if _, err := a.drop(instanceKey(s)); err != nil {
 		return err
 	}
@@ -380,7 +381,7 @@ func (a *application) setCheck(c, cur *Check, ok bool, r *Result) (*Failure, err
 	a.checkChanged(c)
 	if ok {
 		a.checkChanged(cur)
-		if fold(cur.ServiceID) != fold(c.ServiceID) {
+		if ascii.Lower(cur.ServiceID) != ascii.Lower(c.ServiceID) {
 			if _, err := a.drop(ownerKey(cur)); err != nil {
 				return nil, err
 			}
@@ -390,17 +391,17 @@ func (a *application) setCheck(c, cur *Check, ok bool, r *Result) (*Failure, err
 		return nil, err
 	}
 	if ok && c.Status == Critical && cur.Status != Critical {
-		return nil, a.endSessionsOf(tableCheckSess, fold(c.Node), fold(c.ID))
+		return nil, a.endSessionsOf(tableCheckSess, ascii.Lower(c.Node), ascii.Lower(c.ID))
 	}
 	return nil, nil
 }
 
-func checkKey(c *Check) []byte { return rowKey(tableCheck, fold(c.Node), fold(c.ID)) }
+func checkKey(c *Check) []byte { return rowKey(tableCheck, ascii.Lower(c.Node), ascii.Lower(c.ID)) }
 
 // ownerKey returns the key of the index row that links a check to its service, or to its node for a
 // node-level check.
 func ownerKey(c *Check) []byte {
-	return rowKey(tableOwnCheck, fold(c.Node), fold(c.ServiceID), fold(c.ID))
+	return rowKey(tableOwnCheck, ascii.Lower(c.Node), ascii.Lower(c.ServiceID), ascii.Lower(c.ID))
 }
 
 // deleteCheck deletes a check and the sessions that depend on it.
@@ -410,11 +411,11 @@ func (a *application) deleteCheck(c *Check) error {
 		return err
 	}
 	a.checkChanged(c)
-	return a.endSessionsOf(tableCheckSess, fold(c.Node), fold(c.ID))
+	return a.endSessionsOf(tableCheckSess, ascii.Lower(c.Node), ascii.Lower(c.ID))
 }
 
 func (a *application) node(name string) (Node, bool, error) {
-	kv, ok, err := a.cat.get(rowKey(tableNode, fold(name)))
+	kv, ok, err := a.cat.get(rowKey(tableNode, ascii.Lower(name)))
 	if err != nil || !ok {
 		return Node{}, false, err
 	}
@@ -424,12 +425,12 @@ func (a *application) node(name string) (Node, bool, error) {
 
 // nameOf returns the name of the node with the given ID.
 func (a *application) nameOf(id string) (string, bool, error) {
-	kv, ok, err := a.cat.get(rowKey(tableNodeID, fold(id)))
+	kv, ok, err := a.cat.get(rowKey(tableNodeID, ascii.Lower(id)))
 	return string(kv.Value), ok, err
 }
 
 func (a *application) service(node, id string) (Service, bool, error) {
-	kv, ok, err := a.cat.get(rowKey(tableService, fold(node), fold(id)))
+	kv, ok, err := a.cat.get(rowKey(tableService, ascii.Lower(node), ascii.Lower(id)))
 	if err != nil || !ok {
 		return Service{}, false, err
 	}
@@ -438,7 +439,7 @@ func (a *application) service(node, id string) (Service, bool, error) {
 }
 
 func (a *application) check(node, id string) (Check, bool, error) {
-	kv, ok, err := a.cat.get(rowKey(tableCheck, fold(node), fold(id)))
+	kv, ok, err := a.cat.get(rowKey(tableCheck, ascii.Lower(node), ascii.Lower(id)))
 	if err != nil || !ok {
 		return Check{}, false, err
 	}
@@ -447,7 +448,7 @@ func (a *application) check(node, id string) (Check, bool, error) {
 }
 
 func (a *application) servicesOf(node string) ([]Service, error) {
-	list, err := a.cat.list(rows(tableService, fold(node)))
+	list, err := a.cat.list(rows(tableService, ascii.Lower(node)))
 	if err != nil {
 		return nil, err
 	}
@@ -455,7 +456,7 @@ func (a *application) servicesOf(node string) ([]Service, error) {
 }
 
 func (a *application) checksOfService(s *Service) ([]Check, error) {
-	index, err := a.cat.list(rows(tableOwnCheck, fold(s.Node), fold(s.ID)))
+	index, err := a.cat.list(rows(tableOwnCheck, ascii.Lower(s.Node), ascii.Lower(s.ID)))
 	if err != nil {
 		return nil, err
 	}
@@ -476,7 +477,7 @@ func (a *application) checksOfService(s *Service) ([]Check, error) {
 }
 
 func (a *application) checksOf(node string) ([]Check, error) {
-	list, err := a.cat.list(rows(tableCheck, fold(node)))
+	list, err := a.cat.list(rows(tableCheck, ascii.Lower(node)))
 	if err != nil {
 		return nil, err
 	}

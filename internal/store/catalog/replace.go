@@ -3,6 +3,7 @@ package catalog
 import (
 	"math"
 
+	"holdfast.dev/holdfast/internal/base/ascii"
 	"holdfast.dev/holdfast/internal/store/mvcc"
 	"holdfast.dev/holdfast/internal/store/storage"
 )
@@ -134,7 +135,7 @@ func Copy(r storage.Reader, kv, cat *mvcc.Space, f func(*Op) error) error {
 		if err := f(&Op{Verb: NodeSet, Node: &n}); err != nil {
 			return err
 		}
-		err = eachRow(r, cat, rows(tableService, fold(n.Name)), func(row *mvcc.KV) error {
+		err = eachRow(r, cat, rows(tableService, ascii.Lower(n.Name)), func(row *mvcc.KV) error {
 			s, err := readService(row)
 			if err != nil {
 				return err
@@ -144,7 +145,7 @@ func Copy(r storage.Reader, kv, cat *mvcc.Space, f func(*Op) error) error {
 		if err != nil {
 			return err
 		}
-		return eachRow(r, cat, rows(tableCheck, fold(n.Name)), func(row *mvcc.KV) error {
+		return eachRow(r, cat, rows(tableCheck, ascii.Lower(n.Name)), func(row *mvcc.KV) error {
 			c, err := readCheck(row)
 			if err != nil {
 				return err

@@ -5,6 +5,7 @@ import (
 	"math/rand/v2"
 	"testing"
 
+	"holdfast.dev/holdfast/internal/base/ascii"
 	"holdfast.dev/holdfast/internal/store/mvcc"
 )
 
@@ -20,11 +21,11 @@ func (b *bench) copied() (ops []Op) {
 		case op.Node != nil:
 			op.Node.CreateIndex, op.Node.ModifyIndex = 0, 0
 		case op.Service != nil:
-			op.Service.CreateIndex, op.Service.ModifyIndex, op.Service.Node = 0, 0, fold(op.Service.Node)
+			op.Service.CreateIndex, op.Service.ModifyIndex, op.Service.Node = 0, 0, ascii.Lower(op.Service.Node)
 		case op.Check != nil:
-			op.Check.CreateIndex, op.Check.ModifyIndex, op.Check.Node = 0, 0, fold(op.Check.Node)
+			op.Check.CreateIndex, op.Check.ModifyIndex, op.Check.Node = 0, 0, ascii.Lower(op.Check.Node)
 		case op.Session != nil:
-			op.Session.CreateIndex, op.Session.ModifyIndex, op.Session.Node = 0, 0, fold(op.Session.Node)
+			op.Session.CreateIndex, op.Session.ModifyIndex, op.Session.Node = 0, 0, ascii.Lower(op.Session.Node)
 		}
 		ops = append(ops, *op)
 		return nil

@@ -45,27 +45,6 @@ const anyState = "any"
 
 const rowVersion = 1
 
-// fold returns the case-folded form of a name for use in row keys. As in DNS, the names and IDs of
-// nodes, services and checks are case-insensitive for ASCII letters. Non-ASCII letters are left
-// unchanged, because Unicode case tables may differ between the builds that members run.
-func fold(name string) string {
-	for i := 0; i < len(name); i++ {
-		if c := name[i]; c >= 'A' && c <= 'Z' {
-			b := []byte(name)
-			for ; i < len(b); i++ {
-				if c := b[i]; c >= 'A' && c <= 'Z' {
-					b[i] = c + ('a' - 'A')
-				}
-			}
-			return string(b)
-		}
-	}
-	return name
-}
-
-// Fold returns the form in which the catalog compares the names and IDs of nodes and services.
-func Fold(name string) string { return fold(name) }
-
 // appendPart appends a name in an order-preserving, prefix-free encoding: byte 0 becomes 01 01,
 // byte 1 becomes 01 02, and a 0 byte terminates the name.
 func appendPart(b []byte, part string) []byte {

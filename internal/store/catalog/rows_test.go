@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"holdfast.dev/holdfast/internal/base/ascii"
 	"holdfast.dev/holdfast/internal/store/mvcc"
 	"holdfast.dev/holdfast/internal/store/storage"
 )
@@ -76,25 +77,25 @@ func (b *bench) implied(kv *mvcc.KV) [][]byte {
 	case tableNode:
 		var n Node
 		if n, err = readNode(kv); n.ID != "" {
-			keys = append(keys, rowKey(tableNodeID, fold(n.ID)))
+			keys = append(keys, rowKey(tableNodeID, ascii.Lower(n.ID)))
 		}
 	case tableService:
 		var s Service
 		s, err = readService(kv)
-		keys = append(keys, instanceKey(&s), rowKey(tableNode, fold(s.Node)), topicKey(topicInstances, fold(s.Name)))
+		keys = append(keys, instanceKey(&s), rowKey(tableNode, ascii.Lower(s.Node)), topicKey(topicInstances, ascii.Lower(s.Name)))
 	case tableCheck:
 		var c Check
 		c, err = readCheck(kv)
-		keys = append(keys, rowKey(tableNode, fold(c.Node)), ownerKey(&c))
+		keys = append(keys, rowKey(tableNode, ascii.Lower(c.Node)), ownerKey(&c))
 		if c.ServiceID != "" {
-			keys = append(keys, rowKey(tableService, fold(c.Node), fold(c.ServiceID)))
+			keys = append(keys, rowKey(tableService, ascii.Lower(c.Node), ascii.Lower(c.ServiceID)))
 		}
 	case tableSession:
 		var s Session
 		s, err = readSession(kv)
-		keys = append(s.indexKeys(), rowKey(tableNode, fold(s.Node)))
+		keys = append(s.indexKeys(), rowKey(tableNode, ascii.Lower(s.Node)))
 		for _, id := range s.checks() {
-			keys = append(keys, rowKey(tableCheck, fold(s.Node), fold(id)))
+			keys = append(keys, rowKey(tableCheck, ascii.Lower(s.Node), ascii.Lower(id)))
 		}
 	case tableDelay:
 		var parts []string
@@ -133,8 +134,8 @@ func TestParts(t *testing.T) {
 		}
 	}
 	for in, want := range map[string]string{"": "", "abc": "abc", "ABC": "abc", "xYz-\u00c4\u0130": "xyz-\u00c4\u0130"} {
-		if fold(in) != want {
-			t.Errorf("%q folds to %q", in, fold(in))
+		if ascii.Lower(in) != want {
+			t.Errorf("%q folds to %q", in, ascii.Lower(in))
 		}
 	}
 }

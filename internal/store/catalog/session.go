@@ -1,6 +1,10 @@
 package catalog
 
-import "math"
+import (
+	"math"
+
+	"holdfast.dev/holdfast/internal/base/ascii"
+)
 
 const (
 	behaviorRelease = "release"
@@ -81,9 +85,9 @@ func (s *Session) checks() []string {
 // indexKeys returns the keys of the index rows that link the session to its node and checks. A
 // check that is listed twice has only one row.
 func (s *Session) indexKeys() [][]byte {
-	keys := [][]byte{rowKey(tableNodeSess, fold(s.Node), s.ID)}
+	keys := [][]byte{rowKey(tableNodeSess, ascii.Lower(s.Node), s.ID)}
 	for _, id := range s.checks() {
-		keys = append(keys, rowKey(tableCheckSess, fold(s.Node), fold(id), s.ID))
+		keys = append(keys, rowKey(tableCheckSess, ascii.Lower(s.Node), ascii.Lower(id), s.ID))
 	}
 	return keys
 }

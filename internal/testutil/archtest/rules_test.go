@@ -1,7 +1,7 @@
 package archtest
 
 // deterministic lists the packages that use no clock, randomness, goroutines, files or network.
-var deterministic = []string{"internal/store/k8sencrypt", "internal/store/state", "internal/store/catalog", "internal/store/access", "internal/store/mvcc", "internal/base/ordered", "internal/security/policy", "internal/base/fault", "internal/base/limits", "internal/base/wire"}
+var deterministic = []string{"internal/store/k8sencrypt", "internal/store/state", "internal/store/catalog", "internal/store/access", "internal/store/mvcc", "internal/base/ascii", "internal/base/ordered", "internal/security/policy", "internal/base/fault", "internal/base/limits", "internal/base/wire"}
 
 // bannedInDeterministic lists the imports that would make a package nondeterministic.
 var bannedInDeterministic = []string{"time", "math/rand", "math/rand/v2", "crypto/rand", "os", "net", "net/http", "log", "log/slog", "sync/errgroup"}
