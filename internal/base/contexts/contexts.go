@@ -24,6 +24,7 @@ import (
 
 	"go.yaml.in/yaml/v3"
 
+	"holdfast.dev/holdfast/internal/base/atomicfile"
 	"holdfast.dev/holdfast/internal/base/userfile"
 )
 
@@ -127,11 +128,7 @@ func Prepare(dir string) error {
 	if err := os.MkdirAll(own, 0o700); err != nil {
 		return err
 	}
-	f, err := os.CreateTemp(own, ".try-*")
-	if err != nil {
-		return err
-	}
-	return errors.Join(f.Close(), os.Remove(f.Name()))
+	return atomicfile.CheckDir(own)
 }
 
 // Save writes c and its credentials, filling in the file names. Each set of credentials gets its
@@ -154,7 +151,7 @@ func Save(dir string, c Context, p Credentials) error {
 		name string
 		data []byte
 	}{{c.CAFile, p.CA}, {c.KeyFile, p.Key}, {c.CertFile, p.Cert}} {
-		if err := replace(w.name, w.data); err != nil {
+		if err := atomicfile.Write(w.name, w.data, 0o600); err != nil {
 			return err
 		}
 	}
@@ -194,7 +191,7 @@ func SaveOrigin(dir, name string, text []byte) error {
 	if have, err := userfile.ReadConfig(file); err == nil && bytes.Equal(have, text) {
 		return nil
 	}
-	return replace(file, text)
+	return atomicfile.Write(file, text, 0o600)
 }
 
 // Touch updates the endpoints of an existing context. Members of one cluster on the same host share
@@ -296,25 +293,5 @@ func (f File) write(dir string) error {
 	if err != nil {
 		return err
 	}
-	return replace(filepath.Join(dir, "holdfast", fileName), data)
-}
-
-// replace atomically replaces a file that only its owner can read.
-func replace(path string, data []byte) (err error) {
-	tmp, err := os.CreateTemp(filepath.Dir(path), "."+filepath.Base(path)+"-*")
-	if err != nil {
-		return err
-	}
-	defer func() {
-		if err != nil {
-			err = errors.Join(err, os.Remove(tmp.Name()))
-		}
-	}()
-	if _, err := tmp.Write(data); err != nil {
-		return errors.Join(err, tmp.Close())
-	}
-	if err := errors.Join(tmp.Sync(), tmp.Close()); err != nil {
-		return err
-	}
-	return os.Rename(tmp.Name(), path)
+	return atomicfile.Write(filepath.Join(dir, "holdfast", fileName), data, 0o600)
 }

@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 
+	"holdfast.dev/holdfast/internal/base/atomicfile"
 	"holdfast.dev/holdfast/internal/base/fsync"
 	"holdfast.dev/holdfast/internal/base/userfile"
 )
@@ -47,7 +48,7 @@ func SaveLocal(dir string, c Context, ca []byte) error {
 	}
 	c.CAFile, c.CertFile, c.KeyFile = filepath.Join(base, "ca.pem"), "", ""
 	if have, err := userfile.ReadConfig(c.CAFile); err != nil || !bytes.Equal(have, ca) {
-		if err := replace(c.CAFile, ca); err != nil {
+		if err := atomicfile.Write(c.CAFile, ca, 0o600); err != nil {
 			return err
 		}
 	}
@@ -98,10 +99,7 @@ const noKeysName = "no-admin-key"
 // outlives contexts and data directories, which a restore or a failover replaces.
 func ForbidKeys(dir string) error {
 	own := filepath.Join(dir, "holdfast")
-	if err := replace(filepath.Join(own, noKeysName), []byte("While this file exists, `holdfast server` creates no admin key here, unless auth.admin-key is file.\n")); err != nil {
-		return err
-	}
-	return fsync.Dir(own)
+	return atomicfile.Write(filepath.Join(own, noKeysName), []byte("While this file exists, `holdfast server` creates no admin key here, unless auth.admin-key is file.\n"), 0o600)
 }
 
 // KeysForbidden reports whether ForbidKeys was called for dir.

@@ -1,4 +1,4 @@
-// Package wait provides a sleep that a context can cancel, and aligned periodic timers.
+// Package wait provides a sleep and periodic loops that a context can cancel, and aligned timers.
 //
 // It lets callers wait between retries without delaying shutdown. Retry policy is left to the
 // caller. No timer outlives a call of For.
@@ -6,6 +6,7 @@ package wait
 
 import (
 	"context"
+	"iter"
 	"time"
 )
 
@@ -18,4 +19,30 @@ func For(ctx context.Context, d time.Duration) bool {
 	case <-timer.C:
 	}
 	return ctx.Err() == nil
+}
+
+// Every yields the time at the end of each period, until ctx is done. Like a time.Ticker, it drops
+// the ticks that a slow loop body misses.
+func Every(ctx context.Context, period time.Duration) iter.Seq[time.Time] {
+	return ticks(ctx, period, false)
+}
+
+// NowAndEvery is like Every, but first yields without waiting, even if ctx is already done.
+func NowAndEvery(ctx context.Context, period time.Duration) iter.Seq[time.Time] {
+	return ticks(ctx, period, true)
+}
+
+func ticks(ctx context.Context, period time.Duration, immediate bool) iter.Seq[time.Time] {
+	return func(yield func(time.Time) bool) {
+		ticker := time.NewTicker(period)
+		defer ticker.Stop()
+		for more := !immediate || yield(time.Now()); more; {
+			select {
+			case <-ctx.Done():
+				return
+			case now := <-ticker.C:
+				more = ctx.Err() == nil && yield(now)
+			}
+		}
+	}
 }

@@ -2,6 +2,8 @@ package wait
 
 import (
 	"context"
+	"fmt"
+	"iter"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -23,4 +25,26 @@ func TestFor(t *testing.T) {
 			t.Error("a context that is done counts as alive")
 		}
 	})
+}
+
+func TestPeriodicLoops(t *testing.T) {
+	t.Parallel()
+	for want, loop := range map[string]func(context.Context, time.Duration) iter.Seq[time.Time]{"[2s 4s]": Every, "[0s 2s 4s]": NowAndEvery} {
+		synctest.Test(t, func(t *testing.T) {
+			ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
+			defer cancel()
+			start := time.Now()
+			var got []time.Duration
+			for now := range loop(ctx, 2*time.Second) {
+				got = append(got, now.Sub(start))
+				For(ctx, time.Second/2) // the body does not delay the next tick
+			}
+			if fmt.Sprint(got) != want {
+				t.Errorf("the loop ran at %v, want %s", got, want)
+			}
+			for range loop(t.Context(), time.Second) {
+				break
+			}
+		})
+	}
 }
