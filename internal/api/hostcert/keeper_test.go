@@ -99,36 +99,6 @@ func TestNewKey(t *testing.T) {
 	}
 }
 
-// TestReplace: a file keeps owner and mode, a link stays a link, and nothing else is left in the directory.
-func TestReplace(t *testing.T) {
-	t.Parallel()
-	dir := t.TempDir()
-	file, link := filepath.Join(dir, "real"), filepath.Join(dir, "link")
-	check(t, os.WriteFile(file, []byte("old"), 0o600))
-	check(t, os.Chmod(file, 0o640))
-	check(t, os.Symlink(file, link))
-	for i, want := range []bool{true, false} {
-		if changed, err := Replace(link, []byte("new"), Attributes{}, 0o600); err != nil || changed != want {
-			t.Errorf("round %d: %v %v", i, changed, err)
-		}
-	}
-	info, err := os.Lstat(link)
-	check(t, err)
-	behind, err := os.Stat(file)
-	check(t, err)
-	entries, err := os.ReadDir(dir)
-	check(t, err)
-	if info.Mode()&os.ModeSymlink == 0 || behind.Mode().Perm() != 0o640 || read(t, file) != "new" || len(entries) != 2 {
-		t.Errorf("%v %v %v", info.Mode(), behind.Mode(), entries)
-	}
-	if changed, err := Replace(file, []byte("new"), Attributes{Mode: 0o400}, 0o600); err != nil || !changed {
-		t.Errorf("another mode: %v %v", changed, err)
-	}
-	if _, err := Replace(dir, nil, Attributes{}, 0o600); err == nil {
-		t.Error("a directory was replaced")
-	}
-}
-
 // FuzzStore reads any files in the place of a certificate, its key and its origin.
 func FuzzStore(f *testing.F) {
 	f.Add([]byte("authority: web\nmembers: [a:1]\nroots: [aa]\n"), []byte("x"))

@@ -20,6 +20,7 @@ import (
 	"holdfast.dev/holdfast/internal/api/adminclient"
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/api/pkitypes"
+	"holdfast.dev/holdfast/internal/base/atomicfile"
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/base/userfile"
 	"holdfast.dev/holdfast/internal/security/authn"
@@ -44,7 +45,7 @@ type Store struct {
 	CA        string // CA bundle for relying parties; empty if it is not maintained
 	Origin    string // YAML file that contains a pkitypes.Origin
 	KeyText   string // the PEM key if Key is empty; such a key cannot be replaced
-	Attributes
+	atomicfile.Attributes
 }
 
 // In returns the Store for a directory written by `holdfast ca issue`.
@@ -185,7 +186,7 @@ func (s Store) Renew(ctx context.Context, env authn.Env, newKey bool) (*admintyp
 // request returns the PEM-encoded key and the CSR for a renewal.
 func (s Store) request(env authn.Env, h *KeyPair, newKey bool) (keyText, csr []byte, err error) {
 	for _, name := range []string{s.Cert, cmp.Or(s.Key, s.Cert), s.Origin} { // check first, to avoid issuing a certificate that cannot be written
-		if err := checkDirWritable(filepath.Dir(name)); err != nil {
+		if err := atomicfile.CheckUpdate(name); err != nil {
 			return nil, nil, err
 		}
 	}
@@ -260,8 +261,7 @@ func (s Store) keepCA(text []byte) error {
 	if _, err := certs.ParseCertificates(text); err != nil {
 		return fmt.Errorf("invalid CA bundle in the member's response: %w", err)
 	}
-	_, err := Replace(s.CA, text, s.Attributes, 0o644)
-	return err
+	return atomicfile.Update(s.CA, text, s.Attributes, 0o644)
 }
 
 // pending returns the path of the file that holds a new certificate and its new key until both are
@@ -272,23 +272,20 @@ func (s Store) pending() string { return s.Cert + ".renewed" }
 // writes, finish completes the update.
 func (s Store) install(chain, key []byte) error {
 	if s.Key == s.Cert {
-		_, err := Replace(s.Cert, slices.Concat(chain, key), s.Attributes, 0o600)
-		return err
+		return atomicfile.Update(s.Cert, slices.Concat(chain, key), s.Attributes, 0o600)
 	}
 	if s.Key == "" {
 		if _, err := parse(chain, []byte(s.KeyText)); err != nil {
 			return fmt.Errorf("%s: %w", s.Cert, err)
 		}
-		_, err := Replace(s.Cert, chain, s.Attributes, 0o644)
-		return err
+		return atomicfile.Update(s.Cert, chain, s.Attributes, 0o644)
 	}
 	if old, err := userfile.ReadFile(s.Key, pemfile.MaxSize); err == nil {
 		if block, err := pemfile.FindOne(old, pemfile.PrivateKey, pemfile.Known); err == nil && bytes.Equal(block.Text(), key) {
-			_, err := Replace(s.Cert, chain, s.Attributes, 0o644)
-			return err
+			return atomicfile.Update(s.Cert, chain, s.Attributes, 0o644)
 		}
 	}
-	if err := write(s.pending(), slices.Concat(chain, key), Attributes{}, 0o600); err != nil {
+	if err := atomicfile.WritePrivate(s.pending(), slices.Concat(chain, key)); err != nil {
 		return err
 	}
 	return s.finish()
@@ -307,10 +304,10 @@ func (s Store) finish() error {
 	if err != nil {
 		return fmt.Errorf("%s: %w", s.pending(), err)
 	}
-	if _, err := Replace(s.Key, h.KeyText, s.Attributes, 0o600); err != nil {
+	if err := atomicfile.Update(s.Key, h.KeyText, s.Attributes, 0o600); err != nil {
 		return err
 	}
-	if _, err := Replace(s.Cert, certs.EncodeCertificates(h.Chain...), s.Attributes, 0o644); err != nil {
+	if err := atomicfile.Update(s.Cert, certs.EncodeCertificates(h.Chain...), s.Attributes, 0o644); err != nil {
 		return err
 	}
 	return os.Remove(s.pending())
@@ -331,7 +328,7 @@ func (s Store) CheckWritable() error {
 		if name == "" {
 			continue
 		}
-		if err := checkDirWritable(filepath.Dir(name)); err != nil {
+		if err := atomicfile.CheckUpdate(name); err != nil {
 			return err
 		}
 	}

@@ -12,6 +12,7 @@ import (
 	"holdfast.dev/holdfast/internal/api/adminclient"
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/api/pkitypes"
+	"holdfast.dev/holdfast/internal/base/atomicfile"
 	"holdfast.dev/holdfast/internal/base/userfile"
 	"holdfast.dev/holdfast/internal/base/wait"
 	"holdfast.dev/holdfast/internal/security/authn"
@@ -152,7 +153,7 @@ func (t *Tracker) Run(ctx context.Context, log *slog.Logger) {
 func writeOrigin(file string, o pkitypes.Origin) error {
 	text, err := o.Text()
 	if err == nil {
-		_, err = Replace(file, text, Attributes{}, 0o600)
+		err = atomicfile.Update(file, text, atomicfile.Attributes{}, 0o600)
 	}
 	return err
 }

@@ -10,8 +10,8 @@ import (
 	"strings"
 	"time"
 
+	"holdfast.dev/holdfast/internal/base/atomicfile"
 	"holdfast.dev/holdfast/internal/base/faultinject"
-	"holdfast.dev/holdfast/internal/base/fsync"
 )
 
 // directory is a Store backed by a directory, which is created on the first write. The directory
@@ -44,7 +44,7 @@ func (d directory) Put(ctx context.Context, name string, content io.Reader) erro
 	return err
 }
 
-func (d directory) put(ctx context.Context, name string, content io.Reader) (err error) {
+func (d directory) put(ctx context.Context, name string, content io.Reader) error {
 	path := filepath.Join(d.path, name)
 	if _, err := os.Lstat(path); err == nil { // fail early; publish makes the authoritative check
 		return ErrExists.WithHint("%s", path)
@@ -52,37 +52,24 @@ func (d directory) put(ctx context.Context, name string, content io.Reader) (err
 	if err := os.MkdirAll(d.path, 0o700); err != nil {
 		return err
 	}
-	f, err := os.CreateTemp(d.path, "."+name+".*"+partialSuffix) // mode 0600
-	if err != nil {
-		return err
-	}
-	defer func() {
-		if err == nil {
-			return
+	w := atomicfile.Writer{Suffix: partialSuffix, Strict: true, Publish: func(from, to string) error {
+		if err := context.Cause(ctx); err != nil {
+			return err // do not publish the file if the caller has already seen a failure
 		}
-		if left := os.Remove(f.Name()); left != nil && !errors.Is(left, fs.ErrNotExist) {
-			err = errors.Join(err, left)
+		faultinject.KillBefore("the renaming of " + name)
+		if err := publish(from, to); errors.Is(err, fs.ErrExist) {
+			return ErrExists.WithHint("%s", path)
+		} else if err != nil {
+			return err
 		}
-	}()
-	_, err = io.Copy(f, contextReader{ctx, content})
-	faultinject.KillBefore("the sync of " + name)
-	if err == nil {
-		err = f.Sync()
-	}
-	if err = errors.Join(err, f.Close()); err == nil {
-		err = context.Cause(ctx) // do not publish the file if the caller has already seen a failure
-	}
-	if err != nil {
+		faultinject.KillBefore("the sync of " + d.path)
+		return nil
+	}}
+	return w.Write(path, func(f *os.File) error {
+		_, err := io.Copy(f, contextReader{ctx, content})
+		faultinject.KillBefore("the sync of " + name)
 		return err
-	}
-	faultinject.KillBefore("the renaming of " + name)
-	if err = publish(f.Name(), path); errors.Is(err, fs.ErrExist) {
-		return ErrExists.WithHint("%s", path)
-	} else if err != nil {
-		return err
-	}
-	faultinject.KillBefore("the sync of " + d.path)
-	return fsync.Dir(d.path)
+	})
 }
 
 // Open implements Store.

@@ -2,16 +2,15 @@ package accesscmd
 
 import (
 	"crypto/rand"
-	"errors"
 	"fmt"
 	"net/url"
-	"os"
 	"regexp"
 	"slices"
 	"strings"
 
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/api/pkitypes"
+	"holdfast.dev/holdfast/internal/base/atomicfile"
 	"holdfast.dev/holdfast/internal/base/userfile"
 	"holdfast.dev/holdfast/internal/cli/cmdutil"
 	"holdfast.dev/holdfast/internal/pki/authority"
@@ -86,9 +85,9 @@ func (a *adder) switchEnvToToken(env environment) error {
 	direct := regexp.MustCompile(`(?m)^CONSUL_(HTTP_ADDR='?https:|CACERT=|CLIENT_CERT=|CLIENT_KEY=).*\n`)
 	env = slices.DeleteFunc(env, func(v [2]string) bool { return v[0] != tokenVariable })
 	_, added, _ := strings.Cut(string(env.text("")), "\n") // without the heading
-	if err := cmdutil.WriteSynced(name+".new", []byte(strings.TrimRight(direct.ReplaceAllString(string(text), ""), "\n")+"\n"+added)); err != nil {
-		return errors.Join(err, os.Remove(name+".new"))
+	if err := atomicfile.Write(name, []byte(strings.TrimRight(direct.ReplaceAllString(string(text), ""), "\n")+"\n"+added), 0o600); err != nil {
+		return err
 	}
 	a.result.Written = append(a.result.Written, envFile)
-	return os.Rename(name+".new", name)
+	return nil
 }

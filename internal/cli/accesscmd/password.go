@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 	"strings"
 
+	"holdfast.dev/holdfast/internal/base/atomicfile"
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/base/userfile"
 	"holdfast.dev/holdfast/internal/cli/cmdutil"
@@ -76,7 +77,7 @@ func (a *adder) addWithPassword() (err error) {
 		return nil
 	}
 	if !a.request.Existing {
-		if err := errors.Join(os.Rename(a.path(pendingFile), a.path(passwordFile)), cmdutil.SyncParent(a.path(passwordFile))); err != nil {
+		if err := errors.Join(os.Rename(a.path(pendingFile), a.path(passwordFile)), atomicfile.SyncParent(a.path(passwordFile))); err != nil {
 			return err
 		}
 		a.result.Written = []string{passwordFile}

@@ -6,8 +6,8 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
-	"runtime"
-	"syscall"
+
+	"holdfast.dev/holdfast/internal/base/atomicfile"
 )
 
 // PendingFiles are files that a command creates before it requests their content. Creating the
@@ -72,7 +72,7 @@ func (n *PendingFiles) Write(contents ...[]byte) error {
 		if err := f.Sync(); err != nil { // the file may be the only copy of a key or recovery code
 			return err
 		}
-		if err := SyncParent(f.Name()); err != nil {
+		if err := atomicfile.SyncParent(f.Name()); err != nil {
 			return err
 		}
 	}
@@ -102,46 +102,16 @@ func (n *PendingFiles) Discard() {
 	*n = PendingFiles{}
 }
 
-// CheckWritableDir returns an error if no file can be created in dir.
-func CheckWritableDir(dir string) error {
-	f, err := os.CreateTemp(dir, ".try-")
-	if err != nil {
-		return err
-	}
-	return errors.Join(f.Close(), os.Remove(f.Name()))
-}
-
 // UnwrittenCertificate returns the error for a certificate that was issued but could not be
 // written.
 func UnwrittenCertificate(err error, authority, which string) error {
 	return WithHint(err, fmt.Sprintf("the certificate was still issued; to revoke it, run: holdfast ca revoke %s %s", authority, which))
 }
 
-// WriteSynced is like os.WriteFile with mode 0600, but also syncs the file. Use WriteSynced when
-// the file is the only copy of a key.
-func WriteSynced(name string, data []byte) error {
-	f, err := os.OpenFile(name, os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
-	if err != nil {
-		return err
+// OwnerOf returns the user ID of the file's owner.
+func OwnerOf(path string) (uid int, ok bool) {
+	if info, err := os.Stat(path); err == nil {
+		uid, _, ok = atomicfile.Owner(info)
 	}
-	_, err = f.Write(data)
-	return errors.Join(err, f.Sync(), f.Close())
-}
-
-// SyncParent syncs the directory that contains name, to make the new directory entry durable.
-// SyncParent is a no-op if the directory is not readable, and on Windows, which cannot sync
-// directories.
-func SyncParent(name string) error {
-	d, err := os.Open(filepath.Dir(name))
-	if errors.Is(err, fs.ErrPermission) {
-		return nil
-	}
-	if err != nil {
-		return err
-	}
-	defer d.Close()
-	if err := d.Sync(); err != nil && runtime.GOOS != "windows" && !errors.Is(err, syscall.EINVAL) {
-		return err
-	}
-	return nil
+	return uid, ok
 }

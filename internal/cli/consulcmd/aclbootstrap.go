@@ -10,6 +10,7 @@ import (
 	"path/filepath"
 	"regexp"
 
+	"holdfast.dev/holdfast/internal/base/atomicfile"
 	"holdfast.dev/holdfast/internal/base/userfile"
 	"holdfast.dev/holdfast/internal/cli/cmdutil"
 	"holdfast.dev/holdfast/internal/clients/consulclient"
@@ -77,11 +78,11 @@ func (a *aclCall) bootstrapAgain(dataDir, index string, body []byte) ([]byte, er
 	ctx, stop := untilSignal()
 	defer stop()
 	name := filepath.Join(dataDir, bootstrapResetFile)
-	if err := replaceFile(name, index+"\n", 0o644); err != nil { // the server may run as another user
+	if err := atomicfile.Write(name, []byte(index+"\n"), 0o644); err != nil { // the server may run as another user
 		return nil, fmt.Errorf("failed to write the reset file: %w", err)
 	}
 	answer, err := a.client.Do(ctx, http.MethodPut, "/v1/acl/bootstrap", nil, body)
-	if err := ignoreNotExist(os.Remove(name)); err != nil {
+	if err := os.Remove(name); err != nil && !errors.Is(err, os.ErrNotExist) {
 		fmt.Fprintf(a.std.err, "warning: delete the reset file, which may allow any client to bootstrap: %v\n", err)
 	}
 	switch {

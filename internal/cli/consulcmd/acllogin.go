@@ -5,13 +5,12 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
-	"os"
 	"path/filepath"
 	"time"
 
 	"holdfast.dev/holdfast/internal/api/consultypes"
+	"holdfast.dev/holdfast/internal/base/atomicfile"
 	"holdfast.dev/holdfast/internal/base/userfile"
-	"holdfast.dev/holdfast/internal/cli/cmdutil"
 	"holdfast.dev/holdfast/internal/clients/consulclient"
 )
 
@@ -228,7 +227,7 @@ func consulLogin(args []string, std streams) error {
 	}
 	path, _, err := userfile.Path(*sink)
 	if err == nil {
-		err = cmdutil.CheckWritableDir(filepath.Dir(path))
+		err = atomicfile.CheckDir(filepath.Dir(path))
 	}
 	if err != nil {
 		return a.fail("Error writing token to file sink", err)
@@ -242,7 +241,7 @@ func consulLogin(args []string, std streams) error {
 	if err != nil {
 		return err
 	}
-	if err := replaceFile(path, token.SecretID, 0o600); err != nil {
+	if err := atomicfile.Write(path, []byte(token.SecretID), 0o600); err != nil {
 		return a.fail("Error writing token to file sink", err)
 	}
 	return nil
@@ -258,17 +257,4 @@ func consulLogout(args []string, std streams) error {
 		return a.fail("Error destroying token", err)
 	}
 	return nil
-}
-
-// replaceFile atomically creates or replaces a file. It does not follow a symbolic link at name.
-func replaceFile(name, content string, mode os.FileMode) error {
-	f, err := os.CreateTemp(filepath.Dir(name), filepath.Base(name)+".*.part")
-	if err != nil {
-		return err
-	}
-	_, err = f.WriteString(content)
-	if err = errors.Join(err, f.Chmod(mode), f.Sync(), f.Close()); err == nil {
-		err = os.Rename(f.Name(), name)
-	}
-	return errors.Join(err, ignoreNotExist(os.Remove(f.Name())))
 }

@@ -11,9 +11,9 @@ import (
 	"math"
 	"net/http"
 	"os"
-	"path/filepath"
 	"slices"
 
+	"holdfast.dev/holdfast/internal/base/atomicfile"
 	"holdfast.dev/holdfast/internal/base/userfile"
 	"holdfast.dev/holdfast/internal/cli/cmdutil"
 	"holdfast.dev/holdfast/internal/clients/consulclient"
@@ -75,35 +75,25 @@ func (c *consulClient) saveSnapshot(name string, std streams) (err error) {
 		return err
 	}
 	defer answer.Body.Close()
-	part, err := os.CreateTemp(filepath.Dir(name), filepath.Base(name)+".*.part") // mode 0600, because the snapshot is not encrypted
-	var failed *fs.PathError
-	if errors.As(err, &failed) {
+	var index uint64
+	err = atomicfile.Writer{Suffix: ".part", Visible: true}.Write(name, func(part *os.File) error {
+		if _, err := io.Copy(part, answer.Body); err != nil {
+			return fmt.Errorf("failed to receive the snapshot: %w", err)
+		}
+		s, err := readSnapshot(part.Name())
+		if err == nil {
+			index = s.Meta.Index
+		}
+		return err
+	})
+	if failed, ok := err.(*fs.PathError); ok {
 		return fmt.Errorf("%s cannot be written: %w", name, failed.Err)
 	}
 	if err != nil {
 		return err
 	}
-	defer func() { err = errors.Join(err, ignoreNotExist(os.Remove(part.Name()))) }()
-	_, err = io.Copy(part, answer.Body)
-	if err = errors.Join(err, part.Sync(), part.Close()); err != nil {
-		return fmt.Errorf("failed to receive the snapshot: %w", err)
-	}
-	s, err := readSnapshot(part.Name())
-	if err != nil {
-		return err
-	}
-	if err := os.Rename(part.Name(), name); err != nil {
-		return err
-	}
-	fmt.Fprintf(std.out, "Saved and verified snapshot to index %d\n", s.Meta.Index)
+	fmt.Fprintf(std.out, "Saved and verified snapshot to index %d\n", index)
 	return nil
-}
-
-func ignoreNotExist(err error) error {
-	if errors.Is(err, os.ErrNotExist) {
-		return nil
-	}
-	return err
 }
 
 func (c *consulClient) restoreSnapshot(name string, std streams) error {

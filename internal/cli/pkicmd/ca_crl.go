@@ -7,6 +7,7 @@ import (
 	"encoding/pem"
 	"errors"
 	"fmt"
+	"io/fs"
 	"os"
 	"path/filepath"
 	"slices"
@@ -16,6 +17,7 @@ import (
 
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/api/pkitypes"
+	"holdfast.dev/holdfast/internal/base/atomicfile"
 	"holdfast.dev/holdfast/internal/base/userfile"
 	"holdfast.dev/holdfast/internal/cli/cmdutil"
 	"holdfast.dev/holdfast/internal/security/pemfile"
@@ -100,7 +102,11 @@ as DER if its name ends in .crl or .der.`,
 				_, err := cmd.OutOrStdout().Write(list)
 				return err
 			}
-			return replaceFile(out, list)
+			err := atomicfile.Export(out, list)
+			if failed, ok := errors.AsType[*fs.PathError](err); ok {
+				return fmt.Errorf("--out %s: %w", out, failed.Err)
+			}
+			return err
 		},
 	}
 	cmd.Flags().StringVar(&out, "out", "", "file to write the CRL to")
@@ -162,34 +168,4 @@ func defaultCRLFormat(file string) string {
 		return "der"
 	}
 	return "pem"
-}
-
-// replaceFile replaces a file atomically, so that a server never reads a partial CRL. If file is a
-// symbolic link, its target is replaced. A device or pipe, such as /dev/stdout, is written
-// directly.
-func replaceFile(file string, data []byte) error {
-	if info, err := os.Stat(file); err == nil && !info.Mode().IsRegular() {
-		f, err := os.OpenFile(file, os.O_WRONLY, 0)
-		if err != nil {
-			return err
-		}
-		_, err = f.Write(data)
-		return errors.Join(err, f.Close())
-	}
-	if real, err := filepath.EvalSymlinks(file); err == nil {
-		file = real
-	}
-	tmp, err := os.CreateTemp(filepath.Dir(file), "."+filepath.Base(file)+"-")
-	if err != nil {
-		return fmt.Errorf("--out %s: %w", file, errors.Unwrap(err))
-	}
-	_, err = tmp.Write(data)
-	err = errors.Join(err, tmp.Chmod(0o644), tmp.Sync(), tmp.Close())
-	if err == nil {
-		err = os.Rename(tmp.Name(), file)
-	}
-	if err != nil {
-		return errors.Join(err, os.Remove(tmp.Name()))
-	}
-	return nil
 }

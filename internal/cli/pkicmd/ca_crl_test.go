@@ -7,6 +7,8 @@ import (
 	"os"
 	"path/filepath"
 	"testing"
+
+	"holdfast.dev/holdfast/internal/base/atomicfile"
 )
 
 // TestListForm: a list keeps the format of an existing file; otherwise the name decides.
@@ -32,7 +34,7 @@ func TestReplaceFile(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	file, link := filepath.Join(dir, "list"), filepath.Join(dir, "link")
-	if err := errors.Join(os.WriteFile(file, []byte("old"), 0o600), os.Symlink("list", link), replaceFile(link, []byte("new"))); err != nil {
+	if err := errors.Join(os.WriteFile(file, []byte("old"), 0o600), os.Symlink("list", link), atomicfile.Export(link, []byte("new"))); err != nil {
 		t.Fatal(err)
 	}
 	if data, err := os.ReadFile(file); err != nil || string(data) != "new" {
@@ -50,7 +52,7 @@ func TestReplaceFile(t *testing.T) {
 	if form := defaultCRLFormat(pipe); form != "pem" {
 		t.Errorf("a pipe gets %s", form)
 	}
-	if err := errors.Join(replaceFile(pipe, []byte("new")), in.Close()); err != nil {
+	if err := errors.Join(atomicfile.Export(pipe, []byte("new")), in.Close()); err != nil {
 		t.Fatal(err)
 	}
 	if data, err := io.ReadAll(out); err != nil || string(data) != "new" {

@@ -13,6 +13,7 @@ import (
 
 	"holdfast.dev/holdfast/internal/api/adminclient"
 	"holdfast.dev/holdfast/internal/api/pkitypes"
+	"holdfast.dev/holdfast/internal/base/atomicfile"
 	"holdfast.dev/holdfast/internal/base/userfile"
 	"holdfast.dev/holdfast/internal/cli/cmdutil"
 	"holdfast.dev/holdfast/internal/pki/certlog"
@@ -69,7 +70,7 @@ func viewLog(cmd *cobra.Command, t *authorityTarget, file string, given bool) (v
 
 // update replaces the saved checkpoint with the current checkpoint.
 func (v *logView) update(file string) error {
-	if err := replaceFile(file, []byte(v.current.Text)); err != nil {
+	if err := atomicfile.Export(file, []byte(v.current.Text)); err != nil {
 		return cmdutil.WithHint(err, "the log was verified, but "+file+" still contains the previous checkpoint")
 	}
 	return nil

@@ -12,6 +12,7 @@ import (
 	"golang.org/x/term"
 
 	"holdfast.dev/holdfast/internal/api/hostcert"
+	"holdfast.dev/holdfast/internal/base/atomicfile"
 	"holdfast.dev/holdfast/internal/base/userfile"
 	"holdfast.dev/holdfast/internal/cli/cmdutil"
 	"holdfast.dev/holdfast/internal/clients/certagent"
@@ -122,7 +123,7 @@ func checkPKCS12Files(files, inputs []string, replace bool) error {
 	for _, name := range files {
 		existing, err := os.Stat(name)
 		if err != nil {
-			if err := cmdutil.CheckWritableDir(filepath.Dir(name)); err != nil {
+			if err := atomicfile.CheckDir(filepath.Dir(name)); err != nil {
 				return err
 			}
 			continue

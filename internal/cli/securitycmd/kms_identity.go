@@ -5,7 +5,6 @@ import (
 	"crypto/x509"
 	"crypto/x509/pkix"
 	"log/slog"
-	"os"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -13,6 +12,7 @@ import (
 	"holdfast.dev/holdfast/internal/api/adminclient"
 	"holdfast.dev/holdfast/internal/api/hostcert"
 	"holdfast.dev/holdfast/internal/api/pkitypes"
+	"holdfast.dev/holdfast/internal/base/atomicfile"
 	"holdfast.dev/holdfast/internal/cli/cmdutil"
 	"holdfast.dev/holdfast/internal/security/certs"
 )
@@ -54,7 +54,7 @@ func (k *kmsIdentity) Learned(t *pkitypes.Trust) error {
 	if k.cluster = t.Cluster; slices.Equal(endpoints, k.stored) {
 		return nil
 	}
-	err := replaceFiles(k.dir, map[string][]byte{endpointsFile: endpointsText(endpoints)})
+	err := atomicfile.Write(filepath.Join(k.dir, endpointsFile), endpointsText(endpoints), 0o600)
 	if err == nil {
 		k.stored = endpoints
 	}
@@ -88,19 +88,10 @@ func writeIdentity(dir string, key []byte, answer pkitypes.EnrolResponse) error 
 			return err
 		}
 	}
-	return replaceFiles(dir, files)
-}
-
-// replaceFiles replaces files in a directory, each atomically.
-func replaceFiles(dir string, files map[string][]byte) error {
 	for name, data := range files {
-		temp := filepath.Join(dir, name+".new")
-		if err := cmdutil.WriteSynced(temp, data); err != nil {
-			return err
-		}
-		if err := os.Rename(temp, filepath.Join(dir, name)); err != nil {
+		if err := atomicfile.Write(filepath.Join(dir, name), data, 0o600); err != nil {
 			return err
 		}
 	}
-	return cmdutil.SyncParent(filepath.Join(dir, identityFile))
+	return nil
 }

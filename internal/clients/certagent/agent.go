@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"holdfast.dev/holdfast/internal/api/hostcert"
+	"holdfast.dev/holdfast/internal/base/atomicfile"
 	"holdfast.dev/holdfast/internal/base/userfile"
 	"holdfast.dev/holdfast/internal/security/authn"
 	"holdfast.dev/holdfast/internal/security/pemfile"
@@ -74,7 +75,7 @@ type keeper struct {
 	Certificate
 	renewal    *hostcert.Keeper
 	store      hostcert.Store
-	attributes hostcert.Attributes // owner and mode of the certificate and key files
+	attributes atomicfile.Attributes // owner and mode of the certificate and key files
 	metrics    *metrics
 	log        *slog.Logger
 }
@@ -108,7 +109,7 @@ func (k *keeper) Install(h *hostcert.KeyPair) error {
 		if f.name == "" {
 			continue
 		}
-		if _, err := hostcert.Replace(f.name, f.data, k.attributes, f.fresh); err != nil {
+		if err := atomicfile.Update(f.name, f.data, k.attributes, f.fresh); err != nil {
 			return err
 		}
 	}
@@ -165,6 +166,5 @@ func (k *keeper) Reload(ctx context.Context) error {
 		return fmt.Errorf("%s: %w: %s", command[0], err, text)
 	}
 	k.log.Info("ran the reload command", "command", command[0])
-	_, err = hostcert.Replace(mark, []byte(now), hostcert.Attributes{}, 0o600)
-	return err
+	return atomicfile.Update(mark, []byte(now), atomicfile.Attributes{}, 0o600)
 }

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"holdfast.dev/holdfast/internal/api/hostcert"
+	"holdfast.dev/holdfast/internal/base/atomicfile"
 	"holdfast.dev/holdfast/internal/base/userfile"
 	"holdfast.dev/holdfast/internal/security/certs"
 )
@@ -133,7 +134,7 @@ func (c *Certificate) check() error {
 }
 
 // attributes resolves the configured owner, group and mode.
-func (c *Certificate) attributes() (a hostcert.Attributes, err error) {
+func (c *Certificate) attributes() (a atomicfile.Attributes, err error) {
 	if c.Mode != "" {
 		mode, err := strconv.ParseUint(c.Mode, 8, 9)
 		if err != nil || mode&0o400 == 0 {

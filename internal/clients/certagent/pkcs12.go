@@ -10,6 +10,7 @@ import (
 	"software.sslmate.com/src/go-pkcs12"
 
 	"holdfast.dev/holdfast/internal/api/hostcert"
+	"holdfast.dev/holdfast/internal/base/atomicfile"
 	"holdfast.dev/holdfast/internal/base/userfile"
 	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/pemfile"
@@ -40,17 +41,17 @@ func (p PKCS12) Write(s hostcert.Store) error {
 	if err != nil {
 		return err
 	}
-	return p.write(h, s.CA, hostcert.Attributes{})
+	return p.write(h, s.CA, atomicfile.Attributes{})
 }
 
-func (p PKCS12) write(h *hostcert.KeyPair, caFile string, a hostcert.Attributes) error {
+func (p PKCS12) write(h *hostcert.KeyPair, caFile string, a atomicfile.Attributes) error {
 	if p.Password == "" {
 		return errors.New("the PKCS #12 password must not be empty, because applications handle empty passwords inconsistently")
 	}
 	if p.TrustStore != "" {
 		data, err := p.trusted(h, caFile)
 		if err == nil {
-			_, err = hostcert.Replace(p.TrustStore, data, a, 0o600) // not world-readable, because the file could be used to brute-force the key's password
+			err = atomicfile.Update(p.TrustStore, data, a, 0o600) // not world-readable, because the file could be used to brute-force the key's password
 		}
 		if err != nil {
 			return err
@@ -61,7 +62,7 @@ func (p PKCS12) write(h *hostcert.KeyPair, caFile string, a hostcert.Attributes)
 	}
 	data, err := p.encoder(h, certs.EncodeCertificates(h.Chain...)).Encode(h.Key, h.Leaf(), h.Chain[1:], p.Password)
 	if err == nil {
-		_, err = hostcert.Replace(p.KeyStore, data, a, 0o600)
+		err = atomicfile.Update(p.KeyStore, data, a, 0o600)
 	}
 	return err
 }

@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"holdfast.dev/holdfast/internal/base/faultinject"
+	"holdfast.dev/holdfast/internal/base/fsync"
 )
 
 // File is the path of a key file.
@@ -86,7 +87,7 @@ func (f File) writeNext(content []byte, like fs.FileInfo) error {
 	if _, err = next.Write(content); like != nil {
 		err = errors.Join(err, ChownLike(next.Fd(), like), next.Chmod(like.Mode().Perm()))
 	}
-	return errors.Join(err, next.Sync(), next.Close(), f.syncDir())
+	return errors.Join(err, next.Sync(), next.Close(), fsync.Dir(f.dir()))
 }
 
 // Discard undoes Prepare. It ignores errors, because leftovers are harmless.
@@ -102,13 +103,5 @@ func (f File) Install() error {
 	if err := os.Rename(f.Next(), string(f)); err != nil {
 		return err
 	}
-	return f.syncDir()
-}
-
-func (f File) syncDir() error {
-	dir, err := os.Open(f.dir())
-	if err != nil {
-		return err
-	}
-	return errors.Join(dir.Sync(), dir.Close())
+	return fsync.Dir(f.dir())
 }

@@ -1,8 +1,6 @@
 package seal
 
 import (
-	"crypto/rand"
-	"encoding/hex"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -11,6 +9,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
+	"holdfast.dev/holdfast/internal/base/atomicfile"
 	"holdfast.dev/holdfast/internal/base/userfile"
 )
 
@@ -97,31 +96,40 @@ func readKeyFile(path string) ([]byte, error) {
 // that path is either missing or complete, and that a file created concurrently by another process
 // is not overwritten.
 func makeKeyFile(path string) error {
-	suffix := make([]byte, 8)
-	_, _ = rand.Read(suffix)
-	dir := filepath.Dir(path)
-	if err := MakeDir(vfs.Default, dir); err != nil {
+	if err := MakeDir(vfs.Default, filepath.Dir(path)); err != nil {
 		return err
 	}
-	tmp := path + ".tmp-" + hex.EncodeToString(suffix)
-	f, err := os.OpenFile(tmp, os.O_CREATE|os.O_EXCL|os.O_WRONLY, 0o400)
-	if err != nil {
+	link := func(from, to string) error {
+		if err := os.Link(from, to); !errors.Is(err, fs.ErrExist) {
+			return err
+		}
+		return nil
+	}
+	return atomicfile.Writer{Mode: 0o400, Visible: true, Strict: true, Publish: link}.Write(path, func(f *os.File) error {
+		_, err := f.Write(NewKeyText().Reveal())
 		return err
+	})
+}
+
+// checkOwner rejects a key file owned by another non-root user, who could read it or let others
+// read it.
+func checkOwner(info fs.FileInfo) error {
+	owner, _, ok := atomicfile.Owner(info)
+	if uid := os.Geteuid(); ok && owner != 0 && owner != uid {
+		return fmt.Errorf("belongs to user %d; it must belong to root or to the current user (%d)", owner, uid)
 	}
-	defer os.Remove(tmp)
-	_, err = f.Write(NewKeyText().Reveal())
-	if err == nil {
-		err = f.Sync()
+	return nil
+}
+
+func owns(info fs.FileInfo, user int) bool {
+	owner, _, ok := atomicfile.Owner(info)
+	return ok && owner == user
+}
+
+// maxKeyFileMode returns the most permissive mode allowed for a key file that user reads.
+func maxKeyFileMode(info fs.FileInfo, user int) fs.FileMode {
+	if user != 0 && owns(info, 0) {
+		return 0o440
 	}
-	if err := errors.Join(err, f.Close()); err != nil {
-		return err
-	}
-	if err := os.Link(tmp, path); err != nil && !errors.Is(err, fs.ErrExist) {
-		return err
-	}
-	d, err := os.Open(dir)
-	if err != nil {
-		return err
-	}
-	return errors.Join(d.Sync(), d.Close())
+	return 0o400
 }

@@ -12,7 +12,9 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
+	"holdfast.dev/holdfast/internal/base/atomicfile"
 	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/base/fsync"
 	"holdfast.dev/holdfast/internal/security/seal"
 )
 
@@ -80,7 +82,7 @@ func moveAside(dir string, now time.Time) (string, error) {
 		return "", adviseAccess(err, dir)
 	}
 	names, err := vfs.Default.List(dir)
-	if err = errors.Join(err, syncDir(dir)); err != nil {
+	if err = errors.Join(err, fsync.Dir(dir)); err != nil {
 		return "", err
 	}
 	var moved []string
@@ -101,7 +103,7 @@ func moveAside(dir string, now time.Time) (string, error) {
 			moved = append(moved, name)
 		}
 	}
-	if err := errors.Join(copyKeyring(dir, moving), syncDir(dir)); err != nil {
+	if err := errors.Join(copyKeyring(dir, moving), fsync.Dir(dir)); err != nil {
 		return "", err
 	}
 	stamp := asidePrefix + timeStamp(now)
@@ -112,7 +114,7 @@ func moveAside(dir string, now time.Time) (string, error) {
 			return "", err
 		}
 	}
-	return aside, errors.Join(syncDir(filepath.Dir(aside)), syncDir(dir))
+	return aside, errors.Join(fsync.Dir(filepath.Dir(aside)), fsync.Dir(dir))
 }
 
 func errUnmovable(err error, dir, name string) error {
@@ -127,7 +129,7 @@ func moveBack(dir string, names []string) error {
 			return err
 		}
 	}
-	return errors.Join(os.Remove(filepath.Join(dir, movingName)), syncDir(dir))
+	return errors.Join(os.Remove(filepath.Join(dir, movingName)), fsync.Dir(dir))
 }
 
 // finishAside finishes a move that was interrupted by a crash.
@@ -205,23 +207,7 @@ func copyFile(from, to, name string) error {
 	if err != nil {
 		return err
 	}
-	f, err := os.CreateTemp(to, name+".*.tmp")
-	if err != nil {
-		return err
-	}
-	_, err = f.Write(data)
-	if err = errors.Join(err, f.Sync(), f.Close()); err != nil {
-		return errors.Join(err, os.Remove(f.Name()))
-	}
-	return errors.Join(os.Rename(f.Name(), filepath.Join(to, name)), syncDir(to))
-}
-
-func syncDir(path string) error {
-	dir, err := vfs.Default.OpenDir(path)
-	if err != nil {
-		return err
-	}
-	return errors.Join(dir.Sync(), dir.Close())
+	return atomicfile.Write(filepath.Join(to, name), data, 0o600)
 }
 
 // setAsideWithLocalKey returns the set-aside copies of the directory that open without a provider

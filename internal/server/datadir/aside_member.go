@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"holdfast.dev/holdfast/internal/base/fsync"
 	"holdfast.dev/holdfast/internal/store/replica"
 )
 
@@ -24,7 +25,7 @@ func (d *Dir) SetAsideMember(now time.Time) error {
 	defer d.keys.pause()()
 	// Stage the copy under a temporary name, so that a resumed move never sees an incomplete copy.
 	staging := d.Path(movingName + ".tmp")
-	if err := errors.Join(os.RemoveAll(staging), d.copySealed(filepath.Join(staging, SealedFiles)), syncDir(staging)); err != nil {
+	if err := errors.Join(os.RemoveAll(staging), d.copySealed(filepath.Join(staging, SealedFiles)), fsync.Dir(staging)); err != nil {
 		return adviseAccess(err, d.dir)
 	}
 	if err := os.Rename(staging, d.Path(movingName)); err != nil {
@@ -56,7 +57,7 @@ func forgetMember(dir string) error {
 	if err := os.Remove(filepath.Join(dir, SealedFiles, MemberName)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
-	return syncDir(filepath.Join(dir, SealedFiles))
+	return fsync.Dir(filepath.Join(dir, SealedFiles))
 }
 
 func (d *Dir) copySealed(to string) error {

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"holdfast.dev/holdfast/internal/base/config"
+	"holdfast.dev/holdfast/internal/base/fsync"
 )
 
 const (
@@ -102,7 +103,7 @@ func retire(path string, stay bool, now time.Time) error {
 	if !stay {
 		switch err := os.Rename(path, unusedPath(path+retiredSuffix+timeStamp(now))); {
 		case err == nil:
-			return syncDir(filepath.Dir(path))
+			return fsync.Dir(filepath.Dir(path))
 		case errors.Is(err, fs.ErrNotExist):
 			return nil
 		}
@@ -121,7 +122,7 @@ func retire(path string, stay bool, now time.Time) error {
 			return fmt.Errorf("renaming etcd's files: %w", err)
 		}
 	}
-	return syncDir(path)
+	return fsync.Dir(path)
 }
 
 // RetiredEtcd lists the paths that RetireEtcd has renamed and that still exist. For a symbolic

@@ -13,7 +13,9 @@ import (
 	"strconv"
 	"time"
 
+	"holdfast.dev/holdfast/internal/base/atomicfile"
 	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/base/fsync"
 	"holdfast.dev/holdfast/internal/base/userfile"
 	"holdfast.dev/holdfast/internal/security/keyfile"
 )
@@ -49,7 +51,7 @@ func (f KeyFile) New() string { return string(f) + ".new" }
 // RemoveNew removes the file at New, if it exists.
 func (f KeyFile) RemoveNew() error {
 	if err := os.Remove(f.New()); !errors.Is(err, fs.ErrNotExist) {
-		return errors.Join(err, syncPath(filepath.Dir(f.New())))
+		return errors.Join(err, fsync.Dir(filepath.Dir(f.New())))
 	}
 	return nil
 }
@@ -65,27 +67,6 @@ func (f KeyFile) Replace(text []byte, now time.Time) (previous string, err error
 		return "", err
 	}
 	return previous, keyfile.File(f).Install()
-}
-
-// replaceFile durably creates or replaces a file. The temporary file has a fixed name, so that a
-// repeated command removes what a killed command left behind. The unit's lock protects that name.
-func replaceFile(path string, text []byte, mode os.FileMode) error {
-	tmp := filepath.Join(filepath.Dir(path), ".holdfast.tmp")
-	if err := os.Remove(tmp); err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return err
-	}
-	f, err := os.OpenFile(tmp, os.O_WRONLY|os.O_CREATE|os.O_EXCL, mode)
-	if err != nil {
-		return err
-	}
-	_, err = f.Write(text)
-	if err = errors.Join(err, f.Chmod(mode), f.Sync(), f.Close()); err == nil {
-		err = os.Rename(tmp, path)
-	}
-	if err != nil {
-		return errors.Join(err, os.Remove(tmp))
-	}
-	return syncPath(filepath.Dir(path))
 }
 
 // Cycle restarts the unit with its current files and waits until it is ready. Unlike Restart, Cycle
@@ -137,7 +118,7 @@ func (u *Unit) AllowTPM(ctx context.Context, path string) (dropIn string, err er
 	if err := os.MkdirAll(filepath.Dir(dropIn), 0o755); err != nil {
 		return "", err
 	}
-	if err := errors.Join(replaceFile(dropIn, []byte(text), 0o644), syncPath(u.host.Units)); err != nil {
+	if err := errors.Join(atomicfile.Write(dropIn, []byte(text), 0o644), fsync.Dir(u.host.Units)); err != nil {
 		return "", err
 	}
 	return dropIn, u.systemctl(context.WithoutCancel(ctx), "daemon-reload")

@@ -17,7 +17,7 @@ var directReads = map[string][]string{
 var ownFiles = map[string]string{
 	"internal/base/userfile":                  "the front end itself",
 	"internal/base/faultinject":               "switches of laboratory builds",
-	"internal/security/keyfile":               "locks and syncs a directory",
+	"internal/security/keyfile":               "locks a directory",
 	"internal/etcd/etcdimport":                "etcd's binary files, read in pieces",
 	"internal/server/datadir/aside.go":        "the keyring",
 	"internal/server/datadir/key_file.go":     "opens a key file only to sync it",
@@ -31,8 +31,6 @@ var ownFiles = map[string]string{
 	"internal/server/service/stage.go":        "directories, and its own copies of credentials",
 	"internal/server/service/unit.go":         "locks a directory",
 	"internal/clients/caimport/database.go":   "lists a directory",
-	"internal/security/seal/kek_file.go":      "syncs a directory",
-	"internal/cli/cmdutil/new_files.go":       "syncs a directory",
 }
 
 // TestUserFilesHaveOneReader keeps out readers with limits, encodings and errors of their own.
