@@ -134,8 +134,8 @@ func fieldPath(v reflect.Value, p any) []string {
 func fieldsRead(t *testing.T) map[string]bool {
 	t.Helper()
 	read := map[string]bool{}
-	for _, dir := range []string{"../../server/node", "../../server/bootstrap", "../../server/peerapi", "../../server/datadir", "../../server/logs"} {
-		names, err := filepath.Glob(filepath.Join(dir, "*.go"))
+	for _, dir := range []string{"node", "member", "joining", "health", "hostadmin", "memberkeys", "bootstrap", "peerapi", "datadir", "logs"} {
+		names, err := filepath.Glob(filepath.Join("../../server", dir, "*.go"))
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -36,7 +36,7 @@ func ContextDirs(env member.Env, data string) []string {
 	return []string{user, data + ".config"}
 }
 
-// ContextDir returns the first of contextDirs that is writable. The check avoids issuing a
+// ContextDir returns the first of ContextDirs that is writable. The check avoids issuing a
 // certificate that cannot be saved.
 func ContextDir(env member.Env, data string) (string, error) {
 	var tried []error
@@ -196,7 +196,7 @@ func ReadChain(file string) []*x509.Certificate {
 	return parseChain(data)
 }
 
-// parseChain is like readChain for PEM data.
+// parseChain is like ReadChain for PEM data.
 func parseChain(data []byte) []*x509.Certificate {
 	certificates, err := certs.ParseCertificates(data)
 	if err != nil || len(certificates) < 2 {

@@ -47,7 +47,7 @@ func (l *Lifetime) Fail(err error) {
 	l.Cancel(err)
 }
 
-// BeginStop marks the member as stopping. beginStop reports whether this is the first call.
+// BeginStop marks the member as stopping. BeginStop reports whether this is the first call.
 func (l *Lifetime) BeginStop() bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -62,7 +62,7 @@ func (l *Lifetime) IsStopping() bool {
 	return l.stopping
 }
 
-// AwaitReady waits until the member is ready. awaitReady returns false if the member stops first.
+// AwaitReady waits until the member is ready. AwaitReady returns false if the member stops first.
 func (l *Lifetime) AwaitReady() bool {
 	select {
 	case <-l.Ready:
@@ -79,7 +79,7 @@ func (l *Lifetime) WatchGate(err error) {
 	}
 }
 
-// WatchWeb is like watchGate, but for a server behind a gate. watchWeb ignores shutdown errors.
+// WatchWeb is like WatchGate, but for a server behind a gate. WatchWeb ignores shutdown errors.
 func (l *Lifetime) WatchWeb(err error) {
 	if errors.Is(err, http.ErrServerClosed) || errors.Is(err, net.ErrClosed) || errors.Is(err, grpc.ErrServerStopped) {
 		return

@@ -34,7 +34,7 @@ type Encryption struct {
 // declares when it is started without a configuration file.
 const KeptEncryptionName = "encryption"
 
-// OpenEncryption reads the encryption configuration. openEncryption runs before anything else is
+// OpenEncryption reads the encryption configuration. OpenEncryption runs before anything else is
 // opened, so that an invalid file fails the start before a cluster is created.
 func OpenEncryption(c config.Seal, log *slog.Logger) (*Encryption, error) {
 	e := &Encryption{log: log, file: c.EncryptionConfig}

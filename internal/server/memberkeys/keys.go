@@ -23,7 +23,7 @@ import (
 	"holdfast.dev/holdfast/internal/store/storage"
 )
 
-// methodSeal is the peer call that carries an admintypes.SealRequest to its member.
+// MethodSeal is the peer call that carries an admintypes.SealRequest to its member.
 const (
 	MethodSeal  = "node/seal"
 	sealTimeout = 2 * time.Minute // a request may wait for several calls to a slow provider

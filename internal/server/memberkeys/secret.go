@@ -41,7 +41,7 @@ type Secret struct {
 // secret in the response is the responder's active secret.
 const MethodSecret = "node/secret"
 
-// serve handles a methodSecret call from another member.
+// serve handles a MethodSecret call from another member.
 func (s *Secret) serve(_ context.Context, _ policy.Principal, sent []byte) ([]byte, error) {
 	if err := s.learn(sent); err != nil {
 		return nil, err

@@ -29,7 +29,7 @@ type restrictedImport struct {
 // restrictedImports is searched in order, and the first match applies.
 var restrictedImports = []restrictedImport{
 	{"go.etcd.io/raft", []string{"store/replica"}, "only replica depends on the consensus library"},
-	{"github.com/cockroachdb/pebble/v2/vfs", []string{"store/storage", "store/storage/storagetest", "security/seal", "store/replica", "store/repair", "server/node", "server/datadir", "security/audit", "testutil/fuzztest/onemember", "testutil/clustertest/inprocess", "base/diskspace", "base/faultinject", "cli/..."}, "all durable writes use this interface, so encryption and fault injection can wrap it"},
+	{"github.com/cockroachdb/pebble/v2/vfs", []string{"store/storage", "store/storage/storagetest", "security/seal", "store/replica", "store/repair", "server/member", "server/health", "server/datadir", "security/audit", "testutil/fuzztest/onemember", "testutil/clustertest/inprocess", "base/diskspace", "base/faultinject", "cli/..."}, "all durable writes use this interface, so encryption and fault injection can wrap it"},
 	{"github.com/cockroachdb/pebble", []string{"store/storage", "security/seal"}, "only storage uses the engine; seal implements its file system interface"},
 	{"go.etcd.io/etcd/api", []string{"etcd/etcdapi", "etcd/etcdapi/lockpb", "etcd/etcdimport", "clients/loadgen", "console/backend", "console/keys"}, "etcd's wire types stay in the packages that speak its protocol or read its files"},
 	{"go.etcd.io/bbolt", []string{"etcd/etcdimport"}, "it is only used to read etcd's files"},
@@ -42,7 +42,7 @@ var restrictedImports = []restrictedImport{
 	{"github.com/hashicorp/memberlist", []string{"consul/agent"}, "only the agent gossips"},
 	{"github.com/hashicorp/hcl", []string{"consul/hclparse", "consul/consulconf", "consul/aclrules"}, "HCL is the syntax of Consul's configuration and ACL rules"},
 	{"github.com/hashicorp/go-sockaddr", []string{"consul/consulconf"}, "address templates belong to Consul's configuration"},
-	{"google.golang.org/grpc", []string{"etcd/etcdimport", "clients/loadgen", "clients/kmsapi", "etcd/etcdapi", "etcd/etcdapi/lockpb", "security/authn", "server/node", "consul/agent", "server/tracing", "security/keyprovider", "testutil/providertest", "console/backend"}, "only protocol servers and clients use gRPC, and authn passes them completed handshakes"},
+	{"google.golang.org/grpc", []string{"etcd/etcdimport", "clients/loadgen", "clients/kmsapi", "etcd/etcdapi", "etcd/etcdapi/lockpb", "security/authn", "server/node", "server/member", "consul/agent", "server/tracing", "security/keyprovider", "testutil/providertest", "console/backend"}, "only protocol servers and clients use gRPC, and authn passes them completed handshakes"},
 	{"github.com/go-jose/go-jose", []string{"pki/acme", "security/idtoken", "store/core"}, "only ACME, OIDC and etcd's tokens use JOSE"},
 	{"github.com/coreos/go-oidc", []string{"security/idtoken"}, "there is one OIDC verifier"},
 	{"github.com/google/go-tpm", []string{"security/keyprovider"}, "only keyprovider sends commands to a TPM"},

@@ -15,11 +15,18 @@ type selectorRule struct {
 	reason  string
 }
 
+// memberParts are the packages from which a member is assembled.
+var memberParts = []string{
+	"internal/server/node", "internal/server/cfsslport", "internal/server/failover", "internal/server/health", "internal/server/hostadmin",
+	"internal/server/joining", "internal/server/memberagent", "internal/server/membercert", "internal/server/memberkeys", "internal/server/rebuild",
+}
+
 var selectors = []selectorRule{
 	{"", []string{"PeerCertificates", "VerifiedChains"}, []string{"internal/security/authn"}, false, "verification lives in authn alone"},
 	{"crypto/tls", []string{"Config"}, []string{"internal/security/authn", "internal/clients/loadgen"}, false, "authn is the only builder of tls.Config"},
 	{"holdfast.dev/holdfast/internal/security/policy", []string{"NewAnonymous", "NewHolder", "NewMember"}, []string{"internal/security/authn", "internal/server/subjects"}, false, "only authn creates principals for callers; subjects passes its principals only to policy.Decide"},
-	{"holdfast.dev/holdfast/internal/security/policy", []string{"NewSystem"}, []string{"internal/store/core", "internal/server/node", "internal/server/consulagent"}, false, "only background tasks of a member or an agent act as the system"},
+	{"holdfast.dev/holdfast/internal/security/policy", []string{"NewSystem"}, []string{"internal/store/core", "internal/server/node", "internal/server/member", "internal/server/consulagent"}, false, "only background tasks of a member or an agent act as the system"},
+	{"holdfast.dev/holdfast/internal/server/member", []string{"Self"}, memberParts, false, "only the parts of a member act as that member"},
 	{"encoding/pem", []string{"Decode"}, nil, false, "it skips unreadable blocks: internal/security/pemfile accounts for every block"},
 	{"", []string{"AppendCertsFromPEM"}, nil, false, "it skips unreadable blocks: internal/security/pemfile accounts for every block"},
 	{"crypto/tls", []string{"X509KeyPair", "LoadX509KeyPair"}, []string{"internal/security/pemfile"}, false, "they skip unreadable blocks: pemfile.KeyPair does not"},
