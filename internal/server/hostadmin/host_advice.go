@@ -18,6 +18,7 @@ import (
 	"holdfast.dev/holdfast/internal/server/member"
 )
 
+// CopyAdministers ends the description of an unencrypted admin key.
 const CopyAdministers = ", so a copy of this disk can administer the cluster"
 
 // Advice returns recommendations about the unencrypted credentials on this member's host. The
@@ -85,6 +86,7 @@ func (h *Host) keyRemedy() string {
 	return "run `holdfast context remove-key --endpoints " + shell.Quote(contexts.SocketScheme+h.Socket) + "`" + consequence
 }
 
+// FileExists reports whether the named file is known to exist.
 func FileExists(name string) bool {
 	_, err := os.Stat(name)
 	return err == nil

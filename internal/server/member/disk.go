@@ -30,6 +30,7 @@ type Disk struct {
 
 const replacesName = "replaces" // bootstrap.Info of a replacement member, written before its log exists
 
+// StoreOptions returns the configured options of the Raft log.
 func (d *Disk) StoreOptions() replica.StoreOptions {
 	o := d.Data.StoreOptions()
 	o.FlushEntries, o.KeepEntries = d.Config.Raft.SnapshotCount, d.Config.Raft.CatchUpEntries
@@ -62,7 +63,7 @@ func (d *Disk) Open(ctx context.Context, create func(context.Context) (*bootstra
 			return datadir.ErrDamaged.WithHint("%s belongs to member %x but contains no Raft log or state, and Holdfast will not reinitialize the directory. Remove the member from its cluster, move the directory away and join as a new member", d.Data.Root(), d.Info.Member)
 		}
 	}
-	if !ok && d.Data.HasAuditRecord() { // memberInfo is written before the audit log is created
+	if !ok && d.Data.HasAuditRecord() { // Info is written before the audit log is created
 		return datadir.ErrDamaged.WithHint("%s cannot be opened without the file %s/%s, which identifies the member and records how it was created. "+
 			"Restore the file from a copy of this directory. If the cluster has other members, you can instead remove this member, move the directory away and join again", d.Data.Root(), datadir.SealedFiles, datadir.MemberName)
 	}
@@ -84,7 +85,7 @@ func (d *Disk) Open(ctx context.Context, create func(context.Context) (*bootstra
 
 // create creates the Raft log and the initial state of a new member.
 func (d *Disk) create(o replica.StoreOptions, f *bootstrap.Member) (err error) {
-	if f.Replaces { // memberInfo is written after the log, and nothing else records this
+	if f.Replaces { // Info is written after the log, and nothing else records this
 		if err := d.Data.StoreJSON(replacesName, f.Info); err != nil {
 			return fmt.Errorf("member identity file: %w", err)
 		}
@@ -104,7 +105,7 @@ func (d *Disk) errOtherMode(made config.Mode) error {
 		WithHint("%s was created by `holdfast %s`, which has different access rules: start the member with that command", d.Data.Root(), made)
 }
 
-// KeepInfo writes memberInfo if it does not exist, either because the member is new or because the
+// KeepInfo writes Info if it does not exist, either because the member is new or because the
 // member crashed between creating its log and writing the file.
 func (d *Disk) KeepInfo() error {
 	if d.Info.Mode != "" {

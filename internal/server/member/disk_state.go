@@ -12,7 +12,7 @@ import (
 	"holdfast.dev/holdfast/internal/store/storage"
 )
 
-// openState opens the state directory named by the log's marker file. Regardless of memberInfo,
+// openState opens the state directory named by the log's marker file. Regardless of Info,
 // `holdfast etcd` never opens a state created by `holdfast server`, because the data would be
 // served in plaintext to any client. Likewise, `holdfast server` never opens a state created by
 // `holdfast etcd`.
@@ -26,7 +26,7 @@ func (d *Disk) openState(o state.Options) (*state.Machine, error) {
 		return nil, errors.Join(err, engine.Close())
 	}
 	if secure := machine.Secure(); secure != (d.Config.Mode == config.ModeServer) {
-		made := config.ModeEtcd // or ModeConsul, but memberInfo has already been checked
+		made := config.ModeEtcd // or ModeConsul, but Info has already been checked
 		if secure {
 			made = config.ModeServer
 		}
@@ -61,6 +61,7 @@ func (d *Disk) OpenMachine(e *storage.Engine, o state.Options) (*state.Machine, 
 	return m, nil
 }
 
+// OpenEngine opens the storage engine of the state in dir.
 func (d *Disk) OpenEngine(dir string) (*storage.Engine, error) {
 	return d.Data.OpenEngine(d.Store, dir, d.Fail, func(err error) { d.OnCorrupt(repair.Corruption{Dir: dir, Err: err, Needed: true}) })
 }

@@ -19,6 +19,7 @@ type Identities struct {
 	Enrolled *authn.Enrolled // the peer identity of a Consul server after a migration to TLS
 }
 
+// All returns the identities of the listeners that use TLS.
 func (i Identities) All() []*authn.Identity {
 	return slices.DeleteFunc([]*authn.Identity{i.Client, i.Peer, i.Metrics, i.Public, i.Discovery}, func(x *authn.Identity) bool { return x == nil })
 }
@@ -35,7 +36,7 @@ func (i *Identities) Sides() []Side {
 }
 
 // OpenIdentities creates the identities that etcd's flags configure. Under `holdfast server`,
-// openPKI creates them from the cluster's CA instead.
+// package membercert creates them from the cluster's CA instead.
 func OpenIdentities(c *config.Config, d *datadir.Dir, env authn.Env) (ids Identities, err error) {
 	client, peer := fileConfig(c, d, authn.ClientSide, c.TLS.Client), fileConfig(c, d, authn.PeerSide, c.TLS.Peer)
 	client.AutoTLSHosts = bootstrap.HostsOf(slices.Concat(c.Listen.Client, c.Listen.HTTP, c.Advertise.Client))

@@ -56,6 +56,7 @@ func (l *Lifetime) BeginStop() bool {
 	return first
 }
 
+// IsStopping reports whether a graceful stop has begun.
 func (l *Lifetime) IsStopping() bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()

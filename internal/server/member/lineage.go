@@ -6,7 +6,8 @@ import (
 	"holdfast.dev/holdfast/internal/api/admintypes"
 )
 
-const LineageName = "lineage" // encrypted file with the lineage
+// LineageName names the encrypted file that holds the Lineage.
+const LineageName = "lineage"
 
 // Lineage marks the data directory of a member that `holdfast follow` has created. It contains what
 // the host needs in order to become a standby again.
