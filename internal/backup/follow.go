@@ -13,6 +13,7 @@ import (
 	"holdfast.dev/holdfast/internal/api/backuptypes"
 	"holdfast.dev/holdfast/internal/backup/backupfile"
 	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/base/wait"
 	"holdfast.dev/holdfast/internal/base/wire"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/store/core"
@@ -125,11 +126,9 @@ func (f *follower) checkContinuity(ctx context.Context) error {
 
 // run streams the log until ctx is done or maxFollowDuration has elapsed.
 func (f *follower) run(ctx context.Context) error {
-	turn := time.NewTimer(maxFollowDuration)
-	defer turn.Stop()
-	tick := time.NewTicker(followPollInterval)
-	defer tick.Stop()
-	for {
+	turn, cancel := context.WithTimeout(ctx, maxFollowDuration)
+	defer cancel()
+	for range wait.NowAndEvery(turn, followPollInterval) {
 		now := f.s.o.Now()
 		confirmDue := now.Sub(f.confirmed) >= followConfirmInterval
 		if confirmDue {
@@ -147,14 +146,8 @@ func (f *follower) run(ctx context.Context) error {
 			}
 			f.recordSeen(ctx, now)
 		}
-		select {
-		case <-ctx.Done():
-			return ctx.Err()
-		case <-turn.C:
-			return nil
-		case <-tick.C:
-		}
 	}
+	return ctx.Err()
 }
 
 // drain sends all entries that this member has applied but not yet sent.

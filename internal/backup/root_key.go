@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"time"
 
+	"holdfast.dev/holdfast/internal/base/wait"
 	"holdfast.dev/holdfast/internal/store/state"
 )
 
@@ -19,9 +20,7 @@ func (s *Service) awaitRootKey(ctx context.Context, code string) {
 	}
 	ctx, cancel := context.WithTimeout(ctx, rootKeyWait)
 	defer cancel()
-	tick := time.NewTicker(rootKeyWait / 30)
-	defer tick.Stop()
-	for {
+	for range wait.NowAndEvery(ctx, rootKeyWait/30) {
 		have, next := rootKey{}, rootKey{Code: code} // there may be no staged root
 		err := s.KeepRootKey(ctx)
 		if err == nil {
@@ -32,11 +31,6 @@ func (s *Service) awaitRootKey(ctx context.Context, code string) {
 		}
 		if err != nil || have.Code == code && next.Code == code {
 			return // on error, the member that holds the key retries later
-		}
-		select {
-		case <-tick.C:
-		case <-ctx.Done():
-			return
 		}
 	}
 }

@@ -7,6 +7,7 @@ import (
 
 	"holdfast.dev/holdfast/internal/api/backuptypes"
 	"holdfast.dev/holdfast/internal/backup/blobstore"
+	"holdfast.dev/holdfast/internal/base/wait"
 )
 
 // A destination can stop responding, for example when an NFS server goes down or a firewall drops
@@ -23,14 +24,7 @@ var errScheduleChanged = errors.New("the schedule has changed")
 func (s *Service) scheduleContext(ctx context.Context, schedule *Schedule) (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	go func() {
-		tick := time.NewTicker(time.Second)
-		defer tick.Stop()
-		for {
-			select {
-			case <-ctx.Done():
-				return
-			case <-tick.C:
-			}
+		for range wait.Every(ctx, time.Second) {
 			if !s.isCurrent(ctx, schedule) {
 				cancel(errScheduleChanged)
 			} else if s.pendingFor() > stuckAfter {

@@ -13,6 +13,7 @@ import (
 	"holdfast.dev/holdfast/internal/api/adminclient"
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/base/userfile"
+	"holdfast.dev/holdfast/internal/base/wait"
 	"holdfast.dev/holdfast/internal/cli/cmdutil"
 )
 
@@ -119,11 +120,9 @@ func awaitJoined(ctx context.Context, out io.Writer, joined admintypes.JoinedAns
 		if ctx.Err() == nil {
 			last = err
 		}
-		select {
-		case <-ctx.Done():
+		if !wait.For(ctx, 200*time.Millisecond) {
 			return cmdutil.WithHint(fmt.Errorf("the member has joined the cluster but is not ready yet: %w", cmp.Or(last, ctx.Err())),
 				"check the member's log, and make sure that the other members can reach this host on its peer port (2380). The member continues automatically when the port is reachable, or at the next start")
-		case <-time.After(200 * time.Millisecond):
 		}
 	}
 }

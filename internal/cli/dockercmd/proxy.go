@@ -16,6 +16,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"holdfast.dev/holdfast/internal/api/hostcert"
+	"holdfast.dev/holdfast/internal/base/wait"
 	"holdfast.dev/holdfast/internal/cli/cmdutil"
 	"holdfast.dev/holdfast/internal/clients/crlwatch"
 	"holdfast.dev/holdfast/internal/clients/dockerauthz"
@@ -131,15 +132,8 @@ func runProxy(cmd *cobra.Command, f *proxyFlags, dir string) error {
 	f.runFollower(ctx, &work, follower, log)
 	work.Go(func() { f.reloadRulesOnSIGHUP(ctx, log, func(r *dockerauthz.Rules) { rules.Store(r) }) })
 	work.Go(func() {
-		tick := time.NewTicker(time.Second)
-		defer tick.Stop()
-		for {
-			select {
-			case <-ctx.Done():
-				return
-			case now := <-tick.C:
-				identity.Tick(now)
-			}
+		for now := range wait.Every(ctx, time.Second) {
+			identity.Tick(now)
 		}
 	})
 	log.Info("serving", "listen", l.Addr().String(), "to", f.to)

@@ -14,6 +14,7 @@ import (
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/base/wait"
 	"holdfast.dev/holdfast/internal/cli/cmdutil"
 )
 
@@ -266,10 +267,10 @@ cluster or last rotated the root.`,
 // members' hosts. The wait also gives programs on other hosts time to catch up. The last response
 // is stored in last.
 func awaitAdoption(ctx context.Context, t *cmdutil.Target, path string, last *pkitypes.Rotation) error {
-	tick := time.NewTicker(200 * time.Millisecond)
-	defer tick.Stop()
-	start, deadline := time.Now(), time.After(settleTime)
-	for {
+	waiting, cancel := context.WithTimeout(ctx, settleTime)
+	defer cancel()
+	start := time.Now()
+	for range wait.NowAndEvery(waiting, 200*time.Millisecond) {
 		var r pkitypes.Rotation
 		if err := cmdutil.Call(ctx, t, path, nil, &r); err != nil {
 			return err
@@ -277,14 +278,8 @@ func awaitAdoption(ctx context.Context, t *cmdutil.Target, path string, last *pk
 		if *last = r; len(r.Waiting) == 0 && (!hasLiveLaggingHost(&r) && !hasCatchingUpAgent(&r) || time.Since(start) > hostWait) {
 			return nil
 		}
-		select {
-		case <-ctx.Done():
-			return ctx.Err()
-		case <-deadline:
-			return nil
-		case <-tick.C:
-		}
 	}
+	return ctx.Err()
 }
 
 // settleTime is how long a command waits for members to catch up.
@@ -293,8 +288,6 @@ const settleTime = time.Minute
 // settle waits until the leader has taken every rotation step that is currently possible. Longer
 // waits are reported by printRotation.
 func settle(ctx context.Context, t *cmdutil.Target, r *pkitypes.Rotation, path string, progress io.Writer) {
-	tick := time.NewTicker(500 * time.Millisecond)
-	defer tick.Stop()
 	ctx, cancel := context.WithTimeout(ctx, settleTime)
 	defer cancel()
 	printed := pkitypes.Phase("-")
@@ -303,10 +296,8 @@ func settle(ctx context.Context, t *cmdutil.Target, r *pkitypes.Rotation, path s
 			printed = r.Phase
 			fmt.Fprintf(progress, "%s; waiting for all members to catch up\n", r.Phase)
 		}
-		select {
-		case <-ctx.Done():
+		if !wait.For(ctx, 500*time.Millisecond) {
 			return
-		case <-tick.C:
 		}
 		var now pkitypes.Rotation
 		if err := cmdutil.Call(ctx, t, path, nil, &now); err == nil {
@@ -443,21 +434,14 @@ func gossipExposure(r admintypes.GossipRotation) error {
 // rotateGossip rotates the gossip key or, if finish is true, removes the previous keys. If an agent
 // has just stopped, the request fails until gossip detects the failure. The request is therefore
 // retried for up to settleTime.
-func rotateGossip(ctx context.Context, t *cmdutil.Target, finish bool, answer *admintypes.GossipRotation) error {
-	tick := time.NewTicker(500 * time.Millisecond)
-	defer tick.Stop()
-	deadline := time.After(settleTime)
-	for {
-		err := cmdutil.Call(ctx, t, "gossip-key", map[string]bool{"finish": finish}, answer)
+func rotateGossip(ctx context.Context, t *cmdutil.Target, finish bool, answer *admintypes.GossipRotation) (err error) {
+	waiting, cancel := context.WithTimeout(ctx, settleTime)
+	defer cancel()
+	for range wait.NowAndEvery(waiting, 500*time.Millisecond) {
+		err = cmdutil.Call(ctx, t, "gossip-key", map[string]bool{"finish": finish}, answer)
 		if !errors.Is(err, admintypes.ErrGossipIncomplete) {
 			return err
 		}
-		select {
-		case <-ctx.Done():
-			return err
-		case <-deadline:
-			return err
-		case <-tick.C:
-		}
 	}
+	return err
 }

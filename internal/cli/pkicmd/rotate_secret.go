@@ -10,6 +10,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"holdfast.dev/holdfast/internal/api/admintypes"
+	"holdfast.dev/holdfast/internal/base/wait"
 	"holdfast.dev/holdfast/internal/cli/cmdutil"
 )
 
@@ -53,16 +54,11 @@ encrypts must also be considered compromised. Rotate these keys with
 
 // settleSecret waits up to settleTime for everything to be re-encrypted with the new secret.
 func settleSecret(ctx context.Context, t *cmdutil.Target, s *admintypes.SecretRotation) error {
-	tick := time.NewTicker(500 * time.Millisecond)
-	defer tick.Stop()
-	deadline := time.After(settleTime)
+	waiting, cancel := context.WithTimeout(ctx, settleTime)
+	defer cancel()
 	for !s.Done {
-		select {
-		case <-ctx.Done():
+		if !wait.For(waiting, 500*time.Millisecond) {
 			return ctx.Err()
-		case <-deadline:
-			return nil
-		case <-tick.C:
 		}
 		if err := cmdutil.Call(ctx, t, secretPath, nil, s); err != nil {
 			return err

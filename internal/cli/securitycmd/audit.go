@@ -18,6 +18,7 @@ import (
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/base/userfile"
+	"holdfast.dev/holdfast/internal/base/wait"
 	"holdfast.dev/holdfast/internal/cli/cmdutil"
 	"holdfast.dev/holdfast/internal/security/audit"
 )
@@ -262,10 +263,8 @@ func (m auditMember) read(ctx context.Context, q admintypes.AuditQuery, to chan<
 		if !q.Follow || ctx.Err() != nil || err != nil && fault.From(err).Kind == fault.Denied {
 			return err
 		}
-		select {
-		case <-ctx.Done():
+		if !wait.For(ctx, time.Second) {
 			return ctx.Err()
-		case <-time.After(time.Second):
 		}
 	}
 }

@@ -9,6 +9,7 @@ import (
 
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/base/wait"
 	"holdfast.dev/holdfast/internal/cli/cmdutil"
 )
 
@@ -42,10 +43,8 @@ func (k *keyring) watch(ctx context.Context, p *cmdutil.Progress, op admintypes.
 				return s, err
 			}
 		}
-		select {
-		case <-ctx.Done():
+		if !wait.For(ctx, pause) {
 			return s, cmdutil.ErrInterrupted
-		case <-time.After(pause):
 		}
 		switch now, err := k.ask(ctx, op); {
 		case err == nil:

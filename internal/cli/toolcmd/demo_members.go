@@ -17,6 +17,7 @@ import (
 	"github.com/spf13/cobra"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"holdfast.dev/holdfast/internal/base/wait"
 	"holdfast.dev/holdfast/internal/cli/cmdutil"
 )
 
@@ -191,9 +192,7 @@ func (d *demoCluster) supervise(ctx context.Context, m *demoMember, p *demoProce
 		}
 		d.writer.reset()
 		d.printf("%s exited (%v); it starts again in %.0f seconds\n", m.name, err, demoRestartDelay.Seconds())
-		select {
-		case <-time.After(demoRestartDelay):
-		case <-ctx.Done():
+		if !wait.For(ctx, demoRestartDelay) {
 			return
 		}
 		if p, err = d.start(ctx, m); err != nil {
@@ -215,17 +214,12 @@ type demoWriter struct {
 }
 
 func (w *demoWriter) run(ctx context.Context, cl *clientv3.Client) {
-	tick := time.NewTicker(demoWriteInterval)
-	defer tick.Stop()
-	for i := 0; ; i++ {
-		select {
-		case <-ctx.Done():
-			return
-		case <-tick.C:
-		}
+	i := 0
+	for range wait.Every(ctx, demoWriteInterval) {
 		one, cancel := context.WithTimeout(ctx, 10*time.Second)
 		_, err := cl.Put(one, "counter", fmt.Sprint(i))
 		cancel()
+		i++
 		if ctx.Err() == nil {
 			w.record(err, time.Now())
 		}

@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"google.golang.org/grpc"
+
+	"holdfast.dev/holdfast/internal/base/wait"
 )
 
 // worker sends one request for a client and returns the index of the request's series. It is never
@@ -238,19 +240,12 @@ func (s *session) report(ctx context.Context, p *phase, name string) {
 		return
 	}
 	s.notify(name)
-	tick := time.NewTicker(time.Second)
-	defer tick.Stop()
 	last := p.begin
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case now := <-tick.C:
-			h, failed := p.rec.interval()
-			s.observe(Progress{Phase: name, Elapsed: now.Sub(p.begin), PerSecond: float64(h.TotalCount()) / now.Sub(last).Seconds(),
-				P50: time.Duration(h.ValueAtQuantile(50)), P99: time.Duration(h.ValueAtQuantile(99)), Failed: failed})
-			last = now
-		}
+	for now := range wait.Every(ctx, time.Second) {
+		h, failed := p.rec.interval()
+		s.observe(Progress{Phase: name, Elapsed: now.Sub(p.begin), PerSecond: float64(h.TotalCount()) / now.Sub(last).Seconds(),
+			P50: time.Duration(h.ValueAtQuantile(50)), P99: time.Duration(h.ValueAtQuantile(99)), Failed: failed})
+		last = now
 	}
 }
 
@@ -314,14 +309,7 @@ func (c *client) release() {
 
 // watchdog cancels requests that exceed the timeout.
 func (p *phase) watchdog(ctx context.Context, clients []*client) {
-	tick := time.NewTicker(max(p.s.Timeout/50, time.Millisecond))
-	defer tick.Stop()
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case <-tick.C:
-		}
+	for range wait.Every(ctx, max(p.s.Timeout/50, time.Millisecond)) {
 		now := p.now()
 		for _, c := range clients {
 			c.mu.Lock()
@@ -356,20 +344,10 @@ func (p *phase) closedLoop(ctx context.Context, clients []*client) {
 				}
 				p.rec.record(k, c.index, p.now()-at, err)
 				if err != nil {
-					wait(ctx, failureBackoff)
+					wait.For(ctx, failureBackoff)
 				}
 			}
 		})
 	}
 	wg.Wait()
-}
-
-// wait blocks until d has elapsed or ctx is done.
-func wait(ctx context.Context, d time.Duration) {
-	t := time.NewTimer(d)
-	defer t.Stop()
-	select {
-	case <-ctx.Done():
-	case <-t.C:
-	}
 }

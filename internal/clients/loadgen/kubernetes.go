@@ -14,6 +14,8 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc"
+
+	"holdfast.dev/holdfast/internal/base/wait"
 )
 
 // resourceProfile describes the objects of one Kubernetes resource. The sources of the figures are
@@ -117,9 +119,17 @@ func (l *kubernetesLoad) prepare(ctx context.Context) (string, error) {
 		return "", err
 	}
 	ctx, l.stop = context.WithCancel(ctx)
-	l.periodic.Go(func() { every(ctx, s.ProgressInterval, l.watch.requestProgress) })
+	l.periodic.Go(func() {
+		for range wait.Every(ctx, s.ProgressInterval) {
+			l.watch.requestProgress()
+		}
+	})
 	if s.Compact {
-		l.periodic.Go(func() { every(ctx, s.CompactInterval, func() { revision = l.compact(ctx, revision) }) })
+		l.periodic.Go(func() {
+			for range wait.Every(ctx, s.CompactInterval) {
+				revision = l.compact(ctx, revision)
+			}
+		})
 	}
 	return fmt.Sprintf("%d objects of %d resources under %q", objects, n, s.prefix()), nil
 }
@@ -136,20 +146,6 @@ func (l *kubernetesLoad) create(ctx context.Context, r *resource) error {
 		r.revisions[n].Store(resp.GetHeader().GetRevision())
 		return err
 	})
-}
-
-// every calls do once per interval until ctx is done.
-func every(ctx context.Context, interval time.Duration, do func()) {
-	tick := time.NewTicker(interval)
-	defer tick.Stop()
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case <-tick.C:
-			do()
-		}
-	}
 }
 
 // revision returns the current revision of the store.

@@ -9,6 +9,8 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc"
+
+	"holdfast.dev/holdfast/internal/base/wait"
 )
 
 // grantLoad grants leases and lets them expire.
@@ -258,11 +260,11 @@ func (l *expireLoad) worker(i int) (worker, error) {
 }
 
 func (l *expireLoad) settle(ctx context.Context) error {
-	tick := time.NewTicker(10 * time.Millisecond)
-	defer tick.Stop()
-	for {
+	var left int
+	var ended error
+	for range wait.NowAndEvery(ctx, 10*time.Millisecond) {
 		l.mu.Lock()
-		left, ended := len(l.leases), l.ended
+		left, ended = len(l.leases), l.ended
 		l.mu.Unlock()
 		switch {
 		case left == 0:
@@ -270,15 +272,11 @@ func (l *expireLoad) settle(ctx context.Context) error {
 		case ended != nil:
 			return fmt.Errorf("missed %d lease expirations because the watch closed: %w", left, ended)
 		}
-		select {
-		case <-ctx.Done():
-			for range left {
-				l.s.rec.get().record(seriesExpiry, 0, maxLatency, incorrectResponse("a lease still exists two minutes after its TTL elapsed"))
-			}
-			return fmt.Errorf("%d leases have not expired", left)
-		case <-tick.C:
-		}
 	}
+	for range left {
+		l.s.rec.get().record(seriesExpiry, 0, maxLatency, incorrectResponse("a lease still exists two minutes after its TTL elapsed"))
+	}
+	return fmt.Errorf("%d leases have not expired", left)
 }
 
 func (l *expireLoad) finish(ctx context.Context) error {

@@ -20,6 +20,7 @@ import (
 	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/status"
 
+	"holdfast.dev/holdfast/internal/base/wait"
 	"holdfast.dev/holdfast/internal/testutil/testca"
 )
 
@@ -103,7 +104,7 @@ func stall(from, to time.Duration) func(context.Context, string) error {
 		now := time.Now().UnixNano()
 		began.CompareAndSwap(0, now)
 		if since := time.Duration(now - began.Load()); since >= from && since < to {
-			wait(ctx, to-since)
+			wait.For(ctx, to-since)
 		}
 		return ctx.Err()
 	}
@@ -133,7 +134,7 @@ func TestOpenLoopShowsAStall(t *testing.T) {
 	var puts atomic.Int64
 	o := short(LoadPut, startFake(t, &fake{before: func(ctx context.Context, name string) error {
 		if name == "put" && puts.Add(1) == 50 {
-			wait(ctx, to-from)
+			wait.For(ctx, to-from)
 		}
 		return ctx.Err()
 	}}))

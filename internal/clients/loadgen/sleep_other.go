@@ -5,6 +5,8 @@ package loadgen
 import (
 	"context"
 	"time"
+
+	"holdfast.dev/holdfast/internal/base/wait"
 )
 
 // sleeper sleeps with the precision of Go's timers.
@@ -14,4 +16,4 @@ func newSleeper() *sleeper { return &sleeper{} }
 func (*sleeper) close()    {}
 
 // sleep blocks until d has elapsed or ctx is done.
-func (*sleeper) sleep(ctx context.Context, d time.Duration) { wait(ctx, d) }
+func (*sleeper) sleep(ctx context.Context, d time.Duration) { wait.For(ctx, d) }

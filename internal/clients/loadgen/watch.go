@@ -14,6 +14,8 @@ import (
 	"go.etcd.io/etcd/api/v3/mvccpb"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
+
+	"holdfast.dev/holdfast/internal/base/wait"
 )
 
 // watchLoad writes keys that have many watchers, and measures when each watcher receives the event.
@@ -236,11 +238,9 @@ func refused(err error) bool {
 
 // settle waits until every watcher has received every write of its group.
 func (l *watchLoad) settle(ctx context.Context) error {
-	tick := time.NewTicker(time.Millisecond)
-	defer tick.Stop()
-	for {
-		missing := l.missing()
-		if missing == 0 {
+	var missing int64
+	for range wait.NowAndEvery(ctx, time.Millisecond) {
+		if missing = l.missing(); missing == 0 {
 			return nil
 		}
 		for _, st := range l.streams {
@@ -251,15 +251,11 @@ func (l *watchLoad) settle(ctx context.Context) error {
 			default:
 			}
 		}
-		select {
-		case <-ctx.Done():
-			for range missing {
-				l.s.rec.get().record(seriesDelivery, 0, maxLatency, incorrectResponse("a write was never delivered"))
-			}
-			return fmt.Errorf("%d watch events were not delivered", missing)
-		case <-tick.C:
-		}
 	}
+	for range missing {
+		l.s.rec.get().record(seriesDelivery, 0, maxLatency, incorrectResponse("a write was never delivered"))
+	}
+	return fmt.Errorf("%d watch events were not delivered", missing)
 }
 
 // missing returns how many deliveries of acknowledged writes are missing. If writes have failed,

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/base/wait"
 	"holdfast.dev/holdfast/internal/security/authn"
 	"holdfast.dev/holdfast/internal/security/policy"
 )
@@ -75,15 +76,8 @@ func (p *Proxy) Serve(ctx context.Context) error {
 // watch rechecks all open connections once per second. Polling detects conditions that trigger no
 // event, such as an unresponsive cluster or an expired certificate.
 func (p *Proxy) watch(ctx context.Context) {
-	tick := time.NewTicker(checkEvery)
-	defer tick.Stop()
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case <-tick.C:
-			p.Recheck()
-		}
+	for range wait.Every(ctx, checkEvery) {
+		p.Recheck()
 	}
 }
 

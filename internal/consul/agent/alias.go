@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/base/wait"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/store/catalog"
 	"holdfast.dev/holdfast/internal/store/core"
@@ -91,12 +92,7 @@ func (a *Agent) followRemote(ctx context.Context, c *check) {
 		}
 		if err != nil {
 			index = 0
-			t := time.NewTimer(aliasRetry + a.stagger(aliasRetry))
-			select {
-			case <-ctx.Done():
-			case <-t.C:
-			}
-			t.Stop()
+			wait.For(ctx, aliasRetry+a.stagger(aliasRetry))
 			continue
 		}
 		index = checks.Index

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/base/wait"
 	"holdfast.dev/holdfast/internal/store/catalog"
 )
 
@@ -72,20 +73,12 @@ func (a *Agent) stopLocked(c *check) {
 // interval, so that checks registered together do not run at the same time.
 func (a *Agent) runProbe(ctx context.Context, c *check, p probe) {
 	interval := max(time.Duration(c.def.Interval), minInterval)
-	t := time.NewTimer(a.stagger(interval))
-	defer t.Stop()
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case <-t.C:
-		}
+	for pause := a.stagger(interval); wait.For(ctx, pause); pause = interval {
 		status, output := p(ctx)
 		if ctx.Err() != nil {
 			return
 		}
 		a.applyThresholds(c, status, output)
-		t.Reset(interval)
 	}
 }
 
@@ -253,14 +246,7 @@ func ttlExpired(output string) string {
 // DeregisterCriticalServiceAfter. The initial status is ignored, so a service is never removed
 // before it has been checked.
 func (a *Agent) reapCritical(ctx context.Context) {
-	t := time.NewTicker(a.o.ReapInterval)
-	defer t.Stop()
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case <-t.C:
-		}
+	for range wait.Every(ctx, a.o.ReapInterval) {
 		a.mu.Lock()
 		expired := map[string]string{}
 		for id, c := range a.mu.checks {

@@ -15,6 +15,7 @@ import (
 	"github.com/hashicorp/serf/serf"
 
 	"holdfast.dev/holdfast/internal/api/consultypes"
+	"holdfast.dev/holdfast/internal/base/wait"
 )
 
 const (
@@ -217,12 +218,7 @@ func (g *gossip) join(ctx context.Context) error {
 		if joined > 0 || !retries {
 			return nil
 		}
-		t := time.NewTimer(g.o.RetryInterval)
-		select {
-		case <-ctx.Done():
-		case <-t.C:
-		}
-		t.Stop()
+		wait.For(ctx, g.o.RetryInterval)
 	}
 	return nil
 }

@@ -14,6 +14,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"holdfast.dev/holdfast/internal/base/wait"
 )
 
 // root is the JSON representation of a root certificate.
@@ -105,18 +107,13 @@ func (c *call) newerRoots() (Roots, error) {
 	defer release()
 	ctx, cancel := context.WithTimeout(c.r.Context(), c.api.jittered(c.read.wait))
 	defer cancel()
-	again := time.NewTicker(rootsEvery)
-	defer again.Stop()
-	for before := have; ; {
-		select {
-		case <-ctx.Done():
-			return have, c.r.Context().Err()
-		case <-again.C:
-		}
+	before := have
+	for range wait.Every(ctx, rootsEvery) {
 		if have, err = c.api.o.Roots(c.r.Context()); err != nil || have.Index > c.read.index || !slices.EqualFunc(have.Certificates, before.Certificates, (*x509.Certificate).Equal) {
 			return have, err
 		}
 	}
+	return have, c.r.Context().Err()
 }
 
 func wireRoot(cert *x509.Certificate, domain string) root {

@@ -3,6 +3,8 @@ package seal
 import (
 	"context"
 	"time"
+
+	"holdfast.dev/holdfast/internal/base/wait"
 )
 
 // defaultRate is the default rate of Scrub and Reencrypt, in bytes per second.
@@ -34,13 +36,7 @@ func (p *pacer) pace(n int) error {
 	if p.pending < 10*time.Millisecond {
 		return p.ctx.Err()
 	}
-	t := time.NewTimer(p.pending)
-	defer t.Stop()
+	wait.For(p.ctx, p.pending)
 	p.pending = 0
-	select {
-	case <-p.ctx.Done():
-		return p.ctx.Err()
-	case <-t.C:
-		return nil
-	}
+	return p.ctx.Err()
 }

@@ -5,10 +5,10 @@ import (
 	"errors"
 	"net/url"
 	"slices"
-	"time"
 
 	"holdfast.dev/holdfast/internal/base/config"
 	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/base/wait"
 	"holdfast.dev/holdfast/internal/server/peerapi"
 	"holdfast.dev/holdfast/internal/store/state"
 )
@@ -38,10 +38,8 @@ func (cr *Creator) readmit(ctx context.Context, peers []config.Peer, own int) (*
 			return nil, stopped() // a canceled start has not checked, so it must not reuse the previous ID
 		}
 		cr.Env.Log.Warn("this member previously used a different data directory, and the cluster has not readmitted it yet; retrying", "error", err)
-		select {
-		case <-ctx.Done():
+		if !wait.For(ctx, joinPause) {
 			return nil, fault.New(fault.Unavailable, "this member has lost its disk, and the cluster did not readmit it").WithHint("%v", err)
-		case <-time.After(joinPause):
 		}
 	}
 }

@@ -13,6 +13,7 @@ import (
 	"holdfast.dev/holdfast/internal/api/adminclient"
 	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/base/wait"
 	"holdfast.dev/holdfast/internal/pki/authority"
 	"holdfast.dev/holdfast/internal/security/authn"
 	"holdfast.dev/holdfast/internal/security/certs"
@@ -252,10 +253,8 @@ func (cr *Creator) askToJoin(ctx context.Context, token certs.Token, r pkitypes.
 			args = append(args, "hint", refusal.Hint)
 		}
 		cr.Env.Log.Info("not admitted yet; retrying", args...)
-		select {
-		case <-ctx.Done():
+		if !wait.For(ctx, joinPause) {
 			return nil, err
-		case <-time.After(joinPause):
 		}
 	}
 }

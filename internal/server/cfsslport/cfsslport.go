@@ -12,6 +12,7 @@ import (
 
 	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/base/config"
+	"holdfast.dev/holdfast/internal/base/wait"
 	"holdfast.dev/holdfast/internal/pki/authority"
 	"holdfast.dev/holdfast/internal/security/authn"
 	"holdfast.dev/holdfast/internal/security/certs"
@@ -60,16 +61,9 @@ func (s *Server) Run() {
 	if !s.Life.AwaitReady() {
 		return
 	}
-	look := time.NewTicker(signingCheckInterval)
-	defer look.Stop()
-	for {
+	for range wait.NowAndEvery(s.Life.Ctx, signingCheckInterval) {
 		for _, d := range s.listeners {
 			s.keep(d)
-		}
-		select {
-		case <-s.Life.Ctx.Done():
-			return
-		case <-look.C:
 		}
 	}
 }

@@ -21,6 +21,7 @@ import (
 	"holdfast.dev/holdfast/internal/api/consultypes"
 	"holdfast.dev/holdfast/internal/base/config"
 	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/base/wait"
 	"holdfast.dev/holdfast/internal/consul/agent"
 	"holdfast.dev/holdfast/internal/consul/agentapi"
 	"holdfast.dev/holdfast/internal/consul/agenttls"
@@ -479,35 +480,21 @@ func (a *Agent) fail(err error) {
 
 // awaitLeader waits until a leader is known, then logs a message and closes ready.
 func (a *Agent) awaitLeader() {
-	look := time.NewTicker(leaderPeriod)
-	defer look.Stop()
-	for {
+	for range wait.NowAndEvery(a.ctx, leaderPeriod) {
 		servers, err := agentDirectory{a}.Servers(a.ctx, a.system)
 		if err == nil && slices.ContainsFunc(servers, isLeader) {
-			break
-		}
-		select {
-		case <-a.ctx.Done():
+			a.log.Info("Consul agent running!", "node", a.config.Name, "node-id", a.config.Consul.NodeID, "datacenter", a.config.Consul.Datacenter, "server", a.config.Consul.Server,
+				"http", a.config.Consul.HTTP, "https", a.config.Consul.HTTPS, "dns", a.config.Consul.DNS)
+			close(a.ready)
 			return
-		case <-look.C:
 		}
 	}
-	a.log.Info("Consul agent running!", "node", a.config.Name, "node-id", a.config.Consul.NodeID, "datacenter", a.config.Consul.Datacenter, "server", a.config.Consul.Server,
-		"http", a.config.Consul.HTTP, "https", a.config.Consul.HTTPS, "dns", a.config.Consul.DNS)
-	close(a.ready)
 }
 
 // watchTLS periodically checks for changed TLS files and expired certificates.
 func (a *Agent) watchTLS() {
-	tick := time.NewTicker(filePeriod)
-	defer tick.Stop()
-	for {
-		select {
-		case <-a.ctx.Done():
-			return
-		case <-tick.C:
-			a.tickTLS()
-		}
+	for range wait.Every(a.ctx, filePeriod) {
+		a.tickTLS()
 	}
 }
 

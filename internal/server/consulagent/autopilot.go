@@ -9,6 +9,7 @@ import (
 	"holdfast.dev/holdfast/internal/api/consultypes"
 	"holdfast.dev/holdfast/internal/base/autopilot"
 	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/base/wait"
 	"holdfast.dev/holdfast/internal/consul/agent"
 )
 
@@ -21,11 +22,9 @@ const (
 // runAutopilot runs Autopilot until the agent stops. runAutopilot passes the gossip state to this
 // server's member, which, if it is the leader, removes servers that have left or are dead.
 func (a *Agent) runAutopilot() {
-	tick := time.NewTicker(autopilotPeriod)
-	defer tick.Stop()
 	var departed departures
 	lastLogged := ""
-	for {
+	for range wait.NowAndEvery(a.ctx, autopilotPeriod) {
 		gossip := departed.observe(a.discovery.Load().Agent().Members())
 		if n := a.member.Load(); n != nil {
 			ctx, cancel := context.WithTimeout(a.ctx, autopilotTimeout)
@@ -38,11 +37,6 @@ func (a *Agent) runAutopilot() {
 				lastLogged = err.Error()
 				a.log.Warn("Autopilot failed to change the membership; retrying", "error", err, "hint", fault.From(err).Hint)
 			}
-		}
-		select {
-		case <-a.ctx.Done():
-			return
-		case <-tick.C:
 		}
 	}
 }

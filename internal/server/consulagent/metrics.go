@@ -8,6 +8,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/collectors"
 
+	"holdfast.dev/holdfast/internal/base/wait"
 	"holdfast.dev/holdfast/internal/consul/agent"
 	"holdfast.dev/holdfast/internal/consul/dnsapi"
 	"holdfast.dev/holdfast/internal/consul/telemetry"
@@ -100,10 +101,9 @@ func (a *Agent) keepMeasuring() {
 	for _, name := range counters {
 		a.metrics.Count(0, name)
 	}
-	look := time.NewTicker(measurePeriod)
-	defer look.Stop()
 	var progress raftProgress
-	for i := 0; ; i++ {
+	i := 0
+	for range wait.NowAndEvery(a.ctx, measurePeriod) {
 		a.metrics.Runtime()
 		a.metrics.Gauge(float64(a.discovery.Load().Agent().Refused()), "agent.refused_changes")
 		if a.member.Load() == nil {
@@ -123,11 +123,7 @@ func (a *Agent) keepMeasuring() {
 				a.countCatalog(n.Core)
 			}
 		}
-		select {
-		case <-a.ctx.Done():
-			return
-		case <-look.C:
-		}
+		i++
 	}
 }
 

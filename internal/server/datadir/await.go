@@ -6,6 +6,7 @@ import (
 	"log/slog"
 	"time"
 
+	"holdfast.dev/holdfast/internal/base/wait"
 	"holdfast.dev/holdfast/internal/security/seal"
 )
 
@@ -32,10 +33,8 @@ func Await[T any](ctx context.Context, log *slog.Logger, open func() (T, error))
 			log.Warn("waiting for the key provider; the data directory cannot be opened without it", "error", err, "hint", hintOf(err),
 				"alternative", "start with a recovery code (--seal-kek recovery-file:PATH) or another key that has a slot")
 		}
-		select {
-		case <-ctx.Done():
+		if !wait.For(ctx, pause) {
 			return v, errors.Join(ctx.Err(), err)
-		case <-time.After(pause):
 		}
 	}
 }

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"holdfast.dev/holdfast/internal/api/admintypes"
+	"holdfast.dev/holdfast/internal/base/wait"
 	"holdfast.dev/holdfast/internal/security/seal"
 )
 
@@ -80,10 +81,7 @@ func (k *Keys) runPasses() {
 				k.d.env.Log.Error("re-encryption is blocked; retrying", "error", err)
 			}
 		}
-		select {
-		case <-k.ctx.Done():
-		case <-time.After(pause):
-		}
+		wait.For(k.ctx, pause)
 	}
 }
 

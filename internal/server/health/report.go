@@ -17,6 +17,7 @@ import (
 	"holdfast.dev/holdfast/internal/api/backuptypes"
 	"holdfast.dev/holdfast/internal/base/config"
 	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/base/wait"
 	"holdfast.dev/holdfast/internal/pki/kmskeys"
 	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/policy"
@@ -129,10 +130,8 @@ func paceReports(ctx context.Context, ready, returned <-chan struct{}, round fun
 		default:
 		}
 		round()
-		select {
-		case <-ctx.Done():
+		if !wait.For(ctx, reportPause) {
 			return
-		case <-time.After(reportPause):
 		}
 		select {
 		case <-ctx.Done():

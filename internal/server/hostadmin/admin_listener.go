@@ -10,6 +10,8 @@ import (
 	"path/filepath"
 	"sync"
 	"time"
+
+	"holdfast.dev/holdfast/internal/base/wait"
 )
 
 // adminSocketCheck is the interval at which a process checks that its admin socket still exists.
@@ -46,15 +48,8 @@ func listenAdmin(ctx context.Context, path string, listen func(context.Context, 
 	l.changed = sync.NewCond(&l.mu)
 	ctx, l.stop = context.WithCancel(context.WithoutCancel(ctx))
 	l.watcher.Go(func() {
-		tick := time.NewTicker(interval)
-		defer tick.Stop()
-		for {
-			select {
-			case <-ctx.Done():
-				return
-			case <-tick.C:
-				l.restore(ctx)
-			}
+		for range wait.Every(ctx, interval) {
+			l.restore(ctx)
 		}
 	})
 	return l, nil

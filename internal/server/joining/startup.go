@@ -10,6 +10,7 @@ import (
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/base/config"
 	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/base/wait"
 	"holdfast.dev/holdfast/internal/server/bootstrap"
 	"holdfast.dev/holdfast/internal/server/member"
 	"holdfast.dev/holdfast/internal/store/core"
@@ -144,10 +145,8 @@ func (a *Startup) step(published *bool, timeout time.Duration) error {
 	// The Raft status lags behind the state. Until the Raft status shows this member as a voter,
 	// core still rejects requests as if the member were a learner.
 	for a.Replica.Status().Learner || a.Core.Learner() {
-		select {
-		case <-ctx.Done():
+		if !wait.For(ctx, member.ClockPeriod/10) {
 			return ctx.Err()
-		case <-time.After(member.ClockPeriod / 10):
 		}
 	}
 	if a.Config.Mode == config.ModeEtcd {

@@ -15,6 +15,7 @@ import (
 	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/backup"
 	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/base/wait"
 	"holdfast.dev/holdfast/internal/pki/acme"
 	"holdfast.dev/holdfast/internal/pki/authority"
 	"holdfast.dev/holdfast/internal/security/policy"
@@ -116,10 +117,8 @@ func (s *Secret) exchangeIfReachable(ctx context.Context, m state.Member) (seals
 		if seals, err = s.exchange(ctx, m.ID); err == nil {
 			return seals, true, nil
 		}
-		select {
-		case <-ctx.Done():
+		if !wait.For(ctx, member.ClockPeriod) {
 			return "", false, err
-		case <-time.After(member.ClockPeriod):
 		}
 	}
 	return "", false, nil

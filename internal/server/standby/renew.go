@@ -18,6 +18,7 @@ import (
 	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/base/faultinject"
+	"holdfast.dev/holdfast/internal/base/wait"
 	"holdfast.dev/holdfast/internal/security/authn"
 	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/server/failover"
@@ -63,10 +64,8 @@ func (f *Follower) keepAccess(ctx context.Context) {
 			f.noteSuccessor(&a.found)
 			failed = err != nil || members == nil
 		}
-		select {
-		case <-ctx.Done():
+		if !wait.For(ctx, 250*time.Millisecond) {
 			return
-		case <-time.After(250 * time.Millisecond):
 		}
 	}
 }

@@ -15,6 +15,7 @@ import (
 
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/base/wait"
 	"holdfast.dev/holdfast/internal/server/failover"
 )
 
@@ -128,10 +129,8 @@ func (f *Follower) keepChecking(ctx context.Context) {
 		if err != nil {
 			pause = refreshRetry
 		}
-		select {
-		case <-ctx.Done():
+		if !wait.For(ctx, pause) {
 			return
-		case <-time.After(pause):
 		}
 	}
 }
@@ -150,10 +149,7 @@ func (f *Follower) keepMetrics(ctx context.Context) {
 		if !errors.Is(err, failover.ErrNoCopy) {
 			f.setProblem(problemMetrics, err)
 		}
-		select {
-		case <-ctx.Done():
-		case <-time.After(retryPause):
-		}
+		wait.For(ctx, retryPause)
 	}
 }
 

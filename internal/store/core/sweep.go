@@ -5,6 +5,7 @@ import (
 	"context"
 	"time"
 
+	"holdfast.dev/holdfast/internal/base/wait"
 	"holdfast.dev/holdfast/internal/store/mvcc"
 )
 
@@ -45,7 +46,7 @@ func (j *Janitor) sweepAll(ctx context.Context, space mvcc.SpaceID, pause time.D
 	g := j.acquire()
 	until := g.machine.Space(space).CompactRevision()
 	g.release()
-	for pace := new(sweepPace); ; sleep(ctx, pause) {
+	for pace := new(sweepPace); ; wait.For(ctx, pause) {
 		if err := j.checkRunning(ctx); err != nil {
 			return err
 		}
@@ -89,16 +90,7 @@ func (j *Janitor) sweepStep(ctx context.Context, space mvcc.SpaceID, until int64
 		j.log.Info("finished scheduled compaction", "compact-revision", swept) // same message as etcd
 	}
 	if more && busy {
-		sleep(ctx, min(j.clock().Sub(began), maxSweepPause))
+		wait.For(ctx, min(j.clock().Sub(began), maxSweepPause))
 	}
 	return more && (swept == 0 || swept < until), err
-}
-
-// sleep returns after d or when ctx is done.
-func sleep(ctx context.Context, d time.Duration) {
-	if d > 0 {
-		ctx, cancel := context.WithTimeout(ctx, d)
-		defer cancel()
-		<-ctx.Done()
-	}
 }

@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"github.com/cockroachdb/pebble/v2"
+
+	"holdfast.dev/holdfast/internal/base/wait"
 )
 
 // Waste is measured in skipped rows. Every rowBytes of skipped values count as one more row.
@@ -104,10 +106,7 @@ func (t *wasteTracker) record(s Span, waste uint64) {
 func (t *wasteTracker) run(s Span) {
 	began := time.Now()
 	t.compact(t.ctx, s)
-	select {
-	case <-time.After(wasteCooldown * time.Since(began)):
-	case <-t.ctx.Done():
-	}
+	wait.For(t.ctx, wasteCooldown*time.Since(began))
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.busy = false
