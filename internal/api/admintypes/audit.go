@@ -12,12 +12,12 @@ import (
 
 // AuditQuery selects events from a member's audit log. The zero value selects all events.
 type AuditQuery struct {
-	From   uint64    // sequence number of the first event
-	Since  time.Time // events at or after this time
-	Last   uint64    // return only this many of the latest events; 0 means all
-	Follow bool      // keep streaming new events
-	Signed bool      // send signed lines that can be verified offline
-	Verify bool      // verify the entire log and send only the report
+	From   uint64    `query:"from"`   // sequence number of the first event
+	Since  time.Time `query:"since"`  // events at or after this time
+	Last   uint64    `query:"last"`   // return only this many of the latest events; 0 means all
+	Follow bool      `query:"follow"` // keep streaming new events
+	Signed bool      `query:"signed"` // send signed lines that can be verified offline
+	Verify bool      `query:"verify"` // verify the entire log and send only the report
 }
 
 // AuditReport summarizes a member's audit log, or the part of it that was read.
@@ -90,6 +90,9 @@ type AuditEnd struct {
 // PathAuditSearch is the path, relative to AdminPrefix, that returns the newest audit events that
 // match a query.
 const PathAuditSearch = "audit/search"
+
+// AuditSearch is an audit.Query that a client has sent.
+type AuditSearch audit.Query
 
 // MaxAuditSearch is the largest audit.Query.Limit, and the default.
 const MaxAuditSearch = 100

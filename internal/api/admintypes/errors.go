@@ -37,10 +37,26 @@ type Problem struct {
 // because it runs an earlier release.
 var ErrNoRoute = errors.New("the server answered Not Found")
 
-// DecodeFault decodes an error response from PublicHandler or AdminHandler.
+// ErrNotInMode is the response to a route that only other modes serve. It has no reason, so that
+// clients of all releases decode it as ErrNoRoute.
+var ErrNotInMode = &fault.Error{Kind: fault.NotFound}
+
+// ModeError is an ErrNoRoute with the hint of an ErrNotInMode.
+type ModeError struct{ Hint string }
+
+// Error implements error.
+func (ModeError) Error() string { return "the request is not available in this mode" }
+
+// Unwrap returns ErrNoRoute.
+func (ModeError) Unwrap() error { return ErrNoRoute }
+
+// DecodeFault decodes an error response.
 func DecodeFault(status int, body []byte) error {
 	var p Problem
 	if err := json.Unmarshal(body, &p); err != nil || p.Error == "" {
+		if status == http.StatusNotFound && p.Hint != "" {
+			return ModeError{p.Hint}
+		}
 		if status == http.StatusNotFound {
 			return ErrNoRoute
 		}

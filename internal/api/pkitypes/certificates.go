@@ -75,14 +75,14 @@ type Credential struct {
 // CredentialQuery selects credentials. The zero value selects all credentials except the
 // certificates of named CAs.
 type CredentialQuery struct {
-	Kind   string
-	By     string   // the name of the creator
-	Admins []string // serial numbers of admin certificates; selects credentials created with these certificates or their renewals
-	Shared bool     // select only credentials with Credential.Shared set
-	From   string   // CredentialPage.Next of the previous page
+	Kind   string   `query:"kind"`
+	By     string   `query:"by"`          // the name of the creator
+	Admins []string `query:"admin"`       // serial numbers of admin certificates; selects credentials created with these certificates or their renewals
+	Shared bool     `query:"shared,flag"` // select only credentials with Credential.Shared set
+	From   string   `query:"from"`        // CredentialPage.Next of the previous page
 
-	Outlets      bool // select only the kinds in OutletKinds
-	Unattributed bool // with By, also select the outlets whose creator is unknown
+	Outlets      bool `query:"outlets,flag"`      // select only the kinds in OutletKinds
+	Unattributed bool `query:"unattributed,flag"` // with By, also select the outlets whose creator is unknown
 }
 
 // CredentialPage is a page of credentials. A page can be empty even if Next is set.

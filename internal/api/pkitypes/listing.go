@@ -37,12 +37,12 @@ const MaxListed = 500
 
 // CertificateQuery selects a page of certificates in the order of their expiry times.
 type CertificateQuery struct {
-	Window    Window
-	Authority string // includes the previous generations; empty selects all CAs
-	Search    string // part of a subject, an alternative name or a serial number
-	Unrenewed bool   // select only certificates in the state Unrenewed
-	From      string // CertificatePage.Next of the previous page
-	Limit     int
+	Window    Window `query:"window"`
+	Authority string `query:"authority"`      // includes the previous generations; empty selects all CAs
+	Search    string `query:"search"`         // part of a subject, an alternative name or a serial number
+	Unrenewed bool   `query:"unrenewed,flag"` // select only certificates in the state Unrenewed
+	From      string `query:"from"`           // CertificatePage.Next of the previous page
+	Limit     int    `query:"limit" default:"100" invalid:"the \"limit\" parameter must be a number"`
 }
 
 // CertificateName identifies an issued certificate. Authority may name any generation of its CA.

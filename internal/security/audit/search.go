@@ -21,12 +21,12 @@ const (
 
 // Filter selects events. The zero value selects all events.
 type Filter struct {
-	Actor   string    // the principal, the user or the accessor ID
-	Action  string    // a prefix of the action
-	Outcome string    // Asked, Done or Refused
-	Text    string    // occurs in any field, in any case
-	Since   time.Time // inclusive
-	Until   time.Time // exclusive
+	Actor   string    `query:"actor"`   // the principal, the user or the accessor ID
+	Action  string    `query:"action"`  // a prefix of the action
+	Outcome string    `query:"outcome"` // Asked, Done or Refused
+	Text    string    `query:"text"`    // occurs in any field, in any case
+	Since   time.Time `query:"since"`   // inclusive
+	Until   time.Time `query:"until"`   // exclusive
 }
 
 // ValidOutcome reports whether outcome is a value of Filter.Outcome.
@@ -64,8 +64,9 @@ func (f Filter) Match(e Event) bool {
 type Query struct {
 	Filter
 	// After and Before are exclusive bounds of the sequence numbers. 0 means no bound.
-	After, Before uint64
-	Limit         int // maximum number of events to return
+	After  uint64 `query:"after"`
+	Before uint64 `query:"before"`
+	Limit  int    `query:"limit" default:"100"` // maximum number of events to return
 }
 
 // Found is the result of a search.
