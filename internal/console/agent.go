@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 
+	"holdfast.dev/holdfast/internal/api/consulclient"
 	"holdfast.dev/holdfast/internal/base/config"
 	"holdfast.dev/holdfast/internal/console/backend"
 	"holdfast.dev/holdfast/internal/console/web"
@@ -17,7 +18,7 @@ func NewAgent(c *config.Config, api http.Handler) http.Handler {
 	base, consul := c.Consul.Console, backend.NewInProcess(api)
 	site := web.New(web.Options{
 		Base: base, Sections: agentSections(), Agent: true, Writable: true, Name: c.Consul.Datacenter,
-		Connect: func(r *http.Request) (*backend.Cluster, backend.Consul, bool) {
+		Connect: func(r *http.Request) (*backend.Cluster, consulclient.Client, bool) {
 			return nil, consul.For(r), true
 		},
 	})

@@ -12,6 +12,7 @@ import (
 	"strings"
 	"time"
 
+	"holdfast.dev/holdfast/internal/api/consulclient"
 	"holdfast.dev/holdfast/internal/console/backend"
 	"holdfast.dev/holdfast/internal/console/web"
 )
@@ -59,7 +60,7 @@ func Listen(o LocalOptions) (*Local, error) {
 	}
 	l.site = web.New(web.Options{
 		Base: "/", Sections: allSections(), Writable: o.Writable, Name: o.Name, ClusterID: o.ClusterID, Flags: o.Flags,
-		Connect: func(r *http.Request) (*backend.Cluster, backend.Consul, bool) {
+		Connect: func(r *http.Request) (*backend.Cluster, consulclient.Client, bool) {
 			secret := r.Header.Get(sessionHeader)
 			// Another port can set further cookies with the same name.
 			ok := slices.ContainsFunc(r.CookiesNamed(l.cookie), func(c *http.Cookie) bool { return l.sessions.valid(c.Value, secret) })

@@ -11,10 +11,10 @@ import (
 	"net/url"
 	"strings"
 
+	"holdfast.dev/holdfast/internal/api/consulclient"
 	"holdfast.dev/holdfast/internal/api/consultypes"
 	"holdfast.dev/holdfast/internal/base/userfile"
 	"holdfast.dev/holdfast/internal/cli/cmdutil"
-	"holdfast.dev/holdfast/internal/clients/consulclient"
 	"holdfast.dev/holdfast/internal/store/access"
 )
 
@@ -167,15 +167,9 @@ func (a *aclCall) fail(what string, err error) error {
 	return a.std.failWith(what, err)
 }
 
-// send calls an endpoint below /v1/acl/. A body that is not nil is sent as JSON.
-func (a *aclCall) send(method, path string, query url.Values, body any) (_ []byte, err error) {
-	var data []byte
-	if body != nil {
-		if data, err = json.Marshal(body); err != nil {
-			return nil, err
-		}
-	}
-	return a.client.call(method, "/v1/acl/"+path, query, data)
+// send calls an endpoint below /v1/acl/.
+func (a *aclCall) send(method, path string, query url.Values, body any) ([]byte, error) {
+	return a.client.call(method, "/v1/acl/"+path, query, body)
 }
 
 // uuidLength is the length of a complete ID.
@@ -238,7 +232,7 @@ func (a *aclCall) fetch(k aclKind, query url.Values) ([]byte, error) {
 		return nil, err
 	}
 	data, err := a.send(http.MethodGet, k.path(key), query, nil)
-	if status, ok := errors.AsType[*consulclient.StatusError](err); ok && status.Code == http.StatusNotFound && k != aclPolicies && k != aclTokens {
+	if consulclient.StatusOf(err) == http.StatusNotFound && k != aclPolicies && k != aclTokens {
 		by := "ID"
 		if k.idFlag == "" {
 			by = "name"
@@ -372,7 +366,7 @@ func (k aclKind) remove(args []string, std streams) error {
 	if err != nil {
 		return err
 	}
-	answer, err := a.client.send(http.MethodDelete, "/v1/acl/"+k.path(key), nil)
+	answer, err := a.client.api().Do(context.Background(), http.MethodDelete, "/v1/acl/"+k.path(key), nil, nil)
 	if err != nil {
 		return a.fail(fmt.Sprintf("Error deleting %s %q", k.noun, key), err)
 	}
@@ -380,7 +374,7 @@ func (k aclKind) remove(args []string, std streams) error {
 	if text, err := url.PathUnescape(answer.Header.Get(consultypes.WarningHeader)); err == nil && text != "" {
 		fmt.Fprintln(std.err, "WARNING:", text)
 	}
-	return answer.Body.Close()
+	return nil
 }
 
 func capitalized(noun string) string { return strings.ToUpper(noun[:1]) + noun[1:] }

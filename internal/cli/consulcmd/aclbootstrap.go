@@ -10,10 +10,10 @@ import (
 	"path/filepath"
 	"regexp"
 
+	"holdfast.dev/holdfast/internal/api/consulclient"
 	"holdfast.dev/holdfast/internal/base/atomicfile"
 	"holdfast.dev/holdfast/internal/base/userfile"
 	"holdfast.dev/holdfast/internal/cli/cmdutil"
-	"holdfast.dev/holdfast/internal/clients/consulclient"
 )
 
 // bootstrapResetFile is the file in a server's data directory that allows another bootstrap.
@@ -81,15 +81,12 @@ func (a *aclCall) bootstrapAgain(dataDir, index string, body []byte) ([]byte, er
 	if err := atomicfile.Write(name, []byte(index+"\n"), 0o644); err != nil { // the server may run as another user
 		return nil, fmt.Errorf("failed to write the reset file: %w", err)
 	}
-	answer, err := a.client.Do(ctx, http.MethodPut, "/v1/acl/bootstrap", nil, body)
+	answer, err := a.client.api().Do(ctx, http.MethodPut, "/v1/acl/bootstrap", nil, body)
 	if err := os.Remove(name); err != nil && !errors.Is(err, os.ErrNotExist) {
 		fmt.Fprintf(a.std.err, "warning: delete the reset file, which may allow any client to bootstrap: %v\n", err)
 	}
-	switch {
-	case err != nil && ctx.Err() != nil:
+	if err != nil && consulclient.StatusOf(err) == 0 && ctx.Err() != nil {
 		return nil, context.Cause(ctx)
-	case err == nil && answer.Status != http.StatusOK:
-		err = &consulclient.StatusError{Code: answer.Status, Text: string(answer.Body)}
 	}
 	switch again := resetIndexIn(err); again {
 	case "":
@@ -137,13 +134,9 @@ func aclSetAgentToken(args []string, std streams) error {
 	if token = userfile.Trim(token); token == "" && a.Arg(1) != "" {
 		return std.fail("Error loading the token: the input is empty")
 	}
-	body, err := json.Marshal(struct{ Token string }{token})
-	if err != nil {
-		return err
-	}
 	for _, slot := range slots {
-		_, err = a.client.call(http.MethodPut, "/v1/agent/token/"+slot, nil, body)
-		if status, ok := errors.AsType[*consulclient.StatusError](err); !ok || status.Code != http.StatusNotFound {
+		_, err = a.client.call(http.MethodPut, "/v1/agent/token/"+slot, nil, struct{ Token string }{token})
+		if consulclient.StatusOf(err) != http.StatusNotFound {
 			break
 		}
 	}

@@ -8,10 +8,10 @@ import (
 	"path/filepath"
 	"time"
 
+	"holdfast.dev/holdfast/internal/api/consulclient"
 	"holdfast.dev/holdfast/internal/api/consultypes"
 	"holdfast.dev/holdfast/internal/base/atomicfile"
 	"holdfast.dev/holdfast/internal/base/userfile"
-	"holdfast.dev/holdfast/internal/clients/consulclient"
 )
 
 type aclMethod struct {

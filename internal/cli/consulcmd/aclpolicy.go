@@ -1,15 +1,14 @@
 package consulcmd
 
 import (
-	"errors"
 	"maps"
 	"net/http"
 	"net/url"
 	"slices"
 	"strings"
 
+	"holdfast.dev/holdfast/internal/api/consulclient"
 	"holdfast.dev/holdfast/internal/api/consultypes"
-	"holdfast.dev/holdfast/internal/clients/consulclient"
 	"holdfast.dev/holdfast/internal/store/access"
 )
 
@@ -149,7 +148,7 @@ func aclTemplateRead(args []string, std streams) error {
 		return err
 	}
 	data, err := a.send(http.MethodGet, templatePath("name", *name), nil, nil)
-	if status, ok := errors.AsType[*consulclient.StatusError](err); ok && status.Code == http.StatusNotFound {
+	if consulclient.StatusOf(err) == http.StatusNotFound {
 		return std.fail("Templated policy not found with name " + printableLines(*name))
 	}
 	if err != nil {

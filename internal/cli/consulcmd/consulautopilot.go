@@ -14,10 +14,10 @@ import (
 	"strconv"
 	"time"
 
+	"holdfast.dev/holdfast/internal/api/consulclient"
 	"holdfast.dev/holdfast/internal/api/consultypes"
 	"holdfast.dev/holdfast/internal/base/userfile"
 	"holdfast.dev/holdfast/internal/cli/cmdutil"
-	"holdfast.dev/holdfast/internal/clients/consulclient"
 )
 
 const autopilotPath = "/v1/operator/autopilot/"
@@ -64,18 +64,14 @@ func consulSetAutopilot(args []string, std streams) error {
 	if err := parse(set, args, std, "operator autopilot set-config [flags]", 0, 0); err != nil {
 		return err
 	}
-	c.stale = false // the update must start from the current configuration
+	c.Stale = false // the update must start from the current configuration
 	if err := c.getJSON(autopilotPath+"configuration", &a); err != nil {
 		return fmt.Errorf("failed to query the Autopilot configuration: %w", err)
 	}
 	for _, change := range changes {
 		change()
 	}
-	body, err := json.Marshal(a)
-	if err != nil {
-		return err
-	}
-	answer, err := c.call(http.MethodPut, autopilotPath+"configuration", url.Values{"cas": {strconv.FormatUint(a.ModifyIndex, 10)}}, body)
+	answer, err := c.call(http.MethodPut, autopilotPath+"configuration", url.Values{"cas": {strconv.FormatUint(a.ModifyIndex, 10)}}, a)
 	if err != nil {
 		return fmt.Errorf("failed to set the Autopilot configuration: %w", err)
 	}
@@ -137,8 +133,8 @@ func queryAutopilot(name string, args []string, std streams, into any) (pretty b
 		return false, fmt.Errorf("-format %q: expected pretty or json", *format)
 	}
 	data, err := c.call(http.MethodGet, autopilotPath+name, nil, nil)
-	if status := (*consulclient.StatusError)(nil); errors.As(err, &status) && status.Code == http.StatusTooManyRequests && json.Valid([]byte(status.Text)) {
-		data, err = []byte(status.Text), nil // status 429 means that a server is unhealthy
+	if consulclient.StatusOf(err) == http.StatusTooManyRequests && json.Valid(data) {
+		err = nil // status 429 means that a server is unhealthy
 	}
 	if err == nil {
 		err = json.Unmarshal(data, into)

@@ -1,7 +1,6 @@
 package consulcmd
 
 import (
-	"bytes"
 	"cmp"
 	"context"
 	"crypto/rand"
@@ -14,7 +13,6 @@ import (
 	"io/fs"
 	"log/slog"
 	"maps"
-	"net"
 	"net/http"
 	"net/url"
 	"os"
@@ -23,14 +21,12 @@ import (
 	"strconv"
 	"strings"
 	"syscall"
-	"time"
 
 	"holdfast.dev/holdfast/internal/api/admintypes"
+	"holdfast.dev/holdfast/internal/api/consulclient"
 	"holdfast.dev/holdfast/internal/base/userfile"
 	"holdfast.dev/holdfast/internal/cli/cmdutil"
-	"holdfast.dev/holdfast/internal/clients/consulclient"
 	"holdfast.dev/holdfast/internal/consul/consulconf"
-	"holdfast.dev/holdfast/internal/security/authn"
 	"holdfast.dev/holdfast/internal/server/consulagent"
 	"holdfast.dev/holdfast/internal/server/discovery"
 	"holdfast.dev/holdfast/internal/server/logs"
@@ -39,10 +35,9 @@ import (
 
 // consulClient calls an agent over its HTTP API.
 type consulClient struct {
-	address, caFile, certFile, keyFile, serverName, datacenter string
-	caPath, token, tokenFile, namespace, partition             string
-	tls, skipVerify, stale                                     bool
-	client                                                     *http.Client
+	consulclient.Agent
+	caPath, tokenFile string
+	opened            bool
 
 	anonymous bool     // send no token
 	tokenEnv  []string // passes a token from the flags to a child process
@@ -50,27 +45,27 @@ type consulClient struct {
 
 // clientFlags defines the flags of commands that connect to an agent.
 func clientFlags(name string) (*flag.FlagSet, *consulClient) {
-	c := &consulClient{
-		address: os.Getenv("CONSUL_HTTP_ADDR"), caFile: os.Getenv("CONSUL_CACERT"), certFile: os.Getenv("CONSUL_CLIENT_CERT"),
-		keyFile: os.Getenv("CONSUL_CLIENT_KEY"), serverName: os.Getenv("CONSUL_TLS_SERVER_NAME"), caPath: os.Getenv("CONSUL_CAPATH"),
-	}
-	c.tls, _ = strconv.ParseBool(os.Getenv("CONSUL_HTTP_SSL")) // an invalid value means false, as in Consul
+	c := &consulClient{caPath: os.Getenv("CONSUL_CAPATH"), Agent: consulclient.Agent{
+		Address: os.Getenv("CONSUL_HTTP_ADDR"), CAFile: os.Getenv("CONSUL_CACERT"), CertFile: os.Getenv("CONSUL_CLIENT_CERT"),
+		KeyFile: os.Getenv("CONSUL_CLIENT_KEY"), ServerName: os.Getenv("CONSUL_TLS_SERVER_NAME"),
+	}}
+	c.TLS, _ = strconv.ParseBool(os.Getenv("CONSUL_HTTP_SSL")) // an invalid value means false, as in Consul
 	if v, err := strconv.ParseBool(os.Getenv("CONSUL_HTTP_SSL_VERIFY")); err == nil {
-		c.skipVerify = !v
+		c.SkipVerify = !v
 	}
 	set := flag.NewFlagSet("consul "+name, flag.ContinueOnError)
-	set.StringVar(&c.address, "http-addr", c.address, "address of the agent: HOST:PORT, http://…, https://… or unix://PATH")
-	set.StringVar(&c.caFile, "ca-file", c.caFile, "CA file for verifying the agent's certificate")
-	set.StringVar(&c.certFile, "client-cert", c.certFile, "client certificate file")
-	set.StringVar(&c.keyFile, "client-key", c.keyFile, "private key of the client certificate")
-	set.StringVar(&c.serverName, "tls-server-name", c.serverName, "server name to expect in the agent's certificate")
-	set.StringVar(&c.datacenter, "datacenter", "", "data center to query; Holdfast supports only a single data center")
-	set.BoolVar(&c.stale, "stale", false, "allow any server to respond, not only the leader")
+	set.StringVar(&c.Address, "http-addr", c.Address, "address of the agent: HOST:PORT, http://…, https://… or unix://PATH")
+	set.StringVar(&c.CAFile, "ca-file", c.CAFile, "CA file for verifying the agent's certificate")
+	set.StringVar(&c.CertFile, "client-cert", c.CertFile, "client certificate file")
+	set.StringVar(&c.KeyFile, "client-key", c.KeyFile, "private key of the client certificate")
+	set.StringVar(&c.ServerName, "tls-server-name", c.ServerName, "server name to expect in the agent's certificate")
+	set.StringVar(&c.Datacenter, "datacenter", "", "data center to query; Holdfast supports only a single data center")
+	set.BoolVar(&c.Stale, "stale", false, "allow any server to respond, not only the leader")
 	set.StringVar(&c.caPath, "ca-path", c.caPath, "directory of CA certificates, instead of -ca-file")
-	set.StringVar(&c.token, "token", "", "ACL token (default: CONSUL_HTTP_TOKEN)")
+	set.StringVar(&c.Token, "token", "", "ACL token (default: CONSUL_HTTP_TOKEN)")
 	set.StringVar(&c.tokenFile, "token-file", "", "file that contains the ACL token (default: CONSUL_HTTP_TOKEN_FILE)")
-	set.StringVar(&c.namespace, "namespace", "", "namespace to query; Holdfast supports only \"default\"")
-	set.StringVar(&c.partition, "partition", "", "partition to query; Holdfast supports only \"default\"")
+	set.StringVar(&c.Namespace, "namespace", "", "namespace to query; Holdfast supports only \"default\"")
+	set.StringVar(&c.Partition, "partition", "", "partition to query; Holdfast supports only \"default\"")
 	return set, c
 }
 
@@ -94,54 +89,30 @@ func parse(set *flag.FlagSet, args []string, std streams, usage string, minArgs,
 	return err
 }
 
-// open builds the HTTP client.
+// open prepares the connection, unless an earlier request has done so.
 func (c *consulClient) open() error {
-	if c.client != nil {
+	if c.opened {
 		return nil
 	}
 	if err := c.findToken(); err != nil {
 		return err
 	}
-	if c.caFile == "" && c.caPath != "" {
-		c.caFile = filepath.Join(c.caPath, "*")
+	if c.CAFile == "" && c.caPath != "" {
+		c.CAFile = filepath.Join(c.caPath, "*")
 	}
-	if c.address == "" {
-		c.address = "127.0.0.1:8500"
-	}
-	transport := &http.Transport{DisableKeepAlives: true}
-	if path, ok := strings.CutPrefix(c.address, "unix://"); ok {
-		transport.DialContext = func(ctx context.Context, _, _ string) (net.Conn, error) {
-			return (&net.Dialer{}).DialContext(ctx, "unix", path)
-		}
-		c.address = "http://unix"
-	}
-	if !strings.Contains(c.address, "://") {
-		scheme := "http://"
-		if c.tls {
-			scheme = "https://"
-		}
-		c.address = scheme + c.address
-	}
-	if strings.HasPrefix(c.address, "https://") {
-		config, err := authn.OutboundConfig(authn.Outbound{CAFile: c.caFile, CertFile: c.certFile, KeyFile: c.keyFile, SkipVerify: c.skipVerify}, authn.Env{Now: time.Now})
-		if err != nil {
-			return err
-		}
-		config.ServerName = c.serverName
-		transport.TLSClientConfig = config
-	}
-	c.client = &http.Client{Transport: transport}
-	return nil
+	err := c.Open(c.addHint)
+	c.opened = err == nil
+	return err
 }
 
 // findToken determines the ACL token. Flags take precedence over environment variables. Within each
 // source, a token file takes precedence over a literal token, unless the file is empty.
 func (c *consulClient) findToken() (err error) {
 	if c.anonymous {
-		c.token = ""
+		c.Token = ""
 		return nil
 	}
-	fromFlags, filed := c.token != "" || c.tokenFile != "", ""
+	fromFlags, filed := c.Token != "" || c.tokenFile != "", ""
 	if !fromFlags {
 		c.tokenFile = os.Getenv("CONSUL_HTTP_TOKEN_FILE")
 	}
@@ -150,72 +121,47 @@ func (c *consulClient) findToken() (err error) {
 			return fmt.Errorf("failed to load the token file: %w", err)
 		}
 	}
-	c.token = userfile.Trim(cmp.Or(filed, c.token, os.Getenv("CONSUL_HTTP_TOKEN")))
+	c.Token = userfile.Trim(cmp.Or(filed, c.Token, os.Getenv("CONSUL_HTTP_TOKEN")))
 	if fromFlags { // the child gets the value, because the file may be a pipe
-		c.tokenEnv = []string{"CONSUL_HTTP_TOKEN=" + c.token, "CONSUL_HTTP_TOKEN_FILE="}
+		c.tokenEnv = []string{"CONSUL_HTTP_TOKEN=" + c.Token, "CONSUL_HTTP_TOKEN_FILE="}
 	}
 	return nil
 }
 
-// request sends one request with the common query parameters. The caller must close the response
-// body.
-func (c *consulClient) request(ctx context.Context, method, path string, query url.Values, body io.Reader) (*http.Response, error) {
-	if err := c.open(); err != nil {
-		return nil, err
+// api returns the client. It is safe for concurrent use after the first request has completed.
+func (c *consulClient) api() consulclient.Client {
+	return func(ctx context.Context, r consulclient.Request) (consulclient.Response, error) {
+		if err := c.open(); err != nil {
+			return consulclient.Response{}, err
+		}
+		return c.Send(ctx, r)
 	}
-	all := url.Values{}
-	maps.Copy(all, query)
-	for name, value := range map[string]string{"dc": c.datacenter, "ns": c.namespace, "partition": c.partition} {
-		if value != "" {
-			all.Set(name, value)
+}
+
+// call sends one request and returns the response body. It encodes body as JSON, unless body is nil
+// or a byte slice.
+func (c *consulClient) call(method, path string, query url.Values, body any) (_ []byte, err error) {
+	data, raw := body.([]byte)
+	if !raw && body != nil {
+		if data, err = json.Marshal(body); err != nil {
+			return nil, err
 		}
 	}
-	if c.stale {
-		all.Set("stale", "")
-	}
-	target := c.address + path
-	if len(all) > 0 {
-		target += "?" + all.Encode()
-	}
-	r, err := http.NewRequestWithContext(ctx, method, target, body)
-	if err != nil {
-		return nil, err
-	}
-	if c.token != "" {
-		r.Header.Set("Authorization", "Bearer "+c.token) // unlike X-Consul-Token, this header is dropped on a redirect to another host
-	}
-	answer, err := c.client.Do(r)
-	if err != nil {
-		return nil, c.addHint(err)
-	}
-	return answer, nil
+	r, err := c.api().Do(context.Background(), method, path, query, data)
+	return r.Body, err
 }
 
-// Do implements consulclient.Agent. It is safe for concurrent use after the first request has
-// completed.
-func (c *consulClient) Do(ctx context.Context, method, path string, query url.Values, body []byte) (consulclient.Answer, error) {
-	r, err := c.request(ctx, method, path, query, bytes.NewReader(body))
-	if err != nil {
-		return consulclient.Answer{}, err
+// write is like call for a conditional write. It returns refused unless the response is true.
+func (c *consulClient) write(method, path string, query url.Values, body any, refused string) error {
+	data, err := c.call(method, path, query, body)
+	if err == nil && strings.TrimSpace(string(data)) != "true" {
+		return errors.New(refused)
 	}
-	defer r.Body.Close()
-	a := consulclient.Answer{Status: r.StatusCode}
-	a.Index, _ = strconv.ParseUint(r.Header.Get("X-Consul-Index"), 10, 64) // most responses have no index
-	a.Body, err = io.ReadAll(r.Body)
-	return a, err
-}
-
-// call sends one request and returns the response body.
-func (c *consulClient) call(method, path string, query url.Values, body []byte) ([]byte, error) {
-	a, err := c.Do(context.Background(), method, path, query, body)
-	if err == nil && a.Status != http.StatusOK {
-		err = &consulclient.StatusError{Code: a.Status, Text: string(a.Body)}
-	}
-	return a.Body, err
+	return err
 }
 
 // callJSON sends one request and decodes the JSON response.
-func callJSON[T any](c *consulClient, method, path string, query url.Values, body []byte) (v T, err error) {
+func callJSON[T any](c *consulClient, method, path string, query url.Values, body any) (v T, err error) {
 	data, err := c.call(method, path, query, body)
 	if err != nil {
 		return v, err
@@ -227,7 +173,7 @@ func callJSON[T any](c *consulClient, method, path string, query url.Values, bod
 // call checkReachable first. The token does not need the permission to read the agent.
 func (c *consulClient) checkReachable(std streams) error {
 	_, err := c.call(http.MethodGet, "/v1/agent/self", nil, nil)
-	if status, ok := errors.AsType[*consulclient.StatusError](err); ok && status.Code == http.StatusForbidden {
+	if consulclient.StatusOf(err) == http.StatusForbidden {
 		return nil
 	}
 	if err != nil {
@@ -242,8 +188,8 @@ func (c *consulClient) addHint(err error) error {
 	switch {
 	case errors.Is(err, syscall.ECONNREFUSED):
 		return cmdutil.WithHint(what, "no agent is listening at this address: start an agent, or set another address with -http-addr or CONSUL_HTTP_ADDR")
-	case errors.Is(err, io.EOF) && strings.HasPrefix(c.address, "http://"):
-		return cmdutil.WithHint(what, "the port appears to use TLS: try -http-addr https"+strings.TrimPrefix(c.address, "http"))
+	case errors.Is(err, io.EOF) && strings.HasPrefix(c.Address, "http://"):
+		return cmdutil.WithHint(what, "the port appears to use TLS: try -http-addr https"+strings.TrimPrefix(c.Address, "http"))
 	case strings.Contains(err.Error(), "unknown authority"):
 		return cmdutil.WithHint(what, "specify the CA of the agent's certificate with -ca-file or CONSUL_CACERT")
 	case strings.Contains(err.Error(), "certificate required"):
@@ -254,11 +200,8 @@ func (c *consulClient) addHint(err error) error {
 
 // getJSON sends a GET request for path and decodes the JSON response.
 func (c *consulClient) getJSON(path string, into any) error {
-	data, err := c.call(http.MethodGet, path, nil, nil)
-	if err != nil {
-		return err
-	}
-	return json.Unmarshal(data, into)
+	_, err := c.api().Call(context.Background(), http.MethodGet, path, nil, nil, into)
+	return err
 }
 
 // parseClientArgs parses the command line of a command that has only the connection flags.

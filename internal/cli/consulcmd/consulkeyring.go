@@ -34,10 +34,7 @@ func consulKeyring(args []string, std streams) error {
 	}
 	change := func(method, what, key string) error {
 		fmt.Fprintln(std.out, "==> "+what)
-		body, err := json.Marshal(struct{ Key string }{key})
-		if err == nil {
-			body, err = c.call(method, "/v1/operator/keyring", nil, body)
-		}
+		body, err := c.call(method, "/v1/operator/keyring", nil, struct{ Key string }{key})
 		var r consultypes.GossipKeys
 		if err == nil && len(body) > 0 {
 			err = json.Unmarshal(body, &r)

@@ -13,9 +13,10 @@ import (
 	"strconv"
 	"strings"
 
+	"holdfast.dev/holdfast/internal/api/consulclient"
+	"holdfast.dev/holdfast/internal/api/consultypes"
 	"holdfast.dev/holdfast/internal/base/userfile"
 	"holdfast.dev/holdfast/internal/cli/cmdutil"
-	"holdfast.dev/holdfast/internal/clients/consulclient"
 )
 
 const kvHelp = `Usage: holdfast consul kv COMMAND [flags] [arguments]
@@ -99,10 +100,7 @@ func consulKV(args []string, std streams) error {
 		if o.recurse {
 			q.Set("recurse", "")
 		}
-		data, err := c.call(http.MethodDelete, path, q, nil)
-		if err == nil && strings.TrimSpace(string(data)) != "true" {
-			err = errors.New("not deleted: the key was changed")
-		}
+		err := c.write(http.MethodDelete, path, q, nil, "not deleted: the key was changed")
 		if err == nil {
 			fmt.Fprintf(std.out, "Success! Deleted key%s: %s\n", map[bool]string{true: "s with prefix"}[o.recurse], key)
 		}
@@ -122,7 +120,7 @@ func (c *consulClient) kvGet(path, key string, o kvOptions, out io.Writer) error
 		q.Set("recurse", "")
 	}
 	data, err := c.call(http.MethodGet, path, q, nil)
-	if status, ok := errors.AsType[*consulclient.StatusError](err); ok && status.Code == http.StatusNotFound {
+	if consulclient.StatusOf(err) == http.StatusNotFound {
 		if o.keys || o.recurse {
 			return nil
 		}
@@ -138,7 +136,7 @@ func (c *consulClient) kvGet(path, key string, o kvOptions, out io.Writer) error
 		}
 		return err
 	}
-	pairs, err := consulclient.Decode[[]consulclient.Pair](data)
+	pairs, err := consulclient.Decode[[]consultypes.KVEntry](data)
 	for i, p := range pairs {
 		value := string(p.Value)
 		if o.base64 {
@@ -201,10 +199,7 @@ func (c *consulClient) kvPut(path string, q url.Values, o kvOptions, args []stri
 		q.Set("release", o.session)
 		done, refused = "Lock released on", "lock not released: the session does not hold it"
 	}
-	data, err := c.call(http.MethodPut, path, q, value)
-	if err == nil && strings.TrimSpace(string(data)) != "true" {
-		err = errors.New(refused)
-	}
+	err = c.write(http.MethodPut, path, q, value, refused)
 	if err == nil {
 		fmt.Fprintf(std.out, "Success! %s: %s\n", done, args[0])
 	}

@@ -1,8 +1,8 @@
 package consulcmd
 
 import (
+	"context"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"io"
 	"net/http"
@@ -10,9 +10,10 @@ import (
 	"strconv"
 	"strings"
 
+	"holdfast.dev/holdfast/internal/api/consulclient"
+	"holdfast.dev/holdfast/internal/api/consultypes"
 	"holdfast.dev/holdfast/internal/base/userfile"
 	"holdfast.dev/holdfast/internal/cli/cmdutil"
-	"holdfast.dev/holdfast/internal/clients/consulclient"
 )
 
 // exportedEntry is a KV entry in the format of `consul kv export`. Namespace and Partition are set
@@ -27,20 +28,8 @@ type exportedEntry struct {
 
 // kvExport prints all entries with a prefix, as `consul kv export` does.
 func (c *consulClient) kvExport(prefix string, out io.Writer) error {
-	data, err := c.call(http.MethodGet, "/v1/kv/"+(&url.URL{Path: prefix}).EscapedPath(), url.Values{"recurse": {""}}, nil)
-	var status *consulclient.StatusError
-	if errors.As(err, &status) && status.Code == http.StatusNotFound {
-		data, err = []byte("[]"), nil
-	}
-	if err != nil {
-		return err
-	}
-	var have []struct {
-		Key   string
-		Flags uint64
-		Value []byte
-	}
-	if err := json.Unmarshal(data, &have); err != nil {
+	var have []consultypes.KVEntry
+	if _, err := c.api().Get(context.Background(), consulclient.KVPath("/"+prefix), url.Values{"recurse": {""}}, &have); err != nil {
 		return err
 	}
 	pairs := make([]exportedEntry, len(have))
@@ -115,11 +104,7 @@ func (c *consulClient) kvImport(from, prefix string, std streams) error {
 func (c *consulClient) writeEntries(pairs []exportedEntry, prefix string) error {
 	if len(pairs) == 1 {
 		q := url.Values{"flags": {strconv.FormatUint(pairs[0].Flags, 10)}}
-		data, err := c.call(http.MethodPut, "/v1/kv/"+(&url.URL{Path: prefix + pairs[0].Key}).EscapedPath(), q, pairs[0].Value)
-		if err == nil && strings.TrimSpace(string(data)) != "true" {
-			err = errors.New("the agent rejected the write")
-		}
-		return err
+		return c.write(http.MethodPut, consulclient.KVPath("/"+prefix+pairs[0].Key), q, pairs[0].Value, "the agent rejected the write")
 	}
 	type set struct {
 		Verb  string
@@ -131,10 +116,6 @@ func (c *consulClient) writeEntries(pairs []exportedEntry, prefix string) error 
 	for i, p := range pairs {
 		ops[i].KV = set{"set", prefix + p.Key, p.Flags, p.Value}
 	}
-	body, err := json.Marshal(ops)
-	if err != nil {
-		return err
-	}
-	_, err = c.call(http.MethodPut, "/v1/txn", nil, body)
+	_, err := c.call(http.MethodPut, "/v1/txn", nil, ops)
 	return err
 }

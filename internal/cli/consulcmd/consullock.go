@@ -15,7 +15,7 @@ import (
 
 	"holdfast.dev/holdfast/internal/base/userfile"
 	"holdfast.dev/holdfast/internal/cli/cmdutil"
-	"holdfast.dev/holdfast/internal/clients/consulclient"
+	"holdfast.dev/holdfast/internal/clients/consulrun"
 )
 
 // childGrace is the time between SIGTERM and SIGKILL for the child of lock and watch.
@@ -36,8 +36,8 @@ func WrapperArgs(line []string) (args []string, ok bool) {
 
 // childFlags defines -shell and returns the child command, which writes directly to the standard
 // output and error of this process.
-func childFlags(set *flag.FlagSet, std streams) *consulclient.Command {
-	c := &consulclient.Command{Stdout: std.out, Stderr: std.err}
+func childFlags(set *flag.FlagSet, std streams) *consulrun.Command {
+	c := &consulrun.Command{Stdout: std.out, Stderr: std.err}
 	if f, ok := cmdutil.OutputFile(std.out); ok {
 		c.Stdout = f
 	}
@@ -83,7 +83,7 @@ func signalOf(ctx context.Context) os.Signal {
 func consulLock(args []string, std streams) error {
 	set, c := clientFlags("lock")
 	command := childFlags(set, std)
-	var o consulclient.LockOptions
+	var o consulrun.LockOptions
 	set.IntVar(&o.Limit, "n", 1, "maximum number of lock holders; all contenders must use the same value")
 	set.StringVar(&o.Name, "name", "", "name of the session (default: derived from the command)")
 	set.IntVar(&o.MonitorRetries, "monitor-retry", 3, "number of consecutive server errors to tolerate before the lock is considered lost")
@@ -117,7 +117,7 @@ func consulLock(args []string, std streams) error {
 	if *verbose {
 		steps = std.out
 	}
-	c.stale = false // only the leader can confirm a lock
+	c.Stale = false // only the leader can confirm a lock
 	if err := c.checkReachable(std); err != nil {
 		return err
 	}
@@ -130,8 +130,8 @@ func consulLock(args []string, std streams) error {
 	fmt.Fprintln(steps, "Attempting lock acquisition")
 	ctx, stop := untilSignal()
 	defer stop()
-	lock, err := consulclient.Acquire(ctx, c, o)
-	if errors.Is(err, consulclient.ErrNotAcquired) {
+	lock, err := consulrun.Acquire(ctx, c.api(), o)
+	if errors.Is(err, consulrun.ErrNotAcquired) {
 		return std.fail("Shutdown triggered or timeout during lock acquisition")
 	}
 	if err != nil {
@@ -157,7 +157,7 @@ func consulLock(args []string, std streams) error {
 
 // runLocked runs a command until it exits, the lock is lost, or ctx is canceled. As in Consul, a
 // command that had to be stopped does not count as failed.
-func runLocked(ctx context.Context, lock *consulclient.Lock, command *consulclient.Command, steps io.Writer, std streams) (failed bool) {
+func runLocked(ctx context.Context, lock *consulrun.Lock, command *consulrun.Command, steps io.Writer, std streams) (failed bool) {
 	fmt.Fprintln(steps, "Starting handler")
 	child, err := command.Start("CONSUL_LOCK_HELD=true")
 	if err != nil {

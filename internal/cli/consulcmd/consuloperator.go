@@ -8,9 +8,9 @@ import (
 	"net/url"
 	"slices"
 
+	"holdfast.dev/holdfast/internal/api/consulclient"
 	"holdfast.dev/holdfast/internal/api/consultypes"
 	"holdfast.dev/holdfast/internal/cli/cmdutil"
-	"holdfast.dev/holdfast/internal/clients/consulclient"
 )
 
 func consulOperator(args []string, std streams) error {
@@ -37,7 +37,7 @@ func consulListPeers(args []string, std streams) error {
 	var raft consultypes.RaftConfiguration
 	if err := c.getJSON("/v1/operator/raft/configuration", &raft); err != nil {
 		err = fmt.Errorf("getting peers: %w", err)
-		if status := (*consulclient.StatusError)(nil); errors.As(err, &status) && status.Code == http.StatusInternalServerError && !c.stale {
+		if consulclient.StatusOf(err) == http.StatusInternalServerError && !c.Stale {
 			return cmdutil.WithHint(err, "use -stale to query a server while the cluster has no leader")
 		}
 		return err
@@ -59,7 +59,7 @@ func consulListPeers(args []string, std streams) error {
 		if s.Leader {
 			state, trails = "leader", "-"
 		}
-		if c.stale || s.LastIndex == 0 { // only the leader knows how far a follower trails
+		if c.Stale || s.LastIndex == 0 { // only the leader knows how far a follower trails
 			trails = "-"
 		}
 		w.Printf("\n%s\t%s\t%s\t%s\t%t\t%s", s.Node, s.ID, s.Address, state, s.Voter, s.ProtocolVersion)

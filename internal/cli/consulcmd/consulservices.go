@@ -2,7 +2,6 @@ package consulcmd
 
 import (
 	"cmp"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"maps"
@@ -13,9 +12,9 @@ import (
 	"strconv"
 	"strings"
 
+	"holdfast.dev/holdfast/internal/api/consulclient"
 	"holdfast.dev/holdfast/internal/api/consultypes"
 	"holdfast.dev/holdfast/internal/cli/cmdutil"
-	"holdfast.dev/holdfast/internal/clients/consulclient"
 	"holdfast.dev/holdfast/internal/consul/agent"
 	"holdfast.dev/holdfast/internal/consul/consulconf"
 	"holdfast.dev/holdfast/internal/store/catalog"
@@ -77,11 +76,7 @@ func servicesRegister(args []string, std streams) (err error) {
 		}
 	}
 	for _, s := range services {
-		body, err := json.Marshal(s)
-		if err == nil {
-			_, err = c.call(http.MethodPut, "/v1/agent/service/register", nil, body)
-		}
-		if err != nil {
+		if _, err := c.call(http.MethodPut, "/v1/agent/service/register", nil, s); err != nil {
 			return std.failWith(fmt.Sprintf("Error registering service %q", s.Name), err)
 		}
 		fmt.Fprintf(std.out, "Registered service: %s\n", s.Name)
@@ -109,7 +104,7 @@ func servicesDeregister(args []string, std streams) (err error) {
 	for _, s := range services {
 		id := cmp.Or(s.ID, s.Name)
 		_, err := c.call(http.MethodPut, "/v1/agent/service/deregister/"+url.PathEscape(id), nil, nil)
-		if status, ok := errors.AsType[*consulclient.StatusError](err); ok && status.Code == http.StatusNotFound && strings.Contains(status.Text, "Unknown service") {
+		if consulclient.StatusOf(err) == http.StatusNotFound && strings.Contains(err.Error(), "Unknown service") {
 			fmt.Fprintf(std.err, "warning: the agent had no service with the ID %q\n", id)
 		} else if err != nil {
 			return std.failWith(fmt.Sprintf("Error deregistering service %q", id), err)

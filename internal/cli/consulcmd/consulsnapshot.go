@@ -16,7 +16,6 @@ import (
 	"holdfast.dev/holdfast/internal/base/atomicfile"
 	"holdfast.dev/holdfast/internal/base/userfile"
 	"holdfast.dev/holdfast/internal/cli/cmdutil"
-	"holdfast.dev/holdfast/internal/clients/consulclient"
 	"holdfast.dev/holdfast/internal/consul/consulfile"
 	"holdfast.dev/holdfast/internal/store/access"
 	"holdfast.dev/holdfast/internal/store/catalog"
@@ -70,7 +69,10 @@ func runSnapshot(args []string, std streams) error {
 // saveSnapshot writes a snapshot to a file. The file is renamed to its final name only after the
 // snapshot is complete and its checksums are verified.
 func (c *consulClient) saveSnapshot(name string, std streams) (err error) {
-	answer, err := c.send(http.MethodGet, "/v1/snapshot", nil)
+	if err := c.open(); err != nil {
+		return err
+	}
+	answer, err := c.Stream(context.Background(), http.MethodGet, "/v1/snapshot", nil)
 	if err != nil {
 		return err
 	}
@@ -102,7 +104,10 @@ func (c *consulClient) restoreSnapshot(name string, std streams) error {
 		return err
 	}
 	defer f.Close()
-	answer, err := c.send(http.MethodPut, "/v1/snapshot", f)
+	if err := c.open(); err != nil {
+		return err
+	}
+	answer, err := c.Stream(context.Background(), http.MethodPut, "/v1/snapshot", f)
 	if err != nil {
 		return err
 	}
@@ -112,21 +117,6 @@ func (c *consulClient) restoreSnapshot(name string, std streams) error {
 	}
 	fmt.Fprintln(std.out, "Restored snapshot")
 	return nil
-}
-
-// send sends a request whose body or response may be large. The caller must close the response
-// body.
-func (c *consulClient) send(method, path string, body io.Reader) (*http.Response, error) {
-	answer, err := c.request(context.Background(), method, path, nil, body)
-	if err != nil {
-		return nil, err
-	}
-	if answer.StatusCode != http.StatusOK {
-		defer answer.Body.Close()
-		text, err := io.ReadAll(io.LimitReader(answer.Body, 64<<10))
-		return nil, errors.Join(&consulclient.StatusError{Code: answer.StatusCode, Text: string(text)}, err)
-	}
-	return answer, nil
 }
 
 func readSnapshot(name string) (*consulfile.Snapshot, error) {

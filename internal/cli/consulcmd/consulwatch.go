@@ -10,7 +10,7 @@ import (
 	"regexp"
 	"time"
 
-	"holdfast.dev/holdfast/internal/clients/consulclient"
+	"holdfast.dev/holdfast/internal/clients/consulrun"
 )
 
 // consulWatch prints the watched data once, or runs a handler whenever the data changes.
@@ -41,7 +41,7 @@ func consulWatch(args []string, std streams) error {
 	if *kind == "" {
 		return std.fail("Watch type must be specified: -type key, keyprefix, services, nodes, service, checks or event")
 	}
-	watch, err := consulclient.NewWatch(*kind, params)
+	watch, err := consulrun.NewWatch(*kind, params)
 	if err != nil {
 		return std.fail(err.Error())
 	}
@@ -52,7 +52,7 @@ func consulWatch(args []string, std streams) error {
 	defer stop()
 	handler.Args, handler.Env = set.Args(), c.tokenEnv
 	for {
-		view, index, err := watch.Next(ctx, c, func(err error, after time.Duration) {
+		view, index, err := watch.Next(ctx, c.api(), func(err error, after time.Duration) {
 			fmt.Fprintf(std.err, "Watch errored: %v; retry in %s\n", err, after)
 		})
 		switch {
@@ -74,7 +74,7 @@ func consulWatch(args []string, std streams) error {
 	}
 }
 
-func runHandler(ctx context.Context, handler consulclient.Command, view []byte, index uint64, std streams) error {
+func runHandler(ctx context.Context, handler consulrun.Command, view []byte, index uint64, std streams) error {
 	handler.Stdin = bytes.NewReader(fmt.Appendf(nil, "%s\n", view))
 	child, err := handler.Start(fmt.Sprintf("CONSUL_INDEX=%d", index))
 	if err != nil {

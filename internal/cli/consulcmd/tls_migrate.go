@@ -4,7 +4,6 @@ import (
 	"bufio"
 	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"flag"
 	"fmt"
@@ -14,10 +13,10 @@ import (
 	"strings"
 	"time"
 
+	"holdfast.dev/holdfast/internal/api/consulclient"
 	"holdfast.dev/holdfast/internal/base/userfile"
 	"holdfast.dev/holdfast/internal/base/wait"
 	"holdfast.dev/holdfast/internal/cli/cmdutil"
-	"holdfast.dev/holdfast/internal/clients/consulclient"
 	"holdfast.dev/holdfast/internal/consul/agenttls"
 	"holdfast.dev/holdfast/internal/consul/consulapi"
 )
@@ -45,11 +44,7 @@ func (c *consulClient) agentTLS(cmd agenttls.Command) (agenttls.Status, error) {
 	if cmd.Verb == agenttls.Show {
 		return callJSON[agenttls.Status](c, http.MethodGet, consulapi.AgentTLSPath, nil, nil)
 	}
-	body, err := json.Marshal(cmd)
-	if err != nil {
-		return agenttls.Status{}, err
-	}
-	return callJSON[agenttls.Status](c, http.MethodPut, consulapi.AgentTLSPath, nil, body)
+	return callJSON[agenttls.Status](c, http.MethodPut, consulapi.AgentTLSPath, nil, cmd)
 }
 
 // migration is one run of `consul tls migrate`.
@@ -102,7 +97,7 @@ func (m *migration) run() error {
 	since, started := time.Now(), false
 	for {
 		status, err := m.client.agentTLS(m.move)
-		if failed, ok := errors.AsType[*consulclient.StatusError](err); ok && started && failed.Code >= http.StatusInternalServerError && time.Since(since) < m.timeout {
+		if started && consulclient.StatusOf(err) >= http.StatusInternalServerError && time.Since(since) < m.timeout {
 			wait.For(context.Background(), migrateQuiet) // the cluster may be electing a leader
 			continue
 		}

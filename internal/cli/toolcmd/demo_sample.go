@@ -15,6 +15,7 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"holdfast.dev/holdfast/internal/api/consulclient"
 	"holdfast.dev/holdfast/internal/base/wait"
 	"holdfast.dev/holdfast/internal/console/backend"
 )
@@ -110,14 +111,14 @@ func sampleKeys(ctx context.Context, c *clientv3.Client) error {
 }
 
 // sampleServices registers services, of which one fails, and writes KV entries and a lock.
-func sampleServices(ctx context.Context, c backend.Consul) (err error) {
+func sampleServices(ctx context.Context, c consulclient.Client) (err error) {
 	put := func(path string, query url.Values, body, into any) {
 		data, _ := json.Marshal(body) // the bodies are plain maps and strings
 		if text, ok := body.(string); ok {
 			data = []byte(text)
 		}
 		if err == nil {
-			err = c.Write(ctx, http.MethodPut, path, query, data, into)
+			_, err = c.Call(ctx, http.MethodPut, "/v1/"+path, query, data, into)
 		}
 	}
 	const passing = "HTTP GET /health: 200 OK"

@@ -6,8 +6,8 @@ import (
 	"net/url"
 	"slices"
 
+	"holdfast.dev/holdfast/internal/api/consulclient"
 	"holdfast.dev/holdfast/internal/api/consultypes"
-	"holdfast.dev/holdfast/internal/console/backend"
 	"holdfast.dev/holdfast/internal/console/web"
 )
 
@@ -32,7 +32,7 @@ type aclList[T any] struct {
 
 func (l aclList[T]) serve(ctx context.Context, r *web.Request, v viewer) (web.View, error) {
 	var all []T
-	if _, err := r.Consul.Get(ctx, "acl/"+l.many, nil, &all); err != nil {
+	if _, err := r.Consul.Get(ctx, "/v1/acl/"+l.many, nil, &all); err != nil {
 		return absent(v, l.path, l.title, err)
 	}
 	q := r.Form.Get("q")
@@ -88,7 +88,7 @@ func fetchACLToken(ctx context.Context, r *web.Request, id string) (t expandedTo
 	if id == "" {
 		return t, errNoACLToken
 	}
-	_, err = r.Consul.Get(ctx, "acl/token/"+backend.Escape(id), url.Values{"expanded": {"true"}}, &t)
+	_, err = r.Consul.Get(ctx, "/v1/acl/token/"+consulclient.Escape(id), url.Values{"expanded": {"true"}}, &t)
 	if aclNotFound(err) || err == nil && t.AccessorID == "" {
 		err = errNoACLToken
 	}
@@ -126,7 +126,7 @@ func showACLPolicy(ctx context.Context, r *web.Request, v viewer) (web.View, err
 		return web.View{Redirect: "access/policies"}, nil
 	}
 	var p consultypes.Policy
-	_, err := r.Consul.Get(ctx, "acl/policy/"+backend.Escape(id), nil, &p)
+	_, err := r.Consul.Get(ctx, "/v1/acl/policy/"+consulclient.Escape(id), nil, &p)
 	switch {
 	case aclNotFound(err) || err == nil && p.ID == "":
 		return web.View{}, web.NotFound("no policy has this ID", "it may have been deleted")

@@ -81,7 +81,7 @@ func identify(ctx context.Context, r *web.Request) (v viewer, err error) {
 		return v, err
 	}
 	v.Mode = string(config.ModeConsul)
-	_, err = r.Consul.Get(ctx, "acl/token/self", nil, &v.Token)
+	_, err = r.Consul.Get(ctx, "/v1/acl/token/self", nil, &v.Token)
 	switch {
 	case err == nil:
 	case strings.Contains(err.Error(), "ACL support disabled"):

@@ -9,6 +9,7 @@ import (
 
 	"holdfast.dev/holdfast/internal/api/adminclient"
 	"holdfast.dev/holdfast/internal/api/admintypes"
+	"holdfast.dev/holdfast/internal/api/consulclient"
 	"holdfast.dev/holdfast/internal/base/fault"
 )
 
@@ -101,7 +102,7 @@ func (c *Cluster) Get(ctx context.Context, target string) (body []byte, endpoint
 }
 
 // Consul returns the client for the Consul API.
-func (c *Cluster) Consul() Consul { return Consul{c.consul.send} }
+func (c *Cluster) Consul() consulclient.Client { return consulClient(c.consul.send) }
 
 // IsAgent reports whether the latest response of the Consul API came from a Consul agent.
 func (c *Cluster) IsAgent() bool { return c.consul.agent.Load() }

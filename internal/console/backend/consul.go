@@ -2,80 +2,29 @@ package backend
 
 import (
 	"context"
-	"encoding/json"
-	"fmt"
 	"net/http"
-	"net/url"
-	"strconv"
 	"strings"
 	"sync/atomic"
 	"time"
 
 	"holdfast.dev/holdfast/internal/api/adminclient"
 	"holdfast.dev/holdfast/internal/api/admintypes"
+	"holdfast.dev/holdfast/internal/api/consulclient"
 	"holdfast.dev/holdfast/internal/base/fault"
 )
 
-// Consul calls Consul's HTTP API on behalf of one user. Paths are relative to /v1/ and escaped.
-type Consul struct {
-	send func(context.Context, adminclient.RawRequest) (adminclient.RawResponse, error)
-}
-
-// Meta holds the headers of a response to a read.
-type Meta struct {
-	Found    bool   // the status was not 404
-	Index    uint64 // for the next blocking query
-	Filtered bool   // the response omits entries that the user may not read
-	Header   http.Header
-}
-
-// Get reads path and decodes the JSON response into into. If the status is 404, Get leaves into
-// unchanged and Meta.Found is false. A query with index and wait blocks.
-func (c Consul) Get(ctx context.Context, path string, query url.Values, into any) (Meta, error) {
-	wait, _ := time.ParseDuration(query.Get("wait"))
-	got, err := c.send(ctx, adminclient.RawRequest{Method: http.MethodGet, Target: target(path, query), Wait: wait})
-	if err != nil {
-		return Meta{}, err
+// consulClient returns a client whose errors are faults. The targets that it passes to send are
+// relative to /v1/.
+func consulClient(send func(context.Context, adminclient.RawRequest) (adminclient.RawResponse, error)) consulclient.Client {
+	return func(ctx context.Context, q consulclient.Request) (consulclient.Response, error) {
+		wait, _ := time.ParseDuration(q.Query.Get("wait"))
+		got, err := send(ctx, adminclient.RawRequest{Method: q.Method, Target: strings.TrimPrefix(q.Target(), "/v1/"), Body: q.Body, Wait: wait})
+		missing := q.Method == http.MethodGet && got.Status == http.StatusNotFound
+		if err == nil && got.Status != http.StatusOK && !missing {
+			err = statusError(got)
+		}
+		return consulclient.Response(got), err
 	}
-	m := Meta{Found: got.Status == http.StatusOK, Filtered: got.Header.Get("X-Consul-Results-Filtered-By-ACLs") == "true", Header: got.Header}
-	m.Index, _ = strconv.ParseUint(got.Header.Get("X-Consul-Index"), 10, 64)
-	if got.Status == http.StatusNotFound {
-		return m, nil
-	}
-	return m, decode(got, into)
-}
-
-// Write sends a PUT or DELETE request, and decodes the JSON response into into unless it is nil.
-func (c Consul) Write(ctx context.Context, method, path string, query url.Values, body []byte, into any) error {
-	got, err := c.send(ctx, adminclient.RawRequest{Method: method, Target: target(path, query), Body: body})
-	if err != nil {
-		return err
-	}
-	return decode(got, into)
-}
-
-// Escape escapes a key or a name for use in a path. The API then reads exactly that name, even if
-// it contains slashes or dot elements.
-func Escape(name string) string { return strings.ReplaceAll(url.PathEscape(name), ".", "%2E") }
-
-func target(path string, query url.Values) string {
-	if len(query) == 0 {
-		return path
-	}
-	return path + "?" + query.Encode()
-}
-
-func decode(got adminclient.RawResponse, into any) error {
-	if got.Status != http.StatusOK {
-		return statusError(got)
-	}
-	if into == nil {
-		return nil
-	}
-	if err := json.Unmarshal(got.Body, into); err != nil {
-		return fmt.Errorf("invalid response from the Consul API: %w", err)
-	}
-	return nil
 }
 
 // kindOfStatus maps HTTP status codes to fault kinds. Consul reports temporary failures with 500.

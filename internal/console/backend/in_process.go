@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"holdfast.dev/holdfast/internal/api/adminclient"
+	"holdfast.dev/holdfast/internal/api/consulclient"
 	"holdfast.dev/holdfast/internal/api/consultypes"
 	"holdfast.dev/holdfast/internal/base/fault"
 )
@@ -54,11 +55,11 @@ func (p InProcess) admit(ctx context.Context) func(n int) error {
 	}
 }
 
-// For returns a Consul that acts as the sender of from: with its ACL token and its address. The
+// For returns a client that acts as the sender of from: with its ACL token and its address. The
 // context of each call must be derived from the context of from, which identifies the connection.
-func (p InProcess) For(from *http.Request) Consul {
+func (p InProcess) For(from *http.Request) consulclient.Client {
 	admit := p.admit(from.Context())
-	return Consul{func(ctx context.Context, q adminclient.RawRequest) (adminclient.RawResponse, error) {
+	return consulClient(func(ctx context.Context, q adminclient.RawRequest) (adminclient.RawResponse, error) {
 		r, err := http.NewRequestWithContext(ctx, q.Method, "/v1/"+q.Target, bytes.NewReader(q.Body))
 		if err != nil {
 			return adminclient.RawResponse{}, err
@@ -73,7 +74,7 @@ func (p InProcess) For(from *http.Request) Consul {
 			w.err = classify(ctx.Err()) // the API writes no response if the context ends
 		}
 		return w.RawResponse, w.err
-	}}
+	})
 }
 
 // recorder is an http.ResponseWriter that keeps the response in memory.

@@ -15,7 +15,7 @@ func TestLargePagesAreLimited(t *testing.T) {
 		page := func(ctx context.Context, reads int) (err error) {
 			c := p.For(httptest.NewRequestWithContext(ctx, http.MethodGet, "/", nil))
 			for range reads {
-				_, err = c.Get(ctx, "kv/a", nil, nil)
+				_, err = c.Get(ctx, "/v1/kv/a", nil, nil)
 			}
 			return err
 		}

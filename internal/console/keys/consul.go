@@ -7,13 +7,13 @@ import (
 	"slices"
 	"strconv"
 
+	"holdfast.dev/holdfast/internal/api/consulclient"
 	"holdfast.dev/holdfast/internal/api/consultypes"
-	"holdfast.dev/holdfast/internal/console/backend"
 )
 
 // consulStore is Consul's KV store.
 type consulStore struct {
-	api      backend.Consul
+	api      consulclient.Client
 	followed *snapshots
 }
 
@@ -21,7 +21,7 @@ func consulEntry(c consultypes.KVEntry) entry {
 	return entry{Key: c.Key, Value: string(c.Value), Created: int64(c.CreateIndex), Modified: int64(c.ModifyIndex), Flags: c.Flags, LockIndex: c.LockIndex, Session: c.Session}
 }
 
-func kvPath(key string) string { return "kv/" + backend.Escape(key) }
+func kvPath(key string) string { return "/v1/kv/" + consulclient.Escape(key) }
 
 // read reads a page with the paging extension. The query selects names or entries. A server without
 // the extension returns all keys, of which read drops those before s.from.
@@ -45,15 +45,15 @@ func (c consulStore) read(ctx context.Context, s span, query url.Values) (b batc
 	for _, e := range entries {
 		b.entries = append(b.entries, consulEntry(e))
 	}
-	b.Next, b.Filtered = unescape(meta.Header.Get("X-Holdfast-Next")), meta.Filtered
+	b.Next, b.Filtered = unescape(meta.Header.Get("X-Holdfast-Next")), meta.Filtered()
 	if b.Unpaged = meta.Header.Get("X-Holdfast-Limit") == ""; b.Unpaged {
 		b.entries = slices.DeleteFunc(b.entries, func(e entry) bool { return e.Key < s.from })
-		return b, int64(meta.Index), nil
+		return b, int64(meta.Index()), nil
 	}
 	for i := range b.entries {
 		b.entries[i].Key = unescape(b.entries[i].Key)
 	}
-	return b, int64(meta.Index), nil
+	return b, int64(meta.Index()), nil
 }
 
 func unescape(key string) string {
@@ -114,6 +114,6 @@ func (c consulStore) swap(ctx context.Context, w write) (done bool, err error) {
 		method = http.MethodDelete
 		query.Del("flags")
 	}
-	err = c.api.Write(ctx, method, kvPath(w.key), query, []byte(w.value), &done)
+	_, err = c.api.Call(ctx, method, kvPath(w.key), query, []byte(w.value), &done)
 	return done, err
 }

@@ -126,9 +126,9 @@ func withoutStatus(r *web.Request, cause error) web.View {
 	}
 	ctx, cancel := r.Brief()
 	defer cancel()
-	if got, err := r.Consul.Get(ctx, "status/leader", nil, &page.Leader); err == nil && got.Found {
+	if got, err := r.Consul.Get(ctx, "/v1/status/leader", nil, &page.Leader); err == nil && got.Found() {
 		page.Agent = true
-		if _, err := r.Consul.Get(ctx, "status/peers", nil, &page.Servers); err != nil {
+		if _, err := r.Consul.Get(ctx, "/v1/status/peers", nil, &page.Servers); err != nil {
 			page.Servers = nil
 		}
 	}

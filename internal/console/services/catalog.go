@@ -7,7 +7,7 @@ import (
 	"slices"
 	"strings"
 
-	"holdfast.dev/holdfast/internal/console/backend"
+	"holdfast.dev/holdfast/internal/api/consulclient"
 	"holdfast.dev/holdfast/internal/console/web"
 )
 
@@ -90,7 +90,7 @@ func showService(request *web.Request) (web.View, error) {
 	r, ctx, cancel := newReader(request)
 	defer cancel()
 	var all []instance
-	if _, err := r.get(ctx, "health/service/"+backend.Escape(name), nil, &all); err != nil {
+	if _, err := r.get(ctx, "health/service/"+consulclient.Escape(name), nil, &all); err != nil {
 		return web.View{}, err
 	}
 	p := servicePage{Seen: r.seen, Name: name, listing: list(request, all, instance.State, instance.texts)}

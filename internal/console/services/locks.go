@@ -9,6 +9,7 @@ import (
 	"strconv"
 	"strings"
 
+	"holdfast.dev/holdfast/internal/api/consulclient"
 	"holdfast.dev/holdfast/internal/api/consultypes"
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/console/backend"
@@ -108,7 +109,7 @@ func listConsulLocks(request *web.Request) (web.View, error) {
 // entry reads a KV entry. It returns the zero value if the entry is missing or not readable.
 func (r *reader) entry(ctx context.Context, key string) (consultypes.KVEntry, error) {
 	var found []consultypes.KVEntry
-	_, err := r.get(ctx, "kv/"+backend.Escape(key), nil, &found)
+	_, err := r.get(ctx, "kv/"+consulclient.Escape(key), nil, &found)
 	if _, err = absent(err); err != nil || len(found) == 0 {
 		return consultypes.KVEntry{}, err
 	}

@@ -5,9 +5,9 @@ import (
 	"net/url"
 	"slices"
 
+	"holdfast.dev/holdfast/internal/api/consulclient"
 	"holdfast.dev/holdfast/internal/api/consultypes"
 	"holdfast.dev/holdfast/internal/base/ascii"
-	"holdfast.dev/holdfast/internal/console/backend"
 	"holdfast.dev/holdfast/internal/console/web"
 )
 
@@ -74,14 +74,14 @@ type nodeDetails struct {
 
 func (r *reader) node(ctx context.Context, name string) (nodeDetails, error) {
 	var found consultypes.NodeServiceList
-	if _, err := r.get(ctx, "catalog/node-services/"+backend.Escape(name), nil, &found); err != nil {
+	if _, err := r.get(ctx, "catalog/node-services/"+consulclient.Escape(name), nil, &found); err != nil {
 		return nodeDetails{}, err
 	}
 	if found.Node == nil {
 		return nodeDetails{}, r.missing("node", name, "the node may have left the cluster; look for it under Nodes")
 	}
 	d := nodeDetails{node: node(*found.Node)}
-	if _, err := r.get(ctx, "health/node/"+backend.Escape(name), nil, &d.checks); err != nil {
+	if _, err := r.get(ctx, "health/node/"+consulclient.Escape(name), nil, &d.checks); err != nil {
 		return nodeDetails{}, err
 	}
 	byService := map[string][]check{}
@@ -127,7 +127,7 @@ func showNode(request *web.Request) (web.View, error) {
 	p.Passing = slices.DeleteFunc(checksOf(d.checks, ""), func(c check) bool { return c.State().Failing() })
 	p.Passing = p.Passing[:min(len(p.Passing), pageSize)]
 	var sessions []session
-	if _, err := r.get(ctx, "session/node/"+backend.Escape(name), nil, &sessions); err != nil {
+	if _, err := r.get(ctx, "session/node/"+consulclient.Escape(name), nil, &sessions); err != nil {
 		return web.View{}, err
 	}
 	p.MoreSessions = max(len(sessions)-maxNodeSessions, 0)

@@ -43,7 +43,7 @@ func newReader(r *web.Request) (*reader, context.Context, context.CancelFunc) {
 
 // get reads a path of the Consul API, and reports whether it exists.
 func (r *reader) get(ctx context.Context, path string, query url.Values, into any) (found bool, err error) {
-	m, err := r.Consul.Get(ctx, path, query, into)
+	m, err := r.Consul.Get(ctx, "/v1/"+path, query, into)
 	if err != nil {
 		f := fault.From(err)
 		r.refused = r.refused || f.Kind == fault.Denied
@@ -52,12 +52,12 @@ func (r *reader) get(ctx context.Context, path string, query url.Values, into an
 		}
 		return false, err
 	}
-	r.seen.Filtered = r.seen.Filtered || m.Filtered
+	r.seen.Filtered = r.seen.Filtered || m.Filtered()
 	r.seen.DefaultDeny = m.Header.Get("X-Consul-Default-ACL-Policy") == "deny"
 	r.seen.RemoteAgent = r.Cluster != nil && r.Cluster.IsAgent()
 	hasToken := consultypes.TokenOf(r.Header) != ""
 	r.seen.Anonymous = r.Cluster == nil && r.seen.DefaultDeny && !hasToken
-	return m.Found, nil
+	return m.Found(), nil
 }
 
 func (r *reader) unknownToken() error {

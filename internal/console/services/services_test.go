@@ -6,6 +6,7 @@ import (
 	"strings"
 	"testing"
 
+	"holdfast.dev/holdfast/internal/api/consulclient"
 	"holdfast.dev/holdfast/internal/console/backend"
 	"holdfast.dev/holdfast/internal/console/web"
 )
@@ -27,7 +28,7 @@ func TestEarlierRelease(t *testing.T) {
 	})
 	site := web.New(web.Options{
 		Base: "/", Sections: []web.Section{New()}, Agent: true,
-		Connect: func(r *http.Request) (*backend.Cluster, backend.Consul, bool) {
+		Connect: func(r *http.Request) (*backend.Cluster, consulclient.Client, bool) {
 			return nil, backend.NewInProcess(api).For(r), true
 		},
 	})

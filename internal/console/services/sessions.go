@@ -9,8 +9,8 @@ import (
 	"strconv"
 	"time"
 
+	"holdfast.dev/holdfast/internal/api/consulclient"
 	"holdfast.dev/holdfast/internal/api/consultypes"
-	"holdfast.dev/holdfast/internal/console/backend"
 	"holdfast.dev/holdfast/internal/console/web"
 )
 
@@ -118,7 +118,7 @@ func (r *reader) session(ctx context.Context) (session, error) {
 		return session{}, err
 	}
 	var found []session
-	if _, err := r.get(ctx, "session/info/"+backend.Escape(id), nil, &found); err != nil {
+	if _, err := r.get(ctx, "session/info/"+consulclient.Escape(id), nil, &found); err != nil {
 		return session{}, err
 	}
 	if len(found) == 0 {
@@ -151,7 +151,7 @@ func showSession(request *web.Request) (web.View, error) {
 	r, ctx, cancel := newReader(request)
 	defer cancel()
 	p, err := r.sessionWithLocks(ctx)
-	p.Command = curl(request, "", "session/info/"+backend.Escape(p.ID))
+	p.Command = curl(request, "", "session/info/"+consulclient.Escape(p.ID))
 	return r.live("session", p.Title(), p), err
 }
 
@@ -159,7 +159,7 @@ func confirmDestroy(request *web.Request) (web.View, error) {
 	r, ctx, cancel := newReader(request)
 	defer cancel()
 	p, err := r.sessionWithLocks(ctx)
-	p.Command = curl(request, http.MethodPut, "session/destroy/"+backend.Escape(p.ID))
+	p.Command = curl(request, http.MethodPut, "session/destroy/"+consulclient.Escape(p.ID))
 	return r.live("destroy", "Destroy a session", p), err
 }
 
@@ -171,7 +171,7 @@ func destroySession(request *web.Request) (web.View, error) {
 	if err != nil {
 		return web.View{}, err
 	}
-	if err := r.Consul.Write(ctx, http.MethodPut, "session/destroy/"+backend.Escape(s.ID), nil, nil, nil); err != nil {
+	if _, err := r.Consul.Do(ctx, http.MethodPut, "/v1/session/destroy/"+consulclient.Escape(s.ID), nil, nil); err != nil {
 		return web.View{}, err
 	}
 	return web.View{Redirect: "locks/sessions", Notice: "Destroyed the session " + web.Shorten(80, s.Title()) + "."}, nil

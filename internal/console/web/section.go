@@ -8,6 +8,7 @@ import (
 	"net/url"
 	"time"
 
+	"holdfast.dev/holdfast/internal/api/consulclient"
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/console/backend"
 )
@@ -43,7 +44,7 @@ type Request struct {
 	*http.Request
 	// Cluster is nil in the console of a Consul agent.
 	Cluster *backend.Cluster
-	Consul  backend.Consul
+	Consul  consulclient.Client
 	// Location is the time zone of the browser.
 	Location *time.Location
 }

@@ -13,6 +13,7 @@ import (
 	"strings"
 	"time"
 
+	"holdfast.dev/holdfast/internal/api/consulclient"
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/console/backend"
 )
@@ -34,7 +35,7 @@ type Options struct {
 	Flags func(words []string) []string
 	// Connect authenticates a data request and returns the clients that act for its user. If it
 	// returns false, the browser has no session.
-	Connect func(*http.Request) (*backend.Cluster, backend.Consul, bool)
+	Connect func(*http.Request) (*backend.Cluster, consulclient.Client, bool)
 }
 
 // Request headers that the console's script sets.

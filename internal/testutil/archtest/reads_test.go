@@ -23,7 +23,7 @@ var ownFiles = map[string]string{
 	"internal/server/datadir/key_file.go":     "opens a key file only to sync it",
 	"internal/server/datadir/etcd.go":         "etcd's database",
 	"internal/server/datadir/mounts_linux.go": "/proc",
-	"internal/clients/consulclient/child.go":  "/proc",
+	"internal/clients/consulrun/child.go":     "/proc",
 	"internal/backup/sandbox.go":              "/proc",
 	"internal/clients/loadgen/process.go":     "/proc",
 	"internal/server/logs/rotate.go":          "compresses its own log",

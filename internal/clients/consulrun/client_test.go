@@ -1,4 +1,4 @@
-package consulclient
+package consulrun
 
 import (
 	"bufio"
@@ -16,27 +16,36 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"holdfast.dev/holdfast/internal/api/consulclient"
+	"holdfast.dev/holdfast/internal/api/consultypes"
 )
 
-// agentFunc is an Agent.
-type agentFunc func(ctx context.Context, path string, query url.Values) (Answer, error)
-
-func (f agentFunc) Do(ctx context.Context, _, path string, query url.Values, _ []byte) (Answer, error) {
-	return f(ctx, path, query)
+func agentFunc(f func(ctx context.Context, path string, query url.Values) (consulclient.Response, error)) consulclient.Client {
+	return func(ctx context.Context, r consulclient.Request) (consulclient.Response, error) {
+		return f(ctx, r.Path, r.Query)
+	}
 }
 
-func ok(body string) (Answer, error) { return Answer{http.StatusOK, 7, []byte(body)}, nil }
+func ok(body string) (consulclient.Response, error) {
+	return consulclient.Response{Status: http.StatusOK, Header: http.Header{"X-Consul-Index": {"7"}}, Body: []byte(body)}, nil
+}
 
 // TestLockInDoubtIsLost: the agent grants the lock, and then fails in some way.
 func TestLockInDoubtIsLost(t *testing.T) {
 	t.Parallel()
-	hang := func(ctx context.Context) (Answer, error) { <-ctx.Done(); return Answer{}, ctx.Err() }
-	status := func(code int) func(context.Context) (Answer, error) {
-		return func(context.Context) (Answer, error) { return Answer{Status: code}, nil }
+	hang := func(ctx context.Context) (consulclient.Response, error) {
+		<-ctx.Done()
+		return consulclient.Response{}, ctx.Err()
 	}
-	refuse := func(context.Context) (Answer, error) { return Answer{}, syscall.ECONNREFUSED }
+	status := func(code int) func(context.Context) (consulclient.Response, error) {
+		return func(context.Context) (consulclient.Response, error) { return consulclient.Response{Status: code}, nil }
+	}
+	refuse := func(context.Context) (consulclient.Response, error) {
+		return consulclient.Response{}, syscall.ECONNREFUSED
+	}
 	for name, c := range map[string]struct {
-		renew, monitor func(context.Context) (Answer, error)
+		renew, monitor func(context.Context) (consulclient.Response, error)
 		failures       int32         // of monitor; afterwards it hangs
 		lost           time.Duration // an hour: never
 	}{
@@ -50,7 +59,7 @@ func TestLockInDoubtIsLost(t *testing.T) {
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			var reads atomic.Int32
-			l, err := Acquire(t.Context(), agentFunc(func(ctx context.Context, path string, q url.Values) (Answer, error) {
+			l, err := Acquire(t.Context(), agentFunc(func(ctx context.Context, path string, q url.Values) (consulclient.Response, error) {
 				switch {
 				case path == "/v1/session/create":
 					return ok(`{"ID":"s"}`)
@@ -95,13 +104,13 @@ func TestWatchSkipsWhatItHasShown(t *testing.T) {
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			answers := strings.Fields(c.answers)
-			agent := agentFunc(func(context.Context, string, url.Values) (Answer, error) {
+			agent := agentFunc(func(context.Context, string, url.Values) (consulclient.Response, error) {
 				if len(answers) == 0 {
-					return Answer{Status: http.StatusForbidden}, nil
+					return consulclient.Response{Status: http.StatusForbidden}, nil
 				}
 				next := answers[0]
 				if answers = answers[1:]; next == "!" {
-					return Answer{Status: http.StatusInternalServerError}, nil
+					return consulclient.Response{Status: http.StatusInternalServerError}, nil
 				}
 				return ok(next)
 			})
@@ -113,7 +122,7 @@ func TestWatchSkipsWhatItHasShown(t *testing.T) {
 					got = append(got, string(view))
 				}
 			}
-			if _, refused := errors.AsType[*StatusError](err); !refused || strings.Join(got, " ") != c.want {
+			if _, refused := errors.AsType[*consulclient.StatusError](err); !refused || strings.Join(got, " ") != c.want {
 				t.Errorf("%s: %s, want %s; %v", kind, got, c.want, err)
 			}
 		})
@@ -157,7 +166,7 @@ func FuzzAnswers(f *testing.F) {
 		for _, kind := range []string{"key", "keyprefix", "event", "nodes"} {
 			_, _ = (&Watch{kind: kind}).view(body)
 		}
-		entries, _ := Decode[[]Pair](body)
+		entries, _ := consulclient.Decode[[]consultypes.KVEntry](body)
 		if held, _, _ := (semaphore{&Lock{o: LockOptions{Limit: 2}, session: "s"}}).state(entries); held && len(entries) == 0 {
 			t.Error("a semaphore without entries is held")
 		}

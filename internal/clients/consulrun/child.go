@@ -1,4 +1,4 @@
-package consulclient
+package consulrun
 
 import (
 	"bytes"

@@ -1,4 +1,4 @@
-package consulclient
+package consulrun
 
 import (
 	"context"
@@ -12,6 +12,8 @@ import (
 	"sync"
 	"time"
 
+	"holdfast.dev/holdfast/internal/api/consulclient"
+	"holdfast.dev/holdfast/internal/api/consultypes"
 	"holdfast.dev/holdfast/internal/base/wait"
 )
 
@@ -44,18 +46,18 @@ func (o LockOptions) Key() string { return path.Join(strings.Trim(o.Prefix, "/")
 type protocol interface {
 	// state reports whether this session holds the lock and whether a slot is free. It returns an
 	// error if the entries belong to a different kind of lock.
-	state(entries []Pair) (held, free bool, err error)
+	state(entries []consultypes.KVEntry) (held, free bool, err error)
 	// tryAcquire makes one attempt to acquire the lock.
-	tryAcquire(ctx context.Context, entries []Pair) (bool, error)
+	tryAcquire(ctx context.Context, entries []consultypes.KVEntry) (bool, error)
 	// giveUp releases this session's slot, if it holds one.
 	giveUp(ctx context.Context) error
 	// unused reports whether the lock has no holder.
-	unused(entries []Pair) bool
+	unused(entries []consultypes.KVEntry) bool
 }
 
 // Lock is a held mutex or semaphore slot, together with its session.
 type Lock struct {
-	agent   Agent
+	agent   consulclient.Client
 	o       LockOptions
 	session string
 	kind    protocol
@@ -67,7 +69,7 @@ type Lock struct {
 
 // Acquire blocks until it acquires the lock. On success, the caller must call Release. On error,
 // there is nothing to release.
-func Acquire(ctx context.Context, agent Agent, o LockOptions) (*Lock, error) {
+func Acquire(ctx context.Context, agent consulclient.Client, o LockOptions) (*Lock, error) {
 	session, err := createSession(ctx, agent, o.Name)
 	if err != nil {
 		return nil, err
@@ -129,8 +131,7 @@ func (l *Lock) monitor(ctx context.Context) error {
 	for failures := 0; ; {
 		entries, next, err := l.entries(ctx, index, longWait)
 		if err != nil {
-			status, answered := errors.AsType[*StatusError](err)
-			temporary := answered && status.Code >= http.StatusInternalServerError || errors.Is(err, context.DeadlineExceeded)
+			temporary := consulclient.StatusOf(err) >= http.StatusInternalServerError || errors.Is(err, context.DeadlineExceeded)
 			if failures++; !temporary || failures > l.o.MonitorRetries || !wait.For(ctx, retryPause) {
 				return err
 			}
@@ -145,31 +146,31 @@ func (l *Lock) monitor(ctx context.Context) error {
 }
 
 // entries reads the main entry and, for a semaphore, the contender entries.
-func (l *Lock) entries(ctx context.Context, index uint64, wait time.Duration) ([]Pair, uint64, error) {
+func (l *Lock) entries(ctx context.Context, index uint64, wait time.Duration) ([]consultypes.KVEntry, uint64, error) {
 	key, q := l.o.Key(), url.Values{"consistent": {""}}
 	if l.o.Limit > 1 {
 		key, _ = path.Split(key)
 		q.Set("recurse", "")
 	}
-	a, err := get(ctx, l.agent, KVPath(key), q, index, wait)
+	body, next, err := get(ctx, l.agent, consulclient.KVPath(key), q, index, wait)
 	if err != nil {
 		return nil, 0, err
 	}
-	entries, err := Decode[[]Pair](a.Body)
-	return entries, a.Index, err
+	entries, err := consulclient.Decode[[]consultypes.KVEntry](body)
+	return entries, next, err
 }
 
 // main returns the main entry. If the entry does not exist, its ModifyIndex is 0.
-func (l *Lock) main(entries []Pair) Pair {
-	if i := slices.IndexFunc(entries, func(p Pair) bool { return p.Key == l.o.Key() }); i >= 0 {
+func (l *Lock) main(entries []consultypes.KVEntry) consultypes.KVEntry {
+	if i := slices.IndexFunc(entries, func(p consultypes.KVEntry) bool { return p.Key == l.o.Key() }); i >= 0 {
 		return entries[i]
 	}
-	return Pair{}
+	return consultypes.KVEntry{}
 }
 
 // put writes an entry conditionally. The condition is acquire, release or cas.
 func (l *Lock) put(ctx context.Context, key string, flags uint64, condition, operand string, value []byte) (bool, error) {
-	return write[bool](ctx, l.agent, http.MethodPut, KVPath(key), url.Values{"flags": {strconv.FormatUint(flags, 10)}, condition: {operand}}, value)
+	return write[bool](ctx, l.agent, http.MethodPut, consulclient.KVPath(key), url.Values{"flags": {strconv.FormatUint(flags, 10)}, condition: {operand}}, value)
 }
 
 // Lost returns a channel that is closed when the lock is lost or can no longer be confirmed.
@@ -201,13 +202,13 @@ func (l *Lock) Remove(ctx context.Context) (bool, error) {
 	if !l.kind.unused(entries) {
 		return false, nil
 	}
-	return write[bool](ctx, l.agent, http.MethodDelete, KVPath(main.Key), url.Values{"cas": {strconv.FormatUint(main.ModifyIndex, 10)}}, nil)
+	return write[bool](ctx, l.agent, http.MethodDelete, consulclient.KVPath(main.Key), url.Values{"cas": {strconv.FormatUint(main.ModifyIndex, 10)}}, nil)
 }
 
 // mutex is a lock with one holder: the session that has acquired the main entry.
 type mutex struct{ *Lock }
 
-func (m mutex) state(entries []Pair) (held, free bool, err error) {
+func (m mutex) state(entries []consultypes.KVEntry) (held, free bool, err error) {
 	main := m.main(entries)
 	if main.ModifyIndex != 0 && main.Flags != mutexFlags && main.Session != m.session {
 		//lint:ignore ST1005 Consul's text
@@ -216,7 +217,7 @@ func (m mutex) state(entries []Pair) (held, free bool, err error) {
 	return main.Session == m.session, main.Session == "", nil
 }
 
-func (m mutex) tryAcquire(ctx context.Context, _ []Pair) (bool, error) {
+func (m mutex) tryAcquire(ctx context.Context, _ []consultypes.KVEntry) (bool, error) {
 	return m.put(ctx, m.o.Key(), mutexFlags, "acquire", m.session, nil)
 }
 
@@ -225,7 +226,7 @@ func (m mutex) giveUp(ctx context.Context) error {
 	return err
 }
 
-func (m mutex) unused(entries []Pair) bool {
+func (m mutex) unused(entries []consultypes.KVEntry) bool {
 	_, free, _ := m.state(entries)
 	return free
 }

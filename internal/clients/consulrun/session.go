@@ -1,4 +1,4 @@
-package consulclient
+package consulrun
 
 import (
 	"context"
@@ -9,6 +9,7 @@ import (
 	"net/url"
 	"time"
 
+	"holdfast.dev/holdfast/internal/api/consulclient"
 	"holdfast.dev/holdfast/internal/base/wait"
 )
 
@@ -16,7 +17,7 @@ const sessionTTL = 15 * time.Second
 
 var errSessionEnded = errors.New("the session was invalidated")
 
-func createSession(ctx context.Context, agent Agent, name string) (id string, err error) {
+func createSession(ctx context.Context, agent consulclient.Client, name string) (id string, err error) {
 	body, err := json.Marshal(struct{ Name, TTL string }{name, sessionTTL.String()})
 	if err != nil {
 		return "", err
@@ -34,22 +35,19 @@ func createSession(ctx context.Context, agent Agent, name string) (id string, er
 // keepSession renews a session until ctx is done, the session is invalidated, or one TTL passes
 // without a successful renewal. Servers wait twice the TTL, so a partitioned holder stops its child
 // process before another contender can acquire the lock.
-func keepSession(ctx context.Context, agent Agent, id string) error {
+func keepSession(ctx context.Context, agent consulclient.Client, id string) error {
 	expires, next := time.Now().Add(sessionTTL), sessionTTL/3
 	for wait.For(ctx, next) {
 		sent := time.Now()
 		attempt, cancel := context.WithDeadline(ctx, expires)
-		a, err := agent.Do(attempt, http.MethodPut, "/v1/session/renew/"+url.PathEscape(id), nil, nil)
+		_, err := agent.Do(attempt, http.MethodPut, "/v1/session/renew/"+url.PathEscape(id), nil, nil)
 		cancel()
 		switch {
-		case err != nil:
-		case a.Status == http.StatusOK:
+		case err == nil:
 			expires, next = sent.Add(sessionTTL), sessionTTL/3
 			continue
-		case a.Status == http.StatusNotFound:
+		case consulclient.StatusOf(err) == http.StatusNotFound:
 			return errSessionEnded
-		default:
-			err = &StatusError{a.Status, string(a.Body)}
 		}
 		if !time.Now().Before(expires) {
 			return fmt.Errorf("failed to renew the session within %s: %w", sessionTTL, err)

@@ -1,4 +1,4 @@
-package consulclient
+package consulrun
 
 import (
 	"bytes"
@@ -14,6 +14,7 @@ import (
 	"strconv"
 	"time"
 
+	"holdfast.dev/holdfast/internal/api/consulclient"
 	"holdfast.dev/holdfast/internal/base/wait"
 )
 
@@ -37,9 +38,9 @@ func NewWatch(kind string, params url.Values) (*Watch, error) {
 	required, optional := "", []string{"filter"}
 	switch kind {
 	case "key":
-		required, optional, w.path = "key", nil, KVPath(params.Get("key"))
+		required, optional, w.path = "key", nil, consulclient.KVPath(params.Get("key"))
 	case "keyprefix":
-		required, optional, w.path = "prefix", nil, KVPath(params.Get("prefix"))
+		required, optional, w.path = "prefix", nil, consulclient.KVPath(params.Get("prefix"))
 		w.query.Set("recurse", "")
 	case "services", "nodes":
 		w.path = "/v1/catalog/" + kind
@@ -85,11 +86,11 @@ func (t consulError) Error() string { return string(t) }
 // Next returns the view as compact JSON, along with its index. The first call returns immediately,
 // and later calls block until the view changes. On a temporary error, Next calls the retrying
 // function and retries the request.
-func (w *Watch) Next(ctx context.Context, agent Agent, retrying func(err error, after time.Duration)) (view []byte, index uint64, err error) {
+func (w *Watch) Next(ctx context.Context, agent consulclient.Client, retrying func(err error, after time.Duration)) (view []byte, index uint64, err error) {
 	backoff := wait.Backoff{First: retryPause, Limit: maxBackoff}
 	for failures := 0; ; {
-		a, err := get(ctx, agent, w.path, w.query, w.index, longWait)
-		if status, ok := errors.AsType[*StatusError](err); ok && status.Code < http.StatusInternalServerError && status.Code != http.StatusTooManyRequests {
+		body, next, err := get(ctx, agent, w.path, w.query, w.index, longWait)
+		if status, ok := errors.AsType[*consulclient.StatusError](err); ok && status.Code < http.StatusInternalServerError && status.Code != http.StatusTooManyRequests {
 			return nil, 0, err
 		}
 		if err != nil {
@@ -103,15 +104,24 @@ func (w *Watch) Next(ctx context.Context, agent Agent, retrying func(err error, 
 			w.index, failures = 0, failures+1 // the agent may now belong to a restored cluster with lower indexes
 			continue
 		}
-		w.index, failures = a.Index, 0
-		if view, err = w.view(a.Body); err != nil {
+		w.index, failures = next, 0
+		if view, err = w.view(body); err != nil {
 			return nil, 0, err
 		}
 		if view != nil && !bytes.Equal(view, w.last) {
 			w.last = view
-			return view, a.Index, nil
+			return view, next, nil
 		}
 	}
+}
+
+// watchedEntry is a KV entry as a watch prints it. Consul's command differs from its API in the
+// order of the fields, and in that it prints an empty Session.
+type watchedEntry struct {
+	Key                                        string
+	CreateIndex, ModifyIndex, LockIndex, Flags uint64
+	Value                                      []byte
+	Session                                    string
 }
 
 // view converts a response to the JSON that Consul passes to a watch handler. It returns nil if
@@ -119,7 +129,7 @@ func (w *Watch) Next(ctx context.Context, agent Agent, retrying func(err error, 
 func (w *Watch) view(body []byte) ([]byte, error) {
 	switch w.kind {
 	case "key", "keyprefix":
-		pairs, err := Decode[[]Pair](body)
+		pairs, err := consulclient.Decode[[]watchedEntry](body)
 		if err != nil {
 			return nil, err
 		}
@@ -130,7 +140,7 @@ func (w *Watch) view(body []byte) ([]byte, error) {
 	case "event":
 		return w.newEvents(body)
 	}
-	view, err := Decode[json.RawMessage](body)
+	view, err := consulclient.Decode[json.RawMessage](body)
 	if err != nil {
 		return nil, err
 	}
@@ -139,11 +149,11 @@ func (w *Watch) view(body []byte) ([]byte, error) {
 
 // newEvents returns the events that have not been returned yet.
 func (w *Watch) newEvents(body []byte) ([]byte, error) {
-	ids, err := Decode[[]struct{ ID string }](body)
+	ids, err := consulclient.Decode[[]struct{ ID string }](body)
 	if err != nil {
 		return nil, err
 	}
-	events, err := Decode[[]json.RawMessage](body)
+	events, err := consulclient.Decode[[]json.RawMessage](body)
 	if err != nil {
 		return nil, err
 	}

@@ -1,4 +1,4 @@
-package consulclient
+package consulrun
 
 import (
 	"context"
@@ -11,6 +11,7 @@ import (
 	"slices"
 	"strconv"
 
+	"holdfast.dev/holdfast/internal/api/consulclient"
 	"holdfast.dev/holdfast/internal/api/consultypes"
 )
 
@@ -22,7 +23,7 @@ type semaphore struct{ *Lock }
 func (s semaphore) contender() string { return path.Join(path.Dir(s.o.Key()), s.session) }
 
 // holders returns the value of the main entry, omitting holders whose sessions were invalidated.
-func (s semaphore) holders(entries []Pair) (consultypes.Semaphore, error) {
+func (s semaphore) holders(entries []consultypes.KVEntry) (consultypes.Semaphore, error) {
 	main, h := s.main(entries), consultypes.Semaphore{Limit: s.o.Limit}
 	if main.ModifyIndex != 0 && main.Flags != semaphoreFlags {
 		//lint:ignore ST1005 Consul's text
@@ -30,7 +31,7 @@ func (s semaphore) holders(entries []Pair) (consultypes.Semaphore, error) {
 	}
 	if len(main.Value) > 0 {
 		var err error
-		if h, err = Decode[consultypes.Semaphore](main.Value); err != nil {
+		if h, err = consulclient.Decode[consultypes.Semaphore](main.Value); err != nil {
 			return h, fmt.Errorf("%s does not contain a valid semaphore: %w", main.Key, err)
 		}
 	}
@@ -41,13 +42,13 @@ func (s semaphore) holders(entries []Pair) (consultypes.Semaphore, error) {
 		h.Holders = map[string]bool{}
 	}
 	maps.DeleteFunc(h.Holders, func(session string, _ bool) bool {
-		return !slices.ContainsFunc(entries, func(p Pair) bool { return p.Session == session })
+		return !slices.ContainsFunc(entries, func(p consultypes.KVEntry) bool { return p.Session == session })
 	})
 	return h, nil
 }
 
 // store replaces the main entry, unless it has changed since entries were read.
-func (s semaphore) store(ctx context.Context, entries []Pair, h consultypes.Semaphore) (bool, error) {
+func (s semaphore) store(ctx context.Context, entries []consultypes.KVEntry, h consultypes.Semaphore) (bool, error) {
 	value, err := json.Marshal(h)
 	if err != nil {
 		return false, err
@@ -55,12 +56,12 @@ func (s semaphore) store(ctx context.Context, entries []Pair, h consultypes.Sema
 	return s.put(ctx, s.o.Key(), semaphoreFlags, "cas", strconv.FormatUint(s.main(entries).ModifyIndex, 10), value)
 }
 
-func (s semaphore) state(entries []Pair) (held, free bool, err error) {
+func (s semaphore) state(entries []consultypes.KVEntry) (held, free bool, err error) {
 	h, err := s.holders(entries)
 	return err == nil && h.Holders[s.session], err == nil && len(h.Holders) < h.Limit, err
 }
 
-func (s semaphore) tryAcquire(ctx context.Context, entries []Pair) (bool, error) {
+func (s semaphore) tryAcquire(ctx context.Context, entries []consultypes.KVEntry) (bool, error) {
 	if ok, err := s.put(ctx, s.contender(), semaphoreFlags, "acquire", s.session, nil); !ok {
 		return false, err
 	}
@@ -94,11 +95,11 @@ func (s semaphore) giveUp(ctx context.Context) error {
 			return err
 		}
 	}
-	_, err := write[bool](ctx, s.agent, http.MethodDelete, KVPath(s.contender()), nil, nil)
+	_, err := write[bool](ctx, s.agent, http.MethodDelete, consulclient.KVPath(s.contender()), nil, nil)
 	return err
 }
 
-func (s semaphore) unused(entries []Pair) bool {
+func (s semaphore) unused(entries []consultypes.KVEntry) bool {
 	h, err := s.holders(entries)
 	return err == nil && len(h.Holders) == 0
 }
