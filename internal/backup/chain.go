@@ -169,7 +169,7 @@ func (s *Service) environment(ctx context.Context) (func(string) string, error) 
 	if s.o.Secrets == nil {
 		return s.o.Getenv, nil
 	}
-	kv, err := s.row(ctx, credentialsRow, true)
+	kv, err := s.space.Get(ctx, []byte(credentialsRow), true)
 	if err != nil || kv == nil {
 		return s.o.Getenv, err
 	}

@@ -109,7 +109,7 @@ func TestCredentialsOfAnotherPlace(t *testing.T) {
 func TestLateRecovery(t *testing.T) {
 	t.Parallel()
 	l := newLeader(t)
-	former, err := l.row(t.Context(), RecoveryRow, false)
+	former, err := l.space.Get(t.Context(), []byte(RecoveryRow), false)
 	if err != nil {
 		t.Fatal(err)
 	}

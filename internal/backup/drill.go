@@ -30,7 +30,7 @@ func MarkDrill(of uint64) []state.Request {
 // DrillOf returns the ID of the cluster of which this cluster is a drill, or "". It reads this
 // member's local state.
 func (s *Service) DrillOf(ctx context.Context) (string, error) {
-	kv, err := s.row(ctx, DrillRow, true)
+	kv, err := s.space.Get(ctx, []byte(DrillRow), true)
 	if err != nil || kv == nil {
 		return "", err
 	}

@@ -16,7 +16,7 @@ import (
 	"holdfast.dev/holdfast/internal/base/wait"
 	"holdfast.dev/holdfast/internal/base/wire"
 	"holdfast.dev/holdfast/internal/security/policy"
-	"holdfast.dev/holdfast/internal/store/core"
+	"holdfast.dev/holdfast/internal/store/caspace"
 	"holdfast.dev/holdfast/internal/store/mvcc"
 	"holdfast.dev/holdfast/internal/store/replica"
 	"holdfast.dev/holdfast/internal/store/state"
@@ -198,7 +198,7 @@ func (f *follower) send(ctx context.Context, entries []replica.Entry) error {
 
 // StandbySpan returns the span of the standby rows in SpaceCA.
 func StandbySpan() storage.Span {
-	return storage.Span{Start: []byte(standbyPrefix), End: []byte("standby0")}
+	return caspace.Prefix(standbyPrefix)
 }
 
 const standbyPrefix = "standby/"
@@ -220,7 +220,7 @@ func (f *follower) recordSeen(ctx context.Context, now time.Time) {
 		if c, ok := f.by.Certificate(); ok {
 			row.Certificate = c.Issuer + "/" + c.Serial
 		}
-		err = f.s.writeJSON(ctx, standbyPrefix+f.r.Standby, row)
+		err = f.s.space.Store(ctx, []byte(standbyPrefix+f.r.Standby), row)
 	}
 	if err != nil && ctx.Err() == nil {
 		f.s.o.Log.Warn("cannot record the standby's last-seen time", "standby", f.r.Standby, "error", err)
@@ -229,17 +229,12 @@ func (f *follower) recordSeen(ctx context.Context, now time.Time) {
 
 // Standbys lists the standbys that follow the cluster or have followed it in the past.
 func (s *Service) Standbys(ctx context.Context) ([]backuptypes.Standby, error) {
-	page, err := s.o.Core.Range(ctx, s.o.System, core.RangeRequest{Space: mvcc.SpaceCA, Serializable: true, Query: mvcc.Query{Span: StandbySpan(), NoCount: true}})
-	if err != nil {
-		return nil, err
-	}
-	list := make([]backuptypes.Standby, len(page.KVs))
-	for i := range page.KVs {
-		if err := decodeRow(&page.KVs[i], &list[i]); err != nil {
-			return nil, err
-		}
-	}
-	return list, nil
+	list := []backuptypes.Standby{}
+	err := s.space.Scan(ctx, StandbySpan(), true, caspace.JSON(func(_ *mvcc.KV, standby backuptypes.Standby) error {
+		list = append(list, standby)
+		return nil
+	}))
+	return list, err
 }
 
 // ForgetStandby deletes the record of a standby that no longer exists.

@@ -81,7 +81,7 @@ func (l *leader) copyData() func() *leader {
 func (l *leader) append(n int) {
 	l.t.Helper()
 	for range n {
-		if err := l.put(l.t.Context(), "test", []byte("value")); err != nil {
+		if err := l.space.Write(l.t.Context(), []byte("test"), []byte("value")); err != nil {
 			l.t.Fatal(err)
 		}
 	}

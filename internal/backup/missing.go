@@ -32,7 +32,7 @@ func (s *Service) recordFull(ctx context.Context, name string, bytes int64) {
 	}
 	row.State, row.Bytes = name, bytes
 	if err == nil {
-		err = s.writeJSON(ctx, newestRow, row)
+		err = s.space.Store(ctx, []byte(newestRow), row)
 	}
 	if err != nil && ctx.Err() == nil {
 		s.o.Log.Warn("cannot record the name of the full backup; its removal would not be reported", "name", name, "error", err)
@@ -89,7 +89,7 @@ func (s *Service) findMissing(ctx context.Context, cluster *backupplan.Cluster) 
 		now.State, now.Bytes, now.Missing = "", 0, now.State
 	}
 	if now != have {
-		if err := s.writeJSON(ctx, newestRow, now); err != nil {
+		if err := s.space.Store(ctx, []byte(newestRow), now); err != nil {
 			return time.Time{}, err
 		}
 	}

@@ -12,6 +12,7 @@ import (
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/security/seal"
+	"holdfast.dev/holdfast/internal/store/caspace"
 	"holdfast.dev/holdfast/internal/store/mvcc"
 	"holdfast.dev/holdfast/internal/store/state"
 )
@@ -50,19 +51,19 @@ type codeRows struct {
 // ticket returns a value that changes whenever the recovery code is replaced or a CodeChange is
 // withdrawn.
 func (r codeRows) ticket() string {
-	return fmt.Sprintf("%d/%d", revisionOf(r.recovery), revisionOf(r.withdrawn))
+	return fmt.Sprintf("%d/%d", caspace.Revision(r.recovery), caspace.Revision(r.withdrawn))
 }
 
 // codeRows reads the rows linearizably.
 func (s *Service) codeRows(ctx context.Context) (r codeRows, err error) {
-	if r.withdrawn, err = s.row(ctx, withdrawnRow, false); err != nil {
+	if r.withdrawn, err = s.space.Get(ctx, []byte(withdrawnRow), false); err != nil {
 		return r, err
 	}
-	if r.recovery, err = s.row(ctx, RecoveryRow, true); err != nil || r.recovery == nil {
+	if r.recovery, err = s.space.Get(ctx, []byte(RecoveryRow), true); err != nil || r.recovery == nil {
 		return r, err
 	}
 	var have Recovery
-	err = decodeRow(r.recovery, &have)
+	err = caspace.Decode(r.recovery, &have)
 	r.inForce = []string{have.Code}
 	return r, err
 }
@@ -127,7 +128,7 @@ func (c CodeChange) Withdraw(ctx context.Context, who policy.Principal, _ string
 	if err := c.Service.allow(who, policy.BackupManage, "backup recovery code withdraw", ""); err != nil {
 		return nil, err
 	}
-	if err := c.Service.put(ctx, withdrawnRow, []byte("{}")); err != nil {
+	if err := c.Service.space.Write(ctx, []byte(withdrawnRow), []byte("{}")); err != nil {
 		return nil, err
 	}
 	rows, err := c.Service.codeRows(ctx)
@@ -174,7 +175,7 @@ func (c CodeChange) replace(ctx context.Context, who policy.Principal, before co
 	if rows[RecoveryRow], err = json.Marshal(recovery); err != nil {
 		return err
 	}
-	done, err := s.putIf(ctx, []state.Compare{unchanged(RecoveryRow, before.recovery), unchanged(withdrawnRow, before.withdrawn)}, rows)
+	done, err := s.putIf(ctx, []state.Compare{caspace.Unchanged([]byte(RecoveryRow), caspace.Revision(before.recovery)), caspace.Unchanged([]byte(withdrawnRow), caspace.Revision(before.withdrawn))}, rows)
 	if err != nil {
 		return err
 	}

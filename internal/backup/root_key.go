@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"holdfast.dev/holdfast/internal/base/wait"
+	"holdfast.dev/holdfast/internal/store/caspace"
 	"holdfast.dev/holdfast/internal/store/state"
 )
 
@@ -64,7 +65,7 @@ func (s *Service) keepKey(ctx context.Context, row string, key func() ([]byte, b
 	if _, err := s.readJSON(ctx, row, true, &have); err != nil || have.Code == code {
 		return err
 	}
-	rotation, err := s.row(ctx, rotationRow, true)
+	rotation, err := s.space.Get(ctx, []byte(rotationRow), true)
 	if err != nil {
 		return err
 	}
@@ -76,7 +77,7 @@ func (s *Service) keepKey(ctx context.Context, row string, key func() ([]byte, b
 	if err != nil || value == nil {
 		return err
 	}
-	done, err := s.putIf(ctx, []state.Compare{unchanged(rotationRow, rotation)}, map[string][]byte{row: value})
+	done, err := s.putIf(ctx, []state.Compare{caspace.Unchanged([]byte(rotationRow), caspace.Revision(rotation))}, map[string][]byte{row: value})
 	if done {
 		s.o.Log.Info("backups now include the key of the cluster's root CA", "code", code, "row", row)
 	}

@@ -7,6 +7,7 @@ import (
 
 	"holdfast.dev/holdfast/internal/backup/backupfile"
 	"holdfast.dev/holdfast/internal/security/policy"
+	"holdfast.dev/holdfast/internal/store/caspace"
 	"holdfast.dev/holdfast/internal/store/state"
 )
 
@@ -59,13 +60,13 @@ func (s *Service) nextSigner(ctx context.Context, signer ed25519.PrivateKey, row
 // own signing key, so readKeys retries if the code changes while it reads.
 func (s *Service) readKeys(ctx context.Context, local bool, o *backupfile.Options) error {
 	for {
-		kv, err := s.row(ctx, RecoveryRow, local)
+		kv, err := s.space.Get(ctx, []byte(RecoveryRow), local)
 		if err != nil {
 			return err
 		}
 		if kv != nil {
 			var have Recovery
-			if err := decodeRow(kv, &have); err != nil {
+			if err := caspace.Decode(kv, &have); err != nil {
 				return err
 			}
 			o.Recovery = &have.Recovery
@@ -78,7 +79,7 @@ func (s *Service) readKeys(ctx context.Context, local bool, o *backupfile.Option
 		if _, err := s.readJSON(ctx, successionRow, true, &o.Info.Succession); err != nil {
 			return err
 		}
-		if again, err := s.row(ctx, RecoveryRow, true); err != nil || revisionOf(again) == revisionOf(kv) {
+		if again, err := s.space.Get(ctx, []byte(RecoveryRow), true); err != nil || caspace.Revision(again) == caspace.Revision(kv) {
 			return err
 		}
 	}

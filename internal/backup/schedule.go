@@ -11,9 +11,9 @@ import (
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/policy"
+	"holdfast.dev/holdfast/internal/store/caspace"
 	"holdfast.dev/holdfast/internal/store/mvcc"
 	"holdfast.dev/holdfast/internal/store/state"
-	"holdfast.dev/holdfast/internal/store/storage"
 )
 
 // Schedule specifies the destination and frequency of automatic backups.
@@ -164,20 +164,20 @@ func (s *Service) putSchedule(ctx context.Context, who policy.Principal, to stri
 
 // readSchedule reads the schedule and its settings linearizably.
 func (s *Service) readSchedule(ctx context.Context) (have stored, err error) {
-	schedule, err := s.row(ctx, scheduleRow, false)
+	schedule, err := s.space.Get(ctx, []byte(scheduleRow), false)
 	if err != nil {
 		return have, err
 	}
-	sealed, err := s.row(ctx, credentialsRow, false)
+	sealed, err := s.space.Get(ctx, []byte(credentialsRow), false)
 	if err != nil {
 		return have, err
 	}
-	have.unchanged = []state.Compare{unchanged(scheduleRow, schedule), unchanged(credentialsRow, sealed)}
+	have.unchanged = []state.Compare{caspace.Unchanged([]byte(scheduleRow), caspace.Revision(schedule)), caspace.Unchanged([]byte(credentialsRow), caspace.Revision(sealed))}
 	if schedule == nil {
 		return have, nil
 	}
 	var row Schedule
-	if err := decodeRow(schedule, &row); err != nil {
+	if err := caspace.Decode(schedule, &row); err != nil {
 		return have, err
 	}
 	have.view = row.view()
@@ -211,7 +211,7 @@ func (s *Service) writeSchedule(ctx context.Context, who policy.Principal, have 
 	if err != nil {
 		return false, err
 	}
-	settings := state.Op{Delete: &state.Delete{Space: mvcc.SpaceCA, Span: storage.KeySpan([]byte(credentialsRow))}}
+	settings := caspace.Delete([]byte(credentialsRow))
 	if len(want.settings) > 0 {
 		plain, err := json.Marshal(want.settings)
 		if err != nil {
@@ -221,11 +221,10 @@ func (s *Service) writeSchedule(ctx context.Context, who policy.Principal, have 
 		if err != nil {
 			return false, err
 		}
-		settings = state.Op{Put: &state.Put{Space: mvcc.SpaceCA, Key: []byte(credentialsRow), Value: sealed}}
+		settings = state.Op{Put: caspace.Put([]byte(credentialsRow), sealed)}
 	}
-	ops := []state.Op{{Put: &state.Put{Space: mvcc.SpaceCA, Key: []byte(scheduleRow), Value: row}}, settings}
-	result, err := s.o.Core.Txn(ctx, s.o.System, &state.Txn{Space: mvcc.SpaceCA, Compare: have.unchanged, Success: ops}, false)
-	return err == nil && result.Succeeded, err
+	ops := []state.Op{{Put: caspace.Put([]byte(scheduleRow), row)}, settings}
+	return s.space.Txn(ctx, have.unchanged, ops...)
 }
 
 // removeSchedule removes the schedule. Existing backups are kept.
@@ -235,9 +234,9 @@ func (s *Service) removeSchedule(ctx context.Context, who policy.Principal) erro
 	}
 	var ops []state.Op
 	for _, row := range ScheduleRows() {
-		ops = append(ops, state.Op{Delete: &state.Delete{Space: mvcc.SpaceCA, Span: storage.KeySpan(row)}})
+		ops = append(ops, caspace.Delete(row))
 	}
-	_, err := s.o.Core.Txn(ctx, s.o.System, &state.Txn{Space: mvcc.SpaceCA, Success: ops}, false)
+	_, err := s.space.Txn(ctx, nil, ops...)
 	return err
 }
 
@@ -267,7 +266,7 @@ func ScheduleCommand(row []byte) (string, error) {
 
 // Scheduled returns the current schedule, or nil if there is none.
 func (s *Service) Scheduled(ctx context.Context) (*Schedule, error) {
-	kv, err := s.row(ctx, scheduleRow, true)
+	kv, err := s.space.Get(ctx, []byte(scheduleRow), true)
 	if err != nil || kv == nil {
 		return nil, err
 	}

@@ -47,7 +47,7 @@ func TestChangeOnlyWhatIsGiven(t *testing.T) {
 		{backuptypes.ScheduleChange{To: "/b c", Recipients: []string{}}, "'/b c' --every 2d --log-every 1m --keep 90d"},
 	} {
 		l.change(step.change)
-		row, err := l.row(t.Context(), scheduleRow, false)
+		row, err := l.space.Get(t.Context(), []byte(scheduleRow), false)
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -3,7 +3,6 @@ package backup
 import (
 	"context"
 	"crypto/ed25519"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -18,18 +17,11 @@ import (
 	"holdfast.dev/holdfast/internal/backup/blobstore"
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/security/policy"
+	"holdfast.dev/holdfast/internal/store/caspace"
 	"holdfast.dev/holdfast/internal/store/core"
-	"holdfast.dev/holdfast/internal/store/mvcc"
 	"holdfast.dev/holdfast/internal/store/replica"
 	"holdfast.dev/holdfast/internal/store/state"
-	"holdfast.dev/holdfast/internal/store/storage"
 )
-
-// Secrets encrypts secrets that are stored in replicated rows. It is implemented by *seal.Box.
-type Secrets interface {
-	Seal(purpose, place string, secret []byte) ([]byte, error)
-	Open(purpose, place string, sealed []byte) ([]byte, error)
-}
 
 // Log gives access to the replicated log. It is implemented by *replica.Replica.
 type Log interface {
@@ -44,8 +36,8 @@ type Options struct {
 	Core    *core.Core
 	Replica Log
 	System  policy.Principal
-	Secrets Secrets       // nil if members do not authenticate each other and so store no secrets
-	Secret  func() []byte // the cluster secret; nil without Secrets
+	Secrets caspace.Secrets // nil if members do not authenticate each other and so store no secrets
+	Secret  func() []byte   // the cluster secret; nil without Secrets
 	Cluster uint64
 	Mode    string // command that created the cluster
 	Token   string // etcd's cluster token
@@ -71,8 +63,9 @@ type Options struct {
 
 // Service takes backups on one member. It is safe for concurrent use.
 type Service struct {
-	o    Options
-	open func(place string, getenv func(string) string) (blobstore.Store, error) // openDestination, except in tests
+	space caspace.Space
+	o     Options
+	open  func(place string, getenv func(string) string) (blobstore.Store, error) // openDestination, except in tests
 
 	mu           sync.Mutex
 	chain        chain // state of the scheduled backups
@@ -88,7 +81,7 @@ type Service struct {
 
 // New returns the backup service of a member.
 func New(o Options) *Service {
-	s := &Service{o: o, open: openDestination, reader: make(chan reader, 1)}
+	s := &Service{o: o, space: caspace.Space{Core: o.Core, System: o.System}, open: openDestination, reader: make(chan reader, 1)}
 	s.reader <- reader{}
 	return s
 }
@@ -136,68 +129,19 @@ func (s *Service) needed(right policy.Action) policy.Action {
 	return right
 }
 
-// row reads one row and returns nil if it does not exist. The read is linearizable unless local is
-// true.
-func (s *Service) row(ctx context.Context, key string, local bool) (*mvcc.KV, error) {
-	page, err := s.o.Core.Range(ctx, s.o.System, core.RangeRequest{
-		Space: mvcc.SpaceCA, Serializable: local, Query: mvcc.Query{Span: storage.KeySpan([]byte(key)), Limit: 1, NoCount: true},
-	})
-	if err != nil || len(page.KVs) == 0 {
-		return nil, err
-	}
-	return &page.KVs[0], nil
-}
-
 // readJSON reads and decodes a row. ok is false if the row does not exist.
 func (s *Service) readJSON(ctx context.Context, key string, local bool, into any) (ok bool, err error) {
-	kv, err := s.row(ctx, key, local)
-	if err != nil || kv == nil {
-		return false, err
-	}
-	return true, decodeRow(kv, into)
-}
-
-func decodeRow(kv *mvcc.KV, into any) error {
-	if err := json.Unmarshal(kv.Value, into); err != nil {
-		return fmt.Errorf("cannot decode row %s: %w", kv.Key, err)
-	}
-	return nil
-}
-
-func (s *Service) writeJSON(ctx context.Context, key string, v any) error {
-	data, err := json.Marshal(v)
-	if err != nil {
-		return err
-	}
-	return s.put(ctx, key, data)
-}
-
-func (s *Service) put(ctx context.Context, key string, value []byte) error {
-	_, err := s.o.Core.Put(ctx, s.o.System, &state.Put{Space: mvcc.SpaceCA, Key: []byte(key), Value: value})
-	return err
-}
-
-// unchanged returns a condition that holds if the row has not changed since it was read. read is
-// nil if the row did not exist.
-func unchanged(key string, read *mvcc.KV) state.Compare {
-	return state.Compare{Span: storage.KeySpan([]byte(key)), Target: state.CompareMod, Result: state.CompareEqual, Number: revisionOf(read)}
-}
-
-func revisionOf(kv *mvcc.KV) int64 {
-	if kv == nil {
-		return 0
-	}
-	return kv.ModRevision
+	revision, err := s.space.Load(ctx, []byte(key), local, into)
+	return revision != 0, err
 }
 
 // putIf writes rows in one transaction, if the conditions hold.
 func (s *Service) putIf(ctx context.Context, conditions []state.Compare, rows map[string][]byte) (done bool, err error) {
-	txn := &state.Txn{Space: mvcc.SpaceCA, Compare: conditions}
+	var ops []state.Op
 	for key, value := range rows {
-		txn.Success = append(txn.Success, state.Op{Put: &state.Put{Space: mvcc.SpaceCA, Key: []byte(key), Value: value}})
+		ops = append(ops, state.Op{Put: caspace.Put([]byte(key), value)})
 	}
-	result, err := s.o.Core.Txn(ctx, s.o.System, txn, false)
-	return err == nil && result.Succeeded, err
+	return s.space.Txn(ctx, conditions, ops...)
 }
 
 // signer returns the key that signs the cluster's backups, generating it on first use.
@@ -207,7 +151,7 @@ func (s *Service) signer(ctx context.Context, local bool) (ed25519.PrivateKey, e
 		name = sealedSignerRow
 	}
 	for {
-		kv, err := s.row(ctx, name, local)
+		kv, err := s.space.Get(ctx, []byte(name), local)
 		if err != nil {
 			return nil, err
 		}
@@ -236,12 +180,7 @@ func (s *Service) signer(ctx context.Context, local bool) (ed25519.PrivateKey, e
 				return nil, err
 			}
 		}
-		txn := &state.Txn{
-			Space:   mvcc.SpaceCA,
-			Compare: []state.Compare{{Span: storage.KeySpan([]byte(name)), Target: state.CompareCreate, Result: state.CompareEqual}},
-			Success: []state.Op{{Put: &state.Put{Space: mvcc.SpaceCA, Key: []byte(name), Value: value}}},
-		}
-		if _, err := s.o.Core.Txn(ctx, s.o.System, txn, false); err != nil {
+		if _, err := s.putIf(ctx, []state.Compare{caspace.Absent([]byte(name))}, map[string][]byte{name: value}); err != nil {
 			return nil, err
 		}
 	}

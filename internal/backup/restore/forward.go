@@ -9,6 +9,7 @@ import (
 
 	"holdfast.dev/holdfast/internal/backup/backupfile"
 	"holdfast.dev/holdfast/internal/store/access"
+	"holdfast.dev/holdfast/internal/store/caspace"
 	"holdfast.dev/holdfast/internal/store/mvcc"
 	"holdfast.dev/holdfast/internal/store/state"
 	"holdfast.dev/holdfast/internal/store/storage"
@@ -246,7 +247,7 @@ func (l *Later) startFrom(e *storage.Engine) error {
 	l.rows, l.users, l.access = map[string][]byte{}, m.Auth(), m.Access()
 	for _, kind := range rowKinds {
 		if kind.tracked && err == nil {
-			err = scan(m, kind.span(), func(kv *mvcc.KV) error {
+			err = caspace.ScanState(m, kind.span(), func(kv *mvcc.KV) error {
 				l.rows[string(kv.Key)] = cloneNonNil(kv.Value)
 				return nil
 			})
@@ -271,7 +272,7 @@ func (l *Later) compare(m *state.Machine) error {
 		return err
 	}
 	found, rows := changes{certain: true, users: accessRemoved(l.users, m.Auth())}, map[string][]byte{}
-	err = scan(m, storage.Span{Start: []byte{0}}, func(kv *mvcc.KV) error {
+	err = caspace.ScanState(m, storage.Span{Start: []byte{0}}, func(kv *mvcc.KV) error {
 		key := string(kv.Key)
 		switch kind := kindOf(key); {
 		case kind.merge == nil:
@@ -379,23 +380,4 @@ func readRow(space *mvcc.Space, e *storage.Engine, key string) ([]byte, error) {
 		return nil, err
 	}
 	return cloneNonNil(page.KVs[0].Value), nil
-}
-
-// scan calls each for every row of SpaceCA in span, reading one page at a time.
-func scan(m *state.Machine, span storage.Span, each func(*mvcc.KV) error) error {
-	for {
-		page, err := m.Space(mvcc.SpaceCA).Read(m.Engine(), mvcc.Query{Span: span, Limit: 1000, NoCount: true})
-		if err != nil {
-			return err
-		}
-		for i := range page.KVs {
-			if err := each(&page.KVs[i]); err != nil {
-				return err
-			}
-		}
-		if !page.More || len(page.KVs) == 0 {
-			return nil
-		}
-		span.Start = append(cloneNonNil(page.KVs[len(page.KVs)-1].Key), 0)
-	}
 }

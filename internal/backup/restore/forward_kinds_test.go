@@ -79,7 +79,7 @@ func TestEveryRowIsClassified(t *testing.T) {
 		text, err := os.ReadFile(path)
 		dir := filepath.Dir(path)
 		sources[dir] = append(sources[dir], path)
-		usesSpace[dir] = usesSpace[dir] || strings.Contains(string(text), "SpaceCA")
+		usesSpace[dir] = usesSpace[dir] || strings.Contains(string(text), "SpaceCA") || strings.Contains(string(text), "caspace.")
 		return err
 	})
 	check(t, err)

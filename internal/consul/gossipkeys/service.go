@@ -14,6 +14,7 @@ import (
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/consul/agent"
 	"holdfast.dev/holdfast/internal/security/policy"
+	"holdfast.dev/holdfast/internal/store/caspace"
 	"holdfast.dev/holdfast/internal/store/core"
 	"holdfast.dev/holdfast/internal/store/mvcc"
 	"holdfast.dev/holdfast/internal/store/state"
@@ -50,12 +51,6 @@ type Issuer interface {
 	Admit(ctx context.Context, who policy.Principal, node string) (issued bool, err error)
 }
 
-// Secrets encrypts a row with the cluster secret.
-type Secrets interface {
-	Seal(purpose, place string, plain []byte) ([]byte, error)
-	Open(purpose, place string, sealed []byte) ([]byte, error)
-}
-
 // Options configure a Service.
 type Options struct {
 	// Core returns the server's member, or an error if it has none.
@@ -63,7 +58,7 @@ type Options struct {
 	// Agent returns the server's agent, or nil if the server does not gossip.
 	Agent   func() *agent.Agent
 	Issuer  Issuer
-	Secrets Secrets // nil in Consul mode
+	Secrets caspace.Secrets // nil in Consul mode
 	System  policy.Principal
 	Now     func() time.Time
 	Rand    io.Reader

@@ -12,7 +12,7 @@ import (
 	"holdfast.dev/holdfast/internal/pki/authority"
 	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/policy"
-	"holdfast.dev/holdfast/internal/store/core"
+	"holdfast.dev/holdfast/internal/store/caspace"
 	"holdfast.dev/holdfast/internal/store/mvcc"
 )
 
@@ -122,9 +122,9 @@ func (s *Server) RevokeOrdered(ctx context.Context, who policy.Principal, name, 
 	if err := s.RevokeAccount(ctx, who, name, id); err != nil { // first prevent new orders
 		return nil, err
 	}
-	rest := span(issuedRows)
+	rest := caspace.Prefix(issuedRows)
 	rest.Start = []byte(issuedRows + max(from, timeKey(s.o.Now())))
-	page, err := s.o.Core.Range(ctx, s.o.System, core.RangeRequest{Space: mvcc.SpaceCA, Query: mvcc.Query{Span: rest, Limit: searchedPage, NoCount: true}})
+	page, err := s.space.Range(ctx, mvcc.Query{Span: rest, Limit: searchedPage, NoCount: true}, false)
 	if err != nil {
 		return nil, err
 	}
@@ -161,24 +161,14 @@ func (s *Server) RevokeOrdered(ctx context.Context, who policy.Principal, name, 
 // Clients returns a summary of the clients of each CA that has ACME enabled, based on this member's
 // local state.
 func (s *Server) Clients(ctx context.Context) (clients []string, err error) {
-	page, err := s.o.Core.Range(ctx, s.o.System, core.RangeRequest{Space: mvcc.SpaceCA, Serializable: true, Query: mvcc.Query{Span: span(settingsRows), NoCount: true}})
-	if err != nil {
-		return nil, err
-	}
-	for _, kv := range page.KVs {
-		var settings pkitypes.ACMESettings
-		if err := json.Unmarshal(kv.Value, &settings); err != nil {
-			return nil, fmt.Errorf("cannot decode row %s: %w", kv.Key, err)
-		}
+	err = s.space.Scan(ctx, caspace.Prefix(settingsRows), true, caspace.JSON(func(kv *mvcc.KV, settings pkitypes.ACMESettings) error {
 		if !settings.On {
-			continue
+			return nil
 		}
 		name := string(kv.Key[len(settingsRows):])
 		accounts, err := s.count(ctx, accountRows+name+"/")
-		if err != nil {
-			return nil, err
-		}
 		clients = append(clients, fmt.Sprintf("ACME clients of %s (accounts: %d)", name, accounts))
-	}
-	return clients, nil
+		return err
+	}))
+	return clients, err
 }

@@ -2,17 +2,15 @@ package acme
 
 import (
 	"context"
-	"encoding/json"
 	"net"
 	"net/http"
 	"net/netip"
 	"sync"
 	"time"
 
-	"holdfast.dev/holdfast/internal/store/core"
+	"holdfast.dev/holdfast/internal/store/caspace"
 	"holdfast.dev/holdfast/internal/store/mvcc"
 	"holdfast.dev/holdfast/internal/store/state"
-	"holdfast.dev/holdfast/internal/store/storage"
 )
 
 // Rate limits. Every request writes a row, so untrusted clients must be limited. Issuing one
@@ -72,37 +70,17 @@ const (
 // deleteIdleAccounts deletes accounts that are older than idleAccountTTL and have never created an
 // order.
 func (s *Server) deleteIdleAccounts(ctx context.Context) error {
-	for all := span(accountRows); ; {
-		page, err := s.o.Core.Range(ctx, s.o.System, core.RangeRequest{Space: mvcc.SpaceCA, Serializable: true, Query: mvcc.Query{Span: all, Limit: 500, NoCount: true}})
+	return s.space.Scan(ctx, caspace.Prefix(accountRows), true, caspace.JSON(func(kv *mvcc.KV, a account) error {
+		if a.Day != "" || s.o.Now().Sub(a.Created) < idleAccountTTL {
+			return nil
+		}
+		k, err := parseKey(a.Key)
 		if err != nil {
 			return err
 		}
-		for _, kv := range page.KVs {
-			var a account
-			if err := json.Unmarshal(kv.Value, &a); err != nil {
-				return err
-			}
-			if a.Day != "" || s.o.Now().Sub(a.Created) < idleAccountTTL {
-				continue
-			}
-			k, err := parseKey(a.Key)
-			if err != nil {
-				return err
-			}
-			name := string(kv.Key[len(accountRows) : len(kv.Key)-len("/")-32])
-			txn := &state.Txn{Space: mvcc.SpaceCA, Compare: []state.Compare{
-				{Span: storage.KeySpan(kv.Key), Target: state.CompareMod, Result: state.CompareEqual, Number: kv.ModRevision},
-			}}
-			for _, gone := range []string{string(kv.Key), keyRows + name + "/" + k.thumbprint()} {
-				txn.Success = append(txn.Success, state.Op{Delete: &state.Delete{Space: mvcc.SpaceCA, Span: storage.KeySpan([]byte(gone))}})
-			}
-			if _, err := s.o.Core.Txn(ctx, s.o.System, txn, false); err != nil {
-				return err
-			}
-		}
-		if !page.More || len(page.KVs) == 0 {
-			return nil
-		}
-		all.Start = append(append([]byte{}, page.KVs[len(page.KVs)-1].Key...), 0)
-	}
+		name := string(kv.Key[len(accountRows) : len(kv.Key)-len("/")-32])
+		_, err = s.space.Txn(ctx, []state.Compare{caspace.Unchanged(kv.Key, kv.ModRevision)},
+			caspace.Delete(kv.Key), caspace.Delete([]byte(keyRows+name+"/"+k.thumbprint())))
+		return err
+	}))
 }

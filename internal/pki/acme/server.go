@@ -20,6 +20,7 @@ import (
 	"holdfast.dev/holdfast/internal/pki/authority"
 	"holdfast.dev/holdfast/internal/security/authn"
 	"holdfast.dev/holdfast/internal/security/policy"
+	"holdfast.dev/holdfast/internal/store/caspace"
 	"holdfast.dev/holdfast/internal/store/core"
 )
 
@@ -28,7 +29,7 @@ type Options struct {
 	Authority *authority.Authority
 	Core      *core.Core
 	System    policy.Principal // the cluster's own principal, used to write rows
-	Secrets   authority.Secrets
+	Secrets   caspace.Secrets
 	Env       authn.Env // this member's clock, random source and TLS settings
 	Log       *slog.Logger
 	// Account returns the principal under which an account's actions are recorded.
@@ -37,6 +38,7 @@ type Options struct {
 
 // Server is the ACME server of one member. It is safe for concurrent use.
 type Server struct {
+	space           caspace.Space
 	o               Options
 	validationSlots chan struct{} // semaphore that limits concurrent validations
 	dial            dialer
@@ -48,7 +50,7 @@ type Server struct {
 
 // New returns an ACME server.
 func New(o Options) *Server {
-	return &Server{o: o, validationSlots: make(chan struct{}, maxValidations), dial: dialer{env: o.Env, http: "80", https: "443", allowed: reachable}}
+	return &Server{o: o, space: caspace.Space{Core: o.Core, System: o.System}, validationSlots: make(chan struct{}, maxValidations), dial: dialer{env: o.Env, http: "80", https: "443", allowed: reachable}}
 }
 
 // Now returns the current time according to the member's clock.

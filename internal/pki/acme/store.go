@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"holdfast.dev/holdfast/internal/base/fault"
-	"holdfast.dev/holdfast/internal/store/core"
+	"holdfast.dev/holdfast/internal/store/caspace"
 	"holdfast.dev/holdfast/internal/store/mvcc"
 	"holdfast.dev/holdfast/internal/store/state"
 	"holdfast.dev/holdfast/internal/store/storage"
@@ -27,10 +27,6 @@ const (
 
 func timeKey(t time.Time) string { return fmt.Sprintf("%010x", max(t.Unix(), 0)) }
 
-func span(prefix string) storage.Span {
-	return storage.Span{Start: []byte(prefix), End: append([]byte(prefix[:len(prefix)-1]), prefix[len(prefix)-1]+1)}
-}
-
 // row is the key and revision of a row as it was read, for use in a later conditional write.
 type row struct {
 	key      string
@@ -39,21 +35,13 @@ type row struct {
 
 // read decodes a row into v.
 func (s *Server) read(ctx context.Context, key string, v any) (row, error) {
-	page, err := s.o.Core.Range(ctx, s.o.System, core.RangeRequest{
-		Space: mvcc.SpaceCA, Query: mvcc.Query{Span: storage.KeySpan([]byte(key)), Limit: 1, NoCount: true},
-	})
-	if err != nil || len(page.KVs) == 0 {
-		return row{key: key}, err
-	}
-	if err := json.Unmarshal(page.KVs[0].Value, v); err != nil {
-		return row{}, fmt.Errorf("cannot decode row %s: %w", key, err)
-	}
-	return row{key, page.KVs[0].ModRevision}, nil
+	revision, err := s.space.Load(ctx, []byte(key), false, v)
+	return row{key, revision}, err
 }
 
 // count returns the number of rows whose keys begin with prefix.
 func (s *Server) count(ctx context.Context, prefix string) (int64, error) {
-	page, err := s.o.Core.Range(ctx, s.o.System, core.RangeRequest{Space: mvcc.SpaceCA, Serializable: true, Query: mvcc.Query{Span: span(prefix), CountOnly: true}})
+	page, err := s.space.Range(ctx, mvcc.Query{Span: caspace.Prefix(prefix), CountOnly: true}, true)
 	return page.Count, err
 }
 
@@ -70,11 +58,7 @@ var errConcurrentUpdate = fault.New(fault.Unavailable, "the resource was modifie
 func (s *Server) write(ctx context.Context, changes ...change) error {
 	txn := &state.Txn{Space: mvcc.SpaceCA}
 	for _, c := range changes {
-		condition := state.Compare{Span: storage.KeySpan([]byte(c.row.key)), Target: state.CompareMod, Result: state.CompareEqual, Number: c.row.revision}
-		if c.row.revision == 0 {
-			condition.Target = state.CompareCreate
-		}
-		txn.Compare = append(txn.Compare, condition)
+		txn.Compare = append(txn.Compare, caspace.Unchanged([]byte(c.row.key), c.row.revision))
 		if c.value == nil {
 			continue
 		}
@@ -82,7 +66,7 @@ func (s *Server) write(ctx context.Context, changes ...change) error {
 		if err != nil {
 			return err
 		}
-		txn.Success = append(txn.Success, state.Op{Put: &state.Put{Space: mvcc.SpaceCA, Key: []byte(c.row.key), Value: data}})
+		txn.Success = append(txn.Success, state.Op{Put: caspace.Put([]byte(c.row.key), data)})
 	}
 	done, err := s.o.Authority.Transact(ctx, txn.Compare, txn.Success)
 	if err == nil && !done {
@@ -93,7 +77,7 @@ func (s *Server) write(ctx context.Context, changes ...change) error {
 
 // remove deletes the rows in a span. It skips the write if the span is empty.
 func (s *Server) remove(ctx context.Context, gone storage.Span) error {
-	page, err := s.o.Core.Range(ctx, s.o.System, core.RangeRequest{Space: mvcc.SpaceCA, Serializable: true, Query: mvcc.Query{Span: gone, Limit: 1, NoCount: true, KeysOnly: true}})
+	page, err := s.space.Range(ctx, mvcc.Query{Span: gone, Limit: 1, NoCount: true, KeysOnly: true}, true)
 	if err != nil || len(page.KVs) == 0 {
 		return err
 	}

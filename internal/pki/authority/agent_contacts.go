@@ -10,6 +10,7 @@ import (
 
 	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/security/policy"
+	"holdfast.dev/holdfast/internal/store/caspace"
 	"holdfast.dev/holdfast/internal/store/mvcc"
 	"holdfast.dev/holdfast/internal/store/state"
 )
@@ -104,7 +105,7 @@ func (c *AgentContacts) Record(ctx context.Context, look func() AgentSightings) 
 		}
 		p, err := putJSON([]byte(contactPrefix+name), next)
 		if err == nil {
-			ops = append(ops, state.Op{Txn: &state.Txn{Space: mvcc.SpaceCA, Compare: []state.Compare{unchanged(p.Key, revision)}, Success: []state.Op{{Put: p}}}})
+			ops = append(ops, state.Op{Txn: &state.Txn{Space: mvcc.SpaceCA, Compare: []state.Compare{caspace.Unchanged(p.Key, revision)}, Success: []state.Op{{Put: p}}}})
 		}
 		return err
 	}
@@ -191,11 +192,7 @@ func (c *AgentContacts) reachableHolders(ctx context.Context) (map[string]bool, 
 
 // each visits the rows in this member's local state.
 func (c *AgentContacts) each(ctx context.Context, visit func(name string, row contactRecord, kv *mvcc.KV) error) error {
-	return c.scan(ctx, prefixSpan(contactPrefix), true, func(kv *mvcc.KV) error {
-		var row contactRecord
-		if err := decodeRecord(kv, &row); err != nil {
-			return err
-		}
+	return c.space.Scan(ctx, caspace.Prefix(contactPrefix), true, caspace.JSON(func(kv *mvcc.KV, row contactRecord) error {
 		return visit(string(kv.Key[len(contactPrefix):]), row, kv)
-	})
+	}))
 }

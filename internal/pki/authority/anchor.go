@@ -60,11 +60,7 @@ func (l *Lifecycle) ensureAnchor(ctx context.Context, n *CA) error {
 	}
 	r := n.record
 	r.Anchor = anchor.Raw
-	row, err := putJSON(authorityKey(n.Name), r)
-	if err != nil {
-		return err
-	}
-	_, err = l.commit(ctx, l.o.System, []state.Compare{unchanged(row.Key, n.revision)}, row)
+	_, err = l.update(ctx, l.o.System, authorityKey(n.Name), n.revision, r)
 	return err
 }
 

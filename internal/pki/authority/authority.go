@@ -16,6 +16,7 @@ import (
 	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/idtoken"
 	"holdfast.dev/holdfast/internal/security/policy"
+	"holdfast.dev/holdfast/internal/store/caspace"
 	"holdfast.dev/holdfast/internal/store/core"
 )
 
@@ -32,17 +33,10 @@ const (
 	TokenLifetime  = time.Hour                 // default for join tokens
 )
 
-// Secrets encrypts secrets for storage in replicated rows, using a key that every voting member
-// has. *seal.Box implements it.
-type Secrets interface {
-	Seal(purpose, place string, secret []byte) ([]byte, error)
-	Open(purpose, place string, sealed []byte) ([]byte, error)
-}
-
 // Options configures an Authority. Fields are required unless they are documented as optional.
 type Options struct {
 	Core    *core.Core
-	Secrets Secrets
+	Secrets caspace.Secrets
 	System  policy.Principal // the principal under which the cluster writes rows
 	Cluster uint64
 	Member  uint64
@@ -127,7 +121,7 @@ type Authority struct {
 
 // New returns an Authority. Call ClusterIssuers.Load to read the cluster CA from the store.
 func New(o Options) *Authority {
-	b := &base{o: o}
+	b := &base{o: o, space: caspace.Space{Core: o.Core, System: o.System}}
 	a := &Authority{base: b}
 	// Each part receives only parts that were created before it, which rules out cycles.
 	a.ClusterIssuers = &ClusterIssuers{base: b}
@@ -233,10 +227,7 @@ func secretKey(name string) []byte { return []byte("secret/" + name) }
 func pinKey(member uint64) []byte  { return fmt.Appendf(nil, "pin/%016x", member) }
 func tokenKey(id uint64) []byte    { return fmt.Appendf(nil, tokenPrefix+"%016x", id) }
 
-const (
-	tokenPrefix = "token/"
-	tokenEnd    = "token0"
-)
+const tokenPrefix = "token/"
 
 // Maintain performs the periodic work of the CA. The leader calls it every second. It renews small
 // CRLs that are due, revokes the certificates of removed members, and deletes obsolete rows,

@@ -8,9 +8,9 @@ import (
 
 	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/store/caspace"
 	"holdfast.dev/holdfast/internal/store/mvcc"
 	"holdfast.dev/holdfast/internal/store/state"
-	"holdfast.dev/holdfast/internal/store/storage"
 )
 
 // cfssl authenticates requests with an HMAC, so the cluster must store the key of a cfssl grant,
@@ -35,15 +35,9 @@ type authKeyRecord struct {
 	Sealed    []byte `json:"secret"`
 }
 
-func parseAuthKey(row []byte) (r authKeyRecord, err error) {
-	if err := json.Unmarshal(row, &r); err != nil {
-		return r, fmt.Errorf("failed to decode the auth key record: %w", err)
-	}
-	return r, nil
-}
-
 func resealAuthKey(row []byte, reseal func([]byte) ([]byte, error)) ([]byte, error) {
-	r, err := parseAuthKey(row)
+	var r authKeyRecord
+	err := json.Unmarshal(row, &r)
 	if err == nil {
 		r.Sealed, err = reseal(r.Sealed)
 	}
@@ -54,13 +48,7 @@ func resealAuthKey(row []byte, reseal func([]byte) ([]byte, error)) ([]byte, err
 }
 
 func (gs *Grants) eachAuthKey(ctx context.Context, each func(*mvcc.KV, authKeyRecord) error) error {
-	return gs.scan(ctx, storage.Span{Start: []byte(authKeyPrefix), End: []byte(tokenPrefix + "cfssl0")}, false, func(kv *mvcc.KV) error {
-		r, err := parseAuthKey(kv.Value)
-		if err != nil {
-			return err
-		}
-		return each(kv, r)
-	})
+	return gs.space.Scan(ctx, caspace.Prefix(authKeyPrefix), false, caspace.JSON(each))
 }
 
 // newAuthKey generates the auth key of g and returns the row that stores it. It also deletes the

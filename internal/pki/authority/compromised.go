@@ -9,9 +9,9 @@ import (
 
 	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/security/certs"
+	"holdfast.dev/holdfast/internal/store/caspace"
 	"holdfast.dev/holdfast/internal/store/mvcc"
 	"holdfast.dev/holdfast/internal/store/state"
-	"holdfast.dev/holdfast/internal/store/storage"
 )
 
 // This file prevents every CA from certifying a key again after it was revoked with the reason
@@ -30,7 +30,7 @@ func compromisedKey(cert *x509.Certificate) []byte {
 // refuseCompromised returns an error if the key of cert is compromised. The check uses this
 // member's local state, so the caller's commit must also check the key's row.
 func (rs *records) refuseCompromised(ctx context.Context, cert *x509.Certificate) error {
-	kv, err := rs.getKV(ctx, compromisedKey(cert), true)
+	kv, err := rs.space.Get(ctx, compromisedKey(cert), true)
 	if err == nil && kv != nil {
 		err = pkitypes.ErrKeyCompromised.WithHint("create a new key, and request a new certificate for it")
 	}
@@ -46,12 +46,12 @@ func (rs *records) compromisedKeyRows(ctx context.Context, certs ...[]byte) (row
 			continue
 		}
 		key := compromisedKey(cert)
-		kv, err := rs.getKV(ctx, key, true)
+		kv, err := rs.space.Get(ctx, key, true)
 		if err != nil {
 			return nil, err
 		}
 		if kv == nil && !slices.ContainsFunc(rows, func(p *state.Put) bool { return string(p.Key) == string(key) }) {
-			rows = append(rows, put(key, nil))
+			rows = append(rows, caspace.Put(key, nil))
 		}
 	}
 	return rows, nil
@@ -73,17 +73,17 @@ func (rv *Revoker) backfillCompromised(ctx context.Context) error {
 		return nil // a member running an earlier release may still revoke certificates
 	}
 	const prefix = "revoked/"
-	span := storage.Span{Start: []byte(prefix), End: []byte("revoked0")}
+	span := caspace.Prefix(prefix)
 	if rv.backfill.next != nil {
 		span.Start = rv.backfill.next
 	}
 	var certs [][]byte
 	var next []byte
 	seen := 0
-	err := rv.scan(ctx, span, false, func(kv *mvcc.KV) error {
+	err := rv.space.Scan(ctx, span, false, func(kv *mvcc.KV) error {
 		if seen++; seen > backfillPage || len(certs) == scanPage {
 			next = slices.Clone(kv.Key)
-			return errStop
+			return caspace.ErrStop
 		}
 		r, err := parseRevocation(kv)
 		if err != nil || r.Reason != reasonCompromised {
@@ -97,7 +97,7 @@ func (rv *Revoker) backfillCompromised(ctx context.Context) error {
 		}
 		return nil
 	})
-	if err != nil && !errors.Is(err, errStop) {
+	if err != nil {
 		return err
 	}
 	rows, err := rv.records.compromisedKeyRows(ctx, certs...)

@@ -2,6 +2,7 @@ package authority
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"crypto/x509"
 	"errors"
@@ -13,7 +14,7 @@ import (
 	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/policy"
-	"holdfast.dev/holdfast/internal/store/state"
+	"holdfast.dev/holdfast/internal/store/caspace"
 )
 
 // Default lifetimes of the certificates of named CAs.
@@ -110,12 +111,7 @@ func (l *Lifecycle) Create(ctx context.Context, who policy.Principal, r CreateRe
 	if r.Subject == nil {
 		r.Subject = certs.DN{{Name: "commonName", Value: r.Name}}
 	}
-	if r.KeyKind == "" {
-		r.KeyKind = "p256"
-	}
-	if r.CRLLife == 0 {
-		r.CRLLife = defaultCRLLife
-	}
+	r.KeyKind, r.CRLLife = cmp.Or(r.KeyKind, "p256"), cmp.Or(r.CRLLife, defaultCRLLife)
 	if existing, err := l.row(ctx, authorityKey(r.Name)); err != nil || existing != nil {
 		if err == nil {
 			err = pkitypes.ErrAuthorityExists.WithHint("see: holdfast ca show %s", r.Name)
@@ -142,7 +138,7 @@ func (l *Lifecycle) create(ctx context.Context, who policy.Principal, r CreateRe
 			return nil, err
 		}
 	case pkitypes.ModeSelfSigned:
-		cert, err := certs.NewSelfSigned(src, key, r.Subject, lifetimeOrDefault(r.Life, SelfSignedLifetime), r.Names)
+		cert, err := certs.NewSelfSigned(src, key, r.Subject, cmp.Or(r.Life, SelfSignedLifetime), r.Names)
 		if err != nil {
 			return nil, err
 		}
@@ -152,22 +148,18 @@ func (l *Lifecycle) create(ctx context.Context, who policy.Principal, r CreateRe
 		if err != nil {
 			return nil, err
 		}
-		cert, err := certs.NewInternal(src, root, key.Public(), r.Subject, lifetimeOrDefault(r.Life, InternalLifetime), r.Names)
+		cert, err := certs.NewInternal(src, root, key.Public(), r.Subject, cmp.Or(r.Life, InternalLifetime), r.Names)
 		if err != nil {
 			return nil, err
 		}
 		chain = []*x509.Certificate{cert, root.Certificate}
 	}
 	record.Chain = ders(chain)
-	row, err := putJSON(authorityKey(r.Name), record)
-	if err != nil {
-		return nil, err
-	}
 	secret, err := l.signers.sealKey("authority/"+r.Name, key)
 	if err != nil {
 		return nil, err
 	}
-	done, err := l.commit(ctx, who, []state.Compare{absent(row.Key)}, row, secret)
+	done, err := l.update(ctx, who, authorityKey(r.Name), 0, record, secret)
 	if err != nil {
 		return nil, err
 	}
@@ -184,13 +176,6 @@ func (l *Lifecycle) create(ctx context.Context, who policy.Principal, r CreateRe
 		l.crls.tryRenewCRL(ctx, rootCA(servicesName, chain[1]))
 	}
 	return n, nil
-}
-
-func lifetimeOrDefault(requested, fallback time.Duration) time.Duration {
-	if requested == 0 {
-		return fallback
-	}
-	return requested
 }
 
 // Accept installs the certificate that a parent CA has issued for an external CA. chain starts with
@@ -232,17 +217,10 @@ func (l *Lifecycle) Accept(ctx context.Context, who policy.Principal, name strin
 	}
 	record := n.record
 	record.By, record.Chain = who.String(), ders(chain)
-	row, err := putJSON(authorityKey(name), record)
-	if err != nil {
-		return nil, err
-	}
 	// The current CRL may contain a different authority key identifier, so mark it as stale.
-	done, err := l.commit(ctx, who, []state.Compare{unchanged(row.Key, n.revision)}, row, put(changedKey(certs.KeyDigest(chain[0])), nil))
-	if err != nil {
+	stale := caspace.Put(changedKey(certs.KeyDigest(chain[0])), nil)
+	if err := committed(l.update(ctx, who, authorityKey(name), n.revision, record, stale)); err != nil {
 		return nil, err
-	}
-	if !done {
-		return nil, pkitypes.ErrConcurrentChange
 	}
 	l.o.Log.Info("installed a CA certificate", "name", name, "issuer", chain[0].Issuer.String(), "by", who.String())
 	if n, err = l.lookupWithAnchor(ctx, name); err != nil {

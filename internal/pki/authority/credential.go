@@ -11,6 +11,7 @@ import (
 	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/policy"
+	"holdfast.dev/holdfast/internal/store/caspace"
 	"holdfast.dev/holdfast/internal/store/state"
 )
 
@@ -125,7 +126,7 @@ func (rs *records) addToLine(ctx context.Context, i *issuance, previous policy.C
 		return err
 	}
 	i.record.Line = line.name
-	i.add([]state.Compare{unchanged(row.Key, line.revision)}, row)
+	i.add([]state.Compare{caspace.Unchanged(row.Key, line.revision)}, row)
 	return nil
 }
 
@@ -144,12 +145,12 @@ func (rs *records) recordRenewal(ctx context.Context, i *issuance, previous poli
 	}
 	i.record.By, i.record.Via, i.record.Parent, i.record.Grant = record.By, record.via(), record.Parent, record.Grant
 	if record.via() == viaUnrecorded { // a renewal must not end the report
-		i.add(nil, put(unrecordedKey(i.name), nil))
+		i.add(nil, caspace.Put(unrecordedKey(i.name), nil))
 	}
 	if record.By == rs.o.System.String() { // the renewal stays on the same member's host
 		i.record.Member = cmp.Or(i.record.Member, record.Member)
 	}
-	i.add([]state.Compare{absent(state.RevokedKey(previous))})
+	i.add([]state.Compare{caspace.Absent(state.RevokedKey(previous))})
 	return nil
 }
 
@@ -190,6 +191,6 @@ func (rs *records) keep(ctx context.Context, who policy.Principal, i *issuance, 
 	if err := rs.o.Core.RecordControl(who, action, subject); err != nil {
 		return false, err
 	}
-	conditions := append(slices.Clone(i.conditions), absent(row.Key), absent(compromisedKey(i.leaf)))
+	conditions := append(slices.Clone(i.conditions), caspace.Absent(row.Key), caspace.Absent(compromisedKey(i.leaf)))
 	return rs.commit(ctx, who, conditions, slices.Concat(i.puts, reminder, []*state.Put{row})...)
 }

@@ -13,6 +13,7 @@ import (
 	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/policy"
+	"holdfast.dev/holdfast/internal/store/caspace"
 	"holdfast.dev/holdfast/internal/store/mvcc"
 	"holdfast.dev/holdfast/internal/store/state"
 	"holdfast.dev/holdfast/internal/store/storage"
@@ -429,7 +430,7 @@ func TestCompromisedKeysOfEarlierReleases(t *testing.T) {
 	h.check(err)
 	var rows []*state.Put
 	for i := range backfillPage { // they sort first, and have no record
-		rows = append(rows, put(state.RevokedKey(policy.Certificate{Issuer: "00", Serial: fmt.Sprintf("%x", i)}), fmt.Appendf(nil, `{"reason":%d}`, i%2)))
+		rows = append(rows, caspace.Put(state.RevokedKey(policy.Certificate{Issuer: "00", Serial: fmt.Sprintf("%x", i)}), fmt.Appendf(nil, `{"reason":%d}`, i%2)))
 	}
 	for some := range slices.Chunk(rows, scanPage) {
 		_, err := h.commit(ctx, h.o.System, nil, some...)

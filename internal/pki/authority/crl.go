@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"context"
 	"crypto"
-	"encoding/json"
 	"fmt"
 	"io"
 	"math/big"
@@ -93,7 +92,7 @@ func (rl *CRLs) GetFresh(ctx context.Context, name string) (*CRL, error) {
 		return nil, pkitypes.ErrAwaitingCertificate
 	}
 	// After a linearizable read, this member has applied every committed revocation.
-	if _, err := rl.kv(ctx, changedKey(certs.KeyDigest(n.Certificate()))); err != nil {
+	if _, err := rl.space.Get(ctx, changedKey(certs.KeyDigest(n.Certificate())), false); err != nil {
 		return nil, err
 	}
 	if delta {
@@ -202,20 +201,9 @@ const (
 func crlKey(issuer string) []byte { return []byte("crl/" + issuer) }
 
 // readRecord returns the row of the current CRL, or nil if there is none.
-func (rl *CRLs) readRecord(ctx context.Context, issuer string, serializable bool) (*crlRecord, *mvcc.KV, error) {
-	return rl.readRecordAt(ctx, crlKey(issuer), serializable)
-}
-
-func (rl *CRLs) readRecordAt(ctx context.Context, key []byte, serializable bool) (*crlRecord, *mvcc.KV, error) {
-	kv, err := rl.getKV(ctx, key, serializable)
-	if err != nil || kv == nil {
-		return nil, nil, err
-	}
-	var r crlRecord
-	if err := json.Unmarshal(kv.Value, &r); err != nil {
-		return nil, nil, fmt.Errorf("failed to decode the CRL record: %w", err)
-	}
-	return &r, kv, nil
+func (rl *CRLs) readRecord(ctx context.Context, issuer string, serializable bool) (r *crlRecord, revision int64, err error) {
+	revision, err = rl.space.Load(ctx, crlKey(issuer), serializable, &r)
+	return r, revision, err
 }
 
 func (r *crlRecord) template(n *CA) *certs.List {
@@ -231,7 +219,7 @@ func (r *crlRecord) template(n *CA) *certs.List {
 func (rl *CRLs) entries(ctx context.Context, issuer string, revision int64) certs.Entries {
 	prefix := string(revokedSpan(issuer, "").Start)
 	return func(each func(certs.Revocation) error) error {
-		return rl.scan(ctx, revokedSpan(issuer, ""), true, func(kv *mvcc.KV) error {
+		return rl.space.Scan(ctx, revokedSpan(issuer, ""), true, func(kv *mvcc.KV) error {
 			if kv.CreateRevision > revision {
 				return nil
 			}
@@ -273,10 +261,7 @@ func (rl *CRLs) CreateRootCRL(ctx context.Context, key crypto.Signer) error {
 	if r.Signature, err = r.template(n).Sign(rl.o.Rand, key, rl.entries(ctx, issuer, r.Revision)); err != nil {
 		return err
 	}
-	row, err := putJSON(crlKey(issuer), r)
-	if err == nil {
-		_, err = rl.commit(ctx, rl.o.System, []state.Compare{absent(row.Key)}, row)
-	}
+	_, err = rl.update(ctx, rl.o.System, crlKey(issuer), 0, r)
 	return err
 }
 

@@ -9,7 +9,7 @@ import (
 
 	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/security/certs"
-	"holdfast.dev/holdfast/internal/store/core"
+	"holdfast.dev/holdfast/internal/store/caspace"
 	"holdfast.dev/holdfast/internal/store/mvcc"
 	"holdfast.dev/holdfast/internal/store/state"
 )
@@ -24,9 +24,7 @@ func (rl *CRLs) isLarge(ctx context.Context, n *CA) (bool, error) {
 	// Unlike CountOnly, a query with a limit consults the count index only if the limit is
 	// exceeded. Most CAs have no revocations, and the index scans neighboring rows even for an
 	// empty span.
-	page, err := rl.o.Core.Range(ctx, rl.o.System, core.RangeRequest{
-		Space: mvcc.SpaceCA, Serializable: true, Query: mvcc.Query{Span: revokedSpan(certs.KeyDigest(n.Certificate()), ""), KeysOnly: true, Limit: 16},
-	})
+	page, err := rl.space.Range(ctx, mvcc.Query{Span: revokedSpan(certs.KeyDigest(n.Certificate()), ""), KeysOnly: true, Limit: 16}, true)
 	return page.Count > maxSmallCRLEntries, err
 }
 
@@ -138,11 +136,7 @@ func (rl *CRLs) renewOnce(ctx context.Context, n *CA, needed int64) (bool, error
 	if err := rl.signCRL(ctx, n, r, n.CRLLife, rl.entries(ctx, d.issuer, r.Revision)); err != nil {
 		return false, err
 	}
-	row, err := putJSON(crlKey(d.issuer), r)
-	if err != nil {
-		return false, err
-	}
-	return rl.commit(ctx, rl.o.System, conditions, row)
+	return rl.commitJSON(ctx, rl.o.System, crlKey(d.issuer), r, conditions...)
 }
 
 // signCRL completes and signs a CRL record whose number and issue date are already set.
@@ -180,6 +174,6 @@ func (rl *CRLs) signCRL(ctx context.Context, n *CA, r *crlRecord, life time.Dura
 
 // LastRevocation returns a number that changes whenever this member applies a revocation by n.
 func (rl *CRLs) LastRevocation(ctx context.Context, n *CA) (int64, error) {
-	kv, err := rl.getKV(ctx, changedKey(certs.KeyDigest(n.Certificate())), true)
-	return revisionOf(kv), err
+	kv, err := rl.space.Get(ctx, changedKey(certs.KeyDigest(n.Certificate())), true)
+	return caspace.Revision(kv), err
 }

@@ -2,7 +2,6 @@ package authority
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"math/big"
@@ -11,6 +10,7 @@ import (
 	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/security/certs"
+	"holdfast.dev/holdfast/internal/store/caspace"
 	"holdfast.dev/holdfast/internal/store/mvcc"
 	"holdfast.dev/holdfast/internal/store/state"
 	"holdfast.dev/holdfast/internal/store/storage"
@@ -76,12 +76,12 @@ func versionOf(kv *mvcc.KV) int64 {
 // noteChange returns the condition and the rows that must be committed together with revocations of
 // an issuer.
 func (rl *CRLs) noteChange(ctx context.Context, issuer string, r journalRecord) (state.Compare, []*state.Put, error) {
-	kv, err := rl.getKV(ctx, changedKey(issuer), true)
+	kv, err := rl.space.Get(ctx, changedKey(issuer), true)
 	if err != nil {
 		return state.Compare{}, nil, err
 	}
 	row, err := putJSON(journalKey(issuer, versionOf(kv)+1), r)
-	return unchanged(changedKey(issuer), revisionOf(kv)), []*state.Put{put(changedKey(issuer), nil), row}, err
+	return caspace.Unchanged(changedKey(issuer), caspace.Revision(kv)), []*state.Put{caspace.Put(changedKey(issuer), nil), row}, err
 }
 
 // read returns the entries of a delta CRL. It returns errJournal if the journal is incomplete or
@@ -92,11 +92,7 @@ func (d deltas) read(ctx context.Context, r *crlRecord) (lines []certs.Revocatio
 		return nil, nil
 	}
 	span := storage.Span{Start: journalKey(d.issuer, r.Base.Changes+1), End: journalKey(d.issuer, r.Changes+1)}
-	err = d.scan(ctx, span, true, func(kv *mvcc.KV) error {
-		var j journalRecord
-		if err := json.Unmarshal(kv.Value, &j); err != nil {
-			return fmt.Errorf("read row %s: %w", kv.Key, err)
-		}
+	err = d.space.Scan(ctx, span, true, caspace.JSON(func(_ *mvcc.KV, j journalRecord) error {
 		for _, text := range j.Serials {
 			serial, ok := new(big.Int).SetString(text, 16)
 			if !ok || len(lines) == maxDeltaEntries {
@@ -106,7 +102,7 @@ func (d deltas) read(ctx context.Context, r *crlRecord) (lines []certs.Revocatio
 		}
 		missing--
 		return nil
-	})
+	}))
 	if err == nil && missing != 0 {
 		err = errJournal
 	}
@@ -125,22 +121,18 @@ type crlState struct {
 // result covers every previously committed revocation.
 func (d deltas) readState(ctx context.Context, serializable bool) (l crlState, err error) {
 	l.imported = d.n.record.Lists
-	floor, err := d.getKV(ctx, crlFloorKey(d.issuer), true)
-	if err == nil && floor != nil {
-		err = decodeRecord(floor, &l.restored)
-	}
-	if err != nil {
+	if _, err := d.space.Load(ctx, crlFloorKey(d.issuer), true, &l.restored); err != nil {
 		return l, err
 	}
-	var full, delta *mvcc.KV
+	var full, delta int64
 	if l.full, full, err = d.crls.readRecord(ctx, d.issuer, serializable); err != nil {
 		return l, err
 	}
-	if l.delta, delta, err = d.crls.readRecordAt(ctx, deltaKey(d.issuer), true); err != nil {
+	if delta, err = d.space.Load(ctx, deltaKey(d.issuer), true, &l.delta); err != nil {
 		return l, err
 	}
-	l.fullRow, l.deltaRow = unchanged(crlKey(d.issuer), revisionOf(full)), unchanged(deltaKey(d.issuer), revisionOf(delta))
-	page, err := d.page(ctx, changedKey(d.issuer), true) // read last, so that neither CRL is newer than this row
+	l.fullRow, l.deltaRow = caspace.Unchanged(crlKey(d.issuer), full), caspace.Unchanged(deltaKey(d.issuer), delta)
+	page, err := d.space.Range(ctx, caspace.Key(changedKey(d.issuer)), true) // read last, so that neither CRL is newer than this row
 	if l.revision = page.Revision; len(page.KVs) > 0 {
 		l.changes, l.revision = page.KVs[0].Version, max(page.Revision, page.KVs[0].ModRevision)
 	}
@@ -204,11 +196,7 @@ func (d deltas) renew(ctx context.Context, forFull bool) (*crlRecord, error) {
 		if err != nil {
 			return nil, err
 		}
-		row, err := putJSON(deltaKey(d.issuer), r)
-		if err != nil {
-			return nil, err
-		}
-		if done, err := d.commit(ctx, d.o.System, []state.Compare{l.fullRow, l.deltaRow}, row); err != nil || done {
+		if done, err := d.commitJSON(ctx, d.o.System, deltaKey(d.issuer), r, l.fullRow, l.deltaRow); err != nil || done {
 			return r, err
 		}
 		if l, err = d.readState(ctx, false); err != nil {

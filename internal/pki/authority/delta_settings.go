@@ -2,7 +2,6 @@ package authority
 
 import (
 	"context"
-	"encoding/json"
 	"fmt"
 	"strings"
 
@@ -23,17 +22,11 @@ func deltaSavedDirectoriesKey(n *CA) []byte { return []byte("delta-kept/" + n.ba
 
 // addresses returns the delta CRL URLs that the issuer's full CRL must contain.
 func (d deltas) addresses(ctx context.Context) (urls []string, err error) {
-	kv, err := d.getKV(ctx, deltaDirectoriesKey(d.n), true)
-	if err != nil || kv == nil {
-		return nil, err
-	}
-	if err := json.Unmarshal(kv.Value, &urls); err != nil {
-		return nil, fmt.Errorf("read row %s: %w", kv.Key, err)
-	}
+	_, err = d.space.Load(ctx, deltaDirectoriesKey(d.n), true, &urls)
 	for i := range urls {
 		urls[i] += d.n.keyedName() + pkitypes.DeltaSuffix + ".crl"
 	}
-	return urls, nil
+	return urls, err
 }
 
 // describe adds information about the delta CRL to i.
@@ -129,19 +122,9 @@ func (rl *CRLs) SetDelta(ctx context.Context, who policy.Principal, name string,
 // it returns the directories that were last used.
 func (rl *CRLs) storedDeltaDirectories(ctx context.Context, n *CA) (dirs []string, err error) {
 	for _, key := range [][]byte{deltaDirectoriesKey(n), deltaSavedDirectoriesKey(n)} {
-		data, err := rl.row(ctx, key)
-		if err != nil {
-			return nil, err
-		}
-		if data == nil {
-			continue
-		}
-		if err := json.Unmarshal(data, &dirs); err != nil {
-			return nil, fmt.Errorf("read row %s: %w", key, err)
-		}
-		if len(dirs) > 0 {
+		if _, err = rl.space.Load(ctx, key, false, &dirs); err != nil || len(dirs) > 0 {
 			break
 		}
 	}
-	return dirs, nil
+	return dirs, err
 }

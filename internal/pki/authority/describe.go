@@ -4,10 +4,7 @@ import (
 	"cmp"
 	"context"
 	"crypto/x509"
-	"encoding/json"
 	"encoding/pem"
-	"errors"
-	"fmt"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -15,6 +12,7 @@ import (
 
 	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/security/certs"
+	"holdfast.dev/holdfast/internal/store/caspace"
 	"holdfast.dev/holdfast/internal/store/mvcc"
 )
 
@@ -140,15 +138,15 @@ func (d *Describer) Index(ctx context.Context, name, from string, withPEM bool, 
 func (d *Describer) issuedPage(ctx context.Context, issuer, from string, withPEM bool, s *Search) (*pkitypes.IssuedPage, error) {
 	out, seen := &pkitypes.IssuedPage{Certificates: []pkitypes.IssuedInfo{}}, 0
 	prefix := string(issuedKey(issuer, ""))
-	err := d.scan(ctx, issuedSpan(issuer, from), false, func(kv *mvcc.KV) error {
+	err := d.space.Scan(ctx, issuedSpan(issuer, from), false, func(kv *mvcc.KV) error {
 		serial := strings.TrimPrefix(string(kv.Key), prefix)
 		if seen++; len(out.Certificates) == scanPage || seen > cmp.Or(s.page, searchPage) {
 			out.Next = serial
-			return errStop
+			return caspace.ErrStop
 		}
 		var r issuedRecord
-		if err := json.Unmarshal(kv.Value, &r); err != nil {
-			return fmt.Errorf("read row %s: %w", kv.Key, err)
+		if err := caspace.Decode(kv, &r); err != nil {
+			return err
 		}
 		if !s.selects(&r, d.o.Now()) {
 			return nil
@@ -160,9 +158,6 @@ func (d *Describer) issuedPage(ctx context.Context, issuer, from string, withPEM
 		out.Certificates = append(out.Certificates, i)
 		return nil
 	})
-	if errors.Is(err, errStop) {
-		err = nil
-	}
 	if err != nil || len(out.Certificates) == 0 {
 		return out, err
 	}
@@ -183,7 +178,7 @@ func (d *Describer) markRevoked(ctx context.Context, issuer string, page []pkity
 	span := revokedSpan(issuer, page[0].Serial)
 	span.End = append(revokedSpan(issuer, page[len(page)-1].Serial).Start, 0)
 	prefix := string(revokedSpan(issuer, "").Start)
-	return d.scan(ctx, span, true, func(kv *mvcc.KV) error {
+	return d.space.Scan(ctx, span, true, func(kv *mvcc.KV) error {
 		k, ok := at[strings.TrimPrefix(string(kv.Key), prefix)]
 		if !ok {
 			return nil

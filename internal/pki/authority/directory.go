@@ -4,13 +4,12 @@ import (
 	"bytes"
 	"context"
 	"crypto/x509"
-	"encoding/json"
-	"fmt"
 	"maps"
 	"slices"
 	"strings"
 
 	"holdfast.dev/holdfast/internal/api/pkitypes"
+	"holdfast.dev/holdfast/internal/store/caspace"
 	"holdfast.dev/holdfast/internal/store/mvcc"
 	"holdfast.dev/holdfast/internal/store/storage"
 )
@@ -42,7 +41,7 @@ func (d *Directory) lookup(ctx context.Context, name string, serializable bool) 
 	if base, generation, replaced := strings.Cut(name, "."); !validName(base) || replaced && generation != nextSuffix[1:] && strings.Trim(generation, "0123456789") != "" {
 		return nil, pkitypes.ErrNoSuchAuthority.WithHint("see: holdfast ca list")
 	}
-	kv, err := d.getKV(ctx, authorityKey(name), serializable)
+	kv, err := d.space.Get(ctx, authorityKey(name), serializable)
 	if err != nil {
 		return nil, err
 	}
@@ -100,7 +99,7 @@ func (d *Directory) all(ctx context.Context, serializable bool) ([]*CA, error) {
 		return nil, err
 	}
 	list = append(list, roots...)
-	err = d.scan(ctx, storage.Span{Start: []byte(authorityPrefix), End: []byte(authorityEnd)}, serializable, func(kv *mvcc.KV) error {
+	err = d.space.Scan(ctx, caspace.Prefix(authorityPrefix), serializable, func(kv *mvcc.KV) error {
 		n, err := parseCA(kv)
 		if err == nil && !n.keyless {
 			list = append(list, n)
@@ -122,13 +121,8 @@ func (d *Directory) Anchors(ctx context.Context, n *CA) ([]*x509.Certificate, er
 	if n.Name == servicesName {
 		return d.servicesAnchors(ctx)
 	}
-	other := ""
-	switch n.rotation.Phase {
-	case pkitypes.Staged:
-		other = nextSuffix
-	case pkitypes.Applied:
-		other = numbered(n.rotation.Generation - 1)
-	case pkitypes.Idle:
+	other := n.rotation.otherSuffix()
+	if other == "" {
 		return []*x509.Certificate{n.trustAnchor()}, nil
 	}
 	o, err := d.lookup(ctx, n.Name+other, true)
@@ -141,7 +135,7 @@ func (d *Directory) Anchors(ctx context.Context, n *CA) ([]*x509.Certificate, er
 // servicesRoots returns the current services root, followed by the previous roots. The result is
 // empty until the first internal CA is created.
 func (d *Directory) servicesRoots(ctx context.Context, serializable bool) (list []*CA, err error) {
-	err = d.scan(ctx, storage.Span{Start: rootKey(servicesName), End: rootKey(servicesName + "/")}, serializable, func(kv *mvcc.KV) error {
+	err = d.space.Scan(ctx, storage.Span{Start: rootKey(servicesName), End: rootKey(servicesName + "/")}, serializable, func(kv *mvcc.KV) error {
 		cert, err := certificateOf(kv)
 		if err != nil {
 			return err
@@ -189,15 +183,12 @@ func (d *Directory) parentServicesRoot(ctx context.Context, n *CA) (string, erro
 
 // importOf returns the row of the most recent import under name, or nil if there is none.
 func (d *Directory) importOf(ctx context.Context, name string, serializable bool) (*importRow, error) {
-	kv, err := d.getKV(ctx, importKey(name), serializable)
-	if err != nil || kv == nil {
-		return nil, err
+	var r *importRow
+	revision, err := d.space.Load(ctx, importKey(name), serializable, &r)
+	if r != nil {
+		r.revision = revision
 	}
-	r := &importRow{revision: kv.ModRevision}
-	if err := json.Unmarshal(kv.Value, r); err != nil {
-		return nil, fmt.Errorf("read row %s: %w", kv.Key, err)
-	}
-	return r, nil
+	return r, err
 }
 
 // unfinishedImport returns the import in progress for name, or nil if there is none. If own is not

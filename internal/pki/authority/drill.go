@@ -6,6 +6,7 @@ import (
 	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/pki/certlog"
 	"holdfast.dev/holdfast/internal/security/certs"
+	"holdfast.dev/holdfast/internal/store/caspace"
 	"holdfast.dev/holdfast/internal/store/mvcc"
 	"holdfast.dev/holdfast/internal/store/state"
 	"holdfast.dev/holdfast/internal/store/storage"
@@ -17,15 +18,15 @@ import (
 // self-signed certificate, as after a finished rotation, so its records remain.
 //
 // ReplaceKeys fails if the key of a named CA is unusable, because a drill must discover that.
-func ReplaceKeys(rows func(storage.Span) ([]mvcc.KV, error), secrets Secrets, src certs.Source) ([]state.Request, error) {
+func ReplaceKeys(rows func(storage.Span) ([]mvcc.KV, error), secrets caspace.Secrets, src certs.Source) ([]state.Request, error) {
 	var out []state.Request
 	for _, prefix := range []string{
 		"root/", "secret/issuer/", "secret/root/", "secret/authority/", authorityPrefix, "secret/" + gossipPlace, certlog.Rows, certlog.KeyRow,
 		rotationKey, "rotation/services", removalKey, sparedKey, adoptedPrefix, "pin/", heldByPrefix, hostPrefix, requestPrefix, "ending/", "swarm/", "import/",
 	} {
-		out = append(out, &state.Delete{Space: mvcc.SpaceCA, Span: prefixSpan(prefix)})
+		out = append(out, &state.Delete{Space: mvcc.SpaceCA, Span: caspace.Prefix(prefix)})
 	}
-	named, err := rows(prefixSpan(authorityPrefix))
+	named, err := rows(caspace.Prefix(authorityPrefix))
 	if err != nil {
 		return nil, err
 	}

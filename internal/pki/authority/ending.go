@@ -3,8 +3,6 @@ package authority
 import (
 	"bytes"
 	"context"
-	"crypto/sha256"
-	"encoding/hex"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -14,7 +12,6 @@ import (
 
 	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/security/policy"
-	"holdfast.dev/holdfast/internal/store/core"
 	"holdfast.dev/holdfast/internal/store/mvcc"
 	"holdfast.dev/holdfast/internal/store/state"
 	"holdfast.dev/holdfast/internal/store/storage"
@@ -72,11 +69,7 @@ func reminderKey(c policy.Certificate, from time.Time) []byte {
 }
 
 func latestKey(issuer string, r *issuedRecord) []byte {
-	h := sha256.New()
-	for _, part := range append([]string{r.Profile, r.DN}, r.Hosts...) {
-		fmt.Fprintf(h, "%d:%s", len(part), part)
-	}
-	return []byte(latestPrefix + issuer + "/" + hex.EncodeToString(h.Sum(nil)))
+	return digestKey(latestPrefix+issuer+"/", append([]string{r.Profile, r.DN}, r.Hosts...)...)
 }
 
 // reminderRows returns the rows that trigger an expiry warning for a new certificate.
@@ -127,9 +120,7 @@ func (en *Expirations) pruneReminders(ctx context.Context) error {
 	if bytes.Compare(span.Start, span.End) >= 0 { // the clock moved backwards
 		return nil
 	}
-	page, err := en.o.Core.Range(ctx, en.o.System, core.RangeRequest{
-		Space: mvcc.SpaceCA, Serializable: true, Query: mvcc.Query{Span: span, Limit: reminderPage, NoCount: true},
-	})
+	page, err := en.space.Range(ctx, mvcc.Query{Span: span, Limit: reminderPage, NoCount: true}, true)
 	if err != nil {
 		return err
 	}
@@ -164,7 +155,7 @@ func (en *Expirations) needsAttention(ctx context.Context, kv *mvcc.KV) (bool, e
 	if err != nil || en.o.Now().After(e.NotAfter.Add(remindAfterExpiry)) {
 		return false, err
 	}
-	revoked, err := en.getKV(ctx, state.RevokedKey(c), true)
+	revoked, err := en.space.Get(ctx, state.RevokedKey(c), true)
 	if err != nil || revoked != nil {
 		return false, err
 	}
@@ -206,7 +197,7 @@ func (en *Expirations) renewed(ctx context.Context, c policy.Certificate, notAft
 		if its.compare(own) <= 0 {
 			continue
 		}
-		if revoked, err := en.getKV(ctx, state.RevokedKey(other), true); err != nil || revoked == nil {
+		if revoked, err := en.space.Get(ctx, state.RevokedKey(other), true); err != nil || revoked == nil {
 			return err == nil, err
 		}
 	}
@@ -216,12 +207,8 @@ func (en *Expirations) renewed(ctx context.Context, c policy.Certificate, notAft
 // replaced reports whether c is superseded by the newest certificate that an admin has issued for
 // the same names. That certificate must begin another line, and must be unrevoked or renewed.
 func (en *Expirations) replaced(ctx context.Context, c policy.Certificate, r *issuedRecord) (bool, error) {
-	kv, err := en.getKV(ctx, latestKey(c.Issuer, r), true)
-	if err != nil || kv == nil {
-		return false, err
-	}
 	var latest latestRecord
-	if err := decodeRecord(kv, &latest); err != nil {
+	if revision, err := en.space.Load(ctx, latestKey(c.Issuer, r), true, &latest); err != nil || revision == 0 {
 		return false, err
 	}
 	// Several hosts may have certificates for the same names that were issued on the same day. A
@@ -231,7 +218,7 @@ func (en *Expirations) replaced(ctx context.Context, c policy.Certificate, r *is
 	if latest.NotAfter.Sub(r.NotAfter) <= r.NotAfter.Sub(warnFrom(r)) || nameText(other) == r.Line {
 		return false, nil
 	}
-	if revoked, err := en.getKV(ctx, state.RevokedKey(other), true); err != nil || revoked == nil {
+	if revoked, err := en.space.Get(ctx, state.RevokedKey(other), true); err != nil || revoked == nil {
 		return err == nil, err
 	}
 	line, err := en.records.line(ctx, nameText(other), true)
@@ -247,9 +234,7 @@ func (en *Expirations) ExpiringSoon(ctx context.Context, limit int64) (list []pk
 	if en.own.Root() == nil {
 		return nil, 0, nil
 	}
-	page, err := en.o.Core.Range(ctx, en.o.System, core.RangeRequest{
-		Space: mvcc.SpaceCA, Serializable: true, Query: mvcc.Query{Span: dueReminderSpan(en.o.Now().Add(-reminderDelay)), Limit: limit},
-	})
+	page, err := en.space.Range(ctx, mvcc.Query{Span: dueReminderSpan(en.o.Now().Add(-reminderDelay)), Limit: limit}, true)
 	if err != nil {
 		return nil, 0, err
 	}
@@ -258,15 +243,9 @@ func (en *Expirations) ExpiringSoon(ctx context.Context, limit int64) (list []pk
 		if err != nil {
 			return nil, 0, err
 		}
-		kv, err := en.getKV(ctx, issuedKey(c.Issuer, c.Serial), true)
-		if err != nil {
-			return nil, 0, err
-		}
 		var r issuedRecord
-		if kv != nil {
-			if err := json.Unmarshal(kv.Value, &r); err != nil {
-				return nil, 0, fmt.Errorf("read row %s: %w", kv.Key, err)
-			}
+		if _, err := en.space.Load(ctx, issuedKey(c.Issuer, c.Serial), true, &r); err != nil {
+			return nil, 0, err
 		}
 		n, err := en.directory.lookup(ctx, e.Authority, true)
 		if err != nil && !errors.Is(err, pkitypes.ErrNoSuchAuthority) {

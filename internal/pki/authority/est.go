@@ -4,8 +4,6 @@ import (
 	"cmp"
 	"context"
 	"crypto/x509"
-	"encoding/json"
-	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -13,9 +11,9 @@ import (
 	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/policy"
+	"holdfast.dev/holdfast/internal/store/caspace"
 	"holdfast.dev/holdfast/internal/store/mvcc"
 	"holdfast.dev/holdfast/internal/store/state"
-	"holdfast.dev/holdfast/internal/store/storage"
 )
 
 const (
@@ -45,12 +43,7 @@ func (e *EST) EST(ctx context.Context, name string) (pkitypes.ESTSettings, error
 	if !validName(name) {
 		return s, nil
 	}
-	data, err := e.row(ctx, []byte(estPrefix+name))
-	if err == nil && data != nil {
-		if err = json.Unmarshal(data, &s); err != nil {
-			err = fmt.Errorf("failed to decode the EST settings of %s: %w", name, err)
-		}
-	}
+	_, err := e.space.Load(ctx, []byte(estPrefix+name), false, &s)
 	return s, err
 }
 
@@ -85,11 +78,7 @@ func (e *EST) ChangeEST(ctx context.Context, who policy.Principal, name string, 
 	if err := e.o.Core.RecordControl(who, actionEST, fmt.Sprintf("%s: %+v", name, to)); err != nil {
 		return err
 	}
-	row, err := putJSON([]byte(estPrefix+name), to)
-	if err != nil {
-		return err
-	}
-	_, err = e.commit(ctx, who, nil, row)
+	_, err = e.commitJSON(ctx, who, []byte(estPrefix+name), to)
 	return err
 }
 
@@ -117,22 +106,15 @@ func (e *EST) ServesEST(ctx context.Context) bool {
 // enabledCAs returns the names of the CAs that serve EST. If most is not 0, it limits the number of
 // results.
 func (e *EST) enabledCAs(ctx context.Context, most int) (names []string, err error) {
-	err = e.scan(ctx, storage.Span{Start: []byte(estPrefix), End: []byte("est0")}, true, func(kv *mvcc.KV) error {
-		var s pkitypes.ESTSettings
-		if err := json.Unmarshal(kv.Value, &s); err != nil {
-			return fmt.Errorf("read row %s: %w", kv.Key, err)
-		}
+	err = e.space.Scan(ctx, caspace.Prefix(estPrefix), true, caspace.JSON(func(kv *mvcc.KV, s pkitypes.ESTSettings) error {
 		if s.On {
 			names = append(names, strings.TrimPrefix(string(kv.Key), estPrefix))
 		}
 		if most > 0 && len(names) == most {
-			return errStop
+			return caspace.ErrStop
 		}
 		return nil
-	})
-	if errors.Is(err, errStop) {
-		err = nil
-	}
+	}))
 	return names, err
 }
 
@@ -178,12 +160,9 @@ func (e *EST) EnrolHolder(ctx context.Context, name string, presented *x509.Cert
 // the profile in the EST settings. If the grant does not allow that profile, enrol uses the first
 // profile that the grant allows.
 func (e *EST) enrol(ctx context.Context, name string, g *pkitypes.Grant, r SignRequest) (*Signed, error) {
-	s, err := e.EST(ctx, g.Authority)
+	s, err := e.enabled(ctx, g.Authority)
 	if err != nil {
 		return nil, err
-	}
-	if !s.On {
-		return nil, errESTOff(g.Authority)
 	}
 	if r.Profile = s.Profile; !slices.Contains(g.Limits.Profiles, r.Profile) && len(g.Limits.Profiles) > 0 {
 		r.Profile = g.Limits.Profiles[0]
@@ -196,11 +175,7 @@ func (e *EST) enrol(ctx context.Context, name string, g *pkitypes.Grant, r SignR
 // client issuer and is within its validity period.
 func (e *EST) clientCertificate(cert *x509.Certificate) (policy.Certificate, bool) {
 	trust, now := e.own.Trusted(), e.o.Now()
-	generations := []*Generation{&trust.Signs}
-	if trust.Other != nil {
-		generations = append(generations, trust.Other)
-	}
-	for _, g := range generations {
+	for _, g := range trust.generations() {
 		issuer := g.Issuers[policy.RoleClient]
 		if issuer != nil && cert.CheckSignatureFrom(issuer) == nil && !now.Before(cert.NotBefore) && !now.After(cert.NotAfter) {
 			return certs.Name(cert, issuer), true
@@ -234,28 +209,29 @@ func (e *EST) RenewPresented(ctx context.Context, name string, presented *x509.C
 	if name != "" && name != own {
 		return nil, pkitypes.ErrUnknownIssuer.WithHint("the certificate was not issued by %s; renew it with the CA %s", name, own)
 	}
-	s, err := e.EST(ctx, own)
-	if err != nil {
+	if _, err := e.enabled(ctx, own); err != nil {
 		return nil, err
-	}
-	if !s.On {
-		return nil, errESTOff(own)
 	}
 	return e.renewals.renewFor(ctx, issuer, presented, csr)
 }
 
 // ServedByEST returns the CA with the given name if it serves EST.
 func (e *EST) ServedByEST(ctx context.Context, name string) (*CA, error) {
-	s, err := e.EST(ctx, name)
-	if err != nil {
+	if _, err := e.enabled(ctx, name); err != nil {
 		return nil, err
-	}
-	if !s.On {
-		return nil, errESTOff(name)
 	}
 	n, err := e.directory.Lookup(ctx, name)
 	if err == nil && n.Certificate() == nil {
 		err = pkitypes.ErrAwaitingCertificate
 	}
 	return n, err
+}
+
+// enabled returns the settings of a CA, or an error if the CA does not serve EST.
+func (e *EST) enabled(ctx context.Context, name string) (pkitypes.ESTSettings, error) {
+	s, err := e.EST(ctx, name)
+	if err == nil && !s.On {
+		err = errESTOff(name)
+	}
+	return s, err
 }

@@ -12,7 +12,7 @@ import (
 	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/security/policy"
-	"holdfast.dev/holdfast/internal/store/core"
+	"holdfast.dev/holdfast/internal/store/caspace"
 	"holdfast.dev/holdfast/internal/store/mvcc"
 	"holdfast.dev/holdfast/internal/store/storage"
 )
@@ -125,9 +125,9 @@ type expiryIndex struct {
 }
 
 func newExpiryIndex(ctx context.Context, b *base) (*expiryIndex, error) {
-	issued := storage.Span{Start: []byte("issued/"), End: []byte("issued0")}
-	revoked := storage.Span{Start: []byte("revoked/"), End: []byte("revoked0")}
-	page, err := b.o.Core.Range(ctx, b.o.System, core.RangeRequest{Space: mvcc.SpaceCA, Serializable: true, Query: mvcc.Query{Span: issued, CountOnly: true}})
+	issued := caspace.Prefix("issued/")
+	revoked := caspace.Prefix("revoked/")
+	page, err := b.space.Range(ctx, mvcc.Query{Span: issued, CountOnly: true}, true)
 	if err != nil {
 		return nil, err
 	}
@@ -176,9 +176,7 @@ func (x *expiryIndex) advance(ctx context.Context, revision int64, budget int) (
 
 // scanRows reads the next page of f, and returns the number of rows.
 func (x *expiryIndex) scanRows(ctx context.Context, f *followedRows, limit int) (int, error) {
-	page, err := x.o.Core.Range(ctx, x.o.System, core.RangeRequest{
-		Space: mvcc.SpaceCA, Serializable: true, Query: mvcc.Query{Span: storage.Span{Start: f.resume, End: f.span.End}, Limit: int64(limit), NoCount: true},
-	})
+	page, err := x.space.Range(ctx, mvcc.Query{Span: storage.Span{Start: f.resume, End: f.span.End}, Limit: int64(limit), NoCount: true}, true)
 	if err != nil {
 		return 0, err
 	}
@@ -241,7 +239,7 @@ func (x *expiryIndex) addIssued(c policy.Certificate, kv *mvcc.KV) error {
 		issuedRecord
 		DER json.RawMessage `json:"der"` // not needed, so not decoded
 	}
-	if err := decodeRecord(kv, &row); err != nil {
+	if err := caspace.Decode(kv, &row); err != nil {
 		return err
 	}
 	r := &row.issuedRecord

@@ -9,6 +9,7 @@ import (
 	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/policy"
+	"holdfast.dev/holdfast/internal/store/caspace"
 	"holdfast.dev/holdfast/internal/store/mvcc"
 )
 
@@ -45,13 +46,9 @@ func (m Mover) Export(ctx context.Context, who policy.Principal, name string, be
 	// Write the revocations first, so that an import into an active CA never makes a revoked
 	// certificate briefly valid.
 	span := revokedSpan(issuer, "")
-	err = m.scan(ctx, span, false, func(kv *mvcc.KV) error {
-		r, err := parseRevocation(kv)
-		if err != nil {
-			return err
-		}
+	err = m.space.Scan(ctx, span, false, caspace.JSON(func(kv *mvcc.KV, r revokedRecord) error {
 		return enc.Encode(pkitypes.PortableRecord{Serial: strings.TrimPrefix(string(kv.Key), string(span.Start)), RevokedAt: r.At, Reason: r.Reason, RevokedBy: r.By})
-	})
+	}))
 	if err != nil {
 		return err
 	}

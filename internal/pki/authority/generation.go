@@ -4,7 +4,6 @@ import (
 	"context"
 	"crypto"
 	"crypto/x509"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"maps"
@@ -16,9 +15,9 @@ import (
 	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/policy"
+	"holdfast.dev/holdfast/internal/store/caspace"
 	"holdfast.dev/holdfast/internal/store/mvcc"
 	"holdfast.dev/holdfast/internal/store/state"
-	"holdfast.dev/holdfast/internal/store/storage"
 )
 
 // The cluster CA consists of a root and one issuer for each role, which are rotated together.
@@ -57,6 +56,14 @@ func (t *Trusted) Roots() []*x509.Certificate {
 	return roots
 }
 
+// generations returns the generations whose certificates are accepted.
+func (t *Trusted) generations() []*Generation {
+	if t.Other == nil {
+		return []*Generation{&t.Signs}
+	}
+	return []*Generation{&t.Signs, t.Other}
+}
+
 // Equal reports whether t and o contain the same certificates.
 func (t *Trusted) Equal(o *Trusted) bool {
 	return slices.EqualFunc(t.all(), o.all(), (*x509.Certificate).Equal)
@@ -64,11 +71,7 @@ func (t *Trusted) Equal(o *Trusted) bool {
 
 // all lists every certificate in a fixed order.
 func (t *Trusted) all() (out []*x509.Certificate) {
-	generations := []*Generation{&t.Signs}
-	if t.Other != nil {
-		generations = append(generations, t.Other)
-	}
-	for _, g := range generations {
+	for _, g := range t.generations() {
 		out = append(out, g.Root)
 		for _, role := range slices.Sorted(maps.Keys(g.Issuers)) {
 			out = append(out, g.Issuers[role])
@@ -134,10 +137,8 @@ func (is *ClusterIssuers) load(ctx context.Context) (l *loaded, err error) {
 
 func (is *ClusterIssuers) loadOnce(ctx context.Context) (*loaded, error) {
 	l := &loaded{}
-	kv, err := is.kv(ctx, []byte(rotationKey)) // read first, so that Refresh notices any later change
-	if err == nil && kv != nil {
-		l.revision, err = kv.ModRevision, json.Unmarshal(kv.Value, &l.rotation)
-	}
+	var err error
+	l.revision, err = is.space.Load(ctx, []byte(rotationKey), false, &l.rotation) // read first, so that Refresh notices any later change
 	if err != nil {
 		return nil, fmt.Errorf("read row %s: %w", rotationKey, err)
 	}
@@ -154,16 +155,11 @@ func (is *ClusterIssuers) loadOnce(ctx context.Context) (*loaded, error) {
 	if l.trust.Signs, err = rows.generation(""); err != nil {
 		return nil, err
 	}
-	other := ""
-	switch l.rotation.Phase {
-	case pkitypes.Staged:
-		other = nextSuffix
-	case pkitypes.Applied:
-		other = numbered(l.rotation.Generation - 1)
+	other := l.rotation.otherSuffix()
+	if l.rotation.Phase == pkitypes.Applied {
 		if l.former, err = is.issuersOf(ctx, rows, other); err != nil {
 			return nil, err
 		}
-	case pkitypes.Idle:
 	}
 	if other != "" {
 		g, err := rows.generation(other)
@@ -193,13 +189,10 @@ func (is *ClusterIssuers) loadOnce(ctx context.Context) (*loaded, error) {
 
 func (is *ClusterIssuers) rootRows(ctx context.Context) (rootRows, error) {
 	rows := rootRows{}
-	err := is.scan(ctx, storage.Span{Start: rootKey(""), End: []byte("root0")}, false, func(kv *mvcc.KV) error {
-		cert, err := x509.ParseCertificate(kv.Value)
-		if err != nil {
-			return fmt.Errorf("failed to parse the stored certificate %s: %w", kv.Key, err)
-		}
+	err := is.space.Scan(ctx, caspace.Prefix("root/"), false, func(kv *mvcc.KV) error {
+		cert, err := certificateOf(kv)
 		rows[strings.TrimPrefix(string(kv.Key), "root/")] = cert
-		return nil
+		return err
 	})
 	return rows, err
 }
@@ -253,14 +246,11 @@ func (is *ClusterIssuers) issuersOf(ctx context.Context, rows rootRows, suffix s
 
 // Refresh reloads the cluster CA if its rows have changed in this member's local state.
 func (is *ClusterIssuers) Refresh(ctx context.Context) (changed bool, err error) {
-	kv, err := is.getKV(ctx, []byte(rotationKey), true)
+	kv, err := is.space.Get(ctx, []byte(rotationKey), true)
 	if err != nil {
 		return false, err
 	}
-	is.mu.Lock()
-	revision, root := is.revision, is.trust.Signs.Root
-	is.mu.Unlock()
-	if root == nil || revisionOf(kv) == revision {
+	if l := is.current(); l.trust.Signs.Root == nil || caspace.Revision(kv) == l.revision {
 		return false, nil
 	}
 	return true, is.Load(ctx)
@@ -283,7 +273,7 @@ func (is *ClusterIssuers) StagedRoot(ctx context.Context) (*x509.Certificate, er
 }
 
 func (is *ClusterIssuers) appliedCertificate(ctx context.Context, name string) (*x509.Certificate, error) {
-	kv, err := is.getKV(ctx, rootKey(name), true)
+	kv, err := is.space.Get(ctx, rootKey(name), true)
 	if err != nil || kv == nil {
 		return nil, err
 	}
@@ -318,18 +308,10 @@ func (is *ClusterIssuers) roleSigner(n *CA) (crypto.Signer, error) {
 }
 
 // Trusted returns the CA certificates that members currently trust.
-func (is *ClusterIssuers) Trusted() Trusted {
-	is.mu.Lock()
-	defer is.mu.Unlock()
-	return is.trust
-}
+func (is *ClusterIssuers) Trusted() Trusted { return is.current().trust }
 
 // Root returns the current cluster root, or nil before Load.
-func (is *ClusterIssuers) Root() *x509.Certificate {
-	is.mu.Lock()
-	defer is.mu.Unlock()
-	return is.trust.Signs.Root
-}
+func (is *ClusterIssuers) Root() *x509.Certificate { return is.Trusted().Signs.Root }
 
 // Roots returns the roots that clients should trust: the current root and, during a rotation, the
 // root of the other generation.
@@ -345,20 +327,25 @@ func (is *ClusterIssuers) Issuers() map[policy.Role]*x509.Certificate {
 
 // Establish stores a new cluster CA. It does nothing if the cluster already has a CA.
 func (is *ClusterIssuers) Establish(ctx context.Context, s Bootstrap) error {
-	txn := &state.Txn{Space: mvcc.SpaceCA, Compare: []state.Compare{absent(rootKey("root"))}}
-	add := func(p *state.Put) { txn.Success = append(txn.Success, state.Op{Put: p}) }
-	add(put(rootKey("root"), s.Root.Raw))
+	ops, err := is.generationRows(s, "")
+	if err == nil {
+		_, err = is.space.Txn(ctx, []state.Compare{caspace.Absent(rootKey(rootName))}, ops...)
+	}
+	return err
+}
+
+// generationRows returns the writes that store a root and its issuers under names with suffix.
+func (is *ClusterIssuers) generationRows(s Bootstrap, suffix string) ([]state.Op, error) {
+	ops := []state.Op{{Put: caspace.Put(rootKey(rootName+suffix), s.Root.Raw)}}
 	for _, i := range s.Issuers {
-		name := Roles()[i.Role]
+		name := Roles()[i.Role] + suffix
 		key, err := is.sealIssuer(name, i)
 		if err != nil {
-			return err
+			return nil, err
 		}
-		add(put(rootKey(name), i.Certificate.Raw))
-		add(key)
+		ops = append(ops, state.Op{Put: caspace.Put(rootKey(name), i.Certificate.Raw)}, state.Op{Put: key})
 	}
-	_, err := is.o.Core.Txn(ctx, is.o.System, txn, false)
-	return err
+	return ops, nil
 }
 
 func (is *ClusterIssuers) sealIssuer(name string, i certs.Authority) (*state.Put, error) {
@@ -367,7 +354,7 @@ func (is *ClusterIssuers) sealIssuer(name string, i certs.Authority) (*state.Put
 		return nil, err
 	}
 	wrapped, err := is.o.Secrets.Seal(issuerKeyPurpose, "issuer/"+name, key)
-	return put(secretKey("issuer/"+name), wrapped), err
+	return caspace.Put(secretKey("issuer/"+name), wrapped), err
 }
 
 // ready returns an error if the cluster has no built-in CA.

@@ -15,6 +15,7 @@ import (
 	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/idtoken"
 	"holdfast.dev/holdfast/internal/security/policy"
+	"holdfast.dev/holdfast/internal/store/caspace"
 	"holdfast.dev/holdfast/internal/store/mvcc"
 	"holdfast.dev/holdfast/internal/store/state"
 	"holdfast.dev/holdfast/internal/store/storage"
@@ -160,7 +161,7 @@ func (gs *Grants) storeGrant(ctx context.Context, who policy.Principal, r *grant
 	if err != nil {
 		return nil, token, err
 	}
-	puts, conditions := []*state.Put{row}, []state.Compare{absent(row.Key)}
+	puts, conditions := []*state.Put{row}, []state.Compare{caspace.Absent(row.Key)}
 	switch {
 	case r.CFSSL:
 		secret, err := gs.newAuthKey(ctx, &r.Grant)
@@ -183,7 +184,7 @@ func (gs *Grants) storeGrant(ctx context.Context, who policy.Principal, r *grant
 		puts = append(puts, secret)
 	default:
 		key := granteeKey(r.Authority, r.To)
-		kv, err := gs.kv(ctx, key)
+		kv, err := gs.space.Get(ctx, key, false)
 		if err != nil {
 			return nil, token, err
 		}
@@ -196,7 +197,7 @@ func (gs *Grants) storeGrant(ctx context.Context, who policy.Principal, r *grant
 				return nil, token, pkitypes.ErrGrantExists.WithHint("revoke the existing grant first: holdfast ca revoke-grant %s", old.ID)
 			}
 		}
-		puts, conditions = append(puts, put(key, []byte(r.ID))), append(conditions, unchanged(key, revisionOf(kv)))
+		puts, conditions = append(puts, caspace.Put(key, []byte(r.ID))), append(conditions, caspace.Unchanged(key, caspace.Revision(kv)))
 	}
 	limits, err := json.Marshal(r.Limits)
 	if err != nil {
@@ -208,11 +209,7 @@ func (gs *Grants) storeGrant(ctx context.Context, who policy.Principal, r *grant
 	if err := gs.o.Core.RecordControl(who, actionGrant, fmt.Sprintf("%s, for %s, from the authority %s until %s: %s", r.ID, r.To, r.Authority, r.Expires.Format(time.RFC3339), limits)); err != nil {
 		return nil, token, err
 	}
-	done, err := gs.commit(ctx, who, conditions, puts...)
-	if err == nil && !done {
-		err = pkitypes.ErrConcurrentChange
-	}
-	return &r.Grant, token, err
+	return &r.Grant, token, committed(gs.commit(ctx, who, conditions, puts...))
 }
 
 // FindGrant returns the grant with the given ID. It performs no authentication, so a caller that
@@ -229,7 +226,7 @@ func (gs *Grants) grant(ctx context.Context, id string) (*grantRecord, error) {
 	if len(id) != 16 || strings.Trim(id, "0123456789abcdef") != "" {
 		return nil, pkitypes.ErrNoSuchGrant.WithHint("a grant ID has 16 hexadecimal digits; see: holdfast ca grants")
 	}
-	kv, err := gs.kv(ctx, grantKey(id))
+	kv, err := gs.space.Get(ctx, grantKey(id), false)
 	if err != nil {
 		return nil, err
 	}
@@ -241,8 +238,8 @@ func (gs *Grants) grant(ctx context.Context, id string) (*grantRecord, error) {
 
 func parseGrant(kv *mvcc.KV) (*grantRecord, error) {
 	r := new(grantRecord)
-	if err := json.Unmarshal(kv.Value, r); err != nil {
-		return nil, fmt.Errorf("read row %s: %w", kv.Key, err)
+	if err := caspace.Decode(kv, r); err != nil {
+		return nil, err
 	}
 	r.revision = kv.ModRevision
 	r.Limits.Named = r.Limits.Named || !slices.Equal(r.Limits.Names, []string{r.To}) // earlier releases do not store this field
@@ -253,16 +250,9 @@ func parseGrant(kv *mvcc.KV) (*grantRecord, error) {
 func (gs *Grants) GrantOfToken(ctx context.Context, token certs.Token) (*pkitypes.Grant, error) {
 	id := fmt.Sprintf("%016x", token.ID)
 	NoteCredential(ctx, token.String(), false)
-	data, err := gs.row(ctx, grantTokenKey(id))
-	if err != nil {
+	var record tokenRecord // has no hash if the token is unknown
+	if _, err := gs.space.Load(ctx, grantTokenKey(id), false, &record); err != nil {
 		return nil, err
-	}
-	if data == nil {
-		return nil, noGrant()
-	}
-	var record tokenRecord
-	if err := json.Unmarshal(data, &record); err != nil {
-		return nil, fmt.Errorf("failed to decode the record of %v: %w", token, err)
 	}
 	if len(record.Hash) != sha256.Size || !token.Matches([sha256.Size]byte(record.Hash)) {
 		return nil, noGrant()
@@ -339,7 +329,7 @@ func (gs *Grants) recordUse(r *grantRecord, i *issuance, n *CA) error {
 	if r.Limits.MaxLife < n.Policy.For(i.record.Profile).Life { // the certificate is meant to expire; see SignRequest.Life
 		i.record.Renewable = new(bool)
 	}
-	i.add([]state.Compare{unchanged(grantKey(r.ID), r.revision)}, put(grantedKey(r.ID, i.name), nil))
+	i.add([]state.Compare{caspace.Unchanged(grantKey(r.ID), r.revision)}, caspace.Put(grantedKey(r.ID, i.name), nil))
 	if r.Uses == 0 {
 		return nil
 	}
@@ -366,7 +356,7 @@ func (gs *Grants) inherit(ctx context.Context, i *issuance, form certs.Form) err
 	if err != nil {
 		return err
 	}
-	i.add([]state.Compare{unchanged(grantKey(id), r.revision)}, put(grantedKey(id, i.name), nil))
+	i.add([]state.Compare{caspace.Unchanged(grantKey(id), r.revision)}, caspace.Put(grantedKey(id, i.name), nil))
 	return r.Limits.AllowRenewal(form, i.leaf)
 }
 
@@ -374,14 +364,14 @@ func (gs *Grants) inherit(ctx context.Context, i *issuance, form certs.Form) err
 // grants of all CAs.
 func (gs *Grants) Grants(ctx context.Context, authority, from string) (*pkitypes.GrantPage, error) {
 	out, seen := &pkitypes.GrantPage{Grants: []pkitypes.Grant{}}, 0
-	err := gs.scan(ctx, storage.Span{Start: grantKey(from), End: []byte("grant0")}, false, func(kv *mvcc.KV) error {
+	err := gs.space.Scan(ctx, storage.Span{Start: grantKey(from), End: []byte("grant0")}, false, func(kv *mvcc.KV) error {
 		r, err := parseGrant(kv)
 		if err != nil {
 			return err
 		}
 		if seen++; seen > 10*scanPage || len(out.Grants) == scanPage {
 			out.Next = r.ID
-			return errStop
+			return caspace.ErrStop
 		}
 		if authority == "" || r.Authority == authority {
 			r.Invalidated, err = gs.invalidated(ctx, &r.Grant)
@@ -389,9 +379,6 @@ func (gs *Grants) Grants(ctx context.Context, authority, from string) (*pkitypes
 		}
 		return err
 	})
-	if errors.Is(err, errStop) {
-		err = nil
-	}
 	return out, err
 }
 
@@ -404,31 +391,22 @@ func (gs *Grants) RevokeGrant(ctx context.Context, who policy.Principal, id stri
 	}
 	for range 100 { // each concurrent issuance may modify the row
 		r, err := gs.grant(ctx, id)
-		if err != nil || r.Revoked != nil {
-			return &r.orNone().Grant, err
+		if err != nil {
+			return nil, err
+		}
+		if r.Revoked != nil {
+			return &r.Grant, nil
 		}
 		if err := gs.o.Core.RecordControl(who, actionRevokeGrant, fmt.Sprintf("%s, for %s, from the authority %s", r.ID, r.To, r.Authority)); err != nil {
 			return nil, err
 		}
 		now := gs.o.Now().UTC().Truncate(time.Second)
 		r.Revoked, r.RevokedBy = &now, who.String()
-		row, err := putJSON(grantKey(id), r)
-		if err != nil {
-			return nil, err
-		}
-		done, err := gs.commit(ctx, who, []state.Compare{unchanged(row.Key, r.revision)}, row)
-		if err != nil || done {
+		if done, err := gs.update(ctx, who, grantKey(id), r.revision, r); err != nil || done {
 			return &r.Grant, err
 		}
 	}
 	return nil, pkitypes.ErrConcurrentChange
-}
-
-func (r *grantRecord) orNone() *grantRecord {
-	if r == nil {
-		return new(grantRecord)
-	}
-	return r
 }
 
 // grantedPage is the maximum number of certificates that one call of RevokeGranted examines. Each

@@ -13,9 +13,9 @@ import (
 	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/idtoken"
 	"holdfast.dev/holdfast/internal/security/policy"
+	"holdfast.dev/holdfast/internal/store/caspace"
 	"holdfast.dev/holdfast/internal/store/mvcc"
 	"holdfast.dev/holdfast/internal/store/state"
-	"holdfast.dev/holdfast/internal/store/storage"
 )
 
 // An OIDC grant has no secret. The grant can be used by any workload that has a matching token
@@ -84,8 +84,8 @@ var beforePath = regexp.MustCompile(`^[^{]*://(\{[^}]*\}|[^/{])*`)
 // longer usable.
 func (gs *Grants) oidcGrants(ctx context.Context, authority string) (list []*pkitypes.Grant, over []*mvcc.KV, err error) {
 	prefix := oidcPrefix + authority + "/"
-	err = gs.scan(ctx, storage.Span{Start: []byte(prefix), End: []byte(oidcPrefix + authority + "0")}, false, func(index *mvcc.KV) error {
-		kv, err := gs.getKV(ctx, grantKey(string(index.Key[len(prefix):])), true)
+	err = gs.space.Scan(ctx, caspace.Prefix(prefix), false, func(index *mvcc.KV) error {
+		kv, err := gs.space.Get(ctx, grantKey(string(index.Key[len(prefix):])), true)
 		if err != nil || kv == nil {
 			return err
 		}
@@ -113,7 +113,7 @@ func (gs *Grants) indexOIDC(ctx context.Context, g *pkitypes.Grant) (*state.Put,
 	if len(list) >= maxOIDCGrants {
 		return nil, fault.New(fault.Conflict, "the CA has too many OIDC grants").WithHint("the limit is %d per CA; use {CLAIM} placeholders in names to cover several workloads with one grant", maxOIDCGrants)
 	}
-	return put([]byte(oidcPrefix+g.Authority+"/"+g.ID), nil), gs.remove(ctx, over)
+	return caspace.Put([]byte(oidcPrefix+g.Authority+"/"+g.ID), nil), gs.remove(ctx, over)
 }
 
 // RequestAsWorkload issues a certificate to the holder of an OIDC token. It uses the first grant of

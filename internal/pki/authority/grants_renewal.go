@@ -27,7 +27,7 @@ func (en *Expirations) ungrantedName(ctx context.Context, n *CA, r *issuedRecord
 	if n == nil || r.Grant == "" {
 		return "", nil
 	}
-	kv, err := en.getKV(ctx, grantKey(r.Grant), true)
+	kv, err := en.space.Get(ctx, grantKey(r.Grant), true)
 	if err != nil || kv == nil {
 		return "", err
 	}

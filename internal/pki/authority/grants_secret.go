@@ -25,6 +25,6 @@ func (b *base) invalidated(ctx context.Context, g *pkitypes.Grant) (bool, error)
 	if g.CFSSL {
 		secret = []byte(authKeyPrefix + g.ID)
 	}
-	kv, err := b.getKV(ctx, secret, true)
+	kv, err := b.space.Get(ctx, secret, true)
 	return kv == nil, err
 }

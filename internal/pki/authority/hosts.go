@@ -10,8 +10,8 @@ import (
 	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/policy"
+	"holdfast.dev/holdfast/internal/store/caspace"
 	"holdfast.dev/holdfast/internal/store/mvcc"
-	"holdfast.dev/holdfast/internal/store/storage"
 )
 
 // Programs on hosts report which CA certificates they trust, so that the rotation status can list
@@ -74,17 +74,11 @@ func (h *Hosts) CheckIn(ctx context.Context, c pkitypes.CheckIn, address string)
 // storeReport stores a report, unless an identical report was stored within the last minute.
 func (h *Hosts) storeReport(ctx context.Context, key []byte, report hostRecord) error {
 	var last hostRecord
-	kv, err := h.getKV(ctx, key, true)
-	if err == nil && kv != nil {
-		err = decodeRecord(kv, &last)
-	}
+	_, err := h.space.Load(ctx, key, true, &last)
 	if err != nil || last.Serial == report.Serial && bytes.Equal(last.Trusted, report.Trusted) && report.Seen.Sub(last.Seen).Abs() < time.Minute {
 		return err
 	}
-	row, err := putJSON(key, report)
-	if err == nil {
-		_, err = h.commit(ctx, h.o.System, nil, row)
-	}
+	_, err = h.commitJSON(ctx, h.o.System, key, report)
 	return err
 }
 
@@ -102,9 +96,9 @@ func (h *Hosts) AddHosts(ctx context.Context, name string, r *pkitypes.Rotation)
 		role   bool
 	}
 	known := map[string]*wanted{}
-	return h.scan(ctx, storage.Span{Start: []byte(hostPrefix), End: []byte("host0")}, true, func(kv *mvcc.KV) error {
+	return h.space.Scan(ctx, caspace.Prefix(hostPrefix), true, func(kv *mvcc.KV) error {
 		var host hostRecord
-		if err := decodeRecord(kv, &host); err != nil || !own && host.Authority != name || h.o.Now().Sub(host.Seen) > hostReportTTL {
+		if err := caspace.Decode(kv, &host); err != nil || !own && host.Authority != name || h.o.Now().Sub(host.Seen) > hostReportTTL {
 			return err
 		}
 		want := known[host.Authority]

@@ -16,9 +16,9 @@ import (
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/policy"
+	"holdfast.dev/holdfast/internal/store/caspace"
 	"holdfast.dev/holdfast/internal/store/mvcc"
 	"holdfast.dev/holdfast/internal/store/state"
-	"holdfast.dev/holdfast/internal/store/storage"
 )
 
 // Mover imports CAs into the cluster and exports them.
@@ -127,10 +127,7 @@ func (m Mover) Begin(ctx context.Context, who policy.Principal, name string, p *
 		return nil, err
 	}
 	r := importRow{Import: pkitypes.Import{ID: hex.EncodeToString(id[:]), Since: m.o.Now().UTC(), By: who.String(), Records: records}, Certificate: chain[0].Raw}
-	row, err := putJSON(importKey(name), r)
-	if err == nil {
-		_, err = m.commit(ctx, who, nil, row)
-	}
+	_, err = m.commitJSON(ctx, who, importKey(name), r)
 	return &r.Import, err
 }
 
@@ -138,7 +135,7 @@ func (m Mover) Begin(ctx context.Context, who policy.Principal, name string, p *
 // the name nor the key is in use. Records and CRLs are stored by key, so two CAs must never share a
 // key.
 func (m Mover) findExisting(ctx context.Context, name string, own *x509.Certificate) (same *CA, err error) {
-	err = m.scan(ctx, storage.Span{Start: rootKey(""), End: []byte("root0")}, false, func(kv *mvcc.KV) error {
+	err = m.space.Scan(ctx, caspace.Prefix("root/"), false, func(kv *mvcc.KV) error {
 		if bytes.Contains(kv.Value, own.RawSubjectPublicKeyInfo) {
 			return pkitypes.ErrBadRequest.WithHint("the key belongs to a built-in CA of this cluster")
 		}
@@ -148,7 +145,7 @@ func (m Mover) findExisting(ctx context.Context, name string, own *x509.Certific
 		return nil, err
 	}
 	var taken error
-	err = m.scan(ctx, storage.Span{Start: []byte(authorityPrefix), End: []byte(authorityEnd)}, false, func(kv *mvcc.KV) error {
+	err = m.space.Scan(ctx, caspace.Prefix(authorityPrefix), false, func(kv *mvcc.KV) error {
 		n, err := parseCA(kv)
 		if err != nil {
 			return err
@@ -170,7 +167,7 @@ func (m Mover) findExisting(ctx context.Context, name string, own *x509.Certific
 }
 
 // step commits the conditions and rows that plan returns, together with plan's changes to the
-// import row. plan returns errStop if the step has already been performed.
+// import row. plan returns caspace.ErrStop if the step has already been performed.
 func (m Mover) step(ctx context.Context, who policy.Principal, name, id string, plan func(*importRow) ([]state.Compare, []*state.Put, error)) (*pkitypes.Import, error) {
 	if err := m.o.Core.Require(who, policy.CATransfer, actionImport); err != nil {
 		return nil, err
@@ -184,7 +181,7 @@ func (m Mover) step(ctx context.Context, who policy.Principal, name, id string, 
 			return nil, errImport.WithHint("the import was never started, or a newer import under the same name has replaced it")
 		}
 		conditions, puts, err := plan(r)
-		if errors.Is(err, errStop) {
+		if errors.Is(err, caspace.ErrStop) {
 			return &r.Import, nil
 		}
 		if err != nil {
@@ -194,7 +191,7 @@ func (m Mover) step(ctx context.Context, who policy.Principal, name, id string, 
 		if err != nil {
 			return nil, err
 		}
-		if done, err := m.commit(ctx, who, append(conditions, unchanged(row.Key, r.revision)), append(puts, row)...); err != nil || done {
+		if done, err := m.commit(ctx, who, append(conditions, caspace.Unchanged(row.Key, r.revision)), append(puts, row)...); err != nil || done {
 			return &r.Import, err
 		}
 	}
@@ -223,12 +220,12 @@ func (m Mover) finish(ctx context.Context, who policy.Principal, name string, p 
 	case !bytes.Equal(chain[0].Raw, r.Certificate):
 		return nil, nil, errImport.WithHint("the import was started with a different certificate")
 	case r.Finished:
-		return nil, nil, errStop
+		return nil, nil, caspace.ErrStop
 	case r.Done != r.Records:
 		return nil, nil, errImport.WithHint("only %d of %d records were received; run the import again", r.Done, r.Records)
 	}
 	changed := changedKey(certs.KeyDigest(chain[0]))
-	before, err := m.kv(ctx, changed) // read first, so that concurrent imports of one key under two names conflict
+	before, err := m.space.Get(ctx, changed, false) // read first, so that concurrent imports of one key under two names conflict
 	if err != nil {
 		return nil, nil, err
 	}
@@ -236,7 +233,7 @@ func (m Mover) finish(ctx context.Context, who policy.Principal, name string, p 
 	if err != nil {
 		return nil, nil, err
 	}
-	puts := []*state.Put{put(changed, nil)}
+	puts := []*state.Put{caspace.Put(changed, nil)}
 	if r.Finished, r.Existed = true, n != nil; n == nil {
 		n = new(CA)
 		if n.record, err = m.record(ctx, who, p, chain, key); err != nil {
@@ -254,7 +251,7 @@ func (m Mover) finish(ctx context.Context, who policy.Principal, name string, p 
 		return nil, nil, err
 	}
 	err = m.o.Core.RecordControl(who, actionImport, fmt.Sprintf("%s ends: %d new certificates, %d new revocations", name, r.Issued, r.Revoked))
-	return []state.Compare{unchanged(row.Key, n.revision), unchanged(changed, revisionOf(before))}, append(puts, row), err
+	return []state.Compare{caspace.Unchanged(row.Key, n.revision), caspace.Unchanged(changed, caspace.Revision(before))}, append(puts, row), err
 }
 
 // record returns the row for an imported CA. A CA that was internal in another cluster becomes

@@ -16,6 +16,7 @@ import (
 	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/policy"
+	"holdfast.dev/holdfast/internal/store/caspace"
 	"holdfast.dev/holdfast/internal/store/mvcc"
 	"holdfast.dev/holdfast/internal/store/state"
 )
@@ -31,7 +32,7 @@ func (m Mover) Add(ctx context.Context, who policy.Principal, name, id string, f
 		case len(records) > pkitypes.MaxBatch:
 			return nil, nil, pkitypes.ErrBadRequest.WithHint("send at most %d records per request", pkitypes.MaxBatch)
 		case end == r.Done:
-			return nil, nil, errStop
+			return nil, nil, caspace.ErrStop
 		case from != r.Done || end > r.Records:
 			return nil, nil, errImport.WithHint("%d of %d records were received, but this batch has %d records at offset %d; run the import again", r.Done, r.Records, len(records), from)
 		}
@@ -79,7 +80,7 @@ func (b *importBatch) put(rows ...*state.Put) {
 
 // create adds a row to the batch unless the row already exists.
 func (b *importBatch) create(ctx context.Context, key []byte, v any) (bool, error) {
-	existing, err := b.getKV(ctx, key, true)
+	existing, err := b.space.Get(ctx, key, true)
 	if err != nil || existing != nil || b.rows[string(key)] != nil {
 		return false, err
 	}
@@ -88,7 +89,7 @@ func (b *importBatch) create(ctx context.Context, key []byte, v any) (bool, erro
 		return false, pkitypes.ErrBadRequest.WithHint("invalid record %s: %v", key, err)
 	}
 	b.put(row)
-	b.conditions = append(b.conditions, absent(key))
+	b.conditions = append(b.conditions, caspace.Absent(key))
 	return true, nil
 }
 
@@ -132,7 +133,7 @@ func (b *importBatch) revoke(ctx context.Context, c policy.Certificate, r revoke
 	fresh, err := b.create(ctx, state.RevokedKey(c), r)
 	if fresh {
 		b.count.Revoked++
-		b.put(put(changedKey(c.Issuer), nil))
+		b.put(caspace.Put(changedKey(c.Issuer), nil))
 	}
 	return fresh, err
 }
@@ -166,7 +167,7 @@ func (b *importBatch) addIssued(ctx context.Context, c policy.Certificate, p *pk
 		if l, err = b.records.line(ctx, r.Line, true); err != nil {
 			return err
 		}
-		b.lines[r.Line], b.conditions = l, append(b.conditions, unchanged(lineKey(r.Line), l.revision))
+		b.lines[r.Line], b.conditions = l, append(b.conditions, caspace.Unchanged(lineKey(r.Line), l.revision))
 	}
 	if l.Ended { // this cluster revoked the line before it knew of this certificate
 		_, err := b.revoke(ctx, c, revokedRecord{At: b.o.Now()})
@@ -183,7 +184,7 @@ func (b *importBatch) addIssued(ctx context.Context, c policy.Certificate, p *pk
 func (b *importBatch) addCompromised(ctx context.Context, c policy.Certificate, p *pkitypes.PortableRecord, der []byte) error {
 	reason := p.Reason
 	if p.RevokedAt.IsZero() {
-		kv, err := b.getKV(ctx, state.RevokedKey(c), true)
+		kv, err := b.space.Get(ctx, state.RevokedKey(c), true)
 		if row := b.rows[string(state.RevokedKey(c))]; row != nil {
 			kv = &mvcc.KV{Key: row.Key, Value: row.Value}
 		}

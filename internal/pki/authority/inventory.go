@@ -10,6 +10,7 @@ import (
 	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/policy"
+	"holdfast.dev/holdfast/internal/store/caspace"
 	"holdfast.dev/holdfast/internal/store/mvcc"
 	"holdfast.dev/holdfast/internal/store/state"
 	"holdfast.dev/holdfast/internal/store/storage"
@@ -84,7 +85,7 @@ func (in *Inventory) Credentials(ctx context.Context, q pkitypes.CredentialQuery
 		err := in.scanRows(ctx, rows, span, seen > 0, func(kv *mvcc.KV) error {
 			if seen++; seen > searchPage || len(out.Credentials) == scanPage {
 				out.Next = string(kv.Key)
-				return errStop
+				return caspace.ErrStop
 			}
 			c, err := rows.Read(ctx, string(kv.Key[len(rows.Prefix):]), kv.Value)
 			if err != nil || c == nil || q.Kind != "" && c.Kind != q.Kind || q.Shared && !c.Shared {
@@ -100,7 +101,7 @@ func (in *Inventory) Credentials(ctx context.Context, q pkitypes.CredentialQuery
 			out.Credentials = append(out.Credentials, *c)
 			return err
 		})
-		if errors.Is(err, errStop) {
+		if out.Next != "" { // the page is full
 			break
 		}
 		if err != nil {
@@ -113,7 +114,7 @@ func (in *Inventory) Credentials(ctx context.Context, q pkitypes.CredentialQuery
 // scanRows calls f with each of the rows in span.
 func (in *Inventory) scanRows(ctx context.Context, rows CredentialRows, span storage.Span, local bool, f func(*mvcc.KV) error) error {
 	if rows.Names == nil {
-		return in.scan(ctx, span, local, f)
+		return in.space.Scan(ctx, span, local, f)
 	}
 	names, err := rows.Names(ctx)
 	for _, name := range names {
@@ -165,7 +166,7 @@ func (in *Inventory) certificates(n, generation *CA) CredentialRows {
 	}
 	read := func(ctx context.Context, serial string, value []byte) (*pkitypes.Credential, error) {
 		name, r := policy.Certificate{Issuer: issuer, Serial: serial}, new(issuedRecord)
-		if err := decodeRecord(&mvcc.KV{Key: issuedKey(issuer, serial), Value: value}, r); err != nil {
+		if err := caspace.Decode(&mvcc.KV{Key: issuedKey(issuer, serial), Value: value}, r); err != nil {
 			return nil, err
 		}
 		renewable, err := in.renews(ctx, n, r)
@@ -181,7 +182,7 @@ func (in *Inventory) certificates(n, generation *CA) CredentialRows {
 				return nil, err
 			}
 		}
-		if revoked, err := in.getKV(ctx, state.RevokedKey(name), true); err != nil || revoked != nil {
+		if revoked, err := in.space.Get(ctx, state.RevokedKey(name), true); err != nil || revoked != nil {
 			return nil, err
 		}
 		c := &pkitypes.Credential{
@@ -208,7 +209,7 @@ func (in *Inventory) renews(ctx context.Context, n *CA, r *issuedRecord) (bool, 
 
 // grantRenews reports whether the grant of a certificate issued by n still allows its renewal.
 func (in *Inventory) grantRenews(ctx context.Context, n *CA, r *issuedRecord) (bool, error) {
-	kv, err := in.getKV(ctx, grantKey(r.Grant), true)
+	kv, err := in.space.Get(ctx, grantKey(r.Grant), true)
 	if err != nil || kv == nil {
 		return false, err
 	}
@@ -243,7 +244,7 @@ func (in *Inventory) readJoinToken(_ context.Context, id string, value []byte) (
 		return nil, nil
 	}
 	var r tokenRecord
-	if err := decodeRecord(&mvcc.KV{Key: []byte(tokenPrefix + id), Value: value}, &r); err != nil || in.o.Now().After(r.Expires) {
+	if err := caspace.Decode(&mvcc.KV{Key: []byte(tokenPrefix + id), Value: value}, &r); err != nil || in.o.Now().After(r.Expires) {
 		return nil, err
 	}
 	return &pkitypes.Credential{
@@ -297,7 +298,7 @@ func (in *Inventory) createdBy(ctx context.Context, q pkitypes.CredentialQuery) 
 func (in *Inventory) shared(ctx context.Context) (list []pkitypes.Credential, err error) {
 	sources, err := in.sources(ctx, pkitypes.CredentialQuery{Shared: true})
 	for _, rows := range sources {
-		err = errors.Join(err, in.scan(ctx, rows.span(""), true, func(kv *mvcc.KV) error {
+		err = errors.Join(err, in.space.Scan(ctx, rows.span(""), true, func(kv *mvcc.KV) error {
 			c, err := rows.Read(ctx, string(kv.Key[len(rows.Prefix):]), kv.Value)
 			if c != nil && c.Shared {
 				list = append(list, *c)

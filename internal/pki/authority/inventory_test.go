@@ -10,6 +10,7 @@ import (
 	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/policy"
+	"holdfast.dev/holdfast/internal/store/caspace"
 	"holdfast.dev/holdfast/internal/store/state"
 )
 
@@ -129,7 +130,7 @@ func TestInventoryPages(t *testing.T) {
 	}}}
 	var rows []*state.Put
 	for i := range scanPage + 1 {
-		rows = append(rows, put(fmt.Appendf(nil, "acme/account/%04d", i), nil))
+		rows = append(rows, caspace.Put(fmt.Appendf(nil, "acme/account/%04d", i), nil))
 	}
 	_, err := h.commit(t.Context(), h.o.System, nil, rows...)
 	h.check(err)

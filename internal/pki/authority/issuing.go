@@ -8,6 +8,7 @@ import (
 	"sync"
 
 	"holdfast.dev/holdfast/internal/security/certs"
+	"holdfast.dev/holdfast/internal/store/caspace"
 )
 
 // issuingCache caches, by CA name, what all certificates of a CA have in common. Decoding a CA's
@@ -45,8 +46,8 @@ func (s *Signing) issuing(ctx context.Context, name string) (*CA, error) {
 	known := cache.cas[name]
 	cache.Unlock()
 	if known != nil {
-		kv, err := s.kv(ctx, authorityKey(name))
-		if err != nil || revisionOf(kv) == known.revision {
+		kv, err := s.space.Get(ctx, authorityKey(name), false)
+		if err != nil || caspace.Revision(kv) == known.revision {
 			return known, err
 		}
 	}

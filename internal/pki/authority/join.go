@@ -2,6 +2,7 @@ package authority
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"crypto/x509"
@@ -16,10 +17,9 @@ import (
 	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/policy"
-	"holdfast.dev/holdfast/internal/store/core"
+	"holdfast.dev/holdfast/internal/store/caspace"
 	"holdfast.dev/holdfast/internal/store/mvcc"
 	"holdfast.dev/holdfast/internal/store/state"
-	"holdfast.dev/holdfast/internal/store/storage"
 )
 
 // tokenRecord is the row of one join token.
@@ -61,14 +61,11 @@ func (j *Joining) CreateToken(ctx context.Context, who policy.Principal, life ti
 		return certs.Token{}, err
 	}
 	hash := token.Hash()
-	data, err := json.Marshal(tokenRecord{Hash: hash[:], Expires: j.o.Now().Add(life), By: who.String(), Parent: ParentOf(who), Created: j.o.Now().UTC().Truncate(time.Second), Silent: j.unreachableMembers()})
-	if err != nil {
-		return certs.Token{}, err
-	}
+	record := tokenRecord{Hash: hash[:], Expires: j.o.Now().Add(life), By: who.String(), Parent: ParentOf(who), Created: j.o.Now().UTC().Truncate(time.Second), Silent: j.unreachableMembers()}
 	if err := j.o.Core.RecordControl(who, actionToken, token.String()); err != nil {
 		return certs.Token{}, err
 	}
-	if _, err := j.o.Core.Put(ctx, j.o.System, &state.Put{Space: mvcc.SpaceCA, Key: tokenKey(token.ID), Value: data}); err != nil {
+	if err := j.space.Store(ctx, tokenKey(token.ID), record); err != nil {
 		return certs.Token{}, err
 	}
 	j.o.Log.Info("created a join token", "token", token, "by", who.String(), "expires", j.o.Now().Add(life))
@@ -83,19 +80,16 @@ func (j *Joining) RevokeToken(ctx context.Context, who policy.Principal, id stri
 	}
 	number, err := strconv.ParseUint(id, 16, 64)
 	for err == nil {
-		kv, err := j.kv(ctx, tokenKey(number))
+		var record tokenRecord
+		revision, err := j.space.Load(ctx, tokenKey(number), false, &record)
 		if err != nil {
 			return err
 		}
-		if kv == nil {
+		if revision == 0 {
 			break
 		}
-		var record tokenRecord
-		if err := decodeRecord(kv, &record); err != nil {
-			return err
-		}
 		record.Expires = time.Unix(0, 0).UTC() // in the past on every member's clock
-		if done, err := j.replace(ctx, kv.Key, kv.ModRevision, record); err != nil || done {
+		if done, err := j.update(ctx, j.o.System, tokenKey(number), revision, record); err != nil || done {
 			return err
 		}
 	}
@@ -151,7 +145,7 @@ func checkJoin(r pkitypes.JoinRequest) error {
 // claim binds the token to a key, unless it is already bound to that key.
 func (j *Joining) claim(ctx context.Context, token certs.Token, key [sha256.Size]byte) (*tokenRecord, error) {
 	for {
-		kv, err := j.kv(ctx, tokenKey(token.ID))
+		kv, err := j.space.Get(ctx, tokenKey(token.ID), false)
 		if err != nil {
 			return nil, err
 		}
@@ -178,7 +172,7 @@ func (j *Joining) claim(ctx context.Context, token certs.Token, key [sha256.Size
 		if err := j.o.Core.RecordControl(policy.Principal{}, actionAdmit, fmt.Sprintf("%v for the key %x", token, key)); err != nil {
 			return nil, err
 		}
-		done, err := j.replace(ctx, tokenKey(token.ID), kv.ModRevision, record)
+		done, err := j.update(ctx, j.o.System, tokenKey(token.ID), kv.ModRevision, record)
 		if err != nil {
 			return nil, err
 		}
@@ -186,24 +180,6 @@ func (j *Joining) claim(ctx context.Context, token certs.Token, key [sha256.Size
 			return &record, nil
 		}
 	}
-}
-
-// replace overwrites a row if it has not changed since it was read.
-func (j *Joining) replace(ctx context.Context, key []byte, revision int64, v any) (bool, error) {
-	data, err := json.Marshal(v)
-	if err != nil {
-		return false, err
-	}
-	same := absent(key)
-	same.Target, same.Number = state.CompareMod, revision
-	res, err := j.o.Core.Txn(ctx, j.o.System, &state.Txn{
-		Space: mvcc.SpaceCA, Compare: []state.Compare{same},
-		Success: []state.Op{{Put: &state.Put{Space: mvcc.SpaceCA, Key: key, Value: data}}},
-	}, false)
-	if err != nil {
-		return false, err
-	}
-	return res.Succeeded, nil
 }
 
 // addOnce adds the member, or returns the member that was already added with this token. A token
@@ -284,44 +260,29 @@ func (j *Joining) orphan(ctx context.Context, r pkitypes.JoinRequest, members []
 	if i < 0 {
 		return state.Member{}, false, nil
 	}
-	page, err := j.o.Core.Range(ctx, j.o.System, core.RangeRequest{
-		Space: mvcc.SpaceCA, Query: mvcc.Query{Span: storage.Span{Start: []byte(tokenPrefix), End: []byte(tokenEnd)}, NoCount: true},
-	})
-	if err != nil {
-		return state.Member{}, false, err
-	}
-	for _, kv := range page.KVs {
-		var other tokenRecord
-		if err := json.Unmarshal(kv.Value, &other); err != nil {
-			return state.Member{}, false, fmt.Errorf("read row %s: %w", kv.Key, err)
-		}
+	err := j.space.Scan(ctx, caspace.Prefix(tokenPrefix), false, caspace.JSON(func(_ *mvcc.KV, other tokenRecord) error {
 		if other.Member == memberName(members[i].ID) {
-			return state.Member{}, false, pkitypes.ErrBadToken.WithHint("member %s already has these peer URLs; it was added with another token and has never started. Remove that member first (`holdfast ctl member remove %s`), or join with that token", other.Member, other.Member)
+			return pkitypes.ErrBadToken.WithHint("member %s already has these peer URLs; it was added with another token and has never started. Remove that member first (`holdfast ctl member remove %s`), or join with that token", other.Member, other.Member)
 		}
-	}
-	return members[i], true, nil
+		return nil
+	}))
+	return members[i], err == nil, err
 }
 
 // recordMember stores member in the token's row. If the row already has a member, it returns false
 // and sets record to the stored row.
 func (j *Joining) recordMember(ctx context.Context, token certs.Token, record *tokenRecord, member uint64) (first bool, err error) {
 	for {
-		kv, err := j.kv(ctx, tokenKey(token.ID))
-		if err != nil {
-			return false, err
-		}
-		if kv == nil {
-			return false, pkitypes.ErrBadToken
-		}
 		var now tokenRecord
-		if err := json.Unmarshal(kv.Value, &now); err != nil {
-			return false, fmt.Errorf("failed to decode the record of %v: %w", token, err)
+		revision, err := j.space.Load(ctx, tokenKey(token.ID), false, &now)
+		if err != nil || revision == 0 {
+			return false, cmp.Or[error](err, pkitypes.ErrBadToken)
 		}
 		if *record = now; now.Member != "" {
 			return false, nil
 		}
 		record.Member = memberName(member)
-		if done, err := j.replace(ctx, tokenKey(token.ID), kv.ModRevision, record); done || err != nil {
+		if done, err := j.update(ctx, j.o.System, tokenKey(token.ID), revision, record); done || err != nil {
 			return done, err
 		}
 	}

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"holdfast.dev/holdfast/internal/security/policy"
+	"holdfast.dev/holdfast/internal/store/caspace"
 	"holdfast.dev/holdfast/internal/store/state"
 )
 
@@ -62,7 +63,7 @@ func (u *Usage) Flush(ctx context.Context) error {
 			return err
 		}
 		if at.Sub(stored) >= usedPrecision {
-			rows = append(rows, put([]byte(usedPrefix+row), at.AppendFormat(nil, time.RFC3339)))
+			rows = append(rows, caspace.Put([]byte(usedPrefix+row), at.AppendFormat(nil, time.RFC3339)))
 		}
 	}
 	for some := range slices.Chunk(rows, scanPage) {
@@ -77,7 +78,7 @@ func (u *Usage) Flush(ctx context.Context) error {
 }
 
 func (u *Usage) storedUse(ctx context.Context, row string) (time.Time, error) {
-	kv, err := u.getKV(ctx, []byte(usedPrefix+row), true)
+	kv, err := u.space.Get(ctx, []byte(usedPrefix+row), true)
 	if err != nil || kv == nil {
 		return time.Time{}, err
 	}

@@ -3,14 +3,13 @@ package authority
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
-	"fmt"
 	"slices"
 	"time"
 
 	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/security/policy"
+	"holdfast.dev/holdfast/internal/store/caspace"
 	"holdfast.dev/holdfast/internal/store/mvcc"
 	"holdfast.dev/holdfast/internal/store/state"
 )
@@ -65,35 +64,27 @@ func (s sequence) compare(other sequence) int {
 // sequence is like sequenceOf, but reads the row from this member's local state. A certificate
 // without a record counts as the first.
 func (rs *records) sequence(ctx context.Context, c policy.Certificate) (sequence, error) {
-	kv, err := rs.getKV(ctx, issuedKey(c.Issuer, c.Serial), true)
+	kv, err := rs.space.Get(ctx, issuedKey(c.Issuer, c.Serial), true)
 	if err != nil || kv == nil {
 		return sequence{}, err
 	}
 	var r issuedRecord
-	err = decodeRecord(kv, &r)
+	err = caspace.Decode(kv, &r)
 	return sequenceOf(kv, &r), err
 }
 
 // line reads the row of a renewal line. The result has revision 0 if the row does not exist because
 // the certificate was never renewed.
-func (rs *records) line(ctx context.Context, name string, serializable bool) (*lineRecord, error) {
-	kv, err := rs.getKV(ctx, lineKey(name), serializable)
-	if err != nil {
-		return nil, err
-	}
-	l := &lineRecord{name: name, revision: revisionOf(kv)}
-	if kv != nil {
-		if err := json.Unmarshal(kv.Value, l); err != nil {
-			return nil, fmt.Errorf("read row %s: %w", kv.Key, err)
-		}
-	}
-	return l, nil
+func (rs *records) line(ctx context.Context, name string, serializable bool) (l *lineRecord, err error) {
+	l = &lineRecord{name: name}
+	l.revision, err = rs.space.Load(ctx, lineKey(name), serializable, l)
+	return l, err
 }
 
 // isRevoked reports whether a certificate or its renewal line is revoked in this member's local
 // state.
 func (rs *records) isRevoked(ctx context.Context, c policy.Certificate, line string) (bool, error) {
-	if kv, err := rs.getKV(ctx, state.RevokedKey(c), true); err != nil || kv != nil {
+	if kv, err := rs.space.Get(ctx, state.RevokedKey(c), true); err != nil || kv != nil {
 		return kv != nil, err
 	}
 	l, err := rs.line(ctx, line, true)
@@ -135,7 +126,7 @@ func (rs *records) revokeLines(ctx context.Context, n *CA, issuer string, target
 		if err != nil {
 			return nil, nil, nil, err
 		}
-		conditions = append(conditions, unchanged(lineKey(name), l.revision))
+		conditions = append(conditions, caspace.Unchanged(lineKey(name), l.revision))
 		if l.Ended || l.revision == 0 && !v.expired { // if there were no renewals, the revocation row is sufficient
 			continue
 		}

@@ -62,12 +62,9 @@ func (rs *records) listed(ctx context.Context, n *CA, c policy.Certificate, r *i
 	case r.By == rs.o.System.String():
 		out.Via = viaHost
 	}
-	kv, err := rs.getKV(ctx, state.RevokedKey(c), true)
-	if err != nil || kv == nil {
-		return out, err
-	}
-	revoked, err := parseRevocation(kv)
-	if err == nil {
+	var revoked *revokedRecord
+	_, err := rs.space.Load(ctx, state.RevokedKey(c), true, &revoked)
+	if err == nil && revoked != nil {
 		revoked.mark(&out.IssuedInfo)
 	}
 	return out, err

@@ -6,15 +6,14 @@ import (
 	"crypto/x509"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/policy"
-	"holdfast.dev/holdfast/internal/store/core"
-	"holdfast.dev/holdfast/internal/store/mvcc"
+	"holdfast.dev/holdfast/internal/store/caspace"
 	"holdfast.dev/holdfast/internal/store/state"
-	"holdfast.dev/holdfast/internal/store/storage"
 )
 
 // MemberCertificates issues certificates to members and to programs on their hosts, and pins the
@@ -153,8 +152,7 @@ func (mc *MemberCertificates) Record(ctx context.Context, i BootstrapCertificate
 // pin stores the digest of a member's public key.
 func (mc *MemberCertificates) pin(ctx context.Context, member uint64, leaf *x509.Certificate) error {
 	sum := sha256.Sum256(leaf.RawSubjectPublicKeyInfo)
-	_, err := mc.o.Core.Put(ctx, mc.o.System, &state.Put{Space: mvcc.SpaceCA, Key: pinKey(member), Value: sum[:]})
-	return err
+	return mc.space.Write(ctx, pinKey(member), sum[:])
 }
 
 // describe returns the issuance for a certificate. Certificates on the host of the member holder
@@ -166,7 +164,7 @@ func (mc *MemberCertificates) describe(leaf, issuer *x509.Certificate, profile c
 		i.record.Via, i.record.Member = viaHost, memberName(holder)
 	}
 	if role == policy.RoleMember {
-		i.add(nil, put(heldByKey(holder, i.name), nil))
+		i.add(nil, caspace.Put(heldByKey(holder, i.name), nil))
 	}
 	subject, err := certs.SubjectOf(leaf)
 	i.record.Subject, i.record.DN = leaf.Subject.CommonName, subject.String()
@@ -182,20 +180,11 @@ func (mc *MemberCertificates) record(ctx context.Context, by policy.Principal, i
 func (mc *MemberCertificates) Pinned(member uint64, key [sha256.Size]byte) bool {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 	defer cancel()
-	page, err := mc.o.Core.Range(ctx, mc.o.System, core.RangeRequest{
-		Space: mvcc.SpaceCA, Serializable: true, Query: mvcc.Query{Span: storage.KeySpan(pinKey(member)), Limit: 1, NoCount: true},
-	})
-	if err != nil || len(page.KVs) == 0 || len(page.KVs[0].Value) != sha256.Size {
+	pin, err := mc.space.Get(ctx, pinKey(member), true)
+	if err != nil || pin == nil || len(pin.Value) != sha256.Size {
 		return false
 	}
 	members, err := mc.o.Core.Membership.Members(ctx, mc.o.System, false)
-	if err != nil {
-		return false
-	}
-	for _, m := range members {
-		if m.ID == member {
-			return [sha256.Size]byte(page.KVs[0].Value) == key || mc.pinHeld(ctx, member, key)
-		}
-	}
-	return false
+	return err == nil && slices.ContainsFunc(members, func(m state.Member) bool { return m.ID == member }) &&
+		([sha256.Size]byte(pin.Value) == key || mc.pinHeld(ctx, member, key))
 }

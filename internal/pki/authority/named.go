@@ -9,6 +9,7 @@ import (
 	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/policy"
+	"holdfast.dev/holdfast/internal/store/caspace"
 	"holdfast.dev/holdfast/internal/store/mvcc"
 )
 
@@ -103,7 +104,6 @@ type authorityRecord struct {
 
 const (
 	authorityPrefix     = "authority/"
-	authorityEnd        = "authority0"
 	authorityKeyPurpose = "authority key"
 	servicesName        = "services"
 	rootName            = "root"
@@ -124,7 +124,7 @@ func validName(name string) bool {
 func parseCA(kv *mvcc.KV) (*CA, error) {
 	name := strings.TrimPrefix(string(kv.Key), authorityPrefix)
 	var r authorityRecord
-	if err := decodeRecord(kv, &r); err != nil {
+	if err := caspace.Decode(kv, &r); err != nil {
 		return nil, err
 	}
 	n := &CA{

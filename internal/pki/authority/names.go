@@ -5,7 +5,6 @@ import (
 	"cmp"
 	"context"
 	"crypto/x509"
-	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -14,6 +13,7 @@ import (
 	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/store/access"
+	"holdfast.dev/holdfast/internal/store/caspace"
 	"holdfast.dev/holdfast/internal/store/mvcc"
 	"holdfast.dev/holdfast/internal/store/state"
 )
@@ -156,7 +156,7 @@ func (in *Inventory) Collisions(ctx context.Context) (list []pkitypes.Credential
 		return err
 	}
 	for key := range search.found {
-		kv, err := in.getKV(ctx, []byte(key), true)
+		kv, err := in.space.Get(ctx, []byte(key), true)
 		if err = cmp.Or(err, examine(kv)); err != nil {
 			return nil, err
 		}
@@ -165,20 +165,20 @@ func (in *Inventory) Collisions(ctx context.Context) (list []pkitypes.Credential
 		search.inputs, search.next = inputs, []byte(issuedPrefix)
 	}
 	if search.next != nil {
-		span, seen := prefixSpan(issuedPrefix), 0
+		span, seen := caspace.Prefix(issuedPrefix), 0
 		span.Start = search.next
-		err := in.scan(ctx, span, true, func(kv *mvcc.KV) error {
+		var next []byte
+		err := in.space.Scan(ctx, span, true, func(kv *mvcc.KV) error {
 			if seen++; seen == collisionStep {
-				search.next = bytes.Clone(kv.Key)
-				return errStop
+				next = bytes.Clone(kv.Key)
+				return caspace.ErrStop
 			}
 			return examine(kv)
 		})
-		if err == nil {
-			search.next = nil
-		} else if !errors.Is(err, errStop) {
+		if err != nil {
 			return nil, err
 		}
+		search.next = next
 	}
 	search.found = found
 	slices.SortFunc(list, func(a, b pkitypes.Credential) int { return cmp.Compare(a.ID, b.ID) })
@@ -189,7 +189,7 @@ func (in *Inventory) Collisions(ctx context.Context) (list []pkitypes.Credential
 // another identity. Otherwise it returns nil.
 func collidingCredential(ctx context.Context, sources []CredentialRows, names takenNames, kv *mvcc.KV) (*pkitypes.Credential, error) {
 	var r issuedRecord
-	if err := decodeRecord(kv, &r); err != nil || !r.delegated() || r.DER == nil || !names.has(r.Subject) && strings.Count(r.DN, "/CN=") < 2 {
+	if err := caspace.Decode(kv, &r); err != nil || !r.delegated() || r.DER == nil || !names.has(r.Subject) && strings.Count(r.DN, "/CN=") < 2 {
 		return nil, err
 	}
 	leaf, err := x509.ParseCertificate(r.DER)

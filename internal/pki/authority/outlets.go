@@ -28,11 +28,7 @@ func textDigest(text string) string {
 }
 
 func (b *base) recordAddition(ctx context.Context, who policy.Principal, key string) error {
-	row, err := putJSON([]byte(key), pkitypes.Addition{By: who.String(), Parent: ParentOf(who), Created: b.o.Now().UTC().Truncate(time.Second)})
-	if err == nil {
-		_, err = b.o.Core.Put(ctx, b.o.System, row)
-	}
-	return err
+	return b.space.Store(ctx, []byte(key), pkitypes.Addition{By: who.String(), Parent: ParentOf(who), Created: b.o.Now().UTC().Truncate(time.Second)})
 }
 
 // recordExport records that who has a copy of the key of n. A full store must not prevent an admin
@@ -81,10 +77,7 @@ func (in *Inventory) RecordKeySlot(ctx context.Context, who policy.Principal, me
 
 // KeySlotAddition returns what RecordKeySlot has recorded, or the zero value.
 func (in *Inventory) KeySlotAddition(ctx context.Context, member uint64, key string) (a pkitypes.Addition, err error) {
-	kv, err := in.getKV(ctx, []byte(keySlotKey(member, key)), true)
-	if err == nil && kv != nil {
-		err = decodeRecord(kv, &a)
-	}
+	_, err = in.space.Load(ctx, []byte(keySlotKey(member, key)), true, &a)
 	return a, err
 }
 

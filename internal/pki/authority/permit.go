@@ -7,7 +7,7 @@ import (
 
 	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/security/policy"
-	"holdfast.dev/holdfast/internal/store/mvcc"
+	"holdfast.dev/holdfast/internal/store/caspace"
 	"holdfast.dev/holdfast/internal/store/state"
 )
 
@@ -98,10 +98,10 @@ func (b *base) MayRead(who policy.Principal) error {
 func (b *base) Transact(ctx context.Context, conditions []state.Compare, ops []state.Op) (bool, error) {
 	d, _ := ctx.Value(delegationKey{}).(*delegation)
 	if d == nil {
-		return b.transact(ctx, conditions, ops)
+		return b.space.Txn(ctx, conditions, ops...)
 	}
 	cert, _ := d.who.Certificate()
-	seen, err := b.getKV(ctx, []byte(subjectsChangedKey), true)
+	seen, err := b.space.Get(ctx, []byte(subjectsChangedKey), true)
 	if err != nil {
 		return false, err
 	}
@@ -110,25 +110,20 @@ func (b *base) Transact(ctx context.Context, conditions []state.Compare, ops []s
 		if err := b.o.Core.Require(d.who, d.right, d.action); err != nil {
 			return false, err
 		}
-		guards := []state.Compare{unchanged([]byte(subjectsChangedKey), revisionOf(seen)), absent(state.RevokedKey(cert))}
-		if done, err := b.transact(ctx, slices.Concat(conditions, guards), ops); err != nil || done {
+		guards := []state.Compare{caspace.Unchanged([]byte(subjectsChangedKey), caspace.Revision(seen)), caspace.Absent(state.RevokedKey(cert))}
+		if done, err := b.space.Txn(ctx, slices.Concat(conditions, guards), ops...); err != nil || done {
 			return done, err
 		}
 		if err := b.checkNotRevoked(ctx, d.who, d.action); err != nil {
 			return false, err
 		}
-		current, err := b.kv(ctx, []byte(subjectsChangedKey))
-		if err != nil || revisionOf(current) == revisionOf(seen) {
+		current, err := b.space.Get(ctx, []byte(subjectsChangedKey), false)
+		if err != nil || caspace.Revision(current) == caspace.Revision(seen) {
 			return false, err
 		}
 		seen = current
 	}
 	return false, pkitypes.ErrConcurrentChange
-}
-
-func (b *base) transact(ctx context.Context, conditions []state.Compare, ops []state.Op) (bool, error) {
-	res, err := b.o.Core.Txn(ctx, b.o.System, &state.Txn{Space: mvcc.SpaceCA, Compare: conditions, Success: ops}, false)
-	return err == nil && res.Succeeded, err
 }
 
 // checkNotRevoked returns an error and writes an audit event if the certificate of who is revoked.
@@ -148,6 +143,5 @@ func (b *base) checkNotRevoked(ctx context.Context, who policy.Principal, action
 // SubjectsChanged ensures that no request commits with a permission that its subject has already
 // lost. It must be called after a subject is changed or deleted, before the change is acknowledged.
 func (b *base) SubjectsChanged(ctx context.Context) error {
-	_, err := b.o.Core.Put(ctx, b.o.System, put([]byte(subjectsChangedKey), nil))
-	return err
+	return b.space.Write(ctx, []byte(subjectsChangedKey), nil)
 }

@@ -19,14 +19,13 @@ func heldPinKey(member uint64) []byte { return append(pinKey(member), ".held"...
 // new certificate.
 func (mc *MemberCertificates) HoldPin(ctx context.Context, stored *x509.Certificate) error {
 	sum := sha256.Sum256(stored.RawSubjectPublicKeyInfo)
-	_, err := mc.o.Core.Put(ctx, mc.o.System, put(heldPinKey(mc.o.Member), sum[:]))
-	return err
+	return mc.space.Write(ctx, heldPinKey(mc.o.Member), sum[:])
 }
 
 // ReleasePin releases the pin held by HoldPin if the stored peer certificate is the most recently
 // issued certificate.
 func (mc *MemberCertificates) ReleasePin(ctx context.Context, stored *x509.Certificate) error {
-	held, err := mc.getKV(ctx, heldPinKey(mc.o.Member), true)
+	held, err := mc.space.Get(ctx, heldPinKey(mc.o.Member), true)
 	if err != nil || held == nil {
 		return err
 	}
@@ -38,6 +37,6 @@ func (mc *MemberCertificates) ReleasePin(ctx context.Context, stored *x509.Certi
 }
 
 func (mc *MemberCertificates) pinHeld(ctx context.Context, member uint64, key [sha256.Size]byte) bool {
-	held, err := mc.getKV(ctx, heldPinKey(member), true)
+	held, err := mc.space.Get(ctx, heldPinKey(member), true)
 	return err == nil && held != nil && bytes.Equal(held.Value, key[:])
 }

@@ -3,8 +3,6 @@ package authority
 import (
 	"context"
 	"crypto/x509"
-	"encoding/json"
-	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -13,6 +11,7 @@ import (
 	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/policy"
+	"holdfast.dev/holdfast/internal/store/caspace"
 	"holdfast.dev/holdfast/internal/store/mvcc"
 	"holdfast.dev/holdfast/internal/store/state"
 )
@@ -62,15 +61,7 @@ func (l *Lifecycle) changeable(ctx context.Context, name string) (*CA, error) {
 
 // change overwrites the row of a CA, unless the row has changed since it was read.
 func (l *Lifecycle) change(ctx context.Context, who policy.Principal, n *CA, r authorityRecord) (*CA, error) {
-	row, err := putJSON(authorityKey(n.Name), r)
-	if err != nil {
-		return nil, err
-	}
-	done, err := l.commit(ctx, who, []state.Compare{unchanged(row.Key, n.revision)}, row)
-	if err == nil && !done {
-		err = pkitypes.ErrConcurrentChange
-	}
-	if err != nil {
+	if err := committed(l.update(ctx, who, authorityKey(n.Name), n.revision, r)); err != nil {
 		return nil, err
 	}
 	return l.directory.Lookup(ctx, n.Name)
@@ -170,15 +161,15 @@ func (l *Lifecycle) TryPolicy(ctx context.Context, name string, p certs.Policy, 
 	}
 	issuer, seen := certs.KeyDigest(n.Certificate()), 0
 	prefix := string(issuedKey(issuer, ""))
-	err = l.scan(ctx, issuedSpan(issuer, from), false, func(kv *mvcc.KV) error {
+	err = l.space.Scan(ctx, issuedSpan(issuer, from), false, func(kv *mvcc.KV) error {
 		serial := strings.TrimPrefix(string(kv.Key), prefix)
 		if seen++; seen > trialPage {
 			out.Next = serial
-			return errStop
+			return caspace.ErrStop
 		}
 		var r issuedRecord
-		if err := json.Unmarshal(kv.Value, &r); err != nil {
-			return fmt.Errorf("read row %s: %w", kv.Key, err)
+		if err := caspace.Decode(kv, &r); err != nil {
+			return err
 		}
 		if r.DER == nil || l.o.Now().After(r.NotAfter) || r.Profile == profileSwarmCA { // the policy does not apply to these certificates
 			return nil
@@ -196,9 +187,6 @@ func (l *Lifecycle) TryPolicy(ctx context.Context, name string, p certs.Policy, 
 		out.Checked++
 		return nil
 	})
-	if errors.Is(err, errStop) {
-		err = nil
-	}
 	return out, err
 }
 

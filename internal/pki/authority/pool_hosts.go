@@ -7,6 +7,7 @@ import (
 
 	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/policy"
+	"holdfast.dev/holdfast/internal/store/caspace"
 	"holdfast.dev/holdfast/internal/store/mvcc"
 	"holdfast.dev/holdfast/internal/store/state"
 )
@@ -38,7 +39,7 @@ func (rm *Removals) PoolCertificates(ctx context.Context, each func(PoolCertific
 		}
 		for _, n := range issuers {
 			issuer := certs.KeyDigest(n.Certificate())
-			err := rm.scan(ctx, issuedSpan(issuer, ""), false, func(kv *mvcc.KV) error {
+			err := rm.space.Scan(ctx, issuedSpan(issuer, ""), false, func(kv *mvcc.KV) error {
 				c, err := rm.poolCertificate(ctx, kv, role)
 				if err == nil {
 					each(c)
@@ -55,7 +56,7 @@ func (rm *Removals) PoolCertificates(ctx context.Context, each func(PoolCertific
 
 func (rm *Removals) poolCertificate(ctx context.Context, kv *mvcc.KV, role policy.Role) (c PoolCertificate, err error) {
 	var r issuedRecord
-	if err := decodeRecord(kv, &r); err != nil {
+	if err := caspace.Decode(kv, &r); err != nil {
 		return c, err
 	}
 	if c.Name = r.Subject; r.Line == "" && role == policy.RoleAgent {
@@ -63,21 +64,17 @@ func (rm *Removals) poolCertificate(ctx context.Context, kv *mvcc.KV, role polic
 	}
 	name := parseName(strings.TrimPrefix(string(kv.Key), issuedPrefix))
 	var contact contactRecord
-	row, err := rm.getKV(ctx, []byte(contactPrefix+c.Name), true)
-	if err == nil && row != nil {
-		err = decodeRecord(row, &contact)
-	}
-	if err != nil {
+	if _, err := rm.space.Load(ctx, []byte(contactPrefix+c.Name), true, &contact); err != nil {
 		return c, err
 	}
 	c.Calling = contact.Certificate == nameText(name)
-	row, err = rm.getKV(ctx, state.RevokedKey(name), true)
+	row, err := rm.space.Get(ctx, state.RevokedKey(name), true)
 	if err != nil {
 		return c, err
 	}
 	if row != nil {
 		var revoked revokedRecord
-		if err = decodeRecord(row, &revoked); revoked.Reason != reasonSuperseded {
+		if err = caspace.Decode(row, &revoked); revoked.Reason != reasonSuperseded {
 			c.Revoked, c.RevokedAt = row.CreateRevision, revoked.At
 		}
 		return c, err

@@ -9,6 +9,7 @@ import (
 	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/policy"
+	"holdfast.dev/holdfast/internal/store/caspace"
 	"holdfast.dev/holdfast/internal/store/mvcc"
 	"holdfast.dev/holdfast/internal/store/state"
 )
@@ -119,5 +120,5 @@ func (ro *ClusterRotation) stopServingPrevious(ctx context.Context, l *loaded) (
 	r := l.rotation
 	key := secretKey("issuer/" + previousIssuerName(*r.Public))
 	r.Public = nil
-	return ro.step(ctx, l, r, []state.Op{deleteRow(key)})
+	return ro.step(ctx, l, r, []state.Op{caspace.Delete(key)})
 }

@@ -2,15 +2,13 @@ package authority
 
 import (
 	"context"
-	"encoding/json"
-	"errors"
-	"fmt"
 	"strings"
 	"time"
 
 	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/policy"
+	"holdfast.dev/holdfast/internal/store/caspace"
 	"holdfast.dev/holdfast/internal/store/mvcc"
 	"holdfast.dev/holdfast/internal/store/state"
 )
@@ -44,48 +42,29 @@ type issuedRecord struct {
 var errNoRecord = pkitypes.ErrNoSuchCertificate.WithHint("the certificate has no record, because the cluster was restored from a backup that predates the certificate; ask an admin for a new certificate")
 
 // issued reads the record of a certificate.
-func (rs *records) issued(ctx context.Context, c policy.Certificate, serializable bool) (*issuedRecord, error) {
-	kv, err := rs.getKV(ctx, issuedKey(c.Issuer, c.Serial), serializable)
-	if err != nil {
-		return nil, err
+func (rs *records) issued(ctx context.Context, c policy.Certificate, serializable bool) (r *issuedRecord, err error) {
+	if _, err = rs.space.Load(ctx, issuedKey(c.Issuer, c.Serial), serializable, &r); err == nil && r == nil {
+		err = errNoRecord
 	}
-	if kv == nil {
-		return nil, errNoRecord
-	}
-	r := new(issuedRecord)
-	if err := json.Unmarshal(kv.Value, r); err != nil {
-		return nil, fmt.Errorf("failed to decode the record of certificate %s: %w", c.Serial, err)
-	}
-	return r, nil
+	return r, err
 }
 
 // eachIssued calls each for every certificate of an issuer, and stops when each returns false.
 func (rs *records) eachIssued(ctx context.Context, issuer string, each func(serial string, r *issuedRecord) (bool, error)) error {
 	prefix := string(issuedKey(issuer, ""))
-	err := rs.scan(ctx, issuedSpan(issuer, ""), false, func(kv *mvcc.KV) error {
-		var r issuedRecord
-		if err := json.Unmarshal(kv.Value, &r); err != nil {
-			return fmt.Errorf("read row %s: %w", kv.Key, err)
-		}
+	return rs.space.Scan(ctx, issuedSpan(issuer, ""), false, caspace.JSON(func(kv *mvcc.KV, r issuedRecord) error {
 		on, err := each(strings.TrimPrefix(string(kv.Key), prefix), &r)
 		if err == nil && !on {
-			err = errStop
+			err = caspace.ErrStop
 		}
 		return err
-	})
-	if errors.Is(err, errStop) {
-		return nil
-	}
-	return err
+	}))
 }
 
 // revocation returns the revocation record of a certificate, or nil if it is not revoked.
-func (rs *records) revocation(ctx context.Context, issuer, serial string) (*revokedRecord, error) {
-	kv, err := rs.kv(ctx, state.RevokedKey(policy.Certificate{Issuer: issuer, Serial: serial}))
-	if err != nil || kv == nil {
-		return nil, err
-	}
-	return parseRevocation(kv)
+func (rs *records) revocation(ctx context.Context, issuer, serial string) (r *revokedRecord, err error) {
+	_, err = rs.space.Load(ctx, state.RevokedKey(policy.Certificate{Issuer: issuer, Serial: serial}), false, &r)
+	return r, err
 }
 
 // countValid counts the valid certificates that the given issuers have issued, excluding

@@ -2,13 +2,13 @@ package authority
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"slices"
 	"time"
 
 	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/policy"
+	"holdfast.dev/holdfast/internal/store/caspace"
 	"holdfast.dev/holdfast/internal/store/mvcc"
 )
 
@@ -50,8 +50,8 @@ func (rm *Removals) SparedAdmins(ctx context.Context) ([]SparedAdmin, error) {
 }
 
 func (rm *Removals) spared(ctx context.Context) (kv *mvcc.KV, list []SparedAdmin, err error) {
-	if kv, err = rm.getKV(ctx, []byte(sparedKey), true); err == nil && kv != nil {
-		err = decodeRecord(kv, &list)
+	if kv, err = rm.space.Get(ctx, []byte(sparedKey), true); err == nil && kv != nil {
+		err = caspace.Decode(kv, &list)
 	}
 	return kv, list, err
 }
@@ -96,10 +96,7 @@ func (rm *Removals) revokeRemovedAdmins(ctx context.Context) error {
 	case spared == nil:
 		err = rm.remove(ctx, []*mvcc.KV{row})
 	default:
-		var data []byte
-		if data, err = json.Marshal(spared); err == nil {
-			_, err = rm.commit(ctx, rm.o.System, nil, put([]byte(sparedKey), data))
-		}
+		_, err = rm.commitJSON(ctx, rm.o.System, []byte(sparedKey), spared)
 	}
 	if err == nil {
 		rm.admins = adminCheck{at: now, removed: len(ids), spared: spared != nil}

@@ -5,9 +5,9 @@ import (
 	"context"
 	"slices"
 
+	"holdfast.dev/holdfast/internal/store/caspace"
 	"holdfast.dev/holdfast/internal/store/mvcc"
 	"holdfast.dev/holdfast/internal/store/state"
-	"holdfast.dev/holdfast/internal/store/storage"
 )
 
 // DeleteRemovedConfigurations deletes the encryption configurations that removed members had
@@ -15,8 +15,8 @@ import (
 // periodically.
 func (s *SharedSecrets) DeleteRemovedConfigurations(ctx context.Context) error {
 	var rows []*mvcc.KV
-	span := storage.Span{Start: []byte(state.EncryptionRows), End: append([]byte(state.EncryptionRows), 0xff)}
-	err := s.scan(ctx, span, true, func(kv *mvcc.KV) error {
+	span := caspace.Prefix(state.EncryptionRows)
+	err := s.space.Scan(ctx, span, true, func(kv *mvcc.KV) error {
 		rows = append(rows, &mvcc.KV{Key: bytes.Clone(kv.Key), ModRevision: kv.ModRevision})
 		return nil
 	})

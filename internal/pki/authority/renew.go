@@ -4,10 +4,8 @@ import (
 	"bytes"
 	"cmp"
 	"context"
-	"crypto/sha256"
 	"crypto/x509"
 	"encoding/binary"
-	"encoding/hex"
 	"errors"
 	"fmt"
 	"time"
@@ -15,6 +13,7 @@ import (
 	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/policy"
+	"holdfast.dev/holdfast/internal/store/caspace"
 	"holdfast.dev/holdfast/internal/store/state"
 )
 
@@ -162,7 +161,7 @@ func (rn *Renewals) renewOnce(ctx context.Context, issuer *CA, old *x509.Certifi
 		return nil, false, err
 	}
 	repeatKey := renewalKey(current, csr)
-	known, err := rn.kv(ctx, repeatKey)
+	known, err := rn.space.Get(ctx, repeatKey, false)
 	if err != nil {
 		return nil, false, err
 	}
@@ -175,7 +174,7 @@ func (rn *Renewals) renewOnce(ctx context.Context, issuer *CA, old *x509.Certifi
 	}
 	i := newIssuance(made.Leaf, n.Certificate(), record.Profile, "", policy.Principal{})
 	i.record.Subject, i.record.DN, i.record.Hosts, i.record.Renewable = made.Subject.CommonName(), made.Subject.String(), made.Names, new(true)
-	i.add([]state.Compare{absent(compromisedKey(old))})
+	i.add([]state.Compare{caspace.Absent(compromisedKey(old))})
 	if err := rn.records.recordRenewal(ctx, i, current, record); err != nil {
 		return nil, false, err
 	}
@@ -272,9 +271,5 @@ func (r *issuedRecord) renewable(n *CA) bool {
 
 // renewalKey returns the key of the row that lets a retried renewal return the same certificate.
 func renewalKey(current policy.Certificate, csr *x509.CertificateRequest) []byte {
-	h := sha256.New()
-	for _, part := range []string{actionRenew, current.Issuer, current.Serial, string(csr.Raw)} {
-		fmt.Fprintf(h, "%d:%s", len(part), part)
-	}
-	return []byte(requestPrefix + hex.EncodeToString(h.Sum(nil)))
+	return digestKey(requestPrefix, actionRenew, current.Issuer, current.Serial, string(csr.Raw))
 }

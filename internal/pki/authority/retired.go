@@ -8,8 +8,8 @@ import (
 	"slices"
 
 	"holdfast.dev/holdfast/internal/api/pkitypes"
+	"holdfast.dev/holdfast/internal/store/caspace"
 	"holdfast.dev/holdfast/internal/store/mvcc"
-	"holdfast.dev/holdfast/internal/store/storage"
 )
 
 // retiredIssuers returns the rotated issuers whose keys have been deleted. Certificates from these
@@ -17,7 +17,7 @@ import (
 // certificates.
 func (d *Directory) retiredIssuers(ctx context.Context) ([]*CA, error) {
 	all := slices.Clone(d.own.current().retired)
-	err := d.scan(ctx, storage.Span{Start: []byte(authorityPrefix), End: []byte(authorityEnd)}, true, func(kv *mvcc.KV) error {
+	err := d.space.Scan(ctx, caspace.Prefix(authorityPrefix), true, func(kv *mvcc.KV) error {
 		n, err := parseCA(kv)
 		if err == nil && n.keyless {
 			all = append(all, n)

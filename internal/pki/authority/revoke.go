@@ -14,9 +14,9 @@ import (
 	"time"
 
 	"holdfast.dev/holdfast/internal/api/pkitypes"
-	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/policy"
+	"holdfast.dev/holdfast/internal/store/caspace"
 	"holdfast.dev/holdfast/internal/store/mvcc"
 	"holdfast.dev/holdfast/internal/store/state"
 	"holdfast.dev/holdfast/internal/store/storage"
@@ -49,10 +49,7 @@ type revokedRecord struct {
 // revocation sees the result of the previous one.
 func changedKey(issuer string) []byte { return []byte("changed/" + issuer) }
 
-const (
-	heldByPrefix = "of/"
-	heldByEnd    = "of0"
-)
+const heldByPrefix = "of/"
 
 // heldByKey returns the key of a row that assigns a certificate to a member. When the member is
 // removed, its certificates are revoked.
@@ -193,7 +190,7 @@ func (rv *Revoker) revokeAll(ctx context.Context, who policy.Principal, n *CA, r
 // concurrent revocation caused a conflict.
 func (rv *Revoker) revokeSome(ctx context.Context, who policy.Principal, n *CA, r RevokeRequest, reason int) (done []pkitypes.Revoked, again bool, err error) {
 	issuer := certs.KeyDigest(n.Certificate())
-	before, err := rv.kv(ctx, changedKey(issuer)) // must be read first, so that every later revocation is noticed
+	before, err := rv.space.Get(ctx, changedKey(issuer), false) // must be read first, so that every later revocation is noticed
 	if err != nil {
 		return nil, false, err
 	}
@@ -262,7 +259,7 @@ func (rv *Revoker) revokeSome(ctx context.Context, who policy.Principal, n *CA, 
 		}
 		conditions, puts = append(conditions, condition), append(puts, rows...)
 	}
-	ok, err := rv.commit(ctx, who, append(conditions, unchanged(changedKey(issuer), revisionOf(before))), puts...)
+	ok, err := rv.commit(ctx, who, append(conditions, caspace.Unchanged(changedKey(issuer), caspace.Revision(before))), puts...)
 	if err != nil || !ok {
 		return nil, !ok, err
 	}
@@ -358,11 +355,8 @@ func (rv *Revoker) otherIssuer(ctx context.Context, n *CA, serial string) error 
 }
 
 func parseRevocation(kv *mvcc.KV) (*revokedRecord, error) {
-	var r revokedRecord
-	if err := json.Unmarshal(kv.Value, &r); err != nil {
-		return nil, fmt.Errorf("read row %s: %w", kv.Key, err)
-	}
-	return &r, nil
+	r := new(revokedRecord)
+	return r, caspace.Decode(kv, r)
 }
 
 // findTargetsByName finds the unrevoked certificates with the given common name that are unexpired
@@ -400,9 +394,6 @@ func (rv *Revoker) findTargetsByName(ctx context.Context, n *CA, issuer, name st
 	}
 	return list, more, err
 }
-
-// errStop ends a scan early.
-var errStop = fault.New(fault.Internal, "stop")
 
 // validityCheck reports whether a certificate will still be valid after the requested revocation.
 type validityCheck func(issuer, serial string, r *issuedRecord) (bool, error)
@@ -484,17 +475,14 @@ func (rv *Revoker) checkMajority(ctx context.Context, issuers []string, good val
 // hasPeer reports whether a member has a valid peer certificate.
 func (rv *Revoker) hasPeer(ctx context.Context, member uint64, issuers []string, good validityCheck) (bool, error) {
 	found := false
-	err := rv.scan(ctx, heldBySpan(member), false, func(kv *mvcc.KV) error {
+	err := rv.space.Scan(ctx, heldBySpan(member), false, func(kv *mvcc.KV) error {
 		c, _, ok := parseHeldBy(kv.Key)
 		if !ok || !slices.Contains(issuers, c.Issuer) || found {
 			return nil
 		}
-		data, err := rv.row(ctx, issuedKey(c.Issuer, c.Serial))
-		if err != nil || data == nil {
-			return err
-		}
 		var r issuedRecord
-		if err := json.Unmarshal(data, &r); err != nil || r.Profile != profilePeer {
+		_, err := rv.space.Load(ctx, issuedKey(c.Issuer, c.Serial), false, &r)
+		if err != nil || r.Profile != profilePeer {
 			return err
 		}
 		found, err = good(c.Issuer, c.Serial, &r)

@@ -10,7 +10,6 @@ import (
 	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/policy"
-	"holdfast.dev/holdfast/internal/store/core"
 	"holdfast.dev/holdfast/internal/store/mvcc"
 	"holdfast.dev/holdfast/internal/store/storage"
 )
@@ -31,7 +30,7 @@ func (rv *Revoker) RevokeOwn(ctx context.Context, g *pkitypes.Grant, keyID strin
 		if keyID != "" && !strings.EqualFold(keyID, hex.EncodeToString(n.Certificate().SubjectKeyId)) {
 			continue
 		}
-		own, err := rv.kv(ctx, grantedKey(g.ID, policy.Certificate{Issuer: certs.KeyDigest(n.Certificate()), Serial: serial.Text(16)}))
+		own, err := rv.space.Get(ctx, grantedKey(g.ID, policy.Certificate{Issuer: certs.KeyDigest(n.Certificate()), Serial: serial.Text(16)}), false)
 		if err != nil {
 			return err
 		}
@@ -67,9 +66,7 @@ func (rv *Revoker) RevokeGranted(ctx context.Context, who policy.Principal, id, 
 	}
 	out := &pkitypes.RevokedPage{Revoked: []pkitypes.Revoked{}}
 	prefix := grantedPrefix + id + "/"
-	page, err := rv.o.Core.Range(ctx, rv.o.System, core.RangeRequest{
-		Space: mvcc.SpaceCA, Query: mvcc.Query{Span: storage.Span{Start: []byte(prefix + from), End: []byte(grantedPrefix + id + "0")}, Limit: grantedPage, NoCount: true},
-	})
+	page, err := rv.space.Range(ctx, mvcc.Query{Span: storage.Span{Start: []byte(prefix + from), End: []byte(grantedPrefix + id + "0")}, Limit: grantedPage, NoCount: true}, false)
 	if err != nil {
 		return nil, err
 	}

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"crypto"
-	"encoding/json"
 	"fmt"
 	"maps"
 	"slices"
@@ -14,9 +13,9 @@ import (
 	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/policy"
+	"holdfast.dev/holdfast/internal/store/caspace"
 	"holdfast.dev/holdfast/internal/store/mvcc"
 	"holdfast.dev/holdfast/internal/store/state"
-	"holdfast.dev/holdfast/internal/store/storage"
 )
 
 const (
@@ -38,6 +37,26 @@ type rotation struct {
 	Until      time.Time      `json:"until,omitzero"`     // when the last of those certificates expires
 	Imported   bool           `json:"imported,omitempty"` // the old key was imported and may have unrecorded certificates
 	Public     *int           `json:"public,omitempty"`   // generation that the public port still serves; see previous_root.go
+}
+
+// otherSuffix returns the suffix of the generation that is trusted but does not sign, if any.
+func (r *rotation) otherSuffix() string {
+	switch r.Phase {
+	case pkitypes.Staged:
+		return nextSuffix
+	case pkitypes.Applied:
+		return numbered(r.Generation - 1)
+	}
+	return ""
+}
+
+// writeRotation commits a rotation's row together with ops, unless the row has changed.
+func (b *base) writeRotation(ctx context.Context, key string, r rotation, revision int64, ops []state.Op) error {
+	row, err := putJSON([]byte(key), r)
+	if err != nil {
+		return err
+	}
+	return committed(b.space.Txn(ctx, []state.Compare{caspace.Unchanged(row.Key, revision)}, append(ops, state.Op{Put: row})...))
 }
 
 // mark returns the value that a member writes once it has adopted a phase. The value includes the
@@ -78,17 +97,9 @@ func (ro *ClusterRotation) Stage(ctx context.Context, who policy.Principal, keep
 	if err != nil {
 		return nil, err
 	}
-	var ops []state.Op
-	add := func(p *state.Put) { ops = append(ops, state.Op{Put: p}) }
-	add(put(rootKey(rootName+nextSuffix), next.Root.Raw))
-	for _, i := range next.Issuers {
-		name := Roles()[i.Role] + nextSuffix
-		secret, err := ro.own.sealIssuer(name, i)
-		if err != nil {
-			return nil, err
-		}
-		add(put(rootKey(name), i.Certificate.Raw))
-		add(secret)
+	ops, err := ro.own.generationRows(next, nextSuffix)
+	if err != nil {
+		return nil, err
 	}
 	r := rotation{Generation: l.rotation.Generation, Phase: pkitypes.Staged, Since: ro.o.Now().UTC(), By: who.String(), NewRoot: !keepRoot, Public: l.rotation.Public}
 	if !keepRoot {
@@ -165,7 +176,7 @@ func (ro *ClusterRotation) nextGeneration(l *loaded, keepRoot bool) (next Bootst
 }
 
 // openIssuer decrypts an issuer key that sealIssuer encrypted.
-func openIssuer(secrets Secrets, name string, wrapped []byte) (crypto.Signer, error) {
+func openIssuer(secrets caspace.Secrets, name string, wrapped []byte) (crypto.Signer, error) {
 	pem, err := secrets.Open(issuerKeyPurpose, "issuer/"+name, wrapped)
 	if err != nil {
 		return nil, fmt.Errorf("failed to load the key of the %s issuer: %w", name, err)
@@ -179,25 +190,11 @@ func openIssuer(secrets Secrets, name string, wrapped []byte) (crypto.Signer, er
 
 // step commits one step of the rotation. It fails if another step was committed since l was read.
 func (ro *ClusterRotation) step(ctx context.Context, l *loaded, r rotation, ops []state.Op) (*pkitypes.Rotation, error) {
-	row, err := putJSON([]byte(rotationKey), r)
-	if err != nil {
+	if err := ro.writeRotation(ctx, rotationKey, r, l.revision, ops); err != nil {
 		return nil, err
-	}
-	res, err := ro.o.Core.Txn(ctx, ro.o.System, &state.Txn{
-		Space: mvcc.SpaceCA, Compare: []state.Compare{unchanged([]byte(rotationKey), l.revision)}, Success: append(ops, state.Op{Put: row}),
-	}, false)
-	if err != nil {
-		return nil, err
-	}
-	if !res.Succeeded {
-		return nil, pkitypes.ErrConcurrentChange
 	}
 	ro.o.Log.Info("advanced the rotation of the cluster CA", "phase", cmp.Or(r.Phase, "over"), "generation", r.Generation, "by", r.By)
 	return ro.Rotation(ctx)
-}
-
-func deleteRow(key []byte) state.Op {
-	return state.Op{Delete: &state.Delete{Space: mvcc.SpaceCA, Span: storage.KeySpan(key)}}
 }
 
 // Apply switches signing to the staged generation.
@@ -230,9 +227,9 @@ func (ro *ClusterRotation) apply(ctx context.Context) (*pkitypes.Rotation, error
 	if err != nil {
 		return nil, err
 	}
-	ops := []state.Op{{Put: put(rootKey(linkName+kept), link.Raw)}}
+	ops := []state.Op{{Put: caspace.Put(rootKey(linkName+kept), link.Raw)}}
 	for _, name := range append([]string{rootName}, slices.Sorted(maps.Values(Roles()))...) {
-		ops = append(ops, state.Op{Put: put(rootKey(name+kept), rows[name].Raw)}, state.Op{Put: put(rootKey(name), rows[name+nextSuffix].Raw)}, deleteRow(rootKey(name+nextSuffix)))
+		ops = append(ops, state.Op{Put: caspace.Put(rootKey(name+kept), rows[name].Raw)}, state.Op{Put: caspace.Put(rootKey(name), rows[name+nextSuffix].Raw)}, caspace.Delete(rootKey(name+nextSuffix)))
 	}
 	for role, name := range Roles() {
 		former, err := ro.own.sealIssuer(name+kept, l.issuers[role])
@@ -243,7 +240,7 @@ func (ro *ClusterRotation) apply(ctx context.Context) (*pkitypes.Rotation, error
 		if err != nil {
 			return nil, err
 		}
-		ops = append(ops, state.Op{Put: former}, state.Op{Put: signs}, deleteRow(secretKey("issuer/"+name+nextSuffix)))
+		ops = append(ops, state.Op{Put: former}, state.Op{Put: signs}, caspace.Delete(secretKey("issuer/"+name+nextSuffix)))
 	}
 	r := l.rotation
 	if err := ro.keepPrevious(ctx, &r); err != nil {
@@ -255,7 +252,7 @@ func (ro *ClusterRotation) apply(ctx context.Context) (*pkitypes.Rotation, error
 		if err != nil {
 			return nil, err
 		}
-		ops = append(ops, putOrDelete(backupRootRow, key), deleteRow([]byte(backupNextRootRow))) // if the row is missing, the member that has the key writes it later
+		ops = append(ops, putOrDelete(backupRootRow, key), caspace.Delete([]byte(backupNextRootRow))) // if the row is missing, the member that has the key writes it later
 	}
 	if r.Holders, r.Until, err = ro.records.countValid(ctx, l.issuers); err != nil {
 		return nil, err
@@ -299,10 +296,10 @@ func (ro *ClusterRotation) finish(ctx context.Context, public bool) (*pkitypes.R
 	var ops []state.Op
 	for name, deleted := range gone {
 		if deleted {
-			ops = append(ops, deleteRow(secretKey("issuer/"+name)))
+			ops = append(ops, caspace.Delete(secretKey("issuer/"+name)))
 		}
 	}
-	ops = append(ops, state.Op{Delete: &state.Delete{Space: mvcc.SpaceCA, Span: adoptions()}}) // includes the rows of removed members
+	ops = append(ops, state.Op{Delete: &state.Delete{Space: mvcc.SpaceCA, Span: caspace.Prefix(adoptedPrefix)}}) // includes the rows of removed members
 	return ro.step(ctx, l, r, ops)
 }
 
@@ -318,9 +315,9 @@ func (ro *ClusterRotation) Cancel(ctx context.Context, who policy.Principal) (*p
 	if l.rotation.Phase != pkitypes.Staged {
 		return nil, pkitypes.ErrNotRotating.WithHint("a rotation can be cancelled only while the new CA is staged; see: holdfast rotate status")
 	}
-	ops := []state.Op{deleteRow(rootKey(rootName + nextSuffix)), deleteRow([]byte(backupNextRootRow))}
+	ops := []state.Op{caspace.Delete(rootKey(rootName + nextSuffix)), caspace.Delete([]byte(backupNextRootRow))}
 	for _, name := range Roles() {
-		ops = append(ops, deleteRow(rootKey(name+nextSuffix)), deleteRow(secretKey("issuer/"+name+nextSuffix)))
+		ops = append(ops, caspace.Delete(rootKey(name+nextSuffix)), caspace.Delete(secretKey("issuer/"+name+nextSuffix)))
 	}
 	return ro.step(ctx, l, rotation{Generation: l.rotation.Generation, Since: ro.o.Now().UTC(), By: who.String(), Public: l.rotation.Public}, ops)
 }
@@ -371,10 +368,7 @@ func nameOf(m state.Member) string {
 
 func (ro *ClusterRotation) phase(ctx context.Context, serializable bool) (*rotation, error) {
 	r := &rotation{}
-	kv, err := ro.getKV(ctx, []byte(rotationKey), serializable)
-	if err == nil && kv != nil {
-		err = json.Unmarshal(kv.Value, r)
-	}
+	_, err := ro.space.Load(ctx, []byte(rotationKey), serializable, r)
 	return r, err
 }
 
@@ -386,7 +380,7 @@ func (ro *ClusterRotation) laggingMembers(ctx context.Context, r *rotation) (wai
 		return nil, nil, err
 	}
 	adopted := map[string]bool{}
-	err = ro.scan(ctx, adoptions(), true, func(kv *mvcc.KV) error {
+	err = ro.space.Scan(ctx, caspace.Prefix(adoptedPrefix), true, func(kv *mvcc.KV) error {
 		adopted[string(kv.Key[len(adoptedPrefix):])] = string(kv.Value) == r.mark()
 		return nil
 	})
@@ -403,21 +397,16 @@ func (ro *ClusterRotation) laggingMembers(ctx context.Context, r *rotation) (wai
 	return waiting, silent, err
 }
 
-func adoptions() storage.Span {
-	return storage.Span{Start: []byte(adoptedPrefix), End: []byte("adopted0")}
-}
-
 // Adopted records that this member trusts the CAs of the current phase and has certificates from
 // the current generation.
 func (ro *ClusterRotation) Adopted(ctx context.Context) error {
 	r := ro.own.current().rotation
 	key := []byte(adoptedPrefix + memberName(ro.o.Member))
-	kv, err := ro.getKV(ctx, key, true)
+	kv, err := ro.space.Get(ctx, key, true)
 	if err != nil || r.Generation == 0 && r.Phase == pkitypes.Idle || kv != nil && string(kv.Value) == r.mark() {
 		return err
 	}
-	_, err = ro.o.Core.Put(ctx, ro.o.System, put(key, []byte(r.mark())))
-	return err
+	return ro.space.Write(ctx, key, []byte(r.mark()))
 }
 
 // advance performs the next step of the rotation when the step is safe. A step is safe when every

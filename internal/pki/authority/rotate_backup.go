@@ -5,6 +5,7 @@ import (
 	"crypto"
 
 	"holdfast.dev/holdfast/internal/security/certs"
+	"holdfast.dev/holdfast/internal/store/caspace"
 	"holdfast.dev/holdfast/internal/store/state"
 )
 
@@ -28,7 +29,7 @@ func (ro *ClusterRotation) backUpNextRoot(ctx context.Context, key crypto.Signer
 
 func putOrDelete(key string, value []byte) state.Op {
 	if value == nil {
-		return deleteRow([]byte(key))
+		return caspace.Delete([]byte(key))
 	}
-	return state.Op{Put: put([]byte(key), value)}
+	return state.Op{Put: caspace.Put([]byte(key), value)}
 }

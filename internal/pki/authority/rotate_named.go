@@ -8,6 +8,7 @@ import (
 	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/policy"
+	"holdfast.dev/holdfast/internal/store/caspace"
 	"holdfast.dev/holdfast/internal/store/state"
 )
 
@@ -94,14 +95,10 @@ func (nr *NamedRotation) RotationOf(ctx context.Context, name string) (*pkitypes
 
 // recordOf returns the current row of a CA and its revision.
 func (nr *NamedRotation) recordOf(ctx context.Context, name string) (r authorityRecord, revision int64, err error) {
-	kv, err := nr.kv(ctx, authorityKey(name))
-	if err == nil && kv == nil {
+	if revision, err = nr.space.Load(ctx, authorityKey(name), false, &r); err == nil && revision == 0 {
 		err = pkitypes.ErrNoSuchAuthority
 	}
-	if err != nil {
-		return r, 0, err
-	}
-	return r, kv.ModRevision, decodeRecord(kv, &r)
+	return r, revision, err
 }
 
 // holdersOf counts the valid certificates of n and stores the result in r.
@@ -205,7 +202,7 @@ func (nr *NamedRotation) applyNamed(ctx context.Context, n *CA) error {
 		return err
 	}
 	former.Rotation = nil
-	ops = append(ops, deleteRow(secretKey("authority/"+n.Name+nextSuffix)), deleteRow(authorityKey(n.Name+nextSuffix)))
+	ops = append(ops, caspace.Delete(secretKey("authority/"+n.Name+nextSuffix)), caspace.Delete(authorityKey(n.Name+nextSuffix)))
 	return nr.putNamed(ctx, n, revision, ops, map[string]authorityRecord{n.Name: record, kept: former})
 }
 
@@ -220,7 +217,7 @@ func (nr *NamedRotation) finishOrCancel(ctx context.Context, n *CA) error {
 	other := n.Name + nextSuffix
 	var ops []state.Op
 	if n.rotation.Phase == pkitypes.Staged {
-		ops = append(ops, deleteRow(authorityKey(other)))
+		ops = append(ops, caspace.Delete(authorityKey(other)))
 	} else {
 		other = n.Name + numbered(n.rotation.Generation-1)
 		former, _, err := nr.recordOf(ctx, other)
@@ -232,7 +229,7 @@ func (nr *NamedRotation) finishOrCancel(ctx context.Context, n *CA) error {
 	}
 	record.Rotation = &rotation{Generation: n.rotation.Generation, Since: nr.o.Now().UTC(), By: n.rotation.By}
 	rows[n.Name] = record
-	return nr.putNamed(ctx, n, revision, append(ops, deleteRow(secretKey("authority/"+other))), rows)
+	return nr.putNamed(ctx, n, revision, append(ops, caspace.Delete(secretKey("authority/"+other))), rows)
 }
 
 // putNamed commits ops and rows, unless the row of n has changed since revision.
@@ -244,10 +241,7 @@ func (nr *NamedRotation) putNamed(ctx context.Context, n *CA, revision int64, op
 		}
 		ops = append(ops, state.Op{Put: row})
 	}
-	done, err := nr.Transact(ctx, []state.Compare{unchanged(authorityKey(n.Name), revision)}, ops)
-	if err == nil && !done {
-		err = pkitypes.ErrConcurrentChange
-	}
+	err := committed(nr.Transact(ctx, []state.Compare{caspace.Unchanged(authorityKey(n.Name), revision)}, ops))
 	if err == nil {
 		nr.o.Log.Info("advanced the rotation of a CA", "name", n.Name, "after", string(n.rotation.Phase))
 	}

@@ -12,9 +12,9 @@ import (
 	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/policy"
+	"holdfast.dev/holdfast/internal/store/caspace"
 	"holdfast.dev/holdfast/internal/store/mvcc"
 	"holdfast.dev/holdfast/internal/store/state"
-	"holdfast.dev/holdfast/internal/store/storage"
 )
 
 const removalKey = "rotation/removed"
@@ -61,10 +61,8 @@ func (rm *Removals) keysInUse(ctx context.Context) ([]keyInUse, error) {
 	}
 	add := func(c *x509.Certificate, what string) { keys = append(keys, keyInUse{certs.KeyDigest(c)[:16], what}) }
 	t := rm.own.Trusted()
-	for _, g := range []*Generation{&t.Signs, t.Other} {
-		if g != nil {
-			add(g.Issuers[policy.RoleMember], clusterCAKeys)
-		}
+	for _, g := range t.generations() {
+		add(g.Issuers[policy.RoleMember], clusterCAKeys)
 	}
 	if issuer := rm.own.PreviousIssuer(); issuer != nil {
 		add(issuer, previousKey)
@@ -85,12 +83,12 @@ func (rm *Removals) keysInUse(ctx context.Context) ([]keyInUse, error) {
 			add(n.Certificate(), "the "+n.baseName()+" CA")
 		}
 	}
-	signer, err := rm.getKV(ctx, []byte(backupSignerRow), true)
+	signer, err := rm.space.Get(ctx, []byte(backupSignerRow), true)
 	if err != nil || signer == nil {
 		return keys, err
 	}
-	succession, err := rm.getKV(ctx, []byte(backupSuccessionRow), true)
-	return append(keys, keyInUse{"backup/" + strconv.FormatInt(revisionOf(succession), 10), "the backup signing key"}), err
+	succession, err := rm.space.Get(ctx, []byte(backupSuccessionRow), true)
+	return append(keys, keyInUse{"backup/" + strconv.FormatInt(caspace.Revision(succession), 10), "the backup signing key"}), err
 }
 
 // noteRemoval records the keys that a removed member had access to. held is the heldByKey row of
@@ -105,22 +103,15 @@ func (rm *Removals) noteRemoval(ctx context.Context, held *mvcc.KV, member uint6
 	for _, k := range keys {
 		r.Keys = append(r.Keys, k.id)
 	}
-	row, err := putJSON([]byte(removalKey), r)
-	if err == nil {
-		_, err = rm.commit(ctx, rm.o.System, []state.Compare{unchanged(held.Key, held.ModRevision)}, row)
-	}
+	_, err = rm.commitJSON(ctx, rm.o.System, []byte(removalKey), r, caspace.Unchanged(held.Key, held.ModRevision))
 	return err
 }
 
 // ExposedKeys returns the keys that the most recently removed member had access to and that are
 // still in use, or nil if all of them have been rotated. It reads this member's local state.
 func (rm *Removals) ExposedKeys(ctx context.Context) (*pkitypes.ExposedKeys, error) {
-	kv, err := rm.getKV(ctx, []byte(removalKey), true)
-	if err != nil || kv == nil {
-		return nil, err
-	}
 	var r removal
-	if err := decodeRecord(kv, &r); err != nil {
+	if revision, err := rm.space.Load(ctx, []byte(removalKey), true, &r); err != nil || revision == 0 {
 		return nil, err
 	}
 	keys, err := rm.keysInUse(ctx)
@@ -145,12 +136,8 @@ func (rm *Removals) ExposedKeys(ctx context.Context) (*pkitypes.ExposedKeys, err
 // LastRemoved returns the most recently removed member, or "", and whether that member had access to
 // a cluster CA that is still trusted. It reads this member's local state.
 func (rm *Removals) LastRemoved(ctx context.Context) (member string, knowsCA bool, err error) {
-	kv, err := rm.getKV(ctx, []byte(removalKey), true)
-	if err != nil || kv == nil {
-		return "", false, err
-	}
 	var r removal
-	if err := decodeRecord(kv, &r); err != nil {
+	if revision, err := rm.space.Load(ctx, []byte(removalKey), true, &r); err != nil || revision == 0 {
 		return "", false, err
 	}
 	keys, err := rm.keysInUse(ctx)
@@ -160,7 +147,7 @@ func (rm *Removals) LastRemoved(ctx context.Context) (member string, knowsCA boo
 // revokeRemoved revokes the certificates of removed members. Maintain repeats it until it succeeds.
 func (rm *Removals) revokeRemoved(ctx context.Context) error {
 	var rows []*mvcc.KV
-	err := rm.scan(ctx, storage.Span{Start: []byte(heldByPrefix), End: []byte(heldByEnd)}, true, func(kv *mvcc.KV) error {
+	err := rm.space.Scan(ctx, caspace.Prefix(heldByPrefix), true, func(kv *mvcc.KV) error {
 		rows = append(rows, kv)
 		return nil
 	})
@@ -198,10 +185,10 @@ func (rm *Removals) revokeRemovedOne(ctx context.Context, row *mvcc.KV, c policy
 	if err != nil {
 		return err
 	}
-	forget := state.Op{Delete: &state.Delete{Space: mvcc.SpaceCA, Span: storage.KeySpan(row.Key)}}
+	forget := caspace.Delete(row.Key)
 	_, err = rm.o.Core.Txn(ctx, rm.o.System, &state.Txn{
-		Space: mvcc.SpaceCA, Compare: []state.Compare{absent(revoked.Key)},
-		Success: []state.Op{{Put: revoked}, {Put: put(changedKey(c.Issuer), nil)}, forget},
+		Space: mvcc.SpaceCA, Compare: []state.Compare{caspace.Absent(revoked.Key)},
+		Success: []state.Op{{Put: revoked}, {Put: caspace.Put(changedKey(c.Issuer), nil)}, forget},
 		Failure: []state.Op{forget},
 	}, false)
 	return err

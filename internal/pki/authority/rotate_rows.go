@@ -4,7 +4,6 @@ import (
 	"crypto/x509"
 	"encoding/json"
 
-	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/security/policy"
 )
 
@@ -20,12 +19,8 @@ func AcceptedIssuers(row func(key []byte) ([]byte, error), role policy.Role) ([]
 		return nil, err
 	}
 	suffixes := []string{""}
-	switch r.Phase {
-	case pkitypes.Staged:
-		suffixes = append(suffixes, nextSuffix)
-	case pkitypes.Applied:
-		suffixes = append(suffixes, numbered(r.Generation-1))
-	case pkitypes.Idle:
+	if other := r.otherSuffix(); other != "" {
+		suffixes = append(suffixes, other)
 	}
 	var issuers []*x509.Certificate
 	for _, suffix := range suffixes {

@@ -7,7 +7,7 @@ import (
 	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/policy"
-	"holdfast.dev/holdfast/internal/store/mvcc"
+	"holdfast.dev/holdfast/internal/store/caspace"
 	"holdfast.dev/holdfast/internal/store/state"
 )
 
@@ -41,28 +41,11 @@ func (s *servicesRotation) below(all []*CA, roots ...*CA) []*CA {
 
 // read returns the rotation state, its revision and all CAs.
 func (s *servicesRotation) read(ctx context.Context) (r rotation, revision int64, all []*CA, err error) {
-	kv, err := s.kv(ctx, []byte(servicesRotationKey))
-	if err == nil && kv != nil {
-		err = decodeRecord(kv, &r)
-	}
+	revision, err = s.space.Load(ctx, []byte(servicesRotationKey), false, &r)
 	if err == nil {
 		all, err = s.directory.all(ctx, true)
 	}
-	return r, revisionOf(kv), all, err
-}
-
-func (s *servicesRotation) write(ctx context.Context, r rotation, revision int64, ops []state.Op) error {
-	row, err := putJSON([]byte(servicesRotationKey), r)
-	if err != nil {
-		return err
-	}
-	res, err := s.o.Core.Txn(ctx, s.o.System, &state.Txn{
-		Space: mvcc.SpaceCA, Compare: []state.Compare{unchanged(row.Key, revision)}, Success: append(ops, state.Op{Put: row}),
-	}, false)
-	if err == nil && !res.Succeeded {
-		err = pkitypes.ErrConcurrentChange
-	}
-	return err
+	return r, revision, all, err
 }
 
 func (s *servicesRotation) describe(ctx context.Context) (*pkitypes.Rotation, error) {
@@ -122,10 +105,10 @@ func (s *servicesRotation) replace(ctx context.Context, who policy.Principal) er
 		if err != nil {
 			return err
 		}
-		ops = append(ops, state.Op{Put: put(rootKey(name), root.Certificate.Raw)}, state.Op{Put: secret})
+		ops = append(ops, state.Op{Put: caspace.Put(rootKey(name), root.Certificate.Raw)}, state.Op{Put: secret})
 	}
 	r = rotation{Generation: r.Generation + 1, Phase: pkitypes.Applied, Since: src.Now.UTC(), By: who.String(), NewRoot: true}
-	if err := s.write(ctx, r, revision, ops); err != nil {
+	if err := s.writeRotation(ctx, servicesRotationKey, r, revision, ops); err != nil {
 		return err
 	}
 	s.o.Log.Info("rotated the services root", "generation", r.Generation, "by", r.By)
@@ -150,7 +133,7 @@ func (s *servicesRotation) retire(ctx context.Context, force bool) error {
 			over = false
 			continue
 		}
-		ops = append(ops, deleteRow(rootKey(root.Name)), deleteRow(secretKey("root/"+root.Name)))
+		ops = append(ops, caspace.Delete(rootKey(root.Name)), caspace.Delete(secretKey("root/"+root.Name)))
 	}
 	if len(ops) == 0 {
 		return nil
@@ -158,5 +141,5 @@ func (s *servicesRotation) retire(ctx context.Context, force bool) error {
 	if over {
 		r = rotation{Generation: r.Generation, Since: s.o.Now().UTC(), By: r.By}
 	}
-	return s.write(ctx, r, revision, ops)
+	return s.writeRotation(ctx, servicesRotationKey, r, revision, ops)
 }

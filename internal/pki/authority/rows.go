@@ -2,7 +2,6 @@ package authority
 
 import (
 	"crypto/x509"
-	"encoding/json"
 	"fmt"
 	"slices"
 	"strings"
@@ -11,6 +10,7 @@ import (
 	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/pemfile"
 	"holdfast.dev/holdfast/internal/security/policy"
+	"holdfast.dev/holdfast/internal/store/caspace"
 	"holdfast.dev/holdfast/internal/store/mvcc"
 	"holdfast.dev/holdfast/internal/store/state"
 	"holdfast.dev/holdfast/internal/store/storage"
@@ -19,7 +19,7 @@ import (
 // BootstrapFromRows reads the cluster CA from an offline state that was restored from a backup. row
 // returns the value of a key in SpaceCA, or nil if the key does not exist. The result does not
 // include the root key.
-func BootstrapFromRows(row func(key []byte) ([]byte, error), secrets Secrets) (Bootstrap, error) {
+func BootstrapFromRows(row func(key []byte) ([]byte, error), secrets caspace.Secrets) (Bootstrap, error) {
 	var s Bootstrap
 	var err error
 	if s.Root, err = certificateIn(row, rootName); err != nil {
@@ -100,11 +100,11 @@ func RevocationsFromCRLs(text []byte, rows func(storage.Span) ([]mvcc.KV, error)
 
 // IssuersIn returns the certificates of all CAs in a state.
 func IssuersIn(rows func(storage.Span) ([]mvcc.KV, error)) (out []*x509.Certificate, err error) {
-	own, err := rows(storage.Span{Start: rootKey(""), End: []byte("root0")})
+	own, err := rows(caspace.Prefix("root/"))
 	if err != nil {
 		return nil, err
 	}
-	named, err := rows(storage.Span{Start: authorityKey(""), End: []byte("authority0")})
+	named, err := rows(caspace.Prefix(authorityPrefix))
 	if err != nil {
 		return nil, err
 	}
@@ -114,8 +114,8 @@ func IssuersIn(rows func(storage.Span) ([]mvcc.KV, error)) (out []*x509.Certific
 	}
 	for _, kv := range named {
 		var r authorityRecord
-		if err := json.Unmarshal(kv.Value, &r); err != nil {
-			return nil, fmt.Errorf("read row %s: %w", kv.Key, err)
+		if err := caspace.Decode(&kv, &r); err != nil {
+			return nil, err
 		}
 		if len(r.Chain) > 0 {
 			ders = append(ders, r.Chain[0])
@@ -139,7 +139,7 @@ func InvalidateCRLs(revoked []*state.Put) (out []*state.Put) {
 			issuer, _, _ := strings.Cut(rest, "/")
 			if !seen[issuer] {
 				seen[issuer] = true
-				out = append(out, put(changedKey(issuer), nil))
+				out = append(out, caspace.Put(changedKey(issuer), nil))
 			}
 		}
 	}
@@ -168,7 +168,7 @@ func SkipCRLNumbers(rows func(storage.Span) ([]mvcc.KV, error)) (out []*state.Pu
 		var floor crlFloor
 		for _, kv := range append(earlier, list) {
 			var r crlFloor
-			if err := decodeRecord(&kv, &r); err != nil {
+			if err := caspace.Decode(&kv, &r); err != nil {
 				return nil, err
 			}
 			floor.Number = max(floor.Number, r.Number+crlNumberGap)
@@ -183,4 +183,4 @@ func SkipCRLNumbers(rows func(storage.Span) ([]mvcc.KV, error)) (out []*state.Pu
 }
 
 // TokenSpan returns the span of SpaceCA in which join tokens are stored.
-func TokenSpan() storage.Span { return storage.Span{Start: []byte(tokenPrefix), End: []byte(tokenEnd)} }
+func TokenSpan() storage.Span { return caspace.Prefix(tokenPrefix) }

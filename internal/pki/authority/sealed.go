@@ -8,12 +8,11 @@ import (
 	"strings"
 	"time"
 
-	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/pki/certlog"
 	"holdfast.dev/holdfast/internal/pki/kmskeys"
+	"holdfast.dev/holdfast/internal/store/caspace"
 	"holdfast.dev/holdfast/internal/store/mvcc"
 	"holdfast.dev/holdfast/internal/store/state"
-	"holdfast.dev/holdfast/internal/store/storage"
 )
 
 // SealedRows describes rows of SpaceCA that hold a secret encrypted with the cluster secret.
@@ -68,15 +67,7 @@ func (s *SharedSecrets) PutSecretRow(ctx context.Context, revision int64, r Secr
 	if err := s.removals.revokeRemoved(ctx); err != nil { // see ClusterRotation.begin
 		return err
 	}
-	row, err := putJSON([]byte(secretRowName), r)
-	if err != nil {
-		return err
-	}
-	done, err := s.commit(ctx, s.o.System, []state.Compare{unchanged(row.Key, revision)}, row)
-	if err == nil && !done {
-		err = pkitypes.ErrConcurrentChange
-	}
-	return err
+	return committed(s.update(ctx, s.o.System, []byte(secretRowName), revision, r))
 }
 
 // Resealer re-encrypts secrets. *seal.Boxes implements it.
@@ -110,16 +101,14 @@ func (s *SharedSecrets) Reseal(ctx context.Context, keys Resealer, known []Seale
 		}
 		return fmt.Errorf("row %s contains a secret type that this release does not support", key)
 	}
-	if err := s.scan(ctx, storage.Span{Start: []byte(secretRows), End: []byte("secret0")}, false, each); err != nil {
+	if err := s.space.Scan(ctx, caspace.Prefix(secretRows), false, each); err != nil {
 		return changed, err
 	}
 	for _, rows := range known {
 		if strings.HasPrefix(rows.Prefix, secretRows) {
 			continue
 		}
-		end := []byte(rows.Prefix)
-		end[len(end)-1]++
-		if err := s.scan(ctx, storage.Span{Start: []byte(rows.Prefix), End: end}, false, each); err != nil {
+		if err := s.space.Scan(ctx, caspace.Prefix(rows.Prefix), false, each); err != nil {
 			return changed, err
 		}
 	}
@@ -144,7 +133,7 @@ func (s *SharedSecrets) resealRow(ctx context.Context, keys Resealer, rows Seale
 		return false, err
 	}
 	// If the row is written concurrently, the next pass re-encrypts the new value.
-	_, err = s.commit(ctx, s.o.System, []state.Compare{unchanged(kv.Key, kv.ModRevision)}, put(kv.Key, value))
+	_, err = s.commit(ctx, s.o.System, []state.Compare{caspace.Unchanged(kv.Key, kv.ModRevision)}, caspace.Put(kv.Key, value))
 	return err == nil, err
 }
 
@@ -158,7 +147,7 @@ func (s *SharedSecrets) resealEncryption(ctx context.Context, keys Resealer) (ch
 	}
 	var rows, plain [][]byte
 	var at []int64
-	err = s.scan(ctx, storage.Span{Start: []byte(state.EncryptionRows), End: append([]byte(state.EncryptionRows), 0xff)}, false, func(kv *mvcc.KV) error {
+	err = s.space.Scan(ctx, caspace.Prefix(state.EncryptionRows), false, func(kv *mvcc.KV) error {
 		config, err := s.o.Secrets.Open(state.EncryptionPurpose(), string(kv.Key), kv.Value)
 		if err != nil {
 			return err
@@ -186,7 +175,7 @@ func (s *SharedSecrets) resealEncryption(ctx context.Context, keys Resealer) (ch
 	}
 	for i, revision := range at {
 		key := rows[2*i]
-		if _, err := s.commit(ctx, s.o.System, []state.Compare{unchanged(key, revision)}, put(key, rows[2*i+1])); err != nil {
+		if _, err := s.commit(ctx, s.o.System, []state.Compare{caspace.Unchanged(key, revision)}, caspace.Put(key, rows[2*i+1])); err != nil {
 			return changed, err
 		}
 		changed++

@@ -7,8 +7,6 @@ import (
 	"crypto/sha256"
 	"crypto/x509"
 	"encoding/hex"
-	"encoding/json"
-	"errors"
 	"fmt"
 	"strings"
 	"sync"
@@ -17,6 +15,7 @@ import (
 	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/policy"
+	"holdfast.dev/holdfast/internal/store/caspace"
 	"holdfast.dev/holdfast/internal/store/mvcc"
 	"holdfast.dev/holdfast/internal/store/state"
 	"holdfast.dev/holdfast/internal/store/storage"
@@ -170,7 +169,7 @@ func (s *Signing) signOnce(ctx context.Context, who policy.Principal, r SignRequ
 	}
 	chain := s.chainOf(n)
 	repeatKey := requestKey(chain.digest, r, csr)
-	known, err := s.getKV(ctx, repeatKey, true) // if this read is stale, the commit fails and the retry sees the row
+	known, err := s.space.Get(ctx, repeatKey, true) // if this read is stale, the commit fails and the retry sees the row
 	if err != nil {
 		return nil, false, err
 	}
@@ -211,7 +210,7 @@ func (s *Signing) issuanceOf(ctx context.Context, who policy.Principal, n *CA, f
 	}
 	if r.holder.Serial != "" {
 		i.record.Parent = nameText(r.holder)
-		i.add([]state.Compare{absent(state.RevokedKey(r.holder))})
+		i.add([]state.Compare{caspace.Absent(state.RevokedKey(r.holder))})
 	}
 	switch {
 	case form.Name == profileSwarmNode:
@@ -227,24 +226,16 @@ func (s *Signing) issuanceOf(ctx context.Context, who policy.Principal, n *CA, f
 func (s *Signing) remember(i *issuance, n *CA, repeatKey []byte, known *mvcc.KV) error {
 	repeat, err := putJSON(repeatKey, repeatRecord{Serial: i.name.Serial, At: s.o.Now()})
 	i.authority = n.Name
-	i.add([]state.Compare{unchanged(repeatKey, revisionOf(known))}, repeat)
+	i.add([]state.Compare{caspace.Unchanged(repeatKey, caspace.Revision(known))}, repeat)
 	if n.Mode != pkitypes.ModeRole {
-		i.add([]state.Compare{unchanged(authorityKey(n.Name), n.revision)})
+		i.add([]state.Compare{caspace.Unchanged(authorityKey(n.Name), n.revision)})
 	}
 	return err
-}
-
-func revisionOf(kv *mvcc.KV) int64 {
-	if kv == nil {
-		return 0
-	}
-	return kv.ModRevision
 }
 
 // requestKey returns the key of the row for a request. It depends on everything that affects the
 // certificate.
 func requestKey(issuer string, r SignRequest, csr *x509.CertificateRequest) []byte {
-	h := sha256.New()
 	parts := []string{issuer, r.Profile, string(csr.Raw), r.Subject.String(), fmt.Sprint(r.Subject == nil, r.Hosts == nil), strings.Join(r.Hosts, ","), r.Life.String()}
 	if r.grant != "" {
 		parts = append(parts, r.grant)
@@ -252,10 +243,16 @@ func requestKey(issuer string, r SignRequest, csr *x509.CertificateRequest) []by
 	if r.workload != nil {
 		parts = append(parts, r.workload.subject)
 	}
+	return digestKey(requestPrefix, parts...)
+}
+
+// digestKey returns a key that consists of prefix and a digest of the parts.
+func digestKey(prefix string, parts ...string) []byte {
+	h := sha256.New()
 	for _, part := range parts {
 		fmt.Fprintf(h, "%d:%s", len(part), part)
 	}
-	return []byte(requestPrefix + hex.EncodeToString(h.Sum(nil)))
+	return hex.AppendEncode([]byte(prefix), h.Sum(nil))
 }
 
 // repeated returns the certificate that was issued for the same request within RepeatWindow, or nil
@@ -265,8 +262,8 @@ func (s *Signing) repeated(ctx context.Context, n *CA, known *mvcc.KV) (*Signed,
 		return nil, nil
 	}
 	var r repeatRecord
-	if err := json.Unmarshal(known.Value, &r); err != nil {
-		return nil, fmt.Errorf("read row %s: %w", known.Key, err)
+	if err := caspace.Decode(known, &r); err != nil {
+		return nil, err
 	}
 	if since := s.o.Now().Sub(r.At); since > RepeatWindow || since < 0 {
 		return nil, nil
@@ -276,13 +273,9 @@ func (s *Signing) repeated(ctx context.Context, n *CA, known *mvcc.KV) (*Signed,
 	if err != nil || revoked != nil {
 		return nil, err
 	}
-	data, err := s.row(ctx, issuedKey(issuer, r.Serial))
-	if err != nil || data == nil {
-		return nil, err
-	}
 	var record issuedRecord
-	if err := json.Unmarshal(data, &record); err != nil {
-		return nil, fmt.Errorf("failed to decode the record of certificate %s: %w", r.Serial, err)
+	if revision, err := s.space.Load(ctx, issuedKey(issuer, r.Serial), false, &record); err != nil || revision == 0 {
+		return nil, err
 	}
 	leaf, err := x509.ParseCertificate(record.DER)
 	if err != nil {
@@ -315,21 +308,21 @@ func (s *Signing) pruneRequests(ctx context.Context) error {
 	*round = pruneState{at: now}
 	var old []*mvcc.KV
 	seen := 0
-	err := s.scan(ctx, span, true, func(kv *mvcc.KV) error {
+	err := s.space.Scan(ctx, span, true, func(kv *mvcc.KV) error {
 		if seen++; seen > prunePage {
 			round.next = string(kv.Key[len(requestPrefix):])
-			return errStop
+			return caspace.ErrStop
 		}
 		var r repeatRecord
-		if err := json.Unmarshal(kv.Value, &r); err != nil {
-			return fmt.Errorf("read row %s: %w", kv.Key, err)
+		if err := caspace.Decode(kv, &r); err != nil {
+			return err
 		}
 		if now.Sub(r.At) > RepeatWindow {
 			old = append(old, kv)
 		}
 		return nil
 	})
-	if err != nil && !errors.Is(err, errStop) {
+	if err != nil {
 		return err
 	}
 	return s.remove(ctx, old)

@@ -5,9 +5,9 @@ import (
 	"slices"
 	"testing"
 
+	"holdfast.dev/holdfast/internal/store/caspace"
 	"holdfast.dev/holdfast/internal/store/mvcc"
 	"holdfast.dev/holdfast/internal/store/state"
-	"holdfast.dev/holdfast/internal/store/storage"
 	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
@@ -30,7 +30,7 @@ func TestForgetRequests(t *testing.T) {
 	}
 	left := func(want int) (rows []*mvcc.KV) {
 		t.Helper()
-		h.check(h.scan(ctx, storage.Span{Start: []byte(requestPrefix), End: []byte(requestEnd)}, true, func(kv *mvcc.KV) error {
+		h.check(h.space.Scan(ctx, caspace.Prefix(requestPrefix), true, func(kv *mvcc.KV) error {
 			rows = append(rows, kv)
 			return nil
 		}))

@@ -11,6 +11,7 @@ import (
 	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/policy"
+	"holdfast.dev/holdfast/internal/store/caspace"
 	"holdfast.dev/holdfast/internal/store/state"
 )
 
@@ -88,7 +89,7 @@ func (s *signers) sealKey(place string, key crypto.Signer) (*state.Put, error) {
 	if err != nil {
 		return nil, err
 	}
-	return put(secretKey(place), wrapped), nil
+	return caspace.Put(secretKey(place), wrapped), nil
 }
 
 // servicesRoot returns the root that signs the internal CAs. It creates the root on first use.
@@ -120,7 +121,7 @@ func (s *signers) servicesRoot(ctx context.Context, who policy.Principal) (certs
 		if err != nil {
 			return certs.Authority{}, err
 		}
-		if _, err := s.commit(ctx, who, []state.Compare{absent(rootKey(servicesName))}, put(rootKey(servicesName), cert.Raw), secret); err != nil {
+		if _, err := s.commit(ctx, who, []state.Compare{caspace.Absent(rootKey(servicesName))}, caspace.Put(rootKey(servicesName), cert.Raw), secret); err != nil {
 			return certs.Authority{}, err
 		}
 	}

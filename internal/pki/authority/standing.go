@@ -35,23 +35,16 @@ type Responder struct {
 // Status returns the status of the certificate with the given serial number.
 func (re *Responder) Status(ctx context.Context, n *CA, serial *big.Int) (CertificateStatus, error) {
 	c := policy.Certificate{Issuer: certs.KeyDigest(n.Certificate()), Serial: serial.Text(16)}
-	kv, err := re.getKV(ctx, state.RevokedKey(c), true)
-	if err != nil {
-		return CertificateStatus{}, err
-	}
-	if kv != nil {
-		r, err := parseRevocation(kv)
-		if err != nil {
-			return CertificateStatus{}, err
-		}
-		return CertificateStatus{Issued: true, RevokedAt: r.At, Reason: r.Reason}, nil
+	var r revokedRecord
+	if revision, err := re.space.Load(ctx, state.RevokedKey(c), true, &r); err != nil || revision != 0 {
+		return CertificateStatus{Issued: err == nil, RevokedAt: r.At, Reason: r.Reason}, err
 	}
 	if n.Mode == pkitypes.ModeRole { // presenting a certificate does not make its status good
-		if kv, err := re.getKV(ctx, unrecordedKey(c), true); err != nil || kv != nil {
+		if kv, err := re.space.Get(ctx, unrecordedKey(c), true); err != nil || kv != nil {
 			return CertificateStatus{}, err
 		}
 	}
-	kv, err = re.getKV(ctx, issuedKey(c.Issuer, c.Serial), true)
+	kv, err := re.space.Get(ctx, issuedKey(c.Issuer, c.Serial), true)
 	return CertificateStatus{Issued: kv != nil}, err
 }
 

@@ -3,7 +3,6 @@ package authority
 import (
 	"context"
 	"crypto/x509"
-	"encoding/json"
 	"fmt"
 	"slices"
 	"strings"
@@ -13,8 +12,8 @@ import (
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/policy"
+	"holdfast.dev/holdfast/internal/store/caspace"
 	"holdfast.dev/holdfast/internal/store/mvcc"
-	"holdfast.dev/holdfast/internal/store/state"
 	"holdfast.dev/holdfast/internal/store/storage"
 )
 
@@ -142,15 +141,7 @@ func (sw *Swarms) MoveSwarm(ctx context.Context, who policy.Principal, s pkitype
 	if err := sw.o.Core.RecordControl(who, actionSwarm, fmt.Sprintf("%s, %s, authority %s, until %s", s.Swarm, s.Way, n.Name, record.Until.Format(time.RFC3339))); err != nil {
 		return false, err
 	}
-	row, err := putJSON(swarmKey(n.Name, s.Swarm), record)
-	if err != nil {
-		return false, err
-	}
-	done, err := sw.commit(ctx, who, []state.Compare{unchanged(authorityKey(n.Name), n.revision)}, row)
-	if err == nil && !done {
-		err = pkitypes.ErrConcurrentChange
-	}
-	return false, err
+	return false, committed(sw.commitJSON(ctx, who, swarmKey(n.Name, s.Swarm), record, caspace.Unchanged(authorityKey(n.Name), n.revision)))
 }
 
 // mayMoveIn returns an error if the swarm is incompatible with the CA. Without this check, Docker
@@ -265,12 +256,12 @@ func (sw *Swarms) checkNoSwarm(ctx context.Context, n *CA) error {
 // settleSwarm withdraws a swarm's permission to migrate. If the swarm has left the CA, it also
 // revokes the certificates of the swarm's nodes and next root.
 func (sw *Swarms) settleSwarm(ctx context.Context, who policy.Principal, n *CA, s pkitypes.SwarmStep) (more bool, err error) {
-	kv, err := sw.kv(ctx, swarmKey(n.Name, s.Swarm))
+	kv, err := sw.space.Get(ctx, swarmKey(n.Name, s.Swarm), false)
 	if err != nil || kv == nil {
 		return false, err
 	}
-	r, err := parseSwarm(kv)
-	if err != nil {
+	var r swarmRecord
+	if err := caspace.Decode(kv, &r); err != nil {
 		return false, err
 	}
 	if s.Way == pkitypes.SwarmGone && r.Away {
@@ -304,14 +295,6 @@ func (sw *Swarms) revokeSwarm(ctx context.Context, who policy.Principal, n *CA, 
 	return len(serials) == swarmPage, nil
 }
 
-func parseSwarm(kv *mvcc.KV) (*swarmRecord, error) {
-	r := new(swarmRecord)
-	if err := json.Unmarshal(kv.Value, r); err != nil {
-		return nil, fmt.Errorf("read row %s: %w", kv.Key, err)
-	}
-	return r, nil
-}
-
 func (r *swarmRecord) certificates() (list []*x509.Certificate, err error) {
 	for _, der := range r.Roots {
 		c, err := x509.ParseCertificate(der)
@@ -330,9 +313,9 @@ func (sw *Swarms) SwarmIssuers(ctx context.Context, name string) (n *CA, roots [
 	if n, err = sw.directory.lookup(ctx, name, true); err != nil {
 		return nil, nil, err
 	}
-	err = sw.scan(ctx, storage.Span{Start: swarmKey(name, ""), End: []byte("swarm/" + name + "0")}, true, func(kv *mvcc.KV) error {
-		r, err := parseSwarm(kv)
-		if err != nil || !sw.o.Now().Before(r.Until) {
+	err = sw.space.Scan(ctx, storage.Span{Start: swarmKey(name, ""), End: []byte("swarm/" + name + "0")}, true, func(kv *mvcc.KV) error {
+		var r swarmRecord
+		if err := caspace.Decode(kv, &r); err != nil || !sw.o.Now().Before(r.Until) {
 			return err
 		}
 		list, err := r.certificates()

@@ -11,6 +11,7 @@ import (
 	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/policy"
+	"holdfast.dev/holdfast/internal/store/caspace"
 	"holdfast.dev/holdfast/internal/store/state"
 )
 
@@ -23,11 +24,7 @@ func (sw *Swarms) checkManager(ctx context.Context, n *CA, who policy.Principal,
 		return nil, pkitypes.ErrNotManager
 	}
 	r := new(swarmRecord)
-	kv, err := sw.kv(ctx, swarmKey(n.Name, swarm))
-	if err == nil && kv != nil {
-		r, err = parseSwarm(kv)
-	}
-	if err != nil {
+	if _, err := sw.space.Load(ctx, swarmKey(n.Name, swarm), false, r); err != nil {
 		return nil, err
 	}
 	if !sw.o.Now().Before(r.Until) {
@@ -120,12 +117,9 @@ func (sw *Swarms) CertifySwarm(ctx context.Context, who policy.Principal, name, 
 	}
 	i := newIssuance(made, n.Certificate(), profileSwarmCA, viaSwarm, who)
 	i.record.Subject, i.record.DN, i.record.Swarm, i.record.Renewable = subject.CommonName(), subject.String(), swarm, new(bool)
-	i.add([]state.Compare{unchanged(authorityKey(n.Name), n.revision)})
+	i.add([]state.Compare{caspace.Unchanged(authorityKey(n.Name), n.revision)})
 	done, err := sw.records.keep(ctx, who, i, actionIssue, fmt.Sprintf("%s certificate %s of %v for the swarm %s by the authority %s", profileSwarmCA, nameText(i.name), subject, swarm, n.Name))
-	if err == nil && !done {
-		err = pkitypes.ErrConcurrentChange
-	}
-	return made, err
+	return made, committed(done, err)
 }
 
 // profileSwarmNode is the profile of certificates that a Docker swarm renews itself.
@@ -140,7 +134,7 @@ func (s *Signing) recordNodeCertificate(ctx context.Context, n *CA, r SignReques
 		}
 	}
 	id := made.Subject.CommonName()
-	i.add(nil, put(swarmNodeKey(n.Name, id), []byte(nameText(i.name))))
+	i.add(nil, caspace.Put(swarmNodeKey(n.Name, id), []byte(nameText(i.name))))
 	newest, record, err := s.records.newestOfNode(ctx, n, id, i)
 	if err != nil || record == nil {
 		return err
@@ -160,24 +154,19 @@ func (s *Signing) recordNodeCertificate(ctx context.Context, n *CA, r SignReques
 // an error for a node whose certificate was revoked.
 func (rs *records) newestOfNode(ctx context.Context, n *CA, id string, i *issuance) (newest policy.Certificate, record *issuedRecord, err error) {
 	key := swarmNodeKey(n.Name, id)
-	kv, err := rs.kv(ctx, key)
-	if i.add([]state.Compare{unchanged(key, revisionOf(kv))}); err != nil || kv == nil {
+	kv, err := rs.space.Get(ctx, key, false)
+	if i.add([]state.Compare{caspace.Unchanged(key, caspace.Revision(kv))}); err != nil || kv == nil {
 		return newest, nil, err
 	}
 	newest = parseName(string(kv.Value))
-	gone, err := rs.kv(ctx, state.RevokedKey(newest))
+	var old revokedRecord
+	revoked, err := rs.space.Load(ctx, state.RevokedKey(newest), false, &old)
 	if err != nil {
 		return newest, nil, err
 	}
-	i.add([]state.Compare{unchanged(state.RevokedKey(newest), revisionOf(gone))})
-	if gone != nil {
-		old, err := parseRevocation(gone)
-		if err != nil {
-			return newest, nil, err
-		}
-		if old.Reason != reasonSuperseded {
-			return newest, nil, nodeRevoked(id)
-		}
+	i.add([]state.Compare{caspace.Unchanged(state.RevokedKey(newest), revoked)})
+	if revoked != 0 && old.Reason != reasonSuperseded {
+		return newest, nil, nodeRevoked(id)
 	}
 	if record, err = rs.issued(ctx, newest, false); errors.Is(err, pkitypes.ErrNoSuchCertificate) {
 		err = nil

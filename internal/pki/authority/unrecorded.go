@@ -3,7 +3,6 @@ package authority
 import (
 	"context"
 	"crypto/x509"
-	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -12,6 +11,7 @@ import (
 	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/policy"
+	"holdfast.dev/holdfast/internal/store/caspace"
 	"holdfast.dev/holdfast/internal/store/mvcc"
 	"holdfast.dev/holdfast/internal/store/state"
 )
@@ -60,7 +60,7 @@ func (u *Unrecorded) Record(ctx context.Context) error {
 	roles := u.acceptedIssuers()
 	var failed error
 	for name, leaf := range noted {
-		kv, err := u.getKV(ctx, issuedKey(name.Issuer, name.Serial), true)
+		kv, err := u.space.Get(ctx, issuedKey(name.Issuer, name.Serial), true)
 		if err != nil {
 			return err
 		}
@@ -83,10 +83,7 @@ func (u *Unrecorded) Record(ctx context.Context) error {
 // the names of their roles.
 func (u *Unrecorded) acceptedIssuers() map[string]string {
 	roles, trusted := map[string]string{}, u.own.Trusted()
-	for _, g := range []*Generation{&trusted.Signs, trusted.Other} {
-		if g == nil {
-			continue
-		}
+	for _, g := range trusted.generations() {
 		for role, issuer := range g.Issuers {
 			if role != policy.RoleMember {
 				roles[certs.KeyDigest(issuer)] = Roles()[role]
@@ -101,15 +98,12 @@ func (u *Unrecorded) record(ctx context.Context, role string, name policy.Certif
 	if subject, err := certs.SubjectOf(leaf); err == nil {
 		dn = subject.String()
 	}
-	row, err := putJSON(issuedKey(name.Issuer, name.Serial), issuedRecord{
+	record := issuedRecord{
 		Profile: role, Subject: leaf.Subject.CommonName, DN: dn, NotBefore: leaf.NotBefore, NotAfter: leaf.NotAfter,
 		By: "(unrecorded)", Via: viaUnrecorded, Renewable: new(false), DER: leaf.Raw,
-	})
-	if err != nil {
-		return err
 	}
 	// The condition fails if this member had merely not applied the record yet.
-	done, err := u.commit(ctx, u.o.System, []state.Compare{absent(row.Key)}, row, put(unrecordedKey(name), nil))
+	done, err := u.update(ctx, u.o.System, issuedKey(name.Issuer, name.Serial), 0, record, caspace.Put(unrecordedKey(name), nil))
 	if err != nil || !done {
 		return err
 	}
@@ -122,27 +116,24 @@ func (u *Unrecorded) record(ctx context.Context, role string, name policy.Certif
 func (u *Unrecorded) Accepted(ctx context.Context, limit int) (list []pkitypes.Credential, err error) {
 	roles := u.acceptedIssuers()
 	for _, issuer := range slices.Sorted(maps.Keys(roles)) {
-		err := u.scan(ctx, prefixSpan(unrecordedPrefix+issuer), true, func(kv *mvcc.KV) error {
+		err := u.space.Scan(ctx, caspace.Prefix(unrecordedPrefix+issuer), true, func(kv *mvcc.KV) error {
 			name := parseName(string(kv.Key[len(unrecordedPrefix):]))
 			r, err := u.records.issued(ctx, name, true)
 			if err != nil || r.via() != viaUnrecorded || u.o.Now().After(r.NotAfter) {
 				return err
 			}
-			if revoked, err := u.getKV(ctx, state.RevokedKey(name), true); err != nil || revoked != nil {
+			if revoked, err := u.space.Get(ctx, state.RevokedKey(name), true); err != nil || revoked != nil {
 				return err
 			}
 			role := roles[issuer]
 			list = append(list, pkitypes.Credential{ID: kindCertificate + "/" + role + "/" + name.Serial, Kind: role, Subject: r.Subject})
 			if len(list) == limit {
-				return errStop
+				return caspace.ErrStop
 			}
 			return nil
 		})
-		if errors.Is(err, errStop) {
-			break
-		}
-		if err != nil {
-			return nil, err
+		if err != nil || len(list) == limit {
+			return list, err
 		}
 	}
 	return list, nil

@@ -1,11 +1,11 @@
 package authority
 
 import (
-	"encoding/json"
 	"fmt"
 	"strings"
 
 	"holdfast.dev/holdfast/internal/pki/certlog"
+	"holdfast.dev/holdfast/internal/store/caspace"
 	"holdfast.dev/holdfast/internal/store/mvcc"
 )
 
@@ -36,20 +36,14 @@ func DescribeUse(kv *mvcc.KV, system string) (string, error) {
 		return "the CA " + name, nil
 	case "issued":
 		var r issuedRecord
-		if err := json.Unmarshal(kv.Value, &r); err != nil {
-			return "", fmt.Errorf("read row %s: %w", key, err)
-		}
-		if r.By == system {
-			return "", nil
+		if err := caspace.Decode(kv, &r); err != nil || r.By == system {
+			return "", err
 		}
 		return fmt.Sprintf("a certificate for %q", r.Subject), nil
 	case "revoked":
 		var r revokedRecord
-		if err := json.Unmarshal(kv.Value, &r); err != nil {
-			return "", fmt.Errorf("read row %s: %w", key, err)
-		}
-		if r.By == system {
-			return "", nil
+		if err := caspace.Decode(kv, &r); err != nil || r.By == system {
+			return "", err
 		}
 		return "a revoked certificate", nil
 	case "standby":

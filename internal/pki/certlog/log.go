@@ -14,10 +14,10 @@ import (
 
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/security/policy"
+	"holdfast.dev/holdfast/internal/store/caspace"
 	"holdfast.dev/holdfast/internal/store/core"
 	"holdfast.dev/holdfast/internal/store/mvcc"
 	"holdfast.dev/holdfast/internal/store/state"
-	"holdfast.dev/holdfast/internal/store/storage"
 )
 
 var (
@@ -36,17 +36,11 @@ const (
 	maxSteps  = 64
 )
 
-// Secrets encrypts the log's signing key with the cluster secret.
-type Secrets interface {
-	Seal(purpose, place string, secret []byte) ([]byte, error)
-	Open(purpose, place string, sealed []byte) ([]byte, error)
-}
-
 // Log provides access to the cluster's certificate log on one member. It is safe for concurrent
 // use. Callers are responsible for authorization.
 type Log struct {
 	rows    rows
-	secrets Secrets
+	secrets caspace.Secrets
 	rand    io.Reader
 	// through is head.Through, or a later revision if no records were written since. The value is
 	// stored only after a compaction, because storing the value creates a new revision and an idle
@@ -56,8 +50,8 @@ type Log struct {
 
 // New returns the certificate log of a cluster. system is the cluster's own principal, used to
 // write rows.
-func New(c *core.Core, system policy.Principal, secrets Secrets, rand io.Reader) *Log {
-	return &Log{rows: rows{c, system}, secrets: secrets, rand: rand}
+func New(c *core.Core, system policy.Principal, secrets caspace.Secrets, rand io.Reader) *Log {
+	return &Log{rows: rows{caspace.Space{Core: c, System: system}}, secrets: secrets, rand: rand}
 }
 
 // Append adds the records that are not yet in the log. A large backlog takes several calls. The
@@ -81,7 +75,7 @@ func (l *Log) storeProgress(ctx context.Context) error {
 	if err != nil || h.Gap != nil || through <= h.Through {
 		return err
 	}
-	_, _, err = l.rows.core.AuthorityHistory(ctx, l.rows.system, recordSpan(), h.Through+1, h.Through+1, 1)
+	_, _, err = l.rows.Core.AuthorityHistory(ctx, l.rows.System, caspace.Prefix(recordPrefix), h.Through+1, h.Through+1, 1)
 	if !errors.Is(err, mvcc.ErrCompacted) {
 		return err
 	}
@@ -118,7 +112,7 @@ func (l *Log) catchUp(ctx context.Context, serializable bool) (head, error) {
 
 // begin creates the signing key and the empty log.
 func (l *Log) begin(ctx context.Context) error {
-	s, err := l.rows.core.Status(ctx, l.rows.system)
+	s, err := l.rows.Core.Status(ctx, l.rows.System)
 	if err != nil {
 		return err
 	}
@@ -137,7 +131,7 @@ func (l *Log) begin(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	return l.rows.commit(ctx, head{Checkpoint: empty}, put([]byte(KeyRow), sealed))
+	return l.rows.commit(ctx, head{Checkpoint: empty}, state.Op{Put: caspace.Put([]byte(KeyRow), sealed)})
 }
 
 // step appends the next records, without going past the revision goal.
@@ -167,7 +161,7 @@ func (l *Log) step(ctx context.Context, h head, goal int64) error {
 		if err != nil {
 			return err
 		}
-		puts = append(puts, put(batchKey(b.end()-1), value))
+		puts = append(puts, state.Op{Put: caspace.Put(batchKey(b.end()-1), value)})
 	}
 	return l.rows.commit(ctx, h, puts...)
 }
@@ -189,7 +183,7 @@ func (l *Log) sign(ctx context.Context, t *tree, size int64, previous string) (s
 	if root, err = tlog.TreeHash(size, t.hashes(ctx)); err != nil {
 		return "", err
 	}
-	kv, err := l.rows.first(ctx, mvcc.Query{Span: storage.KeySpan([]byte(KeyRow))})
+	kv, err := l.rows.Get(ctx, []byte(KeyRow), true)
 	if err != nil {
 		return "", err
 	}

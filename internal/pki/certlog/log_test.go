@@ -19,9 +19,9 @@ import (
 
 	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/security/policy"
+	"holdfast.dev/holdfast/internal/store/caspace"
 	"holdfast.dev/holdfast/internal/store/mvcc"
 	"holdfast.dev/holdfast/internal/store/state"
-	"holdfast.dev/holdfast/internal/store/storage"
 	"holdfast.dev/holdfast/internal/testutil/fuzztest"
 	"holdfast.dev/holdfast/internal/testutil/fuzztest/onemember"
 )
@@ -52,7 +52,7 @@ func check(t testing.TB, err error) {
 
 func (f *fixture) write(ops ...state.Op) {
 	f.t.Helper()
-	_, err := f.rows.core.Txn(f.t.Context(), f.rows.system, &state.Txn{Space: mvcc.SpaceCA, Success: ops}, false)
+	_, err := f.rows.Core.Txn(f.t.Context(), f.rows.System, &state.Txn{Space: mvcc.SpaceCA, Success: ops}, false)
 	check(f.t, err)
 }
 
@@ -63,7 +63,7 @@ func (f *fixture) issue(n int) {
 		i, der := len(f.leaves), []byte(strings.Repeat(rand.Text(), 50))
 		value, err := json.Marshal(map[string]any{"der": der})
 		check(f.t, err)
-		ops, f.leaves = append(ops, put(fmt.Appendf(nil, "issued/a%02d/%02d", i/100, i%100), value)), append(f.leaves, der)
+		ops, f.leaves = append(ops, state.Op{Put: caspace.Put(fmt.Appendf(nil, "issued/a%02d/%02d", i/100, i%100), value)}), append(f.leaves, der)
 	}
 	slices.Reverse(ops)
 	f.write(ops...)
@@ -136,7 +136,7 @@ func TestRewritten(t *testing.T) {
 	}
 	changed, err := json.Marshal(batch{Names: make([]string, 3), Revisions: make([]int64, 3), Hashes: make([]byte, 4*tlog.HashSize)})
 	check(t, err)
-	honest.write(put(batchKey(2), changed))
+	honest.write(state.Op{Put: caspace.Put(batchKey(2), changed)})
 	honest.issue(1)
 	if err := honest.Append(t.Context()); !errors.Is(err, errCorrupt) {
 		t.Errorf("changed rows were signed: %v", err)
@@ -155,8 +155,8 @@ func TestProofs(t *testing.T) {
 		f.issue(n)
 		kept = append(kept, f.checkpoint())
 	}
-	f.write(put([]byte("issued/b/7"), []byte(`{"subject":"old"}`)))
-	f.write(state.Op{Delete: &state.Delete{Space: mvcc.SpaceCA, Span: storage.KeySpan([]byte("issued/b/7"))}})
+	f.write(state.Op{Put: caspace.Put([]byte("issued/b/7"), []byte(`{"subject":"old"}`))})
+	f.write(caspace.Delete([]byte("issued/b/7")))
 	f.leaves = append(f.leaves, []byte("record b/7"))
 	for _, c := range append(kept, f.checkpoint()) {
 		check(t, f.continues(c))
@@ -188,10 +188,10 @@ func TestWithoutHistory(t *testing.T) {
 	t.Parallel()
 	f := newFixture(t, 1)
 	compact := func() {
-		f.write(put([]byte("other"), nil))
+		f.write(state.Op{Put: caspace.Put([]byte("other"), nil)})
 		_, revision, err := f.rows.head(t.Context(), false)
 		check(t, err)
-		_, err = f.rows.core.Janitor.Compact(t.Context(), f.rows.system, &state.Compact{Space: mvcc.SpaceCA, Revision: revision}, true)
+		_, err = f.rows.Core.Janitor.Compact(t.Context(), f.rows.System, &state.Compact{Space: mvcc.SpaceCA, Revision: revision}, true)
 		check(t, err)
 	}
 	f.issue(5)
@@ -224,7 +224,7 @@ func TestSeveralAppend(t *testing.T) {
 		f.issue(2)
 		for range 3 {
 			members.Go(func() {
-				if err := New(f.rows.core, f.rows.system, openSecrets{}, rand.Reader).Append(t.Context()); err != nil {
+				if err := New(f.rows.Core, f.rows.System, openSecrets{}, rand.Reader).Append(t.Context()); err != nil {
 					t.Error(err)
 				}
 			})
@@ -291,7 +291,7 @@ func TestProgressSurvivesCompaction(t *testing.T) {
 	f.issue(3)
 	f.checkpoint()
 	for range 3 {
-		f.write(put([]byte("other"), nil))
+		f.write(state.Op{Put: caspace.Put([]byte("other"), nil)})
 	}
 	check(t, f.Append(t.Context()))
 	revision := func() int64 {
@@ -301,11 +301,11 @@ func TestProgressSurvivesCompaction(t *testing.T) {
 	}
 	for _, writes := range []int64{1, 0} {
 		before := revision()
-		_, err := f.rows.core.Janitor.Compact(t.Context(), f.rows.system, &state.Compact{Space: mvcc.SpaceCA, Revision: before}, true)
+		_, err := f.rows.Core.Janitor.Compact(t.Context(), f.rows.System, &state.Compact{Space: mvcc.SpaceCA, Revision: before}, true)
 		check(t, err)
 		check(t, f.Append(t.Context()))
 		stored := revision()
-		f.Log = New(f.rows.core, f.rows.system, f.secrets, nil) // another member
+		f.Log = New(f.rows.Core, f.rows.System, f.secrets, nil) // another member
 		if f.checkpoint(); stored != before+writes || revision() != stored {
 			t.Errorf("the revision went from %d to %d on the leader, and to %d on another member", before, stored, revision())
 		}

@@ -9,6 +9,7 @@ import (
 
 	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/store/caspace"
 	"holdfast.dev/holdfast/internal/store/mvcc"
 	"holdfast.dev/holdfast/internal/store/storage"
 )
@@ -78,7 +79,7 @@ func (l *Log) Find(ctx context.Context, size int64, serial string, der []byte) (
 	}
 	// Records are keyed by the issuer's key, which the certificate does not contain. There are few
 	// issuers, so try each issuer.
-	for rest := recordSpan(); ; {
+	for rest := caspace.Prefix(recordPrefix); ; {
 		next, err := l.rows.first(ctx, mvcc.Query{Span: rest, KeysOnly: true})
 		if err != nil {
 			return pkitypes.LogEntry{}, err
@@ -88,7 +89,7 @@ func (l *Log) Find(ctx context.Context, size int64, serial string, der []byte) (
 		}
 		issuer, _, _ := strings.Cut(nameOf(next), "/")
 		rest.Start = []byte(recordPrefix + issuer + "0")
-		record, err := l.rows.first(ctx, mvcc.Query{Span: storage.KeySpan([]byte(recordPrefix + issuer + "/" + serial))})
+		record, err := l.rows.Get(ctx, []byte(recordPrefix+issuer+"/"+serial), true)
 		if err != nil {
 			return pkitypes.LogEntry{}, err
 		}

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"slices"
 
+	"holdfast.dev/holdfast/internal/store/caspace"
 	"holdfast.dev/holdfast/internal/store/mvcc"
 	"holdfast.dev/holdfast/internal/store/storage"
 )
@@ -26,7 +27,7 @@ func (r rows) next(ctx context.Context, h *head, goal int64) (records []mvcc.KV,
 	if h.Gap != nil {
 		return r.nextInGap(ctx, h)
 	}
-	changes, next, err := r.core.AuthorityHistory(ctx, r.system, recordSpan(), h.Through+1, goal, stepBytes)
+	changes, next, err := r.Core.AuthorityHistory(ctx, r.System, caspace.Prefix(recordPrefix), h.Through+1, goal, stepBytes)
 	if errors.Is(err, mvcc.ErrCompacted) {
 		h.Gap = &gap{Until: next}
 		return r.nextInGap(ctx, h)
@@ -50,12 +51,12 @@ func (r rows) next(ctx context.Context, h *head, goal int64) (records []mvcc.KV,
 // the gap.
 func (r rows) nextInGap(ctx context.Context, h *head) (records []mvcc.KV, err error) {
 	span := storage.Span{Start: []byte(recordPrefix + h.Gap.From), End: []byte(recordEnd)}
-	page, err := r.page(ctx, mvcc.Query{Span: span, Limit: gapPage + 1, KeysOnly: true})
+	page, err := r.Range(ctx, mvcc.Query{Span: span, Limit: gapPage + 1, KeysOnly: true, NoCount: true}, true)
 	if err != nil {
 		return nil, err
 	}
 	room := stepBytes
-	for i, key := range page {
+	for i, key := range page.KVs {
 		if i == gapPage || room <= 0 {
 			h.Gap.From = nameOf(&key)
 			return records, nil
@@ -63,7 +64,7 @@ func (r rows) nextInGap(ctx context.Context, h *head) (records []mvcc.KV, err er
 		if key.ModRevision <= h.Through || key.ModRevision > h.Gap.Until {
 			continue
 		}
-		record, err := r.first(ctx, mvcc.Query{Span: storage.KeySpan(key.Key)})
+		record, err := r.Get(ctx, key.Key, true)
 		if err != nil {
 			return nil, err
 		}

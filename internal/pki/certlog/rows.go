@@ -5,14 +5,11 @@ import (
 	"context"
 	"encoding/base64"
 	"encoding/json"
-	"fmt"
 
 	"holdfast.dev/holdfast/internal/api/pkitypes"
-	"holdfast.dev/holdfast/internal/security/policy"
-	"holdfast.dev/holdfast/internal/store/core"
+	"holdfast.dev/holdfast/internal/store/caspace"
 	"holdfast.dev/holdfast/internal/store/mvcc"
 	"holdfast.dev/holdfast/internal/store/state"
-	"holdfast.dev/holdfast/internal/store/storage"
 )
 
 // The log's rows in SpaceCA.
@@ -27,10 +24,6 @@ const (
 	recordPrefix = "issued/"
 	recordEnd    = "issued0"
 )
-
-func recordSpan() storage.Span {
-	return storage.Span{Start: []byte(recordPrefix), End: []byte(recordEnd)}
-}
 
 func nameOf(record *mvcc.KV) string { return string(record.Key[len(recordPrefix):]) }
 
@@ -76,41 +69,27 @@ type head struct {
 }
 
 // rows reads and writes SpaceCA.
-type rows struct {
-	core   *core.Core
-	system policy.Principal
-}
-
-// page reads rows from this member's local state.
-func (r rows) page(ctx context.Context, q mvcc.Query) ([]mvcc.KV, error) {
-	q.NoCount = true
-	page, err := r.core.Range(ctx, r.system, core.RangeRequest{Space: mvcc.SpaceCA, Serializable: true, Query: q})
-	return page.KVs, err
-}
+type rows struct{ caspace.Space }
 
 // first returns the first row that matches q, or nil if there is none.
 func (r rows) first(ctx context.Context, q mvcc.Query) (*mvcc.KV, error) {
-	q.Limit = 1
-	kvs, err := r.page(ctx, q)
-	if err != nil || len(kvs) == 0 {
+	q.Limit, q.NoCount = 1, true
+	page, err := r.Range(ctx, q, true)
+	if err != nil || len(page.KVs) == 0 {
 		return nil, err
 	}
-	return &kvs[0], nil
+	return &page.KVs[0], nil
 }
 
 // head returns the head, and the revision at which it was read.
 func (r rows) head(ctx context.Context, serializable bool) (h head, revision int64, err error) {
-	page, err := r.core.Range(ctx, r.system, core.RangeRequest{
-		Space: mvcc.SpaceCA, Serializable: serializable, Query: mvcc.Query{Span: storage.KeySpan([]byte(headRow)), Limit: 1, NoCount: true},
-	})
+	page, err := r.Range(ctx, caspace.Key([]byte(headRow)), serializable)
 	if err != nil || len(page.KVs) == 0 {
 		return h, page.Revision, err
 	}
-	if err := json.Unmarshal(page.KVs[0].Value, &h); err != nil {
-		return h, 0, fmt.Errorf("cannot decode row %s: %w", headRow, err)
-	}
 	h.revision = page.KVs[0].ModRevision
-	return h, page.Revision, nil
+	err = caspace.Decode(&page.KVs[0], &h)
+	return h, page.Revision, err
 }
 
 // commit writes the head and other rows atomically. It does nothing if the head has changed since
@@ -120,14 +99,6 @@ func (r rows) commit(ctx context.Context, h head, others ...state.Op) error {
 	if err != nil {
 		return err
 	}
-	_, err = r.core.Txn(ctx, r.system, &state.Txn{
-		Space:   mvcc.SpaceCA,
-		Compare: []state.Compare{{Span: storage.KeySpan([]byte(headRow)), Target: state.CompareMod, Result: state.CompareEqual, Number: h.revision}},
-		Success: append(others, put([]byte(headRow), value)),
-	}, false)
+	_, err = r.Txn(ctx, []state.Compare{caspace.Unchanged([]byte(headRow), h.revision)}, append(others, state.Op{Put: caspace.Put([]byte(headRow), value)})...)
 	return err
-}
-
-func put(key, value []byte) state.Op {
-	return state.Op{Put: &state.Put{Space: mvcc.SpaceCA, Key: key, Value: value}}
 }

@@ -3,7 +3,6 @@ package kmskeys
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"fmt"
 	"maps"
 	"slices"
@@ -15,7 +14,7 @@ import (
 	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/security/policy"
-	"holdfast.dev/holdfast/internal/store/core"
+	"holdfast.dev/holdfast/internal/store/caspace"
 	"holdfast.dev/holdfast/internal/store/mvcc"
 	"holdfast.dev/holdfast/internal/store/state"
 	"holdfast.dev/holdfast/internal/store/storage"
@@ -48,8 +47,7 @@ func (s *Keys) supportsDisabling(ctx context.Context) (bool, error) {
 
 // rowsBelow returns the rows below a prefix that ends with a slash, by the rest of their keys.
 func (s *Keys) rowsBelow(ctx context.Context, prefix string, serializable bool) (map[string]mvcc.KV, error) {
-	span := storage.Span{Start: []byte(prefix), End: []byte(strings.TrimSuffix(prefix, "/") + "0")}
-	page, err := s.o.Core.Range(ctx, s.o.System, core.RangeRequest{Space: mvcc.SpaceCA, Serializable: serializable, Query: mvcc.Query{Span: span, NoCount: true}})
+	page, err := s.space.Range(ctx, mvcc.Query{Span: caspace.Prefix(prefix), NoCount: true}, serializable)
 	if err != nil {
 		return nil, err
 	}
@@ -73,9 +71,7 @@ func (s *Keys) inventory(ctx context.Context) (pkitypes.KeyList, error) {
 	}
 	decode := func(key string, into any) {
 		if kv, ok := rows[strings.TrimPrefix(key, "kms/")]; ok && err == nil {
-			if err = json.Unmarshal(kv.Value, into); err != nil {
-				err = fmt.Errorf("cannot decode row %s: %w", key, err)
-			}
+			err = caspace.Decode(&kv, into)
 		}
 	}
 	var current currentKey
@@ -185,14 +181,10 @@ func (s *Keys) Disable(ctx context.Context, who policy.Principal, r pkitypes.Dis
 		subject += fmt.Sprintf(", forced with %d stored objects", change.Objects)
 	}
 	change.State, change.Disabled = pkitypes.KeyIsDisabled, &pkitypes.KeyDisabled{Since: s.o.Now().UTC().Truncate(time.Second), By: who.Name()}
-	value, err := json.Marshal(change.Disabled)
-	if err != nil {
-		return pkitypes.KeyChange{}, err
-	}
 	if err := s.o.Core.RecordControl(who, actionDisable, subject); err != nil {
 		return pkitypes.KeyChange{}, err
 	}
-	_, err = s.o.Core.Put(ctx, s.o.System, &state.Put{Space: mvcc.SpaceCA, Key: []byte(DisabledPrefix + change.KeyID), Value: value})
+	err = s.space.Store(ctx, []byte(DisabledPrefix+change.KeyID), change.Disabled)
 	change.Changed = true
 	return change, err
 }
@@ -227,9 +219,9 @@ const quorumWait = time.Second
 func (s *Keys) checkEnabled(ctx context.Context, who policy.Principal, id string) error {
 	quorum, cancel := context.WithTimeout(ctx, quorumWait)
 	defer cancel()
-	kv, err := s.row(quorum, []byte(DisabledPrefix+id), false)
+	kv, err := s.space.Get(quorum, []byte(DisabledPrefix+id), false)
 	if err != nil {
-		kv, err = s.row(ctx, []byte(DisabledPrefix+id), true)
+		kv, err = s.space.Get(ctx, []byte(DisabledPrefix+id), true)
 	}
 	if err != nil || kv == nil {
 		return err

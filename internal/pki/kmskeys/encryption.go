@@ -5,10 +5,9 @@ import (
 
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/security/policy"
+	"holdfast.dev/holdfast/internal/store/caspace"
 	"holdfast.dev/holdfast/internal/store/core"
-	"holdfast.dev/holdfast/internal/store/mvcc"
 	"holdfast.dev/holdfast/internal/store/state"
-	"holdfast.dev/holdfast/internal/store/storage"
 )
 
 // ErrEncryptionInUse is returned by ForgetEncryption while the configuration is still needed.
@@ -31,7 +30,7 @@ func (s *Keys) ForgetEncryption(ctx context.Context, who policy.Principal) error
 	case e.Epoch != 0:
 		return ErrEncryptionInUse.WithHint("%d members have an encryption configuration; restart them without --encryption-provider-config", e.Declared)
 	}
-	mark, err := s.row(ctx, state.EncryptionPrefixKey(), false)
+	mark, err := s.space.Get(ctx, state.EncryptionPrefixKey(), false)
 	if err != nil || mark == nil {
 		return err
 	}
@@ -53,16 +52,11 @@ func (s *Keys) ForgetEncryption(ctx context.Context, who policy.Principal) error
 	if err := s.o.Core.RecordControl(who, "encryption forget", ""); err != nil {
 		return err
 	}
-	rows := storage.Span{Start: []byte("secret/encryption/"), End: []byte("secret/encryption0")}
-	res, err := s.o.Core.Txn(ctx, s.o.System, &state.Txn{
-		Space: mvcc.SpaceCA,
-		Compare: []state.Compare{
-			{Span: storage.KeySpan(mark.Key), Target: state.CompareMod, Number: mark.ModRevision}, // every declaration updates this row
-			{Span: rows, Target: state.CompareCreate},
-		},
-		Success: []state.Op{{Delete: &state.Delete{Space: mvcc.SpaceCA, Span: storage.KeySpan(mark.Key)}}},
-	}, false)
-	if err == nil && !res.Succeeded {
+	done, err := s.space.Txn(ctx, []state.Compare{
+		caspace.Unchanged(mark.Key, mark.ModRevision), // every declaration updates this row
+		{Span: caspace.Prefix(state.EncryptionRows), Target: state.CompareCreate},
+	}, caspace.Delete(mark.Key))
+	if err == nil && !done {
 		return ErrEncryptionInUse.WithHint("a member registered an encryption configuration concurrently")
 	}
 	return err
@@ -76,7 +70,7 @@ func (s *Keys) ForgetEncryptionKeys(ctx context.Context, who policy.Principal) e
 	if err := s.mayManage(who, action); err != nil {
 		return err
 	}
-	mark, err := s.row(ctx, state.EncryptionPrefixKey(), false)
+	mark, err := s.space.Get(ctx, state.EncryptionPrefixKey(), false)
 	if err != nil {
 		return err
 	}
@@ -94,12 +88,9 @@ func (s *Keys) ForgetEncryptionKeys(ctx context.Context, who policy.Principal) e
 	if err := s.o.Core.RecordControl(who, action, ""); err != nil {
 		return err
 	}
-	res, err := s.o.Core.Txn(ctx, s.o.System, &state.Txn{
-		Space:   mvcc.SpaceCA,
-		Compare: []state.Compare{{Span: storage.KeySpan(mark.Key), Target: state.CompareMod, Number: mark.ModRevision}},
-		Success: state.EncryptionRecord(e.At(state.EncryptionLevel)), // e.Set contains no previous keys
-	}, false)
-	if err == nil && !res.Succeeded {
+	record := state.EncryptionRecord(e.At(state.EncryptionLevel)) // e.Set contains no previous keys
+	done, err := s.space.Txn(ctx, []state.Compare{caspace.Unchanged(mark.Key, mark.ModRevision)}, record...)
+	if err == nil && !done {
 		return ErrEncryptionInUse.WithHint("a member registered an encryption configuration concurrently")
 	}
 	return err

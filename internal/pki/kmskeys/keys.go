@@ -14,22 +14,16 @@ import (
 	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/security/policy"
+	"holdfast.dev/holdfast/internal/store/caspace"
 	"holdfast.dev/holdfast/internal/store/core"
 	"holdfast.dev/holdfast/internal/store/mvcc"
 	"holdfast.dev/holdfast/internal/store/state"
-	"holdfast.dev/holdfast/internal/store/storage"
 )
-
-// Secrets encrypts keys with the cluster secret before they are stored. *seal.Box implements it.
-type Secrets interface {
-	Seal(purpose, place string, secret []byte) ([]byte, error)
-	Open(purpose, place string, sealed []byte) ([]byte, error)
-}
 
 // Options configures Keys. All fields except Secrets and DependsOn are required.
 type Options struct {
 	Core    *core.Core
-	Secrets Secrets          // nil if there is no cluster secret, in which case all calls fail
+	Secrets caspace.Secrets  // nil if there is no cluster secret, in which case all calls fail
 	System  policy.Principal // the cluster's own principal, used to read and write rows
 	Cluster uint64
 	Now     func() time.Time
@@ -53,11 +47,14 @@ type Options struct {
 // Keys is safe for concurrent use.
 type Keys struct {
 	o        Options
+	space    caspace.Space
 	refusals refusals
 }
 
 // New returns the key service of one member.
-func New(o Options) *Keys { return &Keys{o: o, refusals: refusals{byKey: map[string]Refusal{}}} }
+func New(o Options) *Keys {
+	return &Keys{o: o, space: caspace.Space{Core: o.Core, System: o.System}, refusals: refusals{byKey: map[string]Refusal{}}}
+}
 
 // Errors returned by Keys.
 var (
@@ -137,22 +134,11 @@ func (s *Keys) mayManage(who policy.Principal, action string) error {
 	return s.mayUse(who, action)
 }
 
-// row reads one row of SpaceCA and returns nil if it does not exist.
-func (s *Keys) row(ctx context.Context, key []byte, serializable bool) (*mvcc.KV, error) {
-	page, err := s.o.Core.Range(ctx, s.o.System, core.RangeRequest{
-		Space: mvcc.SpaceCA, Serializable: serializable, Query: mvcc.Query{Span: storage.KeySpan(key), Limit: 1, NoCount: true},
-	})
-	if err != nil || len(page.KVs) == 0 {
-		return nil, err
-	}
-	return &page.KVs[0], nil
-}
-
 // current returns the current key and its row, using a linearizable read. It creates the first key
 // if there is none.
 func (s *Keys) current(ctx context.Context) (currentKey, *mvcc.KV, error) {
 	for {
-		kv, err := s.row(ctx, []byte(currentRow), false)
+		kv, err := s.space.Get(ctx, []byte(currentRow), false)
 		if err != nil {
 			return currentKey{}, nil, err
 		}
@@ -163,10 +149,8 @@ func (s *Keys) current(ctx context.Context) (currentKey, *mvcc.KV, error) {
 			continue // read the new key, which another member may have created first
 		}
 		var c currentKey
-		if err := json.Unmarshal(kv.Value, &c); err != nil {
-			return currentKey{}, nil, fmt.Errorf("cannot decode row %s: %w", currentRow, err)
-		}
-		return c, kv, nil
+		err = caspace.Decode(kv, &c)
+		return c, kv, err
 	}
 }
 
@@ -188,26 +172,20 @@ func (s *Keys) replace(ctx context.Context, previous currentKey, row *mvcc.KV) (
 	if err != nil {
 		return false, err
 	}
-	same := state.Compare{Span: storage.KeySpan([]byte(currentRow)), Target: state.CompareMod}
+	same := caspace.Unchanged([]byte(currentRow), caspace.Revision(row))
 	ops := []state.Op{
-		{Put: &state.Put{Space: mvcc.SpaceCA, Key: keyRow(next.ID), Value: sealed}},
-		{Put: &state.Put{Space: mvcc.SpaceCA, Key: []byte(currentRow), Value: value}},
+		{Put: caspace.Put(keyRow(next.ID), sealed)},
+		{Put: caspace.Put([]byte(currentRow), value)},
 	}
 	if row != nil {
-		same.Number = row.ModRevision
 		switch supported, err := s.supportsDisabling(ctx); {
 		case err != nil:
 			return false, err
 		case supported:
-			ops = append(ops, state.Op{Put: &state.Put{Space: mvcc.SpaceCA, Key: []byte(PreviousPrefix + previous.ID), Value: row.Value}})
+			ops = append(ops, state.Op{Put: caspace.Put([]byte(PreviousPrefix+previous.ID), row.Value)})
 		}
 	}
-	res, err := s.o.Core.Txn(ctx, s.o.System, &state.Txn{
-		Space:   mvcc.SpaceCA,
-		Compare: []state.Compare{same, {Span: storage.KeySpan(keyRow(next.ID)), Target: state.CompareCreate}},
-		Success: ops,
-	}, false)
-	return err == nil && res.Succeeded, err
+	return s.space.Txn(ctx, []state.Compare{same, caspace.Absent(keyRow(next.ID))}, ops...)
 }
 
 // key returns the key with the given ID. Keys are immutable, so it tries this member's local state
@@ -217,7 +195,7 @@ func (s *Keys) key(ctx context.Context, id string) ([]byte, error) {
 		return nil, errUnknownKey
 	}
 	for _, serializable := range []bool{true, false} {
-		kv, err := s.row(ctx, keyRow(id), serializable)
+		kv, err := s.space.Get(ctx, keyRow(id), serializable)
 		if err != nil {
 			return nil, err
 		}

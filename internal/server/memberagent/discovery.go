@@ -21,6 +21,7 @@ import (
 	"holdfast.dev/holdfast/internal/security/listeners"
 	"holdfast.dev/holdfast/internal/server/discovery"
 	"holdfast.dev/holdfast/internal/server/member"
+	"holdfast.dev/holdfast/internal/store/caspace"
 	"holdfast.dev/holdfast/internal/store/catalog"
 	"holdfast.dev/holdfast/internal/store/core"
 	"holdfast.dev/holdfast/internal/store/mvcc"
@@ -48,7 +49,7 @@ type Agent struct {
 }
 
 // New returns the discovery services of m. Its gossip keys are encrypted with secrets.
-func New(m *member.Member, secrets gossipkeys.Secrets) *Agent {
+func New(m *member.Member, secrets caspace.Secrets) *Agent {
 	d := &Agent{Member: m}
 	d.Keys = gossipkeys.NewService(gossipkeys.Options{
 		Core: func() (*core.Core, error) { return m.Core, nil }, Agent: d.gossipAgent,

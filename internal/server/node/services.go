@@ -36,10 +36,10 @@ func (n *Node) authorityOptions() authority.Options {
 // noSecrets refuses to store secrets, because the cluster's peers are not authenticated.
 type noSecrets struct{}
 
-// Seal implements authority.Secrets.
+// Seal implements caspace.Secrets.
 func (noSecrets) Seal(string, string, []byte) ([]byte, error) { return nil, pkitypes.ErrNoAuthority }
 
-// Open implements authority.Secrets.
+// Open implements caspace.Secrets.
 func (noSecrets) Open(string, string, []byte) ([]byte, error) { return nil, pkitypes.ErrNoAuthority }
 
 func (n *Node) adminOptions() adminapi.Options {
