@@ -28,9 +28,7 @@ type servicesPage struct {
 	NoHealth  bool // the server cannot summarize the services
 }
 
-func listServices(request *web.Request) (web.View, error) {
-	r, ctx, cancel := newReader(request)
-	defer cancel()
+func listServices(ctx context.Context, r *reader) (web.View, error) {
 	all, summarized, err := r.summaries(ctx)
 	if err != nil {
 		return web.View{}, err
@@ -45,7 +43,7 @@ func listServices(request *web.Request) (web.View, error) {
 	})
 	// Among the failing services, those without a healthy instance come first.
 	slices.SortStableFunc(all, func(a, b summary) int { return cmp.Compare(a.rank(), b.rank()) })
-	p.listing = list(request, all, summary.State, func(s summary) []string { return append([]string{s.Name}, s.Tags...) })
+	p.listing = list(r.Request, all, summary.State, func(s summary) []string { return append([]string{s.Name}, s.Tags...) })
 	return r.live("services", "Services", p), nil
 }
 
@@ -82,18 +80,16 @@ type servicePage struct {
 	MoreFailing int
 }
 
-func showService(request *web.Request) (web.View, error) {
-	name, err := required(request, "name")
+func showService(ctx context.Context, r *reader) (web.View, error) {
+	name, err := required(r.Request, "name")
 	if err != nil {
 		return web.View{}, err
 	}
-	r, ctx, cancel := newReader(request)
-	defer cancel()
 	var all []instance
 	if _, err := r.get(ctx, "health/service/"+consulclient.Escape(name), nil, &all); err != nil {
 		return web.View{}, err
 	}
-	p := servicePage{Seen: r.seen, Name: name, listing: list(request, all, instance.State, instance.texts)}
+	p := servicePage{Seen: r.seen, Name: name, listing: list(r.Request, all, instance.State, instance.texts)}
 	listed := map[[2]string]bool{} // the checks of a node belong to each of its instances
 	for _, in := range all {
 		p.Tally.add(in.State())
@@ -112,17 +108,15 @@ type instancePage struct {
 	Seen visibility
 }
 
-func showInstance(request *web.Request) (web.View, error) {
-	name, err := required(request, "node")
+func showInstance(ctx context.Context, r *reader) (web.View, error) {
+	name, err := required(r.Request, "node")
 	if err != nil {
 		return web.View{}, err
 	}
-	id, err := required(request, "id")
+	id, err := required(r.Request, "id")
 	if err != nil {
 		return web.View{}, err
 	}
-	r, ctx, cancel := newReader(request)
-	defer cancel()
 	on, err := r.node(ctx, name)
 	if err != nil {
 		return web.View{}, err

@@ -159,10 +159,8 @@ type leasesPage struct {
 	Pager   pager
 }
 
-func listLeases(request *web.Request) (web.View, error) {
-	r, ctx, cancel := newReader(request)
-	defer cancel()
-	p := leasesPage{Query: searchOf(request)}
+func listLeases(ctx context.Context, r *reader) (web.View, error) {
+	p := leasesPage{Query: searchOf(r.Request)}
 	err := r.Cluster.Etcd(ctx, func(ctx context.Context, c *clientv3.Client) (err error) {
 		// A whole ID is found wherever it is in the list.
 		if id, err := parseLeaseID(string(p.Query)); err == nil && id.String() == string(p.Query) {
@@ -202,13 +200,11 @@ func noLease(id leaseID) error {
 	return web.NotFound("the lease "+id.String()+" does not exist", "the lease may have expired or been revoked")
 }
 
-func leaseView(request *web.Request, template string) (web.View, error) {
-	id, err := parseLeaseID(request.Form.Get("id"))
+func leaseView(ctx context.Context, r *reader, template string) (web.View, error) {
+	id, err := parseLeaseID(r.Form.Get("id"))
 	if err != nil {
 		return web.View{}, err
 	}
-	r, ctx, cancel := newReader(request)
-	defer cancel()
 	var p leasePage
 	err = r.Cluster.Etcd(ctx, func(ctx context.Context, c *clientv3.Client) (err error) {
 		if p.lease, err = fetchLease(ctx, c, id); err == nil && p.lease == nil {
@@ -220,7 +216,7 @@ func leaseView(request *web.Request, template string) (web.View, error) {
 		return web.View{}, err
 	}
 	var keys []string
-	keys, p.Pager = paginate(request, p.Keys)
+	keys, p.Pager = paginate(r.Request, p.Keys)
 	for _, key := range keys {
 		name, ok := lockName(key, id)
 		p.Rows = append(p.Rows, leaseKey{key, name, ok})
@@ -228,17 +224,17 @@ func leaseView(request *web.Request, template string) (web.View, error) {
 	return r.live(template, "Lease "+id.String(), p), nil
 }
 
-func showLease(r *web.Request) (web.View, error) { return leaseView(r, "lease") }
+func showLease(ctx context.Context, r *reader) (web.View, error) { return leaseView(ctx, r, "lease") }
 
-func confirmRevoke(r *web.Request) (web.View, error) { return leaseView(r, "revoke") }
+func confirmRevoke(ctx context.Context, r *reader) (web.View, error) {
+	return leaseView(ctx, r, "revoke")
+}
 
-func revokeLease(request *web.Request) (web.View, error) {
-	id, err := parseLeaseID(request.Form.Get("id"))
+func revokeLease(ctx context.Context, r *reader) (web.View, error) {
+	id, err := parseLeaseID(r.Form.Get("id"))
 	if err != nil {
 		return web.View{}, err
 	}
-	r, ctx, cancel := newReader(request)
-	defer cancel()
 	err = r.Cluster.Etcd(ctx, func(ctx context.Context, c *clientv3.Client) error {
 		_, err := c.Revoke(ctx, clientv3.LeaseID(id))
 		return err

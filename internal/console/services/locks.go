@@ -71,10 +71,8 @@ type consulLocksPart struct {
 // lockSuffix ends the key that `consul lock PREFIX` uses for a lock, or for a semaphore's holders.
 const lockSuffix = ".lock"
 
-func listConsulLocks(request *web.Request) (web.View, error) {
-	r, ctx, cancel := newReader(request)
-	defer cancel()
-	p := consulLocksPart{Query: searchOf(request)}
+func listConsulLocks(ctx context.Context, r *reader) (web.View, error) {
+	p := consulLocksPart{Query: searchOf(r.Request)}
 	// A search for a semaphore's main entry must find its contenders, which are beside that entry.
 	key := strings.TrimLeft(string(p.Query), "/")
 	text, after := strings.TrimSuffix(key, lockSuffix), r.Form.Get("after")
@@ -102,7 +100,7 @@ func listConsulLocks(request *web.Request) (web.View, error) {
 		p.Pager.Next = web.URL("locks", "q", string(p.Query), "after", p.Locks[len(p.Locks)-1].Key)
 	}
 	slices.SortStableFunc(p.Locks, heldLock.compare)
-	p.Command = curl(request, "", web.URL("holdfast/locks", "contains", text))
+	p.Command = curl(r.Request, "", web.URL("holdfast/locks", "contains", text))
 	return r.live("consul-locks", "", p), nil
 }
 

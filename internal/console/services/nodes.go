@@ -26,9 +26,7 @@ type nodesPage struct {
 	Nodes tally
 }
 
-func listNodes(request *web.Request) (web.View, error) {
-	r, ctx, cancel := newReader(request)
-	defer cancel()
+func listNodes(ctx context.Context, r *reader) (web.View, error) {
 	var nodes []node
 	if _, err := r.get(ctx, "catalog/nodes", nil, &nodes); err != nil {
 		return web.View{}, err
@@ -47,7 +45,7 @@ func listNodes(request *web.Request) (web.View, error) {
 		rows[i] = nodeRow{n, nodeState(checks), failing(checks)}
 		p.Nodes.add(rows[i].State)
 	}
-	p.listing = list(request, rows, func(n nodeRow) state { return n.State },
+	p.listing = list(r.Request, rows, func(n nodeRow) state { return n.State },
 		func(n nodeRow) []string { return append(pairs(n.Meta), n.Node, n.Address) })
 	return r.live("nodes", "Nodes", p), nil
 }
@@ -110,18 +108,16 @@ type nodePage struct {
 // maxNodeSessions is the number of sessions on the page of a node.
 const maxNodeSessions = 20
 
-func showNode(request *web.Request) (web.View, error) {
-	name, err := required(request, "name")
+func showNode(ctx context.Context, r *reader) (web.View, error) {
+	name, err := required(r.Request, "name")
 	if err != nil {
 		return web.View{}, err
 	}
-	r, ctx, cancel := newReader(request)
-	defer cancel()
 	d, err := r.node(ctx, name)
 	if err != nil {
 		return web.View{}, err
 	}
-	p := nodePage{node: d.node, State: nodeState(d.checks), Instances: len(d.instances), Services: list(request, d.instances, instance.State, instance.texts)}
+	p := nodePage{node: d.node, State: nodeState(d.checks), Instances: len(d.instances), Services: list(r.Request, d.instances, instance.State, instance.texts)}
 	all := failing(d.checks)
 	p.Failing, p.MoreFailing = all[:min(len(all), maxFailing)], max(len(all)-maxFailing, 0)
 	p.Passing = slices.DeleteFunc(checksOf(d.checks, ""), func(c check) bool { return c.State().Failing() })

@@ -99,10 +99,8 @@ type etcdLocksPart struct {
 	Pager   pager
 }
 
-func listEtcdLocks(request *web.Request) (web.View, error) {
-	r, ctx, cancel := newReader(request)
-	defer cancel()
-	p, names := etcdLocksPart{Query: searchOf(request)}, map[string]bool{}
+func listEtcdLocks(ctx context.Context, r *reader) (web.View, error) {
+	p, names := etcdLocksPart{Query: searchOf(r.Request)}, map[string]bool{}
 	err := r.Cluster.Etcd(ctx, func(ctx context.Context, c *clientv3.Client) (err error) {
 		p.scan, err = visitLeases(ctx, c, r.Form.Get("from"), func(l *lease) bool {
 			for _, key := range l.Keys {
@@ -148,15 +146,13 @@ type queuePage struct {
 	Pager pager
 }
 
-func showQueue(request *web.Request) (web.View, error) {
-	r, ctx, cancel := newReader(request)
-	defer cancel()
+func showQueue(ctx context.Context, r *reader) (web.View, error) {
 	p := queuePage{Name: r.Form.Get("name")}
 	err := r.Cluster.Etcd(ctx, func(ctx context.Context, c *clientv3.Client) (err error) {
 		if p.Queue, err = fetchQueue(ctx, c, p.Name); err != nil || p.Queue == nil {
 			return err
 		}
-		p.Rows, p.Pager = paginate(request, p.Queue.Entries)
+		p.Rows, p.Pager = paginate(r.Request, p.Queue.Entries)
 		return nil
 	})
 	return r.live("queue", cmp.Or(p.Name, "Lock"), p), err

@@ -35,10 +35,13 @@ type reader struct {
 	refused bool // a call was denied, which is an audit event
 }
 
-// newReader returns a reader, and a context for its calls.
-func newReader(r *web.Request) (*reader, context.Context, context.CancelFunc) {
-	ctx, cancel := r.Brief()
-	return &reader{Request: r, began: time.Now()}, ctx, cancel
+// withReader returns a handler that calls page with a reader, and a context for its calls.
+func withReader(page func(context.Context, *reader) (web.View, error)) web.Handler {
+	return func(r *web.Request) (web.View, error) {
+		ctx, cancel := r.Brief()
+		defer cancel()
+		return page(ctx, &reader{Request: r, began: time.Now()})
+	}
 }
 
 // get reads a path of the Consul API, and reports whether it exists.

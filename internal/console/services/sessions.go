@@ -85,10 +85,8 @@ type sessionsPage struct {
 	Command string
 }
 
-func listSessions(request *web.Request) (web.View, error) {
-	r, ctx, cancel := newReader(request)
-	defer cancel()
-	p := sessionsPage{Query: searchOf(request), Command: curl(request, "", "session/list")}
+func listSessions(ctx context.Context, r *reader) (web.View, error) {
+	p := sessionsPage{Query: searchOf(r.Request), Command: curl(r.Request, "", "session/list")}
 	var all []session
 	_, err := r.get(ctx, "session/list", nil, &all)
 	if p.Problem, err = absent(err); err != nil || p.Problem != nil {
@@ -97,7 +95,7 @@ func listSessions(request *web.Request) (web.View, error) {
 	p.Total = len(all)
 	all = slices.DeleteFunc(all, func(s session) bool { return !p.Query.matches(s.ID, s.Name, s.Node) })
 	slices.SortStableFunc(all, func(a, b session) int { return cmp.Or(cmp.Compare(a.Node, b.Node), cmp.Compare(a.Name, b.Name)) })
-	all, p.Pager = paginate(request, all)
+	all, p.Pager = paginate(r.Request, all)
 	p.Table, err = r.withLocks(ctx, all)
 	p.Seen = r.seen
 	return r.live("sessions", "Sessions", p), err
@@ -147,25 +145,19 @@ func (r *reader) sessionWithLocks(ctx context.Context) (p sessionPage, err error
 	return p, r.addSemaphores(ctx, p.Held.Locks)
 }
 
-func showSession(request *web.Request) (web.View, error) {
-	r, ctx, cancel := newReader(request)
-	defer cancel()
+func showSession(ctx context.Context, r *reader) (web.View, error) {
 	p, err := r.sessionWithLocks(ctx)
-	p.Command = curl(request, "", "session/info/"+consulclient.Escape(p.ID))
+	p.Command = curl(r.Request, "", "session/info/"+consulclient.Escape(p.ID))
 	return r.live("session", p.Title(), p), err
 }
 
-func confirmDestroy(request *web.Request) (web.View, error) {
-	r, ctx, cancel := newReader(request)
-	defer cancel()
+func confirmDestroy(ctx context.Context, r *reader) (web.View, error) {
 	p, err := r.sessionWithLocks(ctx)
-	p.Command = curl(request, http.MethodPut, "session/destroy/"+consulclient.Escape(p.ID))
+	p.Command = curl(r.Request, http.MethodPut, "session/destroy/"+consulclient.Escape(p.ID))
 	return r.live("destroy", "Destroy a session", p), err
 }
 
-func destroySession(request *web.Request) (web.View, error) {
-	r, ctx, cancel := newReader(request)
-	defer cancel()
+func destroySession(ctx context.Context, r *reader) (web.View, error) {
 	// The API also reports success for a session that does not exist.
 	s, err := r.session(ctx)
 	if err != nil {

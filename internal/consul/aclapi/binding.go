@@ -40,14 +40,6 @@ func (c *call) listBindingRules() (any, error) {
 	return list, nil
 }
 
-func (c *call) getBindingRule() (any, error) {
-	r, err := find[*access.BindingRule](c)
-	if err != nil {
-		return nil, err
-	}
-	return bindingRuleOf(r), nil
-}
-
 func (c *call) putBindingRule() (any, error) {
 	var r struct {
 		consultypes.BindingRule

@@ -211,11 +211,24 @@ func store[T access.Object](c *call, o T, replace bool) (stored T, err error) {
 	return result.(T), nil
 }
 
-// find returns the object that the path names.
-func find[T interface {
+type storedObject interface {
 	comparable
 	access.Object
-}](c *call) (o T, err error) {
+}
+
+// showing returns a handler that responds with the JSON form of the object that the path names.
+func showing[T storedObject, J any](convert func(T) J) handler {
+	return func(c *call) (any, error) {
+		o, err := find[T](c)
+		if err != nil {
+			return nil, err
+		}
+		return convert(o), nil
+	}
+}
+
+// find returns the object that the path names.
+func find[T storedObject](c *call) (o T, err error) {
 	if c.name == "" {
 		return o, badRequest("Missing %s ID or name", o.Kind())
 	}

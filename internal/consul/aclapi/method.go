@@ -38,14 +38,6 @@ func (c *call) listMethods() (any, error) {
 	return list, nil
 }
 
-func (c *call) getMethod() (any, error) {
-	m, err := find[*access.AuthMethod](c)
-	if err != nil {
-		return nil, err
-	}
-	return methodOf(m), nil
-}
-
 // putMethod creates or replaces an auth method. As in Consul, both paths do both.
 func (c *call) putMethod() (any, error) {
 	var r struct {

@@ -25,14 +25,6 @@ func (c *call) listPolicies() (any, error) {
 	return list, nil
 }
 
-func (c *call) getPolicy() (any, error) {
-	p, err := find[*access.Policy](c)
-	if err != nil {
-		return nil, err
-	}
-	return policyOf(p), nil
-}
-
 func (c *call) getPolicyByName() (any, error) {
 	if p := c.view.PolicyByName(c.name); p != nil {
 		return policyOf(p), nil
@@ -86,13 +78,7 @@ func (c *call) listRoles() (any, error) {
 	return list, nil
 }
 
-func (c *call) getRole() (any, error) {
-	r, err := find[*access.Role](c)
-	if err != nil {
-		return nil, err
-	}
-	return c.roleOf(r), nil
-}
+func (c *call) getRole() (any, error) { return showing(c.roleOf)(c) }
 
 func (c *call) getRoleByName() (any, error) {
 	if r := c.view.RoleByName(c.name); r != nil {

@@ -91,7 +91,7 @@ func routes() []route {
 		{"policies", by{get: reading((*call).listPolicies)}},
 		{"policy", by{put: writing((*call).putPolicy)}},
 		{"policy/name/*", by{get: reading((*call).getPolicyByName)}},
-		{"policy/*", by{get: reading((*call).getPolicy), put: writing((*call).putPolicy), del: writing((*call).deletePolicy)}},
+		{"policy/*", by{get: reading(showing(policyOf)), put: writing((*call).putPolicy), del: writing((*call).deletePolicy)}},
 
 		{"roles", by{get: reading((*call).listRoles)}},
 		{"role", by{put: writing((*call).putRole)}},
@@ -104,11 +104,11 @@ func routes() []route {
 
 		{"auth-methods", by{get: reading((*call).listMethods)}},
 		{"auth-method", by{put: writing((*call).putMethod)}},
-		{"auth-method/*", by{get: reading((*call).getMethod), put: writing((*call).putMethod), del: writing((*call).deleteMethod)}},
+		{"auth-method/*", by{get: reading(showing(methodOf)), put: writing((*call).putMethod), del: writing((*call).deleteMethod)}},
 
 		{"binding-rules", by{get: reading((*call).listBindingRules)}},
 		{"binding-rule", by{put: writing((*call).putBindingRule)}},
-		{"binding-rule/*", by{get: reading((*call).getBindingRule), put: writing((*call).putBindingRule), del: writing((*call).deleteBindingRule)}},
+		{"binding-rule/*", by{get: reading(showing(bindingRuleOf)), put: writing((*call).putBindingRule), del: writing((*call).deleteBindingRule)}},
 	}
 }
 

@@ -1,6 +1,7 @@
 package consulapi
 
 import (
+	"cmp"
 	"encoding/json"
 	"maps"
 	"net/http"
@@ -172,10 +173,7 @@ func writeInstances[T any](c *call, form string, wire func([]catalog.Instance) [
 }
 
 func (c *call) catalogService() error {
-	if err := c.needName("Missing service name"); err != nil {
-		return err
-	}
-	if err := c.parseReading(); err != nil {
+	if err := cmp.Or(c.needName("Missing service name"), c.parseReading()); err != nil {
 		return err
 	}
 	return writeInstances(c, "catalog", func(all []catalog.Instance) []serviceNode {
@@ -189,10 +187,7 @@ func (c *call) catalogService() error {
 
 // nodeAndServices runs the query that catalog/node and catalog/node-services share.
 func (c *call) nodeAndServices() (found core.Answer, at *consultypes.Node, services []consultypes.Service, err error) {
-	if err = c.needName("Missing node name"); err != nil {
-		return found, nil, nil, err
-	}
-	if err = c.parseReading(); err != nil {
+	if err = cmp.Or(c.needName("Missing node name"), c.parseReading()); err != nil {
 		return found, nil, nil, err
 	}
 	if found, err = c.lookup(catalog.Query{Kind: catalog.QueryNode, Name: c.name}); err != nil {
@@ -246,10 +241,7 @@ func (c *call) healthState() error {
 }
 
 func (c *call) checksOf(kind catalog.Kind, missing string) error {
-	if err := c.needName(missing); err != nil {
-		return err
-	}
-	if err := c.parseReading(); err != nil {
+	if err := cmp.Or(c.needName(missing), c.parseReading()); err != nil {
 		return err
 	}
 	q := catalog.Query{Kind: kind, Name: c.name}
@@ -276,10 +268,7 @@ func (c *call) checksOf(kind catalog.Kind, missing string) error {
 }
 
 func (c *call) healthService() error {
-	if err := c.needName("Missing service name"); err != nil {
-		return err
-	}
-	if err := c.parseReading(); err != nil {
+	if err := cmp.Or(c.needName("Missing service name"), c.parseReading()); err != nil {
 		return err
 	}
 	passing, err := c.flag("passing")
