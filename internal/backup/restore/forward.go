@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"holdfast.dev/holdfast/internal/backup/backupfile"
+	"holdfast.dev/holdfast/internal/pki/carryover"
 	"holdfast.dev/holdfast/internal/store/access"
 	"holdfast.dev/holdfast/internal/store/caspace"
 	"holdfast.dev/holdfast/internal/store/mvcc"
@@ -54,16 +55,10 @@ type Later struct {
 // changes holds the changes made in one part of a history.
 type changes struct {
 	certain bool // the changes are known to have taken effect
-	rows    []change
+	rows    []carryover.Change
 	users   []state.AuthChange // changes that remove access
 	access  accessStep
 	agents  []agentRow
-}
-
-// change is a change to one row of SpaceCA. A nil value means that the row does not exist.
-type change struct {
-	key           string
-	before, after []byte // before is set for tracked kinds only
 }
 
 // newLater returns the collector for the state described by l, which is being restored into e. The
@@ -247,7 +242,7 @@ func (l *Later) startFrom(e *storage.Engine) error {
 	l.rows, l.users, l.access = map[string][]byte{}, m.Auth(), m.Access()
 	for _, kind := range rowKinds {
 		if kind.tracked && err == nil {
-			err = caspace.ScanState(m, kind.span(), func(kv *mvcc.KV) error {
+			err = caspace.ScanState(m, caspace.Prefix(kind.prefix), func(kv *mvcc.KV) error {
 				l.rows[string(kv.Key)] = cloneNonNil(kv.Value)
 				return nil
 			})
@@ -278,11 +273,11 @@ func (l *Later) compare(m *state.Machine) error {
 		case kind.merge == nil:
 		case kind.tracked:
 			rows[key] = cloneNonNil(kv.Value)
-			found.rows = append(found.rows, change{key, l.rows[key], rows[key]})
+			found.rows = append(found.rows, carryover.Change{Key: key, Before: l.rows[key], After: rows[key]})
 		case kv.ModRevision > l.copied:
 			have, err := readRow(restored, l.restored, key)
 			if err == nil && (have == nil || !bytes.Equal(have, kv.Value)) {
-				found.rows = append(found.rows, change{key: key, after: cloneNonNil(kv.Value)})
+				found.rows = append(found.rows, carryover.Change{Key: key, After: cloneNonNil(kv.Value)})
 			}
 			return err
 		}
@@ -293,7 +288,7 @@ func (l *Later) compare(m *state.Machine) error {
 	}
 	for key, before := range l.rows {
 		if rows[key] == nil {
-			found.rows = append(found.rows, change{key: key, before: before})
+			found.rows = append(found.rows, carryover.Change{Key: key, Before: before})
 		}
 	}
 	if found.agents, err = readAgentRows(m, l.other); err != nil {
@@ -356,12 +351,12 @@ func (l *Later) assumeOp(found *changes, op state.Op) {
 	case op.Put != nil:
 		key := string(op.Put.Key)
 		if kindOf(key).merge != nil {
-			found.rows = append(found.rows, change{key, l.rows[key], cloneNonNil(op.Put.Value)})
+			found.rows = append(found.rows, carryover.Change{Key: key, Before: l.rows[key], After: cloneNonNil(op.Put.Value)})
 		}
 	case op.Delete != nil && op.Delete.Span.SingleKey(): // no tracked kind is deleted by range
 		key := string(op.Delete.Span.Start)
 		if kindOf(key).tracked {
-			found.rows = append(found.rows, change{key: key, before: l.rows[key]})
+			found.rows = append(found.rows, carryover.Change{Key: key, Before: l.rows[key]})
 		}
 	}
 }

@@ -64,8 +64,8 @@ func (c *carry) carryAccess(step accessStep) error {
 	planKind[*access.Policy](p)
 	p.addDependencies()
 	p.keepEnforcement()
-	if step.incomplete && !c.skip {
-		c.reportUndone("acl-unconfirmed", "", "some ACL changes after an unreadable interval depend on objects from that interval; "+
+	if step.incomplete && !c.SkipRevocations {
+		c.ReportUndone("acl-unconfirmed", "", "some ACL changes after an unreadable interval depend on objects from that interval; "+
 			"the affected tokens were deleted where possible, so review the remaining tokens, roles and policies", "holdfast consul acl token list")
 	}
 	requests := slices.Concat(p.requests(), p.revocations(), p.endBootstrap())
@@ -111,8 +111,8 @@ func (p *accessPlan) keepEnforcement() {
 	switch {
 	case later.Policy == have:
 	case !p.c.m.Supports(accessRequest(access.Op{Object: later})):
-		p.c.reportUndone("acl-enforcement", "", "the cluster later recorded its ACL policy ("+later.Policy.String()+"); give every restored server the acl block")
-	case p.c.revoke(topic{"acl-enforcement", "stricter ACL policy of the servers"}, later.Policy.String()):
+		p.c.ReportUndone("acl-enforcement", "", "the cluster later recorded its ACL policy ("+later.Policy.String()+"); give every restored server the acl block")
+	case p.c.Revoke("acl-enforcement", "stricter ACL policy of the servers", later.Policy.String()):
 		p.imports = append(p.imports, later)
 	}
 }
@@ -150,20 +150,20 @@ func onlyGained(have, after access.Object) bool {
 }
 
 func (p *accessPlan) delete(o access.Object) {
-	if p.planned[idOf(o)] = false; p.c.revoke(accessTopic(o.Kind(), "deleted"), displayName(o)) {
+	if p.planned[idOf(o)] = false; p.c.revokeObject(o.Kind(), "deleted", displayName(o)) {
 		p.deletes = append(p.deletes, o)
 	}
 }
 
 // take plans to store the later version of an object. how is "changed" or "added".
 func (p *accessPlan) take(o access.Object, how string) {
-	if p.planned[idOf(o)] = true; p.c.revoke(accessTopic(o.Kind(), how), displayName(o)) {
+	if p.planned[idOf(o)] = true; p.c.revokeObject(o.Kind(), how, displayName(o)) {
 		p.imports = append(p.imports, o)
 	}
 }
 
-// accessTopic returns the topic for objects that were "deleted", "changed" or "added".
-func accessTopic(kind access.Kind, how string) topic {
+// revokeObject is like Revoke for an object that was "deleted", "changed" or "added".
+func (c *carry) revokeObject(kind access.Kind, how, object string) bool {
 	name, plural := "acl-"+strings.ReplaceAll(kind.String(), " ", "-"), "ACL "+kind.String()+"s"
 	switch kind {
 	case access.KindSubject:
@@ -175,13 +175,13 @@ func accessTopic(kind access.Kind, how string) topic {
 	}
 	switch {
 	case how == "changed":
-		return topic{name + "-changed", "later versions of " + plural}
+		return c.Revoke(name+"-changed", "later versions of "+plural, object)
 	case how == "added":
-		return topic{name + "-added", "new " + plural + " that restored ACL objects depend on"}
+		return c.Revoke(name+"-added", "new "+plural+" that restored ACL objects depend on", object)
 	case kind == access.KindToken:
-		return topic{name, "deleted or expired " + plural}
+		return c.Revoke(name, "deleted or expired "+plural, object)
 	}
-	return topic{name, "deleted " + plural}
+	return c.Revoke(name, "deleted "+plural, object)
 }
 
 // displayName returns the name of a policy or role, and the key of any other object.
@@ -316,7 +316,7 @@ func (p *accessPlan) requests() (out []*state.AccessChange) {
 		if p.nameIsTaken(o) {
 			name := displayName(o)
 			o = withUniqueName(o)
-			p.c.reportUndone("acl-name", o.Key(), fmt.Sprintf("two histories have an ACL %s named %s; the later %[1]s is now named %[3]s", o.Kind(), name, displayName(o)))
+			p.c.ReportUndone("acl-name", o.Key(), fmt.Sprintf("two histories have an ACL %s named %s; the later %[1]s is now named %[3]s", o.Kind(), name, displayName(o)))
 		}
 		out = append(out, accessRequest(access.Op{Verb: access.Import, Object: o}))
 	}
@@ -364,7 +364,7 @@ func (p *accessPlan) revocations() (out []*state.AccessChange) {
 		if have := access.Get[*access.Revocation](p.now, r.AccessorID); have != nil && have.Until >= r.Until {
 			continue
 		}
-		if p.c.revoke(topic{"acl-revocation", "deleted ACL tokens that a Consul snapshot cannot bring back"}, r.AccessorID) {
+		if p.c.Revoke("acl-revocation", "deleted ACL tokens that a Consul snapshot cannot bring back", r.AccessorID) {
 			ops = append(ops, access.Op{Verb: access.Import, Object: r})
 		}
 	}
@@ -380,7 +380,7 @@ func (p *accessPlan) endBootstrap() []*state.AccessChange {
 	if p.now.BootstrapIndex() != 0 || p.after.BootstrapIndex() == 0 {
 		return nil
 	}
-	if !p.c.revoke(topic{"acl-bootstrap", "end of the ACL bootstrap phase"}, "bootstrap") {
+	if !p.c.Revoke("acl-bootstrap", "end of the ACL bootstrap phase", "bootstrap") {
 		p.c.reportBootstrapOpen()
 		return nil
 	}
@@ -394,7 +394,7 @@ func (p *accessPlan) endBootstrap() []*state.AccessChange {
 const bootstrapCommand = "holdfast consul acl bootstrap"
 
 func (c *carry) reportBootstrapOpen() {
-	c.reportUndone("acl-bootstrap", "", "the ACL system was bootstrapped after the restore point; "+
+	c.ReportUndone("acl-bootstrap", "", "the ACL system was bootstrapped after the restore point; "+
 		"any client that reaches an agent can now bootstrap it and obtain a management token, so bootstrap it immediately", bootstrapCommand)
 }
 
@@ -405,7 +405,7 @@ func (c *carry) reportAccessUnsupported(after *access.View) {
 		c.reportBootstrapOpen()
 	}
 	if after.BootstrapIndex() != 0 || after.Len(access.KindRevocation) > 0 {
-		c.reportUndone("acl", "", "the restore point precedes the cluster's support for ACLs; all ACL objects and the records of deleted tokens are lost")
+		c.ReportUndone("acl", "", "the restore point precedes the cluster's support for ACLs; all ACL objects and the records of deleted tokens are lost")
 	}
 }
 
@@ -416,7 +416,7 @@ func (c *carry) reportLostManagement(restored *access.View) {
 	if now.BootstrapIndex() == 0 || hasManager(now) || restored.BootstrapIndex() != 0 && !hasManager(restored) {
 		return
 	}
-	c.reportUndone("acl-management", "", fmt.Sprintf("no restored token can manage ACLs, because tokens that were created after the restore point are lost; "+
+	c.ReportUndone("acl-management", "", fmt.Sprintf("no restored token can manage ACLs, because tokens that were created after the restore point are lost; "+
 		"unless the servers configure an initial management token, write %d to the file acl-bootstrap-reset in the leader's data directory, and bootstrap again",
 		now.BootstrapIndex()), bootstrapCommand)
 }

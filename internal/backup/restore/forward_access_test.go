@@ -8,6 +8,7 @@ import (
 	"strings"
 	"testing"
 
+	"holdfast.dev/holdfast/internal/pki/carryover"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/store/access"
 	"holdfast.dev/holdfast/internal/store/state"
@@ -44,7 +45,7 @@ func mayWrite(v *access.View, token, key string) bool {
 	return policy.Decide(&policy.View{Grants: v}, &who, policy.Write, &policy.Resource{Space: policy.Key, Name: key}).Allowed
 }
 
-func tallied(list []Tally) string {
+func tallied(list []carryover.Tally) string {
 	var parts []string
 	for _, t := range list {
 		parts = append(parts, t.Kind+"="+strings.Join(t.Names, ","))

@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"holdfast.dev/holdfast/internal/consul/gossipkeys"
+	"holdfast.dev/holdfast/internal/pki/carryover"
 	"holdfast.dev/holdfast/internal/store/mvcc"
 	"holdfast.dev/holdfast/internal/store/state"
 	"holdfast.dev/holdfast/internal/store/storage"
@@ -45,7 +46,7 @@ func (s agentStage) requiresTLS() bool { return s.Stage == "require" || s.Stage 
 func newestStage(rows []agentRow) (newest agentStage) {
 	for _, r := range rows {
 		var s agentStage
-		if r.key == agentClusterRow && decode(r.value, &s) == nil && s.Serial >= newest.Serial {
+		if r.key == agentClusterRow && json.Unmarshal(r.value, &s) == nil && s.Serial >= newest.Serial {
 			newest = s
 		}
 	}
@@ -109,14 +110,14 @@ func (c *carry) carryAgents(later []agentRow) error {
 		return nil
 	}
 	a := &agentCarry{carry: c, hosts: map[string]agentHost{}, writes: map[string][]byte{}}
-	var cluster fields // nil if no server had an issuer, in which case no certificate is valid
+	var cluster map[string]json.RawMessage // nil if no server had an issuer, in which case no certificate is valid
 	for _, r := range restored {
 		if r.key == agentClusterRow {
-			a.note(r.key, errors.Join(decode(r.value, &a.cluster), decode(r.value, &cluster)))
+			a.note(r.key, errors.Join(json.Unmarshal(r.value, &a.cluster), json.Unmarshal(r.value, &cluster)))
 			continue
 		}
 		var h agentHost
-		a.note(r.key, decode(r.value, &h))
+		a.note(r.key, json.Unmarshal(r.value, &h))
 		a.hosts[r.key] = h
 	}
 	if last.requiresTLS() && !stage.requiresTLS() { // a restore does not undo a migration to TLS
@@ -162,15 +163,15 @@ func (c *carry) reportKnownGossipKey(rows []agentRow) {
 	hosts := gossipkeys.Hosts{}
 	for _, r := range rows {
 		var h agentHost
-		if name, ok := strings.CutPrefix(r.key, agentHostPrefix); ok && decode(r.value, &h) == nil {
+		if name, ok := strings.CutPrefix(r.key, agentHostPrefix); ok && json.Unmarshal(r.value, &h) == nil {
 			if h.Revoked { // earlier releases recorded no time
 				h.RevokedAt = max(h.RevokedAt, 1)
 			}
 			hosts[name] = gossipkeys.Host{Revoked: hosts[name].Revoked.Latest(gossipkeys.Moment{Time: h.RevokedAt})}
 		}
 	}
-	if names, err := hosts.Knowing(c.currentValue(gossipkeys.PlainRow)); err == nil && len(names) > 0 {
-		c.reportUndone("gossip-key", "", fmt.Sprintf("the restored gossip key must be rotated, because revoked agents know it (%d): %q", len(names), names[:min(len(names), maxNames)]), "holdfast consul keyring")
+	if names, err := hosts.Knowing(c.Value(gossipkeys.PlainRow)); err == nil && len(names) > 0 {
+		c.ReportUndone("gossip-key", "", fmt.Sprintf("the restored gossip key must be rotated, because revoked agents know it (%d): %q", len(names), names[:min(len(names), carryover.MaxNames)]), "holdfast consul keyring")
 	}
 }
 
@@ -183,31 +184,31 @@ func (a *agentCarry) keepEnrolled(later []agentRow) {
 		name, isHost := strings.CutPrefix(r.key, agentHostPrefix)
 		have, exists := a.hosts[r.key]
 		var h agentHost
-		if !isHost || seen[name] || have.Key != "" || have.Revoked || r.other && exists || decode(r.value, &h) != nil {
+		if !isHost || seen[name] || have.Key != "" || have.Revoked || r.other && exists || json.Unmarshal(r.value, &h) != nil {
 			continue
 		}
 		seen[name] = true
 		_, revoked := a.cluster.Revoked[h.Key]
 		if h.Key != "" && !revoked && h.Issuer == nil && (h.By == "token" || h.By == "gossip" && h.Token != "") {
 			a.writes[r.key] = r.value
-			a.kept.add(topic{"agent-enrollment", "Consul agents that enrolled with an ACL token"}, name)
+			a.Keep("agent-enrollment", "Consul agents that enrolled with an ACL token", name)
 		}
 	}
 }
 
 // overlay sets the fields of v in row, and keeps the other fields.
-func overlay(row *fields, v any) error {
+func overlay(row *map[string]json.RawMessage, v any) error {
 	known, err := json.Marshal(v)
 	if err != nil {
 		return err
 	}
-	return decode(known, row)
+	return json.Unmarshal(known, row)
 }
 
 // note reports a row that cannot be decoded.
 func (a *agentCarry) note(key string, err error) {
 	if err != nil {
-		a.reportUndone("unreadable-row", key, fmt.Sprintf("the row %q could not be read, so a later revocation of an agent may be lost: %v", key, err), "holdfast consul tls host list")
+		a.ReportUndone("unreadable-row", key, fmt.Sprintf("the row %q could not be read, so a later revocation of an agent may be lost: %v", key, err), "holdfast consul tls host list")
 	}
 }
 
@@ -215,12 +216,12 @@ func (a *agentCarry) note(key string, err error) {
 // serial has increased, so the row also takes the later serial.
 func (a *agentCarry) mergeCluster(r agentRow) error {
 	var after agentCluster
-	if err := decode(r.value, &after); err != nil {
+	if err := json.Unmarshal(r.value, &after); err != nil {
 		return err
 	}
 	a.cluster.Serial = max(a.cluster.Serial, after.Serial)
 	for key, until := range after.Revoked {
-		if until <= a.cluster.Revoked[key] || !a.revoke(topic{"agent-key", "revoked keys of Consul agents"}, key) {
+		if until <= a.cluster.Revoked[key] || !a.Revoke("agent-key", "revoked keys of Consul agents", key) {
 			continue
 		}
 		if a.cluster.Revoked == nil {
@@ -235,7 +236,7 @@ func (a *agentCarry) mergeCluster(r agentRow) error {
 // The cluster row alone does not show that, because it lists a revoked key only for a few days.
 func (a *agentCarry) mergeHost(r agentRow) error {
 	var after agentHost
-	if err := decode(r.value, &after); err != nil {
+	if err := json.Unmarshal(r.value, &after); err != nil {
 		return err
 	}
 	have := a.hosts[r.key]
@@ -249,7 +250,7 @@ func (a *agentCarry) mergeHost(r agentRow) error {
 // withdraw removes the credentials of a node. If revoked is set, only an operator can approve the
 // next key of that node.
 func (a *agentCarry) withdraw(key string, revoked bool) {
-	if !a.revoke(topic{"agent", "Consul agents whose key was revoked or replaced"}, strings.TrimPrefix(key, agentHostPrefix)) {
+	if !a.Revoke("agent", "Consul agents whose key was revoked or replaced", strings.TrimPrefix(key, agentHostPrefix)) {
 		return
 	}
 	if issuer := a.hosts[key].Issuer; issuer != nil {

@@ -6,6 +6,7 @@ import (
 	"strings"
 	"testing"
 
+	"holdfast.dev/holdfast/internal/pki/carryover"
 	"holdfast.dev/holdfast/internal/store/mvcc"
 	"holdfast.dev/holdfast/internal/store/state"
 )
@@ -127,7 +128,7 @@ func TestGossipKeyOfRevokedAgentIsReported(t *testing.T) {
 		f.agents("host/gone", `{"revoked":true,"revokedAt":5}`)
 		f.mark()
 		undone := f.restore(func(*former, *Later) {}, false).Undone
-		if slices.ContainsFunc(undone, func(u Undone) bool { return u.Kind == "gossip-key" }) != want {
+		if slices.ContainsFunc(undone, func(u carryover.Undone) bool { return u.Kind == "gossip-key" }) != want {
 			t.Errorf("a key added after %s: %v", after, undone)
 		}
 	}

@@ -98,7 +98,7 @@ func TestEveryRowIsClassified(t *testing.T) {
 					return
 				}
 				if found++; !classified(prefix) {
-					t.Errorf("%s: decide in rowKinds what a restore does with the rows %q", positions.Position(at), prefix)
+					t.Errorf("%s: decide in rowKinds or carryover.Kinds what a restore does with the rows %q", positions.Position(at), prefix)
 				}
 			})
 		}
@@ -110,7 +110,7 @@ func TestEveryRowIsClassified(t *testing.T) {
 	documented := regexp.MustCompile("(?m)^\\| `([a-z/-]+)").FindAllStringSubmatch(table, -1)
 	for _, row := range documented {
 		if !classified(row[1]) {
-			t.Errorf("docs/formats/pki.md: decide in rowKinds what a restore does with the rows %q", row[1])
+			t.Errorf("docs/formats/pki.md: decide in rowKinds or carryover.Kinds what a restore does with the rows %q", row[1])
 		}
 	}
 	if found < len(rowKinds)/2 || len(documented) < len(rowKinds)/2 {

@@ -16,9 +16,11 @@ import (
 	"testing/iotest"
 
 	"holdfast.dev/holdfast/internal/backup/backupfile"
+	"holdfast.dev/holdfast/internal/pki/carryover"
 	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/security/seal"
+	"holdfast.dev/holdfast/internal/store/caspace"
 	"holdfast.dev/holdfast/internal/store/mvcc"
 	"holdfast.dev/holdfast/internal/store/state"
 	"holdfast.dev/holdfast/internal/store/storage"
@@ -116,7 +118,7 @@ func (f *former) put(pairs ...string) {
 // unchanged makes txn depend on the present version of a row.
 func (f *former) unchanged(key string, txn *state.Txn) *state.Txn {
 	c := state.Compare{Span: storage.KeySpan([]byte(key)), Target: state.CompareMod}
-	kvs, err := RowsOf(f.m)(c.Span)
+	kvs, err := caspace.RowsOf(f.m)(c.Span)
 	check(f.t, err)
 	c.Number = kvs[0].ModRevision
 	txn.Compare = append(txn.Compare, c)
@@ -534,9 +536,9 @@ func TestManyRevocations(t *testing.T) {
 	const n = 20_000
 	f := revokeMany(t, n)
 	got := f.restore(readLog, false)
-	page, err := got.m.Space(mvcc.SpaceCA).Read(got.m.Engine(), mvcc.Query{Span: kindOf("revoked/").span(), CountOnly: true})
+	page, err := got.m.Space(mvcc.SpaceCA).Read(got.m.Engine(), mvcc.Query{Span: caspace.Prefix("revoked/"), CountOnly: true})
 	check(t, err)
-	if entries := got.m.Applied() - f.index; page.Count != n || entries < 2 || got.Kept[0].Count != n || len(got.Kept[0].Names) != maxNames {
+	if entries := got.m.Applied() - f.index; page.Count != n || entries < 2 || got.Kept[0].Count != n || len(got.Kept[0].Names) != carryover.MaxNames {
 		t.Errorf("%d revocations in %d entries; the report counts %d", page.Count, entries, got.Kept[0].Count)
 	}
 }

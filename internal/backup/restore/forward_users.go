@@ -66,8 +66,8 @@ func accessRemoved(before, after *state.AuthView) []state.AuthChange {
 // removeAccess applies the changes in list that remove access from the restored users and roles.
 func (c *carry) removeAccess(list []state.AuthChange) error {
 	for _, change := range list {
-		what, name, ok := c.removes(&change)
-		if !ok || !c.revoke(what, name) {
+		kind, text, name, ok := c.removes(&change)
+		if !ok || !c.Revoke(kind, text, name) {
 			continue
 		}
 		if err := c.makeWritable(); err != nil {
@@ -90,7 +90,7 @@ func (c *carry) makeWritable() error {
 
 // removes reports whether change removes access and can be applied. It narrows a RoleGrant to the
 // access that the role already has.
-func (c *carry) removes(change *state.AuthChange) (what topic, name string, ok bool) {
+func (c *carry) removes(change *state.AuthChange) (kind, text, name string, ok bool) {
 	v := c.m.Auth()
 	user, isUser := v.User(change.User)
 	permissions, isRole := v.Role(change.Role)
@@ -99,17 +99,17 @@ func (c *carry) removes(change *state.AuthChange) (what topic, name string, ok b
 	switch change.Op {
 	case state.AuthEnable:
 		if !v.Enabled() { // do not enable authentication, because the required users may be missing
-			c.reportUndone("authentication", "", "user authentication was enabled after the restore point, and is disabled again", "holdfast ctl auth enable")
+			c.ReportUndone("authentication", "", "user authentication was enabled after the restore point, and is disabled again", "holdfast ctl auth enable")
 		}
 	case state.UserDelete:
-		return topic{"user", "deleted users"}, change.User, isUser && !rootUser
+		return "user", "deleted users", change.User, isUser && !rootUser
 	case state.UserChangePassword:
 		ok = isUser && !user.NoPassword && len(change.Hash) > 0 && !bytes.Equal(change.Hash, user.PasswordHash())
-		return topic{"password", "changed passwords"}, change.User, ok
+		return "password", "changed passwords", change.User, ok
 	case state.UserRevokeRole:
-		return topic{"user-role", "users that lost a role"}, change.User, v.HasRole(change.User, change.Role) && !(rootUser && rootRole)
+		return "user-role", "users that lost a role", change.User, v.HasRole(change.User, change.Role) && !(rootUser && rootRole)
 	case state.RoleDelete:
-		return topic{"role", "deleted roles"}, change.Role, isRole && !rootRole
+		return "role", "deleted roles", change.Role, isRole && !rootRole
 	case state.RoleGrant, state.RoleRevoke:
 		left := &change.Permission
 		at := slices.IndexFunc(permissions, func(p state.Permission) bool { return sameSpan(p.Span, left.Span) })
@@ -120,10 +120,10 @@ func (c *carry) removes(change *state.AuthChange) (what topic, name string, ok b
 		if left.Read, left.Write = keeps && left.Read && has.Read, keeps && left.Write && has.Write; !left.Read && !left.Write {
 			change.Op = state.RoleRevoke
 		}
-		return topic{"permission", "roles that lost a permission"}, change.Role, left.Read != has.Read || left.Write != has.Write
+		return "permission", "roles that lost a permission", change.Role, left.Read != has.Read || left.Write != has.Write
 	case state.AuthDisable, state.UserAdd, state.UserGrantRole, state.RoleAdd:
 	}
-	return topic{}, "", false
+	return "", "", "", false
 }
 
 func sameSpan(a, b storage.Span) bool {

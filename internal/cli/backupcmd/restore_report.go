@@ -15,6 +15,7 @@ import (
 	"holdfast.dev/holdfast/internal/base/config"
 	"holdfast.dev/holdfast/internal/base/userfile"
 	"holdfast.dev/holdfast/internal/cli/cmdutil"
+	"holdfast.dev/holdfast/internal/pki/carryover"
 	"holdfast.dev/holdfast/internal/security/pemfile"
 	"holdfast.dev/holdfast/internal/server/rebuild"
 )
@@ -178,7 +179,7 @@ WARNING: the cluster had migrated to TLS, and backups do not contain the agents'
 // more.
 const namesShown = 5
 
-func printTallies(w io.Writer, title string, list []restore.Tally) {
+func printTallies(w io.Writer, title string, list []carryover.Tally) {
 	if len(list) > 0 {
 		fmt.Fprintf(w, "\n%s\n", title)
 	}

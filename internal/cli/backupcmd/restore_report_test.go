@@ -17,6 +17,7 @@ import (
 	"holdfast.dev/holdfast/internal/backup/restore"
 	"holdfast.dev/holdfast/internal/base/config"
 	"holdfast.dev/holdfast/internal/cli/cmdutil"
+	"holdfast.dev/holdfast/internal/pki/carryover"
 	"holdfast.dev/holdfast/internal/server/rebuild"
 )
 
@@ -28,8 +29,8 @@ func TestRestoreReport(t *testing.T) {
 			{From: at(2), Until: at(3), Reason: "files are missing", Covered: true}, {From: at(4), Until: at(5), Reason: "wrong code"},
 		}},
 		Carried: &restore.Carried{
-			Kept:   []restore.Tally{{Kind: "user", Text: "deleted users", Count: 9, Names: []string{"a\nb", "c", "d", "e", "f", "g"}}},
-			Undone: []restore.Undone{{Text: "it was rotated", Commands: []string{"holdfast rotate ca"}}},
+			Kept:   []carryover.Tally{{Kind: "user", Text: "deleted users", Count: 9, Names: []string{"a\nb", "c", "d", "e", "f", "g"}}},
+			Undone: []carryover.Undone{{Text: "it was rotated", Commands: []string{"holdfast rotate ca"}}},
 		},
 		Recovery: &backup.Recovery{}, Standbys: []string{"far"}, ScheduleCommand: "holdfast backup schedule /b --keep 90d",
 	}

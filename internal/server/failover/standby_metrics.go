@@ -9,7 +9,6 @@ import (
 	"sync"
 	"time"
 
-	"holdfast.dev/holdfast/internal/backup/restore"
 	"holdfast.dev/holdfast/internal/base/config"
 	"holdfast.dev/holdfast/internal/pki/authority"
 	"holdfast.dev/holdfast/internal/security/authn"
@@ -19,6 +18,7 @@ import (
 	"holdfast.dev/holdfast/internal/server/bootstrap"
 	"holdfast.dev/holdfast/internal/server/member"
 	"holdfast.dev/holdfast/internal/server/membercert"
+	"holdfast.dev/holdfast/internal/store/caspace"
 	"holdfast.dev/holdfast/internal/store/storage"
 )
 
@@ -98,7 +98,7 @@ func (s *Standby) revoked(cert policy.Certificate) (bool, error) {
 
 // row reads a row of SpaceCA. The caller must hold s.machineMu.
 func (s *Standby) row(key []byte) ([]byte, error) {
-	kvs, err := restore.RowsOf(s.machine)(storage.KeySpan(key))
+	kvs, err := caspace.RowsOf(s.machine)(storage.KeySpan(key))
 	if err != nil || len(kvs) == 0 {
 		return nil, err
 	}

@@ -5,12 +5,12 @@ import (
 	"fmt"
 
 	"holdfast.dev/holdfast/internal/backup"
-	"holdfast.dev/holdfast/internal/backup/restore"
 	"holdfast.dev/holdfast/internal/base/config"
 	"holdfast.dev/holdfast/internal/pki/authority"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/server/datadir"
 	"holdfast.dev/holdfast/internal/server/member"
+	"holdfast.dev/holdfast/internal/store/caspace"
 )
 
 const notesName = "notes"
@@ -142,7 +142,7 @@ func (s *Standby) Fingerprint() (string, error) {
 	for _, i := range issuers {
 		text = fmt.Append(text, i.SerialNumber, " ")
 	}
-	standbys, rowsErr := restore.RowsOf(s.machine)(backup.StandbySpan())
+	standbys, rowsErr := caspace.RowsOf(s.machine)(backup.StandbySpan())
 	for _, kv := range standbys {
 		text = append(text, kv.Key...)
 	}

@@ -21,6 +21,7 @@ import (
 	"holdfast.dev/holdfast/internal/server/member"
 	"holdfast.dev/holdfast/internal/server/memberkeys"
 	"holdfast.dev/holdfast/internal/server/rebuild"
+	"holdfast.dev/holdfast/internal/store/caspace"
 	"holdfast.dev/holdfast/internal/store/core"
 	"holdfast.dev/holdfast/internal/store/mvcc"
 	"holdfast.dev/holdfast/internal/store/storage"
@@ -224,7 +225,7 @@ func (s *Standby) rootOpener(code *seal.Secret) (func([]byte) ([]byte, error), e
 	if s.machine == nil {
 		return nil, ErrNoCopy
 	}
-	kvs, err := restore.RowsOf(s.machine)(storage.KeySpan([]byte(backup.RecoveryRow)))
+	kvs, err := caspace.RowsOf(s.machine)(storage.KeySpan([]byte(backup.RecoveryRow)))
 	if err != nil {
 		return nil, err
 	}

@@ -7,6 +7,7 @@ import (
 	"holdfast.dev/holdfast/internal/pki/authority"
 	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/server/member"
+	"holdfast.dev/holdfast/internal/store/caspace"
 	"holdfast.dev/holdfast/internal/store/state"
 )
 
@@ -24,7 +25,7 @@ func (n *Builder) isolate(m *state.Machine, r *Restored) error {
 		if _, err := authority.BootstrapFromRows(rowOf(m), keys); err != nil { // a real restore would fail
 			return err
 		}
-		replace, err := authority.ReplaceKeys(restore.RowsOf(m), keys, certs.Source{Now: n.Env.Now(), Rand: n.Env.Rand})
+		replace, err := authority.ReplaceKeys(caspace.RowsOf(m), keys, certs.Source{Now: n.Env.Now(), Rand: n.Env.Rand})
 		if err != nil {
 			return err
 		}

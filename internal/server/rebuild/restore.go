@@ -20,6 +20,7 @@ import (
 	"holdfast.dev/holdfast/internal/server/bootstrap"
 	"holdfast.dev/holdfast/internal/server/member"
 	"holdfast.dev/holdfast/internal/server/memberkeys"
+	"holdfast.dev/holdfast/internal/store/caspace"
 	"holdfast.dev/holdfast/internal/store/mvcc"
 	"holdfast.dev/holdfast/internal/store/state"
 	"holdfast.dev/holdfast/internal/store/storage"
@@ -135,7 +136,7 @@ func (n *Builder) carryOver(e *storage.Engine, r *Restored, o *RestoreOptions) (
 		return err
 	}
 	for _, text := range o.CRLs {
-		listed, err := authority.RevocationsFromCRLs(text, restore.RowsOf(m))
+		listed, err := authority.RevocationsFromCRLs(text, caspace.RowsOf(m))
 		if err != nil {
 			return err
 		}
@@ -147,7 +148,7 @@ func (n *Builder) carryOver(e *storage.Engine, r *Restored, o *RestoreOptions) (
 	if r.Drill = o.Drill; r.Drill {
 		err = n.isolate(m, r)
 	} else {
-		err = r.describe(restore.RowsOf(m))
+		err = r.describe(caspace.RowsOf(m))
 	}
 	if err != nil {
 		return err
@@ -207,7 +208,7 @@ func (n *Builder) firstEntry(m *state.Machine, id uint64, how Conversion) error 
 	for _, span := range gone {
 		calls = append(calls, state.Call{Who: member.Self, Request: &state.Delete{Space: mvcc.SpaceCA, Span: span}})
 	}
-	floors, err := authority.SkipCRLNumbers(restore.RowsOf(m))
+	floors, err := authority.SkipCRLNumbers(caspace.RowsOf(m))
 	if err != nil {
 		return err
 	}
@@ -285,7 +286,7 @@ func (n *Builder) createIdentity(m *state.Machine, f *bootstrap.Member, r *Resto
 // rowOf returns a function that reads the value of a row of SpaceCA, or nil if there is no such row.
 func rowOf(m *state.Machine) func(key []byte) ([]byte, error) {
 	return func(key []byte) ([]byte, error) {
-		kvs, err := restore.RowsOf(m)(storage.KeySpan(key))
+		kvs, err := caspace.RowsOf(m)(storage.KeySpan(key))
 		if err != nil || len(kvs) == 0 {
 			return nil, err
 		}

@@ -172,3 +172,11 @@ func Put(key, value []byte) *state.Put {
 func Delete(key []byte) state.Op {
 	return state.Op{Delete: &state.Delete{Space: mvcc.SpaceCA, Span: storage.KeySpan(key)}}
 }
+
+// RowsOf returns a function that reads SpaceCA directly from m, for use while no member is running.
+func RowsOf(m *state.Machine) func(storage.Span) ([]mvcc.KV, error) {
+	return func(span storage.Span) ([]mvcc.KV, error) {
+		page, err := m.Space(mvcc.SpaceCA).Read(m.Engine(), mvcc.Query{Span: span, NoCount: true})
+		return page.KVs, err
+	}
+}

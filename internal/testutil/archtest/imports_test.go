@@ -73,6 +73,12 @@ func mayImport(from, to string) bool {
 		_, store := layerOf("store")
 		return slices.Contains(hostPrograms, to) || toLayer > store
 	}
+	if fromGroup == "backup" && toGroup == "pki" {
+		return to == "pki/carryover"
+	}
+	if (from == "pki/certlog" || from == "pki/kmskeys") && toGroup == "pki" {
+		return false // they need only store/caspace
+	}
 	return fromGroup == toGroup || toLayer > fromLayer && toGroup != "testutil"
 }
 
@@ -86,6 +92,9 @@ func TestLayerRule(t *testing.T) {
 		{"etcd/etcdapi", "consul/agent", false},
 		{"consul/agent", "etcd/etcdapi", false},
 		{"server/standby", "clients/certagent", false},
+		{"backup/restore", "pki/authority", false},
+		{"backup/restore", "pki/carryover", true},
+		{"pki/kmskeys", "pki/certlog", false},
 		{"clients/kmsapi", "store/core", false},
 		{"clients/kmsapi", "clients/doctor", false},
 		{"cmd/holdfast", "testutil/testkit", false},

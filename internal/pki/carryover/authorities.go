@@ -1,4 +1,4 @@
-package restore
+package carryover
 
 import (
 	"bytes"
@@ -34,14 +34,14 @@ func (r rotation) step() int {
 
 // reportRotation reports the rotation steps that the restore undid, with the commands to repeat
 // them.
-func (c *carry) reportRotation(name, subject, command string, have, after rotation) {
+func (c *Merger) reportRotation(name, subject, command string, have, after rotation) {
 	from, to := have.step(), after.step()
 	if after.Since.Before(have.Since) || to == from {
 		return
 	}
 	if to < from {
 		if have.Phase == pkitypes.Staged && to == from-1 {
-			c.reportUndone("ca-rotation", name, "the rotation of "+subject+" was canceled after the restore point, and is staged again", command+" --cancel")
+			c.ReportUndone("ca-rotation", name, "the rotation of "+subject+" was canceled after the restore point, and is staged again", command+" --cancel")
 		}
 		return
 	}
@@ -57,33 +57,33 @@ func (c *carry) reportRotation(name, subject, command string, have, after rotati
 	if to > (from+2)/3*3 {
 		text = subject + " was rotated after the restore point, so the previous keys are trusted again. Hosts that trust only the newer keys, or have certificates signed by them, need new certificates"
 	}
-	c.reportUndone("ca-rotation", name, text, commands...)
+	c.ReportUndone("ca-rotation", name, text, commands...)
 }
 
-func (c *carry) clusterCARotation(r change) error {
-	have, after, err := versions[rotation](c, r)
+func (c *Merger) clusterCARotation(r Change) error {
+	have, after, err := Versions[rotation](c, r)
 	if err == nil {
 		c.reportRotation("", "the cluster's own CA", "holdfast rotate ca", have, after)
 	}
 	return err
 }
 
-func (c *carry) servicesRotation(r change) error {
-	have, after, err := versions[rotation](c, r)
+func (c *Merger) servicesRotation(r Change) error {
+	have, after, err := Versions[rotation](c, r)
 	if err == nil && after.Generation > have.Generation {
-		c.reportUndone("ca-rotation", "services", "the services root was rotated after the restore point, so the previous key is in use again", "holdfast rotate ca services")
+		c.ReportUndone("ca-rotation", "services", "the services root was rotated after the restore point, so the previous key is in use again", "holdfast rotate ca services")
 	}
 	return err
 }
 
 // namedCA keeps a disabled CA disabled, and reports all other changes to a named CA.
-func (c *carry) namedCA(r change) error {
+func (c *Merger) namedCA(r Change) error {
 	name := r.name(1)
-	if r.after == nil || strings.Contains(name, ".") { // a previous or the next generation
+	if r.After == nil || strings.Contains(name, ".") { // a previous or the next generation
 		return nil
 	}
-	if c.currentValue(r.key) == nil {
-		c.reportUndone("ca", name, fmt.Sprintf("the CA %q was created after the restore point and no longer exists; import it from an export or create it again", name))
+	if c.Value(r.Key) == nil {
+		c.ReportUndone("ca", name, fmt.Sprintf("the CA %q was created after the restore point and no longer exists; import it from an export or create it again", name))
 		return nil
 	}
 	type record struct {
@@ -91,9 +91,9 @@ func (c *carry) namedCA(r change) error {
 		Policy   fields
 		Rotation rotation
 	}
-	have, after, err := versions[record](c, r)
+	have, after, err := Versions[record](c, r)
 	var before record
-	if err = errors.Join(err, decode(r.before, &before)); err != nil {
+	if err = errors.Join(err, decode(r.Before, &before)); err != nil {
 		return err
 	}
 	c.reportRotation(name, fmt.Sprintf("the CA %q", name), "holdfast rotate ca "+name, have.Rotation, after.Rotation)
@@ -108,9 +108,9 @@ func (c *carry) namedCA(r change) error {
 		return maps.EqualFunc(policy(a), policy(b), func(x, y json.RawMessage) bool { return bytes.Equal(x, y) })
 	}
 	if !same(after, before) && !same(after, have) {
-		c.reportUndone("ca-policy", name, fmt.Sprintf("the policy of the CA %q was changed after the restore point and has been reverted", name), "holdfast ca policy "+name)
+		c.ReportUndone("ca-policy", name, fmt.Sprintf("the policy of the CA %q was changed after the restore point and has been reverted", name), "holdfast ca policy "+name)
 	}
-	if after.Ended == nil || before.Ended != nil || have.Ended != nil || !c.revoke(topic{"ended-ca", "disabled CAs"}, name) {
+	if after.Ended == nil || before.Ended != nil || have.Ended != nil || !c.Revoke("ended-ca", "disabled CAs", name) {
 		return nil
 	}
 	if have.Policy == nil {
@@ -124,19 +124,19 @@ func (c *carry) namedCA(r change) error {
 	if changed["policy"], err = json.Marshal(have.Policy); err != nil {
 		return err
 	}
-	if next := r.key + ".next"; c.currentValue(next) != nil { // otherwise the staged generation could issue once it is applied
+	if next := r.Key + ".next"; c.Value(next) != nil { // otherwise the staged generation could issue once it is applied
 		err = c.set(next, changed)
 	}
-	return errors.Join(err, c.set(r.key, changed))
+	return errors.Join(err, c.set(r.Key, changed))
 }
 
 // enrollmentSettings reports later changes to ACME or EST settings.
-func (c *carry) enrollmentSettings(r change) error {
-	protocol, _, _ := strings.Cut(r.key, "/")
-	name := r.key[strings.LastIndex(r.key, "/")+1:]
-	if r.after != nil && r.changed() && !bytes.Equal(r.after, c.currentValue(r.key)) && c.currentValue("authority/"+name) != nil {
+func (c *Merger) enrollmentSettings(r Change) error {
+	protocol, _, _ := strings.Cut(r.Key, "/")
+	name := r.Key[strings.LastIndex(r.Key, "/")+1:]
+	if r.After != nil && r.Changed() && !bytes.Equal(r.After, c.Value(r.Key)) && c.Value("authority/"+name) != nil {
 		text := fmt.Sprintf("the %s settings of the CA %q were changed after the restore point and have been reverted", strings.ToUpper(protocol), name)
-		c.reportUndone(protocol+"-settings", name, text, "holdfast ca "+protocol+" "+name)
+		c.ReportUndone(protocol+"-settings", name, text, "holdfast ca "+protocol+" "+name)
 	}
 	return nil
 }

@@ -1,4 +1,4 @@
-package restore
+package carryover
 
 import (
 	"bytes"
@@ -12,19 +12,19 @@ import (
 
 // revocation carries over a revocation, even if the restored state does not contain the certificate
 // or its issuer.
-func (c *carry) revocation(r change) error {
+func (c *Merger) revocation(r Change) error {
 	_, serial, _ := strings.Cut(r.name(1), "/")
-	if c.currentValue(r.key) == nil && c.revoke(topic{"revocation", "certificate revocations"}, shortIssuer(r.name(1))+"/"+serial) {
-		c.rows[r.key] = r.after
+	if c.Value(r.Key) == nil && c.Revoke("revocation", "certificate revocations", shortIssuer(r.name(1))+"/"+serial) {
+		c.rows[r.Key] = r.After
 	}
 	return nil
 }
 
 // compromisedKey carries over the record that prevents a compromised key from being certified
 // again.
-func (c *carry) compromisedKey(r change) error {
-	if c.currentValue(r.key) == nil && c.revoke(topic{"compromised-key", "keys that were revoked as compromised"}, shortIssuer(r.name(1))) {
-		c.rows[r.key] = r.after
+func (c *Merger) compromisedKey(r Change) error {
+	if c.Value(r.Key) == nil && c.Revoke("compromised-key", "keys that were revoked as compromised", shortIssuer(r.name(1))) {
+		c.rows[r.Key] = r.After
 	}
 	return nil
 }
@@ -37,13 +37,13 @@ func shortIssuer(name string) string {
 
 // renewals merges the row that tracks a certificate and its renewals. A revocation applies to all
 // of them, including expired certificates that appear in no CRL.
-func (c *carry) renewals(r change) error {
+func (c *Merger) renewals(r Change) error {
 	type live struct {
 		Issuer   string    `json:"issuer"`
 		Serial   string    `json:"serial"`
 		NotAfter time.Time `json:"notAfter"`
 	}
-	have, after, err := versions[struct {
+	have, after, err := Versions[struct {
 		Ended bool   `json:"ended,omitempty"`
 		Live  []live `json:"live,omitempty"`
 	}](c, r)
@@ -52,8 +52,8 @@ func (c *carry) renewals(r change) error {
 		return err
 	case after.Ended:
 		_, serial, _ := strings.Cut(r.name(1), "/")
-		if c.revoke(topic{"renewal", "certificates that can no longer be renewed"}, shortIssuer(r.name(1))+"/"+serial) {
-			c.rows[r.key] = r.after
+		if c.Revoke("renewal", "certificates that can no longer be renewed", shortIssuer(r.name(1))+"/"+serial) {
+			c.rows[r.Key] = r.After
 		}
 		return nil
 	}
@@ -64,15 +64,15 @@ func (c *carry) renewals(r change) error {
 		}
 	}
 	if len(have.Live) > known {
-		c.rows[r.key], err = json.Marshal(have)
+		c.rows[r.Key], err = json.Marshal(have)
 	}
 	return err
 }
 
 // grant carries over a grant's revocation and use count. A grant created after the restore point is
 // lost, so its certificates can no longer be renewed.
-func (c *carry) grant(r change) error {
-	have, after, err := versions[struct {
+func (c *Merger) grant(r Change) error {
+	have, after, err := Versions[struct {
 		To                 string
 		Used               int
 		Revoked, RevokedBy json.RawMessage
@@ -80,11 +80,11 @@ func (c *carry) grant(r change) error {
 	if err != nil {
 		return err
 	}
-	if c.currentValue(r.key) == nil {
+	if c.Value(r.Key) == nil {
 		if key := [2]string{"grant", r.name(1)}; after.Revoked != nil {
 			delete(c.undone, key)
 		} else {
-			c.reportUndone(key[0], key[1], fmt.Sprintf("the grant %s to %q was created after the restore point and no longer exists, so its certificates cannot be renewed", key[1], after.To))
+			c.ReportUndone(key[0], key[1], fmt.Sprintf("the grant %s to %q was created after the restore point and no longer exists, so its certificates cannot be renewed", key[1], after.To))
 		}
 		return nil
 	}
@@ -92,124 +92,124 @@ func (c *carry) grant(r change) error {
 	if after.Used > have.Used {
 		changed["used"] = strconv.AppendInt(nil, int64(after.Used), 10)
 	}
-	if have.Revoked == nil && after.Revoked != nil && c.revoke(topic{"grant", "revoked grants"}, r.name(1)) {
+	if have.Revoked == nil && after.Revoked != nil && c.Revoke("grant", "revoked grants", r.name(1)) {
 		changed["revoked"], changed["revokedBy"] = after.Revoked, after.RevokedBy
 	}
 	if len(changed) == 0 {
 		return nil
 	}
-	return c.set(r.key, changed)
+	return c.set(r.Key, changed)
 }
 
 // acmeAccount carries over the deactivation, revocation or deletion of an account, and any key
 // rollover, so that the previous key stays invalid.
-func (c *carry) acmeAccount(r change) error {
+func (c *Merger) acmeAccount(r Change) error {
 	type account struct{ Status, Key json.RawMessage }
-	have, after, err := versions[account](c, r)
-	if err != nil || c.currentValue(r.key) == nil {
+	have, after, err := Versions[account](c, r)
+	if err != nil || c.Value(r.Key) == nil {
 		return err
 	}
 	ended := topic{"acme-account", "deactivated or deleted ACME accounts"}
-	if r.after == nil {
-		if c.revoke(ended, r.name(2)) {
-			c.rows[r.key] = nil
+	if r.After == nil {
+		if c.Revoke(ended.kind, ended.text, r.name(2)) {
+			c.rows[r.Key] = nil
 		}
 		return nil
 	}
 	var before account
-	if err := decode(r.before, &before); err != nil {
+	if err := decode(r.Before, &before); err != nil {
 		return err
 	}
 	changed := fields{}
 	if !bytes.Equal(after.Key, before.Key) && !bytes.Equal(after.Key, have.Key) {
 		changed["key"] = after.Key
-		c.kept.add(topic{"acme-account-key", "ACME account key changes"}, r.name(2))
+		c.Keep("acme-account-key", "ACME account key changes", r.name(2))
 	}
 	const valid = `"valid"`
-	if string(after.Status) != valid && string(have.Status) == valid && c.revoke(ended, r.name(2)) {
+	if string(after.Status) != valid && string(have.Status) == valid && c.Revoke(ended.kind, ended.text, r.name(2)) {
 		changed["status"] = after.Status
 	}
 	if len(changed) == 0 {
 		return nil
 	}
-	return c.set(r.key, changed)
+	return c.set(r.Key, changed)
 }
 
 // acmeKey carries over the index row that maps a newer account key to a restored account.
-func (c *carry) acmeKey(r change) error {
+func (c *Merger) acmeKey(r Change) error {
 	var id string
-	if err := decode(r.after, &id); err != nil || r.after == nil || !r.changed() {
+	if err := decode(r.After, &id); err != nil || r.After == nil || !r.Changed() {
 		return err
 	}
-	if name, _, _ := strings.Cut(r.name(2), "/"); c.currentValue("acme/account/"+name+"/"+id) != nil {
-		c.rows[r.key] = r.after
+	if name, _, _ := strings.Cut(r.name(2), "/"); c.Value("acme/account/"+name+"/"+id) != nil {
+		c.rows[r.Key] = r.After
 	}
 	return nil
 }
 
 // acmeExternalKey ensures that a used external account binding (EAB) key cannot be used again.
-func (c *carry) acmeExternalKey(r change) error {
-	have, after, err := versions[struct{ Account json.RawMessage }](c, r)
-	if err != nil || c.currentValue(r.key) == nil || have.Account != nil || after.Account == nil {
+func (c *Merger) acmeExternalKey(r Change) error {
+	have, after, err := Versions[struct{ Account json.RawMessage }](c, r)
+	if err != nil || c.Value(r.Key) == nil || have.Account != nil || after.Account == nil {
 		return err
 	}
-	c.kept.add(topic{"acme-eab-key", "used ACME EAB keys"}, r.name(2))
-	return c.set(r.key, fields{"account": after.Account})
+	c.Keep("acme-eab-key", "used ACME EAB keys", r.name(2))
+	return c.set(r.Key, fields{"account": after.Account})
 }
 
 // swarmMove carries over the withdrawal of a swarm's permission to migrate.
-func (c *carry) swarmMove(r change) error {
-	if r.after == nil && c.currentValue(r.key) != nil && c.revoke(topic{"swarm-move", "withdrawn swarm migration permissions"}, r.name(1)) {
-		c.rows[r.key] = nil
+func (c *Merger) swarmMove(r Change) error {
+	if r.After == nil && c.Value(r.Key) != nil && c.Revoke("swarm-move", "withdrawn swarm migration permissions", r.name(1)) {
+		c.rows[r.Key] = nil
 	}
 	return nil
 }
 
 // swarmNode carries over the newest certificate of a swarm node; the node is rejected if that
 // certificate is revoked. An unconfirmed change never replaces a revoked certificate.
-func (c *carry) swarmNode(r change) error {
-	if r.after == nil || !r.changed() {
+func (c *Merger) swarmNode(r Change) error {
+	if r.After == nil || !r.Changed() {
 		return nil
 	}
-	if have := c.currentValue(r.key); have == nil || c.certain || c.currentValue("revoked/"+string(have)) == nil {
-		c.rows[r.key] = r.after
+	if have := c.Value(r.Key); have == nil || c.Certain || c.Value("revoked/"+string(have)) == nil {
+		c.rows[r.Key] = r.After
 	}
 	return nil
 }
 
 // certificate adds the record of a later certificate, if the restored state has its issuer.
-func (c *carry) certificate(r change) error {
-	if issuer, serial, _ := strings.Cut(r.name(1), "/"); c.issuers[issuer] && c.currentValue(r.key) == nil {
-		c.rows[r.key] = r.after
-		c.kept.add(topic{"certificate", "records of certificates issued after the restore point"}, shortIssuer(issuer)+"/"+serial)
+func (c *Merger) certificate(r Change) error {
+	if issuer, serial, _ := strings.Cut(r.name(1), "/"); c.issuers[issuer] && c.Value(r.Key) == nil {
+		c.rows[r.Key] = r.After
+		c.Keep("certificate", "records of certificates issued after the restore point", shortIssuer(issuer)+"/"+serial)
 	}
 	return nil
 }
 
 // certificateIndex carries over an index row whose key ends with ISSUER/SERIAL.
-func (c *carry) certificateIndex(r change) error {
-	parts := strings.Split(r.key, "/")
-	if c.issuers[parts[len(parts)-2]] && c.currentValue(r.key) == nil {
-		c.rows[r.key] = r.after
+func (c *Merger) certificateIndex(r Change) error {
+	parts := strings.Split(r.Key, "/")
+	if c.issuers[parts[len(parts)-2]] && c.Value(r.Key) == nil {
+		c.rows[r.Key] = r.After
 	}
 	return nil
 }
 
 // latestCertificate carries over the row that identifies the newest certificate for a set of names.
-func (c *carry) latestCertificate(r change) error {
-	have, after, err := versions[struct{ NotAfter time.Time }](c, r)
+func (c *Merger) latestCertificate(r Change) error {
+	have, after, err := Versions[struct{ NotAfter time.Time }](c, r)
 	if issuer, _, _ := strings.Cut(r.name(1), "/"); err == nil && c.issuers[issuer] && after.NotAfter.After(have.NotAfter) {
-		c.rows[r.key] = r.after
+		c.rows[r.Key] = r.After
 	}
 	return err
 }
 
 // crlNumber raises the lower bound of an issuer's CRL numbers.
-func (c *carry) crlNumber(r change) error {
-	r.key = "crl-floor/" + r.name(1)
-	have, after, err := versions[struct{ Number int64 }](c, r)
+func (c *Merger) crlNumber(r Change) error {
+	r.Key = "crl-floor/" + r.name(1)
+	have, after, err := Versions[struct{ Number int64 }](c, r)
 	if err == nil && after.Number > have.Number {
-		c.rows[r.key] = fmt.Appendf(nil, `{"number":%d}`, after.Number)
+		c.rows[r.Key] = fmt.Appendf(nil, `{"number":%d}`, after.Number)
 	}
 	return err
 }
