@@ -6,43 +6,31 @@ import (
 	"strings"
 	"testing"
 
-	"holdfast.dev/holdfast/internal/security/audit"
 	"holdfast.dev/holdfast/internal/security/certs"
-	"holdfast.dev/holdfast/internal/server/datadir"
+	"holdfast.dev/holdfast/internal/testutil/clustertest/inprocess"
 	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
-
-// record reads the audit record of a stopped member.
-func (m *testMember) record() (events []audit.Event) {
-	m.t.Helper()
-	d, err := datadir.OpenExisting(m.Config, m.Env.DataDir())
-	check(m.t, err)
-	_, err = d.ReadAudit(func(e audit.Event) error { events = append(events, e); return nil })
-	check(m.t, err)
-	check(m.t, d.Close())
-	return events
-}
 
 // TestAuthorityIsRecorded: certificates, join tokens, recovery codes and refused handshakes are in the audit record.
 func TestAuthorityIsRecorded(t *testing.T) {
 	t.Parallel()
-	one, two, other := server(t, "one"), server(t, "two"), server(t, "other")
+	one, two, other := inprocess.NewServer(t, "one"), inprocess.NewServer(t, "two"), inprocess.NewServer(t, "other")
 	one.Start()
-	secret := one.token()
+	secret := one.JoinToken()
 	two.Config.Join = secret
 	two.Start()
 	var recovery struct{ Code string }
-	if code := one.admin(http.MethodPost, "recovery", "{}", &recovery); code != http.StatusOK {
+	if code := one.Admin(http.MethodPost, "recovery", "{}", &recovery); code != http.StatusOK {
 		t.Fatalf("no recovery code: %d", code)
 	}
-	client, _ := one.as(certs.Request{Profile: certs.ClientProfile, CommonName: "reader"})
+	client, _ := one.IssueTLS(certs.Request{Profile: certs.ClientProfile, CommonName: "reader"})
 	other.Start()
-	foreign := other.clientTLS()
-	foreign.RootCAs = one.clientTLS().RootCAs
+	foreign := other.ClientTLS()
+	foreign.RootCAs = one.ClientTLS().RootCAs
 	own := foreign.Certificates
 	if len(own) == 0 {
 		c, err := foreign.GetClientCertificate(&tls.CertificateRequestInfo{Version: tls.VersionTLS13, SignatureSchemes: []tls.SignatureScheme{tls.ECDSAWithP256AndSHA256, tls.Ed25519}})
-		check(t, err)
+		testkit.Check(t, err)
 		own = []tls.Certificate{*c}
 	}
 	foreign.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return &own[0], nil } // asked for or not
@@ -50,7 +38,7 @@ func TestAuthorityIsRecorded(t *testing.T) {
 	for _, path := range []string{"tokens", "recovery"} {
 		c := &http.Client{Transport: &http.Transport{TLSClientConfig: client, DisableKeepAlives: true}, Timeout: testkit.Patience}
 		resp, err := c.Post(at+"/holdfast/v1/"+path, "application/json", strings.NewReader("{}"))
-		check(t, err)
+		testkit.Check(t, err)
 		resp.Body.Close()
 		if resp.StatusCode != http.StatusForbidden {
 			t.Errorf("%s: %s", path, resp.Status)
@@ -64,7 +52,7 @@ func TestAuthorityIsRecorded(t *testing.T) {
 	one.AwaitLog("rejected connection on client endpoint")
 	two.Stop()
 	one.Stop()
-	events := one.record()
+	events := one.AuditLog()
 	for _, want := range []struct{ action, who, subject, outcome string }{
 		{"certificate issue", "", `peer certificate `, "asked"},
 		{"certificate issue", "", `of "two"`, "asked"},
@@ -101,22 +89,22 @@ func TestAuthorityIsRecorded(t *testing.T) {
 // TestAuthorityUnrecorded: an operation that cannot be recorded is not done.
 func TestAuthorityUnrecorded(t *testing.T) {
 	t.Parallel()
-	m := server(t, "one")
+	m := inprocess.NewServer(t, "one")
 	m.Start()
-	slots, token := m.Node.SlotsForTest(), m.token()
-	check(t, m.Node.CloseRecordForTest())
+	slots, token := len(m.Node.Data.Ring().Slots()), m.JoinToken()
+	testkit.Check(t, m.Node.Record.Close())
 	for _, path := range []string{"tokens", "recovery"} {
-		if code := m.admin(http.MethodPost, path, "{}", nil); code < 500 {
+		if code := m.Admin(http.MethodPost, path, "{}", nil); code < 500 {
 			t.Errorf("%s without a record: %d", path, code)
 		}
 	}
-	if n := m.Node.SlotsForTest(); n != slots {
+	if n := len(m.Node.Data.Ring().Slots()); n != slots {
 		t.Errorf("the keyring has %d slots, had %d", n, slots)
 	}
-	if _, err := m.Node.IssueForTest(timeout(t), certs.Request{Profile: certs.AdminProfile, CommonName: "x"}); err == nil || !strings.Contains(err.Error(), "audit") {
+	if _, err := m.Issue(inprocess.Context(t), certs.Request{Profile: certs.AdminProfile, CommonName: "x"}); err == nil || !strings.Contains(err.Error(), "audit") {
 		t.Errorf("a certificate without a record: %v", err)
 	}
-	if err := m.Node.ClaimForTest(timeout(t), token); err == nil || !strings.Contains(err.Error(), "audit") {
+	if err := m.ClaimToken(inprocess.Context(t), token); err == nil || !strings.Contains(err.Error(), "audit") {
 		t.Errorf("a join without a record: %v", err)
 	}
 }

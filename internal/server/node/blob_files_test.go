@@ -33,28 +33,28 @@ func blobKey(i int) string { return fmt.Sprintf("large/%02d", i) }
 func blobValue(i, version int) string { return valueOf(i) + valueOf(version<<8|i) }
 
 // blobFiles returns the paths of the member's blob files.
-func (m *testMember) blobFiles() []string {
-	m.t.Helper()
+func blobFiles(m *inprocess.Member) []string {
+	m.T.Helper()
 	paths, err := filepath.Glob(filepath.Join(m.Config.DataDir, "state-*", "*.blob"))
-	check(m.t, err)
+	testkit.Check(m.T, err)
 	return paths
 }
 
 // fillBlobs writes large values and moves them to blob files.
-func fillBlobs(t *testing.T, cl *clientv3.Client, members ...*testMember) {
+func fillBlobs(t *testing.T, cl *clientv3.Client, members ...*inprocess.Member) {
 	t.Helper()
 	for i := range blobKeys {
-		put(t, cl, blobKey(i), blobValue(i, 0))
+		inprocess.Put(t, cl, blobKey(i), blobValue(i, 0))
 	}
 	for _, m := range members {
 		own := cl
 		if len(members) > 1 {
-			own = dial(t, m)
+			own = inprocess.Dial(t, m)
 		}
-		wantKey(t, own, blobKey(blobKeys-1), blobValue(blobKeys-1, 0)) // the member has applied all writes
-		_, err := own.Defragment(timeout(t), own.Endpoints()[0])
-		check(t, err)
-		if len(m.blobFiles()) == 0 {
+		inprocess.WantKey(t, own, blobKey(blobKeys-1), blobValue(blobKeys-1, 0)) // the member has applied all writes
+		_, err := own.Defragment(inprocess.Context(t), own.Endpoints()[0])
+		testkit.Check(t, err)
+		if len(blobFiles(m)) == 0 {
 			t.Fatalf("%s has no blob file", m.Config.Name)
 		}
 	}
@@ -64,8 +64,8 @@ func fillBlobs(t *testing.T, cl *clientv3.Client, members ...*testMember) {
 // version 1 of their value.
 func wantBlobs(t *testing.T, cl *clientv3.Client, replaced int) {
 	t.Helper()
-	resp, err := cl.Get(timeout(t), "large/", clientv3.WithPrefix(), clientv3.WithSerializable())
-	check(t, err)
+	resp, err := cl.Get(inprocess.Context(t), "large/", clientv3.WithPrefix(), clientv3.WithSerializable())
+	testkit.Check(t, err)
 	if len(resp.Kvs) != blobKeys {
 		t.Fatalf("got %d keys, want %d", len(resp.Kvs), blobKeys)
 	}
@@ -77,26 +77,26 @@ func wantBlobs(t *testing.T, cl *clientv3.Client, replaced int) {
 }
 
 // wantRepaired waits until the member has replaced its state, which contained the file at path.
-func wantRepaired(t *testing.T, m *testMember, path string) {
+func wantRepaired(t *testing.T, m *inprocess.Member, path string) {
 	t.Helper()
 	m.AwaitLog("replaced the corrupt state")
-	wantBlobs(t, dial(t, m), 0)
+	wantBlobs(t, inprocess.Dial(t, m), 0)
 	testkit.Until(t, "the corrupt state is deleted", func() bool {
 		_, err := os.Stat(filepath.Dir(path))
 		return errors.Is(err, os.ErrNotExist)
 	})
 
-	if len(m.blobFiles()) == 0 {
+	if len(blobFiles(m)) == 0 {
 		t.Error("the new state has no blob file")
 	}
 }
 
 // blobCluster starts three members with blob files, and returns one of them.
-func blobCluster(t *testing.T) *testMember {
+func blobCluster(t *testing.T) *inprocess.Member {
 	t.Helper()
-	members := etcdCluster(t, 3, func(_ int, c *config.Config) { c.Seal.ScrubBytesPerSecond = 0 })
+	members := inprocess.NewEtcd(t, 3, func(_ int, c *config.Config) { c.Seal.ScrubBytesPerSecond = 0 })
 	inprocess.Start(members...)
-	fillBlobs(t, dial(t, members...), members...)
+	fillBlobs(t, inprocess.Dial(t, members...), members...)
 	return members[1]
 }
 
@@ -110,15 +110,15 @@ func TestCorruptBlobFile(t *testing.T) {
 		m.Stop()
 		path := flipBitAt(t, m, ".blob", place)
 		m.Start()
-		wantBlobs(t, dial(t, m), 0)
+		wantBlobs(t, inprocess.Dial(t, m), 0)
 		wantRepaired(t, m, path)
 	}
 
 	m.Stop()
-	path := m.blobFiles()[0]
-	check(t, os.Truncate(path, 1000))
+	path := blobFiles(m)[0]
+	testkit.Check(t, os.Truncate(path, 1000))
 	m.Start()
-	wantBlobs(t, dial(t, m), 0)
+	wantBlobs(t, inprocess.Dial(t, m), 0)
 	wantRepaired(t, m, path)
 
 	// Without a read, the scrub must find the corruption.
@@ -134,16 +134,16 @@ func TestCorruptBlobFile(t *testing.T) {
 // is running or stopped, although a running member can still read them.
 func TestScrubFindsMissingFiles(t *testing.T) {
 	t.Parallel()
-	m := etcdCluster(t, 1, func(_ int, c *config.Config) { c.Seal.ScrubBytesPerSecond = 0 })[0]
+	m := inprocess.NewEtcd(t, 1, func(_ int, c *config.Config) { c.Seal.ScrubBytesPerSecond = 0 })[0]
 	m.Start()
-	cl := dial(t, m)
+	cl := inprocess.Dial(t, m)
 	fillBlobs(t, cl, m)
 	wantBlobs(t, cl, 0)
 	m.Stop()
 	scrub := func(d *datadir.Dir, want ...string) {
 		t.Helper()
 		var got []string
-		check(t, d.Scrub(t.Context(), datadir.Unlimited, func(f seal.Finding) { got = append(got, f.Path) }))
+		testkit.Check(t, d.Scrub(t.Context(), datadir.Unlimited, func(f seal.Finding) { got = append(got, f.Path) }))
 		if slices.Sort(want); !slices.Equal(got, want) {
 			t.Errorf("the scrub reported %v, want %v", got, want)
 		}
@@ -151,22 +151,22 @@ func TestScrubFindsMissingFiles(t *testing.T) {
 	stopped := func(want ...string) {
 		t.Helper()
 		d, err := datadir.OpenExisting(m.Config, m.Env.DataDir())
-		check(t, err)
+		testkit.Check(t, err)
 		scrub(d, want...)
-		check(t, d.Close())
+		testkit.Check(t, d.Close())
 	}
 	stopped()
 
 	m.Start()
-	wantBlobs(t, dial(t, m), 0)
-	scrub(m.Node.DataForTest())
-	blob := m.blobFiles()[0]
-	check(t, os.Remove(blob))
-	scrub(m.Node.DataForTest(), blob)
+	wantBlobs(t, inprocess.Dial(t, m), 0)
+	scrub(m.Node.Data)
+	blob := blobFiles(m)[0]
+	testkit.Check(t, os.Remove(blob))
+	scrub(m.Node.Data, blob)
 	m.Stop()
 	tables, err := filepath.Glob(filepath.Join(filepath.Dir(blob), "*.sst"))
-	check(t, err)
-	check(t, os.Remove(tables[0]))
+	testkit.Check(t, err)
+	testkit.Check(t, os.Remove(tables[0]))
 	stopped(blob, tables[0])
 }
 
@@ -204,7 +204,7 @@ func (f *pausedFile) SyncData() error { f.pause(); return f.File.SyncData() }
 // previous keys must be destroyed.
 func TestRotationDuringBlobRewrite(t *testing.T) {
 	t.Parallel()
-	m := server(t, "one")
+	m := inprocess.NewServer(t, "one")
 	disk := &rewritePause{FS: m.Env.FS, paused: make(chan struct{}), resume: make(chan struct{})}
 	m.Env.FS = disk
 	m.Launch()
@@ -212,19 +212,19 @@ func TestRotationDuringBlobRewrite(t *testing.T) {
 	t.Cleanup(resume)
 	m.AwaitReady()
 	inprocess.Settle(m)
-	cl := m.client()
+	cl := m.Client()
 	fillBlobs(t, cl, m)
 	wantBlobs(t, cl, 0)
 
 	const replaced = blobKeys / 5
 	var revision int64
 	for i := range replaced {
-		resp, err := cl.Put(timeout(t), blobKey(i), blobValue(i, 1))
-		check(t, err)
+		resp, err := cl.Put(inprocess.Context(t), blobKey(i), blobValue(i, 1))
+		testkit.Check(t, err)
 		revision = resp.Header.Revision
 	}
-	_, err := cl.Compact(timeout(t), revision, clientv3.WithCompactPhysical())
-	check(t, err)
+	_, err := cl.Compact(inprocess.Context(t), revision, clientv3.WithCompactPhysical())
+	testkit.Check(t, err)
 	defragmented := make(chan error, 1)
 	go func(ctx context.Context) {
 		_, err := cl.Defragment(ctx, cl.Endpoints()[0])
@@ -238,7 +238,7 @@ func TestRotationDuringBlobRewrite(t *testing.T) {
 
 	keys := func(op admintypes.SealOp) (s admintypes.SealState) {
 		t.Helper()
-		if status := m.admin(http.MethodPost, "seal", fmt.Sprintf(`{"op":%q}`, op), &s); status != http.StatusOK {
+		if status := m.Admin(http.MethodPost, "seal", fmt.Sprintf(`{"op":%q}`, op), &s); status != http.StatusOK {
 			t.Fatalf("%s: status %d\n%s", op, status, m.Log)
 		}
 		return s
@@ -249,12 +249,12 @@ func TestRotationDuringBlobRewrite(t *testing.T) {
 	}
 	wantBlobs(t, cl, replaced)
 	resume()
-	check(t, <-defragmented)
+	testkit.Check(t, <-defragmented)
 	testkit.Until(t, "the previous keys are destroyed", func() bool { return len(keys(admintypes.SealProgress).Generations) == 1 })
 	wantBlobs(t, cl, replaced)
 
 	// A sole member cannot repair itself, so the values must come from the re-encrypted files.
 	m.Stop()
 	m.Start()
-	wantBlobs(t, m.client(), replaced)
+	wantBlobs(t, m.Client(), replaced)
 }

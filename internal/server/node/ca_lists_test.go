@@ -26,29 +26,29 @@ import (
 // previous one, and it has the same issuer name as the certificates.
 func TestListsOfChain(t *testing.T) {
 	t.Parallel()
-	m := server(t, "one")
+	m := inprocess.NewServer(t, "one")
 	m.Start()
-	c := m.authorities()
-	if list, _ := m.list("services"); list != nil {
+	c := m.CAs()
+	if list, _ := m.CRL("services"); list != nil {
 		t.Error("a list of the services root before there is one")
 	}
-	c.must(http.MethodPost, "", admintypes.CreateBody{Name: "web", Mode: pkitypes.ModeInternal, CRLLife: certs.Duration(time.Hour)}, nil)
+	c.Must(http.MethodPost, "", admintypes.CreateBody{Name: "web", Mode: pkitypes.ModeInternal, CRLLife: certs.Duration(time.Hour)}, nil)
 	web := info(c, "web")
 	chain, err := certs.ParseCertificates([]byte(web.Chain))
-	check(t, err)
+	testkit.Check(t, err)
 	if web.Above != "services" || info(c, "services").Above != "" {
 		t.Errorf("above web is %q", web.Above)
 	}
-	csr, _ := signingRequest(t, "x", "x.example.com")
-	c.refused(http.StatusForbidden, "/services/sign", admintypes.SignBody{Profile: "server", CSR: csr}, "ca init")
-	_, leaf := c.certified("web", "client", "a")
+	csr, _ := inprocess.SigningRequest(t, "x", "x.example.com")
+	c.Refused(http.StatusForbidden, "/services/sign", admintypes.SignBody{Profile: "server", CSR: csr}, "ca init")
+	_, leaf := c.Certified("web", "client", "a")
 	for i, name := range []string{"web", "services"} {
-		c.must(http.MethodGet, "/"+name+"/crl", nil, new([]byte))
-		list, _ := m.list(name)
+		c.Must(http.MethodGet, "/"+name+"/crl", nil, new([]byte))
+		list, _ := m.CRL(name)
 		if list == nil {
 			t.Fatalf("no list of %s", name)
 		}
-		check(t, list.CheckSignatureFrom(chain[i]))
+		testkit.Check(t, list.CheckSignatureFrom(chain[i]))
 		below := append(chain[:0:0], leaf, chain[0])[i]
 		if !bytes.Equal(list.AuthorityKeyId, below.AuthorityKeyId) || len(list.AuthorityKeyId) == 0 {
 			t.Errorf("the list of %s names its issuer %x, the certificates below name it %x", name, list.AuthorityKeyId, below.AuthorityKeyId)
@@ -63,25 +63,25 @@ func TestListsOfChain(t *testing.T) {
 	// The role issuers have another root, whose list expires with it.
 	client := info(c, "client")
 	chain, err = certs.ParseCertificates([]byte(client.Chain))
-	check(t, err)
-	list, _ := m.list("root")
+	testkit.Check(t, err)
+	list, _ := m.CRL("root")
 	if list == nil || client.Above != "root" {
 		t.Fatalf("above client is %q, with the list %v", client.Above, list)
 	}
-	check(t, list.CheckSignatureFrom(chain[1]))
+	testkit.Check(t, list.CheckSignatureFrom(chain[1]))
 	if !list.NextUpdate.Equal(chain[1].NotAfter) || time.Since(list.ThisUpdate) < 50*time.Minute {
 		t.Errorf("the root's list is good from %s to %s", list.ThisUpdate, list.NextUpdate)
 	}
-	c.must(http.MethodGet, "/root/crl", nil, new([]byte))
-	before, _ := m.list("web")
+	c.Must(http.MethodGet, "/root/crl", nil, new([]byte))
+	before, _ := m.CRL("web")
 	fetched := time.Now().Truncate(time.Second)
-	c.must(http.MethodPost, "/web/revoke", admintypes.RevokeBody{Serial: leaf.SerialNumber.Text(16)}, nil)
-	after, _ := m.list("web")
+	c.Must(http.MethodPost, "/web/revoke", admintypes.RevokeBody{Serial: leaf.SerialNumber.Text(16)}, nil)
+	after, _ := m.CRL("web")
 	if after.Number.Int64() != before.Number.Int64()+1 || !after.ThisUpdate.After(before.ThisUpdate) || len(after.RevokedCertificateEntries) != 1 {
 		t.Errorf("number %v of %s after number %v of %s", after.Number, after.ThisUpdate, before.Number, before.ThisUpdate)
 	}
 	w := httptest.NewRecorder()
-	m.Node.PublicHandlerForTest().ServeHTTP(w, httptest.NewRequestWithContext(timeout(t), http.MethodGet, "/v1/crl/web.crl", nil))
+	m.Node.PublicHandlerForTest().ServeHTTP(w, httptest.NewRequestWithContext(inprocess.Context(t), http.MethodGet, "/v1/crl/web.crl", nil))
 	if at, err := http.ParseTime(w.Header().Get("Last-Modified")); err != nil || at.Before(fetched) {
 		t.Errorf("who has the list of before (curl -z) hears that the new one is from %s, %s earlier (%v)", at, fetched.Sub(at), err)
 	}
@@ -90,19 +90,19 @@ func TestListsOfChain(t *testing.T) {
 // TestListsApart: if the list of one authority cannot be created, the others still get theirs.
 func TestListsApart(t *testing.T) {
 	t.Parallel()
-	m := server(t, "one")
+	m := inprocess.NewServer(t, "one")
 	var clock inprocess.Clock
 	m.Env.Now = clock.Now
 	m.Start()
-	c := m.authorities()
+	c := m.CAs()
 	for _, name := range []string{"broken", "web"} {
-		c.must(http.MethodPost, "", admintypes.CreateBody{Name: name, Mode: pkitypes.ModeSelfSigned}, nil)
+		c.Must(http.MethodPost, "", admintypes.CreateBody{Name: name, Mode: pkitypes.ModeSelfSigned}, nil)
 	}
 	chain, err := certs.ParseCertificates([]byte(info(c, "broken").Chain))
-	check(t, err)
-	check(t, m.Node.RevokeForTest(timeout(t), policy.Certificate{Issuer: certs.KeyDigest(chain[0]), Serial: "no number"}))
+	testkit.Check(t, err)
+	testkit.Check(t, commitRevocation(m, inprocess.Context(t), policy.Certificate{Issuer: certs.KeyDigest(chain[0]), Serial: "no number"}))
 	clock.Advance(4 * 24 * time.Hour) // more than half of a list's life
-	testkit.Until(t, "the list of the other is renewed", func() bool { list, _ := m.list("web"); return list.Number.Int64() == 2 })
+	testkit.Until(t, "the list of the other is renewed", func() bool { list, _ := m.CRL("web"); return list.Number.Int64() == 2 })
 }
 
 // requestedKey is the key of a CSR. It can be certified, but cannot sign.
@@ -117,22 +117,22 @@ func (k requestedKey) Public() crypto.PublicKey { return k.public }
 // always available.
 func TestAcceptAnew(t *testing.T) {
 	t.Parallel()
-	m := server(t, "one")
+	m := inprocess.NewServer(t, "one")
 	m.Start()
-	c := m.authorities()
+	c := m.CAs()
 	var ext pkitypes.Info
-	c.must(http.MethodPost, "", admintypes.CreateBody{Name: "ext", Mode: pkitypes.ModeExternal, Subject: "/C=DE/ST=Bayern/O=Corp/CN=ext/emailAddress=a@corp.example"}, &ext)
+	c.Must(http.MethodPost, "", admintypes.CreateBody{Name: "ext", Mode: pkitypes.ModeExternal, Subject: "/C=DE/ST=Bayern/O=Corp/CN=ext/emailAddress=a@corp.example"}, &ext)
 	if ext.Subject != "/C=DE/ST=Bayern/O=Corp/CN=ext/emailAddress=a@corp.example" {
 		t.Errorf("the request is for %s", ext.Subject)
 	}
 	block, _ := pem.Decode([]byte(ext.CSR))
 	request, err := x509.ParseCertificateRequest(block.Bytes)
-	check(t, err)
+	testkit.Check(t, err)
 	src := certs.Source{Now: time.Now(), Rand: rand.Reader}
 	key, err := certs.GenerateKey(rand.Reader)
-	check(t, err)
+	testkit.Check(t, err)
 	top, err := certs.NewServicesRoot(src, key, 1, 1000*time.Hour)
-	check(t, err)
+	testkit.Check(t, err)
 	serial := int64(0)
 	accept := func(id string, change func(*x509.Certificate)) (int, string) {
 		t.Helper()
@@ -143,7 +143,7 @@ func TestAcceptAnew(t *testing.T) {
 		}
 		change(template)
 		own := testca.Sign(t, template, requestedKey{public: request.PublicKey}, &testca.Pair{Cert: top, Key: key}).Cert
-		return c.do(http.MethodPost, "/ext/accept", admintypes.AcceptBody{Chain: string(certs.EncodeCertificates(own, top))}, nil)
+		return c.Do(http.MethodPost, "/ext/accept", admintypes.AcceptBody{Chain: string(certs.EncodeCertificates(own, top))}, nil)
 	}
 	same := func(*x509.Certificate) {}
 	var leaf *x509.Certificate
@@ -160,17 +160,17 @@ func TestAcceptAnew(t *testing.T) {
 		{"another after everything is revoked", "one", same, ""},
 	} {
 		if step.what == "another after everything is revoked" {
-			c.must(http.MethodPost, "/ext/revoke", admintypes.RevokeBody{Serial: leaf.SerialNumber.Text(16)}, nil)
+			c.Must(http.MethodPost, "/ext/revoke", admintypes.RevokeBody{Serial: leaf.SerialNumber.Text(16)}, nil)
 		}
 		code, text := accept(step.id, step.change)
 		if step.refused == "" && code != http.StatusOK || step.refused != "" && (code != http.StatusBadRequest || !strings.Contains(text, step.refused)) {
 			t.Errorf("%s: %d %s", step.what, code, text)
 		}
-		if list, answer := m.list("ext"); list == nil {
+		if list, answer := m.CRL("ext"); list == nil {
 			t.Errorf("%s: no list: %s", step.what, answer)
 		}
 		if step.id == "two" && leaf == nil {
-			_, leaf = c.certified("ext", "client", "a")
+			_, leaf = c.Certified("ext", "client", "a")
 		}
 	}
 }

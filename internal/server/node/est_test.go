@@ -27,7 +27,7 @@ import (
 
 // device is a client of EST.
 type device struct {
-	m     *testMember
+	m     *inprocess.Member
 	token string           // its password; empty: it has none
 	own   *tls.Certificate // that it shows; nil: none
 	kind  string           // of the body; empty: the right one
@@ -35,14 +35,14 @@ type device struct {
 
 // ask sends a request and returns the answer.
 func (d device) ask(method, path, body string) (status int, header http.Header, answer string) {
-	d.m.t.Helper()
-	conf := &tls.Config{RootCAs: d.m.clientTLS().RootCAs, Time: d.m.Env.Now}
+	d.m.T.Helper()
+	conf := &tls.Config{RootCAs: d.m.ClientTLS().RootCAs, Time: d.m.Env.Now}
 	if d.own != nil {
 		conf.Certificates = []tls.Certificate{*d.own}
 	}
 	h := &http.Client{Transport: &http.Transport{TLSClientConfig: conf, DisableKeepAlives: true}, Timeout: testkit.Patience}
-	r, err := http.NewRequestWithContext(d.m.t.Context(), method, d.m.Config.Listen.Public[0].String()+"/.well-known/est/"+path, strings.NewReader(body))
-	check(d.m.t, err)
+	r, err := http.NewRequestWithContext(d.m.T.Context(), method, d.m.Config.Listen.Public[0].String()+"/.well-known/est/"+path, strings.NewReader(body))
+	testkit.Check(d.m.T, err)
 	if r.Header.Set("Content-Type", "application/pkcs10"); d.kind != "" {
 		r.Header.Set("Content-Type", d.kind)
 	}
@@ -50,44 +50,44 @@ func (d device) ask(method, path, body string) (status int, header http.Header, 
 		r.SetBasicAuth("anybody", d.token)
 	}
 	resp, err := h.Do(r)
-	check(d.m.t, err)
+	testkit.Check(d.m.T, err)
 	defer resp.Body.Close()
 	data, err := io.ReadAll(resp.Body)
-	check(d.m.t, err)
+	testkit.Check(d.m.T, err)
 	return resp.StatusCode, resp.Header, string(data)
 }
 
 // refused checks that a request for a certificate gets this status, and a reason that contains want.
 func (d device) refused(status int, path, body, want string) {
-	d.m.t.Helper()
+	d.m.T.Helper()
 	got, h, text := d.ask(http.MethodPost, path, body)
 	if got != status || !strings.Contains(text, want) || !strings.HasPrefix(h.Get("Content-Type"), "text/plain") {
-		d.m.t.Errorf("%s: %d %s, want %d and %q", path, got, text, status, want)
+		d.m.T.Errorf("%s: %d %s, want %d and %q", path, got, text, status, want)
 	}
 	if status == http.StatusUnauthorized && !strings.HasPrefix(h.Get("WWW-Authenticate"), "Basic ") {
-		d.m.t.Errorf("%s: the client is not told how to authenticate", path)
+		d.m.T.Errorf("%s: the client is not told how to authenticate", path)
 	}
 }
 
 // gets checks that a request is answered with one certificate, and returns it.
 func (d device) gets(path, body string) *x509.Certificate {
-	d.m.t.Helper()
+	d.m.T.Helper()
 	status, h, text := d.ask(http.MethodPost, path, body)
 	if status != http.StatusOK || !strings.HasPrefix(h.Get("Content-Type"), "application/pkcs7-mime") {
-		d.m.t.Fatalf("%s: %d %s", path, status, text)
+		d.m.T.Fatalf("%s: %d %s", path, status, text)
 	}
-	certs := unwrapped(d.m.t, text)
+	certs := unwrapped(d.m.T, text)
 	if len(certs) != 1 {
-		d.m.t.Fatalf("%s: %d certificates", path, len(certs))
+		d.m.T.Fatalf("%s: %d certificates", path, len(certs))
 	}
 	return certs[0]
 }
 
 // unwrapped reads the certificates in an answer with openssl, which has a reader of its own.
-func unwrapped(t *testing.T, body string) []*x509.Certificate {
+func unwrapped(t testing.TB, body string) []*x509.Certificate {
 	t.Helper()
 	der, err := base64.StdEncoding.DecodeString(body)
-	check(t, err)
+	testkit.Check(t, err)
 	cmd := exec.CommandContext(t.Context(), "openssl", "pkcs7", "-inform", "DER", "-print_certs")
 	cmd.Stdin = bytes.NewReader(der)
 	out, err := cmd.Output()
@@ -95,50 +95,31 @@ func unwrapped(t *testing.T, body string) []*x509.Certificate {
 		t.Fatalf("openssl does not read the answer: %v", err)
 	}
 	certificates, err := certs.ParseCertificates(out)
-	check(t, err)
+	testkit.Check(t, err)
 	return certificates
-}
-
-func needs(t *testing.T, programs ...string) {
-	t.Helper()
-	for _, p := range programs {
-		if _, err := exec.LookPath(p); err != nil {
-			t.Skipf("%s is not installed", p)
-		}
-	}
 }
 
 // estRequest returns a request as EST wants it in a body, and the key.
 func estRequest(t *testing.T, name string, hosts ...string) (string, crypto.Signer) {
 	t.Helper()
-	text, key := signingRequest(t, name, hosts...)
+	text, key := inprocess.SigningRequest(t, name, hosts...)
 	block, _ := pem.Decode([]byte(text))
 	return base64.StdEncoding.EncodeToString(block.Bytes), key
-}
-
-func (c caller) grant(name string, b admintypes.GrantBody) pkitypes.GrantAnswer {
-	c.m.t.Helper()
-	var g pkitypes.GrantAnswer
-	if b.Life == 0 {
-		b.Life = certs.Duration(24 * time.Hour)
-	}
-	c.must(http.MethodPost, "/"+name+"/grants", b, &g)
-	return g
 }
 
 // TestEST: who gets a first certificate over EST, who renews one, and who gets nothing.
 func TestEST(t *testing.T) {
 	t.Parallel()
-	needs(t, "openssl")
-	m := server(t, "one")
+	testkit.Needs(t, "openssl")
+	m := inprocess.NewServer(t, "one")
 	var clock inprocess.Clock
 	m.Env.Now = clock.Now
 	m.Start()
-	c, p := m.authorities(), certs.DefaultPolicy()
+	c, p := m.CAs(), certs.DefaultPolicy()
 	p.SANs, p.Life, p.RenewGrace = []string{"dns:**.example"}, certs.Duration(time.Hour), new(certs.Duration)
-	c.must(http.MethodPost, "", admintypes.CreateBody{Name: "web", Mode: pkitypes.ModeInternal, Policy: &p}, nil)
-	c.must(http.MethodPost, "", admintypes.CreateBody{Name: "other", Mode: pkitypes.ModeSelfSigned}, nil)
-	token := c.grant("web", admintypes.GrantBody{To: "router", Limits: certs.Limits{Hosts: []string{"*.lab.example"}}}).Token
+	c.Must(http.MethodPost, "", admintypes.CreateBody{Name: "web", Mode: pkitypes.ModeInternal, Policy: &p}, nil)
+	c.Must(http.MethodPost, "", admintypes.CreateBody{Name: "other", Mode: pkitypes.ModeSelfSigned}, nil)
+	token := c.Grant("web", admintypes.GrantBody{To: "router", Limits: certs.Limits{Hosts: []string{"*.lab.example"}}}).Token
 	csr, key := estRequest(t, "a.lab.example", "a.lab.example")
 	known, stranger := device{m: m, token: token}, device{m: m}
 
@@ -147,18 +128,18 @@ func TestEST(t *testing.T) {
 	if status, _, text := stranger.ask(http.MethodGet, "web/cacerts", ""); status != http.StatusNotFound {
 		t.Errorf("the certificates of an authority without EST: %d %s", status, text)
 	}
-	client, _ := c.certified("client", "", "alice")
-	caller{m, client}.refused(http.StatusForbidden, "/web/est", pkitypes.ESTSettings{On: true})
-	c.refused(http.StatusBadRequest, "/client/est", pkitypes.ESTSettings{On: true}, "is a built-in CA")
-	c.refused(http.StatusBadRequest, "/web/est", pkitypes.ESTSettings{On: true, Profile: "code"}, "no profile")
-	c.refused(http.StatusNotFound, "/nobody/est", pkitypes.ESTSettings{On: true})
-	c.must(http.MethodPost, "/web/est", pkitypes.ESTSettings{On: true}, nil)
+	client, _ := c.Certified("client", "", "alice")
+	inprocess.CAClient{Member: m, TLS: client}.Refused(http.StatusForbidden, "/web/est", pkitypes.ESTSettings{On: true})
+	c.Refused(http.StatusBadRequest, "/client/est", pkitypes.ESTSettings{On: true}, "is a built-in CA")
+	c.Refused(http.StatusBadRequest, "/web/est", pkitypes.ESTSettings{On: true, Profile: "code"}, "no profile")
+	c.Refused(http.StatusNotFound, "/nobody/est", pkitypes.ESTSettings{On: true})
+	c.Must(http.MethodPost, "/web/est", pkitypes.ESTSettings{On: true}, nil)
 
 	stranger.refused(http.StatusUnauthorized, "web/simpleenroll", csr, "holdfast ca grant")
 	stranger.refused(http.StatusUnauthorized, "web/simplereenroll", csr, "holdfast ca grant")
 	device{m: m, token: "secret"}.refused(http.StatusUnauthorized, "web/simpleenroll", csr, "HFR1-")
 	device{m: m, token: "HFR1-" + strings.Repeat("a", 98)}.refused(http.StatusUnauthorized, "web/simpleenroll", csr, "unknown")
-	device{m: m, token: m.token()}.refused(http.StatusUnauthorized, "web/simpleenroll", csr, "join token")
+	device{m: m, token: m.JoinToken()}.refused(http.StatusUnauthorized, "web/simpleenroll", csr, "join token")
 	known.refused(http.StatusForbidden, "other/simpleenroll", csr, "valid only for CA web")
 	foreign, _ := estRequest(t, "a.example", "a.example") // the policy allows it, the grant does not
 	known.refused(http.StatusForbidden, "web/simpleenroll", foreign, "a.example")
@@ -209,35 +190,35 @@ func TestEST(t *testing.T) {
 	if renewed.SerialNumber.Cmp(first.SerialNumber) == 0 || !bytes.Equal(renewed.RawSubject, first.RawSubject) || !nextKey.Public().(interface{ Equal(crypto.PublicKey) bool }).Equal(renewed.PublicKey) {
 		t.Errorf("renewed: %v for %v", renewed.SerialNumber, renewed.Subject)
 	}
-	wrong, _ := c.certified("other", "client", "x")
+	wrong, _ := c.Certified("other", "client", "x")
 	device{m: m, own: &wrong.Certificates[0]}.refused(http.StatusForbidden, "web/simplereenroll", next, "was not issued by web")
 	device{m: m, own: &wrong.Certificates[0]}.refused(http.StatusNotFound, "simplereenroll", next, "ca est other --on")
 
 	// A client of the cluster needs a grant, and its certificate has to be good.
 	alice := device{m: m, own: &client.Certificates[0]}
 	alice.refused(http.StatusUnauthorized, "web/simpleenroll", csr, "holdfast ca grant web --client")
-	c.grant("web", admintypes.GrantBody{To: "alice", Client: true, Limits: certs.Limits{Profiles: []string{"client"}}})
+	c.Grant("web", admintypes.GrantBody{To: "alice", Client: true, Limits: certs.Limits{Profiles: []string{"client"}}})
 	mine, _ := estRequest(t, "alice")
 	if got := alice.gets("web/simpleenroll", mine); got.Subject.CommonName != "alice" || len(got.ExtKeyUsage) != 1 || got.ExtKeyUsage[0] != x509.ExtKeyUsageClientAuth {
 		t.Errorf("a grant for clients gave %v %v", got.Subject, got.ExtKeyUsage)
 	}
 	device{m: m, own: &wrong.Certificates[0]}.refused(http.StatusUnauthorized, "web/simpleenroll", mine, "no")
 	leaf, err := x509.ParseCertificate(client.Certificates[0].Certificate[0])
-	check(t, err)
-	c.must(http.MethodPost, "/client/revoke", admintypes.RevokeBody{Serial: leaf.SerialNumber.Text(16)}, nil)
+	testkit.Check(t, err)
+	c.Must(http.MethodPost, "/client/revoke", admintypes.RevokeBody{Serial: leaf.SerialNumber.Text(16)}, nil)
 	another, _ := estRequest(t, "alice")
 	alice.refused(http.StatusUnauthorized, "web/simpleenroll", another, "no")
 
 	// Nothing comes of a revoked certificate, of one that was renewed from it, or of one that has ended.
 	ended := device{m: m, own: &tls.Certificate{Certificate: [][]byte{known.gets("web/simpleenroll", more).Raw}, PrivateKey: moreKey}}
-	c.must(http.MethodPost, "/web/revoke", admintypes.RevokeBody{Serial: first.SerialNumber.Text(16)}, nil)
+	c.Must(http.MethodPost, "/web/revoke", admintypes.RevokeBody{Serial: first.SerialNumber.Text(16)}, nil)
 	again, _ := estRequest(t, "a.lab.example")
 	holder.refused(http.StatusForbidden, "web/simplereenroll", again, "revoked")
 	device{m: m, own: &tls.Certificate{Certificate: [][]byte{renewed.Raw}, PrivateKey: nextKey}}.refused(http.StatusForbidden, "web/simplereenroll", again, "revoked")
 	clock.Advance(2 * time.Hour)
 	ended.refused(http.StatusForbidden, "web/simplereenroll", again, "does not renew expired certificates")
 
-	c.must(http.MethodPost, "/web/est", pkitypes.ESTSettings{}, nil)
+	c.Must(http.MethodPost, "/web/est", pkitypes.ESTSettings{}, nil)
 	known.refused(http.StatusNotFound, "web/simpleenroll", again, "--on")
 }
 
@@ -245,17 +226,17 @@ func TestEST(t *testing.T) {
 func TestESTClients(t *testing.T) {
 	testkit.Slow(t)
 	t.Parallel()
-	m := server(t, "one")
+	m := inprocess.NewServer(t, "one")
 	m.Start()
-	c, dir := m.authorities(), t.TempDir()
-	c.must(http.MethodPost, "", admintypes.CreateBody{Name: "web", Mode: pkitypes.ModeSelfSigned}, nil)
-	c.must(http.MethodPost, "/web/est", pkitypes.ESTSettings{On: true}, nil)
+	c, dir := m.CAs(), t.TempDir()
+	c.Must(http.MethodPost, "", admintypes.CreateBody{Name: "web", Mode: pkitypes.ModeSelfSigned}, nil)
+	c.Must(http.MethodPost, "/web/est", pkitypes.ESTSettings{On: true}, nil)
 	at := m.Config.Listen.Public[0].String()
 	run := func(t *testing.T, line string) string {
 		t.Helper()
 		cmd := exec.CommandContext(t.Context(), "sh", "-ec", line)
 		cmd.Dir = dir
-		cmd.Env = append(os.Environ(), "no_proxy=*", "AT="+at, "TOKEN="+c.grant("web", admintypes.GrantBody{To: "device"}).Token, "STRONGSWAN_CONF="+filepath.Join(dir, "strongswan.conf"))
+		cmd.Env = append(os.Environ(), "no_proxy=*", "AT="+at, "TOKEN="+c.Grant("web", admintypes.GrantBody{To: "device"}).Token, "STRONGSWAN_CONF="+filepath.Join(dir, "strongswan.conf"))
 		out, err := cmd.CombinedOutput()
 		if err != nil {
 			t.Fatalf("%s: %v\n%s", line, err, out)
@@ -266,14 +247,14 @@ func TestESTClients(t *testing.T) {
 	if fips140.Enabled() { // see docs/SECURITY.md
 		settings += "ke_group = ecp256\n"
 	}
-	check(t, os.WriteFile(filepath.Join(dir, "strongswan.conf"), []byte("libtls {\n"+settings+"}\n"), 0o600))
+	testkit.Check(t, os.WriteFile(filepath.Join(dir, "strongswan.conf"), []byte("libtls {\n"+settings+"}\n"), 0o600))
 	const request = `curl -sSfk "$AT/v1/root" -o root.pem
 for key in %[1]s-1 %[1]s-2; do
 	openssl req -new -newkey rsa:2048 -nodes -keyout $key.key -subj /CN=%[1]s.example -addext subjectAltName=DNS:%[1]s.example -outform DER -out $key.der 2>/dev/null
 done
 `
 	t.Run("curl and openssl", func(t *testing.T) {
-		needs(t, "curl", "openssl")
+		testkit.Needs(t, "curl", "openssl")
 		out := run(t, fmt.Sprintf(request, "curl")+`
 post() { openssl base64 -in $1 | curl -sSf --cacert root.pem -H 'Content-Type: application/pkcs10' --data-binary @- "$AT/.well-known/est/web/$2" "$3" "$4" $5 $6 | openssl base64 -d -A | openssl pkcs7 -inform DER -print_certs; }
 curl -sSf --cacert root.pem "$AT/.well-known/est/web/cacerts" | openssl base64 -d -A | openssl pkcs7 -inform DER -print_certs -out curl-ca.pem
@@ -286,7 +267,7 @@ openssl verify -CAfile curl-ca.pem curl-1.pem curl-2.pem
 		}
 	})
 	t.Run("strongSwan", func(t *testing.T) {
-		needs(t, "pki", "curl", "openssl")
+		testkit.Needs(t, "pki", "curl", "openssl")
 		if out, _ := exec.CommandContext(t.Context(), "pki", "--help").CombinedOutput(); !strings.Contains(string(out), "--estca") { // other programs have that name
 			t.Skip("pki is not strongSwan's, or older than 5.9.8")
 		}

@@ -16,6 +16,7 @@ import (
 	"holdfast.dev/holdfast/internal/base/config"
 	"holdfast.dev/holdfast/internal/server/node"
 	"holdfast.dev/holdfast/internal/testutil/clustertest/inprocess"
+	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
 // TestFailedSync makes syncing one kind of file fail under a running member. The member stops with that error, acknowledges nothing more, and
@@ -30,7 +31,7 @@ func TestFailedSync(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			m := etcdCluster(t, 1)[0]
+			m := inprocess.NewEtcd(t, 1)[0]
 			var broken, gone atomic.Bool
 			disk := m.Env.FS
 			m.Env.FS = errorfs.Wrap(disk, errorfs.InjectorFunc(func(op errorfs.Op) error {
@@ -46,17 +47,17 @@ func TestFailedSync(t *testing.T) {
 				return nil
 			}))
 			m.Start()
-			cl := dial(t, m)
-			put(t, cl, "before", "v")
+			cl := inprocess.Dial(t, m)
+			inprocess.Put(t, cl, "before", "v")
 			broken.Store(true)
 			acked := true
 			var err error
 			if name == "log" {
-				_, err = cl.Put(timeout(t), "after", "v")
+				_, err = cl.Put(inprocess.Context(t), "after", "v")
 				acked = err == nil
 			} else {
-				put(t, cl, "after", "v")
-				_, err = cl.Defragment(timeout(t), cl.Endpoints()[0])
+				inprocess.Put(t, cl, "after", "v")
+				_, err = cl.Defragment(inprocess.Context(t), cl.Endpoints()[0])
 			}
 			if err == nil {
 				t.Error("the call that needed the sync was answered as if it had been done")
@@ -68,17 +69,17 @@ func TestFailedSync(t *testing.T) {
 			gone.Store(true)
 			dir := m.Config.DataDir // the former one may still be locked: what stands still does not close
 			m.Config.DataDir += ".again"
-			check(t, os.CopyFS(m.Config.DataDir, os.DirFS(dir)))
+			testkit.Check(t, os.CopyFS(m.Config.DataDir, os.DirFS(dir)))
 			key, err := os.ReadFile(dir + ".kek")
-			check(t, err)
-			check(t, os.WriteFile(m.Config.DataDir+".kek", key, 0o400))
+			testkit.Check(t, err)
+			testkit.Check(t, os.WriteFile(m.Config.DataDir+".kek", key, 0o400))
 			m.Config.Listen.Client = config.MustURLs("http://" + inprocess.Address(t))
 			m.Config.Advertise.Client = m.Config.Listen.Client
 			m.Start()
-			cl = dial(t, m)
-			wantKey(t, cl, "before", "v")
+			cl = inprocess.Dial(t, m)
+			inprocess.WantKey(t, cl, "before", "v")
 			if acked {
-				wantKey(t, cl, "after", "v")
+				inprocess.WantKey(t, cl, "after", "v")
 			}
 		})
 	}
@@ -87,9 +88,9 @@ func TestFailedSync(t *testing.T) {
 // TestFullDiskAtStart: the storage engine hangs if it cannot write its manifest. The start returns all the same, with the reason.
 func TestFullDiskAtStart(t *testing.T) {
 	t.Parallel()
-	m := etcdCluster(t, 1)[0]
+	m := inprocess.NewEtcd(t, 1)[0]
 	m.Start()
-	put(t, dial(t, m), "before", "v")
+	inprocess.Put(t, inprocess.Dial(t, m), "before", "v")
 	m.Stop()
 	m.Env.FS = errorfs.Wrap(m.Env.FS, errorfs.InjectorFunc(func(op errorfs.Op) error {
 		if op.Kind == errorfs.OpFileWrite && strings.HasPrefix(filepath.Base(op.Path), "MANIFEST-") {
@@ -119,7 +120,7 @@ func TestStopOnADeadDisk(t *testing.T) {
 
 func stopOnADeadDisk(t *testing.T, log bool) {
 	injected := errors.New("input/output error")
-	m := etcdCluster(t, 1, func(_ int, c *config.Config) { c.Raft.SnapshotCount, c.Raft.CatchUpEntries = 30, 10 })[0]
+	m := inprocess.NewEtcd(t, 1, func(_ int, c *config.Config) { c.Raft.SnapshotCount, c.Raft.CatchUpEntries = 30, 10 })[0]
 	var dead atomic.Bool
 	reached, ending := make(chan struct{}), make(chan struct{})
 	m.Env.FS = errorfs.Wrap(vfs.NewMem(), errorfs.InjectorFunc(func(op errorfs.Op) error {
@@ -132,12 +133,12 @@ func stopOnADeadDisk(t *testing.T, log bool) {
 	}))
 	m.Start()
 	n := m.Node
-	cl := dial(t, m)
-	put(t, cl, "k", "v")
+	cl := inprocess.Dial(t, m)
+	inprocess.Put(t, cl, "k", "v")
 	dead.Store(true)
 	if log {
 		for range 60 {
-			put(t, cl, "k", "v")
+			inprocess.Put(t, cl, "k", "v")
 		}
 	} else {
 		go func() { // a flush is under way while the member ends; its answer is of no account

@@ -5,18 +5,19 @@ import (
 	"testing"
 
 	"holdfast.dev/holdfast/internal/api/admintypes"
+	"holdfast.dev/holdfast/internal/testutil/clustertest/inprocess"
 	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
 // TestHashes: only an admin can read the checksums of every space, and unknown parameters are refused.
 func TestHashes(t *testing.T) {
 	t.Parallel()
-	m := server(t, "one")
+	m := inprocess.NewServer(t, "one")
 	m.Start()
-	put(t, m.client(), "k", "v")
+	inprocess.Put(t, m.Client(), "k", "v")
 	var h admintypes.HashesAnswer
 	testkit.Until(t, "no background write overlaps the hash", func() bool {
-		if code := m.admin(http.MethodGet, "hashes", "", &h); code != http.StatusOK || len(h.Spaces) != 5 {
+		if code := m.Admin(http.MethodGet, "hashes", "", &h); code != http.StatusOK || len(h.Spaces) != 5 {
 			t.Fatalf("got status %d and %+v, want 200 and five key spaces", code, h)
 		}
 		return h.Applied != 0
@@ -27,14 +28,14 @@ func TestHashes(t *testing.T) {
 		}
 	}
 	for path, want := range map[string]int{"hashes?ca=1": 200, "hashes?ca=999999": 400, "hashes?ca=x": 400, "hashes?ca=0": 400, "hashes?consul=1": 400} {
-		if code := m.admin(http.MethodGet, path, "", nil); code != want {
+		if code := m.Admin(http.MethodGet, path, "", nil); code != want {
 			t.Errorf("%s: %d, want %d", path, code, want)
 		}
 	}
-	other := etcdCluster(t, 1)[0]
+	other := inprocess.NewEtcd(t, 1)[0]
 	other.Start()
 	resp, err := http.Get(other.Config.Listen.Client[0].String() + "/holdfast/v1/hashes")
-	check(t, err)
+	testkit.Check(t, err)
 	resp.Body.Close()
 	if resp.StatusCode != http.StatusOK { // "auth off = all" there, as for etcd's own hash
 		t.Errorf("holdfast etcd: %s", resp.Status)

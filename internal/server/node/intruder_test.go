@@ -1,21 +1,16 @@
 package node_test
 
 import (
-	"bytes"
 	"context"
 	"crypto/tls"
 	"crypto/x509"
 	"encoding/binary"
-	"encoding/json"
 	"fmt"
 	"io"
 	"math"
 	"net/http"
-	"net/url"
 	"os"
 	"path/filepath"
-	"slices"
-	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -25,7 +20,6 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/base/config"
 	"holdfast.dev/holdfast/internal/security/authn"
 	"holdfast.dev/holdfast/internal/security/certs"
@@ -34,35 +28,17 @@ import (
 	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
-// as is TLS with a certificate that the cluster issued.
-func (m *testMember) as(r certs.Request) (*tls.Config, policy.Certificate) {
-	m.t.Helper()
-	pair, err := m.Node.IssueForTest(timeout(m.t), r)
-	check(m.t, err)
-	return m.showing(pair), certs.Name(pair.Chain[0], pair.Chain[1])
-}
-
-func (m *testMember) showing(pair authn.Pair) *tls.Config {
-	conf := m.clientTLS()
-	own := tls.Certificate{PrivateKey: pair.Key}
-	for _, c := range pair.Chain {
-		own.Certificate = append(own.Certificate, c.Raw)
-	}
-	conf.Certificates = []tls.Certificate{own}
-	return conf
-}
-
 // TestClientRole: a certificate with the client role can connect, but has no rights while user authentication is off: not through gRPC, the
 // gateway, the administration or the metrics.
 func TestClientRole(t *testing.T) {
 	t.Parallel()
-	m := server(t, "one")
+	m := inprocess.NewServer(t, "one")
 	m.Start()
-	admin := m.client()
-	put(t, admin, "k", "v")
-	conf, _ := m.as(certs.Request{Profile: certs.ClientProfile, CommonName: "root"}) // the name of a user is no right either
-	cl := connect(t, clientv3.Config{Endpoints: m.Config.Listen.Client.Strings(), TLS: conf})
-	ctx := timeout(t)
+	admin := m.Client()
+	inprocess.Put(t, admin, "k", "v")
+	conf, _ := m.IssueTLS(certs.Request{Profile: certs.ClientProfile, CommonName: "root"}) // the name of a user is no right either
+	cl := inprocess.Connect(t, clientv3.Config{Endpoints: m.Config.Listen.Client.Strings(), TLS: conf})
+	ctx := inprocess.Context(t)
 	key := []byte("k")
 	all := []byte{0}
 	kv, lease, auth := pb.NewKVClient(cl.ActiveConnection()), pb.NewLeaseClient(cl.ActiveConnection()), pb.NewAuthClient(cl.ActiveConnection())
@@ -124,41 +100,41 @@ func TestClientRole(t *testing.T) {
 			body = "{}"
 		}
 		req, err := http.NewRequestWithContext(ctx, method, at+path, strings.NewReader(body))
-		check(t, err)
+		testkit.Check(t, err)
 		resp, err := h.Do(req)
-		check(t, err)
+		testkit.Check(t, err)
 		data, err := io.ReadAll(resp.Body)
 		resp.Body.Close()
-		check(t, err)
+		testkit.Check(t, err)
 		if resp.StatusCode != want {
 			t.Errorf("%s: %s %.200s", call, resp.Status, data)
 		}
 	}
-	wantKey(t, admin, "k", "v")
+	inprocess.WantKey(t, admin, "k", "v")
 }
 
 // TestForeignCertificates: a port refuses certificates from the cluster's other issuers, and from foreign issuers with the same name.
 func TestForeignCertificates(t *testing.T) {
 	t.Parallel()
-	m := server(t, "one")
+	m := inprocess.NewServer(t, "one")
 	m.Start()
 	src := certs.Source{Now: time.Now(), Rand: m.Env.Rand}
 	key, err := certs.GenerateKey(src.Rand)
-	check(t, err)
+	testkit.Check(t, err)
 	root, err := certs.NewRoot(src, key, 1, time.Hour)
-	check(t, err)
+	testkit.Check(t, err)
 	issuer, err := certs.NewIssuer(src, certs.Authority{Certificate: root, Signer: key}, policy.RoleAdmin, key.Public(), time.Hour)
-	check(t, err)
+	testkit.Check(t, err)
 	forged, err := certs.Issue(src, certs.Authority{Certificate: issuer, Signer: key, Role: policy.RoleAdmin}, certs.Request{Profile: certs.AdminProfile, CommonName: "admin", Key: key.Public(), Life: time.Hour})
-	check(t, err)
+	testkit.Check(t, err)
 	client, peer := m.Config.Listen.Client[0].Host, m.Config.Listen.Peer[0].Host
-	conf := map[string]*tls.Config{"forged admin": m.showing(authn.Pair{Chain: []*x509.Certificate{forged, issuer}, Key: key})}
+	conf := map[string]*tls.Config{"forged admin": m.TLSWith(authn.Pair{Chain: []*x509.Certificate{forged, issuer}, Key: key})}
 	for name, p := range map[string]certs.Profile{"agent": certs.AgentProfile, "client": certs.ClientProfile, "admin": certs.AdminProfile} {
-		conf[name], _ = m.as(certs.Request{Profile: p, CommonName: name})
+		conf[name], _ = m.IssueTLS(certs.Request{Profile: p, CommonName: name})
 	}
-	conf["server"], _ = m.as(certs.Request{Profile: certs.ServerProfile, CommonName: "one", Hosts: []string{"127.0.0.1"}})
-	conf["peer"], _ = m.as(certs.Request{Profile: certs.PeerProfile, CommonName: "one", Hosts: []string{"127.0.0.1"}, Member: 7})
-	conf["nobody"] = m.clientTLS()
+	conf["server"], _ = m.IssueTLS(certs.Request{Profile: certs.ServerProfile, CommonName: "one", Hosts: []string{"127.0.0.1"}})
+	conf["peer"], _ = m.IssueTLS(certs.Request{Profile: certs.PeerProfile, CommonName: "one", Hosts: []string{"127.0.0.1"}, Member: 7})
+	conf["nobody"] = m.ClientTLS()
 	conf["nobody"].Certificates = nil
 	for _, c := range []struct {
 		who, at, alpn string
@@ -178,80 +154,10 @@ func TestForeignCertificates(t *testing.T) {
 	}
 }
 
-// TestTokenMakesOneMember: many simultaneous join requests with one token, for many addresses, create only one member. Another token for the same
-// addresses does not get that member.
-func TestTokenMakesOneMember(t *testing.T) {
-	t.Parallel()
-	m := server(t, "one")
-	m.Config.Raft.MaxLearners = 16 // so that it is not this bound that holds
-	m.Start()
-	c := &http.Client{Transport: &http.Transport{TLSClientConfig: &tls.Config{InsecureSkipVerify: true}}, Timeout: testkit.Patience} // a stranger does not verify
-	defer c.CloseIdleConnections()
-	key, err := certs.GenerateKey(m.Env.Rand)
-	check(t, err)
-	csr, err := x509.CreateCertificateRequest(m.Env.Rand, &x509.CertificateRequest{}, key)
-	check(t, err)
-	join := func(token string, csr []byte, port int) (code int, member string) {
-		body, err := json.Marshal(pkitypes.JoinRequest{
-			Token: token, Name: "x", PeerURLs: []string{fmt.Sprintf("https://127.0.0.1:%d", port)}, Hosts: []string{"127.0.0.1"}, PeerCSR: csr, ServeCSR: csr,
-		})
-		if err != nil {
-			return 0, err.Error()
-		}
-		resp, err := c.Post(m.Config.Listen.Public[0].String()+"/v1/join", "application/json", bytes.NewReader(body))
-		if err != nil {
-			return 0, err.Error()
-		}
-		defer resp.Body.Close()
-		var a pkitypes.JoinResponse
-		if err := json.NewDecoder(resp.Body).Decode(&a); err != nil {
-			return resp.StatusCode, err.Error()
-		}
-		return resp.StatusCode, fmt.Sprint(a.Member)
-	}
-	token := m.token()
-	type outcome struct {
-		code   int
-		member string
-	}
-	got := make(chan outcome)
-	for i := range 8 {
-		go func() {
-			code, member := join(token, csr, 2+i)
-			got <- outcome{code, member}
-		}()
-	}
-	made := map[string]bool{}
-	for range 8 {
-		if o := <-got; o.code == http.StatusOK {
-			made[o.member] = true
-		}
-	}
-	list, err := m.client().MemberList(timeout(t))
-	check(t, err)
-	if len(made) != 1 || len(list.Members) != 2 {
-		t.Fatalf("one token made %d members: %v; the cluster has %v", len(made), made, list.Members)
-	}
-	url, err := url.Parse(list.Members[slices.IndexFunc(list.Members, func(o *pb.Member) bool { return o.Name == "" })].PeerURLs[0])
-	check(t, err)
-	port, err := strconv.Atoi(url.Port())
-	check(t, err)
-	other, err := certs.GenerateKey(m.Env.Rand)
-	check(t, err)
-	stranger, err := x509.CreateCertificateRequest(m.Env.Rand, &x509.CertificateRequest{}, other)
-	check(t, err)
-	if code, member := join(token, stranger, port); code != http.StatusForbidden {
-		t.Errorf("a used token and another key: %d %s", code, member)
-	}
-	if code, member := join(m.token(), stranger, port); code != http.StatusForbidden {
-		t.Errorf("another token got the member of the first: %d %s", code, member)
-	}
-}
-
 // TestStreamsAreBounded: no port lets one connection open streams without end, each of which would hold memory.
 func TestStreamsAreBounded(t *testing.T) {
 	t.Parallel()
-	m := server(t, "one")
+	m := inprocess.NewServer(t, "one")
 	m.Start()
 	for _, c := range []struct {
 		at   string
@@ -262,20 +168,20 @@ func TestStreamsAreBounded(t *testing.T) {
 		{m.Config.Listen.Client[0].Host, []string{"h2", "http/1.1"}, 10_000},
 		{m.Config.Listen.Public[0].Host, []string{"h2", "http/1.1"}, 16},
 	} {
-		conf := m.clientTLS()
+		conf := m.ClientTLS()
 		conf.NextProtos = c.alpn
 		d := tls.Dialer{Config: conf}
-		conn, err := d.DialContext(timeout(t), "tcp", c.at)
-		check(t, err)
+		conn, err := d.DialContext(inprocess.Context(t), "tcp", c.at)
+		testkit.Check(t, err)
 		defer conn.Close()
 		_, err = io.WriteString(conn, "PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\x00\x00\x00\x04\x00\x00\x00\x00\x00")
-		check(t, err)
+		testkit.Check(t, err)
 		head := make([]byte, 9)
 		_, err = io.ReadFull(conn, head)
-		check(t, err)
+		testkit.Check(t, err)
 		settings := make([]byte, int(head[0])<<16|int(head[1])<<8|int(head[2]))
 		_, err = io.ReadFull(conn, settings)
-		check(t, err)
+		testkit.Check(t, err)
 		streams := uint32(math.MaxUint32) // what it means not to say
 		for ; head[3] == 4 && len(settings) >= 6; settings = settings[6:] {
 			if binary.BigEndian.Uint16(settings) == 3 { // SETTINGS_MAX_CONCURRENT_STREAMS
@@ -291,17 +197,17 @@ func TestStreamsAreBounded(t *testing.T) {
 // TestForeignPages: a web page in the operator's browser cannot use the operator's certificate.
 func TestForeignPages(t *testing.T) {
 	t.Parallel()
-	m := server(t, "one")
+	m := inprocess.NewServer(t, "one")
 	m.Start()
-	c := &http.Client{Transport: &http.Transport{TLSClientConfig: m.clientTLS(), DisableKeepAlives: true}, Timeout: testkit.Patience}
+	c := &http.Client{Transport: &http.Transport{TLSClientConfig: m.ClientTLS(), DisableKeepAlives: true}, Timeout: testkit.Patience}
 	for path, body := range map[string]string{"/holdfast/v1/tokens": "{}", "/holdfast/v1/recovery": "{}", "/v3/kv/put": `{"key":"aw=="}`} {
 		for origin, want := range map[string]int{"https://evil.example": http.StatusForbidden, m.Config.Listen.Client[0].String(): http.StatusOK} {
-			req, err := http.NewRequestWithContext(timeout(t), http.MethodPost, m.Config.Listen.Client[0].String()+path, strings.NewReader(body))
-			check(t, err)
+			req, err := http.NewRequestWithContext(inprocess.Context(t), http.MethodPost, m.Config.Listen.Client[0].String()+path, strings.NewReader(body))
+			testkit.Check(t, err)
 			req.Header.Set("Origin", origin)
 			req.Header.Set("Content-Type", "text/plain") // what a page may send without asking first
 			resp, err := c.Do(req)
-			check(t, err)
+			testkit.Check(t, err)
 			resp.Body.Close()
 			if resp.StatusCode != want {
 				t.Errorf("%s from a page of %s: %s, want %d", path, origin, resp.Status, want)
@@ -313,14 +219,14 @@ func TestForeignPages(t *testing.T) {
 // TestDirectoryIsLookedAt: a directory that other users can read, and a deleted audit record, are reported.
 func TestDirectoryIsLookedAt(t *testing.T) {
 	t.Parallel()
-	m := server(t, "one")
+	m := inprocess.NewServer(t, "one")
 	m.Start()
 	m.Stop()
 	if text := m.Log.String(); strings.Contains(text, "accessible to other users") || strings.Contains(text, "this member's audit log is missing") {
 		t.Errorf("a good directory is blamed:\n%s", text)
 	}
-	check(t, os.Chmod(m.Config.DataDir, 0o755))
-	check(t, os.RemoveAll(filepath.Join(m.Config.DataDir, "audit")))
+	testkit.Check(t, os.Chmod(m.Config.DataDir, 0o755))
+	testkit.Check(t, os.RemoveAll(filepath.Join(m.Config.DataDir, "audit")))
 	m.Start()
 	for _, want := range []string{"accessible to other users", "this member's audit log is missing"} {
 		if !m.Log.Contains(want) {
@@ -351,20 +257,20 @@ func alive(ctx context.Context, conf *tls.Config, at string) error {
 // TestRevocationCuts: the row of a revoked certificate ends its connections within a second and keeps it out.
 func TestRevocationCuts(t *testing.T) {
 	t.Parallel()
-	m := server(t, "one")
+	m := inprocess.NewServer(t, "one")
 	m.Start()
-	conf, cert := m.as(certs.Request{Profile: certs.AdminProfile, CommonName: "leaver"})
-	cl := connect(t, clientv3.Config{Endpoints: m.Config.Listen.Client.Strings(), TLS: conf})
-	put(t, cl, "k", "v")
+	conf, cert := m.IssueTLS(certs.Request{Profile: certs.AdminProfile, CommonName: "leaver"})
+	cl := inprocess.Connect(t, clientv3.Config{Endpoints: m.Config.Listen.Client.Strings(), TLS: conf})
+	inprocess.Put(t, cl, "k", "v")
 	conf = conf.Clone()
 	conf.NextProtos, conf.ServerName = []string{"h2"}, "127.0.0.1"
 	d := tls.Dialer{Config: conf}
-	c, err := d.DialContext(timeout(t), "tcp", m.Config.Listen.Client[0].Host)
-	check(t, err)
+	c, err := d.DialContext(inprocess.Context(t), "tcp", m.Config.Listen.Client[0].Host)
+	testkit.Check(t, err)
 	defer c.Close()
-	check(t, m.Node.RevokeForTest(timeout(t), cert))
+	testkit.Check(t, commitRevocation(m, inprocess.Context(t), cert))
 	start := time.Now()
-	check(t, c.SetReadDeadline(start.Add(30*time.Second)))
+	testkit.Check(t, c.SetReadDeadline(start.Add(30*time.Second)))
 	if n, err := io.Copy(io.Discard, c); os.IsTimeout(err) { // `make test-revocation` measures how soon
 		t.Errorf("a revoked connection lived for %s (%d bytes, %v)", time.Since(start), n, err)
 	}
@@ -379,17 +285,17 @@ func TestRevocationCuts(t *testing.T) {
 	if !m.Log.Contains("revoked") {
 		t.Errorf("nothing says why\n%s", m.Log)
 	}
-	put(t, m.client(), "k2", fmt.Sprint(1))
+	inprocess.Put(t, m.Client(), "k2", fmt.Sprint(1))
 }
 
 // TestMetricsRoles: the metrics port accepts admins and clients. A certificate with the role kms can read no status on any port.
 func TestMetricsRoles(t *testing.T) {
 	t.Parallel()
-	m := server(t, "one")
+	m := inprocess.NewServer(t, "one")
 	m.Config.Listen.Metrics = config.URLs{{Scheme: "https", Host: inprocess.Address(t)}}
 	m.Start()
 	for profile, in := range map[certs.Profile]bool{certs.AdminProfile: true, certs.ClientProfile: true, certs.KMSProfile: false} {
-		conf, _ := m.as(certs.Request{Profile: profile, CommonName: "x"})
+		conf, _ := m.IssueTLS(certs.Request{Profile: profile, CommonName: "x"})
 		c := &http.Client{Transport: &http.Transport{TLSClientConfig: conf, DisableKeepAlives: true}, Timeout: testkit.Patience}
 		resp, err := c.Get(m.Config.Listen.Metrics[0].String() + "/livez")
 		if (err == nil) != in {

@@ -43,7 +43,7 @@ type Node struct {
 	encryption *memberkeys.Encryption
 	pki        *membercert.Certificates
 	secret     *memberkeys.Secret
-	renewal    *membercert.Renewal
+	Renewal    *membercert.Renewal
 	host       *hostadmin.Host
 	agents     *memberagent.Agent
 	admin      *adminapi.API

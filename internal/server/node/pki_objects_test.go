@@ -15,29 +15,29 @@ import (
 // TestPlainObjects: the port for signed objects serves these in plain text, nothing else, and is no weakening.
 func TestPlainObjects(t *testing.T) {
 	t.Parallel()
-	m := server(t, "one")
+	m := inprocess.NewServer(t, "one")
 	m.Config.Raft.StrictReconfig = true // or the status would list an insecure setting
 	base := "http://" + inprocess.Address(t)
 	m.Config.Listen.PKI = config.MustURLs(base)
 	m.Start()
-	c := m.authorities()
-	c.must(http.MethodPost, "", admintypes.CreateBody{Name: "web", Mode: pkitypes.ModeSelfSigned, OCSPURLs: []string{base + "/ocsp"}}, nil)
-	c.refused(http.StatusBadRequest, "", admintypes.CreateBody{Name: "x", Mode: pkitypes.ModeSelfSigned, OCSPURLs: []string{"ldap://x"}}, "OCSP URL")
+	c := m.CAs()
+	c.Must(http.MethodPost, "", admintypes.CreateBody{Name: "web", Mode: pkitypes.ModeSelfSigned, OCSPURLs: []string{base + "/ocsp"}}, nil)
+	c.Refused(http.StatusBadRequest, "", admintypes.CreateBody{Name: "x", Mode: pkitypes.ModeSelfSigned, OCSPURLs: []string{"ldap://x"}}, "OCSP URL")
 	plain := &http.Client{Transport: &http.Transport{DisableKeepAlives: true}, Timeout: testkit.Patience}
 	for path, want := range map[string]int{
 		"/crl/web.crl": 200, "/ca/web.crt": 200, "/crl/root.crl": 200, "/crl/none.crl": 404, "/ocsp": 200, "/v1/root": 404, "/v1/renew": 404, "/v1/join": 404, "/livez": 404, "/holdfast/v1/status": 404, "/metrics": 404, "/v3/kv/range": 404,
 	} {
 		resp, err := plain.Get(base + path)
-		check(t, err)
+		testkit.Check(t, err)
 		body, err := io.ReadAll(resp.Body)
 		resp.Body.Close()
-		check(t, err)
+		testkit.Check(t, err)
 		if resp.StatusCode != want || len(body) == 0 {
 			t.Errorf("%s: %d %q, want %d", path, resp.StatusCode, body, want)
 		}
 	}
 	var s admintypes.Status
-	if code := m.admin(http.MethodGet, "status", "", &s); code != http.StatusOK || len(s.Weakenings) != 0 {
+	if code := m.Admin(http.MethodGet, "status", "", &s); code != http.StatusOK || len(s.Weakenings) != 0 {
 		t.Errorf("status: %d, weakenings %v", code, s.Weakenings)
 	}
 }

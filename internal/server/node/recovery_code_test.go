@@ -8,25 +8,27 @@ import (
 
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/security/seal"
+	"holdfast.dev/holdfast/internal/testutil/clustertest/inprocess"
+	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
 // TestRecoveryCodeSteps: a code takes effect only with a commit, and never after a withdrawal.
 func TestRecoveryCodeSteps(t *testing.T) {
 	t.Parallel()
-	m := server(t, "one")
+	m := inprocess.NewServer(t, "one")
 	m.Start()
 	for _, path := range []string{"backup/recovery", "backup/rotate", "recovery"} {
 		step := func(name, ticket, code string, want int) (s admintypes.CodeState) {
 			t.Helper()
 			body, err := json.Marshal(admintypes.CodeStep{Ticket: ticket, Code: code})
-			check(t, err)
-			if got := m.admin(http.MethodPost, path+"/"+name, string(body), &s); got != want {
+			testkit.Check(t, err)
+			if got := m.Admin(http.MethodPost, path+"/"+name, string(body), &s); got != want {
 				t.Fatalf("%s/%s: status %d, want %d", path, name, got, want)
 			}
 			return s
 		}
 		secret, key, err := seal.NewRecoveryCode()
-		check(t, err)
+		testkit.Check(t, err)
 		code := string(secret.Reveal())
 
 		before := step("prepare", "", "", http.StatusOK)
@@ -46,7 +48,7 @@ func TestRecoveryCodeSteps(t *testing.T) {
 			t.Errorf("%s: want %s in force: %q, %q, %q", path, key.ID(), first.InForce, repeated.InForce, late.InForce)
 		}
 	}
-	if got := m.admin(http.MethodPost, "recovery/commit", `{"ticket":"member 1/0"}`, nil); got != http.StatusServiceUnavailable {
+	if got := m.Admin(http.MethodPost, "recovery/commit", `{"ticket":"member 1/0"}`, nil); got != http.StatusServiceUnavailable {
 		t.Errorf("another member's ticket: status %d", got)
 	}
 }

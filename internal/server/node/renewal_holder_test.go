@@ -26,30 +26,30 @@ import (
 // the cluster gets no request.
 func TestHolderRenews(t *testing.T) {
 	t.Parallel()
-	m := server(t, "one")
+	m := inprocess.NewServer(t, "one")
 	m.Start()
-	c := m.authorities()
-	c.must(http.MethodPost, "", admintypes.CreateBody{Name: "web", Mode: pkitypes.ModeInternal}, nil)
-	csr, key := signingRequest(t, "a.example", "a.example")
+	c := m.CAs()
+	c.Must(http.MethodPost, "", admintypes.CreateBody{Name: "web", Mode: pkitypes.ModeInternal}, nil)
+	csr, key := inprocess.SigningRequest(t, "a.example", "a.example")
 	var first admintypes.SignAnswer
-	c.must(http.MethodPost, "/web/sign", admintypes.SignBody{Profile: "server", CSR: csr}, &first)
+	c.Must(http.MethodPost, "/web/sign", admintypes.SignBody{Profile: "server", CSR: csr}, &first)
 	if first.Renew == nil || first.Renew.Authority != "web" || len(first.Renew.Members) == 0 || len(first.Renew.Roots) != 1 {
 		t.Fatalf("the answer does not say where to renew: %+v", first.Renew)
 	}
 	chain, err := certs.ParseCertificates([]byte(first.Certificate))
-	check(t, err)
+	testkit.Check(t, err)
 	block, _ := pem.Decode([]byte(csr))
 	env := authn.Env{Now: time.Now, Rand: rand.Reader}
 	r := adminclient.NewRenewer(env, *first.Renew)
 	next, err := r.Renew(t.Context(), chain[0], key, block.Bytes)
-	check(t, err)
+	testkit.Check(t, err)
 	renewed, err := certs.ParseCertificates([]byte(next.Certificate))
-	check(t, err)
+	testkit.Check(t, err)
 	if renewed[0].Equal(chain[0]) || !bytes.Equal(renewed[0].RawSubject, chain[0].RawSubject) || next.Renew == nil {
 		t.Errorf("%+v", next)
 	}
 	trust, err := r.Trust(t.Context())
-	check(t, err)
+	testkit.Check(t, err)
 	if trust.CA != first.CA || len(trust.Roots) != 1 || trust.Roots[0] != first.Renew.Roots[0] {
 		t.Errorf("%+v", trust)
 	}
@@ -60,7 +60,7 @@ func TestHolderRenews(t *testing.T) {
 	}
 
 	// A member's certificate does not come back this way.
-	serve := m.served()
+	serve := served(m)
 	if _, err := r.Renew(t.Context(), serve, key, block.Bytes); err == nil {
 		t.Error("a member's certificate was renewed with another key")
 	}
@@ -70,72 +70,36 @@ func TestHolderRenews(t *testing.T) {
 func TestHolderKnowsAllMembers(t *testing.T) {
 	testkit.Slow(t)
 	t.Parallel()
-	one, two := server(t, "one"), server(t, "two")
-	formCluster(one, two)
-	c := one.authorities()
-	c.must(http.MethodPost, "", admintypes.CreateBody{Name: "web", Mode: pkitypes.ModeSelfSigned}, nil)
+	one, two := inprocess.NewServer(t, "one"), inprocess.NewServer(t, "two")
+	inprocess.FormCluster(one, two)
+	c := one.CAs()
+	c.Must(http.MethodPost, "", admintypes.CreateBody{Name: "web", Mode: pkitypes.ModeSelfSigned}, nil)
 	testkit.Until(t, "the first member knows the public port of the second", func() bool {
 		var i pkitypes.Info
-		c.must(http.MethodGet, "/web", nil, &i)
+		c.Must(http.MethodGet, "/web", nil, &i)
 		return i.Renew != nil && slices.Equal(i.Renew.Members, []string{one.Config.Listen.Public[0].Host, two.Config.Listen.Public[0].Host})
 	})
-	csr, key := signingRequest(t, "a.example")
+	csr, key := inprocess.SigningRequest(t, "a.example")
 	var first admintypes.SignAnswer
-	c.must(http.MethodPost, "/web/sign", admintypes.SignBody{Profile: "client", CSR: csr}, &first)
+	c.Must(http.MethodPost, "/web/sign", admintypes.SignBody{Profile: "client", CSR: csr}, &first)
 	chain, err := certs.ParseCertificates([]byte(first.Certificate))
-	check(t, err)
+	testkit.Check(t, err)
 	block, _ := pem.Decode([]byte(csr))
 	first.Renew.Members[0] = inprocess.Address(t) // nobody
 	next, err := adminclient.NewRenewer(authn.Env{Now: time.Now, Rand: rand.Reader}, *first.Renew).Renew(t.Context(), chain[0], key, block.Bytes)
-	check(t, err)
+	testkit.Check(t, err)
 	if next.Serial == first.Serial || next.Renew.Members[0] != two.Config.Listen.Public[0].Host {
 		t.Errorf("%+v", next)
 	}
 }
 
-// TestStatusNamesEndingCertificates: who looks at the status reads which certificate nobody has renewed, until somebody does.
-func TestStatusNamesEndingCertificates(t *testing.T) {
-	t.Parallel()
-	m := server(t, "one")
-	m.Env.Now = func() time.Time { return time.Now().Add(-7 * 24 * time.Hour) }
-	m.Start()
-	c, p := m.authorities(), certs.DefaultPolicy()
-	p.Life = certs.Duration(8 * 24 * time.Hour)
-	c.must(http.MethodPost, "", admintypes.CreateBody{Name: "web", Mode: pkitypes.ModeSelfSigned, Policy: &p}, nil)
-	csr, key := signingRequest(t, "a.example", "a.example")
-	var first admintypes.SignAnswer
-	c.must(http.MethodPost, "/web/sign", admintypes.SignBody{Profile: "server", CSR: csr}, &first)
-	needs := func() (list []admintypes.StatusNeed) {
-		var s admintypes.Status
-		if code := m.admin(http.MethodGet, "status", "", &s); code != http.StatusOK {
-			t.Fatalf("status %d", code)
-		}
-		return slices.DeleteFunc(s.Needs, func(n admintypes.StatusNeed) bool { return n.Reason != "issued-certificate-ends" })
-	}
-	if got := needs(); len(got) != 0 {
-		t.Errorf("on the first day: %+v", got)
-	}
-	m.Stop()
-	m.Env.Now = time.Now
-	m.Start()
-	if got := needs(); len(got) != 1 || !strings.Contains(got[0].What, "a.example") || !strings.Contains(got[0].Remedy, first.Serial) {
-		t.Fatalf("on the last day: %+v", got)
-	}
-	chain, err := certs.ParseCertificates([]byte(first.Certificate))
-	check(t, err)
-	block, _ := pem.Decode([]byte(csr))
-	_, err = adminclient.NewRenewer(authn.Env{Now: time.Now, Rand: rand.Reader}, *first.Renew).Renew(t.Context(), chain[0], key, block.Bytes)
-	check(t, err)
-	testkit.Until(t, "nobody is needed", func() bool { return len(needs()) == 0 })
-}
-
 // served is the certificate that a member shows at its public port.
-func (m *testMember) served() *x509.Certificate {
-	m.t.Helper()
-	conf := m.clientTLS()
+func served(m *inprocess.Member) *x509.Certificate {
+	m.T.Helper()
+	conf := m.ClientTLS()
 	h := &http.Client{Transport: &http.Transport{TLSClientConfig: conf, DisableKeepAlives: true}, Timeout: testkit.Patience}
 	resp, err := h.Get(m.Config.Listen.Public[0].String() + "/livez")
-	check(m.t, err)
-	check(m.t, resp.Body.Close())
+	testkit.Check(m.T, err)
+	testkit.Check(m.T, resp.Body.Close())
 	return resp.TLS.PeerCertificates[0]
 }

@@ -20,13 +20,15 @@ import (
 )
 
 // flipBit changes one bit in the middle of the largest file of a member's state whose name has that in it.
-func flipBit(t *testing.T, m *testMember, name string) string { return flipBitAt(t, m, name, 0.5) }
+func flipBit(t *testing.T, m *inprocess.Member, name string) string {
+	return flipBitAt(t, m, name, 0.5)
+}
 
 // flipBitAt does so at a place from 0 to 1 in the file.
-func flipBitAt(t *testing.T, m *testMember, name string, place float64) string {
+func flipBitAt(t *testing.T, m *inprocess.Member, name string, place float64) string {
 	t.Helper()
 	files, err := filepath.Glob(filepath.Join(m.Config.DataDir, "state-*", "*"+name+"*"))
-	check(t, err)
+	testkit.Check(t, err)
 	var path string
 	var data []byte
 	for _, f := range files {
@@ -38,10 +40,10 @@ func flipBitAt(t *testing.T, m *testMember, name string, place float64) string {
 		t.Fatalf("no file of the state is called %s", name)
 	}
 	f, err := os.OpenFile(path, os.O_RDWR, 0)
-	check(t, err)
+	testkit.Check(t, err)
 	at := int64(float64(len(data)) * place)
 	_, err = f.WriteAt([]byte{data[at] ^ 4}, at)
-	check(t, errors.Join(err, f.Close()))
+	testkit.Check(t, errors.Join(err, f.Close()))
 	return path
 }
 
@@ -53,24 +55,24 @@ func valueOf(i int) string {
 }
 
 // fill writes keys and has them flushed, so that tables hold them.
-func fill(t *testing.T, members []*testMember, keys int) {
+func fill(t *testing.T, members []*inprocess.Member, keys int) {
 	t.Helper()
-	cl := dial(t, members...)
+	cl := inprocess.Dial(t, members...)
 	for i := range keys {
-		put(t, cl, fmt.Sprintf("k%05d", i), valueOf(i))
+		inprocess.Put(t, cl, fmt.Sprintf("k%05d", i), valueOf(i))
 	}
 	inprocess.Settle(members...)
 	for _, e := range cl.Endpoints() {
-		_, err := cl.Defragment(timeout(t), e)
-		check(t, err)
+		_, err := cl.Defragment(inprocess.Context(t), e)
+		testkit.Check(t, err)
 	}
 }
 
 // wantFilled reads from one member alone what fill has written, without asking the others.
-func wantFilled(t *testing.T, m *testMember, keys int) {
+func wantFilled(t *testing.T, m *inprocess.Member, keys int) {
 	t.Helper()
-	resp, err := dial(t, m).Get(timeout(t), "k", clientv3.WithPrefix(), clientv3.WithSerializable())
-	check(t, err)
+	resp, err := inprocess.Dial(t, m).Get(inprocess.Context(t), "k", clientv3.WithPrefix(), clientv3.WithSerializable())
+	testkit.Check(t, err)
 	if len(resp.Kvs) != keys {
 		t.Fatalf("%d keys, want %d", len(resp.Kvs), keys)
 	}
@@ -85,16 +87,16 @@ func wantFilled(t *testing.T, m *testMember, keys int) {
 func TestDamagedStateAtStart(t *testing.T) {
 	testkit.Slow(t)
 	t.Parallel()
-	members := etcdCluster(t, 3)
+	members := inprocess.NewEtcd(t, 3)
 	inprocess.Start(members...)
 	fill(t, members, 300)
 	hurt := members[1]
 	for _, name := range []string{"MANIFEST-", ".sst", "OPTIONS-", "marker."} {
 		hurt.Stop()
 		path := flipBit(t, hurt, name)
-		put(t, dial(t, members[0], members[2]), "meanwhile", name)
+		inprocess.Put(t, inprocess.Dial(t, members[0], members[2]), "meanwhile", name)
 		hurt.Start()
-		wantKey(t, dial(t, hurt), "meanwhile", name)
+		inprocess.WantKey(t, inprocess.Dial(t, hurt), "meanwhile", name)
 		wantFilled(t, hurt, 300)
 		hurt.AwaitLog("replaced the corrupt state")
 		if _, err := os.Stat(path); !errors.Is(err, os.ErrNotExist) {
@@ -107,27 +109,27 @@ func TestDamagedStateAtStart(t *testing.T) {
 func TestDamageFoundByScrub(t *testing.T) {
 	testkit.Slow(t)
 	t.Parallel()
-	members := etcdCluster(t, 3, func(_ int, c *config.Config) { c.Seal.ScrubBytesPerSecond = 1 << 30 })
+	members := inprocess.NewEtcd(t, 3, func(_ int, c *config.Config) { c.Seal.ScrubBytesPerSecond = 1 << 30 })
 	inprocess.Start(members...)
 	fill(t, members, 300)
 	hurt := inprocess.Settle(members...)
 	hurt.Stop()
 	path := flipBit(t, hurt, ".sst")
 	hurt.Start()
-	put(t, dial(t, hurt), "meanwhile", "v")
+	inprocess.Put(t, inprocess.Dial(t, hurt), "meanwhile", "v")
 	hurt.AwaitLog("the scrub found a corrupt file")
 	hurt.AwaitLog("replaced the corrupt state")
 	wantFilled(t, hurt, 300)
 	if _, err := os.Stat(path); !errors.Is(err, os.ErrNotExist) {
 		t.Errorf("%s is still there: %v", path, err)
 	}
-	testkit.Until(t, "the metric falls", func() bool { return hurt.scrape()["holdfast_damaged_files"].GetMetric()[0].GetGauge().GetValue() == 0 })
+	testkit.Until(t, "the metric falls", func() bool { return hurt.Scrape()["holdfast_damaged_files"].GetMetric()[0].GetGauge().GetValue() == 0 })
 }
 
 // TestDamageIsRead: what a client reads is damaged. It gets every key, from this member or another one, and the member replaces its state.
 func TestDamageIsRead(t *testing.T) {
 	t.Parallel()
-	members := etcdCluster(t, 3, func(_ int, c *config.Config) { c.Seal.ScrubBytesPerSecond = 0 })
+	members := inprocess.NewEtcd(t, 3, func(_ int, c *config.Config) { c.Seal.ScrubBytesPerSecond = 0 })
 	inprocess.Start(members...)
 	fill(t, members, 300)
 	for _, hurt := range members {
@@ -144,7 +146,7 @@ func TestDamageIsRead(t *testing.T) {
 func TestDamageEverywhere(t *testing.T) {
 	testkit.Slow(t)
 	t.Parallel()
-	members := etcdCluster(t, 3, func(_ int, c *config.Config) { c.Seal.ScrubBytesPerSecond = 1 << 30 })
+	members := inprocess.NewEtcd(t, 3, func(_ int, c *config.Config) { c.Seal.ScrubBytesPerSecond = 1 << 30 })
 	inprocess.Start(members...)
 	fill(t, members, 300)
 	for i, m := range members {
@@ -152,9 +154,9 @@ func TestDamageEverywhere(t *testing.T) {
 		flipBitAt(t, m, ".sst", 0.3+0.2*float64(i))
 	}
 	inprocess.Start(members...)
-	cl := dial(t, members...)
+	cl := inprocess.Dial(t, members...)
 	for i := range 50 { // the members apply meanwhile
-		put(t, cl, "meanwhile", fmt.Sprint(i))
+		inprocess.Put(t, cl, "meanwhile", fmt.Sprint(i))
 	}
 	composed := 0
 	for _, m := range members {
@@ -167,9 +169,9 @@ func TestDamageEverywhere(t *testing.T) {
 	}
 	hashes := map[uint32]bool{}
 	for _, m := range members {
-		wantKey(t, dial(t, m), "meanwhile", "49")
-		h, err := cl.HashKV(timeout(t), m.Config.Advertise.Client.Strings()[0], 0)
-		check(t, err)
+		inprocess.WantKey(t, inprocess.Dial(t, m), "meanwhile", "49")
+		h, err := cl.HashKV(inprocess.Context(t), m.Config.Advertise.Client.Strings()[0], 0)
+		testkit.Check(t, err)
 		hashes[h.Hash] = true
 	}
 	if len(hashes) != 1 {
@@ -180,9 +182,9 @@ func TestDamageEverywhere(t *testing.T) {
 // TestDamageOfSoleMember: nobody has a good copy, so the member ends with the reason.
 func TestDamageOfSoleMember(t *testing.T) {
 	t.Parallel()
-	m := etcdCluster(t, 1)[0]
+	m := inprocess.NewEtcd(t, 1)[0]
 	m.Start()
-	fill(t, []*testMember{m}, 300)
+	fill(t, []*inprocess.Member{m}, 300)
 	m.Stop()
 	flipBit(t, m, "MANIFEST-")
 	m.StartFails("corrupt")
@@ -192,11 +194,26 @@ func TestDamageOfSoleMember(t *testing.T) {
 	m.AwaitReady()
 	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Second) // the client asks again and again
 	defer cancel()
-	resp, err := dial(t, m).Get(ctx, "k", clientv3.WithPrefix())
+	resp, err := inprocess.Dial(t, m).Get(ctx, "k", clientv3.WithPrefix())
 	if err == nil {
 		t.Errorf("%d keys were served out of a damaged table", len(resp.Kvs))
 	}
 	if err := m.WaitWithin(10 * time.Second); fault.From(err).Kind != fault.Corrupt {
 		t.Errorf("the member exited with %v, want a corruption error", err)
 	}
+}
+
+func TestRefusedForceDoesNotPreventRepair(t *testing.T) {
+	t.Parallel()
+	members := inprocess.NewEtcd(t, 3)
+	inprocess.Start(members...)
+	fill(t, members, 10)
+	m := members[1]
+	m.Stop()
+	m.Config.Bootstrap.ForceNewCluster = true
+	m.StartFails("another member of the cluster is running")
+	flipBit(t, m, "OPTIONS-")
+	m.Start()
+	m.AwaitLog("replaced the corrupt state")
+	wantFilled(t, m, 10)
 }

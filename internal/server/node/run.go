@@ -81,8 +81,8 @@ func (n *Node) runClock() {
 		for _, i := range n.TLS.All() {
 			i.Tick(now)
 		}
-		if n.renewal != nil {
-			n.renewal.Tick(now)
+		if n.Renewal != nil {
+			n.Renewal.Tick(now)
 		}
 	}
 }

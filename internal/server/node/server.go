@@ -57,16 +57,16 @@ func (n *Node) openAuthority(context.Context) error {
 	}
 
 	n.host = &hostadmin.Host{Member: n.Member}
-	n.renewal = &membercert.Renewal{Member: n.Member, Certificates: n.pki, KeepContext: n.host.KeepContext}
+	n.Renewal = &membercert.Renewal{Member: n.Member, Certificates: n.pki, KeepContext: n.host.KeepContext}
 	o := n.authorityOptions()
 	o.Secrets, o.Secret = secrets, secrets.Keys
 	o.RootKey, o.KeepRootKey, o.BackUpRootKey = n.pki.RootKey, n.pki.KeepRootKey, n.Backups.SealNextRootKey
 	o.Standbys, o.Locate, o.Outlets = n.Health.StandbyEndpoints, n.Health.Locate, n.Health.Outlets
 	o.Credentials = append(acme.CredentialRows(), subjects.TokenCredentials(n.Core, member.Self))
 	o.Discovery = func(ctx context.Context) (*pkitypes.Discovery, error) { return memberagent.Describe(ctx, n.Member) }
-	o.ACMEClients = func(ctx context.Context) ([]string, error) { return n.renewal.ACME.Clients(ctx) }
+	o.ACMEClients = func(ctx context.Context) ([]string, error) { return n.Renewal.ACME.Clients(ctx) }
 	n.Authority = authority.New(o)
-	n.renewal.ACME = acme.New(acme.Options{
+	n.Renewal.ACME = acme.New(acme.Options{
 		Authority: n.Authority, Core: n.Core, System: member.Self, Secrets: secrets, Env: n.AuthnEnv(), Log: n.Log,
 		Account: func(id string) policy.Principal { return policy.NewSystem(authority.ACMEAccount + id) },
 	})
@@ -75,9 +75,9 @@ func (n *Node) openAuthority(context.Context) error {
 	k.Secrets = secrets
 	n.agents = memberagent.New(n.Member, secrets)
 	n.Health.KMSKeys, n.Health.GossipKeys, n.Health.Host = kmskeys.New(k), n.agents.Keys, n.host
-	n.OnAccepted, n.startup.Prepare = n.renewal.NoteUse, n.prepareServer
-	n.background(n.renewal.StoreLastUses, history.Run, history.KeepClusterView, n.agents.Run)
-	n.everySecond(n.renewal.RecordUnknown)
+	n.OnAccepted, n.startup.Prepare = n.Renewal.NoteUse, n.prepareServer
+	n.background(n.Renewal.StoreLastUses, history.Run, history.KeepClusterView, n.agents.Run)
+	n.everySecond(n.Renewal.RecordUnknown)
 	n.everySecond(n.agents.RecordAgents)
 	return nil
 }
@@ -87,7 +87,7 @@ func (n *Node) prepareServer(ctx context.Context) error {
 	if err := n.secret.Follow(ctx); err != nil { // before this member encrypts anything
 		return err
 	}
-	if err := n.renewal.SetUp(ctx); err != nil {
+	if err := n.Renewal.SetUp(ctx); err != nil {
 		return err
 	}
 	if err := (failover.Succession{Member: n.Member}).Yield(ctx); err != nil {
@@ -119,7 +119,7 @@ func (n *Node) shareSecrets(context.Context) error {
 // bindServerClients opens the client ports, and the ports that serve the CAs.
 func (n *Node) bindServerClients(ctx context.Context) error {
 	o := n.adminOptions()
-	o.ACME, o.ReplaceSecret, o.SecretReplaced, o.Seal = n.renewal.ACME, n.secret.Rotate, n.secret.Describe, memberkeys.Keys{Member: n.Member}.Do
+	o.ACME, o.ReplaceSecret, o.SecretReplaced, o.Seal = n.Renewal.ACME, n.secret.Rotate, n.secret.Describe, memberkeys.Keys{Member: n.Member}.Do
 	n.admin = adminapi.New(o)
 	if err := n.bindClients(ctx, withKeys(n.keyService(), n.agents.WithConsul(n.admin.AdminHandler()))); err != nil {
 		return err

@@ -58,22 +58,22 @@ func (p probeOf) answers(t *testing.T, want string) {
 func TestStaleTrust(t *testing.T) {
 	testkit.Slow(t)
 	t.Parallel()
-	m, other := server(t, "one"), server(t, "two")
+	m, other := inprocess.NewServer(t, "one"), inprocess.NewServer(t, "two")
 	base, consul := m.Config.Listen.Client[0].String(), "https://"+inprocess.Address(t)
 	m.Config.TLS.StaleTrust, m.Config.Listen.Consul = 3*time.Second, config.MustURLs(consul)
 	m.Start()
-	cl := m.client()
-	put(t, cl, "k", "v")
-	_, err := cl.UserAdd(timeout(t), "root", "password")
-	check(t, err)
-	_, err = cl.UserGrantRole(timeout(t), "root", "root")
-	check(t, err)
-	_, err = cl.AuthEnable(timeout(t))
-	check(t, err)
-	user, _ := m.as(certs.Request{Profile: certs.ClientProfile, CommonName: "root"})
-	agent, _ := m.as(certs.Request{Profile: certs.AgentProfile, CommonName: "a"})
-	kms, _ := m.as(certs.Request{Profile: certs.KMSProfile, CommonName: "k"})
-	other.Config.Join = m.token()
+	cl := m.Client()
+	inprocess.Put(t, cl, "k", "v")
+	_, err := cl.UserAdd(inprocess.Context(t), "root", "password")
+	testkit.Check(t, err)
+	_, err = cl.UserGrantRole(inprocess.Context(t), "root", "root")
+	testkit.Check(t, err)
+	_, err = cl.AuthEnable(inprocess.Context(t))
+	testkit.Check(t, err)
+	user, _ := m.IssueTLS(certs.Request{Profile: certs.ClientProfile, CommonName: "root"})
+	agent, _ := m.IssueTLS(certs.Request{Profile: certs.AgentProfile, CommonName: "a"})
+	kms, _ := m.IssueTLS(certs.Request{Profile: certs.KMSProfile, CommonName: "k"})
+	other.Config.Join = m.JoinToken()
 	other.Start()
 
 	const read, value = `{"key":"aw==","serializable":true}`, `"dg=="`
@@ -105,8 +105,8 @@ func TestStaleTrust(t *testing.T) {
 		p.answers(t, "No cluster leader")
 	}
 	for _, p := range []probeOf{
-		{m.clientTLS(), base + "/v3/kv/range", read, value},
-		{m.clientTLS(), base + "/holdfast/v1/status", "", "--stale-trust"},
+		{m.ClientTLS(), base + "/v3/kv/range", read, value},
+		{m.ClientTLS(), base + "/holdfast/v1/status", "", "--stale-trust"},
 		{user, base + "/livez", "", "200 OK"},
 		{user, base + "/metrics", "", "etcd_server_has_leader 0"},
 		{agent, consul + "/v1/status/peers", "", "200 OK"},

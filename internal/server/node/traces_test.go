@@ -46,7 +46,7 @@ func (s collectedSpan) String() string { return s.instance + ": " + s.name }
 func collectTraces(t *testing.T, o ...grpc.ServerOption) *traceCollector {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
-	check(t, err)
+	testkit.Check(t, err)
 	c := &traceCollector{address: l.Addr().String()}
 	s := grpc.NewServer(o...)
 	collector.RegisterTraceServiceServer(s, c)
@@ -97,7 +97,7 @@ func (c *traceCollector) wait(t *testing.T, trace string, want ...string) map[st
 
 // traced returns a context whose calls are part of a client's trace.
 func traced(t *testing.T, trace, parent string) context.Context {
-	return metadata.AppendToOutgoingContext(timeout(t), "traceparent", "00-"+trace+"-"+parent+"-01")
+	return metadata.AppendToOutgoingContext(inprocess.Context(t), "traceparent", "00-"+trace+"-"+parent+"-01")
 }
 
 // TestTraces: a put at a follower is one trace, from the client to every member's log. A member without traces takes part in the cluster and not in
@@ -105,14 +105,14 @@ func traced(t *testing.T, trace, parent string) context.Context {
 func TestTraces(t *testing.T) {
 	t.Parallel()
 	c := collectTraces(t)
-	members := etcdCluster(t, 4, func(i int, config *config.Config) {
+	members := inprocess.NewEtcd(t, 4, func(i int, config *config.Config) {
 		config.Tracing.Enabled, config.Tracing.Endpoint, config.Tracing.InstanceID = i < 3, c.address, config.Name
 	})
 	inprocess.Start(members...)
-	cl := dial(t, members[0])
-	status, err := cl.Status(timeout(t), cl.Endpoints()[0])
-	check(t, err)
-	var leader, asked, other *testMember
+	cl := inprocess.Dial(t, members[0])
+	status, err := cl.Status(inprocess.Context(t), cl.Endpoints()[0])
+	testkit.Check(t, err)
+	var leader, asked, other *inprocess.Member
 	for _, m := range members[:3] {
 		switch {
 		case m.Node.MemberID() == status.Leader:
@@ -124,18 +124,18 @@ func TestTraces(t *testing.T) {
 		}
 	}
 	if leader == nil {
-		_, err := dial(t, members[3]).MoveLeader(timeout(t), members[0].Node.MemberID())
-		check(t, err)
+		_, err := inprocess.Dial(t, members[3]).MoveLeader(inprocess.Context(t), members[0].Node.MemberID())
+		testkit.Check(t, err)
 		leader, asked, other = members[0], members[1], members[2]
 		inprocess.Settle(members...)
 	}
 	const trace, parent = "0af7651916cd43dd8448eb211c80319c", "b7ad6b7169203331"
-	cl = dial(t, asked)
-	_, err = cl.Put(timeout(t), "secret-key", "secret-value")
-	check(t, err)
+	cl = inprocess.Dial(t, asked)
+	_, err = cl.Put(inprocess.Context(t), "secret-key", "secret-value")
+	testkit.Check(t, err)
 	_, err = cl.Put(traced(t, trace, parent), "secret-key", "secret-value")
-	check(t, err)
-	at := func(m *testMember, names ...string) (out []string) {
+	testkit.Check(t, err)
+	at := func(m *inprocess.Member, names ...string) (out []string) {
 		for _, name := range names {
 			out = append(out, m.Config.Name+": "+name)
 		}
@@ -144,7 +144,7 @@ func TestTraces(t *testing.T) {
 	log := []string{"sync log", "commit", "apply"}
 	const root = "etcdserverpb.KV/Put"
 	spans := c.wait(t, trace, slices.Concat(at(asked, root, "queue", "forward to leader"), at(asked, log...), at(leader, log...), at(other, log...))...)
-	of := func(m *testMember, name string) collectedSpan { return spans[m.Config.Name+": "+name] }
+	of := func(m *inprocess.Member, name string) collectedSpan { return spans[m.Config.Name+": "+name] }
 	call := of(asked, root)
 	if call.parent != parent || call.service != "etcd" {
 		t.Errorf("the call's span: %+v", call)
@@ -168,7 +168,7 @@ func TestTraces(t *testing.T) {
 
 	const readTrace = "1af7651916cd43dd8448eb211c80319c"
 	_, err = cl.Get(traced(t, readTrace, parent), "secret-key")
-	check(t, err)
+	testkit.Check(t, err)
 	c.wait(t, readTrace, at(asked, "etcdserverpb.KV/Range", "confirm read")...)
 
 	const failed = "2af7651916cd43dd8448eb211c80319c"
@@ -182,14 +182,14 @@ func TestTraces(t *testing.T) {
 	}
 
 	const json = "3af7651916cd43dd8448eb211c80319c"
-	r, err := http.NewRequestWithContext(timeout(t), http.MethodPost, leader.Config.Listen.Client.Strings()[0]+"/v3/kv/range", strings.NewReader(`{"key": "YQ==", "serializable": true}`))
-	check(t, err)
+	r, err := http.NewRequestWithContext(inprocess.Context(t), http.MethodPost, leader.Config.Listen.Client.Strings()[0]+"/v3/kv/range", strings.NewReader(`{"key": "YQ==", "serializable": true}`))
+	testkit.Check(t, err)
 	r.Header.Set("traceparent", "00-"+json+"-"+parent+"-01")
 	resp, err := http.DefaultClient.Do(r)
-	check(t, err)
+	testkit.Check(t, err)
 	_, err = io.Copy(io.Discard, resp.Body)
-	check(t, err)
-	check(t, resp.Body.Close())
+	testkit.Check(t, err)
+	testkit.Check(t, resp.Body.Close())
 	c.wait(t, json, at(leader, "etcdserverpb.KV/Range")...)
 
 	c.mu.Lock()
@@ -211,14 +211,14 @@ func TestSecuredTraces(t *testing.T) {
 	ca := testca.New(t, "collectors")
 	pair := ca.Issue("collector")
 	credentials, err := credentials.NewServerTLSFromFile(pair.CertFile(), pair.KeyFile())
-	check(t, err)
+	testkit.Check(t, err)
 	c := collectTraces(t, grpc.Creds(credentials))
-	m := server(t, "one")
+	m := inprocess.NewServer(t, "one")
 	m.Config.Listen.Consul = config.MustURLs("https://" + inprocess.Address(t))
 	m.Config.Tracing.Endpoint, m.Config.Tracing.SamplingRate = "https://"+c.address, config.AllRequests
 	m.Start() // the collector's CA is none of the system's
-	_, err = m.client().Put(timeout(t), "secret-key", "secret-value")
-	check(t, err)
+	_, err = m.Client().Put(inprocess.Context(t), "secret-key", "secret-value")
+	testkit.Check(t, err)
 	m.AwaitLog("failed to send traces to the collector")
 	m.AwaitLog("certificate signed by unknown authority")
 	m.Stop()
@@ -226,7 +226,7 @@ func TestSecuredTraces(t *testing.T) {
 	m.Config.Tracing.CAFile = ca.CertFile()
 	m.Start()
 	m.AwaitLog("serving discovery")
-	m.consul(http.MethodPut, "/v1/kv/secret-key", "secret-value")
+	m.ConsulRequest(http.MethodPut, "/v1/kv/secret-key", "secret-value")
 	want := []string{"one: PUT /v1/kv/", "one: apply", "one: commit", "one: queue", "one: sync log"}
 	testkit.Until(t, "the request is traced", func() bool {
 		c.mu.Lock()

@@ -6,46 +6,49 @@ import (
 	"testing"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"holdfast.dev/holdfast/internal/testutil/clustertest/inprocess"
+	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
 // TestAdministrationByUsers: with etcd's authentication on, the administration is for users with the role root, by their tokens.
 func TestAdministrationByUsers(t *testing.T) {
 	t.Parallel()
-	m := etcdCluster(t, 1)[0]
+	m := inprocess.NewEtcd(t, 1)[0]
 	m.Start()
-	cl := dial(t, m)
+	cl := inprocess.Dial(t, m)
 	ask := func(method, path, token string) int {
 		t.Helper()
-		req, err := http.NewRequestWithContext(timeout(t), method, m.Config.Listen.Client[0].String()+"/holdfast/v1/"+path, strings.NewReader("{}"))
-		check(t, err)
+		req, err := http.NewRequestWithContext(inprocess.Context(t), method, m.Config.Listen.Client[0].String()+"/holdfast/v1/"+path, strings.NewReader("{}"))
+		testkit.Check(t, err)
 		if token != "" {
 			req.Header.Set("Authorization", token)
 		}
 		resp, err := http.DefaultClient.Do(req)
-		check(t, err)
-		check(t, resp.Body.Close())
+		testkit.Check(t, err)
+		testkit.Check(t, resp.Body.Close())
 		return resp.StatusCode
 	}
 	if got := ask("GET", "hashes", ""); got != http.StatusOK {
 		t.Errorf("while authentication is off: %d", got)
 	}
 	for _, name := range []string{"root", "app"} {
-		_, err := cl.UserAdd(timeout(t), name, "pw")
-		check(t, err)
+		_, err := cl.UserAdd(inprocess.Context(t), name, "pw")
+		testkit.Check(t, err)
 	}
-	_, err := cl.RoleAdd(timeout(t), "all")
-	check(t, err)
-	_, err = cl.RoleGrantPermission(timeout(t), "all", "\x00", "\x00", clientv3.PermissionType(clientv3.PermReadWrite))
-	check(t, err)
-	_, err = cl.UserGrantRole(timeout(t), "app", "all")
-	check(t, err)
-	_, err = cl.UserGrantRole(timeout(t), "root", "root")
-	check(t, err)
-	_, err = cl.AuthEnable(timeout(t))
-	check(t, err)
+	_, err := cl.RoleAdd(inprocess.Context(t), "all")
+	testkit.Check(t, err)
+	_, err = cl.RoleGrantPermission(inprocess.Context(t), "all", "\x00", "\x00", clientv3.PermissionType(clientv3.PermReadWrite))
+	testkit.Check(t, err)
+	_, err = cl.UserGrantRole(inprocess.Context(t), "app", "all")
+	testkit.Check(t, err)
+	_, err = cl.UserGrantRole(inprocess.Context(t), "root", "root")
+	testkit.Check(t, err)
+	_, err = cl.AuthEnable(inprocess.Context(t))
+	testkit.Check(t, err)
 	token := func(name string) string {
-		answer, err := cl.Authenticate(timeout(t), name, "pw")
-		check(t, err)
+		answer, err := cl.Authenticate(inprocess.Context(t), name, "pw")
+		testkit.Check(t, err)
 		return answer.Token
 	}
 	app, root := token("app"), token("root")

@@ -31,7 +31,7 @@ var restrictedImports = []restrictedImport{
 	{"go.etcd.io/raft", []string{"store/replica"}, "only replica depends on the consensus library"},
 	{"github.com/cockroachdb/pebble/v2/vfs", []string{"store/storage", "store/storage/storagetest", "security/seal", "store/replica", "store/repair", "server/member", "server/health", "server/datadir", "security/audit", "testutil/fuzztest/onemember", "testutil/clustertest/inprocess", "base/diskspace", "base/faultinject", "cli/..."}, "all durable writes use this interface, so encryption and fault injection can wrap it"},
 	{"github.com/cockroachdb/pebble", []string{"store/storage", "security/seal"}, "only storage uses the engine; seal implements its file system interface"},
-	{"go.etcd.io/etcd/api", []string{"etcd/etcdapi", "etcd/etcdapi/lockpb", "etcd/etcdimport", "clients/loadgen", "console/backend", "console/keys"}, "etcd's wire types stay in the packages that speak its protocol or read its files"},
+	{"go.etcd.io/etcd/api", []string{"etcd/etcdapi", "etcd/etcdapi/lockpb", "etcd/etcdimport", "clients/loadgen", "console/backend", "console/keys", "testutil/clustertest/inprocess"}, "etcd's wire types stay in the packages that speak its protocol or read its files"},
 	{"go.etcd.io/bbolt", []string{"etcd/etcdimport"}, "it is only used to read etcd's files"},
 	{"go.etcd.io/etcd/server", nil, "it registers the same protobuf names as lockpb, so a binary that links both panics at startup"},
 	{"go.etcd.io/etcd/etcdctl", []string{"cli/..."}, "etcdctl's commands run in a separate process"},

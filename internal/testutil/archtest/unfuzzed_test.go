@@ -146,8 +146,9 @@ var unfuzzed = map[string]string{
 
 // unfuzzedPackages hold no decoder of bytes that strangers send: tests and load generators.
 var unfuzzedPackages = map[string]string{
-	"internal/clients/loadgen":       "a client that its user points at a server, to measure it",
-	"internal/testutil/providertest": "decodes the responses of programs that a test has started",
-	"internal/testutil/clustertest":  "decodes the responses of members that a test has started",
-	"internal/testutil/testca":       "parses the certificates that it has just signed",
+	"internal/clients/loadgen":                "a client that its user points at a server, to measure it",
+	"internal/testutil/providertest":          "decodes the responses of programs that a test has started",
+	"internal/testutil/clustertest":           "decodes the responses of members that a test has started",
+	"internal/testutil/clustertest/inprocess": "decodes the responses of members that a test has started",
+	"internal/testutil/testca":                "parses the certificates that it has just signed",
 }

@@ -9,7 +9,9 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"os/exec"
 	"sync"
+	"testing"
 )
 
 // TB is the part of testing.TB that the harness uses. A program that is not a test passes a Scope.
@@ -121,4 +123,14 @@ func (s *Scope) Failed() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.failed
+}
+
+// Needs skips the test unless all programs are installed.
+func Needs(t testing.TB, programs ...string) {
+	t.Helper()
+	for _, p := range programs {
+		if _, err := exec.LookPath(p); err != nil {
+			t.Skipf("%s is not installed", p)
+		}
+	}
 }

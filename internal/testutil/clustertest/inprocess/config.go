@@ -31,7 +31,7 @@ func Address(t testing.TB) string {
 
 func newMember(t testing.TB, name string, c *config.Config) *Member {
 	t.Helper()
-	m := &Member{t: t, Config: c, Env: member.System(nil), Dir: testkit.SocketDir(t), History: testkit.NewLog(t, name)}
+	m := &Member{T: t, Config: c, Env: member.System(nil), Dir: testkit.SocketDir(t), History: testkit.NewLog(t, name)}
 	c.Name, c.DataDir, c.Raft.Heartbeat = name, filepath.Join(m.Dir, "data"), heartbeat
 	m.Env.FS, m.Env.SegmentBytes = unsyncedFS{m.Env.FS}, segmentBytes
 	m.Env.UserConfigDir, m.Env.ServiceSocket, m.Env.TPM = "", "", ""
@@ -104,9 +104,9 @@ func NewConsulHCL(t testing.TB, name, hcl string) *Member {
 }
 
 func (m *Member) parseHCL() {
-	m.t.Helper()
+	m.T.Helper()
 	parsed, err := consulconf.Parse([]string{"-hcl", m.HCL}, consulconf.System())
-	testkit.Check(m.t, err)
+	testkit.Check(m.T, err)
 	m.Config = parsed.Config
 }
 

@@ -34,7 +34,7 @@ type Member struct {
 	Node  *node.Node         // set while a member is running
 	Agent *consulagent.Agent // set while a Consul agent is running
 
-	t testing.TB
+	T testing.TB // the test that owns the member
 }
 
 // service is what a member and a Consul agent have in common.
@@ -45,12 +45,12 @@ type service interface {
 }
 
 func (m *Member) running() service {
-	m.t.Helper()
+	m.T.Helper()
 	if m.Agent != nil {
 		return m.Agent
 	}
 	if m.Node == nil {
-		m.t.Fatalf("%s is not running", m.Config.Name)
+		m.T.Fatalf("%s is not running", m.Config.Name)
 	}
 	return m.Node
 }
@@ -62,16 +62,16 @@ func (m *Member) resetLog() {
 
 // TryLaunch is like Launch, but returns the error.
 func (m *Member) TryLaunch() (err error) {
-	m.t.Helper()
+	m.T.Helper()
 	if m.Node != nil || m.Agent != nil {
-		m.t.Fatalf("%s is already running", m.Config.Name)
+		m.T.Fatalf("%s is already running", m.Config.Name)
 	}
 	if m.HCL != "" {
 		m.parseHCL()
 	}
 	m.resetLog()
-	m.t.Cleanup(m.Stop)
-	ctx, cancel := context.WithTimeout(m.t.Context(), testkit.Patience)
+	m.T.Cleanup(m.Stop)
+	ctx, cancel := context.WithTimeout(m.T.Context(), testkit.Patience)
 	defer cancel()
 	c := *m.Config // a start fills in derived settings
 	if c.Mode == config.ModeConsul {
@@ -85,22 +85,22 @@ func (m *Member) TryLaunch() (err error) {
 
 // Launch starts the member without waiting until it is ready.
 func (m *Member) Launch() {
-	m.t.Helper()
+	m.T.Helper()
 	if err := m.TryLaunch(); err != nil {
-		m.t.Fatalf("starting %s: %s", m.Config.Name, ErrorText(err))
+		m.T.Fatalf("starting %s: %s", m.Config.Name, ErrorText(err))
 	}
 }
 
 // AwaitReady waits until the member serves requests.
 func (m *Member) AwaitReady() {
-	m.t.Helper()
+	m.T.Helper()
 	s := m.running()
 	select {
 	case <-s.Ready():
 	case <-s.Ending():
-		m.t.Fatalf("%s exited with %v, want it to become ready", m.Config.Name, m.Wait())
+		m.T.Fatalf("%s exited with %v, want it to become ready", m.Config.Name, m.Wait())
 	case <-time.After(testkit.Patience):
-		m.t.Fatalf("%s is not ready after %s", m.Config.Name, testkit.Patience)
+		m.T.Fatalf("%s is not ready after %s", m.Config.Name, testkit.Patience)
 	}
 }
 
@@ -108,7 +108,7 @@ func (m *Member) AwaitReady() {
 // settled too, except under Consul, whose servers join at any time. For other clusters, use the
 // functions Start and Settle.
 func (m *Member) Start() {
-	m.t.Helper()
+	m.T.Helper()
 	m.Launch()
 	m.AwaitReady()
 	if m.Node != nil && len(m.Node.Raft().Peers) == 0 {
@@ -118,33 +118,33 @@ func (m *Member) Start() {
 
 // StartFails requires that a start fails, and that its error or hint contains want.
 func (m *Member) StartFails(want string) {
-	m.t.Helper()
+	m.T.Helper()
 	if err := m.TryLaunch(); err == nil || !strings.Contains(ErrorText(err), want) {
-		m.t.Fatalf("starting %s: got %s, want an error with %q", m.Config.Name, ErrorText(err), want)
+		m.T.Fatalf("starting %s: got %s, want an error with %q", m.Config.Name, ErrorText(err), want)
 	}
 }
 
 // AwaitLog waits until the member has logged text since its latest start.
 func (m *Member) AwaitLog(text string) {
-	m.t.Helper()
-	testkit.Until(m.t, m.Config.Name+" logs "+text, func() bool { return m.Log.Contains(text) })
+	m.T.Helper()
+	testkit.Until(m.T, m.Config.Name+" logs "+text, func() bool { return m.Log.Contains(text) })
 }
 
 // Wait waits until the member exits by itself, and returns the reason.
 func (m *Member) Wait() error {
-	m.t.Helper()
+	m.T.Helper()
 	return m.WaitWithin(testkit.Patience)
 }
 
 // WaitWithin is like Wait, but requires that the member exits within limit.
 func (m *Member) WaitWithin(limit time.Duration) (err error) {
-	m.t.Helper()
+	m.T.Helper()
 	s, exited := m.running(), make(chan error, 1)
 	go func() { exited <- s.Wait() }()
 	select {
 	case err = <-exited:
 	case <-time.After(limit):
-		m.t.Fatalf("%s is still running after %s, want it to exit", m.Config.Name, limit)
+		m.T.Fatalf("%s is still running after %s, want it to exit", m.Config.Name, limit)
 	}
 	m.Node, m.Agent = nil, nil
 	return err
@@ -169,7 +169,7 @@ func (m *Member) stop(leave bool) {
 		err = m.Node.Stop(ctx)
 	}
 	if m.Node, m.Agent = nil, nil; err != nil {
-		m.t.Errorf("stopping %s: %s", m.Config.Name, ErrorText(err))
+		m.T.Errorf("stopping %s: %s", m.Config.Name, ErrorText(err))
 	}
 }
 

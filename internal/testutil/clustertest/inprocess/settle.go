@@ -16,7 +16,7 @@ func (m *Member) embedded() *Member { return m }
 
 // Start starts all voters of a cluster, and waits until they are ready and have settled.
 func Start[M Embedder](voters ...M) {
-	voters[0].embedded().t.Helper()
+	voters[0].embedded().T.Helper()
 	for _, m := range voters {
 		m.embedded().Launch()
 	}
@@ -29,7 +29,7 @@ func Start[M Embedder](voters ...M) {
 // Settle waits until the given members are the only voters of their cluster, and those that are
 // running have reached a clustertest.Agreement. It returns the leader.
 func Settle[M Embedder](voters ...M) (leader M) {
-	t := voters[0].embedded().t
+	t := voters[0].embedded().T
 	t.Helper()
 	testkit.Eventually(t, "the cluster has settled", clustertest.Agreement(len(voters), func() (views []clustertest.View, err error) {
 		for _, voter := range voters {
@@ -65,7 +65,7 @@ func (m *Member) view() (v clustertest.View, err error) {
 	if n == nil {
 		return v, fmt.Errorf("%s is not a member of a cluster", m.Config.Name)
 	}
-	ctx, who := m.t.Context(), policy.NewSystem("test")
+	ctx, who := m.T.Context(), policy.NewSystem("test")
 	s, err := n.Core.Status(ctx, who)
 	if err != nil {
 		return v, err

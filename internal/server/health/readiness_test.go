@@ -1,4 +1,4 @@
-package node_test
+package health_test
 
 import (
 	"io"
@@ -20,15 +20,15 @@ import (
 )
 
 // probe requests a health endpoint of the member.
-func (m *testMember) probe(path string) (ok bool, body string) {
-	m.t.Helper()
-	req, err := http.NewRequestWithContext(timeout(m.t), http.MethodGet, m.Config.Advertise.Client[0].String()+path, nil)
-	check(m.t, err)
+func probe(m *inprocess.Member, path string) (ok bool, body string) {
+	m.T.Helper()
+	req, err := http.NewRequestWithContext(inprocess.Context(m.T), http.MethodGet, m.Config.Advertise.Client[0].String()+path, nil)
+	testkit.Check(m.T, err)
 	resp, err := http.DefaultClient.Do(req)
-	check(m.t, err)
+	testkit.Check(m.T, err)
 	defer resp.Body.Close()
 	text, err := io.ReadAll(resp.Body)
-	check(m.t, err)
+	testkit.Check(m.T, err)
 	return resp.StatusCode == http.StatusOK, string(text)
 }
 
@@ -37,8 +37,8 @@ func (m *testMember) probe(path string) (ok bool, body string) {
 func TestSlowDiskIsNotReady(t *testing.T) {
 	testkit.Slow(t)
 	t.Parallel()
-	members := etcdCluster(t, 3)
-	var slowMember atomic.Pointer[testMember]
+	members := inprocess.NewEtcd(t, 3)
+	var slowMember atomic.Pointer[inprocess.Member]
 	for _, m := range members {
 		// The files are in memory, so that a busy disk of the host cannot make the peers slow.
 		m.Env.FS = errorfs.Wrap(vfs.NewMem(), errorfs.InjectorFunc(func(op errorfs.Op) error {
@@ -50,12 +50,12 @@ func TestSlowDiskIsNotReady(t *testing.T) {
 	}
 	inprocess.Start(members...)
 	slow := inprocess.Settle(members...)
-	others := slices.DeleteFunc(slices.Clone(members), func(m *testMember) bool { return m == slow })
-	cl := dial(t, others...)
+	others := slices.DeleteFunc(slices.Clone(members), func(m *inprocess.Member) bool { return m == slow })
+	cl := inprocess.Dial(t, others...)
 	// A status request makes the member compare its disk without waiting for the next round.
-	problem := func(m *testMember) string {
-		s, err := m.Node.Status(timeout(t), policy.NewSystem("test"))
-		check(t, err)
+	problem := func(m *inprocess.Member) string {
+		s, err := m.Node.Status(inprocess.Context(t), policy.NewSystem("test"))
+		testkit.Check(t, err)
 		if i := slices.IndexFunc(s.Needs, func(n admintypes.StatusNeed) bool { return n.Reason == "disk-slow" }); i >= 0 {
 			return s.Needs[i].What
 		}
@@ -63,29 +63,29 @@ func TestSlowDiskIsNotReady(t *testing.T) {
 	}
 
 	slowMember.Store(slow)
-	put(t, cl, "k", "v")
+	inprocess.Put(t, cl, "k", "v")
 	slow.AwaitLog("log syncs are persistently slow")
 	testkit.Until(t, "the member reports its disk", func() bool { return problem(slow) != "" })
 	if what := problem(others[0]); !strings.Contains(what, "the disk of "+slow.Config.Name) {
 		t.Errorf("another member reports %q", what)
 	}
 	testkit.Until(t, "a startup probe succeeds despite the slow disk", func() bool {
-		ok, _ := slow.probe("/readyz")
+		ok, _ := probe(slow, "/readyz")
 		return ok
 	})
 
 	for _, path := range []string{"/readyz", "/readyz/disk_latency"} {
-		if ok, body := slow.probe(path); ok || !strings.Contains(body, "[-]disk_latency failed: the disk is slow") {
+		if ok, body := probe(slow, path); ok || !strings.Contains(body, "[-]disk_latency failed: the disk is slow") {
 			t.Errorf("%s: %s", path, body)
 		}
 	}
 	for _, m := range others {
-		if ok, body := m.probe("/readyz/disk_latency"); !ok {
+		if ok, body := probe(m, "/readyz/disk_latency"); !ok {
 			t.Errorf("%s has a fast disk: %s", m.Config.Name, body)
 		}
 	}
 	for _, path := range []string{"/livez", "/health?serializable=true", "/readyz?exclude=disk_latency&exclude=linearizable_read"} {
-		if ok, body := slow.probe(path); !ok {
+		if ok, body := probe(slow, path); !ok {
 			t.Errorf("%s: %s", path, body)
 		}
 	}
@@ -93,7 +93,7 @@ func TestSlowDiskIsNotReady(t *testing.T) {
 	slowMember.Store(nil)
 	slow.AwaitLog("log syncs are no longer slow")
 	testkit.Until(t, "the member is ready again", func() bool {
-		ok, _ := slow.probe("/readyz")
+		ok, _ := probe(slow, "/readyz")
 		return ok
 	})
 

@@ -1,4 +1,4 @@
-package node_test
+package joining_test
 
 import (
 	"encoding/json"
@@ -27,81 +27,67 @@ import (
 )
 
 // goOver has the member join the cluster of the token. It returns the answer, or the refusal with its hint.
-func (m *testMember) goOver(token string) (status int, text string) {
-	m.t.Helper()
+func goOver(m *inprocess.Member, token string) (status int, text string) {
+	m.T.Helper()
 	body, err := json.Marshal(map[string]string{"token": token})
-	check(m.t, err)
-	status, data := m.adminAnswer(http.MethodPost, "join", string(body))
+	testkit.Check(m.T, err)
+	status, data := m.AdminAnswer(http.MethodPost, "join", string(body))
 	return status, string(data)
-}
-
-// consul sends a request to the member's port for Consul's API.
-func (m *testMember) consul(method, path, body string) {
-	m.t.Helper()
-	c := &http.Client{Transport: &http.Transport{TLSClientConfig: m.clientTLS(), DisableKeepAlives: true}, Timeout: testkit.Patience}
-	req, err := http.NewRequestWithContext(m.t.Context(), method, m.Config.Listen.Consul[0].String()+path, strings.NewReader(body))
-	check(m.t, err)
-	resp, err := c.Do(req)
-	check(m.t, err)
-	defer resp.Body.Close()
-	if text, err := io.ReadAll(resp.Body); err != nil || resp.StatusCode != http.StatusOK {
-		m.t.Fatalf("%s: %s %s %v", path, resp.Status, text, err)
-	}
 }
 
 // TestTransferRefused: a member that somebody uses, or whose token does not work, stays what it is, and says what is in the way.
 func TestTransferRefused(t *testing.T) {
 	t.Parallel()
-	one, two := server(t, "one"), server(t, "two")
+	one, two := inprocess.NewServer(t, "one"), inprocess.NewServer(t, "two")
 	two.Config.Listen.Consul = config.MustURLs("https://" + inprocess.Address(t))
 	two.Config.Listen.Gossip = inprocess.Address(t)
 	one.Start()
 	two.Start()
 	two.AwaitLog("serving discovery")
 	cluster := two.Node.ClusterID()
-	good := one.token()
+	good := one.JoinToken()
 	refused := func(token, want string) {
 		t.Helper()
-		if status, text := two.goOver(token); status == http.StatusOK || !strings.Contains(text, want) {
+		if status, text := goOver(two, token); status == http.StatusOK || !strings.Contains(text, want) {
 			t.Fatalf("got %d %s; want %q", status, text, want)
 		}
 	}
 	refused("HF1-nonsense", "invalid join token")
-	refused(two.token(), "this member's own cluster")
-	void := one.token()
-	check(t, one.Node.ClaimForTest(t.Context(), void))
-	check(t, removeUnnamed(t, one))
+	refused(two.JoinToken(), "this member's own cluster")
+	void := one.JoinToken()
+	testkit.Check(t, one.ClaimToken(t.Context(), void))
+	testkit.Check(t, removeUnnamed(t, one))
 	refused(void, "did not admit this member")
 
-	cl := two.client()
-	put(t, cl, "k", "v")
+	cl := two.Client()
+	inprocess.Put(t, cl, "k", "v")
 	refused(good, "the cluster has a key.")
-	_, err := cl.Delete(timeout(t), "k")
-	check(t, err)
-	lease, err := cl.Grant(timeout(t), 1000)
-	check(t, err)
+	_, err := cl.Delete(inprocess.Context(t), "k")
+	testkit.Check(t, err)
+	lease, err := cl.Grant(inprocess.Context(t), 1000)
+	testkit.Check(t, err)
 	refused(good, "the cluster has a lease.")
-	_, err = cl.Revoke(timeout(t), lease.ID)
-	check(t, err)
-	_, err = cl.RoleAdd(timeout(t), "r")
-	check(t, err)
+	_, err = cl.Revoke(inprocess.Context(t), lease.ID)
+	testkit.Check(t, err)
+	_, err = cl.RoleAdd(inprocess.Context(t), "r")
+	testkit.Check(t, err)
 	refused(good, "the cluster has a role.")
-	_, err = cl.RoleDelete(timeout(t), "r")
-	check(t, err)
-	_, err = cl.UserAdd(timeout(t), "u", "secret")
-	check(t, err)
+	_, err = cl.RoleDelete(inprocess.Context(t), "r")
+	testkit.Check(t, err)
+	_, err = cl.UserAdd(inprocess.Context(t), "u", "secret")
+	testkit.Check(t, err)
 	refused(good, "the cluster has a user.")
-	_, err = cl.UserDelete(timeout(t), "u")
-	check(t, err)
-	two.consul(http.MethodPut, "/v1/kv/app/a", "x")
+	_, err = cl.UserDelete(inprocess.Context(t), "u")
+	testkit.Check(t, err)
+	two.ConsulRequest(http.MethodPut, "/v1/kv/app/a", "x")
 	refused(good, "the cluster has a Consul KV entry.")
-	two.consul(http.MethodDelete, "/v1/kv/app/a", "")
-	two.consul(http.MethodPut, "/v1/agent/service/register", `{"Name":"web","Port":80}`)
+	two.ConsulRequest(http.MethodDelete, "/v1/kv/app/a", "")
+	two.ConsulRequest(http.MethodPut, "/v1/agent/service/register", `{"Name":"web","Port":80}`)
 	refused(good, "the cluster has a service.")
-	two.consul(http.MethodPut, "/v1/agent/service/deregister/web", "")
-	two.consul(http.MethodPut, "/v1/catalog/register", `{"Node":"n2","Address":"127.0.0.2"}`)
+	two.ConsulRequest(http.MethodPut, "/v1/agent/service/deregister/web", "")
+	two.ConsulRequest(http.MethodPut, "/v1/catalog/register", `{"Node":"n2","Address":"127.0.0.2"}`)
 	refused(good, "the cluster has another node in the catalog.")
-	two.consul(http.MethodPut, "/v1/catalog/deregister", `{"Node":"n2"}`)
+	two.ConsulRequest(http.MethodPut, "/v1/catalog/deregister", `{"Node":"n2"}`)
 
 	// What is left names what follows, because none of it can be removed.
 	for _, use := range []struct{ path, body, want string }{
@@ -110,7 +96,7 @@ func TestTransferRefused(t *testing.T) {
 		{"backup/schedule", fmt.Sprintf(`{"to":%q,"every":86400,"log":60,"keep":86400}`, t.TempDir()), "a backup schedule"},
 		{"ca/authorities", `{"name":"web","mode":"internal"}`, "the CA web"},
 	} {
-		if status, text := two.adminAnswer(http.MethodPost, use.path, use.body); status != http.StatusOK {
+		if status, text := two.AdminAnswer(http.MethodPost, use.path, use.body); status != http.StatusOK {
 			t.Fatalf("%s: %d %s", use.path, status, text)
 		}
 		refused(good, use.want)
@@ -118,9 +104,9 @@ func TestTransferRefused(t *testing.T) {
 	if two.Node.ClusterID() != cluster {
 		t.Error("it has another cluster")
 	}
-	put(t, cl, "still", "there")
-	list, err := one.client().MemberList(timeout(t))
-	check(t, err)
+	inprocess.Put(t, cl, "still", "there")
+	list, err := one.Client().MemberList(inprocess.Context(t))
+	testkit.Check(t, err)
 	if len(list.Members) != 1 {
 		t.Errorf("the other cluster has members of refused attempts: %v", list.Members)
 	}
@@ -129,17 +115,17 @@ func TestTransferRefused(t *testing.T) {
 // TestTransferAfterRefusal: a refusal of the other cluster does not use the token up. It works once the reason is gone.
 func TestTransferAfterRefusal(t *testing.T) {
 	t.Parallel()
-	one, two := server(t, "one"), server(t, "two")
+	one, two := inprocess.NewServer(t, "one"), inprocess.NewServer(t, "two")
 	one.Start()
 	two.Start()
-	token := one.token()
-	_, err := one.client().MemberAddAsLearner(timeout(t), []string{two.Config.Listen.Peer[0].String(), "https://127.0.0.1:1"})
-	check(t, err)
-	if status, text := two.goOver(token); status == http.StatusOK || !strings.Contains(text, "holdfast ctl member remove") {
+	token := one.JoinToken()
+	_, err := one.Client().MemberAddAsLearner(inprocess.Context(t), []string{two.Config.Listen.Peer[0].String(), "https://127.0.0.1:1"})
+	testkit.Check(t, err)
+	if status, text := goOver(two, token); status == http.StatusOK || !strings.Contains(text, "holdfast ctl member remove") {
 		t.Fatalf("%d %s", status, text)
 	}
-	check(t, removeUnnamed(t, one))
-	if status, text := two.goOver(token); status != http.StatusOK {
+	testkit.Check(t, removeUnnamed(t, one))
+	if status, text := goOver(two, token); status != http.StatusOK {
 		t.Fatalf("%d %s", status, text)
 	}
 	if err := two.Wait(); !errors.Is(err, member.ErrStartAgain) {
@@ -149,12 +135,12 @@ func TestTransferAfterRefusal(t *testing.T) {
 }
 
 // removeUnnamed removes the members that were admitted and have never started.
-func removeUnnamed(t *testing.T, m *testMember) error {
-	cl := m.client()
-	list, err := cl.MemberList(timeout(t))
+func removeUnnamed(t *testing.T, m *inprocess.Member) error {
+	cl := m.Client()
+	list, err := cl.MemberList(inprocess.Context(t))
 	for _, x := range list.Members {
 		if x.Name == "" {
-			_, rerr := cl.MemberRemove(timeout(t), x.ID)
+			_, rerr := cl.MemberRemove(inprocess.Context(t), x.ID)
 			err = errors.Join(err, rerr)
 		}
 	}
@@ -164,27 +150,27 @@ func removeUnnamed(t *testing.T, m *testMember) error {
 // TestTransferNoAnswer: the other cluster is down, or has other members than the one that is asked.
 func TestTransferNoAnswer(t *testing.T) {
 	t.Parallel()
-	one, two := server(t, "one"), server(t, "two")
+	one, two := inprocess.NewServer(t, "one"), inprocess.NewServer(t, "two")
 	one.Start()
 	two.Start()
-	token := one.token()
+	token := one.JoinToken()
 	one.Stop()
-	if status, text := two.goOver(token); status != http.StatusConflict || !strings.Contains(text, "is unreachable") {
+	if status, text := goOver(two, token); status != http.StatusConflict || !strings.Contains(text, "is unreachable") {
 		t.Errorf("%d %s", status, text)
 	}
-	put(t, two.client(), "k", "v")
-	three := server(t, "three")
-	three.Config.Join = two.token()
+	inprocess.Put(t, two.Client(), "k", "v")
+	three := inprocess.NewServer(t, "three")
+	three.Config.Join = two.JoinToken()
 	three.Start()
 	one.Start()
-	if status, text := three.goOver(one.token()); status != http.StatusConflict || !strings.Contains(text, "another member, a key") {
+	if status, text := goOver(three, one.JoinToken()); status != http.StatusConflict || !strings.Contains(text, "another member, a key") {
 		t.Errorf("%d %s", status, text)
 	}
 
-	plain := etcdCluster(t, 1)[0]
+	plain := inprocess.NewEtcd(t, 1)[0]
 	plain.Start()
 	resp, err := http.Post(plain.Config.Listen.Client[0].String()+"/holdfast/v1/join", "application/json", strings.NewReader(`{"token":"x"}`))
-	check(t, err)
+	testkit.Check(t, err)
 	defer resp.Body.Close()
 	if text, err := io.ReadAll(resp.Body); err != nil || resp.StatusCode != http.StatusNotImplemented || !strings.Contains(string(text), "etcdctl member add") {
 		t.Errorf("holdfast etcd: %s %s %v", resp.Status, text, err)
@@ -196,23 +182,23 @@ func TestTransferNoAnswer(t *testing.T) {
 func TestTransfer(t *testing.T) {
 	testkit.Slow(t)
 	t.Parallel()
-	one, two := server(t, "one"), server(t, "two")
+	one, two := inprocess.NewServer(t, "one"), inprocess.NewServer(t, "two")
 	one.Start()
-	put(t, one.client(), "k", "v")
+	inprocess.Put(t, one.Client(), "k", "v")
 	disk := vfs.NewCrashableMem()
 	two.Env.FS = disk
 	two.Start()
-	cl := two.client()
-	put(t, cl, "tried", "v")
-	_, err := cl.Delete(timeout(t), "tried")
-	check(t, err)
+	cl := two.Client()
+	inprocess.Put(t, cl, "tried", "v")
+	_, err := cl.Delete(inprocess.Context(t), "tried")
+	testkit.Check(t, err)
 	var recovery struct{ Code string }
-	if status := two.admin(http.MethodPost, "recovery", "{}", &recovery); status != http.StatusOK {
+	if status := two.Admin(http.MethodPost, "recovery", "{}", &recovery); status != http.StatusOK {
 		t.Fatal(status)
 	}
 	left := admintypes.HexID(two.Node.ClusterID())
 	var joined struct{ Left, Cluster, Member string }
-	status, text := two.goOver(one.token())
+	status, text := goOver(two, one.JoinToken())
 	if err := json.Unmarshal([]byte(text), &joined); err != nil || status != http.StatusOK || joined.Left != left || joined.Cluster != admintypes.HexID(one.Node.ClusterID()) {
 		t.Fatalf("%d %s %v", status, text, err)
 	}
@@ -233,7 +219,7 @@ func TestTransfer(t *testing.T) {
 		log := two.History
 		logged := len(log.String())
 		two.Env.FS = errorfs.Wrap(fs, errorfs.InjectorFunc(func(op errorfs.Op) error {
-			if changesDisk(op.Kind) && writes.Add(1) > int64(cuts) && (cut.Load() || !strings.Contains(log.String()[logged:], done)) {
+			if inprocess.ChangesDisk(op.Kind) && writes.Add(1) > int64(cuts) && (cut.Load() || !strings.Contains(log.String()[logged:], done)) {
 				cut.Store(true)
 				return lost
 			}
@@ -258,22 +244,22 @@ func TestTransfer(t *testing.T) {
 
 	one.Start()
 	two.Start()
-	wantKey(t, two.client(), "k", "v")
+	inprocess.WantKey(t, two.Client(), "k", "v")
 	f, err := contexts.Load(two.Env.UserConfigDir)
-	check(t, err)
+	testkit.Check(t, err)
 	if len(f.Contexts) != 1 || f.Current != joined.Cluster {
 		t.Errorf("contexts: %+v", f)
 	}
 	two.Stop()
 	code := filepath.Join(t.TempDir(), "code")
-	check(t, os.WriteFile(code, []byte(recovery.Code), 0o600))
+	testkit.Check(t, os.WriteFile(code, []byte(recovery.Code), 0o600))
 	c := *two.Config
 	c.Seal.KEK = "recovery-file:" + code
 	d, err := datadir.OpenExisting(&c, two.Env.DataDir())
-	check(t, err)
+	testkit.Check(t, err)
 	var did []string
 	_, err = d.ReadAudit(func(e audit.Event) error { did = append(did, e.Action); return nil })
-	check(t, errors.Join(err, d.Close()))
+	testkit.Check(t, errors.Join(err, d.Close()))
 	if !slices.Contains(did, "join another cluster") || did[0] != "certificate issue" {
 		t.Errorf("the audit record begins anew: %v", did)
 	}

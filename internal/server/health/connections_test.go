@@ -1,4 +1,4 @@
-package node_test
+package health_test
 
 import (
 	"net/http"
@@ -10,28 +10,31 @@ import (
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/security/certs"
+	"holdfast.dev/holdfast/internal/testutil/clustertest/inprocess"
 	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
 // TestConnected: admins, and nobody else, see the connections of all members, and whose are missing.
 func TestConnected(t *testing.T) {
 	t.Parallel()
-	members := servers(t, 2)
+	members := inprocess.StartServers(t, 2)
 	m, other := members[0], members[1]
-	conf, cert := m.as(certs.Request{Profile: certs.AdminProfile, CommonName: "ann"})
-	user, _ := m.as(certs.Request{Profile: certs.ClientProfile, CommonName: "app"})
-	probeOf{as: user, url: m.Config.Listen.Client[0].String() + "/holdfast/v1/connections"}.answers(t, "403 Forbidden")
+	conf, cert := m.IssueTLS(certs.Request{Profile: certs.AdminProfile, CommonName: "ann"})
+	user, _ := m.IssueTLS(certs.Request{Profile: certs.ClientProfile, CommonName: "app"})
+	if status, text := m.Request(user, http.MethodGet, m.AdminURL("connections"), ""); status != http.StatusForbidden {
+		t.Fatalf("a client got %d %s, want 403", status, text)
+	}
 
 	ask := func() (live admintypes.Connected) {
-		if status := m.admin(http.MethodGet, "connections", "", &live); status != http.StatusOK {
+		if status := m.Admin(http.MethodGet, "connections", "", &live); status != http.StatusOK {
 			t.Fatalf("status %d", status)
 		}
 		return live
 	}
 	var clients []*clientv3.Client
 	for range 2 {
-		cl := connect(t, clientv3.Config{Endpoints: other.Config.Listen.Client.Strings(), TLS: conf})
-		put(t, cl, "k", "v")
+		cl := inprocess.Connect(t, clientv3.Config{Endpoints: other.Config.Listen.Client.Strings(), TLS: conf})
+		inprocess.Put(t, cl, "k", "v")
 		clients = append(clients, cl)
 	}
 	for i, cl := range clients {

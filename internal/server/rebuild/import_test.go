@@ -1,4 +1,4 @@
-package node_test
+package rebuild_test
 
 import (
 	"errors"
@@ -7,19 +7,21 @@ import (
 	"holdfast.dev/holdfast/internal/server/rebuild"
 	"holdfast.dev/holdfast/internal/store/mvcc"
 	"holdfast.dev/holdfast/internal/store/storage"
+	"holdfast.dev/holdfast/internal/testutil/clustertest/inprocess"
+	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
 // TestImport makes a secured member of what another store has kept: it has an authority of its own, and others join it. Until it is
 // whole, the directory does not start as an empty cluster.
 func TestImport(t *testing.T) {
 	t.Parallel()
-	m := server(t, "one")
+	m := inprocess.NewServer(t, "one")
 	broken := errors.New("cut off")
 	fill := func(end error) func(*storage.Engine) error {
 		return func(e *storage.Engine) error {
 			l, err := mvcc.NewLoader(e, mvcc.SpaceEtcd, 901)
-			check(t, err)
-			check(t, l.Add(mvcc.Version{KV: mvcc.KV{Key: []byte("k"), Value: []byte("v"), CreateRevision: 5, ModRevision: 901, Version: 7}}))
+			testkit.Check(t, err)
+			testkit.Check(t, l.Add(mvcc.Version{KV: mvcc.KV{Key: []byte("k"), Value: []byte("v"), CreateRevision: 5, ModRevision: 901, Version: 7}}))
 			return errors.Join(l.Close(), end)
 		}
 	}
@@ -28,18 +30,18 @@ func TestImport(t *testing.T) {
 	}
 	m.StartFails("was interrupted")
 	_, err := rebuild.Import(t.Context(), m.Config, m.Env, "etcd", fill(nil))
-	check(t, err)
+	testkit.Check(t, err)
 	if _, err := rebuild.Import(t.Context(), m.Config, m.Env, "etcd", fill(nil)); err == nil {
 		t.Error("imported over a member")
 	}
 	m.Start()
-	got, err := m.client().Get(timeout(t), "k")
-	check(t, err)
+	got, err := m.Client().Get(inprocess.Context(t), "k")
+	testkit.Check(t, err)
 	if len(got.Kvs) != 1 || got.Kvs[0].ModRevision != 901 || got.Kvs[0].Version != 7 || got.Header.Revision != 901 {
 		t.Errorf("%v", got)
 	}
-	second := server(t, "two")
-	second.Config.Join = m.token()
+	second := inprocess.NewServer(t, "two")
+	second.Config.Join = m.JoinToken()
 	second.Start()
-	wantKey(t, second.client(), "k", "v")
+	inprocess.WantKey(t, second.Client(), "k", "v")
 }

@@ -1,7 +1,6 @@
-package node_test
+package rebuild_test
 
 import (
-	"encoding/json"
 	"fmt"
 	"net/http"
 	"path/filepath"
@@ -16,6 +15,7 @@ import (
 	"holdfast.dev/holdfast/internal/backup/restore"
 	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/server/rebuild"
+	"holdfast.dev/holdfast/internal/testutil/clustertest/inprocess"
 	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
@@ -24,26 +24,26 @@ import (
 func TestForwardOnlyState(t *testing.T) {
 	testkit.Slow(t)
 	t.Parallel()
-	post := func(m *testMember, path, body string, into any) {
-		m.t.Helper()
-		if status := m.admin(http.MethodPost, path, body, into); status != http.StatusOK {
-			m.t.Fatalf("%s: %d", path, status)
+	post := func(m *inprocess.Member, path, body string, into any) {
+		m.T.Helper()
+		if status := m.Admin(http.MethodPost, path, body, into); status != http.StatusOK {
+			m.T.Fatalf("%s: %d", path, status)
 		}
 	}
-	m := server(t, "one")
+	m := inprocess.NewServer(t, "one")
 	m.Start()
-	c := m.authorities()
+	c := m.CAs()
 	for _, name := range []string{"web", "old"} {
-		c.must(http.MethodPost, "", admintypes.CreateBody{Name: name, Mode: pkitypes.ModeSelfSigned}, nil)
+		c.Must(http.MethodPost, "", admintypes.CreateBody{Name: name, Mode: pkitypes.ModeSelfSigned}, nil)
 	}
-	grant := c.grant("web", admintypes.GrantBody{To: "ci", Limits: certs.Limits{Hosts: []string{"ci.example"}, Profiles: []string{"server"}}})
-	code, place := m.recoveryCode(), filepath.Join(t.TempDir(), "backups")
+	grant := c.Grant("web", admintypes.GrantBody{To: "ci", Limits: certs.Limits{Hosts: []string{"ci.example"}, Profiles: []string{"server"}}})
+	code, place := m.RecoveryCode(), filepath.Join(t.TempDir(), "backups")
 	post(m, "backup/schedule", fmt.Sprintf(`{"to":%q,"every":86400,"log":1,"keep":7776000}`, place), nil)
 	covered := func() time.Time {
 		now := time.Now()
 		testkit.Until(t, "an incremental backup", func() bool {
 			var s backuptypes.Status
-			m.admin(http.MethodGet, "backup/schedule", "", &s)
+			m.Admin(http.MethodGet, "backup/schedule", "", &s)
 			return s.Progress != nil && s.Progress.Covered.After(now)
 		})
 
@@ -54,15 +54,15 @@ func TestForwardOnlyState(t *testing.T) {
 	moment := covered()
 
 	post(m, "read-only", `{"on":false}`, nil)
-	previousSecrets := m.Node.SecretsForTest()
-	m.replaceSecret()
+	previousSecrets := m.Secrets()
+	m.ReplaceSecret()
 	post(m, "kms/rotate", "{}", nil)
 	var sealed pkitypes.Sealed
 	post(m, "kms/encrypt", `{"plaintext":"c2VlZA=="}`, &sealed)
-	c.certified("web", "server", "revoked", "revoked.example")
-	c.certified("web", "server", "valid", "valid.example")
-	c.must(http.MethodPost, "/web/revoke", admintypes.RevokeBody{CommonName: "revoked"}, nil)
-	c.must(http.MethodPost, "/old/end", struct{}{}, nil)
+	c.Certified("web", "server", "revoked", "revoked.example")
+	c.Certified("web", "server", "valid", "valid.example")
+	c.Must(http.MethodPost, "/web/revoke", admintypes.RevokeBody{CommonName: "revoked"}, nil)
+	c.Must(http.MethodPost, "/old/end", struct{}{}, nil)
 	post(m, "ca/grants/"+grant.ID+"/revoke", "{}", nil)
 	post(m, "ca/authorities/web/rotation", `{"step":"stage"}`, nil)
 	covered()
@@ -71,13 +71,13 @@ func TestForwardOnlyState(t *testing.T) {
 	for _, skip := range []bool{false, true} {
 		t.Run(fmt.Sprint("skip=", skip), func(t *testing.T) {
 			t.Parallel()
-			x := server(t, "x")
+			x := inprocess.NewServer(t, "x")
 			o := restore.Options{From: place, Time: moment, Getenv: func(string) string { return "" }}
 			o.Keys.Code = code
 			from, err := restore.Find(t.Context(), o)
-			check(t, err)
+			testkit.Check(t, err)
 			r, err := rebuild.Restore(t.Context(), x.Config, x.Env, from, &rebuild.RestoreOptions{SkipLaterRevocations: skip})
-			check(t, err)
+			testkit.Check(t, err)
 			if undone := r.Carried.Undone; len(undone) != 1 || !slices.Equal(undone[0].Commands, []string{"holdfast rotate ca web"}) {
 				t.Errorf("undone: %+v", undone)
 			}
@@ -85,43 +85,36 @@ func TestForwardOnlyState(t *testing.T) {
 				t.Errorf("read-only: %t, schedule: %s", r.WasReadOnly, r.ScheduleCommand)
 			}
 			x.Start()
-			put(t, x.client(), "k", "v")
+			inprocess.Put(t, x.Client(), "k", "v")
 
 			testkit.Until(t, "everything is encrypted with the later secret", func() bool {
 				var s admintypes.SecretRotation
-				x.admin(http.MethodGet, "cluster-secret", "", &s)
+				x.Admin(http.MethodGet, "cluster-secret", "", &s)
 				return s.Done
 			})
 
-			if _, opened, err := x.Node.OpenedForTest(t.Context(), previousSecrets); err != nil || opened > 0 {
+			if _, opened, err := x.CountSealed(t.Context(), previousSecrets); err != nil || opened > 0 {
 				t.Errorf("the previous cluster secret opens %d rows: %v", opened, err)
 			}
 			var plain admintypes.Plain
-			post(x, "kms/decrypt", jsonText(t, sealed), &plain)
+			post(x, "kms/decrypt", inprocess.JSON(t, sealed), &plain)
 			var again pkitypes.Sealed
 			if post(x, "kms/encrypt", `{"plaintext":"c2VlZA=="}`, &again); string(plain.Plaintext) != "seed" || again.KeyID != sealed.KeyID {
 				t.Errorf("decrypted %q; the current key is %s, want %s", plain.Plaintext, again.KeyID, sealed.KeyID)
 			}
 
 			var grants pkitypes.GrantPage
-			x.admin(http.MethodGet, "ca/grants", "", &grants)
-			csr, _ := signingRequest(t, "a", "a.example")
-			status, text := x.authorities().do(http.MethodPost, "/old/sign", admintypes.SignBody{Profile: "server", CSR: csr}, nil)
+			x.Admin(http.MethodGet, "ca/grants", "", &grants)
+			csr, _ := inprocess.SigningRequest(t, "a", "a.example")
+			status, text := x.CAs().Do(http.MethodPost, "/old/sign", admintypes.SignBody{Profile: "server", CSR: csr}, nil)
 			if len(grants.Grants) != 1 || (grants.Grants[0].Revoked == nil) != skip || (status == http.StatusOK) != skip {
 				t.Errorf("grants: %+v; the ended CA: %d %s", grants.Grants, status, text)
 			}
 			// A later certificate is found by its name, and the CRL has the later revocation too.
-			x.authorities().must(http.MethodPost, "/web/revoke", admintypes.RevokeBody{CommonName: "valid"}, nil)
-			if list, _ := x.list("web"); (len(list.RevokedCertificateEntries) == 1) != skip || len(list.RevokedCertificateEntries) == 0 {
+			x.CAs().Must(http.MethodPost, "/web/revoke", admintypes.RevokeBody{CommonName: "valid"}, nil)
+			if list, _ := x.CRL("web"); (len(list.RevokedCertificateEntries) == 1) != skip || len(list.RevokedCertificateEntries) == 0 {
 				t.Errorf("the CRL has %d certificates", len(list.RevokedCertificateEntries))
 			}
 		})
 	}
-}
-
-func jsonText(t *testing.T, v any) string {
-	t.Helper()
-	text, err := json.Marshal(v)
-	check(t, err)
-	return string(text)
 }

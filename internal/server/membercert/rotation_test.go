@@ -1,9 +1,8 @@
-package node_test
+package membercert_test
 
 import (
 	"crypto/rand"
 	"encoding/pem"
-	"fmt"
 	"net/http"
 	"testing"
 	"time"
@@ -13,53 +12,38 @@ import (
 	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/security/authn"
 	"holdfast.dev/holdfast/internal/security/certs"
+	"holdfast.dev/holdfast/internal/testutil/clustertest/inprocess"
 	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
-
-// rotate replaces the cluster's authority and waits until nothing of the former one is accepted.
-func (m *testMember) rotate(generation int) {
-	m.t.Helper()
-	if code, data := m.adminAnswer(http.MethodPost, "ca/rotation", `{"step":"stage"}`); code != http.StatusOK {
-		m.t.Fatalf("%d: %s", code, data)
-	}
-	testkit.Eventually(m.t, "the rotation has finished", func() error {
-		var r pkitypes.Rotation
-		m.admin(http.MethodGet, "ca/rotation", "", &r)
-		if r.Phase != pkitypes.Idle || r.Generation != generation {
-			return fmt.Errorf("got %+v, want generation %d", r, generation)
-		}
-		return nil
-	})
-}
 
 // TestRotation replaces root and issuers twice while one of three members is off, which then finds back. It went off in the middle of a renewal.
 func TestRotation(t *testing.T) {
 	testkit.Slow(t)
 	t.Parallel()
-	one, two, three := server(t, "one"), server(t, "two"), server(t, "three")
+	one, two, three := inprocess.NewServer(t, "one"), inprocess.NewServer(t, "two"), inprocess.NewServer(t, "three")
 	one.Start()
-	put(t, one.client(), "k", "v")
-	two.Config.Join = one.token()
+	inprocess.Put(t, one.Client(), "k", "v")
+	two.Config.Join = one.JoinToken()
 	two.Start()
-	three.Config.Join = one.token()
+	three.Config.Join = one.JoinToken()
 	three.Start()
-	wantKey(t, three.client(), "k", "v")
-	check(t, three.Node.LoseKeyForTest(t.Context()))
+	inprocess.WantKey(t, three.Client(), "k", "v")
+	testkit.Check(t, three.Node.Renewal.LoseKeyForTest(t.Context()))
 	three.Stop()
-	former, token := one.clientTLS(), one.token()
-	c := one.authorities()
-	c.must(http.MethodPost, "", admintypes.CreateBody{Name: "web", Mode: pkitypes.ModeSelfSigned}, nil)
-	csr, key := signingRequest(t, "a.example", "a.example")
+	former, token := one.ClientTLS(), one.JoinToken()
+	c := one.CAs()
+	c.Must(http.MethodPost, "", admintypes.CreateBody{Name: "web", Mode: pkitypes.ModeSelfSigned}, nil)
+	csr, key := inprocess.SigningRequest(t, "a.example", "a.example")
 	var held admintypes.SignAnswer
-	c.must(http.MethodPost, "/web/sign", admintypes.SignBody{Profile: "server", CSR: csr}, &held)
+	c.Must(http.MethodPost, "/web/sign", admintypes.SignBody{Profile: "server", CSR: csr}, &held)
 
-	one.rotate(1)
-	two.rotate(2)
-	put(t, two.client(), "k", "after")
+	one.RotateCA(1)
+	two.RotateCA(2)
+	inprocess.Put(t, two.Client(), "k", "after")
 
 	// A host that has slept through it renews its certificate.
 	chain, err := certs.ParseCertificates([]byte(held.Certificate))
-	check(t, err)
+	testkit.Check(t, err)
 	block, _ := pem.Decode([]byte(csr))
 	next, err := adminclient.NewRenewer(authn.Env{Now: time.Now, Rand: rand.Reader}, *held.Renew).Renew(t.Context(), chain[0], key, block.Bytes)
 	if err != nil || next.Renew.Roots[0] == held.Renew.Roots[0] {
@@ -73,14 +57,14 @@ func TestRotation(t *testing.T) {
 	}
 
 	three.Start() // with the token from before
-	wantKey(t, three.client(), "k", "after")
+	inprocess.WantKey(t, three.Client(), "k", "after")
 	one.Stop()
-	put(t, three.client(), "k", "without one")
+	inprocess.Put(t, three.Client(), "k", "without one")
 	one.Start()
-	wantKey(t, one.client(), "k", "without one")
+	inprocess.WantKey(t, one.Client(), "k", "without one")
 
-	four := server(t, "four")
+	four := inprocess.NewServer(t, "four")
 	four.Config.Join = token // of two roots ago
 	four.Start()
-	wantKey(t, four.client(), "k", "without one")
+	inprocess.WantKey(t, four.Client(), "k", "without one")
 }

@@ -1,4 +1,4 @@
-package node_test
+package joining_test
 
 import (
 	"fmt"
@@ -14,17 +14,17 @@ import (
 )
 
 // moveTo gives a stopped member another peer port.
-func (m *testMember) moveTo(port string) {
+func moveTo(m *inprocess.Member, port string) {
 	m.Config.Listen.Peer = config.MustURLs("https://127.0.0.1:" + port)
 }
 
 // listed waits until the list of members that m serves has urls for the member of a name.
-func (m *testMember) listed(name string, urls []string) {
-	m.t.Helper()
-	cl := m.client()
-	testkit.Eventually(m.t, "the member list is updated", func() error {
-		list, err := cl.MemberList(timeout(m.t))
-		check(m.t, err)
+func listed(m *inprocess.Member, name string, urls []string) {
+	m.T.Helper()
+	cl := m.Client()
+	testkit.Eventually(m.T, "the member list is updated", func() error {
+		list, err := cl.MemberList(inprocess.Context(m.T))
+		testkit.Check(m.T, err)
 		for _, x := range list.Members {
 			if x.Name == name && slices.Equal(x.PeerURLs, urls) {
 				return nil
@@ -39,16 +39,16 @@ func (m *testMember) listed(name string, urls []string) {
 func TestMovedMember(t *testing.T) {
 	testkit.Slow(t)
 	t.Parallel()
-	members := servers(t, 1)
+	members := inprocess.StartServers(t, 1)
 	sole := members[0]
 	sole.Stop()
-	sole.moveTo(fmt.Sprint(testkit.FreePort(t)))
+	moveTo(sole, fmt.Sprint(testkit.FreePort(t)))
 	sole.Config.Advertise.Host = "localhost.example"
 	sole.Config.Advertise.Client = config.MustURLs("https://localhost.example:1")
 	sole.Start()
 	sole.AwaitLog("renewed this member's certificates")
-	token, err := certs.ParseToken(sole.token())
-	check(t, err)
+	token, err := certs.ParseToken(sole.JoinToken())
+	testkit.Check(t, err)
 	public := sole.Config.Listen.Public[0]
 	if want := []string{"localhost.example:" + public.Port(), public.Host}; !slices.Equal(token.Endpoints, want) {
 		t.Errorf("a token leads to %q, not to %q", token.Endpoints, want)
@@ -57,70 +57,70 @@ func TestMovedMember(t *testing.T) {
 	sole.Config.Advertise.Host, sole.Config.Advertise.Client = "127.0.0.1", nil
 	sole.Start()
 	sole.AwaitLog("this member's address differs from its address in the member list")
-	sole.listed("m0", sole.Config.Listen.Peer.Strings())
+	listed(sole, "m0", sole.Config.Listen.Peer.Strings())
 	for i := 1; i < 3; i++ {
-		m := server(t, fmt.Sprintf("m%d", i))
-		m.Config.Join = sole.token()
+		m := inprocess.NewServer(t, fmt.Sprintf("m%d", i))
+		m.Config.Join = sole.JoinToken()
 		m.Start()
 		members = append(members, m)
 	}
 	inprocess.Settle(members...)
 	last := members[2]
 	last.Stop()
-	last.moveTo(fmt.Sprint(testkit.FreePort(t)))
+	moveTo(last, fmt.Sprint(testkit.FreePort(t)))
 	last.Start()
-	sole.listed("m2", last.Config.Listen.Peer.Strings())
+	listed(sole, "m2", last.Config.Listen.Peer.Strings())
 
 	one, two := members[1], members[2]
 	one.Stop()
 	two.Stop()
 	ports := []string{one.Config.Listen.Peer[0].Port(), two.Config.Listen.Peer[0].Port()}
-	one.moveTo(ports[1])
-	two.moveTo(ports[0])
+	moveTo(one, ports[1])
+	moveTo(two, ports[0])
 	one.Launch()
 	two.Launch()
 	one.AwaitReady()
 	two.AwaitReady()
 	inprocess.Settle(members...)
-	sole.listed("m1", one.Config.Listen.Peer.Strings())
-	sole.listed("m2", two.Config.Listen.Peer.Strings())
-	put(t, two.client(), "k", "v")
+	listed(sole, "m1", one.Config.Listen.Peer.Strings())
+	listed(sole, "m2", two.Config.Listen.Peer.Strings())
+	inprocess.Put(t, two.Client(), "k", "v")
 }
 
 // TestAwayWhileOthersMoved: a member that was down finds the others at addresses that its list of members does not contain.
 func TestAwayWhileOthersMoved(t *testing.T) {
 	testkit.Slow(t)
 	t.Parallel()
-	members := servers(t, 3)
+	members := inprocess.StartServers(t, 3)
 	away := members[2]
 	away.Stop()
 	for _, m := range members[:2] {
 		m.Stop()
-		m.moveTo(fmt.Sprint(testkit.FreePort(t)))
+		moveTo(m, fmt.Sprint(testkit.FreePort(t)))
 	}
 	for _, m := range members[:2] {
 		m.Launch()
 	}
 	away.Start()
-	put(t, away.client(), "k", "v")
+	inprocess.Put(t, away.Client(), "k", "v")
 }
 
 // TestAllMoved: if all members move while all are down, they cannot find each other until one of them gets another's address.
 func TestAllMoved(t *testing.T) {
 	testkit.Slow(t)
 	t.Parallel()
-	members := servers(t, 3)
+	members := inprocess.StartServers(t, 3)
 	for _, m := range members {
 		m.Stop()
-		m.moveTo(fmt.Sprint(testkit.FreePort(t)))
+		moveTo(m, fmt.Sprint(testkit.FreePort(t)))
 	}
 	for _, m := range members[1:] {
 		m.Config.Bootstrap.InitialCluster = "m0=" + members[0].Config.Listen.Peer.String()
 	}
 	inprocess.Start(members...)
-	put(t, members[1].client(), "k", "v")
+	inprocess.Put(t, members[1].Client(), "k", "v")
 	for _, m := range members {
-		members[0].listed(m.Config.Name, m.Config.Listen.Peer.Strings())
+		listed(members[0], m.Config.Name, m.Config.Listen.Peer.Strings())
 	}
 }
 
@@ -129,10 +129,10 @@ func TestAllMoved(t *testing.T) {
 func TestJoinerThatNobodyReaches(t *testing.T) {
 	testkit.Slow(t)
 	t.Parallel()
-	one := server(t, "one")
+	one := inprocess.NewServer(t, "one")
 	one.Start()
-	two := server(t, "two")
-	two.Config.Join = one.token()
+	two := inprocess.NewServer(t, "two")
+	two.Config.Join = one.JoinToken()
 	two.Config.Advertise.Peer = config.MustURLs("https://127.0.0.1:1")
 	var clock inprocess.Clock
 	two.Env.Now = clock.Now
@@ -145,5 +145,5 @@ func TestJoinerThatNobodyReaches(t *testing.T) {
 	two.Env.Now = time.Now
 	two.Config.Advertise.Peer = nil
 	two.Start()
-	put(t, two.client(), "k", "v")
+	inprocess.Put(t, two.Client(), "k", "v")
 }

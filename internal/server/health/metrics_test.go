@@ -1,4 +1,4 @@
-package node_test
+package health_test
 
 import (
 	"context"
@@ -13,8 +13,6 @@ import (
 	"time"
 
 	dto "github.com/prometheus/client_model/go"
-	"github.com/prometheus/common/expfmt"
-	"github.com/prometheus/common/model"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.yaml.in/yaml/v3"
 	"google.golang.org/grpc"
@@ -103,20 +101,6 @@ func questions(expr string) (out []question) {
 	return out
 }
 
-// scrape reads the metrics of a member.
-func (m *testMember) scrape() map[string]*dto.MetricFamily {
-	m.t.Helper()
-	req, err := http.NewRequestWithContext(timeout(m.t), http.MethodGet, m.Config.Advertise.Client[0].String()+"/metrics", nil)
-	check(m.t, err)
-	resp, err := http.DefaultClient.Do(req)
-	check(m.t, err)
-	defer resp.Body.Close()
-	parser := expfmt.NewTextParser(model.UTF8Validation)
-	families, err := parser.TextToMetricFamilies(resp.Body)
-	check(m.t, err)
-	return families
-}
-
 // value sums what answers q; ok is false if nothing does.
 func (q question) value(families map[string]*dto.MetricFamily) (sum float64, ok bool) {
 	f := families[strings.TrimSuffix(q.name, "_bucket")]
@@ -145,22 +129,22 @@ func (q question) value(families map[string]*dto.MetricFamily) (sum float64, ok 
 func shipped(t *testing.T) (queries []string) {
 	t.Helper()
 	text, err := os.ReadFile("../../../deploy/prometheus/alerts.yaml")
-	check(t, err)
+	testkit.Check(t, err)
 	var rules struct {
 		Groups []struct{ Rules []struct{ Expr string } }
 	}
-	check(t, yaml.Unmarshal(text, &rules))
+	testkit.Check(t, yaml.Unmarshal(text, &rules))
 	for _, g := range rules.Groups {
 		for _, r := range g.Rules {
 			queries = append(queries, r.Expr)
 		}
 	}
 	text, err = os.ReadFile("../../../deploy/grafana/holdfast.json")
-	check(t, err)
+	testkit.Check(t, err)
 	var dashboard struct {
 		Panels []struct{ Targets []struct{ Expr string } }
 	}
-	check(t, json.Unmarshal(text, &dashboard))
+	testkit.Check(t, json.Unmarshal(text, &dashboard))
 	for _, p := range dashboard.Panels {
 		for _, x := range p.Targets {
 			queries = append(queries, x.Expr)
@@ -177,27 +161,27 @@ func shipped(t *testing.T) (queries []string) {
 func TestMetricsOfAlerts(t *testing.T) {
 	testkit.Slow(t)
 	t.Parallel()
-	members := etcdCluster(t, 3, func(_ int, c *config.Config) { c.Web.MetricsLevel = "extensive" })
+	members := inprocess.NewEtcd(t, 3, func(_ int, c *config.Config) { c.Web.MetricsLevel = "extensive" })
 	inprocess.Start(members...)
 	lead := inprocess.Settle(members...)
-	i := slices.IndexFunc(members, func(m *testMember) bool { return m != lead })
+	i := slices.IndexFunc(members, func(m *inprocess.Member) bool { return m != lead })
 	m := members[i]
-	cl := dial(t, m)
-	put(t, cl, "before", "v")
+	cl := inprocess.Dial(t, m)
+	inprocess.Put(t, cl, "before", "v")
 	var before map[string]*dto.MetricFamily
 	testkit.Until(t, "the member has heard from the others", func() bool {
-		before = m.scrape()
+		before = m.Scrape()
 		silent, exists := question{"holdfast_needs", map[string]string{"reason": "member-silent"}}.value(before)
 		return exists && silent == 0
 	})
 
 	resp, err := http.Get(m.Config.Advertise.Client[0].String() + "/holdfast/v1/status") // it asks the others
-	check(t, err)
-	check(t, resp.Body.Close())
+	testkit.Check(t, err)
+	testkit.Check(t, resp.Body.Close())
 	lead.Stop()
 	for _, name := range []string{"a", "b", "c"} {
-		put(t, cl, name, "v")
-		wantKey(t, cl, name, "v")
+		inprocess.Put(t, cl, name, "v")
+		inprocess.WantKey(t, cl, name, "v")
 	}
 	for _, other := range members {
 		if other != m {
@@ -210,13 +194,13 @@ func TestMetricsOfAlerts(t *testing.T) {
 		t.Fatal("a member alone has written")
 	}
 	direct, err := grpc.NewClient(m.Config.Listen.Client[0].Host, grpc.WithTransportCredentials(insecure.NewCredentials()))
-	check(t, err)
+	testkit.Check(t, err)
 	defer direct.Close()
 	// The etcd client would repeat this read until its deadline.
-	if _, err := pb.NewKVClient(direct).Range(timeout(t), &pb.RangeRequest{Key: []byte("a")}); err == nil {
+	if _, err := pb.NewKVClient(direct).Range(inprocess.Context(t), &pb.RangeRequest{Key: []byte("a")}); err == nil {
 		t.Fatal("a member alone answers a linearizable read")
 	}
-	after := m.scrape()
+	after := m.Scrape()
 	all := watched
 	for _, ask := range shipped(t) {
 		if strings.Contains(ask, "holdfast_backup_") || strings.Contains(ask, "holdfast_certificate_") || strings.Contains(ask, "no-servers") || strings.Contains(ask, "holdfast_standby_") {
@@ -239,7 +223,7 @@ func TestMetricsOfAlerts(t *testing.T) {
 				if ok && (!w.moves || is > was) {
 					return nil
 				}
-				after = m.scrape()
+				after = m.Scrape()
 				return fmt.Errorf("%s (exists: %t) went from %v to %v", q.name, ok, was, is)
 			})
 		}

@@ -1,4 +1,4 @@
-package node_test
+package joining_test
 
 import (
 	"errors"
@@ -23,27 +23,27 @@ import (
 func TestReplaceDeadDisk(t *testing.T) {
 	testkit.Slow(t)
 	t.Parallel()
-	members := []*testMember{server(t, "m0"), server(t, "m1"), server(t, "m2")}
+	members := []*inprocess.Member{inprocess.NewServer(t, "m0"), inprocess.NewServer(t, "m1"), inprocess.NewServer(t, "m2")}
 	for _, m := range members {
 		m.Config.Raft.StrictReconfig = true
 	}
-	formCluster(members...)
+	inprocess.FormCluster(members...)
 	one, last := members[0], members[2]
-	put(t, last.client(), "k", "v")
-	before := one.memberNamed(last.Config.Name)
-	held := one.Node.RowsForTest(timeout(t), fmt.Sprintf("of/%016x/", before.ID))
+	inprocess.Put(t, last.Client(), "k", "v")
+	before := one.MemberNamed(last.Config.Name)
+	held := one.CARows(inprocess.Context(t), fmt.Sprintf("of/%016x/", before.ID))
 	last.Stop()
-	put(t, one.client(), "k", "v2")
-	check(t, os.RemoveAll(last.Config.DataDir))
-	last.Config.Join = one.token()
+	inprocess.Put(t, one.Client(), "k", "v2")
+	testkit.Check(t, os.RemoveAll(last.Config.DataDir))
+	last.Config.Join = one.JoinToken()
 	last.Start()
-	wantKey(t, last.client(), "k", "v2")
-	after := one.memberNamed(last.Config.Name)
+	inprocess.WantKey(t, last.Client(), "k", "v2")
+	after := one.MemberNamed(last.Config.Name)
 	if after.ID == before.ID || after.IsLearner || !slices.Equal(after.PeerURLs, before.PeerURLs) {
 		t.Errorf("it was %v and is %v", before, after)
 	}
-	list, err := one.client().MemberList(timeout(t))
-	check(t, err)
+	list, err := one.Client().MemberList(inprocess.Context(t))
+	testkit.Check(t, err)
 	if len(list.Members) != 3 {
 		t.Errorf("members: %v", list.Members)
 	}
@@ -51,23 +51,11 @@ func TestReplaceDeadDisk(t *testing.T) {
 		t.Error("the lost member had no certificates")
 	}
 	testkit.Until(t, "the lost member's certificates are revoked", func() bool {
-		return one.Node.RowsForTest(timeout(t), fmt.Sprintf("of/%016x/", before.ID)) == 0
+		return one.CARows(inprocess.Context(t), fmt.Sprintf("of/%016x/", before.ID)) == 0
 	})
 	members[1].Stop() // the new one counts
-	put(t, one.client(), "k", "v3")
-	wantKey(t, last.client(), "k", "v3")
-}
-
-// memberNamed is the only member of a name.
-func (m *testMember) memberNamed(name string) *etcdserverpb.Member {
-	m.t.Helper()
-	list, err := m.anyClient().MemberList(timeout(m.t))
-	check(m.t, err)
-	named := slices.DeleteFunc(list.Members, func(x *etcdserverpb.Member) bool { return x.Name != name })
-	if len(named) != 1 {
-		m.t.Fatalf("%d members are called %s", len(named), name)
-	}
-	return named[0]
+	inprocess.Put(t, one.Client(), "k", "v3")
+	inprocess.WantKey(t, last.Client(), "k", "v3")
 }
 
 // TestReinstalledMember starts a member of a static cluster on an empty disk, with its former options. It stops with a hint, and following
@@ -75,45 +63,45 @@ func (m *testMember) memberNamed(name string) *etcdserverpb.Member {
 func TestReinstalledMember(t *testing.T) {
 	testkit.Slow(t)
 	t.Parallel()
-	members := etcdCluster(t, 3)
+	members := inprocess.NewEtcd(t, 3)
 	inprocess.Start(members...)
-	cl := dial(t, members[0])
-	put(t, cl, "k", "v")
+	cl := inprocess.Dial(t, members[0])
+	inprocess.Put(t, cl, "k", "v")
 	last := members[2]
 	last.Stop()
-	check(t, errors.Join(os.RemoveAll(last.Config.DataDir), os.Remove(last.Config.DataDir+".kek")))
+	testkit.Check(t, errors.Join(os.RemoveAll(last.Config.DataDir), os.Remove(last.Config.DataDir+".kek")))
 	last.Launch()
 	err := last.Wait()
 	if text := inprocess.ErrorText(err); !errors.Is(err, replica.ErrOtherDirectory) || !strings.Contains(text, "`etcdctl member remove ") || strings.Contains(text, "goroutine") {
 		t.Fatalf("the member exited with %s, want ErrOtherDirectory and a hint to remove it", text)
 	}
 
-	list, err := cl.MemberList(timeout(t))
-	check(t, err)
+	list, err := cl.MemberList(inprocess.Context(t))
+	testkit.Check(t, err)
 	i := slices.IndexFunc(list.Members, func(m *etcdserverpb.Member) bool { return m.Name == last.Config.Name })
-	_, err = cl.MemberRemove(timeout(t), list.Members[i].ID)
-	check(t, err)
+	_, err = cl.MemberRemove(inprocess.Context(t), list.Members[i].ID)
+	testkit.Check(t, err)
 	testkit.Until(t, "the members have been connected long enough to add one", func() bool {
-		_, err = cl.MemberAdd(timeout(t), last.Config.Advertise.Peer.Strings())
+		_, err = cl.MemberAdd(inprocess.Context(t), last.Config.Advertise.Peer.Strings())
 		return !errors.Is(err, rpctypes.ErrUnhealthy)
 	})
-	check(t, err)
-	check(t, os.RemoveAll(last.Config.DataDir))
+	testkit.Check(t, err)
+	testkit.Check(t, os.RemoveAll(last.Config.DataDir))
 	last.Config.Bootstrap.State = "existing"
 	last.Start()
-	wantKey(t, dial(t, last), "k", "v")
+	inprocess.WantKey(t, inprocess.Dial(t, last), "k", "v")
 }
 
 // TestCopyOfSoleMember starts a copy of the only member's directory at another address: only the running member can refuse it.
 func TestCopyOfSoleMember(t *testing.T) {
 	t.Parallel()
-	for _, pair := range [][2]*testMember{{server(t, "one"), server(t, "one")}, {etcdCluster(t, 1)[0], etcdCluster(t, 1)[0]}} {
+	for _, pair := range [][2]*inprocess.Member{{inprocess.NewServer(t, "one"), inprocess.NewServer(t, "one")}, {inprocess.NewEtcd(t, 1)[0], inprocess.NewEtcd(t, 1)[0]}} {
 		one, second := pair[0], pair[1]
 		one.Config.Seal.KEK = "file:" + one.Config.DataDir + ".key"
 		second.Config.Seal.KEK = one.Config.Seal.KEK
 		one.Start()
 		one.Stop()
-		check(t, os.CopyFS(second.Config.DataDir, os.DirFS(one.Config.DataDir)))
+		testkit.Check(t, os.CopyFS(second.Config.DataDir, os.DirFS(one.Config.DataDir)))
 		one.Start()
 		second.StartFails("another process is already running as this member")
 		one.Stop()
@@ -132,29 +120,29 @@ func TestReinstalledMemberWithCertificates(t *testing.T) {
 			ca := testca.New(t, "peers")
 			peer := ca.Issue("peer")
 			files := config.TLSFiles{CertFile: peer.CertFile(), KeyFile: peer.KeyFile(), ClientCertAuth: true, TrustedCAFile: ca.CertFile()}
-			members := etcdCluster(t, 3, func(_ int, c *config.Config) {
+			members := inprocess.NewEtcd(t, 3, func(_ int, c *config.Config) {
 				c.TLS.Peer = files
 				c.Listen.Peer = config.MustURLs("https://" + c.Listen.Peer[0].Host)
 			})
 			inprocess.Start(members...)
 			one, last := members[0], members[2]
-			cl := dial(t, one)
-			put(t, cl, "k", "v")
-			before := one.memberNamed(last.Config.Name)
+			cl := inprocess.Dial(t, one)
+			inprocess.Put(t, cl, "k", "v")
+			before := one.MemberNamed(last.Config.Name)
 			last.Stop()
-			check(t, errors.Join(os.RemoveAll(last.Config.DataDir), os.Remove(last.Config.DataDir+".kek")))
+			testkit.Check(t, errors.Join(os.RemoveAll(last.Config.DataDir), os.Remove(last.Config.DataDir+".kek")))
 			last.Config.Bootstrap.State = state
 			last.Launch() // returns when it has been taken in
 			last.Stop()
 			last.Start()
-			wantKey(t, dial(t, last), "k", "v")
-			after := one.memberNamed(last.Config.Name)
+			inprocess.WantKey(t, inprocess.Dial(t, last), "k", "v")
+			after := one.MemberNamed(last.Config.Name)
 			if after.ID == before.ID || after.IsLearner || !slices.Equal(after.PeerURLs, before.PeerURLs) {
 				t.Errorf("it was %v and is %v", before, after)
 			}
 			members[1].Stop()
-			put(t, cl, "k", "v2")
-			wantKey(t, dial(t, last), "k", "v2")
+			inprocess.Put(t, cl, "k", "v2")
+			inprocess.WantKey(t, inprocess.Dial(t, last), "k", "v2")
 		})
 	}
 }

@@ -1,4 +1,4 @@
-package node_test
+package memberkeys_test
 
 import (
 	"errors"
@@ -8,6 +8,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"holdfast.dev/holdfast/internal/store/core"
+	"holdfast.dev/holdfast/internal/testutil/clustertest/inprocess"
 )
 
 // TestForeignValuesStayReadable: what kube-apiserver has encrypted, before or during a start with a
@@ -15,20 +16,20 @@ import (
 func TestForeignValuesStayReadable(t *testing.T) {
 	t.Parallel()
 	values := map[string]string{}
-	m := server(t, "one")
+	m := inprocess.NewServer(t, "one")
 	writeAndRead := func(when string) {
 		t.Helper()
-		cl := m.client()
+		cl := m.Client()
 		for name, value := range map[string]string{
 			"secrets/kms": "k8s:enc:kms:v2:holdfast:x", "secrets/aes": "k8s:enc:aesgcm:v1:theirs:x", "configmaps/aes": "k8s:enc:aescbc:v1:key1:x",
 		} {
 			key := "/registry/" + name + "/" + when
 			values[key] = value
-			put(t, cl, key, value)
+			inprocess.Put(t, cl, key, value)
 		}
 		for key, value := range values {
-			wantKey(t, cl, key, value)
-			res, err := cl.Txn(timeout(t)).If(clientv3.Compare(clientv3.Value(key), "=", value)).Then(clientv3.OpPut("/compared", "")).Commit()
+			inprocess.WantKey(t, cl, key, value)
+			res, err := cl.Txn(inprocess.Context(t)).If(clientv3.Compare(clientv3.Value(key), "=", value)).Then(clientv3.OpPut("/compared", "")).Commit()
 			if err != nil || !res.Succeeded {
 				t.Errorf("%s: comparing %s failed: %v", when, key, err)
 			}
@@ -37,14 +38,14 @@ func TestForeignValuesStayReadable(t *testing.T) {
 	m.Start()
 	writeAndRead("before")
 	m.Stop()
-	m.encryptWith("key1")
+	m.EncryptWith("key1")
 	m.Start()
 	writeAndRead("during")
 	m.Stop()
 	m.Config.Seal.EncryptionConfig = ""
 	m.Start()
 	writeAndRead("after")
-	if code := m.admin(http.MethodPost, "encryption/forget", "{}", nil); code != http.StatusOK {
+	if code := m.Admin(http.MethodPost, "encryption/forget", "{}", nil); code != http.StatusOK {
 		t.Errorf("forget: %d", code)
 	}
 	writeAndRead("forgotten")
@@ -54,11 +55,11 @@ func TestForeignValuesStayReadable(t *testing.T) {
 func TestKeyNameOfClientIsRefused(t *testing.T) {
 	t.Parallel()
 	const key, value = "/registry/secrets/one/s1", "k8s:enc:aesgcm:v1:key1:encrypted with another secret"
-	m := server(t, "one")
+	m := inprocess.NewServer(t, "one")
 	m.Start()
-	put(t, m.client(), key, value)
+	inprocess.Put(t, m.Client(), key, value)
 	m.Stop()
-	m.encryptWith("key1")
+	m.EncryptWith("key1")
 	err := m.TryLaunch()
 	if err == nil {
 		err = m.Wait()
@@ -68,7 +69,7 @@ func TestKeyNameOfClientIsRefused(t *testing.T) {
 	}
 	m.Config.Seal.EncryptionConfig = ""
 	m.Start()
-	wantKey(t, m.client(), key, value)
+	inprocess.WantKey(t, m.Client(), key, value)
 }
 
 // TestForgetEncryptionKeys: a removed key is an error until an admin says that it is a client's,
@@ -76,22 +77,22 @@ func TestKeyNameOfClientIsRefused(t *testing.T) {
 func TestForgetEncryptionKeys(t *testing.T) {
 	t.Parallel()
 	const key = "/registry/secrets/one/s1"
-	m := server(t, "one")
-	m.encryptWith("key1")
+	m := inprocess.NewServer(t, "one")
+	m.EncryptWith("key1")
 	m.Start()
-	put(t, m.client(), key, "v")
+	inprocess.Put(t, m.Client(), key, "v")
 	m.Stop()
-	m.encryptWith("key2")
+	m.EncryptWith("key2")
 	m.Start()
-	if _, err := m.client().Get(timeout(t), key); err == nil {
+	if _, err := m.Client().Get(inprocess.Context(t), key); err == nil {
 		t.Error("the store serves its own ciphertext")
 	}
-	if code := m.admin(http.MethodPost, "encryption/forget-keys", "{}", nil); code != http.StatusOK {
+	if code := m.Admin(http.MethodPost, "encryption/forget-keys", "{}", nil); code != http.StatusOK {
 		t.Fatalf("forget-keys: %d", code)
 	}
-	wantKey(t, m.client(), key, m.storedAs(key))
+	inprocess.WantKey(t, m.Client(), key, m.StoredAs(key))
 	m.Stop()
-	m.encryptWith("key2", "key1")
+	m.EncryptWith("key2", "key1")
 	m.Start()
-	wantKey(t, m.client(), key, "v")
+	inprocess.WantKey(t, m.Client(), key, "v")
 }

@@ -1,8 +1,11 @@
-package node_test
+package failover_test
 
 import (
 	"bytes"
+	"context"
+	"crypto/rand"
 	"errors"
+	"io"
 	"log/slog"
 	"net/http"
 	"net/url"
@@ -13,7 +16,12 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 
+	"holdfast.dev/holdfast/internal/api/adminclient"
+	"holdfast.dev/holdfast/internal/backup"
+	"holdfast.dev/holdfast/internal/base/wire"
+	"holdfast.dev/holdfast/internal/security/authn"
 	"holdfast.dev/holdfast/internal/server/failover"
+	"holdfast.dev/holdfast/internal/testutil/clustertest/inprocess"
 	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
@@ -22,10 +30,10 @@ import (
 func TestStandbyCutOff(t *testing.T) {
 	testkit.Slow(t)
 	t.Parallel()
-	m := server(t, "one")
+	m := inprocess.NewServer(t, "one")
 	m.Start()
-	put(t, m.client(), "k", "v")
-	next := server(t, "two")
+	inprocess.Put(t, m.Client(), "k", "v")
+	next := inprocess.NewServer(t, "two")
 	disk := vfs.NewCrashableMem()
 	var log *slog.Logger
 	open := func(fs vfs.FS) (*failover.Standby, error) {
@@ -34,29 +42,29 @@ func TestStandbyCutOff(t *testing.T) {
 		if log != nil {
 			env.Log = log
 		}
-		return failover.OpenStandby(next.Config, env, m.asFollowed())
+		return failover.OpenStandby(next.Config, env, m.AsFollowed())
 	}
 	s, err := open(disk)
-	check(t, err)
+	testkit.Check(t, err)
 	recipient, err := s.Recipient()
-	check(t, err)
-	status, file := m.download("backup?" + url.Values{"recipient": {recipient}}.Encode())
+	testkit.Check(t, err)
+	status, file := m.AdminAnswer(http.MethodGet, "backup?"+url.Values{"recipient": {recipient}}.Encode(), "")
 	if status != http.StatusOK {
 		t.Fatalf("%d %s", status, file)
 	}
 	begin := func(s *failover.Standby) error { return s.Begin(t.Context(), bytes.NewReader(file), func(int64) {}) }
-	check(t, begin(s))
+	testkit.Check(t, begin(s))
 	revision := s.Revision()
 	if age := next.Env.Now().Sub(s.LastEntryTime()); age > time.Hour {
 		t.Errorf("the copy says that it is %s old", age)
 	}
-	check(t, s.Close())
+	testkit.Check(t, s.Close())
 
 	var lastLogged bytes.Buffer
 	log = slog.New(slog.NewTextHandler(&lastLogged, &slog.HandlerOptions{Level: slog.LevelError}))
 	s, err = open(disk)
-	check(t, err)
-	check(t, s.Close())
+	testkit.Check(t, err)
+	testkit.Check(t, s.Close())
 	if log = nil; lastLogged.Len() > 0 {
 		t.Errorf("a standby that is started again complains: %s", &lastLogged)
 	}
@@ -75,12 +83,12 @@ func TestStandbyCutOff(t *testing.T) {
 			var writes, at atomic.Int64
 			at.Store(1 << 60)
 			s, err := open(errorfs.Wrap(fs, errorfs.InjectorFunc(func(op errorfs.Op) error {
-				if changesDisk(op.Kind) && writes.Add(1) > at.Load() {
+				if inprocess.ChangesDisk(op.Kind) && writes.Add(1) > at.Load() {
 					return lost
 				}
 				return nil
 			})))
-			check(t, err)
+			testkit.Check(t, err)
 			writes.Store(0)
 			at.Store(int64(cuts))
 			done := make(chan error, 1)
@@ -93,7 +101,7 @@ func TestStandbyCutOff(t *testing.T) {
 			after := fs.CrashClone(vfs.CrashCloneCfg{})
 			at.Store(1 << 60) // an engine that was cut off would try again and again
 			if whole {
-				check(t, s.Close())
+				testkit.Check(t, s.Close())
 			}
 
 			s, err = open(after)
@@ -115,7 +123,7 @@ func TestStandbyCutOff(t *testing.T) {
 			if _, err := s.TakeOver(nil, nil); err != nil {
 				t.Errorf("%s, cut at step %d: the next take-over: %v", name, cuts, err)
 			}
-			check(t, s.Close())
+			testkit.Check(t, s.Close())
 			if _, err := open(after); !errors.Is(err, failover.ErrIsMember) {
 				t.Errorf("%s, cut at step %d: after the take-over: %v", name, cuts, err)
 			}
@@ -130,26 +138,57 @@ func TestStandbyCutOff(t *testing.T) {
 	}
 }
 
-// changesDisk reports whether an operation can change what is there after a power cut.
-func changesDisk(k errorfs.OpKind) bool {
-	switch k {
-	case errorfs.OpFileSync, errorfs.OpFileSyncData, errorfs.OpFileSyncTo, errorfs.OpRename, errorfs.OpRemove, errorfs.OpRemoveAll, errorfs.OpCreate:
-		return true
-	}
-	return false
-}
-
 // startsOn starts the member on a disk and reads a key.
-func startsOn(t *testing.T, m *testMember, fs vfs.FS) {
+func startsOn(t *testing.T, m *inprocess.Member, fs vfs.FS) {
 	t.Helper()
 	m.Env.FS = fs
 	m.Start()
-	wantKey(t, m.client(), "k", "v")
+	inprocess.WantKey(t, m.Client(), "k", "v")
 	m.Stop()
 }
 
-// asFollowed returns the endpoints and the certificate with which a standby follows m.
-func (m *testMember) asFollowed() *failover.RemoteCluster {
-	files := m.outbound()
-	return &failover.RemoteCluster{Endpoints: m.Config.Listen.Client.Strings(), CAFile: files.CAFile, CertFile: files.CertFile, KeyFile: files.KeyFile}
+// TestStandbySweeps: a standby deletes what the cluster has compacted, or its disk would fill.
+func TestStandbySweeps(t *testing.T) {
+	t.Parallel()
+	m := inprocess.NewServer(t, "one")
+	m.Start()
+	next := inprocess.NewServer(t, "two")
+	s, err := failover.OpenStandby(next.Config, next.Env, m.AsFollowed())
+	testkit.Check(t, err)
+	defer func() { testkit.Check(t, s.Close()) }()
+	recipient, err := s.Recipient()
+	testkit.Check(t, err)
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	out, in := io.Pipe()
+	from := adminclient.New(adminclient.Options{Endpoints: m.Config.Listen.Client.Strings(), TLS: m.Outbound(), Env: authn.Env{Now: time.Now, Rand: rand.Reader}})
+	go func() {
+		in.CloseWithError(backup.FollowCluster(ctx, from, backup.FollowRequest{Standby: "two", Recipient: recipient}, in))
+	}()
+	defer out.Close()
+	files := wire.NewPartReader(out)
+	testkit.Check(t, files.Next())
+	testkit.Check(t, s.Begin(ctx, files, func(int64) {}))
+	before, err := s.RowsForTest()
+	testkit.Check(t, err)
+
+	const writes = 300
+	cl, revision := m.Client(), int64(0)
+	for range writes {
+		r, err := cl.Put(ctx, "k", "v")
+		testkit.Check(t, err)
+		revision = r.Header.Revision
+	}
+	_, err = cl.Compact(ctx, revision)
+	testkit.Check(t, err)
+	for rows := before + writes; rows >= before+writes; {
+		testkit.Check(t, files.Next())
+		_, err := s.Apply(files)
+		testkit.Check(t, err)
+		if s.Revision() < revision {
+			continue
+		}
+		rows, err = s.RowsForTest()
+		testkit.Check(t, err)
+	}
 }
