@@ -11,6 +11,7 @@ import (
 
 	"holdfast.dev/holdfast/internal/backup/blobstore"
 	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/base/userfile"
 )
 
 // A systemd unit has its own view of the file system. A directory that an admin sees in a shell may
@@ -116,7 +117,7 @@ func checkDirectory(ctx context.Context, destination, dataDir string, s sandbox)
 	ctx, cancel := context.WithTimeout(ctx, probeWait)
 	defer cancel()
 	resolved := make(chan string, 1)
-	go func() { resolved <- withoutLinks(dir) }() // this blocks if the server of a network share is down
+	go func() { resolved <- userfile.WithoutLinks(dir) }() // this blocks if the server of a network share is down
 	select {
 	case dir := <-resolved:
 		return cmp.Or(refuseInside(dir, dataDir), s.refuse(dir))
@@ -135,21 +136,10 @@ func refuseInside(dir, dataDir string) error {
 	if err != nil {
 		return err
 	}
-	if below, err := filepath.Rel(withoutLinks(data), dir); err == nil && filepath.IsLocal(below) {
+	if below, err := filepath.Rel(userfile.WithoutLinks(data), dir); err == nil && filepath.IsLocal(below) {
 		return errLostAtStop.WithHint("the destination is inside the member's data directory %q, which is emptied or replaced before a restore; %s", data, chooseDirectoryHint)
 	}
 	return nil
-}
-
-// withoutLinks resolves the symbolic links in the part of path that exists.
-func withoutLinks(path string) string {
-	if resolved, err := filepath.EvalSymlinks(path); err == nil {
-		return resolved
-	}
-	if parent := filepath.Dir(path); parent != path {
-		return filepath.Join(withoutLinks(parent), filepath.Base(path))
-	}
-	return path
 }
 
 // openDestination is like blobstore.At, but rejects a private temporary directory. A schedule can

@@ -9,6 +9,7 @@ import (
 
 	"holdfast.dev/holdfast/internal/api/backuptypes"
 	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/base/userfile"
 )
 
 // unitMounts is the mount table of a service with ProtectSystem=strict, ProtectHome=yes,
@@ -55,7 +56,7 @@ func TestSandboxRefuses(t *testing.T) {
 
 func TestSandboxFollowsLinks(t *testing.T) {
 	t.Parallel()
-	dir := withoutLinks(t.TempDir())
+	dir := userfile.WithoutLinks(t.TempDir())
 	private, link := filepath.Join(dir, "private"), filepath.Join(dir, "link")
 	if err := errors.Join(os.Mkdir(private, 0o700), os.Symlink(private, link)); err != nil {
 		t.Fatal(err)

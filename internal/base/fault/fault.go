@@ -105,3 +105,10 @@ func From(err error) *Error {
 	}
 	return &Error{Kind: Internal, Reason: "internal error"}
 }
+
+// Errors that the store returns and its clients recognize. Their reasons are etcd's texts.
+var (
+	ErrLearner         = New(Unsupported, "rpc not supported for learner")
+	ErrTooManyRequests = New(Exhausted, "too many requests")
+	ErrUserEmpty       = New(Invalid, "user name is empty")
+)

@@ -17,6 +17,7 @@ import (
 	"io"
 	"io/fs"
 	"os"
+	"path/filepath"
 	"strings"
 	"unicode"
 )
@@ -141,4 +142,15 @@ func ReadSecret(name string) (string, error) {
 // environment variables and arguments that were set with $(cat FILE).
 func Trim(text string) string {
 	return strings.TrimFunc(text, func(c rune) bool { return unicode.IsSpace(c) || c == '\ufeff' })
+}
+
+// WithoutLinks resolves the symbolic links in the part of path that exists.
+func WithoutLinks(path string) string {
+	if resolved, err := filepath.EvalSymlinks(path); err == nil {
+		return resolved
+	}
+	if parent := filepath.Dir(path); parent != path {
+		return filepath.Join(WithoutLinks(parent), filepath.Base(path))
+	}
+	return path
 }

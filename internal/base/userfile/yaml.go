@@ -35,7 +35,7 @@ func YAML(data []byte) ([]*yaml.Node, error) {
 			if err := size.add(top, 0); err != nil {
 				return nil, err
 			}
-			if !isNull(top) {
+			if !IsNull(top) {
 				docs = append(docs, top)
 			}
 		}
@@ -124,7 +124,10 @@ func (e *expansion) add(n *yaml.Node, depth int) error {
 	return nil
 }
 
-func isNull(n *yaml.Node) bool { return n.Kind == yaml.ScalarNode && n.ShortTag() == "!!null" }
+// IsNull reports whether a YAML node has no value.
+func IsNull(n *yaml.Node) bool {
+	return n == nil || n.Kind == yaml.ScalarNode && n.ShortTag() == "!!null"
+}
 
 func target(n *yaml.Node) *yaml.Node {
 	if n.Kind == yaml.AliasNode {

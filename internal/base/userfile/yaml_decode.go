@@ -53,11 +53,11 @@ type decoder struct {
 func (d *decoder) prepare(n *yaml.Node, f field, path string) (*yaml.Node, error) {
 	n = target(n)
 	t, at := concrete(f.typ), Key{n.Line, path}
-	if isNull(n) || t.Kind() == reflect.Interface {
+	if IsNull(n) || t.Kind() == reflect.Interface {
 		return n, nil
 	}
 	for i, item := range n.Content {
-		if n.Kind == yaml.SequenceNode && isNull(target(item)) && target(item).Value != "" { // the library would silently drop the item
+		if n.Kind == yaml.SequenceNode && IsNull(target(item)) && target(item).Value != "" { // the library would silently drop the item
 			return nil, Key{item.Line, fmt.Sprintf("%s[%d]", path, i)}.errorf("~ and null mean no value in YAML; remove the item or put quotes around it")
 		}
 	}

@@ -46,3 +46,21 @@ func ticks(ctx context.Context, period time.Duration, immediate bool) iter.Seq[t
 		}
 	}
 }
+
+// Signal wakes the receiver of a buffered channel. It does nothing if a signal is already pending.
+func Signal(c chan<- struct{}) {
+	select {
+	case c <- struct{}{}:
+	default:
+	}
+}
+
+// Closed reports whether c is closed, without waiting. No value may be sent on c.
+func Closed(c <-chan struct{}) bool {
+	select {
+	case <-c:
+		return true
+	default:
+		return false
+	}
+}

@@ -1,5 +1,5 @@
 // Package wire decodes binary fields from untrusted input, such as log entries, rows, frames and
-// calls between members.
+// calls between members. It also encodes the fields that several formats share.
 //
 // It centralizes bounds checks and the enforcement of canonical encodings. The meaning of fields
 // and format-specific limits are left to the caller.
@@ -147,4 +147,26 @@ func (r *Reader) Texts() []string {
 		list = append(list, text)
 	}
 	return list
+}
+
+// AppendBytes appends v with its length, for Reader.Bytes or Reader.Text.
+func AppendBytes[T string | []byte](b []byte, v T) []byte {
+	return append(binary.AppendUvarint(b, uint64(len(v))), v...)
+}
+
+// AppendTexts appends a list for Reader.Texts.
+func AppendTexts(b []byte, list []string) []byte {
+	b = binary.AppendUvarint(b, uint64(len(list)))
+	for _, s := range list {
+		b = AppendBytes(b, s)
+	}
+	return b
+}
+
+// Flag returns bit if on is set, and otherwise 0.
+func Flag(on bool, bit byte) byte {
+	if on {
+		return bit
+	}
+	return 0
 }

@@ -18,6 +18,7 @@ import (
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/base/wait"
 	"holdfast.dev/holdfast/internal/cli/cmdutil"
 	"holdfast.dev/holdfast/internal/clients/swarm"
 	"holdfast.dev/holdfast/internal/security/authn"
@@ -236,10 +237,8 @@ func (m *mover) moveAway(cmd *cobra.Command, shared bool) error {
 // wait blocks until every node has a certificate from a root that satisfies isTarget. Progress is
 // printed while waiting.
 func (m *mover) wait(ctx context.Context, isTarget func(root *x509.Certificate) bool) (*swarm.Swarm, error) {
-	tick := time.NewTicker(500 * time.Millisecond)
-	defer tick.Stop()
 	printed, failed := "", 0
-	for {
+	for range wait.NowAndEvery(ctx, 500*time.Millisecond) {
 		s, err := m.manager.Inspect(ctx)
 		switch {
 		case err == nil && !s.Rotating && isTarget(s.Root):
@@ -257,12 +256,8 @@ func (m *mover) wait(ctx context.Context, isTarget func(root *x509.Certificate) 
 		default:
 			failed++
 		}
-		select {
-		case <-ctx.Done():
-			return nil, fmt.Errorf("the migration continues in the background; run the command again to wait for completion: %w", ctx.Err())
-		case <-tick.C:
-		}
 	}
+	return nil, fmt.Errorf("the migration continues in the background; run the command again to wait for completion: %w", ctx.Err())
 }
 
 // migrationProgress describes the progress of the migration, and names the nodes that delay it

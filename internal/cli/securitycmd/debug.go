@@ -8,6 +8,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"holdfast.dev/holdfast/internal/base/ordered"
 	"holdfast.dev/holdfast/internal/cli/cmdutil"
 	"holdfast.dev/holdfast/internal/security/audit"
 	"holdfast.dev/holdfast/internal/security/seal"
@@ -83,7 +84,7 @@ encryption configuration is shown as ciphertext.`,
 				if err != nil {
 					return cmdutil.UsageError(fmt.Errorf("HEX-PREFIX %q: %w; to look up an etcd key, use --stored KEY", args[0], err))
 				}
-				span = storage.Span{Start: prefix, End: prefixEnd(prefix)}
+				span = storage.Span{Start: prefix, End: ordered.PrefixEnd(prefix)}
 			}
 			return withState(&o, cmd, func(d *datadir.Dir) error {
 				return d.Rows(cmd.Context(), span, limit, func(key, value []byte) error {
@@ -103,19 +104,6 @@ encryption configuration is shown as ciphertext.`,
 	cmd.Flags().StringVar(&name, "stored", "", "print the stored representation of this key on a running member")
 	cmd.Flags().IntVar(&limit, "limit", 1000, "maximum number of rows")
 	return cmd
-}
-
-// prefixEnd returns the smallest key that is greater than every key with the given prefix, or nil
-// if there is none.
-func prefixEnd(prefix []byte) []byte {
-	end := append([]byte(nil), prefix...)
-	for len(end) > 0 {
-		if end[len(end)-1]++; end[len(end)-1] != 0 {
-			return end
-		}
-		end = end[:len(end)-1]
-	}
-	return nil
 }
 
 func newDebugAudit() *cobra.Command {

@@ -6,10 +6,8 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"log/slog"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/spf13/cobra"
 
@@ -17,7 +15,6 @@ import (
 	"holdfast.dev/holdfast/internal/cli/cmdutil"
 	"holdfast.dev/holdfast/internal/etcd/etcdapi"
 	"holdfast.dev/holdfast/internal/server/datadir"
-	"holdfast.dev/holdfast/internal/server/logs"
 	"holdfast.dev/holdfast/internal/store/access"
 	"holdfast.dev/holdfast/internal/store/replica"
 	"holdfast.dev/holdfast/internal/store/state"
@@ -107,35 +104,13 @@ Both formats have these fields:
 // readLog calls f for each entry of the Raft log. Without --made-by, readLog tries both default
 // locations of the key encryption key (KEK).
 func (o *offlineFlags) readLog(stderr io.Writer, f func(replica.Logged) error) error {
-	log, err := logs.Open(config.Log{Level: "warn", Format: "text"}, logs.Streams{Stdout: stderr, Stderr: stderr, Now: time.Now})
-	if err != nil {
-		return err
-	}
-	begun := false
-	try := func(c *config.Config) error {
-		c.DataDir, c.Seal.KEK = o.dataDir, o.kek
-		return datadir.ReadLog(c, datadir.System(slog.New(log.Handler())), func(l replica.Logged) error {
+	return o.tryModes(stderr, func(c *config.Config, env datadir.Env) (begun bool, err error) {
+		err = datadir.ReadLog(c, env, func(l replica.Logged) error {
 			begun = true
 			return f(l)
 		})
-	}
-	switch o.mode {
-	case "server":
-		return try(config.Server())
-	case "etcd":
-		return try(config.Etcd())
-	case "":
-	default:
-		return cmdutil.UsageError(fmt.Errorf("--made-by %q: expected server or etcd", o.mode))
-	}
-	if err = try(config.Server()); err == nil || begun {
-		return err
-	}
-	second := try(config.Etcd())
-	if second == nil || begun || second.Error() == err.Error() {
-		return second
-	}
-	return errors.Join(err, second)
+		return begun, err
+	})
 }
 
 // logPrinter prints Raft log entries.

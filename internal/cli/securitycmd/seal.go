@@ -50,35 +50,39 @@ func (o *offlineFlags) open(stderr io.Writer) (*datadir.Dir, error) {
 	return o.openWith(datadir.OpenExisting, stderr)
 }
 
-// openWith opens the data directory. Without --made-by, it tries both default locations of the key
-// encryption key (KEK).
-func (o *offlineFlags) openWith(open func(*config.Config, datadir.Env) (*datadir.Dir, error), stderr io.Writer) (*datadir.Dir, error) {
+// openWith opens the data directory.
+func (o *offlineFlags) openWith(open func(*config.Config, datadir.Env) (*datadir.Dir, error), stderr io.Writer) (d *datadir.Dir, err error) {
+	err = o.tryModes(stderr, func(c *config.Config, env datadir.Env) (bool, error) {
+		d, err = open(c, env)
+		return c.Mode == config.ModeServer && errors.Is(err, datadir.ErrLocked), err
+	})
+	return d, err
+}
+
+// tryModes calls use with the configuration that --made-by names. Without that flag, it tries both
+// default locations of the key encryption key (KEK), until use succeeds or reports a final error.
+func (o *offlineFlags) tryModes(stderr io.Writer, use func(*config.Config, datadir.Env) (final bool, err error)) error {
 	log, err := logs.Open(config.Log{Level: "warn", Format: "text"}, logs.Streams{Stdout: stderr, Stderr: stderr, Now: time.Now})
 	if err != nil {
-		return nil, err
+		return err
 	}
-	try := func(c *config.Config) (*datadir.Dir, error) {
+	configs := map[string][]*config.Config{"server": {config.Server()}, "etcd": {config.Etcd()}, "": {config.Server(), config.Etcd()}}[o.mode]
+	if configs == nil {
+		return cmdutil.UsageError(fmt.Errorf("--made-by %q: expected server or etcd", o.mode))
+	}
+	var first error
+	for _, c := range configs {
 		c.DataDir, c.Seal.KEK = o.dataDir, o.kek
-		return open(c, datadir.System(slog.New(log.Handler())))
+		switch final, err := use(c, datadir.System(slog.New(log.Handler()))); {
+		case err == nil || final:
+			return err
+		case first != nil && first.Error() != err.Error():
+			return errors.Join(first, err)
+		default:
+			first = err
+		}
 	}
-	switch o.mode {
-	case "server":
-		return try(config.Server())
-	case "etcd":
-		return try(config.Etcd())
-	case "":
-	default:
-		return nil, cmdutil.UsageError(fmt.Errorf("--made-by %q: expected server or etcd", o.mode))
-	}
-	d, err := try(config.Server())
-	if err == nil || errors.Is(err, datadir.ErrLocked) {
-		return d, err
-	}
-	d, second := try(config.Etcd())
-	if second == nil || second.Error() == err.Error() {
-		return d, second
-	}
-	return nil, errors.Join(err, second)
+	return first
 }
 
 // NewSeal returns the command `holdfast seal`.

@@ -9,6 +9,8 @@ import (
 	"strings"
 
 	"go.yaml.in/yaml/v3"
+
+	"holdfast.dev/holdfast/internal/base/userfile"
 )
 
 // composeNames lists the files that Compose reads by default.
@@ -215,7 +217,7 @@ func (j project) pass(p *process, name word) {
 // list of objects with name and value fields.
 func (j project) variables(p *process, file string, n *yaml.Node) {
 	for k, v := range pairs(n) {
-		if at := (location{file, k.Line}); isNull(v) {
+		if at := (location{file, k.Line}); userfile.IsNull(v) {
 			j.pass(p, word{k.Value, at})
 		} else {
 			p.set(k.Value, word{j.word(file, cmp.Or(in(v, "value"), v)).text, at})
@@ -279,7 +281,7 @@ func values(layers []composeFile, keys ...string) (all []composeFile) {
 			if n != nil && among(n.Tag, "!reset !override") {
 				all = nil
 			}
-			if !isNull(n) && n.Tag != "!reset" {
+			if !userfile.IsNull(n) && n.Tag != "!reset" {
 				all = append(all, composeFile{l.name, n})
 			}
 		}

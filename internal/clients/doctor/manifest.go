@@ -131,10 +131,8 @@ func pairs(n *yaml.Node) iter.Seq2[*yaml.Node, *yaml.Node] {
 	}
 }
 
-func isNull(n *yaml.Node) bool { return n == nil || n.Tag == "!!null" }
-
 func textOf(n *yaml.Node) string {
-	if isNull(n) || n.Kind != yaml.ScalarNode {
+	if userfile.IsNull(n) || n.Kind != yaml.ScalarNode {
 		return ""
 	}
 	return n.Value
@@ -161,7 +159,7 @@ func itemsOf(n *yaml.Node) []*yaml.Node {
 
 // listOf returns the items of a list, or a single value as a list.
 func listOf(n *yaml.Node) []*yaml.Node {
-	if !isNull(n) && n.Kind != yaml.SequenceNode {
+	if !userfile.IsNull(n) && n.Kind != yaml.SequenceNode {
 		return []*yaml.Node{n}
 	}
 	return itemsOf(n)
@@ -240,7 +238,7 @@ func (w *walker) node(key string, n *yaml.Node) {
 		for k, v := range pairs(n) {
 			if v.Kind == yaml.ScalarNode && !w.x.signs.setting.MatchString(v.Value) && w.x.signs.setting.MatchString(k.Value+"="+v.Value) && key != "variables" {
 				w.x.addUnevaluated(notUnderstood, location{w.name, k.Line}, w.x.straySetting())
-			} else if among(k.Value, "dind etcd consul") && w.x.mentions(k.Value) && !isNull(in(v, "enabled")) && textOf(in(v, "enabled")) != "false" {
+			} else if among(k.Value, "dind etcd consul") && w.x.mentions(k.Value) && !userfile.IsNull(in(v, "enabled")) && textOf(in(v, "enabled")) != "false" {
 				w.x.addUnevaluated(notResolved, location{w.name, k.Line}, notRenderedChart)
 			}
 			w.node(k.Value, v)

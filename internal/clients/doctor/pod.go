@@ -11,6 +11,8 @@ import (
 	"strings"
 
 	"go.yaml.in/yaml/v3"
+
+	"holdfast.dev/holdfast/internal/base/userfile"
 )
 
 // object is a ConfigMap or a Secret.
@@ -195,7 +197,7 @@ func (d pod) variables(p *process, n *yaml.Node) (taken []string) {
 	for _, e := range itemsOf(in(n, "env")) {
 		name, from := textOf(in(e, "name")), in(e, "valueFrom")
 		at := location{d.file, e.Line}
-		if isNull(from) {
+		if userfile.IsNull(from) {
 			p.set(name, word{d.expand(p, wordOf(d.file, in(e, "value"))).text, at})
 			continue
 		}

@@ -10,6 +10,8 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc"
+
+	"holdfast.dev/holdfast/internal/base/ordered"
 )
 
 // maxKeys is the maximum number of keys.
@@ -49,12 +51,8 @@ func setKey(key []byte, n int) {
 func (k keySpace) end() []byte { return prefixEnd([]byte(k.prefix)) }
 
 func prefixEnd(prefix []byte) []byte {
-	end := append([]byte(nil), prefix...)
-	for i := len(end) - 1; i >= 0; i-- {
-		if end[i] < 0xff {
-			end[i]++
-			return end[:i+1]
-		}
+	if end := ordered.PrefixEnd(prefix); end != nil {
+		return end
 	}
 	return []byte{0}
 }

@@ -4,6 +4,8 @@ import (
 	"context"
 	"sync"
 	"time"
+
+	"holdfast.dev/holdfast/internal/base/wait"
 )
 
 // callTimeout limits a shared call. Listing a large backup destination can take minutes.
@@ -62,14 +64,7 @@ func (c *call[T]) run(ctx context.Context, fetch func(context.Context) (T, error
 	c.ended, c.took = time.Now(), time.Since(began)
 }
 
-func (c *call[T]) finished() bool {
-	select {
-	case <-c.done:
-		return true
-	default:
-		return false
-	}
-}
+func (c *call[T]) finished() bool { return wait.Closed(c.done) }
 
 // rest returns how long to wait before an expensive call is repeated, so that the member spends at
 // most a twentieth of its time on such calls. A failed call may be repeated sooner.

@@ -11,6 +11,7 @@ import (
 	"sync"
 	"time"
 
+	"holdfast.dev/holdfast/internal/base/wait"
 	"holdfast.dev/holdfast/internal/store/catalog"
 )
 
@@ -204,12 +205,7 @@ func (a *Agent) changedLocked() {
 }
 
 // wake makes the sync loop check for changes.
-func (a *Agent) wake() {
-	select {
-	case a.kick <- struct{}{}:
-	default:
-	}
-}
+func (a *Agent) wake() { wait.Signal(a.kick) }
 
 // stagger returns a random duration in [0, d).
 func (a *Agent) stagger(d time.Duration) time.Duration {

@@ -185,10 +185,7 @@ func (a *Agent) UpdateTTL(ctx context.Context, by Requester, id, status, output 
 	before := c.c.Status
 	a.setResultLocked(c, status, truncateOutput(output, c.def.OutputMaxSize))
 	c.expires = a.o.Now().Add(time.Duration(c.def.TTL))
-	select {
-	case c.heartbeat <- struct{}{}:
-	default:
-	}
+	wait.Signal(c.heartbeat)
 	a.markResultLocked(c)
 	err := a.persistResult(c, false)
 	a.mu.Unlock()

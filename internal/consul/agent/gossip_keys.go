@@ -12,6 +12,7 @@ import (
 	"github.com/hashicorp/memberlist"
 
 	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/base/wait"
 )
 
 // This file loads and changes the gossip keys of one agent. A key is used only once it is stored.
@@ -160,10 +161,7 @@ func (g *gossip) acceptQueriesLocked() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.kept = k
-	select {
-	case g.queried <- struct{}{}:
-	default:
-	}
+	wait.Signal(g.queried)
 }
 
 // KeysQueried returns a channel that receives a value after a query has changed this agent's keys.
@@ -199,10 +197,7 @@ func (a *Agent) SetKeyring(next Keyring) error {
 	})
 	if err == nil && missed {
 		a.o.Log.Info("this agent lacked the current gossip key, and received it from the servers")
-		select {
-		case g.rekeyed <- struct{}{}:
-		default:
-		}
+		wait.Signal(g.rekeyed)
 	}
 	return err
 }

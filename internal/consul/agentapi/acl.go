@@ -64,7 +64,7 @@ func (s *Server) acl(ctx context.Context, from caller, body []byte) (result []by
 
 // appendACLRequest encodes r. The path and the query may be longer than other texts.
 func appendACLRequest(b []byte, r *aclapi.Request) []byte {
-	return append(appendText(appendText(appendText(b, r.Method), r.Path), r.Query), r.Body...)
+	return append(wire.AppendBytes(wire.AppendBytes(wire.AppendBytes(b, r.Method), r.Path), r.Query), r.Body...)
 }
 
 func decodeACLRequest(b []byte) (aclapi.Request, error) {
@@ -80,7 +80,7 @@ func decodeACLRequest(b []byte) (aclapi.Request, error) {
 func appendACLResponse(b []byte, r *aclapi.Response) []byte {
 	b = binary.AppendUvarint(binary.AppendUvarint(b, uint64(r.Status)), uint64(len(r.Header)))
 	for _, name := range slices.Sorted(maps.Keys(r.Header)) {
-		b = appendText(appendText(b, name), r.Header[name])
+		b = wire.AppendBytes(wire.AppendBytes(b, name), r.Header[name])
 	}
 	return append(b, r.Body...)
 }

@@ -149,7 +149,7 @@ func (s *Server) approve(ctx context.Context, from caller, body []byte) ([]byte,
 }
 
 func appendApproval(b []byte, a Approval) []byte {
-	return append(appendText(appendText(appendText(b, string(a.Operation)), a.Node), a.Name), flagByte(a.NeedsLeader))
+	return append(wire.AppendBytes(wire.AppendBytes(wire.AppendBytes(b, string(a.Operation)), a.Node), a.Name), flagByte(a.NeedsLeader))
 }
 
 func decodeApproval(b []byte) (Approval, error) {

@@ -147,7 +147,7 @@ func (c *Client) RenewSession(ctx context.Context, who policy.Principal, id stri
 	if err := requireForwardable(who); err != nil {
 		return catalog.Session{}, err
 	}
-	_, err = c.invoke(ctx, rpcRequest{path: pathRenew, who: who, body: appendText(nil, id), decode: func(body []byte) error {
+	_, err = c.invoke(ctx, rpcRequest{path: pathRenew, who: who, body: wire.AppendBytes(nil, id), decode: func(body []byte) error {
 		a, err := catalog.DecodeAnswer(body)
 		if err != nil || len(a.Sessions) != 1 {
 			return ErrBadAnswer

@@ -68,7 +68,7 @@ func (s *Server) identify(ctx context.Context, from caller, body []byte) (result
 		if grant == nil { // deleted since it was resolved
 			return state.ErrTokenNotFound
 		}
-		result = access.AppendGrant(appendText([]byte{byte(caller.Who.ACL()), flagByte(caller.Leaderless)}, caller.Who.Token()), grant)
+		result = access.AppendGrant(wire.AppendBytes([]byte{byte(caller.Who.ACL()), flagByte(caller.Leaderless)}, caller.Who.Token()), grant)
 		return nil
 	})
 	return result, err

@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"holdfast.dev/holdfast/internal/base/wire"
 	"holdfast.dev/holdfast/internal/consul/aclapi"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/store/access"
@@ -213,7 +214,7 @@ func TestDetails(t *testing.T) {
 func FuzzACLMessages(f *testing.F) {
 	f.Add(appendACLRequest(nil, &aclapi.Request{Method: "GET", Path: "tokens", Query: "index=1"}))
 	f.Add(appendACLResponse(nil, &aclapi.Response{Status: 200, Header: map[string]string{"A": "b"}, Body: []byte("[]")}))
-	f.Add(access.AppendGrant(appendText([]byte{byte(policy.ACLDeny)}, "id"), webGrant()))
+	f.Add(access.AppendGrant(wire.AppendBytes([]byte{byte(policy.ACLDeny)}, "id"), webGrant()))
 	f.Add(catalog.AppendOutcome(appendFault(nil, state.ErrPermissionDenied), &catalog.Outcome{}))
 	f.Fuzz(func(t *testing.T, b []byte) {
 		if r, err := decodeACLRequest(b); err == nil {

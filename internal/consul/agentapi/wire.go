@@ -65,11 +65,6 @@ type JoinMember struct {
 	Learner bool
 }
 
-func appendText(b []byte, s string) []byte {
-	b = binary.AppendUvarint(b, uint64(len(s)))
-	return append(b, s...)
-}
-
 // reader decodes a body.
 type reader struct{ wire.Reader }
 
@@ -157,7 +152,7 @@ func appendServers(b []byte, servers []core.Server) []byte {
 	b = binary.AppendUvarint(b, uint64(len(servers)))
 	for _, s := range servers {
 		b = binary.BigEndian.AppendUint64(b, s.ID)
-		b = appendText(appendText(b, s.Name), s.Address)
+		b = wire.AppendBytes(wire.AppendBytes(b, s.Name), s.Address)
 		b = append(b, flagByte(s.Leader), flagByte(s.Voter))
 	}
 	return b
@@ -176,7 +171,7 @@ func decodeServers(b []byte) ([]core.Server, error) {
 }
 
 func appendJoin(b []byte, j JoinRequest) []byte {
-	return appendText(appendText(appendText(b, j.Name), j.NodeID), j.Address)
+	return wire.AppendBytes(wire.AppendBytes(wire.AppendBytes(b, j.Name), j.NodeID), j.Address)
 }
 
 func decodeJoin(b []byte) (JoinRequest, error) {
@@ -195,7 +190,7 @@ func appendJoinAnswer(b []byte, a *JoinAnswer) []byte {
 	b = binary.AppendUvarint(b, uint64(len(a.Members)))
 	for _, m := range a.Members {
 		b = binary.BigEndian.AppendUint64(b, m.ID)
-		b = appendText(appendText(b, m.Name), m.Address)
+		b = wire.AppendBytes(wire.AppendBytes(b, m.Name), m.Address)
 		b = append(b, flagByte(m.Learner))
 	}
 	return b
@@ -218,7 +213,7 @@ func decodeJoinAnswer(b []byte) (JoinAnswer, error) {
 func appendFault(b []byte, err error) []byte {
 	f := fault.From(err)
 	b = append(b, byte(f.Kind))
-	return appendText(appendText(b, f.Reason[:min(len(f.Reason), maxText)]), f.Hint[:min(len(f.Hint), maxText)])
+	return wire.AppendBytes(wire.AppendBytes(b, f.Reason[:min(len(f.Reason), maxText)]), f.Hint[:min(len(f.Hint), maxText)])
 }
 
 // decodeFault decodes a fault.

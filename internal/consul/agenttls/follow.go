@@ -37,10 +37,7 @@ func (l *Local) Wake() {
 	l.mu.Lock()
 	l.wanted = true
 	l.mu.Unlock()
-	select {
-	case l.wake <- struct{}{}:
-	default:
-	}
+	wait.Signal(l.wake)
 }
 
 // DialRPC opens a connection for the agent RPC. If TLS fails, the agent may have missed a change,

@@ -61,7 +61,7 @@ func (c *call) seesRoot(hidden policy.Space) bool {
 	if hidden != policy.NoSpace {
 		return false
 	}
-	if !c.api.o.Tokens.Used() && c.who.Role() != policy.RoleClient {
+	if !c.api.o.Tokens.Used() && !c.who.MayBeSubject() {
 		return true
 	}
 	c.shared = true

@@ -62,7 +62,7 @@ func (c *call) identify(ctx context.Context, serializable bool) error {
 	o, who := &c.api.o, c.who
 	if !o.Tokens.Enabled() && !(c.shared && o.Tokens.Used()) {
 		// The certificate or the listener determines the permissions of everyone except subjects.
-		if who = o.Principal(c.r.Context()); who.Role() != policy.RoleClient || who.OpenWhenAuthOff() {
+		if who = o.Principal(c.r.Context()); !who.MayBeSubject() || who.OpenWhenAuthOff() {
 			c.caller = core.Caller{Who: who}
 			return nil
 		}

@@ -5,10 +5,9 @@ import (
 	"errors"
 	"strconv"
 
+	"go.etcd.io/etcd/api/v3/mvccpb"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
-
-	"go.etcd.io/etcd/api/v3/mvccpb"
 
 	"holdfast.dev/holdfast/internal/etcd/etcdapi/lockpb"
 	"holdfast.dev/holdfast/internal/security/policy"
@@ -48,14 +47,8 @@ func (a *API) queue(ctx context.Context, name []byte) (queue, error) {
 	return queue{a: a, who: who, prefix: append(append([]byte(nil), name...), '/')}, err
 }
 
-func (q queue) span() storage.Span { return storage.Span{Start: q.prefix, End: prefixEnd(q.prefix)} }
-
-// prefixEnd returns the exclusive upper bound of the keys that start with prefix. prefix must end
-// in '/'.
-func prefixEnd(prefix []byte) []byte {
-	end := append([]byte(nil), prefix...)
-	end[len(end)-1]++
-	return end
+func (q queue) span() storage.Span {
+	return storage.PrefixSpan(q.prefix)
 }
 
 // callerKey returns the caller's key in the queue. It grants a lease if the caller did not provide

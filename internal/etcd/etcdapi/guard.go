@@ -11,16 +11,16 @@ import (
 	"time"
 	"unicode/utf8"
 
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/peer"
 	"google.golang.org/grpc/status"
 
-	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
-
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/base/faultinject"
+	"holdfast.dev/holdfast/internal/base/wait"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/store/core"
 )
@@ -108,12 +108,7 @@ func (a *API) waitOpen(ctx context.Context) error {
 
 // isReady reports whether the member is ready to serve.
 func (a *API) isReady() bool {
-	select {
-	case <-a.o.Opened:
-		return true
-	default:
-		return a.open.Load()
-	}
+	return wait.Closed(a.o.Opened) || a.open.Load()
 }
 
 // Methods that a learner serves. Core ensures that a learner serves only serializable ranges.

@@ -64,7 +64,7 @@ func (p *parser) readFile(data []byte) error {
 // keys.
 func (p *parser) eachKey(n *yaml.Node, visit func(key string, value *yaml.Node) error) error {
 	if n.Kind != yaml.MappingNode {
-		if isNull(n) {
+		if userfile.IsNull(n) {
 			return nil
 		}
 		return fmt.Errorf("line %d: expected a mapping", n.Line)
@@ -109,14 +109,12 @@ type lineError struct {
 func (e *lineError) Error() string { return fmt.Sprintf("line %d: %v", e.line, e.err) }
 func (e *lineError) Unwrap() error { return e.err }
 
-func isNull(n *yaml.Node) bool { return n.Kind == yaml.ScalarNode && n.Tag == "!!null" }
-
 func (p *parser) fileKey(key string, value *yaml.Node) error {
 	switch key {
 	case "client-transport-security":
 		return p.eachKey(value, func(k string, v *yaml.Node) error { return p.tlsKey("", k, v) })
 	case "peer-transport-security":
-		if value.Kind != yaml.MappingNode && !isNull(value) {
+		if value.Kind != yaml.MappingNode && !userfile.IsNull(value) {
 			return errors.New("invalid peer-transport-security")
 		}
 		return p.eachKey(value, func(k string, v *yaml.Node) error { return p.tlsKey("peer-", k, v) })
@@ -133,7 +131,7 @@ func (p *parser) fileKey(key string, value *yaml.Node) error {
 		p.note(slog.LevelWarn, "discovery-fallback has no effect: if discovery fails, the member exits")
 		return nil
 	}
-	if s, ok := p.specs[key]; ok && s.class == refused && !isNull(value) && value.Value != "" {
+	if s, ok := p.specs[key]; ok && s.class == refused && !userfile.IsNull(value) && value.Value != "" {
 		p.note(slog.LevelWarn, fmt.Sprintf("%s in the configuration file has no effect: %s", key, s.why))
 		return nil
 	}
@@ -142,7 +140,7 @@ func (p *parser) fileKey(key string, value *yaml.Node) error {
 	}
 	for _, a := range aliases() {
 		if a.old == key {
-			if s, err := scalar(value); !isNull(value) && !p.explicit[a.name] && (err != nil || (&aliasValue{p: p, alias: a}).Set(p.defaultToNanoseconds(a.name, s)) != nil) {
+			if s, err := scalar(value); !userfile.IsNull(value) && !p.explicit[a.name] && (err != nil || (&aliasValue{p: p, alias: a}).Set(p.defaultToNanoseconds(a.name, s)) != nil) {
 				p.note(slog.LevelWarn, fmt.Sprintf("%s in the configuration file has no effect: it was removed in etcd 3.7, and its value is invalid", key))
 			}
 			return nil
@@ -158,7 +156,7 @@ func (p *parser) fileKey(key string, value *yaml.Node) error {
 // removedKey logs and records the key of a removed flag.
 func (p *parser) removedKey(name string, value *yaml.Node) {
 	p.note(slog.LevelWarn, fmt.Sprintf("%s in the configuration file has no effect: %s", name, removed()[name]))
-	if s, err := scalar(value); !isNull(value) && (s != "" || err != nil) {
+	if s, err := scalar(value); !userfile.IsNull(value) && (s != "" || err != nil) {
 		p.removedKeys = append(p.removedKeys, name)
 	}
 }
@@ -183,7 +181,7 @@ func (p *parser) unknownKey(key string, value *yaml.Node) error {
 
 // setKey sets the named flag. A null value keeps the default.
 func (p *parser) setKey(name string, n *yaml.Node) error {
-	if isNull(n) {
+	if userfile.IsNull(n) {
 		if name == "data-dir" && n.Value == "~" {
 			p.note(slog.LevelWarn, "data-dir: ~ means null in YAML, so the key has no effect: use a path such as ~/default.etcd", slog.Int("line", n.Line))
 		}

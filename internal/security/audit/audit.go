@@ -37,6 +37,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/base/wait"
 	"holdfast.dev/holdfast/internal/security/seal"
 )
 
@@ -229,12 +230,7 @@ func (r *Record) Close() error {
 	return r.err
 }
 
-func (r *Record) wakeWriter() {
-	select {
-	case r.wake <- struct{}{}:
-	default:
-	}
-}
+func (r *Record) wakeWriter() { wait.Signal(r.wake) }
 
 // lost counts dropped events. The counts are written to the audit log as soon as possible.
 type lost struct {

@@ -7,6 +7,7 @@ import (
 	"sync"
 	"time"
 
+	"holdfast.dev/holdfast/internal/base/wait"
 	"holdfast.dev/holdfast/internal/security/policy"
 )
 
@@ -86,10 +87,7 @@ func (l *Live) isClient() bool {
 func (r *Registry) noteExpiryLocked(c *conn) {
 	if c.live.isClient() && (r.expiry.IsZero() || c.live.Until.Before(r.expiry)) {
 		r.expiry = c.live.Until
-		select {
-		case r.sooner <- struct{}{}:
-		default:
-		}
+		wait.Signal(r.sooner)
 	}
 }
 

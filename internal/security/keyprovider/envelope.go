@@ -5,10 +5,8 @@ import (
 	"crypto/aes"
 	"crypto/cipher"
 	"crypto/hkdf"
-	"crypto/rand"
 	"crypto/sha512"
 	"crypto/subtle"
-	"encoding/binary"
 	"slices"
 
 	"holdfast.dev/holdfast/internal/base/wire"
@@ -27,16 +25,6 @@ type envelope struct {
 	blob       []byte
 	commitment []byte
 	box        []byte // nonce, ciphertext and tag
-}
-
-func randomKey() []byte {
-	key := make([]byte, keySize)
-	_, _ = rand.Read(key) // never fails; crypto/rand crashes the program instead
-	return key
-}
-
-func appendField[T string | []byte](b []byte, field T) []byte {
-	return append(binary.AppendUvarint(b, uint64(len(field))), field...)
 }
 
 // derive expands the key that the provider protects. The commitment distinguishes a wrong key from
@@ -60,7 +48,7 @@ func encodeEnvelope(kind byte, blob, key, plaintext, aad []byte) ([]byte, error)
 	if err != nil {
 		return nil, err
 	}
-	header := appendField(seal.WrapHead(kind), blob)
+	header := wire.AppendBytes(seal.WrapHead(kind), blob)
 	return aead.Seal(slices.Concat(header, commitment), nil, plaintext, slices.Concat(header, aad)), nil
 }
 

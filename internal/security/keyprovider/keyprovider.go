@@ -88,7 +88,7 @@ func (p *provider) String() string { return printable(p.name) }
 
 // Wrap encrypts plaintext and binds it to aad.
 func (p *provider) Wrap(ctx context.Context, plaintext, aad []byte) ([]byte, error) {
-	key := randomKey()
+	key := seal.RandomKey()
 	blob, err := call(ctx, p, func(ctx context.Context) ([]byte, error) { return p.backend.encrypt(ctx, key) })
 	if err != nil {
 		return nil, err
@@ -143,7 +143,7 @@ func (p *provider) recoverKey(ctx context.Context, e envelope) ([]byte, error) {
 // probe checks that the provider can encrypt and decrypt a new key.
 func (p *provider) probe(ctx context.Context) error {
 	const hint = "check the provider's log, and its permission to both encrypt and decrypt"
-	key := randomKey()
+	key := seal.RandomKey()
 	blob, err := p.backend.encrypt(ctx, key)
 	if err != nil {
 		return err

@@ -164,10 +164,10 @@ func (k kmsPlugin) encrypt(ctx context.Context, key []byte) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	blob := appendField(appendField(nil, r.KeyId), r.Ciphertext)
+	blob := wire.AppendBytes(wire.AppendBytes(nil, r.KeyId), r.Ciphertext)
 	blob = binary.AppendUvarint(blob, uint64(len(r.Annotations)))
 	for _, name := range slices.Sorted(maps.Keys(r.Annotations)) {
-		blob = appendField(appendField(blob, name), r.Annotations[name])
+		blob = wire.AppendBytes(wire.AppendBytes(blob, name), r.Annotations[name])
 	}
 	return blob, nil
 }
@@ -225,7 +225,7 @@ func (k kmsPlugin) current(ctx context.Context, blob []byte) (bool, error) {
 }
 
 func (k kmsPlugin) dependencies(ctx context.Context) (Dependencies, error) {
-	r, err := k.checkedEncrypt(ctx, randomKey())
+	r, err := k.checkedEncrypt(ctx, seal.RandomKey())
 	if err != nil {
 		return Dependencies{}, err
 	}

@@ -84,7 +84,7 @@ type sealedObject struct {
 
 func (o sealedObject) encode() []byte {
 	blob := binary.AppendUvarint(nil, uint64(o.pcrs))
-	return appendField(appendField(appendField(blob, o.parent), o.public), o.private)
+	return wire.AppendBytes(wire.AppendBytes(wire.AppendBytes(blob, o.parent), o.public), o.private)
 }
 
 func parseSealedObject(blob []byte) (sealedObject, error) {

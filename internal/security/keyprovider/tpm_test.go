@@ -165,7 +165,7 @@ func TestTPMBus(t *testing.T) {
 		}
 	}()
 	for _, pcrs := range []pcrSet{0, 1 << 7} {
-		b, key := tpm{l.Addr().String(), pcrs}, randomKey()
+		b, key := tpm{l.Addr().String(), pcrs}, seal.RandomKey()
 		blob, err := b.encrypt(t.Context(), key)
 		check(t, err)
 		got, err := b.decrypt(t.Context(), blob)

@@ -176,7 +176,7 @@ func (t *transit) current(ctx context.Context, blob []byte) (bool, error) {
 	if err != nil {
 		return false, err
 	}
-	fresh, err := t.encrypt(ctx, randomKey())
+	fresh, err := t.encrypt(ctx, seal.RandomKey())
 	if err != nil {
 		return false, err
 	}

@@ -288,3 +288,10 @@ func shortUvarint(b []byte) (uint64, int) {
 	}
 	return v, w
 }
+
+// NeedsCurrentRevocations reports whether a member with stale revocation data must refuse p. Admins
+// are exempt, because they must be able to repair the cluster.
+func (p Principal) NeedsCurrentRevocations() bool { return p.kind == Holder && !p.IsAdmin() }
+
+// MayBeSubject reports whether the stored permissions of a subject can apply to p's certificate.
+func (p Principal) MayBeSubject() bool { return p.Role() == RoleClient }

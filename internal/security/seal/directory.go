@@ -30,13 +30,13 @@ func MakeDir(fsys vfs.FS, dir string) error {
 		return err
 	}
 	if len(made) == 0 {
-		if err := syncDir(fsys, fsys.PathDir(dir)); err != nil && !errors.Is(err, fs.ErrPermission) {
+		if err := SyncDir(fsys, fsys.PathDir(dir)); err != nil && !errors.Is(err, fs.ErrPermission) {
 			return err
 		}
 		return nil
 	}
 	for _, d := range made {
-		if err := syncDir(fsys, fsys.PathDir(d)); err != nil {
+		if err := SyncDir(fsys, fsys.PathDir(d)); err != nil {
 			return err
 		}
 	}

@@ -147,7 +147,7 @@ func makeEnvelope(f *ringFile, id uint32, kek KEK, n slotNote, ringKey []byte) (
 	case *recoveryKEK:
 		n.to = kek.to
 	default:
-		seed := randomKey()
+		seed := RandomKey()
 		defer clear(seed)
 		if _, n.to, err = keyPair(seed); err != nil {
 			return s, err
@@ -196,7 +196,8 @@ func openSlot(ctx context.Context, f *ringFile, s ringSlot, kek KEK) ([]byte, er
 	return nil, ErrTampered
 }
 
-func randomKey() []byte {
+// RandomKey returns a new 256-bit key.
+func RandomKey() []byte {
 	key := make([]byte, keySize)
 	_, _ = rand.Read(key) // never fails; crypto/rand crashes the program instead
 	return key

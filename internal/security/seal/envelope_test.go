@@ -59,10 +59,10 @@ func TestForgedEnvelope(t *testing.T) {
 	t.Parallel()
 	fs, ring := newRing(t)
 	rotate(t, ring)
-	f, forged := ring.successor(), randomKey()
+	f, forged := ring.successor(), RandomKey()
 	note := slotNote{to: address{public: ring.notes[0].to.public, proof: make([]byte, keySize)}}
 	f.slots[0] = must(sealEnvelope(f, 0, f.slots[0].kekID, must(parseEnvelope(f.slots[0].wrapped))(t).seed, note, forged))(t)
-	f.gens = []ringGen{must(makeGen(f, f.active, stateActive, forged, randomKey()))(t)}
+	f.gens = []ringGen{must(makeGen(f, f.active, stateActive, forged, RandomKey()))(t)}
 	check(t, ring.store(f, NewSecret(forged), nil))
 	_, err := OpenKeyring(fs, "/data", testKEK(t, "k"))
 	oneOf(t, err, ErrTampered)

@@ -17,7 +17,7 @@ type KeyText struct {
 
 // NewKeyText returns the text of a new random key, as it is stored in a key file.
 func NewKeyText() Secret {
-	key := randomKey()
+	key := RandomKey()
 	defer clear(key)
 	return NewSecret([]byte(keyFileText + formatKey(key) + "\n"))
 }
@@ -27,9 +27,6 @@ func NewKeyText() Secret {
 func TextOf(kind string, text Secret) KeyText {
 	return KeyText{kind: kind, where: "the new key", text: text}
 }
-
-// Content returns the whole text.
-func (t KeyText) Content() Secret { return t.text }
 
 // Lines returns the lines that are neither blank nor comments. A line may be a key.
 func (t KeyText) Lines() []string { return keyLines(userfile.TextOrBinary(t.text.Reveal())) }

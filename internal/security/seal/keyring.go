@@ -85,7 +85,7 @@ func CreateKeyring(fs vfs.FS, dir string, keks ...KEK) (*Keyring, error) {
 	}
 	f := &ringFile{sequence: 1, incarnation: 1, active: 1}
 	_, _ = rand.Read(f.store[:])
-	ringKey, root := randomKey(), randomKey()
+	ringKey, root := RandomKey(), RandomKey()
 	proof := map[uint32]KEK{}
 	for i, kek := range keks {
 		s, err := makeSlot(f, uint32(i), kek, ringKey)
@@ -163,7 +163,7 @@ func (k *Keyring) checkKEK(kek KEK) error {
 	if _, public := kek.(*recoveryKey); public {
 		return nil
 	}
-	probe := randomKey()
+	probe := RandomKey()
 	aad := []byte("holdfast kek probe")
 	wrapped, err := kek.Wrap(context.Background(), probe, aad)
 	if err != nil {
@@ -413,7 +413,7 @@ func (k *Keyring) store(f *ringFile, ringKey Secret, proof map[uint32]KEK) error
 	if err := k.fs.Rename(tmp, k.path); err != nil {
 		return err
 	}
-	if err := syncDir(k.fs, k.dir); err != nil {
+	if err := SyncDir(k.fs, k.dir); err != nil {
 		return err
 	}
 	return k.install(f, ringKey)
@@ -448,7 +448,8 @@ func readLimited(fs vfs.FS, path string, limit int64) ([]byte, error) {
 	return b, nil
 }
 
-func syncDir(fs vfs.FS, dir string) error {
+// SyncDir flushes the entries of a directory to disk.
+func SyncDir(fs vfs.FS, dir string) error {
 	d, err := fs.OpenDir(dir)
 	if err != nil {
 		return err

@@ -65,7 +65,7 @@ func (s Files) Reencrypt(ctx context.Context, pace Pace) (done bool, err error) 
 		if err := removeIfExists(s.FS, s.FS.PathJoin(dir, copyName)); err != nil {
 			return false, err
 		}
-		if err := syncDir(s.FS, dir); err != nil && !errors.Is(err, os.ErrNotExist) {
+		if err := SyncDir(s.FS, dir); err != nil && !errors.Is(err, os.ErrNotExist) {
 			return false, err
 		}
 	}
@@ -327,7 +327,7 @@ func (f *streamFile) reencrypt(r *reencrypter, file surveyed) error {
 		return err
 	}
 	f.w, f.clean = w, false
-	if err := syncDir(r.FS, r.FS.PathDir(file.path)); err != nil {
+	if err := SyncDir(r.FS, r.FS.PathDir(file.path)); err != nil {
 		w.err = fmt.Errorf("sync the directory of %s: %w", file.path, err) // a crash might restore the original
 	}
 	return errors.Join(w.err, old.Close())

@@ -67,7 +67,7 @@ func writeSample(t testing.TB, fs vfs.FS, ring *Keyring) {
 		must(f.Write(content))(t)
 		check(t, errors.Join(f.Sync(), f.Close()))
 	}
-	check(t, syncDir(fs, "/data/state"))
+	check(t, SyncDir(fs, "/data/state"))
 }
 
 // readSegments returns an error unless the segments of writeSample have their content.

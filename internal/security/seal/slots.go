@@ -134,7 +134,7 @@ func (k *Keyring) Rotate(drop []uint32, keks ...KEK) (newRingKey bool, err error
 	ringKey := k.ringKey
 	newRingKey = !slices.ContainsFunc(f.slots, func(s ringSlot) bool { return !s.isEnvelope() && present[s.id] == nil })
 	if newRingKey {
-		ringKey = NewSecret(randomKey())
+		ringKey = NewSecret(RandomKey())
 	}
 	for i, s := range f.slots {
 		if kek := present[s.id]; kek != nil && mayOwn(kek, s) {
@@ -192,7 +192,7 @@ func addGeneration(f *ringFile, from, to []byte) error {
 			return err
 		}
 	}
-	root := randomKey()
+	root := RandomKey()
 	defer clear(root)
 	g, err := makeGen(f, last+1, stateActive, to, root)
 	f.gens, f.active = append(f.gens, g), g.number

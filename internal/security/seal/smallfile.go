@@ -45,7 +45,7 @@ func WriteFile(fs vfs.FS, ring *Keyring, path string, data []byte) error {
 	if err := fs.Rename(tmp, path); err != nil {
 		return err
 	}
-	return syncDir(fs, fs.PathDir(path))
+	return SyncDir(fs, fs.PathDir(path))
 }
 
 // ReadFile reads and decrypts a file written by WriteFile.

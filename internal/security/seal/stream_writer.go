@@ -89,7 +89,7 @@ func CreateStream(fs vfs.FS, ring *Keyring, path string, o StreamOptions) (*Stre
 	if err := w.start(o, zeroed); err != nil {
 		return nil, errors.Join(err, w.Close())
 	}
-	if err := errors.Join(f.Sync(), syncDir(fs, fs.PathDir(path))); err != nil {
+	if err := errors.Join(f.Sync(), SyncDir(fs, fs.PathDir(path))); err != nil {
 		return nil, errors.Join(err, w.Close())
 	}
 	w.synced = w.offset

@@ -172,14 +172,7 @@ func (a *Agent) enableACLs(n *node.Node) error {
 	return n.Core.Access.EnableACLs(ctx, a.system, c.Datacenter, management)
 }
 
-func (a *Agent) aclsPrepared() bool {
-	select {
-	case <-a.acl.prepared:
-		return true
-	default:
-		return false
-	}
-}
+func (a *Agent) aclsPrepared() bool { return wait.Closed(a.acl.prepared) }
 
 // awaitACLs waits until prepareACLs has finished for the first time.
 func (a *Agent) awaitACLs(ctx context.Context) error {

@@ -8,6 +8,7 @@ import (
 
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/base/wait"
 	"holdfast.dev/holdfast/internal/consul/agent"
 	"holdfast.dev/holdfast/internal/consul/agentapi"
 	"holdfast.dev/holdfast/internal/server/joining"
@@ -139,14 +140,7 @@ func (a *Agent) findCluster(ctx context.Context) error {
 }
 
 // hasContacted reports whether the first attempt to join other agents has finished.
-func (a *Agent) hasContacted() bool {
-	select {
-	case <-a.contacted:
-		return true
-	default:
-		return false
-	}
-}
+func (a *Agent) hasContacted() bool { return wait.Closed(a.contacted) }
 
 // bootstrapAlone creates a new cluster with only this server.
 func (a *Agent) bootstrapAlone(ctx context.Context) error {

@@ -15,6 +15,7 @@ import (
 	"holdfast.dev/holdfast/internal/api/hostcert"
 	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/base/wait"
 	"holdfast.dev/holdfast/internal/security/authn"
 	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/policy"
@@ -134,10 +135,7 @@ func (a *Agent) learn(t *pkitypes.Trust) error {
 		}
 		e.view.Store(view)
 		a.client.Reconnect(func(net.Conn) bool { return true })
-		select {
-		case e.changed <- struct{}{}:
-		default:
-		}
+		wait.Signal(e.changed)
 	}
 	text, err := json.Marshal(view)
 	if err != nil || bytes.Equal(text, e.stored) {

@@ -15,6 +15,7 @@ import (
 	"holdfast.dev/holdfast/internal/base/atomicfile"
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/base/fsync"
+	"holdfast.dev/holdfast/internal/base/userfile"
 	"holdfast.dev/holdfast/internal/security/seal"
 )
 
@@ -55,7 +56,7 @@ func SetAside(dir string, now time.Time) (aside string, err error) {
 		return "", ErrLocked.WithHint("%s is in use by a running member, a standby or `holdfast debug`: stop that process first (%v)", dir, err)
 	}
 	defer func() { err = errors.Join(err, lock.Close()) }()
-	return moveAside(resolved(dir), now)
+	return moveAside(userfile.WithoutLinks(dir), now)
 }
 
 // SetAside is like the package-level SetAside, but for an open directory. Its log and state must be
@@ -65,7 +66,7 @@ func (d *Dir) SetAside(now time.Time) (aside string, err error) {
 		return "", err
 	}
 	defer d.keys.pause()()
-	if aside, err = moveAside(resolved(d.dir), now); err != nil {
+	if aside, err = moveAside(userfile.WithoutLinks(d.dir), now); err != nil {
 		return aside, err
 	}
 	d.fresh = true
@@ -144,7 +145,7 @@ func (d *Dir) finishAside() error {
 	if err := d.refuseMove(); err != nil {
 		return err
 	}
-	aside, err := moveAside(resolved(d.dir), info.ModTime())
+	aside, err := moveAside(userfile.WithoutLinks(d.dir), info.ModTime())
 	if err == nil {
 		d.env.Log.Warn("finished an interrupted move of the previous data", "path", aside)
 	}
@@ -213,7 +214,7 @@ func copyFile(from, to, name string) error {
 // setAsideWithLocalKey returns the set-aside copies of the directory that open without a provider
 // or a recovery code.
 func (d *Dir) setAsideWithLocalKey() []string {
-	dir := escapeGlob(resolved(d.dir))
+	dir := escapeGlob(userfile.WithoutLinks(d.dir))
 	beside, _ := filepath.Glob(dir + "." + asidePrefix + "*") // the patterns are well formed
 	inside, _ := filepath.Glob(filepath.Join(dir, asidePrefix+"*"))
 	return slices.DeleteFunc(append(beside, inside...), func(path string) bool {

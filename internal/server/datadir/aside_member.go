@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"holdfast.dev/holdfast/internal/base/fsync"
+	"holdfast.dev/holdfast/internal/base/userfile"
 	"holdfast.dev/holdfast/internal/store/replica"
 )
 
@@ -31,7 +32,7 @@ func (d *Dir) SetAsideMember(now time.Time) error {
 	if err := os.Rename(staging, d.Path(movingName)); err != nil {
 		return err
 	}
-	aside, err := moveAside(resolved(d.dir), now)
+	aside, err := moveAside(userfile.WithoutLinks(d.dir), now)
 	if err != nil {
 		return err
 	}

@@ -11,6 +11,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"holdfast.dev/holdfast/internal/base/config"
+	"holdfast.dev/holdfast/internal/base/userfile"
 )
 
 func TestSetAside(t *testing.T) {
@@ -27,7 +28,7 @@ func TestSetAside(t *testing.T) {
 				}
 			}
 			aside, err := SetAside(dir, now)
-			if err != nil || aside != filepath.Join(resolved(parent), want+suffix) || !IsSetAside(aside) || IsSetAside(dir) {
+			if err != nil || aside != filepath.Join(userfile.WithoutLinks(parent), want+suffix) || !IsSetAside(aside) || IsSetAside(dir) {
 				t.Fatalf("got %q, %v; want %s", aside, err, want+suffix)
 			}
 			for path, there := range map[string]bool{

@@ -14,6 +14,7 @@ import (
 
 	"holdfast.dev/holdfast/internal/base/config"
 	"holdfast.dev/holdfast/internal/base/fsync"
+	"holdfast.dev/holdfast/internal/base/userfile"
 )
 
 const (
@@ -138,7 +139,7 @@ func (d *Dir) RetiredEtcd(walDir string) (paths []string) {
 			for _, path := range found {
 				paths = append(paths, path)
 				if info, err := os.Lstat(path); err == nil && info.Mode()&fs.ModeSymlink != 0 {
-					paths = append(paths, resolved(path))
+					paths = append(paths, userfile.WithoutLinks(path))
 				}
 			}
 		}

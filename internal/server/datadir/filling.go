@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/security/seal"
 	"holdfast.dev/holdfast/internal/store/replica"
 )
 
@@ -135,10 +136,4 @@ func (d *Dir) Filled() error {
 }
 
 // sync syncs the entries of the directory, or of a subdirectory, to disk.
-func (d *Dir) sync(elem ...string) error {
-	dir, err := d.env.FS.OpenDir(d.Path(elem...))
-	if err != nil {
-		return err
-	}
-	return errors.Join(dir.Sync(), dir.Close())
-}
+func (d *Dir) sync(elem ...string) error { return seal.SyncDir(d.env.FS, d.Path(elem...)) }

@@ -13,6 +13,7 @@ import (
 
 	"holdfast.dev/holdfast/internal/base/config"
 	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/base/userfile"
 	"holdfast.dev/holdfast/internal/security/keyfile"
 	"holdfast.dev/holdfast/internal/security/keyprovider"
 	"holdfast.dev/holdfast/internal/security/seal"
@@ -58,25 +59,14 @@ func (d *Dir) kekLocations(c *config.Config) ([]Key, error) {
 
 // Within reports whether path is dir or below it, after resolving symbolic links.
 func Within(dir, path string) bool {
-	for _, p := range []string{path, resolved(path)} {
-		for _, d := range []string{dir, resolved(dir)} {
+	for _, p := range []string{path, userfile.WithoutLinks(path)} {
+		for _, d := range []string{dir, userfile.WithoutLinks(dir)} {
 			if rel, err := filepath.Rel(d, p); err == nil && rel != ".." && !strings.HasPrefix(rel, ".."+string(filepath.Separator)) {
 				return true
 			}
 		}
 	}
 	return false
-}
-
-// resolved resolves the symbolic links in the longest existing prefix of path.
-func resolved(path string) string {
-	if r, err := filepath.EvalSymlinks(path); err == nil {
-		return r
-	}
-	if parent := filepath.Dir(path); parent != path {
-		return filepath.Join(resolved(parent), filepath.Base(path))
-	}
-	return path
 }
 
 func (k Key) exists() bool {

@@ -12,6 +12,7 @@ import (
 
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/base/wait"
 	"holdfast.dev/holdfast/internal/security/keyprovider"
 	"holdfast.dev/holdfast/internal/security/seal"
 	"holdfast.dev/holdfast/internal/store/state"
@@ -238,10 +239,7 @@ func (k *Keys) perform(r admintypes.SealRequest) (admintypes.SealState, error) {
 		return admintypes.SealState{}, errClosed
 	}
 	defer func() {
-		select {
-		case k.wake <- struct{}{}:
-		default:
-		}
+		wait.Signal(k.wake)
 	}()
 	c := &change{Keys: k, request: r, rate: int(min(r.BytesPerSecond, math.MaxInt))}
 	if err := c.run(k.ctx); err != nil { // a change is not abandoned halfway because its caller left

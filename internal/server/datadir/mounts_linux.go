@@ -5,6 +5,8 @@ import (
 	"os"
 	"path/filepath"
 	"syscall"
+
+	"holdfast.dev/holdfast/internal/base/userfile"
 )
 
 // Magic numbers of file systems whose contents are lost with the container or at the next reboot.
@@ -25,7 +27,7 @@ func Mounts(data, key string) (Placement, error) {
 	if err != nil {
 		return Placement{}, err
 	}
-	p := readMounts().place(resolved(data), resolved(key), findContainerEvidence())
+	p := readMounts().place(userfile.WithoutLinks(data), userfile.WithoutLinks(key), findContainerEvidence())
 	p.Apart = dataDev != keyDev
 	if !p.Container {
 		p.Volatile = p.Apart && !inMemory(dataKind) && (inMemory(kind) || kind == magicOverlay)

@@ -270,10 +270,7 @@ func (o *Monitor) serve(ctx context.Context, from policy.Principal, question []b
 	}
 	o.Addresses.SetReported(replica.Caller(ctx), urls)
 	if !o.contacts.of(replica.Caller(ctx)).answers {
-		select {
-		case o.returned <- struct{}{}:
-		default:
-		}
+		wait.Signal(o.returned)
 	}
 	return json.Marshal(o.report())
 }

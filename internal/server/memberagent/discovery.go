@@ -12,6 +12,7 @@ import (
 
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/api/consultypes"
+	"holdfast.dev/holdfast/internal/base/wait"
 	"holdfast.dev/holdfast/internal/consul/agent"
 	"holdfast.dev/holdfast/internal/consul/agentapi"
 	"holdfast.dev/holdfast/internal/consul/consulapi"
@@ -107,17 +108,11 @@ func (d *Agent) Run() {
 		d.Life.Work.Go(func() { (&gossipkeys.Follower{Agent: f.Agent, Fetch: fetch, Log: d.Life.Log}).Run(d.Life.Ctx) })
 		d.Life.Work.Go(func() { d.Keys.Run(d.Life.Ctx) })
 	}
-	look := time.NewTicker(gossipEvery)
-	defer look.Stop()
-	for d.Life.Ctx.Err() == nil {
-		if d.Config.Listen.Gossip != "" {
+	for range wait.NowAndEvery(d.Life.Ctx, gossipEvery) {
+		if d.Config.Listen.Gossip != "" && d.Life.Ctx.Err() == nil {
 			if err := d.joinGossip(f); err != nil && d.Life.Ctx.Err() == nil {
 				d.Log.Warn("failed to join gossip with some members; retrying", "error", err)
 			}
-		}
-		select {
-		case <-d.Life.Ctx.Done():
-		case <-look.C:
 		}
 	}
 	if err := f.Close(); err != nil {

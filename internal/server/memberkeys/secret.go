@@ -280,10 +280,7 @@ func (s *Secret) Unseal(purpose, place string, sealed []byte) ([]byte, error) {
 		if waits%100 == 0 {
 			s.Env.Log.Warn("this member was down during a cluster secret rotation and is waiting for a peer to send the new secret", "row", place)
 		}
-		select {
-		case <-s.Life.Ctx.Done():
-		case <-time.After(member.ClockPeriod):
-		}
+		wait.For(s.Life.Ctx, member.ClockPeriod)
 	}
 	return plain, err
 }

@@ -10,6 +10,7 @@ import (
 	"go.opentelemetry.io/otel/trace"
 
 	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/base/wait"
 	"holdfast.dev/holdfast/internal/base/wire"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/store/replica"
@@ -193,10 +194,7 @@ func (t *Tracer) post(l spanRequest) {
 		return
 	}
 	t.outbox = append(t.outbox, l)
-	select {
-	case t.wake <- struct{}{}:
-	default:
-	}
+	wait.Signal(t.wake)
 }
 
 // Method is the peer call that members use to request spans from each other.

@@ -4,6 +4,8 @@ import (
 	"encoding/binary"
 	"maps"
 	"slices"
+
+	"holdfast.dev/holdfast/internal/base/wire"
 )
 
 // The encodings are described in docs/formats/catalog.md. Each value has exactly one encoding:
@@ -18,13 +20,7 @@ const (
 // AppendOps appends the Raft log encoding of ops. A required field that is not set is encoded as
 // its zero value. Fields that the verb does not use are omitted. Use WellFormed to detect
 // operations with missing or unused fields.
-func AppendOps(b []byte, ops []Op) []byte {
-	b = binary.AppendUvarint(b, uint64(len(ops)))
-	for i := range ops {
-		b = appendOp(b, &ops[i])
-	}
-	return b
-}
+func AppendOps(b []byte, ops []Op) []byte { return appendList(b, ops, appendOp) }
 
 // OpsSize returns an upper bound on the number of bytes that AppendOps appends.
 func OpsSize(ops []Op) int {
@@ -42,7 +38,7 @@ func appendOp(b []byte, op *Op) []byte {
 		return appendPair(b, orEmpty(op.Pair))
 	case subjectNode:
 		if op.Verb == NodeSet {
-			b = append(b, flag(op.SkipNodeUpdate, 1))
+			b = append(b, wire.Flag(op.SkipNodeUpdate, 1))
 		}
 		return appendNode(b, orEmpty(op.Node))
 	case subjectService:
@@ -112,19 +108,19 @@ func textsSize(m map[string]string) int {
 
 // AppendQuery appends the agent RPC encoding of q.
 func AppendQuery(b []byte, q Query) []byte {
-	return appendString(appendString(append(b, byte(q.Kind)), q.Name), q.Separator)
+	return wire.AppendBytes(wire.AppendBytes(append(b, byte(q.Kind)), q.Name), q.Separator)
 }
 
 // AppendAnswer appends the agent RPC encoding of a.
 func AppendAnswer(b []byte, a *Answer) []byte {
 	b = binary.AppendUvarint(b, a.Index)
 	b = appendList(b, a.Pairs, appendPair)
-	b = appendStrings(b, a.Keys)
+	b = wire.AppendTexts(b, a.Keys)
 	b = appendList(b, a.Nodes, appendNode)
 	b = appendList(b, a.Services, appendService)
 	b = binary.AppendUvarint(b, uint64(len(a.Names)))
 	for _, name := range slices.Sorted(maps.Keys(a.Names)) {
-		b = appendStrings(appendString(b, name), a.Names[name])
+		b = wire.AppendTexts(wire.AppendBytes(b, name), a.Names[name])
 	}
 	b = appendList(b, a.Instances, appendInstance)
 	b = appendList(b, a.Checks, appendCheck)
@@ -150,8 +146,8 @@ const (
 )
 
 func appendResult(b []byte, r *Result) []byte {
-	b = append(b, flag(r.Pair != nil, resultPair)|flag(len(r.Pairs) > 0, resultPairs)|flag(r.Node != nil, resultNode)|
-		flag(r.Service != nil, resultService)|flag(r.Check != nil, resultCheck)|flag(r.Session != nil, resultSession))
+	b = append(b, wire.Flag(r.Pair != nil, resultPair)|wire.Flag(len(r.Pairs) > 0, resultPairs)|wire.Flag(r.Node != nil, resultNode)|
+		wire.Flag(r.Service != nil, resultService)|wire.Flag(r.Check != nil, resultCheck)|wire.Flag(r.Session != nil, resultSession))
 	if r.Pair != nil {
 		b = appendPair(b, r.Pair)
 	}
@@ -175,7 +171,7 @@ func appendResult(b []byte, r *Result) []byte {
 
 func appendFailure(b []byte, f *Failure) []byte {
 	b = binary.AppendUvarint(b, uint64(f.Op))
-	return appendString(append(b, byte(f.Kind)), f.What)
+	return wire.AppendBytes(append(b, byte(f.Kind)), f.What)
 }
 
 func appendInstance(b []byte, i *Instance) []byte {
@@ -183,50 +179,50 @@ func appendInstance(b []byte, i *Instance) []byte {
 }
 
 func appendPair(b []byte, p *Pair) []byte {
-	b = appendBytes(appendString(b, p.Key), p.Value)
-	b = appendString(binary.AppendUvarint(b, p.Flags), p.Session)
+	b = wire.AppendBytes(wire.AppendBytes(b, p.Key), p.Value)
+	b = wire.AppendBytes(binary.AppendUvarint(b, p.Flags), p.Session)
 	b = binary.AppendUvarint(b, p.LockIndex)
 	return appendIndexes(b, p.CreateIndex, p.ModifyIndex)
 }
 
 func appendNode(b []byte, n *Node) []byte {
-	b = appendString(appendString(appendString(appendString(b, n.ID), n.Name), n.Address), n.Datacenter)
-	b = appendBytes(appendTexts(appendTexts(b, n.TaggedAddresses), n.Meta), n.Extra)
+	b = wire.AppendBytes(wire.AppendBytes(wire.AppendBytes(wire.AppendBytes(b, n.ID), n.Name), n.Address), n.Datacenter)
+	b = wire.AppendBytes(appendTexts(appendTexts(b, n.TaggedAddresses), n.Meta), n.Extra)
 	return appendIndexes(b, n.CreateIndex, n.ModifyIndex)
 }
 
 func appendService(b []byte, s *Service) []byte {
-	b = appendString(appendString(appendString(appendString(b, s.Node), s.ID), s.Name), s.Kind)
-	b = appendString(appendString(appendStrings(b, s.Tags), s.Address), s.SocketPath)
+	b = wire.AppendBytes(wire.AppendBytes(wire.AppendBytes(wire.AppendBytes(b, s.Node), s.ID), s.Name), s.Kind)
+	b = wire.AppendBytes(wire.AppendBytes(wire.AppendTexts(b, s.Tags), s.Address), s.SocketPath)
 	b = binary.AppendVarint(b, int64(s.Port))
 	b = binary.AppendUvarint(b, uint64(len(s.TaggedAddresses)))
 	for _, k := range slices.Sorted(maps.Keys(s.TaggedAddresses)) {
 		a := s.TaggedAddresses[k]
-		b = binary.AppendVarint(appendString(appendString(b, k), a.Address), int64(a.Port))
+		b = binary.AppendVarint(wire.AppendBytes(wire.AppendBytes(b, k), a.Address), int64(a.Port))
 	}
 	b = appendTexts(b, s.Meta)
 	b = binary.AppendVarint(binary.AppendVarint(b, int64(s.Weights.Passing)), int64(s.Weights.Warning))
-	b = appendBytes(append(b, flag(s.EnableTagOverride, 1)), s.Extra)
+	b = wire.AppendBytes(append(b, wire.Flag(s.EnableTagOverride, 1)), s.Extra)
 	return appendIndexes(b, s.CreateIndex, s.ModifyIndex)
 }
 
 func appendCheck(b []byte, c *Check) []byte {
 	for _, s := range [...]string{c.Node, c.ID, c.Name, c.Status, c.Notes, c.Output, c.ServiceID, c.ServiceName} {
-		b = appendString(b, s)
+		b = wire.AppendBytes(b, s)
 	}
-	b = appendStrings(b, c.ServiceTags)
-	b = appendString(appendString(appendString(b, c.Type), c.Interval), c.Timeout)
-	b = appendBytes(binary.AppendVarint(b, int64(c.ExposedPort)), c.Definition)
+	b = wire.AppendTexts(b, c.ServiceTags)
+	b = wire.AppendBytes(wire.AppendBytes(wire.AppendBytes(b, c.Type), c.Interval), c.Timeout)
+	b = wire.AppendBytes(binary.AppendVarint(b, int64(c.ExposedPort)), c.Definition)
 	return appendIndexes(b, c.CreateIndex, c.ModifyIndex)
 }
 
 func appendSession(b []byte, s *Session) []byte {
-	b = appendString(appendString(appendString(b, s.ID), s.Name), s.Node)
+	b = wire.AppendBytes(wire.AppendBytes(wire.AppendBytes(b, s.ID), s.Name), s.Node)
 	b = binary.AppendVarint(b, s.LockDelay)
-	b = appendStrings(appendString(appendString(b, s.Behavior), s.TTL), s.NodeChecks)
+	b = wire.AppendTexts(wire.AppendBytes(wire.AppendBytes(b, s.Behavior), s.TTL), s.NodeChecks)
 	b = binary.AppendUvarint(b, uint64(len(s.ServiceChecks)))
 	for i := range s.ServiceChecks {
-		b = appendString(appendString(b, s.ServiceChecks[i].ID), s.ServiceChecks[i].Namespace)
+		b = wire.AppendBytes(wire.AppendBytes(b, s.ServiceChecks[i].ID), s.ServiceChecks[i].Namespace)
 	}
 	return appendIndexes(b, s.CreateIndex, s.ModifyIndex)
 }
@@ -243,36 +239,13 @@ func appendList[T any](b []byte, list []T, one func([]byte, *T) []byte) []byte {
 	return b
 }
 
-func appendString(b []byte, s string) []byte {
-	return append(binary.AppendUvarint(b, uint64(len(s))), s...)
-}
-
-func appendBytes(b, v []byte) []byte {
-	return append(binary.AppendUvarint(b, uint64(len(v))), v...)
-}
-
-func appendStrings(b []byte, list []string) []byte {
-	b = binary.AppendUvarint(b, uint64(len(list)))
-	for _, s := range list {
-		b = appendString(b, s)
-	}
-	return b
-}
-
 func appendTexts(b []byte, m map[string]string) []byte {
 	b = binary.AppendUvarint(b, uint64(len(m)))
 	if len(m) == 0 {
 		return b
 	}
 	for _, k := range slices.Sorted(maps.Keys(m)) {
-		b = appendString(appendString(b, k), m[k])
+		b = wire.AppendBytes(wire.AppendBytes(b, k), m[k])
 	}
 	return b
-}
-
-func flag(on bool, bit byte) byte {
-	if on {
-		return bit
-	}
-	return 0
 }

@@ -81,7 +81,7 @@ func LookPage(r storage.Reader, kv *mvcc.Space, rev int64, q Query, readable fun
 			}
 		}
 		if span.Start, rows = []byte(key+"\x00"), min(2*rows, pageRows); inFolder {
-			span.Start, rows = prefixSpan([]byte(key)).End, probeRows
+			span.Start, rows = storage.PrefixSpan([]byte(key)).End, probeRows
 		}
 		if !read.More || span.Start == nil {
 			break

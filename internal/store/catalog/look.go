@@ -118,7 +118,7 @@ func (l *answerBuilder) answer(q Query) (err error) {
 	case QueryKeys:
 		return l.keys(q.Name, q.Separator)
 	case QueryNodes:
-		l.Nodes, err = listOf(l.space, prefixSpan([]byte{tableNode}), readNode)
+		l.Nodes, err = listOf(l.space, storage.PrefixSpan([]byte{tableNode}), readNode)
 	case QueryNode:
 		return l.node(q.Name)
 	case QueryServiceNames:
@@ -136,7 +136,7 @@ func (l *answerBuilder) answer(q Query) (err error) {
 	case QueryNodeSessions:
 		return l.nodeSessions(q.Name)
 	case QuerySessions:
-		l.Sessions, err = listOf(l.space, prefixSpan([]byte{tableSession}), readSession)
+		l.Sessions, err = listOf(l.space, storage.PrefixSpan([]byte{tableSession}), readSession)
 	case QueryLocks:
 		l.Pairs, err = listOf(l.space, lockRows(q.Name), readLock)
 	}
@@ -152,8 +152,8 @@ func listOf[T any](s space, span storage.Span, one func(*mvcc.KV) (T, error)) ([
 }
 
 // getRow reads and decodes one row, and reports whether it exists.
-func getRow[T any](s space, key []byte, one func(*mvcc.KV) (T, error)) (v T, ok bool, err error) {
-	kv, ok, err := s.get(key)
+func getRow[T any](get func([]byte) (mvcc.KV, bool, error), key []byte, one func(*mvcc.KV) (T, error)) (v T, ok bool, err error) {
+	kv, ok, err := get(key)
 	if err != nil || !ok {
 		return v, false, err
 	}
@@ -195,7 +195,7 @@ func (l *answerBuilder) keys(prefix, separator string) error {
 		last := page.KVs[len(page.KVs)-1].Key
 		from := append(append(make([]byte, 0, len(last)+1), last...), 0)
 		if cut != "" {
-			if from = prefixSpan([]byte(cut)).End; from == nil {
+			if from = storage.PrefixSpan([]byte(cut)).End; from == nil {
 				return nil
 			}
 		}
@@ -205,7 +205,7 @@ func (l *answerBuilder) keys(prefix, separator string) error {
 }
 
 func (l *answerBuilder) node(name string) error {
-	n, ok, err := getRow(l.space, rowKey(tableNode, ascii.Lower(name)), readNode)
+	n, ok, err := getRow(l.get, rowKey(tableNode, ascii.Lower(name)), readNode)
 	if err != nil || !ok {
 		return err
 	}
@@ -217,7 +217,7 @@ func (l *answerBuilder) node(name string) error {
 // serviceNames reads the tags of each service. The services and their nodes are also read for use
 // by filters.
 func (l *answerBuilder) serviceNames() (err error) {
-	if l.Services, err = listOf(l.space, prefixSpan([]byte{tableService}), readService); err != nil {
+	if l.Services, err = listOf(l.space, storage.PrefixSpan([]byte{tableService}), readService); err != nil {
 		return err
 	}
 	l.Names = map[string][]string{}
@@ -235,7 +235,7 @@ func (l *answerBuilder) serviceNames() (err error) {
 			}
 		}
 		if name := ascii.Lower(s.Node); i == 0 || name != last {
-			n, ok, err := getRow(l.space, rowKey(tableNode, name), readNode)
+			n, ok, err := getRow(l.get, rowKey(tableNode, name), readNode)
 			if err != nil {
 				return err
 			}
@@ -263,14 +263,14 @@ func (l *answerBuilder) instances(name string) error {
 			return err
 		}
 		if i == 0 || parts[1] != checks.node {
-			if node, _, err = getRow(l.space, rowKey(tableNode, parts[1]), readNode); err != nil {
+			if node, _, err = getRow(l.get, rowKey(tableNode, parts[1]), readNode); err != nil {
 				return err
 			}
 			if checks, err = l.checksOn(parts[1]); err != nil {
 				return err
 			}
 		}
-		s, ok, err := getRow(l.space, rowKey(tableService, parts[1], parts[2]), readService)
+		s, ok, err := getRow(l.get, rowKey(tableService, parts[1], parts[2]), readService)
 		if err != nil {
 			return err
 		}
@@ -305,7 +305,7 @@ func (l *answerBuilder) checksOn(node string) (nodeCheckSet, error) {
 		return on, err
 	}
 	if page.More {
-		on.of[""], err = l.ownChecks(node, "")
+		on.of[""], err = ownChecks(l.list, l.get, node, "")
 		return on, err
 	}
 	list, err := readAll(page.KVs, readCheck)
@@ -322,7 +322,7 @@ func (l *answerBuilder) checksFor(on *nodeCheckSet, service string) ([]Check, er
 	own := on.of[service]
 	if !on.all {
 		var err error
-		if own, err = l.ownChecks(on.node, service); err != nil {
+		if own, err = ownChecks(l.list, l.get, on.node, service); err != nil {
 			return nil, err
 		}
 	}
@@ -331,8 +331,8 @@ func (l *answerBuilder) checksFor(on *nodeCheckSet, service string) ([]Check, er
 
 // ownChecks reads the checks of one service on a node, or the node-level checks if service is
 // empty.
-func (l *answerBuilder) ownChecks(node, service string) ([]Check, error) {
-	index, err := l.list(rows(tableOwnCheck, node, service))
+func ownChecks(list func(storage.Span) ([]mvcc.KV, error), get func([]byte) (mvcc.KV, bool, error), node, service string) ([]Check, error) {
+	index, err := list(rows(tableOwnCheck, node, service))
 	if err != nil {
 		return nil, err
 	}
@@ -343,7 +343,7 @@ func (l *answerBuilder) ownChecks(node, service string) ([]Check, error) {
 			return nil, err
 		}
 		var ok bool
-		if checks[i], ok, err = getRow(l.space, rowKey(tableCheck, node, parts[2]), readCheck); err != nil {
+		if checks[i], ok, err = getRow(get, rowKey(tableCheck, node, parts[2]), readCheck); err != nil {
 			return nil, err
 		} else if !ok {
 			return nil, corrupt("check")
@@ -368,7 +368,7 @@ func (l *answerBuilder) serviceChecks(name string) error {
 }
 
 func (l *answerBuilder) checksInState(state string) error {
-	all, err := listOf(l.space, prefixSpan([]byte{tableCheck}), readCheck)
+	all, err := listOf(l.space, storage.PrefixSpan([]byte{tableCheck}), readCheck)
 	for i := range all {
 		if state == anyState || all[i].Status == state {
 			l.Checks = append(l.Checks, all[i])
@@ -378,7 +378,7 @@ func (l *answerBuilder) checksInState(state string) error {
 }
 
 func (l *answerBuilder) session(id string) error {
-	s, ok, err := getRow(l.space, rowKey(tableSession, id), readSession)
+	s, ok, err := getRow(l.get, rowKey(tableSession, id), readSession)
 	if ok {
 		l.Sessions, l.Index, l.exact = []Session{s}, s.ModifyIndex, true
 	}
@@ -395,7 +395,7 @@ func (l *answerBuilder) nodeSessions(node string) error {
 		if err != nil {
 			return err
 		}
-		s, ok, err := getRow(l.space, rowKey(tableSession, parts[1]), readSession)
+		s, ok, err := getRow(l.get, rowKey(tableSession, parts[1]), readSession)
 		if err != nil {
 			return err
 		}

@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 
 	"holdfast.dev/holdfast/internal/store/mvcc"
+	"holdfast.dev/holdfast/internal/store/storage"
 )
 
 const tooLarge = "transaction is too large: it reads more than may be answered or walked over at once"
@@ -272,7 +273,7 @@ func (a *application) dropDelay(key string, until int64) error {
 // dropExpiredDelays removes some of the expired lock-delays.
 func (a *application) dropExpiredDelays() error {
 	var expired [][]byte
-	span := prefixSpan([]byte{tableDelayEnd})
+	span := storage.PrefixSpan([]byte{tableDelayEnd})
 	if a.swept != nil { // skip the delays that the batch has already removed
 		span.Start = a.swept
 	}

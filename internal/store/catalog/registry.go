@@ -263,7 +263,7 @@ func instanceKey(s *Service) []byte {
 
 // relabelChecks copies a service's name and tags to its checks.
 func (a *application) relabelChecks(s *Service) error {
-	checks, err := a.checksOfService(s)
+	checks, err := ownChecks(a.cat.list, a.cat.get, ascii.Lower(s.Node), ascii.Lower(s.ID))
 	if err != nil {
 		return err
 	}
@@ -282,7 +282,7 @@ func (a *application) relabelChecks(s *Service) error {
 
 // deleteService deletes a service and its checks.
 func (a *application) deleteService(s *Service) error {
-	checks, err := a.checksOfService(s)
+	checks, err := ownChecks(a.cat.list, a.cat.get, ascii.Lower(s.Node), ascii.Lower(s.ID))
 	if err != nil {
 		return err
 	}
@@ -415,12 +415,7 @@ func (a *application) deleteCheck(c *Check) error {
 }
 
 func (a *application) node(name string) (Node, bool, error) {
-	kv, ok, err := a.cat.get(rowKey(tableNode, ascii.Lower(name)))
-	if err != nil || !ok {
-		return Node{}, false, err
-	}
-	n, err := readNode(&kv)
-	return n, err == nil, err
+	return getRow(a.cat.get, rowKey(tableNode, ascii.Lower(name)), readNode)
 }
 
 // nameOf returns the name of the node with the given ID.
@@ -430,21 +425,11 @@ func (a *application) nameOf(id string) (string, bool, error) {
 }
 
 func (a *application) service(node, id string) (Service, bool, error) {
-	kv, ok, err := a.cat.get(rowKey(tableService, ascii.Lower(node), ascii.Lower(id)))
-	if err != nil || !ok {
-		return Service{}, false, err
-	}
-	s, err := readService(&kv)
-	return s, err == nil, err
+	return getRow(a.cat.get, rowKey(tableService, ascii.Lower(node), ascii.Lower(id)), readService)
 }
 
 func (a *application) check(node, id string) (Check, bool, error) {
-	kv, ok, err := a.cat.get(rowKey(tableCheck, ascii.Lower(node), ascii.Lower(id)))
-	if err != nil || !ok {
-		return Check{}, false, err
-	}
-	c, err := readCheck(&kv)
-	return c, err == nil, err
+	return getRow(a.cat.get, rowKey(tableCheck, ascii.Lower(node), ascii.Lower(id)), readCheck)
 }
 
 func (a *application) servicesOf(node string) ([]Service, error) {
@@ -453,27 +438,6 @@ func (a *application) servicesOf(node string) ([]Service, error) {
 		return nil, err
 	}
 	return readAll(list, readService)
-}
-
-func (a *application) checksOfService(s *Service) ([]Check, error) {
-	index, err := a.cat.list(rows(tableOwnCheck, ascii.Lower(s.Node), ascii.Lower(s.ID)))
-	if err != nil {
-		return nil, err
-	}
-	checks := make([]Check, len(index))
-	for i := range index {
-		parts, err := keyParts(index[i].Key, 3)
-		if err != nil {
-			return nil, err
-		}
-		var ok bool
-		if checks[i], ok, err = a.check(s.Node, parts[2]); err != nil {
-			return nil, err
-		} else if !ok {
-			return nil, corrupt("check")
-		}
-	}
-	return checks, nil
 }
 
 func (a *application) checksOf(node string) ([]Check, error) {

@@ -98,27 +98,17 @@ func delayEndKey(until int64, key string) []byte {
 	return appendPart(binary.BigEndian.AppendUint64(b, uint64(until)), key)
 }
 
-// prefixSpan returns the span of all keys that begin with prefix.
-func prefixSpan(prefix []byte) storage.Span {
-	end := append([]byte{}, prefix...)
-	for len(end) > 0 {
-		if end[len(end)-1]++; end[len(end)-1] != 0 {
-			return storage.Span{Start: prefix, End: end}
-		}
-		end = end[:len(end)-1]
-	}
-	return storage.Span{Start: prefix}
-}
-
 // rows returns the span of the rows of table that begin with the given parts.
-func rows(table byte, parts ...string) storage.Span { return prefixSpan(rowKey(table, parts...)) }
+func rows(table byte, parts ...string) storage.Span {
+	return storage.PrefixSpan(rowKey(table, parts...))
+}
 
 // tree returns the span of the KV entries whose keys begin with prefix.
 func tree(prefix string) storage.Span {
 	if prefix == "" {
 		return storage.Span{Start: []byte{0}}
 	}
-	return prefixSpan([]byte(prefix))
+	return storage.PrefixSpan([]byte(prefix))
 }
 
 func corrupt(what string) error {
@@ -129,7 +119,7 @@ func corrupt(what string) error {
 func pairRow(p *Pair) []byte {
 	b := make([]byte, 0, 1+2*binary.MaxVarintLen64+2+len(p.Session)+len(p.Value))
 	b = binary.AppendUvarint(append(b, rowVersion), p.Flags)
-	b = appendString(binary.AppendUvarint(b, p.LockIndex), p.Session)
+	b = wire.AppendBytes(binary.AppendUvarint(b, p.LockIndex), p.Session)
 	return append(b, p.Value...)
 }
 

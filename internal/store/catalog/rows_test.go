@@ -145,7 +145,7 @@ func TestDelaysAreDropped(t *testing.T) {
 	b := newBench(t)
 	b.must(node("n1"))
 	rowsOf := func(table byte) int {
-		page, err := b.cat.Read(b.e, mvcc.Query{Span: prefixSpan([]byte{table})})
+		page, err := b.cat.Read(b.e, mvcc.Query{Span: storage.PrefixSpan([]byte{table})})
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -1,7 +1,6 @@
 package core
 
 import (
-	"bytes"
 	"errors"
 	"fmt"
 	"strings"
@@ -221,7 +220,7 @@ func (a *auditTrail) noteSpan(who policy.Principal, action string, space mvcc.Sp
 		return
 	}
 	for _, prefix := range a.prefixes {
-		if span.Overlaps(prefixSpan(prefix)) {
+		if span.Overlaps(storage.PrefixSpan(prefix)) {
 			subject := fmt.Sprintf("%q", span.Start)
 			if !span.SingleKey() {
 				subject += fmt.Sprintf(" to %q", span.End)
@@ -230,18 +229,6 @@ func (a *auditTrail) noteSpan(who policy.Principal, action string, space mvcc.Sp
 			return
 		}
 	}
-}
-
-func prefixSpan(prefix []byte) storage.Span {
-	end := bytes.Clone(prefix)
-	for len(end) > 0 && end[len(end)-1] == 0xff {
-		end = end[:len(end)-1]
-	}
-	if len(end) == 0 {
-		return storage.Span{Start: prefix}
-	}
-	end[len(end)-1]++
-	return storage.Span{Start: prefix, End: end}
 }
 
 func alarmName(k state.AlarmKind) string {

@@ -127,7 +127,7 @@ func (e *Encryption) storedPage(span storage.Span, revision, limit int64) (mvcc.
 // encryptionSpan returns the key range that the configuration covers, starting at from. If from is
 // nil, it returns the whole range.
 func encryptionSpan(set *k8sencrypt.Set, from []byte) storage.Span {
-	span := prefixSpan(set.Prefix())
+	span := storage.PrefixSpan(set.Prefix())
 	if len(from) > 0 {
 		span.Start = from
 	}

@@ -3,6 +3,8 @@ package core
 import (
 	"sync/atomic"
 	"time"
+
+	"holdfast.dev/holdfast/internal/base/wait"
 )
 
 // IdlePeriod is the longest permitted interval between two calls of Tick while a Core is idle.
@@ -28,15 +30,7 @@ type activity struct {
 // note records an event. The caller must already have made the event's work visible to Tick.
 func (a *activity) note() {
 	if a.state.Load() != active && a.state.Swap(active) == idle {
-		signal(a.wake)
-	}
-}
-
-// signal sends on a channel with capacity 1, unless a signal is already pending.
-func signal(c chan<- struct{}) {
-	select {
-	case c <- struct{}{}:
-	default:
+		wait.Signal(a.wake)
 	}
 }
 

@@ -3,6 +3,7 @@ package core
 import (
 	"time"
 
+	"holdfast.dev/holdfast/internal/base/wait"
 	"holdfast.dev/holdfast/internal/store/mvcc"
 )
 
@@ -29,7 +30,7 @@ func (c *Core) Tick(now time.Time) {
 		return
 	}
 	if c.Janitor.sweepPending.Load() || c.Checksums.interval > 0 {
-		signal(c.Janitor.wake)
+		wait.Signal(c.Janitor.wake)
 	}
 	c.Access.tick(now, s.Self)
 	c.Alarms.tickQuota(now)

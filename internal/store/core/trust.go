@@ -39,11 +39,10 @@ func (b *base) TrustIsStale() bool {
 	return at == nil || b.clock().Sub(*at) > b.trust.limit
 }
 
-// CheckTrust rejects clients that authenticate with a certificate while trust is stale. Admins are
-// exempt, because they must be able to repair the cluster. Writes do not need this check, because
-// Apply checks for revocations.
+// CheckTrust rejects clients that authenticate with a certificate while trust is stale. Writes do
+// not need this check, because Apply checks for revocations.
 func (b *base) CheckTrust(who policy.Principal) error {
-	if b.TrustIsStale() && who.Kind() == policy.Holder && !who.IsAdmin() {
+	if b.TrustIsStale() && who.NeedsCurrentRevocations() {
 		return errStaleTrust
 	}
 	return nil

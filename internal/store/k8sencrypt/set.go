@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"errors"
 	"io"
+	"slices"
 	"strings"
 
 	"holdfast.dev/holdfast/internal/base/fault"
@@ -179,19 +180,10 @@ type reasons struct{ list []string }
 func (r *reasons) add(err error) {
 	// Flatten the list of reasons from a provider, as kube-apiserver does.
 	for _, reason := range strings.Split(strings.Trim(err.Error(), "[]"), ", ") {
-		if !contains(r.list, reason) {
+		if !slices.Contains(r.list, reason) {
 			r.list = append(r.list, reason)
 		}
 	}
-}
-
-func contains(list []string, s string) bool {
-	for _, l := range list {
-		if l == s {
-			return true
-		}
-	}
-	return false
 }
 
 func (r *reasons) String() string {

@@ -1,6 +1,7 @@
 package mvcc
 
 import (
+	"cmp"
 	"math"
 
 	"holdfast.dev/holdfast/internal/store/storage"
@@ -36,7 +37,7 @@ func (s *Space) Events(r storage.Reader, span storage.Span, from, to int64, maxR
 	}
 	values, err := r.NewIter(storage.Span{})
 	if err != nil {
-		return nil, 0, firstError(err, log.Close())
+		return nil, 0, cmp.Or(err, log.Close())
 	}
 	m, err := readMeta(values, s.id) // values has the newer state, so whatever it has not compacted is visible to both iterators
 	if err == nil && from < m.compacted {
@@ -52,16 +53,7 @@ func (s *Space) Events(r storage.Reader, span storage.Span, from, to int64, maxR
 		}
 		events, next, err = c.run(from, min(to, published, m.revision))
 	}
-	return events, next, firstError(err, values.Close(), log.Close())
-}
-
-func firstError(errs ...error) error {
-	for _, err := range errs {
-		if err != nil {
-			return err
-		}
-	}
-	return nil
+	return events, next, cmp.Or(err, values.Close(), log.Close())
 }
 
 // catchUp holds the state of one Events call.
@@ -196,7 +188,7 @@ func (s *Space) KeyAt(r storage.Reader, key []byte, modRevision int64) (KV, bool
 		return KV{}, false, err
 	}
 	kv, ok, err := s.keyAt(it, key, modRevision, published)
-	err = firstError(err, it.Close())
+	err = cmp.Or(err, it.Close())
 	return kv, ok && err == nil, err
 }
 

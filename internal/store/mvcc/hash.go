@@ -1,6 +1,7 @@
 package mvcc
 
 import (
+	"cmp"
 	"encoding/binary"
 	"hash/crc32"
 
@@ -24,7 +25,7 @@ func (s *Space) Hash(r storage.Reader, rev int64) (hash uint32, current, compact
 			hash, err = hashVersions(it, s.id, rev)
 		}
 	}
-	return hash, current, compacted, firstError(err, it.Close())
+	return hash, current, compacted, cmp.Or(err, it.Close())
 }
 
 // hashVersions hashes the latest version of each key at rev, skipping tombstones.

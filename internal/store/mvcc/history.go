@@ -66,7 +66,7 @@ func (h *History) Changes(ctx context.Context, f func(*Change) error) error {
 		c.KV = rec.kv(key)
 		return f(c)
 	})
-	return firstError(err, values.Close())
+	return cmp.Or(err, values.Close())
 }
 
 // Sizes calls f for each change, in the same order as Changes, with the value that size returned
@@ -120,25 +120,25 @@ func (h *History) collect(ctx context.Context, w *window, keep func(c *Change, d
 	var key []byte
 	for steps, ok := 1, it.First(); ok; steps++ {
 		if steps%cancelCheckRows == 0 && ctx.Err() != nil {
-			return firstError(context.Cause(ctx), it.Close())
+			return cmp.Or(context.Cause(ctx), it.Close())
 		}
 		row := it.Key()
 		var rec record
 		if err := readVersion(&rec, it, false); err != nil {
-			return firstError(err, it.Close())
+			return cmp.Or(err, it.Close())
 		}
 		// Of the versions up to the compact revision, only the latest matters. Deletions at that
 		// revision are read from the log instead.
 		if old := rec.mod <= h.compacted; w.wants(rec.mod, rec.sub) && rec.mod <= h.revision && (rec.live || !old) {
 			if withValues {
 				if err := rec.loadValue(it); err != nil {
-					return firstError(err, it.Close())
+					return cmp.Or(err, it.Close())
 				}
 			}
 			key = userKey(key[:0], row)
 			c := Change{KV: rec.kv(key), Sub: rec.sub, Deleted: !rec.live}
 			if err := w.add(&c, keep); err != nil {
-				return firstError(err, it.Close())
+				return cmp.Or(err, it.Close())
 			}
 		}
 		if rec.mod <= h.compacted {
@@ -171,7 +171,7 @@ func (h *History) collectDeleted(w *window, keep func(c *Change, dst []byte) ([]
 			err = w.add(&Change{KV: KV{Key: row.key, ModRevision: row.rev}, Sub: row.sub, Deleted: true}, keep)
 		}
 	}
-	return firstError(err, it.Close())
+	return cmp.Or(err, it.Close())
 }
 
 // window holds as many of the next changes as fit in the memory budget.

@@ -5,6 +5,7 @@ import (
 	"encoding/binary"
 	"slices"
 
+	"holdfast.dev/holdfast/internal/base/ordered"
 	"holdfast.dev/holdfast/internal/store/storage"
 )
 
@@ -92,22 +93,11 @@ func (s *Space) LeaseKeys(r storage.Reader, id int64) ([][]byte, error) {
 // iterator's bounds modified.
 func (s *Space) attached(it *storage.Iterator, id int64, f func(key []byte)) error {
 	start := appendAttachedKey(nil, s.id, id, nil)
-	it.SetBounds(storage.Span{Start: start, End: prefixEnd(start)})
+	it.SetBounds(storage.Span{Start: start, End: ordered.PrefixEnd(start)})
 	for ok := it.First(); ok; ok = it.NextPrefix() {
 		f(it.Key()[len(start):])
 	}
 	return it.Err()
-}
-
-// prefixEnd returns the first key after all keys that begin with p. p must contain a byte below
-// 0xff.
-func prefixEnd(p []byte) []byte {
-	end := slices.Clone(p)
-	for end[len(end)-1] == 0xff {
-		end = end[:len(end)-1]
-	}
-	end[len(end)-1]++
-	return end
 }
 
 // Lease returns a lease, including the batch's pending changes.

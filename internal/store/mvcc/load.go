@@ -1,6 +1,7 @@
 package mvcc
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 
@@ -172,8 +173,8 @@ func (l *Loader) Flush() error {
 // revision, whichever is higher.
 func (l *Loader) Close() error {
 	l.reachCompacted()
-	return firstError(l.Flush(), l.Abandon())
+	return cmp.Or(l.Flush(), l.Abandon())
 }
 
 // Abandon releases the loader's resources and discards everything added since the last Flush.
-func (l *Loader) Abandon() error { return firstError(l.w.close(), l.b.Close()) }
+func (l *Loader) Abandon() error { return cmp.Or(l.w.close(), l.b.Close()) }

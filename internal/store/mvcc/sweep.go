@@ -1,6 +1,8 @@
 package mvcc
 
 import (
+	"cmp"
+
 	"holdfast.dev/holdfast/internal/store/storage"
 )
 
@@ -44,7 +46,7 @@ func (s *Space) Sweep(e *storage.Engine, budget int) (more bool, err error) {
 		s.swept.Store(target)
 		more = target < compacted
 	}
-	return more && err == nil, firstError(err, b.Close())
+	return more && err == nil, cmp.Or(err, b.Close())
 }
 
 // Swept returns the revision of the last compaction that has been fully swept since the space was
@@ -78,7 +80,7 @@ func (s *Space) sweepInto(e *storage.Engine, b *storage.Batch, mark *sweepMark, 
 		}
 		var row logRow
 		if err := row.decode(it.Key(), it.Value()); err != nil {
-			return false, firstError(err, it.Close())
+			return false, cmp.Or(err, it.Close())
 		}
 		mark.rev, mark.sub = row.rev, row.sub
 		if row.rev == to.compacted && row.hasPrev && row.prevRev == row.rev {
@@ -92,7 +94,7 @@ func (s *Space) sweepInto(e *storage.Engine, b *storage.Batch, mark *sweepMark, 
 			if len(row.prevHeader) == 0 {
 				b.Delete(key)
 			} else if err := prev.decodeLarge(row.prevHeader); err != nil {
-				return false, firstError(err, it.Close())
+				return false, cmp.Or(err, it.Close())
 			} else {
 				b.DeleteSized(key, prev.valueLen)
 			}

@@ -2,6 +2,7 @@ package mvcc
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/binary"
 	"math"
 
@@ -181,7 +182,7 @@ func readVersion(r *record, it row, withValue bool) error {
 	}
 	value := it.Value()
 	if len(value) == 0 {
-		return firstError(it.Err(), corrupt(tableVersions, "short row"))
+		return cmp.Or(it.Err(), corrupt(tableVersions, "short row"))
 	}
 	if value[0]&flagTombstone != 0 {
 		return nil
@@ -198,7 +199,7 @@ func (r *record) loadValue(it row) error {
 		return nil
 	}
 	if r.value = it.Value(); len(r.value) != r.valueLen {
-		return firstError(it.Err(), corrupt(tableVersions, "length of a large value"))
+		return cmp.Or(it.Err(), corrupt(tableVersions, "length of a large value"))
 	}
 	r.hasValue = true
 	return nil

@@ -47,7 +47,7 @@ func newRing(t testing.TB, fs vfs.FS, dir string) *seal.Keyring {
 	if err := fs.MkdirAll(dir, 0o700); err != nil {
 		t.Fatal(err)
 	}
-	if err := syncDir(fs, fs.PathDir(dir)); err != nil {
+	if err := seal.SyncDir(fs, fs.PathDir(dir)); err != nil {
 		t.Fatal(err)
 	}
 	ring, err := seal.CreateKeyring(fs, dir, thinKEK{})

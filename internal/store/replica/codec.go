@@ -47,10 +47,6 @@ func (r *reader) end(what string) error {
 	return nil
 }
 
-func appendBytes(b, v []byte) []byte {
-	return append(binary.AppendUvarint(b, uint64(len(v))), v...)
-}
-
 func appendIDs(b []byte, ids []uint64) []byte {
 	b = binary.AppendUvarint(b, uint64(len(ids)))
 	for _, id := range ids {
@@ -82,7 +78,7 @@ func appendEntries(b []byte, entries []*pb.Entry) []byte {
 	for _, e := range entries {
 		b = binary.AppendUvarint(b, e.GetTerm())
 		b = append(b, byte(e.GetType()))
-		b = appendBytes(b, e.GetData())
+		b = wire.AppendBytes(b, e.GetData())
 	}
 	return b
 }
@@ -156,7 +152,7 @@ func appendMessage(b []byte, m *pb.Message) []byte {
 	for _, v := range [...]uint64{m.GetTo(), m.GetFrom(), m.GetTerm(), m.GetLogTerm(), m.GetIndex(), m.GetCommit(), m.GetVote(), m.GetRejectHint()} {
 		b = binary.AppendUvarint(b, v)
 	}
-	b = appendBytes(b, m.GetContext())
+	b = wire.AppendBytes(b, m.GetContext())
 	return appendEntries(b, m.GetEntries())
 }
 

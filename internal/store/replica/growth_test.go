@@ -364,7 +364,7 @@ func (g *growth) arrive(x *grown, s *growthSnapshot) bool {
 	var err error
 	rec.staged, err = x.ledger.Stage(dir, strings.NewReader(string(s.state)))
 	g.check(err)
-	g.check(syncDir(x.fs, dataDir))
+	g.check(seal.SyncDir(x.fs, dataDir))
 	x.staged = rec
 	index, term := s.head.index, s.head.position.term
 	g.check(x.m.Step(&pb.Message{

@@ -17,6 +17,7 @@ import (
 
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/base/limits"
+	"holdfast.dev/holdfast/internal/base/wait"
 	"holdfast.dev/holdfast/internal/base/wire"
 	"holdfast.dev/holdfast/internal/security/policy"
 )
@@ -150,10 +151,7 @@ func (l *link) send(o outgoing) bool {
 	l.out = append(l.out, o)
 	l.outBytes += size
 	l.mu.Unlock()
-	select {
-	case l.notify <- struct{}{}:
-	default:
-	}
+	wait.Signal(l.notify)
 	return true
 }
 
@@ -419,7 +417,7 @@ func (l *link) call(ctx context.Context, method string, payload []byte) ([]byte,
 	b, at := beginFrame(make([]byte, 0, len(payload)+len(method)+32), frameCall)
 	b = binary.AppendUvarint(b, id)
 	b = binary.AppendUvarint(b, uint64(max(timeout.Milliseconds(), 1)))
-	b = appendBytes(b, []byte(method))
+	b = wire.AppendBytes(b, []byte(method))
 	b = endFrame(append(b, payload...), at)
 	forget := func() {
 		l.mu.Lock()

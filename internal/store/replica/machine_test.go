@@ -15,6 +15,7 @@ import (
 
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/base/wire"
+	"holdfast.dev/holdfast/internal/security/seal"
 )
 
 // ledger is the machine of the tests: it remembers every batch that it was given, once, in order. Its state is one file.
@@ -77,7 +78,7 @@ func (m *ledger) encodeLocked() []byte {
 	b = appendIDs(b, m.state.Removed)
 	b = binary.AppendUvarint(b, uint64(len(m.batches)))
 	for _, s := range m.batches {
-		b = appendBytes(b, []byte(s))
+		b = wire.AppendBytes(b, []byte(s))
 	}
 	return b
 }
@@ -105,7 +106,7 @@ func encodePeer(p Peer) []byte {
 	if len(p.URLs) > 0 {
 		url = p.URLs[0]
 	}
-	return appendBytes(b, []byte(url))
+	return wire.AppendBytes(b, []byte(url))
 }
 
 func (r *reader) peer() Peer {
@@ -237,7 +238,7 @@ func writeDurable(fs vfs.FS, path string, data []byte) error {
 	if err := fs.Rename(path+".tmp", path); err != nil {
 		return err
 	}
-	return syncDir(fs, fs.PathDir(path))
+	return seal.SyncDir(fs, fs.PathDir(path))
 }
 
 type pinnedLedger struct {

@@ -5,6 +5,8 @@ import (
 	"sync"
 
 	pb "go.etcd.io/raft/v3/raftpb"
+
+	"holdfast.dev/holdfast/internal/base/wait"
 )
 
 // event is a unit of work for the loop. Exactly one field other than link and size is set.
@@ -58,12 +60,7 @@ func (b *mailbox) put(e event) bool {
 	return true
 }
 
-func (b *mailbox) wake() {
-	select {
-	case b.notify <- struct{}{}:
-	default:
-	}
-}
+func (b *mailbox) wake() { wait.Signal(b.notify) }
 
 // take removes and returns all events. The mailbox reuses buf for subsequent events.
 func (b *mailbox) take(buf []event) []event {

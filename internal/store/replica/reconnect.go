@@ -4,6 +4,8 @@ import (
 	"context"
 	"net"
 	"time"
+
+	"holdfast.dev/holdfast/internal/base/wait"
 )
 
 // How long a link that is being replaced may take to finish its work, and how often that is
@@ -22,10 +24,7 @@ func (r *Replica) Reconnect(outdated func(net.Conn) bool) {
 	defer t.mu.Unlock()
 	for _, p := range t.peers {
 		if l := p.link; l != nil && outdated(l.conn.Conn) {
-			select {
-			case l.replace <- struct{}{}:
-			default:
-			}
+			wait.Signal(l.replace)
 		}
 	}
 }

@@ -105,16 +105,3 @@ func listSegments(fs vfs.FS, dir string) ([]uint64, error) {
 	}
 	return numbers, nil
 }
-
-// syncDir makes the directory entries in dir durable.
-func syncDir(fs vfs.FS, dir string) error {
-	d, err := fs.OpenDir(dir)
-	if err != nil {
-		return err
-	}
-	if err := d.Sync(); err != nil {
-		_ = d.Close() // report the sync error instead
-		return err
-	}
-	return d.Close()
-}

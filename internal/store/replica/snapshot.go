@@ -15,6 +15,7 @@ import (
 
 	"holdfast.dev/holdfast/internal/base/diskspace"
 	"holdfast.dev/holdfast/internal/base/wire"
+	"holdfast.dev/holdfast/internal/security/seal"
 )
 
 // Limits and timeouts of a snapshot connection.
@@ -407,7 +408,7 @@ func (r *Replica) stage(in io.Reader, dir string, rec *received) (err error) {
 	if s.Applied != rec.head.index || s.Durable != s.Applied || !slices.Equal(conf.Voters, rec.head.voters) || !slices.Equal(conf.Learners, rec.head.learners) {
 		return fmt.Errorf("the received state (index %d, durable index %d, voters %x) does not match the snapshot header: %w", s.Applied, s.Durable, conf.Voters, errMalformed)
 	}
-	return syncDir(r.store.fs, r.store.dir)
+	return seal.SyncDir(r.store.fs, r.store.dir)
 }
 
 // snapshotStep returns a function that presents a staged state to raft as a snapshot.

@@ -154,7 +154,7 @@ func (s *Store) finishCreate() error {
 	if err := s.log.sync(); err != nil {
 		return err
 	}
-	if err := syncDir(s.fs, s.dir); err != nil {
+	if err := seal.SyncDir(s.fs, s.dir); err != nil {
 		return err
 	}
 	if err := s.writeMarker(s.marker); err != nil {
@@ -163,7 +163,7 @@ func (s *Store) finishCreate() error {
 	if err := s.fs.Remove(s.path(creatingName)); err != nil {
 		return err
 	}
-	return syncDir(s.fs, s.dir)
+	return seal.SyncDir(s.fs, s.dir)
 }
 
 // clearForCreate removes files left by an interrupted Create. It returns an error if the directory

@@ -177,12 +177,7 @@ func (t *transport) runPeerLocked(p *peer) {
 	t.workers.Go(func() { t.maintainLink(ctx, p) })
 }
 
-func (p *peer) dialNow() {
-	select {
-	case p.kick <- struct{}{}:
-	default:
-	}
-}
+func (p *peer) dialNow() { wait.Signal(p.kick) }
 
 // maintainLink maintains the link to a peer, redialing with backoff whenever it fails.
 func (t *transport) maintainLink(ctx context.Context, p *peer) {

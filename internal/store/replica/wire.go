@@ -205,8 +205,8 @@ func noEOF(err error) error {
 func appendFault(b []byte, err error) []byte {
 	f := fault.From(err)
 	b = append(b, byte(f.Kind))
-	b = appendBytes(b, []byte(f.Reason))
-	return appendBytes(b, []byte(f.Hint))
+	b = wire.AppendBytes(b, []byte(f.Reason))
+	return wire.AppendBytes(b, []byte(f.Hint))
 }
 
 // fault decodes the output of appendFault.

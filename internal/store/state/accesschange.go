@@ -4,6 +4,7 @@ import (
 	"fmt"
 
 	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/base/wire"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/store/access"
 	"holdfast.dev/holdfast/internal/store/mvcc"
@@ -35,7 +36,7 @@ func (r *AccessChange) level() uint32 {
 func (r *AccessChange) size() int { return 16 + len(access.AppendChange(nil, &r.Change)) }
 
 func (r *AccessChange) encode(b []byte) ([]byte, error) {
-	return appendBytes(b, access.AppendChange(nil, &r.Change)), nil
+	return wire.AppendBytes(b, access.AppendChange(nil, &r.Change)), nil
 }
 
 func (r *AccessChange) decode(d *decoder) Request {

@@ -1,10 +1,12 @@
 package state
 
 import (
+	"cmp"
 	"encoding/binary"
 	"slices"
 
 	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/base/wire"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/store/mvcc"
 )
@@ -47,7 +49,7 @@ func (*AlarmChange) space() mvcc.SpaceID { return 0 }
 func (*AlarmChange) size() int { return 32 }
 
 func (r *AlarmChange) encode(b []byte) ([]byte, error) {
-	b = append(b, flag(r.Raise, 1), byte(r.Kind))
+	b = append(b, wire.Flag(r.Raise, 1), byte(r.Kind))
 	return binary.BigEndian.AppendUint64(b, r.Member), nil
 }
 
@@ -118,5 +120,5 @@ func compareAlarms(x, y Alarm) int {
 	if x.Kind != y.Kind {
 		return int(x.Kind) - int(y.Kind)
 	}
-	return compareUint64(x.Member, y.Member)
+	return cmp.Compare(x.Member, y.Member)
 }

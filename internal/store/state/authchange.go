@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/base/wire"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/store/mvcc"
 	"holdfast.dev/holdfast/internal/store/storage"
@@ -97,9 +98,9 @@ const (
 func (c *AuthChange) encode(b []byte) ([]byte, error) {
 	span := c.Permission.Span
 	withSpan := span.Start != nil || span.End != nil
-	b = append(b, byte(c.Op), flag(c.NoPassword, authNoPassword)|flag(c.Permission.Read, authRead)|
-		flag(c.Permission.Write, authWrite)|flag(withSpan, authSpan))
-	b = appendBytes(appendString(appendString(b, c.User), c.Role), c.Hash)
+	b = append(b, byte(c.Op), wire.Flag(c.NoPassword, authNoPassword)|wire.Flag(c.Permission.Read, authRead)|
+		wire.Flag(c.Permission.Write, authWrite)|wire.Flag(withSpan, authSpan))
+	b = wire.AppendBytes(wire.AppendBytes(wire.AppendBytes(b, c.User), c.Role), c.Hash)
 	if withSpan {
 		b = appendSpan(b, span)
 	}

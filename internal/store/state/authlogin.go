@@ -5,6 +5,7 @@ import (
 	"encoding/binary"
 
 	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/base/wire"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/store/mvcc"
 )
@@ -57,7 +58,7 @@ func (r *Login) encode(b []byte) ([]byte, error) {
 	b = binary.AppendUvarint(b, uint64(len(r.Tokens)))
 	for i := range r.Tokens {
 		t := &r.Tokens[i]
-		b = appendString(append(b, t.Hash[:]...), t.User)
+		b = wire.AppendBytes(append(b, t.Hash[:]...), t.User)
 		b = binary.AppendUvarint(binary.AppendUvarint(b, t.Revision), t.Idle)
 	}
 	return b, nil

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"sync/atomic"
 
+	"holdfast.dev/holdfast/internal/base/wire"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/store/storage"
 )
@@ -197,9 +198,9 @@ func (v *AuthView) current(u *user, merged *mergedPermissions) bool {
 
 // encode returns the row of a user.
 func (u *user) encode() []byte {
-	b := []byte{rowVersion, flag(u.noPassword, 1)}
+	b := []byte{rowVersion, wire.Flag(u.noPassword, 1)}
 	b = binary.AppendUvarint(b, u.since)
-	return appendStrings(appendBytes(b, u.hash), u.roles)
+	return wire.AppendTexts(wire.AppendBytes(b, u.hash), u.roles)
 }
 
 func decodeUser(name string, value []byte) (*user, error) {
@@ -215,7 +216,7 @@ func decodeUser(name string, value []byte) (*user, error) {
 func (r *role) encode() []byte {
 	b := binary.AppendUvarint([]byte{rowVersion}, uint64(len(r.perms)))
 	for _, p := range r.perms {
-		b = appendSpan(append(b, flag(p.Read, 1)|flag(p.Write, 2)), p.Span)
+		b = appendSpan(append(b, wire.Flag(p.Read, 1)|wire.Flag(p.Write, 2)), p.Span)
 	}
 	return b
 }

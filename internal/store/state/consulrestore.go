@@ -2,6 +2,7 @@ package state
 
 import (
 	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/base/wire"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/store/access"
 	"holdfast.dev/holdfast/internal/store/catalog"
@@ -55,8 +56,8 @@ func (r *ConsulRestore) size() int {
 }
 
 func (r *ConsulRestore) encode(b []byte) ([]byte, error) {
-	if b = appendBytes(b, catalog.AppendOps(nil, r.Ops)); r.ACLs != nil {
-		b = appendBytes(b, access.AppendChange(nil, r.ACLs))
+	if b = wire.AppendBytes(b, catalog.AppendOps(nil, r.Ops)); r.ACLs != nil {
+		b = wire.AppendBytes(b, access.AppendChange(nil, r.ACLs))
 	}
 	return b, nil
 }

@@ -3,6 +3,7 @@ package state
 import (
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/base/faultinject"
+	"holdfast.dev/holdfast/internal/base/wire"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/store/catalog"
 	"holdfast.dev/holdfast/internal/store/mvcc"
@@ -54,7 +55,7 @@ func (r *ConsulTxn) name() string {
 func (r *ConsulTxn) size() int { return 16 + catalog.OpsSize(r.Ops) }
 
 func (r *ConsulTxn) encode(b []byte) ([]byte, error) {
-	return appendBytes(b, catalog.AppendOps(nil, r.Ops)), nil
+	return wire.AppendBytes(b, catalog.AppendOps(nil, r.Ops)), nil
 }
 
 func (r *ConsulTxn) decode(d *decoder) Request {

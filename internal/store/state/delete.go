@@ -2,6 +2,7 @@ package state
 
 import (
 	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/base/wire"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/store/mvcc"
 	"holdfast.dev/holdfast/internal/store/storage"
@@ -39,7 +40,9 @@ func (r *Delete) decode(d *decoder) Request {
 }
 
 // encodeOp encodes everything except the space, which operations in a transaction do not have.
-func (r *Delete) encodeOp(b []byte) []byte { return appendSpan(append(b, flag(r.PrevKV, 1)), r.Span) }
+func (r *Delete) encodeOp(b []byte) []byte {
+	return appendSpan(append(b, wire.Flag(r.PrevKV, 1)), r.Span)
+}
 
 func (r *Delete) decodeOp(d *decoder) { r.PrevKV, r.Span = d.Flags(1) != 0, d.span() }
 

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 
+	"holdfast.dev/holdfast/internal/base/wire"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/store/storage"
 )
@@ -127,35 +128,10 @@ func StampBatch(data []byte, unixMilli int64) {
 
 func spanSize(s storage.Span) int { return 12 + len(s.Start) + len(s.End) }
 
-func flag(on bool, bit byte) byte {
-	if on {
-		return bit
-	}
-	return 0
-}
-
 func appendProposal(b []byte, p Proposal) []byte {
 	b = binary.BigEndian.AppendUint64(b, p.Member)
 	b = binary.BigEndian.AppendUint64(b, p.Boot)
 	return binary.AppendUvarint(b, p.Seq)
-}
-
-func appendBytes(b, v []byte) []byte {
-	b = binary.AppendUvarint(b, uint64(len(v)))
-	return append(b, v...)
-}
-
-func appendString(b []byte, v string) []byte {
-	b = binary.AppendUvarint(b, uint64(len(v)))
-	return append(b, v...)
-}
-
-func appendStrings(b []byte, list []string) []byte {
-	b = binary.AppendUvarint(b, uint64(len(list)))
-	for _, s := range list {
-		b = appendString(b, s)
-	}
-	return b
 }
 
 // Encodings of the end of a span. The encoding is packed into the same varint as the length of the
@@ -177,6 +153,6 @@ func appendSpan(b []byte, s storage.Span) []byte {
 		return append(append(b, s.Start...), 0)
 	default:
 		b = binary.AppendUvarint(b, n|spanBounded)
-		return appendBytes(append(b, s.Start...), s.End)
+		return wire.AppendBytes(append(b, s.Start...), s.End)
 	}
 }

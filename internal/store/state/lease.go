@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/base/wire"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/store/mvcc"
 )
@@ -99,7 +100,7 @@ func (*LeaseRevoke) space() mvcc.SpaceID { return mvcc.SpaceEtcd }
 func (r *LeaseRevoke) size() int { return 16 + 10*len(r.IDs) }
 
 func (r *LeaseRevoke) encode(b []byte) ([]byte, error) {
-	b = binary.AppendUvarint(append(b, flag(r.Expired, 1)), uint64(len(r.IDs)))
+	b = binary.AppendUvarint(append(b, wire.Flag(r.Expired, 1)), uint64(len(r.IDs)))
 	for _, id := range r.IDs {
 		b = binary.AppendVarint(b, id)
 	}

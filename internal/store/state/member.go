@@ -55,7 +55,7 @@ func EncodeConf(c ConfCommand) ([]byte, error) {
 		return nil, fmt.Errorf("%w: proposal has no member ID or sequence number", ErrEncode)
 	}
 	b := make([]byte, 0, 256)
-	b = append(b, batchVersion, flag(c.Strict, 1))
+	b = append(b, batchVersion, wire.Flag(c.Strict, 1))
 	b = appendProposal(b, c.Proposal)
 	b = c.Who.AppendBinary(b)
 	b = binary.AppendUvarint(b, uint64(c.MaxLearners))
@@ -83,8 +83,8 @@ func DecodeConf(data []byte) (ConfCommand, error) {
 
 func appendMember(b []byte, m *Member) []byte {
 	b = binary.BigEndian.AppendUint64(b, m.ID)
-	b = append(b, flag(m.Learner, 1))
-	return appendStrings(appendStrings(appendString(b, m.Name), m.PeerURLs), m.ClientURLs)
+	b = append(b, wire.Flag(m.Learner, 1))
+	return wire.AppendTexts(wire.AppendTexts(wire.AppendBytes(b, m.Name), m.PeerURLs), m.ClientURLs)
 }
 
 func (d *decoder) member() Member {

@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 
 	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/base/wire"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/store/mvcc"
 )
@@ -40,7 +41,7 @@ func (r *MemberPublish) size() int {
 func (r *MemberPublish) encode(b []byte) ([]byte, error) {
 	b = binary.BigEndian.AppendUint64(b, r.ID)
 	b = binary.AppendUvarint(b, uint64(r.FeatureLevel))
-	return appendStrings(appendString(b, r.Name), r.ClientURLs), nil
+	return wire.AppendTexts(wire.AppendBytes(b, r.Name), r.ClientURLs), nil
 }
 
 func (r *MemberPublish) decode(d *decoder) Request {

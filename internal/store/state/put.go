@@ -5,6 +5,7 @@ import (
 	"encoding/binary"
 
 	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/base/wire"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/store/mvcc"
 )
@@ -52,9 +53,9 @@ const (
 
 // encodeOp encodes everything except the space, which operations in a transaction do not have.
 func (p *Put) encodeOp(b []byte) []byte {
-	b = append(b, flag(p.PrevKV, putPrevKV)|flag(p.IgnoreValue, putIgnoreValue)|flag(p.IgnoreLease, putIgnoreLease)|
-		flag(p.Lease != 0, putLease))
-	b = appendBytes(appendBytes(b, p.Key), p.Value)
+	b = append(b, wire.Flag(p.PrevKV, putPrevKV)|wire.Flag(p.IgnoreValue, putIgnoreValue)|wire.Flag(p.IgnoreLease, putIgnoreLease)|
+		wire.Flag(p.Lease != 0, putLease))
+	b = wire.AppendBytes(wire.AppendBytes(b, p.Key), p.Value)
 	if p.Lease != 0 {
 		b = binary.AppendVarint(b, p.Lease)
 	}

@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 
 	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/base/wire"
 	"holdfast.dev/holdfast/internal/store/mvcc"
 	"holdfast.dev/holdfast/internal/store/storage"
 )
@@ -22,8 +23,8 @@ func queryNumber(q *mvcc.Query) [7]*int64 {
 }
 
 func appendQuery(b []byte, q *mvcc.Query) []byte {
-	flags := uint64(flag(q.KeysOnly, queryKeysOnly) | flag(q.CountOnly, queryCountOnly) | flag(q.NoCount, queryNoCount) |
-		flag(q.Target != 0 || q.Order != 0, querySort))
+	flags := uint64(wire.Flag(q.KeysOnly, queryKeysOnly) | wire.Flag(q.CountOnly, queryCountOnly) | wire.Flag(q.NoCount, queryNoCount) |
+		wire.Flag(q.Target != 0 || q.Order != 0, querySort))
 	numbers := queryNumber(q)
 	for i, n := range numbers {
 		if *n != 0 {

@@ -5,6 +5,7 @@ import (
 	"fmt"
 
 	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/base/wire"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/store/mvcc"
 	"holdfast.dev/holdfast/internal/store/storage"
@@ -48,7 +49,7 @@ func (*SetReadOnly) space() mvcc.SpaceID { return 0 }
 func (r *SetReadOnly) size() int { return 16 + len(r.Successor) }
 
 func (r *SetReadOnly) encode(b []byte) ([]byte, error) {
-	return appendString(append(b, flag(r.On, 1)), r.Successor), nil
+	return wire.AppendBytes(append(b, wire.Flag(r.On, 1)), r.Successor), nil
 }
 
 func (r *SetReadOnly) decode(d *decoder) Request {
@@ -93,7 +94,7 @@ func (r *SetReadOnly) apply(a *application) (any, *fault.Error, error) {
 }
 
 func (r *ReadOnly) encode() []byte {
-	return appendString(binary.AppendVarint([]byte{rowVersion}, r.Since), r.Successor)
+	return wire.AppendBytes(binary.AppendVarint([]byte{rowVersion}, r.Since), r.Successor)
 }
 
 // loadReadOnly reads the read-only state. It returns nil if the cluster is not read-only.

@@ -2,6 +2,7 @@ package state
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/binary"
 	"fmt"
 	"slices"
@@ -108,7 +109,7 @@ type clusterRow struct {
 }
 
 func (r clusterRow) encode() []byte {
-	b := []byte{rowVersion, flag(r.secure, 1)}
+	b := []byte{rowVersion, wire.Flag(r.secure, 1)}
 	return binary.AppendUvarint(binary.BigEndian.AppendUint64(b, r.cluster), uint64(r.level))
 }
 
@@ -168,7 +169,7 @@ type authRow struct {
 }
 
 func (r authRow) encode() []byte {
-	return binary.AppendUvarint([]byte{rowVersion, flag(r.enabled, 1)}, r.revision)
+	return binary.AppendUvarint([]byte{rowVersion, wire.Flag(r.enabled, 1)}, r.revision)
 }
 
 func decodeAuth(value []byte) (authRow, error) {
@@ -204,17 +205,7 @@ func (v *clusterView) member(id uint64) *memberRow {
 }
 
 func (v *clusterView) find(id uint64) (int, bool) {
-	return slices.BinarySearchFunc(v.members, id, func(r memberRow, id uint64) int { return compareUint64(r.ID, id) })
-}
-
-func compareUint64(a, b uint64) int {
-	switch {
-	case a < b:
-		return -1
-	case a > b:
-		return 1
-	}
-	return 0
+	return slices.BinarySearchFunc(v.members, id, func(r memberRow, id uint64) int { return cmp.Compare(r.ID, id) })
 }
 
 // readRows calls f with each row of a table. The slices are valid only during the call.

@@ -180,7 +180,7 @@ func (s *streamWriter) add(key, value []byte) {
 		shared++
 	}
 	s.frame = binary.AppendUvarint(s.frame, uint64(shared))
-	s.frame = appendBytes(appendBytes(s.frame, key[shared:]), value)
+	s.frame = wire.AppendBytes(wire.AppendBytes(s.frame, key[shared:]), value)
 	s.last = append(s.last[:0], key...)
 	s.rows++
 }
@@ -498,7 +498,7 @@ func hashRows(r storage.Reader, h hash.Hash) error {
 	}
 	var buf []byte
 	for ok := it.First(); ok; ok = it.Next() {
-		buf = appendBytes(appendBytes(buf[:0], it.Key()), it.Value())
+		buf = wire.AppendBytes(wire.AppendBytes(buf[:0], it.Key()), it.Value())
 		h.Write(buf)
 	}
 	return it.Close()

@@ -5,6 +5,7 @@ import (
 	"fmt"
 
 	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/base/wire"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/store/mvcc"
 	"holdfast.dev/holdfast/internal/store/storage"
@@ -148,7 +149,7 @@ func (t *Txn) encodeOp(b []byte, depth int) ([]byte, error) {
 		c := &t.Compare[i]
 		b = appendSpan(append(b, byte(c.Target), byte(c.Result)), c.Span)
 		if c.Target == CompareValue {
-			b = appendBytes(b, c.Value)
+			b = wire.AppendBytes(b, c.Value)
 		} else {
 			b = binary.AppendVarint(b, c.Number)
 		}

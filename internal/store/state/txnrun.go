@@ -2,6 +2,7 @@ package state
 
 import (
 	"bytes"
+	"cmp"
 
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/store/mvcc"
@@ -118,13 +119,13 @@ func compareKV(c *Compare, kv *mvcc.KV, exists bool) bool {
 	order := 0
 	switch c.Target {
 	case CompareVersion:
-		order = compareInt64(kv.Version, c.Number)
+		order = cmp.Compare(kv.Version, c.Number)
 	case CompareCreate:
-		order = compareInt64(kv.CreateRevision, c.Number)
+		order = cmp.Compare(kv.CreateRevision, c.Number)
 	case CompareMod:
-		order = compareInt64(kv.ModRevision, c.Number)
+		order = cmp.Compare(kv.ModRevision, c.Number)
 	case CompareLease:
-		order = compareInt64(kv.Lease, c.Number)
+		order = cmp.Compare(kv.Lease, c.Number)
 	case CompareValue:
 		if !exists {
 			return false
@@ -141,16 +142,6 @@ func compareKV(c *Compare, kv *mvcc.KV, exists bool) bool {
 	default:
 		return order != 0
 	}
-}
-
-func compareInt64(a, b int64) int {
-	switch {
-	case a < b:
-		return -1
-	case a > b:
-		return 1
-	}
-	return 0
 }
 
 // checkRevision checks the revision of a range. As in etcd, a negative revision in a transaction

@@ -1,6 +1,7 @@
 package state
 
 import (
+	"cmp"
 	"encoding/binary"
 	"math/bits"
 	"slices"
@@ -72,7 +73,7 @@ type windows []*window
 // admit records proposal p from the entry at index and reports whether p is new. The rows of
 // evicted boots are deleted in batch b.
 func (ws *windows) admit(p Proposal, index uint64, b *storage.Batch) bool {
-	first, _ := slices.BinarySearchFunc(*ws, p.Member, func(w *window, m uint64) int { return compareUint64(w.member, m) })
+	first, _ := slices.BinarySearchFunc(*ws, p.Member, func(w *window, m uint64) int { return cmp.Compare(w.member, m) })
 	end := first
 	oldest := first
 	for ; end < len(*ws) && (*ws)[end].member == p.Member; end++ {

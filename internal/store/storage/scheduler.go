@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"github.com/cockroachdb/pebble/v2"
+
+	"holdfast.dev/holdfast/internal/base/wait"
 )
 
 const (
@@ -131,12 +133,7 @@ func (s *scheduler) freeLocked(slots int) bool {
 // UpdateGetAllowedWithoutPermission implements pebble.CompactionScheduler.
 func (s *scheduler) UpdateGetAllowedWithoutPermission() { s.poke() }
 
-func (s *scheduler) poke() {
-	select {
-	case s.wake <- struct{}{}:
-	default:
-	}
-}
+func (s *scheduler) poke() { wait.Signal(s.wake) }
 
 // run starts compactions that were deferred.
 func (s *scheduler) run() {

@@ -1,12 +1,19 @@
 package storage
 
-import "bytes"
+import (
+	"bytes"
+
+	"holdfast.dev/holdfast/internal/base/ordered"
+)
 
 // Span is a half-open range of keys [Start, End). A nil End means no upper bound; an empty, non-nil
 // End makes the span empty. A single key k is [k, k+"\x00").
 type Span struct {
 	Start, End []byte
 }
+
+// PrefixSpan returns the span of all keys that begin with prefix.
+func PrefixSpan(prefix []byte) Span { return Span{Start: prefix, End: ordered.PrefixEnd(prefix)} }
 
 // KeySpan returns the span that holds exactly key.
 func KeySpan(key []byte) Span {

@@ -1,6 +1,9 @@
 package watch
 
-import "holdfast.dev/holdfast/internal/store/storage"
+import (
+	"holdfast.dev/holdfast/internal/base/wait"
+	"holdfast.dev/holdfast/internal/store/storage"
+)
 
 // Subscription wakes a caller when any key in a set changes. The notification does not describe the
 // change, so the caller must reread the keys.
@@ -28,7 +31,7 @@ func (h *Hub) Subscribe(spans []storage.Span, from int64) Subscription {
 func (s *Subscription) Woken() <-chan struct{} { return s.woken }
 
 // Wake signals the Woken channel as if a key had changed.
-func (s *Subscription) Wake() { signal(s.woken) }
+func (s *Subscription) Wake() { wait.Signal(s.woken) }
 
 // Close cancels the subscription.
 func (s *Subscription) Close() {
@@ -75,16 +78,8 @@ func (l *notifiers) remove(w *notifier) {
 func (l *notifiers) notify(revision int64) {
 	for w := l.head; w != nil; w = w.next {
 		if revision >= w.from {
-			signal(w.woken)
+			wait.Signal(w.woken)
 		}
-	}
-}
-
-// signal sends to woken unless a value is already pending.
-func signal(woken chan struct{}) {
-	select {
-	case woken <- struct{}{}:
-	default:
 	}
 }
 

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/base/wait"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/store/mvcc"
 	"holdfast.dev/holdfast/internal/store/storage"
@@ -222,7 +223,7 @@ func (s *Stream) Close() {
 	s.wake()
 }
 
-func (s *Stream) wake() { signal(s.wakeup) }
+func (s *Stream) wake() { wait.Signal(s.wakeup) }
 
 func pendingBytes(events []*Event) (n int64) {
 	for _, e := range events {

@@ -273,6 +273,9 @@ func TestBans(t *testing.T) {
 			continue
 		}
 		for _, c := range s.file.Comments {
+			if slices.ContainsFunc(c.List, func(line *ast.Comment) bool { return strings.Contains(line.Text, "nolint") }) {
+				t.Errorf("%s: no configured linter reads nolint; give the reason in a plain comment", tr.fset.Position(c.Pos()))
+			}
 			if todo.MatchString(c.Text()) {
 				t.Errorf("%s: resolve this note, or move it to an issue", tr.fset.Position(c.Pos()))
 			}
