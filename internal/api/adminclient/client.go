@@ -278,7 +278,7 @@ func (c *Client) tryAll(ctx context.Context, q clientRequest) error {
 // overloaded member or a faulty member are not final.
 func isFinal(err error) bool {
 	var refusal *fault.Error
-	if !errors.As(err, &refusal) || errors.Is(refusal, admintypes.ErrLearner) || errors.Is(refusal, admintypes.ErrTooManyRequests) {
+	if !errors.As(err, &refusal) || errors.Is(refusal, fault.ErrLearner) || errors.Is(refusal, fault.ErrTooManyRequests) {
 		return false
 	}
 	return refusal.Kind != fault.Unavailable && refusal.Kind != fault.Internal && refusal.Kind != fault.Corrupt
@@ -294,7 +294,7 @@ func (c *Client) tryLoggedIn(ctx context.Context, endpoint string, q clientReque
 	if !cached || err == nil || errors.As(err, new(finalError)) {
 		return err
 	}
-	if kind := fault.From(err).Kind; kind != fault.Denied && kind != fault.Unauthenticated && !errors.Is(err, admintypes.ErrUserEmpty) {
+	if kind := fault.From(err).Kind; kind != fault.Denied && kind != fault.Unauthenticated && !errors.Is(err, fault.ErrUserEmpty) {
 		return err
 	}
 	c.mu.Lock()

@@ -90,7 +90,7 @@ func advise(path string, err error) error {
 // adviseRefused adds a hint to a permission error that explains which credentials are required.
 func adviseRefused(err error) error {
 	var refusal *fault.Error
-	if errors.As(err, &refusal) && refusal.Hint == "" && (refusal.Kind == fault.Denied || errors.Is(refusal, admintypes.ErrUserEmpty)) {
+	if errors.As(err, &refusal) && refusal.Hint == "" && (refusal.Kind == fault.Denied || errors.Is(refusal, fault.ErrUserEmpty)) {
 		return refusal.WithHint("this operation requires an admin certificate: run the command as the user who started a member, or use a certificate from `holdfast ca issue admin --name NAME`; " +
 			"under `holdfast etcd` with authentication enabled, log in as a user with the root role: --user NAME:PASSWORD, if the command supports it")
 	}

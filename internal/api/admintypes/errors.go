@@ -18,14 +18,6 @@ var ErrNoFormer = fault.New(fault.Unavailable, "this member waits for no former 
 var ErrGossipIncomplete = fault.New(fault.Unavailable, "an agent did not confirm the change of the gossip key").
 	WithHint("an agent that has just stopped is still considered alive for a few seconds; run the command again")
 
-// Store errors that the client recognizes without importing the store. Faults are equal if their
-// kinds and reasons are equal, and these reasons are etcd's texts, which never change.
-var (
-	ErrLearner         = fault.New(fault.Unsupported, "rpc not supported for learner")
-	ErrTooManyRequests = fault.New(fault.Exhausted, "too many requests")
-	ErrUserEmpty       = fault.New(fault.Invalid, "user name is empty")
-)
-
 // Problem is the JSON form of an error.
 type Problem struct {
 	Kind  uint8  `json:"kind"`

@@ -29,7 +29,7 @@ func defaultPace() pace {
 func isTransient(err error) bool {
 	kind := fault.From(err).Kind
 	return kind == fault.Unavailable || kind == fault.Internal || kind == fault.Exhausted ||
-		errors.Is(err, admintypes.ErrLearner) || errors.Is(err, admintypes.ErrSealSilent)
+		errors.Is(err, fault.ErrLearner) || errors.Is(err, admintypes.ErrSealSilent)
 }
 
 // watch passes s, and then each new response to op, to done until done returns true or an error.

@@ -123,7 +123,7 @@ func classify(err error) error {
 		return err
 	case errors.Is(err, admintypes.ErrNoRoute):
 		return ErrNotServed
-	case errors.Is(err, admintypes.ErrUserEmpty):
+	case errors.Is(err, fault.ErrUserEmpty):
 		return errNoUser
 	case errors.As(err, &f):
 		return err

@@ -153,7 +153,7 @@ func TestWriteGoesElsewhere(t *testing.T) {
 		"refused":           "\x02" + string(appendFault(nil, ErrUnauthenticated)),
 		"a conflict":        "\x01" + string(appendFault(nil, fault.New(fault.Conflict, "conflict"))),
 		"unsure, it says":   "\x01" + string(appendFault(nil, core.ErrTimeout)),
-		"too many, it says": "\x01" + string(appendFault(nil, core.ErrTooManyRequests)),
+		"too many, it says": "\x01" + string(appendFault(nil, fault.ErrTooManyRequests)),
 	} {
 		before := good.calls.Load()
 		if _, err := client(t, inOrder(options(liar(t, says(answer)), honest))).Discover(t.Context(), anybody, set()); err == nil {

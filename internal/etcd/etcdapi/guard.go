@@ -22,7 +22,6 @@ import (
 	"holdfast.dev/holdfast/internal/base/faultinject"
 	"holdfast.dev/holdfast/internal/base/wait"
 	"holdfast.dev/holdfast/internal/security/policy"
-	"holdfast.dev/holdfast/internal/store/core"
 )
 
 // This file handles what all calls have in common: metadata, the caller's identity, counters,
@@ -124,7 +123,7 @@ func (a *API) checkLearnerMethod(method string) error {
 	if !a.core.Learner() || method == rangeMethod || method == statusMethod || method == snapshotMethod {
 		return nil
 	}
-	return core.ErrLearner
+	return fault.ErrLearner
 }
 
 // serve runs one unary call.

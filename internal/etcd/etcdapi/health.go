@@ -164,7 +164,7 @@ func failure(c core.HealthCheck, err error) string {
 	switch {
 	case c == core.HealthCorruption && errors.Is(err, state.ErrCorrupt):
 		return "alarm activated: CORRUPT"
-	case c == core.HealthNonLearner && errors.Is(err, core.ErrLearner):
+	case c == core.HealthNonLearner && errors.Is(err, fault.ErrLearner):
 		return "not supported for learner"
 	case errors.Is(err, errSlowDisk):
 		return err.Error()

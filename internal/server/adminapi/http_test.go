@@ -6,21 +6,14 @@ import (
 	"testing"
 
 	"holdfast.dev/holdfast/internal/api/admintypes"
-	"holdfast.dev/holdfast/internal/store/core"
-	"holdfast.dev/holdfast/internal/store/state"
+	"holdfast.dev/holdfast/internal/base/fault"
 )
 
-// TestClientRecognizesStoreErrors checks the client's copies of the store's errors against the
-// responses that a member sends for the originals.
 func TestClientRecognizesStoreErrors(t *testing.T) {
 	t.Parallel()
-	for sent, want := range map[error]error{
-		core.ErrLearner:         admintypes.ErrLearner,
-		core.ErrTooManyRequests: admintypes.ErrTooManyRequests,
-		state.ErrUserEmpty:      admintypes.ErrUserEmpty,
-	} {
+	for _, want := range []error{fault.ErrLearner, fault.ErrTooManyRequests, fault.ErrUserEmpty} {
 		w := httptest.NewRecorder()
-		writeFault(w, sent)
+		writeFault(w, want)
 		if got := admintypes.DecodeFault(w.Code, w.Body.Bytes()); !errors.Is(got, want) {
 			t.Errorf("the client decodes %q, want %q", got, want)
 		}

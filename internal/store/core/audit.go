@@ -62,7 +62,7 @@ func (a *auditTrail) event(who policy.Principal, action, subject, outcome string
 func (a *auditTrail) refused(who policy.Principal, action string, err error) {
 	f := fault.From(err)
 	switch {
-	case f.Kind == fault.Denied, f.Kind == fault.Unauthenticated, errors.Is(err, state.ErrUserEmpty), errors.Is(err, state.ErrAuthOldRevision):
+	case f.Kind == fault.Denied, f.Kind == fault.Unauthenticated, errors.Is(err, fault.ErrUserEmpty), errors.Is(err, state.ErrAuthOldRevision):
 	default:
 		return
 	}

@@ -126,7 +126,7 @@ func (b *base) proposeOnce(ctx context.Context, who policy.Principal, r state.Re
 	}
 	w, err := b.proposals.submit(state.Call{Who: who, Request: sent}, b.clock(), timeout, internalProposal{})
 	if err != nil {
-		if errors.Is(err, ErrTooManyRequests) {
+		if errors.Is(err, fault.ErrTooManyRequests) {
 			b.stats.tooMany.Add(1)
 		}
 		return nil, err
@@ -163,7 +163,7 @@ func (b *base) proposeOnce(ctx context.Context, who policy.Principal, r state.Re
 // already encrypted, because the cost depends on the stored size.
 func (b *base) checkProposal(ctx context.Context, who policy.Principal, r state.Request) (state.Request, error) {
 	if b.Learner() && who.Kind() != policy.System {
-		return nil, ErrLearner
+		return nil, fault.ErrLearner
 	}
 	if err := b.checkState(); err != nil {
 		return nil, err
@@ -350,7 +350,7 @@ func (b *base) checkRead(ctx context.Context, serializable bool) error {
 		return nil
 	}
 	if b.Learner() {
-		return ErrLearner
+		return fault.ErrLearner
 	}
 	if b.traces(ctx) {
 		defer b.tracer.Confirmed(ctx, b.clock())

@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/store/mvcc"
 	"holdfast.dev/holdfast/internal/store/replica"
@@ -324,7 +325,7 @@ func TestRootOnly(t *testing.T) {
 		t.Error(err)
 	}
 	_, err := m.Status(m.ctx, m.anon)
-	want(t, err, state.ErrUserEmpty)
+	want(t, err, fault.ErrUserEmpty)
 }
 
 func TestHashes(t *testing.T) {

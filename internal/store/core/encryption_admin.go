@@ -215,7 +215,7 @@ func (e *Encryption) rewriteStale(ctx context.Context, who policy.Principal, ste
 	var failure error
 	for i := range stale {
 		w, err := e.submitRewrite(ctx, who, &stale[i])
-		if errors.Is(err, ErrTooManyRequests) && len(waiters) > 0 {
+		if errors.Is(err, fault.ErrTooManyRequests) && len(waiters) > 0 {
 			break
 		}
 		if err != nil {

@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/base/limits"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/store/mvcc"
@@ -252,7 +253,7 @@ func TestTooManyRequests(t *testing.T) {
 	first := later(t, func() error { _, err := m.Put(m.ctx, m.anon, big); return err })
 	testkit.Until(t, "queued", func() bool { return m.proposals.waitingNow() == 1 })
 	_, err := m.Put(m.ctx, m.anon, big)
-	want(t, err, ErrTooManyRequests)
+	want(t, err, fault.ErrTooManyRequests)
 	m.loop.release()
 	must(t, first())
 	_, err = m.Put(m.ctx, m.anon, big)
@@ -504,16 +505,16 @@ func TestLearner(t *testing.T) {
 	m.loop.set(func() { m.loop.status.Learner = true })
 	m.pass(1)
 	_, err := m.Put(m.ctx, m.anon, &state.Put{Space: mvcc.SpaceEtcd, Key: []byte("a")})
-	want(t, err, ErrLearner)
+	want(t, err, fault.ErrLearner)
 	_, err = m.Range(m.ctx, m.anon, query("a"))
-	want(t, err, ErrLearner)
+	want(t, err, fault.ErrLearner)
 	_, err = m.Txn(m.ctx, m.anon, &state.Txn{Space: mvcc.SpaceEtcd}, false)
-	want(t, err, ErrLearner)
+	want(t, err, fault.ErrLearner)
 	_, err = m.Leases.LeaseRenew(m.ctx, m.anon, 1)
-	want(t, err, ErrLearner)
+	want(t, err, fault.ErrLearner)
 	_, err = m.Logins.Authenticate(m.ctx, m.anon, "a", "b")
-	want(t, err, ErrLearner)
-	want(t, m.Health(m.ctx, HealthNonLearner), ErrLearner)
+	want(t, err, fault.ErrLearner)
+	want(t, m.Health(m.ctx, HealthNonLearner), fault.ErrLearner)
 	local := query("a")
 	local.Serializable = true
 	_, err = m.Range(m.ctx, m.anon, local)

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"time"
 
+	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/store/mvcc"
 	"holdfast.dev/holdfast/internal/store/state"
@@ -91,7 +92,7 @@ func (l *Leases) LeaseRenew(ctx context.Context, who policy.Principal, id int64)
 		return 0, err
 	}
 	if l.Learner() {
-		return 0, ErrLearner
+		return 0, fault.ErrLearner
 	}
 	ttl, err := l.renewLocal(ctx, who, id) // fast path that avoids encoding a payload
 	if retriable(err) {
@@ -205,7 +206,7 @@ func (l *Leases) LeaseInfo(ctx context.Context, who policy.Principal, id int64, 
 		return LeaseInfo{}, err
 	}
 	if l.Learner() {
-		return LeaseInfo{}, ErrLearner
+		return LeaseInfo{}, fault.ErrLearner
 	}
 	op := byte(leaseCallInfo)
 	if keys {
@@ -308,7 +309,7 @@ func (l *Leases) Leases(ctx context.Context, who policy.Principal) ([]int64, err
 		return nil, err
 	}
 	if l.Learner() {
-		return nil, ErrLearner
+		return nil, fault.ErrLearner
 	}
 	var ids []int64
 	err := l.read(who, func(m *state.Machine, who policy.Principal) error {

@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/store/mvcc"
 	"holdfast.dev/holdfast/internal/store/replica"
@@ -463,7 +464,7 @@ func TestLeaseRights(t *testing.T) {
 	m.auth(map[string]storage.Span{"alice": span("a", "b"), "bob": span("b", "c")})
 	alice, bob := m.login("alice", "pw-alice"), m.login("bob", "pw-bob")
 	_, _, err := m.Leases.LeaseGrant(m.ctx, m.anon, 1, 10)
-	want(t, err, state.ErrUserEmpty)
+	want(t, err, fault.ErrUserEmpty)
 	_, _, err = m.Leases.LeaseGrant(m.ctx, alice, 1, 10)
 	must(t, err)
 	_, err = m.Put(m.ctx, alice, &state.Put{Space: mvcc.SpaceEtcd, Key: []byte("a"), Lease: 1})
@@ -502,7 +503,7 @@ func TestLeasesWithoutQuorum(t *testing.T) {
 	_, err = m.Leases.Leases(m.ctx, bob)
 	want(t, err, state.ErrPermissionDenied)
 	_, err = m.Leases.Leases(m.ctx, m.anon)
-	want(t, err, state.ErrUserEmpty)
+	want(t, err, fault.ErrUserEmpty)
 	if ids, err := m.Leases.Leases(m.ctx, alice); err != nil || len(ids) != 1 {
 		t.Fatalf("%v, %v", ids, err)
 	}

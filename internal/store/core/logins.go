@@ -11,6 +11,7 @@ import (
 	"strings"
 	"time"
 
+	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/store/state"
 )
@@ -54,13 +55,13 @@ func (l *Logins) Authenticate(ctx context.Context, who policy.Principal, name, p
 			return "", ErrAuthNotEnabled
 		}
 		if name == "" {
-			return "", state.ErrUserEmpty
+			return "", fault.ErrUserEmpty
 		}
 		user, now, err := l.checkPassword(ctx, from, view, name, password)
 		switch {
 		case errors.Is(err, state.ErrAuthOldRevision):
 			continue
-		case errors.Is(err, ErrAuthFailed), errors.Is(err, ErrTooManyRequests):
+		case errors.Is(err, ErrAuthFailed), errors.Is(err, fault.ErrTooManyRequests):
 			l.noteLogin(from, name, err)
 			l.delay.hold(ctx)
 			return "", err
@@ -83,7 +84,7 @@ func (l *Logins) Authenticate(ctx context.Context, who policy.Principal, name, p
 func (l *Logins) checkPassword(ctx context.Context, from loginSource, view *state.AuthView, name, password string) (state.User, *state.AuthView, error) {
 	p := l.passwords
 	if !p.allowed(from, name, l.clock()) {
-		return state.User{}, nil, ErrTooManyRequests
+		return state.User{}, nil, fault.ErrTooManyRequests
 	}
 	t, err := p.enter(ctx, from)
 	if err != nil {
@@ -95,7 +96,7 @@ func (l *Logins) checkPassword(ctx context.Context, from loginSource, view *stat
 	// therefore recorded before its slot is released, and the next holder of the slot repeats the
 	// check.
 	if !p.allowed(from, name, l.clock()) {
-		return state.User{}, nil, ErrTooManyRequests
+		return state.User{}, nil, fault.ErrTooManyRequests
 	}
 	user, ok := view.User(name)
 	var hash []byte
@@ -131,7 +132,7 @@ func (l *Logins) issueToken(ctx context.Context, user state.User, view *state.Au
 	token := string(letters) + "." + strconv.FormatUint(l.member, 16)
 	hash := sha256.Sum256([]byte(token))
 	if !t.hasRoom(l.clock()) {
-		return "", ErrTooManyRequests
+		return "", fault.ErrTooManyRequests
 	}
 	if l.sharesLogins() {
 		_, err := l.propose(ctx, l.system, &state.Login{Tokens: []state.LoginToken{{Hash: hash, User: user.Name, Revision: view.Revision()}}})
@@ -266,7 +267,7 @@ func (l *Logins) findToken(token string) (string, *state.AuthView, error) {
 			return "", nil, errTokenUnknown
 		}
 		if !l.tokens.beginSearch(ctx) {
-			return "", nil, ErrTooManyRequests
+			return "", nil, fault.ErrTooManyRequests
 		}
 		defer l.tokens.endSearch()
 		user, view, err := l.askForToken(ctx, home, token, session{foreign: true, expires: l.clock().Add(tokenCacheTTL)})
@@ -290,7 +291,7 @@ func (l *Logins) findToken(token string) (string, *state.AuthView, error) {
 	// Read rounds are shared, so only the calls to other members need a limit. A new token is found
 	// without waiting behind bogus tokens.
 	if !l.tokens.beginSearch(ctx) {
-		return "", nil, ErrTooManyRequests
+		return "", nil, fault.ErrTooManyRequests
 	}
 	defer l.tokens.endSearch()
 	slices.SortStableFunc(others, func(a, b state.Member) int { // ask the issuing member first

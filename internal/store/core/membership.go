@@ -10,6 +10,7 @@ import (
 	"strings"
 	"time"
 
+	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/store/replica"
 	"holdfast.dev/holdfast/internal/store/state"
@@ -218,7 +219,7 @@ func (m *Membership) beginConf(who policy.Principal, action policy.Action, subje
 		return ErrStopped
 	}
 	if m.replog.Status().Learner && who.Kind() != policy.System { // a learner may propose its own promotion
-		return ErrLearner
+		return fault.ErrLearner
 	}
 	if err := m.control(who, action, ""); err != nil {
 		return err

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/security/audit"
 	"holdfast.dev/holdfast/internal/security/policy"
 )
@@ -185,7 +186,7 @@ func (p *passwords) shedLocked() {
 			victim = i
 		}
 	}
-	p.removeLocked(victim).ready <- ErrTooManyRequests
+	p.removeLocked(victim).ready <- fault.ErrTooManyRequests
 }
 
 func (p *passwords) removeLocked(i int) *hashTurn {

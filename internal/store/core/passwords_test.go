@@ -11,6 +11,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/security/audit"
 	"holdfast.dev/holdfast/internal/store/storage"
 )
@@ -96,7 +97,7 @@ func TestLoginsThatWaitAreBounded(t *testing.T) {
 		var shed atomic.Int64
 		for range waitersPerSlot + 10 {
 			go func() {
-				if _, err := p.enter(ctx, loginSource{"flood", "1"}); errors.Is(err, ErrTooManyRequests) {
+				if _, err := p.enter(ctx, loginSource{"flood", "1"}); errors.Is(err, fault.ErrTooManyRequests) {
 					shed.Add(1)
 				}
 			}()
@@ -132,13 +133,13 @@ func TestGuessesDoNotLockTheUserOut(t *testing.T) {
 		if i < freeFailures {
 			want(t, err, ErrAuthFailed)
 		} else {
-			want(t, err, ErrTooManyRequests)
+			want(t, err, fault.ErrTooManyRequests)
 		}
 	}
 	_, err := m.Logins.Authenticate(WithRemote(m.ctx, "192.0.2.1:1"), m.anon, "alice", "pw-alice")
 	must(t, err)
 	_, err = m.Logins.Authenticate(WithRemote(m.ctx, "[2001:db8::1]:1"), m.anon, "alice", "pw-alice")
-	want(t, err, ErrTooManyRequests)
+	want(t, err, fault.ErrTooManyRequests)
 	m.audit.mu.Lock()
 	defer m.audit.mu.Unlock()
 	if !slices.ContainsFunc(m.audit.events, func(e audit.Event) bool {

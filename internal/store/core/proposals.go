@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"holdfast.dev/holdfast/internal/base/buffers"
+	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/base/faultinject"
 	"holdfast.dev/holdfast/internal/store/state"
 )
@@ -96,7 +97,7 @@ func (p *proposals) submit(call state.Call, now time.Time, timeout time.Duration
 	p.mu.Lock()
 	err := p.err
 	if err == nil && p.bytes > 0 && p.bytes+w.size > p.limit {
-		err = ErrTooManyRequests
+		err = fault.ErrTooManyRequests
 	}
 	if err == nil {
 		p.bytes += w.size

@@ -6,6 +6,7 @@ import (
 	"sync"
 	"time"
 
+	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/base/wait"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/store/state"
@@ -70,7 +71,7 @@ func (c *Core) DelayRefusal(ctx context.Context) { c.delay.hold(ctx) }
 // hold a lock or the state machine.
 func (b *base) refusedSlowly(ctx context.Context, who policy.Principal, action string, err error) {
 	b.refused(who, action, err)
-	if errors.Is(err, state.ErrPermissionDenied) || errors.Is(err, state.ErrUserEmpty) {
+	if errors.Is(err, state.ErrPermissionDenied) || errors.Is(err, fault.ErrUserEmpty) {
 		certificate, _ := who.Certificate()
 		b.delay.count(ctx, denial{certificate, who.User(), who.Token(), action}, promptDenials)
 	}

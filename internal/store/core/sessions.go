@@ -6,6 +6,7 @@ import (
 	"errors"
 	"time"
 
+	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/store/catalog"
 	"holdfast.dev/holdfast/internal/store/mvcc"
@@ -123,7 +124,7 @@ func (s *Sessions) tick(now time.Time) {
 // leader. It requires permission to destroy the session.
 func (s *Sessions) RenewSession(ctx context.Context, who policy.Principal, id string) (catalog.Session, error) {
 	if s.Learner() {
-		return catalog.Session{}, ErrLearner
+		return catalog.Session{}, fault.ErrLearner
 	}
 	if err := s.resolve(ctx, &who); err != nil {
 		s.refused(who, "session renew", err)

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 
+	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/store/mvcc"
 	"holdfast.dev/holdfast/internal/store/state"
@@ -132,7 +133,7 @@ func (c *Core) Health(ctx context.Context, check HealthCheck) error {
 		return nil
 	case HealthNonLearner:
 		if c.replog.Status().Learner {
-			return ErrLearner
+			return fault.ErrLearner
 		}
 		return nil
 	case HealthSerializable:

@@ -3,6 +3,7 @@ package core
 import (
 	"context"
 
+	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/store/state"
 )
@@ -34,7 +35,7 @@ func (u *Users) AuthChange(ctx context.Context, who policy.Principal, r *state.A
 // UserAdd creates a user.
 func (u *Users) UserAdd(ctx context.Context, who policy.Principal, name, password string, noPassword bool) error {
 	if name == "" {
-		return state.ErrUserEmpty
+		return fault.ErrUserEmpty
 	}
 	change := &state.AuthChange{Op: state.UserAdd, User: name, NoPassword: noPassword}
 	if noPassword {

@@ -19,6 +19,7 @@ import (
 
 	"golang.org/x/crypto/bcrypt"
 
+	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/store/mvcc"
 	"holdfast.dev/holdfast/internal/store/state"
@@ -49,7 +50,7 @@ func TestAuthenticate(t *testing.T) {
 		}
 	}
 	_, err = m.Logins.Authenticate(m.ctx, m.anon, "", "x")
-	want(t, err, state.ErrUserEmpty)
+	want(t, err, fault.ErrUserEmpty)
 	if !m.audit.has("authenticate", ErrAuthFailed.Reason) || !m.audit.has("authenticate", outcomeDone) {
 		t.Fatal("logins are in the record")
 	}
@@ -59,7 +60,7 @@ func TestAuthenticate(t *testing.T) {
 	}
 	must(t, m.canRead(alice, "a"))
 	want(t, m.canRead(alice, "b"), state.ErrPermissionDenied)
-	want(t, m.canRead(m.anon, "a"), state.ErrUserEmpty)
+	want(t, m.canRead(m.anon, "a"), fault.ErrUserEmpty)
 	for _, token := range []string{"x", "x.y", "abc.a1", strings.Repeat("q", 24) + ".b2", strings.Repeat("z", 5000)} {
 		if _, err := m.Logins.Identify(m.anon, token); !errors.Is(err, ErrInvalidToken) {
 			t.Errorf("%.20s: %v", token, err)
@@ -104,7 +105,7 @@ func TestUserStore(t *testing.T) {
 	}
 	want(t, m.Users.UserAdd(m.ctx, alice, "eve", "x", false), state.ErrPermissionDenied)
 	want(t, m.Users.UserAdd(m.ctx, root, "alice", "x", false), state.ErrUserAlreadyExist)
-	want(t, m.Users.UserAdd(m.ctx, root, "", "x", false), state.ErrUserEmpty)
+	want(t, m.Users.UserAdd(m.ctx, root, "", "x", false), fault.ErrUserEmpty)
 	want(t, m.Users.UserAdd(m.ctx, root, "long", strings.Repeat("p", 73), false), errPasswordTooLong)
 	want(t, m.Users.ChangePassword(m.ctx, root, "ghost", "x"), state.ErrUserNotFound)
 	want(t, m.Users.AuthChange(m.ctx, root, &state.AuthChange{Op: state.UserDelete, User: "root"}), state.ErrInvalidAuthMgmt)
@@ -168,7 +169,7 @@ func TestTokensAreForgotten(t *testing.T) {
 		m.login("root", "secret")
 	}
 	_, err := m.Logins.Authenticate(m.ctx, m.anon, "root", "secret")
-	want(t, err, ErrTooManyRequests)
+	want(t, err, fault.ErrTooManyRequests)
 	m.pass(301 * time.Second)
 	if n := len(m.Logins.tokens.sessions); n != 0 {
 		t.Fatal(n)
@@ -288,7 +289,7 @@ func TestBruteForceIsSlowedDown(t *testing.T) {
 		want(t, err, ErrAuthFailed)
 	}
 	_, err := m.Logins.Authenticate(m.ctx, m.anon, "alice", "pw-alice")
-	want(t, err, ErrTooManyRequests)
+	want(t, err, fault.ErrTooManyRequests)
 	m.login("root", "secret")
 	m.pass(firstBackoff)
 	m.login("alice", "pw-alice")
@@ -314,7 +315,7 @@ func TestGuessesAtOnceAreSlowedDown(t *testing.T) {
 		if err := <-errs; errors.Is(err, ErrAuthFailed) {
 			tried++
 		} else {
-			want(t, err, ErrTooManyRequests)
+			want(t, err, fault.ErrTooManyRequests)
 		}
 	}
 	if most := freeFailures - 1 + m.Users.passwords.slots; tried > most {

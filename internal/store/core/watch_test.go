@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/store/mvcc"
 	"holdfast.dev/holdfast/internal/store/state"
@@ -96,7 +97,7 @@ func TestWatchRightsAreLookedAtAgain(t *testing.T) {
 	if msg.Kind != watch.Canceled || msg.ID != before {
 		t.Fatalf("%+v", msg)
 	}
-	want(t, msg.Reason, state.ErrUserEmpty)
+	want(t, msg.Reason, fault.ErrUserEmpty)
 
 	root, alice := m.login("root", "secret"), m.login("alice", "pw-alice")
 	s := m.streamOf(alice, mvcc.SpaceEtcd)

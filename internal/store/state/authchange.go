@@ -126,7 +126,7 @@ func (c *AuthChange) validate() *fault.Error {
 	case AuthEnable, AuthDisable, UserDelete, UserChangePassword, UserGrantRole, UserRevokeRole, RoleDelete:
 	case UserAdd:
 		if c.User == "" {
-			return ErrUserEmpty
+			return fault.ErrUserEmpty
 		}
 		if !c.NoPassword && len(c.Hash) == 0 {
 			return ErrMalformed

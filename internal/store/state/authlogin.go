@@ -83,7 +83,7 @@ func (*Login) authorize(_ authorizer, who policy.Principal) (*fault.Error, error
 func (r *Login) validate() *fault.Error {
 	for i := range r.Tokens {
 		if r.Tokens[i].User == "" {
-			return ErrUserEmpty
+			return fault.ErrUserEmpty
 		}
 	}
 	if len(r.Tokens) == 0 {

@@ -38,7 +38,7 @@ func TestLogin(t *testing.T) {
 	login(sys, nil, alice(), LoginToken{User: "ghost", Revision: now()}) // one of them is good
 	login(sys, ErrAuthOldRevision, LoginToken{User: "ghost", Revision: now()})
 	login(sys, ErrAuthOldRevision, LoginToken{User: "cert", Revision: now()})
-	login(sys, ErrUserEmpty, LoginToken{Revision: now()})
+	login(sys, fault.ErrUserEmpty, LoginToken{Revision: now()})
 	login(sys, ErrMalformed)
 	for _, who := range []policy.Principal{{}, policy.NewAnonymous(), policy.NewHolder("a", policy.Certificate{}, policy.RoleAdmin, true), policy.NewMember("m", policy.Certificate{})} {
 		login(who, ErrPermissionDenied, alice())

@@ -21,7 +21,7 @@ var (
 func Denial(v *policy.View, who *policy.Principal, verb policy.Verb, r *policy.Resource, d policy.Decision) *fault.Error {
 	switch d.Basis {
 	case policy.NoUser:
-		return ErrUserEmpty
+		return fault.ErrUserEmpty
 	case policy.UnknownUser:
 		return ErrUserNotFound
 	case policy.StaleRevision:

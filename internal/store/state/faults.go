@@ -32,7 +32,6 @@ var (
 // Auth store errors.
 var (
 	ErrPermissionDenied     = fault.New(fault.Denied, "permission denied")
-	ErrUserEmpty            = fault.New(fault.Invalid, "user name is empty")
 	ErrRoleEmpty            = fault.New(fault.Invalid, "role name is empty")
 	ErrAuthOldRevision      = fault.New(fault.Invalid, "revision of auth store is old")
 	ErrInvalidAuthMgmt      = fault.New(fault.Invalid, "invalid auth management")

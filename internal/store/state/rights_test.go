@@ -7,6 +7,7 @@ import (
 
 	"pgregory.net/rapid"
 
+	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/store/mvcc"
 	"holdfast.dev/holdfast/internal/store/storage"
@@ -270,7 +271,7 @@ func TestSelf(t *testing.T) {
 		{"alice", policy.UserRead, "", ErrPermissionDenied}, {"alice", policy.RoleRead, "r", nil},
 		{"alice", policy.RoleRead, "s", ErrPermissionDenied}, {"bob", policy.RoleRead, "r", ErrPermissionDenied},
 		{"root", policy.UserRead, "alice", nil}, {"root", policy.RoleRead, "s", nil}, {"ghost", policy.UserRead, "ghost", ErrUserNotFound},
-		{"", policy.UserRead, "", ErrUserEmpty}, {"alice", policy.AuthAdmin, "alice", ErrPermissionDenied},
+		{"", policy.UserRead, "", fault.ErrUserEmpty}, {"alice", policy.AuthAdmin, "alice", ErrPermissionDenied},
 		{"alice", policy.MemberList, "", nil}, {"alice", policy.HashSpace, "", ErrPermissionDenied},
 	} {
 		if err := b.machine.AuthorizeSubject(as(c.user), c.action, c.subject); !errors.Is(err, c.want) || (err == nil) != (c.want == nil) {

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strings"
 
+	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/store/storage"
 )
 
@@ -58,7 +59,7 @@ func (s *UserStore) Load(e *storage.Engine) error {
 	}
 	for _, u := range s.Users {
 		if u.Name == "" {
-			return ErrUserEmpty
+			return fault.ErrUserEmpty
 		}
 		roles := slices.Clone(u.Roles)
 		slices.SortFunc(roles, strings.Compare)
