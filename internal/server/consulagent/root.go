@@ -82,5 +82,8 @@ func (a *Agent) ensureRoot(context.Context) error {
 	if err != nil {
 		return err
 	}
-	return errors.Join(a.data.Store(connectKeyName, pem), a.data.Store(connectRootName, certs.EncodeCertificates([]*x509.Certificate{cert}...)))
+	if err := a.data.Store(connectKeyName, pem); err != nil {
+		return err // a stored certificate would prevent another attempt
+	}
+	return a.data.Store(connectRootName, certs.EncodeCertificates(cert))
 }

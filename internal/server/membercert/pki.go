@@ -180,7 +180,10 @@ func (p *Certificates) RootKey() (pem []byte, ok bool, err error) {
 			continue
 		}
 		if name == bootstrap.NextRootKeyFile { // the next root is now active, so drop the previous key
-			return pem, true, errors.Join(p.Data.Store(bootstrap.RootKeyFile, pem), p.Data.Remove(name))
+			if err := p.Data.Store(bootstrap.RootKeyFile, pem); err != nil {
+				return nil, false, err // the other file has the only copy
+			}
+			return pem, true, p.Data.Remove(name)
 		}
 		return pem, true, nil
 	}

@@ -5,6 +5,7 @@ import (
 	"crypto/rand"
 	"errors"
 	"log/slog"
+	"os"
 	"path/filepath"
 	"runtime"
 	"strings"
@@ -143,5 +144,30 @@ func TestBehindTriesEachSecond(t *testing.T) {
 		if n := strings.Count(log.String(), "retrying in a second"); n != second+1 {
 			t.Fatalf("%d attempts after %d seconds:\n%s", n, second, &log)
 		}
+	}
+}
+
+func TestNewRootKeySurvivesFailedWrite(t *testing.T) {
+	t.Parallel()
+	p := smallPKI(t, func() {})
+	admin := policy.NewHolder("ann", policy.Certificate{Issuer: "aa", Serial: "01"}, policy.RoleAdmin, true)
+	_, stageErr := p.Authority.ClusterRotation.Stage(t.Context(), admin, false)
+	want, _, keyErr := p.NextRootKey()
+	_, applyErr := p.Authority.ClusterRotation.Apply(t.Context(), admin)
+	obstacle := p.Data.Path(datadir.SealedFiles, bootstrap.RootKeyFile+".tmp")
+	if err := errors.Join(stageErr, keyErr, applyErr, os.MkdirAll(filepath.Join(obstacle, "entry"), 0o700)); err != nil {
+		t.Fatal(err)
+	}
+	if _, _, err := p.RootKey(); err == nil {
+		t.Fatal("RootKey did not report the failed write")
+	}
+	if err := p.KeepRootKey([]byte("a third key")); err == nil {
+		t.Error("the next rotation overwrote the only copy of the root key")
+	}
+	if err := os.RemoveAll(obstacle); err != nil {
+		t.Fatal(err)
+	}
+	if got, ok, err := p.RootKey(); err != nil || !ok || !bytes.Equal(got, want) {
+		t.Errorf("RootKey: found %t, error %v; want the key of the new root", ok, err)
 	}
 }

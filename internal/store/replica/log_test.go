@@ -473,7 +473,7 @@ func TestCreateIsAtomicAndExclusive(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := s.Close(); err != nil {
+	if err := errors.Join(s.markCorrupt(), s.Close()); err != nil {
 		t.Fatal(err)
 	}
 	if there, err := Exists(fs, dataDir); err != nil || !there {
@@ -481,6 +481,9 @@ func TestCreateIsAtomicAndExclusive(t *testing.T) {
 	}
 	if _, err := Create(o, boot, build); err == nil {
 		t.Error("a member was created over another")
+	}
+	if !s.MarkedCorrupt() {
+		t.Error("the refused call deleted the existing member's corruption mark")
 	}
 	remove(t, fs, "/data/"+markerName)
 	if there, err := Exists(fs, dataDir); err != nil || !there {

@@ -118,7 +118,10 @@ func Create(o StoreOptions, boot Bootstrap, build func(stateDir string) error) (
 		s.marker.start = position{max(boot.Index, 1), max(boot.Term, 1)}
 		hard = hardState{term: s.marker.start.term, commit: s.marker.start.index}
 	}
-	if err := errors.Join(s.clearForCreate(), s.removeDirectoryFile(), s.clearCorruptMark()); err != nil {
+	if err := s.clearForCreate(); err != nil {
+		return nil, err
+	}
+	if err := errors.Join(s.removeDirectoryFile(), s.clearCorruptMark()); err != nil {
 		return nil, err
 	}
 	if err := seal.WriteFile(s.fs, s.ring, s.path(creatingName), []byte{1}); err != nil {
