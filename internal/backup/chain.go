@@ -46,7 +46,7 @@ func (s *Service) RunDue(ctx context.Context) {
 		s.resetChain()
 		return
 	}
-	schedule, err := s.Scheduled(ctx)
+	schedule, err := s.scheduled(ctx)
 	if err != nil || schedule == nil {
 		s.resetChain()
 		return

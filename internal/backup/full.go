@@ -175,7 +175,7 @@ func (s *Service) cleanUp(ctx context.Context, store blobstore.Store, schedule *
 		return err
 	}
 	// The retention period may have been extended while the backup was written.
-	current, err := s.Scheduled(ctx)
+	current, err := s.scheduled(ctx)
 	cluster := plan.Cluster(s.o.Cluster)
 	if err != nil || cluster == nil || current == nil || current.To != schedule.To {
 		return err

@@ -27,7 +27,7 @@ func (s *Service) copyLog(ctx context.Context) (complete bool, err error) {
 		return false, err
 	}
 	// A removed recipient must not receive the entries that follow its removal.
-	if now, err := s.Scheduled(ctx); err != nil || now == nil || now.revision != c.schedule.revision {
+	if now, err := s.scheduled(ctx); err != nil || now == nil || now.revision != c.schedule.revision {
 		return false, err
 	}
 	for c.at.Index < head.Index {

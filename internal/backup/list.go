@@ -49,7 +49,7 @@ type reader struct {
 // readDestination calls read with the schedule's destination. Calls are serialized because listing
 // is expensive.
 func (s *Service) readDestination(ctx context.Context, read func(*Schedule, blobstore.Store) error) error {
-	schedule, err := s.Scheduled(ctx)
+	schedule, err := s.scheduled(ctx)
 	if err != nil {
 		return err
 	}

@@ -264,8 +264,8 @@ func ScheduleCommand(row []byte) (string, error) {
 	return s.view().Command(), nil
 }
 
-// Scheduled returns the current schedule, or nil if there is none.
-func (s *Service) Scheduled(ctx context.Context) (*Schedule, error) {
+// scheduled returns the current schedule, or nil if there is none.
+func (s *Service) scheduled(ctx context.Context) (*Schedule, error) {
 	kv, err := s.space.Get(ctx, []byte(scheduleRow), true)
 	if err != nil || kv == nil {
 		return nil, err

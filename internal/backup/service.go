@@ -201,7 +201,7 @@ func (s *Service) Write(ctx context.Context, who policy.Principal, r Request, w 
 	if len(r.Recipients) > 0 {
 		right = policy.BackupManage // a recipient can read all keys and secrets
 	} else if s.o.Secrets != nil && s.o.Core.Allows(who, policy.BackupTake) && !s.o.Core.Allows(who, policy.BackupManage) {
-		schedule, err := s.Scheduled(ctx)
+		schedule, err := s.scheduled(ctx)
 		if err != nil {
 			return backupfile.Info{}, err
 		}

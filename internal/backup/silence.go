@@ -39,7 +39,7 @@ func (s *Service) isCurrent(ctx context.Context, schedule *Schedule) bool {
 	if !s.o.Replica.Status().Self {
 		return false
 	}
-	now, err := s.Scheduled(ctx)
+	now, err := s.scheduled(ctx)
 	return err != nil || now != nil && now.revision == schedule.revision
 }
 

@@ -54,7 +54,7 @@ func (s *Service) Status(ctx context.Context, who policy.Principal) (*backuptype
 		return nil, err
 	}
 	out := &backuptypes.Status{Cluster: fmt.Sprintf("%016x", s.o.Cluster), Recovery: recovery}
-	schedule, err := s.Scheduled(ctx)
+	schedule, err := s.scheduled(ctx)
 	if err != nil || schedule == nil {
 		return out, err
 	}

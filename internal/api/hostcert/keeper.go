@@ -107,7 +107,7 @@ func (k *Keeper) Run(ctx context.Context, looked func()) {
 func (k *Keeper) pause(ctx context.Context, rest time.Duration, loaded bool) bool {
 	for end := time.Now().Add(rest); ; {
 		if loaded && k.adopted != nil && k.lastLogged[stepWrite].text == "" {
-			k.tracker.CheckIn(ctx, k.store, k.log)
+			k.tracker.checkIn(ctx, k.store, k.log)
 		}
 		if !wait.For(ctx, min(trackEvery, time.Until(end))) || !time.Now().Before(end) {
 			return ctx.Err() == nil

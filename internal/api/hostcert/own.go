@@ -56,7 +56,7 @@ func NewPinned(s Store, issuer string, port ClientPort, env authn.Env, log *slog
 // the errors that keep the files from being up to date.
 func (k *Keeper) Check(ctx context.Context) error {
 	if k.reconcile(ctx); k.adopted != nil {
-		k.tracker.CheckIn(ctx, k.store, k.log)
+		k.tracker.checkIn(ctx, k.store, k.log)
 	}
 	return cmp.Or(k.lastLogged[stepRead].err, k.lastLogged[stepRenew].err, k.refusal, k.lastLogged[stepRefresh].err)
 }
@@ -67,9 +67,9 @@ func (k *Keeper) trust(ctx context.Context) (pkitypes.Trust, error) {
 		if t, ok := k.trustFromPort(ctx); ok {
 			return t, nil
 		}
-		return k.tracker.Poll(ctx)
+		return k.tracker.poll(ctx)
 	}
-	t, err := k.tracker.Poll(ctx)
+	t, err := k.tracker.poll(ctx)
 	if err == nil || k.port == nil || errors.Is(err, pkitypes.ErrTakenOver) {
 		return t, err
 	}
@@ -79,7 +79,7 @@ func (k *Keeper) trust(ctx context.Context) (pkitypes.Trust, error) {
 	case !t.TakenOver:
 		return t, nil
 	}
-	return k.tracker.Poll(ctx)
+	return k.tracker.poll(ctx)
 }
 
 // trustFromPort passes the client port's trust data to the tracker, and reports whether the data is

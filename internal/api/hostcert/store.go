@@ -174,7 +174,7 @@ func (s Store) Renew(ctx context.Context, env authn.Env, newKey bool) (*admintyp
 		return answer, err
 	}
 	before, _ := t.Origin()
-	if _, other := t.Poll(ctx); other != nil { // there may have been a failover
+	if _, other := t.poll(ctx); other != nil { // there may have been a failover
 		return nil, err
 	}
 	if now, _ := t.Origin(); sameOrigin(before, now) {

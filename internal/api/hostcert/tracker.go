@@ -64,8 +64,8 @@ func sameOrigin(a, b pkitypes.Origin) bool {
 	return reflect.DeepEqual(a, b)
 }
 
-// Poll fetches the cluster's trust data and updates the cluster's location.
-func (t *Tracker) Poll(ctx context.Context) (pkitypes.Trust, error) {
+// poll fetches the cluster's trust data and updates the cluster's location.
+func (t *Tracker) poll(ctx context.Context) (pkitypes.Trust, error) {
 	before, err := t.Origin()
 	if err != nil {
 		return pkitypes.Trust{}, err
@@ -97,10 +97,10 @@ func (t *Tracker) Unsaved() error {
 	return t.unsaved
 }
 
-// CheckIn reports the host's CA bundle to the cluster, so that a rotation can identify hosts that
+// checkIn reports the host's CA bundle to the cluster, so that a rotation can identify hosts that
 // are out of date. No report is sent if the files are unchanged and the last report is recent, or
-// if the program cannot read the key. CheckIn must be called from a single goroutine.
-func (t *Tracker) CheckIn(ctx context.Context, s Store, log *slog.Logger) {
+// if the program cannot read the key. checkIn must be called from a single goroutine.
+func (t *Tracker) checkIn(ctx context.Context, s Store, log *slog.Logger) {
 	origin, err := t.Origin()
 	if err != nil {
 		return
@@ -136,10 +136,10 @@ func (t *Tracker) CheckIn(ctx context.Context, s Store, log *slog.Logger) {
 func (t *Tracker) Run(ctx context.Context, log *slog.Logger) {
 	warned := false
 	for again := true; again; again = wait.For(ctx, trackEvery) {
-		if _, err := t.Poll(ctx); err != nil {
+		if _, err := t.poll(ctx); err != nil {
 			log.Debug("cannot locate the cluster", "file", t.file, "error", err)
 		} else if own := In(filepath.Dir(t.file)); own.Origin == t.file {
-			t.CheckIn(ctx, own, log)
+			t.checkIn(ctx, own, log)
 		}
 		err := t.Unsaved()
 		if err != nil && !warned {

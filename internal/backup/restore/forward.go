@@ -49,7 +49,7 @@ type Later struct {
 
 	found   []changes // oldest first
 	assumed changes   // unconfirmed changes since the current gap began
-	failed  error     // error from NextHistory, returned by finish
+	failed  error     // error from nextHistory, returned by finish
 }
 
 // changes holds the changes made in one part of a history.
@@ -62,8 +62,8 @@ type changes struct {
 }
 
 // newLater returns the collector for the state described by l, which is being restored into e. The
-// engine must have reached the restore point before the first call to AddEntry, AddState or
-// NextHistory.
+// engine must have reached the restore point before the first call to addEntry, addState or
+// nextHistory.
 func newLater(e *storage.Engine, l *Loaded) *Later {
 	return &Later{loaded: l, restored: e, last: l.Info.Index}
 }
@@ -71,8 +71,8 @@ func newLater(e *storage.Engine, l *Loaded) *Later {
 // applied records that the entry at index has been fully applied to the restored state.
 func (l *Later) applied(index uint64) { l.last = index }
 
-// AddEntry processes a log entry after the restore point. Entries may be repeated or missing.
-func (l *Later) AddEntry(e backupfile.Entry) error {
+// addEntry processes a log entry after the restore point. Entries may be repeated or missing.
+func (l *Later) addEntry(e backupfile.Entry) error {
 	if e.Index <= l.last {
 		return nil
 	}
@@ -161,8 +161,8 @@ func (l *Later) matchesShadow(calls []state.Call) (bool, error) {
 	return true, nil
 }
 
-// AddState processes a later full backup. It discards the data unless the stream ends with io.EOF.
-func (l *Later) AddState(r io.Reader) error {
+// addState processes a later full backup. It discards the data unless the stream ends with io.EOF.
+func (l *Later) addState(r io.Reader) error {
 	m, err := l.openShadow(func(to *storage.Engine) error {
 		if _, err := state.ReadControl(r, to); err != nil {
 			return err
@@ -188,8 +188,8 @@ func (l *Later) AddState(r io.Reader) error {
 	return errors.Join(err, l.startFrom(l.restored))
 }
 
-// NextHistory signals that the following files belong to another history of the cluster.
-func (l *Later) NextHistory() {
+// nextHistory signals that the following files belong to another history of the cluster.
+func (l *Later) nextHistory() {
 	l.failed = errors.Join(l.failed, l.beginGap())
 	l.keepAssumed()
 	l.last, l.other, l.rows, l.users, l.access = 0, true, nil, nil, nil
@@ -197,7 +197,7 @@ func (l *Later) NextHistory() {
 
 // finish releases the resources used for reading. No files can be added afterwards.
 func (l *Later) finish() error {
-	l.NextHistory()
+	l.nextHistory()
 	return l.failed
 }
 

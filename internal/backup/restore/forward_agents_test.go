@@ -64,7 +64,7 @@ func TestAgentsStayRevoked(t *testing.T) {
 
 	// Another history can hold an earlier key, so only a revocation withdraws a key.
 	o = f.restore(func(f *former, l *Later) {
-		l.NextHistory()
+		l.nextHistory()
 		readFullBackup(f, l)
 	}, false)
 	if got := agentValues(t, o.m); got["host/replaced"] != before["host/replaced"] || got["host/s2"] != want["host/s2"] || got["cluster"] != want["cluster"] {

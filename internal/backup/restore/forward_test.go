@@ -152,16 +152,16 @@ type reader func(*former, *Later)
 
 func readLog(f *former, l *Later) {
 	for _, e := range f.log {
-		check(f.t, l.AddEntry(e))
+		check(f.t, l.addEntry(e))
 	}
 }
 
-func readFullBackup(f *former, l *Later) { check(f.t, l.AddState(bytes.NewReader(f.fullBackup()))) }
+func readFullBackup(f *former, l *Later) { check(f.t, l.addState(bytes.NewReader(f.fullBackup()))) }
 
 func readAfterGap(f *former, l *Later) {
 	for _, e := range f.log {
 		e.Index++
-		check(f.t, l.AddEntry(e))
+		check(f.t, l.addEntry(e))
 	}
 }
 
@@ -170,7 +170,7 @@ func readers() map[string]reader {
 		"log": readLog, "full backup": readFullBackup, "log after a gap": readAfterGap,
 		"gap, then full backup": func(f *former, l *Later) {
 			if len(f.log) > 1 {
-				check(f.t, l.AddEntry(f.log[len(f.log)-1]))
+				check(f.t, l.addEntry(f.log[len(f.log)-1]))
 			}
 			readFullBackup(f, l)
 		},
@@ -457,8 +457,8 @@ func TestOtherHistory(t *testing.T) {
 	other.put("revoked/ISSUER/1", "{}")
 	other.do(&state.AuthChange{Op: state.UserDelete, User: "both"})
 	got := f.restore(func(_ *former, l *Later) {
-		l.NextHistory()
-		check(t, l.AddState(bytes.NewReader(other.moment)))
+		l.nextHistory()
+		check(t, l.addState(bytes.NewReader(other.moment)))
 		readLog(other, l)
 	}, false)
 	got.want("revoked/ISSUER/1", "{}", "kms/current", `{"id":"other","number":1}`, "swarm/web/s", "{}")
@@ -474,7 +474,7 @@ func TestUnverifiedFullBackup(t *testing.T) {
 	f.put("revoked/ISSUER/1", "{}")
 	forged := errors.New("the signature is wrong")
 	f.restore(func(f *former, l *Later) {
-		if err := l.AddState(io.MultiReader(bytes.NewReader(f.fullBackup()), iotest.ErrReader(forged))); !errors.Is(err, forged) {
+		if err := l.addState(io.MultiReader(bytes.NewReader(f.fullBackup()), iotest.ErrReader(forged))); !errors.Is(err, forged) {
 			t.Errorf("got %v", err)
 		}
 	}, false).want("revoked/ISSUER/1", "-")

@@ -25,7 +25,7 @@ func (s *Source) readLater(ctx context.Context, l *Loaded, after uint64) error {
 		}
 		w := laterWalk{s: s, l: l, keys: keys, at: after, first: len(l.Unreadable)}
 		if i > 0 {
-			l.Later.NextHistory()
+			l.Later.nextHistory()
 			w.at, w.fresh = 0, true
 		}
 		if err := w.run(ctx, h); err != nil {
@@ -46,7 +46,7 @@ func (s *Source) readLaterManual(ctx context.Context, l *Loaded, clusters []uint
 		if !f.Time.After(l.Known) || !slices.ContainsFunc(clusters, func(id uint64) bool { return fmt.Sprintf("%016x", id) == f.Cluster }) {
 			continue
 		}
-		l.Later.NextHistory() // the name of a manual backup does not identify its history
+		l.Later.nextHistory() // the name of a manual backup does not identify its history
 		file, fileErr := s.store.Open(ctx, f.File)
 		if fileErr == nil {
 			fileErr, err = s.readFull(ctx, file, keys, l.addState)
@@ -68,7 +68,7 @@ func (s *Source) readLaterManual(ctx context.Context, l *Loaded, clusters []uint
 
 // addState passes a later full backup to l.Later.
 func (l *Loaded) addState(r *backupfile.Reader) error {
-	return l.withSecrets(r.Secrets, func() error { return l.Later.AddState(r) })
+	return l.withSecrets(r.Secrets, func() error { return l.Later.addState(r) })
 }
 
 // laterWalk reads the files of one history after the restore point. Incremental backups are
@@ -130,7 +130,7 @@ func (w *laterWalk) add(in increment) error {
 		return err
 	}
 	for _, e := range in.entries {
-		if err := w.l.Later.AddEntry(e); err != nil {
+		if err := w.l.Later.addEntry(e); err != nil {
 			w.cause = err
 			w.skipped(in.info.Time)
 			break

@@ -100,7 +100,7 @@ func (p *player) play(e backupfile.Entry) error {
 	if p.m == nil {
 		return nil
 	}
-	return p.l.Later.AddEntry(e)
+	return p.l.Later.addEntry(e)
 }
 
 func (p *player) revision() int64 { return p.m.Space(mvcc.SpaceEtcd).Revision() }
@@ -130,7 +130,7 @@ func (p *player) applyUpToRevision(e backupfile.Entry, batch state.Batch) error 
 			if err != nil {
 				return err
 			}
-			return p.l.Later.AddEntry(backupfile.Entry{Index: e.Index, Term: e.Term, Data: rest})
+			return p.l.Later.addEntry(backupfile.Entry{Index: e.Index, Term: e.Term, Data: rest})
 		}
 		one, err := p.encode(batch, []state.BatchCall{c})
 		if err != nil {

@@ -136,8 +136,8 @@ func (s *Server) RevokeOrdered(ctx context.Context, who policy.Principal, name, 
 		}
 		out.Next = key + "\x00"
 		var o issuedRecord
-		if err := json.Unmarshal(kv.Value, &o); err != nil {
-			return nil, fmt.Errorf("cannot decode row %s: %w", kv.Key, err)
+		if err := caspace.Decode(&kv, &o); err != nil {
+			return nil, err
 		}
 		if o.Account != id {
 			continue

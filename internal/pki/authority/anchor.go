@@ -54,7 +54,7 @@ func (l *Lifecycle) ensureAnchor(ctx context.Context, n *CA) error {
 	if err != nil {
 		return err
 	}
-	anchor, err := certs.NewAnchor(certs.Source{Now: l.o.Now(), Rand: l.o.Rand}, own, key)
+	anchor, err := certs.NewAnchor(l.source(), own, key)
 	if err != nil {
 		return err
 	}

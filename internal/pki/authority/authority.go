@@ -28,8 +28,8 @@ const issuerKeyPurpose = "issuer key"
 // Lifetimes of certificates and tokens.
 const (
 	LeafLifetime   = 30 * 24 * time.Hour       // member and admin certificates, which their holders renew
-	IssuerLifetime = 5 * 365 * 24 * time.Hour  // built-in issuers
-	RootLifetime   = 15 * 365 * 24 * time.Hour // cluster root
+	issuerLifetime = 5 * 365 * 24 * time.Hour  // built-in issuers
+	rootLifetime   = 15 * 365 * 24 * time.Hour // cluster root
 	TokenLifetime  = time.Hour                 // default for join tokens
 )
 
@@ -189,7 +189,7 @@ func NewBootstrap(src certs.Source, cluster uint64) (Bootstrap, error) {
 		return s, err
 	}
 	s.RootKey = key
-	if s.Root, err = certs.NewRoot(src, key, cluster, RootLifetime); err != nil {
+	if s.Root, err = certs.NewRoot(src, key, cluster, rootLifetime); err != nil {
 		return s, err
 	}
 	return s, s.newIssuers(src)
@@ -203,7 +203,7 @@ func (s *Bootstrap) newIssuers(src certs.Source) error {
 		if err != nil {
 			return err
 		}
-		cert, err := certs.NewIssuer(src, root, role, key.Public(), IssuerLifetime)
+		cert, err := certs.NewIssuer(src, root, role, key.Public(), issuerLifetime)
 		if err != nil {
 			return err
 		}

@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"holdfast.dev/holdfast/internal/api/pkitypes"
+	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/store/caspace"
 	"holdfast.dev/holdfast/internal/store/mvcc"
@@ -102,6 +103,8 @@ func (b *base) SecretRow(ctx context.Context, serializable bool) (*SecretRow, in
 	revision, err := b.space.Load(ctx, []byte(secretRowName), serializable, &r)
 	return r, revision, err
 }
+
+func (b *base) source() certs.Source { return certs.Source{Now: b.o.Now(), Rand: b.o.Rand} }
 
 // Cluster returns the cluster ID.
 func (b *base) Cluster() uint64 { return b.o.Cluster }

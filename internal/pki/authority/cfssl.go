@@ -56,7 +56,7 @@ func (gs *Grants) eachAuthKey(ctx context.Context, each func(*mvcc.KV, authKeyRe
 func (gs *Grants) newAuthKey(ctx context.Context, g *pkitypes.Grant) (*state.Put, error) {
 	valid := 0
 	err := gs.eachAuthKey(ctx, func(kv *mvcc.KV, r authKeyRecord) error {
-		other, err := gs.FindGrant(ctx, r.Grant)
+		other, err := gs.findGrant(ctx, r.Grant)
 		if err == nil && !other.Active(gs.o.Now()) {
 			return gs.remove(ctx, []*mvcc.KV{kv})
 		}
@@ -87,7 +87,7 @@ func (gs *Grants) GrantOfKey(ctx context.Context, proven func(key []byte) bool) 
 	err = gs.eachAuthKey(ctx, func(_ *mvcc.KV, r authKeyRecord) error {
 		key, err := gs.o.Secrets.Open(authKeyPurpose, authKeyPrefix+r.Grant, r.Sealed)
 		if err == nil && proven(key) {
-			g, err = gs.FindGrant(ctx, r.Grant)
+			g, err = gs.findGrant(ctx, r.Grant)
 		}
 		return err
 	})

@@ -19,8 +19,8 @@ import (
 
 // Default lifetimes of the certificates of named CAs.
 const (
-	InternalLifetime   = 5 * 365 * 24 * time.Hour
-	SelfSignedLifetime = 10 * 365 * 24 * time.Hour
+	internalLifetime   = 5 * 365 * 24 * time.Hour
+	selfSignedLifetime = 10 * 365 * 24 * time.Hour
 )
 
 const (
@@ -34,7 +34,7 @@ type CreateRequest struct {
 	Mode    pkitypes.Mode
 	Subject certs.DN      // default: /CN=NAME
 	KeyKind string        // one of certs.KeyKinds; default: p256
-	Life    time.Duration // certificate lifetime; default: InternalLifetime or SelfSignedLifetime; 0 for ModeExternal
+	Life    time.Duration // certificate lifetime; default: internalLifetime or selfSignedLifetime; 0 for ModeExternal
 	Policy  *certs.Policy // default: certs.DefaultPolicy
 	CRLURLs []string      // URLs from which clients fetch the CRL
 	CRLLife time.Duration // default: 7 days
@@ -125,7 +125,7 @@ func (l *Lifecycle) Create(ctx context.Context, who policy.Principal, r CreateRe
 }
 
 func (l *Lifecycle) create(ctx context.Context, who policy.Principal, r CreateRequest) (*CA, error) {
-	src := certs.Source{Now: l.o.Now(), Rand: l.o.Rand}
+	src := l.source()
 	key, err := certs.GenerateKeyOf(src, r.KeyKind)
 	if err != nil {
 		return nil, err
@@ -138,7 +138,7 @@ func (l *Lifecycle) create(ctx context.Context, who policy.Principal, r CreateRe
 			return nil, err
 		}
 	case pkitypes.ModeSelfSigned:
-		cert, err := certs.NewSelfSigned(src, key, r.Subject, cmp.Or(r.Life, SelfSignedLifetime), r.Names)
+		cert, err := certs.NewSelfSigned(src, key, r.Subject, cmp.Or(r.Life, selfSignedLifetime), r.Names)
 		if err != nil {
 			return nil, err
 		}
@@ -148,7 +148,7 @@ func (l *Lifecycle) create(ctx context.Context, who policy.Principal, r CreateRe
 		if err != nil {
 			return nil, err
 		}
-		cert, err := certs.NewInternal(src, root, key.Public(), r.Subject, cmp.Or(r.Life, InternalLifetime), r.Names)
+		cert, err := certs.NewInternal(src, root, key.Public(), r.Subject, cmp.Or(r.Life, internalLifetime), r.Names)
 		if err != nil {
 			return nil, err
 		}

@@ -83,10 +83,10 @@ func (rl *CRLs) SetDelta(ctx context.Context, who policy.Principal, name string,
 	switch {
 	case err != nil:
 		return nil, err
-	case n.Mode == pkitypes.ModeRole || n.Mode == pkitypes.ModeRoot:
+	case n.builtin():
 		return nil, pkitypes.ErrBadRequest.WithHint("%s is a built-in CA; delta CRLs are available only for CAs created with `holdfast ca init`", n.Name)
 	case !n.certify:
-		return nil, pkitypes.ErrBadRequest.WithHint("%s is a previous or staged generation of a CA; use the name %s instead", n.Name, n.baseName())
+		return nil, n.errNotCurrent()
 	case n.Certificate() == nil:
 		return nil, pkitypes.ErrAwaitingCertificate
 	case status.FeatureLevel < deltaLevel:

@@ -138,15 +138,11 @@ func (d *Describer) Index(ctx context.Context, name, from string, withPEM bool, 
 func (d *Describer) issuedPage(ctx context.Context, issuer, from string, withPEM bool, s *Search) (*pkitypes.IssuedPage, error) {
 	out, seen := &pkitypes.IssuedPage{Certificates: []pkitypes.IssuedInfo{}}, 0
 	prefix := string(issuedKey(issuer, ""))
-	err := d.space.Scan(ctx, issuedSpan(issuer, from), false, func(kv *mvcc.KV) error {
+	err := d.space.Scan(ctx, issuedSpan(issuer, from), false, caspace.JSON(func(kv *mvcc.KV, r issuedRecord) error {
 		serial := strings.TrimPrefix(string(kv.Key), prefix)
 		if seen++; len(out.Certificates) == scanPage || seen > cmp.Or(s.page, searchPage) {
 			out.Next = serial
 			return caspace.ErrStop
-		}
-		var r issuedRecord
-		if err := caspace.Decode(kv, &r); err != nil {
-			return err
 		}
 		if !s.selects(&r, d.o.Now()) {
 			return nil
@@ -157,7 +153,7 @@ func (d *Describer) issuedPage(ctx context.Context, issuer, from string, withPEM
 		}
 		out.Certificates = append(out.Certificates, i)
 		return nil
-	})
+	}))
 	if err != nil || len(out.Certificates) == 0 {
 		return out, err
 	}

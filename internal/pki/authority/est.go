@@ -63,10 +63,10 @@ func (e *EST) ChangeEST(ctx context.Context, who policy.Principal, name string, 
 	}
 	to.Profile = cmp.Or(to.Profile, stored.Profile)
 	switch {
-	case n.Mode == pkitypes.ModeRole || n.Mode == pkitypes.ModeRoot:
+	case n.builtin():
 		return pkitypes.ErrBadRequest.WithHint("%s is a built-in CA, whose certificates grant access to the cluster; create a separate CA for EST (holdfast ca init NAME)", n.Name)
 	case !n.certify:
-		return pkitypes.ErrBadRequest.WithHint("%s is a previous or staged generation of a CA; use the name %s instead", n.Name, n.baseName())
+		return n.errNotCurrent()
 	case !to.On && to.Profile == stored.Profile: // the policy may no longer allow that profile
 	case to.Profile == "":
 		if to.Profile = "server"; !slices.Contains(n.Policy.Profiles, to.Profile) {

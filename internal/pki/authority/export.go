@@ -63,7 +63,7 @@ func (m Mover) Export(ctx context.Context, who policy.Principal, name string, be
 
 func (m Mover) portable(ctx context.Context, n *CA) (*pkitypes.Portable, error) {
 	switch {
-	case n.Mode == pkitypes.ModeRole || n.Mode == pkitypes.ModeRoot:
+	case n.builtin():
 		return nil, pkitypes.ErrBadRequest.WithHint("%s is a built-in CA and can be copied only with the whole cluster; use holdfast backup", n.Name)
 	case n.keyless:
 		return nil, pkitypes.ErrBadRequest.WithHint("%s has been rotated and its key has been deleted; use the name %s instead", n.Name, n.baseName())

@@ -103,7 +103,7 @@ func FuzzCredentialRows(f *testing.F) {
 			grant, _ := h.Inventory.readGrant(t.Context(), id, value)
 			token, _ := h.Inventory.readJoinToken(t.Context(), id, value)
 			for _, c := range []*pkitypes.Credential{grant, token} {
-				if c != nil && (c.Expires.Before(h.now) || !slices.Contains(CredentialKinds(), c.Kind)) {
+				if c != nil && (c.Expires.Before(h.now) || !slices.Contains(credentialKinds(), c.Kind)) {
 					t.Errorf("%+v", c)
 				}
 			}

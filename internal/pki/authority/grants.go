@@ -104,10 +104,10 @@ func (gs *Grants) Grant(ctx context.Context, who policy.Principal, r GrantReques
 		return nil, none, err
 	}
 	switch {
-	case n.Mode == pkitypes.ModeRole || n.Mode == pkitypes.ModeRoot:
+	case n.builtin():
 		return nil, none, pkitypes.ErrBadRequest.WithHint("%s is a built-in CA, whose certificates grant access to the cluster; only admins can issue these certificates", n.Name)
 	case !n.certify:
-		return nil, none, pkitypes.ErrBadRequest.WithHint("%s is a previous or staged generation of a CA; use the name %s instead", n.Name, n.baseName())
+		return nil, none, n.errNotCurrent()
 	case n.Ended != nil:
 		return nil, none, pkitypes.ErrDisabled
 	case n.Certificate() == nil:
@@ -189,7 +189,7 @@ func (gs *Grants) storeGrant(ctx context.Context, who policy.Principal, r *grant
 			return nil, token, err
 		}
 		if kv != nil {
-			old, err := gs.FindGrant(ctx, string(kv.Value))
+			old, err := gs.findGrant(ctx, string(kv.Value))
 			if err != nil {
 				return nil, token, err
 			}
@@ -212,9 +212,9 @@ func (gs *Grants) storeGrant(ctx context.Context, who policy.Principal, r *grant
 	return &r.Grant, token, committed(gs.commit(ctx, who, conditions, puts...))
 }
 
-// FindGrant returns the grant with the given ID. It performs no authentication, so a caller that
+// findGrant returns the grant with the given ID. It performs no authentication, so a caller that
 // uses the grant must already have identified its holder.
-func (gs *Grants) FindGrant(ctx context.Context, id string) (*pkitypes.Grant, error) {
+func (gs *Grants) findGrant(ctx context.Context, id string) (*pkitypes.Grant, error) {
 	r, err := gs.grant(ctx, id)
 	if err != nil {
 		return nil, err
@@ -257,7 +257,7 @@ func (gs *Grants) GrantOfToken(ctx context.Context, token certs.Token) (*pkitype
 	if len(record.Hash) != sha256.Size || !token.Matches([sha256.Size]byte(record.Hash)) {
 		return nil, noGrant()
 	}
-	g, err := gs.FindGrant(ctx, id)
+	g, err := gs.findGrant(ctx, id)
 	if err != nil {
 		return nil, err
 	}
@@ -283,7 +283,7 @@ func (gs *Grants) grantOfName(ctx context.Context, name, authority string) (*pki
 	if err != nil || id == nil {
 		return nil, err
 	}
-	g, err := gs.FindGrant(ctx, string(id))
+	g, err := gs.findGrant(ctx, string(id))
 	if err != nil || !g.Client || g.To != name || g.Authority != authority || !g.Active(gs.o.Now()) {
 		return nil, err
 	}

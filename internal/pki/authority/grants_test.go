@@ -141,7 +141,7 @@ func TestGrantUses(t *testing.T) {
 	if !errors.Is(err, pkitypes.ErrNoGrant) {
 		t.Errorf("one more: %v", err)
 	}
-	now, err := h.Grants.FindGrant(t.Context(), g.ID)
+	now, err := h.Grants.findGrant(t.Context(), g.ID)
 	h.check(err)
 	if now.Used != 5 {
 		t.Errorf("%+v", now)

@@ -257,7 +257,7 @@ func (m Mover) finish(ctx context.Context, who policy.Principal, name string, p 
 // record returns the row for an imported CA. A CA that was internal in another cluster becomes
 // external, because its services root remains in that cluster.
 func (m Mover) record(ctx context.Context, who policy.Principal, p *pkitypes.Portable, chain []*x509.Certificate, key crypto.Signer) (authorityRecord, error) {
-	src := certs.Source{Now: m.o.Now(), Rand: m.o.Rand}
+	src := m.source()
 	r := authorityRecord{
 		Mode: pkitypes.ModeExternal, Created: src.Now, By: who.String(), Chain: ders(chain), Policy: p.Policy, Imported: true,
 		CRLURLs: p.CRLURLs, IssuerURLs: p.IssuerURLs, OCSPURLs: p.OCSPURLs, CRLLife: cmp.Or(p.CRLLife, certs.Duration(defaultCRLLife)),

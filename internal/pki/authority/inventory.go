@@ -16,9 +16,9 @@ import (
 	"holdfast.dev/holdfast/internal/store/storage"
 )
 
-// CredentialKinds lists the kinds of credentials. The kind of a certificate from a built-in issuer
+// credentialKinds lists the kinds of credentials. The kind of a certificate from a built-in issuer
 // is the name of that issuer.
-func CredentialKinds() []string {
+func credentialKinds() []string {
 	return append([]string{
 		"admin", "client", "agent", "kms", kindCertificate, kindJoinToken, kindRequestToken, kindClientGrant, kindCFSSLKey, kindOIDCGrant,
 		"acme-account", "acme-key", "consul-token",
@@ -65,8 +65,8 @@ type Inventory struct {
 
 // Credentials returns a page of credentials.
 func (in *Inventory) Credentials(ctx context.Context, q pkitypes.CredentialQuery) (*pkitypes.CredentialPage, error) {
-	if q.Kind != "" && !slices.Contains(CredentialKinds(), q.Kind) {
-		return nil, pkitypes.ErrBadRequest.WithHint("use one of these credential kinds: %s", strings.Join(CredentialKinds(), ", "))
+	if q.Kind != "" && !slices.Contains(credentialKinds(), q.Kind) {
+		return nil, pkitypes.ErrBadRequest.WithHint("use one of these credential kinds: %s", strings.Join(credentialKinds(), ", "))
 	}
 	sources, err := in.sources(ctx, q)
 	if err != nil {
@@ -136,7 +136,7 @@ func (in *Inventory) sources(ctx context.Context, q pkitypes.CredentialQuery) ([
 		return nil, err
 	}
 	for _, n := range current {
-		if n.Mode != pkitypes.ModeRole && n.Mode != pkitypes.ModeRoot && n.Certificate() != nil {
+		if !n.builtin() && n.Certificate() != nil {
 			all = append(all, exportRows(n))
 		}
 		notRequested := n.Mode != pkitypes.ModeRole && q.Kind == "" && q.By == "" && len(q.Admins) == 0

@@ -97,7 +97,7 @@ func (mc *MemberCertificates) issueBy(ctx context.Context, issuer certs.Authorit
 	if r.Life == 0 {
 		r.Life = LeafLifetime
 	}
-	leaf, err := certs.Issue(certs.Source{Now: mc.o.Now(), Rand: mc.o.Rand}, issuer, r)
+	leaf, err := certs.Issue(mc.source(), issuer, r)
 	if err != nil {
 		return nil, err
 	}

@@ -73,7 +73,7 @@ func (n *CA) profile(name string) (certs.Form, error) {
 
 // withPolicyHint extends a policy error with the command that changes this CA's policy.
 func (n *CA) withPolicyHint(err error) error {
-	if n.Mode == pkitypes.ModeRole || n.Mode == pkitypes.ModeRoot {
+	if n.builtin() {
 		return certs.WithName(err, "")
 	}
 	return certs.WithName(err, n.Name)
@@ -158,4 +158,11 @@ func rootCA(name string, cert *x509.Certificate) *CA {
 func (n *CA) baseName() string {
 	name, _, _ := strings.Cut(n.Name, ".")
 	return name
+}
+
+// builtin reports whether the cluster created the CA for itself.
+func (n *CA) builtin() bool { return n.Mode == pkitypes.ModeRole || n.Mode == pkitypes.ModeRoot }
+
+func (n *CA) errNotCurrent() error {
+	return pkitypes.ErrBadRequest.WithHint("%s is a previous or staged generation of a CA; use the name %s instead", n.Name, n.baseName())
 }

@@ -50,11 +50,11 @@ func (l *Lifecycle) checkPolicy(ctx context.Context, p *certs.Policy) error {
 // changeable looks up a CA and returns an error unless it is the current generation of a named CA.
 func (l *Lifecycle) changeable(ctx context.Context, name string) (*CA, error) {
 	n, err := l.directory.Lookup(ctx, name)
-	if err == nil && (n.Mode == pkitypes.ModeRole || n.Mode == pkitypes.ModeRoot) {
+	if err == nil && (n.builtin()) {
 		err = pkitypes.ErrBadRequest.WithHint("%s is a built-in CA, and its policy cannot be changed", n.Name)
 	}
 	if err == nil && !n.certify {
-		err = pkitypes.ErrBadRequest.WithHint("%s is a previous or staged generation of a CA; use the name %s instead", n.Name, n.baseName())
+		err = n.errNotCurrent()
 	}
 	return n, err
 }
@@ -161,15 +161,11 @@ func (l *Lifecycle) TryPolicy(ctx context.Context, name string, p certs.Policy, 
 	}
 	issuer, seen := certs.KeyDigest(n.Certificate()), 0
 	prefix := string(issuedKey(issuer, ""))
-	err = l.space.Scan(ctx, issuedSpan(issuer, from), false, func(kv *mvcc.KV) error {
+	err = l.space.Scan(ctx, issuedSpan(issuer, from), false, caspace.JSON(func(kv *mvcc.KV, r issuedRecord) error {
 		serial := strings.TrimPrefix(string(kv.Key), prefix)
 		if seen++; seen > trialPage {
 			out.Next = serial
 			return caspace.ErrStop
-		}
-		var r issuedRecord
-		if err := caspace.Decode(kv, &r); err != nil {
-			return err
 		}
 		if r.DER == nil || l.o.Now().After(r.NotAfter) || r.Profile == profileSwarmCA { // the policy does not apply to these certificates
 			return nil
@@ -186,7 +182,7 @@ func (l *Lifecycle) TryPolicy(ctx context.Context, name string, p certs.Policy, 
 		}
 		out.Checked++
 		return nil
-	})
+	}))
 	return out, err
 }
 

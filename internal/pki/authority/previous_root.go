@@ -89,7 +89,7 @@ func (ro *ClusterRotation) pinningClients(ctx context.Context) (clients []string
 		clients = append(clients, "EST clients of "+name)
 	}
 	return clients, ro.grants.eachAuthKey(ctx, func(_ *mvcc.KV, r authKeyRecord) error {
-		g, err := ro.grants.FindGrant(ctx, r.Grant)
+		g, err := ro.grants.findGrant(ctx, r.Grant)
 		if err == nil && g.Active(ro.o.Now()) {
 			clients = append(clients, fmt.Sprintf("cfssl clients of %s with the grant %s to %q", g.Authority, g.ID, g.To))
 		}

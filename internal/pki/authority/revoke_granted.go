@@ -49,7 +49,7 @@ func (rv *Revoker) RevokeGranted(ctx context.Context, who policy.Principal, id, 
 	if err != nil {
 		return nil, err
 	}
-	grant, err := rv.grants.FindGrant(ctx, id)
+	grant, err := rv.grants.findGrant(ctx, id)
 	if err != nil {
 		return nil, err
 	}

@@ -149,7 +149,7 @@ func (ro *ClusterRotation) prepare(ctx context.Context) error {
 }
 
 func (ro *ClusterRotation) nextGeneration(l *loaded, keepRoot bool) (next Bootstrap, err error) {
-	src := certs.Source{Now: ro.o.Now(), Rand: ro.o.Rand}
+	src := ro.source()
 	if !keepRoot {
 		if next, err = NewBootstrap(src, ro.o.Cluster); err != nil {
 			return next, err
@@ -223,7 +223,7 @@ func (ro *ClusterRotation) apply(ctx context.Context) (*pkitypes.Rotation, error
 	}
 	kept := numbered(l.rotation.Generation)
 	member := Roles()[policy.RoleMember]
-	link, err := certs.NewLink(certs.Source{Now: ro.o.Now(), Rand: ro.o.Rand}, l.issuers[policy.RoleMember], rows[member+nextSuffix])
+	link, err := certs.NewLink(ro.source(), l.issuers[policy.RoleMember], rows[member+nextSuffix])
 	if err != nil {
 		return nil, err
 	}

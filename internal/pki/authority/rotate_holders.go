@@ -35,7 +35,7 @@ func (nr *NamedRotation) RotationHolders(ctx context.Context, name string) (*pki
 		return r, nil
 	}
 	kept := numbered(r.Generation - 1)
-	if n.Mode != pkitypes.ModeRole && n.Mode != pkitypes.ModeRoot {
+	if !n.builtin() {
 		former, err := nr.directory.Lookup(ctx, n.Name+kept)
 		if err != nil {
 			return nil, err

@@ -50,7 +50,7 @@ func (nr *NamedRotation) Rotate(ctx context.Context, who policy.Principal, s pki
 	case n.Mode == pkitypes.ModeRole || n.Name == rootName:
 		return nil, pkitypes.ErrBadRequest.WithHint("%s is part of the cluster CA; run holdfast rotate ca without a name", n.Name)
 	case n.former || !n.certify:
-		return nil, pkitypes.ErrBadRequest.WithHint("%s is a previous or staged generation of a CA; use the name %s instead", n.Name, n.baseName())
+		return nil, n.errNotCurrent()
 	case n.Ended != nil:
 		return nil, pkitypes.ErrDisabled.WithHint("enable the CA first: holdfast ca end %s --undo", n.Name)
 	case n.Mode == pkitypes.ModeExternal:
@@ -85,7 +85,7 @@ func (nr *NamedRotation) RotationOf(ctx context.Context, name string) (*pkitypes
 	if n.baseName() == servicesName {
 		return nr.services.describe(ctx)
 	}
-	if n.Mode == pkitypes.ModeRole || n.Mode == pkitypes.ModeRoot {
+	if n.builtin() {
 		return nr.ownRotation.Rotation(ctx)
 	}
 	r := n.rotation.describe()
@@ -126,7 +126,7 @@ func (nr *NamedRotation) stageNamed(ctx context.Context, who policy.Principal, n
 	if err != nil {
 		return err
 	}
-	src := certs.Source{Now: nr.o.Now(), Rand: nr.o.Rand}
+	src := nr.source()
 	key, err := certs.GenerateKeyOf(src, certs.KindOf(own.PublicKey))
 	if err != nil {
 		return err

@@ -91,12 +91,8 @@ func (s *servicesRotation) replace(ctx context.Context, who policy.Principal) er
 	if err != nil {
 		return err
 	}
-	src := certs.Source{Now: s.o.Now(), Rand: s.o.Rand}
-	var next certs.Authority
-	if next.Signer, err = certs.GenerateKeyOf(src, "p256"); err != nil {
-		return err
-	}
-	if next.Certificate, err = certs.NewServicesRoot(src, next.Signer, s.o.Cluster, RootLifetime); err != nil {
+	next, err := s.signers.newServicesRoot()
+	if err != nil {
 		return err
 	}
 	var ops []state.Op
@@ -107,7 +103,7 @@ func (s *servicesRotation) replace(ctx context.Context, who policy.Principal) er
 		}
 		ops = append(ops, state.Op{Put: caspace.Put(rootKey(name), root.Certificate.Raw)}, state.Op{Put: secret})
 	}
-	r = rotation{Generation: r.Generation + 1, Phase: pkitypes.Applied, Since: src.Now.UTC(), By: who.String(), NewRoot: true}
+	r = rotation{Generation: r.Generation + 1, Phase: pkitypes.Applied, Since: s.o.Now().UTC(), By: who.String(), NewRoot: true}
 	if err := s.writeRotation(ctx, servicesRotationKey, r, revision, ops); err != nil {
 		return err
 	}

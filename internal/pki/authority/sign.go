@@ -176,7 +176,7 @@ func (s *Signing) signOnce(ctx context.Context, who policy.Principal, r SignRequ
 	if out, err := s.repeated(ctx, n, known); err != nil || out != nil {
 		return out, false, err
 	}
-	made, err := n.Policy.Certify(certs.Source{Now: s.o.Now(), Rand: s.o.Rand}, chain.authority(key),
+	made, err := n.Policy.Certify(s.source(), chain.authority(key),
 		certs.Order{Form: form, Request: csr, Subject: r.Subject, Hosts: r.Hosts, Life: r.Life, CRLURLs: n.CRLURLs, IssuerURLs: n.IssuerURLs, OCSPURLs: n.OCSPURLs, Limits: limits})
 	if err != nil {
 		return nil, false, n.withPolicyHint(err)
@@ -308,20 +308,16 @@ func (s *Signing) pruneRequests(ctx context.Context) error {
 	*round = pruneState{at: now}
 	var old []*mvcc.KV
 	seen := 0
-	err := s.space.Scan(ctx, span, true, func(kv *mvcc.KV) error {
+	err := s.space.Scan(ctx, span, true, caspace.JSON(func(kv *mvcc.KV, r repeatRecord) error {
 		if seen++; seen > prunePage {
 			round.next = string(kv.Key[len(requestPrefix):])
 			return caspace.ErrStop
-		}
-		var r repeatRecord
-		if err := caspace.Decode(kv, &r); err != nil {
-			return err
 		}
 		if now.Sub(r.At) > RepeatWindow {
 			old = append(old, kv)
 		}
 		return nil
-	})
+	}))
 	if err != nil {
 		return err
 	}

@@ -108,21 +108,23 @@ func (s *signers) servicesRoot(ctx context.Context, who policy.Principal) (certs
 			key, err := s.openKey(ctx, place)
 			return certs.Authority{Certificate: cert, Signer: key}, err
 		}
-		src := certs.Source{Now: s.o.Now(), Rand: s.o.Rand}
-		var key crypto.Signer
-		if key, err = certs.GenerateKeyOf(src, "p256"); err != nil {
-			return certs.Authority{}, err
-		}
-		cert, err := certs.NewServicesRoot(src, key, s.o.Cluster, RootLifetime)
+		root, err := s.newServicesRoot()
 		if err != nil {
 			return certs.Authority{}, err
 		}
-		secret, err := s.sealKey(place, key)
+		secret, err := s.sealKey(place, root.Signer)
 		if err != nil {
 			return certs.Authority{}, err
 		}
-		if _, err := s.commit(ctx, who, []state.Compare{caspace.Absent(rootKey(servicesName))}, caspace.Put(rootKey(servicesName), cert.Raw), secret); err != nil {
+		if _, err := s.commit(ctx, who, []state.Compare{caspace.Absent(rootKey(servicesName))}, caspace.Put(rootKey(servicesName), root.Certificate.Raw), secret); err != nil {
 			return certs.Authority{}, err
 		}
 	}
+}
+
+func (s *signers) newServicesRoot() (root certs.Authority, err error) {
+	if root.Signer, err = certs.GenerateKeyOf(s.source(), "p256"); err == nil {
+		root.Certificate, err = certs.NewServicesRoot(s.source(), root.Signer, s.o.Cluster, rootLifetime)
+	}
+	return root, err
 }

@@ -81,7 +81,7 @@ func (sw *Swarms) swarmAuthority(ctx context.Context, name string) (*CA, error) 
 	switch {
 	case err != nil:
 		return nil, err
-	case n.Mode == pkitypes.ModeRole || n.Mode == pkitypes.ModeRoot:
+	case n.builtin():
 		return nil, pkitypes.ErrBadRequest.WithHint("%s is a built-in CA; create a separate CA for the swarm (holdfast ca init NAME --profiles swarm-node,server)", n.Name)
 	case n.Certificate() == nil:
 		return nil, pkitypes.ErrAwaitingCertificate
@@ -104,7 +104,7 @@ func (sw *Swarms) SwarmRoot(ctx context.Context, who policy.Principal, name stri
 	if err != nil {
 		return nil, err
 	}
-	return certs.NewSwarmRoot(certs.Source{Now: sw.o.Now(), Rand: sw.o.Rand}, n.Certificate(), key)
+	return certs.NewSwarmRoot(sw.source(), n.Certificate(), key)
 }
 
 // MoveSwarm grants or withdraws a swarm's permission to migrate. more is true if a departed swarm
@@ -170,7 +170,7 @@ func (sw *Swarms) mayMoveIn(ctx context.Context, n *CA, s pkitypes.SwarmStep) er
 	if !slices.Contains(n.Policy.Profiles, profileServer) {
 		return certs.ErrPolicy.WithHint("the swarm's signing endpoint needs a certificate with the server profile, which %s does not issue; run: holdfast ca policy %s --profiles %s,server", n.Name, n.Name, strings.Join(n.Policy.Profiles, ","))
 	}
-	src := certs.Source{Now: sw.o.Now(), Rand: sw.o.Rand}
+	src := sw.source()
 	node, err := certs.GenerateKey(src.Rand)
 	if err != nil {
 		return err

@@ -107,7 +107,7 @@ func (sw *Swarms) CertifySwarm(ctx context.Context, who policy.Principal, name, 
 	if err != nil {
 		return nil, err
 	}
-	made, err := certs.NewSwarmCA(certs.Source{Now: sw.o.Now(), Rand: sw.o.Rand}, certs.Authority{Certificate: n.Certificate(), Signer: key}, csr)
+	made, err := certs.NewSwarmCA(sw.source(), certs.Authority{Certificate: n.Certificate(), Signer: key}, csr)
 	if err != nil {
 		return nil, err
 	}

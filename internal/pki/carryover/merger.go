@@ -37,7 +37,7 @@ type Merger struct {
 	m             *state.Machine
 	keys          *seal.Boxes       // nil if the cluster has no secrets
 	issuers       map[string]bool   // issuers in the restored state
-	kmsCurrent    []Change          // Versions of the row that identifies the current KMS key
+	kmsCurrent    []Change          // versions of the row that identifies the current KMS key
 	rows          map[string][]byte // pending writes; a nil value deletes the row
 	kept, skipped tallies
 	undone        map[[2]string]Undone
@@ -130,7 +130,7 @@ func (c *Merger) set(key string, changed fields) error {
 	return err
 }
 
-// versions decodes the version of a row merged so far and its later version. A missing version
+// Versions decodes the version of a row merged so far and its later version. A missing version
 // decodes as the zero value.
 func Versions[T any](c *Merger, r Change) (have, after T, err error) {
 	err = errors.Join(decode(c.Value(r.Key), &have), decode(r.After, &after))
