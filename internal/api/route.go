@@ -64,6 +64,7 @@ type (
 type Route[Req, Resp any] struct {
 	*Spec
 	target string // Path with the values given to At
+	limit  int64
 }
 
 // At returns r with values for the wildcards of its path, in order.
@@ -77,6 +78,17 @@ func (r Route[Req, Resp]) At(values ...string) Route[Req, Resp] {
 		r.target = before + url.PathEscape(v) + after
 	}
 	return r
+}
+
+// UpTo returns r with another size limit for the response than the Caller's default, in bytes.
+func (r Route[Req, Resp]) UpTo(limit int64) Route[Req, Resp] {
+	r.limit = limit
+	return r
+}
+
+// Target returns the escaped path and the query of a request.
+func (r Route[Req, Resp]) Target(req Req) string {
+	return strings.TrimSuffix(r.target+"?"+encodeQuery(req), "?")
 }
 
 // A Caller sends requests to a server. adminclient.Client is the usual implementation.
@@ -95,6 +107,7 @@ type Request struct {
 	Route  *Spec
 	Target string // the escaped path and the query
 	Body   any    // nil for a GET
+	Limit  int64  // see Route.UpTo
 
 	// Either Into points to the response, or Begin returns the writer for a stream.
 	Into  any
@@ -118,10 +131,7 @@ func (r Route[Req, Resp]) send(ctx context.Context, c Caller, req Req, q Request
 	if strings.Contains(r.target, "{") {
 		return fmt.Errorf("a wildcard of %s has no value", r.Path)
 	}
-	q.Route, q.Target = r.Spec, r.target
-	if query := encodeQuery(req); query != "" {
-		q.Target += "?" + query
-	}
+	q.Route, q.Target, q.Limit = r.Spec, r.Target(req), r.limit
 	if r.Method == http.MethodPost {
 		q.Body = req
 	}
@@ -154,7 +164,7 @@ func declare[Req, Resp any](s *Spec, options []option) Route[Req, Resp] {
 		apply(s)
 	}
 	*table = append(*table, s)
-	return Route[Req, Resp]{s, s.Path}
+	return Route[Req, Resp]{Spec: s, target: s.Path}
 }
 
 // An option sets the fields of a Spec that have defaults.

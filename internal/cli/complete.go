@@ -14,8 +14,8 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
+	"holdfast.dev/holdfast/internal/api"
 	"holdfast.dev/holdfast/internal/api/adminclient"
-	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/cli/clustercmd"
 	"holdfast.dev/holdfast/internal/cli/cmdutil"
@@ -185,29 +185,25 @@ func completeContexts(context.Context, *cobra.Command, []string) (out []string) 
 	return out
 }
 
-// fetchForCompletion requests path from the cluster of the selected client context, and reports
-// whether the request succeeded. No request is sent if --endpoints is set, because that flag refers
-// to a different cluster.
-func fetchForCompletion(ctx context.Context, cmd *cobra.Command, path string, into any) bool {
+// fetchForCompletion calls a route on the cluster of the selected client context, and returns the zero
+// value on failure. No request is sent if --endpoints is set, because that flag refers to a different
+// cluster.
+func fetchForCompletion[Req, Resp any](ctx context.Context, cmd *cobra.Command, route api.Route[Req, Resp], req Req) (resp Resp) {
 	if f := cmd.Flags().Lookup("endpoints"); f != nil && f.Changed {
-		return false
+		return resp
 	}
 	name := ""
 	if f := cmd.Flags().Lookup("context"); f != nil {
 		name = f.Value.String()
 	}
-	c, err := cmdutil.CurrentContext(name)
-	return err == nil && adminclient.New(cmdutil.ClientOptions(c)).Call(ctx, path, nil, into) == nil
+	if c, err := cmdutil.CurrentContext(name); err == nil {
+		resp, _ = route.Call(ctx, adminclient.New(cmdutil.ClientOptions(c)), req) // a completion cannot report errors
+	}
+	return resp
 }
 
 func authorities(ctx context.Context, cmd *cobra.Command) []pkitypes.Info {
-	var answer struct {
-		Authorities []pkitypes.Info `json:"authorities"`
-	}
-	if !fetchForCompletion(ctx, cmd, "ca/authorities", &answer) {
-		return nil
-	}
-	return answer.Authorities
+	return fetchForCompletion(ctx, cmd, api.ListCAs, api.None{}).Authorities
 }
 
 func completeAuthorities(ctx context.Context, cmd *cobra.Command, _ []string) (out []string) {
@@ -231,11 +227,7 @@ func completeProfiles(ctx context.Context, cmd *cobra.Command, args []string) []
 
 // completeMembers returns the names of the members, or the ID of a member that has no name yet.
 func completeMembers(ctx context.Context, cmd *cobra.Command, _ []string) (out []string) {
-	var s admintypes.Status
-	if !fetchForCompletion(ctx, cmd, "status", &s) {
-		return nil
-	}
-	for _, m := range s.Members {
+	for _, m := range fetchForCompletion(ctx, cmd, api.Status, api.None{}).Members {
 		out = append(out, cmp.Or(m.Name, m.ID)+"\t"+m.ID)
 	}
 	return out
@@ -249,11 +241,7 @@ func completeBuiltinProfiles(context.Context, *cobra.Command, []string) []string
 
 // certificates returns the first page of the certificates that a CA has issued.
 func certificates(ctx context.Context, cmd *cobra.Command, name string) []pkitypes.IssuedInfo {
-	var page pkitypes.IssuedPage
-	if !fetchForCompletion(ctx, cmd, admintypes.AuthorityPath(name, "/certs"), &page) {
-		return nil
-	}
-	return page.Certificates
+	return fetchForCompletion(ctx, cmd, api.ListIssued.At(name), api.IssuedQuery{}).Certificates
 }
 
 // completeRevokeArgs completes the arguments of "ca revoke": first the name of a CA, then the

@@ -18,6 +18,7 @@ import (
 	"testing"
 	"time"
 
+	"holdfast.dev/holdfast/internal/api"
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/testutil/clustertest"
 	"holdfast.dev/holdfast/internal/testutil/testkit"
@@ -224,7 +225,7 @@ func (l *loaded) lead(i int) {
 
 // keysOf tests the KEK source of member i, and returns the state of its keys.
 func (l *loaded) keysOf(i int) (s admintypes.SealState, err error) {
-	err = l.post(i, "/holdfast/v1/"+admintypes.PathSeal, admintypes.SealRequest{Op: admintypes.SealStatus}, &s)
+	err = l.post(i, api.Seal.Path, admintypes.SealRequest{Op: admintypes.SealStatus}, &s)
 	return s, err
 }
 

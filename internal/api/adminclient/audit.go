@@ -11,6 +11,7 @@ import (
 	"slices"
 	"sync"
 
+	"holdfast.dev/holdfast/internal/api"
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/security/audit"
@@ -23,7 +24,7 @@ var errAuditTruncated = fault.New(fault.Unavailable, "the audit log stream ended
 // AuditQuery.Follow, Audit returns when ctx is done or the member stops.
 func (c *Client) Audit(ctx context.Context, q admintypes.AuditQuery, f func(line []byte) error) (admintypes.AuditReport, error) {
 	lines := &auditLines{f: f}
-	err := c.Copy(ctx, "audit?"+q.Encode(), func() (io.Writer, error) { return lines, nil })
+	err := api.ReadAudit.Copy(ctx, c, q, func() (io.Writer, error) { return lines, nil })
 	switch {
 	case err != nil:
 		return admintypes.AuditReport{}, err
@@ -33,19 +34,9 @@ func (c *Client) Audit(ctx context.Context, q admintypes.AuditQuery, f func(line
 	return *lines.report, nil
 }
 
-// AuditKey returns the audit log verification key of the first member that responds, and the
-// sequence number of its latest event.
-func (c *Client) AuditKey(ctx context.Context) (r admintypes.AuditReport, err error) {
-	return r, c.Call(ctx, "audit/key", nil, &r)
-}
-
 // SearchAudit returns the newest events that match q from the first member that responds.
 func (c *Client) SearchAudit(ctx context.Context, q audit.Query) (audit.Found, error) {
-	var found audit.Found
-	request := newClientRequest(admintypes.PathAuditSearch+"?"+admintypes.EncodeAuditSearch(q), nil, &found)
-	request.limit = MaxResponse
-	err := advise(admintypes.PathAuditSearch, c.call(ctx, request))
-	return found, err
+	return api.SearchAudit.UpTo(MaxResponse).Call(ctx, c, admintypes.AuditSearch(q))
 }
 
 // AuditMember is a member whose audit log can be read.
@@ -85,7 +76,7 @@ func (c *Client) AuditMembers(ctx context.Context) (found []AuditMember, missing
 			one.tokens[endpoint] = c.tokens[endpoint]
 			c.mu.Unlock()
 			all[i].Client = one
-			all[i].AuditReport, errs[i] = one.AuditKey(ctx)
+			all[i].AuditReport, errs[i] = api.AuditKey.Call(ctx, one, api.None{})
 			c.mu.Lock()
 			defer c.mu.Unlock()
 			c.tokens[endpoint] = one.tokens[endpoint]

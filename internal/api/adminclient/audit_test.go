@@ -4,7 +4,7 @@ import (
 	"net/url"
 	"testing"
 
-	"holdfast.dev/holdfast/internal/api/admintypes"
+	"holdfast.dev/holdfast/internal/api"
 	"holdfast.dev/holdfast/internal/testutil/fuzztest"
 )
 
@@ -16,10 +16,10 @@ func FuzzAuditAnswer(f *testing.F) {
 	f.Fuzz(func(t *testing.T, query string, answer []byte, piece int) {
 		fuzztest.Bounded(t, len(query)+len(answer), func() {
 			if v, err := url.ParseQuery(query); err == nil {
-				if _, err := admintypes.ParseAuditQuery(v); err != nil {
+				if _, err := api.ReadAudit.ParseQuery(v); err != nil {
 					fuzztest.Typed(t, err)
 				}
-				if _, err := admintypes.ParseAuditSearch(v); err != nil {
+				if _, err := api.SearchAudit.ParseQuery(v); err != nil {
 					fuzztest.Typed(t, err)
 				}
 			}

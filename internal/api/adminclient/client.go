@@ -2,6 +2,7 @@ package adminclient
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -17,6 +18,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"holdfast.dev/holdfast/internal/api"
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/security/authn"
@@ -98,24 +100,32 @@ const (
 	maxCRLBytes      = 1 << 30 // for CRLs, the only non-JSON responses
 )
 
-// Call sends a request for path, which is relative to AdminPrefix. The request is a GET if body is
-// nil, and otherwise a POST with body encoded as JSON. Call decodes the JSON response and stores
-// the result in into. If into is a *[]byte, it receives the raw response.
-func (c *Client) Call(ctx context.Context, path string, body, into any) error {
-	return advise(path, c.call(ctx, newClientRequest(path, body, into)))
+// Send implements api.Caller.
+func (c *Client) Send(ctx context.Context, q api.Request) error {
+	if q.Begin != nil {
+		return c.copy(ctx, q)
+	}
+	err := c.call(ctx, newClientRequest(q))
+	if q.Route.Modes == api.Public { // the hints are about the client port
+		return err
+	}
+	return advise(q.Target, err)
 }
 
-// Copy sends a GET request for path, like Call. When a member starts to respond, Copy calls begin
-// and copies the response to the writer that begin returns. Once the response has started, Copy
-// does not retry on other members. There is no limit on size or duration, but Copy fails if the
-// member sends nothing for a minute.
-func (c *Client) Copy(ctx context.Context, path string, begin func() (io.Writer, error)) error {
+// only returns a Caller that makes one attempt at one endpoint.
+func (c *Client) only(endpoint string) api.CallerFunc {
+	return func(ctx context.Context, q api.Request) error { return c.try(ctx, endpoint, newClientRequest(q)) }
+}
+
+// copy streams a response. Once the response has started, copy does not retry on other members.
+// There is no limit on size or duration, but copy fails if the member sends nothing for a minute.
+func (c *Client) copy(ctx context.Context, q api.Request) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	begun := false
-	err := c.call(ctx, clientRequest{path: admintypes.AdminPrefix + path, copy: func(body io.Reader) error {
+	err := c.call(ctx, clientRequest{path: q.Target, copy: func(body io.Reader) error {
 		begun = true
-		w, err := begin()
+		w, err := q.Begin()
 		if err != nil {
 			return err
 		}
@@ -130,7 +140,7 @@ func (c *Client) Copy(ctx context.Context, path string, begin func() (io.Writer,
 	if begun {
 		return err
 	}
-	return advise(path, err)
+	return advise(q.Target, err)
 }
 
 // idleTimeout is how long a member may pause while it sends a response.
@@ -156,17 +166,15 @@ var errCutOff = errors.New("the member cannot reach the other members")
 
 // Status returns the status of the first member that is connected to the other members. If no
 // member is connected, Status returns the first response received.
-func (c *Client) Status(ctx context.Context, into any) error {
-	var answer []byte
-	err := c.call(ctx, clientRequest{path: admintypes.AdminPrefix + admintypes.PathStatus, limit: maxResponseBytes, decode: func(data []byte) error {
-		var s struct {
-			CutOff bool `json:"cutOff"`
-		}
+func (c *Client) Status(ctx context.Context) (admintypes.Status, error) {
+	var answer *admintypes.Status
+	err := c.call(ctx, clientRequest{path: api.Status.Path, limit: maxResponseBytes, decode: func(data []byte) error {
+		var s admintypes.Status
 		if err := json.Unmarshal(data, &s); err != nil {
 			return err
 		}
 		if answer == nil || !s.CutOff {
-			answer = data
+			answer = &s
 		}
 		if s.CutOff {
 			return errCutOff
@@ -174,16 +182,9 @@ func (c *Client) Status(ctx context.Context, into any) error {
 		return nil
 	}})
 	if answer == nil {
-		return advise(admintypes.PathStatus, err)
+		return admintypes.Status{}, advise(api.Status.Path, err)
 	}
-	return json.Unmarshal(answer, into)
-}
-
-// CallLong is like Call, but for a request that takes a member minutes in a large cluster.
-func (c *Client) CallLong(ctx context.Context, path string, body, into any) error {
-	q := newClientRequest(path, body, into)
-	q.long = true
-	return advise(path, c.call(ctx, q))
+	return *answer, nil
 }
 
 // clientRequest is one request to a member.
@@ -205,20 +206,20 @@ type finalError struct{ error }
 
 func (c finalError) Unwrap() error { return c.error }
 
-// newClientRequest returns the request for Call.
-func newClientRequest(path string, body, into any) clientRequest {
-	q := clientRequest{path: admintypes.AdminPrefix + path, body: body, limit: maxResponseBytes}
-	if list, ok := into.(*[]byte); ok {
-		q.long, q.limit, q.decode = true, maxCRLBytes, func(answer []byte) error { *list = answer; return nil }
-	} else {
-		q.decode = func(answer []byte) error { return json.Unmarshal(answer, into) }
+// newClientRequest returns q with its size limit and its timeout.
+func newClientRequest(q api.Request) clientRequest {
+	out := clientRequest{path: q.Target, body: q.Body, limit: maxResponseBytes, long: q.Route.Slow}
+	out.decode = func(answer []byte) error { return json.Unmarshal(answer, q.Into) }
+	if raw, ok := q.Into.(*api.Raw); ok {
+		out.limit, out.decode = maxCRLBytes, func(answer []byte) error { *raw = answer; return nil }
+	} else if q.Route.Modes == api.Public {
+		out.limit = admintypes.MaxBody
 	}
-	return q
-}
-
-// publicRequest returns a request to a public port that expects a JSON response.
-func publicRequest(path string, body, into any) clientRequest {
-	return clientRequest{path: path, body: body, limit: admintypes.MaxBody, decode: func(answer []byte) error { return json.Unmarshal(answer, into) }}
+	if seal, ok := q.Body.(admintypes.SealRequest); ok && seal.Op == admintypes.SealProgress {
+		out.long = false // only the other operations may wait for a key provider
+	}
+	out.limit = cmp.Or(q.Limit, out.limit)
+	return out
 }
 
 // credentials returns the TLS settings for the next request.

@@ -18,6 +18,7 @@ import (
 	"testing"
 	"time"
 
+	"holdfast.dev/holdfast/internal/api"
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/base/fault"
@@ -47,16 +48,16 @@ func newTestMembers(t *testing.T) *testMembers {
 	say := func(text string) http.HandlerFunc {
 		return func(w http.ResponseWriter, _ *http.Request) { io.WriteString(w, text) }
 	}
-	m.start("up", say(`{"code":"up"}`))
-	m.start("second", say(`{"code":"second"}`))
-	m.start("cut off", say(`{"code":"cut off","cutOff":true}`))
+	m.start("up", say(`{"code":"up","name":"up"}`))
+	m.start("second", say(`{"code":"second","name":"second"}`))
+	m.start("cut off", say(`{"code":"cut off","name":"cut off","cutOff":true}`))
 	m.start("no leader", refuse(errNoLeader))
 	m.start("learner", refuse(fault.ErrLearner))
 	m.start("busy", refuse(fault.ErrTooManyRequests))
 	m.start("denies", refuse(errPermissionDenied))
 	m.start("has it", refuse(pkitypes.ErrAuthorityExists))
 	m.start("no member", say("<html>"))
-	m.start("elsewhere", say(`{"code":"elsewhere"}`))
+	m.start("elsewhere", say(`{"code":"elsewhere","name":"elsewhere"}`))
 	m.start("redirects", http.RedirectHandler(m.urls["elsewhere"], http.StatusTemporaryRedirect).ServeHTTP)
 	m.start("hangs", func(_ http.ResponseWriter, r *http.Request) {
 		io.Copy(io.Discard, r.Body)
@@ -125,8 +126,7 @@ func TestClientTriesInTurn(t *testing.T) {
 			}
 			m.were()
 			for range 2 {
-				var answer admintypes.RecoveryAnswer
-				if err := c.Call(t.Context(), "x", struct{}{}, &answer); err != nil || answer.Code != "up" {
+				if answer, err := api.BackupCode.Create.Call(t.Context(), c, api.None{}); err != nil || answer.Code != "up" {
 					t.Errorf("%+v, %v", answer, err)
 				}
 			}
@@ -141,7 +141,7 @@ func TestClientTriesInTurn(t *testing.T) {
 	}
 	for first, want := range map[string]error{"denies": errPermissionDenied, "has it": pkitypes.ErrAuthorityExists} {
 		m.were()
-		err := m.client(first, "up").Call(t.Context(), "x", struct{}{}, new(admintypes.RecoveryAnswer))
+		_, err := api.BackupCode.Create.Call(t.Context(), m.client(first, "up"), api.None{})
 		if asked := m.were(); !errors.Is(err, want) || err.Error() != want.Error() || !slices.Equal(asked, []string{first}) {
 			t.Errorf("%s: asked %q, %v", first, asked, err)
 		}
@@ -174,7 +174,7 @@ func TestUnansweredRequest(t *testing.T) {
 		if c.members[0] == "hangs" {
 			client.timeout = 50 * time.Millisecond
 		}
-		err := client.Call(t.Context(), c.path, nil, new(admintypes.RecoveryAnswer))
+		err := client.Send(t.Context(), api.Request{Route: api.Status.Spec, Target: admintypes.AdminPrefix + c.path, Into: new(admintypes.Status)})
 		if err == nil {
 			t.Errorf("%q: no error", c.members)
 			continue
@@ -199,18 +199,18 @@ func TestUnansweredRequest(t *testing.T) {
 	}
 	stranger := m.client("wants a certificate")
 	stranger.o.TLS.CAFile = ""
-	if err := stranger.Call(t.Context(), "x", nil, nil); !errors.Is(err, errNoTrust) {
+	if _, err := api.ListCAs.Call(t.Context(), stranger, api.None{}); !errors.Is(err, errNoTrust) {
 		t.Errorf("a server with a certificate of nobody known: %v", err)
 	}
-	if err := m.client("down").Call(t.Context(), "x?long=text", nil, nil); strings.Contains(err.Error(), "text") {
+	if _, err := api.ListAccess.Call(t.Context(), m.client("down"), api.AccessQuery{Name: "text"}); strings.Contains(err.Error(), "text") {
 		t.Errorf("an error shows the query: %v", err)
 	}
 	for _, endpoint := range []string{"ftp://x", "http://%"} {
-		if err := New(Options{Endpoints: []string{endpoint}}).Call(t.Context(), "x", nil, nil); !errors.Is(err, ErrEndpoint) {
+		if _, err := api.ListCAs.Call(t.Context(), New(Options{Endpoints: []string{endpoint}}), api.None{}); !errors.Is(err, ErrEndpoint) {
 			t.Errorf("%s: %v", endpoint, err)
 		}
 	}
-	if err := New(Options{}).Call(t.Context(), "x", nil, nil); !errors.Is(err, ErrEndpoint) {
+	if _, err := api.ListCAs.Call(t.Context(), New(Options{}), api.None{}); !errors.Is(err, ErrEndpoint) {
 		t.Errorf("without an endpoint: %v", err)
 	}
 }
@@ -228,9 +228,8 @@ func TestStatusOfClusterInParts(t *testing.T) {
 		{[]string{"down"}, ""},
 		{[]string{"denies", "up"}, ""},
 	} {
-		var answer admintypes.RecoveryAnswer
-		if err := m.client(c.members...).Status(t.Context(), &answer); answer.Code != c.want || (err == nil) != (c.want != "") {
-			t.Errorf("%q: %q, %v", c.members, answer.Code, err)
+		if answer, err := m.client(c.members...).Status(t.Context()); answer.Name != c.want || (err == nil) != (c.want != "") {
+			t.Errorf("%q: %q, %v", c.members, answer.Name, err)
 		}
 	}
 }

@@ -8,6 +8,7 @@ import (
 	"net/http"
 	"time"
 
+	"holdfast.dev/holdfast/internal/api"
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/base/fault"
@@ -80,7 +81,7 @@ func (l *CRLClient) List(ctx context.Context, name string, known CRLVersion) (de
 func (l *CRLClient) listOf(ctx context.Context, member, name string, known CRLVersion) ([]byte, CRLVersion, error) {
 	ctx, cancel := context.WithTimeout(ctx, crlTotalTimeout)
 	defer cancel()
-	r, err := http.NewRequestWithContext(ctx, http.MethodGet, "https://"+member+"/v1/crl/"+name+".crl?"+admintypes.QueryPresent, nil)
+	r, err := http.NewRequestWithContext(ctx, http.MethodGet, "https://"+member+api.PublicCRL.At(name+".crl").Target(api.CRLQuery{Present: true}), nil)
 	if err != nil {
 		return nil, known, err
 	}

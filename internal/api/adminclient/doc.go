@@ -5,10 +5,9 @@
 // no client certificate. Locate finds the cluster that issued a certificate, or its successor after
 // a failover.
 //
-// The package does not depend on the store or the server, so programs on hosts can import it. A
-// call that needs a type from a higher layer is defined next to that type and uses Client.Call or
-// Client.Copy; see certlog.FetchCheckpoint and backup.FollowCluster. Routes and bodies belong in
-// api/admintypes, handlers in server/adminapi, and flags and client contexts in the commands.
+// The package does not depend on the store or the server, so programs on hosts can import it.
+// Client implements api.Caller, so most routes need no code here. Routes and bodies belong in
+// package api, handlers in server/adminapi, and flags and client contexts in the commands.
 //
 // Client.mu is a leaf lock.
 package adminclient

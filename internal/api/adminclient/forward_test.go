@@ -7,6 +7,8 @@ import (
 	"net/http/httptest"
 	"sync/atomic"
 	"testing"
+
+	"holdfast.dev/holdfast/internal/api"
 )
 
 // countingMember returns the URL of a server, and the number of requests that it has received.
@@ -65,7 +67,7 @@ func TestLoginAgainAfterExpiry(t *testing.T) {
 		ok            bool
 	}{{0, 1, false}, {1, 1, true}, {2, 2, true}, {0, 3, false}} {
 		valid.Store(step.valid)
-		if err := c.Call(t.Context(), "status", nil, new(struct{})); (err == nil) != step.ok || logins.Load() != step.logins {
+		if _, err := api.Status.Call(t.Context(), c, api.None{}); (err == nil) != step.ok || logins.Load() != step.logins {
 			t.Errorf("%+v: %d logins, error %v", step, logins.Load(), err)
 		}
 	}

@@ -4,9 +4,9 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
-	"net/url"
 	"strings"
 
+	"holdfast.dev/holdfast/internal/api"
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/api/pkitypes"
 )
@@ -19,19 +19,19 @@ func (c *Client) Import(ctx context.Context, name string, p pkitypes.Portable, c
 			return nil, endpointError{fmt.Errorf("endpoint %s: refusing to send a CA key in plain text; use https://", e)}
 		}
 	}
-	path, state := admintypes.AuthorityPath(name, "/import"), new(pkitypes.Import)
-	if err := c.Call(ctx, path, admintypes.ImportBegin{Authority: p, Records: count}, state); err != nil {
+	state, err := api.BeginImport.At(name).Call(ctx, c, admintypes.ImportBegin{Authority: p, Records: count})
+	if err != nil {
 		return nil, err
 	}
-	path += "/" + url.PathEscape(state.ID)
+	id := state.ID
 	var batch []pkitypes.PortableRecord
 	size := 0
-	send := func() error {
-		err := c.Call(ctx, path+"/records", admintypes.ImportRecords{From: state.Done, Records: batch}, state)
+	send := func() (err error) {
+		state, err = api.ImportRecords.At(name, id).Call(ctx, c, admintypes.ImportRecords{From: state.Done, Records: batch})
 		batch, size = batch[:0], 0
 		return err
 	}
-	err := each(func(r pkitypes.PortableRecord) error {
+	err = each(func(r pkitypes.PortableRecord) error {
 		text, err := json.Marshal(r)
 		if batch, size = append(batch, r), size+len(text); err != nil || len(batch) < pkitypes.MaxBatch && size < admintypes.MaxBody/2 {
 			return err
@@ -42,7 +42,7 @@ func (c *Client) Import(ctx context.Context, name string, p pkitypes.Portable, c
 		err = send()
 	}
 	if err == nil {
-		err = c.Call(ctx, path+"/finish", p, state)
+		state, err = api.FinishImport.At(name, id).Call(ctx, c, p)
 	}
-	return state, err
+	return &state, err
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"time"
 
+	"holdfast.dev/holdfast/internal/api"
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/security/authn"
@@ -20,12 +21,11 @@ const joinTimeout = 30 * time.Second
 func Join(ctx context.Context, env authn.Env, token certs.Token, r pkitypes.JoinRequest) (*pkitypes.JoinResponse, error) {
 	c := New(Options{Endpoints: token.Endpoints, Env: env})
 	c.timeout, c.pins = joinTimeout, token.PinsRoot
-	answer := new(pkitypes.JoinResponse)
-	err := c.call(ctx, publicRequest(admintypes.PathJoin, r, answer))
+	answer, err := api.Join.Call(ctx, c, r)
 	if err != nil {
 		return nil, err
 	}
-	return answer, nil
+	return &answer, nil
 }
 
 // Cluster returns the ID of the cluster that accepts new members at the token's endpoints. A
@@ -33,8 +33,7 @@ func Join(ctx context.Context, env authn.Env, token certs.Token, r pkitypes.Join
 // report the ID.
 func (c *Client) Cluster(ctx context.Context, token certs.Token) (uint64, error) {
 	c.pins = token.PinsRoot
-	var answer admintypes.ClusterAnswer
-	err := c.call(ctx, publicRequest(admintypes.PathJoin, nil, &answer))
+	answer, err := api.ClusterID.Call(ctx, c, api.None{})
 	return answer.Cluster, err
 }
 
@@ -46,7 +45,5 @@ const joinClusterTimeout = 2 * time.Minute
 // current cluster must be unused.
 func (c *Client) JoinCluster(ctx context.Context, token string) (admintypes.JoinedAnswer, error) {
 	c.timeout = joinClusterTimeout
-	var answer admintypes.JoinedAnswer
-	err := c.Call(ctx, admintypes.PathJoinCluster, admintypes.JoinClusterRequest{Token: token}, &answer)
-	return answer, err
+	return api.JoinCluster.Call(ctx, c, admintypes.JoinClusterRequest{Token: token})
 }

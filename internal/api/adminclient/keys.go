@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"holdfast.dev/holdfast/internal/api"
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/base/fault"
@@ -53,17 +54,17 @@ func (f *KeyClient) Follow(reported []string, keep bool) []string {
 
 // Trust returns the trust bundle for the issuer of this client's certificate, as served on the
 // public ports.
-func (f *KeyClient) Trust(ctx context.Context) (answer pkitypes.Trust, err error) {
-	err = f.call(ctx, admintypes.PathOwnTrust, nil, &answer)
-	return answer, err
+func (f *KeyClient) Trust(ctx context.Context) (pkitypes.Trust, error) {
+	return api.OwnTrust.Call(ctx, f, api.None{})
 }
 
 // keyTimeout is the per-member timeout when there are several members. Kubernetes API servers wait
 // only 3 seconds for the whole request.
 const keyTimeout = 1200 * time.Millisecond
 
-func (f *KeyClient) call(ctx context.Context, path string, body, into any) error {
-	err := f.members.Load().call(ctx, newClientRequest(path, body, into))
+// Send implements api.Caller.
+func (f *KeyClient) Send(ctx context.Context, q api.Request) error {
+	err := f.members.Load().call(ctx, newClientRequest(q))
 	var none endpointErrors
 	if errors.As(err, &none) {
 		return &unreachableError{none}
@@ -84,26 +85,22 @@ func (u *unreachableError) Error() string { return fmt.Sprintf("%v: %v", errUnre
 func (u *unreachableError) Unwrap() error { return errUnreachable }
 
 // Status implements kmsapi.Backend.
-func (f *KeyClient) Status(ctx context.Context) (answer pkitypes.KeyStatus, err error) {
-	err = f.call(ctx, "kms/status", nil, &answer)
-	return answer, err
+func (f *KeyClient) Status(ctx context.Context) (pkitypes.KeyStatus, error) {
+	return api.KMSStatus.Call(ctx, f, api.None{})
 }
 
 // Encrypt implements kmsapi.Backend.
-func (f *KeyClient) Encrypt(ctx context.Context, plain []byte) (answer pkitypes.Sealed, err error) {
-	err = f.call(ctx, "kms/encrypt", admintypes.Plain{Plaintext: plain}, &answer)
-	return answer, err
+func (f *KeyClient) Encrypt(ctx context.Context, plain []byte) (pkitypes.Sealed, error) {
+	return api.KMSEncrypt.Call(ctx, f, admintypes.Plain{Plaintext: plain})
 }
 
 // Decrypt implements kmsapi.Backend.
 func (f *KeyClient) Decrypt(ctx context.Context, sealed pkitypes.Sealed) ([]byte, error) {
-	var answer admintypes.Plain
-	err := f.call(ctx, "kms/decrypt", sealed, &answer)
+	answer, err := api.KMSDecrypt.Call(ctx, f, sealed)
 	return answer.Plaintext, err
 }
 
 // Renew requests a certificate with the same name for a new key.
-func (f *KeyClient) Renew(ctx context.Context, csr []byte) (answer pkitypes.EnrolResponse, err error) {
-	err = f.call(ctx, "kms/certificate", pkitypes.EnrolRequest{CSR: csr}, &answer)
-	return answer, err
+func (f *KeyClient) Renew(ctx context.Context, csr []byte) (pkitypes.EnrolResponse, error) {
+	return api.EnrollKMS.Call(ctx, f, pkitypes.EnrolRequest{CSR: csr})
 }

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"time"
 
-	"holdfast.dev/holdfast/internal/api/admintypes"
+	"holdfast.dev/holdfast/internal/api"
 	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/security/authn"
 )
@@ -138,13 +138,12 @@ func askAll(ctx context.Context, env authn.Env, o pkitypes.Origin, addresses []s
 func (r *Renewer) trustAt(ctx context.Context, address string) (*located, error) {
 	ctx, cancel := context.WithTimeout(ctx, locateTimeout)
 	defer cancel()
-	found := &located{address: address}
-	err := r.members.try(ctx, address, publicRequest(admintypes.PathTrust+r.origin.Authority, nil, &found.trust))
-	if err == nil && found.trust.Stale {
+	trust, err := api.Trust.At(r.origin.Authority).Call(ctx, r.members.only(address), api.None{})
+	if err == nil && trust.Stale {
 		err = errNotCurrent
 	}
 	if err != nil {
 		return nil, err
 	}
-	return found, nil
+	return &located{trust, address}, nil
 }

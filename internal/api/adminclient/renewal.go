@@ -11,6 +11,7 @@ import (
 	"slices"
 	"sync/atomic"
 
+	"holdfast.dev/holdfast/internal/api"
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/base/fault"
@@ -43,8 +44,7 @@ func NewRenewer(env authn.Env, o pkitypes.Origin) *Renewer {
 
 // Trust returns the current trust bundle.
 func (r *Renewer) Trust(ctx context.Context) (pkitypes.Trust, error) {
-	var t pkitypes.Trust
-	err := r.members.call(ctx, publicRequest(admintypes.PathTrust+r.origin.Authority, nil, &t))
+	t, err := api.Trust.At(r.origin.Authority).Call(ctx, r.members, api.None{})
 	return t, r.advise(err)
 }
 
@@ -69,8 +69,7 @@ func (r *Renewer) Renew(ctx context.Context, cert *x509.Certificate, key crypto.
 // renewAt gets the nonce from the same member that receives the request, so the members' clocks do
 // not need to be synchronized.
 func (r *Renewer) renewAt(ctx context.Context, member string, cert *x509.Certificate, key crypto.Signer, csr []byte, answer *admintypes.SignAnswer) error {
-	var n admintypes.NonceAnswer
-	err := r.members.try(ctx, member, publicRequest(admintypes.PathRenew, nil, &n))
+	n, err := api.Nonce.Call(ctx, r.members.only(member), api.None{})
 	if err != nil {
 		return err
 	}
@@ -79,7 +78,7 @@ func (r *Renewer) renewAt(ctx context.Context, member string, cert *x509.Certifi
 		return err
 	}
 	body := pkitypes.RenewRequest{Certificate: cert.Raw, CSR: csr, Nonce: n.Nonce, Proof: proof}
-	return r.members.try(ctx, member, clientRequest{path: admintypes.PathRenew, body: body, limit: admintypes.MaxBody, decode: func(data []byte) error {
+	return r.members.try(ctx, member, clientRequest{path: api.Renew.Path, body: body, limit: admintypes.MaxBody, decode: func(data []byte) error {
 		if err := json.Unmarshal(data, answer); err != nil {
 			return err
 		}
@@ -94,8 +93,8 @@ func (r *Renewer) renewAt(ctx context.Context, member string, cert *x509.Certifi
 // CheckIn reports the digest (Trust.Digest) of the trust bundle installed on a certificate's host.
 // It returns ErrNoRoute if the member runs an earlier release.
 func (r *Renewer) CheckIn(ctx context.Context, cert *x509.Certificate, key crypto.Signer, trusted []byte) error {
-	var n admintypes.NonceAnswer
-	if err := r.members.call(ctx, publicRequest(admintypes.PathRenew, nil, &n)); err != nil {
+	n, err := api.Nonce.Call(ctx, r.members, api.None{})
+	if err != nil {
 		return err
 	}
 	proof, err := certs.SignRenewal(r.members.o.Env.Rand, key, cert, trusted, n.Nonce)
@@ -103,7 +102,8 @@ func (r *Renewer) CheckIn(ctx context.Context, cert *x509.Certificate, key crypt
 		return err
 	}
 	body := pkitypes.CheckIn{Certificate: cert.Raw, Trusted: trusted, Nonce: n.Nonce, Proof: proof}
-	return r.members.try(ctx, r.members.Endpoint(), publicRequest(admintypes.PathCheckIn, body, new(struct{})))
+	_, err = api.CheckIn.Call(ctx, r.members.only(r.members.Endpoint()), body)
+	return err
 }
 
 // advise adds a hint to an error.

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 
+	"holdfast.dev/holdfast/internal/api"
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/base/fault"
@@ -18,8 +19,8 @@ func RequestAsWorkload(ctx context.Context, env authn.Env, o pkitypes.Origin, b 
 	if err != nil {
 		return nil, err
 	}
-	answer := new(admintypes.SignAnswer)
-	return answer, NewRenewer(env, o).members.call(ctx, publicRequest(admintypes.PathRequest, b, answer))
+	answer, err := api.RequestCertificate.Call(ctx, NewRenewer(env, o).members, b)
+	return &answer, err
 }
 
 // Request uses a request token to obtain a certificate. Like a Client, Request tries the token's
@@ -28,20 +29,22 @@ func RequestAsWorkload(ctx context.Context, env authn.Env, o pkitypes.Origin, b 
 func Request(ctx context.Context, env authn.Env, token certs.Token, b admintypes.RequestBody) (*admintypes.SignAnswer, error) {
 	c := New(Options{Endpoints: token.Endpoints, Env: env})
 	c.pins, b.Token = token.PinsRoot, token.Text()
-	answer := new(admintypes.SignAnswer)
-	err := c.call(ctx, publicRequest(admintypes.PathRequest, b, answer))
+	answer, err := api.RequestCertificate.Call(ctx, c, b)
 	for range maxFailovers {
-		var trust pkitypes.Trust
-		if !errors.Is(err, pkitypes.ErrTakenOver) || c.call(ctx, publicRequest(admintypes.PathTrust+b.Authority, nil, &trust)) != nil || len(trust.Standbys) == 0 {
+		if !errors.Is(err, pkitypes.ErrTakenOver) {
+			break
+		}
+		trust, trustErr := api.Trust.At(b.Authority).Call(ctx, c, api.None{})
+		if trustErr != nil || len(trust.Standbys) == 0 {
 			break
 		}
 		c = New(Options{Endpoints: trust.Standbys, Env: env})
 		c.pins = token.PinsRoot
-		err = c.call(ctx, publicRequest(admintypes.PathRequest, b, answer))
+		answer, err = api.RequestCertificate.Call(ctx, c, b)
 	}
 	var none endpointErrors
 	if errors.As(err, &none) {
 		err = fault.Advise(err, errNoAnswer.WithHint("check that a member is running and that this host can reach the public ports listed in the token. After a failover, add --origin with the new cluster's renew.yaml. If the cluster's root was rotated after the token was created (holdfast rotate ca), ask an admin for a new token"))
 	}
-	return answer, err
+	return &answer, err
 }

@@ -12,6 +12,7 @@ import (
 	"strings"
 	"syscall"
 
+	"holdfast.dev/holdfast/internal/api"
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/base/fault"
 )
@@ -67,7 +68,7 @@ func advise(path string, err error) error {
 		err = fmt.Errorf("%w: %w", errNoAnswer, err)
 	}
 	hint := ""
-	if path != admintypes.PathStatus && slices.ContainsFunc(none, attempt.unavailable) {
+	if path != api.Status.Path && slices.ContainsFunc(none, attempt.unavailable) {
 		hint = "the member is running, but the cluster is temporarily unable to serve this request; run `holdfast status` for details"
 	}
 	for _, a := range none {
@@ -75,7 +76,7 @@ func advise(path string, err error) error {
 			hint = a.hint()
 		}
 	}
-	if hint == "" && path != admintypes.PathStatus && slices.ContainsFunc(none, attempt.timedOut) {
+	if hint == "" && path != api.Status.Path && slices.ContainsFunc(none, attempt.timedOut) {
 		hint = "if a member is running at this endpoint, run `holdfast status` for details"
 	}
 	if slices.ContainsFunc(none, attempt.certificateRejected) { // the cluster is reachable, so do not report it as unavailable
@@ -125,6 +126,7 @@ func SocketHint(err error) string {
 // hint returns advice for the failed attempt, or "" if the error needs no explanation.
 func (a attempt) hint() string {
 	var refusal *fault.Error
+	var mode admintypes.ModeError
 	plain, host := true, a.endpoint
 	if scheme, rest, ok := strings.Cut(a.endpoint, "://"); ok {
 		plain, host = scheme == "http", rest
@@ -132,6 +134,8 @@ func (a attempt) hint() string {
 	switch text := a.why.Error(); {
 	case errors.As(a.why, &refusal):
 		return refusal.Hint
+	case errors.As(a.why, &mode):
+		return mode.Hint
 	case strings.HasPrefix(a.endpoint, "unix://") && SocketHint(a.why) != "":
 		return SocketHint(a.why)
 	case plain && (errors.Is(a.why, io.EOF) || errors.Is(a.why, syscall.ECONNRESET) || strings.Contains(text, "malformed HTTP response")):
@@ -143,7 +147,7 @@ func (a attempt) hint() string {
 	case errors.Is(a.why, errNoLogin):
 		return "logging in requires etcd's JSON gateway on this port (--enable-grpc-gateway, on by default)"
 	case errors.Is(a.why, errRedirect), strings.Contains(text, "Not Found"):
-		return "check that this is the client port of a Holdfast member (2379 by default). A Consul agent supports only `holdfast audit`, `holdfast backup` and `holdfast upgrade`. If the member runs an earlier release that lacks this command, use another member or upgrade it"
+		return "check that this is the client port of a Holdfast member (2379 by default). If the member runs an earlier release that lacks this command, use another member or upgrade it"
 	case errors.As(a.why, new(x509.UnknownAuthorityError)):
 		return "the server is a member of another cluster, whose CA this command does not trust. Run `holdfast context list` to see the clusters that you have " +
 			"certificates for, and select one with --context NAME. For any other cluster, specify its CA and a client certificate (see --help)"

@@ -10,15 +10,6 @@ import (
 	"holdfast.dev/holdfast/internal/base/fault"
 )
 
-// Paths of the routes for subjects, relative to AdminPrefix.
-const (
-	PathAccess       = "access"
-	PathAccessSelf   = "access/self"
-	PathAccessAdd    = "access/add"
-	PathAccessRemove = "access/remove"
-	PathAccessCheck  = "access/check"
-)
-
 // ErrConsulAgent is returned on a Consul agent for every request about subjects except a check.
 var ErrConsulAgent = fault.New(fault.Unsupported, "a Consul agent controls access with ACL tokens instead of subjects").
 	WithHint("manage tokens and policies with `holdfast consul acl`")

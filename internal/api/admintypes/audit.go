@@ -1,9 +1,7 @@
 package admintypes
 
 import (
-	"net/url"
 	"regexp"
-	"strconv"
 	"time"
 
 	"holdfast.dev/holdfast/internal/api/pkitypes"
@@ -35,51 +33,12 @@ type AuditReport struct {
 	End    time.Time `json:"end,omitzero"`
 }
 
-// Encode returns q as the query string of a URL.
-func (q AuditQuery) Encode() string {
-	v := url.Values{}
-	set := func(name, value string, given bool) {
-		if given {
-			v.Set(name, value)
-		}
-	}
-	set("from", strconv.FormatUint(q.From, 10), q.From != 0)
-	set("since", q.Since.UTC().Format(time.RFC3339Nano), !q.Since.IsZero())
-	set("last", strconv.FormatUint(q.Last, 10), q.Last != 0)
-	set("follow", "true", q.Follow)
-	set("signed", "true", q.Signed)
-	set("verify", "true", q.Verify)
-	return v.Encode()
-}
-
-// ParseAuditQuery parses a query produced by Encode.
-func ParseAuditQuery(v url.Values) (q AuditQuery, err error) {
-	for name := range v {
-		text := v.Get(name)
-		switch name {
-		case "from":
-			q.From, err = strconv.ParseUint(text, 10, 64)
-		case "last":
-			q.Last, err = strconv.ParseUint(text, 10, 64)
-		case "since":
-			q.Since, err = time.Parse(time.RFC3339Nano, text)
-		case "follow":
-			q.Follow, err = strconv.ParseBool(text)
-		case "signed":
-			q.Signed, err = strconv.ParseBool(text)
-		case "verify":
-			q.Verify, err = strconv.ParseBool(text)
-		default:
-			return q, pkitypes.ErrBadRequest.WithHint("unknown parameter %q", name)
-		}
-		if err != nil {
-			return q, pkitypes.ErrBadRequest.WithHint("cannot parse %s=%q", name, text)
-		}
-	}
+// CheckQuery returns an error if the parameters contradict each other.
+func (q AuditQuery) CheckQuery() error {
 	if q.Verify && (q.From != 0 || q.Last != 0 || q.Follow || !q.Since.IsZero()) {
-		return q, pkitypes.ErrBadRequest.WithHint("verify applies to the entire audit log and cannot be combined with from, since, last or follow")
+		return pkitypes.ErrBadRequest.WithHint("verify applies to the entire audit log and cannot be combined with from, since, last or follow")
 	}
-	return q, nil
+	return nil
 }
 
 // AuditEnd is the last line of an audit log response.
@@ -87,76 +46,23 @@ type AuditEnd struct {
 	Report *AuditReport `json:"report"`
 }
 
-// PathAuditSearch is the path, relative to AdminPrefix, that returns the newest audit events that
-// match a query.
-const PathAuditSearch = "audit/search"
-
 // AuditSearch is an audit.Query that a client has sent.
 type AuditSearch audit.Query
 
 // MaxAuditSearch is the largest audit.Query.Limit, and the default.
 const MaxAuditSearch = 100
 
-// EncodeAuditSearch returns q as the query string of a URL.
-func EncodeAuditSearch(q audit.Query) string {
-	v := url.Values{}
-	set := func(name, value string, given bool) {
-		if given {
-			v.Set(name, value)
-		}
-	}
-	set("actor", q.Actor, q.Actor != "")
-	set("action", q.Action, q.Action != "")
-	set("outcome", q.Outcome, q.Outcome != "")
-	set("text", q.Text, q.Text != "")
-	set("since", q.Since.UTC().Format(time.RFC3339Nano), !q.Since.IsZero())
-	set("until", q.Until.UTC().Format(time.RFC3339Nano), !q.Until.IsZero())
-	set("after", strconv.FormatUint(q.After, 10), q.After != 0)
-	set("before", strconv.FormatUint(q.Before, 10), q.Before != 0)
-	set("limit", strconv.Itoa(q.Limit), q.Limit != 0)
-	return v.Encode()
-}
-
-// ParseAuditSearch parses a query produced by EncodeAuditSearch.
-func ParseAuditSearch(v url.Values) (q audit.Query, err error) {
-	q.Limit = MaxAuditSearch
-	for name := range v {
-		text := v.Get(name)
-		switch name {
-		case "actor":
-			q.Actor = text
-		case "action":
-			q.Action = text
-		case "outcome":
-			q.Outcome = text
-		case "text":
-			q.Text = text
-		case "since":
-			q.Since, err = time.Parse(time.RFC3339Nano, text)
-		case "until":
-			q.Until, err = time.Parse(time.RFC3339Nano, text)
-		case "after":
-			q.After, err = strconv.ParseUint(text, 10, 64)
-		case "before":
-			q.Before, err = strconv.ParseUint(text, 10, 64)
-		case "limit":
-			q.Limit, err = strconv.Atoi(text)
-		default:
-			return q, pkitypes.ErrBadRequest.WithHint("unknown parameter %q", name)
-		}
-		if err != nil {
-			return q, pkitypes.ErrBadRequest.WithHint("cannot parse %s=%q", name, text)
-		}
-	}
+// CheckQuery returns an error if a parameter is out of range.
+func (q AuditSearch) CheckQuery() error {
 	switch {
 	case !audit.ValidOutcome(q.Outcome):
-		return q, pkitypes.ErrBadRequest.WithHint("the outcome must be asked, done or refused")
+		return pkitypes.ErrBadRequest.WithHint("the outcome must be asked, done or refused")
 	case q.Limit < 1 || q.Limit > MaxAuditSearch:
-		return q, pkitypes.ErrBadRequest.WithHint("the limit must be between 1 and %d", MaxAuditSearch)
+		return pkitypes.ErrBadRequest.WithHint("the limit must be between 1 and %d", MaxAuditSearch)
 	case len(q.Actor)+len(q.Action)+len(q.Text) > maxAuditFilter:
-		return q, pkitypes.ErrBadRequest.WithHint("the actor, action and text must not exceed %d bytes together", maxAuditFilter)
+		return pkitypes.ErrBadRequest.WithHint("the actor, action and text must not exceed %d bytes together", maxAuditFilter)
 	}
-	return q, nil
+	return nil
 }
 
 // maxAuditFilter bounds the cost of matching one event.

@@ -1,16 +1,9 @@
 package admintypes
 
 import (
-	"net/url"
-
 	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/security/certs"
 )
-
-// AuthorityPath returns the path of the named CA below AdminPrefix, followed by rest.
-func AuthorityPath(name, rest string) string {
-	return "ca/authorities/" + url.PathEscape(name) + rest
-}
 
 // CreateBody is the request to create a CA.
 type CreateBody struct {

@@ -61,5 +61,5 @@ func DecodeFault(status int, body []byte) error {
 	return f
 }
 
-// ErrSealOnly is the response of SealOnly to all other requests.
+// ErrSealOnly is the response of an api.SealSocket to the routes of other modes.
 var ErrSealOnly = fault.New(fault.Unsupported, "this admin socket serves only `holdfast seal`")

@@ -1,13 +1,5 @@
 package admintypes
 
-// Routes that only an admin socket serves. Both take a POST with an empty JSON object.
-const (
-	// PathHostCredential returns a HostCredential.
-	PathHostCredential = "host/credential"
-	// PathRemoveKey removes the admin keys from the member's disk, and returns a KeyRemoval.
-	PathRemoveKey = "host/remove-key"
-)
-
 // HostCredential is the admin certificate of a member's host. A local admin keeps it in memory, and
 // uses it to reach the other members.
 type HostCredential struct {

@@ -6,10 +6,6 @@ import (
 	"holdfast.dev/holdfast/internal/base/fault"
 )
 
-// PathSeal is the route that manages the keys of one data directory. A POST carries a SealRequest
-// and returns a SealState.
-const PathSeal = "seal"
-
 // ErrSealSilent means that the member in SealRequest.Member is down or unreachable. Its kind keeps a
 // client from repeating a change through another endpoint.
 var ErrSealSilent = fault.New(fault.Conflict, "the member did not answer the key request")

@@ -5,13 +5,6 @@ type ForgetRequest struct {
 	Standby string `json:"standby"`
 }
 
-// ReadOnlyRequest contains the fields of a ReadOnlyChange that are sent in the body.
-type ReadOnlyRequest struct {
-	Cluster   uint64 `json:"cluster,string,omitempty"`
-	On        bool   `json:"on"`
-	Successor string `json:"successor,omitempty"`
-}
-
 // ReadOnlyAnswer contains the index of the last log entry that may have changed data.
 type ReadOnlyAnswer struct {
 	Index uint64 `json:"index,string"`

@@ -30,11 +30,6 @@ func (e LogEntry) Record() (name string, ok bool) {
 	return string(rest), ok
 }
 
-// LogFind is the request body for looking up the log entry of a certificate.
-type LogFind struct {
-	Certificate []byte `json:"certificate"` // DER
-}
-
 // LogEntries is one page of log entries.
 type LogEntries struct {
 	Entries []LogEntry `json:"entries"`

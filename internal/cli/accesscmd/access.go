@@ -3,12 +3,12 @@ package accesscmd
 import (
 	"errors"
 	"fmt"
-	"net/url"
 	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
 
+	"holdfast.dev/holdfast/internal/api"
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/base/shell"
@@ -80,8 +80,8 @@ lists them.`,
 			}
 			var done removal
 			for first := true; first || r.From != ""; first = false {
-				var page admintypes.AccessRemoved
-				if err := cmdutil.Call(cmd.Context(), &t, admintypes.PathAccessRemove, r, &page); err != nil {
+				page, err := api.RemoveAccess.Call(cmd.Context(), &t, r)
+				if err != nil {
 					return err
 				}
 				r.Kind, r.From = page.Kind, page.Next
@@ -110,10 +110,7 @@ func (r *removal) findRemaining(cmd *cobra.Command, t *cmdutil.Target) {
 	if r.Kind != admintypes.KindUser && r.Kind != policy.AdminRole.String() && !slices.Contains(r.Roles, policy.CAOperatorRole.String()) {
 		return
 	}
-	query := url.Values{"by": {r.Name}}
-	if !slices.Contains(r.Roles, policy.CAOperatorRole.String()) {
-		query.Set("unattributed", "")
-	}
+	query := pkitypes.CredentialQuery{By: r.Name, Unattributed: !slices.Contains(r.Roles, policy.CAOperatorRole.String())}
 	found, err := cmdutil.ListCredentials(cmd.Context(), t, query)
 	if err != nil {
 		fmt.Fprintf(cmd.ErrOrStderr(), "note: credentials that this identity created remain valid, but could not be listed; run `holdfast credential list --by %s`\n", shell.Quote(r.Name))
@@ -192,8 +189,8 @@ is a Consul KV entry.`,
   holdfast access check nightly do backup-take`,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			r.Name, r.Verb, r.Resource = args[0], args[1], args[2]
-			var d admintypes.AccessDecision
-			if err := cmdutil.Call(cmd.Context(), &t, admintypes.PathAccessCheck, r, &d); err != nil {
+			d, err := api.CheckAccess.Call(cmd.Context(), &t, r)
+			if err != nil {
 				return err
 			}
 			format := "allowed: %s may %s\nreason: %s\n"

@@ -9,6 +9,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"holdfast.dev/holdfast/internal/api"
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/base/config"
 	"holdfast.dev/holdfast/internal/cli/cmdutil"
@@ -120,8 +121,8 @@ func (a *adder) run() (err error) {
 	case ttl && a.dir == "":
 		return cmdutil.UsageError(errors.New("--ttl applies only to a new certificate; add --out DIR"))
 	}
-	var caller admintypes.AccessSelf
-	if err := cmdutil.Call(a.cmd.Context(), &a.target, admintypes.PathAccessSelf, nil, &caller); err != nil {
+	caller, err := api.ShowSelf.Call(a.cmd.Context(), &a.target, api.None{})
+	if err != nil {
 		return err
 	}
 	if caller.Mode == string(config.ModeEtcd) {
@@ -149,8 +150,9 @@ func (a *adder) send() error {
 	return a.call()
 }
 
-func (a *adder) call() error {
-	return cmdutil.Call(a.cmd.Context(), &a.target, admintypes.PathAccessAdd, a.request, &a.result.AccessAdded)
+func (a *adder) call() (err error) {
+	a.result.AccessAdded, err = api.AddAccess.Call(a.cmd.Context(), &a.target, a.request)
+	return err
 }
 
 func (a *adder) note(format string, args ...any) {

@@ -6,12 +6,12 @@ import (
 	"encoding/pem"
 	"errors"
 	"fmt"
-	"net/url"
 	"os"
 	"path/filepath"
 	"slices"
 	"strings"
 
+	"holdfast.dev/holdfast/internal/api"
 	"holdfast.dev/holdfast/internal/api/adminclient"
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/api/hostcert"
@@ -63,8 +63,7 @@ func (a *adder) identify(endpoints []string) (self admintypes.AccessSelf, err er
 	}
 	files := hostcert.In(a.dir)
 	c := contexts.Context{Endpoints: endpoints, CAFile: files.CA, CertFile: files.Cert, KeyFile: files.Key}
-	err = adminclient.New(cmdutil.ClientOptions(c)).Call(a.cmd.Context(), admintypes.PathAccessSelf, nil, &self)
-	return self, err
+	return api.ShowSelf.Call(a.cmd.Context(), adminclient.New(cmdutil.ClientOptions(c)), api.None{})
 }
 
 // identifyAgent is like identify for an agent certificate, which the client port does not accept.
@@ -74,8 +73,8 @@ func (a *adder) identifyAgent() (self admintypes.AccessSelf, err error) {
 	if err != nil {
 		return self, err
 	}
-	var list admintypes.AccessList
-	if err := cmdutil.Call(a.cmd.Context(), &a.target, admintypes.PathAccess+"?name="+url.QueryEscape(leaf.Subject.CommonName), nil, &list); err != nil {
+	list, err := api.ListAccess.Call(a.cmd.Context(), &a.target, api.AccessQuery{Name: leaf.Subject.CommonName})
+	if err != nil {
 		return self, err
 	}
 	for _, i := range list.Identities {
@@ -131,7 +130,8 @@ func (a *adder) keepCertificate(endpoints []string) error {
 
 // clusterIsDown reports whether the command's own credentials get no response either.
 func (a *adder) clusterIsDown() bool {
-	return cmdutil.Call(a.cmd.Context(), &a.target, admintypes.PathAccessSelf, nil, new(admintypes.AccessSelf)) != nil
+	_, err := api.ShowSelf.Call(a.cmd.Context(), &a.target, api.None{})
+	return err != nil
 }
 
 // newCertificate sends the request, and then issues a certificate and writes all files. If it is
@@ -184,7 +184,7 @@ func (a *adder) issue() (keyPEM []byte, signed admintypes.SignAnswer, err error)
 		return nil, signed, err
 	}
 	body := admintypes.SignBody{CSR: string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE REQUEST", Bytes: csr})), Life: certs.Duration(a.ttl)}
-	err = cmdutil.Call(a.cmd.Context(), &a.target, admintypes.AuthorityPath(a.result.Kind, "/sign"), body, &signed)
+	signed, err = api.Sign.At(a.result.Kind).Call(a.cmd.Context(), &a.target, body)
 	return keyPEM, signed, err
 }
 

@@ -3,7 +3,6 @@ package accesscmd
 import (
 	"crypto/rand"
 	"fmt"
-	"net/url"
 	"regexp"
 	"slices"
 	"strings"
@@ -62,7 +61,7 @@ func (a *adder) verifyToken() error {
 	if err != nil {
 		return err
 	}
-	valid, err := cmdutil.ListCredentials(a.cmd.Context(), &a.target, url.Values{"kind": {admintypes.KindConsulToken}})
+	valid, err := cmdutil.ListCredentials(a.cmd.Context(), &a.target, pkitypes.CredentialQuery{Kind: admintypes.KindConsulToken})
 	if err != nil {
 		return err
 	}

@@ -4,12 +4,12 @@ import (
 	"cmp"
 	"fmt"
 	"io"
-	"net/url"
 	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
 
+	"holdfast.dev/holdfast/internal/api"
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/base/config"
 	"holdfast.dev/holdfast/internal/cli/cmdutil"
@@ -57,16 +57,16 @@ if they have the same name.`,
 			if args[0] == "" {
 				return errNoName
 			}
-			return list(cmd, &t, "?name="+url.QueryEscape(args[0]), printDetails)
+			return list(cmd, &t, args[0], printDetails)
 		},
 	}
 	addCommonFlags(cmd, &t)
 	return cmd
 }
 
-func list(cmd *cobra.Command, t *cmdutil.Target, query string, printText func(*cmdutil.Table, *admintypes.AccessList)) error {
-	var l admintypes.AccessList
-	if err := cmdutil.Call(cmd.Context(), t, admintypes.PathAccess+query, nil, &l); err != nil {
+func list(cmd *cobra.Command, t *cmdutil.Target, name string, printText func(*cmdutil.Table, *admintypes.AccessList)) error {
+	l, err := api.ListAccess.Call(cmd.Context(), t, api.AccessQuery{Name: name})
+	if err != nil {
 		return err
 	}
 	if l.Mode == string(config.ModeEtcd) && !l.AuthEnabled {

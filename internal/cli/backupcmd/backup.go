@@ -5,11 +5,11 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"net/url"
 	"time"
 
 	"github.com/spf13/cobra"
 
+	"holdfast.dev/holdfast/internal/api"
 	"holdfast.dev/holdfast/internal/api/backuptypes"
 	"holdfast.dev/holdfast/internal/base/shell"
 	"holdfast.dev/holdfast/internal/base/userfile"
@@ -53,17 +53,13 @@ For point-in-time recovery, use "holdfast backup schedule".`,
 			if err != nil {
 				return err
 			}
-			q := url.Values{"recipient": recipients}
+			q := api.BackupQuery{Recipients: recipients}
 			if local {
-				q.Set("local", "true")
-			}
-			path := "backup"
-			if text := q.Encode(); text != "" {
-				path += "?" + text
+				q.Local = "true"
 			}
 			p := cmdutil.NewProgress(cmd.ErrOrStderr(), "written")
 			file, err := WriteBackup(cmd.Context(), args[0], cmd.OutOrStdout(), func(ctx context.Context, begin func() (io.Writer, error)) error {
-				return members.Copy(ctx, path, func() (io.Writer, error) {
+				return api.TakeBackup.Copy(ctx, members, q, func() (io.Writer, error) {
 					w, err := begin()
 					return io.MultiWriter(w, p), err
 				})
@@ -75,8 +71,8 @@ For point-in-time recovery, use "holdfast backup schedule".`,
 			if err := printWritten(cmd, file, output); err != nil {
 				return err
 			}
-			var s backuptypes.RecoveryStatus
-			if err := members.Call(cmd.Context(), "backup/recovery", nil, &s); err == nil && s.RootKey == backuptypes.RootKeyMissing {
+			s, err := api.ShowBackupCode.Call(cmd.Context(), members, api.None{})
+			if err == nil && s.RootKey == backuptypes.RootKeyMissing {
 				fmt.Fprintln(cmd.ErrOrStderr(), "the backup does not contain the root CA key: the member that holds the key has not run since the recovery code was created")
 			}
 			return nil

@@ -2,7 +2,6 @@ package backupcmd
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -13,6 +12,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"holdfast.dev/holdfast/internal/api"
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/api/backuptypes"
 	"holdfast.dev/holdfast/internal/backup/backupplan"
@@ -42,7 +42,7 @@ all files of a range exist. To verify the contents of the files, use
 			l := new(backuptypes.Listing)
 			var err error
 			if len(args) == 0 {
-				err = askDestination(cmd.Context(), &t, "backup/list", l)
+				*l, err = api.ListBackups.UpTo(maxListing).Call(cmd.Context(), &t, api.None{})
 			} else {
 				l, err = listBackups(cmd.Context(), args[0])
 			}
@@ -63,15 +63,8 @@ all files of a range exist. To verify the contents of the files, use
 	return cmd
 }
 
-// askDestination is like cmdutil.Call, for requests that make the member list its backup
-// destination. Such requests can take minutes.
-func askDestination(ctx context.Context, t *cmdutil.Target, path string, into any) error {
-	var answer []byte
-	if err := cmdutil.Call(ctx, t, path, nil, &answer); err != nil {
-		return err
-	}
-	return json.Unmarshal(answer, into)
-}
+// maxListing is the size limit of a response about the files at a backup destination, in bytes.
+const maxListing = 1 << 30
 
 // openDestination opens a directory or an S3 prefix. A directory must already exist.
 func openDestination(ctx context.Context, destination string) (blobstore.Store, error) {

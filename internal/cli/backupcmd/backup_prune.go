@@ -9,8 +9,8 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"holdfast.dev/holdfast/internal/api"
 	"holdfast.dev/holdfast/internal/api/admintypes"
-	"holdfast.dev/holdfast/internal/api/backuptypes"
 	"holdfast.dev/holdfast/internal/backup/backupplan"
 	"holdfast.dev/holdfast/internal/backup/blobstore"
 	"holdfast.dev/holdfast/internal/base/shell"
@@ -132,8 +132,8 @@ func (p *pruneFlags) refuseNeeded(ctx context.Context, plan *backupplan.Plan, cl
 	// Two running clusters may share a destination, so ask the current cluster if it is reachable.
 	ctx, cancel := context.WithTimeout(ctx, 3*time.Second)
 	defer cancel()
-	var s backuptypes.Status
-	if cmdutil.Call(ctx, &p.t, "backup/schedule", nil, &s) == nil && s.Cluster == admintypes.HexID(cluster.ID) && s.Schedule != nil {
+	s, err := api.BackupStatus.Call(ctx, &p.t, api.None{})
+	if err == nil && s.Cluster == admintypes.HexID(cluster.ID) && s.Schedule != nil {
 		return cmdutil.WithHint(errors.New("the specified cluster is running and has a backup schedule"), hint)
 	}
 	return nil

@@ -6,6 +6,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"holdfast.dev/holdfast/internal/api"
 	"holdfast.dev/holdfast/internal/api/backuptypes"
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/cli/cmdutil"
@@ -35,7 +36,7 @@ directory recovery code, use "holdfast seal recovery create".`,
 		Example: `  holdfast backup recovery create > code
   holdfast backup recovery create --if-missing >> code`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			change := cmdutil.NewCodeChange(cmd, &t, cmdutil.PathBackupCode, yes)
+			change := cmdutil.NewCodeChange(cmd, &t, api.BackupCode, yes)
 			change.IfMissing = ifMissing
 			if err := change.Prepare(cmd.Context()); err != nil {
 				return err
@@ -63,8 +64,8 @@ directory recovery code, use "holdfast seal recovery create".`,
 		Use: "show", Short: "Show the active code's ID and the backup signing key", Args: cobra.NoArgs,
 		Example: "  holdfast backup recovery show",
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			var s backuptypes.RecoveryStatus
-			if err := cmdutil.Call(cmd.Context(), &shown, "backup/recovery", nil, &s); err != nil {
+			s, err := api.ShowBackupCode.Call(cmd.Context(), &shown, api.None{})
+			if err != nil {
 				return err
 			}
 			if s.Code == "" {

@@ -14,6 +14,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"holdfast.dev/holdfast/internal/api"
 	"holdfast.dev/holdfast/internal/api/adminclient"
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/api/backuptypes"
@@ -96,8 +97,8 @@ func (o *scheduleFlags) run(cmd *cobra.Command, t *cmdutil.Target, args []string
 	}
 	if len(args) == 1 {
 		if refusal := checkScheduleMove(cmd, args[0]); refusal != nil {
-			var before backuptypes.Status
-			if err := members.Call(cmd.Context(), "backup/schedule", nil, &before); err != nil {
+			before, err := api.BackupStatus.Call(cmd.Context(), members, api.None{})
+			if err != nil {
 				return err
 			}
 			if before.Schedule != nil && before.Schedule.To != change.To {
@@ -105,8 +106,7 @@ func (o *scheduleFlags) run(cmd *cobra.Command, t *cmdutil.Target, args []string
 			}
 		}
 	}
-	var r backuptypes.ScheduleResult
-	err = members.Call(cmd.Context(), "backup/schedule/change", change, &r)
+	r, err := api.ChangeSchedule.Call(cmd.Context(), members, change)
 	if errors.Is(err, admintypes.ErrNoRoute) {
 		r, err = changeOnEarlierRelease(cmd.Context(), members, change)
 	}
@@ -151,8 +151,8 @@ func (o *scheduleFlags) change(cmd *cobra.Command, args []string) (c backuptypes
 // changeOnEarlierRelease applies a change through a member that runs an earlier release and can
 // only replace the whole schedule.
 func changeOnEarlierRelease(ctx context.Context, members *adminclient.Client, c backuptypes.ScheduleChange) (r backuptypes.ScheduleResult, err error) {
-	var before backuptypes.Status
-	if err := members.Call(ctx, "backup/schedule", nil, &before); err != nil {
+	before, err := api.BackupStatus.Call(ctx, members, api.None{})
+	if err != nil {
 		return r, err
 	}
 	r.Previous = before.Schedule
@@ -170,7 +170,7 @@ func changeOnEarlierRelease(ctx context.Context, members *adminclient.Client, c 
 	}
 	r.NewKeys = blobstore.Settings(c.Credentials).HasKeys() // the previously stored credentials are unknown
 	request := backuptypes.ScheduleRequest{To: want.To, Every: want.Every, Log: want.Log, Keep: want.Keep, Recipients: want.Recipients, Credentials: c.Credentials}
-	err = members.Call(ctx, "backup/schedule", request, &r.Status)
+	r.Status, err = api.SetSchedule.Call(ctx, members, request)
 	return r, err
 }
 
@@ -180,12 +180,12 @@ func (o *scheduleFlags) end(cmd *cobra.Command, t *cmdutil.Target) error {
 	if err != nil {
 		return err
 	}
-	var before backuptypes.Status
-	if err := members.Call(cmd.Context(), "backup/schedule", nil, &before); err != nil {
+	before, err := api.BackupStatus.Call(cmd.Context(), members, api.None{})
+	if err != nil {
 		return err
 	}
 	r := backuptypes.ScheduleResult{Previous: before.Schedule}
-	if err := members.Call(cmd.Context(), "backup/schedule", backuptypes.ScheduleRequest{}, &r.Status); err != nil {
+	if r.Status, err = api.SetSchedule.Call(cmd.Context(), members, backuptypes.ScheduleRequest{}); err != nil {
 		return err
 	}
 	return o.print(cmd, &r)

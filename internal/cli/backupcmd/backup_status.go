@@ -8,6 +8,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"holdfast.dev/holdfast/internal/api"
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/api/backuptypes"
 	"holdfast.dev/holdfast/internal/cli/cmdutil"
@@ -34,8 +35,8 @@ destination immediately. The command prints only problems, and exits with status
 			if check {
 				return checkBackups(cmd, &t, output)
 			}
-			var s backuptypes.Status
-			if err := cmdutil.Call(cmd.Context(), &t, "backup/schedule", nil, &s); err != nil {
+			s, err := api.BackupStatus.Call(cmd.Context(), &t, api.None{})
+			if err != nil {
 				return err
 			}
 			return printBackups(cmd.OutOrStdout(), &s, output)
@@ -49,8 +50,7 @@ destination immediately. The command prints only problems, and exits with status
 }
 
 func checkBackups(cmd *cobra.Command, t *cmdutil.Target, output string) error {
-	var c backuptypes.Checked
-	err := askDestination(cmd.Context(), t, "backup/check", &c)
+	c, err := api.CheckBackups.UpTo(maxListing).Call(cmd.Context(), t, api.None{})
 	if errors.Is(err, admintypes.ErrNoRoute) {
 		return cmdutil.WithHint(errors.New("the member runs an earlier release, which cannot check its backups"), "upgrade the member, or run: holdfast backup verify FROM")
 	}

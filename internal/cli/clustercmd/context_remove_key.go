@@ -8,6 +8,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"holdfast.dev/holdfast/internal/api"
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/base/contexts"
 	"holdfast.dev/holdfast/internal/base/fault"
@@ -40,8 +41,8 @@ working. First give them their own certificates with "holdfast access add".`,
 			if err != nil {
 				return err
 			}
-			var removal admintypes.KeyRemoval
-			if err := local.Call(cmd.Context(), admintypes.PathRemoveKey, struct{}{}, &removal); err != nil {
+			removal, err := api.RemoveHostKeys.Call(cmd.Context(), local, api.None{})
+			if err != nil {
 				if fault.From(err).Kind == fault.Unavailable {
 					return fmt.Errorf("the removal is not confirmed, so repeat the command: %w", err)
 				}
@@ -71,7 +72,7 @@ func findAdminSocket(ctx context.Context, t *cmdutil.Target) (string, error) {
 	ask := func(c contexts.Context) (s admintypes.Status, err error) {
 		member, err := t.ClientFor(c)
 		if err == nil {
-			err = member.Status(ctx, &s)
+			s, err = member.Status(ctx)
 		}
 		return s, err
 	}

@@ -181,8 +181,12 @@ func memberToRemove(args []string) (id string, ok bool) {
 func avoidMember(t *cmdutil.Target, c contexts.Context, id string) []string {
 	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
 	defer cancel()
-	var s admintypes.Status
-	if members, err := t.ClientFor(c); err != nil || members.Status(ctx, &s) != nil {
+	members, err := t.ClientFor(c)
+	if err != nil {
+		return c.Endpoints
+	}
+	s, err := members.Status(ctx)
+	if err != nil {
 		return c.Endpoints
 	}
 	return otherEndpoints(&s, c.Endpoints, id)

@@ -139,8 +139,8 @@ func joinedStatus(ctx context.Context, joined admintypes.JoinedAnswer) (*adminty
 	if err != nil {
 		return nil, fmt.Errorf("there is no client context for cluster %s yet", joined.Cluster)
 	}
-	var s admintypes.Status
-	if err := adminclient.New(cmdutil.ClientOptions(c)).Status(ctx, &s); err != nil {
+	s, err := adminclient.New(cmdutil.ClientOptions(c)).Status(ctx)
+	if err != nil {
 		return nil, err
 	}
 	for _, m := range s.Members {

@@ -58,8 +58,8 @@ func clusterStatus(cmd *cobra.Command, t *cmdutil.Target) (*admintypes.Status, e
 	if err != nil {
 		return nil, err
 	}
-	s := new(admintypes.Status)
-	return s, client.Status(cmd.Context(), s)
+	s, err := client.Status(cmd.Context())
+	return &s, err
 }
 
 func printMembers(w io.Writer, members []admintypes.StatusMember) error {

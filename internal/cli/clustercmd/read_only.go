@@ -54,7 +54,7 @@ func newReadOnlyChange(on bool, use, short string) *cobra.Command {
 			var s admintypes.Status
 			if on {
 				done = "the cluster is read-only; run holdfast read-only off to accept writes again"
-			} else if members.Status(cmd.Context(), &s) == nil && len(s.AlarmDetails) > 0 {
+			} else if s, err = members.Status(cmd.Context()); err == nil && len(s.AlarmDetails) > 0 {
 				done = "the cluster is no longer read-only, but an alarm blocks writes: see `holdfast status`"
 			}
 			return cmdutil.PrintResult(cmd, map[string]bool{"readOnly": on, "alarm": len(s.AlarmDetails) > 0}, "%s\n", done)

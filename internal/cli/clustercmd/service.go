@@ -122,8 +122,8 @@ func (p *Service) status(ctx context.Context) (*admintypes.Status, error) {
 	c.Endpoints = c.Endpoints[:min(1, len(c.Endpoints))] // the rest belong to other members
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
 	defer cancel()
-	s := new(admintypes.Status)
-	return s, adminclient.New(cmdutil.ClientOptions(c)).Status(ctx, s)
+	s, err := adminclient.New(cmdutil.ClientOptions(c)).Status(ctx)
+	return &s, err
 }
 
 // describeData describes the contents of the service's data directory. It returns "" if the

@@ -9,6 +9,7 @@ import (
 	"path/filepath"
 	"strings"
 
+	"holdfast.dev/holdfast/internal/api"
 	"holdfast.dev/holdfast/internal/api/adminclient"
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/base/config"
@@ -24,7 +25,7 @@ func (p *Service) Seal(ctx context.Context, q admintypes.SealRequest) (admintype
 	if err != nil {
 		return admintypes.SealState{}, err
 	}
-	return adminclient.New(cmdutil.ClientOptions(c)).Seal(ctx, q)
+	return api.Seal.Call(ctx, adminclient.New(cmdutil.ClientOptions(c)), q)
 }
 
 // sealContext returns a context with only the service's own endpoint. It prefers the admin socket,

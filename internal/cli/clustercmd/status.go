@@ -45,8 +45,8 @@ problems, and exits with status 1 if a problem is found or no member responds.
 			if err != nil {
 				return err
 			}
-			var s admintypes.Status
-			if err := members.Status(cmd.Context(), &s); err != nil {
+			s, err := members.Status(cmd.Context())
+			if err != nil {
 				return err
 			}
 			switch {

@@ -10,6 +10,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"holdfast.dev/holdfast/internal/api"
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/base/shell"
 	"holdfast.dev/holdfast/internal/cli/cmdutil"
@@ -49,8 +50,8 @@ member. The member name defaults to the hostname and can be set with --name.`,
 			if ttl < time.Second {
 				return cmdutil.UsageError(fmt.Errorf("--ttl %s: must be at least 1s", ttl))
 			}
-			var answer admintypes.TokenAnswer
-			if err := cmdutil.Call(cmd.Context(), &t, "tokens", map[string]int64{"ttl": int64(ttl / time.Second)}, &answer); err != nil {
+			answer, err := api.CreateJoinToken.Call(cmd.Context(), &t, admintypes.TokenRequest{TTL: int64(ttl / time.Second)})
+			if err != nil {
 				return err
 			}
 			text := answer.Token + "\n"

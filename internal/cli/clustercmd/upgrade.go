@@ -8,6 +8,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"holdfast.dev/holdfast/internal/api"
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/cli/cmdutil"
@@ -38,8 +39,8 @@ For a cluster of Consul agents, specify the HTTP address of a server, such as
 		Use: "status", Short: "Show the feature level and the deadline for a downgrade", Args: cobra.NoArgs,
 		Example: "  holdfast upgrade status",
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			var s admintypes.UpgradeStatus
-			if err := cmdutil.Call(cmd.Context(), &t, "upgrade", nil, &s); err != nil {
+			s, err := api.ShowUpgrade.Call(cmd.Context(), &t, api.None{})
+			if err != nil {
 				return err
 			}
 			if cmdutil.WantsJSON(cmd) {
@@ -62,11 +63,13 @@ earlier version rejects the members' data directories. This command requires
 admin permissions.`,
 		Example: "  holdfast upgrade finish",
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			var s admintypes.UpgradeStatus
-			if err := cmdutil.Call(cmd.Context(), &t, "upgrade/finish", struct{}{}, &s); err != nil {
-				if fault.From(err).Kind == fault.Conflict && cmdutil.Call(cmd.Context(), &t, "upgrade", nil, &s) == nil && fromEarlierVersion(s) {
+			s, err := api.FinishUpgrade.Call(cmd.Context(), &t, api.None{})
+			if err != nil && fault.From(err).Kind == fault.Conflict {
+				if now, err := api.ShowUpgrade.Call(cmd.Context(), &t, api.None{}); err == nil && fromEarlierVersion(now) {
 					return cmdutil.WithHint(errors.New("the upgrade cannot be finished yet"), earlierVersionHint)
 				}
+			}
+			if err != nil {
 				return err
 			}
 			return cmdutil.PrintResult(cmd, s, "feature level %d is active on every member\n", s.FeatureLevel)

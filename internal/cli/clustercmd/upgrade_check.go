@@ -8,6 +8,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"holdfast.dev/holdfast/internal/api"
 	"holdfast.dev/holdfast/internal/api/adminclient"
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/cli/cmdutil"
@@ -69,15 +70,15 @@ too, and for the key provider.`,
 
 // checkMember returns an error if the member that answers must not be restarted.
 func checkMember(ctx context.Context, members *adminclient.Client) error {
-	var s admintypes.Status
-	if err := members.Status(ctx, &s); err != nil {
+	s, err := members.Status(ctx)
+	if err != nil {
 		return err
 	}
 	if checked, err := CheckServiceKey(ctx, s.Sealing.Fingerprint); checked {
 		return cmp.Or(err, checkQuorum(&s))
 	}
 	// Have the member test its KEK now. If it declines, the periodic test counts.
-	if keys, err := members.Seal(ctx, admintypes.SealRequest{Op: admintypes.SealStatus, Member: s.Member}); err == nil {
+	if keys, err := api.Seal.Call(ctx, members, admintypes.SealRequest{Op: admintypes.SealStatus, Member: s.Member}); err == nil {
 		s.RestartBlocker = admintypes.RestartBlocker(keys)
 	}
 	return checkSafeRestart(&s)

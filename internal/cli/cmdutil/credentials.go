@@ -4,25 +4,25 @@ import (
 	"context"
 	"fmt"
 	"io"
-	"net/url"
 	"strings"
 
+	"holdfast.dev/holdfast/internal/api"
 	"holdfast.dev/holdfast/internal/api/pkitypes"
 )
 
 // ListCredentials reads all pages of a query.
-func ListCredentials(ctx context.Context, t *Target, query url.Values) (pkitypes.CredentialPage, error) {
+func ListCredentials(ctx context.Context, t *Target, query pkitypes.CredentialQuery) (pkitypes.CredentialPage, error) {
 	all := []pkitypes.Credential{}
 	for {
-		var page pkitypes.CredentialPage
-		if err := Call(ctx, t, "credentials?"+query.Encode(), nil, &page); err != nil {
+		page, err := api.ListCredentials.Call(ctx, t, query)
+		if err != nil {
 			return pkitypes.CredentialPage{}, err
 		}
 		if all = append(all, page.Credentials...); page.Next == "" {
 			page.Credentials = all
 			return page, nil
 		}
-		query.Set("from", page.Next)
+		query.From = page.Next
 	}
 }
 

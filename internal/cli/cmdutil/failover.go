@@ -4,16 +4,15 @@ import (
 	"context"
 	"fmt"
 
-	"holdfast.dev/holdfast/internal/api/admintypes"
-	"holdfast.dev/holdfast/internal/api/pkitypes"
+	"holdfast.dev/holdfast/internal/api"
 )
 
 // CheckNotFailedOver returns an error if a revocation was made on a cluster that has failed over to
 // another cluster. Request failures are ignored, because the command may have revoked its own
 // certificate.
 func CheckNotFailedOver(ctx context.Context, t *Target) error {
-	var trust pkitypes.Trust
-	if Call(ctx, t, admintypes.PathOwnTrust, nil, &trust) != nil || !trust.TakenOver {
+	trust, err := api.OwnTrust.Call(ctx, t, api.None{})
+	if err != nil || !trust.TakenOver {
 		return nil
 	}
 	return WithHint(

@@ -14,18 +14,12 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"holdfast.dev/holdfast/internal/api"
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/base/faultinject"
 	"holdfast.dev/holdfast/internal/base/shell"
 	"holdfast.dev/holdfast/internal/base/userfile"
 	"holdfast.dev/holdfast/internal/security/seal"
-)
-
-// API routes that create recovery codes.
-const (
-	PathBackupCode   = "backup/recovery"
-	PathBackupRotate = "backup/rotate"
-	PathKeyringCode  = "recovery"
 )
 
 // WithdrawTimeout limits how long a command tries to resolve a commit that failed or was
@@ -36,11 +30,10 @@ const WithdrawTimeout = 15 * time.Second
 // commits the change, and verifies that the code is active. Every command that creates a recovery
 // code uses CodeChange.
 type CodeChange struct {
-	cmd  *cobra.Command
-	path string // one of the routes above
-	// Call sends a request, like the package-level function Call.
-	Call func(ctx context.Context, path string, body, into any) error
-	yes  bool // replace the code without asking for confirmation
+	cmd    *cobra.Command
+	routes api.CodeRoutes
+	Caller api.Caller
+	yes    bool // replace the code without asking for confirmation
 
 	File      *PendingFiles // if set, receives the code instead of standard output
 	FileName  string
@@ -53,10 +46,8 @@ type CodeChange struct {
 }
 
 // NewCodeChange returns a CodeChange that calls the members of t.
-func NewCodeChange(cmd *cobra.Command, t *Target, path string, yes bool) *CodeChange {
-	return &CodeChange{cmd: cmd, path: path, yes: yes, AsJSON: WantsJSON(cmd), Call: func(ctx context.Context, path string, body, into any) error {
-		return Call(ctx, t, path, body, into)
-	}}
+func NewCodeChange(cmd *cobra.Command, t *Target, routes api.CodeRoutes, yes bool) *CodeChange {
+	return &CodeChange{cmd: cmd, routes: routes, yes: yes, AsJSON: WantsJSON(cmd), Caller: t}
 }
 
 // AddYesFlag adds --yes to a command that replaces the recovery code of backups.
@@ -74,8 +65,8 @@ func (c *CodeChange) Run(ctx context.Context) error {
 
 // Prepare checks that the change can succeed and asks the admin for confirmation. Prepare has no
 // side effects.
-func (c *CodeChange) Prepare(ctx context.Context) error {
-	err := c.Call(ctx, c.path+"/prepare", admintypes.CodeStep{}, &c.before)
+func (c *CodeChange) Prepare(ctx context.Context) (err error) {
+	c.before, err = c.routes.Prepare.Call(ctx, c.Caller, admintypes.CodeStep{})
 	if c.legacy = errors.Is(err, admintypes.ErrNoRoute); c.legacy {
 		err = c.prepareLegacy(ctx)
 	}
@@ -85,7 +76,7 @@ func (c *CodeChange) Prepare(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	replaces := c.path != PathKeyringCode && len(c.before.InForce) > 0
+	replaces := c.routes != api.KeyringCode && len(c.before.InForce) > 0
 	if replaces && c.IfMissing {
 		return nil
 	}
@@ -124,11 +115,10 @@ func (c *CodeChange) Ticket() string { return c.before.Ticket }
 
 // prepareLegacy replaces the prepare step for an older member that does not support it.
 func (c *CodeChange) prepareLegacy(ctx context.Context) error {
-	if c.path == PathKeyringCode {
+	if c.routes == api.KeyringCode {
 		return nil
 	}
-	var current struct{ Code string }
-	err := c.Call(ctx, PathBackupCode, nil, &current)
+	current, err := api.ShowBackupCode.Call(ctx, c.Caller, api.None{})
 	if current.Code != "" {
 		c.before.InForce = []string{current.Code}
 	}
@@ -153,8 +143,7 @@ func (c *CodeChange) Apply(ctx context.Context) error {
 	}
 	var connected atomic.Bool
 	traced := httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{GotConn: func(httptrace.GotConnInfo) { connected.Store(true) }})
-	var after admintypes.CodeState
-	err = c.Call(traced, c.path+"/commit", admintypes.CodeStep{Ticket: c.before.Ticket, Code: code}, &after)
+	after, err := c.routes.Commit.Call(traced, c.Caller, admintypes.CodeStep{Ticket: c.before.Ticket, Code: code})
 	switch {
 	case err == nil && slices.Contains(after.InForce, key.ID()):
 		return nil
@@ -175,10 +164,10 @@ func (c *CodeChange) resolveCommit(ctx context.Context, id string, cause error) 
 	fmt.Fprintln(c.cmd.ErrOrStderr(), "the change was not confirmed; checking which recovery code is active")
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), WithdrawTimeout)
 	defer cancel()
-	var after admintypes.CodeState
-	if err := c.Call(ctx, c.path+"/withdraw", admintypes.CodeStep{Ticket: c.before.Ticket}, &after); err != nil {
+	after, err := c.routes.Withdraw.Call(ctx, c.Caller, admintypes.CodeStep{Ticket: c.before.Ticket})
+	if err != nil {
 		show := "holdfast backup recovery show"
-		if c.path == PathKeyringCode {
+		if c.routes == api.KeyringCode {
 			show = "holdfast seal status"
 		}
 		return WithHint(
@@ -208,8 +197,8 @@ func (c *CodeChange) notActiveError(cause error) error {
 // immediately.
 func (c *CodeChange) applyLegacy(ctx context.Context) error {
 	const again = "run the command again now: the member runs an older release, which activates a code before it is written"
-	var answer admintypes.RecoveryAnswer
-	if err := c.Call(ctx, c.path, struct{}{}, &answer); err != nil {
+	answer, err := c.routes.Create.Call(ctx, c.Caller, api.None{})
+	if err != nil {
 		if ctx.Err() != nil {
 			return WithHint(errors.New("interrupted: a recovery code that was not written may be active"), again)
 		}

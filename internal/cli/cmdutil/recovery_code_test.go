@@ -16,6 +16,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"holdfast.dev/holdfast/internal/api"
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/security/seal"
 )
@@ -36,14 +37,14 @@ type codeMember struct {
 	interrupt func()           // called during a commit
 }
 
-func (m *codeMember) call(ctx context.Context, route string, body, into any) error {
-	step := path.Base(route)
+func (m *codeMember) Send(ctx context.Context, q api.Request) error {
+	step := path.Base(q.Target)
 	m.steps = append(m.steps, step)
 	if step == "commit" {
 		if m.connects {
 			httptrace.ContextClientTrace(ctx).GotConn(httptrace.GotConnInfo{})
 		}
-		key, err := seal.RecoveryKEK(seal.NewSecret([]byte(body.(admintypes.CodeStep).Code)))
+		key, err := seal.RecoveryKEK(seal.NewSecret([]byte(q.Body.(admintypes.CodeStep).Code)))
 		if err != nil {
 			return err
 		}
@@ -54,7 +55,7 @@ func (m *codeMember) call(ctx context.Context, route string, body, into any) err
 			m.interrupt()
 		}
 	}
-	switch into := into.(type) {
+	switch into := q.Into.(type) {
 	case *admintypes.CodeState:
 		into.InForce = []string{m.inForce}
 	case *admintypes.RecoveryAnswer:
@@ -67,7 +68,7 @@ func (m *codeMember) change(out io.Writer) *CodeChange {
 	cmd := &cobra.Command{}
 	cmd.SetOut(out)
 	cmd.SetErr(io.Discard)
-	return &CodeChange{cmd: cmd, path: PathBackupRotate, Call: m.call}
+	return &CodeChange{cmd: cmd, routes: api.BackupKeys, Caller: m}
 }
 
 func TestCodeChange(t *testing.T) {

@@ -15,6 +15,7 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
+	"holdfast.dev/holdfast/internal/api"
 	"holdfast.dev/holdfast/internal/api/adminclient"
 	"holdfast.dev/holdfast/internal/base/contexts"
 	"holdfast.dev/holdfast/internal/base/faultinject"
@@ -281,13 +282,13 @@ func (t *Target) Resolve() (contexts.Context, error) {
 	return t.withCertificate(c)
 }
 
-// Call sends a request for path to each member in turn until one responds. See adminclient.Client.
-func Call(ctx context.Context, t *Target, path string, body, into any) error {
+// Send implements api.Caller. It tries each member in turn; see adminclient.Client.
+func (t *Target) Send(ctx context.Context, q api.Request) error {
 	members, err := t.Client()
 	if err != nil {
 		return err
 	}
-	return members.Call(ctx, path, body, into)
+	return members.Send(ctx, q)
 }
 
 // HostEnv returns the TLS environment of a program that runs on a host outside the cluster.

@@ -12,6 +12,8 @@ import (
 	"path/filepath"
 	"sync"
 	"testing"
+
+	"holdfast.dev/holdfast/internal/api"
 )
 
 // TestCommandFollowsItsContext: a CA rotation replaces the context's files while a command runs,
@@ -53,7 +55,7 @@ func TestCommandFollowsItsContext(t *testing.T) {
 			if !during {
 				rotate()
 			}
-			if err := Call(t.Context(), &to, "status", nil, new(struct{})); err != nil {
+			if _, err := api.Status.Call(t.Context(), &to, api.None{}); err != nil {
 				t.Fatal(err)
 			}
 		})

@@ -12,6 +12,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"holdfast.dev/holdfast/internal/api"
 	"holdfast.dev/holdfast/internal/base/fault"
 )
 
@@ -59,7 +60,7 @@ func TestConsulTokenBesideContext(t *testing.T) {
 		io.WriteString(w, "{}")
 	}))
 	defer agent.Close()
-	if err := Call(t.Context(), &Target{Endpoints: agent.URL}, "upgrade", nil, new(struct{})); err != nil {
+	if _, err := api.ShowUpgrade.Call(t.Context(), &Target{Endpoints: agent.URL}, api.None{}); err != nil {
 		t.Error(err)
 	}
 }

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"sync"
 
+	"holdfast.dev/holdfast/internal/api"
 	"holdfast.dev/holdfast/internal/api/adminclient"
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/base/contexts"
@@ -36,9 +37,9 @@ type loan struct {
 // borrow returns c with the host's admin certificate from the first of sockets that responds, and
 // the client URLs of all members.
 func (l *loan) borrow(c contexts.Context, sockets []string) (contexts.Context, []string, error) {
-	var got admintypes.HostCredential
 	local := adminclient.New(adminclient.Options{Endpoints: sockets, Env: ClientEnv()})
-	if err := local.Call(context.Background(), admintypes.PathHostCredential, struct{}{}, &got); err != nil {
+	got, err := api.HostCredential.Call(context.Background(), local, api.None{})
+	if err != nil {
 		return c, nil, WithHint(fmt.Errorf("%w, and its member did not provide a certificate for other members: %v", ErrNoAdminKey, err),
 			"start the member on this host and run the command as root, or "+IssueAdminHint)
 	}

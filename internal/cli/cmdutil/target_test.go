@@ -9,6 +9,8 @@ import (
 	"strings"
 	"testing"
 
+	"holdfast.dev/holdfast/internal/api"
+	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/base/contexts"
 	"holdfast.dev/holdfast/internal/base/fault"
 )
@@ -40,7 +42,7 @@ func TestUserFlag(t *testing.T) {
 		a, err := (&Target{user: user}).ClientFor(contexts.Context{Endpoints: []string{server.URL}})
 		for range 2 {
 			if err == nil {
-				err = a.Call(t.Context(), "upgrade", nil, new(json.RawMessage))
+				_, err = api.ShowUpgrade.Call(t.Context(), a, api.None{})
 			}
 		}
 		return err
@@ -85,7 +87,7 @@ func TestFailedCommandSaysWhatToDo(t *testing.T) {
 		{foreign.URL, "status", "`holdfast context list`"},
 	} {
 		var text strings.Builder
-		PrintError(&text, Call(t.Context(), &Target{Endpoints: c.endpoints}, c.path, nil, new(json.RawMessage)))
+		PrintError(&text, (&Target{Endpoints: c.endpoints}).Send(t.Context(), api.Request{Route: api.Status.Spec, Target: admintypes.AdminPrefix + c.path}))
 		if !strings.Contains(text.String(), "hint: ") || !strings.Contains(text.String(), c.want) {
 			t.Errorf("%s of %s: %s", c.path, c.endpoints, &text)
 		}

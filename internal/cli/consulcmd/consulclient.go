@@ -22,7 +22,7 @@ import (
 	"strings"
 	"syscall"
 
-	"holdfast.dev/holdfast/internal/api/admintypes"
+	"holdfast.dev/holdfast/internal/api"
 	"holdfast.dev/holdfast/internal/api/consulclient"
 	"holdfast.dev/holdfast/internal/base/userfile"
 	"holdfast.dev/holdfast/internal/cli/cmdutil"
@@ -297,8 +297,8 @@ func consulKeygen(args []string, std streams) error {
 		return err
 	}
 	if *cluster {
-		var answer admintypes.KeyAnswer
-		if err := cmdutil.Call(context.Background(), &cmdutil.Target{}, "gossip-key", nil, &answer); err != nil {
+		answer, err := api.GossipKey.Call(context.Background(), &cmdutil.Target{}, api.None{})
+		if err != nil {
 			return err
 		}
 		fmt.Fprintln(std.out, answer.Key)

@@ -18,6 +18,7 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
+	"holdfast.dev/holdfast/internal/api"
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/api/hostcert"
 	"holdfast.dev/holdfast/internal/api/pkitypes"
@@ -87,8 +88,8 @@ func consulEnroll(args []string, std streams) (err error) {
 }
 
 func (e *enrolling) run(ctx context.Context) error {
-	var issuer pkitypes.Info
-	if err := cmdutil.Call(ctx, &e.target, admintypes.AuthorityPath(agentCA, ""), nil, &issuer); err != nil {
+	issuer, err := api.ShowCA.At(agentCA).Call(ctx, &e.target, api.None{})
+	if err != nil {
 		return err
 	}
 	if issuer.Renew == nil {
@@ -109,8 +110,8 @@ func (e *enrolling) run(ctx context.Context) error {
 
 // checkCluster returns an error if an agent with this name could not work in the cluster.
 func (e *enrolling) checkCluster(ctx context.Context) error {
-	var status admintypes.Status
-	if err := cmdutil.Call(ctx, &e.target, admintypes.PathStatus, nil, &status); err != nil {
+	status, err := api.Status.Call(ctx, &e.target, api.None{})
+	if err != nil {
 		return err
 	}
 	if status.FeatureLevel < state.AgentLevel {
@@ -119,8 +120,8 @@ func (e *enrolling) checkCluster(ctx context.Context) error {
 	if slices.ContainsFunc(status.Members, func(m admintypes.StatusMember) bool { return strings.EqualFold(m.Name, e.Name) }) {
 		return cmdutil.WithHint(fmt.Errorf("%s is the name of a member", e.Name), "choose another node name for the agent")
 	}
-	var trust pkitypes.Trust
-	switch err := cmdutil.Call(ctx, &e.target, admintypes.PathOwnTrust, nil, &trust); {
+	trust, err := api.OwnTrust.Call(ctx, &e.target, api.None{})
+	switch {
 	case err != nil:
 		return err
 	case trust.TakenOver:
@@ -147,8 +148,8 @@ func (e *enrolling) checkExisting(ctx context.Context, store hostcert.Store) err
 		return unusable(fmt.Sprintf("the certificate is for %q", leaf.Subject.CommonName))
 	}
 	e.Serial = leaf.SerialNumber.Text(16)
-	var details pkitypes.CertificateDetails
-	switch err := cmdutil.Call(ctx, &e.target, admintypes.AuthorityPath(agentCA, "/certs/"+e.Serial), nil, &details); {
+	details, err := api.ShowCertificate.At(agentCA, e.Serial).Call(ctx, &e.target, api.None{})
+	switch {
 	case errors.Is(err, pkitypes.ErrNoSuchCertificate):
 		return unusable("this cluster has no record of the certificate")
 	case err != nil:
@@ -178,9 +179,9 @@ func (e *enrolling) create(ctx context.Context, origin *pkitypes.Origin) error {
 	if err := errors.Join(keyErr, originErr, err); err != nil {
 		return err
 	}
-	var answer admintypes.SignAnswer
 	body := admintypes.SignBody{CSR: string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE REQUEST", Bytes: csr}))}
-	if err := cmdutil.Call(ctx, &e.target, admintypes.AuthorityPath(agentCA, "/sign"), body, &answer); err != nil {
+	answer, err := api.Sign.At(agentCA).Call(ctx, &e.target, body)
+	if err != nil {
 		return err
 	}
 	if err := files.Write(keyText, []byte(answer.Certificate), []byte(answer.CA), originText); err != nil {

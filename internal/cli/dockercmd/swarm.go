@@ -12,6 +12,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"holdfast.dev/holdfast/internal/api"
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/cli/cmdutil"
 	"holdfast.dev/holdfast/internal/security/certs"
@@ -110,13 +111,13 @@ func bootstrapSwarm(cmd *cobra.Command, t *cmdutil.Target, output, authority, di
 	if err != nil {
 		return err
 	}
-	var root admintypes.SwarmRoot
-	if err := cmdutil.Call(cmd.Context(), t, admintypes.AuthorityPath(authority, "/swarm-root"), nil, &root); err != nil {
+	root, err := api.SwarmRoot.At(authority).Call(cmd.Context(), t, api.None{})
+	if err != nil {
 		return err
 	}
 	request := pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE REQUEST", Bytes: csr})
-	var answer admintypes.SignAnswer
-	if err := cmdutil.Call(cmd.Context(), t, admintypes.AuthorityPath(authority, "/sign"), admintypes.SignBody{Profile: "swarm-node", CSR: string(request)}, &answer); err != nil {
+	answer, err := api.Sign.At(authority).Call(cmd.Context(), t, admintypes.SignBody{Profile: "swarm-node", CSR: string(request)})
+	if err != nil {
 		return err
 	}
 	chain, err := certs.ParseCertificates([]byte(answer.Certificate))

@@ -15,6 +15,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"holdfast.dev/holdfast/internal/api"
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/base/fault"
@@ -129,8 +130,8 @@ command, then "holdfast rotate ca NAME", and then move the swarm back.`,
 // root returns a root certificate for the swarm that has the CA's key and subject, and the digest
 // of its key.
 func (m *mover) root(ctx context.Context) (pem string, digest string, err error) {
-	var answer admintypes.SwarmRoot
-	if err := cmdutil.Call(ctx, &m.Target, admintypes.AuthorityPath(m.name, "/swarm-root"), nil, &answer); err != nil {
+	answer, err := api.SwarmRoot.At(m.name).Call(ctx, &m.Target, api.None{})
+	if err != nil {
 		return "", "", err
 	}
 	certificates, err := certs.ParseCertificates([]byte(answer.Root))
@@ -143,8 +144,7 @@ func (m *mover) root(ctx context.Context) (pem string, digest string, err error)
 // reportState reports the swarm's migration state to the cluster.
 func (m *mover) reportState(ctx context.Context, s *swarm.Swarm, b admintypes.SwarmBody) error {
 	for {
-		var answer admintypes.SwarmAnswer
-		err := cmdutil.Call(ctx, &m.Target, admintypes.AuthorityPath(m.name, "/swarms/"+s.ID), b, &answer)
+		answer, err := api.MoveSwarm.At(m.name, s.ID).Call(ctx, &m.Target, b)
 		if err != nil || !answer.More {
 			return err
 		}

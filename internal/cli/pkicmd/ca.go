@@ -2,7 +2,6 @@ package pkicmd
 
 import (
 	"crypto/x509"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -12,6 +11,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"holdfast.dev/holdfast/internal/api"
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/base/userfile"
@@ -179,8 +179,8 @@ func newCAInit() *cobra.Command {
 			if err := b.Names.Check(); err != nil {
 				return err
 			}
-			var i pkitypes.Info
-			if err := cmdutil.Call(cmd.Context(), &t.Target, "ca/authorities", b, &i); err != nil {
+			i, err := api.CreateCA.Call(cmd.Context(), &t.Target, b)
+			if err != nil {
 				return err
 			}
 			if err := request.Write([]byte(i.CSR)); err != nil {
@@ -188,7 +188,7 @@ func newCAInit() *cobra.Command {
 			}
 			var served pkitypes.ACMEAnswer
 			if serveACME {
-				if err = cmdutil.Call(cmd.Context(), &t.Target, admintypes.AuthorityPath(i.Name, "/acme"), pkitypes.ACMESettings{On: true}, &served); err == nil {
+				if served, err = api.SetACME.At(i.Name).Call(cmd.Context(), &t.Target, pkitypes.ACMESettings{On: true}); err == nil {
 					err = writeRoots(roots, &served)
 				}
 				if err != nil {
@@ -280,8 +280,8 @@ Previously issued certificates must verify against the renewed certificate.`,
 			if err != nil {
 				return err
 			}
-			var i pkitypes.Info
-			if err := cmdutil.Call(cmd.Context(), &t.Target, admintypes.AuthorityPath(args[0], "/accept"), admintypes.AcceptBody{Chain: string(certs.EncodeCertificates(chain...))}, &i); err != nil {
+			i, err := api.AcceptCA.At(args[0]).Call(cmd.Context(), &t.Target, admintypes.AcceptBody{Chain: string(certs.EncodeCertificates(chain...))})
+			if err != nil {
 				return err
 			}
 			for _, f := range certs.StrictFaults(chain) {
@@ -305,10 +305,8 @@ func newCAList() *cobra.Command {
 		Use: "list", Short: "List the CAs", Args: cobra.NoArgs,
 		Example: "  holdfast ca list",
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			var all struct {
-				Authorities []pkitypes.Info `json:"authorities"`
-			}
-			if err := cmdutil.Call(cmd.Context(), &t.Target, "ca/authorities", nil, &all); err != nil {
+			all, err := api.ListCAs.Call(cmd.Context(), &t.Target, api.None{})
+			if err != nil {
 				return err
 			}
 			if t.output == "json" {
@@ -357,8 +355,8 @@ cfssl clients must trust to connect to the public port.`,
   # Write the certificate that clients must trust.
   holdfast ca show web -o ca > ca.pem`,
 		RunE: func(cmd *cobra.Command, args []string) error {
-			var i pkitypes.Info
-			if err := cmdutil.Call(cmd.Context(), &t.Target, admintypes.AuthorityPath(args[0], ""), nil, &i); err != nil {
+			i, err := api.ShowCA.At(args[0]).Call(cmd.Context(), &t.Target, api.None{})
+			if err != nil {
 				return err
 			}
 			w := cmd.OutOrStdout()
@@ -378,8 +376,8 @@ cfssl clients must trust to connect to the public port.`,
 				fmt.Fprint(w, i.Public)
 				return nil
 			case "spiffe":
-				var bundle json.RawMessage
-				if err := cmdutil.Call(cmd.Context(), &t.Target, admintypes.AuthorityPath(args[0], "/spiffe"), nil, &bundle); err != nil {
+				bundle, err := api.SPIFFEBundle.At(args[0]).Call(cmd.Context(), &t.Target, api.None{})
+				if err != nil {
 					return err
 				}
 				return cmdutil.PrintJSON(w, bundle)

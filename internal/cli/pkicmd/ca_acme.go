@@ -9,7 +9,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"holdfast.dev/holdfast/internal/api/admintypes"
+	"holdfast.dev/holdfast/internal/api"
 	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/cli/cmdutil"
 )
@@ -46,13 +46,13 @@ remove a setting, use --external=false, --network none, --profile none or
   # List the accounts. "holdfast credential revoke" revokes an account.
   holdfast credential list --kind acme-account`,
 		RunE: func(cmd *cobra.Command, args []string) error {
-			path, given := admintypes.AuthorityPath(args[0], "/acme"), cmd.Flags().Changed
+			given := cmd.Flags().Changed
 			changes := f.on || f.off || given("external") || given("network") || given("resolver") || given("profile")
 			if f.on && f.off || key && (changes || rootOut != "") {
 				return cmdutil.UsageError(errors.New("specify only one of --on, --off and --new-key; --new-key cannot be combined with other settings"))
 			}
 			if key {
-				return newACMEKey(cmd, &t, path)
+				return newACMEKey(cmd, &t, args[0])
 			}
 			if _, err := f.apply(cmd, pkitypes.ACMESettings{}); err != nil {
 				return err
@@ -62,8 +62,8 @@ remove a setting, use --external=false, --network none, --profile none or
 				return err
 			}
 			defer roots.Discard()
-			var now pkitypes.ACMEAnswer
-			if err := cmdutil.Call(cmd.Context(), &t.Target, path, nil, &now); err != nil {
+			now, err := api.ShowACME.At(args[0]).Call(cmd.Context(), &t.Target, api.None{})
+			if err != nil {
 				return err
 			}
 			if changes {
@@ -72,8 +72,7 @@ remove a setting, use --external=false, --network none, --profile none or
 				if err != nil {
 					return err
 				}
-				now = pkitypes.ACMEAnswer{}
-				if err := cmdutil.Call(cmd.Context(), &t.Target, path, to, &now); err != nil {
+				if now, err = api.SetACME.At(args[0]).Call(cmd.Context(), &t.Target, to); err != nil {
 					return err
 				}
 				cmdutil.PrintChanges(cmdutil.Notes(cmd), "the ACME settings of "+args[0], cmdutil.SettingChanges(before, acmeSettings(now.ACMESettings)))
@@ -148,9 +147,9 @@ func acmeSettings(s pkitypes.ACMESettings) []cmdutil.Setting {
 }
 
 // newACMEKey creates and prints a key for external account binding.
-func newACMEKey(cmd *cobra.Command, t *authorityTarget, path string) (err error) {
-	var key pkitypes.ACMEKey
-	if err := cmdutil.Call(cmd.Context(), &t.Target, path+"/keys", struct{}{}, &key); err != nil {
+func newACMEKey(cmd *cobra.Command, t *authorityTarget, name string) (err error) {
+	key, err := api.CreateACMEKey.At(name).Call(cmd.Context(), &t.Target, api.None{})
+	if err != nil {
 		return err
 	}
 	text := fmt.Sprintf("key id   %s\nHMAC key %s\n", key.ID, key.Key)

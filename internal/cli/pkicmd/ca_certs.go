@@ -6,13 +6,13 @@ import (
 	"fmt"
 	"io"
 	"maps"
-	"net/url"
 	"slices"
 	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
 
+	"holdfast.dev/holdfast/internal/api"
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/cli/cmdutil"
@@ -21,24 +21,16 @@ import (
 // certSearch holds the flags that filter certificates.
 type certSearch struct{ within, name, by, status string }
 
-func (s *certSearch) values() (url.Values, error) {
+func (s *certSearch) query() (api.IssuedSearch, error) {
+	query := api.IssuedSearch{Name: s.name, By: s.by}
 	if !slices.Contains([]string{"", "valid", "expired", "revoked"}, s.status) {
-		return nil, cmdutil.UsageError(fmt.Errorf("--status %q: expected valid, expired or revoked", s.status))
+		return query, cmdutil.UsageError(fmt.Errorf("--status %q: expected valid, expired or revoked", s.status))
 	}
-	query := url.Values{}
 	within, err := parseTTL("--expiring", s.within)
-	if err != nil {
-		return nil, err
-	}
 	if within > 0 {
-		query.Set("within", within.String())
+		query.Within = within.String()
 	}
-	for key, value := range map[string]string{"name": s.name, "by": s.by} {
-		if value != "" {
-			query.Set(key, value)
-		}
-	}
-	return query, nil
+	return query, err
 }
 
 func newCACerts() *cobra.Command {
@@ -69,25 +61,20 @@ index.txt.attr file that contains the line "unique_subject = no".`,
   # List the certificates that are connected to a member now.
   holdfast ca certs --connected`,
 		RunE: func(cmd *cobra.Command, args []string) error {
-			query, err := s.values()
+			query, err := s.query()
 			if err != nil {
 				return err
 			}
 			if len(args) == 0 && t.output == "openssl-index" {
 				return cmdutil.UsageError(errors.New("--output openssl-index requires the name of a CA"))
 			}
-			names, path := args, "/certs"
-			if len(query) > 0 {
-				path = "/certs/search"
-			}
+			names := args
 			if t.output != "openssl-index" { // an OpenSSL index covers a single CA key
 				if names, err = authoritiesToSearch(cmd, &t.Target, args); err != nil {
 					return err
 				}
 			}
-			if t.output == "json" {
-				query.Set("pem", "1")
-			}
+			query.PEM = t.output == "json"
 			var live *admintypes.Connected
 			if connected {
 				if live, err = fetchConnections(cmd, &t.Target); err != nil {
@@ -106,7 +93,7 @@ index.txt.attr file that contains the line "unique_subject = no".`,
 					}
 					return out.print(name, page)
 				}
-				if err := eachIssued(cmd, &t.Target, admintypes.AuthorityPath(name, path), query, each); err != nil {
+				if err := eachIssued(cmd, &t.Target, name, query, each); err != nil {
 					return err
 				}
 			}
@@ -126,8 +113,8 @@ index.txt.attr file that contains the line "unique_subject = no".`,
 // fetchConnections returns the open connections of all members. A warning is printed for each
 // member that did not report its connections.
 func fetchConnections(cmd *cobra.Command, t *cmdutil.Target) (*admintypes.Connected, error) {
-	var live admintypes.Connected
-	if err := cmdutil.Call(cmd.Context(), t, "connections", nil, &live); err != nil {
+	live, err := api.ListConnections.Call(cmd.Context(), t, api.None{})
+	if err != nil {
 		return nil, err
 	}
 	for _, name := range slices.Sorted(maps.Keys(live.Missing)) {
@@ -150,10 +137,8 @@ func filterConnected(page []pkitypes.IssuedInfo, bySerial map[string][]pkitypes.
 // authoritiesToSearch returns the names of the CAs to search: the CA named in args and its other
 // generations, or all CAs if args is empty.
 func authoritiesToSearch(cmd *cobra.Command, t *cmdutil.Target, args []string) (names []string, err error) {
-	var all struct {
-		Authorities []pkitypes.Info `json:"authorities"`
-	}
-	if err := cmdutil.Call(cmd.Context(), t, "ca/authorities", nil, &all); err != nil {
+	all, err := api.ListCAs.Call(cmd.Context(), t, api.None{})
+	if err != nil {
 		return nil, err
 	}
 	add := func(name string) {
@@ -175,18 +160,22 @@ func authoritiesToSearch(cmd *cobra.Command, t *cmdutil.Target, args []string) (
 	return names, nil
 }
 
-// eachIssued calls do for each page of the certificate list at path.
-func eachIssued(cmd *cobra.Command, t *cmdutil.Target, path string, query url.Values, do func([]pkitypes.IssuedInfo) error) error {
-	query = maps.Clone(query)
+// eachIssued calls do for each page of the certificates of a CA.
+func eachIssued(cmd *cobra.Command, t *cmdutil.Target, name string, query api.IssuedSearch, do func([]pkitypes.IssuedInfo) error) (err error) {
 	for {
 		var page pkitypes.IssuedPage
-		if err := cmdutil.Call(cmd.Context(), t, path+"?"+query.Encode(), nil, &page); err != nil {
+		if query == (api.IssuedSearch{IssuedQuery: query.IssuedQuery}) { // earlier releases have no search
+			page, err = api.ListIssued.At(name).Call(cmd.Context(), t, query.IssuedQuery)
+		} else {
+			page, err = api.SearchIssued.At(name).Call(cmd.Context(), t, query)
+		}
+		if err != nil {
 			return err
 		}
 		if err := do(page.Certificates); err != nil || page.Next == "" {
 			return err
 		}
-		query.Set("from", page.Next)
+		query.From = page.Next
 	}
 }
 

@@ -12,6 +12,7 @@ import (
 	"github.com/spf13/pflag"
 	"go.yaml.in/yaml/v3"
 
+	"holdfast.dev/holdfast/internal/api"
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/base/userfile"
@@ -41,8 +42,8 @@ to their defaults. Each change is recorded in the audit log.`,
   # Change a single value.
   holdfast ca policy web --max-ttl 90d`,
 		RunE: func(cmd *cobra.Command, args []string) error {
-			var i pkitypes.Info
-			if err := cmdutil.Call(cmd.Context(), &t.Target, admintypes.AuthorityPath(args[0], ""), nil, &i); err != nil {
+			i, err := api.ShowCA.At(args[0]).Call(cmd.Context(), &t.Target, api.None{})
+			if err != nil {
 				return err
 			}
 			next, err := p.next(cmd, set, i.Policy)
@@ -61,8 +62,8 @@ to their defaults. Each change is recorded in the audit log.`,
 			if err != nil {
 				return err
 			}
-			var now pkitypes.Info
-			if err := cmdutil.Call(cmd.Context(), &t.Target, admintypes.AuthorityPath(args[0], "/policy"), admintypes.PolicyBody{Policy: *next, Revision: i.Revision}, &now); err != nil {
+			now, err := api.SetPolicy.At(args[0]).Call(cmd.Context(), &t.Target, admintypes.PolicyBody{Policy: *next, Revision: i.Revision})
+			if err != nil {
 				return err
 			}
 			cmdutil.PrintChanges(cmdutil.Notes(cmd), "the policy of "+now.Name, changes)
@@ -126,8 +127,8 @@ func dryRunPolicy(cmd *cobra.Command, t *authorityTarget, name string, next *cer
 	all := pkitypes.PolicyTrial{Refused: []pkitypes.Refusal{}}
 	refused := 0
 	for from := ""; ; {
-		var page pkitypes.PolicyTrial
-		if err := cmdutil.Call(cmd.Context(), &t.Target, admintypes.AuthorityPath(name, "/policy/try"), admintypes.PolicyBody{Policy: *next, From: from}, &page); err != nil {
+		page, err := api.TryPolicy.At(name).Call(cmd.Context(), &t.Target, admintypes.PolicyBody{Policy: *next, From: from})
+		if err != nil {
 			return err
 		}
 		all.Checked += page.Checked
@@ -170,8 +171,8 @@ Nothing is deleted, and the CA can be re-enabled with --undo.`,
   # Let the CA issue certificates again.
   holdfast ca end web --undo`,
 		RunE: func(cmd *cobra.Command, args []string) error {
-			var i pkitypes.Info
-			if err := cmdutil.Call(cmd.Context(), &t.Target, admintypes.AuthorityPath(args[0], "/end"), admintypes.EndBody{Undo: undo}, &i); err != nil {
+			i, err := api.DisableCA.At(args[0]).Call(cmd.Context(), &t.Target, admintypes.EndBody{Undo: undo})
+			if err != nil {
 				return err
 			}
 			if t.output == "json" {
@@ -182,7 +183,7 @@ Nothing is deleted, and the CA can be re-enabled with --undo.`,
 			if undo {
 				text = "issues certificates"
 			}
-			_, err := fmt.Fprintf(cmd.OutOrStdout(), "CA %s %s\n", i.Name, text)
+			_, err = fmt.Fprintf(cmd.OutOrStdout(), "CA %s %s\n", i.Name, text)
 			return err
 		},
 	}

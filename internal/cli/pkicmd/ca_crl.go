@@ -15,7 +15,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"holdfast.dev/holdfast/internal/api/admintypes"
+	"holdfast.dev/holdfast/internal/api"
 	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/base/atomicfile"
 	"holdfast.dev/holdfast/internal/base/userfile"
@@ -57,8 +57,8 @@ as DER if its name ends in .crl or .der.`,
 			if delta {
 				kind = pkitypes.DeltaSuffix
 			}
-			var list []byte // fetched first, because fetching may reissue the CRL
-			if err := cmdutil.Call(cmd.Context(), &t.Target, admintypes.AuthorityPath(args[0]+kind, "/crl"), nil, &list); err != nil {
+			list, err := api.FreshCRL.At(args[0]+kind).Call(cmd.Context(), &t.Target, api.None{})
+			if err != nil {
 				return err
 			}
 			if delta && containsFullCRL(out) {
@@ -70,8 +70,8 @@ as DER if its name ends in .crl or .der.`,
 				}
 			}
 			if t.output != "der" {
-				var i pkitypes.Info
-				if err := cmdutil.Call(cmd.Context(), &t.Target, admintypes.AuthorityPath(args[0], ""), nil, &i); err != nil {
+				i, err := api.ShowCA.At(args[0]).Call(cmd.Context(), &t.Target, api.None{})
+				if err != nil {
 					return err
 				}
 				if delta {
@@ -83,7 +83,7 @@ as DER if its name ends in .crl or .der.`,
 				list = pem.EncodeToMemory(&pem.Block{Type: "X509 CRL", Bytes: list})
 				var previous pkitypes.Info // the previous CA may be under a previous services root
 				if i.Former != "" && i.Mode == pkitypes.ModeInternal && !delta {
-					if err := cmdutil.Call(cmd.Context(), &t.Target, admintypes.AuthorityPath(i.Former, ""), nil, &previous); err != nil {
+					if previous, err = api.ShowCA.At(i.Former).Call(cmd.Context(), &t.Target, api.None{}); err != nil {
 						return err
 					}
 				}
@@ -91,8 +91,8 @@ as DER if its name ends in .crl or .der.`,
 					if name == "" {
 						continue
 					}
-					var more []byte
-					if err := cmdutil.Call(cmd.Context(), &t.Target, admintypes.AuthorityPath(name+kind, "/crl"), nil, &more); err != nil {
+					more, err := api.FreshCRL.At(name+kind).Call(cmd.Context(), &t.Target, api.None{})
+					if err != nil {
 						return fmt.Errorf("cannot fetch the CRL of %s, which must accompany the CRL of %s: %w", name, i.Name, err)
 					}
 					list = append(list, pem.EncodeToMemory(&pem.Block{Type: "X509 CRL", Bytes: more})...)
@@ -102,7 +102,7 @@ as DER if its name ends in .crl or .der.`,
 				_, err := cmd.OutOrStdout().Write(list)
 				return err
 			}
-			err := atomicfile.Export(out, list)
+			err = atomicfile.Export(out, list)
 			if failed, ok := errors.AsType[*fs.PathError](err); ok {
 				return fmt.Errorf("--out %s: %w", out, failed.Err)
 			}
@@ -119,11 +119,12 @@ as DER if its name ends in .crl or .der.`,
 // previous key, because a DER file holds only one CRL. If out is missing or empty, checkSingleCRL
 // prints a warning instead.
 func checkSingleCRL(cmd *cobra.Command, t *cmdutil.Target, name, out string) error {
-	var i, previous pkitypes.Info
-	if err := cmdutil.Call(cmd.Context(), t, admintypes.AuthorityPath(name, ""), nil, &i); err != nil || i.Former == "" {
+	i, err := api.ShowCA.At(name).Call(cmd.Context(), t, api.None{})
+	if err != nil || i.Former == "" {
 		return err
 	}
-	if err := cmdutil.Call(cmd.Context(), t, admintypes.AuthorityPath(i.Former, ""), nil, &previous); err != nil || previous.CRL == nil || previous.CRL.Revoked == 0 {
+	previous, err := api.ShowCA.At(i.Former).Call(cmd.Context(), t, api.None{})
+	if err != nil || previous.CRL == nil || previous.CRL.Revoked == 0 {
 		return err
 	}
 	problem := fmt.Sprintf("DER holds only one CRL, and the CRL of %[1]s omits the revocations (%[3]d) of its previous key, whose certificates are still accepted. "+
@@ -131,7 +132,7 @@ func checkSingleCRL(cmd *cobra.Command, t *cmdutil.Target, name, out string) err
 	if len(existingContent(out)) > 0 {
 		return fmt.Errorf("%s was not changed. %s", out, problem)
 	}
-	_, err := fmt.Fprintln(cmd.ErrOrStderr(), "warning:", problem)
+	_, err = fmt.Fprintln(cmd.ErrOrStderr(), "warning:", problem)
 	return err
 }
 

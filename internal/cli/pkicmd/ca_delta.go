@@ -7,7 +7,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"holdfast.dev/holdfast/internal/api/admintypes"
+	"holdfast.dev/holdfast/internal/api"
 	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/cli/cmdutil"
 )
@@ -42,8 +42,8 @@ preserves the URLs.`,
 			if s.On && off {
 				return cmdutil.UsageError(errors.New("specify --on or --off, not both"))
 			}
-			var i pkitypes.Info
-			if err := cmdutil.Call(cmd.Context(), &t.Target, admintypes.AuthorityPath(args[0], ""), nil, &i); err != nil {
+			i, err := api.ShowCA.At(args[0]).Call(cmd.Context(), &t.Target, api.None{})
+			if err != nil {
 				return err
 			}
 			if s.On || off || urls {
@@ -53,8 +53,7 @@ preserves the URLs.`,
 					return cmdutil.UsageError(errors.New("--pki-url requires --on"))
 				}
 				if urls || s.On != wasOn { // on earlier releases, a redundant request resets the URLs
-					i = pkitypes.Info{}
-					if err := cmdutil.Call(cmd.Context(), &t.Target, admintypes.AuthorityPath(args[0], "/delta"), s, &i); err != nil {
+					if i, err = api.SetDeltaCRL.At(args[0]).Call(cmd.Context(), &t.Target, s); err != nil {
 						return err
 					}
 				}

@@ -7,7 +7,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"holdfast.dev/holdfast/internal/api/admintypes"
+	"holdfast.dev/holdfast/internal/api"
 	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/cli/cmdutil"
 )
@@ -37,15 +37,13 @@ preserves the profile setting.`,
 			if on && off {
 				return cmdutil.UsageError(errors.New("specify --on or --off, not both"))
 			}
-			path := admintypes.AuthorityPath(args[0], "/est")
-			var now admintypes.ESTAnswer
-			if err := cmdutil.Call(cmd.Context(), &t.Target, path, nil, &now); err != nil {
+			now, err := api.ShowEST.At(args[0]).Call(cmd.Context(), &t.Target, api.None{})
+			if err != nil {
 				return err
 			}
 			if before := now.ESTSettings; on || off || profile != "" {
 				to := pkitypes.ESTSettings{On: on || before.On && !off, Profile: cmp.Or(profile, before.Profile)}
-				now = admintypes.ESTAnswer{}
-				if err := cmdutil.Call(cmd.Context(), &t.Target, path, to, &now); err != nil {
+				if now, err = api.SetEST.At(args[0]).Call(cmd.Context(), &t.Target, to); err != nil {
 					return err
 				}
 				cmdutil.PrintChanges(cmdutil.Notes(cmd), "the EST settings of "+args[0], cmdutil.SettingChanges(estSettings(before), estSettings(now.ESTSettings)))

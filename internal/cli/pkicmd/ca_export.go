@@ -5,15 +5,13 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"net/url"
 	"os"
 	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
 
-	"holdfast.dev/holdfast/internal/api/admintypes"
-	"holdfast.dev/holdfast/internal/api/pkitypes"
+	"holdfast.dev/holdfast/internal/api"
 	"holdfast.dev/holdfast/internal/backup/backupfile"
 	"holdfast.dev/holdfast/internal/backup/blobstore"
 	"holdfast.dev/holdfast/internal/base/shell"
@@ -50,13 +48,13 @@ requester and the recipients.`,
 			if err != nil {
 				return err
 			}
-			var i pkitypes.Info
-			if err := members.Call(cmd.Context(), admintypes.AuthorityPath(args[0], ""), nil, &i); err != nil {
+			i, err := api.ShowCA.At(args[0]).Call(cmd.Context(), members, api.None{})
+			if err != nil {
 				return err
 			}
 			p := cmdutil.NewProgress(cmd.ErrOrStderr(), "written")
 			file, err := backupcmd.WriteBackup(cmd.Context(), out, nil, func(ctx context.Context, begin func() (io.Writer, error)) error {
-				return members.Copy(ctx, admintypes.AuthorityPath(args[0], "/export?"+url.Values{"recipient": recipients}.Encode()), func() (io.Writer, error) {
+				return api.ExportCA.At(args[0]).Copy(ctx, members, api.ExportQuery{Recipients: recipients}, func() (io.Writer, error) {
 					w, err := begin()
 					return io.MultiWriter(w, p), err
 				})

@@ -4,12 +4,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net/url"
 	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
 
+	"holdfast.dev/holdfast/internal/api"
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/cli/cmdutil"
@@ -92,8 +92,8 @@ func newCAGrant() *cobra.Command {
 			if b.OIDC, err = oidc.read(); err != nil {
 				return err
 			}
-			var g pkitypes.GrantAnswer
-			if err := cmdutil.Call(cmd.Context(), &t.Target, admintypes.AuthorityPath(args[0], "/grants"), b, &g); err != nil {
+			g, err := api.CreateGrant.At(args[0]).Call(cmd.Context(), &t.Target, b)
+			if err != nil {
 				return err
 			}
 			if err := printGrant(cmd, &t, &g); err != nil || t.output == "json" {
@@ -146,7 +146,7 @@ func printGrant(cmd *cobra.Command, t *authorityTarget, g *pkitypes.GrantAnswer)
 	err = fmt.Errorf("cannot write grant %s: %w", g.ID, err)
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(cmd.Context()), cmdutil.WithdrawTimeout)
 	defer cancel()
-	if cmdutil.Call(ctx, &t.Target, "ca/grants/"+url.PathEscape(g.ID)+"/revoke", struct{}{}, new(pkitypes.Grant)) != nil {
+	if _, revokeErr := api.RevokeGrant.At(g.ID).Call(ctx, &t.Target, api.Empty{}); revokeErr != nil {
 		return cmdutil.WithHint(err, "revoking the grant also failed; run: holdfast ca revoke-grant "+g.ID)
 	}
 	return cmdutil.WithHint(err, "the grant was revoked; fix the output destination and run the command again")
@@ -189,9 +189,9 @@ func newCAGrants() *cobra.Command {
 		Example: `  holdfast ca grants web
   holdfast ca grants --all`,
 		RunE: func(cmd *cobra.Command, args []string) error {
-			query, now := url.Values{}, time.Now()
+			query, now := api.GrantQuery{}, time.Now()
 			if len(args) > 0 {
-				query.Set("authority", args[0])
+				query.Authority = args[0]
 			}
 			all := []pkitypes.Grant{}
 			tw := cmdutil.NewTable(cmd.OutOrStdout())
@@ -199,8 +199,8 @@ func newCAGrants() *cobra.Command {
 				tw.Printf("ID\tTO\tEXPIRES\tMAY REQUEST\n")
 			}
 			for {
-				var page pkitypes.GrantPage
-				if err := cmdutil.Call(cmd.Context(), &t.Target, "ca/grants?"+query.Encode(), nil, &page); err != nil {
+				page, err := api.ListGrants.Call(cmd.Context(), &t.Target, query)
+				if err != nil {
 					return err
 				}
 				for _, g := range page.Grants {
@@ -232,7 +232,7 @@ func newCAGrants() *cobra.Command {
 				if page.Next == "" {
 					break
 				}
-				query.Set("from", page.Next)
+				query.From = page.Next
 			}
 			if t.output == "json" {
 				return cmdutil.PrintJSON(cmd.OutOrStdout(), all)
@@ -289,16 +289,17 @@ these certificates and their renewals.`,
 // issued with the grant, one page at a time. On error, the result contains the certificates revoked
 // so far.
 func revokeGrant(ctx context.Context, t *cmdutil.Target, id string, certificates bool, reason string) (*pkitypes.Grant, []pkitypes.Revoked, error) {
-	path, g, all := "ca/grants/"+url.PathEscape(id), new(pkitypes.Grant), []pkitypes.Revoked{}
-	if err := cmdutil.Call(ctx, t, path+"/revoke", struct{}{}, g); err != nil {
+	all := []pkitypes.Revoked{}
+	g, err := api.RevokeGrant.At(id).Call(ctx, t, api.Empty{})
+	if err != nil {
 		return nil, nil, err
 	}
 	for more, b := certificates, (admintypes.RevokeGrantBody{Reason: reason}); more; more = b.From != "" {
-		var page pkitypes.RevokedPage
-		if err := cmdutil.Call(ctx, t, path+"/certificates", b, &page); err != nil {
-			return g, all, err
+		page, err := api.RevokeGranted.At(id).Call(ctx, t, b)
+		if err != nil {
+			return &g, all, err
 		}
 		b.From, all = page.Next, append(all, page.Revoked...)
 	}
-	return g, all, nil
+	return &g, all, nil
 }

@@ -15,6 +15,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"holdfast.dev/holdfast/internal/api"
 	"holdfast.dev/holdfast/internal/api/adminclient"
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/api/hostcert"
@@ -222,8 +223,8 @@ func (o *issueFlags) sign(cmd *cobra.Command, authority string, csr []byte, b ad
 		}
 		return adminclient.Request(cmd.Context(), cmdutil.HostEnv(), token, admintypes.RequestBody{Authority: authority, SignBody: b})
 	}
-	var answer admintypes.SignAnswer
-	return &answer, cmdutil.Call(cmd.Context(), &o.Target, admintypes.AuthorityPath(authority, "/sign"), b, &answer)
+	answer, err := api.Sign.At(authority).Call(cmd.Context(), &o.Target, b)
+	return &answer, err
 }
 
 // report prints a summary of the issued certificate. If where is empty, the full certificate is

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"net/url"
 	"slices"
 	"strings"
 	"syscall"
@@ -14,6 +13,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"holdfast.dev/holdfast/internal/api"
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/base/shell"
@@ -63,7 +63,7 @@ Data leaves the cluster through these kinds, which are called outlets:
   holdfast credential list --kind acme-account
   holdfast credential list --by ann`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			found, err := cmdutil.ListCredentials(cmd.Context(), &t.Target, url.Values{"kind": {kind}, "by": {by}})
+			found, err := cmdutil.ListCredentials(cmd.Context(), &t.Target, pkitypes.CredentialQuery{Kind: kind, By: by})
 			list := found.Credentials
 			cmdutil.NoteUnlisted(cmd.ErrOrStderr(), cmdutil.HostOutlets, found.Unlisted)
 			switch {
@@ -203,8 +203,8 @@ func (r *revocation) run(cmd *cobra.Command) (effect string, err error) {
 	}
 	b := admintypes.RevokeCredentialBody{ID: r.ID, Certificates: r.certificates, RevokeGrantBody: admintypes.RevokeGrantBody{Reason: r.reason}}
 	for more := true; more; more = b.From != "" {
-		var page pkitypes.RevokedPage
-		if err := cmdutil.Call(ctx, t, "credentials/revoke", b, &page); err != nil {
+		page, err := api.RevokeCredential.Call(ctx, t, b)
+		if err != nil {
 			return "", err
 		}
 		b.From, r.Revoked = page.Next, append(r.Revoked, page.Revoked...)
@@ -214,7 +214,7 @@ func (r *revocation) run(cmd *cobra.Command) (effect string, err error) {
 
 // explainOutlet returns the error for an outlet that needs a replacement or a step on a host.
 func (r *revocation) explainOutlet(ctx context.Context, kind string) error {
-	found, err := cmdutil.ListCredentials(ctx, &r.t.Target, url.Values{"kind": {kind}})
+	found, err := cmdutil.ListCredentials(ctx, &r.t.Target, pkitypes.CredentialQuery{Kind: kind})
 	if err != nil {
 		return err
 	}
@@ -236,7 +236,7 @@ func (r *revocation) certificate(cmd *cobra.Command, name, serial string) error 
 }
 
 func (r *revocation) standby(cmd *cobra.Command, name string) error {
-	found, err := cmdutil.ListCredentials(cmd.Context(), &r.t.Target, url.Values{"kind": {"standby"}})
+	found, err := cmdutil.ListCredentials(cmd.Context(), &r.t.Target, pkitypes.CredentialQuery{Kind: "standby"})
 	if err != nil {
 		return err
 	}
@@ -265,7 +265,7 @@ func (r *revocation) standby(cmd *cobra.Command, name string) error {
 }
 
 func revokeCertificates(ctx context.Context, t *cmdutil.Target, name string, b admintypes.RevokeBody) (answer admintypes.RevokeAnswer, err error) {
-	err = cmdutil.Call(ctx, t, admintypes.AuthorityPath(name, "/revoke"), b, &answer)
+	answer, err = api.Revoke.At(name).Call(ctx, t, b)
 	if issuer, _, _ := strings.Cut(name, "."); issuer == "admin" && (errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) || errors.Is(err, syscall.ECONNRESET)) {
 		err = cmdutil.WithHint(err, "if this command revoked its own certificate, the connection was closed before the response arrived; "+
 			"another admin can check with `holdfast credential list --kind admin`")
@@ -295,13 +295,13 @@ func printRevoked(w io.Writer, list []pkitypes.Revoked) {
 // already succeeded, and the command may have revoked its own certificate, so a failure only prints
 // a note.
 func createdByRevoked(cmd *cobra.Command, t *cmdutil.Target, issuer string, revoked []pkitypes.Revoked) []pkitypes.Credential {
-	query := url.Values{}
+	query := pkitypes.CredentialQuery{}
 	for _, r := range revoked {
 		if name, _, _ := strings.Cut(issuer, "."); name == "admin" && r.Reason != "superseded" {
-			query.Add("admin", r.Serial)
+			query.Admins = append(query.Admins, r.Serial)
 		}
 	}
-	if len(query) == 0 {
+	if len(query.Admins) == 0 {
 		return nil
 	}
 	found, err := cmdutil.ListCredentials(cmd.Context(), t, query)

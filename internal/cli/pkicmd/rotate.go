@@ -11,6 +11,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"holdfast.dev/holdfast/internal/api"
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/base/fault"
@@ -60,19 +61,23 @@ which the command lists.`,
 	return cmd
 }
 
-// rotationPath returns the API path for rotating the CA named in args, or the cluster CA if args is
-// empty.
-func rotationPath(args []string) string {
+// readRotation reports on the rotation of the CA named in args, or of the cluster CA if args is empty.
+func readRotation(ctx context.Context, t *cmdutil.Target, args []string, q api.RotationQuery) (pkitypes.Rotation, error) {
 	if len(args) == 0 {
-		return "ca/rotation"
+		return api.ClusterRotation.Call(ctx, t, q)
 	}
-	return admintypes.AuthorityPath(args[0], "/rotation")
+	return api.CARotation.At(args[0]).Call(ctx, t, q)
 }
 
-const (
-	servicesRoot = "services"
-	withHolders  = "?holders=true"
-)
+// stepRotation performs one step of the rotation that readRotation reports on.
+func stepRotation(ctx context.Context, t *cmdutil.Target, args []string, b admintypes.RotationBody) (pkitypes.Rotation, error) {
+	if len(args) == 0 {
+		return api.RotateClusterCA.Call(ctx, t, b)
+	}
+	return api.RotateCA.At(args[0]).Call(ctx, t, b)
+}
+
+const servicesRoot = "services"
 
 func hasInternal(all []pkitypes.Info) bool {
 	return slices.ContainsFunc(all, func(i pkitypes.Info) bool { return i.Mode == pkitypes.ModeInternal })
@@ -93,12 +98,8 @@ which defaults to the cluster CA.`,
   # List the certificates that have not been renewed yet.
   holdfast rotate status web --holders`,
 		RunE: func(cmd *cobra.Command, args []string) error {
-			var r pkitypes.Rotation
-			path := rotationPath(args)
-			if holders {
-				path += withHolders
-			}
-			if err := cmdutil.Call(cmd.Context(), &t.Target, path, nil, &r); err != nil {
+			r, err := readRotation(cmd.Context(), &t.Target, args, api.RotationQuery{Holders: holders})
+			if err != nil {
 				return err
 			}
 			if err := printRotation(cmd.OutOrStdout(), &r, args, t.output); err != nil || t.output == "json" {
@@ -147,10 +148,8 @@ func printHolders(w io.Writer, r *pkitypes.Rotation, args []string) {
 
 // printOtherRotations prints the progress of every rotation other than that of the cluster CA.
 func printOtherRotations(ctx context.Context, t *cmdutil.Target, w io.Writer) error {
-	var all struct {
-		Authorities []pkitypes.Info `json:"authorities"`
-	}
-	if err := cmdutil.Call(ctx, t, "ca/authorities", nil, &all); err != nil {
+	all, err := api.ListCAs.Call(ctx, t, api.None{})
+	if err != nil {
 		return err
 	}
 	names := pkitypes.Rotating(all.Authorities)
@@ -158,8 +157,8 @@ func printOtherRotations(ctx context.Context, t *cmdutil.Target, w io.Writer) er
 		names = append(names, servicesRoot)
 	}
 	for _, name := range names {
-		var r pkitypes.Rotation
-		if err := cmdutil.Call(ctx, t, rotationPath([]string{name}), nil, &r); err != nil {
+		r, err := api.CARotation.At(name).Call(ctx, t, api.RotationQuery{})
+		if err != nil {
 			return err
 		}
 		if r.Phase == pkitypes.Idle {
@@ -235,13 +234,14 @@ cluster or last rotated the root.`,
 			if given > 1 || given == 1 && issuers {
 				return cmdutil.UsageError(errors.New("specify only one of --issuers, --apply, --finish and --cancel"))
 			}
-			var before, r pkitypes.Rotation
+			var before pkitypes.Rotation
 			if apply || finish {
-				if err := awaitAdoption(cmd.Context(), &t.Target, rotationPath(args), &before); err != nil {
+				if err := awaitAdoption(cmd.Context(), &t.Target, args, &before); err != nil {
 					return err
 				}
 			}
-			if err := cmdutil.Call(cmd.Context(), &t.Target, rotationPath(args), b, &r); err != nil {
+			r, err := stepRotation(cmd.Context(), &t.Target, args, b)
+			if err != nil {
 				return err
 			}
 			if finish && len(before.Clients) > 0 && (before.PreviousServed || before.NewRoot) {
@@ -249,7 +249,7 @@ cluster or last rotated the root.`,
 					strings.Join(before.Clients, "; "))
 			}
 			r.Hosts, r.HostsBehind = before.Hosts, before.HostsBehind
-			settle(cmd.Context(), &t.Target, &r, rotationPath(args), cmd.ErrOrStderr())
+			settle(cmd.Context(), &t.Target, &r, args, cmd.ErrOrStderr())
 			return printRotation(cmd.OutOrStdout(), &r, args, t.output)
 		},
 	}
@@ -266,13 +266,13 @@ cluster or last rotated the root.`,
 // Advancing earlier would invalidate the members' certificates and the admin contexts on the
 // members' hosts. The wait also gives programs on other hosts time to catch up. The last response
 // is stored in last.
-func awaitAdoption(ctx context.Context, t *cmdutil.Target, path string, last *pkitypes.Rotation) error {
+func awaitAdoption(ctx context.Context, t *cmdutil.Target, args []string, last *pkitypes.Rotation) error {
 	waiting, cancel := context.WithTimeout(ctx, settleTime)
 	defer cancel()
 	start := time.Now()
 	for range wait.NowAndEvery(waiting, 200*time.Millisecond) {
-		var r pkitypes.Rotation
-		if err := cmdutil.Call(ctx, t, path, nil, &r); err != nil {
+		r, err := readRotation(ctx, t, args, api.RotationQuery{})
+		if err != nil {
 			return err
 		}
 		if *last = r; len(r.Waiting) == 0 && (!hasLiveLaggingHost(&r) && !hasCatchingUpAgent(&r) || time.Since(start) > hostWait) {
@@ -287,7 +287,7 @@ const settleTime = time.Minute
 
 // settle waits until the leader has taken every rotation step that is currently possible. Longer
 // waits are reported by printRotation.
-func settle(ctx context.Context, t *cmdutil.Target, r *pkitypes.Rotation, path string, progress io.Writer) {
+func settle(ctx context.Context, t *cmdutil.Target, r *pkitypes.Rotation, args []string, progress io.Writer) {
 	ctx, cancel := context.WithTimeout(ctx, settleTime)
 	defer cancel()
 	printed := pkitypes.Phase("-")
@@ -299,8 +299,7 @@ func settle(ctx context.Context, t *cmdutil.Target, r *pkitypes.Rotation, path s
 		if !wait.For(ctx, 500*time.Millisecond) {
 			return
 		}
-		var now pkitypes.Rotation
-		if err := cmdutil.Call(ctx, t, path, nil, &now); err == nil {
+		if now, err := readRotation(ctx, t, args, api.RotationQuery{}); err == nil {
 			*r = now
 		}
 	}
@@ -438,7 +437,7 @@ func rotateGossip(ctx context.Context, t *cmdutil.Target, finish bool, answer *a
 	waiting, cancel := context.WithTimeout(ctx, settleTime)
 	defer cancel()
 	for range wait.NowAndEvery(waiting, 500*time.Millisecond) {
-		err = cmdutil.Call(ctx, t, "gossip-key", map[string]bool{"finish": finish}, answer)
+		*answer, err = api.RotateGossipKey.Call(ctx, t, api.GossipStep{Finish: finish})
 		if !errors.Is(err, admintypes.ErrGossipIncomplete) {
 			return err
 		}

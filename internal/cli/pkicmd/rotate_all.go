@@ -8,8 +8,8 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"holdfast.dev/holdfast/internal/api"
 	"holdfast.dev/holdfast/internal/api/admintypes"
-	"holdfast.dev/holdfast/internal/api/backuptypes"
 	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/base/config"
 	"holdfast.dev/holdfast/internal/base/fault"
@@ -59,7 +59,7 @@ func (p *rotationPlan) run(cmd *cobra.Command, output string) error {
 		return err
 	}
 	defer file.Discard()
-	p.code = cmdutil.NewCodeChange(cmd, p.t, cmdutil.PathBackupRotate, p.yes || p.dryRun)
+	p.code = cmdutil.NewCodeChange(cmd, p.t, api.BackupKeys, p.yes || p.dryRun)
 	p.code.File, p.code.FileName = file, p.codeOut
 	if err := p.plan(ctx); err != nil {
 		return err
@@ -131,10 +131,8 @@ func (p *rotationPlan) addManualStep(what, text string, err error) {
 
 // plan builds the list of steps without changing anything.
 func (p *rotationPlan) plan(ctx context.Context) error {
-	var all struct {
-		Authorities []pkitypes.Info `json:"authorities"`
-	}
-	if err := cmdutil.Call(ctx, p.t, "ca/authorities", nil, &all); err != nil {
+	all, err := api.ListCAs.Call(ctx, p.t, api.None{})
+	if err != nil {
 		return p.explainMode(ctx, err)
 	}
 	p.planOutlets(ctx)
@@ -155,7 +153,8 @@ func (p *rotationPlan) plan(ctx context.Context) error {
 		}
 	}
 	p.addStep("keys for API servers", "a new key would be used; previous keys would still decrypt", func(ctx context.Context) (string, string, error) {
-		return outcomeReplaced, "a new key is in use; previous keys still decrypt", cmdutil.Call(ctx, p.t, "kms/rotate", struct{}{}, new(pkitypes.KeyStatus))
+		_, err := api.RotateKMSKey.Call(ctx, p.t, api.Empty{})
+		return outcomeReplaced, "a new key is in use; previous keys still decrypt", err
 	})
 	p.addStep("gossip key", "would be rotated if this member uses gossip", p.gossip)
 	p.planShared(ctx)
@@ -167,13 +166,16 @@ func (p *rotationPlan) plan(ctx context.Context) error {
 // explainMode replaces err, the failure to list the CAs, if the cause is that the process at the
 // endpoint has no CA. No credentials would make the command succeed there.
 func (p *rotationPlan) explainMode(ctx context.Context, err error) error {
-	var status struct{ Mode config.Mode }
 	what := "this admin socket belongs to `holdfast etcd`, a Consul agent or a standby"
 	if !errors.Is(err, admintypes.ErrSealOnly) {
-		if fault.From(err).Kind == fault.Unavailable || cmdutil.Call(ctx, p.t, admintypes.PathStatus, nil, &status) != nil {
+		if fault.From(err).Kind == fault.Unavailable {
 			return err
 		}
-		switch status.Mode {
+		status, statusErr := api.Status.Call(ctx, p.t, api.None{})
+		if statusErr != nil {
+			return err
+		}
+		switch config.Mode(status.Mode) {
 		case config.ModeEtcd:
 			what = "this cluster runs `holdfast etcd`"
 		case config.ModeConsul:
@@ -187,14 +189,13 @@ func (p *rotationPlan) explainMode(ctx context.Context, err error) error {
 }
 
 func (p *rotationPlan) planAuthority(ctx context.Context, what string, args ...string) {
-	var r pkitypes.Rotation
-	err := cmdutil.Call(ctx, p.t, rotationPath(args), nil, &r)
+	r, err := readRotation(ctx, p.t, args, api.RotationQuery{})
 	p.planAgents(&r)
 	if p.planPinning(&r); err == nil && r.Phase != pkitypes.Idle {
 		err = pkitypes.ErrRotating
 	}
 	if err == nil && len(args) > 0 {
-		err = cmdutil.Call(ctx, p.t, rotationPath(args)+withHolders, nil, &r)
+		r, err = readRotation(ctx, p.t, args, api.RotationQuery{Holders: true})
 	}
 	switch {
 	case err != nil:
@@ -215,8 +216,7 @@ func swarmSteps(name string, swarms []string) string {
 // admin does not confirm the new code.
 func (p *rotationPlan) planBackups(ctx context.Context) error {
 	const what = "keys of backups"
-	var s backuptypes.Status
-	statusErr := cmdutil.Call(ctx, p.t, "backup/schedule", nil, &s)
+	s, statusErr := api.BackupStatus.Call(ctx, p.t, api.None{})
 	if s.Schedule != nil && strings.HasPrefix(s.Schedule.To, "s3:") {
 		p.addManualStep("backup destination", "has an access key that every member knows: create a new key at the provider, run `holdfast backup schedule` with it, and delete the previous key", nil)
 	}
@@ -241,13 +241,14 @@ func (p *rotationPlan) planBackups(ctx context.Context) error {
 
 func (p *rotationPlan) stage(args ...string) func(context.Context) (string, string, error) {
 	return func(ctx context.Context) (string, string, error) {
-		return outcomeStarted, "started", cmdutil.Call(ctx, p.t, rotationPath(args), admintypes.RotationBody{Step: "stage"}, new(pkitypes.Rotation))
+		_, err := stepRotation(ctx, p.t, args, admintypes.RotationBody{Step: "stage"})
+		return outcomeStarted, "started", err
 	}
 }
 
 func (p *rotationPlan) secret(ctx context.Context) (outcome, text string, err error) {
 	var s admintypes.SecretRotation
-	if err = cmdutil.Call(ctx, p.t, secretPath, struct{}{}, &s); err == nil {
+	if s, err = api.RotateSecret.Call(ctx, p.t, api.Empty{}); err == nil {
 		err = settleSecret(ctx, p.t, &s)
 	}
 	if !s.Done {

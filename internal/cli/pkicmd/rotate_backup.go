@@ -5,6 +5,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"holdfast.dev/holdfast/internal/api"
 	"holdfast.dev/holdfast/internal/cli/cmdutil"
 )
 
@@ -32,7 +33,7 @@ terminal, the command asks for confirmation before it replaces a code.`,
 				return err
 			}
 			defer file.Discard()
-			change := cmdutil.NewCodeChange(cmd, &t.Target, cmdutil.PathBackupRotate, yes)
+			change := cmdutil.NewCodeChange(cmd, &t.Target, api.BackupKeys, yes)
 			if out != "" {
 				change.File, change.FileName = file, out
 			}

@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"io"
-	"net/url"
 	"slices"
 	"strings"
 	"time"
@@ -73,7 +72,7 @@ func (p *rotationPlan) planPinning(r *pkitypes.Rotation) {
 // planShared adds a manual step for each secret that every member can read but only its holder can
 // replace.
 func (p *rotationPlan) planShared(ctx context.Context) {
-	found, err := cmdutil.ListCredentials(ctx, p.t, url.Values{"shared": {""}})
+	found, err := cmdutil.ListCredentials(ctx, p.t, pkitypes.CredentialQuery{Shared: true})
 	if err != nil {
 		p.addManualStep("cfssl and ACME keys", "could not be listed and were not rotated; see `holdfast ca grants`", nil)
 	}

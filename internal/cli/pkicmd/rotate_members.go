@@ -7,6 +7,7 @@ import (
 	"io"
 	"sync"
 
+	"holdfast.dev/holdfast/internal/api"
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/base/shell"
@@ -25,15 +26,15 @@ type memberKeys struct {
 // askMembers asks all members about their keyrings. The requests run concurrently, so that members
 // that are down delay the command only once.
 func askMembers(ctx context.Context, t *cmdutil.Target) ([]memberKeys, error) {
-	var status struct{ FeatureLevel uint32 }
-	if err := cmdutil.Call(ctx, t, admintypes.PathStatus, nil, &status); err == nil && status.FeatureLevel < state.SealLevel {
+	status, err := api.Status.Call(ctx, t, api.None{})
+	if err == nil && status.FeatureLevel < state.SealLevel {
 		return nil, state.ErrFeatureLevel
 	}
 	client, err := t.Client()
 	if err != nil {
 		return nil, err
 	}
-	first, err := client.Seal(ctx, admintypes.SealRequest{Op: admintypes.SealProgress})
+	first, err := api.Seal.Call(ctx, client, admintypes.SealRequest{Op: admintypes.SealProgress})
 	if err != nil {
 		return nil, err
 	}
@@ -43,7 +44,7 @@ func askMembers(ctx context.Context, t *cmdutil.Target) ([]memberKeys, error) {
 		m := &members[i]
 		m.name = name
 		wg.Go(func() {
-			m.state, m.err = client.Seal(ctx, admintypes.SealRequest{Op: admintypes.SealProgress, Member: name})
+			m.state, m.err = api.Seal.Call(ctx, client, admintypes.SealRequest{Op: admintypes.SealProgress, Member: name})
 		})
 	}
 	wg.Wait()
@@ -91,7 +92,7 @@ func (p *rotationPlan) dataKeys(m memberKeys) func(context.Context) (string, str
 		if err != nil {
 			return "", "", err
 		}
-		s, err := client.Seal(ctx, admintypes.SealRequest{Op: admintypes.SealRotateData, Member: m.name})
+		s, err := api.Seal.Call(ctx, client, admintypes.SealRequest{Op: admintypes.SealRotateData, Member: m.name})
 		switch {
 		case needsUpgrade(err):
 			return outcomeManual, afterUpgrade, nil

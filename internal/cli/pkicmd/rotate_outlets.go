@@ -3,7 +3,6 @@ package pkicmd
 import (
 	"context"
 	"fmt"
-	"net/url"
 	"strings"
 
 	"holdfast.dev/holdfast/internal/api/pkitypes"
@@ -13,7 +12,7 @@ import (
 // planOutlets names everything that also receives the new keys or later data. Only an admin knows
 // whether an outlet is still wanted, so none is removed.
 func (p *rotationPlan) planOutlets(ctx context.Context) {
-	found, err := cmdutil.ListCredentials(ctx, p.t, url.Values{"outlets": {""}})
+	found, err := cmdutil.ListCredentials(ctx, p.t, pkitypes.CredentialQuery{Outlets: true})
 	if err != nil {
 		p.addManualStep("backup recipients", "and other outlets could not be listed; see `holdfast credential list`", nil)
 	}

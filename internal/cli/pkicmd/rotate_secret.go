@@ -9,12 +9,11 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"holdfast.dev/holdfast/internal/api"
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/base/wait"
 	"holdfast.dev/holdfast/internal/cli/cmdutil"
 )
-
-const secretPath = "cluster-secret"
 
 func newRotateSecret() *cobra.Command {
 	var t authorityTarget
@@ -34,8 +33,8 @@ encrypts must also be considered compromised. Rotate these keys with
 "holdfast rotate --all".`,
 		Example: "  holdfast rotate secret",
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			var s admintypes.SecretRotation
-			if err := cmdutil.Call(cmd.Context(), &t.Target, secretPath, struct{}{}, &s); err != nil {
+			s, err := api.RotateSecret.Call(cmd.Context(), &t.Target, api.Empty{})
+			if err != nil {
 				return err
 			}
 			if err := settleSecret(cmd.Context(), &t.Target, &s); err != nil {
@@ -60,16 +59,18 @@ func settleSecret(ctx context.Context, t *cmdutil.Target, s *admintypes.SecretRo
 		if !wait.For(waiting, 500*time.Millisecond) {
 			return ctx.Err()
 		}
-		if err := cmdutil.Call(ctx, t, secretPath, nil, s); err != nil {
+		now, err := api.SecretRotation.Call(ctx, t, api.None{})
+		if err != nil {
 			return err
 		}
+		*s = now
 	}
 	return nil
 }
 
 func printSecretStatus(ctx context.Context, t *cmdutil.Target, w io.Writer) error {
-	var s admintypes.SecretRotation
-	if err := cmdutil.Call(ctx, t, secretPath, nil, &s); err != nil {
+	s, err := api.SecretRotation.Call(ctx, t, api.None{})
+	if err != nil {
 		return err
 	}
 	fmt.Fprintln(w)

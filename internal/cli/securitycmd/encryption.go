@@ -12,6 +12,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"holdfast.dev/holdfast/internal/api"
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/cli/cmdutil"
@@ -40,8 +41,8 @@ func newEncryptionStatus() *cobra.Command {
 		Use: "status", Short: "Show the active encryption configuration", Args: cobra.NoArgs,
 		Example: "  holdfast seal encryption status",
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			var s admintypes.EncryptionStatus
-			if err := cmdutil.Call(cmd.Context(), &t, "encryption/status", nil, &s); err != nil {
+			s, err := api.EncryptionStatus.Call(cmd.Context(), &t, api.None{})
+			if err != nil {
 				return err
 			}
 			if cmdutil.WantsJSON(cmd) {
@@ -137,7 +138,7 @@ key.`,
 					return cmdutil.PrintIfJSON(cmd, map[string]bool{"configurationInForce": true})
 				}
 			}
-			if err := cmdutil.Call(cmd.Context(), &t, "encryption/forget", struct{}{}, &struct{}{}); err != nil {
+			if _, err := api.ForgetEncryption.Call(cmd.Context(), &t, api.Empty{}); err != nil {
 				return err
 			}
 			return cmdutil.PrintResult(cmd, map[string]bool{"configurationInForce": false}, "record deleted: values are stored and served as written\n")
@@ -152,7 +153,7 @@ key.`,
 // forgetKeys deletes the store's record of the keys that are not in the active configuration, and
 // then prints an audit of the values. forgetKeys reports whether a configuration is active.
 func forgetKeys(cmd *cobra.Command, t *cmdutil.Target) (inForce bool, err error) {
-	if err := cmdutil.Call(cmd.Context(), t, "encryption/forget-keys", struct{}{}, &struct{}{}); err != nil {
+	if _, err := api.ForgetEncryptionKeys.Call(cmd.Context(), t, api.Empty{}); err != nil {
 		return false, err
 	}
 	a, err := auditAll(cmd.Context(), t)
@@ -187,8 +188,8 @@ func auditAll(ctx context.Context, t *cmdutil.Target) (*encryptionAudit, error) 
 	a := &encryptionAudit{Counts: []admintypes.Count{}}
 	var req admintypes.StepRequest
 	for {
-		var s admintypes.Step
-		if err := cmdutil.Call(ctx, t, "encryption/audit", req, &s); err != nil {
+		s, err := api.AuditEncryption.Call(ctx, t, req)
+		if err != nil {
 			return nil, err
 		}
 		if a.Revision != 0 && s.InForce != a.InForce {
@@ -294,8 +295,8 @@ const maxRewriteRounds = 3
 
 func reencrypt(cmd *cobra.Command, t *cmdutil.Target) error {
 	ctx := cmd.Context()
-	var status admintypes.EncryptionStatus
-	if err := cmdutil.Call(ctx, t, "encryption/status", nil, &status); err != nil {
+	status, err := api.EncryptionStatus.Call(ctx, t, api.None{})
+	if err != nil {
 		return err
 	}
 	switch {
@@ -326,8 +327,8 @@ func rewriteAll(cmd *cobra.Command, t *cmdutil.Target) (written int64, err error
 	var keys int64
 	inForce := int64(-1)
 	for {
-		var s admintypes.Step
-		if err := cmdutil.Call(cmd.Context(), t, "encryption/rewrite", req, &s); err != nil {
+		s, err := api.Reencrypt.Call(cmd.Context(), t, req)
+		if err != nil {
 			return written, errors.Join(err, errors.New("the values re-encrypted so far are saved; run the command again to continue"))
 		}
 		if inForce >= 0 && s.InForce != inForce {
@@ -366,8 +367,8 @@ func reportRewrite(cmd *cobra.Command, status admintypes.EncryptionStatus, a *en
 
 // printStored prints an etcd key and its value as stored, without decrypting it.
 func printStored(cmd *cobra.Command, t *cmdutil.Target, key string) error {
-	var s admintypes.Stored
-	if err := cmdutil.Call(cmd.Context(), t, "encryption/stored", admintypes.StoredRequest{Key: []byte(key)}, &s); err != nil {
+	s, err := api.StoredValue.Call(cmd.Context(), t, admintypes.StoredRequest{Key: []byte(key)})
+	if err != nil {
 		return err
 	}
 	if cmdutil.WantsJSON(cmd) {

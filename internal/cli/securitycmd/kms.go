@@ -11,6 +11,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"holdfast.dev/holdfast/internal/api"
 	"holdfast.dev/holdfast/internal/api/adminclient"
 	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/base/contexts"
@@ -162,8 +163,8 @@ command requires an admin's client context.`,
 			if err != nil {
 				return err
 			}
-			var answer pkitypes.EnrolResponse
-			if err := cmdutil.Call(cmd.Context(), &t, "kms/certificate", pkitypes.EnrolRequest{Name: args[0], CSR: csr}, &answer); err != nil {
+			answer, err := api.EnrollKMS.Call(cmd.Context(), &t, pkitypes.EnrolRequest{Name: args[0], CSR: csr})
+			if err != nil {
 				return err
 			}
 			if err := errors.Join(writeIdentity(out, key, answer), pending.Keep()); err != nil {
@@ -190,8 +191,8 @@ To retire the previous key, rewrite the objects that use it and then run
 "holdfast kms disable".`,
 		Example: "  holdfast kms rotate",
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			var s pkitypes.KeyStatus
-			if err := cmdutil.Call(cmd.Context(), &t, "kms/rotate", struct{}{}, &s); err != nil {
+			s, err := api.RotateKMSKey.Call(cmd.Context(), &t, api.Empty{})
+			if err != nil {
 				return err
 			}
 			return cmdutil.PrintResult(cmd, s, "current key  %s (number %d)\n", s.KeyID, s.Number)
@@ -208,8 +209,8 @@ func newKMSStatus() *cobra.Command {
 		Use: "status", Short: "Show the current KMS key", Args: cobra.NoArgs,
 		Example: "  holdfast kms status",
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			var s pkitypes.KeyStatus
-			if err := cmdutil.Call(cmd.Context(), &t, "kms/status", nil, &s); err != nil {
+			s, err := api.KMSStatus.Call(cmd.Context(), &t, api.None{})
+			if err != nil {
 				return err
 			}
 			return cmdutil.PrintResult(cmd, s, "current key  %s (number %d)\ncreated      %s\n", s.KeyID, s.Number, s.Created.Local().Format(time.RFC1123))

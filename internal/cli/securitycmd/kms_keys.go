@@ -6,6 +6,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"holdfast.dev/holdfast/internal/api"
 	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/cli/cmdutil"
 )
@@ -18,15 +19,6 @@ other clusters whose key encryption key (KEK) is this key.`
 
 const kmsRecentRotation = `The key was rotated in the last few minutes, so API servers may still encrypt
 new objects with a previous key. Run "holdfast kms keys" again in five minutes.`
-
-// callCounting sends a request for which the member reads the whole store.
-func callCounting(cmd *cobra.Command, t *cmdutil.Target, path string, body, into any) error {
-	members, err := t.Client()
-	if err != nil {
-		return err
-	}
-	return members.CallLong(cmd.Context(), path, body, into)
-}
 
 func printKMSCautions(w io.Writer, recentRotation bool) {
 	fmt.Fprintf(w, "\n%s\n", kmsCaution)
@@ -48,8 +40,8 @@ with the key. To count them, a member reads the current value of every etcd key.
 ` + kmsCaution,
 		Example: "  holdfast kms keys",
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			var list pkitypes.KeyList
-			if err := callCounting(cmd, &t, "kms/keys", nil, &list); err != nil {
+			list, err := api.ListKMSKeys.Call(cmd.Context(), &t, api.None{})
+			if err != nil {
 				return err
 			}
 			if cmdutil.WantsJSON(cmd) || len(list.Keys) == 0 {
@@ -99,8 +91,8 @@ Afterwards, restart one API server to check that it can read all objects.
 		Example: `  holdfast kms keys
   holdfast kms disable 1`,
 		RunE: func(cmd *cobra.Command, args []string) error {
-			var k pkitypes.KeyChange
-			if err := callCounting(cmd, &t, "kms/disable", pkitypes.DisableKeyRequest{Key: args[0], Force: force}, &k); err != nil {
+			k, err := api.DisableKMSKey.Call(cmd.Context(), &t, pkitypes.DisableKeyRequest{Key: args[0], Force: force})
+			if err != nil {
 				return err
 			}
 			w, id := cmdutil.Notes(cmd), cmdutil.Printable(k.KeyID)
@@ -131,8 +123,8 @@ func newKMSEnable() *cobra.Command {
 decrypt with the key again. The current key does not change.`,
 		Example: "  holdfast kms enable 1",
 		RunE: func(cmd *cobra.Command, args []string) error {
-			var k pkitypes.KeyEnabling
-			if err := cmdutil.Call(cmd.Context(), &t, "kms/enable", pkitypes.EnableKeyRequest{Key: args[0]}, &k); err != nil {
+			k, err := api.EnableKMSKey.Call(cmd.Context(), &t, pkitypes.EnableKeyRequest{Key: args[0]})
+			if err != nil {
 				return err
 			}
 			format := "enabled the KMS key %s (number %d)\n"

@@ -10,6 +10,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"holdfast.dev/holdfast/internal/api"
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/cli/cmdutil"
 	"holdfast.dev/holdfast/internal/security/seal"
@@ -63,7 +64,7 @@ member with --seal-kek recovery-file:PATH.`,
 // createCode creates a code for --data-dir or for the process at the endpoint, which may run any
 // release.
 func (t *sealTarget) createCode(cmd *cobra.Command) (err error) {
-	ctx, change := cmd.Context(), cmdutil.NewCodeChange(cmd, &t.Target, cmdutil.PathKeyringCode, false)
+	ctx, change := cmd.Context(), cmdutil.NewCodeChange(cmd, &t.Target, api.KeyringCode, false)
 	owner := "data directory " + t.offline.dataDir
 	if t.offline.dataDir != "" {
 		cmdutil.WarnUnused(cmd, "with --data-dir")
@@ -72,7 +73,7 @@ func (t *sealTarget) createCode(cmd *cobra.Command) (err error) {
 			return openErr
 		}
 		defer func() { err = errors.Join(err, d.Close()) }()
-		change.Call = keyringSteps(d)
+		change.Caller = keyringSteps(d)
 	}
 	if err = change.Prepare(ctx); err == nil {
 		if t.offline.dataDir == "" {
@@ -95,8 +96,8 @@ func (t *sealTarget) ticketOwner(ctx context.Context, ticket string) (title, mem
 	if !isMember && owner != "" {
 		return "data directory " + owner, ""
 	}
-	var s admintypes.Status
-	if cmdutil.Call(ctx, &t.Target, admintypes.PathStatus, nil, &s) == nil { // otherwise the ID names the member
+	s, err := api.Status.Call(ctx, &t.Target, api.None{})
+	if err == nil { // otherwise the ID names the member
 		id := strings.TrimLeft(cmp.Or(member, s.Member), "0")
 		for _, m := range s.Members {
 			if strings.TrimLeft(m.ID, "0") == id && m.Name != "" {
@@ -165,9 +166,9 @@ func (t *sealTarget) writeCodes(cmd *cobra.Command, answers []admintypes.Recover
 
 // keyringSteps returns a function that serves the requests of a CodeChange from the keyring of a
 // stopped member.
-func keyringSteps(d *datadir.Dir) func(ctx context.Context, path string, body, into any) error {
-	return func(ctx context.Context, _ string, body, into any) error {
-		if step, _ := body.(admintypes.CodeStep); step.Code != "" {
+func keyringSteps(d *datadir.Dir) api.CallerFunc {
+	return func(ctx context.Context, q api.Request) error {
+		if step, _ := q.Body.(admintypes.CodeStep); step.Code != "" {
 			if err := ctx.Err(); err != nil {
 				return err
 			}
@@ -175,7 +176,7 @@ func keyringSteps(d *datadir.Dir) func(ctx context.Context, path string, body, i
 				return err
 			}
 		}
-		if state, ok := into.(*admintypes.CodeState); ok {
+		if state, ok := q.Into.(*admintypes.CodeState); ok {
 			state.InForce = d.RecoveryCodes()
 		}
 		return nil

@@ -8,6 +8,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"holdfast.dev/holdfast/internal/api"
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/base/userfile"
 	"holdfast.dev/holdfast/internal/cli/cmdutil"
@@ -58,8 +59,7 @@ func (t *sealTarget) printFirstStatus(cmd *cobra.Command) error {
 	if t.offline != (offlineFlags{}) {
 		fmt.Fprintln(cmd.ErrOrStderr(), "warning: --seal-kek and --made-by have no effect without --data-dir")
 	}
-	var status admintypes.Status
-	summaryErr := cmdutil.Call(cmd.Context(), &t.Target, admintypes.PathStatus, nil, &status)
+	status, summaryErr := api.Status.Call(cmd.Context(), &t.Target, api.None{})
 	if summaryErr != nil && !errors.Is(summaryErr, admintypes.ErrNoRoute) && !errors.Is(summaryErr, admintypes.ErrSealOnly) { // not every endpoint has a status route
 		return summaryErr
 	}

@@ -10,6 +10,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"holdfast.dev/holdfast/internal/api"
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/base/shell"
 	"holdfast.dev/holdfast/internal/cli/cmdutil"
@@ -107,14 +108,17 @@ func (t *sealTarget) call(ctx context.Context, q admintypes.SealRequest) (admint
 	if err != nil {
 		return admintypes.SealState{}, err
 	}
-	s, err := members.Seal(ctx, q)
+	s, err := api.Seal.Call(ctx, members, q)
 	return s, explainNoRoute(explainWrongPort(ctx, &t.Target, err))
 }
 
-// explainWrongPort replaces the error for a missing route if the endpoint has no admin API at all.
+// explainWrongPort replaces the error for a missing route if the endpoint is not a member's client port.
 // Members of every release have the status route.
 func explainWrongPort(ctx context.Context, t *cmdutil.Target, err error) error {
-	if errors.Is(err, admintypes.ErrNoRoute) && errors.Is(cmdutil.Call(ctx, t, admintypes.PathStatus, nil, new(struct{})), admintypes.ErrNoRoute) {
+	if !errors.Is(err, admintypes.ErrNoRoute) {
+		return err
+	}
+	if _, statusErr := api.Status.Call(ctx, t, api.None{}); errors.Is(statusErr, admintypes.ErrNoRoute) || errors.As(err, new(admintypes.ModeError)) {
 		return cmdutil.WithHint(errors.New("the endpoint is not a member's client port or an admin socket"),
 			"Consul's HTTP port does not manage keys. For a Consul agent, start it with --admin-socket PATH and pass --endpoints unix://PATH, or stop it and pass --data-dir DIR")
 	}

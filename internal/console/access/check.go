@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 
+	"holdfast.dev/holdfast/internal/api"
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/console/web"
 	"holdfast.dev/holdfast/internal/security/policy"
@@ -27,8 +28,8 @@ func check(ctx context.Context, r *web.Request, v viewer) (web.View, error) {
 	if q.Name == "" || !r.Form.Has("verb") { // a link from a subject only fills in the name
 		return view, nil
 	}
-	var d admintypes.AccessDecision
-	if err := r.Cluster.Call(ctx, admintypes.PathAccessCheck, q, &d); err != nil {
+	d, err := api.CheckAccess.Call(ctx, r.Cluster, q)
+	if err != nil {
 		p := web.ProblemOf(err)
 		if p.State == "unavailable" {
 			return web.View{}, err

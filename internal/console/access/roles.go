@@ -5,6 +5,7 @@ import (
 	"maps"
 	"slices"
 
+	"holdfast.dev/holdfast/internal/api"
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/console/web"
 	"holdfast.dev/holdfast/internal/security/policy"
@@ -49,8 +50,7 @@ func etcdRolesOf(list admintypes.AccessList, v viewer) map[string]*etcdRole {
 }
 
 func listRoles(ctx context.Context, r *web.Request, v viewer) (web.View, error) {
-	var list admintypes.AccessList
-	err := r.Cluster.Call(ctx, admintypes.PathAccess, nil, &list)
+	list, err := api.ListAccess.Call(ctx, r.Cluster, api.AccessQuery{})
 	if err != nil && (v.Etcd() || !denied(err)) {
 		return absent(v, "access/roles", "Roles", err)
 	}
@@ -85,8 +85,8 @@ func listRoles(ctx context.Context, r *web.Request, v viewer) (web.View, error) 
 }
 
 func showEtcdRole(ctx context.Context, r *web.Request, v viewer) (web.View, error) {
-	var list admintypes.AccessList
-	if err := r.Cluster.Call(ctx, admintypes.PathAccess, nil, &list); err != nil {
+	list, err := api.ListAccess.Call(ctx, r.Cluster, api.AccessQuery{})
+	if err != nil {
 		return absent(v, "access/roles", "This role", err)
 	}
 	role := etcdRolesOf(list, v)[r.Form.Get("name")]

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strings"
 
+	"holdfast.dev/holdfast/internal/api"
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/console/web"
 	"holdfast.dev/holdfast/internal/security/policy"
@@ -24,8 +25,8 @@ func listSubjects(ctx context.Context, r *web.Request, v viewer) (web.View, erro
 	if v.Etcd() {
 		title, one, many = "Users", "user", "users"
 	}
-	var list admintypes.AccessList
-	if err := r.Cluster.Call(ctx, admintypes.PathAccess, nil, &list); err != nil {
+	list, err := api.ListAccess.Call(ctx, r.Cluster, api.AccessQuery{})
+	if err != nil {
 		return absent(v, "access", title, err)
 	}
 	q, kind, admins := r.Form.Get("q"), r.Form.Get("kind"), r.Form.Get("admins") != ""
@@ -56,8 +57,8 @@ func showSubject(ctx context.Context, r *web.Request, v viewer) (web.View, error
 	if name == "" {
 		return web.View{Redirect: "access"}, nil
 	}
-	var list admintypes.AccessList
-	if err := r.Cluster.Call(ctx, web.URL(admintypes.PathAccess, "name", name), nil, &list); err != nil {
+	list, err := api.ListAccess.Call(ctx, r.Cluster, api.AccessQuery{Name: name})
+	if err != nil {
 		return absent(v, "access", "This subject", err)
 	}
 	at := slices.IndexFunc(list.Identities, func(i admintypes.Identity) bool { return kind == "" || i.Kind == kind })

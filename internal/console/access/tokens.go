@@ -4,12 +4,12 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"net/url"
 	"path"
 	"slices"
 	"strings"
 	"sync"
 
+	"holdfast.dev/holdfast/internal/api"
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/base/fault"
@@ -66,8 +66,8 @@ const maxTokens = 5000
 // has reached the end.
 func eachCredential(ctx context.Context, r *web.Request, kind string, f func(pkitypes.Credential) bool) (complete bool, _ error) {
 	for from, more := "", true; more; more = from != "" {
-		var page pkitypes.CredentialPage
-		if err := r.Cluster.Call(ctx, web.URL("credentials", "kind", kind, "from", from), nil, &page); err != nil {
+		page, err := api.ListCredentials.Call(ctx, r.Cluster, pkitypes.CredentialQuery{Kind: kind, From: from})
+		if err != nil {
 			return false, err
 		}
 		for _, c := range page.Credentials {
@@ -176,9 +176,9 @@ func revokeToken(ctx context.Context, r *web.Request, _ viewer) (web.View, error
 		return web.View{}, web.Invalid("the console does not revoke standbys", "run `holdfast credential revoke ID`")
 	}
 	if id, ok := strings.CutPrefix(t.ID, "grant/"); ok {
-		err = r.Cluster.Call(ctx, "ca/grants/"+url.PathEscape(id)+"/revoke", struct{}{}, &struct{}{})
+		_, err = api.RevokeGrant.At(id).Call(ctx, r.Cluster, api.Empty{})
 	} else {
-		err = r.Cluster.Call(ctx, "credentials/revoke", admintypes.RevokeCredentialBody{ID: t.ID}, &struct{}{})
+		_, err = api.RevokeCredential.Call(ctx, r.Cluster, admintypes.RevokeCredentialBody{ID: t.ID})
 	}
 	if err == nil {
 		err = checkRevoked(ctx, r)
@@ -195,8 +195,8 @@ func checkRevoked(ctx context.Context, r *web.Request) error {
 		return fault.New(fault.Conflict, "the member accepted the revocation, but the console could not confirm it").
 			WithHint("check whether the Tokens tab still lists the token")
 	}
-	var trust pkitypes.Trust
-	if r.Cluster.Call(ctx, admintypes.PathOwnTrust, nil, &trust) == nil && trust.TakenOver {
+	trust, err := api.OwnTrust.Call(ctx, r.Cluster, api.None{})
+	if err == nil && trust.TakenOver {
 		return fault.New(fault.Conflict, "the revocation applies only to this cluster, which has failed over").
 			WithHint("repeat it on cluster %s; `holdfast status` shows its address", trust.Successor)
 	}

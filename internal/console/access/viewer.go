@@ -5,6 +5,7 @@ import (
 	"errors"
 	"strings"
 
+	"holdfast.dev/holdfast/internal/api"
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/base/config"
 	"holdfast.dev/holdfast/internal/base/fault"
@@ -77,7 +78,7 @@ func byMode(member, consul handler) web.Handler {
 }
 
 func identify(ctx context.Context, r *web.Request) (v viewer, err error) {
-	if err = r.Cluster.Call(ctx, admintypes.PathAccessSelf, nil, &v.AccessSelf); !errors.Is(err, admintypes.ErrConsulAgent) {
+	if v.AccessSelf, err = api.ShowSelf.Call(ctx, r.Cluster, api.None{}); !errors.Is(err, admintypes.ErrConsulAgent) {
 		return v, err
 	}
 	v.Mode = string(config.ModeConsul)

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"sync"
 
+	"holdfast.dev/holdfast/internal/api"
 	"holdfast.dev/holdfast/internal/api/adminclient"
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/api/consulclient"
@@ -74,14 +75,9 @@ func (c *Cluster) WithAll(f func(*adminclient.Client) error) error {
 	return classify(f(client))
 }
 
-// Call calls the admin API. See adminclient.Client.Call.
-func (c *Cluster) Call(ctx context.Context, path string, body, into any) error {
-	return c.With(func(client *adminclient.Client) error { return client.Call(ctx, path, body, into) })
-}
-
-// Status decodes the status that `holdfast status` prints.
-func (c *Cluster) Status(ctx context.Context, into any) error {
-	return c.With(func(client *adminclient.Client) error { return client.Status(ctx, into) })
+// Send implements api.Caller.
+func (c *Cluster) Send(ctx context.Context, q api.Request) error {
+	return c.With(func(client *adminclient.Client) error { return client.Send(ctx, q) })
 }
 
 // Get returns the body of a path outside the admin API, such as /metrics, and the endpoint that

@@ -7,15 +7,14 @@ import (
 	"strings"
 	"time"
 
-	"holdfast.dev/holdfast/internal/api/admintypes"
+	"holdfast.dev/holdfast/internal/api"
 	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/console/web"
 )
 
 // readAuthorities returns the CAs that `holdfast ca list` prints, which excludes the roots.
 func readAuthorities(ctx context.Context, r *web.Request) ([]pkitypes.Info, error) {
-	var all struct{ Authorities []pkitypes.Info }
-	err := r.Cluster.Call(ctx, "ca/authorities", nil, &all)
+	all, err := api.ListCAs.Call(ctx, r.Cluster, api.None{})
 	return all.Authorities, err
 }
 
@@ -28,15 +27,12 @@ type rotation struct {
 }
 
 func readRotation(ctx context.Context, r *web.Request, name string, holders bool) rotation {
-	out, path := rotation{Name: name, Listed: holders}, admintypes.AuthorityPath(name, "/rotation")
+	route := api.CARotation.At(name)
 	if name == clusterRoot {
-		path = "ca/rotation"
+		route = api.ClusterRotation
 	}
-	if holders {
-		path += "?holders=true"
-	}
-	out.Problem = web.ProblemOf(r.Cluster.Call(ctx, path, nil, &out.Rotation))
-	return out
+	now, err := route.Call(ctx, r.Cluster, api.RotationQuery{Holders: holders})
+	return rotation{Rotation: now, Name: name, Listed: holders, Problem: web.ProblemOf(err)}
 }
 
 // Shown reports whether there is anything to say about the rotation.
@@ -118,8 +114,8 @@ func readRoots(ctx context.Context, r *web.Request, all []pkitypes.Info) (roots 
 		if name == "" {
 			continue
 		}
-		var i pkitypes.Info
-		switch err := r.Cluster.Call(ctx, admintypes.AuthorityPath(name, ""), nil, &i); {
+		i, err := api.ShowCA.At(name).Call(ctx, r.Cluster, api.None{})
+		switch {
 		case err == nil:
 			roots = append(roots, i)
 		case !errors.Is(err, pkitypes.ErrNoSuchAuthority): // a rotation may have just retired the root
@@ -148,10 +144,12 @@ func showAuthority(r *web.Request) (web.View, error) {
 	}
 	ctx, cancel := r.Brief()
 	defer cancel()
-	var p authorityPage
-	if err := r.Cluster.Call(ctx, admintypes.AuthorityPath(name, ""), nil, &p.Info); err != nil {
+	info, err := api.ShowCA.At(name).Call(ctx, r.Cluster, api.None{})
+	if err != nil {
 		return web.View{}, err
 	}
+	var p authorityPage
+	p.Info = info
 	rotated, holders := baseName(p.Name), r.FormValue("holders") != ""
 	if p.Mode == pkitypes.ModeRole {
 		rotated = clusterRoot

@@ -9,7 +9,7 @@ import (
 	"strings"
 	"time"
 
-	"holdfast.dev/holdfast/internal/api/admintypes"
+	"holdfast.dev/holdfast/internal/api"
 	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/base/config"
 	"holdfast.dev/holdfast/internal/base/fault"
@@ -77,8 +77,8 @@ func orUnsupported(title string, h web.Handler) web.Handler {
 func lacksCA(r *web.Request) bool {
 	ctx, cancel := r.Brief()
 	defer cancel()
-	var self admintypes.AccessSelf
-	return r.Cluster.Call(ctx, admintypes.PathAccessSelf, nil, &self) == nil && self.Mode == string(config.ModeEtcd)
+	self, err := api.ShowSelf.Call(ctx, r.Cluster, api.None{})
+	return err == nil && self.Mode == string(config.ModeEtcd)
 }
 
 // checkName rejects a CA name or serial number that would select another route of the admin API.

@@ -8,6 +8,7 @@ import (
 	"strconv"
 	"strings"
 
+	"holdfast.dev/holdfast/internal/api"
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/console/backend"
@@ -41,8 +42,7 @@ type openConnections struct {
 func (o openConnections) Complete() bool { return o.Problem == nil && len(o.Missing) == 0 }
 
 func connectionsOf(ctx context.Context, r *web.Request, certificates ...pkitypes.ListedCertificate) openConnections {
-	var live admintypes.Connected
-	err := r.Cluster.Call(ctx, "connections", nil, &live)
+	live, err := api.ListConnections.Call(ctx, r.Cluster, api.None{})
 	o := openConnections{Missing: live.Missing, Problem: web.ProblemOf(err)}
 	for _, c := range certificates {
 		for _, open := range live.Certificates[c.Authority][c.Serial] {
@@ -74,8 +74,8 @@ type connectionsPage struct {
 func connections(r *web.Request) (web.View, error) {
 	ctx, cancel := r.Brief()
 	defer cancel()
-	var live admintypes.Connected
-	if err := r.Cluster.Call(ctx, "connections", nil, &live); err != nil {
+	live, err := api.ListConnections.Call(ctx, r.Cluster, api.None{})
+	if err != nil {
 		return web.View{}, err
 	}
 	p := connectionsPage{Filter: strings.TrimSpace(r.FormValue("q")), From: offset(r)}
@@ -150,7 +150,6 @@ func describe(ctx context.Context, r *web.Request, rows []connection) error {
 }
 
 func find(ctx context.Context, r *web.Request, names []pkitypes.CertificateName) ([]pkitypes.ListedCertificate, error) {
-	var page pkitypes.CertificatePage
-	err := r.Cluster.Call(ctx, "ca/certificates/find", admintypes.FindCertificatesBody{Certificates: names}, &page)
+	page, err := api.FindCertificates.Call(ctx, r.Cluster, admintypes.FindCertificatesBody{Certificates: names})
 	return page.Certificates, err
 }

@@ -4,9 +4,9 @@ import (
 	"cmp"
 	"context"
 	"slices"
-	"strconv"
 	"strings"
 
+	"holdfast.dev/holdfast/internal/api"
 	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/console/web"
 )
@@ -124,15 +124,12 @@ func list(r *web.Request) (web.View, error) {
 
 // readPage reads up to q.Limit certificates. A search may need several calls.
 func readPage(ctx context.Context, r *web.Request, q pkitypes.CertificateQuery) (pkitypes.CertificatePage, error) {
-	out, unrenewed := pkitypes.CertificatePage{Next: q.From}, ""
-	if q.Unrenewed {
-		unrenewed = "1"
-	}
+	out := pkitypes.CertificatePage{Next: q.From}
 	for range searchCalls {
-		var page pkitypes.CertificatePage
-		path := web.URL("ca/certificates", "window", string(q.Window), "authority", q.Authority, "search", q.Search,
-			"unrenewed", unrenewed, "from", out.Next, "limit", strconv.Itoa(q.Limit-len(out.Certificates)))
-		if err := r.Cluster.Call(ctx, path, nil, &page); err != nil || page.Indexing != nil {
+		rest := q
+		rest.From, rest.Limit = out.Next, q.Limit-len(out.Certificates)
+		page, err := api.ListCertificates.Call(ctx, r.Cluster, rest)
+		if err != nil || page.Indexing != nil {
 			return page, err
 		}
 		out.Certificates, out.Next, out.Counts = append(out.Certificates, page.Certificates...), page.Next, page.Counts

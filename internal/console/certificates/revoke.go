@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 
+	"holdfast.dev/holdfast/internal/api"
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/base/fault"
@@ -85,7 +86,7 @@ func dryRun(ctx context.Context, r *web.Request) (revokePage, error) {
 		return p, web.Invalid("the revocation reason is unknown", "open the certificate, and choose a reason from the list")
 	}
 	body := admintypes.TryRevokeBody{Serial: name.Serial, Reason: p.Reason}
-	if err := r.Cluster.Call(ctx, admintypes.AuthorityPath(p.CA, "/revoke/try"), body, &p.RevocationPreview); err != nil {
+	if p.RevocationPreview, err = api.TryRevoke.At(p.CA).Call(ctx, r.Cluster, body); err != nil {
 		return p, err
 	}
 	if len(p.Certificates) == 0 {
@@ -120,9 +121,9 @@ func revoke(r *web.Request) (web.View, error) {
 	if r.PostFormValue("serials") != p.Serials() {
 		return web.View{}, errPreviewStale
 	}
-	var answer admintypes.RevokeAnswer
 	body := admintypes.RevokeBody{Serial: p.Selected.Serial, Reason: p.Reason, Force: r.PostFormValue("force") != ""}
-	if err := r.Cluster.Call(ctx, admintypes.AuthorityPath(p.CA, "/revoke"), body, &answer); err != nil {
+	answer, err := api.Revoke.At(p.CA).Call(ctx, r.Cluster, body)
+	if err != nil {
 		// Revoking the caller's certificate closes the connection before the response, and the
 		// retry is refused. As after an outage, only the check can tell the result.
 		state := web.ProblemOf(err).State

@@ -4,9 +4,8 @@ import (
 	"crypto/sha256"
 	"crypto/x509"
 	"encoding/hex"
-	"net/url"
 
-	"holdfast.dev/holdfast/internal/api/admintypes"
+	"holdfast.dev/holdfast/internal/api"
 	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/console/web"
 	"holdfast.dev/holdfast/internal/security/certs"
@@ -67,7 +66,7 @@ func show(r *web.Request) (web.View, error) {
 	ctx, cancel := r.Brief()
 	defer cancel()
 	var p showPage
-	if err := r.Cluster.Call(ctx, admintypes.AuthorityPath(name.Authority, "/certs/"+url.PathEscape(name.Serial)), nil, &p.CertificateDetails); err != nil {
+	if p.CertificateDetails, err = api.ShowCertificate.At(name.Authority, name.Serial).Call(ctx, r.Cluster, api.None{}); err != nil {
 		return web.View{}, err
 	}
 	p.Encoded, p.Open = encodedOf(p.PEM), connectionsOf(ctx, r, p.ListedCertificate)

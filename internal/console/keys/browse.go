@@ -10,7 +10,7 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"holdfast.dev/holdfast/internal/api/admintypes"
+	"holdfast.dev/holdfast/internal/api"
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/console/web"
 )
@@ -152,8 +152,8 @@ type grant struct {
 // readable returns the etcd keys and prefixes that the user's rules and roles name. The result only
 // helps to navigate, so it omits what cannot be looked up.
 func readable(ctx context.Context, r *web.Request) (grants []grant) {
-	var self admintypes.AccessSelf
-	if r.Cluster.Call(ctx, admintypes.PathAccessSelf, nil, &self) != nil {
+	self, err := api.ShowSelf.Call(ctx, r.Cluster, api.None{})
+	if err != nil {
 		return nil
 	}
 	if self.Subject != nil {

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"holdfast.dev/holdfast/internal/api"
 	"holdfast.dev/holdfast/internal/api/backuptypes"
 	"holdfast.dev/holdfast/internal/backup/backupplan"
 	"holdfast.dev/holdfast/internal/console/web"
@@ -32,8 +33,7 @@ type backupsPage struct {
 func backupStatus(r *web.Request) (status backuptypes.Status, err error) {
 	ctx, cancel := r.Brief()
 	defer cancel()
-	err = r.Cluster.Call(ctx, "backup/schedule", nil, &status)
-	return status, err
+	return api.BackupStatus.Call(ctx, r.Cluster, api.None{})
 }
 
 func (s *section) backups(r *web.Request) (web.View, error) {
@@ -97,8 +97,8 @@ func (s *section) backupCheck(r *web.Request) (web.View, error) {
 	ctx, cancel := context.WithTimeout(r.Context(), slowWait)
 	defer cancel()
 	c, _ := s.check.get(ctx, (*call[*backuptypes.Checked]).resting, func(ctx context.Context) (*backuptypes.Checked, error) {
-		checked := new(backuptypes.Checked)
-		return checked, callLong(ctx, r, "backup/check", checked)
+		checked, err := api.CheckBackups.Call(ctx, r.Cluster, api.None{})
+		return &checked, err
 	})
 	return slowView(c, "The check of the backups", func(checked *backuptypes.Checked) web.View {
 		view := web.View{Template: "backup-check", Data: checked, Refresh: nextListing(c)}

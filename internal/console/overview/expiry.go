@@ -5,6 +5,7 @@ import (
 	"strings"
 	"time"
 
+	"holdfast.dev/holdfast/internal/api"
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/base/config"
@@ -40,8 +41,8 @@ func (s *section) expiry(r *web.Request) (web.View, error) {
 	if status.Mode == string(config.ModeServer) {
 		ctx, cancel := r.Brief()
 		defer cancel()
-		var list struct{ Authorities []pkitypes.Info }
-		switch part.Problem = web.ProblemOf(r.Cluster.Call(ctx, "ca/authorities", nil, &list)); {
+		list, err := api.ListCAs.Call(ctx, r.Cluster, api.None{})
+		switch part.Problem = web.ProblemOf(err); {
 		case part.Problem == nil:
 		case part.Problem.State == "denied":
 			view.Refresh = 0 // each refusal is an audit event

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"time"
 
-	"holdfast.dev/holdfast/internal/api/adminclient"
+	"holdfast.dev/holdfast/internal/api"
 	"holdfast.dev/holdfast/internal/api/backuptypes"
 	"holdfast.dev/holdfast/internal/backup/backupfile"
 	"holdfast.dev/holdfast/internal/console/web"
@@ -71,25 +71,20 @@ func (s *section) currentListing(r *web.Request, needed time.Time) *call[*listin
 	reuse := func(c *call[*listing]) bool { return c.resting() && covers(c) }
 	c, _ := s.listing.get(ctx, reuse, func(ctx context.Context) (*listing, error) {
 		// The progress is read first, so that the listing contains all files that it refers to.
-		var status backuptypes.Status
-		if err := r.Cluster.Call(ctx, "backup/schedule", nil, &status); err != nil {
+		status, err := api.BackupStatus.Call(ctx, r.Cluster, api.None{})
+		if err != nil {
 			return nil, err
 		}
-		l := new(backuptypes.Listing)
-		if err := callLong(ctx, r, "backup/list", l); err != nil {
+		l, err := api.ListBackups.Call(ctx, r.Cluster, api.None{})
+		if err != nil {
 			return nil, err
 		}
-		return newListing(l, status), nil
+		return newListing(&l, status), nil
 	})
 	if c != nil && !covers(c) { // the call was already in progress; the next request starts another
 		return nil
 	}
 	return c
-}
-
-// callLong makes a request for which the member lists the backup destination.
-func callLong(ctx context.Context, r *web.Request, path string, into any) error {
-	return r.Cluster.With(func(c *adminclient.Client) error { return c.CallLong(ctx, path, nil, into) })
 }
 
 // backupsEvery is the shortest refresh interval of a part that lists the destination.

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"holdfast.dev/holdfast/internal/api/adminclient"
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/api/backuptypes"
 	"holdfast.dev/holdfast/internal/base/diskspace"
@@ -29,7 +30,10 @@ func (s *section) currentStatus(r *web.Request, maxAge time.Duration) (*admintyp
 	defer cancel()
 	return s.status.recent(ctx, maxAge, func(ctx context.Context) (*admintypes.Status, error) {
 		status := new(admintypes.Status)
-		return status, r.Cluster.Status(ctx, status)
+		return status, r.Cluster.With(func(c *adminclient.Client) (err error) {
+			*status, err = c.Status(ctx)
+			return err
+		})
 	})
 }
 

@@ -3,17 +3,16 @@ package certlog
 import (
 	"context"
 	"crypto/x509"
-	"fmt"
 
-	"holdfast.dev/holdfast/internal/api/adminclient"
+	"holdfast.dev/holdfast/internal/api"
 	"holdfast.dev/holdfast/internal/api/pkitypes"
 )
 
 // FetchCheckpoint returns the newest checkpoint of the certificate log. Unless kept is the zero
 // value, it verifies that the log is consistent with kept.
-func FetchCheckpoint(ctx context.Context, c *adminclient.Client, kept Checkpoint) (Checkpoint, error) {
-	var head pkitypes.LogHead
-	if err := c.Call(ctx, fmt.Sprintf("ca/log/head?size=%d", kept.Size), nil, &head); err != nil {
+func FetchCheckpoint(ctx context.Context, c api.Caller, kept Checkpoint) (Checkpoint, error) {
+	head, err := api.LogHead.Call(ctx, c, api.LogQuery{Size: kept.Size})
+	if err != nil {
 		return Checkpoint{}, err
 	}
 	if kept == (Checkpoint{}) {
@@ -23,9 +22,9 @@ func FetchCheckpoint(ctx context.Context, c *adminclient.Client, kept Checkpoint
 }
 
 // FetchEntry returns the entry of a certificate, verified against a checkpoint.
-func FetchEntry(ctx context.Context, c *adminclient.Client, in Checkpoint, cert *x509.Certificate) (pkitypes.LogEntry, error) {
-	var e pkitypes.LogEntry
-	if err := c.Call(ctx, fmt.Sprintf("ca/log/find?size=%d", in.Size), pkitypes.LogFind{Certificate: cert.Raw}, &e); err != nil {
+func FetchEntry(ctx context.Context, c api.Caller, in Checkpoint, cert *x509.Certificate) (pkitypes.LogEntry, error) {
+	e, err := api.FindLogEntry.Call(ctx, c, api.LogSearch{LogQuery: api.LogQuery{Size: in.Size}, Certificate: cert.Raw})
+	if err != nil {
 		return e, err
 	}
 	e.Leaf = cert.Raw // reject a proof for a different certificate
@@ -33,10 +32,10 @@ func FetchEntry(ctx context.Context, c *adminclient.Client, in Checkpoint, cert 
 }
 
 // FetchEntries verifies every entry of a checkpoint, starting at index from, and passes it to each.
-func FetchEntries(ctx context.Context, c *adminclient.Client, in Checkpoint, from int64, each func(pkitypes.LogEntry) error) error {
+func FetchEntries(ctx context.Context, c api.Caller, in Checkpoint, from int64, each func(pkitypes.LogEntry) error) error {
 	for from < in.Size {
-		var page pkitypes.LogEntries
-		if err := c.Call(ctx, fmt.Sprintf("ca/log/entries?size=%d&from=%d", in.Size, from), nil, &page); err != nil {
+		page, err := api.LogEntries.Call(ctx, c, api.LogPage{LogQuery: api.LogQuery{Size: in.Size}, From: from})
+		if err != nil {
 			return err
 		}
 		if len(page.Entries) == 0 {

@@ -1,58 +1,65 @@
 package adminapi
 
 import (
-	"context"
-	"net/http"
+	"strings"
 
+	"holdfast.dev/holdfast/internal/api"
 	"holdfast.dev/holdfast/internal/api/admintypes"
-	"holdfast.dev/holdfast/internal/base/config"
-	"holdfast.dev/holdfast/internal/security/policy"
-	"holdfast.dev/holdfast/internal/server/subjects"
-	"holdfast.dev/holdfast/internal/store/core"
+	"holdfast.dev/holdfast/internal/api/pkitypes"
 )
 
-// serveAccess registers these admin routes:
-//
-//	GET  access?name=NAME   AccessList; without a name, all identities
-//	GET  access/self        AccessSelf; needs no permission
-//	POST access/add         AccessAdd -> AccessAdded
-//	POST access/remove      AccessRemove -> AccessRemoved
-//	POST access/check       AccessCheck -> AccessDecision
-func serveAccess(mux *http.ServeMux, principal func(context.Context) policy.Principal, s *subjects.Service) {
-	mux.HandleFunc("GET "+admintypes.AdminPrefix+admintypes.PathAccess, func(w http.ResponseWriter, r *http.Request) {
-		list, err := s.List(r.Context(), principal(r.Context()), r.URL.Query().Get("name"))
-		answerJSON(w, list, err)
+func serveAccess(m *mux) {
+	serve(m, api.ListAccess, func(c *call, q api.AccessQuery) (admintypes.AccessList, error) {
+		return deref(c.Subjects.List(c.ctx, c.who, q.Name))
 	})
-	mux.HandleFunc("GET "+admintypes.AdminPrefix+admintypes.PathAccessSelf, func(w http.ResponseWriter, r *http.Request) {
-		self, err := s.Self(r.Context(), principal(r.Context()))
-		answerJSON(w, self, err)
+	serve(m, api.ShowSelf, func(c *call, _ api.None) (admintypes.AccessSelf, error) {
+		return deref(c.Subjects.Self(c.ctx, c.who))
 	})
-	servePost(mux, admintypes.PathAccessAdd, principal, s.Add)
-	servePost(mux, admintypes.PathAccessRemove, principal, s.Remove)
-	servePost(mux, admintypes.PathAccessCheck, principal, s.Check)
+	serve(m, api.AddAccess, func(c *call, b admintypes.AccessAdd) (admintypes.AccessAdded, error) {
+		return deref(c.Subjects.Add(c.ctx, c.who, b))
+	})
+	serve(m, api.RemoveAccess, func(c *call, b admintypes.AccessRemove) (admintypes.AccessRemoved, error) {
+		return deref(c.Subjects.Remove(c.ctx, c.who, b))
+	})
+	serve(m, api.CheckAccess, func(c *call, b admintypes.AccessCheck) (admintypes.AccessDecision, error) {
+		return deref(c.Subjects.Check(c.ctx, c.who, b))
+	})
+	serve(m, api.ListCredentials, func(c *call, q pkitypes.CredentialQuery) (pkitypes.CredentialPage, error) {
+		if m.mode == api.Server {
+			return deref(c.Authority.Inventory.Credentials(c.ctx, q))
+		}
+		return deref(c.Backups.Credentials(c.ctx, c.who, q))
+	})
+	serve(m, api.RevokeCredential, func(c *call, b admintypes.RevokeCredentialBody) (pkitypes.RevokedPage, error) {
+		if m.mode == api.Server {
+			return deref(c.revokeCredential(b))
+		}
+		id, ok := strings.CutPrefix(b.ID, pkitypes.KindBackupRecipient+"/")
+		if !ok || b.Certificates {
+			return pkitypes.RevokedPage{}, pkitypes.ErrNoAuthority
+		}
+		return pkitypes.RevokedPage{Revoked: []pkitypes.Revoked{}}, c.Backups.RemoveRecipient(c.ctx, c.who, id, overSocket(c.ctx))
+	})
 }
 
-// serveConsulAccess registers the routes of serveAccess on a Consul agent, which serves only checks.
-func serveConsulAccess(mux *http.ServeMux, principal func(context.Context) policy.Principal, member func() (*core.Core, error), listPolicy func() bool) {
-	refuse := func(w http.ResponseWriter, _ *http.Request) { writeFault(w, admintypes.ErrConsulAgent) }
-	mux.HandleFunc(admintypes.AdminPrefix+admintypes.PathAccess, refuse)
-	mux.HandleFunc(admintypes.AdminPrefix+admintypes.PathAccess+"/", refuse)
-	servePost(mux, admintypes.PathAccessCheck, principal, func(ctx context.Context, who policy.Principal, r admintypes.AccessCheck) (*admintypes.AccessDecision, error) {
-		c, err := member()
-		if err != nil {
-			return nil, err
-		}
-		return subjects.New(subjects.Options{Mode: config.ModeConsul, Core: c, ListPolicy: listPolicy()}).Check(ctx, who, r)
-	})
-}
-
-// servePost registers an admin route that takes and returns JSON.
-func servePost[Body, Answer any](mux *http.ServeMux, path string, principal func(context.Context) policy.Principal, f func(context.Context, policy.Principal, Body) (Answer, error)) {
-	mux.HandleFunc("POST "+admintypes.AdminPrefix+path, func(w http.ResponseWriter, r *http.Request) {
-		var body Body
-		if readJSON(w, r, &body) {
-			answer, err := f(r.Context(), principal(r.Context()), body)
-			answerJSON(w, answer, err)
-		}
-	})
+func (c *call) revokeCredential(b admintypes.RevokeCredentialBody) (*pkitypes.RevokedPage, error) {
+	who, none := c.who, &pkitypes.RevokedPage{Revoked: []pkitypes.Revoked{}}
+	if err := c.Authority.MayRead(who); err != nil {
+		return nil, err
+	}
+	switch id := strings.Split(b.ID, "/"); {
+	case len(id) == 3 && id[0] == "acme-account" && b.Certificates:
+		return c.ACME.RevokeOrdered(c.ctx, who, id[1], id[2], b.From, b.Reason)
+	case len(id) == 3 && id[0] == "acme-account":
+		return none, c.ACME.RevokeAccount(c.ctx, who, id[1], id[2])
+	case len(id) == 3 && id[0] == "acme-key" && !b.Certificates:
+		return none, c.ACME.RevokeKey(c.ctx, who, id[1], id[2])
+	case len(id) == 2 && id[0] == pkitypes.KindBackupRecipient && !b.Certificates:
+		return none, c.Backups.RemoveRecipient(c.ctx, who, id[1], overSocket(c.ctx))
+	case len(id) == 3 && id[0] == admintypes.KindConsulToken && !b.Certificates:
+		return none, c.Subjects.RevokeToken(c.ctx, who, id[1]+"/"+id[2])
+	case len(id) == 2 && id[0] == "join-token" && !b.Certificates:
+		return none, c.Authority.Joining.RevokeToken(c.ctx, who, id[1])
+	}
+	return nil, pkitypes.ErrBadRequest.WithHint("expected the ID of a join token, a Consul token, a backup recipient, an ACME account or an ACME key; certificates can be revoked only for an account")
 }

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"testing"
 
+	"holdfast.dev/holdfast/internal/api"
 	"holdfast.dev/holdfast/internal/api/admintypes"
 )
 
@@ -22,7 +23,7 @@ func TestSelfListsOnlyOwnActions(t *testing.T) {
 	} {
 		f.who = f.callers[c.who]
 		w := httptest.NewRecorder()
-		f.muxes[0].ServeHTTP(w, httptest.NewRequestWithContext(t.Context(), http.MethodGet, admintypes.AdminPrefix+admintypes.PathAccessSelf, nil))
+		f.mux.ServeHTTP(w, httptest.NewRequestWithContext(t.Context(), http.MethodGet, api.ShowSelf.Path, nil))
 		var self admintypes.AccessSelf
 		if err := json.Unmarshal(w.Body.Bytes(), &self); err != nil || slices.Contains(self.Actions, c.action) != c.want || self.User != nil {
 			t.Errorf("%s, %s: %s, %v", c.who, c.action, w.Body, err)

@@ -7,43 +7,19 @@ import (
 	"encoding/json"
 	"errors"
 	"io"
-	"net/http"
 	"time"
 
+	"holdfast.dev/holdfast/internal/api"
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/security/audit"
-	"holdfast.dev/holdfast/internal/security/policy"
-	"holdfast.dev/holdfast/internal/store/core"
 )
 
-// audits serves a member's audit log.
-type audits struct {
-	principal func(context.Context) policy.Principal
-	member    func() (*core.Core, *audit.Record, error)
-}
-
-// register adds these admin routes:
-//
-//	GET  audit?from=SEQ&since=TIME&last=N&follow=true&signed=true&verify=true
-//	GET  audit/key   -> AuditReport without the read statistics
-//	GET  audit/search?actor&action&outcome&text&since&until&after=SEQ&before=SEQ&limit=N   -> audit.Found
-//
-// The first route returns one event per line. Its last line is {"report": AuditReport} or an error.
-// Clients must ignore empty lines.
-func (a audits) register(mux *http.ServeMux) {
-	mux.HandleFunc("GET "+admintypes.AdminPrefix+"audit", a.serve)
-	mux.Handle("GET "+admintypes.AdminPrefix+admintypes.PathAuditSearch, &auditSearch{audits: a})
-	mux.HandleFunc("GET "+admintypes.AdminPrefix+"audit/key", func(w http.ResponseWriter, r *http.Request) {
-		c, record, err := a.member()
-		if err == nil {
-			err = c.Permit(a.principal(r.Context()), policy.AuditRead)
-		}
-		if err != nil {
-			writeFault(w, err)
-			return
-		}
-		answerJSON(w, describeRecord(record), nil)
+func serveAudit(m *mux) {
+	serve(m, api.ReadAudit, (*call).readAudit)
+	serve(m, api.SearchAudit, new(auditSearch).search)
+	serve(m, api.AuditKey, func(c *call, _ api.None) (admintypes.AuditReport, error) {
+		return describeRecord(c.Record), nil
 	})
 }
 
@@ -63,30 +39,19 @@ func auditSubject(q admintypes.AuditQuery) string {
 	return ""
 }
 
-func (a audits) serve(w http.ResponseWriter, r *http.Request) {
-	q, err := admintypes.ParseAuditQuery(r.URL.Query())
-	if err != nil {
-		writeFault(w, err)
-		return
+func (c *call) readAudit(q admintypes.AuditQuery) (api.Raw, error) {
+	if err := c.Core.Administer(c.who, c.action, c.action.String(), auditSubject(q)); err != nil {
+		return nil, err
 	}
-	c, record, err := a.member()
-	who := a.principal(r.Context())
-	if err == nil {
-		err = c.Administer(who, policy.AuditRead, policy.AuditRead.String(), auditSubject(q))
-	}
-	if err != nil {
-		writeFault(w, err)
-		return
-	}
-	control := http.NewResponseController(w)
+	out := c.stream()
 	s := auditStream{
-		q: q, record: record, permit: func() error { return c.Permit(who, policy.AuditRead) },
-		out: bufio.NewWriterSize(&deadlineWriter{w: w, control: control}, 64<<10), flush: control.Flush, newest: record.Last(),
+		q: q, record: c.Record, permit: func() error { return c.Core.Permit(c.who, c.action) },
+		out: bufio.NewWriterSize(out, 64<<10), flush: out.control.Flush, newest: c.Record.Last(),
 	}
 	if q.Last > 0 {
 		s.q.From = max(q.From, s.newest-min(q.Last, s.newest)+1)
 	}
-	if err := s.send(r.Context()); err != nil {
+	if err := s.send(c.ctx); err != nil {
 		f := fault.From(err)
 		data, merr := json.Marshal(admintypes.Problem{Kind: uint8(f.Kind), Error: err.Error(), Hint: f.Hint})
 		if merr == nil {
@@ -94,6 +59,7 @@ func (a audits) serve(w http.ResponseWriter, r *http.Request) {
 		}
 	}
 	s.out.Flush() // fails only if the client has disconnected
+	return nil, nil
 }
 
 // auditStream streams the audit log to one client.

@@ -2,11 +2,11 @@ package adminapi
 
 import (
 	"maps"
-	"net/http"
 	"sync"
 	"time"
 
 	"holdfast.dev/holdfast/internal/api/admintypes"
+	"holdfast.dev/holdfast/internal/security/audit"
 	"holdfast.dev/holdfast/internal/security/policy"
 )
 
@@ -18,10 +18,8 @@ const (
 	auditSearchInterval = 15 * time.Minute
 )
 
-// auditSearch serves admintypes.PathAuditSearch.
+// auditSearch serves api.SearchAudit.
 type auditSearch struct {
-	audits
-
 	mu       sync.Mutex
 	recorded map[auditCaller]time.Time
 }
@@ -32,27 +30,15 @@ type auditCaller struct {
 	certificate       policy.Certificate
 }
 
-// ServeHTTP implements http.Handler.
-func (s *auditSearch) ServeHTTP(w http.ResponseWriter, r *http.Request) {
-	q, err := admintypes.ParseAuditSearch(r.URL.Query())
-	if err != nil {
-		writeFault(w, err)
-		return
-	}
-	c, record, err := s.member()
-	who := s.principal(r.Context())
+func (s *auditSearch) search(c *call, q admintypes.AuditSearch) (audit.Found, error) {
+	err := c.Core.Permit(c.who, c.action)
 	if err == nil {
-		err = c.Permit(who, policy.AuditRead)
-	}
-	if err == nil {
-		err = s.once(who, time.Now(), func() error { return c.Administer(who, policy.AuditRead, policy.AuditRead.String(), "search") })
+		err = s.once(c.who, time.Now(), func() error { return c.Core.Administer(c.who, c.action, c.action.String(), "search") })
 	}
 	if err != nil {
-		writeFault(w, err)
-		return
+		return audit.Found{}, err
 	}
-	found, err := record.Search(r.Context(), q, auditSearchBudget)
-	answerJSON(w, found, err)
+	return c.Record.Search(c.ctx, audit.Query(q), auditSearchBudget)
 }
 
 // once calls record, unless it has succeeded for who within auditSearchInterval.

@@ -1,187 +1,87 @@
 package adminapi
 
 import (
-	"context"
-	"net/http"
+	"encoding/json"
 	"time"
 
+	"holdfast.dev/holdfast/internal/api"
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/api/pkitypes"
+	"holdfast.dev/holdfast/internal/pki/acme"
 	"holdfast.dev/holdfast/internal/pki/authority"
+	"holdfast.dev/holdfast/internal/pki/est"
 	"holdfast.dev/holdfast/internal/security/certs"
 )
 
-// handleAuthorities registers these admin routes:
-//
-//	GET  ca/authorities                    {"authorities": [pkitypes.Info]}
-//	POST ca/authorities                    CreateBody -> pkitypes.Info
-//	GET  ca/authorities/NAME               pkitypes.Info
-//	POST ca/authorities/NAME/accept        AcceptBody -> pkitypes.Info
-//	POST ca/authorities/NAME/policy        PolicyBody -> pkitypes.Info
-//	POST ca/authorities/NAME/policy/try    PolicyBody -> pkitypes.Trial: a dry run that reports what the policy would reject
-//	POST ca/authorities/NAME/end           EndBody -> pkitypes.Info
-//	POST ca/authorities/NAME/delta         pkitypes.DeltaSettings -> pkitypes.Info
-//	POST ca/authorities/NAME/sign          SignBody -> SignAnswer; also open to clients with a grant
-//	POST ca/authorities/NAME/revoke        RevokeBody -> RevokeAnswer
-//	GET  ca/authorities/NAME/crl           the DER CRL, reissued first if due; NAME.delta selects the delta CRL
-//	GET  ca/authorities/NAME/spiffe        the SPIFFE bundle
-//	GET  ca/authorities/NAME/certs?from=SERIAL   pkitypes.IssuedPage
-//	GET  ca/authorities/NAME/certs/search?from=SERIAL&within=30d&name=X&by=WHO   a filtered pkitypes.IssuedPage
-func (a *API) handleAuthorities(mux *http.ServeMux) {
-	base := admintypes.AdminPrefix + "ca/authorities"
-	get := func(path string, f func(*http.Request) (any, error)) {
-		mux.HandleFunc("GET "+base+path, func(w http.ResponseWriter, r *http.Request) {
-			err := a.o.Authority.MayRead(a.o.Principal(r.Context()))
-			var v any
-			if err == nil {
-				v, err = f(r)
-			}
-			answerJSON(w, v, err)
-		})
-	}
-	get("", a.serveAll)
-	get("/{name}", func(r *http.Request) (any, error) {
-		n, err := a.o.Authority.Directory.Lookup(r.Context(), r.PathValue("name"))
-		return a.info(r.Context(), n, err)
+func serveCAs(m *mux) {
+	serve(m, api.ListCAs, (*call).listCAs)
+	serve(m, api.CreateCA, (*call).createCA)
+	serve(m, api.ShowCA, func(c *call, _ api.None) (pkitypes.Info, error) {
+		return c.describe(c.Authority.Directory.Lookup(c.ctx, c.name))
 	})
-	get("/{name}/spiffe", func(r *http.Request) (any, error) {
-		return a.o.Authority.Describer.SPIFFEBundle(r.Context(), r.PathValue("name"))
-	})
-	get("/{name}/certs", func(r *http.Request) (any, error) {
-		q := r.URL.Query()
-		return a.o.Authority.Describer.Index(r.Context(), r.PathValue("name"), q.Get("from"), q.Has("pem"), authority.Search{})
-	})
-	get("/{name}/certs/search", func(r *http.Request) (any, error) { // a separate path, so that older members do not ignore the filter and return everything
-		q := r.URL.Query()
-		s := authority.Search{Name: q.Get("name"), By: q.Get("by")}
-		if text := q.Get("within"); text != "" {
-			var d certs.Duration
-			if err := d.UnmarshalText([]byte(text)); err != nil || d <= 0 {
-				return nil, pkitypes.ErrBadRequest.WithHint("the \"within\" parameter must be a duration such as 30d")
-			}
-			s.Before = a.o.Now().Add(time.Duration(d))
-		}
-		return a.o.Authority.Describer.Index(r.Context(), r.PathValue("name"), q.Get("from"), q.Has("pem"), s)
-	})
-	mux.HandleFunc("POST "+base, func(w http.ResponseWriter, r *http.Request) {
-		var b admintypes.CreateBody
-		if readJSON(w, r, &b) {
-			v, err := a.createFrom(r.Context(), b)
-			answerJSON(w, v, err)
-		}
-	})
-	mux.HandleFunc("POST "+base+"/{name}/accept", func(w http.ResponseWriter, r *http.Request) {
-		var b admintypes.AcceptBody
-		if !readJSON(w, r, &b) {
-			return
-		}
+	serve(m, api.AcceptCA, func(c *call, b admintypes.AcceptBody) (pkitypes.Info, error) {
 		chain, err := certs.ParseCertificates([]byte(b.Chain))
 		if err != nil {
-			writeFault(w, pkitypes.ErrBadRequest.WithHint("invalid certificate chain: %v", err))
-			return
+			return pkitypes.Info{}, pkitypes.ErrBadRequest.WithHint("invalid certificate chain: %v", err)
 		}
-		n, err := a.o.Authority.Lifecycle.Accept(r.Context(), a.o.Principal(r.Context()), r.PathValue("name"), chain)
-		v, err := a.info(r.Context(), n, err)
-		answerJSON(w, v, err)
+		return c.describe(c.Authority.Lifecycle.Accept(c.ctx, c.who, c.name, chain))
 	})
-	a.handleChanges(mux, base)
-	mux.HandleFunc("POST "+base+"/{name}/sign", func(w http.ResponseWriter, r *http.Request) {
-		var b admintypes.SignBody
-		if readJSON(w, r, &b) {
-			v, err := a.signFrom(r.Context(), r.PathValue("name"), b)
-			answerJSON(w, v, err)
-		}
+	serve(m, api.SetPolicy, func(c *call, b admintypes.PolicyBody) (pkitypes.Info, error) {
+		return c.describe(c.Authority.Lifecycle.ChangePolicy(c.ctx, c.who, c.name, b.Policy, b.Revision))
 	})
-	mux.HandleFunc("POST "+base+"/{name}/revoke", func(w http.ResponseWriter, r *http.Request) {
-		var b admintypes.RevokeBody
-		if readJSON(w, r, &b) {
-			v, err := a.revokeFrom(r.Context(), r.PathValue("name"), b)
-			answerJSON(w, v, err)
-		}
+	serve(m, api.TryPolicy, func(c *call, b admintypes.PolicyBody) (pkitypes.PolicyTrial, error) {
+		return deref(c.Authority.Lifecycle.TryPolicy(c.ctx, c.name, b.Policy, b.From))
 	})
-	mux.HandleFunc("GET "+base+"/{name}/crl", func(w http.ResponseWriter, r *http.Request) {
-		err := a.o.Authority.MayRead(a.o.Principal(r.Context()))
-		var list *authority.CRL
+	serve(m, api.SetDeltaCRL, func(c *call, b pkitypes.DeltaSettings) (pkitypes.Info, error) {
+		return c.describe(c.Authority.CRLs.SetDelta(c.ctx, c.who, c.name, b))
+	})
+	serve(m, api.DisableCA, func(c *call, b admintypes.EndBody) (pkitypes.Info, error) {
+		return c.describe(c.Authority.Lifecycle.Disable(c.ctx, c.who, c.name, b.Undo))
+	})
+	serve(m, api.FreshCRL, func(c *call, _ api.None) (api.Raw, error) {
+		list, err := c.Authority.CRLs.GetFresh(c.ctx, c.name)
 		if err == nil {
-			list, err = a.o.Authority.CRLs.GetFresh(r.Context(), r.PathValue("name"))
+			writeCRL(c.w, c.r, list, nil, c.Log)
 		}
-		if err != nil {
-			writeFault(w, err)
-			return
-		}
-		a.writeCRL(w, r, list, nil)
-	})
-}
-
-// handleChanges registers the routes that modify a CA.
-func (a *API) handleChanges(mux *http.ServeMux, base string) {
-	mux.HandleFunc("POST "+base+"/{name}/policy", func(w http.ResponseWriter, r *http.Request) {
-		var b admintypes.PolicyBody
-		if readJSON(w, r, &b) {
-			n, err := a.o.Authority.Lifecycle.ChangePolicy(r.Context(), a.o.Principal(r.Context()), r.PathValue("name"), b.Policy, b.Revision)
-			v, err := a.info(r.Context(), n, err)
-			answerJSON(w, v, err)
-		}
-	})
-	mux.HandleFunc("POST "+base+"/{name}/policy/try", func(w http.ResponseWriter, r *http.Request) {
-		var b admintypes.PolicyBody
-		if err := a.o.Authority.MayRead(a.o.Principal(r.Context())); err != nil {
-			writeFault(w, err)
-			return
-		}
-		if readJSON(w, r, &b) {
-			v, err := a.o.Authority.Lifecycle.TryPolicy(r.Context(), r.PathValue("name"), b.Policy, b.From)
-			answerJSON(w, v, err)
-		}
-	})
-	mux.HandleFunc("POST "+base+"/{name}/delta", func(w http.ResponseWriter, r *http.Request) {
-		var b pkitypes.DeltaSettings
-		if readJSON(w, r, &b) {
-			n, err := a.o.Authority.CRLs.SetDelta(r.Context(), a.o.Principal(r.Context()), r.PathValue("name"), b)
-			v, err := a.info(r.Context(), n, err)
-			answerJSON(w, v, err)
-		}
-	})
-	mux.HandleFunc("POST "+base+"/{name}/end", func(w http.ResponseWriter, r *http.Request) {
-		var b admintypes.EndBody
-		if readJSON(w, r, &b) {
-			n, err := a.o.Authority.Lifecycle.Disable(r.Context(), a.o.Principal(r.Context()), r.PathValue("name"), b.Undo)
-			v, err := a.info(r.Context(), n, err)
-			answerJSON(w, v, err)
-		}
-	})
-}
-
-func (a *API) serveAll(r *http.Request) (any, error) {
-	all, err := a.o.Authority.Directory.All(r.Context())
-	if err != nil {
 		return nil, err
-	}
-	var out struct {
-		Authorities []pkitypes.Info `json:"authorities"`
+	})
+	serve(m, api.OwnTrust, func(c *call, _ api.None) (pkitypes.Trust, error) {
+		return deref(c.Authority.Describer.Trust(c.ctx, authority.Roles()[c.who.Role()]))
+	})
+	serve(m, api.SPIFFEBundle, (*call).spiffeBundle)
+}
+
+func (c *call) spiffeBundle(api.None) (json.RawMessage, error) {
+	return c.Authority.Describer.SPIFFEBundle(c.ctx, c.name)
+}
+
+func (c *call) listCAs(api.None) (out api.CAList, err error) {
+	all, err := c.Authority.Directory.All(c.ctx)
+	if err != nil {
+		return out, err
 	}
 	for _, n := range all {
 		if n.Mode == pkitypes.ModeRoot { // omitted because scripts expect every listed CA to be able to issue
 			continue
 		}
-		i, err := a.o.Authority.Describer.Describe(r.Context(), n)
+		i, err := c.Authority.Describer.Describe(c.ctx, n)
 		if err != nil {
-			return nil, err
+			return out, err
 		}
 		out.Authorities = append(out.Authorities, *i)
 	}
 	return out, nil
 }
 
-// info returns the description of n. If err is not nil, it returns err instead.
-func (a *API) info(ctx context.Context, n *authority.CA, err error) (*pkitypes.Info, error) {
+// describe returns the description of n. If err is not nil, it returns err instead.
+func (c *call) describe(n *authority.CA, err error) (pkitypes.Info, error) {
 	if err != nil {
-		return nil, err
+		return pkitypes.Info{}, err
 	}
-	return a.o.Authority.Describer.Describe(ctx, n)
+	return deref(c.Authority.Describer.Describe(c.ctx, n))
 }
 
-func (a *API) createFrom(ctx context.Context, b admintypes.CreateBody) (*pkitypes.Info, error) {
+func (c *call) createCA(b admintypes.CreateBody) (pkitypes.Info, error) {
 	r := authority.CreateRequest{
 		Name: b.Name, Mode: b.Mode, KeyKind: b.Key, Life: time.Duration(b.Life), Policy: b.Policy, CRLURLs: b.CRLURLs, CRLLife: time.Duration(b.CRLLife),
 		IssuerURLs: b.IssuerURLs, OCSPURLs: b.OCSPURLs, Names: b.Names,
@@ -189,54 +89,60 @@ func (a *API) createFrom(ctx context.Context, b admintypes.CreateBody) (*pkitype
 	var err error
 	if b.Subject != "" {
 		if r.Subject, err = certs.ParseDN(b.Subject); err != nil {
-			return nil, err
+			return pkitypes.Info{}, err
 		}
 	}
-	n, err := a.o.Authority.Lifecycle.Create(ctx, a.o.Principal(ctx), r)
-	return a.info(ctx, n, err)
+	return c.describe(c.Authority.Lifecycle.Create(c.ctx, c.who, r))
 }
 
-// signRequest converts b to a signing request for the named CA.
-func signRequest(b admintypes.SignBody, name string) (r authority.SignRequest, err error) {
-	r = authority.SignRequest{Authority: name, Profile: b.Profile, CSR: []byte(b.CSR), Life: time.Duration(b.Life)}
-	if b.Subject != "" {
-		if r.Subject, err = certs.ParseDN(b.Subject); err != nil {
-			return r, err
+// serveEnrollment registers the routes that configure ACME and EST.
+func serveEnrollment(m *mux) {
+	serve(m, api.ShowACME, (*call).acmeSettings)
+	serve(m, api.SetACME, func(c *call, b pkitypes.ACMESettings) (pkitypes.ACMEAnswer, error) {
+		if err := c.ACME.Change(c.ctx, c.who, c.name, b); err != nil {
+			return pkitypes.ACMEAnswer{}, err
+		}
+		return c.acmeSettings(api.None{})
+	})
+	serve(m, api.CreateACMEKey, func(c *call, _ api.None) (pkitypes.ACMEKey, error) {
+		return deref(c.ACME.NewExternalKey(c.ctx, c.who, c.name))
+	})
+	serve(m, api.ShowEST, (*call).estSettings)
+	serve(m, api.SetEST, func(c *call, b pkitypes.ESTSettings) (admintypes.ESTAnswer, error) {
+		if err := c.Authority.EST.ChangeEST(c.ctx, c.who, c.name, b); err != nil {
+			return admintypes.ESTAnswer{}, err
+		}
+		return c.estSettings(api.None{})
+	})
+}
+
+func (c *call) acmeSettings(api.None) (pkitypes.ACMEAnswer, error) {
+	now, err := c.ACME.Settings(c.ctx, c.who, c.name)
+	if err != nil {
+		return pkitypes.ACMEAnswer{}, err
+	}
+	out := pkitypes.ACMEAnswer{ACMESettings: *now, Roots: string(certs.EncodeCertificates(c.Authority.ClusterIssuers.PublicRoots()...))}
+	if now.On {
+		for _, member := range c.Authority.Describer.Members() {
+			out.Directories = append(out.Directories, "https://"+member+acme.Prefix+c.name+"/directory")
 		}
 	}
-	if len(b.Hosts) > 0 {
-		r.Hosts = b.Hosts
-	}
-	return r, nil
+	return out, nil
 }
 
-func (a *API) signFrom(ctx context.Context, name string, b admintypes.SignBody) (*admintypes.SignAnswer, error) {
-	r, err := signRequest(b, name)
-	if err != nil {
-		return nil, err
+func (c *call) estSettings(api.None) (admintypes.ESTAnswer, error) {
+	if _, err := c.Authority.Directory.Lookup(c.ctx, c.name); err != nil {
+		return admintypes.ESTAnswer{}, err
 	}
-	out, err := a.o.Authority.Signing.Sign(ctx, a.o.Principal(ctx), r)
+	now, err := c.Authority.EST.EST(c.ctx, c.name)
 	if err != nil {
-		return nil, err
+		return admintypes.ESTAnswer{}, err
 	}
-	return a.signAnswer(ctx, out)
-}
-
-func (a *API) revokeFrom(ctx context.Context, name string, b admintypes.RevokeBody) (*admintypes.RevokeAnswer, error) {
-	r := authority.RevokeRequest{Authority: name, Serial: b.Serial, CommonName: b.CommonName, Reason: b.Reason, Force: b.Force}
-	if b.Certificate != "" {
-		certificates, err := certs.ParseCertificates([]byte(b.Certificate))
-		if err != nil {
-			return nil, pkitypes.ErrBadRequest.WithHint("invalid certificate: %v", err)
+	out := admintypes.ESTAnswer{ESTSettings: now}
+	if now.On {
+		for _, member := range c.Authority.Describer.Members() {
+			out.Addresses = append(out.Addresses, "https://"+member+est.Prefix+c.name)
 		}
-		r.Certificate = certificates[0]
 	}
-	done, err := a.o.Authority.Revoker.Revoke(ctx, a.o.Principal(ctx), r)
-	if err != nil {
-		return nil, err
-	}
-	if done == nil {
-		done = []pkitypes.Revoked{}
-	}
-	return &admintypes.RevokeAnswer{Revoked: done}, nil
+	return out, nil
 }

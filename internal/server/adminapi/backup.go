@@ -5,92 +5,72 @@ import (
 	"log/slog"
 	"net"
 	"net/http"
-	"time"
 
+	"holdfast.dev/holdfast/internal/api"
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/api/backuptypes"
-	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/backup"
-	"holdfast.dev/holdfast/internal/security/policy"
+	"holdfast.dev/holdfast/internal/store/state"
 )
 
-// backups serves a member's backup routes.
-type backups struct {
-	principal func(context.Context) policy.Principal
-	service   func() (*backup.Service, error)
-	log       *slog.Logger
+func serveBackups(m *mux) {
+	serve(m, api.TakeBackup, func(c *call, q api.BackupQuery) (api.Raw, error) {
+		out := c.stream()
+		info, err := c.Backups.Write(c.ctx, c.who, backup.Request{Recipients: q.Recipients, Local: q.Local == "true"}, out)
+		if err == nil {
+			c.Log.Info("wrote a backup", "remote-addr", c.r.RemoteAddr, "revision", info.Revision, "bytes", out.written)
+		}
+		return nil, c.abortIfStarted(out, err, slog.LevelWarn, "failed to send a backup; the client's copy is incomplete")
+	})
+	serve(m, api.BackupStatus, func(c *call, _ api.None) (backuptypes.Status, error) {
+		return deref(c.Backups.Status(c.ctx, c.who))
+	})
+	serve(m, api.CheckBackups, func(c *call, _ api.None) (backuptypes.Checked, error) {
+		return deref(c.Backups.Check(c.ctx, c.who))
+	})
+	serve(m, api.ListBackups, func(c *call, _ api.None) (backuptypes.Listing, error) {
+		return deref(c.Backups.List(c.ctx, c.who))
+	})
+	serve(m, api.SetSchedule, func(c *call, b backuptypes.ScheduleRequest) (backuptypes.Status, error) {
+		b.OverSocket = overSocket(c.ctx)
+		return deref(c.Backups.SetSchedule(c.ctx, c.who, b))
+	})
+	serve(m, api.ChangeSchedule, func(c *call, b backuptypes.ScheduleChange) (backuptypes.ScheduleResult, error) {
+		b.OverSocket = overSocket(c.ctx)
+		return deref(c.Backups.ChangeSchedule(c.ctx, c.who, b))
+	})
+	serve(m, api.ShowBackupCode, func(c *call, _ api.None) (backuptypes.RecoveryStatus, error) {
+		return c.Backups.Recovery(c.ctx, c.who)
+	})
+	serve(m, api.BackupCode.Create, func(c *call, _ api.None) (admintypes.RecoveryAnswer, error) {
+		code, err := c.Backups.CreateRecovery(c.ctx, c.who)
+		return admintypes.RecoveryAnswer{Code: code}, err
+	})
+	serve(m, api.BackupKeys.Create, func(c *call, _ api.None) (admintypes.RecoveryAnswer, error) {
+		code, err := c.Backups.Rotate(c.ctx, c.who)
+		return admintypes.RecoveryAnswer{Code: code}, err
+	})
+	serveCodeSteps(m, api.BackupCode, func(c *call) codeKeeper { return backup.CodeChange{Service: c.Backups} })
+	serveCodeSteps(m, api.BackupKeys, func(c *call) codeKeeper { return backup.CodeChange{Service: c.Backups, Rotate: true} })
 }
 
-// register adds these routes:
-//
-//	GET  backup?recipient=age1…&local=true   a backup file
-//	GET  backup/recovery                     -> backup.RecoveryStatus
-//	POST backup/recovery                     -> RecoveryAnswer: the recovery code for the cluster's backups, shown once
-//	POST backup/rotate                       -> RecoveryAnswer: like backup/recovery, but also rotates the signing key
-//	GET  backup/schedule                     -> backup.Status
-//	GET  backup/check                        -> backup.Checked
-//	GET  backup/list                         -> backupplan.Listing
-//	POST backup/schedule                     backup.ScheduleRequest -> backup.Status
-//	POST backup/recovery/…, backup/rotate/…  two-phase variants: see serveCodeSteps
-//	POST backup/schedule/change              backup.ScheduleChange -> backup.ScheduleResult
-func (b backups) register(mux *http.ServeMux) {
-	mux.HandleFunc("GET "+admintypes.AdminPrefix+"backup", b.serveBackup)
-	b.serveCodes(mux)
-	serve := func(pattern string, do func(*http.Request, *backup.Service, policy.Principal) (any, error)) {
-		mux.HandleFunc(pattern, func(w http.ResponseWriter, r *http.Request) {
-			s, err := b.service()
-			var answer any
-			if err == nil {
-				answer, err = do(r, s, b.principal(r.Context()))
-			}
-			answerJSON(w, answer, err)
-		})
-	}
-	serve("GET "+admintypes.AdminPrefix+"backup/recovery", func(r *http.Request, s *backup.Service, who policy.Principal) (any, error) {
-		return s.Recovery(r.Context(), who)
+func serveStandbys(m *mux) {
+	serve(m, api.Follow, func(c *call, q api.FollowQuery) (api.Raw, error) {
+		out := c.stream()
+		err := c.Backups.Follow(c.ctx, c.who, backup.FollowRequest{
+			Standby: q.Standby, Recipient: q.Recipient, Public: q.Public, Cluster: q.Cluster,
+			After: state.Position{Index: q.After, Term: q.Term, Digest: q.Digest, Origin: q.Origin},
+		}, out, out.control.Flush)
+		return nil, c.abortIfStarted(out, err, slog.LevelInfo, "replication stream to a standby was interrupted; the standby must reconnect")
 	})
-	serve("POST "+admintypes.AdminPrefix+"backup/recovery", func(r *http.Request, s *backup.Service, who policy.Principal) (any, error) {
-		code, err := s.CreateRecovery(r.Context(), who)
-		return admintypes.RecoveryAnswer{Code: code}, err
-	})
-	serve("POST "+admintypes.AdminPrefix+"backup/rotate", func(r *http.Request, s *backup.Service, who policy.Principal) (any, error) {
-		code, err := s.Rotate(r.Context(), who)
-		return admintypes.RecoveryAnswer{Code: code}, err
-	})
-	serve("GET "+admintypes.AdminPrefix+"backup/schedule", func(r *http.Request, s *backup.Service, who policy.Principal) (any, error) {
-		return s.Status(r.Context(), who)
-	})
-	serve("GET "+admintypes.AdminPrefix+"backup/check", func(r *http.Request, s *backup.Service, who policy.Principal) (any, error) {
-		return s.Check(r.Context(), who)
-	})
-	serve("GET "+admintypes.AdminPrefix+"backup/list", func(r *http.Request, s *backup.Service, who policy.Principal) (any, error) {
-		return s.List(r.Context(), who)
-	})
-	mux.HandleFunc("POST "+admintypes.AdminPrefix+"backup/schedule", func(w http.ResponseWriter, r *http.Request) {
-		req := backuptypes.ScheduleRequest{}
-		if !readJSON(w, r, &req) {
-			return
+	serve(m, api.ForgetStandby, func(c *call, b admintypes.ForgetRequest) (api.Empty, error) {
+		if b.Standby != backup.FormerName {
+			return api.Empty{}, c.Backups.ForgetStandby(c.ctx, c.who, b.Standby)
 		}
-		req.OverSocket = overSocket(r.Context())
-		s, err := b.service()
-		var answer *backuptypes.Status
-		if err == nil {
-			answer, err = s.SetSchedule(r.Context(), b.principal(r.Context()), req)
+		if err := c.Authority.Administer(c.who, c.action, "forget the former cluster", ""); err != nil {
+			return api.Empty{}, err
 		}
-		answerJSON(w, answer, err)
-	})
-	mux.HandleFunc("POST "+admintypes.AdminPrefix+"backup/schedule/change", func(w http.ResponseWriter, r *http.Request) {
-		var change backuptypes.ScheduleChange
-		if !readJSON(w, r, &change) {
-			return
-		}
-		change.OverSocket = overSocket(r.Context())
-		s, err := b.service()
-		var answer *backuptypes.ScheduleResult
-		if err == nil {
-			answer, err = s.ChangeSchedule(r.Context(), b.principal(r.Context()), change)
-		}
-		answerJSON(w, answer, err)
+		return api.Empty{}, c.ForgetFormer(c.ctx)
 	})
 }
 
@@ -98,57 +78,4 @@ func (b backups) register(mux *http.ServeMux) {
 func overSocket(ctx context.Context) bool {
 	at, ok := ctx.Value(http.LocalAddrContextKey).(net.Addr)
 	return ok && at.Network() == "unix"
-}
-
-// serveBackup streams a backup. If an error occurs after the response has started, serveBackup
-// aborts the connection so that the client cannot mistake a truncated backup for a complete backup.
-func (b backups) serveBackup(w http.ResponseWriter, r *http.Request) {
-	q := r.URL.Query()
-	request := backup.Request{Recipients: q["recipient"], Local: q.Get("local") == "true"}
-	for name := range q {
-		if name != "recipient" && name != "local" {
-			writeFault(w, pkitypes.ErrBadRequest.WithHint("unknown parameter %q", name))
-			return
-		}
-	}
-	s, err := b.service()
-	if err != nil {
-		writeFault(w, err)
-		return
-	}
-	out := &deadlineWriter{w: w, control: http.NewResponseController(w)}
-	info, err := s.Write(r.Context(), b.principal(r.Context()), request, out)
-	switch {
-	case err == nil:
-		b.log.Info("wrote a backup", "remote-addr", r.RemoteAddr, "revision", info.Revision, "bytes", out.written)
-	case out.written == 0:
-		writeFault(w, err)
-	default:
-		b.log.Warn("failed to send a backup; the client's copy is incomplete", "remote-addr", r.RemoteAddr, "error", err)
-		panic(http.ErrAbortHandler)
-	}
-}
-
-// stallTimeout is how long a client may stop reading before the transfer is aborted. The limit is
-// needed because obsolete files stay on disk during a backup.
-const stallTimeout = time.Minute
-
-// deadlineWriter writes to a client, and fails if the client stops reading for stallTimeout.
-type deadlineWriter struct {
-	w       http.ResponseWriter
-	control *http.ResponseController
-	written int64
-}
-
-// Write implements io.Writer.
-func (p *deadlineWriter) Write(b []byte) (int, error) {
-	if p.written == 0 {
-		p.w.Header().Set("Content-Type", "application/octet-stream")
-	}
-	if err := p.control.SetWriteDeadline(time.Now().Add(stallTimeout)); err != nil {
-		return 0, err
-	}
-	n, err := p.w.Write(b)
-	p.written += int64(n)
-	return n, err
 }

@@ -2,62 +2,124 @@ package adminapi
 
 import (
 	"cmp"
-	"net/http"
-	"strconv"
+	"time"
 
+	"holdfast.dev/holdfast/internal/api"
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/api/pkitypes"
+	"holdfast.dev/holdfast/internal/pki/authority"
+	"holdfast.dev/holdfast/internal/security/certs"
 )
 
-// handleCertificates registers these admin routes, none of which changes anything:
-//
-//	GET  ca/certificates?window=W&authority=NAME&search=X&unrenewed&from=NEXT&limit=N   pkitypes.CertificatePage
-//	POST ca/certificates/find              FindCertificatesBody -> pkitypes.CertificatePage
-//	GET  ca/authorities/NAME/certs/SERIAL  pkitypes.CertificateDetails
-//	POST ca/authorities/NAME/revoke/try    TryRevokeBody -> pkitypes.RevocationPreview
-//
-// The dry run has its own path, so that an older member cannot mistake it for a revocation.
-func (a *API) handleCertificates(mux *http.ServeMux) {
-	own := a.o.Authority
-	handle := func(method, path string, serve http.HandlerFunc) {
-		mux.HandleFunc(method+" "+admintypes.AdminPrefix+path, func(w http.ResponseWriter, r *http.Request) {
-			if err := own.MayRead(a.o.Principal(r.Context())); err != nil {
-				writeFault(w, err)
-				return
-			}
-			serve(w, r)
-		})
-	}
-	handle("GET", "ca/certificates", func(w http.ResponseWriter, r *http.Request) {
-		q := r.URL.Query()
-		limit, err := strconv.Atoi(cmp.Or(q.Get("limit"), "100"))
+func serveCertificates(m *mux) {
+	serve(m, api.Sign, func(c *call, b admintypes.SignBody) (admintypes.SignAnswer, error) {
+		r, err := signRequest(b, c.name)
 		if err != nil {
-			writeFault(w, pkitypes.ErrBadRequest.WithHint("the \"limit\" parameter must be a number"))
-			return
+			return admintypes.SignAnswer{}, err
 		}
-		page, err := own.Listing.Page(r.Context(), pkitypes.CertificateQuery{
-			Window: cmp.Or(pkitypes.Window(q.Get("window")), pkitypes.WindowValid), Authority: q.Get("authority"), Search: q.Get("search"),
-			Unrenewed: q.Has("unrenewed"), From: q.Get("from"), Limit: limit,
-		})
-		answerJSON(w, page, err)
+		return c.signAnswer(c.Authority.Signing.Sign(c.ctx, c.who, r))
 	})
-	handle("POST", "ca/certificates/find", func(w http.ResponseWriter, r *http.Request) {
-		var b admintypes.FindCertificatesBody
-		if readJSON(w, r, &b) {
-			page, err := own.Listing.Find(r.Context(), b.Certificates)
-			answerJSON(w, page, err)
+	serve(m, api.Revoke, (*call).revoke)
+	serve(m, api.TryRevoke, func(c *call, b admintypes.TryRevokeBody) (pkitypes.RevocationPreview, error) {
+		return deref(c.Authority.Revoker.Preview(c.ctx, c.who, pkitypes.CertificateName{Authority: c.name, Serial: b.Serial}, b.Reason))
+	})
+	serve(m, api.ListIssued, func(c *call, q api.IssuedQuery) (pkitypes.IssuedPage, error) {
+		return deref(c.Authority.Describer.Index(c.ctx, c.name, q.From, q.PEM, authority.Search{}))
+	})
+	serve(m, api.SearchIssued, func(c *call, q api.IssuedSearch) (pkitypes.IssuedPage, error) {
+		s := authority.Search{Name: q.Name, By: q.By}
+		if q.Within != "" {
+			var d certs.Duration
+			if err := d.UnmarshalText([]byte(q.Within)); err != nil || d <= 0 {
+				return pkitypes.IssuedPage{}, pkitypes.ErrBadRequest.WithHint("the \"within\" parameter must be a duration such as 30d")
+			}
+			s.Before = c.Now().Add(time.Duration(d))
 		}
+		return deref(c.Authority.Describer.Index(c.ctx, c.name, q.From, q.PEM, s))
 	})
-	handle("GET", "ca/authorities/{name}/certs/{id}", func(w http.ResponseWriter, r *http.Request) {
-		details, err := own.Listing.Details(r.Context(), pkitypes.CertificateName{Authority: r.PathValue("name"), Serial: r.PathValue("id")})
-		answerJSON(w, details, err)
+	serve(m, api.ShowCertificate, func(c *call, _ api.None) (pkitypes.CertificateDetails, error) {
+		return deref(c.Authority.Listing.Details(c.ctx, pkitypes.CertificateName{Authority: c.name, Serial: c.id}))
 	})
-	handle("POST", "ca/authorities/{name}/revoke/try", func(w http.ResponseWriter, r *http.Request) {
-		var b admintypes.TryRevokeBody
-		if readJSON(w, r, &b) {
-			name := pkitypes.CertificateName{Authority: r.PathValue("name"), Serial: b.Serial}
-			preview, err := own.Revoker.Preview(r.Context(), a.o.Principal(r.Context()), name, b.Reason)
-			answerJSON(w, preview, err)
+	serve(m, api.ListCertificates, func(c *call, q pkitypes.CertificateQuery) (pkitypes.CertificatePage, error) {
+		q.Window = cmp.Or(q.Window, pkitypes.WindowValid)
+		return deref(c.Authority.Listing.Page(c.ctx, q))
+	})
+	serve(m, api.FindCertificates, func(c *call, b admintypes.FindCertificatesBody) (pkitypes.CertificatePage, error) {
+		return deref(c.Authority.Listing.Find(c.ctx, b.Certificates))
+	})
+	serve(m, api.ListConnections, (*call).connections)
+}
+
+// signRequest converts b to a signing request for the named CA.
+func signRequest(b admintypes.SignBody, name string) (r authority.SignRequest, err error) {
+	r = authority.SignRequest{Authority: name, Profile: b.Profile, CSR: []byte(b.CSR), Life: time.Duration(b.Life)}
+	if b.Subject != "" {
+		if r.Subject, err = certs.ParseDN(b.Subject); err != nil {
+			return r, err
 		}
-	})
+	}
+	if len(b.Hosts) > 0 {
+		r.Hosts = b.Hosts
+	}
+	return r, nil
+}
+
+// signAnswer builds the response for an issued certificate, unless err is not nil.
+func (c *call) signAnswer(s *authority.Signed, err error) (admintypes.SignAnswer, error) {
+	if err != nil {
+		return admintypes.SignAnswer{}, err
+	}
+	leaf := s.Chain[0]
+	anchors, err := c.Authority.Directory.Anchors(c.ctx, s.Named)
+	if err != nil {
+		return admintypes.SignAnswer{}, err
+	}
+	answer := admintypes.SignAnswer{
+		Certificate: string(certs.EncodeCertificates(s.Chain...)), CA: string(certs.EncodeCertificates(anchors...)), Subject: s.Subject.String(),
+		Serial: leaf.SerialNumber.Text(16), NotBefore: leaf.NotBefore, NotAfter: leaf.NotAfter, Notes: s.Notes, Repeated: s.Repeated,
+	}
+	if s.Renewable {
+		answer.Renew = c.Authority.Describer.Origin(s.Named)
+	}
+	return answer, nil
+}
+
+func (c *call) revoke(b admintypes.RevokeBody) (admintypes.RevokeAnswer, error) {
+	r := authority.RevokeRequest{Authority: c.name, Serial: b.Serial, CommonName: b.CommonName, Reason: b.Reason, Force: b.Force}
+	if b.Certificate != "" {
+		certificates, err := certs.ParseCertificates([]byte(b.Certificate))
+		if err != nil {
+			return admintypes.RevokeAnswer{}, pkitypes.ErrBadRequest.WithHint("invalid certificate: %v", err)
+		}
+		r.Certificate = certificates[0]
+	}
+	done, err := c.Authority.Revoker.Revoke(c.ctx, c.who, r)
+	if err != nil {
+		return admintypes.RevokeAnswer{}, err
+	}
+	if done == nil {
+		done = []pkitypes.Revoked{}
+	}
+	return admintypes.RevokeAnswer{Revoked: done}, nil
+}
+
+func (c *call) connections(api.None) (admintypes.Connected, error) {
+	all, err := c.Authority.Directory.AllApplied(c.ctx)
+	if err != nil {
+		return admintypes.Connected{}, err
+	}
+	byKey, err := c.Connected(c.ctx)
+	if err != nil {
+		return admintypes.Connected{}, err
+	}
+	byName := admintypes.Connected{Certificates: map[string]map[string][]pkitypes.Connections{}, Missing: byKey.Missing}
+	for _, n := range all {
+		if n.Certificate() == nil {
+			continue
+		}
+		if serials := byKey.Certificates[certs.KeyDigest(n.Certificate())]; serials != nil {
+			byName.Certificates[n.Name] = serials
+		}
+	}
+	return byName, nil
 }

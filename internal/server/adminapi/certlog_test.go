@@ -7,6 +7,7 @@ import (
 	"net/http/httptest"
 	"testing"
 
+	"holdfast.dev/holdfast/internal/api"
 	"holdfast.dev/holdfast/internal/api/adminclient"
 	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/pki/authority"
@@ -36,13 +37,13 @@ func TestLogClientVerifies(t *testing.T) {
 		t.Cleanup(s.Close)
 		return adminclient.New(adminclient.Options{Endpoints: []string{s.URL}})
 	}
-	honest := client(a.AdminHandler().ServeHTTP)
+	honest := client(a.AdminHandler(api.Server).ServeHTTP)
 	now, err := certlog.FetchCheckpoint(ctx, honest, certlog.Checkpoint{})
 	check(err)
 	second, err := certlog.FetchEntry(ctx, honest, now, certs[1])
 	check(err)
 	liar := func(answer any) *adminclient.Client {
-		return client(func(w http.ResponseWriter, _ *http.Request) { answerJSON(w, answer, nil) })
+		return client(func(w http.ResponseWriter, _ *http.Request) { writeJSON(w, http.StatusOK, answer) })
 	}
 	if _, err := certlog.FetchEntry(ctx, liar(second), now, certs[0]); !errors.Is(err, certlog.ErrBadProof) {
 		t.Errorf("the proof of another certificate: %v", err)

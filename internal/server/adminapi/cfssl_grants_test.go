@@ -14,6 +14,7 @@ import (
 	"testing"
 	"time"
 
+	"holdfast.dev/holdfast/internal/api"
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/security/certs"
@@ -28,7 +29,7 @@ type cfsslClient struct {
 
 func newCFSSLClient(t testing.TB, a *API, csr string) cfsslClient {
 	t.Helper()
-	w := post(a.AdminHandler(), admintypes.AdminPrefix+"ca/authorities/web/grants", `{"to":"x","cfssl":true,"life":"1d","limits":{"profiles":["server"],"hosts":["*.example"]}}`)
+	w := post(a.AdminHandler(api.Server), admintypes.AdminPrefix+"ca/authorities/web/grants", `{"to":"x","cfssl":true,"life":"1d","limits":{"profiles":["server"],"hosts":["*.example"]}}`)
 	var g pkitypes.GrantAnswer
 	if err := json.Unmarshal(w.Body.Bytes(), &g); err != nil || len(g.Key) != 64 || g.Token != "" {
 		t.Fatalf("%s (%v)", w.Body, err)
@@ -113,14 +114,14 @@ func TestCFSSLGrant(t *testing.T) {
 	if s, err := a.o.Authority.Responder.Status(t.Context(), n, cert.SerialNumber); err != nil || s.Reason != 1 {
 		t.Errorf("%+v, %v", s, err)
 	}
-	post(a.AdminHandler(), admintypes.AdminPrefix+"ca/grants/"+c.id+"/revoke", "{}")
+	post(a.AdminHandler(api.Server), admintypes.AdminPrefix+"ca/grants/"+c.id+"/revoke", "{}")
 	stranger(c)
 	now = now.Add(25 * time.Hour)
 	stranger(other)
 	for range 100 { // those two do not count
 		newCFSSLClient(t, a, csr)
 	}
-	if w := post(a.AdminHandler(), admintypes.AdminPrefix+"ca/authorities/web/grants", `{"to":"x","cfssl":true,"life":"1d"}`); w.Code != http.StatusConflict {
+	if w := post(a.AdminHandler(api.Server), admintypes.AdminPrefix+"ca/authorities/web/grants", `{"to":"x","cfssl":true,"life":"1d"}`); w.Code != http.StatusConflict {
 		t.Errorf("one key too many: %d", w.Code)
 	}
 }

@@ -4,13 +4,12 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
-	"net/http"
 	"slices"
 	"strings"
 	"sync"
 
+	"holdfast.dev/holdfast/internal/api"
 	"holdfast.dev/holdfast/internal/api/admintypes"
-	"holdfast.dev/holdfast/internal/backup"
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/security/policy"
 )
@@ -22,44 +21,21 @@ type codeKeeper interface {
 	Withdraw(ctx context.Context, who policy.Principal, ticket string) (inForce []string, err error)
 }
 
-// serveCodeSteps lets a client store a new recovery code before the code takes effect. Each route
-// takes a CodeStep and returns a CodeState:
-//
-//	POST PATH/prepare    checks that the caller can commit, without changing anything
-//	POST PATH/commit     activates the client's code; idempotent
-//	POST PATH/withdraw   ensures that no later commit with this ticket takes effect
-func serveCodeSteps(mux *http.ServeMux, path string, principal func(context.Context) policy.Principal, keeper func() (codeKeeper, error)) {
-	for _, step := range []string{"prepare", "commit", "withdraw"} {
-		mux.HandleFunc("POST "+admintypes.AdminPrefix+path+"/"+step, func(w http.ResponseWriter, r *http.Request) {
-			var req admintypes.CodeStep
-			if !readJSON(w, r, &req) {
-				return
-			}
-			ctx, state := r.Context(), admintypes.CodeState{Ticket: req.Ticket}
-			k, err := keeper()
-			switch {
-			case err != nil:
-			case step == "prepare":
-				state.Ticket, state.InForce, err = k.Prepare(ctx, principal(ctx))
-			case step == "commit":
-				state.InForce, err = k.Commit(ctx, principal(ctx), req.Ticket, req.Code)
-			default:
-				state.InForce, err = k.Withdraw(ctx, principal(ctx), req.Ticket)
-			}
-			answerJSON(w, state, err)
-		})
-	}
-}
-
-// serveCodes registers the two-phase routes for the backup recovery code, with and without rotation
-// of the signing key.
-func (b backups) serveCodes(mux *http.ServeMux) {
-	for path, rotate := range map[string]bool{"backup/recovery": false, "backup/rotate": true} {
-		serveCodeSteps(mux, path, b.principal, func() (codeKeeper, error) {
-			s, err := b.service()
-			return backup.CodeChange{Service: s, Rotate: rotate}, err
-		})
-	}
+// serveCodeSteps registers the routes with which a client stores a new recovery code before the code
+// takes effect.
+func serveCodeSteps(m *mux, routes api.CodeRoutes, keeper func(*call) codeKeeper) {
+	serve(m, routes.Prepare, func(c *call, _ admintypes.CodeStep) (admintypes.CodeState, error) {
+		ticket, inForce, err := keeper(c).Prepare(c.ctx, c.who)
+		return admintypes.CodeState{Ticket: ticket, InForce: inForce}, err
+	})
+	serve(m, routes.Commit, func(c *call, b admintypes.CodeStep) (admintypes.CodeState, error) {
+		inForce, err := keeper(c).Commit(c.ctx, c.who, b.Ticket, b.Code)
+		return admintypes.CodeState{Ticket: b.Ticket, InForce: inForce}, err
+	})
+	serve(m, routes.Withdraw, func(c *call, b admintypes.CodeStep) (admintypes.CodeState, error) {
+		inForce, err := keeper(c).Withdraw(c.ctx, c.who, b.Ticket)
+		return admintypes.CodeState{Ticket: b.Ticket, InForce: inForce}, err
+	})
 }
 
 // keyring is the keyring of a member's data directory. keyring is implemented by *datadir.Dir.

@@ -1,44 +1,37 @@
 package adminapi
 
 import (
-	"context"
 	"fmt"
-	"net/http"
 
+	"holdfast.dev/holdfast/internal/api"
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/base/fault"
-	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/store/core"
 	"holdfast.dev/holdfast/internal/store/state"
 )
 
-// handleEncryption registers these admin routes:
-//
-//	GET  encryption/status   -> EncryptionStatus
-//	POST encryption/audit    StepRequest -> Step
-//	POST encryption/rewrite  StepRequest -> Step
-//	POST encryption/stored   StoredRequest -> Stored
-//	POST encryption/forget   {} -> {}: deletes the record that a configuration was ever declared
-//	POST encryption/forget-keys   {} -> {}: deletes the names of keys that are not in the active configuration
-func (a *KeyAPI) handleEncryption(mux *http.ServeMux) {
-	mux.HandleFunc("GET "+admintypes.EncryptionPrefix+"status", func(w http.ResponseWriter, r *http.Request) {
-		answer, err := a.encryptionStatus(r.Context(), a.o.Principal(r.Context()))
-		answerJSON(w, answer, err)
+func serveEncryption(m *mux) {
+	serve(m, api.EncryptionStatus, func(c *call, _ api.None) (admintypes.EncryptionStatus, error) {
+		e, err := c.Core.Encryption.Encryption(c.ctx, c.who)
+		if err != nil || e == nil {
+			return admintypes.EncryptionStatus{}, err
+		}
+		return DescribeEncryption(e), nil
 	})
-	handle(a, mux, admintypes.EncryptionPrefix+"audit", func(ctx context.Context, who policy.Principal, r admintypes.StepRequest) (admintypes.Step, error) {
-		step, err := a.o.Core.Encryption.AuditEncryption(ctx, who, r.From, r.Revision)
+	serve(m, api.AuditEncryption, func(c *call, b admintypes.StepRequest) (admintypes.Step, error) {
+		step, err := c.Core.Encryption.AuditEncryption(c.ctx, c.who, b.From, b.Revision)
 		return stepOf(step), err
 	})
-	handle(a, mux, admintypes.EncryptionPrefix+"rewrite", func(ctx context.Context, who policy.Principal, r admintypes.StepRequest) (admintypes.Step, error) {
-		if r.Revision != 0 {
+	serve(m, api.Reencrypt, func(c *call, b admintypes.StepRequest) (admintypes.Step, error) {
+		if b.Revision != 0 {
 			return admintypes.Step{}, pkitypes.ErrBadRequest.WithHint("re-encryption always uses the latest revision: omit the revision field")
 		}
-		step, err := a.o.Core.Encryption.Reencrypt(ctx, who, r.From)
+		step, err := c.Core.Encryption.Reencrypt(c.ctx, c.who, b.From)
 		return stepOf(step), err
 	})
-	handle(a, mux, admintypes.EncryptionPrefix+"stored", func(ctx context.Context, who policy.Principal, r admintypes.StoredRequest) (admintypes.Stored, error) {
-		kv, err := a.o.Core.Encryption.Stored(ctx, who, r.Key)
+	serve(m, api.StoredValue, func(c *call, b admintypes.StoredRequest) (admintypes.Stored, error) {
+		kv, err := c.Core.Encryption.Stored(c.ctx, c.who, b.Key)
 		if err != nil {
 			return admintypes.Stored{}, err
 		}
@@ -47,20 +40,12 @@ func (a *KeyAPI) handleEncryption(mux *http.ServeMux) {
 		}
 		return admintypes.Stored{Value: kv.Value, Revision: kv.ModRevision, Version: kv.Version}, nil
 	})
-	handle(a, mux, admintypes.EncryptionPrefix+"forget", func(ctx context.Context, who policy.Principal, _ struct{}) (struct{}, error) {
-		return struct{}{}, a.o.Keys.ForgetEncryption(ctx, who)
+	serve(m, api.ForgetEncryption, func(c *call, _ api.Empty) (api.Empty, error) {
+		return api.Empty{}, c.Keys.ForgetEncryption(c.ctx, c.who)
 	})
-	handle(a, mux, admintypes.EncryptionPrefix+"forget-keys", func(ctx context.Context, who policy.Principal, _ struct{}) (struct{}, error) {
-		return struct{}{}, a.o.Keys.ForgetEncryptionKeys(ctx, who)
+	serve(m, api.ForgetEncryptionKeys, func(c *call, _ api.Empty) (api.Empty, error) {
+		return api.Empty{}, c.Keys.ForgetEncryptionKeys(c.ctx, c.who)
 	})
-}
-
-func (a *KeyAPI) encryptionStatus(ctx context.Context, who policy.Principal) (admintypes.EncryptionStatus, error) {
-	e, err := a.o.Core.Encryption.Encryption(ctx, who)
-	if err != nil || e == nil {
-		return admintypes.EncryptionStatus{}, err
-	}
-	return DescribeEncryption(e), nil
 }
 
 // DescribeEncryption converts e to its API representation.

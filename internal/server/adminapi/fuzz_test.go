@@ -17,6 +17,7 @@ import (
 	"testing"
 	"time"
 
+	"holdfast.dev/holdfast/internal/api"
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/base/fault"
@@ -46,7 +47,7 @@ func fuzzAPI(f testing.TB, now func() time.Time) (a *API, csr string) {
 	a = New(Options{
 		Authority: own, Core: c, Member: onemember.Member, Now: now, Log: log, Principal: func(context.Context) policy.Principal { return admin },
 		SetReadOnly: func(context.Context, policy.Principal, admintypes.ReadOnlyChange) (uint64, error) { return 1, nil },
-		Status:      func(context.Context, policy.Principal) (any, error) { return struct{}{}, nil },
+		Status:      func(context.Context, policy.Principal) (*admintypes.Status, error) { return nil, nil },
 	})
 	src := certs.Source{Now: now(), Rand: rand.Reader}
 	first, err := authority.NewBootstrap(src, onemember.Cluster)
@@ -56,7 +57,7 @@ func fuzzAPI(f testing.TB, now func() time.Time) (a *API, csr string) {
 	if err := errors.Join(own.ClusterIssuers.Establish(f.Context(), first), own.ClusterIssuers.Load(f.Context())); err != nil {
 		f.Fatal(err)
 	}
-	if w := post(a.AdminHandler(), admintypes.AdminPrefix+"ca/authorities", `{"name":"web","mode":"self-signed","key":"p256","subject":"/CN=Web CA"}`); w.Code != http.StatusOK {
+	if w := post(a.AdminHandler(api.Server), admintypes.AdminPrefix+"ca/authorities", `{"name":"web","mode":"self-signed","key":"p256","subject":"/CN=Web CA"}`); w.Code != http.StatusOK {
 		f.Fatalf("%d %s", w.Code, w.Body)
 	}
 	key, err := certs.GenerateKey(rand.Reader)
@@ -86,10 +87,10 @@ func post(h http.Handler, path, body string) *httptest.ResponseRecorder {
 // internal error; issued certificates follow the rules of package ca.
 func FuzzAdmin(f *testing.F) {
 	a, csr := fuzzAPI(f, onemember.Now)
-	admin, public := a.AdminHandler(), a.PublicHandler()
+	admin, public := a.AdminHandler(api.Server), a.PublicHandler()
 	base := admintypes.AdminPrefix + "ca/authorities"
-	paths := []string{base + "/web/sign", base + "/web/revoke", base + "/web/accept", base + "/client/sign", base + "/none/sign", admintypes.AdminPrefix + "tokens", base, "/v1/join", base + "/web/certs", admintypes.PathRenew,
-		admintypes.PathRequest, base + "/web/grants", base + "/web/policy", base + "/web/policy/try", base + "/web/end", admintypes.AdminPrefix + "ca/log/find?size=0"}
+	paths := []string{base + "/web/sign", base + "/web/revoke", base + "/web/accept", base + "/client/sign", base + "/none/sign", admintypes.AdminPrefix + "tokens", base, "/v1/join", base + "/web/certs", api.Renew.Path,
+		api.RequestCertificate.Path, base + "/web/grants", base + "/web/policy", base + "/web/policy/try", base + "/web/end", admintypes.AdminPrefix + "ca/log/find?size=0"}
 	text := func(v any) string {
 		b, err := json.Marshal(v)
 		if err != nil {
@@ -127,7 +128,7 @@ func FuzzAdmin(f *testing.F) {
 	words := strings.NewReplacer("@CSR@", strings.ReplaceAll(csr, "\n", `\n`), "@DER@", base64.StdEncoding.EncodeToString(block.Bytes), "@CERT@", base64.StdEncoding.EncodeToString(a.o.Authority.ClusterIssuers.Root().Raw), "@ROOT@", strings.ReplaceAll(string(certs.EncodeCertificates(a.o.Authority.ClusterIssuers.Root())), "\n", `\n`))
 	f.Fuzz(func(t *testing.T, path uint8, body string) {
 		at, h := paths[int(path)%len(paths)], admin
-		if at == "/v1/join" || at == admintypes.PathRenew || at == admintypes.PathRequest {
+		if at == "/v1/join" || at == api.Renew.Path || at == api.RequestCertificate.Path {
 			h = public
 		}
 		if at == base && strings.Contains(body, "rsa") {
@@ -247,8 +248,8 @@ func FuzzKeys(f *testing.F) {
 			return pkitypes.EnrolResponse{}, nil
 		},
 	})
-	h := NewKeyAPI(KeyOptions{Keys: keys, Core: c, Principal: func(context.Context) policy.Principal { return who }}).Handler()
-	paths := []string{admintypes.KeyPrefix + "encrypt", admintypes.KeyPrefix + "decrypt", admintypes.KeyPrefix + "rotate", admintypes.KeyPrefix + "certificate", admintypes.EncryptionPrefix + "audit", admintypes.EncryptionPrefix + "rewrite", admintypes.EncryptionPrefix + "stored", admintypes.EncryptionPrefix + "forget", admintypes.KeyPrefix + "disable", admintypes.KeyPrefix + "enable"}
+	h := New(Options{Keys: keys, Core: c, Principal: func(context.Context) policy.Principal { return who }}).AdminHandler(api.Server)
+	paths := []string{admintypes.AdminPrefix + "kms/encrypt", admintypes.AdminPrefix + "kms/decrypt", admintypes.AdminPrefix + "kms/rotate", admintypes.AdminPrefix + "kms/certificate", admintypes.AdminPrefix + "encryption/audit", admintypes.AdminPrefix + "encryption/rewrite", admintypes.AdminPrefix + "encryption/stored", admintypes.AdminPrefix + "encryption/forget", admintypes.AdminPrefix + "kms/disable", admintypes.AdminPrefix + "kms/enable"}
 	for i, body := range []string{`{}`, `{"plaintext":"c2VlZA=="}`, `{"keyID":"x","ciphertext":"AA=="}`, `{"x":1}`, `[`} {
 		f.Add(uint8(i), body)
 	}

@@ -1,92 +1,79 @@
 package adminapi
 
 import (
-	"context"
-	"encoding/json"
-	"net/http"
+	"encoding/base64"
+	"fmt"
 
+	"holdfast.dev/holdfast/internal/api"
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/api/pkitypes"
-	"holdfast.dev/holdfast/internal/pki/kmskeys"
-	"holdfast.dev/holdfast/internal/security/policy"
-	"holdfast.dev/holdfast/internal/store/core"
 )
 
-const maxKeyBody = 64 << 10
-
-// KeyOptions configure a KeyAPI. All fields are required.
-type KeyOptions struct {
-	Keys *kmskeys.Keys
-	Core *core.Core
-	// Principal returns the principal of a request's connection.
-	Principal func(context.Context) policy.Principal
-}
-
-// KeyAPI serves the key management operations used by `holdfast kms`, and the admin routes for the
-// encryption configuration.
-type KeyAPI struct{ o KeyOptions }
-
-// NewKeyAPI returns the key management API of a member.
-func NewKeyAPI(o KeyOptions) *KeyAPI { return &KeyAPI{o: o} }
-
-// Handler serves these routes on the data listeners:
-//
-//	GET  kms/status       -> pkitypes.KeyStatus
-//	POST kms/encrypt      Plain -> pkitypes.Sealed
-//	POST kms/decrypt      pkitypes.Sealed -> Plain
-//	POST kms/rotate       {} -> pkitypes.KeyStatus            (admin)
-//	GET  kms/keys         -> pkitypes.KeyList                 (admin)
-//	POST kms/disable      pkitypes.DisableKeyRequest -> pkitypes.KeyChange   (admin)
-//	POST kms/enable       pkitypes.EnableKeyRequest -> pkitypes.KeyEnabling  (admin)
-//	POST kms/certificate  pkitypes.EnrolRequest -> pkitypes.EnrolResponse   (admin, or a holder of the role for its own name)
-//
-// It also serves the routes listed at handleEncryption.
-func (a *KeyAPI) Handler() http.Handler {
-	mux := a.routes()
-	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		w.Header().Set("Cache-Control", "no-store")
-		mux.ServeHTTP(w, r)
+func serveKeys(m *mux) {
+	serve(m, api.Seal, func(c *call, b admintypes.SealRequest) (admintypes.SealState, error) {
+		if err := c.Core.Require(c.who, c.action, "seal"); err != nil {
+			return admintypes.SealState{}, err
+		}
+		return c.Seal(c.ctx, c.who, b)
+	})
+	serve(m, api.KeyringCode.Create, func(c *call, _ api.None) (admintypes.RecoveryAnswer, error) {
+		if err := c.Authority.Administer(c.who, c.action, actionRecovery, fmt.Sprintf("member %x", c.Member)); err != nil {
+			return admintypes.RecoveryAnswer{}, err
+		}
+		code, err := c.Keyring.AddRecovery()
+		if err == nil {
+			c.Log.Info("created a recovery code for the keyring", "by", c.who.String())
+		}
+		return admintypes.RecoveryAnswer{Code: code}, err
+	})
+	serve(m, api.GossipKey, func(c *call, _ api.None) (admintypes.KeyAnswer, error) {
+		if err := c.Authority.Administer(c.who, c.action, "gossip key read", "for agents"); err != nil {
+			return admintypes.KeyAnswer{}, err
+		}
+		key, err := c.GossipKey(c.ctx)
+		return admintypes.KeyAnswer{Key: base64.StdEncoding.EncodeToString(key)}, err
+	})
+	serve(m, api.RotateGossipKey, func(c *call, b api.GossipStep) (admintypes.GossipRotation, error) {
+		if err := c.Authority.Administer(c.who, c.action, "gossip key replace", ""); err != nil {
+			return admintypes.GossipRotation{}, err
+		}
+		return c.RotateGossipKey(c.ctx, b.Finish)
+	})
+	serve(m, api.SecretRotation, func(c *call, _ api.None) (admintypes.SecretRotation, error) {
+		return c.SecretReplaced(c.ctx)
+	})
+	serve(m, api.RotateSecret, func(c *call, _ api.Empty) (admintypes.SecretRotation, error) {
+		if err := c.Authority.Administer(c.who, c.action, "cluster secret replace", ""); err != nil {
+			return admintypes.SecretRotation{}, err
+		}
+		return c.ReplaceSecret(c.ctx, c.who)
 	})
 }
 
-func (a *KeyAPI) routes() *http.ServeMux {
-	mux := http.NewServeMux()
-	mux.HandleFunc("GET "+admintypes.KeyPrefix+"status", func(w http.ResponseWriter, r *http.Request) {
-		answer, err := a.o.Keys.Status(r.Context(), a.o.Principal(r.Context()))
-		answerJSON(w, answer, err)
+func serveKMS(m *mux) {
+	serve(m, api.KMSStatus, func(c *call, _ api.None) (pkitypes.KeyStatus, error) {
+		return c.Keys.Status(c.ctx, c.who)
 	})
-	handle(a, mux, admintypes.KeyPrefix+"encrypt", func(ctx context.Context, who policy.Principal, r admintypes.Plain) (pkitypes.Sealed, error) {
-		return a.o.Keys.Encrypt(ctx, who, r.Plaintext)
+	serve(m, api.KMSEncrypt, func(c *call, b admintypes.Plain) (pkitypes.Sealed, error) {
+		return c.Keys.Encrypt(c.ctx, c.who, b.Plaintext)
 	})
-	handle(a, mux, admintypes.KeyPrefix+"decrypt", func(ctx context.Context, who policy.Principal, r pkitypes.Sealed) (admintypes.Plain, error) {
-		plain, err := a.o.Keys.Decrypt(ctx, who, r)
+	serve(m, api.KMSDecrypt, func(c *call, b pkitypes.Sealed) (admintypes.Plain, error) {
+		plain, err := c.Keys.Decrypt(c.ctx, c.who, b)
 		return admintypes.Plain{Plaintext: plain}, err
 	})
-	handle(a, mux, admintypes.KeyPrefix+"rotate", func(ctx context.Context, who policy.Principal, _ struct{}) (pkitypes.KeyStatus, error) {
-		return a.o.Keys.Rotate(ctx, who)
+	serve(m, api.EnrollKMS, func(c *call, b pkitypes.EnrolRequest) (pkitypes.EnrolResponse, error) {
+		return c.Keys.Enrol(c.ctx, c.who, b)
 	})
-	mux.HandleFunc("GET "+admintypes.KeyPrefix+"keys", func(w http.ResponseWriter, r *http.Request) {
-		answer, err := a.o.Keys.List(r.Context(), a.o.Principal(r.Context()))
-		answerJSON(w, answer, err)
+	serve(m, api.RotateKMSKey, func(c *call, _ api.Empty) (pkitypes.KeyStatus, error) {
+		return c.Keys.Rotate(c.ctx, c.who)
 	})
-	handle(a, mux, admintypes.KeyPrefix+"disable", a.o.Keys.Disable)
-	handle(a, mux, admintypes.KeyPrefix+"enable", a.o.Keys.Enable)
-	handle(a, mux, admintypes.KeyPrefix+"certificate", a.o.Keys.Enrol)
-	a.handleEncryption(mux)
-	return mux
-}
-
-// handle registers a POST route that takes a JSON body.
-func handle[Req, Answer any](a *KeyAPI, mux *http.ServeMux, path string, f func(context.Context, policy.Principal, Req) (Answer, error)) {
-	mux.HandleFunc("POST "+path, func(w http.ResponseWriter, r *http.Request) {
-		var req Req
-		dec := json.NewDecoder(http.MaxBytesReader(w, r.Body, maxKeyBody))
-		dec.DisallowUnknownFields()
-		if err := dec.Decode(&req); err != nil {
-			answerJSON(w, nil, pkitypes.ErrBadRequest.WithHint("invalid request body: %v", err))
-			return
-		}
-		answer, err := f(r.Context(), a.o.Principal(r.Context()), req)
-		answerJSON(w, answer, err)
+	serve(m, api.ListKMSKeys, func(c *call, _ api.None) (pkitypes.KeyList, error) {
+		return c.Keys.List(c.ctx, c.who)
+	})
+	serve(m, api.DisableKMSKey, func(c *call, b pkitypes.DisableKeyRequest) (pkitypes.KeyChange, error) {
+		return c.Keys.Disable(c.ctx, c.who, b)
+	})
+	serve(m, api.EnableKMSKey, func(c *call, b pkitypes.EnableKeyRequest) (pkitypes.KeyEnabling, error) {
+		return c.Keys.Enable(c.ctx, c.who, b)
 	})
 }

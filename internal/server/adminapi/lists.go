@@ -3,27 +3,17 @@ package adminapi
 import (
 	"bufio"
 	"fmt"
+	"log/slog"
 	"net/http"
 	"strconv"
-	"strings"
 
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/pki/authority"
 	"holdfast.dev/holdfast/internal/store/core"
 )
 
-// serveCRL serves a CRL to unauthenticated clients. These requests never cause a CRL to be
-// reissued, and only a few large CRLs are sent concurrently.
-func (a *API) serveCRL(w http.ResponseWriter, r *http.Request) {
-	name, ok := strings.CutSuffix(r.PathValue("file"), ".crl")
-	if !ok {
-		http.NotFound(w, r)
-		return
-	}
-	a.SendList(w, r, name)
-}
-
-// SendList responds to an unauthenticated request with the current CRL of a CA.
+// SendList responds to an unauthenticated request with the current CRL of a CA. These requests never
+// cause a CRL to be reissued, and only a few large CRLs are sent concurrently.
 func (a *API) SendList(w http.ResponseWriter, r *http.Request, name string) {
 	get := a.o.Authority.CRLs.GetMaintained
 	if r.URL.RawQuery != admintypes.QueryPresent {
@@ -37,12 +27,12 @@ func (a *API) SendList(w http.ResponseWriter, r *http.Request, name string) {
 	if a.o.Core.Health(r.Context(), core.HealthLeader) == nil && !a.o.Core.FailedOver() { // tell CRL consumers that this member still learns of new revocations
 		w.Header().Set(admintypes.HeaderCurrent, "true")
 	}
-	a.writeCRL(w, r, list, a.crlSlots)
+	writeCRL(w, r, list, a.crlSlots, a.o.Log)
 }
 
 // writeCRL sends a CRL unless the client already has it. If turns is not nil, sending a large CRL
 // requires a free slot in turns.
-func (a *API) writeCRL(w http.ResponseWriter, r *http.Request, list *authority.CRL, turns chan struct{}) {
+func writeCRL(w http.ResponseWriter, r *http.Request, list *authority.CRL, turns chan struct{}, log *slog.Logger) {
 	tag := `"` + strconv.FormatInt(list.Number, 10) + `"`
 	if r.URL.RawQuery == admintypes.QueryPresent { // the CRLs of two keys can have the same number and date
 		tag = fmt.Sprintf(`"%d-%.16s"`, list.Number, list.Issuer)
@@ -81,7 +71,7 @@ func (a *API) writeCRL(w http.ResponseWriter, r *http.Request, list *authority.C
 		err = buffered.Flush()
 	}
 	if err != nil {
-		a.o.Log.Warn("failed to send a CRL; the client's copy is incomplete", "authority", list.Authority, "remote-addr", r.RemoteAddr, "error", err)
+		log.Warn("failed to send a CRL; the client's copy is incomplete", "authority", list.Authority, "remote-addr", r.RemoteAddr, "error", err)
 		panic(http.ErrAbortHandler) // abort the connection so that a truncated CRL does not look complete
 	}
 }

@@ -2,59 +2,50 @@ package adminapi
 
 import (
 	"io"
-	"net/http"
+	"log/slog"
 
+	"holdfast.dev/holdfast/internal/api"
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/api/pkitypes"
+	"holdfast.dev/holdfast/internal/security/certs"
 )
 
-// handleImportExport registers these admin routes under ca/authorities/NAME:
-//
-//	POST /import              ImportBegin -> pkitypes.Import
-//	POST /import/ID/records   ImportRecords -> pkitypes.Import
-//	POST /import/ID/finish    pkitypes.Portable -> pkitypes.Import
-//	GET  /export?recipient=age1…   an encrypted export file
-func (a *API) handleImportExport(mux *http.ServeMux) {
-	path, m := admintypes.AdminPrefix+"ca/authorities/{name}", a.o.Authority.Mover()
-	mux.HandleFunc("POST "+path+"/import", func(w http.ResponseWriter, r *http.Request) {
-		var b admintypes.ImportBegin
-		if readJSON(w, r, &b) {
-			v, err := m.Begin(r.Context(), a.o.Principal(r.Context()), r.PathValue("name"), &b.Authority, b.Records)
-			answerJSON(w, v, err)
-		}
+// serveMigrations registers the routes that import and export CAs, and that migrate Docker swarms.
+func serveMigrations(m *mux) {
+	serve(m, api.BeginImport, func(c *call, b admintypes.ImportBegin) (pkitypes.Import, error) {
+		return deref(c.Authority.Mover().Begin(c.ctx, c.who, c.name, &b.Authority, b.Records))
 	})
-	mux.HandleFunc("POST "+path+"/import/{id}/records", func(w http.ResponseWriter, r *http.Request) {
-		var b admintypes.ImportRecords
-		if readJSON(w, r, &b) {
-			v, err := m.Add(r.Context(), a.o.Principal(r.Context()), r.PathValue("name"), r.PathValue("id"), b.From, b.Records)
-			answerJSON(w, v, err)
-		}
+	serve(m, api.ImportRecords, func(c *call, b admintypes.ImportRecords) (pkitypes.Import, error) {
+		return deref(c.Authority.Mover().Add(c.ctx, c.who, c.name, c.id, b.From, b.Records))
 	})
-	mux.HandleFunc("POST "+path+"/import/{id}/finish", func(w http.ResponseWriter, r *http.Request) {
-		var b pkitypes.Portable
-		if readJSON(w, r, &b) {
-			v, err := m.Finish(r.Context(), a.o.Principal(r.Context()), r.PathValue("name"), r.PathValue("id"), &b)
-			answerJSON(w, v, err)
-		}
+	serve(m, api.FinishImport, func(c *call, b pkitypes.Portable) (pkitypes.Import, error) {
+		return deref(c.Authority.Mover().Finish(c.ctx, c.who, c.name, c.id, &b))
 	})
-	mux.HandleFunc("GET "+path+"/export", a.serveExport)
+	serve(m, api.ExportCA, (*call).exportCA)
+	serve(m, api.SwarmRoot, func(c *call, _ api.None) (admintypes.SwarmRoot, error) {
+		root, err := c.Authority.Swarms.SwarmRoot(c.ctx, c.who, c.name)
+		if err != nil {
+			return admintypes.SwarmRoot{}, err
+		}
+		return admintypes.SwarmRoot{Root: string(certs.EncodeCertificates(root))}, nil
+	})
+	serve(m, api.MoveSwarm, func(c *call, b admintypes.SwarmBody) (out admintypes.SwarmAnswer, err error) {
+		s := pkitypes.SwarmStep{Authority: c.name, Swarm: c.id, Way: b.Way, Shared: b.Shared}
+		if b.Roots != "" {
+			if s.Roots, err = certs.ParseCertificates([]byte(b.Roots)); err != nil {
+				return out, pkitypes.ErrBadRequest.WithHint("invalid swarm root certificate: %v", err)
+			}
+		}
+		out.More, err = c.Authority.Swarms.MoveSwarm(c.ctx, c.who, s)
+		return out, err
+	})
 }
 
-// serveExport streams an encrypted export of a CA. Like serveBackup, serveExport aborts the
-// connection if an error occurs after the response has started.
-func (a *API) serveExport(w http.ResponseWriter, r *http.Request) {
-	q := r.URL.Query()
-	for name := range q {
-		if name != "recipient" {
-			writeFault(w, pkitypes.ErrBadRequest.WithHint("unknown parameter %q", name))
-			return
-		}
-	}
-	who, name := a.o.Principal(r.Context()), r.PathValue("name")
-	out := &deadlineWriter{w: w, control: http.NewResponseController(w)}
+func (c *call) exportCA(q api.ExportQuery) (api.Raw, error) {
+	out := c.stream()
 	var file io.WriteCloser
-	err := a.o.Authority.Mover().Export(r.Context(), who, name, func() (_ io.Writer, err error) {
-		if file, err = a.o.Backups.BeginAuthority(r.Context(), who, name, q["recipient"], out); err != nil {
+	err := c.Authority.Mover().Export(c.ctx, c.who, c.name, func() (_ io.Writer, err error) {
+		if file, err = c.Backups.BeginAuthority(c.ctx, c.who, c.name, q.Recipients, out); err != nil {
 			return nil, err
 		}
 		return file, out.control.Flush() // start the response before the client times out
@@ -62,13 +53,8 @@ func (a *API) serveExport(w http.ResponseWriter, r *http.Request) {
 	if err == nil {
 		err = file.Close()
 	}
-	switch {
-	case err == nil:
-		a.o.Log.Info("exported an encrypted copy of a CA", "name", name, "by", who.String(), "remote-addr", r.RemoteAddr)
-	case out.written == 0:
-		writeFault(w, err)
-	default:
-		a.o.Log.Warn("failed to send a CA export; the client's copy is incomplete", "name", name, "remote-addr", r.RemoteAddr, "error", err)
-		panic(http.ErrAbortHandler)
+	if err == nil {
+		c.Log.Info("exported an encrypted copy of a CA", "name", c.name, "by", c.who.String(), "remote-addr", c.r.RemoteAddr)
 	}
+	return nil, c.abortIfStarted(out, err, slog.LevelWarn, "failed to send a CA export; the client's copy is incomplete", "name", c.name)
 }

@@ -13,6 +13,7 @@ import (
 	"testing"
 	"time"
 
+	"holdfast.dev/holdfast/internal/api"
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/pki/authority"
 	"holdfast.dev/holdfast/internal/security/certs"
@@ -65,7 +66,7 @@ func TestRefusedWithReason(t *testing.T) {
 	t.Parallel()
 	a, csr := fuzzAPI(t, onemember.Now)
 	block, _ := pem.Decode([]byte(csr))
-	d := &door{t, a.AdminHandler(), map[string]string{"@CSR@": jsonText(t, csr), "@BROKEN@": jsonText(t, tampered(t, csr)), "@DER@": base64.StdEncoding.EncodeToString(block.Bytes)}}
+	d := &door{t, a.AdminHandler(api.Server), map[string]string{"@CSR@": jsonText(t, csr), "@BROKEN@": jsonText(t, tampered(t, csr)), "@DER@": base64.StdEncoding.EncodeToString(block.Bytes)}}
 	web := admintypes.AdminPrefix + "ca/authorities/web"
 	for _, c := range []struct {
 		what, path, body string
@@ -96,10 +97,10 @@ func TestRefusedWithReason(t *testing.T) {
 	d.refuses("an authority with a bad name", admintypes.AdminPrefix+"ca/authorities", `{"name":"a b","mode":"self-signed"}`, 400, "a-z, 0-9")
 
 	d.h = a.PublicHandler()
-	d.refuses("a request without a token", admintypes.PathRequest, `{"profile":"server","csr":"@CSR@"}`, 403, "token")
-	d.refuses("a renewal of nothing", admintypes.PathRenew, `{}`, 403, "nonce")
-	d.refuses("a member without a token", admintypes.PathJoin, `{"name":"n","peerURLs":["https://127.0.0.2:1"],"peerCSR":"@DER@","serveCSR":"@DER@"}`, 403, "token")
-	d.refuses("an unknown field at the public port", admintypes.PathJoin, `{"nam":"n"}`, 400, `unknown field \"nam\"`)
+	d.refuses("a request without a token", api.RequestCertificate.Path, `{"profile":"server","csr":"@CSR@"}`, 403, "token")
+	d.refuses("a renewal of nothing", api.Renew.Path, `{}`, 403, "nonce")
+	d.refuses("a member without a token", api.Join.Path, `{"name":"n","peerURLs":["https://127.0.0.2:1"],"peerCSR":"@DER@","serveCSR":"@DER@"}`, 403, "token")
+	d.refuses("an unknown field at the public port", api.Join.Path, `{"nam":"n"}`, 400, `unknown field \"nam\"`)
 }
 
 // TestJoinTokenRefused: a token that ended, was used with another key, or comes with a message that makes no member, adds none.
@@ -125,22 +126,22 @@ func TestJoinTokenRefused(t *testing.T) {
 	}
 	d := &door{t, a.PublicHandler(), map[string]string{"@TOKEN@": token(), "@DER@": base64.StdEncoding.EncodeToString(block.Bytes), "@OTHER@": base64.StdEncoding.EncodeToString(other)}}
 	good := `{"token":"@TOKEN@","name":"n","peerURLs":["https://127.0.0.2:1"],"hosts":["n.example"],"peerCSR":"@DER@","serveCSR":"@DER@"}`
-	d.refuses("no key", admintypes.PathJoin, strings.ReplaceAll(good, "@DER@", ""), 400, "request")
-	d.refuses("no name", admintypes.PathJoin, strings.Replace(good, `"n"`, `""`, 1), 400, "needs a name")
-	d.refuses("plain HTTP", admintypes.PathJoin, strings.Replace(good, "https:", "http:", 1), 400, "expected https://HOST:PORT")
-	d.refuses("a cut token", admintypes.PathJoin, strings.Replace(good, "@TOKEN@", d.words["@TOKEN@"][:20], 1), 403, "token")
+	d.refuses("no key", api.Join.Path, strings.ReplaceAll(good, "@DER@", ""), 400, "request")
+	d.refuses("no name", api.Join.Path, strings.Replace(good, `"n"`, `""`, 1), 400, "needs a name")
+	d.refuses("plain HTTP", api.Join.Path, strings.Replace(good, "https:", "http:", 1), 400, "expected https://HOST:PORT")
+	d.refuses("a cut token", api.Join.Path, strings.Replace(good, "@TOKEN@", d.words["@TOKEN@"][:20], 1), 403, "token")
 	now = now.Add(time.Hour + time.Second)
-	d.refuses("an ended token, or a member whose clock is ahead", admintypes.PathJoin, good, 403, "token")
+	d.refuses("an ended token, or a member whose clock is ahead", api.Join.Path, good, 403, "token")
 	now = now.Add(-time.Minute)
 	for word, text := range d.words {
 		good = strings.ReplaceAll(good, word, text)
 	}
 	for range 2 { // its answer can get lost
-		if w := post(d.h, admintypes.PathJoin, good); w.Code != http.StatusOK {
+		if w := post(d.h, api.Join.Path, good); w.Code != http.StatusOK {
 			t.Fatalf("%d %s", w.Code, w.Body)
 		}
 	}
-	d.refuses("a used token with another key", admintypes.PathJoin, strings.ReplaceAll(good, d.words["@DER@"], "@OTHER@"), 403, "token")
+	d.refuses("a used token with another key", api.Join.Path, strings.ReplaceAll(good, d.words["@DER@"], "@OTHER@"), 403, "token")
 	members, err := a.o.Core.Membership.Members(t.Context(), a.o.Principal(t.Context()), true)
 	if err != nil || len(members) != 2 {
 		t.Errorf("%d members, %v", len(members), err)

@@ -5,11 +5,11 @@ import (
 	"encoding/json"
 	"net/http"
 	"net/http/httptest"
-	"reflect"
 	"slices"
 	"strings"
 	"testing"
 
+	"holdfast.dev/holdfast/internal/api"
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/backup"
 	"holdfast.dev/holdfast/internal/base/config"
@@ -63,37 +63,12 @@ var routeCallers = map[string]string{
 	"GET CA/swarm-root": caOperator, "POST CA/swarms/{id}": caOperator,
 }
 
-// patternsOf returns the patterns of a ServeMux, which has no method for that.
-func patternsOf(v reflect.Value, found []string) []string {
-	switch v.Kind() {
-	case reflect.Pointer:
-		if !v.IsNil() {
-			return patternsOf(v.Elem(), found)
-		}
-	case reflect.Struct:
-		if v.Type().String() == "http.pattern" {
-			return append(found, v.FieldByName("str").String())
-		}
-		for i := range v.NumField() {
-			found = patternsOf(v.Field(i), found)
-		}
-	case reflect.Slice:
-		for i := range v.Len() {
-			found = patternsOf(v.Index(i), found)
-		}
-	case reflect.Map:
-		for i := v.MapRange(); i.Next(); {
-			found = patternsOf(i.Value(), found)
-		}
-	}
-	return found
-}
-
 // roleFixture serves all admin routes of one member to the caller in who.
 type roleFixture struct {
 	who     policy.Principal
 	callers map[string]policy.Principal
-	muxes   []http.Handler
+	api     *API
+	mux     http.Handler
 	bodies  map[string]string // for routes that validate the body before they check the permission
 }
 
@@ -116,15 +91,18 @@ func newRoleFixture(t *testing.T) *roleFixture {
 		return admintypes.SealState{}, nil
 	}
 	// Package node authorizes these three routes. The script access.txt in package cli tests that.
-	o.Status = func(ctx context.Context, who policy.Principal) (any, error) { return c.Status(ctx, who) }
+	o.Status = func(ctx context.Context, who policy.Principal) (*admintypes.Status, error) {
+		return nil, c.Permit(who, policy.StatusRead)
+	}
 	o.SetReadOnly = func(ctx context.Context, who policy.Principal, _ admintypes.ReadOnlyChange) (uint64, error) {
 		return c.SetReadOnly(ctx, who, onemember.Cluster, &state.SetReadOnly{})
 	}
 	o.Join = func(_ context.Context, who policy.Principal, _ string, _ func(admintypes.JoinedAnswer)) error {
 		return c.Permit(who, policy.JoinManage)
 	}
-	keys := kmskeys.New(kmskeys.Options{Core: c, System: system, Now: o.Now, Log: o.Log})
-	f.muxes = []http.Handler{New(o).AdminHandler(), NewKeyAPI(KeyOptions{Keys: keys, Core: c, Principal: o.Principal}).routes()}
+	o.Keys = kmskeys.New(kmskeys.Options{Core: c, System: system, Now: o.Now, Log: o.Log})
+	f.api = New(o)
+	f.mux = f.api.AdminHandler(api.Server)
 
 	for _, name := range strings.Fields(allSubjects + " kms agent stranger") {
 		role := map[string]policy.Role{"kms": policy.RoleKMS, "agent": policy.RoleAgent}[name]
@@ -153,11 +131,11 @@ func newRoleFixture(t *testing.T) *roleFixture {
 
 // denied sends a request as who, and reports whether it is refused for lack of a permission. A
 // handler that panics has passed its check and reached a component that the fixture omits.
-func (f *roleFixture) denied(t *testing.T, mux http.Handler, who, method, path, body string) (denied bool) {
+func (f *roleFixture) denied(t *testing.T, who, method, path, body string) (denied bool) {
 	defer func() { denied = recover() == nil && denied }()
 	f.who = f.callers[who]
 	w := httptest.NewRecorder()
-	mux.ServeHTTP(w, httptest.NewRequestWithContext(t.Context(), method, admintypes.AdminPrefix+path, strings.NewReader(body)))
+	f.mux.ServeHTTP(w, httptest.NewRequestWithContext(t.Context(), method, admintypes.AdminPrefix+path, strings.NewReader(body)))
 	return w.Code == http.StatusForbidden && strings.Contains(w.Body.String(), `"error":"permission denied"`)
 }
 
@@ -165,32 +143,39 @@ func TestRolesOnEveryRoute(t *testing.T) {
 	t.Parallel()
 	f := newRoleFixture(t)
 	seen := map[string]bool{}
-	for _, mux := range f.muxes {
-		for _, pattern := range slices.Compact(slices.Sorted(slices.Values(patternsOf(reflect.ValueOf(mux), nil)))) {
-			method, path, _ := strings.Cut(strings.Replace(pattern, admintypes.AdminPrefix, "", 1), " ")
-			route := method + " " + strings.Replace(path, "ca/authorities/{name}", "CA", 1)
-			seen[route] = true
-			body, ok := f.bodies[route]
-			if !ok {
-				body = "{}"
+	for _, spec := range api.Routes() {
+		if spec.Modes&api.Server == 0 {
+			continue
+		}
+		method, path, _ := strings.Cut(strings.Replace(spec.Pattern(), admintypes.AdminPrefix, "", 1), " ")
+		route := method + " " + strings.Replace(path, "ca/authorities/{name}", "CA", 1)
+		seen[route] = true
+		for name, who := range f.callers {
+			action := spec.Permission.Action(api.Server)
+			if stated := action == policy.NoAction || f.api.o.Core.Allows(who, action); stated != slices.Contains(strings.Fields(routeCallers[route]), name) {
+				t.Errorf("%s as %s: the table states admitted = %v, but routeCallers does not", route, name, stated)
 			}
-			if route == "GET follow" {
-				path += "?cluster=0&after=0&term=0"
+		}
+		body, ok := f.bodies[route]
+		if !ok {
+			body = "{}"
+		}
+		if route == "GET follow" {
+			path += "?cluster=0&after=0&term=0"
+		}
+		for _, name := range []string{"web", "admin", "client", "member", "agent", "kms", "root", "services", "client.0", "services.0"} {
+			allowed := routeCallers[route]
+			if name != "web" && allowed == caOperator {
+				allowed = "" // only admins use the built-in issuers and roots
 			}
-			for _, name := range []string{"web", "admin", "client", "member", "agent", "kms", "root", "services", "client.0", "services.0"} {
-				allowed := routeCallers[route]
-				if name != "web" && allowed == caOperator {
-					allowed = "" // only admins use the built-in issuers and roots
+			for who := range f.callers {
+				target := strings.NewReplacer("{name}", name, "{id}", "0123456789abcdef").Replace(path)
+				if want := !slices.Contains(strings.Fields(allowed), who); f.denied(t, who, method, target, body) != want {
+					t.Errorf("%s %s as %s: want denied = %v", method, target, who, want)
 				}
-				for who := range f.callers {
-					target := strings.NewReplacer("{name}", name, "{id}", "0123456789abcdef").Replace(path)
-					if want := !slices.Contains(strings.Fields(allowed), who); f.denied(t, mux, who, method, target, body) != want {
-						t.Errorf("%s %s as %s: want denied = %v", method, target, who, want)
-					}
-				}
-				if !strings.Contains(path, "{name}") {
-					break
-				}
+			}
+			if !strings.Contains(path, "{name}") {
+				break
 			}
 		}
 	}
@@ -213,7 +198,7 @@ func TestRolesAndParameters(t *testing.T) {
 		{"operator", "POST", "credentials/revoke", `{"id":"acme-account/web/x","certificates":true}`},
 		{"operator", "POST", "standbys/forget", `{"standby":"former"}`},
 	} {
-		if !f.denied(t, f.muxes[0], c.who, c.method, c.path, c.body) {
+		if !f.denied(t, c.who, c.method, c.path, c.body) {
 			t.Errorf("%s may %s %s %s", c.who, c.method, c.path, c.body)
 		}
 	}

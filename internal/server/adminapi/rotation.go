@@ -2,64 +2,50 @@ package adminapi
 
 import (
 	"cmp"
-	"context"
-	"net/http"
 
+	"holdfast.dev/holdfast/internal/api"
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/api/pkitypes"
 )
 
-// handleRotation registers the admin routes for rotating the cluster CA (ca/rotation) and a named
-// CA (ca/authorities/NAME/rotation):
-//
-//	GET    pkitypes.Rotation; with ?holders, also lists the holders that block the next step
-//	POST   RotationBody -> pkitypes.Rotation
-func (a *API) handleRotation(mux *http.ServeMux) {
-	own := a.o.Authority
-	for _, path := range []string{"ca/rotation", "ca/authorities/{name}/rotation"} {
-		mux.HandleFunc("GET "+admintypes.AdminPrefix+path, func(w http.ResponseWriter, r *http.Request) {
-			err := own.MayRead(a.o.Principal(r.Context()))
-			var answer *pkitypes.Rotation
-			describe := own.NamedRotation.RotationOf
-			if r.URL.Query().Has("holders") {
-				describe = own.NamedRotation.RotationHolders
-			}
-			if err == nil {
-				answer, err = describe(r.Context(), cmp.Or(r.PathValue("name"), "root"))
-			}
-			if err == nil {
-				err = own.Hosts.AddHosts(r.Context(), cmp.Or(r.PathValue("name"), "root"), answer)
-			}
-			answerJSON(w, answer, err)
-		})
-		mux.HandleFunc("POST "+admintypes.AdminPrefix+path, func(w http.ResponseWriter, r *http.Request) {
-			var b admintypes.RotationBody
-			if readJSON(w, r, &b) {
-				answer, err := a.rotate(r.Context(), r.PathValue("name"), b)
-				answerJSON(w, answer, err)
-			}
-		})
-	}
+func serveRotations(m *mux) {
+	rotate := func(c *call, b admintypes.RotationBody) (pkitypes.Rotation, error) { return deref(c.rotate(b)) }
+	serve(m, api.RotateClusterCA, rotate)
+	serve(m, api.RotateCA, rotate)
+	serve(m, api.ClusterRotation, (*call).rotation)
+	serve(m, api.CARotation, (*call).rotation)
 }
 
-func (a *API) rotate(ctx context.Context, name string, b admintypes.RotationBody) (*pkitypes.Rotation, error) {
-	own, who := a.o.Authority, a.o.Principal(ctx)
-	if name != "" {
+func (c *call) rotation(q api.RotationQuery) (pkitypes.Rotation, error) {
+	name, describe := cmp.Or(c.name, "root"), c.Authority.NamedRotation.RotationOf
+	if q.Holders {
+		describe = c.Authority.NamedRotation.RotationHolders
+	}
+	answer, err := describe(c.ctx, name)
+	if err == nil {
+		err = c.Authority.Hosts.AddHosts(c.ctx, name, answer)
+	}
+	return deref(answer, err)
+}
+
+func (c *call) rotate(b admintypes.RotationBody) (*pkitypes.Rotation, error) {
+	own, who := c.Authority, c.who
+	if c.name != "" {
 		to, ok := map[string]pkitypes.Phase{"stage": pkitypes.Staged, "apply": pkitypes.Applied, "finish": pkitypes.Idle, "cancel": pkitypes.Idle}[b.Step]
 		if !ok || b.KeepRoot {
 			return nil, pkitypes.ErrBadRequest.WithHint("the step must be stage, apply, finish or cancel (got %q), and keepRoot applies only to the cluster CA", b.Step)
 		}
-		return own.NamedRotation.Rotate(ctx, who, pkitypes.RotationStep{Name: name, To: to, Cancel: b.Step == "cancel"})
+		return own.NamedRotation.Rotate(c.ctx, who, pkitypes.RotationStep{Name: c.name, To: to, Cancel: b.Step == "cancel"})
 	}
 	switch b.Step {
 	case "stage":
-		return own.ClusterRotation.Stage(ctx, who, b.KeepRoot)
+		return own.ClusterRotation.Stage(c.ctx, who, b.KeepRoot)
 	case "apply":
-		return own.ClusterRotation.Apply(ctx, who)
+		return own.ClusterRotation.Apply(c.ctx, who)
 	case "finish":
-		return own.ClusterRotation.Finish(ctx, who)
+		return own.ClusterRotation.Finish(c.ctx, who)
 	case "cancel":
-		return own.ClusterRotation.Cancel(ctx, who)
+		return own.ClusterRotation.Cancel(c.ctx, who)
 	}
 	return nil, pkitypes.ErrBadRequest.WithHint("the step must be stage, apply, finish or cancel, not %q", b.Step)
 }

@@ -4,25 +4,23 @@ import (
 	"context"
 	"net/http"
 
+	"holdfast.dev/holdfast/internal/api"
 	"holdfast.dev/holdfast/internal/api/consultypes"
 	"holdfast.dev/holdfast/internal/api/pkitypes"
-	"holdfast.dev/holdfast/internal/backup"
+	"holdfast.dev/holdfast/internal/base/config"
 	"holdfast.dev/holdfast/internal/consul/agenttoken"
 	"holdfast.dev/holdfast/internal/consul/consulapi"
-	"holdfast.dev/holdfast/internal/security/audit"
 	"holdfast.dev/holdfast/internal/security/authn"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/server/adminapi"
+	"holdfast.dev/holdfast/internal/server/subjects"
 	"holdfast.dev/holdfast/internal/store/core"
 )
 
 // adminHandler serves Holdfast's admin API. Without ACLs, any client that can reach the admin API
 // has full access, as with Consul's API. With ACLs, the request's token determines the permissions.
 func (a *Agent) adminHandler() http.Handler {
-	listPolicy := func() bool { return a.withListPolicy(core.LookupRequest{}).ListPolicy }
-	return adminapi.Identified(a.identifyAdmin, func(principal func(context.Context) policy.Principal) http.Handler {
-		return adminapi.ConsulHandler(principal, a.ownCore, a.ownBackups, a.ownRecord, listPolicy, a.log)
-	})
+	return adminapi.ConsulHandler(a.identifyAdmin, a.adminOptions)
 }
 
 // identifyAdmin resolves the token of a request to the admin API.
@@ -42,38 +40,37 @@ func (a *Agent) identifyAdmin(r *http.Request) (policy.Principal, error) {
 	return a.resolved(r.Context(), n, who, true)
 }
 
+var errNoState = ErrNoCluster.WithHint("send the request to a server; client agents have no state")
+
 // ownCore returns the core of this server's member. A client agent has none.
 func (a *Agent) ownCore() (*core.Core, error) {
 	if n := a.member.Load(); n != nil {
 		return n.Core, nil
 	}
-	return nil, ErrNoCluster.WithHint("send the request to a server; client agents have no state")
-}
-
-// ownBackups returns the backup service of this server's member. A client agent has none.
-func (a *Agent) ownBackups() (*backup.Service, error) {
-	if n := a.member.Load(); n != nil {
-		return n.Backups, nil
-	}
-	return nil, ErrNoCluster.WithHint("send the request to a server; client agents have no state")
+	return nil, errNoState
 }
 
 // outlets implements aclapi.Options.Outlets.
 func (a *Agent) outlets(ctx context.Context) ([]pkitypes.Credential, error) {
-	backups, err := a.ownBackups()
-	if err != nil {
-		return nil, err
+	if n := a.member.Load(); n != nil {
+		return n.Backups.Outlets(ctx)
 	}
-	return backups.Outlets(ctx)
+	return nil, errNoState
 }
 
-// ownRecord returns the core and the audit log of this server's member. A client agent has no core
-// and no audit log.
-func (a *Agent) ownRecord() (*core.Core, *audit.Record, error) {
-	if n := a.member.Load(); n != nil {
-		return n.Core, n.Record, nil
+// adminOptions returns the components of this server's member. A client agent has none.
+func (a *Agent) adminOptions(route *api.Spec) (*adminapi.Options, error) {
+	n := a.member.Load()
+	if n == nil && route.Permission.Action(api.Consul) == policy.AuditRead {
+		return nil, ErrNoCluster.WithHint("send the request to a server; client agents have no audit log")
 	}
-	return nil, nil, ErrNoCluster.WithHint("send the request to a server; client agents have no audit log")
+	if n == nil {
+		return nil, errNoState
+	}
+	return &adminapi.Options{
+		Core: n.Core, Backups: n.Backups, Record: n.Record, Log: a.log,
+		Subjects: subjects.New(subjects.Options{Mode: config.ModeConsul, Core: n.Core, ListPolicy: a.withListPolicy(core.LookupRequest{}).ListPolicy}),
+	}, nil
 }
 
 // snapshotStore returns the component of this server's member that saves and restores Consul

@@ -125,7 +125,7 @@ func (f *RemoteCluster) Locate(ctx context.Context, env member.Env, match func(*
 	for _, address := range addresses {
 		go func() {
 			a := answer{address: address}
-			a.err = f.At(address).Client(env).Status(ctx, &a.status)
+			a.status, a.err = f.At(address).Client(env).Status(ctx)
 			answers <- a
 		}()
 	}

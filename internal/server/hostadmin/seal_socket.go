@@ -33,7 +33,11 @@ func ServeSeal(ctx context.Context, c *config.Config, env member.Env, data *data
 	if socket == nil {
 		return nil, err
 	}
-	seal := adminapi.SealHandler(func(ctx context.Context, r admintypes.SealRequest) (admintypes.SealState, error) {
+	hint := "use the client port for all other commands"
+	if c.Mode == config.ModeServer {
+		hint = "this host runs a standby; check it with `holdfast follow status`, and run other commands on a member's host"
+	}
+	seal := adminapi.SealHandler(hint, func(ctx context.Context, r admintypes.SealRequest) (admintypes.SealState, error) {
 		if r.Op != admintypes.SealStatus && r.Op != admintypes.SealProgress {
 			who := authn.PrincipalFromContext(ctx)
 			env.Log.Info("a local admin has requested an operation on the keys", "operation", r.Op, "by", who.String())
@@ -51,11 +55,7 @@ func ServeSeal(ctx context.Context, c *config.Config, env member.Env, data *data
 		}
 		return n.Core.RecordControl(who, action, fmt.Sprintf("member %x", n.MemberID()))
 	}})
-	hint := "use the client port for all other commands"
-	if c.Mode == config.ModeServer {
-		hint = "this host runs a standby; check it with `holdfast follow status`, and run other commands on a member's host"
-	}
-	s := &SealSocket{gate: socket.Gate, web: member.NewWebServer(adminapi.SealOnly(seal, hint), authn.ClientSide, c, env.Log)}
+	s := &SealSocket{gate: socket.Gate, web: member.NewWebServer(seal, authn.ClientSide, c, env.Log)}
 	s.work.Go(func() { s.web.Serve(s.gate.Web()) }) // it ends with the gate
 	s.work.Go(func() {
 		if err := s.gate.Serve(); err != nil {

@@ -10,7 +10,6 @@ import (
 
 	"holdfast.dev/holdfast/internal/api/adminclient"
 	"holdfast.dev/holdfast/internal/api/admintypes"
-	"holdfast.dev/holdfast/internal/base/config"
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/policy"
@@ -20,7 +19,6 @@ import (
 
 // Errors that prevent a member from moving to another cluster. The member is left unchanged.
 var (
-	errJoinMode           = fault.New(fault.Unsupported, "this command requires a member that runs `holdfast server`")
 	errBadToken           = fault.New(fault.Invalid, "invalid join token")
 	errOwnToken           = fault.New(fault.Conflict, "the join token belongs to this member's own cluster")
 	errStartFlags         = fault.New(fault.Conflict, "the member was started with options that are specific to its current cluster")
@@ -39,10 +37,6 @@ type Transfer struct {
 // Join asks the other cluster to admit this host and stores the response, from which the next start
 // creates the new member. The current member is unchanged until the response is stored.
 func (t *Transfer) Join(ctx context.Context, who policy.Principal, text string, answer func(admintypes.JoinedAnswer)) (err error) {
-	if t.Config.Mode != config.ModeServer {
-		return errJoinMode.WithHint("run `etcdctl member add NAME --peer-urls=URL` against the other cluster, then start this member with an empty --data-dir, " +
-			"--initial-cluster-state=existing and the --initial-cluster that the command prints")
-	}
 	token, err := certs.ParseToken(strings.TrimSpace(text))
 	if err != nil {
 		return errBadToken.WithHint("%v. Create a token with `holdfast token create` on a member of the cluster that you want to join", err)

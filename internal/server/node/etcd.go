@@ -3,6 +3,7 @@ package node
 import (
 	"context"
 
+	"holdfast.dev/holdfast/internal/api"
 	"holdfast.dev/holdfast/internal/backup"
 	"holdfast.dev/holdfast/internal/pki/authority"
 	"holdfast.dev/holdfast/internal/pki/kmskeys"
@@ -45,7 +46,7 @@ func (n *Node) bindEtcdClients(ctx context.Context) error {
 	n.clients.etcdRules = true
 	n.warnings = append(n.warnings, "etcd's access rules apply: while user authentication is disabled, any client that can reach the client port has full access")
 	n.admin = adminapi.New(n.adminOptions())
-	return n.bindClients(ctx, withKeys(n.keyService(), withUsers(n.Core, n.admin.AdminHandler())))
+	return n.bindClients(ctx, n.admin.AdminHandler(api.Etcd))
 }
 
 func (n *Node) bindSealSocket(ctx context.Context) error {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 
+	"holdfast.dev/holdfast/internal/api"
 	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/backup"
 	"holdfast.dev/holdfast/internal/pki/acme"
@@ -121,7 +122,7 @@ func (n *Node) bindServerClients(ctx context.Context) error {
 	o := n.adminOptions()
 	o.ACME, o.ReplaceSecret, o.SecretReplaced, o.Seal = n.Renewal.ACME, n.secret.Rotate, n.secret.Describe, memberkeys.Keys{Member: n.Member}.Do
 	n.admin = adminapi.New(o)
-	if err := n.bindClients(ctx, withKeys(n.keyService(), n.agents.WithConsul(n.admin.AdminHandler()))); err != nil {
+	if err := n.bindClients(ctx, n.agents.WithConsul(n.admin.AdminHandler(api.Server))); err != nil {
 		return err
 	}
 	n.pki.Responder = pkiapi.New(pkiapi.Options{Authority: n.Authority, Now: n.Env.Now, Log: n.Log, SendCRL: n.admin.SendList})

@@ -9,8 +9,8 @@ import (
 	"holdfast.dev/holdfast/internal/base/wait"
 	"holdfast.dev/holdfast/internal/pki/authority"
 	"holdfast.dev/holdfast/internal/pki/kmskeys"
+	"holdfast.dev/holdfast/internal/security/authn"
 	"holdfast.dev/holdfast/internal/security/idtoken"
-	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/server/adminapi"
 	"holdfast.dev/holdfast/internal/server/auditexport"
 	"holdfast.dev/holdfast/internal/server/failover"
@@ -47,7 +47,7 @@ func (n *Node) adminOptions() adminapi.Options {
 	return adminapi.Options{
 		Backups: n.Backups, Record: n.Record, Connected: (&health.Connections{Member: n.Member}).All,
 		Authority: n.Authority, Core: n.Core, Member: n.MemberID(), Now: n.Env.Now, Log: n.Log,
-		Principal: callerOf, Status: func(ctx context.Context, who policy.Principal) (any, error) { return n.Status(ctx, who) }, Keyring: n.Data,
+		Principal: authn.PrincipalFromContext, Keys: n.Health.KMSKeys, Status: n.Status, Keyring: n.Data,
 		Subjects:        subjects.New(subjects.Options{Mode: n.Config.Mode, Core: n.Core, Authority: n.Authority, Backups: n.Backups, Consul: member.ConsulEndpoint(n.Config), AdminGroups: n.Health.AdminGroups}),
 		RotateGossipKey: n.agents.RotateGossipKey, GossipKey: n.agents.Keys.PrimaryKey,
 		ForgetFormer: s.Forget, SetReadOnly: s.SetReadOnly, Join: (&joining.Transfer{Member: n.Member}).Join,

@@ -2,11 +2,14 @@ package node_test
 
 import (
 	"net/http"
+	"slices"
 	"strings"
 	"testing"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"holdfast.dev/holdfast/internal/api/admintypes"
+	"holdfast.dev/holdfast/internal/security/audit"
 	"holdfast.dev/holdfast/internal/testutil/clustertest/inprocess"
 	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
@@ -19,7 +22,11 @@ func TestAdministrationByUsers(t *testing.T) {
 	cl := inprocess.Dial(t, m)
 	ask := func(method, path, token string) int {
 		t.Helper()
-		req, err := http.NewRequestWithContext(inprocess.Context(t), method, m.Config.Listen.Client[0].String()+"/holdfast/v1/"+path, strings.NewReader("{}"))
+		body := "{}"
+		if path == "standbys/forget" {
+			body = `{"standby":"former"}`
+		}
+		req, err := http.NewRequestWithContext(inprocess.Context(t), method, m.Config.Listen.Client[0].String()+"/holdfast/v1/"+path, strings.NewReader(body))
 		testkit.Check(t, err)
 		if token != "" {
 			req.Header.Set("Authorization", token)
@@ -53,7 +60,7 @@ func TestAdministrationByUsers(t *testing.T) {
 	}
 	app, root := token("app"), token("root")
 	for name, bad := range map[string]string{"nobody": "", "no token": "x.1", "a user with all keys": app, "a password": "root:pw", "more than a token": root + "x"} {
-		for _, r := range [][2]string{{"GET", "hashes"}, {"POST", "upgrade/finish"}} {
+		for _, r := range [][2]string{{"GET", "hashes"}, {"POST", "upgrade/finish"}, {"POST", "standbys/forget"}} {
 			if got := ask(r[0], r[1], bad); got != http.StatusForbidden && (bad != "" || got != http.StatusBadRequest) { // without a user, etcd asks for one
 				t.Errorf("%s, %s: %d", name, r[1], got)
 			}
@@ -66,10 +73,17 @@ func TestAdministrationByUsers(t *testing.T) {
 		if got := ask("POST", "upgrade/finish", good); got == http.StatusForbidden || got == http.StatusUnauthorized {
 			t.Errorf("root: upgrade finish: %d", got)
 		}
-		for _, path := range []string{"recovery", "tokens"} { // these return secrets that etcd does not have
+		if got := ask("POST", "standbys/forget", good); got != admintypes.ErrNoFormer.Kind.HTTPStatus() {
+			t.Errorf("root: got %d, want the answer that there is no former cluster", got)
+		}
+		for _, path := range []string{"recovery", "tokens", "kms/rotate"} { // these return secrets that etcd does not have
 			if got := ask("POST", path, good); got == http.StatusOK {
 				t.Errorf("root: %s: %d", path, got)
 			}
 		}
+	}
+	m.Stop()
+	if !slices.ContainsFunc(m.AuditLog(), func(e audit.Event) bool { return e.Action == "encryption manage" && e.User == "root" }) {
+		t.Error("the audit log does not name the user whose KMS request was refused")
 	}
 }

@@ -14,6 +14,7 @@ import (
 	"testing"
 	"time"
 
+	"holdfast.dev/holdfast/internal/api"
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/base/config"
@@ -86,14 +87,22 @@ func (h *host) admin() *failover.RemoteCluster {
 	return &failover.RemoteCluster{Endpoints: []string{h.endpoint()}, CAFile: c.CAFile, CertFile: c.CertFile, KeyFile: c.KeyFile}
 }
 
-func (h *host) call(path string, body, into any) error {
-	return h.admin().Client(h.Env).Call(h.t.Context(), path, body, into)
+// Send implements api.Caller.
+func (h *host) Send(ctx context.Context, q api.Request) error {
+	return h.admin().Client(h.Env).Send(ctx, q)
+}
+
+// mustCall calls a route as the admin of h.
+func mustCall[Req, Resp any](h *host, route api.Route[Req, Resp], req Req) Resp {
+	h.t.Helper()
+	resp, err := route.Call(h.t.Context(), h, req)
+	must(h.t, err)
+	return resp
 }
 
 func (h *host) cluster() (s admintypes.Status) {
 	h.t.Helper()
-	must(h.t, h.admin().Client(h.Env).Status(h.t.Context(), &s))
-	return s
+	return mustCall(h, api.Status, api.None{})
 }
 
 func (h *host) writable() bool { return h.cluster().ReadOnly == nil }
@@ -106,15 +115,14 @@ func (h *host) setReadOnly(c admintypes.ReadOnlyChange) error {
 // write commits a log entry and returns the member's applied index.
 func (h *host) write() uint64 {
 	h.t.Helper()
-	must(h.t, h.call("tokens", admintypes.TokenRequest{}, new(admintypes.TokenAnswer)))
+	mustCall(h, api.CreateJoinToken, admintypes.TokenRequest{})
 	return h.cluster().AppliedIndex
 }
 
 // join starts the host as a new member of another host's cluster.
 func (h *host) join(member *host) *host {
 	h.t.Helper()
-	var answer admintypes.TokenAnswer
-	must(h.t, member.call("tokens", admintypes.TokenRequest{}, &answer))
+	answer := mustCall(member, api.CreateJoinToken, admintypes.TokenRequest{})
 	h.Config.Join = answer.Token
 	defer func() { h.Config.Join = "" }()
 	return h.serve()
@@ -134,8 +142,7 @@ func standbyOf(member *host, name string, adjust ...func(*config.Config)) *host 
 	must(t, err)
 	csr, err := x509.CreateCertificateRequest(rand.Reader, &x509.CertificateRequest{Subject: pkix.Name{CommonName: name}}, key)
 	must(t, err)
-	var answer admintypes.SignAnswer
-	must(t, member.call(adminIssuer+"/sign", admintypes.SignBody{CSR: string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE REQUEST", Bytes: csr}))}, &answer))
+	answer := mustCall(member, api.Sign.At(adminIssuer), admintypes.SignBody{CSR: string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE REQUEST", Bytes: csr}))})
 	write := func(file, text string) string {
 		must(t, os.WriteFile(filepath.Join(h.Dir, file), []byte(text), 0o600))
 		return filepath.Join(h.Dir, file)
@@ -246,14 +253,13 @@ func (h *host) reseed() (r Reseeded) {
 // rotate takes one step of a rotation of the cluster's CA.
 func (h *host) rotate(step string, keepRoot bool) {
 	h.t.Helper()
-	var r struct{ Waiting []string }
-	err := h.call("ca/rotation", admintypes.RotationBody{Step: step, KeepRoot: keepRoot}, &r)
+	_, err := api.RotateClusterCA.Call(h.t.Context(), h, admintypes.RotationBody{Step: step, KeepRoot: keepRoot})
 	if !keepRoot || step != "apply" || !errors.Is(err, pkitypes.ErrNotRotating) { // new issuers are applied automatically
 		must(h.t, err)
 	}
 	testkit.Until(h.t, h.Config.Name+" adopts the step "+step, func() bool {
-		r.Waiting = nil
-		return h.call("ca/rotation", nil, &r) == nil && len(r.Waiting) == 0
+		r, err := api.ClusterRotation.Call(h.t.Context(), h, api.RotationQuery{})
+		return err == nil && len(r.Waiting) == 0
 	})
 }
 

@@ -10,6 +10,7 @@ import (
 	"strings"
 	"testing"
 
+	"holdfast.dev/holdfast/internal/api"
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/base/config"
 	"holdfast.dev/holdfast/internal/base/contexts"
@@ -41,12 +42,13 @@ func TestFailoverWithoutKeyFiles(t *testing.T) {
 		t.Fatalf("the standby's admin sockets: %v, %v", sockets, err)
 	}
 	local := (&failover.RemoteCluster{Endpoints: []string{contexts.SocketScheme + sockets[0]}}).Client(b.Env)
-	var keys admintypes.SealState
-	must(t, local.Call(t.Context(), admintypes.PathSeal, admintypes.SealRequest{Op: admintypes.SealRotateData}, &keys))
+	keys, err := api.Seal.Call(t.Context(), local, admintypes.SealRequest{Op: admintypes.SealRotateData})
+	must(t, err)
 	if keys.Generation != 2 {
 		t.Errorf("got generation %d after a rotation, want 2", keys.Generation)
 	}
-	wantText(t, local.Status(t.Context(), new(admintypes.Status)), "this host runs a standby")
+	_, err = local.Status(t.Context())
+	wantText(t, err, "this host runs a standby")
 
 	a.stop()
 	b.mustTakeOver(true)
@@ -103,7 +105,7 @@ func TestFailoverNeedsTheKEK(t *testing.T) {
 	must(t, os.Rename(keys, keys+".moved"))
 	sockets, err := filepath.Glob(filepath.Join(b.Env.UserConfigDir, "holdfast", "run", "*.sock"))
 	must(t, err)
-	_, err = (&failover.RemoteCluster{Endpoints: []string{contexts.SocketScheme + sockets[0]}}).Client(b.Env).Seal(t.Context(), admintypes.SealRequest{Op: admintypes.SealStatus})
+	_, err = api.Seal.Call(t.Context(), (&failover.RemoteCluster{Endpoints: []string{contexts.SocketScheme + sockets[0]}}).Client(b.Env), admintypes.SealRequest{Op: admintypes.SealStatus})
 	must(t, err)
 	_, err = b.takeOver(false)
 	wantText(t, err, "does not open the keyring")

@@ -12,6 +12,7 @@ import (
 	"slices"
 	"time"
 
+	"holdfast.dev/holdfast/internal/api"
 	"holdfast.dev/holdfast/internal/api/adminclient"
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/api/hostcert"
@@ -28,7 +29,7 @@ import (
 const (
 	refreshEvery = 5 * time.Minute // while nothing changes
 	refreshRetry = 5 * time.Second // while disconnected, or after a failure
-	adminIssuer  = "ca/authorities/admin"
+	adminIssuer  = "admin"
 )
 
 // keepAccess keeps the standby's certificate, the cluster's roots and the members' addresses up to
@@ -127,8 +128,7 @@ func (a *access) Trust(ctx context.Context) (t pkitypes.Trust, err error) {
 	if a.member == nil {
 		return t, errors.ErrUnsupported
 	}
-	err = a.member.Call(ctx, admintypes.PathOwnTrust, nil, &t)
-	return t, err
+	return api.OwnTrust.Call(ctx, a.member, api.None{})
 }
 
 // Learned implements hostcert.ClientPort.
@@ -185,7 +185,7 @@ func signAdmin(ctx context.Context, env member.Env, member *adminclient.Client, 
 	if err != nil {
 		return nil, err
 	}
-	answer := new(admintypes.SignAnswer)
 	body := admintypes.SignBody{CSR: string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE REQUEST", Bytes: csr}))}
-	return answer, member.Call(ctx, adminIssuer+"/sign", body, answer)
+	answer, err := api.Sign.At(adminIssuer).Call(ctx, member, body)
+	return &answer, err
 }

@@ -14,6 +14,7 @@ import (
 	"testing"
 	"time"
 
+	"holdfast.dev/holdfast/internal/api"
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/api/hostcert"
 	"holdfast.dev/holdfast/internal/base/config"
@@ -53,7 +54,7 @@ func TestTakeOverDuringRotation(t *testing.T) {
 			t.Parallel()
 			a := newHost(t, "a").serve()
 			b := standbyOf(a, "b")
-			must(t, a.call("cluster-secret", struct{}{}, new(any)))
+			mustCall(a, api.RotateSecret, api.Empty{})
 			for _, step := range steps {
 				a.rotate(step, false)
 			}

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"holdfast.dev/holdfast/internal/api"
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/server/datadir"
@@ -76,8 +77,7 @@ func (f *Follower) joinSibling(ctx context.Context) (*Member, error) {
 	if s == nil || s.ReadOnly != nil || !sibling && s.ReplacedMemberOf != admintypes.HexID(from.Left) {
 		return nil, nil
 	}
-	var answer admintypes.TokenAnswer
-	err := by.At(address).Client(f.o.Env).Call(ctx, "tokens", admintypes.TokenRequest{TTL: int64(10 * time.Minute / time.Second)}, &answer)
+	answer, err := api.CreateJoinToken.Call(ctx, by.At(address).Client(f.o.Env), admintypes.TokenRequest{TTL: int64(10 * time.Minute / time.Second)})
 	if f.setProblem(problemJoin, err); err != nil {
 		return nil, nil
 	}

@@ -46,7 +46,6 @@ var unfuzzed = map[string]string{
 	"internal/pki/authority.exportRows":                      ownRow,
 	"internal/server/auditexport.displayName":                commandLine,
 	"internal/cli.memberIDs":                                 ownAnswer + ", as etcdctl prints it",
-	"internal/api/adminclient.publicRequest":                 ownAnswer + "; the client pins its root by a digest",
 	"(*internal/api/pkitypes.EnrolResponse).PEM":             ownAnswer,
 	"(internal/server/peerapi.Dialer).standing":              "parses a peer URL of the flags or of a list of members; the answer goes to decodeStanding, which has a target",
 	"(*internal/clients/swarm.Manager).call":                 localEngine,

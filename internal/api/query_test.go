@@ -1,22 +1,23 @@
-package admintypes
+package api
 
 import (
 	"net/url"
 	"testing"
 	"time"
 
+	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/security/audit"
 )
 
 func TestAuditQuery(t *testing.T) {
 	t.Parallel()
 	at := time.Date(2026, 1, 2, 3, 4, 5, 6, time.UTC)
-	for _, q := range []AuditQuery{{}, {From: 7}, {Since: at, Signed: true}, {Last: 10, Follow: true}, {Verify: true}} {
-		v, err := url.ParseQuery(q.Encode())
+	for _, q := range []admintypes.AuditQuery{{}, {From: 7}, {Since: at, Signed: true}, {Last: 10, Follow: true}, {Verify: true}} {
+		v, err := url.ParseQuery(encodeQuery(q))
 		if err != nil {
 			t.Fatal(err)
 		}
-		if got, err := ParseAuditQuery(v); err != nil || got != q {
+		if got, err := ReadAudit.ParseQuery(v); err != nil || got != q {
 			t.Errorf("%+v became %+v, %v", q, got, err)
 		}
 	}
@@ -25,7 +26,7 @@ func TestAuditQuery(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if q, err := ParseAuditQuery(v); err == nil {
+		if q, err := ReadAudit.ParseQuery(v); err == nil {
 			t.Errorf("%s is %+v", bad, q)
 		}
 	}
@@ -34,14 +35,14 @@ func TestAuditQuery(t *testing.T) {
 func TestAuditSearch(t *testing.T) {
 	t.Parallel()
 	at := time.Date(2026, 1, 2, 3, 4, 5, 6, time.UTC)
-	q := audit.Query{After: 1, Before: 9, Limit: 3, Filter: audit.Filter{Actor: "a&b", Action: "user", Outcome: "refused", Text: "\xff", Since: at, Until: at}}
-	v, _ := url.ParseQuery(EncodeAuditSearch(q))
-	if got, err := ParseAuditSearch(v); err != nil || got != q {
+	q := admintypes.AuditSearch{After: 1, Before: 9, Limit: 3, Filter: audit.Filter{Actor: "a&b", Action: "user", Outcome: "refused", Text: "\xff", Since: at, Until: at}}
+	v, _ := url.ParseQuery(encodeQuery(q))
+	if got, err := SearchAudit.ParseQuery(v); err != nil || got != q {
 		t.Errorf("%+v became %+v, %v", q, got, err)
 	}
 	for _, bad := range []string{"limit=0", "limit=101", "before=-1", "until=now", "outcome=denied", "from=1"} {
 		v, _ := url.ParseQuery(bad)
-		if q, err := ParseAuditSearch(v); err == nil {
+		if q, err := SearchAudit.ParseQuery(v); err == nil {
 			t.Errorf("%s is %+v", bad, q)
 		}
 	}
