@@ -17,8 +17,8 @@ import (
 	"holdfast.dev/holdfast/internal/base/wait"
 	"holdfast.dev/holdfast/internal/cli/cmdutil"
 	"holdfast.dev/holdfast/internal/server/datadir"
-	"holdfast.dev/holdfast/internal/server/failover"
 	"holdfast.dev/holdfast/internal/server/node"
+	"holdfast.dev/holdfast/internal/server/rebuild"
 	"holdfast.dev/holdfast/internal/server/standby"
 )
 
@@ -143,8 +143,8 @@ func runStopped(cmd *cobra.Command, c *config.Config, dryRun bool, call func(*st
 	o := standby.Options{Config: c, Env: env, KeptConfig: true, DryRun: dryRun}
 	cmd.Flags().Visit(func(fl *pflag.Flag) { o.KeptConfig = o.KeptConfig && !fl.Hidden })
 	s, err := standby.New(o)
-	if errors.Is(err, failover.ErrIsMember) {
-		return failover.ErrIsMember.WithHint("a standby becomes a member after a failover; run `holdfast status` to see its cluster")
+	if errors.Is(err, rebuild.ErrIsMember) {
+		return rebuild.ErrIsMember.WithHint("a standby becomes a member after a failover; run `holdfast status` to see its cluster")
 	}
 	if err != nil {
 		return err

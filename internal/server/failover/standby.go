@@ -33,8 +33,8 @@ import (
 // A Standby must be used from one goroutine. The exceptions are ServeMetrics, Broken, the Check
 // methods and the methods that access standbyNotes.
 type Standby struct {
-	n               *rebuild.Builder
-	f               following
+	*rebuild.Builder
+	following       following
 	loaded          *restore.Loaded // secrets that decrypt the state
 	engine          *storage.Engine // nil until there is a state
 	machine         *state.Machine
@@ -64,9 +64,6 @@ type following struct {
 	Secrets  backupfile.Secrets `json:"secrets"`
 }
 
-// ErrIsMember means that the data directory belongs to a member, which may be a promoted standby.
-var ErrIsMember = fault.New(fault.Conflict, "the data directory already holds a member")
-
 // ErrNoStandby means that the data directory is empty.
 var ErrNoStandby = fault.New(fault.NotFound, "there is no standby in the data directory")
 
@@ -89,8 +86,8 @@ func OpenStandby(c *config.Config, env member.Env, from *RemoteCluster) (*Standb
 	if err != nil {
 		return nil, err
 	}
-	s := &Standby{n: rebuild.NewBuilder(&own, env, data), broken: make(chan error, 1)}
-	s.n.Fail = func(err error) {
+	s := &Standby{Builder: rebuild.NewBuilder(&own, env, data), broken: make(chan error, 1)}
+	s.Fail = func(err error) {
 		env.Log.Error("the standby cannot continue", "error", err)
 		select {
 		case s.broken <- err:
@@ -104,53 +101,52 @@ func OpenStandby(c *config.Config, env member.Env, from *RemoteCluster) (*Standb
 }
 
 func (s *Standby) open(from *RemoteCluster) error {
-	n := s.n
-	exists, err := n.Data.LoadJSON(datadir.StandbyName, &s.f)
+	exists, err := s.Data.LoadJSON(datadir.StandbyName, &s.following)
 	switch {
 	case err != nil:
 		return err
 	case exists:
-	case !n.Data.Fresh():
-		return ErrIsMember.WithHint("choose an empty directory; %s was not modified", n.Data.Root())
+	case !s.Data.Fresh():
+		return rebuild.ErrIsMember.WithHint("choose an empty directory; %s was not modified", s.Data.Root())
 	case from == nil || from.CertFile == "":
-		return ErrNoStandby.WithHint("start a standby with: holdfast follow --data-dir %s", n.Data.Root())
+		return ErrNoStandby.WithHint("start a standby with: holdfast follow --data-dir %s", s.Data.Root())
 	default:
-		if err := from.checkFiles(n.Env); err != nil { // first start only: an existing standby can fail over without them
+		if err := from.checkFiles(s.Env); err != nil { // first start only: an existing standby can fail over without them
 			return err
 		}
-		if s.f.Identity, err = backupfile.NewIdentity(); err != nil {
+		if s.following.Identity, err = backupfile.NewIdentity(); err != nil {
 			return err
 		}
 	}
 	if err := s.openNotes(from); err != nil {
 		return err
 	}
-	if n.Data.Fresh() {
+	if s.Data.Fresh() {
 		return nil
 	}
-	o := n.Data.StoreOptions()
+	o := s.Data.StoreOptions()
 	o.SegmentBytes = 1 << 20 // nothing is written to this log
-	if n.Store, err = replica.Open(o); err != nil {
+	if s.Store, err = replica.Open(o); err != nil {
 		return err
 	}
-	n.Store.Finish()
-	if s.f.Info.Cluster == 0 {
+	s.Store.Finish()
+	if s.following.Info.Cluster == 0 {
 		return nil // interrupted while writing the initial state
 	}
 	return s.openState()
 }
 
 // Keys returns the manager of the standby's keys.
-func (s *Standby) Keys() *datadir.Keys { return s.n.Data.Keys() }
+func (s *Standby) Keys() *datadir.Keys { return s.Data.Keys() }
 
 // openState opens the state in the data directory.
 func (s *Standby) openState() error {
-	s.loaded = &restore.Loaded{Secrets: s.f.Secrets}
+	s.loaded = &restore.Loaded{Secrets: s.following.Secrets}
 	o, err := s.loaded.Options()
 	if err != nil {
 		return err
 	}
-	e, err := s.n.OpenEngine(s.n.Store.StateDir())
+	e, err := s.OpenEngine(s.Store.StateDir())
 	if err != nil {
 		return err
 	}
@@ -168,7 +164,7 @@ func (s *Standby) openState() error {
 		return errors.Join(err, m.Close(), e.Close())
 	}
 	s.applied = head.Position
-	s.engine, s.machine, s.takeOverStarted = e, m, m.ClusterID() == s.n.ClusterID()
+	s.engine, s.machine, s.takeOverStarted = e, m, m.ClusterID() == s.ClusterID()
 	return nil
 }
 
@@ -179,7 +175,7 @@ func (s *Standby) Interrupted() bool { return s.takeOverStarted }
 // PreviousCluster returns the cluster that was passed to the interrupted TakeOver.
 func (s *Standby) PreviousCluster() (*RemoteCluster, error) {
 	f := new(RemoteCluster)
-	if ok, err := s.n.Data.LoadJSON(formerName, f); err != nil || !ok {
+	if ok, err := s.Data.LoadJSON(formerName, f); err != nil || !ok {
 		return nil, err
 	}
 	return f, nil
@@ -202,22 +198,22 @@ func (s *Standby) closeState() error {
 
 // Recipient returns the public key that the followed cluster must encrypt to.
 func (s *Standby) Recipient() (string, error) {
-	_, recipient, err := backupfile.IdentityKeys(s.f.Identity)
+	_, recipient, err := backupfile.IdentityKeys(s.following.Identity)
 	return recipient, err
 }
 
 // keys returns the keys that decrypt and verify data from the cluster. The key that signed the
 // initial state must sign all later data, until that key designates a successor key.
 func (s *Standby) keys() (backupfile.Keys, error) {
-	k, _, err := backupfile.IdentityKeys(s.f.Identity)
-	k.Signer, k.Successors = s.f.Signer, true
+	k, _, err := backupfile.IdentityKeys(s.following.Identity)
+	k.Signer, k.Successors = s.following.Signer, true
 	k.AnySigner = k.Signer == nil // the TLS connection authenticates the cluster
 	return k, err
 }
 
 // Name returns the name that identifies this standby as the successor of the followed cluster. The
 // standby must have a state.
-func (s *Standby) Name() string { return ownName(s.n.Config, s.n.ClusterID()) }
+func (s *Standby) Name() string { return ownName(s.Config, s.ClusterID()) }
 
 // ReadOnly reports whether the cluster is read-only according to the copy, and returns its
 // successor.
@@ -231,14 +227,14 @@ func (s *Standby) ReadOnly() (on bool, successor string) {
 // IsOwn reports whether successor names the cluster that this standby becomes in a failover. IsOwn
 // ignores the address, which may have changed.
 func (s *Standby) IsOwn(successor string) bool {
-	return s.n.Store != nil && new(RemoteCluster).Successor(successor).Cluster == s.n.ClusterID()
+	return s.Store != nil && ParseSuccessor(successor).Cluster == s.ClusterID()
 }
 
 // Position returns the standby's last applied entry, or zero if it has no state.
 func (s *Standby) Position() state.Position { return s.applied }
 
 // Followed describes the cluster at the time of its last full state transfer.
-func (s *Standby) Followed() backupfile.Info { return s.f.Info }
+func (s *Standby) Followed() backupfile.Info { return s.following.Info }
 
 // Revision returns the revision of the etcd space.
 func (s *Standby) Revision() int64 {
@@ -277,31 +273,31 @@ func (s *Standby) Begin(ctx context.Context, file io.Reader, progress func(int64
 	}
 	var loaded *restore.Loaded
 	fill := func(e *storage.Engine) (err error) {
-		if loaded, err = from.Load(ctx, e); err != nil || s.f.Info.Cluster == loaded.Info.Cluster {
+		if loaded, err = from.Load(ctx, e); err != nil || s.following.Info.Cluster == loaded.Info.Cluster {
 			return err
 		}
 		return s.Keys().RefuseProvidersOf(ctx, func() (uint64, error) { return loaded.Info.Cluster, nil })
 	}
-	if s.n.Store == nil {
-		f, err := s.n.Creator.First()
+	if s.Store == nil {
+		f, err := s.Creator.First()
 		if err != nil {
 			return err
 		}
-		if err := s.n.CreateFilled(f, fill); err != nil {
+		if err := s.CreateFilled(f, fill); err != nil {
 			return err
 		}
-		s.n.Store.Finish()
+		s.Store.Finish()
 	} else {
-		build := func(dir string) error { return s.n.FillState(dir, fill) }
-		if err := s.n.Store.Rebuild(build); err != nil {
+		build := func(dir string) error { return s.FillState(dir, fill) }
+		if err := s.Store.Rebuild(build); err != nil {
 			return err
 		}
 		if err := s.closeState(); err != nil {
 			return err
 		}
 	}
-	s.f.Info, s.f.Secrets, s.f.Signer = loaded.Info, loaded.Secrets, loaded.Info.Signer
-	if err := s.n.Data.StoreJSON(datadir.StandbyName, &s.f); err != nil {
+	s.following.Info, s.following.Secrets, s.following.Signer = loaded.Info, loaded.Secrets, loaded.Info.Signer
+	if err := s.Data.StoreJSON(datadir.StandbyName, &s.following); err != nil {
 		return err
 	}
 	if err := s.note(func(n *standbyNotes) { n.From.Cluster = loaded.Info.Cluster }); err != nil {
@@ -328,7 +324,7 @@ func (s *Standby) Apply(file io.Reader) (covered time.Time, err error) {
 		return covered, err
 	}
 	defer r.Close()
-	if r.Info.Kind != backupfile.KindLog || r.Info.Cluster != s.f.Info.Cluster || r.Info.From != s.applied.Index {
+	if r.Info.Kind != backupfile.KindLog || r.Info.Cluster != s.following.Info.Cluster || r.Info.From != s.applied.Index {
 		return covered, backupfile.ErrCorrupt.WithHint("the file does not contain the next part of the log")
 	}
 	var entries []state.Entry
@@ -366,11 +362,11 @@ func (s *Standby) Apply(file io.Reader) (covered time.Time, err error) {
 // be called before those entries are applied.
 func (s *Standby) learn(sent backupfile.Secrets, signer []byte) error {
 	changed, err := s.loaded.AddSecrets(sent)
-	if err != nil || !changed && bytes.Equal(signer, s.f.Signer) {
+	if err != nil || !changed && bytes.Equal(signer, s.following.Signer) {
 		return err
 	}
-	s.f.Secrets, s.f.Signer = s.loaded.Secrets, signer
-	return s.n.Data.StoreJSON(datadir.StandbyName, &s.f)
+	s.following.Secrets, s.following.Signer = s.loaded.Secrets, signer
+	return s.Data.StoreJSON(datadir.StandbyName, &s.following)
 }
 
 const (
@@ -380,14 +376,14 @@ const (
 
 // sweep deletes compacted data. On a member, core does this instead.
 func (s *Standby) sweep() error {
-	end := s.n.Env.Now().Add(sweepFor)
+	end := s.Env.Now().Add(sweepFor)
 	for _, id := range mvcc.Spaces() {
 		for more := true; more; {
 			var err error
 			if more, err = s.machine.Space(id).Sweep(s.engine, sweepRows); err != nil {
 				return err
 			}
-			if more && s.n.Env.Now().After(end) {
+			if more && s.Env.Now().After(end) {
 				return nil
 			}
 		}
@@ -414,9 +410,9 @@ func (s *Standby) Close() error {
 		errs = append(errs, s.engine.Flush())
 	}
 	errs = append(errs, s.closeState())
-	if s.n.Store != nil {
-		errs = append(errs, s.n.Store.Close())
+	if s.Store != nil {
+		errs = append(errs, s.Store.Close())
 	}
-	errs = append(errs, s.n.Data.Close())
+	errs = append(errs, s.Data.Close())
 	return errors.Join(errs...)
 }

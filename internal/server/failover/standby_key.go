@@ -20,6 +20,7 @@ import (
 	"holdfast.dev/holdfast/internal/server/datadir"
 	"holdfast.dev/holdfast/internal/server/hostadmin"
 	"holdfast.dev/holdfast/internal/server/member"
+	"holdfast.dev/holdfast/internal/store/caspace"
 )
 
 // A standby keeps a copy of its certificate's key in its encrypted data directory, so that an admin
@@ -41,9 +42,9 @@ func (n standbyNotes) withKey() RemoteCluster {
 func (s *Standby) withUsableFiles(given RemoteCluster) RemoteCluster {
 	usable := func(f RemoteCluster) bool {
 		f = standbyNotes{From: f, Key: s.notes.Key}.withKey()
-		return f.CertFile != "" && f.checkFiles(s.n.Env) == nil
+		return f.CertFile != "" && f.checkFiles(s.Env) == nil
 	}
-	if last := s.f.From; given.Key == "" && !hostadmin.FileExists(given.KeyFile) && !usable(given) && (given.CertFile == "" || usable(last)) {
+	if last := s.following.From; given.Key == "" && !hostadmin.FileExists(given.KeyFile) && !usable(given) && (given.CertFile == "" || usable(last)) {
 		given.CAFile, given.CertFile, given.KeyFile = last.CAFile, last.CertFile, last.KeyFile
 	}
 	return given
@@ -51,20 +52,20 @@ func (s *Standby) withUsableFiles(given RemoteCluster) RemoteCluster {
 
 // KeepKey stores the content of the key file, if the file exists and matches the certificate.
 func (s *Standby) KeepKey() error {
-	if datadir.Confined(s.n.Env.FS) {
+	if datadir.Confined(s.Env.FS) {
 		return nil
 	}
 	n := s.noted()
 	key, err := member.ReadFile(n.From.KeyFile)
 	from := n.From
 	from.Key = string(key)
-	if err != nil || from.Key == n.Key || from.checkFiles(s.n.Env) != nil {
+	if err != nil || from.Key == n.Key || from.checkFiles(s.Env) != nil {
 		return nil // the next connection reports a file that cannot be used
 	}
 	if err := s.note(func(n *standbyNotes) { n.Key = from.Key }); err != nil {
 		return err
 	}
-	s.n.Env.Log.Info("stored the standby's key in the encrypted data directory", "file", from.KeyFile,
+	s.Env.Log.Info("stored the standby's key in the encrypted data directory", "file", from.KeyFile,
 		"hint", "delete the file unless other programs use it, because a copy of this disk can administer the cluster while the file exists")
 	return nil
 }
@@ -80,7 +81,7 @@ func (s *Standby) AdminKeys() (advice []admintypes.StatusNeed) {
 	if own := n.From.KeyFile; n.Key != "" && hostadmin.FileExists(own) && s.accepts(n.From.CertFile) {
 		add(own, "unless other programs use the file, run `rm "+shell.Quote(own)+"`; the standby keeps an encrypted copy")
 	}
-	for _, dir := range hostadmin.ContextDirs(s.n.Env, s.n.Data.Root()) {
+	for _, dir := range hostadmin.ContextDirs(s.Env, s.Data.Root()) {
 		for _, k := range contexts.Keys(dir) {
 			if k.KeyFile == n.From.KeyFile || !s.accepts(k.CertFile) {
 				continue
@@ -103,10 +104,10 @@ func (s *Standby) accepts(file string) bool {
 	chain := hostadmin.ReadChain(file)
 	s.machineMu.RLock()
 	defer s.machineMu.RUnlock()
-	if chain == nil || s.converting || s.machine == nil || s.n.Env.Now().After(chain[0].NotAfter) {
+	if chain == nil || s.converting || s.machine == nil || s.Env.Now().After(chain[0].NotAfter) {
 		return false
 	}
-	issuers, err := authority.AcceptedIssuers(s.row, policy.RoleAdmin)
+	issuers, err := authority.AcceptedIssuers(caspace.ValuesOf(s.machine), policy.RoleAdmin)
 	if err != nil || !slices.ContainsFunc(issuers, chain[1].Equal) {
 		return false
 	}
@@ -117,10 +118,9 @@ func (s *Standby) accepts(file string) bool {
 // ServeSeal attaches the standby to its keys and opens its admin socket. Close closes the socket, so
 // that the member can open the same socket after a failover.
 func (s *Standby) ServeSeal(ctx context.Context) (err error) {
-	d := s.n.Disk
-	d.Data.Keys().Attach(datadir.Host{FeatureLevel: s.featureLevel, MissingFiles: s.missingFiles})
-	b := listeners.Binder{Registry: authn.NewRegistry(), Log: d.Env.Log, Now: d.Env.Now}
-	s.sealSocket, err = hostadmin.ServeSeal(ctx, d.Config, d.Env, d.Data, b, func() *member.Member { return nil })
+	s.Data.Keys().Attach(datadir.Host{FeatureLevel: s.featureLevel, MissingFiles: s.missingFiles})
+	b := listeners.Binder{Registry: authn.NewRegistry(), Log: s.Env.Log, Now: s.Env.Now}
+	s.sealSocket, err = hostadmin.ServeSeal(ctx, s.Config, s.Env, s.Data, b, func() *member.Member { return nil })
 	return err
 }
 

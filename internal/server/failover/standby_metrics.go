@@ -19,14 +19,13 @@ import (
 	"holdfast.dev/holdfast/internal/server/member"
 	"holdfast.dev/holdfast/internal/server/membercert"
 	"holdfast.dev/holdfast/internal/store/caspace"
-	"holdfast.dev/holdfast/internal/store/storage"
 )
 
 // ServeMetrics serves h on the member's metrics ports until ctx is canceled. An HTTPS port behaves
 // as it does on a member. The port uses the issuers and revocations in the standby's copy of the
 // state, so the initial copy must be complete.
 func (s *Standby) ServeMetrics(ctx context.Context, h http.Handler) (err error) {
-	c, env := s.n.Config, s.n.Env
+	c, env := s.Config, s.Env
 	registry := authn.NewRegistry()
 	var identity *authn.Identity
 	var issued *authn.Issued
@@ -96,15 +95,6 @@ func (s *Standby) revoked(cert policy.Certificate) (bool, error) {
 	return s.machine.Revoked(cert)
 }
 
-// row reads a row of SpaceCA. The caller must hold s.machineMu.
-func (s *Standby) row(key []byte) ([]byte, error) {
-	kvs, err := caspace.RowsOf(s.machine)(storage.KeySpan(key))
-	if err != nil || len(kvs) == 0 {
-		return nil, err
-	}
-	return kvs[0].Value, nil
-}
-
 // serverIdentity issues a server certificate from the CA in the copy, as a failover does.
 // serverIdentity returns current unless that certificate is due for renewal or the CA has been
 // rotated.
@@ -114,10 +104,10 @@ func (s *Standby) serverIdentity(current *authn.Issued) (*authn.Issued, error) {
 	if s.machine == nil {
 		return nil, ErrNoCopy
 	}
-	c, env := s.n.Config, s.n.Env
+	c, env := s.Config, s.Env
 	next := &authn.Issued{Cluster: s.machine.ClusterID()}
 	for _, role := range []policy.Role{policy.RoleAdmin, policy.RoleClient} {
-		certificates, err := authority.AcceptedIssuers(s.row, role)
+		certificates, err := authority.AcceptedIssuers(caspace.ValuesOf(s.machine), role)
 		if err != nil {
 			return nil, err
 		}
@@ -129,7 +119,7 @@ func (s *Standby) serverIdentity(current *authn.Issued) (*authn.Issued, error) {
 	if current != nil && slices.EqualFunc(current.Issuers, next.Issuers, same) && env.Now().Before(membercert.RenewAt(current.Server.Chain[0])) {
 		return current, nil
 	}
-	own, err := authority.BootstrapFromRows(s.row, s.boxes)
+	own, err := authority.BootstrapFromRows(caspace.ValuesOf(s.machine), s.boxes)
 	if err != nil {
 		return nil, err
 	}

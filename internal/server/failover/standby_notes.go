@@ -22,7 +22,7 @@ type standbyNotes struct {
 	Diverged string        `json:"diverged,omitempty"` // why the standby has stopped following
 	Asked    bool          `json:"asked,omitempty"`    // a failover has asked a writable cluster to become read-only
 	Key      string        `json:"key,omitempty"`      // PEM key of the standby's certificate
-	Replace  *bool         `json:"replace,omitempty"`  // see lineage.Replace
+	Replace  *bool         `json:"replace,omitempty"`  // see member.Lineage.Replace
 }
 
 // note applies change to the metadata and syncs it to disk.
@@ -30,7 +30,7 @@ func (s *Standby) note(change func(*standbyNotes)) error {
 	s.notesMu.Lock()
 	defer s.notesMu.Unlock()
 	change(&s.notes)
-	return s.n.Data.StoreJSON(notesName, &s.notes)
+	return s.Data.StoreJSON(notesName, &s.notes)
 }
 
 func (s *Standby) noted() standbyNotes {
@@ -41,22 +41,22 @@ func (s *Standby) noted() standbyNotes {
 
 // openNotes loads the metadata. The given argument is the cluster specified at this start, if any.
 func (s *Standby) openNotes(given *RemoteCluster) error {
-	exists, err := s.n.Data.LoadJSON(notesName, &s.notes)
+	exists, err := s.Data.LoadJSON(notesName, &s.notes)
 	if err != nil {
 		return err
 	}
 	if given != nil {
-		s.f.From = s.withUsableFiles(*given)
-		if err := s.n.Data.StoreJSON(datadir.StandbyName, &s.f); err != nil {
+		s.following.From = s.withUsableFiles(*given)
+		if err := s.Data.StoreJSON(datadir.StandbyName, &s.following); err != nil {
 			return err
 		}
 	}
-	from, at := &s.notes.From, s.f.From
+	from, at := &s.notes.From, s.following.From
 	if !exists {
 		*from = at
 	}
 	from.Endpoints, from.CAFile, from.CertFile, from.KeyFile = at.Endpoints, at.CAFile, at.CertFile, at.KeyFile
-	from.Cluster = cmp.Or(s.f.Info.Cluster, from.Cluster)
+	from.Cluster = cmp.Or(s.following.Info.Cluster, from.Cluster)
 	if given != nil && (!exists || given.Key != "") {
 		if err := s.note(func(n *standbyNotes) { n.Key = cmp.Or(given.Key, n.Key) }); err != nil {
 			return err
@@ -122,8 +122,8 @@ func (s *Standby) UseKeptConfig(c *config.Config) error {
 		return fmt.Errorf("reading the configuration from the standby's last start: %w", err)
 	}
 	kept.DataDir, kept.Seal.KEK = c.DataDir, c.Seal.KEK
-	*c, *s.n.Config = *kept, *kept
-	member.DeriveServer(s.n.Config)
+	*c, *s.Config = *kept, *kept
+	member.DeriveServer(s.Config)
 	return nil
 }
 
@@ -134,7 +134,7 @@ func (s *Standby) Fingerprint() (string, error) {
 	if s.machine == nil {
 		return "", nil
 	}
-	issuers, err := authority.AcceptedIssuers(s.row, policy.RoleAdmin)
+	issuers, err := authority.AcceptedIssuers(caspace.ValuesOf(s.machine), policy.RoleAdmin)
 	var text []byte
 	for _, m := range s.machine.Members() {
 		text = fmt.Append(text, m.ClientURLs)

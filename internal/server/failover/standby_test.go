@@ -21,6 +21,7 @@ import (
 	"holdfast.dev/holdfast/internal/base/wire"
 	"holdfast.dev/holdfast/internal/security/authn"
 	"holdfast.dev/holdfast/internal/server/failover"
+	"holdfast.dev/holdfast/internal/server/rebuild"
 	"holdfast.dev/holdfast/internal/testutil/clustertest/inprocess"
 	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
@@ -105,7 +106,7 @@ func TestStandbyCutOff(t *testing.T) {
 			}
 
 			s, err = open(after)
-			if errors.Is(err, failover.ErrIsMember) {
+			if errors.Is(err, rebuild.ErrIsMember) {
 				if name == "copy" {
 					t.Fatalf("%s, cut at step %d: it is a member", name, cuts)
 				}
@@ -124,7 +125,7 @@ func TestStandbyCutOff(t *testing.T) {
 				t.Errorf("%s, cut at step %d: the next take-over: %v", name, cuts, err)
 			}
 			testkit.Check(t, s.Close())
-			if _, err := open(after); !errors.Is(err, failover.ErrIsMember) {
+			if _, err := open(after); !errors.Is(err, rebuild.ErrIsMember) {
 				t.Errorf("%s, cut at step %d: after the take-over: %v", name, cuts, err)
 			}
 			if cuts == 0 {

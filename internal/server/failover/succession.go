@@ -14,13 +14,13 @@ import (
 	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/base/faultinject"
+	"holdfast.dev/holdfast/internal/base/wait"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/server/hostadmin"
 	"holdfast.dev/holdfast/internal/server/member"
-	"holdfast.dev/holdfast/internal/store/core"
+	"holdfast.dev/holdfast/internal/store/caspace"
 	"holdfast.dev/holdfast/internal/store/mvcc"
 	"holdfast.dev/holdfast/internal/store/state"
-	"holdfast.dev/holdfast/internal/store/storage"
 )
 
 const (
@@ -47,13 +47,14 @@ type Succession struct {
 	*member.Member
 }
 
+func (c Succession) rows() caspace.Space { return caspace.Space{Core: c.Core, System: member.Self} }
+
 // load returns the row, merged with the files that a failover left in the data directory. The
 // method also returns the stored row, which is zero if there is none.
 func (c Succession) load(ctx context.Context, serializable bool) (row successionRow, stored mvcc.KV, err error) {
-	q := mvcc.Query{Span: storage.KeySpan([]byte(successionKey)), NoCount: true}
-	page, err := c.Core.Range(ctx, member.Self, core.RangeRequest{Space: mvcc.SpaceCA, Serializable: serializable, Query: q})
-	if err == nil && len(page.KVs) > 0 {
-		stored = page.KVs[0]
+	kv, err := c.rows().Get(ctx, []byte(successionKey), serializable)
+	if kv != nil {
+		stored = *kv
 		err = json.Unmarshal(stored.Value, &row)
 	}
 	if err != nil {
@@ -75,10 +76,15 @@ func (c Succession) load(ctx context.Context, serializable bool) (row succession
 	}
 	var f RemoteCluster
 	exists, err := c.Data.LoadJSON(formerName, &f)
-	if exists && !slices.ContainsFunc(row.Formers, func(o RemoteCluster) bool { return o.Cluster == f.Cluster }) {
+	if exists && row.find(f.Cluster) < 0 {
 		row.Formers = append(row.Formers, f)
 	}
 	return row, stored, err
+}
+
+// find returns the index of a cluster in Formers, or -1.
+func (r *successionRow) find(cluster uint64) int {
+	return slices.IndexFunc(r.Formers, func(f RemoteCluster) bool { return f.Cluster == cluster })
 }
 
 func (r *successionRow) drop(cluster uint64) {
@@ -99,15 +105,11 @@ func (c Succession) update(ctx context.Context, change func(*successionRow)) err
 		}
 		key := []byte(successionKey)
 		if !bytes.Equal(value, stored.Value) {
-			res, err := c.Core.Txn(ctx, member.Self, &state.Txn{
-				Space:   mvcc.SpaceCA,
-				Compare: []state.Compare{{Span: storage.KeySpan(key), Target: state.CompareMod, Result: state.CompareEqual, Number: stored.ModRevision}},
-				Success: []state.Op{{Put: &state.Put{Space: mvcc.SpaceCA, Key: key, Value: value}}},
-			}, false)
+			ok, err := c.rows().Txn(ctx, []state.Compare{caspace.Unchanged(key, stored.ModRevision)}, state.Op{Put: caspace.Put(key, value)})
 			if err != nil {
 				return err
 			}
-			if !res.Succeeded {
+			if !ok {
 				continue
 			}
 		}
@@ -118,12 +120,11 @@ func (c Succession) update(ctx context.Context, change func(*successionRow)) err
 // Run loops until the member stops. On the leader, the loop makes previous clusters read-only when
 // they return and keeps the successor's addresses up to date.
 func (c Succession) Run() {
-	life := c.Life
-	if !life.AwaitReady() {
+	if !c.Life.AwaitReady() {
 		return
 	}
-	for stored, lastLogged := false, ""; life.Ctx.Err() == nil; {
-		ctx, cancel := context.WithTimeout(life.Ctx, time.Minute)
+	for stored, lastLogged := false, ""; c.Life.Ctx.Err() == nil; {
+		ctx, cancel := context.WithTimeout(c.Life.Ctx, time.Minute)
 		row, _, err := c.load(ctx, true)
 		if err == nil && !stored && len(row.Ancestors)+len(row.Formers) > 0 {
 			err = c.update(ctx, func(*successionRow) {})
@@ -136,14 +137,11 @@ func (c Succession) Run() {
 			}
 		}
 		cancel()
-		if err != nil && life.Ctx.Err() == nil && err.Error() != lastLogged {
+		if err != nil && c.Life.Ctx.Err() == nil && err.Error() != lastLogged {
 			lastLogged = err.Error()
-			life.Log.Warn("failed to check this cluster's predecessors and successor; retrying", "error", err)
+			c.Log.Warn("failed to check this cluster's predecessors and successor; retrying", "error", err)
 		}
-		select {
-		case <-life.Ctx.Done():
-		case <-time.After(successionPause):
-		}
+		wait.For(c.Life.Ctx, successionPause)
 	}
 }
 
@@ -165,38 +163,38 @@ func (c Succession) fence(ctx context.Context, row *successionRow, f RemoteClust
 	if c.absorbed(ctx, &f) {
 		return c.update(ctx, func(r *successionRow) { r.drop(f.Cluster) })
 	}
-	env, at := c.Env, c.withCredentials(f)
+	at := c.withCredentials(f)
 	if f.Dismissed {
 		if due, err := c.dismissalDue(ctx, row, at); err != nil || !due {
 			return err
 		}
 	}
-	_, err := at.Client(env).SetReadOnly(ctx, admintypes.ReadOnlyChange{Cluster: f.Cluster, On: true, Successor: ownName(c.Config, row.Cluster), Failover: f.Failover})
+	_, err := at.Client(c.Env).SetReadOnly(ctx, admintypes.ReadOnlyChange{Cluster: f.Cluster, On: true, Successor: ownName(c.Config, row.Cluster), Failover: f.Failover})
 	var refusal *fault.Error
 	switch {
 	case errors.Is(err, ErrSucceeded):
-		s, _, err := at.Locate(ctx, env, at.Is)
+		s, _, err := at.Locate(ctx, c.Env, at.Is)
 		if err != nil || s.ReadOnly == nil {
 			return err
 		}
-		if by := at.Successor(s.ReadOnly.Successor).Cluster; f.Dismissed || by == row.Cluster || slices.Contains(row.Ancestors, by) {
+		if by := ParseSuccessor(s.ReadOnly.Successor).Cluster; f.Dismissed || by == row.Cluster || slices.Contains(row.Ancestors, by) {
 			return c.update(ctx, func(r *successionRow) { r.drop(f.Cluster) })
 		}
 		f.Rival = s.ReadOnly.Successor
-		env.Log.Error("another cluster has also taken over from the previous cluster; clients may write to both clusters", "other", f.Rival)
+		c.Log.Error("another cluster has also taken over from the previous cluster; clients may write to both clusters", "other", f.Rival)
 	case err == nil:
 		err := c.update(ctx, func(r *successionRow) { r.drop(f.Cluster) })
-		env.Log.Warn("the previous cluster came back and is now read-only; writes that it accepted since the failover are not in this cluster",
+		c.Log.Warn("the previous cluster came back and is now read-only; writes that it accepted since the failover are not in this cluster",
 			"cluster", admintypes.HexID(f.Cluster), "since", f.Since.UTC().Format(time.RFC3339))
 		return err
 	case errors.As(err, &refusal) && refusal.Kind != fault.Unavailable && f.Refusal != err.Error():
 		f.Refusal = err.Error()
-		env.Log.Error("the previous cluster is running but refuses to become read-only", "error", err, "hint", refusal.Hint)
+		c.Log.Error("the previous cluster is running but refuses to become read-only", "error", err, "hint", refusal.Hint)
 	default:
 		return nil
 	}
 	return c.update(ctx, func(r *successionRow) {
-		if i := slices.IndexFunc(r.Formers, func(o RemoteCluster) bool { return o.Cluster == f.Cluster }); i >= 0 {
+		if i := r.find(f.Cluster); i >= 0 {
 			r.Formers[i] = f
 		}
 	})
@@ -222,7 +220,7 @@ func (c Succession) dismissalDue(ctx context.Context, row *successionRow, f *Rem
 	switch {
 	case err != nil:
 		return false, err
-	case own != nil && f.Successor(own.Successor).Cluster == f.Cluster && !slices.Contains(row.Abandoned, f.Cluster):
+	case own != nil && ParseSuccessor(own.Successor).Cluster == f.Cluster && !slices.Contains(row.Abandoned, f.Cluster):
 		return false, c.update(ctx, func(r *successionRow) { r.drop(f.Cluster) })
 	case unanswered != nil:
 		return fault.From(unanswered).Kind == fault.Denied, nil // fence records the refusal
@@ -233,11 +231,11 @@ func (c Succession) dismissalDue(ctx context.Context, row *successionRow, f *Rem
 	return !slices.ContainsFunc(s.Needs, undecided), nil
 }
 
-// successorOf returns the connection details of the named successor.
-func (c Succession) successorOf(row *successionRow, name string) *RemoteCluster {
-	f := new(RemoteCluster).Successor(name)
-	if row.Successor != nil && row.Successor.Cluster == f.Cluster {
-		f.Members = row.Successor.Members
+// successor returns the connection details of the named successor.
+func (r *successionRow) successor(name string) *RemoteCluster {
+	f := ParseSuccessor(name)
+	if r.Successor != nil && r.Successor.Cluster == f.Cluster {
+		f.Members = r.Successor.Members
 	}
 	return f
 }
@@ -254,14 +252,14 @@ func (c Succession) watchSuccessor(ctx context.Context, row *successionRow) erro
 	if err != nil || own.ReadOnly == nil || own.ReadOnly.Successor == "" {
 		return err
 	}
-	f := c.successorOf(row, own.ReadOnly.Successor)
+	f := row.successor(own.ReadOnly.Successor)
 	s, _, _ := c.locateSuccessor(ctx, f)
 	if s == nil {
 		return nil
 	}
 	members := s.ClientURLs()
 	if s.ReadOnly != nil {
-		members = append(members, f.Successor(s.ReadOnly.Successor).Endpoints...)
+		members = append(members, ParseSuccessor(s.ReadOnly.Successor).Endpoints...)
 	}
 	if slices.Equal(members, f.Members) {
 		return nil
@@ -296,9 +294,9 @@ func (c Succession) SetReadOnly(ctx context.Context, who policy.Principal, r adm
 // withdraw handles a successor that gives up its failover. It returns current if the cluster is
 // read-only for that successor, and nil otherwise.
 func (c Succession) withdraw(ctx context.Context, who policy.Principal, r admintypes.ReadOnlyChange, current *state.ReadOnly) (*state.ReadOnly, error) {
-	by := new(RemoteCluster).Successor(r.Withdraw)
-	if current != nil && by.Successor(current.Successor).Cluster == by.Cluster {
-		by.Members = by.Successor(current.Successor).Endpoints
+	by := ParseSuccessor(r.Withdraw)
+	if current != nil && ParseSuccessor(current.Successor).Cluster == by.Cluster {
+		by.Members = ParseSuccessor(current.Successor).Endpoints
 		brief, cancel := context.WithTimeout(ctx, 2*time.Second)
 		defer cancel()
 		if s, address, _ := c.locateSuccessor(brief, by); s != nil { // the request may come from a copy of the standby's disk
@@ -323,7 +321,7 @@ func (c Succession) dismiss(ctx context.Context, name string) error {
 	if err != nil {
 		return err
 	}
-	f := c.successorOf(&row, name)
+	f := row.successor(name)
 	s, address, err := c.locateSuccessor(ctx, f)
 	switch {
 	case s != nil:
@@ -348,7 +346,7 @@ func (c Succession) dismiss(ctx context.Context, name string) error {
 func (c Succession) Assess(ctx context.Context, s *admintypes.Status) {
 	row, _, err := c.load(ctx, true)
 	if err != nil {
-		c.Env.Log.Warn("failed to read this cluster's failover history", "error", err)
+		c.Log.Warn("failed to read this cluster's failover history", "error", err)
 		return
 	}
 	if left := c.Left(); left != 0 {
@@ -416,7 +414,7 @@ func (c Succession) Describe(ctx context.Context, t *pkitypes.Trust) error {
 	}
 	own, err := c.Core.Status(ctx, member.Self)
 	if err == nil && own.ReadOnly != nil {
-		t.Successor = admintypes.HexID(new(RemoteCluster).Successor(own.ReadOnly.Successor).Cluster)
+		t.Successor = admintypes.HexID(ParseSuccessor(own.ReadOnly.Successor).Cluster)
 	}
 	return err
 }

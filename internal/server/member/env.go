@@ -16,6 +16,7 @@ import (
 	"holdfast.dev/holdfast/internal/base/contexts"
 	"holdfast.dev/holdfast/internal/base/faultinject"
 	"holdfast.dev/holdfast/internal/base/userfile"
+	"holdfast.dev/holdfast/internal/security/authn"
 	"holdfast.dev/holdfast/internal/server/bootstrap"
 	"holdfast.dev/holdfast/internal/server/datadir"
 )
@@ -129,3 +130,6 @@ const Version = "0.1.0"
 
 // ReadFile reads a file that the configuration names.
 func ReadFile(name string) ([]byte, error) { return userfile.ReadFile(name, userfile.MaxConfig) }
+
+// Authn returns the environment for TLS clients, which check no revocations.
+func (e Env) Authn() authn.Env { return authn.Env{Now: e.Now, Rand: e.Rand, Log: e.Log} }

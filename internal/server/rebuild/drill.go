@@ -15,17 +15,17 @@ import (
 // that cluster's configuration.
 
 // isolate turns the restored state into the state of a drill.
-func (n *Builder) isolate(m *state.Machine, r *Restored) error {
+func (b *Builder) isolate(m *state.Machine, r *Restored) error {
 	requests := backup.MarkDrill(r.Info.Cluster)
 	if config.Mode(r.Info.Mode) == config.ModeServer {
 		keys, err := r.Keys()
 		if err != nil {
 			return err
 		}
-		if _, err := authority.BootstrapFromRows(rowOf(m), keys); err != nil { // a real restore would fail
+		if _, err := authority.BootstrapFromRows(caspace.ValuesOf(m), keys); err != nil { // a real restore would fail
 			return err
 		}
-		replace, err := authority.ReplaceKeys(caspace.RowsOf(m), keys, certs.Source{Now: n.Env.Now(), Rand: n.Env.Rand})
+		replace, err := authority.ReplaceKeys(caspace.RowsOf(m), keys, certs.Source{Now: b.Env.Now(), Rand: b.Env.Rand})
 		if err != nil {
 			return err
 		}
@@ -36,10 +36,10 @@ func (n *Builder) isolate(m *state.Machine, r *Restored) error {
 
 // markDrill makes the data directory agree with the restored state. The backup may come from a
 // drill, and an interrupted drill may have left the file behind.
-func (n *Builder) markDrill(m *state.Machine) error {
-	of, err := rowOf(m)([]byte(backup.DrillRow))
+func (b *Builder) markDrill(m *state.Machine) error {
+	of, err := caspace.ValuesOf(m)([]byte(backup.DrillRow))
 	if err != nil {
 		return err
 	}
-	return n.Data.MarkDrill(of != nil)
+	return b.Data.MarkDrill(of != nil)
 }

@@ -57,31 +57,31 @@ type RestoreOptions struct {
 // Restore creates the first member of a new cluster from a backup, in an empty data directory.
 // Restore does not start the member. The options may be nil.
 func Restore(ctx context.Context, c *config.Config, env member.Env, from *restore.Source, o *RestoreOptions) (r *Restored, err error) {
-	n, err := openForFilling(c, env)
+	b, err := openForFilling(c, env)
 	if err != nil {
 		return nil, err
 	}
-	defer func() { err = errors.Join(err, n.Data.Close()) }()
-	f, err := n.Creator.First()
+	defer func() { err = errors.Join(err, b.Data.Close()) }()
+	f, err := b.Creator.First()
 	if err != nil {
 		return nil, err
 	}
 	r = &Restored{Cluster: f.Cluster, Member: f.Member}
-	err = n.CreateFilled(f, func(e *storage.Engine) (err error) {
+	err = b.CreateFilled(f, func(e *storage.Engine) (err error) {
 		if r.Loaded, err = from.Load(ctx, e); err != nil {
 			return err
 		}
-		if err := n.carryOver(e, r, cmp.Or(o, &RestoreOptions{})); err != nil {
+		if err := b.carryOver(e, r, cmp.Or(o, &RestoreOptions{})); err != nil {
 			return err
 		}
-		return n.ConvertState(e, f, r, Conversion{Gap: RevisionGap})
+		return b.ConvertState(e, f, r, Conversion{Gap: RevisionGap})
 	})
 	if err != nil {
 		return nil, err
 	}
-	n.Info.Token = r.Info.Token
+	b.Info.Token = r.Info.Token
 	origin := audit.Event{Action: "restore", Subject: fmt.Sprintf("cluster %s as of %s, revision %d", admintypes.HexID(r.Info.Cluster), r.Moment().UTC().Format(time.RFC3339), r.Revision)}
-	return r, n.finish(origin)
+	return r, b.finish(origin)
 }
 
 // Conversion describes how a new cluster differs from the previous cluster.
@@ -93,13 +93,13 @@ type Conversion struct {
 }
 
 // ConvertState turns the state in e into the state of a new cluster, and creates the files of its
-// only member. It is safe to call convertState again after an interruption.
-func (n *Builder) ConvertState(e *storage.Engine, f *bootstrap.Member, r *Restored, how Conversion) error {
-	if made := config.Mode(r.Info.Mode); made != n.Config.Mode {
+// only member. It is safe to call ConvertState again after an interruption.
+func (b *Builder) ConvertState(e *storage.Engine, f *bootstrap.Member, r *Restored, how Conversion) error {
+	if made := config.Mode(r.Info.Mode); made != b.Config.Mode {
 		return fault.New(fault.Invalid, "the backup is from a different server mode").WithHint("the backup was created by `holdfast %s`", made)
 	}
-	member := state.Member{ID: f.Member, Name: n.Config.Name, PeerURLs: n.Config.Advertise.Peer.Strings()}
-	if err := state.NewCluster(e, f.Cluster, member, how.Gap); err != nil {
+	first := state.Member{ID: f.Member, Name: b.Config.Name, PeerURLs: b.Config.Advertise.Peer.Strings()}
+	if err := state.NewCluster(e, f.Cluster, first, how.Gap); err != nil {
 		return err
 	}
 	o, err := r.Options()
@@ -111,17 +111,17 @@ func (n *Builder) ConvertState(e *storage.Engine, f *bootstrap.Member, r *Restor
 		return err
 	}
 	if m.Applied() == 0 {
-		err = n.firstEntry(m, f.Member, how)
+		err = b.firstEntry(m, f.Member, how)
 	}
-	if err == nil && n.Config.Mode == config.ModeServer {
-		err = n.createIdentity(m, f, r)
+	if err == nil && b.Config.Mode == config.ModeServer {
+		err = b.createIdentity(m, f, r)
 	}
 	return errors.Join(err, m.Close())
 }
 
 // carryOver copies state that must never be rolled back, such as revocations, from later backups
 // and CRLs into the restored state in e.
-func (n *Builder) carryOver(e *storage.Engine, r *Restored, o *RestoreOptions) (err error) {
+func (b *Builder) carryOver(e *storage.Engine, r *Restored, o *RestoreOptions) (err error) {
 	options, err := r.Options()
 	if err != nil {
 		return err
@@ -146,25 +146,25 @@ func (n *Builder) carryOver(e *storage.Engine, r *Restored, o *RestoreOptions) (
 		}
 	}
 	if r.Drill = o.Drill; r.Drill {
-		err = n.isolate(m, r)
+		err = b.isolate(m, r)
 	} else {
-		err = r.describe(caspace.RowsOf(m))
+		err = r.describe(m)
 	}
 	if err != nil {
 		return err
 	}
-	if err := agenttls.PrepareRestored(n.Data, r.Carried.AgentTLSRequired); err != nil {
+	if err := agenttls.PrepareRestored(b.Data, r.Carried.AgentTLSRequired); err != nil {
 		return err
 	}
-	return n.markDrill(m)
+	return b.markDrill(m)
 }
 
 // describe records the previous cluster's standbys and backup schedule, which the new cluster
 // lacks, and the current recovery code.
-func (r *Restored) describe(rows func(storage.Span) ([]mvcc.KV, error)) error {
-	schedule, err1 := rows(storage.KeySpan(backup.ScheduleRows()[0]))
-	recovery, err2 := rows(storage.KeySpan([]byte(backup.RecoveryRow)))
-	standbys, err3 := rows(backup.StandbySpan())
+func (r *Restored) describe(m *state.Machine) error {
+	schedule, err1 := caspace.ValuesOf(m)(backup.ScheduleRows()[0])
+	recovery, err2 := caspace.ValuesOf(m)([]byte(backup.RecoveryRow))
+	standbys, err3 := caspace.RowsOf(m)(backup.StandbySpan())
 	if err := errors.Join(err1, err2, err3); err != nil {
 		return err
 	}
@@ -174,14 +174,14 @@ func (r *Restored) describe(rows func(storage.Span) ([]mvcc.KV, error)) error {
 	}
 	slices.Sort(r.Standbys)
 	r.Standbys = slices.Compact(r.Standbys)
-	if len(recovery) > 0 {
-		if err := json.Unmarshal(recovery[0].Value, &r.Recovery); err != nil {
+	if recovery != nil {
+		if err := json.Unmarshal(recovery, &r.Recovery); err != nil {
 			return fmt.Errorf("decoding row %s: %w", backup.RecoveryRow, err)
 		}
 	}
 	row := r.Carried.Schedule
-	if row == nil && len(schedule) > 0 {
-		row = schedule[0].Value
+	if row == nil {
+		row = schedule
 	}
 	if row == nil {
 		return nil
@@ -194,7 +194,7 @@ func (r *Restored) describe(rows func(storage.Span) ([]mvcc.KV, error)) error {
 // firstEntry applies the first entry of the new cluster. The entry deletes the previous cluster's
 // join tokens and standby records, and advances the CRL numbers. The entry also deletes the backup
 // schedule, except in a failover.
-func (n *Builder) firstEntry(m *state.Machine, id uint64, how Conversion) error {
+func (b *Builder) firstEntry(m *state.Machine, id uint64, how Conversion) error {
 	gone := []storage.Span{authority.TokenSpan(), backup.StandbySpan()}
 	if how.Complete {
 		gone = append(authority.JoinTokenSpans(), backup.StandbySpan())
@@ -218,7 +218,7 @@ func (n *Builder) firstEntry(m *state.Machine, id uint64, how Conversion) error 
 	if how.ReadOnlyFor != "" {
 		calls = append(calls, state.Call{Who: member.Self, Request: &state.SetReadOnly{On: true, Successor: how.ReadOnlyFor}})
 	}
-	boot, err := bootstrap.RandomID(n.Env.Rand)
+	boot, err := b.Env.RandomID()
 	if err != nil {
 		return err
 	}
@@ -226,13 +226,13 @@ func (n *Builder) firstEntry(m *state.Machine, id uint64, how Conversion) error 
 	if err != nil {
 		return err
 	}
-	state.StampBatch(data, n.Env.Now().UnixMilli())
+	state.StampBatch(data, b.Env.Now().UnixMilli())
 	out, err := m.Apply([]state.Entry{{Index: 1, Term: 1, Data: data}})
 	if err != nil {
 		return err
 	}
-	for _, b := range out.Batches {
-		for _, result := range b.Results {
+	for _, batch := range out.Batches {
+		for _, result := range batch.Results {
 			err = errors.Join(err, result.Err)
 		}
 	}
@@ -241,16 +241,16 @@ func (n *Builder) firstEntry(m *state.Machine, id uint64, how Conversion) error 
 
 // createIdentity issues the certificates of a `holdfast server` member from the restored CA, and
 // stores them along with the cluster's secrets.
-func (n *Builder) createIdentity(m *state.Machine, f *bootstrap.Member, r *Restored) error {
+func (b *Builder) createIdentity(m *state.Machine, f *bootstrap.Member, r *Restored) error {
 	if r.Encryption != nil {
-		if err := n.Data.Store(memberkeys.KeptEncryptionName, r.Encryption); err != nil {
+		if err := b.Data.Store(memberkeys.KeptEncryptionName, r.Encryption); err != nil {
 			return err
 		}
 	}
 	if r.Drill {
-		return n.Creator.CertifyWithNewCA(f, r.Secrets.Cluster)
+		return b.Creator.CertifyWithNewCA(f, r.Secrets.Cluster)
 	}
-	row := rowOf(m)
+	row := caspace.ValuesOf(m)
 	keys, err := r.Keys()
 	if err != nil {
 		return err
@@ -259,7 +259,7 @@ func (n *Builder) createIdentity(m *state.Machine, f *bootstrap.Member, r *Resto
 	if err != nil {
 		return err
 	}
-	if err := n.Creator.Certify(own, f, r.Secrets.Cluster); err != nil {
+	if err := b.Creator.Certify(own, f, r.Secrets.Cluster); err != nil {
 		return err
 	}
 	for name, file := range map[string]string{backup.RootKeyRow: bootstrap.RootKeyFile, backup.NextRootKeyRow: bootstrap.NextRootKeyFile} {
@@ -272,24 +272,13 @@ func (n *Builder) createIdentity(m *state.Machine, f *bootstrap.Member, r *Resto
 		}
 		key, err := backup.OpenRootKey(sealed, r.Decrypt)
 		if err != nil {
-			n.Env.Log.Warn("the backup contains no cluster root key for this recovery code; the cluster works without that key until its issuers need renewal", "row", name, "error", err)
+			b.Env.Log.Warn("the backup contains no cluster root key for this recovery code; the cluster works without that key until its issuers need renewal", "row", name, "error", err)
 			continue
 		}
-		if err := n.Data.Store(file, key); err != nil {
+		if err := b.Data.Store(file, key); err != nil {
 			return err
 		}
 		r.RootKey = r.RootKey || name == backup.RootKeyRow
 	}
 	return nil
-}
-
-// rowOf returns a function that reads the value of a row of SpaceCA, or nil if there is no such row.
-func rowOf(m *state.Machine) func(key []byte) ([]byte, error) {
-	return func(key []byte) ([]byte, error) {
-		kvs, err := caspace.RowsOf(m)(storage.KeySpan(key))
-		if err != nil || len(kvs) == 0 {
-			return nil, err
-		}
-		return kvs[0].Value, nil
-	}
 }

@@ -67,7 +67,7 @@ func PlanAbandon(ctx context.Context, o Options) (*Abandonment, error) {
 	switch {
 	case m.Former == 0:
 		return nil, errNoFailover.WithHint("this member has no record of a failover; nothing was changed. Run this command on the host of the promoted standby")
-	case m.Successor != "" && from.Successor(m.Successor).Cluster != m.Former:
+	case m.Successor != "" && failover.ParseSuccessor(m.Successor).Cluster != m.Former:
 		return nil, errNoFailover.WithHint("another cluster, at %s, has since taken over from this member's cluster. To follow that cluster, run `holdfast follow --replace`", m.Successor)
 	case len(m.Credentials(from)) == 0:
 		return nil, errNoCertificate.WithHint("run `holdfast ca issue admin --name standby --out DIR` on that cluster, and pass the files with --cacert, --client-cert and --client-key")
@@ -89,7 +89,7 @@ func PlanAbandon(ctx context.Context, o Options) (*Abandonment, error) {
 			"To follow a restored or unrelated cluster instead, stop the member and move its data directory away", admintypes.HexID(m.Former))
 	}
 	if s != nil {
-		next.Cluster, next.Members = from.Successor(" (cluster "+s.Cluster+")").Cluster, s.ClientURLs()
+		next.Cluster, next.Members = failover.ParseSuccessor(" (cluster "+s.Cluster+")").Cluster, s.ClientURLs()
 	}
 	if next.Left = m.Cluster; s == nil || !s.Succeeds(m.Cluster) {
 		next.Abandoned, next.Failover = m.Name(), m.Failover

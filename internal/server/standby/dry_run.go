@@ -46,7 +46,7 @@ func (f *Follower) dryRun(ctx context.Context, t TakeOver) (*DryRun, error) {
 	switch {
 	case ctx.Err() != nil:
 		return nil, errCanceled
-	case cluster == nil && from.Refuses(err):
+	case cluster == nil && failover.Refused(err):
 		return nil, fault.Advise(err, errNotLost.WithHint("fix the cause or stop the cluster's members, and try again"))
 	case cluster == nil && !t.Lost:
 		return nil, f.adviseLost(fmt.Errorf("%w: no member with a leader responds", errNotAnswering))

@@ -60,7 +60,7 @@ const (
 	copyPause  = 30 * time.Second
 )
 
-// New opens or creates the data directory of a standby. New returns node.ErrIsMember if the
+// New opens or creates the data directory of a standby. New returns rebuild.ErrIsMember if the
 // directory belongs to a member.
 func New(o Options) (*Follower, error) {
 	dir, err := failover.OpenStandby(o.Config, o.Env, o.From)

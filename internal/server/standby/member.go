@@ -62,7 +62,7 @@ func checkMember(ctx context.Context, o Options) (start bool, err error) {
 	case o.From == nil:
 		return false, failover.ErrNoStandby
 	}
-	given.Members = given.Successor(m.Successor).Endpoints
+	given.Members = failover.ParseSuccessor(m.Successor).Endpoints
 	from, _, _ := Reach(ctx, o.Env, m, given, func(s *admintypes.Status) bool { return s.Cluster != admintypes.HexID(m.Cluster) })
 	next, err := Resolve(ctx, o.Env, from, m.Cluster, m.Members)
 	if err == nil {
@@ -129,7 +129,7 @@ func Reach(ctx context.Context, env member.Env, m *failover.StoredMember, from f
 		if s != nil {
 			return choice, s, address
 		}
-		if unanswered(err) { // another certificate would only prolong the wait
+		if failover.Unanswered(err) { // another certificate would only prolong the wait
 			break
 		}
 	}

@@ -15,6 +15,7 @@ import (
 	"holdfast.dev/holdfast/internal/base/wait"
 	"holdfast.dev/holdfast/internal/base/wire"
 	"holdfast.dev/holdfast/internal/server/failover"
+	"holdfast.dev/holdfast/internal/server/member"
 )
 
 // keepFollowing follows the cluster and reconnects as needed. keepFollowing returns nil when ctx is
@@ -92,7 +93,7 @@ func (f *Follower) follow(ctx context.Context) error {
 	if err != nil {
 		return localError{err}
 	}
-	r := backup.FollowRequest{Standby: f.o.Config.Name, Recipient: recipient, Public: f.dir.PublicEndpoints(f.o.Config), Cluster: f.followed()}
+	r := backup.FollowRequest{Standby: f.o.Config.Name, Recipient: recipient, Public: member.PublicEndpoints(f.dir.Config), Cluster: f.followed()}
 	if !f.needsFullCopy {
 		r.After = f.dir.Position()
 	}

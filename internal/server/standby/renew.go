@@ -20,7 +20,6 @@ import (
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/base/faultinject"
 	"holdfast.dev/holdfast/internal/base/wait"
-	"holdfast.dev/holdfast/internal/security/authn"
 	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/server/failover"
 	"holdfast.dev/holdfast/internal/server/member"
@@ -109,7 +108,7 @@ func (a *access) refresh(ctx context.Context, from *failover.RemoteCluster) (mem
 		return members, fmt.Errorf("the standby's user must be able to write its certificate and CA files: %w", err)
 	}
 	if a.agent == nil || a.store != store {
-		a.store, a.agent = store, hostcert.NewPinned(store, "admin", a, authn.Env{Now: a.env.Now, Rand: a.env.Rand, Log: a.env.Log}, a.env.Log)
+		a.store, a.agent = store, hostcert.NewPinned(store, "admin", a, a.env.Authn(), a.env.Log)
 	}
 	if err = a.agent.Check(ctx); status != nil {
 		return members, err

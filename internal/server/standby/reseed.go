@@ -11,6 +11,7 @@ import (
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/server/datadir"
 	"holdfast.dev/holdfast/internal/server/failover"
+	"holdfast.dev/holdfast/internal/server/rebuild"
 )
 
 // Reseeded is the result of a reseed.
@@ -41,7 +42,7 @@ func (f *Follower) reseed(ctx context.Context) (*Reseeded, error) {
 		return &Reseeded{Cluster: s.Cluster}, nil
 	}
 	f.mu.Lock()
-	from.Members = slices.Concat(from.Members, from.Successor(s.Successor).Endpoints, f.successor)
+	from.Members = slices.Concat(from.Members, failover.ParseSuccessor(s.Successor).Endpoints, f.successor)
 	f.mu.Unlock()
 	next, status, err := current(ctx, f.o.Env, &from, 0)
 	if err != nil {
@@ -101,7 +102,7 @@ func Salvage(ctx context.Context, o Options) (revision int64, err error) {
 		return 0, errNotSetAside.WithHint("run `holdfast follow reseed`, which sets the standby's copy aside and prints its path")
 	}
 	dir, err := failover.OpenStandby(o.Config, o.Env, nil)
-	if errors.Is(err, failover.ErrIsMember) {
+	if errors.Is(err, rebuild.ErrIsMember) {
 		return 0, salvageMember(o)
 	}
 	if err != nil {

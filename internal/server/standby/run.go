@@ -11,6 +11,7 @@ import (
 	"holdfast.dev/holdfast/internal/server/failover"
 	"holdfast.dev/holdfast/internal/server/member"
 	"holdfast.dev/holdfast/internal/server/node"
+	"holdfast.dev/holdfast/internal/server/rebuild"
 )
 
 // Member is the member that owns the data directory when Run returns.
@@ -25,7 +26,7 @@ func Run(ctx context.Context, o Options, ready func()) (*Member, error) {
 	o.Env = o.Env.Starting(ctx)
 	for {
 		f, err := datadir.Await(ctx, o.Env.Log, func() (*Follower, error) { return New(o) })
-		if errors.Is(err, failover.ErrIsMember) {
+		if errors.Is(err, rebuild.ErrIsMember) {
 			start, err := checkMember(ctx, o)
 			if err != nil {
 				return nil, err
@@ -68,7 +69,7 @@ func Resolve(ctx context.Context, env member.Env, from *failover.RemoteCluster, 
 		return nil, fault.Advise(err, errNoSuccessor.WithHint("nothing was changed. Specify the cluster to follow with --endpoints. "+
 			"If that cluster rejects this host's certificate, run `holdfast ca issue admin --name NAME` there and pass the files with --cacert, --cert and --key"))
 	}
-	if left != 0 && from.Successor(successorOf(s)).Cluster == left {
+	if left != 0 && failover.ParseSuccessor(successorOf(s)).Cluster == left {
 		return nil, errNoSuccessor.WithHint("this member's cluster has taken over from cluster %s; nothing was changed", s.Cluster)
 	}
 	if failedBack(s, left, siblings) {

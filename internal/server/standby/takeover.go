@@ -170,7 +170,7 @@ func (f *Follower) adviseLost(err error) error {
 	case errors.Is(err, errDiverged):
 		return errDiverged.WithHint("the standby and the cluster may each have writes that the other lacks. To keep the cluster's data, run `holdfast follow reseed`. " +
 			"To keep the standby's copy and make the cluster read-only, add --lost")
-	case err == nil || !unanswered(err):
+	case err == nil || !failover.Unanswered(err):
 		return err // a rejection already has a hint
 	case s.Successor != "":
 		return fault.Advise(err, errNotAnswering.WithHint("the cluster has failed over to another cluster at %s; point clients at that address. If both clusters are lost, add --lost", s.Successor))
@@ -189,7 +189,7 @@ func (f *Follower) stopCluster(ctx context.Context, a *attempt) error {
 		}
 	}
 	index, err := f.client().SetReadOnly(ctx, admintypes.ReadOnlyChange{Cluster: f.followed(), On: true, Successor: f.dir.Name()})
-	a.readOnlyRequested, a.readOnlyConfirmed, a.index = err == nil || unanswered(err), err == nil, index
+	a.readOnlyRequested, a.readOnlyConfirmed, a.index = err == nil || failover.Unanswered(err), err == nil, index
 	switch {
 	case err == nil && index <= before.Index:
 		err = errDiverged // the cluster's log is shorter than the copy
@@ -202,9 +202,9 @@ func (f *Follower) stopCluster(ctx context.Context, a *attempt) error {
 		}
 	case errors.Is(err, failover.ErrSucceeded):
 		return err
-	case a.Lost && from.Refuses(err):
+	case a.Lost && failover.Refused(err):
 		return fault.Advise(err, errNotLost.WithHint("clients could write to both clusters. Fix the cause or stop the cluster's members, and try again"))
-	case unanswered(err):
+	case failover.Unanswered(err):
 		err = fmt.Errorf("%w: %w", errNotAnswering, err)
 	}
 	if err == nil || !a.Lost || ctx.Err() != nil {
@@ -215,13 +215,6 @@ func (f *Follower) stopCluster(ctx context.Context, a *attempt) error {
 	from.Cluster, from.Covered, from.Since = f.followed(), f.Status().Covered, f.o.Env.Now().UTC().Truncate(time.Second)
 	a.former = &from
 	return nil
-}
-
-// unanswered reports whether err leaves the outcome unknown, because no member was reachable or
-// there is no quorum.
-func unanswered(err error) bool {
-	var refusal *fault.Error
-	return !errors.As(err, &refusal) || refusal.Kind == fault.Unavailable
 }
 
 var errNoProgress = errors.New("no data received")

@@ -180,3 +180,14 @@ func RowsOf(m *state.Machine) func(storage.Span) ([]mvcc.KV, error) {
 		return page.KVs, err
 	}
 }
+
+// ValuesOf returns a function that reads the value of a row of m, or nil if there is no such row.
+func ValuesOf(m *state.Machine) func(key []byte) ([]byte, error) {
+	return func(key []byte) ([]byte, error) {
+		kvs, err := RowsOf(m)(storage.KeySpan(key))
+		if err != nil || len(kvs) == 0 {
+			return nil, err
+		}
+		return kvs[0].Value, nil
+	}
+}

@@ -13,10 +13,10 @@ func FuzzSuccessorName(f *testing.F) {
 	f.Add("", uint64(1)) // a successor that has no address
 	f.Add(" (cluster 1)", uint64(1))
 	f.Fuzz(func(t *testing.T, at string, cluster uint64) {
-		if got := new(RemoteCluster).Successor(at); slices.Contains(got.Endpoints, "") {
+		if got := ParseSuccessor(at); slices.Contains(got.Endpoints, "") {
 			t.Errorf("%q has an empty address", at)
 		}
-		got := new(RemoteCluster).Successor(successorName(at, cluster))
+		got := ParseSuccessor(successorName(at, cluster))
 		want := slices.DeleteFunc(strings.Split(at, ","), func(url string) bool { return url == "" })
 		if !strings.Contains(at, " (cluster") && (got.Cluster != cluster || !slices.Equal(got.Endpoints, want)) {
 			t.Errorf("%q, %x: got %+v", at, cluster, got)

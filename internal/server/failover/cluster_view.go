@@ -4,13 +4,11 @@ import (
 	"context"
 	"errors"
 	"reflect"
-	"slices"
 
 	"holdfast.dev/holdfast/internal/backup"
 	"holdfast.dev/holdfast/internal/base/config"
 	"holdfast.dev/holdfast/internal/server/datadir"
 	"holdfast.dev/holdfast/internal/server/member"
-	"holdfast.dev/holdfast/internal/store/core"
 	"holdfast.dev/holdfast/internal/store/mvcc"
 )
 
@@ -30,26 +28,25 @@ const clusterViewName = "standing"
 
 // KeepClusterView keeps the stored clusterView up to date until the member stops.
 func (c Succession) KeepClusterView() {
-	life := c.Life
-	if !life.AwaitReady() {
+	if !c.Life.AwaitReady() {
 		return
 	}
 	var stored clusterView
 	if _, err := c.Data.LoadJSON(clusterViewName, &stored); err != nil {
-		life.Log.Warn("failed to read the cluster information stored for `holdfast follow`", "error", err)
+		c.Log.Warn("failed to read the cluster information stored for `holdfast follow`", "error", err)
 	}
 	keep := func(ctx context.Context) {
 		members, err := c.Members(ctx)
 		status, serr := c.Core.Status(ctx, member.Self)
 		row, _, rerr := c.load(ctx, true)
-		standbys, berr := c.Core.Range(ctx, member.Self, core.RangeRequest{Space: mvcc.SpaceCA, Serializable: true, Query: mvcc.Query{Span: backup.StandbySpan(), NoCount: true}})
+		standbys, berr := c.rows().Range(ctx, mvcc.Query{Span: backup.StandbySpan(), NoCount: true}, true)
 		if errors.Join(err, serr, rerr, berr) != nil {
 			return
 		}
 		now := clusterView{HadStandby: stored.HadStandby || len(standbys.KVs) > 0, ByServer: c.Env.ServerCommand}
 		if n := len(row.Ancestors); n > 0 {
 			now.Former = row.Ancestors[n-1]
-			i := slices.IndexFunc(row.Formers, func(f RemoteCluster) bool { return f.Cluster == now.Former })
+			i := row.find(now.Former)
 			if now.Settled = i < 0; i >= 0 {
 				now.Failover = row.Formers[i].Failover
 			}
@@ -66,13 +63,13 @@ func (c Succession) KeepClusterView() {
 			return
 		}
 		if err := c.Data.StoreJSON(clusterViewName, now); err != nil {
-			life.Log.Warn("failed to store the cluster information for `holdfast follow`", "error", err)
+			c.Log.Warn("failed to store the cluster information for `holdfast follow`", "error", err)
 		}
 		stored = now
 	}
-	life.Every(member.SlowPeriod, keep)
-	if life.IsStopping() {
-		keep(context.WithoutCancel(life.Ctx))
+	c.Life.Every(member.SlowPeriod, keep)
+	if c.Life.IsStopping() {
+		keep(context.WithoutCancel(c.Life.Ctx))
 	}
 }
 

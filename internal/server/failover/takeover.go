@@ -24,7 +24,6 @@ import (
 	"holdfast.dev/holdfast/internal/store/caspace"
 	"holdfast.dev/holdfast/internal/store/core"
 	"holdfast.dev/holdfast/internal/store/mvcc"
-	"holdfast.dev/holdfast/internal/store/storage"
 )
 
 // Actions of the first event in the audit log of a former standby.
@@ -41,17 +40,16 @@ var (
 // CheckStart returns an error if the standby, once promoted to a member, would fail to start or
 // would reject writes. CheckStart has no side effects.
 func (s *Standby) CheckStart(ctx context.Context) error {
-	d := s.n.Disk
 	if err := s.checkPorts(ctx); err != nil {
 		return member.Advise(err)
 	}
 	if b := admintypes.RestartBlocker(s.Keys().State()); b != nil { // the member opens the keyring again
 		return fault.New(fault.Conflict, b.What).WithHint("%s", b.Remedy)
 	}
-	if _, err := memberkeys.OpenEncryption(d.Config.Seal, d.Env.Log); err != nil {
+	if _, err := memberkeys.OpenEncryption(s.Config.Seal, s.Env.Log); err != nil {
 		return err
 	}
-	targets, err := d.Config.Audit.Targets()
+	targets, err := s.Config.Audit.Targets()
 	if err != nil {
 		return err
 	}
@@ -62,10 +60,10 @@ func (s *Standby) CheckStart(ctx context.Context) error {
 			}
 		}
 	}
-	if free, err := d.Free(); err == nil && free < member.ReserveOf(d.Config) {
-		return errDiskFull.WithHint("%d bytes are free, but a member needs %d to accept writes: free up disk space", free, member.ReserveOf(d.Config))
+	if free, err := s.Free(); err == nil && free < member.ReserveOf(s.Config) {
+		return errDiskFull.WithHint("%d bytes are free, but a member needs %d to accept writes: free up disk space", free, member.ReserveOf(s.Config))
 	}
-	if quota := (core.Limits{QuotaBytes: d.Config.Limits.QuotaBytes}).Quota(); quota >= 0 && s.size() >= quota {
+	if quota := (core.Limits{QuotaBytes: s.Config.Limits.QuotaBytes}).Quota(); quota >= 0 && s.size() >= quota {
 		return errOverQuota.WithHint("the copy uses %d bytes: raise limits.quota-bytes in the standby's configuration", s.size())
 	}
 	if _, err := s.serverIdentity(nil); err != nil && !errors.Is(err, ErrNoCopy) {
@@ -88,7 +86,7 @@ func (s *Standby) size() int64 {
 func (s *Standby) checkPorts(ctx context.Context) error {
 	s.portsMu.Lock()
 	defer s.portsMu.Unlock()
-	c := *s.n.Config
+	c := *s.Config
 	if s.servesMetrics {
 		c.Listen.Metrics = nil
 	}
@@ -125,7 +123,7 @@ func (s *Standby) Salvage() (*rebuild.Restored, error) {
 	if s.machine == nil {
 		return nil, ErrNoCopy
 	}
-	return s.convert(rebuild.Conversion{ReadOnlyFor: successorName(s.f.From.Endpoints[0], s.f.Info.Cluster)}, nil, nil)
+	return s.convert(rebuild.Conversion{ReadOnlyFor: successorName(s.following.From.Endpoints[0], s.following.Info.Cluster)}, nil, nil)
 }
 
 // ErrNoCopy means that a standby has not received a full state yet.
@@ -139,10 +137,10 @@ var ErrNoCopy = fault.New(fault.Conflict, "the standby has not received a full c
 // revisions continue without a gap. If code is the cluster's backup recovery code, the new member
 // also gets the cluster's root key.
 func (s *Standby) TakeOver(former *RemoteCluster, code *seal.Secret) (*rebuild.Restored, error) {
-	l := newLineage(s.f.Info.Cluster, s.From(), s.noted().Replace)
+	l := newLineage(s.following.Info.Cluster, s.From(), s.noted().Replace)
 	if former != nil {
 		if !s.takeOverStarted {
-			id, err := bootstrap.RandomID(s.n.Env.Rand)
+			id, err := s.Env.RandomID()
 			if err != nil {
 				return nil, err
 			}
@@ -150,18 +148,17 @@ func (s *Standby) TakeOver(former *RemoteCluster, code *seal.Secret) (*rebuild.R
 		}
 		l.Failover = former.Failover
 	}
-	if err := s.n.Data.StoreJSON(member.LineageName, l); err != nil {
+	if err := s.Data.StoreJSON(member.LineageName, l); err != nil {
 		return nil, err
 	}
 	return s.convert(rebuild.Conversion{Successor: true, Complete: former == nil}, former, code)
 }
 
 func (s *Standby) convert(how rebuild.Conversion, former *RemoteCluster, code *seal.Secret) (*rebuild.Restored, error) {
-	n := s.n
 	if s.machine == nil {
 		return nil, ErrNoCopy
 	}
-	r := &rebuild.Restored{Cluster: n.ClusterID(), Member: n.MemberID(), Loaded: &restore.Loaded{Info: s.f.Info, Secrets: s.f.Secrets, Revision: s.Revision()}}
+	r := &rebuild.Restored{Cluster: s.ClusterID(), Member: s.MemberID(), Loaded: &restore.Loaded{Info: s.following.Info, Secrets: s.following.Secrets, Revision: s.Revision()}}
 	var err error
 	if r.Decrypt, err = s.rootOpener(code); err != nil {
 		return nil, err
@@ -169,7 +166,7 @@ func (s *Standby) convert(how rebuild.Conversion, former *RemoteCluster, code *s
 	if r.Encryption, err = s.machine.EncryptionInForce(); err != nil {
 		return nil, err
 	}
-	n.Config.Mode = config.Mode(s.f.Info.Mode)
+	s.Config.Mode = config.Mode(s.following.Info.Mode)
 	s.machineMu.Lock()
 	s.converting = true
 	s.machineMu.Unlock()
@@ -179,34 +176,34 @@ func (s *Standby) convert(how rebuild.Conversion, former *RemoteCluster, code *s
 	switch {
 	case s.takeOverStarted:
 	case former == nil:
-		err = n.Data.Remove(formerName)
+		err = s.Data.Remove(formerName)
 	default:
 		how.Gap = rebuild.RevisionGap
-		err = n.Data.StoreJSON(formerName, former)
+		err = s.Data.StoreJSON(formerName, former)
 	}
 	if err != nil {
 		return nil, err
 	}
 	s.takeOverStarted = true
 	f := &bootstrap.Member{Info: bootstrap.Info{Cluster: r.Cluster, Member: r.Member}}
-	if err := errors.Join(n.ConvertState(s.engine, f, r, how), s.engine.Flush()); err != nil {
+	if err := errors.Join(s.ConvertState(s.engine, f, r, how), s.engine.Flush()); err != nil {
 		return nil, err
 	}
-	n.Info.Token = r.Info.Token
-	if !n.Data.HasAuditRecord() {
+	s.Info.Token = r.Info.Token
+	if !s.Data.HasAuditRecord() {
 		origin := audit.Event{Action: actionTakeOver, Subject: fmt.Sprintf("cluster %s at revision %d", admintypes.HexID(r.Info.Cluster), r.Revision)}
 		if !how.Successor {
 			origin.Action = actionSalvage
 		}
-		if err := errors.Join(n.KeepInfo(), n.RecordOrigin(origin)); err != nil {
+		if err := errors.Join(s.KeepInfo(), s.RecordOrigin(origin)); err != nil {
 			return nil, err
 		}
 	}
 	s.machine = nil
-	if err := n.Data.Remove(datadir.StandbyName); err != nil {
+	if err := s.Data.Remove(datadir.StandbyName); err != nil {
 		return nil, err
 	}
-	return r, n.Data.Remove(notesName)
+	return r, s.Data.Remove(notesName)
 }
 
 // CheckCode returns an error if TakeOver would reject the recovery code.
@@ -225,22 +222,14 @@ func (s *Standby) rootOpener(code *seal.Secret) (func([]byte) ([]byte, error), e
 	if s.machine == nil {
 		return nil, ErrNoCopy
 	}
-	kvs, err := caspace.RowsOf(s.machine)(storage.KeySpan([]byte(backup.RecoveryRow)))
+	row, err := caspace.ValuesOf(s.machine)([]byte(backup.RecoveryRow))
 	if err != nil {
 		return nil, err
 	}
-	if len(kvs) == 0 {
+	if row == nil {
 		return nil, errNoCode
 	}
-	return backup.RootOpener(kvs[0].Value, *code)
+	return backup.RootOpener(row, *code)
 }
 
 var errNoCode = fault.New(fault.NotFound, "the cluster has no backup recovery code").WithHint("fail over without a recovery code")
-
-// PublicEndpoints returns the HOST:PORT of each public port that the standby opens after a
-// failover.
-func (*Standby) PublicEndpoints(c *config.Config) []string {
-	own := *c
-	member.DeriveServer(&own)
-	return member.PublicEndpoints(&own)
-}

@@ -12,6 +12,7 @@ import (
 	"holdfast.dev/holdfast/internal/backup"
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/server/member"
+	"holdfast.dev/holdfast/internal/store/caspace"
 	"holdfast.dev/holdfast/internal/store/mvcc"
 	"holdfast.dev/holdfast/internal/store/state"
 	"holdfast.dev/holdfast/internal/store/storage"
@@ -60,7 +61,7 @@ func (c Succession) Yield(ctx context.Context) error {
 // recordAbandoned records that the failover to the named cluster was abandoned. The name lists
 // addresses only if that cluster has other members, which are made read-only if they return.
 func (c Succession) recordAbandoned(ctx context.Context, name, failover string) error {
-	f := new(RemoteCluster).Successor(name)
+	f := ParseSuccessor(name)
 	if f.Cluster == 0 || f.Cluster == c.ClusterID() {
 		return fault.New(fault.Invalid, "the request does not name another cluster")
 	}
@@ -90,7 +91,7 @@ func (c Succession) refuseAbandoned(ctx context.Context, name, failover string) 
 	if err != nil {
 		return err
 	}
-	successor := new(RemoteCluster).Successor(name).Cluster
+	successor := ParseSuccessor(name).Cluster
 	if err := row.refuse(successor); err != nil && (failover == "" || slices.Contains(row.Undone, failover)) {
 		return err
 	}
@@ -122,7 +123,7 @@ func (s *Standby) CheckAccepted() error {
 	if s.machine == nil {
 		return ErrNoCopy
 	}
-	value, err := s.row([]byte(successionKey))
+	value, err := caspace.ValuesOf(s.machine)([]byte(successionKey))
 	if err != nil || value == nil {
 		return err
 	}
@@ -130,7 +131,7 @@ func (s *Standby) CheckAccepted() error {
 	if err := json.Unmarshal(value, &row); err != nil {
 		return err
 	}
-	return row.refuse(s.n.ClusterID())
+	return row.refuse(s.ClusterID())
 }
 
 // givenUp returns the IDs of the successors that an admin has abandoned or dismissed.

@@ -17,7 +17,6 @@ import (
 	"holdfast.dev/holdfast/internal/server/datadir"
 	"holdfast.dev/holdfast/internal/server/hostadmin"
 	"holdfast.dev/holdfast/internal/server/member"
-	"holdfast.dev/holdfast/internal/server/rebuild"
 )
 
 // StoredMember is what `holdfast follow` needs to know about the member in a data directory before
@@ -45,7 +44,7 @@ func InspectMember(c *config.Config, env member.Env) (*StoredMember, error) {
 	if err != nil {
 		return nil, err
 	}
-	d, m := rebuild.NewBuilder(c, env, data).Disk, &StoredMember{config: c, env: env}
+	d, m := &member.Disk{Config: c, Env: env, Data: data}, &StoredMember{config: c, env: env}
 	_, infoErr := data.LoadJSON(datadir.MemberName, &d.Info)
 	_, viewErr := data.LoadJSON(clusterViewName, &m.clusterView)
 	if m.Abandoned, err = data.LoadJSON(abandonedName, new(string)); err != nil {
@@ -167,9 +166,6 @@ func (m *StoredMember) RemoveContext(from *RemoteCluster) (err error) {
 	return err
 }
 
-// UseCredential makes f use c instead of files.
-func (f *RemoteCluster) UseCredential(c *admintypes.HostCredential) { f.host = c }
-
 // SaveCertificates makes a result of Credentials usable by a standby, which renews files. If
 // necessary, the certificates are written to the user's configuration directory.
 func (m *StoredMember) SaveCertificates(from *RemoteCluster) error {
@@ -189,21 +185,4 @@ func (m *StoredMember) SaveCertificates(from *RemoteCluster) error {
 		return err
 	}
 	return from.CopyCertificates(dir)
-}
-
-// CopyCertificates writes the CA bundle and the certificate to dir, and makes f refer to the copies.
-// The key stays in memory, because a standby stores it in its encrypted data directory.
-func (f *RemoteCluster) CopyCertificates(dir string) error {
-	c, err := f.credential()
-	if err != nil {
-		return err
-	}
-	f.host, f.Key, f.KeyFile = nil, c.Key, ""
-	f.UseCertificatesIn(dir)
-	return errors.Join(os.WriteFile(f.CAFile, []byte(c.CA), 0o600), os.WriteFile(f.CertFile, []byte(c.Cert), 0o600))
-}
-
-// UseCertificatesIn makes f refer to the files that CopyCertificates has written to dir.
-func (f *RemoteCluster) UseCertificatesIn(dir string) {
-	f.CAFile, f.CertFile = filepath.Join(dir, "ca.pem"), filepath.Join(dir, "cert.pem")
 }

@@ -19,16 +19,16 @@ import (
 // writes into the new state. The source argument identifies that store in the audit log. Import
 // does not start the member.
 func Import(ctx context.Context, c *config.Config, env member.Env, source string, fill func(*storage.Engine) error) (cluster uint64, err error) {
-	n, err := openForFilling(c, env)
+	b, err := openForFilling(c, env)
 	if err != nil {
 		return 0, err
 	}
-	defer func() { err = errors.Join(err, n.Data.Close()) }()
-	f, err := n.Creator.NewCluster(ctx)
+	defer func() { err = errors.Join(err, b.Data.Close()) }()
+	f, err := b.Creator.NewCluster(ctx)
 	if err != nil {
 		return 0, err
 	}
-	if err := n.CreateFilled(f, func(e *storage.Engine) error {
+	if err := b.CreateFilled(f, func(e *storage.Engine) error {
 		if err := state.Bootstrap(e, f.Cluster, f.Members, f.Level, f.Secure); err != nil {
 			return err
 		}
@@ -39,7 +39,7 @@ func Import(ctx context.Context, c *config.Config, env member.Env, source string
 	}); err != nil {
 		return 0, err
 	}
-	return f.Cluster, n.finish(audit.Event{Action: "import", Subject: source})
+	return f.Cluster, b.finish(audit.Event{Action: "import", Subject: source})
 }
 
 // Builder is the first member of a new cluster whose state comes from a backup or from another
@@ -49,7 +49,10 @@ type Builder struct {
 	Creator *bootstrap.Creator
 }
 
-// openForFilling opens an empty data directory for a filledMember.
+// ErrIsMember means that the data directory belongs to a member, which may be a promoted standby.
+var ErrIsMember = fault.New(fault.Conflict, "the data directory already holds a member")
+
+// openForFilling opens an empty data directory for a Builder.
 func openForFilling(c *config.Config, env member.Env) (*Builder, error) {
 	member.DeriveServer(c)
 	c.Bootstrap.Restore = true
@@ -59,12 +62,13 @@ func openForFilling(c *config.Config, env member.Env) (*Builder, error) {
 		return nil, err
 	}
 	if !data.Fresh() {
-		err := fault.New(fault.Conflict, "the data directory already holds a member").WithHint("choose an empty directory; %s was not modified", data.Root())
+		err := ErrIsMember.WithHint("choose an empty directory; %s was not modified", data.Root())
 		return nil, errors.Join(err, data.Close())
 	}
 	return NewBuilder(c, env, data), nil
 }
 
+// NewBuilder returns a Builder for an open data directory.
 func NewBuilder(c *config.Config, env member.Env, data *datadir.Dir) *Builder {
 	return &Builder{
 		Disk: &member.Disk{
@@ -72,19 +76,19 @@ func NewBuilder(c *config.Config, env member.Env, data *datadir.Dir) *Builder {
 			Fail:      func(err error) { env.Log.Error("the member cannot continue", "error", err) },
 			OnCorrupt: func(repair.Corruption) {}, // the read returns an error too
 		},
-		Creator: &bootstrap.Creator{Config: c, Data: data, Env: (&member.Member{Disk: &member.Disk{Env: env}}).AuthnEnv()},
+		Creator: &bootstrap.Creator{Config: c, Data: data, Env: env.Authn()},
 	}
 }
 
 // finish writes the remaining files that a member needs besides its state. No member can start in
 // the directory until finish has completed.
-func (n *Builder) finish(origin audit.Event) error {
-	err := n.KeepInfo()
+func (b *Builder) finish(origin audit.Event) error {
+	err := b.KeepInfo()
 	if err == nil {
-		err = n.RecordOrigin(origin)
+		err = b.RecordOrigin(origin)
 	}
-	if err = errors.Join(err, n.Store.Close()); err != nil {
+	if err = errors.Join(err, b.Store.Close()); err != nil {
 		return err
 	}
-	return n.Data.Filled()
+	return b.Data.Filled()
 }

@@ -4,6 +4,8 @@ import (
 	"context"
 	"crypto/x509"
 	"errors"
+	"os"
+	"path/filepath"
 	"slices"
 	"strconv"
 	"strings"
@@ -71,7 +73,7 @@ func (f *RemoteCluster) Addresses() []string {
 
 // Client returns a client for the cluster.
 func (f *RemoteCluster) Client(env member.Env) *adminclient.Client {
-	return adminclient.New(adminclient.Options{Endpoints: f.Addresses(), TLS: f.tls(), Env: f.env(env)})
+	return adminclient.New(adminclient.Options{Endpoints: f.Addresses(), TLS: f.tls(), Env: env.Authn()})
 }
 
 // At returns a copy of f that has the same credentials but uses only the given endpoints.
@@ -84,13 +86,20 @@ func (f *RemoteCluster) At(endpoints ...string) *RemoteCluster {
 // Successor returns a copy of f that points to the cluster which a read-only cluster names as its
 // successor. The copy has no addresses if name is not in the format of successorName.
 func (f *RemoteCluster) Successor(name string) *RemoteCluster {
-	at := f.At()
-	at.Cluster = 0
-	urls, id, _ := strings.Cut(name, " (cluster ")
-	if cluster, err := strconv.ParseUint(strings.TrimSuffix(id, ")"), 16, 64); err == nil {
-		at.Cluster, at.Endpoints = cluster, strings.FieldsFunc(urls, func(c rune) bool { return c == ',' })
-	}
+	named := ParseSuccessor(name)
+	at := f.At(named.Endpoints...)
+	at.Cluster = named.Cluster
 	return at
+}
+
+// ParseSuccessor is like RemoteCluster.Successor, but the result has no credentials.
+func ParseSuccessor(name string) *RemoteCluster {
+	urls, id, _ := strings.Cut(name, " (cluster ")
+	cluster, err := strconv.ParseUint(strings.TrimSuffix(id, ")"), 16, 64)
+	if err != nil {
+		return &RemoteCluster{}
+	}
+	return &RemoteCluster{Cluster: cluster, Endpoints: strings.FieldsFunc(urls, func(c rune) bool { return c == ',' })}
 }
 
 // successorName formats the address and ID of a successor cluster. The ID is needed because two
@@ -147,11 +156,17 @@ func (f *RemoteCluster) Is(s *admintypes.Status) bool {
 	return f.Cluster == 0 || s.Cluster == admintypes.HexID(f.Cluster)
 }
 
-// Refuses reports whether err shows that the cluster is running and rejected a request. A server
-// with an unknown root CA is ignored, because that server could belong to any cluster.
-func (*RemoteCluster) Refuses(err error) bool {
+// Unanswered reports whether err leaves the outcome unknown, because no member was reachable or
+// there is no quorum.
+func Unanswered(err error) bool {
 	var refusal *fault.Error
-	return errors.As(err, &refusal) && refusal.Kind != fault.Unavailable && !errors.As(err, new(x509.UnknownAuthorityError))
+	return !errors.As(err, &refusal) || refusal.Kind == fault.Unavailable
+}
+
+// Refused reports whether err shows that the cluster is running and rejected a request. A server
+// with an unknown root CA is ignored, because that server could belong to any cluster.
+func Refused(err error) bool {
+	return !Unanswered(err) && !errors.As(err, new(x509.UnknownAuthorityError))
 }
 
 func (f *RemoteCluster) tls() authn.Outbound {
@@ -161,13 +176,9 @@ func (f *RemoteCluster) tls() authn.Outbound {
 	return authn.Outbound{CertFile: f.CertFile, KeyFile: f.KeyFile, Key: f.Key, CAFile: f.CAFile}
 }
 
-func (*RemoteCluster) env(env member.Env) authn.Env {
-	return authn.Env{Now: env.Now, Rand: env.Rand, Log: env.Log}
-}
-
 // checkFiles returns an error if the CA, the certificate or its key cannot be used.
 func (f *RemoteCluster) checkFiles(env member.Env) error {
-	_, err := authn.OutboundConfig(f.tls(), f.env(env))
+	_, err := authn.OutboundConfig(f.tls(), env.Authn())
 	return err
 }
 
@@ -177,4 +188,24 @@ func (f *RemoteCluster) credential() (*admintypes.HostCredential, error) {
 		return f.host, nil
 	}
 	return hostadmin.ReadCredential(f.CAFile, f.CertFile, f.KeyFile, f.Key)
+}
+
+// UseCredential makes f use c instead of files.
+func (f *RemoteCluster) UseCredential(c *admintypes.HostCredential) { f.host = c }
+
+// CopyCertificates writes the CA bundle and the certificate to dir, and makes f refer to the copies.
+// The key stays in memory, because a standby stores it in its encrypted data directory.
+func (f *RemoteCluster) CopyCertificates(dir string) error {
+	c, err := f.credential()
+	if err != nil {
+		return err
+	}
+	f.host, f.Key, f.KeyFile = nil, c.Key, ""
+	f.UseCertificatesIn(dir)
+	return errors.Join(os.WriteFile(f.CAFile, []byte(c.CA), 0o600), os.WriteFile(f.CertFile, []byte(c.Cert), 0o600))
+}
+
+// UseCertificatesIn makes f refer to the files that CopyCertificates has written to dir.
+func (f *RemoteCluster) UseCertificatesIn(dir string) {
+	f.CAFile, f.CertFile = filepath.Join(dir, "ca.pem"), filepath.Join(dir, "cert.pem")
 }
