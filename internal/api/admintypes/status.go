@@ -102,9 +102,6 @@ type Status struct {
 	CutOff       bool          `json:"cutOff"` // this member cannot reach any peer, so its status may be stale
 	// RestartBlocker is set if no configured key would open this member's keyring at a restart.
 	RestartBlocker *StatusNeed `json:"restartBlocker,omitempty"`
-
-	Largest     int64 `json:"-"` // maximum quota that one request can use
-	ProvenPeers bool  `json:"-"` // under `holdfast etcd`: peers authenticate with CA-signed certificates
 }
 
 // Healthy reports whether the member has looked for problems and has found none.

@@ -85,13 +85,14 @@ type Agent struct {
 	peers          *peerPort
 	formation      atomic.Pointer[formationState]
 	claims         claims
-	contacted      chan struct{}            // closed after the first attempt to join other agents
-	leaderSeen     atomic.Bool              // no local member, but another server has reported a leader
-	leaving        atomic.Bool              // the server is leaving and must not rejoin
-	recovery       *recovery                // nil unless a recovery was requested
-	opening        atomic.Bool              // a recovery has not read the member yet
-	recovering     atomic.Pointer[standing] // set while a recovery is waiting
-	membershipWork sync.WaitGroup           // tracks the goroutine that starts members
+	contacted      chan struct{}               // closed after the first attempt to join other agents
+	leaderSeen     atomic.Bool                 // no local member, but another server has reported a leader
+	otherCluster   atomic.Pointer[fault.Error] // set while the gossip pool contains another cluster
+	leaving        atomic.Bool                 // the server is leaving and must not rejoin
+	recovery       *recovery                   // nil unless a recovery was requested
+	opening        atomic.Bool                 // a recovery has not read the member yet
+	recovering     atomic.Pointer[standing]    // set while a recovery is waiting
+	membershipWork sync.WaitGroup              // tracks the goroutine that starts members
 
 	ctx      context.Context // canceled by Stop or after a fatal error
 	cancel   context.CancelCauseFunc
@@ -624,7 +625,7 @@ func (a *Agent) Reload(ctx context.Context) error {
 
 // insecureSettings lists the settings that are less secure than Holdfast's defaults.
 func (a *Agent) insecureSettings() []string {
-	out := a.insecureACLSettings()
+	out := append(a.insecureACLSettings(), node.InsecureStorage(a.config, a.data)...)
 	for _, i := range []*authn.Identity{a.rpc, a.web, a.serverCAs} {
 		if i != nil {
 			out = append(out, i.Weaknesses()...)

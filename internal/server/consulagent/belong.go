@@ -53,6 +53,7 @@ func (a *Agent) openMember(ctx context.Context) error {
 // existing member was removed.
 func (a *Agent) startMember(ctx context.Context, f *joining.NewMember) error {
 	b := node.AgentResources{Data: a.data, Registry: a.registry, Listener: a.peers.listen(), Peer: a.rpc, Enrolled: a.enrolled(), New: f}
+	b.HTTPS, b.InsecureSettings, b.OtherCluster = a.web, a.insecureSettings, a.otherCluster.Load
 	if f == nil && a.recovery != nil {
 		b.Recover = a.recover
 	}
@@ -131,6 +132,11 @@ func (a *Agent) maintainMembership() {
 		}
 		if a.ctx.Err() != nil {
 			return
+		}
+		if errors.Is(err, errTwoClusters) {
+			a.otherCluster.Store(fault.From(err))
+		} else {
+			a.otherCluster.Store(nil)
 		}
 		if lastLogged.isNew(err) {
 			a.log.Warn("cluster membership is not settled yet; retrying", "error", err, "hint", fault.From(err).Hint)

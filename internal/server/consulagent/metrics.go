@@ -13,6 +13,7 @@ import (
 	"holdfast.dev/holdfast/internal/consul/dnsapi"
 	"holdfast.dev/holdfast/internal/consul/telemetry"
 	"holdfast.dev/holdfast/internal/server/discovery"
+	"holdfast.dev/holdfast/internal/server/health"
 	"holdfast.dev/holdfast/internal/server/node"
 	"holdfast.dev/holdfast/internal/store/catalog"
 	"holdfast.dev/holdfast/internal/store/core"
@@ -32,7 +33,7 @@ const (
 // openMetrics creates the metrics. The process and Holdfast metrics are served alongside Consul's.
 func (a *Agent) openMetrics(context.Context) error {
 	own := prometheus.NewRegistry()
-	for _, c := range []prometheus.Collector{collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}), needs{a}} {
+	for _, c := range []prometheus.Collector{collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}), health.Collector(a.collectNeeds)} {
 		if err := own.Register(c); err != nil {
 			return err
 		}
@@ -47,29 +48,11 @@ func (a *Agent) openMetrics(context.Context) error {
 	return err
 }
 
-// needNoServers is the only holdfast_needs reason that an agent without a member reports. Alert
-// rules match on this value.
-const needNoServers = "no-servers"
-
-// needs exports holdfast_needs for an agent that has no member. If the agent has a member, the
-// member exports the metric for the whole cluster.
-type needs struct{ a *Agent }
-
-// Describe implements prometheus.Collector. Describe sends no descriptors, because the metric is
-// absent while the agent has a member.
-func (needs) Describe(chan<- *prometheus.Desc) {}
-
-// Collect implements prometheus.Collector.
-func (n needs) Collect(out chan<- prometheus.Metric) {
-	if n.a.member.Load() != nil {
-		return
+// collectNeeds exports holdfast_needs, unless the agent's member exports it for the whole cluster.
+func (a *Agent) collectNeeds(w health.MetricWriter) {
+	if a.member.Load() == nil {
+		w.NoServers(a.cutOff.Load())
 	}
-	v := 0.0
-	if n.a.cutOff.Load() {
-		v = 1
-	}
-	help := "The number of cluster-wide problems that `holdfast status` reports, by reason."
-	out <- prometheus.MustNewConstMetric(prometheus.NewDesc("holdfast_needs", help, []string{"reason"}, nil), prometheus.GaugeValue, v, needNoServers)
 }
 
 // measured returns this agent's directory, wrapped to record metrics.

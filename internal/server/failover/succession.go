@@ -343,11 +343,10 @@ func (c Succession) dismiss(ctx context.Context, name string) error {
 }
 
 // Assess adds to s the cluster's predecessors and any clusters that may still accept writes.
-func (c Succession) Assess(ctx context.Context, s *admintypes.Status) {
+func (c Succession) Assess(ctx context.Context, s *admintypes.Status) error {
 	row, _, err := c.load(ctx, true)
 	if err != nil {
-		c.Log.Warn("failed to read this cluster's failover history", "error", err)
-		return
+		return err
 	}
 	if left := c.Left(); left != 0 {
 		s.ReplacedMemberOf = admintypes.HexID(left)
@@ -380,6 +379,7 @@ func (c Succession) Assess(ctx context.Context, s *admintypes.Status) {
 		}
 		s.Needs = append(s.Needs, need)
 	}
+	return nil
 }
 
 // Forget records that the previous clusters will never come back. The method first makes a final

@@ -8,49 +8,42 @@ import (
 
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/api/backuptypes"
+	"holdfast.dev/holdfast/internal/server/failover"
 	"holdfast.dev/holdfast/internal/server/member"
-	"holdfast.dev/holdfast/internal/store/state"
 )
 
 // overdue is how late an incremental backup can be before the status reports it.
 const overdue = 5 * time.Minute
 
-// assessBackups adds the backup status to s. The caller has just refreshed the reports of the other
-// members.
-func (o *Monitor) assessBackups(ctx context.Context, s *admintypes.Status) {
-	if o.Backups == nil || o.assessDrill(ctx, s) {
+// checkBackups adds the backup status, unless the cluster is a drill.
+func (m *Monitor) checkBackups(ctx context.Context, a *assessment) {
+	var err error
+	if a.DrillOf, err = m.Backups.DrillOf(ctx); a.failed(needBackup, "read the backup status", err) {
 		return
 	}
-	b, err := o.Backups.Status(ctx, member.Self)
-	if err != nil {
-		o.Env.Log.Warn("failed to read the backup status", "error", err)
+	if a.DrillOf != "" {
+		a.advise(fmt.Sprintf("this cluster is a drill of cluster %s; it takes no scheduled backups and does not export its audit log", a.DrillOf),
+			"when the drill is over, stop its members and delete their data directories")
 		return
 	}
-	s.Backups = b
+	b, err := m.Backups.Status(ctx, member.Self)
+	if a.failed(needBackup, "read the backup status", err) {
+		return
+	}
+	a.Backups = b
 	switch {
 	case b.Schedule != nil:
-		s.Needs = append(s.Needs, backupNeeds(b, o.Env.Now())...)
-		s.Advice = append(s.Advice, backupAdvice(b.Progress)...)
-		if m, ok := o.Core.Outdated(0); ok {
-			s.Needs = append(s.Needs, outdatedNeed(m))
+		a.Needs = append(a.Needs, backupNeeds(b, a.now)...)
+		a.Advice = append(a.Advice, backupAdvice(b.Progress)...)
+		if old, ok := m.Core.Outdated(0); ok {
+			a.problem(needBackupRelease, old.Name+" runs an earlier release that does not take backups, so scheduled backups stop while it is the leader",
+				"upgrade that member to this release ("+member.Version+")")
 		}
 	case b.Recovery.Code == "":
-		s.Advice = append(s.Advice, admintypes.StatusNeed{
-			What:   "this cluster has no backups and no backup recovery code",
-			Remedy: "run `holdfast backup recovery create` once, then run `holdfast backup schedule TO`",
-		})
+		a.advise("this cluster has no backups and no backup recovery code",
+			"run `holdfast backup recovery create` once, then run `holdfast backup schedule TO`")
 	default:
-		s.Advice = append(s.Advice, admintypes.StatusNeed{What: "this cluster has no backup schedule", Remedy: "run `holdfast backup schedule TO`"})
-	}
-}
-
-// outdatedNeed returns the problem to report for a member that was downgraded after the backup
-// schedule was set.
-func outdatedNeed(m state.Member) admintypes.StatusNeed {
-	return admintypes.StatusNeed{
-		Reason: needBackupRelease,
-		What:   fmt.Sprintf("%s runs an earlier release that does not take backups, so scheduled backups stop while it is the leader", m.Name),
-		Remedy: fmt.Sprintf("upgrade that member to this release (%s)", member.Version),
+		a.advise("this cluster has no backup schedule", "run `holdfast backup schedule TO`")
 	}
 }
 
@@ -105,15 +98,25 @@ func backupNeeds(b *backuptypes.Status, now time.Time) (needs []admintypes.Statu
 	return append(needs, admintypes.StatusNeed{Reason: needBackup, What: what, Remedy: "fix the backup destination, or choose another with `holdfast backup schedule TO`"})
 }
 
-// assessDrill reports whether the cluster is a drill, and notes that in s.
-func (o *Monitor) assessDrill(ctx context.Context, s *admintypes.Status) bool {
-	var err error
-	if s.DrillOf, err = o.Backups.DrillOf(ctx); err != nil || s.DrillOf == "" {
-		return false
+// checkStandbys adds the standbys to the status, along with any failover to or from this cluster.
+func (m *Monitor) checkStandbys(ctx context.Context, a *assessment) {
+	if r := a.own.ReadOnly; r != nil {
+		a.ReadOnly = &admintypes.StatusReadOnly{Since: time.UnixMilli(r.Since).UTC(), Successor: r.Successor}
+		need := admintypes.StatusNeed{Reason: needReadOnly, What: "the cluster has been read-only since " + a.ReadOnly.Since.Format(time.RFC3339), Remedy: "run `holdfast read-only off`"}
+		if r.Successor != "" {
+			need.What += ": another cluster has taken over at " + r.Successor
+			need.Remedy = "point clients at that cluster and stop this cluster. To fail back, run `holdfast follow --replace` on the stopped members. If the other cluster is lost, run `holdfast read-only off`"
+		}
+		a.Needs = append(a.Needs, need)
 	}
-	s.Advice = append(s.Advice, admintypes.StatusNeed{
-		What:   fmt.Sprintf("this cluster is a drill of cluster %s; it takes no scheduled backups and does not export its audit log", s.DrillOf),
-		Remedy: "when the drill is over, stop its members and delete their data directories",
-	})
-	return true
+	a.failed(needFormer, "read the failover history", failover.Succession{Member: m.Member}.Assess(ctx, a.Status))
+	var err error
+	a.Standbys, err = m.Backups.Standbys(ctx)
+	a.failed(needStandby, "read the standbys", err)
+	for _, b := range a.Standbys {
+		if admintypes.StandbyMissing(b, a.now) {
+			a.problem(needStandby, "the standby "+b.Name+" has not followed this cluster since "+b.Seen.Format(time.RFC3339),
+				"run `holdfast follow status` on its host to find the cause. If the standby is permanently gone, run `holdfast follow forget "+b.Name+"`")
+		}
+	}
 }

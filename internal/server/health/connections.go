@@ -12,7 +12,6 @@ import (
 	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/security/policy"
-	"holdfast.dev/holdfast/internal/server/member"
 )
 
 const (
@@ -20,11 +19,6 @@ const (
 	// maxConnected limits a member's response so that it fits in one frame.
 	maxConnected = 100_000
 )
-
-// Connections reports which certificates are in use across all members.
-type Connections struct {
-	*member.Member
-}
 
 // certificateUse counts the connections from one host to one port with one certificate.
 type certificateUse struct {
@@ -35,9 +29,9 @@ type certificateUse struct {
 	Count  int    `json:"count"`
 }
 
-func (c *Connections) own() []certificateUse {
+func (m *Monitor) ownConnections() []certificateUse {
 	counts := map[certificateUse]int{}
-	for _, l := range c.Registry.Incoming() {
+	for _, l := range m.Registry.Incoming() {
 		from, _, err := net.SplitHostPort(l.Remote.String())
 		if err != nil {
 			from = l.Remote.Network()
@@ -55,43 +49,43 @@ func (c *Connections) own() []certificateUse {
 
 var errTooManyConnections = fault.New(fault.Exhausted, "the member has too many connections to report through a peer: query it directly with --endpoints")
 
-// serve handles a request from another member.
-func (c *Connections) serve(context.Context, policy.Principal, []byte) ([]byte, error) {
-	uses := c.own()
+// serveConnections handles a request from another member.
+func (m *Monitor) serveConnections(context.Context, policy.Principal, []byte) ([]byte, error) {
+	uses := m.ownConnections()
 	if len(uses) > maxConnected {
 		return nil, errTooManyConnections
 	}
 	return json.Marshal(uses)
 }
 
-func (c *Connections) of(ctx context.Context, member uint64) (uses []certificateUse, err error) {
-	if member == c.MemberID() {
-		return c.own(), nil
+func (m *Monitor) connectionsOf(ctx context.Context, member uint64) (uses []certificateUse, err error) {
+	if member == m.MemberID() {
+		return m.ownConnections(), nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, reportTimeout)
 	defer cancel()
-	answer, err := c.Replica.Call(ctx, member, methodConnections, nil)
+	answer, err := m.Replica.Call(ctx, member, methodConnections, nil)
 	if err == nil {
 		err = json.Unmarshal(answer, &uses)
 	}
 	return uses, err
 }
 
-// All queries all members concurrently.
-func (c *Connections) All(ctx context.Context) (*admintypes.Connected, error) {
-	members, err := c.Members(ctx)
+// Connections reports which certificates are in use across all members.
+func (m *Monitor) Connections(ctx context.Context) (*admintypes.Connected, error) {
+	members, err := m.Members(ctx)
 	if err != nil {
 		return nil, err
 	}
 	uses, errs := make([][]certificateUse, len(members)), make([]error, len(members))
 	var asking sync.WaitGroup
-	for i, m := range members {
-		asking.Go(func() { uses[i], errs[i] = c.of(ctx, m.ID) })
+	for i, peer := range members {
+		asking.Go(func() { uses[i], errs[i] = m.connectionsOf(ctx, peer.ID) })
 	}
 	asking.Wait()
 	out := &admintypes.Connected{Certificates: map[string]map[string][]pkitypes.Connections{}, Missing: map[string]string{}}
-	for i, m := range members {
-		name := cmp.Or(m.Name, admintypes.HexID(m.ID))
+	for i, peer := range members {
+		name := cmp.Or(peer.Name, admintypes.HexID(peer.ID))
 		if errs[i] != nil {
 			out.Missing[name] = errs[i].Error()
 		}

@@ -8,6 +8,7 @@ import (
 	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/base/shell"
 	"holdfast.dev/holdfast/internal/pki/authority"
+	"holdfast.dev/holdfast/internal/server/hostadmin"
 	"holdfast.dev/holdfast/internal/server/member"
 )
 
@@ -20,16 +21,13 @@ type hostReport struct {
 	AdminGroup string                `json:"adminGroup,omitempty"` // set only if the admin socket is open
 }
 
-// reportHost returns nil except under `holdfast server`, whose peers are always authenticated.
-func (o *Monitor) reportHost() *hostReport {
-	if o.Host == nil {
-		return nil
+// reportHost is used only under `holdfast server`, whose peers are always authenticated.
+func (m *Monitor) reportHost(host *hostadmin.Host) *hostReport {
+	r := &hostReport{Slots: m.Data.Keys().State().Slots}
+	if host.Socket != "" {
+		r.AdminGroup = m.Config.Listen.AdminGroup
 	}
-	r := &hostReport{Slots: o.Data.Keys().State().Slots}
-	if o.Host.Socket != "" {
-		r.AdminGroup = o.Config.Listen.AdminGroup
-	}
-	for _, t := range o.Exports.Status() {
+	for _, t := range m.o.Exports.Status() {
 		r.AuditTo = append(r.AuditTo, t.Target)
 	}
 	return r
@@ -44,31 +42,26 @@ type memberHost struct {
 
 // hosts asks all members for their reports. unlisted names the members that are unreachable or run
 // an earlier release.
-func (o *Monitor) hosts(ctx context.Context) (hosts []memberHost, unlisted []string, err error) {
-	members, err := o.Members(ctx)
+func (m *Monitor) hosts(ctx context.Context) (hosts []memberHost, unlisted []string, err error) {
+	members, err := m.Members(ctx)
 	if err != nil {
 		return nil, nil, err
 	}
-	o.askAll(ctx)
+	m.askAll(ctx)
+	reports := m.reports()
 	for i, name := range member.UniqueNames(members) {
-		h := memberHost{id: members[i].ID, name: name}
-		if h.id == o.MemberID() {
-			h.hostReport = o.reportHost()
-		} else if c := o.contacts.of(h.id); c.answers && c.report != nil {
-			h.hostReport = c.report.Host
-		}
-		if h.hostReport == nil {
+		if r := reports[admintypes.HexID(members[i].ID)]; r == nil || r.Host == nil {
 			unlisted = append(unlisted, name)
 		} else {
-			hosts = append(hosts, h)
+			hosts = append(hosts, memberHost{r.Host, members[i].ID, name})
 		}
 	}
 	return hosts, unlisted, nil
 }
 
 // AdminGroups implements subjects.Options.AdminGroups.
-func (o *Monitor) AdminGroups(ctx context.Context) (groups []admintypes.AdminGroup, unlisted []string, err error) {
-	hosts, unlisted, err := o.hosts(ctx)
+func (m *Monitor) AdminGroups(ctx context.Context) (groups []admintypes.AdminGroup, unlisted []string, err error) {
+	hosts, unlisted, err := m.hosts(ctx)
 	for _, h := range hosts {
 		if h.AdminGroup != "" {
 			groups = append(groups, admintypes.AdminGroup{Group: h.AdminGroup, Member: h.name})
@@ -78,15 +71,15 @@ func (o *Monitor) AdminGroups(ctx context.Context) (groups []admintypes.AdminGro
 }
 
 // Outlets implements authority.Options.Outlets.
-func (o *Monitor) Outlets(ctx context.Context, kind string) (page pkitypes.CredentialPage, err error) {
-	page.Credentials, err = o.Backups.Outlets(ctx)
+func (m *Monitor) Outlets(ctx context.Context, kind string) (page pkitypes.CredentialPage, err error) {
+	page.Credentials, err = m.Backups.Outlets(ctx)
 	if err != nil || kind != "" && kind != pkitypes.KindKeySlot && kind != pkitypes.KindAuditDestination {
 		return page, err
 	}
 	var hosts []memberHost
-	hosts, page.Unlisted, err = o.hosts(ctx)
+	hosts, page.Unlisted, err = m.hosts(ctx)
 	for _, h := range hosts {
-		list, err := h.outlets(ctx, o.Authority.Inventory)
+		list, err := h.outlets(ctx, m.Authority.Inventory)
 		if err != nil {
 			return page, err
 		}

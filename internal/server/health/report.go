@@ -21,6 +21,7 @@ import (
 	"holdfast.dev/holdfast/internal/pki/kmskeys"
 	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/policy"
+	"holdfast.dev/holdfast/internal/server/member"
 	"holdfast.dev/holdfast/internal/store/replica"
 	"holdfast.dev/holdfast/internal/store/state"
 )
@@ -31,13 +32,15 @@ import (
 // The format is described in docs/formats/peer-calls.md.
 
 const (
-	MethodReport  = "node/report"
 	reportEvery   = 5 * time.Second
 	reportPause   = 200 * time.Millisecond // minimum interval between rounds
 	reportTimeout = 2 * time.Second        // a member that takes longer is considered unreachable
 	maxReport     = 256 << 10              // maximum size in bytes of a request or response
 	maxAddresses  = 16
 )
+
+// MethodReport is the peer call that requests a report.
+const MethodReport = "node/report"
 
 // introduction is the request for a report. introduction contains the sender's address.
 type introduction struct {
@@ -73,7 +76,8 @@ type memberReport struct {
 type contact struct {
 	probed  bool
 	answers bool          // it responded to the last request
-	report  *memberReport // latest report; nil if there is none or its release sends none
+	invalid error         // why its last response could not be decoded
+	report  *memberReport // from its last response; nil if that was invalid or its release sends none
 }
 
 // contacts holds the contact of each peer.
@@ -88,32 +92,42 @@ func (c *contacts) of(id uint64) contact {
 	return c.by[id]
 }
 
-func (c *contacts) update(id uint64, f func(*contact)) {
+// record stores the outcome of a report request, and returns the peer's new contact.
+func (c *contacts) record(id uint64, answer []byte, err error) contact {
+	x := contact{probed: true, answers: err == nil || fault.From(err).Kind == fault.Unsupported} // a release without reports
+	if err == nil {
+		x.report, x.invalid = decodeReport(answer)
+	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	x := c.by[id]
-	f(&x)
+	if !x.answers {
+		x.report = c.by[id].report // hosts still need the endpoints of an unreachable member
+	}
 	c.by[id] = x
+	return x
 }
 
-// answers reports whether the member with the given ID responded to the last report request.
-func (c *contacts) answers(id string) bool {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	for member, x := range c.by {
-		if admintypes.HexID(member) == id {
-			return x.answers
+// reports returns the reports of this member and of the reachable peers, by member ID.
+func (m *Monitor) reports() map[string]*memberReport {
+	reports := map[string]*memberReport{admintypes.HexID(m.MemberID()): m.report()}
+	for _, p := range m.Replica.Status().Peers {
+		if c := m.contacts.of(p.ID); c.answers && c.report != nil {
+			reports[admintypes.HexID(p.ID)] = c.report
 		}
 	}
-	return false
+	return reports
 }
 
-// Run requests reports periodically until the member stops. It counts the problems after each
+// Run requests reports periodically until the member stops. It assesses the cluster after each
 // round.
-func (o *Monitor) Run() {
-	paceReports(o.Life.Ctx, o.Life.Ready, o.returned, func() {
-		o.askAll(o.Life.Ctx)
-		o.needs.update(o.Life.Ctx, o)
+func (m *Monitor) Run() {
+	paceReports(m.Life.Ctx, m.Life.Ready, m.returned, func() {
+		m.askAll(m.Life.Ctx)
+		var s *admintypes.Status
+		if cs, err := m.Core.Status(m.Life.Ctx, member.Self); err == nil {
+			s, _ = m.assess(m.Life.Ctx, cs) // alert rules can detect the absence of the metrics
+		}
+		m.latest.Store(s)
 	})
 }
 
@@ -144,60 +158,53 @@ func paceReports(ctx context.Context, ready, returned <-chan struct{}, round fun
 
 // askAll requests reports from all other members concurrently, and returns when each has responded
 // or timed out.
-func (o *Monitor) askAll(ctx context.Context) {
+func (m *Monitor) askAll(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, reportTimeout)
 	defer cancel()
-	question, err := json.Marshal(introduction{PeerURLs: o.Addresses.Own()})
+	question, err := json.Marshal(introduction{PeerURLs: m.o.Addresses.Own()})
 	if err != nil {
-		o.Log.Error("failed to encode the report request", "error", err)
+		m.Log.Error("failed to encode the report request", "error", err)
 		return
 	}
 	var asking sync.WaitGroup
-	status := o.Replica.Status()
+	status := m.Replica.Status()
 	answers := make([]*memberReport, len(status.Peers))
 	for i, p := range status.Peers {
-		asking.Go(func() { answers[i] = o.ask(ctx, p.ID, question) })
+		asking.Go(func() { answers[i] = m.ask(ctx, p.ID, question) })
 	}
 	asking.Wait()
 	if !errors.Is(ctx.Err(), context.Canceled) { // a canceled round says nothing about the peers
-		o.disks.compare(status, answers)
+		m.disks.compare(status, answers)
 	}
 }
 
 // ask requests the report of one member. It returns nil if the member did not send a report.
-func (o *Monitor) ask(ctx context.Context, id uint64, question []byte) *memberReport {
+func (m *Monitor) ask(ctx context.Context, id uint64, question []byte) *memberReport {
 	begin := time.Now()
-	answer, err := o.Replica.Call(ctx, id, MethodReport, question)
-	answers := err == nil || fault.From(err).Kind == fault.Unsupported // older releases without reports return Unsupported
-	if answers {
-		o.metrics.roundTrips.WithLabelValues(strconv.FormatUint(id, 16)).Observe(time.Since(begin).Seconds())
+	answer, err := m.Replica.Call(ctx, id, MethodReport, question)
+	if errors.Is(ctx.Err(), context.Canceled) { // the caller is gone, which says nothing about the peer
+		return nil
 	}
-	var report *memberReport
-	if err == nil {
-		report, err = decodeReport(answer)
-		if err != nil {
-			o.Log.Warn("failed to decode a member's report", "member", admintypes.HexID(id), "error", err)
-		}
+	took, c := time.Since(begin), m.contacts.record(id, answer, err)
+	if !c.answers {
+		return nil
 	}
-	o.contacts.update(id, func(x *contact) {
-		x.probed, x.answers = true, answers
-		if report != nil {
-			x.report = report
-		}
-	})
-	if report != nil {
-		o.learn(report.Moved)
+	m.metrics.roundTrips.WithLabelValues(strconv.FormatUint(id, 16)).Observe(took.Seconds())
+	if c.invalid != nil {
+		m.Log.Warn("failed to decode a member's report", "member", admintypes.HexID(id), "error", c.invalid)
+	} else if c.report != nil {
+		m.learn(c.report.Moved)
 	}
-	return report
+	return c.report
 }
 
 // learn stores the peer addresses that another member has reported. Two members that have both
 // moved can find each other only through a third member.
-func (o *Monitor) learn(moved map[string][]string) {
-	for _, p := range o.Replica.Status().Peers {
+func (m *Monitor) learn(moved map[string][]string) {
+	for _, p := range m.Replica.Status().Peers {
 		urls := moved[admintypes.HexID(p.ID)]
-		if len(urls) > 0 && len(urls) <= maxAddresses && !o.contacts.of(p.ID).answers { // a reachable member reports its own address
-			o.Addresses.SetReported(p.ID, urls)
+		if len(urls) > 0 && len(urls) <= maxAddresses && !m.contacts.of(p.ID).answers { // a reachable member reports its own address
+			m.o.Addresses.SetReported(p.ID, urls)
 		}
 	}
 }
@@ -260,7 +267,7 @@ func decodeIntroduction(data []byte) ([]string, error) {
 }
 
 // serve handles a report request from another member.
-func (o *Monitor) serve(ctx context.Context, from policy.Principal, question []byte) ([]byte, error) {
+func (m *Monitor) serve(ctx context.Context, from policy.Principal, question []byte) ([]byte, error) {
 	if from.Kind() != policy.Member {
 		return nil, state.ErrPermissionDenied
 	}
@@ -268,17 +275,17 @@ func (o *Monitor) serve(ctx context.Context, from policy.Principal, question []b
 	if err != nil {
 		return nil, fault.New(fault.Invalid, "invalid report request")
 	}
-	o.Addresses.SetReported(replica.Caller(ctx), urls)
-	if !o.contacts.of(replica.Caller(ctx)).answers {
-		wait.Signal(o.returned)
+	m.o.Addresses.SetReported(replica.Caller(ctx), urls)
+	if !m.contacts.of(replica.Caller(ctx)).answers {
+		wait.Signal(m.returned)
 	}
-	return json.Marshal(o.report())
+	return json.Marshal(m.report())
 }
 
 // BackupProgress returns the progress of scheduled backups as last reported by the leader, or nil.
-func (o *Monitor) BackupProgress() *backuptypes.Progress {
-	for _, p := range o.Replica.Status().Peers {
-		if c := o.contacts.of(p.ID); c.answers && c.report != nil && c.report.Backups != nil {
+func (m *Monitor) BackupProgress() *backuptypes.Progress {
+	for _, p := range m.Replica.Status().Peers {
+		if c := m.contacts.of(p.ID); c.answers && c.report != nil && c.report.Backups != nil {
 			return c.report.Backups
 		}
 	}

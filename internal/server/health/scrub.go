@@ -1,11 +1,17 @@
 package health
 
 import (
+	"errors"
+	"maps"
+	"os"
+	"sync"
 	"time"
 
+	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/prometheus/client_golang/prometheus"
 
 	"holdfast.dev/holdfast/internal/security/seal"
+	"holdfast.dev/holdfast/internal/store/replica"
 )
 
 // scrubPause is the interval between scrubs.
@@ -16,46 +22,93 @@ const scrubPause = time.Hour
 // file is corrupt, the member replaces its state with a copy from another member. If any other file
 // is corrupt, the member keeps running. Corrupt data is never served, because reading corrupt data
 // stops the member.
-func (o *Monitor) Scrub(metrics *prometheus.Registry) {
-	if o.Config.Seal.ScrubBytesPerSecond <= 0 || !o.Life.AwaitReady() {
+func (m *Monitor) Scrub(metrics *prometheus.Registry) {
+	if m.Config.Seal.ScrubBytesPerSecond <= 0 || !m.Life.AwaitReady() {
 		return
 	}
 	gauge := prometheus.NewGaugeFunc(prometheus.GaugeOpts{
 		Name: "holdfast_damaged_files", Help: "The number of files in the data directory that failed verification in the last scrub.",
-	}, func() float64 { return float64(o.corruptFiles.count()) })
+	}, func() float64 { return float64(m.corruptFiles.count()) })
 	if err := metrics.Register(gauge); err != nil {
-		o.Log.Warn("failed to register the scrub metric", "error", err)
+		m.Log.Warn("failed to register the scrub metric", "error", err)
 	}
-	for o.Life.Ctx.Err() == nil {
-		o.scrubOnce()
+	for m.Life.Ctx.Err() == nil {
+		m.scrubOnce()
 		select {
-		case <-o.Life.Ctx.Done():
+		case <-m.Life.Ctx.Done():
 		case <-time.After(scrubPause):
 		}
 	}
 }
 
-func (o *Monitor) scrubOnce() {
+func (m *Monitor) scrubOnce() {
 	found := map[string]bool{}
-	err := o.Data.Scrub(o.Life.Ctx, int(o.Config.Seal.ScrubBytesPerSecond), func(f seal.Finding) {
+	err := m.Data.Scrub(m.Life.Ctx, int(m.Config.Seal.ScrubBytesPerSecond), func(f seal.Finding) {
 		found[f.Path] = true
-		o.corruptFiles.add(f.Path)
+		m.corruptFiles.add(f.Path)
 		hint := scrubHint
-		if o.Keeper.Scrubbed(o.Store, f) && len(o.Replica.Status().Peers) > 0 {
+		if m.Keeper.Scrubbed(m.Store, f) && len(m.Replica.Status().Peers) > 0 {
 			hint = "the member will automatically replace its state with a copy from another member"
 		}
-		o.Log.Error("the scrub found a corrupt file", "path", f.Path, "offset", f.Offset, "kind", f.Kind, "error", f.Err, "hint", hint)
+		m.Log.Error("the scrub found a corrupt file", "path", f.Path, "offset", f.Offset, "kind", f.Kind, "error", f.Err, "hint", hint)
 	})
-	if o.Life.Ctx.Err() != nil {
+	if m.Life.Ctx.Err() != nil {
 		return
 	}
 	if err != nil {
-		o.Log.Warn("the scrub was interrupted", "error", err)
+		m.Log.Warn("the scrub was interrupted", "error", err)
 		return
 	}
-	o.corruptFiles.set(found)
-	o.Log.Debug("the scrub finished", "damaged", len(found))
+	m.corruptFiles.set(found)
+	m.Log.Debug("the scrub finished", "damaged", len(found))
 }
 
 const scrubHint = "the member will exit when it needs the corrupt data. Before that happens, remove it from its cluster, move the data directory away and join it as a new member. " +
 	"If this member is the only member, add a second member first, or copy the data with a client"
+
+// corruptFiles tracks the corrupt files in the data directory.
+type corruptFiles struct {
+	fs vfs.FS
+
+	mu    sync.Mutex
+	files map[string]bool // found by the scrub
+}
+
+// add records a corrupt file found by the scrub.
+func (d *corruptFiles) add(path string) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.files[path] = true
+}
+
+// set replaces the tracked files with the result of a complete scrub.
+func (d *corruptFiles) set(paths map[string]bool) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.files = maps.Clone(paths)
+}
+
+// count returns the number of corrupt files. The method excludes files that were deleted along with
+// the state that they belonged to.
+func (d *corruptFiles) count() int64 {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	maps.DeleteFunc(d.files, func(path string, _ bool) bool {
+		_, err := d.fs.Stat(path)
+		return errors.Is(err, os.ErrNotExist)
+	})
+	return int64(len(d.files))
+}
+
+// memberRepair is a member's report on the repair of its corrupt state.
+type memberRepair struct {
+	Since int64 `json:"since"` // seconds since the repair began
+	Waits bool  `json:"waits"` // all connected members were asked, but none has sent a state yet
+}
+
+func reportRepair(s replica.Status, now time.Time) *memberRepair {
+	if s.RepairSince.IsZero() {
+		return nil
+	}
+	return &memberRepair{Since: int64(now.Sub(s.RepairSince) / time.Second), Waits: s.RepairWaits != ""}
+}

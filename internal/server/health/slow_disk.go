@@ -81,7 +81,7 @@ func (c *diskComparison) report(s replica.Status) *diskReport {
 }
 
 // SlowDisk reports whether this member must fail its readiness check because of its disk.
-func (o *Monitor) SlowDisk() bool { return o.disks.unready(o.Replica.Status()) }
+func (m *Monitor) SlowDisk() bool { return m.disks.unready(m.Replica.Status()) }
 
 // diskNeeds returns the problem of a member that is unready because of its disk.
 func diskNeeds(name string, d *diskReport) []admintypes.StatusNeed {

@@ -3,36 +3,69 @@ package health
 import (
 	"context"
 	"fmt"
+	"time"
 
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/server/adminapi"
 	"holdfast.dev/holdfast/internal/server/member"
 	"holdfast.dev/holdfast/internal/store/core"
+	"holdfast.dev/holdfast/internal/store/state"
 )
 
+// assessment is a status under construction, with the facts from which its problems are derived.
+type assessment struct {
+	*admintypes.Status
+	own        core.Status
+	members    []state.Member
+	reports    map[string]*memberReport // of the reachable members, by ID
+	invalid    map[string]bool          // whether a member's report could not be decoded, by ID
+	remedies   remedies
+	now        time.Time
+	leaderless time.Duration // how long this member has had no leader
+	largest    int64         // maximum quota that one request can use
+}
+
+func (a *assessment) problem(reason, what, remedy string) {
+	a.Needs = append(a.Needs, admintypes.StatusNeed{Reason: reason, What: what, Remedy: remedy})
+}
+
+func (a *assessment) advise(what, remedy string) {
+	a.Advice = append(a.Advice, admintypes.StatusNeed{What: what, Remedy: remedy})
+}
+
+// failed reports whether err prevented a check, and records that as a problem.
+func (a *assessment) failed(reason, action string, err error) bool {
+	if err != nil {
+		a.problem(reason, fmt.Sprintf("cannot %s: %v", action, err), checkLog)
+	}
+	return err != nil
+}
+
+const checkLog = "check this member's log"
+
 // Status returns the member's status. The method requires the same permission as etcd's Status RPC.
-func (o *Monitor) Status(ctx context.Context, who policy.Principal) (*admintypes.Status, error) {
-	cs, err := o.Core.Status(ctx, who)
+func (m *Monitor) Status(ctx context.Context, who policy.Principal) (*admintypes.Status, error) {
+	cs, err := m.Core.Status(ctx, who)
 	if err != nil {
 		return nil, err
 	}
-	o.askAll(ctx)
-	return o.describe(ctx, cs)
+	m.askAll(ctx)
+	return m.assess(ctx, cs)
 }
 
-// describe builds the member's status from the reports that it already has.
-func (o *Monitor) describe(ctx context.Context, cs core.Status) (*admintypes.Status, error) {
-	members, err := o.Members(ctx)
+// assess builds the member's status from the reports that it already has.
+func (m *Monitor) assess(ctx context.Context, cs core.Status) (*admintypes.Status, error) {
+	members, err := m.Members(ctx)
 	if err != nil {
 		return nil, err
 	}
 	s := &admintypes.Status{
-		Mode: string(o.Config.Mode), Name: o.Config.Name, Version: member.Version,
+		Mode: string(m.Config.Mode), Name: m.Config.Name, Version: member.Version,
 		Cluster: admintypes.HexID(cs.Header.Cluster), Member: admintypes.HexID(cs.Header.Member), Term: cs.Header.Term, Revision: cs.Header.Revision,
 		RaftIndex: cs.RaftIndex, AppliedIndex: cs.AppliedIndex, FeatureLevel: cs.FeatureLevel, Learner: cs.Learner,
 		Size: cs.DBSize, SizeInUse: cs.DBSizeInUse, Quota: cs.Quota,
-		Members: []admintypes.StatusMember{}, Alarms: []string{}, Weakenings: o.InsecureSettings(), Damage: o.corruptFiles.count(),
+		Members: []admintypes.StatusMember{}, Alarms: []string{}, Weakenings: m.o.InsecureSettings(), Damage: m.corruptFiles.count(),
 	}
 	if cs.Leader != 0 {
 		s.Leader = admintypes.HexID(cs.Leader)
@@ -40,46 +73,41 @@ func (o *Monitor) describe(ctx context.Context, cs core.Status) (*admintypes.Sta
 	if r := cs.Refusals; r.Count > 0 {
 		s.Refused, s.RefusedEntry = r.Count, r.Newest.String()
 	}
-	for _, m := range members {
+	a := &assessment{
+		Status: s, own: cs, members: members, reports: m.reports(), invalid: map[string]bool{},
+		remedies: m.o.Mode.remedies, now: m.Env.Now(), largest: 2 * int64(m.Config.Limits.MaxRequestBytes), // keys count twice
+	}
+	if since, leaderless := m.Core.NoLeaderSince(); leaderless {
+		a.leaderless = a.now.Sub(since)
+	}
+	for _, x := range members {
+		c := m.contacts.of(x.ID)
 		s.Members = append(s.Members, admintypes.StatusMember{
-			ID: admintypes.HexID(m.ID), Name: m.Name, PeerURLs: m.PeerURLs, ClientURLs: m.ClientURLs, Learner: m.Learner, Leader: m.ID == cs.Leader,
+			ID: admintypes.HexID(x.ID), Name: x.Name, PeerURLs: x.PeerURLs, ClientURLs: x.ClientURLs, Learner: x.Learner, Leader: x.ID == cs.Leader,
+			Answers: x.ID == cs.Header.Member || c.answers,
 		})
+		a.invalid[admintypes.HexID(x.ID)] = c.invalid != nil
 	}
 	s.Alarms = append(s.Alarms, cs.Errors...)
-	s.Sealing, s.RestartBlocker = o.Data.Sealing(), admintypes.RestartBlocker(o.Data.Keys().State())
-	s.Audit = o.Exports.Status()
-	s.Encryption = o.encryptionStatus(ctx)
-	s.Upgrade = adminapi.DescribeUpgrade(cs.Upgrade)
-	s.Certificates = o.certificates()
-	s.Connections, _ = o.Registry.Count()
-	if o.Host != nil {
-		s.AdminSocket = o.Host.Socket
+	s.Sealing, s.RestartBlocker = m.Data.Sealing(), admintypes.RestartBlocker(m.Data.Keys().State())
+	s.Audit = m.o.Exports.Status()
+	if e, err := m.Core.Encryption.Encryption(ctx, member.Self); err == nil && e != nil {
+		s.Encryption = &admintypes.StatusEncryption{EncryptionStatus: adminapi.DescribeEncryption(e), File: m.Config.Seal.EncryptionConfig}
 	}
-	o.assess(s, cs)
-	s.Needs = append(s.Needs, o.expiringAuthorities(ctx)...)
-	s.Needs = append(s.Needs, o.expiringIssued(ctx)...)
-	s.Needs = append(s.Needs, o.unrecordedCertificates(ctx)...)
-	s.Needs = append(s.Needs, o.nameCollisions(ctx)...)
-	s.Needs = append(s.Needs, o.neededKMSKeys(ctx)...)
-	s.Needs = append(s.Needs, o.aclMismatch(members)...)
-	o.assessRemoved(ctx, s)
-	o.assessBackups(ctx, s)
-	o.assessAgents(ctx, s) // after assessBackups, which recognizes a drill
-	o.assessStandbys(ctx, s, cs.ReadOnly)
-	if s.Refused > o.RefusedBeforeStart {
-		s.Needs = append(s.Needs, admintypes.StatusNeed{
-			Reason: needCommand,
-			What:   fmt.Sprintf("%d commands were rejected since %s started because they trigger a bug in this release; the latest is in log entry %s", s.Refused-o.RefusedBeforeStart, s.NameOf(s.Member), s.RefusedEntry),
-			Remedy: "only those commands were lost. Report the bug with the entry that `holdfast debug raft-log` shows, and install a newer release",
-		})
+	s.Upgrade = adminapi.DescribeUpgrade(cs.Upgrade)
+	s.Certificates = m.certificates()
+	s.Connections, _ = m.Registry.Count()
+	a.assessMembers()
+	if m.Core.TrustIsStale() { // the missing leader is already listed as a problem
+		a.advise("member "+s.Name+" is serving only admins and health checks, because no leader has confirmed its revocations within --stale-trust",
+			"reconnect this member to a majority of the members, or restart the member without --stale-trust")
+	}
+	for _, check := range m.o.Mode.checks {
+		check(m, ctx, a)
+	}
+	if s.Refused > m.o.RefusedBeforeStart {
+		a.problem(needCommand, fmt.Sprintf("%d commands were rejected since %s started because they trigger a bug in this release; the latest is in log entry %s", s.Refused-m.o.RefusedBeforeStart, s.NameOf(s.Member), s.RefusedEntry),
+			"only those commands were lost. Report the bug with the entry that `holdfast debug raft-log` shows, and install a newer release")
 	}
 	return s, nil
-}
-
-func (o *Monitor) encryptionStatus(ctx context.Context) *admintypes.StatusEncryption {
-	e, err := o.Core.Encryption.Encryption(ctx, member.Self)
-	if err != nil || e == nil {
-		return nil
-	}
-	return &admintypes.StatusEncryption{EncryptionStatus: adminapi.DescribeEncryption(e), File: o.Config.Seal.EncryptionConfig}
 }

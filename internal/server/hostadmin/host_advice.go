@@ -21,12 +21,8 @@ import (
 // CopyAdministers ends the description of an unencrypted admin key.
 const CopyAdministers = ", so a copy of this disk can administer the cluster"
 
-// Advice returns recommendations about the unencrypted credentials on this member's host. The
-// receiver is nil unless the member runs `holdfast server`.
+// Advice returns recommendations about the unencrypted credentials on this member's host.
 func (h *Host) Advice() []admintypes.StatusNeed {
-	if h == nil {
-		return nil
-	}
 	advice := h.KeyAdvice()
 	if secrets := secretFiles(h.Config); len(secrets) > 0 && h.kekIsRemote() {
 		advice = append(advice, admintypes.StatusNeed{

@@ -336,11 +336,8 @@ func (e *EtcdDir) NotePeers(context.Context) {
 	})
 }
 
-// Advice returns recommendations about etcd's files in the data directory. The receiver may be nil.
+// Advice returns recommendations about etcd's files in the data directory.
 func (e *EtcdDir) Advice() (advice []admintypes.StatusNeed) {
-	if e == nil {
-		return nil
-	}
 	if paths := e.Data.RetiredEtcd(e.stored.Load().LogDir); len(paths) > 0 {
 		advice = append(advice, retiredEtcdFiles(paths))
 	}

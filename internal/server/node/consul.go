@@ -7,10 +7,12 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"holdfast.dev/holdfast/internal/backup"
+	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/pki/kmskeys"
 	"holdfast.dev/holdfast/internal/security/authn"
 	"holdfast.dev/holdfast/internal/security/listeners"
 	"holdfast.dev/holdfast/internal/server/datadir"
+	"holdfast.dev/holdfast/internal/server/health"
 	"holdfast.dev/holdfast/internal/server/joining"
 	"holdfast.dev/holdfast/internal/store/replica"
 )
@@ -29,6 +31,11 @@ type AgentResources struct {
 	// required with --force-new-cluster. Without that flag, Recover may be nil, in which case the
 	// member starts normally.
 	Recover func(context.Context, joining.Survivor) (alone bool, err error)
+
+	// The member's status includes these facts about the agent.
+	HTTPS            *authn.Identity // nil without an HTTPS port
+	InsecureSettings func() []string
+	OtherCluster     func() *fault.Error // see health.ConsulMode
 }
 
 // refuseRemoved returns ErrRemoved if the member applied its own removal before it stopped.
@@ -72,7 +79,9 @@ func (n *Node) openConsulServices(context.Context) error {
 	n.onClose(n.peers.Close)
 	b := n.backupOptions()
 	b.AuthHint = "use a client certificate (tls.https with verify_incoming), or a unix socket of a server's HTTP API (addresses.http) with --endpoints unix:///PATH"
-	n.Backups, n.Health.KMSKeys, n.metrics = backup.New(b), kmskeys.New(n.kmsOptions()), prometheus.NewRegistry()
+	n.Backups, n.kmsKeys, n.metrics = backup.New(b), kmskeys.New(n.kmsOptions()), prometheus.NewRegistry()
+	n.TLS.Discovery, n.monitoring.Mode = n.agent.HTTPS, health.ConsulMode(n.agent.OtherCluster)
+	n.monitoring.InsecureSettings = n.agent.InsecureSettings
 	n.background(n.runBackups)
 	return n.Health.Register(n.metrics)
 }

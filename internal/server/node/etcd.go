@@ -8,6 +8,7 @@ import (
 	"holdfast.dev/holdfast/internal/pki/authority"
 	"holdfast.dev/holdfast/internal/pki/kmskeys"
 	"holdfast.dev/holdfast/internal/server/adminapi"
+	"holdfast.dev/holdfast/internal/server/health"
 	"holdfast.dev/holdfast/internal/server/hostadmin"
 	"holdfast.dev/holdfast/internal/server/joining"
 	"holdfast.dev/holdfast/internal/server/member"
@@ -23,22 +24,23 @@ func (n *Node) openCertificateFiles(context.Context) (err error) {
 
 func (n *Node) openEtcdLog(ctx context.Context) (err error) {
 	n.onClose(n.closeLog)
-	n.Health.Etcd, err = joining.OpenEtcd(ctx, n.Member)
+	n.etcd, err = joining.OpenEtcd(ctx, n.Member)
 	return err
 }
 
 // openEtcdServices creates the services without a cluster secret, so the CA stores nothing.
 func (n *Node) openEtcdServices(context.Context) error {
 	n.Authority, n.Backups = authority.New(n.authorityOptions()), backup.New(n.backupOptions())
-	n.agents, n.Health.KMSKeys = memberagent.New(n.Member, noSecrets{}), kmskeys.New(n.kmsOptions())
+	n.agents, n.kmsKeys = memberagent.New(n.Member, noSecrets{}), kmskeys.New(n.kmsOptions())
+	n.monitoring.Mode = health.EtcdMode(n.Config, n.etcd)
 	n.background(n.runBackups)
 	return nil
 }
 
 func (n *Node) bindEtcdPeers(ctx context.Context) error {
 	n.onClose(n.peers.Close)
-	n.onStart(func() { n.peers.Serve(n.Health.Etcd.Handler()) })
-	n.everySecond(n.Health.Etcd.NotePeers)
+	n.onStart(func() { n.peers.Serve(n.etcd.Handler()) })
+	n.everySecond(n.etcd.NotePeers)
 	return n.peers.Bind(ctx, n.Binder(), n.Config, n.TLS.Peer)
 }
 

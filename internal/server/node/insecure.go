@@ -7,8 +7,17 @@ import (
 	"slices"
 
 	"holdfast.dev/holdfast/internal/base/config"
+	"holdfast.dev/holdfast/internal/server/datadir"
 	"holdfast.dev/holdfast/internal/server/member"
 )
+
+// InsecureStorage lists the insecure settings of the data directory and the audit log.
+func InsecureStorage(c *config.Config, data *datadir.Dir) (out []string) {
+	if data.Key().Inside() {
+		out = append(out, "encryption at rest: the key is in the data directory, so anyone with a copy of the directory can read all its data")
+	}
+	return append(out, auditInsecureSettings(c)...)
+}
 
 // auditInsecureSettings reports the targets that receive the audit log in plaintext.
 func auditInsecureSettings(c *config.Config) (out []string) {
@@ -41,9 +50,6 @@ func (n *Node) insecureSettings() []string {
 	if n.Config.Listen.DNS != "" {
 		out = append(out, "dns: "+n.Config.Listen.DNS+" responds to any client that can reach it, because DNS has no encryption or access control")
 	}
-	if n.Data.Key().Inside() {
-		out = append(out, "encryption at rest: the key is in the data directory, so anyone with a copy of the directory can read all its data")
-	}
 	if address, secured, err := member.TracesTo(n.Config); err == nil && address != "" && !secured && !config.Loopback(url.URL{Host: address}) {
 		out = append(out, "traces: sent to "+address+" in plaintext, which reveals method names and timing but no keys or values")
 	}
@@ -54,7 +60,7 @@ func (n *Node) insecureSettings() []string {
 		out = append(out, "membership: --strict-reconfig-check is disabled, so a membership change can break quorum")
 	}
 	out = append(out, n.Config.TLS.Unenforced...)
-	out = append(out, auditInsecureSettings(n.Config)...)
+	out = append(out, InsecureStorage(n.Config, n.Data)...)
 	out = append(out, n.warnings...)
 	slices.Sort(out)
 	return slices.Compact(out)

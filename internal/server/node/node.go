@@ -11,9 +11,11 @@ import (
 
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/base/config"
+	"holdfast.dev/holdfast/internal/pki/kmskeys"
 	"holdfast.dev/holdfast/internal/security/authn"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/server/adminapi"
+	"holdfast.dev/holdfast/internal/server/auditexport"
 	"holdfast.dev/holdfast/internal/server/health"
 	"holdfast.dev/holdfast/internal/server/hostadmin"
 	"holdfast.dev/holdfast/internal/server/joining"
@@ -35,11 +37,14 @@ type Node struct {
 	peers     *member.Peers
 	clients   *clientSide
 	metrics   *prometheus.Registry
+	exports   *auditexport.Exporter
+	kmsKeys   *kmskeys.Keys
 	startup   joining.Startup
 	recovery  joining.ForcedStart
 
 	// Only some modes have these components.
 	agent      AgentResources
+	etcd       *joining.EtcdDir
 	encryption *memberkeys.Encryption
 	pki        *membercert.Certificates
 	secret     *memberkeys.Secret
@@ -49,6 +54,7 @@ type Node struct {
 	admin      *adminapi.API
 
 	// The parts add to these fields while they open.
+	monitoring   health.Options
 	stateOptions state.Options
 	closeExpired bool           // close a connection when its certificate expires
 	warnings     []string       // insecure settings
@@ -87,7 +93,7 @@ func newNode(m *member.Member) *Node {
 		closeExpired: m.Config.TLS.CloseExpired, done: make(chan struct{}),
 	}
 	n.startup = joining.Startup{Member: m, Addresses: n.addresses, Serve: func() { close(n.clients.opened) }}
-	n.Health.Addresses, n.Health.InsecureSettings = n.addresses, n.insecureSettings
+	n.monitoring.Addresses, n.monitoring.InsecureSettings = n.addresses, n.insecureSettings
 	return n
 }
 

@@ -59,7 +59,7 @@ func (n *Node) openCore(context.Context) error {
 	if err != nil {
 		return err
 	}
-	n.Stateless, n.Health.RefusedBeforeStart = stateless, machine.Refusals().Count
+	n.Stateless, n.monitoring.RefusedBeforeStart = stateless, machine.Refusals().Count
 	err = n.openAudit()
 	n.onClose(func() error {
 		if n.Core != nil {
@@ -94,7 +94,7 @@ func (n *Node) openAudit() (err error) {
 	}
 	n.onClose(n.Record.Close)
 	n.background(n.exportAudit)
-	n.Health.Exports, err = n.newExports()
+	n.exports, err = n.newExports()
 	return err
 }
 
@@ -123,7 +123,8 @@ func (n *Node) openReplica(context.Context) error {
 	if n.Tracer != nil {
 		n.Replica.Handle(tracing.Method, n.Tracer.Serve)
 	}
-	n.Health.Attach()
+	n.monitoring.Exports, n.monitoring.KMSKeys = n.exports, n.kmsKeys
+	n.Health.Attach(n.monitoring)
 	n.Core.Attach(n.Replica, n.Replica)
 	n.background(n.Health.Run, func() { n.Health.Scrub(n.metrics) }, func() {
 		n.Keeper.Run(n.Life.Ctx, repair.Member{Store: n.Store, Replica: n.Replica, Fail: n.Life.Fail})

@@ -103,8 +103,8 @@ func (n *Node) becomeReady() {
 		}
 		return
 	}
-	if n.Health.Etcd != nil {
-		n.Health.Etcd.WarnIfAlone()
+	if n.etcd != nil {
+		n.etcd.WarnIfAlone()
 	}
 	close(n.Life.Ready)
 	n.Log.Info("ready to serve client requests")

@@ -17,6 +17,7 @@ import (
 	"holdfast.dev/holdfast/internal/server/cfsslport"
 	"holdfast.dev/holdfast/internal/server/datadir"
 	"holdfast.dev/holdfast/internal/server/failover"
+	"holdfast.dev/holdfast/internal/server/health"
 	"holdfast.dev/holdfast/internal/server/hostadmin"
 	"holdfast.dev/holdfast/internal/server/joining"
 	"holdfast.dev/holdfast/internal/server/member"
@@ -75,7 +76,7 @@ func (n *Node) openAuthority(context.Context) error {
 	k := n.kmsOptions()
 	k.Secrets = secrets
 	n.agents = memberagent.New(n.Member, secrets)
-	n.Health.KMSKeys, n.Health.GossipKeys, n.Health.Host = kmskeys.New(k), n.agents.Keys, n.host
+	n.kmsKeys, n.monitoring.Mode = kmskeys.New(k), health.ServerMode(n.host, n.agents.Keys)
 	n.OnAccepted, n.startup.Prepare = n.Renewal.NoteUse, n.prepareServer
 	n.background(n.Renewal.StoreLastUses, history.Run, history.KeepClusterView, n.agents.Run)
 	n.everySecond(n.Renewal.RecordUnknown)

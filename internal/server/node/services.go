@@ -14,7 +14,6 @@ import (
 	"holdfast.dev/holdfast/internal/server/adminapi"
 	"holdfast.dev/holdfast/internal/server/auditexport"
 	"holdfast.dev/holdfast/internal/server/failover"
-	"holdfast.dev/holdfast/internal/server/health"
 	"holdfast.dev/holdfast/internal/server/joining"
 	"holdfast.dev/holdfast/internal/server/member"
 	"holdfast.dev/holdfast/internal/server/membercert"
@@ -45,9 +44,9 @@ func (noSecrets) Open(string, string, []byte) ([]byte, error) { return nil, pkit
 func (n *Node) adminOptions() adminapi.Options {
 	s := failover.Succession{Member: n.Member}
 	return adminapi.Options{
-		Backups: n.Backups, Record: n.Record, Connected: (&health.Connections{Member: n.Member}).All,
+		Backups: n.Backups, Record: n.Record, Connected: n.Health.Connections,
 		Authority: n.Authority, Core: n.Core, Member: n.MemberID(), Now: n.Env.Now, Log: n.Log,
-		Principal: authn.PrincipalFromContext, Keys: n.Health.KMSKeys, Status: n.Status, Keyring: n.Data,
+		Principal: authn.PrincipalFromContext, Keys: n.kmsKeys, Status: n.Status, Keyring: n.Data,
 		Subjects:        subjects.New(subjects.Options{Mode: n.Config.Mode, Core: n.Core, Authority: n.Authority, Backups: n.Backups, Consul: member.ConsulEndpoint(n.Config), AdminGroups: n.Health.AdminGroups}),
 		RotateGossipKey: n.agents.RotateGossipKey, GossipKey: n.agents.Keys.PrimaryKey,
 		ForgetFormer: s.Forget, SetReadOnly: s.SetReadOnly, Join: (&joining.Transfer{Member: n.Member}).Join,
@@ -110,12 +109,12 @@ func (n *Node) exportAudit() {
 		if n.Core.State().Applied > 0 {
 			of, err := n.Backups.DrillOf(ctx)
 			if of != "" {
-				n.Health.Exports.Disable()
+				n.exports.Disable()
 				n.Log.Warn("ignoring --audit-to, because this cluster is a drill", "drill-of", of)
 				return
 			}
 			if err == nil {
-				n.Health.Exports.Run(ctx)
+				n.exports.Run(ctx)
 				return
 			}
 		}

@@ -17,6 +17,7 @@ import (
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/base/wait"
 	"holdfast.dev/holdfast/internal/server/failover"
+	"holdfast.dev/holdfast/internal/server/health"
 )
 
 // Status describes a standby. Its JSON field names are stable.
@@ -140,8 +141,9 @@ func (f *Follower) keepMetrics(ctx context.Context) {
 	if len(f.o.Config.Listen.Metrics) == 0 {
 		return
 	}
-	mux := http.NewServeMux()
-	mux.Handle("GET /metrics", promhttp.HandlerFor(f.metrics(), promhttp.HandlerOpts{}))
+	mux, registry := http.NewServeMux(), prometheus.NewRegistry()
+	registry.MustRegister(health.Collector(f.collect))
+	mux.Handle("GET /metrics", promhttp.HandlerFor(registry, promhttp.HandlerOpts{}))
 	for ctx.Err() == nil {
 		serving := time.AfterFunc(retryPause, func() { f.setProblem(problemMetrics, nil) })
 		err := f.dir.ServeMetrics(ctx, mux)
@@ -153,28 +155,12 @@ func (f *Follower) keepMetrics(ctx context.Context) {
 	}
 }
 
-func (f *Follower) metrics() *prometheus.Registry {
-	truth := map[bool]float64{true: 1}
-	registry := prometheus.NewRegistry()
-	for _, m := range []struct {
-		name, help string
-		value      func(Status) float64
-	}{
-		{"connected", "Whether the standby is receiving data from its cluster.",
-			func(s Status) float64 { return truth[s.State == StateFollowing || s.State == StateCopying] }},
-		{"diverged", "Whether the standby has stopped because its copy has diverged from the cluster's history.",
-			func(s Status) float64 { return truth[s.State == StateDiverged] }},
-		{"superseded", "Whether another cluster has taken over from the followed cluster.",
-			func(s Status) float64 { return truth[s.Successor != ""] }},
-		{"covered_timestamp_seconds", "Unix time up to which the standby has all writes, or 0 before the first copy.",
-			func(s Status) float64 { return float64(max(s.Covered.Unix(), 0)) }},
-		{"revision", "The etcd revision of the standby's copy.",
-			func(s Status) float64 { return float64(s.Revision) }},
-		{"problems", "The number of problems that `holdfast follow status` lists.",
-			func(s Status) float64 { return float64(len(s.Problems)) }},
-	} {
-		o := prometheus.GaugeOpts{Name: "holdfast_standby_" + m.name, Help: m.help}
-		registry.MustRegister(prometheus.NewGaugeFunc(o, func() float64 { return m.value(f.Status()) }))
-	}
-	return registry
+func (f *Follower) collect(w health.MetricWriter) {
+	s := f.Status()
+	w.Flag("holdfast_standby_connected", "Whether the standby is receiving data from its cluster.", s.State == StateFollowing || s.State == StateCopying)
+	w.Flag("holdfast_standby_diverged", "Whether the standby has stopped because its copy has diverged from the cluster's history.", s.State == StateDiverged)
+	w.Flag("holdfast_standby_superseded", "Whether another cluster has taken over from the followed cluster.", s.Successor != "")
+	w.Gauge("holdfast_standby_covered_timestamp_seconds", "Unix time up to which the standby has all writes, or 0 before the first copy.", float64(max(s.Covered.Unix(), 0)))
+	w.Gauge("holdfast_standby_revision", "The etcd revision of the standby's copy.", float64(s.Revision))
+	w.Gauge("holdfast_standby_problems", "The number of problems that `holdfast follow status` lists.", float64(len(s.Problems)))
 }

@@ -1,12 +1,6 @@
 package health
 
-import (
-	"context"
-	"sync/atomic"
-
-	"holdfast.dev/holdfast/internal/api/admintypes"
-	"holdfast.dev/holdfast/internal/server/member"
-)
+import "holdfast.dev/holdfast/internal/api/admintypes"
 
 // Reasons for the problems in the status, which are also the labels of the holdfast_needs metric.
 // Alert rules match on these values, so the values must not change. The reasons are listed in
@@ -51,47 +45,24 @@ func needReasons() []string {
 	}
 }
 
-// needCounts counts the current problems by reason, based on the latest reports from the other
-// members.
-type needCounts struct {
-	counts    atomic.Pointer[map[string]int]
-	scheduled atomic.Pointer[bool] // whether there is a backup schedule; nil if unknown
-}
-
-// update recomputes the counts. If the status is unavailable, the metric is omitted, which alert
-// rules can detect.
-func (n *needCounts) update(ctx context.Context, o *Monitor) {
-	cs, err := o.Core.Status(ctx, member.Self)
-	if err != nil {
-		n.counts.Store(nil)
-		return
-	}
-	s, err := o.describe(ctx, cs)
-	if err != nil {
-		n.counts.Store(nil)
-		return
-	}
+// collectStatus sends a metric for every reason, including zero counts, so that an alert rule can
+// distinguish a healthy member from a member whose status is unavailable.
+func collectStatus(w MetricWriter, s *admintypes.Status) {
 	if s.Backups != nil {
-		n.scheduled.Store(new(s.Backups.Schedule != nil))
+		w.Flag("holdfast_backup_scheduled", "Whether the cluster has a backup schedule.", s.Backups.Schedule != nil)
 	}
-	counts := map[string]int{}
+	counts := map[string]float64{}
 	for _, need := range s.Needs {
 		counts[need.Reason]++
 	}
-	n.counts.Store(&counts)
+	for _, reason := range needReasons() {
+		w.Gauge(needsMetric, needsHelp, counts[reason], "reason", reason)
+	}
 }
 
-// collect sends a metric for every reason, including zero counts, so that an alert rule can
-// distinguish a healthy member from a member whose status is unavailable.
-func (n *needCounts) collect(e metricWriter) {
-	counts := n.counts.Load()
-	if counts == nil {
-		return
-	}
-	if scheduled := n.scheduled.Load(); scheduled != nil {
-		e.gauge("holdfast_backup_scheduled", "Whether the cluster has a backup schedule.", boolToFloat(*scheduled))
-	}
-	for _, reason := range needReasons() {
-		e.gauge("holdfast_needs", "The number of cluster-wide problems that `holdfast status` reports, by reason.", float64((*counts)[reason]), "reason", reason)
-	}
+const needsMetric, needsHelp = "holdfast_needs", "The number of cluster-wide problems that `holdfast status` reports, by reason."
+
+// NoServers sends holdfast_needs for a Consul agent without a member, which has only this reason.
+func (w MetricWriter) NoServers(cutOff bool) {
+	w.Flag(needsMetric, needsHelp, cutOff, "reason", "no-servers")
 }

@@ -13,23 +13,23 @@ import (
 // would have after a failover.
 
 // Locate implements authority.Options.Locate.
-func (o *Monitor) Locate(ctx context.Context, t *pkitypes.Trust) error {
-	members, err := o.Members(ctx)
+func (m *Monitor) Locate(ctx context.Context, t *pkitypes.Trust) error {
+	members, err := m.Members(ctx)
 	if err != nil {
 		return err
 	}
-	for _, m := range members {
-		t.Endpoints = append(t.Endpoints, m.ClientURLs...)
-		if m.ID != o.MemberID() && m.Name != "" && o.contacts.of(m.ID).report == nil {
+	for _, peer := range members {
+		t.Endpoints = append(t.Endpoints, peer.ClientURLs...)
+		if peer.ID != m.MemberID() && peer.Name != "" && m.contacts.of(peer.ID).report == nil {
 			t.Partial = true
 		}
 	}
-	return failover.Succession{Member: o.Member}.Describe(ctx, t)
+	return failover.Succession{Member: m.Member}.Describe(ctx, t)
 }
 
 // StandbyEndpoints implements authority.Options.Standbys.
-func (o *Monitor) StandbyEndpoints() (endpoints []string, err error) {
-	list, err := o.Backups.Standbys(o.Life.Ctx)
+func (m *Monitor) StandbyEndpoints() (endpoints []string, err error) {
+	list, err := m.Backups.Standbys(m.Life.Ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -42,10 +42,10 @@ func (o *Monitor) StandbyEndpoints() (endpoints []string, err error) {
 
 // AllPublicEndpoints returns the public endpoints of this member, followed by the endpoints that
 // the other members have reported.
-func (o *Monitor) AllPublicEndpoints() []string {
-	out := member.PublicEndpoints(o.Config)
-	for _, p := range o.Replica.Status().Peers {
-		if r := o.contacts.of(p.ID).report; r != nil {
+func (m *Monitor) AllPublicEndpoints() []string {
+	out := member.PublicEndpoints(m.Config)
+	for _, p := range m.Replica.Status().Peers {
+		if r := m.contacts.of(p.ID).report; r != nil {
 			out = append(out, r.Public...)
 		}
 	}

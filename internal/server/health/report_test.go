@@ -6,6 +6,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"holdfast.dev/holdfast/internal/base/fault"
 )
 
 // TestPaceReports checks on a virtual clock that holdfast_needs does not keep the result of a round
@@ -37,4 +39,25 @@ func TestPaceReports(t *testing.T) {
 			t.Errorf("rounds began at %v, want %v", rounds, want)
 		}
 	})
+}
+
+func TestOnlyAnUnreachablePeerKeepsItsPreviousReport(t *testing.T) {
+	t.Parallel()
+	for name, test := range map[string]struct {
+		err              error
+		answers, invalid bool
+	}{
+		"invalid report":          {nil, true, true},
+		"release without reports": {fault.New(fault.Unsupported, "unknown method"), true, false},
+		"unreachable":             {context.DeadlineExceeded, false, false},
+	} {
+		c := contacts{by: map[uint64]contact{}}
+		c.record(2, []byte("{}"), nil)
+		if x := c.record(2, []byte("{"), test.err); x.answers != test.answers || (x.invalid != nil) != test.invalid || (x.report == nil) != test.answers {
+			t.Errorf("%s: got %+v, want %+v", name, x, test)
+		}
+		if x := c.record(2, []byte("{}"), nil); !x.answers || x.invalid != nil || x.report == nil {
+			t.Errorf("%s: a valid report afterward gives %+v", name, x)
+		}
+	}
 }

@@ -22,10 +22,10 @@ type auditReport struct {
 }
 
 // reportAudit returns this member's audit export problems, or nil if there are none.
-func (o *Monitor) reportAudit() *auditReport {
+func (m *Monitor) reportAudit() *auditReport {
 	var r auditReport
-	now := o.Env.Now()
-	for _, t := range o.Exports.Status() {
+	now := m.Env.Now()
+	for _, t := range m.o.Exports.Status() {
 		if t.Since != nil && now.Sub(*t.Since) >= auditLateAfter {
 			r.Late = max(r.Late, int64(now.Sub(*t.Since)/time.Second))
 			r.Pending = max(r.Pending, t.Pending)
@@ -37,7 +37,7 @@ func (o *Monitor) reportAudit() *auditReport {
 	if r == (auditReport{}) {
 		return nil
 	}
-	if size, most := o.Record.Usage(); r.Late > 0 {
+	if size, most := m.Record.Usage(); r.Late > 0 {
 		r.Full = min(100*size/most, 100)
 	}
 	return &r
@@ -66,15 +66,15 @@ func auditNeeds(name string, r *auditReport) (needs []admintypes.StatusNeed) {
 	return needs
 }
 
-func collectExports(e metricWriter, all []admintypes.AuditExport, now time.Time) {
+func collectExports(w MetricWriter, all []admintypes.AuditExport, now time.Time) {
 	for _, t := range all {
 		lag := 0.0
 		if t.Since != nil {
 			lag = max(now.Sub(*t.Since).Seconds(), 0)
 		}
-		e.gauge("holdfast_audit_export_pending_events", "The number of audit events that have not been delivered to an --audit-to target.", float64(t.Pending), "target", t.Target)
-		e.gauge("holdfast_audit_export_lag_seconds", "The age of the oldest audit event that has not been delivered to a target.", lag, "target", t.Target)
-		e.counter("holdfast_audit_export_failures_total", "The total number of failed attempts to send audit events to a target.", t.Failures, "target", t.Target)
-		e.counter("holdfast_audit_export_missed_events_total", "The total number of audit events that were deleted before they could be sent to a target.", t.Missed, "target", t.Target)
+		w.Gauge("holdfast_audit_export_pending_events", "The number of audit events that have not been delivered to an --audit-to target.", float64(t.Pending), "target", t.Target)
+		w.Gauge("holdfast_audit_export_lag_seconds", "The age of the oldest audit event that has not been delivered to a target.", lag, "target", t.Target)
+		w.counter("holdfast_audit_export_failures_total", "The total number of failed attempts to send audit events to a target.", t.Failures, "target", t.Target)
+		w.counter("holdfast_audit_export_missed_events_total", "The total number of audit events that were deleted before they could be sent to a target.", t.Missed, "target", t.Target)
 	}
 }

@@ -4,10 +4,12 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/api/pkitypes"
+	"holdfast.dev/holdfast/internal/consul/gossipkeys"
 	"holdfast.dev/holdfast/internal/server/memberagent"
 	"holdfast.dev/holdfast/internal/store/state"
 )
@@ -24,54 +26,51 @@ const (
 
 func agentNames(agents []pkitypes.Agent) string { return pkitypes.AgentNames(agents, len(agents)) }
 
-// assessAgents reports the Consul agents that have lost contact or are behind in a rotation.
-func (o *Monitor) assessAgents(ctx context.Context, s *admintypes.Status) {
+// checkAgents reports the Consul agents that have lost contact or are behind in a rotation.
+func (m *Monitor) checkAgents(ctx context.Context, a *assessment, gossip *gossipkeys.Service) {
 	// The agents do not belong to a drill, or to a cluster that has been replaced.
-	if o.Authority == nil || o.Authority.ClusterIssuers.Root() == nil || o.Core.FailedOver() || s.DrillOf != "" {
+	if m.Core.FailedOver() || a.DrillOf != "" {
 		return
 	}
-	r, err := o.Authority.ClusterRotation.Agents(ctx)
-	if err != nil {
-		s.Needs = append(s.Needs, admintypes.StatusNeed{Reason: needAgentSilent, What: fmt.Sprintf("cannot read the Consul agents: %v", err), Remedy: "check this member's log"})
+	r, err := m.Authority.ClusterRotation.Agents(ctx)
+	if a.failed(needAgentSilent, "read the Consul agents", err) {
 		return
 	}
-	if s.FeatureLevel >= state.AgentLevel { // earlier releases do not record the agents that call them
-		s.Needs = append(s.Needs, agentNeeds(needAgentSilent, "have lost contact with the cluster", r.Lost)...)
+	if a.FeatureLevel >= state.AgentLevel { // earlier releases do not record the agents that call them
+		a.Needs = append(a.Needs, agentNeeds(needAgentSilent, "have lost contact with the cluster", r.Lost)...)
 	}
-	if o.Env.Now().Sub(r.Since) < agentCatchUp {
+	if a.now.Sub(r.Since) < agentCatchUp {
 		r.Behind = slices.DeleteFunc(r.Behind, func(a pkitypes.Agent) bool { return a.Enrolled })
 	}
 	behind := "are behind in the rotation of the cluster CA, because they still use a certificate of the previous CA"
 	if r.Phase == pkitypes.Staged {
 		behind = "delay the rotation of the cluster CA, because they are not known to trust the new CA"
 	}
-	s.Needs = append(s.Needs, agentNeeds(needAgentBehind, behind, r.Behind)...)
-	s.Advice = append(s.Advice, unenrolledAdvice(r.Unenrolled)...)
-	s.Advice = append(s.Advice, o.gossipExposure(ctx)...)
+	a.Needs = append(a.Needs, agentNeeds(needAgentBehind, behind, r.Behind)...)
+	a.Advice = append(a.Advice, unenrolledAdvice(r.Unenrolled)...)
+	a.Advice = append(a.Advice, gossipExposure(ctx, gossip)...)
 	if r.InContact == 0 {
 		return
 	}
-	if names, err := o.GossipKeys.Behind(ctx); err != nil {
-		s.Advice = append(s.Advice, admintypes.StatusNeed{What: fmt.Sprintf("cannot determine which Consul agents have the current gossip keyring: %v", err), Remedy: "check this member's log"})
+	if names, err := gossip.Behind(ctx); err != nil {
+		a.advise(fmt.Sprintf("cannot determine which Consul agents have the current gossip keyring: %v", err), checkLog)
 	} else if len(names) > 0 {
-		s.Needs = append(s.Needs, admintypes.StatusNeed{
-			Reason: needAgentBehind, What: fmt.Sprintf("Consul agents have not confirmed the current gossip keyring (%d): %q", len(names), names[:min(len(names), 20)]),
-			Remedy: "check each agent's log, and that the agent can write to its data directory. " + revokeAgentAdvice,
-		})
+		a.problem(needAgentBehind, fmt.Sprintf("Consul agents have not confirmed the current gossip keyring (%d): %q", len(names), names[:min(len(names), 20)]),
+			"check each agent's log, and that the agent can write to its data directory. "+revokeAgentAdvice)
 	}
-	if d, err := memberagent.Describe(ctx, o.Member); err == nil && len(d.Gossip) == 0 {
-		s.Needs = append(s.Needs, admintypes.StatusNeed{Reason: needAgentSilent, What: "no member takes part in gossip, so the failure of a Consul agent's host is not detected", Remedy: gossipRemedy})
+	if d, err := memberagent.Describe(ctx, m.Member); !a.failed(needAgentSilent, "read the gossip addresses", err) && len(d.Gossip) == 0 {
+		a.problem(needAgentSilent, "no member takes part in gossip, so the failure of a Consul agent's host is not detected", gossipRemedy)
 	}
 }
 
 // gossipExposure advises a rotation for as long as a removed host may know a gossip key.
-func (o *Monitor) gossipExposure(ctx context.Context) []admintypes.StatusNeed {
+func gossipExposure(ctx context.Context, gossip *gossipkeys.Service) []admintypes.StatusNeed {
 	ctx, cancel := context.WithTimeout(ctx, time.Second) // status must also respond without a quorum
 	defer cancel()
 	advice := admintypes.StatusNeed{Remedy: "run `holdfast rotate gossip`"}
-	switch e, err := o.GossipKeys.Exposure(ctx); {
+	switch e, err := gossip.Exposure(ctx); {
 	case err != nil:
-		advice = admintypes.StatusNeed{What: fmt.Sprintf("cannot determine whether a revoked host knows the gossip key: %v", err), Remedy: "check this member's log"}
+		advice = admintypes.StatusNeed{What: fmt.Sprintf("cannot determine whether a revoked host knows the gossip key: %v", err), Remedy: checkLog}
 	case e.Member != "":
 		advice.What = fmt.Sprintf("a removed member (%s) may know the gossip key", e.Member)
 		if e.CAFirst {
@@ -109,8 +108,8 @@ func unenrolledAdvice(agents []pkitypes.Agent) []admintypes.StatusNeed {
 }
 
 // AgentSteps returns what the Consul agents need after a failover to this member.
-func (o *Monitor) AgentSteps(ctx context.Context) []admintypes.StatusNeed {
-	r, err := o.Authority.ClusterRotation.Agents(ctx)
+func (m *Monitor) AgentSteps(ctx context.Context) []admintypes.StatusNeed {
+	r, err := m.Authority.ClusterRotation.Agents(ctx)
 	if err != nil {
 		return []admintypes.StatusNeed{{What: fmt.Sprintf("cannot read the Consul agents (%v)", err), Remedy: "run `holdfast status`"}}
 	}
@@ -118,8 +117,25 @@ func (o *Monitor) AgentSteps(ctx context.Context) []admintypes.StatusNeed {
 	if slices.ContainsFunc(r.Lost, func(a pkitypes.Agent) bool { return a.Enrolled }) {
 		steps = append(steps, admintypes.StatusNeed{What: "enrolled Consul agents switch to this cluster if they can reach it", Remedy: "`holdfast status` names the agents that have not switched"})
 	}
-	if len(r.Lost)+r.InContact > 0 && o.Config.Listen.Gossip == "" {
+	if len(r.Lost)+r.InContact > 0 && m.Config.Listen.Gossip == "" {
 		steps = append(steps, admintypes.StatusNeed{What: "this member takes no part in gossip, which Consul agents need", Remedy: gossipRemedy})
 	}
 	return steps
+}
+
+// ACLMismatchRemedy tells an operator what to do if the ACL settings of Consul servers differ.
+const ACLMismatchRemedy = "give every server the same acl block, and restart the servers one at a time; to disable ACLs, set acl.enabled = false on every server"
+
+// checkACLs reports the Consul servers whose ACL settings differ from the cluster's policy.
+func (m *Monitor) checkACLs(_ context.Context, a *assessment) {
+	record := m.Core.Access.Enforcement()
+	var differing []string
+	for _, server := range a.members {
+		if r, ok := record.ReportOf(server.ID); ok && r.Settings != record.Policy {
+			differing = append(differing, fmt.Sprintf("%s is configured with %s", server.Name, r.Settings))
+		}
+	}
+	if len(differing) > 0 {
+		a.problem(needACLs, fmt.Sprintf("the cluster's ACL policy is %q, but %s", record.Policy, strings.Join(differing, ", and ")), ACLMismatchRemedy)
+	}
 }

@@ -1,0 +1,195 @@
+package health
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"strings"
+	"time"
+
+	"holdfast.dev/holdfast/internal/api/admintypes"
+	"holdfast.dev/holdfast/internal/api/pkitypes"
+	"holdfast.dev/holdfast/internal/pki/authority"
+	"holdfast.dev/holdfast/internal/pki/kmskeys"
+)
+
+// authorityWarning is how long before its expiry a CA is reported. The period is long because every
+// client that trusts the CA has to be updated.
+const authorityWarning = 90 * 24 * time.Hour
+
+// checkAuthorities lists the CAs that expire soon.
+func (m *Monitor) checkAuthorities(ctx context.Context, a *assessment) {
+	list, err := m.Authority.Directory.AllApplied(ctx)
+	if a.failed(needAuthority, "read the CAs", err) {
+		return
+	}
+	for _, ca := range list {
+		if need, ok := expiringAuthority(ca, a.now); ok {
+			a.Needs = append(a.Needs, need)
+		}
+	}
+}
+
+func expiringAuthority(a *authority.CA, now time.Time) (admintypes.StatusNeed, bool) {
+	c := a.Certificate()
+	if c == nil || a.Ended != nil || c.NotAfter.Sub(now) > min(authorityWarning, c.NotAfter.Sub(c.NotBefore)/4) {
+		return admintypes.StatusNeed{}, false
+	}
+	verb := "expires"
+	if now.After(c.NotAfter) {
+		verb = "expired"
+	}
+	need := admintypes.StatusNeed{Reason: needAuthority, What: fmt.Sprintf("CA %s %s on %s, and its certificates are not valid after that date", a.Name, verb, c.NotAfter.UTC().Format("2006-01-02"))}
+	name, _, _ := strings.Cut(a.Name, ".")
+	switch a.Mode {
+	case pkitypes.ModeRoot:
+		need.Remedy = "rotate the CA with `holdfast rotate ca services`, then rotate each internal CA, because internal CAs expire with this CA"
+	case pkitypes.ModeRole:
+		need.Remedy = "this is the cluster's own CA: rotate it with `holdfast rotate ca`, which does not disconnect any client"
+	case pkitypes.ModeExternal:
+		need.Remedy = "have the parent CA sign its CSR again, then run `holdfast ca accept`"
+	case pkitypes.ModeInternal, pkitypes.ModeSelfSigned:
+		need.Remedy = fmt.Sprintf("rotate it with `holdfast rotate ca %s`. Alternatively, create a new CA with `holdfast ca init`, configure clients to trust both CAs, and reissue the certificates from the new CA", name)
+	}
+	return need, true
+}
+
+// checkRemoved reports the access that the hosts of removed members still have.
+func (m *Monitor) checkRemoved(ctx context.Context, a *assessment) {
+	spared, err := m.Authority.Removals.SparedAdmins(ctx)
+	e, other := m.Authority.Removals.ExposedKeys(ctx)
+	a.failed(needRemovedHost, "determine which keys removed members had", cmp.Or(err, other))
+	for _, admin := range spared {
+		a.problem(needRemovedHost, fmt.Sprintf("admin certificate %s on the host of removed member %s has not been revoked, because no other admin certificate is valid", admin.Serial, admin.Member),
+			"issue another admin certificate with `holdfast ca issue admin --name NAME --out DIR`; the old certificate is then revoked automatically")
+	}
+	if e == nil {
+		return
+	}
+	if e.Public {
+		a.problem(needRemovedHost, fmt.Sprintf("ACME, EST and cfssl clients still trust the previous root, so the host of removed member %s can impersonate the public port", e.Member),
+			"run `holdfast rotate ca --finish` once these clients have the current root, and then remove the previous root from the clients; `holdfast rotate status` lists the clients")
+	}
+	if !m.Core.FailedOver() { // hosts and agents follow the successor, so the keys must be rotated there
+		a.Advice = append(a.Advice, rotationAdvice(e))
+	}
+}
+
+// rotationAdvice recommends rotating keys after a member was removed. This is advice rather than a
+// problem, because only the operator knows what happened to that member's disk.
+func rotationAdvice(e *pkitypes.ExposedKeys) admintypes.StatusNeed {
+	const most = 6
+	what := strings.Join(e.What[:min(len(e.What), most)], ", ")
+	if len(e.What) > most {
+		what += fmt.Sprintf(" and %d more", len(e.What)-most)
+	}
+	advice := admintypes.StatusNeed{
+		What:   fmt.Sprintf("the member %s was removed on %s and had access to keys that are still valid: %s", e.Member, e.At.Format(time.DateOnly), what),
+		Remedy: "run `holdfast rotate --all` unless you are sure that the removed member's disk and memory cannot be compromised; `holdfast rotate status` shows the progress",
+	}
+	if len(e.Credentials) > 0 {
+		advice.Remedy += ". Also replace these credentials and revoke them with `holdfast credential revoke ID`: " + strings.Join(e.Credentials[:min(len(e.Credentials), most)], ", ")
+	}
+	return advice
+}
+
+// maxExpiringIssued is the maximum number of expiring certificates that the status lists.
+const maxExpiringIssued = 10
+
+// checkIssued lists up to maxExpiringIssued issued certificates that expire soon and have not
+// been renewed.
+func (m *Monitor) checkIssued(ctx context.Context, a *assessment) {
+	list, count, err := m.Authority.Expirations.ExpiringSoon(ctx, maxExpiringIssued)
+	if a.failed(needIssued, "read the issued certificates", err) {
+		return
+	}
+	for _, e := range list {
+		a.Needs = append(a.Needs, expiringCertificate(e, a.now))
+	}
+	if more := count - int64(len(list)); more > 0 {
+		a.problem(needIssued, fmt.Sprintf("%d more issued certificates expire soon or have expired, and have not been renewed", more),
+			"list them with `holdfast ca certs --expiring 30d`")
+	}
+}
+
+func expiringCertificate(e pkitypes.ExpiringCertificate, now time.Time) admintypes.StatusNeed {
+	verb, names := "expires", ""
+	if now.After(e.NotAfter) {
+		verb = "expired"
+	}
+	if len(e.Names) > 0 {
+		names = " (" + strings.Join(e.Names[:min(len(e.Names), 3)], ", ") + ")"
+	}
+	action := "on its host, run `holdfast ca renew DIR`, or run `holdfast cert agent DIR` to renew it automatically"
+	if strings.HasPrefix(e.By, authority.ACMEAccount) {
+		action = "check the ACME client on its host"
+	}
+	if e.UngrantedName != "" {
+		action = fmt.Sprintf("it cannot be renewed, because its grant does not allow its common name. If its holder may use that name, "+
+			"run `holdfast ca grant %s --to WHO --profile %s --name %q`, and request a new certificate with that grant", e.Authority, e.Profile, e.UngrantedName)
+	}
+	if e.Over {
+		action = "that CA no longer issues certificates: request a certificate from another CA"
+	}
+	return admintypes.StatusNeed{
+		Reason: needIssued,
+		What: fmt.Sprintf("certificate %s%s from CA %s %s on %s and has not been renewed; it was requested by %s", e.Subject, names, e.Authority, verb,
+			e.NotAfter.UTC().Format("2006-01-02"), e.By),
+		Remedy: fmt.Sprintf("%s. If the certificate is no longer needed, run `holdfast ca revoke %s %s --reason cessationOfOperation`", action, e.Authority, e.Serial),
+	}
+}
+
+// maxUnrecorded is the maximum number of unrecorded certificates that the status lists.
+const maxUnrecorded = 10
+
+// checkUnrecorded lists the valid certificates that clients have used, and that this cluster
+// has no record of issuing.
+func (m *Monitor) checkUnrecorded(ctx context.Context, a *assessment) {
+	list, err := m.Authority.Unrecorded.Accepted(ctx, maxUnrecorded+1)
+	if a.failed(needUnrecorded, "read the unrecorded certificates", err) {
+		return
+	}
+	for _, c := range list[:min(len(list), maxUnrecorded)] {
+		a.problem(needUnrecorded, fmt.Sprintf("the %s certificate of %q was used, but this cluster has no record of issuing it; a restored copy issued it, or a recovery lost its record", c.Kind, c.Subject),
+			"if its holder should have access, issue a replacement first. Then run `holdfast credential revoke "+c.ID+"`")
+	}
+	if len(list) > maxUnrecorded {
+		a.problem(needUnrecorded, "more unrecorded certificates were used", "list them with `holdfast credential list --by '(unrecorded)'`")
+	}
+}
+
+// maxCollisions is the maximum number of colliding certificates that the status lists.
+const maxCollisions = 10
+
+// checkNames lists the client certificates whose requester chose the name of another subject or
+// user. Such a certificate predates that identity, or was issued by an earlier release.
+func (m *Monitor) checkNames(ctx context.Context, a *assessment) {
+	list, err := m.Authority.Inventory.Collisions(ctx)
+	if a.failed(needNameCollision, "check the common names of certificates", err) {
+		return
+	}
+	for _, c := range list[:min(len(list), maxCollisions)] {
+		a.problem(needNameCollision, fmt.Sprintf("name collision: %q holds a client certificate from CA %s with the common name %q, which belongs to another subject or user", c.By, c.Authority, c.Subject),
+			"if its holder should have access, issue a replacement first. Then run `holdfast credential revoke "+c.ID+"`")
+	}
+	if len(list) > maxCollisions {
+		a.problem(needNameCollision, "more client certificates have the name of another subject or user", "resolve the listed collisions to see the others")
+	}
+}
+
+// checkKMSKeys lists the disabled keys with which a client has tried to decrypt, on any reachable
+// member.
+func (m *Monitor) checkKMSKeys(ctx context.Context, a *assessment) {
+	var all []kmskeys.Refusal
+	for _, r := range a.reports {
+		all = append(all, r.KMSRefusals...)
+	}
+	refusals, err := m.o.KMSKeys.Unresolved(ctx, all)
+	if a.failed(needKMSKey, "read the disabled KMS keys", err) {
+		return
+	}
+	for _, r := range refusals {
+		a.problem(needKMSKey, fmt.Sprintf("a client needs the disabled KMS key %s; refused decryptions: %d, most recently at %s", r.KeyID, r.Count, r.Last.UTC().Format(time.RFC3339)),
+			fmt.Sprintf("if the client should be able to read its data, run `holdfast kms enable %s`; `holdfast audit show` identifies the client", r.KeyID))
+	}
+}

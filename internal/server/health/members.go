@@ -1,0 +1,284 @@
+package health
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"holdfast.dev/holdfast/internal/api/admintypes"
+	"holdfast.dev/holdfast/internal/base/config"
+	"holdfast.dev/holdfast/internal/base/diskspace"
+	"holdfast.dev/holdfast/internal/store/state"
+)
+
+// This file turns the members' reports into information for operators: which members are
+// unreachable, how many more failures the cluster can tolerate, and what to do.
+
+// assessMembers fills in the fields that depend on the members' reports. It lists the most severe
+// problems first.
+func (a *assessment) assessMembers() {
+	for i := range a.Members {
+		m := &a.Members[i]
+		if r := a.reports[m.ID]; r != nil {
+			describeMember(m, r)
+		}
+		if !m.Answers {
+			m.LastHeard = lastHeard(m.ID, a.reports, a.now)
+		}
+	}
+	a.Quorum, a.CutOff = quorumOf(a.Status), cutOff(a.Status)
+	a.Needs, a.Advice, a.AlarmDetails = []admintypes.StatusNeed{}, recoveryAdvice(a.Status, a.reports), []admintypes.StatusAlarm{}
+	a.assessQuorum()
+	a.assessUnreachable()
+	a.assessAlarms()
+	for _, m := range a.Members {
+		if r := a.reports[m.ID]; r != nil {
+			a.assessReport(m.ID, r)
+		} else if a.invalid[m.ID] {
+			a.problem(needMember, a.NameOf(m.ID)+" sent an invalid report, so its health is unknown", "run `holdfast status` against that member, and "+checkLog)
+		}
+	}
+}
+
+// describeMember fills in the fields that come from the member's own report.
+func describeMember(m *admintypes.StatusMember, r *memberReport) {
+	m.Version, m.AppliedIndex, m.Repairs = r.Version, r.AppliedIndex, r.Repair != nil
+	if r.FreeDisk >= 0 {
+		m.Disk = &admintypes.StatusDisk{Free: r.FreeDisk, Total: r.TotalDisk, Reserve: r.Reserve}
+	}
+	if len(r.Certificates) > 0 {
+		m.Certificate = new(slices.MinFunc(r.Certificates, func(a, b admintypes.StatusCertificate) int { return a.NotAfter.Compare(b.NotAfter) }))
+	}
+}
+
+// recoveryAdvice recommends creating a recovery code unless a member already has a recovery code.
+// One code is enough, because every member's data directory contains all the data.
+func recoveryAdvice(s *admintypes.Status, reports map[string]*memberReport) []admintypes.StatusNeed {
+	for _, r := range reports {
+		if r.RecoveryCode {
+			return []admintypes.StatusNeed{}
+		}
+	}
+	what, remedy := "this member has no recovery code: if its key encryption key (KEK) is lost, all data is lost", "run `holdfast seal recovery create` and store the code in a safe place"
+	if len(s.Members) > 1 {
+		what = "no member has a recovery code: if the members' key encryption keys (KEKs) are lost, all data is lost"
+	}
+	if s.Mode != string(config.ModeServer) {
+		remedy = "stop a member, run `holdfast seal recovery create --data-dir DIR` and store the code in a safe place"
+	}
+	return []admintypes.StatusNeed{{What: what, Remedy: remedy}}
+}
+
+// lastHeard returns the last time that any member heard from the member with the given ID.
+func lastHeard(id string, reports map[string]*memberReport, now time.Time) *time.Time {
+	var newest *time.Time
+	for _, r := range reports {
+		if ago, ok := r.Silent[id]; ok {
+			if at := now.Add(-time.Duration(ago) * time.Second).Truncate(time.Second); newest == nil || at.After(*newest) {
+				newest = &at
+			}
+		}
+	}
+	return newest
+}
+
+// quorumOf counts the voting members and computes how many more failures the cluster tolerates.
+func quorumOf(s *admintypes.Status) admintypes.StatusQuorum {
+	var q admintypes.StatusQuorum
+	for _, m := range s.Members {
+		if !m.Learner {
+			q.Voters++
+			if m.Answers {
+				q.Answer++
+			}
+		}
+	}
+	q.Needed = q.Voters/2 + 1
+	q.CanLose = max(q.Answer-q.Needed, -1)
+	switch {
+	case q.CanLose < 0:
+		q.Text = fmt.Sprintf("no quorum: %s and %d are required, so the cluster cannot accept writes", answering(q), q.Needed)
+	case q.Voters == 1:
+		q.Text = "a single-member cluster tolerates no failure"
+	case q.CanLose == 0:
+		q.Text = "one more failure will stop writes"
+	case q.CanLose == 1:
+		q.Text = "the cluster tolerates one more failure"
+	default:
+		q.Text = fmt.Sprintf("the cluster tolerates %d more failures", q.CanLose)
+	}
+	return q
+}
+
+func answering(q admintypes.StatusQuorum) string {
+	if q.Answer == 1 {
+		return fmt.Sprintf("1 of %d voting members is reachable", q.Voters)
+	}
+	return fmt.Sprintf("%d of %d voting members are reachable", q.Answer, q.Voters)
+}
+
+// cutOff reports whether the cluster has other members and all of them are unreachable.
+func cutOff(s *admintypes.Status) bool {
+	return len(s.Members) > 1 && !slices.ContainsFunc(s.Members, func(m admintypes.StatusMember) bool { return m.Answers && m.ID != s.Member })
+}
+
+// assessAlarms determines the cause and remedy of each alarm, using the members' disk reports.
+func (a *assessment) assessAlarms() {
+	for _, alarm := range a.own.Alarms {
+		id := admintypes.HexID(alarm.Member)
+		x, reason := admintypes.StatusAlarm{Member: id}, needCorrupt
+		switch alarm.Kind {
+		case state.AlarmNoSpace:
+			x.Alarm, reason = "NOSPACE", needNoSpace
+			x.Cause, x.Remedy = a.noSpace(id)
+		case state.AlarmCorrupt:
+			x.Alarm = "CORRUPT"
+			x.Cause = "the data on " + a.NameOf(id) + " differs from the data on the other members"
+			x.Remedy = fill(a.remedies.differs, admintypes.StatusMember{ID: id})
+		default:
+			x.Alarm, x.Cause, x.Remedy = fmt.Sprint(alarm.Kind), "this release does not recognize the alarm", "upgrade this member"
+		}
+		a.AlarmDetails = append(a.AlarmDetails, x)
+		a.problem(reason, "alarm "+x.Alarm+": "+x.Cause, x.Remedy)
+	}
+}
+
+const quotaRemedy = compactRemedy + ", or raise the quota on every member (--quota-backend-bytes, " +
+	"or limits.quota-bytes for `holdfast server`). Then run `holdfast ctl alarm disarm`"
+
+func (a *assessment) noSpace(id string) (cause, remedy string) {
+	name, r := a.NameOf(id), a.reports[id]
+	switch {
+	case a.Quota > 0 && a.SizeInUse > a.Quota:
+		return fmt.Sprintf("the store uses %d bytes, and its quota is %d", a.SizeInUse, a.Quota), quotaRemedy
+	case r != nil && r.FreeDisk >= 0 && r.Reserve >= 0 && r.FreeDisk < diskspace.ClearLevel(r.Reserve, r.TotalDisk):
+		return fmt.Sprintf("the disk of %s has %d bytes free, and the reserve is %d", name, r.FreeDisk, r.Reserve),
+			fmt.Sprintf("free up space on that disk, enlarge it, or %s; the alarm clears automatically when %d bytes are free", a.remedies.shrink, diskspace.ClearLevel(r.Reserve, r.TotalDisk))
+	case a.Quota > 0 && a.SizeInUse+a.largest > a.Quota:
+		return fmt.Sprintf("the store uses %d bytes, and a request would have exceeded its quota of %d", a.SizeInUse, a.Quota), quotaRemedy
+	case r == nil:
+		return name + " ran out of quota or disk space and is now unreachable", "check that member and free up space, then " + a.remedies.disarm
+	}
+	return name + " ran out of quota or disk space, but has enough space now", a.remedies.disarm
+}
+
+func (a *assessment) assessQuorum() {
+	switch {
+	case a.CutOff:
+		var urls []string
+		for _, m := range a.Members {
+			if m.ID != a.Member {
+				urls = append(urls, m.ClientURLs...)
+			}
+		}
+		a.problem(needReach, fmt.Sprintf("%s cannot reach any other member: either this member is isolated or all other members are down. This status may be out of date; %s", a.NameOf(a.Member), a.Quorum.Text),
+			"query another member (--endpoints "+cmp.Or(strings.Join(urls, ","), "URL")+"). If none responds, start them. "+a.remedies.lostQuorum)
+	case a.Quorum.CanLose < 0:
+		a.problem(needQuorum, a.Quorum.Text, "start the members listed below. "+a.remedies.lostQuorum)
+	case a.Leader == "" && a.leaderless > leaderlessAfter:
+		a.problem(needLeader, fmt.Sprintf("there has been no leader for %s, although %s", a.leaderless.Round(time.Second), answering(a.Quorum)),
+			"some members cannot reach each other: compare their logs, and check the peer addresses below")
+	}
+}
+
+// assessReport lists the problems and the advice in the report of one member.
+func (a *assessment) assessReport(id string, r *memberReport) {
+	name := a.NameOf(id)
+	switch {
+	case r.Repair != nil && r.Repair.Waits:
+		a.problem(needState, fmt.Sprintf("the state of %s is corrupt, and it has been waiting for an intact copy from another member for %s", name, time.Duration(r.Repair.Since)*time.Second),
+			"check that member's log for the cause, start the other members, and upgrade any members that run an earlier release; the repair then continues automatically")
+	case r.Repair != nil: // no action needed
+	case r.Damage > 0:
+		a.problem(needFiles, fmt.Sprintf("corrupt files on %s: %d", name, r.Damage), "check that member's log for the file names, and replace the member before it needs those files")
+	}
+	a.Needs = append(a.Needs, diskNeeds(name, r.Disk)...)
+	a.Needs = append(a.Needs, auditNeeds(name, r.Audit)...)
+	for _, p := range r.Keys {
+		a.problem(p.Reason, name+": "+p.Text, a.sealRemedy(id, p.Hint))
+	}
+	for _, c := range r.Certificates {
+		if what, remedy := expiring(c, a.now); what != "" {
+			a.problem(needCertificate, name+": "+what, remedy)
+		}
+	}
+	for _, x := range r.Advice {
+		a.advise(name+": "+x.What, "on its host, "+a.sealRemedy(a.Member, x.Remedy))
+	}
+}
+
+// sealRemedy adds to remedy how its seal commands reach the member id.
+func (a *assessment) sealRemedy(id, remedy string) string {
+	switch {
+	case !strings.Contains(remedy, "holdfast seal"):
+	case a.Mode == string(config.ModeServer) && id != a.Member:
+		remedy += ". Add --member " + id + " to each seal command"
+	case a.Mode == string(config.ModeConsul) && !strings.Contains(remedy, "ADMIN-SOCKET"):
+		remedy += ". Each seal command requires --endpoints unix://ADMIN-SOCKET, or --data-dir DIR while the agent is stopped"
+	}
+	return remedy
+}
+
+// leaderlessAfter is how long the cluster can be without a leader before that is reported as a
+// problem. A normal election takes less time.
+const leaderlessAfter = 10 * time.Second
+
+// assessUnreachable lists the unreachable members. The first entry also describes the effect on
+// the quorum.
+func (a *assessment) assessUnreachable() {
+	before := len(a.Needs)
+	for _, m := range a.Members {
+		if m.Answers {
+			continue
+		}
+		name := a.NameOf(m.ID)
+		what := name + " is unreachable"
+		remedy := "restart it. If it is permanently lost, " + fill(a.remedies.replace, m)
+		if m.Name == "" {
+			remedy = "start it, or remove it with " + fill(a.remedies.remove, m)
+		}
+		successor, replaced := state.Successor(m.PeerURLs)
+		if replaced {
+			remedy = "no action is needed if it is lost: it will be removed once its replacement has caught up. If it is only stopped, start it now to keep both members"
+		}
+		if a.Quorum.CanLose < 0 {
+			remedy = "start it"
+		}
+		switch {
+		case m.Name == "":
+			what = name + " was added but has never started"
+		case m.LastHeard != nil:
+			what += fmt.Sprintf(", last seen at %s (%s ago)", m.LastHeard.UTC().Format("2006-01-02 15:04:05 UTC"), a.now.Sub(*m.LastHeard).Round(time.Second))
+		default:
+			what += ", and no running member has seen it since startup"
+		}
+		if replaced {
+			what += ", and " + a.NameOf(admintypes.HexID(successor)) + " is replacing it"
+		}
+		if len(a.Needs) == before && !m.Learner && a.Quorum.CanLose == 0 {
+			what += "; " + a.Quorum.Text
+		}
+		a.problem(needMember, what, remedy)
+	}
+}
+
+// expiring returns a warning if a certificate has less than a quarter of its lifetime or 30 days
+// left, whichever is shorter. Automatically renewed certificates are renewed after two thirds of
+// their lifetime, so a warning is returned for them only when one sixth of the lifetime remains,
+// which indicates a failed renewal.
+func expiring(c admintypes.StatusCertificate, now time.Time) (what, remedy string) {
+	left, life := c.NotAfter.Sub(now), c.NotAfter.Sub(c.NotBefore)
+	if c.RenewsItself && left > life/6 || left > min(life/4, 30*24*time.Hour) {
+		return "", ""
+	}
+	what = fmt.Sprintf("its %s certificate on the %s side expires on %s", c.Use, c.Side, c.NotAfter.UTC().Format("2006-01-02 15:04 UTC"))
+	if left <= 0 {
+		what = fmt.Sprintf("its %s certificate on the %s side expired on %s", c.Use, c.Side, c.NotAfter.UTC().Format("2006-01-02 15:04 UTC"))
+	}
+	if c.RenewsItself {
+		return what + " and has not been renewed automatically", "check the member's log for the cause; renewal requires a leader"
+	}
+	return what, "put a new certificate and key in the same files; the member reloads them within a second"
+}
