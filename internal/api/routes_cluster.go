@@ -10,7 +10,7 @@ import (
 
 // Routes about the cluster and its members.
 var (
-	Status = get[None, admintypes.Status]("Status", "status", Server|Etcd, inHandler(policy.StatusRead),
+	Status = get[None, admintypes.Status]("Status", "status", members, inHandler(policy.StatusRead),
 		"Describes the member and assesses the health of its cluster.")
 	Hashes = get[url.Values, admintypes.HashesAnswer]("Hashes", "hashes", Server|Etcd, inHandler(policy.HashAll),
 		"Returns checksums of the member's keyspaces, at the latest revisions or at those in a query such as ?catalog=7.")

@@ -253,12 +253,19 @@ test("holdfast etcd shows its insecure settings, and helps a user who may not re
   await host.kill();
 });
 
-test("with a Consul agent, the overview leads to the pages that work", async () => {
-  const agent = await startAgent();
-  const tab = await openUI(agent);
-  await tab.shows("a Consul agent does not serve");
-  await tab.shows(new RegExp(`${agent.address}:18300\\s*Leader`));
-  assert.match(await paste(agent, await equivalent(tab)), /leader/);
+test("a Consul server has an overview, and a client agent lists the servers", async () => {
+  const server = await startAgent();
+  const agent = await startAgent({ name: "a2", join: server });
+  const limited = await openUI(agent);
+  await limited.shows("requires an upgraded Consul server");
+  await limited.shows(new RegExp(`${server.address}:18300\\s*Leader`));
+  assert.match(await paste(agent, await equivalent(limited)), /leader/);
+  await limited.check();
+  await limited.close();
+
+  const tab = await openUI(server);
+  await tab.shows("No problems found");
+  assert.match(await paste(server, await equivalent(tab)), /no problems found/);
   await tab.check();
   await tab.click("Backups");
   await tab.shows("This cluster has no backup schedule");

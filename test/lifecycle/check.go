@@ -166,8 +166,16 @@ func standbyLine(h *host) string {
 	return fmt.Sprintf("on %s follow status --data-dir %[1]s/data", h)
 }
 
-// awaitStandby waits until a standby reports that it has everything up to a time.
+// awaitStandby waits until a standby has everything up to a time, and is ready for a failover.
 func (w *world) awaitStandby(h *host, since instant) {
+	w.awaitStandbyCopy(h, since)
+	if !h.released {
+		w.unrecorded(func() { w.eventually("%s --check", standbyLine(h)) })
+	}
+}
+
+// awaitStandbyCopy waits until a standby reports that it has everything up to a time.
+func (w *world) awaitStandbyCopy(h *host, since instant) {
 	filter := fmt.Sprintf(`.state == "following" and .cluster == "%s" and .covered > "%s"`, w.history.ref, since.ref)
 	awaitJSON(&w.shell, standbyLine(h)+" -o json", filter, func(s standbyStatus) bool {
 		if !h.Running() {
@@ -175,9 +183,6 @@ func (w *world) awaitStandby(h *host, since instant) {
 		}
 		return s.State == "following" && s.Cluster == w.history.cluster && s.Covered.After(since.Time)
 	})
-	if !h.released {
-		w.unrecorded(func() { w.eventually("%s --check", standbyLine(h)) })
-	}
 }
 
 // checkStatus requires that `holdfast status --check` passes, now that all invariants hold. Where

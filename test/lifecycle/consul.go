@@ -168,6 +168,11 @@ func (w *world) checkConsul() {
 	}
 	w.checkTokens()
 	w.checkTLS()
+	for _, h := range w.members {
+		if !h.released {
+			w.unrecorded(func() { w.eventually("healthy %s", h) })
+		}
+	}
 }
 
 // raftConfiguration is the answer to /v1/operator/raft/configuration.

@@ -128,7 +128,7 @@ func (w *world) providerOutage() {
 	w.awaitWrites(3)
 	since := w.now()
 	for _, h := range w.standbys {
-		w.awaitStandby(h, since)
+		w.awaitStandbyCopy(h, since)
 	}
 	if w.backups.scheduled {
 		w.awaitCovered(since)

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"holdfast.dev/holdfast/internal/api/backuptypes"
+	"holdfast.dev/holdfast/internal/base/fault"
 )
 
 // NameOf formats a member's name and ID for use in messages.
@@ -202,3 +203,10 @@ func RestartBlocker(keys SealState) *StatusNeed {
 
 // ReasonFormer is the reason of a problem with the cluster on the other side of a failover.
 const ReasonFormer = "former-cluster"
+
+// ErrClientAgent is the response of a Consul client agent to a status request.
+var ErrClientAgent = fault.New(fault.Unavailable, "this is a Consul client agent, which has no cluster status").
+	WithHint("pass the address of a server in --endpoints; `holdfast consul members` lists the servers")
+
+// ConsulStatusHint is the hint with which a Consul server denies a status request.
+const ConsulStatusHint = "set CONSUL_HTTP_TOKEN or CONSUL_HTTP_TOKEN_FILE to a token with operator:read"

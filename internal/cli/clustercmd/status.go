@@ -1,6 +1,7 @@
 package clustercmd
 
 import (
+	"cmp"
 	"fmt"
 	"io"
 	"strings"
@@ -9,6 +10,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"holdfast.dev/holdfast/internal/api/admintypes"
+	"holdfast.dev/holdfast/internal/base/config"
 	"holdfast.dev/holdfast/internal/cli/cmdutil"
 )
 
@@ -108,8 +110,13 @@ func printStatus(w io.Writer, s *admintypes.Status, now time.Time) error {
 		role = "no leader known"
 	}
 	line("member", "%s %s, %s", s.Member, s.Name, role)
-	line("revision", "%d (term %d, index %d, applied %d)", s.Revision, s.Term, s.RaftIndex, s.AppliedIndex)
-	line("size", "%s in use, %s on disk, quota %s", formatBytes(s.SizeInUse), formatBytes(s.Size), formatBytes(s.Quota))
+	if s.Mode == string(config.ModeConsul) { // the revision and the quota describe etcd keys
+		line("raft", "term %d, index %d, applied %d", s.Term, s.RaftIndex, s.AppliedIndex)
+		line("size", "%s on disk", formatBytes(s.Size))
+	} else {
+		line("revision", "%d (term %d, index %d, applied %d)", s.Revision, s.Term, s.RaftIndex, s.AppliedIndex)
+		line("size", "%s in use, %s on disk, quota %s", formatBytes(s.SizeInUse), formatBytes(s.Size), formatBytes(s.Quota))
+	}
 	line("connections", "%d", s.Connections)
 	line("encryption", "key %s, generation %d, unlocked by %s", s.Sealing.Fingerprint, s.Sealing.Generation, s.Sealing.Key)
 	line("", "%s", s.Sealing.Protects)
@@ -157,7 +164,7 @@ func printStatus(w io.Writer, s *admintypes.Status, now time.Time) error {
 		if name == "" {
 			name = "(not started)"
 		}
-		tw.Printf("  %s %s\t%s%s\tpeers %s\tclients %s\t%s\n", mark, m.ID, name, kind, strings.Join(m.PeerURLs, ","), strings.Join(m.ClientURLs, ","), reachability(s, m))
+		tw.Printf("  %s %s\t%s%s\tpeers %s\tclients %s\t%s\n", mark, m.ID, name, kind, strings.Join(m.PeerURLs, ","), cmp.Or(strings.Join(m.ClientURLs, ","), "-"), reachability(s, m))
 	}
 	if err := tw.Flush(); err != nil {
 		return err

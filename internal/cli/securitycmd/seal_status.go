@@ -10,6 +10,7 @@ import (
 
 	"holdfast.dev/holdfast/internal/api"
 	"holdfast.dev/holdfast/internal/api/admintypes"
+	"holdfast.dev/holdfast/internal/base/config"
 	"holdfast.dev/holdfast/internal/base/userfile"
 	"holdfast.dev/holdfast/internal/cli/cmdutil"
 )
@@ -60,7 +61,7 @@ func (t *sealTarget) printFirstStatus(cmd *cobra.Command) error {
 		fmt.Fprintln(cmd.ErrOrStderr(), "warning: --seal-kek and --made-by have no effect without --data-dir")
 	}
 	status, summaryErr := api.Status.Call(cmd.Context(), &t.Target, api.None{})
-	if summaryErr != nil && !errors.Is(summaryErr, admintypes.ErrNoRoute) && !errors.Is(summaryErr, admintypes.ErrSealOnly) { // not every endpoint has a status route
+	if summaryErr != nil && !errors.Is(summaryErr, admintypes.ErrNoRoute) && !errors.Is(summaryErr, admintypes.ErrSealOnly) && !errors.Is(summaryErr, admintypes.ErrClientAgent) { // not every endpoint has a status route
 		return summaryErr
 	}
 	s, err := t.call(cmd.Context(), admintypes.SealRequest{Op: admintypes.SealStatus, Member: status.Member})
@@ -70,7 +71,7 @@ func (t *sealTarget) printFirstStatus(cmd *cobra.Command) error {
 	case err == nil:
 		printSealState(cmd.OutOrStdout(), s)
 		return nil
-	case summaryErr != nil || cmd.Context().Err() != nil:
+	case summaryErr != nil || status.Mode == string(config.ModeConsul) || cmd.Context().Err() != nil:
 		return err
 	case !errors.Is(err, errEarlierMember):
 		fmt.Fprintf(cmd.ErrOrStderr(), "warning: the configured source was not tested, and rotations are not shown: %v\n", err)

@@ -117,7 +117,7 @@ func classify(err error) error {
 	switch {
 	case err == nil, errors.Is(err, context.Canceled):
 		return err
-	case errors.Is(err, admintypes.ErrNoRoute):
+	case errors.Is(err, admintypes.ErrNoRoute), errors.Is(err, admintypes.ErrClientAgent):
 		return ErrNotServed
 	case errors.Is(err, fault.ErrUserEmpty):
 		return errNoUser

@@ -11,6 +11,7 @@ import (
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/api/backuptypes"
 	"holdfast.dev/holdfast/internal/base/diskspace"
+	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/console/backend"
 	"holdfast.dev/holdfast/internal/console/web"
 )
@@ -122,11 +123,13 @@ type limitedPage struct {
 // has no status.
 func withoutStatus(r *web.Request, cause error) web.View {
 	page := &limitedPage{Problem: web.ProblemOf(cause)}
-	view := web.View{Template: "overview-limited", Title: "Overview", Data: page}
+	view := web.View{Template: "overview-limited", Title: "Overview", Data: page, Refresh: badgeEvery}
 	if !errors.Is(cause, backend.ErrNotServed) {
 		// Each refusal is an audit event, so repeat the request only rarely.
 		view.Refresh = time.Minute
-		return view
+		if fault.From(cause).Hint != admintypes.ConsulStatusHint {
+			return view
+		}
 	}
 	ctx, cancel := r.Brief()
 	defer cancel()
@@ -136,7 +139,6 @@ func withoutStatus(r *web.Request, cause error) web.View {
 			page.Servers = nil
 		}
 	}
-	view.Refresh = badgeEvery
 	return view
 }
 

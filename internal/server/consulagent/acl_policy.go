@@ -69,7 +69,7 @@ func (a *Agent) underPolicy(who policy.Principal) policy.Principal {
 func (a *Agent) awaitPolicy(ctx context.Context) error {
 	for waited := time.Duration(0); a.config.Consul.Server && a.voter() == nil && !a.acl.tokens.Enabled(); waited += leaderPeriod {
 		if a.member.Load() == nil {
-			return ErrNoCluster.WithHint("send the request to another server")
+			return errNotJoined
 		}
 		if waited >= holdTime || !wait.For(ctx, leaderPeriod) {
 			return core.ErrNoLeader.WithHint("this server has not caught up with its cluster yet; send the request to another server")

@@ -5,9 +5,11 @@ import (
 	"net/http"
 
 	"holdfast.dev/holdfast/internal/api"
+	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/api/consultypes"
 	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/base/config"
+	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/consul/agenttoken"
 	"holdfast.dev/holdfast/internal/consul/consulapi"
 	"holdfast.dev/holdfast/internal/security/authn"
@@ -40,6 +42,8 @@ func (a *Agent) identifyAdmin(r *http.Request) (policy.Principal, error) {
 	return a.resolved(r.Context(), n, who, true)
 }
 
+var errNotJoined = ErrNoCluster.WithHint("send the request to another server; the log of this server shows what it is waiting for")
+
 var errNoState = ErrNoCluster.WithHint("send the request to a server; client agents have no state")
 
 // ownCore returns the core of this server's member. A client agent has none.
@@ -60,7 +64,13 @@ func (a *Agent) outlets(ctx context.Context) ([]pkitypes.Credential, error) {
 
 // adminOptions returns the components of this server's member. A client agent has none.
 func (a *Agent) adminOptions(route *api.Spec) (*adminapi.Options, error) {
+	if route == api.Status.Spec && !a.config.Consul.Server {
+		return nil, admintypes.ErrClientAgent
+	}
 	n := a.member.Load()
+	if a.config.Consul.Server && (n == nil || route == api.Status.Spec && a.voter() == nil) {
+		return nil, errNotJoined
+	}
 	if n == nil && route.Permission.Action(api.Consul) == policy.AuditRead {
 		return nil, ErrNoCluster.WithHint("send the request to a server; client agents have no audit log")
 	}
@@ -69,6 +79,13 @@ func (a *Agent) adminOptions(route *api.Spec) (*adminapi.Options, error) {
 	}
 	return &adminapi.Options{
 		Core: n.Core, Backups: n.Backups, Record: n.Record, Log: a.log,
+		Status: func(ctx context.Context, who policy.Principal) (*admintypes.Status, error) {
+			s, err := n.Status(ctx, who)
+			if err != nil && fault.From(err).Kind == fault.Denied {
+				err = fault.From(err).WithHint(admintypes.ConsulStatusHint)
+			}
+			return s, err
+		},
 		Subjects: subjects.New(subjects.Options{Mode: config.ModeConsul, Core: n.Core, ListPolicy: a.withListPolicy(core.LookupRequest{}).ListPolicy}),
 	}, nil
 }

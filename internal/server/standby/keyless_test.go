@@ -107,6 +107,7 @@ func TestFailoverNeedsTheKEK(t *testing.T) {
 	must(t, err)
 	_, err = api.Seal.Call(t.Context(), (&failover.RemoteCluster{Endpoints: []string{contexts.SocketScheme + sockets[0]}}).Client(b.Env), admintypes.SealRequest{Op: admintypes.SealStatus})
 	must(t, err)
+	b.await("it reports the missing key", func(s Status) bool { return hasProblem(s, "does not open the keyring") })
 	_, err = b.takeOver(false)
 	wantText(t, err, "does not open the keyring")
 	if !a.writable() {
