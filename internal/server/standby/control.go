@@ -109,8 +109,8 @@ func (f *Follower) control(ctx context.Context) (stop func()) {
 func (f *Follower) serve(ctx context.Context, listener net.Listener) error {
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET /status", func(w http.ResponseWriter, _ *http.Request) {
-		s := f.Status()
-		s.Advice = f.dir.AdminKeys()
+		s := f.assess()
+		s.Advice = append(s.Advice, f.dir.AdminKeys()...)
 		answer(w, s, nil)
 	})
 	mux.HandleFunc("POST /take-over", failoverHandler(f.TakeOver))

@@ -37,7 +37,7 @@ type Status struct {
 	Copied    int64  `json:"copiedBytes,omitempty"`
 	// Problems lists why the standby is not ready for a failover. Earlier releases omit the field.
 	Problems []string `json:"problems"`
-	// Advice lists the unencrypted admin keys on the standby's host. Follower.Status omits it.
+	// Advice lists recommendations about the keys on the standby's host. Follower.Status omits it.
 	Advice []admintypes.StatusNeed `json:"advice,omitempty"`
 
 	readOnly bool // the cluster is read-only according to the copy
@@ -99,6 +99,19 @@ func (f *Follower) Status() Status {
 	return s
 }
 
+// assess is like Status, but includes the problems that a member with the same keys would report.
+func (f *Follower) assess() Status {
+	s := f.Status()
+	for _, p := range f.dir.Keys().Problems() {
+		if p.Reason == admintypes.SealRecoveryMissing { // the cluster still has the data
+			s.Advice = append(s.Advice, admintypes.StatusNeed{What: p.Text, Remedy: p.Hint})
+		} else if !strings.Contains(strings.Join(s.Problems, "\n"), p.Text) {
+			s.Problems = append(s.Problems, strings.TrimSuffix(p.Text+"; "+p.Hint, "; "))
+		}
+	}
+	return s
+}
+
 // setProblem records the result of a background task, and logs a new problem.
 func (f *Follower) setProblem(task string, err error) {
 	f.mu.Lock()
@@ -156,7 +169,7 @@ func (f *Follower) keepMetrics(ctx context.Context) {
 }
 
 func (f *Follower) collect(w health.MetricWriter) {
-	s := f.Status()
+	s := f.assess()
 	w.Flag("holdfast_standby_connected", "Whether the standby is receiving data from its cluster.", s.State == StateFollowing || s.State == StateCopying)
 	w.Flag("holdfast_standby_diverged", "Whether the standby has stopped because its copy has diverged from the cluster's history.", s.State == StateDiverged)
 	w.Flag("holdfast_standby_superseded", "Whether another cluster has taken over from the followed cluster.", s.Successor != "")
