@@ -31,7 +31,21 @@ var (
 		"Records that a standby, or the previous cluster of a failover, is permanently gone.")
 )
 
+// Routes of a standby. The dry run has its own path, because an earlier release would ignore a field
+// and fail over.
 var (
+	StandbyStatus = get[None, admintypes.StandbyStatus]("StandbyStatus", "/status", Standby, standbyUser,
+		"Describes the standby and whether it is ready for a failover.")
+	TakeOver = post[admintypes.TakeOver, admintypes.TakenOver]("TakeOver", "/take-over", Standby, standbyUser,
+		"Fails over to the standby.")
+	TryTakeOver = post[admintypes.TakeOver, admintypes.DryRun]("TryTakeOver", "/dry-run", Standby, standbyUser,
+		"Reports what a failover would do.")
+	Reseed = post[None, admintypes.Reseeded]("Reseed", "/reseed", Standby, standbyUser,
+		"Sets the standby's copy aside and starts a new copy.")
+)
+
+var (
+	standbyUser   = open("Only root and the standby's user can open the socket.")
 	takeBackups   = inHandler(policy.BackupTake).in(Etcd|Consul, policy.SnapshotRead).but("Under `holdfast server`, only admins can add a recipient.")
 	manageBackups = inHandler(policy.BackupManage).in(Etcd|Consul, policy.SnapshotRead)
 	follow        = inHandler(policy.Follow).in(Etcd, policy.SnapshotRead)

@@ -9,6 +9,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"holdfast.dev/holdfast/internal/api"
 	"holdfast.dev/holdfast/internal/base/contexts"
 	"holdfast.dev/holdfast/internal/base/shell"
 	"holdfast.dev/holdfast/internal/cli/cmdutil"
@@ -160,7 +161,8 @@ func (f *abandonFlags) abandonService(cmd *cobra.Command, p *Service, o standby.
 			return fmt.Errorf("%s is stopped, but its failover was not abandoned: %w", service.Name, err)
 		}
 		err := r.Commit(ctx, service.Once{}, func(ctx context.Context) error {
-			return standby.Ask(ctx, p.Config.DataDir, "status", nil, new(standby.Status))
+			_, err := api.StandbyStatus.Call(ctx, standby.Control(p.Config.DataDir), api.None{})
+			return err
 		})
 		if err != nil {
 			return fmt.Errorf("the failover was abandoned, but the standby is not running yet: %w", err)

@@ -15,6 +15,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"holdfast.dev/holdfast/internal/api"
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/base/config"
 	"holdfast.dev/holdfast/internal/cli/cmdutil"
@@ -119,10 +120,10 @@ func (p *Service) follow(cmd *cobra.Command, env member.Env, r *Replacement, fro
 	if err := r.storeStandby(env, from); err != nil {
 		return err
 	}
-	var s standby.Status
-	err = r.Commit(ctx, service.Once{}, func(ctx context.Context) error {
-		err := standby.Ask(ctx, p.Config.DataDir, "status", nil, &s)
-		if err == nil && s.State != standby.StateFollowing {
+	var s admintypes.StandbyStatus
+	err = r.Commit(ctx, service.Once{}, func(ctx context.Context) (err error) {
+		s, err = api.StandbyStatus.Call(ctx, standby.Control(p.Config.DataDir), api.None{})
+		if err == nil && s.State != admintypes.StateFollowing {
 			err = fmt.Errorf("the standby's state is %q: %s", s.State, s.Reason)
 		}
 		return err
@@ -179,9 +180,9 @@ func copyCluster(ctx context.Context, o standby.Options, progress io.Writer) (er
 		p.Add(s.Copied - copied)
 		copied = s.Copied
 		switch s.State {
-		case standby.StateFollowing:
+		case admintypes.StateFollowing:
 			return nil
-		case standby.StateConnecting, standby.StateCopying:
+		case admintypes.StateConnecting, admintypes.StateCopying:
 		default:
 			if s.Hint == "" {
 				return errors.New(s.Reason)
@@ -219,15 +220,15 @@ func defaultsToService(cmd *cobra.Command) bool {
 
 var errServiceStopped = cmdutil.WithHint(errors.New("the standby of "+service.Name+" is not running"), "start it first: systemctl start holdfast")
 
-// askLocal is like standby.Ask. If the service's standby is stopped, askLocal returns
+// askLocal calls the standby in dir. If the service's standby is stopped, askLocal returns
 // errServiceStopped instead of standby.ErrNotRunning, because only the service has the right user
 // and key.
-func askLocal(ctx context.Context, dir, path string, body, into any) error {
-	err := standby.Ask(ctx, dir, path, body, into)
+func askLocal[Req, Resp any](ctx context.Context, dir string, route api.Route[Req, Resp], req Req) (Resp, error) {
+	resp, err := route.Call(ctx, standby.Control(dir), req)
 	if errors.Is(err, standby.ErrNotRunning) && IsServiceDir(dir, ServiceDefaults()) {
-		return errServiceStopped
+		err = errServiceStopped
 	}
-	return err
+	return resp, err
 }
 
 // useServiceKey adjusts c and env to use the service's KEK if the data directory is a copy that the

@@ -11,11 +11,12 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
+	"holdfast.dev/holdfast/internal/api"
+	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/base/config"
 	"holdfast.dev/holdfast/internal/base/shell"
 	"holdfast.dev/holdfast/internal/base/userfile"
 	"holdfast.dev/holdfast/internal/cli/cmdutil"
-	"holdfast.dev/holdfast/internal/server/standby"
 )
 
 // localFlags holds the flags of commands that act on the standby on this host.
@@ -57,8 +58,8 @@ func newFollowStatus() *cobra.Command {
 			}
 			ctx, cancel := context.WithTimeoutCause(cmd.Context(), 10*time.Second, errors.New("the standby is not responding"))
 			defer cancel()
-			var s standby.Status
-			if err := askLocal(ctx, c.DataDir, "status", nil, &s); err != nil {
+			s, err := askLocal(ctx, c.DataDir, api.StandbyStatus, api.None{})
+			if err != nil {
 				return err
 			}
 			if s.Problems == nil { // the standby runs an earlier release
@@ -80,15 +81,15 @@ func newFollowStatus() *cobra.Command {
 	return cmd
 }
 
-func printStandby(w io.Writer, s *standby.Status, dataDir string, now time.Time) error {
+func printStandby(w io.Writer, s *admintypes.StandbyStatus, dataDir string, now time.Time) error {
 	tw := cmdutil.NewTable(w)
 	tw.Printf("follows\t%s at %s\n", cmp.Or(s.Cluster, "an unknown cluster (no data received yet)"), strings.Join(s.From, ","))
 	switch s.State {
-	case standby.StateCopying:
+	case admintypes.StateCopying:
 		tw.Printf("state\tcopying the full state: %s\n", userfile.RoundedSize(s.Copied))
-	case standby.StateWaiting:
+	case admintypes.StateWaiting:
 		tw.Printf("state\tNOT CONNECTED: %s\n", s.Reason)
-	case standby.StateDiverged:
+	case admintypes.StateDiverged:
 		tw.Printf("state\tDIVERGED: %s\n", s.Reason)
 	default:
 		tw.Printf("state\t%s\n", s.State)

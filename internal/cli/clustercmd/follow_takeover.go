@@ -10,6 +10,7 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
+	"holdfast.dev/holdfast/internal/api"
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/base/config"
 	"holdfast.dev/holdfast/internal/base/fault"
@@ -24,7 +25,7 @@ import (
 
 func newTakeOver() *cobra.Command {
 	var l localFlags
-	var t standby.TakeOver
+	var t admintypes.TakeOver
 	var codeFile string
 	var dryRun bool
 	cmd := &cobra.Command{
@@ -65,7 +66,7 @@ use "holdfast follow abandon".`,
 			if dryRun {
 				return dryRunTakeOver(cmd, c, t, l.output)
 			}
-			taken, runs, err := askStandby(cmd, c, "take-over", t, func(s *standby.Follower) (*standby.TakenOver, error) { return s.TakeOver(cmd.Context(), t) })
+			taken, runs, err := askStandby(cmd, c, api.TakeOver, t, func(s *standby.Follower) (*admintypes.TakenOver, error) { return s.TakeOver(cmd.Context(), t) })
 			if err != nil {
 				return err
 			}
@@ -82,11 +83,8 @@ use "holdfast follow abandon".`,
 	return cmd
 }
 
-// dryRunPath is the standby's route for `take-over --dry-run`.
-const dryRunPath = "dry-run"
-
-func dryRunTakeOver(cmd *cobra.Command, c *config.Config, t standby.TakeOver, output string) error {
-	d, _, err := askStandby(cmd, c, dryRunPath, t, func(s *standby.Follower) (*standby.DryRun, error) { return s.DryRun(cmd.Context(), t) })
+func dryRunTakeOver(cmd *cobra.Command, c *config.Config, t admintypes.TakeOver, output string) error {
+	d, _, err := askStandby(cmd, c, api.TryTakeOver, t, func(s *standby.Follower) (*admintypes.DryRun, error) { return s.DryRun(cmd.Context(), t) })
 	if err != nil {
 		return err
 	}
@@ -115,11 +113,11 @@ func dryRunTakeOver(cmd *cobra.Command, c *config.Config, t standby.TakeOver, ou
 
 // askStandby sends a request to the running standby. If the standby is stopped, askStandby starts a
 // temporary standby for the duration of call.
-func askStandby[T any](cmd *cobra.Command, c *config.Config, path string, body any, call func(*standby.Follower) (*T, error)) (answer *T, running bool, err error) {
+func askStandby[Req, T any](cmd *cobra.Command, c *config.Config, route api.Route[Req, T], req Req, call func(*standby.Follower) (*T, error)) (answer *T, running bool, err error) {
 	answer = new(T)
-	err = askLocal(cmd.Context(), c.DataDir, path, body, answer)
+	*answer, err = askLocal(cmd.Context(), c.DataDir, route, req)
 	if running = !errors.Is(err, standby.ErrNotRunning); !running {
-		err = runStopped(cmd, c, path == dryRunPath, func(s *standby.Follower) (err error) {
+		err = runStopped(cmd, c, route.Spec == api.TryTakeOver.Spec, func(s *standby.Follower) (err error) {
 			answer, err = call(s)
 			return err
 		})
@@ -166,7 +164,7 @@ func runStopped(cmd *cobra.Command, c *config.Config, dryRun bool, call func(*st
 	return err
 }
 
-func printTakenOver(w io.Writer, t *standby.TakenOver, dataDir string, running bool) error {
+func printTakenOver(w io.Writer, t *admintypes.TakenOver, dataDir string, running bool) error {
 	fmt.Fprintf(w, "took over from cluster %s at revision %d; this is cluster %s now\n", t.Former, t.Revision, t.Cluster)
 	switch {
 	case t.Complete:
@@ -222,7 +220,7 @@ The previous data directory is never deleted. To read its data, use
 			if err != nil {
 				return err
 			}
-			r, runs, err := askStandby(cmd, c, "reseed", struct{}{}, func(s *standby.Follower) (*standby.Reseeded, error) { return s.Reseed(cmd.Context()) })
+			r, runs, err := askStandby(cmd, c, api.Reseed, api.None{}, func(s *standby.Follower) (*admintypes.Reseeded, error) { return s.Reseed(cmd.Context()) })
 			if err != nil {
 				return err
 			}
@@ -256,7 +254,7 @@ func awaitStandby(ctx context.Context, dir string) error {
 	ctx, cancel := context.WithTimeout(ctx, 30*time.Second)
 	defer cancel()
 	for {
-		err := standby.Ask(ctx, dir, "status", nil, new(standby.Status))
+		_, err := api.StandbyStatus.Call(ctx, standby.Control(dir), api.None{})
 		if err == nil {
 			return nil
 		}

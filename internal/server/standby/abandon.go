@@ -168,7 +168,7 @@ func reportAbandoned(ctx context.Context, env member.Env, from *failover.RemoteC
 // finishAbandon reports an abandoned failover to a cluster that was unreachable at the time.
 func (f *Follower) finishAbandon(ctx context.Context) {
 	from := f.dir.From()
-	if state := f.Status().State; from.Abandoned == "" || state == StateWaiting || state == StateConnecting {
+	if state := f.Status().State; from.Abandoned == "" || state == admintypes.StateWaiting || state == admintypes.StateConnecting {
 		return
 	}
 	err := reportAbandoned(ctx, f.o.Env, &from)

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"testing"
 
+	"holdfast.dev/holdfast/internal/api"
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/server/datadir"
 	"holdfast.dev/holdfast/internal/server/failover"
@@ -187,19 +188,22 @@ func TestDryRunChangesNothing(t *testing.T) {
 	t.Parallel()
 	a := newHost(t, "a").serve()
 	b := standbyOf(a, "b")
-	var d DryRun
-	dryRun := func(o TakeOver) error { return Ask(t.Context(), b.Config.DataDir, "dry-run", o, &d) }
-	wantText(t, dryRun(TakeOver{Code: "wrong"}), "recovery code")
-	if must(t, dryRun(TakeOver{})); !d.Complete || !a.writable() {
+	var d admintypes.DryRun
+	dryRun := func(o admintypes.TakeOver) (err error) {
+		d, err = api.TryTakeOver.Call(t.Context(), Control(b.Config.DataDir), o)
+		return err
+	}
+	wantText(t, dryRun(admintypes.TakeOver{Code: "wrong"}), "recovery code")
+	if must(t, dryRun(admintypes.TakeOver{})); !d.Complete || !a.writable() {
 		t.Errorf("with a running cluster: %+v", d)
 	}
 	a.stop()
-	if must(t, dryRun(TakeOver{Lost: true})); d.Complete || d.Covered.IsZero() {
+	if must(t, dryRun(admintypes.TakeOver{Lost: true})); d.Complete || d.Covered.IsZero() {
 		t.Errorf("with a stopped cluster: %+v", d)
 	}
 	b.catchUp(a.serve())
 	must(t, a.setReadOnly(admintypes.ReadOnlyChange{On: true, Successor: b.endpoint() + " (cluster 01)"}))
-	wantError(t, dryRun(TakeOver{}), failover.ErrSucceeded)
+	wantError(t, dryRun(admintypes.TakeOver{}), failover.ErrSucceeded)
 }
 
 func TestFailoverOfRevertedStandbyFencesAfterAbandon(t *testing.T) {

@@ -16,6 +16,8 @@ import (
 	"syscall"
 	"time"
 
+	"holdfast.dev/holdfast/internal/api"
+	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/security/authn"
 	"holdfast.dev/holdfast/internal/server/datadir"
@@ -107,21 +109,7 @@ func (f *Follower) control(ctx context.Context) (stop func()) {
 
 // serve handles requests on listener until ctx is canceled.
 func (f *Follower) serve(ctx context.Context, listener net.Listener) error {
-	mux := http.NewServeMux()
-	mux.HandleFunc("GET /status", func(w http.ResponseWriter, _ *http.Request) {
-		s := f.assess()
-		s.Advice = append(s.Advice, f.dir.AdminKeys()...)
-		answer(w, s, nil)
-	})
-	mux.HandleFunc("POST /take-over", failoverHandler(f.TakeOver))
-	// A dry run has its own route, because an earlier release would ignore a field and fail over.
-	mux.HandleFunc("POST /dry-run", failoverHandler(f.DryRun))
-	mux.HandleFunc("POST /reseed", func(w http.ResponseWriter, r *http.Request) {
-		io.Copy(io.Discard, io.LimitReader(r.Body, 1<<20)) // the server detects an interrupt only after the body is read
-		reseeded, err := f.Reseed(r.Context())
-		answer(w, reseeded, err)
-	})
-	s := &http.Server{Handler: mux, ReadHeaderTimeout: 10 * time.Second}
+	s := &http.Server{Handler: f.routes(), ReadHeaderTimeout: 10 * time.Second}
 	failed := make(chan error, 1)
 	go func() { failed <- s.Serve(listener) }()
 	select {
@@ -138,21 +126,34 @@ func (f *Follower) serve(ctx context.Context, listener net.Listener) error {
 	return nil
 }
 
-// failoverHandler serves a request whose body is a TakeOver.
-func failoverHandler[T any](do func(context.Context, TakeOver) (T, error)) http.HandlerFunc {
-	return func(w http.ResponseWriter, r *http.Request) {
-		var t TakeOver
-		body, err := io.ReadAll(io.LimitReader(r.Body, 1<<20)) // the server detects an interrupt only after the body is read
+// routes serves the routes of api.Standby.
+func (f *Follower) routes() *http.ServeMux {
+	mux := http.NewServeMux()
+	handle(mux, api.StandbyStatus, func(context.Context, api.None) (*admintypes.StandbyStatus, error) {
+		s := f.assess()
+		s.Advice = append(s.Advice, f.dir.AdminKeys()...)
+		return &s, nil
+	})
+	handle(mux, api.TakeOver, f.TakeOver)
+	handle(mux, api.TryTakeOver, f.DryRun)
+	handle(mux, api.Reseed, func(ctx context.Context, _ api.None) (*admintypes.Reseeded, error) { return f.Reseed(ctx) })
+	return mux
+}
+
+// handle registers a route of the control socket, whose responses differ from those of the admin API.
+func handle[Req, Resp any](mux *http.ServeMux, route api.Route[Req, Resp], do func(context.Context, Req) (*Resp, error)) {
+	mux.HandleFunc(route.Pattern(), func(w http.ResponseWriter, r *http.Request) {
+		var req Req
+		body, err := io.ReadAll(io.LimitReader(r.Body, route.MaxBody)) // the server detects an interrupt only after the body is read
+		if err == nil && route.HasBody() {
+			err = json.Unmarshal(body, &req)
+		}
+		var resp *Resp
 		if err == nil {
-			err = json.Unmarshal(body, &t)
+			resp, err = do(r.Context(), req)
 		}
-		if err != nil {
-			answer(w, nil, err)
-			return
-		}
-		result, err := do(r.Context(), t)
-		answer(w, result, err)
-	}
+		answer(w, resp, err)
+	})
 }
 
 // reply is the JSON form of a response.
@@ -179,7 +180,7 @@ func answer(w http.ResponseWriter, v any, err error) {
 	json.NewEncoder(w).Encode(r)
 }
 
-// interruptWait is how long Ask waits for the outcome of an interrupted request.
+// interruptWait is how long Send waits for the outcome of an interrupted request.
 const interruptWait = withdrawWait + 3*time.Second
 
 var (
@@ -190,12 +191,14 @@ var (
 	errEarlierRelease = fault.New(fault.Unsupported, "the standby is running an earlier release").WithHint("restart the standby with this release")
 )
 
-// Ask sends a request to the standby that is running in dir: a GET if body is nil, and a POST
-// otherwise. Ask returns ErrNotRunning if dir belongs to a stopped standby. When ctx is canceled,
-// Ask withdraws a POST by half-closing the connection, and waits for the standby to report the
-// outcome.
-func Ask(ctx context.Context, dir, path string, body, into any) error {
-	interrupt := ctx
+// Control calls the routes of api.Standby on the standby that runs in the given data directory.
+type Control string
+
+// Send implements api.Caller. It returns ErrNotRunning if the standby is stopped. When ctx is
+// canceled, Send withdraws a POST by half-closing the connection, and waits for the standby to report
+// the outcome.
+func (c Control) Send(ctx context.Context, call api.Request) error {
+	dir, body, interrupt := string(c), call.Body, ctx
 	if body != nil {
 		var giveUp context.CancelCauseFunc
 		ctx, giveUp = context.WithCancelCause(context.WithoutCancel(ctx))
@@ -222,7 +225,7 @@ func Ask(ctx context.Context, dir, path string, body, into any) error {
 		}
 		method, payload = http.MethodPost, bytes.NewReader(data)
 	}
-	q, err := http.NewRequestWithContext(ctx, method, "http://standby/"+path, payload)
+	q, err := http.NewRequestWithContext(ctx, method, "http://standby"+call.Target, payload)
 	if err != nil {
 		return err
 	}
@@ -250,5 +253,5 @@ func Ask(ctx context.Context, dir, path string, body, into any) error {
 	if r.Error != "" {
 		return &fault.Error{Kind: r.Kind, Reason: r.Error, Hint: r.Hint}
 	}
-	return json.Unmarshal(r.Value, into)
+	return json.Unmarshal(r.Value, call.Into)
 }

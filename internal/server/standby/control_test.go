@@ -2,11 +2,13 @@ package standby
 
 import (
 	"errors"
+	"net/http/httptest"
 	"os"
 	"path/filepath"
 	"strings"
 	"testing"
 
+	"holdfast.dev/holdfast/internal/api"
 	"holdfast.dev/holdfast/internal/base/fault"
 )
 
@@ -28,9 +30,20 @@ func TestAskNobody(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		err := Ask(t.Context(), dir, "status", nil, new(Status))
+		_, err := api.StandbyStatus.Call(t.Context(), Control(dir), api.None{})
 		if !errors.Is(err, c.want) || !strings.Contains(fault.From(err).Hint, c.hint) {
 			t.Errorf("%q: %v, %+v", c.files, err, fault.From(err))
+		}
+	}
+}
+
+func TestControlSocketServesExactlyItsRoutes(t *testing.T) {
+	t.Parallel()
+	mux := new(Follower).routes()
+	for _, s := range api.Routes() {
+		_, pattern := mux.Handler(httptest.NewRequest(s.Method, s.Path, nil))
+		if want := s.Modes&api.Standby != 0; (pattern != "") != want {
+			t.Errorf("%s: want served = %v", s.Pattern(), want)
 		}
 	}
 }

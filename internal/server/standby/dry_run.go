@@ -4,30 +4,16 @@ import (
 	"context"
 	"fmt"
 	"slices"
-	"time"
 
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/server/failover"
 )
 
-// DryRun describes the failover that TakeOver would perform now.
-type DryRun struct {
-	DryRun      bool      `json:"dryRun"` // always true; distinguishes the result from TakenOver
-	Former      string    `json:"former"`
-	Revision    int64     `json:"revision"`
-	Complete    bool      `json:"complete"`         // no acknowledged write would be lost
-	Covered     time.Time `json:"covered,omitzero"` // unless Complete, writes after this time may be lost
-	Diverged    bool      `json:"diverged,omitempty"`
-	CodeChecked bool      `json:"codeChecked"` // a recovery code was given, and is correct
-
-	Advice []admintypes.StatusNeed `json:"advice,omitempty"` // about the Consul agents that would not follow
-}
-
 var errUnfinished = fault.New(fault.Conflict, "an earlier failover was interrupted").WithHint("start the standby to complete or roll back that failover")
 
 // DryRun asks Run for the checks of a failover. It changes neither the standby nor the cluster.
-func (f *Follower) DryRun(ctx context.Context, t TakeOver) (*DryRun, error) {
+func (f *Follower) DryRun(ctx context.Context, t admintypes.TakeOver) (*admintypes.DryRun, error) {
 	o := f.ask(request{ctx: ctx, takeOver: t, dryRun: true})
 	if o.err == nil && o.dryRun == nil {
 		return nil, errMember
@@ -37,7 +23,7 @@ func (f *Follower) DryRun(ctx context.Context, t TakeOver) (*DryRun, error) {
 
 // dryRun executes a request from DryRun. Where takeOver asks the cluster to become read-only, dryRun
 // reads the cluster's status to predict the response.
-func (f *Follower) dryRun(ctx context.Context, t TakeOver) (*DryRun, error) {
+func (f *Follower) dryRun(ctx context.Context, t admintypes.TakeOver) (*admintypes.DryRun, error) {
 	if err := f.check(ctx, &attempt{TakeOver: t}); err != nil {
 		return nil, err
 	}
@@ -59,7 +45,7 @@ func (f *Follower) dryRun(ctx context.Context, t TakeOver) (*DryRun, error) {
 	}
 	complete := cluster != nil && f.connected(ctx) == nil
 	s := f.Status()
-	d := &DryRun{DryRun: true, Former: s.Cluster, Revision: s.Revision, Complete: complete, Diverged: s.State == StateDiverged, CodeChecked: t.Code != ""}
+	d := &admintypes.DryRun{DryRun: true, Former: s.Cluster, Revision: s.Revision, Complete: complete, Diverged: s.State == admintypes.StateDiverged, CodeChecked: t.Code != ""}
 	if !complete {
 		d.Covered = s.Covered
 	}

@@ -10,6 +10,7 @@ import (
 	"strings"
 	"testing"
 
+	"holdfast.dev/holdfast/internal/api"
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/base/config"
 	"holdfast.dev/holdfast/internal/base/fault"
@@ -72,7 +73,7 @@ func TestInterruptedTakeOver(t *testing.T) {
 	a := newHost(t, "a").serve()
 	b := standbyOf(a, "b")
 	a.stop()
-	b.await("it notices", func(s Status) bool { return s.State == StateWaiting })
+	b.await("it notices", func(s admintypes.StandbyStatus) bool { return s.State == admintypes.StateWaiting })
 	silent, err := net.Listen("tcp", a.Config.Listen.Client[0].Host)
 	must(t, err)
 	ctx, interrupt := context.WithCancel(t.Context())
@@ -88,7 +89,7 @@ func TestInterruptedTakeOver(t *testing.T) {
 			}
 		}
 	}()
-	err = Ask(ctx, b.Config.DataDir, "take-over", TakeOver{Lost: true}, new(TakenOver))
+	_, err = api.TakeOver.Call(ctx, Control(b.Config.DataDir), admintypes.TakeOver{Lost: true})
 	wantText(t, err, errCanceled.Reason, "The standby has not taken over")
 	must(t, silent.Close())
 	a.serve()
@@ -162,7 +163,7 @@ func TestSecondStandby(t *testing.T) {
 		t.Errorf("a healthy copy was set aside: %+v", r)
 	}
 	b.mustTakeOver(false)
-	c.await("it knows", func(s Status) bool { return hasProblem(s, "another cluster has taken over") })
+	c.await("it knows", func(s admintypes.StandbyStatus) bool { return hasProblem(s, "another cluster has taken over") })
 	_, err := c.takeOver(false)
 	wantError(t, err, failover.ErrSucceeded)
 	if a.writable() {
@@ -304,7 +305,7 @@ func diverge(t *testing.T) (a, b *host, index uint64) {
 		a.write()
 	}
 	must(t, b.follow(false))
-	return a, b, b.await("it diverges", func(s Status) bool { return s.State == StateDiverged }).Index
+	return a, b, b.await("it diverges", func(s admintypes.StandbyStatus) bool { return s.State == admintypes.StateDiverged }).Index
 }
 
 func TestDivergedStandbyKeepsItsCopy(t *testing.T) {
@@ -313,12 +314,13 @@ func TestDivergedStandbyKeepsItsCopy(t *testing.T) {
 	b.stop()
 	a.stop()
 	must(t, b.follow(false))
-	if s := b.await("it answers", func(Status) bool { return true }); s.State != StateDiverged || s.Index != index || !hasProblem(s, "diverged") {
+	if s := b.await("it answers", func(admintypes.StandbyStatus) bool { return true }); s.State != admintypes.StateDiverged || s.Index != index || !hasProblem(s, "diverged") {
 		t.Fatalf("after a restart: %+v", s)
 	}
-	wantText(t, Ask(t.Context(), b.Config.DataDir, "reseed", struct{}{}, new(Reseeded)), "has kept its copy")
+	_, err := api.Reseed.Call(t.Context(), Control(b.Config.DataDir), api.None{})
+	wantText(t, err, "has kept its copy")
 	a.serve()
-	_, err := b.takeOver(false)
+	_, err = b.takeOver(false)
 	wantError(t, err, errDiverged)
 	r := b.reseed()
 	b.catchUp(a)

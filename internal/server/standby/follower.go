@@ -45,7 +45,7 @@ type Follower struct {
 	replaced bool         // a new standby has replaced dir
 
 	mu        sync.Mutex
-	status    Status
+	status    admintypes.StandbyStatus
 	problems  map[string]string // current problems, by background task
 	successor []string          // client URLs of a successor that the tracker has found
 	changed   chan struct{}     // closed when status has changed
@@ -82,7 +82,7 @@ func New(o Options) (*Follower, error) {
 		o: o, log: o.Env.Log, dir: dir, requests: make(chan request), pause: func() error { return nil },
 		problems: map[string]string{}, changed: make(chan struct{}), ended: make(chan struct{}),
 	}
-	f.status = Status{Standby: o.Config.Name, State: StateConnecting}
+	f.status = admintypes.StandbyStatus{Standby: o.Config.Name, State: admintypes.StateConnecting}
 	f.updateProgress(dir.LastEntryTime())
 	if reason := dir.Diverged(); reason != "" {
 		f.setDiverged(reason)
@@ -110,8 +110,8 @@ func (f *Follower) updateProgress(covered time.Time) {
 	s.Index = f.dir.Position().Index
 	s.Revision = f.dir.Revision()
 	var by string
-	s.readOnly, by = f.dir.ReadOnly()
-	if s.reserved = f.dir.IsOwn(by); s.reserved {
+	s.ReadOnly, by = f.dir.ReadOnly()
+	if s.Reserved = f.dir.IsOwn(by); s.Reserved {
 		by = ""
 	}
 	if by != s.Successor && by != "" {
@@ -141,22 +141,22 @@ func (f *Follower) setDiverged(reason string) {
 	const hint = "the copy is preserved, because it may be the only record of writes that the cluster has lost. " +
 		"Run `holdfast follow reseed` to set the copy aside and copy the cluster again; the output also includes the command that makes those writes readable"
 	f.log.Error("the standby has stopped following", "reason", reason, "hint", hint)
-	f.setState(StateDiverged, reason, hint)
+	f.setState(admintypes.StateDiverged, reason, hint)
 }
 
 // request is a failover or reseed request for Run.
 type request struct {
 	ctx      context.Context // canceled if the request is withdrawn
-	takeOver TakeOver
+	takeOver admintypes.TakeOver
 	reseed   bool
 	dryRun   bool
 	answer   chan<- outcome
 }
 
 type outcome struct {
-	taken    *TakenOver
-	reseeded *Reseeded
-	dryRun   *DryRun
+	taken    *admintypes.TakenOver
+	reseeded *admintypes.Reseeded
+	dryRun   *admintypes.DryRun
 	member   *Member
 	err      error
 }
@@ -246,7 +246,7 @@ func (f *Follower) run(ctx context.Context) (o outcome) {
 }
 
 // takeOverOutcome builds the outcome of a failover, and logs it if the failover failed.
-func (f *Follower) takeOverOutcome(t *TakenOver, member *node.Node, err error) outcome {
+func (f *Follower) takeOverOutcome(t *admintypes.TakenOver, member *node.Node, err error) outcome {
 	if err != nil {
 		f.log.Warn("the failover failed", "error", err, "hint", fault.From(err).Hint)
 		return outcome{err: err}
@@ -259,7 +259,7 @@ func (f *Follower) handleReadOnly(ctx context.Context) (*Member, error) {
 	switch s := f.Status(); {
 	case s.Successor != "":
 		return f.joinSibling(ctx)
-	case s.reserved && s.State == StateFollowing && f.dir.ReadOnlyRequested():
+	case s.Reserved && s.State == admintypes.StateFollowing && f.dir.ReadOnlyRequested():
 		// The standby was killed during a failover, or its read-only request arrived after it had
 		// given up.
 		err := f.withdraw(ctx)

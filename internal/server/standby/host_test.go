@@ -213,11 +213,12 @@ func (h *host) stop() {
 }
 
 // await waits until the standby has a status that ok accepts.
-func (h *host) await(what string, ok func(Status) bool) (s Status) {
+func (h *host) await(what string, ok func(admintypes.StandbyStatus) bool) (s admintypes.StandbyStatus) {
 	h.t.Helper()
 	testkit.Until(h.t, h.Config.Name+": "+what, func() bool {
-		s = Status{}
-		return Ask(h.t.Context(), h.Config.DataDir, "status", nil, &s) == nil && ok(s)
+		var err error
+		s, err = api.StandbyStatus.Call(h.t.Context(), Control(h.Config.DataDir), api.None{})
+		return err == nil && ok(s)
 	})
 	return s
 }
@@ -226,15 +227,16 @@ func (h *host) await(what string, ok func(Status) bool) (s Status) {
 func (h *host) catchUp(member *host) {
 	h.t.Helper()
 	index, cluster := member.write(), member.cluster().Cluster
-	h.await("it follows", func(s Status) bool { return s.State == StateFollowing && s.Cluster == cluster && s.Index >= index })
+	h.await("it follows", func(s admintypes.StandbyStatus) bool {
+		return s.State == admintypes.StateFollowing && s.Cluster == cluster && s.Index >= index
+	})
 }
 
-func (h *host) takeOver(lost bool) (t TakenOver, err error) {
-	err = Ask(h.t.Context(), h.Config.DataDir, "take-over", TakeOver{Lost: lost}, &t)
-	return t, err
+func (h *host) takeOver(lost bool) (t admintypes.TakenOver, err error) {
+	return api.TakeOver.Call(h.t.Context(), Control(h.Config.DataDir), admintypes.TakeOver{Lost: lost})
 }
 
-func (h *host) mustTakeOver(lost bool) TakenOver {
+func (h *host) mustTakeOver(lost bool) admintypes.TakenOver {
 	h.t.Helper()
 	t, err := h.takeOver(lost)
 	must(h.t, err)
@@ -244,9 +246,10 @@ func (h *host) mustTakeOver(lost bool) TakenOver {
 	return t
 }
 
-func (h *host) reseed() (r Reseeded) {
+func (h *host) reseed() (r admintypes.Reseeded) {
 	h.t.Helper()
-	must(h.t, Ask(h.t.Context(), h.Config.DataDir, "reseed", struct{}{}, &r))
+	r, err := api.Reseed.Call(h.t.Context(), Control(h.Config.DataDir), api.None{})
+	must(h.t, err)
 	return r
 }
 
@@ -263,6 +266,6 @@ func (h *host) rotate(step string, keepRoot bool) {
 	})
 }
 
-func hasProblem(s Status, text string) bool {
+func hasProblem(s admintypes.StandbyStatus, text string) bool {
 	return strings.Contains(strings.Join(s.Problems, "\n"), text)
 }

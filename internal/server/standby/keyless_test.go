@@ -70,7 +70,7 @@ func TestFailbackAndAdminKeys(t *testing.T) {
 	a := newHost(t, "a")
 	a.Config.Auth.AdminKey = config.AdminKeyNone
 	b := standbyOf(a.serve(), "b")
-	b.await("it names its key file", func(s Status) bool { return names(s.Advice, b.from.KeyFile) })
+	b.await("it names its key file", func(s admintypes.StandbyStatus) bool { return names(s.Advice, b.from.KeyFile) })
 	taken := b.mustTakeOver(false)
 	written := b.admin().KeyFile
 	if !names(taken.Advice, b.from.KeyFile) || !names(taken.Advice, written) || taken.Sealing.Key == "" {
@@ -91,9 +91,9 @@ func TestFailbackAndAdminKeys(t *testing.T) {
 	b.stop()
 	must(t, b.follow(true))
 	b.catchUp(a)
-	b.await("it names the key of its previous member", func(s Status) bool { return names(s.Advice, written) })
+	b.await("it names the key of its previous member", func(s admintypes.StandbyStatus) bool { return names(s.Advice, written) })
 	must(t, os.Remove(written))
-	b.await("it notices the removal", func(s Status) bool { return !names(s.Advice, written) })
+	b.await("it notices the removal", func(s admintypes.StandbyStatus) bool { return !names(s.Advice, written) })
 }
 
 // The member would not start, so the cluster must not become read-only.
@@ -107,7 +107,7 @@ func TestFailoverNeedsTheKEK(t *testing.T) {
 	must(t, err)
 	_, err = api.Seal.Call(t.Context(), (&failover.RemoteCluster{Endpoints: []string{contexts.SocketScheme + sockets[0]}}).Client(b.Env), admintypes.SealRequest{Op: admintypes.SealStatus})
 	must(t, err)
-	b.await("it reports the missing key", func(s Status) bool { return hasProblem(s, "does not open the keyring") })
+	b.await("it reports the missing key", func(s admintypes.StandbyStatus) bool { return hasProblem(s, "does not open the keyring") })
 	_, err = b.takeOver(false)
 	wantText(t, err, "does not open the keyring")
 	if !a.writable() {

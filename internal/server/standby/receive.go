@@ -28,7 +28,7 @@ func (f *Follower) keepFollowing(ctx context.Context) error {
 			return nil
 		}
 		if errors.As(err, &own) {
-			f.setState(StateWaiting, own.Error(), "")
+			f.setState(admintypes.StateWaiting, own.Error(), "")
 			return own.error
 		}
 		if errors.Is(err, backup.ErrDiverged) || errors.Is(err, backup.ErrHistoryUnknown) {
@@ -76,8 +76,8 @@ func (f *Follower) noteDisconnect(err error) {
 	if errors.Is(err, failover.ErrOtherCluster) {
 		hint = "if the followed cluster was restored or has failed over, run `holdfast follow reseed` to set this copy aside and follow the new cluster"
 	}
-	f.setState(StateWaiting, text, hint)
-	if before.State == StateWaiting && localPort.ReplaceAllString(before.Reason, "") == localPort.ReplaceAllString(text, "") {
+	f.setState(admintypes.StateWaiting, text, hint)
+	if before.State == admintypes.StateWaiting && localPort.ReplaceAllString(before.Reason, "") == localPort.ReplaceAllString(text, "") {
 		return
 	}
 	args := []any{"error", err}
@@ -113,7 +113,7 @@ func (f *Follower) follow(ctx context.Context) error {
 	if errors.Is(err, backup.ErrLogCut) {
 		f.log.Warn("the cluster no longer has the log entries that this standby needs, so the full state is being copied again; the current copy is kept until that completes")
 		f.needsFullCopy = true
-		f.setState(StateCopying, "", "")
+		f.setState(admintypes.StateCopying, "", "")
 		return nil
 	}
 	return err
@@ -150,8 +150,8 @@ func (f *Follower) receive(ctx context.Context, in *wire.PartReader, full bool) 
 		if err != nil {
 			return markLocal(ctx, in, err)
 		}
-		if f.Status().State != StateFollowing {
-			f.setState(StateFollowing, "", "")
+		if f.Status().State != admintypes.StateFollowing {
+			f.setState(admintypes.StateFollowing, "", "")
 			f.log.Info("the standby is following the cluster", "cluster", admintypes.HexID(f.dir.Followed().Cluster), "revision", f.dir.Revision())
 		}
 		f.updateProgress(covered)
@@ -180,7 +180,7 @@ func markLocal(ctx context.Context, in *wire.PartReader, err error) error {
 
 // receiveFullState receives a full state.
 func (f *Follower) receiveFullState(ctx context.Context, in io.Reader) error {
-	f.setState(StateCopying, "", "")
+	f.setState(admintypes.StateCopying, "", "")
 	f.log.Info("copying the cluster's full state")
 	start, total, next := f.o.Env.Now(), int64(0), int64(progressBytes)
 	err := f.dir.Begin(ctx, in, func(n int64) {

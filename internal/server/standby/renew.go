@@ -44,7 +44,7 @@ func (f *Follower) keepAccess(ctx context.Context) {
 		now, err := f.dir.Fingerprint()
 		// A member can act on a change later than the copy receives it, so the pause grows gradually.
 		pause := min(lastRefresh.Sub(lastChange)+time.Second, refreshEvery)
-		if failed || f.Status().State == StateWaiting {
+		if failed || f.Status().State == admintypes.StateWaiting {
 			pause = refreshRetry
 		}
 		if err == nil && now != outline || time.Since(lastRefresh) >= pause {

@@ -76,7 +76,7 @@ func TestStandbyLearnsMembers(t *testing.T) {
 	a2 := newHost(t, "a2").join(a)
 	a3 := newHost(t, "a3").join(a)
 	inprocess.Settle(a, a2, a3)
-	b.await("it knows them", func(s Status) bool {
+	b.await("it knows them", func(s admintypes.StandbyStatus) bool {
 		return slices.Contains(s.From, a2.endpoint()) && slices.Contains(s.From, a3.endpoint())
 	})
 	b.stop()
@@ -96,9 +96,10 @@ func TestStandbyFindsSuccessorOfLostCluster(t *testing.T) {
 	})
 	a.stop()
 	taken := c.mustTakeOver(true)
-	b.await("it names the successor", func(s Status) bool { return strings.Contains(fmt.Sprint(s), "to follow cluster "+taken.Cluster) })
-	var done Reseeded
-	if must(t, Ask(t.Context(), b.Config.DataDir, "reseed", struct{}{}, &done)); done.Cluster != taken.Cluster {
+	b.await("it names the successor", func(s admintypes.StandbyStatus) bool {
+		return strings.Contains(fmt.Sprint(s), "to follow cluster "+taken.Cluster)
+	})
+	if done := b.reseed(); done.Cluster != taken.Cluster {
 		t.Errorf("the standby follows cluster %s, want %s", done.Cluster, taken.Cluster)
 	}
 }

@@ -14,15 +14,9 @@ import (
 	"holdfast.dev/holdfast/internal/server/rebuild"
 )
 
-// Reseeded is the result of a reseed.
-type Reseeded struct {
-	SetAside string `json:"setAside,omitempty"` // path of the previous copy; empty if no reseed was needed
-	Cluster  string `json:"cluster,omitempty"`  // the cluster that is now followed
-}
-
 // Reseed asks Run to set the copy aside, so that the standby copies the cluster again. Reseed does
 // nothing while the standby is following a cluster that has no successor.
-func (f *Follower) Reseed(ctx context.Context) (*Reseeded, error) {
+func (f *Follower) Reseed(ctx context.Context) (*admintypes.Reseeded, error) {
 	o := f.ask(request{ctx: ctx, reseed: true})
 	if o.err == nil && o.reseeded == nil {
 		return nil, errMember
@@ -33,13 +27,13 @@ func (f *Follower) Reseed(ctx context.Context) (*Reseeded, error) {
 var errNothingToCopy = fault.New(fault.Unavailable, "there is no cluster to copy")
 
 // reseed executes a request from Reseed.
-func (f *Follower) reseed(ctx context.Context) (*Reseeded, error) {
-	if err := f.await(ctx, connectWait, func(s *Status) bool { return s.State != StateConnecting }); ctx.Err() != nil {
+func (f *Follower) reseed(ctx context.Context) (*admintypes.Reseeded, error) {
+	if err := f.await(ctx, connectWait, func(s *admintypes.StandbyStatus) bool { return s.State != admintypes.StateConnecting }); ctx.Err() != nil {
 		return nil, err
 	}
 	s, from := f.Status(), f.dir.From()
-	if (s.State == StateFollowing || s.State == StateCopying) && s.Successor == "" {
-		return &Reseeded{Cluster: s.Cluster}, nil
+	if (s.State == admintypes.StateFollowing || s.State == admintypes.StateCopying) && s.Successor == "" {
+		return &admintypes.Reseeded{Cluster: s.Cluster}, nil
 	}
 	f.mu.Lock()
 	from.Members = slices.Concat(from.Members, failover.ParseSuccessor(s.Successor).Endpoints, f.successor)
@@ -59,7 +53,7 @@ func (f *Follower) reseed(ctx context.Context) (*Reseeded, error) {
 		return nil, err
 	}
 	f.replaced = true
-	return &Reseeded{SetAside: aside, Cluster: status.Cluster}, nil
+	return &admintypes.Reseeded{SetAside: aside, Cluster: status.Cluster}, nil
 }
 
 // joinSibling continues a failback. Once another host of the same previous cluster has taken over,

@@ -3,7 +3,6 @@ package standby
 import (
 	"context"
 	"errors"
-	"fmt"
 	"maps"
 	"net/http"
 	"slices"
@@ -20,60 +19,6 @@ import (
 	"holdfast.dev/holdfast/internal/server/health"
 )
 
-// Status describes a standby. Its JSON field names are stable.
-type Status struct {
-	Standby  string    `json:"standby"`
-	Cluster  string    `json:"cluster,omitempty"` // the followed cluster; empty until it has sent data
-	From     []string  `json:"from"`
-	State    string    `json:"state"`
-	Reason   string    `json:"reason,omitempty"` // why the standby is waiting or has diverged
-	Hint     string    `json:"hint,omitempty"`   // remedy for Reason
-	Index    uint64    `json:"index"`            // index of the last applied entry
-	Revision int64     `json:"revision"`
-	Covered  time.Time `json:"covered,omitzero"` // the copy has all writes up to this time
-	// Successor is the address and ID of another cluster that has taken over from the followed
-	// cluster.
-	Successor string `json:"successor,omitempty"`
-	Copied    int64  `json:"copiedBytes,omitempty"`
-	// Problems lists why the standby is not ready for a failover. Earlier releases omit the field.
-	Problems []string `json:"problems"`
-	// Advice lists recommendations about the keys on the standby's host. Follower.Status omits it.
-	Advice []admintypes.StatusNeed `json:"advice,omitempty"`
-
-	readOnly bool // the cluster is read-only according to the copy
-	reserved bool // the cluster names this standby as its successor
-}
-
-// Values of Status.State.
-const (
-	StateConnecting = "connecting" // just started
-	StateCopying    = "copying"    // receiving a full copy
-	StateFollowing  = "following"  // receiving new writes
-	StateWaiting    = "waiting"    // the cluster is unreachable or rejects the standby
-	StateDiverged   = "diverged"   // the copy has diverged from the cluster's history
-)
-
-// maxLag is the maximum replication lag of a healthy standby.
-const maxLag = 30 * time.Second
-
-// Lags returns the problems implied by the standby's state and replication lag.
-func (s *Status) Lags(now time.Time) (problems []string) {
-	switch {
-	case s.State == StateDiverged:
-		problems = append(problems, "the standby has stopped following: its copy has diverged from the cluster")
-	case s.State == StateWaiting:
-		problems = append(problems, "the standby is not connected to the cluster")
-	case s.State != StateFollowing:
-		problems = append(problems, "the standby is still "+s.State)
-	case now.Sub(s.Covered) > maxLag:
-		problems = append(problems, fmt.Sprintf("the copy is %s behind the cluster, or the clocks differ", now.Sub(s.Covered).Round(time.Second)))
-	}
-	if s.Successor != "" {
-		problems = append(problems, "another cluster has taken over from the followed cluster")
-	}
-	return problems
-}
-
 // Messages for the problems that background tasks report.
 const (
 	problemSucceeded = "another standby has taken over"
@@ -87,7 +32,7 @@ const (
 )
 
 // Status returns the standby's current status.
-func (f *Follower) Status() Status {
+func (f *Follower) Status() admintypes.StandbyStatus {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	s := f.status
@@ -100,7 +45,7 @@ func (f *Follower) Status() Status {
 }
 
 // assess is like Status, but includes the problems that a member with the same keys would report.
-func (f *Follower) assess() Status {
+func (f *Follower) assess() admintypes.StandbyStatus {
 	s := f.Status()
 	for _, p := range f.dir.Keys().Problems() {
 		if p.Reason == admintypes.SealRecoveryMissing { // the cluster still has the data
@@ -170,8 +115,8 @@ func (f *Follower) keepMetrics(ctx context.Context) {
 
 func (f *Follower) collect(w health.MetricWriter) {
 	s := f.assess()
-	w.Flag("holdfast_standby_connected", "Whether the standby is receiving data from its cluster.", s.State == StateFollowing || s.State == StateCopying)
-	w.Flag("holdfast_standby_diverged", "Whether the standby has stopped because its copy has diverged from the cluster's history.", s.State == StateDiverged)
+	w.Flag("holdfast_standby_connected", "Whether the standby is receiving data from its cluster.", s.State == admintypes.StateFollowing || s.State == admintypes.StateCopying)
+	w.Flag("holdfast_standby_diverged", "Whether the standby has stopped because its copy has diverged from the cluster's history.", s.State == admintypes.StateDiverged)
 	w.Flag("holdfast_standby_superseded", "Whether another cluster has taken over from the followed cluster.", s.Successor != "")
 	w.Gauge("holdfast_standby_covered_timestamp_seconds", "Unix time up to which the standby has all writes, or 0 before the first copy.", float64(max(s.Covered.Unix(), 0)))
 	w.Gauge("holdfast_standby_revision", "The etcd revision of the standby's copy.", float64(s.Revision))

@@ -14,42 +14,17 @@ import (
 	"holdfast.dev/holdfast/internal/server/node"
 )
 
-// TakeOver holds the options for a failover.
-type TakeOver struct {
-	// Lost accepts the loss of any writes that the standby has not received.
-	Lost bool `json:"lost,omitempty"`
-	// Code is the cluster's backup recovery code, which decrypts the cluster's root key. If Code is
-	// empty, the new cluster runs without the root key.
-	Code string `json:"code,omitempty"`
-}
-
-// code returns the recovery code, or nil if there is none.
-func (t *TakeOver) code() *seal.Secret {
+// recoveryCode returns the recovery code, or nil if there is none.
+func recoveryCode(t admintypes.TakeOver) *seal.Secret {
 	if t.Code == "" {
 		return nil
 	}
 	return new(seal.NewSecret([]byte(t.Code)))
 }
 
-// TakenOver is the result of a successful failover, after the new cluster has accepted a write.
-type TakenOver struct {
-	Former     string    `json:"former"`  // the cluster that was followed
-	Cluster    string    `json:"cluster"` // the new cluster
-	Revision   int64     `json:"revision"`
-	Complete   bool      `json:"complete"`           // no acknowledged write is missing, and the previous cluster is read-only
-	Covered    time.Time `json:"covered,omitzero"`   // unless Complete, writes after this time may be lost
-	Diverged   bool      `json:"diverged,omitempty"` // the previous cluster has a different history
-	GrantsKept bool      `json:"grantsKept"`         // request tokens and cfssl auth keys remain valid
-	RootKey    bool      `json:"rootKey"`
-	Checked    bool      `json:"checked"` // false only from standbys of earlier releases, which do not wait for the write
-
-	Sealing admintypes.Sealing      `json:"sealing,omitzero"` // the keyring, which the member inherits from the standby
-	Advice  []admintypes.StatusNeed `json:"advice,omitempty"` // about Consul agents, and the unencrypted admin keys on this host
-}
-
 // TakeOver asks Run to fail over and waits for the result. If ctx is canceled before the copy is
 // converted, the failover is undone.
-func (f *Follower) TakeOver(ctx context.Context, t TakeOver) (*TakenOver, error) {
+func (f *Follower) TakeOver(ctx context.Context, t admintypes.TakeOver) (*admintypes.TakenOver, error) {
 	o := f.ask(request{ctx: ctx, takeOver: t})
 	return o.taken, o.err
 }
@@ -58,7 +33,7 @@ var (
 	errStopped  = fault.New(fault.Unavailable, "the standby is stopping")
 	errCanceled = fault.New(fault.Unavailable, "the failover was interrupted")
 	errCopying  = fault.New(fault.Conflict, "the standby is still copying the cluster's full state").
-			WithHint("a failover would leave the cluster read-only until the copy is done: wait until `holdfast follow status` shows %q. If the standby is not running, start it with: holdfast follow", StateFollowing)
+			WithHint("a failover would leave the cluster read-only until the copy is done: wait until `holdfast follow status` shows %q. If the standby is not running, start it with: holdfast follow", admintypes.StateFollowing)
 	errNotAnswering  = fault.New(fault.Unavailable, "the cluster is unreachable, so it cannot be made read-only")
 	errNotConnected  = fault.New(fault.Unavailable, "the standby is not connected to the cluster")
 	errWritesMissing = fault.New(fault.Unavailable, "the standby did not receive all writes that the cluster has acknowledged")
@@ -78,7 +53,7 @@ const (
 
 // attempt is the state of one failover attempt.
 type attempt struct {
-	TakeOver
+	admintypes.TakeOver
 	former            *failover.RemoteCluster // set if writes may be lost
 	readOnlyRequested bool                    // the cluster may have become read-only
 	readOnlyConfirmed bool                    // the cluster is known to be read-only
@@ -89,7 +64,7 @@ type attempt struct {
 // takeOver executes a request from TakeOver. The requestCtx is canceled when the request is
 // withdrawn, and ctx when the standby stops. The standby can continue afterwards unless the
 // directory has been closed.
-func (f *Follower) takeOver(ctx, requestCtx context.Context, t TakeOver) (*TakenOver, *node.Node, error) {
+func (f *Follower) takeOver(ctx, requestCtx context.Context, t admintypes.TakeOver) (*admintypes.TakenOver, *node.Node, error) {
 	f.log.Info("starting a failover", "lost", t.Lost)
 	a := &attempt{TakeOver: t}
 	err := f.check(requestCtx, a)
@@ -122,10 +97,10 @@ func (f *Follower) check(ctx context.Context, a *attempt) error {
 	switch s := f.Status(); {
 	case s.Index == 0:
 		return failover.ErrNoCopy
-	case s.State == StateCopying && a.Code != "": // the state needed to check the code is being replaced
+	case s.State == admintypes.StateCopying && a.Code != "": // the state needed to check the code is being replaced
 		return errCopying
 	}
-	if err := f.dir.CheckCode(a.code()); err != nil {
+	if err := f.dir.CheckCode(recoveryCode(a.TakeOver)); err != nil {
 		return err
 	}
 	if err := f.dir.CheckStart(ctx); err != nil {
@@ -137,7 +112,7 @@ func (f *Follower) check(ctx context.Context, a *attempt) error {
 	// A lost cluster cannot reject a second failover, but its successor may be reachable.
 	from, followed := f.dir.From(), f.followed()
 	by := from.Successor(f.Status().Successor)
-	if by.Cluster == 0 && f.Status().State == StateFollowing {
+	if by.Cluster == 0 && f.Status().State == admintypes.StateFollowing {
 		return nil
 	}
 	from.Members = slices.Concat(from.Members, by.Endpoints)
@@ -152,11 +127,13 @@ func (f *Follower) check(ctx context.Context, a *attempt) error {
 
 // connected waits briefly for the standby to be following.
 func (f *Follower) connected(ctx context.Context) error {
-	err := f.await(ctx, connectWait, func(s *Status) bool { return s.State != StateWaiting && s.State != StateConnecting })
+	err := f.await(ctx, connectWait, func(s *admintypes.StandbyStatus) bool {
+		return s.State != admintypes.StateWaiting && s.State != admintypes.StateConnecting
+	})
 	switch s := f.Status(); {
-	case s.State == StateCopying:
+	case s.State == admintypes.StateCopying:
 		return errCopying
-	case s.State == StateDiverged:
+	case s.State == admintypes.StateDiverged:
 		return errDiverged
 	case errors.Is(err, errNoProgress):
 		return fmt.Errorf("%w: %s", errNotConnected, s.Reason)
@@ -183,8 +160,8 @@ func (f *Follower) adviseLost(err error) error {
 // is known which writes will be lost.
 func (f *Follower) stopCluster(ctx context.Context, a *attempt) error {
 	before, from := f.Status(), f.dir.From()
-	if !before.reserved { // on failure, a cluster that an admin made read-only stays read-only
-		if err := f.dir.SetReadOnlyRequested(!before.readOnly); err != nil {
+	if !before.Reserved { // on failure, a cluster that an admin made read-only stays read-only
+		if err := f.dir.SetReadOnlyRequested(!before.ReadOnly); err != nil {
 			return err
 		}
 	}
@@ -194,8 +171,8 @@ func (f *Follower) stopCluster(ctx context.Context, a *attempt) error {
 	case err == nil && index <= before.Index:
 		err = errDiverged // the cluster's log is shorter than the copy
 	case err == nil:
-		err = f.await(ctx, catchUpWait, func(s *Status) bool { return s.Index >= index || s.State == StateDiverged })
-		if f.Status().State == StateDiverged {
+		err = f.await(ctx, catchUpWait, func(s *admintypes.StandbyStatus) bool { return s.Index >= index || s.State == admintypes.StateDiverged })
+		if f.Status().State == admintypes.StateDiverged {
 			err = errDiverged
 		} else if errors.Is(err, errNoProgress) {
 			err = errWritesMissing
@@ -211,7 +188,7 @@ func (f *Follower) stopCluster(ctx context.Context, a *attempt) error {
 		return f.adviseLost(err)
 	}
 	f.log.Warn("failing over without all of the previous cluster's writes", "error", err)
-	a.diverged = errors.Is(err, errDiverged) || before.State == StateDiverged
+	a.diverged = errors.Is(err, errDiverged) || before.State == admintypes.StateDiverged
 	from.Cluster, from.Covered, from.Since = f.followed(), f.Status().Covered, f.o.Env.Now().UTC().Truncate(time.Second)
 	a.former = &from
 	return nil
@@ -221,7 +198,7 @@ var errNoProgress = errors.New("no data received")
 
 // await waits until ok accepts the status. The method returns errNoProgress if no entry arrives
 // within the timeout.
-func (f *Follower) await(ctx context.Context, timeout time.Duration, ok func(*Status) bool) error {
+func (f *Follower) await(ctx context.Context, timeout time.Duration, ok func(*admintypes.StandbyStatus) bool) error {
 	silent := time.NewTimer(timeout)
 	defer silent.Stop()
 	for last := uint64(0); ; {
@@ -275,8 +252,8 @@ func (f *Follower) withdraw(ctx context.Context) error {
 
 // commit converts the copy, starts the member and waits for its first write. On failure, the method
 // rolls back to the previous cluster if possible. The method closes the directory.
-func (f *Follower) commit(ctx context.Context, a *attempt) (*TakenOver, *node.Node, error) {
-	restored, err := f.dir.TakeOver(a.former, a.code())
+func (f *Follower) commit(ctx context.Context, a *attempt) (*admintypes.TakenOver, *node.Node, error) {
+	restored, err := f.dir.TakeOver(a.former, recoveryCode(a.TakeOver))
 	var member *node.Node
 	if err = errors.Join(err, f.close()); err == nil {
 		member, err = f.start(ctx)
@@ -287,7 +264,7 @@ func (f *Follower) commit(ctx context.Context, a *attempt) (*TakenOver, *node.No
 	if err := f.confirm(ctx, a); err != nil {
 		return nil, nil, f.rollBack(ctx, a, errors.Join(err, stop(member)))
 	}
-	t := &TakenOver{
+	t := &admintypes.TakenOver{
 		Former: admintypes.HexID(restored.Info.Cluster), Cluster: admintypes.HexID(restored.Cluster), Revision: restored.Revision,
 		Complete: a.former == nil, GrantsKept: a.former == nil, Diverged: a.diverged, RootKey: restored.RootKey, Checked: true,
 		Sealing: member.Data.Sealing(), Advice: append(member.Health.AgentSteps(context.WithoutCancel(ctx)), member.AdminKeys()...),
@@ -301,7 +278,7 @@ func (f *Follower) commit(ctx context.Context, a *attempt) (*TakenOver, *node.No
 
 // resume finishes a failover whose conversion was interrupted by a crash, unless the previous
 // cluster has since been made writable. The method closes the directory.
-func (f *Follower) resume(ctx context.Context) (*TakenOver, *node.Node, error) {
+func (f *Follower) resume(ctx context.Context) (*admintypes.TakenOver, *node.Node, error) {
 	f.log.Warn("resuming an interrupted failover")
 	former, err := f.dir.PreviousCluster()
 	if err != nil {

@@ -69,6 +69,9 @@ func layerOf(pkg string) (group string, layer int) {
 func mayImport(from, to string) bool {
 	fromGroup, fromLayer := layerOf(from)
 	toGroup, toLayer := layerOf(to)
+	if fromGroup == "console" && toGroup == "server" {
+		return false // the console reaches members only through their APIs
+	}
 	if slices.Contains(hostPrograms, from) {
 		_, store := layerOf("store")
 		return slices.Contains(hostPrograms, to) || toLayer > store
@@ -97,6 +100,7 @@ func TestLayerRule(t *testing.T) {
 		{"pki/kmskeys", "pki/certlog", false},
 		{"clients/kmsapi", "store/core", false},
 		{"clients/kmsapi", "clients/doctor", false},
+		{"console/overview", "server/health", false},
 		{"cmd/holdfast", "testutil/testkit", false},
 		{"clients/kmsapi", "api/pkitypes", true},
 		{"store/core", "store/state", true},
