@@ -7,6 +7,7 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"holdfast.dev/holdfast/internal/api"
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/security/certs"
@@ -26,9 +27,7 @@ func TestConnected(t *testing.T) {
 	}
 
 	ask := func() (live admintypes.Connected) {
-		if status := m.Admin(http.MethodGet, "connections", "", &live); status != http.StatusOK {
-			t.Fatalf("status %d", status)
-		}
+		live = inprocess.Call(t, m, api.ListConnections, api.None{})
 		return live
 	}
 	var clients []*clientv3.Client

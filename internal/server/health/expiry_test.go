@@ -3,12 +3,12 @@ package health_test
 import (
 	"crypto/rand"
 	"encoding/pem"
-	"net/http"
 	"slices"
 	"strings"
 	"testing"
 	"time"
 
+	"holdfast.dev/holdfast/internal/api"
 	"holdfast.dev/holdfast/internal/api/adminclient"
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/api/pkitypes"
@@ -26,15 +26,11 @@ func TestStatusNamesEndingCertificates(t *testing.T) {
 	m.Start()
 	c, p := m.CAs(), certs.DefaultPolicy()
 	p.Life = certs.Duration(8 * 24 * time.Hour)
-	c.Must(http.MethodPost, "", admintypes.CreateBody{Name: "web", Mode: pkitypes.ModeSelfSigned, Policy: &p}, nil)
+	inprocess.Call(t, c, api.CreateCA, admintypes.CreateBody{Name: "web", Mode: pkitypes.ModeSelfSigned, Policy: &p})
 	csr, key := inprocess.SigningRequest(t, "a.example", "a.example")
-	var first admintypes.SignAnswer
-	c.Must(http.MethodPost, "/web/sign", admintypes.SignBody{Profile: "server", CSR: csr}, &first)
+	first := inprocess.Call(t, c, api.Sign.At("web"), admintypes.SignBody{Profile: "server", CSR: csr})
 	needs := func() (list []admintypes.StatusNeed) {
-		var s admintypes.Status
-		if code := m.Admin(http.MethodGet, "status", "", &s); code != http.StatusOK {
-			t.Fatalf("status %d", code)
-		}
+		s := inprocess.Call(t, m, api.Status, api.None{})
 		return slices.DeleteFunc(s.Needs, func(n admintypes.StatusNeed) bool { return n.Reason != "issued-certificate-ends" })
 	}
 	if got := needs(); len(got) != 0 {

@@ -16,6 +16,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 
+	"holdfast.dev/holdfast/internal/api"
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/base/config"
 	"holdfast.dev/holdfast/internal/base/contexts"
@@ -192,10 +193,7 @@ func TestTransfer(t *testing.T) {
 	inprocess.Put(t, cl, "tried", "v")
 	_, err := cl.Delete(inprocess.Context(t), "tried")
 	testkit.Check(t, err)
-	var recovery struct{ Code string }
-	if status := two.Admin(http.MethodPost, "recovery", "{}", &recovery); status != http.StatusOK {
-		t.Fatal(status)
-	}
+	recovery := inprocess.Call(t, two, api.KeyringCode.Create, api.None{})
 	left := admintypes.HexID(two.Node.ClusterID())
 	var joined struct{ Left, Cluster, Member string }
 	status, text := goOver(two, one.JoinToken())

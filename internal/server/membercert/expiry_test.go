@@ -8,12 +8,12 @@ import (
 	"encoding/pem"
 	"errors"
 	"fmt"
-	"net/http"
 	"os"
 	"strings"
 	"testing"
 	"time"
 
+	"holdfast.dev/holdfast/internal/api"
 	"holdfast.dev/holdfast/internal/api/adminclient"
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/api/pkitypes"
@@ -34,10 +34,9 @@ func TestYearOff(t *testing.T) {
 	inprocess.FormCluster(members...)
 	inprocess.Put(t, members[2].Client(), "k", "v")
 	c := members[0].CAs()
-	c.Must(http.MethodPost, "", admintypes.CreateBody{Name: "web", Mode: pkitypes.ModeInternal}, nil)
+	inprocess.Call(t, c, api.CreateCA, admintypes.CreateBody{Name: "web", Mode: pkitypes.ModeInternal})
 	csr, key := inprocess.SigningRequest(t, "a.example", "a.example")
-	var held admintypes.SignAnswer
-	c.Must(http.MethodPost, "/web/sign", admintypes.SignBody{Profile: "server", CSR: csr}, &held)
+	held := inprocess.Call(t, c, api.Sign.At("web"), admintypes.SignBody{Profile: "server", CSR: csr})
 	for _, m := range members {
 		m.Stop()
 		m.Env.Now = later

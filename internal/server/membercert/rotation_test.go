@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"holdfast.dev/holdfast/internal/api"
 	"holdfast.dev/holdfast/internal/api/adminclient"
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/api/pkitypes"
@@ -32,10 +33,9 @@ func TestRotation(t *testing.T) {
 	three.Stop()
 	former, token := one.ClientTLS(), one.JoinToken()
 	c := one.CAs()
-	c.Must(http.MethodPost, "", admintypes.CreateBody{Name: "web", Mode: pkitypes.ModeSelfSigned}, nil)
+	inprocess.Call(t, c, api.CreateCA, admintypes.CreateBody{Name: "web", Mode: pkitypes.ModeSelfSigned})
 	csr, key := inprocess.SigningRequest(t, "a.example", "a.example")
-	var held admintypes.SignAnswer
-	c.Must(http.MethodPost, "/web/sign", admintypes.SignBody{Profile: "server", CSR: csr}, &held)
+	held := inprocess.Call(t, c, api.Sign.At("web"), admintypes.SignBody{Profile: "server", CSR: csr})
 
 	one.RotateCA(1)
 	two.RotateCA(2)

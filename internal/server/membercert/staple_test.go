@@ -7,6 +7,8 @@ import (
 
 	"golang.org/x/crypto/ocsp"
 
+	"holdfast.dev/holdfast/internal/api"
+	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/testutil/clustertest/inprocess"
@@ -53,7 +55,7 @@ func TestStapling(t *testing.T) {
 		t.Fatalf("after the replacement: %v: %s", err, out)
 	}
 	_, shown := stapled(m, client)
-	m.CAs().Must("POST", "/member/revoke", map[string]any{"serial": shown.Serial, "force": true}, nil)
+	inprocess.Call(t, m.CAs(), api.Revoke.At("member"), admintypes.RevokeBody{Serial: shown.Serial, Force: true})
 	testkit.Until(t, "the revocation", func() bool { status, _ := stapled(m, public); return status == ocsp.Revoked })
 	if out, err := curl(); err == nil {
 		t.Errorf("curl takes a revoked certificate: %s", out)

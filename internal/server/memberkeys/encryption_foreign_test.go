@@ -2,11 +2,11 @@ package memberkeys_test
 
 import (
 	"errors"
-	"net/http"
 	"testing"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"holdfast.dev/holdfast/internal/api"
 	"holdfast.dev/holdfast/internal/store/core"
 	"holdfast.dev/holdfast/internal/testutil/clustertest/inprocess"
 )
@@ -45,9 +45,7 @@ func TestForeignValuesStayReadable(t *testing.T) {
 	m.Config.Seal.EncryptionConfig = ""
 	m.Start()
 	writeAndRead("after")
-	if code := m.Admin(http.MethodPost, "encryption/forget", "{}", nil); code != http.StatusOK {
-		t.Errorf("forget: %d", code)
-	}
+	inprocess.Call(t, m, api.ForgetEncryption, api.Empty{})
 	writeAndRead("forgotten")
 }
 
@@ -87,9 +85,7 @@ func TestForgetEncryptionKeys(t *testing.T) {
 	if _, err := m.Client().Get(inprocess.Context(t), key); err == nil {
 		t.Error("the store serves its own ciphertext")
 	}
-	if code := m.Admin(http.MethodPost, "encryption/forget-keys", "{}", nil); code != http.StatusOK {
-		t.Fatalf("forget-keys: %d", code)
-	}
+	inprocess.Call(t, m, api.ForgetEncryptionKeys, api.Empty{})
 	inprocess.WantKey(t, m.Client(), key, m.StoredAs(key))
 	m.Stop()
 	m.EncryptWith("key2", "key1")

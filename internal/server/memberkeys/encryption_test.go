@@ -11,6 +11,7 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"holdfast.dev/holdfast/internal/api"
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/base/config"
 	"holdfast.dev/holdfast/internal/server/datadir"
@@ -89,8 +90,7 @@ func TestEncryptionOnEveryMember(t *testing.T) {
 	if stored := two.StoredAs(key); !strings.HasPrefix(stored, "k8s:enc:aesgcm:v1:key2:") {
 		t.Errorf("after a restart with the older file: %q", stored)
 	}
-	var s admintypes.Status
-	if one.Admin(http.MethodGet, "status", "", &s); s.Encryption == nil || s.Encryption.Members != 2 || s.Encryption.Same != 1 {
+	if s := inprocess.Call(t, one, api.Status, api.None{}); s.Encryption == nil || s.Encryption.Members != 2 || s.Encryption.Same != 1 {
 		t.Errorf("%+v", s.Encryption)
 	}
 	for _, m := range []*inprocess.Member{one, two, three} {
@@ -133,7 +133,10 @@ func TestForgetEncryption(t *testing.T) {
 	m.EncryptWith("key1")
 	m.Start()
 	inprocess.Put(t, m.Client(), key, "v")
-	forget := func() int { return m.Admin(http.MethodPost, "encryption/forget", "{}", nil) }
+	forget := func() int {
+		code, _ := m.AdminAnswer(http.MethodPost, "encryption/forget", "{}")
+		return code
+	}
 	if code := forget(); code != http.StatusConflict {
 		t.Errorf("while it is declared: %d", code)
 	}
@@ -158,9 +161,8 @@ func TestForgetEncryption(t *testing.T) {
 	testkit.Check(t, os.WriteFile(with, []byte(plain), 0o600))
 	m.Config.Seal.EncryptionConfig = with
 	m.Start()
-	var step struct{ Written int }
-	if code := m.Admin(http.MethodPost, "encryption/rewrite", "{}", &step); code != http.StatusOK || step.Written != 1 {
-		t.Errorf("%d, %+v", code, step)
+	if step := inprocess.Call(t, m, api.Reencrypt, admintypes.StepRequest{}); step.Written != 1 {
+		t.Errorf("got %+v, want one value written", step)
 	}
 	if stored := m.StoredAs(key); stored != "v" {
 		t.Errorf("%q", stored)

@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"holdfast.dev/holdfast/internal/api"
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/security/audit"
@@ -34,8 +35,7 @@ func wantAnswer(m *inprocess.Member, path, body string, status int, text string)
 
 func needsKMSKey(m *inprocess.Member, id string) bool {
 	m.T.Helper()
-	var s admintypes.Status
-	m.Admin(http.MethodGet, "status", "", &s)
+	s, _ := api.Status.Call(m.T.Context(), m, api.None{})
 	return slices.ContainsFunc(s.Needs, func(n admintypes.StatusNeed) bool {
 		return n.Reason == "kms-key-disabled" && strings.Contains(n.Remedy, "holdfast kms enable "+id)
 	})
@@ -47,8 +47,7 @@ func TestDisabledKMSKey(t *testing.T) {
 	t.Parallel()
 	one, two, next := inprocess.NewServer(t, "one"), inprocess.NewServer(t, "two"), inprocess.NewServer(t, "next")
 	inprocess.FormCluster(one, two)
-	var sealed pkitypes.Sealed
-	one.Admin(http.MethodPost, "kms/encrypt", `{"plaintext":"c2VlZA=="}`, &sealed)
+	sealed := inprocess.Call(t, one, api.KMSEncrypt, admintypes.Plain{Plaintext: []byte("seed")})
 	decrypt, remedy := inprocess.JSON(t, sealed), "holdfast kms enable "+sealed.KeyID
 	wantAnswer(one, "kms/rotate", "{}", http.StatusOK, "")
 	wantAnswer(one, "kms/disable", `{"key":"1"}`, http.StatusOK, `"disabled"`)
@@ -113,7 +112,7 @@ func TestSupersededKeysLeaveTheState(t *testing.T) {
 		maps.Copy(old, rows)
 		return rows
 	}
-	one.CAs().Must(http.MethodPost, "", admintypes.CreateBody{Name: "web", Mode: pkitypes.ModeSelfSigned}, nil)
+	inprocess.Call(t, one.CAs(), api.CreateCA, admintypes.CreateBody{Name: "web", Mode: pkitypes.ModeSelfSigned})
 	wantAnswer(one, "kms/rotate", "{}", http.StatusOK, "")
 	one.RecoveryCode()
 	one.Backup()

@@ -1,14 +1,13 @@
 package memberkeys_test
 
 import (
-	"fmt"
-	"net/http"
 	"path/filepath"
 	"testing"
 	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"holdfast.dev/holdfast/internal/api"
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/api/backuptypes"
 	"holdfast.dev/holdfast/internal/api/pkitypes"
@@ -33,13 +32,11 @@ func TestReplaceClusterSecret(t *testing.T) {
 	inprocess.Put(t, one.Client(), secret, "v")
 	c := one.CAs()
 	for name, mode := range map[string]pkitypes.Mode{"web": pkitypes.ModeSelfSigned, "inner": pkitypes.ModeInternal} {
-		c.Must(http.MethodPost, "", admintypes.CreateBody{Name: name, Mode: mode}, nil)
+		inprocess.Call(t, c, api.CreateCA, admintypes.CreateBody{Name: name, Mode: mode})
 	}
-	c.Must(http.MethodPost, "/web/acme", map[string]any{"on": true, "external": true}, nil)
-	c.Must(http.MethodPost, "/web/acme/keys", struct{}{}, nil)
-	if code := one.Admin(http.MethodPost, "kms/rotate", "{}", nil); code != http.StatusOK {
-		t.Fatal(code)
-	}
+	inprocess.Call(t, c, api.SetACME.At("web"), pkitypes.ACMESettings{On: true, External: true})
+	inprocess.Call(t, c, api.CreateACMEKey.At("web"), api.None{})
+	inprocess.Call(t, one, api.RotateKMSKey, api.Empty{})
 	one.RecoveryCode()
 	one.Backup() // makes its signer
 	three.Stop()
@@ -50,7 +47,7 @@ func TestReplaceClusterSecret(t *testing.T) {
 	sign := func(m *inprocess.Member, name string) {
 		t.Helper()
 		csr, _ := inprocess.SigningRequest(t, "a.example", "a.example")
-		m.CAs().Must(http.MethodPost, "/"+name+"/sign", admintypes.SignBody{Profile: "server", CSR: csr}, nil)
+		inprocess.Call(t, m.CAs(), api.Sign.At(name), admintypes.SignBody{Profile: "server", CSR: csr})
 	}
 	sign(two, "web")
 	three.Start()
@@ -85,14 +82,11 @@ func TestRestoreAcrossSecrets(t *testing.T) {
 	inprocess.Put(t, m.Client(), secret, "v")
 	code := m.RecoveryCode()
 	place := filepath.Join(t.TempDir(), "backups")
-	if status := m.Admin(http.MethodPost, "backup/schedule", fmt.Sprintf(`{"to":%q,"every":86400,"log":1,"keep":86400}`, place), nil); status != http.StatusOK {
-		t.Fatalf("schedule: %d", status)
-	}
+	inprocess.Call(t, m, api.SetSchedule, backuptypes.ScheduleRequest{To: place, Every: 86400, Log: 1, Keep: 86400})
 	covered := func(since time.Time) {
 		t.Helper()
 		testkit.Until(t, "a copy of the log", func() bool {
-			var s backuptypes.Status
-			m.Admin(http.MethodGet, "backup/schedule", "", &s)
+			s, _ := api.BackupStatus.Call(t.Context(), m, api.None{})
 			return s.Progress != nil && s.Progress.Covered.After(since)
 		})
 

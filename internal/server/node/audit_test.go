@@ -6,6 +6,7 @@ import (
 	"strings"
 	"testing"
 
+	"holdfast.dev/holdfast/internal/api"
 	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/testutil/clustertest/inprocess"
 	"holdfast.dev/holdfast/internal/testutil/testkit"
@@ -19,10 +20,7 @@ func TestAuthorityIsRecorded(t *testing.T) {
 	secret := one.JoinToken()
 	two.Config.Join = secret
 	two.Start()
-	var recovery struct{ Code string }
-	if code := one.Admin(http.MethodPost, "recovery", "{}", &recovery); code != http.StatusOK {
-		t.Fatalf("no recovery code: %d", code)
-	}
+	recovery := inprocess.Call(t, one, api.KeyringCode.Create, api.None{})
 	client, _ := one.IssueTLS(certs.Request{Profile: certs.ClientProfile, CommonName: "reader"})
 	other.Start()
 	foreign := other.ClientTLS()
@@ -94,7 +92,7 @@ func TestAuthorityUnrecorded(t *testing.T) {
 	slots, token := len(m.Node.Data.Ring().Slots()), m.JoinToken()
 	testkit.Check(t, m.Node.Record.Close())
 	for _, path := range []string{"tokens", "recovery"} {
-		if code := m.Admin(http.MethodPost, path, "{}", nil); code < 500 {
+		if code, _ := m.AdminAnswer(http.MethodPost, path, "{}"); code < 500 {
 			t.Errorf("%s without a record: %d", path, code)
 		}
 	}

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net/http"
 	"os"
 	"path/filepath"
 	"slices"
@@ -16,6 +15,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"holdfast.dev/holdfast/internal/api"
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/base/config"
 	"holdfast.dev/holdfast/internal/security/seal"
@@ -238,9 +238,7 @@ func TestRotationDuringBlobRewrite(t *testing.T) {
 
 	keys := func(op admintypes.SealOp) (s admintypes.SealState) {
 		t.Helper()
-		if status := m.Admin(http.MethodPost, "seal", fmt.Sprintf(`{"op":%q}`, op), &s); status != http.StatusOK {
-			t.Fatalf("%s: status %d\n%s", op, status, m.Log)
-		}
+		s = inprocess.Call(t, m, api.Seal, admintypes.SealRequest{Op: op})
 		return s
 	}
 	previous := keys(admintypes.SealProgress).Generation

@@ -13,6 +13,7 @@ import (
 	"testing"
 	"time"
 
+	"holdfast.dev/holdfast/internal/api"
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/security/certs"
@@ -32,7 +33,7 @@ func TestListsOfChain(t *testing.T) {
 	if list, _ := m.CRL("services"); list != nil {
 		t.Error("a list of the services root before there is one")
 	}
-	c.Must(http.MethodPost, "", admintypes.CreateBody{Name: "web", Mode: pkitypes.ModeInternal, CRLLife: certs.Duration(time.Hour)}, nil)
+	inprocess.Call(t, c, api.CreateCA, admintypes.CreateBody{Name: "web", Mode: pkitypes.ModeInternal, CRLLife: certs.Duration(time.Hour)})
 	web := info(c, "web")
 	chain, err := certs.ParseCertificates([]byte(web.Chain))
 	testkit.Check(t, err)
@@ -43,7 +44,7 @@ func TestListsOfChain(t *testing.T) {
 	c.Refused(http.StatusForbidden, "/services/sign", admintypes.SignBody{Profile: "server", CSR: csr}, "ca init")
 	_, leaf := c.Certified("web", "client", "a")
 	for i, name := range []string{"web", "services"} {
-		c.Must(http.MethodGet, "/"+name+"/crl", nil, new([]byte))
+		inprocess.Call(t, c, api.FreshCRL.At(name), api.None{})
 		list, _ := m.CRL(name)
 		if list == nil {
 			t.Fatalf("no list of %s", name)
@@ -72,10 +73,10 @@ func TestListsOfChain(t *testing.T) {
 	if !list.NextUpdate.Equal(chain[1].NotAfter) || time.Since(list.ThisUpdate) < 50*time.Minute {
 		t.Errorf("the root's list is good from %s to %s", list.ThisUpdate, list.NextUpdate)
 	}
-	c.Must(http.MethodGet, "/root/crl", nil, new([]byte))
+	inprocess.Call(t, c, api.FreshCRL.At("root"), api.None{})
 	before, _ := m.CRL("web")
 	fetched := time.Now().Truncate(time.Second)
-	c.Must(http.MethodPost, "/web/revoke", admintypes.RevokeBody{Serial: leaf.SerialNumber.Text(16)}, nil)
+	inprocess.Call(t, c, api.Revoke.At("web"), admintypes.RevokeBody{Serial: leaf.SerialNumber.Text(16)})
 	after, _ := m.CRL("web")
 	if after.Number.Int64() != before.Number.Int64()+1 || !after.ThisUpdate.After(before.ThisUpdate) || len(after.RevokedCertificateEntries) != 1 {
 		t.Errorf("number %v of %s after number %v of %s", after.Number, after.ThisUpdate, before.Number, before.ThisUpdate)
@@ -96,7 +97,7 @@ func TestListsApart(t *testing.T) {
 	m.Start()
 	c := m.CAs()
 	for _, name := range []string{"broken", "web"} {
-		c.Must(http.MethodPost, "", admintypes.CreateBody{Name: name, Mode: pkitypes.ModeSelfSigned}, nil)
+		inprocess.Call(t, c, api.CreateCA, admintypes.CreateBody{Name: name, Mode: pkitypes.ModeSelfSigned})
 	}
 	chain, err := certs.ParseCertificates([]byte(info(c, "broken").Chain))
 	testkit.Check(t, err)
@@ -120,8 +121,7 @@ func TestAcceptAnew(t *testing.T) {
 	m := inprocess.NewServer(t, "one")
 	m.Start()
 	c := m.CAs()
-	var ext pkitypes.Info
-	c.Must(http.MethodPost, "", admintypes.CreateBody{Name: "ext", Mode: pkitypes.ModeExternal, Subject: "/C=DE/ST=Bayern/O=Corp/CN=ext/emailAddress=a@corp.example"}, &ext)
+	ext := inprocess.Call(t, c, api.CreateCA, admintypes.CreateBody{Name: "ext", Mode: pkitypes.ModeExternal, Subject: "/C=DE/ST=Bayern/O=Corp/CN=ext/emailAddress=a@corp.example"})
 	if ext.Subject != "/C=DE/ST=Bayern/O=Corp/CN=ext/emailAddress=a@corp.example" {
 		t.Errorf("the request is for %s", ext.Subject)
 	}
@@ -143,7 +143,7 @@ func TestAcceptAnew(t *testing.T) {
 		}
 		change(template)
 		own := testca.Sign(t, template, requestedKey{public: request.PublicKey}, &testca.Pair{Cert: top, Key: key}).Cert
-		return c.Do(http.MethodPost, "/ext/accept", admintypes.AcceptBody{Chain: string(certs.EncodeCertificates(own, top))}, nil)
+		return c.Do(http.MethodPost, "/ext/accept", admintypes.AcceptBody{Chain: string(certs.EncodeCertificates(own, top))})
 	}
 	same := func(*x509.Certificate) {}
 	var leaf *x509.Certificate
@@ -160,7 +160,7 @@ func TestAcceptAnew(t *testing.T) {
 		{"another after everything is revoked", "one", same, ""},
 	} {
 		if step.what == "another after everything is revoked" {
-			c.Must(http.MethodPost, "/ext/revoke", admintypes.RevokeBody{Serial: leaf.SerialNumber.Text(16)}, nil)
+			inprocess.Call(t, c, api.Revoke.At("ext"), admintypes.RevokeBody{Serial: leaf.SerialNumber.Text(16)})
 		}
 		code, text := accept(step.id, step.change)
 		if step.refused == "" && code != http.StatusOK || step.refused != "" && (code != http.StatusBadRequest || !strings.Contains(text, step.refused)) {

@@ -20,6 +20,7 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"holdfast.dev/holdfast/internal/api"
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/base/config"
@@ -50,7 +51,7 @@ func TestAuthorities(t *testing.T) {
 		}
 		stranger.Refused(want, path, bodies[path])
 		for _, get := range []string{"", "/client", "/client/certs", "/client/crl"} {
-			if code, _ := stranger.Do(http.MethodGet, get, nil, nil); code != http.StatusForbidden {
+			if code, _ := stranger.Do(http.MethodGet, get, nil); code != http.StatusForbidden {
 				t.Errorf("a client reads %q: %d", get, code)
 			}
 		}
@@ -67,10 +68,10 @@ func TestAuthorities(t *testing.T) {
 	c.Refused(http.StatusConflict, "", admintypes.CreateBody{Name: "member", Mode: pkitypes.ModeInternal})
 
 	var inner, second, self, ext pkitypes.Info
-	c.Must(http.MethodPost, "", admintypes.CreateBody{Name: "inner", Mode: pkitypes.ModeInternal}, &inner)
-	c.Must(http.MethodPost, "", admintypes.CreateBody{Name: "second", Mode: pkitypes.ModeInternal, Key: "p384"}, &second)
-	c.Must(http.MethodPost, "", admintypes.CreateBody{Name: "self", Mode: pkitypes.ModeSelfSigned, Subject: "/O=Example/CN=Root"}, &self)
-	c.Must(http.MethodPost, "", admintypes.CreateBody{Name: "ext", Mode: pkitypes.ModeExternal, Subject: "/CN=ext"}, &ext)
+	inner = inprocess.Call(t, c, api.CreateCA, admintypes.CreateBody{Name: "inner", Mode: pkitypes.ModeInternal})
+	second = inprocess.Call(t, c, api.CreateCA, admintypes.CreateBody{Name: "second", Mode: pkitypes.ModeInternal, Key: "p384"})
+	self = inprocess.Call(t, c, api.CreateCA, admintypes.CreateBody{Name: "self", Mode: pkitypes.ModeSelfSigned, Subject: "/O=Example/CN=Root"})
+	ext = inprocess.Call(t, c, api.CreateCA, admintypes.CreateBody{Name: "ext", Mode: pkitypes.ModeExternal, Subject: "/CN=ext"})
 	c.Refused(http.StatusConflict, "", admintypes.CreateBody{Name: "inner", Mode: pkitypes.ModeSelfSigned})
 	chains := map[string][]*x509.Certificate{}
 	for _, i := range []pkitypes.Info{inner, second, self} {
@@ -105,7 +106,7 @@ func TestAuthorities(t *testing.T) {
 	testkit.Check(t, err)
 	c.Refused(http.StatusBadRequest, "/ext/accept", admintypes.AcceptBody{Chain: string(certs.EncodeCertificates(top, signed))}, "does not match the key of the CSR")
 	c.Refused(http.StatusBadRequest, "/self/accept", admintypes.AcceptBody{Chain: string(certs.EncodeCertificates(signed, top))}, "not an external")
-	c.Must(http.MethodPost, "/ext/accept", admintypes.AcceptBody{Chain: string(certs.EncodeCertificates(signed, top))}, &ext)
+	ext = inprocess.Call(t, c, api.AcceptCA.At("ext"), admintypes.AcceptBody{Chain: string(certs.EncodeCertificates(signed, top))})
 	_, leaf := c.Certified("ext", "server", "x", "x.example.com")
 	pool, between := x509.NewCertPool(), x509.NewCertPool()
 	pool.AddCert(top)
@@ -133,7 +134,7 @@ func TestAuthorities(t *testing.T) {
 
 func info(c inprocess.CAClient, name string) (i pkitypes.Info) {
 	c.Member.T.Helper()
-	c.Must(http.MethodGet, "/"+name, nil, &i)
+	i = inprocess.Call(c.Member.T, c, api.ShowCA.At(name), api.None{})
 	return i
 }
 
@@ -145,15 +146,14 @@ func TestSignTwice(t *testing.T) {
 	m.Env.Now = clock.Now
 	m.Start()
 	c := m.CAs()
-	c.Must(http.MethodPost, "", admintypes.CreateBody{Name: "web", Mode: pkitypes.ModeSelfSigned}, nil)
+	inprocess.Call(t, c, api.CreateCA, admintypes.CreateBody{Name: "web", Mode: pkitypes.ModeSelfSigned})
 	csr, _ := inprocess.SigningRequest(t, "x", "x.example.com")
 	body := admintypes.SignBody{Profile: "server", CSR: csr}
 	serials := make([]string, 8)
 	var work sync.WaitGroup
 	for i := range serials {
 		work.Go(func() {
-			var a admintypes.SignAnswer
-			c.Must(http.MethodPost, "/web/sign", body, &a)
+			a := inprocess.Call(t, c, api.Sign.At("web"), body)
 			serials[i] = a.Serial
 		})
 	}
@@ -165,8 +165,7 @@ func TestSignTwice(t *testing.T) {
 	}
 	sign := func(b admintypes.SignBody) admintypes.SignAnswer {
 		t.Helper()
-		var a admintypes.SignAnswer
-		c.Must(http.MethodPost, "/web/sign", b, &a)
+		a := inprocess.Call(t, c, api.Sign.At("web"), b)
 		return a
 	}
 	if a := sign(body); !a.Repeated || a.Serial != serials[0] {
@@ -182,7 +181,7 @@ func TestSignTwice(t *testing.T) {
 			t.Errorf("another %s: %+v", name, a)
 		}
 	}
-	c.Must(http.MethodPost, "/web/revoke", admintypes.RevokeBody{Serial: serials[0]}, nil)
+	inprocess.Call(t, c, api.Revoke.At("web"), admintypes.RevokeBody{Serial: serials[0]})
 	after := sign(body)
 	if after.Repeated || after.Serial == serials[0] {
 		t.Errorf("a revoked certificate is handed out again: %+v", after)
@@ -204,7 +203,7 @@ func TestRevoke(t *testing.T) {
 	m.Start()
 	c := m.CAs()
 	for _, name := range []string{"web", "other"} {
-		c.Must(http.MethodPost, "", admintypes.CreateBody{Name: name, Mode: pkitypes.ModeSelfSigned}, nil)
+		inprocess.Call(t, c, api.CreateCA, admintypes.CreateBody{Name: name, Mode: pkitypes.ModeSelfSigned})
 	}
 	if list, _ := m.CRL("web"); list == nil || len(list.RevokedCertificateEntries) != 0 {
 		t.Fatal("a new authority has no empty list")
@@ -223,18 +222,17 @@ func TestRevoke(t *testing.T) {
 	c.Refused(http.StatusBadRequest, "/web/revoke", admintypes.RevokeBody{Serial: serial, CommonName: "a"})
 	c.Refused(http.StatusBadRequest, "/web/revoke", admintypes.RevokeBody{Serial: "xyz"}, "hexadecimal")
 	c.Refused(http.StatusBadRequest, "/web/revoke", admintypes.RevokeBody{Serial: serial, Reason: "certificateHold"}, "certificateHold")
-	var out admintypes.RevokeAnswer
-	c.Must(http.MethodPost, "/web/revoke", admintypes.RevokeBody{Serial: "0x0" + strings.ToUpper(serial), Reason: "keycompromise"}, &out)
+	out := inprocess.Call(t, c, api.Revoke.At("web"), admintypes.RevokeBody{Serial: "0x0" + strings.ToUpper(serial), Reason: "keycompromise"})
 	if len(out.Revoked) != 1 || out.Revoked[0].Already || out.Revoked[0].Serial != serial || out.Revoked[0].Reason != "keyCompromise" {
 		t.Errorf("%+v", out)
 	}
 	first := out.Revoked[0].At
 	clock.Advance(5 * time.Second)
-	c.Must(http.MethodPost, "/web/revoke", admintypes.RevokeBody{Serial: a.SerialNumber.String()}, &out) // in decimal, as cfssl and step have it
+	out = inprocess.Call(t, c, api.Revoke.At("web"), admintypes.RevokeBody{Serial: a.SerialNumber.String()}) // in decimal, as cfssl and step have it
 	if len(out.Revoked) != 1 || !out.Revoked[0].Already || out.Revoked[0].Serial != serial {
 		t.Errorf("in decimal: %+v", out)
 	}
-	c.Must(http.MethodPost, "/web/revoke", admintypes.RevokeBody{Certificate: string(certs.EncodeCertificates(a)), Reason: "superseded"}, &out)
+	out = inprocess.Call(t, c, api.Revoke.At("web"), admintypes.RevokeBody{Certificate: string(certs.EncodeCertificates(a)), Reason: "superseded"})
 	if r := out.Revoked[0]; !r.Already || !r.At.Equal(first) || r.Reason != "keyCompromise" {
 		t.Errorf("the second time: %+v", out)
 	}
@@ -242,11 +240,11 @@ func TestRevoke(t *testing.T) {
 	if list.Number.Cmp(big.NewInt(2)) != 0 || len(list.RevokedCertificateEntries) != 1 || list.RevokedCertificateEntries[0].ReasonCode != 1 {
 		t.Errorf("number %v, %v", list.Number, list.RevokedCertificateEntries)
 	}
-	c.Must(http.MethodPost, "/web/revoke", admintypes.RevokeBody{CommonName: "b"}, &out)
+	out = inprocess.Call(t, c, api.Revoke.At("web"), admintypes.RevokeBody{CommonName: "b"})
 	if len(out.Revoked) != 2 {
 		t.Errorf("by name: %+v", out)
 	}
-	c.Must(http.MethodPost, "/web/revoke", admintypes.RevokeBody{CommonName: "b"}, &out)
+	out = inprocess.Call(t, c, api.Revoke.At("web"), admintypes.RevokeBody{CommonName: "b"})
 	if len(out.Revoked) != 0 {
 		t.Errorf("by name again: %+v", out)
 	}
@@ -264,8 +262,7 @@ func TestRevoke(t *testing.T) {
 	if list, _ := m.CRL("other"); len(list.RevokedCertificateEntries) != 0 {
 		t.Error("the list of one issuer holds another's")
 	}
-	var admin []byte
-	c.Must(http.MethodGet, "/web/crl", nil, &admin)
+	admin := inprocess.Call(t, c, api.FreshCRL.At("web"), api.None{})
 	if !bytes.Equal(admin, data) {
 		t.Error("two lists of one number")
 	}
@@ -274,8 +271,7 @@ func TestRevoke(t *testing.T) {
 			t.Errorf("a list of %s", path)
 		}
 	}
-	var page pkitypes.IssuedPage
-	c.Must(http.MethodGet, "/web/certs?pem=1", nil, &page)
+	page := inprocess.Call(t, c, api.ListIssued.At("web"), api.IssuedQuery{PEM: true})
 	if len(page.Certificates) != 3 || page.Certificates[0].Status != "revoked" || page.Certificates[0].PEM == "" || page.Certificates[0].By != "admin" || page.Certificates[0].Profile != "client" {
 		t.Errorf("index: %+v", page)
 	}
@@ -300,8 +296,7 @@ func TestRevokeRoles(t *testing.T) {
 	c := m.CAs()
 	only := leafOf(t, c.TLS)
 	c.Refused(http.StatusConflict, "/admin/revoke", admintypes.RevokeBody{Serial: only.SerialNumber.Text(16)}, "the last valid admin certificate", "--force")
-	var page pkitypes.IssuedPage
-	c.Must(http.MethodGet, "/member/certs", nil, &page)
+	page := inprocess.Call(t, c, api.ListIssued.At("member"), api.IssuedQuery{})
 	peer := ""
 	for _, i := range page.Certificates {
 		if i.Profile == "peer" {
@@ -311,14 +306,14 @@ func TestRevokeRoles(t *testing.T) {
 	c.Refused(http.StatusConflict, "/member/revoke", admintypes.RevokeBody{Serial: peer}, "would break quorum", "0 of 1")
 	conf, second := c.Certified("admin", "", "second")
 	other := inprocess.CAClient{Member: m, TLS: conf}
-	other.Must(http.MethodPost, "/admin/revoke", admintypes.RevokeBody{Serial: only.SerialNumber.Text(16)}, nil)
+	inprocess.Call(t, other, api.Revoke.At("admin"), admintypes.RevokeBody{Serial: only.SerialNumber.Text(16)})
 	if err := alive(inprocess.Context(t), c.TLS, m.Config.Listen.Client[0].Host); err == nil {
 		t.Error("the first admin comes in again")
 	}
 	clock.Advance(2 * time.Minute)
 	testkit.Until(t, "the member's own host has a new admin certificate", func() bool { return !leafOf(t, m.ClientTLS()).Equal(only) })
 	c = m.CAs()
-	c.Must(http.MethodPost, "/admin/revoke", admintypes.RevokeBody{Certificate: string(certs.EncodeCertificates(second))}, nil)
+	inprocess.Call(t, c, api.Revoke.At("admin"), admintypes.RevokeBody{Certificate: string(certs.EncodeCertificates(second))})
 	c.Refused(http.StatusConflict, "/admin/revoke", admintypes.RevokeBody{CommonName: "admin"}, "the last valid admin certificate")
 	inprocess.Put(t, m.Client(), "k", "v")
 }
@@ -343,7 +338,7 @@ func TestEnrol(t *testing.T) {
 	m := inprocess.NewServer(t, "one")
 	m.Start()
 	c := m.CAs()
-	c.Must(http.MethodPost, "", admintypes.CreateBody{Name: "web", Mode: pkitypes.ModeSelfSigned}, nil)
+	inprocess.Call(t, c, api.CreateCA, admintypes.CreateBody{Name: "web", Mode: pkitypes.ModeSelfSigned})
 	who := policy.Certificate{Issuer: "ab", Serial: "12"}
 	csr, _ := inprocess.SigningRequest(t, "x", "x.example.com")
 	r := authority.SignRequest{Authority: "web", Profile: "server", CSR: []byte(csr)}
@@ -373,17 +368,16 @@ func TestMemberRevocation(t *testing.T) {
 	inprocess.FormCluster(members...)
 	one, two, three := members[0], members[1], members[2]
 	c := one.CAs()
-	c.Must(http.MethodPost, "", admintypes.CreateBody{Name: "web", Mode: pkitypes.ModeSelfSigned}, nil)
+	inprocess.Call(t, c, api.CreateCA, admintypes.CreateBody{Name: "web", Mode: pkitypes.ModeSelfSigned})
 	_, leaf := c.Certified("web", "client", "x")
-	c.Must(http.MethodPost, "/web/revoke", admintypes.RevokeBody{Certificate: string(certs.EncodeCertificates(leaf))}, nil)
+	inprocess.Call(t, c, api.Revoke.At("web"), admintypes.RevokeBody{Certificate: string(certs.EncodeCertificates(leaf))})
 	_, want := one.CRL("web")
 	for _, m := range members[1:] {
 		testkit.Until(t, "the same list on "+m.Config.Name, func() bool { _, got := m.CRL("web"); return bytes.Equal(got, want) })
 	}
 	held := func(name string) (serials []string) {
 		t.Helper()
-		var page pkitypes.IssuedPage
-		c.Must(http.MethodGet, "/member/certs", nil, &page)
+		page := inprocess.Call(t, c, api.ListIssued.At("member"), api.IssuedQuery{})
 		for _, i := range page.Certificates {
 			if strings.Contains(i.Subject, "/CN="+name) && i.Profile == "peer" {
 				serials = append(serials, i.Serial)
@@ -391,7 +385,7 @@ func TestMemberRevocation(t *testing.T) {
 		}
 		return serials
 	}
-	c.Must(http.MethodPost, "/member/revoke", admintypes.RevokeBody{Serial: held("three")[0]}, nil)
+	inprocess.Call(t, c, api.Revoke.At("member"), admintypes.RevokeBody{Serial: held("three")[0]})
 	c.Refused(http.StatusConflict, "/member/revoke", admintypes.RevokeBody{Serial: held("two")[0]}, "would break quorum", "1 of 3")
 	inprocess.Put(t, one.Client(), "k", "v")
 	inprocess.WantKey(t, two.Client(), "k", "v")
@@ -413,8 +407,7 @@ func TestMemberRevocation(t *testing.T) {
 		}
 	}
 	testkit.Until(t, "the removed member's certificates are revoked", func() bool {
-		var page pkitypes.IssuedPage
-		c.Must(http.MethodGet, "/member/certs", nil, &page)
+		page := inprocess.Call(t, c, api.ListIssued.At("member"), api.IssuedQuery{})
 		revoked := 0
 		for _, i := range page.Certificates {
 			if i.Status == "revoked" {
@@ -478,7 +471,7 @@ func TestManyCertificates(t *testing.T) {
 	m := inprocess.NewServer(t, "one")
 	m.Start()
 	c := m.CAs()
-	c.Must(http.MethodPost, "", admintypes.CreateBody{Name: "web", Mode: pkitypes.ModeSelfSigned}, nil)
+	inprocess.Call(t, c, api.CreateCA, admintypes.CreateBody{Name: "web", Mode: pkitypes.ModeSelfSigned})
 	const many = 620
 	for i := range many {
 		csr, _ := inprocess.SigningRequest(t, "many")
@@ -487,8 +480,7 @@ func TestManyCertificates(t *testing.T) {
 		testkit.Check(t, err)
 	}
 	_, spared := c.Certified("web", "client", "spared")
-	var out admintypes.RevokeAnswer
-	c.Must(http.MethodPost, "/web/revoke", admintypes.RevokeBody{CommonName: "many"}, &out)
+	out := inprocess.Call(t, c, api.Revoke.At("web"), admintypes.RevokeBody{CommonName: "many"})
 	if len(out.Revoked) != many {
 		t.Errorf("revoked %d", len(out.Revoked))
 	}
@@ -500,18 +492,15 @@ func TestManyCertificates(t *testing.T) {
 	}
 	slowReaders(t, m)
 	seen, revoked, pages := map[string]bool{}, 0, 0
-	for from := "?"; from != ""; pages++ {
-		var page pkitypes.IssuedPage
-		c.Must(http.MethodGet, "/web/certs"+from, nil, &page)
+	for from := ""; pages == 0 || from != ""; pages++ {
+		page := inprocess.Call(t, c, api.ListIssued.At("web"), api.IssuedQuery{From: from})
 		for _, i := range page.Certificates {
 			seen[i.Serial] = true
 			if i.Status == "revoked" {
 				revoked++
 			}
 		}
-		if from = page.Next; from != "" {
-			from = "?from=" + from
-		}
+		from = page.Next
 	}
 	if len(seen) != many+1 || revoked != many || pages != 2 || !seen[spared.SerialNumber.Text(16)] {
 		t.Errorf("%d certificates, %d revoked, %d pages", len(seen), revoked, pages)
@@ -530,12 +519,11 @@ func TestSigningPortTaken(t *testing.T) {
 	m.Config.Listen.CFSSL = map[string]config.URLs{"swarm": urls}
 	m.Start()
 	c := m.CAs()
-	c.Must(http.MethodPost, "", admintypes.CreateBody{Name: "swarm", Mode: pkitypes.ModeSelfSigned}, nil)
+	inprocess.Call(t, c, api.CreateCA, admintypes.CreateBody{Name: "swarm", Mode: pkitypes.ModeSelfSigned})
 	m.AwaitLog("address already in use")
 	testkit.Check(t, taken.Close())
 	m.AwaitLog("serving a certificate authority over CFSSL")
-	var page pkitypes.IssuedPage
-	c.Must(http.MethodGet, "/swarm/certs", nil, &page)
+	page := inprocess.Call(t, c, api.ListIssued.At("swarm"), api.IssuedQuery{})
 	if len(page.Certificates) != 1 {
 		t.Errorf("%d certificates for one endpoint", len(page.Certificates))
 	}

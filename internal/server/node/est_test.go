@@ -18,6 +18,7 @@ import (
 	"testing"
 	"time"
 
+	"holdfast.dev/holdfast/internal/api"
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/security/certs"
@@ -117,8 +118,8 @@ func TestEST(t *testing.T) {
 	m.Start()
 	c, p := m.CAs(), certs.DefaultPolicy()
 	p.SANs, p.Life, p.RenewGrace = []string{"dns:**.example"}, certs.Duration(time.Hour), new(certs.Duration)
-	c.Must(http.MethodPost, "", admintypes.CreateBody{Name: "web", Mode: pkitypes.ModeInternal, Policy: &p}, nil)
-	c.Must(http.MethodPost, "", admintypes.CreateBody{Name: "other", Mode: pkitypes.ModeSelfSigned}, nil)
+	inprocess.Call(t, c, api.CreateCA, admintypes.CreateBody{Name: "web", Mode: pkitypes.ModeInternal, Policy: &p})
+	inprocess.Call(t, c, api.CreateCA, admintypes.CreateBody{Name: "other", Mode: pkitypes.ModeSelfSigned})
 	token := c.Grant("web", admintypes.GrantBody{To: "router", Limits: certs.Limits{Hosts: []string{"*.lab.example"}}}).Token
 	csr, key := estRequest(t, "a.lab.example", "a.lab.example")
 	known, stranger := device{m: m, token: token}, device{m: m}
@@ -133,7 +134,7 @@ func TestEST(t *testing.T) {
 	c.Refused(http.StatusBadRequest, "/client/est", pkitypes.ESTSettings{On: true}, "is a built-in CA")
 	c.Refused(http.StatusBadRequest, "/web/est", pkitypes.ESTSettings{On: true, Profile: "code"}, "no profile")
 	c.Refused(http.StatusNotFound, "/nobody/est", pkitypes.ESTSettings{On: true})
-	c.Must(http.MethodPost, "/web/est", pkitypes.ESTSettings{On: true}, nil)
+	inprocess.Call(t, c, api.SetEST.At("web"), pkitypes.ESTSettings{On: true})
 
 	stranger.refused(http.StatusUnauthorized, "web/simpleenroll", csr, "holdfast ca grant")
 	stranger.refused(http.StatusUnauthorized, "web/simplereenroll", csr, "holdfast ca grant")
@@ -205,20 +206,20 @@ func TestEST(t *testing.T) {
 	device{m: m, own: &wrong.Certificates[0]}.refused(http.StatusUnauthorized, "web/simpleenroll", mine, "no")
 	leaf, err := x509.ParseCertificate(client.Certificates[0].Certificate[0])
 	testkit.Check(t, err)
-	c.Must(http.MethodPost, "/client/revoke", admintypes.RevokeBody{Serial: leaf.SerialNumber.Text(16)}, nil)
+	inprocess.Call(t, c, api.Revoke.At("client"), admintypes.RevokeBody{Serial: leaf.SerialNumber.Text(16)})
 	another, _ := estRequest(t, "alice")
 	alice.refused(http.StatusUnauthorized, "web/simpleenroll", another, "no")
 
 	// Nothing comes of a revoked certificate, of one that was renewed from it, or of one that has ended.
 	ended := device{m: m, own: &tls.Certificate{Certificate: [][]byte{known.gets("web/simpleenroll", more).Raw}, PrivateKey: moreKey}}
-	c.Must(http.MethodPost, "/web/revoke", admintypes.RevokeBody{Serial: first.SerialNumber.Text(16)}, nil)
+	inprocess.Call(t, c, api.Revoke.At("web"), admintypes.RevokeBody{Serial: first.SerialNumber.Text(16)})
 	again, _ := estRequest(t, "a.lab.example")
 	holder.refused(http.StatusForbidden, "web/simplereenroll", again, "revoked")
 	device{m: m, own: &tls.Certificate{Certificate: [][]byte{renewed.Raw}, PrivateKey: nextKey}}.refused(http.StatusForbidden, "web/simplereenroll", again, "revoked")
 	clock.Advance(2 * time.Hour)
 	ended.refused(http.StatusForbidden, "web/simplereenroll", again, "does not renew expired certificates")
 
-	c.Must(http.MethodPost, "/web/est", pkitypes.ESTSettings{}, nil)
+	inprocess.Call(t, c, api.SetEST.At("web"), pkitypes.ESTSettings{})
 	known.refused(http.StatusNotFound, "web/simpleenroll", again, "--on")
 }
 
@@ -229,8 +230,8 @@ func TestESTClients(t *testing.T) {
 	m := inprocess.NewServer(t, "one")
 	m.Start()
 	c, dir := m.CAs(), t.TempDir()
-	c.Must(http.MethodPost, "", admintypes.CreateBody{Name: "web", Mode: pkitypes.ModeSelfSigned}, nil)
-	c.Must(http.MethodPost, "/web/est", pkitypes.ESTSettings{On: true}, nil)
+	inprocess.Call(t, c, api.CreateCA, admintypes.CreateBody{Name: "web", Mode: pkitypes.ModeSelfSigned})
+	inprocess.Call(t, c, api.SetEST.At("web"), pkitypes.ESTSettings{On: true})
 	at := m.Config.Listen.Public[0].String()
 	run := func(t *testing.T, line string) string {
 		t.Helper()

@@ -5,15 +5,14 @@ import (
 	"strings"
 	"testing"
 
-	"holdfast.dev/holdfast/internal/api/admintypes"
+	"holdfast.dev/holdfast/internal/api"
 	"holdfast.dev/holdfast/internal/testutil/clustertest/inprocess"
 	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
 func gossipKey(m *inprocess.Member) string {
 	m.T.Helper()
-	var answer admintypes.KeyAnswer
-	m.Admin(http.MethodGet, "gossip-key", "", &answer)
+	answer, _ := api.GossipKey.Call(m.T.Context(), m, api.None{})
 	return answer.Key
 }
 

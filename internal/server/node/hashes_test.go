@@ -4,6 +4,7 @@ import (
 	"net/http"
 	"testing"
 
+	"holdfast.dev/holdfast/internal/api"
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/testutil/clustertest/inprocess"
 	"holdfast.dev/holdfast/internal/testutil/testkit"
@@ -17,8 +18,8 @@ func TestHashes(t *testing.T) {
 	inprocess.Put(t, m.Client(), "k", "v")
 	var h admintypes.HashesAnswer
 	testkit.Until(t, "no background write overlaps the hash", func() bool {
-		if code := m.Admin(http.MethodGet, "hashes", "", &h); code != http.StatusOK || len(h.Spaces) != 5 {
-			t.Fatalf("got status %d and %+v, want 200 and five key spaces", code, h)
+		if h = inprocess.Call(t, m, api.Hashes, nil); len(h.Spaces) != 5 {
+			t.Fatalf("got %+v, want five key spaces", h)
 		}
 		return h.Applied != 0
 	})
@@ -28,7 +29,7 @@ func TestHashes(t *testing.T) {
 		}
 	}
 	for path, want := range map[string]int{"hashes?ca=1": 200, "hashes?ca=999999": 400, "hashes?ca=x": 400, "hashes?ca=0": 400, "hashes?consul=1": 400} {
-		if code := m.Admin(http.MethodGet, path, "", nil); code != want {
+		if code, _ := m.AdminAnswer(http.MethodGet, path, ""); code != want {
 			t.Errorf("%s: %d, want %d", path, code, want)
 		}
 	}

@@ -5,6 +5,7 @@ import (
 	"net/http"
 	"testing"
 
+	"holdfast.dev/holdfast/internal/api"
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/base/config"
@@ -21,7 +22,7 @@ func TestPlainObjects(t *testing.T) {
 	m.Config.Listen.PKI = config.MustURLs(base)
 	m.Start()
 	c := m.CAs()
-	c.Must(http.MethodPost, "", admintypes.CreateBody{Name: "web", Mode: pkitypes.ModeSelfSigned, OCSPURLs: []string{base + "/ocsp"}}, nil)
+	inprocess.Call(t, c, api.CreateCA, admintypes.CreateBody{Name: "web", Mode: pkitypes.ModeSelfSigned, OCSPURLs: []string{base + "/ocsp"}})
 	c.Refused(http.StatusBadRequest, "", admintypes.CreateBody{Name: "x", Mode: pkitypes.ModeSelfSigned, OCSPURLs: []string{"ldap://x"}}, "OCSP URL")
 	plain := &http.Client{Transport: &http.Transport{DisableKeepAlives: true}, Timeout: testkit.Patience}
 	for path, want := range map[string]int{
@@ -36,8 +37,7 @@ func TestPlainObjects(t *testing.T) {
 			t.Errorf("%s: %d %q, want %d", path, resp.StatusCode, body, want)
 		}
 	}
-	var s admintypes.Status
-	if code := m.Admin(http.MethodGet, "status", "", &s); code != http.StatusOK || len(s.Weakenings) != 0 {
-		t.Errorf("status: %d, weakenings %v", code, s.Weakenings)
+	if s := inprocess.Call(t, m, api.Status, api.None{}); len(s.Weakenings) != 0 {
+		t.Errorf("got the insecure settings %v, want none", s.Weakenings)
 	}
 }

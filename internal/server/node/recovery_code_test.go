@@ -22,9 +22,11 @@ func TestRecoveryCodeSteps(t *testing.T) {
 			t.Helper()
 			body, err := json.Marshal(admintypes.CodeStep{Ticket: ticket, Code: code})
 			testkit.Check(t, err)
-			if got := m.Admin(http.MethodPost, path+"/"+name, string(body), &s); got != want {
+			got, data := m.AdminAnswer(http.MethodPost, path+"/"+name, string(body))
+			if got != want {
 				t.Fatalf("%s/%s: status %d, want %d", path, name, got, want)
 			}
+			testkit.Check(t, json.Unmarshal(data, &s))
 			return s
 		}
 		secret, key, err := seal.NewRecoveryCode()
@@ -48,7 +50,7 @@ func TestRecoveryCodeSteps(t *testing.T) {
 			t.Errorf("%s: want %s in force: %q, %q, %q", path, key.ID(), first.InForce, repeated.InForce, late.InForce)
 		}
 	}
-	if got := m.Admin(http.MethodPost, "recovery/commit", `{"ticket":"member 1/0"}`, nil); got != http.StatusServiceUnavailable {
+	if got, _ := m.AdminAnswer(http.MethodPost, "recovery/commit", `{"ticket":"member 1/0"}`); got != http.StatusServiceUnavailable {
 		t.Errorf("another member's ticket: status %d", got)
 	}
 }

@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"holdfast.dev/holdfast/internal/api"
 	"holdfast.dev/holdfast/internal/api/adminclient"
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/api/pkitypes"
@@ -29,10 +30,9 @@ func TestHolderRenews(t *testing.T) {
 	m := inprocess.NewServer(t, "one")
 	m.Start()
 	c := m.CAs()
-	c.Must(http.MethodPost, "", admintypes.CreateBody{Name: "web", Mode: pkitypes.ModeInternal}, nil)
+	inprocess.Call(t, c, api.CreateCA, admintypes.CreateBody{Name: "web", Mode: pkitypes.ModeInternal})
 	csr, key := inprocess.SigningRequest(t, "a.example", "a.example")
-	var first admintypes.SignAnswer
-	c.Must(http.MethodPost, "/web/sign", admintypes.SignBody{Profile: "server", CSR: csr}, &first)
+	first := inprocess.Call(t, c, api.Sign.At("web"), admintypes.SignBody{Profile: "server", CSR: csr})
 	if first.Renew == nil || first.Renew.Authority != "web" || len(first.Renew.Members) == 0 || len(first.Renew.Roots) != 1 {
 		t.Fatalf("the answer does not say where to renew: %+v", first.Renew)
 	}
@@ -73,15 +73,13 @@ func TestHolderKnowsAllMembers(t *testing.T) {
 	one, two := inprocess.NewServer(t, "one"), inprocess.NewServer(t, "two")
 	inprocess.FormCluster(one, two)
 	c := one.CAs()
-	c.Must(http.MethodPost, "", admintypes.CreateBody{Name: "web", Mode: pkitypes.ModeSelfSigned}, nil)
+	inprocess.Call(t, c, api.CreateCA, admintypes.CreateBody{Name: "web", Mode: pkitypes.ModeSelfSigned})
 	testkit.Until(t, "the first member knows the public port of the second", func() bool {
-		var i pkitypes.Info
-		c.Must(http.MethodGet, "/web", nil, &i)
+		i := inprocess.Call(t, c, api.ShowCA.At("web"), api.None{})
 		return i.Renew != nil && slices.Equal(i.Renew.Members, []string{one.Config.Listen.Public[0].Host, two.Config.Listen.Public[0].Host})
 	})
 	csr, key := inprocess.SigningRequest(t, "a.example")
-	var first admintypes.SignAnswer
-	c.Must(http.MethodPost, "/web/sign", admintypes.SignBody{Profile: "client", CSR: csr}, &first)
+	first := inprocess.Call(t, c, api.Sign.At("web"), admintypes.SignBody{Profile: "client", CSR: csr})
 	chain, err := certs.ParseCertificates([]byte(first.Certificate))
 	testkit.Check(t, err)
 	block, _ := pem.Decode([]byte(csr))

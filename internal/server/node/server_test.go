@@ -11,7 +11,7 @@ import (
 	"testing"
 	"time"
 
-	"holdfast.dev/holdfast/internal/api/admintypes"
+	"holdfast.dev/holdfast/internal/api"
 	"holdfast.dev/holdfast/internal/base/config"
 	"holdfast.dev/holdfast/internal/server/datadir"
 	"holdfast.dev/holdfast/internal/testutil/clustertest/inprocess"
@@ -29,10 +29,7 @@ func TestServer(t *testing.T) {
 	inprocess.Put(t, cl, "k", "v")
 	inprocess.WantKey(t, cl, "k", "v")
 
-	var s admintypes.Status
-	if code := m.Admin(http.MethodGet, "status", "", &s); code != http.StatusOK {
-		t.Fatalf("status: %d", code)
-	}
+	s := inprocess.Call(t, m, api.Status, api.None{})
 	if len(s.Weakenings) != 0 || s.Mode != "server" || s.Leader != s.Member || s.Sealing.Fingerprint == "" || len(s.Certificates) == 0 {
 		t.Errorf("status: %+v", s)
 	}
@@ -138,10 +135,7 @@ func TestRecoveryCode(t *testing.T) {
 	m := inprocess.NewServer(t, "one")
 	m.Start()
 	inprocess.Put(t, m.Client(), "k", "v")
-	var answer struct{ Code string }
-	if code := m.Admin(http.MethodPost, "recovery", "{}", &answer); code != http.StatusOK || answer.Code == "" {
-		t.Fatalf("no code: %d", code)
-	}
+	answer := inprocess.Call(t, m, api.KeyringCode.Create, api.None{})
 	m.Stop()
 	testkit.Check(t, os.RemoveAll(filepath.Join(m.Env.UserConfigDir, "holdfast", "kek")))
 	m.StartFails("does not exist")

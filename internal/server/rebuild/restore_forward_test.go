@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"holdfast.dev/holdfast/internal/api"
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/api/backuptypes"
 	"holdfast.dev/holdfast/internal/api/pkitypes"
@@ -24,47 +25,39 @@ import (
 func TestForwardOnlyState(t *testing.T) {
 	testkit.Slow(t)
 	t.Parallel()
-	post := func(m *inprocess.Member, path, body string, into any) {
-		m.T.Helper()
-		if status := m.Admin(http.MethodPost, path, body, into); status != http.StatusOK {
-			m.T.Fatalf("%s: %d", path, status)
-		}
-	}
 	m := inprocess.NewServer(t, "one")
 	m.Start()
 	c := m.CAs()
 	for _, name := range []string{"web", "old"} {
-		c.Must(http.MethodPost, "", admintypes.CreateBody{Name: name, Mode: pkitypes.ModeSelfSigned}, nil)
+		inprocess.Call(t, c, api.CreateCA, admintypes.CreateBody{Name: name, Mode: pkitypes.ModeSelfSigned})
 	}
 	grant := c.Grant("web", admintypes.GrantBody{To: "ci", Limits: certs.Limits{Hosts: []string{"ci.example"}, Profiles: []string{"server"}}})
 	code, place := m.RecoveryCode(), filepath.Join(t.TempDir(), "backups")
-	post(m, "backup/schedule", fmt.Sprintf(`{"to":%q,"every":86400,"log":1,"keep":7776000}`, place), nil)
+	inprocess.Call(t, m, api.SetSchedule, backuptypes.ScheduleRequest{To: place, Every: 86400, Log: 1, Keep: 7776000})
 	covered := func() time.Time {
 		now := time.Now()
 		testkit.Until(t, "an incremental backup", func() bool {
-			var s backuptypes.Status
-			m.Admin(http.MethodGet, "backup/schedule", "", &s)
+			s, _ := api.BackupStatus.Call(t.Context(), m, api.None{})
 			return s.Progress != nil && s.Progress.Covered.After(now)
 		})
 
 		return now
 	}
 	covered()
-	post(m, "read-only", `{"on":true}`, nil)
+	inprocess.Call(t, m, api.SetReadOnly, admintypes.ReadOnlyChange{On: true})
 	moment := covered()
 
-	post(m, "read-only", `{"on":false}`, nil)
+	inprocess.Call(t, m, api.SetReadOnly, admintypes.ReadOnlyChange{})
 	previousSecrets := m.Secrets()
 	m.ReplaceSecret()
-	post(m, "kms/rotate", "{}", nil)
-	var sealed pkitypes.Sealed
-	post(m, "kms/encrypt", `{"plaintext":"c2VlZA=="}`, &sealed)
+	inprocess.Call(t, m, api.RotateKMSKey, api.Empty{})
+	sealed := inprocess.Call(t, m, api.KMSEncrypt, admintypes.Plain{Plaintext: []byte("seed")})
 	c.Certified("web", "server", "revoked", "revoked.example")
 	c.Certified("web", "server", "valid", "valid.example")
-	c.Must(http.MethodPost, "/web/revoke", admintypes.RevokeBody{CommonName: "revoked"}, nil)
-	c.Must(http.MethodPost, "/old/end", struct{}{}, nil)
-	post(m, "ca/grants/"+grant.ID+"/revoke", "{}", nil)
-	post(m, "ca/authorities/web/rotation", `{"step":"stage"}`, nil)
+	inprocess.Call(t, c, api.Revoke.At("web"), admintypes.RevokeBody{CommonName: "revoked"})
+	inprocess.Call(t, c, api.DisableCA.At("old"), admintypes.EndBody{})
+	inprocess.Call(t, m, api.RevokeGrant.At(grant.ID), api.Empty{})
+	inprocess.Call(t, m, api.RotateCA.At("web"), admintypes.RotationBody{Step: "stage"})
 	covered()
 	m.Stop()
 
@@ -88,30 +81,26 @@ func TestForwardOnlyState(t *testing.T) {
 			inprocess.Put(t, x.Client(), "k", "v")
 
 			testkit.Until(t, "everything is encrypted with the later secret", func() bool {
-				var s admintypes.SecretRotation
-				x.Admin(http.MethodGet, "cluster-secret", "", &s)
+				s, _ := api.SecretRotation.Call(t.Context(), x, api.None{})
 				return s.Done
 			})
 
 			if _, opened, err := x.CountSealed(t.Context(), previousSecrets); err != nil || opened > 0 {
 				t.Errorf("the previous cluster secret opens %d rows: %v", opened, err)
 			}
-			var plain admintypes.Plain
-			post(x, "kms/decrypt", inprocess.JSON(t, sealed), &plain)
-			var again pkitypes.Sealed
-			if post(x, "kms/encrypt", `{"plaintext":"c2VlZA=="}`, &again); string(plain.Plaintext) != "seed" || again.KeyID != sealed.KeyID {
+			plain := inprocess.Call(t, x, api.KMSDecrypt, sealed)
+			if again := inprocess.Call(t, x, api.KMSEncrypt, admintypes.Plain{Plaintext: []byte("seed")}); string(plain.Plaintext) != "seed" || again.KeyID != sealed.KeyID {
 				t.Errorf("decrypted %q; the current key is %s, want %s", plain.Plaintext, again.KeyID, sealed.KeyID)
 			}
 
-			var grants pkitypes.GrantPage
-			x.Admin(http.MethodGet, "ca/grants", "", &grants)
+			grants, _ := api.ListGrants.Call(t.Context(), x, api.GrantQuery{})
 			csr, _ := inprocess.SigningRequest(t, "a", "a.example")
-			status, text := x.CAs().Do(http.MethodPost, "/old/sign", admintypes.SignBody{Profile: "server", CSR: csr}, nil)
+			status, text := x.CAs().Do(http.MethodPost, "/old/sign", admintypes.SignBody{Profile: "server", CSR: csr})
 			if len(grants.Grants) != 1 || (grants.Grants[0].Revoked == nil) != skip || (status == http.StatusOK) != skip {
 				t.Errorf("grants: %+v; the ended CA: %d %s", grants.Grants, status, text)
 			}
 			// A later certificate is found by its name, and the CRL has the later revocation too.
-			x.CAs().Must(http.MethodPost, "/web/revoke", admintypes.RevokeBody{CommonName: "valid"}, nil)
+			inprocess.Call(t, x.CAs(), api.Revoke.At("web"), admintypes.RevokeBody{CommonName: "valid"})
 			if list, _ := x.CRL("web"); (len(list.RevokedCertificateEntries) == 1) != skip || len(list.RevokedCertificateEntries) == 0 {
 				t.Errorf("the CRL has %d certificates", len(list.RevokedCertificateEntries))
 			}

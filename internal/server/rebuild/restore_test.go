@@ -15,6 +15,8 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"holdfast.dev/holdfast/internal/api"
+	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/api/backuptypes"
 	"holdfast.dev/holdfast/internal/backup/backupfile"
 	"holdfast.dev/holdfast/internal/backup/restore"
@@ -147,8 +149,7 @@ func TestScheduleToBadPlace(t *testing.T) {
 	if status != http.StatusBadRequest || !strings.Contains(string(text), "cannot write") || !strings.Contains(string(text), "not a directory") {
 		t.Errorf("%d %s", status, text)
 	}
-	var s backuptypes.Status
-	if m.Admin(http.MethodGet, "backup/schedule", "", &s); s.Schedule != nil {
+	if s := inprocess.Call(t, m, api.BackupStatus, api.None{}); s.Schedule != nil {
 		t.Errorf("scheduled to %q", s.Schedule.To)
 	}
 }
@@ -172,15 +173,11 @@ func TestMoments(t *testing.T) {
 	inprocess.Put(t, cl, "k", "before all backups")
 	code := m.RecoveryCode()
 	place := filepath.Join(t.TempDir(), "backups")
-	schedule := fmt.Sprintf(`{"to":%q,"every":86400,"log":1,"keep":86400}`, place)
-	if status := m.Admin(http.MethodPost, "backup/schedule", schedule, nil); status != http.StatusOK {
-		t.Fatalf("schedule: %d", status)
-	}
+	inprocess.Call(t, m, api.SetSchedule, backuptypes.ScheduleRequest{To: place, Every: 86400, Log: 1, Keep: 86400})
 	covered := func(since time.Time) {
 		t.Helper()
 		testkit.Until(t, "a copy of the log", func() bool {
-			var s backuptypes.Status
-			m.Admin(http.MethodGet, "backup/schedule", "", &s)
+			s, _ := api.BackupStatus.Call(t.Context(), m, api.None{})
 			return s.Progress != nil && s.Progress.Covered.After(since)
 		})
 
@@ -191,9 +188,7 @@ func TestMoments(t *testing.T) {
 	covered(time.Now())
 	moment := time.Now()
 	_, victim := m.IssueTLS(certs.Request{Profile: certs.ClientProfile, CommonName: "app"})
-	if status := m.Admin(http.MethodPost, "ca/authorities/client/revoke", fmt.Sprintf(`{"serial":%q}`, victim.Serial), nil); status != http.StatusOK {
-		t.Fatalf("revoke: %d", status)
-	}
+	inprocess.Call(t, m, api.Revoke.At("client"), admintypes.RevokeBody{Serial: victim.Serial})
 	inprocess.Put(t, cl, "k", "third")
 	last := time.Now()
 	covered(last)
@@ -355,7 +350,7 @@ func TestListNumbersAfterRestore(t *testing.T) {
 	revoke := func(m *inprocess.Member) int64 {
 		c := m.CAs()
 		_, cert := c.Certified("client", "", "leaver")
-		c.Must(http.MethodPost, "/client/revoke", map[string]string{"serial": cert.SerialNumber.Text(16)}, nil)
+		inprocess.Call(t, c, api.Revoke.At("client"), admintypes.RevokeBody{Serial: cert.SerialNumber.Text(16)})
 		list, _ := m.CRL("client")
 		return list.Number.Int64()
 	}

@@ -9,9 +9,9 @@ import (
 	"testing"
 	"time"
 
+	"holdfast.dev/holdfast/internal/api"
 	"holdfast.dev/holdfast/internal/api/adminclient"
 	"holdfast.dev/holdfast/internal/api/admintypes"
-	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/backup"
 	"holdfast.dev/holdfast/internal/backup/backupfile"
 	"holdfast.dev/holdfast/internal/backup/restore"
@@ -30,7 +30,7 @@ func TestBackupWhileStaged(t *testing.T) {
 	m.Start()
 	code := m.RecoveryCode()
 	csr, _ := inprocess.SigningRequest(t, "holder")
-	m.CAs().Must(http.MethodPost, "/client/sign", admintypes.SignBody{CSR: csr}, nil) // the rotation waits for it
+	inprocess.Call(t, m.CAs(), api.Sign.At("client"), admintypes.SignBody{CSR: csr}) // the rotation waits for it
 	step := func(m *inprocess.Member, step string) {
 		t.Helper()
 		if status, data := m.AdminAnswer(http.MethodPost, "ca/rotation", `{"step":"`+step+`"}`); status != http.StatusOK {
@@ -46,8 +46,8 @@ func TestBackupWhileStaged(t *testing.T) {
 		t.Error("the restored cluster lacks the key of its root")
 	}
 	testkit.Until(t, "the client context has both roots", func() bool {
-		var r pkitypes.Rotation
-		return m.Admin(http.MethodGet, "ca/rotation", "", &r) == http.StatusOK && len(r.Waiting) == 0
+		r, err := api.ClusterRotation.Call(t.Context(), m, api.RotationQuery{})
+		return err == nil && len(r.Waiting) == 0
 	})
 
 	step(m, "apply")
@@ -78,9 +78,7 @@ func TestBackupKeysReplaced(t *testing.T) {
 
 	var answer admintypes.RecoveryAnswer
 	for range 2 {
-		if status := m.Admin(http.MethodPost, "backup/rotate", "{}", &answer); status != http.StatusOK {
-			t.Fatal(status)
-		}
+		answer = inprocess.Call(t, m, api.BackupKeys.Create, api.None{})
 	}
 	code, after := seal.NewSecret([]byte(answer.Code)), m.Backup()
 	if _, err := inprocess.NewServer(t, "wrong").TryRestore(restore.Options{From: after, Keys: backupfile.Keys{Code: first}}); !errors.Is(err, backupfile.ErrWrongCode) {

@@ -1,6 +1,7 @@
 package inprocess
 
 import (
+	"context"
 	"crypto/tls"
 	"encoding/json"
 	"io"
@@ -8,6 +9,8 @@ import (
 	"strings"
 	"testing"
 
+	"holdfast.dev/holdfast/internal/api"
+	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
@@ -30,24 +33,33 @@ func (m *Member) AdminURL(path string) string {
 	return m.Config.Listen.Client[0].String() + "/holdfast/v1/" + path
 }
 
+// adminTLS returns the TLS configuration of the member's client context, or nil for plain HTTP.
+func (m *Member) adminTLS() *tls.Config {
+	if m.Config.Listen.Client[0].Scheme != "https" {
+		return nil
+	}
+	return m.ClientTLS()
+}
+
+// Send implements api.Caller with the member's client context.
+func (m *Member) Send(ctx context.Context, q api.Request) error {
+	return CAClient{Member: m, TLS: m.adminTLS()}.Send(ctx, q)
+}
+
+// Call calls a route and requires success.
+func Call[Req, Resp any](t testing.TB, c api.Caller, route api.Route[Req, Resp], req Req) Resp {
+	t.Helper()
+	resp, err := route.Call(t.Context(), c, req)
+	if err != nil {
+		t.Fatalf("%s: %v: %s", route.Target(req), err, fault.From(err).Hint)
+	}
+	return resp
+}
+
 // AdminAnswer sends an admin request with the member's client context, and returns the response.
 func (m *Member) AdminAnswer(method, path, body string) (status int, data []byte) {
 	m.T.Helper()
-	var conf *tls.Config
-	if m.Config.Listen.Client[0].Scheme == "https" {
-		conf = m.ClientTLS()
-	}
-	return m.Request(conf, method, m.AdminURL(path), body)
-}
-
-// Admin is like AdminAnswer, but decodes a successful response, unless into is nil.
-func (m *Member) Admin(method, path, body string, into any) int {
-	m.T.Helper()
-	status, data := m.AdminAnswer(method, path, body)
-	if into != nil && status == http.StatusOK {
-		testkit.Check(m.T, json.Unmarshal(data, into))
-	}
-	return status
+	return m.Request(m.adminTLS(), method, m.AdminURL(path), body)
 }
 
 // JSON returns the encoding of v.

@@ -5,6 +5,7 @@ import (
 	"os"
 	"path/filepath"
 
+	"holdfast.dev/holdfast/internal/api"
 	"holdfast.dev/holdfast/internal/backup/restore"
 	"holdfast.dev/holdfast/internal/security/seal"
 	"holdfast.dev/holdfast/internal/server/failover"
@@ -15,10 +16,7 @@ import (
 // RecoveryCode creates the recovery code of a cluster's backups.
 func (m *Member) RecoveryCode() *seal.Secret {
 	m.T.Helper()
-	var answer struct{ Code string }
-	if code := m.Admin(http.MethodPost, "backup/recovery", "{}", &answer); code != http.StatusOK {
-		m.T.Fatalf("no recovery code: %d", code)
-	}
+	answer := Call(m.T, m, api.BackupCode.Create, api.None{})
 	secret := seal.NewSecret([]byte(answer.Code))
 	return &secret
 }

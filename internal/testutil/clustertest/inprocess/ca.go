@@ -1,6 +1,7 @@
 package inprocess
 
 import (
+	"context"
 	"crypto"
 	"crypto/rand"
 	"crypto/tls"
@@ -14,6 +15,7 @@ import (
 	"testing"
 	"time"
 
+	"holdfast.dev/holdfast/internal/api"
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/security/authn"
@@ -32,7 +34,7 @@ func (m *Member) CAs() CAClient { return CAClient{Member: m, TLS: m.ClientTLS()}
 
 // Do sends a request to a path below ca/authorities. It returns the status, and the reason and
 // hint of an error.
-func (c CAClient) Do(method, path string, body, into any) (int, string) {
+func (c CAClient) Do(method, path string, body any) (int, string) {
 	c.Member.T.Helper()
 	status, answer := c.Member.Request(c.TLS, method, c.Member.AdminURL("ca/authorities"+path), JSON(c.Member.T, body))
 	if status != http.StatusOK {
@@ -40,26 +42,27 @@ func (c CAClient) Do(method, path string, body, into any) (int, string) {
 		testkit.Check(c.Member.T, json.Unmarshal(answer, &p))
 		return status, p.Error + ": " + p.Hint
 	}
-	if raw, ok := into.(*[]byte); ok {
-		*raw = answer
-	} else if into != nil {
-		testkit.Check(c.Member.T, json.Unmarshal(answer, into))
-	}
 	return status, ""
 }
 
-// Must is like Do, but requires success.
-func (c CAClient) Must(method, path string, body, into any) {
-	c.Member.T.Helper()
-	if code, text := c.Do(method, path, body, into); code != http.StatusOK {
-		c.Member.T.Fatalf("%s %s: %d %s", method, path, code, text)
+// Send implements api.Caller for all routes of the client port.
+func (c CAClient) Send(_ context.Context, q api.Request) error {
+	m := c.Member
+	status, data := m.Request(c.TLS, q.Route.Method, m.Config.Listen.Client[0].String()+q.Target, JSON(m.T, q.Body))
+	if status != http.StatusOK {
+		return admintypes.DecodeFault(status, data)
 	}
+	if raw, ok := q.Into.(*api.Raw); ok {
+		*raw = data
+		return nil
+	}
+	return json.Unmarshal(data, q.Into)
 }
 
 // Refused checks that a request fails with this status, and that the error contains each of wants.
 func (c CAClient) Refused(code int, path string, body any, wants ...string) {
 	c.Member.T.Helper()
-	got, text := c.Do(http.MethodPost, path, body, nil)
+	got, text := c.Do(http.MethodPost, path, body)
 	if got != code {
 		c.Member.T.Errorf("%s %+v: %d %s, want %d", path, body, got, text, code)
 	}
@@ -84,8 +87,7 @@ func SigningRequest(t testing.TB, name string, hosts ...string) (string, crypto.
 func (c CAClient) Certified(authority, profile, name string, hosts ...string) (*tls.Config, *x509.Certificate) {
 	c.Member.T.Helper()
 	csr, key := SigningRequest(c.Member.T, name, hosts...)
-	var a admintypes.SignAnswer
-	c.Must(http.MethodPost, "/"+authority+"/sign", admintypes.SignBody{Profile: profile, CSR: csr}, &a)
+	a := Call(c.Member.T, c, api.Sign.At(authority), admintypes.SignBody{Profile: profile, CSR: csr})
 	chain, err := certs.ParseCertificates([]byte(a.Certificate))
 	testkit.Check(c.Member.T, err)
 	return c.Member.TLSWith(authn.Pair{Chain: chain, Key: key}), chain[0]
@@ -98,7 +100,7 @@ func (c CAClient) Grant(name string, b admintypes.GrantBody) pkitypes.GrantAnswe
 	if b.Life == 0 {
 		b.Life = certs.Duration(24 * time.Hour)
 	}
-	c.Must(http.MethodPost, "/"+name+"/grants", b, &g)
+	g = Call(c.Member.T, c, api.CreateGrant.At(name), b)
 	return g
 }
 
@@ -122,8 +124,7 @@ func (m *Member) RotateCA(generation int) {
 		m.T.Fatalf("%d: %s", code, data)
 	}
 	testkit.Eventually(m.T, "the rotation has finished", func() error {
-		var r pkitypes.Rotation
-		m.Admin(http.MethodGet, "ca/rotation", "", &r)
+		r, _ := api.ClusterRotation.Call(m.T.Context(), m, api.RotationQuery{})
 		if r.Phase != pkitypes.Idle || r.Generation != generation {
 			return fmt.Errorf("got %+v, want generation %d", r, generation)
 		}

@@ -2,12 +2,13 @@ package inprocess
 
 import (
 	"fmt"
-	"net/http"
 	"slices"
 	"testing"
 
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
 
+	"holdfast.dev/holdfast/internal/api"
+	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
@@ -36,10 +37,7 @@ func FormCluster(members ...*Member) {
 // JoinToken creates a token with which one member can join the cluster.
 func (m *Member) JoinToken() string {
 	m.T.Helper()
-	var answer struct{ Token string }
-	if code := m.Admin(http.MethodPost, "tokens", "{}", &answer); code != http.StatusOK {
-		m.T.Fatalf("no token: %d", code)
-	}
+	answer := Call(m.T, m, api.CreateJoinToken, admintypes.TokenRequest{})
 	return answer.Token
 }
 

@@ -10,6 +10,7 @@ import (
 	"path/filepath"
 	"strings"
 
+	"holdfast.dev/holdfast/internal/api"
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/security/seal"
 	"holdfast.dev/holdfast/internal/server/memberkeys"
@@ -33,26 +34,22 @@ func (m *Member) EncryptWith(names ...string) {
 // StoredAs returns the value of a key without decrypting it.
 func (m *Member) StoredAs(key string) string {
 	m.T.Helper()
-	var s struct{ Value []byte }
-	if code := m.Admin(http.MethodPost, "encryption/stored", fmt.Sprintf(`{"key":%q}`, base64.StdEncoding.EncodeToString([]byte(key))), &s); code != http.StatusOK {
-		m.T.Fatalf("stored: %d", code)
-	}
+	s := Call(m.T, m, api.StoredValue, admintypes.StoredRequest{Key: []byte(key)})
 	return string(s.Value)
 }
 
 // RotateGossipKey replaces the gossip key, and waits until that number of agents have it.
 func (m *Member) RotateGossipKey(agents int) {
 	m.T.Helper()
-	body := "{}"
+	var step api.GossipStep
 	testkit.Eventually(m.T, "the agents have the new gossip key", func() error {
-		var answer admintypes.GossipRotation
-		status := m.Admin(http.MethodPost, "gossip-key", body, &answer)
-		if status == http.StatusOK { // gossip begins a moment after the member
-			if body = `{"finish":true}`; answer.Agents == agents {
+		answer, err := api.RotateGossipKey.Call(m.T.Context(), m, step)
+		if err == nil { // gossip begins a moment after the member
+			if step.Finish = true; answer.Agents == agents {
 				return nil
 			}
 		}
-		return fmt.Errorf("got status %d and %+v, want %d agents", status, answer, agents)
+		return fmt.Errorf("got error %v and %+v, want %d agents", err, answer, agents)
 	})
 }
 
@@ -65,7 +62,7 @@ func (m *Member) ReplaceSecret() {
 		m.T.Fatalf("%d %s\n%s", code, text, m.Log)
 	}
 	testkit.Until(m.T, "everything is sealed anew", func() bool {
-		m.Admin(http.MethodGet, "cluster-secret", "", &s)
+		s, _ = api.SecretRotation.Call(m.T.Context(), m, api.None{})
 		return s.Done
 	})
 
