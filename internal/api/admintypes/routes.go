@@ -3,7 +3,7 @@ package admintypes
 // MaxBody is the size limit of a JSON request body, in bytes.
 const MaxBody = 1 << 20
 
-// AdminPrefix is the prefix of all AdminHandler paths.
+// AdminPrefix is the prefix of the admin API's paths.
 const AdminPrefix = "/holdfast/v1/"
 
 // ConsulPrefix replaces /v1/ in the paths of Consul's HTTP API on the client port of `holdfast
