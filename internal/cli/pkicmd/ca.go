@@ -1,6 +1,7 @@
 package pkicmd
 
 import (
+	"cmp"
 	"crypto/x509"
 	"errors"
 	"fmt"
@@ -476,7 +477,7 @@ func printAuthority(w io.Writer, i *pkitypes.Info) error {
 			line("subject field", "%s: %s", field, rule)
 		}
 	}
-	line("names", "%s", orNone(strings.Join(p.SANs, ", ")))
+	line("names", "%s", cmp.Or(strings.Join(p.SANs, ", "), "none"))
 	line("wildcards", "%t", p.Wildcards)
 	line("keys", "%s; RSA of at least %d bits", strings.Join(p.Keys, ", "), p.MinRSABits)
 	line("hash", "at least %s", p.MinHash)
@@ -499,13 +500,6 @@ func printConstraints(line func(key, format string, args ...any), names certs.Co
 	if free := names.UnconstrainedKinds(); free != nil {
 		line("unconstrained", "%s", strings.Join(free, ", "))
 	}
-}
-
-func orNone(s string) string {
-	if s == "" {
-		return "none"
-	}
-	return s
 }
 
 // parseTTL parses a positive duration, which may be given in days. It returns 0 for an empty

@@ -1,6 +1,7 @@
 package pkicmd
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -171,7 +172,7 @@ func describeGrant(g *pkitypes.Grant) string {
 	}
 	l := &g.Limits
 	text := fmt.Sprintf("%s from %s, valid for at most %s; profiles %s; hosts %s; common names %s", number, g.Authority, l.MaxLife, strings.Join(l.Profiles, ", "),
-		orNone(strings.Join(l.Hosts, ", ")), strings.Join(l.Names, ", "))
+		cmp.Or(strings.Join(l.Hosts, ", "), "none"), strings.Join(l.Names, ", "))
 	if l.Subject != "" {
 		text += "; subject " + l.Subject
 	}

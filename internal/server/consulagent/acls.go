@@ -252,7 +252,7 @@ func (a *Agent) resolved(ctx context.Context, n *node.Node, who policy.Principal
 	return caller.Who, err
 }
 
-// Identify implements discovery.Directory.
+// Identify implements consulapi.Directory.
 func (s agentDirectory) Identify(ctx context.Context, who policy.Principal, serializable bool) (core.Caller, error) {
 	if n := s.a.voter(); n != nil {
 		return s.a.identifyOn(ctx, n, who, serializable)

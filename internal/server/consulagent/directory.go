@@ -78,26 +78,26 @@ func askOwn[T any](ctx context.Context, a *Agent, write bool, call func(clusterD
 // member can serve requests, and other servers otherwise.
 type agentDirectory struct{ a *Agent }
 
-// Discover implements discovery.Directory.
+// Discover implements consulapi.Directory.
 func (s agentDirectory) Discover(ctx context.Context, who policy.Principal, ops []catalog.Op) (catalog.Outcome, error) {
 	return askAny(ctx, s.a, true, func(d clusterDirectory) (catalog.Outcome, error) { return d.Discover(ctx, s.a.underPolicy(who), ops) })
 }
 
-// Lookup implements discovery.Directory.
+// Lookup implements consulapi.Directory.
 func (s agentDirectory) Lookup(ctx context.Context, who policy.Principal, r core.LookupRequest) (core.Answer, error) {
 	return askAny(ctx, s.a, false, func(d clusterDirectory) (core.Answer, error) {
 		return d.Lookup(ctx, s.a.underPolicy(who), s.a.withListPolicy(r))
 	})
 }
 
-// RenewSession implements discovery.Directory.
+// RenewSession implements consulapi.Directory.
 func (s agentDirectory) RenewSession(ctx context.Context, who policy.Principal, id string) (catalog.Session, error) {
 	return askAny(ctx, s.a, false, func(d clusterDirectory) (catalog.Session, error) {
 		return d.RenewSession(ctx, s.a.underPolicy(who), id)
 	})
 }
 
-// Servers implements discovery.Directory. Servers never waits for a cluster, and returns an empty
+// Servers implements consulapi.Directory. Servers never waits for a cluster, and returns an empty
 // list if there is none.
 func (s agentDirectory) Servers(ctx context.Context, who policy.Principal) ([]core.Server, error) {
 	if !s.a.config.Consul.Server {

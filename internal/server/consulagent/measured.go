@@ -7,16 +7,16 @@ import (
 	"sync/atomic"
 	"time"
 
+	"holdfast.dev/holdfast/internal/consul/consulapi"
 	"holdfast.dev/holdfast/internal/consul/telemetry"
 	"holdfast.dev/holdfast/internal/security/policy"
-	"holdfast.dev/holdfast/internal/server/discovery"
 	"holdfast.dev/holdfast/internal/store/catalog"
 	"holdfast.dev/holdfast/internal/store/core"
 )
 
 // client counts the calls that a client agent makes to servers.
 type client struct {
-	discovery.Directory
+	consulapi.Directory
 	metrics *telemetry.Metrics
 }
 
@@ -27,28 +27,28 @@ func (d client) countCall(err error) {
 	}
 }
 
-// Discover implements discovery.Directory.
+// Discover implements consulapi.Directory.
 func (d client) Discover(ctx context.Context, who policy.Principal, ops []catalog.Op) (catalog.Outcome, error) {
 	out, err := d.Directory.Discover(ctx, who, ops)
 	d.countCall(err)
 	return out, err
 }
 
-// Lookup implements discovery.Directory.
+// Lookup implements consulapi.Directory.
 func (d client) Lookup(ctx context.Context, who policy.Principal, r core.LookupRequest) (core.Answer, error) {
 	found, err := d.Directory.Lookup(ctx, who, r)
 	d.countCall(err)
 	return found, err
 }
 
-// RenewSession implements discovery.Directory.
+// RenewSession implements consulapi.Directory.
 func (d client) RenewSession(ctx context.Context, who policy.Principal, id string) (catalog.Session, error) {
 	s, err := d.Directory.RenewSession(ctx, who, id)
 	d.countCall(err)
 	return s, err
 }
 
-// Servers implements discovery.Directory.
+// Servers implements consulapi.Directory.
 func (d client) Servers(ctx context.Context, who policy.Principal) ([]core.Server, error) {
 	servers, err := d.Directory.Servers(ctx, who)
 	d.countCall(err)
@@ -57,7 +57,7 @@ func (d client) Servers(ctx context.Context, who policy.Principal) ([]core.Serve
 
 // server measures the requests that a server handles for its own clients and for other agents.
 type server struct {
-	discovery.Directory
+	consulapi.Directory
 	metrics  *telemetry.Metrics
 	blocking *atomic.Int64 // blocking queries in progress
 	remote   bool          // the requests come from other agents
@@ -73,7 +73,7 @@ func (d server) countRequest(err error) {
 	}
 }
 
-// Discover implements discovery.Directory.
+// Discover implements consulapi.Directory.
 func (d server) Discover(ctx context.Context, who policy.Principal, ops []catalog.Op) (catalog.Outcome, error) {
 	began := time.Now()
 	out, err := d.Directory.Discover(ctx, who, ops)
@@ -107,7 +107,7 @@ func timerOf(ops []catalog.Op) string {
 	return ""
 }
 
-// Lookup implements discovery.Directory.
+// Lookup implements consulapi.Directory.
 func (d server) Lookup(ctx context.Context, who policy.Principal, r core.LookupRequest) (core.Answer, error) {
 	d.metrics.Count(1, "rpc.query")
 	if r.MinIndex > 0 && r.Wait > 0 {
@@ -119,7 +119,7 @@ func (d server) Lookup(ctx context.Context, who policy.Principal, r core.LookupR
 	return found, err
 }
 
-// RenewSession implements discovery.Directory.
+// RenewSession implements consulapi.Directory.
 func (d server) RenewSession(ctx context.Context, who policy.Principal, id string) (catalog.Session, error) {
 	began := time.Now()
 	s, err := d.Directory.RenewSession(ctx, who, id)
@@ -130,7 +130,7 @@ func (d server) RenewSession(ctx context.Context, who policy.Principal, id strin
 	return s, err
 }
 
-// Servers implements discovery.Directory.
+// Servers implements consulapi.Directory.
 func (d server) Servers(ctx context.Context, who policy.Principal) ([]core.Server, error) {
 	servers, err := d.Directory.Servers(ctx, who)
 	d.countRequest(err)

@@ -10,9 +10,9 @@ import (
 
 	"holdfast.dev/holdfast/internal/base/wait"
 	"holdfast.dev/holdfast/internal/consul/agent"
+	"holdfast.dev/holdfast/internal/consul/consulapi"
 	"holdfast.dev/holdfast/internal/consul/dnsapi"
 	"holdfast.dev/holdfast/internal/consul/telemetry"
-	"holdfast.dev/holdfast/internal/server/discovery"
 	"holdfast.dev/holdfast/internal/server/health"
 	"holdfast.dev/holdfast/internal/server/node"
 	"holdfast.dev/holdfast/internal/store/catalog"
@@ -56,7 +56,7 @@ func (a *Agent) collectNeeds(w health.MetricWriter) {
 }
 
 // measured returns this agent's directory, wrapped to record metrics.
-func (a *Agent) measured() discovery.Directory {
+func (a *Agent) measured() consulapi.Directory {
 	if !a.config.Consul.Server {
 		return client{agentDirectory{a}, a.metrics}
 	}

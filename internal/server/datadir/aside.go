@@ -164,11 +164,7 @@ func reserve(fsys vfs.FS, dir string) error {
 	if err := errors.Join(f.Sync(), f.Close()); err != nil {
 		return err
 	}
-	parent, err := fsys.OpenDir(dir)
-	if err != nil {
-		return err
-	}
-	return errors.Join(parent.Sync(), parent.Close())
+	return seal.SyncDir(fsys, dir)
 }
 
 // RefuseReserved returns an error if the directory is reserved. Call RefuseReserved before creating

@@ -29,18 +29,7 @@ import (
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/server/datadir"
 	"holdfast.dev/holdfast/internal/store/catalog"
-	"holdfast.dev/holdfast/internal/store/core"
 )
-
-// Directory gives access to the replicated discovery data. Directory is implemented by core and by
-// the agentapi client.
-type Directory interface {
-	Discover(ctx context.Context, who policy.Principal, ops []catalog.Op) (catalog.Outcome, error)
-	Lookup(ctx context.Context, who policy.Principal, r core.LookupRequest) (core.Answer, error)
-	RenewSession(ctx context.Context, who policy.Principal, id string) (catalog.Session, error)
-	Servers(ctx context.Context, who policy.Principal) ([]core.Server, error)
-	Identify(ctx context.Context, who policy.Principal, serializable bool) (core.Caller, error)
-}
 
 // Options configures a Server.
 type Options struct {
@@ -48,7 +37,7 @@ type Options struct {
 	Log       *slog.Logger
 	Now       func() time.Time
 	Rand      io.Reader
-	Directory Directory
+	Directory consulapi.Directory
 	Who       policy.Principal  // principal for the agent's catalog writes and for DNS reads
 	Tokens    *agenttoken.Slots // nil if ACL tokens have no effect
 	Binder    listeners.Binder

@@ -10,6 +10,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/prometheus/client_golang/prometheus"
 
+	"holdfast.dev/holdfast/internal/base/wait"
 	"holdfast.dev/holdfast/internal/security/seal"
 	"holdfast.dev/holdfast/internal/store/replica"
 )
@@ -34,10 +35,7 @@ func (m *Monitor) Scrub(metrics *prometheus.Registry) {
 	}
 	for m.Life.Ctx.Err() == nil {
 		m.scrubOnce()
-		select {
-		case <-m.Life.Ctx.Done():
-		case <-time.After(scrubPause):
-		}
+		wait.For(m.Life.Ctx, scrubPause)
 	}
 }
 
