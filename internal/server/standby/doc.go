@@ -4,7 +4,7 @@
 // A standby stays connected to the cluster across key rotations and membership changes, writes the
 // data that it receives to its data directory, and reports its progress. To fail over, the standby
 // makes the cluster read-only, receives the remaining writes, and starts the copy as the first
-// member of a new cluster. The data directory is managed by node.Standby, and the data is sent by
+// member of a new cluster. The data directory is managed by failover.Standby, and the data is sent by
 // backup.Service.Follow. After the new member's first write, the caller is responsible for running
 // the member.
 //

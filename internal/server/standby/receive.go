@@ -93,7 +93,9 @@ func (f *Follower) follow(ctx context.Context) error {
 	if err != nil {
 		return localError{err}
 	}
-	r := backup.FollowRequest{Standby: f.o.Config.Name, Recipient: recipient, Public: member.PublicEndpoints(f.dir.Config), Cluster: f.followed()}
+	c := *f.o.Config
+	member.DeriveServer(&c) // the host's address may have changed
+	r := backup.FollowRequest{Standby: f.o.Config.Name, Recipient: recipient, Public: member.PublicEndpoints(&c), Cluster: f.followed()}
 	if !f.needsFullCopy {
 		r.After = f.dir.Position()
 	}
