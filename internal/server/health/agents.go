@@ -52,9 +52,7 @@ func (m *Monitor) checkAgents(ctx context.Context, a *assessment, gossip *gossip
 	if r.InContact == 0 {
 		return
 	}
-	if names, err := gossip.Behind(ctx); err != nil {
-		a.advise(fmt.Sprintf("cannot determine which Consul agents have the current gossip keyring: %v", err), checkLog)
-	} else if len(names) > 0 {
+	if names, err := gossip.Behind(ctx); !a.failed(needAgentBehind, "determine which Consul agents have the current gossip keyring", err) && len(names) > 0 {
 		a.problem(needAgentBehind, fmt.Sprintf("Consul agents have not confirmed the current gossip keyring (%d): %q", len(names), names[:min(len(names), 20)]),
 			"check each agent's log, and that the agent can write to its data directory. "+revokeAgentAdvice)
 	}
