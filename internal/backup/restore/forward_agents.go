@@ -46,7 +46,7 @@ func (s agentStage) requiresTLS() bool { return s.Stage == "require" || s.Stage 
 func newestStage(rows []agentRow) (newest agentStage) {
 	for _, r := range rows {
 		var s agentStage
-		if r.key == agentClusterRow && json.Unmarshal(r.value, &s) == nil && s.Serial >= newest.Serial {
+		if r.key == agentClusterRow && carryover.Decode(r.value, &s) == nil && s.Serial >= newest.Serial {
 			newest = s
 		}
 	}
@@ -113,11 +113,11 @@ func (c *carry) carryAgents(later []agentRow) error {
 	var cluster map[string]json.RawMessage // nil if no server had an issuer, in which case no certificate is valid
 	for _, r := range restored {
 		if r.key == agentClusterRow {
-			a.note(r.key, errors.Join(json.Unmarshal(r.value, &a.cluster), json.Unmarshal(r.value, &cluster)))
+			a.note(r.key, errors.Join(carryover.Decode(r.value, &a.cluster), carryover.Decode(r.value, &cluster)))
 			continue
 		}
 		var h agentHost
-		a.note(r.key, json.Unmarshal(r.value, &h))
+		a.note(r.key, carryover.Decode(r.value, &h))
 		a.hosts[r.key] = h
 	}
 	if last.requiresTLS() && !stage.requiresTLS() { // a restore does not undo a migration to TLS
@@ -163,7 +163,7 @@ func (c *carry) reportKnownGossipKey(rows []agentRow) {
 	hosts := gossipkeys.Hosts{}
 	for _, r := range rows {
 		var h agentHost
-		if name, ok := strings.CutPrefix(r.key, agentHostPrefix); ok && json.Unmarshal(r.value, &h) == nil {
+		if name, ok := strings.CutPrefix(r.key, agentHostPrefix); ok && carryover.Decode(r.value, &h) == nil {
 			if h.Revoked { // earlier releases recorded no time
 				h.RevokedAt = max(h.RevokedAt, 1)
 			}
@@ -184,7 +184,7 @@ func (a *agentCarry) keepEnrolled(later []agentRow) {
 		name, isHost := strings.CutPrefix(r.key, agentHostPrefix)
 		have, exists := a.hosts[r.key]
 		var h agentHost
-		if !isHost || seen[name] || have.Key != "" || have.Revoked || r.other && exists || json.Unmarshal(r.value, &h) != nil {
+		if !isHost || seen[name] || have.Key != "" || have.Revoked || r.other && exists || carryover.Decode(r.value, &h) != nil {
 			continue
 		}
 		seen[name] = true
@@ -202,7 +202,7 @@ func overlay(row *map[string]json.RawMessage, v any) error {
 	if err != nil {
 		return err
 	}
-	return json.Unmarshal(known, row)
+	return carryover.Decode(known, row)
 }
 
 // note reports a row that cannot be decoded.
@@ -216,7 +216,7 @@ func (a *agentCarry) note(key string, err error) {
 // serial has increased, so the row also takes the later serial.
 func (a *agentCarry) mergeCluster(r agentRow) error {
 	var after agentCluster
-	if err := json.Unmarshal(r.value, &after); err != nil {
+	if err := carryover.Decode(r.value, &after); err != nil {
 		return err
 	}
 	a.cluster.Serial = max(a.cluster.Serial, after.Serial)
@@ -236,7 +236,7 @@ func (a *agentCarry) mergeCluster(r agentRow) error {
 // The cluster row alone does not show that, because it lists a revoked key only for a few days.
 func (a *agentCarry) mergeHost(r agentRow) error {
 	var after agentHost
-	if err := json.Unmarshal(r.value, &after); err != nil {
+	if err := carryover.Decode(r.value, &after); err != nil {
 		return err
 	}
 	have := a.hosts[r.key]

@@ -42,7 +42,7 @@ func rowLiterals(file *ast.File, each func(at token.Pos, text string)) {
 		switch n := n.(type) {
 		case *ast.ValueSpec:
 			for i, value := range n.Values {
-				if !strings.HasPrefix(n.Names[i].Name, "method") { // calls between members
+				if !strings.HasPrefix(strings.ToLower(n.Names[i].Name), "method") { // calls between members
 					first(value, "")
 				}
 			}

@@ -93,7 +93,7 @@ func (c *Merger) namedCA(r Change) error {
 	}
 	have, after, err := Versions[record](c, r)
 	var before record
-	if err = errors.Join(err, decode(r.Before, &before)); err != nil {
+	if err = errors.Join(err, Decode(r.Before, &before)); err != nil {
 		return err
 	}
 	c.reportRotation(name, fmt.Sprintf("the CA %q", name), "holdfast rotate ca "+name, have.Rotation, after.Rotation)

@@ -117,7 +117,7 @@ func (c *Merger) acmeAccount(r Change) error {
 		return nil
 	}
 	var before account
-	if err := decode(r.Before, &before); err != nil {
+	if err := Decode(r.Before, &before); err != nil {
 		return err
 	}
 	changed := fields{}
@@ -138,7 +138,7 @@ func (c *Merger) acmeAccount(r Change) error {
 // acmeKey carries over the index row that maps a newer account key to a restored account.
 func (c *Merger) acmeKey(r Change) error {
 	var id string
-	if err := decode(r.After, &id); err != nil || r.After == nil || !r.Changed() {
+	if err := Decode(r.After, &id); err != nil || r.After == nil || !r.Changed() {
 		return err
 	}
 	if name, _, _ := strings.Cut(r.name(2), "/"); c.Value("acme/account/"+name+"/"+id) != nil {

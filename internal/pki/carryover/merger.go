@@ -133,11 +133,12 @@ func (c *Merger) set(key string, changed fields) error {
 // Versions decodes the version of a row merged so far and its later version. A missing version
 // decodes as the zero value.
 func Versions[T any](c *Merger, r Change) (have, after T, err error) {
-	err = errors.Join(decode(c.Value(r.Key), &have), decode(r.After, &after))
+	err = errors.Join(Decode(c.Value(r.Key), &have), Decode(r.After, &after))
 	return have, after, err
 }
 
-func decode(value []byte, into any) error {
+// Decode decodes a JSON row, unless the row does not exist.
+func Decode(value []byte, into any) error {
 	if value == nil {
 		return nil
 	}

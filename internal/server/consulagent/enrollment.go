@@ -21,7 +21,7 @@ import (
 	"holdfast.dev/holdfast/internal/security/policy"
 )
 
-// An enrolled agent belongs to a cluster of `holdfast server`. The tracker of package certagent
+// An enrolled agent belongs to a cluster of `holdfast server`. The tracker of package hostcert
 // renews its certificate and tells it which servers to call; gossip has no say in that.
 
 // clusterViewName names the encrypted file that holds the last clusterView, so that a restarted

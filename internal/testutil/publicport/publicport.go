@@ -1,4 +1,7 @@
 // Package publicport serves the public port of one member in a test, with an adjustable clock.
+//
+// The member runs in the test's process and listens only on loopback. The tests of host programs
+// use it to issue, renew and revoke certificates without waiting for time to pass.
 package publicport
 
 import (
