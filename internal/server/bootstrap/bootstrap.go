@@ -1,6 +1,7 @@
 package bootstrap
 
 import (
+	"cmp"
 	"context"
 	"encoding/binary"
 	"errors"
@@ -11,6 +12,7 @@ import (
 	"holdfast.dev/holdfast/internal/base/config"
 	"holdfast.dev/holdfast/internal/security/authn"
 	"holdfast.dev/holdfast/internal/server/datadir"
+	"holdfast.dev/holdfast/internal/server/membership"
 	"holdfast.dev/holdfast/internal/server/peerapi"
 	"holdfast.dev/holdfast/internal/store/state"
 )
@@ -50,23 +52,20 @@ type Member struct {
 func (cr *Creator) Member(ctx context.Context) (*Member, error) {
 	switch cr.Config.Mode {
 	case config.ModeServer:
-		return cr.server(ctx)
+		return cr.server(ctx, cr.Data.RefuseReserved("run the interrupted command again, or join a cluster: run `holdfast token create` on one of its members, "+
+			"then `holdfast server --join-file TOKEN` on this host (with the package, add --service --replace)"))
 	case config.ModeConsul:
 		return nil, errors.New("a member in Consul server mode must be created by the Consul agent")
 	case config.ModeEtcd:
 	}
+	return cr.etcd(ctx)
+}
+
+// etcd creates one of the members listed in --initial-cluster.
+func (cr *Creator) etcd(ctx context.Context) (*Member, error) {
 	if err := (&etcdDiscovery{cr.Config, cr.Env}).find(ctx); err != nil {
 		return nil, err
 	}
-	if cr.Config.Bootstrap.State == "existing" {
-		return cr.existing(ctx)
-	}
-	return cr.static(ctx)
-}
-
-// static creates one of the members listed in --initial-cluster, unless the other members already
-// have data.
-func (cr *Creator) static(ctx context.Context) (*Member, error) {
 	f, peers, err := cr.initial(ctx)
 	if err != nil {
 		return nil, err
@@ -75,12 +74,24 @@ func (cr *Creator) static(ctx context.Context) (*Member, error) {
 	if readmitted, err := cr.readmit(ctx, peers, own); readmitted != nil || err != nil {
 		return readmitted, err
 	}
-	answers, _ := cr.askOthers(ctx, peerURLs(slices.Delete(slices.Clone(f.Members), own, own+1)))
-	if late, err := amongImported(peers[own].URLs.Strings(), answers); late != nil || err != nil {
-		return late, err
+	c, urls := membership.Config{Static: true, Join: cr.Config.Bootstrap.State == "existing"}, peers[own].URLs.Strings()
+	var standings map[string]*peerapi.Standing
+	if !c.Join {
+		standings, _ = cr.askOthers(ctx, peerURLs(slices.Delete(slices.Clone(f.Members), own, own+1)))
 	}
-	const instead = "restore a snapshot into it with `etcdutl snapshot restore`, or join a running cluster with `etcdctl member add` and --initial-cluster-state=existing"
-	return f, errors.Join(ctx.Err(), cr.Data.RefuseReserved(instead))
+	answers, conflicts := answersToEmpty(urls, standings)
+	reserved := cr.Data.RefuseReserved("restore a snapshot into it with `etcdutl snapshot restore`, or join a running cluster with `etcdctl member add` and --initial-cluster-state=existing")
+	switch d := membership.Decide(membership.Disk{Reserved: reserved != nil}, c, answers); {
+	case d.Action == membership.Bootstrap:
+		return f, ctx.Err()
+	case d.Reason == membership.Expects:
+		s := standings[d.Peer]
+		return &Member{Info: Info{Cluster: s.Cluster, Member: s.Members[indexAt(s.Members, urls)].ID}, Members: s.Members, Level: state.StaticLevel}, nil
+	case d.Action == membership.Join:
+		return cr.existing(ctx, peers, own)
+	default:
+		return nil, cmp.Or(conflicts[d.Peer], errors.Join(ctx.Err(), reserved))
+	}
 }
 
 // initial derives the cluster ID and the member IDs from --initial-cluster. Every initial member
@@ -113,7 +124,7 @@ func (cr *Creator) initial(ctx context.Context) (*Member, []config.Peer, error) 
 // Under `holdfast server` it also creates the CA.
 func (cr *Creator) NewCluster(ctx context.Context) (*Member, error) {
 	if cr.Config.Mode == config.ModeServer {
-		return cr.server(ctx)
+		return cr.server(ctx, nil)
 	}
 	return cr.First()
 }

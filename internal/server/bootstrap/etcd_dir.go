@@ -8,6 +8,7 @@ import (
 	"holdfast.dev/holdfast/internal/base/config"
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/server/datadir"
+	"holdfast.dev/holdfast/internal/server/membership"
 	"holdfast.dev/holdfast/internal/server/peerapi"
 	"holdfast.dev/holdfast/internal/store/state"
 )
@@ -156,28 +157,26 @@ func (f *Findings) runningVoters() (running, needed int) {
 // member was added at its address. The member has left if it was removed, or if the peer has
 // replaced that cluster with a restored snapshot.
 func (f *Findings) addedAgain() (added bool, refusal error) {
-	if !f.Existing {
-		return false, nil
-	}
+	var answers []membership.Answer
 	for url, s := range f.Answers {
 		i := slices.IndexFunc(s.Members, func(m state.Member) bool {
 			return peerapi.SameURLs(m.PeerURLs, f.PeerURLs) && len(m.ClientURLs) == 0 && !slices.Contains(s.Met, m.ID)
 		})
-		switch {
-		case i < 0:
-		case s.Cluster == f.Member.Cluster:
-			added = added || slices.Contains(s.Removed, f.Member.Member)
-		case s.Origin != nil && s.Origin.Replaced == f.Member.Cluster && s.Members[i].Name == "":
-			added = true
-		default:
-			refusal = errOtherAdded.WithHint("the peer at %s belongs to cluster %s, but the data in %s belongs to cluster %s. Holdfast does not keep its data in member/. "+
-				"To join that peer, move everything out of %[3]s and restart. To keep this data, correct --initial-cluster", url, hexID(s.Cluster), f.Dir, hexID(f.Member.Cluster))
+		fact := membership.Conflicts
+		switch same := s.Cluster == f.Member.Cluster; {
+		case i < 0, same && !slices.Contains(s.Removed, f.Member.Member):
+			fact = membership.Running
+		case same, s.Origin != nil && s.Origin.Replaced == f.Member.Cluster && s.Members[i].Name == "":
+			fact = membership.Readmits
 		}
+		answers = append(answers, membership.Answer{Peer: url, Fact: fact})
 	}
-	if added {
-		return true, nil
+	d := membership.Decide(membership.Disk{Member: true}, membership.Config{Static: true, Join: f.Existing}, answers)
+	if d.Action == membership.Refuse {
+		return false, errOtherAdded.WithHint("the peer at %s belongs to cluster %s, but the data in %s belongs to cluster %s. Holdfast does not keep its data in member/. "+
+			"To join that peer, move everything out of %[3]s and restart. To keep this data, correct --initial-cluster", d.Peer, hexID(f.Answers[d.Peer].Cluster), f.Dir, hexID(f.Member.Cluster))
 	}
-	return false, refusal
+	return d.Action == membership.Replace, nil
 }
 
 // AskPeers fills in f.Answers if the decision can depend on the peers. The restored argument lists
@@ -226,26 +225,28 @@ func peerURLs(members []state.Member) (urls []string) {
 
 var errEmptyAmongData = fault.New(fault.Conflict, "this data directory is empty, but the other members in --initial-cluster have data")
 
-// amongImported handles an empty data directory whose peers have data from etcd. A member with an
-// empty directory must not bootstrap with those peers, because the initial states would differ.
-// amongImported returns nil if no peer reports data from etcd.
-func amongImported(own []string, answers map[string]*peerapi.Standing) (*Member, error) {
+// answersToEmpty translates the responses for a member with an empty data directory, and returns
+// the error for each conflicting peer. The member must not bootstrap with peers that have data from
+// etcd, because the initial states would differ.
+func answersToEmpty(own []string, standings map[string]*peerapi.Standing) (answers []membership.Answer, conflicts map[string]error) {
 	const join = "run `etcdctl member remove` for this member if it is listed, run `etcdctl member add`, and start it with --initial-cluster-state=existing"
-	var f *Member
-	for url, s := range answers {
-		i := slices.IndexFunc(s.Members, func(m state.Member) bool { return peerapi.SameURLs(m.PeerURLs, own) })
-		switch {
+	conflicts = map[string]error{}
+	for url, s := range standings {
+		fact := membership.Conflicts
+		switch i := indexAt(s.Members, own); {
 		case s.Etcd:
-			return nil, refuseEtcd(url)
+			conflicts[url] = refuseEtcd(url)
 		case s.Offer != nil:
-			return nil, errEmptyAmongData.WithHint("the member at %s is waiting with an etcd data directory. Point --data-dir at this member's own etcd directory, "+
+			conflicts[url] = errEmptyAmongData.WithHint("the member at %s is waiting with an etcd data directory. Point --data-dir at this member's own etcd directory, "+
 				"or restore the same snapshot here. Alternatively, let the other members start first, then %s", url, join)
 		case s.Origin == nil:
+			fact = membership.Running
 		case i < 0 || slices.Contains(s.Met, s.Members[i].ID):
-			return nil, errEmptyAmongData.WithHint("the cluster at %s has already been bootstrapped. To join it, %s", url, join)
+			conflicts[url] = errEmptyAmongData.WithHint("the cluster at %s has already been bootstrapped. To join it, %s", url, join)
 		default:
-			f = &Member{Info: Info{Cluster: s.Cluster, Member: s.Members[i].ID}, Members: s.Members, Level: state.StaticLevel}
+			fact = membership.Expects
 		}
+		answers = append(answers, membership.Answer{Peer: url, Fact: fact})
 	}
-	return f, nil
+	return answers, conflicts
 }

@@ -9,6 +9,7 @@ import (
 	"holdfast.dev/holdfast/internal/base/config"
 	"holdfast.dev/holdfast/internal/etcd/etcdimport"
 	"holdfast.dev/holdfast/internal/server/datadir"
+	"holdfast.dev/holdfast/internal/server/membership"
 	"holdfast.dev/holdfast/internal/server/peerapi"
 	"holdfast.dev/holdfast/internal/store/state"
 )
@@ -235,9 +236,10 @@ func TestAmongImported(t *testing.T) {
 		"never met":          {&peerapi.Standing{Cluster: 7, Members: three(), Origin: &peerapi.Origin{}}, true, nil},
 		"met":                {&peerapi.Standing{Cluster: 7, Members: three(), Origin: &peerapi.Origin{}, Met: []uint64{1}}, false, errEmptyAmongData},
 	} {
-		f, err := amongImported([]string{urlA}, answers{urlB: c.peer})
-		if !errors.Is(err, c.err) || (f != nil) != c.joins || f != nil && (f.Member != 1 || len(f.Voters) > 0) {
-			t.Errorf("%s: %+v, %v", name, f, err)
+		facts, conflicts := answersToEmpty([]string{urlA}, answers{urlB: c.peer})
+		d := membership.Decide(membership.Disk{}, membership.Config{Static: true}, facts)
+		if err := conflicts[d.Peer]; !errors.Is(err, c.err) || (d.Action == membership.Join) != c.joins || (d.Action == membership.Refuse) != (c.err != nil) {
+			t.Errorf("%s: %+v, %v", name, d, err)
 		}
 	}
 }

@@ -11,6 +11,7 @@ import (
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/base/wait"
 	"holdfast.dev/holdfast/internal/etcd/etcdimport"
+	"holdfast.dev/holdfast/internal/server/membership"
 	"holdfast.dev/holdfast/internal/server/peerapi"
 	"holdfast.dev/holdfast/internal/store/state"
 )
@@ -26,7 +27,8 @@ const (
 
 var (
 	errContradicts = fault.New(fault.Conflict, "the flags conflict with the contents of the data directory")
-	errForcedAlone = fault.New(fault.Conflict, "--force-new-cluster is refused: another member of the cluster is running")
+	// ErrOthersAnswer refuses a forced recovery.
+	ErrOthersAnswer = fault.New(fault.Conflict, "--force-new-cluster is refused: another member of the cluster is running")
 )
 
 // Fit checks the offer for etcd's files against the flags. As in etcd, the member list in the files
@@ -170,11 +172,15 @@ func (cr *Creator) alone(ctx context.Context, own peerapi.Offer) (*peerapi.Origi
 	if len(own.Members) == 1 {
 		return origin, nil
 	}
-	answers, _ := cr.askOthers(ctx, peerURLs(own.Members))
-	for url, s := range answers {
+	standings, _ := cr.askOthers(ctx, peerURLs(own.Members))
+	var answers []membership.Answer
+	for url, s := range standings {
 		if s.Etcd || s.Cluster == own.Cluster || s.Offer != nil && s.Offer.Cluster == own.Cluster {
-			return nil, errForcedAlone.WithHint("the running member is at %s. If all members have their data, start them without the flag. If the majority is permanently lost, first stop all other members", url)
+			answers = append(answers, membership.Answer{Peer: url, Fact: membership.Running})
 		}
+	}
+	if d := membership.Decide(membership.Disk{Member: true}, membership.Config{Force: true}, answers); d.Action != membership.Force {
+		return nil, ErrOthersAnswer.WithHint("the running member is at %s. If all members have their data, start them without the flag. If the majority is permanently lost, first stop all other members", d.Peer)
 	}
 	cr.Env.Log.Warn("forced a new cluster with only this member; writes that only the other etcd members had are lost", "applied-index", own.Applied, "revision", own.Revision)
 	return origin, ctx.Err()

@@ -17,21 +17,7 @@ import (
 // existing finds this member in the running cluster to which it was added. Like etcd, the method
 // connects to the peer URLs with its peer identity. The method cannot use adminclient.Client, which
 // connects to client ports.
-func (cr *Creator) existing(ctx context.Context) (*Member, error) {
-	peers, err := config.ParseInitialCluster(cr.Config.Bootstrap.InitialCluster)
-	if err != nil {
-		return nil, err
-	}
-	own := slices.IndexFunc(peers, func(p config.Peer) bool { return p.Name == cr.Config.Name })
-	if own < 0 {
-		return nil, fmt.Errorf("couldn't find local name %q in the initial cluster configuration", cr.Config.Name)
-	}
-	if err := peerapi.CheckAdvertised(ctx, cr.Config, peers[own]); err != nil {
-		return nil, err
-	}
-	if f, err := cr.readmit(ctx, peers, own); f != nil || err != nil {
-		return f, err
-	}
+func (cr *Creator) existing(ctx context.Context, peers []config.Peer, own int) (*Member, error) {
 	var lastErr error
 	for _, p := range peers {
 		if p.Name == cr.Config.Name {
@@ -77,9 +63,14 @@ func (cr *Creator) validateAgainstCluster(ctx context.Context, cluster uint64, m
 	return f, nil
 }
 
-// findMember returns the index of the member with these peer URLs, or -1.
+// indexAt returns the index of the member with these peer URLs, or -1.
+func indexAt(members []state.Member, urls []string) int {
+	return slices.IndexFunc(members, func(m state.Member) bool { return peerapi.SameURLs(m.PeerURLs, urls) })
+}
+
+// findMember is like indexAt, but also resolves host names.
 func findMember(ctx context.Context, members []state.Member, urls config.URLs) int {
-	if i := slices.IndexFunc(members, func(m state.Member) bool { return peerapi.SameURLs(m.PeerURLs, urls.Strings()) }); i >= 0 {
+	if i := indexAt(members, urls.Strings()); i >= 0 {
 		return i
 	}
 	return slices.IndexFunc(members, func(m state.Member) bool { return peerapi.SameAddresses(ctx, m.PeerURLs, urls) })

@@ -9,6 +9,7 @@ import (
 	"holdfast.dev/holdfast/internal/base/config"
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/base/wait"
+	"holdfast.dev/holdfast/internal/server/membership"
 	"holdfast.dev/holdfast/internal/server/peerapi"
 	"holdfast.dev/holdfast/internal/store/state"
 )
@@ -51,30 +52,29 @@ type returning struct {
 	refused error // the last rejection, which shows that the cluster knows this member
 }
 
-// round queries each peer in turn. An error is a rejection that may be temporary. A rejection
-// remains in effect until all peers report that they do not know this member. A single response is
-// insufficient, because a peer that is down does not respond and a peer that has just started may
-// have a stale member list. Starting with the previous member ID would prevent the member from
-// rejoining.
-func (q *returning) round() (*peerapi.Replaced, error) {
-	denied := 0
-	for _, p := range q.peers {
+// round queries the peers one at a time, because a request can change the member list. An error is
+// a rejection that may be temporary. It remains in effect until all peers deny knowing this member.
+func (q *returning) round() (r *peerapi.Replaced, err error) {
+	answers := make([]membership.Answer, len(q.peers))
+	for i, p := range q.peers {
 		for _, u := range p.URLs {
-			r, err := q.ask(u)
-			if r != nil || err == nil && q.refused == nil {
-				return r, nil
-			}
-			if err == nil {
-				denied++
+			if r, err = q.ask(u); err == nil {
+				answers[i].Fact = membership.Denies
 				break
 			}
 			if !errors.Is(err, peerapi.ErrNoResponse) {
 				q.refused = err
 			}
 		}
-	}
-	if denied == len(q.peers) {
-		return nil, nil
+		if r != nil {
+			answers[i].Fact = membership.Readmits
+		}
+		switch d := membership.Decide(membership.Disk{Known: q.refused != nil}, membership.Config{Static: true}, answers); {
+		case d.Action == membership.Replace:
+			return r, nil
+		case d.Action != membership.Wait && answers[i].Fact != membership.Silent:
+			return nil, nil
+		}
 	}
 	return nil, q.refused
 }

@@ -19,15 +19,20 @@ import (
 	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/server/datadir"
+	"holdfast.dev/holdfast/internal/server/membership"
 	"holdfast.dev/holdfast/internal/store/state"
 )
 
 var errNoToken = fault.New(fault.Invalid, "joining the cluster: there is no join token")
 
 // server creates a single-member cluster with its own CA, or joins a cluster with a token.
-func (cr *Creator) server(ctx context.Context) (*Member, error) {
-	if cr.Config.Joins() {
+// The reserved argument is the result of RefuseReserved, or nil if the caller supplies the data.
+func (cr *Creator) server(ctx context.Context, reserved error) (*Member, error) {
+	switch d := membership.Decide(membership.Disk{Reserved: reserved != nil}, membership.Config{Join: cr.Config.Joins(), Expect: 1}, nil); {
+	case d.Action == membership.Join:
 		return cr.byToken(ctx)
+	case d.Action != membership.Bootstrap:
+		return nil, reserved
 	}
 	f, err := cr.First()
 	if err != nil {

@@ -9,6 +9,7 @@ import (
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/base/wait"
 	"holdfast.dev/holdfast/internal/server/joining"
+	"holdfast.dev/holdfast/internal/server/membership"
 	"holdfast.dev/holdfast/internal/server/node"
 	"holdfast.dev/holdfast/internal/store/replica"
 	"holdfast.dev/holdfast/internal/store/state"
@@ -36,13 +37,15 @@ func (a *Agent) openMember(ctx context.Context) error {
 	if err := a.openRecovery(); err != nil {
 		return err
 	}
-	switch p := a.formation.Load(); {
-	case !a.data.Fresh():
+	p := a.formation.Load()
+	unasked := make([]membership.Answer, len(a.others(c.Retry))+len(c.AutoJoin)+len(a.expected(p))) // all silent
+	switch d := membership.Decide(membership.Disk{Member: !a.data.Fresh(), Seen: p.Seen}, membership.Config{Expect: a.contact().Expect}, unasked); {
+	case d.Action == membership.Start:
 		if err := a.storeFormation(formationState{Seen: true}); err != nil || a.recovery != nil {
 			return err
 		}
 		return a.startMember(ctx, nil)
-	case c.Bootstrap && len(a.others(c.Retry))+len(c.AutoJoin) == 0 && !p.Seen && len(a.expected(p)) == 0:
+	case d.Action == membership.Bootstrap && c.Bootstrap:
 		return a.bootstrapAlone(ctx)
 	}
 	return nil

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 
+	"holdfast.dev/holdfast/internal/server/membership"
 	"holdfast.dev/holdfast/internal/store/state"
 )
 
@@ -116,27 +117,19 @@ const hintSeen = "this server waits for that cluster and will not bootstrap a ne
 // decideFormation returns the next step, given the responses of the other servers and the known
 // servers that have not responded.
 func decideFormation(own standing, others []standing, silent []contact) decision {
-	switch i := slices.IndexFunc(others, standing.belongs); {
-	case own.Plan != nil && slices.ContainsFunc(others, func(s standing) bool { return s.Cluster == own.Plan.Cluster }):
-		return decision{move: create}
-	case slices.ContainsFunc(others, func(s standing) bool { return s.Leader }):
-		return decision{move: join}
-	case i >= 0:
-		return waitFor("the cluster of server %s has no leader; this server will join once a leader is elected", others[i].contact)
-	case own.Seen:
-		return waitFor("this server has already seen a cluster: %s", hintSeen)
-	}
-	if i := slices.IndexFunc(others, func(s standing) bool { return s.Seen }); i >= 0 {
-		return waitFor("the server %s has already seen a cluster: %s", others[i].contact, hintSeen)
-	}
-	if len(silent) > 0 {
-		return waitFor("the server %s is unreachable and may hold a cluster's data. Start it, and check its port and certificate. If it is permanently gone, "+
-			"run `holdfast consul force-leave` with the server's name. If the server is no longer in gossip, stop the waiting servers and move their data directories away", silent[0])
-	}
 	all := append([]standing{own}, others...)
 	slices.SortFunc(all, func(x, y standing) int { return cmp.Compare(x.NodeID, y.NodeID) })
-	if why := whyCannotBootstrap(all); why != "" {
-		return decision{why: why}
+	sized := slices.DeleteFunc(slices.Clone(all), func(s standing) bool { return s.Expect <= 0 })
+	switch d := membership.Decide(membership.Disk{Seen: own.Seen}, membership.Config{Expect: own.Expect}, answersTo(own, others, silent)); {
+	case d.Reason == membership.Expects:
+		return decision{move: create}
+	case d.Action == membership.Join:
+		return decision{move: join}
+	case d.Action != membership.Bootstrap:
+		return explainWait(d, len(all), sized)
+	}
+	if s := sized[0]; s.earlier && len(sized) >= s.Expect && !slices.ContainsFunc(sized, func(x standing) bool { return x.Expect != s.Expect }) {
+		return waitFor("waiting for the server %s, which runs an earlier release, to bootstrap the cluster", s.contact)
 	}
 	if p := own.Plan; p != nil && slices.ContainsFunc(others, func(s standing) bool { return s.NodeID == p.Proposer && p.heldBy(s) }) {
 		return decision{}
@@ -155,32 +148,51 @@ func decideFormation(own standing, others []standing, silent []contact) decision
 	return decision{move: create}
 }
 
-// whyCannotBootstrap explains why the given servers, sorted by node ID, cannot bootstrap.
-// whyCannotBootstrap returns "" if the servers can bootstrap. As in Consul, bootstrap on one server
-// overrides bootstrap_expect on the other servers.
-func whyCannotBootstrap(all []standing) string {
-	by := map[int][]standing{}
-	expect := 0
-	var values []string
-	for _, s := range all {
-		if s.Expect > 0 {
-			by[s.Expect], expect = append(by[s.Expect], s), s.Expect
+// answersTo translates the result of a survey by own, a server without a member.
+func answersTo(own standing, others []standing, silent []contact) (answers []membership.Answer) {
+	for _, s := range others {
+		fact := membership.Empty
+		switch {
+		case own.Plan != nil && s.Cluster == own.Plan.Cluster:
+			fact = membership.Expects
+		case s.Leader:
+			fact = membership.HasLeader
+		case s.belongs():
+			fact = membership.Running
+		case s.Seen:
+			fact = membership.Witness
+		}
+		answers = append(answers, membership.Answer{Peer: s.String(), Fact: fact, Expect: s.Expect})
+	}
+	for _, c := range silent {
+		answers = append(answers, membership.Answer{Peer: c.String(), Fact: membership.Silent})
+	}
+	return answers
+}
+
+// explainWait explains a decision to wait. Of the servers that see each other, those in sized set
+// bootstrap_expect.
+func explainWait(d membership.Decision, servers int, sized []standing) decision {
+	switch d.Reason {
+	case membership.Running:
+		return waitFor("the cluster of server %s has no leader; this server will join once a leader is elected", d.Peer)
+	case membership.Seen:
+		return waitFor("this server has already seen a cluster: %s", hintSeen)
+	case membership.Witness:
+		return waitFor("the server %s has already seen a cluster: %s", d.Peer, hintSeen)
+	case membership.Silent:
+		return waitFor("the server %s is unreachable and may hold a cluster's data. Start it, and check its port and certificate. If it is permanently gone, "+
+			"run `holdfast consul force-leave` with the server's name. If the server is no longer in gossip, stop the waiting servers and move their data directories away", d.Peer)
+	case membership.TooFew:
+		return waitFor("%d of %d servers see each other", servers, sized[0].Expect)
+	case membership.SizesDiffer:
+		var values []string
+		for _, s := range sized {
 			values = append(values, fmt.Sprintf("%d on %q", s.Expect, s.Name))
 		}
+		return waitFor("the servers have conflicting values of bootstrap_expect (%s): set the same value on all servers, or leave it unset", strings.Join(values, ", "))
 	}
-	if same := by[expect]; len(by) == 1 && same[0].earlier && len(same) >= expect {
-		return fmt.Sprintf("waiting for the server %s, which runs an earlier release, to bootstrap the cluster", same[0].contact)
-	}
-	switch {
-	case len(by[1]) > 0:
-	case len(by) == 0:
-		return fmt.Sprintf("found no server that belongs to a cluster (%d other servers seen): list such a server in retry_join, or set bootstrap_expect to create a cluster", len(all)-1)
-	case len(by) > 1:
-		return "the servers have conflicting values of bootstrap_expect (" + strings.Join(values, ", ") + "): set the same value on all servers, or leave it unset"
-	case len(all) < expect:
-		return fmt.Sprintf("%d of %d servers see each other", len(all), expect)
-	}
-	return ""
+	return waitFor("found no server that belongs to a cluster (%d other servers seen): list such a server in retry_join, or set bootstrap_expect to create a cluster", servers-1)
 }
 
 // unanswered returns the expected servers that have not responded, matching responses by address or

@@ -14,6 +14,7 @@ import (
 	"holdfast.dev/holdfast/internal/base/userfile"
 	"holdfast.dev/holdfast/internal/base/wait"
 	"holdfast.dev/holdfast/internal/server/joining"
+	"holdfast.dev/holdfast/internal/server/membership"
 	"holdfast.dev/holdfast/internal/server/node"
 	"holdfast.dev/holdfast/internal/store/state"
 )
@@ -135,7 +136,12 @@ func (a *Agent) recover(ctx context.Context, m joining.Survivor) (alone bool, er
 		return false, context.Cause(ctx)
 	}
 	if a.recovery.listed == nil {
-		return true, a.refuseWhileOthersAnswer(ctx, own, m.Members)
+		d := membership.Decide(membership.Disk{Member: true}, membership.Config{Force: true}, runningMembers(own, m.Members, a.surveySurvivors(ctx, own, m.Members)))
+		if d.Action != membership.Force {
+			return false, errOthersAnswer.WithHint("the running server is %s. If a majority of the servers remains, or another server was already forced, start this server without the flag. "+
+				"If the majority is permanently lost, first stop all other servers, or list the surviving servers in raft/peers.json", d.Peer)
+		}
+		return true, context.Cause(ctx)
 	}
 	listed := slices.DeleteFunc(slices.Clone(a.recovery.listed), func(l listedServer) bool { return l.is(own.contact) })
 	for lastLogged := ""; ; {
@@ -144,18 +150,18 @@ func (a *Agent) recover(ctx context.Context, m joining.Survivor) (alone bool, er
 			return false, context.Cause(ctx)
 		}
 		switch v, why := decideRecovery(own, m.Members, listed, others); v {
-		case continueAlone:
+		case membership.Force:
 			a.log.Warn("recovering the cluster with raft/peers.json", "reason", why)
 			return true, nil
-		case follow:
+		case membership.Replace:
 			a.log.Info("the recovery with raft/peers.json is complete", "reason", why)
 			return false, node.ErrRemoved
-		case refuse:
+		case membership.Start:
 			a.log.Error("raft/peers.json is refused because a quorum is running; starting this server normally", "reason", why, "hint",
 				"remove a lost server with `holdfast consul operator raft remove-peer`. To recover anyway, stop all servers first, and then write the file on each surviving server")
 			a.recovery.refused = true
 			return false, nil
-		case undecided:
+		case membership.Wait:
 			if why != lastLogged {
 				lastLogged = why
 				a.log.Warn("the recovery with raft/peers.json is waiting", "reason", why)
@@ -165,16 +171,14 @@ func (a *Agent) recover(ctx context.Context, m joining.Survivor) (alone bool, er
 	}
 }
 
-// refuseWhileOthersAnswer rejects -force-new-cluster while another member is running, as the other
-// modes do.
-func (a *Agent) refuseWhileOthersAnswer(ctx context.Context, own standing, members []state.Member) error {
-	for _, s := range a.surveySurvivors(ctx, own, members) {
+// runningMembers returns an answer for each server that belongs to the cluster of own.
+func runningMembers(own standing, members []state.Member, others []standing) (answers []membership.Answer) {
+	for _, s := range others {
 		if memberOf(own.Cluster, members, s) != 0 {
-			return errOthersAnswer.WithHint("the running server is %s. If a majority of the servers remains, or another server was already forced, start this server without the flag. "+
-				"If the majority is permanently lost, first stop all other servers, or list the surviving servers in raft/peers.json", s.contact)
+			answers = append(answers, membership.Answer{Peer: s.String(), Fact: membership.Running})
 		}
 	}
-	return context.Cause(ctx)
+	return answers
 }
 
 // surveySurvivors queries every known server address from gossip, the member list and

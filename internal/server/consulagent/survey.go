@@ -17,6 +17,7 @@ import (
 	"holdfast.dev/holdfast/internal/consul/agent"
 	"holdfast.dev/holdfast/internal/consul/agentapi"
 	"holdfast.dev/holdfast/internal/security/policy"
+	"holdfast.dev/holdfast/internal/server/membership"
 	"holdfast.dev/holdfast/internal/store/state"
 )
 
@@ -194,29 +195,20 @@ func (c *claims) list(now time.Time) (out []contact) {
 // survey queries servers concurrently and returns one response for each other server that responds.
 // The method queries each address once, and skips this server's own address.
 func (a *Agent) survey(ctx context.Context, own identity, servers []contact) []standing {
-	asked := map[string]bool{a.contact().Address: true}
-	answers := make([]*standing, len(servers))
-	var asking sync.WaitGroup
-	for i, c := range servers {
-		if asked[c.Address] || len(asked) > maxServers {
-			continue
+	var distinct []contact
+	for _, c := range servers {
+		if len(distinct) < maxServers && c.Address != a.contact().Address && !slices.ContainsFunc(distinct, func(x contact) bool { return x.Address == c.Address }) {
+			distinct = append(distinct, c)
 		}
-		asked[c.Address] = true
-		asking.Go(func() {
-			s, err := a.askStanding(ctx, own, c)
-			if err != nil {
-				a.log.Debug("a server did not respond", "server", c.Name, "address", c.Address, "error", err, "hint", fault.From(err).Hint)
-				return
-			}
-			s.at = c.Address
-			answers[i] = &s
-		})
 	}
-	asking.Wait()
+	answers, failures := membership.Survey(distinct, func(c contact) (standing, error) { return a.askStanding(ctx, own, c) })
 	var out []standing
-	for _, s := range answers {
-		if s != nil && s.NodeID != a.config.Consul.NodeID {
-			out = addAnswers(out, *s)
+	for _, c := range distinct {
+		if s, err := answers[c], failures[c]; err != nil {
+			a.log.Debug("a server did not respond", "server", c.Name, "address", c.Address, "error", err, "hint", fault.From(err).Hint)
+		} else if s.NodeID != a.config.Consul.NodeID {
+			s.at = c.Address
+			out = addAnswers(out, s)
 		}
 	}
 	return out

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 
+	"holdfast.dev/holdfast/internal/server/membership"
 	"holdfast.dev/holdfast/internal/store/state"
 )
 
@@ -15,55 +16,46 @@ import (
 // survivors wait for each other, the server with the newest log continues alone, and the other
 // servers join that server as new members.
 
-// verdict is the outcome for one server.
-type verdict int
-
-const (
-	undecided     verdict = iota // survey again
-	continueAlone                // force a new cluster from this member
-	follow                       // another survivor was forced: join it
-	refuse                       // a quorum is running: ignore the file and start normally
-)
-
-// decideRecovery returns the verdict for the stopped member own, and the reason for it. The members
-// argument is the member list of own, and listed contains the other servers in raft/peers.json.
-func decideRecovery(own standing, members []state.Member, listed []listedServer, others []standing) (verdict, string) {
+// decideRecovery returns the action for the stopped member own, and the reason for it. Replace
+// means that another survivor was forced, and Start that a quorum is running. The members argument
+// is the member list of own, and listed contains the other servers in raft/peers.json.
+func decideRecovery(own standing, members []state.Member, listed []listedServer, others []standing) (membership.Action, string) {
 	peers := slices.DeleteFunc(slices.Clone(others), func(s standing) bool { return memberOf(own.Cluster, members, s) == 0 })
 	if i := slices.IndexFunc(peers, func(s standing) bool { return s.Epoch > own.Epoch && s.Recovering == nil }); i >= 0 {
-		return follow, fmt.Sprintf("the cluster was recovered with the data of server %s", peers[i].contact)
+		return membership.Replace, fmt.Sprintf("the cluster was recovered with the data of server %s", peers[i].contact)
 	}
 	if why := quorumAnswers(own, members, peers); why != "" {
-		return refuse, why
+		return membership.Start, why
 	}
 	for _, s := range peers {
 		if s.Recovering != nil && !slices.Equal(s.Recovering, own.Recovering) {
-			return undecided, fmt.Sprintf("the server %s is recovering with a different list of servers: put the same file on all surviving servers and restart them", s.contact)
+			return membership.Wait, fmt.Sprintf("the server %s is recovering with a different list of servers: put the same file on all surviving servers and restart them", s.contact)
 		}
 	}
 	best := own
 	for _, l := range listed {
 		i := slices.IndexFunc(others, func(s standing) bool { return l.is(s.contact) })
 		if i < 0 {
-			return undecided, fmt.Sprintf("the server %s is unreachable and may have newer data: start it with the same file. If the server is lost or its id is wrong, correct the file and restart", l)
+			return membership.Wait, fmt.Sprintf("the server %s is unreachable and may have newer data: start it with the same file. If the server is lost or its id is wrong, correct the file and restart", l)
 		}
 		switch s := others[i]; {
 		case s.earlier && s.joined:
-			return undecided, fmt.Sprintf("the server %s runs an earlier release, which cannot take part in a recovery: upgrade it", s.contact)
+			return membership.Wait, fmt.Sprintf("the server %s runs an earlier release, which cannot take part in a recovery: upgrade it", s.contact)
 		case s.belongs() && s.Cluster != own.Cluster:
-			return undecided, fmt.Sprintf("the server %s belongs to another cluster: remove it from the file and restart", s.contact)
+			return membership.Wait, fmt.Sprintf("the server %s belongs to another cluster: remove it from the file and restart", s.contact)
 		case newer(s, best):
 			best = s
 		}
 	}
 	switch {
 	case best.Index == 0:
-		return undecided, "none of the listed servers has a member's data: list a server that has not left or been removed, or restore a backup"
+		return membership.Wait, "none of the listed servers has a member's data: list a server that has not left or been removed, or restore a backup"
 	case best.NodeID == own.NodeID:
-		return continueAlone, "this server has the newest data of the listed servers"
+		return membership.Force, "this server has the newest data of the listed servers"
 	case best.Recovering == nil:
-		return undecided, fmt.Sprintf("the server %s has newer data: stop it, give it the same file and restart it", best.contact)
+		return membership.Wait, fmt.Sprintf("the server %s has newer data: stop it, give it the same file and restart it", best.contact)
 	}
-	return undecided, fmt.Sprintf("waiting for the server %s, which has the newest data", best.contact)
+	return membership.Wait, fmt.Sprintf("waiting for the server %s, which has the newest data", best.contact)
 }
 
 // quorumAnswers explains why the cluster needs no recovery, or returns "" if recovery is required.

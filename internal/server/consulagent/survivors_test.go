@@ -5,6 +5,7 @@ import (
 	"strings"
 	"testing"
 
+	"holdfast.dev/holdfast/internal/server/membership"
 	"holdfast.dev/holdfast/internal/store/state"
 	"holdfast.dev/holdfast/internal/testutil/fuzztest"
 )
@@ -29,30 +30,30 @@ func TestDecideRecovery(t *testing.T) {
 		voters int
 		listed []int
 		others list
-		want   verdict
+		want   membership.Action
 		why    string
 	}{
-		"the only survivor":            {own, 3, nil, nil, continueAlone, ""},
-		"a survivor is missing":        {own, 5, []int{1}, nil, undecided, "is unreachable"},
-		"the other lags":               {own, 5, []int{1}, list{stopped(1, 5, 99)}, continueAlone, ""},
-		"this one lags":                {own, 5, []int{3}, list{stopped(3, 5, 101)}, undecided, "has the newest data"},
-		"a longer log of an old term":  {own, 5, []int{1}, list{stopped(1, 4, 500)}, continueAlone, ""},
-		"equal logs, higher id":        {own, 5, []int{1}, list{stopped(1, 5, 100)}, undecided, "has the newest data"},
-		"equal logs, lower id":         {own, 5, []int{3}, list{stopped(3, 5, 100)}, continueAlone, ""},
-		"all have the file":            {own, 3, []int{1, 3}, list{stopped(1, 5, 1), stopped(3, 5, 1)}, continueAlone, ""},
-		"the other was forced":         {own, 5, []int{3}, list{running(3, 9, 1).with(func(s *standing) { s.Epoch = 1 })}, follow, ""},
-		"a leader answers":             {own, 5, nil, list{running(9, 5, 1).with(leads)}, refuse, "has a leader"},
-		"a quorum with this one":       {own, 3, nil, list{running(1, 5, 1)}, refuse, "2 of 3 voters"},
-		"a quorum with an old release": {own, 3, nil, list{earlier}, refuse, "2 of 3 voters"},
-		"a minority runs":              {own, 5, nil, list{running(1, 5, 1)}, continueAlone, ""},
-		"another cluster has a leader": {own, 3, nil, list{free(1, 0).in(8, true)}, continueAlone, ""},
-		"another cluster is listed":    {own, 3, []int{1}, list{free(1, 0).in(8, true)}, undecided, "another cluster"},
-		"a new server is listed":       {own, 3, []int{6}, list{free(6, 3)}, continueAlone, ""},
-		"an old release is listed":     {own, 5, []int{1}, list{earlier}, undecided, "earlier release"},
-		"newer data without the file":  {own, 5, []int{1}, list{running(1, 5, 101)}, undecided, "give it the same file"},
-		"equal data without the file":  {own, 5, []int{1}, list{running(1, 5, 100)}, continueAlone, ""},
-		"the files differ":             {own, 5, nil, list{stopped(1, 5, 1).with(func(s *standing) { s.Recovering = []string{"other"} })}, undecided, "a different list"},
-		"this one had left":            {stopped(2, 0, 0), 3, nil, nil, undecided, "none of the listed servers has a member's data"},
+		"the only survivor":            {own, 3, nil, nil, membership.Force, ""},
+		"a survivor is missing":        {own, 5, []int{1}, nil, membership.Wait, "is unreachable"},
+		"the other lags":               {own, 5, []int{1}, list{stopped(1, 5, 99)}, membership.Force, ""},
+		"this one lags":                {own, 5, []int{3}, list{stopped(3, 5, 101)}, membership.Wait, "has the newest data"},
+		"a longer log of an old term":  {own, 5, []int{1}, list{stopped(1, 4, 500)}, membership.Force, ""},
+		"equal logs, higher id":        {own, 5, []int{1}, list{stopped(1, 5, 100)}, membership.Wait, "has the newest data"},
+		"equal logs, lower id":         {own, 5, []int{3}, list{stopped(3, 5, 100)}, membership.Force, ""},
+		"all have the file":            {own, 3, []int{1, 3}, list{stopped(1, 5, 1), stopped(3, 5, 1)}, membership.Force, ""},
+		"the other was forced":         {own, 5, []int{3}, list{running(3, 9, 1).with(func(s *standing) { s.Epoch = 1 })}, membership.Replace, ""},
+		"a leader answers":             {own, 5, nil, list{running(9, 5, 1).with(leads)}, membership.Start, "has a leader"},
+		"a quorum with this one":       {own, 3, nil, list{running(1, 5, 1)}, membership.Start, "2 of 3 voters"},
+		"a quorum with an old release": {own, 3, nil, list{earlier}, membership.Start, "2 of 3 voters"},
+		"a minority runs":              {own, 5, nil, list{running(1, 5, 1)}, membership.Force, ""},
+		"another cluster has a leader": {own, 3, nil, list{free(1, 0).in(8, true)}, membership.Force, ""},
+		"another cluster is listed":    {own, 3, []int{1}, list{free(1, 0).in(8, true)}, membership.Wait, "another cluster"},
+		"a new server is listed":       {own, 3, []int{6}, list{free(6, 3)}, membership.Force, ""},
+		"an old release is listed":     {own, 5, []int{1}, list{earlier}, membership.Wait, "earlier release"},
+		"newer data without the file":  {own, 5, []int{1}, list{running(1, 5, 101)}, membership.Wait, "give it the same file"},
+		"equal data without the file":  {own, 5, []int{1}, list{running(1, 5, 100)}, membership.Force, ""},
+		"the files differ":             {own, 5, nil, list{stopped(1, 5, 1).with(func(s *standing) { s.Recovering = []string{"other"} })}, membership.Wait, "a different list"},
+		"this one had left":            {stopped(2, 0, 0), 3, nil, nil, membership.Wait, "none of the listed servers has a member's data"},
 	} {
 		var members []state.Member
 		for n := 1; n <= c.voters; n++ {

@@ -8,7 +8,6 @@ import (
 	"maps"
 	"slices"
 	"strings"
-	"sync"
 	"time"
 
 	"holdfast.dev/holdfast/internal/api/admintypes"
@@ -17,6 +16,7 @@ import (
 	"holdfast.dev/holdfast/internal/server/bootstrap"
 	"holdfast.dev/holdfast/internal/server/member"
 	"holdfast.dev/holdfast/internal/server/memberkeys"
+	"holdfast.dev/holdfast/internal/server/membership"
 	"holdfast.dev/holdfast/internal/store/replica"
 	"holdfast.dev/holdfast/internal/store/state"
 )
@@ -58,8 +58,6 @@ func disarmForce(d *member.Disk, refusal error) error {
 	f := fault.From(refusal)
 	return f.WithHint("%s. The flag is now ignored until the member has been started once without it; that start needs no quorum", f.Hint)
 }
-
-var errOthersAnswer = fault.New(fault.Conflict, "--force-new-cluster is refused: another member of the cluster is running")
 
 var errForceRemoved = fault.New(fault.Conflict, "--force-new-cluster is refused: this member was removed from its cluster").
 	WithHint("use the flag on a member that was not removed, or restore a backup with `holdfast restore`")
@@ -113,9 +111,12 @@ func (s *ForcedStart) decide(ctx context.Context, known *knownMembers, flag bool
 	if s.Recover != nil {
 		return s.Recover(ctx, Survivor{Cluster: store.Cluster(), Member: store.Member(), Last: store.Last(), Members: slices.Collect(maps.Values(known.present)), Flag: flag})
 	}
-	others := maps.Clone(known.present)
-	delete(others, store.Member())
-	return true, cmp.Or(s.refuseWhileOthersAnswer(ctx, others), context.Cause(ctx)) // an interrupted probe proves nothing
+	d := membership.Decide(membership.Disk{Member: true}, membership.Config{Force: flag}, s.survey(ctx, known.present))
+	if d.Action == membership.Refuse {
+		return false, bootstrap.ErrOthersAnswer.WithHint("the running member is %s. While a majority of the members remains, there is no need to force a new cluster: remove the lost members and add new members. "+
+			"If the majority is permanently lost, first stop all other members. If the other members have continued without this member, move %s away and join as a new member", d.Peer, s.Data.Root())
+	}
+	return d.Action == membership.Force, context.Cause(ctx) // an interrupted survey proves nothing
 }
 
 func (s *ForcedStart) continueAlone(known *knownMembers) error {
@@ -183,34 +184,31 @@ func (s *ForcedStart) soleChanges(learner bool, others map[uint64]bool) (changes
 // peerResponseTimeout is how long to wait for the other members to respond.
 const peerResponseTimeout = 3 * time.Second
 
-// refuseWhileOthersAnswer returns an error if another member responds at its address in the member
-// list, --peers or --initial-cluster.
-func (s *ForcedStart) refuseWhileOthersAnswer(ctx context.Context, others map[uint64]state.Member) error {
+// survey probes the other members at their addresses in the member list, --peers and
+// --initial-cluster, until one of them responds.
+func (s *ForcedStart) survey(ctx context.Context, members map[uint64]state.Member) []membership.Answer {
 	ctx, cancel := context.WithTimeout(ctx, peerResponseTimeout)
 	defer cancel()
-	var asked sync.WaitGroup
-	found := make(chan string, 1)
-	for _, m := range others {
+	type peer struct {
+		id  uint64
+		url string
+	}
+	var peers []peer
+	for id, m := range members {
 		for _, u := range slices.Concat(m.PeerURLs, configuredPeerURLs(s.Config, m.Name)) {
-			asked.Go(func() {
-				if s.answersAt(ctx, m.ID, u) {
-					select {
-					case found <- fmt.Sprintf("%s, at %s", describe(m), u):
-						cancel()
-					default:
-					}
-				}
-			})
+			if p := (peer{id, u}); id != s.MemberID() && !slices.Contains(peers, p) {
+				peers = append(peers, p)
+			}
 		}
 	}
-	asked.Wait()
-	select {
-	case who := <-found:
-		return errOthersAnswer.WithHint("the running member is %s. While a majority of the members remains, there is no need to force a new cluster: remove the lost members and add new members. "+
-			"If the majority is permanently lost, first stop all other members. If the other members have continued without this member, move %s away and join as a new member", who, s.Data.Root())
-	default:
-		return nil
-	}
+	answers, _ := membership.Survey(peers, func(p peer) (a membership.Answer, _ error) {
+		if s.answersAt(ctx, p.id, p.url) {
+			a = membership.Answer{Peer: describe(members[p.id]) + ", at " + p.url, Fact: membership.Running}
+			cancel()
+		}
+		return a, nil
+	})
+	return slices.Collect(maps.Values(answers))
 }
 
 // answersAt reports whether a member of this cluster is running at url. Under `holdfast server` the

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 
-	"holdfast.dev/holdfast/internal/base/config"
 	"holdfast.dev/holdfast/internal/server/bootstrap"
 	"holdfast.dev/holdfast/internal/server/member"
 	"holdfast.dev/holdfast/internal/store/state"
@@ -18,11 +17,6 @@ func creatorOf(m *member.Member) *bootstrap.Creator {
 func create(ctx context.Context, c *bootstrap.Creator) (*bootstrap.Member, error) {
 	if c.Config.Joins() {
 		if err := member.TryPorts(ctx, c.Config); err != nil {
-			return nil, err
-		}
-	} else if c.Config.Mode == config.ModeServer {
-		if err := c.Data.RefuseReserved("run the interrupted command again, or join a cluster: run `holdfast token create` on one of its members, " +
-			"then `holdfast server --join-file TOKEN` on this host (with the package, add --service --replace)"); err != nil {
 			return nil, err
 		}
 	}
@@ -49,7 +43,7 @@ func OpenEtcd(ctx context.Context, m *member.Member) (e *EtcdDir, err error) {
 		e.creator.Config.Bootstrap.ForceNewCluster = false
 	}
 	err = e.open(ctx, func(ctx context.Context) (*bootstrap.Member, error) { return create(ctx, e.creator) })
-	if errors.Is(err, errOthersAnswer) {
+	if errors.Is(err, bootstrap.ErrOthersAnswer) {
 		err = disarmForce(m.Disk, err)
 	}
 	return e, err

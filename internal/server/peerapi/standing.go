@@ -9,11 +9,11 @@ import (
 	"io"
 	"net/http"
 	"net/url"
-	"sync"
 	"time"
 
 	"holdfast.dev/holdfast/internal/security/authn"
 	"holdfast.dev/holdfast/internal/security/policy"
+	"holdfast.dev/holdfast/internal/server/membership"
 	"holdfast.dev/holdfast/internal/store/state"
 )
 
@@ -91,23 +91,7 @@ type Standing struct {
 func (d Dialer) Standings(ctx context.Context, urls []string) (answers map[string]*Standing, failures map[string]error) {
 	ctx, cancel := context.WithTimeout(ctx, standingTime)
 	defer cancel()
-	answers, failures = map[string]*Standing{}, map[string]error{}
-	var mu sync.Mutex
-	var asked sync.WaitGroup
-	for _, u := range urls {
-		asked.Go(func() {
-			s, err := d.standing(ctx, u)
-			mu.Lock()
-			defer mu.Unlock()
-			if err != nil {
-				failures[u] = err
-			} else {
-				answers[u] = s
-			}
-		})
-	}
-	asked.Wait()
-	return answers, failures
+	return membership.Survey(urls, func(u string) (*Standing, error) { return d.standing(ctx, u) })
 }
 
 func (d Dialer) standing(ctx context.Context, rawURL string) (*Standing, error) {
