@@ -11,7 +11,6 @@ import (
 	"time"
 
 	"holdfast.dev/holdfast/internal/api/admintypes"
-	"holdfast.dev/holdfast/internal/base/config"
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/server/bootstrap"
 	"holdfast.dev/holdfast/internal/server/member"
@@ -211,17 +210,19 @@ func (s *ForcedStart) survey(ctx context.Context, members map[uint64]state.Membe
 	return slices.Collect(maps.Values(answers))
 }
 
-// answersAt reports whether a member of this cluster is running at url. Under `holdfast server` the
-// peer's certificate is sufficient proof. A peer that has removed this member reveals only its
-// certificate.
+// answersAt reports whether a member of this cluster is running at url. A certificate that names
+// the cluster is sufficient even if the handshake fails, because this member may have missed
+// renewals, CA rotations and replacements.
 func (s *ForcedStart) answersAt(ctx context.Context, member uint64, url string) bool {
-	conn, err := s.Dialer().Dial(ctx, member, url)
+	dialer, claimed := s.Dialer(), false
+	dialer.Claims = func(cluster uint64) { claimed = cluster == s.ClusterID() }
+	conn, err := dialer.Dial(ctx, member, url)
 	if err != nil {
-		return false
+		return claimed
 	}
 	defer conn.Close()
 	defer context.AfterFunc(ctx, func() { _ = conn.Close() })()
-	return s.Config.Mode == config.ModeServer || s.Store.AnswersAt(conn)
+	return claimed || s.Store.AnswersAt(conn)
 }
 
 // knownMembers is the cluster membership according to a stopped member's state and log.

@@ -24,6 +24,7 @@ type Dialer struct {
 	Enrolled *authn.Enrolled // if not nil, decides whether a plaintext peer URL is dialed with TLS
 	Local    string          // local address to connect from; empty means any
 	Secured  bool            // reject plaintext peer URLs
+	Claims   func(uint64)    // see authn.Target
 }
 
 // NewDialer returns the Dialer of a member with this configuration.
@@ -80,7 +81,7 @@ func (d Dialer) Dial(ctx context.Context, member uint64, rawURL string) (net.Con
 	if d.Identity == nil {
 		return nil, fmt.Errorf("peer %s: %w (--peer-cert-file, --peer-key-file)", rawURL, errNoTLS)
 	}
-	return d.Identity.Dial(ctx, dialer, address, authn.Target{Network: network, Host: u.Hostname(), Member: member, Protocols: []string{authn.PeerProtocol}})
+	return d.Identity.Dial(ctx, dialer, address, authn.Target{Network: network, Host: u.Hostname(), Member: member, Protocols: []string{authn.PeerProtocol}, Claims: d.Claims})
 }
 
 // handshakeTime is the time allowed for the TLS handshake, in addition to the connect timeout.
