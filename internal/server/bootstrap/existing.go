@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strings"
 
 	"holdfast.dev/holdfast/internal/base/config"
 	"holdfast.dev/holdfast/internal/base/fault"
@@ -83,15 +82,10 @@ func initialClusterHint(ctx context.Context, members []state.Member, own config.
 	if place < 0 {
 		return fmt.Sprintf("the running cluster has no member at %s: first run `holdfast ctl member add %s --peer-urls=%[1]s` on one of its members", own.URLs, own.Name)
 	}
-	var parts []string
+	members = slices.Clone(members)
 	for i, m := range members {
-		name := cmp.Or(m.Name, hexID(m.ID))
-		if i == place {
-			name = own.Name
-		}
-		for _, u := range m.PeerURLs {
-			parts = append(parts, name+"="+u)
-		}
+		members[i].Name = cmp.Or(m.Name, hexID(m.ID))
 	}
-	return "the running cluster has different members: start this member with --initial-cluster=" + strings.Join(parts, ",")
+	members[place].Name = own.Name
+	return "the running cluster has different members: start this member with --initial-cluster=" + initialCluster(members)
 }

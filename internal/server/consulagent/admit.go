@@ -5,6 +5,7 @@ import (
 	"context"
 	"net/netip"
 	"slices"
+	"strings"
 
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/base/fault"
@@ -85,7 +86,7 @@ func (a *Agent) addServer(ctx context.Context, n *node.Node, name, peerURL strin
 		switch {
 		case here && unused(m, n.Raft().Peers):
 			return m.ID, nil
-		case here != (m.Name == name) && isRunning(n, m.ID):
+		case here != (m.Name == name) && isRunning(n, n.Raft(), m.ID):
 			return 0, ErrTaken.WithHint("the server %q (%s) is still running: stop it, or give the new server a different name and address", m.Name, hostOf(m.PeerURLs))
 		case here:
 			former = m
@@ -112,27 +113,18 @@ func unused(m state.Member, peers []replica.PeerStatus) bool {
 }
 
 // isRunning reports whether a member is n itself or is connected to n.
-func isRunning(n *node.Node, member uint64) bool {
-	return member == n.MemberID() || slices.ContainsFunc(n.Raft().Peers, func(p replica.PeerStatus) bool { return p.ID == member && !p.ActiveSince.IsZero() })
+func isRunning(n *node.Node, status replica.Status, member uint64) bool {
+	return member == n.MemberID() || slices.ContainsFunc(status.Peers, func(p replica.PeerStatus) bool { return p.ID == member && !p.ActiveSince.IsZero() })
 }
 
 // hostOf returns the host:port of the first peer URL.
 func hostOf(peerURLs []string) string {
 	for _, u := range peerURLs {
-		if _, at, ok := cutScheme(u); ok {
+		if scheme, at, _ := strings.Cut(u, "://"); at != "" && (scheme == "https" || scheme == "http") {
 			return at
 		}
 	}
 	return ""
-}
-
-func cutScheme(u string) (scheme, rest string, ok bool) {
-	for _, s := range []string{"https", "http"} {
-		if len(u) > len(s)+3 && u[:len(s)+3] == s+"://" {
-			return s, u[len(s)+3:], true
-		}
-	}
-	return "", "", false
 }
 
 // memberNames returns the names of all members, for use by the leader's agent.

@@ -8,10 +8,9 @@ import (
 
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/base/wait"
-	"holdfast.dev/holdfast/internal/server/joining"
+	"holdfast.dev/holdfast/internal/server/bootstrap"
 	"holdfast.dev/holdfast/internal/server/membership"
 	"holdfast.dev/holdfast/internal/server/node"
-	"holdfast.dev/holdfast/internal/store/replica"
 	"holdfast.dev/holdfast/internal/store/state"
 )
 
@@ -54,7 +53,7 @@ func (a *Agent) openMember(ctx context.Context) error {
 // startMember runs the member in the data directory. If f is not nil, startMember first creates
 // that member, setting aside the data of a removed member. startMember starts nothing if the
 // existing member was removed.
-func (a *Agent) startMember(ctx context.Context, f *joining.NewMember) error {
+func (a *Agent) startMember(ctx context.Context, f *bootstrap.Member) error {
 	b := node.AgentResources{Data: a.data, Registry: a.registry, Listener: a.peers.listen(), Peer: a.rpc, Enrolled: a.enrolled(), New: f}
 	b.HTTPS, b.InsecureSettings, b.OtherCluster = a.web, a.insecureSettings, a.otherCluster.Load
 	if f == nil && a.recovery != nil {
@@ -161,9 +160,7 @@ func (a *Agent) track(n *node.Node) error {
 		return nil // the member is stopping
 	}
 	status := n.Raft()
-	connected := func(id uint64) bool {
-		return id == n.MemberID() || slices.ContainsFunc(status.Peers, func(p replica.PeerStatus) bool { return p.ID == id && !p.ActiveSince.IsZero() })
-	}
+	connected := func(id uint64) bool { return isRunning(n, status, id) }
 	servers := a.serversSeen()
 	apart := slices.ContainsFunc(members, func(m state.Member) bool { return !connected(m.ID) })
 	if !apart && !slices.ContainsFunc(servers, func(c contact) bool { return !isMember(members, c) }) {

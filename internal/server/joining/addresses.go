@@ -69,15 +69,18 @@ func (a *Addresses) SetFound(id uint64, url string) {
 
 // Own returns this member's advertised peer URLs, followed by its peer URLs in the member list.
 func (a *Addresses) Own() []string {
-	urls := a.Config.Advertise.Peer.Strings()
-	if own, ok := a.ownEntry(); ok {
-		for _, u := range own.PeerURLs {
-			if !slices.Contains(urls, u) {
-				urls = append(urls, u)
-			}
+	own, _ := a.ownEntry()
+	return appendNew(a.Config.Advertise.Peer.Strings(), own.PeerURLs...)
+}
+
+// appendNew appends the values that list does not contain yet.
+func appendNew[T comparable](list []T, values ...T) []T {
+	for _, v := range values {
+		if !slices.Contains(list, v) {
+			list = append(list, v)
 		}
 	}
-	return urls
+	return list
 }
 
 // ownEntry returns this member's entry in the member list, read from the local state.
@@ -85,11 +88,8 @@ func (a *Addresses) ownEntry() (state.Member, bool) { return a.entry(a.MemberID(
 
 func (a *Addresses) entry(id uint64) (state.Member, bool) {
 	members, err := a.Members(a.Life.Ctx)
-	if err != nil {
-		return state.Member{}, false
-	}
 	i := slices.IndexFunc(members, func(m state.Member) bool { return m.ID == id })
-	if i < 0 {
+	if err != nil || i < 0 {
 		return state.Member{}, false
 	}
 	return members[i], true
@@ -97,15 +97,9 @@ func (a *Addresses) entry(id uint64) (state.Member, bool) {
 
 // Dial connects to a member at listed, its address in the member list, or at another address that
 // it may have moved to. Each call tries one address, in round-robin order. Package replica calls
-// dial repeatedly until the member responds.
+// Dial repeatedly until the member responds.
 func (a *Addresses) Dial(ctx context.Context, member uint64, listed string) (net.Conn, error) {
-	candidates := []string{listed}
-	for _, u := range a.alternatives(member) {
-		if !slices.Contains(candidates, u) {
-			candidates = append(candidates, u)
-		}
-	}
-	turn := 0
+	candidates, turn := appendNew([]string{listed}, a.alternatives(member)...), 0
 	a.update(member, func(c *location) { turn, c.dials = c.dials, c.dials+1 })
 	return a.Dialer().Dial(ctx, member, candidates[turn%len(candidates)])
 }
@@ -119,7 +113,7 @@ func (a *Addresses) alternatives(member uint64) []string {
 	}
 	c := a.of(member)
 	urls := slices.Concat(c.reported, configuredPeerURLs(a.Config, m.Name))
-	if c.found != "" && !slices.Contains(urls, c.found) {
+	if c.found != "" {
 		urls = append(urls, c.found)
 	}
 	return slices.DeleteFunc(urls, func(u string) bool { return slices.Contains(m.PeerURLs, u) })
@@ -169,7 +163,7 @@ func (a *Addresses) freeAddress(ctx context.Context, own state.Member, want []st
 			continue
 		}
 		now := a.Reported(m.ID)
-		if len(now) == 0 || !hasMoved(now, m.PeerURLs) {
+		if len(now) == 0 || slices.Contains(m.PeerURLs, now[0]) { // a member reports its current address first
 			return state.ErrPeerURLExists.WithHint("member %s (%s) is already listed at %s, the address that this member advertises: choose a different address with --advertise-host, "+
 				"or run `holdfast ctl member remove %[1]s` if that member is permanently lost", admintypes.HexID(m.ID), m.Name, strings.Join(want, ","))
 		}
@@ -181,10 +175,6 @@ func (a *Addresses) freeAddress(ctx context.Context, own state.Member, want []st
 	_, err = a.Core.Membership.MemberUpdate(ctx, member.Self, own.ID, []string{nowhere})
 	return errors.Join(err, errors.New("this member has released its old address in the member list and is waiting for its new address to become free"))
 }
-
-// hasMoved reports whether a member that reports the addresses in now has moved away from its
-// listed addresses. A member reports its listed addresses too, but its current address comes first.
-func hasMoved(now, listed []string) bool { return !slices.Contains(listed, now[0]) }
 
 // oldAddressTimeout is how long a starting member waits for a response from its old addresses.
 const oldAddressTimeout = time.Second

@@ -44,10 +44,9 @@ type EtcdDir struct {
 	stored  atomic.Pointer[bootstrap.EtcdRecord] // the version on disk
 }
 
-// open opens the member's log like disk.open, but first imports etcd's data or sets previous data
+// open opens the member's log like Disk.Open, but first imports etcd's data or sets previous data
 // aside if necessary.
 func (e *EtcdDir) open(ctx context.Context, create func(context.Context) (*bootstrap.Member, error)) error {
-	d := e.Disk
 	f, err := e.find(ctx)
 	if err != nil {
 		return err
@@ -56,7 +55,7 @@ func (e *EtcdDir) open(ctx context.Context, create func(context.Context) (*boots
 	if err != nil {
 		return err
 	}
-	unenforced := refuseUnenforced(d.Config.TLS.Unenforced)
+	unenforced := refuseUnenforced(e.Config.TLS.Unenforced)
 	if unenforced != nil && (f.Member == nil || action == bootstrap.Import || action == bootstrap.Rejoin) {
 		return unenforced
 	}
@@ -68,7 +67,7 @@ func (e *EtcdDir) open(ctx context.Context, create func(context.Context) (*boots
 	case bootstrap.Import:
 		return e.importFiles(ctx, f)
 	case bootstrap.Retire:
-		err = d.Data.RetireEtcd(record.LogDir, d.Env.Now())
+		err = e.Data.RetireEtcd(record.LogDir, e.Env.Now())
 	case bootstrap.Rejoin:
 		var joined *bootstrap.Member
 		if joined, err = create(ctx); err == nil {
@@ -86,12 +85,12 @@ func (e *EtcdDir) open(ctx context.Context, create func(context.Context) (*boots
 	if f.Files != nil && action != bootstrap.Retire {
 		record.Tolerated = f.Files.Fingerprint
 		need := ignoredEtcdFiles(f.Files.Path)
-		d.Env.Log.Warn(need.What, "hint", need.Remedy)
+		e.Env.Log.Warn(need.What, "hint", need.Remedy)
 	}
-	if err := d.Open(ctx, create); err != nil {
+	if err := e.Open(ctx, create); err != nil {
 		return err
 	}
-	if unenforced != nil && d.Store.Last().Index <= 1 { // created, for example by a restore, but has never served
+	if unenforced != nil && e.Store.Last().Index <= 1 { // created, for example by a restore, but has never served
 		return unenforced
 	}
 	if action != bootstrap.Rejoin { // the stored record was set aside
@@ -129,7 +128,7 @@ func (e *EtcdDir) find(ctx context.Context) (f *bootstrap.Findings, err error) {
 	if hasRecord {
 		f.Record = record
 	}
-	if !hasInfo && record.Importing != "" { // crashed before writing memberInfo
+	if !hasInfo && record.Importing != "" { // crashed before writing the identity file
 		info.Mode = config.ModeEtcd
 	}
 	if !data.Fresh() || hasInfo {
@@ -184,9 +183,8 @@ func (e *EtcdDir) setAside(why string) error {
 // importFiles creates the member from etcd's files. Neither those files nor Holdfast's previous
 // data are modified until the members agree.
 func (e *EtcdDir) importFiles(ctx context.Context, f *bootstrap.Findings) (err error) {
-	d := e.Disk
 	if f.Member == nil {
-		if err := d.Data.Reserve(); err != nil {
+		if err := e.Data.Reserve(); err != nil {
 			return err
 		}
 	}
@@ -209,7 +207,7 @@ func (e *EtcdDir) importFiles(ctx context.Context, f *bootstrap.Findings) (err e
 	if offer.Digest, offer.Revision, err = db.Digest(); err != nil {
 		return err
 	}
-	d.Env.Log.Info("found etcd's data", "path", f.Files.Path, "restored-snapshot", m.Restored, "applied-index", m.Applied, "revision", offer.Revision, "members", len(m.Members))
+	e.Env.Log.Info("found etcd's data", "path", f.Files.Path, "restored-snapshot", m.Restored, "applied-index", m.Applied, "revision", offer.Revision, "members", len(m.Members))
 	if err := e.creator.Fit(ctx, &offer); err != nil {
 		return err
 	}
@@ -219,7 +217,7 @@ func (e *EtcdDir) importFiles(ctx context.Context, f *bootstrap.Findings) (err e
 		if err := e.checkRival(snapshot); err != nil {
 			return err
 		}
-		stored, err := db.KubeadmPeers(d.Config.Advertise.Peer.Strings())
+		stored, err := db.KubeadmPeers(e.Config.Advertise.Peer.Strings())
 		if err != nil {
 			return err
 		}
@@ -227,7 +225,7 @@ func (e *EtcdDir) importFiles(ctx context.Context, f *bootstrap.Findings) (err e
 		record.Rivals = previous.Peers
 	}
 	peers, waiting := &member.Peers{Life: e.Life}, &peerapi.Waiting{Offer: offer}
-	if err := peers.BindForOffer(ctx, e.Binder(), d.Config, e.TLS.Peer, waiting.Handler(d.Env.Log)); err != nil {
+	if err := peers.BindForOffer(ctx, e.Binder(), e.Config, e.TLS.Peer, waiting.Handler(e.Env.Log)); err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, peers.Close()) }()
@@ -235,17 +233,17 @@ func (e *EtcdDir) importFiles(ctx context.Context, f *bootstrap.Findings) (err e
 	if err != nil {
 		return e.rememberRival(snapshot, err)
 	}
-	origin.Replaced, origin.Time, record.Origin = offer.Former, d.Env.Now().UTC(), origin
+	origin.Replaced, origin.Time, record.Origin = offer.Former, e.Env.Now().UTC(), origin
 	waiting.Chosen.Store(origin)
 	defer e.announce(ctx, origin)()
 	if origin.Term == 0 && !offer.Restored {
-		d.Env.Log.Warn("the Raft term and index start again, because another member runs an earlier Holdfast release", "hint", "restart clients that compare terms, such as Patroni")
+		e.Env.Log.Warn("the Raft term and index start again, because another member runs an earlier Holdfast release", "hint", "restart clients that compare terms, such as Patroni")
 	}
 	if f.Member != nil {
 		if err := e.setAside("a snapshot was restored into the data directory"); err != nil {
 			return err
 		}
-		d.Env.Log.Warn("the restored cluster has no backup schedule, because snapshots do not contain the schedule",
+		e.Env.Log.Warn("the restored cluster has no backup schedule, because snapshots do not contain the schedule",
 			"hint", "if the previous cluster had a schedule, run `holdfast backup recovery create` and `holdfast backup schedule TO` again")
 	}
 	if err := e.keep(record); err != nil {
@@ -254,17 +252,17 @@ func (e *EtcdDir) importFiles(ctx context.Context, f *bootstrap.Findings) (err e
 	if err := e.create(ctx, origin, bootstrap.Imported(origin, &offer), db, f.Files.Path); err != nil {
 		return err
 	}
-	if err := d.Data.RetireEtcd(m.LogDir, d.Env.Now()); err != nil {
+	if err := e.Data.RetireEtcd(m.LogDir, e.Env.Now()); err != nil {
 		return err
 	}
-	need := retiredEtcdFiles(d.Data.RetiredEtcd(m.LogDir))
-	d.Env.Log.Warn(need.What, "hint", need.Remedy)
+	need := retiredEtcdFiles(e.Data.RetiredEtcd(m.LogDir))
+	e.Env.Log.Warn(need.What, "hint", need.Remedy)
 	record.Importing = ""
 	return e.keep(record)
 }
 
 // announce tells the other members about a restored cluster until stop is called. Once the member
-// runs, notePeers takes over.
+// runs, NotePeers takes over.
 func (e *EtcdDir) announce(ctx context.Context, origin *peerapi.Origin) (stop func()) {
 	ctx, cancel := context.WithCancel(ctx)
 	var running sync.WaitGroup
@@ -278,31 +276,30 @@ func (e *EtcdDir) announce(ctx context.Context, origin *peerapi.Origin) (stop fu
 
 // create creates the Raft log and state of the imported member.
 func (e *EtcdDir) create(ctx context.Context, origin *peerapi.Origin, f *bootstrap.Member, db *etcdimport.Database, source string) (err error) {
-	d := e.Disk
 	index, term := max(origin.Index, importedIndex), max(origin.Term, 1)
 	fill := func(engine *storage.Engine) error {
 		if err := state.Bootstrap(engine, f.Cluster, f.Members, f.Level, false); err != nil {
 			return err
 		}
 		if len(f.Voters) == 0 {
-			d.Env.Log.Info("the cluster starts from another member's data, which the leader will send to this member", "cluster", admintypes.HexID(f.Cluster))
+			e.Env.Log.Info("the cluster starts from another member's data, which the leader will send to this member", "cluster", admintypes.HexID(f.Cluster))
 			return nil
 		}
 		r, err := db.Load(ctx, engine, func(int64) {})
 		if err != nil {
 			return err
 		}
-		d.Env.Log.Info("imported etcd's data", "cluster", admintypes.HexID(f.Cluster), "revision", r.Revision, "keys", r.Keys, "leases", r.Leases, "users", r.Users, "roles", r.Roles)
+		e.Env.Log.Info("imported etcd's data", "cluster", admintypes.HexID(f.Cluster), "revision", r.Revision, "keys", r.Keys, "leases", r.Leases, "users", r.Users, "roles", r.Roles)
 		return state.StartAt(engine, index, term)
 	}
 	boot := replica.Bootstrap{Cluster: f.Cluster, Member: f.Member, Voters: f.Voters, Index: index, Term: term}
-	if d.Store, err = replica.Create(d.StoreOptions(), boot, func(dir string) error { return d.FillState(dir, fill) }); err != nil {
+	if e.Store, err = replica.Create(e.StoreOptions(), boot, func(dir string) error { return e.FillState(dir, fill) }); err != nil {
 		return err
 	}
-	if err := d.KeepInfo(); err != nil {
+	if err := e.KeepInfo(); err != nil {
 		return err
 	}
-	return d.RecordOrigin(audit.Event{Action: "import", Subject: source})
+	return e.RecordOrigin(audit.Event{Action: "import", Subject: source})
 }
 
 // NotePeers stores the addresses of the other members, so that a restore can ask whether they still

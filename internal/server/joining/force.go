@@ -73,7 +73,7 @@ type Survivor struct {
 type ForcedStart struct {
 	*member.Member
 	Encryption *memberkeys.Encryption                        // nil if the cluster has no secret to encrypt with
-	Recover    func(context.Context, Survivor) (bool, error) // AgentResources.Recover; if nil, the flag decides unless a peer responds
+	Recover    func(context.Context, Survivor) (bool, error) // node.AgentResources.Recover; if nil, the flag decides unless a peer responds
 }
 
 // Run makes this member the only member of its cluster if --force-new-cluster or its Consul agent
@@ -195,13 +195,11 @@ func (s *ForcedStart) survey(ctx context.Context, members map[uint64]state.Membe
 	var peers []peer
 	for id, m := range members {
 		for _, u := range slices.Concat(m.PeerURLs, configuredPeerURLs(s.Config, m.Name)) {
-			if p := (peer{id, u}); id != s.MemberID() && !slices.Contains(peers, p) {
-				peers = append(peers, p)
-			}
+			peers = appendNew(peers, peer{id, u})
 		}
 	}
 	answers, _ := membership.Survey(peers, func(p peer) (a membership.Answer, _ error) {
-		if s.answersAt(ctx, p.id, p.url) {
+		if p.id != s.MemberID() && s.answersAt(ctx, p.id, p.url) {
 			a = membership.Answer{Peer: describe(members[p.id]) + ", at " + p.url, Fact: membership.Running}
 			cancel()
 		}

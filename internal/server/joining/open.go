@@ -6,7 +6,6 @@ import (
 
 	"holdfast.dev/holdfast/internal/server/bootstrap"
 	"holdfast.dev/holdfast/internal/server/member"
-	"holdfast.dev/holdfast/internal/store/state"
 )
 
 func creatorOf(m *member.Member) *bootstrap.Creator {
@@ -51,7 +50,7 @@ func OpenEtcd(ctx context.Context, m *member.Member) (e *EtcdDir, err error) {
 
 // OpenConsul opens the log of a Consul server. If created is not nil, OpenConsul creates that
 // member instead, and sets aside the data of a member that the cluster has removed.
-func OpenConsul(ctx context.Context, m *member.Member, created *NewMember) (err error) {
+func OpenConsul(ctx context.Context, m *member.Member, created *bootstrap.Member) (err error) {
 	if created != nil {
 		if err := m.Data.SetAsideMember(m.Env.Now()); err != nil {
 			return err
@@ -60,17 +59,5 @@ func OpenConsul(ctx context.Context, m *member.Member, created *NewMember) (err 
 	if m.Force, err = forceRequested(m.Disk); err != nil {
 		return err
 	}
-	return m.Open(ctx, func(context.Context) (*bootstrap.Member, error) { return created.bootstrap(), nil })
-}
-
-// NewMember describes a member to create.
-type NewMember struct {
-	Cluster, Member uint64
-	Voters          []uint64 // the initial voters of a new cluster; empty for a joining member
-	Members         []state.Member
-	Level           uint32 // feature level
-}
-
-func (m *NewMember) bootstrap() *bootstrap.Member {
-	return &bootstrap.Member{Info: bootstrap.Info{Cluster: m.Cluster, Member: m.Member}, Voters: m.Voters, Members: m.Members, Level: m.Level}
+	return m.Open(ctx, func(context.Context) (*bootstrap.Member, error) { return created, nil })
 }

@@ -11,6 +11,7 @@ import (
 	"holdfast.dev/holdfast/internal/pki/kmskeys"
 	"holdfast.dev/holdfast/internal/security/authn"
 	"holdfast.dev/holdfast/internal/security/listeners"
+	"holdfast.dev/holdfast/internal/server/bootstrap"
 	"holdfast.dev/holdfast/internal/server/datadir"
 	"holdfast.dev/holdfast/internal/server/health"
 	"holdfast.dev/holdfast/internal/server/joining"
@@ -22,10 +23,10 @@ import (
 type AgentResources struct {
 	Data     *datadir.Dir
 	Registry *authn.Registry
-	Listener net.Listener       // peer connections from the port shared with agents; closed by the member
-	Peer     *authn.Identity    // TLS identity of that port, or nil without TLS
-	Enrolled *authn.Enrolled    // identity of that port after a migration to TLS, or nil
-	New      *joining.NewMember // member to create, setting aside any existing member; nil starts the existing member
+	Listener net.Listener      // peer connections from the port shared with agents; closed by the member
+	Peer     *authn.Identity   // TLS identity of that port, or nil without TLS
+	Enrolled *authn.Enrolled   // identity of that port after a migration to TLS, or nil
+	New      *bootstrap.Member // member to create, setting aside any existing member; nil starts the existing member
 	// Recover decides, before the existing member runs, whether the member continues as a
 	// single-member cluster. The function may block while waiting for other servers. Recover is
 	// required with --force-new-cluster. Without that flag, Recover may be nil, in which case the

@@ -33,8 +33,8 @@ type handler struct {
 func NewHandler(cluster uint64, source Cluster, log *slog.Logger) http.Handler {
 	h := &handler{cluster: cluster, source: source, log: log}
 	mux := http.NewServeMux()
-	mux.HandleFunc("GET "+membersPath, h.serveMembers)
+	mux.Handle("GET "+membersPath, serveToMembers(h, func(ctx context.Context) (MemberList, error) { return source.Members(ctx) }))
 	mux.HandleFunc("POST "+replacePath, h.serveReplace)
-	mux.Handle("GET "+standingPath, h.serveStanding(source.Standing))
+	mux.Handle("GET "+standingPath, serveToMembers(h, source.Standing))
 	return mux
 }

@@ -89,18 +89,20 @@ func parseMembers(list []peerMember) (members []state.Member, err error) {
 	return members, nil
 }
 
-// serveMembers lists the members for a joining member, which does not know its ID yet.
-func (h *handler) serveMembers(w http.ResponseWriter, r *http.Request) {
-	if authn.PrincipalFromContext(r.Context()).Kind() != policy.Member {
-		http.Error(w, "only members may call this endpoint", http.StatusForbidden)
-		return
+// serveToMembers responds with the result of get, if the caller is a member.
+func serveToMembers[T any](h *handler, get func(context.Context) (T, error)) http.HandlerFunc {
+	return func(w http.ResponseWriter, r *http.Request) {
+		if authn.PrincipalFromContext(r.Context()).Kind() != policy.Member {
+			http.Error(w, "only members may call this endpoint", http.StatusForbidden)
+			return
+		}
+		result, err := get(r.Context())
+		if err != nil {
+			http.Error(w, "the member list is currently unavailable", http.StatusServiceUnavailable)
+			return
+		}
+		h.answer(w, result)
 	}
-	members, err := h.source.Members(r.Context())
-	if err != nil {
-		http.Error(w, "the member list is currently unavailable", http.StatusServiceUnavailable)
-		return
-	}
-	h.answer(w, peerMembers(members))
 }
 
 func (h *handler) answer(w http.ResponseWriter, answer any) {

@@ -30,7 +30,7 @@ type Waiting struct {
 func (m *Waiting) Handler(log *slog.Logger) http.Handler {
 	h := &handler{cluster: m.Offer.Cluster, log: log}
 	mux := http.NewServeMux()
-	mux.Handle("GET "+standingPath, h.serveStanding(func(context.Context) (*Standing, error) {
+	mux.Handle("GET "+standingPath, serveToMembers(h, func(context.Context) (*Standing, error) {
 		return &Standing{Offer: &m.Offer, Origin: m.Chosen.Load()}, nil
 	}))
 	mux.HandleFunc("POST "+expectPath, func(w http.ResponseWriter, r *http.Request) {

@@ -11,8 +11,6 @@ import (
 	"net/url"
 	"time"
 
-	"holdfast.dev/holdfast/internal/security/authn"
-	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/server/membership"
 	"holdfast.dev/holdfast/internal/store/state"
 )
@@ -133,19 +131,4 @@ func decodeStanding(data []byte) (*Standing, error) {
 		return nil, errors.New("its answer describes neither a waiting member nor a running member")
 	}
 	return s, nil
-}
-
-func (h *handler) serveStanding(standing func(context.Context) (*Standing, error)) http.HandlerFunc {
-	return func(w http.ResponseWriter, r *http.Request) {
-		if authn.PrincipalFromContext(r.Context()).Kind() != policy.Member {
-			http.Error(w, "only members may call this endpoint", http.StatusForbidden)
-			return
-		}
-		s, err := standing(r.Context())
-		if err != nil {
-			http.Error(w, "the member list is currently unavailable", http.StatusServiceUnavailable)
-			return
-		}
-		h.answer(w, s)
-	}
 }
