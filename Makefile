@@ -36,7 +36,12 @@ docs: ## Rewrite the generated documentation pages
 	$(GOTEST) -count=1 -run '^Test(Commands|Configuration)Page$$' ./internal/cli -rewrite
 	$(GOTEST) -count=1 -run '^TestFlagsPage$$' ./internal/etcd/etcdflags -rewrite
 	$(GOTEST) -count=1 -run '^TestPage$$' ./internal/consul/consulconf ./internal/clients/doctor -rewrite
+	cd test && $(GOTEST) -count=1 -run 'Page$$' ./httpapi -rewrite
 	$(GO) -C test build -o ../bin/verify ./verify && bin/verify -page
+
+record-api: build ## Rewrite the recorded responses of the HTTP API, and its reference
+	cd test && HOLDFAST_BIN=$(abspath $(BIN)) $(GOTEST) -count=1 -run Response ./httpapi -rewrite
+	cd test && $(GOTEST) -count=1 -skip Response ./httpapi -rewrite
 
 clean: ## Remove bin and dist
 	rm -rf bin dist

@@ -91,6 +91,12 @@ test-conformance-k8s-storage: build ## Run Kubernetes' storage tests on Holdfast
 test-apiserver: build ## Migrate a running kube-apiserver, and retire its KMS keys
 	cd test/compat/apiserver && $(SUITE) -timeout 120m -skip '^Test(Storage|Load)$$' .
 
+# Builds oapi-codegen from its Go module. Requires curl and openssl.
+test-openapi: build ## Issue and revoke a certificate with a generated client, and with curl
+	cd test/compat/openapi && trap 'rm -f generated.go' EXIT && \
+		$(GO) tool oapi-codegen -generate types,client -package openapi -o generated.go ../../../docs/reference/openapi.yaml && \
+		$(SUITE) -tags openapi .
+
 # Runs every scenario RUNS times (default 3) with fault injection.
 test-robustness: ## Run etcd's robustness suite (15 to 30 minutes)
 	cd test/compat/robustness && $(GO) run . -runs $(or $(RUNS),3)

@@ -1,8 +1,10 @@
 // Package httpapi records the responses of every admin route, for each role and in each mode, and
 // compares them with the golden files in testdata. The requests are literal text, so a change to
 // the route table or to a wire type cannot change them. After an intended change, run
+// `make record-api`.
 //
-//	go -C test test ./httpapi -rewrite
+// The package also generates the OpenAPI document and the route reference from the table, for
+// `make docs`. The reference takes its examples from the recording.
 //
 // Each line of a script in testdata is one request, which every caller sends in turn:
 //

@@ -26,6 +26,7 @@ var volatile = []struct {
 	{regexp.MustCompile(`\b[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}\b|[\w-]{40,}|\b[0-9a-f]{8,}\b`), "<id>"},
 	{regexp.MustCompile(`local:(\S+ \(uid \d+\)|uid \d+)`), "local:<user>"},
 	{regexp.MustCompile(`feature level \d+`), "feature level #"},
+	{regexp.MustCompile(`^(GET|POST) /\S+ is not available`), "<route> is not available"},
 }
 
 var (

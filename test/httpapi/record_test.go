@@ -194,7 +194,7 @@ func newRecorder(t *testing.T) *recorder {
 	recipient, err := age.GenerateX25519Identity()
 	testkit.Check(t, err)
 	foreign := testca.New(t, "foreign")
-	r := &recorder{t: t, probed: map[string]bool{}, responses: map[string]string{}, vars: map[string]string{
+	r := &recorder{t: t, table: newTable(), probed: map[string]bool{}, responses: map[string]string{}, vars: map[string]string{
 		"recipient": recipient.Recipient().String(), "dir": testkit.TempDir(t),
 		"outlet":      "backup-recipient/none",
 		"foreignCert": escape(foreign.CertPEM()), "foreignKey": escape(foreign.KeyPEM()),

@@ -90,6 +90,7 @@ type response struct {
 type recorder struct {
 	t      *testing.T
 	vars   map[string]string // a variable NAME@CALLER overrides NAME for that caller
+	table  *table            // only to check the responses against the OpenAPI document
 	probed map[string]bool
 
 	requests  []string // in the order of sending
@@ -126,6 +127,9 @@ func (r *recorder) send(s step, c caller) response {
 	got := response{status: answer.StatusCode, header: answer.Header}
 	got.body, err = io.ReadAll(body)
 	testkit.Check(r.t, err)
+	if err := r.table.checkResponse(s, got); err != nil {
+		r.t.Errorf("%s as %s differs from the OpenAPI document: %v", s, c.name, err)
+	}
 	for save := range slices.Chunk(s.options["save"], 2) {
 		if value := got.field(save[1]); got.status == http.StatusOK && value != "" {
 			r.vars[save[0]], r.vars[save[0]+"@"+c.name] = value, value
@@ -195,7 +199,7 @@ func (r *recorder) record(s step, callers ...caller) {
 			texts = append(texts, text)
 		}
 	}
-	name := fmt.Sprintf("%.110s", s)
+	name := s.String()
 	for r.responses[name] != "" {
 		name += " (again)"
 	}
@@ -221,18 +225,19 @@ func (r *recorder) String() string {
 	return strings.Join(paragraphs, "\n")
 }
 
-// readGolden returns the responses to each request in a golden file.
-func readGolden(t *testing.T, path string) map[string]string {
+// readGolden returns the requests of a golden file, and the responses to each.
+func readGolden(t *testing.T, path string) (order []string, golden map[string]string) {
 	text, err := os.ReadFile(path)
 	testkit.Check(t, err)
-	golden := map[string]string{}
+	golden = map[string]string{}
 	for paragraph := range strings.SplitSeq(strings.TrimSpace(string(text)), "\n\n") {
 		requests, responses, _ := strings.Cut(paragraph, "\n\t")
 		for name := range strings.SplitSeq(requests, "\n") {
+			order = append(order, name)
 			golden[name] = "\t" + responses + "\n"
 		}
 	}
-	return golden
+	return order, golden
 }
 
 // compare checks the recording against a golden file, and starts a new recording.
@@ -241,14 +246,14 @@ func (r *recorder) compare(name string) {
 	if *rewrite {
 		testkit.Check(r.t, os.WriteFile(path, []byte(r.String()), 0o644))
 	}
-	golden := readGolden(r.t, path)
+	_, golden := readGolden(r.t, path)
 	for _, name := range r.requests {
 		if got, want := r.responses[name], golden[name]; got != want {
 			r.t.Errorf("%s: %s\ngot:\n%swant:\n%s", path, name, got, want)
 		}
 	}
 	if !maps.Equal(r.responses, golden) {
-		r.t.Errorf("%s differs; if the change is intended, run `go -C test test ./httpapi -rewrite`", path)
+		r.t.Errorf("%s differs; if the change is intended, run `make record-api`", path)
 	}
 	r.requests = nil
 	clear(r.responses)

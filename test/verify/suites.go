@@ -39,6 +39,7 @@ const (
 
 var suites = []suite{
 	{name: "cfssl", minutes: 1, needs: "cfssl curl openssl"},
+	{name: "openapi", minutes: 2, needs: "curl openssl"},
 	{name: "oracle", minutes: 6, short: "CASES=20000", summary: oracleSummary},
 	{name: "oracle-etcd", minutes: 4, short: "CASES=10000", summary: oracleSummary},
 	{name: "oracle-consul", minutes: 4, short: "CASES=10000", needs: "consul", summary: oracleSummary},
