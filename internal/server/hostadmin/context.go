@@ -66,8 +66,8 @@ func (h *Host) KeepContext(ctx context.Context) {
 			log.Warn("failed to renew this host's admin certificate; retrying in a minute", "error", err)
 		}
 	}
-	if err == nil && h.Left() != 0 {
-		err = contexts.Replace(dir, admintypes.HexID(h.Left()), admintypes.HexID(h.ClusterID()))
+	if left := h.Left(); err == nil && left != 0 {
+		err = contexts.Replace(dir, admintypes.HexID(left), admintypes.HexID(h.ClusterID()))
 	}
 	if err == nil || h.Life.Ctx.Err() != nil {
 		return

@@ -2,6 +2,7 @@ package node
 
 import (
 	"context"
+	"sync"
 
 	"holdfast.dev/holdfast/internal/api"
 	"holdfast.dev/holdfast/internal/backup"
@@ -53,6 +54,8 @@ func (n *Node) bindEtcdClients(ctx context.Context) error {
 
 func (n *Node) bindSealSocket(ctx context.Context) error {
 	s, err := hostadmin.ServeSeal(ctx, n.Config, n.Env, n.Data, n.Binder(), func() *member.Member { return n.Member })
-	n.onClose(s.Close)
+	closeOnce := sync.OnceValue(s.Close)
+	n.onClose(closeOnce)
+	context.AfterFunc(n.Life.Ctx, func() { closeOnce() }) // the keys must not change while the member stops
 	return err
 }
