@@ -41,8 +41,14 @@ type Writer struct {
 	Publish func(from, to string) error
 }
 
-// Write creates or replaces a file with what fill writes. If fill fails, nothing changes.
+// Write creates or replaces a file with what fill writes. If fill fails, nothing changes. Write
+// refuses to replace a device, pipe or socket, or a name such as /dev/stdout.
 func (w Writer) Write(name string, fill func(*os.File) error) error {
+	info, err := os.Lstat(name)
+	to, _ := os.Readlink(name)
+	if descriptor.MatchString(name) || descriptor.MatchString(to) || err == nil && info.Mode()&(fs.ModeDevice|fs.ModeNamedPipe|fs.ModeSocket) != 0 {
+		return &fs.PathError{Op: "replace", Path: name, Err: errors.New("not a regular file")}
+	}
 	return w.write(workingDir{}, name, fill)
 }
 

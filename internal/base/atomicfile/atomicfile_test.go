@@ -137,6 +137,19 @@ func TestUpdateWritesOnlyChanges(t *testing.T) {
 	}
 }
 
+func TestWriteRefusesSpecialFiles(t *testing.T) {
+	t.Chdir(t.TempDir())
+	must(t, syscall.Mkfifo("fifo", 0o600), os.Symlink("/proc/self/fd/1", "stdout"))
+	for _, name := range []string{"fifo", "stdout"} {
+		if Write(name, []byte("secret"), 0o600) == nil {
+			t.Errorf("%s was written, want an error", name)
+		}
+		if info, err := os.Lstat(name); err != nil || info.Mode().IsRegular() {
+			t.Errorf("%s was replaced or removed: %v", name, err)
+		}
+	}
+}
+
 func TestExportWritesToPipes(t *testing.T) {
 	t.Chdir(t.TempDir())
 	r, w, err := os.Pipe()
