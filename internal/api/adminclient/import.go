@@ -12,7 +12,7 @@ import (
 )
 
 // Import uploads a CA and its certificate records. each must call its argument once per record, and
-// count is the total number of records.
+// count is the total number of records. If the upload is interrupted, Import also returns its progress.
 func (c *Client) Import(ctx context.Context, name string, p pkitypes.Portable, count int64, each func(func(pkitypes.PortableRecord) error) error) (*pkitypes.Import, error) {
 	for _, e := range c.o.Endpoints {
 		if !strings.HasPrefix(e, "https://") && !strings.HasPrefix(e, "unix://") {
@@ -23,11 +23,16 @@ func (c *Client) Import(ctx context.Context, name string, p pkitypes.Portable, c
 	if err != nil {
 		return nil, err
 	}
-	id := state.ID
+	advance := func(next pkitypes.Import, err error) error {
+		if err == nil {
+			state = next
+		}
+		return err
+	}
 	var batch []pkitypes.PortableRecord
 	size := 0
-	send := func() (err error) {
-		state, err = api.ImportRecords.At(name, id).Call(ctx, c, admintypes.ImportRecords{From: state.Done, Records: batch})
+	send := func() error {
+		err := advance(api.ImportRecords.At(name, state.ID).Call(ctx, c, admintypes.ImportRecords{From: state.Done, Records: batch}))
 		batch, size = batch[:0], 0
 		return err
 	}
@@ -42,7 +47,7 @@ func (c *Client) Import(ctx context.Context, name string, p pkitypes.Portable, c
 		err = send()
 	}
 	if err == nil {
-		state, err = api.FinishImport.At(name, id).Call(ctx, c, p)
+		err = advance(api.FinishImport.At(name, state.ID).Call(ctx, c, p))
 	}
 	return &state, err
 }

@@ -60,6 +60,7 @@ func TestJWTRejectsInvalidTokens(t *testing.T) {
 		"no revision":          changed(`"revision":12345678,`, ""),
 		"a negative revision":  changed("12345678", "-1"),
 		"a huge revision":      changed("12345678", "1e19"),
+		"a duplicate claim":    changed("{", `{"username":"bo",`),
 		"an empty user":        changed("al", ""),
 		"a claim in uppercase": changed("username", "USERNAME"),
 	} {
