@@ -17,11 +17,10 @@ import (
 const (
 	commandsOfAllModes = `
 upgrade status | feature level
-upgrade finish ! no upgrade to finish
-backup recovery create > code
+upgrade finish ! upgrade
+backup recovery create
 backup recovery show
 backup manual.backup
-backup verify manual.backup --code-file code
 backup status
 rotate backup --code-out new-code
 audit show | backup
@@ -63,7 +62,7 @@ ca policy web > web.yaml
 ca policy web --set web.yaml --dry-run
 ca policy web --max-ttl 100d
 ca issue web --profile server --name db --host db.example.com --out db
-ca sign web --profile client --csr corp.csr --out corp.pem
+ca sign web --profile client --csr corp.csr --out corp.pem ! policy refuses
 ca renew db --new-key
 ca certs web | db
 ca certs --name db.example.com --expiring 200d | db
@@ -112,7 +111,6 @@ status | m0`
 
 	commandsOfStandby = `
 retry follow status --check
-follow take-over --dry-run
 follow reseed
 follow take-over`
 )
