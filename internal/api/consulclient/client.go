@@ -1,4 +1,5 @@
-// Package consulclient calls Consul's HTTP API, as served by Holdfast or by Consul.
+// Package consulclient calls Consul's HTTP API, as served by Holdfast or by Consul. The command line
+// and the console send all of their Consul requests through it.
 package consulclient
 
 import (

@@ -61,15 +61,15 @@ which the command lists.`,
 	return cmd
 }
 
-// readRotation reports on the rotation of the CA named in args, or of the cluster CA if args is empty.
-func readRotation(ctx context.Context, t *cmdutil.Target, args []string, q api.RotationQuery) (pkitypes.Rotation, error) {
+// fetchRotation reports on the rotation of the CA named in args, or of the cluster CA if args is empty.
+func fetchRotation(ctx context.Context, t *cmdutil.Target, args []string, q api.RotationQuery) (pkitypes.Rotation, error) {
 	if len(args) == 0 {
 		return api.ClusterRotation.Call(ctx, t, q)
 	}
 	return api.CARotation.At(args[0]).Call(ctx, t, q)
 }
 
-// stepRotation performs one step of the rotation that readRotation reports on.
+// stepRotation performs one step of the rotation that fetchRotation reports on.
 func stepRotation(ctx context.Context, t *cmdutil.Target, args []string, b admintypes.RotationBody) (pkitypes.Rotation, error) {
 	if len(args) == 0 {
 		return api.RotateClusterCA.Call(ctx, t, b)
@@ -98,7 +98,7 @@ which defaults to the cluster CA.`,
   # List the certificates that have not been renewed yet.
   holdfast rotate status web --holders`,
 		RunE: func(cmd *cobra.Command, args []string) error {
-			r, err := readRotation(cmd.Context(), &t.Target, args, api.RotationQuery{Holders: holders})
+			r, err := fetchRotation(cmd.Context(), &t.Target, args, api.RotationQuery{Holders: holders})
 			if err != nil {
 				return err
 			}
@@ -271,7 +271,7 @@ func awaitAdoption(ctx context.Context, t *cmdutil.Target, args []string, last *
 	defer cancel()
 	start := time.Now()
 	for range wait.NowAndEvery(waiting, 200*time.Millisecond) {
-		r, err := readRotation(ctx, t, args, api.RotationQuery{})
+		r, err := fetchRotation(ctx, t, args, api.RotationQuery{})
 		if err != nil {
 			return err
 		}
@@ -299,7 +299,7 @@ func settle(ctx context.Context, t *cmdutil.Target, r *pkitypes.Rotation, args [
 		if !wait.For(ctx, 500*time.Millisecond) {
 			return
 		}
-		if now, err := readRotation(ctx, t, args, api.RotationQuery{}); err == nil {
+		if now, err := fetchRotation(ctx, t, args, api.RotationQuery{}); err == nil {
 			*r = now
 		}
 	}

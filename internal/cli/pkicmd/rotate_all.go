@@ -189,13 +189,13 @@ func (p *rotationPlan) explainMode(ctx context.Context, err error) error {
 }
 
 func (p *rotationPlan) planAuthority(ctx context.Context, what string, args ...string) {
-	r, err := readRotation(ctx, p.t, args, api.RotationQuery{})
+	r, err := fetchRotation(ctx, p.t, args, api.RotationQuery{})
 	p.planAgents(&r)
 	if p.planPinning(&r); err == nil && r.Phase != pkitypes.Idle {
 		err = pkitypes.ErrRotating
 	}
 	if err == nil && len(args) > 0 {
-		r, err = readRotation(ctx, p.t, args, api.RotationQuery{Holders: true})
+		r, err = fetchRotation(ctx, p.t, args, api.RotationQuery{Holders: true})
 	}
 	switch {
 	case err != nil:

@@ -3,7 +3,9 @@ package archtest
 import (
 	"go/ast"
 	"go/types"
+	"maps"
 	"regexp"
+	"slices"
 	"strings"
 )
 
@@ -207,7 +209,28 @@ func (w *flow) fill(t types.Type, seen map[types.Type]bool) {
 }
 
 // value handles a call of a function value: what the target names and has the same signature.
+// In a generic function, only the parameters before the first type parameter are compared.
 func (w *flow) value(c *ast.CallExpr, mask uint64, k string) {
+	w.enterValues(mask, k)
+	s, ok := w.info.TypeOf(c.Fun).(*types.Signature)
+	if !ok {
+		return
+	}
+	prefix := ""
+	for p := range s.Params().Variables() {
+		if _, generic := p.Type().(*types.TypeParam); generic && prefix != "" {
+			for _, other := range slices.AppendSeq(slices.Collect(maps.Keys(w.sigHand)), maps.Keys(w.litHand)) {
+				if strings.HasPrefix(other, prefix) {
+					w.enterValues(mask, other)
+				}
+			}
+			return
+		}
+		prefix += typeString(p.Type()) + ","
+	}
+}
+
+func (w *flow) enterValues(mask uint64, k string) {
 	for _, f := range w.sigHand[k] {
 		w.enter(f, mask)
 	}
