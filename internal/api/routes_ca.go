@@ -13,7 +13,7 @@ var (
 	ListCAs = get[None, CAList]("ListCAs", "ca/authorities", Server, readCAs,
 		"Lists the CAs, except for the cluster's roots.")
 	CreateCA = post[admintypes.CreateBody, pkitypes.Info]("CreateCA", "ca/authorities", Server, inHandler(policy.CAManage),
-		"Creates a named CA.")
+		"Creates a named CA.", noCA)
 	ShowCA = get[None, pkitypes.Info]("ShowCA", "ca/authorities/{name}", Server, readCAs,
 		"Describes a CA.")
 	AcceptCA = post[admintypes.AcceptBody, pkitypes.Info]("AcceptCA", "ca/authorities/{name}/accept", Server, manageCA,
@@ -45,11 +45,11 @@ var (
 	ClusterRotation = get[RotationQuery, pkitypes.Rotation]("ClusterRotation", "ca/rotation", Server, readCAs,
 		"Reports on the rotation of the cluster CA.")
 	RotateClusterCA = post[admintypes.RotationBody, pkitypes.Rotation]("RotateClusterCA", "ca/rotation", Server, rotateKeys,
-		"Performs one step of the rotation of the cluster CA.")
+		"Performs one step of the rotation of the cluster CA.", noCA)
 	CARotation = get[RotationQuery, pkitypes.Rotation]("CARotation", "ca/authorities/{name}/rotation", Server, readCAs,
 		"Reports on the rotation of a named CA.")
 	RotateCA = post[admintypes.RotationBody, pkitypes.Rotation]("RotateCA", "ca/authorities/{name}/rotation", Server, manageCA,
-		"Performs one step of the rotation of a named CA.")
+		"Performs one step of the rotation of a named CA.", noCA)
 	SwarmRoot = get[None, admintypes.SwarmRoot]("SwarmRoot", "ca/authorities/{name}/swarm-root", Server, manageCA,
 		"Returns the certificate that a Docker swarm uses as its root.")
 	MoveSwarm = post[admintypes.SwarmBody, admintypes.SwarmAnswer]("MoveSwarm", "ca/authorities/{name}/swarms/{id}", Server, manageCA,
@@ -68,9 +68,9 @@ var (
 // earlier release would ignore a parameter.
 var (
 	Sign = post[admintypes.SignBody, admintypes.SignAnswer]("Sign", "ca/authorities/{name}/sign", Server, inHandler(policy.CAIssue).but("A client that holds a grant is also admitted. "+builtIn),
-		"Issues a certificate.")
+		"Issues a certificate.", noCA)
 	Revoke = post[admintypes.RevokeBody, admintypes.RevokeAnswer]("Revoke", "ca/authorities/{name}/revoke", Server, inHandler(policy.CARevoke).but(builtIn),
-		"Revokes certificates.")
+		"Revokes certificates.", noCA)
 	TryRevoke = post[admintypes.TryRevokeBody, pkitypes.RevocationPreview]("TryRevoke", "ca/authorities/{name}/revoke/try", Server, readCAs,
 		"Reports what the revocation of a certificate would do.")
 	ListIssued = get[IssuedQuery, pkitypes.IssuedPage]("ListIssued", "ca/authorities/{name}/certs", Server, readCAs,
