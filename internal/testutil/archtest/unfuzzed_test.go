@@ -36,6 +36,7 @@ var unfuzzed = map[string]string{
 	"(internal/server/memberkeys.Keys).forward":              ownAnswer,
 	"(internal/server/memberkeys.Keys).Serve":                "decodes the request of an authenticated member into plain fields with the standard library",
 	"internal/server/hostadmin.ReadCredential":               handsOn,
+	"internal/security/certs.NewToken":                       random,
 	"internal/security/seal.ReadSlots":                       handsOn,
 	"internal/store/replica.ReadStateDir":                    handsOn,
 	"(*internal/server/health.Monitor).connectionsOf":        ownAnswer,
