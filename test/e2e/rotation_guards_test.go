@@ -14,6 +14,7 @@ func TestCARotationKeepsRevocationsAndConstraints(t *testing.T) {
 	s.issueClient("web", "gone")
 	s.issueClient("web", "stays")
 	s.Must("ca", "revoke", "web", "--name", "gone")
+	s.Admin.Refused([]string{"ca", "crl", "web", "--out", "stays/key.pem"}, "contains a private key")
 	for _, file := range []string{"web.crl", "web.pem"} {
 		s.Must("ca", "crl", "web", "--out", file)
 		s.Admin.Refused([]string{"ca", "crl", "web", "--delta", "--out", file}, "contains a full CRL")

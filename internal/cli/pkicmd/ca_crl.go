@@ -61,6 +61,9 @@ as DER if its name ends in .crl or .der.`,
 			if err != nil {
 				return err
 			}
+			if bytes.Contains(existingContent(out), []byte("PRIVATE KEY-----")) {
+				return fmt.Errorf("%s contains a private key; write the CRL to another file", out)
+			}
 			if delta && containsFullCRL(out) {
 				return fmt.Errorf("%s contains a full CRL, and overwriting it would drop revocations; write the delta CRL to another file", out)
 			}
