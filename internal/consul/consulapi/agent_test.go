@@ -86,14 +86,16 @@ func TestAgentServices(t *testing.T) {
 // The hash is Consul's own, so that a client that keeps one over a change of servers keeps its place.
 func TestContentHash(t *testing.T) {
 	t.Parallel()
-	s := agentService{ID: "foo", Service: "foo", Tags: []string{"bar", "baz"}, Port: 8000, Weights: consultypes.Weights{1, 1}, Meta: map[string]string{}, Datacenter: "dc1"}
+	s := agentService{ID: "foo", Service: "foo", Tags: []string{"bar", "baz"}, Port: 8000, Weights: consultypes.Weights{Passing: 1, Warning: 1}, Meta: map[string]string{}, Datacenter: "dc1"}
 	if got := s.contentHash(); got != "c4bb6737c185ed93" { // of HashiCorp's TestAPI_AgentService
 		t.Errorf("%s", got)
 	}
 	seen := map[string]bool{s.contentHash(): true}
 	for _, change := range []func(*agentService){
 		func(s *agentService) { s.Port++ }, func(s *agentService) { s.Tags = []string{"baz", "bar"} }, func(s *agentService) { s.Meta = map[string]string{"a": "b"} },
-		func(s *agentService) { s.TaggedAddresses = map[string]consultypes.Address{"lan": {"1.1.1.1", 1}} }, func(s *agentService) { s.EnableTagOverride = true },
+		func(s *agentService) {
+			s.TaggedAddresses = map[string]consultypes.Address{"lan": {Address: "1.1.1.1", Port: 1}}
+		}, func(s *agentService) { s.EnableTagOverride = true },
 		func(s *agentService) { s.Weights.Warning = 2 }, func(s *agentService) { s.SocketPath = "/x" }, func(s *agentService) { s.Kind = "k" },
 	} {
 		other := s

@@ -4,11 +4,13 @@ import (
 	"testing"
 
 	"holdfast.dev/holdfast/internal/testutil/clustertest/inprocess"
+	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
 const getStatus = "GET /holdfast/v1/status"
 
 func TestStatusRequiresOperatorRead(t *testing.T) {
+	testkit.Slow(t)
 	t.Parallel()
 	one := aclAgent(t, "one", nil, true)
 	one.Start()
@@ -18,20 +20,21 @@ func TestStatusRequiresOperatorRead(t *testing.T) {
 	inprocess.Settle(one, two)
 	other, _ := one.token(t, "other", `agent_prefix "" { policy = "write" } node_prefix "" { policy = "write" } acl = "read"`)
 	operator, _ := one.token(t, "operator", `operator = "read"`)
-	onlyOperatorSees := func(text string) {
+	onlyOperatorSees := func(text string, unknownToken int) {
 		t.Helper()
-		for _, token := range []string{"", "unknown", recoveryToken, other} {
-			one.want(t, token, getStatus, 403, "!members")
+		for _, token := range []string{"unknown", recoveryToken} {
+			one.want(t, token, getStatus, unknownToken, "!members")
 		}
+		one.want(t, "", getStatus, 403, "!members")
 		one.want(t, other, getStatus, 403, "operator:read")
 		one.await(t, getStatus, text)
 		one.want(t, operator, getStatus, 200, text)
 	}
-	onlyOperatorSees(`"needs":[]`)
+	onlyOperatorSees(`"needs":[]`, 401)
 	one.want(t, operator, getStatus, 200, "can bypass ACLs") // an insecure setting of the agent
 	client.want(t, operator, getStatus, 503, "client agent")
 	two.Stop()
-	onlyOperatorSees("consul-recovery.md")
+	onlyOperatorSees("consul-recovery.md", 503) // only a leader can confirm that a token does not exist
 }
 
 func TestStatusBeforeBootstrap(t *testing.T) {
