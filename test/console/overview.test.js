@@ -267,6 +267,6 @@ test("a Consul server has an overview, and a client agent lists the servers", as
   await tab.shows("No problems found");
   assert.match(await paste(server, await equivalent(tab)), /no problems found/);
   await tab.check();
-  await tab.click("Backups");
+  await tab.click("Set up backups");
   await tab.shows("This cluster has no backup schedule");
 });
