@@ -23,7 +23,7 @@ func TestStatusOnEveryListenerOfAConsulServer(t *testing.T) {
 	c.Token = "management"
 	h.Config["acl"] = map[string]any{"enabled": true, "default_policy": "deny", "tokens": map[string]string{"initial_management": c.Token}}
 	h.Config["addresses"] = map[string]string{"http": h.IP + " " + socket}
-	h.Config["tls"] = map[string]any{"https": map[string]string{"cert_file": cert, "key_file": key}}
+	h.Config["tls"] = map[string]any{"https": map[string]any{"cert_file": cert, "key_file": key, "verify_incoming": false}}
 	h.Flags = []string{"-https-port", fmt.Sprint(port)}
 	c.Start()
 
