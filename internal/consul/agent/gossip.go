@@ -320,13 +320,16 @@ func (g *gossip) NotifyMerge(members []*serf.Member) error {
 	own := g.o.Tags
 	for _, m := range members {
 		if dc := own["dc"]; dc != "" && m.Tags["dc"] != dc {
+			//lint:ignore ST1005 Consul's text
 			return fmt.Errorf("Member '%s' part of wrong datacenter '%s'", m.Name, m.Tags["dc"])
 		}
 		if cluster := own["cluster"]; cluster != "" && m.Tags["cluster"] != "" && m.Tags["cluster"] != cluster {
+			//lint:ignore ST1005 Consul's text
 			return fmt.Errorf("Member '%s' part of another cluster", m.Name)
 		}
 		id := own["id"]
 		if m.Name != g.a.o.Node.Name && id != "" && m.Tags["id"] == id && m.Status != serf.StatusLeft { // a member that has left may have changed its name
+			//lint:ignore ST1005 Consul's text
 			return fmt.Errorf("Member '%s' has conflicting node ID '%s' with this agent's ID", m.Name, id)
 		}
 	}
