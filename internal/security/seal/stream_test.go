@@ -561,10 +561,10 @@ type burstFile struct {
 	fs *burstFS
 }
 
-func (f burstFile) Write(b []byte) (int, error) {
+func (f burstFile) WriteAt(b []byte, at int64) (int, error) {
 	f.fs.pending += len(b)
 	f.fs.largest = max(f.fs.largest, f.fs.pending)
-	return f.File.Write(b)
+	return f.File.WriteAt(b, at)
 }
 
 func (f burstFile) SyncData() error { f.fs.pending = 0; return f.File.SyncData() }

@@ -77,7 +77,7 @@ func CreateStream(fs vfs.FS, ring *Keyring, path string, o StreamOptions) (*Stre
 		return nil, err
 	}
 	if o.Prepared == "" {
-		if err := fillZero(f, o.Preallocate); err != nil {
+		if err := fillZero(f, 0, o.Preallocate); err != nil {
 			return nil, errors.Join(err, f.Close())
 		}
 	}
@@ -100,39 +100,39 @@ func CreateStream(fs vfs.FS, ring *Keyring, path string, o StreamOptions) (*Stre
 // StreamOptions.Prepared, replacing any existing file. PrepareStream may be called from another
 // goroutine while the previous segment is still being written.
 func PrepareStream(fs vfs.FS, path string, size int64) error {
-	f, err := fs.Create(path, vfs.WriteCategoryUnspecified)
-	if err != nil {
-		return err
-	}
-	zeros := make([]byte, min(size, fillSize))
-	for left := size; left > 0 && err == nil; left -= int64(len(zeros)) {
-		zeros = zeros[:min(left, int64(len(zeros)))]
-		clear(zeros) // Write may modify its argument
-		_, err = f.Write(zeros)
-		if done := size - left + int64(len(zeros)); err == nil && done < size && done%fillSyncSize == 0 {
-			err = f.SyncData()
+	return createSynced(fs, path, func(f vfs.File) error {
+		var at int64
+		for ; at+fillSyncSize < size; at += fillSyncSize {
+			if err := fillZero(f, at, at+fillSyncSize); err != nil {
+				return err
+			}
+			if err := f.SyncData(); err != nil {
+				return err
+			}
 		}
-	}
-	if err == nil {
-		err = f.Sync()
-	}
-	return errors.Join(err, f.Close())
+		return fillZero(f, at, size)
+	})
 }
 
 // ReserveStream is like PrepareStream, but lets the file system allocate space that reads as zeros
 // instead of writing the zeros. The first sync of each block must then also update the file's
 // metadata, so ReserveStream is cheaper only for a segment with large frames.
 func ReserveStream(fs vfs.FS, path string, size int64) error {
+	return createSynced(fs, path, func(f vfs.File) error {
+		if f.Preallocate(0, size) != nil { // not every file system supports it
+			return fillZero(f, 0, size)
+		}
+		_, err := f.WriteAt([]byte{0}, size-1) // Preallocate does not change the size of the file
+		return err
+	})
+}
+
+func createSynced(fs vfs.FS, path string, fill func(vfs.File) error) error {
 	f, err := fs.Create(path, vfs.WriteCategoryUnspecified)
 	if err != nil {
 		return err
 	}
-	if f.Preallocate(0, size) == nil {
-		_, err = f.WriteAt([]byte{0}, size-1) // Preallocate does not change the size of the file
-	} else {
-		err = fillZero(f, size) // not every file system supports it
-	}
-	if err == nil {
+	if err = fill(f); err == nil {
 		err = f.Sync()
 	}
 	return errors.Join(err, f.Close())
@@ -147,10 +147,11 @@ const fillSize = 4 << 10
 // current segment has to wait for these writes.
 const fillSyncSize = 512 << 10
 
-func fillZero(f vfs.File, size int64) error {
-	zeros := make([]byte, min(size, fillSize))
-	for at := int64(0); at < size; at += int64(len(zeros)) {
-		if _, err := f.WriteAt(zeros[:min(size-at, int64(len(zeros)))], at); err != nil {
+func fillZero(f vfs.File, from, to int64) error {
+	zeros := make([]byte, fillSize)
+	for at := from; at < to; at += fillSize {
+		clear(zeros) // a write may modify its argument
+		if _, err := f.WriteAt(zeros[:min(to-at, fillSize)], at); err != nil {
 			return err
 		}
 	}
