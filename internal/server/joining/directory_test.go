@@ -79,7 +79,10 @@ func TestReinstalledMember(t *testing.T) {
 	list, err := cl.MemberList(inprocess.Context(t))
 	testkit.Check(t, err)
 	i := slices.IndexFunc(list.Members, func(m *etcdserverpb.Member) bool { return m.Name == last.Config.Name })
-	_, err = cl.MemberRemove(inprocess.Context(t), list.Members[i].ID)
+	testkit.Until(t, "the cluster no longer counts the member as connected", func() bool {
+		_, err = cl.MemberRemove(inprocess.Context(t), list.Members[i].ID)
+		return !errors.Is(err, rpctypes.ErrUnhealthy)
+	})
 	testkit.Check(t, err)
 	testkit.Until(t, "the members have been connected long enough to add one", func() bool {
 		_, err = cl.MemberAdd(inprocess.Context(t), last.Config.Advertise.Peer.Strings())
