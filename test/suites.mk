@@ -109,8 +109,8 @@ test-robustness-quick: ## Run two scenarios of the robustness suite once
 # Each target that runs test/e2e selects its tests by a prefix that no other target uses.
 # test-suites-quick runs the remaining tests, which -short does not affect. FLIPS is the number of
 # corrupted positions (default 60 on one member, and 12 in a cluster).
-test-e2e: build ## Compare and exchange data with etcd, corrupt files, and run the demo
-	cd test && $(if $(FLIPS),HOLDFAST_FLIPS=$(FLIPS)) $(SUITE) -parallel 2 -run '^Test(Etcd|Corruption|Demo)' ./e2e
+test-e2e: build ## Compare and exchange data with etcd, corrupt files, lose all disks, and run the demo
+	cd test && $(if $(FLIPS),HOLDFAST_FLIPS=$(FLIPS)) $(SUITE) -parallel 2 -run '^Test(Etcd|Corruption|Demo|InitCluster)' ./e2e
 
 # Some commands require root, and are skipped otherwise.
 test-guides: build ## Run the commands in the tutorials and check their output
@@ -171,6 +171,14 @@ test-revocation: build ## Measure how fast a revocation closes connections
 test-programs: build ## Run real ACME, EST and HTTP clients, and cloud auto-join
 	GOBIN=$(CURDIR)/bin $(GO) -C test/compat/programs install tool
 	cd test && PATH=$(CURDIR)/bin:$$PATH $(GO) run ./guides -binary $(abspath $(BIN)) guides/testdata/*.md
+
+# Requires root. The build tag keeps Kubernetes' packages out of `make lint`.
+test-cert-manager: build ## Order certificates with cert-manager's ACME client and CSRs
+	cd test/compat/certmanager && $(GO) vet -tags certmanager . && $(SUITE) -tags certmanager .
+
+# Downloads the Go clients. Requires Debian's python3-etcd3 and python3-consul.
+test-applications: build ## Run the Go and Python programs of docs/start/applications.md
+	cd test && HOLDFAST_APPLICATIONS=1 $(SUITE) -run '^TestApplicationPage' ./e2e
 
 # Requires cfssl and curl (apt-get install golang-cfssl curl).
 test-cfssl: build ## Test the real cfssl as a client of a grant
@@ -255,6 +263,11 @@ test-lifecycle: $(if $(HOLDFAST_BIN),,build) ## Run random sequences of operator
 	mkdir -p bin
 	cd test && LIFECYCLE_MODE=$(or $(MODE),server) LIFECYCLE_SEEDS=$(SEEDS) LIFECYCLE_FIRST=$(FIRST) LIFECYCLE_PROCS=$(PROCS) LIFECYCLE_MINUTES=$(MINUTES) LIFECYCLE_PLAN='$(PLAN)' LIFECYCLE_PROVIDER=$(PROVIDER) LIFECYCLE_OUT=$(CURDIR)/bin $(SUITE) -timeout 0 -run 'TestSeeds$$' ./lifecycle
 
+# SEEDS is the number of runs with processes (default 12), and FIRST is the first seed.
+test-bootstrap: build ## Bootstrap and recover listed members under random faults
+	HOLDFAST_MODEL_SEEDS=200000 $(SUITE) -run '^TestModel' ./internal/server/deployment
+	cd test && BOOTSTRAP_SEEDS=$(or $(SEEDS),12) BOOTSTRAP_FIRST=$(FIRST) $(SUITE) -parallel 4 -timeout 0 ./bootstrap
+
 test-lifecycle-planted: ## Check that test-lifecycle finds each of six reverted fixes
 	cd test && LIFECYCLE_PLANTED=1 $(SUITE) -parallel 6 -timeout 0 -run 'TestPlanted$$' ./lifecycle
 
@@ -308,12 +321,26 @@ test-signing: build ## Measure certificates and OCSP responses per second
 test-package: ## Install and use each package in a clean root directory
 	tools/package/try
 
+# Requires Debian, root and a cgroup2 mount.
+test-ansible: ## Follow the quick start and run the playbook on three hosts with systemd
+	rm -rf bin/ansible
+	cd tools/package && $(GO) run . build -arch $$($(GO) env GOARCH) -dist bin/ansible
+	PACKAGES=$(abspath bin/ansible) tools/package/try quickstart ansible
+
 # Requires root, cgroup v1, curl, Debian's docker.io, and kubelet, kubeadm and docker-compose (version 2
 # or later) in PATH. ONLY=docker/compose selects subtests.
 test-image: build bin/image-5cc28946/SHA256SUMS ## Replace containers of the image under Docker and a kubelet
 	cd tools/package && $(GO) run . build -arch $$($(GO) env GOARCH) -dist bin/image
 	cd test && HOLDFAST_BIN=$(abspath $(BIN)) HOLDFAST_IMAGE=$$(ls $(CURDIR)/bin/image/*.oci.tar) \
 		HOLDFAST_EARLIER_IMAGE=$$(ls $(CURDIR)/bin/image-5cc28946/*.oci.tar) $(GOTEST) -count=1 -v -run '^TestImage/$(ONLY)' ./e2e
+
+# Requires root, cgroup v1, Debian's docker.io and containernetworking-plugins (or CNI_PATH), and helm,
+# coredns and the programs of Kubernetes in PATH. ONLY='scale|restore' selects scenarios.
+test-helm: build ## Install, scale and recover the Helm chart on a kubelet, under checked writes
+	cd test && $(GOTEST) -count=1 -v ./chart
+	cd tools/package && $(GO) run . build -arch $$($(GO) env GOARCH) -dist bin/helm-image
+	cd test && HOLDFAST_BIN=$(abspath $(BIN)) HOLDFAST_IMAGE=$$(ls $(CURDIR)/bin/helm-image/*.oci.tar) \
+		$(GOTEST) -timeout 60m -count=1 -v -run '^TestHelm$$/($(ONLY))' ./e2e
 
 # The packages of a released commit.
 bin/image-%/SHA256SUMS:

@@ -28,13 +28,15 @@ func imageModes() []imageMode {
 
 // TestImageKeepsDataWhenContainersAreReplaced is `make test-image`.
 func TestImageKeepsDataWhenContainersAreReplaced(t *testing.T) {
-	h := newContainerHost(t)
+	h := newContainerHost(t, "docker-compose", "curl")
+	h.load(earlierImage, "HOLDFAST_EARLIER_IMAGE")
 	h.subtest("docker", func(h containerHost) {
 		h.replaceEachMode(engineRuntime("docker"))
 		h.subtest("existing-member", containerHost.existingMemberReportsItsKey)
 		h.subtest("other-commands", containerHost.otherCommandsKeepTheirKey)
 		h.subtest("consul-entry-point", containerHost.consulEntryPoint)
 		h.subtest("compose", containerHost.composeHealthAndRestore)
+		h.subtest("compose-cluster", containerHost.composeCluster)
 	})
 	h.subtest("kubelet", func(h containerHost) {
 		testkit.Spawn(h.t, h.command(h.t.Context(), "exec kubelet --config kubelet.yaml --node-ip 10.88.0.1"))

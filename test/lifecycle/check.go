@@ -14,6 +14,7 @@ import (
 // clusterStatus is the output of `holdfast status`.
 type clusterStatus struct {
 	Cluster, Member string
+	Generation      string
 	FeatureLevel    int
 	Members         []struct {
 		ID, Name         string
@@ -36,7 +37,11 @@ func (w *world) status(h *host) clusterStatus {
 // check tests the invariants. When it returns, the backups and the standbys have all that the step
 // did.
 func (w *world) check() {
+	if w.listed {
+		w.updateList()
+	}
 	w.checkDiscovery()
+	w.checkDeclarations()
 	w.encrypt()
 	w.awaitWrites(1)
 	written, now := w.acknowledged(), w.now()

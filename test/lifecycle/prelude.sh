@@ -14,7 +14,16 @@ url() { echo "$(<"$W/$1/url")"; }
 provision() { [ ! -e "$W/source" ] || install -m 0400 "$W/source" "$W/$1/kek"; }
 kek() { [ ! -e "$W/$1/kek" ] || echo "--seal-kek file:$W/$1/kek"; }
 identity() { echo "--name $1 --data-dir $W/$1/data --advertise-host 127.0.0.1 $(kek "$1")"; }
-flags() { echo "$(identity "$1") $(<"$W/${2:-$1}/listen")"; } # HOST [HOST-WHOSE-PORTS]
+list_flag() { [ ! -e "$W/$1/list.yaml" ] || echo "--config $W/$1/list.yaml"; }
+write_list() { # HOST...
+	local h list=
+	for h; do list+="'$h=$(listens "$h" public | cut -d/ -f3)', "; done
+	for h; do
+		echo "cluster: {members: [$list], secret-file: ../listed/join-secret}" >"$W/$h/list.new"
+		mv "$W/$h/list.new" "$W/$h/list.yaml"
+	done
+}
+flags() { echo "$(identity "$1") $(list_flag "$1") $(<"$W/${2:-$1}/listen")"; } # HOST [HOST-WHOSE-PORTS]
 credentials() { echo "--cacert $W/$1/ca.pem --cert $W/$1/cert.pem --key $W/$1/key.pem"; }
 wipe() { rm -rf "$W/$1"/data* "$W/$1/.config" "$W/$1"/kek*; provision "$1"; }
 
@@ -22,6 +31,7 @@ wipe() { rm -rf "$W/$1"/data* "$W/$1/.config" "$W/$1"/kek*; provision "$1"; }
 on() { typed "$1" "$W/$1/holdfast" "${@:2}"; }
 typed() { HOME=$W/$1 ${CTRL_C:+timeout --preserve-status -s INT $CTRL_C} "${@:2}"; } # HOST PROGRAM ARGUMENT...
 daemon() { HOME=$W/$1 exec "$W/$1/${PROGRAM:-holdfast}" "${@:2}" >"$W/$1/log" 2>&1; }
+apply_rest() { on "$1" apply "${@:2}" || [ $? = 3 ]; } # HOST ARGUMENT...; accepts skipped entries
 logged() { grep -qiE "$2" "$W/$1/log"; } # HOST PATTERN
 
 context() { # HOST FIELD

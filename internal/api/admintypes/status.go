@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"holdfast.dev/holdfast/internal/api/backuptypes"
+	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/base/fault"
 )
 
@@ -96,6 +97,9 @@ type Status struct {
 	Refused      uint64 `json:"refusedCommands"`
 	RefusedEntry string `json:"refusedEntry,omitempty"`
 
+	JoinSecret bool               `json:"joinSecret,omitempty"` // whether the cluster has ever had a join secret
+	KeptOut    []pkitypes.KeptOut `json:"keptOut,omitempty"`    // removed members that the join secret does not admit
+
 	Needs        []StatusNeed  `json:"needs"`  // problems that an operator has to solve
 	Advice       []StatusNeed  `json:"advice"` // recommendations that are not urgent
 	Quorum       StatusQuorum  `json:"quorum"`
@@ -103,6 +107,13 @@ type Status struct {
 	CutOff       bool          `json:"cutOff"` // this member cannot reach any peer, so its status may be stale
 	// RestartBlocker is set if no configured key would open this member's keyring at a restart.
 	RestartBlocker *StatusNeed `json:"restartBlocker,omitempty"`
+
+	// Generation identifies the cluster and its current members, for cluster.force. Only a member
+	// with cluster.members reports it.
+	Generation string `json:"generation,omitempty"`
+	// Waiting means that the host is listed in cluster.members, but is not a member yet. Needs has
+	// the reason, and the fields that describe a cluster are empty.
+	Waiting bool `json:"waiting,omitempty"`
 }
 
 // Healthy reports whether the member has looked for problems and has found none.

@@ -15,6 +15,16 @@ var (
 	ErrBadRequest  = fault.New(fault.Invalid, "malformed request")
 )
 
+// Refusals of a host that has proved a join secret.
+var (
+	ErrSecretRevoked = fault.New(fault.Denied, "the join secret has been revoked")
+	ErrKeptOut       = fault.New(fault.Denied, "an admin removed this member")
+	ErrPlaceTaken    = fault.New(fault.Conflict, "a reachable member has this name or address")
+)
+
+// ErrSecretNotNew is returned for a rotation to a join secret that is already in use or revoked.
+var ErrSecretNotNew = fault.New(fault.Conflict, "the cluster has already used this join secret")
+
 // ErrKeyCompromised is returned for a request that contains, or is signed with, a compromised key.
 var ErrKeyCompromised = fault.New(fault.Denied, "the key was revoked as compromised")
 
@@ -48,6 +58,7 @@ var ErrCiphertext = fault.New(fault.Invalid, "the ciphertext cannot be decrypted
 // Errors related to named CAs.
 var (
 	ErrNoSuchAuthority     = fault.New(fault.NotFound, "there is no CA with that name")
+	ErrNotExisting         = fault.New(fault.Conflict, "the existing certificate does not satisfy the request")
 	ErrAuthorityExists     = fault.New(fault.Conflict, "a CA with that name already exists")
 	ErrAwaitingCertificate = fault.New(fault.Conflict, "the CA has no certificate yet")
 	ErrMembersOnly         = fault.New(fault.Denied, "member certificates are issued only when a member joins")

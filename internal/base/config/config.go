@@ -66,6 +66,8 @@ type Config struct {
 	// HOLDFAST_JOIN. An empty member then never bootstraps a new cluster.
 	MustJoin bool `yaml:"-"`
 
+	// Cluster lets every member start with the same configuration; see `holdfast init`.
+	Cluster Cluster `yaml:"cluster,omitempty"`
 	// Seal configures encryption at rest.
 	Seal Seal `yaml:"seal"`
 	// Audit configures which key accesses are written to the audit log, in addition to the events
@@ -157,6 +159,9 @@ type Listen struct {
 	// and OCSP responses without authentication. It applies only to `holdfast server`. Default:
 	// empty (disabled).
 	PKI URLs `yaml:"pki"`
+	// Probe lists the plain HTTP URLs that answer /livez and /readyz without authentication, and
+	// only with a status code. Default: empty (disabled).
+	Probe URLs `yaml:"probe,omitempty"`
 	// AdminSocket is the path of a Unix socket on which root and the member's user are admins
 	// without a key. The value off disables the socket. Default: /run/holdfast-admin/admin.sock in the
 	// packaged service, and otherwise a socket in the user's configuration directory.
@@ -177,6 +182,9 @@ type Advertise struct {
 	// the host part is used. Default: the address of the first non-loopback interface, or
 	// 127.0.0.1.
 	Host string `yaml:"host"`
+	// Names lists further DNS names and IP addresses for the member's certificates, such as those of
+	// a load balancer or a Kubernetes Service. They are added at the next start. Default: none.
+	Names []string `yaml:"names,omitempty"`
 	// Client lists the URLs advertised to clients. Default: derived from listen.client and
 	// advertise.host.
 	Client URLs `yaml:"client"`

@@ -46,6 +46,9 @@ func (c *Config) validate() (warnings []string, err error) {
 		if err := c.validateServer(); err != nil {
 			return nil, err
 		}
+		if err := c.Advertise.validateNames(); err != nil {
+			return nil, err
+		}
 		if given := c.Advertise.Host; given != "" {
 			host, err := plainHost(given)
 			if err != nil {
@@ -75,13 +78,28 @@ func (c *Config) validate() (warnings []string, err error) {
 	return warnings, nil
 }
 
+// maxAdvertisedNames leaves room for a member's other names among the 32 of a join request.
+const maxAdvertisedNames = 20
+
+func (a Advertise) validateNames() error {
+	if len(a.Names) > maxAdvertisedNames {
+		return fmt.Errorf("advertise.names: the list has more than %d names", maxAdvertisedNames)
+	}
+	for _, name := range a.Names {
+		if host, _ := plainHost(name); host == "" || host != name {
+			return fmt.Errorf("advertise.names: %q is not a DNS name or an IP address without a scheme or port", name)
+		}
+	}
+	return nil
+}
+
 // validateAddresses rejects mistyped IP addresses, which would otherwise be treated as host names.
 func (c *Config) validateAddresses() error {
 	all := []string{c.Advertise.Host, c.Listen.DNS, c.Listen.Gossip, c.Bootstrap.InitialCluster, c.Tracing.Endpoint}
-	for _, urls := range []URLs{c.Advertise.Client, c.Advertise.Peer, c.Listen.Client, c.Listen.HTTP, c.Listen.Metrics, c.Listen.Peer, c.Listen.Public, c.Listen.Consul, c.Listen.PKI} {
+	for _, urls := range []URLs{c.Advertise.Client, c.Advertise.Peer, c.Listen.Client, c.Listen.HTTP, c.Listen.Metrics, c.Listen.Peer, c.Listen.Public, c.Listen.Consul, c.Listen.PKI, c.Listen.Probe} {
 		all = append(all, urls.String())
 	}
-	return userfile.CheckHost(strings.Join(slices.Concat(all, c.Audit.To, c.Bootstrap.Discovery.Endpoints), ","))
+	return userfile.CheckHost(strings.Join(slices.Concat(all, c.Advertise.Names, c.Audit.To, c.Bootstrap.Discovery.Endpoints), ","))
 }
 
 // unadvertised warns about listen URLs that are bound to a specific address, because that address
@@ -128,6 +146,9 @@ func (c *Config) validateServer() error {
 	if i := slices.IndexFunc(c.Listen.PKI, func(u url.URL) bool { return u.Scheme != "http" }); i >= 0 {
 		return fmt.Errorf("listen.pki: %s is not http://ADDRESS:PORT; clients fetch CRLs and OCSP responses over plain HTTP and verify their signatures", c.Listen.PKI[i].String())
 	}
+	if i := slices.IndexFunc(c.Listen.Probe, func(u url.URL) bool { return u.Scheme != "http" }); i >= 0 {
+		return fmt.Errorf("listen.probe: %s is not http://ADDRESS:PORT; a member answers probes before it has a certificate", c.Listen.Probe[i].String())
+	}
 	for key, at := range map[string]string{"listen.dns": c.Listen.DNS, "listen.gossip": c.Listen.Gossip} {
 		if at == "" {
 			continue
@@ -145,7 +166,10 @@ func (c *Config) validateServer() error {
 	if len(c.Listen.Client) == 0 || len(c.Listen.Peer) == 0 {
 		return errors.New("listen.client and listen.peer must not be empty")
 	}
-	return nil
+	if c.Cluster.Listed() && len(c.Listen.Public) == 0 {
+		return errors.New("cluster.members requires listen.public, where the members query each other")
+	}
+	return c.Cluster.Validate()
 }
 
 func (c *Config) validateEtcd() (warnings []string, err error) {
@@ -251,7 +275,7 @@ func (c *Config) validateDiscovery() error {
 }
 
 func (c *Config) validateListen() error {
-	all := []URLs{c.Listen.Peer, c.Listen.Client, c.Listen.HTTP, c.Listen.Metrics, c.Listen.Public, c.Listen.Consul, c.Listen.PKI}
+	all := []URLs{c.Listen.Peer, c.Listen.Client, c.Listen.HTTP, c.Listen.Metrics, c.Listen.Public, c.Listen.Consul, c.Listen.PKI, c.Listen.Probe}
 	for _, urls := range append(all, slices.Collect(maps.Values(c.Listen.CFSSL))...) {
 		if err := checkBind(urls); err != nil {
 			return err

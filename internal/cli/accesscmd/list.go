@@ -35,7 +35,8 @@ admin, client, agent and KMS certificates, the standbys, etcd's users, and the
 admin group of each member. Identities that can obtain all permissions are
 marked as equivalent to admin.
 
-Join tokens are also equivalent to admin. "holdfast credential list" shows them.`,
+Join tokens and join secrets are also equivalent to admin.
+"holdfast credential list" shows them.`,
 		Example: "  holdfast access list",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			return list(cmd, &t, "", printTable)
@@ -172,9 +173,9 @@ func newRoles() *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "roles", Short: "List the built-in roles", Args: cobra.NoArgs,
 		Long: `List the roles that "holdfast access add --role" accepts. The roles operator,
-auditor, backup and ca-operator can be combined with each other and with rules
-for keys and services. Each of the other roles has its own issuer, and cannot be
-combined with other permissions.`,
+auditor, backup, ca-operator and kube-apiserver can be combined with each other
+and with rules for keys and services. Each of the other roles has its own
+issuer, and cannot be combined with other permissions.`,
 		Example: "  holdfast access roles",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			var all []role

@@ -34,7 +34,9 @@ With --oidc-issuer, no secret is created. Instead, workloads present an OIDC
 token, such as a Kubernetes service account token or a CI job token. The command
 prints a file with the cluster's connection settings, which workloads pass to
 --origin. {CLAIM} in --name and --host is replaced with the value of the
-corresponding token claim.
+corresponding token claim. An OIDC grant of the built-in CA "client" gives one
+workload (--claim sub=...) the permissions of the subject --to, with
+certificates that last 24 hours by default.
 
 A grant is always limited by the CA's policy. The policy is evaluated on every
 request. By default, a grant allows the hosts, profiles and lifetimes that the
@@ -94,6 +96,12 @@ func newCAGrant() *cobra.Command {
 				return err
 			}
 			g, err := api.CreateGrant.At(args[0]).Call(cmd.Context(), &t.Target, b)
+			if errors.Is(err, pkitypes.ErrGrantExists) {
+				b.Existing = true
+				if g, err = confirm(cmd.Context(), &t.Target, api.CreateGrant.At(args[0]), b, err); err == nil { // printGrant might revoke it
+					return cmdutil.PrintResult(cmd, g, "%s already has the grant %s until %s; nothing was changed\n", cell(g.To), g.ID, g.Expires.Local().Format(time.RFC1123))
+				}
+			}
 			if err != nil {
 				return err
 			}
@@ -219,6 +227,9 @@ func newCAGrants() *cobra.Command {
 						continue
 					}
 					to := cell(g.To)
+					if g.Name != "" {
+						to += " (declared as " + cell(g.Name) + ")"
+					}
 					if g.CFSSL {
 						to += " (cfssl)"
 					}

@@ -42,9 +42,12 @@ type CreateRequest struct {
 	IssuerURLs, OCSPURLs []string // URLs of the CA certificate and of the OCSP responder
 
 	Names certs.Constraints // name constraints in the CA certificate
+
+	Existing bool // see admintypes.CreateBody
 }
 
-func (r *CreateRequest) check() error {
+// Check returns an error if the name, the mode, a lifetime, a constraint or a URL is invalid.
+func (r *CreateRequest) Check() error {
 	switch {
 	case !validName(r.Name):
 		return pkitypes.ErrBadRequest.WithHint("use a name of 1 to 63 characters (a-z, 0-9 and -) that does not start or end with -")
@@ -98,7 +101,7 @@ func (l *Lifecycle) Create(ctx context.Context, who policy.Principal, r CreateRe
 	if err != nil {
 		return nil, err
 	}
-	if err := r.check(); err != nil {
+	if err := r.Check(); err != nil {
 		return nil, err
 	}
 	if r.Policy == nil {
@@ -112,6 +115,9 @@ func (l *Lifecycle) Create(ctx context.Context, who policy.Principal, r CreateRe
 		r.Subject = certs.DN{{Name: "commonName", Value: r.Name}}
 	}
 	r.KeyKind, r.CRLLife = cmp.Or(r.KeyKind, "p256"), cmp.Or(r.CRLLife, defaultCRLLife)
+	if r.Existing {
+		return l.existing(ctx, r)
+	}
 	if existing, err := l.row(ctx, authorityKey(r.Name)); err != nil || existing != nil {
 		if err == nil {
 			err = pkitypes.ErrAuthorityExists.WithHint("see: holdfast ca show %s", r.Name)

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"log/slog"
 	"net"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -74,6 +75,10 @@ type Refusal struct {
 	Subject, Issuer, Serial string
 	Reason                  string // human-readable explanation
 	Err                     error
+
+	// Stranger is true if the client dialed as a member does, and then aborted the handshake with an
+	// alert. A member of another cluster does so, because it rejects this member's certificate.
+	Stranger bool
 }
 
 // Gate accepts connections on one socket, authenticates them, and hands each to the server for its
@@ -103,7 +108,7 @@ type gateCounts struct {
 // NewGate returns a gate that takes ownership of socket. Call Serve to run the gate.
 func NewGate(socket net.Listener, o GateOptions) (*Gate, error) {
 	switch {
-	case o.Side == noSide || o.Side > PKISide || o.Registry == nil || o.Log == nil || o.Now == nil:
+	case o.Side == noSide || o.Side > ProbeSide || o.Registry == nil || o.Log == nil || o.Now == nil:
 		return nil, fmt.Errorf("%w: gate: side, registry, log and clock are required", ErrConfig)
 	case o.RequestCert != nil && o.Side != PublicSide:
 		return nil, fmt.Errorf("%w: gate: only the public side may request unverified certificates", ErrConfig)
@@ -127,7 +132,7 @@ func NewGate(socket net.Listener, o GateOptions) (*Gate, error) {
 		o.MaxHandshakesPerAddress = defaultPerAddress
 	}
 	g := &Gate{options: o, socket: socket}
-	if o.MaxConnections <= 0 && (o.Side == PublicSide || o.Side == PKISide) {
+	if o.MaxConnections <= 0 && o.Side.Unauthenticated() {
 		o.MaxConnections = defaultPublicConnections
 	}
 	g.options.MaxConnections = o.MaxConnections
@@ -174,7 +179,7 @@ func (g *Gate) Weaknesses() []string {
 	if e := g.options.Enrolled; e != nil && e.current.Load().RequireTLS {
 		return nil
 	}
-	if !g.options.Plain || g.options.Side == PKISide { // PKI objects are signed, and clients verify the signatures
+	if !g.options.Plain || g.options.Side == PKISide || g.options.Side == ProbeSide { // PKI objects are signed, and probes carry no data
 		return nil
 	}
 	return []string{fmt.Sprintf("%s side: %s uses plain text: %s", g.options.Side, g.Addr(), plaintextRisk(g.options.Side, g.Addr().Network() == "unix"))}
@@ -368,7 +373,7 @@ func (g *Gate) acceptPlain(ctx context.Context, c *conn) (*route, net.Conn, erro
 // unauthenticatedPrincipal returns the principal of a client without a certificate.
 func (g *Gate) unauthenticatedPrincipal(to *route) policy.Principal {
 	switch {
-	case !g.options.Open || g.options.Side == PublicSide || g.options.Side == PKISide:
+	case !g.options.Open || g.options.Side.Unauthenticated():
 		return policy.Principal{}
 	case g.options.Side == PeerSide && to != g.routes[3]:
 		return unauthenticatedPeer()
@@ -386,6 +391,7 @@ func (g *Gate) acceptTLS(ctx context.Context, c *conn) (*route, net.Conn, error)
 	m := id.fresh()
 	secured := tls.Server(c, helloConfig(id.env.Now, func(hello *tls.ClientHelloInfo) (*tls.Config, error) {
 		c.serverName, offered = hello.ServerName, hello.SupportedProtos
+		c.asMember = slices.Equal(offered, []string{PeerProtocol})
 		if enrolled = g.enrolledHello(hello, EnrollProtocol, NodeProtocol); enrolled != nil {
 			return enrolled.config(m.server), nil
 		}

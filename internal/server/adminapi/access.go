@@ -10,7 +10,11 @@ import (
 
 func serveAccess(m *mux) {
 	serve(m, api.ListAccess, func(c *call, q api.AccessQuery) (admintypes.AccessList, error) {
-		return deref(c.Subjects.List(c.ctx, c.who, q.Name))
+		list, err := c.Subjects.List(c.ctx, c.who, q.Name)
+		if err == nil && q.Removed && m.mode == api.Server {
+			list.Removed, err = c.Authority.RemovedNames(c.ctx)
+		}
+		return deref(list, err)
 	})
 	serve(m, api.ShowSelf, func(c *call, _ api.None) (admintypes.AccessSelf, error) {
 		return deref(c.Subjects.Self(c.ctx, c.who))
@@ -58,6 +62,8 @@ func (c *call) revokeCredential(b admintypes.RevokeCredentialBody) (*pkitypes.Re
 		return none, c.Backups.RemoveRecipient(c.ctx, who, id[1], overSocket(c.ctx))
 	case len(id) == 3 && id[0] == admintypes.KindConsulToken && !b.Certificates:
 		return none, c.Subjects.RevokeToken(c.ctx, who, id[1]+"/"+id[2])
+	case len(id) == 2 && id[0] == pkitypes.KindJoinSecret && !b.Certificates:
+		return none, c.Authority.Joining.RevokeSecret(c.ctx, who, id[1])
 	case len(id) == 2 && id[0] == "join-token" && !b.Certificates:
 		return none, c.Authority.Joining.RevokeToken(c.ctx, who, id[1])
 	}

@@ -59,6 +59,9 @@ func (m *Monitor) checkRemoved(ctx context.Context, a *assessment) {
 	spared, err := m.Authority.Removals.SparedAdmins(ctx)
 	e, other := m.Authority.Removals.ExposedKeys(ctx)
 	a.failed(needRemovedHost, "determine which keys removed members had", cmp.Or(err, other))
+	a.JoinSecret, err = m.Authority.HasJoinSecret(ctx)
+	a.KeptOut, other = m.Authority.Joining.KeptOut(ctx)
+	a.failed(needRemovedHost, "determine which members are kept out", cmp.Or(err, other))
 	for _, admin := range spared {
 		a.problem(needRemovedHost, fmt.Sprintf("admin certificate %s on the host of removed member %s has not been revoked, because no other admin certificate is valid", admin.Serial, admin.Member),
 			"issue another admin certificate with `holdfast ca issue admin --name NAME --out DIR`; the old certificate is then revoked automatically")
@@ -86,6 +89,12 @@ func rotationAdvice(e *pkitypes.ExposedKeys) admintypes.StatusNeed {
 	advice := admintypes.StatusNeed{
 		What:   fmt.Sprintf("the member %s was removed on %s and had access to keys that are still valid: %s", e.Member, e.At.Format(time.DateOnly), what),
 		Remedy: "run `holdfast rotate --all` unless you are sure that the removed member's disk and memory cannot be compromised; `holdfast rotate status` shows the progress",
+	}
+	switch {
+	case e.JoinSecret && len(e.What) == 1:
+		advice.Remedy = "run `holdfast rotate join-secret --out FILE`, and copy the file to every host"
+	case e.JoinSecret:
+		advice.Remedy += ". Run `holdfast rotate join-secret --out FILE` first, and copy the file to every host"
 	}
 	if len(e.Credentials) > 0 {
 		advice.Remedy += ". Also replace these credentials and revoke them with `holdfast credential revoke ID`: " + strings.Join(e.Credentials[:min(len(e.Credentials), most)], ", ")
@@ -137,6 +146,31 @@ func expiringCertificate(e pkitypes.ExpiringCertificate, now time.Time) admintyp
 			e.NotAfter.UTC().Format("2006-01-02"), e.By),
 		Remedy: fmt.Sprintf("%s. If the certificate is no longer needed, run `holdfast ca revoke %s %s --reason cessationOfOperation`", action, e.Authority, e.Serial),
 	}
+}
+
+// checkGrants lists up to maxExpiringIssued declared grants, and as many others, that are in use and
+// expire soon. A grant without a name may be meant to expire, so it is only advice.
+func (m *Monitor) checkGrants(ctx context.Context, a *assessment) {
+	list, err := m.Authority.Expirations.ExpiringGrants(ctx)
+	if a.failed(needGrant, "read the grants", err) {
+		return
+	}
+	var needs, advice []admintypes.StatusNeed
+	for _, g := range list {
+		verb := "expires"
+		if !g.Active(a.now) {
+			verb = "expired"
+		}
+		what := fmt.Sprintf("grant %s, with which %q requests certificates from CA %s, %s at %s", cmp.Or(g.Name, g.ID), g.To, g.Authority, verb, g.Expires.UTC().Format(time.RFC3339))
+		if g.Name != "" {
+			needs = append(needs, admintypes.StatusNeed{Reason: needGrant, What: what,
+				Remedy: "in the file that declares the grant, set a later `expires` or a longer `ttl`, or `absent: true` if it is no longer needed. Then run `holdfast apply -f FILE`"})
+		} else if g.Active(a.now) {
+			advice = append(advice, admintypes.StatusNeed{What: what, Remedy: "to extend it, apply its entry from `holdfast apply --export` with a later `expires`"})
+		}
+	}
+	a.Needs = append(a.Needs, needs[:min(len(needs), maxExpiringIssued)]...)
+	a.Advice = append(a.Advice, advice[:min(len(advice), maxExpiringIssued)]...)
 }
 
 // maxUnrecorded is the maximum number of unrecorded certificates that the status lists.

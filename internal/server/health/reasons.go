@@ -1,6 +1,9 @@
 package health
 
-import "holdfast.dev/holdfast/internal/api/admintypes"
+import (
+	"holdfast.dev/holdfast/internal/api/admintypes"
+	"holdfast.dev/holdfast/internal/server/deployment"
+)
 
 // Reasons for the problems in the status, which are also the labels of the holdfast_needs metric.
 // Alert rules match on these values, so the values must not change. The reasons are listed in
@@ -10,6 +13,7 @@ const (
 	needQuorum        = "no-quorum"
 	needLeader        = "no-leader"
 	needMember        = "member-silent"
+	needOtherCluster  = "other-cluster"
 	needNoSpace       = "no-space"
 	needCorrupt       = "data-differs"
 	needState         = "state-damaged"
@@ -18,6 +22,7 @@ const (
 	needCertificate   = "certificate-ends"
 	needAuthority     = "authority-ends"
 	needIssued        = "issued-certificate-ends"
+	needGrant         = "grant-ends"
 	needRemovedHost   = "removed-host-access"
 	needUnrecorded    = "unrecorded-certificate"
 	needNameCollision = "name-collision"
@@ -32,16 +37,18 @@ const (
 	needBackup        = "backup-fails"
 	needBackupMissing = "backup-missing"
 	needBackupRelease = "backup-earlier-release"
+	needBackupConfig  = "backup-destination-differs"
 	needAuditLate     = "audit-late"
 	needAuditMissed   = "audit-missed"
 )
 
 func needReasons() []string {
 	return []string{
-		needReach, needQuorum, needLeader, needMember, needNoSpace, needCorrupt, needState, needFiles, needDisk, needCertificate, needAuthority, needIssued, needRemovedHost, needUnrecorded, needNameCollision, needKMSKey, needACLs, needCommand,
-		needReadOnly, needStandby, needAgentSilent, needAgentBehind, needFormer, needBackup, needBackupMissing, needBackupRelease, needAuditLate, needAuditMissed,
+		needReach, needQuorum, needLeader, needMember, needOtherCluster, needNoSpace, needCorrupt, needState, needFiles, needDisk, needCertificate, needAuthority, needIssued, needGrant, needRemovedHost, needUnrecorded, needNameCollision, needKMSKey, needACLs, needCommand,
+		needReadOnly, needStandby, needAgentSilent, needAgentBehind, needFormer, needBackup, needBackupMissing, needBackupRelease, needBackupConfig, needAuditLate, needAuditMissed,
 		admintypes.SealProviderUnavailable, admintypes.SealSourceMismatch, admintypes.SealKeyEphemeral, admintypes.SealProviderCircular, admintypes.SealRecoveryMissing,
 		admintypes.SealChangePending, admintypes.SealReencryptionBlocked,
+		deployment.ReasonConfig, deployment.ReasonSecret, deployment.ReasonWaiting, deployment.ReasonUnlisted, deployment.ReasonOther,
 	}
 }
 

@@ -108,6 +108,11 @@ func (s *Service) revoke(ctx context.Context, who policy.Principal, i *admintype
 	if i.Kind == admintypes.KindUser {
 		return nil
 	}
+	if access.ValidSubjectName(i.Name) {
+		if err := s.o.Authority.NoteRemovedName(ctx, i.Name); err != nil {
+			return err
+		}
+	}
 	revoked, err := s.o.Authority.Revoker.Revoke(ctx, who, authority.RevokeRequest{Authority: i.Kind, CommonName: i.Name, Reason: revocationReason})
 	if err != nil && !errors.Is(err, pkitypes.ErrNoSuchCertificate) {
 		return err
@@ -154,7 +159,7 @@ func (s *Service) revokeGrants(ctx context.Context, who policy.Principal, from s
 			return err
 		}
 		for _, g := range grants.Grants {
-			if g.To != out.Name || g.Client && out.Kind != kindClient {
+			if g.To != out.Name || (g.Client || g.Authority == authority.ClientCA) && out.Kind != kindClient {
 				continue
 			}
 			if g.Revoked == nil {
