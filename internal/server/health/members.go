@@ -196,17 +196,25 @@ func (a *assessment) assessReport(id string, r *memberReport) {
 	}
 	a.Needs = append(a.Needs, diskNeeds(name, r.Disk)...)
 	a.Needs = append(a.Needs, auditNeeds(name, r.Audit)...)
-	for _, p := range r.Keys {
-		a.problem(p.Reason, name+": "+p.Text, a.sealRemedy(id, p.Hint))
-	}
-	for _, c := range r.Certificates {
-		if what, remedy := expiring(c, a.now); what != "" {
-			a.problem(needCertificate, name+": "+what, remedy)
-		}
+	for _, p := range r.credentialProblems(a.now) {
+		a.problem(p.Reason, name+": "+p.What, a.sealRemedy(id, p.Remedy))
 	}
 	for _, x := range r.Advice {
 		a.advise(name+": "+x.What, "on its host, "+a.sealRemedy(a.Member, x.Remedy))
 	}
+}
+
+// credentialProblems lists the problems with the keys and certificates of a member or a standby.
+func (r *memberReport) credentialProblems(now time.Time) (problems []admintypes.StatusNeed) {
+	for _, p := range r.Keys {
+		problems = append(problems, admintypes.StatusNeed{Reason: p.Reason, What: p.Text, Remedy: p.Hint})
+	}
+	for _, c := range r.Certificates {
+		if what, remedy := expiring(c, now); what != "" {
+			problems = append(problems, admintypes.StatusNeed{Reason: needCertificate, What: what, Remedy: remedy})
+		}
+	}
+	return problems
 }
 
 // sealRemedy adds to remedy how its seal commands reach the member id.
@@ -278,7 +286,7 @@ func expiring(c admintypes.StatusCertificate, now time.Time) (what, remedy strin
 		what = fmt.Sprintf("its %s certificate on the %s side expired on %s", c.Use, c.Side, c.NotAfter.UTC().Format("2006-01-02 15:04 UTC"))
 	}
 	if c.RenewsItself {
-		return what + " and has not been renewed automatically", "check the member's log for the cause; renewal requires a leader"
+		return what + " and has not been renewed automatically", "check its log for the cause; renewal requires a leader"
 	}
 	return what, "put a new certificate and key in the same files; the member reloads them within a second"
 }

@@ -13,6 +13,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 
 	"holdfast.dev/holdfast/internal/api/admintypes"
+	"holdfast.dev/holdfast/internal/api/hostcert"
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/base/wait"
 	"holdfast.dev/holdfast/internal/server/failover"
@@ -44,17 +45,11 @@ func (f *Follower) Status() admintypes.StandbyStatus {
 	return s
 }
 
-// assess is like Status, but includes the problems that a member with the same keys would report.
+// assess is like Status, but includes the problems of the standby's keys and certificate.
 func (f *Follower) assess() admintypes.StandbyStatus {
-	s := f.Status()
-	for _, p := range f.dir.Keys().Problems() {
-		if p.Reason == admintypes.SealRecoveryMissing { // the cluster still has the data
-			s.Advice = append(s.Advice, admintypes.StatusNeed{What: p.Text, Remedy: p.Hint})
-		} else if !strings.Contains(strings.Join(s.Problems, "\n"), p.Text) {
-			s.Problems = append(s.Problems, strings.TrimSuffix(p.Text+"; "+p.Hint, "; "))
-		}
-	}
-	return s
+	from := f.dir.From()
+	leaf, _, _ := hostcert.Store{Cert: from.CertFile, Key: from.KeyFile, KeyText: from.Key, CA: from.CAFile}.Pair() // keepAccess reports unusable files
+	return health.AssessStandby(f.Status(), f.dir.Keys().Problems(), leaf, f.o.Env.Now())
 }
 
 // setProblem records the result of a background task, and logs a new problem.
@@ -100,7 +95,7 @@ func (f *Follower) keepMetrics(ctx context.Context) {
 		return
 	}
 	mux, registry := http.NewServeMux(), prometheus.NewRegistry()
-	registry.MustRegister(health.Collector(f.collect))
+	registry.MustRegister(health.StandbyCollector(f.assess))
 	mux.Handle("GET /metrics", promhttp.HandlerFor(registry, promhttp.HandlerOpts{}))
 	for ctx.Err() == nil {
 		serving := time.AfterFunc(retryPause, func() { f.setProblem(problemMetrics, nil) })
@@ -111,14 +106,4 @@ func (f *Follower) keepMetrics(ctx context.Context) {
 		}
 		wait.For(ctx, retryPause)
 	}
-}
-
-func (f *Follower) collect(w health.MetricWriter) {
-	s := f.assess()
-	w.Flag("holdfast_standby_connected", "Whether the standby is receiving data from its cluster.", s.State == admintypes.StateFollowing || s.State == admintypes.StateCopying)
-	w.Flag("holdfast_standby_diverged", "Whether the standby has stopped because its copy has diverged from the cluster's history.", s.State == admintypes.StateDiverged)
-	w.Flag("holdfast_standby_superseded", "Whether another cluster has taken over from the followed cluster.", s.Successor != "")
-	w.Gauge("holdfast_standby_covered_timestamp_seconds", "Unix time up to which the standby has all writes, or 0 before the first copy.", float64(max(s.Covered.Unix(), 0)))
-	w.Gauge("holdfast_standby_revision", "The etcd revision of the standby's copy.", float64(s.Revision))
-	w.Gauge("holdfast_standby_problems", "The number of problems that `holdfast follow status` lists.", float64(len(s.Problems)))
 }
