@@ -18,9 +18,6 @@ type Target struct {
 	// by the cluster CA. 0 accepts any member.
 	Member    uint64
 	Protocols []string // ALPN, in order of preference
-	// Claims, if not nil, receives the cluster ID in a member's certificate before the certificate
-	// is verified. The ID must never grant access.
-	Claims func(cluster uint64)
 }
 
 // Dial connects to address with mutual authentication. The connection is added to the registry, so
@@ -97,9 +94,6 @@ func (i *Identity) verifyServer(cs tls.ConnectionState, t Target) (*verifiedPeer
 	}
 	if len(cs.PeerCertificates) == 0 {
 		return nil, errNotAllowed
-	}
-	if cluster, _, ok := memberOf(cs.PeerCertificates[0]); ok && t.Claims != nil {
-		t.Claims(cluster)
 	}
 	p, err := i.current.Load().verify(cs.PeerCertificates, i.env.Now(), usage(true))
 	if err != nil {

@@ -3,6 +3,8 @@ package bootstrap
 import (
 	"encoding/json"
 	"errors"
+	"log/slog"
+	"net/http/httptest"
 	"testing"
 	"time"
 
@@ -318,5 +320,21 @@ func TestRestoredMemberDoesNotStartBesideRunningMajority(t *testing.T) {
 		if !errors.Is(err, c.want) {
 			t.Errorf("%s: got %v, want %v", name, err, c.want)
 		}
+	}
+}
+
+func TestForcedImportIsRefusedWhileUnverifiablePeerRuns(t *testing.T) {
+	t.Parallel()
+	peer := httptest.NewTLSServer(nil)
+	defer peer.Close()
+	cr := &Creator{Config: config.Etcd()}
+	cr.Env.Log = slog.New(slog.DiscardHandler)
+	own := peerapi.Offer{Cluster: 5, Member: 1, Members: peerapi.MemberList{{ID: 1}, {ID: 2, PeerURLs: []string{peer.URL}}}}
+	if _, err := cr.alone(t.Context(), own); !errors.Is(err, ErrOthersAnswer) {
+		t.Errorf("got %v, want %v", err, ErrOthersAnswer)
+	}
+	own.Members[1].PeerURLs = []string{"unixs://" + t.TempDir() + "/lost"}
+	if _, err := cr.alone(t.Context(), own); err != nil {
+		t.Errorf("the peer is lost, but the import failed: %v", err)
 	}
 }

@@ -3,6 +3,7 @@ package bootstrap
 import (
 	"cmp"
 	"context"
+	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -172,15 +173,15 @@ func (cr *Creator) alone(ctx context.Context, own peerapi.Offer) (*peerapi.Origi
 	if len(own.Members) == 1 {
 		return origin, nil
 	}
-	standings, _ := cr.askOthers(ctx, peerURLs(own.Members))
-	var answers []membership.Answer
+	standings, failures := cr.askOthers(ctx, peerURLs(own.Members))
+	answers := cr.Peers.Suspects(ctx, own.Cluster, slices.Collect(maps.Keys(failures)))
 	for url, s := range standings {
 		if s.Etcd || s.Cluster == own.Cluster || s.Offer != nil && s.Offer.Cluster == own.Cluster {
-			answers = append(answers, membership.Answer{Peer: url, Fact: membership.Running})
+			answers = append(answers, membership.Answer{Peer: "at " + url, Fact: membership.Running})
 		}
 	}
 	if d := membership.Decide(membership.Disk{Member: true}, membership.Config{Force: true}, answers); d.Action != membership.Force {
-		return nil, ErrOthersAnswer.WithHint("the running member is at %s. If all members have their data, start them without the flag. If the majority is permanently lost, first stop all other members", d.Peer)
+		return nil, ErrOthersAnswer.WithHint("the running member is %s. If all members have their data, start them without the flag. If the majority is permanently lost, first stop all other members", d.Peer)
 	}
 	cr.Env.Log.Warn("forced a new cluster with only this member; writes that only the other etcd members had are lost", "applied-index", own.Applied, "revision", own.Revision)
 	return origin, ctx.Err()

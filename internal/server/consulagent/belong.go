@@ -170,7 +170,7 @@ func (a *Agent) track(n *node.Node) error {
 		servers = append(servers, a.claims.list(a.env.Now())...)
 	}
 	own := a.standing(identity{})
-	answers := a.survey(a.ctx, own.identity, servers)
+	answers, _ := a.survey(a.ctx, own.identity, servers)
 	rivals := slices.ContainsFunc(answers, func(s standing) bool { return isRival(n, own, s) })
 	for _, s := range answers {
 		own.Leader = n.Raft().Leader != 0

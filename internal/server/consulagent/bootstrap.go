@@ -81,7 +81,8 @@ func (a *Agent) expected(p *formationState) (out []contact) {
 func (a *Agent) surveyAll(ctx context.Context, own standing) (others []standing, silent []contact) {
 	asked := []contact{own.contact}
 	for next := own.Sees; len(next) > 0; {
-		others, asked = addAnswers(others, a.survey(ctx, identity{}, next)...), append(asked, next...)
+		answers, _ := a.survey(ctx, identity{}, next)
+		others, asked = addAnswers(others, answers...), append(asked, next...)
 		next = nil
 		for _, s := range others {
 			for _, c := range s.Sees {

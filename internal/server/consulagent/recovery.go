@@ -16,6 +16,7 @@ import (
 	"holdfast.dev/holdfast/internal/server/joining"
 	"holdfast.dev/holdfast/internal/server/membership"
 	"holdfast.dev/holdfast/internal/server/node"
+	"holdfast.dev/holdfast/internal/server/peerapi"
 	"holdfast.dev/holdfast/internal/store/state"
 )
 
@@ -135,9 +136,12 @@ func (a *Agent) recover(ctx context.Context, m joining.Survivor) (alone bool, er
 	case <-ctx.Done():
 		return false, context.Cause(ctx)
 	}
+	decideForce := func(running []membership.Answer, failed []string) membership.Decision {
+		return membership.Decide(membership.Disk{Member: true}, membership.Config{Force: true}, append(running, peerapi.Dialer{}.Suspects(ctx, own.Cluster, failed)...))
+	}
 	if a.recovery.listed == nil {
-		d := membership.Decide(membership.Disk{Member: true}, membership.Config{Force: true}, runningMembers(own, m.Members, a.surveySurvivors(ctx, own, m.Members)))
-		if d.Action != membership.Force {
+		others, failed := a.surveySurvivors(ctx, own, m.Members)
+		if d := decideForce(runningMembers(own, m.Members, others), failed); d.Action != membership.Force {
 			return false, errOthersAnswer.WithHint("the running server is %s. If a majority of the servers remains, or another server was already forced, start this server without the flag. "+
 				"If the majority is permanently lost, first stop all other servers, or list the surviving servers in raft/peers.json", d.Peer)
 		}
@@ -145,11 +149,17 @@ func (a *Agent) recover(ctx context.Context, m joining.Survivor) (alone bool, er
 	}
 	listed := slices.DeleteFunc(slices.Clone(a.recovery.listed), func(l listedServer) bool { return l.is(own.contact) })
 	for lastLogged := ""; ; {
-		others := a.surveySurvivors(ctx, own, m.Members)
+		others, failed := a.surveySurvivors(ctx, own, m.Members)
+		v, why := decideRecovery(own, m.Members, listed, others)
+		if v == membership.Force {
+			if d := decideForce(nil, failed); d.Action != membership.Force {
+				v, why = membership.Wait, "a member may be running with a quorum: it is "+d.Peer
+			}
+		}
 		if ctx.Err() != nil { // the survey was canceled
 			return false, context.Cause(ctx)
 		}
-		switch v, why := decideRecovery(own, m.Members, listed, others); v {
+		switch v {
 		case membership.Force:
 			a.log.Warn("recovering the cluster with raft/peers.json", "reason", why)
 			return true, nil
@@ -183,7 +193,7 @@ func runningMembers(own standing, members []state.Member, others []standing) (an
 
 // surveySurvivors queries every known server address from gossip, the member list and
 // raft/peers.json.
-func (a *Agent) surveySurvivors(ctx context.Context, own standing, members []state.Member) []standing {
+func (a *Agent) surveySurvivors(ctx context.Context, own standing, members []state.Member) (others []standing, failed []string) {
 	servers := a.serversSeen()
 	for _, m := range members {
 		if at, err := netip.ParseAddrPort(hostOf(m.PeerURLs)); err == nil { // a member that is moving has no address

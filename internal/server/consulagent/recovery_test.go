@@ -1,6 +1,7 @@
 package consulagent_test
 
 import (
+	"crypto/x509"
 	"fmt"
 	"io"
 	"net/http"
@@ -11,6 +12,7 @@ import (
 
 	"holdfast.dev/holdfast/internal/base/config"
 	"holdfast.dev/holdfast/internal/testutil/clustertest/inprocess"
+	"holdfast.dev/holdfast/internal/testutil/testca"
 	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
@@ -294,4 +296,42 @@ func TestForceFlag(t *testing.T) {
 	sole.Launch()
 	sole.AwaitLog("was applied at an earlier start")
 	s.form("b", s.runs...)
+}
+
+func TestRecoveryDoesNotMistakeFailedHandshakeForSilence(t *testing.T) {
+	testkit.Slow(t)
+	t.Parallel()
+	files := func() config.ConsulTLS {
+		ca := testca.New(t, "servers")
+		server := ca.Issue("server.dc1.consul", func(c *x509.Certificate) { c.DNSNames = append(c.DNSNames, c.Subject.CommonName) })
+		return config.ConsulTLS{CAFile: ca.CertFile(), CertFile: server.CertFile(), KeyFile: server.KeyFile(), VerifyIncoming: true, VerifyOutgoing: true, ServerName: "server.dc1.consul"}
+	}
+	for name, c := range map[string]struct{ cluster, survivor config.ConsulTLS }{
+		"another CA":                {files(), files()},
+		"only the cluster has TLS":  {cluster: files()},
+		"only the survivor has TLS": {survivor: files()},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			s := newServers(t, 2)
+			for _, r := range s.runs {
+				r.Config.Consul.RPCFiles = c.cluster
+			}
+			inprocess.Start(s.runs...)
+			sole := s.runs[0]
+			s.put(sole, "a")
+			sole.Stop()
+			sole.Config.Consul.RPCFiles, sole.Config.Bootstrap.ForceNewCluster = c.survivor, true
+			sole.Launch()
+			if err := sole.Wait(); err == nil || !strings.Contains(err.Error(), "another member of the cluster is running") {
+				t.Fatalf("got %v, want a refusal", err)
+			}
+			sole.Config.Bootstrap.ForceNewCluster = false
+			writePeers(t, sole)
+			sole.Launch()
+			sole.AwaitLog("which this member cannot identify")
+			s.runs[1].Stop()
+			s.form("a", sole)
+		})
+	}
 }

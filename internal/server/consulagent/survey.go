@@ -193,8 +193,9 @@ func (c *claims) list(now time.Time) (out []contact) {
 }
 
 // survey queries servers concurrently and returns one response for each other server that responds.
-// The method queries each address once, and skips this server's own address.
-func (a *Agent) survey(ctx context.Context, own identity, servers []contact) []standing {
+// The method queries each address once, and skips this server's own address. It also returns the
+// peer URLs at which the query failed.
+func (a *Agent) survey(ctx context.Context, own identity, servers []contact) (out []standing, failed []string) {
 	var distinct []contact
 	for _, c := range servers {
 		if len(distinct) < maxServers && c.Address != a.contact().Address && !slices.ContainsFunc(distinct, func(x contact) bool { return x.Address == c.Address }) {
@@ -202,16 +203,16 @@ func (a *Agent) survey(ctx context.Context, own identity, servers []contact) []s
 		}
 	}
 	answers, failures := membership.Survey(distinct, func(c contact) (standing, error) { return a.askStanding(ctx, own, c) })
-	var out []standing
 	for _, c := range distinct {
 		if s, err := answers[c], failures[c]; err != nil {
 			a.log.Debug("a server did not respond", "server", c.Name, "address", c.Address, "error", err, "hint", fault.From(err).Hint)
+			failed = append(failed, "http://"+c.Address)
 		} else if s.NodeID != a.config.Consul.NodeID {
 			s.at = c.Address
 			out = addAnswers(out, s)
 		}
 	}
-	return out
+	return out, failed
 }
 
 // addAnswers appends the responses in more, skipping servers that have already responded at another

@@ -199,8 +199,10 @@ func (s *ForcedStart) survey(ctx context.Context, members map[uint64]state.Membe
 		}
 	}
 	answers, _ := membership.Survey(peers, func(p peer) (a membership.Answer, _ error) {
-		if p.id != s.MemberID() && s.answersAt(ctx, p.id, p.url) {
-			a = membership.Answer{Peer: describe(members[p.id]) + ", at " + p.url, Fact: membership.Running}
+		if p.id != s.MemberID() {
+			a = s.ask(ctx, members[p.id], p.url)
+		}
+		if a.Fact == membership.Running {
 			cancel()
 		}
 		return a, nil
@@ -208,19 +210,19 @@ func (s *ForcedStart) survey(ctx context.Context, members map[uint64]state.Membe
 	return slices.Collect(maps.Values(answers))
 }
 
-// answersAt reports whether a member of this cluster is running at url. A certificate that names
-// the cluster is sufficient even if the handshake fails, because this member may have missed
-// renewals, CA rotations and replacements.
-func (s *ForcedStart) answersAt(ctx context.Context, member uint64, url string) bool {
-	dialer, claimed := s.Dialer(), false
-	dialer.Claims = func(cluster uint64) { claimed = cluster == s.ClusterID() }
-	conn, err := dialer.Dial(ctx, member, url)
-	if err != nil {
-		return claimed
+// ask finds out whether a member of this cluster is running at one of m's URLs.
+func (s *ForcedStart) ask(ctx context.Context, m state.Member, url string) membership.Answer {
+	if conn, err := s.Dialer().Dial(ctx, m.ID, url); err == nil {
+		defer conn.Close()
+		defer context.AfterFunc(ctx, func() { _ = conn.Close() })()
+		switch responds, belongs := s.Store.AnswersAt(conn); {
+		case belongs, s.Dialer().Secured: // the handshake has verified the cluster ID
+			return membership.Answer{Peer: describe(m) + ", at " + url, Fact: membership.Running}
+		case responds:
+			return membership.Answer{}
+		}
 	}
-	defer conn.Close()
-	defer context.AfterFunc(ctx, func() { _ = conn.Close() })()
-	return claimed || s.Store.AnswersAt(conn)
+	return s.Dialer().Suspect(ctx, s.ClusterID(), url)
 }
 
 // knownMembers is the cluster membership according to a stopped member's state and log.

@@ -1,10 +1,13 @@
 package joining_test
 
 import (
+	"net/url"
 	"testing"
 	"time"
 
+	"holdfast.dev/holdfast/internal/base/config"
 	"holdfast.dev/holdfast/internal/testutil/clustertest/inprocess"
+	"holdfast.dev/holdfast/internal/testutil/testca"
 	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
@@ -58,6 +61,39 @@ func TestForceIgnoresUnrelatedServerAtLostAddress(t *testing.T) {
 	unrelated.Start()
 
 	survivor.Config.Bootstrap.ForceNewCluster = true
+	survivor.Start()
+	inprocess.WantKey(t, survivor.Client(), "k", "v")
+}
+
+func TestForceWithCertificateFiles(t *testing.T) {
+	testkit.Slow(t)
+	t.Parallel()
+	ours, other := testca.New(t, "ours"), testca.New(t, "other")
+	files := func(issuer, trusted *testca.Pair) config.TLSFiles {
+		peer := issuer.Issue("peer")
+		return config.TLSFiles{CertFile: peer.CertFile(), KeyFile: peer.KeyFile(), ClientCertAuth: true, TrustedCAFile: trusted.CertFile()}
+	}
+	start := func(n int, listen ...url.URL) []*inprocess.Member {
+		members := inprocess.NewEtcd(t, n, func(_ int, c *config.Config) {
+			c.TLS.Peer = files(ours, ours)
+			c.Listen.Peer = config.MustURLs("https://" + append(listen, c.Listen.Peer...)[0].Host)
+		})
+		inprocess.Start(members...)
+		return members
+	}
+	members := start(2)
+	survivor, running := members[0], members[1]
+	inprocess.Put(t, survivor.Client(), "k", "v")
+	survivor.Stop()
+	for _, survivor.Config.TLS.Peer = range []config.TLSFiles{files(other, ours), files(ours, other)} {
+		rearmForce(survivor)
+		survivor.StartFails("another member of the cluster is running")
+	}
+
+	running.Stop()
+	start(1, running.Config.Listen.Peer...) // identifies itself as another cluster
+	survivor.Config.TLS.Peer = files(ours, ours)
+	rearmForce(survivor)
 	survivor.Start()
 	inprocess.WantKey(t, survivor.Client(), "k", "v")
 }

@@ -6,15 +6,18 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"maps"
 	"net"
 	"net/http"
 	"net/netip"
 	"net/url"
+	"slices"
 	"strings"
 	"time"
 
 	"holdfast.dev/holdfast/internal/base/config"
 	"holdfast.dev/holdfast/internal/security/authn"
+	"holdfast.dev/holdfast/internal/server/membership"
 )
 
 // Dialer connects to other members using this member's identity.
@@ -24,7 +27,6 @@ type Dialer struct {
 	Enrolled *authn.Enrolled // if not nil, decides whether a plaintext peer URL is dialed with TLS
 	Local    string          // local address to connect from; empty means any
 	Secured  bool            // reject plaintext peer URLs
-	Claims   func(uint64)    // see authn.Target
 }
 
 // NewDialer returns the Dialer of a member with this configuration.
@@ -52,23 +54,58 @@ var errNoTLS = errors.New("peer TLS is not configured on this member")
 // address.
 var errNoAddress = errors.New("the member currently has no address in the member list")
 
+// route parses a peer URL, and returns the dialer for it.
+func (d Dialer) route(rawURL string) (*url.URL, *net.Dialer, error) {
+	u, err := url.Parse(rawURL)
+	if err != nil {
+		return nil, nil, err
+	}
+	if strings.HasSuffix(u.Hostname(), ".invalid") { // placeholder for a member that is being replaced or has moved
+		return nil, nil, errNoAddress
+	}
+	dialer := &net.Dialer{Timeout: 5 * time.Second}
+	if network, _ := config.Socket(*u); d.Local != "" && network != "unix" {
+		dialer.LocalAddr = &net.TCPAddr{IP: net.ParseIP(d.Local)}
+	}
+	return u, dialer, nil
+}
+
+// Suspect examines a member's URL after a query has failed, and before a forced recovery. A stopped
+// member may have missed renewals and CA rotations, so the failure does not show that its peer is
+// gone. Any server that responds counts as a member of cluster, unless its certificate rules that
+// out. Certificates from files name no cluster, and therefore cannot do so.
+func (d Dialer) Suspect(ctx context.Context, cluster uint64, rawURL string) (a membership.Answer) {
+	ctx, cancel := context.WithTimeout(ctx, standingTime)
+	defer cancel()
+	u, dialer, err := d.route(rawURL)
+	if err != nil {
+		return a
+	}
+	network, address := config.Socket(*u)
+	conn, err := dialer.DialContext(ctx, network, address)
+	if err != nil {
+		return a
+	}
+	defer conn.Close()
+	if claimed, responded := authn.Glimpse(ctx, conn, u.Hostname()); responded && (claimed == cluster || claimed == 0 && !d.Secured) {
+		a.Fact, a.Peer = membership.Running, "probably the server at "+address+", which this member cannot identify (compare their certificates and TLS settings; if that server is unrelated, block its address)"
+	}
+	return a
+}
+
+// Suspects calls Suspect for all URLs concurrently.
+func (d Dialer) Suspects(ctx context.Context, cluster uint64, urls []string) []membership.Answer {
+	answers, _ := membership.Survey(urls, func(u string) (membership.Answer, error) { return d.Suspect(ctx, cluster, u), nil })
+	return slices.SortedFunc(maps.Values(answers), func(a, b membership.Answer) int { return strings.Compare(a.Peer, b.Peer) })
+}
+
 // Dial connects to a member at one of its peer URLs.
 func (d Dialer) Dial(ctx context.Context, member uint64, rawURL string) (net.Conn, error) {
-	u, err := url.Parse(rawURL)
+	u, dialer, err := d.route(rawURL)
 	if err != nil {
 		return nil, err
 	}
-	if strings.HasSuffix(u.Hostname(), ".invalid") { // placeholder for a member that is being replaced or has moved
-		return nil, errNoAddress
-	}
-	dialer := &net.Dialer{Timeout: 5 * time.Second}
-	if d.Local != "" {
-		dialer.LocalAddr = &net.TCPAddr{IP: net.ParseIP(d.Local)}
-	}
 	network, address := config.Socket(*u)
-	if network == "unix" {
-		dialer.LocalAddr = nil
-	}
 	if !config.Secure(*u) {
 		if d.Secured {
 			return nil, fmt.Errorf("peer URL %s is plaintext, but `holdfast server` requires TLS between members", rawURL)
@@ -81,7 +118,7 @@ func (d Dialer) Dial(ctx context.Context, member uint64, rawURL string) (net.Con
 	if d.Identity == nil {
 		return nil, fmt.Errorf("peer %s: %w (--peer-cert-file, --peer-key-file)", rawURL, errNoTLS)
 	}
-	return d.Identity.Dial(ctx, dialer, address, authn.Target{Network: network, Host: u.Hostname(), Member: member, Protocols: []string{authn.PeerProtocol}, Claims: d.Claims})
+	return d.Identity.Dial(ctx, dialer, address, authn.Target{Network: network, Host: u.Hostname(), Member: member, Protocols: []string{authn.PeerProtocol}})
 }
 
 // handshakeTime is the time allowed for the TLS handshake, in addition to the connect timeout.

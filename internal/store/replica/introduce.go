@@ -194,10 +194,11 @@ func (l *link) responds() bool {
 // process that runs an older release.
 func (s *Store) RunsAt(conn net.Conn) bool { return s.probe(conn) == refusedDuplicate }
 
-// AnswersAt reports whether any member of this store's cluster is at the other end of conn.
-func (s *Store) AnswersAt(conn net.Conn) bool {
+// AnswersAt reports whether a member responds at the other end of conn, and whether it belongs to
+// this store's cluster.
+func (s *Store) AnswersAt(conn net.Conn) (responds, belongs bool) {
 	v := s.probe(conn)
-	return v != verdictAccepted && v != refusedCluster
+	return v != verdictAccepted, v != verdictAccepted && v != refusedCluster
 }
 
 // probe sends a hello addressed from this member to itself, which every member rejects, and returns

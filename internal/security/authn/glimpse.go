@@ -1,0 +1,24 @@
+package authn
+
+import (
+	"context"
+	"crypto/tls"
+	"net"
+)
+
+// Glimpse starts a TLS handshake on raw and abandons it before anything is authenticated. It reports
+// whether the server responded at all, and returns the cluster ID in the server's certificate, or 0.
+// The ID is not verified, so it must never grant access.
+func Glimpse(ctx context.Context, raw net.Conn, host string) (cluster uint64, responded bool) {
+	config := clientConfig(nil, settings{min: tls.VersionTLS12}, &material{}, func(cs tls.ConnectionState) error {
+		if len(cs.PeerCertificates) > 0 {
+			cluster, _, _ = memberOf(cs.PeerCertificates[0])
+		}
+		return errNotAllowed
+	})
+	config.ServerName, config.NextProtos = host, []string{PeerProtocol}
+	c := &conn{Conn: raw, budget: handshakeBytes}
+	defer context.AfterFunc(ctx, func() { _ = raw.Close() })()
+	_ = tls.Client(c, config).Handshake() // always fails
+	return cluster, c.budget < handshakeBytes
+}
