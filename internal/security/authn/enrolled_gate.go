@@ -32,6 +32,12 @@ func (g *Gate) acceptSwitching(ctx context.Context, c *conn) (*route, net.Conn, 
 		if h = g.enrolledHello(hello, EnrollProtocol, NodeProtocol, PeerProtocol, AgentProtocol); h == nil || len(m.own) == 0 {
 			return nil, errNotServed
 		}
+		if h.protocol == PeerProtocol && m.RequireTLS && len(m.Roots) == 0 {
+			// A server that awaits approval can have no peers. It sends no alert, because any
+			// response to Glimpse would prevent the recovery that its approval depends on.
+			c.Close()
+			return nil, errNotEnrolled
+		}
 		return h.config(m.own), nil
 	}))
 	if err := secured.HandshakeContext(ctx); err != nil {

@@ -250,3 +250,25 @@ func TestExpiredNodeIsDisconnected(t *testing.T) {
 	}
 	closedByServer(t, "an expired certificate", c)
 }
+
+func TestGlimpseIgnoresOnlyServersThatCanHaveNoPeers(t *testing.T) {
+	t.Parallel()
+	ca := enrolledPair(t, Pair{}, "ca", "", time.Hour)
+	own := enrolledPair(t, ca, "s", ServerUnit, time.Hour)
+	for name, state := range map[string]EnrolledState{
+		"approved":   strictState(own, ca),
+		"plaintext":  {},
+		"migrating":  {Own: own, AcceptTLS: true},
+		"unapproved": {Own: own, AcceptTLS: true, DialTLS: true, RequireTLS: true},
+	} {
+		address, _ := enrolledGate(t, enrolledIn(t, EnrolledOptions{}, state), nil)
+		c, err := net.Dial("tcp", address)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if _, responded := Glimpse(t.Context(), c, "127.0.0.1"); responded != (name != "unapproved") {
+			t.Errorf("%s: responded = %t", name, responded)
+		}
+		c.Close()
+	}
+}
