@@ -20,6 +20,7 @@ import (
 	"holdfast.dev/holdfast/internal/base/config"
 	"holdfast.dev/holdfast/internal/security/authn"
 	"holdfast.dev/holdfast/internal/testutil/clustertest/inprocess"
+	"holdfast.dev/holdfast/internal/testutil/testca"
 	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
@@ -182,4 +183,16 @@ func TestMetrics(t *testing.T) {
 	shows("holdfast_standby_connected 0")
 	b.mustTakeOver(true) // the member gets the port
 	shows("holdfast_backup_scheduled 0")
+}
+
+func TestReadLeafIgnoresPendingRenewal(t *testing.T) {
+	t.Parallel()
+	file := testca.New(t, "ca").Issue("standby").CertFile()
+	must(t, os.WriteFile(file+".renewed", []byte("pending"), 0o600))
+	if leaf := readLeaf(file); leaf == nil || leaf.Subject.CommonName != "standby" {
+		t.Error("readLeaf did not return the installed certificate")
+	}
+	if readLeaf(file+".missing") != nil {
+		t.Error("readLeaf returned a certificate for a missing file")
+	}
 }

@@ -2,6 +2,7 @@ package standby
 
 import (
 	"context"
+	"crypto/x509"
 	"errors"
 	"maps"
 	"net/http"
@@ -13,9 +14,10 @@ import (
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 
 	"holdfast.dev/holdfast/internal/api/admintypes"
-	"holdfast.dev/holdfast/internal/api/hostcert"
 	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/base/userfile"
 	"holdfast.dev/holdfast/internal/base/wait"
+	"holdfast.dev/holdfast/internal/security/pemfile"
 	"holdfast.dev/holdfast/internal/server/failover"
 	"holdfast.dev/holdfast/internal/server/health"
 )
@@ -47,9 +49,17 @@ func (f *Follower) Status() admintypes.StandbyStatus {
 
 // assess is like Status, but includes the problems of the standby's keys and certificate.
 func (f *Follower) assess() admintypes.StandbyStatus {
-	from := f.dir.From()
-	leaf, _, _ := hostcert.Store{Cert: from.CertFile, Key: from.KeyFile, KeyText: from.Key, CA: from.CAFile}.Pair() // keepAccess reports unusable files
-	return health.AssessStandby(f.Status(), f.dir.Keys().Problems(), leaf, f.o.Env.Now())
+	return health.AssessStandby(f.Status(), f.dir.Keys().Problems(), readLeaf(f.dir.From().CertFile), f.o.Env.Now())
+}
+
+// readLeaf returns the first certificate in file, or nil; keepAccess reports unusable files. Unlike
+// hostcert.Store, it does not complete a pending renewal, which would race with keepAccess.
+func readLeaf(file string) *x509.Certificate {
+	text, _ := userfile.ReadFile(file, pemfile.MaxSize)
+	if chain, _ := pemfile.Certificates(text, pemfile.Known); len(chain) > 0 {
+		return chain[0]
+	}
+	return nil
 }
 
 // setProblem records the result of a background task, and logs a new problem.
