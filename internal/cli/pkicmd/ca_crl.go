@@ -2,6 +2,7 @@ package pkicmd
 
 import (
 	"bytes"
+	"context"
 	"crypto/x509"
 	"crypto/x509/pkix"
 	"encoding/pem"
@@ -105,7 +106,7 @@ as DER if its name ends in .crl or .der.`,
 				_, err := cmd.OutOrStdout().Write(list)
 				return err
 			}
-			err = atomicfile.Export(out, list)
+			err = exportCRL(cmd.Context(), out, list)
 			if failed, ok := errors.AsType[*fs.PathError](err); ok {
 				return fmt.Errorf("--out %s: %w", out, failed.Err)
 			}
@@ -116,6 +117,21 @@ as DER if its name ends in .crl or .der.`,
 	cmd.Flags().BoolVar(&delta, "delta", false, "print the delta CRL, which contains only recent revocations (see holdfast ca delta)")
 	t.flags(cmd, "pem", "der", "json")
 	return cmd
+}
+
+// exportCRL writes list to file. A pipe blocks until it has a reader, or until ctx is canceled.
+func exportCRL(ctx context.Context, file string, list []byte) error {
+	if info, err := os.Stat(file); err != nil || info.Mode()&fs.ModeNamedPipe == 0 {
+		return atomicfile.Export(file, list)
+	}
+	done := make(chan error, 1)
+	go func() { done <- atomicfile.Export(file, list) }()
+	select {
+	case err := <-done:
+		return err
+	case <-ctx.Done():
+		return fmt.Errorf("waiting for a program to read the pipe %s: %w", file, ctx.Err())
+	}
 }
 
 // checkSingleCRL returns an error if overwriting out would drop the revocations of the CA's
