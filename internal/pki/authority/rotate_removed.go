@@ -168,16 +168,21 @@ func (rm *Removals) revokeRemoved(ctx context.Context) error {
 		if !ok || current[member] {
 			continue
 		}
-		if err := errors.Join(rm.noteRemoval(ctx, kv, member), rm.revokeRemovedOne(ctx, kv, c, member)); err != nil {
+		// The revocation must not wait for the note. The row remains until both have succeeded.
+		var forget []state.Op
+		if err = rm.noteRemoval(ctx, kv, member); err == nil {
+			forget = append(forget, caspace.Delete(kv.Key))
+		}
+		if err := errors.Join(err, rm.revokeRemovedOne(ctx, c, member, forget)); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// revokeRemovedOne revokes one certificate of a removed member and deletes its heldByKey row, in
-// one transaction.
-func (rm *Removals) revokeRemovedOne(ctx context.Context, row *mvcc.KV, c policy.Certificate, member uint64) error {
+// revokeRemovedOne revokes one certificate of a removed member and applies forget, in one
+// transaction.
+func (rm *Removals) revokeRemovedOne(ctx context.Context, c policy.Certificate, member uint64, forget []state.Op) error {
 	if err := rm.o.Core.RecordControl(rm.o.System, actionRevoke, fmt.Sprintf("certificate %s/%s of the removed member %016x", c.Issuer, c.Serial, member)); err != nil {
 		return err
 	}
@@ -185,11 +190,10 @@ func (rm *Removals) revokeRemovedOne(ctx context.Context, row *mvcc.KV, c policy
 	if err != nil {
 		return err
 	}
-	forget := caspace.Delete(row.Key)
 	_, err = rm.o.Core.Txn(ctx, rm.o.System, &state.Txn{
 		Space: mvcc.SpaceCA, Compare: []state.Compare{caspace.Absent(revoked.Key)},
-		Success: []state.Op{{Put: revoked}, {Put: caspace.Put(changedKey(c.Issuer), nil)}, forget},
-		Failure: []state.Op{forget},
+		Success: append([]state.Op{{Put: revoked}, {Put: caspace.Put(changedKey(c.Issuer), nil)}}, forget...),
+		Failure: forget,
 	}, false)
 	return err
 }
