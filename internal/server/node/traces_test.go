@@ -2,6 +2,7 @@ package node_test
 
 import (
 	"context"
+	"crypto/x509"
 	"encoding/hex"
 	"fmt"
 	"io"
@@ -216,7 +217,8 @@ func TestSecuredTraces(t *testing.T) {
 	m := inprocess.NewServer(t, "one")
 	m.Config.Listen.Consul = config.MustURLs("https://" + inprocess.Address(t))
 	m.Config.Tracing.Endpoint, m.Config.Tracing.SamplingRate = "https://"+c.address, config.AllRequests
-	m.Start() // the collector's CA is none of the system's
+	_, _ = x509.SystemCertPool() // loading the roots must not use up the export's timeout
+	m.Start()                    // the collector's CA is none of the system's
 	_, err = m.Client().Put(inprocess.Context(t), "secret-key", "secret-value")
 	testkit.Check(t, err)
 	m.AwaitLog("failed to send traces to the collector")

@@ -18,6 +18,7 @@ import (
 func TestAdministrationByUsers(t *testing.T) {
 	t.Parallel()
 	m := inprocess.NewEtcd(t, 1)[0]
+	m.Config.Auth.BcryptCost = 4 // the default is very slow under the race detector
 	m.Start()
 	cl := inprocess.Dial(t, m)
 	ask := func(method, path, token string) int {
