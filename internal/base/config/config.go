@@ -66,6 +66,8 @@ type Config struct {
 	// HOLDFAST_JOIN. An empty member then never bootstraps a new cluster.
 	MustJoin bool `yaml:"-"`
 
+	// Cluster lets every member start with the same configuration; see `holdfast init`.
+	Cluster Cluster `yaml:"cluster,omitempty"`
 	// Seal configures encryption at rest.
 	Seal Seal `yaml:"seal"`
 	// Audit configures which key accesses are written to the audit log, in addition to the events

@@ -41,6 +41,7 @@ func (c *Config) ReadFile(path string) error {
 		return fmt.Errorf("%s: %w", path, err)
 	}
 	c.file = &file{name: path}
+	c.Cluster.resolve(path)
 	docs, _ := userfile.YAML(data) // Read has already reported any error
 	for _, doc := range docs {
 		sections, _ := userfile.Entries(doc)

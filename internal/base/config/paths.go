@@ -21,7 +21,7 @@ func (s Seal) Source() (provider, at string, err error) {
 // EachPath calls visit for each local path that is set in c. The function may modify the path.
 func (c *Config) EachPath(visit func(path *string) error) error {
 	d := &c.Bootstrap.Discovery
-	paths := []*string{&c.DataDir, &c.Bootstrap.WALDir, &c.JoinFile, &c.Seal.EncryptionConfig, &c.Tracing.CAFile, &d.CertFile, &d.KeyFile, &d.CACertFile}
+	paths := []*string{&c.DataDir, &c.Bootstrap.WALDir, &c.JoinFile, &c.Cluster.SecretFile, &c.Cluster.Restore.CodeFile, &c.Seal.EncryptionConfig, &c.Tracing.CAFile, &d.CertFile, &d.KeyFile, &d.CACertFile}
 	for _, t := range []*TLSFiles{&c.TLS.Client, &c.TLS.Peer} {
 		paths = append(paths, &t.CertFile, &t.KeyFile, &t.ClientCertFile, &t.ClientKeyFile, &t.TrustedCAFile, &t.CRLFile)
 	}

@@ -145,7 +145,7 @@ func (c *Config) validateServer() error {
 	if len(c.Listen.Client) == 0 || len(c.Listen.Peer) == 0 {
 		return errors.New("listen.client and listen.peer must not be empty")
 	}
-	return nil
+	return c.Cluster.Validate()
 }
 
 func (c *Config) validateEtcd() (warnings []string, err error) {

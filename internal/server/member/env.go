@@ -40,6 +40,8 @@ type Env struct {
 	// ShowRecoveryCode displays a recovery code once on a terminal. If ShowRecoveryCode is nil, no
 	// code is created.
 	ShowRecoveryCode func(code string)
+	// Waiting, if not nil, is told why a listed member cannot start or serve yet.
+	Waiting func(reason string)
 	// TPM is the device of the host's TPM 2.0, or empty if there is none.
 	TPM string
 	// ServerCommand is true if `holdfast server` has started the member, and not `holdfast follow`.
