@@ -15,6 +15,13 @@ var (
 	ErrBadRequest  = fault.New(fault.Invalid, "malformed request")
 )
 
+// Refusals of a host that has proved a join secret.
+var (
+	ErrSecretRevoked = fault.New(fault.Denied, "the join secret has been revoked")
+	ErrKeptOut       = fault.New(fault.Denied, "an admin removed this member")
+	ErrPlaceTaken    = fault.New(fault.Conflict, "a reachable member has this name or address")
+)
+
 // ErrKeyCompromised is returned for a request that contains, or is signed with, a compromised key.
 var ErrKeyCompromised = fault.New(fault.Denied, "the key was revoked as compromised")
 

@@ -37,7 +37,7 @@ type tokenRecord struct {
 	Silent []string `json:"silent"`
 }
 
-// Joining creates join tokens and admits new members that present a token.
+// Joining manages join tokens and join secrets, and admits the members that hold them.
 type Joining struct {
 	*base
 	own     *ClusterIssuers
@@ -61,7 +61,7 @@ func (j *Joining) CreateToken(ctx context.Context, who policy.Principal, life ti
 		return certs.Token{}, err
 	}
 	hash := token.Hash()
-	record := tokenRecord{Hash: hash[:], Expires: j.o.Now().Add(life), By: who.String(), Parent: ParentOf(who), Created: j.o.Now().UTC().Truncate(time.Second), Silent: j.unreachableMembers()}
+	record := tokenRecord{Hash: hash[:], Expires: j.o.Now().Add(life), By: who.String(), Parent: ParentOf(who), Created: j.now(), Silent: j.unreachableMembers()}
 	if err := j.o.Core.RecordControl(who, actionToken, token.String()); err != nil {
 		return certs.Token{}, err
 	}
@@ -106,15 +106,8 @@ func (j *Joining) Admit(ctx context.Context, r pkitypes.JoinRequest) (*pkitypes.
 		return nil, pkitypes.ErrBadToken
 	}
 	NoteCredential(ctx, token.String(), false)
-	peer, err := certs.ParseRequest(r.PeerCSR)
+	peer, serve, err := parseJoin(r)
 	if err != nil {
-		return nil, pkitypes.ErrBadRequest.WithHint("%v", err)
-	}
-	serve, err := certs.ParseRequest(r.ServeCSR)
-	if err != nil {
-		return nil, pkitypes.ErrBadRequest.WithHint("%v", err)
-	}
-	if err := checkJoin(r); err != nil {
 		return nil, err
 	}
 	sum := sha256.Sum256(peer.RawSubjectPublicKeyInfo)
@@ -127,6 +120,17 @@ func (j *Joining) Admit(ctx context.Context, r pkitypes.JoinRequest) (*pkitypes.
 		return nil, err
 	}
 	return j.answerJoin(ctx, r, member, members, peer, serve)
+}
+
+// parseJoin validates r and returns its CSRs.
+func parseJoin(r pkitypes.JoinRequest) (peer, serve *x509.CertificateRequest, err error) {
+	if peer, err = certs.ParseRequest(r.PeerCSR); err == nil {
+		serve, err = certs.ParseRequest(r.ServeCSR)
+	}
+	if err != nil {
+		return nil, nil, pkitypes.ErrBadRequest.WithHint("%v", err)
+	}
+	return peer, serve, checkJoin(r)
 }
 
 func checkJoin(r pkitypes.JoinRequest) error {
@@ -166,7 +170,7 @@ func (j *Joining) claim(ctx context.Context, token certs.Token, key [sha256.Size
 			}
 			return &record, nil
 		}
-		record.Key, record.Used = key[:], j.o.Now().UTC().Truncate(time.Second)
+		record.Key, record.Used = key[:], j.now()
 		// A joining member has no certificate yet, so the audit event identifies it by its public
 		// key.
 		if err := j.o.Core.RecordControl(policy.Principal{}, actionAdmit, fmt.Sprintf("%v for the key %x", token, key)); err != nil {

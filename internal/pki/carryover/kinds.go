@@ -29,6 +29,7 @@ func Kinds() []Kind {
 		{Prefix: "revoked/", Merge: (*Merger).revocation},
 		{Prefix: "compromised/", Merge: (*Merger).compromisedKey},
 		{Prefix: "line/", Merge: (*Merger).renewals},
+		{Prefix: "join-secret/"},
 		{Prefix: "grant/", Merge: (*Merger).grant},
 		{Prefix: "acme/account/", Merge: (*Merger).acmeAccount, Tracked: true},
 		{Prefix: "acme/key/", Merge: (*Merger).acmeKey, Tracked: true},
