@@ -126,7 +126,7 @@ func (s *Service) checkAll(ctx context.Context, now time.Time) error {
 	}
 	s.updateProgress(func(p *backuptypes.Progress) { p.Missing = missing })
 	if c.history == 0 || c.base.Index != 0 && !c.intact(cluster) {
-		if err := s.resume(ctx, cluster, now); err != nil {
+		if err := s.resume(ctx, plan, now); err != nil {
 			return err
 		}
 	}
@@ -165,8 +165,8 @@ func (c *chain) losses(cluster *backupplan.Cluster) (gap *backuptypes.Gap, aband
 
 // resume continues the chain from the files at the destination, provided that they are unbroken and
 // belong to this cluster's history. Otherwise the next backup is a full backup.
-func (s *Service) resume(ctx context.Context, cluster *backupplan.Cluster, now time.Time) error {
-	c, k := &s.chain, &s.chain.checks
+func (s *Service) resume(ctx context.Context, plan *backupplan.Plan, now time.Time) error {
+	c, k, cluster := &s.chain, &s.chain.checks, plan.Cluster(s.o.Cluster)
 	if err := s.catchUp(ctx); err != nil {
 		return err
 	}
@@ -184,11 +184,15 @@ func (s *Service) resume(ctx context.Context, cluster *backupplan.Cluster, now t
 		}
 		k.overtaken = now
 	}
+	deployed, err := s.readJSON(ctx, DeploymentRow, true, new(deployment))
+	if err != nil {
+		return err
+	}
 	working := c.history != 0
 	s.cancelFull()
 	c.at, c.base, c.tip = state.Position{}, backupfile.Name{}, backupfile.Name{}
 	if h == nil {
-		c.history = nextHistory(cluster)
+		c.history = nextHistory(plan, cluster, deployed)
 	} else {
 		c.history = h.ID
 		s.continueFiles(h)
@@ -261,12 +265,15 @@ func positionOf(i backupfile.Info) state.Position {
 	return state.Position{Index: i.Index, Term: i.Term, Digest: i.Digest, Origin: i.Origin}
 }
 
-// nextHistory returns an ID that sorts after all histories of a cluster.
-func nextHistory(cluster *backupplan.Cluster) backuptypes.History {
+// nextHistory returns an ID that sorts after all histories of a cluster, or of all clusters if
+// all is set. backupplan.Plan.Latest relies on the latter.
+func nextHistory(plan *backupplan.Plan, cluster *backupplan.Cluster, all bool) backuptypes.History {
 	var newest backuptypes.History
-	if cluster != nil {
-		for _, h := range cluster.Histories {
-			newest = max(newest, h.ID)
+	for _, c := range plan.Clusters {
+		for _, h := range c.Histories {
+			if all || c == cluster {
+				newest = max(newest, h.ID)
+			}
 		}
 	}
 	var random [4]byte

@@ -21,7 +21,7 @@ var errDrillSchedule = fault.New(fault.Conflict, "this cluster is a drill, so it
 // delete the backup keys, so that no file of the drill passes for a backup of that cluster.
 func MarkDrill(of uint64) []state.Request {
 	out := []state.Request{&state.Put{Space: mvcc.SpaceCA, Key: []byte(DrillRow), Value: fmt.Appendf(nil, "%016x", of)}}
-	for _, row := range []string{RecoveryRow, RootKeyRow, NextRootKeyRow, plainSignerRow, sealedSignerRow, successionRow} {
+	for _, row := range []string{RecoveryRow, RootKeyRow, NextRootKeyRow, plainSignerRow, sealedSignerRow, successionRow, DeploymentRow} {
 		out = append(out, &state.Delete{Space: mvcc.SpaceCA, Span: storage.KeySpan([]byte(row))})
 	}
 	return out

@@ -37,23 +37,31 @@ func (s *Service) checkRotationLevel(ctx context.Context) error {
 
 // nextSigner generates the successor of signer and adds the rows that activate it to rows.
 func (s *Service) nextSigner(ctx context.Context, signer ed25519.PrivateKey, rows map[string][]byte) (ed25519.PrivateKey, error) {
-	var succession backupfile.Succession
-	if _, err := s.readJSON(ctx, successionRow, true, &succession); err != nil {
-		return nil, err
-	}
-	public, next, err := ed25519.GenerateKey(nil)
+	_, next, err := ed25519.GenerateKey(nil)
 	if err != nil {
 		return nil, err
 	}
-	if rows[successionRow], err = json.Marshal(succession.Add(signer, public)); err != nil {
-		return nil, err
+	return next, s.signerRows(ctx, signer, next, rows)
+}
+
+// signerRows adds the rows that replace signer, which may be nil, with next.
+func (s *Service) signerRows(ctx context.Context, signer, next ed25519.PrivateKey, rows map[string][]byte) (err error) {
+	if signer != nil {
+		var succession backupfile.Succession
+		if _, err := s.readJSON(ctx, successionRow, true, &succession); err != nil {
+			return err
+		}
+		public, _ := next.Public().(ed25519.PublicKey)
+		if rows[successionRow], err = json.Marshal(succession.Add(signer, public)); err != nil {
+			return err
+		}
 	}
 	if s.o.Secrets == nil {
 		rows[plainSignerRow] = next.Seed()
 	} else {
 		rows[sealedSignerRow], err = s.o.Secrets.Seal(signerPurpose, sealedSignerRow, next.Seed())
 	}
-	return next, err
+	return err
 }
 
 // readKeys fills o with a consistent set of keys. A recovery code accepts only files signed by its

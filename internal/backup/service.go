@@ -284,6 +284,11 @@ func (s *Service) fileOptions(ctx context.Context, r Request) (backupfile.Option
 	if err := s.readKeys(ctx, r.Local, &o); err != nil {
 		return o, err
 	}
+	var d deployment
+	if _, err := s.readJSON(ctx, DeploymentRow, true, &d); err != nil {
+		return o, err
+	}
+	o.Info.Deployments, o.Info.Founder = d.IDs, d.Founder
 	if s.o.Secret != nil {
 		o.Secrets.Cluster = s.o.Secret()
 	}

@@ -50,6 +50,12 @@ type Info struct {
 	Replaced  bool     `json:"replaced,omitempty"`  // the cluster is read-only because another cluster has taken over
 	Abandoned []string `json:"abandoned,omitempty"` // hexadecimal IDs of the successors that were given up
 
+	// Deployments has the recovery code IDs of the values that cluster.backup.public-key has had.
+	Deployments []string `json:"deployments,omitempty"`
+	// Founder is the cluster that took its signing key from that setting, and from which this
+	// cluster descends. It distinguishes unrelated clusters that started with the same files.
+	Founder uint64 `json:"founder,string,omitempty"`
+
 	padded bool // set only by ReadInfo; see CheckSize
 }
 

@@ -34,7 +34,7 @@ func (p *Plan) AbandonedBy(c *Cluster) *Cluster {
 		if other == c || other.Newest().Until().Before(began) {
 			continue
 		}
-		if slices.Contains(other.newestHeader().Abandoned, fmt.Sprintf("%016x", c.ID)) {
+		if slices.Contains(other.NewestHeader().Abandoned, fmt.Sprintf("%016x", c.ID)) {
 			return other
 		}
 	}
@@ -53,7 +53,7 @@ func (p *Plan) descendants(c *Cluster) []*Cluster {
 // outlives reports whether c has backed up new writes since the last backup of next, and has not
 // been made read-only by a successor.
 func (c *Cluster) outlives(next *Cluster) bool {
-	then, now := c.fileAtEndOf(next), c.newestHeader()
+	then, now := c.fileAtEndOf(next), c.NewestHeader()
 	return then != nil && then.Header != nil && then.Header.Revision != 0 && now.Revision > then.Header.Revision && !now.Replaced
 }
 
@@ -63,8 +63,8 @@ func (c *Cluster) fileAtEndOf(next *Cluster) *File {
 	return c.lastFile(func(f *File) bool { return f.Problem == nil && !f.Time.After(end) })
 }
 
-// newestHeader returns the last header that was read, or the zero value.
-func (c *Cluster) newestHeader() backupfile.Info {
+// NewestHeader returns the last header that was read, or the zero value.
+func (c *Cluster) NewestHeader() backupfile.Info {
 	if f := c.lastFile(func(f *File) bool { return f.Header != nil }); f != nil {
 		return *f.Header
 	}

@@ -3,6 +3,7 @@ package restore
 import (
 	"strings"
 
+	"holdfast.dev/holdfast/internal/backup"
 	"holdfast.dev/holdfast/internal/consul/gossipkeys"
 	"holdfast.dev/holdfast/internal/pki/carryover"
 )
@@ -28,6 +29,7 @@ var rowKinds = withPKI([]rowKind{
 
 	{prefix: "backup/root-key"},                             // the member re-encrypts the root key for the current recovery code
 	{prefix: "secret/encryption/"}, {prefix: "encryption/"}, // reverted together with the data
+	{prefix: backup.DeploymentRow},                                         // the leader updates it from its configuration
 	{prefix: "gossip-address/"}, {prefix: "succession"}, {prefix: "drill"}, // describe the original cluster
 
 	// The first entry of the new cluster deletes these rows. The report lists the last schedule and

@@ -166,6 +166,9 @@ func open(c *config.Config, env Env, offline bool) (*Dir, error) {
 	if err := seal.MakeDir(env.FS, d.Path(SealedFiles)); err != nil {
 		return nil, errors.Join(fmt.Errorf("data directory: %w", err), d.Close())
 	}
+	if err := d.endAttempt(); err != nil {
+		return nil, errors.Join(err, d.Close())
+	}
 	return d, nil
 }
 

@@ -1,6 +1,7 @@
 package datadir
 
 import (
+	"cmp"
 	"errors"
 	"io/fs"
 	"slices"
@@ -137,3 +138,46 @@ func (d *Dir) Filled() error {
 
 // sync syncs the entries of the directory, or of a subdirectory, to disk.
 func (d *Dir) sync(elem ...string) error { return seal.SyncDir(d.env.FS, d.Path(elem...)) }
+
+// attemptName is the file in SealedFiles that lists the files that existed before Attempt.
+const attemptName = "before-restore"
+
+// Attempt calls create, which creates a member in the open, empty directory. If create fails or
+// the process crashes before the member exists, the keys and the data that it stored are removed.
+func (d *Dir) Attempt(create func() error) error {
+	if err := d.endAttempt(); err != nil {
+		return err
+	}
+	names, err := d.env.FS.List(d.Path(SealedFiles))
+	if err == nil {
+		err = d.StoreJSON(attemptName, names)
+	}
+	if err != nil {
+		return err
+	}
+	return cmp.Or(create(), d.endAttempt())
+}
+
+func (d *Dir) endAttempt() error {
+	var before []string
+	if ok, err := d.LoadJSON(attemptName, &before); !ok {
+		return err
+	}
+	member, err1 := replica.Exists(d.env.FS, d.dir)
+	names, err2 := d.env.FS.List(d.Path(SealedFiles))
+	if err := cmp.Or(err1, err2); err != nil {
+		return err
+	}
+	if !member {
+		err := d.clear(SealedFiles, auditName, "CREATING")
+		for _, name := range names {
+			if name != attemptName && !slices.Contains(before, name) {
+				err = errors.Join(err, d.Remove(name))
+			}
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return d.Remove(attemptName)
+}

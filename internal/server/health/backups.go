@@ -4,10 +4,17 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"slices"
+	"strings"
 	"time"
 
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/api/backuptypes"
+	"holdfast.dev/holdfast/internal/backup"
+	"holdfast.dev/holdfast/internal/backup/backupfile"
+	"holdfast.dev/holdfast/internal/base/config"
+	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/base/shell"
 	"holdfast.dev/holdfast/internal/server/failover"
 	"holdfast.dev/holdfast/internal/server/member"
 )
@@ -31,6 +38,7 @@ func (m *Monitor) checkBackups(ctx context.Context, a *assessment) {
 		return
 	}
 	a.Backups = b
+	configured := m.checkConfiguredBackups(ctx, a)
 	switch {
 	case b.Schedule != nil:
 		a.Needs = append(a.Needs, backupNeeds(b, a.now)...)
@@ -39,11 +47,54 @@ func (m *Monitor) checkBackups(ctx context.Context, a *assessment) {
 			a.problem(needBackupRelease, old.Name+" runs an earlier release that does not take backups, so scheduled backups stop while it is the leader",
 				"upgrade that member to this release ("+member.Version+")")
 		}
+	case configured: // reported as a problem
 	case b.Recovery.Code == "":
 		a.advise("this cluster has no backups and no backup recovery code",
 			"run `holdfast backup recovery create` once, then run `holdfast backup schedule TO`")
 	default:
 		a.advise("this cluster has no backup schedule", "run `holdfast backup schedule TO`")
+	}
+}
+
+// checkConfiguredBackups compares the backups with the section cluster.backup, and reports whether
+// that section has a destination.
+func (m *Monitor) checkConfiguredBackups(ctx context.Context, a *assessment) bool {
+	if !m.Config.Cluster.Listed() {
+		return false
+	}
+	c, _ := m.Config.ReadCluster()
+	kept, err := m.Backups.KeptCode(ctx)
+	if !a.failed(needBackup, "read the backup status", err) && kept {
+		a.advise("the recovery code that `holdfast init` printed does not open the backups, because this cluster already had backup keys",
+			"keep the cluster's previous recovery code, or create a new code with `holdfast rotate backup`")
+	}
+	a.assessDestination(c.Backup)
+	return c.Backup.To != ""
+}
+
+// assessDestination reports backups that empty members would not find. While the backups work,
+// their recovery code also covers the loss of all KEKs, so no further code is recommended.
+func (a *assessment) assessDestination(c config.ClusterBackup) {
+	b, schedule := a.Backups, "run `holdfast backup schedule "+shell.Quote(c.To)+"`"
+	same := func(to string) bool { return to != "" && strings.TrimRight(to, "/") == strings.TrimRight(c.To, "/") }
+	switch _, err := backupfile.ParsePublicKey(c.PublicKey); {
+	case c.PublicKey == "":
+		return
+	case err != nil:
+		a.problem(needBackupConfig, err.Error(), fault.From(err).Hint)
+	case c.To != "" && backup.CheckConfigured(c.To) != nil: // the value may contain a password
+		a.problem(needBackupConfig, "cluster.backup.to is invalid", fault.From(backup.CheckConfigured(c.To)).Hint)
+	case b.Schedule == nil && c.To != "":
+		a.problem(needBackupConfig, "cluster.backup.to is set, but this cluster has no backup schedule", schedule+", or remove cluster.backup.to on every member")
+	case b.Schedule != nil && !same(b.Schedule.To) && !same(b.Schedule.Resolved):
+		to := cmp.Or(b.Schedule.Resolved, b.Schedule.To)
+		a.problem(needBackupConfig, "backups go to "+to+", which is not cluster.backup.to, so the members would not find them after losing all disks",
+			"set cluster.backup.to to "+to+" on every member")
+	}
+	if p := b.Progress; b.Schedule != nil && b.Recovery.Code != "" && p != nil && p.Failed == "" && len(backupNeeds(b, a.now)) == 0 {
+		for _, further := range recoveryAdvice(a.Status, a.reports) {
+			a.Advice = slices.DeleteFunc(a.Advice, func(n admintypes.StatusNeed) bool { return n.What == further.What })
+		}
 	}
 }
 

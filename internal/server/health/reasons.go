@@ -32,6 +32,7 @@ const (
 	needBackup        = "backup-fails"
 	needBackupMissing = "backup-missing"
 	needBackupRelease = "backup-earlier-release"
+	needBackupConfig  = "backup-destination-differs"
 	needAuditLate     = "audit-late"
 	needAuditMissed   = "audit-missed"
 )
@@ -39,7 +40,7 @@ const (
 func needReasons() []string {
 	return []string{
 		needReach, needQuorum, needLeader, needMember, needNoSpace, needCorrupt, needState, needFiles, needDisk, needCertificate, needAuthority, needIssued, needRemovedHost, needUnrecorded, needNameCollision, needKMSKey, needACLs, needCommand,
-		needReadOnly, needStandby, needAgentSilent, needAgentBehind, needFormer, needBackup, needBackupMissing, needBackupRelease, needAuditLate, needAuditMissed,
+		needReadOnly, needStandby, needAgentSilent, needAgentBehind, needFormer, needBackup, needBackupMissing, needBackupRelease, needBackupConfig, needAuditLate, needAuditMissed,
 		admintypes.SealProviderUnavailable, admintypes.SealSourceMismatch, admintypes.SealKeyEphemeral, admintypes.SealProviderCircular, admintypes.SealRecoveryMissing,
 		admintypes.SealChangePending, admintypes.SealReencryptionBlocked,
 	}

@@ -77,7 +77,7 @@ func (d *Disk) Open(ctx context.Context, create func(context.Context) (*bootstra
 		return nil
 	}
 	f, err := create(ctx)
-	if err != nil {
+	if err != nil || d.Store != nil { // a restore creates the log itself
 		return err
 	}
 	return d.create(o, f)

@@ -17,6 +17,7 @@ import (
 	"holdfast.dev/holdfast/internal/server/joining"
 	"holdfast.dev/holdfast/internal/server/member"
 	"holdfast.dev/holdfast/internal/server/membercert"
+	"holdfast.dev/holdfast/internal/server/rebuild"
 	"holdfast.dev/holdfast/internal/server/subjects"
 	"holdfast.dev/holdfast/internal/store/replica"
 )
@@ -74,7 +75,10 @@ func (n *Node) runBackups() {
 	if !n.Life.AwaitReady() {
 		return
 	}
+	seeder := rebuild.Seeder{Member: n.Member}
+	seeder.Run(n.Life.Ctx)
 	n.Life.Every(member.SlowPeriod, func(ctx context.Context) {
+		seeder.Run(ctx)
 		if n.Backups.RunDue(ctx); n.pki == nil {
 			return
 		}

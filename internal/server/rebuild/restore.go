@@ -66,12 +66,20 @@ func Restore(ctx context.Context, c *config.Config, env member.Env, from *restor
 	if err != nil {
 		return nil, err
 	}
-	r = &Restored{Cluster: f.Cluster, Member: f.Member}
-	err = b.CreateFilled(f, func(e *storage.Engine) (err error) {
+	if r, err = b.restore(ctx, f, from, cmp.Or(o, &RestoreOptions{})); err != nil {
+		return nil, err
+	}
+	return r, b.finish(r.origin())
+}
+
+// restore creates the log and the state of the member f.
+func (b *Builder) restore(ctx context.Context, f *bootstrap.Member, from *restore.Source, o *RestoreOptions) (*Restored, error) {
+	r := &Restored{Cluster: f.Cluster, Member: f.Member}
+	err := b.CreateFilled(f, func(e *storage.Engine) (err error) {
 		if r.Loaded, err = from.Load(ctx, e); err != nil {
 			return err
 		}
-		if err := b.carryOver(e, r, cmp.Or(o, &RestoreOptions{})); err != nil {
+		if err := b.carryOver(e, r, o); err != nil {
 			return err
 		}
 		return b.ConvertState(e, f, r, Conversion{Gap: RevisionGap})
@@ -80,8 +88,12 @@ func Restore(ctx context.Context, c *config.Config, env member.Env, from *restor
 		return nil, err
 	}
 	b.Info.Token = r.Info.Token
-	origin := audit.Event{Action: "restore", Subject: fmt.Sprintf("cluster %s as of %s, revision %d", admintypes.HexID(r.Info.Cluster), r.Moment().UTC().Format(time.RFC3339), r.Revision)}
-	return r, b.finish(origin)
+	return r, nil
+}
+
+// origin returns the first audit event of the restored member.
+func (r *Restored) origin() audit.Event {
+	return audit.Event{Action: "restore", Subject: fmt.Sprintf("cluster %s as of %s, revision %d", admintypes.HexID(r.Info.Cluster), r.Moment().UTC().Format(time.RFC3339), r.Revision)}
 }
 
 // Conversion describes how a new cluster differs from the previous cluster.
@@ -148,7 +160,7 @@ func (b *Builder) carryOver(e *storage.Engine, r *Restored, o *RestoreOptions) (
 	if r.Drill = o.Drill; r.Drill {
 		err = b.isolate(m, r)
 	} else {
-		err = r.describe(m)
+		err = r.describe(m, b.Config.Cluster.Listed())
 	}
 	if err != nil {
 		return err
@@ -160,8 +172,8 @@ func (b *Builder) carryOver(e *storage.Engine, r *Restored, o *RestoreOptions) (
 }
 
 // describe records the previous cluster's standbys and backup schedule, which the new cluster
-// lacks, and the current recovery code.
-func (r *Restored) describe(m *state.Machine) error {
+// lacks, and the current recovery code. For listed members, it also keeps a copy of the schedule.
+func (r *Restored) describe(m *state.Machine, listed bool) error {
 	schedule, err1 := caspace.ValuesOf(m)(backup.ScheduleRows()[0])
 	recovery, err2 := caspace.ValuesOf(m)([]byte(backup.RecoveryRow))
 	standbys, err3 := caspace.RowsOf(m)(backup.StandbySpan())
@@ -188,7 +200,15 @@ func (r *Restored) describe(m *state.Machine) error {
 	}
 	r.BackedUpTo, err1 = backup.ScheduledTo(row)
 	r.ScheduleCommand, err2 = backup.ScheduleCommand(row)
-	return errors.Join(err1, err2)
+	deployment, err3 := caspace.ValuesOf(m)([]byte(backup.DeploymentRow))
+	if err := errors.Join(err1, err2, err3); err != nil || deployment == nil && !listed {
+		return err
+	}
+	remember, err := backup.RememberSchedule(deployment, row)
+	if err != nil {
+		return err
+	}
+	return restore.Commit(m, member.Self, remember)
 }
 
 // firstEntry applies the first entry of the new cluster. The entry deletes the previous cluster's

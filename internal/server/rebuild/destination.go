@@ -1,0 +1,229 @@
+package rebuild
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"os"
+	"slices"
+	"strings"
+	"time"
+
+	"holdfast.dev/holdfast/internal/api/backuptypes"
+	"holdfast.dev/holdfast/internal/backup"
+	"holdfast.dev/holdfast/internal/backup/backupfile"
+	"holdfast.dev/holdfast/internal/backup/backupplan"
+	"holdfast.dev/holdfast/internal/backup/blobstore"
+	"holdfast.dev/holdfast/internal/backup/restore"
+	"holdfast.dev/holdfast/internal/base/config"
+	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/base/userfile"
+	"holdfast.dev/holdfast/internal/security/certs"
+	"holdfast.dev/holdfast/internal/security/seal"
+	"holdfast.dev/holdfast/internal/server/bootstrap"
+	"holdfast.dev/holdfast/internal/server/member"
+)
+
+// Intent says how listed members that are all empty create their cluster. The zero value means an
+// empty cluster, and any other value identifies the backups to restore.
+type Intent struct {
+	Cluster uint64
+	History backuptypes.History
+}
+
+// Restores reports whether the cluster is created from a backup.
+func (i Intent) Restores() bool { return i.Cluster != 0 }
+
+// String returns a text that is equal for equal intents.
+func (i Intent) String() string {
+	if !i.Restores() {
+		return "fresh"
+	}
+	return fmt.Sprintf("restore history %s of cluster %016x", i.History, i.Cluster)
+}
+
+// The reasons for which empty members wait.
+var (
+	errUnreadable   = fault.New(fault.Unavailable, "the backup destination cannot be checked for earlier backups")
+	errHasBackups   = fault.New(fault.Conflict, "the backup destination holds backups of this deployment")
+	errMaybeBackups = fault.New(fault.Conflict, "the backup destination holds backups that may belong to this deployment")
+	errNoHistory    = fault.New(fault.Conflict, "the configuration names a history that is not the newest of a cluster at the backup destination")
+	errCodeReplaced = fault.New(fault.Conflict, "an empty cluster would use a backup recovery code that the previous cluster no longer used").
+			WithHint("run `holdfast init` with a new directory, and start the members with its files")
+)
+
+const (
+	checkWait = 5 * time.Minute // enough to list the files of a long retention period
+	// onlyManual is the value of cluster.start-empty for manual backups, which have no history.
+	onlyManual = "manual"
+)
+
+// CheckDestination decides from the backup destination how empty members create their cluster. An
+// error means that they must wait, and its hint names the choices. It needs no recovery code and
+// writes nothing.
+func CheckDestination(ctx context.Context, c config.Cluster, secret certs.JoinSecret, dataDir string) (intent Intent, err error) {
+	if c.Backup.PublicKey == "" {
+		return intent, nil
+	}
+	key, err := backupfile.ParsePublicKey(c.Backup.PublicKey)
+	if err == nil && c.Backup.To != "" {
+		intent, err = inspect(ctx, c, key.Code, dataDir)
+	}
+	if err == nil && !intent.Restores() {
+		_, err = key.Signer(secret)
+	}
+	return intent, err
+}
+
+func inspect(ctx context.Context, c config.Cluster, deployment, dataDir string) (Intent, error) {
+	ctx, cancel := context.WithTimeoutCause(ctx, checkWait, blobstore.ErrNoAnswer)
+	defer cancel()
+	var plan *backupplan.Plan
+	var manual string
+	store, err := backup.OpenConfigured(ctx, c.Backup.To, dataDir, os.Getenv)
+	if err == nil {
+		plan, err = backupplan.Read(ctx, store, "")
+	}
+	if err == nil && plan.Latest(deployment) == nil {
+		manual, err = findManual(ctx, store, plan, deployment)
+	}
+	if err != nil {
+		remedy := "Mount the directory on every member, or create it if this is the first installation"
+		if blobstore.IsURL(c.Backup.To) {
+			remedy = "Check the bucket, and the S3 credentials in the environment of every member"
+		}
+		return Intent{}, errUnreadable.WithHint("%s. %s. To start empty without this check and without backups, remove cluster.backup.to", backupplan.Reason(err), remedy)
+	}
+	return choose(c, plan, deployment, manual)
+}
+
+// findManual returns the name of a manual backup that may belong to the deployment, or "".
+func findManual(ctx context.Context, store blobstore.Store, plan *backupplan.Plan, deployment string) (string, error) {
+	files, unusable, err := plan.Manual(ctx, store)
+	for _, f := range slices.Backward(files) {
+		if i, err := backupplan.ReadHeader(ctx, store, f.File); len(i.Deployments) == 0 || slices.Contains(i.Deployments, deployment) {
+			return f.File, err
+		}
+	}
+	if len(unusable) > 0 {
+		return unusable[0].File, nil
+	}
+	return "", err
+}
+
+// choose applies cluster.restore and cluster.start-empty to the backups at the destination.
+func choose(c config.Cluster, plan *backupplan.Plan, deployment, manual string) (Intent, error) {
+	if latest := plan.Latest(deployment); latest != nil {
+		switch h := latest.Newest().ID; {
+		case c.Restore.History == h.String():
+			return Intent{latest.ID, h}, nil
+		case c.StartEmpty != h.String():
+			return Intent{}, errHasBackups.WithHint("%s", choices(c, plan, latest))
+		case cmp.Or(latest.NewestHeader().Code, deployment) != deployment:
+			return Intent{}, errCodeReplaced
+		}
+		return Intent{}, nil
+	}
+	// No backup names the deployment. Its cluster may have been lost before it adopted this file.
+	var doubtful *backupplan.Cluster
+	acknowledged := false
+	for _, other := range plan.Clusters {
+		h, ids := other.Newest().ID, other.Deployments()
+		superseded := plan.Successor(other) != nil || plan.AbandonedBy(other) != nil || ids != nil && plan.Latest(ids[0]) != other
+		if c.Restore.History == h.String() && !superseded {
+			return Intent{other.ID, h}, nil
+		}
+		if ids == nil && (doubtful == nil || !superseded) {
+			doubtful = other
+		}
+		acknowledged = acknowledged || c.StartEmpty == h.String()
+	}
+	acknowledged = acknowledged || doubtful == nil && manual != "" && c.StartEmpty == onlyManual
+	// A cluster that started empty with this value may be the cluster whose headers are unreadable.
+	for _, other := range plan.Clusters {
+		if other.NewestHeader().Cluster == 0 && other.Newest().ID.String() > c.StartEmpty {
+			acknowledged, doubtful = false, other
+		}
+	}
+	switch {
+	case acknowledged && c.Restore.History == "":
+	case doubtful != nil:
+		return Intent{}, errMaybeBackups.WithHint("%s", choices(c, plan, doubtful))
+	case manual != "":
+		return Intent{}, errMaybeBackups.WithHint("to restore the manual backup %q, stop one member and run `holdfast restore` on its host. To start without its data, set cluster.start-empty to %q on every member", manual, onlyManual)
+	case c.Restore.History != "" || c.StartEmpty != "":
+		return Intent{}, errNoHistory.WithHint("check with `holdfast backup list FROM` that cluster.backup.to is the right destination. To start empty, remove cluster.restore and cluster.start-empty")
+	}
+	return Intent{}, nil
+}
+
+// choices returns the hint for members that have found the backups of a cluster.
+func choices(c config.Cluster, plan *backupplan.Plan, found *backupplan.Cluster) string {
+	h := found.Newest()
+	text := fmt.Sprintf("history %s of cluster %016x ends at %s. To restore it, set cluster.restore.history to '%[1]s' and cluster.restore.code-file to a file with the backup recovery code. "+
+		"To start without its data, set cluster.start-empty to '%[1]s' instead. Make the same change on every member", h.ID, found.ID, backupplan.Moment(h.Until()))
+	if c.Restore.History != "" || c.StartEmpty != "" {
+		text += ". The current value names another history, and has no effect"
+	}
+	if found.NewestHeader().Replaced {
+		text += ". WARNING: that cluster has failed over to a standby, which may still be in use"
+	}
+	if plan.Clusters[len(plan.Clusters)-1] != found {
+		text += ". Another cluster has written more recent files there; compare them with `holdfast backup list FROM`"
+	}
+	return text
+}
+
+// RestoreInto creates the first member of the given cluster in the open, empty data directory of
+// d, from the backups that intent identifies. On success, the member's log is open in d. After a
+// failure or a crash, the directory is either as before or holds the complete member.
+func RestoreInto(ctx context.Context, d *member.Disk, c config.Cluster, intent Intent, cluster uint64) error {
+	text, err := userfile.ReadFile(c.Restore.CodeFile, userfile.MaxSecret)
+	code := seal.NewSecret(text)
+	if err == nil {
+		_, err = seal.RecoveryKEK(code)
+	}
+	if err != nil {
+		return fault.New(fault.Invalid, "cannot read the backup recovery code").WithHint("%v. Store the code in %s on %s, readable by the member's user", err, c.Restore.CodeFile, d.Config.Name)
+	}
+	log := d.Env.Log
+	from, err := restore.Find(ctx, restore.Options{
+		From: c.Backup.To, Keys: backupfile.Keys{Code: &code}, Cluster: intent.Cluster, History: &intent.History,
+		Getenv: os.Getenv, Now: d.Env.Now, Note: func(text string) { log.Info(text) },
+	})
+	if err != nil {
+		return adviseManual(err)
+	}
+	b := &Builder{Disk: d, Creator: &bootstrap.Creator{Config: d.Config, Data: d.Data, Env: d.Env.Authn()}}
+	f, err := b.Creator.First()
+	if err != nil {
+		return err
+	}
+	f.Cluster = cluster
+	var r *Restored
+	if err := d.Data.Attempt(func() (err error) {
+		r, err = b.restore(ctx, f, from, &RestoreOptions{})
+		return err
+	}); err != nil {
+		return adviseManual(err)
+	}
+	log.Warn("restored "+r.origin().Subject, "hint", "delete cluster.restore.code-file, repeat later revocations, and set up standbys again (docs/cluster/restore.md)")
+	for _, u := range r.Carried.Undone {
+		log.Warn("the restore has undone a later change", "change", u.Text, "hint", strings.Join(u.Commands, "; "))
+	}
+	for _, i := range r.Unreadable {
+		log.Warn("the restore could not read later backups", "from", i.From, "until", i.Until, "reason", i.Reason)
+	}
+	if err := d.KeepInfo(); err != nil {
+		return err
+	}
+	return d.RecordOrigin(r.origin())
+}
+
+// adviseManual says to which command the flags in the hint of a failed restore belong.
+func adviseManual(err error) error {
+	if f := fault.From(err); strings.Contains(f.Hint, " --") {
+		return fault.Advise(err, f.WithHint("%s. To use these flags, stop this member and run `holdfast restore` on its host", f.Hint))
+	}
+	return err
+}
