@@ -25,7 +25,7 @@ func commandGroups(revision string) []commandGroup {
 		{"Cluster", "run and monitor members, rolling upgrades, failover to a standby", []*cobra.Command{
 			clustercmd.NewServer(), clustercmd.NewStatus(), toolcmd.NewUI(), clustercmd.NewMember(), clustercmd.NewToken(),
 			clustercmd.NewJoin(), clustercmd.NewUpgrade(), clustercmd.NewStandby(), clustercmd.NewFollow(),
-			clustercmd.NewContext(),
+			clustercmd.NewContext(), clustercmd.NewProbe(),
 		}},
 		{"Data", "keys, permissions, backups, point-in-time recovery, migration from etcd", []*cobra.Command{
 			clustercmd.NewCtl(), accesscmd.NewAccess(), backupcmd.NewBackup(), backupcmd.NewRestore(),

@@ -159,6 +159,9 @@ type Listen struct {
 	// and OCSP responses without authentication. It applies only to `holdfast server`. Default:
 	// empty (disabled).
 	PKI URLs `yaml:"pki"`
+	// Probe lists the plain HTTP URLs that answer /livez and /readyz without authentication, and
+	// only with a status code. Default: empty (disabled).
+	Probe URLs `yaml:"probe,omitempty"`
 	// AdminSocket is the path of a Unix socket on which root and the member's user are admins
 	// without a key. The value off disables the socket. Default: /run/holdfast-admin/admin.sock in the
 	// packaged service, and otherwise a socket in the user's configuration directory.

@@ -78,7 +78,7 @@ func (c *Config) validate() (warnings []string, err error) {
 // validateAddresses rejects mistyped IP addresses, which would otherwise be treated as host names.
 func (c *Config) validateAddresses() error {
 	all := []string{c.Advertise.Host, c.Listen.DNS, c.Listen.Gossip, c.Bootstrap.InitialCluster, c.Tracing.Endpoint}
-	for _, urls := range []URLs{c.Advertise.Client, c.Advertise.Peer, c.Listen.Client, c.Listen.HTTP, c.Listen.Metrics, c.Listen.Peer, c.Listen.Public, c.Listen.Consul, c.Listen.PKI} {
+	for _, urls := range []URLs{c.Advertise.Client, c.Advertise.Peer, c.Listen.Client, c.Listen.HTTP, c.Listen.Metrics, c.Listen.Peer, c.Listen.Public, c.Listen.Consul, c.Listen.PKI, c.Listen.Probe} {
 		all = append(all, urls.String())
 	}
 	return userfile.CheckHost(strings.Join(slices.Concat(all, c.Audit.To, c.Bootstrap.Discovery.Endpoints), ","))
@@ -127,6 +127,9 @@ func (c *Config) validateServer() error {
 	}
 	if i := slices.IndexFunc(c.Listen.PKI, func(u url.URL) bool { return u.Scheme != "http" }); i >= 0 {
 		return fmt.Errorf("listen.pki: %s is not http://ADDRESS:PORT; clients fetch CRLs and OCSP responses over plain HTTP and verify their signatures", c.Listen.PKI[i].String())
+	}
+	if i := slices.IndexFunc(c.Listen.Probe, func(u url.URL) bool { return u.Scheme != "http" }); i >= 0 {
+		return fmt.Errorf("listen.probe: %s is not http://ADDRESS:PORT; a member answers probes before it has a certificate", c.Listen.Probe[i].String())
 	}
 	for key, at := range map[string]string{"listen.dns": c.Listen.DNS, "listen.gossip": c.Listen.Gossip} {
 		if at == "" {
@@ -251,7 +254,7 @@ func (c *Config) validateDiscovery() error {
 }
 
 func (c *Config) validateListen() error {
-	all := []URLs{c.Listen.Peer, c.Listen.Client, c.Listen.HTTP, c.Listen.Metrics, c.Listen.Public, c.Listen.Consul, c.Listen.PKI}
+	all := []URLs{c.Listen.Peer, c.Listen.Client, c.Listen.HTTP, c.Listen.Metrics, c.Listen.Public, c.Listen.Consul, c.Listen.PKI, c.Listen.Probe}
 	for _, urls := range append(all, slices.Collect(maps.Values(c.Listen.CFSSL))...) {
 		if err := checkBind(urls); err != nil {
 			return err

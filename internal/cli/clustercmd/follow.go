@@ -120,7 +120,12 @@ func runFollow(cmd *cobra.Command, c *config.Config, f *serverFlags, t *standbyF
 // runStandby runs the standby in the data directory. If the standby becomes a member, runStandby
 // then runs that member.
 func runStandby(ctx context.Context, c *config.Config, log *logs.Log, from *failover.RemoteCluster, replace bool) error {
-	env := member.System(log.Logger)
+	return supervised(ctx, c, member.System(log.Logger), func(ctx context.Context, c *config.Config, env member.Env) error {
+		return followThenServe(ctx, c, env, from, replace)
+	})
+}
+
+func followThenServe(ctx context.Context, c *config.Config, env member.Env, from *failover.RemoteCluster, replace bool) error {
 	m, err := standby.Run(ctx, standby.Options{Config: c, Env: env, From: from, Replace: replace}, func() { cmdutil.NotifySystemd("READY=1") })
 	if err != nil || m == nil {
 		return err

@@ -73,7 +73,7 @@ func salvage(ctx context.Context, c *config.Config, env member.Env) (err error) 
 		log = log.With("revision", revision)
 	}
 	log.Info("serving the copy as a separate, read-only cluster", "endpoints", c.Listen.Client.String())
-	return serve(ctx, c, env)
+	return supervised(ctx, c, env, serve)
 }
 
 // useFreePorts sets each of the named flags that is still unset to a free loopback port.

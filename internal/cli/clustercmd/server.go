@@ -29,6 +29,7 @@ type serverFlags struct {
 	listenClient, listenPeer    string
 	listenPublic, listenMetrics string
 	listenConsul, listenPKI     string
+	listenProbe                 string
 	listenCFSSL                 []string
 	printConfig                 bool
 }
@@ -56,8 +57,8 @@ The default ports are:
   2380  peers
   2378  public: root certificate, joining, liveness checks and CRLs
 
-Consul service discovery, CFSSL, the PKI endpoints and a separate metrics port
-are enabled only by their --listen-... flags.
+Consul service discovery, CFSSL, the PKI endpoints, probes and a separate
+metrics port are enabled only by their --listen-... flags.
 
 The key encryption key (KEK) for the data directory is stored in the user's
 configuration directory, unless --seal-kek specifies another location.
@@ -134,6 +135,7 @@ func (f *serverFlags) define(fl *pflag.FlagSet, c *config.Config) {
 	fl.StringVar(&f.listenMetrics, "listen-metrics", "", "URLs to listen on for /metrics and /health; accepts http on loopback addresses only")
 	fl.StringVar(&f.listenConsul, "listen-consul", "", "URLs to listen on for Consul's HTTP API, with mutual TLS (default: disabled)")
 	fl.StringVar(&f.listenPKI, "listen-pki", "", "http:// URLs that serve CRLs, CA certificates and OCSP without authentication (default: disabled)")
+	fl.StringVar(&f.listenProbe, "listen-probe", "", "http:// URLs that answer /livez and /readyz with a status code, without authentication (default: disabled)")
 	fl.StringVar(&c.Listen.DNS, "listen-dns", "", "HOST:PORT on which to serve the catalog over DNS (default: disabled)")
 	fl.StringVar(&c.Listen.Gossip, "listen-gossip", "", "HOST:PORT for encrypted gossip with other members and agents (default: disabled)")
 	fl.StringVar(&c.Listen.AdminSocket, "admin-socket", "", "path of the Unix socket for local admins, or off (default: a socket in the user's configuration directory)")
@@ -167,7 +169,7 @@ func runServer(cmd *cobra.Command, c *config.Config, f *serverFlags, orStandby b
 	if isStandby, _ := failover.HoldsStandby(final.DataDir); isStandby && orStandby && !final.Bootstrap.ForceNewCluster {
 		return errors.Join(runStandby(cmd.Context(), final, log, nil, false), log.Close())
 	}
-	return errors.Join(serve(cmd.Context(), final, env), log.Close())
+	return errors.Join(supervised(cmd.Context(), final, env, serve), log.Close())
 }
 
 // prepare validates the configuration and opens the log for a member that is about to start. With
@@ -274,7 +276,7 @@ func (f *serverFlags) load(cmd *cobra.Command, flags *config.Config) (*config.Co
 		from string
 	}{{"listen-client", &c.Listen.Client, f.listenClient}, {"listen-peer", &c.Listen.Peer, f.listenPeer},
 		{"listen-public", &c.Listen.Public, f.listenPublic}, {"listen-metrics", &c.Listen.Metrics, f.listenMetrics}, {"listen-consul", &c.Listen.Consul, f.listenConsul},
-		{"listen-pki", &c.Listen.PKI, f.listenPKI}} {
+		{"listen-pki", &c.Listen.PKI, f.listenPKI}, {"listen-probe", &c.Listen.Probe, f.listenProbe}} {
 		if !cmd.Flags().Changed(l.name) {
 			continue
 		}
@@ -329,6 +331,9 @@ func AwaitMember(ctx context.Context, n *node.Node, log *slog.Logger) error {
 		case <-ready:
 			ready = nil
 			cmdutil.NotifySystemd("READY=1")
+			if n.Env.Waiting != nil {
+				cmdutil.NotifySystemd("STATUS=") // the member no longer waits
+			}
 			gctune.ReleaseStartup()
 		case <-n.Ending():
 			return awaitShutdown(n, log)

@@ -55,7 +55,11 @@ const (
 	SigningSide        // certificate requests authenticated by a certificate from a named CA; principals have no role
 	DiscoverySide      // Consul's HTTP API
 	PKISide            // signed objects such as CRLs, served publicly in plaintext; principals are policy.Nobody
+	ProbeSide          // status codes of probes, served publicly in plaintext; principals are policy.Nobody
 )
+
+// Unauthenticated reports whether the side serves clients without identifying them.
+func (s Side) Unauthenticated() bool { return s == PublicSide || s == PKISide || s == ProbeSide }
 
 // String returns the name of s as used in messages.
 func (s Side) String() string {
@@ -72,6 +76,8 @@ func (s Side) String() string {
 		return "signing"
 	case DiscoverySide:
 		return "discovery"
+	case ProbeSide:
+		return "probe"
 	case PKISide:
 		return "pki"
 	case noSide:

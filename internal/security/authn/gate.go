@@ -103,7 +103,7 @@ type gateCounts struct {
 // NewGate returns a gate that takes ownership of socket. Call Serve to run the gate.
 func NewGate(socket net.Listener, o GateOptions) (*Gate, error) {
 	switch {
-	case o.Side == noSide || o.Side > PKISide || o.Registry == nil || o.Log == nil || o.Now == nil:
+	case o.Side == noSide || o.Side > ProbeSide || o.Registry == nil || o.Log == nil || o.Now == nil:
 		return nil, fmt.Errorf("%w: gate: side, registry, log and clock are required", ErrConfig)
 	case o.RequestCert != nil && o.Side != PublicSide:
 		return nil, fmt.Errorf("%w: gate: only the public side may request unverified certificates", ErrConfig)
@@ -127,7 +127,7 @@ func NewGate(socket net.Listener, o GateOptions) (*Gate, error) {
 		o.MaxHandshakesPerAddress = defaultPerAddress
 	}
 	g := &Gate{options: o, socket: socket}
-	if o.MaxConnections <= 0 && (o.Side == PublicSide || o.Side == PKISide) {
+	if o.MaxConnections <= 0 && o.Side.Unauthenticated() {
 		o.MaxConnections = defaultPublicConnections
 	}
 	g.options.MaxConnections = o.MaxConnections
@@ -174,7 +174,7 @@ func (g *Gate) Weaknesses() []string {
 	if e := g.options.Enrolled; e != nil && e.current.Load().RequireTLS {
 		return nil
 	}
-	if !g.options.Plain || g.options.Side == PKISide { // PKI objects are signed, and clients verify the signatures
+	if !g.options.Plain || g.options.Side == PKISide || g.options.Side == ProbeSide { // PKI objects are signed, and probes carry no data
 		return nil
 	}
 	return []string{fmt.Sprintf("%s side: %s uses plain text: %s", g.options.Side, g.Addr(), plaintextRisk(g.options.Side, g.Addr().Network() == "unix"))}
@@ -368,7 +368,7 @@ func (g *Gate) acceptPlain(ctx context.Context, c *conn) (*route, net.Conn, erro
 // unauthenticatedPrincipal returns the principal of a client without a certificate.
 func (g *Gate) unauthenticatedPrincipal(to *route) policy.Principal {
 	switch {
-	case !g.options.Open || g.options.Side == PublicSide || g.options.Side == PKISide:
+	case !g.options.Open || g.options.Side.Unauthenticated():
 		return policy.Principal{}
 	case g.options.Side == PeerSide && to != g.routes[3]:
 		return unauthenticatedPeer()

@@ -60,7 +60,7 @@ func NewWebServer(h http.Handler, side authn.Side, streams int, log *slog.Logger
 		Handler: h, ConnContext: authn.ConnContext, ErrorLog: DebugLogger(log),
 		ReadHeaderTimeout: 10 * time.Second, IdleTimeout: 2 * time.Minute, MaxHeaderBytes: webHeaderBytes,
 	}
-	if side == authn.PublicSide || side == authn.PKISide {
+	if side.Unauthenticated() {
 		streams, s.MaxHeaderBytes = publicStreams, publicHeaderBytes
 		s.ReadTimeout, s.WriteTimeout, s.IdleTimeout = 15*time.Second, time.Minute, 15*time.Second
 	}

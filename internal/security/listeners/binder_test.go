@@ -93,7 +93,7 @@ func TestWebServerLimitsHeadersBySide(t *testing.T) {
 
 func TestWebServerLimitsUnauthenticatedClients(t *testing.T) {
 	t.Parallel()
-	for side, public := range map[authn.Side]bool{authn.PublicSide: true, authn.PKISide: true, authn.ClientSide: false, authn.PeerSide: false} {
+	for side, public := range map[authn.Side]bool{authn.PublicSide: true, authn.PKISide: true, authn.ProbeSide: true, authn.ClientSide: false, authn.PeerSide: false} {
 		s, streams := NewWebServer(nil, side, 500, testBinder().Log), 500
 		if public {
 			streams = publicStreams

@@ -54,6 +54,9 @@ func (s *Startup) Join() error {
 			lastLogged = err.Error()
 			s.logWaiting(serving, err)
 		}
+		if late && s.Env.Waiting != nil && s.Replica.Status().LeaderSince.IsZero() {
+			s.Env.Waiting("waiting for a quorum; start the other members")
+		}
 		timeout = nextTimeout(timeout, s.Env.Now().Sub(began))
 		pause := member.ClockPeriod
 		if published { // Raft works; retry less often, since every attempt is audited

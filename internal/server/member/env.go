@@ -42,6 +42,8 @@ type Env struct {
 	ShowRecoveryCode func(code string)
 	// Waiting, if not nil, is told why a listed member cannot start or serve yet.
 	Waiting func(reason string)
+	// Started, if not nil, is called for each member once its components are open.
+	Started func(*Member)
 	// TPM is the device of the host's TPM 2.0, or empty if there is none.
 	TPM string
 	// ServerCommand is true if `holdfast server` has started the member, and not `holdfast follow`.

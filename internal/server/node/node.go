@@ -105,6 +105,9 @@ func (n *Node) start(ctx context.Context, parts []part) (*Node, error) {
 		n.Life.Cancel(err)
 		return nil, errors.Join(member.Advise(member.AdviseOverlaid(n.Data, err)), n.closeParts())
 	}
+	if n.Env.Started != nil {
+		n.Env.Started(n.Member)
+	}
 	n.run()
 	return n, nil
 }
