@@ -22,7 +22,7 @@ var (
 	ListCredentials = get[pkitypes.CredentialQuery, pkitypes.CredentialPage]("ListCredentials", "credentials", members, readCAs.in(Etcd|Consul, policy.SnapshotRead),
 		"Lists a page of credentials.")
 	RevokeCredential = post[admintypes.RevokeCredentialBody, pkitypes.RevokedPage]("RevokeCredential", "credentials/revoke", members, revokeCredentials,
-		"Revokes a join token, a Consul token, a backup recipient, an ACME account or an ACME key.")
+		"Revokes a join token, a join secret, a Consul token, a backup recipient, an ACME account or an ACME key.")
 	ReadAudit = get[admintypes.AuditQuery, Raw]("ReadAudit", "audit", members, inHandler(policy.AuditRead),
 		"Streams the member's audit log as JSON lines, with empty lines as keepalives and a report or an error as the last line.", stream, strict)
 	AuditKey = get[None, admintypes.AuditReport]("AuditKey", "audit/key", members, need(policy.AuditRead),

@@ -4,6 +4,7 @@ import (
 	"net/url"
 
 	"holdfast.dev/holdfast/internal/api/admintypes"
+	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/security/policy"
 )
@@ -20,6 +21,10 @@ var (
 		"Raises the feature level immediately.")
 	CreateJoinToken = post[admintypes.TokenRequest, admintypes.TokenAnswer]("CreateJoinToken", "tokens", Server, inHandler(policy.JoinManage),
 		"Creates a token with which a host joins the cluster.")
+	RotateJoinSecret = post[pkitypes.NewJoinSecret, pkitypes.JoinSecretRotation]("RotateJoinSecret", "join-secret", Server, inHandler(policy.JoinManage),
+		"Records the ID of a new join secret, and revokes all other join secrets.")
+	ReadmitMember = post[pkitypes.Readmission, pkitypes.Readmitted]("ReadmitMember", "readmit", Server, inHandler(policy.JoinManage),
+		"Lets a member that an admin removed join again with the join secret.")
 	JoinCluster = post[admintypes.JoinClusterRequest, admintypes.JoinedAnswer]("JoinCluster", "join", Server, inHandler(policy.JoinManage),
 		"Moves the member from its unused cluster to the cluster that issued a join token.", refusedIn(Etcd, errEtcdJoin), refusedIn(Consul, errConsulJoin))
 	SetReadOnly = post[admintypes.ReadOnlyChange, admintypes.ReadOnlyAnswer]("SetReadOnly", "read-only", Server|Etcd, inHandler(policy.MakeReadOnly),

@@ -127,8 +127,8 @@ func addCompletions(root *cobra.Command) {
 		"ca revoke": completeRevokeArgs, "swarm bootstrap": completer(completeAuthorities).firstArgOnly(),
 		"swarm move": completer(completeAuthorities).firstArgOnly(), "swarm leave": completer(completeAuthorities).firstArgOnly(),
 		"ca export":     completer(completeAuthorities).firstArgOnly(),
-		"member remove": completer(completeMembers).firstArgOnly(),
-		"consul":        completer(completeConsul).firstArgOnly(),
+		"member remove": completer(completeMembers).firstArgOnly(), "member readmit": completer(completeKeptOut).firstArgOnly(),
+		"consul": completer(completeConsul).firstArgOnly(),
 	}
 	flags := map[string]completer{"context": completeContexts, "profile": completeProfiles, "profiles": completeBuiltinProfiles, "accept": completeFindings}
 	var add func(*cobra.Command)
@@ -229,6 +229,13 @@ func completeProfiles(ctx context.Context, cmd *cobra.Command, args []string) []
 func completeMembers(ctx context.Context, cmd *cobra.Command, _ []string) (out []string) {
 	for _, m := range fetchForCompletion(ctx, cmd, api.Status, api.None{}).Members {
 		out = append(out, cmp.Or(m.Name, m.ID)+"\t"+m.ID)
+	}
+	return out
+}
+
+func completeKeptOut(ctx context.Context, cmd *cobra.Command, _ []string) (out []string) {
+	for _, k := range fetchForCompletion(ctx, cmd, api.Status, api.None{}).KeptOut {
+		out = append(out, k.Name)
 	}
 	return out
 }

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"holdfast.dev/holdfast/internal/api/backuptypes"
+	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/base/fault"
 )
 
@@ -95,6 +96,9 @@ type Status struct {
 	// this release. RefusedEntry is the latest log entry with such a command, as INDEX:HASH.
 	Refused      uint64 `json:"refusedCommands"`
 	RefusedEntry string `json:"refusedEntry,omitempty"`
+
+	JoinSecret bool               `json:"joinSecret,omitempty"` // whether the cluster has ever had a join secret
+	KeptOut    []pkitypes.KeptOut `json:"keptOut,omitempty"`    // removed members that the join secret does not admit
 
 	Needs        []StatusNeed  `json:"needs"`  // problems that an operator has to solve
 	Advice       []StatusNeed  `json:"advice"` // recommendations that are not urgent

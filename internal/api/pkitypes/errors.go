@@ -22,6 +22,9 @@ var (
 	ErrPlaceTaken    = fault.New(fault.Conflict, "a reachable member has this name or address")
 )
 
+// ErrSecretNotNew is returned for a rotation to a join secret that is already in use or revoked.
+var ErrSecretNotNew = fault.New(fault.Conflict, "the cluster has already used this join secret")
+
 // ErrKeyCompromised is returned for a request that contains, or is signed with, a compromised key.
 var ErrKeyCompromised = fault.New(fault.Denied, "the key was revoked as compromised")
 

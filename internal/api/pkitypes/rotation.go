@@ -87,6 +87,8 @@ type ExposedKeys struct {
 	Public bool
 	// Credentials are the IDs of credentials whose secret the member could read.
 	Credentials []string
+	// JoinSecret is true if the member had a join secret that is still valid.
+	JoinSecret bool
 }
 
 // Rotating returns the names of the CAs that have a staged or previous generation. The

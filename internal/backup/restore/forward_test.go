@@ -249,6 +249,12 @@ func TestRowsMoveForward(t *testing.T) {
 		"later CA": {
 			later: rows{"authority/web", web, "issued/ab/1", "{}"}, want: rows{"authority/web", "-", "issued/ab/1", "-"}, commands: "ca",
 		},
+		"rotated join secret": {
+			before: rows{"join-secret/1", "{}"}, later: rows{"join-secret/1", `{"revoked":"then"}`, "join-secret/2", "{}"},
+			want: rows{"join-secret/1", `{"revoked":"then"}`, "join-secret/2", "{}"}, skipped: rows{"join-secret/1", "{}"},
+		},
+		"join secret stays revoked": {before: rows{"join-secret/1", `{"revoked":1}`}, later: rows{"join-secret/1", "{}"}, want: rows{"join-secret/1", `{"revoked":1}`}},
+		"removed member":            {later: rows{"kept-out/b", "{}"}, want: rows{"kept-out/b", "{}"}, skipped: rows{"kept-out/b", "-"}},
 		"compromised key": {
 			later: rows{"compromised/ab", ""}, want: rows{"compromised/ab", ""}, skipped: rows{"compromised/ab", "-"},
 		},
@@ -356,6 +362,17 @@ func TestRowsMoveForward(t *testing.T) {
 }
 
 // TestKMSKeys has two rotations race, and then rotates the cluster secret and the key again.
+func TestOnlyConfirmedReadmissionIsCarriedOver(t *testing.T) {
+	t.Parallel()
+	f := newFormer(t)
+	f.put("kept-out/b", "{}")
+	f.mark()
+	f.do(f.unchanged("kept-out/b", f.txn("kept-out/b", "-")))
+	f.restore(readLog, false).want("kept-out/b", "-")
+	f.restore(readFullBackup, false).want("kept-out/b", "-")
+	f.restore(readAfterGap, false).want("kept-out/b", "{}")
+}
+
 func TestKMSKeys(t *testing.T) {
 	t.Parallel()
 	f := newFormer(t)

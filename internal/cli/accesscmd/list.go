@@ -35,7 +35,8 @@ admin, client, agent and KMS certificates, the standbys, etcd's users, and the
 admin group of each member. Identities that can obtain all permissions are
 marked as equivalent to admin.
 
-Join tokens are also equivalent to admin. "holdfast credential list" shows them.`,
+Join tokens and join secrets are also equivalent to admin.
+"holdfast credential list" shows them.`,
 		Example: "  holdfast access list",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			return list(cmd, &t, "", printTable)

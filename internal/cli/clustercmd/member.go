@@ -8,6 +8,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"holdfast.dev/holdfast/internal/api/admintypes"
+	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/cli/cmdutil"
 )
 
@@ -20,7 +21,7 @@ func NewMember() *cobra.Command {
 		Example: `  holdfast member list
   holdfast member remove node-3`,
 	}
-	cmd.AddCommand(newMemberList(), newMemberRemove())
+	cmd.AddCommand(newMemberList(), newMemberRemove(), newMemberReadmit())
 	cmdutil.Suggest(cmd, "add create join replace", "token create")
 	cmdutil.Suggest(cmd, "rm delete del", "member remove")
 	cmdutil.Suggest(cmd, "ls show status health", "member list")
@@ -42,9 +43,12 @@ func newMemberList() *cobra.Command {
 			}
 			if cmdutil.WantsJSON(cmd) {
 				result := map[string]any{"cluster": s.Cluster, "members": s.Members, "quorum": s.Quorum}
+				if s.JoinSecret {
+					result["keptOut"] = append([]pkitypes.KeptOut{}, s.KeptOut...)
+				}
 				return cmdutil.PrintJSON(cmd.OutOrStdout(), result)
 			}
-			return printMembers(cmd.OutOrStdout(), s.Members)
+			return cmp.Or(printMembers(cmd.OutOrStdout(), s.Members), printKeptOut(cmd.OutOrStdout(), s.KeptOut))
 		},
 	}
 	cmdutil.AddResultFlag(cmd)

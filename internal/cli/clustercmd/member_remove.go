@@ -29,7 +29,10 @@ func newMemberRemove() *cobra.Command {
 		Long: `Remove a member from the cluster permanently. This command is equivalent to
 "holdfast ctl member remove". The removed member exits if it is running, and its
 data directory cannot be used again. The removal is rejected if it
-would break quorum.`,
+would break quorum.
+
+In a cluster with a join secret, the member stays out until you run
+"holdfast member readmit".`,
 		Example: `  holdfast member remove node-3
   holdfast member remove 8e9e05c52164694d`,
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -148,6 +151,10 @@ func removalText(s *admintypes.Status, m admintypes.StatusMember, remaining int)
 		name = fmt.Sprintf("%s (%s)", cmdutil.Printable(m.Name), m.ID)
 	}
 	text := fmt.Sprintf("removed member %s from cluster %s; members left: %d\n", name, s.Cluster, remaining)
+	if s.JoinSecret {
+		return text + readmitText(s, m) +
+			"if you no longer trust its host, run `holdfast rotate join-secret --out FILE` and then `holdfast rotate --all`\n"
+	}
 	text += "the member's data directory cannot be reused; disable its service so that it does not restart\n"
 	if config.Mode(s.Mode) != config.ModeServer {
 		return text + "to add a replacement: holdfast ctl member add NAME --peer-urls URL\n"

@@ -49,7 +49,7 @@ The kinds are:
 
   admin, client, agent, kms   certificates of the cluster's built-in issuers
   certificate                 certificates of named CAs
-  join-token
+  join-token, join-secret
   request-token, client-grant, cfssl-key, oidc-grant
   acme-account, acme-key, consul-token
 
@@ -175,6 +175,7 @@ func (r *revocation) run(cmd *cobra.Command) (effect string, err error) {
 		"grant": "it can no longer obtain or renew certificates", "acme-account": "it can no longer order certificates",
 		"join-token": "it can no longer be used to join the cluster", "acme-key": "it can no longer be used to create an account",
 		pkitypes.KindBackupRecipient: "new backups are not encrypted for it; it still decrypts earlier backups and the keys that they contain",
+		pkitypes.KindJoinSecret:      "it no longer admits members; to replace it, " + rotateJoinStep,
 		admintypes.KindConsulToken:   "the servers no longer accept it",
 	}[kind]
 	switch {

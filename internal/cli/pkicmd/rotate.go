@@ -32,8 +32,8 @@ func NewRotate() *cobra.Command {
 servers and every member's data keys. To rotate only those keys, use
 "holdfast kms rotate" or "holdfast seal rotate". With --code-out, the backup
 keys are also rotated. Add --dry-run to see the plan first. Docker swarms,
-external CAs and the members' key encryption keys (KEKs) require manual steps,
-which the command lists.`,
+external CAs, the join secret and the members' key encryption keys (KEKs)
+require manual steps, which the command lists.`,
 		Args: cobra.NoArgs,
 		Example: `  # Rotate everything, once a year or after a member was compromised.
   holdfast rotate --all --dry-run
@@ -57,7 +57,7 @@ which the command lists.`,
 	cmd.Flags().StringVar(&plan.codeOut, "code-out", "", "with --all, also rotate the backup keys and write the new recovery code to this new `FILE`")
 	cmdutil.AddYesFlag(cmd, &plan.yes)
 	t.flags(cmd)
-	cmd.AddCommand(newRotateCA(), newRotateSecret(), newRotateGossip(), newRotateBackup(), newRotateStatus())
+	cmd.AddCommand(newRotateCA(), newRotateSecret(), newRotateJoinSecret(), newRotateGossip(), newRotateBackup(), newRotateStatus())
 	return cmd
 }
 
@@ -117,6 +117,7 @@ which defaults to the cluster CA.`,
 			if err := printSecretStatus(cmd.Context(), &t.Target, cmd.OutOrStdout()); err != nil {
 				return err
 			}
+			printJoinSecrets(cmd.Context(), &t.Target, cmd.OutOrStdout())
 			printMemberKeys(cmd.Context(), &t.Target, cmd.OutOrStdout())
 			return cmd.Context().Err()
 		},

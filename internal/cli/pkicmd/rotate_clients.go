@@ -77,6 +77,10 @@ func (p *rotationPlan) planShared(ctx context.Context) {
 		p.addManualStep("cfssl and ACME keys", "could not be listed and were not rotated; see `holdfast ca grants`", nil)
 	}
 	for _, c := range found.Credentials {
+		if c.Kind == pkitypes.KindJoinSecret {
+			p.addManualStep("join secret", "is known to every member: "+rotateJoinStep, nil)
+			continue
+		}
 		what, create := "ACME account key", "a new key (`holdfast ca acme "+c.Authority+" --new-key`)"
 		if c.Kind == "cfssl-key" {
 			what, create = "cfssl key of "+cell(c.Subject), "a new cfssl grant with the same limits (`holdfast ca grants "+c.Authority+"` shows them)"

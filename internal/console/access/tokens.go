@@ -29,6 +29,7 @@ func tokenKinds() []tokenKind {
 	const grant = "it can no longer obtain or renew certificates."
 	return []tokenKind{
 		{"join-token", "Join token", true, "it can no longer be used to join the cluster. Existing members are not affected.", false},
+		{"join-secret", "Join secret", true, "it no longer admits members, so a member that loses its disk needs a new join secret. Existing members are not affected.", false},
 		{"request-token", "Request token", false, grant, true},
 		{"client-grant", "Client grant", false, grant + " The client certificate remains valid.", true},
 		{"cfssl-key", "cfssl key", false, grant, true},

@@ -21,7 +21,7 @@ import (
 func credentialKinds() []string {
 	return append([]string{
 		"admin", "client", "agent", "kms", kindCertificate, kindJoinToken, kindRequestToken, kindClientGrant, kindCFSSLKey, kindOIDCGrant,
-		"acme-account", "acme-key", "consul-token",
+		"acme-account", "acme-key", "consul-token", pkitypes.KindJoinSecret,
 	}, pkitypes.OutletKinds()...)
 }
 
@@ -130,6 +130,7 @@ func (in *Inventory) sources(ctx context.Context, q pkitypes.CredentialQuery) ([
 	all := append(slices.Clone(in.o.Credentials),
 		CredentialRows{Prefix: grantPrefix, Kinds: []string{kindRequestToken, kindClientGrant, kindCFSSLKey, kindOIDCGrant}, Shared: true, Read: in.readGrant},
 		CredentialRows{Prefix: tokenPrefix, Kinds: []string{kindJoinToken}, Read: in.readJoinToken},
+		CredentialRows{Prefix: joinSecretPrefix, Kinds: []string{pkitypes.KindJoinSecret}, Shared: true, Read: readJoinSecret},
 	)
 	current, err := in.directory.all(ctx, true)
 	if err != nil {

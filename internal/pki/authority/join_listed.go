@@ -7,9 +7,11 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 
 	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/base/shell"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/store/caspace"
 	"holdfast.dev/holdfast/internal/store/state"
@@ -36,7 +38,7 @@ func (j *Joining) AdmitListed(ctx context.Context, secretID string, r pkitypes.J
 	}
 	key := sha256.Sum256(peer.RawSubjectPublicKeyInfo)
 	member, members, err := j.place(ctx, r, key[:])
-	if errors.Is(err, state.ErrPeerURLExists) || errors.Is(err, state.ErrMemberExists) { // a concurrent request added it
+	if err != nil && fault.From(err).Kind == fault.Conflict { // a concurrent request may have added it
 		member, members, err = j.place(ctx, r, key[:])
 	}
 	if err != nil {
@@ -62,7 +64,13 @@ func (j *Joining) checkListed(ctx context.Context, secretID string, r pkitypes.J
 	if !record.Revoked.IsZero() {
 		return record, 0, pkitypes.ErrSecretRevoked.WithHint("copy the current join secret to every host; to create one, run: holdfast rotate join-secret --out FILE")
 	}
-	return record, revision, nil
+	removed, err := j.KeptOut(ctx) // as recent as the secret's row
+	for _, k := range removed {
+		if occupies(k.Name, k.PeerURLs, r) {
+			return record, 0, pkitypes.ErrKeptOut.WithHint("to let it join again, run: holdfast member readmit %s", shell.Quote(k.Name))
+		}
+	}
+	return record, revision, err
 }
 
 // place returns the member that the holder of key may start as, and adds it if necessary.
@@ -97,6 +105,9 @@ func (j *Joining) place(ctx context.Context, r pkitypes.JoinRequest, key []byte)
 		}
 	}
 	added, members, replaces, err := membership.ReplaceMember(ctx, j.o.System, r.Name, r.PeerURLs)
+	if f := fault.From(err); f != nil && strings.Contains(f.Hint, "member remove") {
+		err = f.WithHint("%s. After a removal, also run `holdfast member readmit %s`", f.Hint, shell.Quote(r.Name))
+	}
 	if err != nil || replaces {
 		return added, members, err
 	}
@@ -150,7 +161,7 @@ func (j *Joining) bind(ctx context.Context, secretID string, r pkitypes.JoinRequ
 		if err != nil {
 			return err
 		}
-		unchanged := []state.Compare{caspace.Unchanged(row.Key, revision), caspace.Unchanged(pinKey(member), caspace.Revision(pin))}
+		unchanged := []state.Compare{caspace.Unchanged(row.Key, revision), caspace.Unchanged(pinKey(member), caspace.Revision(pin)), caspace.Absent(keptOutKey(r.Name))}
 		if done, err := j.commit(ctx, j.o.System, unchanged, row, caspace.Put(pinKey(member), key)); err != nil || done {
 			return err
 		}

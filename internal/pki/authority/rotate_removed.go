@@ -35,6 +35,7 @@ const (
 	clusterCAKeys = "the cluster CA"
 	previousKey   = "the public port's issuer from before the rotation"
 	sharedSecret  = "cfssl or ACME account keys"
+	joinSecret    = "the join secret"
 )
 
 // Removals revokes the certificates of removed members and records which keys they had access to.
@@ -72,7 +73,11 @@ func (rm *Removals) keysInUse(ctx context.Context) ([]keyInUse, error) {
 		return nil, err
 	}
 	for _, c := range shared {
-		keys = append(keys, keyInUse{c.ID, sharedSecret})
+		what := sharedSecret
+		if c.Kind == pkitypes.KindJoinSecret {
+			what = joinSecret
+		}
+		keys = append(keys, keyInUse{c.ID, what})
 	}
 	all, err := rm.directory.all(ctx, true)
 	if err != nil {
@@ -120,6 +125,7 @@ func (rm *Removals) ExposedKeys(ctx context.Context) (*pkitypes.ExposedKeys, err
 		if !slices.Contains(r.Keys, k.id) {
 			continue
 		}
+		e.JoinSecret = e.JoinSecret || k.what == joinSecret
 		if e.Public = e.Public || k.what == previousKey; k.what == sharedSecret {
 			e.Credentials = append(e.Credentials, k.id)
 		}

@@ -58,6 +58,8 @@ func (c *call) revokeCredential(b admintypes.RevokeCredentialBody) (*pkitypes.Re
 		return none, c.Backups.RemoveRecipient(c.ctx, who, id[1], overSocket(c.ctx))
 	case len(id) == 3 && id[0] == admintypes.KindConsulToken && !b.Certificates:
 		return none, c.Subjects.RevokeToken(c.ctx, who, id[1]+"/"+id[2])
+	case len(id) == 2 && id[0] == pkitypes.KindJoinSecret && !b.Certificates:
+		return none, c.Authority.Joining.RevokeSecret(c.ctx, who, id[1])
 	case len(id) == 2 && id[0] == "join-token" && !b.Certificates:
 		return none, c.Authority.Joining.RevokeToken(c.ctx, who, id[1])
 	}

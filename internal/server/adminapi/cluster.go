@@ -35,6 +35,13 @@ func serveCluster(m *mux) {
 	})
 	serve(m, api.Hashes, (*call).hashes)
 	serve(m, api.CreateJoinToken, (*call).createJoinToken)
+	serve(m, api.RotateJoinSecret, func(c *call, b pkitypes.NewJoinSecret) (pkitypes.JoinSecretRotation, error) {
+		return c.Authority.Joining.RotateSecret(c.ctx, c.who, b.ID)
+	})
+	serve(m, api.ReadmitMember, func(c *call, b pkitypes.Readmission) (pkitypes.Readmitted, error) {
+		changed, err := c.Authority.Joining.Readmit(c.ctx, c.who, b.Name)
+		return pkitypes.Readmitted{Name: b.Name, Changed: changed}, err
+	})
 	serve(m, api.JoinCluster, (*call).joinCluster)
 }
 

@@ -59,6 +59,9 @@ func (m *Monitor) checkRemoved(ctx context.Context, a *assessment) {
 	spared, err := m.Authority.Removals.SparedAdmins(ctx)
 	e, other := m.Authority.Removals.ExposedKeys(ctx)
 	a.failed(needRemovedHost, "determine which keys removed members had", cmp.Or(err, other))
+	a.JoinSecret, err = m.Authority.HasJoinSecret(ctx)
+	a.KeptOut, other = m.Authority.Joining.KeptOut(ctx)
+	a.failed(needRemovedHost, "determine which members are kept out", cmp.Or(err, other))
 	for _, admin := range spared {
 		a.problem(needRemovedHost, fmt.Sprintf("admin certificate %s on the host of removed member %s has not been revoked, because no other admin certificate is valid", admin.Serial, admin.Member),
 			"issue another admin certificate with `holdfast ca issue admin --name NAME --out DIR`; the old certificate is then revoked automatically")
@@ -86,6 +89,12 @@ func rotationAdvice(e *pkitypes.ExposedKeys) admintypes.StatusNeed {
 	advice := admintypes.StatusNeed{
 		What:   fmt.Sprintf("the member %s was removed on %s and had access to keys that are still valid: %s", e.Member, e.At.Format(time.DateOnly), what),
 		Remedy: "run `holdfast rotate --all` unless you are sure that the removed member's disk and memory cannot be compromised; `holdfast rotate status` shows the progress",
+	}
+	switch {
+	case e.JoinSecret && len(e.What) == 1:
+		advice.Remedy = "run `holdfast rotate join-secret --out FILE`, and copy the file to every host"
+	case e.JoinSecret:
+		advice.Remedy += ". Run `holdfast rotate join-secret --out FILE` first, and copy the file to every host"
 	}
 	if len(e.Credentials) > 0 {
 		advice.Remedy += ". Also replace these credentials and revoke them with `holdfast credential revoke ID`: " + strings.Join(e.Credentials[:min(len(e.Credentials), most)], ", ")

@@ -68,6 +68,7 @@ func (n *Node) openAuthority(context.Context) error {
 	o.Discovery = func(ctx context.Context) (*pkitypes.Discovery, error) { return memberagent.Describe(ctx, n.Member) }
 	o.ACMEClients = func(ctx context.Context) ([]string, error) { return n.Renewal.ACME.Clients(ctx) }
 	n.Authority = authority.New(o)
+	n.Core.Membership.BeforeRemoval = n.Authority.Joining.KeepOut
 	n.Renewal.ACME = acme.New(acme.Options{
 		Authority: n.Authority, Core: n.Core, System: member.Self, Secrets: secrets, Env: n.AuthnEnv(), Log: n.Log,
 		Account: func(id string) policy.Principal { return policy.NewSystem(authority.ACMEAccount + id) },

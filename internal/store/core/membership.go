@@ -54,6 +54,10 @@ type Membership struct {
 	clusterToken string        // used to derive the IDs of new members
 	strict       bool          // reject changes that leave too few started or connected members
 	pilot        *pilot        // if nil, membership follows etcd's rules
+
+	// BeforeRemoval, if not nil, is called when a removal has passed its checks and is about to be
+	// proposed, unless it completes a replacement. It must be set before the member serves requests.
+	BeforeRemoval func(ctx context.Context, who policy.Principal, id uint64) error
 }
 
 // Members lists the members.
@@ -296,6 +300,11 @@ func (m *Membership) changeOnce(ctx context.Context, who policy.Principal, kind 
 		err := m.checkHealthy(g.machine, change)
 		g.release()
 		if err != nil {
+			return err
+		}
+	}
+	if change.Op == state.ConfRemove && m.BeforeRemoval != nil && !hasSuccessor(m.memberList(), change.Member.ID) {
+		if err := m.BeforeRemoval(ctx, who, change.Member.ID); err != nil {
 			return err
 		}
 	}

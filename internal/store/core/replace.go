@@ -41,6 +41,14 @@ func replacedBy(members []state.Member, successor uint64) (state.Member, bool) {
 	return members[i], true
 }
 
+// hasSuccessor reports whether one of members was added to replace the member id.
+func hasSuccessor(members []state.Member, id uint64) bool {
+	return slices.ContainsFunc(members, func(m state.Member) bool {
+		old, ok := replacedBy(members, m.ID)
+		return ok && old.ID == id
+	})
+}
+
 // IsReplacement reports whether a member was added to replace a lost member.
 func (m *Membership) IsReplacement(id uint64) bool {
 	_, ok := replacedBy(m.memberList(), id)

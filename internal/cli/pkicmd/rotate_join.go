@@ -1,0 +1,124 @@
+package pkicmd
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+
+	"github.com/spf13/cobra"
+
+	"holdfast.dev/holdfast/internal/api"
+	"holdfast.dev/holdfast/internal/api/pkitypes"
+	"holdfast.dev/holdfast/internal/base/userfile"
+	"holdfast.dev/holdfast/internal/cli/cmdutil"
+	"holdfast.dev/holdfast/internal/security/certs"
+)
+
+const rotateJoinStep = "run `holdfast rotate join-secret --out FILE`, and copy the file to every host"
+
+func newRotateJoinSecret() *cobra.Command {
+	var t authorityTarget
+	var out string
+	cmd := &cobra.Command{
+		Use: "join-secret --out FILE", Short: "Write a new join secret and revoke the previous secrets", Args: cobra.NoArgs,
+		PostRunE: t.checkRevocation,
+		Long: `Write a new join secret to a file, and revoke all previous join secrets. The
+secret is generated on this host, and the cluster receives only its ID.
+
+Afterward, copy the file to the path in cluster.secret-file on every host.
+Members read it without a restart. Until then, the cluster serves requests, but
+a member that loses its disk cannot replace itself.
+
+If the command is interrupted, run it again with the same file.`,
+		Example: "  holdfast rotate join-secret --out join-secret.new",
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			if out == "" || out == "-" {
+				return cmdutil.UsageError(errors.New("--out must name a file for the new join secret"))
+			}
+			// Leave no file behind if the cluster is unreachable or does not support join secrets.
+			if _, err := listJoinSecrets(cmd.Context(), &t.Target); err != nil {
+				return err
+			}
+			secret, err := saveJoinSecret(out)
+			if err != nil {
+				return err
+			}
+			r, err := api.RotateJoinSecret.Call(cmd.Context(), &t.Target, pkitypes.NewJoinSecret{ID: secret.ID()})
+			if errors.Is(err, pkitypes.ErrSecretNotNew) {
+				return cmdutil.WithHint(fmt.Errorf("%s: %w", out, err), "nothing was changed; give --out the name of a file that does not exist")
+			}
+			if err != nil {
+				fmt.Fprintf(cmd.ErrOrStderr(), "note: the rotation is unconfirmed; to complete it, keep %s and run the command again\n", out)
+				return err
+			}
+			w := cmd.OutOrStdout()
+			if t.output == "json" {
+				return cmdutil.PrintJSON(w, r)
+			}
+			if r.Changed {
+				fmt.Fprintf(w, "%s contains the new %v\n", out, secret)
+			} else {
+				fmt.Fprintf(w, "nothing changed: %s already contains the current %v; to rotate again, name a new file\n", out, secret)
+			}
+			for _, id := range r.Revoked {
+				fmt.Fprintf(w, "revoked join-secret/%s\n", cell(id))
+			}
+			fmt.Fprintln(w, "copy the file to the path in cluster.secret-file on every host; members read it without a restart")
+			return nil
+		},
+	}
+	cmd.Flags().StringVar(&out, "out", "", "write the new join secret to this `FILE`")
+	t.flags(cmd)
+	return cmd
+}
+
+// saveJoinSecret writes a new secret to the named file, or returns the secret that an earlier run
+// has written there. It rejects a file whose content another user may know.
+func saveJoinSecret(name string) (certs.JoinSecret, error) {
+	if info, err := os.Lstat(name); err == nil {
+		uid, known := cmdutil.OwnerOf(name)
+		if !info.Mode().IsRegular() || known && (uid != os.Geteuid() || info.Mode().Perm()&0o077 != 0) {
+			return certs.JoinSecret{}, fmt.Errorf("%s exists, is not a private file of this user, and %w", name, cmdutil.ErrFileExists)
+		}
+		if info.Size() > 0 {
+			text, err := userfile.ReadSecret(name)
+			if err != nil {
+				return certs.JoinSecret{}, err
+			}
+			secret, err := certs.ParseJoinSecret(text)
+			if err != nil {
+				err = fmt.Errorf("%s exists, is not a join secret, and %w", name, cmdutil.ErrFileExists)
+			}
+			return secret, err
+		}
+		if err := os.Remove(name); err != nil { // an earlier run was killed before it wrote the file
+			return certs.JoinSecret{}, err
+		}
+	}
+	secret, err := certs.NewJoinSecret(rand.Reader)
+	if err != nil {
+		return secret, err
+	}
+	file, err := cmdutil.CreateFile(name, 0o600)
+	if err != nil {
+		return secret, err
+	}
+	defer file.Discard()
+	return secret, file.Write([]byte(secret.Text() + "\n"))
+}
+
+func listJoinSecrets(ctx context.Context, t *cmdutil.Target) ([]pkitypes.Credential, error) {
+	found, err := cmdutil.ListCredentials(ctx, t, pkitypes.CredentialQuery{Kind: pkitypes.KindJoinSecret})
+	return found.Credentials, err
+}
+
+// printJoinSecrets prints the valid join secrets for `holdfast rotate status`.
+func printJoinSecrets(ctx context.Context, t *cmdutil.Target, w io.Writer) {
+	list, _ := listJoinSecrets(ctx, t) // earlier releases reject the kind
+	for _, c := range list {
+		fmt.Fprintf(w, "%s has been valid since %s; to rotate it, %s\n", cell(c.ID), c.Created.Local().Format("2006-01-02 15:04"), rotateJoinStep)
+	}
+}
