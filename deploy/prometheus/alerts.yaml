@@ -221,6 +221,15 @@ groups:
           summary: "A member runs an older release that takes no backups while it is the leader"
           description: "Run `holdfast status` for the affected members and the recommended action."
           runbook: docs/cluster/upgrades.md#upgrading-from-9c6d4d8
+      - alert: HoldfastBackupDestinationDiffers
+        expr: max by (job) (holdfast_needs{reason="backup-destination-differs"}) > 0
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The backup schedule does not match the members' configuration"
+          description: "Run `holdfast status` for the affected members and the recommended action."
+          runbook: docs/cluster/restore-listed.md#change-the-destination
       - alert: HoldfastAuditLate
         expr: max by (job) (holdfast_needs{reason="audit-late"}) > 0
         for: 5m # do not page for a collector restart

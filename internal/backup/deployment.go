@@ -6,9 +6,11 @@ import (
 	"crypto/ed25519"
 	"encoding/json"
 	"fmt"
+	"net/url"
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"time"
 
 	"holdfast.dev/holdfast/internal/api/backuptypes"
@@ -169,7 +171,13 @@ func CheckConfigured(to string) error {
 	if err := blobstore.CheckDestination(to); err != nil {
 		return err
 	}
-	if !blobstore.IsURL(to) && !filepath.IsAbs(to) {
+	if u, err := url.Parse(to); err == nil && blobstore.IsURL(to) {
+		if strings.Contains(u.Query().Get("endpoint"), "@") {
+			return blobstore.ErrDestination.WithHint("remove the user and the password from the endpoint; S3 credentials come from the environment")
+		}
+		return blobstore.CheckParameters(u.Query())
+	}
+	if !filepath.IsAbs(to) {
 		return blobstore.ErrDestination.WithHint("specify s3://BUCKET/PREFIX, or the absolute path of a directory that all members share")
 	}
 	return nil

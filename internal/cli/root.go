@@ -23,7 +23,7 @@ type commandGroup struct {
 func commandGroups(revision string) []commandGroup {
 	return []commandGroup{
 		{"Cluster", "run and monitor members, rolling upgrades, failover to a standby", []*cobra.Command{
-			clustercmd.NewServer(), clustercmd.NewStatus(), toolcmd.NewUI(), clustercmd.NewMember(), clustercmd.NewToken(),
+			clustercmd.NewInit(), clustercmd.NewServer(), clustercmd.NewStatus(), toolcmd.NewUI(), clustercmd.NewMember(), clustercmd.NewToken(),
 			clustercmd.NewJoin(), clustercmd.NewUpgrade(), clustercmd.NewStandby(), clustercmd.NewFollow(),
 			clustercmd.NewContext(), clustercmd.NewProbe(),
 		}},

@@ -39,14 +39,8 @@ var lookups = map[string]minio.BucketLookupType{"": minio.BucketLookupAuto, "pat
 // Settings that the URL omits are taken from the standard AWS environment variables.
 func newBucket(u *url.URL, getenv func(string) string) (Store, error) {
 	q := u.Query()
-	for key := range q {
-		if key != "endpoint" && key != "region" && key != "style" {
-			return nil, badDestination("unknown URL parameter %q; use endpoint, region or style", key)
-		}
-	}
-	lookup, ok := lookups[q.Get("style")]
-	if !ok {
-		return nil, badDestination("style must be path (HOST/BUCKET) or virtual (BUCKET.HOST), not %q", q.Get("style"))
+	if err := CheckParameters(q); err != nil {
+		return nil, err
 	}
 	if u.Host == "" || u.User != nil {
 		return nil, badDestination("use s3://BUCKET/PREFIX, and provide the credentials in AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY or in an AWS profile")
@@ -70,7 +64,7 @@ func newBucket(u *url.URL, getenv func(string) string) (Store, error) {
 		return nil, err
 	}
 	transport.MaxIdleConnsPerHost = 64 // a restore reads many files in parallel
-	client, err := minio.NewCore(at.Host, &minio.Options{Creds: creds, Secure: at.Scheme == "https", Region: region, Transport: transport, BucketLookup: lookup})
+	client, err := minio.NewCore(at.Host, &minio.Options{Creds: creds, Secure: at.Scheme == "https", Region: region, Transport: transport, BucketLookup: lookups[q.Get("style")]})
 	if err != nil {
 		return nil, badDestination("%v", err)
 	}
@@ -79,6 +73,19 @@ func newBucket(u *url.URL, getenv func(string) string) (Store, error) {
 		prefix += "/"
 	}
 	return &bucket{client: client, name: u.Host, prefix: prefix, partBytes: partBytes}, nil
+}
+
+// CheckParameters validates the query of an S3 URL.
+func CheckParameters(q url.Values) error {
+	for key := range q {
+		if key != "endpoint" && key != "region" && key != "style" {
+			return badDestination("unknown URL parameter %q; use endpoint, region or style", key)
+		}
+	}
+	if _, ok := lookups[q.Get("style")]; !ok {
+		return badDestination("style must be path (HOST/BUCKET) or virtual (BUCKET.HOST), not %q", q.Get("style"))
+	}
+	return nil
 }
 
 func badDestination(format string, args ...any) error {

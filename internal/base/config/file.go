@@ -55,6 +55,7 @@ func (c *Config) ReadFile(path string) error {
 			}
 		}
 	}
+	c.usePackageDefaults("/")
 	return nil
 }
 

@@ -163,7 +163,7 @@ func runServer(cmd *cobra.Command, c *config.Config, f *serverFlags, orStandby b
 	}
 	env := member.System(log.Logger)
 	env.ServerCommand = true
-	if cmdutil.IsTerminal(os.Stderr) {
+	if cmdutil.IsTerminal(os.Stderr) && final.Cluster.Backup.To == "" { // otherwise the backup recovery code is enough
 		env.ShowRecoveryCode = func(code string) { cmdutil.ShowRecoveryCode(cmd.ErrOrStderr(), code) }
 	}
 	if isStandby, _ := failover.HoldsStandby(final.DataDir); isStandby && orStandby && !final.Bootstrap.ForceNewCluster {

@@ -80,7 +80,7 @@ func (c *CodeChange) Prepare(ctx context.Context) (err error) {
 	if replaces && c.IfMissing {
 		return nil
 	}
-	if c.File == nil && isNullDevice(c.cmd.OutOrStdout()) {
+	if c.File == nil && IsNullDevice(c.cmd.OutOrStdout()) {
 		if replaces && !c.yes {
 			return WithHint(
 				errors.New("the new recovery code would be discarded, so the current code stays active"),
@@ -105,7 +105,7 @@ func (c *CodeChange) Previous() string {
 
 // WarnDiscardedCode prints a warning if a recovery code on standard output would be discarded.
 func WarnDiscardedCode(cmd *cobra.Command) {
-	if isNullDevice(cmd.OutOrStdout()) {
+	if IsNullDevice(cmd.OutOrStdout()) {
 		fmt.Fprintf(cmd.ErrOrStderr(), "warning: the recovery code is written to %s; create another code and store it safely\n", os.DevNull)
 	}
 }

@@ -54,9 +54,9 @@ func flush(f *os.File) error {
 	return nil
 }
 
-// isNullDevice reports whether w is the null device. The Go runtime also opens that device in place
+// IsNullDevice reports whether w is the null device. The Go runtime also opens that device in place
 // of a closed standard output.
-func isNullDevice(w io.Writer) bool {
+func IsNullDevice(w io.Writer) bool {
 	f, ok := OutputFile(w)
 	if !ok {
 		return false

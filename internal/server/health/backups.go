@@ -86,6 +86,9 @@ func (a *assessment) assessDestination(c config.ClusterBackup) {
 		a.problem(needBackupConfig, "cluster.backup.to is invalid", fault.From(backup.CheckConfigured(c.To)).Hint)
 	case b.Schedule == nil && c.To != "":
 		a.problem(needBackupConfig, "cluster.backup.to is set, but this cluster has no backup schedule", schedule+", or remove cluster.backup.to on every member")
+	case b.Schedule != nil && c.To == "":
+		a.advise("cluster.backup.to is not set, so the members would start empty after losing all disks",
+			"set it to "+cmp.Or(b.Schedule.Resolved, b.Schedule.To)+" on every member")
 	case b.Schedule != nil && !same(b.Schedule.To) && !same(b.Schedule.Resolved):
 		to := cmp.Or(b.Schedule.Resolved, b.Schedule.To)
 		a.problem(needBackupConfig, "backups go to "+to+", which is not cluster.backup.to, so the members would not find them after losing all disks",
