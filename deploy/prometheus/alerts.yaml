@@ -104,6 +104,14 @@ groups:
           summary: "An issued certificate expires soon and has not been renewed"
           description: "Run `holdfast status` for the affected certificates and the recommended action."
           runbook: docs/certificates/issuing.md#monitor-expiring-certificates
+      - alert: HoldfastGrantEnds
+        expr: max by (job) (holdfast_needs{reason="grant-ends"}) > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: "A declared grant is in use and expires soon"
+          description: "Run `holdfast status` for the affected grants and the recommended action."
+          runbook: docs/cluster/apply.md#renew-a-grant
       - alert: HoldfastRemovedHostAccess
         expr: max by (job) (holdfast_needs{reason="removed-host-access"}) > 0
         labels:

@@ -42,5 +42,6 @@ var (
 
 // AccessQuery selects identities.
 type AccessQuery struct {
-	Name string `query:"name"` // empty selects all identities
+	Name    string `query:"name"`         // empty selects all identities
+	Removed bool   `query:"removed,flag"` // also list the names that have been removed
 }

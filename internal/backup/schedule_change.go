@@ -27,7 +27,7 @@ func (s *Service) ChangeSchedule(ctx context.Context, who policy.Principal, c ba
 			from = have.view.To
 		}
 		d.probe = c.To != "" || c.MemberCredentials || len(c.Credentials) > 0
-		d.keepImplied = c.Keep == nil && d.view.To != from
+		d.keepImplied = (c.Keep == nil || c.KeepExisting) && d.view.To != from
 		switch {
 		case !c.MemberCredentials:
 			d.settings, err = have.settings.Update(from, d.view.To, c.Credentials, s.o.Getenv)
@@ -77,6 +77,9 @@ func ApplyChange(c backuptypes.ScheduleChange, have *backuptypes.ScheduleView) (
 	}
 	return v, nil
 }
+
+// CheckSchedule returns an error if the intervals or the recipients of v are invalid.
+func CheckSchedule(v backuptypes.ScheduleView) error { return scheduleOf(v).validate() }
 
 func (s *Schedule) view() *backuptypes.ScheduleView {
 	return &backuptypes.ScheduleView{To: s.To, Every: seconds(s.Every), Log: seconds(s.Log), Keep: seconds(s.Keep), Recipients: s.Recipients, By: s.By, Created: s.Created, Resolved: s.Resolved, Added: s.Added}
@@ -142,7 +145,8 @@ func (s *Service) checkDraft(ctx context.Context, want draft) (*backuptypes.Dest
 	return report, err
 }
 
-var errKeepNeeded = fault.New(fault.Conflict, "the retention policy could delete existing backups of this cluster at the destination")
+// ErrKeepNeeded is returned for a schedule that would delete the backups of an earlier schedule.
+var ErrKeepNeeded = fault.New(fault.Conflict, "the retention policy could delete existing backups of this cluster at the destination")
 
 // checkImpliedKeep rejects an implicit retention period that would delete backups left by an
 // earlier schedule. A period is implicit if the admin did not specify it for this destination.
@@ -151,7 +155,7 @@ var errKeepNeeded = fault.New(fault.Conflict, "the retention policy could delete
 func (s *Service) checkImpliedKeep(ctx context.Context, store blobstore.Store, keep time.Duration) error {
 	files, err := store.List(ctx)
 	if err != nil {
-		return errKeepNeeded.WithHint("the destination could not be listed in time (%v). Repeat the command with --keep", err)
+		return ErrKeepNeeded.WithHint("the destination could not be listed in time (%v). Repeat the command with --keep", err)
 	}
 	now := s.o.Now()
 	var old []time.Time
@@ -164,6 +168,6 @@ func (s *Service) checkImpliedKeep(ctx context.Context, store blobstore.Store, k
 		return nil
 	}
 	oldest := slices.MinFunc(old, time.Time.Compare)
-	return errKeepNeeded.WithHint("the oldest backup is from %s. Repeat the command with --keep %dd or more to keep all backups for now, or with --keep %s to delete the older backups",
+	return ErrKeepNeeded.WithHint("the oldest backup is from %s. Repeat the command with --keep %dd or more to keep all backups for now, or with --keep %s to delete the older backups",
 		oldest.UTC().Format(time.DateOnly), now.Sub(oldest)/(24*time.Hour)+1, certs.Duration(keep))
 }

@@ -129,7 +129,7 @@ func TestDefaultKeepSparesExistingBackups(t *testing.T) {
 		t.Fatal(err)
 	}
 	add(l.o.Cluster, 60)
-	if _, err := l.ChangeSchedule(t.Context(), l.o.System, backuptypes.ScheduleChange{To: "/a"}); !errors.Is(err, errKeepNeeded) || !strings.Contains(fault.From(err).Hint, "--keep 61d") {
+	if _, err := l.ChangeSchedule(t.Context(), l.o.System, backuptypes.ScheduleChange{To: "/a"}); !errors.Is(err, ErrKeepNeeded) || !strings.Contains(fault.From(err).Hint, "--keep 61d") {
 		t.Errorf("without --keep: %#v", err)
 	}
 	l.change(backuptypes.ScheduleChange{To: "/a", Keep: days(14)})

@@ -4,6 +4,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"holdfast.dev/holdfast/internal/cli/accesscmd"
+	"holdfast.dev/holdfast/internal/cli/applycmd"
 	"holdfast.dev/holdfast/internal/cli/backupcmd"
 	"holdfast.dev/holdfast/internal/cli/clustercmd"
 	"holdfast.dev/holdfast/internal/cli/cmdutil"
@@ -23,7 +24,7 @@ type commandGroup struct {
 func commandGroups(revision string) []commandGroup {
 	return []commandGroup{
 		{"Cluster", "run and monitor members, rolling upgrades, failover to a standby", []*cobra.Command{
-			clustercmd.NewInit(), clustercmd.NewServer(), clustercmd.NewStatus(), toolcmd.NewUI(), clustercmd.NewMember(), clustercmd.NewToken(),
+			clustercmd.NewInit(), clustercmd.NewServer(), applycmd.NewApply(), clustercmd.NewStatus(), toolcmd.NewUI(), clustercmd.NewMember(), clustercmd.NewToken(),
 			clustercmd.NewJoin(), clustercmd.NewUpgrade(), clustercmd.NewStandby(), clustercmd.NewFollow(),
 			clustercmd.NewContext(), clustercmd.NewProbe(),
 		}},

@@ -126,6 +126,8 @@ type AccessList struct {
 	// report their group.
 	AdminGroups []AdminGroup `json:"adminGroups,omitempty"`
 	Unlisted    []string     `json:"unlistedMembers,omitempty"`
+	// Removed lists the names that have ever been removed. It is set only on request.
+	Removed []string `json:"removed,omitempty"`
 }
 
 // AdminGroup is a group on a member's host whose users are admins on its admin socket.
@@ -156,6 +158,8 @@ type AccessAdd struct {
 	Adopt  bool `json:"adopt,omitempty"`  // accept existing credentials with the name
 	Update bool `json:"update,omitempty"` // replace the permissions of an existing subject
 
+	// Declared refuses to create a subject whose name has ever been removed.
+	Declared bool `json:"declared,omitempty"`
 	// ConsulToken, if not nil, also gives the subject a token for Consul client agents.
 	ConsulToken *ConsulToken `json:"consulToken,omitempty"`
 

@@ -73,6 +73,11 @@ type GrantBody struct {
 	Limits certs.Limits    `json:"limits"`
 	Life   certs.Duration  `json:"life"`
 	Uses   int             `json:"uses,omitempty"`
+
+	// Name declares a client or OIDC grant: the request updates the grant with that name if it
+	// exists, and fails if it was revoked. Life then counts from the creation of the grant.
+	Name    string    `json:"name,omitempty"`
+	Expires time.Time `json:"expires,omitzero"` // with Name, an alternative to Life
 }
 
 // RevokeGrantBody is the request to revoke a page of the certificates issued under a grant.

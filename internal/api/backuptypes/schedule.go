@@ -92,6 +92,9 @@ type ScheduleChange struct {
 	Credentials map[string]string `json:"credentials,omitempty"`
 	// MemberCredentials deletes the stored access key, so that each member uses its own.
 	MemberCredentials bool `json:"memberCredentials,omitempty"`
+	// KeepExisting refuses a retention period that would delete the backups of an earlier schedule at
+	// a new destination, even if Keep is set.
+	KeepExisting bool `json:"keepExisting,omitempty"`
 	// OverSocket has the same meaning as in ScheduleRequest.
 	OverSocket bool `json:"-"`
 }

@@ -1,6 +1,9 @@
 package pkitypes
 
 import (
+	"crypto/sha256"
+	"encoding/hex"
+	"strings"
 	"time"
 
 	"holdfast.dev/holdfast/internal/security/certs"
@@ -10,6 +13,7 @@ import (
 // Grant permits a non-admin to request certificates from one CA.
 type Grant struct {
 	ID        string          `json:"id"`
+	Name      string          `json:"name,omitempty"` // set for a declared grant; see GrantID
 	Authority string          `json:"authority"`
 	To        string          `json:"to"`
 	Client    bool            `json:"client,omitempty"`
@@ -52,4 +56,15 @@ type GrantAnswer struct {
 	Remotes []string `json:"remotes,omitempty"` // addresses at which cfssl can use the key
 
 	Origin *Origin `json:"origin,omitempty"` // for an OIDC grant, where workloads send their requests
+}
+
+// GrantID returns the ID of the declared grant with the given name. A name has the same ID in every
+// cluster, so neither concurrent requests nor a restore can give it a second grant. An ID is its own
+// name, which allows a file to declare a grant that was created without a name.
+func GrantID(name string) string {
+	if len(name) == 16 && strings.Trim(name, "0123456789abcdef") == "" {
+		return name
+	}
+	sum := sha256.Sum256([]byte("holdfast grant " + name))
+	return hex.EncodeToString(sum[:8])
 }

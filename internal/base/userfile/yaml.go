@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 	"unicode/utf8"
 
@@ -182,4 +183,21 @@ func mergeInto(entries []Entry, index map[string]int, mapping *yaml.Node, inner 
 		}
 	}
 	return entries, nil
+}
+
+// Locate returns the location and the value of the key at path in a document from YAML. If the key
+// is missing, the value is nil, and the location has the line of the closest section.
+func Locate(doc *yaml.Node, path ...string) (at Key, value *yaml.Node) {
+	at.Line, value = doc.Line, doc
+	for _, name := range path {
+		if at.Path = below(at.Path, name); value == nil {
+			continue
+		}
+		entries, _ := Entries(value) // a value that is not a mapping has no keys
+		value = nil
+		if i := slices.IndexFunc(entries, func(e Entry) bool { return e.Key.Value == name }); i >= 0 {
+			at.Line, value = entries[i].Key.Line, entries[i].Value
+		}
+	}
+	return at, value
 }

@@ -21,7 +21,7 @@ import (
 type adder struct {
 	cmd         *cobra.Command
 	target      cmdutil.Target
-	flags       permissionFlags
+	flags       Shorthand
 	request     admintypes.AccessAdd
 	dir         string // empty if no credentials are written
 	ttl         time.Duration
@@ -58,7 +58,8 @@ permissions. It expires only if --ttl is less than 30d.
 
 The permissions apply at once, whether or not user authentication is enabled.
 Running the command again changes nothing. With another --out directory, or on
-another host, it issues another certificate for the same subject.
+another host, it issues another certificate for the same subject. If the subject
+exists, for example after "holdfast apply", you can omit the permissions.
 
 To change the permissions, repeat the command with all the permissions that the
 subject should have, and add --update. The change applies to all certificates of
@@ -105,7 +106,7 @@ func (a *adder) run() (err error) {
 	if !access.ValidSubjectName(a.request.Name) {
 		return cmdutil.UsageError(errors.New("a name has 1 to 64 letters, digits and the characters . _ - @ : and begins with a letter or digit"))
 	}
-	if a.request.Permissions, err = a.flags.permissions(a.cmd.ErrOrStderr()); err != nil {
+	if a.request.Permissions, err = a.flags.Permissions(a.cmd.ErrOrStderr(), "--"); err != nil {
 		return err
 	}
 	if a.dir == "" && !a.request.Update && !a.noPassword {
@@ -120,6 +121,11 @@ func (a *adder) run() (err error) {
 		return cmdutil.UsageError(errors.New("--consul-token writes a file; add --out DIR"))
 	case ttl && a.dir == "":
 		return cmdutil.UsageError(errors.New("--ttl applies only to a new certificate; add --out DIR"))
+	}
+	if len(a.request.Lines()) == 0 {
+		if err := a.keepPermissions(); err != nil {
+			return err
+		}
 	}
 	caller, err := api.ShowSelf.Call(a.cmd.Context(), &a.target, api.None{})
 	if err != nil {

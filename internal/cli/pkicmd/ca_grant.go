@@ -219,6 +219,9 @@ func newCAGrants() *cobra.Command {
 						continue
 					}
 					to := cell(g.To)
+					if g.Name != "" {
+						to += " (declared as " + cell(g.Name) + ")"
+					}
 					if g.CFSSL {
 						to += " (cfssl)"
 					}

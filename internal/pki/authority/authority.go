@@ -156,7 +156,7 @@ func New(o Options) *Authority {
 		ownRotation: a.ClusterRotation, services: services,
 	}
 	a.SharedSecrets = &SharedSecrets{base: b, removals: a.Removals}
-	a.Expirations = &Expirations{base: b, own: a.ClusterIssuers, directory: a.Directory, records: a.records}
+	a.Expirations = &Expirations{base: b, uses: a.Usage, own: a.ClusterIssuers, directory: a.Directory, records: a.records}
 	a.CertificateLog = &CertificateLog{base: b, own: a.ClusterIssuers, issuedLog: certlog.New(o.Core, o.System, o.Secrets, o.Rand)}
 	a.Describer = &Describer{base: b, own: a.ClusterIssuers, directory: a.Directory, crls: a.CRLs}
 	a.Hosts = &Hosts{base: b, directory: a.Directory, records: a.records, renewals: a.Renewals, describer: a.Describer, uses: a.Usage}

@@ -44,7 +44,8 @@ type CreateRequest struct {
 	Names certs.Constraints // name constraints in the CA certificate
 }
 
-func (r *CreateRequest) check() error {
+// Check returns an error if the name, the mode, a lifetime, a constraint or a URL is invalid.
+func (r *CreateRequest) Check() error {
 	switch {
 	case !validName(r.Name):
 		return pkitypes.ErrBadRequest.WithHint("use a name of 1 to 63 characters (a-z, 0-9 and -) that does not start or end with -")
@@ -98,7 +99,7 @@ func (l *Lifecycle) Create(ctx context.Context, who policy.Principal, r CreateRe
 	if err != nil {
 		return nil, err
 	}
-	if err := r.check(); err != nil {
+	if err := r.Check(); err != nil {
 		return nil, err
 	}
 	if r.Policy == nil {

@@ -99,6 +99,7 @@ type Expirations struct {
 	own       *ClusterIssuers
 	directory *Directory
 	records   *records
+	uses      *Usage
 
 	pruned struct { // used only by Maintain
 		at   time.Time // time of the last run of pruneReminders

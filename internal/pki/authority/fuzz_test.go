@@ -52,7 +52,7 @@ func FuzzCreateRequest(f *testing.F) {
 	f.Fuzz(func(t *testing.T, name, mode, url string) {
 		r := CreateRequest{Name: name, Mode: pkitypes.Mode(mode), CRLURLs: []string{url}}
 		var refusal *fault.Error
-		if err := r.check(); err != nil && !errors.As(err, &refusal) {
+		if err := r.Check(); err != nil && !errors.As(err, &refusal) {
 			t.Errorf("%v has no reason", err)
 		}
 	})

@@ -23,6 +23,7 @@ import (
 
 const (
 	actionGrant       = "grant create"
+	actionChangeGrant = "grant change"
 	actionRevokeGrant = "grant revoke"
 )
 
@@ -37,6 +38,39 @@ type GrantRequest struct {
 	Limits    certs.Limits
 	Life      time.Duration // lifetime of the grant, not of its certificates
 	Uses      int           // maximum number of certificates; 0 means unlimited
+
+	// Name and Expires declare a grant; see admintypes.GrantBody.
+	Name    string
+	Expires time.Time
+}
+
+// Check returns an error if r is invalid for any CA.
+func (r *GrantRequest) Check(now time.Time) error {
+	switch {
+	case r.Name != "" && !validName(r.Name):
+		return pkitypes.ErrBadRequest.WithHint("name the grant with 1 to 63 characters (a-z, 0-9 and -) that do not start or end with -")
+	case r.Name != "" && !r.Client && r.OIDC == nil:
+		return pkitypes.ErrBadRequest.WithHint("only a client grant or an OIDC grant can have a name")
+	case !r.Expires.IsZero() && (r.Name == "" || r.Life != 0):
+		return pkitypes.ErrBadRequest.WithHint("an expiry time requires a name, and replaces the lifetime")
+	case len(r.To) == 0 || len(r.To) > 64 || strings.ContainsFunc(r.To, func(c rune) bool { return c < ' ' || c == 0x7f }):
+		return pkitypes.ErrBadRequest.WithHint("specify the grantee as a name of 1 to 64 characters")
+	case r.Life <= 0 && r.Expires.IsZero(), r.Expiry(now).Sub(now) > maxGrantLife:
+		return pkitypes.ErrBadRequest.WithHint("the lifetime of a grant must be between 1 second and 10 years")
+	case r.Client && r.CFSSL, r.OIDC != nil && (r.Client || r.CFSSL):
+		return pkitypes.ErrBadRequest.WithHint("specify at most one of a client certificate, cfssl and an OIDC issuer")
+	case r.Uses < 0:
+		return pkitypes.ErrBadRequest.WithHint("the number of certificates cannot be negative")
+	}
+	return nil
+}
+
+// Limit returns the limits of the requested grant for a CA with the given policy and subject.
+func (r *GrantRequest) Limit(p *certs.Policy, own certs.DN) (certs.Limits, error) {
+	if r.OIDC != nil {
+		return limitWorkloads(p, *r, own)
+	}
+	return p.Limit(r.Limits, r.To, own)
 }
 
 // grantRecord is the row of a grant.
@@ -112,14 +146,9 @@ func (gs *Grants) Grant(ctx context.Context, who policy.Principal, r GrantReques
 		return nil, none, pkitypes.ErrDisabled
 	case n.Certificate() == nil:
 		return nil, none, pkitypes.ErrAwaitingCertificate
-	case len(r.To) == 0 || len(r.To) > 64 || strings.ContainsFunc(r.To, func(c rune) bool { return c < ' ' || c == 0x7f }):
-		return nil, none, pkitypes.ErrBadRequest.WithHint("specify the grantee as a name of 1 to 64 characters")
-	case r.Life <= 0 || r.Life > maxGrantLife:
-		return nil, none, pkitypes.ErrBadRequest.WithHint("the lifetime of a grant must be between 1 second and 10 years")
-	case r.Client && r.CFSSL, r.OIDC != nil && (r.Client || r.CFSSL):
-		return nil, none, pkitypes.ErrBadRequest.WithHint("specify at most one of a client certificate, cfssl and an OIDC issuer")
-	case r.Uses < 0:
-		return nil, none, pkitypes.ErrBadRequest.WithHint("the number of certificates cannot be negative")
+	}
+	if err := r.Check(gs.o.Now()); err != nil {
+		return nil, none, err
 	}
 	own, err := certs.SubjectOf(n.Certificate())
 	if err != nil {
@@ -129,13 +158,15 @@ func (gs *Grants) Grant(ctx context.Context, who policy.Principal, r GrantReques
 	record := grantRecord{Grant: pkitypes.Grant{
 		Authority: n.Name, To: r.To, Client: r.Client, CFSSL: r.CFSSL, OIDC: r.OIDC, Created: now, By: who.String(), Parent: ParentOf(who), Expires: now.Add(r.Life), Uses: r.Uses,
 	}}
-	if r.OIDC == nil {
-		record.Limits, err = n.Policy.Limit(r.Limits, r.To, own)
-	} else if record.Limits, err = limitWorkloads(&n.Policy, r, own); err == nil {
+	if record.Limits, err = r.Limit(&n.Policy, own); err == nil && r.OIDC != nil {
 		err = gs.o.Tokens.CheckReachable(ctx, r.OIDC)
 	}
 	if err != nil {
 		return nil, none, err
+	}
+	if r.Name != "" {
+		g, err := gs.declare(ctx, who, r, &record)
+		return g, none, err
 	}
 	endpoints := gs.o.AllEndpoints()
 	if gs.o.Standbys != nil { // the token stays valid after a planned failover
@@ -161,7 +192,7 @@ func (gs *Grants) storeGrant(ctx context.Context, who policy.Principal, r *grant
 	if err != nil {
 		return nil, token, err
 	}
-	puts, conditions := []*state.Put{row}, []state.Compare{caspace.Absent(row.Key)}
+	puts, conditions := []*state.Put{row}, []state.Compare{caspace.Unchanged(row.Key, r.revision)}
 	switch {
 	case r.CFSSL:
 		secret, err := gs.newAuthKey(ctx, &r.Grant)
@@ -193,7 +224,7 @@ func (gs *Grants) storeGrant(ctx context.Context, who policy.Principal, r *grant
 			if err != nil {
 				return nil, token, err
 			}
-			if old.HasUsesLeft(gs.o.Now()) {
+			if old.ID != r.ID && old.HasUsesLeft(gs.o.Now()) {
 				return nil, token, pkitypes.ErrGrantExists.WithHint("revoke the existing grant first: holdfast ca revoke-grant %s", old.ID)
 			}
 		}
@@ -206,7 +237,11 @@ func (gs *Grants) storeGrant(ctx context.Context, who policy.Principal, r *grant
 	if i := r.OIDC; i != nil {
 		limits = fmt.Appendf(limits, ", with OIDC tokens of %q for %q and the claims %q", i.URL, i.Audience, i.Claims)
 	}
-	if err := gs.o.Core.RecordControl(who, actionGrant, fmt.Sprintf("%s, for %s, from the authority %s until %s: %s", r.ID, r.To, r.Authority, r.Expires.Format(time.RFC3339), limits)); err != nil {
+	action := actionGrant
+	if r.revision != 0 {
+		action = actionChangeGrant
+	}
+	if err := gs.o.Core.RecordControl(who, action, fmt.Sprintf("%s, for %s, from the authority %s until %s: %s", r.ID, r.To, r.Authority, r.Expires.Format(time.RFC3339), limits)); err != nil {
 		return nil, token, err
 	}
 	return &r.Grant, token, committed(gs.commit(ctx, who, conditions, puts...))

@@ -79,7 +79,7 @@ func CheckPortable(p *pkitypes.Portable, name string, now time.Time) error {
 
 func openPortable(p *pkitypes.Portable, name string, now time.Time) ([]*x509.Certificate, crypto.Signer, error) {
 	settings := CreateRequest{Name: name, Mode: pkitypes.ModeExternal, CRLURLs: p.CRLURLs, IssuerURLs: p.IssuerURLs, OCSPURLs: p.OCSPURLs, CRLLife: time.Duration(p.CRLLife)}
-	if err := cmp.Or(settings.check(), p.Policy.Check()); err != nil {
+	if err := cmp.Or(settings.Check(), p.Policy.Check()); err != nil {
 		return nil, nil, err
 	}
 	if p.ListNumber < 0 || p.ListNumber >= pkitypes.MaxCRLNumber {

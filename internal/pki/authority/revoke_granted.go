@@ -3,6 +3,7 @@ package authority
 import (
 	"context"
 	"encoding/hex"
+	"errors"
 	"fmt"
 	"math/big"
 	"strings"
@@ -60,11 +61,14 @@ func (rv *Revoker) RevokeGranted(ctx context.Context, who policy.Principal, id, 
 	if err != nil {
 		return nil, err
 	}
+	out := &pkitypes.RevokedPage{Revoked: []pkitypes.Revoked{}}
 	n, err := rv.directory.Lookup(ctx, grant.Authority)
+	if errors.Is(err, pkitypes.ErrNoSuchAuthority) || err == nil && n.Certificate() == nil {
+		return out, nil // a restore has kept the revoked grant of a CA that was set up later
+	}
 	if err != nil {
 		return nil, err
 	}
-	out := &pkitypes.RevokedPage{Revoked: []pkitypes.Revoked{}}
 	prefix := grantedPrefix + id + "/"
 	page, err := rv.space.Range(ctx, mvcc.Query{Span: storage.Span{Start: []byte(prefix + from), End: []byte(grantedPrefix + id + "0")}, Limit: grantedPage, NoCount: true}, false)
 	if err != nil {

@@ -70,12 +70,14 @@ func (c *Merger) renewals(r Change) error {
 }
 
 // grant carries over a grant's revocation and use count. A grant created after the restore point is
-// lost, so its certificates can no longer be renewed.
+// lost, so its certificates can no longer be renewed. If such a grant was revoked and a file can
+// declare it, its row is kept, so that `holdfast apply` does not create it again.
 func (c *Merger) grant(r Change) error {
 	have, after, err := Versions[struct {
-		To                 string
-		Used               int
-		Revoked, RevokedBy json.RawMessage
+		To                       string
+		Used                     int
+		Client                   bool
+		OIDC, Revoked, RevokedBy json.RawMessage
 	}](c, r)
 	if err != nil {
 		return err
@@ -83,6 +85,9 @@ func (c *Merger) grant(r Change) error {
 	if c.Value(r.Key) == nil {
 		if key := [2]string{"grant", r.name(1)}; after.Revoked != nil {
 			delete(c.undone, key)
+			if (after.Client || after.OIDC != nil) && c.Revoke("grant", "revoked grants", key[1]) {
+				c.rows[r.Key] = r.After
+			}
 		} else {
 			c.ReportUndone(key[0], key[1], fmt.Sprintf("the grant %s to %q was created after the restore point and no longer exists, so its certificates cannot be renewed", key[1], after.To))
 		}
@@ -99,6 +104,15 @@ func (c *Merger) grant(r Change) error {
 		return nil
 	}
 	return c.set(r.Key, changed)
+}
+
+// removedName carries over the record that keeps `holdfast apply` from creating a removed subject.
+// The report already lists the subject if the restored state has it.
+func (c *Merger) removedName(r Change) error {
+	if c.Value(r.Key) == nil && !c.SkipRevocations {
+		c.rows[r.Key] = r.After
+	}
+	return nil
 }
 
 // acmeAccount carries over the deactivation, revocation or deletion of an account, and any key

@@ -32,6 +32,7 @@ func Kinds() []Kind {
 		{Prefix: "join-secret/", Merge: (*Merger).joinSecret},
 		{Prefix: "kept-out/", Merge: (*Merger).keptOut, Tracked: true},
 		{Prefix: "grant/", Merge: (*Merger).grant},
+		{Prefix: "removed-name/", Merge: (*Merger).removedName},
 		{Prefix: "acme/account/", Merge: (*Merger).acmeAccount, Tracked: true},
 		{Prefix: "acme/key/", Merge: (*Merger).acmeKey, Tracked: true},
 		{Prefix: "acme/external/", Merge: (*Merger).acmeExternalKey},

@@ -73,6 +73,15 @@ func (c Constraints) Check() error {
 	return err
 }
 
+// Canonical returns the constraints as ConstraintsOf would read them from a certificate.
+func (c Constraints) Canonical() (Constraints, error) {
+	extensions, err := c.extensions()
+	if err != nil {
+		return c, err
+	}
+	return constraintsIn(extensions)
+}
+
 // OpenSSL returns the constraints in OpenSSL configuration syntax.
 func (c Constraints) OpenSSL() string {
 	var words []string

@@ -10,7 +10,11 @@ import (
 
 func serveAccess(m *mux) {
 	serve(m, api.ListAccess, func(c *call, q api.AccessQuery) (admintypes.AccessList, error) {
-		return deref(c.Subjects.List(c.ctx, c.who, q.Name))
+		list, err := c.Subjects.List(c.ctx, c.who, q.Name)
+		if err == nil && q.Removed && m.mode == api.Server {
+			list.Removed, err = c.Authority.RemovedNames(c.ctx)
+		}
+		return deref(list, err)
 	})
 	serve(m, api.ShowSelf, func(c *call, _ api.None) (admintypes.AccessSelf, error) {
 		return deref(c.Subjects.Self(c.ctx, c.who))

@@ -148,6 +148,31 @@ func expiringCertificate(e pkitypes.ExpiringCertificate, now time.Time) admintyp
 	}
 }
 
+// checkGrants lists up to maxExpiringIssued declared grants, and as many others, that are in use and
+// expire soon. A grant without a name may be meant to expire, so it is only advice.
+func (m *Monitor) checkGrants(ctx context.Context, a *assessment) {
+	list, err := m.Authority.Expirations.ExpiringGrants(ctx)
+	if a.failed(needGrant, "read the grants", err) {
+		return
+	}
+	var needs, advice []admintypes.StatusNeed
+	for _, g := range list {
+		verb := "expires"
+		if !g.Active(a.now) {
+			verb = "expired"
+		}
+		what := fmt.Sprintf("grant %s, with which %q requests certificates from CA %s, %s at %s", cmp.Or(g.Name, g.ID), g.To, g.Authority, verb, g.Expires.UTC().Format(time.RFC3339))
+		if g.Name != "" {
+			needs = append(needs, admintypes.StatusNeed{Reason: needGrant, What: what,
+				Remedy: "in the file that declares the grant, set a later `expires` or a longer `ttl`, or `absent: true` if it is no longer needed. Then run `holdfast apply -f FILE`"})
+		} else if g.Active(a.now) {
+			advice = append(advice, admintypes.StatusNeed{What: what, Remedy: "to extend it, apply its entry from `holdfast apply --export` with a later `expires`"})
+		}
+	}
+	a.Needs = append(a.Needs, needs[:min(len(needs), maxExpiringIssued)]...)
+	a.Advice = append(a.Advice, advice[:min(len(advice), maxExpiringIssued)]...)
+}
+
 // maxUnrecorded is the maximum number of unrecorded certificates that the status lists.
 const maxUnrecorded = 10
 

@@ -54,7 +54,7 @@ func ServerMode(host *hostadmin.Host, gossip *gossipkeys.Service) Mode {
 		remedies: ctlRemedies("replace it: run `holdfast token create`, then run `holdfast server --join-file FILE --name {name}` on the new host"),
 		checks: []check{
 			func(_ *Monitor, _ context.Context, a *assessment) { a.AdminSocket = host.Socket },
-			withRoot((*Monitor).checkAuthorities), (*Monitor).checkIssued, (*Monitor).checkUnrecorded, withRoot((*Monitor).checkNames),
+			withRoot((*Monitor).checkAuthorities), (*Monitor).checkIssued, (*Monitor).checkGrants, (*Monitor).checkUnrecorded, withRoot((*Monitor).checkNames),
 			(*Monitor).checkKMSKeys, withRoot((*Monitor).checkRemoved), (*Monitor).checkBackups,
 			withRoot(func(m *Monitor, ctx context.Context, a *assessment) { m.checkAgents(ctx, a, gossip) }), // after checkBackups, which recognizes a drill
 			(*Monitor).checkStandbys,

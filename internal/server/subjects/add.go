@@ -57,6 +57,15 @@ func isConcurrent(err error) bool {
 	}, func(target error) bool { return errors.Is(err, target) })
 }
 
+// Preview validates a request without a cluster, and returns the identity that it would create.
+func Preview(r admintypes.AccessAdd) (admintypes.Identity, error) {
+	subject, err := subjectOf(r)
+	if err != nil {
+		return admintypes.Identity{}, err
+	}
+	return admintypes.Identity{Name: r.Name, Kind: authority.Roles()[subject.Issuer()], Permissions: permissionsOf(subject)}, nil
+}
+
 // subjectOf validates a request, and returns its subject with sorted roles and merged rules.
 func subjectOf(r admintypes.AccessAdd) (*access.Subject, error) {
 	subject := &access.Subject{Name: r.Name}
@@ -108,6 +117,11 @@ func (s *Service) addSubject(ctx context.Context, who policy.Principal, r admint
 	case old == nil && r.Update:
 		return nil, errNotAdded
 	case old == nil:
+		if r.Declared { // read after the subjects, because a removal records the name first
+			if err := s.o.Authority.CheckNeverRemoved(ctx, r.Name); err != nil {
+				return nil, err
+			}
+		}
 		existing, err := find(all, r.Name, out.Kind)
 		if err != nil {
 			return nil, err

@@ -108,6 +108,11 @@ func (s *Service) revoke(ctx context.Context, who policy.Principal, i *admintype
 	if i.Kind == admintypes.KindUser {
 		return nil
 	}
+	if access.ValidSubjectName(i.Name) {
+		if err := s.o.Authority.NoteRemovedName(ctx, i.Name); err != nil {
+			return err
+		}
+	}
 	revoked, err := s.o.Authority.Revoker.Revoke(ctx, who, authority.RevokeRequest{Authority: i.Kind, CommonName: i.Name, Reason: revocationReason})
 	if err != nil && !errors.Is(err, pkitypes.ErrNoSuchCertificate) {
 		return err

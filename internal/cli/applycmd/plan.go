@@ -1,0 +1,166 @@
+package applycmd
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+
+	"holdfast.dev/holdfast/internal/api"
+	"holdfast.dev/holdfast/internal/api/pkitypes"
+	"holdfast.dev/holdfast/internal/cli/cmdutil"
+)
+
+// item is one line of a report, with the lines below it.
+type item struct {
+	Entry   string   `json:"entry"`
+	Action  string   `json:"action,omitempty"`
+	Details []string `json:"details,omitempty"`
+}
+
+// The actions of steps.
+const (
+	create = "create"
+	update = "update"
+	remove = "remove"
+)
+
+// report is the result of a run.
+type report struct {
+	Changed    bool   `json:"changed"`
+	Changes    []item `json:"changes"`
+	Skipped    []item `json:"skipped"` // differences that only an admin can resolve
+	Undeclared []item `json:"undeclared"`
+}
+
+// A request performs one change.
+type request func(context.Context, api.Caller) error
+
+func call[Req, Resp any](route api.Route[Req, Resp], body Req) request {
+	return func(ctx context.Context, c api.Caller) error {
+		_, err := route.Call(ctx, c, body)
+		return err
+	}
+}
+
+type step struct {
+	item
+	at    position
+	send  request
+	needs []string // the entries whose steps, if any, must have succeeded
+}
+
+// plan lists the steps that make a state match a file.
+type plan struct {
+	*state
+	file     *file
+	warnings io.Writer
+
+	steps   []step
+	skipped []item
+	issuers map[string]pkitypes.Info // the CAs after the steps
+	holders map[[2]string]string     // the active client grants after the steps, by CA and holder
+}
+
+// newPlan validates the whole file against s, and returns the errors of all its entries.
+func newPlan(f *file, s *state, warnings io.Writer) (*plan, error) {
+	p := &plan{state: s, file: f, warnings: warnings, skipped: []item{}, issuers: map[string]pkitypes.Info{}}
+	for name, ca := range s.cas {
+		p.issuers[name] = ca.Info
+	}
+	p.removeSubjects()
+	errs := []error{p.removeGrants()}
+	invalid := map[string]bool{}
+	for name, e := range sorted(f.CAs) {
+		err := p.planCA(name, e)
+		errs, invalid[name] = append(errs, err), err != nil
+	}
+	for name, e := range sorted(f.Subjects) {
+		if !e.Absent {
+			errs = append(errs, p.planSubject(name, e))
+		}
+	}
+	for name, e := range sorted(f.Grants) {
+		if !e.Absent && !invalid[e.CA] {
+			errs = append(errs, p.planGrant(name, e))
+		}
+	}
+	if f.Backup != nil {
+		errs = append(errs, p.planBackup(*f.Backup))
+	}
+	return p, errors.Join(errs...)
+}
+
+// add appends a step, unless it is an update without a difference.
+func (p *plan) add(at position, action string, details []string, send request, needs ...string) {
+	if action != update || len(details) > 0 {
+		p.steps = append(p.steps, step{item{at.entry(), action, details}, at, send, needs})
+	}
+}
+
+func (p *plan) skip(at position, format string, args ...any) {
+	p.skipped = append(p.skipped, item{Entry: at.entry(), Details: []string{fmt.Sprintf(format, args...)}})
+}
+
+// maxAttempts limits how often a run sends the request of one entry. A request also fails if a run
+// on another host has just made the same change; the next plan then no longer has the step.
+const maxAttempts = 3
+
+// converge makes the cluster match f or, if check is set, only reports the steps. The report is nil
+// if the run has failed before its first step.
+func converge(ctx context.Context, c api.Caller, f *file, check bool, warnings io.Writer) (*report, error) {
+	var r *report
+	failures := map[string][]error{} // one for each attempt, in case the step remains
+	for ; ; warnings = io.Discard {
+		s, err := readState(ctx, c)
+		if err != nil {
+			return r, err
+		}
+		p, err := newPlan(f, s, warnings)
+		if err != nil {
+			return r, err
+		}
+		r = cmp.Or(r, &report{Changes: []item{}})
+		r.Skipped, r.Undeclared = p.skipped, s.undeclared(f)
+		if check {
+			for _, t := range p.steps {
+				r.record(t.item)
+			}
+			return r, nil
+		}
+		if again, err := p.perform(ctx, c, r, failures); !again {
+			return r, err
+		}
+	}
+}
+
+func (r *report) record(change item) { r.Changed, r.Changes = true, append(r.Changes, change) }
+
+// perform attempts the steps, and reports whether a new plan is needed. A step that fails, such as
+// a grant whose OIDC issuer is down, delays only the steps that need it.
+func (p *plan) perform(ctx context.Context, c api.Caller, r *report, failures map[string][]error) (again bool, remaining error) {
+	pending := map[string]bool{}
+	for _, t := range p.steps {
+		pending[t.Entry] = true
+		if i := slices.IndexFunc(t.needs, func(entry string) bool { return pending[entry] }); i >= 0 {
+			remaining = errors.Join(remaining, t.at.errorf("not applied, because it depends on %s", t.needs[i]))
+			continue
+		}
+		if earlier := failures[t.Entry]; len(earlier) == maxAttempts {
+			remaining = errors.Join(remaining, t.at.wrap(earlier[maxAttempts-1]))
+			continue
+		}
+		err := t.send(ctx, c)
+		if err == nil {
+			r.record(t.item)
+			delete(pending, t.Entry)
+			err = errors.New("the change did not last; check whether another host applies a different file")
+		} else if _, down := api.ShowSelf.Call(ctx, c, api.None{}); down != nil {
+			return false, cmdutil.WithHint(t.at.wrap(err), "run the command again to complete the changes")
+		}
+		again, failures[t.Entry] = true, append(failures[t.Entry], err)
+	}
+	return again, remaining
+}

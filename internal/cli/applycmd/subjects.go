@@ -1,0 +1,123 @@
+package applycmd
+
+import (
+	"context"
+	"errors"
+	"io"
+	"slices"
+
+	"holdfast.dev/holdfast/internal/api"
+	"holdfast.dev/holdfast/internal/api/admintypes"
+	"holdfast.dev/holdfast/internal/base/shell"
+	"holdfast.dev/holdfast/internal/cli/accesscmd"
+	"holdfast.dev/holdfast/internal/pki/authority"
+	"holdfast.dev/holdfast/internal/security/policy"
+	"holdfast.dev/holdfast/internal/server/subjects"
+)
+
+type subjectEntry struct {
+	accesscmd.Shorthand `yaml:",inline"`
+	Rules               []ruleEntry `yaml:"rules,omitempty"` // what the shorthand cannot express
+	Adopt               bool        `yaml:"adopt,omitempty"`
+	Absent              bool        `yaml:"absent,omitempty"`
+}
+
+type ruleEntry struct {
+	Space  string `yaml:"space"`
+	Name   string `yaml:"name"`
+	Prefix bool   `yaml:"prefix,omitempty"`
+	Access string `yaml:"access"`
+}
+
+func exportSubject(have admintypes.Permissions) (e subjectEntry) {
+	rest := slices.Clone(have.Rules)
+	// take reports whether the subject has all rules of s, which then need no other entry.
+	take := func(s accesscmd.Shorthand) bool {
+		p, err := s.Permissions(io.Discard, "")
+		if err != nil || len(p.Without(have)) > 0 {
+			return false
+		}
+		before := len(rest)
+		rest = slices.DeleteFunc(rest, func(r admintypes.Rule) bool { return slices.Contains(p.Rules, r) })
+		return len(rest) < before
+	}
+	for _, r := range have.Rules {
+		switch name := []string{r.Name}; {
+		case take(accesscmd.Shorthand{EtcdRead: name}):
+			e.EtcdRead = append(e.EtcdRead, r.Name)
+		case take(accesscmd.Shorthand{EtcdWrite: name}):
+			e.EtcdWrite = append(e.EtcdWrite, r.Name)
+		case take(accesscmd.Shorthand{KVRead: name}):
+			e.KVRead = append(e.KVRead, r.Name)
+		case take(accesscmd.Shorthand{KVWrite: name}):
+			e.KVWrite = append(e.KVWrite, r.Name)
+		case take(accesscmd.Shorthand{Services: name}):
+			e.Services = append(e.Services, r.Name)
+		}
+	}
+	e.Roles, e.Discover, e.Sessions = have.Roles, take(accesscmd.Shorthand{Discover: true}), take(accesscmd.Shorthand{Sessions: true})
+	for _, r := range rest {
+		e.Rules = append(e.Rules, ruleEntry{r.Space, r.Name, r.Prefix, r.Access})
+	}
+	return e
+}
+
+// removeSubjects plans the removal of the absent subjects. Their client certificates can exist without
+// them, for example after a restore.
+func (p *plan) removeSubjects() {
+	for _, i := range p.access.Identities {
+		if !p.file.Subjects[i.Name].Absent {
+			continue
+		}
+		at := p.file.at("subjects", i.Name)
+		if !i.Managed && i.Kind != authority.Roles()[policy.RoleClient] {
+			p.skip(at, "an identity that is not a subject has this name; to remove it, run `holdfast access remove %s --kind %s`", shell.Quote(i.Name), i.Kind)
+			continue
+		}
+		p.add(at, remove, []string{"revoke its certificates, tokens and grants"}, func(ctx context.Context, c api.Caller) error {
+			for r := (admintypes.AccessRemove{Name: i.Name, Kind: i.Kind}); ; {
+				done, err := api.RemoveAccess.Call(ctx, c, r)
+				if r.From = done.Next; err != nil || r.From == "" {
+					return err
+				}
+			}
+		})
+	}
+}
+
+func (p *plan) planSubject(name string, e subjectEntry) (err error) {
+	at := p.file.at("subjects", name)
+	r := admintypes.AccessAdd{Name: name, Adopt: e.Adopt, Declared: true}
+	if r.Permissions, err = e.Permissions(p.warnings, at.String()+": "); err != nil {
+		return errors.New(err.Error()) // not a usage error
+	}
+	for _, rule := range e.Rules {
+		r.Rules = append(r.Rules, admintypes.Rule{Space: rule.Space, Name: rule.Name, Prefix: rule.Prefix, Access: rule.Access})
+	}
+	want, err := subjects.Preview(r)
+	if err != nil {
+		return at.wrap(err)
+	}
+	shares := func(i admintypes.Identity) bool { return i.Name == name && i.Kind == want.Kind }
+	switch have := p.subject(name); {
+	case p.removed(name):
+		p.skip(at, "the subject was removed; mark it as absent, or run `holdfast access add %s` with its permissions", name)
+	case have == nil && !e.Adopt && slices.ContainsFunc(p.access.Identities, shares):
+		p.skip(at, "existing credentials have this name; review them with `holdfast access show %s`, and set adopt: true to give them the permissions", name)
+	case have == nil:
+		p.add(at, create, want.Lines(), call(api.AddAccess, r))
+	case have.Kind != want.Kind:
+		return at.key("roles").errorf("the subject has certificates of the kind %s, but these permissions need the kind %s; choose another name", have.Kind, want.Kind)
+	default:
+		var changes []string
+		for _, line := range have.Without(want.Permissions) {
+			changes = append(changes, "- "+line)
+		}
+		for _, line := range want.Without(have.Permissions) {
+			changes = append(changes, "+ "+line)
+		}
+		r.Update = true
+		p.add(at, update, changes, call(api.AddAccess, r))
+	}
+	return nil
+}
