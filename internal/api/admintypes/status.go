@@ -107,6 +107,13 @@ type Status struct {
 	CutOff       bool          `json:"cutOff"` // this member cannot reach any peer, so its status may be stale
 	// RestartBlocker is set if no configured key would open this member's keyring at a restart.
 	RestartBlocker *StatusNeed `json:"restartBlocker,omitempty"`
+
+	// Generation identifies the cluster and its current members, for cluster.force. Only a member
+	// with cluster.members reports it.
+	Generation string `json:"generation,omitempty"`
+	// Waiting means that the host is listed in cluster.members, but is not a member yet. Needs has
+	// the reason, and the fields that describe a cluster are empty.
+	Waiting bool `json:"waiting,omitempty"`
 }
 
 // Healthy reports whether the member has looked for problems and has found none.

@@ -148,6 +148,9 @@ func (c *Config) validateServer() error {
 	if len(c.Listen.Client) == 0 || len(c.Listen.Peer) == 0 {
 		return errors.New("listen.client and listen.peer must not be empty")
 	}
+	if c.Cluster.Listed() && len(c.Listen.Public) == 0 {
+		return errors.New("cluster.members requires listen.public, where the members query each other")
+	}
 	return c.Cluster.Validate()
 }
 

@@ -2,6 +2,8 @@ package clustercmd
 
 import (
 	"cmp"
+	"context"
+	"errors"
 	"fmt"
 	"io"
 	"strings"
@@ -9,9 +11,12 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"holdfast.dev/holdfast/internal/api/adminclient"
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/base/config"
+	"holdfast.dev/holdfast/internal/base/contexts"
 	"holdfast.dev/holdfast/internal/cli/cmdutil"
+	"holdfast.dev/holdfast/internal/server/hostadmin"
 )
 
 // NewStatus returns the command `holdfast status`.
@@ -43,23 +48,19 @@ problems, and exits with status 1 if a problem is found or no member responds.
   # For monitoring: print only problems, and exit with 1 if there are any.
   holdfast status --check`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			members, err := t.Client()
-			if err != nil {
-				return err
-			}
-			s, err := members.Status(cmd.Context())
+			s, err := readStatus(cmd.Context(), &t)
 			if err != nil {
 				return err
 			}
 			switch {
 			case output == "json":
 				err = cmdutil.PrintJSON(cmd.OutOrStdout(), s)
-			case check:
+			case check || s.Waiting:
 				err = printProblems(cmd.OutOrStdout(), &s)
 			default:
 				err = printStatus(cmd.OutOrStdout(), &s, time.Now())
 			}
-			if err == nil && check && !s.Healthy() {
+			if err == nil && (s.Waiting || check && !s.Healthy()) {
 				return cmdutil.ExitCode(1)
 			}
 			return err
@@ -70,6 +71,31 @@ problems, and exits with status 1 if a problem is found or no member responds.
 	cmdutil.AddOutputFlag(cmd, &output)
 	cmd.Flags().BoolVar(&check, "check", false, "print only problems, and exit with status 1 if a problem is found")
 	return cmd
+}
+
+// readStatus returns the status of the target. If the default target fails, it looks for a listed
+// host that waits to become a member, because such a host has not written a client context.
+func readStatus(ctx context.Context, t *cmdutil.Target) (s admintypes.Status, err error) {
+	members, err := t.Client()
+	if err == nil {
+		s, err = members.Status(ctx)
+	}
+	if err == nil || t.Context != "" || t.WithEnvironment().Endpoints != "" || errors.Is(err, cmdutil.ErrUsage) {
+		return s, err
+	}
+	for _, dir := range cmdutil.ContextDirs() {
+		sockets := hostadmin.DefaultSockets(dir)
+		if dir == contexts.ServiceDir {
+			sockets = append(sockets, contexts.ServiceSocket)
+		}
+		for _, path := range sockets {
+			local := adminclient.New(adminclient.Options{Endpoints: []string{contexts.SocketScheme + path}, Env: cmdutil.ClientEnv()})
+			if s, err := local.Status(ctx); err == nil && s.Waiting {
+				return s, nil
+			}
+		}
+	}
+	return s, err
 }
 
 // printProblems prints the problems that require operator action.
@@ -100,6 +126,9 @@ func printStatus(w io.Writer, s *admintypes.Status, now time.Time) error {
 	tw := cmdutil.NewTable(w)
 	line := tw.Field
 	line("cluster", "%s (holdfast %s, feature level %d)", s.Cluster, s.Mode, s.FeatureLevel)
+	if s.Generation != "" {
+		line("generation", "%s", s.Generation)
+	}
 	role := "follower"
 	switch {
 	case s.Learner:

@@ -9,6 +9,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"log/slog"
 	"net"
 	"slices"
 	"time"
@@ -106,4 +107,26 @@ func (i *Identity) selfSign(now time.Time) ([]byte, error) {
 		return nil, err
 	}
 	return append(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der}), keyPEM...), nil
+}
+
+// NewThrowaway returns an identity for the public port of a host that has no certificate yet. Its
+// self-signed certificate is not stored, and only DialUnverified accepts it.
+func NewThrowaway(env Env) (*Identity, error) {
+	env.Log = slog.New(slog.DiscardHandler) // the warnings are about auto-tls on ports that serve data
+	return New(Config{Side: PublicSide, AutoTLS: true, AutoTLSStore: new(lastSaved)}, env)
+}
+
+// lastSaved is a Store for one certificate in memory.
+type lastSaved struct{ pem []byte }
+
+func (s *lastSaved) Load(string) ([]byte, error) {
+	if s.pem == nil {
+		return nil, fs.ErrNotExist
+	}
+	return s.pem, nil
+}
+
+func (s *lastSaved) Save(_ string, pem []byte) error {
+	s.pem = pem
+	return nil
 }

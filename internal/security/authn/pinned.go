@@ -28,6 +28,21 @@ func DialPinned(ctx context.Context, env Env, address string, pins func(root []b
 	if err != nil {
 		return nil, fmt.Errorf("address %q: %w", address, err)
 	}
+	c, err := dialPublic(ctx, env, address, func(cs tls.ConnectionState) error { return verifyPinned(cs.PeerCertificates, host, env, pins) })
+	if err != nil {
+		return nil, err
+	}
+	return c, nil
+}
+
+// DialUnverified connects to a public port with TLS 1.3, and accepts any certificate. The caller
+// must authenticate the server with a proof that is bound to the session.
+func DialUnverified(ctx context.Context, env Env, address string) (*tls.Conn, error) {
+	return dialPublic(ctx, env, address, func(tls.ConnectionState) error { return nil })
+}
+
+func dialPublic(ctx context.Context, env Env, address string, verify func(tls.ConnectionState) error) (*tls.Conn, error) {
+	host, _, _ := net.SplitHostPort(address) // the dialer reports an invalid address
 	ctx, cancel := context.WithTimeout(ctx, handshakeTimeout)
 	defer cancel()
 	var d net.Dialer
@@ -35,9 +50,7 @@ func DialPinned(ctx context.Context, env Env, address string, pins func(root []b
 	if err != nil {
 		return nil, err
 	}
-	config := clientConfig(env.Now, settings{min: tls.VersionTLS13}, &material{}, func(cs tls.ConnectionState) error {
-		return verifyPinned(cs.PeerCertificates, host, env, pins)
-	})
+	config := clientConfig(env.Now, settings{min: tls.VersionTLS13}, &material{}, verify)
 	config.ServerName, config.NextProtos = host, []string{protocolHTTP}
 	bounded := &conn{Conn: raw, registry: NewRegistry(), budget: handshakeBytes}
 	c := tls.Client(bounded, config)

@@ -1,6 +1,7 @@
 package bootstrap
 
 import (
+	"cmp"
 	"context"
 	"crypto/x509"
 	"crypto/x509/pkix"
@@ -34,11 +35,16 @@ func (cr *Creator) server(ctx context.Context, reserved error) (*Member, error) 
 	case d.Action != membership.Bootstrap:
 		return nil, reserved
 	}
+	return cr.Found(0)
+}
+
+// Found creates the only member of a new cluster, and its CA. If cluster is 0, the ID is random.
+func (cr *Creator) Found(cluster uint64) (*Member, error) {
 	f, err := cr.First()
 	if err != nil {
 		return nil, err
 	}
-	f.Secure = true
+	f.Cluster, f.Secure = cmp.Or(cluster, f.Cluster), true
 	secret := make([]byte, SecretSize)
 	if _, err := io.ReadFull(cr.Env.Rand, secret); err != nil {
 		return nil, err
@@ -172,14 +178,11 @@ func (cr *Creator) byToken(ctx context.Context) (*Member, error) {
 // askWith asks the token's cluster to admit a member with the given keys, and validates the
 // response.
 func (cr *Creator) askWith(ctx context.Context, token certs.Token, keys joiningFile) (*pkitypes.JoinResponse, error) {
-	r := pkitypes.JoinRequest{Token: token.Text(), Name: cr.Config.Name, PeerURLs: cr.Config.Advertise.Peer.Strings(), Hosts: Hosts(cr.Config)}
-	var err error
-	if r.PeerCSR, err = cr.signingRequest(keys.PeerKey); err != nil {
+	r, err := cr.requestFor(keys)
+	if err != nil {
 		return nil, err
 	}
-	if r.ServeCSR, err = cr.signingRequest(keys.ServeKey); err != nil {
-		return nil, err
-	}
+	r.Token = token.Text()
 	answer, err := cr.askToJoin(ctx, token, r)
 	if err != nil {
 		return nil, err
@@ -190,6 +193,35 @@ func (cr *Creator) askWith(ctx context.Context, token certs.Token, keys joiningF
 		return nil, fmt.Errorf("invalid response from the cluster: %w", err)
 	}
 	return answer, nil
+}
+
+func (cr *Creator) requestFor(keys joiningFile) (r pkitypes.JoinRequest, err error) {
+	r = pkitypes.JoinRequest{Name: cr.Config.Name, PeerURLs: cr.Config.Advertise.Peer.Strings(), Hosts: Hosts(cr.Config)}
+	if r.PeerCSR, err = cr.signingRequest(keys.PeerKey); err == nil {
+		r.ServeCSR, err = cr.signingRequest(keys.ServeKey)
+	}
+	return r, err
+}
+
+// JoinRequest returns a request without a token. Its keys are the same after a restart.
+func (cr *Creator) JoinRequest() (pkitypes.JoinRequest, error) {
+	keys, err := cr.joiningKeys()
+	if err != nil {
+		return pkitypes.JoinRequest{}, err
+	}
+	return cr.requestFor(keys)
+}
+
+// Admitted creates the member from a cluster's response to JoinRequest.
+func (cr *Creator) Admitted(answer *pkitypes.JoinResponse) (*Member, error) {
+	keys, err := cr.joiningKeys()
+	if err != nil {
+		return nil, err
+	}
+	if _, err := identityIn(answer, keys).open(); err != nil {
+		return nil, fmt.Errorf("invalid response from the cluster: %w", err)
+	}
+	return admitted(cr.Data, cr.Env.Log, answer, keys)
 }
 
 func identityIn(answer *pkitypes.JoinResponse, keys joiningFile) *identFile {

@@ -8,6 +8,7 @@ import (
 
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/base/config"
+	"holdfast.dev/holdfast/internal/server/deployment"
 	"holdfast.dev/holdfast/internal/store/state"
 )
 
@@ -52,7 +53,7 @@ func TestNeeds(t *testing.T) {
 			"one more failure will stop writes", []string{"m3|is unreachable, last seen at 2026-05-01 11:59:52 UTC (8s ago)|one more failure will stop writes|member remove 3"}},
 		"lost, where hosts join with a token": {func(s *assessment, r map[string]*memberReport) {
 			silent(s, r, 2)
-			s.remedies = ServerMode(nil, nil).remedies
+			s.remedies = ServerMode(nil, nil, new(deployment.Host)).remedies
 		}, nil, time.Time{},
 			"one more failure will stop writes", []string{"m3|is unreachable|holdfast token create|--name m3|replace it"}},
 		"lost, where members have certificates": {func(s *assessment, r map[string]*memberReport) {

@@ -9,6 +9,7 @@ import (
 	"holdfast.dev/holdfast/internal/base/config"
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/consul/gossipkeys"
+	"holdfast.dev/holdfast/internal/server/deployment"
 	"holdfast.dev/holdfast/internal/server/hostadmin"
 	"holdfast.dev/holdfast/internal/server/joining"
 )
@@ -48,12 +49,26 @@ func ctlRemedies(replace string) remedies {
 }
 
 // ServerMode returns the mode of `holdfast server`.
-func ServerMode(host *hostadmin.Host, gossip *gossipkeys.Service) Mode {
+func ServerMode(host *hostadmin.Host, gossip *gossipkeys.Service, listed *deployment.Host) Mode {
+	fixes := ctlRemedies("replace it: run `holdfast token create`, then run `holdfast server --join-file FILE --name {name}` on the new host")
+	if listed.Summary() != nil {
+		fixes.replace = "start a host at its listed address with the same configuration and an empty data directory"
+		fixes.lostQuorum = "If a majority of the members is permanently lost, see \"Recover from a lost quorum\" in docs/cluster/member-list.md (cluster.force)"
+	}
 	return Mode{
-		report:   func(m *Monitor, r *memberReport) { r.Advice, r.Host = host.Advice(), m.reportHost(host) },
-		remedies: ctlRemedies("replace it: run `holdfast token create`, then run `holdfast server --join-file FILE --name {name}` on the new host"),
+		report: func(m *Monitor, r *memberReport) {
+			r.Advice, r.Host, r.Listed = host.Advice(), m.reportHost(host), listed.Summary()
+		},
+		remedies: fixes,
 		checks: []check{
 			func(_ *Monitor, _ context.Context, a *assessment) { a.AdminSocket = host.Socket },
+			func(_ *Monitor, ctx context.Context, a *assessment) {
+				summaries := map[string]*deployment.Summary{}
+				for id, r := range a.reports {
+					summaries[id] = r.Listed
+				}
+				listed.Assess(ctx, a.Status, a.members, summaries)
+			},
 			withRoot((*Monitor).checkAuthorities), (*Monitor).checkIssued, (*Monitor).checkGrants, (*Monitor).checkUnrecorded, withRoot((*Monitor).checkNames),
 			(*Monitor).checkKMSKeys, withRoot((*Monitor).checkRemoved), (*Monitor).checkBackups,
 			withRoot(func(m *Monitor, ctx context.Context, a *assessment) { m.checkAgents(ctx, a, gossip) }), // after checkBackups, which recognizes a drill

@@ -1,6 +1,9 @@
 package health
 
-import "holdfast.dev/holdfast/internal/api/admintypes"
+import (
+	"holdfast.dev/holdfast/internal/api/admintypes"
+	"holdfast.dev/holdfast/internal/server/deployment"
+)
 
 // Reasons for the problems in the status, which are also the labels of the holdfast_needs metric.
 // Alert rules match on these values, so the values must not change. The reasons are listed in
@@ -44,6 +47,7 @@ func needReasons() []string {
 		needReadOnly, needStandby, needAgentSilent, needAgentBehind, needFormer, needBackup, needBackupMissing, needBackupRelease, needBackupConfig, needAuditLate, needAuditMissed,
 		admintypes.SealProviderUnavailable, admintypes.SealSourceMismatch, admintypes.SealKeyEphemeral, admintypes.SealProviderCircular, admintypes.SealRecoveryMissing,
 		admintypes.SealChangePending, admintypes.SealReencryptionBlocked,
+		deployment.ReasonConfig, deployment.ReasonSecret, deployment.ReasonWaiting, deployment.ReasonUnlisted, deployment.ReasonOther,
 	}
 }
 

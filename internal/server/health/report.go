@@ -21,6 +21,7 @@ import (
 	"holdfast.dev/holdfast/internal/pki/kmskeys"
 	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/policy"
+	"holdfast.dev/holdfast/internal/server/deployment"
 	"holdfast.dev/holdfast/internal/server/member"
 	"holdfast.dev/holdfast/internal/store/replica"
 	"holdfast.dev/holdfast/internal/store/state"
@@ -70,6 +71,7 @@ type memberReport struct {
 	Keys         []admintypes.SealProblem       `json:"keys,omitempty"`         // problems with the keys of its data directory
 	Advice       []admintypes.StatusNeed        `json:"advice,omitempty"`       // recommendations about files on its host
 	Host         *hostReport                    `json:"host,omitempty"`         // nil in earlier releases
+	Listed       *deployment.Summary            `json:"listed,omitempty"`       // nil without cluster.members
 }
 
 // contact holds what this member has learned about a peer outside the Raft log.

@@ -97,3 +97,9 @@ func defaultAdminSocket(env member.Env, dir string) (string, error) {
 	}
 	return path, os.MkdirAll(filepath.Dir(path), 0o700)
 }
+
+// DefaultSockets returns the default admin sockets in a user's configuration directory.
+func DefaultSockets(base string) []string {
+	paths, _ := filepath.Glob(filepath.Join(base, "holdfast", "run", "*.sock")) // a malformed pattern matches nothing
+	return paths
+}

@@ -103,6 +103,22 @@ func (s *ForcedStart) Run(ctx context.Context) error {
 	return data.Store(forcedName, []byte(forceApplied)) // safe to repeat after a crash: no member can have joined yet
 }
 
+// Declared is like Run for cluster.force, which ends the given generation. The caller ensures that
+// it happens only once.
+func (s *ForcedStart) Declared(ctx context.Context, generation string) error {
+	known, err := s.readMembers()
+	if err != nil {
+		return err
+	}
+	if _, err := s.decide(ctx, known, true); err != nil {
+		return err
+	}
+	if err := s.Core.RecordControl(member.Self, "force new cluster", "generation "+generation); err != nil {
+		return err
+	}
+	return s.continueAlone(known)
+}
+
 // decide reports whether the member may continue alone. A Consul agent queries the other servers
 // itself, because the agent can discover servers through gossip.
 func (s *ForcedStart) decide(ctx context.Context, known *knownMembers, flag bool) (bool, error) {

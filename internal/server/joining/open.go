@@ -22,12 +22,16 @@ func create(ctx context.Context, c *bootstrap.Creator) (*bootstrap.Member, error
 	return c.Member(ctx)
 }
 
-// OpenServer opens the log of a member of `holdfast server`, or creates the member.
-func OpenServer(ctx context.Context, m *member.Member) (err error) {
+// OpenServer opens the log of a member of `holdfast server`, or creates the member. If newMember
+// is nil, a new member bootstraps a cluster alone or joins with a token.
+func OpenServer(ctx context.Context, m *member.Member, newMember func(context.Context, *bootstrap.Creator) (*bootstrap.Member, error)) (err error) {
+	if newMember == nil {
+		newMember = create
+	}
 	if m.Force, err = forceRequested(m.Disk); err != nil {
 		return err
 	}
-	return m.Open(ctx, func(ctx context.Context) (*bootstrap.Member, error) { return create(ctx, creatorOf(m)) })
+	return m.Open(ctx, func(ctx context.Context) (*bootstrap.Member, error) { return newMember(ctx, creatorOf(m)) })
 }
 
 // OpenEtcd opens the log of a member of `holdfast etcd`, or creates the member, possibly from

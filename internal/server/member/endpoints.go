@@ -62,11 +62,20 @@ func ConsulEndpoint(c *config.Config) string {
 	return u.String()
 }
 
-// DeriveServer fills in the addresses that `holdfast server` advertises.
+// DeriveServer fills in the addresses that `holdfast server` advertises. A host that is in
+// cluster.members takes its name and its addresses from its entry.
 func DeriveServer(c *config.Config) {
 	if c.Mode != config.ModeServer {
 		return
 	}
+	list, _ := c.Cluster.Entries() // an invalid list has no entry for this host
+	if e, ok := OwnEntry(context.Background(), c, list); ok {
+		UseEntry(c, e, false)
+	}
+	deriveAddresses(c)
+}
+
+func deriveAddresses(c *config.Config) {
 	if c.Advertise.Host == "" {
 		host, ok := DefaultHost()
 		if !ok {

@@ -19,6 +19,7 @@ func (n *Node) serverParts() []part {
 		n.openCore,
 		n.openAuthority, // before peers are contacted, because it recognizes their expired certificates
 		n.recovery.Run,
+		n.followList,
 		n.addresses.CheckOldAddresses,
 		n.bindServerPeers,
 		n.openReplica,

@@ -16,6 +16,7 @@ import (
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/server/adminapi"
 	"holdfast.dev/holdfast/internal/server/auditexport"
+	"holdfast.dev/holdfast/internal/server/deployment"
 	"holdfast.dev/holdfast/internal/server/health"
 	"holdfast.dev/holdfast/internal/server/hostadmin"
 	"holdfast.dev/holdfast/internal/server/joining"
@@ -41,6 +42,7 @@ type Node struct {
 	kmsKeys   *kmskeys.Keys
 	startup   joining.Startup
 	recovery  joining.ForcedStart
+	listed    *deployment.Host
 
 	// Only some modes have these components.
 	agent      AgentResources
@@ -71,7 +73,11 @@ var ErrRemoved = replica.ErrRemoved
 // Start opens a member and runs it. Start returns once the member's listeners are open. The Ready
 // channel is closed when the member is ready to serve. Canceling ctx affects only the startup.
 func Start(ctx context.Context, c *config.Config, env member.Env) (*Node, error) {
-	member.DeriveServer(c)
+	if c.Cluster.Listed() {
+		c = new(*c) // package deployment derives the addresses again at every start
+	} else {
+		member.DeriveServer(c)
+	}
 	n := newNode(member.New(ctx, c, env, authn.NewRegistry()))
 	if c.Mode == config.ModeEtcd {
 		return n.start(ctx, n.etcdParts())
@@ -90,9 +96,9 @@ func newNode(m *member.Member) *Node {
 	n := &Node{
 		Member: m, Health: health.NewMonitor(m), addresses: &joining.Addresses{Member: m}, recovery: joining.ForcedStart{Member: m},
 		peers: &member.Peers{Life: m.Life}, clients: &clientSide{Member: m, opened: make(chan struct{})},
-		closeExpired: m.Config.TLS.CloseExpired, done: make(chan struct{}),
+		closeExpired: m.Config.TLS.CloseExpired, done: make(chan struct{}), listed: &deployment.Host{Member: m},
 	}
-	n.startup = joining.Startup{Member: m, Addresses: n.addresses, Serve: func() { close(n.clients.opened) }}
+	n.startup = joining.Startup{Member: m, Addresses: n.addresses, Serve: func() { n.listed.WhenFormed(func() { close(n.clients.opened) }) }}
 	n.monitoring.Addresses, n.monitoring.InsecureSettings = n.addresses, n.insecureSettings
 	return n
 }

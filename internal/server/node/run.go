@@ -28,13 +28,13 @@ func (n *Node) run() {
 		case <-n.Life.Ctx.Done():
 			err = context.Cause(n.Life.Ctx)
 		}
-		if cause := context.Cause(n.Life.Ctx); errors.Is(cause, member.ErrStartAgain) {
+		if cause := context.Cause(n.Life.Ctx); errors.Is(cause, member.ErrStartAgain) || errors.Is(cause, ErrRemoved) {
 			err = cause
 		}
 		if err == nil && !n.Life.IsStopping() {
 			err = errors.New("the Raft loop exited unexpectedly")
 		}
-		n.end(err, replicaDone)
+		n.end(n.listed.Ended(err), replicaDone)
 	}()
 }
 
@@ -105,6 +105,9 @@ func (n *Node) becomeReady() {
 	}
 	if n.etcd != nil {
 		n.etcd.WarnIfAlone()
+	}
+	if !n.listed.AwaitFormed() {
+		return
 	}
 	close(n.Life.Ready)
 	n.Log.Info("ready to serve client requests")

@@ -30,8 +30,15 @@ import (
 // This file contains the parts that only `holdfast server` has.
 
 func (n *Node) openServerLog(ctx context.Context) error {
+	n.onClose(n.listed.Close)
 	n.onClose(n.closeLog)
-	return joining.OpenServer(ctx, n.Member)
+	return n.listed.Open(ctx)
+}
+
+// followList applies cluster.force, and follows the cluster section while the member runs.
+func (n *Node) followList(ctx context.Context) error {
+	n.background(n.listed.Run)
+	return n.listed.Recover(ctx, &n.recovery)
 }
 
 // openCertificates loads the member's certificates and the cluster secret.
@@ -77,7 +84,7 @@ func (n *Node) openAuthority(context.Context) error {
 	k := n.kmsOptions()
 	k.Secrets = secrets
 	n.agents = memberagent.New(n.Member, secrets)
-	n.kmsKeys, n.monitoring.Mode = kmskeys.New(k), health.ServerMode(n.host, n.agents.Keys)
+	n.kmsKeys, n.monitoring.Mode = kmskeys.New(k), health.ServerMode(n.host, n.agents.Keys, n.listed)
 	n.OnAccepted, n.startup.Prepare = n.Renewal.NoteUse, n.prepareServer
 	n.background(n.Renewal.StoreLastUses, history.Run, history.KeepClusterView, n.agents.Run)
 	n.everySecond(n.Renewal.RecordUnknown)
@@ -107,7 +114,7 @@ func (n *Node) bindServerPeers(ctx context.Context) error {
 	n.peers.Secured = true
 	n.onClose(n.peers.Close)
 	n.onStart(func() { n.peers.Serve(nil) })
-	n.background(func() { n.agents.ServeAgents(n.peers.RPC) })
+	n.background(func() { n.listed.WhenFormed(func() { n.agents.ServeAgents(n.peers.RPC) }) })
 	return n.peers.Bind(ctx, n.Binder(), n.Config, n.TLS.Peer)
 }
 
@@ -135,7 +142,7 @@ func (n *Node) bindServerClients(ctx context.Context) error {
 	f, l := n.clients, n.Config.Listen
 	public := authn.GateOptions{Side: authn.PublicSide, Routes: authn.ServeWeb, TLS: n.TLS.Public, RequestCert: n.Authority.EST.ServesEST}
 	return errors.Join(
-		f.bind(ctx, l.Public, public, f.waitUntilReady(n.admin.PublicHandler())),
+		f.bind(ctx, l.Public, public, n.listed.Handler(f.waitUntilReady(n.admin.PublicHandler()))),
 		f.bind(ctx, l.PKI, authn.GateOptions{Side: authn.PKISide, Routes: authn.ServeWeb}, f.waitUntilReady(n.pki.Responder)))
 }
 

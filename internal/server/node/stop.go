@@ -6,6 +6,7 @@ import (
 	"errors"
 	"time"
 
+	"holdfast.dev/holdfast/internal/server/deployment"
 	"holdfast.dev/holdfast/internal/server/member"
 )
 
@@ -56,6 +57,9 @@ func (n *Node) end(err error, replicaDone <-chan error) {
 	for closing := true; closing; {
 		select {
 		case closeErr := <-closed:
+			if closeErr != nil && errors.Is(err, deployment.ErrLeaving) {
+				err = nil // another start would fail in the same way
+			}
 			err, closing = errors.Join(member.Advise(n.Advise(err)), closeErr), false
 		case first := <-n.Life.Broken: // a fatal error can also occur while closing after Stop
 			err = cmp.Or(err, first)

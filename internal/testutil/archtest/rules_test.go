@@ -17,7 +17,7 @@ type selectorRule struct {
 
 // memberParts are the packages from which a member is assembled.
 var memberParts = []string{
-	"internal/server/node", "internal/server/cfsslport", "internal/server/failover", "internal/server/health", "internal/server/hostadmin",
+	"internal/server/node", "internal/server/cfsslport", "internal/server/deployment", "internal/server/failover", "internal/server/health", "internal/server/hostadmin",
 	"internal/server/joining", "internal/server/memberagent", "internal/server/membercert", "internal/server/memberkeys", "internal/server/rebuild",
 }
 

@@ -1,0 +1,115 @@
+package deployment
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+
+	"holdfast.dev/holdfast/internal/api/admintypes"
+	"holdfast.dev/holdfast/internal/store/state"
+)
+
+// The reasons of the problems that concern the member list.
+const (
+	ReasonConfig   = "cluster-config"
+	ReasonSecret   = "join-secret"
+	ReasonWaiting  = "member-waiting"
+	ReasonUnlisted = "member-unlisted"
+	ReasonOther    = "other-cluster"
+)
+
+// Summary describes a member's files in its health report.
+type Summary struct {
+	List    string `json:"list"`             // digest of the member list
+	Secret  string `json:"secret,omitempty"` // ID of the join secret
+	Problem string `json:"problem,omitempty"`
+	Hint    string `json:"hint,omitempty"`
+}
+
+// Summary returns the member's summary, or nil if it has no list.
+func (h *Host) Summary() *Summary {
+	if !h.listed {
+		return nil
+	}
+	s, why := h.current(), h.checkSettings()
+	return &Summary{List: s.list, Secret: s.secret.ID(), Problem: why.reason, Hint: why.hint}
+}
+
+// checkSettings describes a change of the files that is not in effect.
+func (h *Host) checkSettings() step {
+	switch s := h.current(); {
+	case s.invalid != nil:
+		return step{reason: s.invalid.Error(), hint: "correct the file; the member reads it again within seconds"}
+	case !slices.Contains(s.entries, s.record.Own):
+		return step{reason: "this host's entry in cluster.members is missing or has changed", hint: "list this host as before, or restart the member to use its new entry"}
+	}
+	return step{}
+}
+
+func (s step) problem(reason string) admintypes.StatusNeed {
+	return admintypes.StatusNeed{Reason: reason, What: s.reason, Remedy: s.hint}
+}
+
+// Assess adds the generation and the problems of the list to status. summaries has an entry for
+// each member that has sent a health report, by ID.
+func (h *Host) Assess(ctx context.Context, status *admintypes.Status, members []state.Member, summaries map[string]*Summary) {
+	if !h.listed || h.isDrill(ctx) {
+		return
+	}
+	status.Generation = h.view(ctx, members).Generation
+	s := h.current()
+	if s.waits.reason == "" && h.stage() != stageServing {
+		s.waits = step{reason: "the new cluster serves no clients until all listed members have joined", hint: hintStart}
+	}
+	status.Needs = append(status.Needs, s.problems(status, summaries, func(id string) bool {
+		revoked, _ := h.Authority.Joining.SecretRevoked(ctx, id) // other checks report an unreadable state
+		return revoked
+	})...)
+}
+
+func (s snapshot) problems(status *admintypes.Status, summaries map[string]*Summary, revoked func(id string) bool) (needs []admintypes.StatusNeed) {
+	add := func(reason, what, remedy string) {
+		needs = append(needs, step{reason: what, hint: remedy}.problem(reason))
+	}
+	if s.waits.reason != "" {
+		needs = append(needs, s.waits.problem(ReasonWaiting))
+	}
+	for _, m := range status.Members {
+		name := status.NameOf(m.ID)
+		own, reported := summaries[m.ID]
+		switch {
+		case reported && own == nil:
+			add(ReasonConfig, name+" runs without cluster.members", "list its host, and restart it with the same configuration file as the other members")
+		case !s.lists(m.Name, m.PeerURLs):
+			add(ReasonUnlisted, name+" is a member, but is not in cluster.members", "add it to the list. If it is no longer needed, run `holdfast ctl member remove "+m.ID+"`")
+		case own == nil:
+		case own.Problem != "":
+			add(ReasonConfig, name+": "+own.Problem, own.Hint)
+		case own.List != s.list:
+			add(ReasonConfig, "cluster.members differs between "+status.Name+" and "+name, hintSameFile)
+		}
+		switch {
+		case own == nil || own.Secret == "":
+		case revoked(own.Secret):
+			add(ReasonSecret, "the join secret "+own.Secret+" of "+name+" is revoked, so that host cannot admit or replace a member",
+				"copy the current join secret to that host. To create one, run `holdfast rotate join-secret --out FILE` once")
+		case s.secret.ID() != "" && own.Secret != s.secret.ID() && !revoked(s.secret.ID()):
+			add(ReasonSecret, fmt.Sprintf("the join secret differs between %s (%s) and %s (%s)", status.Name, s.secret.ID(), name, own.Secret), "copy the same join secret to every host")
+		}
+	}
+	for _, e := range s.entries {
+		var p report
+		if i := slices.IndexFunc(s.peers, func(p report) bool { return p.Name == e.Name }); i >= 0 {
+			p = s.peers[i]
+		}
+		switch {
+		case slices.ContainsFunc(status.Members, func(m admintypes.StatusMember) bool { return m.Name == e.Name && m.Answers }):
+		case p.Cluster != 0 && admintypes.HexID(p.Cluster) != status.Cluster:
+			add(ReasonOther, fmt.Sprintf("%s at %s belongs to another cluster, %016x", e.Name, e.Address(), p.Cluster), "if the address is wrong or outdated, correct cluster.members. Otherwise, "+hintTwo)
+		case p.vacant() || p.silence == errUnproved.Reason || !slices.ContainsFunc(status.Members, func(m admintypes.StatusMember) bool { return m.Name == e.Name }):
+			add(ReasonWaiting, e.Name+" is listed, but has not joined: "+cmp.Or(p.silence, p.Waits, "it has not become a member yet"), cmp.Or(p.Hint, hintStart))
+		}
+	}
+	return needs
+}
