@@ -263,6 +263,10 @@ func printDifferences(w io.Writer, c *config.Config, r *rebuild.Restored) {
 			item("if that code was rotated during the period of the unreadable backups, rotate it again: holdfast rotate backup")
 		}
 	}
+	if c.Cluster.Backup.To != "" {
+		item("backups to cluster.backup.to resume when the member starts")
+		return
+	}
 	if r.ScheduleCommand == "" {
 		item("the cluster has no backup schedule")
 		return

@@ -1,0 +1,128 @@
+package rebuild_test
+
+import (
+	"bytes"
+	"crypto/ed25519"
+	"crypto/rand"
+	"errors"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"holdfast.dev/holdfast/internal/api/backuptypes"
+	"holdfast.dev/holdfast/internal/backup/backupfile"
+	"holdfast.dev/holdfast/internal/backup/backupplan"
+	"holdfast.dev/holdfast/internal/backup/blobstore"
+	"holdfast.dev/holdfast/internal/base/config"
+	"holdfast.dev/holdfast/internal/security/certs"
+	"holdfast.dev/holdfast/internal/security/seal"
+	"holdfast.dev/holdfast/internal/server/rebuild"
+	"holdfast.dev/holdfast/internal/testutil/testkit"
+)
+
+func TestCheckDestination(t *testing.T) {
+	t.Parallel()
+	_, kek, err1 := seal.NewRecoveryCode()
+	secret, err2 := certs.NewJoinSecret(rand.Reader)
+	rotated, err3 := certs.NewJoinSecret(rand.Reader)
+	text, err4 := backupfile.NewPublicKey(t.Context(), kek, secret)
+	key, err5 := backupfile.ParsePublicKey(text)
+	testkit.Check(t, errors.Join(err1, err2, err3, err4, err5))
+	const one, two = "00000100000000", "00000200000000"
+	for name, test := range map[string]struct {
+		clusters, restore, empty, to string
+		newSecret                    bool
+		want                         string
+	}{
+		"first installation":        {want: "fresh"},
+		"missing directory":         {to: "missing", want: "cannot be checked"},
+		"lost disks":                {clusters: "own", want: "start-empty to '" + one},
+		"rotated code":              {clusters: "rotated", want: "backups of this deployment"},
+		"restore":                   {clusters: "rotated", restore: one, newSecret: true, want: "restore history " + one},
+		"start empty":               {clusters: "own", empty: one, want: "fresh"},
+		"empty with a rotated code": {clusters: "rotated", empty: one, want: "no longer used"},
+		"empty with a new secret":   {clusters: "own", empty: one, newSecret: true, want: "another join secret"},
+		"restore left in place":     {clusters: "own own", restore: one, want: "history to '" + two},
+		"start-empty left in place": {clusters: "own own", empty: one, want: "history to '" + two},
+		"both values":               {clusters: "own own", restore: one, empty: two, want: "fresh"},
+		"later history is corrupt":  {clusters: "own corrupt", empty: one, want: "has no effect"},
+		"only history is corrupt":   {clusters: "released corrupt", empty: one, want: "has no effect"},
+		"restore without files":     {restore: one, want: "names a history"},
+		"start-empty without files": {empty: one, want: "names a history"},
+		"neighbor":                  {clusters: "foreign", want: "fresh"},
+		"later neighbors":           {clusters: "own foreign released", restore: one, want: "restore history " + one},
+		"configuration was lost":    {clusters: "foreign", restore: one, want: "restore history " + one},
+		"and the history is old":    {clusters: "foreign foreign", restore: one, want: "names a history"},
+		"before adoption":           {clusters: "released", want: "may belong"},
+		"restore before adoption":   {clusters: "released", restore: one, want: "restore history " + one},
+		"released neighbors":        {clusters: "released released", empty: one, want: "fresh"},
+		"manual backup":             {clusters: "manual", want: "may belong"},
+		"manual backup left behind": {clusters: "manual", empty: "manual", want: "fresh"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			dir, secret := t.TempDir(), secret
+			for i, kind := range strings.Fields(test.clusters) {
+				writeBackup(t, dir, i+1, kind, key.Recovery)
+			}
+			if test.newSecret {
+				secret = rotated
+			}
+			c := config.Cluster{Backup: config.ClusterBackup{PublicKey: text, To: filepath.Join(dir, test.to)}, StartEmpty: test.empty, Restore: config.ClusterRestore{History: test.restore}}
+			intent, err := rebuild.CheckDestination(t.Context(), c, secret, "")
+			got := intent.String()
+			if err != nil {
+				got = backupplan.Reason(err)
+			}
+			if !strings.Contains(got, test.want) {
+				t.Errorf("got %q, want %q", got, test.want)
+			}
+		})
+	}
+}
+
+// writeBackup writes a backup of the nth cluster at a destination. The clock runs backward.
+func writeBackup(t *testing.T, dir string, n int, kind string, r backupfile.Recovery) {
+	t.Helper()
+	i := backupfile.Info{
+		Kind: backupfile.KindState, Cluster: uint64(n), Index: 1, History: backuptypes.History(n) << 32,
+		Time: time.Date(2026, 1, 20-n, 0, 0, 0, 0, time.UTC), Deployments: []string{r.Code}, Founder: uint64(n),
+	}
+	name := backupfile.Name{Kind: i.Kind, Cluster: i.Cluster, Index: i.Index, Time: i.Time, History: i.History}.String()
+	var file bytes.Buffer
+	switch kind {
+	case "rotated":
+		r.Code = "recovery:next"
+	case "foreign":
+		i.Deployments = []string{"recovery:other"}
+	case "released":
+		i.Deployments = nil
+	case "manual":
+		name = "cluster.backup"
+	case "corrupt":
+		file.WriteString("x")
+	}
+	w, err := backupfile.NewWriter(&file, backupfile.Options{Info: i, Recovery: &r, Signer: ed25519.NewKeyFromSeed(make([]byte, ed25519.SeedSize))})
+	testkit.Check(t, err)
+	testkit.Check(t, w.Close())
+	testkit.Check(t, os.WriteFile(filepath.Join(dir, name), file.Bytes(), 0o600))
+}
+
+// Clusters that started empty from the same files have the same signing key.
+func TestRestoreCarriesNothingOverFromEmptyStart(t *testing.T) {
+	t.Parallel()
+	identity, err1 := backupfile.NewIdentity()
+	_, recipient, err2 := backupfile.IdentityKeys(identity)
+	dir := t.TempDir()
+	store, err3 := blobstore.At(dir, nil)
+	testkit.Check(t, errors.Join(err1, err2, err3))
+	for n := range 2 {
+		writeBackup(t, dir, n+1, "own", backupfile.Recovery{Recipient: recipient})
+	}
+	plan, err := backupplan.Read(t.Context(), store, "")
+	testkit.Check(t, err)
+	if c := plan.Clusters[0]; len(plan.After(c, c.Newest())) > 0 {
+		t.Error("an unrelated cluster counts as a successor")
+	}
+}
