@@ -37,6 +37,7 @@ func (w *world) status(h *host) clusterStatus {
 // did.
 func (w *world) check() {
 	w.checkDiscovery()
+	w.checkDeclarations()
 	w.encrypt()
 	w.awaitWrites(1)
 	written, now := w.acknowledged(), w.now()

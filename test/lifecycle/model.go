@@ -166,6 +166,7 @@ type ledger struct {
 	credentials  []*credential
 	ciphertexts  []ciphertext
 	programs     []*program
+	declarations []declaration
 }
 
 // rollBack applies a point-in-time recovery to the end of a step: later certificates are unknown to
@@ -184,4 +185,5 @@ func (l *ledger) cutOff(step int) {
 	l.credentials = slices.DeleteFunc(l.credentials, func(c *credential) bool { return c.changed >= step })
 	l.ciphertexts = slices.DeleteFunc(l.ciphertexts, func(c ciphertext) bool { return c.step >= step })
 	l.programs = slices.DeleteFunc(l.programs, func(p *program) bool { return max(p.added, p.ended) >= step })
+	l.declarations = slices.DeleteFunc(l.declarations, func(d declaration) bool { return d.step >= step })
 }

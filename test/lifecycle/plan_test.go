@@ -65,10 +65,10 @@ func TestPlanDependsOnlyOnSeed(t *testing.T) {
 	}
 }
 
-// establishedPlans returns four rounds of the server mode without the newest group of late steps.
+// establishedPlans returns four rounds of the server mode with only the first group of late steps.
 func establishedPlans() []plan {
 	m := *serverMode
-	m.roundSeeds = slices.Max(m.lateSeeds) - 1
+	m.roundSeeds = m.lateSeeds[1] - 1
 	return m.plansOf(1, 4*m.roundSeeds)
 }
 

@@ -22,6 +22,7 @@ wipe() { rm -rf "$W/$1"/data* "$W/$1/.config" "$W/$1"/kek*; provision "$1"; }
 on() { typed "$1" "$W/$1/holdfast" "${@:2}"; }
 typed() { HOME=$W/$1 ${CTRL_C:+timeout --preserve-status -s INT $CTRL_C} "${@:2}"; } # HOST PROGRAM ARGUMENT...
 daemon() { HOME=$W/$1 exec "$W/$1/${PROGRAM:-holdfast}" "${@:2}" >"$W/$1/log" 2>&1; }
+apply_rest() { on "$1" apply "${@:2}" || [ $? = 3 ]; } # HOST ARGUMENT...; accepts skipped entries
 logged() { grep -qiE "$2" "$W/$1/log"; } # HOST PATTERN
 
 context() { # HOST FIELD

@@ -37,7 +37,7 @@ type step struct {
 var serverMode = &mode{
 	name: "server", steps: serverSteps, mishaps: serverMishaps,
 	starts:     []situation{{members: 1}, {members: 1, released: true}},
-	roundSeeds: 124, lateSeeds: []uint64{65, 77}, planLength: 16,
+	roundSeeds: 136, lateSeeds: []uint64{65, 77, 125}, planLength: 16,
 	spared: func(s situation, _ *step) bool { return s.released },
 	begin:  (*world).bootstrap, check: (*world).check, adopted: (*world).noteCluster, halfway: (*world).checkHalfway,
 }
@@ -121,6 +121,8 @@ var serverSteps = []*step{
 		name: "provider-outage", run: (*world).providerOutage, local: true, onlyStarts: true, late: 2,
 		possible: func(s situation) bool { return s.provider },
 	},
+
+	{name: "apply", run: (*world).apply, possible: modern, late: 3},
 }
 
 func scheduled(s situation) bool { return s.schedule }

@@ -289,6 +289,10 @@ func TestRowsMoveForward(t *testing.T) {
 			before: rows{"grant/g", `{"uses":2}`}, later: rows{"grant/g", `{"uses":2,"used":1,"revoked":"then","revokedBy":"ann"}`},
 			want: rows{"grant/g", `{"revoked":"then","revokedBy":"ann","used":1,"uses":2}`}, skipped: rows{"grant/g", `{"used":1,"uses":2}`},
 		},
+		"later revoked grant that a file can declare": {
+			later: rows{"grant/g", `{"client":true,"revoked":"then"}`, "removed-name/shop", "{}"},
+			want:  rows{"grant/g", `{"client":true,"revoked":"then"}`, "removed-name/shop", "{}"}, skipped: rows{"grant/g", "-", "removed-name/shop", "-"},
+		},
 		"later grant": {later: rows{"grant/g", `{"to":"ci"}`}, want: rows{"grant/g", "-"}, commands: "grant"},
 		"deactivated account": {
 			before: rows{"acme/account/web/a", `{"key":1,"status":"valid"}`}, later: rows{"acme/account/web/a", `{"key":1,"status":"deactivated"}`},

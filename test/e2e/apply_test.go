@@ -1,0 +1,140 @@
+package e2e
+
+import (
+	"encoding/json"
+	"os"
+	"path/filepath"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"holdfast.dev/holdfast/internal/api/pkitypes"
+	"holdfast.dev/holdfast/internal/testutil/clustertest"
+	"holdfast.dev/holdfast/internal/testutil/testkit"
+)
+
+const applyFile = `
+cas:
+  web:
+    permit: ["dns:Example.com"]
+    policy: {sans: ["dns:**.example.com"], life: 30d}
+    acme: {enabled: true, networks: [10.0.0.1/8]}
+    est: {enabled: true}
+subjects:
+  shop: {etcd-rw: [/shop/], services: [shop], consul-sessions: true}
+  monitor: {roles: [operator]}
+grants:
+  shop: {ca: web, client: true, hosts: [shop.example.com], ttl: 365d}
+  pods:
+    ca: web
+    ttl: 90d
+    hosts: ["{kubernetes.io/serviceaccount/name}.example.com"]
+    oidc:
+      issuer: https://issuer.example
+      audience: holdfast
+      claims: {kubernetes.io/namespace: shop}
+      jwks: '{"keys":[{"kty":"OKP","crv":"Ed25519","x":"11qYAYKxCrfVS_7TyWQHOg7hcvPapiMlrwIaaPcHURo"}]}'
+`
+
+type applyReport struct {
+	Changed                      bool
+	Changes, Skipped, Undeclared []struct{ Entry string }
+}
+
+// applyText applies text, and expects an exit code.
+func applyText(t *testing.T, h *clustertest.Host, text string, code int, flags ...string) (r applyReport) {
+	t.Helper()
+	var stderr strings.Builder
+	cmd := h.Command(append([]string{"apply", "-f", "-", "-o", "json"}, flags...)...)
+	cmd.Stdin, cmd.Stderr = strings.NewReader(text), &stderr
+	out, err := cmd.Output()
+	if cmd.ProcessState.ExitCode() != code || code != 1 && json.Unmarshal(out, &r) != nil {
+		t.Errorf("apply %s: got %v, want exit code %d and a report:\n%s%s", flags, err, code, out, &stderr)
+	}
+	return r
+}
+
+func TestApplyOnAllHostsConvergesAndRevivesNothing(t *testing.T) {
+	t.Parallel()
+	c := clustertest.Start(t, clustertest.Server, 3, clustertest.Flags("--admin-key", "none"))
+	h := c.Members[0]
+	h.Must("backup", "recovery", "create")
+	file := applyFile + "backup: {keep: 30d, to: " + h.Path("backups") + "}\n"
+	applyText(t, h, file, 3, "--check")
+	applyText(t, h, strings.Replace(file, "keep: 30d", "keep: 1s", 1), 1)
+	if got := strings.TrimSpace(h.Must("apply", "--export")); got != "{}" {
+		t.Fatalf("a check or an invalid file has created %s", got)
+	}
+	var runs sync.WaitGroup
+	for _, m := range c.Members {
+		runs.Go(func() { applyText(t, m, file, 0) })
+	}
+	runs.Wait()
+	if r := applyText(t, h, file, 0); r.Changed || len(r.Undeclared) > 0 {
+		t.Errorf("the second run reports %+v, want no changes and no duplicates", r)
+	}
+	h.Must("access", "add", "shop", "--out", h.Path("shop")) // tests the certificate
+
+	h.Must("ca", "grant", "web", "--to", "manual", "--client")
+	token := strings.TrimSpace(h.Must("ca", "grant", "web", "--to", "ci"))
+	for _, format := range []string{"text", "json"} {
+		exported := h.Must("apply", "--export", "-o", format)
+		if r := applyText(t, h, exported, 0, "--check"); len(r.Undeclared) != 1 || strings.Contains(exported, token) {
+			t.Errorf("the export leaves out %v, want only the request token", r.Undeclared)
+		}
+	}
+
+	h.Must("access", "remove", "shop")
+	h.Must("ca", "revoke-grant", pkitypes.GrantID("pods"))
+	if r := applyText(t, h, file, 3); r.Changed || len(r.Skipped) != 3 {
+		t.Errorf("after the revocations, got %+v, want three skipped entries", r)
+	}
+	const absent = "{subjects: {monitor: {absent: true}}, backup: {absent: true}}"
+	if first, second := applyText(t, h, absent, 0), applyText(t, h, absent, 0); len(first.Changes) != 2 || second.Changed {
+		t.Errorf("got %+v and %+v, want two removals and then none", first, second)
+	}
+}
+
+func TestApplyWatchWaitsForTheMemberAndFollowsTheFile(t *testing.T) {
+	t.Parallel()
+	socket := filepath.Join(testkit.SocketDir(t), "admin.sock")
+	c := clustertest.New(t, clustertest.Server, 1, clustertest.Flags("--admin-socket", socket))
+	sidecar := c.NewHost("sidecar")
+	write := func(text string) { testkit.Check(t, os.WriteFile(sidecar.Path("apply.yaml"), []byte(text), 0o600)) }
+	write(applyFile)
+	p := sidecar.Spawn("apply", "-f", sidecar.Path("apply.yaml"), "--watch", "--endpoints", "unix://"+socket)
+	p.AwaitLog("retrying")
+	c.Start()
+	p.AwaitLog("now matches")
+	write("subjects: [")
+	p.AwaitLog("apply.yaml: line 1")
+	write("subjects: {monitor: {absent: true}}")
+	p.AwaitLog("remove subjects.monitor")
+	testkit.Check(t, p.Stop())
+
+	// The member also refuses a run whose plan predates the removal.
+	status, body, err := c.Admin.Request(clustertest.Client, "POST /holdfast/v1/access/add", `{"name":"monitor","roles":["operator"],"declared":true}`)
+	if !strings.Contains(body, "was removed") {
+		t.Errorf("got %d %s (%v), want a refusal", status, body, err)
+	}
+	c.Admin.Must("access", "add", "monitor", "--role", "operator", "--out", c.Admin.Path("monitor"))
+	applyText(t, c.Admin, applyFile, 0, "--check")
+}
+
+func TestStatusReportsDeclaredGrantUntilItIsRenewed(t *testing.T) {
+	t.Parallel()
+	h := clustertest.Start(t, clustertest.Server, 1).Admin
+	applyText(t, h, applyFile, 0)
+	h.Must("access", "add", "shop", "--out", h.Path("shop"))
+	h.Must("ca", "issue", "web", "--profile", "server", "--name", "shop.example.com", "--host", "shop.example.com", "--out", h.Path("tls"),
+		"--client-cert", h.Path("shop", "cert.pem"), "--client-key", h.Path("shop", "key.pem"))
+	applyText(t, h, strings.Replace(applyFile, "ttl: 365d", "expires: "+time.Now().Add(-time.Hour).Format(time.RFC3339), 1), 3)
+	testkit.Until(t, "status reports the grant", func() bool {
+		out, _ := h.Run("status", "-o", "json")
+		return strings.Contains(out, "grant-ends")
+	})
+	applyText(t, h, applyFile, 0)
+	h.Retry("status")
+	h.Must("ca", "renew", h.Path("tls"))
+}
