@@ -67,6 +67,9 @@ If the command is interrupted, run it again with the same file.`,
 				fmt.Fprintf(w, "revoked join-secret/%s\n", cell(id))
 			}
 			fmt.Fprintln(w, "copy the file to the path in cluster.secret-file on every host; members read it without a restart")
+			if len(r.Revoked) > 0 {
+				fmt.Fprintln(w, "if the secret from `holdfast init` was stolen, also run `holdfast rotate backup`, because that secret can sign backups")
+			}
 			return nil
 		},
 	}
