@@ -182,6 +182,9 @@ type Advertise struct {
 	// the host part is used. Default: the address of the first non-loopback interface, or
 	// 127.0.0.1.
 	Host string `yaml:"host"`
+	// Names lists further DNS names and IP addresses for the member's certificates, such as those of
+	// a load balancer or a Kubernetes Service. They are added at the next start. Default: none.
+	Names []string `yaml:"names,omitempty"`
 	// Client lists the URLs advertised to clients. Default: derived from listen.client and
 	// advertise.host.
 	Client URLs `yaml:"client"`

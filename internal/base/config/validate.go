@@ -46,6 +46,9 @@ func (c *Config) validate() (warnings []string, err error) {
 		if err := c.validateServer(); err != nil {
 			return nil, err
 		}
+		if err := c.Advertise.validateNames(); err != nil {
+			return nil, err
+		}
 		if given := c.Advertise.Host; given != "" {
 			host, err := plainHost(given)
 			if err != nil {
@@ -75,13 +78,28 @@ func (c *Config) validate() (warnings []string, err error) {
 	return warnings, nil
 }
 
+// maxAdvertisedNames leaves room for a member's other names among the 32 of a join request.
+const maxAdvertisedNames = 20
+
+func (a Advertise) validateNames() error {
+	if len(a.Names) > maxAdvertisedNames {
+		return fmt.Errorf("advertise.names: the list has more than %d names", maxAdvertisedNames)
+	}
+	for _, name := range a.Names {
+		if host, _ := plainHost(name); host == "" || host != name {
+			return fmt.Errorf("advertise.names: %q is not a DNS name or an IP address without a scheme or port", name)
+		}
+	}
+	return nil
+}
+
 // validateAddresses rejects mistyped IP addresses, which would otherwise be treated as host names.
 func (c *Config) validateAddresses() error {
 	all := []string{c.Advertise.Host, c.Listen.DNS, c.Listen.Gossip, c.Bootstrap.InitialCluster, c.Tracing.Endpoint}
 	for _, urls := range []URLs{c.Advertise.Client, c.Advertise.Peer, c.Listen.Client, c.Listen.HTTP, c.Listen.Metrics, c.Listen.Peer, c.Listen.Public, c.Listen.Consul, c.Listen.PKI, c.Listen.Probe} {
 		all = append(all, urls.String())
 	}
-	return userfile.CheckHost(strings.Join(slices.Concat(all, c.Audit.To, c.Bootstrap.Discovery.Endpoints), ","))
+	return userfile.CheckHost(strings.Join(slices.Concat(all, c.Advertise.Names, c.Audit.To, c.Bootstrap.Discovery.Endpoints), ","))
 }
 
 // unadvertised warns about listen URLs that are bound to a specific address, because that address

@@ -219,7 +219,7 @@ func DER(chain []*x509.Certificate) [][]byte {
 // Hosts returns the names and addresses for this member's certificates.
 func Hosts(c *config.Config) []string {
 	hosts := HostsOf(slices.Concat(c.Advertise.Client, c.Advertise.Peer))
-	for _, h := range []string{c.Advertise.Host, c.Name} {
+	for _, h := range append([]string{c.Advertise.Host, c.Name}, c.Advertise.Names...) {
 		if h != "" && !slices.Contains(hosts, h) {
 			hosts = append(hosts, h)
 		}
