@@ -1,0 +1,13 @@
+{{- include "holdfast.validate" . -}}
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: {{ include "holdfast.name" . }}
+  {{- include "holdfast.metadata" . | nindent 2 }}
+data:
+  holdfast.yaml: |
+    {{- include "holdfast.config" . | nindent 4 }}
+    cluster:
+      {{- include "holdfast.cluster" . | nindent 6 }}
+  apply.yaml: |
+    {{- .Values.apply | default dict | toYaml | nindent 4 }}
