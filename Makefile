@@ -38,6 +38,7 @@ docs: ## Rewrite the generated documentation pages
 	$(GOTEST) -count=1 -run '^TestSchema' ./internal/cli/applycmd -rewrite
 	$(GOTEST) -count=1 -run '^TestPage$$' ./internal/consul/consulconf ./internal/clients/doctor -rewrite
 	cd test && $(GOTEST) -count=1 -run 'Page$$' ./httpapi -rewrite
+	cd test && $(GOTEST) -count=1 -run '^TestCopies' ./chart -rewrite
 	$(GO) -C test build -o ../bin/verify ./verify && bin/verify -page
 
 record-api: build ## Rewrite the recorded responses of the HTTP API, and its reference

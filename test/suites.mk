@@ -315,6 +315,14 @@ test-image: build bin/image-5cc28946/SHA256SUMS ## Replace containers of the ima
 	cd test && HOLDFAST_BIN=$(abspath $(BIN)) HOLDFAST_IMAGE=$$(ls $(CURDIR)/bin/image/*.oci.tar) \
 		HOLDFAST_EARLIER_IMAGE=$$(ls $(CURDIR)/bin/image-5cc28946/*.oci.tar) $(GOTEST) -count=1 -v -run '^TestImage/$(ONLY)' ./e2e
 
+# Requires root, cgroup v1, Debian's docker.io and containernetworking-plugins (or CNI_PATH), and helm,
+# coredns and the programs of Kubernetes in PATH. ONLY='scale|restore' selects scenarios.
+test-helm: build ## Install, scale and recover the Helm chart on a kubelet, under checked writes
+	cd test && $(GOTEST) -count=1 -v ./chart
+	cd tools/package && $(GO) run . build -arch $$($(GO) env GOARCH) -dist bin/helm-image
+	cd test && HOLDFAST_BIN=$(abspath $(BIN)) HOLDFAST_IMAGE=$$(ls $(CURDIR)/bin/helm-image/*.oci.tar) \
+		$(GOTEST) -timeout 60m -count=1 -v -run '^TestHelm$$/($(ONLY))' ./e2e
+
 # The packages of a released commit.
 bin/image-%/SHA256SUMS:
 	tree=$$(mktemp -d) && trap 'rm -rf $$tree' EXIT && git clone -q --no-checkout . $$tree && git -C $$tree checkout -q $* && \

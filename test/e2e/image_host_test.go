@@ -25,12 +25,12 @@ type containerHost struct {
 	dir string
 }
 
-// newContainerHost starts a host whose runtimes have both images.
-func newContainerHost(t *testing.T) containerHost {
+// newContainerHost starts a host whose runtimes have currentImage.
+func newContainerHost(t *testing.T, programs ...string) containerHost {
 	if os.Getenv("HOLDFAST_IMAGE") == "" {
-		t.Skip("run make test-image")
+		t.Skip("run make test-image or make test-helm")
 	}
-	for _, name := range []string{"containerd", "ctr", "runc", "dockerd", "docker", "docker-compose", "kubelet", "kubeadm", "curl"} {
+	for _, name := range append(programs, "containerd", "ctr", "runc", "dockerd", "docker", "kubelet", "kubeadm") {
 		_, err := exec.LookPath(name)
 		check(t, err)
 	}
@@ -44,13 +44,16 @@ func newContainerHost(t *testing.T) containerHost {
 	p := testkit.Spawn(t, host)
 	t.Cleanup(func() { p.Stop() })
 	p.AwaitLog("API listen on")
-	for image, variable := range map[string]string{currentImage: "HOLDFAST_IMAGE", earlierImage: "HOLDFAST_EARLIER_IMAGE"} {
-		h.must(fmt.Sprintf(`name=$(docker load -qi $%s | sed -n 's/^Loaded image: //p'); docker tag $name %s
-			ctr -n k8s.io images import $%[1]s; ctr -n k8s.io images tag docker.io/library/{$name,%[2]s}`, variable, image))
-	}
+	h.load(currentImage, "HOLDFAST_IMAGE")
 	h.must(`tar -c pause | docker import -c 'ENTRYPOINT ["/pause"]' - localhost/pause:1
 		docker save localhost/pause:1 | ctr -n k8s.io images import -`)
 	return h
+}
+
+// load imports the archive that an environment variable names into both runtimes.
+func (h containerHost) load(image, variable string) {
+	h.must(fmt.Sprintf(`name=$(docker load -qi $%s | sed -n 's/^Loaded image: //p'); docker tag $name %s
+		ctr -n k8s.io images import $%[1]s; ctr -n k8s.io images tag docker.io/library/{$name,%[2]s}`, variable, image))
 }
 
 func (h containerHost) subtest(name string, test func(containerHost)) {
@@ -59,7 +62,7 @@ func (h containerHost) subtest(name string, test func(containerHost)) {
 
 func (h containerHost) command(ctx context.Context, script string) *exec.Cmd {
 	cmd := exec.CommandContext(ctx, filepath.Join(h.dir, "enter"), "bash", "-ec", script)
-	cmd.Env = append(os.Environ(), "HOME="+h.dir, "DOCKER_HOST=unix:///run/docker.sock", "DOCKER_CONTEXT=", "CONTAINERD_ADDRESS=/run/containerd/containerd.sock")
+	cmd.Env = append(os.Environ(), "HOME="+h.dir, "KUBECONFIG=", "NO_PROXY=*", "DOCKER_HOST=unix:///run/docker.sock", "DOCKER_CONTEXT=", "CONTAINERD_ADDRESS=/run/containerd/containerd.sock")
 	cmd.WaitDelay = time.Second
 	return cmd
 }

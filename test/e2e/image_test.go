@@ -28,7 +28,8 @@ func imageModes() []imageMode {
 
 // TestImageKeepsDataWhenContainersAreReplaced is `make test-image`.
 func TestImageKeepsDataWhenContainersAreReplaced(t *testing.T) {
-	h := newContainerHost(t)
+	h := newContainerHost(t, "docker-compose", "curl")
+	h.load(earlierImage, "HOLDFAST_EARLIER_IMAGE")
 	h.subtest("docker", func(h containerHost) {
 		h.replaceEachMode(engineRuntime("docker"))
 		h.subtest("existing-member", containerHost.existingMemberReportsItsKey)
