@@ -253,6 +253,9 @@ func (a *adder) advise() {
 		a.next = append(a.next, "start the plugin: holdfast kms --listen unix:///PATH "+connection)
 	case slices.Contains(r.Roles, policy.StandbyRole.String()):
 		a.next = append(a.next, "start the standby: holdfast standby run "+connection)
+	case slices.Contains(r.Roles, policy.KubeAPIServerRole.String()):
+		a.next = append(a.next, fmt.Sprintf("start kube-apiserver with: --etcd-servers %s --etcd-cafile %s --etcd-certfile %s --etcd-keyfile %s",
+			quote(strings.Join(r.Endpoints, ",")), quote(files.CA), quote(files.Cert), quote(files.Key)))
 	case len(r.Roles) > 0:
 		a.next = append(a.next, "run commands in this role: holdfast status "+connection)
 	}

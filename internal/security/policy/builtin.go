@@ -5,7 +5,7 @@ import (
 	"slices"
 )
 
-// BuiltinRole is a fixed set of administrative permissions. The values are stored and must never
+// BuiltinRole is a fixed set of permissions. The values are stored and must never
 // change. Apply depends on what each role permits, so changing a role requires a feature level.
 type BuiltinRole uint8
 
@@ -20,6 +20,7 @@ const (
 	KMSRole
 	AgentRole
 	StandbyRole
+	KubeAPIServerRole
 	numRoles
 )
 
@@ -37,6 +38,8 @@ var builtinRoles = [numRoles]struct {
 	KMSRole:        {"kms", RoleKMS, []Action{KMSUse}, "encrypts and decrypts data with the cluster's KMS keys"},
 	AgentRole:      {"agent", RoleAgent, nil, "reads the catalog, and writes the node with the same name"},
 	StandbyRole:    {"standby", RoleAdmin, nil, "follows the cluster and holds all of its keys, which is equivalent to admin"},
+
+	KubeAPIServerRole: {"kube-apiserver", RoleClient, []Action{CompactSpace, LeaseCreate, LeaseRenew, LeaseRead}, "reads, writes and compacts all etcd keys"},
 }
 
 // BuiltinRoles returns all built-in roles.

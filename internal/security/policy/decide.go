@@ -150,7 +150,7 @@ func (v *View) Unrestricted(who *Principal) bool {
 	switch {
 	case who.acl != ACLOff:
 		return false
-	case who.IsAdmin():
+	case who.IsAdmin(), v.Subject(who).allKeys():
 		return true
 	case !v.authEnabled():
 		return who.OpenWhenAuthOff() || v.Subject(who) == nil
@@ -293,6 +293,9 @@ func (g *Grant) subject(verb Verb, r *Resource) Decision {
 	case Internal:
 		return deny(NoPermission)
 	case EtcdKey:
+		if g.allKeys() {
+			return allowAs(KubeAPIServerRole)
+		}
 		if g.Rules.has(EtcdKey) && covers(&g.Rules.read, &g.Rules.write, verb, r) {
 			return allow(ByRule)
 		}
@@ -308,6 +311,9 @@ func (g *Grant) subject(verb Verb, r *Resource) Decision {
 	}
 	return deny(NoPermission)
 }
+
+// allKeys reports whether a role gives the subject, which may be nil, access to all etcd keys.
+func (g *Grant) allKeys() bool { return g != nil && slices.Contains(g.Roles, KubeAPIServerRole) }
 
 func (g *Grant) subjectAction(a Action) Decision {
 	for _, role := range g.Roles {

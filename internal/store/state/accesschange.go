@@ -2,6 +2,7 @@ package state
 
 import (
 	"fmt"
+	"slices"
 
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/base/wire"
@@ -28,6 +29,9 @@ func (r *AccessChange) level() uint32 {
 	for _, op := range r.Ops {
 		if op.Object != nil && op.Object.Kind() >= access.KindSubjectToken {
 			return AgentLevel
+		}
+		if s, ok := op.Object.(*access.Subject); ok && slices.Contains(s.Roles, policy.KubeAPIServerRole) {
+			return AgentLevel // earlier releases reject the role
 		}
 	}
 	return AccessLevel

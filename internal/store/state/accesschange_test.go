@@ -208,3 +208,11 @@ func TestSubjectsAndLeases(t *testing.T) {
 		}
 	}
 }
+
+func TestKubeAPIServerRoleNeedsItsLevel(t *testing.T) {
+	for role, want := range map[policy.BuiltinRole]uint32{policy.AuditorRole: AccessLevel, policy.KubeAPIServerRole: AgentLevel} {
+		if got := accessChange(access.Update, &access.Subject{Name: "a", Roles: []policy.BuiltinRole{role}}).level(); got != want {
+			t.Errorf("the role %s needs level %d, want %d", role, got, want)
+		}
+	}
+}
