@@ -38,6 +38,14 @@ groups:
           summary: "A member is not responding"
           description: "Run `holdfast status` for the affected members and the recommended action."
           runbook: docs/cluster/membership.md#replace-a-dead-member
+      - alert: HoldfastOtherCluster
+        expr: max by (job) (holdfast_needs{reason="other-cluster"}) > 0
+        labels:
+          severity: critical
+        annotations:
+          summary: "A one-member cluster is running at the address of another cluster's member"
+          description: "Run `holdfast status` for the affected members and the recommended action."
+          runbook: docs/cluster/alerts.md#another-cluster-contacts-this-member
       - alert: HoldfastNoSpace
         expr: max by (job) (holdfast_needs{reason="no-space"}) > 0
         labels:

@@ -31,6 +31,7 @@ type conn struct {
 	enrolled       bool              // an Enrolled verified chain
 	presented      *x509.Certificate // own certificate on an agent RPC connection that an Enrolled opened
 	serverName     string            // server name requested by the client (SNI)
+	asMember       bool              // the client offered only PeerProtocol
 }
 
 var errHandshakeTooLong = errors.New("the handshake exceeds the size limit")

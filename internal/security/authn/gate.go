@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"log/slog"
 	"net"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -74,6 +75,10 @@ type Refusal struct {
 	Subject, Issuer, Serial string
 	Reason                  string // human-readable explanation
 	Err                     error
+
+	// Stranger is true if the client dialed as a member does, and then aborted the handshake with an
+	// alert. A member of another cluster does so, because it rejects this member's certificate.
+	Stranger bool
 }
 
 // Gate accepts connections on one socket, authenticates them, and hands each to the server for its
@@ -386,6 +391,7 @@ func (g *Gate) acceptTLS(ctx context.Context, c *conn) (*route, net.Conn, error)
 	m := id.fresh()
 	secured := tls.Server(c, helloConfig(id.env.Now, func(hello *tls.ClientHelloInfo) (*tls.Config, error) {
 		c.serverName, offered = hello.ServerName, hello.SupportedProtos
+		c.asMember = slices.Equal(offered, []string{PeerProtocol})
 		if enrolled = g.enrolledHello(hello, EnrollProtocol, NodeProtocol); enrolled != nil {
 			return enrolled.config(m.server), nil
 		}

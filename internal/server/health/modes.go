@@ -72,7 +72,7 @@ func ServerMode(host *hostadmin.Host, gossip *gossipkeys.Service, listed *deploy
 			withRoot((*Monitor).checkAuthorities), (*Monitor).checkIssued, (*Monitor).checkGrants, (*Monitor).checkUnrecorded, withRoot((*Monitor).checkNames),
 			(*Monitor).checkKMSKeys, withRoot((*Monitor).checkRemoved), (*Monitor).checkBackups,
 			withRoot(func(m *Monitor, ctx context.Context, a *assessment) { m.checkAgents(ctx, a, gossip) }), // after checkBackups, which recognizes a drill
-			(*Monitor).checkStandbys,
+			(*Monitor).checkStandbys, (*Monitor).checkStrangers,
 		},
 	}
 }
@@ -94,7 +94,7 @@ func EtcdMode(c *config.Config, dir *joining.EtcdDir) Mode {
 	}
 	return Mode{
 		report: func(_ *Monitor, r *memberReport) { r.Advice = dir.Advice() }, remedies: ctlRemedies(replace),
-		checks: []check{(*Monitor).checkKMSKeys, (*Monitor).checkBackups, (*Monitor).checkStandbys},
+		checks: []check{(*Monitor).checkKMSKeys, (*Monitor).checkBackups, (*Monitor).checkStandbys, (*Monitor).checkStrangers},
 	}
 }
 

@@ -13,6 +13,7 @@ const (
 	needQuorum        = "no-quorum"
 	needLeader        = "no-leader"
 	needMember        = "member-silent"
+	needOtherCluster  = "other-cluster"
 	needNoSpace       = "no-space"
 	needCorrupt       = "data-differs"
 	needState         = "state-damaged"
@@ -43,7 +44,7 @@ const (
 
 func needReasons() []string {
 	return []string{
-		needReach, needQuorum, needLeader, needMember, needNoSpace, needCorrupt, needState, needFiles, needDisk, needCertificate, needAuthority, needIssued, needGrant, needRemovedHost, needUnrecorded, needNameCollision, needKMSKey, needACLs, needCommand,
+		needReach, needQuorum, needLeader, needMember, needOtherCluster, needNoSpace, needCorrupt, needState, needFiles, needDisk, needCertificate, needAuthority, needIssued, needGrant, needRemovedHost, needUnrecorded, needNameCollision, needKMSKey, needACLs, needCommand,
 		needReadOnly, needStandby, needAgentSilent, needAgentBehind, needFormer, needBackup, needBackupMissing, needBackupRelease, needBackupConfig, needAuditLate, needAuditMissed,
 		admintypes.SealProviderUnavailable, admintypes.SealSourceMismatch, admintypes.SealKeyEphemeral, admintypes.SealProviderCircular, admintypes.SealRecoveryMissing,
 		admintypes.SealChangePending, admintypes.SealReencryptionBlocked,

@@ -44,6 +44,8 @@ type Member struct {
 	Backups   *backup.Service
 	Replica   *replica.Replica
 
+	Strangers Strangers
+
 	// OnAccepted, if not nil, is called for the certificate of each client that connects.
 	OnAccepted func(policy.Certificate, *x509.Certificate)
 }

@@ -111,7 +111,7 @@ func (n *Node) openReplica(context.Context) error {
 		Machine: n.Health.Machine(), Source: n.Core, Stamp: core.Stamp(n.Env.Now),
 		Clock: clock{n.Env.Now}, Rand: mrand.NewPCG(a, b), Logger: n.Log,
 		NextTick: n.Life.Grid.Next, Tick: c.Raft.Heartbeat, ElectionTicks: int(c.Raft.Election / c.Raft.Heartbeat),
-		Dial: n.addresses.Dial, Listener: n.peers.Joint, Identify: n.peers.Identify, Permit: permitCall,
+		Dial: n.addresses.Dial, Listener: n.peers.Joint, Identify: n.peers.Identify, Permit: permitCall, OnStranger: n.NoteStranger,
 		Repairs: true, StateCorrupt: n.Stateless, Compose: n.Core.Pins.Compose, OnSync: n.Health.ObserveSync,
 	}
 	if n.Tracer != nil {
