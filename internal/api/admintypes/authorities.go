@@ -20,6 +20,9 @@ type CreateBody struct {
 	OCSPURLs   []string `json:"ocspURLs,omitempty"`
 
 	Names certs.Constraints `json:"names,omitzero"`
+
+	// Existing creates nothing, and returns the CA if it is usable and has these settings.
+	Existing bool `json:"existing,omitempty"`
 }
 
 // AcceptBody contains the certificate that an external CA has issued for a named CA.

@@ -15,6 +15,10 @@ type SignBody struct {
 	Subject string         `json:"subject,omitempty"` // defaults to the subject in the CSR
 	Hosts   []string       `json:"hosts,omitempty"`   // defaults to the hosts in the CSR
 	Life    certs.Duration `json:"life,omitempty"`
+
+	// Existing is a PEM certificate. If it is set, nothing is issued, and the response contains that
+	// certificate if it is valid and matches the request.
+	Existing string `json:"existing,omitempty"`
 }
 
 // SignAnswer contains an issued certificate.
@@ -78,6 +82,9 @@ type GrantBody struct {
 	// exists, and fails if it was revoked. Life then counts from the creation of the grant.
 	Name    string    `json:"name,omitempty"`
 	Expires time.Time `json:"expires,omitzero"` // with Name, an alternative to Life
+
+	// Existing creates nothing, and returns the client's grant if it is usable and has these settings.
+	Existing bool `json:"existing,omitempty"`
 }
 
 // RevokeGrantBody is the request to revoke a page of the certificates issued under a grant.

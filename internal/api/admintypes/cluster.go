@@ -50,6 +50,8 @@ type JoinedAnswer struct {
 	Left    string `json:"left"`    // the cluster that the member left
 	Cluster string `json:"cluster"` // the cluster that the member joined
 	Member  string `json:"member"`  // the member's ID in the new cluster
+
+	Existing bool `json:"existing,omitempty"` // the member had already joined with this token, and Left is empty
 }
 
 // UpgradeInfo describes an upgrade in progress. Level is 0 if there is none.

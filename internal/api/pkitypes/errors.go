@@ -58,6 +58,7 @@ var ErrCiphertext = fault.New(fault.Invalid, "the ciphertext cannot be decrypted
 // Errors related to named CAs.
 var (
 	ErrNoSuchAuthority     = fault.New(fault.NotFound, "there is no CA with that name")
+	ErrNotExisting         = fault.New(fault.Conflict, "the existing certificate does not satisfy the request")
 	ErrAuthorityExists     = fault.New(fault.Conflict, "a CA with that name already exists")
 	ErrAwaitingCertificate = fault.New(fault.Conflict, "the CA has no certificate yet")
 	ErrMembersOnly         = fault.New(fault.Denied, "member certificates are issued only when a member joins")

@@ -57,6 +57,9 @@ cluster.`,
 			if err != nil {
 				return err
 			}
+			if joined.Existing {
+				return cmdutil.PrintResult(cmd, joined, "this host has already joined cluster %s with this token; nothing was changed\n", joined.Cluster)
+			}
 			fmt.Fprintf(cmd.ErrOrStderr(), "cluster %s has admitted this host as member %s; the member is restarting\n", joined.Cluster, joined.Member)
 			if given := t.WithEnvironment(); given.Endpoints != "" || given.CertFile != "" {
 				fmt.Fprintln(cmd.ErrOrStderr(), "check the member's log to see when it is ready")

@@ -1,12 +1,16 @@
 package dockercmd
 
 import (
+	"context"
 	"crypto/rand"
+	"crypto/x509"
 	"encoding/pem"
 	"errors"
 	"fmt"
 	"io"
 	"math/big"
+	"path/filepath"
+	"slices"
 	"strings"
 	"time"
 
@@ -14,8 +18,10 @@ import (
 
 	"holdfast.dev/holdfast/internal/api"
 	"holdfast.dev/holdfast/internal/api/admintypes"
+	"holdfast.dev/holdfast/internal/base/userfile"
 	"holdfast.dev/holdfast/internal/cli/cmdutil"
 	"holdfast.dev/holdfast/internal/security/certs"
+	"holdfast.dev/holdfast/internal/security/pemfile"
 )
 
 // NewSwarm returns the command `holdfast swarm`.
@@ -53,12 +59,6 @@ Then run the docker command shown in the output.`,
 			if !strings.HasPrefix(endpoint, "https://") {
 				return cmdutil.UsageError(fmt.Errorf("--url %q: a swarm requires an https URL", endpoint))
 			}
-			if cluster == "" {
-				var err error
-				if cluster, err = swarmID(rand.Reader); err != nil {
-					return err
-				}
-			}
 			return bootstrapSwarm(cmd, &t, output, args[0], dir, cluster, strings.TrimSuffix(endpoint, "/"))
 		},
 	}
@@ -84,15 +84,46 @@ func swarmID(r io.Reader) (string, error) {
 // swarmFiles lists the certificate and key files that an engine looks for.
 var swarmFiles = [...]string{"swarm-root-ca.crt", "swarm-node.crt", "swarm-node.key"}
 
+// existingManager returns the certificate in dir if it is valid for a manager of the swarm cluster,
+// or of any swarm if cluster is empty. It does not read the key, which the engine may have encrypted.
+func existingManager(ctx context.Context, t *cmdutil.Target, authority, dir, cluster string) (*x509.Certificate, error) {
+	if err := cmdutil.CheckWritten(dir, swarmFiles[:]...); err != nil {
+		return nil, err
+	}
+	text, err := userfile.ReadFile(filepath.Join(dir, swarmFiles[1]), pemfile.MaxSize)
+	if err != nil {
+		return nil, err
+	}
+	chain, err := certs.ParseCertificates(text)
+	if err != nil {
+		return nil, err
+	}
+	if s := chain[0].Subject; len(s.Organization) != 1 || cluster != "" && cluster != s.Organization[0] || !slices.Contains(s.OrganizationalUnit, "swarm-manager") {
+		return nil, fmt.Errorf("the existing certificate is for %q", s)
+	}
+	return chain[0], cmdutil.CheckIssued(ctx, t, authority, chain[0])
+}
+
 func bootstrapSwarm(cmd *cobra.Command, t *cmdutil.Target, output, authority, dir, cluster, endpoint string) error {
 	files, err := cmdutil.CreateFiles(dir, true, 0o600, swarmFiles[:]...)
 	if errors.Is(err, cmdutil.ErrFileExists) {
-		return fmt.Errorf("%w: this engine is or was in a swarm (run docker swarm leave)", err)
+		leaf, why := existingManager(cmd.Context(), t, authority, dir, cluster)
+		if why != nil {
+			return cmdutil.NotKept(fmt.Errorf("%w: this engine is or was in a swarm (run docker swarm leave)", err), why)
+		}
+		cluster = leaf.Subject.Organization[0]
+		return cmdutil.PrintResult(cmd, map[string]string{"cluster": cluster, "node": leaf.Subject.CommonName, "directory": dir, "serial": leaf.SerialNumber.Text(16)},
+			"%s already holds a manager's certificate for swarm %s; nothing was changed\n", dir, cluster)
 	}
 	if err != nil {
 		return err
 	}
 	defer files.Discard()
+	if cluster == "" {
+		if cluster, err = swarmID(rand.Reader); err != nil {
+			return err
+		}
+	}
 	node, err := swarmID(rand.Reader)
 	if err != nil {
 		return err

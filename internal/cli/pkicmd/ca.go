@@ -167,39 +167,28 @@ func newCAInit() *cobra.Command {
 			if rootOut != "" && !serveACME || serveACME && b.Mode == pkitypes.ModeExternal {
 				return cmdutil.UsageError(errors.New("--root-out requires --acme; for an external CA, run `holdfast ca acme NAME --on` after `holdfast ca accept`"))
 			}
-			roots, err := cmdutil.CreateFile(rootOut, 0o644)
+			roots, err := createRootsFile(cmd.Context(), &t.Target, rootOut)
 			if err != nil {
 				return err
 			}
 			defer roots.Discard()
-			request, err := cmdutil.CreateFile(csrOut, 0o644)
-			if err != nil {
-				return err
-			}
-			defer request.Discard()
 			if err := b.Names.Check(); err != nil {
 				return err
 			}
-			i, err := api.CreateCA.Call(cmd.Context(), &t.Target, b)
+			i, existed, err := ensureCA(cmd.Context(), &t.Target, b, csrOut)
 			if err != nil {
 				return err
 			}
-			if err := request.Write([]byte(i.CSR)); err != nil {
-				return cmdutil.WithHint(err, "the CA was created; to print its CSR, run: holdfast ca show "+i.Name+" --output csr")
-			}
 			var served pkitypes.ACMEAnswer
 			if serveACME {
-				if served, err = api.SetACME.At(i.Name).Call(cmd.Context(), &t.Target, pkitypes.ACMESettings{On: true}); err == nil {
-					err = writeRoots(roots, &served)
-				}
-				if err != nil {
-					return fmt.Errorf("the CA was created, but you must run `holdfast ca acme %s --on` to finish the ACME setup: %w", i.Name, err)
+				if served, err = initialACME(cmd.Context(), &t.Target, i.Name, existed, roots); err != nil {
+					return err
 				}
 			}
 			if t.output == "json" {
 				return cmdutil.PrintJSON(cmd.OutOrStdout(), i)
 			}
-			if err := printCreated(cmd, &i, csrOut); err != nil || !serveACME {
+			if err := printCreated(cmd, &i, csrOut, existed); err != nil || !serveACME {
 				return err
 			}
 			return printACME(cmd, i.Name, &served, rootOut)
@@ -243,8 +232,16 @@ func indent(text string) string {
 	return b.String()
 }
 
-func printCreated(cmd *cobra.Command, i *pkitypes.Info, csrOut string) error {
+func printCreated(cmd *cobra.Command, i *pkitypes.Info, csrOut string, existed bool) error {
 	w := cmd.OutOrStdout()
+	if existed {
+		if i.Mode == pkitypes.ModeExternal && csrOut == "" { // a script may store the output
+			fmt.Fprint(w, i.CSR)
+			w = cmd.ErrOrStderr()
+		}
+		fmt.Fprintf(w, "CA %s already exists with these settings; nothing was changed\n", i.Name)
+		return nil
+	}
 	if !i.Waiting {
 		fmt.Fprintf(w, "created CA %s (%s): %s, valid until %s\n", i.Name, i.Mode, i.Subject, i.NotAfter.UTC().Format("2006-01-02"))
 		return nil

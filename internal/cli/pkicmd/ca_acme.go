@@ -57,7 +57,7 @@ remove a setting, use --external=false, --network none, --profile none or
 			if _, err := f.apply(cmd, pkitypes.ACMESettings{}); err != nil {
 				return err
 			}
-			roots, err := cmdutil.CreateFile(rootOut, 0o644)
+			roots, err := createRootsFile(cmd.Context(), &t.Target, rootOut)
 			if err != nil {
 				return err
 			}

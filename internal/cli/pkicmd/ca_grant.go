@@ -94,6 +94,12 @@ func newCAGrant() *cobra.Command {
 				return err
 			}
 			g, err := api.CreateGrant.At(args[0]).Call(cmd.Context(), &t.Target, b)
+			if errors.Is(err, pkitypes.ErrGrantExists) {
+				b.Existing = true
+				if g, err = confirm(cmd.Context(), &t.Target, api.CreateGrant.At(args[0]), b, err); err == nil { // printGrant might revoke it
+					return cmdutil.PrintResult(cmd, g, "%s already has the grant %s until %s; nothing was changed\n", cell(g.To), g.ID, g.Expires.Local().Format(time.RFC1123))
+				}
+			}
 			if err != nil {
 				return err
 			}

@@ -85,6 +85,7 @@ CA, and write these files to the --out directory:
                "holdfast cert agent DIR".
 
 The files are created with mode 0600, and existing files are never overwritten.
+If they already hold a valid certificate for this request, the command succeeds.
 The profiles are:
 
 ` + profileHelp(),
@@ -101,6 +102,13 @@ The profiles are:
 			}
 			names := []string{hostcert.KeyFile, hostcert.CertFile, hostcert.CAFile, hostcert.OriginFile}
 			files, err := cmdutil.CreateFiles(out, true, 0o600, names...)
+			if errors.Is(err, cmdutil.ErrFileExists) {
+				answer, why := o.confirmIssued(cmd, args[0], kind, out)
+				if why != nil {
+					return cmdutil.NotKept(err, why)
+				}
+				return o.reportKept(cmd, answer, out)
+			}
 			if err != nil {
 				return err
 			}
@@ -150,13 +158,7 @@ The profiles are:
 
 // issue generates a key and requests a certificate for it.
 func (o *issueFlags) issue(cmd *cobra.Command, authority, kind string) (*admintypes.SignAnswer, []byte, error) {
-	var subject certs.DN
 	var err error
-	if o.subject != "" {
-		if subject, err = certs.ParseDN(o.subject); err != nil {
-			return nil, nil, err
-		}
-	}
 	src := certs.Source{Now: cmdutil.Now(), Rand: rand.Reader}
 	var key crypto.Signer
 	if kind == "ed25519" {
@@ -167,16 +169,27 @@ func (o *issueFlags) issue(cmd *cobra.Command, authority, kind string) (*adminty
 	if err != nil {
 		return nil, nil, err
 	}
-	csr, err := certs.NewLeafRequest(src, key, subject, o.hosts)
-	if err != nil {
-		return nil, nil, err
-	}
 	encoded, err := certs.EncodeKey(key)
 	if err != nil {
 		return nil, nil, err
 	}
-	answer, err := o.sign(cmd, authority, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE REQUEST", Bytes: csr}), admintypes.SignBody{})
+	answer, err := o.request(cmd, authority, key, admintypes.SignBody{})
 	return answer, encoded, err
+}
+
+// request submits a CSR for key, with the subject and the hosts in the flags.
+func (o *issueFlags) request(cmd *cobra.Command, authority string, key crypto.Signer, b admintypes.SignBody) (_ *admintypes.SignAnswer, err error) {
+	var subject certs.DN
+	if o.subject != "" {
+		if subject, err = certs.ParseDN(o.subject); err != nil {
+			return nil, err
+		}
+	}
+	csr, err := certs.NewLeafRequest(certs.Source{Now: cmdutil.Now(), Rand: rand.Reader}, key, subject, o.hosts)
+	if err != nil {
+		return nil, err
+	}
+	return o.sign(cmd, authority, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE REQUEST", Bytes: csr}), b)
 }
 
 // sign submits a CSR to the CA.
@@ -278,6 +291,13 @@ same certificate. The profiles are:
 				return fmt.Errorf("--csr %s contains no usable CSR: %w", file, err)
 			}
 			certFile, err := cmdutil.CreateFile(out, 0o644)
+			if errors.Is(err, cmdutil.ErrFileExists) {
+				answer, why := o.confirmSigned(cmd, args[0], csr.Text(), out)
+				if why != nil {
+					return cmdutil.NotKept(err, why)
+				}
+				return o.reportKept(cmd, answer, out)
+			}
 			if err != nil {
 				return err
 			}

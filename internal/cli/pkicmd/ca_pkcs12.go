@@ -78,11 +78,18 @@ automatically.`,
 				return cmdutil.UsageError(errors.New("--truststore FILE requires ca.pem in DIR or --ca FILE, and --ca requires --truststore"))
 			}
 			files := slices.DeleteFunc([]string{p.KeyStore, p.TrustStore}, func(name string) bool { return name == "" })
-			if err := checkPKCS12Files(files, []string{s.Cert, s.Key, s.CA, s.Origin, passwordFile}, replace); err != nil {
-				return err
+			exists := checkPKCS12Files(files, []string{s.Cert, s.Key, s.CA, s.Origin, passwordFile}, replace)
+			if exists != nil && (!errors.Is(exists, errExists) || passwordFile == "" || cmdutil.CheckWritten("", files...) != nil) {
+				return exists
 			}
 			if p.Password, err = readPassword(cmd, passwordFile, "new password", "repeat the password"); err != nil {
 				return err
+			}
+			if exists != nil {
+				if !p.Written(s) {
+					return exists
+				}
+				return cmdutil.PrintResult(cmd, map[string][]string{"files": files}, "the files are up to date; nothing was changed\n")
 			}
 			if err = p.Write(s); errors.Is(err, hostcert.ErrNoKey) && s.Key == s.Cert {
 				return cmdutil.WithHint(err, "if the key is in a separate file, specify it with --key FILE")
@@ -114,6 +121,8 @@ automatically.`,
 	return cmd
 }
 
+var errExists = errors.New("exists")
+
 // checkPKCS12Files returns an error if writing files would overwrite an input file, or any existing
 // file unless replace is true.
 func checkPKCS12Files(files, inputs []string, replace bool) error {
@@ -134,7 +143,7 @@ func checkPKCS12Files(files, inputs []string, replace bool) error {
 			}
 		}
 		if !replace {
-			return cmdutil.WithHint(fmt.Errorf("%s exists", name), "use --replace to overwrite it, including all of its entries")
+			return cmdutil.WithHint(fmt.Errorf("%s %w", name, errExists), "use --replace to overwrite it, including all of its entries")
 		}
 	}
 	return nil

@@ -155,6 +155,12 @@ command requires an admin's client context.`,
 				return cmdutil.UsageError(errors.New("--out is required"))
 			}
 			pending, err := cmdutil.CreateFiles(out, true, 0o600, identityFile)
+			if errors.Is(err, cmdutil.ErrFileExists) {
+				if why := checkIdentity(cmd.Context(), &t, args[0], out); why != nil {
+					return cmdutil.NotKept(err, why)
+				}
+				return cmdutil.PrintResult(cmd, map[string]string{"name": args[0], "directory": out}, "%s is already enrolled; nothing was changed\n", args[0])
+			}
 			if err != nil {
 				return err
 			}

@@ -1,9 +1,11 @@
 package securitycmd
 
 import (
+	"context"
 	"crypto/rand"
 	"crypto/x509"
 	"crypto/x509/pkix"
+	"fmt"
 	"log/slog"
 	"path/filepath"
 	"slices"
@@ -94,4 +96,20 @@ func writeIdentity(dir string, key []byte, answer pkitypes.EnrolResponse) error 
 		}
 	}
 	return nil
+}
+
+// checkIdentity returns an error unless dir holds a valid identity with the given name.
+func checkIdentity(ctx context.Context, t *cmdutil.Target, name, dir string) error {
+	if err := cmdutil.CheckWritten(dir, identityFile, caFile, endpointsFile); err != nil {
+		return err
+	}
+	certAndKey := filepath.Join(dir, identityFile)
+	leaf, _, err := hostcert.Store{Cert: certAndKey, Key: certAndKey}.Pair()
+	if err != nil {
+		return err
+	}
+	if leaf.Subject.CommonName != name {
+		return fmt.Errorf("the existing certificate is for %q", leaf.Subject.CommonName)
+	}
+	return cmdutil.CheckIssued(ctx, t, "kms", leaf)
 }

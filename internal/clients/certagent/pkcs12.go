@@ -1,6 +1,7 @@
 package certagent
 
 import (
+	"bytes"
 	"crypto/sha256"
 	"crypto/sha3"
 	"errors"
@@ -60,11 +61,30 @@ func (p PKCS12) write(h *hostcert.KeyPair, caFile string, a atomicfile.Attribute
 	if p.KeyStore == "" {
 		return nil
 	}
-	data, err := p.encoder(h, certs.EncodeCertificates(h.Chain...)).Encode(h.Key, h.Leaf(), h.Chain[1:], p.Password)
+	data, err := p.keyStore(h)
 	if err == nil {
 		err = atomicfile.Update(p.KeyStore, data, a, 0o600)
 	}
 	return err
+}
+
+// Written reports whether the files already hold what Write would write.
+func (p PKCS12) Written(s hostcert.Store) bool {
+	h, err := s.Load()
+	if err != nil {
+		return false
+	}
+	holds := func(name string, want []byte, err error) bool {
+		have, readErr := userfile.ReadFile(name, pemfile.MaxSize)
+		return name == "" || err == nil && readErr == nil && bytes.Equal(have, want)
+	}
+	keys, keysErr := p.keyStore(h)
+	trusted, trustedErr := p.trusted(h, s.CA)
+	return holds(p.KeyStore, keys, keysErr) && holds(p.TrustStore, trusted, trustedErr)
+}
+
+func (p PKCS12) keyStore(h *hostcert.KeyPair) ([]byte, error) {
+	return p.encoder(h, certs.EncodeCertificates(h.Chain...)).Encode(h.Key, h.Leaf(), h.Chain[1:], p.Password)
 }
 
 func (p PKCS12) trusted(h *hostcert.KeyPair, caFile string) ([]byte, error) {

@@ -42,6 +42,8 @@ type CreateRequest struct {
 	IssuerURLs, OCSPURLs []string // URLs of the CA certificate and of the OCSP responder
 
 	Names certs.Constraints // name constraints in the CA certificate
+
+	Existing bool // see admintypes.CreateBody
 }
 
 // Check returns an error if the name, the mode, a lifetime, a constraint or a URL is invalid.
@@ -113,6 +115,9 @@ func (l *Lifecycle) Create(ctx context.Context, who policy.Principal, r CreateRe
 		r.Subject = certs.DN{{Name: "commonName", Value: r.Name}}
 	}
 	r.KeyKind, r.CRLLife = cmp.Or(r.KeyKind, "p256"), cmp.Or(r.CRLLife, defaultCRLLife)
+	if r.Existing {
+		return l.existing(ctx, r)
+	}
 	if existing, err := l.row(ctx, authorityKey(r.Name)); err != nil || existing != nil {
 		if err == nil {
 			err = pkitypes.ErrAuthorityExists.WithHint("see: holdfast ca show %s", r.Name)

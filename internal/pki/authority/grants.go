@@ -42,6 +42,8 @@ type GrantRequest struct {
 	// Name and Expires declare a grant; see admintypes.GrantBody.
 	Name    string
 	Expires time.Time
+
+	Existing bool // see admintypes.GrantBody
 }
 
 // Check returns an error if r is invalid for any CA.
@@ -163,6 +165,10 @@ func (gs *Grants) Grant(ctx context.Context, who policy.Principal, r GrantReques
 	}
 	if err != nil {
 		return nil, none, err
+	}
+	if r.Existing {
+		g, err := gs.existing(ctx, &record.Grant)
+		return g, none, err
 	}
 	if r.Name != "" {
 		g, err := gs.declare(ctx, who, r, &record)

@@ -33,6 +33,7 @@ type SignRequest struct {
 	Subject   certs.DN // nil means the subject of the CSR
 	Hosts     []string // host names and IP addresses; nil means those in the CSR
 	Life      time.Duration
+	Existing  *x509.Certificate // see admintypes.SignBody
 
 	via      string             // how the certificate is obtained; empty means viaAdmin
 	workload *workload          // set for an OIDC grant
@@ -163,6 +164,11 @@ func (s *Signing) signOnce(ctx context.Context, who policy.Principal, r SignRequ
 	if r.workload != nil {
 		limits, holder = &r.workload.limits, fmt.Sprintf("%s and the OIDC token of %q", holder, r.workload.subject)
 	}
+	order := certs.Order{Form: form, Request: csr, Subject: r.Subject, Hosts: r.Hosts, Life: r.Life, CRLURLs: n.CRLURLs, IssuerURLs: n.IssuerURLs, OCSPURLs: n.OCSPURLs, Limits: limits}
+	if r.Existing != nil {
+		out, err := s.existing(ctx, n, order, r.Existing)
+		return out, false, err
+	}
 	key, err := s.signers.signer(ctx, n)
 	if err != nil {
 		return nil, false, err
@@ -176,8 +182,7 @@ func (s *Signing) signOnce(ctx context.Context, who policy.Principal, r SignRequ
 	if out, err := s.repeated(ctx, n, known); err != nil || out != nil {
 		return out, false, err
 	}
-	made, err := n.Policy.Certify(s.source(), chain.authority(key),
-		certs.Order{Form: form, Request: csr, Subject: r.Subject, Hosts: r.Hosts, Life: r.Life, CRLURLs: n.CRLURLs, IssuerURLs: n.IssuerURLs, OCSPURLs: n.OCSPURLs, Limits: limits})
+	made, err := n.Policy.Certify(s.source(), chain.authority(key), order)
 	if err != nil {
 		return nil, false, n.withPolicyHint(err)
 	}

@@ -84,7 +84,7 @@ func (c *call) describe(n *authority.CA, err error) (pkitypes.Info, error) {
 func (c *call) createCA(b admintypes.CreateBody) (pkitypes.Info, error) {
 	r := authority.CreateRequest{
 		Name: b.Name, Mode: b.Mode, KeyKind: b.Key, Life: time.Duration(b.Life), Policy: b.Policy, CRLURLs: b.CRLURLs, CRLLife: time.Duration(b.CRLLife),
-		IssuerURLs: b.IssuerURLs, OCSPURLs: b.OCSPURLs, Names: b.Names,
+		IssuerURLs: b.IssuerURLs, OCSPURLs: b.OCSPURLs, Names: b.Names, Existing: b.Existing,
 	}
 	var err error
 	if b.Subject != "" {

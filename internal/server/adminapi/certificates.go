@@ -58,6 +58,13 @@ func signRequest(b admintypes.SignBody, name string) (r authority.SignRequest, e
 			return r, err
 		}
 	}
+	if b.Existing != "" {
+		chain, err := certs.ParseCertificates([]byte(b.Existing))
+		if err != nil {
+			return r, pkitypes.ErrBadRequest.WithHint("invalid certificate: %v", err)
+		}
+		r.Existing = chain[0]
+	}
 	if len(b.Hosts) > 0 {
 		r.Hosts = b.Hosts
 	}

@@ -44,6 +44,12 @@ func (t *Transfer) Join(ctx context.Context, who policy.Principal, text string, 
 	if err := t.Authority.Administer(who, policy.JoinManage, "join another cluster", token.String()); err != nil {
 		return err
 	}
+	if joined, err := t.Authority.Joining.Admitted(ctx, token, t.MemberID()); err != nil {
+		return err
+	} else if joined {
+		answer(admintypes.JoinedAnswer{Cluster: admintypes.HexID(t.ClusterID()), Member: admintypes.HexID(t.MemberID()), Existing: true})
+		return nil
+	}
 	if t.busy.Swap(true) {
 		return errJoinInProgress.WithHint("check the member's log for the progress")
 	}
