@@ -36,6 +36,7 @@ func TestImageKeepsDataWhenContainersAreReplaced(t *testing.T) {
 		h.subtest("other-commands", containerHost.otherCommandsKeepTheirKey)
 		h.subtest("consul-entry-point", containerHost.consulEntryPoint)
 		h.subtest("compose", containerHost.composeHealthAndRestore)
+		h.subtest("compose-cluster", containerHost.composeCluster)
 	})
 	h.subtest("kubelet", func(h containerHost) {
 		testkit.Spawn(h.t, h.command(h.t.Context(), "exec kubelet --config kubelet.yaml --node-ip 10.88.0.1"))

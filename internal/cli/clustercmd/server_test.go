@@ -19,7 +19,7 @@ func TestServerFlags(t *testing.T) {
 	values := map[string]string{
 		"name": "x", "data-dir": "x", "join": "x", "join-file": "x", "peers": "a=https://127.0.0.1:1", "advertise-host": "x",
 		"listen-client": "https://127.0.0.1:1", "listen-peer": "https://127.0.0.1:1", "listen-public": "https://127.0.0.1:1",
-		"listen-metrics": "http://127.0.0.1:1", "listen-consul": "https://127.0.0.1:1", "listen-pki": "http://127.0.0.1:1", "listen-dns": "127.0.0.1:1", "listen-gossip": "127.0.0.1:1",
+		"listen-metrics": "http://127.0.0.1:1", "listen-consul": "https://127.0.0.1:1", "listen-probe": "http://127.0.0.1:2381", "listen-pki": "http://127.0.0.1:1", "listen-dns": "127.0.0.1:1", "listen-gossip": "127.0.0.1:1",
 		"listen-cfssl": "a=https://127.0.0.1:1", "seal-kek": "file:/x", "encryption-provider-config": "x", "encryption-etcd-prefix": "x",
 		"skip-entry": "x", "audit-to": "syslog:", "force-new-cluster": "true", "log-level": "debug", "log-format": "json",
 		"tracing-endpoint": "http://127.0.0.1:1", "tracing-sampling-rate": "1", "stale-trust": "1m",
