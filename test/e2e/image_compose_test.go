@@ -30,7 +30,7 @@ func (h containerHost) composeCluster() {
 	h.await(on("1")+"ctl get /shop/a", "kept")
 	h.await(on("1")+"status --check", "tolerates one")
 
-	const probe = "probe http://127.0.0.1:2381/"
+	const probe = "probe http://127.0.0.1:2382/"
 	h.must(compose + "stop member2 member3")
 	h.refuses(on("1")+"ctl put a lost", "")
 	h.must(on("1") + probe + "readyz")

@@ -18,7 +18,7 @@ x-member: &member
   stop_grace_period: 30s
   restart: unless-stopped
   healthcheck:
-    test: [CMD, holdfast, probe, "http://127.0.0.1:2381/readyz"]
+    test: [CMD, holdfast, probe, "http://127.0.0.1:2382/readyz"]
     interval: 5s
     start_period: 2m
 

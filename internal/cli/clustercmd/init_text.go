@@ -32,7 +32,7 @@ auth:
   admin-key: none # root and the member's user are admins through a local socket
 
 listen:
-  %sprobe: http://0.0.0.0:2381 # /livez and /readyz, without a certificate
+  %sprobe: http://0.0.0.0:2382 # /livez and /readyz, without a certificate
 
 # Changes to this section need no restart.
 cluster:

@@ -26,7 +26,7 @@ func NewProbe() *cobra.Command {
 status 0 if the answer is 200. The command needs no certificate. Use it as the
 health check of a container, because the image has neither a shell nor curl.`,
 		Args:    cobra.ExactArgs(1),
-		Example: `  holdfast probe http://127.0.0.1:2381/readyz`,
+		Example: `  holdfast probe http://127.0.0.1:2382/readyz`,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			ctx, cancel := context.WithTimeout(cmd.Context(), 5*time.Second)
 			defer cancel()
