@@ -14,6 +14,7 @@ import (
 // clusterStatus is the output of `holdfast status`.
 type clusterStatus struct {
 	Cluster, Member string
+	Generation      string
 	FeatureLevel    int
 	Members         []struct {
 		ID, Name         string
@@ -36,6 +37,9 @@ func (w *world) status(h *host) clusterStatus {
 // check tests the invariants. When it returns, the backups and the standbys have all that the step
 // did.
 func (w *world) check() {
+	if w.listed {
+		w.updateList()
+	}
 	w.checkDiscovery()
 	w.checkDeclarations()
 	w.encrypt()

@@ -14,7 +14,16 @@ url() { echo "$(<"$W/$1/url")"; }
 provision() { [ ! -e "$W/source" ] || install -m 0400 "$W/source" "$W/$1/kek"; }
 kek() { [ ! -e "$W/$1/kek" ] || echo "--seal-kek file:$W/$1/kek"; }
 identity() { echo "--name $1 --data-dir $W/$1/data --advertise-host 127.0.0.1 $(kek "$1")"; }
-flags() { echo "$(identity "$1") $(<"$W/${2:-$1}/listen")"; } # HOST [HOST-WHOSE-PORTS]
+list_flag() { [ ! -e "$W/$1/list.yaml" ] || echo "--config $W/$1/list.yaml"; }
+write_list() { # HOST...
+	local h list=
+	for h; do list+="'$h=$(listens "$h" public | cut -d/ -f3)', "; done
+	for h; do
+		echo "cluster: {members: [$list], secret-file: ../listed/join-secret}" >"$W/$h/list.new"
+		mv "$W/$h/list.new" "$W/$h/list.yaml"
+	done
+}
+flags() { echo "$(identity "$1") $(list_flag "$1") $(<"$W/${2:-$1}/listen")"; } # HOST [HOST-WHOSE-PORTS]
 credentials() { echo "--cacert $W/$1/ca.pem --cert $W/$1/cert.pem --key $W/$1/key.pem"; }
 wipe() { rm -rf "$W/$1"/data* "$W/$1/.config" "$W/$1"/kek*; provision "$1"; }
 

@@ -57,7 +57,7 @@ func (w *world) spare() *host {
 	return h
 }
 
-// remove removes a running member, whose process has to exit.
+// remove removes a running member, whose process has to exit or, if it is listed, to stay out.
 func (w *world) remove() {
 	h := w.spare()
 	id := w.bind("member", w.status(h).Member, statusLine(h)+" | jq -r .member")
@@ -66,20 +66,30 @@ func (w *world) remove() {
 		host: w.admin(), arguments: "ctl --endpoints $(url $HOST) member remove " + id,
 		done: func(r result) bool { return r.ok() || strings.Contains(r.stderr, "member not found") },
 	})
+	if w.listed {
+		w.eventually("logged %s 'member readmit'", h)
+		w.stop(h)
+	}
 	w.awaitExit(h)
 	w.awaitMembers()
 }
 
 // replace loses the disk of a member, and lets its host join again under the same name.
 func (w *world) replace() {
+	h := w.loseDisk()
+	w.admit(h)
+	w.members = append(w.members, h)
+	w.awaitMembers()
+}
+
+// loseDisk crashes and wipes any member.
+func (w *world) loseDisk() *host {
 	h := w.spare()
 	w.crash(h)
 	w.must("wipe %s", h)
 	h.fileKEK = false
 	w.awaitWrites(1)
-	w.admit(h)
-	w.members = append(w.members, h)
-	w.awaitMembers()
+	return h
 }
 
 // force loses all members but one, which continues alone. With three or more members the survivor

@@ -37,7 +37,7 @@ type step struct {
 var serverMode = &mode{
 	name: "server", steps: serverSteps, mishaps: serverMishaps,
 	starts:     []situation{{members: 1}, {members: 1, released: true}},
-	roundSeeds: 136, lateSeeds: []uint64{65, 77, 125}, planLength: 16,
+	roundSeeds: 160, lateSeeds: []uint64{65, 77, 125}, planLength: 16,
 	spared: func(s situation, _ *step) bool { return s.released },
 	begin:  (*world).bootstrap, check: (*world).check, adopted: (*world).noteCluster, halfway: (*world).checkHalfway,
 }
@@ -123,6 +123,16 @@ var serverSteps = []*step{
 	},
 
 	{name: "apply", run: (*world).apply, possible: modern, late: 3},
+	{name: "list", run: (*world).list, local: true, onlyStarts: true, possible: modern, late: 3},
+	{
+		name: "list-join", run: (*world).listJoin, listens: true, local: true, onlyStarts: true, late: 3,
+		possible: func(s situation) bool { return modern(s) && s.members < 4 },
+		effect:   func(s *situation) { s.members++ },
+	},
+	{
+		name: "self-replace", run: (*world).selfReplace, listens: true, local: true, onlyStarts: true, late: 3,
+		possible: func(s situation) bool { return modern(s) && s.members > 2 },
+	},
 }
 
 func scheduled(s situation) bool { return s.schedule }

@@ -51,6 +51,7 @@ type world struct {
 	provider  keyProvider // of the step move-to-provider
 	console   console
 	discovery discovery
+	listed    bool // the operator keeps a member list
 
 	// Only the etcd and Consul modes use the rest.
 	probes   int       // writes so far that asked which cluster a host serves

@@ -112,7 +112,7 @@ func parseListed(text string) (m ListedMember, ok bool) {
 		host, ok = ip.String(), !ip.IsUnspecified()
 	} else {
 		host = strings.ToLower(strings.TrimSuffix(host, "."))
-		ok = len(host) <= 253 && listedHost.MatchString(host)
+		ok = len(host) <= 253 && listedHost.MatchString(host) && strings.Trim(host, "0123456789.") != "" // not a mistyped address
 	}
 	if !named {
 		name = host

@@ -5,11 +5,13 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net/http"
 	"slices"
 	"strings"
 	"sync"
 	"time"
 
+	"holdfast.dev/holdfast/internal/api"
 	"holdfast.dev/holdfast/internal/base/config"
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/base/userfile"
@@ -267,8 +269,11 @@ func (h *Host) AwaitFormed() bool {
 	}
 }
 
-// Forming reports whether the member waits for the other members of a new cluster.
-func (h *Host) Forming() bool { return h.formed != nil && !wait.Closed(h.formed) }
+// Unblocks reports whether r must be served before a new cluster is complete. A restored cluster
+// keeps its removals and revocations, which may keep a listed host out until an admin acts.
+func (h *Host) Unblocks(r *http.Request) bool {
+	return h.formed != nil && (r.URL.Path == api.ReadmitMember.Path || r.URL.Path == api.RotateJoinSecret.Path)
+}
 
 // WhenFormed calls f at once if the member may serve clients, and otherwise as soon as it may.
 func (h *Host) WhenFormed(f func()) {

@@ -16,6 +16,7 @@ import (
 	"holdfast.dev/holdfast/internal/etcd/etcdapi"
 	"holdfast.dev/holdfast/internal/security/authn"
 	"holdfast.dev/holdfast/internal/security/listeners"
+	"holdfast.dev/holdfast/internal/server/deployment"
 	"holdfast.dev/holdfast/internal/server/member"
 	"holdfast.dev/holdfast/internal/store/core"
 )
@@ -24,6 +25,7 @@ import (
 // its clients connect through the agent.
 type clientSide struct {
 	*member.Member
+	listed    *deployment.Host
 	etcdRules bool         // etcd's access rules apply, so clients may be anonymous
 	web       http.Handler // serves HTTP on the client ports
 
@@ -136,12 +138,12 @@ func (f *clientSide) webHandler(api *etcdapi.API, own http.Handler) (http.Handle
 	})), nil
 }
 
-// waitUntilReady makes requests wait until this member is ready, except for probes, metrics and
-// status.
+// waitUntilReady makes requests wait until this member is ready, except for probes, metrics, the
+// status, and the requests that a new cluster may need in order to admit its listed members.
 func (f *clientSide) waitUntilReady(h http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		top, _, _ := strings.Cut(strings.TrimPrefix(r.URL.Path, "/"), "/")
-		if probe := top == "health" || top == "livez" || top == "readyz" || top == "metrics"; !probe && r.URL.Path != admintypes.AdminPrefix+"status" {
+		if probe := top == "health" || top == "livez" || top == "readyz" || top == "metrics"; !probe && r.URL.Path != admintypes.AdminPrefix+"status" && !f.listed.Unblocks(r) {
 			select {
 			case <-f.opened:
 			case <-r.Context().Done():

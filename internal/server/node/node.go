@@ -98,6 +98,7 @@ func newNode(m *member.Member) *Node {
 		peers: &member.Peers{Life: m.Life}, clients: &clientSide{Member: m, opened: make(chan struct{})},
 		closeExpired: m.Config.TLS.CloseExpired, done: make(chan struct{}), listed: &deployment.Host{Member: m},
 	}
+	n.clients.listed = n.listed
 	n.startup = joining.Startup{Member: m, Addresses: n.addresses, Serve: func() { n.listed.WhenFormed(func() { close(n.clients.opened) }) }}
 	n.monitoring.Addresses, n.monitoring.InsecureSettings = n.addresses, n.insecureSettings
 	return n
