@@ -255,6 +255,11 @@ test-lifecycle: $(if $(HOLDFAST_BIN),,build) ## Run random sequences of operator
 	mkdir -p bin
 	cd test && LIFECYCLE_MODE=$(or $(MODE),server) LIFECYCLE_SEEDS=$(SEEDS) LIFECYCLE_FIRST=$(FIRST) LIFECYCLE_PROCS=$(PROCS) LIFECYCLE_MINUTES=$(MINUTES) LIFECYCLE_PLAN='$(PLAN)' LIFECYCLE_PROVIDER=$(PROVIDER) LIFECYCLE_OUT=$(CURDIR)/bin $(SUITE) -timeout 0 -run 'TestSeeds$$' ./lifecycle
 
+# SEEDS is the number of runs with processes (default 12), and FIRST is the first seed.
+test-bootstrap: build ## Bootstrap and recover listed members under random faults
+	HOLDFAST_MODEL_SEEDS=200000 $(SUITE) -run '^TestModel' ./internal/server/deployment
+	cd test && BOOTSTRAP_SEEDS=$(or $(SEEDS),12) BOOTSTRAP_FIRST=$(FIRST) $(SUITE) -parallel 4 -timeout 0 ./bootstrap
+
 test-lifecycle-planted: ## Check that test-lifecycle finds each of six reverted fixes
 	cd test && LIFECYCLE_PLANTED=1 $(SUITE) -parallel 6 -timeout 0 -run 'TestPlanted$$' ./lifecycle
 

@@ -85,6 +85,7 @@ var suites = []suite{
 	{name: "lifecycle-etcd", target: "test-lifecycle MODE=etcd", minutes: 20, short: "MINUTES=2", needs: "curl", summary: seedsSummary},
 	{name: "lifecycle-consul", target: "test-lifecycle MODE=consul", minutes: 20, short: "MINUTES=2", needs: "curl", summary: seedsSummary},
 	{name: "lifecycle-planted", minutes: 20, needs: "root curl"},
+	{name: "bootstrap", minutes: 12, short: "SEEDS=2"},
 	{name: "simulate", target: "test-simulate MINUTES=60", minutes: 62, short: "SEEDS=100", summary: simulatedSeeds},
 	{name: "simulate-flips", target: "test-simulate FLIPS=1 MINUTES=30", minutes: 32, short: "SEEDS=20", summary: simulatedSeeds},
 	{name: "simulate-planted", minutes: 10},

@@ -38,6 +38,14 @@ groups:
           summary: "A member is not responding"
           description: "Run `holdfast status` for the affected members and the recommended action."
           runbook: docs/cluster/membership.md#replace-a-dead-member
+      - alert: HoldfastOtherCluster
+        expr: max by (job) (holdfast_needs{reason="other-cluster"}) > 0
+        labels:
+          severity: critical
+        annotations:
+          summary: "A one-member cluster is running at the address of another cluster's member"
+          description: "Run `holdfast status` for the affected members and the recommended action."
+          runbook: docs/cluster/alerts.md#another-cluster-contacts-this-member
       - alert: HoldfastNoSpace
         expr: max by (job) (holdfast_needs{reason="no-space"}) > 0
         labels:
@@ -146,6 +154,51 @@ groups:
           summary: "A Consul agent is behind in a rotation"
           description: "Run `holdfast status` for the affected agents and the recommended action."
           runbook: docs/cluster/consul-agents.md#connect-agents-to-holdfast-server
+      - alert: HoldfastMemberWaiting
+        expr: max by (job) (holdfast_needs{reason="member-waiting"}) > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "A listed host has not joined the cluster"
+          description: "Run `holdfast status` for the affected hosts and the recommended action."
+          runbook: docs/cluster/member-list.md#problems
+      - alert: HoldfastMemberUnlisted
+        expr: max by (job) (holdfast_needs{reason="member-unlisted"}) > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "A member is missing from cluster.members"
+          description: "Run `holdfast status` for the affected hosts and the recommended action."
+          runbook: docs/cluster/member-list.md#problems
+      - alert: HoldfastClusterConfig
+        expr: max by (job) (holdfast_needs{reason="cluster-config"}) > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The cluster section is invalid or differs between members"
+          description: "Run `holdfast status` for the affected hosts and the recommended action."
+          runbook: docs/cluster/member-list.md#problems
+      - alert: HoldfastJoinSecret
+        expr: max by (job) (holdfast_needs{reason="join-secret"}) > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The join secret is revoked or differs between members"
+          description: "Run `holdfast status` for the affected hosts and the recommended action."
+          runbook: docs/cluster/member-list.md#problems
+      - alert: HoldfastOtherCluster
+        expr: max by (job) (holdfast_needs{reason="other-cluster"}) > 0
+        for: 5m
+        labels:
+          severity: critical
+        annotations:
+          summary: "A listed address belongs to another cluster"
+          description: "Run `holdfast status` for the affected hosts and the recommended action."
+          runbook: docs/cluster/member-list.md#problems
       - alert: HoldfastNameCollision
         expr: max by (job) (holdfast_needs{reason="name-collision"}) > 0
         labels:
