@@ -313,6 +313,12 @@ test-signing: build ## Measure certificates and OCSP responses per second
 test-package: ## Install and use each package in a clean root directory
 	tools/package/try
 
+# Requires Debian, root and a cgroup2 mount.
+test-ansible: ## Follow the quick start and run the playbook on three hosts with systemd
+	rm -rf bin/ansible
+	cd tools/package && $(GO) run . build -arch $$($(GO) env GOARCH) -dist bin/ansible
+	PACKAGES=$(abspath bin/ansible) tools/package/try quickstart ansible
+
 # Requires root, cgroup v1, curl, Debian's docker.io, and kubelet, kubeadm and docker-compose (version 2
 # or later) in PATH. ONLY=docker/compose selects subtests.
 test-image: build bin/image-5cc28946/SHA256SUMS ## Replace containers of the image under Docker and a kubelet

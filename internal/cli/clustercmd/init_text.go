@@ -22,6 +22,16 @@ A cluster that already has a backup recovery code keeps its own code instead.
 
 `
 
+const initHostSteps = `Next, copy both files to /etc/holdfast on every host, and only then install the
+package. Its service reads variables from /etc/holdfast/environment.
+
+    dpkg -i --force-confold holdfast_VERSION_ARCH.deb
+
+Without the package, run this command on every host instead:
+
+    holdfast server --config holdfast.yaml
+`
+
 const initConfig = `# The configuration of every member. This file contains no secret.
 # To list all keys with their defaults, run: holdfast server --print-config
 
@@ -95,5 +105,5 @@ func (o *initFlags) printSteps(w io.Writer) {
 	if len(o.hosts) < 3 {
 		fmt.Fprintln(w, "A cluster of fewer than three members is unavailable while any member is down.")
 	}
-	fmt.Fprint(w, "Next, copy both files to every host, and run there:\n\n    holdfast server --config holdfast.yaml\n")
+	fmt.Fprint(w, initHostSteps)
 }

@@ -77,7 +77,7 @@ func (s settings) reload(c *config.Config) settings {
 		secret, err = certs.ParseJoinSecret(text)
 	}
 	if err != nil {
-		s.invalid = cmp.Or(s.invalid, fmt.Errorf("cluster.secret-file %s: %w", s.SecretFile, err))
+		s.invalid = cmp.Or(s.invalid, fmt.Errorf("cluster.secret-file %s: %w", s.SecretFile, explainDenied(s.SecretFile, err)))
 		return s
 	}
 	s.secret = secret
@@ -147,6 +147,9 @@ func (h *Host) reload() settings {
 	}
 	if now.list != before.list || now.secret.ID() != before.secret.ID() {
 		h.Log.Info("read the member list", "members", strings.Join(now.Members, ","), "secret-id", now.secret.ID())
+		if exposed(now.SecretFile) {
+			h.Log.Warn("the join secret is equivalent to admin access, but its file is open to other users", "hint", hintPrivate(now.SecretFile))
+		}
 	}
 	h.update(func(s *snapshot) { s.settings = now })
 	return now

@@ -1,0 +1,86 @@
+# Installs and updates a cluster on the hosts of the group "holdfast". See docs/cluster/ansible.md.
+#   holdfast_deb:   the absolute path of the package
+#   holdfast_files: the absolute path of the directory of `holdfast init`, with your apply.yaml
+- name: Copy the files, and start the hosts that have no running member
+  hosts: holdfast
+  become: true
+  gather_facts: false
+  any_errors_fatal: true
+  tasks:
+    - name: Create the service's group
+      ansible.builtin.group: {name: holdfast, system: true}
+
+    - name: Create the configuration directory
+      ansible.builtin.file: {path: /etc/holdfast, state: directory, owner: root, mode: "0755"}
+
+    - name: Copy the files before the package can start the service
+      ansible.builtin.copy:
+        src: "{{ holdfast_files }}/{{ item.name }}"
+        dest: /etc/holdfast/{{ item.name }}
+        owner: root
+        group: "{{ item.group }}"
+        mode: "{{ item.mode }}"
+      loop:
+        - {name: join-secret, group: holdfast, mode: "0640"}
+        - {name: environment, group: root, mode: "0600"}
+        - {name: holdfast.yaml, group: holdfast, mode: "0644"}
+        - {name: apply.yaml, group: root, mode: "0644"}
+      when: item.name != 'environment' or (holdfast_files ~ '/environment') is exists
+      no_log: "{{ item.mode != '0644' }}"
+      diff: "{{ ansible_diff_mode and item.mode == '0644' }}"
+
+    # A running member follows the cluster section. Unlike a handler, this file survives an interrupted run.
+    - name: Record the settings that need a restart
+      ansible.builtin.copy:
+        content: "{{ lookup('file', holdfast_files ~ '/holdfast.yaml') | from_yaml | combine({'cluster': none}) | to_yaml | hash('sha256') }}"
+        dest: /etc/holdfast/.settings
+        mode: "0600"
+
+    - name: Copy the package
+      ansible.builtin.copy: {src: "{{ holdfast_deb }}", dest: /var/cache/holdfast.deb, mode: "0644"}
+
+    - name: Find the hosts that have no running member
+      ansible.builtin.shell: |
+        if ! systemctl is-active --quiet holdfast || holdfast status -o json | grep -q '^  "waiting": true'; then echo idle; fi
+      register: member
+      changed_when: false
+      check_mode: false
+
+    - name: Start those hosts together
+      ansible.builtin.import_tasks: member.yaml
+      when: member.stdout == 'idle'
+  environment: &local
+    HOLDFAST_ENDPOINTS: unix:///run/holdfast-admin/admin.sock
+
+- name: Update the running members one at a time
+  hosts: holdfast
+  become: true
+  gather_facts: false
+  serial: 1
+  environment: *local
+  tasks:
+    - name: Update the member
+      ansible.builtin.import_tasks: member.yaml
+      when: member.stdout != 'idle'
+
+- name: Set up the cluster
+  hosts: holdfast
+  become: true
+  gather_facts: false
+  any_errors_fatal: true
+  environment: *local
+  tasks:
+    - name: Check that no host has bootstrapped a cluster alone
+      ansible.builtin.command: holdfast status -o json
+      register: status
+      changed_when: false
+      failed_when: status.rc != 0 or '"other-cluster"' in status.stdout
+      check_mode: false
+
+    - name: Apply apply.yaml
+      ansible.builtin.command: holdfast apply -f /etc/holdfast/apply.yaml -o json
+      run_once: true
+      register: applied
+      changed_when: applied.rc == 0 and (applied.stdout | from_json).changed
+      until: applied.rc != 1
+      when: not ansible_check_mode
