@@ -14,6 +14,7 @@ import (
 	"holdfast.dev/holdfast/internal/pki/authority"
 	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/idtoken"
+	"holdfast.dev/holdfast/internal/security/policy"
 )
 
 type grantEntry struct {
@@ -123,6 +124,8 @@ func (p *plan) planGrant(name string, e grantEntry) error {
 	switch ca, known := p.issuers[e.CA]; {
 	case !known || strings.Contains(e.CA, "."):
 		return at.key("ca").errorf("expected the name of a CA that exists or that the file declares")
+	case ca.Mode == pkitypes.ModeRoot, ca.Mode == pkitypes.ModeRole && (e.OIDC == nil || e.CA != authority.Roles()[policy.RoleClient]):
+		return at.key("ca").errorf("of the built-in CAs, only client can have grants, and only with oidc")
 	case old.Revoked != nil:
 		p.skip(at, "the grant was revoked on %s; mark it as absent, or give it another name", old.Revoked.UTC().Format(time.DateOnly))
 	case !exists && p.removed(r.To):
