@@ -172,6 +172,14 @@ test-programs: build ## Run real ACME, EST and HTTP clients, and cloud auto-join
 	GOBIN=$(CURDIR)/bin $(GO) -C test/compat/programs install tool
 	cd test && PATH=$(CURDIR)/bin:$$PATH $(GO) run ./guides -binary $(abspath $(BIN)) guides/testdata/*.md
 
+# Requires root. The build tag keeps Kubernetes' packages out of `make lint`.
+test-cert-manager: build ## Order certificates with cert-manager's ACME client and CSRs
+	cd test/compat/certmanager && $(GO) vet -tags certmanager . && $(SUITE) -tags certmanager .
+
+# Downloads the Go clients. Requires Debian's python3-etcd3 and python3-consul.
+test-applications: build ## Run the Go and Python programs of docs/start/applications.md
+	cd test && HOLDFAST_APPLICATIONS=1 $(SUITE) -run '^TestApplicationPage' ./e2e
+
 # Requires cfssl and curl (apt-get install golang-cfssl curl).
 test-cfssl: build ## Test the real cfssl as a client of a grant
 	cd test && HOLDFAST_CFSSL=1 $(SUITE) -run '^TestCFSSL' ./e2e

@@ -33,6 +33,7 @@ func TestHelm(t *testing.T) {
 		{"scale", helmNode.scale},
 		{"unsafe-scale", helmNode.undoUnsafeScaleDown},
 		{"reinstall", helmNode.reinstall},
+		{"service-account", helmNode.useServiceAccount},
 		{"start-empty", helmNode.startEmpty},
 		{"restore", helmNode.restore},
 	} {

@@ -46,6 +46,7 @@ var requirements = []requirement{
 	{name: "prometheus", debian: "prometheus"},
 	{name: "python3-consul", probe: "/usr/bin/python3 -c 'import consul'", debian: "python3-consul"},
 	{name: "scp", debian: "openssh-client"},
+	{name: "python3-etcd3", probe: "/usr/bin/python3 -c 'import etcd3'", debian: "python3-etcd3"},
 	{name: "swtpm", debian: "swtpm"},
 	{name: "tcpdump", debian: "tcpdump"},
 	{name: "zstd", debian: "zstd"},

@@ -46,6 +46,8 @@ var suites = []suite{
 	{name: "e2e", minutes: 6},
 	{name: "guides", minutes: 3, needs: engine + " curl dig", summary: guidesSummary},
 	{name: "programs", minutes: 3, needs: "root caddy certbot jq lego node pki pwsh", summary: guidesSummary},
+	{name: "cert-manager", minutes: 3, needs: "root ip"},
+	{name: "applications", minutes: 2, needs: "python3-consul python3-etcd3"},
 	{name: "alerts", minutes: 3, needs: "prometheus"},
 	{name: "s3", minutes: 3},
 	{name: "moving-in", minutes: 2, needs: "age easy-rsa keytool openssl zstd"},

@@ -37,11 +37,16 @@ type Options struct {
 	NewKey      bool          // generate a new key for each renewal
 	RenewBefore time.Duration // renew this long before expiry, if that is earlier than two thirds of the lifetime
 	Application Application   // nil if the program uses the certificate itself
+	Workload    *Workload     // nil if the certificate's key authorizes renewals
 }
 
 // NewKeeper returns a Keeper that renews the certificate in s through the public ports.
 func NewKeeper(s Store, o Options, env authn.Env, log *slog.Logger) *Keeper {
-	return &Keeper{o: o, store: s, tracker: NewTracker(env, s.Origin), env: env, log: log, lastLogged: map[string]loggedError{}, refusalDelay: time.Hour}
+	k := &Keeper{o: o, store: s, tracker: NewTracker(env, s.Origin), env: env, log: log, lastLogged: map[string]loggedError{}, refusalDelay: time.Hour}
+	if o.Workload != nil { // the next token may be accepted
+		k.refusalDelay = time.Minute
+	}
+	return k
 }
 
 // Keeper renews one certificate and keeps its CA bundle up to date.
@@ -106,7 +111,8 @@ func (k *Keeper) Run(ctx context.Context, looked func()) {
 // files. pause returns false if ctx is done.
 func (k *Keeper) pause(ctx context.Context, rest time.Duration, loaded bool) bool {
 	for end := time.Now().Add(rest); ; {
-		if loaded && k.adopted != nil && k.lastLogged[stepWrite].text == "" {
+		// The cluster does not link a workload's certificates, and would list each as another host.
+		if loaded && k.o.Workload == nil && k.adopted != nil && k.lastLogged[stepWrite].text == "" {
 			k.tracker.checkIn(ctx, k.store, k.log)
 		}
 		if !wait.For(ctx, min(trackEvery, time.Until(end))) || !time.Now().Before(end) {
@@ -144,7 +150,7 @@ func (k *Keeper) refresh(ctx context.Context, h *KeyPair) error {
 // reconcile renews the certificate if it is due, refreshes the trust data, and writes the copies.
 // It returns the time until the next check.
 func (k *Keeper) reconcile(ctx context.Context) time.Duration {
-	h, err := k.store.loadDated()
+	h, err := k.load(ctx)
 	if err == nil && k.port == nil {
 		_, err = k.tracker.Origin()
 	}

@@ -102,6 +102,9 @@ func (k *Keeper) trustFromPort(ctx context.Context) (pkitypes.Trust, bool) {
 func (k *Keeper) renew(ctx context.Context, h *KeyPair) (*admintypes.SignAnswer, error) {
 	public, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
+	if k.o.Workload != nil {
+		return k.requestWithToken(public, h)
+	}
 	answer, err := k.store.renew(public, k.tracker, h, k.o.NewKey)
 	publicErr := err
 	if err == nil || k.port == nil || errors.Is(err, pkitypes.ErrRenewRevoked) || errors.Is(err, pkitypes.ErrKeyCompromised) || errors.Is(err, pkitypes.ErrTakenOver) {

@@ -217,8 +217,16 @@ func (s Store) renew(ctx context.Context, t *Tracker, h *KeyPair, newKey bool) (
 	if err != nil {
 		return nil, err
 	}
+	if err := s.accept(t, origin, answer, keyText); err != nil {
+		return nil, err
+	}
+	return answer, nil
+}
+
+// accept stores a new certificate, and what the response says about the cluster at origin.
+func (s Store) accept(t *Tracker, origin pkitypes.Origin, answer *admintypes.SignAnswer, keyText []byte) error {
 	if _, err := parse([]byte(answer.Certificate), keyText); err != nil {
-		return nil, fmt.Errorf("invalid response from the member: %w", err)
+		return fmt.Errorf("invalid response from the member: %w", err)
 	}
 	if o := answer.Renew; o != nil { // the member list may be incomplete, so no member is removed
 		origin.Authority = o.Authority
@@ -227,13 +235,13 @@ func (s Store) renew(ctx context.Context, t *Tracker, h *KeyPair, newKey bool) (
 		}
 		t.keep(adminclient.Learn(origin, &pkitypes.Trust{Roots: o.Roots, Cluster: o.Cluster, Members: o.Members, Standbys: o.Standbys, Partial: true}, ""))
 		if err := t.Unsaved(); err != nil {
-			return nil, err
+			return err
 		}
 	}
 	if err := s.keepCA([]byte(answer.CA)); err != nil {
-		return nil, err
+		return err
 	}
-	return answer, s.install([]byte(answer.Certificate), keyText)
+	return s.install([]byte(answer.Certificate), keyText)
 }
 
 // newKeyLike generates a new key of the same type as key.

@@ -132,6 +132,8 @@ func (p *plan) planGrant(name string, e grantEntry) error {
 		p.skip(at, "its holder %s was removed; mark the grant as absent, or add the holder again with `holdfast access add`", r.To)
 	case !exists && slices.ContainsFunc(p.skipped, func(i item) bool { return i.Entry == "subjects."+r.To }):
 		p.skip(at, "its holder %s was skipped", r.To)
+	case e.CA == authority.ClientCA && !p.hasSubject(r.To):
+		return at.errorf("the holder of a grant of the CA client must be a subject; declare it under subjects, or correct the key to")
 	case ca.Ended != nil:
 		p.skip(at, "CA %s is disabled; mark the grant as absent", ca.Name)
 	case ca.Waiting:
@@ -142,6 +144,12 @@ func (p *plan) planGrant(name string, e grantEntry) error {
 		return at.wrap(p.putGrant(at, r, &ca))
 	}
 	return nil
+}
+
+// hasSubject reports whether a subject is declared or exists.
+func (p *plan) hasSubject(name string) bool {
+	_, declared := p.file.Subjects[name]
+	return declared || slices.ContainsFunc(p.access.Identities, func(i admintypes.Identity) bool { return i.Managed && i.Name == name })
 }
 
 // putGrant adds the step that creates or updates a grant.

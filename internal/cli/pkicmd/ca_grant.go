@@ -34,7 +34,9 @@ With --oidc-issuer, no secret is created. Instead, workloads present an OIDC
 token, such as a Kubernetes service account token or a CI job token. The command
 prints a file with the cluster's connection settings, which workloads pass to
 --origin. {CLAIM} in --name and --host is replaced with the value of the
-corresponding token claim.
+corresponding token claim. An OIDC grant of the built-in CA "client" gives one
+workload (--claim sub=...) the permissions of the subject --to, with
+certificates that last 24 hours by default.
 
 A grant is always limited by the CA's policy. The policy is evaluated on every
 request. By default, a grant allows the hosts, profiles and lifetimes that the

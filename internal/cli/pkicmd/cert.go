@@ -65,6 +65,10 @@ and then runs the reload command, which is retried until it succeeds. While the
 cluster is unreachable, the files are left unchanged. The agent requires no
 credentials other than the certificates that it renews.
 
+With --oidc-token-file, --origin and --name, DIR can be empty. The agent then
+obtains and renews a client certificate with an OIDC token, such as a Kubernetes
+service account token, which it reads again for each request.
+
 To manage several certificates, use --config FILE. SIGHUP reloads the file. The
 following keys are supported:
 
@@ -86,6 +90,9 @@ following keys are supported:
 	s.StringVar(&f.cert.ReloadShell, "reload-shell", "", "command to run with /bin/sh -c after the files change")
 	s.BoolVar(&f.cert.NewKey, "new-key", false, "generate a new key for each renewal")
 	s.StringVar(&f.renewBefore, "renew-before", "", "time before expiry at which to renew the certificate, such as 30d; ignored if the default renewal time is earlier")
+	s.StringVar(&f.cert.TokenFile, "oidc-token-file", "", "obtain and renew a client certificate with the OIDC token in this `file`")
+	s.StringVar(&f.cert.Origin, "origin", "", "`file` that locates the cluster for the first request with an OIDC token, as printed by \"holdfast ca show CA --output renew\"")
+	s.StringVar(&f.cert.Name, "name", "", "common name to request with the OIDC token")
 	s.StringVar(&f.metrics, "metrics", "", "loopback HOST:PORT on which to serve /metrics (default: off)")
 	return cmd
 }
@@ -112,6 +119,10 @@ certificates:
     reload-limit: 1m
     renew-before: 30d           # default: after two thirds of the lifetime
     new-key: false              # true: generate a new key for each renewal
+  - dir: /run/shop              # a client certificate for an OIDC token
+    oidc-token-file: /run/oidc/token
+    origin: /run/oidc/origin.yaml
+    name: shop
 `
 
 // config returns the agent configuration from the --config file or from the other flags.

@@ -46,7 +46,11 @@ func New(c *Config, env authn.Env, log *slog.Logger) (*Agent, error) {
 		if k.attributes = attributes; len(one.Copy.names()) == 0 {
 			k.store.Attributes = attributes
 		}
-		k.renewal = hostcert.NewKeeper(k.store, hostcert.Options{NewKey: one.NewKey, RenewBefore: time.Duration(one.RenewBefore), Application: k}, env, k.log)
+		o := hostcert.Options{NewKey: one.NewKey, RenewBefore: time.Duration(one.RenewBefore), Application: k}
+		if one.TokenFile != "" {
+			o.Workload = &hostcert.Workload{TokenFile: one.TokenFile, Origin: one.Origin, Name: one.Name}
+		}
+		k.renewal = hostcert.NewKeeper(k.store, o, env, k.log)
 		a.keepers = append(a.keepers, k)
 	}
 	return a, nil

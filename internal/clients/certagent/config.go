@@ -38,6 +38,11 @@ type Certificate struct {
 
 	PasswordFile string `yaml:"password-file"` // password file for the PKCS #12 copies
 	Legacy       bool   `yaml:"legacy"`        // see PKCS12
+
+	// These fields are those of hostcert.Workload.
+	TokenFile string `yaml:"oidc-token-file"`
+	Origin    string `yaml:"origin"`
+	Name      string `yaml:"name"`
 }
 
 // Copies lists additional paths at which an application expects the certificate and key files.
@@ -76,7 +81,7 @@ func ReadConfig(data []byte) (*Config, error) {
 func (c *Config) Paths() (paths []*string) {
 	for i := range c.Certificates {
 		one := &c.Certificates[i]
-		paths = append(paths, &one.Dir, &one.PasswordFile,
+		paths = append(paths, &one.Dir, &one.PasswordFile, &one.TokenFile, &one.Origin,
 			&one.Copy.Cert, &one.Copy.Key, &one.Copy.CA, &one.Copy.Combined, &one.Copy.PKCS12, &one.Copy.TrustStore)
 	}
 	return paths
@@ -125,6 +130,9 @@ func (c *Certificate) check() error {
 	}
 	if wanted := c.Copy.PKCS12 != "" || c.Copy.TrustStore != ""; wanted != (c.PasswordFile != "") || c.Legacy && !wanted {
 		return errors.New("pkcs12 and truststore require password-file; password-file and legacy are valid only with pkcs12 or truststore")
+	}
+	if none := c.TokenFile == ""; none != (c.Origin == "") || none != (c.Name == "") {
+		return errors.New("oidc-token-file, origin and name must be used together")
 	}
 	if c.RenewBefore < 0 || c.ReloadLimit < 0 {
 		return errors.New("renew-before and reload-limit must not be negative")

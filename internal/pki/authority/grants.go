@@ -63,6 +63,8 @@ func (r *GrantRequest) Check(now time.Time) error {
 		return pkitypes.ErrBadRequest.WithHint("specify at most one of a client certificate, cfssl and an OIDC issuer")
 	case r.Uses < 0:
 		return pkitypes.ErrBadRequest.WithHint("the number of certificates cannot be negative")
+	case isBuiltinName(r.Authority):
+		return r.checkBuiltin()
 	}
 	return nil
 }
@@ -140,8 +142,8 @@ func (gs *Grants) Grant(ctx context.Context, who policy.Principal, r GrantReques
 		return nil, none, err
 	}
 	switch {
-	case n.builtin():
-		return nil, none, pkitypes.ErrBadRequest.WithHint("%s is a built-in CA, whose certificates grant access to the cluster; only admins can issue these certificates", n.Name)
+	case n.builtin() && n.Name != ClientCA:
+		return nil, none, r.checkBuiltin()
 	case !n.certify:
 		return nil, none, n.errNotCurrent()
 	case n.Ended != nil:
@@ -433,6 +435,9 @@ func (gs *Grants) RevokeGrant(ctx context.Context, who policy.Principal, id stri
 	for range 100 { // each concurrent issuance may modify the row
 		r, err := gs.grant(ctx, id)
 		if err != nil {
+			return nil, err
+		}
+		if err := gs.o.Core.Require(who, rightOn(policy.CARevoke, r.Authority), actionRevokeGrant); err != nil {
 			return nil, err
 		}
 		if r.Revoked != nil {

@@ -42,6 +42,9 @@ func limitWorkloads(p *certs.Policy, r GrantRequest, own certs.DN) (certs.Limits
 	if err := r.OIDC.Check(); err != nil {
 		return certs.Limits{}, err
 	}
+	if r.Authority == ClientCA && r.Limits.MaxLife == 0 {
+		r.Limits.MaxLife = defaultWorkloadLife
+	}
 	sample, err := expand(r.Limits, func(string) (string, bool) { return "x", true })
 	if err != nil {
 		return sample, certs.ErrBadPolicy.WithHint("%s", fault.From(err).Hint)
@@ -103,11 +106,18 @@ func (gs *Grants) oidcGrants(ctx context.Context, authority string) (list []*pki
 // indexOIDC returns the index row for a new OIDC grant. It also deletes the index rows of grants
 // that are no longer usable.
 func (gs *Grants) indexOIDC(ctx context.Context, g *pkitypes.Grant) (*state.Put, error) {
-	if err := gs.requireLevel(ctx, credentialLevel); err != nil {
+	level := credentialLevel
+	if g.Authority == ClientCA { // earlier releases would issue certificates without a subject
+		level = state.AgentLevel
+	}
+	if err := gs.requireLevel(ctx, level); err != nil {
 		return nil, err
 	}
 	list, over, err := gs.oidcGrants(ctx, g.Authority)
 	if err != nil {
+		return nil, err
+	}
+	if err := gs.requireSubject(g); err != nil {
 		return nil, err
 	}
 	if len(list) >= maxOIDCGrants && !slices.ContainsFunc(list, func(o *pkitypes.Grant) bool { return o.ID == g.ID }) {
@@ -132,6 +142,10 @@ func (s *Signing) RequestAsWorkload(ctx context.Context, token string, r SignReq
 		return nil, err
 	}
 	var refusal error = errNoOIDCGrant.WithHint("no grant trusts the issuer %.256q: see `holdfast ca grants %s`", issuer, r.Authority)
+	if r.Authority == ClientCA {
+		list = slices.DeleteFunc(list, func(g *pkitypes.Grant) bool { return g.OIDC.Claims["sub"] != subject })
+		refusal = errNoOIDCGrant.WithHint("no grant trusts %.256q from the issuer %.256q: see `holdfast ca grants client`", subject, issuer)
+	}
 	accepted := false
 	for _, g := range list {
 		if g.OIDC.URL != issuer {
@@ -146,6 +160,9 @@ func (s *Signing) RequestAsWorkload(ctx context.Context, token string, r SignReq
 		}
 		accepted = true
 		NoteCredential(ctx, fmt.Sprintf("OIDC token of %q with grant %s to %q", subject, g.ID, g.To), true)
+		if refusal = s.requireSubject(g); refusal != nil {
+			continue
+		}
 		r.workload = &workload{subject: subject}
 		if r.workload.limits, refusal = expand(g.Limits, claims.Text); refusal != nil {
 			continue

@@ -54,6 +54,9 @@ func (rv *Revoker) RevokeGranted(ctx context.Context, who policy.Principal, id, 
 	if err != nil {
 		return nil, err
 	}
+	if err := rv.o.Core.Require(who, rightOn(policy.CARevoke, grant.Authority), actionRevoke); err != nil {
+		return nil, err
+	}
 	if grant.Revoked == nil { // an active grant could issue more certificates in the meantime
 		return nil, pkitypes.ErrBadRequest.WithHint("revoke the grant first")
 	}

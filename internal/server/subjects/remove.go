@@ -159,7 +159,7 @@ func (s *Service) revokeGrants(ctx context.Context, who policy.Principal, from s
 			return err
 		}
 		for _, g := range grants.Grants {
-			if g.To != out.Name || g.Client && out.Kind != kindClient {
+			if g.To != out.Name || (g.Client || g.Authority == authority.ClientCA) && out.Kind != kindClient {
 				continue
 			}
 			if g.Revoked == nil {

@@ -208,7 +208,7 @@ func (s *Service) identities(ctx context.Context, who policy.Principal) ([]*admi
 // addCredentials adds the certificates of the built-in issuers, the grants for client certificates
 // and the standbys.
 func (s *Service) addCredentials(ctx context.Context, set identitySet) error {
-	for _, kind := range []string{kindAdmin, kindClient, kindAgent, kindKMS, "client-grant", admintypes.KindConsulToken, "standby"} {
+	for _, kind := range []string{kindAdmin, kindClient, kindAgent, kindKMS, "client-grant", "oidc-grant", admintypes.KindConsulToken, "standby"} {
 		for q, more := (pkitypes.CredentialQuery{Kind: kind}), true; more; more = q.From != "" {
 			page, err := s.o.Authority.Inventory.Credentials(ctx, q)
 			if err != nil {
@@ -229,6 +229,11 @@ func (set identitySet) addCredential(c pkitypes.Credential) {
 	case "standby":
 		i = set.get(c.By, kindAdmin)
 		i.Standbys = append(i.Standbys, c.Subject)
+	case "oidc-grant":
+		if c.Authority != authority.ClientCA {
+			return
+		}
+		fallthrough
 	case admintypes.KindConsulToken, "client-grant":
 		i = set.get(c.Subject, kindClient)
 	default:
