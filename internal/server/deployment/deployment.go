@@ -220,10 +220,12 @@ func (h *Host) Open(ctx context.Context) error {
 	if err == nil {
 		err = h.identify(ctx)
 	}
-	if err != nil && !errors.Is(err, errNotListed) { // an existing member always starts
+	if errors.Is(err, errNotListed) { // an existing member always starts
+		member.DeriveServer(h.Config)
+	} else if err != nil {
 		return err
 	}
-	if member.DeriveServer(h.Config); h.stage() != stageServing {
+	if h.stage() != stageServing {
 		h.formed = make(chan struct{})
 	}
 	return nil

@@ -43,7 +43,9 @@ func (h *Host) create(ctx context.Context, creator *bootstrap.Creator) (*bootstr
 	}
 	err := h.identify(ctx)
 	if h.Config.Joins() {
-		member.DeriveServer(h.Config)
+		if err != nil {
+			member.DeriveServer(h.Config)
+		}
 		created, refusal := creator.Member(ctx)
 		if refusal == nil || err != nil {
 			return created, refusal
