@@ -204,6 +204,7 @@ func (r *Renewal) renew(ctx context.Context, now time.Time) error {
 	if err := r.keepPrevious(ctx, now); err != nil { // before the server certificate moves to the new root
 		return err
 	}
+	r.renewForNames(ctx) // in case it failed at the start
 	id := r.Certificates.Current()
 	for _, c := range []struct {
 		pair    *authn.Pair
