@@ -33,9 +33,9 @@ func TestHelm(t *testing.T) {
 		{"scale", helmNode.scale},
 		{"unsafe-scale", helmNode.undoUnsafeScaleDown},
 		{"reinstall", helmNode.reinstall},
-		{"service-account", helmNode.useServiceAccount},
 		{"start-empty", helmNode.startEmpty},
 		{"restore", helmNode.restore},
+		{"service-account", helmNode.useServiceAccount},
 	} {
 		if !t.Run(s.name, func(t *testing.T) {
 			n := helmNode{containerHost{t, n.dir}}
