@@ -14,8 +14,8 @@ const lifeTolerance = time.Minute
 func HasLife(c, issuer *x509.Certificate, life time.Duration) bool {
 	missing := life + longBackdate - c.NotAfter.Sub(c.NotBefore)
 	if c.NotBefore.Equal(issuer.NotBefore) || life >= day {
-		// A new issuer cannot backdate by the full hour, and renewals inherit the shorter period.
-		return missing > -lifeTolerance && missing < longBackdate
+		// A new issuer cannot backdate by the full hour, and renewals accumulate these losses.
+		return missing > -lifeTolerance && missing < max(longBackdate, min(life/10, day/2))
 	}
 	return missing.Abs() < lifeTolerance
 }
