@@ -11,7 +11,6 @@ import (
 	"holdfast.dev/holdfast/internal/api/backuptypes"
 	"holdfast.dev/holdfast/internal/backup"
 	"holdfast.dev/holdfast/internal/backup/blobstore"
-	"holdfast.dev/holdfast/internal/cli/cmdutil"
 )
 
 type backupEntry struct {
@@ -58,7 +57,7 @@ func (p *plan) planBackup(e backupEntry) error {
 		return at.key("to").errorf("specify a destination, because the cluster has no backup schedule")
 	}
 	if err := backup.CheckSchedule(want); err != nil {
-		return at.errorf("%v: %s", err, strings.ReplaceAll(cmdutil.HintOf(err), "--", ""))
+		return at.wrap(err)
 	}
 	send := func(ctx context.Context, caller api.Caller) error {
 		_, err := api.ChangeSchedule.Call(ctx, caller, c)

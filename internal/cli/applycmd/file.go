@@ -101,13 +101,15 @@ func (p position) errorf(format string, args ...any) error {
 }
 
 // wrap locates an error, which may be nil. The hint becomes part of the text, because a run can
-// report several errors.
+// report several errors, and refers to keys instead of the flags of other commands.
 func (p position) wrap(err error) error {
 	if err == nil {
 		return nil
 	}
 	if hint := cmdutil.HintOf(err); hint != "" {
-		return p.errorf("%v: %s", err, hint)
+		keys := strings.NewReplacer("Pass --oidc-ca", "Set oidc.ca-file", "--oidc-jwks", "oidc.jwks-file", " (--audience)", "", "--claim sub=", "claims.sub: ",
+			"use --name", "use names", "--every", "every", "--log-every", "log-every", "--keep", "keep")
+		return p.errorf("%v: %s", err, keys.Replace(hint))
 	}
 	return p.errorf("%v", err)
 }
