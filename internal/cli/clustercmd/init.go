@@ -17,6 +17,7 @@ import (
 	"holdfast.dev/holdfast/internal/backup/backupfile"
 	"holdfast.dev/holdfast/internal/base/atomicfile"
 	"holdfast.dev/holdfast/internal/base/config"
+	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/base/userfile"
 	"holdfast.dev/holdfast/internal/cli/cmdutil"
 	"holdfast.dev/holdfast/internal/security/certs"
@@ -85,7 +86,9 @@ func (o *initFlags) validate(cmd *cobra.Command) error {
 	case err != nil:
 		return fmt.Errorf("--hosts: %s", strings.TrimPrefix(err.Error(), "cluster.members: "))
 	case cmd.Flags().Changed("backup-to"):
-		return backup.CheckConfigured(o.to)
+		if err := backup.CheckConfigured(o.to); err != nil {
+			return fmt.Errorf("--backup-to: %s", fault.From(err).Hint)
+		}
 	}
 	return nil
 }
@@ -165,7 +168,7 @@ func (o *initFlags) readSecrets() (secret certs.JoinSecret, err error) {
 // writeNew atomically creates a file that must not exist. It calls ready when only the file's name
 // is missing.
 func writeNew(name, text string, mode fs.FileMode, ready func() error) error {
-	w := atomicfile.Writer{Mode: mode, Publish: func(from, to string) error {
+	w := atomicfile.Writer{Publish: func(from, to string) error {
 		if err := ready(); err != nil {
 			return err
 		}
@@ -178,6 +181,7 @@ func writeNew(name, text string, mode fs.FileMode, ready func() error) error {
 		return os.Rename(from, to) // the file system has no hard links
 	}}
 	return w.Write(name, func(f *os.File) error {
+		_ = f.Chmod(mode) // overrides the umask; if the file system refuses, the file stays private
 		_, err := f.WriteString(text)
 		return err
 	})

@@ -207,7 +207,7 @@ func RestoreInto(ctx context.Context, d *member.Disk, c config.Cluster, intent I
 	}); err != nil {
 		return adviseManual(err)
 	}
-	log.Warn("restored "+r.origin().Subject, "hint", "delete cluster.restore.code-file, repeat later revocations, and set up standbys again (docs/cluster/restore.md)")
+	log.Warn("restored "+r.origin().Subject, "hint", "after the first new backup, delete the file with the recovery code, repeat later revocations, and set up standbys again (docs/cluster/restore.md)")
 	for _, u := range r.Carried.Undone {
 		log.Warn("the restore has undone a later change", "change", u.Text, "hint", strings.Join(u.Commands, "; "))
 	}
