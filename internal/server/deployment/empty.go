@@ -5,6 +5,8 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"holdfast.dev/holdfast/internal/store/core"
+	"holdfast.dev/holdfast/internal/store/state"
 	"net/http"
 	"net/url"
 	"slices"
@@ -177,6 +179,10 @@ func (w *waiter) join(ctx context.Context, s settings, peers []report) (*bootstr
 		err = &fault.Error{Kind: fault.Kind(r.Refusal.Kind), Reason: r.Refusal.Error, Hint: r.Refusal.Hint}
 	case r.Joined == nil || r.Joined.Cluster != peer.Cluster:
 		err = errors.New(peer.Name + " has left the cluster")
+	}
+	if errors.Is(err, core.ErrUnhealthy) || errors.Is(err, state.ErrTooManyLearners) { // both occur in every bootstrap
+		err = fault.New(fault.Unavailable, "another member is joining, has just connected, or is unreachable").
+			WithHint("%s", cmp.Or(fault.From(err).Hint, "if this persists, run `holdfast status` on a member"))
 	}
 	if err != nil {
 		return nil, failure("waiting to be admitted to cluster "+admintypes.HexID(peer.Cluster), err), nil

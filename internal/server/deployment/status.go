@@ -107,6 +107,8 @@ func (s snapshot) problems(status *admintypes.Status, summaries map[string]*Summ
 		case slices.ContainsFunc(status.Members, func(m admintypes.StatusMember) bool { return m.Name == e.Name && m.Answers }):
 		case p.Cluster != 0 && admintypes.HexID(p.Cluster) != status.Cluster:
 			add(ReasonOther, fmt.Sprintf("%s at %s belongs to another cluster, %016x", e.Name, e.Address(), p.Cluster), "if the address is wrong or outdated, correct cluster.members. Otherwise, "+hintTwo)
+		case p.vacant() && p.Waits != "" && p.Waits == s.waits.reason: // the remedy has been given above
+			add(ReasonWaiting, e.Name+" is running with an empty data directory", "it joins automatically once the cluster has a quorum")
 		case p.vacant() || p.silence == errUnproved.Reason || !slices.ContainsFunc(status.Members, func(m admintypes.StatusMember) bool { return m.Name == e.Name }):
 			add(ReasonWaiting, e.Name+" is listed, but has not joined: "+cmp.Or(p.silence, p.Waits, "it has not become a member yet"), cmp.Or(p.Hint, hintStart))
 		}
