@@ -50,7 +50,7 @@ func (n helmNode) install() {
 	values, err := os.ReadFile("testdata/helm-values.yaml")
 	check(n.t, err)
 	var result struct{ Code string }
-	out := n.follow("init", "holdfast init", clustertest.Binary(n.t)+" init -o json", "s3://backups/production", "/shared/backups")
+	out := n.follow("init", "holdfast init", clustertest.Binary(n.t)+" init -o json 2>init.log", "s3://backups/production", "/shared/backups")
 	check(n.t, json.Unmarshal([]byte(out), &result))
 	check(n.t, os.WriteFile(filepath.Join(n.dir, "code"), []byte(result.Code), 0o600))
 	n.must("cat >>production/values.yaml <<'EOF'\n" + string(values) + "EOF")
