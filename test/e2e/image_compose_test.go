@@ -7,6 +7,7 @@ import (
 
 // composeCluster follows docs/cluster/compose.md.
 func (h containerHost) composeCluster() {
+	h.must("command -v iptables") // Docker needs it to resolve the names of containers
 	const compose = "HOLDFAST_VERSION=current docker-compose -f deploy/compose/cluster/compose.yaml "
 	step := func(mark string) string {
 		return h.must(h.documented("compose.md", mark, "docker compose ", compose))
