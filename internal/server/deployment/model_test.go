@@ -84,13 +84,13 @@ func (m *model) quorum(c *modelCluster, match func(*modelHost) bool) []*modelHos
 
 func anyHost(*modelHost) bool { return true }
 
-// commit applies a change if h reaches a quorum. Other members learn of it later.
+// commit applies a change if h reaches a quorum. Unreachable members learn of it later.
 func (m *model) commit(h *modelHost, change func(*modelCluster)) bool {
 	quorum := m.quorum(h.cluster, h.reaches)
 	if quorum != nil {
 		change(h.cluster)
 		for _, o := range quorum {
-			o.known.writes = h.cluster.writes
+			o.known = h.cluster.clone()
 		}
 		h.known = h.cluster.clone()
 	}
@@ -274,7 +274,7 @@ func runModel(seed uint64, flaw string, counts map[action]int) error {
 	})
 	if len(survivors) > 0 {
 		m.force = config.ClusterForce{Survivor: survivors[0].name, Generation: m.view(survivors[0]).Generation}
-		for _, h := range survivors[1:] {
+		for _, h := range m.where(func(h *modelHost) bool { return h != survivors[0] }) {
 			h.restart(modelDisk{stage: stageEmpty})
 		}
 	}
