@@ -57,7 +57,7 @@ func applyText(t *testing.T, h *clustertest.Host, text string, code int, flags .
 
 func TestApplyOnAllHostsConvergesAndRevivesNothing(t *testing.T) {
 	t.Parallel()
-	c := clustertest.Start(t, clustertest.Server, 3, clustertest.Flags("--admin-key", "none"))
+	c := clustertest.Start(t, clustertest.Server, 3)
 	h := c.Members[0]
 	h.Must("backup", "recovery", "create")
 	file := applyFile + "backup: {keep: 30d, to: " + h.Path("backups") + "}\n"
