@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io/fs"
 	"net/http"
 	"slices"
 	"strings"
@@ -77,6 +78,9 @@ func (s settings) reload(c *config.Config) settings {
 		secret, err = certs.ParseJoinSecret(text)
 	}
 	if err != nil {
+		if errors.Is(err, fs.ErrPermission) {
+			s.invalid = nil // a closed directory also hides the configuration, and only this error explains it
+		}
 		s.invalid = cmp.Or(s.invalid, fmt.Errorf("cluster.secret-file %s: %w", s.SecretFile, explainDenied(s.SecretFile, err)))
 		return s
 	}

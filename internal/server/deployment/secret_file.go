@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io/fs"
 	"os"
+	"path/filepath"
 
 	"holdfast.dev/holdfast/internal/base/atomicfile"
 	"holdfast.dev/holdfast/internal/base/shell"
@@ -13,6 +14,9 @@ import (
 // explainDenied adds the file's owner and mode, and the remedy, to a permission error.
 func explainDenied(name string, err error) error {
 	info, statErr := os.Stat(name)
+	if errors.Is(statErr, fs.ErrPermission) {
+		return fmt.Errorf("%w: the member's user may not enter %s; check the modes of that directory (usually 0755) and of its parents", fs.ErrPermission, filepath.Dir(name))
+	}
 	if !errors.Is(err, fs.ErrPermission) || statErr != nil {
 		return err
 	}
