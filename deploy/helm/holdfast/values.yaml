@@ -59,7 +59,7 @@ topologySpreadConstraints: []
 priorityClassName: ""
 
 resources:
-  requests: {cpu: 100m, memory: 256Mi}
+  requests: {cpu: 500m, memory: 256Mi}
 applyResources:
   requests: {cpu: 10m, memory: 32Mi}
 

@@ -9,3 +9,4 @@ extraVolumeMounts: [{name: shared, mountPath: /shared}]
 apply:
   subjects:
     load: {etcd-rw: [/load/]}
+resources: {requests: {cpu: 350m}} # five members fit on two cores
