@@ -5,10 +5,9 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
-	"holdfast.dev/holdfast/internal/store/core"
-	"holdfast.dev/holdfast/internal/store/state"
 	"net/http"
 	"net/url"
+	"reflect"
 	"slices"
 	"sync"
 	"time"
@@ -23,6 +22,8 @@ import (
 	"holdfast.dev/holdfast/internal/server/hostadmin"
 	"holdfast.dev/holdfast/internal/server/member"
 	"holdfast.dev/holdfast/internal/server/rebuild"
+	"holdfast.dev/holdfast/internal/store/core"
+	"holdfast.dev/holdfast/internal/store/state"
 )
 
 // waiter is a listed host without a member.
@@ -33,8 +34,37 @@ type waiter struct {
 	turn    int // rotates the member that is asked for admission
 	closers []func()
 
-	failed  step // why the last restore failed
-	retryAt time.Time
+	checked cached[destination] // listing a large bucket is expensive
+	denied  cached[step]        // every denied join is an audit event
+	failed  cached[step]        // the last restore
+}
+
+// retryPeriod is how long a waiter reuses the result of an expensive step.
+const retryPeriod = 10 * time.Second
+
+// cached is a result that is reused until it expires or the settings change.
+type cached[T any] struct {
+	value T
+	from  settings
+	until time.Time
+}
+
+func (c cached[T]) valid(s settings, now time.Time) bool {
+	return now.Before(c.until) && c.from.secret.ID() == s.secret.ID() && reflect.DeepEqual(c.from.Cluster, s.Cluster)
+}
+
+// destination is the result of rebuild.CheckDestination.
+type destination struct {
+	intent rebuild.Intent
+	err    error
+}
+
+func (w *waiter) checkDestination(ctx context.Context, s settings) (rebuild.Intent, error) {
+	if !w.checked.valid(s, w.Env.Now()) {
+		intent, err := rebuild.CheckDestination(ctx, s.Cluster, s.secret, w.Data.Root())
+		w.checked = cached[destination]{destination{intent, err}, s, w.Env.Now().Add(retryPeriod)}
+	}
+	return w.checked.value.intent, w.checked.value.err
 }
 
 // create waits until the host may bootstrap or join a cluster, and returns the new member. After a
@@ -96,7 +126,7 @@ func (w *waiter) round(ctx context.Context) (*bootstrap.Member, step, error) {
 	var intent rebuild.Intent
 	if next.action == actCheck {
 		var err error
-		if intent, err = rebuild.CheckDestination(ctx, s.Cluster, s.secret, w.Data.Root()); err != nil {
+		if intent, err = w.checkDestination(ctx, s); err != nil {
 			next = failure("all members are empty, but cannot bootstrap", err)
 		} else {
 			self.Intent = digest(s.Backup.PublicKey, s.Backup.To, intent.String())
@@ -146,22 +176,25 @@ func (w *waiter) bootstrap(ctx context.Context, s settings, cluster uint64, inte
 		created, err := w.creator.Found(cluster)
 		return created, step{}, err
 	}
-	if w.Env.Now().Before(w.retryAt) {
-		return nil, w.failed, nil
+	if w.failed.valid(s, w.Env.Now()) {
+		return nil, w.failed.value, nil
 	}
-	w.announce(cmp.Or(w.failed, step{reason: "all listed members are empty and have agreed to " + intent.String(), hint: "wait until the restore is complete"}))
+	w.announce(cmp.Or(w.failed.value, step{reason: "all listed members are empty and have agreed to " + intent.String(), hint: "wait until the restore is complete"}))
 	began := w.Env.Now()
 	err := rebuild.RestoreInto(ctx, w.Disk, s.Cluster, intent, cluster)
 	if err == nil || w.Store != nil {
 		return nil, step{}, err
 	}
 	// A missing code is retried in the next round, and a failed download much later.
-	w.failed, w.retryAt = failure("the restore failed", err), w.Env.Now().Add(min(20*w.Env.Now().Sub(began), time.Minute))
-	return nil, w.failed, nil
+	w.failed = cached[step]{failure("the restore failed", err), s, w.Env.Now().Add(min(20*w.Env.Now().Sub(began), time.Minute))}
+	return nil, w.failed.value, nil
 }
 
 // join asks the members that have a leader in turn, because their files may differ.
 func (w *waiter) join(ctx context.Context, s settings, peers []report) (*bootstrap.Member, step, error) {
+	if w.denied.valid(s, w.Env.Now()) {
+		return nil, w.denied.value, nil
+	}
 	ctx, cancel := context.WithTimeout(ctx, joinTimeout)
 	defer cancel()
 	peers = slices.DeleteFunc(slices.Clone(peers), func(p report) bool { return !p.Leader })
@@ -185,7 +218,11 @@ func (w *waiter) join(ctx context.Context, s settings, peers []report) (*bootstr
 			WithHint("%s", cmp.Or(fault.From(err).Hint, "if this persists, run `holdfast status` on a member"))
 	}
 	if err != nil {
-		return nil, failure("waiting to be admitted to cluster "+admintypes.HexID(peer.Cluster), err), nil
+		why := failure("waiting to be admitted to cluster "+admintypes.HexID(peer.Cluster), err)
+		if fault.From(err).Kind == fault.Denied {
+			w.denied = cached[step]{why, s, w.Env.Now().Add(retryPeriod)}
+		}
+		return nil, why, nil
 	}
 	if err := w.store(func(to *record) { to.Cluster, to.Stage = peer.Cluster, r.Report.Stage }); err != nil {
 		return nil, step{}, err
