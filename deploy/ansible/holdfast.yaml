@@ -7,6 +7,12 @@
   gather_facts: false
   any_errors_fatal: true
   tasks:
+    - name: Refuse a host whose member was created without these files
+      ansible.builtin.shell: |
+        [ -e /etc/holdfast/join-secret ] || [ ! -e /var/lib/holdfast/data ] || {
+          echo "This host has data, but no join secret. See 'Join a cluster' in docs/start/installation.md."; exit 1; }
+      changed_when: false
+
     - name: Create the service's group
       ansible.builtin.group: {name: holdfast, system: true}
 
