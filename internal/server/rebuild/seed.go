@@ -32,6 +32,11 @@ func (s *Seeder) Run(ctx context.Context) {
 	if err != nil || c.Backup.PublicKey == "" {
 		return // the status reports an invalid file
 	}
+	// A host that bootstrapped alone before it got the list must not begin a history at the
+	// destination, because a later restore would prefer that history.
+	if members, err := m.Members(ctx); err != nil || len(members) <= len(c.Members)/2 {
+		return
+	}
 	text, _ := userfile.ReadSecret(c.SecretFile)
 	secret, _ := certs.ParseJoinSecret(text)
 	key, err := backupfile.ParsePublicKey(c.Backup.PublicKey)
