@@ -20,8 +20,15 @@ func procedure(t *testing.T, size int, test func(*site)) {
 	t.Parallel()
 	s := newSite(t, size)
 	test(s)
-	if got := s.Get("color"); got != "blue" {
-		t.Errorf("color = %q, want blue", got)
+	generation := s.status(s.Admin).Generation
+	for _, h := range s.Members {
+		var found struct{ KVs []struct{ Value []byte } }
+		h.Eventually(h.Name+" serves a read", func() error {
+			return h.Call(clustertest.Client, "POST /v3/kv/range", map[string][]byte{"key": []byte("color")}, &found)
+		})
+		if got := s.status(h).Generation; got != generation || len(found.KVs) != 1 || string(found.KVs[0].Value) != "blue" {
+			t.Errorf("%s has generation %s and the color %s, want %s and blue", h, got, found.KVs, generation)
+		}
 	}
 }
 
@@ -48,6 +55,37 @@ func TestSurvivorIsForcedOnlyOnRequestAndOnce(t *testing.T) {
 	})
 }
 
+func TestUnneededForceDoesNotApplyToLaterLoss(t *testing.T) {
+	procedure(t, 2, func(s *site) {
+		a, b := s.Members[0], s.Members[1]
+		s.up()
+		s.Put("color", "blue")
+		b.Kill()
+		s.force(a)
+		s.configure()
+		s.reports(a, "cluster.force is waiting")
+		s.up()
+		s.wipe(b)
+		s.launch()
+		s.reports(a, "has had a quorum since it was set")
+		s.extra = ""
+		s.configure()
+		s.force(a)
+		s.up()
+	})
+}
+
+func TestSecondHostOfOneNameWaits(t *testing.T) {
+	procedure(t, 1, func(s *site) {
+		s.up()
+		s.Put("color", "blue")
+		twin := s.NewHost("twin")
+		twin.Name = s.Admin.Name
+		twin.Launch("--config", s.Admin.Path("holdfast.yaml"))
+		twin.AwaitLog("two hosts run as " + twin.Name)
+	})
+}
+
 func TestListGrowsAndShrinksWithoutRestarts(t *testing.T) {
 	procedure(t, 1, func(s *site) {
 		s.up()
@@ -68,6 +106,16 @@ func TestListGrowsAndShrinksWithoutRestarts(t *testing.T) {
 		s.configure()
 		s.reports(s.Admin, "holdfast member readmit")
 		s.Must("member", "readmit", last.Name)
+		s.up()
+
+		for _, h := range s.Members[3:] { // as in a scale-down, the host stops before its removal
+			id := s.status(h).Member
+			h.Kill()
+			s.Forget(h)
+			s.Admin.Retry("ctl", "--endpoints", s.Admin.URL(clustertest.Client), "member", "remove", id)
+			s.up()
+		}
+		s.wipe(s.Members[1]) // two of three are a quorum again
 		s.up()
 	})
 }

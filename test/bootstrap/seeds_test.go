@@ -105,8 +105,8 @@ func (r *run) check() {
 	for _, h := range r.Members {
 		h.Eventually(h.Name+" accepts a write", func() error { return r.put(h) })
 		missing := maps.Collect(r.acked.Range)
-		if clusters := slices.Compact(slices.Collect(maps.Values(missing))); len(clusters) > 1 {
-			r.t.Fatalf("the clusters %v have both acknowledged writes", clusters[:2])
+		if clusters := slices.Compact(slices.Collect(maps.Values(missing))); len(clusters) != 1 || clusters[0] == "" {
+			r.t.Fatalf("the clusters %q have acknowledged writes, want exactly one", clusters)
 		}
 		var found struct{ KVs []struct{ Key []byte } }
 		h.Eventually(h.Name+" serves a read", func() error {

@@ -1,6 +1,7 @@
 package deployment
 
 import (
+	"bytes"
 	"cmp"
 	"crypto/sha256"
 	"encoding/hex"
@@ -109,26 +110,50 @@ type step struct {
 }
 
 const (
-	hintStart    = "start every listed member with the same configuration and join secret, and open the public port between the hosts"
+	hintStart    = "start every listed member with the same configuration and join secret, and open the public and peer ports between the hosts"
 	hintSameFile = "copy the same configuration file to every host; the members read it again within seconds"
+	hintPeerPort = "open the peer port between the hosts. If all members have new addresses, start them with --peers NAME=URL"
 	hintTwo      = "decide which cluster to keep. Stop the members of the other cluster, move their data directories away, and start them again"
 )
+
+// twoClusters returns the reason to wait if the hosts belong to more than one cluster.
+func twoClusters(hosts []report) (step, bool) {
+	var cluster uint64
+	of := func(id uint64) string {
+		return fmt.Sprintf("%016x (%s)", id, namesOf(hosts, func(h report) bool { return h.Cluster == id }))
+	}
+	for _, h := range hosts {
+		if cluster = cmp.Or(cluster, h.Cluster); h.Cluster != 0 && h.Cluster != cluster {
+			return step{reason: "the listed members belong to different clusters: " + of(cluster) + " and " + of(h.Cluster), hint: hintTwo}, true
+		}
+	}
+	return step{}, false
+}
+
+// twoHosts returns the reason to wait if own, the report from this host's listed address, comes from
+// another host. Silence is no reason, because a host behind address translation may not reach itself.
+func twoHosts(self, own report) (step, bool) {
+	if own.Stage == "" || own.Member == self.Member && bytes.Equal(own.Key, self.Key) {
+		return step{}, false
+	}
+	return step{
+		reason: "two hosts run as " + self.Name + ", and the listed address leads to the other host",
+		hint:   "if DNS is outdated, wait. Otherwise, stop one of the two hosts, or restart this host with the --name of its own entry",
+	}, true
+}
 
 // decideEmpty returns the next step of a host without a member. peers has one report for every
 // other listed host.
 func decideEmpty(self report, peers []report) step {
-	var cluster uint64
-	for _, p := range peers {
-		if cluster = cmp.Or(cluster, p.Cluster); p.Cluster != 0 && p.Cluster != cluster {
-			first := namesOf(peers, func(o report) bool { return o.Cluster == cluster })
-			return step{reason: fmt.Sprintf("the listed members belong to different clusters: %016x (%s) and %016x (%s)", cluster, first, p.Cluster, p.Name), hint: hintTwo}
-		}
+	if why, split := twoClusters(peers); split {
+		return why
 	}
 	d := membership.Decide(membership.Disk{Reserved: self.Stage != stageEmpty}, membership.Config{Expect: 1 + len(peers)}, answersOf(peers))
 	switch {
 	case d.Action == membership.Bootstrap:
 		return agree(self, peers)
 	case d.Action == membership.Join:
+		cluster := peers[slices.IndexFunc(peers, func(p report) bool { return p.Cluster != 0 })].Cluster
 		if self.Attempt != 0 && self.Attempt != cluster && !slices.ContainsFunc(peers, func(p report) bool { return p.Stage == stageServing }) {
 			return step{
 				reason: fmt.Sprintf("%s is forming cluster %016x, but this member has committed to cluster %016x", d.Peer, cluster, self.Attempt),
@@ -137,7 +162,7 @@ func decideEmpty(self report, peers []report) step {
 		}
 		return step{action: actJoin, peer: d.Peer}
 	case d.Reason == membership.Running:
-		return awaitQuorum(peers)
+		return awaitQuorum(append([]report{self}, peers...))
 	case d.Reason == membership.Silent:
 		return step{reason: "waiting for " + namesOf(peers, func(p report) bool { return p.fact() == membership.Silent }), hint: hintStart}
 	}
@@ -176,10 +201,21 @@ func awaitQuorum(hosts []report) step {
 		return cmp.Or(cmp.Compare(a.Term, b.Term), cmp.Compare(a.Index, b.Index), cmp.Compare(b.Name, a.Name))
 	})
 	s := step{reason: fmt.Sprintf("waiting for cluster %016x (generation %s) to have a quorum", best.Cluster, best.Generation), hint: hintStart}
-	if best.Stage != stageForming && best.Index > 0 {
-		s.hint = fmt.Sprintf("start the other members that have data. If a majority has lost its data permanently, set cluster.force.survivor to %s and cluster.force.generation to %s, "+
-			"and start all other members with empty data directories. Writes that only they had are lost", best.Name, best.Generation)
+	if silent := namesOf(hosts, func(h report) bool { return h.fact() == membership.Silent }); silent != "" {
+		s.reason += ", and for " + silent
 	}
+	if best.Stage == stageForming {
+		return s
+	}
+	if s.hint = "start the other members that have data"; len(members) > len(hosts)/2 {
+		s.hint += ", and " + hintPeerPort
+	}
+	if best.Index == 0 {
+		s.hint += ". If no other member has data, stop " + best.Name + ", which has not received any, move its data directory away, and start it again"
+		return s
+	}
+	s.hint += fmt.Sprintf(". If a majority has lost its data permanently, set cluster.force.survivor to %s and cluster.force.generation to %s, "+
+		"and start all other members with empty data directories. Writes that only they had are lost. If both values are set, see `holdfast status` on %[1]s", best.Name, best.Generation)
 	return s
 }
 
@@ -188,10 +224,10 @@ type view struct {
 	report
 	voters   []uint64
 	learners int
-	unlisted int  // voters that have no entry in the list
-	stranded bool // it has replayed its log, and has had no leader for several elections
+	unlisted []string // the other members that have no entry in the list
+	stranded bool     // it has replayed its log, and has had no leader for several elections
 	force    config.ClusterForce
-	forced   string // the generation that this member last ended
+	forced   string // see record.Forced
 	revoked  bool   // the join secret proves nothing
 }
 
@@ -205,10 +241,7 @@ func decideMember(v view, peers []report) step {
 	case v.Stage != stageServing && slices.ContainsFunc(peers, func(p report) bool { return fellow(p) && p.Stage == stageServing }):
 		return step{action: actAdvance, stage: stageServing}
 	case v.stranded && v.Stage != stageForming:
-		if v.force.Survivor == v.Name && v.force.Generation == v.Generation && v.forced != v.Generation {
-			return decideForce(v, peers)
-		}
-		return awaitQuorum(slices.DeleteFunc(all, func(p report) bool { return !fellow(p) }))
+		return decideStranded(v, peers)
 	case v.Stage == stageServing:
 		return step{}
 	case v.stranded && present <= len(v.voters)/2 && !slices.ContainsFunc(peers, func(p report) bool { return p.fact() == membership.Silent || fellow(p) && p.Leader }):
@@ -217,7 +250,9 @@ func decideMember(v view, peers []report) step {
 	missing := namesOf(all, func(p report) bool {
 		return !voter(p) || p.Generation != v.Generation || v.Stage == stageComplete && p.Stage != stageComplete
 	})
-	switch {
+	switch why, split := twoClusters(all); {
+	case split:
+		return why
 	case missing != "":
 		return step{reason: "the new cluster serves no clients until all listed members have joined; waiting for " + missing, hint: hintStart}
 	case len(v.voters)+v.learners != len(all):
@@ -228,13 +263,46 @@ func decideMember(v view, peers []report) step {
 	return step{action: actAdvance, stage: stageServing}
 }
 
+// decideStranded decides for a member that may have served and has no leader. A forced recovery
+// empties the other hosts, so it is not suggested while they may be serving.
+func decideStranded(v view, peers []report) step {
+	all := append([]report{v.report}, peers...)
+	if why, split := twoClusters(all); split {
+		return why
+	}
+	if led := namesOf(peers, func(p report) bool { return p.Leader }); led != "" {
+		return step{
+			reason: "this member cannot reach the leader, but the cluster has a quorum according to " + led,
+			hint:   fmt.Sprintf("open the peer port between the hosts. If `holdfast status` there no longer lists member %016x, stop this member, move its data directory away, and start it again", v.Member),
+		}
+	}
+	if v.force.Survivor == v.Name && v.force.Generation == v.Generation {
+		return decideForce(v, peers)
+	}
+	return awaitQuorum(all)
+}
+
+// spentForce returns the next value of record.Forced for the member name. Like --force-new-cluster,
+// a setting that was not needed is ignored until it has been removed.
+func spentForce(forced string, force config.ClusterForce, name string, hasLeader bool) string {
+	if force.Survivor == name && (hasLeader || force.Generation == forced) {
+		return force.Generation
+	}
+	return ""
+}
+
 // decideForce is stricter than --force-new-cluster, which accepts silence as a lost member.
 func decideForce(v view, peers []report) step {
 	switch others := namesOf(peers, func(p report) bool { return !p.vacant() }); {
+	case v.forced == v.Generation:
+		return step{
+			reason: "cluster.force has no effect, because the cluster has had a quorum since it was set",
+			hint:   "start the other members that have data. If they have lost it permanently, remove cluster.force, wait until this message changes, and set it again",
+		}
 	case v.revoked:
 		return step{reason: "cluster.force has no effect, because the join secret is revoked", hint: "copy the current join secret to every host, or use --force-new-cluster"}
-	case v.unlisted > len(v.voters)/2:
-		return step{reason: "cluster.force has no effect, because the members that are not listed may have a quorum", hint: "add them to cluster.members again, or use --force-new-cluster"}
+	case len(v.unlisted) > 0:
+		return step{reason: "cluster.force has no effect, because these members are not listed and may still have data: " + strings.Join(v.unlisted, ", "), hint: "add them to cluster.members again, or use --force-new-cluster"}
 	case others != "":
 		return step{reason: "cluster.force is waiting until these members run with an empty data directory: " + others, hint: "if they still have their data, start them instead, and remove cluster.force"}
 	}

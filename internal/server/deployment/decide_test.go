@@ -53,7 +53,7 @@ func TestForceNeedsEveryCondition(t *testing.T) {
 		"another generation": func(v *view, _ *report) { v.Generation = "g2" },
 		"a second time":      func(v *view, _ *report) { v.forced = "g1" },
 		"a revoked secret":   func(v *view, _ *report) { v.revoked = true },
-		"an unlisted quorum": func(v *view, _ *report) { v.unlisted = 2 },
+		"an unlisted member": func(v *view, _ *report) { v.unlisted = []string{"d"} },
 		"a silent host":      func(_ *view, c *report) { c.Stage = "" },
 		"another member":     func(_ *view, c *report) { c.Stage, c.Cluster = stageServing, 1 },
 	} {
@@ -62,6 +62,55 @@ func TestForceNeedsEveryCondition(t *testing.T) {
 		change(&v, &peers[1])
 		if got := decideMember(v, peers); (got.action == actForce) != (name == "") {
 			t.Errorf("with %q, the step is %+v", name, got)
+		}
+	}
+}
+
+func TestStrandedMemberSuggestsForceOnlyForLostQuorum(t *testing.T) {
+	t.Parallel()
+	for _, test := range []struct {
+		b     report
+		index uint64
+		want  string
+		force bool
+	}{
+		{report{Stage: stageEmpty}, 9, "and for c (timeout)", true},
+		{report{Stage: stageEmpty}, 0, "stop a, which has not received any", false},
+		{report{Stage: stageServing, Cluster: 1}, 9, "open the peer port", true},
+		{report{Stage: stageServing, Cluster: 1, Leader: true}, 9, "has a quorum according to b", false},
+		{report{Stage: stageServing, Cluster: 2, Leader: true}, 9, "different clusters", false},
+	} {
+		test.b.Name = "b"
+		v := view{report: report{Name: "a", Stage: stageServing, Cluster: 1, Index: test.index}, stranded: true}
+		got := decideMember(v, []report{test.b, {Name: "c", silence: "timeout"}})
+		if got.action != actWait || !strings.Contains(got.reason+got.hint, test.want) || strings.Contains(got.hint, "cluster.force") != test.force {
+			t.Errorf("%+v: got %+v", test, got)
+		}
+	}
+}
+
+func TestUnneededForceIsSpentUntilItIsRemoved(t *testing.T) {
+	t.Parallel()
+	var forced string
+	for i, test := range []struct {
+		generation string
+		hasLeader  bool
+		want       string
+	}{{"g1", false, ""}, {"g1", true, "g1"}, {"g1", false, "g1"}, {"", false, ""}, {"g1", false, ""}, {"g1", true, "g1"}, {"g2", false, ""}} {
+		if forced = spentForce(forced, config.ClusterForce{Survivor: "a", Generation: test.generation}, "a", test.hasLeader); forced != test.want {
+			t.Fatalf("round %d: forced = %q, want %q", i, forced, test.want)
+		}
+	}
+}
+
+func TestHostRecognizesItselfAtItsAddress(t *testing.T) {
+	t.Parallel()
+	hosts := []report{{Stage: stageEmpty, Key: []byte{1}}, {Stage: stageEmpty, Key: []byte{2}}, {Stage: stageForming, Member: 1}, {Stage: stageServing, Member: 2}}
+	for i, self := range hosts {
+		for j, own := range append(hosts, report{silence: "timeout"}) {
+			if _, twin := twoHosts(self, own); twin != (i != j && own.silence == "") {
+				t.Errorf("twoHosts(%+v, %+v) = %v", self, own, twin)
+			}
 		}
 	}
 }

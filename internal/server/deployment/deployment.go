@@ -45,7 +45,7 @@ type record struct {
 	Stage   stage  `json:"stage,omitempty"`
 
 	Forcing string `json:"forcing,omitempty"` // the generation that the next start may end
-	Forced  string `json:"forced,omitempty"`  // the generation that was last ended
+	Forced  string `json:"forced,omitempty"`  // the generation in cluster.force, once it was ended or has had a leader
 }
 
 // settings holds the last valid contents of the cluster section and of the secret file.
@@ -159,16 +159,19 @@ func (h *Host) reload() settings {
 	return now
 }
 
-// survey queries the given hosts, except for this host.
-func (h *Host) survey(ctx context.Context, entries []config.ListedMember) (peers []report) {
+// survey queries the given hosts. own is the report from this host's address, if it is among them.
+func (h *Host) survey(ctx context.Context, entries []config.ListedMember) (peers []report, own report) {
 	secret := h.current().secret
-	entries = slices.DeleteFunc(slices.Clone(entries), func(e config.ListedMember) bool { return e.Name == h.Config.Name })
 	reports, _ := membership.Survey(entries, func(e config.ListedMember) (report, error) { return ask(ctx, h.Env.Authn(), secret, e), nil })
 	for _, e := range entries {
-		peers = append(peers, reports[e])
+		if e.Name == h.Config.Name {
+			own = reports[e]
+		} else {
+			peers = append(peers, reports[e])
+		}
 	}
 	h.update(func(s *snapshot) { s.peers = peers })
-	return peers
+	return peers, own
 }
 
 // announce publishes why the host waits, and logs the reason if it is new.

@@ -121,8 +121,11 @@ func (w *waiter) round(ctx context.Context) (*bootstrap.Member, step, error) {
 		w.publish(self)
 		return nil, why, nil
 	}
-	peers := w.survey(ctx, s.entries)
-	next := decideEmpty(self, peers)
+	peers, own := w.survey(ctx, s.entries)
+	next, twin := twoHosts(self, own)
+	if !twin {
+		next = decideEmpty(self, peers)
+	}
 	var intent rebuild.Intent
 	if next.action == actCheck {
 		var err error

@@ -117,7 +117,7 @@ func (s session) readResponse(conn io.Reader, name string) (*response, error) {
 		return nil, err
 	}
 	if r.Report.Name != name {
-		return nil, fault.New(fault.Conflict, "another member responds at its address")
+		return nil, fault.New(fault.Conflict, "the host at its address runs as "+r.Report.Name)
 	}
 	return r, nil
 }

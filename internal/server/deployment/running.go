@@ -56,6 +56,11 @@ func (h *Host) round(ctx context.Context, started time.Time) (step, error) {
 		return step{}, nil
 	}
 	raft, entries := h.Replica.Status(), s.entries
+	if s.invalid == nil {
+		if err := h.store(func(r *record) { r.Forced = spentForce(r.Forced, s.Force, h.Config.Name, raft.Leader != 0) }); err != nil {
+			return step{}, err
+		}
+	}
 	if h.stage() == stageServing && raft.Leader != 0 {
 		// The connected members already exchange health reports.
 		silent := h.Core.Membership.Disconnected()
@@ -69,7 +74,12 @@ func (h *Host) round(ctx context.Context, started time.Time) (step, error) {
 	v := h.view(ctx, members)
 	patience := h.Env.Now().Add(-strandedElections * h.Config.Raft.Election)
 	v.stranded = raft.Leader == 0 && raft.Applied >= raft.Committed && started.Before(patience) && raft.NoLeaderSince.Before(patience)
-	switch next := decideMember(v, h.survey(ctx, entries)); next.action {
+	peers, own := h.survey(ctx, entries)
+	next := decideMember(v, peers)
+	if why, twin := twoHosts(v.report, own); twin && (next.reason != "" || next.action == actForce) {
+		next = why
+	}
+	switch next.action {
 	case actAdvance:
 		if err = h.store(func(r *record) { r.Stage = next.stage }); err == nil && next.stage == stageServing {
 			close(h.formed)
@@ -117,10 +127,11 @@ func (h *Host) view(ctx context.Context, members []state.Member) view {
 	for _, m := range members {
 		if ids = append(ids, m.ID); m.Learner {
 			v.learners++
-			continue
+		} else {
+			v.voters = append(v.voters, m.ID)
 		}
-		if v.voters = append(v.voters, m.ID); m.ID != v.Member && !s.lists(m.Name, m.PeerURLs) {
-			v.unlisted++
+		if m.ID != v.Member && !s.lists(m.Name, m.PeerURLs) { // a learner may have been promoted since
+			v.unlisted = append(v.unlisted, cmp.Or(m.Name, strings.Join(m.PeerURLs, ",")))
 		}
 	}
 	revoked, err := h.Authority.Joining.SecretRevoked(ctx, s.secret.ID())
@@ -146,7 +157,7 @@ func (h *Host) Recover(ctx context.Context, start *joining.ForcedStart) error {
 	}
 	v, forced := h.view(ctx, nil), s.record.Forced
 	v.Generation, v.stranded = s.record.Forcing, true // the log has not been replayed yet
-	if decideMember(v, h.survey(ctx, s.entries)).action == actForce {
+	if peers, _ := h.survey(ctx, s.entries); decideMember(v, peers).action == actForce {
 		switch err := start.Declared(ctx, v.Generation); {
 		case err == nil:
 			forced = v.Generation
