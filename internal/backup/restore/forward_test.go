@@ -293,6 +293,16 @@ func TestRowsMoveForward(t *testing.T) {
 			later: rows{"grant/g", `{"client":true,"revoked":"then"}`, "removed-name/shop", "{}"},
 			want:  rows{"grant/g", `{"client":true,"revoked":"then"}`, "removed-name/shop", "{}"}, skipped: rows{"grant/g", "-", "removed-name/shop", "-"},
 		},
+		"narrowed grant": {
+			before:  rows{"grant/g", `{"expires":"2031-01-01T00:00:00Z","limits":1,"oidc":1}`},
+			later:   rows{"grant/g", `{"expires":"2030-01-01T00:00:00Z","limits":2,"oidc":2,"updated":1,"uses":3}`},
+			want:    rows{"grant/g", `{"expires":"2030-01-01T00:00:00Z","limits":2,"oidc":2,"updated":1,"uses":3}`},
+			skipped: rows{"grant/g", `{"expires":"2031-01-01T00:00:00Z","limits":1,"oidc":1}`},
+		},
+		"earlier version of a grant": {
+			before: rows{"grant/g", `{"oidc":2,"updated":2}`}, later: rows{"grant/g", `{"oidc":1,"updated":1}`},
+			want: rows{"grant/g", `{"oidc":2,"updated":2}`},
+		},
 		"later grant": {later: rows{"grant/g", `{"to":"ci"}`}, want: rows{"grant/g", "-"}, commands: "grant"},
 		"deactivated account": {
 			before: rows{"acme/account/web/a", `{"key":1,"status":"valid"}`}, later: rows{"acme/account/web/a", `{"key":1,"status":"deactivated"}`},

@@ -79,6 +79,7 @@ func (gs *Grants) declare(ctx context.Context, who policy.Principal, r GrantRequ
 	old, err := gs.grant(ctx, record.ID)
 	if err == nil {
 		record.Created, record.Used, record.revision = old.Created, old.Used, old.revision
+		record.Updated = max(gs.o.Now().UnixMilli(), old.Updated+1)
 		err = r.CheckUpdate(&old.Grant)
 	}
 	if err != nil && !errors.Is(err, pkitypes.ErrNoSuchGrant) {

@@ -81,6 +81,7 @@ func (r *GrantRequest) Limit(p *certs.Policy, own certs.DN) (certs.Limits, error
 type grantRecord struct {
 	pkitypes.Grant
 	RevokedBy string `json:"revokedBy,omitempty"`
+	Updated   int64  `json:"updated,omitempty"` // orders the versions of a declared grant for a restore
 	revision  int64
 }
 

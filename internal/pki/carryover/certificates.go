@@ -74,10 +74,12 @@ func (c *Merger) renewals(r Change) error {
 // declare it, its row is kept, so that `holdfast apply` does not create it again.
 func (c *Merger) grant(r Change) error {
 	have, after, err := Versions[struct {
-		To                       string
-		Used                     int
-		Client                   bool
-		OIDC, Revoked, RevokedBy json.RawMessage
+		To                               string
+		Uses, Used                       int
+		Updated                          int64
+		Expires                          time.Time
+		Client                           bool
+		OIDC, Limits, Revoked, RevokedBy json.RawMessage
 	}](c, r)
 	if err != nil {
 		return err
@@ -94,6 +96,17 @@ func (c *Merger) grant(r Change) error {
 		return nil
 	}
 	changed := fields{}
+	if after.Updated > have.Updated && c.Revoke("grant-changed", "changed grants", r.name(1)) {
+		// The update may have withdrawn an identity, a signing key or a name. Extensions revert, because
+		// the restored indexes may lack a grant that had ended.
+		changed["updated"], changed["oidc"], changed["limits"] = strconv.AppendInt(nil, after.Updated, 10), after.OIDC, after.Limits
+		if after.Expires.Before(have.Expires) {
+			changed["expires"] = strconv.AppendQuote(nil, after.Expires.Format(time.RFC3339Nano))
+		}
+		if after.Uses != 0 && (have.Uses == 0 || after.Uses < have.Uses) {
+			changed["uses"] = strconv.AppendInt(nil, int64(after.Uses), 10)
+		}
+	}
 	if after.Used > have.Used {
 		changed["used"] = strconv.AppendInt(nil, int64(after.Used), 10)
 	}
