@@ -4,12 +4,14 @@ import (
 	"crypto/ed25519"
 	"encoding/base64"
 	"fmt"
+	"os"
 	"strings"
 	"testing"
 	"time"
 
 	"holdfast.dev/holdfast/internal/api/hostcert"
 	"holdfast.dev/holdfast/internal/base/atomicfile"
+	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/testutil/clustertest"
 	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
@@ -56,6 +58,13 @@ func TestAgentUsesServiceAccountToken(t *testing.T) {
 	testkit.Until(t, "the agent renews with the new token", func() bool {
 		current, _, err := hostcert.In(c.Path("tls")).Pair()
 		return err == nil && !current.Equal(expiring)
+	})
+
+	c.Must("ca", "revoke", "client", expiring.SerialNumber.Text(16), "--reason", "keyCompromise")
+	testkit.Until(t, "the agent replaces its compromised key", func() bool {
+		text, _ := os.ReadFile(c.Path("tls/cert.pem"))
+		chain, err := certs.ParseCertificates(text)
+		return err == nil && certs.KeyDigest(chain[0]) != certs.KeyDigest(expiring)
 	})
 
 	c.Must("access", "remove", "shop")

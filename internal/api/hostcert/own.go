@@ -103,7 +103,7 @@ func (k *Keeper) renew(ctx context.Context, h *KeyPair) (*admintypes.SignAnswer,
 	public, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	if k.o.Workload != nil {
-		return k.requestWithToken(public, h)
+		return k.requestWithToken(public, h, k.o.NewKey)
 	}
 	answer, err := k.store.renew(public, k.tracker, h, k.o.NewKey)
 	publicErr := err

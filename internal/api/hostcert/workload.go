@@ -12,6 +12,7 @@ import (
 
 	"holdfast.dev/holdfast/internal/api/adminclient"
 	"holdfast.dev/holdfast/internal/api/admintypes"
+	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/base/userfile"
 	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/idtoken"
@@ -63,7 +64,7 @@ func (k *Keeper) load(ctx context.Context) (*KeyPair, error) {
 }
 
 // requestWithToken installs a certificate that the workload's current token authorizes.
-func (k *Keeper) requestWithToken(ctx context.Context, h *KeyPair) (*admintypes.SignAnswer, error) {
+func (k *Keeper) requestWithToken(ctx context.Context, h *KeyPair, newKey bool) (*admintypes.SignAnswer, error) {
 	w := k.o.Workload
 	text, err := userfile.ReadConfig(w.TokenFile)
 	if err != nil {
@@ -77,7 +78,7 @@ func (k *Keeper) requestWithToken(ctx context.Context, h *KeyPair) (*admintypes.
 	if err != nil {
 		return nil, err
 	}
-	keyText, csr, err := k.store.request(k.env, h, k.o.NewKey)
+	keyText, csr, err := k.store.request(k.env, h, newKey)
 	if err != nil {
 		return nil, err
 	}
@@ -85,6 +86,9 @@ func (k *Keeper) requestWithToken(ctx context.Context, h *KeyPair) (*admintypes.
 		Profile: "client", Subject: certs.DN{{Name: "commonName", Value: w.Name}}.String(),
 		CSR: string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE REQUEST", Bytes: csr})),
 	}})
+	if errors.Is(err, pkitypes.ErrKeyCompromised) && !newKey {
+		return k.requestWithToken(ctx, h, true)
+	}
 	if err != nil {
 		return nil, err
 	}

@@ -456,6 +456,9 @@ func (gs *Grants) RevokeGrant(ctx context.Context, who policy.Principal, id stri
 	return nil, pkitypes.ErrConcurrentChange
 }
 
-// grantedPage is the maximum number of certificates that one call of RevokeGranted examines. Each
-// certificate needs a separate write.
-const grantedPage = 100
+// One call of RevokeGranted examines at most grantedScan certificates, of which at most grantedPage
+// are unexpired. Each unexpired certificate needs a separate write.
+const (
+	grantedPage = 100
+	grantedScan = 10_000
+)

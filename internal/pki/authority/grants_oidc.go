@@ -121,7 +121,11 @@ func (gs *Grants) indexOIDC(ctx context.Context, g *pkitypes.Grant) (*state.Put,
 		return nil, err
 	}
 	if len(list) >= maxOIDCGrants && !slices.ContainsFunc(list, func(o *pkitypes.Grant) bool { return o.ID == g.ID }) {
-		return nil, fault.New(fault.Conflict, "the CA has too many OIDC grants").WithHint("the limit is %d per CA; use {CLAIM} placeholders in names to cover several workloads with one grant", maxOIDCGrants)
+		remedy := "use {CLAIM} placeholders in names to cover several workloads with one grant"
+		if g.Authority == ClientCA {
+			remedy = "revoke the grants that are no longer used; see: holdfast ca grants client"
+		}
+		return nil, fault.New(fault.Conflict, "the CA has too many OIDC grants").WithHint("the limit is %d per CA; %s", maxOIDCGrants, remedy)
 	}
 	return caspace.Put([]byte(oidcPrefix+g.Authority+"/"+g.ID), nil), gs.remove(ctx, over)
 }

@@ -99,3 +99,39 @@ func TestServiceAccountGetsOnlyItsOwnName(t *testing.T) {
 	_, err = request(own, "/CN=web")
 	h.wantError("a deleted subject", err, errNoSubject)
 }
+
+func TestExpiredCertificatesOfPodsNeedNoWork(t *testing.T) {
+	t.Parallel()
+	const day = 24 * time.Hour
+	h, ctx := newHouse(t), t.Context()
+	issuer := newTokenIssuer(h)
+	h.setRole(access.Create, "web", policy.OperatorRole)
+	r := issuer.accountGrant()
+	r.Life, r.Limits.MaxLife = 90*day, certs.Duration(30*day)
+	g, _ := h.grantTo(r)
+	startPods := func() {
+		for range grantedPage + 1 {
+			_, err := h.asWorkload(issuer.token(nil))(SignRequest{Authority: ClientCA, CSR: h.csr(h.key(), "web")})
+			h.check(err)
+		}
+	}
+	startPods()
+	h.now = h.now.Add(31 * day)
+	if _, count, err := h.Expirations.ExpiringSoon(ctx, 1); err != nil || count != 0 {
+		t.Errorf("status reports %d certificates (%v), want none", count, err)
+	}
+	n := h.ClusterIssuers.roleCA(ClientCA)
+	if list, _, err := h.Revoker.findTargetsByName(ctx, n, certs.KeyDigest(n.Certificate()), "web"); err != nil || len(list) != 0 {
+		t.Errorf("a revocation by name selects %d certificates (%v), want none", len(list), err)
+	}
+	startPods()
+	_, err := h.Grants.RevokeGrant(ctx, h.admin, g.ID)
+	h.check(err)
+	first, err := h.Revoker.RevokeGranted(ctx, h.admin, g.ID, "", "")
+	h.check(err)
+	last, err := h.Revoker.RevokeGranted(ctx, h.admin, g.ID, first.Next, "")
+	h.check(err)
+	if len(first.Revoked) != grantedPage || first.Next == "" || len(last.Revoked) != 1 || last.Next != "" {
+		t.Errorf("two calls revoked %d and %d certificates, want a full page and one", len(first.Revoked), len(last.Revoked))
+	}
+}

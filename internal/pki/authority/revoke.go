@@ -375,7 +375,8 @@ func (rv *Revoker) findTargetsByName(ctx context.Context, n *CA, issuer, name st
 		known = true
 		over := rv.o.Now().After(r.NotAfter)
 		if over {
-			if !n.allowsRenewal() || rv.o.Now().After(n.Policy.RenewableUntil(r.NotAfter)) {
+			ofPod := n.role == policy.RoleClient && r.via() == viaOIDC // numerous, and never renewable
+			if ofPod || !n.allowsRenewal() || rv.o.Now().After(n.Policy.RenewableUntil(r.NotAfter)) {
 				return true, nil
 			}
 			l, err := rv.records.line(ctx, lineOf(policy.Certificate{Issuer: issuer, Serial: serial}, r), false)

@@ -73,7 +73,7 @@ func (rv *Revoker) RevokeGranted(ctx context.Context, who policy.Principal, id, 
 		return nil, err
 	}
 	prefix := grantedPrefix + id + "/"
-	page, err := rv.space.Range(ctx, mvcc.Query{Span: storage.Span{Start: []byte(prefix + from), End: []byte(grantedPrefix + id + "0")}, Limit: grantedPage, NoCount: true}, false)
+	page, err := rv.space.Range(ctx, mvcc.Query{Span: storage.Span{Start: []byte(prefix + from), End: []byte(grantedPrefix + id + "0")}, Limit: grantedScan, NoCount: true}, false)
 	if err != nil {
 		return nil, err
 	}
@@ -85,7 +85,12 @@ func (rv *Revoker) RevokeGranted(ctx context.Context, who policy.Principal, id, 
 	for _, g := range generations {
 		issuers[certs.KeyDigest(g.Certificate())] = g
 	}
+	unexpired := 0
 	for i := range page.KVs {
+		if unexpired == grantedPage {
+			page.More = true
+			break
+		}
 		key := strings.TrimPrefix(string(page.KVs[i].Key), prefix)
 		out.Next = key + "\x00"
 		issuer, serial, ok := strings.Cut(key, "/")
@@ -96,13 +101,14 @@ func (rv *Revoker) RevokeGranted(ctx context.Context, who policy.Principal, id, 
 		if g == nil {
 			continue // issued by a retired key that is no longer trusted
 		}
-		record, err := rv.records.issued(ctx, policy.Certificate{Issuer: issuer, Serial: serial}, false)
+		record, err := rv.records.issued(ctx, policy.Certificate{Issuer: issuer, Serial: serial}, true) // committed together with its index row
 		if err != nil {
 			return nil, err
 		}
 		if rv.o.Now().After(record.NotAfter) {
 			continue
 		}
+		unexpired++
 		for again := true; again; {
 			var done []pkitypes.Revoked
 			if done, again, err = rv.revokeSome(ctx, who, g, RevokeRequest{Serial: serial}, why); err != nil {
