@@ -57,11 +57,18 @@ cluster.`,
 			if err != nil {
 				return err
 			}
+			given := t.WithEnvironment()
+			remote := given.Endpoints != "" || given.CertFile != ""
 			if joined.Existing {
+				if !remote { // the first run may have failed while it waited
+					if err := awaitJoined(cmd.Context(), io.Discard, joined); err != nil {
+						return err
+					}
+				}
 				return cmdutil.PrintResult(cmd, joined, "this host has already joined cluster %s with this token; nothing was changed\n", joined.Cluster)
 			}
 			fmt.Fprintf(cmd.ErrOrStderr(), "cluster %s has admitted this host as member %s; the member is restarting\n", joined.Cluster, joined.Member)
-			if given := t.WithEnvironment(); given.Endpoints != "" || given.CertFile != "" {
+			if remote {
 				fmt.Fprintln(cmd.ErrOrStderr(), "check the member's log to see when it is ready")
 				return cmdutil.PrintIfJSON(cmd, joined)
 			}

@@ -39,6 +39,8 @@ func CheckIssued(ctx context.Context, t *Target, authority string, leaf *x509.Ce
 		return err
 	case d.PEM != string(certs.EncodeCertificates(leaf)) || d.Authority != ca.Name && d.Authority != ca.Former:
 		return fmt.Errorf("the existing certificate was not issued by a current key of the CA %s", authority)
+	case ca.Ended != nil:
+		return pkitypes.ErrDisabled
 	case d.RevokedAt != nil:
 		return errors.New("the existing certificate is revoked")
 	case Now().After(leaf.NotAfter):

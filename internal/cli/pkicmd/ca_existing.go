@@ -118,12 +118,15 @@ func (o *issueFlags) confirmIssued(cmd *cobra.Command, authority, kind, dir stri
 	if err != nil {
 		return nil, err
 	}
+	if err := checkChain(store.Cert, answer); err != nil {
+		return nil, err
+	}
 	anchors, err := readCertificates("the file", store.CA)
 	if err != nil {
 		return nil, err
 	}
 	if !slices.ContainsFunc(anchors, func(c *x509.Certificate) bool {
-		return strings.Contains(answer.CA, string(certs.EncodeCertificates(c)))
+		return strings.HasPrefix(answer.CA, string(certs.EncodeCertificates(c))) // the current anchor is first
 	}) {
 		return nil, fmt.Errorf("%s lacks the trust anchor of the CA %s", store.CA, authority)
 	}
@@ -142,7 +145,20 @@ func (o *issueFlags) confirmSigned(cmd *cobra.Command, authority string, csr []b
 	if err != nil {
 		return nil, err
 	}
-	return o.sign(cmd, authority, csr, admintypes.SignBody{Subject: o.subject, Hosts: o.hosts, Existing: string(certs.EncodeCertificates(chain[0]))})
+	answer, err := o.sign(cmd, authority, csr, admintypes.SignBody{Subject: o.subject, Hosts: o.hosts, Existing: string(certs.EncodeCertificates(chain[0]))})
+	if err != nil {
+		return nil, err
+	}
+	return answer, checkChain(file, answer)
+}
+
+// checkChain returns an error if file lacks issuers that belong after the certificate a.
+func checkChain(file string, a *admintypes.SignAnswer) error {
+	chain, err := readCertificates("the file", file)
+	if err == nil && len(chain) < strings.Count(a.Certificate, "BEGIN CERTIFICATE") {
+		err = fmt.Errorf("%s lacks the certificate of its issuer", file)
+	}
+	return err
 }
 
 // reportKept reports that where already holds the certificate a.

@@ -9,6 +9,7 @@ import (
 	"encoding/json"
 	"errors"
 	"slices"
+	"strings"
 	"time"
 
 	"holdfast.dev/holdfast/internal/api/pkitypes"
@@ -79,17 +80,22 @@ func (r *CreateRequest) difference(n *CA) (string, error) {
 		return "policy", nil
 	case n.CRLLife != r.CRLLife:
 		return "CRL lifetime", nil
-	case n.record.Rotation != nil: // a rotation derives the lifetime and the URLs of the next generation
-		return "", nil
-	case !slices.Equal(n.CRLURLs, r.CRLURLs) || !slices.Equal(n.IssuerURLs, r.IssuerURLs) || !slices.Equal(n.OCSPURLs, r.OCSPURLs):
+	case !slices.EqualFunc(n.CRLURLs, r.CRLURLs, n.sameAddress) || !slices.EqualFunc(n.IssuerURLs, r.IssuerURLs, n.sameAddress) || !slices.Equal(n.OCSPURLs, r.OCSPURLs):
 		return "set of URLs", nil
 	case r.Mode == pkitypes.ModeInternal:
 		life = min(life, n.Chain[1].NotAfter.Sub(n.Created))
 	}
-	if r.Mode != pkitypes.ModeExternal && !certs.HasLife(own, n.Chain[len(n.Chain)-1], life) {
+	// Each rotation adds the hour by which the previous certificate was backdated.
+	gained := time.Duration(n.rotation.Generation) * time.Hour
+	if r.Mode != pkitypes.ModeExternal && (own.NotAfter.Sub(n.Created)-life).Abs() > gained+certs.LifeTolerance {
 		return "lifetime", nil
 	}
 	return "", nil
+}
+
+// sameAddress reports whether have is the URL requested, or the URL that a rotation derived from it.
+func (n *CA) sameAddress(have, requested string) bool {
+	return have == requested || n.Certificate() != nil && strings.Replace(have, n.keyedName(), n.Name, 1) == requested
 }
 
 // sameJSON reports whether a and b would be stored identically.
@@ -137,10 +143,12 @@ func (s *Signing) existing(ctx context.Context, n *CA, o certs.Order, leaf *x509
 	if err != nil {
 		return nil, err
 	}
-	if o.Life == 0 && !record.renewable(n) && o.Limits == nil { // the certificate is temporary
-		o.Life = time.Duration(n.Policy.For(o.Form.Name).Life)
+	if o.Life == 0 && !record.renewable(n) { // the certificate is temporary
+		if o.Life = time.Duration(n.Policy.For(o.Form.Name).Life); o.Limits != nil {
+			o.Life = min(o.Life, time.Duration(o.Limits.MaxLife))
+		}
 	}
-	switch what, err := n.Policy.Difference(s.source(), n.Certificate(), o, leaf); {
+	switch what, err := n.Policy.Difference(s.source(), issuer.Certificate(), o, leaf, record.Line != ""); {
 	case revoked:
 		return refuse("is revoked")
 	case s.o.Now().After(leaf.NotAfter):
@@ -149,6 +157,16 @@ func (s *Signing) existing(ctx context.Context, n *CA, o certs.Order, leaf *x509
 		return nil, n.withPolicyHint(err)
 	case what != "" || record.Profile != o.Form.Name:
 		return refuse("has a different " + cmp.Or(what, "profile"))
+	}
+	if err := s.records.refuseCompromised(ctx, leaf); err != nil {
+		return nil, err
+	}
+	if record.renewable(n) { // the holder relies on renewals, which need the original grant
+		if err := s.grants.inherit(ctx, &issuance{name: name, leaf: leaf, record: *record}, o.Form); errors.Is(err, pkitypes.ErrGrantRevoked) {
+			return refuse("cannot be renewed, because its grant was revoked")
+		} else if err != nil {
+			return nil, err
+		}
 	}
 	subject, err := certs.SubjectOf(leaf)
 	return &Signed{Chain: s.chainOf(issuer).after(leaf), Subject: subject, Repeated: true, Named: n, Renewable: record.renewable(n)}, err

@@ -7,22 +7,25 @@ import (
 	"time"
 )
 
-// lifeTolerance covers the rounding of a certificate's lifetime, which renewals accumulate.
-const lifeTolerance = time.Minute
+// LifeTolerance covers the rounding of a certificate's lifetime, which renewals accumulate.
+const LifeTolerance = time.Minute
 
-// HasLife reports whether issuer has issued c for the given lifetime.
-func HasLife(c, issuer *x509.Certificate, life time.Duration) bool {
-	missing := life + longBackdate - c.NotAfter.Sub(c.NotBefore)
-	if c.NotBefore.Equal(issuer.NotBefore) || life >= day {
-		// A new issuer cannot backdate by the full hour, and renewals accumulate these losses.
-		return missing > -lifeTolerance && missing < max(longBackdate, min(life/10, day/2))
+// hasLife reports whether issuer can have issued c for the given lifetime, at or before now.
+func hasLife(c, issuer *x509.Certificate, now time.Time, life time.Duration, renewal bool) bool {
+	slack := LifeTolerance
+	switch {
+	case renewal && life >= day: // renewals accumulate the losses of the next case
+		slack = min(life/10, day/2)
+	case c.NotBefore.Equal(issuer.NotBefore): // a new issuer cannot backdate by the full hour
+		slack = longBackdate
 	}
-	return missing.Abs() < lifeTolerance
+	missing := life + longBackdate - c.NotAfter.Sub(c.NotBefore)
+	return missing > -LifeTolerance && missing < slack && c.NotAfter.Sub(now) < life+LifeTolerance
 }
 
 // Difference names a property in which leaf differs from the certificate that Certify would issue
 // for o, or returns "". It compares the lifetime only if o states one.
-func (p *Policy) Difference(src Source, issuer *x509.Certificate, o Order, leaf *x509.Certificate) (string, error) {
+func (p *Policy) Difference(src Source, issuer *x509.Certificate, o Order, leaf *x509.Certificate, renewal bool) (string, error) {
 	life := o.Life
 	o.Life = 0 // the issuer may have less time left than when it issued leaf
 	_, want, err := p.template(src, issuer, o)
@@ -45,7 +48,7 @@ func (p *Policy) Difference(src Source, issuer *x509.Certificate, o Order, leaf 
 		return "subject", nil
 	case !slices.Equal(names, want.Names):
 		return "list of hosts", nil
-	case life > time.Duration(p.MaxLife), life != 0 && !HasLife(leaf, issuer, end.Sub(src.Now)):
+	case life > time.Duration(p.MaxLife), life != 0 && !hasLife(leaf, issuer, src.Now, end.Sub(src.Now), renewal):
 		return "lifetime", nil
 	}
 	return "", nil
