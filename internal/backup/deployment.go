@@ -7,7 +7,6 @@ import (
 	"encoding/json"
 	"fmt"
 	"net/url"
-	"os"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -16,7 +15,6 @@ import (
 	"holdfast.dev/holdfast/internal/api/backuptypes"
 	"holdfast.dev/holdfast/internal/backup/backupfile"
 	"holdfast.dev/holdfast/internal/backup/blobstore"
-	"holdfast.dev/holdfast/internal/base/userfile"
 	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/store/caspace"
 	"holdfast.dev/holdfast/internal/store/state"
@@ -31,6 +29,10 @@ type deployment struct {
 	Cluster uint64   `json:"cluster,string"`           // the cluster that IDs and Scheduled describe
 	IDs     []string `json:"ids"`                      // see backupfile.Info.Deployments
 	Founder uint64   `json:"founder,string,omitempty"` // see backupfile.Info.Founder
+	// Signer is the founder's first signing key, and Secret is the ID of the join secret from which
+	// it is derived.
+	Signer ed25519.PublicKey `json:"signer,omitempty"`
+	Secret string            `json:"secret,omitempty"`
 	// Kept is the ID of the recovery code, possibly empty, that stayed in force instead of the code
 	// of the public key.
 	Kept      *string   `json:"kept,omitempty"`
@@ -106,7 +108,8 @@ func (s *Service) seedCode(ctx context.Context, d *deployment, key *backupfile.P
 	if err := s.signerRows(ctx, signer, next, rows); err != nil {
 		return nil, err
 	}
-	d.Founder = s.o.Cluster
+	d.Founder, d.Secret = s.o.Cluster, secret.ID()
+	d.Signer, _ = next.Public().(ed25519.PublicKey)
 	rows[RecoveryRow], err = json.Marshal(Recovery{Recovery: key.Recovery, Created: s.o.Now().UTC().Truncate(time.Second), By: s.o.System.String()})
 	if err != nil {
 		return nil, err
@@ -136,6 +139,37 @@ func (s *Service) seedSchedule(ctx context.Context, d deployment, to string) err
 		return want, err
 	})
 	return err
+}
+
+// SigningSecret returns the ID of the join secret from which the current signing key is derived,
+// or "".
+func (s *Service) SigningSecret(ctx context.Context) (string, error) {
+	var d deployment
+	if _, err := s.readJSON(ctx, DeploymentRow, false, &d); err != nil || d.Secret == "" {
+		return "", err
+	}
+	signer, err := s.signer(ctx, true)
+	if err != nil || !d.Signer.Equal(signer.Public()) {
+		return "", err
+	}
+	return d.Secret, nil
+}
+
+// Seeded reports whether Seed has made this cluster part of a deployment.
+func (s *Service) Seeded(ctx context.Context) (bool, error) {
+	var d deployment
+	_, err := s.readJSON(ctx, DeploymentRow, true, &d)
+	return d.Cluster == s.o.Cluster, err
+}
+
+// SeedsAnew reports whether Seed would begin backups that continue neither a schedule nor a
+// restored cluster of the deployment of key.
+func (s *Service) SeedsAnew(ctx context.Context, key *backupfile.PublicKey) (bool, error) {
+	var d deployment
+	_, err1 := s.readJSON(ctx, DeploymentRow, true, &d)
+	schedule, err2 := s.scheduled(ctx)
+	drill, err3 := s.DrillOf(ctx)
+	return !slices.Contains(d.IDs, key.Code) && d.Previous == nil && schedule == nil && drill == "" && !s.o.Core.FailedOver(), cmp.Or(err1, err2, err3)
 }
 
 // KeptCode reports whether the recovery code of cluster.backup.public-key never took effect, and
@@ -183,8 +217,8 @@ func CheckConfigured(to string) error {
 	return nil
 }
 
-// OpenConfigured opens cluster.backup.to for an empty member. A directory must exist and be
-// mounted, because its absence does not show that there are no backups.
+// OpenConfigured opens cluster.backup.to for an empty member. A directory must exist, because
+// its absence does not show that there are no backups.
 func OpenConfigured(ctx context.Context, to, dataDir string, getenv func(string) string) (blobstore.Store, error) {
 	if err := CheckConfigured(to); err != nil {
 		return nil, err
@@ -192,11 +226,6 @@ func OpenConfigured(ctx context.Context, to, dataDir string, getenv func(string)
 	if !blobstore.IsURL(to) {
 		if _, err := blobstore.Stat(ctx, to); err != nil {
 			return nil, err
-		}
-		fstab, _ := os.ReadFile("/etc/fstab") // both files are optional
-		mountinfo, _ := os.ReadFile("/proc/self/mountinfo")
-		if point := sandboxOf(string(mountinfo)).unmounted(string(fstab), userfile.WithoutLinks(to)); point != "" {
-			return nil, fmt.Errorf("%s is listed in /etc/fstab but is not mounted", point)
 		}
 	}
 	if err := checkDirectory(ctx, to, dataDir, ownSandbox()); err != nil {

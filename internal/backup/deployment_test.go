@@ -109,18 +109,16 @@ func TestDrillIsNotSeeded(t *testing.T) {
 	}
 }
 
-func TestUnmountedDestinationIsDetected(t *testing.T) {
+func TestJoinSecretSignsUntilSignerIsRotated(t *testing.T) {
 	t.Parallel()
-	const fstab = "/dev/a / ext4\n# /mnt is unused\nnas:/x /mnt/b/ nfs\n"
-	for _, test := range []struct{ mount, dir, want string }{
-		{"", "/mnt/b", "/mnt/b"},
-		{"", "/mnt/b/sub", "/mnt/b"},
-		{"", "/mnt/backups", ""},
-		{"2 1 0:2 / /mnt/b rw - nfs4 nas rw", "/mnt/b/sub", ""},
-		{"2 1 0:1 /mnt/b /mnt/b rw - ext4 /dev/a rw", "/mnt/b", "/mnt/b"},
-	} {
-		if got := sandboxOf("1 0 0:1 / / rw - ext4 /dev/a rw\n"+test.mount).unmounted(fstab, test.dir); got != test.want {
-			t.Errorf("%+v: got %q", test, got)
+	seed, _ := seeder(t)
+	l := emptyLeader(t)
+	seed(l)
+	for _, rotate := range []bool{false, true} {
+		_, err := CodeChange{Service: l.Service, Rotate: rotate}.createAndCommit(t.Context(), l.o.System)
+		testkit.Check(t, err)
+		if id, err := l.SigningSecret(t.Context()); err != nil || (id == "") != rotate {
+			t.Errorf("after a new code with Rotate=%v, SigningSecret = %q, %v", rotate, id, err)
 		}
 	}
 }

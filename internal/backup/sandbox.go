@@ -153,22 +153,3 @@ func openDestination(destination string, getenv func(string) string) (blobstore.
 	}
 	return blobstore.At(destination, getenv)
 }
-
-// unmounted returns a mount point of fstab that contains dir and is missing from s, or "".
-func (s sandbox) unmounted(fstab, dir string) string {
-	for line := range strings.Lines(fstab) {
-		fields := strings.Fields(line)
-		if len(s) == 0 || len(fields) < 2 || fields[0][0] == '#' {
-			continue
-		}
-		point := filepath.Clean(strings.ReplaceAll(fields[1], `\040`, " "))
-		// ReadWritePaths= mounts a directory on itself.
-		mounted := func(m mount) bool {
-			return m.point == point && (m.root != point || m.kind != s.mountOf(filepath.Dir(point)).kind || m.kind == "btrfs")
-		}
-		if strings.HasPrefix(dir+"/", point+"/") && !slices.ContainsFunc(s, mounted) {
-			return point
-		}
-	}
-	return ""
-}

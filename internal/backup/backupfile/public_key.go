@@ -77,7 +77,7 @@ func (k *PublicKey) Signer(secret certs.JoinSecret) (ed25519.PrivateKey, error) 
 
 func deriveSigner(code string, secret certs.JoinSecret) (ed25519.PrivateKey, error) {
 	if secret.Text() == "" {
-		return nil, certs.ErrJoinSecret
+		return nil, ErrOtherSecret
 	}
 	seed, err := hkdf.Key(sha256.New, []byte(secret.Text()), nil, "holdfast.dev/backup-first-signer@v1\x00"+code, ed25519.SeedSize)
 	if err != nil {

@@ -61,7 +61,7 @@ type destination struct {
 
 func (w *waiter) checkDestination(ctx context.Context, s settings) (rebuild.Intent, error) {
 	if !w.checked.valid(s, w.Env.Now()) {
-		intent, err := rebuild.CheckDestination(ctx, s.Cluster, s.secret, w.Data.Root())
+		intent, err := rebuild.CheckDestination(ctx, s.Cluster, s.secret, w.Config.Name, w.Data.Root())
 		w.checked = cached[destination]{destination{intent, err}, s, w.Env.Now().Add(retryPeriod)}
 	}
 	return w.checked.value.intent, w.checked.value.err

@@ -68,13 +68,15 @@ func (m *Monitor) checkConfiguredBackups(ctx context.Context, a *assessment) boo
 		a.advise("the recovery code that `holdfast init` printed does not open the backups, because this cluster already had backup keys",
 			"keep the cluster's previous recovery code, or create a new code with `holdfast rotate backup`")
 	}
-	a.assessDestination(c.Backup)
+	seeded, err := m.Backups.Seeded(ctx)
+	a.failed(needBackup, "read the backup status", err)
+	a.assessDestination(c.Backup, seeded)
 	return c.Backup.To != ""
 }
 
 // assessDestination reports backups that empty members would not find. While the backups work,
 // their recovery code also covers the loss of all KEKs, so no further code is recommended.
-func (a *assessment) assessDestination(c config.ClusterBackup) {
+func (a *assessment) assessDestination(c config.ClusterBackup, seeded bool) {
 	b, schedule := a.Backups, "run `holdfast backup schedule "+shell.Quote(c.To)+"`"
 	same := func(to string) bool { return to != "" && strings.TrimRight(to, "/") == strings.TrimRight(c.To, "/") }
 	switch _, err := backupfile.ParsePublicKey(c.PublicKey); {
@@ -84,6 +86,9 @@ func (a *assessment) assessDestination(c config.ClusterBackup) {
 		a.problem(needBackupConfig, err.Error(), fault.From(err).Hint)
 	case c.To != "" && backup.CheckConfigured(c.To) != nil: // the value may contain a password
 		a.problem(needBackupConfig, "cluster.backup.to is invalid", fault.From(backup.CheckConfigured(c.To)).Hint)
+	case b.Schedule == nil && c.To != "" && !seeded: // a schedule could begin a rival history
+		a.problem(needBackupConfig, "cluster.backup.to is set, but this cluster has not begun its backups",
+			"they begin once most listed hosts are members, unless the destination is unreadable or holds an earlier cluster's backups. Resolve the other problems, and then see the leader's log")
 	case b.Schedule == nil && c.To != "":
 		a.problem(needBackupConfig, "cluster.backup.to is set, but this cluster has no backup schedule", schedule+", or remove cluster.backup.to on every member")
 	case b.Schedule != nil && c.To == "":

@@ -59,9 +59,9 @@ const (
 )
 
 // CheckDestination decides from the backup destination how empty members create their cluster. An
-// error means that they must wait, and its hint names the choices. It needs no recovery code and
-// writes nothing.
-func CheckDestination(ctx context.Context, c config.Cluster, secret certs.JoinSecret, dataDir string) (intent Intent, err error) {
+// error means that they must wait, and its hint names the choices. It needs no recovery code. name
+// is the name of this host in the list.
+func CheckDestination(ctx context.Context, c config.Cluster, secret certs.JoinSecret, name, dataDir string) (intent Intent, err error) {
 	if c.Backup.PublicKey == "" {
 		return intent, nil
 	}
@@ -71,6 +71,9 @@ func CheckDestination(ctx context.Context, c config.Cluster, secret certs.JoinSe
 	}
 	if err == nil && !intent.Restores() {
 		_, err = key.Signer(secret)
+	}
+	if err == nil && !intent.Restores() && c.StartEmpty == "" && c.Backup.To != "" && !blobstore.IsURL(c.Backup.To) {
+		err = checkMounted(ctx, c, name)
 	}
 	return intent, err
 }

@@ -38,6 +38,7 @@ func TestCheckDestination(t *testing.T) {
 	}{
 		"first installation":        {want: "fresh"},
 		"missing directory":         {to: "missing", want: "cannot be checked"},
+		"bare mount point":          {to: ".holdfast-mounted", want: "may not be mounted"},
 		"lost disks":                {clusters: "own", want: "start-empty to '" + one},
 		"rotated code":              {clusters: "rotated", want: "backups of this deployment"},
 		"restore":                   {clusters: "rotated", restore: one, newSecret: true, want: "restore history " + one},
@@ -66,11 +67,12 @@ func TestCheckDestination(t *testing.T) {
 			for i, kind := range strings.Fields(test.clusters) {
 				writeBackup(t, dir, i+1, kind, key.Recovery)
 			}
+			testkit.Check(t, os.Mkdir(filepath.Join(dir, ".holdfast-mounted"), 0o700))
 			if test.newSecret {
 				secret = rotated
 			}
 			c := config.Cluster{Backup: config.ClusterBackup{PublicKey: text, To: filepath.Join(dir, test.to)}, StartEmpty: test.empty, Restore: config.ClusterRestore{History: test.restore}}
-			intent, err := rebuild.CheckDestination(t.Context(), c, secret, "")
+			intent, err := rebuild.CheckDestination(t.Context(), c, secret, "a", "")
 			got := intent.String()
 			if err != nil {
 				got = backupplan.Reason(err)
@@ -124,5 +126,23 @@ func TestRestoreCarriesNothingOverFromEmptyStart(t *testing.T) {
 	testkit.Check(t, err)
 	if c := plan.Clusters[0]; len(plan.After(c, c.Newest())) > 0 {
 		t.Error("an unrelated cluster counts as a successor")
+	}
+}
+
+func TestStrayClusterBeginsNoRivalHistory(t *testing.T) {
+	t.Parallel()
+	identity, err1 := backupfile.NewIdentity()
+	_, recipient, err2 := backupfile.IdentityKeys(identity)
+	testkit.Check(t, errors.Join(err1, err2))
+	const one = "00000100000000"
+	for _, test := range []struct {
+		kind, restore, empty string
+		refused              bool
+	}{{"own", "", "", true}, {"own", one, "", true}, {"own", "", one, false}, {"foreign", "", "", false}, {"manual", "", "", false}} {
+		c := config.Cluster{Backup: config.ClusterBackup{To: t.TempDir()}, StartEmpty: test.empty, Restore: config.ClusterRestore{History: test.restore}}
+		writeBackup(t, c.Backup.To, 1, test.kind, backupfile.Recovery{Code: "code", Recipient: recipient})
+		if err := rebuild.RefuseRival(t.Context(), c, "code", ""); (err != nil) != test.refused {
+			t.Errorf("%+v: got %v", test, err)
+		}
 	}
 }

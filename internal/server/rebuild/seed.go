@@ -2,13 +2,17 @@ package rebuild
 
 import (
 	"context"
+	"errors"
+	"slices"
 	"time"
 
 	"holdfast.dev/holdfast/internal/backup/backupfile"
+	"holdfast.dev/holdfast/internal/base/config"
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/base/userfile"
 	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/server/member"
+	"holdfast.dev/holdfast/internal/store/state"
 )
 
 // Seeder applies the section cluster.backup to a running cluster.
@@ -32,19 +36,58 @@ func (s *Seeder) Run(ctx context.Context) {
 	if err != nil || c.Backup.PublicKey == "" {
 		return // the status reports an invalid file
 	}
-	// A host that bootstrapped alone before it got the list must not begin a history at the
-	// destination, because a later restore would prefer that history.
-	if members, err := m.Members(ctx); err != nil || len(members) <= len(c.Members)/2 {
+	if members, err := m.Members(ctx); err != nil || !hasMajority(c, members) {
 		return
+	}
+	if err := s.seed(ctx, c); err != nil && ctx.Err() == nil {
+		s.next = m.Env.Now().Add(seedRetry)
+		m.Log.Error("cannot set up the backups of cluster.backup; retrying", "error", err, "hint", fault.From(err).Hint)
+	}
+}
+
+// hasMajority reports whether most listed hosts are among members. A host that bootstrapped alone
+// before it got the list must not begin a history, because a later restore would prefer it.
+func hasMajority(c config.Cluster, members []state.Member) bool {
+	entries, _ := c.Entries()
+	joined := slices.DeleteFunc(entries, func(e config.ListedMember) bool {
+		return !slices.ContainsFunc(members, func(m state.Member) bool { return m.Name == e.Name })
+	})
+	return len(joined) > len(c.Members)/2
+}
+
+func (s *Seeder) seed(ctx context.Context, c config.Cluster) error {
+	m := s.Member
+	key, err := backupfile.ParsePublicKey(c.Backup.PublicKey)
+	if err != nil {
+		return err
+	}
+	anew, err := m.Backups.SeedsAnew(ctx, key)
+	if err == nil && anew && c.Backup.To != "" {
+		err = refuseRival(ctx, c, key.Code, m.Data.Root())
+	}
+	if err != nil {
+		return err
 	}
 	text, _ := userfile.ReadSecret(c.SecretFile)
 	secret, _ := certs.ParseJoinSecret(text)
-	key, err := backupfile.ParsePublicKey(c.Backup.PublicKey)
-	if err == nil {
-		err = m.Backups.Seed(ctx, key, secret, c.Backup.To)
+	if revoked, err := m.Authority.Joining.SecretRevoked(ctx, secret.ID()); err != nil || revoked {
+		secret = certs.JoinSecret{} // no signing key may be derived from it
 	}
-	if err != nil && ctx.Err() == nil {
-		s.next = m.Env.Now().Add(seedRetry)
-		m.Log.Error("cannot set up the backups of cluster.backup; retrying", "error", err, "hint", fault.From(err).Hint)
+	return m.Backups.Seed(ctx, key, secret, c.Backup.To)
+}
+
+var errRival = fault.New(fault.Conflict, "this cluster lacks the data of the deployment's backups")
+
+// refuseRival returns an error if a new history would supersede backups of the deployment that no
+// admin has left behind. Empty members that join a stray cluster have not checked the destination.
+func refuseRival(ctx context.Context, c config.Cluster, deployment, dataDir string) error {
+	c.Restore = config.ClusterRestore{} // this cluster has not been restored
+	switch _, err := inspect(ctx, c, deployment, dataDir); {
+	case errors.Is(err, errHasBackups):
+		return errRival.WithHint("%s. For a restore, also stop all members and move their data directories aside", fault.From(err).Hint)
+	case errors.Is(err, errMaybeBackups), errors.Is(err, errNoHistory): // no backup names the deployment
+		return nil
+	default:
+		return err
 	}
 }
