@@ -38,7 +38,7 @@ func startInitialized(t *testing.T) *initialized {
 		m.Launch()
 	}
 	c.Admin.AwaitLog("the backup destination cannot be checked")
-	check(t, os.Mkdir(c.Path("backups"), 0o700))
+	check(t, os.MkdirAll(c.Path("backups", ".holdfast-mounted"), 0o700))
 	c.expect("")
 	return c
 }
@@ -135,6 +135,7 @@ func TestInitClusterIsRestoredAfterRotation(t *testing.T) {
 	c := startInitialized(t)
 	c.put("blue")
 	c.write("code", c.code)
+	c.Admin.Refused([]string{"rotate", "join-secret", "--out", "secret"}, "holdfast rotate backup")
 	c.Must("rotate", "backup", "--code-out", "next")
 	next, err := os.ReadFile(c.Path("next"))
 	check(t, err)

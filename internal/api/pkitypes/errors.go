@@ -95,3 +95,7 @@ var ErrSecretRotating = fault.New(fault.Conflict, "the cluster secret is being r
 
 // ErrNotManager is returned to a caller that is not a manager of the Docker swarm.
 var ErrNotManager = fault.New(fault.Denied, "only a swarm manager may request certificates for the swarm's nodes")
+
+// ErrSecretSigns is returned for a revocation after which the join secret could still sign backups.
+var ErrSecretSigns = fault.New(fault.Conflict, "the join secret was NOT revoked, because the backup signing key is derived from it").
+	WithHint("run `holdfast rotate backup`, store the new recovery code offline, and repeat this command")

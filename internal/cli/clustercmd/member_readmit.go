@@ -12,7 +12,6 @@ import (
 	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/base/shell"
 	"holdfast.dev/holdfast/internal/cli/cmdutil"
-	"holdfast.dev/holdfast/internal/store/state"
 )
 
 func newMemberReadmit() *cobra.Command {
@@ -54,11 +53,7 @@ func printKeptOut(w io.Writer, list []pkitypes.KeptOut) error {
 }
 
 // readmitText says how the removed member m returns to a cluster that has a join secret.
-func readmitText(s *admintypes.Status, m admintypes.StatusMember) string {
-	id, _ := state.Successor(m.PeerURLs)
-	if successor, err := findMember(s.Members, admintypes.HexID(id)); err == nil {
-		return "its replacement has already been admitted; to keep the name out, also run: holdfast member remove " + successor.ID + "\n"
-	}
+func readmitText(m admintypes.StatusMember) string {
 	name := "NAME (see holdfast member list)"
 	if m.Name != "" {
 		name = cmdutil.Printable(shell.Quote(m.Name))

@@ -152,7 +152,7 @@ func removalText(s *admintypes.Status, m admintypes.StatusMember, remaining int)
 	}
 	text := fmt.Sprintf("removed member %s from cluster %s; members left: %d\n", name, s.Cluster, remaining)
 	if s.JoinSecret {
-		return text + readmitText(s, m) +
+		return text + readmitText(m) +
 			"if you no longer trust its host, run `holdfast rotate join-secret --out FILE` and then `holdfast rotate --all`\n"
 	}
 	text += "the member's data directory cannot be reused; disable its service so that it does not restart\n"

@@ -32,6 +32,9 @@ Afterward, copy the file to the path in cluster.secret-file on every host.
 Members read it without a restart. Until then, the cluster serves requests, but
 a member that loses its disk cannot replace itself.
 
+The first backup signing key is derived from the secret of "holdfast init". To
+rotate that secret, run "holdfast rotate backup" first.
+
 If the command is interrupted, run it again with the same file.`,
 		Example: "  holdfast rotate join-secret --out join-secret.new",
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -50,6 +53,9 @@ If the command is interrupted, run it again with the same file.`,
 			if errors.Is(err, pkitypes.ErrSecretNotNew) {
 				return cmdutil.WithHint(fmt.Errorf("%s: %w", out, err), "nothing was changed; give --out the name of a file that does not exist")
 			}
+			if errors.Is(err, pkitypes.ErrSecretSigns) {
+				return err
+			}
 			if err != nil {
 				fmt.Fprintf(cmd.ErrOrStderr(), "note: the rotation is unconfirmed; to complete it, keep %s and run the command again\n", out)
 				return err
@@ -67,9 +73,6 @@ If the command is interrupted, run it again with the same file.`,
 				fmt.Fprintf(w, "revoked join-secret/%s\n", cell(id))
 			}
 			fmt.Fprintln(w, "copy the file to the path in cluster.secret-file on every host; members read it without a restart")
-			if len(r.Revoked) > 0 {
-				fmt.Fprintln(w, "if the secret from `holdfast init` was stolen, also run `holdfast rotate backup`, because that secret can sign backups")
-			}
 			return nil
 		},
 	}

@@ -69,6 +69,9 @@ type Options struct {
 	// Outlets lists the outlets of backups and of the members' hosts. If kind is not empty, it may
 	// omit the other kinds.
 	Outlets func(ctx context.Context, kind string) (pkitypes.CredentialPage, error)
+	// SigningSecret returns the ID of the join secret that can sign backups, or "". It is nil if
+	// the cluster takes no backups.
+	SigningSecret func(ctx context.Context) (string, error)
 	// ACMEClients describes the ACME clients of each CA that serves ACME.
 	ACMEClients func(context.Context) ([]string, error)
 	// Standbys returns the addresses (HOST:PORT) of the public ports that standbys open on

@@ -64,6 +64,9 @@ func (j *Joining) checkListed(ctx context.Context, secretID string, r pkitypes.J
 	if !record.Revoked.IsZero() {
 		return record, 0, pkitypes.ErrSecretRevoked.WithHint("copy the current join secret to every host; to create one, run: holdfast rotate join-secret --out FILE")
 	}
+	if err := j.reviewRemovals(ctx); err != nil {
+		return record, 0, err
+	}
 	removed, err := j.KeptOut(ctx) // as recent as the secret's row
 	for _, k := range removed {
 		if occupies(k.Name, k.PeerURLs, r) {
@@ -93,6 +96,10 @@ func (j *Joining) place(ctx context.Context, r pkitypes.JoinRequest, key []byte)
 	for _, m := range members {
 		if occupies(m.Name, m.PeerURLs, r) && !slices.Contains(silent, memberName(m.ID)) && !(resumes && m.ID == unstarted.ID) {
 			return state.Member{}, nil, placeTaken(m)
+		}
+		// An admin's removal through an earlier release would leave the replacement in the cluster.
+		if old, mixed := membership.VoterBelow(keptOutLevel, m.ID); mixed && m.Name == r.Name {
+			return state.Member{}, nil, state.ErrFeatureLevel.WithHint("upgrade %s, or run `holdfast member remove %x` and then `holdfast member readmit %s`", old.Name, m.ID, shell.Quote(r.Name))
 		}
 	}
 	if resumes {

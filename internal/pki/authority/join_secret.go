@@ -54,9 +54,16 @@ func (j *Joining) loadSecret(ctx context.Context, id string, local bool) (r join
 	return r, revision, err
 }
 
-// RegisterSecret records the join secret in this member's file as a credential. It does nothing,
-// and needs no quorum, if the secret is already recorded or revoked.
+// RegisterSecret records the join secret in this member's file as a credential. It never revives a
+// revoked secret. It also records the removals that the secret must not undo.
 func (j *Joining) RegisterSecret(ctx context.Context, id string) error {
+	if err := j.registerOnce(ctx, id); err != nil {
+		return err
+	}
+	return j.reviewRemovals(ctx)
+}
+
+func (j *Joining) registerOnce(ctx context.Context, id string) error {
 	for _, local := range []bool{true, false} {
 		if _, revision, err := j.loadSecret(ctx, id, local); err != nil || revision != 0 {
 			return err
@@ -77,9 +84,25 @@ func (j *Joining) SecretRevoked(ctx context.Context, id string) (bool, error) {
 
 func (j *Joining) now() time.Time { return j.o.Now().UTC().Truncate(time.Second) }
 
+// refuseSigning rejects a revocation that would not end all access. ends reports whether the
+// revocation covers a secret.
+func (j *Joining) refuseSigning(ctx context.Context, ends func(id string) bool) error {
+	if j.o.SigningSecret == nil {
+		return nil
+	}
+	id, err := j.o.SigningSecret(ctx)
+	if err == nil && id != "" && ends(id) {
+		return pkitypes.ErrSecretSigns
+	}
+	return err
+}
+
 // RevokeSecret revokes a join secret. It does not remove the members that joined with it.
 func (j *Joining) RevokeSecret(ctx context.Context, who policy.Principal, id string) error {
 	if err := j.Administer(who, policy.JoinManage, actionSecretRevoke, auditedID(id)); err != nil {
+		return err
+	}
+	if err := j.refuseSigning(ctx, func(other string) bool { return other == id }); err != nil {
 		return err
 	}
 	for {
@@ -101,6 +124,9 @@ func (j *Joining) RevokeSecret(ctx context.Context, who policy.Principal, id str
 // transaction. Repeating the call changes nothing.
 func (j *Joining) RotateSecret(ctx context.Context, who policy.Principal, id string) (pkitypes.JoinSecretRotation, error) {
 	if err := j.Administer(who, policy.JoinManage, "join secret rotate", auditedID(id)); err != nil {
+		return pkitypes.JoinSecretRotation{}, err
+	}
+	if err := j.refuseSigning(ctx, func(other string) bool { return other != id }); err != nil {
 		return pkitypes.JoinSecretRotation{}, err
 	}
 	for {

@@ -1,6 +1,7 @@
 package authority
 
 import (
+	"context"
 	"errors"
 	"slices"
 	"testing"
@@ -8,6 +9,7 @@ import (
 	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/security/policy"
+	"holdfast.dev/holdfast/internal/store/state"
 )
 
 const firstSecret, secondSecret = "1111111111111111", "2222222222222222"
@@ -119,4 +121,41 @@ func TestRevokedMemberStaysOut(t *testing.T) {
 			h.wantAdmission(firstSecret, r, want)
 		})
 	}
+}
+
+func TestNoRevokedJoinSecretSignsBackups(t *testing.T) {
+	h, ctx := newListedCluster(t), t.Context()
+	h.check(h.Joining.RegisterSecret(ctx, firstSecret))
+	for i, want := range []error{pkitypes.ErrSecretSigns, nil} {
+		h.Joining.o.SigningSecret = func(context.Context) (string, error) { return []string{firstSecret, ""}[i], nil }
+		_, rotate := h.Joining.RotateSecret(ctx, h.admin, secondSecret)
+		if revoke := h.Joining.RevokeSecret(ctx, h.admin, firstSecret); !errors.Is(rotate, want) || !errors.Is(revoke, want) {
+			t.Errorf("rotation: %v, revocation: %v; want %v", rotate, revoke, want)
+		}
+	}
+}
+
+func TestRemovalThroughEarlierReleaseKeepsOut(t *testing.T) {
+	h, ctx := newListedCluster(t), t.Context()
+	b := h.wantAdmission(firstSecret, h.listed("b", "127.0.0.2"), nil)
+	h.check(h.Joining.space.Write(ctx, []byte(removalReviewKey), []byte("{}"))) // as below keptOutLevel
+	h.o.Core.Membership.BeforeRemoval = nil
+	_, err := h.o.Core.Membership.MemberRemove(ctx, h.admin, b.Member)
+	h.check(errors.Join(err, h.Removals.revokeRemoved(ctx)))
+	h.wantAdmission(firstSecret, h.listed("b", "127.0.0.3"), pkitypes.ErrKeptOut)
+	_, err = h.Joining.Readmit(ctx, h.admin, "b")
+	h.check(err)
+	h.wantAdmission(firstSecret, h.listed("b", "127.0.0.3"), nil)
+}
+
+func TestKeepOutRemovesAdmittedReplacement(t *testing.T) {
+	h, ctx := newListedCluster(t), t.Context()
+	r := h.listed("b", "127.0.0.2")
+	next := h.wantAdmission(firstSecret, r, nil)
+	_, err := h.o.Core.Membership.MemberUpdate(ctx, h.o.System, h.o.Member, []string{state.SuccessorURL(next.Member)})
+	h.check(errors.Join(err, h.Joining.KeepOut(ctx, h.admin, h.o.Member)))
+	if !slices.Contains(h.o.Core.RemovedMembers(), next.Member) {
+		t.Error("the replacement is still a member")
+	}
+	h.wantAdmission(firstSecret, r, pkitypes.ErrKeptOut)
 }

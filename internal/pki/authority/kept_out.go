@@ -48,6 +48,9 @@ func (b *base) keptOutRows(ctx context.Context, who policy.Principal, ids ...str
 			continue
 		}
 		k := pkitypes.KeptOut{Member: memberName(m.ID), PeerURLs: m.PeerURLs, At: b.o.Now().UTC().Truncate(time.Second), By: who.String()}
+		if next, ok := successorOf(members, m.ID); ok { // it has taken over the address
+			k.PeerURLs = next.PeerURLs
+		}
 		if k.Name, err = b.nameOfMember(ctx, m); err != nil {
 			return nil, err
 		}
@@ -81,13 +84,37 @@ func evictedMembers(n *CA, targets []revocationTarget, reason int) (ids []string
 	return ids
 }
 
-// KeepOut records that who is about to remove a member. It implements core.Membership.BeforeRemoval.
+// KeepOut records that who is about to remove a member, and removes a replacement that has already
+// been admitted. It implements core.Membership.BeforeRemoval.
 func (j *Joining) KeepOut(ctx context.Context, who policy.Principal, member uint64) error {
+	if who.Kind() == policy.System {
+		return j.reviewRemovals(ctx, memberName(member))
+	}
 	rows, err := j.keptOutRows(ctx, who, memberName(member))
 	if err != nil || len(rows) == 0 {
 		return err
 	}
-	return committed(j.commit(ctx, who, nil, rows...))
+	if err := committed(j.commit(ctx, who, nil, rows...)); err != nil {
+		return err
+	}
+	members, err := j.o.Core.Membership.Members(ctx, j.o.System, true) // bind rejects a later replacement
+	if next, ok := successorOf(members, member); ok {
+		_, err = j.o.Core.Membership.MemberRemove(ctx, j.o.System, next.ID)
+	}
+	return err
+}
+
+// successorOf returns the learner that was added to replace the member id.
+func successorOf(members []state.Member, id uint64) (state.Member, bool) {
+	for _, next := range members {
+		replaced := func(m state.Member) bool {
+			return m.ID == id && slices.Contains(m.PeerURLs, state.SuccessorURL(next.ID))
+		}
+		if next.Learner && slices.ContainsFunc(members, replaced) {
+			return next, true
+		}
+	}
+	return state.Member{}, false
 }
 
 // KeptOut lists the members that an admin has removed and not readmitted. It reads this member's
@@ -103,6 +130,9 @@ func (j *Joining) KeptOut(ctx context.Context) (list []pkitypes.KeptOut, err err
 // Readmit lets the join secret admit a name again, and reports whether the name was kept out.
 func (j *Joining) Readmit(ctx context.Context, who policy.Principal, name string) (bool, error) {
 	if err := j.Administer(who, policy.JoinManage, "member readmit", fmt.Sprintf("%.255s", name)); err != nil {
+		return false, err
+	}
+	if err := j.reviewRemovals(ctx); err != nil { // a later review would undo the readmission
 		return false, err
 	}
 	kv, err := j.space.Get(ctx, keptOutKey(name), false)

@@ -78,7 +78,7 @@ func Kinds() []Kind {
 		{Prefix: "request/"}, {Prefix: "acme/order/"}, {Prefix: "acme/nonce/"},
 
 		// These rows describe the original cluster or its members, all of which are treated as removed.
-		{Prefix: "pin/"}, {Prefix: "adopted/"}, {Prefix: "key-slot/"}, {Prefix: "rotation/removed"},
+		{Prefix: "pin/"}, {Prefix: "adopted/"}, {Prefix: "key-slot/"}, {Prefix: "rotation/removed"}, {Prefix: "removals-reviewed"},
 
 		// The first entry of the new cluster deletes join tokens, request tokens and cfssl auth keys.
 		{Prefix: "token/"},

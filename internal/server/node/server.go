@@ -74,6 +74,7 @@ func (n *Node) openAuthority(context.Context) error {
 	o.Credentials = append(acme.CredentialRows(), subjects.TokenCredentials(n.Core, member.Self))
 	o.Discovery = func(ctx context.Context) (*pkitypes.Discovery, error) { return memberagent.Describe(ctx, n.Member) }
 	o.ACMEClients = func(ctx context.Context) ([]string, error) { return n.Renewal.ACME.Clients(ctx) }
+	o.SigningSecret = n.Backups.SigningSecret
 	n.Authority = authority.New(o)
 	n.Core.Membership.BeforeRemoval = n.Authority.Joining.KeepOut
 	n.Renewal.ACME = acme.New(acme.Options{

@@ -55,8 +55,8 @@ type Membership struct {
 	strict       bool          // reject changes that leave too few started or connected members
 	pilot        *pilot        // if nil, membership follows etcd's rules
 
-	// BeforeRemoval, if not nil, is called when a removal has passed its checks and is about to be
-	// proposed, unless it completes a replacement. It must be set before the member serves requests.
+	// BeforeRemoval, if not nil, is called when MemberRemove has passed its checks, and may change
+	// the membership itself. It must be set before the member serves requests.
 	BeforeRemoval func(ctx context.Context, who policy.Principal, id uint64) error
 }
 
@@ -97,10 +97,29 @@ func (m *Membership) MemberAdd(ctx context.Context, who policy.Principal, peerUR
 
 // MemberRemove permanently removes a member.
 func (m *Membership) MemberRemove(ctx context.Context, who policy.Principal, id uint64) ([]state.Member, error) {
+	return m.removeAfter(ctx, who, id, m.BeforeRemoval)
+}
+
+// removeAfter removes a member. If the removal passes its checks, it first calls before, which may
+// be nil.
+func (m *Membership) removeAfter(ctx context.Context, who policy.Principal, id uint64, before func(context.Context, policy.Principal, uint64) error) ([]state.Member, error) {
 	if err := m.beginConf(who, policy.MemberRemove, fmt.Sprintf("member %x", id)); err != nil {
 		return nil, err
 	}
-	return m.changeMembers(ctx, who, replica.Remove, state.ConfChange{Op: state.ConfRemove, Member: state.Member{ID: id}})
+	change := state.ConfChange{Op: state.ConfRemove, Member: state.Member{ID: id}}
+	if before != nil {
+		ctx, cancel := context.WithTimeout(ctx, m.timeout)
+		defer cancel()
+		start := m.clock()
+		err := m.checkChange(ctx, who, change, m.strict)
+		if err == nil {
+			err = before(ctx, who, id)
+		}
+		if err != nil {
+			return nil, m.confError(ctx, err, start)
+		}
+	}
+	return m.changeMembers(ctx, who, replica.Remove, change)
 }
 
 // MemberUpdate changes a member's peer URLs.
@@ -290,24 +309,20 @@ func (m *Membership) proposeChange(ctx context.Context, who policy.Principal, ki
 	}
 }
 
+func (m *Membership) checkChange(ctx context.Context, who policy.Principal, change state.ConfChange, checkHealth bool) error {
+	if err := m.checkConf(ctx, who, change); err != nil || !checkHealth {
+		return err
+	}
+	g := m.acquire()
+	defer g.release()
+	return m.checkHealthy(g.machine, change)
+}
+
 func (m *Membership) changeOnce(ctx context.Context, who policy.Principal, kind replica.ChangeKind, change state.ConfChange, checkHealth bool) error {
-	if err := m.checkConf(ctx, who, change); err != nil {
+	if err := m.checkChange(ctx, who, change, checkHealth); err != nil {
 		return err
 	}
 	command := m.command(who, change)
-	if checkHealth {
-		g := m.acquire()
-		err := m.checkHealthy(g.machine, change)
-		g.release()
-		if err != nil {
-			return err
-		}
-	}
-	if change.Op == state.ConfRemove && m.BeforeRemoval != nil && !hasSuccessor(m.memberList(), change.Member.ID) {
-		if err := m.BeforeRemoval(ctx, who, change.Member.ID); err != nil {
-			return err
-		}
-	}
 	command.Proposal = m.proposals.next()
 	data, err := state.EncodeConf(command)
 	if err != nil {

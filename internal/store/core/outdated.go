@@ -11,10 +11,15 @@ const backupLevel uint32 = 3
 // outdated leader. The except parameter specifies a member ID to ignore. ok is false if no voter is
 // outdated.
 func (b *base) Outdated(except uint64) (member state.Member, ok bool) {
+	return b.VoterBelow(backupLevel, except)
+}
+
+// VoterBelow is like Outdated for the feature level want.
+func (b *base) VoterBelow(want uint32, except uint64) (member state.Member, ok bool) {
 	g := b.acquire()
 	defer g.release()
 	for _, m := range g.machine.Members() {
-		if level := g.machine.MemberLevel(m.ID); m.ID != except && !m.Learner && level > 0 && level < backupLevel { // level 0 means that the member has not started yet
+		if level := g.machine.MemberLevel(m.ID); m.ID != except && !m.Learner && level > 0 && level < want { // level 0 means that the member has not started yet
 			return m, true
 		}
 	}

@@ -41,14 +41,6 @@ func replacedBy(members []state.Member, successor uint64) (state.Member, bool) {
 	return members[i], true
 }
 
-// hasSuccessor reports whether one of members was added to replace the member id.
-func hasSuccessor(members []state.Member, id uint64) bool {
-	return slices.ContainsFunc(members, func(m state.Member) bool {
-		old, ok := replacedBy(members, m.ID)
-		return ok && old.ID == id
-	})
-}
-
 // IsReplacement reports whether a member was added to replace a lost member.
 func (m *Membership) IsReplacement(id uint64) bool {
 	_, ok := replacedBy(m.memberList(), id)
@@ -169,7 +161,7 @@ func (m *Membership) promoteAndReplace(ctx context.Context, who policy.Principal
 		if err := m.checkEncryptionRetained(old.ID); err != nil {
 			return nil, err
 		}
-		if _, err := m.MemberRemove(ctx, who, old.ID); err != nil {
+		if _, err := m.removeAfter(ctx, who, old.ID, nil); err != nil {
 			return nil, err
 		}
 	}
