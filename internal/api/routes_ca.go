@@ -34,13 +34,13 @@ var (
 		"Returns the trust bundle for the issuer of the caller's certificate.", noCA)
 	ShowACME = get[None, pkitypes.ACMEAnswer]("ShowACME", "ca/authorities/{name}/acme", Server, readCAs,
 		"Returns the ACME settings and directories of a CA.", noCA)
-	SetACME = post[pkitypes.ACMESettings, pkitypes.ACMEAnswer]("SetACME", "ca/authorities/{name}/acme", Server, manageCA,
+	SetACME = post[admintypes.ACMEBody, pkitypes.ACMEAnswer]("SetACME", "ca/authorities/{name}/acme", Server, manageCA,
 		"Replaces the ACME settings of a CA.", noCA)
 	CreateACMEKey = post[None, pkitypes.ACMEKey]("CreateACMEKey", "ca/authorities/{name}/acme/keys", Server, manageCA,
 		"Creates a key for ACME's external account binding.", noCA)
 	ShowEST = get[None, admintypes.ESTAnswer]("ShowEST", "ca/authorities/{name}/est", Server, readCAs,
 		"Returns the EST settings and addresses of a CA.")
-	SetEST = post[pkitypes.ESTSettings, admintypes.ESTAnswer]("SetEST", "ca/authorities/{name}/est", Server, manageCA,
+	SetEST = post[admintypes.ESTBody, admintypes.ESTAnswer]("SetEST", "ca/authorities/{name}/est", Server, manageCA,
 		"Replaces the EST settings of a CA.")
 	ClusterRotation = get[RotationQuery, pkitypes.Rotation]("ClusterRotation", "ca/rotation", Server, readCAs,
 		"Reports on the rotation of the cluster CA.")

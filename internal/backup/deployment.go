@@ -127,7 +127,7 @@ func (s *Service) seedSchedule(ctx context.Context, d deployment, to string) err
 	if err := cmp.Or(CheckConfigured(to), s.KeepRootKey(ctx)); err != nil { // the first backup must include the key
 		return err
 	}
-	_, err := s.putSchedule(ctx, s.o.System, to, false, func(have stored) (want draft, err error) {
+	_, err := s.putSchedule(ctx, s.o.System, to, false, false, func(have stored) (want draft, err error) {
 		if have.view != nil {
 			return want, errScheduleContended
 		}

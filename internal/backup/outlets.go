@@ -110,7 +110,7 @@ var errNoRecipient = fault.New(fault.NotFound, "the backup schedule has no such 
 // RemoveRecipient removes one recipient from the schedule, unless no other key could decrypt the
 // backups. id is its credential ID without the kind. overSocket is as in ScheduleRequest.
 func (s *Service) RemoveRecipient(ctx context.Context, who policy.Principal, id string, overSocket bool) error {
-	_, err := s.putSchedule(ctx, who, "", overSocket, func(have stored) (draft, error) {
+	_, err := s.putSchedule(ctx, who, "", overSocket, false, func(have stored) (draft, error) {
 		matches := func(r string) bool { return recipientID(r) == id }
 		if have.view == nil || !slices.ContainsFunc(have.view.Recipients, matches) {
 			return draft{}, errNoRecipient

@@ -67,7 +67,7 @@ func (s *Service) SetSchedule(ctx context.Context, who policy.Principal, r backu
 	if r.To == "" {
 		err = s.removeSchedule(ctx, who)
 	} else {
-		_, err = s.putSchedule(ctx, who, r.To, r.OverSocket, func(have stored) (draft, error) { return replacement(r, have) })
+		_, err = s.putSchedule(ctx, who, r.To, r.OverSocket, false, func(have stored) (draft, error) { return replacement(r, have) })
 	}
 	if err != nil {
 		return nil, err
@@ -112,14 +112,18 @@ type draft struct {
 	// keepImplied is true if the request sets a new destination without specifying a retention
 	// period.
 	keepImplied bool
+	shortenFrom int64 // see backuptypes.ScheduleChange
 }
 
 // putSchedule applies edit to the stored schedule and stores the result. If another request changes
 // the schedule concurrently, putSchedule retries with the new schedule.
-func (s *Service) putSchedule(ctx context.Context, who policy.Principal, to string, overSocket bool, edit func(stored) (draft, error)) (*backuptypes.ScheduleResult, error) {
+func (s *Service) putSchedule(ctx context.Context, who policy.Principal, to string, overSocket, dryRun bool, edit func(stored) (draft, error)) (*backuptypes.ScheduleResult, error) {
 	subject := fmt.Sprintf("to %q", to)
 	if to == "" {
 		subject = "to the same destination"
+	}
+	if dryRun {
+		subject += " (dry run)"
 	}
 	if err := s.allow(who, policy.BackupManage, actionSchedule, subject); err != nil {
 		return nil, err
@@ -149,6 +153,9 @@ func (s *Service) putSchedule(ctx context.Context, who policy.Principal, to stri
 		report, err := s.checkDraft(ctx, want)
 		if err != nil {
 			return nil, err
+		}
+		if dryRun {
+			return &backuptypes.ScheduleResult{Previous: have.view, Destination: report}, nil
 		}
 		if done, err := s.writeSchedule(ctx, who, have, want); err != nil {
 			return nil, err

@@ -18,9 +18,14 @@ import (
 
 // ChangeSchedule applies c to the stored schedule.
 func (s *Service) ChangeSchedule(ctx context.Context, who policy.Principal, c backuptypes.ScheduleChange) (*backuptypes.ScheduleResult, error) {
-	result, err := s.putSchedule(ctx, who, c.To, c.OverSocket, func(have stored) (d draft, err error) {
+	result, err := s.putSchedule(ctx, who, c.To, c.OverSocket, c.DryRun, func(have stored) (d draft, err error) {
 		if d.view, err = ApplyChange(c, have.view); err != nil {
 			return d, err
+		}
+		if d.shortenFrom = c.ShortenFrom; c.KeepExisting {
+			if d.view.Keep, err = s.retain(ctx, c, have.view, d.view.Keep); err != nil {
+				return d, err
+			}
 		}
 		from := ""
 		if have.view != nil {
@@ -47,6 +52,27 @@ func (s *Service) ChangeSchedule(ctx context.Context, who policy.Principal, c ba
 	}
 	result.Status = *status
 	return result, nil
+}
+
+var errShortened = fault.New(fault.Conflict, "a shorter retention period deletes backups")
+
+// retain returns the retention period for a change that must not shorten it unasked. If a restore
+// has removed the schedule, the period of that schedule counts.
+func (s *Service) retain(ctx context.Context, c backuptypes.ScheduleChange, have *backuptypes.ScheduleView, keep int64) (int64, error) {
+	if have == nil {
+		var d deployment
+		if _, err := s.space.Load(ctx, []byte(DeploymentRow), false, &d); err != nil || d.Previous == nil {
+			return keep, err
+		}
+		have = d.Previous.view()
+	}
+	switch {
+	case c.Keep == nil:
+		return max(keep, have.Keep), nil
+	case keep < have.Keep && c.ShortenFrom != have.Keep:
+		return 0, errShortened.WithHint("to confirm that, add shorten-from: %s", backuptypes.DurationText(have.Keep))
+	}
+	return keep, nil
 }
 
 var errNoSchedule = fault.New(fault.NotFound, "there is no backup schedule to change").
@@ -136,7 +162,7 @@ func (s *Service) checkDraft(ctx context.Context, want draft) (*backuptypes.Dest
 	}
 	switch {
 	case err == nil && want.keepImplied:
-		return report, s.checkImpliedKeep(ctx, store, schedule.Keep)
+		return report, s.checkImpliedKeep(ctx, store, max(schedule.Keep, duration(want.shortenFrom)))
 	case err != nil && errors.Is(context.Cause(ctx), blobstore.ErrNoAnswer):
 		return nil, blobstore.ErrNoAnswer.WithHint("no response within %s", probeWait)
 	case err != nil && !errors.As(err, new(*fault.Error)):

@@ -13,6 +13,7 @@ import (
 	"holdfast.dev/holdfast/internal/backup/backupfile"
 	"holdfast.dev/holdfast/internal/backup/blobstore"
 	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
 func days(n int64) *int64 { return new(n * 24 * 3600) }
@@ -146,5 +147,32 @@ func TestEarlierCommandDoesNotResetKeep(t *testing.T) {
 	r.Keep = *days(30)
 	if s, err := l.SetSchedule(t.Context(), l.o.System, r); err != nil || s.Schedule.Keep != r.Keep {
 		t.Errorf("with --keep 30d: %v", err)
+	}
+}
+
+func TestDeclaredScheduleKeepsTheRetentionPeriod(t *testing.T) {
+	t.Parallel()
+	seed, _ := seeder(t)
+	l, ctx := emptyLeader(t), t.Context()
+	to, long := seed(l).Schedule.To, 3*DefaultKeep
+	testkit.Check(t, l.removeSchedule(ctx, l.o.System))
+	testkit.Check(t, l.space.Store(ctx, []byte(DeploymentRow), deployment{Previous: &Schedule{Keep: long}})) // as after a restore
+	short := new(seconds(DefaultKeep))
+	for i, step := range []struct {
+		change backuptypes.ScheduleChange
+		err    error
+		keep   time.Duration
+	}{
+		{backuptypes.ScheduleChange{To: to, Keep: short}, errShortened, 0},
+		{backuptypes.ScheduleChange{To: to}, nil, long},
+		{backuptypes.ScheduleChange{Keep: short, ShortenFrom: seconds(2 * DefaultKeep)}, errShortened, 0},
+		{backuptypes.ScheduleChange{Keep: short, ShortenFrom: seconds(long), DryRun: true}, nil, long},
+		{backuptypes.ScheduleChange{Keep: short, ShortenFrom: seconds(long)}, nil, DefaultKeep},
+	} {
+		step.change.KeepExisting = true
+		got, err := l.ChangeSchedule(ctx, l.o.System, step.change)
+		if !errors.Is(err, step.err) || err == nil && got.Schedule.Keep != seconds(step.keep) {
+			t.Fatalf("step %d: got %+v (%v), want a period of %s (%v)", i, got, err, step.keep, step.err)
+		}
 	}
 }

@@ -2,6 +2,8 @@ package e2e
 
 import (
 	"encoding/json"
+	"net/http"
+	"net/http/httptest"
 	"os"
 	"path/filepath"
 	"strings"
@@ -63,6 +65,11 @@ func TestApplyOnAllHostsConvergesAndRevivesNothing(t *testing.T) {
 	file := applyFile + "backup: {keep: 30d, to: " + h.Path("backups") + "}\n"
 	applyText(t, h, file, 3, "--check")
 	applyText(t, h, strings.Replace(file, "keep: 30d", "keep: 1s", 1), 1)
+	testkit.Check(t, os.WriteFile(h.Path("plain"), nil, 0o600))
+	applyText(t, h, applyFile+"backup: {to: "+h.Path("plain", "backups")+"}\n", 1)
+	issuer := httptest.NewTLSServer(http.NotFoundHandler())
+	defer issuer.Close()
+	applyText(t, h, applyFile+"  down: {ca: web, ttl: 1d, oidc: {issuer: '"+issuer.URL+"', audience: a, claims: {sub: b}}}\n", 1)
 	if got := strings.TrimSpace(h.Must("apply", "--export")); got != "{}" {
 		t.Fatalf("a check or an invalid file has created %s", got)
 	}
@@ -137,4 +144,33 @@ func TestStatusReportsDeclaredGrantUntilItIsRenewed(t *testing.T) {
 	applyText(t, h, applyFile, 0)
 	h.Retry("status")
 	h.Must("ca", "renew", h.Path("tls"))
+}
+
+func TestApplyKeepsWhatAnAdminWithdrew(t *testing.T) {
+	t.Parallel()
+	h := clustertest.Start(t, clustertest.Server, 1).Admin
+	applyText(t, h, applyFile, 0)
+	h.Must("access", "add", "shop", "--update", "--etcd-ro", "/shop/")
+	h.Must("ca", "acme", "web", "--off")
+	h.Must("ca", "est", "web", "--off")
+	applyText(t, h, h.Must("apply", "--export"), 0)
+	if r := applyText(t, h, applyFile, 3); r.Changed || len(r.Skipped) != 3 {
+		t.Errorf("got %+v, want three skipped entries", r)
+	}
+	status, body, err := h.Request(clustertest.Client, "POST /holdfast/v1/access/add",
+		`{"name":"shop","rules":[{"space":"etcd","name":"/shop/","prefix":true,"access":"write"}],"update":true,"declared":true}`)
+	if !strings.Contains(body, "withdrawn") {
+		t.Errorf("an outdated plan got %d %s (%v), want a refusal", status, body, err)
+	}
+	h.Must("access", "add", "shop", "--update", "--etcd-rw", "/shop/")
+	applyText(t, h, "subjects: {shop: {etcd-rw: [/shop/, /new/]}}", 0)
+
+	// A removal by an earlier release leaves only such a revocation.
+	h.Must("ca", "issue", "client", "--name", "former", "--out", h.Path("former"))
+	h.Must("ca", "revoke", "client", "--name", "former", "--reason", "privilegeWithdrawn")
+	applyText(t, h, "subjects: {former: {discover: true}}", 3)
+
+	if r := applyText(t, h, "subjects: {pods: {absent: true}}", 0); !r.Changed {
+		t.Error("an absent name has kept its grant")
+	}
 }

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"slices"
 	"strconv"
+	"strings"
 	"time"
 
 	"holdfast.dev/holdfast/internal/api/pkitypes"
@@ -83,6 +84,44 @@ func (p Permissions) Without(other Permissions) []string {
 	return slices.DeleteFunc(p.Lines(), func(line string) bool { return slices.Contains(shared, line) })
 }
 
+// Gains names the roles, and the targets of rules, for which p can allow more than before does. The
+// members store digests of these texts.
+func (p Permissions) Gains(before Permissions) (list []string) {
+	for _, role := range p.Roles {
+		if !slices.Contains(before.Roles, role) {
+			list = append(list, "role "+role)
+		}
+	}
+	for _, r := range slices.Concat(p.Rules, before.Rules) {
+		if p.level(r) > before.level(r) || !slices.Contains(p.Rules, r) && before.overrides(r) {
+			target := fmt.Sprintf("%s %q", r.Space, r.Name)
+			if r.Prefix {
+				target += "*"
+			}
+			list = append(list, target)
+		}
+	}
+	slices.Sort(list)
+	return slices.Compact(list)
+}
+
+// level ranks the access that the rule for the target of r gives, from 0 for none.
+func (p Permissions) level(r Rule) int {
+	for _, own := range p.Rules {
+		if own.Space == r.Space && own.Name == r.Name && own.Prefix == r.Prefix {
+			return 1 + slices.Index([]string{"read", "list", "write"}, own.Access)
+		}
+	}
+	return 0
+}
+
+// overrides reports whether r can restrict access, because Consul applies the most specific rule.
+func (p Permissions) overrides(r Rule) bool {
+	return r.Access == "deny" || r.Space != "etcd" && slices.ContainsFunc(p.Rules, func(wider Rule) bool {
+		return wider.Space == r.Space && wider.Prefix && strings.HasPrefix(r.Name, wider.Name) && p.level(wider) > p.level(r)
+	})
+}
+
 // Identity is a person or program that has access to the cluster. Its kind and name identify it
 // together.
 type Identity struct {
@@ -128,6 +167,8 @@ type AccessList struct {
 	Unlisted    []string     `json:"unlistedMembers,omitempty"`
 	// Removed lists the names that have ever been removed. It is set only on request.
 	Removed []string `json:"removed,omitempty"`
+	// Withdrawn identifies the permissions and settings that were taken away by hand. It is set with Removed.
+	Withdrawn []string `json:"withdrawn,omitempty"`
 }
 
 // AdminGroup is a group on a member's host whose users are admins on its admin socket.
@@ -158,7 +199,8 @@ type AccessAdd struct {
 	Adopt  bool `json:"adopt,omitempty"`  // accept existing credentials with the name
 	Update bool `json:"update,omitempty"` // replace the permissions of an existing subject
 
-	// Declared refuses to create a subject whose name has ever been removed.
+	// Declared refuses to create a subject whose name has ever been removed, and to restore a
+	// permission that was withdrawn by hand.
 	Declared bool `json:"declared,omitempty"`
 	// ConsulToken, if not nil, also gives the subject a token for Consul client agents.
 	ConsulToken *ConsulToken `json:"consulToken,omitempty"`

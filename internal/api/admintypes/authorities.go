@@ -35,6 +35,19 @@ type PolicyBody struct {
 	Policy   certs.Policy `json:"policy"`
 	Revision int64        `json:"revision,omitempty"` // revision of the Info that the policy is based on; 0 skips the check
 	From     string       `json:"from,omitempty"`     // for a dry run, the serial number at which the page starts
+	Declared bool         `json:"declared,omitempty"` // refuse to restore a value that was replaced by hand
+}
+
+// ACMEBody is the request to replace the ACME settings of a CA.
+type ACMEBody struct {
+	pkitypes.ACMESettings
+	Declared bool `json:"declared,omitempty"` // as in PolicyBody
+}
+
+// ESTBody is the request to replace the EST settings of a CA.
+type ESTBody struct {
+	pkitypes.ESTSettings
+	Declared bool `json:"declared,omitempty"` // as in PolicyBody
 }
 
 // EndBody is the request to stop a CA from issuing certificates, or to undo that.

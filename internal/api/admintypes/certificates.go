@@ -83,6 +83,9 @@ type GrantBody struct {
 	Name    string    `json:"name,omitempty"`
 	Expires time.Time `json:"expires,omitzero"` // with Name, an alternative to Life
 
+	// DryRun creates nothing, and tests only the caller's permission and the OIDC issuer.
+	DryRun bool `json:"dryRun,omitempty"`
+
 	// Existing creates nothing, and returns the client's grant if it is usable and has these settings.
 	Existing bool `json:"existing,omitempty"`
 }

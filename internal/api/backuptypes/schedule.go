@@ -93,8 +93,12 @@ type ScheduleChange struct {
 	// MemberCredentials deletes the stored access key, so that each member uses its own.
 	MemberCredentials bool `json:"memberCredentials,omitempty"`
 	// KeepExisting refuses a retention period that would delete the backups of an earlier schedule at
-	// a new destination, even if Keep is set.
+	// a new destination, even if Keep is set. It also refuses to shorten the current period.
 	KeepExisting bool `json:"keepExisting,omitempty"`
+	// ShortenFrom is the retention period that may be shortened despite KeepExisting.
+	ShortenFrom int64 `json:"shortenFrom,omitempty"`
+	// DryRun tests the schedule and its destination, and stores nothing.
+	DryRun bool `json:"dryRun,omitempty"`
 	// OverSocket has the same meaning as in ScheduleRequest.
 	OverSocket bool `json:"-"`
 }

@@ -290,8 +290,8 @@ func TestRowsMoveForward(t *testing.T) {
 			want: rows{"grant/g", `{"revoked":"then","revokedBy":"ann","used":1,"uses":2}`}, skipped: rows{"grant/g", `{"used":1,"uses":2}`},
 		},
 		"later revoked grant that a file can declare": {
-			later: rows{"grant/g", `{"client":true,"revoked":"then"}`, "removed-name/shop", "{}"},
-			want:  rows{"grant/g", `{"client":true,"revoked":"then"}`, "removed-name/shop", "{}"}, skipped: rows{"grant/g", "-", "removed-name/shop", "-"},
+			later: rows{"grant/g", `{"client":true,"revoked":"then"}`, "removed-name/shop", "{}", "withdrawn/subjects.shop/00", "{}"},
+			want:  rows{"grant/g", `{"client":true,"revoked":"then"}`, "removed-name/shop", "{}", "withdrawn/subjects.shop/00", "{}"}, skipped: rows{"grant/g", "-", "removed-name/shop", "-", "withdrawn/subjects.shop/00", "-"},
 		},
 		"narrowed grant": {
 			before:  rows{"grant/g", `{"expires":"2031-01-01T00:00:00Z","limits":1,"oidc":1}`},

@@ -36,7 +36,8 @@ nothing, and several hosts can apply the same file at the same time.
 
 The command removes only entries with "absent: true", and lists what exists but
 is not declared. It never replaces or deletes a CA, and prints no secrets. It
-skips a revoked grant, a removed subject and a disabled CA.
+skips a revoked grant, a removed subject, a disabled CA, and an entry that would
+restore a permission or a CA setting that an admin withdrew by hand.
 
 The exit code is 0 if the cluster matches the file, 1 after an error, and 3 if
 --check finds a difference or an entry is skipped.
@@ -50,6 +51,7 @@ type options struct {
 	target               cmdutil.Target
 	file                 string
 	check, export, watch bool
+	wait                 time.Duration
 }
 
 // NewApply returns the command `holdfast apply`.
@@ -68,6 +70,7 @@ func NewApply() *cobra.Command {
 	f.BoolVar(&o.check, "check", false, "print the difference, and change nothing")
 	f.BoolVar(&o.export, "export", false, "print the current state as a file")
 	f.BoolVar(&o.watch, "watch", false, "keep running: retry until the file is applied, and apply it again when it changes")
+	cmdutil.DurationVar(f, &o.wait, "wait", defaultWait, "how long to wait for a cluster that is starting or unavailable")
 	o.target.AddFlags(cmd)
 	cmdutil.AddResultFlag(cmd)
 	return cmd
@@ -81,9 +84,10 @@ func (o *options) run(cmd *cobra.Command) error {
 		return o.printState(cmd)
 	case o.file == "":
 		return cmdutil.UsageError(errors.New("specify -f FILE or --export"))
-	case o.watch && (o.check || o.file == "-"):
-		return cmdutil.UsageError(errors.New("--watch cannot be combined with --check or with standard input"))
+	case o.watch && (o.check || o.file == "-" || cmd.Flags().Changed("wait")):
+		return cmdutil.UsageError(errors.New("--watch cannot be combined with --check, --wait or standard input"))
 	case o.watch:
+		o.wait = 0 // watch retries by itself, with the newest file
 		return watch(cmd.Context(), o.file, cmd.ErrOrStderr(), func(f *file) error { return o.apply(cmd, f) })
 	}
 	f, err := load(cmd.InOrStdin(), o.file)
@@ -94,7 +98,11 @@ func (o *options) run(cmd *cobra.Command) error {
 }
 
 func (o *options) apply(cmd *cobra.Command, f *file) error {
-	r, err := converge(cmd.Context(), &o.target, f, o.check, cmd.ErrOrStderr())
+	var r *report
+	err := await(cmd.Context(), &o.target, f, o.wait, cmd.ErrOrStderr())
+	if err == nil {
+		r, err = converge(cmd.Context(), &o.target, f, o.check, cmd.ErrOrStderr())
+	}
 	if err != nil && cmd.Context().Err() != nil {
 		err = cmdutil.WithHint(errors.New("interrupted"), "run the command again to complete it")
 	}
@@ -131,6 +139,9 @@ func printItems(w io.Writer, label string, items []item) {
 }
 
 func (o *options) printState(cmd *cobra.Command) error {
+	if cmd.Flags().Changed("wait") {
+		return cmdutil.UsageError(errors.New("--wait requires --file"))
+	}
 	s, err := readState(cmd.Context(), &o.target)
 	if err != nil {
 		return err

@@ -45,7 +45,8 @@ func (p *plan) planBackup(e backupEntry) error {
 		}
 		return nil
 	}
-	c := backuptypes.ScheduleChange{Every: e.Every.seconds(), Log: e.LogEvery.seconds(), Keep: e.Keep.seconds(), KeepExisting: e.ShortenFrom == 0}
+	c := backuptypes.ScheduleChange{Every: e.Every.seconds(), Log: e.LogEvery.seconds(), Keep: e.Keep.seconds(), KeepExisting: true}
+	c.ShortenFrom = int64(time.Duration(e.ShortenFrom) / time.Second)
 	if e.To != "" && (have == nil || strings.TrimRight(e.To, "/") != strings.TrimRight(have.To, "/")) {
 		if blobstore.CheckDestination(e.To) != nil || !blobstore.IsURL(e.To) && !path.IsAbs(e.To) {
 			return at.key("to").errorf("expected s3://BUCKET/PREFIX without credentials, or an absolute path on the members")
@@ -59,13 +60,9 @@ func (p *plan) planBackup(e backupEntry) error {
 	if err := backup.CheckSchedule(want); err != nil {
 		return at.wrap(err)
 	}
-	send := func(ctx context.Context, caller api.Caller) error {
-		_, err := api.ChangeSchedule.Call(ctx, caller, c)
-		if errors.Is(err, backup.ErrKeepNeeded) {
-			return backup.ErrKeepNeeded.WithHint("set a longer keep or, to delete the older backups, set keep and give their retention period as shorten-from")
-		}
-		return err
-	}
+	send := changeSchedule(c)
+	c.DryRun = true
+	p.trials[at.entry()] = changeSchedule(c)
 	switch {
 	case have == nil && p.backups.Recovery.Code == "":
 		return at.errorf("backups need a recovery code; run `holdfast backup recovery create` first")
@@ -77,4 +74,14 @@ func (p *plan) planBackup(e backupEntry) error {
 		p.add(at, update, difference(exportBackup(*have), exportBackup(want)), send)
 	}
 	return nil
+}
+
+func changeSchedule(c backuptypes.ScheduleChange) request {
+	return func(ctx context.Context, caller api.Caller) error {
+		_, err := api.ChangeSchedule.Call(ctx, caller, c)
+		if errors.Is(err, backup.ErrKeepNeeded) {
+			return backup.ErrKeepNeeded.WithHint("set a longer keep or, to delete the older backups, set keep and give their retention period as shorten-from")
+		}
+		return err
+	}
 }

@@ -92,6 +92,9 @@ func (p *plan) planCA(name string, e caEntry) (err error) {
 		return at.key("absent").errorf("apply never deletes a CA; delete the entry, and disable the CA with `holdfast ca end %s`", shell.Quote(name))
 	case exists && !ca.named():
 		return at.errorf("a built-in CA or a previous generation cannot be declared; choose another name")
+	case !exists && p.skipWithdrawn(at, []string{authority.Issuing}, "ca init "+name): // disabled, and then lost in a restore
+		p.issuers[name] = pkitypes.Info{Name: name, Ended: &p.now}
+		return nil
 	case !exists:
 		ca.Policy = certs.DefaultPolicy()
 	}
@@ -109,8 +112,8 @@ func (p *plan) planCA(name string, e caEntry) (err error) {
 		p.skip(at, "the CA is disabled; delete the entry, or run `holdfast ca end %s --undo`", name)
 		return nil
 	default:
-		err = checkFixed(at, exportCA(&ca).Fixed, e.Fixed)
-		p.add(at.key("policy"), update, changes, call(api.SetPolicy.At(name), admintypes.PolicyBody{Policy: policy, Revision: ca.Revision}))
+		send := call(api.SetPolicy.At(name), admintypes.PolicyBody{Policy: policy, Revision: ca.Revision, Declared: true})
+		err = errors.Join(checkFixed(at, exportCA(&ca).Fixed, e.Fixed), p.updateSection(name, "policy", p.cas[name].Policy, policy, changes, send, false))
 	}
 	if err != nil {
 		return err
@@ -119,6 +122,20 @@ func (p *plan) planCA(name string, e caEntry) (err error) {
 		fmt.Fprintf(p.warnings, "note: CA %s needs a certificate: sign the output of `holdfast ca show %[1]s --output csr`, and run `holdfast ca accept`\n", name)
 	}
 	return errors.Join(p.planACME(&ca, e.ACME, changes != nil), p.planEST(&ca, e.EST, changes != nil))
+}
+
+// updateSection adds the step that changes the policy, ACME or EST settings of a CA. opens is true
+// if the new settings admit clients, and so depend on the policy.
+func (p *plan) updateSection(ca, section string, have, want any, changes []string, send request, opens bool) error {
+	at, needs := p.file.at("cas", ca, section), []string{"cas." + ca}
+	if opens {
+		needs = caSteps(ca)
+	}
+	gives, err := authority.NewValues(have, want)
+	if changes != nil && !p.skipWithdrawn(at, gives, "ca "+section+" "+ca) {
+		p.add(at, update, changes, send, needs...)
+	}
+	return at.wrap(err)
 }
 
 // caSteps returns the entries that must be applied before anything opens access to a CA.
@@ -194,6 +211,9 @@ func (p *plan) planACME(ca *caState, e *acmeEntry, newPolicy bool) error {
 		return err
 	}
 	want := pkitypes.ACMESettings{On: e.Enabled, External: e.External, Resolver: e.Resolver, Profiles: e.Profiles}
+	if len(e.Networks) == 0 && at.key("networks").value() != nil {
+		return at.key("networks").errorf("the list is empty; add a network, or delete the key to allow all networks")
+	}
 	for _, network := range e.Networks {
 		if want.Networks = append(want.Networks, network.Masked()); !network.IsValid() {
 			return at.key("networks").errorf("expected networks such as 10.0.0.0/8")
@@ -201,6 +221,10 @@ func (p *plan) planACME(ca *caState, e *acmeEntry, newPolicy bool) error {
 	}
 	if to, err := netip.ParseAddrPort(e.Resolver); e.Resolver != "" && (err != nil || to.Port() == 0) {
 		return at.key("resolver").errorf("expected IP:PORT")
+	}
+	if difference(acmeEntry{}, e) == nil { // keep the restrictions, so that disabling never conflicts with one
+		want = ca.acme
+		want.On = false
 	}
 	changes := difference(exportACME(ca.acme), exportACME(want))
 	if want.On && (changes != nil || newPolicy) {
@@ -210,8 +234,7 @@ func (p *plan) planACME(ca *caState, e *acmeEntry, newPolicy bool) error {
 			}
 		}
 	}
-	p.add(at, update, changes, call(api.SetACME.At(ca.Name), want), caSteps(ca.Name)...)
-	return nil
+	return p.updateSection(ca.Name, "acme", ca.acme, want, changes, call(api.SetACME.At(ca.Name), admintypes.ACMEBody{ACMESettings: want, Declared: true}), want.On)
 }
 
 func (p *plan) planEST(ca *caState, e *estEntry, newPolicy bool) error {
@@ -227,8 +250,7 @@ func (p *plan) planEST(ca *caState, e *estEntry, newPolicy bool) error {
 		return at.key("profile").errorf("expected one of the CA's profiles: %s", strings.Join(ca.Policy.Profiles, ", "))
 	}
 	changes := difference(estEntry{ca.est.On, ca.est.Profile}, estEntry{want.On, want.Profile})
-	p.add(at, update, changes, call(api.SetEST.At(ca.Name), want), caSteps(ca.Name)...)
-	return nil
+	return p.updateSection(ca.Name, "est", ca.est, want, changes, call(api.SetEST.At(ca.Name), admintypes.ESTBody{ESTSettings: want, Declared: true}), want.On)
 }
 
 // checkEnabled returns an error if a section is present, but does not say whether it is enabled.

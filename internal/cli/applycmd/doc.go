@@ -6,5 +6,5 @@
 // concurrent run need no special handling.
 //
 // The plan avoids duplicate grants and revived access, but it can be outdated, so the members also
-// enforce both rules; see admintypes.GrantBody.Name and admintypes.AccessAdd.Declared.
+// enforce both rules; see admintypes.GrantBody.Name and authority.WithDeclared.
 package applycmd

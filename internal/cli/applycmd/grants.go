@@ -3,7 +3,6 @@ package applycmd
 import (
 	"cmp"
 	"fmt"
-	"slices"
 	"strings"
 	"time"
 
@@ -94,6 +93,8 @@ func (p *plan) grantRequest(name string, e grantEntry) (r authority.GrantRequest
 		return r, at.errorf("state the lifetime of the grant with either ttl or expires")
 	case e.Client == (e.OIDC != nil):
 		return r, at.errorf("specify either client: true or oidc; a grant with a secret cannot be declared, so create it with `holdfast ca grant`")
+	case e.Uses == 0 && at.key("uses").value() != nil:
+		return r, at.key("uses").errorf("expected a positive number; delete the key to allow any number of certificates")
 	case p.file.Subjects[r.To].Absent:
 		return r, at.errorf("the holder of the grant is marked as absent; also mark the grant as absent")
 	}
@@ -130,10 +131,8 @@ func (p *plan) planGrant(name string, e grantEntry) error {
 		p.skip(at, "the grant was revoked on %s; mark it as absent, or give it another name", old.Revoked.UTC().Format(time.DateOnly))
 	case !exists && p.removed(r.To):
 		p.skip(at, "its holder %s was removed; mark the grant as absent, or add the holder again with `holdfast access add`", r.To)
-	case !exists && slices.ContainsFunc(p.skipped, func(i item) bool { return i.Entry == "subjects."+r.To }):
-		p.skip(at, "its holder %s was skipped", r.To)
-	case e.CA == authority.ClientCA && !p.hasSubject(r.To):
-		return at.errorf("the holder of a grant of the CA client must be a subject; declare it under subjects, or correct the key to")
+	case e.CA == authority.ClientCA && p.kindOf(r.To) != authority.ClientCA:
+		return at.errorf("the holder of a grant of the CA client must be a subject with client certificates; declare it under subjects, or correct the key to")
 	case ca.Ended != nil:
 		p.skip(at, "CA %s is disabled; mark the grant as absent", ca.Name)
 	case ca.Waiting:
@@ -146,10 +145,12 @@ func (p *plan) planGrant(name string, e grantEntry) error {
 	return nil
 }
 
-// hasSubject reports whether a subject is declared or exists.
-func (p *plan) hasSubject(name string) bool {
-	_, declared := p.file.Subjects[name]
-	return declared || slices.ContainsFunc(p.access.Identities, func(i admintypes.Identity) bool { return i.Managed && i.Name == name })
+// kindOf returns the kind of a subject that exists or is declared, or "".
+func (p *plan) kindOf(name string) string {
+	if have := p.subject(name); have != nil {
+		return have.Kind
+	}
+	return p.kinds[name]
 }
 
 // putGrant adds the step that creates or updates a grant.
@@ -179,5 +180,7 @@ func (p *plan) putGrant(at position, r authority.GrantRequest, ca *pkitypes.Info
 	}
 	body := admintypes.GrantBody{Name: r.Name, To: r.To, Client: r.Client, OIDC: r.OIDC, Limits: r.Limits, Life: certs.Duration(r.Life), Expires: r.Expires, Uses: r.Uses}
 	p.add(at, action, changes, call(api.CreateGrant.At(r.Authority), body), append(caSteps(r.Authority), "subjects."+r.To)...)
+	body.DryRun = true
+	p.trials[at.entry()] = call(api.CreateGrant.At(r.Authority), body)
 	return nil
 }

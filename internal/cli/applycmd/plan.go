@@ -7,10 +7,12 @@ import (
 	"fmt"
 	"io"
 	"slices"
+	"strings"
 
 	"holdfast.dev/holdfast/internal/api"
 	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/cli/cmdutil"
+	"holdfast.dev/holdfast/internal/pki/authority"
 )
 
 // item is one line of a report, with the lines below it.
@@ -60,13 +62,15 @@ type plan struct {
 
 	steps   []step
 	skipped []item
+	trials  map[string]request       // by entry, the dry run of a step that only a member can validate
 	issuers map[string]pkitypes.Info // the CAs after the steps
+	kinds   map[string]string        // of the declared subjects
 	holders map[[2]string]string     // the active client grants after the steps, by CA and holder
 }
 
 // newPlan validates the whole file against s, and returns the errors of all its entries.
 func newPlan(f *file, s *state, warnings io.Writer) (*plan, error) {
-	p := &plan{state: s, file: f, warnings: warnings, skipped: []item{}, issuers: map[string]pkitypes.Info{}}
+	p := &plan{state: s, file: f, warnings: warnings, skipped: []item{}, kinds: map[string]string{}, trials: map[string]request{}, issuers: map[string]pkitypes.Info{}}
 	for name, ca := range s.cas {
 		p.issuers[name] = ca.Info
 	}
@@ -90,14 +94,33 @@ func newPlan(f *file, s *state, warnings io.Writer) (*plan, error) {
 	if f.Backup != nil {
 		errs = append(errs, p.planBackup(*f.Backup))
 	}
+	if len(p.steps) > 0 && s.level < neededLevel {
+		errs = append(errs, fmt.Errorf("%s: changes need feature level %d, but the cluster has level %d; upgrade all members, and run `holdfast upgrade finish`", f.name, neededLevel, s.level))
+	}
 	return p, errors.Join(errs...)
 }
 
-// add appends a step, unless it is an update without a difference.
+// add appends a step, unless it is an update without a difference or needs a skipped entry.
 func (p *plan) add(at position, action string, details []string, send request, needs ...string) {
-	if action != update || len(details) > 0 {
+	switch i := slices.IndexFunc(p.skipped, func(i item) bool { return slices.Contains(needs, i.Entry) }); {
+	case action == update && len(details) == 0:
+	case i >= 0:
+		p.skip(at, "it depends on %s", p.skipped[i].Entry)
+	default:
 		p.steps = append(p.steps, step{item{at.entry(), action, details}, at, send, needs})
 	}
+}
+
+// skipWithdrawn skips an entry if it gives something that an admin has withdrawn by hand, and
+// reports whether it did. The command restores it.
+func (p *plan) skipWithdrawn(at position, gives []string, command string) bool {
+	gives = slices.DeleteFunc(gives, func(what string) bool {
+		return !slices.Contains(p.access.Withdrawn, authority.WithdrawalID(at.entry(), what))
+	})
+	if len(gives) > 0 {
+		p.skip(at, "the file would restore what an admin withdrew by hand (%s); make the file match `holdfast apply --export`, or restore it with `holdfast %s`", strings.Join(gives, ", "), command)
+	}
+	return len(gives) > 0
 }
 
 func (p *plan) skip(at position, format string, args ...any) {
@@ -122,6 +145,11 @@ func converge(ctx context.Context, c api.Caller, f *file, check bool, warnings i
 		if err != nil {
 			return r, err
 		}
+		if r == nil && !check {
+			if err := p.try(ctx, c); err != nil {
+				return nil, err
+			}
+		}
 		r = cmp.Or(r, &report{Changes: []item{}})
 		r.Skipped, r.Undeclared = p.skipped, s.undeclared(f)
 		if check {
@@ -136,10 +164,20 @@ func converge(ctx context.Context, c api.Caller, f *file, check bool, warnings i
 	}
 }
 
+// try performs the dry runs of all steps.
+func (p *plan) try(ctx context.Context, c api.Caller) (err error) {
+	for _, t := range p.steps {
+		if trial := p.trials[t.Entry]; trial != nil {
+			err = errors.Join(err, t.at.wrap(trial(ctx, c)))
+		}
+	}
+	return err
+}
+
 func (r *report) record(change item) { r.Changed, r.Changes = true, append(r.Changes, change) }
 
-// perform attempts the steps, and reports whether a new plan is needed. A step that fails, such as
-// a grant whose OIDC issuer is down, delays only the steps that need it.
+// perform attempts the steps, and reports whether a new plan is needed. A step that fails
+// delays only the steps that need it.
 func (p *plan) perform(ctx context.Context, c api.Caller, r *report, failures map[string][]error) (again bool, remaining error) {
 	pending := map[string]bool{}
 	for _, t := range p.steps {

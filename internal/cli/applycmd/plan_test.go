@@ -5,6 +5,7 @@ import (
 	"io"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"go.yaml.in/yaml/v3"
@@ -13,6 +14,8 @@ import (
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/api/backuptypes"
 	"holdfast.dev/holdfast/internal/api/pkitypes"
+	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/pki/authority"
 	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
@@ -20,7 +23,7 @@ import (
 // sampleState has the CA web, the subject shop with a grant, a schedule, and access that has ended.
 func sampleState() *state {
 	now := time.Date(2030, 1, 1, 0, 0, 0, 0, time.UTC)
-	s := &state{now: now, grants: map[string]pkitypes.Grant{}, cas: map[string]caState{
+	s := &state{now: now, level: neededLevel, grants: map[string]pkitypes.Grant{}, cas: map[string]caState{
 		"web":   {Info: pkitypes.Info{Name: "web", Mode: pkitypes.ModeInternal, Subject: "/CN=web", Issues: true, Policy: certs.DefaultPolicy()}},
 		"old":   {Info: pkitypes.Info{Name: "old", Mode: pkitypes.ModeInternal, Ended: &now}},
 		"admin": {Info: pkitypes.Info{Name: "admin", Mode: pkitypes.ModeRole, Policy: certs.DefaultPolicy()}},
@@ -36,6 +39,9 @@ func sampleState() *state {
 			{Space: "etcd", Name: "/shop/", Prefix: true, Access: "write"}, {Space: "key", Name: "one", Access: "deny"},
 		}}},
 	}}
+	for entry, what := range map[string]string{"subjects.shop": `etcd "/pay/"*`, "subjects.lost": "role operator", "cas.web.policy": "wildcards=true", "cas.lost": authority.Issuing} {
+		s.access.Withdrawn = append(s.access.Withdrawn, authority.WithdrawalID(entry, what))
+	}
 	s.backups.Schedule = &backuptypes.ScheduleView{To: "/backups", Every: 3600, Log: 10, Keep: 30 * 86400}
 	return s
 }
@@ -76,6 +82,8 @@ func TestInvalidFileIsRefusedWithItsPosition(t *testing.T) {
 		{"grants: {shop: {ca: web, client: true, ttl: 1d, to: a}}", "cannot be changed"},
 		{"grants: {a: {ca: web, ttl: 1d, oidc: {issuer: 'https://a.example', audience: b}}}", "every workload"},
 		{"{subjects: {a: {absent: true}}, grants: {a: {ca: web, client: true, ttl: 1d}}}", "marked as absent"},
+		{"grants: {a: {ca: web, client: true, ttl: 1d, uses: 0}}", "grants.a.uses:"},
+		{"cas: {web: {acme: {enabled: true, networks: []}}}", "acme.networks:"},
 		{"backup: {keep: 7d}", "shorten-from: 30d"},
 		{"backup: {keep: 7d, shorten-from: 90d}", "shorten-from: 30d"},
 		{"backup: {every: 1s}", "at least 1m"},
@@ -108,6 +116,9 @@ func TestPlanHasOnlyTheDeclaredChanges(t *testing.T) {
 		{"grants: {a: {ca: web, client: true, ttl: 1d, to: gone}}", "skip grants.a"},
 		{"grants: {a: {ca: web, client: true, expires: 2029-01-01}}", "skip grants.a"},
 		{"grants: {a: {ca: web, client: true, ttl: 1d, to: shop}, shop: {absent: true}}", "remove grants.shop, create grants.a"},
+		{"subjects: {shop: {etcd-ro: [/pay/]}, lost: {roles: [operator]}}", "skip subjects.lost, skip subjects.shop"},
+		{"cas: {web: {policy: {wildcards: true}, acme: {enabled: true}}}", "skip cas.web.policy, skip cas.web.acme"},
+		{"{cas: {lost: }, grants: {a: {ca: lost, client: true, ttl: 1d}}}", "skip cas.lost, skip grants.a"},
 		{"backup: {to: /backups/}", ""},
 		{"backup: {keep: 7d, shorten-from: 30d}", "update backup"},
 		{"backup: {absent: true}", "remove backup"},
@@ -143,6 +154,71 @@ func TestFailedPolicyHoldsBackOnlyWhatOpensItsCA(t *testing.T) {
 	}), &r, map[string][]error{})
 	if err == nil || len(r.Changes) != 1 || r.Changes[0].Entry != "backup" {
 		t.Errorf("got %v (%v), want only the backup schedule and an error", r.Changes, err)
+	}
+}
+
+func TestChangesNeedTheFeatureLevel(t *testing.T) {
+	t.Parallel()
+	f, err := parse("f.yaml", []byte("cas: {new: }"))
+	testkit.Check(t, err)
+	s := sampleState()
+	s.level--
+	if _, err := newPlan(f, s, io.Discard); err == nil || !strings.Contains(err.Error(), "upgrade finish") {
+		t.Errorf("got %v, want a refusal", err)
+	}
+}
+
+func TestGainsIncludeLiftedRestrictions(t *testing.T) {
+	t.Parallel()
+	type rules = []admintypes.Rule
+	key := func(name, access string) admintypes.Rule {
+		return admintypes.Rule{Space: "key", Name: name, Prefix: true, Access: access}
+	}
+	all := key("", "write")
+	for _, c := range []struct {
+		before, after rules
+		want          string
+	}{
+		{rules{key("a", "read")}, rules{key("a", "write")}, `key "a"*`},
+		{rules{all, key("a", "deny")}, rules{all}, `key "a"*`},
+		{rules{all, key("a", "read")}, rules{all}, `key "a"*`},
+		{rules{all}, rules{all, key("a", "deny")}, ""},
+		{rules{key("a", "write"), key("b", "read")}, rules{key("a", "read")}, ""},
+	} {
+		if got := (admintypes.Permissions{Rules: c.after}).Gains(admintypes.Permissions{Rules: c.before}); strings.Join(got, ", ") != c.want {
+			t.Errorf("from %v to %v: got %q, want %q", c.before, c.after, got, c.want)
+		}
+	}
+}
+
+func TestWaitIsBoundedAndNamesItsReason(t *testing.T) {
+	t.Parallel()
+	for _, c := range []struct {
+		kind  fault.Kind
+		ready time.Duration
+		fails bool
+		lines int
+	}{{fault.Unavailable, time.Minute, false, 1}, {fault.Unavailable, time.Hour, true, 1}, {fault.Denied, time.Minute, true, 0}} {
+		synctest.Test(t, func(t *testing.T) {
+			var log strings.Builder
+			start := time.Now()
+			err := await(t.Context(), api.CallerFunc(func(_ context.Context, q api.Request) error {
+				switch into := q.Into.(type) {
+				case *admintypes.Status:
+					into.Needs = []admintypes.StatusNeed{{What: "b has not started"}}
+				case *admintypes.UpgradeStatus:
+					into.FeatureLevel = neededLevel
+				default:
+					if time.Since(start) < c.ready {
+						return fault.New(c.kind, "refused")
+					}
+				}
+				return nil
+			}), new(file), defaultWait, &log)
+			if (err != nil) != c.fails || strings.Count(log.String(), "b has not started") != c.lines {
+				t.Errorf("got %v and %q, want %+v", err, &log, c)
+			}
+		})
 	}
 }
 

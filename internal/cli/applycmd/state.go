@@ -20,6 +20,7 @@ import (
 // state is what a cluster has of the things that a file can declare.
 type state struct {
 	now     time.Time
+	level   uint32                    // the feature level
 	cas     map[string]caState        // includes the built-in issuers
 	grants  map[string]pkitypes.Grant // by ID; includes revoked and expired grants
 	access  admintypes.AccessList
@@ -71,6 +72,11 @@ func readState(ctx context.Context, c api.Caller) (*state, error) {
 	if s.access, err = api.ListAccess.UpTo(userfile.MaxData).Call(ctx, c, api.AccessQuery{Removed: true}); err != nil {
 		return nil, err
 	}
+	upgrade, err := api.ShowUpgrade.Call(ctx, c, api.None{})
+	if err != nil {
+		return nil, err
+	}
+	s.level = upgrade.FeatureLevel
 	s.backups, err = api.BackupStatus.Call(ctx, c, api.None{})
 	return s, err
 }

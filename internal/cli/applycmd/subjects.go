@@ -62,10 +62,16 @@ func exportSubject(have admintypes.Permissions) (e subjectEntry) {
 	return e
 }
 
-// removeSubjects plans the removal of the absent subjects. Their client certificates can exist without
-// them, for example after a restore.
+// removeSubjects plans the removal of the absent subjects. Their client certificates and grants can
+// exist without them, for example after a restore.
 func (p *plan) removeSubjects() {
-	for _, i := range p.access.Identities {
+	all := slices.Clone(p.access.Identities)
+	for _, g := range sorted(p.grants) {
+		if g.Revoked == nil && p.file.Subjects[g.To].Absent && !slices.ContainsFunc(all, func(i admintypes.Identity) bool { return i.Name == g.To }) {
+			all = append(all, admintypes.Identity{Name: g.To, Kind: authority.ClientCA})
+		}
+	}
+	for _, i := range all {
 		if !p.file.Subjects[i.Name].Absent {
 			continue
 		}
@@ -98,16 +104,19 @@ func (p *plan) planSubject(name string, e subjectEntry) (err error) {
 	if err != nil {
 		return at.wrap(err)
 	}
+	p.kinds[name] = want.Kind
 	shares := func(i admintypes.Identity) bool { return i.Name == name && i.Kind == want.Kind }
 	switch have := p.subject(name); {
 	case p.removed(name):
 		p.skip(at, "the subject was removed; mark it as absent, or run `holdfast access add %s` with its permissions", name)
 	case have == nil && !e.Adopt && slices.ContainsFunc(p.access.Identities, shares):
 		p.skip(at, "existing credentials have this name; review them with `holdfast access show %s`, and set adopt: true to give them the permissions", name)
+	case have == nil && p.skipWithdrawn(at, want.Gains(admintypes.Permissions{}), "access add "+name): // lost in a restore
 	case have == nil:
 		p.add(at, create, want.Lines(), call(api.AddAccess, r))
 	case have.Kind != want.Kind:
 		return at.key("roles").errorf("the subject has certificates of the kind %s, but these permissions need the kind %s; choose another name", have.Kind, want.Kind)
+	case p.skipWithdrawn(at, want.Gains(have.Permissions), "access add "+name+" --update"):
 	default:
 		var changes []string
 		for _, line := range have.Without(want.Permissions) {

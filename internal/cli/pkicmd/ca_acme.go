@@ -10,6 +10,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"holdfast.dev/holdfast/internal/api"
+	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/cli/cmdutil"
 )
@@ -72,7 +73,7 @@ remove a setting, use --external=false, --network none, --profile none or
 				if err != nil {
 					return err
 				}
-				if now, err = api.SetACME.At(args[0]).Call(cmd.Context(), &t.Target, to); err != nil {
+				if now, err = api.SetACME.At(args[0]).Call(cmd.Context(), &t.Target, admintypes.ACMEBody{ACMESettings: to}); err != nil {
 					return err
 				}
 				cmdutil.PrintChanges(cmdutil.Notes(cmd), "the ACME settings of "+args[0], cmdutil.SettingChanges(before, acmeSettings(now.ACMESettings)))

@@ -8,6 +8,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"holdfast.dev/holdfast/internal/api"
+	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/cli/cmdutil"
 )
@@ -43,7 +44,7 @@ preserves the profile setting.`,
 			}
 			if before := now.ESTSettings; on || off || profile != "" {
 				to := pkitypes.ESTSettings{On: on || before.On && !off, Profile: cmp.Or(profile, before.Profile)}
-				if now, err = api.SetEST.At(args[0]).Call(cmd.Context(), &t.Target, to); err != nil {
+				if now, err = api.SetEST.At(args[0]).Call(cmd.Context(), &t.Target, admintypes.ESTBody{ESTSettings: to}); err != nil {
 					return err
 				}
 				cmdutil.PrintChanges(cmdutil.Notes(cmd), "the EST settings of "+args[0], cmdutil.SettingChanges(estSettings(before), estSettings(now.ESTSettings)))

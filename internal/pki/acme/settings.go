@@ -87,8 +87,11 @@ func (s *Server) Change(ctx context.Context, who policy.Principal, name string, 
 			return ErrSettings.WithHint("%s is not a valid network; use a prefix such as 10.0.0.0/8", p)
 		}
 	}
-	_, r, err := s.settings(ctx, name)
+	before, r, err := s.settings(ctx, name)
 	if err != nil {
+		return err
+	}
+	if err := s.o.Authority.GuardSettings(ctx, name, "acme", before, to); err != nil {
 		return err
 	}
 	return s.write(ctx, change{r, to})

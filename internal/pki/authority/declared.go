@@ -1,6 +1,7 @@
 package authority
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"path"
@@ -10,7 +11,9 @@ import (
 	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/security/certs"
+	"holdfast.dev/holdfast/internal/security/idtoken"
 	"holdfast.dev/holdfast/internal/security/policy"
+	"holdfast.dev/holdfast/internal/store/access"
 	"holdfast.dev/holdfast/internal/store/caspace"
 	"holdfast.dev/holdfast/internal/store/mvcc"
 	"holdfast.dev/holdfast/internal/store/state"
@@ -20,6 +23,9 @@ import (
 // identities that were removed.
 
 const removedNamePrefix = "removed-name/"
+
+// RemovalReason is the reason that CRLs give for the certificates of a removed identity.
+const RemovalReason = "privilegeWithdrawn"
 
 var (
 	errNameRemoved     = fault.New(fault.Conflict, "an identity with this name was removed")
@@ -33,21 +39,45 @@ func (a *Authority) NoteRemovedName(ctx context.Context, name string) error {
 }
 
 // CheckNeverRemoved returns an error if NoteRemovedName has recorded the name.
-func (a *Authority) CheckNeverRemoved(ctx context.Context, name string) error {
-	row, err := a.row(ctx, []byte(removedNamePrefix+name))
+func (b *base) CheckNeverRemoved(ctx context.Context, name string) error {
+	row, err := b.row(ctx, []byte(removedNamePrefix+name))
 	if row != nil {
 		return errNameRemoved.WithHint("to add it again, run `holdfast access add %s` with its permissions", name)
 	}
 	return err
 }
 
-// RemovedNames returns the names that NoteRemovedName has recorded.
-func (a *Authority) RemovedNames(ctx context.Context) (names []string, err error) {
-	err = a.space.Scan(ctx, caspace.Prefix(removedNamePrefix), false, func(kv *mvcc.KV) error {
-		names = append(names, string(kv.Key[len(removedNamePrefix):]))
-		return nil
-	})
-	return names, err
+// RemovedNames returns the names that NoteRemovedName has recorded. Earlier releases record no
+// names, so it adds those of the certificates that were revoked with RemovalReason.
+func (a *Authority) RemovedNames(ctx context.Context) ([]string, error) {
+	names, err1 := a.namesUnder(ctx, removedNamePrefix)
+	current, err2 := a.Directory.all(ctx, true)
+	retired, err3 := a.Directory.retiredIssuers(ctx)
+	reason, err4 := certs.ParseReason(RemovalReason)
+	if err := cmp.Or(err1, err2, err3, err4); err != nil {
+		return nil, err
+	}
+	for _, n := range slices.Concat(current, retired) {
+		if !isBuiltinName(n.Name) || n.role == policy.RoleMember || n.Certificate() == nil {
+			continue
+		}
+		issuer := certs.KeyDigest(n.Certificate())
+		err := a.space.Scan(ctx, revokedSpan(issuer, ""), true, caspace.JSON(func(kv *mvcc.KV, r revokedRecord) (err error) {
+			var issued issuedRecord
+			if r.Reason == reason {
+				_, err = a.space.Load(ctx, issuedKey(issuer, path.Base(string(kv.Key))), true, &issued)
+			}
+			if issued.Subject != "" {
+				names = append(names, issued.Subject)
+			}
+			return err
+		}))
+		if err != nil {
+			return nil, err
+		}
+	}
+	slices.Sort(names)
+	return slices.Compact(names), nil
 }
 
 // Expiry returns the time at which the requested grant expires if it was created at the given time.
@@ -81,13 +111,37 @@ func (gs *Grants) declare(ctx context.Context, who policy.Principal, r GrantRequ
 		record.Created, record.Used, record.revision = old.Created, old.Used, old.revision
 		record.Updated = max(gs.o.Now().UnixMilli(), old.Updated+1)
 		err = r.CheckUpdate(&old.Grant)
+	} else if errors.Is(err, pkitypes.ErrNoSuchGrant) {
+		err = gs.checkHolder(ctx, r.To)
 	}
-	if err != nil && !errors.Is(err, pkitypes.ErrNoSuchGrant) {
+	if err != nil {
 		return nil, err
 	}
 	record.Expires = r.Expiry(record.Created)
 	g, _, err := gs.storeGrant(ctx, who, record, certs.Token{})
 	return g, err
+}
+
+// checkHolder returns an error if the name was removed and has not been added again.
+func (gs *Grants) checkHolder(ctx context.Context, name string) error {
+	names, err := gs.takenNames()
+	if err != nil || access.Get[*access.Subject](names.subjects, name) != nil {
+		return err
+	}
+	return gs.CheckNeverRemoved(ctx, name)
+}
+
+// TryIssuer checks that this member can fetch the keys of an OIDC issuer, which may be nil, for a
+// grant of a CA that does not have to exist yet.
+func (gs *Grants) TryIssuer(ctx context.Context, who policy.Principal, ca string, i *idtoken.Issuer) error {
+	ctx, err := gs.permitOn(ctx, who, policy.CAManage, ca, actionGrant)
+	if err != nil || i == nil {
+		return err
+	}
+	if err := i.Check(); err != nil {
+		return err
+	}
+	return gs.o.Tokens.CheckReachable(ctx, i)
 }
 
 // ExpiringGrants returns the client and OIDC grants that have been used, and that expire soon or have

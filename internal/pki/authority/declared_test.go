@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/security/certs"
 )
 
 func declaredGrant(issuer tokenIssuer) GrantRequest {
@@ -68,4 +69,25 @@ func TestGrantInUseIsReportedUntilItIsRenewed(t *testing.T) {
 	reported(49, 0)
 	h.obtain("b.example", h.asWorkload(issuer.token(nil)))
 	reported(61, 1)
+}
+
+func TestDeclaredChangeRestoresNothing(t *testing.T) {
+	t.Parallel()
+	h := newHouse(t)
+	h.create("web")
+	change := func(declared bool, sans ...string) error {
+		p := certs.DefaultPolicy()
+		p.SANs = sans
+		_, err := h.Lifecycle.ChangePolicy(WithDeclared(t.Context(), declared), h.admin, "web", p, 0)
+		return err
+	}
+	h.check(change(true, "dns:a.example", "dns:b.example"))
+	h.check(change(false, "dns:a.example"))
+	h.wantError("a withdrawn pattern", change(true, "dns:b.example", "dns:c.example"), errWithdrawn)
+	h.check(change(true, "dns:c.example"))
+	h.check(change(true, "dns:a.example")) // only the file had removed it
+
+	h.check(h.NoteRemovedName(t.Context(), "shop"))
+	_, _, err := h.Grants.Grant(t.Context(), h.admin, declaredGrant(newTokenIssuer(h)))
+	h.wantError("a removed holder", err, errNameRemoved)
 }

@@ -57,7 +57,9 @@ func (e *EST) ChangeEST(ctx context.Context, who policy.Principal, name string, 
 	if err != nil {
 		return err
 	}
-	stored, err := e.EST(ctx, name)
+	var stored pkitypes.ESTSettings
+	key := []byte(estPrefix + name)
+	revision, err := e.space.Load(ctx, key, false, &stored)
 	if err != nil {
 		return err
 	}
@@ -78,7 +80,13 @@ func (e *EST) ChangeEST(ctx context.Context, who policy.Principal, name string, 
 	if err := e.o.Core.RecordControl(who, actionEST, fmt.Sprintf("%s: %+v", name, to)); err != nil {
 		return err
 	}
-	_, err = e.commitJSON(ctx, who, []byte(estPrefix+name), to)
+	if err := e.GuardSettings(ctx, name, "est", stored, to); err != nil {
+		return err
+	}
+	if isDeclared(ctx) { // must not overwrite a concurrent change by hand
+		return committed(e.update(ctx, who, key, revision, to))
+	}
+	_, err = e.commitJSON(ctx, who, key, to)
 	return err
 }
 

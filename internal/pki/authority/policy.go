@@ -94,6 +94,9 @@ func (l *Lifecycle) ChangePolicy(ctx context.Context, who policy.Principal, name
 	if err := l.o.Core.RecordControl(who, actionPolicy, n.Name+": "+strings.Join(changes, "; ")); err != nil {
 		return nil, err
 	}
+	if err := l.GuardSettings(ctx, n.Name, "policy", n.Policy, p); err != nil {
+		return nil, err
+	}
 	r := n.record
 	r.Policy = p
 	if n, err = l.change(ctx, who, n, r); err == nil {
@@ -115,6 +118,9 @@ func (l *Lifecycle) Disable(ctx context.Context, who policy.Principal, name stri
 		return nil, err
 	}
 	n, err := l.changeable(ctx, name)
+	if err == nil && !undo { // a restore can lose the CA itself
+		err = l.GuardChange(ctx, "cas."+n.Name, nil, []string{Issuing})
+	}
 	if err != nil || (n.Ended == nil) == undo {
 		return n, err
 	}

@@ -119,9 +119,9 @@ func (c *Merger) grant(r Change) error {
 	return c.set(r.Key, changed)
 }
 
-// removedName carries over the record that keeps `holdfast apply` from creating a removed subject.
-// The report already lists the subject if the restored state has it.
-func (c *Merger) removedName(r Change) error {
+// withdrawal carries over a record that keeps `holdfast apply` from restoring access.
+// The report already lists the subject or CA if the restored state has it.
+func (c *Merger) withdrawal(r Change) error {
 	if c.Value(r.Key) == nil && !c.SkipRevocations {
 		c.rows[r.Key] = r.After
 	}

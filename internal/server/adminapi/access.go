@@ -12,7 +12,9 @@ func serveAccess(m *mux) {
 	serve(m, api.ListAccess, func(c *call, q api.AccessQuery) (admintypes.AccessList, error) {
 		list, err := c.Subjects.List(c.ctx, c.who, q.Name)
 		if err == nil && q.Removed && m.mode == api.Server {
-			list.Removed, err = c.Authority.RemovedNames(c.ctx)
+			if list.Removed, err = c.Authority.RemovedNames(c.ctx); err == nil {
+				list.Withdrawn, err = c.Authority.Withdrawals(c.ctx)
+			}
 		}
 		return deref(list, err)
 	})

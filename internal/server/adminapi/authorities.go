@@ -27,7 +27,7 @@ func serveCAs(m *mux) {
 		return c.describe(c.Authority.Lifecycle.Accept(c.ctx, c.who, c.name, chain))
 	})
 	serve(m, api.SetPolicy, func(c *call, b admintypes.PolicyBody) (pkitypes.Info, error) {
-		return c.describe(c.Authority.Lifecycle.ChangePolicy(c.ctx, c.who, c.name, b.Policy, b.Revision))
+		return c.describe(c.Authority.Lifecycle.ChangePolicy(authority.WithDeclared(c.ctx, b.Declared), c.who, c.name, b.Policy, b.Revision))
 	})
 	serve(m, api.TryPolicy, func(c *call, b admintypes.PolicyBody) (pkitypes.PolicyTrial, error) {
 		return deref(c.Authority.Lifecycle.TryPolicy(c.ctx, c.name, b.Policy, b.From))
@@ -98,8 +98,8 @@ func (c *call) createCA(b admintypes.CreateBody) (pkitypes.Info, error) {
 // serveEnrollment registers the routes that configure ACME and EST.
 func serveEnrollment(m *mux) {
 	serve(m, api.ShowACME, (*call).acmeSettings)
-	serve(m, api.SetACME, func(c *call, b pkitypes.ACMESettings) (pkitypes.ACMEAnswer, error) {
-		if err := c.ACME.Change(c.ctx, c.who, c.name, b); err != nil {
+	serve(m, api.SetACME, func(c *call, b admintypes.ACMEBody) (pkitypes.ACMEAnswer, error) {
+		if err := c.ACME.Change(authority.WithDeclared(c.ctx, b.Declared), c.who, c.name, b.ACMESettings); err != nil {
 			return pkitypes.ACMEAnswer{}, err
 		}
 		return c.acmeSettings(api.None{})
@@ -108,8 +108,8 @@ func serveEnrollment(m *mux) {
 		return deref(c.ACME.NewExternalKey(c.ctx, c.who, c.name))
 	})
 	serve(m, api.ShowEST, (*call).estSettings)
-	serve(m, api.SetEST, func(c *call, b pkitypes.ESTSettings) (admintypes.ESTAnswer, error) {
-		if err := c.Authority.EST.ChangeEST(c.ctx, c.who, c.name, b); err != nil {
+	serve(m, api.SetEST, func(c *call, b admintypes.ESTBody) (admintypes.ESTAnswer, error) {
+		if err := c.Authority.EST.ChangeEST(authority.WithDeclared(c.ctx, b.Declared), c.who, c.name, b.ESTSettings); err != nil {
 			return admintypes.ESTAnswer{}, err
 		}
 		return c.estSettings(api.None{})

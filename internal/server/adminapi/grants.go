@@ -26,6 +26,9 @@ func serveGrants(m *mux) {
 }
 
 func (c *call) createGrant(b admintypes.GrantBody) (pkitypes.GrantAnswer, error) {
+	if b.DryRun {
+		return pkitypes.GrantAnswer{}, c.Authority.Grants.TryIssuer(c.ctx, c.who, c.name, b.OIDC)
+	}
 	g, token, err := c.Authority.Grants.Grant(c.ctx, c.who, authority.GrantRequest{
 		Authority: c.name, To: b.To, Client: b.Client, CFSSL: b.CFSSL, OIDC: b.OIDC, Limits: b.Limits, Life: time.Duration(b.Life), Uses: b.Uses,
 		Name: b.Name, Expires: b.Expires, Existing: b.Existing,

@@ -113,6 +113,7 @@ func (s *Service) addSubject(ctx context.Context, who policy.Principal, r admint
 		EquivalentToAdmin: subject.Issuer() == policy.RoleAdmin, AuthEnabled: now.users.Enabled(), Consul: s.o.Consul,
 	}
 	op := access.Op{Verb: access.Create, Object: subject}
+	var before admintypes.Permissions
 	switch old := access.Get[*access.Subject](now.subjects, r.Name); {
 	case old == nil && r.Update:
 		return nil, errNotAdded
@@ -134,13 +135,17 @@ func (s *Service) addSubject(ctx context.Context, who policy.Principal, r admint
 		return nil, errDiffers.WithHint("%s has a certificate of the kind %s, but these permissions need the kind %s; choose another name, or remove it first",
 			r.Name, authority.Roles()[old.Issuer()], out.Kind)
 	default:
-		if err := compare(out, permissionsOf(old), r.Update); err != nil {
+		before = permissionsOf(old)
+		if err := compare(out, before, r.Update); err != nil {
 			return nil, err
 		}
 		op.Verb, op.Index = access.Update, old.ModifyIndex
 	}
 	ops, err := tokenOps(who, r.ConsulToken, subject, now.subjects)
 	if err != nil {
+		return nil, err
+	}
+	if err := s.o.Authority.GuardChange(authority.WithDeclared(ctx, r.Declared), "subjects."+r.Name, out.Gains(before), before.Gains(out.Permissions)); err != nil {
 		return nil, err
 	}
 	if !out.Created && len(out.Granted)+len(out.Withdrawn) == 0 {

@@ -17,9 +17,6 @@ import (
 	"holdfast.dev/holdfast/internal/store/state"
 )
 
-// revocationReason is the reason that CRLs give for the certificates of a removed identity.
-const revocationReason = "privilegeWithdrawn"
-
 var (
 	errSelf = fault.New(fault.Conflict, "an identity cannot remove itself").
 		WithHint("run the command as another admin")
@@ -113,7 +110,12 @@ func (s *Service) revoke(ctx context.Context, who policy.Principal, i *admintype
 			return err
 		}
 	}
-	revoked, err := s.o.Authority.Revoker.Revoke(ctx, who, authority.RevokeRequest{Authority: i.Kind, CommonName: i.Name, Reason: revocationReason})
+	if i.Managed { // the subject may be added again with fewer permissions
+		if err := s.o.Authority.GuardChange(ctx, "subjects."+i.Name, nil, i.Gains(admintypes.Permissions{})); err != nil {
+			return err
+		}
+	}
+	revoked, err := s.o.Authority.Revoker.Revoke(ctx, who, authority.RevokeRequest{Authority: i.Kind, CommonName: i.Name, Reason: authority.RemovalReason})
 	if err != nil && !errors.Is(err, pkitypes.ErrNoSuchCertificate) {
 		return err
 	}
@@ -171,7 +173,7 @@ func (s *Service) revokeGrants(ctx context.Context, who policy.Principal, from s
 			if g.ID != first {
 				position = ""
 			}
-			page, err := s.o.Authority.Revoker.RevokeGranted(ctx, who, g.ID, position, revocationReason)
+			page, err := s.o.Authority.Revoker.RevokeGranted(ctx, who, g.ID, position, authority.RemovalReason)
 			if err != nil {
 				return err
 			}
