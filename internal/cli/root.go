@@ -24,12 +24,12 @@ type commandGroup struct {
 func commandGroups(revision string) []commandGroup {
 	return []commandGroup{
 		{"Cluster", "run and monitor members, rolling upgrades, failover to a standby", []*cobra.Command{
-			clustercmd.NewInit(), clustercmd.NewServer(), clustercmd.NewStatus(), toolcmd.NewUI(), clustercmd.NewMember(), clustercmd.NewToken(),
+			clustercmd.NewInit(), clustercmd.NewServer(), clustercmd.NewStatus(), clustercmd.NewMember(), clustercmd.NewToken(),
 			clustercmd.NewJoin(), clustercmd.NewUpgrade(), clustercmd.NewStandby(), clustercmd.NewFollow(),
-			clustercmd.NewContext(), clustercmd.NewProbe(),
+			clustercmd.NewContext(),
 		}},
 		{"Data", "keys, permissions, backups, point-in-time recovery, migration from etcd", []*cobra.Command{
-			clustercmd.NewCtl(), accesscmd.NewAccess(), applycmd.NewApply(), backupcmd.NewBackup(), backupcmd.NewRestore(),
+			clustercmd.NewCtl(), toolcmd.NewUI(), accesscmd.NewAccess(), applycmd.NewApply(), backupcmd.NewBackup(), backupcmd.NewRestore(),
 			backupcmd.NewImport(), clustercmd.NewReadOnly(),
 		}},
 		{"Certificates", "CAs, issuing, ACME, revocation, mutual TLS for Docker", []*cobra.Command{
@@ -43,7 +43,7 @@ func commandGroups(revision string) []commandGroup {
 			clustercmd.NewEtcd(revision), consulcmd.NewConsul(revision),
 		}},
 		{"Diagnostics", "audit log, security checks, troubleshooting, benchmarks", []*cobra.Command{
-			securitycmd.NewAudit(), toolcmd.NewDoctor(), securitycmd.NewDebug(), toolcmd.NewBench(),
+			securitycmd.NewAudit(), toolcmd.NewDoctor(), clustercmd.NewProbe(), securitycmd.NewDebug(), toolcmd.NewBench(),
 			toolcmd.NewDemo(), newVersion(revision), newCompletion(),
 		}},
 	}
