@@ -143,13 +143,14 @@ func TestStatusReportsEachProblemOnce(t *testing.T) {
 		"`holdfast ctl member remove 2`":         func(s *scene) { s.entries = s.entries[:1] },
 		"c is listed, but has not joined: down":  listC(report{silence: "down"}),
 		"c is listed, but has not joined: waits": listC(report{Stage: stageEmpty, Waits: "waits"}),
+		"the data of the removed member":         listC(report{Stage: stageServing, Member: 3}),
 		"belongs to another cluster":             listC(report{Cluster: 9}),
 	} {
 		s := scene{b: &Summary{Secret: secret.ID()}}
 		s.entries, s.secret = []config.ListedMember{{Name: "a"}, {Name: "b"}}, secret
 		change(&s)
 		status := &admintypes.Status{Name: "a", Members: []admintypes.StatusMember{{ID: "1", Name: "a", Answers: true}, {ID: "2", Name: "b", Answers: true}}}
-		if got := s.problems(status, map[string]*Summary{"2": s.b}, func(id string) bool { return id == "revoked" }); len(got) > 1 || !strings.Contains(fmt.Sprint(got), want) {
+		if got := s.problems(status, map[string]*Summary{"2": s.b}, []uint64{3}, func(id string) bool { return id == "revoked" }); len(got) > 1 || !strings.Contains(fmt.Sprint(got), want) {
 			t.Errorf("got %v, want only %q", got, want)
 		}
 	}

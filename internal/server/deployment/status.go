@@ -62,13 +62,13 @@ func (h *Host) Assess(ctx context.Context, status *admintypes.Status, members []
 	if s.waits.reason == "" && h.stage() != stageServing {
 		s.waits = step{reason: "the new cluster serves no clients until all listed members have joined", hint: hintStart}
 	}
-	status.Needs = append(status.Needs, s.problems(status, summaries, func(id string) bool {
+	status.Needs = append(status.Needs, s.problems(status, summaries, h.Core.RemovedMembers(), func(id string) bool {
 		revoked, _ := h.Authority.Joining.SecretRevoked(ctx, id) // other checks report an unreadable state
 		return revoked
 	})...)
 }
 
-func (s snapshot) problems(status *admintypes.Status, summaries map[string]*Summary, revoked func(id string) bool) (needs []admintypes.StatusNeed) {
+func (s snapshot) problems(status *admintypes.Status, summaries map[string]*Summary, removed []uint64, revoked func(id string) bool) (needs []admintypes.StatusNeed) {
 	add := func(reason, what, remedy string) {
 		needs = append(needs, step{reason: what, hint: remedy}.problem(reason))
 	}
@@ -107,6 +107,8 @@ func (s snapshot) problems(status *admintypes.Status, summaries map[string]*Summ
 		case slices.ContainsFunc(status.Members, func(m admintypes.StatusMember) bool { return m.Name == e.Name && m.Answers }):
 		case p.Cluster != 0 && admintypes.HexID(p.Cluster) != status.Cluster:
 			add(ReasonOther, fmt.Sprintf("%s at %s belongs to another cluster, %016x", e.Name, e.Address(), p.Cluster), "if the address is wrong or outdated, correct cluster.members. Otherwise, "+hintTwo)
+		case slices.Contains(removed, p.Member): // after a CA rotation, it cannot learn that from its peers
+			add(ReasonWaiting, fmt.Sprintf("%s still runs with the data of the removed member %016x", e.Name, p.Member), "if this persists, stop it, move its data directory away, and start it again")
 		case p.vacant() && p.Waits != "" && p.Waits == s.waits.reason: // the remedy has been given above
 			add(ReasonWaiting, e.Name+" is running with an empty data directory", "it joins automatically once the cluster has a quorum")
 		case p.vacant() || p.silence == errUnproved.Reason || !slices.ContainsFunc(status.Members, func(m admintypes.StatusMember) bool { return m.Name == e.Name }):
