@@ -31,6 +31,7 @@ paths:
       operationId: ListAccess
       parameters:
         - {name: name, in: query, schema: {type: string}, description: empty selects all identities.}
+        - {name: removed, in: query, schema: {type: boolean, enum: [true]}, description: also list the names that have been removed. Any value enables it; omit the parameter to disable it.}
       responses:
         "200":
           content: {application/json: {schema: {$ref: '#/components/schemas/admin.AccessList'}}}
@@ -426,7 +427,7 @@ paths:
       parameters:
         - {name: name, in: path, required: true, schema: {type: string}}
       requestBody:
-        content: {application/json: {schema: {$ref: '#/components/schemas/pki.ACMESettings'}}}
+        content: {application/json: {schema: {$ref: '#/components/schemas/admin.ACMEBody'}}}
         required: true
       responses:
         "200":
@@ -563,7 +564,7 @@ paths:
       parameters:
         - {name: name, in: path, required: true, schema: {type: string}}
       requestBody:
-        content: {application/json: {schema: {$ref: '#/components/schemas/pki.ESTSettings'}}}
+        content: {application/json: {schema: {$ref: '#/components/schemas/admin.ESTBody'}}}
         required: true
       responses:
         "200":
@@ -1019,7 +1020,7 @@ paths:
           description: The request succeeded.
         default: {$ref: '#/components/responses/Error'}
       security: [{}, {token: []}]
-      summary: Revokes a join token, a Consul token, a backup recipient, an ACME account or an ACME key.
+      summary: Revokes a join token, a join secret, a Consul token, a backup recipient, an ACME account or an ACME key.
       tags: [Access and audit]
   /holdfast/v1/encryption/audit:
     post:
@@ -1205,6 +1206,20 @@ paths:
         default: {$ref: '#/components/responses/Error'}
       summary: Moves the member from its unused cluster to the cluster that issued a join token.
       tags: [Cluster]
+  /holdfast/v1/join-secret:
+    post:
+      description: 'Listeners: server (`join manage`).'
+      operationId: RotateJoinSecret
+      requestBody:
+        content: {application/json: {schema: {$ref: '#/components/schemas/pki.NewJoinSecret'}}}
+        required: true
+      responses:
+        "200":
+          content: {application/json: {schema: {$ref: '#/components/schemas/pki.JoinSecretRotation'}}}
+          description: The request succeeded.
+        default: {$ref: '#/components/responses/Error'}
+      summary: Records the ID of a new join secret, and revokes all other join secrets.
+      tags: [Cluster]
   /holdfast/v1/kms/certificate:
     post:
       description: 'Listeners: server (`kms use`). Only admins can request another name than their own.'
@@ -1330,6 +1345,20 @@ paths:
         default: {$ref: '#/components/responses/Error'}
       security: [{}, {token: []}]
       summary: Makes the cluster read-only or writable.
+      tags: [Cluster]
+  /holdfast/v1/readmit:
+    post:
+      description: 'Listeners: server (`join manage`).'
+      operationId: ReadmitMember
+      requestBody:
+        content: {application/json: {schema: {$ref: '#/components/schemas/pki.Readmission'}}}
+        required: true
+      responses:
+        "200":
+          content: {application/json: {schema: {$ref: '#/components/schemas/pki.Readmitted'}}}
+          description: The request succeeded.
+        default: {$ref: '#/components/responses/Error'}
+      summary: Lets a member that an admin removed join again with the join secret.
       tags: [Cluster]
   /holdfast/v1/recovery:
     post:
@@ -1686,6 +1715,15 @@ components:
       content: {application/json: {schema: {$ref: '#/components/schemas/admin.Problem'}}, text/plain: {schema: {type: string}}}
       description: The request failed.
   schemas:
+    admin.ACMEBody:
+      type: object
+      properties:
+        declared: {type: boolean, description: as in PolicyBody.}
+        external: {type: boolean, description: require external account binding.}
+        networks: {type: array, description: networks that validation may connect to; empty allows all that are not blocked., items: {type: string, description: 'A network, such as 10.0.0.0/8.'}}
+        "on": {type: boolean}
+        profiles: {type: array, description: 'selectable profiles, default first; empty means "server".', items: {type: string}}
+        resolver: {type: string, description: 'IP:PORT of a DNS server; empty uses the member''s resolver.'}
     admin.AcceptBody:
       type: object
       properties:
@@ -1695,6 +1733,7 @@ components:
       properties:
         adopt: {type: boolean, description: accept existing credentials with the name.}
         consulToken: {$ref: '#/components/schemas/admin.ConsulToken'}
+        declared: {type: boolean, description: 'Declared refuses to create a subject whose name has ever been removed, and to restore a permission that was withdrawn by hand.'}
         existing: {type: boolean, description: 'the password has been in use, so it must not be given to a new user.'}
         name: {type: string}
         password: {type: string, description: 'The remaining fields apply only under `holdfast etcd`. of a new user; if empty, the user has no password.'}
@@ -1742,7 +1781,9 @@ components:
         etcdRoles: {type: array, description: EtcdRoles includes the roles that no user has. It is set only if the request gave no name., items: {$ref: '#/components/schemas/admin.EtcdRole'}}
         identities: {type: array, nullable: true, items: {$ref: '#/components/schemas/admin.Identity'}}
         mode: {type: string}
+        removed: {type: array, description: Removed lists the names that have ever been removed. It is set only on request., items: {type: string}}
         unlistedMembers: {type: array, items: {type: string}}
+        withdrawn: {type: array, description: Withdrawn identifies the permissions and settings that were taken away by hand. It is set with Removed., items: {type: string}}
     admin.AccessRemove:
       type: object
       properties:
@@ -1850,6 +1891,7 @@ components:
       properties:
         crlLife: {type: string, description: 'A duration, such as 12h or 90d.'}
         crlURLs: {type: array, items: {type: string}}
+        existing: {type: boolean, description: 'Existing creates nothing, and returns the CA if it is usable and has these settings.'}
         issuerURLs: {type: array, items: {type: string}}
         key: {type: string}
         life: {type: string, description: 'A duration, such as 12h or 90d.'}
@@ -1876,6 +1918,12 @@ components:
       required: ["on"]
       properties:
         addresses: {type: array, description: one per member., items: {type: string}}
+        "on": {type: boolean}
+        profile: {type: string, description: 'profile for initial enrollment, since EST requests cannot select one.'}
+    admin.ESTBody:
+      type: object
+      properties:
+        declared: {type: boolean, description: as in PolicyBody.}
         "on": {type: boolean}
         profile: {type: string, description: 'profile for initial enrollment, since EST requests cannot select one.'}
     admin.EncryptionStatus:
@@ -1929,8 +1977,12 @@ components:
       properties:
         cfssl: {type: boolean, description: return a cfssl auth key instead of a token.}
         client: {type: boolean, description: 'if true, To is the common name of a client certificate; if false, the response contains a token.'}
+        dryRun: {type: boolean, description: 'DryRun creates nothing, and tests only the caller''s permission and the OIDC issuer.'}
+        existing: {type: boolean, description: 'Existing creates nothing, and returns the client''s grant if it is usable and has these settings.'}
+        expires: {type: string, format: date-time, description: 'with Name, an alternative to Life.'}
         life: {type: string, description: 'A duration, such as 12h or 90d.'}
         limits: {$ref: '#/components/schemas/certs.Limits'}
+        name: {type: string, description: 'Name declares a client or OIDC grant: the request updates the grant with that name if it exists, and fails if it was revoked. Life then counts from the creation of the grant.'}
         oidc: {$ref: '#/components/schemas/idtoken.Issuer'}
         to: {type: string}
         uses: {type: integer, format: int64}
@@ -1985,6 +2037,7 @@ components:
       required: [left, cluster, member]
       properties:
         cluster: {type: string, description: the cluster that the member joined.}
+        existing: {type: boolean, description: 'the member had already joined with this token, and Left is empty.'}
         left: {type: string, description: the cluster that the member left.}
         member: {type: string, description: the member's ID in the new cluster.}
     admin.KeyAnswer:
@@ -2018,6 +2071,7 @@ components:
     admin.PolicyBody:
       type: object
       properties:
+        declared: {type: boolean, description: refuse to restore a value that was replaced by hand.}
         from: {type: string, description: 'for a dry run, the serial number at which the page starts.'}
         policy: {$ref: '#/components/schemas/certs.Policy'}
         revision: {type: integer, format: int64, description: revision of the Info that the policy is based on; 0 skips the check.}
@@ -2050,6 +2104,7 @@ components:
       properties:
         authority: {type: string, description: defaults to the token's CA.}
         csr: {type: string, description: PEM.}
+        existing: {type: string, description: 'Existing is a PEM certificate. If it is set, nothing is issued, and the response contains that certificate if it is valid and matches the request.'}
         hosts: {type: array, description: defaults to the hosts in the CSR., items: {type: string}}
         life: {type: string, description: 'A duration, such as 12h or 90d.'}
         oidcToken: {type: string, description: alternative to Token.}
@@ -2219,6 +2274,7 @@ components:
       type: object
       properties:
         csr: {type: string, description: PEM.}
+        existing: {type: string, description: 'Existing is a PEM certificate. If it is set, nothing is issued, and the response contains that certificate if it is valid and matches the request.'}
         hosts: {type: array, description: defaults to the hosts in the CSR., items: {type: string}}
         life: {type: string, description: 'A duration, such as 12h or 90d.'}
         profile: {type: string}
@@ -2268,6 +2324,9 @@ components:
         drillOf: {type: string, description: 'the original cluster, after `restore --drill`.'}
         encryption: {$ref: '#/components/schemas/admin.StatusEncryption'}
         featureLevel: {type: integer, format: uint32, minimum: 0}
+        generation: {type: string, description: 'Generation identifies the cluster and its current members, for cluster.force. Only a member with cluster.members reports it.'}
+        joinSecret: {type: boolean, description: whether the cluster has ever had a join secret.}
+        keptOut: {type: array, description: removed members that the join secret does not admit., items: {$ref: '#/components/schemas/pki.KeptOut'}}
         leader: {type: string}
         learner: {type: boolean}
         member: {type: string}
@@ -2292,6 +2351,7 @@ components:
         tookOverFrom: {type: array, description: 'cluster IDs, oldest first.', items: {type: string}}
         upgrade: {$ref: '#/components/schemas/admin.UpgradeInfo'}
         version: {type: string}
+        waiting: {type: boolean, description: 'Waiting means that the host is listed in cluster.members, but is not a member yet. Needs has the reason, and the fields that describe a cluster are empty.'}
         weakenings: {type: array, nullable: true, items: {type: string}}
     admin.StatusAlarm:
       type: object
@@ -2615,11 +2675,14 @@ components:
       type: object
       properties:
         credentials: {type: object, description: Credentials are the S3 settings in the caller's environment., additionalProperties: {type: string}}
+        dryRun: {type: boolean, description: 'DryRun tests the schedule and its destination, and stores nothing.'}
         every: {type: integer, format: int64}
         keep: {type: integer, format: int64}
+        keepExisting: {type: boolean, description: 'KeepExisting refuses a retention period that would delete the backups of an earlier schedule at a new destination, even if Keep is set. It also refuses to shorten the current period.'}
         log: {type: integer, format: int64}
         memberCredentials: {type: boolean, description: 'MemberCredentials deletes the stored access key, so that each member uses its own.'}
         recipients: {type: array, description: Recipients replaces the stored list unless it is nil., items: {type: string}}
+        shortenFrom: {type: integer, format: int64, description: ShortenFrom is the retention period that may be shortened despite KeepExisting.}
         to: {type: string}
     backup.ScheduleRequest:
       type: object
@@ -2740,14 +2803,6 @@ components:
       properties:
         id: {type: string, description: 'certbot: --eab-kid.'}
         key: {type: string, description: 'certbot: --eab-hmac-key.'}
-    pki.ACMESettings:
-      type: object
-      properties:
-        external: {type: boolean, description: require external account binding.}
-        networks: {type: array, description: networks that validation may connect to; empty allows all that are not blocked., items: {type: string, description: 'A network, such as 10.0.0.0/8.'}}
-        "on": {type: boolean}
-        profiles: {type: array, description: 'selectable profiles, default first; empty means "server".', items: {type: string}}
-        resolver: {type: string, description: 'IP:PORT of a DNS server; empty uses the member''s resolver.'}
     pki.Addition:
       type: object
       properties:
@@ -2882,11 +2937,6 @@ components:
       properties:
         id: {type: string, pattern: '^-?[0-9]+$'}
         rpc: {type: string, description: 'HOST:PORT.'}
-    pki.ESTSettings:
-      type: object
-      properties:
-        "on": {type: boolean}
-        profile: {type: string, description: 'profile for initial enrollment, since EST requests cannot select one.'}
     pki.EnableKeyRequest:
       type: object
       properties:
@@ -2918,6 +2968,7 @@ components:
         id: {type: string}
         invalidated: {type: boolean, description: Invalidated is set in lists if a restore or a failover has deleted the token or the cfssl key.}
         limits: {$ref: '#/components/schemas/certs.Limits'}
+        name: {type: string, description: set for a declared grant; see GrantID.}
         oidc: {$ref: '#/components/schemas/idtoken.Issuer'}
         parent: {type: string, description: ISSUER/SERIAL of the creator's certificate.}
         revoked: {type: string, format: date-time}
@@ -2938,6 +2989,7 @@ components:
         id: {type: string}
         invalidated: {type: boolean, description: Invalidated is set in lists if a restore or a failover has deleted the token or the cfssl key.}
         limits: {$ref: '#/components/schemas/certs.Limits'}
+        name: {type: string, description: set for a declared grant; see GrantID.}
         oidc: {$ref: '#/components/schemas/idtoken.Issuer'}
         origin: {$ref: '#/components/schemas/pki.Origin'}
         parent: {type: string, description: ISSUER/SERIAL of the creator's certificate.}
@@ -3074,6 +3126,22 @@ components:
         root: {type: string, format: byte, nullable: true, description: DER.}
         secret: {type: string, format: byte, nullable: true, description: the cluster secret.}
         serve: {type: array, nullable: true, items: {type: string, format: byte}}
+    pki.JoinSecretRotation:
+      type: object
+      required: [id, revoked, changed]
+      properties:
+        changed: {type: boolean, description: false if an earlier request had completed the rotation.}
+        id: {type: string}
+        revoked: {type: array, nullable: true, description: IDs of the previous secrets., items: {type: string}}
+    pki.KeptOut:
+      type: object
+      required: [name, member, peerURLs, at, by]
+      properties:
+        at: {type: string, format: date-time}
+        by: {type: string}
+        member: {type: string}
+        name: {type: string}
+        peerURLs: {type: array, nullable: true, items: {type: string}}
     pki.KeyChange:
       type: object
       required: [changed, recentRotation, keyID, number, state, objects]
@@ -3164,6 +3232,10 @@ components:
       properties:
         checkpoint: {type: string}
         consistency: {type: array, items: {type: string, format: byte}}
+    pki.NewJoinSecret:
+      type: object
+      properties:
+        id: {type: string, description: the public ID; the secret is never sent.}
     pki.Origin:
       type: object
       required: [authority, members, roots]
@@ -3211,6 +3283,16 @@ components:
         revokedAt: {type: string, format: date-time}
         revokedBy: {type: string}
         serial: {type: string, description: hexadecimal.}
+    pki.Readmission:
+      type: object
+      properties:
+        name: {type: string}
+    pki.Readmitted:
+      type: object
+      required: [name, changed]
+      properties:
+        changed: {type: boolean, description: false if the name was not kept out.}
+        name: {type: string}
     pki.Refusal:
       type: object
       required: [serial, subject, profile, notAfter, why]
