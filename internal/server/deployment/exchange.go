@@ -17,6 +17,7 @@ import (
 	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/base/config"
 	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/base/wait"
 	"holdfast.dev/holdfast/internal/security/authn"
 	"holdfast.dev/holdfast/internal/security/certs"
 )
@@ -145,7 +146,7 @@ func serveExchange(w http.ResponseWriter, r *http.Request, secret certs.JoinSecr
 
 // ask returns the report of a listed host.
 func ask(ctx context.Context, env authn.Env, secret certs.JoinSecret, to config.ListedMember) report {
-	ctx, cancel := context.WithTimeout(ctx, stateTimeout)
+	ctx, cancel := context.WithTimeout(ctx, wait.AllowLookup("https://"+to.Address(), stateTimeout))
 	defer cancel()
 	r, err := call(ctx, env, secret, to, nil)
 	if err != nil {

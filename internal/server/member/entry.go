@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"holdfast.dev/holdfast/internal/base/config"
+	"holdfast.dev/holdfast/internal/base/wait"
 	"holdfast.dev/holdfast/internal/server/membership"
 )
 
@@ -43,7 +44,7 @@ func OwnEntry(ctx context.Context, c *config.Config, list []config.ListedMember)
 
 // isLocal reports whether e resolves to an address of this member's public port.
 func isLocal(ctx context.Context, c *config.Config, e config.ListedMember) bool {
-	ctx, cancel := context.WithTimeout(ctx, 3*time.Second)
+	ctx, cancel := context.WithTimeout(ctx, wait.AllowLookup("https://"+e.Address(), 3*time.Second))
 	defer cancel()
 	ips, _ := net.DefaultResolver.LookupIP(ctx, "ip", e.Host) // after an error, nothing matches
 	addresses, _ := net.InterfaceAddrs()

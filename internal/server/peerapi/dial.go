@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"holdfast.dev/holdfast/internal/base/config"
+	"holdfast.dev/holdfast/internal/base/wait"
 	"holdfast.dev/holdfast/internal/security/authn"
 	"holdfast.dev/holdfast/internal/server/membership"
 )
@@ -63,7 +64,7 @@ func (d Dialer) route(rawURL string) (*url.URL, *net.Dialer, error) {
 	if strings.HasSuffix(u.Hostname(), ".invalid") { // placeholder for a member that is being replaced or has moved
 		return nil, nil, errNoAddress
 	}
-	dialer := &net.Dialer{Timeout: 5 * time.Second}
+	dialer := &net.Dialer{Timeout: wait.AllowLookup(rawURL, 5*time.Second)}
 	if network, _ := config.Socket(*u); d.Local != "" && network != "unix" {
 		dialer.LocalAddr = &net.TCPAddr{IP: net.ParseIP(d.Local)}
 	}

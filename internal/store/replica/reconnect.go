@@ -85,7 +85,11 @@ func (t *transport) connect(ctx context.Context, p *peer) net.Conn {
 	t.mu.Lock()
 	urls := p.urls
 	t.mu.Unlock()
-	ctx, cancel := context.WithTimeout(ctx, helloTimeout)
+	timeout := helloTimeout
+	for _, url := range urls {
+		timeout = wait.AllowLookup(url, timeout)
+	}
+	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	for _, url := range urls {
 		conn, err := t.r.o.Dial(ctx, p.id, url)

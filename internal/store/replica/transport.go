@@ -261,7 +261,7 @@ func (t *transport) dial(ctx context.Context, p *peer, kind byte) (net.Conn, pol
 }
 
 func (t *transport) dialURL(ctx context.Context, id uint64, url string, kind byte) (net.Conn, policy.Principal, introduction, error) {
-	ctx, cancel := context.WithTimeout(ctx, helloTimeout)
+	ctx, cancel := context.WithTimeout(ctx, wait.AllowLookup(url, helloTimeout))
 	defer cancel()
 	conn, err := t.r.o.Dial(ctx, id, url)
 	if err != nil {

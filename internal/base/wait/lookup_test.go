@@ -1,0 +1,21 @@
+package wait
+
+import (
+	"testing"
+	"time"
+)
+
+func TestAllowLookupExtendsTheTimeoutOnlyForNames(t *testing.T) {
+	for rawURL, want := range map[string]time.Duration{
+		"https://db1.example.com:2380": lookupTimeout,
+		"http://db1:2380":              lookupTimeout,
+		"https://10.0.0.1:2380":        time.Second,
+		"https://[fd00::1]:2380":       time.Second,
+		"unix://db1:2380":              time.Second,
+		":":                            time.Second,
+	} {
+		if got := AllowLookup(rawURL, time.Second); got != want {
+			t.Errorf("%s: got %v, want %v", rawURL, got, want)
+		}
+	}
+}
