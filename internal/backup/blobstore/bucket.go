@@ -45,6 +45,7 @@ func newBucket(u *url.URL, getenv func(string) string) (Store, error) {
 	if u.Host == "" || u.User != nil {
 		return nil, badDestination("use s3://BUCKET/PREFIX, and provide the credentials in AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY or in an AWS profile")
 	}
+	getenv = trimmed(getenv)
 	p, err := readProfile(getenv)
 	if err != nil {
 		return nil, err

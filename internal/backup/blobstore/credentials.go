@@ -35,6 +35,12 @@ var (
 	groups        = [][]string{keyGroup, endpointGroup, {regionName, defaultRegion}, {caBundle, caFile}}
 )
 
+// trimmed returns getenv without trailing line ends, which the values of a Kubernetes Secret often
+// have.
+func trimmed(getenv func(string) string) func(string) string {
+	return func(name string) string { return strings.TrimRight(getenv(name), "\r\n") }
+}
+
 // keys holds the credentials of an S3 user.
 type keys struct{ id, secret, token string }
 
@@ -78,6 +84,7 @@ type Settings map[string]string
 // Credentials returns the S3 settings of an environment, for use on other hosts. A profile is used
 // only if credentials are found, because its region may not apply to a member's own credentials.
 func Credentials(getenv func(string) string) (Settings, error) {
+	getenv = trimmed(getenv)
 	p, err := readProfile(getenv)
 	if err != nil {
 		return nil, err
@@ -164,7 +171,7 @@ func (s Settings) Pinned(dest string, getenv func(string) string) Settings {
 // S3.
 func (s Settings) Endpoint(dest string, getenv func(string) string) string {
 	_, q := bucketOf(dest)
-	return strings.ToLower(strings.TrimRight(endpointOf(q, s.Over(getenv), profile{}), "/"))
+	return strings.ToLower(strings.TrimRight(endpointOf(q, trimmed(s.Over(getenv)), profile{}), "/"))
 }
 
 // Resolve returns the destination URL with the endpoint and region of s added to its query, unless

@@ -80,6 +80,10 @@ func TestCredentials(t *testing.T) {
 				[]string{"AWS_PROFILE", "nested", keyID, "a", secretKey, "b", defaultRegion, "r", anyEndpoint, "https://e"},
 				Settings{keyID: "a", secretKey: "b", regionName: "r", s3Endpoint: "https://e"},
 			},
+			"line ends": {
+				[]string{keyID, "a\n", secretKey, "b\r\n", regionName, "r\n", anyEndpoint, "https://e\n"},
+				Settings{keyID: "a", secretKey: "b", regionName: "r", s3Endpoint: "https://e"},
+			},
 			"default profile":  {[]string{keyID, "a", secretKey, "b"}, Settings{keyID: "a", secretKey: "b", regionName: "eu-west-1"}},
 			"no keys":          {[]string{"AWS_PROFILE", "keyless", "AWS_SHARED_CREDENTIALS_FILE", filepath.Join(home, "none")}, Settings{}},
 			"unknown profile":  {env: []string{"AWS_PROFILE", "wrok"}},
@@ -173,5 +177,17 @@ func TestUpdateSettings(t *testing.T) {
 	}
 	if _, err := fresh.Update(from+"?endpoint=https://one", from, nil, env()); !errors.Is(err, ErrOtherEndpoint) {
 		t.Errorf("from another store to Amazon S3: %v", err)
+	}
+}
+
+func TestBucketIgnoresLineEndsInTheEnvironment(t *testing.T) {
+	t.Parallel()
+	values := map[string]string{keyID: "a\n", secretKey: "b\n", anyEndpoint: "https://s3.example\n"}
+	store, err := At("s3://backups/a", func(name string) string { return values[name] })
+	if err != nil {
+		t.Fatal(err)
+	}
+	if v, err := store.(*bucket).client.GetCreds(); err != nil || v.AccessKeyID != "a" || v.SecretAccessKey != "b" {
+		t.Errorf("got %q, %q and %v, want the keys a and b", v.AccessKeyID, v.SecretAccessKey, err)
 	}
 }
