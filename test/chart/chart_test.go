@@ -133,7 +133,7 @@ func TestOnlySettingsThatNeedARestartChangeThePods(t *testing.T) {
 }
 
 func TestMembersAcceptTheConfiguration(t *testing.T) {
-	objects := render(t, "replicas=5,config.seal.kek=kms:/run/kms.sock,config.advertise.names={db.example.com}")
+	objects := render(t, "replicas=5,config.limits.quota-bytes=8589934592,config.seal.kek=kms:/run/kms.sock,config.advertise.names={db.example.com}")
 	file := filepath.Join(t.TempDir(), "holdfast.yaml")
 	testkit.Check(t, os.WriteFile(file, []byte(objects["ConfigMap/holdfast"].Data["holdfast.yaml"]), 0o600))
 	c := config.Server()
@@ -151,6 +151,17 @@ func TestMembersAcceptTheConfiguration(t *testing.T) {
 	}
 }
 
+func TestClusterDomainMayEndWithADot(t *testing.T) {
+	pod := func(values string) any { return render(t, values)["StatefulSet/holdfast"].Spec["template"] }
+	if !reflect.DeepEqual(pod(""), pod("clusterDomain=cluster.local.")) {
+		t.Error("the dot changes the checksum, which covers the names in the certificates")
+	}
+}
+
+func TestPodAnnotationsRepeatNoKey(t *testing.T) {
+	render(t, `podAnnotations.kubectl\.kubernetes\.io/default-container=apply`) // fails on a repeated key
+}
+
 func TestNetworkPolicyWithoutSourcesAdmitsOnlyMembers(t *testing.T) {
 	if rules := render(t, optional+"networkPolicy.from=null")["NetworkPolicy/holdfast"].Spec["ingress"].([]any); len(rules) != 1 {
 		t.Errorf("ingress = %v, want only the rule for members", rules)
@@ -160,6 +171,7 @@ func TestNetworkPolicyWithoutSourcesAdmitsOnlyMembers(t *testing.T) {
 func TestInvalidValuesAreRefused(t *testing.T) {
 	for _, c := range []struct{ values, want string }{
 		{"replicas=2", "replicas"},
+		{"service.headless=true,service.type=NodePort", "requires service.type ClusterIP"},
 		{"replicaCount=3", "replicaCount"},
 		{"config.data-dir=/tmp", "data-dir"},
 		{"config.seal.kek=", "kek"},

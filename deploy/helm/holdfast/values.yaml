@@ -6,7 +6,7 @@ replicas: 3
 # The image that `make package` builds.
 image:
   repository: holdfast
-  tag: "" # default: the chart's appVersion
+  tag: "" # TAG or TAG@DIGEST; default: the chart's appVersion
   pullPolicy: IfNotPresent
 imagePullSecrets: []
 

@@ -54,7 +54,7 @@ volume, because a removed member renames the directory.
 {{- $name := include "holdfast.name" . -}}
 {{- range list $name (print $name "-members") -}}
 {{- $short := print . "." $.Release.Namespace -}}
-{{- $names = concat $names (list . $short (print $short ".svc") (print $short ".svc." $.Values.clusterDomain)) -}}
+{{- $names = concat $names (list . $short (print $short ".svc") (print $short ".svc." (trimSuffix "." $.Values.clusterDomain))) -}}
 {{- end -}}
 {{- $listen := dict "admin-socket" "/run/holdfast-admin/admin.sock" "metrics" (list "https://0.0.0.0:2381") "probe" (list "http://0.0.0.0:2382") -}}
 {{- dict "data-dir" "/data/member" "listen" $listen "advertise" (dict "names" $names) "auth" (dict "admin-key" "none") | mergeOverwrite $config | toYaml -}}
@@ -76,6 +76,9 @@ does not complete a rollout while its pods wait for a recovery.
 {{/* Refuses values that no member would accept, and a scale-down that would stop voters. */}}
 {{- define "holdfast.validate" -}}
 {{- $name := include "holdfast.name" . -}}
+{{- if and .Values.service.headless (ne .Values.service.type "ClusterIP") -}}
+{{- fail "service.headless requires service.type ClusterIP" -}}
+{{- end -}}
 {{- with .Values.cluster -}}
 {{- $history := dig "restore" "history" "" . -}}
 {{- $survivor := dig "force" "survivor" "" . -}}

@@ -15,12 +15,8 @@ spec:
   template:
     metadata:
       labels: {{- merge dict $selector (.Values.podLabels | default dict) | toYaml | nindent 8 }}
-      annotations:
-        checksum/config: {{ include "holdfast.config" . | sha256sum | quote }}
-        kubectl.kubernetes.io/default-container: holdfast
-        {{- with .Values.podAnnotations }}
-        {{- toYaml . | nindent 8 }}
-        {{- end }}
+      {{- $checksum := dict "checksum/config" (include "holdfast.config" . | sha256sum) }}
+      annotations: {{- dict "kubectl.kubernetes.io/default-container" "holdfast" | merge $checksum (.Values.podAnnotations | default dict) | toYaml | nindent 8 }}
     spec:
       automountServiceAccountToken: false
       enableServiceLinks: false # the variables would begin with HOLDFAST_
