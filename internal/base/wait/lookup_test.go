@@ -19,3 +19,12 @@ func TestAllowLookupExtendsTheTimeoutOnlyForNames(t *testing.T) {
 		}
 	}
 }
+
+func FuzzAllowLookup(f *testing.F) {
+	f.Add("https://db1:2380")
+	f.Fuzz(func(t *testing.T, rawURL string) {
+		if got := AllowLookup(rawURL, time.Minute); got != time.Minute {
+			t.Errorf("a long timeout has changed to %v", got)
+		}
+	})
+}
