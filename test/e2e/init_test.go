@@ -142,7 +142,7 @@ func TestInitClusterIsRestoredAfterRotation(t *testing.T) {
 	c.code = strings.TrimSpace(string(next))
 	c.put("green")
 	c.set("restore: {history: " + c.loseAll() + ", code-file: code}")
-	c.Admin.AwaitLog("the recovery code does not open this backup")
+	c.Admin.AwaitLog("store the newest backup recovery code")
 	c.write("code", c.code)
 	c.expect("green")
 

@@ -44,7 +44,7 @@ func await(ctx context.Context, c api.Caller, f *file, limit time.Duration, log 
 		default:
 			why := err.Error()
 			if errors.Is(err, contexts.ErrNone) {
-				why = "no member has created a client context on this host yet"
+				why = "this host has no running member yet; `holdfast status` shows what a started host waits for"
 			} else if status, err := api.Status.Call(ctx, c, api.None{}); err == nil && len(status.Needs) > 0 {
 				why = status.Needs[0].What
 			}

@@ -284,8 +284,12 @@ func (d *Dir) makeRing(places []Key, c *config.Config) error {
 			slog.String("key", d.key.String()), slog.String("data-dir", d.dir))
 	}
 	if found && !d.key.configured && c.Join == "" && c.JoinFile == "" && !c.Bootstrap.Restore && !d.hasEtcd() {
+		lost := "If the data is lost and other members have a copy, stop this process, empty the directory and join as a new member"
+		if len(c.Cluster.Members) > 0 {
+			lost = "Otherwise, leave it running: a listed host joins its cluster automatically"
+		}
 		d.env.Log.Warn("the data directory is empty but its key encryption key (KEK) exists, so it previously held a member", "data-dir", d.dir,
-			"hint", "if the data disk is not mounted, stop this process and mount the disk. If the data is lost and other members have a copy, stop this process, empty the directory and join as a new member")
+			"hint", "if the data disk is not mounted, stop this process and mount the disk. "+lost)
 	}
 	return nil
 }

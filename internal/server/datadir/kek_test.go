@@ -118,6 +118,7 @@ func TestLostData(t *testing.T) {
 		warns  bool
 	}{
 		"starts as before": {func(*config.Config) {}, true},
+		"is listed":        {func(c *config.Config) { c.Cluster.Members = []string{"a"} }, true},
 		"joins anew":       {func(c *config.Config) { c.JoinFile = "token" }, false},
 		"names the key":    {func(c *config.Config) { c.Seal.KEK = "file:" + c.DataDir + ".kek" }, false},
 	} {
@@ -136,6 +137,9 @@ func TestLostData(t *testing.T) {
 		}
 		if !strings.Contains(log.String(), "with the existing key encryption key") || strings.Contains(log.String(), "it previously held a member") != test.warns {
 			t.Errorf("%s: want a warning: %v; the log:\n%s", name, test.warns, log)
+		}
+		if strings.Contains(log.String(), "leave it running") != (len(c.Cluster.Members) > 0) {
+			t.Errorf("%s: got the wrong remedy:\n%s", name, log)
 		}
 	}
 }

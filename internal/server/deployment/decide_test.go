@@ -156,6 +156,19 @@ func TestStatusReportsEachProblemOnce(t *testing.T) {
 	}
 }
 
+func TestOnlyServingClusterSuggestsRotation(t *testing.T) {
+	t.Parallel()
+	for at, want := range map[stage]string{stageForming: "holdfast init", stageServing: "holdfast rotate join-secret"} {
+		s := snapshot{record: record{Cluster: 7, Stage: at}}
+		s.entries, s.secret = []config.ListedMember{{Name: "a"}}, newSecret(t)
+		status := &admintypes.Status{Cluster: admintypes.HexID(7), Members: []admintypes.StatusMember{{ID: "1", Name: "a", Answers: true}}}
+		got := s.problems(status, map[string]*Summary{"1": {Secret: s.secret.ID()}}, nil, func(string) bool { return true })
+		if len(got) != 1 || !strings.Contains(got[0].Remedy, want) {
+			t.Errorf("%s with a revoked secret: got %v, want %q", at, got, want)
+		}
+	}
+}
+
 func TestInvalidEditKeepsPreviousSettings(t *testing.T) {
 	t.Parallel()
 	dir, secret, c := t.TempDir(), newSecret(t), config.Server()

@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"context"
 	"crypto/sha256"
+	"errors"
 	"fmt"
 	"net/http"
 	"net/url"
@@ -221,7 +222,11 @@ func (h *Host) admit(ctx context.Context, s settings, r pkitypes.JoinRequest) (*
 	if r.Hosts, err = s.verify(ctx, h.Env.Authn(), r); err != nil {
 		return nil, err
 	}
-	return h.Authority.Joining.AdmitListed(ctx, s.secret.ID(), r)
+	joined, err := h.Authority.Joining.AdmitListed(ctx, s.secret.ID(), r)
+	if errors.Is(err, pkitypes.ErrSecretRevoked) && h.stage() == stageForming {
+		err = pkitypes.ErrSecretRevoked.WithHint(hintFormingRevoked)
+	}
+	return joined, err
 }
 
 // verify checks that r comes from the listed host of its name, and returns the hosts to certify.

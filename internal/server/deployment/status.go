@@ -19,6 +19,11 @@ const (
 	ReasonOther    = "other-cluster"
 )
 
+// hintFormingRevoked is the remedy for a cluster that was restored with a revoked join secret. It
+// cannot rotate the secret, because it serves no clients until the other hosts have joined.
+const hintFormingRevoked = "copy the current join secret to every host. If it is lost, run `holdfast init` with a new directory, " +
+	"copy only its file join-secret to every host, and keep your backup recovery code"
+
 // Summary describes a member's files in its health report.
 type Summary struct {
 	List    string `json:"list"`             // digest of the member list
@@ -92,8 +97,11 @@ func (s snapshot) problems(status *admintypes.Status, summaries map[string]*Summ
 		switch {
 		case own == nil || own.Secret == "":
 		case revoked(own.Secret):
-			add(ReasonSecret, "the join secret "+own.Secret+" of "+name+" is revoked, so that host cannot admit or replace a member",
-				"copy the current join secret to that host. To create one, run `holdfast rotate join-secret --out FILE` once")
+			remedy := "copy the current join secret to that host. To create one, run `holdfast rotate join-secret --out FILE` once"
+			if s.record.Stage == stageForming && admintypes.HexID(s.record.Cluster) == status.Cluster {
+				remedy = hintFormingRevoked
+			}
+			add(ReasonSecret, "the join secret "+own.Secret+" of "+name+" is revoked, so that host cannot admit or replace a member", remedy)
 		case s.secret.ID() != "" && own.Secret != s.secret.ID() && !revoked(s.secret.ID()):
 			add(ReasonSecret, fmt.Sprintf("the join secret differs between %s (%s) and %s (%s)", status.Name, s.secret.ID(), name, own.Secret), "copy the same join secret to every host")
 		}
@@ -106,7 +114,7 @@ func (s snapshot) problems(status *admintypes.Status, summaries map[string]*Summ
 		switch {
 		case slices.ContainsFunc(status.Members, func(m admintypes.StatusMember) bool { return m.Name == e.Name && m.Answers }):
 		case p.Cluster != 0 && admintypes.HexID(p.Cluster) != status.Cluster:
-			add(ReasonOther, fmt.Sprintf("%s at %s belongs to another cluster, %016x", e.Name, e.Address(), p.Cluster), "if the address is wrong or outdated, correct cluster.members. Otherwise, "+hintTwo)
+			add(ReasonOther, fmt.Sprintf("%s at %s belongs to another cluster, %016x", e.Name, e.Address(), p.Cluster), "if the address is wrong, or outdated as after a failover, correct cluster.members. Otherwise, "+hintTwo)
 		case slices.Contains(removed, p.Member): // after a CA rotation, it cannot learn that from its peers
 			add(ReasonWaiting, fmt.Sprintf("%s still runs with the data of the removed member %016x", e.Name, p.Member), "if this persists, stop it, move its data directory away, and start it again")
 		case p.vacant() && p.Waits != "" && p.Waits == s.waits.reason: // the remedy has been given above

@@ -3,6 +3,7 @@ package rebuild
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"os"
 	"slices"
@@ -224,7 +225,12 @@ func RestoreInto(ctx context.Context, d *member.Disk, c config.Cluster, intent I
 }
 
 // adviseManual says to which command the flags in the hint of a failed restore belong.
+// A wrong code also looks like a gap, but stopping there would lose all writes since a rotation.
 func adviseManual(err error) error {
+	if errors.Is(err, backupfile.ErrWrongCode) {
+		return fault.Advise(err, backupfile.ErrWrongCode.WithHint("store the newest backup recovery code in the file of cluster.restore.code-file; the member reads it again. "+
+			"To see which code each backup needs, run `holdfast backup list FROM`"))
+	}
 	if f := fault.From(err); strings.Contains(f.Hint, " --") {
 		return fault.Advise(err, f.WithHint("%s. To use these flags, stop this member and run `holdfast restore` on its host", f.Hint))
 	}
