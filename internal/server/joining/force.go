@@ -12,6 +12,7 @@ import (
 
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/base/wait"
 	"holdfast.dev/holdfast/internal/server/bootstrap"
 	"holdfast.dev/holdfast/internal/server/member"
 	"holdfast.dev/holdfast/internal/server/memberkeys"
@@ -202,7 +203,7 @@ const peerResponseTimeout = 3 * time.Second
 // survey probes the other members at their addresses in the member list, --peers and
 // --initial-cluster, until one of them responds.
 func (s *ForcedStart) survey(ctx context.Context, members map[uint64]state.Member) []membership.Answer {
-	ctx, cancel := context.WithTimeout(ctx, peerResponseTimeout)
+	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	type peer struct {
 		id  uint64
@@ -228,9 +229,11 @@ func (s *ForcedStart) survey(ctx context.Context, members map[uint64]state.Membe
 
 // ask finds out whether a member of this cluster is running at one of m's URLs.
 func (s *ForcedStart) ask(ctx context.Context, m state.Member, url string) membership.Answer {
-	if conn, err := s.Dialer().Dial(ctx, m.ID, url); err == nil {
+	query, cancel := context.WithTimeout(ctx, wait.AllowLookup(url, peerResponseTimeout))
+	defer cancel()
+	if conn, err := s.Dialer().Dial(query, m.ID, url); err == nil {
 		defer conn.Close()
-		defer context.AfterFunc(ctx, func() { _ = conn.Close() })()
+		defer context.AfterFunc(query, func() { _ = conn.Close() })()
 		switch responds, belongs := s.Store.AnswersAt(conn); {
 		case belongs, s.Dialer().Secured: // the handshake has verified the cluster ID
 			return membership.Answer{Peer: describe(m) + ", at " + url, Fact: membership.Running}
