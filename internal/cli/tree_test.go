@@ -142,6 +142,7 @@ var withoutJSON = map[string]string{
 	"demo":            "runs until it is stopped",
 	"completion":      "prints the content of a file",
 	"man-pages":       "writes files and prints nothing",
+	"probe":           "reports only by its exit code",
 	"help":            "prints a help text",
 	"etcd":            "keeps the syntax of etcd",
 	"ctl":             "keeps the syntax of etcdctl, which has -w json",

@@ -15,9 +15,11 @@ func (n helmNode) useServiceAccount(l *helmLoad) {
 		kubectl label namespace shop pod-security.kubernetes.io/enforce=restricted
 		sed 's|image: .*|image: ` + currentImage + `|' deploy/kubernetes/client-pod.yaml >client-pod.yaml`)
 	check(n.t, os.WriteFile(filepath.Join(n.dir, "shop.yaml"), []byte(n.documented("pods.md", "values", "24h", "30s")), 0o600))
-	for _, step := range []string{"issuer", "grant", "origin", "start"} {
+	for _, step := range []string{"issuer", "grant", "origin"} {
 		n.must(n.documented("pods.md", step))
 	}
+	l.finish() // the history does not record the application's writes
+	n.must(n.documented("pods.md", "start"))
 	n.refuses(ctl+"put /load/a b", "permission denied")
 	n.match("kubectl -n shop get secrets", "No resources found")
 	n.match("stat -f -c %T /var/lib/kubelet/pods/*/volumes/*empty-dir/tls/key.pem", "^tmpfs$")
@@ -32,7 +34,6 @@ func (n helmNode) useServiceAccount(l *helmLoad) {
 	n.match(agentLog+"shop", "(?s)msg=renewed.*msg=renewed")
 	n.match(ctl+"put /shop/color green; kubectl -n shop logs shop -c application", "green")
 	n.match("kubectl -n shop get pod shop -o jsonpath={..restartCount}", "^0 0$")
-	l.finish()
 
 	// The running pod follows a rotation, and a new pod starts with the previous ConfigMap.
 	for _, step := range []string{"", " --apply", " --finish"} {
