@@ -13,7 +13,7 @@ const (
 	needQuorum        = "no-quorum"
 	needLeader        = "no-leader"
 	needMember        = "member-silent"
-	needOtherCluster  = "other-cluster"
+	needOtherCluster  = deployment.ReasonOther
 	needNoSpace       = "no-space"
 	needCorrupt       = "data-differs"
 	needState         = "state-damaged"
@@ -48,7 +48,7 @@ func needReasons() []string {
 		needReadOnly, needStandby, needAgentSilent, needAgentBehind, needFormer, needBackup, needBackupMissing, needBackupRelease, needBackupConfig, needAuditLate, needAuditMissed,
 		admintypes.SealProviderUnavailable, admintypes.SealSourceMismatch, admintypes.SealKeyEphemeral, admintypes.SealProviderCircular, admintypes.SealRecoveryMissing,
 		admintypes.SealChangePending, admintypes.SealReencryptionBlocked,
-		deployment.ReasonConfig, deployment.ReasonSecret, deployment.ReasonWaiting, deployment.ReasonUnlisted, deployment.ReasonOther,
+		deployment.ReasonConfig, deployment.ReasonSecret, deployment.ReasonWaiting, deployment.ReasonUnlisted,
 	}
 }
 

@@ -2,6 +2,7 @@ package health
 
 import (
 	"os"
+	"slices"
 	"strings"
 	"testing"
 )
@@ -24,5 +25,11 @@ func TestAlerts(t *testing.T) {
 		if !strings.Contains(string(page), "| `"+reason+"` |") {
 			t.Errorf("no row for %s", reason)
 		}
+	}
+}
+
+func TestReasonsAreDistinct(t *testing.T) {
+	if all := slices.Sorted(slices.Values(needReasons())); len(slices.Compact(slices.Clone(all))) != len(all) {
+		t.Errorf("a repeated reason makes every scrape fail: %q", all)
 	}
 }
