@@ -43,7 +43,7 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: "A one-member cluster is running at the address of another cluster's member"
+          summary: "A member's address belongs to another cluster"
           description: "Run `holdfast status` for the affected members and the recommended action."
           runbook: docs/cluster/alerts.md#another-cluster-contacts-this-member
       - alert: HoldfastNoSpace
@@ -188,15 +188,6 @@ groups:
           severity: warning
         annotations:
           summary: "The join secret is revoked or differs between members"
-          description: "Run `holdfast status` for the affected hosts and the recommended action."
-          runbook: docs/cluster/member-list.md#problems
-      - alert: HoldfastOtherCluster
-        expr: max by (job) (holdfast_needs{reason="other-cluster"}) > 0
-        for: 5m
-        labels:
-          severity: critical
-        annotations:
-          summary: "A listed address belongs to another cluster"
           description: "Run `holdfast status` for the affected hosts and the recommended action."
           runbook: docs/cluster/member-list.md#problems
       - alert: HoldfastNameCollision
