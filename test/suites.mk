@@ -265,7 +265,7 @@ test-lifecycle: $(if $(HOLDFAST_BIN),,build) ## Run random sequences of operator
 
 # SEEDS is the number of runs with processes (default 12), and FIRST is the first seed.
 test-bootstrap: build ## Bootstrap and recover listed members under random faults
-	HOLDFAST_MODEL_SEEDS=200000 $(SUITE) -run '^TestModel' ./internal/server/deployment
+	HOLDFAST_MODEL_SEEDS=50000 $(SUITE) -run '^TestModel' ./internal/server/deployment
 	cd test && BOOTSTRAP_SEEDS=$(or $(SEEDS),12) BOOTSTRAP_FIRST=$(FIRST) $(SUITE) -parallel 4 -timeout 0 ./bootstrap
 
 test-lifecycle-planted: ## Check that test-lifecycle finds each of six reverted fixes

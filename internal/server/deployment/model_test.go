@@ -35,6 +35,7 @@ type modelDisk struct {
 	cluster         *modelCluster
 	known           modelCluster // what the member has applied
 	forced          string
+	forcing         bool // it has stopped, and queries the other hosts again as Host.Recover does
 }
 
 type modelHost struct {
@@ -63,7 +64,7 @@ func (m *model) where(match func(*modelHost) bool) []*modelHost {
 	return slices.DeleteFunc(slices.Clone(m.hosts), func(h *modelHost) bool { return !match(h) })
 }
 
-func (h *modelHost) reaches(o *modelHost) bool { return o.up && o.cut == h.cut }
+func (h *modelHost) reaches(o *modelHost) bool { return o.up && !o.forcing && o.cut == h.cut }
 
 // resolve returns the host that responds under a name, or nil. DNS may return either twin.
 func (m *model) resolve(from *modelHost, name string) *modelHost {
@@ -116,7 +117,7 @@ func (m *model) run(h *modelHost) {
 	others := slices.DeleteFunc(slices.Clone(m.hosts[:m.size]), func(o *modelHost) bool { return o.name == h.name })
 	switch {
 	case !h.up:
-	case h.cluster != nil && m.IntN(3) == 0:
+	case h.cluster != nil && !h.forcing && m.IntN(3) == 0:
 		m.replicate(h)
 	case len(h.peers) < len(others):
 		r := report{Name: others[len(h.peers)].name}
@@ -127,7 +128,15 @@ func (m *model) run(h *modelHost) {
 		}
 		h.peers = append(h.peers, r)
 	case h.cluster != nil:
-		m.act(h, decideMember(m.view(h), h.peers))
+		v := m.view(h)
+		v.stranded = v.stranded || h.forcing
+		next := decideMember(v, h.peers)
+		forces := next.action == actForce
+		if forces != h.forcing {
+			next = step{}
+		}
+		h.forcing = forces && !h.forcing
+		m.act(h, next)
 	default:
 		h.intent = ""
 		next := decideEmpty(m.view(h).report, h.peers)
