@@ -180,14 +180,35 @@ func TestOfflineCommandsUseTheSameFile(t *testing.T) {
 		s.Must("ctl", "--endpoints", a.URL(clustertest.Client), "snapshot", "save", s.Path("snapshot"))
 		rebuild := func(args ...string) {
 			s.wipe(a, b)
-			b.Must(append(args, "--config", b.Path("holdfast.yaml"), "--name", b.Name, "--data-dir", b.DataDir)...)
+			b.Must(append(args, "--name", b.Name, "--data-dir", b.DataDir)...)
 			s.launch()
 		}
-		rebuild("restore", "backup", "--code-file", "code", "--drill")
+		rebuild("restore", "backup", "--config", b.Path("holdfast.yaml"), "--code-file", "code", "--drill")
 		s.reports(a, "as a drill")
-		rebuild("restore", "backup", "--code-file", "code")
+		rebuild("restore", "backup", "--config", b.Path("holdfast.yaml"), "--code-file", "code")
 		s.up()
 		rebuild("import", "etcd", "snapshot", "--as", "server")
+		s.up()
+	})
+}
+
+func TestRevokedSecretAdmitsNoHostEvenAfterRestore(t *testing.T) {
+	procedure(t, 3, func(s *site) {
+		a, last := s.Members[0], s.Members[2]
+		s.up()
+		s.Put("color", "blue")
+		s.Must("rotate", "join-secret", "--out", s.Path("next-secret"))
+		testkit.Check(t, os.WriteFile(s.Path("code"), []byte(s.Must("backup", "recovery", "create")), 0o600))
+		s.Must("backup", s.Path("backup"))
+		s.wipe(last)
+		s.launch()
+		s.reports(last, "the join secret has been revoked")
+
+		s.wipe(s.Members...)
+		a.Must("restore", "backup", "--config", a.Path("holdfast.yaml"), "--code-file", "code", "--name", a.Name, "--data-dir", a.DataDir)
+		s.launch()
+		s.reports(last, "the join secret has been revoked")
+		testkit.Check(t, os.Rename(s.Path("next-secret"), s.Path("join-secret")))
 		s.up()
 	})
 }
