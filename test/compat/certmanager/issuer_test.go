@@ -42,6 +42,7 @@ func TestDocumentedIssuerObtainsCertificates(t *testing.T) {
 	issuer, certificate, hmac := followPage(t, c)
 	account := &acme.Account{ExternalAccountBinding: &acme.ExternalAccountBinding{KID: issuer.ExternalAccountBinding.KeyID, Key: hmac}}
 
+	c.Must("ca", "acme", "web", "--resolver", solverIP+":53", "--profile", "server,client") // a client reads the profiles only once
 	client := newClient(t, issuer)
 	_, err := client.Register(ctx, new(acme.Account), acme.AcceptTOS)
 	wantProblem(t, err, "externalAccountRequired")
@@ -61,7 +62,6 @@ func TestDocumentedIssuerObtainsCertificates(t *testing.T) {
 	wantProblem(t, err, "rejectedIdentifier")
 
 	solve(t, client)
-	c.Must("ca", "acme", "web", "--resolver", solverIP+":53", "--profile", "server,client")
 	roots := poolOf(t, []byte(read(t, c.Path("ca.pem"))))
 	obtain := func(usage x509.ExtKeyUsage, options ...acme.OrderOption) *x509.Certificate {
 		t.Helper()
