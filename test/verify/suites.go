@@ -71,7 +71,7 @@ var suites = []suite{
 	{name: "conformance-k8s-storage", minutes: 8},
 	{name: "apiserver", minutes: 15, needs: "root curl ip kube-apiserver kubeadm"},
 	{name: "package", minutes: 20, needs: "root debootstrap ip openssl", summary: `^parts passed: .*`},
-	{name: "image", minutes: 10, needs: engine + " cgroup-v1 curl docker-compose kubeadm kubelet"},
+	{name: "image", minutes: 10, needs: engine + " cgroup-v1 curl docker-compose iptables kubeadm kubelet"},
 	{name: "ansible", minutes: 15, needs: "root ansible-playbook debootstrap ip openssl scp", summary: `^parts passed: .*`},
 	{name: "helm", minutes: 20, needs: engine + " cgroup-v1 cni coredns helm kube-apiserver kubeadm kubectl kubelet"},
 
