@@ -80,7 +80,7 @@ func (n helmNode) upgrade(l *helmLoad) {
 	if n.podIDs() != before {
 		n.t.Error("a change to apply has replaced pods")
 	}
-	n.must("ctr -n k8s.io images tag docker.io/library/holdfast:{current,next}")
+	n.must("name=$(ctr -n k8s.io images ls -q | grep /holdfast:current); ctr -n k8s.io images tag $name ${name%:*}:next")
 	n.follow("upgrade", "VERSION", "next --set config.compaction.retention=2h")
 	n.match("kubectl get pods -o jsonpath={..spec.containers[0].image}"+memberPods, "^(holdfast:next ?){3}$")
 	l.finish()

@@ -171,4 +171,4 @@ func (r *runner) execute(ctx context.Context, command, log string) error {
 // programs. Any other variable, such as ONLY or SEEDS, could shrink a suite without a record.
 // Under sudo, git needs SUDO_UID to accept the repository of another user.
 var inherited = regexp.MustCompile(`^(PATH|HOME|USER|SUDO_UID|TMPDIR|LANG|CC|GO\w*|XDG_\w+|SSL_\w+|NODE_\w+|(?i:\w+_proxy|npm_\w+)|` +
-	`HOLDFAST_RELEASE_\w+|HOLDFAST_ETCD_PROGRAMS|RELEASES|ETCD34|ROOTS)=`)
+	`HOLDFAST_RELEASE_\w+|HOLDFAST_ETCD_PROGRAMS|RELEASES|ETCD34|ROOTS|CNI_PATH)=`)
