@@ -160,7 +160,9 @@ func (k *Keeper) reconcile(ctx context.Context) time.Duration {
 	}
 	k.report(ctx, stepRefresh, k.refresh(ctx, h)) // refresh first, so that a renewal is sent to the current cluster
 	renewed, err := k.renewIfDue(ctx, h)
-	k.report(ctx, stepRenew, err)
+	if err != nil || k.refusal == nil { // waiting after a refusal is not a success
+		k.report(ctx, stepRenew, err)
+	}
 	if err != nil && h.replaced && !isRefusal(err) {
 		k.adopted = nil // retry after the next response from the cluster
 	}

@@ -54,6 +54,9 @@ func TestAgentRefused(t *testing.T) {
 	if again, err := k.renewIfDue(t.Context(), h); again || err != nil {
 		t.Errorf("asked again at once: %v %v", again, err)
 	}
+	if k.reconcile(t.Context()); strings.Contains(log.String(), "recovered") {
+		t.Errorf("the refusal still applies, but the log says:\n%s", log)
+	}
 	other := c.Issue("short")
 	for _, name := range []string{KeyFile, CertFile, OriginFile} {
 		check(t, os.Rename(filepath.Join(other, name), filepath.Join(dir, name)))
