@@ -135,7 +135,8 @@ holdfast ca import top --cert ca/cert.pem --key ca/key.pem --password-file word
 holdfast ca issue top --profile client --name a --out a; openssl verify -CAfile ca/cert.pem a/cert.pem
 holdfast ca issue sub --profile client --name b --out b
 holdfast ca pkcs12 b --out b.p12 --truststore t.p12 --password-file word
-fails --replace holdfast ca pkcs12 b --out b.p12 --password-file word
+says 'up to date' holdfast ca pkcs12 b --out b.p12 --password-file word
+fails --replace holdfast ca pkcs12 a --out b.p12 --password-file word
 fails 'is also an input file' holdfast ca pkcs12 b --out b/key.pem --replace --password-file word
 says AES-256 openssl pkcs12 -info -in b.p12 -passin file:word -nodes -out b.out
 openssl pkcs12 -in t.p12 -passin file:word -out t.out

@@ -49,7 +49,8 @@ func (n helmNode) useServiceAccount(l *helmLoad) {
 	l = n.startLoad()
 	n.must(helmUpgrade + "--set apply.grants.shop.absent=true")
 	n.match(agentLog+"shop", "no grant trusts .*serviceaccount:shop:shop")
-	n.match(ctl+"get /shop/color", "expired certificate")
+	n.match("openssl x509 -noout -checkend 0 -in /var/lib/kubelet/pods/*/volumes/*empty-dir/tls/cert.pem", "will expire")
+	n.match(ctl+"get /shop/color", "context deadline exceeded") // the client may not receive the TLS alert
 	n.must("kubectl delete -f client-pod.yaml")
 	l.finish()
 }

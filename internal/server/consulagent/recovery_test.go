@@ -306,6 +306,14 @@ func TestRecoveryDoesNotMistakeFailedHandshakeForSilence(t *testing.T) {
 		server := ca.Issue("server.dc1.consul", func(c *x509.Certificate) { c.DNSNames = append(c.DNSNames, c.Subject.CommonName) })
 		return config.ConsulTLS{CAFile: ca.CertFile(), CertFile: server.CertFile(), KeyFile: server.KeyFile(), VerifyIncoming: true, VerifyOutgoing: true, ServerName: "server.dc1.consul"}
 	}
+	use := func(r *testAgent, files config.ConsulTLS) {
+		c, scheme := r.Config, "http://"
+		if files.Given() {
+			scheme = "https://"
+		}
+		c.Consul.RPCFiles, c.Listen.Peer = files, config.MustURLs(scheme+c.Consul.RPC)
+		c.Advertise.Peer = c.Listen.Peer
+	}
 	for name, c := range map[string]struct{ cluster, survivor config.ConsulTLS }{
 		"another CA":                {files(), files()},
 		"only the cluster has TLS":  {cluster: files()},
@@ -315,13 +323,14 @@ func TestRecoveryDoesNotMistakeFailedHandshakeForSilence(t *testing.T) {
 			t.Parallel()
 			s := newServers(t, 2)
 			for _, r := range s.runs {
-				r.Config.Consul.RPCFiles = c.cluster
+				use(r, c.cluster)
 			}
 			inprocess.Start(s.runs...)
 			sole := s.runs[0]
 			s.put(sole, "a")
 			sole.Stop()
-			sole.Config.Consul.RPCFiles, sole.Config.Bootstrap.ForceNewCluster = c.survivor, true
+			use(sole, c.survivor)
+			sole.Config.Bootstrap.ForceNewCluster = true
 			sole.Launch()
 			if err := sole.Wait(); err == nil || !strings.Contains(err.Error(), "another member of the cluster is running") {
 				t.Fatalf("got %v, want a refusal", err)
