@@ -28,9 +28,9 @@ func launchEtcd(h *clustertest.Host, binary string, flags ...string) {
 }
 
 // startEtcd runs the real etcd as the cluster's only member. The same flags start Holdfast in its place.
-func (c *testCluster) startEtcd() {
+func (c *testCluster) startEtcd(flags ...string) {
 	c.t.Helper()
-	launchEtcd(c.Members[0], clustertest.EtcdProgram(c.t, "etcd"))
+	launchEtcd(c.Members[0], clustertest.EtcdProgram(c.t, "etcd"), flags...)
 	c.Members[0].AwaitReady()
 }
 
@@ -260,7 +260,7 @@ func TestEtcdImportPreservesDataAndWatches(t *testing.T) {
 func TestImportRefusesIncompleteDirectories(t *testing.T) {
 	t.Parallel()
 	c := withClients(t, clustertest.New(t, clustertest.Etcd, 1))
-	c.startEtcd()
+	c.startEtcd("--backend-batch-interval=1h") // keeps the last write out of the database file
 	cl := c.dial()
 	fill(t, cl, 1000)
 	half := c.Path("half")
