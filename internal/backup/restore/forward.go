@@ -35,11 +35,12 @@ type Later struct {
 	loaded   *Loaded
 	restored *storage.Engine
 
-	last   uint64         // newest entry seen in the current history
-	other  bool           // the current history differs from the restored history
-	gap    bool           // some entries before last are missing
-	shadow *state.Machine // control state as of last; nil until needed and during a gap
-	copied int64          // the revision of SpaceCA at which shadow was copied from restored, or 0
+	last   uint64                  // newest entry seen in the current history
+	other  bool                    // the current history differs from the restored history
+	gap    bool                    // some entries before last are missing
+	shadow *state.Machine          // control state as of last; nil until needed and during a gap
+	seen   map[state.Proposal]bool // batches with control calls in the current history
+	copied int64                   // the revision of SpaceCA at which shadow was copied from restored, or 0
 
 	// rows, users and access are the last known state of the current history, used to detect changes
 	// and deletions.
@@ -65,7 +66,7 @@ type changes struct {
 // engine must have reached the restore point before the first call to addEntry, addState or
 // nextHistory.
 func newLater(e *storage.Engine, l *Loaded) *Later {
-	return &Later{loaded: l, restored: e, last: l.Info.Index}
+	return &Later{loaded: l, restored: e, last: l.Info.Index, seen: map[state.Proposal]bool{}}
 }
 
 // applied records that the entry at index has been fully applied to the restored state.
@@ -92,6 +93,12 @@ func (l *Later) addEntry(e backupfile.Entry) error {
 	calls := controlCalls(batch)
 	if len(calls) == 0 && e.Conf == nil {
 		return nil
+	}
+	if len(calls) > 0 {
+		if l.seen[batch.Proposal] {
+			return nil // the cluster ignored this copy
+		}
+		l.seen[batch.Proposal] = true
 	}
 	if !l.gap {
 		done, err := l.replay(e, batch, calls)
@@ -192,6 +199,7 @@ func (l *Later) addState(r io.Reader) error {
 func (l *Later) nextHistory() {
 	l.failed = errors.Join(l.failed, l.beginGap())
 	l.keepAssumed()
+	clear(l.seen)
 	l.last, l.other, l.rows, l.users, l.access = 0, true, nil, nil, nil
 }
 

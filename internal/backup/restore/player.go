@@ -123,6 +123,14 @@ func (p *player) apply(data, conf []byte, term uint64) error {
 
 // applyUpToRevision applies the requests of an entry one at a time, up to the target revision.
 func (p *player) applyUpToRevision(e backupfile.Entry, batch state.Batch) error {
+	if p.revision() >= p.o.Revision {
+		p.past = true
+		return p.l.Later.addEntry(e)
+	}
+	if admitted, err := p.admit(batch, e.Term); !admitted {
+		p.l.Later.applied(e.Index)
+		return err
+	}
 	for i, c := range batch.Calls {
 		if p.revision() >= p.o.Revision {
 			p.past = true
@@ -146,6 +154,17 @@ func (p *player) applyUpToRevision(e backupfile.Entry, batch state.Batch) error 
 	}
 	p.l.Later.applied(e.Index)
 	return nil
+}
+
+// admit applies a batch without its requests, and reports whether the state machine accepts the
+// batch's ID. The log can contain a batch twice, and the parts from encode have IDs of their own.
+func (p *player) admit(batch state.Batch, term uint64) (bool, error) {
+	data, err := state.EncodeBatch(batch.Proposal, nil)
+	if err != nil {
+		return false, err
+	}
+	out, err := p.m.Apply([]state.Entry{{Index: p.m.Applied() + 1, Term: term, Data: data}})
+	return err == nil && len(out.Batches) > 0, err
 }
 
 // encode encodes a subset of the calls of a batch as a separate batch.

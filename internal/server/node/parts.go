@@ -113,6 +113,7 @@ func (n *Node) openReplica(context.Context) error {
 		NextTick: n.Life.Grid.Next, Tick: c.Raft.Heartbeat, ElectionTicks: int(c.Raft.Election / c.Raft.Heartbeat),
 		Dial: n.addresses.Dial, Listener: n.peers.Joint, Identify: n.peers.Identify, Permit: permitCall, OnStranger: n.NoteStranger,
 		Repairs: true, StateCorrupt: n.Stateless, Compose: n.Core.Pins.Compose, OnSync: n.Health.ObserveSync,
+		EarlyElections: n.Core.EarlyElections, OnLeader: n.Core.LeaderChanged,
 	}
 	if n.Tracer != nil {
 		o.Observer = n.Tracer

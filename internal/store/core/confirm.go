@@ -4,7 +4,21 @@ import (
 	"context"
 	"sync"
 	"time"
+
+	"holdfast.dev/holdfast/internal/store/state"
 )
+
+// maxProofAge limits how long a leader renews leases and sessions after it has asked a quorum for
+// confirmation. The next leader can be elected at any time after that request.
+const maxProofAge = 500 * time.Millisecond
+
+// gracePeriod returns the time that a new leader adds to every lease and session. It covers
+// renewals by the previous leader, whatever its election timeout was, with a margin for clock
+// drift. It also covers the election, during which clients could not renew.
+func gracePeriod(election time.Duration) time.Duration { return max(election, 2*maxProofAge) }
+
+// EarlyElections implements replica.Options.EarlyElections.
+func (c *currentMachine) EarlyElections() bool { return c.featureLevel() >= state.EarlyElectionLevel }
 
 // leaderProof records when a quorum last confirmed that this member is the leader. A leader that
 // was partitioned or paused can consider itself the leader for up to two more election timeouts,
@@ -24,11 +38,10 @@ func (p *leaderProof) valid(term uint64, now time.Time, life time.Duration) bool
 // confirm blocks until a quorum confirms that no other leader was elected before the call. If this
 // member does not consider itself the leader, confirm returns immediately. A lease or session
 // renewal acknowledged after confirm is either known to the next leader or covered by that leader's
-// grace period. A confirmation is reused for half an election timeout, because the confirming
-// members do not elect another leader within an election timeout.
+// grace period, which is longer than a confirmation is reused.
 func (r *readRounds) confirm(ctx context.Context) error {
 	now := r.clock()
-	if seen := r.lastStatus.Load(); seen.Self && r.proof.valid(seen.Term, now, r.election/2) {
+	if seen := r.lastStatus.Load(); seen.Self && r.proof.valid(seen.Term, now, min(r.election/2, maxProofAge)) {
 		return nil
 	}
 	s := r.observe(now) // stops the expiry clocks if this member stepped down since the last tick

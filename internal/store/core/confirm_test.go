@@ -1,9 +1,12 @@
 package core
 
 import (
+	"context"
 	"fmt"
 	"testing"
+	"time"
 
+	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/store/mvcc"
 	"holdfast.dev/holdfast/internal/store/replica"
 	"holdfast.dev/holdfast/internal/store/state"
@@ -118,5 +121,63 @@ func TestMembersAreAhead(t *testing.T) {
 	})
 	if _, err := m.Membership.MemberUpdate(m.ctx, m.anon, 7, []string{"http://c:1"}); err != nil {
 		t.Error(err)
+	}
+}
+
+// The worst case for an early election: the next leader starts at the instant of the previous
+// leader's last confirmation, and the previous leader renews for as long as it can.
+func TestGracePeriodCoversRenewalByDeposedLeader(t *testing.T) {
+	t.Parallel()
+	for _, elections := range [][2]time.Duration{{time.Second, time.Second}, {10 * time.Second, 50 * time.Millisecond}} {
+		var both [2]*member
+		for i, election := range elections {
+			both[i] = start(t, func(o *Options) { o.Election = election })
+			both[i].grant(1, 20)
+			both[i].putLease("leased", 1)
+			both[i].session(sid(1), "10s") // expires after 20s
+		}
+		deposed, next := both[0], both[1]
+		must(t, deposed.confirm(deposed.ctx))
+		deposed.loop.set(func() { deposed.loop.readErr = ErrTimeout })
+		next.lead(next.member, 2)
+		_, err := next.Leases.LeaseRenew(next.ctx, next.anon, 1) // must not shorten the grace period
+		must(t, err)
+		var window time.Duration
+		for ; window < time.Minute; window += 10 * time.Millisecond {
+			_, leaseErr := deposed.Leases.renewLocal(deposed.ctx, deposed.anon, 1)
+			_, sessionErr := deposed.Sessions.renewHere(deposed.ctx, deposed.anon, sid(1))
+			if leaseErr != nil && sessionErr != nil {
+				break
+			}
+			deposed.pass(10 * time.Millisecond)
+		}
+		next.pass(window + 20*time.Second)
+		if lease, session := next.get("leased") != "-", next.lives(sid(1)); window == 0 || !lease || !session {
+			t.Errorf("election timeouts %v, renewals for %v: lease exists: %v, session exists: %v", elections, window, lease, session)
+		}
+	}
+}
+
+func TestRenewalLeavesFrozenLeader(t *testing.T) {
+	t.Parallel()
+	frozen, m := pair(t)
+	m.grant(1, 60)
+	frozen.loop.handlers[methodLease] = func(ctx context.Context, _ policy.Principal, _ []byte) ([]byte, error) {
+		m.lead(m.member, 2)
+		m.LeaderChanged(m.loop.Status().Leadership)
+		<-ctx.Done()
+		return nil, ctx.Err()
+	}
+	if ttl, err := m.Leases.LeaseRenew(m.ctx, m.anon, 1); ttl != 60 || err != nil {
+		t.Errorf("got TTL %d and error %v, want 60", ttl, err)
+	}
+}
+
+func TestEarlyElectionsRequireFeatureLevel(t *testing.T) {
+	t.Parallel()
+	for level, want := range map[uint32]bool{9: false, 10: true} {
+		if _, m := pairAt(t, level); m.EarlyElections() != want {
+			t.Errorf("level %d: got %v, want %v", level, !want, want)
+		}
 	}
 }

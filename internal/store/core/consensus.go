@@ -71,7 +71,7 @@ func (c *consensus) onLeader(ctx context.Context, method string, payload []byte,
 		if err := c.checkRunning(ctx); err != nil {
 			return nil, err
 		}
-		tick := c.leadership.next()
+		tick, tenure := c.leadership.next(), c.currentTenure()
 		s := c.observe(c.clock())
 		var answer []byte
 		var err error
@@ -81,7 +81,7 @@ func (c *consensus) onLeader(ctx context.Context, method string, payload []byte,
 		case s.Leader == 0 || s.Leader == c.member:
 			err = ErrNoLeader
 		default:
-			answer, err = c.peers.Call(ctx, s.Leader, method, payload)
+			answer, err = c.callLeader(ctx, tenure, s.Leader, method, payload)
 		}
 		if err == nil || !retriable(err) {
 			return answer, err
@@ -91,10 +91,24 @@ func (c *consensus) onLeader(ctx context.Context, method string, payload []byte,
 		}
 		select {
 		case <-tick:
+		case <-tenure.Done():
 		case <-ctx.Done():
 			return nil, ctx.Err()
 		}
 	}
+}
+
+// callLeader calls the leader. It stops waiting when the tenure ends, because a frozen leader
+// neither responds nor closes its connections.
+func (c *consensus) callLeader(ctx, tenure context.Context, leader uint64, method string, payload []byte) ([]byte, error) {
+	call, cancel := context.WithCancel(ctx)
+	defer cancel()
+	defer context.AfterFunc(tenure, cancel)()
+	answer, err := c.peers.Call(call, leader, method, payload)
+	if errors.Is(err, context.Canceled) && ctx.Err() == nil {
+		err = replica.ErrLeaderChanged
+	}
+	return answer, err
 }
 
 // timeoutError returns etcd's error for a request that began at start and has timed out. The lost

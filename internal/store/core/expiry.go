@@ -142,9 +142,12 @@ func (c *expiryClock[K, V]) startLocked(l lifetime[K], now time.Time) *expiryTim
 	return t
 }
 
-// renewLocked restarts a pending timer.
+// renewLocked restarts a pending timer. It never shortens the grace period, during which the previous
+// leader can still acknowledge a later renewal.
 func (c *expiryClock[K, V]) renewLocked(t *expiryTimer[K, V], now time.Time) {
-	c.schedule.move(t, now.Add(t.value.ttl))
+	if at := now.Add(t.value.ttl); at.After(t.at) {
+		c.schedule.move(t, at)
+	}
 	if c.onStart != nil {
 		c.onStart(t, now)
 	}

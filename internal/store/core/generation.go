@@ -78,6 +78,12 @@ func (c *currentMachine) memberList() []state.Member {
 	return g.machine.Members()
 }
 
+func (c *currentMachine) featureLevel() uint32 {
+	g := c.acquire()
+	defer g.release()
+	return g.machine.FeatureLevel()
+}
+
 func (c *currentMachine) authView() *state.AuthView {
 	g := c.acquire()
 	defer g.release()

@@ -1,6 +1,7 @@
 package core
 
 import (
+	"context"
 	"slices"
 	"sync"
 	"time"
@@ -23,15 +24,38 @@ type leadership struct {
 	activity activity
 
 	mu         sync.Mutex
-	tick       chan struct{} // closed by the next Tick; nil if there are no waiters
-	lost       chan struct{} // closed once there has been no leader for noLeaderTimeouts election timeouts
-	lostClosed bool          // whether lost is closed
+	tick       chan struct{}   // closed by the next Tick; nil if there are no waiters
+	lost       chan struct{}   // closed once there has been no leader for noLeaderTimeouts election timeouts
+	leader     uint64          // the last known leader
+	tenure     context.Context // canceled when another leader is known
+	endTenure  context.CancelFunc
+	lostClosed bool // whether lost is closed
 
 	unreachableSince time.Time // when the connection to the leader was lost, or zero; used only by Tick
 }
 
 func (l *leadership) setup() {
 	l.lost, l.activity.wake = make(chan struct{}), make(chan struct{}, 1)
+	l.tenure, l.endTenure = context.WithCancel(context.Background())
+}
+
+// LeaderChanged implements replica.Options.OnLeader. It does nothing while there is no leader,
+// because the previous leader may still respond.
+func (l *leadership) LeaderChanged(to replica.Leadership) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if to.Leader != 0 && to.Leader != l.leader {
+		l.endTenure()
+		l.leader = to.Leader
+		l.tenure, l.endTenure = context.WithCancel(context.Background())
+	}
+}
+
+// currentTenure returns a context that is canceled when another member becomes the leader.
+func (l *leadership) currentTenure() context.Context {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.tenure
 }
 
 // next returns a channel that the next Tick closes.

@@ -35,10 +35,9 @@ type leaseTimer = expiryTimer[int64, checkpoint]
 // ttlOf returns the granted TTL in seconds.
 func ttlOf(t *leaseTimer) int64 { return int64(t.value.ttl / time.Second) }
 
-// setup must be called before any other method. A new leader extends every lease by one election
-// timeout, because clients could not renew their leases while there was no leader.
+// setup must be called before any other method.
 func (l *lessor) setup(election, interval time.Duration) {
-	l.first, l.grace, l.onStart, l.interval = minLease, election, l.plan, interval
+	l.first, l.grace, l.onStart, l.interval = minLease, gracePeriod(election), l.plan, interval
 }
 
 // minLease is the smallest lease ID.

@@ -1,6 +1,7 @@
 package core
 
 import (
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -45,18 +46,18 @@ type internalProposal struct {
 }
 
 // proposals queues requests for the Raft log, tracks the batch of each request, and delivers the
-// results. It never proposes a request twice, unless the log reports that the first proposal was
-// dropped.
+// results. A request moves to another batch only if its first batch is known not to be in any log.
 type proposals struct {
-	mu     sync.Mutex
-	name   state.Proposal // Seq is the sequence number of the last batch
-	queue  []*waiter
-	head   int
-	bytes  int64 // total size of the unanswered requests
-	limit  int64
-	ring   []slot // batches in flight, indexed by sequence number
-	oldest uint64 // lower bound of the sequence numbers in the ring
-	err    error  // set when stopped
+	mu      sync.Mutex
+	name    state.Proposal // Seq is the sequence number of the last batch
+	queue   []*waiter
+	head    int
+	bytes   int64 // total size of the unanswered requests
+	limit   int64
+	ring    []slot // batches in flight, indexed by sequence number
+	resends []resend
+	oldest  uint64 // lower bound of the sequence numbers in the ring
+	err     error  // set when stopped
 
 	pool    sync.Pool
 	buffers buffers.Pool // for encoded batches
@@ -64,9 +65,10 @@ type proposals struct {
 }
 
 type slot struct {
-	seq     uint64
-	lost    bool // the outcome of the batch is unknown
-	waiters []*waiter
+	seq        uint64
+	lost       bool // the outcome of the batch is unknown
+	leaderOnly bool // a request is bound to a term, so the batch must not be forwarded
+	waiters    []*waiter
 }
 
 // ringSlots limits the number of batches in flight. Usually only a few batches are in flight. If
@@ -136,6 +138,9 @@ func (p *proposals) answer(w *waiter, index uint64, r state.Result) {
 
 // Next implements replica.Source. It packs queued requests into one batch of at most maxBytes.
 func (b *base) Next(maxBytes int) (data []byte, ok bool) {
+	if data := b.proposals.nextResend(); data != nil && b.featureLevel() >= state.ResendLevel {
+		return data, true
+	}
 	for {
 		var now time.Time
 		if b.tracer != nil {
@@ -199,7 +204,7 @@ func (p *proposals) take(maxBytes int64, now time.Time, leads func(term uint64) 
 		seq = p.nextLocked()
 		s := &p.ring[seq%ringSlots]
 		forgotten = p.clearLocked(s)
-		*s = slot{seq: seq, waiters: batch}
+		*s = slot{seq: seq, waiters: batch, leaderOnly: slices.ContainsFunc(batch, isLeaderOnly)}
 	}
 	p.mu.Unlock()
 	for _, w := range deposed {
@@ -302,30 +307,30 @@ func (p *proposals) applied(batches []state.AppliedBatch) {
 func (b *base) Recycle(data []byte) { b.proposals.buffers.Put(data) }
 
 // Lost implements replica.Source. A dropped batch is requeued at the head of the queue. If the
-// outcome of a batch is unknown, its waiters continue to wait.
+// outcome of a batch is unknown, the batch is resent.
 func (b *base) Lost(data []byte, err error) {
 	batch, derr := state.DecodeBatch(data)
 	if derr != nil {
 		b.log.Error("the Raft log reported a lost proposal that is not a batch", "error", derr)
 		return
 	}
-	if b.proposals.lost(batch.Proposal.Seq, isDropped(err) || faultinject.Repropose.Planted()) {
+	if b.proposals.lost(batch.Proposal.Seq, data, isDropped(err) || faultinject.Repropose.Planted()) {
 		b.replog.Wake()
 	}
 }
 
-// lost requeues a dropped batch, or marks a batch as having an unknown outcome. It reports whether
+// lost requeues a dropped batch, or resends a batch whose outcome is unknown. It reports whether
 // there are requests to propose again.
-func (p *proposals) lost(seq uint64, dropped bool) bool {
+func (p *proposals) lost(seq uint64, data []byte, dropped bool) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	s := &p.ring[seq%ringSlots]
 	if s.seq != seq {
 		return false
 	}
-	if !dropped {
-		s.lost = true
-		return false
+	if !dropped || s.lost { // an earlier copy may be in a log even if this copy was dropped
+		p.resendLocked(s, data)
+		return true
 	}
 	again := make([]*waiter, 0, len(s.waiters)+len(p.queue)-p.head)
 	for _, w := range s.waiters {

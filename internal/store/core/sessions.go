@@ -18,7 +18,7 @@ import (
 const sessionsPerExpiry = 100
 
 // sessionClock tracks the expiry of Consul sessions on the leader. A session expires between one
-// and two TTLs after its creation, its last renewal or the last leader change.
+// and two TTLs after its creation, its last renewal or the end of a new leader's grace period.
 type sessionClock struct {
 	expiryClock[string, struct{}]
 }
@@ -72,6 +72,7 @@ type Sessions struct {
 
 func newSessions(b *base) *Sessions {
 	s := &Sessions{base: b}
+	s.expiry.grace = gracePeriod(b.election)
 	b.clocks = append(b.clocks, &s.expiry)
 	return s
 }

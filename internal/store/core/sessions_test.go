@@ -165,7 +165,7 @@ func TestSessionsOutliveAnElection(t *testing.T) {
 		t.Fatal(err)
 	}
 	m.discover(catalog.Op{Verb: catalog.SessionDestroy, Session: &catalog.Session{ID: sid(n - 2)}})
-	m.pass(20*time.Second - 1)
+	m.pass(gracePeriod(m.election) + 20*time.Second - 1)
 	for _, i := range []int{0, expiryPage - 1, expiryPage, n - 1} {
 		if !m.lives(sid(i)) {
 			t.Fatalf("session %d ended early", i)
@@ -387,7 +387,7 @@ func TestDeposedClocksAreNotHeard(t *testing.T) {
 	if !m.lives(sid(1)) || m.get("leased") != "" {
 		t.Fatal("what was renewed has ended")
 	}
-	m.pass(20 * time.Second)
+	m.pass(gracePeriod(m.election) + 20*time.Second)
 	if m.lives(sid(1)) || m.get("leased") != "-" {
 		t.Fatal("what was not renewed lives on")
 	}

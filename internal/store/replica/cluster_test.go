@@ -9,6 +9,7 @@ import (
 	"net"
 	"os"
 	"sync"
+	"syscall"
 	"testing"
 	"time"
 
@@ -118,7 +119,7 @@ func (n *network) dial(from uint64) func(context.Context, uint64, string) (net.C
 		case h.accept <- b:
 			return a, nil
 		case <-h.done:
-			return nil, errors.New("refused")
+			return nil, syscall.ECONNREFUSED
 		case <-ctx.Done():
 			return nil, ctx.Err()
 		}

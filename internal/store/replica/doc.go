@@ -37,8 +37,8 @@
 //
 // A proposal is a batch that Source.Next returns when the log has capacity (group commit). The
 // leader timestamps a batch (Options.Stamp) and appends it; a follower forwards it to the leader,
-// which does the same. A batch is never proposed twice. If it was dropped or its outcome is
-// unknown, it is returned through Source.Lost.
+// which does the same. If a batch was dropped or its outcome is unknown, it is returned through
+// Source.Lost, and Source decides whether to propose it again.
 //
 // # Invariants
 //

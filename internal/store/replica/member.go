@@ -59,6 +59,7 @@ type Member struct {
 
 	contacts map[uint64]contact // used only on the leader
 
+	early        earlyElection
 	pendingVotes []pendingVote
 	reads        reads
 	props        proposals
@@ -215,7 +216,7 @@ func (m *Member) soleMember() bool { return m.soleVoter() && len(m.conf.GetLearn
 // Step handles a message from another member. An error is fatal: it means that the leader relies on
 // entries that this log has lost.
 func (m *Member) Step(msg *pb.Message) error {
-	if m.abstains(msg) {
+	if m.abstains(msg) || m.defersToBest(msg) {
 		return nil
 	}
 	if msg.GetType() == pb.MsgProp {
@@ -441,15 +442,6 @@ func (m *Member) applyConf(e *pb.Entry, decisions []Decision) (bool, error) {
 		m.electSoon()
 	}
 	return true, nil
-}
-
-// electSoon shortens the election timeout after the leader has been removed, because a removed
-// leader never resumes sending heartbeats.
-func (m *Member) electSoon() {
-	if err := m.rn.ForgetLeader(); err != nil {
-		m.cfg.Logger.Warningf("forget the leader: %v", err)
-	}
-	m.elapsed, m.timeout = 0, 1+m.cfg.Intn(max(m.cfg.ElectionTicks/3, 1))
 }
 
 // decodeConf decodes a configuration change and returns it with its context.

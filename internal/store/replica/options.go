@@ -103,6 +103,10 @@ type Options struct {
 	OnSync func(took time.Duration)
 	// Observer, if non-nil, is notified of the progress of log entries.
 	Observer Observer
+	// EarlyElections, if non-nil, reports whether a follower may start an election as soon as the
+	// leader refuses connections. It is called from the loop and must not block.
+	EarlyElections func() bool
+
 	// OnLeader is called from the loop when Leadership changes. It must not block.
 	OnLeader func(Leadership)
 }

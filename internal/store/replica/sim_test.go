@@ -319,6 +319,9 @@ func (s *sim) step() {
 			x.m.ForwardFailed(f.to, f.ticket)
 		}
 		s.collect(x)
+	case k >= 994: // evidence that is usually false
+		x.m.Refused(x.m.lead)
+		s.collect(x)
 	case k < 977:
 		if !s.members[0].cut {
 			for _, y := range s.members {

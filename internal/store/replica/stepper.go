@@ -53,6 +53,10 @@ func (s *Stepper) Turn(ticked bool) error {
 	return s.step(func() error { return s.r.turn(ticked) })
 }
 
+// Refused tells the member that its connections to a peer have closed, and that the peer has refused
+// a new connection. The report need not be true.
+func (s *Stepper) Refused(member uint64) { s.r.box.put(event{do: func() { s.r.refused(member) }}) }
+
 // Waiting reports whether the loop has pending work.
 func (s *Stepper) Waiting() bool {
 	select {

@@ -8,6 +8,7 @@ import (
 	"net"
 	"slices"
 	"sync"
+	"syscall"
 	"time"
 
 	pb "go.etcd.io/raft/v3/raftpb"
@@ -20,6 +21,7 @@ import (
 const (
 	helloTimeout   = 5 * time.Second
 	minBackoff     = 50 * time.Millisecond
+	quickBackoff   = 2 * time.Millisecond // replaces minBackoff after an established link has closed
 	maxBackoff     = time.Second
 	lingerTime     = time.Second // how long connections to a removed member stay open
 	maxHandshaking = 64          // accepted connections whose hello has not been read yet
@@ -199,7 +201,12 @@ func (t *transport) maintainLink(ctx context.Context, p *peer) {
 			if leaving {
 				return
 			}
-			failures = 0
+			failures, backoff.First = 0, minBackoff
+			if t.r.o.Clock.Now().Sub(l.since) > minBackoff {
+				backoff.First = quickBackoff // the next dial shows whether the peer has exited
+			}
+		} else if errors.Is(err, syscall.ECONNREFUSED) {
+			t.refused(p.id)
 		}
 		if ctx.Err() != nil {
 			return
@@ -238,7 +245,7 @@ func (t *transport) dialPeer(ctx context.Context, p *peer) (*link, error) {
 var errNoAddress = errors.New("no known address")
 
 // dial connects to one of a peer's addresses, performs the handshake, and verifies the peer's
-// identity.
+// identity. It returns ECONNREFUSED only if every address has refused the connection.
 func (t *transport) dial(ctx context.Context, p *peer, kind byte) (net.Conn, policy.Principal, introduction, error) {
 	t.mu.Lock()
 	urls := p.urls
@@ -252,7 +259,9 @@ func (t *transport) dial(ctx context.Context, p *peer, kind byte) (net.Conn, pol
 		if e == nil {
 			return conn, who, peer, nil
 		}
-		err = fmt.Errorf("%s: %w", url, e)
+		if err == errNoAddress || !errors.Is(e, syscall.ECONNREFUSED) {
+			err = fmt.Errorf("%s: %w", url, e)
+		}
 		if ctx.Err() != nil {
 			break
 		}
@@ -314,6 +323,17 @@ func (t *transport) send(m *pb.Message) {
 
 func (t *transport) unreachable(id uint64) {
 	t.r.box.put(event{do: func() { t.r.member.Unreachable(id) }})
+}
+
+// refused reports a refused connection to the loop, unless an inbound link shows that the peer is
+// still running. All messages from closed links precede the report.
+func (t *transport) refused(id uint64) {
+	t.mu.Lock()
+	connected := t.inbound[id] != nil
+	t.mu.Unlock()
+	if !connected {
+		t.r.box.put(event{do: func() { t.r.refused(id) }})
+	}
 }
 
 // forward sends a proposal to the leader and reports whether it was sent. If the link fails before

@@ -47,6 +47,12 @@ const (
 	// AgentLevel is the first level at which the gossip keyring and the ACL policy are replicated
 	// state. Members that do not support this level would ignore both records.
 	AgentLevel uint32 = 10
+	// EarlyElectionLevel is the first level at which followers replace a failed leader before the
+	// election timeout. Members that do not support this level give sessions no grace period.
+	EarlyElectionLevel uint32 = 10
+	// ResendLevel is the first level at which a member may propose a batch twice. Releases that do
+	// not support this level would apply both copies when they restore a backup up to a revision.
+	ResendLevel uint32 = 10
 )
 
 const kindRaiseLevel requestKind = 11
