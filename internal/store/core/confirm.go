@@ -59,6 +59,26 @@ func (r *readRounds) confirm(ctx context.Context) error {
 	return nil
 }
 
+// outlastProofs blocks while a previous leader may still acknowledge renewals. It delays the
+// response to a revocation shortly after an election, so that no renewal succeeds after that
+// response.
+func (c *consensus) outlastProofs(ctx context.Context) error {
+	c.leadership.mu.Lock()
+	until := c.termSince.Add(maxProofAge + maxProofAge/4) // allows for clock drift
+	c.leadership.mu.Unlock()
+	for c.clock().Before(until) && len(c.replog.Status().Peers) > 0 {
+		tick := c.leadership.next()
+		if err := c.checkRunning(ctx); err != nil {
+			return err
+		}
+		select {
+		case <-tick:
+		case <-ctx.Done():
+		}
+	}
+	return nil
+}
+
 // confirmRefusal calls check, which evaluates a request against this member's applied state. The
 // check can fail on a lagging member if the client created the requested object through another
 // member. After a failed check, confirmRefusal therefore waits until all acknowledged entries are

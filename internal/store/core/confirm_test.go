@@ -2,15 +2,18 @@ package core
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"testing"
 	"time"
 
 	"holdfast.dev/holdfast/internal/security/policy"
+	"holdfast.dev/holdfast/internal/store/catalog"
 	"holdfast.dev/holdfast/internal/store/mvcc"
 	"holdfast.dev/holdfast/internal/store/replica"
 	"holdfast.dev/holdfast/internal/store/state"
 	"holdfast.dev/holdfast/internal/store/storage"
+	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
 // behind runs f at the next ReadIndex. So the member has not applied f's change before.
@@ -179,5 +182,34 @@ func TestEarlyElectionsRequireFeatureLevel(t *testing.T) {
 		if _, m := pairAt(t, level); m.EarlyElections() != want {
 			t.Errorf("level %d: got %v, want %v", level, !want, want)
 		}
+	}
+}
+
+func TestRevocationOutlastsProofOfDeposedLeader(t *testing.T) {
+	t.Parallel()
+	m := start(t, nil)
+	m.grant(1, 60)
+	m.putLease("leased", 1)
+	m.session(sid(1), "10s")
+	m.loop.set(func() { m.loop.status.Peers = make([]replica.PeerStatus, 2) })
+	m.LeaderChanged(m.loop.Status().Leadership)
+	elected := m.time.Now()
+	answered := make(chan time.Duration, 2)
+	lease := later(t, func() error {
+		_, err := m.Leases.LeaseRevoke(m.ctx, m.anon, 1)
+		answered <- m.time.Now().Sub(elected)
+		return err
+	})
+	testkit.Until(t, "the lease is revoked", func() bool { return m.get("leased") == "-" })
+	session := later(t, func() error {
+		_, err := m.Discover(m.ctx, m.anon, []catalog.Op{{Verb: catalog.SessionDestroy, Session: &catalog.Session{ID: sid(1)}}})
+		answered <- m.time.Now().Sub(elected)
+		return err
+	})
+	testkit.Until(t, "the session is destroyed", func() bool { return !m.lives(sid(1)) })
+	testkit.Until(t, "both are answered", func() bool { m.pass(100 * time.Millisecond); return len(answered) == 2 })
+	must(t, errors.Join(lease(), session()))
+	if first := min(<-answered, <-answered); first < maxProofAge {
+		t.Errorf("a revocation was acknowledged %v after the election, want at least %v", first, maxProofAge)
 	}
 }

@@ -50,6 +50,9 @@ func (c *Core) Discover(ctx context.Context, who policy.Principal, ops []catalog
 		}
 	}
 	out, err := call[*catalog.Outcome](c.base, ctx, who, r)
+	if err == nil && slices.ContainsFunc(ops, func(op catalog.Op) bool { return op.Verb == catalog.SessionDestroy }) {
+		err = c.outlastProofs(ctx)
+	}
 	if err != nil && !errors.Is(err, state.ErrPermissionDenied) {
 		return catalog.Outcome{}, err
 	}

@@ -26,8 +26,9 @@ type leadership struct {
 	mu         sync.Mutex
 	tick       chan struct{}   // closed by the next Tick; nil if there are no waiters
 	lost       chan struct{}   // closed once there has been no leader for noLeaderTimeouts election timeouts
-	leader     uint64          // the last known leader
-	tenure     context.Context // canceled when another leader is known
+	term       uint64          // term of the last known leader
+	termSince  time.Time       // when this member learned of that leader
+	tenure     context.Context // canceled when the next leader is known
 	endTenure  context.CancelFunc
 	lostClosed bool // whether lost is closed
 
@@ -41,17 +42,18 @@ func (l *leadership) setup() {
 
 // LeaderChanged implements replica.Options.OnLeader. It does nothing while there is no leader,
 // because the previous leader may still respond.
-func (l *leadership) LeaderChanged(to replica.Leadership) {
+func (c *consensus) LeaderChanged(to replica.Leadership) {
+	l, now := &c.leadership, c.clock()
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if to.Leader != 0 && to.Leader != l.leader {
+	if to.Leader != 0 && to.Term != l.term {
 		l.endTenure()
-		l.leader = to.Leader
+		l.term, l.termSince = to.Term, now
 		l.tenure, l.endTenure = context.WithCancel(context.Background())
 	}
 }
 
-// currentTenure returns a context that is canceled when another member becomes the leader.
+// currentTenure returns a context that is canceled when the next leader is known.
 func (l *leadership) currentTenure() context.Context {
 	l.mu.Lock()
 	defer l.mu.Unlock()

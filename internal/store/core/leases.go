@@ -64,6 +64,9 @@ func (l *Leases) LeaseGrant(ctx context.Context, who policy.Principal, id, ttl i
 // already have a newer revision.
 func (l *Leases) LeaseRevoke(ctx context.Context, who policy.Principal, id int64) (revision int64, err error) {
 	res, err := call[*state.RevokeResult](l.base, ctx, who, &state.LeaseRevoke{IDs: []int64{id}})
+	if err == nil {
+		err = l.outlastProofs(ctx)
+	}
 	if err != nil {
 		return 0, err
 	}
