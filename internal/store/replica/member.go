@@ -170,6 +170,7 @@ func NewMember(c MemberConfig) (*Member, error) {
 // Tick advances the clock by one heartbeat interval.
 func (m *Member) Tick() {
 	m.ticks++
+	m.props.rejected = false
 	if m.transferee != 0 && m.ticks >= m.transferEnd {
 		m.transferee = 0
 	}

@@ -17,6 +17,9 @@ type proposals struct {
 	inLog     []proposal // this member's proposals whose index and term in the leader's log are known
 	forwarded []forwarded
 	done      position // position of the last entry applied in this run
+	// rejected is set from the leader's rejection of a proposal until the next tick or leader change.
+	// An earlier attempt would fail too, usually because the leader is transferring leadership.
+	rejected bool
 }
 
 type proposal struct {
@@ -87,6 +90,7 @@ func (m *Member) Answered(from, ticket, index, term uint64) {
 	}
 	m.props.forwarded = slices.Delete(m.props.forwarded, i, i+1)
 	if index == 0 {
+		m.props.rejected = true
 		m.out.Lost = append(m.out.Lost, LostProposal{ticket, true})
 		return
 	}
@@ -159,6 +163,7 @@ func (p *proposals) leaderChanged(lead uint64, out *Effects) {
 	if lead == 0 {
 		return
 	}
+	p.rejected = false
 	p.abandon(out, func(x forwarded) bool { return x.to != lead })
 }
 

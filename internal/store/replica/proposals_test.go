@@ -164,3 +164,27 @@ func TestAnswersInOrder(t *testing.T) {
 		t.Errorf("answers %v", told.Answers)
 	}
 }
+
+func TestRejectionPausesForwarding(t *testing.T) {
+	for event, resume := range map[string]func(*lonely){
+		"a tick": (*lonely).Tick,
+		"a leader change": func(x *lonely) {
+			x.hear(&pb.Message{Type: pb.MsgHeartbeat.Enum(), From: new(uint64(3)), Term: new(uint64(4))})
+		},
+	} {
+		x := newLonely(t)
+		r := &Replica{member: x.Member, peers: &transport{inbound: map[uint64]*link{2: {}, 3: {}}}}
+		x.elect()
+		x.hear(deposed(2, 3))
+		x.turn()
+		x.Propose(5, []byte("batch"))
+		x.Answered(2, 5, 0, 0)
+		if x.turn(); r.reachesLeader() {
+			t.Error("a rejected batch would be forwarded again immediately")
+		}
+		resume(x)
+		if x.turn(); !r.reachesLeader() {
+			t.Errorf("forwarding is still paused after %s", event)
+		}
+	}
+}

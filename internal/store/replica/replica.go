@@ -393,9 +393,9 @@ func (r *Replica) pull() (bytes int) {
 }
 
 // reachesLeader reports whether a proposal can be sent to the leader. Requests remain queued in
-// Source while the leader is unreachable.
+// Source while the leader is unreachable or rejects proposals.
 func (r *Replica) reachesLeader() bool {
-	return r.member.Leads() || r.peers.link(r.member.lead) != nil
+	return r.member.Leads() || !r.member.props.rejected && r.peers.link(r.member.lead) != nil
 }
 
 func (r *Replica) lost(data []byte, err error) {
