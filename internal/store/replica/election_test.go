@@ -159,3 +159,19 @@ func TestRefusedConnectionStartsElectionIfAllowed(t *testing.T) {
 	allowed.Store(true)
 	c.put(c.leader(2, 3), "after")
 }
+
+func TestTransfereeIsKnownAfterQuorumCheck(t *testing.T) {
+	t.Parallel()
+	x := newLonely(t)
+	x.elect()
+	for range x.cfg.ElectionTicks {
+		for _, from := range []uint64{2, 3} {
+			x.hear(&pb.Message{Type: pb.MsgHeartbeatResp.Enum(), From: &from, Term: new(uint64(2))})
+		}
+		x.Tick()
+		x.turn()
+	}
+	if to := x.BestTransferee(); to != 2 && to != 3 {
+		t.Errorf("the transferee is %d, want a member that answered the last heartbeat", to)
+	}
+}

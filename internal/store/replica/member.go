@@ -286,7 +286,10 @@ func (m *Member) pendingBatches() int { return m.props.fresh + len(m.props.forwa
 func (m *Member) BestTransferee() (best uint64) {
 	var match uint64
 	m.Progress(func(id uint64, p tracker.Progress) {
-		if id != m.cfg.ID && !p.IsLearner && p.RecentActive && p.State == tracker.StateReplicate && p.Match >= match {
+		// Raft clears RecentActive at every quorum check, until the next response arrives.
+		c := m.contacts[id]
+		active := p.RecentActive || c.answered && m.ticks-c.tick <= 1
+		if id != m.cfg.ID && !p.IsLearner && active && p.State == tracker.StateReplicate && p.Match >= match {
 			best, match = id, p.Match
 		}
 	})
