@@ -6,6 +6,7 @@ import (
 	"errors"
 	"time"
 
+	"holdfast.dev/holdfast/internal/base/wait"
 	"holdfast.dev/holdfast/internal/server/deployment"
 	"holdfast.dev/holdfast/internal/server/member"
 )
@@ -13,13 +14,14 @@ import (
 // errStopped is the cancellation cause of the member's context after Stop.
 var errStopped = errors.New("stopped")
 
-// Stop gracefully stops the member. Stop stops accepting connections, transfers leadership,
-// finishes in-flight requests and closes all components. Stop returns when the member has stopped,
-// or shortly after ctx is canceled.
+// Stop gracefully stops the member. Stop stops accepting connections, finishes in-flight requests,
+// transfers leadership and closes all components. Stop returns when the member has stopped, or
+// shortly after ctx is canceled.
 func (n *Node) Stop(ctx context.Context) error {
 	if n.Life.BeginStop() {
 		n.Log.Info("closing server", "name", n.Config.Name, "data-dir", n.Data.Root())
 		n.clients.drain()
+		finishRequests(ctx, func() bool { return n.Core.Busy() && n.Replica.Status().Leader != 0 })
 		stopped := make(chan error, 1)
 		go func() { stopped <- n.Replica.Stop(ctx) }()
 		select {
@@ -32,6 +34,25 @@ func (n *Node) Stop(ctx context.Context) error {
 		n.Life.Cancel(errStopped)
 	}
 	return n.Wait()
+}
+
+const (
+	finishTimeout = stopTimeout / 4       // leaves most of the time for the leadership transfer
+	quietTime     = 10 * time.Millisecond // covers requests that clients sent before they saw the GOAWAY
+)
+
+// finishRequests waits until the member has not been busy for quietTime. It cannot wait for clients
+// to disconnect, because watches never end.
+func finishRequests(ctx context.Context, busy func() bool) {
+	ctx, cancel := context.WithTimeout(ctx, finishTimeout)
+	defer cancel()
+	for last := time.Now(); wait.For(ctx, time.Millisecond); {
+		if busy() {
+			last = time.Now()
+		} else if time.Since(last) >= quietTime {
+			return
+		}
+	}
 }
 
 // end closes all components and records why the member stopped. After a fatal error a component may

@@ -64,10 +64,13 @@ func (c *Core) needsTicks(now time.Time) bool {
 	level, members := g.machine.FeatureLevel(), len(g.machine.Members()) // the status may predate a new member
 	g.release()
 	return members > 1 || level < c.Levels.highest || c.opt.ProgressInterval < minIdleProgress || c.opt.TokenTTL/4 < 2*IdlePeriod ||
-		c.proposals.pending() || c.readRounds.pending() || c.Lookups.pending() ||
+		c.Busy() || c.Lookups.pending() ||
 		c.Leases.lessor.pending() || c.Sessions.expiry.pending() ||
 		c.Janitor.sweepPending.Load() || c.accessView().ExpiryDue(soon.UnixMilli())
 }
+
+// Busy reports whether a write or a linearizable read is waiting for Raft.
+func (c *Core) Busy() bool { return c.proposals.pending() || c.readRounds.pending() }
 
 // pending reports whether a request is unanswered.
 func (p *proposals) pending() bool {
