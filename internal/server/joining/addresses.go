@@ -101,7 +101,13 @@ func (a *Addresses) entry(id uint64) (state.Member, bool) {
 func (a *Addresses) Dial(ctx context.Context, member uint64, listed string) (net.Conn, error) {
 	candidates, turn := appendNew([]string{listed}, a.alternatives(member)...), 0
 	a.update(member, func(c *location) { turn, c.dials = c.dials, c.dials+1 })
-	return a.Dialer().Dial(ctx, member, candidates[turn%len(candidates)])
+	address := candidates[turn%len(candidates)]
+	conn, err := a.Dialer().Dial(ctx, member, address)
+	if err != nil && address != listed {
+		// Do not wrap err: package replica would take a refusal as evidence that the member has exited.
+		return nil, fmt.Errorf("alternative address %s: %v", address, err)
+	}
+	return conn, err
 }
 
 // alternatives returns the alternative addresses of a member: the addresses that it has reported,

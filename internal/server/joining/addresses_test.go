@@ -1,14 +1,17 @@
 package joining_test
 
 import (
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
 
 	"holdfast.dev/holdfast/internal/base/config"
 	"holdfast.dev/holdfast/internal/security/certs"
+	"holdfast.dev/holdfast/internal/server/joining"
 	"holdfast.dev/holdfast/internal/testutil/clustertest/inprocess"
 	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
@@ -146,4 +149,20 @@ func TestJoinerThatNobodyReaches(t *testing.T) {
 	two.Config.Advertise.Peer = nil
 	two.Start()
 	inprocess.Put(t, two.Client(), "k", "v")
+}
+
+// A refusal by the leader starts an election, and an alternative address may be outdated.
+func TestOnlyListedAddressReportsRefusal(t *testing.T) {
+	t.Parallel()
+	for scheme, m := range map[string]*inprocess.Member{"https://": inprocess.NewServer(t, "one"), "http://": inprocess.NewEtcd(t, 1)[0]} {
+		m.Start()
+		a, id := &joining.Addresses{Member: m.Node.Member}, m.Node.MemberID()
+		a.SetFound(id, scheme+inprocess.Address(t))
+		address := scheme + inprocess.Address(t)
+		for _, isListed := range []bool{true, false} {
+			if _, err := a.Dial(t.Context(), id, address); err == nil || errors.Is(err, syscall.ECONNREFUSED) != isListed {
+				t.Errorf("%s: got %v; want ECONNREFUSED: %v", scheme, err, isListed)
+			}
+		}
+	}
 }
