@@ -30,8 +30,8 @@
 //
 // # Invariants
 //
-//   - A request that may have reached a Raft log is never proposed again, unless the state machine
-//     rejected it.
+//   - A request that may have reached a Raft log is proposed again only in a copy of its batch,
+//     which is applied once, or after the state machine has rejected the request.
 //   - A read is authorized against the auth revision that is current when the read finishes.
 //   - A blocked lookup is woken by every change to its result and by no other write. It does not
 //     hold a storage snapshot while it waits.
