@@ -107,17 +107,20 @@ screenshots: build test/console/node_modules ## Save every page of the console i
 
 ##@ Performance (use an idle machine)
 
-# Both targets write their results to docs/reference/benchmarks.md. ROUNDS=N runs every workload N
-# times, without a time limit. ROWS=put-16k,idle runs only these workloads and prints the results.
+# Both targets write their results to docs/reference/benchmarks.md. ROUNDS=N sets the number of
+# rounds. ROWS=put-16k,idle only prints these workloads, and with WRITE=1 replaces their results.
+# BASELINE=PATH prints a comparison with another holdfast binary.
 BENCH = cd test/bench && $(GO) run . -binary $(abspath $(BIN)) $(if $(ROUNDS),-rounds $(ROUNDS)) \
-	$(if $(ROWS),-rows $(ROWS),-write ../../docs/reference/benchmarks.md)
+	$(if $(ROWS),-rows $(ROWS)) $(if $(BASELINE),-baseline $(abspath $(BASELINE))) \
+	$(if $(if $(ROWS)$(BASELINE),$(WRITE),1),-write ../../docs/reference/benchmarks.md)
 
-# The Consul workloads require Consul 1.7.3 on the PATH, or its absolute path in CONSUL_BIN.
-bench: build ## Benchmark Holdfast against etcd and Consul (about 10 minutes)
+# Some workloads require Consul 1.7.3 or kube-apiserver on the PATH, or their absolute paths in
+# CONSUL_BIN and KUBE_APISERVER.
+bench: build ## Benchmark Holdfast against etcd and Consul (about 20 minutes)
 	$(BENCH)
 
 # KEYS is the size of the large store (default 10000000). The Kubernetes mix runs for 2.2 times
-# COMPACT_INTERVAL (default 5m) on each of three servers.
+# COMPACT_INTERVAL (default 5m) on each server.
 bench-long: build ## Benchmark the Kubernetes mix and 10 million keys (about an hour)
 	$(BENCH) -long $(if $(KEYS),-keys $(KEYS)) $(if $(COMPACT_INTERVAL),-compact-interval $(COMPACT_INTERVAL))
 

@@ -4,10 +4,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net"
 	"os"
 	"path/filepath"
 	"time"
+
+	clientv3 "go.etcd.io/etcd/client/v3"
+	"go.uber.org/zap"
 
 	"holdfast.dev/holdfast/internal/testutil/clustertest"
 	"holdfast.dev/holdfast/internal/testutil/testkit"
@@ -17,70 +19,70 @@ import (
 const quota = "17179869184"
 
 // cluster is a running cluster of one kind of server.
-type cluster struct{ *clustertest.Cluster }
+type cluster struct {
+	*clustertest.Cluster
+	t      testkit.TB
+	server string
+}
 
-// start starts a new cluster and waits until all members are ready.
-func (b *bench) start(t testkit.TB, server string, members int) *cluster {
+// newCluster lays out a cluster for a workload, and starts nothing.
+func (b *bench) newCluster(t testkit.TB, server string, w workload) *cluster {
 	dir, err := os.MkdirTemp(b.work, server+"-")
 	testkit.Check(t, err)
 	t.Cleanup(func() { testkit.Check(t, os.RemoveAll(dir)) })
 	mode, binary := clustertest.Etcd, b.binary
-	switch server {
-	case etcdPlain, etcdMTLS, etcdSplit:
-		binary = b.etcd
-	case consul:
-		mode, binary = clustertest.Consul, clustertest.Link(t, b.consul, "consul")
-	case holdfastAgent:
+	if w.rival == consul {
 		mode = clustertest.Consul
 	}
-	c := &cluster{clustertest.New(t, mode, members, func(h *clustertest.Host) {
+	switch server {
+	case etcdPlain, etcdMTLS:
+		binary = b.etcd
+	case consul:
+		binary = clustertest.Link(t, consulProgram(), "consul")
+	case baseline:
+		binary = b.baseline
+	case floor:
+		binary = clustertest.Build(t, "floor", "test", "./floor")
+	}
+	c := clustertest.New(t, mode, max(w.members, 1), func(h *clustertest.Host) {
 		h.Binary, h.DataDir, h.Env = binary, filepath.Join(dir, h.Name), os.Environ() // for settings such as GOGC
-	})}
-	if c.PeerCert = c.ServerCert; server == etcdPlain || server == floorPlain || mode == clustertest.Consul {
+		if mode == clustertest.Etcd {
+			h.Flags = []string{"--quota-backend-bytes", quota}
+		}
+	})
+	if c.PeerCert = c.ServerCert; server == etcdPlain || mode == clustertest.Consul {
 		c.CA, c.GossipKey = nil, ""
 	}
-	switch server {
-	case consul, holdfastAgent:
+	return &cluster{c, t, server}
+}
+
+// start starts the members that are not running, and waits until all are ready and at rest.
+func (c *cluster) start(ctx context.Context) {
+	switch h := c.Members[0]; {
+	case len(c.Members) > 1:
+		c.Start()
+		_, err := c.drain(ctx)
+		testkit.Check(c.t, err)
+	case h.Running():
+	case c.Mode == clustertest.Consul:
 		c.startAgent()
-	case floorPlain, floorMTLS:
-		c.startFloor()
-	default:
-		c.startMembers(server == etcdSplit)
-	}
-	return c
-}
-
-// startMembers starts servers of the etcd API. It does not call Settle, whose requests to the JSON
-// gateway would add to the measured memory, and cannot reach a client port that serves only gRPC.
-func (c *cluster) startMembers(separateHTTP bool) {
-	health := clustertest.Client
-	for _, h := range c.Members {
-		if separateHTTP {
-			health = "http"
-			h.Flags = append(h.Flags, "--listen-client-http-urls", h.URL(health))
-		}
-		h.Launch("--quota-backend-bytes", quota)
-	}
-	for _, h := range c.Members {
-		h.Eventually(h.Name+" is healthy", func() error { return h.Call(health, "GET /health", nil, nil) })
+	case c.server == floor:
+		h.Process = h.Spawn(h.Address(clustertest.Client), h.DataDir, c.ServerCert.CertFile(), c.ServerCert.KeyFile(), c.CA.CertFile())
+		h.AwaitReady()
+	default: // the requests of Cluster.Start to the JSON gateway would add to the measured memory
+		h.Start()
 	}
 }
 
-// startFloor starts the server with empty handlers.
-func (c *cluster) startFloor() {
-	h := c.Members[0]
-	args := []string{"bench", "floor", "--listen", h.Address(clustertest.Client)}
+// client returns a client of all members.
+func (c *cluster) client() *clientv3.Client {
+	config := clientv3.Config{Endpoints: c.Endpoints(), Logger: zap.NewNop()}
 	if c.CA != nil {
-		args = append(args, "--cert", c.ServerCert.CertFile(), "--key", c.ServerCert.KeyFile(), "--client-ca", c.CA.CertFile())
+		config.TLS = c.ClientCert.ClientTLS(c.CA)
 	}
-	h.Process = h.Spawn(args...)
-	h.Eventually("the server accepts connections", func() error {
-		conn, err := net.Dial("tcp", h.Address(clustertest.Client))
-		if err != nil {
-			return err
-		}
-		return conn.Close()
-	})
+	client, err := clientv3.New(config)
+	testkit.Check(c.t, err)
+	return client
 }
 
 // credentials returns the TLS flags of a load generator.
@@ -104,7 +106,7 @@ func (c *cluster) memory(name string) (most float64, err error) {
 }
 
 // threadTimes returns the CPU time of each thread of the members. The scheduler counts nanoseconds,
-// whereas the 10 ms ticks of /proc/PID/stat are too coarse for an idle member.
+// whereas the 10 ms ticks of /proc/PID/stat are too coarse for short measurements.
 func (c *cluster) threadTimes() (map[string]time.Duration, error) {
 	times := map[string]time.Duration{}
 	for _, m := range c.Members {
@@ -152,7 +154,7 @@ func (c *cluster) drain(ctx context.Context) (total time.Duration, err error) {
 	const window = 200 * time.Millisecond
 	for range time.Minute / window {
 		used, err := c.cpuOver(ctx, window)
-		if total += used; err != nil || used < window/20 {
+		if total += used; err != nil || used < window/20*time.Duration(len(c.Members)) {
 			return total, err
 		}
 	}

@@ -13,23 +13,30 @@ import (
 	"time"
 )
 
+// output returns what a command prints, or "unknown" if it fails.
+func output(ctx context.Context, name string, args ...string) string {
+	text, err := exec.CommandContext(ctx, name, args...).Output()
+	if err != nil {
+		return "unknown"
+	}
+	return strings.TrimSpace(string(text))
+}
+
+// commit describes the working tree. Changes to pages and results do not affect a measurement.
+func commit(ctx context.Context) string {
+	text := "commit " + output(ctx, "git", "rev-parse", "--short=12", "HEAD")
+	if output(ctx, "git", "status", "--porcelain", "--untracked-files=no", "--", ":/", ":/!docs", ":/!*.md", ":!benchmarks*.json") != "" {
+		text += " with local changes"
+	}
+	return text
+}
+
 // conditions describes the machine, the programs and the options of the run.
-func (b *bench) conditions(ctx context.Context, took time.Duration, beside string) [][2]string {
-	out := func(name string, args ...string) string {
-		text, err := exec.CommandContext(ctx, name, args...).Output()
-		if err != nil {
-			return "unknown"
-		}
-		return strings.TrimSpace(string(text))
-	}
-	commit := out("git", "rev-parse", "--short=12", "HEAD")
-	if dirty := out("git", "status", "--porcelain", "--untracked-files=no"); dirty != "" {
-		commit += " with local changes"
-	}
-	etcd := out(b.etcd, "--version")
+func (b *bench) conditions(ctx context.Context) [][2]string {
+	etcd := output(ctx, b.etcd, "--version")
 	command := "`make " + b.results.target() + "`"
 	flag.Visit(func(f *flag.Flag) {
-		if !slices.Contains([]string{"binary", "etcd", "dir", "write", "long"}, f.Name) { // local paths are not published
+		if !slices.Contains([]string{"binary", "etcd", "dir", "write", "long", "baseline"}, f.Name) { // local paths are not published
 			command += fmt.Sprintf(", `-%s %s`", f.Name, f.Value)
 		}
 	})
@@ -39,12 +46,11 @@ func (b *bench) conditions(ctx context.Context, took time.Duration, beside strin
 	return [][2]string{
 		{"date", time.Now().UTC().Format("2006-01-02 15:04 UTC")},
 		{"machine", fmt.Sprintf("%s, %d cores, %s", field(read("/proc/cpuinfo"), "model name"), runtime.NumCPU(), field(read("/proc/meminfo"), "MemTotal"))},
-		{"system", fmt.Sprintf("Linux %s, data on %s", strings.TrimSpace(read("/proc/sys/kernel/osrelease")), fileSystem(out("df", "--output=fstype", b.work)))},
-		{"Holdfast", "commit " + commit + ", " + runtime.Version()},
+		{"system", fmt.Sprintf("Linux %s, data on %s", strings.TrimSpace(read("/proc/sys/kernel/osrelease")), fileSystem(output(ctx, "df", "--output=fstype", b.work)))},
+		{"Holdfast", commit(ctx) + ", " + runtime.Version()},
 		{"etcd", field(etcd, "etcd Version") + ", " + field(etcd, "Go Version")},
+		{"kube-apiserver", output(ctx, apiServerProgram(), "--version")},
 		{"command", command},
-		{"duration", took.Round(time.Second).String()},
-		{"other processes", beside},
 	}
 }
 

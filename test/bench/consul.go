@@ -8,14 +8,11 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"math"
 	"net"
 	"net/http"
 	"os"
-	"os/exec"
 	"slices"
 	"strings"
-	"sync"
 	"time"
 
 	"golang.org/x/net/dns/dnsmessage"
@@ -29,15 +26,13 @@ const (
 	kvEntries     = 100 // that the clients read
 )
 
-// findConsul returns the path of a Consul binary of consulVersion, or "" if there is none.
-func findConsul(ctx context.Context) string {
-	name := cmp.Or(os.Getenv("CONSUL_BIN"), "consul")
-	out, err := exec.CommandContext(ctx, name, "version").Output()
+func consulProgram() string { return cmp.Or(os.Getenv("CONSUL_BIN"), "consul") }
+
+// haveConsul reports whether Consul is installed in consulVersion.
+func haveConsul(ctx context.Context) bool {
+	out := output(ctx, consulProgram(), "version")
 	// Holdfast can be installed under the name "consul", and must not be compared with itself.
-	if err != nil || !strings.HasPrefix(string(out), "Consul v"+consulVersion+"\n") || strings.Contains(strings.ToLower(string(out)), "holdfast") {
-		return ""
-	}
-	return name
+	return strings.HasPrefix(out, "Consul v"+consulVersion+"\n") && !strings.Contains(strings.ToLower(out), "holdfast")
 }
 
 // startAgent starts Consul or Holdfast as a single Consul server, from the same configuration file.
@@ -68,18 +63,18 @@ func httpCall(ctx context.Context, client *http.Client, method, url string, body
 	}
 	defer resp.Body.Close()
 	text, err := io.ReadAll(resp.Body)
-	if err == nil && resp.StatusCode != http.StatusOK {
+	if err == nil && resp.StatusCode/100 != 2 {
 		err = fmt.Errorf("%s %s: %s", method, url, resp.Status)
 	}
 	return text, err
 }
 
 // measureAgent measures DNS queries or KV reads. Every response is checked.
-func measureAgent(ctx context.Context, c *cluster, w workload) (sample, error) {
+func (b *bench) measureAgent(ctx context.Context, c *cluster, w workload) (sample, error) {
 	web := &http.Client{Timeout: 10 * time.Second, Transport: &http.Transport{MaxIdleConnsPerHost: w.clients}}
 	defer web.CloseIdleConnections()
 	var clients []func(n int) error
-	if w.command == kvGet {
+	if w.name == kvGet {
 		get, err := prepareKV(ctx, web, c.Members[0].URL(clustertest.ConsulHTTP), w.size)
 		if err != nil {
 			return sample{}, err
@@ -101,23 +96,7 @@ func measureAgent(ctx context.Context, c *cluster, w workload) (sample, error) {
 			clients = append(clients, resolver(conn))
 		}
 	}
-	if _, err := closedLoop(ctx, clients, w.warmup); err != nil {
-		return sample{}, err
-	}
-	begin := time.Now()
-	var latencies []time.Duration
-	used, err := c.cpuDuring(func() (err error) {
-		latencies, err = closedLoop(ctx, clients, w.length)
-		return err
-	})
-	if err != nil {
-		return sample{}, err
-	}
-	n := float64(len(latencies))
-	quantile := func(q float64) float64 { return latencies[int(math.Ceil(q*n))-1].Seconds() * 1e3 }
-	s := sample{CPU: used.Seconds() * 1e6 / n, PerSecond: n / time.Since(begin).Seconds(), P50: quantile(0.5), P99: quantile(0.99), P999: quantile(0.999)}
-	s.MiB, err = c.memory("VmHWM")
-	return s, err
+	return c.measureLoop(ctx, w, clients)
 }
 
 // prepareKV writes the entries, and returns a function that reads one of them.
@@ -165,28 +144,4 @@ func resolver(conn net.Conn) func(n int) error {
 		}
 		return nil
 	}
-}
-
-// closedLoop calls each client repeatedly for length, and at least once. It returns the sorted
-// latencies. A client stops at its first error.
-func closedLoop(ctx context.Context, clients []func(n int) error, length time.Duration) ([]time.Duration, error) {
-	latencies, errs := make([][]time.Duration, len(clients)), make([]error, len(clients))
-	end := time.Now().Add(length)
-	var wg sync.WaitGroup
-	for i, send := range clients {
-		wg.Go(func() {
-			for n := i; ; n++ {
-				begin := time.Now()
-				errs[i] = cmp.Or(send(n), ctx.Err())
-				latencies[i] = append(latencies[i], time.Since(begin))
-				if errs[i] != nil || time.Now().After(end) {
-					return
-				}
-			}
-		})
-	}
-	wg.Wait()
-	all := slices.Concat(latencies...)
-	slices.Sort(all)
-	return all, cmp.Or(errs...)
 }

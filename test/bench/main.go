@@ -1,9 +1,8 @@
 // Command bench compares Holdfast with etcd and Consul. The servers take turns on one machine, and
 // each gets a new cluster, the same kind of certificates and the same load.
 //
-// The load generator for the etcd API is `holdfast bench`. With -generator etcd it is etcd's own
-// benchmark tool, as a cross-check of puts and reads. The generator shares the machine with the
-// servers, so the primary figure is CPU time per request and not throughput.
+// The load generators share the machine with the servers, so the primary figure of cost is CPU time
+// per request and not throughput. docs/reference/benchmarks.md describes the method.
 package main
 
 import (
@@ -16,6 +15,7 @@ import (
 	"os/signal"
 	"path/filepath"
 	"slices"
+	"strconv"
 	"strings"
 	"syscall"
 	"time"
@@ -24,17 +24,16 @@ import (
 	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
-// Without -rounds, each workload runs once. The workloads are then repeated, up to defaultRounds,
-// as long as a repetition is expected to end within timeLimit after the program's start.
-const defaultRounds, timeLimit = 3, 9*time.Minute + 30*time.Second
+// workloadTimeout ends a standard workload that hangs.
+const workloadTimeout = 2 * time.Minute
 
 type options struct {
 	binary, etcd, dir, write, from string
-	generator, servers, rows       string
+	baseline, servers, rows        string
 	rounds, keys                   int
 	scale                          float64
 	compactInterval                time.Duration
-	long, quick                    bool
+	long, alone                    bool
 }
 
 func main() {
@@ -42,21 +41,18 @@ func main() {
 	flag.StringVar(&o.binary, "binary", "", "path to the holdfast binary (required unless -from is given)")
 	flag.StringVar(&o.etcd, "etcd", "", "path to an etcd binary (default: build etcd from its Go module)")
 	flag.StringVar(&o.dir, "dir", "", "parent of the data directories (default: the directory for temporary files)")
-	flag.StringVar(&o.write, "write", "", "update this page and its chart, and replace the JSON file of samples (default: print all tables)")
+	flag.StringVar(&o.write, "write", "", "update this page and its chart, and the JSON file of samples; with -rows, keep the other workloads")
 	flag.StringVar(&o.from, "from", "", "read the samples from this JSON file instead of measuring")
-	flag.StringVar(&o.generator, "generator", "holdfast", "load generator: holdfast, or etcd for etcd's own tool (closed-loop puts and reads only)")
-	flag.StringVar(&o.servers, "servers", strings.Join([]string{etcdPlain, etcdSplit, holdfast, consul, holdfastAgent}, ","), "servers to measure, from "+strings.Join(serverNames, ", "))
+	flag.StringVar(&o.baseline, "baseline", "", "compare with this holdfast binary instead of etcd and Consul")
+	flag.StringVar(&o.servers, "servers", "", "measure only these servers, from "+strings.Join(serverNames, ", "))
 	flag.StringVar(&o.rows, "rows", "", "comma-separated names of the workloads to run (default: all)")
-	flag.IntVar(&o.rounds, "rounds", 0, fmt.Sprintf("number of rounds (default: one, and up to %d within %v)", defaultRounds, timeLimit))
+	flag.IntVar(&o.rounds, "rounds", 0, "number of rounds (default 5, or 1 with -long)")
 	flag.Float64Var(&o.scale, "scale", 1, "multiply the length of every measurement by this factor")
 	flag.BoolVar(&o.long, "long", false, "run the long workloads instead of the standard workloads")
 	flag.IntVar(&o.keys, "keys", 10_000_000, "with -long, the number of keys in the large store")
 	flag.DurationVar(&o.compactInterval, "compact-interval", 5*time.Minute, "with -long, the time between compactions in the Kubernetes mix")
-	flag.BoolVar(&o.quick, "quick", false, "short for -rows put-4k,get -rounds 1")
+	flag.BoolVar(&o.alone, "alone", false, "with -rows, omit the earlier workloads that fill the store")
 	flag.Parse()
-	if o.quick {
-		o.rows, o.rounds = "put-4k,get", 1
-	}
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
 	if err := run(ctx, o); err != nil {
@@ -67,9 +63,10 @@ func main() {
 
 type bench struct {
 	options
-	work, tool, consul string
-	results            results
-	errs               []error // of the measurements that did not complete
+	work, tool string
+	raw        string // the file that receives the results after every turn
+	results    results
+	errs       []error // of the measurements that did not complete
 }
 
 func run(ctx context.Context, o options) (err error) {
@@ -85,15 +82,22 @@ func run(ctx context.Context, o options) (err error) {
 	if err != nil {
 		return err
 	}
+	fmt.Print(b.results.details())
 	if o.write != "" {
 		err = b.publish()
-	} else {
-		fmt.Print("\n" + b.results.section() + "\n" + b.results.details())
 	}
 	return errors.Join(append(b.errs, err)...)
 }
 
+// validate checks the options, and fills in the defaults that depend on other options.
 func (o *options) validate() error {
+	if o.long {
+		o.rounds = cmp.Or(o.rounds, 1)
+	}
+	if o.baseline != "" {
+		o.servers = cmp.Or(o.servers, baseline+","+holdfast)
+	}
+	o.rounds, o.servers = cmp.Or(o.rounds, 5), cmp.Or(o.servers, strings.Join([]string{floor, etcdPlain, etcdMTLS, consul, holdfast}, ","))
 	for server := range strings.SplitSeq(o.servers, ",") {
 		if !slices.Contains(serverNames, server) {
 			return fmt.Errorf("-servers: unknown server %q; the servers are %s", server, strings.Join(serverNames, ", "))
@@ -102,8 +106,10 @@ func (o *options) validate() error {
 	switch {
 	case o.binary == "":
 		return errors.New("-binary is required")
-	case o.generator != "holdfast" && o.generator != "etcd":
-		return errors.New("-generator must be holdfast or etcd")
+	case o.baseline == "" && strings.Contains(o.servers, baseline):
+		return errors.New("the server baseline requires -baseline")
+	case o.write != "" && (o.baseline != "" || o.alone):
+		return errors.New("-write cannot be combined with -baseline or -alone")
 	case o.rounds < 0 || !(o.scale > 0) || o.keys < 1 || o.compactInterval <= 0:
 		return errors.New("-rounds, -scale, -keys and -compact-interval must be positive")
 	}
@@ -116,7 +122,7 @@ func (b *bench) measureAll(ctx context.Context) error {
 	if err := b.validate(); err != nil {
 		return err
 	}
-	groups, err := selectGroups(b.results.groups(), b.rows)
+	groups, err := selectGroups(b.results.groups(), b.rows, b.alone)
 	if err != nil {
 		return err
 	}
@@ -126,51 +132,46 @@ func (b *bench) measureAll(ctx context.Context) error {
 		return err
 	}
 	groups = b.runnable(ctx, groups)
-	beside, took := watchOthers(), map[string]time.Duration{}
-	for round := 1; round <= cmp.Or(b.rounds, defaultRounds); round++ {
+	conditions, beside, servers := b.conditions(ctx), watchOthers(), strings.Split(b.servers, ",")
+	fmt.Fprintln(os.Stderr, "Saving the samples in", b.raw)
+	for round := 1; round <= b.rounds; round++ {
 		for _, g := range groups {
-			if b.rounds == 0 && round > 1 && time.Since(begin)+took[g[0].name] > timeLimit {
-				continue
+			for _, server := range servers {
+				b.turn(ctx, g, server, round)
+				b.results.Conditions = append(slices.Clip(conditions), [2]string{"rounds", strconv.Itoa(round)},
+					[2]string{"duration", time.Since(begin).Round(time.Second).String()}, [2]string{"other processes", beside.words()})
+				if err := cmp.Or(b.results.save(b.raw), ctx.Err()); err != nil {
+					return err
+				}
 			}
-			start := time.Now()
-			b.round(ctx, g, round)
-			if err := ctx.Err(); err != nil {
-				return err
-			}
-			took[g[0].name] = time.Since(start)
 		}
-		// If time runs out, workloads with a target come first, and among them the short ones.
-		slices.SortStableFunc(groups, func(x, y group) int {
-			return cmp.Or(cmp.Compare(min(y[0].cpu.target, 0.01), min(x[0].cpu.target, 0.01)), cmp.Compare(took[x[0].name], took[y[0].name]))
-		})
+		slices.Reverse(servers)
 	}
-	if len(b.results.Samples) == 0 {
+	if !slices.ContainsFunc(b.results.Samples, func(s sample) bool { return s.Problem == "" }) {
 		return errors.Join(append(b.errs, errors.New("nothing was measured"))...)
 	}
-	b.results.Conditions = b.conditions(ctx, time.Since(begin), beside.words())
 	return nil
 }
 
-// runnable removes the groups that cannot run with this generator or on this machine.
+// runnable removes the workloads whose programs are not installed.
 func (b *bench) runnable(ctx context.Context, groups []group) []group {
-	return slices.DeleteFunc(groups, func(g group) bool {
-		w := g[0]
-		if b.generator == "etcd" {
-			return w.command != "put" && w.command != "range" || len(w.flags) > 0
-		}
-		if !w.againstConsul() {
-			return false
-		}
-		if b.consul = findConsul(ctx); b.consul == "" {
-			b.note("The comparison with Consul was skipped, because neither `CONSUL_BIN` nor `consul` in `PATH` is Consul " + consulVersion + ".")
-		}
-		return b.consul == ""
-	})
-}
-
-func (b *bench) note(text string) {
-	fmt.Fprintln(os.Stderr, text)
-	b.results.Notes = append(b.results.Notes, text)
+	for i, g := range groups {
+		groups[i] = slices.DeleteFunc(g, func(w workload) bool {
+			var reason string
+			switch {
+			case w.rival == consul && strings.Contains(b.servers, consul) && !haveConsul(ctx):
+				reason = "neither `CONSUL_BIN` nor `consul` in `PATH` is Consul " + consulVersion
+			case w.name == apiServer && output(ctx, apiServerProgram(), "--version") == "unknown":
+				reason = "neither `KUBE_APISERVER` nor `PATH` provides `kube-apiserver`"
+			default:
+				return false
+			}
+			fmt.Fprintf(os.Stderr, "Skipping %s, because %s.\n", w.name, reason)
+			b.results.Samples = append(b.results.Samples, sample{Workload: w.name, Server: holdfast, Problem: "was skipped, because " + reason})
+			return true
+		})
+	}
+	return groups
 }
 
 // prepare creates the parent of the data directories, and finds or builds the programs.
@@ -184,47 +185,60 @@ func (b *bench) prepare(t testkit.TB) {
 		b.etcd = clustertest.EtcdProgram(t, "etcd")
 	}
 	b.binary, b.etcd = clustertest.Link(t, b.binary, "holdfast"), clustertest.Link(t, b.etcd, "etcd")
-	if b.generator == "etcd" {
-		b.tool = clustertest.Build(t, "benchmark", "test/bench", "go.etcd.io/etcd/v3/tools/benchmark")
+	if b.baseline != "" {
+		b.baseline = clustertest.Link(t, b.baseline, "holdfast")
 	}
+	b.tool = clustertest.Build(t, "benchmark", "test/bench", "go.etcd.io/etcd/v3/tools/benchmark")
+	b.raw = filepath.Join(clustertest.Root(t), "bin", b.results.target()+time.Now().Format("-20060102-150405.json"))
 }
 
-// round measures a group on every server. A failed measurement is reported, and does not discard
-// the rest of a long run.
-func (b *bench) round(ctx context.Context, g group, round int) {
-	servers := strings.Split(b.servers, ",")
-	if round%2 == 0 {
-		slices.Reverse(servers)
-	}
-	for _, server := range servers {
-		if !g[0].runsOn(server) {
-			continue
-		}
-		if err := b.turn(ctx, g, server, round); err != nil && ctx.Err() == nil {
-			b.errs = append(b.errs, fmt.Errorf("%s on %s: %w", g[0].name, server, err))
-			b.note(fmt.Sprintf("Round %d of `%s` did not complete on %s.", round, g[0].name, labels[server]))
-		}
-	}
-}
-
-// turn starts a new cluster, runs the workloads of a group, and removes the cluster.
-func (b *bench) turn(ctx context.Context, g group, server string, round int) error {
+// turn runs the workloads of a group on a new cluster, and removes the cluster. If a workload
+// fails, the others still run, unless they need its data.
+func (b *bench) turn(ctx context.Context, g group, server string, round int) {
 	var scope testkit.Scope
 	defer scope.Close()
 	var c *cluster
-	if err := scope.Try(func() { c = b.start(&scope, server, max(g[0].members, 1)) }); err != nil {
-		return err
-	}
+	var unfilled error
 	for _, w := range g {
+		if !w.runsOn(server) {
+			continue
+		}
 		begin := time.Now()
-		s, err := b.measure(ctx, c, w.scaled(b.scale))
+		var s sample
+		err := scope.Try(func() {
+			if testkit.Check(&scope, cmp.Or(unfilled, ctx.Err())); c == nil {
+				c = b.newCluster(&scope, server, w)
+			}
+			s = b.measure(ctx, c, w)
+		})
+		if ctx.Err() != nil {
+			return
+		}
+		var figures string
+		for _, row := range w.rows {
+			figures += fmt.Sprintf("%s: %s; ", row.label, digits(row.metric(s)))
+		}
 		if err != nil {
-			return err
+			b.errs = append(b.errs, fmt.Errorf("%s on %s: %w", w.name, server, err))
+			s.Problem, figures = fmt.Sprintf("did not complete on %s in round %d", server, round), err.Error()+"; "
+			if w.fills {
+				unfilled = fmt.Errorf("the data of %s is missing", w.name)
+			}
 		}
 		s.Round, s.Workload, s.Server = round, w.name, server
 		b.results.Samples = append(b.results.Samples, s)
-		fmt.Fprintf(os.Stderr, "round %d  %-18s %-16s %8.1f us %8.0f/s  p99 %8.2f ms %5.0f MiB  failed %d  %5.1f s\n",
-			round, w.name, server, s.CPU, s.PerSecond, s.P99, s.MiB, s.Failed, time.Since(begin).Seconds())
+		fmt.Fprintf(os.Stderr, "round %d  %-14s %-9s %stook %.1f s\n", round, w.name, server, figures, time.Since(begin).Seconds())
 	}
-	return nil
+}
+
+func (b *bench) measure(ctx context.Context, c *cluster, w workload) sample {
+	if !b.long {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, time.Duration(float64(workloadTimeout)*max(b.scale, 1)))
+		defer cancel()
+	}
+	c.start(ctx)
+	s, err := w.measure(b, ctx, c, w.scaled(b.scale))
+	testkit.Check(c.t, err)
+	return s
 }

@@ -1,16 +1,20 @@
 package main
 
 import (
-	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
+	"math"
 	"os/exec"
-	"regexp"
+	"slices"
 	"strconv"
 	"strings"
+	"sync"
 	"time"
+
+	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
 // report is what is read of the JSON of `holdfast bench`.
@@ -25,7 +29,6 @@ type report struct {
 			P99  float64 `json:"p99"`
 			P999 float64 `json:"p999"`
 		} `json:"latencyMs"`
-		Failed   int64 `json:"failed"`
 		Failures []struct {
 			Kind  string `json:"kind"`
 			Count int64  `json:"count"`
@@ -41,29 +44,13 @@ type report struct {
 	} `json:"cost"`
 }
 
-// measure runs one workload.
-func (b *bench) measure(ctx context.Context, c *cluster, w workload) (sample, error) {
-	switch {
-	case w.command == idle:
-		return measureIdle(ctx, c, w)
-	case w.againstConsul():
-		return measureAgent(ctx, c, w)
-	case b.generator == "etcd":
-		return b.measureByTool(ctx, c, w)
-	}
-	args := b.arguments(c, w)
-	var stderr bytes.Buffer
-	cmd := exec.CommandContext(ctx, b.binary, args...)
-	cmd.Stderr = &stderr
-	out, err := cmd.Output()
+// measureLoad measures with `holdfast bench`.
+func (b *bench) measureLoad(ctx context.Context, c *cluster, w workload) (sample, error) {
+	out, err := testkit.Output(exec.CommandContext(ctx, b.binary, b.arguments(c, w)...))
 	if err != nil {
-		return sample{}, fmt.Errorf("%s %s: %w\n%s%s", b.binary, strings.Join(args, " "), err, stderr.String(), out)
+		return sample{}, err
 	}
-	var r report
-	if err := json.Unmarshal(out, &r); err != nil {
-		return sample{}, fmt.Errorf("the report of holdfast bench: %w", err)
-	}
-	s, err := r.sample(w)
+	s, err := parseReport([]byte(out), w)
 	if err != nil || w.total == 0 || w.series != "put" {
 		return s, err
 	}
@@ -73,14 +60,10 @@ func (b *bench) measure(ctx context.Context, c *cluster, w workload) (sample, er
 	return s, err
 }
 
-func measureIdle(ctx context.Context, c *cluster, w workload) (sample, error) {
-	pause(ctx, w.warmup)
-	begin := time.Now()
-	used, err := c.cpuOver(ctx, w.length)
-	if err != nil {
-		return sample{}, err
+func (b *bench) measureIdle(ctx context.Context, c *cluster, _ workload) (s sample, err error) {
+	if _, err := c.drain(ctx); err != nil {
+		return s, err
 	}
-	s := sample{CPU: used.Seconds() * 1e6 / time.Since(begin).Seconds()}
 	s.MiB, err = c.memory("VmRSS")
 	return s, err
 }
@@ -104,12 +87,15 @@ func (b *bench) arguments(c *cluster, w workload) []string {
 	return append(args, w.flags...)
 }
 
-// connections returns the number of connections that the clients share. As in etcd's published
-// figures, 1,000 clients use 100 connections.
-func connections(clients int) int { return min(max(clients/8, 1), 100) }
+// connections returns the number of connections that the clients share.
+func connections(clients int) int { return max(clients/8, 1) }
 
-// sample extracts the figures of a workload from the report.
-func (r *report) sample(w workload) (sample, error) {
+// parseReport extracts the figures of a workload from the output of `holdfast bench`.
+func parseReport(out []byte, w workload) (sample, error) {
+	var r report
+	if err := json.Unmarshal(out, &r); err != nil {
+		return sample{}, fmt.Errorf("the report of holdfast bench: %w", err)
+	}
 	if r.Cost == nil || len(r.Servers) == 0 {
 		return sample{}, errors.New("the report contains no resource usage of the servers")
 	}
@@ -119,7 +105,6 @@ func (r *report) sample(w workload) (sample, error) {
 		s.CPU = r.Cost.CPUPerObserved
 	}
 	for _, one := range r.Series {
-		s.Failed += one.Failed
 		for _, f := range one.Failures {
 			s.Failures[one.Name+": "+f.Kind] += f.Count
 		}
@@ -139,93 +124,86 @@ func (r *report) sample(w workload) (sample, error) {
 	return s, nil
 }
 
-var (
-	ratePattern    = regexp.MustCompile(`Requests/sec:\s+([0-9.]+)`)
-	totalPattern   = regexp.MustCompile(`Total:\s+([0-9.]+) secs`)
-	latencyPattern = regexp.MustCompile(`(?m)^\s*(50|99|99\.9)% in ([0-9.]+) secs`)
-)
-
-// toolKey is what the tool's range load reads.
-const toolKey = "benchkey"
-
-// putToolKey writes toolKey: the tool reads only a key that somebody wrote.
-func (b *bench) putToolKey(ctx context.Context, c *cluster, w workload) error {
-	args := []string{"ctl", "--endpoints", c.Endpoints()[0]}
-	args = append(args, c.credentials()...)
-	out, err := exec.CommandContext(ctx, b.binary, append(args, "put", toolKey, strings.Repeat("v", w.size))...).CombinedOutput()
-	if err != nil {
-		return fmt.Errorf("writing the key to read: %w\n%s", err, out)
-	}
-	return nil
+// toolArguments returns the command line of etcd's benchmark tool for puts.
+func toolArguments(c *cluster, w workload, conns, total int) []string {
+	return append(c.credentials(), "--endpoints", strings.Join(c.Endpoints(), ","), "--conns", strconv.Itoa(conns), "--clients", strconv.Itoa(w.clients),
+		"put", "--key-size", "8", "--val-size", strconv.Itoa(w.size), "--key-space-size", strconv.Itoa(w.keys), "--total", strconv.Itoa(total))
 }
 
-// toolRequests is the number of requests for a timed workload, because etcd's tool has no duration.
-const toolRequests = 50_000
+// measurePuts measures with etcd's benchmark tool.
+func (b *bench) measurePuts(ctx context.Context, c *cluster, w workload) (s sample, err error) {
+	if c.server == floor { // it has no background work to average over
+		w = w.scaled(0.2)
+	}
+	var out string
+	used, err := c.cpuDuring(func() (err error) {
+		if out, err = testkit.Output(exec.CommandContext(ctx, b.tool, toolArguments(c, w, connections(w.clients), w.total)...)); err == nil && c.server != floor {
+			_, err = c.drain(ctx) // flushes and compactions belong to the cost of the puts
+		}
+		return err
+	})
+	if err != nil {
+		return s, err
+	}
+	if s.PerSecond, err = strconv.ParseFloat(field(out, "Requests/sec"), 64); err != nil || strings.Contains(out, "Error distribution") {
+		return s, fmt.Errorf("etcd's benchmark tool failed:\n%s", out)
+	}
+	s.CPU = used.Seconds() * 1e6 / float64(w.total)
+	for percentile, to := range map[string]*float64{"50": &s.P50, "99": &s.P99, "99.9": &s.P999} {
+		_, rest, _ := strings.Cut(out, " "+percentile+"% in ")
+		if _, err := fmt.Sscan(rest, to); err == nil { // a short run has no p99.9
+			*to *= 1e3
+		}
+	}
+	s.MiB, err = c.memory("VmRSS")
+	return s, err
+}
 
-// measureByTool measures with etcd's own benchmark tool.
-func (b *bench) measureByTool(ctx context.Context, c *cluster, w workload) (sample, error) {
-	base := []string{"--endpoints", strings.Join(c.Endpoints(), ","), "--conns", strconv.Itoa(connections(w.clients)), "--clients", strconv.Itoa(w.clients)}
-	base = append(base, c.credentials()...)
-	total := toolRequests
-	if w.clients == 1 {
-		total /= 20
-	}
-	if w.total > 0 {
-		total = w.total
-	}
-	put := func(n int) []string {
-		return append(base, "put", "--key-size", "8", "--val-size", strconv.Itoa(w.size), "--key-space-size", strconv.Itoa(w.keys), "--total", strconv.Itoa(n))
-	}
-	if _, err := b.runTool(ctx, put(total/10)); err != nil { // the warm-up
+// measureLoop measures clients that run in this process.
+func (c *cluster) measureLoop(ctx context.Context, w workload, clients []func(n int) error) (sample, error) {
+	if _, err := closedLoop(ctx, clients, w.warmup); err != nil {
 		return sample{}, err
 	}
-	args := put(total)
-	if w.command == "range" {
-		if err := b.putToolKey(ctx, c, w); err != nil {
-			return sample{}, err
-		}
-		args = append(base, "range", toolKey, "--total", strconv.Itoa(total))
-	}
-	var out []byte
+	begin := time.Now()
+	var latencies []time.Duration
 	used, err := c.cpuDuring(func() (err error) {
-		out, err = b.runTool(ctx, args)
+		latencies, err = closedLoop(ctx, clients, w.length)
 		return err
 	})
 	if err != nil {
 		return sample{}, err
 	}
-	s := sample{CPU: used.Seconds() * 1e6 / float64(total)}
-	m := ratePattern.FindSubmatch(out)
-	if m == nil || !totalPattern.Match(out) {
-		return s, fmt.Errorf("benchmark printed no rate:\n%s", out)
-	}
-	if s.PerSecond, err = strconv.ParseFloat(string(m[1]), 64); err != nil {
-		return s, err
-	}
-	for _, m := range latencyPattern.FindAllSubmatch(out, -1) {
-		seconds, err := strconv.ParseFloat(string(m[2]), 64)
-		if err != nil {
-			return s, err
-		}
-		switch string(m[1]) {
-		case "50":
-			s.P50 = seconds * 1e3
-		case "99":
-			s.P99 = seconds * 1e3
-		default:
-			s.P999 = seconds * 1e3
-		}
-	}
+	n := float64(len(latencies))
+	s := sample{CPU: used.Seconds() * 1e6 / n, PerSecond: n / time.Since(begin).Seconds()}
+	s.setLatencies(latencies)
 	return s, nil
 }
 
-func (b *bench) runTool(ctx context.Context, args []string) ([]byte, error) {
-	out, err := exec.CommandContext(ctx, b.tool, args...).CombinedOutput()
-	if err == nil && bytes.Contains(out, []byte("Error distribution")) {
-		err = errors.New("it met errors")
+func (s *sample) setLatencies(all []time.Duration) {
+	if slices.Sort(all); len(all) > 0 {
+		quantile := func(q float64) float64 { return millis(all[int(math.Ceil(q*float64(len(all))))-1]) }
+		s.P50, s.P99, s.P999 = quantile(0.5), quantile(0.99), quantile(0.999)
 	}
-	if err != nil {
-		return nil, fmt.Errorf("benchmark %q: %w\n%s", args, err, out)
+}
+
+// closedLoop calls each client repeatedly for length, and at least once. It returns the latencies.
+// A client stops at its first error.
+func closedLoop(ctx context.Context, clients []func(n int) error, length time.Duration) ([]time.Duration, error) {
+	latencies, errs := make([][]time.Duration, len(clients)), make([]error, len(clients))
+	end := time.Now().Add(length)
+	var wg sync.WaitGroup
+	for i, send := range clients {
+		wg.Go(func() {
+			for n := i; ; n++ {
+				begin := time.Now()
+				errs[i] = cmp.Or(send(n), ctx.Err())
+				latencies[i] = append(latencies[i], time.Since(begin))
+				if errs[i] != nil || time.Now().After(end) {
+					return
+				}
+			}
+		})
 	}
-	return out, nil
+	wg.Wait()
+	return slices.Concat(latencies...), cmp.Or(errs...)
 }

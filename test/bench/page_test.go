@@ -41,25 +41,34 @@ func TestPage(t *testing.T) {
 
 func TestVerdicts(t *testing.T) {
 	r := results{Samples: []sample{
-		{Workload: "put-4k", Server: etcdPlain, CPU: 90, P99: 20, P999: 30},
-		{Workload: "put-4k", Server: etcdPlain, CPU: 110, P99: 20, P999: 30},
-		{Workload: "put-4k", Server: etcdSplit, CPU: 50, P99: 10, P999: 40},
-		{Workload: "put-4k", Server: holdfast, CPU: 60, P99: 13, P999: 30},
-		{Workload: "put-16k", Server: etcdPlain, CPU: 1000, P99: 10, P999: 10},
-		{Workload: "put-16k", Server: holdfast, CPU: 801, P99: 12, P999: 5},
+		{Workload: "put-4k", Server: etcdPlain, CPU: 90},
+		{Workload: "put-4k", Server: etcdPlain, CPU: 110},
+		{Workload: "put-4k", Server: floor, CPU: 30},
+		{Workload: "put-4k", Server: holdfast, CPU: 55},
+		{Workload: "put-4k", Server: holdfast, Problem: "did not complete"},
+		{Workload: "put-16k", Server: etcdPlain, CPU: 1000},
+		{Workload: "put-16k", Server: holdfast, CPU: 801},
 		{Workload: "put-512k", Server: etcdPlain, CPU: 100},
-		{Workload: "put-512k", Server: holdfast, CPU: 1, Failed: 1, Failures: map[string]int64{"put: timeout": 1}},
-		{Workload: "dns-a", Server: holdfastAgent, CPU: 10},
+		{Workload: "put-512k", Server: holdfast, CPU: 1, Failures: map[string]int64{"put: timeout": 1}},
+		{Workload: "dns-a", Server: holdfast, CPU: 10},
+		{Workload: "churn", Server: holdfast, DiskMiB: 201, LogicalMiB: 100},
+		{Workload: "leader-killed", Server: etcdMTLS, FailedElsewhere: 100},
+		{Workload: "leader-killed", Server: holdfast},
+		{Workload: "leader-killed", Server: holdfast},
+		{Workload: "leader-killed", Server: holdfast, FailedElsewhere: 1},
+		{Workload: "leader-frozen", Server: etcdMTLS, Slowest: 7000},
+		{Workload: "leader-frozen", Server: holdfast, Pause: 1300, Slowest: 1400},
 	}}
 	section := r.section()
 	for _, want := range []string{
-		"| put of 4 KiB, 64 clients: CPU µs | 100 | 60.0 | 0.60 | 0.60 | 0.50 | met |",
-		"| put of 16 KiB, 64 clients: CPU µs | 1,000 | 801 | 0.81 | 0.80 | 0.60 | **missed** |",
-		"| 0.01 | 1.00 | 0.80 | **requests failed** |",
-		"| Consul DNS A query: CPU µs | - | 10.0 | - | 0.60 | 0.33 | not measured |",
-		"| put of 4 KiB, 64 clients | 10.0 | 13.0 | 1.30 | 30.0 | 30.0 | 1.00 | **missed** |",
-		"| put of 16 KiB, 64 clients | 10.0 | 12.0 | 1.20 | 10.0 | 5.00 | 0.50 | met |",
-		"Holdfast meets 1 of these 13 targets.", "1 times put: timeout",
+		"| 100 (90 to 110) | 55 | 0.55 | 0.30 | 0.55 | met |",
+		"| 1,000 | 801 | 0.81 |  | 0.80 | **missed** |",
+		"| 0.90 | **requests failed** |",
+		"| 10 |  |  | 0.60 | not measured |",
+		"| 2.01 |  |  | 2.00 | **missed** |",
+		"| 100 | 0 (0 to 1) |  | 0 in every round | **missed** |",
+		"| pause + 100 ms | met |",
+		"`put-4k` did not complete.", "1 times put: timeout",
 	} {
 		if !strings.Contains(section, want) {
 			t.Errorf("missing: %s", want)
@@ -70,13 +79,50 @@ func TestVerdicts(t *testing.T) {
 	}
 }
 
-func TestSelectGroups(t *testing.T) {
-	// The puts among many keys need the keys that the reads create.
-	groups, err := selectGroups(longWorkloads(1000, time.Minute), "many-keys-put")
-	if err != nil || len(groups) != 1 || groups[0][0].name != "many-keys-get" {
-		t.Errorf("%v, %v", groups, err)
+func TestFaultSample(t *testing.T) {
+	const ms = time.Millisecond
+	requests := []*request{
+		{0, 400 * ms, "a", 1}, // a pause before the fault does not count
+		{410 * ms, 8000 * ms, "leader", 0},
+		{420 * ms, 450 * ms, "a", 0},  // a failure does not end the pause
+		{430 * ms, 5430 * ms, "b", 3}, // nor does the time after the end count
+		{440 * ms, 600 * ms, "a", 2},
 	}
-	if _, err := selectGroups(standardWorkloads(), "put-4k,put"); err == nil || !strings.Contains(err.Error(), `"put"`) {
+	if s := faultSample(requests, "leader", 405*ms, 700*ms); s.Pause != 200 || s.Slowest != 5000 || s.FailedAtLeader != 1 || s.FailedElsewhere != 1 {
+		t.Errorf("got %+v, want a pause of 200 ms, a slowest request of 5 s, and one failure of each kind", s)
+	}
+	if s := faultSample(requests[:3], "leader", 405*ms, 700*ms); s.Pause != 300 {
+		t.Errorf("without a recovery, the pause is %g ms, want 300", s.Pause)
+	}
+}
+
+func TestLaterRunReplacesOnlyNamedAndMeasuredWorkloads(t *testing.T) {
+	var r results
+	later := results{Conditions: [][2]string{{"Holdfast", "commit abc"}}}
+	for _, name := range []string{"put-256", "put-4k", "get"} {
+		r.Samples = append(r.Samples, sample{Workload: name, Server: holdfast, CPU: 1})
+		later.Samples = append(later.Samples, sample{Workload: name, Server: holdfast, CPU: 2})
+	}
+	later.Samples[2].Problem = "did not complete"
+	r.replace(later, []string{"put-4k", "get"})
+	for name, want := range map[string]string{"put-256": "1", "put-4k": "2", "get": "1"} {
+		if got := r.samples(name, holdfast).spread(cpuTime); got != want {
+			t.Errorf("%s = %s, want %s", name, got, want)
+		}
+	}
+	if want := "A later run measured `put-4k` (commit abc)."; !strings.Contains(r.section(), want) {
+		t.Errorf("missing: %s", want)
+	}
+}
+
+func TestSelectGroups(t *testing.T) {
+	for alone, want := range map[bool][]string{false: {"put-256", "put-4k", "put-16k", "get"}, true: {"get"}} {
+		groups, err := selectGroups(standardWorkloads(), "get", alone)
+		if err != nil || !slices.EqualFunc(slices.Concat(groups...), want, func(w workload, name string) bool { return w.name == name }) {
+			t.Errorf("got %v, %v, want %v", groups, err, want)
+		}
+	}
+	if _, err := selectGroups(standardWorkloads(), "put-4k,put", false); err == nil || !strings.Contains(err.Error(), `"put"`) {
 		t.Errorf("an unknown row: %v", err)
 	}
 }

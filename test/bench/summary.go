@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"math"
@@ -9,50 +10,92 @@ import (
 	"strings"
 )
 
-// latencyTarget is the highest acceptable ratio of Holdfast's p99 and p99.9 to the best baseline.
-const latencyTarget = 1.2
-
-// metric extracts a figure from a sample. Zero means that the figure was not measured.
+// metric extracts a figure from a sample.
 type metric func(sample) float64
 
-func cpuTime(s sample) float64   { return s.CPU }
-func perSecond(s sample) float64 { return s.PerSecond }
-func p50(s sample) float64       { return s.P50 }
-func p99(s sample) float64       { return s.P99 }
-func p999(s sample) float64      { return s.P999 }
-func memory(s sample) float64    { return s.MiB }
-func written(s sample) float64   { return s.Written }
+func cpuTime(s sample) float64         { return s.CPU }
+func perSecond(s sample) float64       { return s.PerSecond }
+func p50(s sample) float64             { return s.P50 }
+func p99(s sample) float64             { return s.P99 }
+func p999(s sample) float64            { return s.P999 }
+func memory(s sample) float64          { return s.MiB }
+func written(s sample) float64         { return s.Written }
+func seconds(s sample) float64         { return s.Seconds }
+func longestPause(s sample) float64    { return s.Pause }
+func slowest(s sample) float64         { return s.Slowest }
+func failedAtLeader(s sample) float64  { return float64(s.FailedAtLeader) }
+func failedElsewhere(s sample) float64 { return float64(s.FailedElsewhere) }
+func failedAnywhere(s sample) float64  { return failedAtLeader(s) + failedElsewhere(s) }
+func diskPerLogical(s sample) float64  { return ratio(s.DiskMiB, s.LogicalMiB) }
+
+// row is a row of a table.
+type row struct {
+	label  string
+	metric metric
+	target target
+}
+
+// target is a condition on Holdfast's figures. The zero value means that there is none.
+type target struct {
+	text string
+	met  func(ours, theirs rounds, m metric) bool
+}
+
+func ratioAtMost(limit float64) target {
+	return target{decimals(limit), func(ours, theirs rounds, m metric) bool { return ratio(ours.median(m), theirs.median(m)) <= limit }}
+}
+
+func valueAtMost(limit float64) target {
+	return target{decimals(limit), func(ours, _ rounds, m metric) bool { return ours.median(m) <= limit }}
+}
+
+func never() target {
+	return target{"0 in every round", func(ours, _ rounds, m metric) bool { return slices.Max(ours.values(m)) == 0 }}
+}
+
+func pausePlus(ms float64) target {
+	return target{fmt.Sprintf("pause + %g ms", ms), func(ours, _ rounds, m metric) bool {
+		return ours.median(func(s sample) float64 { return m(s) - s.Pause }) <= ms
+	}}
+}
+
+// rounds holds the completed samples of one workload on one server.
+type rounds []sample
+
+func (r *results) samples(name, server string) rounds {
+	return slices.DeleteFunc(slices.Clone(r.Samples), func(s sample) bool { return s.Workload != name || s.Server != server || s.Problem != "" })
+}
 
 func (r *results) workloads() []workload { return slices.Concat(r.groups()...) }
 
 // values returns a figure of every round, in ascending order.
-func (r *results) values(w workload, server string, m metric) (all []float64) {
-	for _, s := range r.Samples {
-		if s.Workload == w.name && s.Server == server {
-			all = append(all, m(s))
-		}
+func (r rounds) values(m metric) (all []float64) {
+	for _, s := range r {
+		all = append(all, m(s))
 	}
 	slices.Sort(all)
 	return all
 }
 
-// median returns the median over the rounds, or 0 if there is no sample.
-func (r *results) median(w workload, server string, m metric) float64 {
-	v := r.values(w, server, m)
+// median returns the median of a figure, or 0 if there is no sample.
+func (r rounds) median(m metric) float64 {
+	v := r.values(m)
 	if len(v) == 0 {
 		return 0
 	}
 	return (v[(len(v)-1)/2] + v[len(v)/2]) / 2
 }
 
-// best returns the lowest median among the configurations of etcd or Consul, or 0 if there is none.
-func (r *results) best(w workload, m metric) (lowest float64) {
-	for _, server := range []string{etcdPlain, etcdMTLS, etcdSplit, consul} {
-		if v := r.median(w, server, m); v > 0 && (lowest == 0 || v < lowest) {
-			lowest = v
-		}
+// spread formats the median, with the range if the rounds differ.
+func (r rounds) spread(m metric) string {
+	switch v := r.values(m); {
+	case len(v) == 0:
+		return ""
+	case v[0] == v[len(v)-1]:
+		return digits(v[0])
+	default:
+		return fmt.Sprintf("%s (%s to %s)", digits(r.median(m)), digits(v[0]), digits(v[len(v)-1]))
 	}
-	return lowest
 }
 
 // ratio returns ours divided by theirs, or 0 if either is missing. The result is rounded up to two
@@ -66,39 +109,50 @@ func ratio(ours, theirs float64) float64 {
 
 const met, missed, notMeasured, invalid = "met", "**missed**", "not measured", "**requests failed**"
 
-// verdict compares the ratios of a workload with a target. Failed requests invalidate the ratios.
-func (r *results) verdict(w workload, target float64, ratios ...float64) string {
+// verdict compares a row with its target. Holdfast cannot meet a target by failing requests.
+func (r *results) verdict(w workload, row row) string {
+	ours, theirs := r.samples(w.name, holdfast), r.samples(w.name, w.rival)
 	switch {
-	case slices.ContainsFunc(r.Samples, func(s sample) bool { return s.Workload == w.name && s.Failed > 0 }):
-		return invalid
-	case slices.Min(ratios) == 0:
+	case row.target.met == nil:
+		return ""
+	case len(ours) == 0 || len(theirs) == 0 && w.rival != "":
 		return notMeasured
-	case slices.Max(ratios) > target:
-		return missed
+	case slices.ContainsFunc(ours, func(s sample) bool { return len(s.Failures) > 0 }):
+		return invalid
+	case row.target.met(ours, theirs, row.metric):
+		return met
 	}
-	return met
+	return missed
 }
 
 // section returns the generated section of the page.
 func (r *results) section() string {
-	if len(r.Samples) == 0 {
-		return fmt.Sprintf("These workloads are not measured yet. Run `make %s` to fill in this section.\n", r.target())
-	}
 	var w strings.Builder
 	fmt.Fprint(&w, "| Condition | Value |\n|---|---|\n")
 	for _, c := range r.Conditions {
 		line(&w, c[0], c[1])
 	}
-	r.targets(&w)
-	r.cpuTable(&w)
-	r.latencies(&w)
-	r.resources(&w)
-	r.mixLatencies(&w)
-	r.heading(&w, "Workloads")
-	for _, load := range r.workloads() {
-		fmt.Fprintf(&w, "- **%s** (`%s`): %s\n", load.label, load.name, load.description)
+	if groups := r.groups(); r.Long {
+		r.heading(&w, "Costs")
+		r.table(&w, "Workload", "etcd, plain text", r.workloads())
+	} else {
+		r.heading(&w, "Stalls")
+		slices.SortStableFunc(groups[0], func(x, y workload) int { return cmp.Compare(min(x.clients, 1), min(y.clients, 1)) }) // faults first
+		r.table(&w, "The quiet client, while", "etcd, mTLS", groups[0])
+		if r.chart() != "" {
+			fmt.Fprintf(&w, "\n![Latency of each put of the quiet client while the leader is killed, for etcd and Holdfast](%s)\n", chartFile)
+		}
+		r.heading(&w, "Costs")
+		r.table(&w, "Workload", "etcd or Consul, plain text", slices.Concat(groups[1:]...))
 	}
-	r.failures(&w)
+	r.notes(&w)
+	r.heading(&w, "Workloads")
+	fmt.Fprint(&w, "Workloads with the same cluster number run in this order on the same store.\n\n| Cluster | Name | Load |\n|---|---|---|\n")
+	for i, g := range r.groups() {
+		for _, load := range g {
+			line(&w, strconv.Itoa(i+1), "`"+load.name+"`", load.description)
+		}
+	}
 	return w.String()
 }
 
@@ -120,185 +174,94 @@ func header(w *strings.Builder, cells ...string) {
 	fmt.Fprintf(w, "|---|%s\n", strings.Repeat("---:|", len(cells)-1))
 }
 
-func (r *results) targets(w *strings.Builder) {
-	var rows strings.Builder
-	var verdicts []string
-	add := func(load workload, figure string, m metric, g goal) {
-		if g.target == 0 {
-			return
+// table writes the rows of the workloads. It has a column for the floor if the first one runs there.
+func (r *results) table(w *strings.Builder, subject, rival string, loads []workload) {
+	cells := func(all ...string) []string {
+		if !loads[0].floor {
+			return slices.Delete(all, 4, 5)
 		}
-		baseline, server := load.pair()
-		theirs, ours := r.median(load, baseline, m), r.median(load, server, m)
-		verdict := r.verdict(load, g.target, ratio(ours, theirs))
-		verdicts = append(verdicts, verdict)
-		line(&rows, load.label+": "+figure, digits(theirs), digits(ours), decimals(ratio(ours, theirs)), decimals(g.target), decimals(g.stretch), verdict)
+		return all
 	}
-	for _, load := range r.workloads() {
-		if load.command == idle {
-			add(load, "CPU µs per second", cpuTime, load.cpu)
-			add(load, "MiB", memory, load.memory)
-			continue
+	header(w, cells(subject, rival, "Holdfast", "Ratio", "Floor", "Target", "Result")...)
+	for _, load := range loads {
+		ours, theirs, lowest := r.samples(load.name, holdfast), r.samples(load.name, load.rival), r.samples(load.name, floor)
+		label := load.label
+		for _, row := range load.rows {
+			m := row.metric
+			line(w, cells(label+": "+row.label, theirs.spread(m), ours.spread(m), decimals(ratio(ours.median(m), theirs.median(m))),
+				decimals(ratio(lowest.median(m), theirs.median(m))), row.target.text, r.verdict(load, row))...)
+			label = "the same"
 		}
-		add(load, "CPU µs", cpuTime, load.cpu)
-		add(load, "peak MiB", memory, load.memory)
-	}
-	r.heading(w, "Targets")
-	fmt.Fprintf(w, "The ratio is Holdfast's value divided by the baseline, so lower is better. The baseline is etcd in plain text, or Consul %s for a Consul workload. %s\n\n", consulVersion, tally(verdicts))
-	header(w, "Workload", "Baseline", "Holdfast", "Ratio", "Target", "Stretch goal", "Result")
-	w.WriteString(rows.String())
-}
-
-func tally(verdicts []string) string {
-	n := len(verdicts)
-	return fmt.Sprintf("Holdfast meets %d of these %d targets.", len(slices.DeleteFunc(verdicts, func(v string) bool { return v != met })), n)
-}
-
-// columns returns the servers of the etcd API that have samples.
-func (r *results) columns() []string {
-	return slices.DeleteFunc(slices.Clone(serverNames), func(server string) bool {
-		return server == consul || server == holdfastAgent || !slices.ContainsFunc(r.Samples, func(s sample) bool { return s.Server == server })
-	})
-}
-
-// byServer writes a table with a row for each measured etcd workload and a column for each server.
-// last, if not nil, returns the cells of the additional columns.
-func (r *results) byServer(w *strings.Builder, cell func(workload, string) string, last func(workload) []string, lastHeads ...string) {
-	heads := []string{"Workload"}
-	for _, server := range r.columns() {
-		heads = append(heads, labels[server])
-	}
-	header(w, append(heads, lastHeads...)...)
-	for _, load := range r.workloads() {
-		if load.againstConsul() || load.command == idle || !slices.ContainsFunc(r.Samples, func(s sample) bool { return s.Workload == load.name }) {
-			continue
-		}
-		cells := []string{load.label}
-		for _, server := range r.columns() {
-			cells = append(cells, cell(load, server))
-		}
-		if last != nil {
-			cells = append(cells, last(load)...)
-		}
-		line(w, cells...)
 	}
 }
 
-// spread formats the median CPU time, with the range if there is more than one round.
-func (r *results) spread(load workload, server string) string {
-	text := digits(r.median(load, server, cpuTime))
-	if v := r.values(load, server, cpuTime); len(v) > 1 {
-		text += fmt.Sprintf(" (%s to %s)", digits(v[0]), digits(v[len(v)-1]))
-	}
-	return text
-}
-
-func (r *results) cpuTable(w *strings.Builder) {
-	r.heading(w, "Server CPU time per request")
-	if r.chart() != "" {
-		fmt.Fprintf(w, "![Server CPU time per put by value size, for etcd and Holdfast](%s)\n\n", chartFile)
-	}
-	fmt.Fprint(w, "Cells show the median in µs. Parentheses show the range over the rounds.\n\n")
-	r.byServer(w, r.spread, func(load workload) []string {
-		return []string{decimals(ratio(r.median(load, holdfast, cpuTime), r.median(load, etcdPlain, cpuTime))), strconv.Itoa(len(r.values(load, holdfast, cpuTime)))}
-	}, "Ratio to plain text", "Rounds")
-}
-
-func (r *results) latencies(w *strings.Builder) {
-	var rows strings.Builder
-	var verdicts []string
-	for _, load := range r.workloads() {
-		_, server := load.pair()
-		if r.median(load, server, p99) == 0 {
-			continue
-		}
-		cells, ratios := []string{load.label}, []float64{}
-		for _, m := range []metric{p99, p999} {
-			theirs, ours := r.best(load, m), r.median(load, server, m)
-			cells, ratios = append(cells, digits(theirs), digits(ours), decimals(ratio(ours, theirs))), append(ratios, ratio(ours, theirs))
-		}
-		verdict := r.verdict(load, latencyTarget, ratios...)
-		verdicts = append(verdicts, verdict)
-		line(&rows, append(cells, verdict)...)
-	}
-	r.heading(w, "Tail latency")
-	fmt.Fprintf(w, "Latencies are in ms. The baseline is the lowest latency of any etcd configuration, including plain text, or the latency of Consul. The target is a ratio of at most %g at both percentiles. %s\n\n", latencyTarget, tally(verdicts))
-	header(w, "Workload", "Baseline p99", "Holdfast p99", "Ratio", "Baseline p99.9", "Holdfast p99.9", "Ratio", "Result")
-	w.WriteString(rows.String())
-}
-
-func (r *results) resources(w *strings.Builder) {
-	r.heading(w, "Throughput, memory and disk writes")
-	fmt.Fprint(w, "Cells show requests per second / peak MiB of the largest member / bytes that all members write per byte of key and value.\n\n")
-	r.byServer(w, func(load workload, server string) string {
-		return digits(r.median(load, server, perSecond)) + " / " + digits(r.median(load, server, memory)) + " / " + digits(r.median(load, server, written))
-	}, nil)
-}
-
-// mixLatencies writes the latency of each kind of request in the Kubernetes mix.
-func (r *results) mixLatencies(w *strings.Builder) {
-	i := slices.IndexFunc(r.Samples, func(s sample) bool { return len(s.SeriesP99) > 0 })
-	if i < 0 {
-		return
-	}
-	r.heading(w, "Latency in the Kubernetes mix")
-	heads := []string{"p99 in ms"}
-	for _, server := range r.columns() {
-		heads = append(heads, labels[server])
-	}
-	header(w, heads...)
-	for _, series := range slices.Sorted(maps.Keys(r.Samples[i].SeriesP99)) {
-		cells := []string{series}
-		for _, server := range r.columns() {
-			cells = append(cells, digits(r.median(workload{name: r.Samples[i].Workload}, server, func(s sample) float64 { return s.SeriesP99[series] })))
-		}
-		line(w, cells...)
-	}
-}
-
-// failures lists the failed requests and the notes, because the figures would mislead without them.
-func (r *results) failures(w *strings.Builder) {
+// notes lists what went wrong or was measured again, because the figures would mislead without it.
+func (r *results) notes(w *strings.Builder) {
 	var lines []string
 	for _, s := range r.Samples {
+		if s.Problem != "" {
+			lines = append(lines, fmt.Sprintf("- `%s` %s.\n", s.Workload, s.Problem))
+		}
 		for kind, n := range s.Failures {
-			lines = append(lines, fmt.Sprintf("- `%s`, %s, round %d: %d times %s\n", s.Workload, labels[s.Server], s.Round, n, kind))
+			lines = append(lines, fmt.Sprintf("- `%s` had failed requests on %s in round %d: %d times %s.\n", s.Workload, s.Server, s.Round, n, kind))
 		}
 	}
-	slices.Sort(lines)
-	if len(lines) > 0 {
-		fmt.Fprintf(w, "\nThese requests failed and are excluded from the latency figures:\n\n%s", strings.Join(lines, ""))
-	} else if len(r.Notes) == 0 {
-		fmt.Fprint(w, "\nNo request failed.\n")
+	byRun := map[string][]string{}
+	for _, name := range slices.Sorted(maps.Keys(r.Repeated)) {
+		byRun[r.Repeated[name]] = append(byRun[r.Repeated[name]], name)
 	}
-	for _, note := range r.Notes {
-		fmt.Fprintf(w, "\n%s\n", note)
+	for run, names := range byRun {
+		lines = append(lines, fmt.Sprintf("- A later run measured `%s` (%s).\n", strings.Join(names, "`, `"), run))
+	}
+	if slices.Sort(lines); len(lines) > 0 {
+		fmt.Fprint(w, "\n"+strings.Join(lines, ""))
 	}
 }
 
-// details returns a table of all medians, including the figures that the page omits.
+// details returns a table for the terminal, which includes the figures that the page omits.
 func (r *results) details() string {
 	var w strings.Builder
-	header(&w, "Workload", "Server", "CPU µs", "Per second", "p50 ms", "p99 ms", "p99.9 ms", "MiB", "Write amplification")
+	header(&w, "Workload", "Compared with", "Theirs", "Holdfast", "Ratio", "Target", "Result")
 	for _, load := range r.workloads() {
-		for _, server := range serverNames {
-			if len(r.values(load, server, cpuTime)) == 0 {
-				continue
+		rival := load.rival
+		if len(r.samples(load.name, baseline)) > 0 {
+			rival = baseline
+		}
+		ours, theirs := r.samples(load.name, holdfast), r.samples(load.name, rival)
+		both, rows := slices.Concat(ours, theirs), load.rows
+		if len(both) == 0 {
+			continue
+		}
+		add := func(label string, m metric) {
+			if both.median(m) > 0 && !slices.ContainsFunc(rows, func(r row) bool { return strings.HasSuffix(r.label, label) }) {
+				rows = append(rows, row{label: label, metric: m})
 			}
-			cells := []string{load.name, server, r.spread(load, server)}
-			for _, m := range []metric{perSecond, p50, p99, p999, memory, written} {
-				cells = append(cells, digits(r.median(load, server, m)))
+		}
+		add("CPU µs", cpuTime)
+		add("per second", perSecond)
+		add("p50, ms", p50)
+		add("p99, ms", p99)
+		add("memory, MiB", memory)
+		add("disk, MiB", func(s sample) float64 { return s.DiskMiB })
+		for _, series := range slices.Sorted(maps.Keys(both[0].SeriesP99)) {
+			add("p99 of "+series+", ms", func(s sample) float64 { return s.SeriesP99[series] })
+		}
+		for _, row := range rows {
+			if rival == baseline {
+				row.target = target{}
 			}
-			line(&w, cells...)
+			m := row.metric
+			line(&w, load.name+": "+row.label, rival, theirs.spread(m), ours.spread(m), decimals(ratio(ours.median(m), theirs.median(m))), row.target.text, r.verdict(load, row))
 		}
 	}
+	r.notes(&w)
 	return w.String()
 }
 
-// digits formats v with at least three significant digits, or as a dash if it was not measured.
+// digits formats a count exactly, and other values with at least three significant digits.
 func digits(v float64) string {
 	switch {
-	case v == 0:
-		return "-"
-	case v >= 100:
+	case v >= 100 || v == math.Trunc(v):
 		return grouped(int(math.Round(v)))
 	case v >= 10:
 		return fmt.Sprintf("%.1f", v)
@@ -311,7 +274,7 @@ func digits(v float64) string {
 // decimals formats a ratio.
 func decimals(v float64) string {
 	if v == 0 {
-		return "-"
+		return ""
 	}
 	return fmt.Sprintf("%.2f", v)
 }

@@ -1,158 +1,162 @@
 package main
 
 import (
+	"context"
 	"fmt"
 	"slices"
 	"strconv"
 	"strings"
+	"syscall"
 	"time"
 )
 
 // The servers that can be measured.
 const (
-	etcdPlain     = "etcd"
-	etcdMTLS      = "etcd-mtls"
-	etcdSplit     = "etcd-mtls-split"
-	holdfast      = "holdfast"
-	floorPlain    = "floor"
-	floorMTLS     = "floor-mtls"
-	consul        = "consul"
-	holdfastAgent = "holdfast-consul"
+	floor     = "floor"
+	etcdPlain = "etcd"
+	etcdMTLS  = "etcd-mtls"
+	consul    = "consul"
+	baseline  = "baseline" // another build of Holdfast
+	holdfast  = "holdfast"
 )
 
-// serverNames lists the servers in the order of the tables.
-var serverNames = []string{floorPlain, floorMTLS, etcdPlain, etcdMTLS, etcdSplit, holdfast, consul, holdfastAgent}
+var serverNames = []string{floor, etcdPlain, etcdMTLS, consul, baseline, holdfast}
 
-var labels = map[string]string{
-	floorPlain:    "empty handler, plain text",
-	floorMTLS:     "empty handler, mTLS",
-	etcdPlain:     "etcd, plain text",
-	etcdMTLS:      "etcd, mTLS",
-	etcdSplit:     "etcd, mTLS, separate HTTP port",
-	holdfast:      "Holdfast, mTLS",
-	consul:        "Consul, plain text",
-	holdfastAgent: "Holdfast, plain text",
-}
-
-// Commands that this program implements itself. All other commands belong to `holdfast bench`.
-const idle, dnsA, kvGet = "idle", "dns-a", "kv-get"
-
-// goal is the highest acceptable ratio of Holdfast's value to the baseline, and a more ambitious
-// ratio. The zero value means that there is no goal.
-type goal struct{ target, stretch float64 }
-
-// workload is one row of the tables.
+// workload is one measurement, from which the tables show one or more rows.
 type workload struct {
 	name, label, description string
-	command                  string
-	flags                    []string // further flags for `holdfast bench`
-	members                  int      // 0 means 1
-	clients, keys, size      int
+	measure                  func(*bench, context.Context, *cluster, workload) (sample, error)
+	rows                     []row
+	rival                    string         // the server with which Holdfast is compared, if any
+	floor                    bool           // whether it also runs on the floor
+	fills                    bool           // whether the later workloads of the group need its data
+	members                  int            // 0 means 1
+	signal                   syscall.Signal // for the leader
+
+	command             string   // of `holdfast bench`
+	flags               []string // further flags for `holdfast bench`
+	series              string   // the series whose latency is reported
+	clients, keys, size int
 	// A workload ends after total requests or after length. Write workloads use total, so that all
 	// servers store the same data, and the number of flushes does not depend on the machine.
 	total          int
 	length, warmup time.Duration
-	series         string // the series whose latency is reported
-	cpu, memory    goal
-	charted        bool
 }
 
 // group is a list of workloads that run in order on one new cluster.
 type group []workload
 
-func (w workload) againstConsul() bool { return w.command == dnsA || w.command == kvGet }
-
-// pair returns the baseline for the workload's goals, and the server that is compared with it.
-func (w workload) pair() (baseline, ours string) {
-	if w.againstConsul() {
-		return consul, holdfastAgent
-	}
-	return etcdPlain, holdfast
-}
-
 // runsOn reports whether the workload applies to a server.
 func (w workload) runsOn(server string) bool {
-	baseline, ours := w.pair()
-	switch {
-	case w.againstConsul() || w.command == idle:
-		return server == baseline || server == ours
-	case server == floorPlain || server == floorMTLS:
-		return w.members <= 1 && (w.command == "put" || w.command == "range")
+	return server == holdfast || server == baseline || server == w.rival || server == floor && w.floor
+}
+
+// The workloads that other files refer to.
+const chartedWorkload, apiServer, kvGet = "leader-killed", "apiserver", "kv-get"
+
+// quietWorkloads returns the workloads that measure the quiet client.
+func quietWorkloads() group {
+	fault := func(name, label, description string, signal syscall.Signal, length time.Duration, rows ...row) workload {
+		return workload{name: name, label: label, description: description, measure: (*bench).measureFault, rival: etcdMTLS, members: 3, signal: signal, length: length, rows: rows}
 	}
-	return server != consul && server != holdfastAgent
+	writers := func(name string, clients, size int) workload {
+		return workload{name: name, label: fmt.Sprintf("%s clients put %s", grouped(clients), byteSize(size)), description: "`benchmark put --conns=3` on 10,000 keys, for 3 s.",
+			measure: (*bench).measureWriters, rival: etcdMTLS, members: 3, clients: clients, keys: 10_000, size: size, warmup: 500 * time.Millisecond, length: 3 * time.Second,
+			rows: []row{{"p99, ms", p99, ratioAtMost(0.15)}, {"their puts per second", perSecond, target{}}}}
+	}
+	return group{
+		{name: "neighbors-list", label: "48 clients list 30,000 values of 8 KiB", description: "`holdfast bench list` writes the values, and reads them in pages of 500 for 3 s.",
+			measure: (*bench).measureListers, rival: etcdMTLS, members: 3, fills: true, command: "list", series: "page", flags: []string{"--skip-count"},
+			clients: 48, keys: 30_000, size: 8 << 10, warmup: 500 * time.Millisecond, length: 3 * time.Second,
+			rows: []row{{"p99, ms", p99, ratioAtMost(0.19)}, {"their pages per second", perSecond, target{}}}},
+		writers("neighbors-256", 2000, 256),
+		fault("leader-stopped", "the leader gets SIGTERM", "The member restarts afterward.", syscall.SIGTERM, 500*time.Millisecond,
+			row{"longest pause, ms", longestPause, ratioAtMost(1)}, row{"failed requests", failedAnywhere, target{}}),
+		fault(chartedWorkload, "the leader is killed", "The signal is SIGKILL. The member restarts afterward.", syscall.SIGKILL, chartSpan,
+			row{"longest pause, ms", longestPause, ratioAtMost(0.2)}, row{"failed requests to the dead member", failedAtLeader, target{}},
+			row{"failed requests to other members", failedElsewhere, never()}),
+		writers("neighbors-64k", 200, 64<<10),
+		fault("leader-frozen", "the leader freezes", "The signal is SIGSTOP. The member is killed when the quiet client stops sending, after at least 2.5 s.", syscall.SIGSTOP, 2500*time.Millisecond,
+			row{"longest pause, ms", longestPause, target{}}, row{"slowest request through a follower, ms", slowest, pausePlus(100)},
+			row{"failed requests to followers", failedElsewhere, target{}}),
+	}
 }
 
-// put returns a workload of total puts.
-func put(name string, size, clients, total int, cpu goal) workload {
-	return workload{name: name, label: fmt.Sprintf("put of %s, %s clients", byteSize(size), grouped(clients)),
-		description: fmt.Sprintf("%s puts (%d MiB of values) on 10,000 keys.", grouped(total), total*size>>20),
-		command:     "put", series: "put", clients: clients, keys: 10_000, size: size, total: total, warmup: 300 * time.Millisecond, cpu: cpu, charted: true}
+// put returns a workload of total puts from etcd's benchmark tool.
+func put(name string, size, clients, total int, limit float64) workload {
+	return workload{name: name, label: fmt.Sprintf("put of %s, %d clients", byteSize(size), clients),
+		description: fmt.Sprintf("`benchmark put` sends %s puts (%s MiB) to 10,000 keys.", grouped(total), grouped(total*size>>20)),
+		measure:     (*bench).measurePuts, rival: etcdPlain, floor: true, fills: true, clients: clients, keys: 10_000, size: size, total: total,
+		rows: []row{{"CPU µs", cpuTime, ratioAtMost(limit)}}}
 }
 
-// timed returns a workload of three seconds on 10,000 keys with small values.
-func timed(name, label, description, command, series string, clients int, cpu goal, flags ...string) workload {
-	return workload{name: name, label: label, description: description, command: command, series: series, flags: flags,
-		clients: clients, keys: 10_000, size: 256, length: 3 * time.Second, warmup: 300 * time.Millisecond, cpu: cpu}
+// timed returns a workload of `holdfast bench` that lasts one second.
+func timed(name, label, description, command, series string, flags ...string) workload {
+	return workload{name: name, label: label, description: description, measure: (*bench).measureLoad, rival: etcdPlain, command: command, series: series, flags: flags,
+		clients: 64, keys: 10_000, size: 256, length: time.Second, warmup: 200 * time.Millisecond, rows: []row{{"CPU µs", cpuTime, target{}}}}
 }
 
-func keysOnly(name string, size int) workload {
-	w := timed(name, "keys-only range, values of "+byteSize(size), "One client reads all 20,000 keys in each request, for 3 s.",
-		"list", "page", 1, goal{1, 0.5}, "--keys-only", "--skip-count", "--limit", "20000")
-	w.keys, w.size, w.warmup = 20_000, size, 2*time.Second
-	return w
+func consulQuery(name, label, description string, limit float64) workload {
+	return workload{name: name, label: label, description: description, measure: (*bench).measureAgent, rival: consul,
+		clients: 16, size: 256, length: 500 * time.Millisecond, warmup: 100 * time.Millisecond, rows: []row{{"CPU µs", cpuTime, ratioAtMost(limit)}}}
 }
 
 // standardWorkloads returns the workloads of `make bench`.
 func standardWorkloads() []group {
-	small := put("put-256", 256, 64, 160_000, goal{})
-	small.memory = goal{1.2, 1}
-	crowd := put("put-1000-clients", 256, 1000, 160_000, goal{0.55, 0.45})
-	crowd.charted = false
-	replicated := put("put-3-members", 4<<10, 64, 20_000, goal{})
-	replicated.label, replicated.members, replicated.charted = replicated.label+", 3 members", 3, false
-	steady := timed("put-200-per-second", "put of 256 B, 200 per second", "An open loop of 8 s.", "put", "put", 64, goal{0.7, 0.5}, "--rate", "200")
-	steady.length = 8 * time.Second
-	return []group{
-		{timed("put-1-client", "put of 256 B, 1 client", "One put at a time, for 3 s.", "put", "put", 1, goal{0.7, 0.5})},
-		{steady}, {small}, {crowd},
-		{put("put-4k", 4<<10, 64, 32_768, goal{0.6, 0.5})},
-		{put("put-16k", 16<<10, 64, 12_288, goal{0.8, 0.6})},
-		{put("put-64k", 64<<10, 64, 4096, goal{})},
-		{put("put-512k", 512<<10, 16, 768, goal{1, 0.8})},
-		{replicated},
-		{keysOnly("keys-only-4k", 4<<10)}, {keysOnly("keys-only-16k", 16<<10)},
-		{timed("get", "single-key read, 64 clients", "Linearizable reads among 10,000 keys with values of 256 B, for 3 s.", "range", "range", 64, goal{})},
-		{timed("list", "page of a list, 64 clients", "Linearizable lists of 10,000 keys with values of 256 B in pages of 500, for 3 s.", "list", "page", 64, goal{}, "--skip-count")},
-		{timed("watch", "watch event, 100 watchers", "64 clients put values of 256 B for 3 s. All figures are per delivered event, and latency starts when the put is sent.", "watch", "delivery", 64, goal{}, "--watchers", "100")},
-		{{name: "idle", label: "idle member", description: "An empty member without clients, for 10 s from 3 s after it became ready.",
-			command: idle, warmup: 3 * time.Second, length: 10 * time.Second, cpu: goal{0.5, 0.2}, memory: goal{1.5, 1}}},
-		{
-			timed("dns-a", "Consul DNS A query", fmt.Sprintf("16 clients resolve a service with %d instances over UDP, for 3 s.", instances), dnsA, "", 16, goal{0.6, 0.33}),
-			timed("kv-get", "Consul KV get", fmt.Sprintf("16 clients read among %d entries of 256 B over HTTP/1.1, for 3 s.", kvEntries), kvGet, "", 16, goal{0.5, 0.33}),
-		},
-	}
+	return []group{quietWorkloads(), {
+		put("put-256", 256, 64, 50_000, 0.45),
+		put("put-4k", 4<<10, 64, 16_384, 0.55),
+		put("put-16k", 16<<10, 64, 12_288, 0.8),
+		{name: "keys-only", label: "keys-only range", description: "One client reads all of these keys, which have about eight versions each, in every request for 1 s.",
+			measure: (*bench).measureKeysOnly, rival: etcdPlain, length: time.Second, warmup: 100 * time.Millisecond, rows: []row{{"CPU µs", cpuTime, ratioAtMost(1)}}},
+		timed("get", "single-key read, 64 clients", "Linearizable reads among 10,000 new keys with values of 256 B, for 1 s.", "range", "range"),
+		timed("list", "page of a list, 64 clients", "Linearizable lists of 10,000 new keys with values of 256 B in pages of 500, for 1 s.", "list", "page", "--skip-count"),
+		timed("watch", "watch event, 100 watchers", "64 clients put values of 256 B for 1 s. CPU time is per delivered event.", "watch", "delivery", "--watchers", "100"),
+		put("put-512k", 512<<10, 16, 2400, 0.9),
+		{name: "snapshot", label: "snapshot of 1.5 GiB", description: "`etcdctl snapshot save` saves everything that the puts wrote.",
+			measure: (*bench).measureSnapshot, rival: etcdPlain, fills: true, rows: []row{{"seconds", seconds, ratioAtMost(1)}}},
+		{name: "restore", label: "first start after its restore", description: "The time from the start of the process to the first read. It excludes `etcdutl snapshot restore`.",
+			measure: (*bench).measureRestore, rival: etcdPlain, rows: []row{{"seconds", seconds, ratioAtMost(2)}}},
+	}, {
+		{name: "idle", label: "idle member", description: "An empty member, right after it became ready.",
+			measure: (*bench).measureIdle, rival: etcdPlain, rows: []row{{"memory, MiB", memory, target{}}}},
+		{name: apiServer, label: "small kube-apiserver", description: "A real API server starts, and stores 500 ConfigMaps of 4 KiB.",
+			measure: (*bench).measureAPIServer, rival: etcdPlain, clients: 8, keys: 500, size: 4 << 10, rows: []row{{"memory, MiB", memory, ratioAtMost(1.5)}}},
+	}, {
+		{name: "churn", label: "churn", description: "One client writes 256 MiB in values of 16 KiB, and then overwrites random keys with 768 MiB, with a compaction every 64 MiB. The logical size, which includes the history, peaks at 320 MiB.",
+			measure: (*bench).measureChurn, keys: 16_384, size: 16 << 10, total: 3 * 16_384, rows: []row{{"peak disk use / logical size", diskPerLogical, valueAtMost(2)}}},
+	}, {
+		consulQuery("dns-a", "Consul DNS A query", fmt.Sprintf("16 clients resolve a service with %d instances over UDP, for 0.5 s.", instances), 0.6),
+		consulQuery(kvGet, "Consul KV get", fmt.Sprintf("16 clients read among %d entries of 256 B over HTTP/1.1, for 0.5 s.", kvEntries), 0.5),
+	}}
 }
 
 // longWorkloads returns the workloads of `make bench-long`.
 func longWorkloads(keys int, compactInterval time.Duration) []group {
+	rows := func(cpu target) []row {
+		return []row{{"CPU µs", cpuTime, cpu}, {"p99, ms", p99, ratioAtMost(1.2)}, {"p99.9, ms", p999, ratioAtMost(1.2)}, {"peak memory, MiB", memory, target{}}}
+	}
 	// The second compaction is the first to discard much, so the run continues beyond it.
 	length := compactInterval * 11 / 5
 	mix := workload{name: "kubernetes", label: "Kubernetes request mix", command: "kubernetes", series: "update", clients: 200, keys: 10_000, length: length, warmup: 300 * time.Millisecond,
+		measure: (*bench).measureLoad, rival: etcdPlain, rows: rows(target{}),
 		flags:       []string{"--rate", "500", "--compact", "--compact-interval", compactInterval.String()},
 		description: fmt.Sprintf("500 requests per second on 10,000 objects for %v, with a compaction every %v. CPU time is per request of any kind, and latency is that of updates.", length, compactInterval)}
 	// Both workloads use the command "mixed", so that they access the same keys.
 	get := workload{name: "many-keys-get", label: "read among " + grouped(keys) + " keys", command: "mixed", series: "range", flags: []string{"--read-ratio", "1"},
-		clients: 64, keys: keys, size: 256, total: 300_000, warmup: 30 * time.Second, cpu: goal{0.8, 0.6},
+		clients: 64, keys: keys, size: 256, total: 300_000, warmup: 30 * time.Second,
+		measure: (*bench).measureLoad, rival: etcdPlain, fills: true, rows: rows(ratioAtMost(0.8)),
 		description: "64 clients send 300,000 reads of random keys with values of 256 B, 30 s after the keys were written in ascending order."}
 	update := get
 	update.name, update.label, update.series, update.flags = "many-keys-put", "put among "+grouped(keys)+" keys", "put", []string{"--read-ratio", "0"}
 	update.warmup, update.description = time.Second, "64 clients then send 300,000 puts to random keys of the same store."
+	update.rows = append(update.rows, row{"bytes written per byte put", written, target{}})
 	return []group{{mix}, {get, update}}
 }
 
-// selectGroups returns the groups that contain one of the comma-separated names, or all groups if
-// names is empty.
-func selectGroups(all []group, names string) ([]group, error) {
+// selectGroups returns the workloads with the comma-separated names, or all if names is empty.
+// Unless alone is set, it includes the workloads that fill the store for them.
+func selectGroups(all []group, names string, alone bool) (selected []group, err error) {
 	if names == "" {
 		return all, nil
 	}
@@ -166,9 +170,18 @@ func selectGroups(all []group, names string) ([]group, error) {
 			return nil, fmt.Errorf("-rows: unknown row %q; the rows are %s", name, strings.Join(known, ", "))
 		}
 	}
-	return slices.DeleteFunc(slices.Clone(all), func(g group) bool {
-		return !slices.ContainsFunc(g, func(w workload) bool { return slices.Contains(wanted, w.name) })
-	}), nil
+	for _, g := range all {
+		var kept group
+		for _, w := range slices.Backward(g) {
+			if slices.Contains(wanted, w.name) || w.fills && len(kept) > 0 && !alone {
+				kept = slices.Insert(kept, 0, w)
+			}
+		}
+		if len(kept) > 0 {
+			selected = append(selected, kept)
+		}
+	}
+	return selected, nil
 }
 
 // scaled returns w with its amount of work multiplied by factor.
