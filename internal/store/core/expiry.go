@@ -6,9 +6,18 @@ import (
 )
 
 const (
-	expiryPage          = 1024                   // rows loaded per page after an election
-	maxExpiriesInFlight = 2                      // concurrent proposals per clock, so that mass expiry cannot starve other requests
-	expiryRetryDelay    = 500 * time.Millisecond // delay after a rejected proposal
+	expiryPage       = 1024                   // rows loaded per page after an election
+	expiryRetryDelay = 500 * time.Millisecond // delay after a rejected proposal
+)
+
+// A request waits for the expiries that precede it in the Raft log, so a clock keeps only a small
+// window of IDs in flight. See expiryClock.windowLocked.
+const (
+	maxExpiriesInFlight = 2 // full proposals in the largest window
+
+	fastExpiry   = 10 * time.Millisecond  // round trips up to this use the smallest window
+	slowExpiry   = 400 * time.Millisecond // round trips from this on use the largest window
+	urgentExpiry = 10 * time.Second       // lateness after which the window is always the largest
 )
 
 // lifetime holds the TTL of a lease or session as read from the state.
@@ -49,7 +58,8 @@ type expiryClock[K comparable, V any] struct {
 	cursor   K // last ID read by load
 	timers   map[K]*expiryTimer[K, V]
 	schedule timeline[expiring[K, V]] // timers whose expiry is not being proposed
-	inFlight int                      // number of proposals in flight
+	inFlight int                      // number of IDs whose proposal is in flight
+	took     time.Duration            // round trip of the last proposal
 	retry    time.Time                // earliest time of the next proposal
 }
 
@@ -63,7 +73,7 @@ func (c *expiryClock[K, V]) follow(leads bool, term uint64, now time.Time) {
 	}
 	c.clearLocked()
 	c.leads, c.term, c.from = leads, term, now.Add(c.grace)
-	c.inFlight, c.retry = 0, time.Time{}
+	c.inFlight, c.took, c.retry = 0, 0, time.Time{}
 }
 
 // reload makes the clock reread its timers after the state machine has been replaced.
@@ -168,25 +178,34 @@ func (c *expiryClock[K, V]) findLocked(id K, row func(id K) (lifetime[K], error)
 	return c.startLocked(l, c.from), nil
 }
 
-// expired returns up to limit expired IDs whose expiry is not yet being proposed. No IDs are
-// returned while maxExpiriesInFlight proposals are pending. The caller must propose the expiry of
-// the returned IDs as the leader of term, and then pass the result to decided.
+// windowLocked returns the number of IDs that may be in flight, if a proposal holds up to limit
+// IDs. The window grows with the round trip, so that load or a slow network cannot starve expiry.
+// It grows more slowly than a larger proposal lengthens the round trip.
+func (c *expiryClock[K, V]) windowLocked(now time.Time, limit int) int {
+	took := min(max(c.took, fastExpiry), slowExpiry)
+	if next := c.schedule.timers; len(next) > 0 && now.Sub(next[0].at) >= urgentExpiry {
+		took = slowExpiry
+	}
+	return int(time.Duration(maxExpiriesInFlight*limit) * took / slowExpiry)
+}
+
+// expired returns up to limit expired IDs whose expiry is not yet being proposed, as far as the
+// window has room. The caller must propose the expiry of the returned IDs as the leader of term,
+// and then pass the result to decided.
 func (c *expiryClock[K, V]) expired(now time.Time, limit int) (ids []K, term uint64) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if !c.leads || c.inFlight >= maxExpiriesInFlight || now.Before(c.retry) {
+	if !c.leads || now.Before(c.retry) {
 		return nil, 0
 	}
-	for len(ids) < limit {
+	for room := min(limit, c.windowLocked(now, limit)-c.inFlight); len(ids) < room; {
 		t := c.schedule.due(now)
 		if t == nil {
 			break
 		}
 		ids = append(ids, t.value.id)
 	}
-	if len(ids) > 0 {
-		c.inFlight++
-	}
+	c.inFlight += len(ids)
 	return ids, c.term
 }
 
@@ -197,13 +216,13 @@ func (c *expiryClock[K, V]) expired(now time.Time, limit int) (ids []K, term uin
 // If the result is unknown, the IDs are not rescheduled. The entry will be applied if this member
 // remains the leader, and otherwise the next leader starts its own clock. A second proposal could
 // expire a lease or session that was recreated with the same ID.
-func (c *expiryClock[K, V]) decided(ids []K, term uint64, now time.Time, rejected bool) {
+func (c *expiryClock[K, V]) decided(ids []K, term uint64, proposed, now time.Time, rejected bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if !c.leads || term != c.term {
 		return
 	}
-	c.inFlight--
+	c.inFlight, c.took = c.inFlight-len(ids), now.Sub(proposed)
 	if !rejected {
 		return
 	}

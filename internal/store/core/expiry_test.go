@@ -42,6 +42,7 @@ func whole[K comparable](id K, life time.Duration) lifetime[K] { return lifetime
 // wantExpired checks that exactly these ids have expired, and returns the term in which to propose their end.
 func wantExpired[K cmp.Ordered, V any](t *testing.T, c *expiryClock[K, V], now time.Time, limit int, want ...K) uint64 {
 	t.Helper()
+	c.took = slowExpiry // use the largest window
 	ids, term := c.expired(now, limit)
 	if !slices.Equal(ids, want) {
 		t.Fatalf("%v have ended, want %v", ids, want)
@@ -212,13 +213,13 @@ func TestExpiryClockProposes(t *testing.T) {
 	// The first proposal was applied, the second was certainly not.
 	c.drop("e")
 	c.drop("d")
-	c.decided([]string{"e", "d"}, term, now, false)
+	c.decided([]string{"e", "d"}, term, now, now, false)
 	c.drop("c") // a client has ended it at the same time
-	c.decided([]string{"c", "b"}, term, now, true)
+	c.decided([]string{"c", "b"}, term, now, now, true)
 	wantExpired(t, &c, now.Add(expiryRetryDelay-1), 2)
 	wantExpired(t, &c, now.Add(expiryRetryDelay), 2, "b")
 	// The result is unknown: the id is not returned again.
-	c.decided([]string{"b"}, term, now, false)
+	c.decided([]string{"b"}, term, now, now, false)
 	wantExpired(t, &c, after(9.9), 2)
 	c.start(whole("b", 20*time.Second), after(9))
 	wantExpired(t, &c, after(28.9), 2, "a")
@@ -237,8 +238,8 @@ func TestExpiryClockForgetsFormerProposals(t *testing.T) {
 	wantExpired(t, &c, after(1), 1, "b")
 	c.follow(true, 2, after(1))
 	must(t, c.load(table.page(false)))
-	c.decided([]string{"a"}, 1, after(1), true)
-	c.decided([]string{"b"}, 1, after(1), true)
+	c.decided([]string{"a"}, 1, after(1), after(1), true)
+	c.decided([]string{"b"}, 1, after(1), after(1), true)
 	wantExpired(t, &c, after(2), 1, "a")
 	wantExpired(t, &c, after(2), 1, "b")
 	c.reload()
@@ -247,10 +248,43 @@ func TestExpiryClockForgetsFormerProposals(t *testing.T) {
 		t.Fatal("not all was read again")
 	}
 	wantExpired(t, &c, after(3), 1)
-	c.decided([]string{"a"}, 2, after(2), true)
+	c.decided([]string{"a"}, 2, after(2), after(2), true)
 	if len(c.schedule.timers) != len(table) {
 		t.Fatal("one timer is there twice")
 	}
 	wantExpired(t, &c, after(3), 1, "a")
 	wantExpired(t, &c, after(3), 1)
+}
+
+// smallWindow is the number of leases in flight on a responsive cluster.
+const smallWindow = 25
+
+func TestExpiryWindowIsSmallUnlessExpiryWouldStarve(t *testing.T) {
+	t.Parallel()
+	for _, test := range []struct {
+		name       string
+		took, late time.Duration
+		want       int
+	}{
+		{"responsive", time.Millisecond, time.Second, smallWindow},
+		{"loaded", 100 * time.Millisecond, time.Second, 250},
+		{"overloaded", time.Second, time.Second, 1000},
+		{"late", time.Millisecond, urgentExpiry, 1000},
+	} {
+		var c expiryClock[int, struct{}]
+		c.follow(true, 1, epoch)
+		for id := range 2000 {
+			c.start(whole(id, time.Second), epoch)
+		}
+		ids, term := c.expired(after(1), leasesPerRevoke)
+		c.decided(ids, term, after(1), after(1).Add(test.took), false)
+		got := 0
+		for len(ids) > 0 {
+			ids, _ = c.expired(after(1).Add(test.late), leasesPerRevoke)
+			got += len(ids)
+		}
+		if got != test.want {
+			t.Errorf("%s: %d leases are in flight, want %d", test.name, got, test.want)
+		}
+	}
 }

@@ -370,23 +370,30 @@ func (l *Leases) tick(now time.Time) {
 	if err != nil {
 		l.log.Error("failed to read leases", "error", err)
 	}
-	for {
-		ids, term := l.lessor.expired(now, leasesPerRevoke)
-		if len(ids) == 0 {
-			break
-		}
-		l.proposeAsLeader(&state.LeaseRevoke{IDs: ids, Expired: true}, internalProposal{term: term, then: func(r state.Result) {
-			l.lessor.decided(ids, term, l.clock(), isRefused(r.Err))
-			if r.Err != nil {
-				l.log.Warn("failed to revoke expired leases", "leases", len(ids), "error", r.Err)
-			}
-		}})
-	}
+	l.expire(now)
 	if record, term := l.lessor.due(now); len(record) > 0 {
 		l.proposeAsLeader(&state.LeaseCheckpoint{Remaining: record}, internalProposal{term: term, then: func(r state.Result) {
 			if r.Err != nil {
 				l.log.Warn("failed to checkpoint leases", "leases", len(record), "error", r.Err)
 			}
+		}})
+	}
+}
+
+// expire proposes to revoke expired leases, and continues whenever a proposal has been applied.
+func (l *Leases) expire(now time.Time) {
+	for {
+		ids, term := l.lessor.expired(now, leasesPerRevoke)
+		if len(ids) == 0 {
+			return
+		}
+		l.proposeAsLeader(&state.LeaseRevoke{IDs: ids, Expired: true}, internalProposal{term: term, then: func(r state.Result) {
+			l.lessor.decided(ids, term, now, l.clock(), isRefused(r.Err))
+			if r.Err != nil {
+				l.log.Warn("failed to revoke expired leases", "leases", len(ids), "error", r.Err)
+				return
+			}
+			l.expire(l.clock())
 		}})
 	}
 }

@@ -183,7 +183,7 @@ func TestLeasesAreLoadedInPages(t *testing.T) {
 	if m.get("last") != "-" || len(m.Leases.lessor.timers) != 0 {
 		t.Fatal(len(m.Leases.lessor.timers))
 	}
-	if entries := m.loop.index - index; entries > 4 {
+	if entries := m.loop.index - index; entries > n/smallWindow+1 {
 		t.Fatalf("a storm of %d leases made %d entries", n, entries)
 	}
 }
@@ -201,15 +201,14 @@ func TestExpiryStormIsPaced(t *testing.T) {
 	}
 	pulled := 0
 	m.loop.set(func() { pulled = len(m.loop.kept) })
-	if pulled != maxExpiriesInFlight || len(m.Leases.lessor.schedule.timers) != n-maxExpiriesInFlight*leasesPerRevoke {
+	if pulled != 1 || len(m.Leases.lessor.schedule.timers) != n-smallWindow {
 		t.Fatalf("%d proposals under way, %d leases wait", pulled, len(m.Leases.lessor.schedule.timers))
 	}
 	// While it is being revoked a lease cannot be renewed.
 	if ttl, err := m.Leases.LeaseRenew(m.ctx, m.anon, 1); err != nil || ttl != 0 {
 		t.Fatal(ttl, err)
 	}
-	m.loop.release()
-	m.pass(1)
+	m.loop.release() // the remaining leases do not wait for a tick
 	if len(m.Leases.lessor.timers) != 0 {
 		t.Fatal(len(m.Leases.lessor.timers))
 	}

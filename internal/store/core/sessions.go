@@ -101,6 +101,11 @@ func (s *Sessions) tick(now time.Time) {
 	if err != nil {
 		s.log.Error("failed to read sessions", "error", err)
 	}
+	s.expire(now)
+}
+
+// expire proposes to destroy expired sessions, and continues whenever a proposal has been applied.
+func (s *Sessions) expire(now time.Time) {
 	for {
 		ids, term := s.expiry.expired(now, sessionsPerExpiry)
 		if len(ids) == 0 {
@@ -113,8 +118,10 @@ func (s *Sessions) tick(now time.Time) {
 		s.proposeAsLeader(r, internalProposal{term: term, then: func(res state.Result) {
 			out, _ := res.Value.(*catalog.Outcome)
 			failed := out != nil && len(out.Failures) > 0
-			s.expiry.decided(ids, term, s.clock(), failed || isRefused(res.Err))
-			if (failed || res.Err != nil) && !errors.Is(res.Err, ErrStopped) {
+			s.expiry.decided(ids, term, now, s.clock(), failed || isRefused(res.Err))
+			if !failed && res.Err == nil {
+				s.expire(s.clock())
+			} else if !errors.Is(res.Err, ErrStopped) {
 				s.log.Warn("failed to destroy expired sessions", "sessions", len(ids), "error", res.Err)
 			}
 		}})

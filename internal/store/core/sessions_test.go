@@ -214,7 +214,7 @@ func TestSessionStormIsPaced(t *testing.T) {
 	m.pass(1)
 	pulled := 0
 	m.loop.set(func() { pulled = len(m.loop.kept) })
-	if _, timers := m.clocked(); pulled != maxExpiriesInFlight || timers != n-maxExpiriesInFlight*sessionsPerExpiry {
+	if _, timers := m.clocked(); pulled != 1 || timers != n-smallWindow*sessionsPerExpiry/leasesPerRevoke {
 		t.Fatalf("%d proposals, %d wait", pulled, timers)
 	}
 	// While its end is proposed a session cannot be renewed.
