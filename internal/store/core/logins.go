@@ -104,9 +104,9 @@ func (l *Logins) checkPassword(ctx context.Context, from loginSource, view *stat
 		hash = user.PasswordHash()
 	}
 	start := l.clock()
-	good := p.matches(hash, password)
+	good, paused := p.verify(from, hash, password)
 	if !good {
-		wasted = l.clock().Sub(start)
+		wasted = l.clock().Sub(start) - paused - paused/restFactor // the pauses count toward the rest
 	}
 	now := l.authView()
 	if now != view && (!good || !samePassword(now, name, hash)) {

@@ -47,8 +47,9 @@ type failureKey struct {
 }
 
 type failure struct {
-	count int
-	last  time.Time
+	count     int
+	last      time.Time
+	recovered bool // the client has logged in since its last failure
 }
 
 // newPasswords returns an error if cost is outside bcrypt's range. A cost of 0 selects bcrypt's
@@ -83,11 +84,14 @@ func (p *passwords) hash(ctx context.Context, password string) ([]byte, error) {
 // matches compares a password with its hash. A nil hash takes the same time and never matches. The
 // caller must hold a slot.
 func (p *passwords) matches(hash []byte, password string) bool {
-	against := hash
-	if len(against) == 0 {
-		against = p.dummy
+	return bcrypt.CompareHashAndPassword(p.orDummy(hash), []byte(password)) == nil && len(hash) > 0
+}
+
+func (p *passwords) orDummy(hash []byte) []byte {
+	if len(hash) == 0 {
+		return p.dummy
 	}
-	return bcrypt.CompareHashAndPassword(against, []byte(password)) == nil && len(hash) > 0
+	return hash
 }
 
 // allowed reports whether a client may currently attempt to log in as name. The first attempts of
@@ -119,6 +123,10 @@ func (p *passwords) note(from loginSource, name string, good bool, now time.Time
 	if good {
 		delete(p.failures, user)
 		delete(p.failures, first)
+		if f, ok := p.failures[from.clientKey()]; ok {
+			f.recovered = true
+			p.failures[from.clientKey()] = f
+		}
 		return
 	}
 	if p.failures[from.connectionKey()].count == 0 {

@@ -67,9 +67,10 @@ type hashQueue struct {
 
 // lane is the place of a client or connection in the queue.
 type lane struct {
-	key     failureKey
-	waiters int
-	since   uint64 // value of hashQueue.served when the lane was created or last served
+	key      failureKey
+	waiters  int
+	failures int    // result of failuresLocked; valid only in dispatchLocked
+	since    uint64 // value of hashQueue.served when the lane was created or last served
 }
 
 // hashTurn is a caller that waits for a slot or holds a slot.
@@ -144,6 +145,9 @@ func (p *passwords) mayStartLocked(t *hashTurn) bool {
 // dispatchLocked assigns the free slots.
 func (p *passwords) dispatchLocked() {
 	for p.busy < p.slots && len(p.waiting) > 0 {
+		for _, l := range p.lanes {
+			l.failures = p.failuresLocked(l)
+		}
 		next := 0
 		for i, t := range p.waiting {
 			if p.precedesLocked(t, p.waiting[next]) {
@@ -160,7 +164,7 @@ func (p *passwords) dispatchLocked() {
 func (p *passwords) precedesLocked(a, b *hashTurn) bool {
 	for i, l := range a.lanes {
 		if other := b.lanes[i]; l != other {
-			return cmp.Or(cmp.Compare(p.failuresLocked(l), p.failuresLocked(other)), cmp.Compare(l.since, other.since)) < 0
+			return cmp.Or(cmp.Compare(l.failures, other.failures), cmp.Compare(l.since, other.since)) < 0
 		}
 	}
 	return false
