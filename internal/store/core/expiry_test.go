@@ -288,3 +288,21 @@ func TestExpiryWindowIsSmallUnlessExpiryWouldStarve(t *testing.T) {
 		}
 	}
 }
+
+func TestCheckpointScanContinuesAtNextTick(t *testing.T) {
+	t.Parallel()
+	var l lessor
+	l.setup(time.Second, time.Minute)
+	l.follow(true, 1, epoch)
+	for id := range int64(leasesPerScan) {
+		l.start(whole(id, time.Minute), epoch) // too short for checkpoints
+	}
+	l.start(whole[int64](-1, time.Hour), epoch)
+	for _, now := range []time.Time{after(70), after(140)} {
+		for want := range 2 {
+			if record, _ := l.due(now); len(record) != want {
+				t.Fatalf("tick %d checkpoints %d leases, want %d", want, len(record), want)
+			}
+		}
+	}
+}

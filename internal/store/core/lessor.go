@@ -10,6 +10,7 @@ import (
 const (
 	leasesPerRevoke     = 500  // expired leases per proposal
 	leasesPerCheckpoint = 1000 // leases per checkpoint
+	leasesPerScan       = 8192 // leases that one tick examines for checkpoints, while renewals wait
 	leaseTTLUnknown     = -1
 	leaseTTLNotServed   = 0
 )
@@ -21,6 +22,7 @@ type lessor struct {
 	expiryClock[int64, checkpoint]
 	interval      time.Duration // checkpoint interval; 0 disables checkpoints
 	checkpointAt  time.Time     // time of the next scan for due checkpoints
+	scanned       int           // position of that scan in the schedule
 	checkpointSeq uint64        // sequence number of the last checkpoint that shortened a lease
 }
 
@@ -148,10 +150,12 @@ func (l *lessor) due(now time.Time) (record map[int64]int64, term uint64) {
 	if !l.leads || l.interval == 0 || now.Before(l.checkpointAt) || now.Before(began.Add(l.interval)) {
 		return nil, 0
 	}
-	for _, t := range l.schedule.timers {
-		if len(record) >= leasesPerCheckpoint {
+	// A timer that moves behind the position is left to a later scan.
+	for end := l.scanned + leasesPerScan; l.scanned < len(l.schedule.timers); l.scanned++ {
+		if len(record) >= leasesPerCheckpoint || l.scanned == end {
 			return record, l.term // the next tick handles the remaining leases
 		}
+		t := l.schedule.timers[l.scanned]
 		c := &t.value.extra
 		if c.next.IsZero() || now.Before(c.next) || !now.Before(t.at) {
 			continue
@@ -166,6 +170,6 @@ func (l *lessor) due(now time.Time) (record map[int64]int64, term uint64) {
 		}
 		c.next = now.Add(l.interval)
 	}
-	l.checkpointAt = now.Add(min(l.interval, time.Second))
+	l.checkpointAt, l.scanned = now.Add(min(l.interval, time.Second)), 0
 	return record, l.term
 }
