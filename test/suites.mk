@@ -101,6 +101,9 @@ test-openapi: build ## Issue and revoke a certificate with a generated client, a
 test-robustness: ## Run etcd's robustness suite (15 to 30 minutes)
 	cd test/compat/robustness && $(GO) run . -runs $(or $(RUNS),3)
 
+test-robustness-mixed: ## Run its scenarios for three members, with one member of the last release
+	cd test/compat/robustness && $(GO) run . -mixed 5cc28946 -runs $(or $(RUNS),3)
+
 test-robustness-quick: ## Run two scenarios of the robustness suite once
 	cd test/compat/robustness && $(GO) run . -quick
 
@@ -245,6 +248,13 @@ test-steps: build ## Kill backup, restore, import, join and replacement midway
 # Checks the history that clients observed. LAB passes options, such as LAB="-for 1h -members 5".
 test-lab: ## Inject random faults into real members (10 minutes, as root)
 	cd test && $(GO) run ./lab $(LAB)
+
+test-lab-mixed: ## Run test-lab on a cluster that is mixed with the last release
+	cd test && $(GO) run ./lab -server mixed $(LAB)
+
+# Each of the CYCLES (default 1) takes about a minute.
+test-lab-elections: ## Compare the elections under link faults with those of the last release
+	cd test && $(GO) run ./lab -elections $(or $(CYCLES),1) -seed 1 $(LAB)
 
 # Each cluster runs for 30 virtual minutes. FIRST is the first seed (default 1), PROCS is the number
 # of processes (default 2), and MINUTES limits the run time. FLIPS=1 continuously flips bits in the

@@ -39,6 +39,8 @@ type member struct {
 type server interface {
 	// layOut returns a cluster without members, which applies configure to each new member.
 	layOut(t testkit.TB, n *network, configure func(*clustertest.Host)) *clustertest.Cluster
+	// binaryFor returns the binary of a member that is added to members.
+	binaryFor(members []*member) string
 	// found starts the first members as one cluster and makes the clients' certificate.
 	found(ctx context.Context, c *cluster) error
 	// add lets a new member join; when it returns, the member votes.
@@ -96,6 +98,7 @@ func (c *cluster) make(slot int) (*member, error) {
 		return nil, err
 	}
 	m.Name, m.IP, m.Dir = name, c.net.address(slot), filepath.Join(c.dir, name)
+	m.Binary = c.kind.binaryFor(c.all())
 	m.DataDir, m.log, m.clock = m.Path("disk", "data"), m.Dir+".log", m.Path("clock")
 	m.Env = append(m.Env, "HOLDFAST_LAB_CLOCK="+m.clock)
 	if c.hosts.Mode == clustertest.Server {

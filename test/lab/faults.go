@@ -27,6 +27,7 @@ type injector struct {
 	boxed map[string]int // faults by kind
 
 	replaced atomic.Int64 // members
+	resets   atomic.Int64 // connections
 
 	mu      sync.Mutex
 	claimed map[*member]bool
@@ -66,6 +67,7 @@ func (j *injector) one(ctx context.Context, kind string, seed uint64, length tim
 		"pause-leader": i.pauseLeader, "pause-one": i.pauseOne, "pause-majority": i.pauseMajority,
 		"cut-halves": i.cutHalves, "cut-leader": i.cutLeader, "cut-ring": i.cutRing, "cut-bridge": i.cutBridge, "cut-one-way": i.cutOneWay, "cut-flapping": i.cutFlapping,
 		"cut-answers": i.cutAnswers, "slow-links": i.slowLinks, "lossy-links": i.lossyLinks, "narrow-link": i.narrowLink,
+		"cut-briefly": i.cutBriefly, "reset-follower": i.resetFollower, "reset-flapping": i.resetFlapping, "reset-leader": i.resetLeader, "reset-all": i.resetAll,
 		"power-one": i.powerOne, "power-leader": i.powerLeader, "power-majority": i.powerMajority, "power-all": i.powerAll,
 		"disk-full": i.diskFull, "disk-slow": i.diskSlow, "disk-error": i.diskError,
 		"clock-step": i.clockStep, "clock-drift": i.clockDrift, "descriptors": i.noDescriptors,
@@ -135,15 +137,14 @@ func (i *incident) kill(ctx context.Context, members []*member, mode powerfs.Mod
 	if len(members) == 0 {
 		return nil
 	}
-	leads := i.c.leader(ctx)
-	measure := i.main && len(members) == 1 && members[0] == leads && len(i.c.all()) > 1 && i.c.well(ctx, leads)
+	measure := i.measurable(ctx, members)
 	at := i.l.tape.now()
 	var work sync.WaitGroup
 	for _, m := range members {
 		work.Go(func() { i.c.down(m) })
 	}
 	if measure {
-		i.rec.leaderDied(ctx, at, slices.DeleteFunc(i.c.all(), func(m *member) bool { return m == leads }))
+		i.rec.leaderFailed(ctx, killed, at, members[0])
 	} else {
 		i.rec.abandon()
 	}
@@ -165,6 +166,11 @@ func (i *incident) kill(ctx context.Context, members []*member, mode powerfs.Mod
 		err = errors.Join(err, i.c.up(m))
 	}
 	return err
+}
+
+// measurable reports whether the fault hits only the leader of a healthy cluster.
+func (i *incident) measurable(ctx context.Context, members []*member) bool {
+	return i.main && len(members) == 1 && len(i.c.all()) > 1 && members[0] == i.c.leader(ctx) && i.c.well(ctx, members[0])
 }
 
 // well reports whether every member answers and knows of that leader.
@@ -234,8 +240,14 @@ func (i *incident) pause(ctx context.Context, members []*member) error {
 		return nil
 	}
 	i.note("%s", names(members))
+	measure := i.length >= shortestFreeze && i.measurable(ctx, members)
 	for _, m := range members {
 		m.Signal(syscall.SIGSTOP)
+	}
+	if measure {
+		i.rec.leaderFailed(ctx, frozen, i.l.tape.now(), members[0])
+	} else {
+		i.rec.abandon()
 	}
 	wait(ctx, i.length)
 	for _, m := range members {

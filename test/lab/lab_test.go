@@ -3,6 +3,7 @@ package main
 import (
 	"bytes"
 	"context"
+	"errors"
 	"io"
 	"os"
 	"reflect"
@@ -139,6 +140,30 @@ func TestPlan(t *testing.T) {
 		t.Error("the clock of a server that is not ours is stepped")
 	}
 	check(t, writeSchedule(io.Discard, one))
+}
+
+func TestMixedClusterKeepsBothVersions(t *testing.T) {
+	h := native{binary: "c", released: "r"}
+	for binaries, want := range map[string]string{"": "r", "r": "c", "rc": "c", "rcc": "r", "rcr": "c"} {
+		var members []*member
+		for _, b := range binaries {
+			members = append(members, &member{Host: &clustertest.Host{Binary: string(b)}})
+		}
+		if got := h.binaryFor(members); got != want {
+			t.Errorf("the member after %q runs %q, want %q", binaries, got, want)
+		}
+	}
+}
+
+func TestAdditionalElectionFailsTheComparison(t *testing.T) {
+	for kind, want := range map[string]error{"reset-follower": errFound, "reset-leader": nil} {
+		if err := compareElections(io.Discard, result{Resets: 1}, result{Resets: 1, Elections: map[string]int{kind: 1}}); !errors.Is(err, want) {
+			t.Errorf("an election under %s: got %v, want %v", kind, err, want)
+		}
+	}
+	if compareElections(io.Discard, result{}, result{}) == nil {
+		t.Error("runs that reset no connection passed")
+	}
 }
 
 func check(t *testing.T, err error) {

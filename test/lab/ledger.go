@@ -3,7 +3,6 @@ package main
 import (
 	"fmt"
 	"slices"
-	"time"
 
 	"holdfast.dev/holdfast/test/history"
 )
@@ -35,21 +34,22 @@ type result struct {
 	Excused         int      `json:"excused,omitempty"` // the same after something that may: no disk, no descriptors
 	Kept            []string `json:"kept,omitempty"`    // histories
 
-	Replaced    int       `json:"replaced"`   // members
-	PowerCuts   int       `json:"power_cuts"` // of members
-	LostFiles   int       `json:"power_cut_files"`
-	LostNames   int       `json:"power_cut_directories"`
-	Recoveries  int       `json:"recoveries"`
-	RecoveryP50 float64   `json:"recovery_p50_seconds,omitempty"`
-	RecoveryMax float64   `json:"recovery_max_seconds,omitempty"`
-	Recovered   []float64 `json:"recovery_seconds,omitempty"`
+	Replaced  int `json:"replaced"`   // members
+	PowerCuts int `json:"power_cuts"` // of members
+	LostFiles int `json:"power_cut_files"`
+	LostNames int `json:"power_cut_directories"`
+	Resets    int `json:"resets"` // of connections
+
+	Killed    outages        `json:"recovery_seconds,omitempty"`
+	Frozen    outages        `json:"frozen_recovery_seconds,omitempty"`
+	Elections map[string]int `json:"elections,omitempty"` // new terms by kind of fault, with -elections
 }
 
 // mostWords is how many violations are put in words; all are counted.
 const mostWords = 50
 
 func newResult() result {
-	return result{Faults: map[string]int{}, Operations: map[string]int{}, Judged: map[string]int{}}
+	return result{Faults: map[string]int{}, Operations: map[string]int{}, Judged: map[string]int{}, Elections: map[string]int{}}
 }
 
 func (r *result) total() (n int) {
@@ -79,17 +79,6 @@ func (r *result) add(v history.Violation) {
 	if len(r.Words) < mostWords {
 		r.Words = append(r.Words, v.Judge+": "+v.Rule+": "+v.Words)
 	}
-}
-
-func (r *result) recovered(took []time.Duration) {
-	r.Recoveries = len(took)
-	if len(took) == 0 {
-		return
-	}
-	for _, d := range took {
-		r.Recovered = append(r.Recovered, d.Seconds())
-	}
-	r.RecoveryP50, r.RecoveryMax = took[len(took)/2].Seconds(), took[len(took)-1].Seconds()
 }
 
 // The judges of the ledger.

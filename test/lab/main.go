@@ -1,7 +1,7 @@
 // Command lab tests clusters of real processes. It starts servers, each in its own network namespace and on its own disk, runs clients, and injects
 // random faults from a seed. From the clients' observations it checks whether writes were lost or doubled, reads were stale, or watches missed events.
 //
-// It needs Linux, root, /dev/fuse, /dev/net/tun, and the programs ip, tc and iptables-restore.
+// It needs Linux, root, /dev/fuse, /dev/net/tun, and the programs ip, ss, tc and iptables-restore.
 package main
 
 import (
@@ -27,10 +27,13 @@ import (
 	"holdfast.dev/holdfast/test/history"
 )
 
+// release is the commit of the last release.
+const release = "5cc28946"
+
 // options are what the command line says.
 type options struct {
 	server, servers, binary, out, json, schedule, faults, plant string
-	members, clients                                            int
+	members, clients, elections                                 int
 	length, round, pause                                        time.Duration
 	seed                                                        uint64
 	keep, clean, list                                           bool
@@ -38,10 +41,11 @@ type options struct {
 
 func main() {
 	var o options
-	flag.StringVar(&o.servers, "server", "holdfast", "what to run, one after the other under the same schedule: holdfast (`holdfast server`), holdfast-etcd (`holdfast etcd` with TLS), etcd (the real one)")
+	flag.StringVar(&o.servers, "server", "holdfast", "what to run, one after the other under the same schedule: holdfast (`holdfast server`), holdfast-etcd (`holdfast etcd` with TLS), etcd (the real one), release (`holdfast server` of the last release), mixed (members of both versions)")
 	flag.StringVar(&o.binary, "binary", "", "the holdfast binary (default: a laboratory build of this checkout)")
 	flag.IntVar(&o.members, "members", 3, "members: 1, 3 or 5")
 	flag.IntVar(&o.clients, "clients", 12, "clients, beside watchers and what asks Consul's API")
+	flag.IntVar(&o.elections, "elections", 0, "compare the elections of the last release and this checkout in so many cycles of link faults; replaces -server, -for, -faults and -schedule")
 	flag.DurationVar(&o.pause, "pause", 15*time.Millisecond, "pause of a client between two requests")
 	flag.DurationVar(&o.length, "for", 10*time.Minute, "how long")
 	flag.DurationVar(&o.round, "round", 2*time.Minute, "after how long the cluster is let come to rest, and what was seen is judged")
@@ -86,6 +90,15 @@ func top(ctx context.Context, o options) error {
 	}
 	if o.members != 1 && o.members != 3 && o.members != 5 {
 		return fmt.Errorf("-members %d: 1, 3 or 5", o.members)
+	}
+	if o.elections != 0 {
+		if o.elections < 0 || o.members == 1 {
+			return errors.New("-elections needs a positive number of cycles, and 3 or 5 members")
+		}
+		o.servers, o.length = "release,holdfast", time.Duration(o.elections)*time.Hour // the schedule ends the run
+	}
+	if o.members == 1 && strings.Contains(o.servers, "mixed") {
+		return errors.New("-server mixed needs 3 or 5 members")
 	}
 	if o.seed == 0 {
 		o.seed = uint64(time.Now().UnixNano())
@@ -136,6 +149,9 @@ func top(ctx context.Context, o options) error {
 			return errFound
 		}
 	}
+	if o.elections > 0 && ctx.Err() == nil {
+		return compareElections(os.Stdout, results[0], results[1])
+	}
 	return ctx.Err()
 }
 
@@ -149,7 +165,7 @@ func able() error {
 			return fmt.Errorf("this host has no %s", device)
 		}
 	}
-	for _, program := range []string{"ip", "tc", "iptables-restore", "umount"} {
+	for _, program := range []string{"ip", "ss", "tc", "iptables-restore", "umount"} {
 		if _, err := exec.LookPath(program); err != nil {
 			return fmt.Errorf("the program %s is missing (Debian: iproute2, iptables, mount)", program)
 		}
@@ -160,7 +176,9 @@ func able() error {
 // plan reads or makes the schedule, and writes down what will be done.
 func (o options) plan() ([]fault, error) {
 	var schedule []fault
-	if o.schedule != "" {
+	if o.elections > 0 {
+		schedule = electionPlan(o.seed, o.elections)
+	} else if o.schedule != "" {
 		f, err := os.Open(o.schedule)
 		if err != nil {
 			return nil, err
@@ -226,7 +244,11 @@ func (o options) one(ctx context.Context, schedule []fault) (r result, err error
 	if err := scope.Try(c.hosts.Settle); err != nil {
 		return lab.result, err
 	}
-	lab.say("the cluster has settled after %.1f s", time.Since(began).Seconds())
+	view, err := c.all()[0].View()
+	if err != nil {
+		return lab.result, err
+	}
+	lab.say("the cluster has settled at feature level %d after %.1f s", view.Level, time.Since(began).Seconds())
 	running, rest := context.WithCancel(ctx)
 	var tended sync.WaitGroup
 	defer tended.Wait()
@@ -242,7 +264,8 @@ func (o options) one(ctx context.Context, schedule []fault) (r result, err error
 	err = lab.run(ctx)
 	lab.result.Seconds = time.Since(began).Seconds()
 	lab.result.Replaced = int(lab.faults.replaced.Load())
-	lab.result.recovered(lab.rec.result())
+	lab.result.Resets = int(lab.faults.resets.Load())
+	lab.result.Killed, lab.result.Frozen = lab.rec.result(killed), lab.rec.result(frozen)
 	lab.result.PowerCuts, lab.result.LostFiles, lab.result.LostNames = lab.faults.cuts, lab.faults.loss.Files, lab.faults.loss.Names
 	return lab.result, err
 }
@@ -277,16 +300,22 @@ func (o options) build(t testkit.TB) (server, string) {
 		testkit.Check(t, err)
 		return &foreign{binary}, strings.SplitN(version, "\n", 2)[0]
 	}
-	if o.server != "holdfast" && o.server != "holdfast-etcd" {
-		t.Fatalf("-server %s: holdfast, holdfast-etcd or etcd", o.server)
+	if o.server == "release" {
+		return native{binary: clustertest.Release(t, release)}, "holdfast server " + release
+	}
+	if o.server != "holdfast" && o.server != "holdfast-etcd" && o.server != "mixed" {
+		t.Fatalf("-server %s: holdfast, holdfast-etcd, etcd, release or mixed", o.server)
 	}
 	if o.binary == "" {
 		o.binary = clustertest.LabBinary(t)
 	}
 	binary, err := filepath.Abs(o.binary)
 	testkit.Check(t, err)
-	if o.server == "holdfast" {
-		return native{binary}, "holdfast server"
+	switch o.server {
+	case "holdfast":
+		return native{binary: binary}, "holdfast server"
+	case "mixed":
+		return native{binary: binary, released: clustertest.Release(t, release)}, "holdfast server, mixed with " + release
 	}
 	return &foreign{binary}, "holdfast etcd"
 }

@@ -8,10 +8,13 @@ import (
 	"os"
 	"os/exec"
 	"runtime"
+	"slices"
 	"strings"
 	"sync"
 
 	"golang.org/x/sys/unix"
+
+	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
 // network is one bridge on this host and a network namespace for each slot, joined to it by a veth pair. This host has an
@@ -23,8 +26,9 @@ type network struct {
 	slow   *forwarder
 	narrow bool // this kernel has tbf
 
-	mu   sync.Mutex
-	cuts map[direction]bool
+	mu      sync.Mutex
+	cuts    map[direction]bool
+	refused []direction
 }
 
 // direction is a way that packets take, from one slot to another; host stands for where the clients are.
@@ -160,6 +164,26 @@ func (n *network) cut(cuts ...direction) error {
 	return err
 }
 
+// refuse makes the kernel refuse new connections in exactly these directions between slots.
+func (n *network) refuse(ways ...direction) (err error) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	touched := slices.Concat(n.refused, ways)
+	n.refused = ways
+	for i := range n.slots {
+		if slices.ContainsFunc(touched, func(d direction) bool { return d.To == i }) {
+			err = errors.Join(err, n.filter(i))
+		}
+	}
+	return err
+}
+
+// reset aborts the TCP connections between two slots at both ends, and returns their number.
+func (n *network) reset(d direction) (int, error) {
+	out, err := testkit.Output(exec.Command("ip", "netns", "exec", n.namespace(d.From), "ss", "--kill", "--tcp", "--numeric", "state", "established", "dst", n.address(d.To)))
+	return strings.Count(out, n.address(d.To)), err
+}
+
 // filteredAt is the slot whose filter drops what goes in that direction.
 func filteredAt(d direction) int {
 	if d.To == host {
@@ -177,6 +201,11 @@ func (n *network) filter(i int) error {
 			rules = append(rules, "-A INPUT -s "+n.address(d.From)+" -j DROP")
 		case d.To == host && d.From == i:
 			rules = append(rules, "-A OUTPUT -d "+n.address(host)+" -j DROP")
+		}
+	}
+	for _, d := range n.refused {
+		if d.To == i {
+			rules = append(rules, "-A INPUT -s "+n.address(d.From)+" -p tcp --syn -j REJECT --reject-with tcp-reset")
 		}
 	}
 	rules = append(rules, "COMMIT", "")

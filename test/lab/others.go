@@ -245,7 +245,7 @@ func (c *consulClient) pairs(ctx context.Context) {
 
 // session makes a session, takes a lock with it for a while, and gives it back, destroys the session, or lets it run out.
 func (c *consulClient) session(ctx context.Context) {
-	s := c.do(ctx, history.ConsulOperation{Kind: history.SessionCreate, TTL: int64(10 * time.Second), LockDelay: int64(time.Second), Behavior: "release"})
+	s := c.do(ctx, history.ConsulOperation{Kind: history.SessionCreate, TTL: int64(10 * time.Second), LockDelay: int64(time.Second), Behavior: "release", NoChecks: true})
 	if s.Outcome != history.Answered || s.Session == "" {
 		wait(ctx, 200*time.Millisecond)
 		return

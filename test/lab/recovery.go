@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"fmt"
 	"slices"
 	"sync"
 	"time"
@@ -9,8 +10,35 @@ import (
 	"holdfast.dev/holdfast/test/history"
 )
 
-// recoveries measures how long no writes are possible after a leader has died: from the kill to the first acknowledgement of a write that was requested
-// after the kill.
+// failure is a way in which a leader fails.
+type failure int
+
+const (
+	killed failure = iota // its connections are closed and refused
+	frozen                // it is silent
+	failures
+)
+
+// shortestFreeze is the shortest pause that is measured. After a shorter pause, the leader may
+// continue before it has a successor.
+const shortestFreeze = 3 * time.Second
+
+// outages are recovery times in seconds, in ascending order.
+type outages []float64
+
+// percentile must not be called on an empty list.
+func (o outages) percentile(p int) float64 { return o[(p*len(o)+99)/100-1] }
+
+// String returns the median and the maximum.
+func (o outages) String() string {
+	if len(o) == 0 {
+		return "not measured"
+	}
+	return fmt.Sprintf("%.2f s (p50 of %d; maximum %.2f s)", o.percentile(50), len(o), o.percentile(100))
+}
+
+// recoveries measures the time from a leader's failure to the first acknowledgement of a write that
+// was requested after the failure.
 type recoveries struct {
 	l    *load
 	acks chan ack
@@ -18,7 +46,8 @@ type recoveries struct {
 	mu    sync.Mutex
 	since int64 // when the leader died; 0: nothing is measured
 	done  chan struct{}
-	took  []time.Duration
+	how   failure
+	took  [failures]outages
 }
 
 // listen takes the acknowledgements of writes until ctx is done.
@@ -30,7 +59,7 @@ func (r *recoveries) listen(ctx context.Context) {
 		case a := <-r.acks:
 			r.mu.Lock()
 			if r.since != 0 && a.call >= r.since {
-				r.took = append(r.took, time.Duration(a.back-r.since))
+				r.took[r.how] = append(r.took[r.how], time.Duration(a.back-r.since).Seconds())
 				r.since = 0
 				close(r.done)
 			}
@@ -39,16 +68,17 @@ func (r *recoveries) listen(ctx context.Context) {
 	}
 }
 
-// leaderDied begins a measurement: the survivors are asked to write, anew every 50 ms, until one of them has. The load alone
+// leaderFailed begins a measurement: the survivors are asked to write, anew every 50 ms, until one of them has. The load alone
 // would not do: its requests may all wait for an answer of the dead.
-func (r *recoveries) leaderDied(ctx context.Context, at int64, survivors []*member) {
+func (r *recoveries) leaderFailed(ctx context.Context, how failure, at int64, leader *member) {
+	survivors := slices.DeleteFunc(r.l.c.all(), func(m *member) bool { return m == leader })
 	r.mu.Lock()
 	if r.since != 0 || len(survivors) == 0 {
 		r.mu.Unlock()
 		return // another fault interferes: this one is not measured
 	}
 	done := make(chan struct{})
-	r.since, r.done = at, done
+	r.since, r.done, r.how = at, done, how
 	r.mu.Unlock()
 	ctx, cancel := context.WithTimeout(ctx, 30*time.Second)
 	var asked sync.WaitGroup
@@ -82,8 +112,8 @@ func (r *recoveries) abandon() {
 }
 
 // result is what was measured, in order of size.
-func (r *recoveries) result() []time.Duration {
+func (r *recoveries) result(how failure) outages {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return slices.Sorted(slices.Values(r.took))
+	return slices.Sorted(slices.Values(r.took[how]))
 }

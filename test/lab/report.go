@@ -34,9 +34,8 @@ func (r *result) print(w io.Writer) {
 	for _, text := range append(append(slices.Clone(r.Words), r.Undecided...), r.Fell...) {
 		fmt.Fprintf(w, "    %s\n", strings.ReplaceAll(text, "\n", "\n      "))
 	}
-	if r.Recoveries > 0 {
-		fmt.Fprintf(w, "  recovery       after %d deaths of a leader: p50 %.2f s, max %.2f s to the first acknowledged write\n", r.Recoveries, r.RecoveryP50, r.RecoveryMax)
-	}
+	fmt.Fprintf(w, "  resets         %d connections\n", r.Resets)
+	fmt.Fprintf(w, "  recovery       killed leader: %v; frozen leader: %v\n", r.Killed, r.Frozen)
 }
 
 // sideBySide compares the servers of a run.
@@ -44,9 +43,9 @@ func sideBySide(w io.Writer, results []result) {
 	if len(results) < 2 {
 		return
 	}
-	fmt.Fprintf(w, "\n%-42s %10s %10s %10s %10s %10s\n", "", "faults", "answered", "violations", "p50", "max")
+	fmt.Fprintf(w, "\n%-42s %10s %10s %10s  %-36s %s\n", "", "faults", "answered", "violations", "killed leader", "frozen leader")
 	for _, r := range results {
-		fmt.Fprintf(w, "%-42s %10d %10d %10d %8.2f s %8.2f s\n", r.Program, r.total(), r.Operations["answered"], r.Violations, r.RecoveryP50, r.RecoveryMax)
+		fmt.Fprintf(w, "%-42s %10d %10d %10d  %-36v %v\n", r.Program, r.total(), r.Operations["answered"], r.Violations, r.Killed, r.Frozen)
 	}
 }
 
@@ -63,14 +62,17 @@ func (r *result) figures(t record.Logger) {
 	if kills, cuts := count("kill-"), count("power-"); kills+cuts > 0 {
 		record.Figure(t, "crash", "There was no violation in %d crashes and %d power failures of one or more members.", kills, cuts)
 	}
-	if n := len(r.Recovered); n > 0 {
-		p99 := r.Recovered[(99*n+99)/100-1]
-		record.Target(t, "leader-failure", p99 <= 1.5, "In %d failures with %d members, writes resumed after %.2f s (p50; maximum %.2f s).", n, r.Members, r.RecoveryP50, r.RecoveryMax)
+	recovery := func(how string, took outages) {
+		if len(took) > 0 {
+			record.Target(t, "leader-failure", took.percentile(99) <= 1.5, "When the leader of %d members %s, writes resumed after %v.", r.Members, how, took)
+		}
 	}
+	recovery("was killed", r.Killed)
+	recovery("froze", r.Frozen)
 	if r.Replaced > 0 {
 		record.Figure(t, "member-replacement", "There was no violation in %d replacements.", r.Replaced)
 	}
-	if cuts, links := count("cut-"), count("-link"); cuts+links > 0 {
+	if cuts, links := count("cut-"), count("-link", "reset-"); cuts+links > 0 {
 		record.Figure(t, "network-faults", "There was no violation in %d partitions and %d link faults.", cuts, links)
 	}
 	if n := count("clock-"); n > 0 {

@@ -199,10 +199,13 @@ func (lab *laboratory) disturb(ctx context.Context, next int, over time.Time) (i
 	wait(ctx, time.Second)
 	for end := time.Now().Add(lab.o.round); ctx.Err() == nil && next < len(lab.schedule) && time.Now().Before(end) && time.Now().Before(over); next++ {
 		f := lab.schedule[next]
-		errs = errors.Join(errs, lab.faults.run(ctx, f))
-		if next+1 < len(lab.schedule) {
-			wait(ctx, max(0, lab.schedule[next+1].At-f.At-f.For))
-		}
+		errs = errors.Join(errs, lab.countElections(ctx, f.Kind, func() error {
+			err := lab.faults.run(ctx, f)
+			if next+1 < len(lab.schedule) {
+				wait(ctx, max(0, lab.schedule[next+1].At-f.At-f.For))
+			}
+			return err
+		}))
 	}
 	return next, errs
 }

@@ -38,13 +38,32 @@ func dial(endpoint string, conf *tls.Config) (*clientv3.Client, error) {
 }
 
 // native is `holdfast server`, with its own CAs, mutual TLS, encryption at rest and join tokens.
-type native struct{ binary string }
+type native struct {
+	binary   string
+	released string // the other binary of a mixed cluster, or empty
+}
+
+// binaryFor selects the binary of a new member. In a mixed cluster, the release runs the first
+// member, which sets the feature level, and up to half of all members. Both versions therefore remain
+// after any member has been replaced.
+func (h native) binaryFor(members []*member) string {
+	released := 0
+	for _, m := range members {
+		if m.Binary == h.released {
+			released++
+		}
+	}
+	if h.released != "" && (released == 0 || 2*released < len(members)) {
+		return h.released
+	}
+	return h.binary
+}
 
 func (h native) layOut(t testkit.TB, _ *network, configure func(*clustertest.Host)) *clustertest.Cluster {
 	config := filepath.Join(testkit.TempDir(t), "server.yaml")
 	testkit.Check(t, os.WriteFile(config, []byte("raft: {snapshot-count: 1000, snapshot-catchup-entries: 300}\n"), 0o600))
 	return clustertest.New(t, clustertest.Server, 0, configure, func(m *clustertest.Host) {
-		m.Binary, m.Flags = h.binary, []string{"--config", config}
+		m.Flags = []string{"--config", config}
 	})
 }
 
@@ -133,9 +152,11 @@ func (c *cluster) voting(ctx context.Context, m *member, promote func(*clientv3.
 // foreign is etcd, or Holdfast in its place: etcd's flags, certificates of a CA of our own, members that are named to each other.
 type foreign struct{ binary string }
 
+func (f *foreign) binaryFor([]*member) string { return f.binary }
+
 func (f *foreign) layOut(t testkit.TB, n *network, configure func(*clustertest.Host)) *clustertest.Cluster {
 	c := clustertest.New(t, clustertest.Etcd, 0, configure, func(m *clustertest.Host) {
-		m.Binary, m.Flags = f.binary, []string{"--snapshot-count", "1000", "--snapshot-catchup-entries", "300", "--initial-cluster-token", "laboratory"}
+		m.Flags = []string{"--snapshot-count", "1000", "--snapshot-catchup-entries", "300", "--initial-cluster-token", "laboratory"}
 	})
 	validity := func(cert *x509.Certificate) { // allows for clock faults and long runs
 		cert.NotBefore, cert.NotAfter = time.Now().Add(-24*time.Hour), time.Now().Add(48*time.Hour)

@@ -33,6 +33,7 @@ const (
 	packageSkips   = `^Fuzz\w+/|^TestWycheproof` // see docs/development/verify.md
 	oracleSummary  = `^\d+ cases, seed .* differences`
 	seedsSummary   = `\d+ seeds, \d+ failed, \d+ steps`
+	labSummary     = `\d+ members, seed .*`
 	guidesSummary  = `^\d+ guides: .*`
 	simulatedSeeds = `\d+ of \d+ seeds from \d+ on, \d+ failed`
 )
@@ -95,8 +96,11 @@ var suites = []suite{
 	{name: "scorecard-storage", minutes: 180, short: "SCORECARD=short"},
 	{name: "soak", minutes: 122, short: "FOR=5m"},
 
-	{name: "lab", minutes: 12, short: "LAB='-for 5m -seed 41227'", needs: "root fuse ip", alone: true, summary: `\d+ members, seed .*`},
+	{name: "lab", minutes: 12, short: "LAB='-for 5m -seed 41227'", needs: "root fuse ip", alone: true, summary: labSummary},
+	{name: "lab-mixed", minutes: 12, short: "LAB='-for 2m -seed 41227'", needs: "root fuse ip", alone: true, summary: labSummary},
+	{name: "lab-elections", minutes: 2, needs: "root fuse ip", alone: true, summary: `^elections in .*`},
 	{name: "robustness", minutes: 30, short: "RUNS=1", alone: true, summary: `^scenarios passed: .*`},
+	{name: "robustness-mixed", minutes: 15, short: "RUNS=1", alone: true, summary: `^scenarios passed: .*`},
 	{name: "scorecard-load", minutes: 75, short: "SCORECARD=short", needs: "root fuse", alone: true},
 	{name: "revocation", minutes: 8, short: "REVOKED=10000", needs: "openssl", alone: true},
 	{name: "signing", minutes: 1, alone: true},

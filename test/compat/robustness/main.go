@@ -20,10 +20,10 @@ import (
 )
 
 type options struct {
-	source, list, results, lazyfs, run, plant string
-	runs, tries                               int
-	quick, keep                               bool
-	timeout                                   time.Duration
+	source, list, results, lazyfs, run, plant, mixed string
+	runs, tries                                      int
+	quick, keep                                      bool
+	timeout                                          time.Duration
 }
 
 func main() {
@@ -34,6 +34,7 @@ func main() {
 	flag.StringVar(&o.lazyfs, "lazyfs", "", "the lazyfs program; without it the scenarios on LazyFS are left out")
 	flag.StringVar(&o.run, "run", "", "only scenarios whose name matches this regular expression")
 	flag.StringVar(&o.plant, "plant", "", "plant this bug of internal/base/faultinject (drop-event, local-read, …) in every member, to see that the suite finds it")
+	flag.StringVar(&o.mixed, "mixed", "", "run the first member of each cluster from this commit, and leave out the scenarios with one member")
 	flag.IntVar(&o.runs, "runs", 3, "judged runs of each scenario")
 	flag.IntVar(&o.tries, "tries", 4, "runs for one that is judged: those with too little traffic are made again")
 	flag.BoolVar(&o.quick, "quick", false, "only the scenarios that the list marks as quick, one run each")
@@ -77,7 +78,7 @@ func run(ctx context.Context, o options) error {
 	if o.results, err = filepath.Abs(o.results); err != nil {
 		return err
 	}
-	b := &bench{dir: dir, results: o.results, lazyfs: o.lazyfs, plant: o.plant}
+	b := &bench{dir: dir, results: o.results, lazyfs: o.lazyfs, plant: o.plant, mixed: o.mixed}
 	if err := b.prepare(ctx, o.source); err != nil {
 		return err
 	}
@@ -93,6 +94,8 @@ func run(ctx context.Context, o options) error {
 			t.out = s.reason
 		case o.quick && s.kind != kindQuick:
 			t.out = "not quick"
+		case o.mixed != "" && !s.clustered():
+			t.out = "one member cannot be mixed"
 		case s.lazyfs() && o.lazyfs == "":
 			t.out = "no -lazyfs given"
 		default:

@@ -21,6 +21,7 @@ type bench struct {
 	key     string // opens every data directory
 	lazyfs  string
 	plant   string // the bug that the members have
+	mixed   string // the commit that the first member runs, or empty
 }
 
 func (b *bench) path(elem ...string) string {
@@ -56,7 +57,17 @@ func (b *bench) prepare(ctx context.Context, source string) error {
 	rand.Read(key[:])
 	b.key = hex.EncodeToString(key[:])
 	fmt.Println("building Holdfast with failpoints …")
-	if err := b.buildServer(ctx, source); err != nil {
+	if err := b.buildServer(ctx, source, "holdfast"); err != nil {
+		return err
+	}
+	if b.mixed != "" {
+		fmt.Printf("building %s with failpoints …\n", b.mixed)
+		if err := b.buildRelease(ctx, source); err != nil {
+			return err
+		}
+	}
+	script := fmt.Sprintf(launcher, b.plant, b.key, b.path("bin", "holdfast"))
+	if err := os.WriteFile(b.path("bin", "etcd"), []byte(script), 0o755); err != nil {
 		return err
 	}
 	fmt.Println("building the suite …")
@@ -103,22 +114,25 @@ func failpoints(source string) (map[string][]string, error) {
 
 // launcher starts a member. The suite takes a revision for an entry of the log when it says how long the log may get, and when it
 // waits until a member needs a snapshot. An entry of ours holds several requests, so a tenth as many entries are kept.
+// The first member runs the released binary if one was built, and leaves a file as proof.
 const launcher = `#!/bin/sh
 export HOLDFAST_LAB_KEEP_LOG=1 HOLDFAST_LAB_PLANT=%s HOLDFAST_SUITE_KEK=%s ETCD_SEAL_KEK=env:HOLDFAST_SUITE_KEK
+binary=%s
 for arg; do
 	shift
 	case $arg in
 	--snapshot-count=* | --snapshot-catchup-entries=*) arg=${arg%%%%=*}=$(((${arg#*=} + 9) / 10)) ;;
+	--name=*-test-0) [ -x "$binary-released" ] && binary=$binary-released && : >"$binary.started" ;;
 	esac
 	set -- "$@" "$arg"
 done
-exec %s etcd "$@"
+exec "$binary" etcd "$@"
 `
 
 // buildServer copies the source tree, turns the comments into failpoints, and builds a laboratory build of it, which keeps
 // the log that it cuts. The suite starts it through a script that gives it what the suite's own environment does not hold.
-func (b *bench) buildServer(ctx context.Context, source string) error {
-	tree := b.path("holdfast")
+func (b *bench) buildServer(ctx context.Context, source, name string) error {
+	tree := b.path(name)
 	for _, d := range []string{"cmd", "internal"} {
 		if err := os.CopyFS(filepath.Join(tree, d), os.DirFS(filepath.Join(source, d))); err != nil {
 			return err
@@ -147,12 +161,18 @@ func (b *bench) buildServer(ctx context.Context, source string) error {
 	if err := b.requireGofail(ctx, tree); err != nil {
 		return err
 	}
-	binary := b.path("bin", "holdfast")
-	if err := step(ctx, tree, "go", "build", "-trimpath", "-tags", "laboratory", "-o", binary, "./cmd/holdfast"); err != nil {
+	return step(ctx, tree, "go", "build", "-trimpath", "-tags", "laboratory", "-o", b.path("bin", name), "./cmd/holdfast")
+}
+
+// buildRelease is like buildServer, for the commit b.mixed of the repository in source.
+func (b *bench) buildRelease(ctx context.Context, source string) error {
+	if err := step(ctx, source, "git", "archive", "--prefix=release/", "-o", b.path("release.tar"), b.mixed); err != nil {
 		return err
 	}
-	script := fmt.Sprintf(launcher, b.plant, b.key, binary)
-	return os.WriteFile(b.path("bin", "etcd"), []byte(script), 0o755)
+	if err := step(ctx, b.dir, "tar", "-xf", "release.tar"); err != nil {
+		return err
+	}
+	return b.buildServer(ctx, b.path("release"), "holdfast-released")
 }
 
 // requireGofail adds gofail's runtime, in the version of this module, to the copy's go.mod.

@@ -30,6 +30,11 @@ type scenario struct{ name, kind, reason string }
 
 func (s scenario) lazyfs() bool { return strings.HasSuffix(s.name, "/LazyFS") }
 
+// clustered reports whether the scenario has more than one member.
+func (s scenario) clustered() bool {
+	return slices.Contains([]string{"ClusterOfSize3", "Issue13766", "Issue15271", "Issue20221"}, filepath.Base(s.name))
+}
+
 // readList reads lines of "Test/Scenario kind reason …"; # starts a comment.
 func readList(path string) ([]scenario, error) {
 	data, err := os.ReadFile(path)
@@ -109,6 +114,9 @@ func (b *bench) once(ctx context.Context, s scenario, timeout time.Duration) res
 	runErr := cmd.Wait()
 	if r.outcome == passed && runErr != nil {
 		r = result{outcome: failed, failpoint: r.failpoint, why: fmt.Sprintf("the suite ended early: %v", runErr), snapshot: r.snapshot}
+	}
+	if b.mixed != "" && os.Remove(b.path("bin", "holdfast-released.started")) != nil && r.outcome == passed {
+		r.outcome, r.why = failed, "no member ran "+b.mixed+"; the launcher does not recognize the first member's name"
 	}
 	r.took = time.Since(start)
 	if r.outcome != failed {

@@ -1,0 +1,100 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"math/rand/v2"
+	"time"
+
+	"holdfast.dev/holdfast/internal/testutil/testkit"
+)
+
+// linkFault is a fault under which -elections counts elections.
+type linkFault struct {
+	kind   string
+	length time.Duration
+	exempt string // why the counts are reported but not compared
+}
+
+func linkFaults() []linkFault {
+	return []linkFault{
+		{"cut-briefly", 3 * time.Second, ""},
+		{"reset-follower", 3 * time.Second, ""},
+		{"reset-all", 3 * time.Second, ""},
+		{"reset-flapping", 4 * time.Second, ""},
+		{"reset-leader", 200 * time.Millisecond, "followers cannot distinguish it from a crash"},
+		{"cut-flapping", 4 * time.Second, "random election timeouts decide"},
+	}
+}
+
+// electionPlan returns a schedule that repeats the linkFaults. After each fault, the members have
+// time to reconnect.
+func electionPlan(seed uint64, cycles int) (faults []fault) {
+	rng := rand.New(rand.NewPCG(seed, 0xe1))
+	var at time.Duration
+	for range cycles {
+		for _, f := range linkFaults() {
+			faults = append(faults, fault{At: at, Kind: f.kind, For: f.length, Seed: rng.Uint64()})
+			at += f.length + time.Second
+		}
+	}
+	return faults
+}
+
+// term waits until all members follow one leader, and returns that leader's term.
+func (c *cluster) term(ctx context.Context) (term uint64, err error) {
+	err = testkit.Poll(ctx, recoverWithin, func() error {
+		leader := c.leader(ctx)
+		if !c.well(ctx, leader) {
+			return errors.New("the members do not agree on a leader")
+		}
+		s, err := c.status(ctx, leader, time.Second)
+		if err == nil {
+			term = s.RaftTerm
+		}
+		return err
+	})
+	return term, err
+}
+
+// countElections calls inject. With -elections, it attributes the terms that begin meanwhile to kind.
+func (lab *laboratory) countElections(ctx context.Context, kind string, inject func() error) error {
+	if lab.o.elections == 0 {
+		return inject()
+	}
+	before, err := lab.c.term(ctx)
+	if err = errors.Join(err, inject()); err != nil {
+		return err
+	}
+	after, err := lab.c.term(ctx)
+	if err == nil {
+		lab.result.Elections[kind] += int(after - before)
+	}
+	return err
+}
+
+// compareElections prints the elections of two runs. It returns errFound if the current build has
+// held more elections than the release.
+func compareElections(w io.Writer, released, current result) error {
+	if released.Resets == 0 || current.Resets == 0 {
+		return errors.New("no connection was reset; the kernel needs CONFIG_INET_DIAG_DESTROY")
+	}
+	fmt.Fprintf(w, "\n%-16s %8s %8s\n", "elections under", release, "current")
+	var before, now, faults int
+	for _, f := range linkFaults() {
+		fmt.Fprintf(w, "%-16s %8d %8d", f.kind, released.Elections[f.kind], current.Elections[f.kind])
+		if f.exempt != "" {
+			fmt.Fprintf(w, "  not compared: %s\n", f.exempt)
+			continue
+		}
+		fmt.Fprintln(w)
+		before, now, faults = before+released.Elections[f.kind], now+current.Elections[f.kind], faults+current.Faults[f.kind]
+	}
+	fmt.Fprintf(w, "elections in %d compared faults: %d, and %d with release %s\n", faults, now, before, release)
+	if now > before {
+		return errFound
+	}
+	return nil
+}
