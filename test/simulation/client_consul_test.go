@@ -113,7 +113,7 @@ func (c *client) consul() func() {
 		if session == "" && c.rng.IntN(3) == 0 {
 			c.values++
 			s := fmt.Sprintf("%08x-0000-0000-0000-%012x", c.number, c.values)
-			o := history.ConsulOperation{Kind: history.SessionCreate, Session: s, TTL: int64(time.Duration(10+c.rng.IntN(10)) * time.Second), LockDelay: int64(time.Duration(c.rng.IntN(3)) * time.Second)}
+			o := history.ConsulOperation{Kind: history.SessionCreate, Session: s, NoChecks: true, TTL: int64(time.Duration(10+c.rng.IntN(10)) * time.Second), LockDelay: int64(time.Duration(c.rng.IntN(3)) * time.Second)}
 			if c.rng.IntN(2) == 0 {
 				o.Behavior = "delete"
 			}

@@ -18,16 +18,21 @@ type client struct {
 	kind   string
 	rng    *rand.Rand
 	who    policy.Principal
-	cert   string // by which it asks, if that may be revoked
-	login  string // of a user that it works as: core is told at each request, as the edge does
+	cert   string  // by which it asks, if that may be revoked
+	login  string  // of a user that it works as: core is told at each request, as the edge does
+	pinned *member // if it is running, it receives all requests
 	values int
 	act    func()
 }
 
+func (w *world) newClient(number int, kind string, rng *rand.Rand) *client {
+	who := policy.NewHolder(fmt.Sprintf("client %d", number), policy.Certificate{Issuer: "ca", Serial: fmt.Sprintf("%x", number)}, policy.RoleAdmin, false)
+	return &client{w: w, number: number, kind: kind, rng: rng, who: who}
+}
+
 func (w *world) startClients() {
 	for i, kind := range w.plan.Clients {
-		c := &client{w: w, number: i + 1, kind: kind, rng: rand.New(rand.NewPCG(w.plan.Seed, uint64(100+i)))}
-		c.who = policy.NewHolder(fmt.Sprintf("client %d", c.number), policy.Certificate{Issuer: "ca", Serial: fmt.Sprintf("%x", c.number)}, policy.RoleAdmin, false)
+		c := w.newClient(i+1, kind, rand.New(rand.NewPCG(w.plan.Seed, uint64(100+i))))
 		w.clients = append(w.clients, c)
 		c.act = clientKinds()[kind](c)
 		w.after(time.Duration(c.rng.Int64N(int64(5*time.Second))), c.act)
@@ -58,6 +63,9 @@ func (c *client) again(mean time.Duration) {
 
 // member picks one that is up, or nil.
 func (c *client) member() *member {
+	if c.pinned != nil && c.pinned.up() {
+		return c.pinned
+	}
 	var up []*member
 	for _, m := range c.w.members {
 		if m.up() {

@@ -86,6 +86,9 @@ func faultKinds() []struct {
 		{"reborn", 0, (*world).reborn}, // these are drawn by rebirths
 		{"older-copy", 0, (*world).olderCopy},
 		{"second-copy", 0, (*world).secondCopy},
+		{"mislead-one", 0, (*world).misleadOne}, // these are drawn by evidenceFaults
+		{"mislead-all", 0, (*world).misleadAll},
+		{"depose", 0, (*world).depose},
 	}
 }
 
@@ -184,6 +187,8 @@ func (w *world) crash(m *member, rng *rand.Rand, power bool) {
 	if power {
 		w.stats.PowerCuts++
 		m.disk.dead().lose(seed, percent)
+	} else {
+		w.exited(m)
 	}
 	w.after(back, func() { w.start(m) })
 }

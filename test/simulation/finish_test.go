@@ -57,6 +57,7 @@ func (w *world) died(m *member, why error) {
 		w.leaked.Store(true) // what a fault has interrupted is not always closed; a process would end
 	}
 	w.kill(m)
+	w.exited(m)
 	switch {
 	case errors.Is(why, replica.ErrRemoved):
 		m.gone = true

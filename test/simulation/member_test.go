@@ -329,7 +329,7 @@ func (m *member) start() (err error) {
 		Machine: &watched{m, m.core}, Source: m.core, Stamp: core.Stamp(func() time.Time { return time.Now().Add(m.skew) }),
 		Clock: replica.Wall{}, Rand: rand.NewPCG(seed, 78), Logger: w.logger(m), Tick: w.plan.Heartbeat,
 		ElectionTicks: int(w.plan.Election / w.plan.Heartbeat), Dial: m.dial, Identify: identify, OnLeader: m.onLeader,
-		Repairs: true, StateCorrupt: stateless, Compose: m.core.Pins.Compose,
+		Repairs: true, StateCorrupt: stateless, Compose: m.core.Pins.Compose, EarlyElections: m.core.EarlyElections,
 	})
 	if err != nil {
 		m.core.Close()
@@ -369,6 +369,8 @@ func identify(_ net.Conn, id uint64) (policy.Principal, error) {
 
 func (m *member) onLeader(l replica.Leadership) {
 	m.w.log("%s sees leader %s in term %d self %v", m.name(), m.w.nameOf(l.Leader), l.Term, l.Self)
+	c := m.core
+	m.w.on(m, 0, func() { c.LeaderChanged(l) }) // the callers that it wakes must not run beside the loop
 	if l.Leader == m.id && !l.Self && m.w.successor != nil {
 		m.w.successor(m)
 		m.w.successor = nil

@@ -76,6 +76,7 @@ func planOf(seed uint64) plan {
 	}
 	p.Faults = append(p.Faults, rebirths(rand.New(rand.NewPCG(seed, 6)), p.Duration)...)
 	p.Faults = append(p.Faults, flipsOf(rand.New(rand.NewPCG(seed, 7)), p.Duration)...)
+	p.Faults = append(p.Faults, evidenceFaults(rand.New(rand.NewPCG(seed, 9)), p.Duration)...)
 	return p
 }
 

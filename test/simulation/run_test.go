@@ -187,6 +187,11 @@ func (s *stats) add(o stats) {
 	s.BlobFlips += o.BlobFlips
 	s.Reserved += o.Reserved
 	s.RaiseTraps += o.RaiseTraps
+	s.TrueEvidence += o.TrueEvidence
+	s.FalseEvidence += o.FalseEvidence
+	s.GatedEvidence += o.GatedEvidence
+	s.DeposedRenewals += o.DeposedRenewals
+	s.Duplicates += o.Duplicates
 }
 
 // String is the stats in words.
@@ -194,10 +199,12 @@ func (s stats) String() string {
 	return fmt.Sprintf("%d events, %d operations (%d answered, %d refused, %d of unknown outcome), %d entries, %d faults (%d kills, %d of them with a power cut, %d in the middle of something), "+
 		"%d starts, %d elections, %d snapshots sent, %d members joined, %d found damaged, %d exchanged for another, %d poisonous commands refused, %d ends at one that was skipped then, "+
 		"%d bits of states flipped (%d harmless, %d gone with a state that was replaced for another reason, %d noticed, %d repaired, %d not repaired) in %d states that were repaired, %d times on all members at once, "+
-		"%d blob files written (%d by rewrites), %d bits of blob files flipped, %d segments reserved, %d crashes around the raise to blob files",
+		"%d blob files written (%d by rewrites), %d bits of blob files flipped, %d segments reserved, %d crashes around the raise to blob files, "+
+		"%d true and %d false reports of a leader's exit (%d more below the feature level), %d renewals by deposed leaders, %d batches committed twice",
 		s.Events, s.Operations, s.Answered, s.Refused, s.Unknown, s.Entries, s.Faults, s.Kills, s.PowerCuts, s.Traps, s.Starts, s.Elections, s.Snapshots, s.Joined, s.Spoiled, s.Exchanged, s.Poisoned, s.Skipped,
 		s.Flips, s.Harmless, s.Outdated, s.Noticed, s.Repaired, s.Unrepaired, s.Repairs, s.Everywhere,
-		s.BlobFiles, s.BlobRewrites, s.BlobFlips, s.Reserved, s.RaiseTraps)
+		s.BlobFiles, s.BlobRewrites, s.BlobFlips, s.Reserved, s.RaiseTraps,
+		s.TrueEvidence, s.FalseEvidence, s.GatedEvidence, s.DeposedRenewals, s.Duplicates)
 }
 
 // wakeTime is how long a blocking query may wait on after a change was acknowledged: its member may be cut off until it notices

@@ -38,9 +38,11 @@ type world struct {
 	founders  []state.Member
 	net       network
 	successor func(m *member) // is told of the next member that is elected, and only of that one
+	refusals  *rand.Rand      // delays of refused connections
 	system    policy.Principal
 
 	clients    []*client
+	guests     int // clients that faults have created
 	operations int
 	pending    []*operation
 	touched    []*member
@@ -56,9 +58,10 @@ type world struct {
 	invited    int
 	record     history.Recorder
 
-	leaders   map[uint64]*member    // by term: who led in it
-	runs      map[uint64]int        // by term: in which of its runs
-	committed map[uint64]entryPrint // what was applied, by index
+	leaders   map[uint64]*member      // by term: who led in it
+	runs      map[uint64]int          // by term: in which of its runs
+	committed map[uint64]entryPrint   // what was applied, by index
+	batches   map[state.Proposal]bool // that were committed
 	hashes    map[uint64][sha256.Size]byte
 
 	history    history.History
@@ -79,6 +82,9 @@ type stats struct {
 
 	// Of large values:
 	BlobFiles, BlobRewrites, BlobFlips, Reserved, RaiseTraps int
+
+	// Of early elections and resent batches:
+	TrueEvidence, FalseEvidence, GatedEvidence, DeposedRenewals, Duplicates int
 
 	Seeds int // in a total
 
@@ -174,6 +180,7 @@ func newWorld(p plan, traceTo, verbose io.Writer) *world {
 		plan: p, rng: rand.New(rand.NewPCG(p.Seed, 1)), began: time.Now(), trace: newTrace(traceTo), verbose: verbose, end: p.Duration,
 		system: policy.NewSystem("simulation"), leaders: map[uint64]*member{}, runs: map[uint64]int{},
 		committed: map[uint64]entryPrint{}, hashes: map[uint64][sha256.Size]byte{},
+		refusals: rand.New(rand.NewPCG(p.Seed, 10)), batches: map[state.Proposal]bool{},
 	}
 	return w
 }
@@ -474,6 +481,12 @@ func (w *world) applied(m *member, e *replica.Entry) {
 		// A copy of the only voter elects itself and goes its own way until it meets somebody: what it commits, nobody else has.
 	case !ok:
 		w.committed[e.Index] = print
+		if b, err := state.DecodeBatch(e.Data); err == nil {
+			if w.batches[b.Proposal] {
+				w.stats.Duplicates++
+			}
+			w.batches[b.Proposal] = true
+		}
 		w.stats.Entries = max(w.stats.Entries, e.Index)
 	case known != print:
 		w.violate("%s applies another entry %d than others: term %d against %d, %x against %x", m.name(), e.Index, print.term, known.term, print.data, known.data)

@@ -6,6 +6,7 @@ import (
 	"io"
 	"maps"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"regexp"
 	"slices"
@@ -104,6 +105,21 @@ func TestEdits(t *testing.T) {
 	}
 	if err := edit(tree); err == nil {
 		t.Error("what was edited can be edited again")
+	}
+}
+
+func TestLauncherRunsReleaseAsFirstMember(t *testing.T) {
+	binary := filepath.Join(t.TempDir(), "holdfast")
+	for _, suffix := range []string{"", "-released"} {
+		if err := os.WriteFile(binary+suffix, []byte("#!/bin/sh\nprintf %s \"$0\"\n"), 0o700); err != nil {
+			t.Fatal(err)
+		}
+		for name, want := range map[string]string{"a-test-0": binary + suffix, "a-test-1": binary} {
+			got, err := exec.Command("sh", "-c", fmt.Sprintf(launcher, "", "", binary), "etcd", "--name="+name).Output()
+			if err != nil || string(got) != want {
+				t.Errorf("member %s ran %q (%v), want %q", name, got, err, want)
+			}
+		}
 	}
 }
 
