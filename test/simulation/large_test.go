@@ -59,21 +59,27 @@ func (m *member) trapRaise(level uint32, rng *rand.Rand) {
 // TestLargeValues checks that a simulation reaches blob files, reserved segments and crashes around
 // the raise to LargeValueLevel, and that it is still reproducible.
 func TestLargeValues(t *testing.T) {
-	p := planOf(1)
-	p.Duration, p.Members, p.Sealed, p.Pause = 4*time.Minute, 3, true, time.Second
-	p.Level, p.Knows, p.Upgraded, p.RaiseTraps = state.LargeValueLevel-1, state.MaxLevel, false, true
-	p.Clients = []string{"whole", "register", "set", "consul", "compact"}
-	p.Faults = slices.DeleteFunc(p.Faults, func(f scheduled) bool { return f.At < time.Minute || f.At > p.Duration-30*time.Second })
-	r, again := simulate(t, p, nil, nil), simulate(t, p, nil, nil)
-	for _, v := range r.violations {
-		t.Error(v)
+	// Whether a seed reaches every case changes with the program, so several seeds may try.
+	for seed := uint64(1); seed <= 12; seed++ {
+		p := planOf(seed)
+		p.Duration, p.Members, p.Sealed, p.Pause = 4*time.Minute, 3, true, time.Second
+		p.Level, p.Knows, p.Upgraded, p.RaiseTraps = state.LargeValueLevel-1, state.MaxLevel, false, true
+		p.Clients = []string{"whole", "register", "set", "consul", "compact"}
+		p.Faults = slices.DeleteFunc(p.Faults, func(f scheduled) bool { return f.At < time.Minute || f.At > p.Duration-30*time.Second })
+		r := simulate(t, p, nil, nil)
+		for _, v := range r.violations {
+			t.Errorf("seed %d: %s", seed, v)
+		}
+		if s := r.stats; s.BlobFiles == 0 || s.BlobRewrites == 0 || s.Reserved == 0 || s.RaiseTraps == 0 {
+			t.Logf("seed %d lacks a case: %s", seed, s)
+			continue
+		}
+		if again := simulate(t, p, nil, nil); r.hash != again.hash {
+			t.Errorf("seed %d: two runs have the trace hashes %s and %s", seed, r.hash, again.hash)
+		}
+		return
 	}
-	if s := r.stats; s.BlobFiles == 0 || s.BlobRewrites == 0 || s.Reserved == 0 || s.RaiseTraps == 0 {
-		t.Errorf("the run lacks a case: %s", s)
-	}
-	if r.hash != again.hash {
-		t.Errorf("two runs have the trace hashes %s and %s", r.hash, again.hash)
-	}
+	t.Error("no seed reaches every case")
 }
 
 // TestReservedFile checks the model of a file that is reserved as on Linux: the allocation needs
