@@ -137,7 +137,7 @@ func (s *Server) Serve(ctx context.Context, l net.Listener) error {
 		if p, ok := c.(plainConn); ok && s.o.Principal != nil {
 			from.who = s.o.Principal(p.Conn)
 		}
-		return context.WithValue(ctx, callerKey{}, from)
+		return context.WithValue(core.WithRemote(ctx, c.RemoteAddr().String()), callerKey{}, from)
 	}
 	drained := make(chan struct{})
 	go func() {

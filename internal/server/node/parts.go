@@ -79,6 +79,7 @@ func (n *Node) openCore(context.Context) error {
 		s := staleTrust{Member: n.Member, limit: limit}
 		n.background(s.confirm, s.cut)
 	}
+	o.Connection = func(ctx context.Context) any { return authn.ReaderFromContext(ctx) }
 	n.Core, err = core.New(o)
 	return err
 }

@@ -54,6 +54,7 @@ type base struct {
 	currentMachine // current state machine
 	readRounds     // linearizable reads
 	proposals      proposals
+	connection     func(context.Context) any // see Options.Connection
 	trust          trust
 	usage          tokenUsage
 	delay          refusalDelay
@@ -65,6 +66,7 @@ func newBase(env *common, o *Options) *base {
 	log.leadership.setup()
 	b := &base{common: env, consensus: log, auditTrail: &auditTrail{common: env, audit: o.Audit, prefixes: o.AuditPrefixes}}
 	b.readRounds.consensus = log
+	b.connection = o.Connection
 	b.trust.limit = o.StaleTrust
 	b.delay.enabled = o.DelayRefusals
 	b.current.Store(newGeneration(o.Machine))
@@ -124,7 +126,7 @@ func (b *base) proposeOnce(ctx context.Context, who policy.Principal, r state.Re
 	if _, isRestore := r.(*state.ConsulRestore); isRestore {
 		timeout = restoreTimeout
 	}
-	w, err := b.proposals.submit(state.Call{Who: who, Request: sent}, b.clock(), timeout, internalProposal{})
+	w, err := b.proposals.submit(b.flowOf(ctx), state.Call{Who: who, Request: sent}, b.clock(), timeout, internalProposal{})
 	if err != nil {
 		if errors.Is(err, fault.ErrTooManyRequests) {
 			b.stats.tooMany.Add(1)
@@ -281,7 +283,7 @@ func (b *base) proposeInternal(r state.Request, then func(state.Result)) {
 // may append. A new leader applies all entries of earlier terms before starting its expiry clocks.
 // An earlier leader therefore cannot expire a lease or session that a later leader has renewed.
 func (b *base) proposeAsLeader(r state.Request, e internalProposal) {
-	_, err := b.proposals.submit(state.Call{Who: b.system, Request: r}, b.clock(), b.timeout, e)
+	_, err := b.proposals.submit(internalFlow{}, state.Call{Who: b.system, Request: r}, b.clock(), b.timeout, e)
 	if err != nil {
 		e.then(state.Result{Err: err})
 		return

@@ -138,6 +138,10 @@ type Options struct {
 	OnRevoked func(certs []policy.Certificate)
 	// OnMembers is called when the member list changes. It runs on the applier and must not block.
 	OnMembers func(members []state.Member)
+
+	// Connection returns a comparable value that identifies the connection of a request. Writes
+	// are queued by connection. If it is nil or returns nil, the address from WithRemote is used.
+	Connection func(context.Context) any
 }
 
 // AutoCompaction configures automatic compaction as in etcd. A nonzero Revisions specifies the

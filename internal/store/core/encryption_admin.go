@@ -251,7 +251,7 @@ func (e *Encryption) submitRewrite(ctx context.Context, who policy.Principal, kv
 	if err != nil {
 		return nil, err
 	}
-	return e.proposals.submit(state.Call{Who: who, Request: sent}, e.clock(), e.timeout, internalProposal{})
+	return e.proposals.submit(e.flowOf(ctx), state.Call{Who: who, Request: sent}, e.clock(), e.timeout, internalProposal{})
 }
 
 // activeConfig returns the active encryption configuration for administrative requests.

@@ -221,7 +221,7 @@ func TestGroupCommit(t *testing.T) {
 func (p *proposals) waitingNow() int {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return len(p.queue) - p.head
+	return p.queue.length
 }
 
 func TestBatchesAreBounded(t *testing.T) {

@@ -24,8 +24,8 @@ const (
 
 type remoteKey struct{}
 
-// WithRemote returns a context that tells Logins.Authenticate the client's address, as HOST:PORT.
-// Clients without an address share one place in the queue.
+// WithRemote returns a context that carries the client's address, as HOST:PORT, for the queues of
+// logins and writes. Clients without an address share one place in a queue.
 func WithRemote(ctx context.Context, remote string) context.Context {
 	return context.WithValue(ctx, remoteKey{}, remote)
 }

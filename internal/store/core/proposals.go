@@ -1,6 +1,7 @@
 package core
 
 import (
+	"math"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -26,9 +27,11 @@ const (
 type waiter struct {
 	call             state.Call
 	size             int64
+	flow             *flow
+	arrival          uint64 // position in the order of arrival
 	start            time.Time
 	deadline         time.Time
-	taken            time.Time // when the Raft log took the request; set only if tracing is enabled
+	taken            time.Time // when the Raft log took the request
 	state            atomic.Uint32
 	index            uint64
 	result           state.Result
@@ -50,14 +53,17 @@ type internalProposal struct {
 type proposals struct {
 	mu      sync.Mutex
 	name    state.Proposal // Seq is the sequence number of the last batch
-	queue   []*waiter
-	head    int
+	queue   fairQueue
 	bytes   int64 // total size of the unanswered requests
 	limit   int64
 	ring    []slot // batches in flight, indexed by sequence number
 	resends []resend
 	oldest  uint64 // lower bound of the sequence numbers in the ring
 	err     error  // set when stopped
+
+	window  window
+	flying  [2]int64 // cost in flight, by lane
+	foreign int64    // total cost of the applied batches of other members
 
 	pool    sync.Pool
 	buffers buffers.Pool // for encoded batches
@@ -69,6 +75,9 @@ type slot struct {
 	lost       bool // the outcome of the batch is unknown
 	leaderOnly bool // a request is bound to a term, so the batch must not be forwarded
 	waiters    []*waiter
+	cost       [2]int64 // share of proposals.flying
+	taken      time.Time
+	foreign    int64 // proposals.foreign when the batch was taken
 }
 
 // ringSlots limits the number of batches in flight. Usually only a few batches are in flight. If
@@ -84,13 +93,14 @@ const (
 
 func (p *proposals) setup(name state.Proposal, limit int64) {
 	p.name, p.limit, p.oldest = name, limit, 1
+	p.queue, p.window = newFairQueue(), window{size: firstWindow}
 	p.ring = make([]slot, ringSlots)
 	p.pool.New = func() any { return &waiter{done: make(chan struct{}, 1)} }
 }
 
-// submit queues a request. The caller then waits on the waiter's done channel, unless the request
-// is an internalProposal.
-func (p *proposals) submit(call state.Call, now time.Time, timeout time.Duration, e internalProposal) (*waiter, error) {
+// submit queues a request of a connection. The caller then waits on the waiter's done channel,
+// unless the request is an internalProposal.
+func (p *proposals) submit(conn any, call state.Call, now time.Time, timeout time.Duration, e internalProposal) (*waiter, error) {
 	w := p.pool.Get().(*waiter)
 	w.call, w.size, w.start, w.internalProposal = call, int64(state.Size(call.Request))+64, now, e
 	w.deadline = now.Add(timeout + largeTime*time.Duration(w.size/largeBytes))
@@ -98,12 +108,13 @@ func (p *proposals) submit(call state.Call, now time.Time, timeout time.Duration
 	w.state.Store(waiting)
 	p.mu.Lock()
 	err := p.err
-	if err == nil && p.bytes > 0 && p.bytes+w.size > p.limit {
+	f := p.queue.flow(conn)
+	if err == nil && !p.fitsLocked(f, w) {
 		err = fault.ErrTooManyRequests
 	}
 	if err == nil {
 		p.bytes += w.size
-		p.queue = append(p.queue, w)
+		p.queue.add(f, w)
 	}
 	p.mu.Unlock()
 	if err != nil {
@@ -111,6 +122,20 @@ func (p *proposals) submit(call state.Call, now time.Time, timeout time.Duration
 		return nil, err
 	}
 	return w, nil
+}
+
+// fitsLocked reports whether there is room for w. Above the limit, a further quarter is reserved
+// for flows with a low load. A flow may use an eighth of what remains of that reserve, so that many
+// heavy flows cannot exhaust it either.
+func (p *proposals) fitsLocked(f *flow, w *waiter) bool {
+	return p.bytes == 0 || p.bytes+w.size <= p.limit || f.load+w.cost() <= (p.limit-p.bytes+p.limit/4)/8
+}
+
+// dischargeLocked stops counting a request that has left both the queue and the ring.
+func (p *proposals) dischargeLocked(w *waiter) {
+	p.bytes -= w.size
+	p.queue.addLoad(w.flow, -w.cost())
+	w.flow = nil
 }
 
 func (p *proposals) recycle(w *waiter) {
@@ -142,11 +167,7 @@ func (b *base) Next(maxBytes int) (data []byte, ok bool) {
 		return data, true
 	}
 	for {
-		var now time.Time
-		if b.tracer != nil {
-			now = b.clock()
-		}
-		seq, waiters := b.proposals.take(int64(maxBytes), now, b.leads)
+		seq, waiters := b.proposals.take(int64(maxBytes), b.clock(), b.leads)
 		if len(waiters) == 0 {
 			return nil, false
 		}
@@ -174,29 +195,30 @@ func (p *proposals) take(maxBytes int64, now time.Time, leads func(term uint64) 
 	p.mu.Lock()
 	var batch, deposed []*waiter
 	var size int64
-	for p.head < len(p.queue) {
-		w := p.queue[p.head]
-		if w.state.Load() == abandoned {
-			p.bytes -= w.size
-			p.popLocked()
+	var cost [2]int64
+	for w, lane := p.admitLocked(); w != nil; w, lane = p.admitLocked() {
+		if w.state.Load() == abandoned || w.term != 0 && !leads(w.term) {
+			p.queue.remove(w)
+			p.dischargeLocked(w)
+			deposed = append(deposed, w) // answer skips an abandoned request
 			continue
 		}
-		if w.term != 0 && !leads(w.term) {
-			p.bytes -= w.size
-			deposed = append(deposed, w)
-			p.popLocked()
-			continue
-		}
-		if len(batch) > 0 && size+w.size > maxBytes {
+		// With half a window in each batch, one batch is synced while another is applied.
+		if len(batch) > 0 && (size+w.size > maxBytes || cost[lane] >= p.window.limit()/2) {
 			break
 		}
 		size += w.size
+		cost[lane] += w.cost()
+		p.flying[lane] += w.cost()
 		w.taken = now
 		if batch == nil {
-			batch = make([]*waiter, 0, min(len(p.queue)-p.head, 1024))
+			batch = make([]*waiter, 0, min(p.queue.length, 128))
 		}
 		batch = append(batch, w)
-		p.popLocked()
+		if lane == mainLane {
+			p.queue.charge(w)
+		}
+		p.queue.remove(w)
 	}
 	var forgotten []*waiter // waiters of a long-lost batch that still occupied the slot
 	var seq uint64
@@ -205,6 +227,7 @@ func (p *proposals) take(maxBytes int64, now time.Time, leads func(term uint64) 
 		s := &p.ring[seq%ringSlots]
 		forgotten = p.clearLocked(s)
 		*s = slot{seq: seq, waiters: batch, leaderOnly: slices.ContainsFunc(batch, isLeaderOnly)}
+		s.cost, s.taken, s.foreign = cost, now, p.foreign
 	}
 	p.mu.Unlock()
 	for _, w := range deposed {
@@ -235,23 +258,12 @@ func (p *proposals) clearLocked(s *slot) []*waiter {
 	waiters := s.waiters
 	for _, w := range waiters {
 		if w != nil {
-			p.bytes -= w.size
+			p.dischargeLocked(w)
 		}
 	}
+	p.landLocked(s)
 	*s = slot{}
 	return waiters
-}
-
-func (p *proposals) popLocked() {
-	p.queue[p.head] = nil
-	p.head++
-	if p.head == len(p.queue) {
-		p.queue, p.head = p.queue[:0], 0
-	} else if p.head > 1024 && p.head*2 > len(p.queue) {
-		n := copy(p.queue, p.queue[p.head:])
-		clear(p.queue[n:])
-		p.queue, p.head = p.queue[:n], 0
-	}
 }
 
 func (p *proposals) encode(seq uint64, waiters []*waiter) ([]byte, error) {
@@ -306,7 +318,7 @@ func (p *proposals) applied(batches []state.AppliedBatch) {
 // Release implements replica.Source.
 func (b *base) Recycle(data []byte) { b.proposals.buffers.Put(data) }
 
-// Lost implements replica.Source. A dropped batch is requeued at the head of the queue. If the
+// Lost implements replica.Source. The requests of a dropped batch return to their flows. If the
 // outcome of a batch is unknown, the batch is resent.
 func (b *base) Lost(data []byte, err error) {
 	batch, derr := state.DecodeBatch(data)
@@ -328,19 +340,18 @@ func (p *proposals) lost(seq uint64, data []byte, dropped bool) bool {
 	if s.seq != seq {
 		return false
 	}
+	p.landLocked(s)
 	if !dropped || s.lost { // an earlier copy may be in a log even if this copy was dropped
 		p.resendLocked(s, data)
 		return true
 	}
-	again := make([]*waiter, 0, len(s.waiters)+len(p.queue)-p.head)
 	for _, w := range s.waiters {
 		if w != nil {
-			again = append(again, w)
+			p.queue.requeue(w)
 		}
 	}
-	p.queue, p.head = append(again, p.queue[p.head:]...), 0
 	*s = slot{}
-	return len(p.queue) > 0
+	return p.queue.length > 0
 }
 
 // expired is a waiter that has timed out. queued is set if the Raft log never received the request.
@@ -360,39 +371,39 @@ func (u unproposed) Unwrap() error { return u.error }
 func (p *proposals) expire(now time.Time) (late []expired) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	for p.head < len(p.queue) && !now.Before(p.queue[p.head].deadline) {
-		w := p.queue[p.head]
-		p.bytes -= w.size
-		late = append(late, expired{waiter: w, queued: true})
-		p.popLocked()
+	for p.oldest <= p.name.Seq && p.ring[p.oldest%ringSlots].seq != p.oldest {
+		p.oldest++
 	}
-	if p.oldest+ringSlots <= p.name.Seq {
-		p.oldest = p.name.Seq - ringSlots + 1
-	}
+	// A request does not time out behind an earlier request that is in flight and has time left.
+	earliest := uint64(math.MaxUint64)
+	due := func(w *waiter) bool { return !now.Before(w.deadline) && w.arrival < earliest }
 	for seq := p.oldest; seq <= p.name.Seq; seq++ {
 		s := &p.ring[seq%ringSlots]
+		if s.seq != seq {
+			continue
+		}
 		left := 0
-		if s.seq == seq {
-			for i, w := range s.waiters {
-				switch {
-				case w == nil:
-				case now.Before(w.deadline):
-					left++
-				default:
-					p.bytes -= w.size
-					s.waiters[i] = nil
-					late = append(late, expired{waiter: w, lost: s.lost})
-				}
-			}
-			if left == 0 {
-				*s = slot{}
+		for i, w := range s.waiters {
+			switch {
+			case w == nil:
+			case due(w):
+				p.dischargeLocked(w)
+				s.waiters[i] = nil
+				late = append(late, expired{waiter: w, lost: s.lost})
+			default:
+				left++
+				earliest = min(earliest, w.arrival)
 			}
 		}
-		if left > 0 {
-			break // later batches contain later requests
+		if left == 0 {
+			p.clearLocked(s)
 		}
-		p.oldest = seq + 1
 	}
+	for _, w := range p.queue.removeWhile(due) {
+		p.dischargeLocked(w)
+		late = append(late, expired{waiter: w, queued: true})
+	}
+	p.queue.forgetIdle()
 	return late
 }
 
@@ -400,8 +411,7 @@ func (p *proposals) expire(now time.Time) (late []expired) {
 func (p *proposals) stop(err error) {
 	p.mu.Lock()
 	p.err = err
-	all := append([]*waiter(nil), p.queue[p.head:]...)
-	p.queue, p.head = nil, 0
+	all := p.queue.removeWhile(func(*waiter) bool { return true })
 	for i := range p.ring {
 		all = append(all, p.ring[i].waiters...)
 		p.ring[i] = slot{}
