@@ -18,15 +18,16 @@ import (
 // quota is the storage quota of every etcd and Holdfast member. No workload reaches it.
 const quota = "17179869184"
 
-// cluster is a running cluster of one kind of server.
+// cluster is a cluster of one kind of server.
 type cluster struct {
 	*clustertest.Cluster
-	t      testkit.TB
+	t      *testkit.Scope
 	server string
+	seeded bool
 }
 
-// newCluster lays out a cluster for a workload, and starts nothing.
-func (b *bench) newCluster(t testkit.TB, server string, w workload) *cluster {
+// layOut lays out a cluster for a workload, and starts nothing.
+func (b *bench) layOut(t testkit.TB, server string, w workload) *clustertest.Cluster {
 	dir, err := os.MkdirTemp(b.work, server+"-")
 	testkit.Check(t, err)
 	t.Cleanup(func() { testkit.Check(t, os.RemoveAll(dir)) })
@@ -53,7 +54,7 @@ func (b *bench) newCluster(t testkit.TB, server string, w workload) *cluster {
 	if c.PeerCert = c.ServerCert; server == etcdPlain || mode == clustertest.Consul {
 		c.CA, c.GossipKey = nil, ""
 	}
-	return &cluster{c, t, server}
+	return c
 }
 
 // start starts the members that are not running, and waits until all are ready and at rest.

@@ -1,5 +1,5 @@
 // Command bench compares Holdfast with etcd and Consul. The servers take turns on one machine, and
-// each gets a new cluster, the same kind of certificates and the same load.
+// each gets the same kind of certificates and the same load.
 //
 // The load generators share the machine with the servers, so the primary figure of cost is CPU time
 // per request and not throughput. docs/reference/benchmarks.md describes the method.
@@ -24,8 +24,12 @@ import (
 	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
+// Without -rounds, the slow workloads start another round only if it is expected to end within
+// timeLimit after the start of the program.
+const timeLimit = 19*time.Minute + 40*time.Second
+
 // workloadTimeout ends a standard workload that hangs.
-const workloadTimeout = 2 * time.Minute
+const workloadTimeout = 3 * time.Minute
 
 type options struct {
 	binary, etcd, dir, write, from string
@@ -46,7 +50,7 @@ func main() {
 	flag.StringVar(&o.baseline, "baseline", "", "compare with this holdfast binary instead of etcd and Consul")
 	flag.StringVar(&o.servers, "servers", "", "measure only these servers, from "+strings.Join(serverNames, ", "))
 	flag.StringVar(&o.rows, "rows", "", "comma-separated names of the workloads to run (default: all)")
-	flag.IntVar(&o.rounds, "rounds", 0, "number of rounds (default 5, or 1 with -long)")
+	flag.IntVar(&o.rounds, "rounds", 0, "number of rounds, without a time limit (default 5, or 1 with -long)")
 	flag.Float64Var(&o.scale, "scale", 1, "multiply the length of every measurement by this factor")
 	flag.BoolVar(&o.long, "long", false, "run the long workloads instead of the standard workloads")
 	flag.IntVar(&o.keys, "keys", 10_000_000, "with -long, the number of keys in the large store")
@@ -63,14 +67,17 @@ func main() {
 
 type bench struct {
 	options
-	work, tool string
-	raw        string // the file that receives the results after every turn
-	results    results
-	errs       []error // of the measurements that did not complete
+	restored            string                 // a data directory from etcdutl
+	restoredPort        int                    // the peer port that it records
+	kept                map[[2]string]*cluster // stopped between rounds, by first workload and server
+	work, tool, etcdutl string
+	raw                 string // the file that receives the results after every turn
+	results             results
+	errs                []error // of the measurements that did not complete
 }
 
 func run(ctx context.Context, o options) (err error) {
-	b := &bench{options: o, results: results{Long: o.long}}
+	b := &bench{options: o, kept: map[[2]string]*cluster{}, results: results{Long: o.long}}
 	if o.long {
 		b.results.Keys, b.results.CompactInterval = o.keys, o.compactInterval
 	}
@@ -118,7 +125,7 @@ func (o *options) validate() error {
 
 // measureAll runs the rounds.
 func (b *bench) measureAll(ctx context.Context) error {
-	begin := time.Now()
+	begin, limited := time.Now(), b.rounds == 0
 	if err := b.validate(); err != nil {
 		return err
 	}
@@ -131,21 +138,32 @@ func (b *bench) measureAll(ctx context.Context) error {
 	if err := scope.Try(func() { b.prepare(&scope) }); err != nil {
 		return err
 	}
+	defer func() {
+		for _, c := range b.kept {
+			c.t.Close()
+		}
+	}()
 	groups = b.runnable(ctx, groups)
 	conditions, beside, servers := b.conditions(ctx), watchOthers(), strings.Split(b.servers, ",")
 	fmt.Fprintln(os.Stderr, "Saving the samples in", b.raw)
-	for round := 1; round <= b.rounds; round++ {
-		for _, g := range groups {
-			for _, server := range servers {
-				b.turn(ctx, g, server, round)
-				b.results.Conditions = append(slices.Clip(conditions), [2]string{"rounds", strconv.Itoa(round)},
-					[2]string{"duration", time.Since(begin).Round(time.Second).String()}, [2]string{"other processes", beside.words()})
-				if err := cmp.Or(b.results.save(b.raw), ctx.Err()); err != nil {
-					return err
+	for _, slow := range []bool{false, true} {
+		var took time.Duration // by the previous round
+		for round := 1; round <= b.rounds && !(slow && limited && round > 1 && time.Since(begin)+took > timeLimit); round++ {
+			start := time.Now()
+			b.results.Rounds = max(b.results.Rounds, round)
+			for _, g := range slices.DeleteFunc(slices.Clone(groups), func(g group) bool { return g[0].slow != slow }) {
+				for _, server := range servers {
+					b.turn(ctx, g, server, round)
+					b.results.Conditions = append(slices.Clip(conditions), [2]string{"rounds", strconv.Itoa(b.results.Rounds)},
+						[2]string{"duration", time.Since(begin).Round(time.Second).String()}, [2]string{"other processes", beside.words()})
+					if err := cmp.Or(b.results.save(b.raw), ctx.Err()); err != nil {
+						return err
+					}
 				}
 			}
+			slices.Reverse(servers)
+			took = time.Since(start)
 		}
-		slices.Reverse(servers)
 	}
 	if !slices.ContainsFunc(b.results.Samples, func(s sample) bool { return s.Problem == "" }) {
 		return errors.Join(append(b.errs, errors.New("nothing was measured"))...)
@@ -171,7 +189,7 @@ func (b *bench) runnable(ctx context.Context, groups []group) []group {
 			return true
 		})
 	}
-	return groups
+	return slices.DeleteFunc(groups, func(g group) bool { return len(g) == 0 })
 }
 
 // prepare creates the parent of the data directories, and finds or builds the programs.
@@ -188,16 +206,27 @@ func (b *bench) prepare(t testkit.TB) {
 	if b.baseline != "" {
 		b.baseline = clustertest.Link(t, b.baseline, "holdfast")
 	}
+	b.restoredPort = testkit.FreePort(t)
 	b.tool = clustertest.Build(t, "benchmark", "test/bench", "go.etcd.io/etcd/v3/tools/benchmark")
+	b.etcdutl = clustertest.EtcdProgram(t, "etcdutl")
 	b.raw = filepath.Join(clustertest.Root(t), "bin", b.results.target()+time.Now().Format("-20060102-150405.json"))
 }
 
-// turn runs the workloads of a group on a new cluster, and removes the cluster. If a workload
-// fails, the others still run, unless they need its data.
+// turn runs the workloads of a group on one cluster. If a workload fails, the others still run
+// unless they need its data, and the next round gets a new cluster.
 func (b *bench) turn(ctx context.Context, g group, server string, round int) {
-	var scope testkit.Scope
-	defer scope.Close()
-	var c *cluster
+	key := [2]string{g[0].name, server}
+	c := cmp.Or(b.kept[key], &cluster{t: new(testkit.Scope), server: server})
+	defer func() {
+		if delete(b.kept, key); !c.seeded || c.t.Failed() {
+			c.t.Close()
+			return
+		}
+		b.kept[key] = c
+		for _, h := range c.Members {
+			h.Kill()
+		}
+	}()
 	var unfilled error
 	for _, w := range g {
 		if !w.runsOn(server) {
@@ -205,9 +234,9 @@ func (b *bench) turn(ctx context.Context, g group, server string, round int) {
 		}
 		begin := time.Now()
 		var s sample
-		err := scope.Try(func() {
-			if testkit.Check(&scope, cmp.Or(unfilled, ctx.Err())); c == nil {
-				c = b.newCluster(&scope, server, w)
+		err := c.t.Try(func() {
+			if testkit.Check(c.t, cmp.Or(unfilled, ctx.Err())); c.Cluster == nil {
+				c.Cluster = b.layOut(c.t, server, w)
 			}
 			s = b.measure(ctx, c, w)
 		})
@@ -221,7 +250,7 @@ func (b *bench) turn(ctx context.Context, g group, server string, round int) {
 		if err != nil {
 			b.errs = append(b.errs, fmt.Errorf("%s on %s: %w", w.name, server, err))
 			s.Problem, figures = fmt.Sprintf("did not complete on %s in round %d", server, round), err.Error()+"; "
-			if w.fills {
+			if w.fills && !c.seeded && unfilled == nil {
 				unfilled = fmt.Errorf("the data of %s is missing", w.name)
 			}
 		}
@@ -238,6 +267,11 @@ func (b *bench) measure(ctx context.Context, c *cluster, w workload) sample {
 		defer cancel()
 	}
 	c.start(ctx)
+	if w.seed != nil && !c.seeded {
+		testkit.Check(c.t, w.seed(b, ctx, c, w))
+		c.seeded = true
+		c.start(ctx)
+	}
 	s, err := w.measure(b, ctx, c, w.scaled(b.scale))
 	testkit.Check(c.t, err)
 	return s

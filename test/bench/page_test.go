@@ -40,7 +40,7 @@ func TestPage(t *testing.T) {
 }
 
 func TestVerdicts(t *testing.T) {
-	r := results{Samples: []sample{
+	r := results{Rounds: 3, Samples: []sample{
 		{Workload: "put-4k", Server: etcdPlain, CPU: 90},
 		{Workload: "put-4k", Server: etcdPlain, CPU: 110},
 		{Workload: "put-4k", Server: floor, CPU: 30},
@@ -65,10 +65,10 @@ func TestVerdicts(t *testing.T) {
 		"| 1,000 | 801 | 0.81 |  | 0.80 | **missed** |",
 		"| 0.90 | **requests failed** |",
 		"| 10 |  |  | 0.60 | not measured |",
-		"| 2.01 |  |  | 2.00 | **missed** |",
+		"| 2.01 |  |  | 2 in every round | **missed** |",
 		"| 100 | 0 (0 to 1) |  | 0 in every round | **missed** |",
 		"| pause + 100 ms | met |",
-		"`put-4k` did not complete.", "1 times put: timeout",
+		"`put-4k` did not complete.", "`churn` has only 1 of the 3 rounds.", "1 times put: timeout",
 	} {
 		if !strings.Contains(section, want) {
 			t.Errorf("missing: %s", want)

@@ -17,6 +17,7 @@ type results struct {
 	Long            bool          `json:"long,omitempty"`
 	Keys            int           `json:"keys,omitempty"`
 	CompactInterval time.Duration `json:"compactIntervalNs,omitempty"`
+	Rounds          int           `json:"rounds,omitempty"`
 	Conditions      [][2]string   `json:"conditions,omitempty"` // pairs of a name and a value
 	// Repeated maps the workloads that a later run has replaced to a description of that run.
 	Repeated map[string]string `json:"repeated,omitempty"`

@@ -111,9 +111,8 @@ func (b *bench) measureFault(ctx context.Context, c *cluster, w workload) (sampl
 	fault := q.now()
 	leader.Signal(w.signal)
 	q.sendUntil(ctx, fault+w.length)
-	// A slow election or shutdown extends the measurement.
-	for ctx.Err() == nil && q.now() < fault+quietTimeout &&
-		(q.now()-time.Duration(q.lastSuccess.Load()) > 5*quietInterval || w.signal == syscall.SIGTERM && leader.Running()) {
+	// A slow election extends the measurement.
+	for ctx.Err() == nil && q.now() < fault+quietTimeout && q.now()-time.Duration(q.lastSuccess.Load()) > 5*quietInterval {
 		q.sendUntil(ctx, q.now()+10*quietInterval)
 	}
 	end := q.now()
@@ -179,7 +178,14 @@ func (q *quietClient) beside(ctx context.Context, length time.Duration) sample {
 	return s
 }
 
-// measureListers runs the quiet client beside `holdfast bench list`, which first writes the keys.
+// seedList writes the values that the listers read.
+func (b *bench) seedList(ctx context.Context, c *cluster, w workload) error {
+	w.total, w.warmup = 1, 0
+	_, err := b.measureLoad(ctx, c, w)
+	return err
+}
+
+// measureListers runs the quiet client beside `holdfast bench list`.
 func (b *bench) measureListers(ctx context.Context, c *cluster, w workload) (sample, error) {
 	client := c.client()
 	defer client.Close()
@@ -189,6 +195,7 @@ func (b *bench) measureListers(ctx context.Context, c *cluster, w workload) (sam
 	}
 	var out bytes.Buffer
 	load := w
+	load.keys = 1 // the command writes this many keys, but lists all that exist
 	load.length, load.warmup = w.warmup+w.length, 0
 	cmd := neighbor(ctx, b.binary, b.arguments(c, load))
 	cmd.Stdout = &out

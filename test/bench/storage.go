@@ -2,17 +2,23 @@ package main
 
 import (
 	"context"
+	cryptorand "crypto/rand"
 	"errors"
 	"fmt"
+	"io"
 	"io/fs"
+	"math"
 	"math/rand/v2"
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"syscall"
 	"time"
 
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
+	"google.golang.org/grpc"
 
 	"holdfast.dev/holdfast/internal/testutil/clustertest"
 	"holdfast.dev/holdfast/internal/testutil/testkit"
@@ -31,33 +37,69 @@ func (b *bench) measureKeysOnly(ctx context.Context, c *cluster, w workload) (sa
 	}})
 }
 
-func (c *cluster) snapshotFile() string { return c.Members[0].DataDir + ".db" }
-
-// measureSnapshot saves a snapshot with etcdctl.
+// measureSnapshot receives a snapshot, and discards it.
 func (b *bench) measureSnapshot(ctx context.Context, c *cluster, _ workload) (sample, error) {
-	args := append(c.credentials(), "--endpoints", c.Endpoints()[0], "snapshot", "save", c.snapshotFile())
-	cmd := exec.CommandContext(ctx, clustertest.EtcdProgram(c.t, "etcdctl"), args...)
-	begin := time.Now()
+	if _, err := c.drain(ctx); err != nil {
+		return sample{}, err
+	}
+	client := c.client()
+	defer client.Close()
+	begin, size := time.Now(), 0
 	used, err := c.cpuDuring(func() error {
-		_, err := testkit.Output(cmd)
+		stream, err := pb.NewMaintenanceClient(client.ActiveConnection()).Snapshot(ctx, &pb.SnapshotRequest{}, grpc.MaxCallRecvMsgSize(math.MaxInt32))
+		for err == nil {
+			var part *pb.SnapshotResponse
+			part, err = stream.Recv()
+			size += len(part.GetBlob())
+		}
+		if err == io.EOF {
+			return nil
+		}
 		return err
 	})
-	if err != nil {
-		return sample{}, err
-	}
-	return sample{Seconds: time.Since(begin).Seconds(), CPU: used.Seconds() * 1e6, DiskMiB: diskUsage(c.snapshotFile())}, nil
+	return sample{Seconds: time.Since(begin).Seconds(), CPU: used.Seconds() * 1e6, DiskMiB: float64(size) / (1 << 20)}, err
 }
 
-// measureRestore restores the snapshot with etcdutl, and measures the time from the start of the
-// member until it has answered a linearizable read.
-func (b *bench) measureRestore(ctx context.Context, c *cluster, _ workload) (sample, error) {
+func execute(ctx context.Context, t testkit.TB, program string, args ...string) {
+	_, err := testkit.Output(exec.CommandContext(ctx, program, args...))
+	testkit.Check(t, err)
+}
+
+// restoreOnce fills an etcd member, and lets etcdutl restore its database into b.restored.
+func (b *bench) restoreOnce(ctx context.Context, w workload) error {
+	if b.restored != "" {
+		return nil
+	}
+	c := &cluster{t: new(testkit.Scope), server: etcdPlain}
+	defer c.t.Close()
+	return c.t.Try(func() {
+		c.Cluster = b.layOut(c.t, c.server, w)
+		c.start(ctx)
+		w.command, w.clients, w.keys = "list", 1, w.total
+		testkit.Check(c.t, b.seedList(ctx, c, w))
+		h, peerURL := c.Members[0], fmt.Sprint("https://127.0.0.1:", b.restoredPort)
+		_ = h.Stop() // etcd ends by raising the signal again
+		dir, err := os.MkdirTemp(b.work, "restored-")
+		testkit.Check(c.t, err)
+		execute(ctx, c.t, b.etcdutl, "snapshot", "restore", filepath.Join(h.DataDir, "member/snap/db"), "--skip-hash-check",
+			"--data-dir", dir, "--name", h.Name, "--initial-cluster", h.Name+"="+peerURL, "--initial-advertise-peer-urls", peerURL)
+		b.restored = dir
+	})
+}
+
+// measureRestore replaces the data of the member with restored data, and measures the time from
+// its start until it has answered a linearizable read.
+func (b *bench) measureRestore(ctx context.Context, c *cluster, w workload) (sample, error) {
 	h := c.Members[0]
 	h.Kill()
-	testkit.Check(c.t, os.RemoveAll(h.DataDir))
-	if _, err := testkit.Output(exec.CommandContext(ctx, clustertest.EtcdProgram(c.t, "etcdutl"), "snapshot", "restore", c.snapshotFile(), "--skip-hash-check",
-		"--data-dir", h.DataDir, "--name", h.Name, "--initial-cluster", c.InitialCluster(), "--initial-advertise-peer-urls", h.URL(clustertest.Peer))); err != nil {
-		return sample{}, err
+	h.SetPort(clustertest.Peer, b.restoredPort)
+	testkit.Check(c.t, errors.Join(os.RemoveAll(h.DataDir), b.restoreOnce(ctx, w)))
+	if c.server == etcdPlain {
+		execute(ctx, c.t, "cp", "-a", b.restored, h.DataDir)
+	} else { // Holdfast only reads these files
+		execute(ctx, c.t, "cp", "-a", "--link", b.restored, h.DataDir)
 	}
+	execute(ctx, c.t, "sync", "--file-system", h.DataDir)
 	begin := time.Now()
 	for h.Launch(); h.Running() && !h.Log.Contains(clustertest.ReadyLine); {
 		if !pause(ctx, 5*time.Millisecond) {
@@ -67,14 +109,18 @@ func (b *bench) measureRestore(ctx context.Context, c *cluster, _ workload) (sam
 	h.AwaitReady()
 	client := c.client()
 	defer client.Close()
-	resp, err := client.Get(ctx, "\x02", clientv3.WithRange("\x80"), clientv3.WithCountOnly())
-	if err == nil && resp.Count == 0 {
-		err = errors.New("the restored store has no keys")
+	if _, err := client.Get(ctx, "first"); err != nil {
+		return sample{}, err
 	}
-	return sample{Seconds: time.Since(begin).Seconds()}, err
+	s := sample{Seconds: time.Since(begin).Seconds()}
+	resp, err := client.Get(ctx, "", clientv3.WithPrefix(), clientv3.WithCountOnly())
+	if err == nil && resp.Count != int64(w.total) {
+		err = fmt.Errorf("the restored store has %d of %d keys", resp.Count, w.total)
+	}
+	return s, err
 }
 
-// diskUsage returns the allocated size of a file or a directory tree in MiB.
+// diskUsage returns the allocated size of a directory tree in MiB.
 func diskUsage(root string) (mib float64) {
 	_ = filepath.Walk(root, func(_ string, info fs.FileInfo, err error) error {
 		if err == nil { // a running member deletes files
@@ -85,34 +131,59 @@ func diskUsage(root string) (mib float64) {
 	return mib
 }
 
-// measureChurn writes every key, and then overwrites random keys. Whenever it has overwritten a
-// quarter of the data, it compacts the history.
-func (b *bench) measureChurn(ctx context.Context, c *cluster, w workload) (s sample, err error) {
-	const batch = 32
+// overwrite puts random values under n different random keys, and then compacts the history. It
+// returns the peak disk use in MiB.
+func overwrite(ctx context.Context, c *cluster, w workload, n int) (peak float64, err error) {
 	client := c.client()
 	defer client.Close()
-	random, value := rand.NewChaCha8([32]byte{}), make([]byte, w.size)
-	period, order := w.keys/4, rand.New(random).Perm(w.keys)
-	for n := 0; n < w.keys+w.total; {
-		if n >= w.keys && n%period == 0 {
-			order = rand.New(random).Perm(w.keys)
-		}
+	var revision int64
+	value := make([]byte, w.size)
+	for keys := range slices.Chunk(rand.Perm(w.keys)[:n], 64) {
 		var puts []clientv3.Op
-		for ; len(puts) < batch; n++ {
-			_, _ = random.Read(value) // it cannot fail
-			puts = append(puts, clientv3.OpPut(fmt.Sprint("churn/", order[n%w.keys]), string(value)))
+		for _, key := range keys {
+			cryptorand.Read(value)
+			puts = append(puts, clientv3.OpPut(fmt.Sprint("churn/", key), string(value)))
 		}
 		resp, err := client.Txn(ctx).Then(puts...).Commit()
-		if err == nil && n > w.keys && n%period == 0 {
-			_, err = client.Compact(ctx, resp.Header.Revision, clientv3.WithCompactPhysical())
+		if err != nil {
+			return 0, err
 		}
+		revision, peak = resp.Header.Revision, max(peak, diskUsage(c.Members[0].DataDir))
+	}
+	compacted := make(chan error)
+	go func() {
+		_, err := client.Compact(ctx, revision, clientv3.WithCompactPhysical())
+		compacted <- err
+	}()
+	for {
+		select {
+		case err := <-compacted:
+			return peak, err
+		case <-time.After(20 * time.Millisecond):
+			peak = max(peak, diskUsage(c.Members[0].DataDir))
+		}
+	}
+}
+
+// seedChurn writes every key, and runs the workload once as a warm-up.
+func (b *bench) seedChurn(ctx context.Context, c *cluster, w workload) error {
+	if _, err := overwrite(ctx, c, w, w.keys); err != nil {
+		return err
+	}
+	_, err := b.measureChurn(ctx, c, w)
+	return err
+}
+
+// measureChurn overwrites a quarter of the keys at a time.
+func (b *bench) measureChurn(ctx context.Context, c *cluster, w workload) (sample, error) {
+	quarter := w.keys / 4
+	s := sample{LogicalMiB: float64((w.keys+quarter)*w.size) / (1 << 20)}
+	for n := 0; n < w.total; n += quarter {
+		peak, err := overwrite(ctx, c, w, quarter)
 		if err != nil {
 			return s, err
 		}
-		if n%(8*batch) == 0 {
-			s.DiskMiB = max(s.DiskMiB, diskUsage(c.Members[0].DataDir))
-		}
+		s.DiskMiB = max(s.DiskMiB, peak)
 	}
-	s.LogicalMiB = float64((w.keys+period)*w.size) / (1 << 20)
 	return s, nil
 }

@@ -45,12 +45,8 @@ func ratioAtMost(limit float64) target {
 	return target{decimals(limit), func(ours, theirs rounds, m metric) bool { return ratio(ours.median(m), theirs.median(m)) <= limit }}
 }
 
-func valueAtMost(limit float64) target {
-	return target{decimals(limit), func(ours, _ rounds, m metric) bool { return ours.median(m) <= limit }}
-}
-
-func never() target {
-	return target{"0 in every round", func(ours, _ rounds, m metric) bool { return slices.Max(ours.values(m)) == 0 }}
+func alwaysAtMost(limit float64) target {
+	return target{fmt.Sprintf("%g in every round", limit), func(ours, _ rounds, m metric) bool { return slices.Max(ours.values(m)) <= limit }}
 }
 
 func pausePlus(ms float64) target {
@@ -204,6 +200,11 @@ func (r *results) notes(w *strings.Builder) {
 		}
 		for kind, n := range s.Failures {
 			lines = append(lines, fmt.Sprintf("- `%s` had failed requests on %s in round %d: %d times %s.\n", s.Workload, s.Server, s.Round, n, kind))
+		}
+	}
+	for _, load := range r.workloads() {
+		if n := len(r.samples(load.name, holdfast)); n > 0 && n < r.Rounds {
+			lines = append(lines, fmt.Sprintf("- `%s` has only %d of the %d rounds.\n", load.name, n, r.Rounds))
 		}
 	}
 	byRun := map[string][]string{}

@@ -27,11 +27,15 @@ type workload struct {
 	name, label, description string
 	measure                  func(*bench, context.Context, *cluster, workload) (sample, error)
 	rows                     []row
-	rival                    string         // the server with which Holdfast is compared, if any
-	floor                    bool           // whether it also runs on the floor
-	fills                    bool           // whether the later workloads of the group need its data
-	members                  int            // 0 means 1
-	signal                   syscall.Signal // for the leader
+	rival                    string // the server with which Holdfast is compared, if any
+	floor                    bool   // whether it also runs on the floor
+	fills                    bool   // whether the later workloads of the group need its data
+	// seed, in the first workload of a group, writes data that takes too long to write in every
+	// round. The rounds of that group then share one store.
+	seed    func(*bench, context.Context, *cluster, workload) error
+	slow    bool           // whether its group runs last, within timeLimit
+	members int            // 0 means 1
+	signal  syscall.Signal // for the leader
 
 	command             string   // of `holdfast bench`
 	flags               []string // further flags for `holdfast bench`
@@ -43,7 +47,7 @@ type workload struct {
 	length, warmup time.Duration
 }
 
-// group is a list of workloads that run in order on one new cluster.
+// group is a list of workloads that run in order on one cluster.
 type group []workload
 
 // runsOn reports whether the workload applies to a server.
@@ -65,16 +69,16 @@ func quietWorkloads() group {
 			rows: []row{{"p99, ms", p99, ratioAtMost(0.15)}, {"their puts per second", perSecond, target{}}}}
 	}
 	return group{
-		{name: "neighbors-list", label: "48 clients list 30,000 values of 8 KiB", description: "`holdfast bench list` writes the values, and reads them in pages of 500 for 3 s.",
-			measure: (*bench).measureListers, rival: etcdMTLS, members: 3, fills: true, command: "list", series: "page", flags: []string{"--skip-count"},
-			clients: 48, keys: 30_000, size: 8 << 10, warmup: 500 * time.Millisecond, length: 3 * time.Second,
+		{name: "neighbors-list", label: "48 clients list 30,000 values of 8 KiB", description: "`holdfast bench list` reads pages of 500 for 3 s. The values are written once, and all rounds use this store.",
+			seed: (*bench).seedList, measure: (*bench).measureListers, rival: etcdMTLS, members: 3, fills: true, command: "list", series: "page", flags: []string{"--skip-count"},
+			clients: 48, keys: 30_000, size: 8 << 10, warmup: 1500 * time.Millisecond, length: 3 * time.Second,
 			rows: []row{{"p99, ms", p99, ratioAtMost(0.19)}, {"their pages per second", perSecond, target{}}}},
 		writers("neighbors-256", 2000, 256),
-		fault("leader-stopped", "the leader gets SIGTERM", "The member restarts afterward.", syscall.SIGTERM, 500*time.Millisecond,
+		fault("leader-stopped", "the leader gets SIGTERM", "The member has at least 1 s to exit, and restarts afterward.", syscall.SIGTERM, time.Second,
 			row{"longest pause, ms", longestPause, ratioAtMost(1)}, row{"failed requests", failedAnywhere, target{}}),
 		fault(chartedWorkload, "the leader is killed", "The signal is SIGKILL. The member restarts afterward.", syscall.SIGKILL, chartSpan,
 			row{"longest pause, ms", longestPause, ratioAtMost(0.2)}, row{"failed requests to the dead member", failedAtLeader, target{}},
-			row{"failed requests to other members", failedElsewhere, never()}),
+			row{"failed requests to other members", failedElsewhere, alwaysAtMost(0)}),
 		writers("neighbors-64k", 200, 64<<10),
 		fault("leader-frozen", "the leader freezes", "The signal is SIGSTOP. The member is killed when the quiet client stops sending, after at least 2.5 s.", syscall.SIGSTOP, 2500*time.Millisecond,
 			row{"longest pause, ms", longestPause, target{}}, row{"slowest request through a follower, ms", slowest, pausePlus(100)},
@@ -104,27 +108,28 @@ func consulQuery(name, label, description string, limit float64) workload {
 // standardWorkloads returns the workloads of `make bench`.
 func standardWorkloads() []group {
 	return []group{quietWorkloads(), {
-		put("put-256", 256, 64, 50_000, 0.45),
+		put("put-256", 256, 64, 40_000, 0.45),
 		put("put-4k", 4<<10, 64, 16_384, 0.55),
-		put("put-16k", 16<<10, 64, 12_288, 0.8),
-		{name: "keys-only", label: "keys-only range", description: "One client reads all of these keys, which have about eight versions each, in every request for 1 s.",
+		put("put-16k", 16<<10, 64, 10_240, 0.8),
+		{name: "keys-only", label: "keys-only range", description: "One client reads all of these keys, which have about seven versions each, in every request for 1 s.",
 			measure: (*bench).measureKeysOnly, rival: etcdPlain, length: time.Second, warmup: 100 * time.Millisecond, rows: []row{{"CPU µs", cpuTime, ratioAtMost(1)}}},
 		timed("get", "single-key read, 64 clients", "Linearizable reads among 10,000 new keys with values of 256 B, for 1 s.", "range", "range"),
 		timed("list", "page of a list, 64 clients", "Linearizable lists of 10,000 new keys with values of 256 B in pages of 500, for 1 s.", "list", "page", "--skip-count"),
 		timed("watch", "watch event, 100 watchers", "64 clients put values of 256 B for 1 s. CPU time is per delivered event.", "watch", "delivery", "--watchers", "100"),
-		put("put-512k", 512<<10, 16, 2400, 0.9),
-		{name: "snapshot", label: "snapshot of 1.5 GiB", description: "`etcdctl snapshot save` saves everything that the puts wrote.",
-			measure: (*bench).measureSnapshot, rival: etcdPlain, fills: true, rows: []row{{"seconds", seconds, ratioAtMost(1)}}},
-		{name: "restore", label: "first start after its restore", description: "The time from the start of the process to the first read. It excludes `etcdutl snapshot restore`.",
-			measure: (*bench).measureRestore, rival: etcdPlain, rows: []row{{"seconds", seconds, ratioAtMost(2)}}},
+		put("put-512k", 512<<10, 16, 512, 0.9),
+	}, {
+		{name: "restore", label: "first start after a restore of 1.5 GiB", description: "Both servers start from the same output of `etcdutl snapshot restore`, which has 87,000 values of 16 KiB. The time ends with the first read.",
+			measure: (*bench).measureRestore, rival: etcdPlain, fills: true, slow: true, total: 87_000, size: 16 << 10, rows: []row{{"seconds", seconds, ratioAtMost(2)}}},
+		{name: "snapshot", label: "snapshot of 1.5 GiB", description: "A client receives a snapshot of that store and discards it, so the time excludes the client's disk.",
+			measure: (*bench).measureSnapshot, rival: etcdPlain, rows: []row{{"seconds", seconds, ratioAtMost(1)}}},
 	}, {
 		{name: "idle", label: "idle member", description: "An empty member, right after it became ready.",
 			measure: (*bench).measureIdle, rival: etcdPlain, rows: []row{{"memory, MiB", memory, target{}}}},
 		{name: apiServer, label: "small kube-apiserver", description: "A real API server starts, and stores 500 ConfigMaps of 4 KiB.",
 			measure: (*bench).measureAPIServer, rival: etcdPlain, clients: 8, keys: 500, size: 4 << 10, rows: []row{{"memory, MiB", memory, ratioAtMost(1.5)}}},
 	}, {
-		{name: "churn", label: "churn", description: "One client writes 256 MiB in values of 16 KiB, and then overwrites random keys with 768 MiB, with a compaction every 64 MiB. The logical size, which includes the history, peaks at 320 MiB.",
-			measure: (*bench).measureChurn, keys: 16_384, size: 16 << 10, total: 3 * 16_384, rows: []row{{"peak disk use / logical size", diskPerLogical, valueAtMost(2)}}},
+		{name: "churn", label: "churn", description: "All rounds use one store of 256 MiB in values of 16 KiB. A warm-up and each round overwrite random keys with 256 MiB, with a compaction every 64 MiB. The logical size, which includes the history, peaks at 320 MiB.",
+			seed: (*bench).seedChurn, measure: (*bench).measureChurn, keys: 16_384, size: 16 << 10, total: 16_384, rows: []row{{"peak disk use / logical size", diskPerLogical, alwaysAtMost(2)}}},
 	}, {
 		consulQuery("dns-a", "Consul DNS A query", fmt.Sprintf("16 clients resolve a service with %d instances over UDP, for 0.5 s.", instances), 0.6),
 		consulQuery(kvGet, "Consul KV get", fmt.Sprintf("16 clients read among %d entries of 256 B over HTTP/1.1, for 0.5 s.", kvEntries), 0.5),

@@ -10,6 +10,7 @@ import (
 	"crypto/aes"
 	"crypto/cipher"
 	"crypto/rand"
+	"crypto/tls"
 	"encoding/binary"
 	"log"
 	"net"
@@ -24,7 +25,7 @@ import (
 	"google.golang.org/grpc/credentials"
 
 	"holdfast.dev/holdfast/internal/base/limits"
-	"holdfast.dev/holdfast/internal/clients/loadgen"
+	"holdfast.dev/holdfast/internal/testutil/testca"
 )
 
 func main() {
@@ -37,10 +38,11 @@ func main() {
 func serve(address, logFile, certFile, keyFile, caFile string) error {
 	// With an almost empty heap, the garbage collector would run far more often than in a store.
 	defer runtime.KeepAlive(make([]byte, 32<<20))
-	config, err := loadgen.FloorTLS(certFile, keyFile, caFile)
+	config, err := testca.LoadTLS(caFile, certFile, keyFile)
 	if err != nil {
 		return err
 	}
+	config.ClientCAs, config.ClientAuth = config.RootCAs, tls.RequireAndVerifyClientCert
 	key := make([]byte, 32)
 	rand.Read(key)
 	block, err := aes.NewCipher(key)
