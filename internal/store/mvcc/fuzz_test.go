@@ -26,7 +26,7 @@ func FuzzRows(f *testing.F) {
 	f.Add([]byte{1, 'n', 0, 1}, []byte{2, 3})
 	f.Add([]byte{1, 'm', 'r'}, []byte{1, 2, 0, 0, 0, 0, 0, 0, 0, 0})
 	f.Fuzz(func(t *testing.T, key, value []byte) {
-		if n := Split(key); n < 0 || n > len(key) || len(key) > 0 && n == 0 {
+		if n := Split(key); n != releasedSplit(key) || len(key) > 0 && n == 0 {
 			t.Fatalf("Split(%x) = %d", key, n)
 		}
 		var rec record

@@ -56,7 +56,8 @@ func (sc *scanner) next() bool {
 	}
 	for steps := 0; ok; {
 		row := sc.it.Key()
-		if mod, _ := versionStamp(row); mod > sc.rev {
+		prefix := Split(row)
+		if mod, _ := suffixStamp(row[prefix:]); mod > sc.rev {
 			// If the next row belongs to the next key, the row holds the latest version of that
 			// key.
 			if steps < stepsBeforeSeek {
@@ -64,14 +65,14 @@ func (sc *scanner) next() bool {
 				ok = sc.it.Next()
 			} else {
 				steps = 0
-				sc.seek = append(sc.seek[:0], row[:Split(row)]...)
+				sc.seek = append(sc.seek[:0], row[:prefix]...)
 				sc.seek = binary.BigEndian.AppendUint64(sc.seek, ^uint64(sc.rev))
 				sc.seek = append(sc.seek, 0, 0, 0, 0)
 				ok = sc.it.SeekGE(sc.seek)
 			}
 			continue
 		}
-		if sc.err = readVersion(&sc.rec, sc.it, false); sc.err != nil {
+		if sc.err = sc.rec.read(row[prefix:], sc.it, false); sc.err != nil {
 			return false
 		}
 		if sc.rec.live {

@@ -56,15 +56,20 @@ func Split(key []byte) int {
 	if len(key) < 2 || key[1] != tableVersions || key[0] == 0 {
 		return len(key)
 	}
-	for i := 2; ; {
-		j := bytes.IndexByte(key[i:], 0)
-		if j < 0 || i+j+1 >= len(key) {
+	// The prefix ends with the bytes 0 and 1. Search for the 1, because binary keys have many zeros.
+	for end := 2; ; {
+		i := bytes.IndexByte(key[end:], 1)
+		if i < 0 {
 			return len(key)
 		}
-		if key[i+j+1] == 1 {
-			return i + j + 2
+		end += i + 1
+		escaped := false // a zero escapes the next byte, even if that byte is another zero
+		for i = end - 2; key[i] == 0; i-- {
+			escaped = !escaped
 		}
-		i += j + 2
+		if escaped {
+			return end
+		}
 	}
 }
 
@@ -77,7 +82,9 @@ func appendPrefix(dst []byte, id SpaceID, key []byte) []byte {
 			return append(append(dst, key...), 0, 1)
 		}
 		dst = append(append(dst, key[:i+1]...), 0xff)
-		key = key[i+1:]
+		for key = key[i+1:]; len(key) > 0 && key[0] == 0; key = key[1:] {
+			dst = append(dst, 0, 0xff)
+		}
 	}
 }
 
@@ -119,6 +126,12 @@ func userKey(dst, row []byte) []byte {
 			return append(dst, esc[:i]...)
 		}
 		dst, esc = append(dst, esc[:i+1]...), esc[i+2:]
+		for len(esc) >= 8 && string(esc[:8]) == "\x00\xff\x00\xff\x00\xff\x00\xff" {
+			dst, esc = append(dst, 0, 0, 0, 0), esc[8:]
+		}
+		for len(esc) >= 2 && esc[0] == 0 && esc[1] != 1 {
+			dst, esc = append(dst, 0), esc[2:]
+		}
 	}
 }
 
@@ -168,7 +181,11 @@ type row interface {
 // is set. r.value aliases the iterator's memory.
 func readVersion(r *record, it row, withValue bool) error {
 	key := it.Key()
-	suffix := key[Split(key):]
+	return r.read(key[Split(key):], it, withValue)
+}
+
+// read is like readVersion for a caller that already has the suffix of the row's key.
+func (r *record) read(suffix []byte, it row, withValue bool) error {
 	if len(suffix) < suffixLen {
 		return corrupt(tableVersions, "short key")
 	}
