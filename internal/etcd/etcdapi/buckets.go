@@ -92,11 +92,18 @@ func keyBucket(ctx context.Context, s *state.StoreCopy) etcdfile.Bucket {
 		}
 		return &v.KV
 	}
+	measure := func(v *mvcc.Change) int {
+		kv := *stored(v)
+		if kv.Value = nil; v.ValueLen == 0 {
+			return sizeKV(&kv)
+		}
+		return sizeKV(&kv) + sizeMessage(v.ValueLen)
+	}
 	var key, value []byte
 	return etcdfile.Bucket{
 		Name: "key",
 		Sizes: func(add func(key []byte, valueBytes int) error) error {
-			return s.Sizes(ctx, func(v *mvcc.Change) int { return sizeKV(stored(v)) }, func(v *mvcc.Change, size int) error {
+			return s.Sizes(ctx, measure, func(v *mvcc.Change, size int) error {
 				key = appendRevision(key[:0], v.ModRevision, v.Sub, v.Deleted)
 				return add(key, size)
 			})

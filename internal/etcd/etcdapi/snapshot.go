@@ -3,7 +3,7 @@ package etcdapi
 import (
 	"context"
 	"crypto/sha256"
-	"hash"
+	"slices"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -15,6 +15,15 @@ import (
 
 // blobBytes is the number of file bytes in each snapshot message, as in etcd.
 const blobBytes = 32 << 10
+
+// pieceBytes is the number of file bytes that are read while the previous ones are hashed and sent.
+const pieceBytes = 8 * blobBytes
+
+// piece is a part of the snapshot file.
+type piece struct {
+	data []byte
+	left int64 // file bytes after data
+}
 
 var errSnapshotStalled = fault.New(fault.Unavailable, "timed out waiting for the client to read the snapshot")
 
@@ -28,20 +37,29 @@ func (s maintenanceServer) Snapshot(_ *pb.SnapshotRequest, ss pb.Maintenance_Sna
 	}
 	// Read the store in a separate goroutine, so that the store can be released when the state is
 	// replaced even if the client has stopped reading.
-	messages := make(chan *pb.SnapshotResponse)
+	pieces := make(chan piece, 2)
 	ended := s.receive(snapshotMethod, func() error {
-		defer close(messages)
+		defer close(pieces)
 		return s.core.Copies.CopyStore(ctx, who, func(ctx context.Context, store *state.StoreCopy) error {
-			w := &blobWriter{ctx: ctx, out: messages, stallTimeout: s.o.SnapshotStallTimeout, digest: sha256.New()}
+			w := &blobWriter{ctx: ctx, out: pieces, stallTimeout: s.o.SnapshotStallTimeout}
 			return s.writeStore(ctx, store, w)
 		})
 	})
-	for m := range messages {
-		if err := ss.Send(m); err != nil {
-			return err
+	digest := sha256.New()
+	for p := range pieces {
+		digest.Write(p.data)
+		left := uint64(p.left) + uint64(len(p.data))
+		for blob := range slices.Chunk(p.data, blobBytes) {
+			left -= uint64(len(blob))
+			if err := ss.Send(&pb.SnapshotResponse{RemainingBytes: left, Blob: blob, Version: StorageVersion}); err != nil {
+				return err
+			}
 		}
 	}
-	return <-ended
+	if err := <-ended; err != nil {
+		return err
+	}
+	return ss.Send(&pb.SnapshotResponse{Blob: digest.Sum(nil), Version: StorageVersion})
 }
 
 func (s maintenanceServer) writeStore(ctx context.Context, store *state.StoreCopy, w *blobWriter) error {
@@ -55,18 +73,14 @@ func (s maintenanceServer) writeStore(ctx context.Context, store *state.StoreCop
 	}
 	w.left = file.Size()
 	s.log.Info("sending a snapshot in etcd's format", "revision", store.Revision, "bytes", w.left)
-	if err := file.Write(w); err != nil {
-		return err
-	}
-	return w.finish()
+	return file.Write(w)
 }
 
-// blobWriter splits the file into messages.
+// blobWriter splits the file into pieces.
 type blobWriter struct {
 	ctx          context.Context
-	out          chan<- *pb.SnapshotResponse
+	out          chan<- piece
 	stallTimeout time.Duration
-	digest       hash.Hash
 	left         int64 // file bytes not yet sent
 	blob         []byte
 }
@@ -75,12 +89,11 @@ type blobWriter struct {
 func (w *blobWriter) Write(p []byte) (int, error) {
 	for rest := p; len(rest) > 0; {
 		if w.blob == nil {
-			w.blob = make([]byte, 0, min(blobBytes, w.left)) // do not reuse the buffer, because the sender may still be using it
+			w.blob = make([]byte, 0, min(pieceBytes, w.left)) // do not reuse the buffer, because the sender may still be using it
 		}
 		n := min(len(rest), cap(w.blob)-len(w.blob))
 		w.blob, rest = append(w.blob, rest[:n]...), rest[n:]
 		if len(w.blob) == cap(w.blob) {
-			w.digest.Write(w.blob)
 			w.left -= int64(len(w.blob))
 			if err := w.send(w.blob); err != nil {
 				return 0, err
@@ -91,14 +104,11 @@ func (w *blobWriter) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// finish sends the digest.
-func (w *blobWriter) finish() error { return w.send(w.digest.Sum(nil)) }
-
 func (w *blobWriter) send(blob []byte) error {
 	unread := time.NewTimer(w.stallTimeout)
 	defer unread.Stop()
 	select {
-	case w.out <- &pb.SnapshotResponse{RemainingBytes: uint64(w.left), Blob: blob, Version: StorageVersion}:
+	case w.out <- piece{blob, w.left}:
 		return nil
 	case <-w.ctx.Done():
 		return context.Cause(w.ctx)

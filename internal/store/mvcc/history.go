@@ -17,6 +17,8 @@ type Change struct {
 	KV             // only Key and ModRevision are set for a deletion
 	Sub     uint32 // zero-based position within the revision
 	Deleted bool
+
+	ValueLen int // length of the value; set only for the size function of History.Sizes
 }
 
 // History provides the readable history of a space in write order: each key as of the compact
@@ -71,13 +73,13 @@ func (h *History) Changes(ctx context.Context, f func(*Change) error) error {
 
 // Sizes calls f for each change, in the same order as Changes, with the value that size returned
 // for it. The size function is called in arbitrary order and receives the whole change; f receives
-// only the revision, Sub and Deleted.
-func (h *History) Sizes(ctx context.Context, size func(*Change) (int, error), f func(c *Change, size int) error) error {
+// only the revision, Sub and Deleted. Large values are read only if withValues is set.
+func (h *History) Sizes(ctx context.Context, withValues bool, size func(*Change) (int, error), f func(c *Change, size int) error) error {
 	measure := func(c *Change, dst []byte) ([]byte, error) {
 		n, err := size(c)
 		return binary.AppendUvarint(dst, uint64(n)), err
 	}
-	return h.walk(ctx, measure, true, func(c *Change, kept []byte) error {
+	return h.walk(ctx, measure, withValues, func(c *Change, kept []byte) error {
 		n, _ := binary.Uvarint(kept)
 		return f(c, int(n))
 	})
@@ -87,6 +89,7 @@ func (h *History) Sizes(ctx context.Context, size func(*Change) (int, error), f 
 // keep receives may lack its value unless withValues is set.
 func (h *History) walk(ctx context.Context, keep func(c *Change, dst []byte) ([]byte, error), withValues bool, f func(c *Change, kept []byte) error) error {
 	w := window{budget: h.budget}
+	var c Change
 	for {
 		if err := h.collect(ctx, &w, keep, withValues); err != nil {
 			return err
@@ -97,7 +100,7 @@ func (h *History) walk(ctx context.Context, keep func(c *Change, dst []byte) ([]
 				return context.Cause(ctx)
 			}
 			kept, deleted := w.kept(e)
-			c := Change{KV: KV{ModRevision: e.rev}, Sub: e.sub, Deleted: deleted}
+			c = Change{KV: KV{ModRevision: e.rev}, Sub: e.sub, Deleted: deleted}
 			if err := f(&c, kept); err != nil {
 				return err
 			}
@@ -118,6 +121,7 @@ func (h *History) collect(ctx context.Context, w *window, keep func(c *Change, d
 		return err
 	}
 	var key []byte
+	var c Change
 	for steps, ok := 1, it.First(); ok; steps++ {
 		if steps%cancelCheckRows == 0 && ctx.Err() != nil {
 			return cmp.Or(context.Cause(ctx), it.Close())
@@ -136,7 +140,7 @@ func (h *History) collect(ctx context.Context, w *window, keep func(c *Change, d
 				}
 			}
 			key = userKey(key[:0], row)
-			c := Change{KV: rec.kv(key), Sub: rec.sub, Deleted: !rec.live}
+			c = Change{KV: rec.kv(key), Sub: rec.sub, Deleted: !rec.live, ValueLen: rec.valueLen}
 			if err := w.add(&c, keep); err != nil {
 				return cmp.Or(err, it.Close())
 			}

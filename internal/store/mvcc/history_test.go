@@ -54,9 +54,14 @@ func (c *trial) compareHistory() {
 		if err != nil {
 			return err.Error()
 		}
-		i := 0
-		size := func(v *Change) (int, error) { return len(v.Key)<<8 + len(v.Value), nil }
-		err = h.Sizes(context.Background(), size, func(v *Change, n int) error {
+		i, withValues := 0, room%3 == 1
+		size := func(v *Change) (int, error) {
+			if withValues {
+				return len(v.Key)<<8 + len(v.Value), nil
+			}
+			return len(v.Key)<<8 + v.ValueLen, nil
+		}
+		err = h.Sizes(context.Background(), withValues, size, func(v *Change, n int) error {
 			if got := fmt.Sprint(v.ModRevision, v.Sub, v.Deleted, n); i >= len(sizes) || got != sizes[i] {
 				return fmt.Errorf("size %d: %s", i, got)
 			}
@@ -94,7 +99,7 @@ func TestHistoryEnds(t *testing.T) {
 		t.Errorf("a cancelled walk: %v after %d calls", err, calls)
 	}
 	bad := func(*Change) (int, error) { return 0, enough }
-	if err := h.Sizes(t.Context(), bad, func(*Change, int) error { return nil }); !errors.Is(err, enough) {
+	if err := h.Sizes(t.Context(), false, bad, func(*Change, int) error { return nil }); !errors.Is(err, enough) {
 		t.Errorf("a size that cannot be told: %v", err)
 	}
 }

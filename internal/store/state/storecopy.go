@@ -67,9 +67,10 @@ func (c *StoreCopy) Changes(ctx context.Context, f func(*mvcc.Change) error) err
 	})
 }
 
-// Sizes is like mvcc.History.Sizes, but decrypts the values.
+// Sizes is like mvcc.History.Sizes. The size function must use ValueLen, which is the length of the
+// decrypted value.
 func (c *StoreCopy) Sizes(ctx context.Context, size func(*mvcc.Change) int, f func(v *mvcc.Change, size int) error) error {
-	return c.history.Sizes(ctx, func(v *mvcc.Change) (int, error) {
+	return c.history.Sizes(ctx, c.encryption != nil, func(v *mvcc.Change) (int, error) {
 		if err := c.decrypt(v); err != nil {
 			return 0, err
 		}
@@ -93,6 +94,6 @@ func (c *StoreCopy) decrypt(v *mvcc.Change) error {
 		}
 		return f.WithHint("key %q at revision %d: %s; if this is an old version of the key, compact to a later revision", v.Key, v.ModRevision, f.Hint)
 	}
-	v.Value = plain
+	v.Value, v.ValueLen = plain, len(plain)
 	return nil
 }
