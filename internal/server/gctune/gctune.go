@@ -18,9 +18,14 @@ import (
 )
 
 const (
-	minGarbage = 24 << 20 // each collection also has a fixed cost, empties pools and shrinks stacks
-	minPercent = 25       // large responses and snapshots allocate quickly
-	maxPercent = 200      // live memory can grow a lot between samples
+	// Each collection also has a fixed cost, empties pools and shrinks stacks. The garbage of
+	// garbageTime is therefore always allowed, within these bounds.
+	quietGarbage = 4 << 20
+	busyGarbage  = 24 << 20
+	garbageTime  = 2 * time.Second
+
+	minPercent = 25  // large responses and snapshots allocate quickly
+	maxPercent = 200 // live memory can grow a lot between samples
 	period     = 250 * time.Millisecond
 )
 
@@ -33,15 +38,20 @@ func Pace() (stop func()) {
 	return stop
 }
 
-// pace samples the heap every period while collections occur. The samples change only with a
-// collection, so an idle process is not woken until the next collection.
+// pace samples the heap every period while collections occur. An idle process is not woken until
+// the next collection.
 func pace(ctx context.Context) {
 	defer debug.SetGCPercent(100)
-	samples := []metrics.Sample{{Name: "/gc/heap/live:bytes"}, {Name: "/gc/scan/total:bytes"}, {Name: "/gc/cycles/total:gc-cycles"}}
+	samples := []metrics.Sample{{Name: "/gc/heap/live:bytes"}, {Name: "/gc/scan/total:bytes"}, {Name: "/gc/cycles/total:gc-cycles"}, {Name: "/gc/heap/allocs:bytes"}}
+	garbage, allocated, sampled := uint64(0), uint64(0), time.Now()
 	for set, cycles := 100, uint64(0); ; {
 		next := nextCollection()
 		metrics.Read(samples)
-		if p := percent(samples[0].Value.Uint64(), samples[1].Value.Uint64()); 5*max(p-set, set-p) > set { // each change briefly stops the world
+		total, now := samples[3].Value.Uint64(), time.Now()
+		garbage = allowance(garbage, total-allocated, now.Sub(sampled))
+		allocated, sampled = total, now
+		// Allowing as much garbage as a collection has to scan bounds the cost per allocated byte.
+		if p := percent(samples[0].Value.Uint64(), max(garbage, samples[1].Value.Uint64())); 5*max(p-set, set-p) > set { // each change briefly stops the world
 			debug.SetGCPercent(p)
 			set = p
 		}
@@ -65,8 +75,14 @@ func nextCollection() <-chan struct{} {
 	return done
 }
 
-// percent returns the GOGC value that allows as much garbage as a collection has to scan, which
-// bounds the cost per allocated byte.
-func percent(live, scanned uint64) int {
-	return int(min(max(100*max(minGarbage, scanned)/max(live, 1), minPercent), maxPercent))
+// allowance estimates the bytes that were allocated in the last garbageTime, from the previous estimate
+// and the allocations since then.
+func allowance(previous, allocated uint64, elapsed time.Duration) uint64 {
+	recent := float64(previous+allocated) * float64(garbageTime) / float64(garbageTime+elapsed)
+	return min(max(uint64(recent), quietGarbage), busyGarbage)
+}
+
+// percent returns the GOGC value that allows the given amount of garbage.
+func percent(live, garbage uint64) int {
+	return int(min(max(100*garbage/max(live, 1), minPercent), maxPercent))
 }

@@ -5,6 +5,7 @@ import (
 	"runtime"
 	"runtime/metrics"
 	"testing"
+	"time"
 
 	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
@@ -50,4 +51,22 @@ func TestNextCollection(t *testing.T) {
 	next := nextCollection()
 	runtime.GC()
 	<-next
+}
+
+func TestAllowanceFollowsAllocationRate(t *testing.T) {
+	for _, x := range []struct {
+		name                string
+		previous, allocated uint64
+		elapsed             time.Duration
+		want                uint64
+	}{
+		{"a burst", quietGarbage, 25 << 20, period, busyGarbage},
+		{"a steady rate", 10 << 20, 5 << 20, time.Second, 10 << 20},
+		{"an idle minute", busyGarbage, busyGarbage, time.Minute, quietGarbage},
+		{"no elapsed time", busyGarbage, 0, 0, busyGarbage},
+	} {
+		if got := allowance(x.previous, x.allocated, x.elapsed); got != x.want {
+			t.Errorf("after %s, the allowance is %d, want %d", x.name, got, x.want)
+		}
+	}
 }
