@@ -7,6 +7,8 @@ import (
 	"encoding/hex"
 	"encoding/json"
 	"errors"
+	"hash"
+	"hash/crc32"
 	"io/fs"
 	"os"
 	"path/filepath"
@@ -138,6 +140,17 @@ func countVoters(row []byte) int {
 // the same digest load into the same state.
 func (d *Database) Digest() (digest string, revision int64, err error) {
 	h := sha256.New()
+	revision, err = d.hash(h)
+	return hex.EncodeToString(h.Sum(nil)), revision, err
+}
+
+// Check reads the same bytes and returns the same revision and errors as Digest, but is much faster.
+func (d *Database) Check() (revision int64, err error) {
+	return d.hash(crc32.NewIEEE()) // unlike io.Discard, a checksum accesses the mapped pages
+}
+
+// hash writes everything that Load reads to h, and returns the newest revision.
+func (d *Database) hash(h hash.Hash) (revision int64, err error) {
 	h.Write([]byte("holdfast import 1")) // change this if Load starts to produce a different state from the same rows
 	err = d.view(func(tx *bolt.Tx) error {
 		revision = compactRevision(tx)
@@ -160,5 +173,5 @@ func (d *Database) Digest() (digest string, revision int64, err error) {
 		}
 		return nil
 	})
-	return hex.EncodeToString(h.Sum(nil)), max(revision, 1), err
+	return max(revision, 1), err
 }

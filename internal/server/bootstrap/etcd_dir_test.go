@@ -338,3 +338,13 @@ func TestForcedImportIsRefusedWhileUnverifiablePeerRuns(t *testing.T) {
 		t.Errorf("the peer is lost, but the import failed: %v", err)
 	}
 }
+
+// Members of different releases must create the same state, so only a sole member may skip levels.
+func TestImportedLevel(t *testing.T) {
+	for members, want := range map[int]uint32{1: state.LargeValueLevel, 2: state.StaticLevel, 3: state.StaticLevel} {
+		own := offer(1, 3, func(o *peerapi.Offer) { o.Members = o.Members[:members] }).Offer
+		if got := Imported(&peerapi.Origin{Seed: *own}, own).Level; got != want {
+			t.Errorf("%d members start at level %d, want %d", members, got, want)
+		}
+	}
+}

@@ -194,6 +194,11 @@ func Imported(origin *peerapi.Origin, own *peerapi.Offer) *Member {
 	f := &Member{Info: Info{Cluster: origin.Cluster, Member: own.Member}, Members: origin.Seed.Members, Level: state.StaticLevel}
 	if ids := voters(f.Members); own.Digest == origin.Seed.Digest && slices.Contains(ids, own.Member) {
 		f.Voters = ids
+		// No other member has to create the same state, and the level is about to be raised anyway.
+		// Large values can therefore go straight to blob files.
+		if len(f.Members) == 1 {
+			f.Level = state.LargeValueLevel
+		}
 	}
 	return f
 }

@@ -204,11 +204,7 @@ func (e *EtcdDir) importFiles(ctx context.Context, f *bootstrap.Findings) (err e
 	if f.Member != nil {
 		offer.Former = f.Member.Cluster
 	}
-	if offer.Digest, offer.Revision, err = db.Digest(); err != nil {
-		return err
-	}
-	e.Env.Log.Info("found etcd's data", "path", f.Files.Path, "restored-snapshot", m.Restored, "applied-index", m.Applied, "revision", offer.Revision, "members", len(m.Members))
-	if err := e.creator.Fit(ctx, &offer); err != nil {
+	if err := e.complete(ctx, &offer, db, f.Files.Path); err != nil {
 		return err
 	}
 	record := bootstrap.EtcdRecord{Importing: f.Files.Fingerprint, LogDir: m.LogDir}
@@ -259,6 +255,24 @@ func (e *EtcdDir) importFiles(ctx context.Context, f *bootstrap.Findings) (err e
 	e.Env.Log.Warn(need.What, "hint", need.Remedy)
 	record.Importing = ""
 	return e.keep(record)
+}
+
+// complete reads the whole database, adds its revision and digest to the offer, and fits the offer to
+// the flags. A snapshot that is restored for one member needs no digest, because no peer compares it.
+func (e *EtcdDir) complete(ctx context.Context, o *peerapi.Offer, db *etcdimport.Database, path string) (err error) {
+	if o.Restored && len(o.Members) == 1 {
+		o.Revision, err = db.Check()
+	} else {
+		o.Digest, o.Revision, err = db.Digest()
+	}
+	if err != nil {
+		return err
+	}
+	e.Env.Log.Info("found etcd's data", "path", path, "restored-snapshot", o.Restored, "applied-index", o.Applied, "revision", o.Revision, "members", len(o.Members))
+	if err = e.creator.Fit(ctx, o); err == nil && o.Digest == "" && !o.Alone { // the flags list more members
+		o.Digest, _, err = db.Digest()
+	}
+	return err
 }
 
 // announce tells the other members about a restored cluster until stop is called. Once the member

@@ -33,7 +33,7 @@ type Loader struct {
 }
 
 const (
-	loadBytes = 8 << 20 // a batch is flushed when it reaches this size
+	loadBytes = 2 << 20 // a batch is flushed at this size, at which its memory can still be reused
 	loadRows  = 20_000  // a batch is also flushed when it holds this many versions
 )
 
