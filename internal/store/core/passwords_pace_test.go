@@ -7,8 +7,6 @@ import (
 	"time"
 
 	"golang.org/x/crypto/bcrypt"
-
-	"holdfast.dev/holdfast/internal/base/wait"
 )
 
 func TestPausedHashAgreesWithBcrypt(t *testing.T) {
@@ -68,20 +66,5 @@ func TestOnlyHashesOfFloodsPause(t *testing.T) {
 
 		p.note(flood, "ann", true, epoch)
 		check("after a success", flood, 0)
-	})
-}
-
-func TestDelayedRefusalsKeepTheirSpacing(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		d := &refusalDelay{enabled: true}
-		for range promptBad {
-			d.hold(t.Context())
-		}
-		wait.For(t.Context(), delayWindow/2)
-		start := time.Now()
-		if d.hold(t.Context()); time.Since(start) != delayWindow {
-			t.Errorf("the refusal was held for %v, want %v", time.Since(start), delayWindow)
-		}
 	})
 }

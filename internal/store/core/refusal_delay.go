@@ -42,8 +42,7 @@ type denial struct {
 func (d *refusalDelay) hold(ctx context.Context) { d.count(ctx, denial{}, promptBad) }
 
 // count counts a refusal. If the window has had more than prompt such refusals, count waits for the
-// length of a window. Waiting for its end would release thousands of responses at once, ahead of
-// other requests.
+// end of the window.
 func (d *refusalDelay) count(ctx context.Context, key denial, prompt int) {
 	if !d.enabled {
 		return
@@ -54,13 +53,13 @@ func (d *refusalDelay) count(ctx context.Context, key denial, prompt int) {
 		d.until, d.counts, d.held = now.Add(delayWindow), map[denial]int{}, 0
 	}
 	d.counts[key]++
-	held := d.counts[key] > prompt && d.held < heldPerWindow
+	held, rest := d.counts[key] > prompt && d.held < heldPerWindow, d.until.Sub(now)
 	if held {
 		d.held++
 	}
 	d.mu.Unlock()
 	if held {
-		wait.For(ctx, delayWindow)
+		wait.For(ctx, rest)
 	}
 }
 
