@@ -3,7 +3,9 @@ package e2e
 import (
 	"context"
 	"fmt"
+	"os"
 	"slices"
+	"strconv"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -21,6 +23,9 @@ func TestScorecardLeasesNeverExpireEarly(t *testing.T) {
 		t.Skip("`make test-scorecard-load` runs it")
 	}
 	leases, grantRate := record.Pick(2000, 1_000_000), record.Pick(2000, 5000) // expected at least, a second
+	if n, err := strconv.Atoi(os.Getenv("HOLDFAST_LEASES")); err == nil {
+		leases = n
+	}
 	c := withClients(t, clustertest.Start(t, clustertest.Etcd, 3, clustertest.Flags("--quota-backend-bytes", "8589934592")))
 	ctx, cancel := context.WithTimeout(context.Background(), time.Hour)
 	defer cancel()
