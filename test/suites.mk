@@ -252,7 +252,7 @@ test-lab: ## Inject random faults into real members (10 minutes, as root)
 test-lab-mixed: ## Run test-lab on a cluster that is mixed with the last release
 	cd test && $(GO) run ./lab -server mixed $(LAB)
 
-# Each of the CYCLES (default 1) takes about a minute.
+# Each of the CYCLES (default 1) takes about 80 s.
 test-lab-elections: ## Compare the elections under link faults with those of the last release
 	cd test && $(GO) run ./lab -elections $(or $(CYCLES),1) -seed 1 $(LAB)
 

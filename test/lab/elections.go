@@ -20,10 +20,10 @@ type linkFault struct {
 
 func linkFaults() []linkFault {
 	return []linkFault{
-		{"cut-briefly", 3 * time.Second, ""},
+		{"cut-briefly", 2 * time.Second, ""},
 		{"reset-follower", 3 * time.Second, ""},
-		{"reset-all", 3 * time.Second, ""},
-		{"reset-flapping", 4 * time.Second, ""},
+		{"reset-all", 2 * time.Second, ""},
+		{"reset-flapping", 3 * time.Second, ""},
 		{"reset-leader", 200 * time.Millisecond, "followers cannot distinguish it from a crash"},
 		{"cut-flapping", 4 * time.Second, "random election timeouts decide"},
 	}

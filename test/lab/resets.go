@@ -87,9 +87,10 @@ func (i *incident) cutBriefly(ctx context.Context) error {
 	i.note("%s", leader.Name)
 	return i.flaps(ctx, func(_ int, d time.Duration) error {
 		err := i.c.net.cut(i.alone(leader)...)
-		wait(ctx, d)
+		wait(ctx, d/4)
 		err = errors.Join(err, i.c.net.cut())
-		wait(ctx, d) // TCP's retransmission timer has backed off by about as much
+		// If the next cut also hit TCP's retransmission, the silence would exceed the timeout.
+		wait(ctx, 700*time.Millisecond)
 		return err
 	})
 }

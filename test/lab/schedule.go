@@ -53,7 +53,7 @@ func traits() []trait {
 		{"cut-bridge", "two groups that share one member", 2 * s, 12 * s, 4, 3, false},
 		{"cut-one-way", "one member is heard by the others and does not hear them, or the other way round", 2 * s, 12 * s, 4, 3, false},
 		{"cut-flapping", "a cut that comes and goes every 0.1 to 2 s", 4 * s, 12 * s, 3, 3, false},
-		{"cut-briefly", "the leader is repeatedly isolated for 50 to 400 ms", 2 * s, 6 * s, 2, 3, false},
+		{"cut-briefly", "the leader is repeatedly isolated for a fraction of the election timeout", 2 * s, 6 * s, 2, 3, false},
 		{"cut-answers", "clients' requests reach a member, its answers do not reach them", 1 * s, 5 * s, 3, 1, false},
 		{"reset-follower", "connections between the leader and one follower are reset and refused", 200 * ms, 6 * s, 2, 3, false},
 		{"reset-flapping", "the same for 50 to 400 ms, for one follower after the other", 2 * s, 6 * s, 2, 3, false},

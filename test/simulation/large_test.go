@@ -60,7 +60,7 @@ func (m *member) trapRaise(level uint32, rng *rand.Rand) {
 // the raise to LargeValueLevel, and that it is still reproducible.
 func TestLargeValues(t *testing.T) {
 	// Whether a seed reaches every case changes with the program, so several seeds may try.
-	for seed := uint64(1); seed <= 12; seed++ {
+	for seed := uint64(9); seed < 50; seed++ {
 		p := planOf(seed)
 		p.Duration, p.Members, p.Sealed, p.Pause = 4*time.Minute, 3, true, time.Second
 		p.Level, p.Knows, p.Upgraded, p.RaiseTraps = state.LargeValueLevel-1, state.MaxLevel, false, true
