@@ -1,6 +1,8 @@
 package replica
 
 import (
+	"time"
+
 	"go.etcd.io/raft/v3"
 	pb "go.etcd.io/raft/v3/raftpb"
 )
@@ -10,9 +12,10 @@ import (
 // them. Instead, they defer to the best candidate. They do so only by ignoring and repeating
 // pre-vote messages, which cannot affect safety. See docs/decisions/0250-early-elections.md.
 type earlyElection struct {
-	term  uint64    // term of the leader that appeared to be gone
-	until int       // tick at which the usual rules resume, in case the best candidate cannot win
-	best  candidate // among this member and those that have requested its pre-vote
+	leader, term uint64    // the leader that appeared to be gone
+	withdrawn    bool      // that leader has accepted a connection since
+	until        int       // tick at which the usual rules resume, in case the best candidate cannot win
+	best         candidate // among this member and those that have requested its pre-vote
 }
 
 type candidate struct {
@@ -34,12 +37,21 @@ func (m *Member) Refused(id uint64) {
 		return
 	}
 	m.early = earlyElection{
-		term: m.term, until: m.ticks + max(m.cfg.ElectionTicks/2, 1),
+		leader: id, term: m.term, until: m.ticks + max(m.cfg.ElectionTicks/2, 1),
 		best: candidate{m.cfg.ID, position{m.last, m.lastTerm}},
 	}
 	m.Campaign()
 	m.electSoon() // takes effect if this member cannot campaign yet
 	m.drainReady()
+}
+
+// Connected reports a new connection to a member, which withdraws the evidence against it. This
+// member then supports no candidate while it waits for the next heartbeat. Otherwise a fault that
+// moves from one follower to another could depose a leader that always had a majority.
+func (m *Member) Connected(id uint64) {
+	if e := &m.early; id == e.leader && !e.withdrawn {
+		e.withdrawn, e.until = true, m.ticks+max(m.cfg.ElectionTicks/2, 1)
+	}
 }
 
 // electSoon forgets a leader that is not expected to send more heartbeats, and shortens the
@@ -52,7 +64,7 @@ func (m *Member) electSoon() {
 }
 
 // defersToBest reports whether msg must be ignored, because it would help a candidate other than
-// the best one in an early election.
+// the best one in an early election, or because the evidence was withdrawn.
 func (m *Member) defersToBest(msg *pb.Message) bool {
 	e := &m.early
 	if m.ticks >= e.until || msg.GetTerm() != e.term+1 {
@@ -63,8 +75,11 @@ func (m *Member) defersToBest(msg *pb.Message) bool {
 	}
 	switch msg.GetType() {
 	case pb.MsgPreVoteResp:
-		return !msg.GetReject() && e.best.id != m.cfg.ID
+		return !msg.GetReject() && (e.withdrawn || e.best.id != m.cfg.ID)
 	case pb.MsgPreVote:
+		if e.withdrawn {
+			return true
+		}
 		if c := (candidate{msg.GetFrom(), position{msg.GetIndex(), msg.GetLogTerm()}}); !e.best.beats(c) {
 			e.best = c
 			return false
@@ -83,4 +98,10 @@ func (r *Replica) refused(id uint64) {
 	if !r.repair.paused && r.o.EarlyElections != nil && r.o.EarlyElections() {
 		r.member.Refused(id)
 	}
+}
+
+// lostLeaderRecently reports whether this member has had no leader for less than an election timeout.
+func (r *Replica) lostLeaderRecently() bool {
+	s := r.Status()
+	return s.Leader == 0 && r.o.Clock.Now().Sub(s.NoLeaderSince) < r.o.Tick*time.Duration(r.o.ElectionTicks)
 }

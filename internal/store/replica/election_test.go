@@ -106,6 +106,19 @@ func TestMinorityCannotDeposeLeader(t *testing.T) {
 	}
 }
 
+func TestWithdrawnEvidenceSupportsNoCandidate(t *testing.T) {
+	t.Parallel()
+	for seed := range uint64(10) {
+		s := newLedSim(t, 3, seed)
+		for _, x := range s.members[1:] {
+			s.settle(func() { x.m.Refused(1) })
+			if x.m.Connected(1); x.m.term != 2 {
+				t.Fatalf("seed %d: member %d is in term %d, want 2", seed, x.id, x.m.term)
+			}
+		}
+	}
+}
+
 func TestElectionSurvivesLossOfBestCandidate(t *testing.T) {
 	t.Parallel()
 	for seed := range uint64(50) {

@@ -287,7 +287,7 @@ func Connect(dialer, acceptor *Stepper) (at, to *Wire, err error) {
 	if previous != nil {
 		previous.cancel()
 	}
-	from.r.box.wake()
+	from.connected(id)
 	to = &Wire{link: acceptor.r.peers.newLink(acceptor.r.peers.ctx, far, from.self, dialerPrincipal, dials.run)}
 	to.link.alive = dialer.alive
 	acceptor.r.peers.registerInbound(to.link)

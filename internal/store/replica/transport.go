@@ -191,7 +191,7 @@ func (t *transport) maintainLink(ctx context.Context, p *peer) {
 			t.mu.Lock()
 			p.link = l
 			t.mu.Unlock()
-			t.r.box.wake() // proposals may be waiting for this link
+			t.connected(p.id)
 			err = t.runOutbound(ctx, p, l)
 			t.mu.Lock()
 			p.link = nil
@@ -207,6 +207,9 @@ func (t *transport) maintainLink(ctx context.Context, p *peer) {
 			}
 		} else if errors.Is(err, syscall.ECONNREFUSED) {
 			t.refused(p.id)
+			if backoff.First == quickBackoff && t.r.lostLeaderRecently() {
+				failures = min(failures, 2) // false evidence must be withdrawn promptly
+			}
 		}
 		if ctx.Err() != nil {
 			return
@@ -323,6 +326,11 @@ func (t *transport) send(m *pb.Message) {
 
 func (t *transport) unreachable(id uint64) {
 	t.r.box.put(event{do: func() { t.r.member.Unreachable(id) }})
+}
+
+// connected reports a new outbound link to the loop. Proposals may be waiting for it.
+func (t *transport) connected(id uint64) {
+	t.r.box.put(event{do: func() { t.r.member.Connected(id) }})
 }
 
 // refused reports a refused connection to the loop, unless an inbound link shows that the peer is
