@@ -67,7 +67,7 @@ type proposals struct {
 
 	pool    sync.Pool
 	buffers buffers.Pool // for encoded batches
-	calls   []state.Call // scratch buffer for Next
+	calls   []state.Call // the batch between take and encode; used only by Next
 }
 
 type slot struct {
@@ -171,7 +171,7 @@ func (b *base) Next(maxBytes int) (data []byte, ok bool) {
 		if len(waiters) == 0 {
 			return nil, false
 		}
-		data, err := b.proposals.encode(seq, waiters)
+		data, err := b.proposals.encode(seq)
 		if err == nil {
 			return data, true
 		}
@@ -196,6 +196,7 @@ func (p *proposals) take(maxBytes int64, now time.Time, leads func(term uint64) 
 	var batch, deposed []*waiter
 	var size int64
 	var cost [2]int64
+	p.calls = p.calls[:0]
 	for w, lane := p.admitLocked(); w != nil; w, lane = p.admitLocked() {
 		if w.state.Load() == abandoned || w.term != 0 && !leads(w.term) {
 			p.queue.remove(w)
@@ -214,7 +215,7 @@ func (p *proposals) take(maxBytes int64, now time.Time, leads func(term uint64) 
 		if batch == nil {
 			batch = make([]*waiter, 0, min(p.queue.length, 128))
 		}
-		batch = append(batch, w)
+		batch, p.calls = append(batch, w), append(p.calls, w.call)
 		if lane == mainLane {
 			p.queue.charge(w)
 		}
@@ -266,15 +267,12 @@ func (p *proposals) clearLocked(s *slot) []*waiter {
 	return waiters
 }
 
-func (p *proposals) encode(seq uint64, waiters []*waiter) ([]byte, error) {
-	calls := p.calls[:0]
-	for _, w := range waiters {
-		calls = append(calls, w.call)
-	}
+// encode encodes the batch that take has just returned. It must not read the waiters, which may
+// already have timed out and been reused.
+func (p *proposals) encode(seq uint64) ([]byte, error) {
 	// Member and Boot are immutable. Seq is guarded by the lock.
-	data, err := state.EncodeBatchInto(p.buffers.Get, state.Proposal{Member: p.name.Member, Boot: p.name.Boot, Seq: seq}, calls)
-	clear(calls)
-	p.calls = calls[:0]
+	data, err := state.EncodeBatchInto(p.buffers.Get, state.Proposal{Member: p.name.Member, Boot: p.name.Boot, Seq: seq}, p.calls)
+	clear(p.calls)
 	return data, err
 }
 

@@ -224,3 +224,18 @@ func TestOtherMembersDoNotDisplaceWindow(t *testing.T) {
 		t.Errorf("window = %d, want a quarter of the other member's 8 MiB", got)
 	}
 }
+
+func TestRequestMayTimeOutBeforeItsBatchIsEncoded(t *testing.T) {
+	q := newTestQueue(t)
+	call := state.Call{Who: start(t, nil).system, Request: &state.Put{Space: mvcc.SpaceEtcd, Key: []byte("late")}}
+	w, err := q.submit(1, call, q.now, time.Second, internalProposal{})
+	must(t, err)
+	seq := q.wantBatch("late")
+	q.wantExpired(time.Second, "late")
+	q.recycle(w)
+	data, err := q.encode(seq)
+	must(t, err)
+	if !strings.Contains(string(data), "late") {
+		t.Errorf("batch = %q, want it to contain the request", data)
+	}
+}
