@@ -239,3 +239,16 @@ func TestRequestMayTimeOutBeforeItsBatchIsEncoded(t *testing.T) {
 		t.Errorf("batch = %q, want it to contain the request", data)
 	}
 }
+
+func TestSlowFirstRoundDoesNotDisableWindow(t *testing.T) {
+	w := window{size: firstWindow}
+	w.endRound(5*time.Second, 1, 0)
+	w.endRound(time.Millisecond, 2, 0)
+	w.endRound(time.Second, 1000, 0)
+	if w.size >= firstWindow {
+		t.Errorf("window = %d after a slow round, want less than %d", w.size, firstWindow)
+	}
+	if w.endRound(time.Second, 5000, 0); w.probing == 0 {
+		t.Error("no probe has started after 5 s")
+	}
+}

@@ -73,6 +73,8 @@ func (w *window) endRound(latency time.Duration, logTime, perPeer int64) {
 		}
 		return
 	}
+	// A base that was measured during a stall or a catch-up would also postpone the next probe.
+	w.base = min(w.base, targetFactor*latency+targetSlack)
 	target := targetFactor*w.base + targetSlack
 	if limited || latency > target {
 		w.size = max(w.size*int64(2048*target/(target+latency))/1024, w.size/2)
