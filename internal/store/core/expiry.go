@@ -7,6 +7,7 @@ import (
 
 const (
 	expiryPage       = 1024                   // rows loaded per page after an election
+	maxExpiryPages   = 16                     // pages loaded per tick
 	expiryRetryDelay = 500 * time.Millisecond // delay after a rejected proposal
 )
 
@@ -88,11 +89,25 @@ func (c *expiryClock[K, V]) clearLocked() {
 	c.timers, c.schedule = map[K]*expiryTimer[K, V]{}, timeline[expiring[K, V]]{}
 }
 
-// load reads the next page of leases or sessions that were created before this member became the
+// load reads the next pages of leases or sessions that were created before this member became the
 // leader. The read function must return rows in ID order, and the page may begin with the ID passed
-// as after. The lock is held while read runs, so that no applied entry takes effect between reading
-// a row and starting its timer.
+// as after. The number of pages grows with each call, because the requests that waited for the
+// election go first.
 func (c *expiryClock[K, V]) load(read func(after K, limit int) ([]lifetime[K], error)) error {
+	c.mu.Lock()
+	pages := min(1+len(c.timers)/expiryPage, maxExpiryPages)
+	c.mu.Unlock()
+	for range pages {
+		if err := c.loadPage(read); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// loadPage holds the lock while read runs, so that no applied entry takes effect between reading a
+// row and starting its timer. Renewals and the applier can take the lock between pages.
+func (c *expiryClock[K, V]) loadPage(read func(after K, limit int) ([]lifetime[K], error)) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if !c.leads || c.loaded {

@@ -306,3 +306,19 @@ func TestCheckpointScanContinuesAtNextTick(t *testing.T) {
 		}
 	}
 }
+
+func TestExpiryClockLoadsMorePagesWithEachTick(t *testing.T) {
+	t.Parallel()
+	var c expiryClock[int, struct{}]
+	var table rows[int]
+	for i := range 48 * expiryPage {
+		table = append(table, whole(i+1, time.Second))
+	}
+	c.follow(true, 1, epoch)
+	for _, pages := range []int{1, 3, 7, 15, 31, 47, 48} {
+		must(t, c.load(table.page(false)))
+		if len(c.timers) != pages*expiryPage {
+			t.Fatalf("%d timers are loaded, want %d pages", len(c.timers), pages)
+		}
+	}
+}
