@@ -353,12 +353,14 @@ func (r *Replica) everyTick() {
 }
 
 // trim removes segments below the machine's durable index. If the log has grown to twice its
-// retention size because the machine has not flushed, trim asks the machine to flush.
+// retention size because the machine has not flushed, trim asks the machine to flush. A sole
+// member retains less than the machine buffers, so its log may grow to four times that size. Earlier
+// requests would flush nearly empty memtables.
 func (r *Replica) trim() {
 	limits := r.log.limits
 	durable, disk, cut := r.trimLog()
 	stale := limits.flushEntries > 0 && r.applied.Load() >= durable+limits.flushEntries
-	if (disk > 2*r.keepBytes() && cut == durable || stale) && !r.flushing { // flushing does not help if a hold prevents trimming
+	if (disk > min(2*limits.keep, 4*r.keepBytes()) && cut == durable || stale) && !r.flushing { // flushing does not help if a hold prevents trimming
 		r.flushing = true
 		r.peers.workers.Go(func() {
 			if err := r.o.Machine.Flush(); err != nil && !errors.Is(err, diskspace.ErrFull) { // the log keeps the entries
