@@ -290,6 +290,7 @@ func (w *StreamWriter) ReadFrame(ref FrameRef) ([]byte, error) {
 func (w *StreamWriter) Finish() {
 	w.release()
 	if w.err == nil {
+		w.buf = nil
 		w.err = fmt.Errorf("%s: %w", w.path, os.ErrClosed)
 	}
 }
