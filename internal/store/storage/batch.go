@@ -10,7 +10,8 @@ import (
 // more than once, the last change wins. Keys and values are copied. A Batch is not safe for
 // concurrent use.
 type Batch struct {
-	b *pebble.Batch
+	b          *pebble.Batch
+	freesBlobs bool // the batch deletes a value that may be in a blob file
 }
 
 // Set stores value under key.
@@ -34,6 +35,7 @@ func (b *Batch) Delete(key []byte) { copy(b.b.DeleteDeferred(len(key)).Key, key)
 // DeleteSized is like Delete for a key whose value has valueLen bytes. The size lets the engine
 // prefer the compactions that free the most space.
 func (b *Batch) DeleteSized(key []byte, valueLen int) {
+	b.freesBlobs = b.freesBlobs || valueLen > MaxInlineValue
 	copy(b.b.DeleteSizedDeferred(len(key), uint32(valueLen)).Key, key)
 }
 
@@ -56,7 +58,10 @@ func (b *Batch) Len() int { return int(b.b.Count()) }
 func (b *Batch) Bytes() int { return b.b.Len() }
 
 // Reset empties the batch and keeps its memory.
-func (b *Batch) Reset() { b.b.Reset() }
+func (b *Batch) Reset() {
+	b.b.Reset()
+	b.freesBlobs = false
+}
 
 // Close releases the batch.
 func (b *Batch) Close() error {

@@ -18,6 +18,12 @@ const MaxInlineValue = 2 << 10
 // files with the fewest live values.
 const blobGarbage = 0.25
 
+// overdueGarbage is the ratio of deleted to live values above which those rewrites are overdue.
+const overdueGarbage = 0.4
+
+// never is a limit of the value separation policy that is not reached.
+const never = 1 << 30
+
 // A compaction copies its values into new blob files if its tables refer to more than blobDepth
 // files. Otherwise every flush that contains a long-lived value would leave a file forever. During
 // Engine.Compact, the limit is compactBlobDepth.
@@ -29,6 +35,7 @@ const (
 // blobFiles controls Pebble's value separation.
 type blobFiles struct {
 	enabled    atomic.Bool
+	overdue    atomic.Bool   // the last result of Engine.rewritesOverdue
 	reclaiming atomic.Int32  // number of Compact calls in progress
 	merging    atomic.Int32  // number of those calls that have the space to copy all values
 	input      atomic.Uint64 // number of the file that is being rewritten; there is at most one
@@ -64,6 +71,11 @@ func (b *blobFiles) policy() pebble.ValueSeparationPolicy {
 	}
 	if b.reclaiming.Load() > 0 {
 		p.TargetGarbageRatio = 0
+	}
+	if b.overdue.Load() {
+		// All tables reach blobDepth at about the same time, and the old files keep the copied values
+		// until they are rewritten. Copying without a pause would store every value twice.
+		p.MaxBlobReferenceDepth = never
 	}
 	if b.merging.Load() > 0 {
 		p.MaxBlobReferenceDepth = compactBlobDepth
@@ -104,7 +116,10 @@ func (b *blobFiles) changed() {
 func (e *Engine) rewritesOverdue() bool {
 	m := e.db.Metrics().BlobFiles
 	garbage := m.ValueSize - min(m.ValueSize, m.ReferencedValueSize)
-	return garbage > 0 && e.blobs.reclaiming.Load() > 0 || garbage > max(m.ReferencedValueSize, uint64(stopMemTables*e.memTableBytes))
+	limit := max(uint64(overdueGarbage*float64(m.ReferencedValueSize)), uint64(stopMemTables*e.memTableBytes))
+	overdue := garbage > 0 && e.blobs.reclaiming.Load() > 0 || garbage > limit
+	e.blobs.overdue.Store(overdue)
+	return overdue
 }
 
 // awaitBlobRewrites returns when the blob files contain no deleted values.

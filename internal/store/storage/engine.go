@@ -64,10 +64,10 @@ const (
 	keptBatchBytes = 4 << 20 // a batch keeps this much memory when it is reset
 	maxOpenFiles   = 1000
 
-	// Flushed tables overlap, so compacting them rewrites the entire base level. Halving the number
-	// of sublevels and quartering the base level size would double the bytes written.
+	// Flushed tables overlap, so compacting them rewrites the entire base level. The base level is
+	// small because a deletion frees no space until it has left that level.
 	compactSublevels = 4
-	baseLevelBytes   = 256 << 20
+	baseLevelBytes   = 64 << 20
 
 	// Writes stall at this many unflushed memtables or uncompacted L0 sublevels.
 	stopMemTables = 4
@@ -291,7 +291,7 @@ func (e *Engine) listener() *pebble.EventListener {
 		FlushEnd: func(info pebble.FlushInfo) {
 			e.space.flushEnded()
 			stale()
-			e.scheduler.flushed()
+			e.scheduler.flushed(info)
 			e.cache.count(tableBytes(info.Output))
 			if info.Err == nil && e.onFlushed != nil {
 				e.onFlushed()
@@ -436,6 +436,7 @@ func (e *Engine) Apply(b *Batch) error {
 		return fmt.Errorf("storage: apply: %w", err)
 	}
 	e.applied.Add(int64(b.Bytes()))
+	e.scheduler.applied(b)
 	err := e.db.Apply(b.b, pebble.NoSync)
 	e.generation.Add(1)
 	e.pool.drain()

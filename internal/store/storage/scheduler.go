@@ -2,6 +2,7 @@ package storage
 
 import (
 	"context"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -22,6 +23,13 @@ const (
 	// 2.1 picks a rewrite only if no other compaction can start, so sustained writes starve rewrites.
 	// With spare slots, the running compactions soon exclude all other candidates.
 	overdueSlots = 8
+
+	// A burst of large values ends when no batch has been applied for burstGap, or no memtable has
+	// been flushed for burstFlushGap.
+	burstGap      = 100 * time.Millisecond
+	burstFlushGap = 3 * time.Second
+	// A flush belongs to a burst if its input is more than burstRatio times as large as its tables.
+	burstRatio = 100
 )
 
 // scheduler runs as many compactions as Pebble requests, and more while blob file rewrites are
@@ -40,6 +48,9 @@ type scheduler struct {
 	waiting atomic.Bool  // a compaction may be waiting for permission
 	grown   atomic.Bool  // corruption was found, and tables may have been added since the last check
 	pause   atomic.Int64 // no compaction starts before this time, in Unix nanoseconds
+
+	// These times are in Unix nanoseconds; see inBurst.
+	lastApply, lastBlobFlush, lastBlobDelete atomic.Int64
 
 	healthy     context.Context // canceled with the cause when a compaction finds corruption
 	markCorrupt context.CancelCauseFunc
@@ -73,8 +84,30 @@ func (s *scheduler) delay(d time.Duration) {
 	s.pause.Store(max(s.pause.Load(), time.Now().Add(d).UnixNano()))
 }
 
-// flushed records that a flush has added a table.
-func (s *scheduler) flushed() {
+// applied records that b has been applied.
+func (s *scheduler) applied(b *Batch) {
+	now := time.Now().UnixNano()
+	s.lastApply.Store(now)
+	if b.freesBlobs {
+		s.lastBlobDelete.Store(now)
+	}
+}
+
+// inBurst reports whether large values are arriving quickly, and none are being deleted. Each flush
+// then adds only a few rows to the tables, but compacting these rows rewrites the whole base level
+// and frees no space. Compactions therefore wait until they are behind or the burst has ended.
+func (s *scheduler) inBurst() bool {
+	now := time.Now().UnixNano()
+	within := func(t *atomic.Int64, d time.Duration) bool { return time.Duration(now-t.Load()).Abs() < d }
+	return within(&s.lastApply, burstGap) && within(&s.lastBlobFlush, burstFlushGap) && !within(&s.lastBlobDelete, burstFlushGap)
+}
+
+// flushed records that a flush has added tables.
+func (s *scheduler) flushed(info pebble.FlushInfo) {
+	hasBlobs := func(t pebble.TableInfo) bool { return len(t.GetBlobReferenceFiles()) > 0 }
+	if slices.ContainsFunc(info.Output, hasBlobs) && burstRatio*tableBytes(info.Output) < int64(info.InputBytes) {
+		s.lastBlobFlush.Store(time.Now().UnixNano())
+	}
 	if s.healthy.Err() != nil {
 		s.grown.Store(true)
 	}
@@ -124,7 +157,7 @@ func (s *scheduler) TrySchedule() (bool, pebble.CompactionGrantHandle) {
 }
 
 func (s *scheduler) freeLocked(slots int) bool {
-	if s.running > 0 && s.cramped() {
+	if s.running > 0 && s.cramped() || slots == 0 && s.inBurst() && !s.behind() {
 		return false
 	}
 	return s.open.Load() && time.Now().UnixNano() >= s.pause.Load() && max(slots, s.db.GetAllowedWithoutPermission()) > s.running
@@ -158,7 +191,7 @@ func (s *scheduler) grant() {
 		s.mu.Lock()
 		free, spare := s.freeLocked(0), s.freeLocked(overdueSlots)
 		s.mu.Unlock()
-		free = free || spare && s.overdue()
+		free = spare && s.overdue() || free // overdue also updates the policy for the next compaction
 		s.waiting.Store(!free)
 		if !free {
 			return

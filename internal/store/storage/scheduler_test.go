@@ -155,3 +155,38 @@ func put(t *testing.T, e *storage.Engine) {
 		t.Fatal(err)
 	}
 }
+
+func TestCompactionsWaitDuringBurstOfLargeValues(t *testing.T) {
+	for _, c := range []struct {
+		name           string
+		flushes        int
+		deletes, waits bool
+	}{
+		{name: "short burst", flushes: 8, waits: true},
+		{name: "long burst", flushes: 30},
+		{name: "deletions", flushes: 8, deletes: true},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			e, err := storage.Open(storage.Options{FS: vfs.NewMem(), Dir: "engine", MemTableBytes: 1 << 20})
+			check(t, err)
+			defer e.Close()
+			check(t, e.SeparateValues())
+			for range c.flushes {
+				b := e.NewBatch()
+				b.Set([]byte("a"), make([]byte, 230<<10))
+				if c.deletes {
+					b.DeleteSized([]byte("b"), storage.MaxInlineValue+1)
+				}
+				check(t, errors.Join(e.Apply(b), b.Close(), e.Flush()))
+				synctest.Wait()
+			}
+			if m := e.Metrics(); (m.Compactions == 0) != c.waits || m.L0Sublevels > 10 {
+				t.Errorf("%s: %d compactions and %d sublevels, want waiting = %t", c.name, m.Compactions, m.L0Sublevels, c.waits)
+			}
+			<-time.After(time.Second)
+			if n := e.Metrics().L0Sublevels; n >= 4 {
+				t.Errorf("%s: %d sublevels remain after the burst, want fewer than 4", c.name, n)
+			}
+		})
+	}
+}

@@ -364,7 +364,6 @@ func (e *Engine) admitLoaded(n int64) error {
 
 // separationPolicy returns the value separation policy for the next flush or compaction.
 func (e *Engine) separationPolicy() pebble.ValueSeparationPolicy {
-	const never = 1 << 30
 	p := e.blobs.policy()
 	if e.space.refused.Load().recent() {
 		p.MaxBlobReferenceDepth = never // compactions move references instead of copying values
