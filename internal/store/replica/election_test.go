@@ -188,3 +188,17 @@ func TestTransfereeIsKnownAfterQuorumCheck(t *testing.T) {
 		t.Errorf("the transferee is %d, want a member that answered the last heartbeat", to)
 	}
 }
+
+func TestTransfereeIsNotSilentVoterWithEqualLog(t *testing.T) {
+	t.Parallel()
+	x := newLonely(t)
+	x.elect()
+	x.Tick()
+	x.turn()
+	for _, from := range []uint64{3, 4} {
+		x.hear(&pb.Message{Type: pb.MsgHeartbeatResp.Enum(), From: &from, Term: new(uint64(2))})
+	}
+	if to := x.BestTransferee(); to != 3 && to != 4 {
+		t.Errorf("the transferee is %d, want a member that answered the last heartbeat", to)
+	}
+}

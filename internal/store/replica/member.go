@@ -282,14 +282,16 @@ func (m *Member) Transfer(to uint64) bool {
 // pendingBatches counts the batches that were proposed here and are not yet in this member's log.
 func (m *Member) pendingBatches() int { return m.props.fresh + len(m.props.forwarded) }
 
-// BestTransferee returns the voter whose log is most up to date, or 0.
+// BestTransferee returns the voter whose log is most up to date, or 0. Among equal logs, it prefers
+// the latest response, because the log of a failed voter stays up to date in an idle cluster.
 func (m *Member) BestTransferee() (best uint64) {
 	var match uint64
 	m.Progress(func(id uint64, p tracker.Progress) {
 		// Raft clears RecentActive at every quorum check, until the next response arrives.
 		c := m.contacts[id]
 		active := p.RecentActive || c.answered && m.ticks-c.tick <= 1
-		if id != m.cfg.ID && !p.IsLearner && active && p.State == tracker.StateReplicate && p.Match >= match {
+		better := p.Match > match || p.Match == match && c.tick >= m.contacts[best].tick
+		if id != m.cfg.ID && !p.IsLearner && active && p.State == tracker.StateReplicate && better {
 			best, match = id, p.Match
 		}
 	})
