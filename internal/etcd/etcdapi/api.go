@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/experimental"
 	"google.golang.org/grpc/health"
 	healthpb "google.golang.org/grpc/health/grpc_health_v1"
 	"google.golang.org/grpc/keepalive"
@@ -198,7 +197,6 @@ func (a *API) NewGRPCServer(extra ...grpc.ServerOption) *grpc.Server {
 		grpc.MaxConcurrentStreams(a.o.MaxConcurrentStreams),
 		grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{MinTime: a.o.KeepaliveMinTime}),
 		grpc.KeepaliveParams(keepalive.ServerParameters{Time: a.o.KeepaliveInterval, Timeout: a.o.KeepaliveTimeout}),
-		experimental.BufferPool(new(framePool)),
 		grpc.WriteBufferSize(limits.WriteBuffer),
 		grpc.NumStreamWorkers(limits.CallWorkers),
 		grpc.StaticStreamWindowSize(limits.StreamWindow),
