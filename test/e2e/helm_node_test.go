@@ -43,7 +43,7 @@ func newHelmNode(t *testing.T) helmNode {
 	n.must(`kubectl create namespace store
 		kubectl label namespace store pod-security.kubernetes.io/enforce=restricted
 		kubectl config set-context --current --namespace store
-		install -d -o 65532 ` + sharedVolume + `/backups
+		install -d -o 65532 ` + sharedVolume + `/backups ` + sharedVolume + `/backups/.holdfast-mounted
 		echo '{"apiVersion": "v1", "kind": "PersistentVolumeClaim", "metadata": {"name": "shared"},
 			"spec": {"accessModes": ["ReadWriteMany"], "resources": {"requests": {"storage": "1Gi"}}}}' | kubectl create -f -`)
 	return n

@@ -74,7 +74,7 @@ func CheckDestination(ctx context.Context, c config.Cluster, secret certs.JoinSe
 		_, err = key.Signer(secret)
 	}
 	if err == nil && !intent.Restores() && c.StartEmpty == "" && c.Backup.To != "" && !blobstore.IsURL(c.Backup.To) {
-		err = checkMounted(ctx, c, name)
+		err = checkMounted(ctx, c, name, kernelID())
 	}
 	return intent, err
 }

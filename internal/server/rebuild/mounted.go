@@ -24,26 +24,30 @@ const (
 
 var errMaybeUnmounted = fault.New(fault.Unavailable, "the backup directory has no backups, but may not be mounted")
 
+// kernelID returns a value that the containers of one machine share. If it is unavailable, all hosts
+// appear to be on one machine.
+func kernelID() string {
+	id, _ := os.ReadFile("/proc/sys/kernel/random/boot_id")
+	return strings.TrimSpace(string(id))
+}
+
 // checkMounted requires evidence that a directory without backups is the real destination. Each
-// host leaves a file there, and only the shared file system can hold the files of all hosts.
-func checkMounted(ctx context.Context, c config.Cluster, name string) error {
+// host leaves a file there, and only a shared file system can hold the files of several machines.
+//
+// Files from before a reboot look like those of another machine. However, a bootstrap needs every
+// host, and the last host to write sees that all hosts run on its kernel.
+func checkMounted(ctx context.Context, c config.Cluster, name, kernel string) error {
 	ctx, cancel := context.WithTimeoutCause(ctx, checkWait, blobstore.ErrNoAnswer)
 	defer cancel()
 	entries, err := c.Entries()
 	if err != nil {
 		return err
 	}
-	if !slices.ContainsFunc(entries, func(e config.ListedMember) bool { return e.Host != entries[0].Host }) {
-		mark := filepath.Join(c.Backup.To, mountedDir)
-		if _, err := blobstore.Stat(ctx, mark); err != nil {
-			return errMaybeUnmounted.WithHint("mount it. If it is mounted and this is the first installation, run: mkdir %s", shell.Quote(mark))
-		}
-		return nil
-	}
+	prefix := func(name string) string { return url.QueryEscape(name) + "@" }
 	var files []blobstore.Object
 	store, err := blobstore.At(filepath.Join(c.Backup.To, hostsDir), os.Getenv)
 	if err == nil {
-		err = store.Put(ctx, url.QueryEscape(name), strings.NewReader(""))
+		err = store.Put(ctx, prefix(name)+kernel, strings.NewReader(""))
 	}
 	if err == nil || errors.Is(err, blobstore.ErrExists) {
 		files, err = store.List(ctx)
@@ -51,10 +55,16 @@ func checkMounted(ctx context.Context, c config.Cluster, name string) error {
 	if err != nil {
 		return errMaybeUnmounted.WithHint("%s. Mount it, and let the member's user write to it", backupplan.Reason(err))
 	}
+	oneMachine := true
 	for _, e := range entries {
-		if !slices.ContainsFunc(files, func(f blobstore.Object) bool { return f.Name == url.QueryEscape(e.Name) }) {
+		if !slices.ContainsFunc(files, func(f blobstore.Object) bool { return strings.HasPrefix(f.Name, prefix(e.Name)) }) {
 			return errMaybeUnmounted.WithHint("%s has not written to it yet. If this persists, mount the same file system at %s on every member", e.Name, c.Backup.To)
 		}
+		oneMachine = oneMachine && slices.ContainsFunc(files, func(f blobstore.Object) bool { return f.Name == prefix(e.Name)+kernel })
+	}
+	mark := filepath.Join(c.Backup.To, mountedDir)
+	if _, err := blobstore.Stat(ctx, mark); oneMachine && err != nil {
+		return errMaybeUnmounted.WithHint("members on one machine cannot tell. Mount it. If it is mounted and this is the first installation, run: mkdir %s", shell.Quote(mark))
 	}
 	return nil
 }
