@@ -42,7 +42,8 @@ type report struct {
 	Member     uint64 `json:"member,omitempty,string"`
 	Generation string `json:"generation,omitempty"`
 	Leader     bool   `json:"leader,omitempty"` // it is a voter and knows a leader
-	Term       uint64 `json:"term,omitempty"`   // of its last log entry
+	Voters     int    `json:"voters,omitempty"`
+	Term       uint64 `json:"term,omitempty"` // of its last log entry
 	Index      uint64 `json:"index,omitempty"`
 
 	silence string // why there is no report; only Name is set beside it
@@ -149,6 +150,7 @@ func decideEmpty(self report, peers []report) step {
 		return why
 	}
 	d := membership.Decide(membership.Disk{Reserved: self.Stage != stageEmpty}, membership.Config{Expect: 1 + len(peers)}, answersOf(peers))
+	silent := namesOf(peers, func(p report) bool { return p.fact() == membership.Silent })
 	switch {
 	case d.Action == membership.Bootstrap:
 		return agree(self, peers)
@@ -160,11 +162,19 @@ func decideEmpty(self report, peers []report) step {
 				hint:   "make sure that only one host runs under each listed name. Then restart this member with an empty data directory",
 			}
 		}
+		// A host that was started without the list has a cluster of its own. A forming cluster is
+		// different, because all hosts have agreed to it.
+		if silent != "" && !slices.ContainsFunc(peers, func(p report) bool { return p.Stage == stageForming || p.Voters > (1+len(peers))/2 }) {
+			return step{
+				reason: fmt.Sprintf("the cluster of %s has no majority of the listed hosts, and another host may have the data; waiting for %s", d.Peer, silent),
+				hint:   hintStart + ". If a host is lost permanently, delete its entry",
+			}
+		}
 		return step{action: actJoin, peer: d.Peer}
 	case d.Reason == membership.Running:
 		return awaitQuorum(append([]report{self}, peers...))
 	case d.Reason == membership.Silent:
-		return step{reason: "waiting for " + namesOf(peers, func(p report) bool { return p.fact() == membership.Silent }), hint: hintStart}
+		return step{reason: "waiting for " + silent, hint: hintStart}
 	}
 	return step{
 		reason: "no cluster responds, and " + cmp.Or(d.Peer, self.Name) + " may only join a cluster, because it has set data aside or has a join token",

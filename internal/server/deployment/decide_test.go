@@ -44,6 +44,25 @@ func TestBootstrapNeedsEveryHost(t *testing.T) {
 	}
 }
 
+func TestSilentHostPreventsJoiningStrayCluster(t *testing.T) {
+	t.Parallel()
+	for _, test := range []struct {
+		b, c   stage
+		voters int
+		want   action
+	}{
+		{stageServing, "", 1, actWait},
+		{stageServing, stageEmpty, 1, actJoin},
+		{stageServing, "", 2, actJoin},
+		{stageForming, "", 1, actJoin},
+	} {
+		peers := []report{{Name: "b", Stage: test.b, Cluster: 1, Leader: true, Voters: test.voters}, {Name: "c", Stage: test.c}}
+		if got := decideEmpty(report{Name: "a", Stage: stageEmpty}, peers); got.action != test.want {
+			t.Errorf("%+v: got %+v", test, got)
+		}
+	}
+}
+
 func TestForceNeedsEveryCondition(t *testing.T) {
 	t.Parallel()
 	for name, change := range map[string]func(*view, *report){

@@ -106,6 +106,7 @@ func (m *model) view(h *modelHost) view {
 	}
 	v.voters, v.learners, v.stranded = slices.Collect(maps.Keys(h.known.voters)), len(h.known.learners), m.quorum(h.cluster, h.reaches) == nil
 	v.Cluster, v.Member, v.Leader = h.cluster.id, h.member, !v.stranded && h.cluster.voters[h.member] != ""
+	v.Voters = len(v.voters)
 	v.Generation = generation(v.Cluster, slices.AppendSeq(slices.Clone(v.voters), maps.Keys(h.known.learners)))
 	return v
 }

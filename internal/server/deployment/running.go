@@ -136,7 +136,7 @@ func (h *Host) view(ctx context.Context, members []state.Member) view {
 		}
 	}
 	revoked, err := h.Authority.Joining.SecretRevoked(ctx, s.secret.ID())
-	v.Generation, v.revoked = generation(v.Cluster, ids), revoked || err != nil
+	v.Generation, v.Voters, v.revoked = generation(v.Cluster, ids), len(v.voters), revoked || err != nil
 	if h.Replica != nil {
 		raft := h.Replica.Status()
 		v.Leader, v.Term, v.Index = raft.Leader != 0 && slices.Contains(v.voters, v.Member), raft.LastTerm, raft.Last
