@@ -139,11 +139,15 @@ func printItems(w io.Writer, label string, items []item) {
 }
 
 func (o *options) printState(cmd *cobra.Command) error {
-	if cmd.Flags().Changed("wait") {
-		return cmdutil.UsageError(errors.New("--wait requires --file"))
+	if err := await(cmd.Context(), &o.target, &file{}, o.wait, cmd.ErrOrStderr()); err != nil {
+		return err
 	}
 	s, err := readState(cmd.Context(), &o.target)
 	if err != nil {
+		return err
+	}
+	// An earlier file would restore what an admin withdraws through a member that keeps no record.
+	if err := s.checkLevel("exports"); err != nil {
 		return err
 	}
 	f := s.export()

@@ -21,6 +21,14 @@ import (
 // neededLevel ensures that every member records what an admin withdraws by hand.
 const neededLevel = storestate.AgentLevel
 
+// checkLevel refuses the named operations below neededLevel.
+func (s *state) checkLevel(operations string) error {
+	if s.level >= neededLevel {
+		return nil
+	}
+	return fmt.Errorf("%s need feature level %d, but the cluster has level %d; upgrade all members, and run `holdfast upgrade finish`", operations, neededLevel, s.level)
+}
+
 const (
 	defaultWait = 2 * time.Minute
 	// setupWait is how long a new or restored cluster gets to raise its feature level and to apply

@@ -94,8 +94,8 @@ func newPlan(f *file, s *state, warnings io.Writer) (*plan, error) {
 	if f.Backup != nil {
 		errs = append(errs, p.planBackup(*f.Backup))
 	}
-	if len(p.steps) > 0 && s.level < neededLevel {
-		errs = append(errs, fmt.Errorf("%s: changes need feature level %d, but the cluster has level %d; upgrade all members, and run `holdfast upgrade finish`", f.name, neededLevel, s.level))
+	if len(p.steps) > 0 {
+		errs = append(errs, s.checkLevel(f.name+": changes"))
 	}
 	return p, errors.Join(errs...)
 }
