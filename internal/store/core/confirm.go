@@ -2,9 +2,11 @@ package core
 
 import (
 	"context"
+	"slices"
 	"sync"
 	"time"
 
+	"holdfast.dev/holdfast/internal/store/catalog"
 	"holdfast.dev/holdfast/internal/store/state"
 )
 
@@ -77,6 +79,14 @@ func (c *consensus) outlastProofs(ctx context.Context) error {
 		}
 	}
 	return nil
+}
+
+// outlastSessionProofs calls outlastProofs if ops destroy a session.
+func (c *consensus) outlastSessionProofs(ctx context.Context, ops []catalog.Op) error {
+	if !slices.ContainsFunc(ops, func(op catalog.Op) bool { return op.Verb == catalog.SessionDestroy }) {
+		return nil
+	}
+	return c.outlastProofs(ctx)
 }
 
 // confirmRefusal calls check, which evaluates a request against this member's applied state. The

@@ -207,6 +207,23 @@ func TestRevocationOutlastsProofOfDeposedLeader(t *testing.T) {
 		return err
 	})
 	testkit.Until(t, "the session is destroyed", func() bool { return !m.lives(sid(1)) })
+	// A repeated revocation finds nothing, but must wait too. The clock of the member stands still.
+	for name, repeat := range map[string]func(context.Context) error{
+		"lease": func(ctx context.Context) error {
+			_, err := m.Leases.LeaseRevoke(ctx, m.anon, 1)
+			return err
+		},
+		"session": func(ctx context.Context) error {
+			_, err := m.Discover(ctx, m.anon, []catalog.Op{{Verb: catalog.SessionDestroy, Session: &catalog.Session{ID: sid(1)}}})
+			return err
+		},
+	} {
+		ctx, cancel := context.WithTimeout(m.ctx, 100*time.Millisecond)
+		if err := repeat(ctx); err == nil || errors.Is(err, mvcc.ErrLeaseNotFound) {
+			t.Errorf("the second revocation of the %s returned %v, want a timeout", name, err)
+		}
+		cancel()
+	}
 	testkit.Until(t, "both are answered", func() bool { m.pass(100 * time.Millisecond); return len(answered) == 2 })
 	must(t, errors.Join(lease(), session()))
 	if first := min(<-answered, <-answered); first < maxProofAge {

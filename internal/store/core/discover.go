@@ -46,12 +46,12 @@ func (c *Core) Discover(ctx context.Context, who policy.Principal, ops []catalog
 			return catalog.Outcome{}, err
 		}
 		if c.isVoid(who, ops) {
-			return voidOutcome(ops), nil
+			return voidOutcome(ops), c.outlastSessionProofs(ctx, ops)
 		}
 	}
 	out, err := call[*catalog.Outcome](c.base, ctx, who, r)
-	if err == nil && slices.ContainsFunc(ops, func(op catalog.Op) bool { return op.Verb == catalog.SessionDestroy }) {
-		err = c.outlastProofs(ctx)
+	if err == nil {
+		err = c.outlastSessionProofs(ctx, ops)
 	}
 	if err != nil && !errors.Is(err, state.ErrPermissionDenied) {
 		return catalog.Outcome{}, err

@@ -1,6 +1,7 @@
 package core
 
 import (
+	"cmp"
 	"context"
 	"encoding/binary"
 	"errors"
@@ -64,8 +65,8 @@ func (l *Leases) LeaseGrant(ctx context.Context, who policy.Principal, id, ttl i
 // already have a newer revision.
 func (l *Leases) LeaseRevoke(ctx context.Context, who policy.Principal, id int64) (revision int64, err error) {
 	res, err := call[*state.RevokeResult](l.base, ctx, who, &state.LeaseRevoke{IDs: []int64{id}})
-	if err == nil {
-		err = l.outlastProofs(ctx)
+	if err == nil || errors.Is(err, mvcc.ErrLeaseNotFound) { // a retry also reports that the lease is gone
+		err = cmp.Or(l.outlastProofs(ctx), err)
 	}
 	if err != nil {
 		return 0, err

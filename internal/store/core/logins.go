@@ -144,9 +144,7 @@ func (l *Logins) issueToken(ctx context.Context, user state.User, view *state.Au
 
 // sharesLogins reports whether logins are replicated to all members through the Raft log.
 func (l *Logins) sharesLogins() bool {
-	g := l.acquire()
-	defer g.release()
-	return g.machine.FeatureLevel() >= state.LoginLevel
+	return l.featureLevel() >= state.LoginLevel
 }
 
 // letters fills b with uniformly distributed random letters.
