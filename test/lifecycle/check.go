@@ -14,6 +14,7 @@ import (
 // clusterStatus is the output of `holdfast status`.
 type clusterStatus struct {
 	Cluster, Member string
+	Leader          string
 	Generation      string
 	FeatureLevel    int
 	Members         []struct {

@@ -49,8 +49,9 @@ func (w *world) join() {
 }
 
 // spare picks any member, and moves the writer and the operator away from it.
-func (w *world) spare() *host {
-	i := w.random.IntN(len(w.members))
+func (w *world) spare() *host { return w.spareAt(w.random.IntN(len(w.members))) }
+
+func (w *world) spareAt(i int) *host {
 	h := w.members[i]
 	w.members = slices.Delete(slices.Clone(w.members), i, i+1)
 	w.resumeWrites()
@@ -90,6 +91,19 @@ func (w *world) loseDisk() *host {
 	h.fileKEK = false
 	w.awaitWrites(1)
 	return h
+}
+
+// crashLeader kills the leader under writes, at the feature level of early elections.
+func (w *world) crashLeader() {
+	w.reachLevel(state.EarlyElectionLevel)
+	s := awaitJSON(&w.shell, statusLine(w.admin()), ".leader", func(s clusterStatus) bool { return s.Leader != "" })
+	h := w.spareAt(slices.IndexFunc(w.members, func(h *host) bool { return w.status(h).Member == s.Leader }))
+	w.awaitWrites(1)
+	w.crash(h)
+	w.awaitWrites(3)
+	w.members = append(w.members, h)
+	w.serve(h, "")
+	w.awaitMembers()
 }
 
 // force loses all members but one, which continues alone. With three or more members the survivor
