@@ -1,6 +1,7 @@
 package restore
 
 import (
+	"bytes"
 	"os"
 	"testing"
 	"time"
@@ -9,6 +10,7 @@ import (
 
 	"holdfast.dev/holdfast/internal/api/backuptypes"
 	"holdfast.dev/holdfast/internal/backup/backupfile"
+	"holdfast.dev/holdfast/internal/store/state"
 )
 
 func TestLaterFilesMayHaveRotatedSigner(t *testing.T) {
@@ -59,5 +61,25 @@ func TestFinalFullBackupCoversGap(t *testing.T) {
 	l := s.restores(Options{Revision: a.revision}, "a")
 	if u, want := l.Unreadable, b.time.Add(24*time.Hour); len(u) != 1 || !u[0].Covered || l.Known.Before(want) {
 		t.Errorf("known until %v, unreadable %+v; want %v or later, and one covered interval", l.Known, u, want)
+	}
+}
+
+// After a gap, no state machine recognizes the second copy of a batch.
+func TestResentLaterBatchIsIgnored(t *testing.T) {
+	t.Parallel()
+	f := newFormer(t)
+	f.mark()
+	f.put("backup/schedule", "first")
+	f.put("backup/schedule", "second")
+	e := memoryEngine(t)
+	_, err := state.ReadSnapshot(bytes.NewReader(f.moment), e)
+	check(t, err)
+	l := newLater(e, &Loaded{Info: backupfile.Info{Index: f.index}})
+	for i, entry := range []backupfile.Entry{f.log[0], f.log[1], f.log[0]} {
+		entry.Index = f.index + 2 + uint64(i)
+		check(t, l.addEntry(entry))
+	}
+	if rows := l.assumed.rows; len(rows) != 2 || string(rows[1].After) != "second" {
+		t.Errorf("assumed %+v, want each write once", rows)
 	}
 }

@@ -14,6 +14,7 @@ import (
 	"github.com/spf13/cobra"
 	"go.yaml.in/yaml/v3"
 
+	"holdfast.dev/holdfast/internal/api"
 	"holdfast.dev/holdfast/internal/base/userfile"
 	"holdfast.dev/holdfast/internal/base/wait"
 	"holdfast.dev/holdfast/internal/cli/cmdutil"
@@ -138,16 +139,22 @@ func printItems(w io.Writer, label string, items []item) {
 	}
 }
 
-func (o *options) printState(cmd *cobra.Command) error {
-	if err := await(cmd.Context(), &o.target, &file{}, o.wait, cmd.ErrOrStderr()); err != nil {
-		return err
+// exportableState waits like await and returns the state. It fails below neededLevel, because the
+// exported file would restore what an admin withdraws through a member that keeps no record.
+func exportableState(ctx context.Context, c api.Caller, limit time.Duration, log io.Writer) (*state, error) {
+	if err := await(ctx, c, &file{}, limit, log); err != nil {
+		return nil, err
 	}
-	s, err := readState(cmd.Context(), &o.target)
+	s, err := readState(ctx, c)
 	if err != nil {
-		return err
+		return nil, err
 	}
-	// An earlier file would restore what an admin withdraws through a member that keeps no record.
-	if err := s.checkLevel("exports"); err != nil {
+	return s, s.checkLevel("exports")
+}
+
+func (o *options) printState(cmd *cobra.Command) error {
+	s, err := exportableState(cmd.Context(), &o.target, o.wait, cmd.ErrOrStderr())
+	if err != nil {
 		return err
 	}
 	f := s.export()

@@ -233,3 +233,18 @@ func FuzzFile(f *testing.F) {
 		}
 	})
 }
+
+func TestExportNeedsTheFeatureLevel(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		_, err := exportableState(t.Context(), api.CallerFunc(func(_ context.Context, q api.Request) error {
+			if into, ok := q.Into.(*admintypes.UpgradeStatus); ok {
+				into.FeatureLevel = neededLevel - 1
+			}
+			return nil
+		}), defaultWait, io.Discard)
+		if err == nil || !strings.Contains(err.Error(), "exports need feature level") {
+			t.Errorf("got %v, want a refusal that names the feature level", err)
+		}
+	})
+}
