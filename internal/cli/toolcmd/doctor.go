@@ -30,7 +30,7 @@ Specify all related files in a single invocation.
 Exit codes: 0 All input was checked, and there are no findings. 1 There are
 findings. 2 The command line is invalid, or some input was not checked.
 
-docs/guides/doctor.md lists all findings.`,
+docs/reference/doctor.md lists all findings.`,
 		Example: `  holdfast doctor etcd                          # this host
   holdfast doctor etcd etcd.service etcd.conf   # these files
   holdfast doctor consul /etc/consul.d          # a directory

@@ -9,12 +9,12 @@ import (
 	"testing"
 )
 
-var rewrite = flag.Bool("rewrite", false, "write the table of findings into docs/guides/doctor.md instead of comparing it")
+var rewrite = flag.Bool("rewrite", false, "write the table of findings into docs/reference/doctor.md instead of comparing it")
 
 // TestPage: the page has the table of findings as the code has it.
 func TestPage(t *testing.T) {
 	t.Parallel()
-	page := filepath.Join("..", "..", "..", "docs", "guides", "doctor.md")
+	page := filepath.Join("..", "..", "..", "docs", "reference", "doctor.md")
 	data, err := os.ReadFile(page)
 	if err != nil {
 		t.Fatal(err)
@@ -30,7 +30,7 @@ func TestPage(t *testing.T) {
 			t.Fatal(err)
 		}
 	} else if string(data) != want {
-		t.Error("docs/guides/doctor.md does not have the table of the code; run: go test ./internal/clients/doctor -run TestPage -rewrite")
+		t.Error("docs/reference/doctor.md does not have the table of the code; run: go test ./internal/clients/doctor -run TestPage -rewrite")
 	}
 }
 

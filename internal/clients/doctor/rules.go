@@ -24,7 +24,7 @@ const (
 	holdfastAgentNote   = "`holdfast consul agent` refuses to start with this configuration on an address that other hosts can reach"
 )
 
-// rules returns the table of findings. A test keeps docs/guides/doctor.md in sync with it.
+// rules returns the table of findings. A test keeps docs/reference/doctor.md in sync with it.
 func rules() []rule {
 	return slices.Concat(etcdRules(), consulRules(), dockerRules(), kubernetesRules(), commonRules(), unevaluatedRules())
 }
