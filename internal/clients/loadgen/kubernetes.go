@@ -19,7 +19,7 @@ import (
 )
 
 // resourceProfile describes the objects of one Kubernetes resource. The sources of the figures are
-// listed in docs/cluster/load-testing.md.
+// listed in docs/reference/workloads.md.
 type resourceProfile struct {
 	objects  float64 // fraction of all objects
 	requests float64 // fraction of all requests
