@@ -272,7 +272,7 @@ groups:
         annotations:
           summary: "A member runs an older release that takes no backups while it is the leader"
           description: "Run `holdfast status` for the affected members and the recommended action."
-          runbook: docs/cluster/upgrades.md#upgrading-from-9c6d4d8
+          runbook: docs/cluster/upgrades.md#upgrade-without-downtime
       - alert: HoldfastBackupDestinationDiffers
         expr: max by (job) (holdfast_needs{reason="backup-destination-differs"}) > 0
         for: 10m
