@@ -290,10 +290,13 @@ test-scorecard-storage: build ## Run the storage scenarios of the scorecard (hou
 test-scorecard-load: build ## Run the load and recovery scenarios of the scorecard (over an hour)
 	cd test && SCORECARD=$(or $(SCORECARD),full) $(SUITE) -timeout 300m -run '^TestScorecard' ./e2e
 
-# Runs three members with a fault every 20 s. FOR sets the duration. Writes samples, profiles and
-# logs to bin/soak.
-test-soak: build ## Check for resource leaks under load and faults (2 hours)
-	cd test && HOLDFAST_SOAK=$(or $(FOR),2h) HOLDFAST_SOAK_OUT=$(CURDIR)/bin/soak $(SUITE) -timeout 0 -run '^TestSoak' ./e2e
+# Runs three members with backups, and a fault or a rotation every 20 s. FOR sets the duration. Writes
+# samples, profiles and logs to bin/soak. Requires root.
+test-soak: build ## Check the image for leaks and lost writes under load and faults (2 hours)
+	rm -rf bin/soak
+	cd tools/package && $(GO) run . build -arch $$($(GO) env GOARCH) -dist bin/soak/packages
+	cd test && HOLDFAST_IMAGE=$$(ls $(CURDIR)/bin/soak/packages/*.oci.tar) \
+		HOLDFAST_SOAK=$(or $(FOR),2h) HOLDFAST_SOAK_OUT=$(CURDIR)/bin/soak $(SUITE) -timeout 0 -run '^TestSoak' ./e2e
 
 # Runs two targets at a time and prints a table. FUZZ=pattern selects targets, and RESUME=1
 # continues an earlier run.

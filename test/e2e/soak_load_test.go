@@ -42,9 +42,10 @@ func newSoakLoads(s *soak) *soakLoads {
 	})
 	// Puts are large, so that the Raft log and the caches are full early although requests are few.
 	puts := &rollingWriter{s: s, name: "put", size: 16 << 10, burst: 24, write: l.put, list: l.listKeys, remove: l.removeKeys}
+	large := &rollingWriter{s: s, name: "large", size: 1 << 20, burst: 1, write: l.put, list: l.listKeys, remove: l.removeKeys}
 	txns := &rollingWriter{s: s, name: "txn", size: 200, burst: 30, write: l.txn, list: l.listKeys, remove: l.removeKeys}
 	pairs := &rollingWriter{s: s, name: "pair", size: 200, burst: 4, write: l.putPair, list: l.listPairs, remove: l.removePairs}
-	l.writers = []*rollingWriter{puts, txns, pairs}
+	l.writers = []*rollingWriter{puts, large, txns, pairs}
 	add := func(name string, pause time.Duration, step soakStep) {
 		l.tasks = append(l.tasks, &task{name: name, pause: pause, step: func(ctx context.Context, n int) error {
 			// Shorter than a pause can be: requests that their client has given up are a likely leak.
@@ -54,6 +55,7 @@ func newSoakLoads(s *soak) *soakLoads {
 		}})
 	}
 	add("puts", 3*time.Second, puts.step)
+	add("large puts", 8*time.Second, large.step)
 	add("transactions", 2*time.Second, txns.step)
 	add("reads", 2*time.Second, l.inBursts(300, l.read))
 	add("watches", 3*time.Second, l.inBursts(6, l.watch))

@@ -34,9 +34,10 @@ const (
 	soakPatience = 5 * time.Minute
 )
 
-// TestSoakLeaksNoResources covers scenario 30 of the scorecard: three members under a light, steady load of every kind meet a fault about every 20 s, for as long as HOLDFAST_SOAK says.
-// No acknowledged write may be lost, and memory, descriptors, goroutines and disk may not grow. Samples, profiles and the members' logs are
-// written to the directory HOLDFAST_SOAK_OUT as the run goes on.
+// TestSoakLeaksNoResources runs three members of the image HOLDFAST_IMAGE for the duration
+// HOLDFAST_SOAK, with a light load of every kind, backups, and a fault or a rotation about every 20 s.
+// No acknowledged write may be lost, and memory, descriptors, goroutines and disk usage may not grow.
+// Samples, profiles and logs are written to the directory HOLDFAST_SOAK_OUT.
 func TestSoakLeaksNoResources(t *testing.T) {
 	text := os.Getenv("HOLDFAST_SOAK")
 	if text == "" {
@@ -82,8 +83,12 @@ func TestSoakLeaksNoResources(t *testing.T) {
 		}
 	}
 	s.revive()
+	for s.rotated < len(s.rotations()) { // a short run has not reached every kind
+		s.rotateNext()
+	}
 	checked := loads.verify()
 	s.sameHashes()
+	restored := s.checkRestore()
 	t.Logf("%v with the faults %v: %d operations answered; %d acknowledged writes read back; %d trends judged; %.3f cores for members and clients",
 		took.Round(time.Second), faults, s.answered.Load(), checked, len(trends), cores)
 	verdict := "Resource usage did not grow."
@@ -95,7 +100,8 @@ func TestSoakLeaksNoResources(t *testing.T) {
 	if took < 7*24*time.Hour {
 		verdict += " A full week has not been tested."
 	}
-	record.Figure(t, "soak", "In %.0f minutes under light load, %s acknowledged writes were read back. %s", took.Minutes(), thousands(checked), verdict)
+	record.Figure(t, "soak", "In %.0f minutes with %d rotations, %s acknowledged writes were read back. A restore returned all %s remaining keys. %s",
+		took.Minutes(), s.rotated, thousands(checked), thousands(restored), verdict)
 }
 
 // soak is a cluster of `holdfast server` with one etcd client and one HTTP client for each member.
@@ -106,6 +112,10 @@ type soak struct {
 	tls   *tls.Config
 	etcd  []*clientv3.Client
 	web   []*http.Client
+
+	identity atomic.Pointer[tls.Certificate] // of all clients
+	code     string                          // the file with the current backup recovery code
+	rotated  int                             // the number of rotations
 
 	written  atomic.Int64 // bytes of acknowledged values
 	answered atomic.Int64 // operations of bursts
@@ -118,11 +128,18 @@ func newSoak(t *testing.T) *soak {
 		s.out = t.TempDir()
 	}
 	check(t, os.MkdirAll(s.out, 0o755))
-	// The only setting that is not a default. Without profiles, hours would show that something leaks, but not what.
-	conf := filepath.Join(t.TempDir(), "server.yaml")
-	check(t, os.WriteFile(conf, []byte("web: {pprof: true}\n"), 0o600))
-	s.testCluster = withClients(t, clustertest.Start(t, clustertest.Server, soakSize, clustertest.Flags("--config", conf), clustertest.Listen(clustertest.ConsulHTTP)))
+	s.testCluster = withClients(t, clustertest.New(t, clustertest.Server, soakSize, clustertest.Flags("--config", "server.yaml"), clustertest.Listen(clustertest.ConsulHTTP)))
+	// This is the only setting that is not a default. The profiles show what leaks.
+	check(t, os.WriteFile(s.Path("server.yaml"), []byte("web: {pprof: true}\n"), 0o600))
+	program := imageProgram(t, os.Getenv("HOLDFAST_IMAGE"), s.Dir)
+	for _, m := range s.Members {
+		m.Binary = program
+	}
+	s.Start()
+	s.scheduleBackups()
 	s.tls, _ = s.issue("admin", "soak")
+	s.identity.Store(&s.tls.Certificates[0])
+	s.tls.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return s.identity.Load(), nil }
 	// gRPC's own pauses between attempts would keep the load away from a member long after it is back.
 	soon := grpc.WithConnectParams(grpc.ConnectParams{Backoff: backoff.Config{BaseDelay: 250 * time.Millisecond, Multiplier: 2, MaxDelay: time.Second}, MinConnectTimeout: 20 * time.Second})
 	for i := range soakSize {
@@ -171,6 +188,7 @@ func (s *soak) breakUntil(ctx context.Context) map[string]int {
 		{"pause", anyone, s.pause},
 		{"move-leader", anyone, s.moveLeader},
 		{"defragment", anyone, s.defragment},
+		{"rotate", func() int { return survivor }, func(context.Context, int) error { s.rotateNext(); return nil }},
 	}
 	made := map[string]int{}
 	for {

@@ -90,11 +90,11 @@ var suites = []suite{
 	{name: "lifecycle-consul", target: "test-lifecycle MODE=consul", minutes: 20, short: "MINUTES=2", needs: "curl", summary: seedsSummary},
 	{name: "lifecycle-planted", minutes: 20, needs: "root curl"},
 	{name: "bootstrap", minutes: 12, short: "SEEDS=2"},
-	{name: "simulate", target: "test-simulate MINUTES=60", minutes: 62, short: "SEEDS=100", summary: simulatedSeeds},
+	{name: "simulate", target: "test-simulate FIRST=1000001 MINUTES=120", minutes: 122, short: "SEEDS=100", summary: simulatedSeeds},
 	{name: "simulate-flips", target: "test-simulate FLIPS=1 MINUTES=30", minutes: 32, short: "SEEDS=20", summary: simulatedSeeds},
 	{name: "simulate-planted", minutes: 10},
 	{name: "scorecard-storage", minutes: 180, short: "SCORECARD=short"},
-	{name: "soak", minutes: 122, short: "FOR=5m"},
+	{name: "soak", minutes: 125, short: "FOR=5m", needs: "root"},
 
 	{name: "lab", minutes: 12, short: "LAB='-for 5m -seed 41227'", needs: "root fuse ip", alone: true, summary: labSummary},
 	{name: "lab-mixed", minutes: 12, short: "LAB='-for 2m -seed 41227'", needs: "root fuse ip", alone: true, summary: labSummary},
