@@ -318,10 +318,9 @@ test-kubernetes-load: build ## Compare Holdfast and etcd under a large Kubernete
 test-scale: build ## Measure a million keys and the cost of service discovery
 	cd test && HOLDFAST_SCALE=1 $(SUITE) -timeout 60m -run '^TestScale' ./e2e
 
-# Draws docs/reference/growth.svg, and compacts as many versions under load. The default requires 10
-# GB of disk space. With KEYS, the chart is bin/growth.svg.
+# Also compacts as many versions under load. The default requires 10 GB of disk space.
 test-growth: build ## Measure resource usage up to KEYS keys (default 10 million)
-	cd test && HOLDFAST_GROWTH=$(or $(KEYS),10000000) HOLDFAST_CHART=$(CURDIR)/$(if $(KEYS),bin,docs/reference)/growth.svg $(SUITE) -timeout 120m -run '^TestGrowth' ./e2e
+	cd test && HOLDFAST_GROWTH=$(or $(KEYS),10000000) $(SUITE) -timeout 120m -run '^TestGrowth' ./e2e
 
 # Signs and stores CERTIFICATES certificates (default 8000), on one member and on three.
 # Prints the CPU time per certificate as a multiple of a bare CSR check and x509.CreateCertificate.

@@ -14,21 +14,22 @@ const pageFile = "../../docs/reference/benchmarks.md"
 
 // TestPage checks that the page and the chart show the stored samples.
 func TestPage(t *testing.T) {
-	page, err := os.ReadFile(pageFile)
-	if err != nil {
-		t.Fatal(err)
-	}
 	for _, name := range []string{"benchmarks.json", "benchmarks-long.json"} {
 		r, err := load(name)
 		if err != nil {
 			t.Fatal(err)
 		}
-		want, err := r.page(page)
-		if err != nil {
-			t.Fatal(err)
+		current := r.file() == name
+		for file, section := range r.sections(pageFile) {
+			want, err := r.page(file, section)
+			if err != nil {
+				t.Fatal(err)
+			}
+			have, err := os.ReadFile(file)
+			current = current && err == nil && bytes.Equal(have, want)
 		}
 		chart := r.chart()
-		if r.file() != name || !bytes.Equal(page, want) || chart != "" && chart != read(filepath.Join(filepath.Dir(pageFile), chartFile)) {
+		if !current || chart != "" && chart != read(filepath.Join(filepath.Dir(pageFile), chartFile)) {
 			t.Errorf("the page or its chart does not match %s; run in test/bench: go run . -from %[1]s -write %s", name, pageFile)
 		}
 		for _, s := range r.Samples {
@@ -59,14 +60,14 @@ func TestVerdicts(t *testing.T) {
 		{Workload: "leader-frozen", Server: etcdMTLS, Slowest: 7000},
 		{Workload: "leader-frozen", Server: holdfast, Pause: 1300, Slowest: 1400},
 	}}
-	section := r.section()
+	section := r.section() + r.targets()
 	for _, want := range []string{
-		"| 100 (90 to 110) | 55 | 0.55 | 0.30 | 0.55 | met |",
-		"| 1,000 | 801 | 0.81 |  | 0.80 | **missed** |",
+		"| 100 (90 to 110) | 55 | 0.55 | 0.30 |", "4 KiB, 64 clients: CPU µs | 0.55 | met |",
+		"| 1,000 | 801 | 0.81 |  |", "| 0.80 | **missed** |",
 		"| 0.90 | **requests failed** |",
-		"| 10 |  |  | 0.60 | not measured |",
-		"| 2.01 |  |  | 2 in every round | **missed** |",
-		"| 100 | 0 (0 to 1) |  | 0 in every round | **missed** |",
+		"| 10 |  |  |", "| 0.60 | not measured |",
+		"| 2.01 |  |  |", "| 2 in every round | **missed** |",
+		"| 100 | 0 (0 to 1) |  |", "| 0 in every round | **missed** |",
 		"| pause + 100 ms | met |",
 		"`put-4k` did not complete.", "`churn` has only 1 of the 3 rounds.", "1 times put: timeout",
 	} {

@@ -137,7 +137,7 @@ func (r *results) replace(later results, names []string) {
 	}
 }
 
-// publish saves the samples, and updates the page and the chart.
+// publish saves the samples, and updates the pages and the chart.
 func (b *bench) publish() (err error) {
 	r := b.results
 	if b.rows != "" {
@@ -152,16 +152,14 @@ func (b *bench) publish() (err error) {
 	if err := r.save(r.file()); err != nil {
 		return err
 	}
-	old, err := os.ReadFile(b.write)
-	if err != nil {
-		return err
-	}
-	page, err := r.page(old)
-	if err != nil {
-		return fmt.Errorf("%s: %w", b.write, err)
-	}
-	if err := os.WriteFile(b.write, page, 0o644); err != nil {
-		return err
+	for name, section := range r.sections(b.write) {
+		page, err := r.page(name, section)
+		if err != nil {
+			return err
+		}
+		if err := os.WriteFile(name, page, 0o644); err != nil {
+			return err
+		}
 	}
 	if chart := r.chart(); chart != "" {
 		return os.WriteFile(filepath.Join(filepath.Dir(b.write), chartFile), []byte(chart), 0o644)
@@ -169,13 +167,27 @@ func (b *bench) publish() (err error) {
 	return nil
 }
 
-// page returns the page with the generated section of these results replaced.
-func (r *results) page(old []byte) ([]byte, error) {
+// sections returns the generated section of each page, given the path of the benchmark page.
+func (r *results) sections(page string) map[string]string {
+	dir := filepath.Dir(page)
+	all := map[string]string{page: r.section(), filepath.Join(dir, "../development/performance.md"): r.targets()}
+	if !r.Long {
+		all[filepath.Join(dir, "../../README.md")] = r.highlights()
+	}
+	return all
+}
+
+// page returns the named page with its generated section replaced.
+func (r *results) page(name, section string) ([]byte, error) {
+	old, err := os.ReadFile(name)
+	if err != nil {
+		return nil, err
+	}
 	begin, end := "<!-- "+r.target()+": generated from here -->", "<!-- "+r.target()+": generated to here -->"
 	head, rest, found := bytes.Cut(old, []byte(begin))
 	_, tail, closed := bytes.Cut(rest, []byte(end))
 	if !found || !closed {
-		return nil, fmt.Errorf("the markers %q and %q are missing", begin, end)
+		return nil, fmt.Errorf("%s: the markers %q and %q are missing", name, begin, end)
 	}
-	return fmt.Appendf(nil, "%s%s\n\n%s\n%s%s", head, begin, r.section(), end, tail), nil
+	return fmt.Appendf(nil, "%s%s\n\n%s\n%s%s", head, begin, section, end, tail), nil
 }

@@ -178,17 +178,54 @@ func (r *results) table(w *strings.Builder, subject, rival string, loads []workl
 		}
 		return all
 	}
-	header(w, cells(subject, rival, "Holdfast", "Ratio", "Floor", "Target", "Result")...)
+	header(w, cells(subject, rival, "Holdfast", "Ratio", "Floor")...)
 	for _, load := range loads {
 		ours, theirs, lowest := r.samples(load.name, holdfast), r.samples(load.name, load.rival), r.samples(load.name, floor)
 		label := load.label
 		for _, row := range load.rows {
 			m := row.metric
 			line(w, cells(label+": "+row.label, theirs.spread(m), ours.spread(m), decimals(ratio(ours.median(m), theirs.median(m))),
-				decimals(ratio(lowest.median(m), theirs.median(m))), row.target.text, r.verdict(load, row))...)
+				decimals(ratio(lowest.median(m), theirs.median(m))))...)
 			label = "the same"
 		}
 	}
+}
+
+// targets returns the table of targets for docs/development/performance.md.
+func (r *results) targets() string {
+	var w strings.Builder
+	header(&w, "Workload", "Target", "Result")
+	for _, load := range r.workloads() {
+		for _, row := range load.rows {
+			if row.target.met != nil {
+				line(&w, load.label+": "+row.label, row.target.text, r.verdict(load, row))
+			}
+		}
+	}
+	return w.String()
+}
+
+// highlights returns the tables of the README.
+func (r *results) highlights() string {
+	var w strings.Builder
+	add := func(label, name string, m metric, unit string) {
+		loads := r.workloads()
+		rival := loads[slices.IndexFunc(loads, func(w workload) bool { return w.name == name })].rival
+		if ours, theirs := r.samples(name, holdfast), r.samples(name, rival); len(ours) > 0 && len(theirs) > 0 {
+			line(&w, label, digits(ours.median(m))+" "+unit, digits(theirs.median(m))+" "+unit)
+		}
+	}
+	header(&w, "Three members with mutual TLS", "Holdfast", "etcd")
+	add("Longest pause when the leader is killed", "leader-killed", longestPause, "ms")
+	add("Slowest put through a follower when the leader freezes", "leader-frozen", slowest, "ms")
+	add("p99 of a quiet client beside 2,000 writers", "neighbors-256", p99, "ms")
+	w.WriteString("\n")
+	header(&w, "One member", "Holdfast (mutual TLS, encrypted at rest)", "etcd (plaintext)")
+	add("CPU per put of 256 bytes", "put-256", cpuTime, "µs")
+	add("CPU per put of 512 KiB", "put-512k", cpuTime, "µs")
+	add("CPU per linearizable read of 256 bytes", "get", cpuTime, "µs")
+	add("Memory under a small Kubernetes API server", "apiserver", memory, "MiB")
+	return w.String()
 }
 
 // notes lists what went wrong or was measured again, because the figures would mislead without it.

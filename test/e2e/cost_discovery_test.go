@@ -14,6 +14,7 @@ import (
 
 	"holdfast.dev/holdfast/internal/testutil/clustertest"
 	"holdfast.dev/holdfast/internal/testutil/testkit"
+	"holdfast.dev/holdfast/test/scorecard/record"
 )
 
 // crowdedService is a member with 50 instances of the service web, each on a node of its own, with two checks.
@@ -124,8 +125,8 @@ func TestScaleReportsCostOfDiscovery(t *testing.T) {
 		name string
 		ask  func(int) error
 	}{
-		{"health", health},
-		{"health, with a change after every ten", func(i int) error {
+		{"HTTP health query", health},
+		{"HTTP health query, including one service update per ten queries", func(i int) error {
 			if i%10 == 0 {
 				if err := c.register(0, []string{"warning", "passing"}[i/10%2]); err != nil {
 					return err
@@ -133,13 +134,13 @@ func TestScaleReportsCostOfDiscovery(t *testing.T) {
 			}
 			return health(i)
 		}},
-		{"SRV, all 50", srv(8192, 50)},
-		{"SRV, what fits into 1,232 bytes", srv(1232, 10)},
+		{"DNS SRV query, all 50 records", srv(8192, 50)},
+		{"DNS SRV query, response limited to 1,232 bytes", srv(1232, 10)},
 	} {
 		const n = 10_000
 		before := spent(t, c.Members[0].Process)
 		inParallel(t, 8, n, load.ask)
-		t.Logf("%s: %d us an answer", load.name, (spent(t, c.Members[0].Process)-before).Microseconds()/n)
+		record.Row(t, "discovery", "%s | %d", load.name, (spent(t, c.Members[0].Process)-before).Microseconds()/n)
 	}
 }
 

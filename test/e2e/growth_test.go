@@ -43,7 +43,7 @@ func growthKeys(t *testing.T) int {
 	return most
 }
 
-// TestGrowthReportsCostByNumberOfKeys measures what should not grow with the number of keys, from 10,000 keys on. It prints a table, and draws HOLDFAST_CHART.
+// TestGrowthReportsCostByNumberOfKeys measures what should not grow with the number of keys, from 10,000 keys on.
 func TestGrowthReportsCostByNumberOfKeys(t *testing.T) {
 	var all []grown
 	for keys, most := growthHot, growthKeys(t); keys <= most; keys *= 10 {
@@ -51,14 +51,9 @@ func TestGrowthReportsCostByNumberOfKeys(t *testing.T) {
 			return
 		}
 	}
-	table := "| keys | start, ms | memory, MiB | disk, times the payload | read, µs | put, µs | read of few, µs | put on few, µs | page, µs |\n|" + strings.Repeat("---:|", 9)
 	for _, g := range all {
-		table += fmt.Sprintf("\n| %s | %d | %d | %.2f | %.0f | %.0f | %.0f | %.0f | %.0f |",
+		record.Row(t, "growth", "%s | %d | %d | %.2f | %.0f | %.0f | %.0f | %.0f | %.0f",
 			thousands(g.keys), g.start.Milliseconds(), g.memory>>20, g.disk, g.read, g.put, g.hotRead, g.hotPut, g.page)
-	}
-	t.Log("\n" + table)
-	if name := os.Getenv("HOLDFAST_CHART"); name != "" {
-		check(t, os.WriteFile(name, []byte(growthChart(all)), 0o644))
 	}
 }
 
@@ -166,5 +161,13 @@ func TestGrowthCompactionLetsPutsContinue(t *testing.T) {
 		t.Log(strings.TrimSpace(line))
 	}
 	awaitIdle(t, c.Members[0].Process)
-	t.Logf("on disk %d MiB before, %d MiB afterwards; at most %d MiB of memory", disk>>20, diskUsage(t, c.Members[0].DataDir)>>20, peakMemory(t, c.Members[0].Process)>>20)
+	record.Figure(t, "large-compaction", "Disk usage went from %d MiB to %d MiB, and memory peaked at %d MiB.", disk>>20, diskUsage(t, c.Members[0].DataDir)>>20, peakMemory(t, c.Members[0].Process)>>20)
+}
+
+// thousands writes a number with commas.
+func thousands(n int) string {
+	if n < 1000 {
+		return strconv.Itoa(n)
+	}
+	return fmt.Sprintf("%s,%03d", thousands(n/1000), n%1000)
 }

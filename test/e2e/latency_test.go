@@ -7,7 +7,6 @@ import (
 	"net"
 	"os"
 	"slices"
-	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -16,6 +15,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"holdfast.dev/holdfast/internal/testutil/clustertest"
+	"holdfast.dev/holdfast/test/scorecard/record"
 )
 
 // latencies are sorted.
@@ -84,8 +84,11 @@ func TestScaleReportsLatencyUnderLoad(t *testing.T) {
 		return next(func(r clientv3.WatchResponse) bool { return r.IsProgressNotify() })
 	}
 	idle := func() { wait(t.Context(), length/3) }
-	t.Logf("a put and its event, idle: %v", steadily(t, 10*time.Millisecond, event, idle))
-	t.Logf("progress, idle: %v", steadily(t, 10*time.Millisecond, progress, idle))
+	report := func(operation, load string, l latencies) {
+		record.Row(t, "latency", "%s | %s | %.1f | %.1f", operation, load, l[len(l)/2].Seconds()*1e3, l[len(l)*99/100].Seconds()*1e3)
+	}
+	report("put and its watch event", "none", steadily(t, 10*time.Millisecond, event, idle))
+	report("watch progress request", "none", steadily(t, 10*time.Millisecond, progress, idle))
 
 	lists, conn := 0, c.rawConn(0, func(c net.Conn) net.Conn { return c })
 	took := steadily(t, 10*time.Millisecond, event, func() {
@@ -94,16 +97,13 @@ func TestScaleReportsLatencyUnderLoad(t *testing.T) {
 			check(t, conn.Invoke(t.Context(), pb.KV_Range_FullMethodName, &pb.RangeRequest{Key: []byte("list/"), RangeEnd: []byte("list0")}, &size))
 		}
 	})
-	t.Logf("a put and its event, beside %d lists of 100 MiB: %v", lists, took)
+	report("put and its watch event", fmt.Sprintf("%d lists of 100 MiB in %v", lists, length), took)
 
-	var report string
 	took = steadily(t, 10*time.Millisecond, progress, func() {
-		var err error
-		report, err = c.Run("bench", "put", "--endpoints", c.Members[0].URL(clustertest.Client), "--cacert", c.CA.CertFile(), "--cert", c.ClientCert.CertFile(), "--key", c.ClientCert.KeyFile(),
-			"--duration", length.String(), "--warmup", "0s", "--keep")
-		check(t, err)
+		t.Log(c.Must("bench", "put", "--endpoints", c.Members[0].URL(clustertest.Client), "--cacert", c.CA.CertFile(), "--cert", c.ClientCert.CertFile(), "--key", c.ClientCert.KeyFile(),
+			"--duration", length.String(), "--warmup", "0s", "--keep"))
 	})
-	t.Logf("progress, beside 64 clients that put: %v\n%s", took, strings.TrimSpace(report))
+	report("watch progress request", "puts from 64 clients", took)
 }
 
 // rounded formats a duration for the reliability page.

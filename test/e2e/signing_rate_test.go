@@ -29,6 +29,7 @@ import (
 
 	"holdfast.dev/holdfast/internal/testutil/clustertest"
 	"holdfast.dev/holdfast/internal/testutil/testca"
+	"holdfast.dev/holdfast/test/scorecard/record"
 )
 
 const (
@@ -91,7 +92,7 @@ func signingRate(t *testing.T, members int, csrs, requests [][]byte) {
 		check(t, err)
 		questions = append(questions, q)
 	}
-	for _, what := range []string{"OCSP answers, signed anew", "OCSP answers, asked again"} {
+	for _, what := range []string{"sign an OCSP response", "repeat an OCSP request"} {
 		var result rateResult
 		used := load.cpu()
 		load.run(&result, questions, func(i int) string { return pkiURL(s.Members[i]) + "/ocsp" })
@@ -136,9 +137,8 @@ func (l rateLoad) certify(csrs, requests [][]byte) [][]byte {
 	}
 	l.Must("ca", "log", "checkpoint") // waits until the certificate log contains the last round
 	used = l.cpu() - used
-	l.report("certificates", result, used)
-	l.t.Logf("baseline (parse and check the CSR, x509.CreateCertificate): %d µs each; ratio of the members to the baseline %.2f",
-		baseline.Microseconds()/int64(len(csrs)), used.Seconds()/baseline.Seconds())
+	l.report("sign and store a certificate", result, used)
+	record.Row(l.t, "signing", "only check the CSR and call `x509.CreateCertificate` | | | %s | ", thousands(int(baseline.Microseconds())/len(csrs)))
 	return result.answers
 }
 
@@ -222,11 +222,8 @@ func (l rateLoad) run(result *rateResult, bodies [][]byte, url func(member int) 
 // report prints the figures of a load for which the members used the given CPU time.
 func (l rateLoad) report(what string, result rateResult, used time.Duration) {
 	waits, wall, n := result.waits, result.wall, len(result.waits)
-	machine, err := os.ReadFile("/proc/loadavg")
-	check(l.t, err)
 	slices.Sort(waits)
-	l.t.Logf("%s: %.0f a second (%d in %.2f s); CPU of the members %.2f s, %d µs each; p50 %d ms, p99 %d ms; load %s", what, float64(n)/wall.Seconds(), n, wall.Seconds(),
-		used.Seconds(), used.Microseconds()/int64(n), waits[n/2].Milliseconds(), waits[n*99/100].Milliseconds(), bytes.Fields(machine)[0])
+	record.Row(l.t, "signing", "%s | %d | %s | %s | %d", what, len(l.Members), thousands(int(float64(n)/wall.Seconds())), thousands(int(used.Microseconds())/n), waits[n*99/100].Milliseconds())
 }
 
 // cpu returns the processor time that all members have used.

@@ -1,5 +1,5 @@
 // Command verify is the engine of `make verify`. It runs the suites that CI omits, records each
-// outcome in one result file, and generates the results on the reliability page from that file. It
+// outcome in one result file, and generates the reliability and benchmark pages from that file. It
 // runs in the root of the repository; docs/development/verify.md describes its use.
 package main
 
@@ -22,7 +22,7 @@ import (
 const (
 	resultFile = "docs/reference/reliability.json"
 	pageFile   = "docs/reference/reliability.md"
-	chartFile  = "docs/reference/growth.svg"
+	benchFile  = "docs/reference/benchmarks.md"
 	logDir     = "bin/logs"
 )
 
@@ -43,7 +43,7 @@ func main() {
 	flag.IntVar(&o.jobs, "jobs", 1, "number of suites that run at the same time (JOBS)")
 	flag.BoolVar(&o.short, "short", false, "shorten the longest suites (SHORT=1)")
 	flag.BoolVar(&o.list, "list", false, "list the suites and what they lack, and run nothing (LIST=1)")
-	page := flag.Bool("page", false, "only rewrite the reliability page from the result file")
+	page := flag.Bool("page", false, "only rewrite the generated pages from the result file")
 	flag.Usage = func() {
 		fmt.Fprintln(os.Stderr, "usage: make verify [ONLY=NAME,...] [MINUTES=NUMBER] [JOBS=NUMBER] [SHORT=1] [LIST=1]")
 	}

@@ -109,7 +109,7 @@ func load(root string) (map[string]result, error) {
 	return results, nil
 }
 
-// update adds results to the result file, and rewrites the page. Several runs may call it at once.
+// update adds results to the result file, and rewrites the pages. Several runs may call it at once.
 func update(root string, all []suite, added ...result) error {
 	lock, err := os.Open(root)
 	if err != nil {
@@ -139,11 +139,16 @@ func update(root string, all []suite, added ...result) error {
 	if err := replaceFile(filepath.Join(root, resultFile), string(data)+"\n"); err != nil {
 		return err
 	}
-	page, err := os.ReadFile(filepath.Join(root, pageFile))
-	if err != nil {
-		return err
+	for _, name := range []string{pageFile, benchFile} {
+		page, err := os.ReadFile(filepath.Join(root, name))
+		if err != nil {
+			return err
+		}
+		if err := replaceFile(filepath.Join(root, name), render(string(page), all, results)); err != nil {
+			return err
+		}
 	}
-	return replaceFile(filepath.Join(root, pageFile), render(string(page), all, results))
+	return nil
 }
 
 func replaceFile(name, text string) error {

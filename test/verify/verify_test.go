@@ -46,7 +46,8 @@ func sampleRepository(t *testing.T, only string) options {
 	o := options{root: t.TempDir(), only: only, jobs: 1, out: io.Discard}
 	for name, text := range map[string]string{
 		"Makefile": sampleMakefile, ".gitignore": "bin\n", "bin/ran": "",
-		pageFile: "| Crash | <!-- crash -->old | `good`, `bad`, `endless` |\n\n| Suite |\n",
+		pageFile:  "| Crash | <!-- crash -->old | `good`, `bad`, `endless` |\n\n| Suite |\n",
+		benchFile: "<!-- verify: good crash -->\n\n| A | B |\n|-|-|\n| old |\n\nold\n\n<!-- verify: bad crash -->\n\n| A |\n|-|\n| old |\n\nold\n",
 	} {
 		testkit.Check(t, os.MkdirAll(filepath.Dir(filepath.Join(o.root, name)), 0o700))
 		testkit.Check(t, os.WriteFile(filepath.Join(o.root, name), []byte(text), 0o600))
@@ -84,6 +85,9 @@ func TestOnlyACompleteRunCountsAsPassed(t *testing.T) {
 	}
 	if page, want := read(t, o.root, pageFile), "-->3 \\| 4 kills.<br>`bad`: failed.<br>`endless`: not run. |"; !strings.Contains(page, want) {
 		t.Errorf("the page does not contain %q:\n%s", want, page)
+	}
+	if page := read(t, o.root, benchFile); !strings.Contains(page, "|-|-|\n| 3 | 4 kills. |\n") || !strings.Contains(page, "not been measured") || strings.Contains(page, "old") {
+		t.Errorf("the tables do not show exactly the figures of the suite that passed:\n%s", page)
 	}
 }
 
@@ -177,8 +181,10 @@ func TestPageMatchesTheResultFile(t *testing.T) {
 	results, err := load(root)
 	testkit.Check(t, err)
 	page := read(t, root, pageFile)
-	if render(page, suites, results) != page {
-		t.Errorf("%s differs from the result file; run `make docs`", pageFile)
+	for _, name := range []string{pageFile, benchFile} {
+		if text := read(t, root, name); render(text, suites, results) != text {
+			t.Errorf("%s differs from the result file; run `make docs`", name)
+		}
 	}
 	for _, m := range scenarioCells.FindAllStringSubmatch(page, -1) {
 		if _, err := selectSuites(suites, strings.ReplaceAll(m[2], "`", "")); err != nil {

@@ -53,8 +53,8 @@ func TestLoad(t *testing.T) {
 			})
 		}
 	}
-	fmt.Printf("\n%s; %d objects of %d bytes, %d watching clients, %d nodes, %s at each rate\n\n%s\n",
-		strings.TrimSpace(run(t, apiserver, "--version")), s.objects, objectSize, s.watchers, s.nodes, s.phase, &all)
+	t.Logf("%s; %+v", strings.TrimSpace(run(t, apiserver, "--version")), s)
+	all.publish(t)
 }
 
 // turn measures one store, from an empty directory on.
@@ -82,7 +82,7 @@ func (s shape) turn(t *testing.T, store string, r *report) {
 	cost("CPU of the store per created object, µs", s.objects, func() {
 		began := time.Now()
 		f.writeObjects()
-		r.add("creating the objects: a second", "%.0f", float64(s.objects)/time.Since(began).Seconds())
+		r.add("objects created per second", "%.0f", float64(s.objects)/time.Since(began).Seconds())
 	})
 	cost("CPU of the store per updated object, µs", s.objects, f.writeObjects)
 	stepEnded()
@@ -95,14 +95,14 @@ func (s shape) turn(t *testing.T, store string, r *report) {
 		latencies := f.renew(rate, steady)
 		took, n := time.Since(began), float64(len(latencies))
 		f.awaitEvents()
-		at := fmt.Sprintf("%d a second offered: ", rate)
+		at := fmt.Sprintf("%d per second offered: ", rate)
 		if steady {
-			at = fmt.Sprintf("%d a second, steady: ", rate)
+			at = fmt.Sprintf("%d per second, steady: ", rate)
 			if took > s.phase+s.phase/10 {
 				f.fail("the updates of %s took %s: STEADY is too high for this machine", s.phase, took)
 			}
 		}
-		r.add(at+"updates a second", "%.0f", n/max(took, s.phase).Seconds())
+		r.add(at+"updates per second", "%.0f", n/max(took, s.phase).Seconds())
 		r.cost(at+"CPU of the store per update, µs", cpuTime(t, server)-used, len(latencies))
 		r.add(at+"CPU of the API server per update, µs", "%.0f", float64((cpuTime(t, api)-apiUsed).Microseconds())/n)
 		r.add(at+"update p50 / p99, ms", "%s", percentiles(latencies))
@@ -192,17 +192,16 @@ func (r *report) add(row, format string, args ...any) {
 	r.cells[[2]string{row, r.columns[len(r.columns)-1]}] = fmt.Sprintf(format, args...)
 }
 
-func (r *report) String() string {
-	var b strings.Builder
-	fmt.Fprintf(&b, "| | %s | Holdfast / etcd |\n|---|%s\n", strings.Join(r.columns, " | "), strings.Repeat("---:|", len(r.columns)+1))
+// publish logs the rows in the format of record.Row, with the turns of each store in one cell.
+func (r *report) publish(t *testing.T) {
 	for _, row := range r.rows {
-		fmt.Fprintf(&b, "| %s |", row)
+		turns := map[string][]string{}
 		for _, column := range r.columns {
-			fmt.Fprintf(&b, " %s |", r.cells[[2]string{row, column}])
+			store, _, _ := strings.Cut(column, " ")
+			turns[store] = append(turns[store], r.cells[[2]string{row, column}])
 		}
-		fmt.Fprintf(&b, " %s |\n", r.ratio(row))
+		t.Logf("figure kubernetes: %s | %s | %s | %s", row, strings.Join(turns["etcd"], "; "), strings.Join(turns["Holdfast"], "; "), r.ratio(row))
 	}
-	return b.String()
 }
 
 // procFields returns the words that follow the last mark in a file of the process in /proc.

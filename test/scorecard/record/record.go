@@ -37,6 +37,9 @@ func Target(t Logger, scenario string, met bool, format string, args ...any) {
 	Figure(t, scenario, format, args...)
 }
 
+// Row reports a row of a table in docs/reference/benchmarks.md. The cells are separated by " | ".
+func Row(t Logger, table, format string, args ...any) { Figure(t, table, format, args...) }
+
 // Count returns n followed by noun, in the plural unless n is 1.
 func Count(n int, noun string) string {
 	if n != 1 {
