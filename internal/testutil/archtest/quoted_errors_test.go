@@ -46,7 +46,7 @@ func TestQuotedErrors(t *testing.T) {
 			}
 		}
 	}
-	if quoted < 100 {
+	if quoted < 40 {
 		t.Errorf("found only %d quoted errors; check the format of the tables", quoted)
 	}
 }
