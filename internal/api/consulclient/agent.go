@@ -61,7 +61,8 @@ func (a *Agent) Open(explain func(error) error) error {
 	return nil
 }
 
-func (a *Agent) request(ctx context.Context, method, path string, query url.Values, body io.Reader) (*http.Response, error) {
+// Query returns a copy of query with the parameters that apply to every request.
+func (a *Agent) Query(query url.Values) url.Values {
 	all := url.Values{}
 	maps.Copy(all, query)
 	for name, value := range map[string]string{"dc": a.Datacenter, "ns": a.Namespace, "partition": a.Partition} {
@@ -72,7 +73,11 @@ func (a *Agent) request(ctx context.Context, method, path string, query url.Valu
 	if a.Stale {
 		all.Set("stale", "")
 	}
-	r, err := http.NewRequestWithContext(ctx, method, a.Address+Request{Path: path, Query: all}.Target(), body)
+	return all
+}
+
+func (a *Agent) request(ctx context.Context, method, path string, query url.Values, body io.Reader) (*http.Response, error) {
+	r, err := http.NewRequestWithContext(ctx, method, a.Address+Request{Path: path, Query: a.Query(query)}.Target(), body)
 	if err != nil {
 		return nil, err
 	}

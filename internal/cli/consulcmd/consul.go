@@ -120,7 +120,8 @@ func consulHelp() string {
 		fmt.Fprintf(&b, "  %-12s %s\n", c.name, c.summary)
 	}
 	b.WriteString("\nCommands that connect to an agent accept -http-addr, -ca-file, -client-cert,\n-client-key, -token and -token-file. They also read CONSUL_HTTP_ADDR,\n" +
-		"CONSUL_HTTP_SSL, CONSUL_CACERT, CONSUL_CLIENT_CERT, CONSUL_CLIENT_KEY,\nCONSUL_HTTP_TOKEN and CONSUL_HTTP_TOKEN_FILE. The default address is\nhttp://127.0.0.1:8500.\n")
+		"CONSUL_HTTP_SSL, CONSUL_CACERT, CONSUL_CLIENT_CERT, CONSUL_CLIENT_KEY,\nCONSUL_HTTP_TOKEN and CONSUL_HTTP_TOKEN_FILE. The default address is\nhttp://127.0.0.1:8500.\n\n" +
+		"To reach a \"holdfast server\" cluster with a client context instead, add\n-context NAME or -context current.\n")
 	return b.String()
 }
 

@@ -38,6 +38,8 @@ type consulClient struct {
 	consulclient.Agent
 	caPath, tokenFile string
 	opened            bool
+	flags             *flag.FlagSet
+	target            cmdutil.Target // used only with -context
 
 	anonymous bool     // send no token
 	tokenEnv  []string // passes a token from the flags to a child process
@@ -66,6 +68,8 @@ func clientFlags(name string) (*flag.FlagSet, *consulClient) {
 	set.StringVar(&c.tokenFile, "token-file", "", "file that contains the ACL token (default: CONSUL_HTTP_TOKEN_FILE)")
 	set.StringVar(&c.Namespace, "namespace", "", "namespace to query; Holdfast supports only \"default\"")
 	set.StringVar(&c.Partition, "partition", "", "partition to query; Holdfast supports only \"default\"")
+	addContextFlag(set, &c.target)
+	c.flags = set
 	return set, c
 }
 
@@ -93,6 +97,11 @@ func parse(set *flag.FlagSet, args []string, std streams, usage string, minArgs,
 func (c *consulClient) open() error {
 	if c.opened {
 		return nil
+	}
+	if c.given("context") {
+		err := c.openContext()
+		c.opened = err == nil
+		return err
 	}
 	if err := c.findToken(); err != nil {
 		return err
@@ -134,8 +143,22 @@ func (c *consulClient) api() consulclient.Client {
 		if err := c.open(); err != nil {
 			return consulclient.Response{}, err
 		}
+		if c.viaMembers() {
+			return c.sendToMembers(ctx, r)
+		}
 		return c.Send(ctx, r)
 	}
+}
+
+// snapshot sends a request to the snapshot endpoint. The caller must close the response body.
+func (c *consulClient) snapshot(method string, body io.Reader) (*http.Response, error) {
+	if c.viaMembers() {
+		return nil, errNeedsAgent
+	}
+	if err := c.open(); err != nil {
+		return nil, err
+	}
+	return c.Stream(context.Background(), method, "/v1/snapshot", body)
 }
 
 // call sends one request and returns the response body. It encodes body as JSON, unless body is nil
@@ -172,7 +195,11 @@ func callJSON[T any](c *consulClient, method, path string, query url.Values, bod
 // checkReachable returns an error if the agent does not respond. Commands that retry indefinitely
 // call checkReachable first. The token does not need the permission to read the agent.
 func (c *consulClient) checkReachable(std streams) error {
-	_, err := c.call(http.MethodGet, "/v1/agent/self", nil, nil)
+	path := "/v1/agent/self"
+	if c.viaMembers() {
+		path = catalogProbe
+	}
+	_, err := c.call(http.MethodGet, path, nil, nil)
 	if consulclient.StatusOf(err) == http.StatusForbidden {
 		return nil
 	}
@@ -293,11 +320,16 @@ func consulInfo(args []string, std streams) error {
 func consulKeygen(args []string, std streams) error {
 	set := flag.NewFlagSet("consul keygen", flag.ContinueOnError)
 	cluster := set.Bool("cluster", false, "instead of generating a key, print the gossip key of the \"holdfast server\" cluster in the client context, for use by its agents")
-	if err := parse(set, args, std, "keygen [-cluster]", 0, 0); err != nil {
+	var target cmdutil.Target
+	addContextFlag(set, &target)
+	if err := parse(set, args, std, "keygen [-cluster [-context NAME]]", 0, 0); err != nil {
 		return err
 	}
+	if target.Context != "" && !*cluster {
+		return errors.New("-context requires -cluster")
+	}
 	if *cluster {
-		answer, err := api.GossipKey.Call(context.Background(), &cmdutil.Target{}, api.None{})
+		answer, err := api.GossipKey.Call(context.Background(), &target, api.None{})
 		if err != nil {
 			return err
 		}

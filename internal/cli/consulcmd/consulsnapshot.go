@@ -1,7 +1,6 @@
 package consulcmd
 
 import (
-	"context"
 	"errors"
 	"flag"
 	"fmt"
@@ -69,10 +68,7 @@ func runSnapshot(args []string, std streams) error {
 // saveSnapshot writes a snapshot to a file. The file is renamed to its final name only after the
 // snapshot is complete and its checksums are verified.
 func (c *consulClient) saveSnapshot(name string, std streams) (err error) {
-	if err := c.open(); err != nil {
-		return err
-	}
-	answer, err := c.Stream(context.Background(), http.MethodGet, "/v1/snapshot", nil)
+	answer, err := c.snapshot(http.MethodGet, nil)
 	if err != nil {
 		return err
 	}
@@ -104,10 +100,7 @@ func (c *consulClient) restoreSnapshot(name string, std streams) error {
 		return err
 	}
 	defer f.Close()
-	if err := c.open(); err != nil {
-		return err
-	}
-	answer, err := c.Stream(context.Background(), http.MethodPut, "/v1/snapshot", f)
+	answer, err := c.snapshot(http.MethodPut, f)
 	if err != nil {
 		return err
 	}
