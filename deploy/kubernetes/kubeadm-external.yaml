@@ -1,5 +1,5 @@
 # Configures a kubeadm control plane to use an external Holdfast cluster. Usage: kubeadm init --config kubeadm-external.yaml
-# Create the three files with "holdfast ca issue" (see docs/cluster/containers.md), and replace the endpoints with your members.
+# Create the three files with "holdfast cert issue" (see docs/cluster/containers.md), and replace the endpoints with your members.
 apiVersion: kubeadm.k8s.io/v1beta4
 kind: ClusterConfiguration
 etcd:

@@ -286,7 +286,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: s, instance: blocked}
             exp_annotations:
-              summary: "The standby blocked is replicating, but `holdfast follow status` reports a problem"
+              summary: "The standby blocked is replicating, but `holdfast standby status` reports a problem"
               runbook: docs/cluster/failover.md#monitor-a-standby
       - eval_time: 15m
         alertname: HoldfastStandbyDown

@@ -75,7 +75,7 @@ func (s *Service) Outlets(ctx context.Context) (list []pkitypes.Credential, err 
 	for _, standby := range standbys {
 		removal := "run `holdfast credential revoke " + shell.Quote(pkitypes.KindStandby+"/"+standby.Name) + "`"
 		if s.o.Secrets == nil {
-			removal = "remove its user or revoke its certificate, and run `holdfast follow forget " + shell.Quote(standby.Name) + "`"
+			removal = "remove its user or revoke its certificate, and run `holdfast standby forget " + shell.Quote(standby.Name) + "`"
 		}
 		c := pkitypes.Addition{By: standby.By, Parent: standby.Certificate, Created: standby.Since}.Outlet(pkitypes.KindStandby, standby.Name, standby.Name, removal)
 		_, c.Serial, _ = strings.Cut(standby.Certificate, "/")

@@ -130,7 +130,7 @@ func (s *Service) putSchedule(ctx context.Context, who policy.Principal, to stri
 	}
 	if _, hasCert := who.Certificate(); s.o.Secrets == nil && !hasCert && who.User() == "" && !overSocket {
 		s.o.Core.RecordRefusal(who, actionSchedule, errUnknownCaller)
-		return nil, errUnknownCaller.WithHint("%s. A manual backup with `holdfast backup TO` does not have this requirement", s.o.AuthHint)
+		return nil, errUnknownCaller.WithHint("%s. A manual backup with `holdfast backup create TO` does not have this requirement", s.o.AuthHint)
 	}
 	if of, err := s.DrillOf(ctx); err != nil {
 		return nil, err
@@ -138,7 +138,7 @@ func (s *Service) putSchedule(ctx context.Context, who policy.Principal, to stri
 		return nil, errDrillSchedule
 	}
 	if outdated, ok := s.o.Core.Outdated(0); ok {
-		return nil, errOutdatedLeader.WithHint("member %x (%s) runs an earlier release and takes no scheduled backups while it is the leader; upgrade that member to this release. Until then, take manual backups with `holdfast backup TO`", outdated.ID, outdated.Name)
+		return nil, errOutdatedLeader.WithHint("member %x (%s) runs an earlier release and takes no scheduled backups while it is the leader; upgrade that member to this release. Until then, take manual backups with `holdfast backup create TO`", outdated.ID, outdated.Name)
 	}
 	for range 5 {
 		have, err := s.readSchedule(ctx)

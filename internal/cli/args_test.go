@@ -38,8 +38,8 @@ func TestMissingArgument(t *testing.T) {
 func TestTooManyArguments(t *testing.T) {
 	t.Parallel()
 	for _, test := range []struct{ line, want string }{
-		{"backup /mnt/a /mnt/b", "wrong number of arguments (2): holdfast backup TO"},
-		{"backup s3://a/b c d", "wrong number of arguments (3): holdfast backup TO"},
+		{"backup /mnt/a /mnt/b", "wrong number of arguments (2): holdfast backup create TO"},
+		{"backup s3://a/b c d", "wrong number of arguments (3): holdfast backup create TO"},
 		{"backup verfy a.backup", `unknown command "verfy" for "holdfast backup": did you mean verify?`},
 		{"backup verify a b", "wrong number of arguments (2): holdfast backup verify FROM"},
 		{"kms a b", `unknown command "a" for "holdfast kms"`},

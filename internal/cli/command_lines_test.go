@@ -37,16 +37,6 @@ func commandLines(script string) (lines [][]string) {
 	return lines
 }
 
-// resolve follows the subcommands that args begin with.
-func resolve(cmd *cobra.Command, args []string) (_ *cobra.Command, rest []string) {
-	for _, sub := range cmd.Commands() {
-		if len(args) > 0 && (sub.Name() == args[0] || sub.HasAlias(args[0])) {
-			return resolve(sub, args[1:])
-		}
-	}
-	return cmd, args
-}
-
 var (
 	commandName = regexp.MustCompile(`^[a-z][a-z0-9-]*$`)
 	flagName    = regexp.MustCompile(`^\[?(?:--([a-z][a-z0-9-]*)|-([a-z])$)`)
@@ -81,13 +71,13 @@ func TestCheckNames(t *testing.T) {
 	t.Parallel()
 	root := newRoot("")
 	for script, valid := range map[string]bool{
-		"$ holdfast ca init NAME [--ttl 1d] -o json # --nonsense": true,
-		"holdfast status | grep --count x":                        true,
-		"holdfast backup nightly":                                 true,
-		"x=$(holdfast token create --nonsense)":                   false,
-		"sudo holdfast status \\\n  -x":                           false,
-		"holdfast ca nonsense":                                    false,
-		"holdfast consul nonsense":                                false,
+		"$ holdfast ca create NAME [--ttl 1d] -o json # --nonsense": true,
+		"holdfast status | grep --count x":                          true,
+		"holdfast backup nightly":                                   true,
+		"x=$(holdfast token create --nonsense)":                     false,
+		"sudo holdfast status \\\n  -x":                             false,
+		"holdfast ca nonsense":                                      false,
+		"holdfast consul nonsense":                                  false,
 	} {
 		lines := commandLines(script)
 		if len(lines) != 1 {
@@ -136,7 +126,7 @@ func TestExamples(t *testing.T) {
 				}
 			}
 		}
-		if !shown {
+		if !shown && !cmd.Hidden {
 			t.Errorf("%s has no example", cmd.CommandPath())
 		}
 	}

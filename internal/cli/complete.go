@@ -118,13 +118,13 @@ func (f completer) firstArgOnly() completer {
 func addCompletions(root *cobra.Command) {
 	arguments := map[string]completer{
 		"context use": completer(completeContexts).firstArgOnly(), "context remove": completer(completeContexts).firstArgOnly(),
-		"ca show": completer(completeAuthorities).firstArgOnly(), "ca accept": completer(completeAuthorities).firstArgOnly(), "ca issue": completer(completeAuthorities).firstArgOnly(),
+		"ca show": completer(completeAuthorities).firstArgOnly(), "ca accept": completer(completeAuthorities).firstArgOnly(), "cert issue": completer(completeAuthorities).firstArgOnly(),
 		"rotate ca": completer(completeAuthorities).firstArgOnly(), "rotate status": completer(completeAuthorities).firstArgOnly(),
-		"ca policy": completer(completeAuthorities).firstArgOnly(), "ca end": completer(completeAuthorities).firstArgOnly(),
+		"ca policy": completer(completeAuthorities).firstArgOnly(), "ca disable": completer(completeAuthorities).firstArgOnly(),
 		"ca grant": completer(completeAuthorities).firstArgOnly(), "ca acme": completer(completeAuthorities).firstArgOnly(), "ca est": completer(completeAuthorities).firstArgOnly(), "ca grants": completer(completeAuthorities).firstArgOnly(),
 		"ca delta": completer(completeAuthorities).firstArgOnly(),
-		"ca sign":  completer(completeAuthorities).firstArgOnly(), "ca certs": completer(completeAuthorities).firstArgOnly(), "ca crl": completer(completeAuthorities).firstArgOnly(),
-		"ca revoke": completeRevokeArgs, "swarm bootstrap": completer(completeAuthorities).firstArgOnly(),
+		"ca sign":  completer(completeAuthorities).firstArgOnly(), "cert list": completer(completeAuthorities).firstArgOnly(), "ca crl": completer(completeAuthorities).firstArgOnly(),
+		"cert revoke": completeSerialArgs, "cert show": completeSerialArgs, "swarm bootstrap": completer(completeAuthorities).firstArgOnly(),
 		"swarm move": completer(completeAuthorities).firstArgOnly(), "swarm leave": completer(completeAuthorities).firstArgOnly(),
 		"ca export":     completer(completeAuthorities).firstArgOnly(),
 		"member remove": completer(completeMembers).firstArgOnly(), "member readmit": completer(completeKeptOut).firstArgOnly(),
@@ -134,7 +134,6 @@ func addCompletions(root *cobra.Command) {
 	var add func(*cobra.Command)
 	add = func(cmd *cobra.Command) {
 		path := strings.TrimPrefix(cmd.CommandPath(), root.Name()+" ")
-		path = cmp.Or(cmdutil.AliasOf(cmd), path)
 		switch f := arguments[path]; {
 		case f != nil:
 			cmd.ValidArgsFunction = f.cobraFunc()
@@ -145,7 +144,7 @@ func addCompletions(root *cobra.Command) {
 		}
 		cmd.Flags().VisitAll(func(flag *pflag.Flag) {
 			f := flags[flag.Name]
-			if path == "ca revoke" && flag.Name == "name" {
+			if path == "cert revoke" && flag.Name == "name" {
 				f = completeCommonNames
 			}
 			if words := flagChoices(flag.Usage); f == nil && len(words) > 0 {
@@ -251,9 +250,9 @@ func certificates(ctx context.Context, cmd *cobra.Command, name string) []pkityp
 	return fetchForCompletion(ctx, cmd, api.ListIssued.At(name), api.IssuedQuery{}).Certificates
 }
 
-// completeRevokeArgs completes the arguments of "ca revoke": first the name of a CA, then the
+// completeSerialArgs completes the arguments CA and SERIAL: first the name of a CA, then the
 // serial number of one of its valid certificates.
-func completeRevokeArgs(ctx context.Context, cmd *cobra.Command, args []string) (out []string) {
+func completeSerialArgs(ctx context.Context, cmd *cobra.Command, args []string) (out []string) {
 	switch len(args) {
 	case 0:
 		return completeAuthorities(ctx, cmd, args)
@@ -282,7 +281,7 @@ func completeCommonNames(ctx context.Context, cmd *cobra.Command, args []string)
 	return out
 }
 
-// commonName returns the common name in a subject as `holdfast ca certs` prints it, or "" if the
+// commonName returns the common name in a subject as `holdfast cert list` prints it, or "" if the
 // subject has none.
 func commonName(subject string) string {
 	dn, err := certs.ParseDN(subject)

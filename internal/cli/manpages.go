@@ -44,7 +44,7 @@ func writeManPages(cmd *cobra.Command, dir string) error {
 	return nil
 }
 
-// pageName returns the name of a command's man page, such as holdfast-ca-issue.
+// pageName returns the name of a command's man page, such as holdfast-cert-issue.
 func pageName(cmd *cobra.Command) string { return strings.ReplaceAll(cmd.CommandPath(), " ", "-") }
 
 // manPage returns the man page of one command in roff format.

@@ -68,6 +68,10 @@ func TestCommandsPage(t *testing.T) {
 			}
 		}
 	}
+	b.WriteString("\n## Previous names\n\nThese spellings keep working, with the same flags and output.\n\n| Previous name | Current name |\n|---|---|\n")
+	for _, n := range previousNames() {
+		fmt.Fprintf(&b, "| `%s` | `%s` |\n", n.previous, n.current)
+	}
 	checkPage(t, "commands.md", "Commands", b.String())
 }
 
@@ -88,15 +92,15 @@ func commandLink(path string) string {
 // their commands, so that a long run of equal flags is replaced by a link.
 func commandSection(cmd *cobra.Command, listed map[string]string) string {
 	path := pathOf(cmd)
-	if original := cmdutil.AliasOf(cmd); original != "" {
-		return fmt.Sprintf("\n#### %s\n\nAn alias of %s.\n", path, commandLink(original))
+	if cmd.Hidden {
+		return ""
 	}
 	heading := "###"
 	if cmd.Parent().HasParent() {
 		heading = "####"
 	}
 	text := fmt.Sprintf("\n%s %s\n\n%s.", heading, path, markdown(cmd.Short))
-	if !cmd.Runnable() {
+	if !cmd.Runnable() || isGroup(cmd) {
 		return text + "\n"
 	}
 	synopsis := strings.TrimSuffix(cmd.UseLine(), " [flags]")

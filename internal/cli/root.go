@@ -22,11 +22,13 @@ type commandGroup struct {
 }
 
 func commandGroups(revision string) []commandGroup {
+	token, rotate := clustercmd.NewToken(), pkicmd.NewRotate()
+	token.AddCommand(pkicmd.NewTokenList())
+	rotate.AddCommand(securitycmd.NewRotateDataKeys(), securitycmd.NewRotateKEK(), securitycmd.NewRotateKMS())
 	return []commandGroup{
 		{"Cluster", "run and monitor members, rolling upgrades, failover to a standby", []*cobra.Command{
-			clustercmd.NewInit(), clustercmd.NewServer(), clustercmd.NewStatus(), clustercmd.NewMember(), clustercmd.NewToken(),
-			clustercmd.NewJoin(), clustercmd.NewUpgrade(), clustercmd.NewStandby(), clustercmd.NewFollow(),
-			clustercmd.NewContext(),
+			clustercmd.NewInit(), clustercmd.NewServer(), clustercmd.NewStatus(), clustercmd.NewMember(), token,
+			clustercmd.NewJoin(), clustercmd.NewUpgrade(), clustercmd.NewStandby(), clustercmd.NewContext(),
 		}},
 		{"Data", "keys, permissions, backups, point-in-time recovery, migration from etcd", []*cobra.Command{
 			clustercmd.NewCtl(), toolcmd.NewUI(), accesscmd.NewAccess(), applycmd.NewApply(), backupcmd.NewBackup(), backupcmd.NewRestore(),
@@ -37,7 +39,7 @@ func commandGroups(revision string) []commandGroup {
 			dockercmd.NewSwarm(), dockercmd.NewProxy(),
 		}},
 		{"Encryption", "encryption at rest, Kubernetes KMS, rotation of keys and CAs", []*cobra.Command{
-			securitycmd.NewSeal(), securitycmd.NewKMS(), pkicmd.NewRotate(),
+			securitycmd.NewSeal(), securitycmd.NewKMS(), rotate,
 		}},
 		{"Compatibility", "run in place of etcd or Consul, with their flags and files", []*cobra.Command{
 			clustercmd.NewEtcd(revision), consulcmd.NewConsul(revision),
@@ -74,6 +76,7 @@ certificate authorities (CAs) and encryption at rest, in one binary.`
 	setHelp(root, groups)
 	addSuggestions(root)
 	addCompletions(root)
+	addPreviousNames(root)
 	return root
 }
 
@@ -103,10 +106,10 @@ func addSuggestions(root *cobra.Command) {
 	cmdutil.Suggest(root, "failover fail-over takeover take-over promote", "standby promote")
 	cmdutil.Suggest(root, "replica replicate mirror dr", "standby run")
 	cmdutil.Suggest(root, "downgrade rollback", "upgrade status")
-	cmdutil.Suggest(root, "snapshot save dump", "backup", "ctl snapshot save")
+	cmdutil.Suggest(root, "snapshot save dump", "backup create", "ctl snapshot save")
 	cmdutil.Suggest(root, "recover pitr", "restore")
 	cmdutil.Suggest(root, "migrate", "import etcd")
-	cmdutil.Suggest(root, "revoke", "cert revoke", "credential revoke")
+	cmdutil.Suggest(root, "revoke", "access remove", "cert revoke", "credential revoke")
 	cmdutil.Suggest(root, "certs certificate certificates", "cert list")
 	cmdutil.Suggest(root, "pki tls", "ca", "cert")
 	cmdutil.Suggest(root, "encrypt unseal", "seal status")

@@ -104,7 +104,7 @@ func TestConnectionFlags(t *testing.T) {
 	anonymous := []string{"doctor consul", "doctor docker"}
 	for _, cmd := range allCommands(newRoot("")) {
 		f := cmd.Flags()
-		if f.Lookup("endpoints") == nil && f.Lookup("cacert") == nil || slices.Contains(anonymous, pathOf(cmd)) {
+		if f.Lookup("endpoints") == nil && f.Lookup("cacert") == nil || isGroup(cmd) || slices.Contains(anonymous, pathOf(cmd)) {
 			continue
 		}
 		for short, name := range map[string]string{"cert": "client-cert", "key": "client-key"} {
@@ -194,45 +194,29 @@ func TestLifetimeFlags(t *testing.T) {
 	}
 }
 
-func TestAliases(t *testing.T) {
-	t.Parallel()
-	root := newRoot("")
-	for alias, original := range map[string]string{
-		"standby run": "follow", "standby status": "follow status", "standby promote": "follow take-over",
-		"cert issue": "ca issue", "cert list": "ca certs", "cert renew": "ca renew", "cert revoke": "ca revoke",
-		"ca create": "ca init", "ca disable": "ca end",
-	} {
-		a, rest := resolve(root, strings.Fields(alias))
-		o, _ := resolve(root, strings.Fields(original))
-		if len(rest) > 0 || !a.IsAvailableCommand() || cmdutil.AliasOf(a) != original || flagSections(a) != flagSections(o) {
-			t.Errorf("%s is not an alias of %s", alias, original)
-		}
-		if (a.ValidArgsFunction == nil) != (o.ValidArgsFunction == nil) {
-			t.Errorf("%s and %s complete differently", alias, original)
-		}
-	}
-}
-
 func TestSuggestions(t *testing.T) {
 	t.Parallel()
 	for line, want := range map[string]string{
-		"failover":            "holdfast standby promote?",
-		"snapshot save x":     "holdfast backup or holdfast ctl snapshot save?",
-		"revoke --name a":     "holdfast cert revoke or",
-		"logs":                "holdfast audit show",
-		"get a --prefix":      "holdfast ctl get?",
-		"put a b":             "holdfast ctl put?",
-		"members":             "holdfast member list?",
-		"health":              "holdfast status?",
-		"stauts":              "mean status?",
-		"issue":               "holdfast ca issue or holdfast cert issue?",
-		"seal forget":         "holdfast seal encryption forget?",
-		"cert crl":            "holdfast ca crl?",
-		"token members":       "holdfast member list?",
-		"member add":          "holdfast token create?",
-		"standby take-over":   "holdfast standby promote?",
-		"status --nonsense":   "unknown flag",
-		"backup get --nonsen": "unknown flag",
+		"failover":             "holdfast standby promote?",
+		"snapshot save x":      "holdfast backup create or holdfast ctl snapshot save?",
+		"revoke --name a":      "holdfast cert revoke or",
+		"ca rotate":            "holdfast rotate ca?",
+		"access revoke":        "or holdfast credential revoke?",
+		"rotate recovery-code": "or holdfast seal recovery create?",
+		"logs":                 "holdfast audit show",
+		"get a --prefix":       "holdfast ctl get?",
+		"put a b":              "holdfast ctl put?",
+		"members":              "holdfast member list?",
+		"health":               "holdfast status?",
+		"stauts":               "mean status?",
+		"issue":                "mean holdfast cert issue?",
+		"seal forget":          "holdfast seal encryption forget?",
+		"cert crl":             "holdfast ca crl?",
+		"token members":        "holdfast member list?",
+		"member add":           "holdfast token create?",
+		"standby take-over":    "holdfast standby promote?",
+		"status --nonsense":    "unknown flag",
+		"backup get --nonsen":  "unknown flag",
 	} {
 		if _, err := runLine(t, line); !errors.Is(err, cmdutil.ErrUsage) || !strings.Contains(err.Error(), want) {
 			t.Errorf("holdfast %s: %v, want %q", line, err, want)

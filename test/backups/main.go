@@ -1,4 +1,4 @@
-// Command backups compares `holdfast backup` and `holdfast restore` with etcd's snapshots. Both run in
+// Command backups compares `holdfast backup create` and `holdfast restore` with etcd's snapshots. Both run in
 // turn on one machine, with the same data and the same concurrent client.
 package main
 

@@ -99,7 +99,7 @@ func TestListGrowsAndShrinksWithoutRestarts(t *testing.T) {
 		id := s.status(last).Member
 		s.Forget(last)
 		s.configure()
-		s.reports(s.Admin, "holdfast ctl member remove "+id)
+		s.reports(s.Admin, "holdfast member remove "+id)
 		s.Admin.Retry("ctl", "--endpoints", s.Admin.URL(clustertest.Client), "member", "remove", id)
 		last.AwaitLog("set this member's data aside")
 		s.Members = append(s.Members, last)

@@ -87,7 +87,7 @@ func (s *testCluster) refusals() {
 	s.Admin.Refused([]string{"ca", "sign", "self", "--profile", "server", "--csr", "k.pem", "--host", "x"}, "a PRIVATE KEY where signing requests are expected")
 	s.Admin.Refused([]string{"ca", "revoke", "self"}, "specify exactly one of SERIAL")
 	s.Admin.Refused([]string{"ca", "revoke", "self", "12", "--name", "x"}, "one of")
-	s.Admin.Refused([]string{"ca", "revoke", "self", "12ab"}, "has not issued this certificate", "holdfast ca certs self")
+	s.Admin.Refused([]string{"ca", "revoke", "self", "12ab"}, "has not issued this certificate", "holdfast cert list self")
 	s.Admin.Refused([]string{"ca", "revoke", "self", "--name", "good", "--reason", "whim"}, "whim", "keyCompromise")
 	s.Admin.Refused([]string{"ca", "certs", "self", "--output", "xml"}, "openssl-index")
 	s.Admin.Refused([]string{"ca", "show", "self", "--output", "csr"}, "has no CSR")

@@ -88,24 +88,24 @@ holdfast ca import sub ca/sub --password-file word --chain ca/cert.pem --renewab
 holdfast ca import top ca/openssl.cnf --password-file word
 holdfast ca log checkpoint > checkpoint; holdfast ca log prove bad.pem --checkpoint checkpoint
 says self-signed holdfast ca show top
-holdfast ca certs sub --output openssl-index | diff - ca/sub/index.txt
+holdfast cert list sub --output openssl-index | diff - ca/sub/index.txt
 holdfast ca crl sub --out sub.crl; holdfast ca crl top --out top.crl
 says '0x100[1-3]' openssl crl -in sub.crl -noout -crlnumber
 lines() { openssl crl -in $1 -noout -text | sed -n '/^Revoked/,/Signature Alg/p'; }
 diff <(lines before.crl) <(lines sub.crl)
-fails 'organizationName must match' holdfast ca issue sub --profile client --subject /O=Other/CN=new --out new
-holdfast ca issue sub --profile client --subject /O=Example/CN=new --out new
+fails 'organizationName must match' holdfast cert issue sub --profile client --subject /O=Other/CN=new --out new
+holdfast cert issue sub --profile client --subject /O=Example/CN=new --out new
 says 'pki.example/sub.crl*not expire' openssl x509 -in new/cert.pem -noout -text -checkend $((99*86400))
 holdfast ca show sub --output renew > renew.yaml
-holdfast ca renew late.pem --key late.key
-fails revoked holdfast ca renew bad.pem --key bad.key
+holdfast cert renew late.pem --key late.key
+fails revoked holdfast cert renew bad.pem --key bad.key
 verify='openssl verify -crl_check_all -CAfile chain.pem -CRLfile sub.crl -CRLfile top.crl'
 $verify good.pem late.pem new/cert.pem
 fails 'unable to get' openssl verify -CAfile new/ca.pem good.pem # as the note of the import says
 fails 'certificate revoked' $verify bad.pem
 
 # Somebody went on with openssl. That is added, and what was revoked here stays so.
-holdfast ca revoke sub 00
+holdfast cert revoke sub 00
 $sub -revoke ca/sub/newcerts/02.pem
 says 'new certificates: 0, new revocations: 2' holdfast ca import sub ca/sub --password-file word
 holdfast ca crl sub --out sub.crl
@@ -130,10 +130,10 @@ done
 holdfast ca import sub sub.p12 --password-file - --crl before.crl --issued good.pem < word
 says 'number 409[7-9], 1 revoked' holdfast ca show sub
 holdfast ca show sub --output renew > renew.yaml
-fails 'imported as non-renewable' holdfast ca renew good.pem --key good.key
+fails 'imported as non-renewable' holdfast cert renew good.pem --key good.key
 holdfast ca import top --cert ca/cert.pem --key ca/key.pem --password-file word
-holdfast ca issue top --profile client --name a --out a; openssl verify -CAfile ca/cert.pem a/cert.pem
-holdfast ca issue sub --profile client --name b --out b
+holdfast cert issue top --profile client --name a --out a; openssl verify -CAfile ca/cert.pem a/cert.pem
+holdfast cert issue sub --profile client --name b --out b
 holdfast ca pkcs12 b --out b.p12 --truststore t.p12 --password-file word
 says 'up to date' holdfast ca pkcs12 b --out b.p12 --password-file word
 fails --replace holdfast ca pkcs12 a --out b.p12 --password-file word
@@ -152,9 +152,9 @@ func TestExportedCAKeepsLaterRevocations(t *testing.T) {
 	t.Parallel()
 	withClients(t, clustertest.Start(t, clustertest.Server, 1)).typed(`
 there() { env "$THERE" "$BIN" "$@"; }
-holdfast ca init web
-for n in good bad late; do holdfast ca issue web --profile client --name $n --out $n; done
-holdfast ca crl web --out old.crl; holdfast ca revoke web --name bad
+holdfast ca create web
+for n in good bad late; do holdfast cert issue web --profile client --name $n --out $n; done
+holdfast ca crl web --out old.crl; holdfast cert revoke web --name bad
 fails 'no recovery code or recipient' holdfast ca export web --out web.age
 test ! -e web.age
 holdfast backup recovery create > code; there backup recovery create > other
@@ -162,7 +162,7 @@ fails 'is a built-in CA' holdfast ca export admin --out web.age
 holdfast ca export web --out web.age
 fails exists holdfast ca export web --out web.age
 says 'authority export*web, recipients' holdfast audit show
-holdfast ca revoke web --name late; holdfast ca crl web --out new.crl
+holdfast cert revoke web --name late; holdfast ca crl web --out new.crl
 head -c -1 web.age > cut.age; holdfast backup all.age
 fails corrupt there ca import web cut.age --code-file code --as-of-copy
 fails 'does not open' there ca import web web.age --code-file other --as-of-copy
@@ -200,15 +200,15 @@ $easy init-pki; echo 'set_var EASYRSA_CERT_EXPIRE 200' >> pki/vars; $easy build-
 $easy build-server-full vpn nopass; $easy build-client-full ann nopass; cp pki/issued/ann.crt .; $easy revoke ann; $easy gen-crl
 holdfast ca import vpn .
 says 'life*200d' holdfast ca show vpn
-says 'revoked * client */CN=ann' holdfast ca certs vpn
-diff <(holdfast ca certs vpn --output openssl-index | sort) <(sort pki/index.txt)
+says 'revoked * client */CN=ann' holdfast cert list vpn
+diff <(holdfast cert list vpn --output openssl-index | sort) <(sort pki/index.txt)
 holdfast ca crl vpn --out vpn.crl
 openssl verify -crl_check -CAfile pki/ca.crt -CRLfile vpn.crl pki/issued/vpn.crt
 fails 'certificate revoked' openssl verify -crl_check -CAfile pki/ca.crt -CRLfile vpn.crl ann.crt
 
 keytool -genkeypair -keystore java.p12 -storepass:file word -keyalg EC -dname CN=Java -ext bc:c -validity 400
 holdfast ca import java java.p12 --password-file word
-holdfast ca issue java --profile client --name a --out a; holdfast rotate ca java; holdfast ca renew a
+holdfast cert issue java --profile client --name a --out a; holdfast rotate ca java; holdfast cert renew a
 for form in '' --legacy; do
 holdfast ca pkcs12 a --out a.p12 --truststore t.p12 --password-file word --replace $form
 says 'CERTIFICATE REQUEST' keytool -certreq -alias 1 -keystore a.p12 -storepass:file word

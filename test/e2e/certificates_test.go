@@ -22,7 +22,7 @@ func (s *testCluster) issue(authority, name string) (*tls.Config, *x509.Certific
 	return conf, conf.Certificates[0].Leaf
 }
 
-// loadIdentity reads a directory that `holdfast ca issue` has written.
+// loadIdentity reads a directory that `holdfast cert issue` has written.
 func loadIdentity(t *testing.T, dir string) *tls.Config {
 	t.Helper()
 	conf, err := testca.LoadTLS(filepath.Join(dir, "ca.pem"), filepath.Join(dir, "cert.pem"), filepath.Join(dir, "key.pem"))

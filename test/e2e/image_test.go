@@ -127,9 +127,9 @@ func (h containerHost) otherCommandsKeepTheirKey() {
 	h.await("docker exec source holdfast ctl put a kept", "OK")
 	h.await("docker logs source", "the data directory is in an anonymous volume")
 	h.must(`docker exec source holdfast backup recovery create >/var/lib/files/code
-		docker exec source holdfast backup /files/backup
+		docker exec source holdfast backup create /files/backup
 		docker exec source holdfast ctl snapshot save /files/snapshot.db
-		docker exec source holdfast ca issue admin --name standby --out /files/standby`)
+		docker exec source holdfast cert issue admin --name standby --out /files/standby`)
 	standby := "standby run --cacert /files/standby/ca.pem --client-cert /files/standby/cert.pem --client-key /files/standby/key.pem --data-dir /data --endpoints https://" +
 		h.must("docker inspect -f '{{.NetworkSettings.Networks.bridge.IPAddress}}' source") + ":2379"
 	const once, image = "docker run --rm --network host -v /var/lib/data:/data ", " -v /var/lib/files:/files " + currentImage + " "

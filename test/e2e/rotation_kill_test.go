@@ -33,7 +33,7 @@ func TestRotationOfAllKeysFollowsItsPlan(t *testing.T) {
 	s.Admin.Refused([]string{"rotate", "--all", "--code-out", "former"}, "former")
 	plan := s.Must("rotate", "--all", "--dry-run")
 	t.Log("\n" + plan)
-	for _, want := range []string{"the services root", "authority web", "holdfast ca end corp", "holdfast rotate backup"} {
+	for _, want := range []string{"the services root", "authority web", "holdfast ca disable corp", "holdfast rotate backup"} {
 		if !strings.Contains(plan, want) {
 			t.Errorf("the plan lacks %q", want)
 		}

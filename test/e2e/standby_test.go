@@ -151,7 +151,7 @@ func TestFailoverFromLostClusterFencesItOnReturn(t *testing.T) {
 		t.Fatalf("failover without --lost: want a refusal, got %v\n%s", err, out)
 	}
 	check(t, b.Stop()) // it also takes over while it does not run
-	if out, err := b.Run("server", "--data-dir", b.DataDir); err == nil || !strings.Contains(out, "holdfast follow") {
+	if out, err := b.Run("server", "--data-dir", b.DataDir); err == nil || !strings.Contains(out, "holdfast standby run") {
 		t.Errorf("a member starts on the standby's data: %v\n%s", err, out)
 	}
 	out, err := b.Run("follow", "take-over", "--data-dir", b.DataDir, "--lost")

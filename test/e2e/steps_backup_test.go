@@ -49,7 +49,7 @@ func TestKilledRestoreCanBeRepeated(t *testing.T) {
 	f.killEach(t, 16)
 }
 
-// TestKilledBackupLeavesNoPartialFile kills `holdfast backup` at its steps, and cuts the connection over which it gets the data: what has the name of a backup
+// TestKilledBackupLeavesNoPartialFile kills `holdfast backup create` at its steps, and cuts the connection over which it gets the data: what has the name of a backup
 // is whole.
 func TestKilledBackupLeavesNoPartialFile(t *testing.T) {
 	t.Parallel()

@@ -105,7 +105,7 @@ func (h native) run(ctx context.Context, c *cluster, args ...string) (string, er
 	return testkit.Output(cmd)
 }
 
-// loadIdentity reads what `holdfast ca issue` wrote.
+// loadIdentity reads what `holdfast cert issue` wrote.
 func loadIdentity(dir string) (*tls.Config, error) {
 	return testca.LoadTLS(filepath.Join(dir, "ca.pem"), filepath.Join(dir, "cert.pem"), filepath.Join(dir, "key.pem"))
 }

@@ -162,7 +162,7 @@ func (w *world) checkLedger(h *host) {
 	}
 }
 
-// standbyStatus is the output of `holdfast follow status`.
+// standbyStatus is the output of `holdfast standby status`.
 type standbyStatus struct {
 	State, Cluster, Successor string
 	Covered                   time.Time

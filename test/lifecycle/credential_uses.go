@@ -113,7 +113,7 @@ func (c *credential) obtained(body []byte, err error) error {
 	return c.keep(body, err)
 }
 
-// renew renews a certificate with its key, as `holdfast ca renew` does.
+// renew renews a certificate with its key, as `holdfast cert renew` does.
 func (c *credential) renew(h *host, cert *tls.Certificate) error {
 	var fresh struct{ Nonce []byte }
 	body, err := c.ask(h, "/v1/renew", nil)

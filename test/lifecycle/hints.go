@@ -14,11 +14,11 @@ var (
 	placeholder = regexp.MustCompile(`(^|[ [])[A-Z][A-Z_:,-]+([] ]|$)|…|\.\.\.`)
 
 	// decision matches what overrides a refusal or cuts holders off. A step has to ask for that.
-	decision = regexp.MustCompile(`--(force|lost|replace|stop-at-gap|skip-later-revocations|apply|finish|cancel|yes)\b|^backup schedule none|^context remove-key|^follow abandon` +
-		`|^credential revoke (standby|backup-recipient)/|^seal slots remove|^seal rotate --kek --member`)
+	decision = regexp.MustCompile(`--(force|lost|replace|stop-at-gap|skip-later-revocations|apply|finish|cancel|yes)\b|^backup schedule none|^context remove-key|^(standby|follow) abandon` +
+		`|^credential revoke (standby|backup-recipient)/|^seal slots remove|^(rotate kek|seal rotate --kek) --member`)
 
 	// daemon matches the commands that do not return. Steps start those with the host's flags.
-	daemon = regexp.MustCompile(`^(server|cert agent|follow salvage|follow( -|$)|kms -)`)
+	daemon = regexp.MustCompile(`^(server|cert agent|standby run|(standby|follow) salvage|follow( -|$)|kms -)`)
 
 	printsCode = regexp.MustCompile(`^(backup recovery create|rotate backup)$`)
 )

@@ -63,12 +63,12 @@ func TestBranchLacksLaterWrites(t *testing.T) {
 func TestHints(t *testing.T) {
 	t.Parallel()
 	for text, want := range map[string][]string{
-		"check it: holdfast backup verify /b/x.backup\n":                           {"backup verify /b/x.backup"},
-		"renew it with: holdfast ca renew a, or by itself: holdfast cert agent a":  {"ca renew a"},
-		"`holdfast read-only on` there; then `holdfast follow forget former` here": {"read-only on", "follow forget former"},
-		"next: holdfast backup TO, or `holdfast backup schedule TO`":               nil,
-		"to override: `holdfast read-only off --force`":                            nil,
-		"start it: holdfast server --data-dir d":                                   nil,
+		"check it: holdfast backup verify /b/x.backup\n":                            {"backup verify /b/x.backup"},
+		"renew it with: holdfast cert renew a, or by itself: holdfast cert agent a": {"cert renew a"},
+		"`holdfast read-only on` there; then `holdfast standby forget former` here": {"read-only on", "standby forget former"},
+		"next: holdfast backup create TO, or `holdfast backup schedule TO`":         nil,
+		"to override: `holdfast read-only off --force`":                             nil,
+		"start it: holdfast server --data-dir d":                                    nil,
 	} {
 		if got := hints(text); !slices.Equal(got, want) {
 			t.Errorf("%q: got %q, want %q", text, got, want)

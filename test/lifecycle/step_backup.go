@@ -5,7 +5,7 @@ import "fmt"
 // keepDays is the retention of the schedule. It differs from the default, so that a reset shows.
 const keepDays = 90
 
-// manualBackup is a file that `holdfast backup` wrote.
+// manualBackup is a file that `holdfast backup create` wrote.
 type manualBackup struct {
 	source  string // the file and its code, as arguments
 	step    int

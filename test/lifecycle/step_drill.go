@@ -72,7 +72,7 @@ func (w *world) abandon(h *host, usual string) {
 	if !strings.Contains(usual, "--replace") {
 		w.start(h, usual+" --replace")
 		w.awaitExit(h)
-		w.must("logged %s 'holdfast follow abandon'", h)
+		w.must("logged %s 'holdfast standby abandon'", h)
 	}
 	w.perform(command{host: h, others: w.members, arguments: "follow abandon --data-dir $W/$HOST/data $(kek $HOST) --endpoints " + w.endpoints()})
 	w.start(h, usual)

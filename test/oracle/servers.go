@@ -134,7 +134,7 @@ func (s *server) startEtcd(c *clustertest.Cluster) {
 	c.Start()
 }
 
-// issue runs `holdfast ca issue`, and stores the certificate in pairs under the name file.
+// issue runs `holdfast cert issue`, and stores the certificate in pairs under the name file.
 func (s *server) issue(file string, args ...string) error {
 	_, err := s.Run(slices.Concat([]string{"ca", "issue"}, args, []string{"--out", s.Path(file)})...)
 	if err == nil {

@@ -223,7 +223,7 @@ func (c *client) revocable() func() {
 	}
 }
 
-// revoke does what `holdfast ca revoke` does, until it is known to be done.
+// revoke does what `holdfast cert revoke` does, until it is known to be done.
 func (c *client) revoke(then func()) {
 	w := c.w
 	m := c.member()

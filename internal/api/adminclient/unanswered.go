@@ -92,7 +92,7 @@ func advise(path string, err error) error {
 func adviseRefused(err error) error {
 	var refusal *fault.Error
 	if errors.As(err, &refusal) && refusal.Hint == "" && (refusal.Kind == fault.Denied || errors.Is(refusal, fault.ErrUserEmpty)) {
-		return refusal.WithHint("this operation requires an admin certificate: run the command as the user who started a member, or use a certificate from `holdfast ca issue admin --name NAME`; " +
+		return refusal.WithHint("this operation requires an admin certificate: run the command as the user who started a member, or use a certificate from `holdfast cert issue admin --name NAME`; " +
 			"under `holdfast etcd` with authentication enabled, log in as a user with the root role: --user NAME:PASSWORD, if the command supports it")
 	}
 	return err
@@ -116,7 +116,7 @@ func SocketHint(err error) string {
 	switch {
 	case errors.Is(err, fs.ErrNotExist), errors.Is(err, syscall.ECONNREFUSED):
 		return "no member is listening on this socket: check that the member is running. To reach the other members while it is down, " +
-			"use a certificate from `holdfast ca issue admin --name NAME --out DIR`, or run the command on another member's host"
+			"use a certificate from `holdfast cert issue admin --name NAME --out DIR`, or run the command on another member's host"
 	case errors.Is(err, fs.ErrPermission), errors.Is(err, io.EOF), errors.Is(err, syscall.ECONNRESET), errors.Is(err, syscall.EPIPE):
 		return "an admin socket accepts only root, the member's user and the group in listen.admin-group: run the command with sudo. Otherwise, check whether the member has stopped"
 	}

@@ -88,7 +88,7 @@ type Status struct {
 	ReadOnly     *StatusReadOnly     `json:"readOnly,omitempty"`
 	DrillOf      string              `json:"drillOf,omitempty"`      // the original cluster, after `restore --drill`
 	TookOverFrom []string            `json:"tookOverFrom,omitempty"` // cluster IDs, oldest first
-	// ReplacedMemberOf is the cluster that this host was a member of before `follow --replace`.
+	// ReplacedMemberOf is the cluster that this host was a member of before `standby run --replace`.
 	ReplacedMemberOf string                `json:"replacedMemberOf,omitempty"`
 	Standbys         []backuptypes.Standby `json:"standbys,omitempty"`
 	Upgrade          *UpgradeInfo          `json:"upgrade,omitempty"` // set while the cluster may have mixed versions

@@ -1,6 +1,6 @@
 // Package hostcert keeps a host's certificate valid, and follows the cluster that issued it.
 //
-// A Store is the set of files that `holdfast ca issue` writes. A Tracker follows the cluster's
+// A Store is the set of files that `holdfast cert issue` writes. A Tracker follows the cluster's
 // members, roots and failovers. A Keeper uses both to renew the certificate and its CA bundle.
 //
 // Files are synced to disk and then replaced atomically. A certificate is requested only if the

@@ -28,7 +28,7 @@ import (
 	"holdfast.dev/holdfast/internal/security/pemfile"
 )
 
-// File names in a directory written by `holdfast ca issue`.
+// File names in a directory written by `holdfast cert issue`.
 const (
 	KeyFile    = "key.pem"
 	CertFile   = "cert.pem"
@@ -48,7 +48,7 @@ type Store struct {
 	atomicfile.Attributes
 }
 
-// In returns the Store for a directory written by `holdfast ca issue`.
+// In returns the Store for a directory written by `holdfast cert issue`.
 func In(dir string) Store {
 	return Store{Cert: filepath.Join(dir, CertFile), Key: filepath.Join(dir, KeyFile), CA: filepath.Join(dir, CAFile), Origin: filepath.Join(dir, OriginFile)}
 }

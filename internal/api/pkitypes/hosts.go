@@ -58,7 +58,7 @@ type Origin struct {
 // Text returns the content of renew.yaml.
 func (o Origin) Text() ([]byte, error) {
 	text, err := yaml.Marshal(o)
-	return append([]byte("# Renewal settings for this certificate. Renew it with `holdfast ca renew`, or automatically with `holdfast cert agent`. Not secret.\n"), text...), err
+	return append([]byte("# Renewal settings for this certificate. Renew it with `holdfast cert renew`, or automatically with `holdfast cert agent`. Not secret.\n"), text...), err
 }
 
 // Trust contains the trust anchors that a host needs to verify a CA and the members. The contents

@@ -17,7 +17,7 @@ var foreignFormats = []struct {
 	{0, "\xfd7zXZ", "the file is compressed; run: xz -dc FILE | holdfast restore -"},
 	{0, "BZh", "the file is compressed; run: bzip2 -dc FILE | holdfast restore -"},
 	{0, "PK\x03\x04", "the file is a zip archive; unpack it first"},
-	{0, "-----BEGIN AGE", "the file is ASCII-armored; convert it to binary with `age`, or use the original file that `holdfast backup` wrote"},
+	{0, "-----BEGIN AGE", "the file is ASCII-armored; convert it to binary with `age`, or use the original file that `holdfast backup create` wrote"},
 	{16, "\xed\xda\x0c\xed", "the file is an etcd snapshot or database; run: holdfast import etcd FILE --data-dir NEW"},
 }
 
@@ -34,5 +34,5 @@ func (s *source) notAge() error {
 			return ErrNoBackup.WithHint("%s", f.hint)
 		}
 	}
-	return ErrNoBackup.WithHint("the file does not start with the header that `holdfast backup` writes")
+	return ErrNoBackup.WithHint("the file does not start with the header that `holdfast backup create` writes")
 }

@@ -99,7 +99,7 @@ func findHeader(stanzas []*age.Stanza) (h header, body []byte, err error) {
 		}
 		return h, s.Body, nil
 	}
-	return h, nil, ErrNoBackup.WithHint("the file is encrypted with age, but was not written by `holdfast backup`")
+	return h, nil, ErrNoBackup.WithHint("the file is encrypted with age, but was not written by `holdfast backup create`")
 }
 
 // ReadInfo reads the header of a file without a key. The result is not authenticated.

@@ -97,7 +97,7 @@ func Find(ctx context.Context, o Options) (*Source, error) {
 		if blobstore.IsURL(o.From) && len(plan.Others) == 0 { // the URL may refer to a single file
 			return single(ctx, o)
 		}
-		return nil, ErrNothing.WithHint("%s contains no scheduled backups. To restore a manual backup created by `holdfast backup`, specify the file; to list manual backups, run `holdfast backup list FROM`", o.From)
+		return nil, ErrNothing.WithHint("%s contains no scheduled backups. To restore a manual backup created by `holdfast backup create`, specify the file; to list manual backups, run `holdfast backup list FROM`", o.From)
 	}
 	s := &Source{o: o, store: store, plan: plan}
 	if s.cluster, s.history, err = plan.Select(o.target(), o.Now()); err != nil {

@@ -417,7 +417,7 @@ func TestKMSKeys(t *testing.T) {
 	f.keys = previous // no readable file has the later secret
 	got := f.restore(readLog, false)
 	got.want("kms/current", `{"id":"first","number":1}`, "secret/kms/third", "-", "rotation/secret", "-")
-	if got.commands() != "holdfast rotate secret; holdfast kms rotate" {
+	if got.commands() != "holdfast rotate secret; holdfast rotate kms" {
 		t.Errorf("the report has %q", got.commands())
 	}
 }

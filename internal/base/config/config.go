@@ -151,7 +151,7 @@ type Listen struct {
 	// Gossip is the ADDRESS:PORT (UDP and TCP) for encrypted gossip, which members and agents use
 	// for failure detection. The cluster generates the gossip key. Default: empty (disabled).
 	Gossip string `yaml:"gossip"`
-	// CFSSL maps the name of a CA created with `holdfast ca init NAME` to the https URLs that serve
+	// CFSSL maps the name of a CA created with `holdfast ca create NAME` to the https URLs that serve
 	// it over the CFSSL protocol, which Docker Swarm uses for external CAs. It applies only to
 	// `holdfast server`.
 	CFSSL map[string]URLs `yaml:"cfssl"`

@@ -176,7 +176,7 @@ func prune(all string, keep ...string) error {
 	return err
 }
 
-// SaveOrigin writes renew.yaml next to a context's certificate, so that `holdfast ca renew` works
+// SaveOrigin writes renew.yaml next to a context's certificate, so that `holdfast cert renew` works
 // on that directory and on copies of it.
 func SaveOrigin(dir, name string, text []byte) error {
 	f, err := Load(dir)

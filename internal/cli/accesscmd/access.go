@@ -21,7 +21,20 @@ func NewAccess() *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "access", Short: "Give people and programs access, and check their permissions",
 		Long: `Give a person or program a name, permissions and credentials in one step. List
-everyone who has access, check a permission, and remove access again.`,
+everyone who has access, check a permission, and remove access again.
+
+"holdfast access remove" ends all access of a person or program. Other commands
+end the access of:
+
+  one certificate                   holdfast cert revoke
+  one token, grant or ACME account  holdfast credential revoke
+  a standby or a backup recipient   holdfast credential revoke
+  a member                          holdfast member remove
+  the admin key on a member's disk  holdfast context remove-key
+  a key that unlocks a member       holdfast seal slots remove
+  an agent of Consul servers        holdfast consul tls host revoke
+  a token of Consul servers         holdfast consul acl token delete
+  a copy of the cluster's keys      holdfast rotate --all`,
 		Example: `  holdfast access add web --etcd-rw /web/ --out web
   holdfast access check web write /web/color
   holdfast access remove web`,
@@ -29,7 +42,8 @@ everyone who has access, check a permission, and remove access again.`,
 	cmd.AddCommand(newAdd(), newList(), newShow(), newRemove(), newCheck(), newRoles())
 	cmdutil.Suggest(cmd, "create grant", "access add")
 	cmdutil.Suggest(cmd, "update edit", "access add --update")
-	cmdutil.Suggest(cmd, "delete revoke", "access remove")
+	cmdutil.Suggest(cmd, "delete del rm disable deny block end offboard", "access remove")
+	cmdutil.Suggest(cmd, "revoke", "access remove", "cert revoke", "credential revoke")
 	return cmd
 }
 

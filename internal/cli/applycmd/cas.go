@@ -89,10 +89,10 @@ func (p *plan) planCA(name string, e caEntry) (err error) {
 	ca, exists := p.cas[name]
 	switch {
 	case e.Absent:
-		return at.key("absent").errorf("apply never deletes a CA; delete the entry, and disable the CA with `holdfast ca end %s`", shell.Quote(name))
+		return at.key("absent").errorf("apply never deletes a CA; delete the entry, and disable the CA with `holdfast ca disable %s`", shell.Quote(name))
 	case exists && !ca.named():
 		return at.errorf("a built-in CA or a previous generation cannot be declared; choose another name")
-	case !exists && p.skipWithdrawn(at, []string{authority.Issuing}, "ca init "+name): // disabled, and then lost in a restore
+	case !exists && p.skipWithdrawn(at, []string{authority.Issuing}, "ca create "+name): // disabled, and then lost in a restore
 		p.issuers[name] = pkitypes.Info{Name: name, Ended: &p.now}
 		return nil
 	case !exists:
@@ -109,7 +109,7 @@ func (p *plan) planCA(name string, e caEntry) (err error) {
 	case !exists:
 		ca.Info, err = p.createCA(name, e, policy, changes)
 	case ca.Ended != nil:
-		p.skip(at, "the CA is disabled; delete the entry, or run `holdfast ca end %s --undo`", name)
+		p.skip(at, "the CA is disabled; delete the entry, or run `holdfast ca disable %s --undo`", name)
 		return nil
 	default:
 		send := call(api.SetPolicy.At(name), admintypes.PolicyBody{Policy: policy, Revision: ca.Revision, Declared: true})
@@ -141,7 +141,7 @@ func (p *plan) updateSection(ca, section string, have, want any, changes []strin
 // caSteps returns the entries that must be applied before anything opens access to a CA.
 func caSteps(name string) []string { return []string{"cas." + name, "cas." + name + ".policy"} }
 
-// completePolicy gives the missing keys their defaults, as `holdfast ca init --policy` does.
+// completePolicy gives the missing keys their defaults, as `holdfast ca create --policy` does.
 func completePolicy(at position, p certs.Policy) (certs.Policy, error) {
 	defaults := certs.DefaultPolicy()
 	defaults.Life = min(defaults.Life, cmp.Or(p.MaxLife, defaults.MaxLife))

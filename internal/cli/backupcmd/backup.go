@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
 
 	"holdfast.dev/holdfast/internal/api"
 	"holdfast.dev/holdfast/internal/api/backuptypes"
@@ -18,12 +19,29 @@ import (
 
 // NewBackup returns the command `holdfast backup`.
 func NewBackup() *cobra.Command {
+	// The group also creates a backup, as in earlier releases, but its help does not say so.
+	cmd := newBackupCreate()
+	cmd.Flags().VisitAll(func(f *pflag.Flag) { f.Hidden = true })
+	cmd.Use, cmd.DisableFlagsInUseLine = "backup create TO", true
+	cmd.Short = "Back up the cluster, once or on a schedule"
+	cmd.Long = `Back up the cluster, once or on a schedule. To create a new cluster from a
+backup and the backup recovery code, use "holdfast restore".`
+	cmd.Example = `  holdfast backup recovery create
+  holdfast backup create /mnt/backups/
+  holdfast backup schedule s3://backups/production`
+	cmd.AddCommand(newBackupCreate(), newBackupRecovery(), newBackupSchedule(), newBackupStatus(), newBackupList(), newBackupVerify(), newBackupPrune())
+	cmdutil.Suggest(cmd, "restore", "restore FROM")
+	cmdutil.Suggest(cmd, "save take now run", "backup create TO")
+	return cmd
+}
+
+func newBackupCreate() *cobra.Command {
 	var t cmdutil.Target
 	var recipients []string
 	var local bool
 	var output string
 	cmd := &cobra.Command{
-		Use: "backup TO", Short: "Back up the cluster, once or on a schedule", Args: cobra.ExactArgs(1),
+		Use: "create TO", Short: "Write a full backup to a new file", Args: cobra.ExactArgs(1),
 		Long: `Write a full backup of the cluster to a new file. The backup contains keys with
 their revisions and leases, users, Consul KV entries, services, CAs, revocations
 and KMS keys. The cluster continues to serve requests during the backup.
@@ -37,11 +55,11 @@ The file is encrypted for the cluster's backup recovery code and for every
 create a new cluster from the file and the code, use "holdfast restore".
 
 For point-in-time recovery, use "holdfast backup schedule".`,
-		Example: `  holdfast backup /mnt/backups/
-  holdfast backup s3://backups/production --output json
+		Example: `  holdfast backup create /mnt/backups/
+  holdfast backup create s3://backups/production --output json
 
   # For Consul agents, specify the HTTP address of a server.
-  holdfast backup consul.backup --endpoints http://127.0.0.1:8500`,
+  holdfast backup create consul.backup --endpoints http://127.0.0.1:8500`,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if err := checkBackupDestination(cmd, args[0]); err != nil {
 				return err
@@ -84,8 +102,6 @@ For point-in-time recovery, use "holdfast backup schedule".`,
 	f.StringArrayVar(&recipients, "recipient", nil, "also encrypt the backup for this age public key (age1…; repeatable)")
 	f.BoolVar(&local, "local", false, "back up the local state of a single member without requiring quorum; recent writes may be missing")
 	cmdutil.AddOutputFlag(cmd, &output)
-	cmd.AddCommand(newBackupRecovery(), newBackupSchedule(), newBackupStatus(), newBackupList(), newBackupVerify(), newBackupPrune())
-	cmdutil.Suggest(cmd, "restore", "restore FROM")
 	return cmd
 }
 

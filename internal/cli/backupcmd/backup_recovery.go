@@ -51,7 +51,7 @@ directory recovery code, use "holdfast seal recovery create".`,
 			if previous != "" {
 				fmt.Fprintf(cmd.ErrOrStderr(), "warning: replaced the recovery code %s, which decrypts only the backups that were taken while it was active; in scripts, use --if-missing\n", previous)
 			}
-			fmt.Fprintln(cmd.ErrOrStderr(), "the recovery code is now active and will not be shown again: write it down and store it separately from the backups\nyou can now take a backup with `holdfast backup TO`, or schedule backups with `holdfast backup schedule TO`")
+			fmt.Fprintln(cmd.ErrOrStderr(), "the recovery code is now active and will not be shown again: write it down and store it separately from the backups\nyou can now take a backup with `holdfast backup create TO`, or schedule backups with `holdfast backup schedule TO`")
 			return nil
 		},
 	}

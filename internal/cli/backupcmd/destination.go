@@ -40,7 +40,7 @@ var backupGuesses = guesses{
 	{"holdfast backup recovery create", "init code key keys"},
 	{"holdfast rotate backup", "rotate"},
 	{"holdfast restore FROM", "restore recover load import"},
-	{"holdfast backup DIRECTORY/", "create new now run start save take make add do to export full incremental push upload download sync s3"},
+	{"holdfast backup create DIRECTORY/", "create new now run start save take make add do to export full incremental push upload download sync s3"},
 	{"holdfast backup --help", "help version"},
 }
 
@@ -87,7 +87,9 @@ func checkBackupDestination(cmd *cobra.Command, arg string) error {
 	}
 	// Avoid false matches: "first" and "host" are two edits from "list", and "st" is a prefix of
 	// "status".
-	names := slices.DeleteFunc(cmdutil.SimilarCommands(cmd, arg), func(name string) bool { return !strings.EqualFold(name[:1], arg[:1]) })
+	names := slices.DeleteFunc(cmdutil.SimilarCommands(cmd, arg), func(name string) bool {
+		return !strings.EqualFold(name[:1], arg[:1]) || name == "create" // earlier releases accept "crate"
+	})
 	if len(names) > 0 && len(arg) > 2 && !strings.ContainsFunc(arg, unicode.IsDigit) {
 		return guessError(cmd, arg, strings.Join(names, " or "))
 	}

@@ -129,7 +129,7 @@ func newContextRemove() *cobra.Command {
 		Use: "remove NAME", Short: "Remove a context and its certificate", Args: cobra.ExactArgs(1),
 		Long: `Remove a context, including its certificate and key, from this host. The
 certificate remains valid until it expires or you revoke it with
-"holdfast ca revoke". If a server is running as the current user, the server
+"holdfast cert revoke". If a server is running as the current user, the server
 recreates its context within one minute.`,
 		Example: "  holdfast context remove 6451068f441d1f91",
 		RunE: func(cmd *cobra.Command, args []string) error {

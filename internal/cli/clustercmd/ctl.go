@@ -41,7 +41,7 @@ and CA are not used.`,
 		DisableFlagParsing: true,
 		Example: `  holdfast ctl put foo bar
   holdfast ctl get --prefix "" --keys-only
-  holdfast ctl member list -w table
+  holdfast ctl endpoint status -w table
   holdfast ctl --endpoints http://127.0.0.1:2379 endpoint status
   holdfast ctl --client-cert alice/cert.pem --client-key alice/key.pem get foo`,
 		RunE: func(cmd *cobra.Command, args []string) error {

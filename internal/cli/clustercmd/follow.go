@@ -19,18 +19,10 @@ import (
 	"holdfast.dev/holdfast/internal/server/standby"
 )
 
-// standbyFlags holds the flags that `holdfast follow` accepts in addition to the server flags.
+// standbyFlags holds the flags that `holdfast standby run` accepts in addition to the server flags.
 type standbyFlags struct {
 	cmdutil.Target
 	replace, service bool
-}
-
-// NewFollow returns the command `holdfast follow`.
-func NewFollow() *cobra.Command {
-	cmd := newStandbyRun()
-	cmd.AddCommand(newFollowStatus(), newTakeOver(), newAbandon(), newReseed(), newSalvage(), newForgetStandby())
-	cmdutil.Suggest(cmd, "promote failover fail-over", "follow take-over")
-	return cmd
 }
 
 func newStandbyRun() *cobra.Command {
@@ -38,7 +30,7 @@ func newStandbyRun() *cobra.Command {
 	var f serverFlags
 	var t standbyFlags
 	cmd := &cobra.Command{
-		Use:   "follow",
+		Use:   "run",
 		Short: "Run a standby that replicates a cluster for failover",
 		Long: `Run a standby for failover. The standby copies a "holdfast server" cluster over
 mutual TLS and then receives every write, usually within a second. The copy is
@@ -46,9 +38,9 @@ encrypted at rest with a key that is local to this host. Replication is
 asynchronous. The standby is not a member, so it does not count toward quorum.
 
 The standby requires a certificate with the role standby or admin. Also specify
-the server flags to use after "holdfast follow take-over" promotes the standby
+the server flags to use after "holdfast standby promote" promotes the standby
 to a member. After a failover, the same command line starts the promoted member.
-To undo a failover, use "holdfast follow abandon".
+To undo a failover, use "holdfast standby abandon".
 
 To fail back, stop the members of the previous cluster and run this command with
 --replace on each member's host. The command renames the existing data directory
@@ -56,14 +48,14 @@ and starts replicating from the new cluster. When you then promote one of these
 standbys, the other standbys join the promoted member.`,
 		Args: cobra.NoArgs,
 		Example: `  # On a member's host, issue a certificate and copy it to the standby's host.
-  holdfast ca issue admin --name standby --out standby
+  holdfast cert issue admin --name standby --out standby
 
-  holdfast follow --endpoints https://a:2379 --data-dir standby.data \
+  holdfast standby run --endpoints https://a:2379 --data-dir standby.data \
       --cacert standby/ca.pem \
       --client-cert standby/cert.pem --client-key standby/key.pem
 
   # As root on a host with the package. Other commands then need no --data-dir.
-  holdfast follow --service --replace --endpoints https://a:2379 \
+  holdfast standby run --service --replace --endpoints https://a:2379 \
       --cacert standby/ca.pem \
       --client-cert standby/cert.pem --client-key standby/key.pem`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -144,7 +136,7 @@ func followThenServe(ctx context.Context, c *config.Config, env member.Env, from
 }
 
 var errNoCluster = cmdutil.WithHint(errors.New("a standby requires the cluster's endpoints, its CA certificate and an admin certificate: set --endpoints, --cacert, --client-cert and --client-key"),
-	"run `holdfast ca issue admin --name standby --out standby` on a member's host, and copy the three files to this host")
+	"run `holdfast cert issue admin --name standby --out standby` on a member's host, and copy the three files to this host")
 
 // onlyEndpoints returns the cluster at --endpoints without a certificate, which the data directory
 // must then supply. It returns nil if there are no endpoints.
@@ -186,11 +178,11 @@ func newForgetStandby() *cobra.Command {
 "holdfast status" no longer reports it as missing. If the standby is still
 replicating from the cluster, the standby is registered again automatically. If
 the standby's certificate is no longer needed, revoke it with
-"holdfast ca revoke".
+"holdfast cert revoke".
 
-After a failover, run "holdfast follow forget former" on the new cluster to mark
-the previous cluster as permanently decommissioned.`,
-		Example: "  holdfast follow forget site-b",
+After a failover, run "holdfast standby forget former" on the new cluster to
+mark the previous cluster as permanently decommissioned.`,
+		Example: "  holdfast standby forget site-b",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			members, err := t.Client()
 			if err != nil {

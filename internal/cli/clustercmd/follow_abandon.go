@@ -19,7 +19,7 @@ import (
 	"holdfast.dev/holdfast/internal/server/standby"
 )
 
-// abandonFlags holds the flags of `holdfast follow abandon`.
+// abandonFlags holds the flags of `holdfast standby abandon`.
 type abandonFlags struct {
 	localFlags
 	target              cmdutil.Target
@@ -39,13 +39,13 @@ make it read-only. If the previous cluster is unreachable after a failover with
 --lost, the standby informs it later.
 
 Writes to the abandoned cluster are not copied back. To keep those writes, fail
-back instead; see "holdfast follow --help".
+back instead; see "holdfast standby run --help".
 
 By default, the standby uses its previous endpoints and certificate.`,
-		Example: `  holdfast follow abandon --data-dir standby.data
+		Example: `  holdfast standby abandon --data-dir standby.data
 
   # As root on a host with the package.
-  holdfast follow abandon --service`,
+  holdfast standby abandon --service`,
 		RunE: func(cmd *cobra.Command, _ []string) (err error) {
 			var o standby.Options
 			if o.Env, err = quietEnv(cmd); err != nil {
@@ -107,7 +107,7 @@ func (f *abandonFlags) abandon(cmd *cobra.Command, o standby.Options) (err error
 		return err
 	}
 	if IsServiceDir(o.Config.DataDir, ServiceDefaults()) {
-		return cmdutil.WithHint(errors.New("the data directory belongs to "+service.Name), "as root, run `holdfast follow abandon --service`")
+		return cmdutil.WithHint(errors.New("the data directory belongs to "+service.Name), "as root, run `holdfast standby abandon --service`")
 	}
 	if err := datadir.RefuseRoot(o.Config.DataDir); err != nil {
 		return err
@@ -168,7 +168,7 @@ func (f *abandonFlags) abandonService(cmd *cobra.Command, p *Service, o standby.
 			return fmt.Errorf("the failover was abandoned, but the standby is not running yet: %w", err)
 		}
 		a.SetAside = r.previous
-		return f.print(cmd.OutOrStdout(), &a.Abandoned, service.Name+" is running a standby; `holdfast follow status` shows the progress of its copy")
+		return f.print(cmd.OutOrStdout(), &a.Abandoned, service.Name+" is running a standby; `holdfast standby status` shows the progress of its copy")
 	})
 }
 
@@ -186,7 +186,7 @@ func (f *abandonFlags) print(w io.Writer, a *standby.Abandoned, next string) err
 		fmt.Fprintf(w, "cluster %s was NOT informed (%s). The running standby informs it once it responds; until then, it may be read-only\n", a.Former, cmdutil.Printable(a.Reason))
 	}
 	if a.NeedsCertificate {
-		fmt.Fprintln(w, "the standby uses a certificate of the abandoned cluster. Before you revoke that certificate, restart the standby with new files from `holdfast ca issue admin`")
+		fmt.Fprintln(w, "the standby uses a certificate of the abandoned cluster. Before you revoke that certificate, restart the standby with new files from `holdfast cert issue admin`")
 	}
 	if len(a.Members) > 0 {
 		fmt.Fprintf(w, "the abandoned cluster had several members (%s). On the other hosts, move the data directories away before a member can restart\n", cmdutil.Printable(strings.Join(a.Members, ",")))
@@ -194,7 +194,7 @@ func (f *abandonFlags) print(w io.Writer, a *standby.Abandoned, next string) err
 	fmt.Fprintln(w, "certificates that the abandoned cluster issued remain valid; enroll the hosts and Consul agents that were added there again")
 	fmt.Fprintln(w, "ACCESS THAT WAS REMOVED ON THE ABANDONED CLUSTER WORKS AGAIN: repeat every `access remove`, revocation and key rotation on the previous cluster")
 	fmt.Fprintf(w, "to see those changes: holdfast debug audit --data-dir %s\n", shell.Quote(a.SetAside))
-	fmt.Fprintf(w, "the abandoned data is in %s\nto read writes that exist only there: holdfast follow salvage --data-dir %s --listen-client https://127.0.0.1:PORT\n", a.SetAside, shell.Quote(a.SetAside))
+	fmt.Fprintf(w, "the abandoned data is in %s\nto read writes that exist only there: holdfast standby salvage --data-dir %s --listen-client https://127.0.0.1:PORT\n", a.SetAside, shell.Quote(a.SetAside))
 	_, err := fmt.Fprintln(w, next)
 	return err
 }

@@ -21,15 +21,15 @@ func newSalvage() *cobra.Command {
 	var f serverFlags
 	cmd := &cobra.Command{
 		Use: "salvage", Short: "Serve a standby's previous copy as a read-only cluster", Args: cobra.NoArgs,
-		Long: `Serve a data directory that "holdfast follow reseed" or
-"holdfast follow abandon" has set aside. The command runs until it is
+		Long: `Serve a data directory that "holdfast standby reseed" or
+"holdfast standby abandon" has set aside. The command runs until it is
 interrupted. The data is served as a separate, read-only cluster that accepts
 the certificates of the primary cluster. Use the read-only cluster to recover
 lost writes and reapply them to the primary cluster. This command does not
 change the primary cluster.
 
 By default, the peer and public listeners use free loopback ports.`,
-		Example: `  holdfast follow salvage --data-dir standby.data.replaced-20260102T030405Z \
+		Example: `  holdfast standby salvage --data-dir standby.data.replaced-20260102T030405Z \
       --listen-client https://127.0.0.1:12379
   holdfast ctl --endpoints https://127.0.0.1:12379 get --prefix "" \
       --cacert admin/ca.pem \

@@ -30,7 +30,7 @@ import (
 
 var errNoStandbyUnit = cmdutil.WithHint(errors.New("the service cannot run a standby"), "add --or-standby to its ExecStart= with `systemctl edit holdfast`")
 
-// followService runs `holdfast follow --service`.
+// followService runs `holdfast standby run --service`.
 func followService(cmd *cobra.Command, t *cmdutil.Target, replace bool) error {
 	return WithService(cmd, nil, func(p *Service) error {
 		if t.Endpoints == "" && t.Context == "" { // the default context refers to this host's own member
@@ -134,7 +134,7 @@ func (p *Service) follow(cmd *cobra.Command, env member.Env, r *Replacement, fro
 	w := cmd.OutOrStdout()
 	fmt.Fprintf(w, "%s is running a standby of cluster %s at %s, at revision %d\n", service.Name, s.Cluster, strings.Join(s.From, ","), s.Revision)
 	r.PrintPrevious(w)
-	_, err = fmt.Fprintln(w, "\nto check the standby: holdfast follow status\nto fail over: holdfast follow take-over")
+	_, err = fmt.Fprintln(w, "\nto check the standby: holdfast standby status\nto fail over: holdfast standby promote")
 	return err
 }
 

@@ -50,7 +50,7 @@ func newFollowStatus() *cobra.Command {
 	var check bool
 	cmd := &cobra.Command{
 		Use: "status", Short: "Show the state of the standby on this host", Args: cobra.NoArgs,
-		Example: "  holdfast follow status --check --data-dir standby.data",
+		Example: "  holdfast standby status --check --data-dir standby.data",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			c, err := l.config(cmd)
 			if err != nil {
@@ -98,7 +98,7 @@ func printStandby(w io.Writer, s *admintypes.StandbyStatus, dataDir string, now 
 		tw.Printf("what to do\t%s\n", withDataDir(s.Hint, dataDir))
 	}
 	if s.Successor != "" {
-		tw.Printf("NOT NEEDED\tanother cluster has taken over at %s. %s\n", s.Successor, withDataDir("To follow it, run `holdfast follow reseed`", dataDir))
+		tw.Printf("NOT NEEDED\tanother cluster has taken over at %s. %s\n", s.Successor, withDataDir("To follow it, run `holdfast standby reseed`", dataDir))
 	}
 	if !s.Covered.IsZero() {
 		tw.Printf("revision\t%d\nup to date as of\t%s (%s ago)\n", s.Revision, s.Covered.Format(time.RFC3339), now.Sub(s.Covered).Round(time.Second))
@@ -114,7 +114,7 @@ func printStandby(w io.Writer, s *admintypes.StandbyStatus, dataDir string, now 
 
 // withDataDir adds --data-dir to the commands in hint that require it.
 func withDataDir(hint, dataDir string) string {
-	for _, command := range []string{"`holdfast follow reseed", "`holdfast follow status"} {
+	for _, command := range []string{"`holdfast standby reseed", "`holdfast standby status"} {
 		hint = strings.ReplaceAll(hint, command+"`", command+" --data-dir "+shell.Quote(dataDir)+"`")
 	}
 	return hint

@@ -29,7 +29,7 @@ func newTakeOver() *cobra.Command {
 	var codeFile string
 	var dryRun bool
 	cmd := &cobra.Command{
-		Use: "take-over", Short: "Fail over to the standby on this host", Args: cobra.NoArgs,
+		Use: "promote", Short: "Fail over to the standby on this host", Args: cobra.NoArgs,
 		Long: `Fail over to the standby on this host. The command checks that the new member
 can start, makes the primary cluster read-only, and replicates the remaining
 writes. The command then starts the standby as the first member of a new
@@ -47,8 +47,8 @@ Client certificates remain valid, but clients must be configured with the new
 endpoints. Other members join with a token from the new cluster.
 
 To rehearse without changing either cluster, add --dry-run. To undo a failover,
-use "holdfast follow abandon".`,
-		Example: "  holdfast follow take-over --data-dir standby.data --code-file recovery-code",
+use "holdfast standby abandon".`,
+		Example: "  holdfast standby promote --data-dir standby.data --code-file recovery-code",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			c, err := l.config(cmd)
 			if err != nil {
@@ -193,7 +193,7 @@ func printTakenOver(w io.Writer, t *admintypes.TakenOver, dataDir string, runnin
 		fmt.Fprintf(w, "\nthe member is not running, so clients cannot write yet. Run the standby's command line again, or add its flags to: holdfast server --data-dir %s\n", shell.Quote(dataDir))
 	}
 	cmdutil.PrintContextSwitch(w, t.Former)
-	_, err := fmt.Fprintln(w, "to add more members: holdfast token create\nif this was a drill, stop the member and run `holdfast follow abandon`")
+	_, err := fmt.Fprintln(w, "to add more members: holdfast token create\nif this was a drill, stop the member and run `holdfast standby abandon`")
 	return err
 }
 
@@ -213,8 +213,8 @@ the new cluster after a failover or a restore. The command has no effect if the
 standby is replicating normally.
 
 The previous data directory is never deleted. To read its data, use
-"holdfast follow salvage".`,
-		Example: "  holdfast follow reseed --data-dir standby.data",
+"holdfast standby salvage".`,
+		Example: "  holdfast standby reseed --data-dir standby.data",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			c, err := l.config(cmd)
 			if err != nil {
@@ -237,11 +237,11 @@ The previous data directory is never deleted. To read its data, use
 				_, err = fmt.Fprintln(w, "nothing was changed: the standby can follow its cluster with its current copy")
 				return err
 			case runs:
-				fmt.Fprintf(w, "the standby is now copying cluster %s; %s\n", r.Cluster, withDataDir("`holdfast follow status` shows the progress", c.DataDir))
+				fmt.Fprintf(w, "the standby is now copying cluster %s; %s\n", r.Cluster, withDataDir("`holdfast standby status` shows the progress", c.DataDir))
 			default:
 				fmt.Fprintf(w, "the standby will copy cluster %s at its next start\n", r.Cluster)
 			}
-			_, err = fmt.Fprintf(w, "the previous copy is in %s\nto read writes that exist only there: holdfast follow salvage --data-dir %s --listen-client https://127.0.0.1:PORT\n", r.SetAside, shell.Quote(r.SetAside))
+			_, err = fmt.Fprintf(w, "the previous copy is in %s\nto read writes that exist only there: holdfast standby salvage --data-dir %s --listen-client https://127.0.0.1:PORT\n", r.SetAside, shell.Quote(r.SetAside))
 			return err
 		},
 	}

@@ -26,10 +26,9 @@ func newMemberRemove() *cobra.Command {
 	var t cmdutil.Target
 	cmd := &cobra.Command{
 		Use: "remove NAME|ID", Short: "Remove a member from the cluster permanently", Args: cobra.ExactArgs(1),
-		Long: `Remove a member from the cluster permanently. This command is equivalent to
-"holdfast ctl member remove". The removed member exits if it is running, and its
-data directory cannot be used again. The removal is rejected if it
-would break quorum.
+		Long: `Remove a member from the cluster permanently. The removed member exits if it is
+running, and its data directory cannot be used again. The removal is rejected if
+it would break quorum.
 
 In a cluster with a join secret, the member stays out until you run
 "holdfast member readmit".`,

@@ -18,7 +18,7 @@ leases, Consul KV entries, services, sessions and users cannot be modified.
 Reads, certificate operations, rotations, backups and membership changes are
 still allowed.
 
-A failover with "holdfast follow take-over" makes the previous cluster
+A failover with "holdfast standby promote" makes the previous cluster
 read-only. When a cluster becomes writable again, the TTLs of all leases and
 sessions are reset.`,
 		Example: `  holdfast read-only on

@@ -29,7 +29,7 @@ var ErrReplaceAlone = cmdutil.UsageError(errors.New("--replace requires --servic
 func (s *serviceFlags) define(fl *pflag.FlagSet) {
 	fl.BoolVar(&s.service, "service", false, "apply --force-new-cluster or --join-file to holdfast.service, wait until it is ready, and exit (requires root)")
 	fl.BoolVar(&s.replace, "replace", false, ReplaceUsage)
-	fl.BoolVar(&s.orStandby, "or-standby", false, "run as a standby, like \"holdfast follow\", if the data directory contains standby data")
+	fl.BoolVar(&s.orStandby, "or-standby", false, "run as a standby, like \"holdfast standby run\", if the data directory contains standby data")
 	fl.BoolVar(&s.checkKey, checkKeyFlag, false, "open the keyring without modifying it, and exit")
 	fl.Lookup(checkKeyFlag).Hidden = true // only Service.checkKey uses it
 }
@@ -73,7 +73,7 @@ func (s *serviceFlags) change(cmd *cobra.Command, flags *config.Config) error {
 func (p *Service) force(cmd *cobra.Command) error {
 	ctx := cmd.Context()
 	if standby, _ := failover.HoldsStandby(p.Config.DataDir); standby {
-		return cmdutil.WithHint(errors.New("the service runs a standby, not a member"), "to fail over to the standby, run `holdfast follow take-over`")
+		return cmdutil.WithHint(errors.New("the service runs a standby, not a member"), "to fail over to the standby, run `holdfast standby promote`")
 	}
 	// The member also checks this at startup. Checking now avoids stopping a healthy member.
 	if s, err := p.status(ctx); err == nil {

@@ -325,6 +325,6 @@ func PrintSealing(w io.Writer, s admintypes.Sealing) {
 	}
 	fmt.Fprintf(w, "encryption at rest %s\n", cmdutil.Printable(s.Protects))
 	if len(providers) == 0 && strings.HasPrefix(s.Key, "file:") {
-		fmt.Fprintln(w, "the KEK is a key file on this host's disk; to move it to a key provider, run `holdfast seal rotate --to LOCATION`")
+		fmt.Fprintln(w, "the KEK is a key file on this host's disk; to move it to a key provider, run `holdfast rotate kek --to LOCATION`")
 	}
 }

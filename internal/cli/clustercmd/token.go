@@ -20,7 +20,7 @@ import (
 // NewToken returns the command `holdfast token`.
 func NewToken() *cobra.Command {
 	cmd := &cobra.Command{
-		Use: "token", Short: "Create join tokens for new members",
+		Use: "token", Short: "Create and list join tokens for new members",
 		Example: "  holdfast token create > token",
 	}
 	var t cmdutil.Target
@@ -80,6 +80,9 @@ member. The member name defaults to the hostname and can be set with --name.`,
 	t.AddFlags(create)
 	cmdutil.DurationVar(create.Flags(), &ttl, "ttl", time.Hour, "lifetime of the token, such as 12h or 7d (at most 30d)")
 	cmd.AddCommand(create)
+	cmdutil.Suggest(cmd, "revoke delete remove rm", "credential revoke ID")
+	cmdutil.Suggest(cmd, "show get", "token list")
+	cmdutil.Suggest(cmd, "new add generate", "token create")
 	return cmd
 }
 

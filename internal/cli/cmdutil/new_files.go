@@ -105,7 +105,7 @@ func (n *PendingFiles) Discard() {
 // UnwrittenCertificate returns the error for a certificate that was issued but could not be
 // written.
 func UnwrittenCertificate(err error, authority, which string) error {
-	return WithHint(err, fmt.Sprintf("the certificate was still issued; to revoke it, run: holdfast ca revoke %s %s", authority, which))
+	return WithHint(err, fmt.Sprintf("the certificate was still issued; to revoke it, run: holdfast cert revoke %s %s", authority, which))
 }
 
 // OwnerOf returns the user ID of the file's owner.

@@ -65,7 +65,7 @@ func strictArgs(c *cobra.Command) {
 			if inner(cmd, args) == nil {
 				return nil
 			}
-			// Some commands, such as `holdfast backup TO`, take arguments and also have
+			// Some commands, such as `holdfast backup`, take arguments and also have
 			// subcommands. The first argument of these commands is treated as a typo only if it
 			// resembles a subcommand.
 			takesArgs := len(args) > 0 && inner(cmd, args[:1]) == nil

@@ -21,7 +21,7 @@ import (
 // in files that exist only in the memory of its process.
 
 // IssueAdminHint tells the user how to get a certificate that does not depend on an admin socket.
-const IssueAdminHint = "run `holdfast ca issue admin --name NAME --out DIR` on a running member's host, and pass the files with --cacert, --client-cert and --client-key"
+const IssueAdminHint = "run `holdfast cert issue admin --name NAME --out DIR` on a running member's host, and pass the files with --cacert, --client-cert and --client-key"
 
 // IsTLS reports whether an endpoint is a TCP port with TLS.
 func IsTLS(endpoint string) bool { return strings.HasPrefix(endpoint, "https://") }

@@ -32,9 +32,9 @@ func NewDocker() *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "docker", Short: "Make Docker Engine reject revoked client certificates",
 		Long: `Protect Docker Engine with certificates from a named CA.
-"holdfast ca issue --profile docker-engine" issues the engine's certificate, and
-"holdfast swarm" manages the CA of a swarm. "holdfast proxy" runs in front of an
-engine and closes open streams when a client certificate is revoked.`,
+"holdfast cert issue --profile docker-engine" issues the engine's certificate,
+and "holdfast swarm" manages the CA of a swarm. "holdfast proxy" runs in front
+of an engine and closes open streams when a client certificate is revoked.`,
 		Example: "  holdfast docker authz /etc/docker/tls",
 	}
 	cmd.AddCommand(newDockerAuthz())
@@ -118,7 +118,7 @@ func (f *followFlags) reloadRulesOnSIGHUP(ctx context.Context, log *slog.Logger,
 }
 
 // follower returns a Follower for the CRLs of the given CAs. Each path is a directory written by
-// `holdfast ca issue`, or a file that contains the output of `holdfast ca show --output renew`.
+// `holdfast cert issue`, or a file that contains the output of `holdfast ca show --output renew`.
 func (f *followFlags) follower(paths []string, log *slog.Logger, changed func()) (*crlwatch.Follower, error) {
 	o := crlwatch.Options{
 		Limit: f.grace, Now: time.Now, Log: log, Changed: changed,
@@ -169,7 +169,7 @@ certificates are revoked or expired. dockerd does not read certificate
 revocation lists (CRLs), but calls the plugin for every request. The docker CLI
 displays the reason for a rejection.
 
-DIR contains the engine's certificate, as written by "holdfast ca issue
+DIR contains the engine's certificate, as written by "holdfast cert issue
 --profile docker-engine --out DIR". Clients must have certificates from the same
 CA. To accept clients of another CA, add a file that contains the output of
 "holdfast ca show NAME --output renew".

@@ -41,7 +41,7 @@ func NewProxy() *cobra.Command {
 		Long: `Run a mutual TLS proxy in front of a backend that does not fully verify client
 certificates. The proxy forwards any protocol to a Unix socket or a port on this
 host. DIR contains the proxy's certificate, as written by
-"holdfast ca issue --out DIR". Clients need a certificate from the same CA.
+"holdfast cert issue --out DIR". Clients need a certificate from the same CA.
 
 When a certificate is revoked, the proxy closes all connections that use the
 certificate within one second, including streams. Connections are also closed

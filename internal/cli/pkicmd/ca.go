@@ -31,25 +31,25 @@ the replicated log before it is issued. Revoking a certificate immediately
 closes the connections that use the certificate on every member.
 
 The cluster's built-in issuers are also CAs. For example,
-"holdfast ca issue client --name alice" issues a certificate for a client of the
-store, and the "admin" CA issues certificates for administrators.`,
+"holdfast cert issue client --name alice" issues a certificate for a client of
+the store, and the "admin" CA issues certificates for administrators.`,
 		Example: `  # Create a root CA, or import a CA of openssl ca or easy-rsa.
-  holdfast ca init web --mode self-signed
+  holdfast ca create web --mode self-signed
   holdfast ca import web /root/ca
 
   # Issue, list and revoke certificates.
-  holdfast ca issue web --profile server --name db --host db.example.com
-  holdfast ca certs web
-  holdfast ca revoke web --cert cert.pem --reason keyCompromise
+  holdfast cert issue web --profile server --name db --host db.example.com
+  holdfast cert list web
+  holdfast cert revoke web --cert cert.pem --reason keyCompromise
 
   # Let Caddy, certbot and other ACME clients request certificates.
   holdfast ca acme web --on`,
 	}
-	cmd.AddCommand(newCAInit(), newCAAccept(), newCAList(), newCAShow(), newCAIssue(), newCASign(), newCARenew(), newCARevoke(), newCACRL(), newCACerts(), newCALog(), newCAPolicy(), newCAEnd(), newCAACME(), newCAEST(), newCAGrant(), newCAGrants(), newCADelta(), newCARevokeGrant())
+	cmd.AddCommand(newCAInit(), newCAAccept(), newCAList(), newCAShow(), newCASign(), newCACRL(), newCALog(), newCAPolicy(), newCAEnd(), newCAACME(), newCAEST(), newCAGrant(), newCAGrants(), newCADelta(), newCARevokeGrant())
 	cmd.AddCommand(newCAImport(), newCAExport(), newCAPKCS12())
-	cmd.AddCommand(cmdutil.Alias(newCAInit(), "ca init", "ca create"), cmdutil.Alias(newCAEnd(), "ca end", "ca disable"))
 	cmdutil.Suggest(cmd, "delete remove rm stop", "ca disable")
 	cmdutil.Suggest(cmd, "enable resume", "ca disable CA --undo")
+	cmdutil.Suggest(cmd, "rotate", "rotate ca")
 	cmdutil.Suggest(cmd, "new add", "ca create")
 	cmdutil.Suggest(cmd, "get info status describe", "ca show")
 	return cmd
@@ -135,16 +135,16 @@ func newCAInit() *cobra.Command {
 	var life, crlLife, csrOut, pkiURL, rootOut string
 	var serveACME bool
 	cmd := &cobra.Command{
-		Use: "init CA", Short: "Create a certificate authority (CA)", Args: cobra.ExactArgs(1),
+		Use: "create CA", Short: "Create a certificate authority (CA)", Args: cobra.ExactArgs(1),
 		Long: caInitHelp(),
 		Example: `  # Create a CA for one domain, whose certificates are valid for 30 days.
-  holdfast ca init web --san 'dns:**.example.com' --cert-ttl 30d
+  holdfast ca create web --san 'dns:**.example.com' --cert-ttl 30d
 
   # Create a root CA that is valid for 10 years.
-  holdfast ca init vpn --mode self-signed --ttl 3650d
+  holdfast ca create vpn --mode self-signed --ttl 3650d
 
   # Create an intermediate CA below your own root.
-  holdfast ca init corp --mode external --csr-out corp.csr`,
+  holdfast ca create corp --mode external --csr-out corp.csr`,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			b.Name = args[0]
 			policy, err := p.policy(cmd)

@@ -38,7 +38,7 @@ func newCACerts() *cobra.Command {
 	var s certSearch
 	var connected bool
 	cmd := &cobra.Command{
-		Use: "certs [CA]", Short: "List issued certificates", Args: cobra.MaximumNArgs(1),
+		Use: "list [CA]", Short: "List issued certificates", Args: cobra.MaximumNArgs(1),
 		Long: `List the certificates issued by the specified CA, ordered by serial number. If
 no CA is specified, the certificates of all CAs are listed. --output json
 includes the full certificates.
@@ -47,19 +47,19 @@ includes the full certificates.
 "openssl ca -status" and "openssl ocsp -index". If a subject has more than one
 certificate, for example after a renewal, the OpenSSL commands also require an
 index.txt.attr file that contains the line "unique_subject = no".`,
-		Example: `  holdfast ca certs web
+		Example: `  holdfast cert list web
 
   # List valid certificates that expire within 30 days, even if renewed.
-  holdfast ca certs --expiring 30d
+  holdfast cert list --expiring 30d
 
   # Search by common name, host, IP address, email address or URI.
-  holdfast ca certs --name db.example.com
+  holdfast cert list --name db.example.com
 
   # Search by requester or grant ID.
-  holdfast ca certs web --by ci
+  holdfast cert list web --by ci
 
   # List the certificates that are connected to a member now.
-  holdfast ca certs --connected`,
+  holdfast cert list --connected`,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			query, err := s.query()
 			if err != nil {

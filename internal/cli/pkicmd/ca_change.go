@@ -28,7 +28,7 @@ func newCAPolicy() *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "policy CA", Short: "Show or change the issuance policy of a CA", Args: cobra.ExactArgs(1),
 		Long: `Show or change the issuance policy of a CA. The policy is printed in the format
-that --set and "holdfast ca init --policy" accept.
+that --set and "holdfast ca create --policy" accept.
 
 Existing certificates remain valid after a change. Renewals are checked against
 the current policy, so a certificate with a name that is no longer allowed
@@ -161,15 +161,15 @@ func newCAEnd() *cobra.Command {
 	var t authorityTarget
 	var undo bool
 	cmd := &cobra.Command{
-		Use: "end CA", Short: "Stop a CA from issuing certificates", Args: cobra.ExactArgs(1),
+		Use: "disable CA", Short: "Stop a CA from issuing certificates", Args: cobra.ExactArgs(1),
 		Long: `Disable a CA, so that it no longer issues or renews certificates. Existing
 certificates remain valid until they expire and can still be revoked. The
 certificate revocation list (CRL) is reissued until the CA certificate expires.
 Nothing is deleted, and the CA can be re-enabled with --undo.`,
-		Example: `  holdfast ca end web
+		Example: `  holdfast ca disable web
 
   # Let the CA issue certificates again.
-  holdfast ca end web --undo`,
+  holdfast ca disable web --undo`,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			i, err := api.DisableCA.At(args[0]).Call(cmd.Context(), &t.Target, admintypes.EndBody{Undo: undo})
 			if err != nil {

@@ -101,7 +101,7 @@ func initialACME(ctx context.Context, t *cmdutil.Target, name string, existed bo
 	return served, err
 }
 
-// confirmIssued returns the certificate in dir, if dir holds everything that `ca issue` would write.
+// confirmIssued returns the certificate in dir, if dir holds everything that `cert issue` would write.
 func (o *issueFlags) confirmIssued(cmd *cobra.Command, authority, kind, dir string) (*admintypes.SignAnswer, error) {
 	if err := cmdutil.CheckWritten(dir, hostcert.KeyFile, hostcert.CertFile, hostcert.CAFile); err != nil {
 		return nil, err

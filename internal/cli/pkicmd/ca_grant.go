@@ -23,8 +23,8 @@ because the cluster stores only a hash of the token. Transfer the token as a
 file over a secure channel.
 
 With --client, no token is created. --to specifies the common name of a client
-certificate ("holdfast ca issue client --name WHO"), and that client can then
-request certificates with "holdfast ca issue".
+certificate ("holdfast cert issue client --name WHO"), and that client can then
+request certificates with "holdfast cert issue".
 
 With --cfssl, the command prints a cfssl configuration with a secret auth key
 instead. The auth key also authorizes revocation of the certificates issued with
@@ -65,7 +65,7 @@ func newCAGrant() *cobra.Command {
 		Example: `  # Create a token, and request a certificate with it.
   holdfast ca grant web --to ci --profile server --host '*.ci.example.com' \
       --max-ttl 7d > token
-  holdfast ca issue web --token-file token --profile server \
+  holdfast cert issue web --token-file token --profile server \
       --name a.ci.example.com --host a.ci.example.com --out a
 
   # Create a configuration for cfssl.
@@ -79,7 +79,7 @@ func newCAGrant() *cobra.Command {
       --oidc-issuer https://oidc.example.com --audience holdfast \
       --claim kubernetes.io/namespace=shop \
       --host '{kubernetes.io/serviceaccount/name}.shop.svc' > origin.yaml
-  holdfast ca issue web --oidc-token-file token --origin origin.yaml \
+  holdfast cert issue web --oidc-token-file token --origin origin.yaml \
       --profile server --name cart.shop.svc --host cart.shop.svc`,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if b.To == "" {

@@ -231,7 +231,7 @@ func (r *importReport) print(w io.Writer) {
 		fmt.Fprintf(w, "its settings and existing records are unchanged, regardless of the files and flags; see: holdfast ca policy %s\n", r.Name)
 	default:
 		fmt.Fprintf(w, "imported CA %s; the next CRL number is %d\n", r.Name, r.NextList)
-		fmt.Fprintf(w, "from now on, issue and revoke its certificates only in this cluster. See: holdfast ca show %s, holdfast ca certs %[1]s\n", r.Name)
+		fmt.Fprintf(w, "from now on, issue and revoke its certificates only in this cluster. See: holdfast ca show %s, holdfast cert list %[1]s\n", r.Name)
 	}
 	if !r.Known.IsZero() {
 		fmt.Fprintf(w, "revocations after %s may be missing from these files; revoke those certificates again\n", r.Known.UTC().Format(time.RFC3339))

@@ -44,7 +44,7 @@ func profileHelp() string {
 	return b.String()
 }
 
-// issueFlags holds the flags shared by `holdfast ca issue` and `holdfast ca sign`.
+// issueFlags holds the flags shared by `holdfast cert issue` and `holdfast ca sign`.
 type issueFlags struct {
 	authorityTarget
 	profile, subject, life   string
@@ -81,7 +81,7 @@ CA, and write these files to the --out directory:
                OpenSSL, nginx, haproxy, Python, Java, Go and curl accept it
                without further configuration.
   renew.yaml   The settings for renewing the certificate. Renew on this host
-               with "holdfast ca renew DIR", or automatically with
+               with "holdfast cert renew DIR", or automatically with
                "holdfast cert agent DIR".
 
 The files are created with mode 0600, and existing files are never overwritten.
@@ -89,11 +89,11 @@ If they already hold a valid certificate for this request, the command succeeds.
 The profiles are:
 
 ` + profileHelp(),
-		Example: `  holdfast ca issue web --profile server --name db --host db.example.com \
+		Example: `  holdfast cert issue web --profile server --name db --host db.example.com \
       --out db
 
   # Issue a certificate for a client of the store.
-  holdfast ca issue client --name alice --ttl 30d --out alice`,
+  holdfast cert issue client --name alice --ttl 30d --out alice`,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if o.subject == "" && name != "" {
 				o.subject = certs.DN{{Name: "commonName", Value: name}}.String()
@@ -144,7 +144,7 @@ The profiles are:
 				}
 				return nil
 			}
-			_, err = fmt.Fprintf(cmd.OutOrStdout(), "renew it with: holdfast ca renew %s, or automatically with: holdfast cert agent %s\n", out, out)
+			_, err = fmt.Fprintf(cmd.OutOrStdout(), "renew it with: holdfast cert renew %s, or automatically with: holdfast cert agent %s\n", out, out)
 			return err
 		},
 	}
@@ -349,11 +349,11 @@ reason is superseded. After a revocation with the reason keyCompromise,
 certificate requests for the same key are rejected. After revoking an admin
 certificate, the command lists the credentials that the admin created.`,
 		Example: `  # Revoke all certificates of a lost laptop.
-  holdfast ca revoke vpn --name ann-laptop --reason keyCompromise
+  holdfast cert revoke vpn --name ann-laptop --reason keyCompromise
 
   # Revoke one certificate, by its file or its serial number.
-  holdfast ca revoke web --cert db/cert.pem
-  holdfast ca revoke web 5f0c1e9a7b3d2c41`,
+  holdfast cert revoke web --cert db/cert.pem
+  holdfast cert revoke web 5f0c1e9a7b3d2c41`,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if len(args) == 2 {
 				b.Serial = args[1]

@@ -55,10 +55,10 @@ func newCAPKCS12() *cobra.Command {
 .pfx) for Java, Windows and browsers. The command can also write the trusted CAs
 as a Java trust store. The command does not contact the cluster.
 
-DIR is a directory written by "holdfast ca issue --out DIR". Alternatively,
+DIR is a directory written by "holdfast cert issue --out DIR". Alternatively,
 specify a certificate file and pass the private key with --key.
 
-After "holdfast ca renew", run this command again with --replace. The
+After "holdfast cert renew", run this command again with --replace. The
 certificate agent can renew the certificate and update the PKCS #12 file
 automatically.`,
 		Example: `  holdfast ca pkcs12 db --out db.p12 --truststore trust.p12

@@ -22,7 +22,7 @@ func newCARenew() *cobra.Command {
 		Long: `Renew a certificate and replace its file. The private key authenticates the
 request, so neither admin permissions nor a client context is required.
 
-DIR is a directory written by "holdfast ca issue --out DIR". Alternatively,
+DIR is a directory written by "holdfast cert issue --out DIR". Alternatively,
 specify a certificate file and pass the private key with --key. The file
 renew.yaml next to the certificate contains the connection settings for the CA.
 "holdfast ca show NAME --output renew" prints the contents of renew.yaml.
@@ -38,8 +38,8 @@ limit. The following certificates cannot be renewed:
 
 Applications must reload the certificate files after a renewal.
 "holdfast cert agent" automates both renewal and reloading.`,
-		Example: `  holdfast ca renew /etc/nginx/tls
-  holdfast ca renew site.crt --key site.key --new-key`,
+		Example: `  holdfast cert renew /etc/nginx/tls
+  holdfast cert renew site.crt --key site.key --new-key`,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			s, err := storeAt(args[0], key, origin)
 			if err != nil {

@@ -29,13 +29,9 @@ agent. To manage the issuing CAs, use "holdfast ca".`,
   holdfast cert list --expiring 30d
   holdfast cert revoke client --name alice`,
 	}
-	cmd.AddCommand(
-		newCertAgent(),
-		cmdutil.Alias(newCAIssue(), "ca issue", "cert issue"),
-		cmdutil.Alias(newCACerts(), "ca certs", "cert list"),
-		cmdutil.Alias(newCARenew(), "ca renew", "cert renew"),
-		cmdutil.Alias(newCARevoke(), "ca revoke", "cert revoke"),
-	)
+	cmd.AddCommand(newCertAgent(), newCAIssue(), newCACerts(), newCertShow(), newCARenew(), newCARevoke())
+	cmdutil.Suggest(cmd, "inspect info describe status verify check", "cert show")
+	cmdutil.Suggest(cmd, "rotate", "cert renew", "rotate ca")
 	cmdutil.Suggest(cmd, "create new get request", "cert issue")
 	cmdutil.Suggest(cmd, "delete remove rm", "cert revoke")
 	return cmd
@@ -56,7 +52,7 @@ func newCertAgent() *cobra.Command {
 		Use: "agent [DIR]", Short: "Renew certificate files on this host automatically", Args: cobra.MaximumNArgs(1),
 		Long: `Run an agent that automatically renews certificates for programs that read them
 from files, such as etcd, Consul, dockerd, nginx, haproxy and kube-apiserver.
-DIR is a directory written by "holdfast ca issue --out DIR".
+DIR is a directory written by "holdfast cert issue --out DIR".
 
 The agent renews a certificate after two thirds of its lifetime, and also renews
 certificates that expired while the host was down. The agent updates ca.pem when
@@ -101,7 +97,7 @@ following keys are supported:
 // valid.
 const agentExample = `metrics: 127.0.0.1:2382         # loopback only; off by default
 certificates:
-  - dir: /etc/holdfast/web      # written by "holdfast ca issue --out DIR"
+  - dir: /etc/holdfast/web      # written by "holdfast cert issue --out DIR"
     copy:                       # optional; otherwise the program reads dir
       cert: /etc/nginx/site.crt
       key: /etc/nginx/site.key

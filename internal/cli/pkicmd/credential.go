@@ -32,6 +32,9 @@ leaves the cluster, such as backup recipients and standbys.`,
   holdfast credential revoke join-token/5f0c1e9a7b3d2c41`,
 	}
 	cmd.AddCommand(newCredentialList(), newCredentialRevoke())
+	cmdutil.Suggest(cmd, "delete remove rm", "credential revoke")
+	cmdutil.Suggest(cmd, "show get", "credential list")
+	cmdutil.Suggest(cmd, "create add", "access add")
 	return cmd
 }
 
@@ -63,19 +66,7 @@ Data leaves the cluster through these kinds, which are called outlets:
   holdfast credential list --kind acme-account
   holdfast credential list --by ann`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			found, err := cmdutil.ListCredentials(cmd.Context(), &t.Target, pkitypes.CredentialQuery{Kind: kind, By: by})
-			list := found.Credentials
-			cmdutil.NoteUnlisted(cmd.ErrOrStderr(), cmdutil.HostOutlets, found.Unlisted)
-			switch {
-			case err != nil:
-				return err
-			case t.output == "json":
-				return cmdutil.PrintJSON(cmd.OutOrStdout(), list)
-			case len(list) == 0:
-				fmt.Fprintln(cmd.OutOrStdout(), "no matching credentials")
-				return nil
-			}
-			return printCredentials(cmd.OutOrStdout(), list)
+			return listCredentials(cmd, &t, pkitypes.CredentialQuery{Kind: kind, By: by})
 		},
 	}
 	cmd.Flags().StringVar(&kind, "kind", "", "list only credentials of this kind")
@@ -83,6 +74,37 @@ Data leaves the cluster through these kinds, which are called outlets:
 	t.flags(cmd)
 	t.AddUserFlag(cmd)
 	return cmd
+}
+
+// NewTokenList returns the command `holdfast token list`.
+func NewTokenList() *cobra.Command {
+	var t authorityTarget
+	cmd := &cobra.Command{
+		Use: "list", Short: "List the join tokens that can still admit a member", Args: cobra.NoArgs,
+		Example: `  holdfast token list
+  holdfast credential revoke join-token/5f0c1e9a7b3d2c41`,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			return listCredentials(cmd, &t, pkitypes.CredentialQuery{Kind: "join-token"})
+		},
+	}
+	t.flags(cmd)
+	return cmd
+}
+
+func listCredentials(cmd *cobra.Command, t *authorityTarget, q pkitypes.CredentialQuery) error {
+	found, err := cmdutil.ListCredentials(cmd.Context(), &t.Target, q)
+	list := found.Credentials
+	cmdutil.NoteUnlisted(cmd.ErrOrStderr(), cmdutil.HostOutlets, found.Unlisted)
+	switch {
+	case err != nil:
+		return err
+	case t.output == "json":
+		return cmdutil.PrintJSON(cmd.OutOrStdout(), list)
+	case len(list) == 0:
+		fmt.Fprintln(cmd.OutOrStdout(), "no matching credentials")
+		return nil
+	}
+	return printCredentials(cmd.OutOrStdout(), list)
 }
 
 func printCredentials(w io.Writer, list []pkitypes.Credential) error {
@@ -247,7 +269,7 @@ func (r *revocation) standby(cmd *cobra.Command, name string) error {
 		}
 		if c.Serial == "" {
 			return cmdutil.WithHint(errors.New("the standby's certificate is unknown, because the standby has not connected since the upgrade to this release"),
-				"find it with `holdfast credential list --kind admin`, revoke it, and run `holdfast follow forget "+shell.Quote(name)+"`")
+				"find it with `holdfast credential list --kind admin`, revoke it, and run `holdfast standby forget "+shell.Quote(name)+"`")
 		}
 		if err := r.certificate(cmd, "admin", c.Serial); err != nil {
 			return err
@@ -258,7 +280,7 @@ func (r *revocation) standby(cmd *cobra.Command, name string) error {
 			err = members.ForgetStandby(cmd.Context(), name)
 		}
 		if err != nil {
-			return cmdutil.WithHint(fmt.Errorf("the standby's certificate was revoked, but the standby is still listed: %w", err), "run `holdfast follow forget "+shell.Quote(name)+"`")
+			return cmdutil.WithHint(fmt.Errorf("the standby's certificate was revoked, but the standby is still listed: %w", err), "run `holdfast standby forget "+shell.Quote(name)+"`")
 		}
 		return nil
 	}

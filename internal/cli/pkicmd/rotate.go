@@ -29,11 +29,21 @@ func NewRotate() *cobra.Command {
 		Long: `Rotate the cluster's CAs, secret and other keys without downtime.
 
 --all rotates all CAs and keys, including the KMS keys for Kubernetes API
-servers and every member's data keys. To rotate only those keys, use
-"holdfast kms rotate" or "holdfast seal rotate". With --code-out, the backup
-keys are also rotated. Add --dry-run to see the plan first. Docker swarms,
-external CAs, the join secret and the members' key encryption keys (KEKs)
-require manual steps, which the command lists.`,
+servers and every member's data keys. With --code-out, the backup keys are also
+rotated. Add --dry-run to see the plan first. Docker swarms, external CAs, the
+join secret and the members' key encryption keys (KEKs) require manual steps,
+which the command lists.
+
+Other commands replace these secrets:
+
+  a certificate and its key         holdfast cert issue, and then
+                                    holdfast cert revoke
+  a member's recovery code          holdfast seal recovery create, and then
+                                    holdfast seal slots remove
+  the gossip key of Consul servers  holdfast consul keyring
+  an etcd user's password           holdfast ctl user passwd
+  an EncryptionConfiguration key    holdfast seal reencrypt, after you have
+                                    changed the file on every member`,
 		Args: cobra.NoArgs,
 		Example: `  # Rotate everything, once a year or after a member was compromised.
   holdfast rotate --all --dry-run
@@ -58,6 +68,14 @@ require manual steps, which the command lists.`,
 	cmdutil.AddYesFlag(cmd, &plan.yes)
 	t.flags(cmd)
 	cmd.AddCommand(newRotateCA(), newRotateSecret(), newRotateJoinSecret(), newRotateGossip(), newRotateBackup(), newRotateStatus())
+	cmdutil.Suggest(cmd, "all everything", "rotate --all")
+	cmdutil.Suggest(cmd, "key keys seal encryption data dek", "rotate data-keys", "rotate kek")
+	cmdutil.Suggest(cmd, "root issuer", "rotate ca")
+	cmdutil.Suggest(cmd, "cert certs certificate certificates tls", "cert renew", "rotate ca")
+	cmdutil.Suggest(cmd, "recovery recovery-code code", "rotate backup", "seal recovery create")
+	cmdutil.Suggest(cmd, "keyring consul", "rotate gossip", "consul keyring")
+	cmdutil.Suggest(cmd, "token", "rotate join-secret", "credential revoke")
+	cmdutil.Suggest(cmd, "password", "ctl user passwd")
 	return cmd
 }
 
@@ -132,7 +150,7 @@ func printHolders(w io.Writer, r *pkitypes.Rotation, args []string) {
 	case len(r.Swarms) > 0 && len(args) > 0:
 		fmt.Fprintln(w, args[0], swarmSteps(args[0], r.Swarms))
 	case r.Phase == pkitypes.Staged:
-		fmt.Fprintln(w, "only hosts that run a Holdfast program report whether they have the new ca.pem; `holdfast ca certs` lists all certificate holders")
+		fmt.Fprintln(w, "only hosts that run a Holdfast program report whether they have the new ca.pem; `holdfast cert list` lists all certificate holders")
 	case r.Phase == pkitypes.Idle || len(r.Below) > 0:
 	case r.Unrenewed == 0:
 		fmt.Fprintln(w, "every certificate of the previous CA has been renewed")

@@ -147,7 +147,7 @@ func (p *rotationPlan) plan(ctx context.Context) error {
 		switch what := "authority " + i.Name; {
 		case i.Mode == pkitypes.ModeRole || i.Ended != nil || strings.Contains(i.Name, "."):
 		case i.Mode == pkitypes.ModeExternal:
-			p.addManualStep(what, "is signed by your CA: run `holdfast ca init NEW --mode external --csr-out FILE`, sign the CSR, run `holdfast ca accept NEW`, reissue the certificates from NEW, and run `holdfast ca end "+i.Name+"`", nil)
+			p.addManualStep(what, "is signed by your CA: run `holdfast ca create NEW --mode external --csr-out FILE`, sign the CSR, run `holdfast ca accept NEW`, reissue the certificates from NEW, and run `holdfast ca disable "+i.Name+"`", nil)
 		default:
 			p.planAuthority(ctx, what, i.Name)
 		}
@@ -185,7 +185,7 @@ func (p *rotationPlan) explainMode(ctx context.Context, err error) error {
 		}
 	}
 	return cmdutil.WithHint(errors.New("--all requires a member of `holdfast server`, but "+what),
-		"to rotate the data keys, run `holdfast seal rotate` on each host, with --endpoints unix://PATH for the process's --admin-socket, or with --data-dir DIR while the process is stopped")
+		"to rotate the data keys, run `holdfast rotate data-keys` on each host, with --endpoints unix://PATH for the process's --admin-socket, or with --data-dir DIR while the process is stopped")
 }
 
 func (p *rotationPlan) planAuthority(ctx context.Context, what string, args ...string) {

@@ -57,7 +57,7 @@ func needsUpgrade(err error) bool {
 	return err != nil && (errors.Is(err, admintypes.ErrNoRoute) || fault.From(err).Kind == fault.Unsupported)
 }
 
-const afterUpgrade = "cannot be rotated until all members are upgraded and the upgrade is finished; then run `holdfast seal rotate --all-members`"
+const afterUpgrade = "cannot be rotated until all members are upgraded and the upgrade is finished; then run `holdfast rotate data-keys --all-members`"
 
 // planMembers plans the rotation of every member's data keys. It only names the key encryption keys
 // (KEKs), because their copies are outside the cluster.
@@ -76,14 +76,14 @@ func (p *rotationPlan) planMembers(ctx context.Context) {
 		case needsUpgrade(m.err):
 			p.addManualStep(what, afterUpgrade, nil)
 		case m.err != nil && (errors.Is(m.err, admintypes.ErrSealSilent) || fault.From(m.err).Kind == fault.Unavailable): // a member that is down does not fail the command
-			p.addManualStep(what, "are not rotated, because the member is not responding; when it is back, run `holdfast seal rotate --member "+shell.Quote(name)+"`", nil)
+			p.addManualStep(what, "are not rotated, because the member is not responding; when it is back, run `holdfast rotate data-keys --member "+shell.Quote(name)+"`", nil)
 		case m.err != nil:
 			p.addManualStep(what, "", m.err)
 		default:
 			p.addStep(what, "would be rotated, and the member would re-encrypt its files", p.dataKeys(m))
 		}
 	}
-	p.addManualStep("members' KEKs", "are not rotated, because copies of a key encryption key are kept outside the cluster: see `holdfast seal rotate --help` for --kek. Standbys have their own keyrings", nil)
+	p.addManualStep("members' KEKs", "are not rotated, because copies of a key encryption key are kept outside the cluster: see `holdfast rotate kek --help`. Standbys have their own keyrings", nil)
 }
 
 func (p *rotationPlan) dataKeys(m memberKeys) func(context.Context) (string, string, error) {

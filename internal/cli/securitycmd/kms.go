@@ -59,7 +59,7 @@ abstract socket namespace, where connections from other users are also rejected.
 	cmd.Flags().StringVar(&f.listen, "listen", "", "socket to listen on: unix:///PATH or unix:///@NAME")
 	cmd.Flags().StringVar(&f.identity, "identity", "", "identity `directory` created by \"holdfast kms enroll\" (instead of --context, --client-cert and related flags)")
 	f.AddFlags(cmd)
-	cmd.AddCommand(newKMSEnroll(), newKMSRotate(), newKMSStatus(), newKMSKeys(), newKMSDisable(), newKMSEnable())
+	cmd.AddCommand(newKMSEnroll(), newKMSStatus(), newKMSKeys(), newKMSDisable(), newKMSEnable())
 	return cmd
 }
 
@@ -185,17 +185,18 @@ command requires an admin's client context.`,
 	return cmd
 }
 
-func newKMSRotate() *cobra.Command {
+// NewRotateKMS returns the command `holdfast rotate kms`.
+func NewRotateKMS() *cobra.Command {
 	var t cmdutil.Target
 	cmd := &cobra.Command{
-		Use: "rotate", Short: "Rotate the KMS key", Args: cobra.NoArgs,
+		Use: "kms", Short: "Rotate the KMS key", Args: cobra.NoArgs,
 		Long: `Rotate the KMS key. The command creates a new key and activates it on all
 members at once. API servers detect the new key within a minute and use it for
 new writes. Existing values remain readable.
 
 To retire the previous key, rewrite the objects that use it and then run
 "holdfast kms disable".`,
-		Example: "  holdfast kms rotate",
+		Example: "  holdfast rotate kms",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			s, err := api.RotateKMSKey.Call(cmd.Context(), &t, api.Empty{})
 			if err != nil {

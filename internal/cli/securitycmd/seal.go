@@ -97,7 +97,7 @@ the directory. The KEK can be a file, an environment variable, a passphrase, a
 systemd credential, or a key in a KMS plugin, a transit engine or a TPM. A
 recovery code unlocks the keyring if the KEK is lost.`,
 		Example: `  holdfast seal status
-  holdfast seal rotate --all-members
+  holdfast rotate data-keys --all-members
   holdfast seal recovery create > code`,
 	}
 	cmd.AddCommand(newSealStatus(), newSealRotate(), newSealSlots(), newSealVerify(), newSealRecovery(), newEncryption(), newReencrypt())

@@ -22,7 +22,7 @@ import (
 	"holdfast.dev/holdfast/internal/security/seal"
 )
 
-// sealRotation holds the flags of `holdfast seal rotate`.
+// sealRotation holds the flags of `holdfast rotate data-keys` and `holdfast rotate kek`.
 type sealRotation struct {
 	sealTarget
 	kek, noWait, service bool
@@ -33,50 +33,79 @@ type sealRotation struct {
 	request admintypes.SealRequest // set by prepare
 }
 
-func newSealRotate() *cobra.Command {
-	r := &sealRotation{sealTarget: sealTarget{changes: true}}
-	cmd := &cobra.Command{
-		Use: "rotate", Short: "Rotate a member's data keys or its key encryption key", Args: cobra.NoArgs,
+const ownKeyrings = `Each member and each standby has its own keyring. Earlier releases cannot open a
+data directory after a rotation.`
+
+// NewRotateDataKeys returns the command `holdfast rotate data-keys`.
+func NewRotateDataKeys() *cobra.Command {
+	return new(sealRotation).define(&cobra.Command{
+		Use: "data-keys", Short: "Rotate the keys that encrypt a member's files",
 		Long: `Rotate the data keys of a member while it serves requests. The member creates a
 new generation of keys, re-encrypts its files in the background, and destroys
 the previous generation when no file uses it. The command waits for the result.
 If the command is interrupted or the member restarts, the member continues.
 
---kek, --to and --new-key replace the key encryption key (KEK), and then rotate
-the data keys. The member first adds a slot for the new KEK and tests it. The
-previous KEK works until the running member has opened the new slot with its
-configured source. If the source is a key file that the member can replace, one
-command completes the change. Otherwise, the command reports the change as
-pending, exits with status 0, and prints the remaining steps.
+` + ownKeyrings,
+		Example: "  holdfast rotate data-keys --all-members",
+	})
+}
+
+// NewRotateKEK returns the command `holdfast rotate kek`.
+func NewRotateKEK() *cobra.Command {
+	r := &sealRotation{kek: true}
+	return r.define(&cobra.Command{
+		Use: "kek", Short: "Rotate or move a member's key encryption key (KEK)",
+		Long: `Replace the key encryption key (KEK) of a member, and then rotate its data keys.
+The member first adds a slot for the new KEK and tests it. The previous KEK
+works until the running member has opened the new slot with its configured
+source. If the source is a key file that the member can replace, one command
+completes the change. Otherwise, the command reports the change as pending,
+exits with status 0, and prints the remaining steps.
 
 On a host with the Holdfast package, --service performs all steps, including a
 restart of holdfast.service. If it is interrupted, run it again.
 
-Each member and each standby has its own keyring. Earlier releases cannot open a
-data directory after a rotation.`,
-		Example: `  # Rotate the data keys of every member.
-  holdfast seal rotate --all-members
-
-  # Replace the key in a member's key file.
-  holdfast seal rotate --kek --member a
+` + ownKeyrings,
+		Example: `  # Replace the key in a member's key file.
+  holdfast rotate kek --member a
 
   # Replace the key of the packaged service.
-  holdfast seal rotate --kek --service
+  holdfast rotate kek --service
 
   # Prepare a new key for a Secret that all members share.
-  holdfast seal rotate --new-key new.key --all-members
+  holdfast rotate kek --new-key new.key --all-members
 
   # Move from a key file to a KMS plugin.
-  holdfast seal rotate --to kms:/run/kms/plugin.sock`,
-		RunE: func(cmd *cobra.Command, _ []string) error { return r.run(cmd) },
+  holdfast rotate kek --to kms:/run/kms/plugin.sock`,
+	})
+}
+
+// newSealRotate returns the previous form of both rotations, whose flags select the keys.
+func newSealRotate() *cobra.Command {
+	r := &sealRotation{kek: true} // until the default of --kek replaces it
+	cmd := r.define(&cobra.Command{
+		Use: "rotate", Hidden: true,
+		Long: `This is the previous name of "holdfast rotate data-keys". With --kek, --to or
+--new-key, it is the previous name of "holdfast rotate kek".`,
+		Example: "  holdfast rotate data-keys\n  holdfast rotate kek",
+	})
+	cmd.Flags().BoolVar(&r.kek, "kek", false, "replace the key encryption key (KEK), and then the data keys")
+	return cmd
+}
+
+// define adds the action and the flags to cmd. The flags for a new KEK are added only if r.kek is set.
+func (r *sealRotation) define(cmd *cobra.Command) *cobra.Command {
+	r.changes = true
+	cmd.Args, cmd.RunE = cobra.NoArgs, func(cmd *cobra.Command, _ []string) error { return r.run(cmd) }
+	f, service := cmd.Flags(), "act on holdfast.service"
+	if r.kek {
+		f.StringVar(&r.to, "to", "", "`LOCATION` of the new KEK on the member's host, in the syntax of --seal-kek")
+		f.StringVar(&r.newKey, "new-key", "", "use the key in this local `FILE` as the new KEK, and create the file if it is missing")
+		f.StringVar(&r.out, "out", "", "with --to, write the text to store in the configured source to this new `FILE`")
+		addRecoveryFlag(cmd, &r.recoveryFiles)
+		service += ", and replace its key and restart it if necessary"
 	}
-	f := cmd.Flags()
-	f.BoolVar(&r.kek, "kek", false, "replace the key encryption key (KEK), and then the data keys")
-	f.StringVar(&r.to, "to", "", "`LOCATION` of the new KEK on the member's host, in the syntax of --seal-kek; implies --kek")
-	f.StringVar(&r.newKey, "new-key", "", "use the key in this local `FILE` as the new KEK, and create the file if it is missing; implies --kek")
-	f.StringVar(&r.out, "out", "", "with --to, write the text to store in the configured source to this new `FILE`")
-	f.BoolVar(&r.service, "service", false, "act on holdfast.service, and replace its key and restart it if necessary (requires root)")
-	addRecoveryFlag(cmd, &r.recoveryFiles)
+	f.BoolVar(&r.service, "service", false, service+" (requires root)")
 	addWaitFlags(cmd, &r.rate, &r.noWait)
 	r.flags(cmd, "rotate the keys of every member, one member at a time")
 	return cmd
@@ -141,7 +170,7 @@ func (r *sealRotation) prepare(cmd *cobra.Command) (err error) {
 	case r.service && (r.all || r.member != "" || r.offline != offlineFlags{}):
 		problem = "--service acts on this host's service: omit --member, --all-members, --data-dir, --seal-kek and --made-by"
 	case r.offline.dataDir == "" && r.offline.kek != "":
-		problem = "--seal-kek is the current key of a stopped member and requires --data-dir; to specify the new key, use --to"
+		problem = "--seal-kek is the current key of a stopped member and requires --data-dir; to specify the new key, use --to with `holdfast rotate kek`"
 	}
 	if problem != "" {
 		return cmdutil.UsageError(errors.New(problem))

@@ -39,7 +39,7 @@ type serviceRotation struct {
 	w, stderr io.Writer
 }
 
-// runService runs `holdfast seal rotate --service`.
+// runService performs a rotation with --service.
 func (r *sealRotation) runService(cmd *cobra.Command) error {
 	cmdutil.WarnUnused(cmd, "with --service")
 	return clustercmd.WithService(cmd, nil, func(p *clustercmd.Service) (err error) {

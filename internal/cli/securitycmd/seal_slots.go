@@ -85,7 +85,7 @@ location has the syntax of --seal-kek and refers to the member's host. The
 member checks that the key opens the new slot.
 
 The member's configured source does not change. To replace the KEK, use
-"holdfast seal rotate --to". To add a recovery code, use
+"holdfast rotate kek --to". To add a recovery code, use
 "holdfast seal recovery create".`,
 		Example: "  holdfast seal slots add kms:/run/kms/plugin.sock --member a",
 		RunE: func(cmd *cobra.Command, args []string) (err error) {

@@ -107,7 +107,7 @@ func (k *keyring) awaitReencryption(ctx context.Context, stderr io.Writer, s adm
 // howToResume says how unfinished re-encryption continues.
 func (k *keyring) howToResume() string {
 	if k.stopped {
-		return "start the member, which continues the re-encryption, or run: holdfast seal rotate" + k.flag
+		return "start the member, which continues the re-encryption, or run: holdfast rotate data-keys" + k.flag
 	}
 	return "the member continues the re-encryption; to check its progress, run: holdfast seal status" + k.flag
 }

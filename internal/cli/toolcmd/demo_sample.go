@@ -45,12 +45,12 @@ func (s *sample) runCommands(ctx context.Context) error {
 	}
 	const createCode = "backup recovery create"
 	for _, line := range []string{
-		"ca init web --san dns:**.example.com --cert-ttl 90d",
-		"ca init vpn --mode self-signed",
-		"ca issue web --profile server --name shop.example.com --host shop.example.com --ttl 3d --out shop",
-		"ca issue web --profile server --name api.example.com --host api.example.com --ttl 6d --out api",
-		"ca issue web --profile server --name db.example.com --host db.example.com --out db",
-		"ca issue vpn --profile client --name laptop-17 --ttl 20d --out laptop",
+		"ca create web --san dns:**.example.com --cert-ttl 90d",
+		"ca create vpn --mode self-signed",
+		"cert issue web --profile server --name shop.example.com --host shop.example.com --ttl 3d --out shop",
+		"cert issue web --profile server --name api.example.com --host api.example.com --ttl 6d --out api",
+		"cert issue web --profile server --name db.example.com --host db.example.com --out db",
+		"cert issue vpn --profile client --name laptop-17 --ttl 20d --out laptop",
 		"access add checkout --etcd-rw shop/ --consul-kv-ro config/ --service checkout --out checkout",
 		"access add monitoring --role operator --out monitoring",
 		createCode,

@@ -221,7 +221,7 @@ func (s *Source) report() error {
 		{f.onHold, "certificates on hold", "These certificates are revoked permanently, without a reason code"},
 		{f.withCompromiseTime, "revocations that include a time of compromise", "Only the revocation time and reason are kept"},
 		{f.subordinateCAs, "subordinate CA certificates", "These certificates remain valid and can be revoked, but Holdfast does not issue certificates of this type. Keep the CA key to renew them"},
-		{f.issuerSerialBound, "certificates that reference their issuer's serial number", "OpenSSL cannot verify these certificates with the ca.pem from holdfast ca issue. Keep your existing CA file, which also verifies new certificates"},
+		{f.issuerSerialBound, "certificates that reference their issuer's serial number", "OpenSSL cannot verify these certificates with the ca.pem from holdfast cert issue. Keep your existing CA file, which also verifies new certificates"},
 		{f.noProfile, "certificates whose extended key usages match no profile", "These certificates cannot be renewed; issue new certificates instead"},
 	} {
 		if n.count > 0 {

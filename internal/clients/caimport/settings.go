@@ -41,7 +41,7 @@ func (s *Source) importSettings(own *section) error {
 		s.note("unique_subject and preserve are not imported: a subject can have several certificates, and contains only the fields listed in the policy")
 	}
 	if name := own.get("x509_extensions"); name != "" {
-		s.note("the extensions in %.64q are replaced by profiles; run holdfast ca issue --help to list the profiles", name)
+		s.note("the extensions in %.64q are replaced by profiles; run holdfast cert issue --help to list the profiles", name)
 		access := own.items(own.in(name, "authorityInfoAccess"))
 		s.importURLs(urlsIn(own.items(own.in(name, "crlDistributionPoints")), "URI"), urlsIn(access, "caIssuers;URI"), urlsIn(access, "OCSP;URI"))
 	}

@@ -119,7 +119,7 @@ func TestReloadLimit(t *testing.T) {
 func TestConfig(t *testing.T) {
 	t.Parallel()
 	for text, want := range map[string]string{
-		"":                                       "holdfast ca issue",
+		"":                                       "holdfast cert issue",
 		"certificate: []":                        "certificate is not known",
 		"certificates: [{}]":                     "no dir",
 		"certificates: [{dir: a, own: b}]":       "own is not known",

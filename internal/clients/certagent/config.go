@@ -25,7 +25,7 @@ type Config struct {
 
 // Certificate configures one certificate that the agent renews.
 type Certificate struct {
-	Dir         string         `yaml:"dir"`          // directory written by `holdfast ca issue --out`
+	Dir         string         `yaml:"dir"`          // directory written by `holdfast cert issue --out`
 	Copy        Copies         `yaml:"copy"`         // additional files to keep in sync
 	Owner       string         `yaml:"owner"`        // user name or ID; empty preserves the current owner
 	Group       string         `yaml:"group"`        // group name or ID; defaults to the primary group of Owner, if set
@@ -102,13 +102,13 @@ func (c *Config) Check() error {
 		}
 	}
 	if len(c.Certificates) == 0 {
-		return bad("no certificate is configured; specify a directory written by `holdfast ca issue --out DIR`")
+		return bad("no certificate is configured; specify a directory written by `holdfast cert issue --out DIR`")
 	}
 	taken := map[string]string{}
 	for i := range c.Certificates {
 		one := &c.Certificates[i]
 		if one.Dir == "" {
-			return bad("certificate %d has no dir; set it to a directory written by `holdfast ca issue --out DIR`", i+1)
+			return bad("certificate %d has no dir; set it to a directory written by `holdfast cert issue --out DIR`", i+1)
 		}
 		for _, name := range append(one.Copy.names(), filepath.Join(one.Dir, hostcert.CertFile)) {
 			name = filepath.Clean(name)

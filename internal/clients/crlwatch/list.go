@@ -53,7 +53,7 @@ func parseCRL(der []byte, certs []*x509.Certificate) (*list, error) {
 	}
 	k := slices.IndexFunc(certs, func(c *x509.Certificate) bool { return head.CheckSignatureFrom(c) == nil })
 	if k < 0 {
-		return nil, errSigner.WithHint("the cluster's built-in CAs are not supported; use a CA created with `holdfast ca init`")
+		return nil, errSigner.WithHint("the cluster's built-in CAs are not supported; use a CA created with `holdfast ca create`")
 	}
 	l := &list{cert: certs[k], number: head.Number, thisUpdate: head.ThisUpdate, serials: serials{}}
 	for _, e := range head.Extensions {

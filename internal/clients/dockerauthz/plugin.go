@@ -154,7 +154,7 @@ var errNoCertificate = fault.New(fault.Denied, "dockerd did not provide the clie
 // connection is established.
 func (p *Plugin) check(leaf *x509.Certificate) error {
 	if now := p.o.Now(); now.After(leaf.NotAfter) {
-		return fault.New(fault.Denied, "the certificate has expired").WithHint("the certificate expired at %s; to renew it, run on the client: holdfast ca renew DIR", leaf.NotAfter.UTC().Format(time.RFC3339))
+		return fault.New(fault.Denied, "the certificate has expired").WithHint("the certificate expired at %s; to renew it, run on the client: holdfast cert renew DIR", leaf.NotAfter.UTC().Format(time.RFC3339))
 	}
 	return p.o.Revoked(leaf)
 }

@@ -20,8 +20,8 @@ func (holdfast) hostKeys(x *audit, userDirs []string) {
 		for _, cluster := range list(all) {
 			for _, set := range list(filepath.Join(all, cluster.Name())) {
 				x.plainKey("holdfast-admin-key", filepath.Join(all, cluster.Name(), set.Name(), "key.pem"), "the admin key of a client context is stored unencrypted",
-					change("on a member's host, run `holdfast context remove-key`; on a standby's host, run the commands that `holdfast follow status` shows; "+
-						"on any other host, revoke the cert.pem next to the key with `holdfast ca revoke admin --cert FILE`, and run `holdfast context remove NAME`"))
+					change("on a member's host, run `holdfast context remove-key`; on a standby's host, run the commands that `holdfast standby status` shows; "+
+						"on any other host, revoke the cert.pem next to the key with `holdfast cert revoke admin --cert FILE`, and run `holdfast context remove NAME`"))
 			}
 		}
 	}

@@ -19,7 +19,7 @@ type rule struct {
 
 const (
 	holdfastServerNote  = "`holdfast server` uses mutual TLS by default on every port that serves data"
-	holdfastCANote      = "`holdfast ca issue` issues P-256 certificates with subject alternative names, and `holdfast ca revoke` revokes them"
+	holdfastCANote      = "`holdfast cert issue` issues P-256 certificates with subject alternative names, and `holdfast cert revoke` revokes them"
 	holdfastRenewalNote = "`holdfast server` renews its own certificates automatically; `holdfast status` reports expiring certificates that you supplied"
 	holdfastAgentNote   = "`holdfast consul agent` refuses to start with this configuration on an address that other hosts can reach"
 )
@@ -97,12 +97,12 @@ func consulRules() []rule {
 
 func dockerRules() []rule {
 	return []rule{
-		{"docker-open", "docker", High, "the engine listens on a TCP port without TLS", "anyone who can reach the port has root access to this host", "\"tlsverify\": true, \"tlscacert\", \"tlscert\", \"tlskey\"", "`holdfast ca issue --profile docker-engine` and the `docker-client` profile issue the certificates"},
-		{"docker-no-auth", "docker", High, "tlsverify is false", "traffic is encrypted, but anyone who can reach the port has root access to this host", "\"tlsverify\": true, \"tlscacert\": \"CA.pem\"", "`holdfast ca issue --profile docker-client` issues client certificates"},
-		{"docker-tls-implied", "docker", Medium, "tls is set without tlsverify", "unlike newer versions, Docker Engine 20.10 and older do not require client certificates with this configuration, so anyone who can reach the port has root access to this host", "\"tlsverify\": true, \"tlscacert\": \"CA.pem\"", "`holdfast ca issue --profile docker-client` issues client certificates"},
+		{"docker-open", "docker", High, "the engine listens on a TCP port without TLS", "anyone who can reach the port has root access to this host", "\"tlsverify\": true, \"tlscacert\", \"tlscert\", \"tlskey\"", "`holdfast cert issue --profile docker-engine` and the `docker-client` profile issue the certificates"},
+		{"docker-no-auth", "docker", High, "tlsverify is false", "traffic is encrypted, but anyone who can reach the port has root access to this host", "\"tlsverify\": true, \"tlscacert\": \"CA.pem\"", "`holdfast cert issue --profile docker-client` issues client certificates"},
+		{"docker-tls-implied", "docker", Medium, "tls is set without tlsverify", "unlike newer versions, Docker Engine 20.10 and older do not require client certificates with this configuration, so anyone who can reach the port has root access to this host", "\"tlsverify\": true, \"tlscacert\": \"CA.pem\"", "`holdfast cert issue --profile docker-client` issues client certificates"},
 		{"docker-local-port", "docker", Medium, "the engine listens on a loopback port without TLS", "any user or program on this host can use the port to become root; the Unix socket is protected by file permissions", "remove tcp:// from hosts", "`holdfast status` reports any part of Holdfast that is accessible to all local users"},
 		{"docker-plugin-bypass", "docker", Low, "a TCP port relies on an authorization plugin", "current engines forward BuildKit gRPC requests to the builder without consulting any plugin, so a client that the plugin denies can still build images", "remove tcp:// from hosts, and put an authenticating proxy in front of the socket", "`holdfast proxy` prevents this bypass; `holdfast docker authz` does not"},
-		{"docker-insecure-registry", "docker", Medium, "insecure-registries", "an attacker on the network can substitute images and run code on this host", "install the registry's CA certificate as /etc/docker/certs.d/HOST:PORT/ca.crt", "`holdfast ca issue` issues a certificate for the registry"},
+		{"docker-insecure-registry", "docker", Medium, "insecure-registries", "an attacker on the network can substitute images and run code on this host", "install the registry's CA certificate as /etc/docker/certs.d/HOST:PORT/ca.crt", "`holdfast cert issue` issues a certificate for the registry"},
 	}
 }
 
@@ -133,7 +133,7 @@ func commonRules() []rule {
 		{"certificate-ended", "all", High, "a certificate has expired", "connections that use the certificate fail, unless verification has been disabled", "renew the certificate", holdfastRenewalNote},
 		{"certificate-ends-soon", "all", Medium, "a certificate expires within 30 days, or within 10% of its lifetime if that lifetime is under 300 days", "connections will fail once the certificate expires", "renew the certificate", holdfastRenewalNote},
 		{"certificate-without-names", "all", Medium, "a server certificate has no subject alternative name", "Go clients, including etcdctl and docker, reject the certificate, and other clients cannot distinguish between servers", "subjectAltName=DNS:HOST,IP:ADDRESS", holdfastCANote},
-		{"certificate-wildcard", "all", Low, "a wildcard certificate covers every host in a domain", "a single stolen key can impersonate every server", "use a separate certificate and key for each host", "each member has its own key, as does each certificate from `holdfast ca issue`"},
+		{"certificate-wildcard", "all", Low, "a wildcard certificate covers every host in a domain", "a single stolen key can impersonate every server", "use a separate certificate and key for each host", "each member has its own key, as does each certificate from `holdfast cert issue`"},
 		{"holdfast-admin-key", "holdfast", Medium, "an admin key is stored unencrypted on a member's or standby's host", "a copy of this disk can administer the cluster", "holdfast context remove-key", "new package installations use an admin socket instead of a key"},
 		{"holdfast-previous-kek", "holdfast", Medium, "a previous key encryption key (KEK) is still on the host", "a copy of this disk opens the set-aside data directories and the snapshots from before the rotation", "delete the file, and the set-aside directories that it opens", "a previous KEK opens no current file"},
 		{"holdfast-host-key", "holdfast", Low, "the key of `holdfast kms` is stored unencrypted", "a copy of this disk can use the cluster's KMS keys until the certificate is revoked", "encrypt the file system, and revoke the certificate if the disk is lost", "the certificate permits only the use of KMS keys"},

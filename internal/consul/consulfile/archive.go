@@ -149,7 +149,7 @@ const (
 	maxState = 64 << 30
 )
 
-// backupMagic is the prefix of a file written by `holdfast backup`.
+// backupMagic is the prefix of a file written by `holdfast backup create`.
 const backupMagic = "age-encryption.org/"
 
 // Read reads and verifies a whole snapshot. limit is the approximate maximum size of Ops and ACLs
@@ -157,7 +157,7 @@ const backupMagic = "age-encryption.org/"
 func Read(from io.Reader, limit int64) (*Snapshot, error) {
 	buffered := bufio.NewReader(from)
 	if head, _ := buffered.Peek(len(backupMagic)); string(head) == backupMagic {
-		return nil, formatError("the file was written by `holdfast backup`; use `holdfast restore` to create a new cluster from it")
+		return nil, formatError("the file was written by `holdfast backup create`; use `holdfast restore` to create a new cluster from it")
 	}
 	zip, err := gzip.NewReader(buffered)
 	if err != nil {

@@ -64,7 +64,7 @@ func (s *Server) Change(ctx context.Context, who policy.Principal, name string, 
 	}
 	if to.On {
 		if n.Mode == pkitypes.ModeRole || n.Mode == pkitypes.ModeRoot {
-			return ErrSettings.WithHint("%s is a built-in CA whose certificates grant access to the cluster; create a separate CA for ACME (holdfast ca init NAME)", name)
+			return ErrSettings.WithHint("%s is a built-in CA whose certificates grant access to the cluster; create a separate CA for ACME (holdfast ca create NAME)", name)
 		}
 		for _, profile := range to.Offered() {
 			if err := certs.WithName(n.Policy.CheckProven(profile), n.Name); err != nil {

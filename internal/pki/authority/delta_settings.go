@@ -84,7 +84,7 @@ func (rl *CRLs) SetDelta(ctx context.Context, who policy.Principal, name string,
 	case err != nil:
 		return nil, err
 	case n.builtin():
-		return nil, pkitypes.ErrBadRequest.WithHint("%s is a built-in CA; delta CRLs are available only for CAs created with `holdfast ca init`", n.Name)
+		return nil, pkitypes.ErrBadRequest.WithHint("%s is a built-in CA; delta CRLs are available only for CAs created with `holdfast ca create`", n.Name)
 	case !n.certify:
 		return nil, n.errNotCurrent()
 	case n.Certificate() == nil:

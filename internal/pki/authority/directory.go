@@ -49,7 +49,7 @@ func (d *Directory) lookup(ctx context.Context, name string, serializable bool) 
 		if i, err := d.unfinishedImport(ctx, name, nil); err == nil && i != nil {
 			return nil, pkitypes.ErrNoSuchAuthority.WithHint("the import of this CA has not finished; if the import was interrupted, run holdfast ca import again")
 		}
-		return nil, pkitypes.ErrNoSuchAuthority.WithHint("list the CAs with holdfast ca list, or create a CA with holdfast ca init NAME")
+		return nil, pkitypes.ErrNoSuchAuthority.WithHint("list the CAs with holdfast ca list, or create a CA with holdfast ca create NAME")
 	}
 	return parseCA(kv)
 }
@@ -159,7 +159,7 @@ func (d *Directory) lookupServices(ctx context.Context, name string, serializabl
 	if name != servicesName {
 		return nil, pkitypes.ErrNoSuchAuthority.WithHint("see: holdfast rotate status %s", servicesName)
 	}
-	return nil, pkitypes.ErrNoSuchAuthority.WithHint("the services root is created with the first internal CA; run: holdfast ca init NAME")
+	return nil, pkitypes.ErrNoSuchAuthority.WithHint("the services root is created with the first internal CA; run: holdfast ca create NAME")
 }
 
 // servicesAnchors returns the trust anchors for clients that trust all internal CAs.

@@ -66,7 +66,7 @@ func (e *EST) ChangeEST(ctx context.Context, who policy.Principal, name string, 
 	to.Profile = cmp.Or(to.Profile, stored.Profile)
 	switch {
 	case n.builtin():
-		return pkitypes.ErrBadRequest.WithHint("%s is a built-in CA, whose certificates grant access to the cluster; create a separate CA for EST (holdfast ca init NAME)", n.Name)
+		return pkitypes.ErrBadRequest.WithHint("%s is a built-in CA, whose certificates grant access to the cluster; create a separate CA for EST (holdfast ca create NAME)", n.Name)
 	case !n.certify:
 		return n.errNotCurrent()
 	case !to.On && to.Profile == stored.Profile: // the policy may no longer allow that profile

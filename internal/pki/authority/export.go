@@ -64,7 +64,7 @@ func (m Mover) Export(ctx context.Context, who policy.Principal, name string, be
 func (m Mover) portable(ctx context.Context, n *CA) (*pkitypes.Portable, error) {
 	switch {
 	case n.builtin():
-		return nil, pkitypes.ErrBadRequest.WithHint("%s is a built-in CA and can be copied only with the whole cluster; use holdfast backup", n.Name)
+		return nil, pkitypes.ErrBadRequest.WithHint("%s is a built-in CA and can be copied only with the whole cluster; use `holdfast backup create TO`", n.Name)
 	case n.keyless:
 		return nil, pkitypes.ErrBadRequest.WithHint("%s has been rotated and its key has been deleted; use the name %s instead", n.Name, n.baseName())
 	}

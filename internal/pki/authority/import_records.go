@@ -139,7 +139,7 @@ func (b *importBatch) revoke(ctx context.Context, c policy.Certificate, r revoke
 }
 
 // by returns the actor to record for certificates that were issued or revoked outside this cluster.
-// `holdfast ca certs --by import` matches it.
+// `holdfast cert list --by import` matches it.
 func (b *importBatch) by() string { return "import (" + b.count.By + ")" }
 
 func (b *importBatch) addIssued(ctx context.Context, c policy.Certificate, p *pkitypes.PortableRecord) error {

@@ -242,7 +242,7 @@ func withPeerURLHint(err error, r pkitypes.JoinRequest, members []state.Member) 
 		return err // the member has been removed in the meantime
 	}
 	return state.ErrPeerURLExists.WithHint("member %x already has this peer URL, and is either reachable or has never started. If that member is permanently lost, remove it with "+
-		"`holdfast ctl member remove %x` and start again; otherwise use a different address for this member", members[i].ID, members[i].ID)
+		"`holdfast member remove %x` and start again; otherwise use a different address for this member", members[i].ID, members[i].ID)
 }
 
 func memberName(id uint64) string { return fmt.Sprintf("%016x", id) }
@@ -266,7 +266,7 @@ func (j *Joining) orphan(ctx context.Context, r pkitypes.JoinRequest, members []
 	}
 	err := j.space.Scan(ctx, caspace.Prefix(tokenPrefix), false, caspace.JSON(func(_ *mvcc.KV, other tokenRecord) error {
 		if other.Member == memberName(members[i].ID) {
-			return pkitypes.ErrBadToken.WithHint("member %s already has these peer URLs; it was added with another token and has never started. Remove that member first (`holdfast ctl member remove %s`), or join with that token", other.Member, other.Member)
+			return pkitypes.ErrBadToken.WithHint("member %s already has these peer URLs; it was added with another token and has never started. Remove that member first (`holdfast member remove %s`), or join with that token", other.Member, other.Member)
 		}
 		return nil
 	}))

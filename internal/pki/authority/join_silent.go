@@ -46,7 +46,7 @@ func withUnreachableHint(err error, r pkitypes.JoinRequest, silent []state.Membe
 	}
 	m := silent[0]
 	if m.Name == "" {
-		return core.ErrUnhealthy.WithHint("member %x was added and has never started: start it, or remove it with `holdfast ctl member remove %x`", m.ID, m.ID)
+		return core.ErrUnhealthy.WithHint("member %x was added and has never started: start it, or remove it with `holdfast member remove %x`", m.ID, m.ID)
 	}
 	if m.Name == r.Name {
 		return core.ErrUnhealthy.WithHint("member %x is also named %s and is unreachable. To replace that member, start this host with a new token (`holdfast token create`). "+

@@ -54,7 +54,7 @@ func (n *CA) profile(name string) (certs.Form, error) {
 	}
 	switch {
 	case n.Mode == pkitypes.ModeRoot:
-		return f, certs.ErrPolicy.WithHint("%s signs only CA certificates; create an issuing CA with holdfast ca init NAME", n.Name)
+		return f, certs.ErrPolicy.WithHint("%s signs only CA certificates; create an issuing CA with holdfast ca create NAME", n.Name)
 	case n.Ended != nil:
 		return f, pkitypes.ErrDisabled.WithHint("request a certificate from another CA (holdfast ca list)")
 	case n.former:

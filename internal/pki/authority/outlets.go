@@ -47,7 +47,7 @@ func exportRows(n *CA) CredentialRows {
 	issuer := certs.KeyDigest(n.Certificate())
 	removal := "retire the key with `holdfast rotate ca " + n.baseName() + "`, and finish that rotation"
 	if n.Mode == pkitypes.ModeExternal {
-		removal = "move to a new CA, have the parent CA revoke this one, and run `holdfast ca end " + n.Name + "`"
+		removal = "move to a new CA, have the parent CA revoke this one, and run `holdfast ca disable " + n.Name + "`"
 	}
 	read := func(_ context.Context, name string, value []byte) (*pkitypes.Credential, error) {
 		var a pkitypes.Addition

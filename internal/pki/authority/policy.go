@@ -82,7 +82,7 @@ func (l *Lifecycle) ChangePolicy(ctx context.Context, who policy.Principal, name
 		return nil, err
 	}
 	if n.Ended != nil {
-		return nil, pkitypes.ErrDisabled.WithHint("enable the CA again before you change its policy: holdfast ca end %s --undo", n.Name)
+		return nil, pkitypes.ErrDisabled.WithHint("enable the CA again before you change its policy: holdfast ca disable %s --undo", n.Name)
 	}
 	if revision != 0 && revision != n.revision {
 		return nil, pkitypes.ErrPolicyConflict.WithHint("review the current policy and try again: holdfast ca policy %s", n.Name)

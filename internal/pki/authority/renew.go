@@ -201,7 +201,7 @@ func (rn *Renewals) renewOnce(ctx context.Context, issuer *CA, old *x509.Certifi
 // certificate cannot be renewed.
 func (rn *Renewals) mayRenew(ctx context.Context, n, issuer *CA, old *x509.Certificate, record *issuedRecord) (form certs.Form, err error) {
 	if record.Imported && !record.renewable(n) {
-		return form, certs.ErrPolicy.WithHint("the certificate was imported as non-renewable; ask an admin for a new certificate (holdfast ca issue %s)", n.Name)
+		return form, certs.ErrPolicy.WithHint("the certificate was imported as non-renewable; ask an admin for a new certificate (holdfast cert issue %s)", n.Name)
 	}
 	if err := cmp.Or(record.checkPresented(old, issuer), record.needsProof()); err != nil {
 		return form, err
@@ -212,7 +212,7 @@ func (rn *Renewals) mayRenew(ctx context.Context, n, issuer *CA, old *x509.Certi
 		return form, err
 	}
 	if !record.renewable(n) {
-		return form, certs.ErrPolicy.WithHint("the certificate was issued with a shorter lifetime than the CA's default, so it cannot be renewed; ask an admin for a new certificate (holdfast ca issue %s)", n.Name)
+		return form, certs.ErrPolicy.WithHint("the certificate was issued with a shorter lifetime than the CA's default, so it cannot be renewed; ask an admin for a new certificate (holdfast cert issue %s)", n.Name)
 	}
 	if err := n.Policy.CheckRenewable(old, rn.o.Now()); err != nil {
 		return form, err
@@ -223,7 +223,7 @@ func (rn *Renewals) mayRenew(ctx context.Context, n, issuer *CA, old *x509.Certi
 		return form, err
 	}
 	if over {
-		return form, pkitypes.ErrRenewRevoked.WithHint("ask an admin for a new certificate: holdfast ca issue %s", n.Name)
+		return form, pkitypes.ErrRenewRevoked.WithHint("ask an admin for a new certificate: holdfast cert issue %s", n.Name)
 	}
 	return form, rn.records.refuseCompromised(ctx, old)
 }

@@ -385,7 +385,7 @@ func TestRenewalHints(t *testing.T) {
 	c := h.issue("web", "server", "a.example", 0, "a.example")
 	h.now = c.NotAfter.Add(2 * yearOff)
 	_, err := h.Renewals.Renew(t.Context(), h.renewal(c, c.key))
-	if hint := fault.From(err).Hint; !strings.Contains(hint, "400d") || !strings.Contains(hint, "holdfast ca issue") {
+	if hint := fault.From(err).Hint; !strings.Contains(hint, "400d") || !strings.Contains(hint, "holdfast cert issue") {
 		t.Errorf("%v: %q", err, hint)
 	}
 }

@@ -69,5 +69,5 @@ func (r *issuedRecord) checkPresented(presented *x509.Certificate, issuer *CA) e
 			return nil
 		}
 	}
-	return pkitypes.ErrUnknownIssuer.WithHint("the certificate does not match the record for its serial number; ask an admin for a new certificate (holdfast ca issue %s)", issuer.baseName())
+	return pkitypes.ErrUnknownIssuer.WithHint("the certificate does not match the record for its serial number; ask an admin for a new certificate (holdfast cert issue %s)", issuer.baseName())
 }

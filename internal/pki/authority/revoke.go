@@ -333,7 +333,7 @@ func cleanSerial(s string) (string, error) {
 		clean = cmp.Or(strings.TrimLeft(clean, "0"), "0") // openssl ca can start numbering at 00
 	}
 	if len(clean) == 0 || len(clean) > 40 || strings.Trim(clean, "0123456789abcdef") != "" {
-		return "", pkitypes.ErrBadRequest.WithHint("the serial number %q is not hexadecimal; find it with `openssl x509 -noout -serial` or `holdfast ca certs`. To revoke by common name use --name, and to revoke by file use --cert", s)
+		return "", pkitypes.ErrBadRequest.WithHint("the serial number %q is not hexadecimal; find it with `openssl x509 -noout -serial` or `holdfast cert list`. To revoke by common name use --name, and to revoke by file use --cert", s)
 	}
 	return clean, nil
 }
@@ -351,12 +351,12 @@ func (rv *Revoker) otherIssuer(ctx context.Context, n *CA, serial string) error 
 		}
 		if data, err := rv.row(ctx, issuedKey(certs.KeyDigest(other.Certificate()), serial)); err != nil || data != nil {
 			if err == nil {
-				err = pkitypes.ErrNoSuchCertificate.WithHint("the serial number belongs to CA %s; run: holdfast ca revoke %s", other.Name, other.Name)
+				err = pkitypes.ErrNoSuchCertificate.WithHint("the serial number belongs to CA %s; run: holdfast cert revoke %s", other.Name, other.Name)
 			}
 			return err
 		}
 	}
-	return pkitypes.ErrNoSuchCertificate.WithHint("see: holdfast ca certs %s", n.Name)
+	return pkitypes.ErrNoSuchCertificate.WithHint("see: holdfast cert list %s", n.Name)
 }
 
 func parseRevocation(kv *mvcc.KV) (*revokedRecord, error) {
@@ -396,7 +396,7 @@ func (rv *Revoker) findTargetsByName(ctx context.Context, n *CA, issuer, name st
 		return true, nil
 	})
 	if err == nil && !known {
-		err = pkitypes.ErrNoSuchCertificate.WithHint("%s has not issued a certificate with the common name %q; see: holdfast ca certs %s", n.Name, name, n.Name)
+		err = pkitypes.ErrNoSuchCertificate.WithHint("%s has not issued a certificate with the common name %q; see: holdfast cert list %s", n.Name, name, n.Name)
 	}
 	return list, more, err
 }
@@ -450,7 +450,7 @@ func (rv *Revoker) checkLastAdmin(ctx context.Context, issuers []string, good va
 			return err
 		}
 	}
-	return pkitypes.ErrLastAdmin.WithHint("issue another admin certificate first (holdfast ca issue admin --name NAME), or use --force; each member issues a new admin certificate for its own host within a minute")
+	return pkitypes.ErrLastAdmin.WithHint("issue another admin certificate first (holdfast cert issue admin --name NAME), or use --force; each member issues a new admin certificate for its own host within a minute")
 }
 
 func (rv *Revoker) checkMajority(ctx context.Context, issuers []string, good validityCheck) error {

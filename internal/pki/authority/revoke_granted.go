@@ -40,7 +40,7 @@ func (rv *Revoker) RevokeOwn(ctx context.Context, g *pkitypes.Grant, keyID strin
 			return err
 		}
 	}
-	return pkitypes.ErrNoSuchCertificate.WithHint("no certificate with this serial number and authority key ID was issued under grant %s; ask an admin to revoke other certificates: holdfast ca revoke %s", g.ID, g.Authority)
+	return pkitypes.ErrNoSuchCertificate.WithHint("no certificate with this serial number and authority key ID was issued under grant %s; ask an admin to revoke other certificates: holdfast cert revoke %s", g.ID, g.Authority)
 }
 
 // RevokeGranted revokes the certificates that were issued under a revoked grant, including their

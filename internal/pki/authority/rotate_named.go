@@ -52,9 +52,9 @@ func (nr *NamedRotation) Rotate(ctx context.Context, who policy.Principal, s pki
 	case n.former || !n.certify:
 		return nil, n.errNotCurrent()
 	case n.Ended != nil:
-		return nil, pkitypes.ErrDisabled.WithHint("enable the CA first: holdfast ca end %s --undo", n.Name)
+		return nil, pkitypes.ErrDisabled.WithHint("enable the CA first: holdfast ca disable %s --undo", n.Name)
 	case n.Mode == pkitypes.ModeExternal:
-		return nil, pkitypes.ErrBadRequest.WithHint("%s is signed by an external CA; create a second external CA (holdfast ca init), make clients trust both, and reissue the certificates from the new CA", n.Name)
+		return nil, pkitypes.ErrBadRequest.WithHint("%s is signed by an external CA; create a second external CA (holdfast ca create), make clients trust both, and reissue the certificates from the new CA", n.Name)
 	}
 	if err := nr.rotateNamed(ctx, who, n, s); err != nil {
 		return nil, err

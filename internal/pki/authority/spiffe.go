@@ -16,7 +16,7 @@ func (d *Describer) SPIFFEBundle(ctx context.Context, name string) (json.RawMess
 	case err != nil:
 		return nil, err
 	case n.Mode == pkitypes.ModeRole || !n.certify: // a root would also validate the certificates of other CAs
-		return nil, pkitypes.ErrBadRequest.WithHint("%s does not issue SPIFFE IDs; specify a CA created with holdfast ca init", n.Name)
+		return nil, pkitypes.ErrBadRequest.WithHint("%s does not issue SPIFFE IDs; specify a CA created with holdfast ca create", n.Name)
 	case n.Certificate() == nil:
 		return nil, pkitypes.ErrAwaitingCertificate.WithHint("get the CA's CSR signed, then run: holdfast ca accept %s", n.Name)
 	}

@@ -82,7 +82,7 @@ func (sw *Swarms) swarmAuthority(ctx context.Context, name string) (*CA, error) 
 	case err != nil:
 		return nil, err
 	case n.builtin():
-		return nil, pkitypes.ErrBadRequest.WithHint("%s is a built-in CA; create a separate CA for the swarm (holdfast ca init NAME --profiles swarm-node,server)", n.Name)
+		return nil, pkitypes.ErrBadRequest.WithHint("%s is a built-in CA; create a separate CA for the swarm (holdfast ca create NAME --profiles swarm-node,server)", n.Name)
 	case n.Certificate() == nil:
 		return nil, pkitypes.ErrAwaitingCertificate
 	}

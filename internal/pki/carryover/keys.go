@@ -94,7 +94,7 @@ func (c *Merger) kmsKey(r Change) error {
 	key, err := c.Open(r.Key, kmskeys.KeyPurpose, r.After)
 	clear(key)
 	if id := r.name(2); err != nil {
-		c.ReportUndone("kms-key", id, fmt.Sprintf("the KMS key %s is missing, so data encrypted with it cannot be decrypted: %v", id, err), "holdfast kms rotate")
+		c.ReportUndone("kms-key", id, fmt.Sprintf("the KMS key %s is missing, so data encrypted with it cannot be decrypted: %v", id, err), "holdfast rotate kms")
 		return nil
 	}
 	c.Retract("kms-key", r.name(2))

@@ -36,7 +36,7 @@ const previousKeyGrace = 4 * time.Minute
 
 var (
 	errDisabled = fault.New(fault.Conflict, "the KMS key is disabled")
-	errCurrent  = fault.New(fault.Conflict, "the current KMS key cannot be disabled").WithHint("to create a new current key, run: holdfast kms rotate")
+	errCurrent  = fault.New(fault.Conflict, "the current KMS key cannot be disabled").WithHint("to create a new current key, run: holdfast rotate kms")
 	errInUse    = fault.New(fault.Conflict, "stored objects are still encrypted with the KMS key")
 )
 

@@ -14,7 +14,7 @@ import (
 // -x509` creates CA certificates without keyUsage.
 func CheckImported(now time.Time, chain []*x509.Certificate, key crypto.PublicKey) error {
 	if KindOf(key) == "" {
-		return ErrBadChain.WithHint("a CA key must be RSA or ECDSA; use your existing CA to sign a new intermediate CA instead (holdfast ca init NAME --mode external)")
+		return ErrBadChain.WithHint("a CA key must be RSA or ECDSA; use your existing CA to sign a new intermediate CA instead (holdfast ca create NAME --mode external)")
 	}
 	if len(chain) > 0 && chain[0].KeyUsage == 0 {
 		own := *chain[0]

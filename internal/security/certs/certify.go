@@ -320,7 +320,7 @@ func checkConstraints(value []byte) error {
 		return ErrRequest.WithHint("basicConstraints is malformed")
 	}
 	if c.IsCA {
-		return ErrPolicy.WithHint("the CSR requests a CA certificate (basicConstraints CA:TRUE), but this CA issues only leaf certificates: use `holdfast ca init` to create another CA")
+		return ErrPolicy.WithHint("the CSR requests a CA certificate (basicConstraints CA:TRUE), but this CA issues only leaf certificates: use `holdfast ca create` to create another CA")
 	}
 	return nil
 }

@@ -78,7 +78,7 @@ func (p *Policy) Renewal(old *x509.Certificate, csr *x509.CertificateRequest, fo
 	had := altNames{dns: old.DNSNames, ips: old.IPAddresses, emails: old.EmailAddresses, uris: old.URIs}.all()
 	for _, name := range (altNames{dns: csr.DNSNames, ips: csr.IPAddresses, emails: csr.EmailAddresses, uris: csr.URIs}).all() {
 		if !slices.Contains(had, name) {
-			return Order{}, ErrPolicy.WithHint("a renewal cannot add names, and %q is not in the current certificate; ask an admin to issue a new certificate (holdfast ca issue)", name)
+			return Order{}, ErrPolicy.WithHint("a renewal cannot add names, and %q is not in the current certificate; ask an admin to issue a new certificate (holdfast cert issue)", name)
 		}
 	}
 	requested, err := parseRawDN(csr.RawSubject)
@@ -90,7 +90,7 @@ func (p *Policy) Renewal(old *x509.Certificate, csr *x509.CertificateRequest, fo
 		return Order{}, err
 	}
 	if !sameSubject(requested, has, p.Subject) {
-		return Order{}, ErrPolicy.WithHint("a renewal cannot change the subject, but the CSR has a different subject; ask an admin to issue a new certificate (holdfast ca issue)")
+		return Order{}, ErrPolicy.WithHint("a renewal cannot change the subject, but the CSR has a different subject; ask an admin to issue a new certificate (holdfast cert issue)")
 	}
 	request := &x509.CertificateRequest{
 		PublicKey: csr.PublicKey, PublicKeyAlgorithm: csr.PublicKeyAlgorithm, SignatureAlgorithm: csr.SignatureAlgorithm, RawSubject: old.RawSubject,
@@ -133,9 +133,9 @@ func (p *Policy) CheckRenewable(cert *x509.Certificate, now time.Time) error {
 	case !now.After(p.RenewableUntil(cert.NotAfter)):
 		return nil
 	case grace == 0:
-		return ErrPolicy.WithHint("the certificate expired at %s, and this CA does not renew expired certificates: ask an admin to issue a new certificate (holdfast ca issue)", cert.NotAfter.UTC().Format(time.RFC3339))
+		return ErrPolicy.WithHint("the certificate expired at %s, and this CA does not renew expired certificates: ask an admin to issue a new certificate (holdfast cert issue)", cert.NotAfter.UTC().Format(time.RFC3339))
 	default:
-		return ErrPolicy.WithHint("the certificate expired at %s, and this CA renews a certificate for at most %s after expiry: ask an admin to issue a new certificate (holdfast ca issue)", cert.NotAfter.UTC().Format(time.RFC3339), Duration(grace))
+		return ErrPolicy.WithHint("the certificate expired at %s, and this CA renews a certificate for at most %s after expiry: ask an admin to issue a new certificate (holdfast cert issue)", cert.NotAfter.UTC().Format(time.RFC3339), Duration(grace))
 	}
 }
 

@@ -209,7 +209,7 @@ func (t tpm) decrypt(ctx context.Context, blob []byte) (key []byte, err error) {
 	// Each selection of PCRs is a separate KEK. Otherwise, binding a member to PCRs would not count
 	// as a change of the KEK, and an earlier, unbound copy of the keyring would still open its data.
 	if o.pcrs != t.pcrs {
-		return nil, wrongKey("use the location that created the slot, and change the PCRs with `holdfast seal rotate --to`",
+		return nil, wrongKey("use the location that created the slot, and change the PCRs with `holdfast rotate kek --to`",
 			"the slot is bound to the PCRs [%s], but the location selects [%s]", o.pcrs, t.pcrs)
 	}
 	err = useTPM(ctx, t.path, func(c *tpmConn) error {

@@ -142,7 +142,7 @@ func Warnings(p Provider) (warnings []Warning) {
 	if name := s.ignoredNamespace(); name != "" {
 		warnings = append(warnings, Warning{
 			Text: fmt.Sprintf("%s is set, but is ignored for %s", name, p),
-			Hint: "only the option namespace of the key location selects a namespace; unset the variable, or move to a location with that option with `holdfast seal rotate --to LOCATION`",
+			Hint: "only the option namespace of the key location selects a namespace; unset the variable, or move to a location with that option with `holdfast rotate kek --to LOCATION`",
 		})
 	}
 	return warnings

@@ -309,7 +309,7 @@ func adviseTaken(err error) error {
 		return err
 	}
 	return state.ErrPeerURLExists.WithHint("a member with this peer URL already exists. If it is this host's previous member, find its ID with " +
-		"`holdfast ctl member list`, remove it with `holdfast ctl member remove ID` and restart. Otherwise choose a different address for this member")
+		"`holdfast member list`, remove it with `holdfast member remove ID` and restart. Otherwise choose a different address for this member")
 }
 
 // adviseToken adds a hint if the cluster rejects the token. A reinstalled host often still has its

@@ -110,7 +110,7 @@ func (s *Server) certify(ctx context.Context, d *signingListener) error {
 	named, roots, err := s.Authority.Swarms.SwarmIssuers(ctx, d.name)
 	if err != nil {
 		if errors.Is(err, pkitypes.ErrNoSuchAuthority) {
-			err = fmt.Errorf("%w; create it with `holdfast ca init %s`", err, d.name)
+			err = fmt.Errorf("%w; create it with `holdfast ca create %s`", err, d.name)
 		}
 		return err
 	}

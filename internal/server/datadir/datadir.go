@@ -255,7 +255,7 @@ func (d *Dir) makeRing(places []Key, c *config.Config) error {
 	}
 	if s.has("tpm") && len(s.recovery) == 0 {
 		return errNeedsCode.WithHint("if the TPM fails or is cleared, only a recovery code opens the data. Start with a key file, run `holdfast seal recovery create`, " +
-			"and then run `holdfast seal rotate --to tpm:DEVICE --recovery-file FILE`. The resulting key file also serves for new data directories")
+			"and then run `holdfast rotate kek --to tpm:DEVICE --recovery-file FILE`. The resulting key file also serves for new data directories")
 	}
 	keks = append(keks, s.recovery...)
 	if d.env.ShowRecoveryCode != nil {

@@ -194,17 +194,17 @@ func (c *change) removeSlot(context.Context) error {
 	case s.KEKID == "":
 		return seal.ErrNoSlot.WithHint("there is no slot %d; list the slots with `holdfast seal slots list`", id)
 	case c.now.opens(id):
-		return errSlotInUse.WithHint("%s opens slot %d. To replace that key, run `holdfast seal rotate --kek`", c.d.key, id)
+		return errSlotInUse.WithHint("%s opens slot %d. To replace that key, run `holdfast rotate kek`", c.d.key, id)
 	case needed && c.now.fallbackKEKs == nil:
 		return errSlotInUse.WithHint("%s has failed and may need slot %d. To give up that key, first remove its location from the configured source", c.now.results[user].at, id)
 	case !s.Recovery() && !s.Pending && c.d.offline:
 		return errSlotInUse.WithHint("only the running member can tell whether its configuration needs slot %d; start the member, and remove the slot without --data-dir", id)
 	case !s.Recovery() && !others(func(o seal.Slot) bool { return !o.Recovery() }):
-		return errSlotInUse.WithHint("only recovery codes would remain. To replace a lost key, run `holdfast seal rotate --to LOCATION`")
+		return errSlotInUse.WithHint("only recovery codes would remain. To replace a lost key, run `holdfast rotate kek --to LOCATION`")
 	case s.Recovery() && !others(seal.Slot.Recovery) && others(func(o seal.Slot) bool { return strings.HasPrefix(o.KEKID, "tpm:") }):
 		return errSlotInUse.WithHint("a keyring with a TPM slot requires a recovery code; create another code first")
 	case slices.ContainsFunc(c.now.source.recovery, func(k seal.KEK) bool { return k.ID() == s.KEKID }):
-		return errSlotInUse.WithHint("%s gives this recovery code a slot in every new data directory. First repeat `holdfast seal rotate --to LOCATION` with another --recovery-file", c.d.key)
+		return errSlotInUse.WithHint("%s gives this recovery code a slot in every new data directory. First repeat `holdfast rotate kek --to LOCATION` with another --recovery-file", c.d.key)
 	}
 	c.note("slot %d (%s) was removed", id, s.KEKID)
 	return c.rotate(id)
@@ -386,7 +386,7 @@ func (c *change) rotateKEK(ctx context.Context) (err error) {
 		c.reencrypt(c.rate)
 		return nil
 	case c.overwritesShared(t):
-		return errSharedFile.WithHint("nothing was changed, because that member needs the key in %s. Run `holdfast seal rotate --kek` to switch to the same key", c.d.key.at)
+		return errSharedFile.WithHint("nothing was changed, because that member needs the key in %s. Run `holdfast rotate kek` to switch to the same key", c.d.key.at)
 	case known && !isPending && !t.inPlace && len(c.now.slots()) == 0 && slices.Contains(c.lastOpened(), id):
 		return c.restoreSource(ctx, t, id)
 	}
@@ -496,7 +496,7 @@ func (c *change) stage(ctx context.Context, t target) error {
 		var err error
 		kept, err = key.prepareNext(t.text, time.Now())
 		if prepared = err == nil; !prepared && t.generated {
-			return errNeedsKey.WithHint("%s was not changed (%v). Run `holdfast seal rotate --new-key FILE`, and then store that file's key in the source. With the package, add --service", key, err)
+			return errNeedsKey.WithHint("%s was not changed (%v). Run `holdfast rotate kek --new-key FILE`, and then store that file's key in the source. With the package, add --service", key, err)
 		}
 		if !prepared && onlyOptions { // the change would complete at once, without any effect
 			return errNeedsKey.WithHint("%s was not changed (%v). The key already has its slot, so store the new location there yourself", key, err)

@@ -33,7 +33,7 @@ func (k *Keys) refuseCircular(ctx context.Context, needs keyprovider.Dependencie
 		why, err = k.host.Serves(ctx, needs)
 	}
 	if why != "" {
-		return errCircular.WithHint("%s, so no member could start after all members have stopped. Choose another provider with `holdfast seal rotate --to LOCATION`", why)
+		return errCircular.WithHint("%s, so no member could start after all members have stopped. Choose another provider with `holdfast rotate kek --to LOCATION`", why)
 	}
 	return err
 }

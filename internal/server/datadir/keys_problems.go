@@ -27,7 +27,7 @@ func (k *Keys) nextStep(slot seal.Slot) string {
 		case test.results[i].err != nil:
 			return fmt.Sprintf("%s has failed and may need slot %d; restore that key, or remove its location from %s", test.results[i].at, id, key)
 		case test.source.external():
-			return fmt.Sprintf("%s yields both keys; remove the previous key from it, or run `holdfast seal rotate --kek` to keep both", key)
+			return fmt.Sprintf("%s yields both keys; remove the previous key from it, or run `holdfast rotate kek` to keep both", key)
 		default:
 			return fmt.Sprintf("%s yields both keys; remove the previous key from it", key)
 		}
@@ -133,7 +133,7 @@ func (k *Keys) Advice() (advice []admintypes.SealProblem) {
 	if tpm := k.d.env.TPM; tpm != "" && s.has("file", "credential") {
 		advice = append(advice, admintypes.SealProblem{
 			Text: "the host has a TPM, which could keep the key encryption key (KEK) off its disks",
-			Hint: "create a recovery code, and run `holdfast seal rotate --to tpm:" + tpm + " --recovery-file CODE` (with the package, add --service)",
+			Hint: "create a recovery code, and run `holdfast rotate kek --to tpm:" + tpm + " --recovery-file CODE` (with the package, add --service)",
 		})
 	}
 	if previous := k.d.key.file().Previous(); k.d.key.provider == "file" && len(previous) > 0 && !k.unsettled() {

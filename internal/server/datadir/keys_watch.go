@@ -117,11 +117,11 @@ func (t sourceTest) problems(key Key) (problems []admintypes.SealProblem) {
 			p.Hint = cmp.Or(p.Hint, "restore the provider before you restart the member")
 			effect = "; the member keeps running, but would wait for the provider at its next start"
 		case fault.From(err).Kind == fault.Corrupt:
-			p.Hint = "run `holdfast seal rotate` while the member is running, which writes KEYRING again"
+			p.Hint = "run `holdfast rotate data-keys` while the member is running, which writes KEYRING again"
 		case errors.Is(err, seal.ErrWrongKEK):
-			p.Hint = cmp.Or(providerHint(at, err), "do not restart the member. Restore the previous key, or run `holdfast seal rotate --kek` to switch to the key that is there now")
+			p.Hint = cmp.Or(providerHint(at, err), "do not restart the member. Restore the previous key, or run `holdfast rotate kek` to switch to the key that is there now")
 		default:
-			p.Hint = "do not restart the member. Restore the key, or run `holdfast seal rotate --to LOCATION` with the current or a new location"
+			p.Hint = "do not restart the member. Restore the key, or run `holdfast rotate kek --to LOCATION` with the current or a new location"
 		}
 		if t.fallback.at != "" {
 			effect = "; the member keeps running, and would restart with " + t.fallback.at
@@ -152,7 +152,7 @@ func providerHint(at Key, err error) string {
 	if !keyprovider.Is(at.provider) || hintOf(err) == "" {
 		return ""
 	}
-	return "do not restart the member; " + hintOf(err) + ". To switch to the provider's current key instead, run `holdfast seal rotate --kek`"
+	return "do not restart the member; " + hintOf(err) + ". To switch to the provider's current key instead, run `holdfast rotate kek`"
 }
 
 // testSource reads the source again and tries it on the KEYRING on disk. The caller holds k.change.

@@ -159,7 +159,7 @@ func TestStatusReportsEachProblemOnce(t *testing.T) {
 		"is revoked":                             func(s *scene) { s.b.Secret = "revoked" },
 		"line 3":                                 func(s *scene) { s.b.Problem = "line 3" },
 		"runs without cluster.members":           func(s *scene) { s.b, s.entries = nil, s.entries[:1] },
-		"`holdfast ctl member remove 2`":         func(s *scene) { s.entries = s.entries[:1] },
+		"`holdfast member remove 2`":             func(s *scene) { s.entries = s.entries[:1] },
 		"c is listed, but has not joined: down":  listC(report{silence: "down"}),
 		"c is listed, but has not joined: waits": listC(report{Stage: stageEmpty, Waits: "waits"}),
 		"the data of the removed member":         listC(report{Stage: stageServing, Member: 3}),

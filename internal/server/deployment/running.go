@@ -215,7 +215,7 @@ func (h *Host) admit(ctx context.Context, s settings, r pkitypes.JoinRequest) (*
 	case err != nil:
 		return nil, err
 	case status.ReadOnly != nil && status.ReadOnly.Successor != "":
-		return nil, errSucceeded.WithHint("list the members of that cluster in cluster.members, or fail back with `holdfast follow --replace`")
+		return nil, errSucceeded.WithHint("list the members of that cluster in cluster.members, or fail back with `holdfast standby run --replace`")
 	case h.Authority.ClusterIssuers.Root() == nil:
 		return nil, fault.New(fault.Unavailable, "the cluster is starting")
 	}

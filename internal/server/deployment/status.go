@@ -87,7 +87,7 @@ func (s snapshot) problems(status *admintypes.Status, summaries map[string]*Summ
 		case reported && own == nil:
 			add(ReasonConfig, name+" runs without cluster.members", "list its host, and restart it with the same configuration file as the other members")
 		case !s.lists(m.Name, m.PeerURLs):
-			add(ReasonUnlisted, name+" is a member, but is not in cluster.members", "add it to the list. If it is no longer needed, run `holdfast ctl member remove "+m.ID+"`")
+			add(ReasonUnlisted, name+" is a member, but is not in cluster.members", "add it to the list. If it is no longer needed, run `holdfast member remove "+m.ID+"`")
 		case own == nil:
 		case own.Problem != "":
 			add(ReasonConfig, name+": "+own.Problem, own.Hint)

@@ -33,7 +33,7 @@ func (c Succession) KeepClusterView() {
 	}
 	var stored clusterView
 	if _, err := c.Data.LoadJSON(clusterViewName, &stored); err != nil {
-		c.Log.Warn("failed to read the cluster information stored for `holdfast follow`", "error", err)
+		c.Log.Warn("failed to read the cluster information stored for `holdfast standby run`", "error", err)
 	}
 	keep := func(ctx context.Context) {
 		members, err := c.Members(ctx)
@@ -63,7 +63,7 @@ func (c Succession) KeepClusterView() {
 			return
 		}
 		if err := c.Data.StoreJSON(clusterViewName, now); err != nil {
-			c.Log.Warn("failed to store the cluster information for `holdfast follow`", "error", err)
+			c.Log.Warn("failed to store the cluster information for `holdfast standby run`", "error", err)
 		}
 		stored = now
 	}
@@ -74,7 +74,7 @@ func (c Succession) KeepClusterView() {
 }
 
 // MarkJoining records in an empty data directory that the member about to join is being created by
-// `holdfast follow`. The host's standby has followed the cluster from, with or without --replace.
+// `holdfast standby run`. The host's standby has followed the cluster from, with or without --replace.
 func MarkJoining(c *config.Config, env member.Env, from RemoteCluster, replace bool) error {
 	data, err := datadir.Open(c, env.DataDir())
 	if err != nil {

@@ -109,7 +109,7 @@ func (s *Standby) open(from *RemoteCluster) error {
 	case !s.Data.Fresh():
 		return rebuild.ErrIsMember.WithHint("choose an empty directory; %s was not modified", s.Data.Root())
 	case from == nil || from.CertFile == "":
-		return ErrNoStandby.WithHint("start a standby with: holdfast follow --data-dir %s", s.Data.Root())
+		return ErrNoStandby.WithHint("start a standby with: holdfast standby run --data-dir %s", s.Data.Root())
 	default:
 		if err := from.checkFiles(s.Env); err != nil { // first start only: an existing standby can fail over without them
 			return err

@@ -90,7 +90,7 @@ func (s *Standby) AdminKeys() (advice []admintypes.StatusNeed) {
 			// A revocation includes renewals, so it would lock out a standby that uses this context.
 			key, _ := member.ReadFile(k.KeyFile) // an unreadable key is not the stored key
 			if string(key) != n.Key && !datadir.Within(filepath.Dir(filepath.Dir(k.KeyFile)), n.From.CertFile) {
-				remedy = "as an admin of the followed cluster, run `holdfast ca revoke admin --cert " + shell.Quote(k.CertFile) + "`, and then " + remedy
+				remedy = "as an admin of the followed cluster, run `holdfast cert revoke admin --cert " + shell.Quote(k.CertFile) + "`, and then " + remedy
 			}
 			add(k.KeyFile, remedy)
 		}
@@ -125,7 +125,7 @@ func (s *Standby) ServeSeal(ctx context.Context) (err error) {
 }
 
 var errNoCopyYet = fault.New(fault.Conflict, "the standby does not know the cluster's feature level yet").
-	WithHint("try again when `holdfast follow status` shows that the standby is following")
+	WithHint("try again when `holdfast standby status` shows that the standby is following")
 
 // featureLevel returns the feature level of the followed cluster, according to the copy.
 func (s *Standby) featureLevel(context.Context) (uint32, error) {

@@ -19,16 +19,16 @@ import (
 	"holdfast.dev/holdfast/internal/server/member"
 )
 
-// StoredMember is what `holdfast follow` needs to know about the member in a data directory before
+// StoredMember is what `holdfast standby run` needs to know about the member in a data directory before
 // a standby takes its place.
 type StoredMember struct {
 	clusterView
 	Cluster, Member uint64
-	WasStandby      bool     // `holdfast follow` created the member
+	WasStandby      bool     // `holdfast standby run` created the member
 	Promoted        bool     // a failover created the member
-	Salvaged        bool     // `holdfast follow salvage` created the member
+	Salvaged        bool     // `holdfast standby salvage` created the member
 	Abandoned       bool     // Abandon has marked the member
-	HadReplace      bool     // --replace is part of its usual `holdfast follow` command line
+	HadReplace      bool     // --replace is part of its usual `holdfast standby run` command line
 	ReplaceUnknown  bool     // an earlier release created the member, so HadReplace is a guess
 	Followed        []string // the endpoints of the cluster Former, if they are known
 

@@ -326,7 +326,7 @@ func (c Succession) dismiss(ctx context.Context, name string) error {
 	switch {
 	case s != nil:
 		return errSuccessorAnswers.WithHint("cluster %s has taken over and is running at %s, so clients could write to both clusters. "+
-			"To fail back, stop this member and run `holdfast follow --replace` on its host. %s", s.Cluster, address, forceAdvice)
+			"To fail back, stop this member and run `holdfast standby run --replace` on its host. %s", s.Cluster, address, forceAdvice)
 	case ctx.Err() != nil:
 		return ctx.Err()
 	case fault.From(err).Kind == fault.Denied:
@@ -359,23 +359,23 @@ func (c Succession) Assess(ctx context.Context, s *admintypes.Status) error {
 		switch {
 		case f.Rival != "":
 			need.What = "two clusters have taken over from the same cluster: this cluster and the cluster at " + f.Rival + ". Clients may write to both, and writes are not replicated between them"
-			need.Remedy = "choose one cluster and stop the other. Then run `holdfast follow forget former` on the remaining cluster"
+			need.Remedy = "choose one cluster and stop the other. Then run `holdfast standby forget former` on the remaining cluster"
 		case strings.Contains(f.Refusal, errAbandoned.Reason):
 			need.What = errAbandoned.Reason + ", and the previous cluster (" + at + ") is in use"
 			need.Remedy = "stop the members of this cluster, and point its clients at the previous cluster"
 		case f.Refusal != "":
 			need.What = "the previous cluster is running, refuses to become read-only, and may accept writes: " + f.Refusal
-			need.Remedy = "stop that cluster or run `holdfast read-only on` against it. Then run `holdfast follow forget former` against this cluster"
+			need.Remedy = "stop that cluster or run `holdfast read-only on` against it. Then run `holdfast standby forget former` against this cluster"
 		case f.Dismissed:
 			s.Advice = append(s.Advice, admintypes.StatusNeed{
 				What:   fmt.Sprintf("cluster %s (%s) previously took over from this cluster and will be made read-only if it returns", admintypes.HexID(f.Cluster), at),
-				Remedy: "if it is permanently gone, run `holdfast follow forget former`",
+				Remedy: "if it is permanently gone, run `holdfast standby forget former`",
 			})
 			continue
 		default:
 			need.What = "the previous cluster (" + at + ") has been unreachable since the failover; if it comes back, clients could still write to it"
-			need.Remedy = "this cluster will make the previous cluster read-only as soon as it responds. If the previous cluster is permanently gone, run `holdfast follow forget former`. " +
-				"If the failover was a drill or a mistake, stop this member and run `holdfast follow abandon`"
+			need.Remedy = "this cluster will make the previous cluster read-only as soon as it responds. If the previous cluster is permanently gone, run `holdfast standby forget former`. " +
+				"If the failover was a drill or a mistake, stop this member and run `holdfast standby abandon`"
 		}
 		s.Needs = append(s.Needs, need)
 	}

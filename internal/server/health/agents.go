@@ -18,7 +18,7 @@ import (
 const agentCatchUp = 20 * time.Second
 
 const (
-	revokeAgentAdvice = "If a host is gone, run `holdfast ca revoke agent --name NAME`"
+	revokeAgentAdvice = "If a host is gone, run `holdfast cert revoke agent --name NAME`"
 	enrollAgainAdvice = "check that each agent runs and can reach the members' public, peer and gossip ports. If the cluster was restored or has new addresses, " +
 		"run `holdfast consul enroll NAME -out DIR` and copy the files into the agent's -identity directory"
 	gossipRemedy = "restart the members with --listen-gossip ADDRESS:8301"

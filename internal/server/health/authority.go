@@ -49,7 +49,7 @@ func expiringAuthority(a *authority.CA, now time.Time) (admintypes.StatusNeed, b
 	case pkitypes.ModeExternal:
 		need.Remedy = "have the parent CA sign its CSR again, then run `holdfast ca accept`"
 	case pkitypes.ModeInternal, pkitypes.ModeSelfSigned:
-		need.Remedy = fmt.Sprintf("rotate it with `holdfast rotate ca %s`. Alternatively, create a new CA with `holdfast ca init`, configure clients to trust both CAs, and reissue the certificates from the new CA", name)
+		need.Remedy = fmt.Sprintf("rotate it with `holdfast rotate ca %s`. Alternatively, create a new CA with `holdfast ca create`, configure clients to trust both CAs, and reissue the certificates from the new CA", name)
 	}
 	return need, true
 }
@@ -64,7 +64,7 @@ func (m *Monitor) checkRemoved(ctx context.Context, a *assessment) {
 	a.failed(needRemovedHost, "determine which members are kept out", cmp.Or(err, other))
 	for _, admin := range spared {
 		a.problem(needRemovedHost, fmt.Sprintf("admin certificate %s on the host of removed member %s has not been revoked, because no other admin certificate is valid", admin.Serial, admin.Member),
-			"issue another admin certificate with `holdfast ca issue admin --name NAME --out DIR`; the old certificate is then revoked automatically")
+			"issue another admin certificate with `holdfast cert issue admin --name NAME --out DIR`; the old certificate is then revoked automatically")
 	}
 	if e == nil {
 		return
@@ -117,7 +117,7 @@ func (m *Monitor) checkIssued(ctx context.Context, a *assessment) {
 	}
 	if more := count - int64(len(list)); more > 0 {
 		a.problem(needIssued, fmt.Sprintf("%d more issued certificates expire soon or have expired, and have not been renewed", more),
-			"list them with `holdfast ca certs --expiring 30d`")
+			"list them with `holdfast cert list --expiring 30d`")
 	}
 }
 
@@ -129,7 +129,7 @@ func expiringCertificate(e pkitypes.ExpiringCertificate, now time.Time) admintyp
 	if len(e.Names) > 0 {
 		names = " (" + strings.Join(e.Names[:min(len(e.Names), 3)], ", ") + ")"
 	}
-	action := "on its host, run `holdfast ca renew DIR`, or run `holdfast cert agent DIR` to renew it automatically"
+	action := "on its host, run `holdfast cert renew DIR`, or run `holdfast cert agent DIR` to renew it automatically"
 	if strings.HasPrefix(e.By, authority.ACMEAccount) {
 		action = "check the ACME client on its host"
 	}
@@ -144,7 +144,7 @@ func expiringCertificate(e pkitypes.ExpiringCertificate, now time.Time) admintyp
 		Reason: needIssued,
 		What: fmt.Sprintf("certificate %s%s from CA %s %s on %s and has not been renewed; it was requested by %s", e.Subject, names, e.Authority, verb,
 			e.NotAfter.UTC().Format("2006-01-02"), e.By),
-		Remedy: fmt.Sprintf("%s. If the certificate is no longer needed, run `holdfast ca revoke %s %s --reason cessationOfOperation`", action, e.Authority, e.Serial),
+		Remedy: fmt.Sprintf("%s. If the certificate is no longer needed, run `holdfast cert revoke %s %s --reason cessationOfOperation`", action, e.Authority, e.Serial),
 	}
 }
 

@@ -20,9 +20,9 @@ func TestEndingAuthority(t *testing.T) {
 		what, way  string // empty: nothing to say
 	}{
 		{pkitypes.ModeSelfSigned, 3650 * day, 91 * day, "", ""},
-		{pkitypes.ModeSelfSigned, 3650 * day, 89 * day, "expires on 2027-04-09", "holdfast ca init"},
+		{pkitypes.ModeSelfSigned, 3650 * day, 89 * day, "expires on 2027-04-09", "holdfast ca create"},
 		{pkitypes.ModeInternal, 40 * day, 11 * day, "", ""}, // a short life is no reason to warn from the first day on
-		{pkitypes.ModeInternal, 40 * day, 9 * day, "expires on 2027-01-19", "holdfast ca init"},
+		{pkitypes.ModeInternal, 40 * day, 9 * day, "expires on 2027-01-19", "holdfast ca create"},
 		{pkitypes.ModeExternal, 365 * day, 30 * day, "expires on 2027-02-09", "holdfast ca accept"},
 		{pkitypes.ModeRole, 1825 * day, -day, "expired on 2027-01-09", "holdfast rotate ca"},
 	} {
@@ -51,7 +51,7 @@ func TestEndingCertificate(t *testing.T) {
 				t.Errorf("%q does not say %q", need.What, part)
 			}
 		}
-		if !strings.Contains(need.Remedy, "holdfast ca revoke web 1a") || need.Reason != "issued-certificate-ends" {
+		if !strings.Contains(need.Remedy, "holdfast cert revoke web 1a") || need.Reason != "issued-certificate-ends" {
 			t.Errorf("%+v", need)
 		}
 	}

@@ -164,7 +164,7 @@ func (m *Monitor) checkStandbys(ctx context.Context, a *assessment) {
 		need := admintypes.StatusNeed{Reason: needReadOnly, What: "the cluster has been read-only since " + a.ReadOnly.Since.Format(time.RFC3339), Remedy: "run `holdfast read-only off`"}
 		if r.Successor != "" {
 			need.What += ": another cluster has taken over at " + r.Successor
-			need.Remedy = "point clients at that cluster and stop this cluster. To fail back, run `holdfast follow --replace` on the stopped members. If the other cluster is lost, run `holdfast read-only off`"
+			need.Remedy = "point clients at that cluster and stop this cluster. To fail back, run `holdfast standby run --replace` on the stopped members. If the other cluster is lost, run `holdfast read-only off`"
 		}
 		a.Needs = append(a.Needs, need)
 	}
@@ -175,7 +175,7 @@ func (m *Monitor) checkStandbys(ctx context.Context, a *assessment) {
 	for _, b := range a.Standbys {
 		if admintypes.StandbyMissing(b, a.now) {
 			a.problem(needStandby, "the standby "+b.Name+" has not followed this cluster since "+b.Seen.Format(time.RFC3339),
-				"run `holdfast follow status` on its host to find the cause. If the standby is permanently gone, run `holdfast follow forget "+b.Name+"`")
+				"run `holdfast standby status` on its host to find the cause. If the standby is permanently gone, run `holdfast standby forget "+b.Name+"`")
 		}
 	}
 }

@@ -101,7 +101,7 @@ func (h memberHost) outlets(ctx context.Context, inventory *authority.Inventory)
 			if added.By == "" {
 				continue
 			}
-			removal = "replace the key with `holdfast seal rotate --kek --member " + shell.Quote(h.name) + "`"
+			removal = "replace the key with `holdfast rotate kek --member " + shell.Quote(h.name) + "`"
 		}
 		list = append(list, added.Outlet(pkitypes.KindKeySlot, fmt.Sprintf("%s/%d", h.name, slot.ID), slot.Key, removal))
 	}

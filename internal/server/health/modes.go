@@ -40,17 +40,17 @@ func fill(remedy string, m admintypes.StatusMember) string {
 const compactRemedy = "delete unneeded keys and run `holdfast ctl compact REVISION` with the revision that `holdfast status` shows"
 
 // ctlRemedies returns the remedies of the modes that serve etcd's API.
-func ctlRemedies(replace string) remedies {
+func ctlRemedies(remove, replace string) remedies {
 	return remedies{
-		replace: replace, remove: "`holdfast ctl member remove {id}`", shrink: compactRemedy, disarm: "run `holdfast ctl alarm disarm`",
-		differs:    "compare the members with `holdfast debug hashes`. Then run `holdfast ctl member remove {id}`, move its data directory away, join it as a new member, and run `holdfast ctl alarm disarm`",
+		replace: replace, remove: remove, shrink: compactRemedy, disarm: "run `holdfast ctl alarm disarm`",
+		differs:    "compare the members with `holdfast debug hashes`. Then run " + remove + ", move its data directory away, join it as a new member, and run `holdfast ctl alarm disarm`",
 		lostQuorum: "If a majority of the members is permanently lost, see \"Force a new cluster\" in docs/cluster/disaster-recovery.md (--force-new-cluster)",
 	}
 }
 
 // ServerMode returns the mode of `holdfast server`.
 func ServerMode(host *hostadmin.Host, gossip *gossipkeys.Service, listed *deployment.Host) Mode {
-	fixes := ctlRemedies("replace it: run `holdfast token create`, then run `holdfast server --join-file FILE --name {name}` on the new host")
+	fixes := ctlRemedies("`holdfast member remove {id}`", "replace it: run `holdfast token create`, then run `holdfast server --join-file FILE --name {name}` on the new host")
 	if listed.Summary() != nil {
 		fixes.replace = "start a host at its listed address with the same configuration and an empty data directory"
 		fixes.lostQuorum = "If a majority of the members is permanently lost, see \"Recover from a lost quorum\" in docs/cluster/member-list.md (cluster.force)"
@@ -88,12 +88,13 @@ func withRoot(c check) check {
 
 // EtcdMode returns the mode of `holdfast etcd`.
 func EtcdMode(c *config.Config, dir *joining.EtcdDir) Mode {
-	replace := "run `holdfast ctl member remove {id}` and add a new member"
+	const remove = "`holdfast ctl member remove {id}`" // it reads the ETCDCTL_* variables
+	replace := "run " + remove + " and add a new member"
 	if peer := c.TLS.Peer; peer.Given() && peer.TrustedCAFile != "" { // the replacement can prove its identity
 		replace = "replace it: start a member with the same options and an empty data directory"
 	}
 	return Mode{
-		report: func(_ *Monitor, r *memberReport) { r.Advice = dir.Advice() }, remedies: ctlRemedies(replace),
+		report: func(_ *Monitor, r *memberReport) { r.Advice = dir.Advice() }, remedies: ctlRemedies(remove, replace),
 		checks: []check{(*Monitor).checkKMSKeys, (*Monitor).checkBackups, (*Monitor).checkStandbys, (*Monitor).checkStrangers},
 	}
 }

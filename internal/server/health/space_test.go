@@ -12,7 +12,7 @@ import (
 func TestDiskAlarmHintNamesTheLevelThatClearsIt(t *testing.T) {
 	t.Parallel()
 	for size, level := range map[int64]string{0: "256", 256: "144", 400: "200", 4096: "256"} {
-		a := assessment{Status: new(admintypes.Status), remedies: ctlRemedies(""), reports: map[string]*memberReport{"1": {FreeDisk: 100, TotalDisk: size, Reserve: 128}}}
+		a := assessment{Status: new(admintypes.Status), remedies: ctlRemedies("", ""), reports: map[string]*memberReport{"1": {FreeDisk: 100, TotalDisk: size, Reserve: 128}}}
 		_, hint := a.noSpace("1")
 		if !strings.Contains(hint, "when "+level+" bytes are free") || !strings.Contains(hint, "ctl compact") {
 			t.Errorf("size %d: %s", size, hint)

@@ -36,6 +36,6 @@ func StandbyCollector(assess func() admintypes.StandbyStatus) prometheus.Collect
 		w.Flag("holdfast_standby_superseded", "Whether another cluster has taken over from the followed cluster.", s.Successor != "")
 		w.Gauge("holdfast_standby_covered_timestamp_seconds", "Unix time up to which the standby has all writes, or 0 before the first copy.", float64(max(s.Covered.Unix(), 0)))
 		w.Gauge("holdfast_standby_revision", "The etcd revision of the standby's copy.", float64(s.Revision))
-		w.Gauge("holdfast_standby_problems", "The number of problems that `holdfast follow status` lists.", float64(len(s.Problems)))
+		w.Gauge("holdfast_standby_problems", "The number of problems that `holdfast standby status` lists.", float64(len(s.Problems)))
 	})
 }

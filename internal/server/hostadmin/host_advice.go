@@ -54,7 +54,7 @@ func (h *Host) KeyAdvice() (advice []admintypes.StatusNeed) {
 		if dir := filepath.Join(parent, filepath.Dir(name)); h.accepts(filepath.Join(dir, "cert.pem")) {
 			advice = append(advice, admintypes.StatusNeed{
 				What:   "the admin key of a former standby is stored unencrypted in " + dir + CopyAdministers,
-				Remedy: "delete that directory. Unless another standby uses the same certificate, first revoke it with `holdfast ca revoke admin --cert FILE`",
+				Remedy: "delete that directory. Unless another standby uses the same certificate, first revoke it with `holdfast cert revoke admin --cert FILE`",
 			})
 		}
 	}
@@ -64,7 +64,7 @@ func (h *Host) KeyAdvice() (advice []admintypes.StatusNeed) {
 		advice = append(advice, admintypes.StatusNeed{
 			What: "the admin key of this host's former standby is stored unencrypted in " + l.KeyFile + CopyAdministers,
 			Remedy: "run `rm " + shell.Quote(l.KeyFile) + "`. Unless this host will be a standby again or another host uses the same certificate, also run " +
-				"`holdfast ca revoke admin --cert " + shell.Quote(l.CertFile) + "`",
+				"`holdfast cert revoke admin --cert " + shell.Quote(l.CertFile) + "`",
 		})
 	}
 	return advice

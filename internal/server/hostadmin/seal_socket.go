@@ -35,7 +35,7 @@ func ServeSeal(ctx context.Context, c *config.Config, env member.Env, data *data
 	}
 	hint := "use the client port for all other commands"
 	if c.Mode == config.ModeServer {
-		hint = "this host runs a standby; check it with `holdfast follow status`, and run other commands on a member's host"
+		hint = "this host runs a standby; check it with `holdfast standby status`, and run other commands on a member's host"
 	}
 	seal := adminapi.SealHandler(hint, func(ctx context.Context, r admintypes.SealRequest) (admintypes.SealState, error) {
 		if r.Op != admintypes.SealStatus && r.Op != admintypes.SealProgress {

@@ -171,7 +171,7 @@ func (a *Addresses) freeAddress(ctx context.Context, own state.Member, want []st
 		now := a.Reported(m.ID)
 		if len(now) == 0 || slices.Contains(m.PeerURLs, now[0]) { // a member reports its current address first
 			return state.ErrPeerURLExists.WithHint("member %s (%s) is already listed at %s, the address that this member advertises: choose a different address with --advertise-host, "+
-				"or run `holdfast ctl member remove %[1]s` if that member is permanently lost", admintypes.HexID(m.ID), m.Name, strings.Join(want, ","))
+				"or run `holdfast member remove %[1]s` if that member is permanently lost", admintypes.HexID(m.ID), m.Name, strings.Join(want, ","))
 		}
 	}
 	nowhere := fmt.Sprintf("https://%s.moved.invalid:1", admintypes.HexID(own.ID))

@@ -65,12 +65,12 @@ func (t *Transfer) Join(ctx context.Context, who policy.Principal, text string, 
 	defer func() {
 		if err != nil { // log it, since the response may be lost with the connection
 			t.Log.Error("the join failed; restarting this member in its current cluster", "error", err, "member", admintypes.HexID(next.Answer.Member),
-				"hint", "run `holdfast ctl member remove` on the other cluster to remove the member that was added there")
+				"hint", "run `holdfast member remove ID` on the other cluster to remove the member that was added there")
 		}
 		t.Life.Cancel(member.ErrStartAgain)
 	}()
 	if err := t.unused(); err != nil {
-		return fault.Advise(err, errClusterInUse.WithHint("%s. The data was written while the join was in progress. Remove member %s from the other cluster with `holdfast ctl member remove`",
+		return fault.Advise(err, errClusterInUse.WithHint("%s. The data was written while the join was in progress. Remove member %s from the other cluster with `holdfast member remove ID`",
 			fault.From(err).Hint, admintypes.HexID(next.Answer.Member)))
 	}
 	next.Left, next.Term = t.ClusterID(), t.Store.Term()

@@ -122,7 +122,7 @@ func TestTransferAfterRefusal(t *testing.T) {
 	token := one.JoinToken()
 	_, err := one.Client().MemberAddAsLearner(inprocess.Context(t), []string{two.Config.Listen.Peer[0].String(), "https://127.0.0.1:1"})
 	testkit.Check(t, err)
-	if status, text := goOver(two, token); status == http.StatusOK || !strings.Contains(text, "holdfast ctl member remove") {
+	if status, text := goOver(two, token); status == http.StatusOK || !strings.Contains(text, "holdfast member remove") {
 		t.Fatalf("%d %s", status, text)
 	}
 	testkit.Check(t, removeUnnamed(t, one))

@@ -144,6 +144,6 @@ func (d *Disk) refuseStandby() error {
 	if err != nil || !exists {
 		return err
 	}
-	return errIsStandby.WithHint("to start the standby, run `holdfast follow`. To fail over to it, run `holdfast follow take-over`. " +
+	return errIsStandby.WithHint("to start the standby, run `holdfast standby run`. To fail over to it, run `holdfast standby promote`. " +
 		"To add this host to a cluster as a member, move the directory away and run `holdfast server --join-file TOKEN`")
 }

@@ -46,7 +46,7 @@ type Env struct {
 	Started func(*Member)
 	// TPM is the device of the host's TPM 2.0, or empty if there is none.
 	TPM string
-	// ServerCommand is true if `holdfast server` has started the member, and not `holdfast follow`.
+	// ServerCommand is true if `holdfast server` has started the member, and not `holdfast standby run`.
 	ServerCommand bool
 	// SegmentBytes is the size of a Raft log segment, or 0 for the default. Only tests set it.
 	SegmentBytes int64

@@ -9,7 +9,7 @@ import (
 // LineageName names the encrypted file that holds the Lineage.
 const LineageName = "lineage"
 
-// Lineage marks the data directory of a member that `holdfast follow` has created. It contains what
+// Lineage marks the data directory of a member that `holdfast standby run` has created. It contains what
 // the host needs in order to become a standby again.
 type Lineage struct {
 	Former    uint64   `json:"former,omitempty"`    // the cluster that it took over from, or 0 if it joined
@@ -21,7 +21,7 @@ type Lineage struct {
 	KeyFile    string                     `json:"keyFile,omitempty"`
 	CertFile   string                     `json:"certFile,omitempty"`
 	Credential *admintypes.HostCredential `json:"credential,omitempty"`
-	// Replace is whether the last accepted `holdfast follow` had --replace. Earlier releases omit it.
+	// Replace is whether the last accepted `holdfast standby run` had --replace. Earlier releases omit it.
 	Replace *bool `json:"replace,omitempty"`
 }
 

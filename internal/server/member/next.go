@@ -31,7 +31,7 @@ func (d *Disk) next(o replica.StoreOptions) (*bootstrap.Next, error) {
 	case cluster == next.Answer.Cluster: // already moved; a crash left the file behind
 	case cluster != next.Left || term != next.Term: // an earlier version, unaware of the file, has run the member
 		d.Env.Log.Error("this member was about to join another cluster but has been used since, so it stays in its current cluster", "cluster", admintypes.HexID(cluster), "other", admintypes.HexID(next.Answer.Cluster),
-			"hint", "run `holdfast ctl member remove "+admintypes.HexID(next.Answer.Member)+"` on the other cluster to remove the member that was added there")
+			"hint", "run `holdfast member remove "+admintypes.HexID(next.Answer.Member)+"` on the other cluster to remove the member that was added there")
 	default:
 		return next, nil
 	}

@@ -41,7 +41,7 @@ func TestListsOfChain(t *testing.T) {
 		t.Errorf("above web is %q", web.Above)
 	}
 	csr, _ := inprocess.SigningRequest(t, "x", "x.example.com")
-	c.Refused(http.StatusForbidden, "/services/sign", admintypes.SignBody{Profile: "server", CSR: csr}, "ca init")
+	c.Refused(http.StatusForbidden, "/services/sign", admintypes.SignBody{Profile: "server", CSR: csr}, "ca create")
 	_, leaf := c.Certified("web", "client", "a")
 	for i, name := range []string{"web", "services"} {
 		inprocess.Call(t, c, api.FreshCRL.At(name), api.None{})

@@ -213,7 +213,7 @@ func TestRevoke(t *testing.T) {
 	_, b2 := c.Certified("web", "client", "b")
 	_, foreign := c.Certified("other", "client", "f")
 	serial := a.SerialNumber.Text(16)
-	c.Refused(http.StatusNotFound, "/web/revoke", admintypes.RevokeBody{Serial: "1234"}, "ca certs web")
+	c.Refused(http.StatusNotFound, "/web/revoke", admintypes.RevokeBody{Serial: "1234"}, "cert list web")
 	c.Refused(http.StatusNotFound, "/web/revoke", admintypes.RevokeBody{Serial: foreign.SerialNumber.Text(16)}, "belongs to CA other")
 	c.Refused(http.StatusNotFound, "/web/revoke", admintypes.RevokeBody{Certificate: string(certs.EncodeCertificates(foreign))}, "not by CA web")
 	c.Refused(http.StatusNotFound, "/web/revoke", admintypes.RevokeBody{CommonName: "nobody"}, "nobody")

@@ -99,7 +99,7 @@ func (u *Unit) AllowTPM(ctx context.Context, path string) (dropIn string, err er
 	if info.Mode()&fs.ModeCharDevice == 0 {
 		return "", nil
 	}
-	text := "# Written by `holdfast seal rotate --service`. The service needs this file while its key is in the TPM.\n" +
+	text := "# Written by `holdfast rotate kek --service`. The service needs this file while its key is in the TPM.\n" +
 		"[Service]\nPrivateDevices=no\nDevicePolicy=closed\nDeviceAllow=" + path + " rw\n"
 	name := strconv.Itoa(group(info))
 	if g, err := user.LookupGroupId(name); err == nil {

@@ -68,9 +68,9 @@ func PlanAbandon(ctx context.Context, o Options) (*Abandonment, error) {
 	case m.Former == 0:
 		return nil, errNoFailover.WithHint("this member has no record of a failover; nothing was changed. Run this command on the host of the promoted standby")
 	case m.Successor != "" && failover.ParseSuccessor(m.Successor).Cluster != m.Former:
-		return nil, errNoFailover.WithHint("another cluster, at %s, has since taken over from this member's cluster. To follow that cluster, run `holdfast follow --replace`", m.Successor)
+		return nil, errNoFailover.WithHint("another cluster, at %s, has since taken over from this member's cluster. To follow that cluster, run `holdfast standby run --replace`", m.Successor)
 	case len(m.Credentials(from)) == 0:
-		return nil, errNoCertificate.WithHint("run `holdfast ca issue admin --name standby --out DIR` on that cluster, and pass the files with --cacert, --client-cert and --client-key")
+		return nil, errNoCertificate.WithHint("run `holdfast cert issue admin --name standby --out DIR` on that cluster, and pass the files with --cacert, --client-cert and --client-key")
 	}
 	other := func(s *admintypes.Status) bool {
 		return s.Cluster == admintypes.HexID(m.Cluster) && s.Member != admintypes.HexID(m.Member)

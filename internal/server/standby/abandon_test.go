@@ -15,7 +15,7 @@ import (
 	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
-// abandon does what `holdfast follow abandon` does.
+// abandon does what `holdfast standby abandon` does.
 func (h *host) abandon() (*Abandonment, error) {
 	a, err := PlanAbandon(h.t.Context(), Options{Config: new(*h.Config), Env: h.Env})
 	if err == nil {
@@ -76,7 +76,7 @@ func TestAbandonWhileClusterIsDown(t *testing.T) {
 			if earlier { // a writable cluster is the only sign that the flag is new
 				a.serve()
 			}
-			wantText(t, b.follow(true), errPromoted.Reason, "holdfast follow abandon")
+			wantText(t, b.follow(true), errPromoted.Reason, "holdfast standby abandon")
 			a.stop()
 			done, err := b.abandon()
 			if must(t, err); done.Reported || done.Writable || done.NeedsCertificate != earlier {

@@ -48,12 +48,12 @@ func notRunning(dir string) error {
 	case err != nil:
 		return err
 	case standby:
-		return ErrNotRunning.WithHint("start the standby with: holdfast follow --data-dir '%s'", dir)
+		return ErrNotRunning.WithHint("start the standby with: holdfast standby run --data-dir '%s'", dir)
 	}
 	if _, err := os.Stat(filepath.Join(dir, "CURRENT")); err == nil {
 		return errMember.WithHint("if this is the standby's host, the failover has already happened, and `holdfast status` shows the new cluster. Otherwise, leave this member running and run the command on the standby's host")
 	}
-	return errNoStandby.WithHint("%s is not a standby's data directory. Run this command on the standby's host, with the same --data-dir as `holdfast follow`", dir)
+	return errNoStandby.WithHint("%s is not a standby's data directory. Run this command on the standby's host, with the same --data-dir as `holdfast standby run`", dir)
 }
 
 // socketOf returns the address of the control socket in dir, which is valid until release is called.
@@ -69,7 +69,7 @@ func listenControl(ctx context.Context, path string) (net.Listener, error) {
 	}
 	listener, err := new(net.ListenConfig).Listen(ctx, "unix", path)
 	if err != nil {
-		return nil, fmt.Errorf("opening the control socket for `holdfast follow status` and `holdfast follow take-over`: %w", err)
+		return nil, fmt.Errorf("opening the control socket for `holdfast standby status` and `holdfast standby promote`: %w", err)
 	}
 	if err := os.Chmod(path, 0o600); err != nil {
 		return nil, errors.Join(err, listener.Close())
@@ -77,11 +77,11 @@ func listenControl(ctx context.Context, path string) (net.Listener, error) {
 	return listener, nil
 }
 
-// control serves the subcommands of `holdfast follow` on this host until stop is called. The socket
+// control serves the subcommands of `holdfast standby run` on this host until stop is called. The socket
 // accepts connections when control returns.
 func (f *Follower) control(ctx context.Context) (stop func()) {
 	report := func(err error) {
-		f.log.Error("the standby's control socket is unavailable; stop the standby before you run `holdfast follow take-over`", "error", err)
+		f.log.Error("the standby's control socket is unavailable; stop the standby before you run `holdfast standby promote`", "error", err)
 	}
 	ctx, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	var listener net.Listener
@@ -185,7 +185,7 @@ const interruptWait = withdrawWait + 3*time.Second
 
 var (
 	errNoOutcome = fault.New(fault.Unavailable, "interrupted before the standby reported the outcome").
-			WithHint("the standby cancels the request unless it has already been promoted; run `holdfast follow status` on this host to check the result")
+			WithHint("the standby cancels the request unless it has already been promoted; run `holdfast standby status` on this host to check the result")
 	errGone = fault.New(fault.Unavailable, "the standby exited before it responded").
 		WithHint("restart the standby to complete or roll back the interrupted failover")
 	errEarlierRelease = fault.New(fault.Unsupported, "the standby is running an earlier release").WithHint("restart the standby with this release")

@@ -19,7 +19,7 @@ func TestAskNobody(t *testing.T) {
 		want  error
 		hint  string
 	}{
-		{[]string{"KEYRING", "CURRENT", "pki/following"}, ErrNotRunning, "holdfast follow --data-dir"},
+		{[]string{"KEYRING", "CURRENT", "pki/following"}, ErrNotRunning, "holdfast standby run --data-dir"},
 		{[]string{"KEYRING", "CURRENT", "pki/identity"}, errMember, "the failover has already happened"},
 		{nil, errNoStandby, "on the standby's host"},
 	} {

@@ -1,4 +1,4 @@
-// Package standby implements `holdfast follow`, which keeps a copy of another cluster and can take
+// Package standby implements `holdfast standby run`, which keeps a copy of another cluster and can take
 // over from it in a failover.
 //
 // A standby stays connected to the cluster across key rotations and membership changes, writes the

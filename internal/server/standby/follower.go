@@ -115,7 +115,7 @@ func (f *Follower) updateProgress(covered time.Time) {
 		by = ""
 	}
 	if by != s.Successor && by != "" {
-		f.log.Warn("another cluster has taken over from the followed cluster", "cluster", by, "hint", "to follow that cluster, run `holdfast follow reseed`")
+		f.log.Warn("another cluster has taken over from the followed cluster", "cluster", by, "hint", "to follow that cluster, run `holdfast standby reseed`")
 	}
 	s.Successor = by
 	if covered.After(s.Covered) {
@@ -139,7 +139,7 @@ func (f *Follower) setState(state, reason, hint string) {
 
 func (f *Follower) setDiverged(reason string) {
 	const hint = "the copy is preserved, because it may be the only record of writes that the cluster has lost. " +
-		"Run `holdfast follow reseed` to set the copy aside and copy the cluster again; the output also includes the command that makes those writes readable"
+		"Run `holdfast standby reseed` to set the copy aside and copy the cluster again; the output also includes the command that makes those writes readable"
 	f.log.Error("the standby has stopped following", "reason", reason, "hint", hint)
 	f.setState(admintypes.StateDiverged, reason, hint)
 }

@@ -157,7 +157,7 @@ func standbyOf(member *host, name string, adjust ...func(*config.Config)) *host 
 	return h
 }
 
-// follow does what `holdfast follow` does. It returns when a standby or a member has started.
+// follow does what `holdfast standby run` does. It returns when a standby or a member has started.
 func (h *host) follow(replace bool) error {
 	h.t.Helper()
 	ctx, cancel := context.WithCancel(context.Background())

@@ -17,7 +17,7 @@ var (
 	errPromoted     = fault.New(fault.Conflict, "--replace does not apply to a member that was promoted in a failover")
 )
 
-// checkMember decides what `holdfast follow` does with a member's data directory, and reports
+// checkMember decides what `holdfast standby run` does with a member's data directory, and reports
 // whether to start the member. If checkMember returns false and no error, the directory now belongs
 // to a standby. The command line that ran the standby also restarts the member, so --replace counts
 // only if it is new.
@@ -85,7 +85,7 @@ func replaceIsNew(ctx context.Context, env member.Env, m *failover.StoredMember,
 	return s != nil
 }
 
-// abandonFlags returns the flags with which `holdfast follow abandon` opens the data directory.
+// abandonFlags returns the flags with which `holdfast standby abandon` opens the data directory.
 func abandonFlags(o Options) string {
 	flags := "--data-dir " + shell.Quote(o.Config.DataDir)
 	if o.Config.Seal.KEK != "" {
@@ -96,7 +96,7 @@ func abandonFlags(o Options) string {
 
 // RefusePromoted returns an error if a failover created m and no other cluster has taken over since.
 // It contacts from only if the member's cluster has had a standby. The hint passes flags to
-// `holdfast follow abandon`.
+// `holdfast standby abandon`.
 func RefusePromoted(ctx context.Context, env member.Env, m *failover.StoredMember, from failover.RemoteCluster, flags string) error {
 	if !m.Promoted || m.Successor != "" || m.HadStandby && findSuccessor(ctx, env, m, from) != "" {
 		return nil
@@ -104,7 +104,7 @@ func RefusePromoted(ctx context.Context, env member.Env, m *failover.StoredMembe
 	if len(from.Endpoints) > 0 {
 		flags += " --endpoints " + shell.Quote(strings.Join(from.Endpoints, ","))
 	}
-	return errPromoted.WithHint("nothing was changed. To give up cluster %s and its writes, and make this host a standby again, run `holdfast follow abandon %s`", admintypes.HexID(m.Cluster), flags)
+	return errPromoted.WithHint("nothing was changed. To give up cluster %s and its writes, and make this host a standby again, run `holdfast standby abandon %s`", admintypes.HexID(m.Cluster), flags)
 }
 
 // findSuccessor returns the name of the cluster that has taken over from the member's cluster, or "".

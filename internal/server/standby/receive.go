@@ -74,7 +74,7 @@ func (f *Follower) noteDisconnect(err error) {
 	text := oneLine(err)
 	hint := fault.From(err).Hint
 	if errors.Is(err, failover.ErrOtherCluster) {
-		hint = "if the followed cluster was restored or has failed over, run `holdfast follow reseed` to set this copy aside and follow the new cluster"
+		hint = "if the followed cluster was restored or has failed over, run `holdfast standby reseed` to set this copy aside and follow the new cluster"
 	}
 	f.setState(admintypes.StateWaiting, text, hint)
 	if before.State == admintypes.StateWaiting && localPort.ReplaceAllString(before.Reason, "") == localPort.ReplaceAllString(text, "") {

@@ -76,7 +76,7 @@ func (f *Follower) noteSuccessor(t *pkitypes.Trust) {
 	var endpoints []string
 	var problem error
 	if slices.Contains(t.Ancestors, admintypes.HexID(f.followed())) {
-		endpoints, problem = t.Endpoints, fmt.Errorf("to follow cluster %s, run `holdfast follow reseed`", t.Cluster)
+		endpoints, problem = t.Endpoints, fmt.Errorf("to follow cluster %s, run `holdfast standby reseed`", t.Cluster)
 	}
 	f.mu.Lock()
 	f.successor = endpoints

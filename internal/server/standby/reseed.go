@@ -40,7 +40,7 @@ func (f *Follower) reseed(ctx context.Context) (*admintypes.Reseeded, error) {
 	f.mu.Unlock()
 	next, status, err := current(ctx, f.o.Env, &from, 0)
 	if err != nil {
-		return nil, fault.Advise(err, errNothingToCopy.WithHint("the standby has kept its copy. To follow a cluster at another address, first restart `holdfast follow` with that cluster's --endpoints"))
+		return nil, fault.Advise(err, errNothingToCopy.WithHint("the standby has kept its copy. To follow a cluster at another address, first restart `holdfast standby run` with that cluster's --endpoints"))
 	}
 	if s.Successor != "" && status.Cluster == s.Cluster && successorOf(status) != "" {
 		return nil, errNothingToCopy.WithHint("the cluster that took over is unreachable at %s; the standby has kept its copy", s.Successor)
@@ -93,7 +93,7 @@ var errNotSetAside = fault.New(fault.Conflict, "the data directory is not a copy
 // starts. Salvage returns the copy's revision, or 0 if the directory already contains a member.
 func Salvage(ctx context.Context, o Options) (revision int64, err error) {
 	if !datadir.IsSetAside(o.Config.DataDir) {
-		return 0, errNotSetAside.WithHint("run `holdfast follow reseed`, which sets the standby's copy aside and prints its path")
+		return 0, errNotSetAside.WithHint("run `holdfast standby reseed`, which sets the standby's copy aside and prints its path")
 	}
 	dir, err := failover.OpenStandby(o.Config, o.Env, nil)
 	if errors.Is(err, rebuild.ErrIsMember) {

@@ -67,7 +67,7 @@ func Resolve(ctx context.Context, env member.Env, from *failover.RemoteCluster, 
 	next, s, err := current(ctx, env, from, left)
 	if err != nil {
 		return nil, fault.Advise(err, errNoSuccessor.WithHint("nothing was changed. Specify the cluster to follow with --endpoints. "+
-			"If that cluster rejects this host's certificate, run `holdfast ca issue admin --name NAME` there and pass the files with --cacert, --cert and --key"))
+			"If that cluster rejects this host's certificate, run `holdfast cert issue admin --name NAME` there and pass the files with --cacert, --cert and --key"))
 	}
 	if left != 0 && failover.ParseSuccessor(successorOf(s)).Cluster == left {
 		return nil, errNoSuccessor.WithHint("this member's cluster has taken over from cluster %s; nothing was changed", s.Cluster)

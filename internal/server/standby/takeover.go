@@ -33,7 +33,7 @@ var (
 	errStopped  = fault.New(fault.Unavailable, "the standby is stopping")
 	errCanceled = fault.New(fault.Unavailable, "the failover was interrupted")
 	errCopying  = fault.New(fault.Conflict, "the standby is still copying the cluster's full state").
-			WithHint("a failover would leave the cluster read-only until the copy is done: wait until `holdfast follow status` shows %q. If the standby is not running, start it with: holdfast follow", admintypes.StateFollowing)
+			WithHint("a failover would leave the cluster read-only until the copy is done: wait until `holdfast standby status` shows %q. If the standby is not running, start it with: holdfast standby run", admintypes.StateFollowing)
 	errNotAnswering  = fault.New(fault.Unavailable, "the cluster is unreachable, so it cannot be made read-only")
 	errNotConnected  = fault.New(fault.Unavailable, "the standby is not connected to the cluster")
 	errWritesMissing = fault.New(fault.Unavailable, "the standby did not receive all writes that the cluster has acknowledged")
@@ -120,7 +120,7 @@ func (f *Follower) check(ctx context.Context, a *attempt) error {
 		return s.Succeeds(followed) || by.Cluster != 0 && by.Is(s) || by.Cluster == 0 && from.Is(s)
 	})
 	if s != nil && !from.Is(s) {
-		return failover.ErrSucceeded.WithHint("cluster %s is running at %s. To follow it, run `holdfast follow reseed`", s.Cluster, address)
+		return failover.ErrSucceeded.WithHint("cluster %s is running at %s. To follow it, run `holdfast standby reseed`", s.Cluster, address)
 	}
 	return nil
 }
@@ -145,7 +145,7 @@ func (f *Follower) connected(ctx context.Context) error {
 func (f *Follower) adviseLost(err error) error {
 	switch s := f.Status(); {
 	case errors.Is(err, errDiverged):
-		return errDiverged.WithHint("the standby and the cluster may each have writes that the other lacks. To keep the cluster's data, run `holdfast follow reseed`. " +
+		return errDiverged.WithHint("the standby and the cluster may each have writes that the other lacks. To keep the cluster's data, run `holdfast standby reseed`. " +
 			"To keep the standby's copy and make the cluster read-only, add --lost")
 	case err == nil || !failover.Unanswered(err):
 		return err // a rejection already has a hint
@@ -331,7 +331,7 @@ func (f *Follower) confirm(ctx context.Context, a *attempt) error {
 // rollBack rolls back a failover that failed after the conversion began. rollBack moves the
 // directory aside first, so that a restart cannot bring up a second writable cluster.
 func (f *Follower) rollBack(ctx context.Context, a *attempt, cause error) error {
-	const startAgain = "The standby has taken over, but no cluster accepts writes: fix the cause and run `holdfast follow` again"
+	const startAgain = "The standby has taken over, but no cluster accepts writes: fix the cause and run `holdfast standby run` again"
 	if !a.readOnlyConfirmed {
 		return withOutcome(cause, startAgain)
 	}

@@ -72,7 +72,7 @@ func (m *Membership) ReplaceMember(ctx context.Context, who policy.Principal, na
 	}
 	if outdated, ok := m.Outdated(old.ID); ok {
 		return added, members, true, errOutdated.WithHint("member %x (%s) runs an earlier release and, as the leader, would not remove the lost member; upgrade it to this version. "+
-			"To continue without upgrading, remove the lost member with `holdfast ctl member remove %x`", outdated.ID, outdated.Name, old.ID)
+			"To continue without upgrading, remove the lost member with `holdfast member remove %x`", outdated.ID, outdated.Name, old.ID)
 	}
 	if err := m.beginConf(who, policy.MemberAdd, fmt.Sprintf("%s replacing member %x", strings.Join(peerURLs, ","), old.ID)); err != nil {
 		return added, members, true, err
@@ -136,7 +136,7 @@ func (m *Membership) checkLost(old state.Member) error {
 		heard = p.HeardAt
 	}
 	if p := &s.Peers[i]; p.Active || !p.ActiveSince.IsZero() || now.Sub(heard) < lostMemberTimeout {
-		return errMemberActive.WithHint("member %x (%s) must be unreachable for "+lostMemberTimeout.String()+"; the new member retries until then. To continue immediately, run `holdfast ctl member remove %x`. "+
+		return errMemberActive.WithHint("member %x (%s) must be unreachable for "+lostMemberTimeout.String()+"; the new member retries until then. To continue immediately, run `holdfast member remove %x`. "+
 			"To keep the old member, give the new member a different name and address", old.ID, old.Name, old.ID)
 	}
 	if old.Learner {

@@ -97,7 +97,7 @@ func Admin() policy.Principal {
 	return policy.NewHolder("ann", policy.Certificate{Issuer: "aa", Serial: "01"}, policy.RoleAdmin, true)
 }
 
-// Issue writes a directory as `holdfast ca issue` does.
+// Issue writes a directory as `holdfast cert issue` does.
 func (c *Cluster) Issue(name string) string {
 	c.T.Helper()
 	dir := c.T.TempDir()

@@ -433,7 +433,7 @@ groups:
           summary: "The leader has changed {{ $value | humanize }} times in 15 minutes; each change blocks writes for about a second"
           runbook: docs/cluster/alerts.md#leader-changes
 
-  # Alerts on standby metrics (`holdfast follow --listen-metrics`).
+  # Alerts on standby metrics (`holdfast standby run --listen-metrics`).
   - name: holdfast-standbys
     rules:
       - alert: HoldfastStandbyDiverged
@@ -465,7 +465,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "The standby {{ $labels.instance }} is replicating, but `holdfast follow status` reports a problem"
+          summary: "The standby {{ $labels.instance }} is replicating, but `holdfast standby status` reports a problem"
           runbook: docs/cluster/failover.md#monitor-a-standby
       - alert: HoldfastStandbyDown
         expr: 'up == 0 and on (job, instance) (count_over_time(holdfast_standby_connected[1d]) or ALERTS{alertname="HoldfastStandbyDown"}) unless on (job, instance) ALERTS{alertname="HoldfastDown"}'
