@@ -7,7 +7,7 @@ import (
 
 // Reasons for the problems in the status, which are also the labels of the holdfast_needs metric.
 // Alert rules match on these values, so the values must not change. The reasons are listed in
-// docs/cluster/alerts.md.
+// docs/reference/alerts.md.
 const (
 	needReach         = "cut-off"
 	needQuorum        = "no-quorum"
