@@ -19,6 +19,7 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
+	"runtime"
 	"slices"
 	"strings"
 	"sync"
@@ -56,6 +57,7 @@ var (
 	// ErrKeyLocation means that the KEK could be lost while the data survives.
 	ErrKeyLocation = fault.New(fault.Conflict, "there is no durable location for the key encryption key (KEK)")
 
+	errNotLinux     = fault.New(fault.Invalid, "commands that use a data directory require Linux")
 	errNoDataToKeep = fault.New(fault.Invalid, "--force-new-cluster requires the data of an existing member")
 )
 
@@ -130,6 +132,11 @@ func (d *Dir) Key() Key { return d.key }
 func Open(c *config.Config, env Env) (*Dir, error) { return open(c, env, false) }
 
 func open(c *config.Config, env Env, offline bool) (*Dir, error) {
+	// On other systems, a member could not identify local admins, check where its key is stored, or
+	// keep its keys out of core dumps.
+	if runtime.GOOS != "linux" {
+		return nil, errNotLinux.WithHint("run members, standbys, Consul agents and restores on a Linux host or in a container; this build has only the client commands")
+	}
 	dir, err := filepath.Abs(c.DataDir)
 	if err != nil {
 		return nil, err
