@@ -126,14 +126,14 @@ bench-long: build ## Benchmark the Kubernetes mix and 10 million keys (about an 
 
 ##@ Packaging
 
-# Installs the binary, man pages, completions and systemd unit. Go is not required after `make
-# build`, because root's PATH may not contain it.
+# Installs the binary, manual, man pages, completions and systemd units. Go is not required after
+# `make build`, because root's PATH may not contain it.
 install: $(if $(shell command -v $(GO)),build) ## Install under DESTDIR and PREFIX (default /usr/local)
 	PREFIX=$(or $(PREFIX),/usr/local) DESTDIR=$(DESTDIR) tools/package/install $(BIN)
 
-# Builds for amd64 and arm64. SIGNING_KEY=FILE signs the checksums.
-package: ## Build deb, rpm, tar.gz and OCI packages in dist/
-	cd tools/package && $(GO) run . build $(if $(SIGNING_KEY),-key $(abspath $(SIGNING_KEY)))
+# ARCH selects from amd64,arm64,darwin-arm64 (default: all). SIGNING_KEY=FILE signs the checksums.
+package: ## Build deb, rpm, tar.gz, OCI and Helm packages in dist/
+	cd tools/package && $(GO) run . build $(if $(filter command line,$(origin ARCH)),-arch $(ARCH)) $(if $(SIGNING_KEY),-key $(abspath $(SIGNING_KEY)))
 
 # SIGNING_KEY=FILE names the signing key. SKIP_TESTS=1 skips the tests.
 release: ## Check, test, package, sign and locally tag VERSION=x.y.z

@@ -58,6 +58,7 @@ func printOverview(w io.Writer, root *cobra.Command, groups []commandGroup) {
 	}
 	fmt.Fprintf(w, "\nExamples:\n%s\n\n", root.Example)
 	fmt.Fprintln(w, `Run "holdfast COMMAND --help" for the flags and examples of a command.`)
+	fmt.Fprintln(w, "Hints cite docs/ and deploy/, which are in /usr[/local]/share/doc/holdfast.")
 }
 
 // printHelp prints the help of a command other than the root.

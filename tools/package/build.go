@@ -30,14 +30,30 @@ type source struct {
 	version string // the program's
 	commit  string
 	time    time.Time // of the commit: the time of every file
+	os      string
 	arch    string
 }
+
+// macOS is the value of -arch that selects the archive of the client commands.
+const macOS = "darwin-arm64"
+
+// on returns the source for a value of -arch.
+func (s source) on(arch string) source {
+	s.os, s.arch = "linux", arch
+	if arch == macOS {
+		s.os, s.arch, _ = strings.Cut(arch, "-")
+	}
+	return s
+}
+
+// name returns the name of an archive, without its extension.
+func (s source) name() string { return fmt.Sprintf("holdfast-%s-%s-%s", s.version, s.os, s.arch) }
 
 // build makes all packages of the present commit.
 func build(ctx context.Context, o options) error {
 	for _, arch := range o.arches {
-		if rpmArch[arch] == "" {
-			return fmt.Errorf("architecture %q: expected amd64 or arm64", arch)
+		if rpmArch[arch] == "" && arch != macOS {
+			return fmt.Errorf("architecture %q: expected amd64, arm64 or %s", arch, macOS)
 		}
 	}
 	src, err := readSource(ctx, o)
@@ -54,7 +70,7 @@ func build(ctx context.Context, o options) error {
 	}
 
 	// A binary for this host writes the man pages and completions, which are the same for all architectures.
-	help, err := compile(ctx, o.root, src.commit, runtime.GOARCH, work)
+	help, err := compile(ctx, o.root, src.on(runtime.GOARCH), work)
 	if err != nil {
 		return err
 	}
@@ -65,12 +81,11 @@ func build(ctx context.Context, o options) error {
 	first, _, _ := strings.Cut(text, "\n")
 	src.version = strings.TrimPrefix(first, "Holdfast ")
 	for _, arch := range o.arches {
-		binary, err := compile(ctx, o.root, src.commit, arch, work)
+		binary, err := compile(ctx, o.root, src.on(arch), work)
 		if err != nil {
 			return err
 		}
-		src.arch = arch
-		if err := packages(ctx, o, src, binary, help, filepath.Join(work, "tree-"+arch)); err != nil {
+		if err := packages(ctx, o, src.on(arch), binary, help, filepath.Join(work, "tree-"+arch)); err != nil {
 			return fmt.Errorf("%s: %w", arch, err)
 		}
 	}
@@ -86,24 +101,31 @@ func packages(ctx context.Context, o options, src source, binary, help, work str
 	if err != nil {
 		return err
 	}
-	name := filepath.Join(o.dist, fmt.Sprintf("holdfast-%s-linux-%s", src.version, src.arch))
+	name := filepath.Join(o.dist, src.name())
 	if err := writeFile(name+".cdx.json", func(w io.Writer) error {
 		return parts.writeSBOM(w, src, binary, component{"holdfast", src.version, summary})
 	}); err != nil {
-		return err
-	}
-	system, err := installed(ctx, o.root, binary, help, work, "/usr", parts.licences("Holdfast's binary"))
-	if err != nil {
 		return err
 	}
 	local, err := installed(ctx, o.root, binary, help, work, "/usr/local", parts.licences("Holdfast's binary"))
 	if err != nil {
 		return err
 	}
-	if err := writeSystemPackages(o, src, system); err != nil {
+	// The chart is the same for every architecture.
+	if err := writeFile(filepath.Join(o.dist, "holdfast-"+src.version+".tgz"), func(w io.Writer) error { return writeChart(w, src, local) }); err != nil {
 		return err
 	}
 	if err := writeFile(name+".tar.gz", func(w io.Writer) error { return writeTarGz(w, src, local) }); err != nil {
+		return err
+	}
+	if src.os != "linux" {
+		return nil
+	}
+	system, err := installed(ctx, o.root, binary, help, work, "/usr", parts.licences("Holdfast's binary"))
+	if err != nil {
+		return err
+	}
+	if err := writeSystemPackages(o, src, system); err != nil {
 		return err
 	}
 	etcdutl, err := buildEtcdutl(ctx, o, src, work, name+".etcdutl.cdx.json")
@@ -174,24 +196,24 @@ func readSource(ctx context.Context, o options) (source, error) {
 }
 
 // compile builds the binary for one architecture.
-func compile(ctx context.Context, root, commit, arch, dir string) (string, error) {
-	binary := filepath.Join(dir, "holdfast-"+arch)
+func compile(ctx context.Context, root string, src source, dir string) (string, error) {
+	binary := filepath.Join(dir, "holdfast-"+src.os+"-"+src.arch)
 	if _, err := os.Stat(binary); err == nil {
 		return binary, nil
 	}
 	// What the go command writes into a binary about git depends on the clone's tags, so the commit is given instead.
-	return binary, goBuild(ctx, root, "./cmd/holdfast", "-X main.builtFrom="+commit, arch, binary)
+	return binary, goBuild(ctx, root, "./cmd/holdfast", "-X main.builtFrom="+src.commit, src, binary)
 }
 
 // goBuild builds a program of the module in dir. Whatever could change the bits is set here.
-func goBuild(ctx context.Context, dir, program, ldflags, arch, binary string) error {
+func goBuild(ctx context.Context, dir, program, ldflags string, src source, binary string) error {
 	cmd := exec.CommandContext(ctx, "go", "build", "-trimpath", "-buildvcs=false", "-ldflags=-s -w "+ldflags, "-o", binary, program)
 	cmd.Dir = dir
-	cmd.Env = append(os.Environ(), "CGO_ENABLED=0", "GOOS=linux", "GOARCH="+arch, "GOAMD64=v1", "GOARM64=v8.0", "GOEXPERIMENT=", "GOFIPS140=off",
+	cmd.Env = append(os.Environ(), "CGO_ENABLED=0", "GOOS="+src.os, "GOARCH="+src.arch, "GOAMD64=v1", "GOARM64=v8.0", "GOEXPERIMENT=", "GOFIPS140=off",
 		"GOFLAGS=-mod=readonly", "GOWORK=off")
 	cmd.Stderr = os.Stderr
 	if err := cmd.Run(); err != nil {
-		return fmt.Errorf("go build %s for %s: %w", program, arch, err)
+		return fmt.Errorf("go build %s for %s/%s: %w", program, src.os, src.arch, err)
 	}
 	return nil
 }

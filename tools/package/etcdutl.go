@@ -19,7 +19,7 @@ const (
 // the image.
 func buildEtcdutl(ctx context.Context, o options, src source, work, sbom string) ([]file, error) {
 	module, binary := filepath.Join(o.root, "tools", "etcdutl"), filepath.Join(work, "etcdutl")
-	if err := goBuild(ctx, module, etcdutlModule, "", src.arch, binary); err != nil {
+	if err := goBuild(ctx, module, etcdutlModule, "", src, binary); err != nil {
 		return nil, err
 	}
 	version, err := output(ctx, module, "go", "list", "-m", "-f", "{{.Version}}", etcdutlModule)

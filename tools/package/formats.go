@@ -9,6 +9,7 @@ import (
 	"os"
 	"path"
 	"path/filepath"
+	"slices"
 	"strings"
 
 	"github.com/goreleaser/nfpm/v2"
@@ -19,6 +20,9 @@ import (
 
 // rpmArch has the architectures that are packaged, with rpm's names for them.
 var rpmArch = map[string]string{"amd64": "x86_64", "arm64": "aarch64"}
+
+// docDir contains the manual. It is relative to the prefix.
+const docDir = "/share/doc/holdfast/"
 
 const (
 	summary     = "secure control plane for a cluster: store, discovery, certificates, keys"
@@ -92,6 +96,11 @@ func stage(work string, src source, tree []file, rename map[string]string) (file
 			contents = append(contents, &files.Content{Source: from, Destination: to, Type: kind,
 				FileInfo: &files.ContentFileInfo{Owner: "root", Group: "root", Mode: f.mode, MTime: src.time}})
 		}
+		// rpm removes only the directories that a package lists.
+		for dir := path.Dir(to); strings.Contains(dir+"/", docDir) && !contents.ContainsDestination(dir); dir = path.Dir(dir) {
+			contents = append(contents, &files.Content{Destination: dir, Type: files.TypeDir,
+				FileInfo: &files.ContentFileInfo{Owner: "root", Group: "root", Mode: 0o755, MTime: src.time}})
+		}
 		add(to, files.TypeFile)
 		if to == "/usr/lib/holdfast/holdfast.yaml" {
 			add("/etc/holdfast/holdfast.yaml", files.TypeConfigNoReplace)
@@ -102,12 +111,28 @@ func stage(work string, src source, tree []file, rename map[string]string) (file
 
 // writeTarGz writes an archive for `tar --strip-components=1 -C /usr/local`.
 func writeTarGz(w io.Writer, src source, tree []file) error {
-	top := fmt.Sprintf("holdfast-%s-linux-%s", src.version, src.arch)
+	if src.os != "linux" { // leave out the service and its description
+		tree = slices.DeleteFunc(slices.Clone(tree), func(f file) bool {
+			return strings.HasPrefix(f.path, "/usr/local/lib/") || f.path == "/usr/local"+docDir+"README"
+		})
+	}
+	return writeArchive(w, src, tree, "/usr/local/", src.name())
+}
+
+// writeChart writes the Helm chart in the layout of `helm package`.
+func writeChart(w io.Writer, src source, tree []file) error {
+	return writeArchive(w, src, tree, "/usr/local"+docDir+"deploy/helm/holdfast/", "holdfast")
+}
+
+// writeArchive compresses the files below dir, and names that directory top.
+func writeArchive(w io.Writer, src source, tree []file, dir, top string) error {
 	var entries []tar.Header
 	data := map[string][]byte{}
 	for _, f := range tree {
-		name := top + strings.TrimPrefix(f.path, "/usr/local")
-		entries, data[name] = append(entries, tar.Header{Name: name, Mode: int64(f.mode)}), f.data
+		if name, ok := strings.CutPrefix(f.path, dir); ok {
+			name = path.Join(top, name)
+			entries, data[name] = append(entries, tar.Header{Name: name, Mode: int64(f.mode)}), f.data
+		}
 	}
 	z, err := gzip.NewWriterLevel(w, gzip.BestCompression)
 	if err != nil {

@@ -71,7 +71,7 @@ func writeImage(w io.Writer, src source, tree []file, work string) error {
 	return writeTar(w, src, entries, data)
 }
 
-// makeImage returns the image with two layers: what seldom changes, and the binary.
+// makeImage returns the image with two layers: what seldom changes, and the binary with its manual.
 func makeImage(src source, tree []file) (v1.Image, error) {
 	files := map[string][]byte{
 		"etc/passwd":                          fmt.Appendf(nil, "root:x:0:0:root:/:/sbin/nologin\nholdfast:x:%d:%[1]d:Holdfast:%s:/sbin/nologin\n", imageUser, imageHome),
@@ -102,7 +102,7 @@ func makeImage(src source, tree []file) (v1.Image, error) {
 	if err != nil {
 		return nil, err
 	}
-	program, err := layer(src, []tar.Header{{Name: "usr/bin/holdfast", Mode: 0o755}}, map[string][]byte{"usr/bin/holdfast": content(tree, "/usr/bin/holdfast")})
+	program, err := programLayer(src, tree)
 	if err != nil {
 		return nil, err
 	}
@@ -137,6 +137,20 @@ func makeImage(src source, tree []file) (v1.Image, error) {
 		return nil, err
 	}
 	return mutate.Annotations(image, labels).(v1.Image), nil
+}
+
+// programLayer returns the binary and the manual. The other files in docDir describe the service or
+// are in the first layer.
+func programLayer(src source, tree []file) (v1.Layer, error) {
+	var entries []tar.Header
+	data := map[string][]byte{}
+	for _, f := range tree {
+		_, page, _ := strings.Cut(f.path, docDir)
+		if f.path == "/usr/bin/holdfast" || strings.Contains(page, "/") || strings.HasSuffix(page, ".md") {
+			entries, data[f.path[1:]] = append(entries, tar.Header{Name: f.path[1:], Mode: int64(f.mode)}), f.data
+		}
+	}
+	return layer(src, entries, data)
 }
 
 func layer(src source, entries []tar.Header, data map[string][]byte) (v1.Layer, error) {

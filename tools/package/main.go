@@ -1,5 +1,5 @@
-// Command package makes Holdfast's packages: deb, rpm, tar.gz and an OCI image for each architecture, with checksums, lists of their parts
-// and a signature.
+// Command package makes Holdfast's packages: deb, rpm, tar.gz and an OCI image for each architecture, an archive for macOS and the
+// Helm chart, with checksums, lists of their parts and a signature.
 //
 //	go run . build              packages of the present commit, into dist/ of the repository
 //	go run . release VERSION    the same for a release: checks, tests, packages, signature and a local tag
@@ -35,7 +35,7 @@ func run(ctx context.Context, args []string) error {
 	fl := flag.NewFlagSet(args[0], flag.ContinueOnError)
 	root := fl.String("root", "../..", "the repository")
 	dist := fl.String("dist", "dist", "directory for the packages, below the repository unless it is absolute")
-	arches := fl.String("arch", "amd64,arm64", "architectures, comma-separated")
+	arches := fl.String("arch", "amd64,arm64,"+macOS, "architectures for Linux, or "+macOS+", comma-separated")
 	key := fl.String("key", "", "private key in PEM that signs SHA256SUMS")
 	skip := fl.Bool("skip-tests", false, "release: do not run the tests")
 	if err := fl.Parse(args[1:]); err != nil {

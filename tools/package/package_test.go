@@ -22,7 +22,7 @@ import (
 // program stands for the binary: these tests are about what is around it. tools/package/try uses the real one.
 const program = "#!/bin/sh\necho Holdfast 1.2.3\n"
 
-var testSource = source{version: "1.2.3", commit: "0123abcd", time: time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC), arch: "amd64"}
+var testSource = source{version: "1.2.3", commit: "0123abcd", time: time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC), os: "linux", arch: "amd64"}
 
 func testTree(prefix string) []file {
 	return []file{
@@ -237,6 +237,11 @@ func untar(t *testing.T, name string) map[string][]byte {
 		t.Fatal(err)
 	}
 	defer f.Close()
+	return readTar(t, f)
+}
+
+func readTar(t *testing.T, f io.Reader) map[string][]byte {
+	t.Helper()
 	entries := map[string][]byte{}
 	for r := tar.NewReader(f); ; {
 		h, err := r.Next()
@@ -351,6 +356,11 @@ func TestReleasable(t *testing.T) {
 	expect("1.2.3", "")
 	git("tag", "v1.2.3")
 	expect("1.2.3", "is there already")
+	write("internal/server/member/env.go", "package member\n\nconst Version = \"2.0.0-rc.1\"\n")
+	write("CHANGELOG.md", "# Changes\n\n## 2.0.0-rc.1, 2026-12-25\n")
+	git("commit", "-q", "-a", "-m", "x")
+	expect("2.0.0", "the program says 2.0.0-rc.1")
+	expect("2.0.0-rc.1", "")
 }
 
 // TestLicences: a module without a licence must not get into a package unseen.

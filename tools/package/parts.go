@@ -141,7 +141,7 @@ func (ps parts) writeSBOM(w io.Writer, src source, binary string, of component) 
 		BOMRef: of.name, Type: cyclonedx.ComponentTypeApplication, Name: of.name, Version: of.version, Description: of.description,
 		Licenses:   &cyclonedx.Licenses{{License: &cyclonedx.License{ID: "Apache-2.0"}}},
 		Hashes:     &[]cyclonedx.Hash{{Algorithm: cyclonedx.HashAlgoSHA256, Value: fmt.Sprintf("%x", sum)}},
-		Properties: &[]cyclonedx.Property{{Name: "revision", Value: src.commit}, {Name: "platform", Value: "linux/" + src.arch}},
+		Properties: &[]cyclonedx.Property{{Name: "revision", Value: src.commit}, {Name: "platform", Value: src.os + "/" + src.arch}},
 	}}
 	var components []cyclonedx.Component
 	for _, p := range ps {

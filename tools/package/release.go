@@ -48,14 +48,12 @@ func releasable(ctx context.Context, root, version, tag string) error {
 	if changed != "" {
 		return fmt.Errorf("a release is built from a clean clone; these files are not committed:\n%s", changed)
 	}
-	source, err := os.ReadFile(filepath.Join(root, "internal/server/member/env.go"))
+	declared, err := declaredVersion(root)
 	if err != nil {
 		return err
 	}
-	if m := regexp.MustCompile(`(?m)^const Version = "(.*)"$`).FindSubmatch(source); m == nil {
-		return errors.New("internal/server/member/env.go has no line const Version")
-	} else if string(m[1]) != version {
-		return fmt.Errorf("VERSION=%s, but the program says %s: change const Version in internal/server/member/env.go, or VERSION", version, m[1])
+	if declared != version {
+		return fmt.Errorf("VERSION=%s, but the program says %s: change const Version in internal/server/member/env.go, or VERSION", version, declared)
 	}
 	changes, err := os.ReadFile(filepath.Join(root, "CHANGELOG.md"))
 	if err != nil {
@@ -69,4 +67,17 @@ func releasable(ctx context.Context, root, version, tag string) error {
 		return errors.Join(err, fmt.Errorf("the tag %s is there already", tag))
 	}
 	return nil
+}
+
+// declaredVersion returns the version in the program's source.
+func declaredVersion(root string) (string, error) {
+	source, err := os.ReadFile(filepath.Join(root, "internal/server/member/env.go"))
+	if err != nil {
+		return "", err
+	}
+	m := regexp.MustCompile(`(?m)^const Version = "(.*)"$`).FindSubmatch(source)
+	if m == nil {
+		return "", errors.New("internal/server/member/env.go has no line const Version")
+	}
+	return string(m[1]), nil
 }
