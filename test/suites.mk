@@ -352,7 +352,12 @@ test-helm: build ## Install, scale and recover the Helm chart on a kubelet, unde
 	cd test && $(GOTEST) -count=1 -v ./chart
 	cd tools/package && $(GO) run . build -arch $$($(GO) env GOARCH) -dist bin/helm-image
 	cd test && HOLDFAST_BIN=$(abspath $(BIN)) HOLDFAST_IMAGE=$$(ls $(CURDIR)/bin/helm-image/*.oci.tar) \
-		$(GOTEST) -timeout 60m -count=1 -v -run '^TestHelm$$/($(ONLY))' ./e2e
+		HOLDFAST_HELM_CHART=$$(ls $(CURDIR)/bin/helm-image/*.tgz) $(GOTEST) -timeout 60m -count=1 -v -run '^TestHelm$$/($(ONLY))' ./e2e
+
+# Requires an amd64 machine with qemu-aarch64-static. No other suite compiles for another platform.
+test-platforms: build ## Mix amd64 members with arm64 members under qemu, and compile for macOS
+	cd tools/package && $(GO) run . build -arch arm64,darwin-arm64 -dist bin/platforms
+	cd test && HOLDFAST_ARM64=$$(ls $(CURDIR)/bin/platforms/*-linux-arm64.tar.gz) $(SUITE) -run '^TestARM64' ./e2e
 
 # The packages of a released commit.
 bin/image-%/SHA256SUMS:

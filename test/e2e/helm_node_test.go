@@ -34,6 +34,8 @@ const (
 
 func newHelmNode(t *testing.T) helmNode {
 	n := helmNode{newContainerHost(t, "helm", "kubectl", "kube-apiserver", "coredns")}
+	// Helm accepts an archive under any name, so the documented commands install the packaged chart.
+	n.must(`rm -r deploy/helm/holdfast; cp "$HOLDFAST_HELM_CHART" deploy/helm/holdfast`)
 	script, err := filepath.Abs("testdata/control-plane")
 	check(t, err)
 	p := testkit.Spawn(t, n.command(t.Context(), fmt.Sprintf("exec %q %q", script, clustertest.Binary(t))))

@@ -160,7 +160,7 @@ func replaceLocalEtcd(t *testing.T) {
 	check(t, os.MkdirAll("/etc/kubernetes/patches", 0o755))
 	check(t, os.WriteFile("/etc/kubernetes/patches/etcd.yaml", patch, 0o644))
 	config := h.configure("kubeadm.yaml")
-	h.phase(h.configure("kubeadm.yaml", "imageRepository: localhost", "", `imageTag: "0.1.0"`, "", "extraArgs:", "", "- name: seal-kek", "", "value: file:/etc/kubernetes/pki/etcd/sealing.key", ""), "etcd", "local")
+	h.phase(h.configure("kubeadm.yaml", "imageRepository: localhost", "", "imageTag:", "#", "extraArgs:", "", "- name: seal-kek", "", "value: file:/etc/kubernetes/pki/etcd/sealing.key", ""), "etcd", "local")
 	h.phase(config, "certs", "all")
 	h.phase(config, "control-plane", "apiserver")
 
