@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"holdfast.dev/holdfast/internal/api/consulclient"
+	"holdfast.dev/holdfast/internal/api/consultypes"
 	"holdfast.dev/holdfast/internal/base/config"
 	"holdfast.dev/holdfast/internal/console/backend"
 	"holdfast.dev/holdfast/internal/console/web"
@@ -21,6 +22,7 @@ func NewAgent(c *config.Config, api http.Handler) http.Handler {
 		Connect: func(r *http.Request) (*backend.Cluster, consulclient.Client, bool) {
 			return nil, consul.For(r), true
 		},
+		Known: hasToken,
 	})
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if to, ok := fromConsulURL(strings.TrimPrefix(r.URL.EscapedPath(), base), c.Consul.Datacenter); ok {
@@ -30,6 +32,17 @@ func NewAgent(c *config.Config, api http.Handler) http.Handler {
 		}
 		site.ServeHTTP(w, r)
 	})
+}
+
+// hasToken reports whether r has a valid ACL token, as opposed to the default or anonymous token.
+func hasToken(r *web.Request) bool {
+	token := r.Header.Get(consultypes.TokenHeader)
+	if token == "" || token == "anonymous" {
+		return false
+	}
+	var self struct{ SecretID string }
+	_, err := r.Consul.Get(r.Context(), "/v1/acl/token/self", nil, &self)
+	return err == nil && self.SecretID == token
 }
 
 // fromConsulURL returns the page for an escaped path of Consul's web UI, such as

@@ -8,8 +8,8 @@ import (
 	"net"
 	"net/http"
 	"net/netip"
+	"net/url"
 	"slices"
-	"strings"
 	"time"
 
 	"holdfast.dev/holdfast/internal/api/consulclient"
@@ -33,8 +33,6 @@ type LocalOptions struct {
 // Local is the console of `holdfast ui`.
 type Local struct {
 	listener net.Listener
-	host     string // the only accepted Host header
-	cookie   string // its name contains the port, because browsers share cookies between ports
 	sessions sessions
 	site     *web.Site
 	signedIn func()
@@ -53,17 +51,13 @@ func Listen(o LocalOptions) (*Local, error) {
 	if err != nil {
 		return nil, err
 	}
-	l := &Local{
-		listener: listener, signedIn: o.SignedIn,
-		host:   strings.TrimSuffix(listener.Addr().String(), ":80"), // browsers omit the default port
-		cookie: fmt.Sprintf("holdfast-%d", listener.Addr().(*net.TCPAddr).Port),
-	}
+	l := &Local{listener: listener, signedIn: o.SignedIn}
 	l.site = web.New(web.Options{
 		Base: "/", Sections: allSections(), Writable: o.Writable, Name: o.Name, ClusterID: o.ClusterID, Flags: o.Flags,
 		Connect: func(r *http.Request) (*backend.Cluster, consulclient.Client, bool) {
 			secret := r.Header.Get(sessionHeader)
 			// Another port can set further cookies with the same name.
-			ok := slices.ContainsFunc(r.CookiesNamed(l.cookie), func(c *http.Cookie) bool { return l.sessions.valid(c.Value, secret) })
+			ok := slices.ContainsFunc(r.CookiesNamed(cookieName(r)), func(c *http.Cookie) bool { return l.sessions.valid(c.Value, secret) })
 			return o.Cluster, o.Cluster.Consul(), ok
 		},
 	})
@@ -71,7 +65,7 @@ func Listen(o LocalOptions) (*Local, error) {
 }
 
 // URL returns the address of the console, which contains no secret.
-func (l *Local) URL() string { return "http://" + l.host + "/" }
+func (l *Local) URL() string { return "http://" + l.listener.Addr().String() + "/" }
 
 // NewLink returns a link that signs in one browser, and invalidates the previous link. The secret is
 // in the fragment, which browsers omit from requests.
@@ -95,9 +89,9 @@ func (l *Local) serve(w http.ResponseWriter, r *http.Request) {
 	origin := r.Header.Get("Origin")
 	reads := r.Method == http.MethodGet || r.Method == http.MethodHead
 	switch {
-	case r.Host != l.host:
-		http.Error(w, "This console responds only at "+l.URL()+"\nAn SSH tunnel must use the same address and port on both ends.", http.StatusForbidden)
-	case origin != "http://"+l.host && (origin != "" || !reads):
+	case !isLoopback(r.Host):
+		http.Error(w, "This console responds only at "+l.URL()+" and other loopback addresses.\nFrom another host, forward its port with ssh -L instead of using a proxy.", http.StatusForbidden)
+	case origin != "http://"+r.Host && (origin != "" || !reads):
 		http.Error(w, "This console accepts requests only from its own pages.", http.StatusForbidden)
 	case r.Method == http.MethodPost && r.URL.Path == "/session":
 		l.signIn(w, r)
@@ -114,10 +108,20 @@ func (l *Local) signIn(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, "This link has been used or replaced.", http.StatusUnauthorized)
 		return
 	}
-	http.SetCookie(w, &http.Cookie{Name: l.cookie, Value: cookie, Path: "/", HttpOnly: true, SameSite: http.SameSiteStrictMode})
+	http.SetCookie(w, &http.Cookie{Name: cookieName(r), Value: cookie, Path: "/", HttpOnly: true, SameSite: http.SameSiteStrictMode})
 	w.Header().Set("Content-Type", "text/plain; charset=utf-8")
 	io.WriteString(w, header)
 	if l.signedIn != nil {
 		l.signedIn()
 	}
 }
+
+// isLoopback reports whether a Host header names the browser's own host, which rules out DNS
+// rebinding. Any port is accepted, because an SSH forward can change the port.
+func isLoopback(host string) bool {
+	name := (&url.URL{Host: host}).Hostname()
+	return name == "localhost" || net.ParseIP(name).IsLoopback()
+}
+
+// cookieName contains the port that the browser uses, because browsers share cookies between ports.
+func cookieName(r *http.Request) string { return "holdfast-" + (&url.URL{Host: r.Host}).Port() }

@@ -196,3 +196,28 @@ func TestShellIsPublicAndEmpty(t *testing.T) {
 		t.Errorf("signing in without an Origin returned %s", response.Status)
 	}
 }
+
+func TestForwardedPort(t *testing.T) {
+	t.Parallel()
+	c := startConsole(t, true)
+	signIn := func(host, origin string) *http.Response {
+		_, form, _ := strings.Cut(c.NewLink(), "#")
+		response, _ := c.send("POST", "session", form, "Host", host, "Origin", origin)
+		return response
+	}
+	for _, host := range []string{"example.com:9000", "localhost.example.com", "127.0.0.1.example.com:9000", "a.localhost:9000", "0.0.0.0:9000", "192.0.2.1:9000", "localhost:x"} {
+		if got := signIn(host, "http://"+host); got.StatusCode != http.StatusForbidden {
+			t.Errorf("the host %s returned %s, want 403", host, got.Status)
+		}
+	}
+	for _, origin := range []string{"", "null", c.origin(), "http://127.0.0.1:9001", "http://localhost:9000", "https://127.0.0.1:9000"} {
+		if got := signIn("127.0.0.1:9000", origin); got.StatusCode != http.StatusForbidden {
+			t.Errorf("the origin %q returned %s, want 403", origin, got.Status)
+		}
+	}
+	for _, host := range []string{"127.0.0.1:9000", "localhost:9000", "[::1]:9000"} {
+		if got := signIn(host, "http://"+host).Cookies(); len(got) != 1 || got[0].Name != "holdfast-9000" {
+			t.Errorf("the host %s got %v, want a cookie for the forwarded port", host, got)
+		}
+	}
+}

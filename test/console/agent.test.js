@@ -205,6 +205,8 @@ test("a foreign Origin or Host is refused", async () => {
   const foreign = [{ Origin: "http://other.example" }, { "Sec-Fetch-Site": "same-site" }, { Host: "other.example:18500", Origin: "http://other.example:18500" }];
   for (const headers of foreign) assert.equal((await load(server, destroy, { method: "POST", token: root, headers })).status, 403);
   assert.equal((await load(server, "/ui/services", { token: root, headers: { Host: "other.example", "User-Agent": "Mozilla/5.0" } })).status, 403);
+  assert.match((await load(server, destroy, { method: "POST", headers: foreign[0] })).text, /proxy.*-ui-url/);
+  assert.match((await load(server, "/ui/", { headers: { Host: "upstream", "User-Agent": "Mozilla/5.0" } })).text, /proxy.*Host header/);
   // A form on another site cannot set the console's header, and a preflight request is not approved.
   assert.equal((await send(server.consulURL + destroy, { method: "POST", headers: { "X-Consul-Token": root } })).status, 403);
   const preflight = await send(`${server.consulURL}/ui/services`, { method: "OPTIONS", headers: { Origin: "http://other.example" } });

@@ -113,6 +113,27 @@ export class Tab {
   }
 
   /**
+   * Answers the dialog that an action must open.
+   * @param {"accept" | "dismiss"} answer
+   * @param {() => Promise<unknown>} action
+   * @returns {Promise<string>} the question
+   */
+  async answer(answer, action) {
+    await Promise.all([this.page.waitForEvent("dialog").then((dialog) => dialog[answer]()), action()]);
+    return this.faults.pop() ?? "";
+  }
+
+  /**
+   * Clicks a button, and returns the file that it downloads.
+   * @param {string} name
+   * @returns {Promise<Buffer>}
+   */
+  async download(name) {
+    const [file] = await Promise.all([this.page.waitForEvent("download"), this.click(name)]);
+    return readFileSync(await file.path());
+  }
+
+  /**
    * Follows the first link that matches a selector, if there is one.
    * @param {string} selector
    * @returns {Promise<boolean>}

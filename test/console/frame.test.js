@@ -62,7 +62,7 @@ test("another origin and another host name get nothing", async (t) => {
     return [read, localStorage.length];
   }, [started.url, secret]);
   assert.deepEqual(seen, ["blocked", 0]);
-  const renamed = await page.goto(started.url.replace("127.0.0.1", "localhost"));
+  const renamed = await page.goto(started.url.replace("127.0.0.1", "other.example"));
   assert.equal(renamed?.status(), 403);
   await page.close();
   assert.equal((await send(started.url, { headers: { Origin: "http://example.com" } })).status, 403);

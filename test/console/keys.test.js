@@ -2,15 +2,19 @@
 
 import assert from "node:assert/strict";
 import { execFile } from "node:child_process";
+import { once } from "node:events";
 import { readdirSync } from "node:fs";
+import { connect, createServer } from "node:net";
 import { dirname, join } from "node:path";
+import { pipeline } from "node:stream";
 import { after, before, test } from "node:test";
 import { promisify } from "node:util";
 
-import { hostile, openAgent, openUI, shutDown } from "./browser.js";
+import { hostile, newTab, openAgent, openUI, shutDown, startUI } from "./browser.js";
 import { startAgent, startEtcd, startServer } from "./clusters.js";
 import { binary, newDirectory, until } from "./processes.js";
 
+/** @import { AddressInfo } from "node:net" */
 /** @import { Tab } from "./browser.js" */
 /** @import { Host } from "./clusters.js" */
 
@@ -191,7 +195,92 @@ for (const [path, store] of Object.entries(stores)) {
     await runCommand();
     assert.equal(await store.get(key), undefined);
   });
+
+  test(`${path}: download a folder, and delete only what was shown`, async () => {
+    const bytes = Buffer.from([0, 255, 13, 10]);
+    await Promise.all([store.put(`dir/${hostile}`, bytes), store.put("dir/password", "hunter3"), store.put("dir2", "stays")]);
+    await tab.go(`${path}/key?key=dir/${escaped(hostile)}`);
+    assert.deepEqual(await tab.download("Download"), bytes);
+    await tab.go(`${path}/key/file?key=dir/password`);
+    await tab.shows("looks like a secret");
+    await tab.go(`${path}?prefix=dir/`);
+    await tab.click("Download…");
+    await assertMasked();
+    const [file, printed] = [JSON.parse(String(await tab.download("Download with secrets"))), JSON.parse(await runCommand())];
+    assert.deepEqual(file.kvs ?? file, printed.kvs ?? printed);
+
+    await tab.click("Cancel");
+    await tab.click("Delete folder…");
+    await store.put("dir/new", "1");
+    await tab.click("Delete 2 keys");
+    await tab.shows(/Nothing was deleted[^]*dir\/new/);
+    await store.put("dir/new", "2");
+    await tab.click("Delete 3 keys");
+    assert.equal(String(await store.get("dir/password")), "hunter3");
+    await assertMasked();
+    await check();
+    await tab.act("Delete 3 keys", "Deleted 3 keys");
+    await tab.shows("No keys with this prefix");
+    assert.equal(String(await store.get("dir2")), "stays");
+  });
 }
+
+test("a restore keeps secrets masked, and does not overwrite another change", async () => {
+  const { header } = await host.client("/v3/kv/put", { key: base64("old/password"), value: base64("hunter1\r\n") });
+  await stores.keys.put("old/password", "hunter2");
+  await tab.go("keys/history?key=old/password");
+  await tab.click("Restore…");
+  await stores.keys.put("old/password", "hunter3");
+  await tab.click("Restore this version");
+  await tab.shows("Not restored");
+  await assertMasked();
+  assert.equal(String(await stores.keys.get("old/password")), "hunter3");
+  await tab.click("Restore this version");
+  await tab.click("Reveal");
+  assert.equal(String(await tab.download("Download")), "hunter1\r\n");
+  await stores.keys.remove("old/password");
+  await tab.go(`keys/key?key=old/password&rev=${header.revision}`);
+  await tab.click("Restore…");
+  await tab.click("Restore this version");
+  assert.equal(String(await stores.keys.get("old/password")), "hunter1\r\n");
+});
+
+test("the editor protects drafts, warns of broken JSON and normalizes Consul names", async () => {
+  await tab.go("kv");
+  await tab.click("New key");
+  await tab.main.getByLabel("Name").fill("draft//a");
+  await tab.click("Create");
+  await tab.shows("cannot address");
+  await tab.main.getByLabel("Name").fill("/draft/a");
+  await valueField().fill('{"a": 1,}');
+  assert.match(await tab.answer("dismiss", () => tab.click("Cancel")), /Discard/);
+  await tab.answer("dismiss", () => tab.page.evaluate(() => history.back()));
+  await tab.answer("dismiss", () => tab.page.evaluate(() => location.reload()));
+  assert.match(await tab.answer("dismiss", () => tab.click("Create")), /not valid JSON/);
+  assert.match(tab.page.url(), /kv\/new/);
+  assert.equal(await stores.kv.get("draft/a"), undefined);
+  await tab.answer("accept", () => tab.click("Create"));
+  assert.equal(String(await stores.kv.get("draft/a")), '{"a": 1,}');
+});
+
+test("through a forwarded port, Copy gives the stored text", async (t) => {
+  const link = new URL((await startUI(host)).link);
+  const port = Number(link.port);
+  const forward = createServer((socket) => pipeline(socket, connect(port, "127.0.0.1"), socket, () => {}));
+  await once(forward.listen(0, "127.0.0.1"), "listening");
+  t.after(() => void forward.close());
+  link.port = String(/** @type {AddressInfo} */ (forward.address()).port);
+  const remote = await newTab(`${link.origin}/`, { permissions: ["clipboard-read", "clipboard-write"] });
+  await remote.go(link.hash);
+  for (const value of ['{"a":"\u200d+%"}\r\n', "\nwithout\u200b the clipboard API\r\n"]) {
+    await stores.keys.put("copy", value);
+    await remote.go("keys/key?key=copy");
+    if (value.includes("without")) await remote.page.evaluate("navigator.clipboard.writeText = undefined");
+    await remote.act("Copy the stored value", "Copied");
+    assert.equal(await remote.page.evaluate(() => navigator.clipboard.readText()), value);
+  }
+  await remote.close();
+});
 
 test("an edit keeps bytes, leases, flags and locks", async () => {
   const key = base64(Buffer.from("raw/\xff", "latin1"));
@@ -261,7 +350,7 @@ test("a read-only console of a user who may read one prefix", async () => {
   await limited.click("mine");
   await limited.shows("This console is read-only");
   assert.equal(await limited.main.getByRole("link", { name: "Edit" }).count(), 0);
-  for (const page of ["keys/key?key=/y/theirs", "keys/space", "keys/live", "keys/search?q=e"]) {
+  for (const page of ["keys/key?key=/y/theirs", "keys/space", "keys/live", "keys/search?q=e", "keys/key/file?key=/y/theirs", "keys/folder/file?prefix=/"]) {
     await limited.go(page);
     await limited.shows("You do not have permission");
   }
@@ -279,12 +368,15 @@ test("holdfast etcd offers a user the prefixes of their roles", async () => {
   }
   await etcd.client("/v3/auth/enable", {});
   etcd.env.ETCDCTL_PASSWORD = "pw";
-  const user = await openUI(etcd, "--user", "u");
+  const user = await openUI(etcd, "--user", "u", "--write");
   await user.go("keys");
   await user.click("/x/");
   assert.deepEqual(await names(user), ["mine"]);
   await user.click("Live changes");
   await user.shows("Following changes");
+  await user.click("Delete folder…");
+  await user.click("Delete 1 key");
+  await user.shows("You do not have permission");
   await user.go("kv");
   await user.shows("Not available here");
   await user.close();
@@ -307,6 +399,12 @@ test("a client agent pages, and shows only what the token may read", async () =>
   await agent.go("kv");
   assert.deepEqual(await names(agent), ["a", "c/", "d"]);
   await agent.shows("Keys that you may not read are not shown");
+  await agent.click("Download…");
+  await agent.shows("Keys that you may not read");
+  assert.doesNotMatch(String(await agent.download("Download 3 keys")), /hidden/);
+  await agent.go("kv/folder/delete?prefix=c/");
+  await agent.click("Delete 1 key");
+  await agent.shows(/You do not have permission[^]*0 of 1 key/);
   await agent.go("kv/edit?key=a");
   await agent.click("Save");
   await agent.shows("You do not have permission");

@@ -40,8 +40,8 @@ The console connects with your client context, so it has your permissions and
 the browser needs no certificate. It is read-only unless you pass --write.
 
 The printed link signs in one browser and works only once. Press Enter to get a
-new link. To use the console on a remote host, forward its port with SSH, and
-use the same port number on both ends.`,
+new link. To use the console on a remote host, forward its port with SSH. If the
+local port differs, change the port in the link.`,
 		Args: cobra.NoArgs,
 		Example: `  holdfast ui
   holdfast ui --write

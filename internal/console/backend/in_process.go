@@ -6,7 +6,6 @@ import (
 	"net/http"
 	"sync"
 	"sync/atomic"
-	"time"
 
 	"holdfast.dev/holdfast/internal/api/adminclient"
 	"holdfast.dev/holdfast/internal/api/consulclient"
@@ -86,9 +85,6 @@ type recorder struct {
 
 // Header implements http.ResponseWriter.
 func (r *recorder) Header() http.Header { return r.RawResponse.Header }
-
-// SetReadDeadline lets the API read a large request body, which is already in memory.
-func (r *recorder) SetReadDeadline(time.Time) error { return nil }
 
 // WriteHeader implements http.ResponseWriter.
 func (r *recorder) WriteHeader(status int) { r.Status = status }

@@ -51,6 +51,12 @@ func (p place) ScanCommand(values bool) []string {
 	return p.words("get --prefix --keys-only", "kv get -keys -recurse")
 }
 
+// ExportCommand prints all keys with the prefix as JSON.
+func (p place) ExportCommand() []string { return p.words("get --prefix -w json", "kv export") }
+
+// PruneCommand deletes all keys with the prefix.
+func (p place) PruneCommand() []string { return p.words("del --prefix", "kv delete -recurse") }
+
 // WatchCommand follows the prefix.
 func (p place) WatchCommand() []string {
 	if p.Etcd {

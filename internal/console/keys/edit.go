@@ -118,8 +118,13 @@ func (k *keyspace) editFields(r *web.Request) (web.View, error) {
 }
 
 // writeOf returns the key and the condition of a submitted form.
-func writeOf(r *web.Request) (w write, err error) {
+func (k *keyspace) writeOf(r *web.Request) (w write, err error) {
 	w.key = r.URL.Query().Get("key") + r.PostForm.Get("name")
+	if !k.Etcd && r.PostForm.Has("name") { // Consul's clients remove a leading slash
+		if w.key = strings.TrimLeft(w.key, "/"); !(place{k, w.key}).Nameable() {
+			return w, web.Invalid("Consul's clients cannot address this name", "remove double slashes, and the elements `.` and `..`")
+		}
+	}
 	if w.key == "" {
 		return w, web.Invalid("the key has no name", "enter a name")
 	}
@@ -140,7 +145,7 @@ func apply(ctx context.Context, s store, w write) (done bool, current entry, err
 }
 
 func (k *keyspace) save(r *web.Request) (web.View, error) {
-	w, err := writeOf(r)
+	w, err := k.writeOf(r)
 	if err != nil {
 		return web.View{}, err
 	}
@@ -185,7 +190,7 @@ func (k *keyspace) confirmDelete(r *web.Request) (web.View, error) {
 }
 
 func (k *keyspace) delete(r *web.Request) (web.View, error) {
-	w, err := writeOf(r)
+	w, err := k.writeOf(r)
 	if err != nil {
 		return web.View{}, err
 	}

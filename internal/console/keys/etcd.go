@@ -160,14 +160,17 @@ func (e etcdStore) get(ctx context.Context, key string, at int64) (found entry, 
 }
 
 func (e etcdStore) swap(ctx context.Context, w write) (done bool, err error) {
-	op := clientv3.OpPut(w.key, w.value)
-	if w.remove {
+	op, unchanged := clientv3.OpPut(w.key, w.value), clientv3.Compare(clientv3.ModRevision(w.key), "=", w.expected)
+	if w.folder {
+		op = clientv3.OpDelete(w.key, clientv3.WithPrefix())
+		unchanged = clientv3.Compare(clientv3.ModRevision(w.key), "<", w.expected+1).WithPrefix()
+	} else if w.remove {
 		op = clientv3.OpDelete(w.key)
 	} else if w.expected != 0 {
 		op = clientv3.OpPut(w.key, w.value, clientv3.WithIgnoreLease())
 	}
 	err = e.cluster.Etcd(ctx, func(ctx context.Context, c *clientv3.Client) error {
-		got, err := c.Txn(ctx).If(clientv3.Compare(clientv3.ModRevision(w.key), "=", w.expected)).Then(op).Commit()
+		got, err := c.Txn(ctx).If(unchanged).Then(op).Commit()
 		done = err == nil && got.Succeeded
 		return err
 	})

@@ -4,6 +4,8 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
+	"net/http"
 
 	"holdfast.dev/holdfast/internal/console/web"
 )
@@ -105,4 +107,46 @@ func (k *keyspace) diff(r *web.Request) (web.View, error) {
 	defer cancel()
 	v, err := compare(ctx, k.open(r), p, number(r, "from"), number(r, "to"), r.Form.Has("reveal"))
 	return web.View{Template: "diff", Data: v}, err
+}
+
+type restorePage struct {
+	keyPage            // the earlier version
+	Diff     *diffView // from the current version
+	Conflict bool
+}
+
+// readEarlier returns the version to restore.
+func (k *keyspace) readEarlier(r *web.Request) (keyPage, error) {
+	if !k.Etcd || number(r, "rev") == 0 {
+		return keyPage{}, web.Invalid("the address does not name an earlier version", "choose a version from the history of an etcd key")
+	}
+	return k.readExisting(r)
+}
+
+func (k *keyspace) confirmRestore(r *web.Request) (v web.View, err error) {
+	p := restorePage{Conflict: r.Method == http.MethodPost}
+	if p.keyPage, err = k.readEarlier(r); err != nil {
+		return v, err
+	}
+	p.Object = objectOf(p.Name, p.Entry.Value)
+	p.Diff, err = compare(r.Context(), k.open(r), p.place, 0, p.Rev, false)
+	return web.View{Template: "restore", Data: p, Title: p.title("Restore")}, err
+}
+
+// restore reads the earlier value itself, so a secret does not pass through the browser.
+func (k *keyspace) restore(r *web.Request) (web.View, error) {
+	w, err := k.writeOf(r)
+	if err != nil {
+		return web.View{}, err
+	}
+	p, err := k.readEarlier(r)
+	if err != nil {
+		return web.View{}, err
+	}
+	w.value = p.Entry.Value
+	done, _, err := apply(r.Context(), k.open(r), w)
+	if err == nil && !done {
+		return k.confirmRestore(r)
+	}
+	return web.View{Redirect: web.URL(k.URL("key"), "key", w.key), Notice: fmt.Sprintf("Restored the value of revision %d.", p.Entry.Modified)}, err
 }

@@ -1,8 +1,12 @@
 package keys
 
 import (
+	"cmp"
 	"fmt"
+	"net/url"
+	"strings"
 	"time"
+	"unicode/utf8"
 
 	"holdfast.dev/holdfast/internal/console/web"
 )
@@ -24,8 +28,10 @@ type valueView struct {
 	Embedded         bool // the part is beside a form, so its controls must not leave the page
 	Formats          []string
 	Format, Text     string
-	More             int  // the limit that shows more; 0 if there is no more
-	Truncated        bool // even if More is 0
+	Copy             string // percent-encoded, because HTML changes line endings; empty if it cannot be copied
+	Stored           bool   // Copy is the stored value, not a conversion
+	More             int    // the limit that shows more; 0 if there is no more
+	Truncated        bool   // even if More is 0
 }
 
 func viewOf(p place, e entry, rev int64, format string, limit int, reveal bool) valueView {
@@ -39,6 +45,13 @@ func viewOf(p place, e entry, rev int64, format string, limit int, reveal bool) 
 	v.Formats, v.Format = d.formats, d.choose(format)
 	if v.Text, v.Truncated = d.render(v.Format, limit); v.Truncated && limit < maxShown {
 		v.More = limit * 4
+	}
+	text := v.Text
+	if v.Stored = v.Format == asText || v.Format == d.formats[0] && isText(e.Value); v.Stored {
+		text = e.Value
+	}
+	if !v.Truncated && utf8.ValidString(text) && !strings.Contains(text, "\x00") {
+		v.Copy = url.PathEscape(text)
 	}
 	return v
 }
@@ -111,4 +124,22 @@ func (k *keyspace) value(r *web.Request) (web.View, error) {
 		v.Part = id
 	}
 	return web.View{Template: "value", Data: v}, nil
+}
+
+var errMasked = web.Invalid("a value looks like a secret", "reload the page, and reveal or confirm the secret before you download it")
+
+// fileName returns the name of a download. The browser replaces what its file system does not allow.
+func (p place) fileName() string {
+	return web.Truncate(web.Text(cmp.Or(strings.Trim(p.Name[len(p.Folder()):], "/"), p.Path)), 100)
+}
+
+func (k *keyspace) download(r *web.Request) (web.View, error) {
+	p, err := k.readExisting(r)
+	if err != nil {
+		return web.View{}, err
+	}
+	if looksSecret(p.Name, p.Entry.Value) && !r.Form.Has("reveal") {
+		return web.View{}, errMasked
+	}
+	return web.View{File: &web.File{Name: p.fileName(), Data: []byte(p.Entry.Value)}}, nil
 }

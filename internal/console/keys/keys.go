@@ -62,10 +62,13 @@ func (k *keyspace) routes() map[string]web.Handler {
 		get + "/search": k.search, get + "/search/step": k.searchStep,
 		get + "/space": k.space, get + "/space/step": k.spaceStep,
 		get + "/live": k.live, get + "/live/step": k.liveStep,
-		get + "/key": k.key, get + "/key/value": k.value,
+		get + "/key": k.key, get + "/key/value": k.value, get + "/key/file": k.download,
 		get + "/history": k.history, get + "/history/diff": k.diff,
 		get + "/new": k.create, get + "/edit": k.edit, get + "/edit/fields": k.editFields, post + "/edit": k.save,
 		get + "/delete": k.confirmDelete, post + "/delete": k.delete,
+		get + "/restore": k.confirmRestore, post + "/restore": k.restore,
+		get + "/folder/download": k.confirmDownload, get + "/folder/file": k.downloadFolder,
+		get + "/folder/delete": k.confirmDeleteFolder, post + "/folder/delete": k.deleteFolder,
 	}
 }
 
@@ -98,6 +101,9 @@ func (p place) Crumbs() (list []crumb) {
 func (p place) Folder() string {
 	return p.Name[:strings.LastIndexByte(strings.TrimSuffix(p.Name, "/"), '/')+1]
 }
+
+// IsFolder reports whether p is a folder, rather than the whole store or the beginning of a name.
+func (p place) IsFolder() bool { return strings.HasSuffix(p.Name, "/") }
 
 // narrow returns the prefix that a filter selects. The filter continues p, unless the user has typed
 // or pasted a whole name.

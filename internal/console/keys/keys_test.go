@@ -160,3 +160,25 @@ func FuzzTally(f *testing.F) {
 		}
 	})
 }
+
+func TestConversionKeepsValues(t *testing.T) {
+	t.Parallel()
+	for _, c := range []struct{ value, format, want string }{
+		{"z: NO\non: 123456789012345678901234567890\na: [1.10, '1', ~, True, 2024-01-02, <]", asJSON,
+			`{ "z": "NO", "on": 123456789012345678901234567890, "a": [ 1.10, "1", null, true, "2024-01-02", "<" ] }`},
+		{`{"z":"NO","on":123456789012345678901234567890,"a":[1.10,"1",null,"null",true,"12:30",1e3,{}]}`, asYAML,
+			`z: "NO" "on": 123456789012345678901234567890 a: - 1.10 - "1" - null - "null" - true - "12:30" - !!float 1e3 - {}`},
+		{"mode: 0755", asJSON, ""}, {"a: .inf", asJSON, ""}, {"a: !Ref b", asJSON, ""}, {"<<: {a: 1}", asJSON, ""},
+		{"a: {{ b }}", asJSON, ""}, {`["\ud800"]`, asYAML, ""},
+		{pod, asFields, `typeMeta: apiVersion: "v1" kind: "Pod" raw: metadata: name: "web" namespace: "prod"`},
+		{"k8s\x00\x12\x11\x0a\x08\x5a\x06\x0a\x01a\x12\x01b\x12\x05\x0a\x03web", asFields, `raw: metadata: labels: key: "a" value: "b" 2: 1: "web"`},
+	} {
+		var got string
+		if d := documentOf(c.value); d.choose(c.format) == c.format {
+			got, _ = d.render(c.format, firstShown)
+		}
+		if got = strings.Join(strings.Fields(got), " "); got != c.want {
+			t.Errorf("%q as %s = %s, want %s", c.value, c.format, got, c.want)
+		}
+	}
+}

@@ -3,10 +3,10 @@ package keys
 import (
 	"encoding/json"
 	"fmt"
-	"strconv"
 	"strings"
 
 	"google.golang.org/protobuf/encoding/protowire"
+
 	"holdfast.dev/holdfast/internal/console/web"
 )
 
@@ -128,20 +128,53 @@ func field(message []byte, number protowire.Number) []byte {
 // maxProtoDepth limits the nesting that outline follows.
 const maxProtoDepth = 16
 
-// outline writes the fields of a message by number, one on each line, and omits empty strings.
-func outline(b *strings.Builder, fields []protoField, depth int) {
-	indent := strings.Repeat("  ", depth)
+// fieldNames returns the names of the fields inside the field parent, indexed by number. It covers
+// runtime.Unknown and ObjectMeta, which all kinds share.
+func fieldNames(parent string) []string {
+	switch parent {
+	case "envelope":
+		return []string{1: "typeMeta", "raw", "contentEncoding", "contentType"}
+	case "typeMeta":
+		return []string{1: "apiVersion", "kind"}
+	case "raw":
+		return []string{1: "metadata"}
+	case "metadata":
+		return []string{
+			1: "name", "generateName", "namespace", "selfLink", "uid", "resourceVersion", "generation", "creationTimestamp",
+			"deletionTimestamp", "deletionGracePeriodSeconds", "labels", "annotations", "ownerReferences", "finalizers", 17: "managedFields",
+		}
+	case "creationTimestamp", "deletionTimestamp", "time":
+		return []string{1: "seconds", "nanos"}
+	case "labels", "annotations":
+		return []string{1: "key", "value"}
+	case "ownerReferences":
+		return []string{1: "kind", 3: "name", "uid", "apiVersion", "controller", "blockOwnerDeletion"}
+	case "managedFields":
+		return []string{1: "manager", "operation", "apiVersion", "time", 6: "fieldsType", "fieldsV1", "subresource"}
+	case "fieldsV1":
+		return []string{1: "Raw"}
+	}
+	return nil
+}
+
+// outline writes the fields of a message by name or number, one on each line, and omits empty strings.
+func outline(b *strings.Builder, fields []protoField, parent string, depth int) {
+	indent, names := strings.Repeat("  ", depth), fieldNames(parent)
 	for _, f := range fields {
-		inner, isMessage := fieldsOf(f.bytes)
-		switch text := string(f.bytes); {
+		name, text := fmt.Sprint(f.number), string(f.bytes)
+		nested := !isText(text) || strings.HasPrefix(text, "\n")
+		if int(f.number) < len(names) && names[f.number] != "" {
+			name, nested = names[f.number], fieldNames(names[f.number]) != nil
+		}
+		switch inner, isMessage := fieldsOf(f.bytes); {
 		case f.bytes == nil:
-			fmt.Fprintf(b, "%s%d: %d\n", indent, f.number, f.scalar)
+			fmt.Fprintf(b, "%s%s: %d\n", indent, name, int64(f.scalar)) // Kubernetes uses only signed integers
 		case text == "":
-		case isMessage && depth < maxProtoDepth && (!isText(text) || text[0] == '\n'):
-			fmt.Fprintf(b, "%s%d:\n", indent, f.number)
-			outline(b, inner, depth+1)
+		case isMessage && nested && depth < maxProtoDepth:
+			fmt.Fprintf(b, "%s%s:\n", indent, name)
+			outline(b, inner, name, depth+1)
 		default:
-			fmt.Fprintf(b, "%s%d: %s\n", indent, f.number, strconv.Quote(text))
+			fmt.Fprintf(b, "%s%s: %q\n", indent, name, text)
 		}
 	}
 }

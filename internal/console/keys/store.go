@@ -91,6 +91,8 @@ type write struct {
 	key, value string
 	remove     bool
 	expected   int64 // 0 if the key must not exist
+	// folder deletes all keys with the prefix key, if none has changed after expected (etcd only).
+	folder bool
 }
 
 // change is a write that a feed reports. For a deletion, it has only a key and maybe a revision.

@@ -8,8 +8,10 @@ import (
 	"strings"
 	"unicode/utf8"
 
+	"go.yaml.in/yaml/v3"
+
+	"holdfast.dev/holdfast/internal/base/userfile"
 	"holdfast.dev/holdfast/internal/console/web"
-	"sigs.k8s.io/yaml"
 )
 
 const (
@@ -66,6 +68,7 @@ type document struct {
 	value   string
 	formats []string // the first is the default
 	json    []byte
+	yaml    *yaml.Node // converted from JSON
 	fields  []protoField
 }
 
@@ -83,13 +86,19 @@ func documentOf(value string) document {
 	case !small:
 	case json.Valid([]byte(value)):
 		if isCollection([]byte(value)) {
-			d.json, d.formats = []byte(value), []string{asJSON, asYAML, asText, asHex}
+			d.json, d.formats = []byte(value), []string{asJSON, asText, asHex}
+			dec := json.NewDecoder(strings.NewReader(value))
+			dec.UseNumber()
+			if d.yaml = toYAML(dec); d.yaml != nil {
+				d.formats = slices.Insert(d.formats, 1, asYAML)
+			}
 		}
 	case strings.Contains(value, "&") && strings.Contains(value, "*"), strings.Contains(value, "\n---"):
 		// YAML aliases can expand without bound, and JSON cannot hold several documents.
 	default:
-		if converted, err := yaml.YAMLToJSON([]byte(value)); err == nil && isCollection(converted) {
-			d.json, d.formats = converted, []string{asYAML, asJSON, asText, asHex}
+		var b bytes.Buffer
+		if docs, err := userfile.YAML([]byte(value)); err == nil && len(docs) == 1 && toJSON(&b, docs[0]) && isCollection(b.Bytes()) {
+			d.json, d.formats = b.Bytes(), []string{asYAML, asJSON, asText, asHex}
 		}
 	}
 	return d
@@ -128,16 +137,18 @@ func (d document) render(format string, limit int) (text string, more bool) {
 		return hex.Dump([]byte(text[:n])), n < len(text)
 	case format == asFields:
 		var b strings.Builder
-		outline(&b, d.fields, 0)
+		outline(&b, d.fields, "envelope", 0)
 		text = b.String()
 	case format == asJSON:
 		var b bytes.Buffer
 		if json.Indent(&b, d.json, "", "  ") == nil {
 			text = b.String()
 		}
-	case format == asYAML && d.formats[0] != asYAML:
-		if converted, err := yaml.JSONToYAML(d.json); err == nil {
-			text = string(converted)
+	case format == asYAML && d.yaml != nil:
+		var b strings.Builder
+		enc := yaml.NewEncoder(&b)
+		if enc.SetIndent(2); enc.Encode(d.yaml) == nil && enc.Close() == nil {
+			text = b.String()
 		}
 	}
 	return web.Truncate(text, limit), len(text) > limit

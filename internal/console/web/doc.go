@@ -16,7 +16,11 @@
 //	data-pause="ID"     On a button: stops or resumes the loading of an element. The button's
 //	                    data-resume attribute is its label while loading is stopped.
 //	data-auto           On a GET form: submits the form while the user types.
-//	data-copy           On a button: copies the text of the preceding element.
+//	data-copy           On a button: copies the attribute's percent-encoded value or, if that is
+//	                    empty, the text of the preceding element.
+//	data-download="URL" On a button: saves the View.File of URL.
+//	data-draft          On a text area: asks before its changes are discarded, or are saved as
+//	                    invalid JSON. With the value "unsaved", the initial text is a change too.
 //	data-shortcut="/"   Focuses the element when the key is pressed.
 //
 // An element with an id is matched by that id when a view is refreshed. The content security policy

@@ -76,6 +76,15 @@ type View struct {
 
 	// Redirect, if set, is the URL to go to instead. Notice is a message that is shown briefly.
 	Redirect, Notice string
+
+	// File is the response to a button with data-download.
+	File *File
+}
+
+// File is a download. It is part of a JSON reply, so a browser never saves a truncated response.
+type File struct {
+	Name string `json:"name"`
+	Data []byte `json:"data"`
 }
 
 // URL returns path, which is relative to the console's root, with a query made of name and value

@@ -8,9 +8,11 @@ import (
 	"errors"
 	"fmt"
 	"html/template"
+	"io"
 	"net/http"
 	"strconv"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"holdfast.dev/holdfast/internal/api/consulclient"
@@ -36,6 +38,8 @@ type Options struct {
 	// Connect authenticates a data request and returns the clients that act for its user. If it
 	// returns false, the browser has no session.
 	Connect func(*http.Request) (*backend.Cluster, consulclient.Client, bool)
+	// Known, if not nil, reports whether the sender of a large form has a valid credential.
+	Known func(*Request) bool
 }
 
 // Request headers that the console's script sets.
@@ -48,8 +52,8 @@ const (
 // Limits of form submissions. Percent-encoding can triple the size of a value.
 const (
 	maxForm     = 8 << 20
-	smallForm   = 64 << 10 // size from which a form needs one of the largeForms slots
-	largeForms  = 8
+	smallForm   = 64 << 10 // size from which a form must fit into formBudget
+	formBudget  = 32 << 20
 	formTimeout = 15 * time.Second
 )
 
@@ -60,12 +64,13 @@ type Site struct {
 	routes *http.ServeMux
 	assets map[string]asset
 	shell  []byte
-	large  chan struct{} // semaphore for large forms
+	// Bytes of large forms in progress. Anonymous senders cannot use up the budget of known users.
+	known, anonymous atomic.Int64
 }
 
 // New returns a Site. It panics if a template or a route is invalid, because both are built in.
 func New(o Options) *Site {
-	s := &Site{o: o, routes: http.NewServeMux(), assets: loadAssets(o.Sections), large: make(chan struct{}, largeForms)}
+	s := &Site{o: o, routes: http.NewServeMux(), assets: loadAssets(o.Sections)}
 	s.common = s.parse()
 	for _, section := range o.Sections {
 		t := template.Must(s.parse().Funcs(section.Funcs).ParseFS(section.Files, "*.html"))
@@ -136,6 +141,7 @@ type reply struct {
 	Next     string `json:"next,omitempty"`
 	Redirect string `json:"redirect,omitempty"`
 	Notice   string `json:"notice,omitempty"`
+	File     *File  `json:"file,omitempty"`
 }
 
 var (
@@ -169,17 +175,19 @@ func (s *Site) call(w http.ResponseWriter, r *Request, h Handler) (View, error) 
 			return View{}, errReadOnly
 		}
 		if r.ContentLength < 0 || r.ContentLength >= smallForm {
-			select {
-			case s.large <- struct{}{}:
-				defer func() { <-s.large }()
-			default:
-				return View{}, errBusy
+			body := &meteredBody{ReadCloser: r.Body, total: &s.anonymous}
+			if s.o.Known != nil && s.o.Known(r) {
+				body.total = &s.known
 			}
+			defer func() { body.total.Add(-body.read) }()
+			r.Body = body
 		}
 		r.Body = http.MaxBytesReader(w, r.Body, maxForm)
 		http.NewResponseController(w).SetReadDeadline(time.Now().Add(formTimeout))
 	}
 	switch err := r.ParseForm(); {
+	case errors.Is(err, errBusy):
+		return View{}, err
 	case errors.As(err, new(*http.MaxBytesError)):
 		return View{}, Invalid("the form is larger than 8 MiB", "use the command line for values of this size")
 	case err != nil:
@@ -187,6 +195,22 @@ func (s *Site) call(w http.ResponseWriter, r *Request, h Handler) (View, error) 
 	}
 	http.NewResponseController(w).SetReadDeadline(time.Time{})
 	return h(r)
+}
+
+// meteredBody charges bytes to a budget as they arrive, so a slow sender holds only what it has sent.
+type meteredBody struct {
+	io.ReadCloser
+	total *atomic.Int64
+	read  int64
+}
+
+// Read implements io.Reader.
+func (b *meteredBody) Read(p []byte) (int, error) {
+	n, err := b.ReadCloser.Read(p)
+	if b.read += int64(n); b.total.Add(int64(n)) > formBudget && b.read >= smallForm {
+		return n, errBusy
+	}
+	return n, err
 }
 
 func (s *Site) fail(w http.ResponseWriter, err error) {
@@ -210,7 +234,7 @@ func (s *Site) send(w http.ResponseWriter, status int, state string, t *template
 	enc.SetEscapeHTML(false)
 	enc.Encode(reply{
 		State: state, HTML: html.String(), Title: Text(v.Title), Refresh: v.Refresh.Milliseconds(),
-		Next: v.Next, Redirect: v.Redirect, Notice: Text(v.Notice),
+		Next: v.Next, Redirect: v.Redirect, Notice: Text(v.Notice), File: v.File,
 	})
 }
 

@@ -246,6 +246,9 @@ var errBusy = refuse(http.StatusTooManyRequests, "Too many large requests at onc
 // of concurrent reads are limited. Bodies are read before authorization, so a client could
 // otherwise exhaust memory by sending many large bodies slowly.
 func (c *call) longBody(begun []byte, rest io.Reader) ([]byte, error) {
+	if c.r.GetBody != nil { // only the console sets it, for a body that is already in memory
+		return io.ReadAll(io.MultiReader(bytes.NewReader(begun), rest))
+	}
 	timeout := time.NewTimer(bodyTimeout)
 	defer timeout.Stop()
 	select {

@@ -15,7 +15,8 @@ import (
 func RefusePages(h http.Handler, names ...string) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if fromBrowser(r.Header) && !ownHost(r.Host, names) {
-			writeText(w, http.StatusForbidden, "Permission denied: a browser request used the host name "+quoteHost(r.Host)+", which does not belong to this host: use the host's IP address or localhost, or start the agent with -ui-url")
+			writeText(w, http.StatusForbidden, "Permission denied: a browser request used the host name "+quoteHost(r.Host)+", which does not belong to this host: use the host's IP address or localhost, or start the agent with -ui-url. "+
+				"A reverse proxy must pass on the browser's Host header (in nginx: proxy_set_header Host $http_host)")
 			return
 		}
 		h.ServeHTTP(w, r)

@@ -130,6 +130,9 @@ func Open(ctx context.Context, o Options) (f *Server, err error) {
 		}
 		names = append(names, u.Hostname())
 	}
+	sameOrigin.SetDenyHandler(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		http.Error(w, "cross-origin request detected: behind a reverse proxy, start the agent with -ui-url and the address that users open, including its scheme and port", http.StatusForbidden)
+	}))
 	handler = withRules(sameOrigin.Handler(handler), o.Rules)
 	for _, h := range o.HTTP {
 		served := handler

@@ -1,9 +1,10 @@
 // Starts the console, and handles the controls of the shell.
 
 import { listen } from "./controls.js";
+import { mayLeave } from "./draft.js";
 import { restartParts } from "./live.js";
 import { isAgent, onSecretChange, redeemLink, secret, setSecret } from "./request.js";
-import { navigate, setRunning } from "./router.js";
+import { navigate, restoreAddress, setRunning } from "./router.js";
 import { localizeTimes } from "./time.js";
 
 /**
@@ -27,6 +28,7 @@ function setUpLogin() {
   const dialog = /** @type {HTMLDialogElement} */ (element("token-dialog"));
   const input = /** @type {HTMLInputElement} */ (element("token"));
   element("token-open").addEventListener("click", () => {
+    if (!mayLeave()) return;
     if (!secret()) return dialog.showModal();
     setSecret("");
     reload();
@@ -57,6 +59,7 @@ await redeemLink();
 reload();
 onSecretChange(reload);
 addEventListener("popstate", async () => {
+  if (!mayLeave()) return restoreAddress();
   // A new link that is pasted into this tab changes only the fragment.
   if (!location.hash) return navigate(location.href, "replace");
   await redeemLink();

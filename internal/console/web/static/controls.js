@@ -1,7 +1,8 @@
 // Handles clicks, typing and keys on all pages.
 
+import { hasDraft, mayLeave, maySave } from "./draft.js";
 import { syncParts, toggle } from "./live.js";
-import { navigate, notify, submit } from "./router.js";
+import { download, navigate, notify, submit } from "./router.js";
 
 /** @param {MouseEvent} event */
 function onClick(event) {
@@ -10,7 +11,7 @@ function onClick(event) {
     const plain = !(event.ctrlKey || event.metaKey || event.shiftKey || event.altKey);
     if (!plain || !control.href.startsWith(document.baseURI)) return;
     event.preventDefault();
-    navigate(control.href, "push");
+    if (mayLeave()) navigate(control.href, "push");
   } else if (control instanceof HTMLButtonElement) {
     onButton(control);
   }
@@ -20,8 +21,10 @@ function onClick(event) {
 function onButton(button) {
   const { copy, load, into, pause } = button.dataset;
   const target = document.getElementById(into ?? pause ?? "");
-  if (copy !== undefined && button.previousElementSibling) {
-    void copyText(button.previousElementSibling);
+  if (copy !== undefined) {
+    void copyText(decodeURIComponent(copy) || (button.previousElementSibling?.textContent ?? ""));
+  } else if (button.dataset.download) {
+    void download(button.dataset.download);
   } else if (load && target) {
     target.dataset.src = load;
     target.dataset.loaded = "";
@@ -34,17 +37,21 @@ function onButton(button) {
 }
 
 /**
- * @param {Element} element
+ * @param {string} text
  * @returns {Promise<void>}
  */
-async function copyText(element) {
+async function copyText(text) {
   try {
-    await navigator.clipboard.writeText(element.textContent ?? "");
+    await navigator.clipboard.writeText(text);
     notify("Copied to the clipboard.");
   } catch {
-    // Browsers offer the clipboard only over HTTPS and on loopback.
-    getSelection()?.selectAllChildren(element);
-    notify("The text is selected. Press Ctrl-C to copy it.");
+    // Browsers offer navigator.clipboard only over HTTPS and on loopback.
+    document.oncopy = (event) => {
+      event.clipboardData?.setData("text/plain", text);
+      event.preventDefault();
+    };
+    notify(document.execCommand("copy") ? "Copied to the clipboard." : "The browser did not allow copying.");
+    document.oncopy = null;
   }
 }
 
@@ -53,7 +60,7 @@ function onSubmit(event) {
   event.preventDefault();
   clearTimeout(typingTimer);
   const form = event.target;
-  if (form instanceof HTMLFormElement && form.closest("main")) void submit(form, event.submitter, form.hasAttribute("data-auto") ? "typing" : "push");
+  if (form instanceof HTMLFormElement && form.closest("main") && maySave(form)) void submit(form, event.submitter, form.hasAttribute("data-auto") ? "typing" : "push");
 }
 
 let typingTimer = 0;
@@ -91,4 +98,7 @@ export function listen() {
   document.addEventListener("submit", onSubmit);
   document.addEventListener("input", onInput);
   document.addEventListener("keydown", onKey);
+  addEventListener("beforeunload", (event) => {
+    if (hasDraft()) event.preventDefault();
+  });
 }

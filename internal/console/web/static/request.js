@@ -10,6 +10,7 @@
  * @property {string} [next]
  * @property {string} [redirect]
  * @property {string} [notice]
+ * @property {{name: string, data: string}} [file] a download in Base64
  */
 
 export const isAgent = document.documentElement.dataset.mode === "agent";
@@ -65,6 +66,7 @@ export async function request(url, { signal, form }) {
   try {
     const response = await fetch(url, { method: form ? "POST" : "GET", body: form, headers, signal });
     if (response.headers.get("Content-Type")?.startsWith("application/json")) return await response.json();
+    if (response.status === 413) return problem("invalid", "A proxy refused the size of the request", "Raise the proxy's limit, such as client_max_body_size in nginx.");
     if (response.status < 500) return problem("denied", "The request was refused", await response.text());
   } catch {
     // The server is unreachable, or the request was aborted.

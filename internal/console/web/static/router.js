@@ -47,6 +47,11 @@ function showPage(reply, fresh, moveFocus) {
   else if (moveFocus) main.focus({ preventScroll: true });
 }
 
+/** Returns to the address of the page, after the user has declined to leave the page. */
+export function restoreAddress() {
+  history.pushState(null, "", page?.url);
+}
+
 /** @param {URL} to */
 function markCurrent(to) {
   const links = [...document.querySelectorAll(".sidebar nav a")].filter((a) => a instanceof HTMLAnchorElement);
@@ -93,12 +98,38 @@ export async function submit(form, submitter, how) {
     if (page) page.finished = true;
     showPage(reply, true, true);
   } else {
-    const box = document.createElement("div");
-    box.className = "form-error";
-    form.prepend(box);
-    render(box, reply.html, true);
-    box.scrollIntoView({ block: "nearest" });
+    showError(form, reply);
   }
+}
+
+/**
+ * @param {Element} parent
+ * @param {Reply} reply
+ */
+function showError(parent, reply) {
+  const box = document.createElement("div");
+  box.className = "form-error";
+  parent.prepend(box);
+  render(box, reply.html, true);
+  box.scrollIntoView({ block: "nearest" });
+}
+
+/**
+ * Saves the file at url. A plain link cannot, because a navigation does not carry the credentials.
+ * @param {string} url
+ * @returns {Promise<void>}
+ */
+export async function download(url) {
+  main.querySelector(".form-error")?.remove();
+  const reply = await request(url, {});
+  if (!reply.file) return showError(main, reply);
+  const link = document.createElement("a");
+  const bytes = Uint8Array.from(atob(reply.file.data), (c) => c.charCodeAt(0));
+  link.href = URL.createObjectURL(new Blob([bytes], { type: "application/octet-stream" }));
+  link.download = reply.file.name;
+  link.click();
+  URL.revokeObjectURL(link.href);
+  if (reply.notice) notify(reply.notice);
 }
 
 let noticeTimer = 0;
