@@ -2340,7 +2340,7 @@ components:
         readOnly: {$ref: '#/components/schemas/admin.StatusReadOnly'}
         refusedCommands: {type: integer, format: uint64, minimum: 0, description: 'Refused is the number of commands that all members rejected because they trigger a bug in this release. RefusedEntry is the latest log entry with such a command, as INDEX:HASH.'}
         refusedEntry: {type: string}
-        replacedMemberOf: {type: string, description: ReplacedMemberOf is the cluster that this host was a member of before `follow --replace`.}
+        replacedMemberOf: {type: string, description: ReplacedMemberOf is the cluster that this host was a member of before `standby run --replace`.}
         restartBlocker: {$ref: '#/components/schemas/admin.StatusNeed'}
         revision: {type: integer, format: int64}
         sealing: {$ref: '#/components/schemas/admin.Sealing'}

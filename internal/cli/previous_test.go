@@ -44,7 +44,7 @@ func previousNamePattern() *regexp.Regexp {
 func TestNoTextUsesPreviousNames(t *testing.T) {
 	t.Parallel()
 	pattern, repository := previousNamePattern(), os.DirFS("../..")
-	start := regexp.MustCompile("holdfast|`|<code>")
+	const rescue = "holdfast seal rotate --data-dir /var/lib/holdfast/rescue" // an earlier release runs it
 	skip := regexp.MustCompile(`_test\.go$|/testdata/|/abbreviations\.go$|\.(png|gif|webp)$`)
 	for _, top := range []string{"README.md", "CONTRIBUTING.md", "deploy", "docs", "internal", "tools/package/files"} {
 		err := fs.WalkDir(repository, top, func(path string, d fs.DirEntry, err error) error {
@@ -53,8 +53,12 @@ func TestNoTextUsesPreviousNames(t *testing.T) {
 			}
 			data, err := fs.ReadFile(repository, path)
 			text, _, _ := strings.Cut(string(data), "| Previous name | Current name |")
-			for _, at := range start.FindAllStringIndex(text, -1) { // much faster than one search
-				if found := pattern.FindString(text[at[0]:min(len(text), at[0]+80)]); found != "" && !isAction(found) {
+			text = strings.Replace(text, rescue, "", 1)
+			for i := range len(text) { // much faster than an unanchored search
+				if text[i] != '`' && text[i] != '<' && !strings.HasPrefix(text[i:], "holdfast") {
+					continue
+				}
+				if found := pattern.FindString(text[i:min(len(text), i+80)]); found != "" && !isAction(found) {
 					t.Errorf("%s uses a previous name: %s", path, found)
 				}
 			}

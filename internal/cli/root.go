@@ -102,7 +102,7 @@ func addSuggestions(root *cobra.Command) {
 	cmdutil.Suggest(root, "config", "server --print-config", "context")
 	cmdutil.Suggest(root, "health healthcheck check info cluster leader", "status")
 	cmdutil.Suggest(root, "console dashboard web gui", "ui")
-	cmdutil.Suggest(root, "members nodes peers", "member list")
+	cmdutil.Suggest(root, "members node nodes peers", "member list")
 	cmdutil.Suggest(root, "failover fail-over takeover take-over promote", "standby promote")
 	cmdutil.Suggest(root, "replica replicate mirror dr", "standby run")
 	cmdutil.Suggest(root, "downgrade rollback", "upgrade status")
@@ -114,4 +114,20 @@ func addSuggestions(root *cobra.Command) {
 	cmdutil.Suggest(root, "pki tls", "ca", "cert")
 	cmdutil.Suggest(root, "encrypt unseal", "seal status")
 	cmdutil.Suggest(root, "log logs events", "audit show", "debug raft-log")
+	cmdutil.Suggest(root, "rekey", "rotate kek", "rotate data-keys")
+	cmdutil.Suggest(root, "leave", "member remove", "consul leave")
+	cmdutil.Suggest(root, "login whoami", "context list", "access list")
+	for _, s := range []struct{ parent, words, command string }{
+		{"audit", "list ls tail", "audit show"},
+		{"backup", "delete remove rm", "backup prune"},
+		{"context", "delete rm", "context remove"},
+		{"context", "show current", "context list"},
+		{"context", "switch set", "context use"},
+		{"kms", "list ls", "kms keys"},
+		{"rotate", "list ls show", "rotate status"},
+		{"upgrade", "start", "upgrade check"},
+	} {
+		parent, _ := resolve(root, []string{s.parent})
+		cmdutil.Suggest(parent, s.words, s.command)
+	}
 }
