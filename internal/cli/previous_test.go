@@ -45,7 +45,8 @@ func TestNoTextUsesPreviousNames(t *testing.T) {
 	t.Parallel()
 	pattern, repository := previousNamePattern(), os.DirFS("../..")
 	const rescue = "holdfast seal rotate --data-dir /var/lib/holdfast/rescue" // an earlier release runs it
-	skip := regexp.MustCompile(`_test\.go$|/testdata/|/abbreviations\.go$|\.(png|gif|webp)$`)
+	// The packaged configuration file stays as released, because a change interrupts dpkg's upgrades.
+	skip := regexp.MustCompile(`_test\.go$|/files/holdfast\.yaml$|/testdata/|/abbreviations\.go$|\.(png|gif|webp)$`)
 	for _, top := range []string{"README.md", "CONTRIBUTING.md", "deploy", "docs", "internal", "tools/package/files"} {
 		err := fs.WalkDir(repository, top, func(path string, d fs.DirEntry, err error) error {
 			if err != nil || !d.Type().IsRegular() || skip.MatchString(path) {

@@ -3,8 +3,11 @@ package main
 import (
 	"bytes"
 	"compress/gzip"
+	"crypto/sha256"
+	"encoding/hex"
 	"errors"
 	"io"
+	"os"
 	"os/exec"
 	"path/filepath"
 	"regexp"
@@ -144,4 +147,14 @@ func TestCandidatesSortBeforeTheirRelease(t *testing.T) {
 			previous = want
 		}
 	})
+}
+
+// Any change to the default configuration, even in a comment, makes dpkg ask whether to replace the
+// operator's file. An unattended upgrade then fails, and "yes" discards the cluster's configuration.
+func TestDefaultConfigurationIsAsReleased(t *testing.T) {
+	data, err := os.ReadFile("files/holdfast.yaml")
+	check(t, err)
+	if sum := sha256.Sum256(data); hex.EncodeToString(sum[:8]) != "01bde3a77222c308" {
+		t.Errorf("files/holdfast.yaml has changed to %x; if that is necessary, mention dpkg's question in the changelog", sum[:8])
+	}
 }

@@ -6,7 +6,7 @@ data-dir: /var/lib/holdfast/data
 
 # The unit loads the key encryption key (KEK) from /etc/holdfast/sealing.key.
 # The data cannot be read without this key, so keep a copy in a safe place.
-# To replace the key or move it to a TPM or another provider, use: holdfast rotate kek --service
+# To replace the key or move it to a TPM or another provider, use: holdfast seal rotate --service
 seal:
     kek: credential:sealing-key
 
