@@ -6,10 +6,13 @@ import (
 	"fmt"
 	"os"
 	"slices"
+	"strings"
 
 	"go.etcd.io/etcd/api/v3/mvccpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"google.golang.org/protobuf/proto"
+
+	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
 // scheduleBackups uses a short retention period, so that files are also deleted during the run.
@@ -41,7 +44,7 @@ func (s *soak) rotateNext() {
 
 func (s *soak) rotateIssuers() {
 	s.Admin.Retry("rotate", "ca", "--issuers")
-	s.Admin.Retry("rotate", "ca", "--apply")
+	testkit.Until(s.t, "the new issuers sign", func() bool { return strings.Contains(s.Admin.Retry("rotate", "status", "-o", "json"), `"applied"`) })
 	renewed, _ := s.issue("admin", "soak")
 	s.identity.Store(&renewed.Certificates[0])
 	s.Admin.Retry("rotate", "ca", "--finish")
@@ -66,7 +69,7 @@ func (s *soak) checkRestore() int {
 	}
 	h := s.NewHost("restored")
 	h.Binary = s.Admin.Binary
-	h.Must(append([]string{"restore", s.Path("backups"), "--code-file", s.code}, h.Args()[1:]...)...)
+	h.Must("restore", s.Path("backups"), "--code-file", s.code, "--data-dir", h.DataDir)
 	h.Start()
 	var got struct{ Kvs []*mvccpb.KeyValue }
 	check(s.t, json.Unmarshal([]byte(h.Retry("ctl", "get", "", "--prefix", "-w", "json")), &got))
