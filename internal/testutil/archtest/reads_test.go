@@ -25,6 +25,7 @@ var ownFiles = map[string]string{
 	"internal/server/datadir/mounts_linux.go": "/proc",
 	"internal/clients/consulrun/child.go":     "/proc",
 	"internal/backup/sandbox.go":              "/proc",
+	"internal/server/rebuild/mounted.go":      "/proc",
 	"internal/clients/loadgen/process.go":     "/proc",
 	"internal/server/logs/rotate.go":          "compresses its own log",
 	"internal/backup/blobstore/directory.go":  "streams of backup files",
