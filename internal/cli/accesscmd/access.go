@@ -3,6 +3,7 @@ package accesscmd
 import (
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 
@@ -23,8 +24,8 @@ func NewAccess() *cobra.Command {
 		Long: `Give a person or program a name, permissions and credentials in one step. List
 everyone who has access, check a permission, and remove access again.
 
-"holdfast access remove" ends all access of a person or program. Other commands
-end the access of:
+"holdfast access remove" ends a person's or program's access to the cluster.
+Other commands end the access of:
 
   one certificate                   holdfast cert revoke
   one token, grant or ACME account  holdfast credential revoke
@@ -70,13 +71,16 @@ type removal struct {
 	// and the outlets that it has or may have added.
 	Remaining []pkitypes.Credential `json:"remaining,omitempty"`
 	Unlisted  []string              `json:"unlistedMembers,omitempty"` // see pkitypes.CredentialPage
+	// Certificates counts, for each named CA, the valid or renewable certificates that still have
+	// the identity's name.
+	Certificates map[string]int `json:"remainingCertificates,omitempty"`
 }
 
 func newRemove() *cobra.Command {
 	var t cmdutil.Target
 	var r admintypes.AccessRemove
 	cmd := &cobra.Command{
-		Use: "remove NAME", Short: "End all access of a person or program", Args: cobra.ExactArgs(1),
+		Use: "remove NAME", Short: "End a person's or program's access to the cluster", Args: cobra.ExactArgs(1),
 		Long: `Revoke all certificates of an identity and their renewals, which closes its
 connections and ends its watches. Also revoke its tokens, all grants to its name
 and the certificates that it obtained with them, and delete its etcd user and
@@ -85,7 +89,8 @@ its permissions. Adding the name again makes none of these credentials valid.
 If the command is interrupted, run it again. The last admin cannot be removed.
 Credentials that an admin or CA operator created for others remain valid, and
 so do the backup recipients and other outlets that an admin added. The command
-lists them.`,
+lists them. Other certificates of named CAs also remain valid. The command
+counts those with the identity's name, and prints how to revoke them.`,
 		Example: `  holdfast access remove web
   holdfast access remove ann --kind admin`,
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -107,6 +112,7 @@ lists them.`,
 				done.Revoked = []pkitypes.Revoked{}
 			}
 			done.findRemaining(cmd, &t)
+			done.countCertificates(cmd, &t)
 			if err := done.print(cmd); err != nil {
 				return err
 			}
@@ -133,6 +139,29 @@ func (r *removal) findRemaining(cmd *cobra.Command, t *cmdutil.Target) {
 	cmdutil.NoteUnlisted(cmd.ErrOrStderr(), cmdutil.HostOutlets, r.Unlisted)
 }
 
+// countCertificates sets r.Certificates. As in findRemaining, a failure only prints a note.
+func (r *removal) countCertificates(cmd *cobra.Command, t *cmdutil.Target) {
+	counts := map[string]int{}
+	query := pkitypes.CredentialQuery{Kind: "certificate"}
+	for first := true; first || query.From != ""; first = false {
+		page, err := api.ListCredentials.Call(cmd.Context(), t, query)
+		if r.Kind == admintypes.KindUser && errors.Is(err, pkitypes.ErrBadRequest) {
+			return // `holdfast etcd` has no CAs
+		}
+		if err != nil {
+			fmt.Fprintf(cmd.ErrOrStderr(), "note: any certificates of named CAs with this name remain valid, but could not be counted; run `holdfast cert list --name %s`\n", shell.Quote(r.Name))
+			return
+		}
+		for _, c := range page.Credentials {
+			if c.Subject == r.Name {
+				counts[c.Authority]++
+			}
+		}
+		query.From = page.Next
+	}
+	r.Certificates = counts
+}
+
 func (r *removal) print(cmd *cobra.Command) error {
 	var b strings.Builder
 	for _, c := range r.Revoked {
@@ -155,6 +184,12 @@ func (r *removal) print(cmd *cobra.Command) error {
 		fmt.Fprintf(&b, "deleted the etcd user %s\n", cell(r.Name))
 	}
 	fmt.Fprintf(&b, "removed %s (%s)\n", cell(r.Name), r.Kind)
+	if len(r.Certificates) > 0 {
+		fmt.Fprintf(&b, "\ncertificates of named CAs with the name %s remain valid or renewable:\n", cell(r.Name))
+	}
+	for _, ca := range slices.Sorted(maps.Keys(r.Certificates)) {
+		fmt.Fprintf(&b, "  %d from %s; to revoke, run: holdfast cert revoke %[2]s --name %s\n", r.Certificates[ca], cell(ca), cell(shell.Quote(r.Name)))
+	}
 	created := slices.DeleteFunc(slices.Clone(r.Remaining), func(c pkitypes.Credential) bool { return c.Removal != "" })
 	if len(created) > 0 {
 		fmt.Fprintf(&b, "\n%s created these credentials, which remain valid (holdfast credential revoke ID):\n", cell(r.Name))
