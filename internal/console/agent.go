@@ -23,6 +23,13 @@ func NewAgent(c *config.Config, api http.Handler) http.Handler {
 			return nil, consul.For(r), true
 		},
 		Known: hasToken,
+		// Behind a proxy, the agent cannot know its address, but another datacenter refuses the command.
+		Flags: func(words []string) []string {
+			if words[0] != "consul" {
+				return nil
+			}
+			return []string{"-datacenter", c.Consul.Datacenter}
+		},
 	})
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if to, ok := fromConsulURL(strings.TrimPrefix(r.URL.EscapedPath(), base), c.Consul.Datacenter); ok {

@@ -117,6 +117,19 @@ test("the pages of holdfast server are absent", async () => {
   for (const method of ["GET", "POST"]) assert.match((await load(server, "/ui/locks/lease/revoke?id=1", { token: root, method })).text, /"state":"unsupported"/);
 });
 
+test("a draft survives a change of the token", async () => {
+  const tab = await openAgent(server);
+  await tab.logIn(root);
+  await tab.go("kv/new");
+  const draft = tab.main.locator("[data-draft]");
+  await draft.fill("unsaved");
+  await tab.answer("dismiss", () => tab.page.getByRole("button", { name: "Log out" }).click());
+  await tab.logIn(root);
+  await tab.page.evaluate(() => dispatchEvent(new StorageEvent("storage", { key: "holdfast-token" })));
+  assert.equal(await draft.inputValue(), "unsaved");
+  await tab.close();
+});
+
 test("a user logs in and out under default deny", async () => {
   const tab = await openAgent(server);
   await tab.shows("Log in to see services");

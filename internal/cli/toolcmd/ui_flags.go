@@ -1,7 +1,9 @@
 package toolcmd
 
 import (
+	"cmp"
 	"path/filepath"
+	"strings"
 	"sync"
 
 	"github.com/spf13/cobra"
@@ -36,6 +38,9 @@ func connectionFlags(t *cmdutil.Target) (flags []connectionFlag) {
 func acceptedFlags(root *cobra.Command, flags ...connectionFlag) func(words []string) []string {
 	var mu sync.Mutex // Find modifies the commands
 	return func(words []string) (args []string) {
+		if words[0] == "consul" {
+			return consulFlags(flags)
+		}
 		mu.Lock()
 		defer mu.Unlock()
 		cmd, _, err := root.Find(words)
@@ -49,4 +54,27 @@ func acceptedFlags(root *cobra.Command, flags ...connectionFlag) func(words []st
 		}
 		return args
 	}
+}
+
+// consulFlags translates flags for `holdfast consul`. The result always selects a cluster, because
+// the command would otherwise use the default agent.
+func consulFlags(flags []connectionFlag) (args []string) {
+	values := map[string]string{}
+	for _, f := range flags {
+		values[f.name] = f.value
+	}
+	address, _, _ := strings.Cut(values["endpoints"], ",")
+	if address != "" {
+		args = []string{"-http-addr", address}
+	}
+	if name := values["context"]; name != "" || address == "" {
+		args = append(args, "-context", cmp.Or(name, "current"))
+	}
+	// With -context, the command refuses these flags, which is safer than acting as another user.
+	for _, f := range []connectionFlag{{"ca-file", values["cacert"]}, {"client-cert", values["client-cert"]}, {"client-key", values["client-key"]}} {
+		if f.value != "" {
+			args = append(args, "-"+f.name, f.value)
+		}
+	}
+	return args
 }

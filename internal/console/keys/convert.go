@@ -14,7 +14,10 @@ import (
 // The conversions keep the order of keys and the digits of numbers, and fail rather than change a value.
 
 // needsQuotes matches all strings that YAML 1.1 or 1.2 could read as another type.
-var needsQuotes = regexp.MustCompile(`(?i)^([^\pL/]|(y|n|yes|no|on|off|true|false|null|)$)|\n`)
+var needsQuotes = regexp.MustCompile(`(?i)^([^\pL/]|(y|n|yes|no|on|off|true|false|null|)$)|[\n\x{85}\x{2028}\x{2029}]`)
+
+// yamlNumber matches the numbers of YAML 1.2. The parser takes those that overflow for strings.
+var yamlNumber = regexp.MustCompile(`^(0x[\da-fA-F]+|0o[0-7]+|[-+]?(\.\d+|\d+(\.\d*)?)([eE][-+]?\d+)?)$`)
 
 // toYAML converts the next value of valid JSON, or returns nil.
 func toYAML(dec *json.Decoder) *yaml.Node {
@@ -76,6 +79,8 @@ func toJSON(b *bytes.Buffer, n *yaml.Node) bool {
 		b.WriteString(strings.ToLower(n.Value))
 	case n.Style == 0 && json.Valid([]byte(n.Value)): // a number
 		b.WriteString(n.Value)
+	case n.Style == 0 && yamlNumber.MatchString(n.Value):
+		return false
 	case tag == "!!str", tag == "!!timestamp":
 		enc := json.NewEncoder(b)
 		enc.SetEscapeHTML(false)

@@ -8,6 +8,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"net/http"
+	"regexp"
 	"slices"
 	"strings"
 	"unicode/utf8"
@@ -27,20 +28,29 @@ type folderPage struct {
 	Filtered, Conflict bool
 }
 
+// plainName matches the names that the text of a hint reproduces exactly.
+var plainName = regexp.MustCompile(`^([\w/][\w/.:@=+-]*)?$`)
+
 // readFolder reads all keys with the prefix in one request, and thus at one revision. If that is not
-// possible, its error refers to a command.
+// possible, its error refers to a command, provided that one can name exactly this prefix.
 func (k *keyspace) readFolder(r *web.Request, values bool, command func(place) []string) (folderPage, error) {
 	p := k.prefixOf(r)
 	b, err := k.open(r).scan(r.Context(), span{prefix: p.Name, limit: maxRead, values: values})
-	hint := "run `holdfast " + shell.Join(command(place{k, "PREFIX"})...) + "` with the connection flags of this cluster"
+	var alternative string
+	if p.Nameable() && plainName.MatchString(p.Name) {
+		alternative = ", or run `holdfast " + shell.Join(command(p)...) + "`"
+		if r.Cluster == nil {
+			alternative += " with CONSUL_HTTP_ADDR set to this agent"
+		}
+	}
 	switch err = cmp.Or(explain(err), r.Context().Err()); {
 	case err != nil:
 	case b.Next != "":
-		err = web.Invalid("this folder is too large for the console, which handles 10,000 keys or 4 MiB at once", "choose a subfolder, or "+hint)
+		err = web.Invalid("this folder is too large for the console, which handles 10,000 keys or 4 MiB at once", "choose a subfolder"+alternative)
 	case len(b.entries) == 0:
 		err = web.NotFound("there are no keys with this prefix that you may read", "choose a folder from the list")
 	case b.Unpaged:
-		err = web.Invalid("this server runs an earlier release, which cannot limit a listing", hint)
+		err = web.Invalid("this server runs an earlier release, which cannot limit a listing", "upgrade the server"+alternative)
 	}
 	return folderPage{place: p, Entries: b.entries, Filtered: b.Filtered}, err
 }
@@ -121,7 +131,9 @@ func (k *keyspace) deleteFolder(r *web.Request) (web.View, error) {
 	unchanged := p.Digest() == r.Form.Get("expected")
 	if unchanged && k.Etcd {
 		newest := slices.MaxFunc(p.Entries, func(a, b entry) int { return cmp.Compare(a.Modified, b.Modified) })
-		unchanged, _, err = apply(r.Context(), k.open(r), write{key: p.Name, folder: true, expected: newest.Modified})
+		ctx, cancel := r.Brief()
+		defer cancel()
+		unchanged, _, err = apply(ctx, k.open(r), write{key: p.Name, folder: true, expected: newest.Modified})
 	} else if unchanged {
 		err = p.deleteEach(r.Context(), r.Consul)
 	}
@@ -150,13 +162,15 @@ func (p folderPage) deleteEach(ctx context.Context, api consulclient.Client) err
 		if err == nil {
 			continue
 		}
-		kind, reason := fault.From(err).Kind, err.Error()
+		kind, reason, count := fault.From(err).Kind, err.Error(), web.Count(int64(done))
 		if kind == fault.Conflict && strings.Contains(reason, "Permission denied") { // both have status 409
 			kind, reason = fault.Denied, "you may not delete all of them"
 		} else if kind == fault.Conflict {
 			reason = "another client has changed a key"
+		} else if kind != fault.Denied { // the transaction may have been applied
+			count = "at least " + count
 		}
-		return fault.New(kind, fmt.Sprintf("the deletion stopped after %s of %s: %s", web.Count(int64(done)), p.Count(), reason)).
+		return fault.New(kind, fmt.Sprintf("the deletion stopped after %s of %s: %s", count, p.Count(), reason)).
 			WithHint("reload the page to see which keys remain")
 	}
 	return nil

@@ -69,3 +69,26 @@ func TestDownloadIsRefused(t *testing.T) {
 		}
 	}
 }
+
+func TestHintNamesOnlyTheFolder(t *testing.T) {
+	t.Parallel()
+	for prefix, want := range map[string]string{"a/": "holdfast consul kv delete -recurse a/", "/": "", "/a/": "", "a//": "", "a/../": "", "a`b/": ""} {
+		k, r := folderRequest(batch{extent: extent{Next: "z"}}, prefix)
+		_, err := k.deleteFolder(r)
+		_, rest, _ := strings.Cut(web.ProblemOf(err).Hint, "`")
+		if got, _, _ := strings.Cut(rest, "`"); got != want {
+			t.Errorf("%q: got the command %q, want %q", prefix, got, want)
+		}
+	}
+}
+
+func TestLostReplyGivesLowerBound(t *testing.T) {
+	t.Parallel()
+	k, r := folderRequest(batch{entries: []entry{{Key: "a/1", Modified: 7}}}, "a/")
+	r.Consul = func(context.Context, consulclient.Request) (consulclient.Response, error) {
+		return consulclient.Response{}, context.DeadlineExceeded
+	}
+	if _, err := k.deleteFolder(r); err == nil || !strings.Contains(err.Error(), "at least 0") {
+		t.Errorf("got %v, want a lower bound", err)
+	}
+}

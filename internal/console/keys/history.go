@@ -129,7 +129,9 @@ func (k *keyspace) confirmRestore(r *web.Request) (v web.View, err error) {
 		return v, err
 	}
 	p.Object = objectOf(p.Name, p.Entry.Value)
-	p.Diff, err = compare(r.Context(), k.open(r), p.place, 0, p.Rev, false)
+	ctx, cancel := r.Brief()
+	defer cancel()
+	p.Diff, err = compare(ctx, k.open(r), p.place, 0, p.Rev, false)
 	return web.View{Template: "restore", Data: p, Title: p.title("Restore")}, err
 }
 
@@ -144,7 +146,9 @@ func (k *keyspace) restore(r *web.Request) (web.View, error) {
 		return web.View{}, err
 	}
 	w.value = p.Entry.Value
-	done, _, err := apply(r.Context(), k.open(r), w)
+	ctx, cancel := r.Brief()
+	defer cancel()
+	done, _, err := apply(ctx, k.open(r), w)
 	if err == nil && !done {
 		return k.confirmRestore(r)
 	}

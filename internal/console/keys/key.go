@@ -50,7 +50,7 @@ func viewOf(p place, e entry, rev int64, format string, limit int, reveal bool) 
 	if v.Stored = v.Format == asText || v.Format == d.formats[0] && isText(e.Value); v.Stored {
 		text = e.Value
 	}
-	if !v.Truncated && utf8.ValidString(text) && !strings.Contains(text, "\x00") {
+	if (!v.Truncated || v.Stored && len(text) <= maxConverted) && utf8.ValidString(text) && !strings.Contains(text, "\x00") {
 		v.Copy = url.PathEscape(text)
 	}
 	return v

@@ -169,6 +169,8 @@ func TestConversionKeepsValues(t *testing.T) {
 		{`{"z":"NO","on":123456789012345678901234567890,"a":[1.10,"1",null,"null",true,"12:30",1e3,{}]}`, asYAML,
 			`z: "NO" "on": 123456789012345678901234567890 a: - 1.10 - "1" - null - "null" - true - "12:30" - !!float 1e3 - {}`},
 		{"mode: 0755", asJSON, ""}, {"a: .inf", asJSON, ""}, {"a: !Ref b", asJSON, ""}, {"<<: {a: 1}", asJSON, ""},
+		{`{"a":tru}`, asJSON, ""}, {`[1,]`, asJSON, ""}, {"a: 0x1FFFFFFFFFFFFFFFFFF", asJSON, ""}, {"a: +1e999", asJSON, ""},
+		{`{"a":"a\u2028b"}`, asYAML, `a: "a\Lb"`},
 		{"a: {{ b }}", asJSON, ""}, {`["\ud800"]`, asYAML, ""},
 		{pod, asFields, `typeMeta: apiVersion: "v1" kind: "Pod" raw: metadata: name: "web" namespace: "prod"`},
 		{"k8s\x00\x12\x11\x0a\x08\x5a\x06\x0a\x01a\x12\x01b\x12\x05\x0a\x03web", asFields, `raw: metadata: labels: key: "a" value: "b" 2: 1: "web"`},
@@ -180,5 +182,12 @@ func TestConversionKeepsValues(t *testing.T) {
 		if got = strings.Join(strings.Fields(got), " "); got != c.want {
 			t.Errorf("%q as %s = %s, want %s", c.value, c.format, got, c.want)
 		}
+	}
+}
+
+func TestTruncatedValueIsCopiedWhole(t *testing.T) {
+	t.Parallel()
+	if v := viewOf(place{}, entry{Value: "abcdef"}, 0, "", 3, false); !v.Truncated || v.Copy != "abcdef" {
+		t.Errorf("shows %q and copies %q", v.Text, v.Copy)
 	}
 }

@@ -97,7 +97,9 @@ func documentOf(value string) document {
 		// YAML aliases can expand without bound, and JSON cannot hold several documents.
 	default:
 		var b bytes.Buffer
-		if docs, err := userfile.YAML([]byte(value)); err == nil && len(docs) == 1 && toJSON(&b, docs[0]) && isCollection(b.Bytes()) {
+		docs, err := userfile.YAML([]byte(value))
+		// A document in flow style is probably broken JSON, which a conversion would hide.
+		if err == nil && len(docs) == 1 && docs[0].Style&yaml.FlowStyle == 0 && toJSON(&b, docs[0]) && isCollection(b.Bytes()) {
 			d.json, d.formats = b.Bytes(), []string{asYAML, asJSON, asText, asHex}
 		}
 	}

@@ -26,6 +26,7 @@ func (s *Site) funcs() template.FuncMap {
 		"ago":        func(t time.Time) template.HTML { return timeElement(t, "relative") },
 		"command":    func(words ...any) string { return s.o.command(flatten(words)) },
 		"connected":  s.o.connected,
+		"hint":       s.o.hint,
 		"startedFor": func() string { return s.o.ClusterID },
 		"writable":   func() bool { return s.o.Writable },
 		"agent":      func() bool { return s.o.Agent },

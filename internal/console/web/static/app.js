@@ -1,7 +1,7 @@
 // Starts the console, and handles the controls of the shell.
 
 import { listen } from "./controls.js";
-import { mayLeave } from "./draft.js";
+import { hasDraft, mayLeave } from "./draft.js";
 import { restartParts } from "./live.js";
 import { isAgent, onSecretChange, redeemLink, secret, setSecret } from "./request.js";
 import { navigate, restoreAddress, setRunning } from "./router.js";
@@ -28,25 +28,30 @@ function setUpLogin() {
   const dialog = /** @type {HTMLDialogElement} */ (element("token-dialog"));
   const input = /** @type {HTMLInputElement} */ (element("token"));
   element("token-open").addEventListener("click", () => {
-    if (!mayLeave()) return;
     if (!secret()) return dialog.showModal();
+    const keep = hasDraft() && !confirm("Also discard your unsaved changes? Cancel keeps them, so that you can log in with another token.");
     setSecret("");
-    reload();
+    reload(keep);
   });
   element("token-cancel").addEventListener("click", () => dialog.close());
   dialog.addEventListener("close", () => (input.value = ""));
   element("token-form").addEventListener("submit", () => {
     setSecret(input.value.trim());
     dialog.close();
-    reload();
+    reload(hasDraft());
   });
 }
 
-/** Discards what the previous credentials could see, and loads the page. */
-function reload() {
+/**
+ * Discards what the previous credentials could see, and loads the page.
+ * @param {boolean} keepDraft leaves the editor in place
+ */
+function reload(keepDraft = false) {
   if (isAgent) element("token-open").textContent = secret() ? "Log out" : "Log in";
-  element("main").replaceChildren(placeholder.cloneNode(true));
-  navigate(location.href, "initial");
+  if (!keepDraft) {
+    element("main").replaceChildren(placeholder.cloneNode(true));
+    navigate(location.href, "initial");
+  }
   restartParts();
 }
 
@@ -57,7 +62,7 @@ listen();
 element("skip").addEventListener("click", () => element("main").focus());
 await redeemLink();
 reload();
-onSecretChange(reload);
+onSecretChange(() => reload(hasDraft()));
 addEventListener("popstate", async () => {
   if (!mayLeave()) return restoreAddress();
   // A new link that is pasted into this tab changes only the fragment.

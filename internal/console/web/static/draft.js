@@ -11,8 +11,8 @@ export function mayLeave() {
   return !hasDraft() || confirm("Discard your unsaved changes?");
 }
 
-// The beginning of a JSON object or array, but not of a {{template}} or an INI [section].
-const likeJSON = /^\s*(\{(?![{%])|\[\s*[\]{"\d]|\[\s*\[(?![a-z]))/i;
+// The beginning of a JSON object or array, but not of a {{template}}, an INI [section] or a [date].
+const likeJSON = /^\s*(\{(?![{%])|\[\s*([\]{"]|-?\d+(\.\d+)?\s*(,|\]?\s*$))|\[\s*\[(?![a-z]))/i;
 
 /**
  * @param {HTMLFormElement} form
