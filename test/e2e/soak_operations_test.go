@@ -69,7 +69,7 @@ func (s *soak) checkRestore() int {
 	}
 	h := s.NewHost("restored")
 	h.Binary = s.Admin.Binary
-	h.Must("restore", s.Path("backups"), "--code-file", s.code, "--data-dir", h.DataDir)
+	h.Must("restore", s.Path("backups"), "--code-file", s.code, "--data-dir", h.DataDir, "--name", h.Name, "--advertise-host", h.IP)
 	h.Start()
 	var got struct{ Kvs []*mvccpb.KeyValue }
 	check(s.t, json.Unmarshal([]byte(h.Retry("ctl", "get", "", "--prefix", "-w", "json")), &got))
