@@ -41,7 +41,8 @@ func newBackupCreate() *cobra.Command {
 	var local bool
 	var output string
 	cmd := &cobra.Command{
-		Use: "create TO", Short: "Write a full backup to a new file", Args: cobra.ExactArgs(1),
+		Use: "create TO", Short: "Write a full backup to a new file",
+		Args: func(cmd *cobra.Command, args []string) error { return cobra.ExactArgs(1)(cmd, operands(cmd, args)) },
 		Long: `Write a full backup of the cluster to a new file. The backup contains keys with
 their revisions and leases, users, Consul KV entries, services, CAs, revocations
 and KMS keys. The cluster continues to serve requests during the backup.
@@ -61,6 +62,7 @@ For point-in-time recovery, use "holdfast backup schedule".`,
   # For Consul agents, specify the HTTP address of a server.
   holdfast backup create consul.backup --endpoints http://127.0.0.1:8500`,
 		RunE: func(cmd *cobra.Command, args []string) error {
+			args = operands(cmd, args)
 			if err := checkBackupDestination(cmd, args[0]); err != nil {
 				return err
 			}
@@ -103,6 +105,15 @@ For point-in-time recovery, use "holdfast backup schedule".`,
 	f.BoolVar(&local, "local", false, "back up the local state of a single member without requiring quorum; recent writes may be missing")
 	cmdutil.AddOutputFlag(cmd, &output)
 	return cmd
+}
+
+// operands keeps a command of earlier releases working: `holdfast backup create` writes into the
+// directory "create" if it exists.
+func operands(cmd *cobra.Command, args []string) []string {
+	if len(args) == 0 && cmd.Name() == "create" && isDirectory(cmd, "create") {
+		return []string{"create"}
+	}
+	return args
 }
 
 func printWritten(cmd *cobra.Command, f *writtenBackup, output string) error {
