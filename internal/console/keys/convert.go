@@ -19,6 +19,9 @@ var needsQuotes = regexp.MustCompile(`(?i)^([^\pL/]|(y|n|yes|no|on|off|true|fals
 // yamlNumber matches the numbers of YAML 1.2. The parser takes those that overflow for strings.
 var yamlNumber = regexp.MustCompile(`^(0x[\da-fA-F]+|0o[0-7]+|[-+]?(\.\d+|\d+(\.\d*)?)([eE][-+]?\d+)?)$`)
 
+// bareTag matches the tag "!", which makes a scalar a string. The parser drops it.
+var bareTag = regexp.MustCompile(`(^|[\s\[{,:])!(<!>|\s|$)`)
+
 // toYAML converts the next value of valid JSON, or returns nil.
 func toYAML(dec *json.Decoder) *yaml.Node {
 	token, _ := dec.Token()

@@ -171,6 +171,7 @@ func TestConversionKeepsValues(t *testing.T) {
 		{"mode: 0755", asJSON, ""}, {"a: .inf", asJSON, ""}, {"a: !Ref b", asJSON, ""}, {"<<: {a: 1}", asJSON, ""},
 		{`{"a":tru}`, asJSON, ""}, {`[1,]`, asJSON, ""}, {"a: 0x1FFFFFFFFFFFFFFFFFF", asJSON, ""}, {"a: +1e999", asJSON, ""},
 		{`{"a":"a\u2028b"}`, asYAML, `a: "a\Lb"`},
+		{"a: ! 12", asJSON, ""}, {"a: [! true]", asJSON, ""}, {"a: !", asJSON, ""}, {"a: Stop! Go", asJSON, `{ "a": "Stop! Go" }`},
 		{"a: {{ b }}", asJSON, ""}, {`["\ud800"]`, asYAML, ""},
 		{pod, asFields, `typeMeta: apiVersion: "v1" kind: "Pod" raw: metadata: name: "web" namespace: "prod"`},
 		{"k8s\x00\x12\x11\x0a\x08\x5a\x06\x0a\x01a\x12\x01b\x12\x05\x0a\x03web", asFields, `raw: metadata: labels: key: "a" value: "b" 2: 1: "web"`},

@@ -95,6 +95,7 @@ func documentOf(value string) document {
 		}
 	case strings.Contains(value, "&") && strings.Contains(value, "*"), strings.Contains(value, "\n---"):
 		// YAML aliases can expand without bound, and JSON cannot hold several documents.
+	case bareTag.MatchString(value):
 	default:
 		var b bytes.Buffer
 		docs, err := userfile.YAML([]byte(value))
