@@ -93,6 +93,10 @@ func (c *consulClient) sendToMembers(ctx context.Context, r consulclient.Request
 		raw.Wait = cmp.Or(wait, 5*time.Minute) * 17 / 16 // Consul's default and its jitter
 	}
 	got, err := members.Do(ctx, raw)
+	if clean, ok := strings.CutPrefix(got.Header.Get("Location"), "/v1/"); ok && got.Status == http.StatusTemporaryRedirect {
+		raw.Target = admintypes.ConsulPrefix + clean // Consul's API redirects a//b to a/b
+		got, err = members.Do(ctx, raw)
+	}
 	unknown := got.Status == http.StatusNotFound || got.Status == http.StatusUnsupportedMediaType
 	switch {
 	case !unknown || got.Header.Get("X-Consul-Default-ACL-Policy") != "": // Consul's API always sets it
