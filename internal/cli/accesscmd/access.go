@@ -139,7 +139,8 @@ func (r *removal) findRemaining(cmd *cobra.Command, t *cmdutil.Target) {
 	cmdutil.NoteUnlisted(cmd.ErrOrStderr(), cmdutil.HostOutlets, r.Unlisted)
 }
 
-// countCertificates sets r.Certificates. As in findRemaining, a failure only prints a note.
+// countCertificates sets r.Certificates. As in findRemaining, a failure only prints a note. It
+// holds one page at a time, because a CA can have millions of certificates.
 func (r *removal) countCertificates(cmd *cobra.Command, t *cmdutil.Target) {
 	counts := map[string]int{}
 	query := pkitypes.CredentialQuery{Kind: "certificate"}

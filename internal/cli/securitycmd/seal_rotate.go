@@ -53,7 +53,7 @@ If the command is interrupted or the member restarts, the member continues.
 // NewRotateKEK returns the command `holdfast rotate kek`.
 func NewRotateKEK() *cobra.Command {
 	r := &sealRotation{kek: true}
-	return r.define(&cobra.Command{
+	return r.defineKEK(&cobra.Command{
 		Use: "kek", Short: "Rotate or move a member's key encryption key (KEK)",
 		Long: `Replace the key encryption key (KEK) of a member, and then rotate its data keys.
 The member first adds a slot for the new KEK and tests it. The previous KEK
@@ -82,8 +82,8 @@ restart of holdfast.service. If it is interrupted, run it again.
 
 // newSealRotate returns the previous form of both rotations, whose flags select the keys.
 func newSealRotate() *cobra.Command {
-	r := &sealRotation{kek: true} // until the default of --kek replaces it
-	cmd := r.define(&cobra.Command{
+	r := new(sealRotation)
+	cmd := r.defineKEK(&cobra.Command{
 		Use: "rotate", Hidden: true,
 		Long: `This is the previous name of "holdfast rotate data-keys". With --kek, --to or
 --new-key, it is the previous name of "holdfast rotate kek".`,
@@ -93,21 +93,24 @@ func newSealRotate() *cobra.Command {
 	return cmd
 }
 
-// define adds the action and the flags to cmd. The flags for a new KEK are added only if r.kek is set.
+// define adds the action and the flags of every rotation to cmd.
 func (r *sealRotation) define(cmd *cobra.Command) *cobra.Command {
 	r.changes = true
 	cmd.Args, cmd.RunE = cobra.NoArgs, func(cmd *cobra.Command, _ []string) error { return r.run(cmd) }
-	f, service := cmd.Flags(), "act on holdfast.service"
-	if r.kek {
-		f.StringVar(&r.to, "to", "", "`LOCATION` of the new KEK on the member's host, in the syntax of --seal-kek")
-		f.StringVar(&r.newKey, "new-key", "", "use the key in this local `FILE` as the new KEK, and create the file if it is missing")
-		f.StringVar(&r.out, "out", "", "with --to, write the text to store in the configured source to this new `FILE`")
-		addRecoveryFlag(cmd, &r.recoveryFiles)
-		service += ", and replace its key and restart it if necessary"
-	}
-	f.BoolVar(&r.service, "service", false, service+" (requires root)")
+	cmd.Flags().BoolVar(&r.service, "service", false, "act on holdfast.service (requires root)")
 	addWaitFlags(cmd, &r.rate, &r.noWait)
 	r.flags(cmd, "rotate the keys of every member, one member at a time")
+	return cmd
+}
+
+// defineKEK is like define, but also adds the flags for a new KEK.
+func (r *sealRotation) defineKEK(cmd *cobra.Command) *cobra.Command {
+	f := r.define(cmd).Flags()
+	f.StringVar(&r.to, "to", "", "`LOCATION` of the new KEK on the member's host, in the syntax of --seal-kek")
+	f.StringVar(&r.newKey, "new-key", "", "use the key in this local `FILE` as the new KEK, and create the file if it is missing")
+	f.StringVar(&r.out, "out", "", "with --to, write the text to store in the configured source to this new `FILE`")
+	f.Lookup("service").Usage = "act on holdfast.service, and replace its key and restart it if necessary (requires root)"
+	addRecoveryFlag(cmd, &r.recoveryFiles)
 	return cmd
 }
 

@@ -62,9 +62,12 @@ func checkMounted(ctx context.Context, c config.Cluster, name, kernel string) er
 		}
 		oneMachine = oneMachine && slices.ContainsFunc(files, func(f blobstore.Object) bool { return f.Name == prefix(e.Name)+kernel })
 	}
+	if !oneMachine {
+		return nil
+	}
 	mark := filepath.Join(c.Backup.To, mountedDir)
-	if _, err := blobstore.Stat(ctx, mark); oneMachine && err != nil {
-		return errMaybeUnmounted.WithHint("members on one machine cannot tell. Mount it. If it is mounted and this is the first installation, run: mkdir %s", shell.Quote(mark))
+	if _, err := blobstore.Stat(ctx, mark); err != nil {
+		return errMaybeUnmounted.WithHint("all members run on one machine, so they cannot detect the mount. If it is mounted and this is the first installation, run: mkdir %s", shell.Quote(mark))
 	}
 	return nil
 }
