@@ -150,6 +150,7 @@ func (r *benchRun) run(cmd *cobra.Command) error {
 
 // applyDefaults sets the defaults that depend on other flags or on the endpoints.
 func (r *benchRun) applyDefaults(f *pflag.FlagSet) error {
+	r.SharedPrefix = f.Changed("prefix")
 	if f.Changed("compact-interval") && !r.Compact {
 		return cmdutil.UsageError(errors.New("--compact-interval requires --compact"))
 	}

@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"os"
+	"regexp"
+	"strings"
 	"sync"
 	"sync/atomic"
 
@@ -132,14 +134,48 @@ func getOp(key []byte) *pb.RequestOp {
 	return &pb.RequestOp{Request: &pb.RequestOp_RequestRange{RequestRange: &pb.RangeRequest{Key: key}}}
 }
 
+// ownRange returns the range of the workload's keys, all of which have a digit after the prefix.
+func (s *session) ownRange() (key, end []byte) {
+	return []byte(s.prefix() + "0"), prefixEnd([]byte(s.prefix() + "9"))
+}
+
+// ownKey matches what follows the prefix: an optional group, and a number below maxKeys.
+var ownKey = regexp.MustCompile(`^(0\d{7}/)?0\d{9}$`)
+
+// refuseForeignKeys returns an error if removeKeys would delete a key that no benchmark has written.
+func (s *session) refuseForeignKeys(ctx context.Context) error {
+	if s.Keep || !s.SharedPrefix {
+		return nil
+	}
+	req := &pb.RangeRequest{KeysOnly: true, Limit: 10_000}
+	req.Key, req.RangeEnd = s.ownRange()
+	for {
+		page := new(pb.RangeResponse)
+		ctx, cancel := context.WithTimeout(ctx, max(s.Timeout, firstResponseTimeout))
+		err := s.conn(0).Invoke(ctx, pb.KV_Range_FullMethodName, req, page, s.call...)
+		cancel()
+		if err != nil {
+			return fmt.Errorf("checking for other clients' keys under %q (--keep skips this check): %w", s.prefix(), err)
+		}
+		for _, kv := range page.Kvs {
+			if rest, ok := strings.CutPrefix(string(kv.Key), s.prefix()); ok && !ownKey.MatchString(rest) {
+				return fmt.Errorf("the benchmark would delete the key %q, which it has not written; choose another --prefix", kv.Key)
+			}
+			req.Key = append(kv.Key, 0)
+		}
+		if !page.More || len(page.Kvs) == 0 {
+			return nil
+		}
+	}
+}
+
 // removeKeys deletes the workload's keys, unless Options.Keep is set.
 func (s *session) removeKeys(ctx context.Context) error {
 	if s.Keep {
 		return nil
 	}
-	// Every benchmark key has a digit after the prefix. Other keys under the prefix are not ours to
-	// delete.
-	req := &pb.DeleteRangeRequest{Key: []byte(s.prefix() + "0"), RangeEnd: prefixEnd([]byte(s.prefix() + "9"))}
+	req := new(pb.DeleteRangeRequest)
+	req.Key, req.RangeEnd = s.ownRange()
 	return s.conn(0).Invoke(ctx, pb.KV_DeleteRange_FullMethodName, req, &pb.DeleteRangeResponse{}, s.call...)
 }
 

@@ -85,6 +85,25 @@ func TestEveryLoad(t *testing.T) {
 	}
 }
 
+func TestOtherClientsKeysAreNotDeleted(t *testing.T) {
+	t.Parallel()
+	for load, name := range map[string]string{LoadPut: "2024-report", LoadWatch: "1700000000"} {
+		f := &fake{}
+		o := short(load, startFake(t, f))
+		o.SharedPrefix = true
+		for _, o.Keep = range []bool{true, false} { // the keys of an earlier run are no obstacle
+			run(t, o)
+		}
+		key := o.Prefix + load + "/" + name
+		if _, err := f.Put(t.Context(), &pb.PutRequest{Key: []byte(key)}); err != nil {
+			t.Fatal(err)
+		}
+		if _, err := Run(t.Context(), o, nil); err == nil || !strings.Contains(err.Error(), key) || f.keys[key] == nil {
+			t.Errorf("got %v and the keys %v, want a refusal that keeps %s", err, f.keys, key)
+		}
+	}
+}
+
 func countOf(r *Report, name string) int64 {
 	for _, s := range r.Series {
 		if s.Name == name {

@@ -45,6 +45,7 @@ type Options struct {
 	Timeout time.Duration // per-request timeout
 
 	Prefix       string  // prefix of all keys
+	SharedPrefix bool    // other clients may have keys under Prefix
 	Keep         bool    // do not delete the keys at the end
 	Keys         int     // size of the key space
 	ValueSize    int     // value size in bytes
