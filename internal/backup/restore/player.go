@@ -4,7 +4,6 @@ import (
 	"time"
 
 	"holdfast.dev/holdfast/internal/backup/backupfile"
-	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/store/mvcc"
 	"holdfast.dev/holdfast/internal/store/state"
@@ -131,6 +130,7 @@ func (p *player) applyUpToRevision(e backupfile.Entry, batch state.Batch) error 
 		p.l.Later.applied(e.Index)
 		return err
 	}
+	batch.Calls = splitExpirations(batch.Calls)
 	for i, c := range batch.Calls {
 		if p.revision() >= p.o.Revision {
 			p.past = true
@@ -149,11 +149,24 @@ func (p *player) applyUpToRevision(e backupfile.Entry, batch state.Batch) error 
 		}
 		p.l.Time = time.UnixMilli(batch.Time).UTC()
 	}
-	if p.revision() > p.o.Revision {
-		return fault.New(fault.Invalid, "cannot restore this revision, because it falls within a batch of lease expirations").WithHint("restore revision %d instead", p.revision())
-	}
 	p.l.Later.applied(e.Index)
 	return nil
+}
+
+// splitExpirations returns equivalent calls that create at most one revision each.
+func splitExpirations(calls []state.BatchCall) (split []state.BatchCall) {
+	for _, c := range calls {
+		r, ok := c.Request.(*state.LeaseRevoke)
+		if !ok || !r.Expired { // a client revokes one lease at a time
+			split = append(split, c)
+			continue
+		}
+		for _, id := range r.IDs {
+			c.Request = &state.LeaseRevoke{IDs: []int64{id}, Expired: true}
+			split = append(split, c)
+		}
+	}
+	return split
 }
 
 // admit applies a batch without its requests, and reports whether the state machine accepts the

@@ -1,11 +1,9 @@
 package restore
 
 import (
-	"strings"
 	"testing"
 	"time"
 
-	"holdfast.dev/holdfast/internal/backup/backupfile"
 	"holdfast.dev/holdfast/internal/store/mvcc"
 	"holdfast.dev/holdfast/internal/store/replica"
 	"holdfast.dev/holdfast/internal/store/state"
@@ -17,7 +15,7 @@ func TestTimeBeforeFirstBackupIsRejected(t *testing.T) {
 	s.refuses(Options{Time: s.now().Add(-time.Hour)}, ErrNothing, "backup")
 }
 
-func TestRevisionWithinLeaseExpirationsIsRejected(t *testing.T) {
+func TestRevisionWithinLeaseExpirationsIsRestored(t *testing.T) {
 	t.Parallel()
 	s := newScheduled(t)
 	a := s.write("a")
@@ -35,10 +33,7 @@ func TestRevisionWithinLeaseExpirationsIsRejected(t *testing.T) {
 	s.start(append(entries, replica.Entry{Term: s.log.Status().Term, Data: data}))
 	s.cover()
 
-	from, err := Find(t.Context(), Options{From: s.dir, Now: s.now, Keys: backupfile.Keys{Code: &s.codes[0]}, Revision: a.revision + 3})
-	check(t, err)
-	const want = "within a batch of lease expirations"
-	if _, err := from.Load(t.Context(), memoryEngine(t)); err == nil || !strings.Contains(err.Error(), want) {
-		t.Errorf("got error %v, want %q", err, want)
+	for after, want := range map[int64]string{2: "a b c", 3: "a c", 4: "a"} {
+		s.restores(Options{Revision: a.revision + after}, want)
 	}
 }
