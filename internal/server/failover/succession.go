@@ -288,7 +288,11 @@ func (c Succession) SetReadOnly(ctx context.Context, who policy.Principal, r adm
 	if err != nil || !r.On && current == nil { // proposing an entry could undo a concurrent failover
 		return 0, err
 	}
-	return c.Core.SetReadOnly(ctx, who, r.Cluster, &state.SetReadOnly{On: r.On, Successor: r.Successor})
+	change := &state.SetReadOnly{On: r.On, Successor: r.Successor}
+	if !r.On && r.Successor == "" { // the checks above do not cover a failover that has begun since
+		change.Guarded, change.Successor = true, current.Successor
+	}
+	return c.Core.SetReadOnly(ctx, who, r.Cluster, change)
 }
 
 // withdraw handles a successor that gives up its failover. It returns current if the cluster is

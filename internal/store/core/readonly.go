@@ -62,6 +62,9 @@ func (c *Core) SetReadOnly(ctx context.Context, who policy.Principal, cluster ui
 	if err := c.mayMakeReadOnly(ctx, who, cluster); err != nil {
 		return 0, err
 	}
+	if r.Guarded && c.featureLevel() < state.GuardedWritableLevel {
+		r = &state.SetReadOnly{}
+	}
 	subject := "off"
 	if r.On {
 		subject = "on"

@@ -45,6 +45,7 @@ func examples() []example {
 		{accessChange(access.Delete, access.Named(access.KindSubject, "s")), "120d00010300070173000000000000"},
 		{&ConsulRestore{ACLs: &access.Change{Ops: []access.Op{{Verb: access.Clear}}}}, "130100050001090000"},
 		{&SetReadOnly{On: true, Successor: "s"}, "11010173"},
+		{&SetReadOnly{Guarded: true, Successor: "s"}, "11020173"},
 	}
 }
 

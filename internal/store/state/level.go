@@ -53,6 +53,8 @@ const (
 	// ResendLevel is the first level at which a member may propose a batch twice. Releases that do
 	// not support this level would apply both copies when they restore a backup up to a revision.
 	ResendLevel uint32 = 10
+	// GuardedWritableLevel is the first level with SetReadOnly.Guarded.
+	GuardedWritableLevel uint32 = 10
 )
 
 const kindRaiseLevel requestKind = 11

@@ -33,6 +33,8 @@ var errReadOnly = fault.New(fault.Conflict, "the cluster is read-only")
 type SetReadOnly struct {
 	On        bool
 	Successor string // identity and address of the cluster taking over, or empty; fixed once set until On is false
+	// Guarded turns read-only mode off only if the cluster's successor is still Successor.
+	Guarded bool
 }
 
 // ReadOnly describes a read-only cluster.
@@ -42,18 +44,25 @@ type ReadOnly struct {
 }
 
 func (*SetReadOnly) kind() requestKind   { return kindSetReadOnly }
-func (*SetReadOnly) level() uint32       { return readOnlyLevel }
 func (*SetReadOnly) name() string        { return "read-only" }
 func (*SetReadOnly) space() mvcc.SpaceID { return 0 }
+
+func (r *SetReadOnly) level() uint32 {
+	if r.Guarded {
+		return GuardedWritableLevel
+	}
+	return readOnlyLevel
+}
 
 func (r *SetReadOnly) size() int { return 16 + len(r.Successor) }
 
 func (r *SetReadOnly) encode(b []byte) ([]byte, error) {
-	return wire.AppendBytes(append(b, wire.Flag(r.On, 1)), r.Successor), nil
+	return wire.AppendBytes(append(b, wire.Flag(r.On, 1)|wire.Flag(r.Guarded, 2)), r.Successor), nil
 }
 
 func (r *SetReadOnly) decode(d *decoder) Request {
-	r.On, r.Successor = d.Flags(1) == 1, d.Text()
+	flags := d.Flags(3)
+	r.On, r.Guarded, r.Successor = flags&1 != 0, flags&2 != 0, d.Text()
 	return r
 }
 
@@ -62,7 +71,7 @@ func (*SetReadOnly) authorize(_ authorizer, who policy.Principal) (*fault.Error,
 }
 
 func (r *SetReadOnly) validate() *fault.Error {
-	if len(r.Successor) > maxSuccessor || !r.On && r.Successor != "" {
+	if len(r.Successor) > maxSuccessor || r.On && r.Guarded || !r.On && !r.Guarded && r.Successor != "" {
 		return ErrMalformed
 	}
 	return nil
@@ -72,7 +81,10 @@ func (*SetReadOnly) cost() int64 { return 0 }
 
 func (r *SetReadOnly) apply(a *application) (any, *fault.Error, error) {
 	if !r.On {
-		if a.cluster.readOnly != nil {
+		if old := a.cluster.readOnly; old != nil {
+			if r.Guarded && old.Successor != r.Successor {
+				return uint64(0), nil, nil
+			}
 			a.clusterEdit().readOnly = nil
 			a.batch.Delete(readOnlyKey())
 		}
