@@ -323,6 +323,24 @@ func TestRestoredMemberDoesNotStartBesideRunningMajority(t *testing.T) {
 	}
 }
 
+func TestRestoredMemberDoesNotStartBesideUnverifiableMajority(t *testing.T) {
+	t.Parallel()
+	b, c := httptest.NewTLSServer(nil), httptest.NewTLSServer(nil)
+	defer b.Close()
+	defer c.Close()
+	cr := &Creator{Config: config.Etcd()}
+	cr.Env.Log = slog.New(slog.DiscardHandler)
+	now := time.Now()
+	cr.Env.Now = func() time.Time { now = now.Add(meetGrace); return now }
+	w := &peerapi.Waiting{Offer: peerapi.Offer{Member: 1, Former: 5, Restored: true, Alone: true}}
+	for _, want := range []error{errUnidentifiedPeers, nil} {
+		if err := cr.watchForRivals(t.Context(), w, Previous{Peers: []string{b.URL, c.URL}, Voters: 3}); !errors.Is(err, want) {
+			t.Errorf("got %v, want %v", err, want)
+		}
+		c.Close()
+	}
+}
+
 func TestForcedImportIsRefusedWhileUnverifiablePeerRuns(t *testing.T) {
 	t.Parallel()
 	peer := httptest.NewTLSServer(nil)

@@ -9,6 +9,7 @@ import (
 
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/base/wait"
+	"holdfast.dev/holdfast/internal/server/membership"
 	"holdfast.dev/holdfast/internal/server/peerapi"
 	"holdfast.dev/holdfast/internal/store/state"
 )
@@ -116,7 +117,7 @@ func (cr *Creator) watchForRivals(ctx context.Context, w *peerapi.Waiting, previ
 	}
 	for end := cr.Env.Now().Add(meetGrace); ; {
 		last := !cr.Env.Now().Before(end)
-		r.answers, _ = cr.askOthers(ctx, urls)
+		r.answers, r.failures = cr.askOthers(ctx, urls)
 		if members := w.ExpectedBy.Load(); members != nil {
 			return ErrSecondCluster.WithHint("the other members have already restored a cluster that includes this member. Move member/ out of the data directory, and restore "+
 				"their snapshot with this member's --name and --initial-advertise-peer-urls, their --initial-cluster-token, and --initial-cluster=%s. Nothing was changed", initialCluster(*members))
@@ -128,11 +129,33 @@ func (cr *Creator) watchForRivals(ctx context.Context, w *peerapi.Waiting, previ
 			break
 		}
 	}
+	if err := cr.refuseUnidentified(ctx, r, previous); err != nil {
+		return err
+	}
 	if previous.Voters > 1 && ctx.Err() == nil {
 		cr.Env.Log.Warn("starting a single-member cluster from the snapshot of a larger cluster", "previous-voters", previous.Voters,
 			"hint", "do this on one host only; add each other member with `etcdctl member add`, and start it with an empty data directory")
 	}
 	return ctx.Err()
+}
+
+var errUnidentifiedPeers = fault.New(fault.Conflict, "a snapshot was restored into the data directory, but its previous cluster may still have a quorum")
+
+// refuseUnidentified returns an error if peers that respond, but cannot be queried, may complete a
+// quorum of this host's cluster. A failed handshake does not show that they have stopped.
+func (cr *Creator) refuseUnidentified(ctx context.Context, r *round, previous Previous) error {
+	suspects := slices.DeleteFunc(cr.Peers.Suspects(ctx, r.own.Former, slices.Collect(maps.Keys(r.failures))),
+		func(a membership.Answer) bool { return a.Fact != membership.Running })
+	running := len(suspects)
+	for _, s := range r.answers {
+		if s.Offer == nil {
+			running++
+		}
+	}
+	if len(suspects) == 0 || running <= previous.Voters/2 {
+		return nil
+	}
+	return errUnidentifiedPeers.WithHint("one of its members is %s. To restore, stop all members first. Nothing was changed", suspects[0].Peer)
 }
 
 func others(members []state.Member, self uint64) []state.Member {
