@@ -267,6 +267,34 @@ func TestSupersededEndsOneCertificate(t *testing.T) {
 	}
 }
 
+func TestRevocationIncludesUnlinkedRenewals(t *testing.T) {
+	t.Parallel()
+	for _, name := range []string{"reissue", "swarm", "KMS plugin", "standby"} {
+		for _, target := range []int{0, 3} {
+			h, p := newHouse(t), renewalPaths()[name]
+			line := p.line(h)
+			for _, c := range line {
+				id := h.nameOf(p.authority, c)
+				r, err := h.records.issued(t.Context(), id, false)
+				h.check(err)
+				if r.Line != "" && name == "KMS plugin" {
+					r.By = r.Subject
+				}
+				r.Via, r.Parent, r.Line = "", "", ""
+				h.putRow(issuedKey(id.Issuer, id.Serial), r)
+				h.putRow(lineKey(nameText(id)), lineRecord{})
+			}
+			linked, err := p.next(h, line[2]) // after the upgrade
+			h.check(err)
+			line = append(line, linked)
+			h.recordAsBefore("admin", h.hostAdmin(h.o.Member+1))
+			h.recordAsBefore("admin", h.issue("admin", "", "standby", 0))
+			h.revoke(p.authority, line[target], "")
+			h.wantRevoked(p.authority, line...)
+		}
+	}
+}
+
 // TestSeparateLines: what an admin issues to others, and what another member has issued, is no renewal.
 func TestSeparateLines(t *testing.T) {
 	t.Parallel()

@@ -117,7 +117,7 @@ func (rs *records) revokeLines(ctx context.Context, n *CA, issuer string, target
 	var puts []*state.Put
 	seen := map[string]bool{}
 	for _, v := range targets {
-		name := lineOf(policy.Certificate{Issuer: issuer, Serial: v.serial}, &v.record)
+		name := lineOf(policy.Certificate{Issuer: cmp.Or(v.issuer, issuer), Serial: v.serial}, &v.record)
 		if seen[name] {
 			continue
 		}

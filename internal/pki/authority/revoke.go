@@ -167,6 +167,11 @@ func (rv *Revoker) plan(ctx context.Context, n *CA, r RevokeRequest, reason int)
 	if p.targets, p.more, err = rv.findTargets(ctx, n, issuer, r); err != nil {
 		return nil, err
 	}
+	if reason != reasonSuperseded {
+		if p.targets, err = rv.addUnlinked(ctx, r, p.targets); err != nil {
+			return nil, err
+		}
+	}
 	p.targets, p.conditions, p.puts, err = rv.records.revokeLines(ctx, n, issuer, p.targets, reason)
 	return p, err
 }
