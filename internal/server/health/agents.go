@@ -101,7 +101,7 @@ func unenrolledAdvice(agents []pkitypes.Agent) []admintypes.StatusNeed {
 	}
 	return []admintypes.StatusNeed{{
 		Reason: admintypes.AdviceUnenrolled, Remedy: pkitypes.EnrollAdvice,
-		What: "Consul agents that are not enrolled follow neither a failover nor a CA rotation (" + agentNames(agents) + ")",
+		What: "Consul agents that are not enrolled accept changes to their node without a token, and follow neither a failover nor a CA rotation (" + agentNames(agents) + ")",
 	}}
 }
 
