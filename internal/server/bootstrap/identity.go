@@ -17,8 +17,8 @@ import (
 
 // Encrypted files in pki/ that exist only under `holdfast server`.
 const (
-	identityName = "identity"
-	secretName   = "secret"
+	identityName = datadir.IdentityName
+	secretName   = datadir.SecretName
 	issuersName  = "seed"
 	joiningName  = "joining"
 	// RootKeyFile contains the cluster's root key. The file exists on the member that created the

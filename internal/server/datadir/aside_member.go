@@ -13,8 +13,12 @@ import (
 	"holdfast.dev/holdfast/internal/store/replica"
 )
 
-// MemberName is the file in SealedFiles that identifies the directory's member.
-const MemberName = "member"
+// Files in SealedFiles without which a member cannot start.
+const (
+	MemberName   = "member"   // identifies the directory's member
+	IdentityName = "identity" // the certificates of `holdfast server`
+	SecretName   = "secret"   // the cluster secrets of `holdfast server`
+)
 
 // SetAsideMember is like Dir.SetAside, but for a directory that outlives its member, such as a
 // Consul agent's. The small encrypted files are copied instead of moved, and remain in use.

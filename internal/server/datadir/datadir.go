@@ -97,16 +97,17 @@ func System(log *slog.Logger) Env {
 
 // Dir is an open data directory. The directory is locked, and its keyring is open.
 type Dir struct {
-	env   Env    // its FS is guarded once the keyring is open
-	base  vfs.FS // env.FS as it was given
-	dir   string // absolute path
-	space *diskspace.Volume
-	lock  io.Closer
-	ring  *seal.Keyring
-	keys  *Keys
-	fresh bool // no member exists yet
-	key   Key  // the key that opened the keyring
-	code  *seal.Secret
+	env     Env    // its FS is guarded once the keyring is open
+	base    vfs.FS // env.FS as it was given
+	dir     string // absolute path
+	space   *diskspace.Volume
+	lock    io.Closer
+	ring    *seal.Keyring
+	keys    *Keys
+	fresh   bool // no member exists yet
+	stopped bool // opened by OpenKeys, to inspect a stopped member
+	key     Key  // the key that opened the keyring
+	code    *seal.Secret
 
 	places     []Key    // where the next start looks for the KEK
 	placements sync.Map // see knownPlacement
@@ -223,7 +224,7 @@ func (d *Dir) openKeyring(c *config.Config) error {
 		d.env.Log.Error(p.Text, "reason", p.Reason, "hint", p.Hint)
 	}
 	d.env.FS, d.fresh = d.ring.Guard(d.base), !member
-	if member && !d.HasAuditRecord() && !d.isFile(SealedFiles+"/"+StandbyName) { // a standby has no audit log
+	if member && !d.HasAuditRecord() && !d.isStandby() { // a standby has no audit log
 		d.env.Log.Error("this member's audit log is missing: it was deleted, or the directory was assembled from partial copies", "dir", d.AuditDir())
 	}
 	if d.fresh && !d.renewed && slices.Contains(names, auditName) && d.HasAuditRecord() {

@@ -58,7 +58,7 @@ type Keys struct {
 type Host struct {
 	// FeatureLevel returns the feature level of the cluster, according to the member or standby.
 	FeatureLevel func(context.Context) (uint32, error)
-	// MissingFiles returns the paths of the files that the state needs but that do not exist.
+	// MissingFiles returns the paths of the files that the member needs but that do not exist.
 	MissingFiles func() ([]string, error)
 	// Reserve is the free disk space in bytes that a rotation must leave to the member.
 	Reserve int64
@@ -91,7 +91,7 @@ func (k *Keys) Attach(h Host) {
 	k.host, k.detached = h, false
 }
 
-// missingFiles asks the attached member for the missing files of its state.
+// missingFiles asks the attached member for its missing files.
 func (k *Keys) missingFiles() ([]string, error) {
 	k.hostMu.Lock()
 	defer k.hostMu.Unlock()

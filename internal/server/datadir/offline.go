@@ -6,21 +6,16 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"math"
 	"os"
 	"path/filepath"
 	"slices"
-	"strings"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/base/config"
-	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/security/audit"
 	"holdfast.dev/holdfast/internal/security/keyfile"
-	"holdfast.dev/holdfast/internal/security/seal"
-	"holdfast.dev/holdfast/internal/store/mvcc"
 	"holdfast.dev/holdfast/internal/store/replica"
 	"holdfast.dev/holdfast/internal/store/state"
 	"holdfast.dev/holdfast/internal/store/storage"
@@ -63,6 +58,7 @@ func OpenKeys(c *config.Config, env Env) (*Dir, error) {
 	}
 	d, err := open(c, env, true)
 	if err == nil && !d.fresh {
+		d.stopped = true
 		d.keys.Attach(Host{FeatureLevel: d.featureLevel, MissingFiles: d.missingFiles})
 	}
 	return d, err
@@ -115,59 +111,6 @@ func ReadLog(c *config.Config, env Env, f func(replica.Logged) error) error {
 	}
 	return replica.ReadLog(d.env.FS, d.dir, d.ring, f)
 }
-
-// Scrub verifies every encrypted file, reading at most bytesPerSecond, and checks that no file of the
-// state is missing. Scrub modifies nothing.
-func (d *Dir) Scrub(ctx context.Context, bytesPerSecond int, report func(seal.Finding)) error {
-	return d.scrub(ctx, seal.Pace{BytesPerSecond: bytesPerSecond}, report)
-}
-
-func (d *Dir) scrub(ctx context.Context, pace seal.Pace, report func(seal.Finding)) error {
-	var found []string
-	err := seal.Scrub(ctx, ownFS{d.env.FS, d.dir}, d.ring, d.dir, pace, func(f seal.Finding) {
-		found = append(found, f.Path)
-		report(f)
-	})
-	if err != nil {
-		return err
-	}
-	paths, err := d.keys.missingFiles()
-	for _, path := range paths {
-		report(seal.Finding{Path: path, Offset: -1, Kind: "missing", Err: errMissingFile})
-	}
-	if explained(err, found) {
-		return nil
-	}
-	return err
-}
-
-// explained reports whether err only repeats that the files at the given paths are corrupt. A corrupt
-// file can prevent the state from being opened.
-func explained(err error, paths []string) bool {
-	if err == nil || fault.From(err).Kind != fault.Corrupt {
-		return false
-	}
-	for line := range strings.Lines(err.Error()) { // one line for each joined error
-		if !slices.ContainsFunc(paths, func(path string) bool { return strings.Contains(line, path) }) {
-			return false
-		}
-	}
-	return true
-}
-
-var errMissingFile = fmt.Errorf("%w: the state needs this file, but it does not exist", storage.ErrCorrupt)
-
-// missingFiles returns the missing files of a stopped member's state.
-func (d *Dir) missingFiles() ([]string, error) {
-	dir, err := replica.ReadStateDir(d.env.FS, d.dir, d.ring)
-	if err != nil {
-		return nil, err
-	}
-	return storage.MissingFiles(storage.Options{FS: seal.NewFS(d.base, d.ring, d.dir), Dir: dir, Split: mvcc.Split})
-}
-
-// Unlimited is the rate that disables throttling in Scrub.
-const Unlimited = math.MaxInt
 
 // withState opens the stored state of a stopped member. The context ends if the engine fails. The
 // log and the engine create files when they are opened, so only the directory's owner may do this.

@@ -42,10 +42,11 @@ func (m *Monitor) Scrub(metrics *prometheus.Registry) {
 func (m *Monitor) scrubOnce() {
 	found := map[string]bool{}
 	err := m.Data.Scrub(m.Life.Ctx, int(m.Config.Seal.ScrubBytesPerSecond), func(f seal.Finding) {
-		found[f.Path] = true
-		m.corruptFiles.add(f.Path)
+		inState := m.Keeper.Scrubbed(m.Store, f)
+		found[f.Path] = f.Kind == "missing" && !inState
+		m.corruptFiles.add(f.Path, found[f.Path])
 		hint := scrubHint
-		if m.Keeper.Scrubbed(m.Store, f) && len(m.Replica.Status().Peers) > 0 {
+		if inState && len(m.Replica.Status().Peers) > 0 {
 			hint = "the member will automatically replace its state with a copy from another member"
 		}
 		m.Log.Error("the scrub found a corrupt file", "path", f.Path, "offset", f.Offset, "kind", f.Kind, "error", f.Err, "hint", hint)
@@ -69,14 +70,14 @@ type corruptFiles struct {
 	fs vfs.FS
 
 	mu    sync.Mutex
-	files map[string]bool // found by the scrub
+	files map[string]bool // found by the scrub; true if the file is missing and no repair replaces it
 }
 
 // add records a corrupt file found by the scrub.
-func (d *corruptFiles) add(path string) {
+func (d *corruptFiles) add(path string, missing bool) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	d.files[path] = true
+	d.files[path] = missing
 }
 
 // set replaces the tracked files with the result of a complete scrub.
@@ -91,9 +92,9 @@ func (d *corruptFiles) set(paths map[string]bool) {
 func (d *corruptFiles) count() int64 {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	maps.DeleteFunc(d.files, func(path string, _ bool) bool {
+	maps.DeleteFunc(d.files, func(path string, missing bool) bool {
 		_, err := d.fs.Stat(path)
-		return errors.Is(err, os.ErrNotExist)
+		return !missing && errors.Is(err, os.ErrNotExist)
 	})
 	return int64(len(d.files))
 }

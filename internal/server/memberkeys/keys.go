@@ -57,7 +57,7 @@ func (m Keys) missingFiles() (paths []string, err error) {
 		paths, err = machine.Engine().MissingFiles()
 		return err
 	})
-	return paths, err
+	return slices.Concat(paths, m.Store.MissingFiles(), m.Data.MissingIdentity()), err
 }
 
 // serves returns the reason why a provider needs this cluster, or "".

@@ -170,6 +170,43 @@ func TestScrubFindsMissingFiles(t *testing.T) {
 	stopped(blob, tables[0])
 }
 
+func TestScrubFindsWhatPreventsTheNextStart(t *testing.T) {
+	t.Parallel()
+	m := inprocess.NewServer(t, "one")
+	m.Config.Seal.ScrubBytesPerSecond = 0
+	m.Start()
+	m.Stop()
+	m.Start() // begins another segment
+	inprocess.Settle(m)
+	segments, err := filepath.Glob(filepath.Join(m.Config.DataDir, "log", "*.seg"))
+	testkit.Check(t, err)
+	aside := filepath.Join(t.TempDir(), "aside")
+	check := func(d *datadir.Dir, paths ...string) {
+		t.Helper()
+		findings := func() (n int) {
+			testkit.Check(t, d.Scrub(t.Context(), datadir.Unlimited, func(seal.Finding) { n++ }))
+			return n
+		}
+		for _, path := range append(paths, segments[len(segments)-1], d.Path("pki/member"), d.Path("pki/identity"), d.Path("pki/secret")) {
+			testkit.Check(t, os.Rename(path, aside))
+			if findings() == 0 {
+				t.Errorf("the scrub passed without %s", path)
+			}
+			testkit.Check(t, os.Rename(aside, path))
+		}
+		if n := findings(); n != 0 {
+			t.Errorf("the scrub of an intact directory had %d findings", n)
+		}
+	}
+	check(m.Node.Data, segments[0])
+	state := m.Node.Store.StateDir()
+	m.Stop()
+	d, err := datadir.OpenExisting(m.Config, m.Env.DataDir())
+	testkit.Check(t, err)
+	check(d, d.Path("log"), state)
+	testkit.Check(t, d.Close())
+}
+
 // rewritePause is a file system that pauses the first blob file rewrite after it has created its
 // output.
 type rewritePause struct {

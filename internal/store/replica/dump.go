@@ -65,13 +65,6 @@ type piece struct {
 	ref      seal.FrameRef
 }
 
-// ReadStateDir returns the directory of the valid state in the data directory dir, which it does not
-// modify.
-func ReadStateDir(fs vfs.FS, dir string, ring *seal.Keyring) (string, error) {
-	m, err := readMarker(logLocation{fs, dir, ring})
-	return fs.PathJoin(dir, stateName(m.state)), err
-}
-
 func readMarker(l logLocation) (marker, error) {
 	data, err := seal.ReadFile(l.fs, l.ring, l.fs.PathJoin(l.dir, markerName))
 	if err != nil {

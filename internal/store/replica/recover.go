@@ -6,6 +6,7 @@ import (
 	"io"
 	"os"
 
+	"github.com/cockroachdb/pebble/v2/vfs"
 	pb "go.etcd.io/raft/v3/raftpb"
 
 	"holdfast.dev/holdfast/internal/security/seal"
@@ -28,8 +29,8 @@ func Open(o StoreOptions) (*Store, error) {
 		return nil, err
 	}
 	s.state.Store(s.marker.state)
-	if _, err := s.fs.Stat(s.StateDir()); err != nil {
-		return nil, ErrRolledBack.WithHint("%s is missing (%v); %s", s.StateDir(), err, rejoinHint)
+	if err := s.marker.checkState(s.fs, s.dir); err != nil {
+		return nil, err
 	}
 	if err := s.readDirectories(); err != nil {
 		return nil, err
@@ -41,16 +42,31 @@ func Open(o StoreOptions) (*Store, error) {
 	return s, s.removeLeftovers()
 }
 
+// checkState returns an error if the data directory dir lacks the state that m names.
+func (m marker) checkState(fs vfs.FS, dir string) error {
+	state := fs.PathJoin(dir, stateName(m.state))
+	if _, err := fs.Stat(state); err != nil {
+		return ErrRolledBack.WithHint("%s is missing (%v); %s", state, err, rejoinHint)
+	}
+	return nil
+}
+
+// segments is like listSegments, but also requires the log to reach the segment that m names.
+func (m marker) segments(fs vfs.FS, dir string) ([]uint64, error) {
+	numbers, err := listSegments(fs, dir)
+	if n := len(numbers); err == nil && (n == 0 || numbers[n-1] < m.segment) {
+		err = ErrRolledBack.WithHint("the log ends before segment %s; %s", segmentName(m.segment), rejoinHint)
+	}
+	return numbers, err
+}
+
 // recoverLog replays every segment, starts a new segment, and aligns the start of the log with the
 // marker.
 func (s *Store) recoverLog(removeUnfinished func(*Store) error) error {
 	l := s.log
-	numbers, err := listSegments(s.fs, l.dir)
+	numbers, err := s.marker.segments(s.fs, l.dir)
 	if err != nil {
 		return err
-	}
-	if n := len(numbers); n == 0 || numbers[n-1] < s.marker.segment {
-		return ErrRolledBack.WithHint("the log ends before segment %s; %s", segmentName(s.marker.segment), rejoinHint)
 	}
 	paths := make([]string, len(numbers))
 	for i, n := range numbers {

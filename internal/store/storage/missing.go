@@ -18,10 +18,24 @@ func (e *Engine) MissingFiles() ([]string, error) { return missingFiles(e.db, e.
 
 // MissingFiles is like Engine.MissingFiles, for a directory that no engine has open. It modifies
 // nothing, and uses only the fields FS, Dir and Split.
-func MissingFiles(o Options) (paths []string, err error) {
+func MissingFiles(o Options) ([]string, error) {
+	return inspect(o, func(db *pebble.DB) ([]string, error) { return missingFiles(db, o.FS, o.Dir) })
+}
+
+// Peek returns the value of key, or nil if it has none, under the same conditions as MissingFiles.
+func Peek(o Options, key []byte) ([]byte, error) {
+	return inspect(o, func(db *pebble.DB) ([]byte, error) {
+		value, _, err := get(db, key, nil)
+		return value, err
+	})
+}
+
+// inspect calls f with the read-only database in o.Dir, if there is one.
+func inspect[T any](o Options, f func(*pebble.DB) ([]T, error)) (_ []T, err error) {
 	db, err := pebble.Open(o.Dir, &pebble.Options{
 		FS: unlockedFS{o.FS}, Comparer: newComparer(o.Split), ReadOnly: true, DisableWAL: true, DisableConsistencyCheck: true,
-		Logger: logAdapter{&Engine{log: slog.New(slog.DiscardHandler), onFatal: func(err error) { panic(err) }}},
+		EventListener: &pebble.EventListener{DataCorruption: func(pebble.DataCorruptionInfo) {}}, // the default is fatal
+		Logger:        logAdapter{&Engine{log: slog.New(slog.DiscardHandler), onFatal: func(err error) { panic(err) }}},
 	})
 	if errors.Is(err, pebble.ErrDBDoesNotExist) || errors.Is(err, os.ErrNotExist) && !exists(o.FS, o.Dir) {
 		return nil, nil // Open would create an empty engine
@@ -30,7 +44,7 @@ func MissingFiles(o Options) (paths []string, err error) {
 		return nil, fmt.Errorf("storage: open: %w", corruptError(err))
 	}
 	defer func() { err = errors.Join(err, db.Close()) }()
-	return missingFiles(db, o.FS, o.Dir)
+	return f(db)
 }
 
 // unlockedFS is a file system that does not create lock files.
