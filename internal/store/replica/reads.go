@@ -14,14 +14,13 @@ func (m *Member) Read() (ticket uint64) {
 	if m.reads.open == 0 {
 		m.reads.tickets++
 		m.reads.open = m.reads.tickets
-		m.reads.waiting = append(m.reads.waiting, m.reads.open)
 	}
 	return m.reads.open
 }
 
 // startReads starts a ReadIndex round for all waiting reads, if possible.
 func (m *Member) startReads() {
-	if len(m.reads.waiting) == 0 || len(m.reads.rounds) >= maxReadRounds || m.lead == 0 {
+	if !m.reads.needRound() || m.lead == 0 {
 		return
 	}
 	// Raft responds to a sole voter immediately, even before the voter has committed an entry in
@@ -35,54 +34,57 @@ func (m *Member) startReads() {
 
 const maxReadRounds = 4
 
-// reads holds the tickets that are waiting for a round and the rounds in progress.
+// reads holds the tickets that have no read index yet. A round confirms every read that began before
+// it, so a late response counts even if the round has been repeated. Otherwise, no read would
+// complete on a link whose round trip exceeds the retry interval.
 type reads struct {
-	waiting []uint64
-	rounds  []readRound
-	number  uint64
+	pending []pendingRead // oldest first
+	round   uint64        // the number of the latest round
+	started int           // the tick at which the latest round started
+	overdue bool          // the pending reads need another round
 	tickets uint64
 	open    uint64 // the ticket that new reads share; 0 if the next read needs a new ticket
 }
 
-type readRound struct {
-	number  uint64
-	started int
-	tickets []uint64
+// pendingRead is a ticket and the first round that can confirm it.
+type pendingRead struct{ ticket, round uint64 }
+
+func (r *reads) needRound() bool {
+	return r.overdue && len(r.pending) > 0 || r.open != 0 && len(r.pending) < maxReadRounds
 }
 
+// start returns the context of a new round. A context is never reused, because Raft could then take
+// delayed heartbeat responses for current ones.
 func (r *reads) start(run uint64, now int) (context []byte) {
-	r.number++
-	r.rounds = append(r.rounds, readRound{r.number, now, r.waiting})
-	r.waiting, r.open = nil, 0
-	return binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64(nil, run), r.number)
+	r.round++
+	if r.open != 0 {
+		r.pending = append(r.pending, pendingRead{r.open, r.round})
+	}
+	r.open, r.started, r.overdue = 0, now, false
+	return binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64(nil, run), r.round)
 }
 
-// restart abandons all rounds in progress and queues their tickets for a new round.
-func (r *reads) restart() { r.retry(int(^uint(0) >> 1)) }
+// restart requests another round for the pending reads.
+func (r *reads) restart() { r.overdue = true }
 
-// retry is like restart, but affects only the rounds that started at or before the tick until.
-func (r *reads) retry(until int) {
-	r.rounds = slices.DeleteFunc(r.rounds, func(x readRound) bool {
-		if x.started > until {
-			return false
-		}
-		r.waiting = append(r.waiting, x.tickets...)
-		return true
-	})
-}
+// retry is like restart, but only if the latest round started at or before the tick until.
+func (r *reads) retry(until int) { r.overdue = r.overdue || r.started <= until }
 
-// done completes the round that s confirms. It ignores responses addressed to an earlier run of
+// done completes the reads that s confirms. It ignores responses addressed to an earlier run of
 // this member.
 func (r *reads) done(run uint64, s raft.ReadState, out *Effects) {
 	if len(s.RequestCtx) != 16 || binary.BigEndian.Uint64(s.RequestCtx) != run {
 		return
 	}
-	number := binary.BigEndian.Uint64(s.RequestCtx[8:])
-	for i, x := range r.rounds {
-		if x.number == number {
-			out.Reads = append(out.Reads, ReadDone{s.Index, x.tickets})
-			r.rounds = slices.Delete(r.rounds, i, i+1)
-			return
+	round := binary.BigEndian.Uint64(s.RequestCtx[8:])
+	var tickets []uint64
+	for _, p := range r.pending {
+		if p.round <= round && round <= r.round {
+			tickets = append(tickets, p.ticket)
 		}
+	}
+	if len(tickets) > 0 {
+		out.Reads = append(out.Reads, ReadDone{s.Index, tickets})
+		r.pending = slices.Delete(r.pending, 0, len(tickets))
 	}
 }
