@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"os"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -110,8 +111,10 @@ For point-in-time recovery, use "holdfast backup schedule".`,
 // operands keeps a command of earlier releases working: `holdfast backup create` writes into the
 // directory "create" if it exists.
 func operands(cmd *cobra.Command, args []string) []string {
-	if len(args) == 0 && cmd.Name() == "create" && isDirectory(cmd, "create") {
-		return []string{"create"}
+	if len(args) == 0 && cmd.Name() == "create" {
+		if info, err := os.Stat("create"); err == nil && info.IsDir() {
+			return []string{"create"}
+		}
 	}
 	return args
 }
