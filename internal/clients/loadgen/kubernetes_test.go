@@ -18,7 +18,8 @@ import (
 func shortKubernetes(address string) Options {
 	o := short(LoadKubernetes, address)
 	o.WarmUp, o.Total, o.Seed = 0, 1500, 1
-	o.ProgressInterval, o.CompactInterval = 5*time.Millisecond, 5*time.Millisecond
+	// Much shorter intervals would starve the other tests under the race detector.
+	o.ProgressInterval, o.CompactInterval = 200*time.Millisecond, 200*time.Millisecond
 	return o
 }
 

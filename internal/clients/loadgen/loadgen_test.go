@@ -188,14 +188,13 @@ func TestOpenLoopOnADeadServer(t *testing.T) {
 	}
 }
 
-// In an open loop many clients take turns at few walks, and these come to their ends.
-func TestOpenLoopOfListsReadsPages(t *testing.T) {
+// The many clients of an open loop must finish walks instead of starting one each.
+func TestListClientsShareWalks(t *testing.T) {
 	t.Parallel()
-	o := short(LoadList, startFake(t, &fake{}))
-	o.Clients, o.Rate, o.Keys, o.Limit = 1000, 200, 50, 10
-	r := run(t, o)
-	if pages, counts := countOf(r, "page"), countOf(r, "count"); pages <= counts || r.Failed() {
-		t.Errorf("%d pages, %d counts", pages, counts)
+	older, newer := new(walk), new(walk)
+	l := &listLoad{s: new(session), walks: []*walk{older, newer}}
+	if first, second := l.take(), l.take(); first != newer || second != older {
+		t.Error("clients do not continue the most recently used walks")
 	}
 }
 
