@@ -3,13 +3,11 @@ package consulapi
 import (
 	"net/url"
 	"strings"
-	"syscall"
 	"testing"
 	"time"
 
 	"holdfast.dev/holdfast/internal/api/consultypes"
 	"holdfast.dev/holdfast/internal/testutil/fuzztest"
-	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
 // population is the catalog that HashiCorp's client tests filter.
@@ -92,13 +90,6 @@ func TestFilters(t *testing.T) {
 	}
 }
 
-// cpuTime returns the user CPU time of the process, so a test that calls it cannot be parallel.
-func cpuTime(t *testing.T) time.Duration {
-	var usage syscall.Rusage
-	testkit.Check(t, syscall.Getrusage(syscall.RUSAGE_SELF, &usage))
-	return time.Duration(usage.Utime.Nano())
-}
-
 func TestFiltersThatAreNone(t *testing.T) {
 	l := start(t, nil)
 	l.population()
@@ -127,12 +118,12 @@ func TestFiltersThatAreNone(t *testing.T) {
 		t.Errorf("a filter of no text: %d %s", a.status, a.body)
 	}
 	// Nesting makes the grammar's parser start over again and again: its work is bounded.
-	began := cpuTime(t)
+	began := fuzztest.CPUTime(t)
 	nested := strings.Repeat("(", 2000) + "Node == a" + strings.Repeat(")", 2000)
 	if a := l.get("/v1/catalog/nodes?filter=" + url.QueryEscape(nested)); a.status != 500 {
 		t.Errorf("%d %s", a.status, a.body)
 	}
-	if took := cpuTime(t) - began; took > 10*time.Second {
+	if took := fuzztest.CPUTime(t) - began; took > 10*time.Second {
 		t.Errorf("a nested filter took %v of CPU time, want at most 10s", took)
 	}
 }

@@ -12,6 +12,7 @@ package fuzztest
 import (
 	"errors"
 	"runtime/metrics"
+	"syscall"
 	"testing"
 	"time"
 
@@ -21,7 +22,7 @@ import (
 const (
 	baseAllocLimit    = 4 << 20         // bytes that any call may allocate, for buffers, one-time tables and other goroutines
 	allocLimitPerByte = 1 << 10         // additional bytes allowed per byte of input
-	timeLimit         = 5 * time.Second // enough for a busy machine
+	timeLimit         = 5 * time.Second // of CPU time, which does not depend on the load of the machine
 )
 
 func allocated() uint64 {
@@ -30,16 +31,25 @@ func allocated() uint64 {
 	return s[0].Value.Uint64()
 }
 
+// CPUTime returns the CPU time that this process has used.
+func CPUTime(t testing.TB) time.Duration {
+	var u syscall.Rusage
+	if err := syscall.Getrusage(syscall.RUSAGE_SELF, &u); err != nil {
+		t.Fatal(err)
+	}
+	return time.Duration(u.Utime.Nano() + u.Stime.Nano())
+}
+
 // Bounded calls decode and fails the test if it uses too much memory or time for an input of size
 // bytes.
 func Bounded(t testing.TB, size int, decode func()) {
 	t.Helper()
-	start, before := time.Now(), allocated()
+	start, before := CPUTime(t), allocated()
 	decode()
 	if got, limit := allocated()-before, uint64(baseAllocLimit+allocLimitPerByte*size); got > limit {
 		t.Errorf("%d bytes of input allocated %d bytes; the limit is %d", size, got, limit)
 	}
-	if took := time.Since(start); took > timeLimit {
+	if took := CPUTime(t) - start; took > timeLimit {
 		t.Errorf("%d bytes of input took %s", size, took)
 	}
 }
