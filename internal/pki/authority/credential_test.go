@@ -493,6 +493,7 @@ func TestRemovedMemberLosesAdminCertificate(t *testing.T) {
 	var first, second, issued held
 	h.removeMember(func(id uint64) {
 		first = h.hostAdmin(id)
+		h.recordAsBefore("admin", first)
 		second = h.renew(first)
 		key := h.key()
 		s, err := h.Signing.Sign(ctx, h.as("admin", policy.RoleAdmin, second), SignRequest{Authority: "admin", CSR: h.csr(key, "bob")})

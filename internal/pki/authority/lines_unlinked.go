@@ -9,6 +9,7 @@ import (
 
 	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/security/certs"
+	"holdfast.dev/holdfast/internal/security/policy"
 )
 
 // Releases before feature level 7 recorded the renewals of KMS plugins, swarm nodes, hosts' admins and
@@ -35,7 +36,7 @@ func sameHolder(a, b *issuedRecord, system string) bool {
 }
 
 // addUnlinked extends the targets of r with their unlinked predecessors and renewals.
-func (rv *Revoker) addUnlinked(ctx context.Context, r RevokeRequest, targets []revocationTarget) ([]revocationTarget, error) {
+func (rv *Revoker) addUnlinked(ctx context.Context, n *CA, r RevokeRequest, targets []revocationTarget) ([]revocationTarget, error) {
 	if r.CommonName != "" || len(targets) != 1 { // a name already selects them
 		return targets, nil
 	}
@@ -51,15 +52,21 @@ func (rv *Revoker) addUnlinked(ctx context.Context, r RevokeRequest, targets []r
 	if !first.mayBeUnlinked() {
 		return targets, nil
 	}
-	generations, _, err := rv.resolve(ctx, r)
+	generations, _, err := rv.resolve(ctx, RevokeRequest{Authority: n.baseName()})
 	for _, g := range generations {
 		issuer := certs.KeyDigest(g.Certificate())
 		err = errors.Join(err, rv.records.eachIssued(ctx, issuer, func(other string, record *issuedRecord) (bool, error) {
 			if other == serial || !record.mayBeUnlinked() || !sameHolder(first, record, rv.o.System.String()) {
 				return true, nil
 			}
+			expired := rv.o.Now().After(record.NotAfter)
+			if expired && record.Profile != "kms" { // it cannot be renewed, so only its linked renewals matter
+				if l, err := rv.records.line(ctx, nameText(policy.Certificate{Issuer: issuer, Serial: other}), false); err != nil || l.revision == 0 {
+					return true, err
+				}
+			}
 			old, err := rv.records.revocation(ctx, issuer, other)
-			targets = append(targets, revocationTarget{serial: other, record: *record, existing: old, issuer: issuer, expired: old == nil && rv.o.Now().After(record.NotAfter)})
+			targets = append(targets, revocationTarget{serial: other, record: *record, existing: old, issuer: issuer, expired: old == nil && expired})
 			return true, err
 		}))
 	}

@@ -168,7 +168,7 @@ func (rv *Revoker) plan(ctx context.Context, n *CA, r RevokeRequest, reason int)
 		return nil, err
 	}
 	if reason != reasonSuperseded {
-		if p.targets, err = rv.addUnlinked(ctx, r, p.targets); err != nil {
+		if p.targets, err = rv.addUnlinked(ctx, n, r, p.targets); err != nil {
 			return nil, err
 		}
 	}
