@@ -284,6 +284,17 @@ func TestRolledBackPartsAreRefused(t *testing.T) {
 			remove(t, fs, files[len(files)-1])
 			remove(t, fs, files[len(files)-2])
 		}, 10, ErrRolledBack},
+		"the newest segment is gone after a clean stop": {func(t *testing.T, fs *vfs.MemFS) {
+			s, err := reopen(t, fs)
+			if err == nil {
+				err = errors.Join(s.log.roll(0), s.closeCleanly())
+			}
+			if err != nil {
+				t.Fatal(err)
+			}
+			files := logFiles(t, fs)
+			remove(t, fs, files[len(files)-1])
+		}, 10, ErrRolledBack},
 		"every segment is gone": {func(t *testing.T, fs *vfs.MemFS) {
 			for _, f := range logFiles(t, fs) {
 				remove(t, fs, f)

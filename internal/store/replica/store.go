@@ -262,6 +262,20 @@ func (s *Store) Finish() { s.log.writer.Finish() }
 // Close closes the files of a store that was not passed to New, or whose Replica never ran.
 func (s *Store) Close() error { return s.log.abandon() }
 
+// closeCleanly closes the log and records its newest segment, so that the next start notices if that
+// segment is missing.
+func (s *Store) closeCleanly() error {
+	m := s.marker
+	m.segment = s.log.newest()
+	if err := s.log.close(); err != nil || m.segment == s.marker.segment {
+		return err
+	}
+	if err := s.writeMarker(m); err != nil { // the previous marker remains valid
+		s.logger.Warn("failed to record the newest log segment", "err", err)
+	}
+	return nil
+}
+
 func (s *Store) writeMarker(m marker) error {
 	if err := seal.WriteFile(s.fs, s.ring, s.path(markerName), m.encode()); err != nil {
 		return fmt.Errorf("write %s: %w", markerName, err)
