@@ -112,7 +112,9 @@ func (d *Dir) checkLog() error {
 	}
 	row, err := storage.Peek(o, state.AppliedKey())
 	var applied uint64
-	if row != nil && !d.isStandby() { // a standby's state follows the log of another cluster
+	if d.isStandby() {
+		applied = 1 // its state follows another cluster, and its own log stays at the initial entry
+	} else if row != nil {
 		applied, _, err = state.DecodeApplied(row)
 	}
 	if err != nil {

@@ -144,5 +144,6 @@ func (s *Standby) missingFiles() ([]string, error) {
 	if s.machine == nil {
 		return nil, nil
 	}
-	return s.machine.Engine().MissingFiles()
+	paths, err := s.machine.Engine().MissingFiles()
+	return append(paths, s.Store.MissingFiles()...), err
 }

@@ -9,6 +9,8 @@ import (
 	"log/slog"
 	"net/http"
 	"net/url"
+	"os"
+	"path/filepath"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -20,6 +22,8 @@ import (
 	"holdfast.dev/holdfast/internal/backup"
 	"holdfast.dev/holdfast/internal/base/wire"
 	"holdfast.dev/holdfast/internal/security/authn"
+	"holdfast.dev/holdfast/internal/security/seal"
+	"holdfast.dev/holdfast/internal/server/datadir"
 	"holdfast.dev/holdfast/internal/server/failover"
 	"holdfast.dev/holdfast/internal/server/rebuild"
 	"holdfast.dev/holdfast/internal/testutil/clustertest/inprocess"
@@ -192,4 +196,35 @@ func TestStandbySweeps(t *testing.T) {
 		rows, err = s.RowsForTest()
 		testkit.Check(t, err)
 	}
+}
+
+func TestScrubOfStandby(t *testing.T) {
+	t.Parallel()
+	m, next := inprocess.NewServer(t, "one"), inprocess.NewServer(t, "two")
+	m.Start()
+	s, err := failover.OpenStandby(next.Config, next.Env, m.AsFollowed())
+	testkit.Check(t, err)
+	recipient, err := s.Recipient()
+	testkit.Check(t, err)
+	_, file := m.AdminAnswer(http.MethodGet, "backup?"+url.Values{"recipient": {recipient}}.Encode(), "")
+	testkit.Check(t, errors.Join(s.Begin(t.Context(), bytes.NewReader(file), func(int64) {}), s.ServeSeal(t.Context())))
+	check := func(d *datadir.Dir) {
+		t.Helper()
+		from, to := d.Path("log"), filepath.Join(t.TempDir(), "log")
+		for _, missing := range []bool{true, false} {
+			testkit.Check(t, os.Rename(from, to))
+			from, to = to, from
+			var found []seal.Finding
+			testkit.Check(t, d.Scrub(t.Context(), datadir.Unlimited, func(f seal.Finding) { found = append(found, f) }))
+			if (len(found) > 0) != missing {
+				t.Errorf("the log is missing: %v; findings: %v", missing, found)
+			}
+		}
+	}
+	check(s.Data)
+	testkit.Check(t, s.Close())
+	d, err := datadir.OpenExisting(next.Config, next.Env.DataDir())
+	testkit.Check(t, err)
+	check(d)
+	testkit.Check(t, d.Close())
 }

@@ -37,7 +37,7 @@ func inspect[T any](o Options, f func(*pebble.DB) ([]T, error)) (_ []T, err erro
 		EventListener: &pebble.EventListener{DataCorruption: func(pebble.DataCorruptionInfo) {}}, // the default is fatal
 		Logger:        logAdapter{&Engine{log: slog.New(slog.DiscardHandler), onFatal: func(err error) { panic(err) }}},
 	})
-	if errors.Is(err, pebble.ErrDBDoesNotExist) || errors.Is(err, os.ErrNotExist) && !exists(o.FS, o.Dir) {
+	if errors.Is(err, pebble.ErrDBDoesNotExist) || err != nil && !exists(o.FS, o.Dir) {
 		return nil, nil // Open would create an empty engine
 	}
 	if err != nil {
