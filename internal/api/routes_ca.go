@@ -13,7 +13,7 @@ var (
 	ListCAs = get[None, CAList]("ListCAs", "ca/authorities", Server, readCAs,
 		"Lists the CAs, except for the cluster's roots.")
 	CreateCA = post[admintypes.CreateBody, pkitypes.Info]("CreateCA", "ca/authorities", Server, inHandler(policy.CAManage),
-		"Creates a named CA.", noCA)
+		"Creates a named CA.", noCA, slow) // it may generate an RSA key
 	ShowCA = get[None, pkitypes.Info]("ShowCA", "ca/authorities/{name}", Server, readCAs,
 		"Describes a CA.")
 	AcceptCA = post[admintypes.AcceptBody, pkitypes.Info]("AcceptCA", "ca/authorities/{name}/accept", Server, manageCA,
@@ -49,7 +49,7 @@ var (
 	CARotation = get[RotationQuery, pkitypes.Rotation]("CARotation", "ca/authorities/{name}/rotation", Server, readCAs,
 		"Reports on the rotation of a named CA.")
 	RotateCA = post[admintypes.RotationBody, pkitypes.Rotation]("RotateCA", "ca/authorities/{name}/rotation", Server, manageCA,
-		"Performs one step of the rotation of a named CA.", noCA)
+		"Performs one step of the rotation of a named CA.", noCA, slow) // it may generate an RSA key
 	SwarmRoot = get[None, admintypes.SwarmRoot]("SwarmRoot", "ca/authorities/{name}/swarm-root", Server, manageCA,
 		"Returns the certificate that a Docker swarm uses as its root.")
 	MoveSwarm = post[admintypes.SwarmBody, admintypes.SwarmAnswer]("MoveSwarm", "ca/authorities/{name}/swarms/{id}", Server, manageCA,
