@@ -754,3 +754,14 @@ func TestObserve(t *testing.T) {
 	}
 	wg.Wait()
 }
+
+func TestReadWithShortDeadlineDoesNotWaitForItsRound(t *testing.T) {
+	t.Parallel()
+	m := start(t, nil)
+	ctx, cancel := context.WithTimeout(m.ctx, time.Second)
+	defer cancel()
+	m.loop.mu.Lock()
+	m.loop.block = true
+	m.loop.mu.Unlock()
+	want(t, m.linearize(ctx), context.DeadlineExceeded)
+}

@@ -14,7 +14,8 @@ import (
 // round, and one of them runs it. A single reader costs one lock and no allocation.
 //
 // Because the other callers depend on it, the caller that runs a round waits for the result even if
-// its own context is canceled, but no longer than the request timeout.
+// its own context is canceled, but no longer than the request timeout. For the exception, see
+// shortDeadline.
 type readRounds struct {
 	*consensus
 	proof leaderProof
@@ -95,9 +96,7 @@ func (r *readRounds) linearize(ctx context.Context) error {
 	r.mu.Lock()
 	if !r.running {
 		r.running = true
-		shared := r.contextLocked(r.clock(), r.timeout)
-		r.mu.Unlock()
-		return r.runRound(shared)
+		return r.leadAndUnlock(ctx, nil)
 	}
 	round := r.next
 	if round == nil {
@@ -116,16 +115,33 @@ func (r *readRounds) linearize(ctx context.Context) error {
 	case <-round.lead:
 		r.mu.Lock()
 		r.next = nil
-		shared := r.contextLocked(r.clock(), r.timeout)
-		r.mu.Unlock()
-		round.err = r.runRound(shared)
-		close(round.done)
-		return round.err
+		return r.leadAndUnlock(ctx, round)
 	}
 }
 
-// runRound calls Log.ReadIndex and then starts the next round.
-func (r *readRounds) runRound(shared context.Context) error {
+// shortDeadline is the time limit below which a caller is assumed to have a fallback for a missing
+// quorum. Such a caller pays for a goroutine, so that it can return on time.
+const shortDeadline = 3 * time.Second
+
+// leadAndUnlock runs a round for the caller, and for the other callers in round if it is not nil.
+func (r *readRounds) leadAndUnlock(ctx context.Context, round *readRound) error {
+	shared := r.contextLocked(r.clock(), r.timeout)
+	r.mu.Unlock()
+	if deadline, ok := ctx.Deadline(); !ok || time.Until(deadline) > shortDeadline {
+		return r.runRound(shared, round)
+	}
+	result := make(chan error, 1)
+	go func() { result <- r.runRound(shared, round) }()
+	select {
+	case err := <-result:
+		return err
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+}
+
+// runRound calls Log.ReadIndex, starts the next round, and completes round if it is not nil.
+func (r *readRounds) runRound(shared context.Context, round *readRound) error {
 	start := r.clock()
 	ticks := r.ticks.Load()
 	_, err := r.replog.ReadIndex(shared)
@@ -137,7 +153,11 @@ func (r *readRounds) runRound(shared context.Context) error {
 		r.next, r.running = nil, false
 	}
 	r.mu.Unlock()
-	return r.readError(err, start)
+	if err = r.readError(err, start); round != nil {
+		round.err = err
+		close(round.done)
+	}
+	return err
 }
 
 // slowRound is the number of ticks after which a round counts as slow. It equals half a second,
