@@ -182,8 +182,8 @@ func (a *Addresses) freeAddress(ctx context.Context, own state.Member, want []st
 	return errors.Join(err, errors.New("this member has released its old address in the member list and is waiting for its new address to become free"))
 }
 
-// oldAddressTimeout is how long a starting member waits for a response from its old addresses.
-const oldAddressTimeout = time.Second
+// oldAddressTimeout is how long a starting member waits for a response from each old address.
+const oldAddressTimeout = 3 * time.Second
 
 // CheckOldAddresses returns an error if this member is still running at a listed address that the
 // configuration no longer uses. In that case, this data directory is a copy. Other members would
@@ -193,12 +193,12 @@ func (a *Addresses) CheckOldAddresses(ctx context.Context) error {
 	if !ok || a.Config.Bootstrap.ForceNewCluster {
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, oldAddressTimeout)
-	defer cancel()
 	for _, u := range own.PeerURLs {
 		if slices.Contains(a.Config.Advertise.Peer.Strings(), u) {
 			continue
 		}
+		ctx, cancel := context.WithTimeout(ctx, oldAddressTimeout)
+		defer cancel()
 		conn, err := a.Dialer().Dial(ctx, own.ID, u)
 		if err != nil {
 			continue // no response, or a different member
