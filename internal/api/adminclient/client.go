@@ -66,6 +66,7 @@ type Options struct {
 type Client struct {
 	o       Options
 	timeout time.Duration          // per member
+	stagger time.Duration          // if set, requests to members overlap; see tryStaggered
 	pins    func(root []byte) bool // if set, the endpoints are public ports (HOST:PORT), and pins verifies their root
 	dial    func(ctx context.Context, network, address string) (net.Conn, error)
 	first   atomic.Uint32 // index of the endpoint that responded last
@@ -253,6 +254,9 @@ func (c *Client) call(ctx context.Context, q clientRequest) error {
 func (c *Client) tryAll(ctx context.Context, q clientRequest) error {
 	if len(c.o.Endpoints) == 0 {
 		return endpointError{errors.New("no endpoint is configured")}
+	}
+	if c.stagger > 0 {
+		return c.tryStaggered(ctx, q)
 	}
 	var failed endpointErrors
 	start := int(c.first.Load())

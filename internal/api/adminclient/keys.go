@@ -27,9 +27,7 @@ func NewKeyClient(o Options) *KeyClient {
 
 func (f *KeyClient) use(o Options) {
 	c := New(o)
-	if len(o.Endpoints) > 1 {
-		c.timeout = keyTimeout
-	}
+	c.stagger = keyStagger
 	f.members.Store(c)
 }
 
@@ -58,9 +56,9 @@ func (f *KeyClient) Trust(ctx context.Context) (pkitypes.Trust, error) {
 	return api.OwnTrust.Call(ctx, f, api.None{})
 }
 
-// keyTimeout is the per-member timeout when there are several members. Kubernetes API servers wait
-// only 3 seconds for the whole request.
-const keyTimeout = 1200 * time.Millisecond
+// keyStagger is how long a member has to respond before the next member is also asked. Kubernetes API
+// servers wait only 3 seconds for the whole request.
+const keyStagger = 1200 * time.Millisecond
 
 // Send implements api.Caller.
 func (f *KeyClient) Send(ctx context.Context, q api.Request) error {
@@ -103,4 +101,44 @@ func (f *KeyClient) Decrypt(ctx context.Context, sealed pkitypes.Sealed) ([]byte
 // Renew requests a certificate with the same name for a new key.
 func (f *KeyClient) Renew(ctx context.Context, csr []byte) (pkitypes.EnrolResponse, error) {
 	return api.EnrollKMS.Call(ctx, f, pkitypes.EnrolRequest{CSR: csr})
+}
+
+// tryStaggered is like tryAll, but also asks the next member if a response takes longer than c.stagger.
+// It accepts the first response, so that a slow link does not make every attempt fail.
+func (c *Client) tryStaggered(ctx context.Context, q clientRequest) error {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	type result struct {
+		at   int
+		body []byte
+		err  error
+	}
+	n, first := len(c.o.Endpoints), int(c.first.Load())
+	results := make(chan result, n)
+	var failed endpointErrors
+	for i := 0; len(failed) < n; i++ {
+		if i < n {
+			go func() {
+				r, q := result{at: (first + i) % n}, q
+				q.decode = func(body []byte) error { r.body = body; return nil }
+				r.err = c.tryLoggedIn(ctx, c.o.Endpoints[r.at], q)
+				results <- r
+			}()
+		}
+		select {
+		case <-time.After(c.stagger):
+		case r := <-results:
+			if r.err == nil {
+				r.err = q.decode(r.body)
+			}
+			if r.err == nil {
+				c.first.Store(uint32(r.at))
+			}
+			if r.err == nil || isFinal(r.err) {
+				return r.err
+			}
+			failed = append(failed, attempt{c.o.Endpoints[r.at], r.err})
+		}
+	}
+	return failed
 }

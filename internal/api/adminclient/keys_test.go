@@ -9,6 +9,7 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/base/fault"
@@ -27,6 +28,7 @@ func TestKeyClient(t *testing.T) {
 	}))
 	defer members.Close()
 	f := NewKeyClient(Options{Endpoints: []string{"http://a:1", "http://b:1", "http://c:1"}, Env: testEnv()})
+	f.members.Load().stagger = time.Hour
 	f.members.Load().dial = func(ctx context.Context, network, address string) (net.Conn, error) {
 		name := strings.TrimSuffix(address, ":1")
 		asked = append(asked, name)
@@ -74,5 +76,24 @@ func TestKeyClient(t *testing.T) {
 	answers["c"] = errors.New("gone")
 	if err := ask("cab"); fault.From(err).Kind != fault.Unavailable || !strings.Contains(err.Error(), "connection refused") {
 		t.Error(err)
+	}
+}
+
+func TestKeyClientAcceptsLateResponse(t *testing.T) {
+	t.Parallel()
+	asked := make(chan struct{})
+	silent := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
+		close(asked)
+		<-r.Context().Done()
+	}))
+	defer silent.Close()
+	slow := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		<-asked
+		writeJSON(w, http.StatusOK, pkitypes.KeyStatus{KeyID: "late"})
+	}))
+	defer slow.Close()
+	f := NewKeyClient(Options{Endpoints: []string{slow.URL, silent.URL}, Env: testEnv()})
+	if got, err := f.Status(t.Context()); err != nil || got.KeyID != "late" {
+		t.Errorf("got %+v, %v, want the response of the first member", got, err)
 	}
 }
