@@ -194,13 +194,9 @@ func (d *Agent) gossip(ctx context.Context, id, host string) (*agent.GossipOptio
 	} else if bind == "" {
 		bind = "0.0.0.0"
 	}
-	key, err := d.Keys.PrimaryKey(ctx)
+	key, err := d.announce(ctx, net.JoinHostPort(host, text))
 	if err != nil {
-		return nil, fmt.Errorf("reading the cluster's gossip key: %w", err)
-	}
-	address := net.JoinHostPort(host, text)
-	if _, err := d.Core.Put(ctx, member.Self, &state.Put{Space: mvcc.SpaceCA, Key: []byte(gossipRows + admintypes.HexID(d.MemberID())), Value: []byte(address)}); err != nil {
-		return nil, fmt.Errorf("writing the gossip address of this member: %w", err)
+		return nil, err
 	}
 	return &agent.GossipOptions{
 		Bind: bind, Port: int(port), Advertise: host, Key: key,
@@ -209,6 +205,22 @@ func (d *Agent) gossip(ctx context.Context, id, host string) (*agent.GossipOptio
 			"vsn": "2", "vsn_min": "2", "vsn_max": "3", "build": discovery.ConsulVersion + ":holdfast", "segment": "",
 		},
 	}, nil
+}
+
+// announce publishes this member's gossip address and returns the gossip key. It retries until ctx
+// ends, because the cluster can lose its leader just after this member has become ready.
+func (d *Agent) announce(ctx context.Context, address string) ([]byte, error) {
+	for range wait.NowAndEvery(ctx, gossipEvery) {
+		key, err := d.Keys.PrimaryKey(ctx)
+		if err == nil {
+			_, err = d.Core.Put(ctx, member.Self, &state.Put{Space: mvcc.SpaceCA, Key: []byte(gossipRows + admintypes.HexID(d.MemberID())), Value: []byte(address)})
+		}
+		if err == nil || ctx.Err() != nil {
+			return key, err
+		}
+		d.Log.Warn("failed to start gossip; retrying", "error", err)
+	}
+	return nil, ctx.Err()
 }
 
 // joinGossip joins the members that have published a gossip address but are not yet visible to this

@@ -6,6 +6,8 @@ import (
 	"testing"
 
 	"holdfast.dev/holdfast/internal/api"
+	"holdfast.dev/holdfast/internal/server/member"
+	"holdfast.dev/holdfast/internal/server/memberagent"
 	"holdfast.dev/holdfast/internal/testutil/clustertest/inprocess"
 	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
@@ -41,4 +43,20 @@ func TestRotateGossipKey(t *testing.T) {
 	if code, text := silent.AdminAnswer(http.MethodPost, "gossip-key", "{}"); code == http.StatusOK || !strings.Contains(string(text), "--listen-gossip") {
 		t.Errorf("a member without gossip: %d %s", code, text)
 	}
+}
+
+func TestGossipStartsAfterQuorumReturns(t *testing.T) {
+	testkit.Slow(t)
+	t.Parallel()
+	members := inprocess.StartServers(t, 2)
+	m := members[0]
+	members[1].Stop()
+	n, disk := m.Node, *m.Node.Disk
+	disk.Config = new(*disk.Config)
+	disk.Config.Listen.Gossip = inprocess.Address(t)
+	withGossip := &member.Member{Disk: &disk, Log: n.Log, Life: n.Life, Registry: n.Registry, Answers: n.Answers, Core: n.Core, Authority: n.Authority, Replica: n.Replica}
+	n.Life.Work.Go((&memberagent.Agent{Member: withGossip, Keys: n.AgentForTest().Keys}).Run)
+	m.AwaitLog("failed to start gossip; retrying")
+	members[1].Start()
+	m.AwaitLog("serving discovery")
 }
