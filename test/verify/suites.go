@@ -15,7 +15,7 @@ type suite struct {
 	short   string // the settings that SHORT=1 adds
 	minutes int    // a rough duration on two cores, until there is a result
 	needs   string // the names of requirements
-	alone   bool   // it measures time, so no other suite may run beside it
+	alone   bool   // it measures time or needs all cores, so no other suite may run beside it
 	// summary matches the text with which a program other than `go test -v` reports its result.
 	summary string
 	// inapplicable matches the tests that no installed program could keep from being skipped.
@@ -77,7 +77,7 @@ var suites = []suite{
 	{name: "helm", minutes: 20, needs: engine + " cgroup-v1 cni coredns helm kube-apiserver kubeadm kubectl kubelet"},
 	{name: "platforms", minutes: 12, needs: "amd64 qemu-aarch64-static"},
 
-	{name: "race", minutes: 40, needs: packageNeeds + " gcc", inapplicable: packageSkips},
+	{name: "race", minutes: 40, needs: packageNeeds + " gcc", alone: true, inapplicable: packageSkips},
 	{name: "fips", minutes: 12, needs: packageNeeds, inapplicable: packageSkips},
 	{name: "fuzz-seeds", target: "fuzz-seeds", minutes: 8, summary: `\d+ targets in \d+ packages`},
 	{name: "fuzz", target: "fuzz", minutes: 65, short: "FUZZTIME=2s", summary: `^\d+ targets: .*`, incomplete: `[1-9]\d* not finished`},

@@ -112,6 +112,8 @@ func TestBackupAndRestore(t *testing.T) {
 		t.Errorf("backed up to %q", r.BackedUpTo)
 	}
 	one.Start()
+	// Until gossip has reconnected, the agent may still declare the server failed.
+	testkit.Until(t, "the server sees the agent", func() bool { return strings.Contains(one.ask(t, "GET", "agent/members", ""), `"agent1"`) })
 	testkit.Until(t, "the agent goes on", func() bool {
 		req, err := http.NewRequestWithContext(t.Context(), "GET", agent.Config.Consul.HTTP[0]+"/v1/health/service/web?passing", nil)
 		check(t, err)
