@@ -139,7 +139,8 @@ func startAllAPIs(t *testing.T) *allAPIs {
 	}
 	h.startAgent()
 	h.startPlugin()
-	h.store, h.discovery, h.authority = newStoreLoads(h), newDiscoveryLoads(h), newAuthorityLoads(h)
+	// The slow setup comes first, because the others create a lease and a session that nothing renews yet.
+	h.authority, h.store, h.discovery = newAuthorityLoads(h), newStoreLoads(h), newDiscoveryLoads(h)
 	h.loads = append(append(h.store.loads(), h.discovery.loads()...), h.authority.loads()...)
 	ctx, cancel := context.WithCancel(context.Background())
 	var tended sync.WaitGroup // what is renewed, also while the loads rest
