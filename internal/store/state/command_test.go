@@ -44,8 +44,8 @@ func examples() []example {
 		{&ConsulRestore{Ops: []catalog.Op{{Verb: catalog.KVSet, Pair: &catalog.Pair{Key: "k", Value: []byte("v"), LockIndex: 2}}}}, "100b0101016b01760000020000"},
 		{accessChange(access.Delete, access.Named(access.KindSubject, "s")), "120d00010300070173000000000000"},
 		{&ConsulRestore{ACLs: &access.Change{Ops: []access.Op{{Verb: access.Clear}}}}, "130100050001090000"},
-		{&SetReadOnly{On: true, Successor: "s"}, "11010173"},
 		{&SetReadOnly{Guarded: true, Successor: "s"}, "11020173"},
+		{&SetReadOnly{On: true, Successor: "s"}, "11010173"},
 	}
 }
 
