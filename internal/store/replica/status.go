@@ -156,18 +156,19 @@ func (r *Replica) transferHere(ctx context.Context, to uint64) error {
 	})
 }
 
-// waitLeader polls f with the current leadership until f returns true.
+// waitLeader polls f with the current leadership until f returns true. It waits before the first
+// poll, which would otherwise race with the turn that began the transfer.
 func (r *Replica) waitLeader(ctx context.Context, f func(Leadership) (bool, error)) error {
 	for {
-		if done, err := f(r.Status().Leadership); done {
-			return err
-		}
 		select {
 		case <-r.o.Clock.After(r.o.Tick / 4):
 		case <-ctx.Done():
 			return ctx.Err()
 		case <-r.done:
 			return ErrStopped
+		}
+		if done, err := f(r.Status().Leadership); done {
+			return err
 		}
 	}
 }
