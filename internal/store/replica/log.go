@@ -31,6 +31,7 @@ type raftLog struct {
 	limits logLimits
 	id     logID
 	logger *slog.Logger
+	rolled func() error // called when a new segment is durable, before any entry is written to it
 
 	// These fields are used only by the appender.
 	writer       *seal.StreamWriter
@@ -200,7 +201,7 @@ func (l *raftLog) roll(need int64) error {
 		return err
 	}
 	previous.Finish()
-	return nil
+	return l.rolled()
 }
 
 // outdated reports whether the data keys were rotated after the newest segment was started.

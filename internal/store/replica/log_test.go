@@ -284,10 +284,10 @@ func TestRolledBackPartsAreRefused(t *testing.T) {
 			remove(t, fs, files[len(files)-1])
 			remove(t, fs, files[len(files)-2])
 		}, 10, ErrRolledBack},
-		"the newest segment is gone after a clean stop": {func(t *testing.T, fs *vfs.MemFS) {
+		"the newest segment is gone after a crash": {func(t *testing.T, fs *vfs.MemFS) {
 			s, err := reopen(t, fs)
 			if err == nil {
-				err = errors.Join(s.log.roll(0), s.closeCleanly())
+				err = errors.Join(s.log.roll(0), s.Close())
 			}
 			if err != nil {
 				t.Fatal(err)

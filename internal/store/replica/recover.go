@@ -201,7 +201,6 @@ func (s *Store) alignLog() error {
 	} else if err := l.writeHardState(); err != nil {
 		return err
 	}
-	m.segment = l.segments[len(l.segments)-1].number
 	return s.writeMarker(m)
 }
 

@@ -308,7 +308,7 @@ func (r *Replica) composeState() error {
 	state := s.State()
 	conf := confState(state.Members)
 	r.logger.Info("assembling a state from the intact data of several members", "index", state.Applied)
-	rec := &received{number: r.store.marker.state + 1, done: make(chan error, 1)}
+	rec := &received{number: r.store.state.Load() + 1, done: make(chan error, 1)}
 	rec.head = snapshotHead{term, position{state.Applied, term}, conf.Voters, conf.Learners}
 	in, out := io.Pipe()
 	r.peers.workers.Go(func() {

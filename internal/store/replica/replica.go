@@ -185,7 +185,7 @@ func (r *Replica) Run(ctx context.Context) error {
 	r.failWaiters()
 	err := r.fatal
 	if err == nil || errors.Is(err, ErrRemoved) {
-		return errors.Join(err, r.store.closeCleanly())
+		return errors.Join(err, r.log.close())
 	}
 	return errors.Join(err, r.log.abandon())
 }

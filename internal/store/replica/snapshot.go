@@ -354,7 +354,7 @@ func (r *Replica) receive(conn net.Conn, from uint64) error {
 		return err
 	}
 	r.logger.Info("receiving a snapshot", "peer", hex(from), "index", head.index)
-	rec := &received{number: r.store.marker.state + 1, head: head, done: make(chan error, 1)}
+	rec := &received{number: r.store.state.Load() + 1, head: head, done: make(chan error, 1)}
 	decide := r.snapshotStep(rec, from)
 	if repairs {
 		decide = func() { r.replaceState(rec) }
@@ -458,7 +458,6 @@ func (r *Replica) install(w *appendWork) (State, error) {
 	previous := r.store.StateDir()
 	m := r.store.marker
 	m.state, m.start, m.voters, m.learners = rec.number, rec.head.position, rec.head.voters, rec.head.learners
-	m.segment = r.log.newest()
 	// gofail: var raftBeforeSaveSnap struct{}
 	if err := r.store.writeMarker(m); err != nil {
 		return State{}, err

@@ -69,8 +69,8 @@ type Store struct {
 	dir    string
 	ring   *seal.Keyring
 	logger *slog.Logger
-	marker marker
-	state  atomic.Uint64 // copy of marker.state for StateDir
+	marker marker        // while a Replica runs, only its appender uses it
+	state  atomic.Uint64 // copy of marker.state for other goroutines
 	log    *raftLog
 	ids    directories
 }
@@ -111,7 +111,7 @@ func Create(o StoreOptions, boot Bootstrap, build func(stateDir string) error) (
 		return nil, fault.New(fault.Invalid, "the initial voters do not include this member")
 	}
 	s := newStore(o)
-	s.marker = marker{id: logID{boot.Cluster, boot.Member}, state: 1, segment: 1, voters: slices.Sorted(slices.Values(boot.Voters))}
+	s.marker = marker{id: logID{boot.Cluster, boot.Member}, state: 1, voters: slices.Sorted(slices.Values(boot.Voters))}
 	s.state.Store(1)
 	var hard hardState
 	if len(boot.Voters) > 0 {
@@ -207,7 +207,7 @@ func (s *Store) newLog(o StoreOptions) *raftLog {
 	orDefault(&limits.segment, 16<<20)
 	orDefault(&limits.keep, 128<<20)
 	orDefault(&limits.cache, 4<<20)
-	return &raftLog{fs: s.fs, space: cmp.Or(o.Space, diskspace.New(s.fs, s.dir)), dir: s.path(logName), ring: s.ring, limits: limits, id: s.marker.id, logger: s.logger}
+	return &raftLog{fs: s.fs, space: cmp.Or(o.Space, diskspace.New(s.fs, s.dir)), dir: s.path(logName), ring: s.ring, limits: limits, id: s.marker.id, logger: s.logger, rolled: s.recordSegment}
 }
 
 func orDefault[T int | int64](v *T, def T) {
@@ -247,7 +247,7 @@ func (s *Store) Term() uint64 {
 }
 
 // Sole reports whether this member has never had any peers, as far as can be determined without
-// opening the state.
+// opening the state. It must not be called while a Replica runs.
 func (s *Store) Sole() bool {
 	s.ids.mu.Lock()
 	defer s.ids.mu.Unlock()
@@ -262,21 +262,13 @@ func (s *Store) Finish() { s.log.writer.Finish() }
 // Close closes the files of a store that was not passed to New, or whose Replica never ran.
 func (s *Store) Close() error { return s.log.abandon() }
 
-// closeCleanly closes the log and records its newest segment, so that the next start notices if that
-// segment is missing.
-func (s *Store) closeCleanly() error {
-	m := s.marker
-	m.segment = s.log.newest()
-	if err := s.log.close(); err != nil || m.segment == s.marker.segment {
-		return err
-	}
-	if err := s.writeMarker(m); err != nil { // the previous marker remains valid
-		s.logger.Warn("failed to record the newest log segment", "err", err)
-	}
-	return nil
-}
+// recordSegment updates the marker after the log has started a segment, so that the next start
+// notices if that segment is missing.
+func (s *Store) recordSegment() error { return s.writeMarker(s.marker) }
 
+// writeMarker stores m with the number of the newest segment.
 func (s *Store) writeMarker(m marker) error {
+	m.segment = s.log.newest()
 	if err := seal.WriteFile(s.fs, s.ring, s.path(markerName), m.encode()); err != nil {
 		return fmt.Errorf("write %s: %w", markerName, err)
 	}
