@@ -62,15 +62,22 @@ func (c *Core) SetReadOnly(ctx context.Context, who policy.Principal, cluster ui
 	if err := c.mayMakeReadOnly(ctx, who, cluster); err != nil {
 		return 0, err
 	}
-	if r.Guarded && c.featureLevel() < state.GuardedWritableLevel {
-		r = &state.SetReadOnly{}
-	}
 	subject := "off"
 	if r.On {
 		subject = "on"
 	}
 	if err := c.commitAudit(who, policy.MakeReadOnly.String(), subject); err != nil {
 		return 0, err
+	}
+	if r.Guarded && c.featureLevel() < state.GuardedWritableLevel {
+		// Older members cannot apply the guard, so check it as late as possible. If a failover begins
+		// after the check, the standby finds the cluster writable again and rolls back.
+		if current, err := c.ReadOnly(ctx, who, cluster); err != nil || current == nil {
+			return 0, err
+		} else if current.Successor != r.Successor {
+			return 0, c.alreadyFailedOverError()
+		}
+		r = &state.SetReadOnly{}
 	}
 	index, err = call[uint64](c.base, ctx, c.system, r)
 	if err == nil && index == 0 {

@@ -36,20 +36,22 @@ func TestReadOnlyOther(t *testing.T) {
 
 func TestGuardedChangeDoesNotUndoFailover(t *testing.T) {
 	t.Parallel()
-	m := start(t, nil)
-	set := func(r state.SetReadOnly) error {
-		_, err := m.SetReadOnly(m.ctx, policy.NewSystem("test"), 0, &r)
-		return err
-	}
-	must(t, set(state.SetReadOnly{On: true, Successor: "b"}))
-	for _, observed := range []string{"", "a"} {
-		want(t, set(state.SetReadOnly{Guarded: true, Successor: observed}), ErrAlreadyFailedOver)
-	}
-	if !m.FailedOver() {
-		t.Error("a refused change has undone the failover")
-	}
-	must(t, set(state.SetReadOnly{Guarded: true, Successor: "b"}))
-	if m.FailedOver() {
-		t.Error("the cluster is still read-only")
+	for _, level := range []uint32{state.GuardedWritableLevel - 1, state.GuardedWritableLevel} {
+		m := startFounded(t, testMember, founding{[]state.Member{{ID: testMember, PeerURLs: []string{"http://a:1"}}}, level}, nil)
+		set := func(r state.SetReadOnly) error {
+			_, err := m.SetReadOnly(m.ctx, policy.NewSystem("test"), 0, &r)
+			return err
+		}
+		must(t, set(state.SetReadOnly{On: true, Successor: "b"}))
+		for _, observed := range []string{"", "a"} {
+			want(t, set(state.SetReadOnly{Guarded: true, Successor: observed}), ErrAlreadyFailedOver)
+		}
+		if !m.FailedOver() {
+			t.Errorf("level %d: a refused change has undone the failover", level)
+		}
+		must(t, set(state.SetReadOnly{Guarded: true, Successor: "b"}))
+		if m.FailedOver() {
+			t.Errorf("level %d: the cluster is still read-only", level)
+		}
 	}
 }
