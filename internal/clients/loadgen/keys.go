@@ -174,6 +174,9 @@ func (s *session) removeKeys(ctx context.Context) error {
 	if s.Keep {
 		return nil
 	}
+	if err := s.refuseForeignKeys(ctx); err != nil { // a client may have written a key during the run
+		return err
+	}
 	req := new(pb.DeleteRangeRequest)
 	req.Key, req.RangeEnd = s.ownRange()
 	return s.conn(0).Invoke(ctx, pb.KV_DeleteRange_FullMethodName, req, &pb.DeleteRangeResponse{}, s.call...)

@@ -104,6 +104,25 @@ func TestOtherClientsKeysAreNotDeleted(t *testing.T) {
 	}
 }
 
+func TestKeyWrittenDuringTheRunIsNotDeleted(t *testing.T) {
+	t.Parallel()
+	f := &fake{}
+	o := short(LoadPut, startFake(t, f))
+	o.SharedPrefix = true
+	key := o.Prefix + "put/2024-report"
+	r, err := Run(t.Context(), o, func(p Progress) {
+		if p.Phase != "finishing" {
+			return
+		}
+		if _, err := f.Put(t.Context(), &pb.PutRequest{Key: []byte(key)}); err != nil {
+			t.Error(err)
+		}
+	})
+	if err != nil || !strings.Contains(strings.Join(r.Notes, "\n"), key) || f.keys[key] == nil {
+		t.Errorf("got %+v, %v; want a note that %s was kept", r, err, key)
+	}
+}
+
 func countOf(r *Report, name string) int64 {
 	for _, s := range r.Series {
 		if s.Name == name {
