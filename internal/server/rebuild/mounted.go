@@ -67,7 +67,7 @@ func checkMounted(ctx context.Context, c config.Cluster, name, kernel string) er
 	}
 	mark := filepath.Join(c.Backup.To, mountedDir)
 	if _, err := blobstore.Stat(ctx, mark); err != nil {
-		return errMaybeUnmounted.WithHint("all members run on one machine, so they cannot detect the mount. If it is mounted and this is the first installation, run: mkdir %s", shell.Quote(mark))
+		return errMaybeUnmounted.WithHint("all members run on one machine, so they cannot detect the mount. Mount it. Then, if this is the first installation, run: mkdir %s", shell.Quote(mark))
 	}
 	return nil
 }
