@@ -269,10 +269,10 @@ func (e *Engine) deleting() bool {
 
 func (e *Engine) tight() bool { return e.space.Available() < tightBytes }
 
-// cramped reports whether concurrent compactions would make each other fail.
-func (e *Engine) cramped() bool {
-	return e.space.refused.Load().recent() && e.space.Available() < 2*maxBlobBytes
-}
+// cramped reports whether compactions must run one at a time. Concurrent compactions could make
+// each other fail. A running compaction also keeps the files that others have replaced, which no
+// claim covers, and which could therefore raise the NOSPACE alarm.
+func (e *Engine) cramped() bool { return e.space.Available() < 2*maxBlobBytes }
 
 // refuse handles a compaction that did not fit. Pebble prefers other key ranges for a while.
 func (e *Engine) refuse(err error) {
