@@ -102,9 +102,10 @@ func (a *Agent) saveIndex(change func(*index)) error {
 		}
 	}
 	for id, c := range a.mu.checks {
+		_, gone := a.mu.goneServices[c.def.ServiceID] // a service and its checks are removed in one write
 		if c.local {
 			i.Configured = append(i.Configured, id)
-		} else {
+		} else if !gone {
 			i.Checks, i.CheckTokens[id] = append(i.Checks, id), c.def.Token
 		}
 	}

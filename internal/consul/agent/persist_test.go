@@ -1,6 +1,7 @@
 package agent
 
 import (
+	"maps"
 	"slices"
 	"strings"
 	"testing"
@@ -148,5 +149,37 @@ func TestNothingIsLeftBehind(t *testing.T) {
 	}
 	if names := o.Store.(*shelf).names(); !slices.Equal(names, []string{"agent-index"}) {
 		t.Errorf("left behind: %v", names)
+	}
+}
+
+// crashingStore keeps the documents that a crash after each write would leave.
+type crashingStore struct {
+	*shelf
+	crashes []*shelf
+}
+
+func (s *crashingStore) Save(name string, data []byte) error {
+	err := s.shelf.Save(name, data)
+	s.crashes = append(s.crashes, &shelf{docs: maps.Clone(s.docs)})
+	return err
+}
+
+func TestInterruptedDeregistrationLeavesNoCheck(t *testing.T) {
+	t.Parallel()
+	o := options(t, openDirectory(t), "node-01")
+	store := &crashingStore{shelf: newShelf()}
+	o.Store = store
+	a := build(t, o)
+	registered(t, a, `{"Name":"web","Checks":[{"TTL":"1h"},{"TTL":"2h"}]}`)
+	store.crashes = nil
+	if err := a.DeregisterService(t.Context(), configuration{}, "web"); err != nil || len(store.crashes) == 0 {
+		t.Fatalf("the deregistration wrote %d documents: %v", len(store.crashes), err)
+	}
+	for i, left := range store.crashes {
+		o.Store = left
+		a := build(t, o)
+		if registered(t, a, `{"Name":"web"}`); len(a.Checks()) != 0 {
+			t.Errorf("after a crash at write %d, a new service inherits %d checks", i+1, len(a.Checks()))
+		}
 	}
 }
