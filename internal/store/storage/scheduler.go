@@ -146,14 +146,28 @@ func (s *scheduler) Unregister() {
 
 // TrySchedule implements pebble.CompactionScheduler.
 func (s *scheduler) TrySchedule() (bool, pebble.CompactionGrantHandle) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.closed || !s.freeLocked(0) {
+	if !s.reserve(0) {
 		s.poke()
 		return false, nil
 	}
-	s.running++
 	return true, s
+}
+
+// reserve counts another compaction as running if it may start.
+func (s *scheduler) reserve(slots int) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.closed || !s.freeLocked(slots) {
+		return false
+	}
+	s.running++
+	return true
+}
+
+func (s *scheduler) release() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.running--
 }
 
 func (s *scheduler) freeLocked(slots int) bool {
@@ -189,19 +203,22 @@ func (s *scheduler) run() {
 func (s *scheduler) grant() {
 	for {
 		s.mu.Lock()
-		free, spare := s.freeLocked(0), s.freeLocked(overdueSlots)
+		spare := s.freeLocked(overdueSlots)
 		s.mu.Unlock()
-		free = spare && s.overdue() || free // overdue also updates the policy for the next compaction
-		s.waiting.Store(!free)
-		if !free {
+		slots := 0
+		if spare && s.overdue() { // overdue also updates the policy for the next compaction
+			slots = overdueSlots
+		}
+		// Reserve the slot first. Otherwise TrySchedule could take it as soon as Schedule has returned.
+		reserved := s.reserve(slots)
+		s.waiting.Store(!reserved)
+		if !reserved {
 			return
 		}
 		if waits, _ := s.db.GetWaitingCompaction(); !waits || !s.db.Schedule(s) {
+			s.release()
 			return
 		}
-		s.mu.Lock()
-		s.running++
-		s.mu.Unlock()
 	}
 }
 
@@ -217,8 +234,6 @@ func (s *scheduler) CumulativeStats(pebble.CompactionGrantHandleStats) {}
 // Done implements pebble.CompactionGrantHandle.
 func (s *scheduler) Done() {
 	s.settle()
-	s.mu.Lock()
-	s.running--
-	s.mu.Unlock()
+	s.release()
 	s.poke()
 }
