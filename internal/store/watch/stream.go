@@ -457,12 +457,16 @@ func (s *Stream) progressLocked() {
 	s.ready = append(s.ready, item{msg: s.progressQueued})
 }
 
+// progressSlack is half the period at which a member calls Tick, so that a notification is sent at
+// the nearest tick. Waiting for the next tick would double an interval of one period.
+const progressSlack = 50 * time.Millisecond
+
 // tick queues a progress notification for each watch that has progress notifications enabled and
 // has received no events since its last notification.
 func (s *Stream) tick(now time.Time, revision int64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.nextProgress.IsZero() || now.Before(s.nextProgress) {
+	if s.nextProgress.IsZero() || now.Add(progressSlack).Before(s.nextProgress) {
 		return
 	}
 	s.nextProgress = now.Add(s.hub.opt.progressDelay())

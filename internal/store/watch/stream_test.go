@@ -560,6 +560,21 @@ func TestWatchProgressNeverGoesBack(t *testing.T) {
 	}
 }
 
+func TestProgressIsSentAtTheNearestTick(t *testing.T) {
+	t.Parallel()
+	m := start(t, func(o *Options) { o.ProgressInterval = 100 * time.Millisecond })
+	s := m.stream()
+	s.mustWatch(t, Request{Span: span("q", ""), ProgressNotify: true})
+	for range 3 {
+		m.pass(40 * time.Millisecond)
+		s.nothing(t)
+		m.pass(59 * time.Millisecond)
+		if msg := s.recv(t); msg.Kind != Progress {
+			t.Fatalf("got %+v, want a progress notification", msg)
+		}
+	}
+}
+
 func TestWatchProgressByClock(t *testing.T) {
 	t.Parallel()
 	m := start(t, nil)
