@@ -159,12 +159,16 @@ func (a *Agent) forgetService(id string) error {
 	return a.forget("service", id)
 }
 
-// forgetCheck removes the stored definition and result of a check.
-func (a *Agent) forgetCheck(id string) error {
-	if err := a.forgetDefinition(id); err != nil {
-		return err
+// forgetResults removes the stored results of checks. It must precede the removal of the checks.
+// Otherwise a crash could leave a result that a later check with the same ID inherits.
+func (a *Agent) forgetResults(ids ...string) error {
+	for _, id := range ids {
+		if err := a.forget(resultKind, id); err != nil {
+			return err
+		}
+		a.mu.checks[id].stored = observation{} // if the check remains, its next result is stored again
 	}
-	return a.forget(resultKind, id)
+	return nil
 }
 
 // forgetDefinition removes the stored definition of a check, but not its result.

@@ -1,6 +1,7 @@
 package agent
 
 import (
+	"context"
 	"maps"
 	"slices"
 	"strings"
@@ -180,6 +181,35 @@ func TestInterruptedDeregistrationLeavesNoCheck(t *testing.T) {
 		a := build(t, o)
 		if registered(t, a, `{"Name":"web"}`); len(a.Checks()) != 0 {
 			t.Errorf("after a crash at write %d, a new service inherits %d checks", i+1, len(a.Checks()))
+		}
+	}
+}
+
+func TestInterruptedDeregistrationLeavesNoResult(t *testing.T) {
+	t.Parallel()
+	for id, deregister := range map[string]func(*Agent, context.Context, Requester, string) error{
+		"web": (*Agent).DeregisterService, "service:web": (*Agent).DeregisterCheck,
+	} {
+		o := options(t, openDirectory(t), "node-01")
+		store := &crashingStore{shelf: newShelf()}
+		o.Store = store
+		a := build(t, o)
+		const web = `{"Name":"web","Check":{"TTL":"1h"}}`
+		registered(t, a, web)
+		if err := a.save(documentName(resultKind, "service:web"), observation{Status: Passing}); err != nil {
+			t.Fatal(err)
+		}
+		store.crashes = nil
+		if err := deregister(a, t.Context(), configuration{}, id); err != nil || len(store.crashes) == 0 {
+			t.Fatalf("the deregistration of %s wrote %d documents: %v", id, len(store.crashes), err)
+		}
+		for i, left := range store.crashes {
+			o.Store = left
+			a := build(t, o)
+			registered(t, a, web)
+			if got := a.mu.checks["service:web"].c.Status; got != Critical {
+				t.Errorf("%s: after a crash at write %d, a new check is %s", id, i+1, got)
+			}
 		}
 	}
 }

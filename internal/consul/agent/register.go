@@ -129,11 +129,15 @@ func (a *Agent) dropServiceLocked(by Requester, id string) error {
 	if !ok {
 		return unknownService(id)
 	}
+	checks := slices.DeleteFunc(sortedKeys(a.mu.checks), func(check string) bool { return a.mu.checks[check].c.ServiceID != id })
+	if err := a.forgetResults(checks...); err != nil {
+		return err
+	}
 	a.mu.goneServices[id] = a.removerOf(by, a.credentialOf(s.def.Token, s.local, false)) // stored with the index
 	err := a.forgetService(id)
-	for _, check := range sortedKeys(a.mu.checks) {
-		if err == nil && a.mu.checks[check].c.ServiceID == id {
-			err = a.dropCheckLocked(by, check)
+	for _, check := range checks {
+		if err == nil {
+			err = a.dropDefinitionLocked(by, check)
 		}
 	}
 	if err != nil {
@@ -260,8 +264,16 @@ func (a *Agent) DeregisterCheck(ctx context.Context, by Requester, id string) er
 }
 
 func (a *Agent) dropCheckLocked(by Requester, id string) error {
+	if err := a.forgetResults(id); err != nil {
+		return err
+	}
+	return a.dropDefinitionLocked(by, id)
+}
+
+// dropDefinitionLocked removes a check that has no stored result.
+func (a *Agent) dropDefinitionLocked(by Requester, id string) error {
 	a.mu.goneChecks[id] = a.removerOf(by, a.checkCredential(a.mu.checks[id])) // stored with the index
-	if err := a.forgetCheck(id); err != nil {
+	if err := a.forgetDefinition(id); err != nil {
 		delete(a.mu.goneChecks, id)
 		return err
 	}
