@@ -74,7 +74,7 @@ func Run(ctx context.Context, o Options, observe func(Progress)) (*Report, error
 	}
 	s.conns = conns
 	defer closeAll(conns)
-	if err := s.refuseForeignKeys(ctx); err != nil {
+	if _, err := s.refuseForeignKeys(ctx); err != nil {
 		return nil, err
 	}
 	report := &Report{Load: o.Load, Description: s.describe(), Started: time.Now().UTC(), Endpoints: o.Endpoints, Clients: o.Clients, Conns: o.Conns, WarmUp: o.WarmUp.Seconds()}

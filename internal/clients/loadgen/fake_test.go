@@ -3,6 +3,7 @@ package loadgen
 import (
 	"bytes"
 	"context"
+	"maps"
 	"net"
 	"slices"
 	"sync"
@@ -195,6 +196,12 @@ func (f *fake) Txn(ctx context.Context, r *pb.TxnRequest) (*pb.TxnResponse, erro
 	defer f.mu.Unlock()
 	holds := true
 	for _, c := range r.Compare {
+		if c.Result == pb.Compare_LESS {
+			for _, kv := range f.rangeLocked(&pb.RangeRequest{Key: c.Key, RangeEnd: c.RangeEnd}).Kvs {
+				holds = holds && kv.ModRevision < c.GetModRevision()
+			}
+			continue
+		}
 		kv := f.keys[string(c.Key)]
 		holds = holds && kv.GetModRevision() == c.GetModRevision()
 	}
@@ -208,6 +215,9 @@ func (f *fake) Txn(ctx context.Context, r *pb.TxnRequest) (*pb.TxnResponse, erro
 			f.revision++
 			f.notifyLocked(&mvccpb.Event{Type: mvccpb.Event_DELETE, Kv: &mvccpb.KeyValue{Key: d.Key, ModRevision: f.revision}, PrevKv: f.keys[string(d.Key)]})
 			delete(f.keys, string(d.Key))
+			if len(d.RangeEnd) > 0 {
+				maps.DeleteFunc(f.keys, func(k string, _ *mvccpb.KeyValue) bool { return k >= string(d.Key) && k < string(d.RangeEnd) })
+			}
 			resp.Responses = append(resp.Responses, &pb.ResponseOp{})
 			continue
 		}

@@ -1,6 +1,7 @@
 package loadgen
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"math/rand/v2"
@@ -143,9 +144,10 @@ func (s *session) ownRange() (key, end []byte) {
 var ownKey = regexp.MustCompile(`^(0\d{7}/)?0\d{9}$`)
 
 // refuseForeignKeys returns an error if removeKeys would delete a key that no benchmark has written.
-func (s *session) refuseForeignKeys(ctx context.Context) error {
+// Its result is the revision at which the check began, or 0 if no check is needed.
+func (s *session) refuseForeignKeys(ctx context.Context) (revision int64, _ error) {
 	if s.Keep || !s.SharedPrefix {
-		return nil
+		return 0, nil
 	}
 	req := &pb.RangeRequest{KeysOnly: true, Limit: 10_000}
 	req.Key, req.RangeEnd = s.ownRange()
@@ -155,16 +157,17 @@ func (s *session) refuseForeignKeys(ctx context.Context) error {
 		err := s.conn(0).Invoke(ctx, pb.KV_Range_FullMethodName, req, page, s.call...)
 		cancel()
 		if err != nil {
-			return fmt.Errorf("checking for other clients' keys under %q (--keep skips this check): %w", s.prefix(), err)
+			return 0, fmt.Errorf("checking for other clients' keys under %q (--keep skips this check): %w", s.prefix(), err)
 		}
+		revision = cmp.Or(revision, page.GetHeader().GetRevision())
 		for _, kv := range page.Kvs {
 			if rest, ok := strings.CutPrefix(string(kv.Key), s.prefix()); ok && !ownKey.MatchString(rest) {
-				return fmt.Errorf("the benchmark would delete the key %q, which it has not written; choose another --prefix", kv.Key)
+				return 0, fmt.Errorf("the benchmark would delete the key %q, which it has not written; choose another --prefix", kv.Key)
 			}
 			req.Key = append(kv.Key, 0)
 		}
 		if !page.More || len(page.Kvs) == 0 {
-			return nil
+			return revision, nil
 		}
 	}
 }
@@ -174,12 +177,24 @@ func (s *session) removeKeys(ctx context.Context) error {
 	if s.Keep {
 		return nil
 	}
-	if err := s.refuseForeignKeys(ctx); err != nil { // a client may have written a key during the run
-		return err
-	}
 	req := new(pb.DeleteRangeRequest)
 	req.Key, req.RangeEnd = s.ownRange()
-	return s.conn(0).Invoke(ctx, pb.KV_DeleteRange_FullMethodName, req, &pb.DeleteRangeResponse{}, s.call...)
+	if !s.SharedPrefix {
+		return s.conn(0).Invoke(ctx, pb.KV_DeleteRange_FullMethodName, req, &pb.DeleteRangeResponse{}, s.call...)
+	}
+	for range 3 { // the workload's own canceled writes may still arrive
+		checked, err := s.refuseForeignKeys(ctx)
+		if err != nil {
+			return err
+		}
+		unchanged := &pb.Compare{Key: req.Key, RangeEnd: req.RangeEnd, Target: pb.Compare_MOD, Result: pb.Compare_LESS, TargetUnion: &pb.Compare_ModRevision{ModRevision: checked + 1}}
+		txn := &pb.TxnRequest{Compare: []*pb.Compare{unchanged}, Success: []*pb.RequestOp{{Request: &pb.RequestOp_RequestDeleteRange{RequestDeleteRange: req}}}}
+		resp := new(pb.TxnResponse)
+		if err := s.conn(0).Invoke(ctx, pb.KV_Txn_FullMethodName, txn, resp, s.call...); err != nil || resp.Succeeded {
+			return err
+		}
+	}
+	return fmt.Errorf("another client is writing under %q", s.prefix())
 }
 
 func selfPID() int { return os.Getpid() }

@@ -104,20 +104,20 @@ func TestOtherClientsKeysAreNotDeleted(t *testing.T) {
 	}
 }
 
-func TestKeyWrittenDuringTheRunIsNotDeleted(t *testing.T) {
+func TestKeyWrittenDuringTheCleanupIsNotDeleted(t *testing.T) {
 	t.Parallel()
+	const key = "shared/put/2024-report"
 	f := &fake{}
+	f.answer = func(r *pb.RangeResponse) {
+		if len(r.Kvs) > 0 { // the cleanup has just listed the benchmark's keys
+			f.putLocked(&pb.PutRequest{Key: []byte(key)})
+		}
+	}
 	o := short(LoadPut, startFake(t, f))
-	o.SharedPrefix = true
-	key := o.Prefix + "put/2024-report"
-	r, err := Run(t.Context(), o, func(p Progress) {
-		if p.Phase != "finishing" {
-			return
-		}
-		if _, err := f.Put(t.Context(), &pb.PutRequest{Key: []byte(key)}); err != nil {
-			t.Error(err)
-		}
-	})
+	o.Prefix, o.SharedPrefix = "shared/", true
+	r, err := Run(t.Context(), o, func(Progress) {})
+	f.mu.Lock()
+	defer f.mu.Unlock()
 	if err != nil || !strings.Contains(strings.Join(r.Notes, "\n"), key) || f.keys[key] == nil {
 		t.Errorf("got %+v, %v; want a note that %s was kept", r, err, key)
 	}
