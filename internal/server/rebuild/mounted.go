@@ -53,7 +53,7 @@ func checkMounted(ctx context.Context, c config.Cluster, name, kernel string) er
 		files, err = store.List(ctx)
 	}
 	if err != nil {
-		return errMaybeUnmounted.WithHint("%s. Mount it, and let the member's user write to it", backupplan.Reason(err))
+		return errMaybeUnmounted.WithHint("%s. Mount %s, and let the member's user write to it", backupplan.Reason(err), c.Backup.To)
 	}
 	oneMachine := true
 	for _, e := range entries {
@@ -67,7 +67,7 @@ func checkMounted(ctx context.Context, c config.Cluster, name, kernel string) er
 	}
 	mark := filepath.Join(c.Backup.To, mountedDir)
 	if _, err := blobstore.Stat(ctx, mark); err != nil {
-		return errMaybeUnmounted.WithHint("all members run on one machine, so they cannot detect the mount. Mount it. Then, if this is the first installation, run: mkdir %s", shell.Quote(mark))
+		return errMaybeUnmounted.WithHint("all members run on one machine, so they cannot detect the mount. Mount %s. Then, if this is the first installation, run: mkdir %s", c.Backup.To, shell.Quote(mark))
 	}
 	return nil
 }
