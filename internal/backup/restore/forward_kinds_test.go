@@ -69,6 +69,7 @@ func rowLiterals(file *ast.File, each func(at token.Pos, text string)) {
 func TestEveryRowIsClassified(t *testing.T) {
 	t.Parallel()
 	notRows := []string{"application/", "text/", "acme-tls/1", "core/keyring", agentPrefix} // forward_agents.go handles the last
+	notRows = append(notRows, "reopen/")                                                    // in SpaceSystem; concerns only the log of the cluster that wrote it
 	notRows = append(notRows, "gossip-report/")                                             // in SpaceSystem; agents report again
 	key := regexp.MustCompile(`^[a-z][a-z-]*/[a-z/-]*`)
 	sources, usesSpace := map[string][]string{}, map[string]bool{}

@@ -57,6 +57,9 @@ type RemoteCluster struct {
 // ErrSucceeded means that another cluster has taken over from the followed cluster.
 var ErrSucceeded = core.ErrAlreadyFailedOver
 
+// ErrReopening means that the cluster responded, but may not stay read-only.
+var ErrReopening = core.ErrReopening
+
 // ErrOtherCluster means that a member of a different cluster responded at an address.
 var ErrOtherCluster = core.ErrOtherCluster
 

@@ -272,8 +272,17 @@ var errSuccessorAnswers = fault.New(fault.Conflict, "the cluster that took over 
 
 const forceAdvice = "To allow two writable clusters, run `holdfast read-only off --force`"
 
+// WithdrawWait limits a withdrawal in both the standby and the cluster, because the standby may begin
+// another failover afterwards.
+const WithdrawWait = 5 * time.Second
+
 // SetReadOnly implements adminapi.Options.SetReadOnly.
 func (c Succession) SetReadOnly(ctx context.Context, who policy.Principal, r admintypes.ReadOnlyChange) (uint64, error) {
+	if r.Withdraw != "" {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, WithdrawWait)
+		defer cancel()
+	}
 	current, err := c.Core.ReadOnly(ctx, who, r.Cluster) // also checks the permission
 	if err != nil {
 		return 0, err

@@ -45,10 +45,9 @@ var (
 
 // Timeouts for the steps of a failover that make no progress.
 const (
-	connectWait  = 5 * time.Second  // for the connection, before the cluster is modified
-	catchUpWait  = 30 * time.Second // for the remaining writes, while the cluster is read-only
-	withdrawWait = 5 * time.Second  // for the cluster to become writable again
-	startWait    = time.Minute      // for the new member's first write
+	connectWait = 5 * time.Second  // for the connection, before the cluster is modified
+	catchUpWait = 30 * time.Second // for the remaining writes, while the cluster is read-only
+	startWait   = time.Minute      // for the new member's first write
 )
 
 // attempt is the state of one failover attempt.
@@ -166,6 +165,10 @@ func (f *Follower) stopCluster(ctx context.Context, a *attempt) error {
 		}
 	}
 	index, err := f.client().SetReadOnly(ctx, admintypes.ReadOnlyChange{Cluster: f.followed(), On: true, Successor: f.dir.Name()})
+	reopening := errors.Is(err, failover.ErrReopening)
+	if reopening {
+		err = failover.ErrReopening // the errors of other members would replace its kind and its hint
+	}
 	a.readOnlyRequested, a.readOnlyConfirmed, a.index = err == nil || failover.Unanswered(err), err == nil, index
 	switch {
 	case err == nil && index <= before.Index:
@@ -177,8 +180,10 @@ func (f *Follower) stopCluster(ctx context.Context, a *attempt) error {
 		} else if errors.Is(err, errNoProgress) {
 			err = errWritesMissing
 		}
-	case errors.Is(err, failover.ErrSucceeded):
+	case errors.Is(err, failover.ErrSucceeded), reopening && !a.Lost:
 		return err
+	case reopening: // the cluster is reachable, so receive the writes that precede the request
+		err = errors.Join(err, f.await(ctx, catchUpWait, func(s *admintypes.StandbyStatus) bool { return s.Reserved || s.State == admintypes.StateDiverged }))
 	case a.Lost && failover.Refused(err):
 		return fault.Advise(err, errNotLost.WithHint("clients could write to both clusters. Fix the cause or stop the cluster's members, and try again"))
 	case failover.Unanswered(err):
@@ -244,7 +249,7 @@ func (f *Follower) undo(ctx context.Context, a *attempt) string {
 
 // withdraw makes the cluster writable if it was made read-only for this standby.
 func (f *Follower) withdraw(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), withdrawWait)
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), failover.WithdrawWait)
 	defer cancel()
 	_, err := f.client().SetReadOnly(ctx, admintypes.ReadOnlyChange{Cluster: f.followed(), Withdraw: f.dir.Name()})
 	return err

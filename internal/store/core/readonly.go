@@ -37,9 +37,13 @@ func (c *Core) ReadOnly(ctx context.Context, who policy.Principal, cluster uint6
 	if err := c.mayMakeReadOnly(ctx, who, cluster); err != nil {
 		return nil, err
 	}
+	return c.appliedReadOnly(), nil
+}
+
+func (c *Core) appliedReadOnly() *state.ReadOnly {
 	g := c.acquire()
 	defer g.release()
-	return g.machine.ReadOnly(), nil
+	return g.machine.ReadOnly()
 }
 
 func (c *Core) mayMakeReadOnly(ctx context.Context, who policy.Principal, cluster uint64) error {
@@ -69,19 +73,15 @@ func (c *Core) SetReadOnly(ctx context.Context, who policy.Principal, cluster ui
 	if err := c.commitAudit(who, policy.MakeReadOnly.String(), subject); err != nil {
 		return 0, err
 	}
-	if r.Guarded && c.featureLevel() < state.GuardedWritableLevel {
-		// Older members cannot apply the guard, so check it as late as possible. If a failover begins
-		// after the check, the standby finds the cluster writable again and rolls back.
-		if current, err := c.ReadOnly(ctx, who, cluster); err != nil || current == nil {
-			return 0, err
-		} else if current.Successor != r.Successor {
-			return 0, c.alreadyFailedOverError()
-		}
-		r = &state.SetReadOnly{}
+	if r.Guarded {
+		return reopener{c}.reopen(ctx, r)
 	}
 	index, err = call[uint64](c.base, ctx, c.system, r)
 	if err == nil && index == 0 {
 		return 0, c.alreadyFailedOverError()
+	}
+	if err == nil && r.On && r.Successor != "" {
+		err = reopener{c}.confirmFailover(ctx, r.Successor)
 	}
 	if errors.Is(err, state.ErrFeatureLevel) {
 		err = errReadOnlyNeedsUpgrade.WithHint("run `holdfast upgrade status` to check the progress of the upgrade, and `holdfast upgrade finish` to complete it")
@@ -90,9 +90,7 @@ func (c *Core) SetReadOnly(ctx context.Context, who policy.Principal, cluster ui
 }
 
 func (c *Core) alreadyFailedOverError() error {
-	g := c.acquire()
-	defer g.release()
-	r := g.machine.ReadOnly()
+	r := c.appliedReadOnly()
 	if r == nil { // the cluster has become writable again
 		return ErrAlreadyFailedOver.WithHint("try again")
 	}
@@ -102,8 +100,6 @@ func (c *Core) alreadyFailedOverError() error {
 // FailedOver reports whether this cluster has failed over to another cluster, according to this
 // member's applied state.
 func (c *Core) FailedOver() bool {
-	g := c.acquire()
-	defer g.release()
-	r := g.machine.ReadOnly()
+	r := c.appliedReadOnly()
 	return r != nil && r.Successor != ""
 }
