@@ -44,7 +44,9 @@ func (c Succession) Yield(ctx context.Context) error {
 	if _, err := c.Data.LoadJSON(abandonedName, &to); err != nil || to == "" {
 		return err
 	}
-	if _, err := c.Core.SetReadOnly(ctx, member.Self, 0, &state.SetReadOnly{On: true, Successor: to}); err != nil && !errors.Is(err, ErrSucceeded) {
+	_, err := c.Core.SetReadOnly(ctx, member.Self, 0, &state.SetReadOnly{On: true, Successor: to})
+	unconfirmed := errors.Is(err, ErrReopening) && c.Core.FailedOver() // the mark remains for the next start
+	if err != nil && !errors.Is(err, ErrSucceeded) && !unconfirmed {
 		return err
 	}
 	for _, key := range backup.ScheduleRows() {
@@ -52,7 +54,7 @@ func (c Succession) Yield(ctx context.Context) error {
 			return err
 		}
 	}
-	if err := c.update(ctx, func(r *successionRow) { r.Formers = nil }); err != nil {
+	if err := c.update(ctx, func(r *successionRow) { r.Formers = nil }); err != nil || unconfirmed {
 		return err
 	}
 	return c.Data.StoreJSON(abandonedName, "")

@@ -184,6 +184,8 @@ func (f *Follower) stopCluster(ctx context.Context, a *attempt) error {
 		return err
 	case reopening: // the cluster is reachable, so receive the writes that precede the request
 		err = errors.Join(err, f.await(ctx, catchUpWait, func(s *admintypes.StandbyStatus) bool { return s.Reserved || s.State == admintypes.StateDiverged }))
+		s := f.Status()
+		a.readOnlyConfirmed, a.index = s.Reserved, s.Index
 	case a.Lost && failover.Refused(err):
 		return fault.Advise(err, errNotLost.WithHint("clients could write to both clusters. Fix the cause or stop the cluster's members, and try again"))
 	case failover.Unanswered(err):

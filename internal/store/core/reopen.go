@@ -57,10 +57,19 @@ func (r reopener) reopen(request context.Context, change *state.SetReadOnly) (in
 			err = r.alreadyFailedOverError()
 		}
 	}
-	if _, err := r.propose(ctx, r.system, &state.Delete{Space: mvcc.SpaceSystem, Span: storage.KeySpan(key)}); err != nil {
-		r.log.Warn("failed to record the end of a read-only change; planned failovers are refused temporarily", "duration", reopenLifetime, "error", err)
-	}
+	r.retract(ctx, key)
 	return index, err
+}
+
+// retract deletes an announcement. It retries, because a leader change can drop the entry.
+func (r reopener) retract(ctx context.Context, key []byte) {
+	var err error
+	for range 3 {
+		if _, err = r.propose(ctx, r.system, &state.Delete{Space: mvcc.SpaceSystem, Span: storage.KeySpan(key)}); err == nil {
+			return
+		}
+	}
+	r.log.Warn("failed to record the end of a read-only change; planned failovers are refused temporarily", "duration", reopenLifetime, "error", err)
 }
 
 // keyAt returns the key prefix of the announcements at time t. It contains the cluster ID, because
