@@ -1333,6 +1333,7 @@ paths:
       parameters:
         - {name: force, in: query, schema: {type: boolean, enum: [true]}, description: 'if not On, proceed even if the successor responds. Any value enables it; omit the parameter to disable it.'}
         - {name: withdraw, in: query, schema: {type: string}, description: 'if not On, proceed only if Withdraw matches the successor, which is aborting its failover.'}
+        - {name: through, in: query, schema: {type: integer, format: uint64, minimum: 0}, description: 'with Withdraw, proceed only if read-only mode was last requested at or before this log index.'}
         - {name: abandon, in: query, schema: {type: boolean, enum: [true]}, description: 'with Withdraw, that failover may never make this cluster read-only again. Any value enables it; omit the parameter to disable it.'}
         - {name: failover, in: query, schema: {type: string}, description: 'with On or Abandon, the ID of an unplanned failover, if it has one.'}
       requestBody:
@@ -2087,6 +2088,7 @@ components:
       required: [index]
       properties:
         index: {type: string, pattern: '^-?[0-9]+$'}
+        stale: {type: boolean, description: 'nothing was withdrawn, because Through is less than Index.'}
     admin.ReadOnlyChange:
       type: object
       properties:

@@ -23,3 +23,15 @@ func (c *Client) SetReadOnly(ctx context.Context, r admintypes.ReadOnlyChange) (
 	answer, err := api.SetReadOnly.Call(ctx, c, r)
 	return answer.Index, err
 }
+
+// WithdrawFailover sends a change that has r.Withdraw set. A request can reach the cluster long
+// after the call has returned, so it covers only the attempts that the cluster has already reported.
+func (c *Client) WithdrawFailover(ctx context.Context, r admintypes.ReadOnlyChange) error {
+	for r.Through = 1; ; {
+		answer, err := api.SetReadOnly.Call(ctx, c, r)
+		if err != nil || !answer.Stale {
+			return err
+		}
+		r.Through = answer.Index
+	}
+}

@@ -13,6 +13,7 @@ type ForgetRequest struct {
 // ReadOnlyAnswer contains the index of the last log entry that may have changed data.
 type ReadOnlyAnswer struct {
 	Index uint64 `json:"index,string"`
+	Stale bool   `json:"stale,omitempty"` // nothing was withdrawn, because Through is less than Index
 }
 
 // ReadOnlyChange makes a cluster read-only for clients, or writable again.
@@ -25,6 +26,7 @@ type ReadOnlyChange struct {
 
 	Force    bool   `json:"-" query:"force,flag"`   // if not On, proceed even if the successor responds
 	Withdraw string `json:"-" query:"withdraw"`     // if not On, proceed only if Withdraw matches the successor, which is aborting its failover
+	Through  uint64 `json:"-" query:"through"`      // with Withdraw, proceed only if read-only mode was last requested at or before this log index
 	Abandon  bool   `json:"-" query:"abandon,flag"` // with Withdraw, that failover may never make this cluster read-only again
 	Failover string `json:"-" query:"failover"`     // with On or Abandon, the ID of an unplanned failover, if it has one
 }

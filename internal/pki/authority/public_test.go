@@ -374,7 +374,12 @@ func TestNoCertificatesAfterFailover(t *testing.T) {
 		to   state.SetReadOnly
 		want error
 	}{{state.SetReadOnly{On: true, Successor: "the standby"}, pkitypes.ErrTakenOver}, {state.SetReadOnly{}, nil}, {state.SetReadOnly{On: true}, nil}} {
-		_, err := h.o.Core.SetReadOnly(t.Context(), h.admin, 0, &step.to)
+		current, err := h.o.Core.ReadOnly(t.Context(), h.admin, 0)
+		if err == nil && step.to.On {
+			_, err = h.o.Core.MakeReadOnly(t.Context(), h.admin, 0, step.to.Successor)
+		} else if err == nil {
+			_, err = h.o.Core.MakeWritable(t.Context(), h.admin, 0, *current)
+		}
 		h.check(err)
 		for what, request := range requests {
 			_, err := h.atPublicPort(request)

@@ -30,8 +30,7 @@ func serveCluster(m *mux) {
 		return admintypes.UpgradeStatus{FeatureLevel: level}, err
 	})
 	serve(m, api.SetReadOnly, func(c *call, change admintypes.ReadOnlyChange) (admintypes.ReadOnlyAnswer, error) {
-		index, err := c.SetReadOnly(c.ctx, c.who, change)
-		return admintypes.ReadOnlyAnswer{Index: index}, err
+		return c.SetReadOnly(c.ctx, c.who, change)
 	})
 	serve(m, api.Hashes, (*call).hashes)
 	serve(m, api.CreateJoinToken, (*call).createJoinToken)

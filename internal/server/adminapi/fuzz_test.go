@@ -46,8 +46,10 @@ func fuzzAPI(f testing.TB, now func() time.Time) (a *API, csr string) {
 	})
 	a = New(Options{
 		Authority: own, Core: c, Member: onemember.Member, Now: now, Log: log, Principal: func(context.Context) policy.Principal { return admin },
-		SetReadOnly: func(context.Context, policy.Principal, admintypes.ReadOnlyChange) (uint64, error) { return 1, nil },
-		Status:      func(context.Context, policy.Principal) (*admintypes.Status, error) { return nil, nil },
+		SetReadOnly: func(context.Context, policy.Principal, admintypes.ReadOnlyChange) (admintypes.ReadOnlyAnswer, error) {
+			return admintypes.ReadOnlyAnswer{Index: 1}, nil
+		},
+		Status: func(context.Context, policy.Principal) (*admintypes.Status, error) { return nil, nil },
 	})
 	src := certs.Source{Now: now(), Rand: rand.Reader}
 	first, err := authority.NewBootstrap(src, onemember.Cluster)

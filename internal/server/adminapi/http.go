@@ -40,7 +40,7 @@ type Options struct {
 	// gone.
 	ForgetFormer func(context.Context) error
 	// SetReadOnly checks the caller's permission and the successor, and then applies the change.
-	SetReadOnly func(context.Context, policy.Principal, admintypes.ReadOnlyChange) (index uint64, err error)
+	SetReadOnly func(context.Context, policy.Principal, admintypes.ReadOnlyChange) (admintypes.ReadOnlyAnswer, error)
 	// ACME serves ACME on the public port.
 	ACME *acme.Server
 	// Backups creates and schedules backups.

@@ -94,8 +94,9 @@ func newRoleFixture(t *testing.T) *roleFixture {
 	o.Status = func(ctx context.Context, who policy.Principal) (*admintypes.Status, error) {
 		return nil, c.Permit(who, policy.StatusRead)
 	}
-	o.SetReadOnly = func(ctx context.Context, who policy.Principal, _ admintypes.ReadOnlyChange) (uint64, error) {
-		return c.SetReadOnly(ctx, who, onemember.Cluster, &state.SetReadOnly{})
+	o.SetReadOnly = func(ctx context.Context, who policy.Principal, _ admintypes.ReadOnlyChange) (admintypes.ReadOnlyAnswer, error) {
+		index, err := c.MakeWritable(ctx, who, onemember.Cluster, state.ReadOnly{})
+		return admintypes.ReadOnlyAnswer{Index: index}, err
 	}
 	o.Join = func(_ context.Context, who policy.Principal, _ string, _ func(admintypes.JoinedAnswer)) error {
 		return c.Permit(who, policy.JoinManage)

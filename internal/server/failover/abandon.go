@@ -11,6 +11,7 @@ import (
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/backup"
 	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/server/member"
 	"holdfast.dev/holdfast/internal/store/caspace"
 	"holdfast.dev/holdfast/internal/store/mvcc"
@@ -44,7 +45,7 @@ func (c Succession) Yield(ctx context.Context) error {
 	if _, err := c.Data.LoadJSON(abandonedName, &to); err != nil || to == "" {
 		return err
 	}
-	_, err := c.Core.SetReadOnly(ctx, member.Self, 0, &state.SetReadOnly{On: true, Successor: to})
+	_, err := c.Core.MakeReadOnly(ctx, member.Self, 0, to)
 	unconfirmed := errors.Is(err, ErrReopening) && c.Core.FailedOver() // the mark remains for the next start
 	if err != nil && !errors.Is(err, ErrSucceeded) && !unconfirmed {
 		return err
@@ -86,21 +87,26 @@ func remember[T comparable](list []T, id T) []T {
 	return append(list[max(0, len(list)-maxAbandoned+1):], id)
 }
 
-// refuseAbandoned returns an error if the failover to the named cluster was abandoned. Another
-// unplanned failover with the same cluster ID is accepted, because it already serves clients.
-func (c Succession) refuseAbandoned(ctx context.Context, name, failover string) error {
+// makeReadOnly applies a change unless it belongs to an abandoned failover. Another unplanned
+// failover with the same cluster ID is accepted, because it already serves clients.
+func (c Succession) makeReadOnly(ctx context.Context, who policy.Principal, change admintypes.ReadOnlyChange) (index uint64, err error) {
 	row, _, err := c.load(ctx, false)
 	if err != nil {
-		return err
+		return 0, err
 	}
-	successor := ParseSuccessor(name).Cluster
-	if err := row.refuse(successor); err != nil && (failover == "" || slices.Contains(row.Undone, failover)) {
-		return err
+	successor := ParseSuccessor(change.Successor).Cluster
+	if err := row.refuse(successor); err != nil && (change.Failover == "" || slices.Contains(row.Undone, change.Failover)) {
+		return 0, err
 	}
-	if !slices.Contains(row.givenUp(), admintypes.HexID(successor)) {
-		return nil
+	index, err = c.Core.MakeReadOnly(ctx, who, change.Cluster, change.Successor)
+	if err != nil || !slices.Contains(row.givenUp(), admintypes.HexID(successor)) {
+		return index, err
 	}
-	return c.update(ctx, func(r *successionRow) { r.accept(successor) })
+	return index, c.update(ctx, func(r *successionRow) {
+		if at := r.dismissedAt(successor); at.IsZero() || at.Equal(row.dismissedAt(successor)) { // a later dismissal remains
+			r.accept(successor)
+		}
+	})
 }
 
 // accept removes every record that the failover to a cluster was given up.
@@ -152,5 +158,14 @@ func (r *successionRow) givenUp() (ids []string) {
 // GivenUp implements backup.Options.Abandoned.
 func (c Succession) GivenUp(ctx context.Context) ([]string, error) {
 	row, _, err := c.load(ctx, true)
+	if err != nil || !c.Core.FailedOver() {
+		return row.givenUp(), err
+	}
+	own, err := c.Core.Status(ctx, member.Self)
+	if err == nil && own.ReadOnly != nil {
+		if id := ParseSuccessor(own.ReadOnly.Successor).Cluster; row.refuse(id) == nil {
+			row.accept(id) // a dismissal takes effect only when the cluster becomes writable
+		}
+	}
 	return row.givenUp(), err
 }

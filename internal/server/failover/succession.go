@@ -19,6 +19,7 @@ import (
 	"holdfast.dev/holdfast/internal/server/hostadmin"
 	"holdfast.dev/holdfast/internal/server/member"
 	"holdfast.dev/holdfast/internal/store/caspace"
+	"holdfast.dev/holdfast/internal/store/core"
 	"holdfast.dev/holdfast/internal/store/mvcc"
 	"holdfast.dev/holdfast/internal/store/state"
 )
@@ -221,7 +222,7 @@ func (c Succession) dismissalDue(ctx context.Context, row *successionRow, f *Rem
 	case err != nil:
 		return false, err
 	case own != nil && ParseSuccessor(own.Successor).Cluster == f.Cluster && !slices.Contains(row.Abandoned, f.Cluster):
-		return false, c.update(ctx, func(r *successionRow) { r.drop(f.Cluster) })
+		return false, c.update(ctx, func(r *successionRow) { r.expireDismissal(f.Cluster, c.Env.Now()) })
 	case unanswered != nil:
 		return fault.From(unanswered).Kind == fault.Denied, nil // fence records the refusal
 	}
@@ -229,6 +230,22 @@ func (c Succession) dismissalDue(ctx context.Context, row *successionRow, f *Rem
 		return n.Reason == admintypes.ReasonFormer && !strings.Contains(n.What, errAbandoned.Reason)
 	}
 	return !slices.ContainsFunc(s.Needs, undecided), nil
+}
+
+// dismissedAt returns the time of a successor's dismissal, or the zero time.
+func (r *successionRow) dismissedAt(successor uint64) time.Time {
+	if i := r.find(successor); i >= 0 {
+		return r.Formers[i].Since
+	}
+	return time.Time{}
+}
+
+// expireDismissal forgets the dismissal of a successor for which this cluster is still read-only. A
+// recent dismissal remains, because `read-only off` records it before the cluster becomes writable.
+func (r *successionRow) expireDismissal(successor uint64, now time.Time) {
+	if at := r.dismissedAt(successor); !at.IsZero() && now.Sub(at) > 3*core.ReopenLifetime { // a pause, a delay and clock skew
+		r.accept(successor)
+	}
 }
 
 // successor returns the connection details of the named successor.
@@ -272,36 +289,30 @@ var errSuccessorAnswers = fault.New(fault.Conflict, "the cluster that took over 
 
 const forceAdvice = "To allow two writable clusters, run `holdfast read-only off --force`"
 
-// WithdrawWait limits a withdrawal in both the standby and the cluster, because the standby may begin
-// another failover afterwards.
-const WithdrawWait = 5 * time.Second
-
 // SetReadOnly implements adminapi.Options.SetReadOnly.
-func (c Succession) SetReadOnly(ctx context.Context, who policy.Principal, r admintypes.ReadOnlyChange) (uint64, error) {
-	if r.Withdraw != "" {
-		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeout(ctx, WithdrawWait)
-		defer cancel()
-	}
+func (c Succession) SetReadOnly(ctx context.Context, who policy.Principal, r admintypes.ReadOnlyChange) (answer admintypes.ReadOnlyAnswer, err error) {
 	current, err := c.Core.ReadOnly(ctx, who, r.Cluster) // also checks the permission
-	if err != nil {
-		return 0, err
-	}
-	if r.On {
-		err = c.refuseAbandoned(ctx, r.Successor, r.Failover)
-	} else if r.Withdraw != "" {
+	switch {
+	case err != nil:
+	case r.On:
+		answer.Index, err = c.makeReadOnly(ctx, who, r)
+		return answer, err
+	case current != nil && r.Successor != "":
+		err = state.ErrMalformed
+	case current != nil && r.Through != 0 && r.Through < current.Index:
+		return admintypes.ReadOnlyAnswer{Index: current.Index, Stale: true}, nil
+	case r.Withdraw != "":
 		current, err = c.withdraw(ctx, who, r, current)
-	} else if current != nil && current.Successor != "" && !r.Force && !faultinject.ReviveFormer.Planted() {
+	case current != nil && current.Successor != "" && !r.Force && !faultinject.ReviveFormer.Planted():
 		err = c.dismiss(ctx, current.Successor)
 	}
-	if err != nil || !r.On && current == nil { // proposing an entry could undo a concurrent failover
-		return 0, err
+	if err == nil && current != nil {
+		answer.Index, err = c.Core.MakeWritable(ctx, who, r.Cluster, *current)
+		if r.Through != 0 && errors.Is(err, core.ErrRequestedAgain) {
+			return admintypes.ReadOnlyAnswer{Index: current.Index + 1, Stale: true}, nil
+		}
 	}
-	change := &state.SetReadOnly{On: r.On, Successor: r.Successor}
-	if !r.On && r.Successor == "" { // the checks above do not cover a failover that has begun since
-		change.Guarded, change.Successor = true, current.Successor
-	}
-	return c.Core.SetReadOnly(ctx, who, r.Cluster, change)
+	return answer, err
 }
 
 // withdraw handles a successor that gives up its failover. It returns current if the cluster is

@@ -130,7 +130,7 @@ func (a *Abandonment) Certify(ctx context.Context) {
 	if !a.member.UsesHostCertificate(a.From) {
 		return
 	}
-	ctx, cancel := context.WithTimeout(ctx, failover.WithdrawWait)
+	ctx, cancel := context.WithTimeout(ctx, withdrawWait)
 	defer cancel()
 	c, err := newCredential(ctx, a.o.Env, a.From.Client(a.o.Env))
 	if a.NeedsCertificate = err != nil; err == nil {
@@ -159,10 +159,9 @@ func reportAbandoned(ctx context.Context, env member.Env, from *failover.RemoteC
 	if from.Abandoned == "" {
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), failover.WithdrawWait)
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), withdrawWait)
 	defer cancel()
-	_, err := from.Client(env).SetReadOnly(ctx, admintypes.ReadOnlyChange{Cluster: from.Cluster, Withdraw: from.Abandoned, Abandon: true, Failover: from.Failover})
-	return err
+	return from.Client(env).WithdrawFailover(ctx, admintypes.ReadOnlyChange{Cluster: from.Cluster, Withdraw: from.Abandoned, Abandon: true, Failover: from.Failover})
 }
 
 // finishAbandon reports an abandoned failover to a cluster that was unreachable at the time.

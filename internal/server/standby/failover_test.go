@@ -3,6 +3,7 @@ package standby
 import (
 	"context"
 	"errors"
+	"fmt"
 	"net"
 	"os"
 	"path/filepath"
@@ -15,6 +16,9 @@ import (
 	"holdfast.dev/holdfast/internal/base/config"
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/server/failover"
+	"holdfast.dev/holdfast/internal/server/member"
+	"holdfast.dev/holdfast/internal/store/mvcc"
+	"holdfast.dev/holdfast/internal/store/state"
 	"holdfast.dev/holdfast/internal/testutil/clustertest/inprocess"
 	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
@@ -113,6 +117,63 @@ func TestUnfinishedTakeOverIsUndone(t *testing.T) {
 	}
 	must(t, b.follow(false))
 	testkit.Until(t, "host a is writable", a.writable)
+}
+
+func TestLateRollbackDoesNotUndoNextAttempt(t *testing.T) {
+	t.Parallel()
+	a := newHost(t, "a").serve()
+	name := "https://" + inprocess.Address(t) + " (cluster 01)"
+	attempt := admintypes.ReadOnlyChange{On: true, Successor: name}
+	late := admintypes.ReadOnlyChange{Withdraw: name, Through: mustCall(a, api.SetReadOnly, attempt).Index}
+	must(t, a.setReadOnly(attempt))
+	for _, when := range []string{"before", "after"} {
+		if answer := mustCall(a, api.SetReadOnly, late); !answer.Stale || a.writable() {
+			t.Fatalf("%s a restart, the rollback of the first attempt has undone the second: %+v", when, answer)
+		}
+		a.stop()
+		a.serve()
+	}
+	must(t, a.admin().Client(a.Env).WithdrawFailover(t.Context(), admintypes.ReadOnlyChange{Withdraw: name}))
+	if !a.writable() {
+		t.Error("the cluster is read-only after the rollback of the second attempt")
+	}
+}
+
+func TestFailoverWhileRollbackIsInTransit(t *testing.T) {
+	t.Parallel()
+	a := newHost(t, "a").serve()
+	b := standbyOf(a, "b")
+	announcement := fmt.Appendf(nil, "reopen/%016x/%016x/%016x", a.Node.ClusterID(), a.Env.Now().UnixMilli(), 1)
+	_, err := a.Node.Core.Put(t.Context(), member.Self, &state.Put{Space: mvcc.SpaceSystem, Key: announcement})
+	must(t, err)
+	_, err = b.takeOver(false)
+	wantText(t, err, failover.ErrReopening.Reason, "The cluster accepts writes again")
+	b.catchUp(a)
+
+	b.mustTakeOver(true)
+	testkit.Until(t, "the delayed rollback takes effect", func() bool { return a.setReadOnly(admintypes.ReadOnlyChange{Force: true}) == nil })
+	testkit.Until(t, "host a is read-only again", func() bool { return !a.writable() })
+}
+
+func TestOnlyAcceptedFailoverEndsDismissal(t *testing.T) {
+	t.Parallel()
+	a := newHost(t, "a").serve()
+	failoverTo := func(id string) error {
+		return a.setReadOnly(admintypes.ReadOnlyChange{On: true, Successor: " (cluster " + id + ")"})
+	}
+	dismissed := func() bool {
+		return slices.ContainsFunc(a.cluster().Advice, func(n admintypes.StatusNeed) bool { return strings.Contains(n.What, "previously took over") })
+	}
+	must(t, failoverTo("01"))
+	must(t, a.setReadOnly(admintypes.ReadOnlyChange{}))
+	must(t, failoverTo("02"))
+	if wantError(t, failoverTo("01"), failover.ErrSucceeded); !dismissed() {
+		t.Error("a refused failover has ended the dismissal")
+	}
+	must(t, a.setReadOnly(admintypes.ReadOnlyChange{Force: true}))
+	if must(t, failoverTo("01")); dismissed() {
+		t.Error("the current successor is still dismissed")
+	}
 }
 
 func TestReadOnlyOff(t *testing.T) {

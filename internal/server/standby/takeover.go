@@ -45,9 +45,10 @@ var (
 
 // Timeouts for the steps of a failover that make no progress.
 const (
-	connectWait = 5 * time.Second  // for the connection, before the cluster is modified
-	catchUpWait = 30 * time.Second // for the remaining writes, while the cluster is read-only
-	startWait   = time.Minute      // for the new member's first write
+	connectWait  = 5 * time.Second  // for the connection, before the cluster is modified
+	catchUpWait  = 30 * time.Second // for the remaining writes, while the cluster is read-only
+	startWait    = time.Minute      // for the new member's first write
+	withdrawWait = 5 * time.Second  // for the cluster to roll back
 )
 
 // attempt is the state of one failover attempt.
@@ -236,14 +237,15 @@ func (f *Follower) undo(ctx context.Context, a *attempt) string {
 	case !a.readOnlyRequested || f.Status().Successor != "":
 		return "The cluster was not changed"
 	case !f.dir.ReadOnlyRequested():
-		return "The cluster was already read-only and remains read-only"
+		return "The cluster was already read-only and remains read-only. If `holdfast status` shows that it has failed over, it renews no certificates: " +
+			"repeat the failover, or run `holdfast read-only off` and then `holdfast read-only on`"
 	}
 	err := f.withdraw(ctx)
 	if err == nil {
 		return "The cluster accepts writes again"
 	}
 	f.log.Error("the cluster may still be read-only after a failed failover", "error", err)
-	if f.closed {
+	if f.closed || f.Status().State == admintypes.StateDiverged {
 		return "The cluster may still be read-only: run `holdfast read-only off` against it"
 	}
 	return "The cluster may be read-only. The running standby will re-enable writes once the cluster responds, or you can run `holdfast read-only off` against the cluster"
@@ -251,10 +253,9 @@ func (f *Follower) undo(ctx context.Context, a *attempt) string {
 
 // withdraw makes the cluster writable if it was made read-only for this standby.
 func (f *Follower) withdraw(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), failover.WithdrawWait)
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), withdrawWait)
 	defer cancel()
-	_, err := f.client().SetReadOnly(ctx, admintypes.ReadOnlyChange{Cluster: f.followed(), Withdraw: f.dir.Name()})
-	return err
+	return f.client().WithdrawFailover(ctx, admintypes.ReadOnlyChange{Cluster: f.followed(), Withdraw: f.dir.Name()})
 }
 
 // commit converts the copy, starts the member and waits for its first write. On failure, the method
@@ -263,12 +264,16 @@ func (f *Follower) commit(ctx context.Context, a *attempt) (*admintypes.TakenOve
 	restored, err := f.dir.TakeOver(a.former, recoveryCode(a.TakeOver))
 	var member *node.Node
 	if err = errors.Join(err, f.close()); err == nil {
+		if err := f.confirm(ctx, a); err != nil { // before the member can acknowledge a write
+			return nil, nil, f.rollBack(ctx, a, err)
+		}
 		member, err = f.start(ctx)
 	}
 	if err != nil {
 		return nil, nil, f.rollBack(ctx, a, fmt.Errorf("%s: %w", errCannotStart.Reason, err))
 	}
 	if err := f.confirm(ctx, a); err != nil {
+		err = withOutcome(err, "the new member ran briefly, and any writes that it accepted are only in its copy")
 		return nil, nil, f.rollBack(ctx, a, errors.Join(err, stop(member)))
 	}
 	t := &admintypes.TakenOver{

@@ -56,41 +56,40 @@ func (c *Core) mayMakeReadOnly(ctx context.Context, who policy.Principal, cluste
 	return c.control(who, policy.MakeReadOnly, "")
 }
 
-// SetReadOnly turns read-only mode on or off for clients. cluster is the ID of the intended
-// cluster; see CheckCluster. It returns the index of the last Raft log entry that can have changed
-// client data.
-func (c *Core) SetReadOnly(ctx context.Context, who policy.Principal, cluster uint64, r *state.SetReadOnly) (index uint64, err error) {
-	if err := state.Validate(r); err != nil {
+// MakeReadOnly turns read-only mode on for clients, in favor of successor if that is not empty.
+// cluster is the ID of the intended cluster; see CheckCluster. It returns the index of the last Raft
+// log entry that can have changed client data.
+func (c *Core) MakeReadOnly(ctx context.Context, who policy.Principal, cluster uint64, successor string) (index uint64, err error) {
+	change := &state.SetReadOnly{On: true, Successor: successor}
+	if err := state.Validate(change); err != nil {
 		return 0, err
 	}
-	if err := c.mayMakeReadOnly(ctx, who, cluster); err != nil {
+	r := reopener{c}
+	if err := r.admit(ctx, who, cluster, "on"); err != nil {
 		return 0, err
 	}
-	subject := "off"
-	if r.On {
-		subject = "on"
+	switch index, err = call[uint64](c.base, ctx, c.system, change); {
+	case errors.Is(err, state.ErrFeatureLevel):
+		return 0, errReadOnlyNeedsUpgrade.WithHint("run `holdfast upgrade status` to check the progress of the upgrade, and `holdfast upgrade finish` to complete it")
+	case err != nil || successor == "":
+		return index, err
+	case index == 0:
+		return 0, alreadyFailedOverError(c.appliedReadOnly())
 	}
-	if err := c.commitAudit(who, policy.MakeReadOnly.String(), subject); err != nil {
-		return 0, err
-	}
-	if r.Guarded {
-		return reopener{c}.reopen(ctx, r)
-	}
-	index, err = call[uint64](c.base, ctx, c.system, r)
-	if err == nil && index == 0 {
-		return 0, c.alreadyFailedOverError()
-	}
-	if err == nil && r.On && r.Successor != "" {
-		err = reopener{c}.confirmFailover(ctx, r.Successor)
-	}
-	if errors.Is(err, state.ErrFeatureLevel) {
-		err = errReadOnlyNeedsUpgrade.WithHint("run `holdfast upgrade status` to check the progress of the upgrade, and `holdfast upgrade finish` to complete it")
-	}
-	return index, err
+	return r.confirmFailover(ctx, successor)
 }
 
-func (c *Core) alreadyFailedOverError() error {
-	r := c.appliedReadOnly()
+// MakeWritable turns read-only mode off, unless the mode was requested again after ReadOnly returned
+// observed. It returns the index of the entry, or 0 if the cluster is already writable.
+func (c *Core) MakeWritable(ctx context.Context, who policy.Principal, cluster uint64, observed state.ReadOnly) (index uint64, err error) {
+	r := reopener{c}
+	if err := r.admit(ctx, who, cluster, "off"); err != nil {
+		return 0, err
+	}
+	return r.reopen(ctx, observed)
+}
+
+func alreadyFailedOverError(r *state.ReadOnly) error {
 	if r == nil { // the cluster has become writable again
 		return ErrAlreadyFailedOver.WithHint("try again")
 	}

@@ -1,6 +1,7 @@
 package core
 
 import (
+	"errors"
 	"testing"
 
 	"holdfast.dev/holdfast/internal/security/policy"
@@ -16,20 +17,20 @@ func TestReadOnlyOther(t *testing.T) {
 		_, err := m.Put(m.ctx, m.anon, &state.Put{Space: mvcc.SpaceEtcd, Key: []byte("k")})
 		return err
 	}
-	_, err := m.SetReadOnly(m.ctx, policy.NewSystem("test"), testCluster+1, &state.SetReadOnly{On: true})
+	_, err := m.MakeReadOnly(m.ctx, policy.NewSystem("test"), testCluster+1, "")
 	want(t, err, ErrOtherCluster)
 	must(t, put())
-	_, err = m.SetReadOnly(m.ctx, policy.NewSystem("test"), testCluster, &state.SetReadOnly{On: true})
+	_, err = m.MakeReadOnly(m.ctx, policy.NewSystem("test"), testCluster, "")
 	must(t, err)
 	if put() == nil {
 		t.Error("a read-only cluster accepts a write")
 	}
-	_, err = m.SetReadOnly(m.ctx, policy.NewSystem("test"), testCluster+1, &state.SetReadOnly{})
+	_, err = m.MakeWritable(m.ctx, policy.NewSystem("test"), testCluster+1, *m.appliedReadOnly())
 	want(t, err, ErrOtherCluster)
 	if put() == nil {
 		t.Error("writable again, though another cluster was meant")
 	}
-	_, err = m.SetReadOnly(m.ctx, policy.NewSystem("test"), 0, &state.SetReadOnly{})
+	_, err = m.MakeWritable(m.ctx, policy.NewSystem("test"), 0, *m.appliedReadOnly())
 	must(t, err)
 	must(t, put())
 }
@@ -38,20 +39,17 @@ func TestGuardedChangeDoesNotUndoFailover(t *testing.T) {
 	t.Parallel()
 	for _, level := range []uint32{state.GuardedWritableLevel - 1, state.GuardedWritableLevel} {
 		m := startFounded(t, testMember, founding{[]state.Member{{ID: testMember, PeerURLs: []string{"http://a:1"}}}, level}, nil)
-		set := func(r state.SetReadOnly) error {
-			_, err := m.SetReadOnly(m.ctx, policy.NewSystem("test"), 0, &r)
-			return err
+		who := policy.NewSystem("test")
+		var observed []state.ReadOnly
+		for _, successor := range []string{"", "b", "b"} {
+			_, err := m.MakeReadOnly(m.ctx, who, 0, successor)
+			must(t, err)
+			observed = append(observed, *m.appliedReadOnly())
 		}
-		must(t, set(state.SetReadOnly{On: true, Successor: "b"}))
-		for _, observed := range []string{"", "a"} {
-			want(t, set(state.SetReadOnly{Guarded: true, Successor: observed}), ErrAlreadyFailedOver)
-		}
-		if !m.FailedOver() {
-			t.Errorf("level %d: a refused change has undone the failover", level)
-		}
-		must(t, set(state.SetReadOnly{Guarded: true, Successor: "b"}))
-		if m.FailedOver() {
-			t.Errorf("level %d: the cluster is still read-only", level)
+		for i, refusal := range []error{ErrAlreadyFailedOver, ErrRequestedAgain, nil} {
+			if _, err := m.MakeWritable(m.ctx, who, 0, observed[i]); !errors.Is(err, refusal) || m.FailedOver() != (refusal != nil) {
+				t.Errorf("level %d, request %d: got error %v and state %+v, want error %v", level, i, err, m.appliedReadOnly(), refusal)
+			}
 		}
 	}
 }

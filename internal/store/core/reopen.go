@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/store/mvcc"
 	"holdfast.dev/holdfast/internal/store/state"
 	"holdfast.dev/holdfast/internal/store/storage"
@@ -14,13 +15,17 @@ import (
 // reopenPrefix is the prefix of the announcements in SpaceSystem; see docs/formats/state.md.
 const reopenPrefix = "reopen/"
 
-// reopenLifetime is how long an entry with an unknown outcome is assumed to be in transit.
-const reopenLifetime = 5 * time.Minute
+// ReopenLifetime is how long an entry with an unknown outcome is assumed to be in transit.
+const ReopenLifetime = 5 * time.Minute
 
 // ErrReopening means that the cluster was made read-only for a failover, but may not stay so. The
 // kind fault.Unavailable makes a standby of any version roll back, and a new cluster retry.
 var ErrReopening = fault.New(fault.Unavailable, "an earlier request may still make the cluster writable").
-	WithHint("try again; that request expires within %.0f minutes", reopenLifetime.Minutes())
+	WithHint("try again; that request expires within %.0f minutes", ReopenLifetime.Minutes())
+
+// ErrRequestedAgain means that the state passed to MakeWritable is outdated.
+var ErrRequestedAgain = fault.New(fault.Conflict, "read-only mode was requested again in the meantime").
+	WithHint("check that no failover is in progress, and try again")
 
 // reopener turns read-only mode off so that a delayed entry cannot undo a failover. The entry's guard
 // is not enough: older members cannot apply it, and all attempts of one standby have the same name.
@@ -29,8 +34,16 @@ var ErrReopening = fault.New(fault.Unavailable, "an earlier request may still ma
 // and then looks for an announcement. At least one of them therefore sees the other.
 type reopener struct{ *Core }
 
-// reopen applies a guarded change.
-func (r reopener) reopen(request context.Context, change *state.SetReadOnly) (index uint64, err error) {
+// admit authorizes a change of the mode, and records it in the audit log.
+func (r reopener) admit(ctx context.Context, who policy.Principal, cluster uint64, mode string) error {
+	if err := r.mayMakeReadOnly(ctx, who, cluster); err != nil {
+		return err
+	}
+	return r.commitAudit(who, policy.MakeReadOnly.String(), mode)
+}
+
+// reopen ends the observed read-only state.
+func (r reopener) reopen(request context.Context, observed state.ReadOnly) (index uint64, err error) {
 	ctx := context.WithoutCancel(request) // each write has a timeout, and an unknown outcome delays failovers
 	nonce, err := r.random.number()
 	if err != nil {
@@ -39,22 +52,25 @@ func (r reopener) reopen(request context.Context, change *state.SetReadOnly) (in
 	began := r.clock()
 	key := fmt.Appendf(r.keyAt(began), "/%016x", nonce)
 	if _, err = r.propose(ctx, r.system, &state.Put{Space: mvcc.SpaceSystem, Key: key}); err == nil {
-		err = r.checkRead(request, false) // a caller that has given up may have begun another failover
+		err = r.checkRead(request, false)
 	}
 	switch current := r.appliedReadOnly(); {
 	case err != nil || current == nil:
-	case current.Successor != change.Successor:
-		err = r.alreadyFailedOverError()
-	case r.clock().Sub(began) > reopenLifetime/2: // the process was paused
+	case current.Successor != observed.Successor:
+		err = alreadyFailedOverError(current)
+	case current.Index > observed.Index:
+		err = ErrRequestedAgain
+	case r.clock().Sub(began) > ReopenLifetime/2: // the process was paused
 		err = ErrTimeout
 	default:
+		change := &state.SetReadOnly{Guarded: true, Successor: observed.Successor}
 		if r.featureLevel() < state.GuardedWritableLevel {
 			change = &state.SetReadOnly{}
 		}
 		if index, err = call[uint64](r.base, ctx, r.system, change); err != nil && !isRefused(err) {
 			return 0, err // the entry may still be committed, so the announcement remains
 		} else if err == nil && index == 0 {
-			err = r.alreadyFailedOverError()
+			err = alreadyFailedOverError(r.appliedReadOnly())
 		}
 	}
 	r.retract(ctx, key)
@@ -69,7 +85,7 @@ func (r reopener) retract(ctx context.Context, key []byte) {
 			return
 		}
 	}
-	r.log.Warn("failed to record the end of a read-only change; planned failovers are refused temporarily", "duration", reopenLifetime, "error", err)
+	r.log.Warn("failed to record the end of a read-only change; planned failovers are refused temporarily", "duration", ReopenLifetime, "error", err)
 }
 
 // keyAt returns the key prefix of the announcements at time t. It contains the cluster ID, because
@@ -80,20 +96,22 @@ func (r reopener) keyAt(t time.Time) []byte {
 	return fmt.Appendf(nil, "%s%016x/%016x", reopenPrefix, g.machine.ClusterID(), max(0, t.UnixMilli()))
 }
 
-// confirmFailover checks that no earlier request has undone or can undo a failover to successor.
-// This member must have applied the failover's entry.
-func (r reopener) confirmFailover(ctx context.Context, successor string) error {
-	before, now := r.appliedReadOnly(), r.clock()
-	recent := storage.Span{Start: r.keyAt(now.Add(-reopenLifetime)), End: r.keyAt(now.Add(reopenLifetime))}
+// confirmFailover checks that no earlier request can undo a failover to successor, whose entry this
+// member has applied. It returns an index after which client data does not change. That can be later
+// than the failover's entry, because delayed entries can turn the mode off and on again.
+func (r reopener) confirmFailover(ctx context.Context, successor string) (index uint64, err error) {
+	now := r.clock()
+	recent := storage.Span{Start: r.keyAt(now.Add(-ReopenLifetime)), End: r.keyAt(now.Add(ReopenLifetime))}
 	rows, err := r.Membership.InternalRows(ctx, mvcc.SpaceSystem, recent, true)
 	if err == nil {
 		err = r.checkRead(ctx, false) // a batch changes the rows before it publishes the read-only state
 	}
 	if err != nil {
-		return err
+		return 0, err
 	}
-	if after := r.appliedReadOnly(); len(rows.KVs) > 0 || before == nil || after == nil || *before != *after || after.Successor != successor {
-		return ErrReopening
+	current := r.appliedReadOnly()
+	if len(rows.KVs) > 0 || current == nil || current.Successor != successor {
+		return 0, ErrReopening
 	}
-	return nil
+	return current.Index, nil
 }

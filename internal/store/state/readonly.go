@@ -41,6 +41,9 @@ type SetReadOnly struct {
 type ReadOnly struct {
 	Since     int64 // Unix milliseconds
 	Successor string
+	// Index is an applied index that no request for read-only mode has followed. It is not stored,
+	// so it can differ between members, and must not affect the result of an entry.
+	Index uint64
 }
 
 func (*SetReadOnly) kind() requestKind   { return kindSetReadOnly }
@@ -90,7 +93,7 @@ func (r *SetReadOnly) apply(a *application) (any, *fault.Error, error) {
 		}
 		return a.index, nil, nil
 	}
-	v := &ReadOnly{Since: a.clock.time, Successor: r.Successor}
+	v := &ReadOnly{Since: a.clock.time, Successor: r.Successor, Index: a.index}
 	if old := a.cluster.readOnly; old != nil {
 		v.Since = old.Since
 		if v.Successor == "" {
@@ -110,7 +113,7 @@ func (r *ReadOnly) encode() []byte {
 }
 
 // loadReadOnly reads the read-only state. It returns nil if the cluster is not read-only.
-func loadReadOnly(r storage.Reader) (*ReadOnly, error) {
+func loadReadOnly(r storage.Reader, applied uint64) (*ReadOnly, error) {
 	value, ok, err := r.Get(readOnlyKey(), nil)
 	if err != nil {
 		return nil, fmt.Errorf("state: open: %w", err)
@@ -119,7 +122,7 @@ func loadReadOnly(r storage.Reader) (*ReadOnly, error) {
 		return nil, nil
 	}
 	d := rowDecoder(value)
-	row := &ReadOnly{Since: d.Varint(), Successor: d.Text()}
+	row := &ReadOnly{Since: d.Varint(), Successor: d.Text(), Index: applied}
 	return row, d.rowErr(tableReadOnly)
 }
 

@@ -250,7 +250,7 @@ func loadCluster(r storage.Reader) (*clusterView, appliedRow, error) {
 		return nil, appliedRow{}, err
 	}
 	view := &clusterView{cluster: row.cluster, level: row.level, secure: row.secure}
-	if view.readOnly, err = loadReadOnly(r); err != nil {
+	if view.readOnly, err = loadReadOnly(r, clock.Index); err != nil {
 		return nil, appliedRow{}, err
 	}
 	err = readRows(r, tableMember, func(_, value []byte) error {
