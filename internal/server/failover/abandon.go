@@ -95,15 +95,18 @@ func (c Succession) makeReadOnly(ctx context.Context, who policy.Principal, chan
 		return 0, err
 	}
 	successor := ParseSuccessor(change.Successor).Cluster
-	if err := row.refuse(successor); err != nil && (change.Failover == "" || slices.Contains(row.Undone, change.Failover)) {
+	if err = row.refuse(successor); err != nil && change.Failover != "" && !slices.Contains(row.Undone, change.Failover) {
+		err = c.update(ctx, func(r *successionRow) { r.accept(successor) })
+	}
+	if err != nil {
 		return 0, err
 	}
 	index, err = c.Core.MakeReadOnly(ctx, who, change.Cluster, change.Successor)
 	if err != nil || !slices.Contains(row.givenUp(), admintypes.HexID(successor)) {
 		return index, err
 	}
-	return index, c.update(ctx, func(r *successionRow) {
-		if at := r.dismissedAt(successor); at.IsZero() || at.Equal(row.dismissedAt(successor)) { // a later dismissal remains
+	return index, c.update(ctx, func(r *successionRow) { // unless an admin has given up the successor again
+		if at := r.dismissedAt(successor); r.refuse(successor) == nil && (at.IsZero() || at.Equal(row.dismissedAt(successor))) {
 			r.accept(successor)
 		}
 	})

@@ -139,14 +139,33 @@ func TestLateRollbackDoesNotUndoNextAttempt(t *testing.T) {
 	}
 }
 
+// announceRollback stores the row that a rollback with an unknown outcome leaves behind.
+func (h *host) announceRollback() {
+	key := fmt.Appendf(nil, "reopen/%016x/%016x/%016x", h.Node.ClusterID(), h.Env.Now().UnixMilli(), 1)
+	_, err := h.Node.Core.Put(h.t.Context(), member.Self, &state.Put{Space: mvcc.SpaceSystem, Key: key})
+	must(h.t, err)
+}
+
+func TestBackupsDoNotListCurrentSuccessorAsGivenUp(t *testing.T) {
+	t.Parallel()
+	a := newHost(t, "a").serve()
+	a.announceRollback()
+	const name = " (cluster 01)"
+	for _, giveUp := range []admintypes.ReadOnlyChange{{Withdraw: name, Abandon: true, Failover: "first"}, {}} {
+		must(t, a.setReadOnly(giveUp))
+		wantError(t, a.setReadOnly(admintypes.ReadOnlyChange{On: true, Successor: name, Failover: "second"}), failover.ErrReopening)
+		if ids, err := (failover.Succession{Member: a.Node.Member}).GivenUp(t.Context()); err != nil || len(ids) > 0 {
+			t.Errorf("after %+v: got %v and error %v, want no IDs", giveUp, ids, err)
+		}
+	}
+}
+
 func TestFailoverWhileRollbackIsInTransit(t *testing.T) {
 	t.Parallel()
 	a := newHost(t, "a").serve()
 	b := standbyOf(a, "b")
-	announcement := fmt.Appendf(nil, "reopen/%016x/%016x/%016x", a.Node.ClusterID(), a.Env.Now().UnixMilli(), 1)
-	_, err := a.Node.Core.Put(t.Context(), member.Self, &state.Put{Space: mvcc.SpaceSystem, Key: announcement})
-	must(t, err)
-	_, err = b.takeOver(false)
+	a.announceRollback()
+	_, err := b.takeOver(false)
 	wantText(t, err, failover.ErrReopening.Reason, "The cluster accepts writes again")
 	b.catchUp(a)
 
