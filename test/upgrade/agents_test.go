@@ -184,7 +184,7 @@ func (p *pool) expect(agents ...string) {
 func (p *pool) rotate(byGossip bool, agents int) (r admintypes.GossipRotation) {
 	p.t.Helper()
 	before := p.key()
-	check(p.t, runJSON(p.Admin, &r, "rotate", "gossip"))
+	check(p.t, runJSON(p.Members[0], &r, "rotate", "gossip")) // Admin may retry on an older member
 	if r.ByGossip != byGossip || r.Agents != agents || r.Former > 0 || p.key() == before {
 		p.t.Fatalf("want a new key on %d agents, by gossip: %t; got %+v", agents, byGossip, r)
 	}
