@@ -46,6 +46,8 @@ func TestGuardedChangeDoesNotUndoFailover(t *testing.T) {
 			must(t, err)
 			observed = append(observed, *m.appliedReadOnly())
 		}
+		_, err := m.MakeWritable(m.ctx, who, 0, state.ReadOnly{Successor: "a", Index: observed[2].Index})
+		want(t, err, ErrAlreadyFailedOver)
 		for i, refusal := range []error{ErrAlreadyFailedOver, ErrRequestedAgain, nil} {
 			if _, err := m.MakeWritable(m.ctx, who, 0, observed[i]); !errors.Is(err, refusal) || m.FailedOver() != (refusal != nil) {
 				t.Errorf("level %d, request %d: got error %v and state %+v, want error %v", level, i, err, m.appliedReadOnly(), refusal)
