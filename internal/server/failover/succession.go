@@ -289,8 +289,17 @@ var errSuccessorAnswers = fault.New(fault.Conflict, "the cluster that took over 
 
 const forceAdvice = "To allow two writable clusters, run `holdfast read-only off --force`"
 
+// WithdrawWait limits a withdrawal in both the standby and the cluster. The standby may begin another
+// failover afterwards, and a standby of an earlier release does not say which failover it withdraws.
+const WithdrawWait = 5 * time.Second
+
 // SetReadOnly implements adminapi.Options.SetReadOnly.
 func (c Succession) SetReadOnly(ctx context.Context, who policy.Principal, r admintypes.ReadOnlyChange) (answer admintypes.ReadOnlyAnswer, err error) {
+	if r.Withdraw != "" {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, WithdrawWait)
+		defer cancel()
+	}
 	current, err := c.Core.ReadOnly(ctx, who, r.Cluster) // also checks the permission
 	switch {
 	case err != nil:

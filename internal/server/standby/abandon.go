@@ -130,7 +130,7 @@ func (a *Abandonment) Certify(ctx context.Context) {
 	if !a.member.UsesHostCertificate(a.From) {
 		return
 	}
-	ctx, cancel := context.WithTimeout(ctx, withdrawWait)
+	ctx, cancel := context.WithTimeout(ctx, failover.WithdrawWait)
 	defer cancel()
 	c, err := newCredential(ctx, a.o.Env, a.From.Client(a.o.Env))
 	if a.NeedsCertificate = err != nil; err == nil {
@@ -159,7 +159,7 @@ func reportAbandoned(ctx context.Context, env member.Env, from *failover.RemoteC
 	if from.Abandoned == "" {
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), withdrawWait)
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), failover.WithdrawWait)
 	defer cancel()
 	return from.Client(env).WithdrawFailover(ctx, admintypes.ReadOnlyChange{Cluster: from.Cluster, Withdraw: from.Abandoned, Abandon: true, Failover: from.Failover})
 }

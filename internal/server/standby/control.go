@@ -181,7 +181,7 @@ func answer(w http.ResponseWriter, v any, err error) {
 }
 
 // interruptWait is how long Send waits for the outcome of an interrupted request.
-const interruptWait = withdrawWait + 3*time.Second
+const interruptWait = failover.WithdrawWait + 3*time.Second
 
 var (
 	errNoOutcome = fault.New(fault.Unavailable, "interrupted before the standby reported the outcome").

@@ -45,10 +45,9 @@ var (
 
 // Timeouts for the steps of a failover that make no progress.
 const (
-	connectWait  = 5 * time.Second  // for the connection, before the cluster is modified
-	catchUpWait  = 30 * time.Second // for the remaining writes, while the cluster is read-only
-	startWait    = time.Minute      // for the new member's first write
-	withdrawWait = 5 * time.Second  // for the cluster to roll back
+	connectWait = 5 * time.Second  // for the connection, before the cluster is modified
+	catchUpWait = 30 * time.Second // for the remaining writes, while the cluster is read-only
+	startWait   = time.Minute      // for the new member's first write
 )
 
 // attempt is the state of one failover attempt.
@@ -253,7 +252,7 @@ func (f *Follower) undo(ctx context.Context, a *attempt) string {
 
 // withdraw makes the cluster writable if it was made read-only for this standby.
 func (f *Follower) withdraw(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), withdrawWait)
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), failover.WithdrawWait)
 	defer cancel()
 	return f.client().WithdrawFailover(ctx, admintypes.ReadOnlyChange{Cluster: f.followed(), Withdraw: f.dir.Name()})
 }
