@@ -1964,12 +1964,13 @@ components:
         standby: {type: string}
     admin.GossipRotation:
       type: object
-      required: [agents]
+      required: [agents, checked]
       properties:
         agents: {type: integer, format: int64, description: number of agents that use the new key.}
         away: {type: array, description: agents that are down and cannot fetch the key., items: {type: string}}
         behind: {type: array, description: live agents without which the rotation was finished., items: {type: string}}
         byGossip: {type: boolean, description: 'the key was sent under the previous key, not over RPC.'}
+        checked: {type: boolean, description: 'the member has checked for revoked hosts, which earlier releases do not.'}
         enrolled: {type: array, description: agents that enrolled since a holder of a previous key was revoked., items: {type: string}}
         exposed: {type: array, description: revoked hosts that may know the new key., items: {type: string}}
         former: {type: integer, format: int64, description: number of previous keys kept for the agents in Away.}

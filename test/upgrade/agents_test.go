@@ -42,6 +42,7 @@ func TestRollingAgents(t *testing.T) {
 	p.restartAgent("web", p.today)
 	p.expect("web", "db", "lost", "stolen")
 	p.rotate(true, 7)
+	p.rotateOnOlderMember(p.Members[1])
 
 	t.Log("a key that travels by gossip must not reach a removed agent")
 	admin.Must("access", "remove", "lost")
@@ -185,10 +186,21 @@ func (p *pool) rotate(byGossip bool, agents int) (r admintypes.GossipRotation) {
 	p.t.Helper()
 	before := p.key()
 	check(p.t, runJSON(p.Members[0], &r, "rotate", "gossip")) // Admin may retry on an older member
-	if r.ByGossip != byGossip || r.Agents != agents || r.Former > 0 || p.key() == before {
+	if !r.Checked || r.ByGossip != byGossip || r.Agents != agents || r.Former > 0 || p.key() == before {
 		p.t.Fatalf("want a new key on %d agents, by gossip: %t; got %+v", agents, byGossip, r)
 	}
 	return r
+}
+
+// rotateOnOlderMember sends the command of this release to a member that does not check for revoked
+// hosts.
+func (p *pool) rotateOnOlderMember(m *clustertest.Host) {
+	p.t.Helper()
+	m.Binary = p.today
+	defer func() { m.Binary = p.former }()
+	if out, err := m.Run("rotate", "gossip"); err != nil || !strings.Contains(out, "revoked hosts may have received the key") {
+		p.t.Fatalf("want a warning, got %q and %v", out, err)
+	}
 }
 
 func (p *pool) refused(want string, args ...string) {

@@ -31,6 +31,7 @@ type GossipRotation struct {
 	Enrolled []string `json:"enrolled,omitempty"` // agents that enrolled since a holder of a previous key was revoked
 	Exposed  []string `json:"exposed,omitempty"`  // revoked hosts that may know the new key
 	ByGossip bool     `json:"byGossip,omitempty"` // the key was sent under the previous key, not over RPC
+	Checked  bool     `json:"checked"`            // the member has checked for revoked hosts, which earlier releases do not
 }
 
 // RecoveryAnswer contains a recovery code, which is a secret.

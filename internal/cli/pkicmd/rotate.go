@@ -437,6 +437,10 @@ func describeGossip(r admintypes.GossipRotation) []string {
 	if r.ByGossip {
 		lines = append(lines, "the key traveled by gossip, which any holder of the previous key can read (agents fetch it once all members and agents are upgraded)")
 	}
+	if !r.Checked {
+		lines = append(lines, "warning: revoked hosts may have received the key, because the member that answered runs an earlier release "+
+			"(to exclude them, run `holdfast rotate gossip` with only an upgraded member in --endpoints)")
+	}
 	return lines
 }
 
@@ -458,6 +462,7 @@ func rotateGossip(ctx context.Context, t *cmdutil.Target, finish bool, answer *a
 	for range wait.NowAndEvery(waiting, 500*time.Millisecond) {
 		*answer, err = api.RotateGossipKey.Call(ctx, t, api.GossipStep{Finish: finish})
 		if !errors.Is(err, admintypes.ErrGossipIncomplete) {
+			answer.ByGossip = answer.ByGossip || !answer.Checked // earlier releases report neither
 			return err
 		}
 	}

@@ -106,3 +106,26 @@ func TestRotateGossipOutlastsStoppedAgent(t *testing.T) {
 		t.Errorf("exit code %d: %s", code, out.String())
 	}
 }
+
+func TestRotateGossipReportsUncheckedRecipients(t *testing.T) {
+	t.Parallel()
+	const earlier, current = `{"agents":1}`, `{"agents":1,"checked":true}`
+	for _, c := range []struct{ output, text string }{
+		{"text", "revoked hosts may have received the key"},
+		{"json", `"checked": false`},
+		{"json", `"byGossip": true`},
+	} {
+		for _, answer := range []string{earlier, current} {
+			member := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { io.WriteString(w, answer) }))
+			t.Cleanup(member.Close)
+			var out strings.Builder
+			root := cmdutil.NewRoot(NewRotate())
+			root.SetOut(&out)
+			root.SetArgs([]string{"rotate", "gossip", "--endpoints", member.URL, "--output", c.output})
+			code := cmdutil.Execute(t.Context(), root, &out)
+			if want := answer == earlier; code != 0 || strings.Contains(out.String(), c.text) != want {
+				t.Errorf("answer %s: want %q in the output: %t; got exit code %d: %s", answer, c.text, want, code, out.String())
+			}
+		}
+	}
+}

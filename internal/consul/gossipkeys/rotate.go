@@ -23,6 +23,7 @@ type Rotation struct {
 	Enrolled []string
 	Exposed  []string
 	ByGossip bool
+	Checked  bool
 }
 
 var errWouldCutOff = fault.New(fault.Invalid, "the rotation of the gossip key would cut off an agent")
@@ -59,6 +60,7 @@ func (s *Service) Rotate(ctx context.Context, finish bool) (r Rotation, err erro
 	if r.Enrolled = c.hosts.enrolledSince(c.hosts.knowing(previous...)); n.replicated {
 		r.Exposed = c.hosts.knowing(n.Keys[0])
 	}
+	r.Checked = true
 	return r, c.checkRecipients(n)
 }
 
