@@ -129,3 +129,15 @@ func TestRotateGossipReportsUncheckedRecipients(t *testing.T) {
 		}
 	}
 }
+
+func TestRotateAllLeavesUncheckedGossipKeyToAdmin(t *testing.T) {
+	t.Parallel()
+	for answer, want := range map[string]string{`{"agents":1}`: outcomeManual, `{"agents":1,"checked":true}`: outcomeReplaced} {
+		member := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { io.WriteString(w, answer) }))
+		t.Cleanup(member.Close)
+		p := rotationPlan{t: &cmdutil.Target{Endpoints: member.URL}}
+		if got, _, err := p.gossip(t.Context()); err != nil || got != want {
+			t.Errorf("answer %s: got %q and %v, want %q", answer, got, err, want)
+		}
+	}
+}
