@@ -193,7 +193,11 @@ func printTakenOver(w io.Writer, t *admintypes.TakenOver, dataDir string, runnin
 		fmt.Fprintf(w, "\nthe member is not running, so clients cannot write yet. Run the standby's command line again, or add its flags to: holdfast server --data-dir %s\n", shell.Quote(dataDir))
 	}
 	cmdutil.PrintContextSwitch(w, t.Former)
-	_, err := fmt.Fprintln(w, "to add more members: holdfast token create\nif this was a drill, stop the member and run `holdfast standby abandon`")
+	flags := "--data-dir " + shell.Quote(dataDir)
+	if IsServiceDir(dataDir, ServiceDefaults()) {
+		flags = "--service"
+	}
+	_, err := fmt.Fprintf(w, "to add more members: holdfast token create\nif this was a drill, stop the member and run `holdfast standby abandon %s`\n", flags)
 	return err
 }
 

@@ -2,6 +2,8 @@ package clustercmd
 
 import (
 	"errors"
+	"fmt"
+	"io"
 
 	"github.com/spf13/cobra"
 
@@ -44,11 +46,18 @@ func newReadOnlyChange(on bool, use, short string) *cobra.Command {
 			if err != nil {
 				return err
 			}
+			var before admintypes.Status
+			if !on {
+				before, _ = members.Status(cmd.Context()) // only for the warning; the member decides
+			}
 			if _, err := members.SetReadOnly(cmd.Context(), change); err != nil {
 				if cmd.Context().Err() != nil {
 					return cmdutil.WithHint(errors.New("interrupted before the cluster responded"), "the request may have been applied; run `holdfast status` to see whether the cluster is read-only")
 				}
 				return err
+			}
+			if r := before.ReadOnly; r != nil && r.Successor != "" {
+				warnOfSuccessor(cmd.ErrOrStderr(), r.Successor, change.Force)
 			}
 			done := "the cluster accepts writes"
 			var s admintypes.Status
@@ -67,4 +76,14 @@ func newReadOnlyChange(on bool, use, short string) *cobra.Command {
 		cmd.Flags().BoolVar(&change.Force, "force", false, "enable writes even if the successor cluster is writable")
 	}
 	return cmd
+}
+
+// warnOfSuccessor explains the consequences of accepting writes again after a failover.
+func warnOfSuccessor(w io.Writer, successor string, force bool) {
+	next := "If it returns, it accepts writes until this cluster makes it read-only"
+	if force {
+		next = "Both clusters accept writes while it runs"
+	}
+	fmt.Fprintf(w, "warning: this cluster had failed over to %s, and does not have that cluster's writes. %s. "+
+		"To make the promoted host a standby again, run `holdfast standby abandon` there\n", cmdutil.Printable(successor), next)
 }

@@ -360,7 +360,7 @@ func (c Succession) dismiss(ctx context.Context, name string) error {
 	case s != nil:
 		return errSuccessorAnswers.WithHint("cluster %s has taken over and is running at %s, so clients could write to both clusters. "+
 			"To fail back, stop this member and run `holdfast standby run --replace` on its host. "+
-			"To end a drill, stop that cluster and run `holdfast standby abandon` there. %s", s.Cluster, address, forceAdvice)
+			"To end a drill, stop that cluster and run `holdfast standby abandon` on the host that was promoted. %s", s.Cluster, address, forceAdvice)
 	case ctx.Err() != nil:
 		return ctx.Err()
 	case fault.From(err).Kind == fault.Denied:

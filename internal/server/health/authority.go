@@ -184,7 +184,7 @@ func (m *Monitor) checkUnrecorded(ctx context.Context, a *assessment) {
 		return
 	}
 	for _, c := range list[:min(len(list), maxUnrecorded)] {
-		a.problem(needUnrecorded, fmt.Sprintf("the %s certificate of %q was used, but this cluster has no record of issuing it; a restored copy issued it, or a recovery lost its record", c.Kind, c.Subject),
+		a.problem(needUnrecorded, fmt.Sprintf("the %s certificate of %q was used, but this cluster has no record of issuing it; a promoted standby or a restored copy issued it, or a recovery lost its record", c.Kind, c.Subject),
 			"if its holder should have access, issue a replacement first. Then run `holdfast credential revoke "+c.ID+"`")
 	}
 	if len(list) > maxUnrecorded {
