@@ -80,10 +80,10 @@ func newReadOnlyChange(on bool, use, short string) *cobra.Command {
 
 // warnOfSuccessor explains the consequences of accepting writes again after a failover.
 func warnOfSuccessor(w io.Writer, successor string, force bool) {
-	next := "If it returns, it accepts writes until this cluster makes it read-only"
+	next := "If that cluster returns, it may accept writes until this cluster makes it read-only"
 	if force {
-		next = "Both clusters accept writes while it runs"
+		next = "Both clusters may accept writes"
 	}
-	fmt.Fprintf(w, "warning: this cluster had failed over to %s, and does not have that cluster's writes. %s. "+
-		"To make the promoted host a standby again, run `holdfast standby abandon` there\n", cmdutil.Printable(successor), next)
+	fmt.Fprintf(w, "warning: if the failover to %s completed, this cluster lacks that cluster's writes. %s. "+
+		"To make a promoted host a standby again, run `holdfast standby abandon` there\n", cmdutil.Printable(successor), next)
 }

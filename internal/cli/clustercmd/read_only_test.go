@@ -16,7 +16,7 @@ func TestReadOnlyOffWarnsAfterFailover(t *testing.T) {
 	for _, c := range []struct{ successor, flag, want string }{
 		{"", "--force", ""},
 		{"https://b:2379", "--output=json", "until this cluster makes it read-only"},
-		{"https://b:2379", "--force", "Both clusters accept writes"},
+		{"https://b:2379", "--force", "Both clusters may accept writes"},
 	} {
 		var state atomic.Pointer[admintypes.StatusReadOnly]
 		state.Store(&admintypes.StatusReadOnly{Successor: c.successor})

@@ -267,11 +267,12 @@ func (p *rotationPlan) gossip(ctx context.Context) (outcome, text string, err er
 		err = gossipExposure(g)
 	}
 	text = strings.Join(describeGossip(g), "; ") + "; to exclude a removed member, run `holdfast rotate gossip` again after the rotation of the cluster CA has finished"
-	if !g.Checked {
-		return outcomeManual, text, err
-	}
+	outcome = outcomeReplaced
 	if g.Former > 0 {
-		return outcomeStarted, text + "; the previous key is kept for " + strings.Join(g.Away, ", ") + " until you run `holdfast rotate gossip --finish`", err
+		outcome, text = outcomeStarted, text+"; the previous key is kept for "+strings.Join(g.Away, ", ")+" until you run `holdfast rotate gossip --finish`"
 	}
-	return outcomeReplaced, text, err
+	if !g.Checked {
+		outcome = outcomeManual
+	}
+	return outcome, text, err
 }
