@@ -52,6 +52,22 @@ func FuzzConfigFile(f *testing.F) {
 	})
 }
 
+// FuzzListedMember checks that an accepted entry of cluster.members has a canonical form.
+func FuzzListedMember(f *testing.F) {
+	for _, seed := range []string{"a=Host.example.:02378", "10.0.0.1", "b=[::1]", "0.0.0.0", "10.0.0.256", "=:"} {
+		f.Add(seed)
+	}
+	f.Fuzz(func(t *testing.T, text string) {
+		m, ok := parseListed(text)
+		if !ok {
+			return
+		}
+		if again, ok := parseListed(m.Name + "=" + m.Address()); !ok || again != m {
+			t.Errorf("%q is parsed as %+v, and then as %+v (valid: %t)", text, m, again, ok)
+		}
+	})
+}
+
 // FuzzCollector: an accepted address of a collector can be dialed.
 func FuzzCollector(f *testing.F) {
 	for _, s := range []string{"https://collector:4317", "http://[::1]:4317/", "http://1.2.3.4:4317", "https://:1", "unix://x"} {

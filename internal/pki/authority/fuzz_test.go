@@ -107,6 +107,9 @@ func FuzzCredentialRows(f *testing.F) {
 					t.Errorf("%+v", c)
 				}
 			}
+			if c, err := readJoinSecret(t.Context(), id, value); c != nil && (err != nil || c.ID != joinSecretPrefix+id) {
+				t.Errorf("join secret %q: got %+v and %v", id, c, err)
+			}
 			if rows, err := h.records.compromisedKeyRows(t.Context(), value, value); err != nil || len(rows) > 1 {
 				t.Errorf("%d rows for one key: %v", len(rows), err)
 			}

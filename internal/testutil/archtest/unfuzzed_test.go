@@ -118,6 +118,9 @@ var unfuzzed = map[string]string{
 
 	// The analysis finds a path from a target to these decoders, but no committed input takes it.
 	"(*internal/backup.Service).openSettings":                  ownRow,
+	"(*internal/backup.Service).scheduled":                     ownRow,
+	"(*internal/pki/authority.CreateRequest).difference":       ownRow,
+	"internal/pki/authority.sameHolder":                        ownRow,
 	"(*internal/backup.Service).readJSON":                      ownRow,
 	"(*internal/pki/authority.Lifecycle).checkIssuedStayValid": ownRow,
 	"(*internal/pki/authority.Responder).IssuedCertificate":    ownRow,
