@@ -8,10 +8,11 @@
 // # Invariants
 //
 //   - A space is modified by one Writer at a time. Its changes become visible after Engine.Apply
-//     followed by Publish. The same calls in the same order produce the same rows, results, events,
-//     sizes and hashes on every member.
-//   - The exception is Sweep, which removes rows that a compaction has made unreachable. Each
-//     member sweeps at its own pace, and no read, size, event or hash depends on its progress.
+//     followed by Publish. The same calls in the same order produce the same results, events, sizes
+//     and hashes on every member.
+//   - Two kinds of rows are local to a member. Sweep removes the rows that a compaction has made
+//     unreachable at the member's own pace, and the nodes of the counted index depend on how calls
+//     were batched. No read, size, event or hash depends on either, and a Receiver rebuilds both.
 //   - While a Space is open, the latest version of a key changes only through Publish. The cache in
 //     newest.go relies on this.
 //   - A reader uses a single iterator or a single cache entry, so it sees one consistent state. It

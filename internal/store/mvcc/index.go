@@ -21,8 +21,7 @@ const (
 	maxFanout = 256 // maximum number of children of a higher-level node
 )
 
-// indexLimits holds maxLeaf and maxFanout, which only tests override. The limits determine where
-// nodes split, so they must be the same on every member.
+// indexLimits holds maxLeaf and maxFanout, which only tests override.
 type indexLimits struct{ leaf, fanout int64 }
 
 // of returns the maximum number of children of a node on the given level.

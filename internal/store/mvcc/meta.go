@@ -8,7 +8,8 @@ import (
 
 const metaVersion = 1
 
-// meta is the only row that is read when a space is opened. The row is identical on every member.
+// meta is the only row that is read when a space is opened. The row is identical on every member,
+// except for the children and the height of the root.
 type meta struct {
 	revision  int64
 	compacted int64 // -1 if never compacted
@@ -27,6 +28,9 @@ func (m *meta) bytes() int64 { return m.written - m.freed }
 func appendMetaKey(dst []byte, id SpaceID, which byte) []byte {
 	return append(dst, byte(id), tableMeta, which)
 }
+
+// isMetaKey reports whether row is the key of a space's meta row.
+func isMetaKey(row []byte) bool { return len(row) == 3 && row[1] == tableMeta && row[2] == 'r' }
 
 func (m *meta) append(dst []byte) []byte {
 	dst = append(dst, metaVersion)

@@ -19,8 +19,8 @@ var (
 	stepsFlag = flag.Int("mvcc.steps", 250, "batches of each random comparison")
 )
 
-// TestRandomAgainstModel compares two spaces, which sweep, flush and reopen at different moments, with each other and with
-// the naive model, after and inside random batches.
+// TestRandomAgainstModel compares two spaces, which sweep, flush, reopen and are repaired at different
+// moments, with each other and with the naive model, after and inside random batches.
 func TestRandomAgainstModel(t *testing.T) {
 	if *seedFlag != 0 {
 		runRandom(t, *seedFlag, *stepsFlag)
@@ -253,10 +253,11 @@ func (c *trial) both(what string, want string, f func(x *instance) string) {
 }
 
 func (c *trial) batch() {
+	large := c.large && c.r.IntN(4) > 0 // all members use the same layout
 	for _, x := range c.x {
 		x.b.Reset()
 		x.w = x.s.NewWriter(x.e, x.b)
-		if c.large && c.r.IntN(4) > 0 {
+		if large {
 			if err := x.e.SeparateValues(); err != nil {
 				c.t.Fatal(err)
 			}
@@ -455,6 +456,9 @@ func (c *trial) background() {
 			}
 			x.close(c.t)
 			c.x[i] = openInstance(c.t, x.fs, c.small)
+		}
+		if c.r.IntN(20) == 0 {
+			c.repair(i)
 		}
 	}
 }

@@ -56,6 +56,10 @@ var (
 	errSending     = fault.New(fault.Exhausted, "a snapshot is already being sent to that member")
 )
 
+// errNoCopy carries the hint for a member that exits because its repair has failed.
+var errNoCopy = storage.ErrCorrupt.WithHint("keep the data directory, because it may hold the only intact copy of some data. " +
+	"Start all members, so that the repair can continue. If the repair fails while all members run, restore a backup with `holdfast restore`")
+
 // repair tracks the replacement of a corrupt state.
 type repair struct {
 	wanted    atomic.Bool   // accept a new state from any member that sends one
@@ -191,7 +195,7 @@ func (r *Replica) fetchState(reason error) {
 		}
 		r.setRepairWaitReason(waitReason)
 		if r.repair.needed.Load() && r.o.Clock.Now().Sub(lastProgress) > repairTimeoutTicks*r.o.Tick {
-			r.halt(fmt.Errorf("the state is corrupt, and no other member has sent an intact copy (%s): %w", waitReason, reason))
+			r.halt(fault.Advise(fmt.Errorf("the state is corrupt, and no other member has sent an intact copy (%s): %w", waitReason, reason), errNoCopy))
 		}
 		select {
 		case <-r.o.Clock.After(backoff.Delay(doublings)):

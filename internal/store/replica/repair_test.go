@@ -13,6 +13,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 
+	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/store/storage"
 	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
@@ -152,7 +153,10 @@ func TestNoRepair(t *testing.T) {
 					case err := <-c.nodes[id].ended:
 						c.nodes[id].cancel = nil
 						if !errors.Is(err, storage.ErrCorrupt) {
-							t.Errorf("member %d ended with %v", id, err)
+							t.Errorf("member %d exited with %v, want a corruption error", id, err)
+						}
+						if hint := fault.From(err).Hint; n > 1 && !(strings.Contains(hint, "keep the data directory") && strings.Contains(hint, "holdfast restore")) {
+							t.Errorf("member %d has the hint %q, want it to keep the files and name the restore", id, hint)
 						}
 					case <-c.ctx.Done():
 						t.Fatalf("member %d goes on: %+v", id, c.nodes[id].r.Status())

@@ -3,6 +3,7 @@ package state
 import (
 	"bufio"
 	"bytes"
+	"cmp"
 	"crypto/sha256"
 	"encoding/binary"
 	"errors"
@@ -236,7 +237,8 @@ func (s *Snapshot) Write(w io.Writer) error {
 }
 
 // ReadSnapshot reads a stream into an empty engine and verifies it. Open rejects the engine until
-// the whole stream has been verified. The rows are durable only after the engine is flushed.
+// the whole stream has been verified. The rows that are local to the sender are rebuilt; see
+// mvcc.Receiver. The rows are durable only after the engine is flushed.
 func ReadSnapshot(r io.Reader, e *storage.Engine) (SnapshotInfo, error) {
 	return readSnapshot(r, e, func([]byte) bool { return true })
 }
@@ -259,12 +261,8 @@ func readSnapshot(r io.Reader, e *storage.Engine, keep func(key []byte) bool) (S
 	if err := prepareEngine(e, info.Level); err != nil {
 		return SnapshotInfo{}, err
 	}
-	l := loader{e: e, b: e.NewBatch(), keep: keep}
-	err = l.load(in)
-	if cerr := l.b.Close(); err == nil && cerr != nil {
-		err = cerr
-	}
-	if err != nil {
+	l := loader{e: e, b: e.NewBatch(), spaces: mvcc.NewReceiver(e), keep: keep}
+	if err := cmp.Or(l.load(in), l.b.Close(), l.spaces.Close()); err != nil {
 		return SnapshotInfo{}, err
 	}
 	stored, err := ReadInfo(e)
@@ -315,7 +313,8 @@ func isEmpty(e *storage.Engine) (bool, error) {
 // because Open treats an engine without a cluster row as empty.
 type loader struct {
 	e       *storage.Engine
-	b       *storage.Batch
+	b       *storage.Batch // the machine's own rows
+	spaces  *mvcc.Receiver // all other rows
 	keep    func(key []byte) bool
 	cluster []byte
 }
@@ -345,6 +344,9 @@ func (l *loader) load(in *streamReader) error {
 	if l.cluster == nil {
 		return fmt.Errorf("%w: missing cluster row", errStream)
 	}
+	if err := l.spaces.Finish(); err != nil {
+		return streamError(err)
+	}
 	l.b.Set(clusterKey(), l.cluster)
 	return l.e.Apply(l.b)
 }
@@ -356,15 +358,28 @@ func (l *loader) rows(in *streamReader, frame []byte) error {
 		if err != nil {
 			return err
 		}
-		if bytes.Equal(key, clusterKey()) {
+		switch {
+		case bytes.Equal(key, clusterKey()):
 			l.cluster = append([]byte{}, value...)
-			continue
-		}
-		if l.keep(key) {
+		case !l.keep(key):
+		case key[0] == machineSpace:
 			l.b.Set(key, value)
+		default:
+			if err := l.spaces.Add(key, value); err != nil {
+				return streamError(err)
+			}
 		}
 	}
 	return nil
+}
+
+// streamError attributes a row that cannot be decoded to the stream, so that a caller does not
+// mistake the error for corruption of its own state.
+func streamError(err error) error {
+	if errors.Is(err, storage.ErrCorrupt) {
+		return fmt.Errorf("%w: %v", errStream, err)
+	}
+	return err
 }
 
 // streamReader reads frames and computes their digest.

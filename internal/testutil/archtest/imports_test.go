@@ -50,7 +50,7 @@ var restrictedImports = []restrictedImport{
 	{"golang.org/x/mod", []string{"pki/certlog", "api/pkitypes"}, "only the certificate log uses Merkle trees and signed notes"},
 	{"github.com/minio/minio-go", []string{"backup/blobstore"}, "only blobstore speaks S3"},
 	{"filippo.io/age", []string{"backup/backupfile", "backup", "cli/..."}, "it encrypts backups; other packages only need the recipient type"},
-	{"github.com/cespare/xxhash", []string{"store/state"}, "it computes the history digest on every write"},
+	{"github.com/cespare/xxhash", []string{"store/state", "store/mvcc"}, "it hashes every log entry, and every key of an assembled state"},
 	{"mvdan.cc/sh/v3/syntax", []string{"clients/doctor"}, "doctor parses startup scripts"},
 	{"mvdan.cc/sh/v3/interp", nil, "scripts are never executed"},
 	{"text/tabwriter", []string{"cli/cmdutil", "clients/loadgen"}, "cmdutil.Table escapes the names in all tables; loadgen prints only its own figures"},
