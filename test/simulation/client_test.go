@@ -46,7 +46,7 @@ func clientKinds() map[string]func(c *client) func() {
 		"register": (*client).register, "set": (*client).set, "lease": (*client).lease, "lock": (*client).lock,
 		"whole": (*client).whole, "some": (*client).some, "compact": (*client).compact,
 		"consul": (*client).consul, "blocking": (*client).blocking, "revocable": (*client).revocable, "user": (*client).user, "admin": (*client).admin,
-		"subject": (*client).subject,
+		"subject": (*client).subject, "churn": (*client).churn,
 	}
 }
 

@@ -42,6 +42,10 @@ func (w *world) compare(m *member, index uint64) {
 		w.violate("%s says that it has hashed its state at %d, but it is at %d", m.name(), h.Applied, index)
 		return
 	}
+	if w.model != nil {
+		w.compareWithModel(m, index, h.All)
+		return
+	}
 	known, ok := w.hashes[index]
 	if ok && !bytes.Equal(known[:], h.All[:]) {
 		w.violate("%s has another state at %d than others: %x against %x", m.name(), index, h.All[:8], known[:8])
@@ -127,6 +131,11 @@ func (w *world) finish() {
 	for _, m := range w.members {
 		w.kill(m)
 	}
+	if w.model != nil {
+		if err := errors.Join(w.model.Close(), w.model.Engine().Close()); err != nil {
+			w.violate("the model cannot be closed: %v", err)
+		}
+	}
 	synctest.Wait()
 	for _, m := range w.members {
 		seen := m.disk.seen
@@ -135,5 +144,6 @@ func (w *world) finish() {
 			Reserved: int(seen.reserved.Load()), RaiseTraps: int(seen.raiseTraps.Load()),
 		})
 	}
+	w.stats.Assemblies = int(w.assemblies.Load())
 	w.history = h
 }

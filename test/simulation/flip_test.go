@@ -52,16 +52,20 @@ func flippingPlan(seed uint64) plan {
 	p.Flips, p.Sealed, p.Members = true, true, []int{3, 3, 5}[rng.IntN(3)]
 	p.RaiseTraps = false // flipEverywhere needs disks without traps
 	p.Scrub = length(rng, 3*time.Second, 15*time.Second)
-	p.Clients = []string{"whole", "register", "set", []string{"lease", "consul", "some", "compact"}[rng.IntN(4)]}
+	p.Clients = []string{"whole", "register", "set", []string{"lease", "consul", "some", "compact"}[rng.IntN(4)], "churn"}
+	p.HashEvery = 100
 	kinds := []string{"kill", "kill", "power", "power", "power-all", "kill-some", "trap", "trap", "trap", "disk-stall", "pause", "isolate", "halves", "one-way", "sever", "cut-snapshot", "loss"}
 	p.Faults = nil
 	for at := 30 * time.Second; at < p.Duration-10*time.Second; at += length(rng, time.Second, 2*time.Minute) {
 		p.Faults = append(p.Faults, scheduled{at, kinds[rng.IntN(len(kinds))], rng.Uint64()})
 	}
-	mean := length(rng, 2*time.Second, 8*time.Second)
+	mean, everywhere := length(rng, 2*time.Second, 8*time.Second), 20
+	if seed%2 == 1 { // a repair makes two members equal, so they need time to drift apart before an assembly
+		mean, everywhere = 8*mean, 1
+	}
 	for at := 30 * time.Second; at < p.Duration-10*time.Second; at += time.Duration(rng.ExpFloat64()*float64(mean)) + time.Millisecond {
 		kind := "flip"
-		if rng.IntN(20) == 0 {
+		if rng.IntN(everywhere) == 0 {
 			kind = "flip-everywhere"
 		}
 		p.Faults = append(p.Faults, scheduled{at, kind, rng.Uint64()})
@@ -308,7 +312,7 @@ func (w *world) stateOf(m *member) {
 		}
 		return true
 	})
-	m.state, m.mending = dir, false
+	m.state, m.mending, m.behind = dir, false, false
 }
 
 // scrub has a member read every file of its state, as node does.

@@ -47,6 +47,7 @@ type member struct {
 	beat   time.Duration // between ticks of core
 
 	boots   int
+	pace    pace
 	stepper *replica.Stepper // nil: the member is down
 	core    *core.Core
 	store   *replica.Store
@@ -66,6 +67,7 @@ type member struct {
 	state   string        // the directory of its state
 	flipped bool          // a bit of its state has flipped at some time
 	mending bool          // it is replacing its state
+	behind  bool          // it has failed to apply an entry to its current state
 	second  bool          // a process on a copy of the disk of a member that runs
 	voter   bool          // as far as the simulation knows
 	served  bool          // a write in the end
@@ -315,7 +317,9 @@ func (m *member) start() (err error) {
 	m.boots++
 	seed := w.plan.Seed<<16 ^ uint64(m.number)<<8 ^ uint64(m.boots)
 	rng := rand.New(rand.NewPCG(seed, 77))
+	m.pace = w.drawPace(seed)
 	m.core, err = core.New(core.Options{
+		SweepRows: m.pace.sweepRows, SweepPause: m.pace.sweepPause,
 		Machine: machine, OpenState: m.openState, NewEngine: m.engine(ring), Member: m.id, Boot: rng.Uint64(), Clock: time.Now, Logger: w.logger(m),
 		Rand: noise{rand.NewChaCha8(sha256.Sum256(fmt.Appendf(nil, "core %d", seed)))}, Audit: silent{},
 		Limits:     core.Limits{ReserveBytes: w.plan.ReserveBytes, MaxLearners: 2},
@@ -329,7 +333,7 @@ func (m *member) start() (err error) {
 		Machine: &watched{m, m.core}, Source: m.core, Stamp: core.Stamp(func() time.Time { return time.Now().Add(m.skew) }),
 		Clock: replica.Wall{}, Rand: rand.NewPCG(seed, 78), Logger: w.logger(m), Tick: w.plan.Heartbeat,
 		ElectionTicks: int(w.plan.Election / w.plan.Heartbeat), Dial: m.dial, Identify: identify, OnLeader: m.onLeader,
-		Repairs: true, StateCorrupt: stateless, Compose: m.core.Pins.Compose, EarlyElections: m.core.EarlyElections,
+		Repairs: true, StateCorrupt: stateless, Compose: m.compose(m.core, rand.New(rand.NewPCG(seed, 80))), EarlyElections: m.core.EarlyElections,
 	})
 	if err != nil {
 		m.core.Close()
@@ -416,12 +420,16 @@ func (x *watched) Apply(entries []replica.Entry) (decisions []replica.Decision, 
 	synctest.Wait() // who has waited for the entries before looks at the state before
 	for len(entries) > 0 {
 		n := len(entries)
+		if x.m.pace.batch > 0 {
+			n = min(n, x.m.pace.batch)
+		}
 		every := w.plan.HashEvery
 		if room := every - (entries[0].Index-1)%every; uint64(n) > room {
 			n = int(room)
 		}
 		d, err := x.Core.Apply(entries[:n])
 		if err != nil {
+			x.m.behind = x.m.behind || isDamage(err)
 			return decisions, err
 		}
 		decisions = append(decisions, d...)

@@ -40,6 +40,10 @@ func (w *world) recover() {
 		if w.damagedText() != "" { // it may wait for minutes until it asks again
 			deadline = max(deadline, min(w.now()+healTime, w.end+mendTime))
 		}
+		if w.now() > deadline && w.needsRestore() {
+			w.stats.Restores++
+			return
+		}
 		if w.now() > deadline {
 			for _, m := range w.members {
 				w.stats.Unrepaired += len(m.hurt)

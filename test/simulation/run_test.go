@@ -182,6 +182,8 @@ func (s *stats) add(o stats) {
 	s.Unrepaired += o.Unrepaired
 	s.Repairs += o.Repairs
 	s.Everywhere += o.Everywhere
+	s.Assemblies += o.Assemblies
+	s.Restores += o.Restores
 	s.BlobFiles += o.BlobFiles
 	s.BlobRewrites += o.BlobRewrites
 	s.BlobFlips += o.BlobFlips
@@ -198,11 +200,11 @@ func (s *stats) add(o stats) {
 func (s stats) String() string {
 	return fmt.Sprintf("%d events, %d operations (%d answered, %d refused, %d of unknown outcome), %d entries, %d faults (%d kills, %d of them with a power cut, %d in the middle of something), "+
 		"%d starts, %d elections, %d snapshots sent, %d members joined, %d found damaged, %d exchanged for another, %d poisonous commands refused, %d ends at one that was skipped then, "+
-		"%d bits of states flipped (%d harmless, %d gone with a state that was replaced for another reason, %d noticed, %d repaired, %d not repaired) in %d states that were repaired, %d times on all members at once, "+
+		"%d bits of states flipped (%d harmless, %d gone with a state that was replaced for another reason, %d noticed, %d repaired, %d not repaired) in %d states that were repaired, %d times on all members at once, %d assemblies begun, %d clusters that needed a restore, "+
 		"%d blob files written (%d by rewrites), %d bits of blob files flipped, %d segments reserved, %d crashes around the raise to blob files, "+
 		"%d true and %d false reports of a leader's exit (%d more below the feature level), %d renewals by deposed leaders, %d batches committed twice",
 		s.Events, s.Operations, s.Answered, s.Refused, s.Unknown, s.Entries, s.Faults, s.Kills, s.PowerCuts, s.Traps, s.Starts, s.Elections, s.Snapshots, s.Joined, s.Spoiled, s.Exchanged, s.Poisoned, s.Skipped,
-		s.Flips, s.Harmless, s.Outdated, s.Noticed, s.Repaired, s.Unrepaired, s.Repairs, s.Everywhere,
+		s.Flips, s.Harmless, s.Outdated, s.Noticed, s.Repaired, s.Unrepaired, s.Repairs, s.Everywhere, s.Assemblies, s.Restores,
 		s.BlobFiles, s.BlobRewrites, s.BlobFlips, s.Reserved, s.RaiseTraps,
 		s.TrueEvidence, s.FalseEvidence, s.GatedEvidence, s.DeposedRenewals, s.Duplicates)
 }

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"math"
 	"math/rand/v2"
 	"slices"
 	"sync"
@@ -64,6 +65,10 @@ type world struct {
 	batches   map[state.Proposal]bool // that were committed
 	hashes    map[uint64][sha256.Size]byte
 
+	model        *state.Machine     // nil unless bits flip continuously
+	modelAnswers map[uint64]answers // by index
+	assemblies   atomic.Int64       // that members have begun
+
 	history    history.History
 	violations []string
 	leaked     atomic.Bool // some goroutine of a storage engine that met a fault is left
@@ -78,7 +83,7 @@ type stats struct {
 	Events, Operations, Answered, Unknown, Refused, Elections, Starts, Kills, PowerCuts, Traps, Snapshots, Joined, Spoiled, Exchanged, Faults, Poisoned, Skipped int
 
 	// Of bits of states that have flipped:
-	Flips, Noticed, Harmless, Outdated, Repaired, Unrepaired, Repairs, Everywhere int
+	Flips, Noticed, Harmless, Outdated, Repaired, Unrepaired, Repairs, Everywhere, Assemblies, Restores int
 
 	// Of large values:
 	BlobFiles, BlobRewrites, BlobFlips, Reserved, RaiseTraps int
@@ -179,7 +184,7 @@ func newWorld(p plan, traceTo, verbose io.Writer) *world {
 	w := &world{
 		plan: p, rng: rand.New(rand.NewPCG(p.Seed, 1)), began: time.Now(), trace: newTrace(traceTo), verbose: verbose, end: p.Duration,
 		system: policy.NewSystem("simulation"), leaders: map[uint64]*member{}, runs: map[uint64]int{},
-		committed: map[uint64]entryPrint{}, hashes: map[uint64][sha256.Size]byte{},
+		committed: map[uint64]entryPrint{}, hashes: map[uint64][sha256.Size]byte{}, modelAnswers: map[uint64]answers{},
 		refusals: rand.New(rand.NewPCG(p.Seed, 10)), batches: map[state.Proposal]bool{},
 	}
 	return w
@@ -249,6 +254,9 @@ func (w *world) found() error {
 			return err
 		}
 		w.start(m)
+	}
+	if w.plan.Flips {
+		return w.openModel()
 	}
 	return nil
 }
@@ -426,7 +434,11 @@ func (w *world) schedule(m *member) {
 		plan(workSync, p.DiskDelay/2, p.DiskDelay, "syncs", s.Sync)
 	}
 	if s.Applies() > 0 {
-		plan(workApply, 0, p.ApplyDelay, "", func() error { return s.Apply(1) })
+		n := 1
+		if p.Flips {
+			n = math.MaxInt // what was committed during the delay becomes one batch
+		}
+		plan(workApply, 0, m.pace.applyDelay, "", func() error { return s.Apply(n) })
 	}
 }
 
@@ -481,6 +493,11 @@ func (w *world) applied(m *member, e *replica.Entry) {
 		// A copy of the only voter elects itself and goes its own way until it meets somebody: what it commits, nobody else has.
 	case !ok:
 		w.committed[e.Index] = print
+		if w.model != nil {
+			if _, err := w.model.Apply([]state.Entry{state.Entry(*e)}); err != nil {
+				w.violate("the model cannot apply entry %d: %v", e.Index, err)
+			}
+		}
 		if b, err := state.DecodeBatch(e.Data); err == nil {
 			if w.batches[b.Proposal] {
 				w.stats.Duplicates++
