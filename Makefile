@@ -108,7 +108,7 @@ screenshots: build test/console/node_modules ## Save every page of the console i
 ##@ Performance (use an idle machine)
 
 # Both targets write their results to docs/reference/benchmarks.md. ROUNDS=N sets the number of
-# rounds. ROWS=put-16k,idle only prints these workloads, and with WRITE=1 replaces their results.
+# rounds. ROWS=put-16k,idle only prints these workloads, and with WRITE=1 publishes their rounds.
 # BASELINE=PATH prints a comparison with another holdfast binary.
 BENCH = cd test/bench && $(GO) run . -binary $(abspath $(BIN)) $(if $(ROUNDS),-rounds $(ROUNDS)) \
 	$(if $(ROWS),-rows $(ROWS)) $(if $(BASELINE),-baseline $(abspath $(BASELINE))) \

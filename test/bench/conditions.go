@@ -3,10 +3,12 @@ package main
 import (
 	"bufio"
 	"context"
+	"crypto/sha256"
 	"flag"
 	"fmt"
 	"os"
 	"os/exec"
+	"path/filepath"
 	"runtime"
 	"slices"
 	"strings"
@@ -29,6 +31,22 @@ func commit(ctx context.Context) string {
 		text += " with local changes"
 	}
 	return text
+}
+
+// codeDigest identifies the code that a run measures: the product and the definitions of the
+// workloads and their rivals. Commits of tests, pages and results do not change it.
+func codeDigest(ctx context.Context, root string) (string, error) {
+	list, err := exec.CommandContext(ctx, "git", "-C", root, "ls-files", "-z", "--cached", "--others", "--exclude-standard", "--",
+		"cmd", "internal", "go.mod", "go.sum", "test/bench/workloads.go", "test/bench/go.mod",
+		":!*_test.go", ":!*/testdata/*", ":!*.md", ":!internal/testutil").Output()
+	if err != nil {
+		return "", fmt.Errorf("listing the source files with git: %w", err)
+	}
+	digest := sha256.New()
+	for _, name := range slices.Sorted(strings.FieldsFuncSeq(string(list), func(r rune) bool { return r == 0 })) {
+		fmt.Fprintf(digest, "%s %x\n", name, sha256.Sum256([]byte(read(filepath.Join(root, name)))))
+	}
+	return fmt.Sprintf("%.8x", digest.Sum(nil)), nil
 }
 
 // conditions describes the machine, the programs and the options of the run.

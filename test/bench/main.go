@@ -45,7 +45,7 @@ func main() {
 	flag.StringVar(&o.binary, "binary", "", "path to the holdfast binary (required unless -from is given)")
 	flag.StringVar(&o.etcd, "etcd", "", "path to an etcd binary (default: build etcd from its Go module)")
 	flag.StringVar(&o.dir, "dir", "", "parent of the data directories (default: the directory for temporary files)")
-	flag.StringVar(&o.write, "write", "", "update this page and its chart, and the JSON file of samples; with -rows, keep the other workloads")
+	flag.StringVar(&o.write, "write", "", "update this page and its chart, and the JSON file of samples; rounds of the same code accumulate")
 	flag.StringVar(&o.from, "from", "", "read the samples from this JSON file instead of measuring")
 	flag.StringVar(&o.baseline, "baseline", "", "compare with this holdfast binary instead of etcd and Consul")
 	flag.StringVar(&o.servers, "servers", "", "measure only these servers, from "+strings.Join(serverNames, ", "))
@@ -115,8 +115,8 @@ func (o *options) validate() error {
 		return errors.New("-binary is required")
 	case o.baseline == "" && strings.Contains(o.servers, baseline):
 		return errors.New("the server baseline requires -baseline")
-	case o.write != "" && (o.baseline != "" || o.alone):
-		return errors.New("-write cannot be combined with -baseline or -alone")
+	case o.write != "" && (o.baseline != "" || o.alone || o.scale != 1):
+		return errors.New("-write cannot be combined with -baseline, -alone or -scale")
 	case o.rounds < 0 || !(o.scale > 0) || o.keys < 1 || o.compactInterval <= 0:
 		return errors.New("-rounds, -scale, -keys and -compact-interval must be positive")
 	}
@@ -143,6 +143,12 @@ func (b *bench) measureAll(ctx context.Context) error {
 			c.t.Close()
 		}
 	}()
+	code, err := codeDigest(ctx, clustertest.Root(&scope))
+	if err != nil && b.write != "" {
+		return err
+	}
+	b.results.Runs = []runInfo{{Started: begin.UTC().Format(time.RFC3339), Code: code, Shortened: b.scale < 1}}
+	info := &b.results.Runs[0]
 	groups = b.runnable(ctx, groups)
 	conditions, beside, servers := b.conditions(ctx), watchOthers(), strings.Split(b.servers, ",")
 	fmt.Fprintln(os.Stderr, "Saving the samples in", b.raw)
@@ -150,11 +156,11 @@ func (b *bench) measureAll(ctx context.Context) error {
 		var took time.Duration // by the previous round
 		for round := 1; round <= b.rounds && !(slow && limited && round > 1 && time.Since(begin)+took > timeLimit); round++ {
 			start := time.Now()
-			b.results.Rounds = max(b.results.Rounds, round)
+			info.Rounds = max(info.Rounds, round)
 			for _, g := range slices.DeleteFunc(slices.Clone(groups), func(g group) bool { return g[0].slow != slow }) {
 				for _, server := range servers {
 					b.turn(ctx, g, server, round)
-					b.results.Conditions = append(slices.Clip(conditions), [2]string{"rounds", strconv.Itoa(b.results.Rounds)},
+					info.Conditions = append(slices.Clip(conditions), [2]string{"rounds", strconv.Itoa(info.Rounds)},
 						[2]string{"duration", time.Since(begin).Round(time.Second).String()}, [2]string{"other processes", beside.words()})
 					if err := cmp.Or(b.results.save(b.raw), ctx.Err()); err != nil {
 						return err
@@ -185,7 +191,7 @@ func (b *bench) runnable(ctx context.Context, groups []group) []group {
 				return false
 			}
 			fmt.Fprintf(os.Stderr, "Skipping %s, because %s.\n", w.name, reason)
-			b.results.Samples = append(b.results.Samples, sample{Workload: w.name, Server: holdfast, Problem: "was skipped, because " + reason})
+			b.results.Samples = append(b.results.Samples, sample{Run: b.results.Runs[0].Started, Workload: w.name, Server: holdfast, Problem: "was skipped, because " + reason})
 			return true
 		})
 	}
@@ -254,7 +260,7 @@ func (b *bench) turn(ctx context.Context, g group, server string, round int) {
 				unfilled = fmt.Errorf("the data of %s is missing", w.name)
 			}
 		}
-		s.Round, s.Workload, s.Server = round, w.name, server
+		s.Run, s.Round, s.Workload, s.Server = b.results.Runs[0].Started, round, w.name, server
 		b.results.Samples = append(b.results.Samples, s)
 		fmt.Fprintf(os.Stderr, "round %d  %-14s %-9s %stook %.1f s\n", round, w.name, server, figures, time.Since(begin).Seconds())
 	}

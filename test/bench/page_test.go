@@ -33,6 +33,9 @@ func TestPage(t *testing.T) {
 			t.Errorf("the page or its chart does not match %s; run in test/bench: go run . -from %[1]s -write %s", name, pageFile)
 		}
 		for _, s := range r.Samples {
+			if r.run(s.Run).Code == "" {
+				t.Errorf("%s: a sample of %s belongs to the unknown run %q", name, s.Workload, s.Run)
+			}
 			if !slices.ContainsFunc(r.workloads(), func(w workload) bool { return w.name == s.Workload && w.runsOn(s.Server) }) {
 				t.Errorf("%s: no table shows %s on %s", name, s.Workload, s.Server)
 			}
@@ -41,12 +44,12 @@ func TestPage(t *testing.T) {
 }
 
 func TestVerdicts(t *testing.T) {
-	r := results{Rounds: 3, Samples: []sample{
+	r := results{Runs: []runInfo{{Rounds: 3}}, Samples: []sample{
 		{Workload: "put-4k", Server: etcdPlain, CPU: 90},
 		{Workload: "put-4k", Server: etcdPlain, CPU: 110},
 		{Workload: "put-4k", Server: floor, CPU: 30},
-		{Workload: "put-4k", Server: holdfast, CPU: 55},
-		{Workload: "put-4k", Server: holdfast, Problem: "did not complete"},
+		{Round: 1, Workload: "put-4k", Server: holdfast, CPU: 55},
+		{Round: 2, Workload: "put-4k", Server: holdfast, Problem: "did not complete"},
 		{Workload: "put-16k", Server: etcdPlain, CPU: 1000},
 		{Workload: "put-16k", Server: holdfast, CPU: 801},
 		{Workload: "put-512k", Server: etcdPlain, CPU: 100},
@@ -62,7 +65,7 @@ func TestVerdicts(t *testing.T) {
 	}}
 	section := r.section() + r.targets()
 	for _, want := range []string{
-		"| 100 (90 to 110) | 55 | 0.55 | 0.30 |", "4 KiB, 64 clients: CPU µs | 0.55 | met |",
+		"| 100 (90 to 110) | 55 | 0.55 | 0.30 |", "4 KiB, 64 clients: CPU µs | 0.55 | met by the median; **missed in 1 of 2 rounds** |",
 		"| 1,000 | 801 | 0.81 |  |", "| 0.80 | **missed** |",
 		"| 0.90 | **requests failed** |",
 		"| 10 |  |  |", "| 0.60 | not measured |",
@@ -94,25 +97,6 @@ func TestFaultSample(t *testing.T) {
 	}
 	if s := faultSample(requests[:3], "leader", 405*ms, 700*ms); s.Pause != 300 {
 		t.Errorf("without a recovery, the pause is %g ms, want 300", s.Pause)
-	}
-}
-
-func TestLaterRunReplacesOnlyNamedAndMeasuredWorkloads(t *testing.T) {
-	var r results
-	later := results{Conditions: [][2]string{{"Holdfast", "commit abc"}}}
-	for _, name := range []string{"put-256", "put-4k", "get"} {
-		r.Samples = append(r.Samples, sample{Workload: name, Server: holdfast, CPU: 1})
-		later.Samples = append(later.Samples, sample{Workload: name, Server: holdfast, CPU: 2})
-	}
-	later.Samples[2].Problem = "did not complete"
-	r.replace(later, []string{"put-4k", "get"})
-	for name, want := range map[string]string{"put-256": "1", "put-4k": "2", "get": "1"} {
-		if got := r.samples(name, holdfast).spread(cpuTime); got != want {
-			t.Errorf("%s = %s, want %s", name, got, want)
-		}
-	}
-	if want := "A later run measured `put-4k` (commit abc)."; !strings.Contains(r.section(), want) {
-		t.Errorf("missing: %s", want)
 	}
 }
 

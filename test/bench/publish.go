@@ -7,25 +7,41 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
-	"slices"
-	"strings"
 	"time"
 )
 
-// results holds everything that one run measured. The page is computed from it.
+// results holds the rounds of one run, or of all published runs. The pages are computed from it.
 type results struct {
 	Long            bool          `json:"long,omitempty"`
 	Keys            int           `json:"keys,omitempty"`
 	CompactInterval time.Duration `json:"compactIntervalNs,omitempty"`
-	Rounds          int           `json:"rounds,omitempty"`
-	Conditions      [][2]string   `json:"conditions,omitempty"` // pairs of a name and a value
-	// Repeated maps the workloads that a later run has replaced to a description of that run.
-	Repeated map[string]string `json:"repeated,omitempty"`
-	Samples  []sample          `json:"samples,omitempty"`
+	Runs            []runInfo     `json:"runs,omitempty"` // from the oldest to the latest
+	Misses          []miss        `json:"misses,omitempty"`
+	Samples         []sample      `json:"samples,omitempty"`
+}
+
+// runInfo describes one invocation of the benchmark.
+type runInfo struct {
+	Started    string      `json:"started"` // in RFC 3339 and UTC; it identifies the run
+	Code       string      `json:"code"`    // see codeDigest
+	Shortened  bool        `json:"shortened,omitempty"`
+	Rounds     int         `json:"rounds"`
+	Conditions [][2]string `json:"conditions"` // pairs of a name and a value
+}
+
+// condition returns the value of a condition.
+func (r runInfo) condition(name string) string {
+	for _, c := range r.Conditions {
+		if c[0] == name {
+			return c[1]
+		}
+	}
+	return ""
 }
 
 // sample is one measurement.
 type sample struct {
+	Run      string `json:"run"` // runInfo.Started
 	Round    int    `json:"round"`
 	Workload string `json:"workload"`
 	Server   string `json:"server"`
@@ -111,43 +127,14 @@ func (r *results) save(name string) error {
 	return os.Rename(name+".new", name)
 }
 
-// replace takes the samples of the named workloads from a later run. It keeps the samples of a
-// workload that the later run could not measure.
-func (r *results) replace(later results, names []string) {
-	var run []string
-	for _, c := range later.Conditions {
-		if slices.Contains([]string{"date", "Holdfast", "command"}, c[0]) {
-			run = append(run, c[1])
-		}
+// publish adds the samples to the published results, and updates the pages and the chart.
+func (b *bench) publish() error {
+	r, err := load(b.results.file())
+	if err != nil {
+		return err
 	}
-	if r.Repeated == nil {
-		r.Repeated = map[string]string{}
-	}
-	for _, name := range names {
-		if len(later.samples(name, holdfast)) == 0 {
-			continue
-		}
-		r.Repeated[name] = strings.Join(run, "; ")
-		r.Samples = slices.DeleteFunc(r.Samples, func(s sample) bool { return s.Workload == name })
-		for _, s := range later.Samples {
-			if s.Workload == name {
-				r.Samples = append(r.Samples, s)
-			}
-		}
-	}
-}
-
-// publish saves the samples, and updates the pages and the chart.
-func (b *bench) publish() (err error) {
-	r := b.results
-	if b.rows != "" {
-		if r, err = load(r.file()); err != nil {
-			return err
-		}
-		if r.Keys != b.results.Keys || r.CompactInterval != b.results.CompactInterval {
-			return fmt.Errorf("%s was measured with -keys %d -compact-interval %v", r.file(), r.Keys, r.CompactInterval)
-		}
-		r.replace(b.results, strings.Split(b.rows, ","))
+	if err := r.merge(b.results); err != nil {
+		return fmt.Errorf("the results are not added to %s: %w", r.file(), err)
 	}
 	if err := r.save(r.file()); err != nil {
 		return err

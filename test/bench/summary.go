@@ -105,8 +105,24 @@ func ratio(ours, theirs float64) float64 {
 
 const met, missed, notMeasured, invalid = "met", "**missed**", "not measured", "**requests failed**"
 
-// verdict compares a row with its target. Holdfast cannot meet a target by failing requests.
+// verdict judges the current rounds. Unless they miss the target, it adds the misses of earlier code
+// for which no fix is named.
 func (r *results) verdict(w workload, row row) string {
+	verdict := r.roundsVerdict(w, row)
+	if verdict == missed || verdict == invalid {
+		return verdict
+	}
+	for _, m := range r.Misses {
+		if m.Workload == w.name && m.Row == row.label && m.Fix == "" {
+			verdict += fmt.Sprintf("; **missed on %s** with %s", m.Commit, m.Figures)
+		}
+	}
+	return verdict
+}
+
+// roundsVerdict compares a row with its target. Holdfast cannot meet a target by failing requests,
+// and the median does not hide a round that missed the target or did not complete.
+func (r *results) roundsVerdict(w workload, row row) string {
 	ours, theirs := r.samples(w.name, holdfast), r.samples(w.name, w.rival)
 	switch {
 	case row.target.met == nil:
@@ -115,18 +131,36 @@ func (r *results) verdict(w workload, row row) string {
 		return notMeasured
 	case slices.ContainsFunc(ours, func(s sample) bool { return len(s.Failures) > 0 }):
 		return invalid
-	case row.target.met(ours, theirs, row.metric):
-		return met
+	case !row.target.met(ours, theirs, row.metric):
+		return missed
 	}
-	return missed
+	bad, total := 0, 0
+	for _, s := range r.Samples {
+		if s.Workload != w.name || s.Server != holdfast || s.Problem != "" && s.Round == 0 { // round 0 is a skipped workload
+			continue
+		}
+		rival := theirs
+		if i := slices.IndexFunc(theirs, func(t sample) bool { return t.Run == s.Run && t.Round == s.Round }); i >= 0 {
+			rival = theirs[i : i+1]
+		}
+		if total++; s.Problem != "" || !row.target.met(rounds{s}, rival, row.metric) {
+			bad++
+		}
+	}
+	if bad > 0 {
+		return fmt.Sprintf("met by the median; **missed in %d of %d rounds**", bad, total)
+	}
+	return met
 }
 
 // section returns the generated section of the page.
 func (r *results) section() string {
 	var w strings.Builder
 	fmt.Fprint(&w, "| Condition | Value |\n|---|---|\n")
-	for _, c := range r.Conditions {
-		line(&w, c[0], c[1])
+	if len(r.Runs) > 0 {
+		for _, c := range r.Runs[0].Conditions {
+			line(&w, c[0], c[1])
+		}
 	}
 	if groups := r.groups(); r.Long {
 		r.heading(&w, "Costs")
@@ -212,7 +246,7 @@ func (r *results) highlights() string {
 		loads := r.workloads()
 		rival := loads[slices.IndexFunc(loads, func(w workload) bool { return w.name == name })].rival
 		if ours, theirs := r.samples(name, holdfast), r.samples(name, rival); len(ours) > 0 && len(theirs) > 0 {
-			line(&w, label, digits(ours.median(m))+" "+unit, digits(theirs.median(m))+" "+unit)
+			line(&w, label+", "+unit, ours.spread(m), theirs.spread(m))
 		}
 	}
 	header(&w, "Three members with mutual TLS", "Holdfast", "etcd")
@@ -232,24 +266,33 @@ func (r *results) highlights() string {
 func (r *results) notes(w *strings.Builder) {
 	var lines []string
 	for _, s := range r.Samples {
-		if s.Problem != "" {
+		if s.Problem != "" && (s.Round > 0 || len(r.samples(s.Workload, holdfast)) == 0) {
 			lines = append(lines, fmt.Sprintf("- `%s` %s.\n", s.Workload, s.Problem))
 		}
 		for kind, n := range s.Failures {
 			lines = append(lines, fmt.Sprintf("- `%s` had failed requests on %s in round %d: %d times %s.\n", s.Workload, s.Server, s.Round, n, kind))
 		}
 	}
-	for _, load := range r.workloads() {
-		if n := len(r.samples(load.name, holdfast)); n > 0 && n < r.Rounds {
-			lines = append(lines, fmt.Sprintf("- `%s` has only %d of the %d rounds.\n", load.name, n, r.Rounds))
+	for i, run := range r.Runs {
+		own := r.only(func(s sample) bool { return s.Run == run.Started })
+		var measured, differences []string
+		for _, load := range r.workloads() {
+			n := len(own.samples(load.name, holdfast))
+			if n > 0 {
+				measured = append(measured, fmt.Sprintf("`%s` (%d of its %d rounds)", load.name, n, len(r.samples(load.name, holdfast))))
+			}
+			if i == 0 && n > 0 && n < run.Rounds {
+				lines = append(lines, fmt.Sprintf("- `%s` has only %d of the %d rounds.\n", load.name, n, run.Rounds))
+			}
 		}
-	}
-	byRun := map[string][]string{}
-	for _, name := range slices.Sorted(maps.Keys(r.Repeated)) {
-		byRun[r.Repeated[name]] = append(byRun[r.Repeated[name]], name)
-	}
-	for run, names := range byRun {
-		lines = append(lines, fmt.Sprintf("- A later run measured `%s` (%s).\n", strings.Join(names, "`, `"), run))
+		for _, c := range run.Conditions {
+			if c[1] != r.Runs[0].condition(c[0]) {
+				differences = append(differences, c[0]+": "+c[1])
+			}
+		}
+		if i > 0 && len(measured) > 0 {
+			lines = append(lines, fmt.Sprintf("- A later run measured %s; %s.\n", strings.Join(measured, ", "), strings.Join(differences, "; ")))
+		}
 	}
 	if slices.Sort(lines); len(lines) > 0 {
 		fmt.Fprint(w, "\n"+strings.Join(lines, ""))
