@@ -24,6 +24,9 @@ const (
 	growthPayload  = 32 + 256
 )
 
+// longestStall is the longest time that a put may take during background work.
+const longestStall = 100 * time.Millisecond
+
 // grown is what a member with a number of keys costs.
 type grown struct {
 	keys                       int
@@ -54,6 +57,10 @@ func TestGrowthReportsCostByNumberOfKeys(t *testing.T) {
 	for _, g := range all {
 		record.Row(t, "growth", "%s | %d | %d | %.2f | %.0f | %.0f | %.0f | %.0f | %.0f",
 			thousands(g.keys), g.start.Milliseconds(), g.memory>>20, g.disk, g.read, g.put, g.hotRead, g.hotPut, g.page)
+	}
+	if len(all) > 0 {
+		g := all[len(all)-1]
+		record.Target(t, "large-restart", g.start <= 2*time.Second, "With %s keys, the member counted all keys %s after its start.", thousands(g.keys), rounded(g.start))
 	}
 }
 
@@ -154,7 +161,7 @@ func TestGrowthCompactionLetsPutsContinue(t *testing.T) {
 		_, err = c.dial().Compact(t.Context(), now.Header.Revision, clientv3.WithCompactPhysical())
 	})
 	check(t, err)
-	record.Figure(t, "large-compaction", "Compacting %s revisions took %.0f s. Meanwhile, %s puts took %s (p99; maximum %s).",
+	record.Target(t, "large-compaction", slices.Max(meanwhile) <= longestStall, "Compacting %s revisions took %.0f s. Meanwhile, %s puts took %s (p99; maximum %s).",
 		thousands(versions), time.Since(began).Seconds(), thousands(len(meanwhile)), rounded(meanwhile[len(meanwhile)*99/100]), rounded(slices.Max(meanwhile)))
 	t.Logf("%d versions are compacted in %v; puts meanwhile: %v", versions, time.Since(began).Round(time.Second), meanwhile)
 	for line := range strings.Lines(c.Members[0].Log.String()[logged:]) { // stalls, and slow syncs and applies

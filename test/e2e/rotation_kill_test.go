@@ -108,5 +108,5 @@ func TestRotationCompletesAfterKills(t *testing.T) {
 	for round := range rounds {
 		s.Must("backup", "verify", "--code-file", fmt.Sprint("code", round), fmt.Sprint("code", round, ".backup"))
 	}
-	record.Figure(t, "rotation-crash", "Met in %d rotations with %d kills. The command had to be run again in %d of them.", rounds, kills, interrupted)
+	record.Figure(t, "rotation-crash", "Nothing was lost in %d rotations with %d kills. The command had to be run again in %d of them.", rounds, kills, interrupted)
 }

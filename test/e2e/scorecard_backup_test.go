@@ -36,8 +36,8 @@ func TestScorecardBackupsRestoreLostCluster(t *testing.T) {
 	slices.Sort(lost)
 	slices.Sort(back)
 	p50, most := lost[len(lost)/2], lost[len(lost)-1]
-	if most > 12 { // the schedule copies the log each 5 s
-		t.Errorf("%.1f s of writes were lost, want at most 12 s", most)
+	if most > 10 { // two intervals of incremental backups, because the last backup may be incomplete
+		t.Errorf("%.1f s of writes were lost, want at most 10 s", most)
 	}
 	t.Logf("%d writes; service resumed after at most %.1f s", writes, slices.Max(back))
 	record.Figure(t, "all-members-lost", "In %d restores, the last %.1f s of writes were lost (p50; maximum %.1f s). Service resumed after %.1f s (p50).", len(lost), p50, most, back[len(back)/2])

@@ -172,7 +172,8 @@ func TestScorecardConnectionFloodsUseBoundedMemory(t *testing.T) {
 		f.n = min(f.n, int(limit.Cur)-1000) // this process has other files
 		t.Run(strings.ReplaceAll(f.name, " ", "-"), func(t *testing.T) { runFlood(t, f, &total) })
 	}
-	record.Figure(t, "connection-floods", "In %d kinds of flood, memory grew by at most %d MB, and %d legitimate requests failed. The member recovered within %s.",
+	record.Target(t, "connection-floods", total.memory <= 256<<20 && total.failed == 0 && total.recovery <= 10*time.Second,
+		"In %d kinds of flood, memory grew by at most %d MB, and %d legitimate requests failed. The member recovered within %s.",
 		len(total.latencies), total.memory>>20, total.failed, rounded(total.recovery))
 	record.Target(t, "flood-latency", !total.slowed, "The p99 latency was %s. Without a flood, it was at most %s.", strings.Join(total.latencies, ", "), rounded(total.quiet))
 }

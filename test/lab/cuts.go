@@ -47,7 +47,13 @@ func (i *incident) cutLeader(ctx context.Context) error {
 		leads = i.shuffled()[0]
 	}
 	i.note("%s", leads.Name)
-	return i.cutFor(ctx, i.alone(leads))
+	measure := i.length >= shortestFreeze && i.measurable(ctx, []*member{leads})
+	err := i.c.net.cut(i.alone(leads)...)
+	if measure && err == nil {
+		i.rec.leaderFailed(ctx, isolated, i.l.tape.now(), leads)
+	}
+	wait(ctx, i.length)
+	return errors.Join(err, i.c.net.cut())
 }
 
 // alone cuts a member off from all others.

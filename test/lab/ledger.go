@@ -42,6 +42,7 @@ type result struct {
 
 	Killed    outages        `json:"recovery_seconds,omitempty"`
 	Frozen    outages        `json:"frozen_recovery_seconds,omitempty"`
+	Isolated  outages        `json:"isolated_recovery_seconds,omitempty"`
 	Elections map[string]int `json:"elections,omitempty"` // new terms by kind of fault, with -elections
 }
 

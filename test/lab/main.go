@@ -265,7 +265,7 @@ func (o options) one(ctx context.Context, schedule []fault) (r result, err error
 	lab.result.Seconds = time.Since(began).Seconds()
 	lab.result.Replaced = int(lab.faults.replaced.Load())
 	lab.result.Resets = int(lab.faults.resets.Load())
-	lab.result.Killed, lab.result.Frozen = lab.rec.result(killed), lab.rec.result(frozen)
+	lab.result.Killed, lab.result.Frozen, lab.result.Isolated = lab.rec.result(killed), lab.rec.result(frozen), lab.rec.result(isolated)
 	lab.result.PowerCuts, lab.result.LostFiles, lab.result.LostNames = lab.faults.cuts, lab.faults.loss.Files, lab.faults.loss.Names
 	return lab.result, err
 }

@@ -14,8 +14,9 @@ import (
 type failure int
 
 const (
-	killed failure = iota // its connections are closed and refused
-	frozen                // it is silent
+	killed   failure = iota // its connections are closed and refused
+	frozen                  // it is silent
+	isolated                // it is cut off from the other members
 	failures
 )
 

@@ -191,7 +191,7 @@ func TestDiskFullAnywhere(t *testing.T) {
 	close(queue)
 	wait.Wait()
 	t.Logf("in %s, %d starts were refused, %d members continued, and %d served after a restart on the full disk", time.Since(start), y.refused, y.alive, y.startsOn)
-	record.Target(t, "full-disk-no-reserve", y.ended == 0, "The member exited in %d of %d cases, and no write was lost. Writes resumed within %.1f s of freeing space, including the restart.", y.ended, tried, y.slowest.Seconds())
+	record.Target(t, "full-disk-no-reserve", y.ended == 0 && y.slowest <= resumeTarget, "The member exited in %d of %d cases, and no write was lost. Writes resumed within %.1f s of freeing space, including the restart.", y.ended, tried, y.slowest.Seconds())
 }
 
 // TestReserve covers this case: free space falls below the reserve on one member, of one and of three. Writes are
@@ -238,12 +238,15 @@ func TestReserve(t *testing.T) {
 		}
 		cl.Close()
 		c.verify(l, rounds)
-		record.Figure(t, "full-disk", "In %s on a %d-member cluster, writes were rejected within %.2f s and resumed within %.1f s.", record.Count(rounds, "round"), size, raise.Seconds(), resume.Seconds())
+		record.Target(t, "full-disk", resume <= resumeTarget, "In %s on a %d-member cluster, writes were rejected within %.2f s and resumed within %.1f s.", record.Count(rounds, "round"), size, raise.Seconds(), resume.Seconds())
 		for _, m := range c.members {
 			m.drop()
 		}
 	}
 }
+
+// resumeTarget is the guaranteed time from freeing space to the next successful write.
+const resumeTarget = 10 * time.Second
 
 // awaitPuts waits until a put succeeds, for up to 30 seconds after space was freed.
 func awaitPuts(ctx context.Context, cl *clientv3.Client, l *ledger, freed time.Time) error {

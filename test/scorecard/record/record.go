@@ -29,10 +29,14 @@ func Figure(t Logger, scenario, format string, args ...any) {
 	t.Logf("figure %s: %s", scenario, fmt.Sprintf(format, args...))
 }
 
-// Target is like Figure, for a guarantee about time. A miss is reported, but does not fail the test.
+// Missed begins the text of a figure that misses its guarantee.
+const Missed = "**Missed.**"
+
+// Target is like Figure, for a guarantee whose result depends on the machine. A miss does not fail
+// the test, but `make verify` shows it until a contributor names its fix.
 func Target(t Logger, scenario string, met bool, format string, args ...any) {
 	if !met {
-		format = "**Missed.** " + format
+		format = Missed + " " + format
 	}
 	Figure(t, scenario, format, args...)
 }
