@@ -16,6 +16,8 @@ import (
 	"syscall"
 	"text/tabwriter"
 	"time"
+
+	"holdfast.dev/holdfast/test/scorecard/record"
 )
 
 // The files that a run writes, relative to the root of the repository.
@@ -51,10 +53,10 @@ func main() {
 	o.limit = time.Duration(*minutes) * time.Minute
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM, syscall.SIGHUP)
 	defer stop()
-	var err error
-	if *page {
+	err := checkResults(o.root, suites)
+	if err == nil && *page {
 		err = update(o.root, suites)
-	} else {
+	} else if err == nil {
 		err = verify(ctx, o, suites)
 	}
 	if err != nil {
@@ -93,8 +95,9 @@ func (r *runner) summarize(selected []suite) error {
 	fmt.Fprintln(table, "\nSUITE\tESTIMATE\tOUTCOME\tNOTE")
 	counts := map[outcome]int{}
 	var lacking []requirement
+	open := 0
 	for _, s := range selected {
-		last := results[s.name]
+		last := results[s.name].whole().latest()
 		status, note := last.Outcome, last.Reason
 		if !r.isCurrent(s, last) {
 			if status, note = notRun, ""; last.Outcome != "" {
@@ -103,6 +106,9 @@ func (r *runner) summarize(selected []suite) error {
 		}
 		if missing := s.missing(); status != passed && len(missing) > 0 {
 			lacking, note = append(lacking, missing...), describe(missing)
+		}
+		if n := results[s.name].open(); n > 0 {
+			open, note = open+n, strings.TrimPrefix(fmt.Sprintf("%s; %s", note, record.Count(n, "open problem")), "; ")
 		}
 		counts[status]++
 		fmt.Fprintf(table, "%s\t%s\t%s\t%s\n", s.name, r.estimate(s, last), status, note)
@@ -114,6 +120,9 @@ func (r *runner) summarize(selected []suite) error {
 		fmt.Fprintf(r.out, "\nTo provide what is missing:\n  %s\n", strings.Join(advice, "\n  "))
 	}
 	fmt.Fprintf(r.out, "\n%d passed, %d failed, %d skipped, %d not run. The results are in %s.\n", counts[passed], counts[failed], counts[skipped], counts[notRun], resultFile)
+	if open > 0 {
+		fmt.Fprintf(r.out, "Misses and failures without a named fix: %d. See %s.\n", open, pageFile)
+	}
 	if left := len(selected) - counts[passed]; left > 0 && !r.list {
 		return fmt.Errorf("%d of %d suites have not passed; the next run continues with them, and the logs are in %s", left, len(selected), logDir)
 	}

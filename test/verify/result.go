@@ -1,6 +1,7 @@
 package main
 
 import (
+	"bytes"
 	"cmp"
 	"encoding/json"
 	"errors"
@@ -9,6 +10,7 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"syscall"
 	"time"
@@ -23,27 +25,37 @@ const (
 	notRun  outcome = "not run"
 )
 
-// result is one entry of the result file.
+// result is one run of a suite, and one entry of the result file.
 type result struct {
 	Suite     string `json:"suite"`
 	Command   string `json:"command"`
 	Shortened bool   `json:"shortened,omitempty"`
 	source
+	// Excerpt marks a run of single scenarios that predates the result file. It names the page that
+	// published the figures, as COMMIT:PATH. Started is the date of that commit, which is also Commit
+	// unless the page names the commit that was tested.
+	Excerpt string    `json:"excerpt,omitempty"`
 	Started time.Time `json:"started"`
-	Seconds int       `json:"seconds"`
+	Seconds int       `json:"seconds,omitempty"`
 	Cores   int       `json:"cores"`
 	Outcome outcome   `json:"outcome"`
 	Reason  string    `json:"reason,omitempty"`
 	Summary string    `json:"summary,omitempty"`
 	// Figures holds the texts of record.Figure, by scenario.
 	Figures map[string][]string `json:"figures,omitempty"`
+	// Fixes holds the commits that fixed each of the run's problems. A contributor adds them by hand.
+	Fixes map[string][]string `json:"fixes,omitempty"`
 }
 
 func (r result) verdict() string {
-	if r.Shortened && r.Outcome == passed {
-		return "passed (shortened)"
+	verdict := string(cmp.Or(r.Outcome, notRun))
+	if r.Shortened && r.Outcome != skipped {
+		verdict += " (shortened)"
 	}
-	return string(cmp.Or(r.Outcome, notRun))
+	if misses := slices.DeleteFunc(r.problems(), func(p string) bool { return p == suiteFailure }); len(misses) > 0 {
+		verdict += "; missed " + strings.Join(misses, ", ")
+	}
+	return verdict
 }
 
 var (
@@ -92,19 +104,21 @@ func firstFew(names []string) string {
 	return strings.Join(names, ", ")
 }
 
-// load returns the latest result of each suite.
-func load(root string) (map[string]result, error) {
+// load returns the recorded runs of each suite.
+func load(root string) (map[string]runs, error) {
 	var list []result
 	data, err := os.ReadFile(filepath.Join(root, resultFile))
 	if err == nil {
-		err = json.Unmarshal(data, &list)
+		decoder := json.NewDecoder(bytes.NewReader(data))
+		decoder.DisallowUnknownFields() // the next update would drop a misspelled field
+		err = decoder.Decode(&list)
 	}
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return nil, fmt.Errorf("reading %s: %w; restore it with `git checkout HEAD -- %[1]s`", resultFile, err)
+		return nil, fmt.Errorf("reading %s: %w; correct it, or restore it with `git checkout HEAD -- %[1]s`", resultFile, err)
 	}
-	results := map[string]result{}
+	results := map[string]runs{}
 	for _, r := range list {
-		results[r.Suite] = r
+		results[r.Suite] = append(results[r.Suite], r)
 	}
 	return results, nil
 }
@@ -124,13 +138,12 @@ func update(root string, all []suite, added ...result) error {
 		return err
 	}
 	for _, r := range added {
-		results[r.Suite] = r
+		results[r.Suite] = append(results[r.Suite], r)
 	}
 	list := []result{}
 	for _, s := range all {
-		if r, ok := results[s.name]; ok {
-			list = append(list, r)
-		}
+		results[s.name] = results[s.name].retained()
+		list = append(list, results[s.name]...)
 	}
 	data, err := json.MarshalIndent(list, "", "  ")
 	if err != nil {

@@ -57,10 +57,9 @@ func (r *runner) runAll(ctx context.Context, selected []suite) error {
 	if err != nil {
 		return err
 	}
-	pending := slices.DeleteFunc(slices.Clone(selected), func(s suite) bool {
-		return results[s.name].Outcome == passed && r.isCurrent(s, results[s.name])
-	})
-	slices.SortStableFunc(pending, func(a, b suite) int { return results[a.name].Started.Compare(results[b.name].Started) })
+	last := func(s suite) result { return results[s.name].whole().latest() }
+	pending := slices.DeleteFunc(slices.Clone(selected), func(s suite) bool { return last(s).Outcome == passed && r.isCurrent(s, last(s)) })
+	slices.SortStableFunc(pending, func(a, b suite) int { return last(a).Started.Compare(last(b).Started) })
 	if r.limit > 0 {
 		var cancel func()
 		ctx, cancel = context.WithTimeout(ctx, r.limit)
@@ -75,7 +74,7 @@ func (r *runner) runAll(ctx context.Context, selected []suite) error {
 		slots <- struct{}{}
 		running.Go(func() {
 			defer func() { <-slots }()
-			errs[i] = r.run(ctx, s, results[s.name])
+			errs[i] = r.run(ctx, s, last(s))
 		})
 		if s.alone {
 			running.Wait()
@@ -85,7 +84,8 @@ func (r *runner) runAll(ctx context.Context, selected []suite) error {
 	return errors.Join(errs...)
 }
 
-// run records the result of a suite, unless it is interrupted or there is no time for it.
+// run records the result of a suite, unless there is no time for it. A run that is interrupted, or
+// whose source changes, is recorded only if it has a problem.
 func (r *runner) run(ctx context.Context, s suite, last result) error {
 	estimate := r.estimate(s, last)
 	res := result{Suite: s.name, Command: s.command(r.short), Shortened: r.short && s.short != "", source: r.source, Started: time.Now().UTC(), Cores: runtime.NumCPU()}
@@ -108,20 +108,24 @@ func (r *runner) run(ctx context.Context, s suite, last result) error {
 		log := filepath.Join(r.root, logDir, s.name+".log")
 		r.printf("%s >%s (about %s)", res.Command, log, estimate)
 		exit := r.execute(ctx, res.Command, log)
-		if ctx.Err() != nil {
-			r.printf("%s was interrupted", s.name)
-			return nil
-		}
 		output, err := os.ReadFile(log)
 		if err != nil {
 			return errors.Join(exit, err)
 		}
-		// A failure is always recorded, because a suite that fails may leave files in the source.
-		if err := r.checkSource(); err != nil && exit == nil {
-			return fmt.Errorf("the result of %s is not recorded: %w", s.name, err)
-		}
 		res.Seconds = int(time.Since(res.Started).Seconds())
 		res.judge(s, exit, string(output))
+		if ctx.Err() != nil {
+			res.Outcome, res.Reason = skipped, "it was interrupted"
+			if len(res.problems()) == 0 {
+				r.printf("%s was interrupted", s.name)
+				return nil
+			}
+		} else if err := r.checkSource(); err != nil && exit == nil { // a suite that fails may leave files in the source
+			res.Outcome, res.Reason = skipped, "the source changed during the run"
+			if len(res.problems()) == 0 {
+				return fmt.Errorf("the result of %s is not recorded: %w", s.name, err)
+			}
+		}
 	}
 	r.printf("%s", strings.TrimSuffix(fmt.Sprintf("%s %s: %s", s.name, res.verdict(), res.Reason), ": "))
 	return update(r.root, r.all, res)

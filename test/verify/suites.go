@@ -22,6 +22,8 @@ type suite struct {
 	inapplicable string
 	// incomplete matches the text with which a program reports work that it has left out.
 	incomplete string
+	// rest says what became of the others if the summary counts "N of M". The default is "did not run".
+	rest string
 }
 
 // shortMinutes is the rough duration of a shortened suite.
@@ -65,7 +67,7 @@ var suites = []suite{
 	{name: "consul-clients", minutes: 5, needs: "patroni postgresql python3-consul tofu"},
 	{name: "consul-migration", minutes: 3, needs: "consul"},
 	{name: "tls-migration", minutes: 2, needs: "root tcpdump"},
-	{name: "conformance-consul", minutes: 8, summary: `\d+ of \d+ tests in scope pass`},
+	{name: "conformance-consul", minutes: 8, summary: `\d+ of \d+ tests in scope pass`, rest: "are expected failures or skips"},
 	{name: "conformance", minutes: 17, summary: `^\d+ passed, \d+ failed, \d+ skipped`},
 	{name: "conformance-e2e", minutes: 8, needs: "root curl ip", alone: true, summary: `^of \d+ tests .*`},
 	{name: "conformance-k8s", minutes: 3},
@@ -100,7 +102,7 @@ var suites = []suite{
 	{name: "lab", minutes: 12, short: "LAB='-for 5m -seed 41227'", needs: "root fuse ip", alone: true, summary: labSummary},
 	{name: "lab-mixed", minutes: 12, short: "LAB='-for 2m -seed 41227'", needs: "root fuse ip", alone: true, summary: labSummary},
 	{name: "lab-elections", minutes: 2, needs: "root fuse ip", alone: true, summary: `^elections in .*`},
-	{name: "robustness", minutes: 30, short: "RUNS=1", alone: true, summary: `^scenarios passed: .*`},
+	{name: "robustness", minutes: 30, short: "RUNS=1", alone: true, summary: `^scenarios passed: .*`, rest: "need LazyFS and did not run"},
 	{name: "robustness-mixed", minutes: 15, short: "RUNS=1", alone: true, summary: `^scenarios passed: .*`},
 	{name: "scorecard-load", minutes: 75, short: "SCORECARD=short", needs: "root fuse", alone: true},
 	{name: "revocation", minutes: 8, short: "REVOKED=10000", needs: "openssl", alone: true},

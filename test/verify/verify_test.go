@@ -31,6 +31,11 @@ test-unfinished:
 	@echo '--- PASS: TestA (0s)'; echo '2 not finished'
 test-finds:
 	@touch leftover; false
+test-slow:
+	@echo 'figure crash: **Missed.** 2 s.'; echo '--- PASS: TestA (0s)'
+test-slow-and-edits: test-slow
+	@touch new.go
+test-slow-and-endless: test-slow test-endless
 test-endless:
 	@echo $@ >>bin/ran; exec sleep 600
 `
@@ -79,12 +84,12 @@ func TestOnlyACompleteRunCountsAsPassed(t *testing.T) {
 		failure := verify(t.Context(), o, sampleSuites)
 		results, err := load(o.root)
 		testkit.Check(t, err)
-		if got := results[c.name].Outcome; got != c.want || (failure == nil) != (c.want == passed) {
+		if got := results[c.name].latest().Outcome; got != c.want || (failure == nil) != (c.want == passed) {
 			t.Errorf("%s: got the outcome %q and the error %v, want %q", c.name, got, failure, c.want)
 		}
 	}
-	if page, want := read(t, o.root, pageFile), "-->3 \\| 4 kills.<br>`bad`: failed.<br>`endless`: not run. |"; !strings.Contains(page, want) {
-		t.Errorf("the page does not contain %q:\n%s", want, page)
+	if page, want := read(t, o.root, pageFile), `-->\*Not established.*: 3 \\\| 4 kills.<br>.bad. has no result.<br>.bad. \[failed.*<br>.endless. has no result`; !regexp.MustCompile(want).MatchString(page) {
+		t.Errorf("the page does not match %q:\n%s", want, page)
 	}
 	if page := read(t, o.root, benchFile); !strings.Contains(page, "|-|-|\n| 3 | 4 kills. |\n") || !strings.Contains(page, "not been measured") || strings.Contains(page, "old") {
 		t.Errorf("the tables do not show exactly the figures of the suite that passed:\n%s", page)
@@ -121,7 +126,7 @@ func TestFailureThatChangesTheSourceIsRecordedAndEndsTheRun(t *testing.T) {
 	failure := verify(t.Context(), o, sampleSuites)
 	results, err := load(o.root)
 	testkit.Check(t, err)
-	if ran := read(t, o.root, "bin/ran"); failure == nil || results["finds"].Outcome != failed || ran != "" {
+	if ran := read(t, o.root, "bin/ran"); failure == nil || results["finds"].latest().Outcome != failed || ran != "" {
 		t.Errorf("got the error %v and the results %v after running %q, want a recorded failure and no later suite", failure, results, ran)
 	}
 }
@@ -163,16 +168,20 @@ func TestMissingProgramKeepsAnEarlierResultButFailsTheRun(t *testing.T) {
 	}
 }
 
-func TestInterruptedSuiteHasNoResult(t *testing.T) {
-	o := sampleRepository(t, "endless")
-	ctx, interrupt := context.WithCancel(t.Context())
-	done := make(chan error)
-	go func() { done <- verify(ctx, o, sampleSuites) }()
-	testkit.Until(t, "the suite runs", func() bool { return read(t, o.root, "bin/ran") != "" })
-	interrupt()
-	failure := <-done
-	if results, err := load(o.root); failure == nil || err != nil || len(results) > 0 {
-		t.Errorf("got the error %v and the results %v (%v), want an error and no result", failure, results, err)
+func TestInterruptedSuiteHasAResultOnlyIfItMissed(t *testing.T) {
+	for target, want := range map[string]string{"test-endless": "not run", "test-slow-and-endless": "skipped; missed crash"} {
+		o := sampleRepository(t, "endless")
+		ctx, interrupt := context.WithCancel(t.Context())
+		done := make(chan error)
+		go func() { done <- verify(ctx, o, []suite{{name: "endless", target: target}}) }()
+		testkit.Until(t, "the suite runs", func() bool { return read(t, o.root, "bin/ran") != "" })
+		interrupt()
+		failure := <-done
+		results, err := load(o.root)
+		testkit.Check(t, err)
+		if got := results["endless"].latest().verdict(); failure == nil || got != want {
+			t.Errorf("%s: got the error %v and the outcome %q, want an error and %q", target, failure, got, want)
+		}
 	}
 }
 
@@ -180,6 +189,7 @@ func TestPageMatchesTheResultFile(t *testing.T) {
 	root := clustertest.Root(t)
 	results, err := load(root)
 	testkit.Check(t, err)
+	testkit.Check(t, checkResults(root, suites))
 	page := read(t, root, pageFile)
 	for _, name := range []string{pageFile, benchFile} {
 		if text := read(t, root, name); render(text, suites, results) != text {
