@@ -15,20 +15,21 @@ import (
 // an earlier release assembled. A Receiver therefore never trusts local rows.
 
 // Receiver stores a copy of the rows of one or more spaces in an empty engine. It rebuilds the
-// counted index, and removes the rows that an earlier revision than the compact revision made
-// obsolete. It drops the progress of Sweep, so the next Sweep handles the compact revision itself.
+// counted index, drops the progress of Sweep, and removes the versions that a complete Sweep would
+// have removed.
 type Receiver struct {
-	e      *storage.Engine
-	rows   *storage.Batch
-	nodes  *storage.Batch // kept apart, so that the tables that are flushed from rows rarely overlap
-	limits indexLimits
+	e       *storage.Engine
+	rows    *storage.Batch
+	nodes   *storage.Batch // kept apart, so that the tables that are flushed from rows rarely overlap
+	limits  indexLimits
+	unswept [SpaceSystem + 1]int64 // compact revision of each space that has versions to remove
 
 	// These fields describe the space that is being received.
 	id       SpaceID
 	meta     *meta // nil until the meta row arrives
 	index    indexBuilder
 	versions versionChain
-	obsolete int64 // lowest revision that made one of the received versions obsolete
+	unneeded int64 // lowest compact revision that makes one of the received versions unneeded
 }
 
 // NewReceiver returns a Receiver that writes to e. The caller must close it.
@@ -36,13 +37,14 @@ func NewReceiver(e *storage.Engine) *Receiver {
 	return &Receiver{e: e, rows: e.NewBatch(), nodes: e.NewBatch(), limits: indexLimits{maxLeaf, maxFanout}}
 }
 
-// Add adds a row. Keys must arrive in ascending order, and must have at least two bytes.
+// Add adds a row of one of the Spaces. Keys must arrive in ascending order, and must have at least
+// two bytes.
 func (r *Receiver) Add(key, value []byte) error {
 	if id := SpaceID(key[0]); id != r.id {
-		if err := r.Finish(); err != nil {
+		if err := r.endSpace(); err != nil {
 			return err
 		}
-		r.id, r.meta, r.obsolete = id, nil, neverObsolete
+		r.id, r.meta, r.unneeded = id, nil, neverObsolete
 		r.index = indexBuilder{id: id, b: r.nodes, limits: r.limits}
 	}
 	switch key[1] {
@@ -50,7 +52,7 @@ func (r *Receiver) Add(key, value []byte) error {
 		if err := r.versions.next(copiedRow{key, value}); err != nil {
 			return err
 		}
-		r.obsolete = min(r.obsolete, r.versions.obsolete)
+		r.unneeded = min(r.unneeded, r.versions.unneeded())
 	case tableLive:
 		r.index.addKey(key[2:])
 	case tableIndex:
@@ -80,35 +82,49 @@ func (r *Receiver) flush(size int) error {
 	return nil
 }
 
-// Finish completes the last space. The rows are durable only after the engine is flushed.
-func (r *Receiver) Finish() error {
-	if r.id == 0 {
-		return nil
-	}
+// endSpace writes the index and the meta row of the space that is being received.
+func (r *Receiver) endSpace() error {
 	if r.meta == nil { // the space has never had a revision, but it can have leases
 		if len(r.index.open) > 0 {
 			return corrupt(tableMeta, "row missing")
 		}
-		return r.flush(0)
+		return nil
 	}
 	r.meta.root = r.index.finish()
 	r.rows.Set(appendMetaKey(nil, r.id, 'r'), r.meta.append(nil))
-	if err := r.flush(0); err != nil || r.obsolete >= r.meta.compacted {
-		return err
+	if r.unneeded <= r.meta.compacted {
+		r.unswept[r.id] = r.meta.compacted
 	}
-	return r.prune()
+	return nil
 }
 
-// prune removes the versions that were obsolete before the compact revision. Sweep could not find
-// them, because the rows of the revision log that refer to them may be missing.
-func (r *Receiver) prune() error {
-	it, err := r.e.NewIter(tableSpan(r.id, tableVersions))
+// Finish completes the copy. It may have to read all versions again, which would block the sender
+// if it happened during Add. The rows are durable only after the engine is flushed.
+func (r *Receiver) Finish() error {
+	if err := cmp.Or(r.endSpace(), r.flush(0)); err != nil {
+		return err
+	}
+	for id, compacted := range r.unswept {
+		if compacted <= 0 {
+			continue
+		}
+		if err := r.prune(SpaceID(id), compacted); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// prune removes the versions that a compaction has made unneeded. Sweep might not find them, because
+// the rows of the revision log that refer to them may be missing.
+func (r *Receiver) prune(id SpaceID, compacted int64) error {
+	it, err := r.e.NewIter(tableSpan(id, tableVersions))
 	if err != nil {
 		return err
 	}
 	var chain versionChain
 	for ok := it.First(); ok && err == nil; ok = it.Next() {
-		if err = chain.next(it); err != nil || chain.obsolete >= r.meta.compacted {
+		if err = chain.next(it); err != nil || chain.unneeded() > compacted {
 			continue
 		}
 		if chain.rec.large {
@@ -121,9 +137,7 @@ func (r *Receiver) prune() error {
 	if err = cmp.Or(err, it.Close()); err != nil {
 		return err
 	}
-	r.rows.DeleteRange(storage.Span{
-		Start: tableSpan(r.id, tableLog).Start, End: appendStampKey(nil, r.id, tableLog, r.meta.compacted, 0),
-	})
+	r.rows.DeleteRange(storage.Span{Start: tableSpan(id, tableLog).Start, End: appendStampKey(nil, id, tableLog, compacted, 0)})
 	return r.flush(0)
 }
 
@@ -162,6 +176,15 @@ func (c *versionChain) next(it row) error {
 		c.obsolete = min(c.obsolete, c.rec.mod)
 	}
 	return nil
+}
+
+// unneeded returns the lowest compact revision at which the last version can be removed. The events
+// of the compact revision itself remain readable, so its versions are kept.
+func (c *versionChain) unneeded() int64 {
+	if c.obsolete == c.rec.mod {
+		return c.obsolete + 1
+	}
+	return c.obsolete
 }
 
 // copiedRow is a row that is not read from an iterator.

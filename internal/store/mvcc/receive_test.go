@@ -154,9 +154,9 @@ func TestReceiverRemovesVersionsThatSweepHasMissed(t *testing.T) {
 	limits := indexLimits{maxLeaf, maxFanout}
 	source := openInstance(t, vfs.NewMem(), limits)
 	defer source.close(t)
-	source.putKeys(t, 0, "overwritten", "recreated")
+	source.putKeys(t, 0, "overwritten", "recreated", "z") // z changes again at the compact revision
 	missed := slices.DeleteFunc(allRows(t, source), func(r copiedRow) bool { return r.key[1] != tableVersions })
-	source.putKeys(t, 0, "overwritten")
+	source.putKeys(t, 0, "overwritten", "z")
 	source.deleteKey(t, "recreated")
 	source.compactAndSweep(t)
 	source.putKeys(t, 0, "recreated")
@@ -167,10 +167,14 @@ func TestReceiverRemovesVersionsThatSweepHasMissed(t *testing.T) {
 	defer x.close(t)
 	x.deleteKey(t, "overwritten")
 	x.deleteKey(t, "recreated")
-	x.compactAndSweep(t)
+	x.deleteKey(t, "z")
+	x.request(t, func(w *Writer) error { return w.Compact(w.Revision()) })
+	if more, err := x.s.Sweep(x.e, 1<<20); more || err != nil {
+		t.Fatalf("Sweep = %v, %v, want it to finish", more, err)
+	}
 	page, err := x.s.Read(x.e, Query{})
-	if err != nil || len(page.KVs) != 1 || page.Count != 1 {
-		t.Errorf("the space contains\n%s\nwant only the key z", showPage(page, err))
+	if err != nil || len(page.KVs) != 0 || page.Count != 0 {
+		t.Errorf("the space contains\n%s\nwant no keys", showPage(page, err))
 	}
 }
 
