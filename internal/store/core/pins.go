@@ -203,6 +203,7 @@ type composed struct {
 	ctx     context.Context
 	info    state.SnapshotInfo
 	members []uint64
+	renewed time.Time // when the pins were last renewed
 }
 
 // Compose implements replica.Options.Compose.
@@ -234,7 +235,7 @@ func (p *Pins) pinAll(ctx context.Context, members []uint64, margin uint64) (*co
 	if err != nil || now.Index == 0 {
 		return nil, cmp.Or(err, error(errPinMismatch))
 	}
-	s := &composed{pins: p, ctx: ctx}
+	s := &composed{pins: p, ctx: ctx, renewed: p.clock()}
 	var mu sync.Mutex
 	var wait sync.WaitGroup
 	for _, id := range members {
@@ -287,9 +288,10 @@ func (s *composed) WriteTo(w io.Writer) (int64, error) {
 // page reads a page from the member that served the previous page, and falls back to the other
 // members in turn.
 func (s *composed) page(after []byte) ([]byte, error) {
+	s.renewPins()
 	var errs error
 	for range s.members {
-		page, err := s.pageOf(s.members[0], after)
+		page, err := s.pageOf(s.ctx, s.members[0], after)
 		if err == nil {
 			return page, nil
 		}
@@ -299,11 +301,26 @@ func (s *composed) page(after []byte) ([]byte, error) {
 	return nil, fmt.Errorf("%w: %w", errCorruptEverywhere, errs)
 }
 
-func (s *composed) pageOf(member uint64, after []byte) ([]byte, error) {
+// renewPins keeps the states of the waiting members pinned, because the current member can serve
+// pages for longer than pinTTL. It requests the empty page after the last row.
+func (s *composed) renewPins() {
+	now := s.pins.clock()
+	if now.Sub(s.renewed) < pinTTL/4 {
+		return
+	}
+	s.renewed = now
+	for _, id := range s.members[1:] {
+		ctx, cancel := context.WithTimeout(s.ctx, pinWait)
+		_, _ = s.pageOf(ctx, id, []byte{0xfe}) // a failure matters only if a page of that member is needed
+		cancel()
+	}
+}
+
+func (s *composed) pageOf(ctx context.Context, member uint64, after []byte) ([]byte, error) {
 	if member == s.pins.member {
 		return s.pins.pageAt(s.info.Index, after)
 	}
-	return s.pins.peers.Call(s.ctx, member, methodPage, append(binary.BigEndian.AppendUint64(nil, s.info.Index), after...))
+	return s.pins.peers.Call(ctx, member, methodPage, append(binary.BigEndian.AppendUint64(nil, s.info.Index), after...))
 }
 
 // Close implements replica.Snapshot. The members release their pinned states automatically.
