@@ -32,6 +32,10 @@ func Check(t TB, err error) {
 }
 
 // TempDir returns a new directory. Unlike testing.T.TempDir, its path omits the name of the test.
+//
+// Every member and cluster has such a directory before it starts. All later directories of the
+// test, also those of testing.T.TempDir, are removed together with the first. A directory that a
+// test gives to a running member, such as a backup destination, therefore outlives the member.
 func TempDir(t TB) string {
 	t.Helper()
 	return tempDirIn(t, os.TempDir())
@@ -52,9 +56,23 @@ func tempDirIn(t TB, parent string) string {
 	t.Helper()
 	dir, err := os.MkdirTemp(parent, "holdfast")
 	Check(t, err)
-	t.Cleanup(func() { Check(t, os.RemoveAll(dir)) })
+	removal, loaded := removals.LoadOrStore(t, new(Scope))
+	s := removal.(*Scope)
+	s.Cleanup(func() { Check(s, os.RemoveAll(dir)) })
+	if !loaded {
+		if test, ok := t.(testing.TB); ok {
+			test.TempDir() // the first call registers the cleanup for all later calls
+		}
+		t.Cleanup(func() {
+			removals.Delete(t)
+			Check(t, s.Close())
+		})
+	}
 	return dir
 }
+
+// removals maps each TB to the Scope that removes its directories.
+var removals = new(sync.Map)
 
 // Scope is a TB for programs, and for resources that must end before their test. Calls that can
 // fail must run inside Try. The zero value is ready to use.

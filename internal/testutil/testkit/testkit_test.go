@@ -39,6 +39,29 @@ func TestCloseLeavesNothingBehind(t *testing.T) {
 	}
 }
 
+// A member writes to its backup destination until it is stopped, and tests often create that
+// directory after they have started the member.
+func TestDirectoriesOutliveServersThatStartedEarlier(t *testing.T) {
+	for name, newDir := range map[string]func(*testing.T) string{
+		"testing": (*testing.T).TempDir,
+		"testkit": func(t *testing.T) string { return TempDir(t) },
+	} {
+		var destination string
+		t.Run(name, func(t *testing.T) {
+			SocketDir(t) // the member's own directory
+			t.Cleanup(func() {
+				if _, err := os.Stat(destination); err != nil {
+					t.Errorf("want the directory to exist until the member has stopped: %v", err)
+				}
+			})
+			destination = newDir(t)
+		})
+		if _, err := os.Stat(destination); err == nil {
+			t.Errorf("%s: the directory exists after its test, want it removed", name)
+		}
+	}
+}
+
 func TestTailShowsTheCauseOfACrash(t *testing.T) {
 	var l Log
 	fmt.Fprint(&l, strings.Repeat("line\n", 100), "panic: cause\n", strings.Repeat("frame\n", 100))
