@@ -102,7 +102,7 @@ test-robustness: ## Run etcd's robustness suite (15 to 30 minutes)
 	cd test/compat/robustness && $(GO) run . -runs $(or $(RUNS),3)
 
 test-robustness-mixed: ## Run its scenarios for three members, with one member of the last release
-	cd test/compat/robustness && $(GO) run . -mixed 5cc28946 -runs $(or $(RUNS),3)
+	cd test/compat/robustness && $(GO) run . -mixed 755b44de -runs $(or $(RUNS),3)
 
 test-robustness-quick: ## Run two scenarios of the robustness suite once
 	cd test/compat/robustness && $(GO) run . -quick
@@ -253,7 +253,7 @@ test-lab-mixed: ## Run test-lab on a cluster that is mixed with the last release
 	cd test && $(GO) run ./lab -server mixed $(LAB)
 
 # Each of the CYCLES (default 1) takes about 80 s.
-test-lab-elections: ## Compare the elections under link faults with those of the last release
+test-lab-elections: ## Compare the elections under link faults with those of preview 3
 	cd test && $(GO) run ./lab -elections $(or $(CYCLES),1) -seed 1 $(LAB)
 
 # Each cluster runs for 30 virtual minutes. FIRST is the first seed (default 1), PROCS is the number
@@ -340,7 +340,8 @@ test-ansible: ## Follow the quick start and run the playbook on three hosts with
 	PACKAGES=$(abspath bin/ansible) tools/package/try quickstart ansible
 
 # Requires root, cgroup v1, curl, Debian's docker.io, and kubelet, kubeadm and docker-compose (version 2
-# or later) in PATH. ONLY=docker/compose selects subtests.
+# or later) in PATH. ONLY=docker/compose selects subtests. The earlier image is that of preview 3, whose
+# containers need their key rescued.
 test-image: build bin/image-5cc28946/SHA256SUMS ## Replace containers of the image under Docker and a kubelet
 	cd tools/package && $(GO) run . build -arch $$($(GO) env GOARCH) -dist bin/image
 	cd test && HOLDFAST_BIN=$(abspath $(BIN)) HOLDFAST_IMAGE=$$(ls $(CURDIR)/bin/image/*.oci.tar) \

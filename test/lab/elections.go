@@ -81,7 +81,7 @@ func compareElections(w io.Writer, released, current result) error {
 	if released.Resets == 0 || current.Resets == 0 {
 		return errors.New("no connection was reset; the kernel needs CONFIG_INET_DIAG_DESTROY")
 	}
-	fmt.Fprintf(w, "\n%-16s %8s %8s\n", "elections under", release, "current")
+	fmt.Fprintf(w, "\n%-16s %8s %8s\n", "elections under", electionBaseline, "current")
 	var before, now, faults int
 	for _, f := range linkFaults() {
 		fmt.Fprintf(w, "%-16s %8d %8d", f.kind, released.Elections[f.kind], current.Elections[f.kind])
@@ -92,7 +92,7 @@ func compareElections(w io.Writer, released, current result) error {
 		fmt.Fprintln(w)
 		before, now, faults = before+released.Elections[f.kind], now+current.Elections[f.kind], faults+current.Faults[f.kind]
 	}
-	fmt.Fprintf(w, "elections in %d compared faults: %d, and %d with release %s\n", faults, now, before, release)
+	fmt.Fprintf(w, "elections in %d compared faults: %d, and %d with release %s\n", faults, now, before, electionBaseline)
 	if now > before {
 		return errFound
 	}

@@ -27,8 +27,12 @@ import (
 	"holdfast.dev/holdfast/test/history"
 )
 
-// release is the commit of the last release.
-const release = "5cc28946"
+const (
+	release = "755b44de" // the commit of the last release
+	// electionBaseline is the last release without early elections. -elections shows that they add
+	// no elections.
+	electionBaseline = "5cc28946"
+)
 
 // options are what the command line says.
 type options struct {
@@ -45,7 +49,7 @@ func main() {
 	flag.StringVar(&o.binary, "binary", "", "the holdfast binary (default: a laboratory build of this checkout)")
 	flag.IntVar(&o.members, "members", 3, "members: 1, 3 or 5")
 	flag.IntVar(&o.clients, "clients", 12, "clients, beside watchers and what asks Consul's API")
-	flag.IntVar(&o.elections, "elections", 0, "compare the elections of the last release and this checkout in so many cycles of link faults; replaces -server, -for, -faults and -schedule")
+	flag.IntVar(&o.elections, "elections", 0, "compare the elections of preview 3 and this checkout in so many cycles of link faults; replaces -server, -for, -faults and -schedule")
 	flag.DurationVar(&o.pause, "pause", 15*time.Millisecond, "pause of a client between two requests")
 	flag.DurationVar(&o.length, "for", 10*time.Minute, "how long")
 	flag.DurationVar(&o.round, "round", 2*time.Minute, "after how long the cluster is let come to rest, and what was seen is judged")
@@ -301,7 +305,11 @@ func (o options) build(t testkit.TB) (server, string) {
 		return &foreign{binary}, strings.SplitN(version, "\n", 2)[0]
 	}
 	if o.server == "release" {
-		return native{binary: clustertest.Release(t, release)}, "holdfast server " + release
+		commit := release
+		if o.elections > 0 {
+			commit = electionBaseline
+		}
+		return native{binary: clustertest.Release(t, commit)}, "holdfast server " + commit
 	}
 	if o.server != "holdfast" && o.server != "holdfast-etcd" && o.server != "mixed" {
 		t.Fatalf("-server %s: holdfast, holdfast-etcd, etcd, release or mixed", o.server)
