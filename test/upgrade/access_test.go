@@ -16,7 +16,7 @@ func beforeAccess(t *testing.T, mode clustertest.Mode) *rolling {
 		t.Skip("`make test-upgrade` runs it")
 	}
 	t.Parallel()
-	return startRolling(t, releases[1], mode)
+	return startRolling(t, preview2, mode)
 }
 
 // TestSubjectsNeedUpgrade checks that `holdfast access add` is refused, with a hint and without

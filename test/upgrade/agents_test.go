@@ -21,14 +21,14 @@ type pool struct {
 	agentHosts *clustertest.Cluster // lays out agents that join by gossip and are not enrolled
 }
 
-// TestRollingAgents upgrades three members and their agents from the last release, and rotates the
-// gossip key in each mixed state. Removed agents keep running.
+// TestRollingAgents upgrades three members and their agents from the last release whose gossip keys
+// travel only by gossip, and rotates the key in each mixed state. Removed agents keep running.
 func TestRollingAgents(t *testing.T) {
 	if os.Getenv("HOLDFAST_UPGRADE") == "" {
 		t.Skip("make test-upgrade runs this test")
 	}
 	t.Parallel()
-	r := startRolling(t, releases[2], clustertest.Server, clustertest.Listen(clustertest.Gossip))
+	r := startRolling(t, preview3, clustertest.Server, clustertest.Listen(clustertest.Gossip))
 	p := &pool{r, map[string]*clustertest.Host{}, clustertest.New(t, clustertest.Consul, 0)}
 	p.agentHosts.CA = nil
 	admin := p.Members[0]

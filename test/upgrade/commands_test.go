@@ -115,14 +115,25 @@ follow reseed
 follow take-over`
 )
 
-// TestCommandsWorkAcrossReleases runs the latest release's commands against today's servers, and
-// today's commands against that release's servers.
+// TestCommandsWorkAcrossReleases runs the commands of recent releases against today's servers, and
+// today's commands against the servers of those releases.
 func TestCommandsWorkAcrossReleases(t *testing.T) {
 	if testing.Short() {
 		t.Skip("`make test-upgrade` runs it")
 	}
 	t.Parallel()
-	released, today := clustertest.Release(t, releases[len(releases)-1].commit), clustertest.Binary(t)
+	for _, release := range releases {
+		if release.level < preview3.level {
+			continue // it lacks many of the commands
+		}
+		t.Run(release.commit[:7], func(t *testing.T) {
+			t.Parallel()
+			exchangeCommands(t, clustertest.Release(t, release.commit), clustertest.Binary(t))
+		})
+	}
+}
+
+func exchangeCommands(t *testing.T, released, today string) {
 	for name, binary := range map[string]struct{ cli, server string }{"released-cli": {released, today}, "released-server": {today, released}} {
 		for mode, script := range map[clustertest.Mode]string{
 			clustertest.Server: commandsOfAllModes + commandsOfClientPort + commandsOfServer,

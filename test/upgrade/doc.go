@@ -4,6 +4,8 @@
 // Each format version has a directory below testdata. NAME.tar.gz is a data directory with its key
 // and the user's other files, and NAME.json has the answers of the release that wrote it. Where
 // it exists, NAME-recovery.tar.gz has backups and other files for a recovery (see WriteRecovery).
+// NAME-agents.tar.gz has a member with its client agents (see WriteAgents), and server-list.tar.gz
+// has a member list and the state of `holdfast apply` (see WriteMemberList).
 // The keys and recovery codes in them are used nowhere else. The files are written once, by
 //
 //	go run ./upgrade/golden -binary HOLDFAST -out upgrade/testdata/format-N

@@ -32,6 +32,9 @@ const password = "golden-password"
 // managementToken is the initial management token of Consul agents with ACLs.
 const managementToken = "0b9e3c54-7d1a-4f26-a8c3-61e5d2f40b97"
 
+// goldenKey is the gossip key of Consul agents, and the key of the encryption configuration.
+const goldenKey = "golden key of 32 bytes, no more."
+
 // sealCodeFile has the recovery code of the keyring, from format 3 on.
 const sealCodeFile = "seal-code"
 
@@ -161,6 +164,11 @@ func (g *golden) askStore() {
 	v3("maintenance/hashkv", map[string]int{"revision": 61})
 }
 
+// flush writes the state to tables and blob files. Otherwise, the data would be only in the log.
+func (g *golden) flush() error {
+	return g.Call(clustertest.Client, "POST /v3/maintenance/defragment", struct{}{}, nil)
+}
+
 // raiseAlarm raises NOSPACE for a member that does not exist, so that no member clears it. It is the last step, because writes fail afterwards.
 func (g *golden) raiseAlarm() error {
 	return g.Call(clustertest.Client, "POST /v3/maintenance/alarm", map[string]string{"action": "ACTIVATE", "memberID": "42", "alarm": "NOSPACE"}, nil)
@@ -199,8 +207,7 @@ func fillEtcd(g *golden) error {
 		func() error { return g.oneMemberMore("http://127.0.0.1:2", false) },
 		g.fillStore,
 		func() error { return g.login(password) },
-		// Otherwise, the data would be only in the log, and there would be no blob file.
-		func() error { return g.Call(clustertest.Client, "POST /v3/maintenance/defragment", struct{}{}, nil) },
+		g.flush,
 		g.raiseAlarm,
 	); err != nil {
 		return err
@@ -331,6 +338,7 @@ func fillServer(g *golden) error {
 		cli("access", "remove", "removed"),
 		g.fillKeys,
 		g.fillStore,
+		g.flush,
 		g.raiseAlarm,
 	); err != nil {
 		return err
@@ -355,7 +363,7 @@ func (g *golden) fillKeys() error {
 
 // prepare writes what the user of each way in has before the first start.
 func (s *Server) prepare() error {
-	key := b64("golden key of 32 bytes, no more.")
+	key := b64(goldenKey)
 	encryption := "apiVersion: apiserver.config.k8s.io/v1\nkind: EncryptionConfiguration\nresources:\n- resources: [secrets]\n  providers:\n  - aesgcm:\n      keys:\n" +
 		"      - {name: key1, secret: " + key + "}\n  - identity: {}\n"
 	return steps(

@@ -18,7 +18,7 @@ func TestNewFeaturesWorkOrNeedUpgrade(t *testing.T) {
 		t.Skip("minutes: `make test-upgrade` runs it")
 	}
 	t.Parallel()
-	r := startRolling(t, releases[0], clustertest.Server)
+	r := startRolling(t, preview1, clustertest.Server)
 	before, now := r.former, r.today
 	r.load()
 	r.change(0, now, false)

@@ -1,7 +1,6 @@
 package upgrade
 
 import (
-	"path/filepath"
 	"testing"
 	"time"
 )
@@ -10,7 +9,11 @@ import (
 // alone, both before and after the current code has rotated the KEK.
 func TestGoldenProviderSlots(t *testing.T) {
 	t.Parallel()
-	s, r := open(t, filepath.Join("testdata", "format-4-released"), providerName, time.Minute)
+	eachFormat(t, providerName, "", openWithEachProvider)
+}
+
+func openWithEachProvider(t *testing.T, format string) {
+	s, r := open(t, format, providerName, time.Minute)
 	s.socket = true
 	w, locations := etcdWay(), startProviders(t)
 	eachOpensAlone := func() {

@@ -95,9 +95,13 @@ func (g *golden) rotateAndRecord(w Way) error {
 		func() error { return g.Open(w, &g.record) }, // what it answers after a restart is what any later start has to answer
 		func() error { return g.answer(w) },
 		g.shutDown,
-		func() error { return checkBlobFiles(g.Host, g.record.FeatureLevel) },
 	); err != nil {
 		return err
+	}
+	if w.Name != "consul" { // no request makes a Consul server flush its state
+		if err := checkBlobFiles(g.Host, g.record.FeatureLevel); err != nil {
+			return err
+		}
 	}
 	var err error
 	g.record.Audit, err = g.audit(-1)
@@ -114,15 +118,21 @@ func checkBlobFiles(h *clustertest.Host, level int) error {
 	return err
 }
 
-// write starts a new member, fills it and calls finish, which has to stop the member. It then
-// writes the files name.tar.gz and name.json.
-func write(t testkit.TB, binary string, w Way, name string, finish func(*golden) error) error {
+// newGolden lays out a member of a release, and starts nothing.
+func newGolden(t testkit.TB, binary string, w Way) *golden {
 	g := &golden{Server: newServer(t, w, binary)}
 	g.socket = true
 	g.record.Release, g.record.Dir = strings.TrimSpace(g.Must("version")), g.Dir
 	if w.Name == "consul" {
 		g.record.ACLToken = managementToken
 	}
+	return g
+}
+
+// write starts a new member, fills it and calls finish, which has to stop the member. It then
+// writes the files name.tar.gz and name.json.
+func write(t testkit.TB, binary string, w Way, name string, finish func(*golden) error) error {
+	g := newGolden(t, binary, w)
 	if w.prepare != nil {
 		if err := w.prepare(g.Server); err != nil {
 			return err
@@ -137,6 +147,11 @@ func write(t testkit.TB, binary string, w Way, name string, finish func(*golden)
 	); err != nil {
 		return err
 	}
+	return g.save(name)
+}
+
+// save writes the files name.tar.gz and name.json. All processes must have stopped.
+func (g *golden) save(name string) error {
 	g.record.Written, g.record.Ports = time.Now().UTC().Truncate(time.Second), map[clustertest.Port]int{}
 	for _, port := range []clustertest.Port{clustertest.Client, clustertest.Peer, clustertest.Public, clustertest.ConsulHTTP, clustertest.DNS, clustertest.Gossip, cfsslPort} {
 		g.record.Ports[port] = g.Port(port)

@@ -18,7 +18,13 @@ import (
 // eachRecovery runs test in parallel for each format that has files for a recovery.
 func eachRecovery(t *testing.T, name string, test func(t *testing.T, format string)) {
 	t.Helper()
-	records, err := filepath.Glob(filepath.Join("testdata", "format-*", "server-recovery.json"))
+	eachFormat(t, "server-recovery", name, test)
+}
+
+// eachFormat runs test in parallel for each format that has the given archive.
+func eachFormat(t *testing.T, archive, name string, test func(t *testing.T, format string)) {
+	t.Helper()
+	records, err := filepath.Glob(filepath.Join("testdata", "format-*", archive+".json"))
 	check(t, err)
 	if len(records) == 0 {
 		t.Fatal("no golden data")

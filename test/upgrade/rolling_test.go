@@ -25,11 +25,14 @@ type release struct {
 	schedules bool // it has scheduled backups
 }
 
-var releases = []release{
-	{"9c6d4d84428527ff49e53f9cee3a13a7709a83a4", 2, false},
-	{"c21bc77a61c13d752eec8cfe0c00e47d107fe8e3", 6, true},
-	{"5cc28946a6901a3ff2fbda52213b55fd44706ed0", 9, true},
-}
+var (
+	preview1   = release{"9c6d4d84428527ff49e53f9cee3a13a7709a83a4", 2, false}
+	preview2   = release{"c21bc77a61c13d752eec8cfe0c00e47d107fe8e3", 6, true}
+	preview3   = release{"5cc28946a6901a3ff2fbda52213b55fd44706ed0", 9, true}
+	candidate1 = release{"755b44deff4280a448145d279238078734dd2cbe", 10, true}
+
+	releases = []release{preview1, preview2, preview3, candidate1}
+)
 
 // rolling is a cluster of three under load, whose members change their version.
 type rolling struct {
@@ -63,6 +66,9 @@ func TestRollingUpgradeKeepsWrites(t *testing.T) {
 		}
 	})
 	for _, release := range releases {
+		if testing.Short() && release == preview3 {
+			continue // each release costs a build, and the releases before and after this one run
+		}
 		for _, mode := range []clustertest.Mode{clustertest.Etcd, clustertest.Server} {
 			t.Run(release.commit[:7]+"/"+string(mode), func(t *testing.T) {
 				t.Parallel()
@@ -93,12 +99,19 @@ func TestRollingUpgradeKeepsWrites(t *testing.T) {
 	}
 }
 
-// startRolling starts three members of a release.
-func startRolling(t *testing.T, release release, mode clustertest.Mode, configure ...func(*clustertest.Host)) *rolling {
+// newRolling lays out three members, and starts nothing.
+func newRolling(t *testing.T, release release, mode clustertest.Mode, configure ...func(*clustertest.Host)) *rolling {
 	t.Helper()
 	r := &rolling{t: t, release: release, former: clustertest.Release(t, release.commit), today: clustertest.Binary(t), acked: map[string]string{}}
 	r.Cluster = clustertest.New(t, mode, 3, configure...)
 	r.CA, r.GossipKey = nil, ""
+	return r
+}
+
+// startRolling starts three members of a release.
+func startRolling(t *testing.T, release release, mode clustertest.Mode, configure ...func(*clustertest.Host)) *rolling {
+	t.Helper()
+	r := newRolling(t, release, mode, configure...)
 	for _, m := range r.Members {
 		switch m.Binary = r.former; mode {
 		case clustertest.Etcd:

@@ -47,5 +47,13 @@ func write(t testkit.TB, binary, out string, recovery bool) error {
 			return fmt.Errorf("%s, files for a recovery: %w", w.Name, err)
 		}
 	}
+	for _, w := range upgrade.Ways() {
+		if err := upgrade.WriteAgents(t, binary, w, out); err != nil {
+			return fmt.Errorf("%s, client agents: %w", w.Name, err)
+		}
+	}
+	if err := upgrade.WriteMemberList(t, binary, out); err != nil {
+		return fmt.Errorf("member list: %w", err)
+	}
 	return upgrade.WriteProviders(t, binary, out)
 }
