@@ -431,14 +431,21 @@ type Bootstrap struct {
 	WALDir string
 	// Restore indicates that the empty data directory is being restored from a backup.
 	Restore bool
-	// Discovery configures etcd's v3 discovery, which uses another cluster.
+	// Discovery configures a discovery service, with which the initial members register.
 	Discovery Discovery
 	// SRVDomain and SRVName configure cluster discovery through DNS SRV records.
 	SRVDomain, SRVName string
 }
 
-// Discovery configures etcd's v3 discovery, which uses another cluster.
+// OnlyDiscoveryURL reports whether the discovery URL is the only source of the initial members.
+func (b *Bootstrap) OnlyDiscoveryURL() bool {
+	return b.Discovery.URL != "" && b.InitialCluster == "" && b.SRVDomain == "" && len(b.Discovery.Endpoints) == 0
+}
+
+// Discovery configures etcd's discovery protocols: v2 with URL, and v3 with Endpoints and Token. URL
+// and Proxy are validated only when they are used, because a member with data ignores them.
 type Discovery struct {
+	URL, Proxy                            string
 	Endpoints                             []string
 	Token                                 string
 	DialTimeout, RequestTimeout           time.Duration

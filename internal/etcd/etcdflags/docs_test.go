@@ -63,8 +63,6 @@ func className(c class) string {
 		return "honoured"
 	case ignored:
 		return "ignored"
-	case refused:
-		return "refused"
 	case action:
 		return "action"
 	}
@@ -141,14 +139,13 @@ func cell(text string) string {
 
 const flagsHead = `# The flags of ` + "`holdfast etcd`" + `
 
-Every flag has a corresponding ` + "`ETCD_*`" + ` environment variable and configuration file key, as in etcd: ` + "`--data-dir`, `ETCD_DATA_DIR`, `data-dir`" + `. TLS and discovery keys belong in the same sections of the file as in etcd.
+Every flag has a corresponding ` + "`ETCD_*`" + ` environment variable and configuration file key, as in etcd: ` + "`--data-dir`, `ETCD_DATA_DIR`, `data-dir`" + `. TLS and v3 discovery keys belong in the same sections of the file as in etcd.
 This page is generated from the tables in internal/etcd/etcdflags, and a test checks that it is up to date.
 
 | Class | Meaning |
 |---|---|
 | honoured | The flag behaves as in etcd, except where the description says otherwise. |
 | ignored | The flag is accepted but has no effect. Setting it logs a warning with the reason shown. |
-| refused | Startup fails with the message shown. The corresponding environment variable or configuration file key only logs a warning, as in etcd. |
 | action | The flag takes effect while the command line is parsed. |
 
 Holdfast accepts any configuration that etcd accepts, and logs a warning for settings that have no effect. This includes:

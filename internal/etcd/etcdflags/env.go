@@ -38,7 +38,7 @@ func (p *parser) fromEnv(env map[string]string) error {
 	for _, name := range slices.Sorted(maps.Keys(p.specs)) {
 		key := variable(name)
 		value, isSet := env[key]
-		if !isSet || used[key] || p.specs[name].class == refused {
+		if !isSet || used[key] {
 			continue
 		}
 		used[key] = true
@@ -90,11 +90,6 @@ func (p *parser) warnUnknownVariables(env map[string]string, used map[string]boo
 	gone := map[string]string{}
 	for name, why := range removed() {
 		gone[variable(name)] = why
-	}
-	for name, s := range p.specs {
-		if s.class == refused {
-			gone[variable(name)] = s.why
-		}
 	}
 	for _, key := range slices.Sorted(maps.Keys(env)) {
 		if !strings.HasPrefix(key, envPrefix) || used[key] {

@@ -127,12 +127,10 @@ func (p *parser) fileKey(key string, value *yaml.Node) error {
 			}
 			return p.setKey("socket-"+k, v)
 		})
-	case "discovery-fallback":
-		p.note(slog.LevelWarn, "discovery-fallback has no effect: if discovery fails, the member exits")
-		return nil
-	}
-	if s, ok := p.specs[key]; ok && s.class == refused && !userfile.IsNull(value) && value.Value != "" {
-		p.note(slog.LevelWarn, fmt.Sprintf("%s in the configuration file has no effect: %s", key, s.why))
+	case "discovery-fallback": // the sample file of etcd 3.5 has the value proxy
+		if value.Value != "exit" {
+			p.note(slog.LevelWarn, "discovery-fallback has no effect: if discovery fails, the member exits")
+		}
 		return nil
 	}
 	if _, ok := p.bindings[key]; ok {

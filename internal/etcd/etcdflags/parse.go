@@ -160,9 +160,7 @@ func (p *parser) run(args []string) error {
 	if err != nil {
 		return err
 	}
-	if err := p.checkExplicitFlags(); err != nil {
-		return err
-	}
+	p.noteExplicitFlags()
 	p.noteRemovedCAs(env)
 	p.tolerate()
 	p.derive()
@@ -191,9 +189,8 @@ func (p *parser) note(level slog.Level, text string, attrs ...slog.Attr) {
 	p.messages = append(p.messages, Message{level, text, attrs})
 }
 
-// checkExplicitFlags returns an error for refused flags that are set, and logs messages about
-// ignored ones.
-func (p *parser) checkExplicitFlags() error {
+// noteExplicitFlags logs messages about flags that are set but may not have the intended effect.
+func (p *parser) noteExplicitFlags() {
 	for _, name := range slices.Sorted(maps.Keys(p.explicit)) {
 		s, ok := p.specs[name]
 		if !ok {
@@ -202,23 +199,18 @@ func (p *parser) checkExplicitFlags() error {
 		if b, ok := p.bindings[name].(interface{ octal() bool }); ok && b.octal() {
 			p.note(slog.LevelWarn, fmt.Sprintf("--%s has a leading zero, so it is the octal number for %s, as in etcd: remove the leading zero", name, p.bindings[name]))
 		}
-		switch s.class {
-		case refused:
-			if v := p.bindings[name].String(); v != s.def && !(s.def == "" && v == "false") {
-				return fmt.Errorf("--%s is refused: %s", name, s.why)
-			}
-		case ignored:
-			if !s.quiet || p.bindings[name].String() != s.def {
-				p.note(slog.LevelWarn, s.why)
-			}
+		if s.class == ignored && (!s.quiet || p.bindings[name].String() != s.def) {
+			p.note(slog.LevelWarn, s.why)
 		}
+	}
+	if d := p.config.Bootstrap.Discovery; d.Proxy != "" && d.URL == "" {
+		p.note(slog.LevelWarn, "--discovery-proxy has no effect without --discovery")
 	}
 	if g, ok := p.bindings["feature-gates"].(*gates); ok {
 		for _, w := range g.warnings() {
 			p.note(slog.LevelWarn, w)
 		}
 	}
-	return nil
 }
 
 // derive fills in settings that etcd derives from others.
@@ -228,7 +220,7 @@ func (p *parser) derive() {
 	if p.file == "" && p.explicit["listen-client-urls"] && !p.explicit["advertise-client-urls"] {
 		c.Advertise.Client = nil
 	}
-	discovers := c.Bootstrap.SRVDomain != "" || len(c.Bootstrap.Discovery.Endpoints) > 0
+	discovers := c.Bootstrap.SRVDomain != "" || len(c.Bootstrap.Discovery.Endpoints) > 0 || c.Bootstrap.Discovery.URL != ""
 	if !p.explicit["advertise-client-urls"] {
 		p.useDefaultHost(c.Listen.Client, c.Advertise.Client)
 	}

@@ -55,7 +55,7 @@ func (r *Result) says(text string) bool {
 }
 
 // TestNoFlagIsDropped: every row has a class; an honoured one is bound to a Config field that code outside the
-// configuration packages reads; any other one has a message, and setting it produces that message or a refusal.
+// configuration packages reads; any other one has a message, and setting it produces that message.
 func TestNoFlagIsDropped(t *testing.T) {
 	t.Parallel()
 	read := fieldsRead(t)
@@ -77,7 +77,7 @@ func TestNoFlagIsDropped(t *testing.T) {
 			if !read[path[len(path)-1]] {
 				t.Errorf("%s is honoured by Config.%s, which nothing reads", s.name, strings.Join(path, "."))
 			}
-		case ignored, refused:
+		case ignored:
 			checkMessage(t, s)
 		case action:
 		default:
@@ -92,7 +92,10 @@ func checkMessage(t *testing.T, s flagSpec) {
 		t.Errorf("%s has no message", s.name)
 		return
 	}
-	value := map[string]string{"v2-deprecation": "gone", "logger": "zap", "discovery-fallback": "exit"}[s.name]
+	if s.name == "discovery-fallback" { // only the default is accepted; see TestDiscoveryURL
+		return
+	}
+	value := map[string]string{"v2-deprecation": "gone", "logger": "zap"}[s.name]
 	if value == "" {
 		value = "1"
 		if _, err := time.ParseDuration(s.def); err == nil && strings.HasSuffix(s.def, "s") {
@@ -100,15 +103,8 @@ func checkMessage(t *testing.T, s flagSpec) {
 		}
 	}
 	r, err := (&call{args: []string{"--" + s.name + "=" + value}}).parse()
-	switch s.class {
-	case refused:
-		if err == nil || !strings.Contains(err.Error(), s.why) {
-			t.Errorf("--%s=%s: error %v, want the refusal %q", s.name, value, err, s.why)
-		}
-	case ignored:
-		if err != nil || !r.says(s.why) {
-			t.Errorf("--%s=%s: no message (error %v)", s.name, value, err)
-		}
+	if err != nil || !r.says(s.why) {
+		t.Errorf("--%s=%s: no message (error %v)", s.name, value, err)
 	}
 }
 
@@ -264,7 +260,6 @@ func TestRefusals(t *testing.T) {
 		{[]string{"--listen-peer-urls=http://example.com:2380"}, "expected IP in URL for binding"},
 		{[]string{"--discovery-srv=x", "--initial-cluster=a=http://127.0.0.1:1"}, `Choose one of "initial-cluster", "discovery" or "discovery-srv"`},
 		{[]string{"--discovery-token=x"}, "both --discovery-token and --discovery-endpoints must be set"},
-		{[]string{"--discovery=https://discovery.etcd.io/x"}, "use --discovery-endpoints and --discovery-token"},
 		{[]string{"--tls-min-version=TLS1.3", "--cipher-suites=TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256"}, "cipher suites cannot be configured when only TLS1.3 is enabled"},
 		{[]string{"--tls-min-version=TLS1.3", "--tls-max-version=TLS1.2"}, "min version (TLS1.3) is greater than max version (TLS1.2)"},
 		{[]string{"--client-cert-auth", "--cert-file=c", "--key-file=k", "--listen-client-urls=https://127.0.0.1:1", "--advertise-client-urls=https://127.0.0.1:1"}, "--client-cert-auth needs --trusted-ca-file"},

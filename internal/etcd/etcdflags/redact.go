@@ -11,7 +11,7 @@ const notShown = "(not shown)"
 // isSecret reports whether the value of a flag, variable or key must not be logged.
 func isSecret(name string) bool {
 	name = strings.ToLower(strings.ReplaceAll(name, "_", "-"))
-	for _, end := range []string{"discovery-password", "discovery-user", "discovery-token", "seal-kek"} {
+	for _, end := range []string{"discovery", "discovery-proxy", "discovery-password", "discovery-user", "discovery-token", "seal-kek"} {
 		if strings.HasSuffix(name, end) {
 			return true
 		}

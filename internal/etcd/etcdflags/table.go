@@ -15,7 +15,6 @@ type class uint8
 const (
 	honoured class = iota + 1 // sets a configuration field
 	ignored                   // accepted; setting it logs why it has no effect
-	refused                   // any non-default value is an error that suggests an alternative
 	action                    // takes effect during flag parsing (--version, --config-file)
 )
 
@@ -25,7 +24,7 @@ type flagSpec struct {
 	section string
 	class   class
 	usage   string
-	why     string                       // message for an ignored or refused flag
+	why     string                       // message for an ignored flag
 	bind    func(*config.Config) binding // set for an honoured flag
 	free    func() *unbound              // validates the value of a flag that is not honoured; nil accepts any value
 	def     string                       // default of a flag that is not honoured
@@ -131,28 +130,29 @@ func discoveryFlags() []flagSpec {
 		return func(c *cfg) binding { return f(&c.Bootstrap.Discovery) }
 	}
 	type dd = config.Discovery
-	removed := "v2 discovery was removed in etcd 3.6/3.7; list the members with --initial-cluster NAME=https://HOST:2380,... (a member that already has data needs neither flag), or use --discovery-endpoints and --discovery-token with another cluster"
 	return []flagSpec{
-		{name: "discovery", section: cluster, class: refused, usage: "Refused: v2 discovery was removed; use --initial-cluster, or --discovery-endpoints and --discovery-token.", why: removed},
-		{name: "discovery-proxy", section: cluster, class: refused, usage: "Refused: v2 discovery was removed.", why: removed},
-		{name: "discovery-fallback", section: cluster, class: ignored, def: "exit", free: fallbackWords, usage: "Ignored: only 'exit' is supported.", why: "--discovery-fallback has no effect: if discovery fails, the member exits"},
+		{name: "discovery", section: cluster, class: honoured, usage: "V2 discovery: URL with which the initial members register, as in etcd 3.5. A member with data ignores it.", bind: d(func(d *dd) binding { return text(&d.URL) })},
+		{name: "discovery-proxy", section: cluster, class: honoured, usage: "V2 discovery: HTTP proxy for requests to the discovery URL.", bind: d(func(d *dd) binding { return text(&d.Proxy) })},
+		{name: "discovery-fallback", section: cluster, class: ignored, def: "exit", quiet: true, free: fallbackWords, usage: "Only 'exit' is supported.", why: fallbackExits},
 		{name: "discovery-token", section: cluster, class: honoured, usage: "V3 discovery: discovery token for the cluster to be bootstrapped.", bind: d(func(d *dd) binding { return text(&d.Token) })},
 		{name: "discovery-endpoints", section: cluster, class: honoured, usage: "V3 discovery: List of gRPC endpoints of the discovery service.", bind: d(func(d *dd) binding { return list(&d.Endpoints) })},
 		{name: "discovery-dial-timeout", section: cluster, class: honoured, usage: "V3 discovery: dial timeout for client connections.", bind: d(func(d *dd) binding { return duration(&d.DialTimeout) })},
-		{name: "discovery-request-timeout", section: cluster, class: honoured, usage: "V3 discovery: timeout for discovery requests (excluding dial timeout).", bind: d(func(d *dd) binding { return duration(&d.RequestTimeout) })},
+		{name: "discovery-request-timeout", section: cluster, class: honoured, usage: "V2 and v3 discovery: timeout for discovery requests (excluding dial timeout).", bind: d(func(d *dd) binding { return duration(&d.RequestTimeout) })},
 		{name: "discovery-keepalive-time", section: cluster, class: honoured, usage: "V3 discovery: keepalive time for client connections.", bind: d(func(d *dd) binding { return duration(&d.KeepaliveTime) })},
 		{name: "discovery-keepalive-timeout", section: cluster, class: honoured, usage: "V3 discovery: keepalive timeout for client connections.", bind: d(func(d *dd) binding { return duration(&d.KeepaliveTimeout) })},
 		{name: "discovery-insecure-transport", section: cluster, class: honoured, usage: "V3 discovery: disable transport security for client connections; it has no effect on https endpoints.", bind: d(func(d *dd) binding { return boolean(&d.InsecureTransport) })},
-		{name: "discovery-insecure-skip-tls-verify", section: cluster, class: honoured, usage: "V3 discovery: skip server certificate verification (CAUTION: this option should be enabled only for testing purposes).", bind: d(func(d *dd) binding { return boolean(&d.InsecureSkipVerify) })},
-		{name: "discovery-cert", section: cluster, class: honoured, usage: "V3 discovery: identify secure client using this TLS certificate file.", bind: d(func(d *dd) binding { return text(&d.CertFile) })},
-		{name: "discovery-key", section: cluster, class: honoured, usage: "V3 discovery: identify secure client using this TLS key file.", bind: d(func(d *dd) binding { return text(&d.KeyFile) })},
-		{name: "discovery-cacert", section: cluster, class: honoured, usage: "V3 discovery: verify certificates of TLS-enabled secure servers using this CA bundle.", bind: d(func(d *dd) binding { return text(&d.CACertFile) })},
-		{name: "discovery-user", section: cluster, class: honoured, usage: "V3 discovery: username[:password] for authentication.", bind: d(func(d *dd) binding { return text(&d.User) })},
-		{name: "discovery-password", section: cluster, class: honoured, usage: "V3 discovery: password for authentication (if this option is used, --discovery-user shouldn't include password).", bind: d(func(d *dd) binding { return text(&d.Password) })},
+		{name: "discovery-insecure-skip-tls-verify", section: cluster, class: honoured, usage: "V2 and v3 discovery: skip server certificate verification (CAUTION: this option should be enabled only for testing purposes).", bind: d(func(d *dd) binding { return boolean(&d.InsecureSkipVerify) })},
+		{name: "discovery-cert", section: cluster, class: honoured, usage: "V2 and v3 discovery: identify secure client using this TLS certificate file.", bind: d(func(d *dd) binding { return text(&d.CertFile) })},
+		{name: "discovery-key", section: cluster, class: honoured, usage: "V2 and v3 discovery: identify secure client using this TLS key file.", bind: d(func(d *dd) binding { return text(&d.KeyFile) })},
+		{name: "discovery-cacert", section: cluster, class: honoured, usage: "V2 and v3 discovery: verify certificates of TLS-enabled secure servers using this CA bundle.", bind: d(func(d *dd) binding { return text(&d.CACertFile) })},
+		{name: "discovery-user", section: cluster, class: honoured, usage: "V2 and v3 discovery: username[:password] for authentication.", bind: d(func(d *dd) binding { return text(&d.User) })},
+		{name: "discovery-password", section: cluster, class: honoured, usage: "V2 and v3 discovery: password for authentication (if this option is used, --discovery-user shouldn't include password).", bind: d(func(d *dd) binding { return text(&d.Password) })},
 		{name: "discovery-srv", section: cluster, class: honoured, usage: "DNS srv domain used to bootstrap the cluster.", bind: func(c *cfg) binding { return text(&c.Bootstrap.SRVDomain) }},
 		{name: "discovery-srv-name", section: cluster, class: honoured, usage: "Suffix to the dns srv name queried when bootstrapping.", bind: func(c *cfg) binding { return text(&c.Bootstrap.SRVName) }},
 	}
 }
+
+const fallbackExits = "--discovery-fallback has no effect: if discovery fails, the member exits. The value 'proxy' is refused, except in a configuration file"
 
 // fallbackWords validates --discovery-fallback. It returns etcd's error for the value that etcd
 // used to accept and now rejects.
@@ -162,7 +162,7 @@ func fallbackWords() *unbound {
 		case "exit":
 			return nil
 		case "proxy":
-			return fmt.Errorf("v2 proxy is deprecated, and --discovery-fallback can't be configured as %q", s)
+			return fmt.Errorf("v2 proxy is deprecated, and --discovery-fallback can't be configured as %q; remove the setting", s)
 		}
 		return fmt.Errorf("invalid value %q", s)
 	}}

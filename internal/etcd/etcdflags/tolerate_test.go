@@ -57,7 +57,7 @@ func TestVariablesOfOthers(t *testing.T) {
 	t.Parallel()
 	for _, env := range [][]string{
 		{"ETCD_ENABLE_V2=true"}, {"ETCD_PROXY=hush"}, {"ETCD_DEBUG=true"}, {"ETCD_HOST=hush"}, {"ETCD_PEERS=http://hush:2379"}, {"ETCD_LOG_OUTPUT=hush"},
-		{"ETCD_DISCOVERY=https://discovery.etcd.io/hush"}, {"ETCD_DISCOVERY_PROXY=hush"}, {"ETCD_ROOT_PASSWORD=hush"}, {"ETCD_VERSION=hush"},
+		{"ETCD_DISCOVERY=hush"}, {"ETCD_DISCOVERY_PROXY=hush"}, {"ETCD_ROOT_PASSWORD=hush"}, {"ETCD_VERSION=hush"},
 		{"ETCD_EXPERIMENTAL_CORRUPT_CHECK_TIME=hush"}, {"ETCD_EXPERIMENTAL_ENABLE_LEASE_CHECKPOINT_PERSIST=true"}, {"ETCD_FORCE=true"},
 	} {
 		r, err := (&call{env: env}).parse()
@@ -94,6 +94,32 @@ func TestSecretsOfVariables(t *testing.T) {
 	}
 }
 
+// TestDiscoveryURL: the flag, the variable and the key replace the default member list, and stay out of the log.
+func TestDiscoveryURL(t *testing.T) {
+	t.Parallel()
+	const url, proxy = "https://discovery.example.com/hush", "user:hush@proxy.example.com:3128"
+	for _, c := range []*call{
+		{args: []string{"--discovery", url, "-discovery-proxy=" + proxy, "--discovery-fallback=exit"}},
+		{env: []string{"ETCD_DISCOVERY=" + url, "ETCD_DISCOVERY_PROXY=" + proxy, "ETCD_DISCOVERY_FALLBACK=exit"}},
+		{args: []string{"--config-file=x"}, file: "discovery: " + url + "\ndiscovery-proxy: " + proxy + "\ndiscovery-fallback: exit\ninitial-cluster:\n"},
+	} {
+		r, err := c.parse()
+		if b := r.Config.Bootstrap; err != nil || b.Discovery.URL != url || b.Discovery.Proxy != proxy || !b.OnlyDiscoveryURL() {
+			t.Errorf("%+v: got %+v, %v; want only the URL and the proxy", c, b, err)
+		}
+		if log := r.logged(t, err); strings.Contains(log, "hush") || strings.Contains(log, "no effect") {
+			t.Errorf("%+v: the log has a secret or a warning: %s", c, log)
+		}
+	}
+	for flag, want := range map[string]string{"--discovery-fallback=proxy": "remove the setting", "--discovery-proxy=p:1": "no effect without --discovery"} {
+		var stderr strings.Builder
+		r, _ := Parse([]string{flag}, Options{Stderr: &stderr})
+		if !strings.Contains(stderr.String(), want) && (r == nil || !r.says(want)) {
+			t.Errorf("%s: no message contains %q", flag, want)
+		}
+	}
+}
+
 // TestFilesThatEtcdTakes reads configuration files as people write them, with what etcd 3.7.3 makes of them.
 func TestFilesThatEtcdTakes(t *testing.T) {
 	t.Parallel()
@@ -117,7 +143,6 @@ func TestFilesThatEtcdTakes(t *testing.T) {
 		"strict-reconfig-check: no":                                {func(c *config.Config) bool { return !c.Raft.StrictReconfig }, ""},
 		"enable-pprof: On":                                         {func(c *config.Config) bool { return c.Web.Pprof }, ""},
 		"quota-backend-bytes: 8e9":                                 {func(c *config.Config) bool { return c.Limits.QuotaBytes == 8_000_000_000 }, ""},
-		"discovery: https://x":                                     {func(*config.Config) bool { return true }, "discovery in the configuration file has no effect"},
 		"experimental-corrupt-check-time: often":                   {func(*config.Config) bool { return true }, "its value is invalid"},
 		"wal-dir: /x\nunsafe-no-fsync: true":                       {func(*config.Config) bool { return true }, "--unsafe-no-fsync has no effect"},
 		"discovery-config: {client: {endpoints: [a:1]}, token: t}": {func(c *config.Config) bool { return len(c.Bootstrap.Discovery.Endpoints) == 1 }, ""},

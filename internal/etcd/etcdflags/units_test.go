@@ -37,7 +37,6 @@ func TestNothingIsReinterpretedSilently(t *testing.T) {
 		"name: a\n---\n]":                              "only the first YAML document",
 		"---\n---\nname: b":                            "line 3: the first YAML document is empty",
 		"advertise-client-urls: http://010.0.0.1:2379": "use 10.0.0.1",
-		"discovery: https://discovery.example.com/x":   "--initial-cluster",
 	} {
 		r, err := (&call{args: []string{"--config-file=x"}, file: file}).parse()
 		if log := r.logged(t, err); !strings.Contains(log, want) {

@@ -63,7 +63,11 @@ func (cr *Creator) Member(ctx context.Context) (*Member, error) {
 
 // etcd creates one of the members listed in --initial-cluster.
 func (cr *Creator) etcd(ctx context.Context) (*Member, error) {
-	if err := (&etcdDiscovery{cr.Config, cr.Env}).find(ctx); err != nil {
+	discovery := &etcdDiscovery{config: cr.Config, env: cr.Env}
+	if err := discovery.checkURL(); err != nil {
+		return nil, err
+	}
+	if err := discovery.find(ctx); err != nil {
 		return nil, err
 	}
 	f, peers, err := cr.initial(ctx)
@@ -78,6 +82,9 @@ func (cr *Creator) etcd(ctx context.Context) (*Member, error) {
 	var standings map[string]*peerapi.Standing
 	if !c.Join {
 		standings, _ = cr.askOthers(ctx, peerURLs(slices.Delete(slices.Clone(f.Members), own, own+1)))
+	}
+	if err := discovery.checkPeers(f.Cluster, standings); err != nil {
+		return nil, err
 	}
 	answers, conflicts := answersToEmpty(urls, standings)
 	reserved := cr.Data.RefuseReserved("restore a snapshot into it with `etcdutl snapshot restore`, or join a running cluster with `etcdctl member add` and --initial-cluster-state=existing")

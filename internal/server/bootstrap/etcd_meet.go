@@ -34,10 +34,11 @@ var (
 
 // Fit checks the offer for etcd's files against the flags. As in etcd, the member list in the files
 // takes precedence. The exception is a snapshot that was restored without specifying any member.
+// A discovery URL never applies, because the member has data.
 func (cr *Creator) Fit(ctx context.Context, o *peerapi.Offer) error {
 	c := cr.Config
-	if unnamed(o) && !c.Bootstrap.ForceNewCluster {
-		if err := (&etcdDiscovery{c, cr.Env}).find(ctx); err != nil {
+	if unnamed(o) && !c.Bootstrap.ForceNewCluster && !c.Bootstrap.OnlyDiscoveryURL() {
+		if err := (&etcdDiscovery{config: c, env: cr.Env}).find(ctx); err != nil {
 			return err
 		}
 		f, _, err := cr.initial(ctx)
