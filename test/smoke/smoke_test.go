@@ -4,6 +4,7 @@ package smoke
 
 import (
 	"fmt"
+	"os"
 	"strings"
 	"testing"
 
@@ -34,6 +35,27 @@ func TestWritesSurviveLossOfLeaderAndRestart(t *testing.T) {
 				}
 			}
 		})
+	}
+}
+
+func TestSnapshotOnEveryHostWhileAMemberIsDown(t *testing.T) {
+	t.Parallel()
+	c := clustertest.Start(t, clustertest.Server, 3)
+	first := c.Members[0]
+	first.Eventually("the first host's context lists all members", func() error {
+		if out, err := first.Run("ctl", "endpoint", "health"); strings.Count(out, "is healthy") != 3 {
+			return fmt.Errorf("got %q (%v), want three healthy endpoints", out, err)
+		}
+		return nil
+	})
+	c.Put("color", "turquoise")
+	first.Kill()
+	c.Settle()
+	for _, m := range c.Members {
+		m.Must("ctl", "--dial-timeout", "1m", "snapshot", "save", m.Path("snapshot.db"))
+		if data, err := os.ReadFile(m.Path("snapshot.db")); !strings.Contains(string(data), "turquoise") {
+			t.Errorf("%s: the snapshot lacks the last write (%v)", m, err)
+		}
 	}
 }
 

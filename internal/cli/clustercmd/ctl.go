@@ -5,6 +5,7 @@ import (
 	"crypto/x509"
 	"errors"
 	"fmt"
+	"io"
 	"net"
 	"os"
 	"runtime"
@@ -37,7 +38,10 @@ does.
 
 --client-cert and --client-key replace only the context's client certificate. If
 etcdctl's --cert and --key flags are specified, the context's client certificate
-and CA are not used.`,
+and CA are not used.
+
+Unless you specify endpoints, "snapshot save" uses one member that is up to
+date, and "move-leader" and "check datascale" skip members that are down.`,
 		DisableFlagParsing: true,
 		Example: `  holdfast ctl put foo bar
   holdfast ctl get --prefix "" --keys-only
@@ -63,7 +67,7 @@ and CA are not used.`,
 			}
 			t := &cmdutil.Target{Context: name}
 			defer runtime.KeepAlive(t) // etcdctl inherits its files
-			env, err := ctlEnv(t, args, os.Environ())
+			env, err := ctlEnv(t, args, os.Environ(), cmd.ErrOrStderr())
 			if err == nil {
 				err = t.Inherit()
 			}
@@ -102,11 +106,11 @@ func hasFlag(args []string, name string) bool {
 // env leave unset. The context's certificates are used only for the context's own cluster. Other
 // endpoints behave as in etcdctl: an endpoint without a scheme does not use TLS.
 func CtlEnv(name string, args, env []string) ([]string, error) {
-	return ctlEnv(&cmdutil.Target{Context: name}, args, env)
+	return ctlEnv(&cmdutil.Target{Context: name}, args, env, io.Discard)
 }
 
 // ctlEnv implements CtlEnv for the context of t. The result may refer to files that t keeps open.
-func ctlEnv(t *cmdutil.Target, args, env []string) ([]string, error) {
+func ctlEnv(t *cmdutil.Target, args, env []string, warnings io.Writer) ([]string, error) {
 	name := t.Context
 	endpoints, endpointsGiven := etcdctlSetting("endpoints", args, env)
 	certs := false
@@ -144,21 +148,51 @@ func ctlEnv(t *cmdutil.Target, args, env []string) ([]string, error) {
 		}
 	default:
 		socket, err := t.SocketEndpoint(context.Background(), c.Sockets())
-		return append(env, "ETCDCTL_ENDPOINTS="+socket), err
+		local := contexts.Context{Endpoints: []string{socket}}
+		if err != nil || !isCommand(args, "snapshot", "save") || newMemberProbe(args, nil).isCurrent(socket) {
+			return append(env, "ETCDCTL_ENDPOINTS="+socket), err
+		}
+		if c, err = t.Borrow(c); err != nil { // only this host's member is accessible
+			c = local
+		}
 	}
 	if id, ok := memberToRemove(args); ok && !endpointsGiven && !certs && !ownIdentity && len(c.Endpoints) > 1 {
 		c.Endpoints = avoidMember(t, c, id)
 	}
-	if !endpointsGiven {
-		env = append(env, "ETCDCTL_ENDPOINTS="+strings.Join(c.Endpoints, ","))
-	}
 	if !certs && c.CAFile != "" {
 		env = append(env, "ETCDCTL_CACERT="+c.CAFile)
 	}
-	if !certs && !ownIdentity {
+	if !certs && !ownIdentity && c.CertFile != "" {
 		env = append(env, "ETCDCTL_CERT="+c.CertFile, "ETCDCTL_KEY="+c.KeyFile)
 	}
-	return env, nil
+	if endpointsGiven {
+		return env, nil
+	}
+	chosen, err := chooseEndpoints(args, env, c.Endpoints, warnings)
+	return append(env, "ETCDCTL_ENDPOINTS="+strings.Join(chosen, ",")), err
+}
+
+// commandWords returns the arguments of an etcdctl command line that are neither global flags nor
+// their values. The command's name comes first.
+func commandWords(args []string) (words []string) {
+	switches := []string{"--debug", "--hex", "--insecure-transport", "--insecure-discovery", "--insecure-skip-tls-verify", "--help", "-h"}
+	for i := 0; i < len(args) && args[i] != "--"; i++ {
+		switch a := args[i]; {
+		case !strings.HasPrefix(a, "-"):
+			words = append(words, a)
+		case strings.Contains(a, "=") || slices.Contains(switches, a):
+		case strings.HasPrefix(a, "--") || len(a) == 2:
+			i++
+		}
+	}
+	return words
+}
+
+// isCommand reports whether an etcdctl command line runs the named command. etcdctl accepts a prefix
+// of each word.
+func isCommand(args []string, name ...string) bool {
+	words := commandWords(args)
+	return len(words) >= len(name) && slices.EqualFunc(name, words[:len(name)], strings.HasPrefix)
 }
 
 // memberToRemove returns the ID in the etcdctl command line `member remove ID`.
@@ -292,7 +326,7 @@ const probeTimeout = 2 * time.Second
 
 // needsServer reports whether an etcdctl command line connects to a server at all.
 func needsServer(args []string) bool {
-	return !slices.ContainsFunc(args, func(a string) bool {
-		return a == "help" || a == "--help" || a == "-h" || a == "version" || a == "completion" || a == "options"
-	}) && len(args) > 0
+	words := commandWords(args)
+	return len(words) > 0 && !slices.Contains([]string{"help", "version", "completion", "options"}, words[0]) &&
+		!slices.Contains(args, "--help") && !slices.Contains(args, "-h")
 }

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"holdfast.dev/holdfast/internal/base/contexts"
 	"holdfast.dev/holdfast/internal/testutil/clustertest/inprocess"
@@ -32,6 +33,22 @@ func TestAdminWithoutHome(t *testing.T) {
 	if n := m.CARows(inprocess.Context(t), "issued/"); n != 2 {
 		t.Errorf("%d certificates were issued, want the member's own two", n)
 	}
+}
+
+// TestContextListsNewMemberAtOnce: the context does not wait for the periodic renewal, which a stopped clock prevents.
+func TestContextListsNewMemberAtOnce(t *testing.T) {
+	t.Parallel()
+	one, two := inprocess.NewServer(t, "one"), inprocess.NewServer(t, "two")
+	now := time.Now()
+	one.Env.Now = func() time.Time { return now }
+	one.Start()
+	one.Node.Renewal.Tick(now) // the first tick always renews
+	two.Config.Join = one.JoinToken()
+	two.Start()
+	testkit.Until(t, "the first host's context lists the second member", func() bool {
+		f, err := contexts.Load(one.Env.UserConfigDir)
+		return err == nil && slices.Contains(f.Contexts[0].Endpoints, two.Config.Listen.Client[0].String())
+	})
 }
 
 // TestSecondServerKeepsContext: a second server beside the first does not become the current context; one that replaces the first does.

@@ -1,0 +1,137 @@
+package clustercmd
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"slices"
+	"strings"
+	"time"
+
+	"holdfast.dev/holdfast/internal/api/adminclient"
+	"holdfast.dev/holdfast/internal/base/wait"
+	"holdfast.dev/holdfast/internal/cli/cmdutil"
+	"holdfast.dev/holdfast/internal/security/authn"
+)
+
+const (
+	// readyTimeout exceeds the 3 seconds within which a member answers a health check.
+	readyTimeout = 5 * time.Second
+	// electionTime is how long a snapshot waits for the cluster to elect a leader.
+	electionTime = 10 * time.Second
+	readyPause   = 500 * time.Millisecond
+)
+
+// chooseEndpoints returns the endpoints for an etcdctl command line. Most commands fail over between
+// endpoints, but `snapshot save` accepts only one, and two other commands exit if the first is down.
+func chooseEndpoints(args, env, endpoints []string, warnings io.Writer) ([]string, error) {
+	switch p := newMemberProbe(args, env); {
+	case !needsServer(args):
+	case isCommand(args, "snapshot", "save"):
+		source, current, err := p.snapshotSource(endpoints, electionTime)
+		if err == nil && !current {
+			fmt.Fprintf(warnings, "warning: no member could confirm with a quorum that it is up to date; the snapshot of %s may be missing acknowledged writes\n", source)
+		}
+		return []string{source}, err
+	case isCommand(args, "move-leader"), isCommand(args, "check", "datascale"):
+		current, others, err := p.survey(endpoints, len(endpoints))
+		return append(current, others...), err
+	}
+	return endpoints, nil
+}
+
+// memberProbe queries single members with the TLS settings that etcdctl will use.
+type memberProbe struct{ tls authn.Outbound }
+
+func newMemberProbe(args, env []string) memberProbe {
+	setting := func(flag string) string {
+		value, _ := etcdctlSetting(flag, etcdctlArgs(args), env)
+		return value
+	}
+	skip, given := etcdctlSetting("insecure-skip-tls-verify", args, env)
+	return memberProbe{authn.Outbound{CAFile: setting("cacert"), CertFile: setting("cert"), KeyFile: setting("key"), SkipVerify: given && skip != "false"}}
+}
+
+func (p memberProbe) client(endpoint string) *adminclient.Client {
+	return adminclient.New(adminclient.Options{Endpoints: []string{endpoint}, TLS: p.tls, Env: cmdutil.ClientEnv()})
+}
+
+// ready reports whether the member is a voter without corruption that has just completed a
+// linearizable read. It returns an error if the member does not respond. The request needs no
+// permission, so it also works for a user who logs in with a password.
+func (p memberProbe) ready(ctx context.Context, endpoint string) (bool, error) {
+	ctx, cancel := context.WithTimeout(ctx, readyTimeout)
+	defer cancel()
+	r, err := p.client(endpoint).Do(ctx, adminclient.RawRequest{Method: http.MethodGet, Target: "/readyz"})
+	return r.Status == http.StatusOK, err
+}
+
+func (p memberProbe) isCurrent(endpoint string) bool {
+	ok, _ := p.ready(context.Background(), endpoint)
+	return ok
+}
+
+// survey queries all endpoints at once. It returns, in the given order, those whose members are
+// ready and the others that respond. It stops when enough members are ready, and fails if no member
+// responds.
+func (p memberProbe) survey(endpoints []string, enough int) (current, others []string, err error) {
+	ctx, cancel := context.WithCancel(context.Background())
+	defer cancel()
+	type result struct {
+		ready bool
+		err   error
+	}
+	results := make([]chan result, len(endpoints))
+	for i, e := range endpoints {
+		results[i] = make(chan result, 1)
+		go func() {
+			ready, err := p.ready(ctx, e)
+			results[i] <- result{ready, err}
+		}()
+	}
+	for i := 0; i < len(endpoints) && len(current) < enough; i++ {
+		switch r := <-results[i]; {
+		case r.err != nil:
+			err = errors.Join(err, r.err)
+		case r.ready:
+			current = append(current, endpoints[i])
+		default:
+			others = append(others, endpoints[i])
+		}
+	}
+	if len(current)+len(others) == 0 {
+		return nil, nil, cmdutil.WithHint(fmt.Errorf("no member responded at %s: %w", strings.Join(endpoints, ", "), err), "start a member, or name a running member with --endpoints")
+	}
+	return current, others, nil
+}
+
+// snapshotSource returns the first endpoint whose member is ready. If no member becomes ready within
+// the given time, it returns the voter that has applied the most entries, and current is false.
+func (p memberProbe) snapshotSource(endpoints []string, patience time.Duration) (source string, current bool, err error) {
+	for deadline := time.Now().Add(patience); ; {
+		ready, others, err := p.survey(endpoints, 1)
+		switch {
+		case err != nil:
+			return "", false, err
+		case len(ready) > 0:
+			return ready[0], true, nil
+		case !time.Now().Before(deadline):
+			return p.furthest(others), false, nil
+		}
+		wait.For(context.Background(), readyPause)
+	}
+}
+
+// furthest returns the endpoint of the voter with the highest applied index, or the first endpoint
+// if no voter reports its index.
+func (p memberProbe) furthest(endpoints []string) string {
+	applied := make([]uint64, len(endpoints))
+	for i, e := range endpoints {
+		if s, err := p.client(e).Status(context.Background()); err == nil && !s.Learner {
+			applied[i] = s.AppliedIndex
+		}
+	}
+	return endpoints[slices.Index(applied, slices.Max(applied))]
+}
