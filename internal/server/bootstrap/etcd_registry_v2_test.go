@@ -131,11 +131,11 @@ func TestEmptyMemberRefusesDiscoverySettings(t *testing.T) {
 	s := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) { t.Error("the service was contacted") }))
 	defer s.Close()
 	for want, change := range map[string]func(*config.Bootstrap){
-		"Choose one of":                  func(b *config.Bootstrap) { b.InitialCluster = "a=" + peerA },
-		"only bootstraps a new cluster":  func(b *config.Bootstrap) { b.State = "existing" },
-		"set --discovery (":              func(b *config.Bootstrap) { b.Discovery.URL = "hush" },
-		"set --discovery-proxy":          func(b *config.Bootstrap) { b.Discovery.Proxy = "ftp://hush" },
-		"from the URL to --discovery-us": func(b *config.Bootstrap) { b.Discovery.URL = strings.Replace(s.URL, "//", "//u:hush@", 1) },
+		"Choose one of":                 func(b *config.Bootstrap) { b.InitialCluster = "a=" + peerA },
+		"only bootstraps a new cluster": func(b *config.Bootstrap) { b.State = "existing" },
+		"set --discovery (":             func(b *config.Bootstrap) { b.Discovery.URL = "hush" },
+		"set --discovery-proxy":         func(b *config.Bootstrap) { b.Discovery.Proxy = "ftp://hush" },
+		"to --discovery-user":           func(b *config.Bootstrap) { b.Discovery.URL = strings.Replace(s.URL, "//", "//u:hush@", 1) },
 	} {
 		cr := discoveringCreator(s.URL + "/hush")
 		change(&cr.Config.Bootstrap)
