@@ -2,7 +2,6 @@ package bootstrap
 
 import (
 	"context"
-	"crypto/tls"
 	"errors"
 	"fmt"
 	"net"
@@ -89,17 +88,18 @@ func (e *etcdDiscovery) checkPeers(cluster uint64, peers map[string]*peerapi.Sta
 	return nil
 }
 
-// clientTLS returns the TLS settings for the discovery service, or nil if secure is false. It logs
-// insecure settings.
-func (e *etcdDiscovery) clientTLS(d config.Discovery, secure bool) (*tls.Config, error) {
-	if !secure {
+// warnIfInsecure logs an insecure connection to the discovery service.
+func (e *etcdDiscovery) warnIfInsecure(d config.Discovery, usesTLS bool) {
+	switch {
+	case !usesTLS:
 		e.env.Log.Warn("weakened: the discovery service is accessed in plaintext, so an attacker on the network can control the member list")
-		return nil, nil
-	}
-	if d.InsecureSkipVerify {
+	case d.InsecureSkipVerify:
 		e.env.Log.Warn("weakened: --discovery-insecure-skip-tls-verify: the discovery service is not authenticated, so an attacker on the network can control the member list")
 	}
-	return authn.OutboundConfig(authn.Outbound{CertFile: d.CertFile, KeyFile: d.KeyFile, CAFile: d.CACertFile, SkipVerify: d.InsecureSkipVerify}, e.env)
+}
+
+func discoveryTLS(d config.Discovery) authn.Outbound {
+	return authn.Outbound{CertFile: d.CertFile, KeyFile: d.KeyFile, CAFile: d.CACertFile, SkipVerify: d.InsecureSkipVerify}
 }
 
 // discoveryLogin returns the credentials for the discovery service.

@@ -207,7 +207,7 @@ func (r *registrar) await(ctx context.Context, own registration) (string, error)
 // read returns the roster. It retries temporary failures until the deadline, or indefinitely if the
 // deadline is zero.
 func (r *registrar) read(ctx context.Context, deadline time.Time) (roster, error) {
-	const remedy = "check that the discovery service is running and that this host can reach it"
+	const remedy = "check that the discovery service is running and that this member can reach and access it"
 	for attempt := 0; ; attempt++ {
 		now, err := fetchRoster(ctx, r.service)
 		switch {

@@ -15,6 +15,7 @@ import (
 
 	"holdfast.dev/holdfast/internal/base/config"
 	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/security/authn"
 )
 
 // maxV2Response limits the header and the body of a response. A registration has about 200 bytes.
@@ -60,10 +61,11 @@ func (e *etcdDiscovery) openV2(d config.Discovery) (_ registry, err error) {
 		}
 		r.transport.Proxy = http.ProxyURL(proxy)
 	}
-	if r.transport.TLSClientConfig, err = e.clientTLS(d, r.base.Scheme == "https"); err != nil {
-		return nil, err
+	e.warnIfInsecure(d, r.base.Scheme == "https")
+	if r.base.Scheme == "https" {
+		r.transport.TLSClientConfig, err = authn.OutboundConfig(discoveryTLS(d), e.env)
 	}
-	return r, nil
+	return r, err
 }
 
 // httpURL returns nil unless text is an HTTP or HTTPS URL.

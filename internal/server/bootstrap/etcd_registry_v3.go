@@ -2,17 +2,14 @@ package bootstrap
 
 import (
 	"context"
-	"errors"
 	"slices"
 	"strings"
 	"time"
 
-	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
 
 	"holdfast.dev/holdfast/internal/base/config"
+	"holdfast.dev/holdfast/internal/security/authn"
 )
 
 // v3Registry is a registry in the keyspace of another cluster.
@@ -26,8 +23,12 @@ func (e *etcdDiscovery) openV3(d config.Discovery) (_ registry, err error) {
 	c := clientv3.Config{Endpoints: d.Endpoints, DialTimeout: d.DialTimeout, DialKeepAliveTime: d.KeepaliveTime, DialKeepAliveTimeout: d.KeepaliveTimeout}
 	c.Username, c.Password = discoveryLogin(d)
 	secure := slices.ContainsFunc(d.Endpoints, func(e string) bool { return strings.HasPrefix(e, "https://") || strings.HasPrefix(e, "unixs://") })
-	if c.TLS, err = e.clientTLS(d, secure || d.CACertFile != "" || d.CertFile != "" || !d.InsecureTransport); err != nil {
-		return nil, err
+	secure = secure || d.CACertFile != "" || d.CertFile != "" || !d.InsecureTransport
+	e.warnIfInsecure(d, secure)
+	if secure {
+		if c.TLS, err = authn.OutboundConfig(discoveryTLS(d), e.env); err != nil {
+			return nil, err
+		}
 	}
 	client, err := clientv3.New(c)
 	if err != nil {
@@ -41,7 +42,7 @@ func (r *v3Registry) size(ctx context.Context) (string, error) {
 	defer cancel()
 	resp, err := r.client.Get(ctx, r.prefix+"_config/size")
 	if err != nil {
-		return "", v3Error(err)
+		return "", errServiceDown.WithHint("%v", err)
 	}
 	if len(resp.Kvs) == 0 {
 		return "", errNoSize.WithHint("write the number of initial members to /_etcd/registry/TOKEN/_config/size first")
@@ -54,7 +55,7 @@ func (r *v3Registry) list(ctx context.Context) (entries []registration, index in
 	defer cancel()
 	resp, err := r.client.Get(ctx, r.members(), clientv3.WithPrefix())
 	if err != nil {
-		return nil, 0, v3Error(err)
+		return nil, 0, errServiceDown.WithHint("%v", err)
 	}
 	for _, kv := range resp.Kvs {
 		entries = append(entries, registration{strings.TrimPrefix(string(kv.Key), r.members()), string(kv.Value), kv.CreateRevision})
@@ -67,10 +68,13 @@ func (r *v3Registry) create(ctx context.Context, id, value string) error {
 	defer cancel()
 	key := r.members() + id
 	resp, err := r.client.Txn(ctx).If(clientv3.Compare(clientv3.CreateRevision(key), "=", 0)).Then(clientv3.OpPut(key, value)).Commit()
-	if err == nil && !resp.Succeeded {
+	switch {
+	case err != nil:
+		return errServiceDown.WithHint("%v", err)
+	case !resp.Succeeded:
 		return errDuplicateSelf
 	}
-	return v3Error(err)
+	return nil
 }
 
 func (r *v3Registry) watch(ctx context.Context, index int64) {
@@ -80,16 +84,3 @@ func (r *v3Registry) watch(ctx context.Context, index int64) {
 func (r *v3Registry) close() { r.client.Close() }
 
 func (r *v3Registry) members() string { return r.prefix + "members/" }
-
-// v3Error converts a temporary failure to errServiceDown.
-func v3Error(err error) error {
-	code := status.Code(err)
-	var known rpctypes.EtcdError
-	if errors.As(err, &known) {
-		code = known.Code()
-	}
-	if code == codes.Unavailable || errors.Is(err, context.DeadlineExceeded) {
-		return errServiceDown.WithHint("%v", err)
-	}
-	return err
-}
