@@ -9,10 +9,12 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"time"
 
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/base/config"
 	"holdfast.dev/holdfast/internal/base/contexts"
+	"holdfast.dev/holdfast/internal/base/wait"
 	"holdfast.dev/holdfast/internal/pki/authority"
 	"holdfast.dev/holdfast/internal/security/authn"
 	"holdfast.dev/holdfast/internal/security/certs"
@@ -55,6 +57,7 @@ func ContextDir(env member.Env, data string) (string, error) {
 func (h *Host) KeepContext(ctx context.Context) {
 	h.contextMu.Lock()
 	defer h.contextMu.Unlock()
+	h.endpoints, _ = h.ClientEndpoints(ctx) // after an error, FollowMembers tries again
 	log := h.Env.Log
 	dir, err := ContextDir(h.Env, h.Data.Root())
 	local := h.Config.Auth.AdminKey == config.AdminKeyNone
@@ -79,6 +82,23 @@ func (h *Host) KeepContext(ctx context.Context) {
 	if text := err.Error(); text != h.noContext {
 		h.noContext = text
 		log.Warn("failed to write a client context, so the cluster cannot be administered from this host", "error", err, "hint", hint)
+	}
+}
+
+// FollowMembers updates the client context if the members' client URLs have changed. Commands on
+// this host need the other members as soon as this member fails.
+func (h *Host) FollowMembers(ctx context.Context) {
+	if !wait.Closed(h.Life.Ready) {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, 30*time.Second)
+	defer cancel()
+	endpoints, err := h.ClientEndpoints(ctx)
+	h.contextMu.Lock()
+	changed := err == nil && !slices.Equal(endpoints, h.endpoints)
+	h.contextMu.Unlock()
+	if changed {
+		h.KeepContext(ctx)
 	}
 }
 

@@ -152,6 +152,7 @@ type Host struct {
 
 	contextMu sync.Mutex // held while the client context or the host's admin certificate changes
 	admin     authn.Pair // issued for a client context that could not be written yet
+	endpoints []string   // the members' client URLs at the last KeepContext
 	noContext string     // the last logged reason why there is no client context
 
 	mu       sync.Mutex

@@ -31,10 +31,9 @@ type Renewal struct {
 	maintaining  atomic.Bool // CA maintenance is running
 	renewingCRLs atomic.Bool // large CRLs are being renewed
 	lastCheck    time.Time
-	endpoints    []string // client URLs of all members when the client context was last updated
-	removed      int      // number of removed members at the last check
-	behind       bool     // the CA was rotated, but this member does not use the new CA yet
-	namesRenewed bool     // the certificates were renewed for the currently configured names
+	removed      int  // number of removed members at the last check
+	behind       bool // the CA was rotated, but this member does not use the new CA yet
+	namesRenewed bool // the certificates were renewed for the currently configured names
 }
 
 // SetUp writes the CA of a new cluster to the Raft log, loads the CA, and writes a client context
@@ -53,7 +52,6 @@ func (r *Renewal) SetUp(ctx context.Context) error {
 		r.Env.Log.Warn("failed to create the root CRL; retrying at the next start", "error", err)
 	}
 	r.renewForNames(ctx)
-	r.endpoints, _ = r.ClientEndpoints(ctx) // after an error, follow updates the context again
 	r.KeepContext(ctx)
 	if err := r.keepPrevious(ctx, r.Env.Now()); err != nil {
 		r.Env.Log.Warn("failed to issue a certificate under the previous root for the public port; retrying", "error", err)
@@ -129,10 +127,6 @@ func (r *Renewal) follow(now time.Time) {
 			r.Env.Log.Warn("failed to load the rotated cluster CA; retrying in a second", "error", err)
 		}
 		r.behind = r.behind || moved
-		if endpoints, err := r.ClientEndpoints(ctx); err == nil && !slices.Equal(endpoints, r.endpoints) {
-			r.endpoints = endpoints
-			r.KeepContext(ctx) // commands on this host need the other members as soon as this member fails
-		}
 		removed := r.Authority.Removals.Count() // removing a member on this host also revokes the context's certificate
 		if !r.behind && now.Sub(r.lastCheck) < renewCheckInterval && removed == r.removed {
 			return

@@ -67,6 +67,7 @@ func (n *Node) openAuthority(context.Context) error {
 
 	n.host = &hostadmin.Host{Member: n.Member}
 	n.Renewal = &membercert.Renewal{Member: n.Member, Certificates: n.pki, KeepContext: n.host.KeepContext}
+	n.everySecond(n.host.FollowMembers)
 	o := n.authorityOptions()
 	o.Secrets, o.Secret = secrets, secrets.Keys
 	o.RootKey, o.KeepRootKey, o.BackUpRootKey = n.pki.RootKey, n.pki.KeepRootKey, n.Backups.SealNextRootKey
