@@ -57,7 +57,7 @@ func (s *Server) acl(ctx context.Context, from caller, body []byte) (result []by
 	if r.Blocks() {
 		err = s.block(ctx, from, maxWait, serve)
 	} else {
-		err = s.work(ctx, serve)
+		err = s.work(ctx, s.active, serve)
 	}
 	return result, err
 }

@@ -116,7 +116,7 @@ func (c *Client) Approve(ctx context.Context, who policy.Principal, a Approval) 
 			case errors.Is(err, core.ErrNoLeader):
 				leaderless = append(leaderless, address)
 			default:
-				c.choice.failed(address)
+				c.choice.failed(address, err)
 			}
 			last = callerError(ctx, err)
 		}
@@ -145,7 +145,7 @@ func (s *Server) approve(ctx context.Context, from caller, body []byte) ([]byte,
 	case s.o.Approve == nil:
 		return nil, refusal{ErrNotMember}
 	}
-	return nil, s.work(ctx, func(ctx context.Context) error { return s.o.Approve(ctx, from.who, a) })
+	return nil, s.work(ctx, s.active, func(ctx context.Context) error { return s.o.Approve(ctx, from.who, a) })
 }
 
 func appendApproval(b []byte, a Approval) []byte {

@@ -62,6 +62,7 @@ type ClientOptions struct {
 type Client struct {
 	o      ClientOptions
 	choice choice
+	prober prober
 	pool   generations
 	conns  conns
 }
@@ -71,7 +72,7 @@ func NewClient(o ClientOptions) *Client {
 	if o.Log == nil {
 		o.Log = slog.New(slog.DiscardHandler)
 	}
-	c := &Client{o: o, choice: choice{now: o.Now, intn: o.Intn, servers: map[string]*health{}}}
+	c := &Client{o: o, choice: choice{now: o.Now, intn: o.Intn, servers: map[string]health{}}}
 	c.pool.current = c.newGeneration()
 	return c
 }
@@ -124,6 +125,7 @@ func (c *Client) Lookup(ctx context.Context, who policy.Principal, r core.Lookup
 	until := c.o.Now().Add(r.Wait)
 	_, err = c.invoke(ctx, rpcRequest{
 		path: c.detailed(pathLookup, who), who: who, until: until, page: encodePage(&r.Query),
+		stale: r.Serializable, blocks: r.MinIndex > 0 && r.Wait > 0, knowsLeader: func() bool { return found.KnownLeader || !r.Serializable },
 		buildBody: func() ([]byte, time.Duration) { // a retried blocking query waits only for the remaining time
 			q := r
 			if r.Wait > 0 {
@@ -163,10 +165,10 @@ func (c *Client) Servers(ctx context.Context, who policy.Principal) (servers []c
 	if err := requireForwardable(who); err != nil {
 		return nil, err
 	}
-	_, err = c.invoke(ctx, rpcRequest{path: pathServers, decode: func(body []byte) (err error) {
-		servers, err = decodeServers(body)
-		return err
-	}})
+	_, err = c.invoke(ctx, rpcRequest{
+		path: pathServers, stale: true, knowsLeader: func() bool { return hasLeader(servers) },
+		decode: func(body []byte) (err error) { servers, err = decodeServers(body); return err },
+	})
 	return servers, err
 }
 
@@ -208,6 +210,10 @@ type rpcRequest struct {
 	write     bool                                     // do not retry once a server may have received the call
 	decode    func([]byte) error                       // decodes the response; an error fails the attempt
 
+	stale       bool        // a server without a leader can serve the call
+	blocks      bool        // a slow response is normal for this stale call
+	knowsLeader func() bool // if not nil, reports whether the decoded response names a leader
+
 	// These fields are for streaming calls; see snapshot.go.
 	file         *sentFile                 // the request body
 	receive      func(*bufio.Reader) error // consumes the streamed result
@@ -219,25 +225,30 @@ func (c *Client) invoke(ctx context.Context, q rpcRequest) ([]byte, error) {
 	var hold <-chan time.Time // starts at the first of a run of consecutive failures
 	last := error(ErrNoAnswer)
 	var tried []string
+	var probed bool       // a slow link must not make the call give up on every server in turn
 	var noLeaderErr error // error from a server that has already waited for a leader
 	for {
 		servers := c.o.Servers()
 		if len(servers) == 0 {
 			return nil, c.noServers()
 		}
-		address, pause := c.choice.pick(servers)
+		address, pause := c.pick(&q, servers, tried)
 		if pause == 0 {
-			begun := c.o.Now()
-			body, err := c.attempt(ctx, address, q)
+			begun, attempt := c.o.Now(), c.attempt
+			if q.stale && !q.blocks && !probed && len(servers) > 1 {
+				attempt = c.attemptStale
+			}
+			body, err := attempt(ctx, address, q)
 			if err == nil {
-				c.choice.succeeded(address)
+				c.choice.observed(address, conditionOf(q.knowsLeader == nil || q.knowsLeader()))
 				return body, nil
 			}
 			if !retryable(err, q.write) || ctx.Err() != nil || q.nonRetryable != nil && q.nonRetryable() {
 				return nil, callerError(ctx, err)
 			}
 			last, tried = err, append(tried, address)
-			c.choice.failed(address)
+			probed = probed || c.o.Now().Sub(begun) >= stalePatience
+			c.choice.failed(address, err)
 			c.o.Log.Debug("agent RPC to server failed", "server", address, "call", q.path, "error", err)
 			if now := c.o.Now(); now.Sub(begun) > retryTimeout && now.Before(q.until) {
 				hold = nil // the server held the blocking query for a while, so it was healthy until now
@@ -265,6 +276,7 @@ func (c *Client) invoke(ctx context.Context, q rpcRequest) ([]byte, error) {
 type failure struct {
 	err        error
 	notStarted bool // no server has started processing the call
+	fromServer bool // err is the server's response
 }
 
 func (f *failure) Error() string { return f.err.Error() }
@@ -440,7 +452,7 @@ func (c *Client) decodeResponse(q rpcRequest, answer []byte) ([]byte, error) {
 	case head != answerDone:
 		f, err := decodeFault(r.B)
 		if err == nil {
-			return nil, &failure{err: f, notStarted: head == answerRefused}
+			return nil, &failure{err: f, notStarted: head == answerRefused, fromServer: true}
 		}
 		if q.write {
 			err = ErrUnknownOutcome

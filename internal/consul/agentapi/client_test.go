@@ -258,7 +258,7 @@ func TestCallersOfTheAgent(t *testing.T) {
 func TestChoice(t *testing.T) {
 	now := time.Unix(1000, 0)
 	draw := 0
-	c := &choice{now: func() time.Time { return now }, intn: func(n int) int { return draw % n }, servers: map[string]*health{}}
+	c := &choice{now: func() time.Time { return now }, intn: func(n int) int { return draw % n }, servers: map[string]health{}}
 	pick := func(want string, pause bool, known ...string) {
 		t.Helper()
 		if got, wait := c.pick(known); got != want || (wait > 0) != pause {
@@ -270,24 +270,24 @@ func TestChoice(t *testing.T) {
 	draw = 0
 	pick("b", false, "a", "b", "c") // it stays
 	pick("a", false, "a", "c")      // b is no server any more
-	c.failed("a")
+	c.failed("a", ErrNoAnswer)
 	pick("c", false, "a", "c")
-	c.failed("c")
+	c.failed("c", ErrNoAnswer)
 	pick("", true, "a", "c")
 	now = now.Add(minBackoff)
 	pick("a", false, "a", "c")
 	for range 30 { // it grows, to a bound
-		c.failed("a")
+		c.failed("a", ErrNoAnswer)
 	}
 	now = now.Add(maxBackoff/2 - 1)
-	c.succeeded("c")
+	c.observed("c", working)
 	pick("c", false, "a", "c")
 	now = now.Add(maxBackoff)
 	pick("c", false, "a", "c")
-	c.failed("c")
+	c.failed("c", ErrNoAnswer)
 	pick("a", false, "a", "c")
-	c.succeeded("a")
-	if c.servers["a"] != nil {
+	c.observed("a", working)
+	if c.servers["a"] != (health{}) {
 		t.Error("a server that answers is remembered as failed")
 	}
 	pick("d", false, "d")

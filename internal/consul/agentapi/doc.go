@@ -15,12 +15,14 @@
 //   - If a caller disconnects, the server cancels its query.
 //   - A write that may have reached a server is never retried, and fails with ErrUnknownOutcome. A
 //     query is retried on another server.
+//   - A stale read goes to a server without a leader only if no server is known to be working. The
+//     failures of calls that need a leader never delay it.
 //   - A call carries the caller's token. The server's ACL mode decides whether the token matters.
 //   - Errors are sent with their kind, reason and hint. The text of an internal error is not sent.
 //
 // # Lock order
 //
-// generations.mu is acquired before conns.mu. choice.mu, conns.mu and Resolver.mu are leaf locks.
+// generations.mu is acquired before conns.mu. All other locks are leaf locks.
 package agentapi
 
 import "holdfast.dev/holdfast/internal/base/fault"

@@ -53,7 +53,7 @@ func (s *Server) identify(ctx context.Context, from caller, body []byte) (result
 	case from.who.ACL() == policy.ACLOff && s.o.ACL == nil:
 		return []byte{byte(policy.ACLOff)}, nil
 	}
-	err = s.work(ctx, func(ctx context.Context) error {
+	err = s.work(ctx, s.slots(serializable), func(ctx context.Context) error {
 		ctx, cancel := context.WithTimeout(ctx, identifyTime)
 		defer cancel()
 		caller, err := s.o.Identify(ctx, from.who, serializable)
@@ -103,8 +103,9 @@ func (c *Client) identify(ctx context.Context, who policy.Principal, serializabl
 		cancel()
 		switch {
 		case failed == nil:
-			c.choice.succeeded(address)
-			if id, err = decodeIdentity(body); err == nil && id.leaderless {
+			id, err = decodeIdentity(body)
+			c.choice.observed(address, conditionOf(err != nil || !id.leaderless))
+			if err == nil && id.leaderless {
 				outdated = cmp.Or(outdated, id)
 				continue
 			}
@@ -117,7 +118,7 @@ func (c *Client) identify(ctx context.Context, who policy.Principal, serializabl
 		case !retryable(failed, false):
 			return nil, true, callerError(ctx, failed)
 		}
-		c.choice.failed(address)
+		c.choice.failed(address, failed)
 		silent := errors.Is(failed, ErrNoAnswer) || errors.Is(failed, ErrNotMember) || errors.Is(failed, ErrStopping)
 		if !silent || !answered {
 			answered, err = !silent, callerError(ctx, failed)

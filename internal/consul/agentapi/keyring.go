@@ -87,7 +87,7 @@ func (s *Server) operateKeyring(ctx context.Context, from caller, body []byte) (
 	if len(body) > maxText || decodeKeyring(body, &cmd) != nil {
 		return nil, refusal{ErrMalformed}
 	}
-	err = s.work(ctx, func(ctx context.Context) error {
+	err = s.work(ctx, s.active, func(ctx context.Context) error {
 		r, err := s.o.Keyring.OperateKeyring(ctx, from.who, cmd)
 		if errors.Is(err, gossipkeys.ErrNoGossip) {
 			return refusal{ErrNoAnswer.WithHint("%v", err)} // the agent tries another server

@@ -41,7 +41,7 @@ func (s *Server) operate(ctx context.Context, from caller, body []byte) (result 
 	if s.o.Operator == nil {
 		return nil, refusal{errNoOperator}
 	}
-	err = s.work(ctx, func(ctx context.Context) error {
+	err = s.work(ctx, s.active, func(ctx context.Context) error {
 		answer, err := s.o.Operator.Operate(ctx, from.who, r)
 		if err == nil {
 			result, err = json.Marshal(answer)

@@ -77,14 +77,16 @@ type ServerOptions struct {
 	Approve Approver
 	Log     *slog.Logger
 
-	MaxActive   int // concurrent calls across all connections; defaults to 1,024
+	MaxActive   int // concurrent calls that may wait for a leader, and as many others; defaults to 1,024
 	MaxBlocking int // blocking queries across all connections; defaults to 16,384
 }
 
 // Server serves the RPC.
 type Server struct {
-	o                       ServerOptions
-	active, blocking, large chan struct{} // semaphores with one token per call
+	o ServerOptions
+	// These are semaphores with one token per call. Without a quorum, the calls that wait for a
+	// leader can take all of active, so the work that needs no leader has local to itself.
+	active, local, blocking, large chan struct{}
 }
 
 // NewServer returns a server. Call Serve to run it.
@@ -98,7 +100,10 @@ func NewServer(o ServerOptions) *Server {
 	if o.Log == nil {
 		o.Log = slog.New(slog.DiscardHandler)
 	}
-	return &Server{o: o, active: make(chan struct{}, o.MaxActive), blocking: make(chan struct{}, o.MaxBlocking), large: make(chan struct{}, largeBodies)}
+	return &Server{
+		o: o, active: make(chan struct{}, o.MaxActive), local: make(chan struct{}, o.MaxActive),
+		blocking: make(chan struct{}, o.MaxBlocking), large: make(chan struct{}, largeBodies),
+	}
 }
 
 type callerKey struct{}
@@ -254,7 +259,7 @@ func (s *Server) serve(w http.ResponseWriter, r *http.Request, c call) {
 
 // admit reads the request body, unless too many calls are running.
 func (s *Server) admit(w http.ResponseWriter, r *http.Request) ([]byte, error) {
-	release, err := s.begin(s.active, "are running")
+	release, err := s.begin(s.local, "are running")
 	if err != nil {
 		return nil, err
 	}
@@ -276,9 +281,17 @@ func (s *Server) begin(tokens chan struct{}, do string) (release func(), err err
 	}
 }
 
-// work calls f while holding a token of s.active.
-func (s *Server) work(ctx context.Context, f func(context.Context) error) error {
-	release, err := s.begin(s.active, "are running")
+// slots returns the semaphore for a read.
+func (s *Server) slots(stale bool) chan struct{} {
+	if stale {
+		return s.local
+	}
+	return s.active
+}
+
+// work calls f while holding one of the tokens.
+func (s *Server) work(ctx context.Context, tokens chan struct{}, f func(context.Context) error) error {
+	release, err := s.begin(tokens, "are running")
 	if err != nil {
 		return err
 	}
@@ -350,7 +363,7 @@ func (s *Server) discover(ctx context.Context, from caller, body []byte) (result
 	if err != nil {
 		return nil, refusal{ErrMalformed}
 	}
-	err = s.work(ctx, func(ctx context.Context) error {
+	err = s.work(ctx, s.active, func(ctx context.Context) error {
 		outcome, err := s.o.Directory.Discover(ctx, from.who, ops)
 		if err == nil || from.details && len(outcome.Failures) > 0 {
 			result = catalog.AppendOutcome(nil, &outcome)
@@ -377,7 +390,7 @@ func (s *Server) lookup(ctx context.Context, from caller, body []byte) (result [
 		return err
 	}
 	if q.Wait == 0 || q.MinIndex == 0 {
-		err = s.work(ctx, look)
+		err = s.work(ctx, s.slots(q.Serializable), look)
 		return result, err
 	}
 	err = s.block(ctx, from, q.Wait, look)
@@ -403,7 +416,7 @@ func (s *Server) renew(ctx context.Context, from caller, body []byte) (result []
 	if !r.Done() {
 		return nil, refusal{ErrMalformed}
 	}
-	err = s.work(ctx, func(ctx context.Context) error {
+	err = s.work(ctx, s.active, func(ctx context.Context) error {
 		session, err := s.o.Directory.RenewSession(ctx, from.who, id)
 		if err == nil {
 			result = catalog.AppendAnswer(nil, &catalog.Answer{Sessions: []catalog.Session{session}})
@@ -417,7 +430,7 @@ func (s *Server) servers(ctx context.Context, from caller, body []byte) (result 
 	if len(body) != 0 {
 		return nil, refusal{ErrMalformed}
 	}
-	err = s.work(ctx, func(ctx context.Context) error {
+	err = s.work(ctx, s.local, func(ctx context.Context) error {
 		servers, err := s.o.Directory.Servers(ctx, from.conn)
 		if err == nil {
 			result = appendServers(nil, servers)
@@ -435,7 +448,7 @@ func (s *Server) join(ctx context.Context, from caller, body []byte) (result []b
 	if s.o.Join == nil {
 		return nil, refusal{ErrNoJoin}
 	}
-	err = s.work(ctx, func(ctx context.Context) error {
+	err = s.work(ctx, s.active, func(ctx context.Context) error {
 		answer, err := s.o.Join(ctx, from.conn, j)
 		if err == nil {
 			result = appendJoinAnswer(nil, &answer)

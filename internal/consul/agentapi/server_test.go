@@ -190,11 +190,11 @@ func TestBounds(t *testing.T) {
 		}
 	})
 	<-entered
-	_, err = c.Servers(t.Context(), anybody)
+	_, err = c.Lookup(t.Context(), anybody, question1())
 	mustFail(t, "a second at work", err, ErrBusy)
 	close(leave)
 	asking.Wait()
-	if _, err := c.Servers(t.Context(), anybody); err != nil {
+	if _, err := c.Lookup(t.Context(), anybody, question1()); err != nil {
 		t.Errorf("after the first has ended: %v", err)
 	}
 }

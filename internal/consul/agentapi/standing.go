@@ -19,7 +19,7 @@ const (
 )
 
 func (s *Server) standing(ctx context.Context, from caller, body []byte) (result []byte, err error) {
-	err = s.work(ctx, func(context.Context) (err error) {
+	err = s.work(ctx, s.local, func(context.Context) (err error) {
 		result, err = s.o.Standing(from.conn, body)
 		return err
 	})
@@ -57,6 +57,9 @@ func (c *Client) ServersNow(ctx context.Context) ([]core.Server, error) {
 		servers, err := c.ServersAt(ctx, address)
 		switch {
 		case err == nil:
+			if !hasLeader(servers) { // another server may have a leader
+				c.probe(maxBackoff)
+			}
 			return servers, nil
 		case ctx.Err() != nil:
 			return nil, context.Cause(ctx)
@@ -64,7 +67,7 @@ func (c *Client) ServersNow(ctx context.Context) ([]core.Server, error) {
 			answered = true
 		default:
 			last = callerError(ctx, err)
-			c.choice.failed(address)
+			c.choice.failed(address, err)
 		}
 	}
 	if answered {
