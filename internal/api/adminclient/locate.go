@@ -39,7 +39,7 @@ func Locate(ctx context.Context, env authn.Env, o pkitypes.Origin) (pkitypes.Tru
 	other := <-standbys
 	if other == nil && !current {
 		other = <-askAll(ctx, env, o, o.Former, func(t *pkitypes.Trust) bool {
-			return !t.TakenOver && (slices.Contains(t.Dismissed, o.Cluster) || err == nil && found.trust.Successor == t.Cluster)
+			return !t.Stale && !t.TakenOver && (slices.Contains(t.Dismissed, o.Cluster) || err == nil && found.trust.Successor == t.Cluster)
 		})
 	}
 	if other != nil && !(current && slices.Contains(found.trust.Dismissed, other.trust.Cluster)) {
@@ -93,12 +93,26 @@ func Learn(o pkitypes.Origin, t *pkitypes.Trust, answered string) pkitypes.Origi
 	return o
 }
 
+// AnyTrust returns the first response of a member of the cluster in o, or nil. Unlike Locate, it
+// accepts a member without a leader, whose response may be outdated.
+func AnyTrust(ctx context.Context, env authn.Env, o pkitypes.Origin) *pkitypes.Trust {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	if found := <-askAll(ctx, env, o, o.Members, func(t *pkitypes.Trust) bool { return t.Cluster == o.Cluster && !t.TakenOver }); found != nil {
+		return &found.trust
+	}
+	return nil
+}
+
 // askMembers returns the response of the first member that has a leader.
 func askMembers(ctx context.Context, env authn.Env, o pkitypes.Origin) (*located, error) {
 	r := NewRenewer(env, o)
 	var failed endpointErrors
 	for _, address := range o.Members {
 		found, err := r.trustAt(ctx, address)
+		if err == nil && found.trust.Stale {
+			found, err = nil, errNotCurrent
+		}
 		if err == nil || isFinal(err) {
 			return found, err
 		}
@@ -110,7 +124,9 @@ func askMembers(ctx context.Context, env authn.Env, o pkitypes.Origin) (*located
 // isSuccessorOf returns a predicate that matches a cluster that replaced the given cluster in a
 // failover and has not failed back.
 func isSuccessorOf(cluster string) func(*pkitypes.Trust) bool {
-	return func(t *pkitypes.Trust) bool { return slices.Contains(t.Ancestors, cluster) && t.Successor != cluster }
+	return func(t *pkitypes.Trust) bool {
+		return !t.Stale && slices.Contains(t.Ancestors, cluster) && t.Successor != cluster
+	}
 }
 
 // askAll queries several addresses concurrently. The channel receives the first response that
@@ -139,9 +155,6 @@ func (r *Renewer) trustAt(ctx context.Context, address string) (*located, error)
 	ctx, cancel := context.WithTimeout(ctx, locateTimeout)
 	defer cancel()
 	trust, err := api.Trust.At(r.origin.Authority).Call(ctx, r.members.only(address), api.None{})
-	if err == nil && trust.Stale {
-		err = errNotCurrent
-	}
 	if err != nil {
 		return nil, err
 	}

@@ -31,6 +31,7 @@ type Agent struct {
 	nodeRejected bool
 	refused      refusals
 	kick         chan struct{} // wakes the sync loop; capacity 1
+	resync       chan struct{} // see Resync; capacity 1
 
 	mu struct {
 		sync.Mutex
@@ -84,7 +85,7 @@ func New(o Options) (*Agent, error) {
 			*d.value = d.or
 		}
 	}
-	a := &Agent{o: o, syncing: make(chan struct{}, 1), kick: make(chan struct{}, 1), events: newRing()}
+	a := &Agent{o: o, syncing: make(chan struct{}, 1), kick: make(chan struct{}, 1), resync: make(chan struct{}, 1), events: newRing()}
 	a.mu.services = map[string]*service{}
 	a.mu.checks = map[string]*check{}
 	a.mu.goneServices = map[string]credential{}
@@ -121,6 +122,9 @@ func (a *Agent) Run(parent context.Context) error {
 	a.mu.Unlock()
 	group.Go(func() { a.syncLoop(ctx) })
 	group.Go(func() { a.reapCritical(ctx) })
+	if a.o.CutOff != nil {
+		group.Go(func() { a.withdrawLoop(ctx) })
+	}
 	if a.gossip != nil {
 		group.Go(func() {
 			if err := a.gossip.run(ctx); err != nil {
@@ -206,6 +210,10 @@ func (a *Agent) changedLocked() {
 
 // wake makes the sync loop check for changes.
 func (a *Agent) wake() { wait.Signal(a.kick) }
+
+// Resync makes the agent compare its node with the catalog soon. The catalog may have changed while
+// the agent had no access to it.
+func (a *Agent) Resync() { wait.Signal(a.resync) }
 
 // stagger returns a random duration in [0, d).
 func (a *Agent) stagger(d time.Duration) time.Duration {

@@ -4,8 +4,9 @@
 //
 // The agent persists locally registered definitions and check results, and restores them after a
 // restart. The agent also forwards user events. The agent on the leader reconciles the state of
-// gossip members with the catalog. HTTP, DNS, configuration files, permissions, sessions and the
-// catalog itself are implemented in other packages.
+// gossip members with the catalog, and withdraws the services of revoked agents. HTTP, DNS,
+// configuration files, permissions, sessions and the catalog itself are implemented in other
+// packages.
 //
 // # Invariants
 //
@@ -33,5 +34,6 @@
 //
 // The agent saves these JSON documents in Store: "agent-index" (the IDs of the stored definitions),
 // "agent-service-<hash of id>", "agent-check-<hash of id>", "agent-ttl-<hash of id>" (the last
-// result of a check of any type), "agent-gossip-keys" and "agent-gossip-members".
+// result of a check of any type), "agent-gossip-keys", "agent-gossip-members" and
+// "agent-gossip-servers".
 package agent

@@ -43,7 +43,12 @@ type gossip struct {
 	nameConflict   atomic.Bool   // another agent may use the same node name; cleared when the catalog accepts this agent
 	conflictLogged sync.Once
 
+	poolChanged chan struct{} // wakes reconnect; capacity 1
+	stranded    atomic.Bool   // see strand
+	greet       atomic.Bool   // see GreetServers
+
 	storedMembers []string
+	storedServers []string
 	failedAt      sync.Map // maps the name of a failed member to the time.Time of its failure
 
 	keysMu sync.Mutex // serializes changes of stage, and is acquired before its lock
@@ -55,7 +60,7 @@ func newGossip(a *Agent, o GossipOptions) (*gossip, error) {
 		return nil, errors.New("cannot advertise a different address when gossip listens on a random port")
 	}
 	g := &gossip{a: a, o: o, events: make(chan serf.Event, 512), changedMembers: make(chan []string, 512)}
-	g.queried, g.rekeyed = make(chan struct{}, 1), make(chan struct{}, 1)
+	g.queried, g.rekeyed, g.poolChanged = make(chan struct{}, 1), make(chan struct{}, 1), make(chan struct{}, 1)
 	if o.RetryInterval == 0 {
 		g.o.RetryInterval = defaultRetryInterval
 	}
@@ -86,6 +91,9 @@ func newGossip(a *Agent, o GossipOptions) (*gossip, error) {
 	m.DeadNodeReclaimTime = 30 * time.Second // lets an agent reclaim its name from a new address
 	if o.quick {
 		shortenTimeouts(config)
+	}
+	if o.noReconnect {
+		config.ReconnectInterval = reconnectLimit
 	}
 	if err := g.openKeyring(); err != nil {
 		return nil, err
@@ -125,6 +133,7 @@ func (g *gossip) run(ctx context.Context) error {
 	var work sync.WaitGroup
 	work.Go(func() { g.reconcile(ctx) })
 	work.Go(func() { g.joinAfterRekey(ctx) })
+	work.Go(func() { g.reconnect(ctx) })
 	err := g.serve(ctx, done)
 	cancel()
 	err = errors.Join(err, g.serf.Shutdown())
@@ -177,9 +186,10 @@ func (g *gossip) handleEvent(e serf.Event) {
 			default: // after force-leave, memberlist still regards the member as failed
 			}
 		}
+		wait.Signal(g.poolChanged)
 		if e.Type == serf.EventMemberJoin { // the new member may be the first reachable server
 			g.a.wake()
-			if slices.ContainsFunc(e.Members, func(m serf.Member) bool { return m.Tags["role"] == "consul" }) {
+			if slices.ContainsFunc(e.Members, isServer) {
 				g.persistState() // the agent may crash or leave before the next tick
 			}
 		}
@@ -208,12 +218,16 @@ func (g *gossip) join(ctx context.Context) error {
 			g.a.o.Log.Warn("no agent could be joined; retrying", "addresses", addresses, "error", err)
 		}
 		if first && joined == 0 && len(g.o.StartJoin) == 0 {
-			g.rejoin(ctx)
+			g.joinStored(ctx, membersName)
+			g.strand()
 		}
 		// A failed lookup does not show that there is no cluster, so it must not lead to a bootstrap.
 		if attempted != nil && (complete || joined > 0 || g.serf.NumNodes() > 1) {
 			attempted()
 			attempted = nil
+		}
+		if joined > 0 { // the configured addresses may belong to another cluster than the stored ones
+			g.stranded.Store(false)
 		}
 		if joined > 0 || !retries {
 			return nil
@@ -235,10 +249,10 @@ func (g *gossip) joinAddresses(ctx context.Context) (addresses []string, complet
 	return slices.Concat(g.o.RetryJoin, found), err == nil
 }
 
-// rejoin contacts the members known from the previous run until one of them responds.
-func (g *gossip) rejoin(ctx context.Context) {
+// joinStored contacts the addresses in a stored document until one of them responds.
+func (g *gossip) joinStored(ctx context.Context, document string) {
 	var before []string
-	if _, err := g.a.loadDocument(membersName, &before); err != nil {
+	if _, err := g.a.loadDocument(document, &before); err != nil {
 		g.a.o.Log.Warn("failed to load the gossip members of the previous run", "error", err)
 	}
 	for _, address := range before {
@@ -286,7 +300,7 @@ func (g *gossip) joinAfterRekey(ctx context.Context) {
 		}
 		addresses, _ := g.joinAddresses(ctx)
 		if joined, _ := g.serf.Join(addresses, true); joined == 0 {
-			g.rejoin(ctx)
+			g.joinStored(ctx, membersName)
 		}
 	}
 }
@@ -297,10 +311,11 @@ func (g *gossip) persistState() {
 	if g.serf.State() != serf.SerfAlive {
 		return
 	}
+	g.persistServers()
 	addresses := []string{}
 	for _, m := range g.serf.Members() {
 		if m.Status == serf.StatusAlive && m.Name != g.a.o.Node.Name && len(addresses) < 32 {
-			addresses = append(addresses, net.JoinHostPort(m.Addr.String(), strconv.Itoa(int(m.Port))))
+			addresses = append(addresses, addressOf(m))
 		}
 	}
 	slices.Sort(addresses)

@@ -83,6 +83,9 @@ type Options struct {
 	// while it is a voter. RaftMembers is called only while IsLeader returns true. If RaftMembers
 	// is nil, no node is treated as a server.
 	RaftMembers func(ctx context.Context) ([]string, error)
+	// CutOff returns the nodes whose services the leader withdraws. It reads the local state, and
+	// requires IsLeader. It may be nil.
+	CutOff func(ctx context.Context) (CutOffNodes, error)
 }
 
 // GossipOptions configure gossip within the agent's datacenter.
@@ -106,6 +109,7 @@ type GossipOptions struct {
 	AcceptPlaintext, SendPlaintext bool
 	Level                          GossipLevel // the level that SetGossipLevel set in an earlier run
 	quick                          bool        // for tests: detect failures in fractions of a second
+	noReconnect                    bool        // for tests: turn off serf's own reconnection
 
 	// The following functions may be nil.
 	OnFirstJoinAttempt func()                   // called once after the first join attempt, whether or not it succeeded

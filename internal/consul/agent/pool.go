@@ -86,7 +86,7 @@ func (a *Agent) Leave(ctx context.Context) error {
 	}
 	err := a.gossip.leave()
 	if !a.gossip.o.Rejoin {
-		err = errors.Join(err, a.o.Store.Delete(membersName))
+		err = errors.Join(err, a.o.Store.Delete(membersName), a.o.Store.Delete(serversName))
 	}
 	return err
 }

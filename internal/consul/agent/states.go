@@ -8,6 +8,7 @@ import (
 // IDs and names of the checks and services that agents and the leader register automatically.
 const (
 	SerfHealth         = catalog.SerfHealth      // node check that the leader derives from gossip
+	AccessCheck        = "_agent_certificate"    // node check that the leader adds when an agent has lost its access
 	ConsulService      = "consul"                // service registered for every server
 	maintenanceNode    = "Node Maintenance Mode" // check names
 	maintenanceService = "Service Maintenance Mode"

@@ -21,6 +21,8 @@ const (
 	syncRetry  = 15 * time.Second // maximum retry delay
 	syncBatch  = 64               // units per proposal
 	scaleAbove = 128              // cluster size above which the sync interval grows
+
+	resyncSpread = 10 * time.Millisecond // per member, because all agents regain their servers together
 )
 
 // unit is a pending catalog change for one service or check.
@@ -61,6 +63,9 @@ func (a *Agent) syncLoop(ctx context.Context) {
 		case <-tokens:
 			tokens, failed = a.o.Tokens.Changed(), 0
 			full.Reset(0)
+			continue
+		case <-a.resync:
+			full.Reset(a.stagger(min(resyncSpread*time.Duration(len(a.Members())), a.o.SyncInterval)))
 			continue
 		case <-a.kick:
 			err = a.syncChanges(ctx)

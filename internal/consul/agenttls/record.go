@@ -110,6 +110,7 @@ type host struct {
 	By          string     `json:"by,omitempty"`
 	Token       string     `json:"token,omitempty"`   // the accessor ID of the ACL token that last vouched for the key
 	Revoked     bool       `json:"revoked,omitempty"` // only an operator can approve the next key
+	Files       bool       `json:"files,omitempty"`   // since the revocation, the node has had access with a certificate file
 	Pending     *candidate `json:"pending,omitempty"`
 	Report      report     `json:"report"`
 	Seen        int64      `json:"seen,omitempty"` // Unix time of a call, at most seenPrecision old
@@ -154,9 +155,13 @@ type records struct {
 	read    map[string]core.AgentTLSRow
 }
 
+func newRecords(store Store) *records {
+	return &records{store: store, hosts: map[string]*host{}, read: map[string]core.AgentTLSRow{}}
+}
+
 // load reads the cluster row and the row of node, or all rows if node is empty.
 func load(ctx context.Context, store Store, node string) (*records, error) {
-	r := &records{store: store, hosts: map[string]*host{}, read: map[string]core.AgentTLSRow{}}
+	r := newRecords(store)
 	if node == "" {
 		return r, r.add(ctx, "", false)
 	}
@@ -240,7 +245,7 @@ func (r *records) approve(node string, c credentials, by string, now time.Time) 
 		r.cluster.Roots = append(r.cluster.Roots, c.Issuer)
 		r.cluster.touch(now, true)
 	}
-	h.credentials, h.By, h.Revoked, h.Pending, h.Seen = c, by, false, nil, now.Unix()
+	h.credentials, h.By, h.Revoked, h.Files, h.Pending, h.Seen = c, by, false, false, nil, now.Unix()
 	return nil
 }
 

@@ -47,8 +47,9 @@ type contactDetails struct {
 // AgentContacts records which Consul agents are in contact with the cluster.
 type AgentContacts struct {
 	*base
-	own     *ClusterIssuers
-	records *records
+	own       *ClusterIssuers
+	directory *Directory
+	records   *records
 
 	mu                sync.Mutex               // leaf lock
 	calls             map[string]contactRecord // the latest call of each agent to this member

@@ -151,7 +151,7 @@ func New(o Options) *Authority {
 	a.Joining = &Joining{base: b, own: a.ClusterIssuers, members: a.MemberCertificates}
 	a.Swarms = &Swarms{base: b, directory: a.Directory, signers: a.signers, records: a.records, signing: a.Signing, revoker: a.Revoker}
 	a.EST = &EST{base: b, own: a.ClusterIssuers, directory: a.Directory, grants: a.Grants, signing: a.Signing, renewals: a.Renewals}
-	a.AgentContacts = &AgentContacts{base: b, own: a.ClusterIssuers, records: a.records, calls: map[string]contactRecord{}}
+	a.AgentContacts = &AgentContacts{base: b, own: a.ClusterIssuers, directory: a.Directory, records: a.records, calls: map[string]contactRecord{}}
 	a.ClusterRotation = &ClusterRotation{base: b, own: a.ClusterIssuers, records: a.records, removals: a.Removals, grants: a.Grants, est: a.EST, agents: a.AgentContacts}
 	services := &servicesRotation{base: b, directory: a.Directory, signers: a.signers, crls: a.CRLs}
 	a.NamedRotation = &NamedRotation{

@@ -243,8 +243,13 @@ func (a *Agent) openRPC(ctx context.Context) (err error) {
 	return err
 }
 
-// dialRPC connects to a server's RPC port.
-func (a *Agent) dialRPC(ctx context.Context, address string) (net.Conn, error) {
+// dialRPC connects to a server's RPC port. A new connection may mean that the server has restarted.
+func (a *Agent) dialRPC(ctx context.Context, address string) (_ net.Conn, err error) {
+	defer func() {
+		if f := a.discovery.Load(); f != nil && err == nil {
+			f.Agent().GreetServers()
+		}
+	}()
 	dialer := &net.Dialer{Timeout: 5 * time.Second}
 	if a.enrollment != nil {
 		return a.dialMember(ctx, dialer, address)
@@ -354,7 +359,7 @@ func (a *Agent) openDiscovery(ctx context.Context) error {
 	}
 	if c.Server {
 		o.Leader = func() bool { n := a.member.Load(); return n != nil && a.local.Load() && n.IsLeader() }
-		o.Members = a.memberNames
+		o.Members, o.CutOff = a.memberNames, a.cutOffNodes
 	}
 	f, err := discovery.Open(ctx, o)
 	if err == nil {
@@ -449,6 +454,7 @@ func (a *Agent) run() {
 	}
 	if a.enrollment != nil {
 		a.owned.Go(a.runTracker)
+		a.owned.Go(a.findFirstView)
 		a.owned.Go(a.followView)
 	}
 	a.owned.Go(a.followKeyring)

@@ -116,7 +116,11 @@ type serverDirectory struct{ a *Agent }
 
 // Discover implements agentapi.Directory.
 func (o serverDirectory) Discover(ctx context.Context, who policy.Principal, ops []catalog.Op) (catalog.Outcome, error) {
-	return askOwn(ctx, o.a, true, func(d clusterDirectory) (catalog.Outcome, error) { return d.Discover(ctx, o.a.underPolicy(who), ops) })
+	outcome, err := askOwn(ctx, o.a, true, func(d clusterDirectory) (catalog.Outcome, error) { return d.Discover(ctx, o.a.underPolicy(who), ops) })
+	if err == nil && len(outcome.Failures) == 0 {
+		o.a.noteAccess(ctx, o.a.underPolicy(who), ops)
+	}
+	return outcome, err
 }
 
 // Lookup implements agentapi.Directory.

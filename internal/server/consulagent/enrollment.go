@@ -10,8 +10,11 @@ import (
 	"reflect"
 	"strconv"
 	"strings"
+	"sync"
 	"sync/atomic"
+	"time"
 
+	"holdfast.dev/holdfast/internal/api/adminclient"
 	"holdfast.dev/holdfast/internal/api/hostcert"
 	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/base/fault"
@@ -48,7 +51,9 @@ type enrollment struct {
 	store   hostcert.Store
 	view    atomic.Pointer[clusterView]
 	changed chan struct{} // signaled when the view has changed; capacity 1
-	stored  []byte        // the content of clusterViewName; used only by the tracker
+
+	learning sync.Mutex // held while the view changes
+	stored   []byte     // the content of clusterViewName
 }
 
 // openEnrollment loads the identity directory. It does not contact the cluster.
@@ -119,23 +124,49 @@ func (a *Agent) runTracker() {
 	hostcert.NewFollower(a.enrollment.store, a.learn, a.authnEnv(), a.log).Run(a.ctx, func() {})
 }
 
+// findFirstView lets an agent that knows no server use a cluster without a leader. The tracker
+// accepts only current responses, and replaces this view as soon as it has one.
+func (a *Agent) findFirstView() {
+	e, retry := a.enrollment, wait.Backoff{First: 500 * time.Millisecond, Limit: measurePeriod}
+	for attempt := 0; wait.For(a.ctx, retry.Delay(attempt)) && len(e.servers()) == 0; attempt++ {
+		origin, err := hostcert.ReadOrigin(e.store.Origin)
+		if err != nil { // the tracker reports it
+			continue
+		}
+		if t := adminclient.AnyTrust(a.ctx, a.authnEnv(), origin); t != nil {
+			if err := a.learn(t); err != nil {
+				a.log.Debug("failed to use the response of a member", "error", err)
+			}
+		}
+	}
+}
+
 // learn starts using a response from the cluster, and the certificate that is in the directory.
 func (a *Agent) learn(t *pkitypes.Trust) error {
 	if t.Discovery == nil {
 		return errNoDiscovery
 	}
 	e, view := a.enrollment, &clusterView{Cluster: t.Cluster, Discovery: *t.Discovery}
+	e.learning.Lock()
+	defer e.learning.Unlock()
+	previous := e.view.Load()
+	if t.Stale && len(previous.Servers) > 0 {
+		return nil
+	}
 	issued, err := e.identity(view, a.config.Name)
 	if err != nil {
 		return err
 	}
-	if !reflect.DeepEqual(view, e.view.Load()) {
+	if !reflect.DeepEqual(view, previous) {
 		if err := a.rpc.Replace(issued); err != nil {
 			return err
 		}
 		e.view.Store(view)
 		a.client.Reconnect(func(net.Conn) bool { return true })
 		wait.Signal(e.changed)
+		if view.serial != previous.serial { // the leader may have withdrawn the node's services
+			a.gossiper().Resync()
+		}
 	}
 	text, err := json.Marshal(view)
 	if err != nil || bytes.Equal(text, e.stored) {

@@ -6,7 +6,6 @@ import (
 
 	"holdfast.dev/holdfast/internal/consul/agent"
 	"holdfast.dev/holdfast/internal/consul/agentapi"
-	"holdfast.dev/holdfast/internal/consul/agenttls"
 	"holdfast.dev/holdfast/internal/consul/gossipkeys"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/store/core"
@@ -16,7 +15,6 @@ import (
 
 // newKeyring returns the keyring service of a server.
 func (a *Agent) newKeyring() *gossipkeys.Service {
-	c := a.config.Consul
 	return gossipkeys.NewService(gossipkeys.Options{
 		Core: func() (*core.Core, error) {
 			if n := a.voter(); n != nil {
@@ -24,8 +22,7 @@ func (a *Agent) newKeyring() *gossipkeys.Service {
 			}
 			return nil, agentapi.ErrNotMember
 		},
-		Issuer: agenttls.Issuer{Store: a.issuedStore, Files: a.rpc != nil, Issuing: c.AutoEncrypt.AllowTLS && c.RPCFiles.VerifyIncoming},
-		Agent:  a.gossiper, System: a.system, Now: a.env.Now, Rand: a.env.Rand, Log: a.log,
+		Issuer: a.issuer(), Agent: a.gossiper, System: a.system, Now: a.env.Now, Rand: a.env.Rand, Log: a.log,
 	})
 }
 

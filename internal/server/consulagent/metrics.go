@@ -115,8 +115,8 @@ func (a *Agent) findServers() {
 	ctx, cancel := context.WithTimeout(a.ctx, measurePeriod)
 	defer cancel()
 	_, err := a.client.Servers(ctx, a.system)
-	if a.ctx.Err() == nil {
-		a.cutOff.Store(err != nil)
+	if a.ctx.Err() == nil && a.cutOff.Swap(err != nil) && err == nil {
+		a.gossiper().Resync()
 	}
 }
 

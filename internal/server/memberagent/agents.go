@@ -7,6 +7,7 @@ import (
 
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/api/pkitypes"
+	"holdfast.dev/holdfast/internal/base/ascii"
 	"holdfast.dev/holdfast/internal/consul/agent"
 	"holdfast.dev/holdfast/internal/pki/authority"
 	"holdfast.dev/holdfast/internal/security/authn"
@@ -51,6 +52,20 @@ func Describe(ctx context.Context, m *member.Member) (*pkitypes.Discovery, error
 		}
 	}
 	return d, nil
+}
+
+// cutOffNodes implements agent.Options.CutOff. A member needs no agent certificate, even if its host
+// once had one.
+func (d *Agent) cutOffNodes(ctx context.Context) (agent.CutOffNodes, error) {
+	nodes, err := d.Authority.AgentContacts.CutOff(ctx)
+	if err != nil || len(nodes) == 0 {
+		return nil, err
+	}
+	members, err := d.MemberNames(ctx)
+	for _, name := range members {
+		delete(nodes, ascii.Lower(name))
+	}
+	return nodes, err
 }
 
 // RecordAgents stores which agents this member hears from.

@@ -85,12 +85,12 @@ func (d *Agent) ServeAgents(rpc net.Listener) {
 }
 
 // Run starts the configured discovery services once the CA is ready, and runs until the member
-// stops.
-func (d *Agent) Run() {
-	if !d.Pending() || !d.Life.AwaitReady() {
+// stops. serving is closed when the member accepts clients, which does not require a quorum.
+func (d *Agent) Run(serving <-chan struct{}) {
+	if !d.Pending() {
 		return
 	}
-	f, err := d.open(d.Life.Ctx)
+	f, err := d.start(d.Life.Ctx, serving)
 	if err != nil {
 		if d.Life.Ctx.Err() == nil {
 			d.Life.Fail(fmt.Errorf("discovery: %w", err))
@@ -120,26 +120,67 @@ func (d *Agent) Run() {
 	}
 }
 
-func (d *Agent) open(ctx context.Context) (*discovery.Server, error) {
-	c := d.Config
+// start opens discovery once the member is ready. A member that has restarted without a quorum
+// serves DNS and stale reads until then. It does not gossip meanwhile, because only a leader can
+// confirm that it still is a member and has the current key.
+func (d *Agent) start(ctx context.Context, serving <-chan struct{}) (*discovery.Server, error) {
+	early := d.startsWithoutLeader(ctx, serving)
+	if ctx.Err() != nil {
+		return nil, ctx.Err()
+	}
 	id, err := discovery.NodeID(d.Data, d.Env.Rand, "")
 	if err != nil {
 		return nil, err
 	}
-	host, err := addressOf(ctx, c.Advertise.Host)
+	host, err := addressOf(ctx, d.Config.Advertise.Host)
 	if err != nil {
 		return nil, err
+	}
+	closeEarly := func() error { return nil }
+	if early {
+		f, err := d.open(ctx, id, host, nil)
+		if err != nil {
+			return nil, err
+		}
+		f.Run()
+		closeEarly = f.Close
+		d.Log.Info("serving DNS and stale Consul reads while waiting for a quorum")
+	}
+	if !d.Life.AwaitReady() {
+		return nil, errors.Join(ctx.Err(), closeEarly())
 	}
 	gossip, err := d.gossip(ctx, id, host)
-	if err != nil {
+	if err := errors.Join(err, closeEarly()); err != nil {
 		return nil, err
 	}
+	return d.open(ctx, id, host, gossip)
+}
+
+// startsWithoutLeader waits until the member is ready, or accepts clients although it knows no
+// leader. It reports whether the latter is the case.
+func (d *Agent) startsWithoutLeader(ctx context.Context, serving <-chan struct{}) bool {
+	for {
+		select {
+		case <-ctx.Done():
+			return false
+		case <-d.Life.Ready:
+			return false
+		case <-time.After(member.ClockPeriod):
+			if wait.Closed(serving) && d.Replica.Status().Leader == 0 {
+				return true
+			}
+		}
+	}
+}
+
+func (d *Agent) open(ctx context.Context, id, host string, gossip *agent.GossipOptions) (*discovery.Server, error) {
+	c := d.Config
 	o := discovery.Options{
 		Data: d.Data, Log: d.Life.Log, Now: d.Env.Now, Rand: d.Env.Rand, Directory: d.Core.Directory(), Who: member.Self, Server: true, Gossip: gossip, Answers: d.Answers, UpdateInterval: 5 * time.Minute,
 		Binder: d.Binder(),
 		Node: catalog.Node{ID: id, Name: c.Name, Address: host, Datacenter: serverDatacenter, TaggedAddresses: discovery.TaggedAddresses(host, nil),
 			Meta: map[string]string{"consul-network-segment": "", "consul-version": discovery.ConsulVersion}},
-		Leader: d.IsLeader, Members: d.MemberNames,
+		Leader: d.IsLeader, Members: d.MemberNames, CutOff: d.cutOffNodes,
 		Failed: d.Life.Fail, DNSOptions: dnsapi.Options{Domain: serverDomain, MaxStale: dnsapi.AnyAge, SOA: dnsapi.DefaultSOA()},
 		API: consulapi.Options{Version: discovery.ConsulVersion, DefaultPolicy: "deny", Roots: d.roots, Admit: d.Core.CheckTrust, Refused: d.Core.RecordRefusal, Approve: approver(d.Core),
 			Snapshots: consulapi.NewLocalSnapshots(func() (consulapi.Store, error) { return d.Core.Copies, nil }, serverDatacenter, d.Life.Log)},

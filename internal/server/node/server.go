@@ -87,7 +87,7 @@ func (n *Node) openAuthority(context.Context) error {
 	n.agents = memberagent.New(n.Member, secrets)
 	n.kmsKeys, n.monitoring.Mode = kmskeys.New(k), health.ServerMode(n.host, n.agents.Keys, n.listed)
 	n.OnAccepted, n.startup.Prepare = n.Renewal.NoteUse, n.prepareServer
-	n.background(n.Renewal.StoreLastUses, history.Run, history.KeepClusterView, n.agents.Run)
+	n.background(n.Renewal.StoreLastUses, history.Run, history.KeepClusterView, func() { n.agents.Run(n.clients.opened) })
 	n.everySecond(n.Renewal.RecordUnknown)
 	n.everySecond(n.agents.RecordAgents)
 	return nil
