@@ -55,7 +55,7 @@ func TestGossipStartsAfterQuorumReturns(t *testing.T) {
 	disk.Config = new(*disk.Config)
 	disk.Config.Listen.Gossip = inprocess.Address(t)
 	withGossip := &member.Member{Disk: &disk, Log: n.Log, Life: n.Life, Registry: n.Registry, Answers: n.Answers, Core: n.Core, Authority: n.Authority, Replica: n.Replica}
-	n.Life.Work.Go((&memberagent.Agent{Member: withGossip, Keys: n.AgentForTest().Keys}).Run)
+	n.Life.Work.Go(func() { (&memberagent.Agent{Member: withGossip, Keys: n.AgentForTest().Keys}).Run(nil) })
 	m.AwaitLog("failed to start gossip; retrying")
 	members[1].Start()
 	m.AwaitLog("serving discovery")
