@@ -38,6 +38,24 @@ groups:
           summary: "A member is not responding"
           description: "Run `holdfast status` for the affected members and the recommended action."
           runbook: docs/cluster/membership.md#replace-a-dead-member
+      - alert: HoldfastMembersDisconnected
+        expr: max by (job) (holdfast_needs{reason="members-disconnected"}) > 0
+        for: 30s
+        labels:
+          severity: warning
+        annotations:
+          summary: "Two running members cannot reach each other"
+          description: "Run `holdfast status` for the affected members and the recommended action."
+          runbook: docs/cluster/alerts.md#disconnected-members
+      - alert: HoldfastMemberBehind
+        expr: max by (job) (holdfast_needs{reason="member-behind"}) > 0
+        for: 30s
+        labels:
+          severity: warning
+        annotations:
+          summary: "A running member cannot serve current data"
+          description: "Run `holdfast status` for the affected members and the recommended action."
+          runbook: docs/cluster/alerts.md#a-member-is-behind
       - alert: HoldfastOtherCluster
         expr: max by (job) (holdfast_needs{reason="other-cluster"}) > 0
         labels:

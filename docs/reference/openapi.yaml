@@ -2399,6 +2399,7 @@ components:
       properties:
         answers: {type: boolean, description: reachable from the reporting member.}
         appliedIndex: {type: integer, format: uint64, minimum: 0}
+        behind: {type: boolean, description: 'running, but unable to serve current data, so it does not count toward canLose.'}
         clientURLs: {type: array, nullable: true, items: {type: string}}
         disk: {$ref: '#/components/schemas/admin.StatusDisk'}
         id: {type: string}

@@ -172,6 +172,7 @@ type StatusMember struct {
 	Version      string     `json:"version,omitempty"`
 	AppliedIndex uint64     `json:"appliedIndex,omitempty"`
 	Repairs      bool       `json:"repairs,omitempty"` // replacing its corrupt state with a copy from another member
+	Behind       bool       `json:"behind,omitempty"`  // running, but unable to serve current data, so it does not count toward canLose
 
 	// The following fields are nil if the member is unreachable or does not report them.
 	Disk        *StatusDisk        `json:"disk,omitempty"`

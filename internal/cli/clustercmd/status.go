@@ -219,6 +219,8 @@ func reachability(s *admintypes.Status, m admintypes.StatusMember) string {
 		return ""
 	case m.Repairs:
 		return "repairing its corrupt state from another member"
+	case m.Answers && m.Behind:
+		return "reachable, but BEHIND"
 	case m.ID == s.Member:
 		return "queried member"
 	case m.Answers:

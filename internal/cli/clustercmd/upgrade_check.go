@@ -3,7 +3,9 @@ package clustercmd
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -22,9 +24,9 @@ func newUpgradeCheck() *cobra.Command {
 		Use: "check", Short: "Check that this member can restart without losing quorum", Args: cobra.NoArgs,
 		Long: `Check that the cluster will keep quorum while one member restarts during a
 rolling upgrade. The command exits with status 1 if another member is
-unreachable and the cluster cannot tolerate one more failure. A cluster of one
-or two members is always unavailable during a restart; this expected downtime
-does not fail the check.
+unreachable, disconnected or behind, and the cluster cannot tolerate one more
+failure. A cluster of one or two members is always unavailable during a restart;
+this expected downtime does not fail the check.
 
 The command also exits with status 1 if the member that answers could not open
 its data directory again, because its key provider is unavailable or its key
@@ -104,7 +106,7 @@ func awaitSafeRestart(ctx context.Context, limit, pause time.Duration, check fun
 }
 
 // checkSafeRestart returns an error if the member could not open its keyring again, or if restarting
-// one member would break quorum only because other members are unreachable.
+// one member would break quorum only because other members are unreachable or impaired.
 func checkSafeRestart(s *admintypes.Status) error {
 	if b := s.RestartBlocker; b != nil {
 		return cmdutil.WithHint(fmt.Errorf("member %s must not be restarted: %s", cmdutil.Printable(s.Name), cmdutil.Printable(b.What)), cmdutil.Printable(b.Remedy))
@@ -117,10 +119,26 @@ func checkSafeRestart(s *admintypes.Status) error {
 	return checkQuorum(s)
 }
 
+// checkImpairedQuorum decides for a cluster that tolerates no failure because running members are
+// disconnected or behind. The only member that is behind may restart, because that can be the cure.
+func checkImpairedQuorum(s *admintypes.Status) error {
+	needed := slices.ContainsFunc(s.Members, func(m admintypes.StatusMember) bool {
+		return !m.Learner && (!m.Answers || m.Behind != (m.ID == s.Member))
+	})
+	if !needed {
+		return nil
+	}
+	return cmdutil.WithHint(errors.New("some voting members are disconnected or behind: restarting a member could stop writes"),
+		"solve the problems that `holdfast status` lists first")
+}
+
 func checkQuorum(s *admintypes.Status) error {
 	q := s.Quorum
-	if s.Learner || q.Answer == q.Voters || q.Answer != q.Needed {
+	if s.Learner || q.Voters < 3 || q.CanLose != 0 {
 		return nil // this includes a cluster that has already lost quorum
+	}
+	if q.Answer != q.Needed {
+		return checkImpairedQuorum(s)
 	}
 	return cmdutil.WithHint(fmt.Errorf("%d of %d voting members are reachable and quorum requires %d: restarting a member would stop writes", q.Answer, q.Voters, q.Needed),
 		"restore the unreachable members first; run `holdfast status` to list them")

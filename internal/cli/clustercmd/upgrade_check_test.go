@@ -27,9 +27,22 @@ func TestSpare(t *testing.T) {
 		{"one of five, two are silent", 5, 3, 3, false, false},
 		{"a member of a release that does not count", 0, 0, 0, false, true},
 	} {
-		s := admintypes.Status{Learner: c.learner, Quorum: admintypes.StatusQuorum{Voters: c.voters, Answer: c.answer, Needed: c.needed}}
+		s := admintypes.Status{Learner: c.learner, Quorum: admintypes.StatusQuorum{Voters: c.voters, Answer: c.answer, Needed: c.needed, CanLose: max(c.answer-c.needed, -1)}}
 		if err := checkSafeRestart(&s); (err == nil) != c.ok {
 			t.Errorf("%s: %v", c.name, err)
+		}
+	}
+}
+
+func TestRestartBesideImpairedMembers(t *testing.T) {
+	t.Parallel()
+	for behind, safe := range map[string]bool{"": false, "2": false, "1": true, "12": false} {
+		s := admintypes.Status{Member: "1", Quorum: admintypes.StatusQuorum{Voters: 3, Answer: 3, Needed: 2}}
+		for _, id := range []string{"1", "2", "3"} {
+			s.Members = append(s.Members, admintypes.StatusMember{ID: id, Answers: true, Behind: strings.Contains(behind, id)})
+		}
+		if err := checkSafeRestart(&s); (err == nil) != safe {
+			t.Errorf("restart of member 1 without tolerance, while %q is behind: got %v, want safe = %t", behind, err, safe)
 		}
 	}
 }
@@ -38,7 +51,7 @@ func TestSpare(t *testing.T) {
 func TestAwaitSpare(t *testing.T) {
 	t.Parallel()
 	silent := admintypes.Status{Quorum: admintypes.StatusQuorum{Voters: 3, Answer: 2, Needed: 2}}
-	whole := admintypes.Status{Quorum: admintypes.StatusQuorum{Voters: 3, Answer: 3, Needed: 2}}
+	whole := admintypes.Status{Quorum: admintypes.StatusQuorum{Voters: 3, Answer: 3, Needed: 2, CanLose: 1}}
 	asked := 0
 	err := awaitSafeRestart(t.Context(), time.Hour, time.Microsecond, func(context.Context) error {
 		switch asked++; asked {

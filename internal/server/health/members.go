@@ -27,11 +27,18 @@ func (a *assessment) assessMembers() {
 		if !m.Answers {
 			m.LastHeard = lastHeard(m.ID, a.reports, a.now)
 		}
+		what, _ := a.impairment(*m)
+		m.Behind = what != "" && (m.Answers || a.witness(m.ID) != "")
 	}
-	a.Quorum, a.CutOff = quorumOf(a.Status), cutOff(a.Status)
+	a.Quorum, a.CutOff = a.quorum(), cutOff(a.Status)
 	a.Needs, a.Advice, a.AlarmDetails = []admintypes.StatusNeed{}, recoveryAdvice(a.Status, a.reports), []admintypes.StatusAlarm{}
 	a.assessQuorum()
+	leads := len(a.Needs) == 0 // without a leader, every member is behind
 	a.assessUnreachable()
+	a.assessLinks()
+	if leads {
+		a.assessImpaired()
+	}
 	a.assessAlarms()
 	for _, m := range a.Members {
 		if r := a.reports[m.ID]; r != nil {
@@ -84,10 +91,10 @@ func lastHeard(id string, reports map[string]*memberReport, now time.Time) *time
 	return newest
 }
 
-// quorumOf counts the voting members and computes how many more failures the cluster tolerates.
-func quorumOf(s *admintypes.Status) admintypes.StatusQuorum {
+// quorum counts the voting members and computes how many more failures the cluster tolerates.
+func (a *assessment) quorum() admintypes.StatusQuorum {
 	var q admintypes.StatusQuorum
-	for _, m := range s.Members {
+	for _, m := range a.Members {
 		if !m.Learner {
 			q.Voters++
 			if m.Answers {
@@ -96,8 +103,10 @@ func quorumOf(s *admintypes.Status) admintypes.StatusQuorum {
 		}
 	}
 	q.Needed = q.Voters/2 + 1
-	q.CanLose = max(q.Answer-q.Needed, -1)
+	q.CanLose = a.tolerance(q.Needed)
 	switch {
+	case q.CanLose < 0 && q.Answer >= q.Needed:
+		q.Text = fmt.Sprintf("no quorum: no %d voting members are connected to each other, so the cluster cannot accept writes", q.Needed)
 	case q.CanLose < 0:
 		q.Text = fmt.Sprintf("no quorum: %s and %d are required, so the cluster cannot accept writes", answering(q), q.Needed)
 	case q.Voters == 1:
@@ -174,7 +183,9 @@ func (a *assessment) assessQuorum() {
 			}
 		}
 		a.problem(needReach, fmt.Sprintf("%s cannot reach any other member: either this member is isolated or all other members are down. This status may be out of date; %s", a.NameOf(a.Member), a.Quorum.Text),
-			"query another member (--endpoints "+cmp.Or(strings.Join(urls, ","), "URL")+"). If none responds, start them. "+a.remedies.lostQuorum)
+			"query another member (--endpoints "+cmp.Or(strings.Join(urls, ","), "URL")+"). If a member responds, restore this member's network. If none responds, start them. "+a.remedies.lostQuorum)
+	case a.Quorum.CanLose < 0 && a.Quorum.Answer >= a.Quorum.Needed:
+		a.problem(needQuorum, a.Quorum.Text, "restore the connections listed below")
 	case a.Quorum.CanLose < 0:
 		a.problem(needQuorum, a.Quorum.Text, "start the members listed below. "+a.remedies.lostQuorum)
 	case a.Leader == "" && a.leaderless > leaderlessAfter:
@@ -229,21 +240,20 @@ func (a *assessment) sealRemedy(id, remedy string) string {
 	return remedy
 }
 
-// leaderlessAfter is how long the cluster can be without a leader before that is reported as a
-// problem. A normal election takes less time.
-const leaderlessAfter = 10 * time.Second
-
-// assessUnreachable lists the unreachable members. The first entry also describes the effect on
-// the quorum.
+// assessUnreachable lists the members that the queried member cannot reach.
 func (a *assessment) assessUnreachable() {
-	before := len(a.Needs)
 	for _, m := range a.Members {
 		if m.Answers {
 			continue
 		}
 		name := a.NameOf(m.ID)
+		if witness := a.witness(m.ID); witness != "" {
+			own := a.Members[max(slices.IndexFunc(a.Members, func(x admintypes.StatusMember) bool { return x.ID == a.Member }), 0)]
+			a.toleranceProblem(needMember, m.Learner, fmt.Sprintf("%s is unreachable from %s, but it is running: %s receives its messages", name, a.NameOf(a.Member), a.NameOf(witness)), connectRemedy(own, m))
+			continue
+		}
 		what := name + " is unreachable"
-		remedy := "restart it. If it is permanently lost, " + fill(a.remedies.replace, m)
+		remedy := "restart it, or restore its network if it is running. If it is permanently lost, " + fill(a.remedies.replace, m)
 		if m.Name == "" {
 			remedy = "start it, or remove it with " + fill(a.remedies.remove, m)
 		}
@@ -252,7 +262,7 @@ func (a *assessment) assessUnreachable() {
 			remedy = "no action is needed if it is lost: it will be removed once its replacement has caught up. If it is only stopped, start it now to keep both members"
 		}
 		if a.Quorum.CanLose < 0 {
-			remedy = "start it"
+			remedy = "start it, or restore its network if it is running"
 		}
 		switch {
 		case m.Name == "":
@@ -265,10 +275,7 @@ func (a *assessment) assessUnreachable() {
 		if replaced {
 			what += ", and " + a.NameOf(admintypes.HexID(successor)) + " is replacing it"
 		}
-		if len(a.Needs) == before && !m.Learner && a.Quorum.CanLose == 0 {
-			what += "; " + a.Quorum.Text
-		}
-		a.problem(needMember, what, remedy)
+		a.toleranceProblem(needMember, m.Learner, what, remedy)
 	}
 }
 

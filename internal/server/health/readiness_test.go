@@ -1,11 +1,14 @@
 package health_test
 
 import (
+	"context"
+	"fmt"
 	"io"
 	"net/http"
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -99,5 +102,54 @@ func TestSlowDiskIsNotReady(t *testing.T) {
 
 	if what := problem(others[0]); what != "" {
 		t.Errorf("after the recovery, the status reports %q", what)
+	}
+}
+
+// TestHungDiskIsAProblem blocks the log syncs of one member, which keeps responding to probes.
+func TestHungDiskIsAProblem(t *testing.T) {
+	testkit.Slow(t)
+	t.Parallel()
+	for name, size := range map[string]int{"single member": 1, "follower": 3} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			members := inprocess.NewEtcd(t, size)
+			var hung atomic.Pointer[inprocess.Member]
+			repaired, repair := context.WithCancel(t.Context())
+			defer repair()
+			for _, m := range members {
+				m.Env.FS = errorfs.Wrap(vfs.NewMem(), errorfs.InjectorFunc(func(op errorfs.Op) error {
+					if op.Kind == errorfs.OpFileSyncData && filepath.Ext(op.Path) == ".seg" && hung.Load() == m {
+						<-repaired.Done()
+					}
+					return nil
+				}))
+			}
+			inprocess.Start(members...)
+			leader := inprocess.Settle(members...)
+			hung.Store(members[(slices.Index(members, leader)+1)%size])
+			cl := inprocess.Dial(t, leader)
+			var writer sync.WaitGroup
+			defer writer.Wait()
+			defer repair()
+			writer.Go(func() {
+				for _, err := cl.Put(repaired, "k", "v"); err != nil && repaired.Err() == nil; {
+					_, err = cl.Put(repaired, "k", "v")
+				}
+			})
+			await := func(healthy bool) {
+				for _, m := range members {
+					testkit.Check(t, testkit.PollSlowly(t.Context(), time.Minute, func() error {
+						s, err := m.Node.Status(t.Context(), policy.NewSystem("test"))
+						if err == nil && slices.ContainsFunc(s.Needs, func(n admintypes.StatusNeed) bool { return n.Reason == "member-behind" }) == healthy {
+							err = fmt.Errorf("%s reports %+v, want member-behind only while the disk hangs", m.Config.Name, s.Needs)
+						}
+						return err
+					}))
+				}
+			}
+			await(false)
+			repair()
+			await(true)
+		})
 	}
 }

@@ -13,6 +13,8 @@ const (
 	needQuorum        = "no-quorum"
 	needLeader        = "no-leader"
 	needMember        = "member-silent"
+	needLink          = "members-disconnected"
+	needBehind        = "member-behind"
 	needOtherCluster  = deployment.ReasonOther
 	needNoSpace       = "no-space"
 	needCorrupt       = "data-differs"
@@ -44,7 +46,7 @@ const (
 
 func needReasons() []string {
 	return []string{
-		needReach, needQuorum, needLeader, needMember, needOtherCluster, needNoSpace, needCorrupt, needState, needFiles, needDisk, needCertificate, needAuthority, needIssued, needGrant, needRemovedHost, needUnrecorded, needNameCollision, needKMSKey, needACLs, needCommand,
+		needReach, needQuorum, needLeader, needMember, needLink, needBehind, needOtherCluster, needNoSpace, needCorrupt, needState, needFiles, needDisk, needCertificate, needAuthority, needIssued, needGrant, needRemovedHost, needUnrecorded, needNameCollision, needKMSKey, needACLs, needCommand,
 		needReadOnly, needStandby, needAgentSilent, needAgentBehind, needFormer, needBackup, needBackupMissing, needBackupRelease, needBackupConfig, needAuditLate, needAuditMissed,
 		admintypes.SealProviderUnavailable, admintypes.SealSourceMismatch, admintypes.SealKeyEphemeral, admintypes.SealProviderCircular, admintypes.SealRecoveryMissing,
 		admintypes.SealChangePending, admintypes.SealReencryptionBlocked,

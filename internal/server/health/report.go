@@ -58,8 +58,9 @@ type memberReport struct {
 	TotalDisk    int64                          `json:"totalDisk,omitempty"`
 	Reserve      int64                          `json:"reserve"`
 	Damage       int64                          `json:"damagedFiles"`
-	Repair       *memberRepair                  `json:"repair,omitempty"` // set while a corrupt state is being repaired
-	Disk         *diskReport                    `json:"disk,omitempty"`   // nil in earlier releases
+	Repair       *memberRepair                  `json:"repair,omitempty"`   // set while a corrupt state is being repaired
+	Disk         *diskReport                    `json:"disk,omitempty"`     // nil in earlier releases
+	Standing     *standing                      `json:"standing,omitempty"` // inferred by the receiver for earlier releases
 	Certificates []admintypes.StatusCertificate `json:"certificates"`
 	Silent       map[string]int64               `json:"silent"`                 // seconds since it last heard from each peer, by ID
 	Backups      *backuptypes.Progress          `json:"backups,omitempty"`      // progress of scheduled backups; only on the leader
@@ -80,6 +81,23 @@ type contact struct {
 	answers bool          // it responded to the last request
 	invalid error         // why its last response could not be decoded
 	report  *memberReport // from its last response; nil if that was invalid or its release sends none
+
+	failing  spell     // of the requests
+	link     time.Time // PeerStatus.ActiveSince before the last request
+	inferred inferredStanding
+}
+
+// stillFails reports whether the last request failed, and no connection has been established since.
+func (c contact) stillFails(p replica.PeerStatus) bool {
+	return c.probed && !c.answers && (p.ActiveSince.IsZero() || p.ActiveSince.Equal(c.link))
+}
+
+// probe describes a report request.
+type probe struct {
+	peer   replica.PeerStatus
+	self   uint64         // this member's ID
+	status replica.Status // this member's status before the request
+	newest uint64         // highest index that any member had applied
 }
 
 // contacts holds the contact of each peer.
@@ -95,17 +113,24 @@ func (c *contacts) of(id uint64) contact {
 }
 
 // record stores the outcome of a report request, and returns the peer's new contact.
-func (c *contacts) record(id uint64, answer []byte, err error) contact {
-	x := contact{probed: true, answers: err == nil || fault.From(err).Kind == fault.Unsupported} // a release without reports
+func (c *contacts) record(p probe, answer []byte, err error, now time.Time) contact {
+	x := contact{probed: true, link: p.peer.ActiveSince, answers: err == nil || fault.From(err).Kind == fault.Unsupported} // a release without reports
 	if err == nil {
 		x.report, x.invalid = decodeReport(answer)
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if !x.answers {
-		x.report = c.by[id].report // hosts still need the endpoints of an unreachable member
+	previous := c.by[p.peer.ID]
+	x.failing = previous.failing
+	x.failing.observe(!x.answers, now)
+	switch {
+	case !x.answers:
+		x.report = previous.report // hosts still need the endpoints of an unreachable member
+	case x.report != nil && x.report.Standing == nil:
+		x.inferred = previous.inferred
+		x.report.Standing = x.inferred.observe(p, x.report, now)
 	}
-	c.by[id] = x
+	c.by[p.peer.ID] = x
 	return x
 }
 
@@ -170,9 +195,9 @@ func (m *Monitor) askAll(ctx context.Context) {
 	}
 	var asking sync.WaitGroup
 	status := m.Replica.Status()
-	answers := make([]*memberReport, len(status.Peers))
+	answers, newest := make([]*memberReport, len(status.Peers)), m.newestApplied(status)
 	for i, p := range status.Peers {
-		asking.Go(func() { answers[i] = m.ask(ctx, p.ID, question) })
+		asking.Go(func() { answers[i] = m.ask(ctx, probe{p, m.MemberID(), status, newest}, question) })
 	}
 	asking.Wait()
 	if !errors.Is(ctx.Err(), context.Canceled) { // a canceled round says nothing about the peers
@@ -181,13 +206,13 @@ func (m *Monitor) askAll(ctx context.Context) {
 }
 
 // ask requests the report of one member. It returns nil if the member did not send a report.
-func (m *Monitor) ask(ctx context.Context, id uint64, question []byte) *memberReport {
-	begin := time.Now()
+func (m *Monitor) ask(ctx context.Context, p probe, question []byte) *memberReport {
+	id, begin := p.peer.ID, time.Now()
 	answer, err := m.Replica.Call(ctx, id, MethodReport, question)
 	if errors.Is(ctx.Err(), context.Canceled) { // the caller is gone, which says nothing about the peer
 		return nil
 	}
-	took, c := time.Since(begin), m.contacts.record(id, answer, err)
+	took, c := time.Since(begin), m.contacts.record(p, answer, err, time.Now())
 	if !c.answers {
 		return nil
 	}

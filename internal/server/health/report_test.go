@@ -52,11 +52,11 @@ func TestOnlyAnUnreachablePeerKeepsItsPreviousReport(t *testing.T) {
 		"unreachable":             {context.DeadlineExceeded, false, false},
 	} {
 		c := contacts{by: map[uint64]contact{}}
-		c.record(2, []byte("{}"), nil)
-		if x := c.record(2, []byte("{"), test.err); x.answers != test.answers || (x.invalid != nil) != test.invalid || (x.report == nil) != test.answers {
+		c.record(probe{}, []byte("{}"), nil, time.Now())
+		if x := c.record(probe{}, []byte("{"), test.err, time.Now()); x.answers != test.answers || (x.invalid != nil) != test.invalid || (x.report == nil) != test.answers {
 			t.Errorf("%s: got %+v, want %+v", name, x, test)
 		}
-		if x := c.record(2, []byte("{}"), nil); !x.answers || x.invalid != nil || x.report == nil {
+		if x := c.record(probe{}, []byte("{}"), nil, time.Now()); !x.answers || x.invalid != nil || x.report == nil {
 			t.Errorf("%s: a valid report afterward gives %+v", name, x)
 		}
 	}

@@ -1,0 +1,197 @@
+package health
+
+import (
+	"sync"
+	"time"
+
+	"holdfast.dev/holdfast/internal/api/admintypes"
+	"holdfast.dev/holdfast/internal/store/replica"
+)
+
+// A member that responds to a probe may still be unable to serve. Each member therefore measures
+// for how long it has been impaired, and reports the durations. All members then draw the same
+// conclusions, including a member that has just started. The durations use the monotonic clock.
+
+// A condition is a problem after these durations. An election, a restart or a large write takes
+// less time. Sampling adds up to reportEvery + reportTimeout, and the sum must stay below the 30
+// seconds that docs/cluster/monitoring.md promises.
+const (
+	leaderlessAfter   = 10 * time.Second
+	disconnectedAfter = 10 * time.Second
+	behindAfter       = 15 * time.Second
+)
+
+// applyWithin is how long a member may take to apply an entry. A request times out soon afterward.
+const applyWithin = 4 * time.Second
+
+// seconds is a duration in a report.
+type seconds int64
+
+func toSeconds(d time.Duration) seconds { return seconds(d / time.Second) }
+
+func (s seconds) atLeast(d time.Duration) bool { return s >= toSeconds(d) }
+
+// String implements fmt.Stringer.
+func (s seconds) String() string { return (time.Duration(s) * time.Second).String() }
+
+// standing is a member's report on its ability to serve. Peers are identified by their IDs.
+type standing struct {
+	Unreachable map[string]seconds `json:"unreachable,omitempty"` // peers that do not respond to its probes
+	Leaderless  seconds            `json:"leaderless,omitempty"`  // without a sign of life from a leader
+	Behind      seconds            `json:"behind,omitempty"`      // applying entries later than applyWithin
+	Starting    seconds            `json:"starting,omitempty"`    // a voter that does not serve clients yet
+	Missed      map[string]seconds `json:"missed,omitempty"`      // leader only: peers that miss heartbeats
+	Snapshots   []string           `json:"snapshots,omitempty"`   // leader only: peers that need a snapshot
+}
+
+// spell measures for how long a sampled condition has held without interruption.
+type spell struct{ since time.Time }
+
+func (s *spell) observe(holds bool, now time.Time) {
+	if !holds {
+		s.since = time.Time{}
+	} else if s.since.IsZero() {
+		s.since = now
+	}
+}
+
+func (s *spell) length(now time.Time) seconds {
+	if s.since.IsZero() {
+		return 0
+	}
+	return toSeconds(now.Sub(s.since))
+}
+
+// lag measures for how long a member has been applying entries late. A distance in entries would
+// not do, because one entry can take a minute, and a thousand entries can take a millisecond.
+type lag struct {
+	spell
+	mark   uint64    // an index that the member has to apply
+	marked time.Time // when the mark was set
+}
+
+// observe takes a sample. goal is the highest index that the member should apply.
+func (l *lag) observe(applied, goal uint64, now time.Time) {
+	switch {
+	case applied >= min(l.mark, goal): // the goal decreases when uncommitted entries are dropped
+		l.spell.observe(false, now)
+	case now.Sub(l.marked) >= applyWithin:
+		l.spell.observe(true, l.marked)
+	default:
+		return
+	}
+	l.mark, l.marked = goal, now
+}
+
+// ownStanding holds the measurements of this member.
+type ownStanding struct {
+	mu       sync.Mutex // leaf lock
+	lag      lag
+	starting spell
+	silence  spell     // since contact last changed
+	contact  time.Time // the latest value of replica.Status.LeaderContact
+}
+
+// workload is what ownStanding needs in addition to the Raft status.
+type workload struct {
+	newest  uint64 // highest index that a peer has applied
+	waiting bool   // a client waits for a write
+	ready   bool   // the member has begun to serve clients
+}
+
+// observe takes a sample, and returns the standing without the results of probes.
+func (o *ownStanding) observe(s replica.Status, w workload, now time.Time) *standing {
+	goal := max(s.Last, w.newest)
+	if w.waiting || s.Stalled { // a write to a hung disk may not have reached the log
+		goal = max(goal, s.Applied+1)
+	}
+	if s.Learner && !w.ready { // clients do not depend on a member that is still joining
+		goal = 0
+	}
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	o.lag.observe(s.Applied, goal, now)
+	o.starting.observe(!s.Learner && !w.ready, now)
+	if len(s.Peers) == 0 || !s.LeaderContact.Equal(o.contact) { // an idle sole member rarely ticks
+		o.contact, o.silence = s.LeaderContact, spell{}
+	}
+	o.silence.observe(true, now)
+	own := &standing{
+		Leaderless: o.silence.length(now), Behind: o.lag.length(now), Starting: o.starting.length(now),
+		Unreachable: map[string]seconds{}, Missed: map[string]seconds{},
+	}
+	for _, p := range s.Peers {
+		if missed := toSeconds(p.Silent); missed > 0 {
+			own.Missed[admintypes.HexID(p.ID)] = missed
+		}
+		if p.Snapshot {
+			own.Snapshots = append(own.Snapshots, admintypes.HexID(p.ID))
+		}
+	}
+	return own
+}
+
+// standing returns this member's standing.
+func (m *Monitor) standing(s replica.Status) *standing {
+	now, w := time.Now(), workload{newest: m.newestApplied(s), waiting: m.Core.Counters().Pending > 0}
+	select {
+	case <-m.Life.Ready:
+		w.ready = true
+	default:
+	}
+	own := m.own.observe(s, w, now)
+	for _, p := range s.Peers {
+		if c := m.contacts.of(p.ID); c.stillFails(p) {
+			own.Unreachable[admintypes.HexID(p.ID)] = c.failing.length(now)
+		}
+	}
+	return own
+}
+
+// newestApplied returns the highest index that this member or a reachable peer has applied.
+func (m *Monitor) newestApplied(s replica.Status) uint64 {
+	newest := s.Applied
+	for _, p := range s.Peers {
+		if c := m.contacts.of(p.ID); c.answers && c.report != nil {
+			newest = max(newest, c.report.AppliedIndex)
+		}
+	}
+	return newest
+}
+
+// inferredStanding holds this member's measurements of a peer whose release reports no standing.
+type inferredStanding struct {
+	answering, leaderless spell
+	lag                   lag
+}
+
+// observe takes the response to a probe as a sample, and returns the peer's standing.
+func (i *inferredStanding) observe(p probe, r *memberReport, now time.Time) *standing {
+	i.answering.observe(true, now)
+	i.leaderless.observe(r.Leader == "", now)
+	i.lag.observe(r.AppliedIndex, p.newest, now)
+	inferred := &standing{Leaderless: i.leaderless.length(now), Unreachable: map[string]seconds{}}
+	others, learner := []uint64{p.self}, p.peer.Learner
+	for _, x := range p.status.Peers {
+		if x.ID != p.peer.ID {
+			others = append(others, x.ID)
+		}
+	}
+	if !learner { // a learner may still be joining
+		inferred.Behind = i.lag.length(now)
+	}
+	for _, other := range others {
+		ago, heard := r.Silent[admintypes.HexID(other)]
+		switch {
+		case heard && !recent(ago):
+			inferred.Unreachable[admintypes.HexID(other)] = seconds(ago)
+		case !heard && !learner && r.Silent != nil: // not since the peer started
+			inferred.Unreachable[admintypes.HexID(other)] = i.answering.length(now)
+		}
+	}
+	return inferred
+}
+
+// recent reports whether an entry of memberReport.Silent shows a working connection. An idle
+// connection carries a ping every two seconds.
+func recent(ago int64) bool { return ago < 5 }

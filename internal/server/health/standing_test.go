@@ -1,0 +1,83 @@
+package health
+
+import (
+	"context"
+	"fmt"
+	"testing"
+	"time"
+
+	"holdfast.dev/holdfast/internal/api/admintypes"
+	"holdfast.dev/holdfast/internal/store/replica"
+)
+
+func at(second int) time.Time { return time.Unix(int64(1000+second), 0) }
+
+// TestOwnStanding samples a member every five seconds, from second 0 to second 30.
+func TestOwnStanding(t *testing.T) {
+	t.Parallel()
+	type sample func(second uint64, s *replica.Status, w *workload)
+	for name, test := range map[string]struct {
+		sample                       sample
+		leaderless, behind, starting seconds
+	}{
+		"idle":                {func(uint64, *replica.Status, *workload) {}, 0, 0, 0},
+		"busy":                {func(n uint64, s *replica.Status, w *workload) { s.Applied, s.Last, w.waiting = 1e6*n, 1e6*(n+3), true }, 0, 0, 0},
+		"always 8 s late":     {func(n uint64, s *replica.Status, _ *workload) { s.Applied, s.Last = n, n+8 }, 0, 30, 0},
+		"receives no entries": {func(_ uint64, _ *replica.Status, w *workload) { w.newest = 1 }, 0, 30, 0},
+		"hung disk":           {func(_ uint64, _ *replica.Status, w *workload) { w.waiting = true }, 0, 30, 0},
+		"corrupt state":       {func(_ uint64, s *replica.Status, _ *workload) { s.Stalled = true }, 0, 30, 0},
+		"catches up":          {func(n uint64, s *replica.Status, _ *workload) { s.Applied, s.Last = n/30, 1 }, 0, 0, 0},
+		"entries are dropped": {func(n uint64, s *replica.Status, _ *workload) { s.Last = 1 - n/30 }, 0, 0, 0},
+		"no leader":           {func(n uint64, s *replica.Status, _ *workload) { s.LeaderContact = at(int(min(n, 10))) }, 20, 0, 0},
+		"idle single member":  {func(_ uint64, s *replica.Status, _ *workload) { s.LeaderContact, s.Peers = at(0), nil }, 0, 0, 0},
+		"joining learner":     {func(_ uint64, s *replica.Status, w *workload) { s.Learner, *w = true, workload{newest: 9} }, 0, 0, 0},
+		"serving learner":     {func(_ uint64, s *replica.Status, w *workload) { s.Learner, w.newest = true, 9 }, 0, 30, 0},
+		"promoted learner":    {func(n uint64, s *replica.Status, w *workload) { s.Learner, w.ready = n < 25, false }, 0, 0, 5},
+	} {
+		var own ownStanding
+		var got *standing
+		for second := 0; second <= 30; second += 5 {
+			s, w := replica.Status{LeaderContact: at(second), Peers: make([]replica.PeerStatus, 2)}, workload{ready: true}
+			test.sample(uint64(second), &s, &w)
+			got = own.observe(s, w, at(second))
+		}
+		if got.Leaderless != test.leaderless || got.Behind != test.behind || got.Starting != test.starting {
+			t.Errorf("%s: got %+v, want leaderless for %v, behind for %v and starting for %v", name, got, test.leaderless, test.behind, test.starting)
+		}
+	}
+}
+
+func peerWithID(id uint64) replica.PeerStatus { return replica.PeerStatus{Peer: replica.Peer{ID: id}} }
+
+func TestStandingOfAnEarlierRelease(t *testing.T) {
+	t.Parallel()
+	one, three, four := admintypes.HexID(1), admintypes.HexID(3), admintypes.HexID(4)
+	p := probe{peer: peerWithID(2), self: 1, newest: 9, status: replica.Status{Peers: []replica.PeerStatus{peerWithID(2), peerWithID(3), peerWithID(4)}}}
+	c := contacts{by: map[uint64]contact{}}
+	report := fmt.Appendf(nil, `{"leader":"","appliedIndex":5,"silent":{%q:1,%q:40}}`, one, three)
+	c.record(p, report, nil, at(0))
+	got := c.record(p, report, nil, at(20)).report.Standing
+	if want := (standing{Unreachable: map[string]seconds{three: 40, four: 20}, Leaderless: 20, Behind: 20}); fmt.Sprint(*got) != fmt.Sprint(want) {
+		t.Errorf("got %+v, want %+v", *got, want)
+	}
+	c.record(p, nil, context.DeadlineExceeded, at(25))
+	if got := c.record(p, report, nil, at(60)).report.Standing; got.Leaderless != 0 || got.Behind != 0 || got.Unreachable[four] != 0 {
+		t.Errorf("after a restart of the peer, got %+v, want new measurements", *got)
+	}
+}
+
+func TestNewConnectionEndsTheReportOfAFailedProbe(t *testing.T) {
+	t.Parallel()
+	c, p := contacts{by: map[uint64]contact{}}, probe{peer: peerWithID(2)}
+	c.record(p, nil, replica.ErrUnreachable, at(0))
+	x := c.record(p, nil, replica.ErrUnreachable, at(5))
+	if !x.stillFails(p.peer) || x.failing.length(at(12)) != 12 {
+		t.Errorf("got %+v, want a failure since second 0", x)
+	}
+	if p.peer.ActiveSince = at(6); x.stillFails(p.peer) {
+		t.Error("a restarted peer counts as unreachable until the next probe")
+	}
+	if x = c.record(p, nil, context.DeadlineExceeded, at(10)); !x.stillFails(p.peer) {
+		t.Error("a connected peer that does not respond counts as reachable")
+	}
+}

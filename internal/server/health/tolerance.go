@@ -1,0 +1,191 @@
+package health
+
+import (
+	"fmt"
+	"math/bits"
+	"slices"
+	"strings"
+
+	"holdfast.dev/holdfast/internal/api/admintypes"
+)
+
+// This file derives the failure tolerance, and the problems that reduce it, from the standings of
+// the members.
+
+// standingOf returns the standing of a member, which is empty if it is unknown.
+func (a *assessment) standingOf(id string) *standing {
+	if r := a.reports[id]; r != nil && r.Standing != nil {
+		return r.Standing
+	}
+	return &standing{}
+}
+
+// witness returns a member that still receives data from the member id, although the probes of the
+// queried member have been failing for some time. It returns "" if id may be down.
+func (a *assessment) witness(id string) string {
+	if !a.standingOf(a.Member).Unreachable[id].atLeast(disconnectedAfter) {
+		return ""
+	}
+	for _, m := range a.Members {
+		if r := a.reports[m.ID]; r != nil {
+			if ago, heard := r.Silent[id]; heard && recent(ago) {
+				return m.ID
+			}
+		}
+	}
+	return ""
+}
+
+// cannotReach reports whether the probes of one member have persistently failed to reach another.
+func (a *assessment) cannotReach(from, to string) bool {
+	return a.standingOf(from).Unreachable[to].atLeast(disconnectedAfter)
+}
+
+// connected reports whether two members can reach each other. Raft needs both directions.
+func (a *assessment) connected(x, y admintypes.StatusMember) bool {
+	if !x.Answers {
+		x, y = y, x
+	}
+	if y.Answers {
+		return !a.cannotReach(x.ID, y.ID) && !a.cannotReach(y.ID, x.ID)
+	}
+	// Only the report of x can vouch for a member that the queried member does not reach.
+	r := a.reports[x.ID]
+	if r == nil || a.witness(y.ID) == "" {
+		return false
+	}
+	_, fails := a.standingOf(x.ID).Unreachable[y.ID]
+	ago, heard := r.Silent[y.ID]
+	return !fails && heard && recent(ago)
+}
+
+// tolerance returns how many more voters can fail, or -1 if no voter is connected to a quorum. A
+// voter that is behind still votes, so it reduces the tolerance but never causes a lost quorum.
+func (a *assessment) tolerance(needed int) int {
+	running := slices.DeleteFunc(slices.Clone(a.Members), func(m admintypes.StatusMember) bool {
+		return m.Learner || !m.Answers && a.witness(m.ID) == ""
+	})
+	if spareVoters(running, needed, a.connected) < 0 {
+		return -1
+	}
+	current := slices.DeleteFunc(running, func(m admintypes.StatusMember) bool { return m.Behind })
+	return max(spareVoters(current, needed, a.connected), 0)
+}
+
+// maxEnumerated limits the voters whose subsets spareVoters enumerates.
+const maxEnumerated = 13
+
+// spareVoters returns the largest number of voters that can fail in any combination, such that a
+// remaining voter is connected to enough voters to lead. It returns -1 if no voter can lead now.
+func spareVoters[V any](voters []V, needed int, connected func(x, y V) bool) int {
+	cuts, whole := make([]uint, len(voters)), 0 // for each voter, the set that it cannot reach
+	for i, x := range voters {
+		intact := true
+		for j, y := range voters {
+			if i != j && !connected(x, y) {
+				cuts[i], intact = cuts[i]|1<<j, false
+			}
+		}
+		if intact {
+			whole++
+		}
+	}
+	if len(voters) < needed {
+		return -1
+	}
+	if whole == len(voters) || len(voters) > maxEnumerated { // a lower bound suffices for a cluster of that size
+		return max(whole-needed, 0)
+	}
+	largest := 0 // size of the largest set of survivors in which no voter can lead
+	for survivors := range uint(1) << len(voters) {
+		leads := false
+		for i, cut := range cuts {
+			leads = leads || survivors&(1<<i) != 0 && bits.OnesCount(survivors&^cut) >= needed
+		}
+		if !leads {
+			largest = max(largest, bits.OnesCount(survivors))
+		}
+	}
+	return len(voters) - largest - 1
+}
+
+// connectRemedy is the remedy for members that are running but cannot reach each other.
+func connectRemedy(x, y admintypes.StatusMember) string {
+	return fmt.Sprintf("allow connections in both directions between the peer addresses %s and %s: check firewalls and routes. The logs of both members show the connection error",
+		strings.Join(x.PeerURLs, ","), strings.Join(y.PeerURLs, ","))
+}
+
+// assessLinks lists the broken links between members that the queried member reaches.
+func (a *assessment) assessLinks() {
+	for i, x := range a.Members {
+		for _, y := range a.Members[i+1:] {
+			if !x.Answers || !y.Answers || a.connected(x, y) {
+				continue
+			}
+			from, to := x.ID, y.ID
+			if !a.cannotReach(from, to) {
+				from, to = to, from
+			}
+			what := "%s has been unable to reach %s for %s"
+			if a.cannotReach(to, from) {
+				what = "%s and %s have been unable to reach each other for %s"
+			}
+			a.toleranceProblem(needLink, x.Learner || y.Learner, fmt.Sprintf(what, a.NameOf(from), a.NameOf(to), a.standingOf(from).Unreachable[to]), connectRemedy(x, y))
+		}
+	}
+}
+
+const (
+	catchUpRemedy = "it catches up automatically unless its disk or its link to the leader is too slow: check both, and that member's log. Until then, send clients to the other members"
+	leaderRemedy  = "check that member's disk and log, and allow connections in both directions between its peer address and the leader's"
+)
+
+// impairment describes why a member cannot serve current data. It returns "" if the member can.
+func (a *assessment) impairment(m admintypes.StatusMember) (what, remedy string) {
+	s, repairs := a.standingOf(m.ID), a.reports[m.ID] != nil && a.reports[m.ID].Repair != nil
+	var missed seconds
+	snapshot := false
+	for id := range a.reports { // only a leader reports these facts
+		leader := a.standingOf(id)
+		missed, snapshot = max(missed, leader.Missed[m.ID]), snapshot || slices.Contains(leader.Snapshots, m.ID)
+	}
+	switch {
+	case s.Leaderless.atLeast(leaderlessAfter) && a.reports[m.ID].Leader != m.ID:
+		what, remedy = fmt.Sprintf("has not heard from a leader for %s", s.Leaderless), leaderRemedy
+	case missed.atLeast(disconnectedAfter):
+		what, remedy = fmt.Sprintf("has not responded to the leader's heartbeats for %s", missed), leaderRemedy
+	case snapshot && !m.Learner:
+		what, remedy = "is so far behind that it needs a snapshot from the leader", catchUpRemedy
+	case s.Behind.atLeast(behindAfter):
+		what, remedy = fmt.Sprintf("has been unable to apply writes in time for %s", s.Behind), catchUpRemedy
+	case s.Leaderless.atLeast(behindAfter):
+		what, remedy = fmt.Sprintf("has been stalled as the leader for %s", s.Leaderless), "check that member's disk and log"
+	case s.Starting.atLeast(behindAfter):
+		what, remedy = fmt.Sprintf("has been starting for %s, and does not serve clients yet", s.Starting), "check that member's log for what it is waiting for"
+	}
+	if what != "" && repairs {
+		return "cannot serve clients until its corrupt state is replaced", "keep the other members running; the repair continues automatically. Until then, send clients to the other members"
+	}
+	return what, remedy
+}
+
+// assessImpaired lists the reachable members that are behind, except for a member whose broken link
+// to the leader is listed already.
+func (a *assessment) assessImpaired() {
+	for _, m := range a.Members {
+		cut := slices.ContainsFunc(a.Members, func(x admintypes.StatusMember) bool { return x.Leader && x.ID != m.ID && !a.connected(x, m) })
+		if m.Answers && m.Behind && !cut {
+			what, remedy := a.impairment(m)
+			a.toleranceProblem(needBehind, m.Learner, a.NameOf(m.ID)+" "+what, remedy)
+		}
+	}
+}
+
+// toleranceProblem records a problem with members. The first problem that concerns voters also says
+// if no failure is tolerated.
+func (a *assessment) toleranceProblem(reason string, learner bool, what, remedy string) {
+	if !a.warned && !learner && a.Quorum.CanLose == 0 {
+		what, a.warned = what+"; "+a.Quorum.Text, true
+	}
+	a.problem(reason, what, remedy)
+}
