@@ -126,6 +126,16 @@ func writeWhole(name, text string) error {
 
 func (c *cluster) all() []*member { c.mu.Lock(); defer c.mu.Unlock(); return slices.Clone(c.members) }
 
+// inSlot returns the member in a slot, or nil.
+func (c *cluster) inSlot(slot int) *member {
+	for _, m := range c.all() {
+		if m.slot == slot {
+			return m
+		}
+	}
+	return nil
+}
+
 func (c *cluster) endpoints() (all []string) {
 	for _, m := range c.all() {
 		all = append(all, m.URL(clustertest.Client))

@@ -20,11 +20,14 @@ import (
 
 // injector injects the faults of a schedule into a cluster, and ends them.
 type injector struct {
+	lab   *laboratory
 	c     *cluster
 	l     *load
 	rec   *recoveries
 	say   func(format string, args ...any)
 	boxed map[string]int // faults by kind
+
+	interference interference
 
 	replaced atomic.Int64 // members
 	resets   atomic.Int64 // connections
@@ -47,6 +50,11 @@ type incident struct {
 
 // run does one fault of the schedule, with what comes in its middle, and returns when it is undone.
 func (j *injector) run(ctx context.Context, f fault) error {
+	if isLong(f.Kind) {
+		if err := j.lab.awaitHealed(ctx); err != nil {
+			return err
+		}
+	}
 	var also sync.WaitGroup
 	var second error
 	if f.Also != "" {
@@ -57,6 +65,9 @@ func (j *injector) run(ctx context.Context, f fault) error {
 	}
 	err := j.one(ctx, f.Kind, f.Seed, f.For, true)
 	also.Wait()
+	if isLong(f.Kind) || f.Kind == "restart" {
+		err = errors.Join(err, j.lab.awaitHealed(ctx))
+	}
 	return errors.Join(err, second)
 }
 
@@ -68,6 +79,8 @@ func (j *injector) one(ctx context.Context, kind string, seed uint64, length tim
 		"cut-halves": i.cutHalves, "cut-leader": i.cutLeader, "cut-ring": i.cutRing, "cut-bridge": i.cutBridge, "cut-one-way": i.cutOneWay, "cut-flapping": i.cutFlapping,
 		"cut-answers": i.cutAnswers, "slow-links": i.slowLinks, "lossy-links": i.lossyLinks, "narrow-link": i.narrowLink,
 		"cut-briefly": i.cutBriefly, "reset-follower": i.resetFollower, "reset-flapping": i.resetFlapping, "reset-leader": i.resetLeader, "reset-all": i.resetAll,
+		"cut-long-leader": i.cutLongLeader, "cut-long-followers": i.cutLongFollowers, "cut-long-one-way": i.cutLongOneWay, "cut-long-dial": i.cutLongDial,
+		"large-snapshot": i.largeSnapshot, "large-delete": i.largeDelete,
 		"power-one": i.powerOne, "power-leader": i.powerLeader, "power-majority": i.powerMajority, "power-all": i.powerAll,
 		"disk-full": i.diskFull, "disk-slow": i.diskSlow, "disk-error": i.diskError,
 		"clock-step": i.clockStep, "clock-drift": i.clockDrift, "descriptors": i.noDescriptors,
@@ -76,6 +89,9 @@ func (j *injector) one(ctx context.Context, kind string, seed uint64, length tim
 	if do == nil {
 		return fmt.Errorf("no fault is called %q", kind)
 	}
+	if delaysRenewals(kind, j.lab.o.members) {
+		defer j.interference.begin()()
+	}
 	began := time.Now()
 	err := do(ctx)
 	if !i.missed {
@@ -83,7 +99,7 @@ func (j *injector) one(ctx context.Context, kind string, seed uint64, length tim
 		j.boxed[kind]++
 		j.mu.Unlock()
 	}
-	j.say("%-14s %6.1fs  %s", kind, time.Since(began).Seconds(), strings.Join(i.words, "; "))
+	j.say("%-18s %6.1fs  %s", kind, time.Since(began).Seconds(), strings.Join(i.words, "; "))
 	if err != nil && ctx.Err() == nil {
 		return fmt.Errorf("%s: %w", kind, err)
 	}

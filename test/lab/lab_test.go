@@ -94,17 +94,20 @@ func TestCorruptHistoryIsDetected(t *testing.T) {
 func TestPlan(t *testing.T) {
 	kinds, err := choose("", 3, true)
 	check(t, err)
-	one, two := plan(5, kinds, time.Hour), plan(5, kinds, time.Hour)
-	if !reflect.DeepEqual(one, two) || len(one) < 300 || reflect.DeepEqual(one, plan(6, kinds, time.Hour)) {
+	one, two := plan(5, kinds, 4*time.Hour), plan(5, kinds, 4*time.Hour)
+	if !reflect.DeepEqual(one, two) || len(one) < 300 || reflect.DeepEqual(one, plan(6, kinds, 4*time.Hour)) {
 		t.Errorf("%d faults, and they do not depend on the seed alone", len(one))
 	}
 	met := map[string]bool{}
 	for _, f := range one {
 		met[f.Kind] = true
+		if isLong(f.Kind) && f.Also != "" {
+			t.Errorf("%s overlaps with %s, want no second fault", f.Kind, f.Also)
+		}
 	}
 	for _, k := range kinds {
 		if !met[k.kind] {
-			t.Errorf("an hour has no %s", k.kind)
+			t.Errorf("four hours have no %s", k.kind)
 		}
 	}
 	var text bytes.Buffer
@@ -140,6 +143,32 @@ func TestPlan(t *testing.T) {
 		t.Error("the clock of a server that is not ours is stepped")
 	}
 	check(t, writeSchedule(io.Discard, one))
+}
+
+func TestEachKindIsPlannedOnce(t *testing.T) {
+	kinds, err := choose("cut-long,large", 3, true)
+	check(t, err)
+	var got []string
+	for _, f := range planEach(1, kinds) {
+		got = append(got, f.Kind)
+	}
+	want := []string{"cut-long-dial", "cut-long-followers", "cut-long-leader", "cut-long-one-way", "large-delete", "large-snapshot"}
+	if slices.Sort(got); !slices.Equal(got, want) {
+		t.Errorf("the schedule has %v, want %v", got, want)
+	}
+}
+
+func TestOnlySomeFaultsExcuseALostLease(t *testing.T) {
+	for kind, want := range map[string]bool{"large-delete": false, "cut-long-dial": false, "kill-leader": false, "cut-answers": true, "pause-leader": true, "kill-all": true} {
+		if got := delaysRenewals(kind, 3); got != want {
+			t.Errorf("%s excuses a lost lease: %t, want %t", kind, got, want)
+		}
+	}
+	var f interference
+	before, end := time.Now(), f.begin()
+	if end(); !f.since(before) || f.since(time.Now().Add(drainTime)) {
+		t.Error("a fault must excuse a lease that was last renewed before it, and no lease that was renewed long after it")
+	}
 }
 
 func TestMixedClusterKeepsBothVersions(t *testing.T) {

@@ -36,7 +36,8 @@ type options struct {
 	members, clients, elections                                 int
 	length, round, pause                                        time.Duration
 	seed                                                        uint64
-	keep, clean, list                                           bool
+	keep, clean, list, each                                     bool
+	deleteKeys, snapshotMB                                      int
 }
 
 func main() {
@@ -51,6 +52,9 @@ func main() {
 	flag.DurationVar(&o.round, "round", 2*time.Minute, "after how long the cluster is let come to rest, and what was seen is judged")
 	flag.Uint64Var(&o.seed, "seed", 0, "seed of the schedule (default: the time)")
 	flag.StringVar(&o.faults, "faults", "", "kinds of faults, comma-separated, by name or its beginning; -NAME leaves out (default: all)")
+	flag.BoolVar(&o.each, "each", false, "inject each selected kind of fault once, in random order, however long that takes; replaces -for")
+	flag.IntVar(&o.deleteKeys, "delete-keys", 400_000, "keys that the fault large-delete deletes with one request")
+	flag.IntVar(&o.snapshotMB, "snapshot-mb", 160, "megabytes that the fault large-snapshot adds to the state")
 	flag.StringVar(&o.schedule, "schedule", "", "file with the faults to do, a line each, as a run writes them; wins over -seed and -faults")
 	flag.StringVar(&o.plant, "plant", "", "a bug that the laboratory build is to have (see internal/base/faultinject): the laboratory has to find it")
 	flag.StringVar(&o.out, "out", "", "directory for logs, schedules, histories (default: a new one)")
@@ -78,7 +82,7 @@ var errFound = errors.New("something is wrong")
 func top(ctx context.Context, o options) error {
 	if o.list {
 		for _, t := range traits() {
-			fmt.Printf("%-15s %s\n", t.kind, t.what)
+			fmt.Printf("%-18s %s\n", t.kind, t.what)
 		}
 		return nil
 	}
@@ -99,6 +103,12 @@ func top(ctx context.Context, o options) error {
 	}
 	if o.members == 1 && strings.Contains(o.servers, "mixed") {
 		return errors.New("-server mixed needs 3 or 5 members")
+	}
+	if o.deleteKeys < 1 || o.snapshotMB < 1 {
+		return errors.New("-delete-keys and -snapshot-mb must be positive")
+	}
+	if o.each {
+		o.length = 24 * time.Hour // the schedule ends the run
 	}
 	if o.seed == 0 {
 		o.seed = uint64(time.Now().UnixNano())
@@ -192,7 +202,11 @@ func (o options) plan() ([]fault, error) {
 		if err != nil {
 			return nil, err
 		}
-		schedule = plan(o.seed, kinds, o.length)
+		if o.each {
+			schedule = planEach(o.seed, kinds)
+		} else {
+			schedule = plan(o.seed, kinds, o.length)
+		}
 	}
 	name := filepath.Join(o.out, fmt.Sprintf("seed%d.schedule", o.seed))
 	f, err := os.Create(name)
@@ -257,11 +271,16 @@ func (o options) one(ctx context.Context, schedule []fault) (r result, err error
 	lab.l = &load{c: c, tape: &tape{base: began, acks: acks, rec: &history.Recorder{}}, pause: o.pause, seed: o.seed, conns: map[[2]int]*clientv3.Client{}}
 	defer lab.l.close()
 	lab.rec = &recoveries{l: lab.l, acks: acks}
-	lab.faults = &injector{c: c, l: lab.l, rec: lab.rec, say: lab.say, boxed: lab.result.Faults, claimed: map[*member]bool{}}
+	lab.faults = &injector{lab: lab, c: c, l: lab.l, rec: lab.rec, say: lab.say, boxed: lab.result.Faults, claimed: map[*member]bool{}}
 	lab.watchers = lab.l.watchers()
 	tended.Go(func() { c.supervise(running) })
 	tended.Go(func() { lab.rec.listen(running) })
 	err = lab.run(ctx)
+	for _, f := range schedule {
+		if o.each && lab.result.Faults[f.Kind] == 0 {
+			lab.result.Undecided = append(lab.result.Undecided, "the fault "+f.Kind+" did not take place")
+		}
+	}
 	lab.result.Seconds = time.Since(began).Seconds()
 	lab.result.Replaced = int(lab.faults.replaced.Load())
 	lab.result.Resets = int(lab.faults.resets.Load())

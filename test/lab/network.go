@@ -29,6 +29,7 @@ type network struct {
 	mu      sync.Mutex
 	cuts    map[direction]bool
 	refused []direction
+	blocked []direction
 }
 
 // direction is a way that packets take, from one slot to another; host stands for where the clients are.
@@ -48,7 +49,7 @@ func newNetwork(slots int) (*network, error) {
 		{"link", "set", n.bridge(), "up"},
 	}
 	for i := range slots {
-		inside, outside := fmt.Sprintf("hfe%s-%d", n.tag, i), fmt.Sprintf("hfv%s-%d", n.tag, i)
+		inside, outside := fmt.Sprintf("hfe%s-%d", n.tag, i), n.port(i)
 		steps = append(steps,
 			[]string{"netns", "add", n.namespace(i)},
 			[]string{"link", "add", outside, "type", "veth", "peer", "name", inside},
@@ -77,6 +78,7 @@ func newNetwork(slots int) (*network, error) {
 }
 
 func (n *network) bridge() string         { return "hfb" + n.tag }
+func (n *network) port(i int) string      { return fmt.Sprintf("hfv%s-%d", n.tag, i) }
 func (n *network) namespace(i int) string { return fmt.Sprintf("hfl-%s-%d", n.tag, i) }
 func (n *network) address(i int) string {
 	if i == host {
@@ -165,11 +167,18 @@ func (n *network) cut(cuts ...direction) error {
 }
 
 // refuse makes the kernel refuse new connections in exactly these directions between slots.
-func (n *network) refuse(ways ...direction) (err error) {
+func (n *network) refuse(ways ...direction) error { return n.replace(&n.refused, ways) }
+
+// block drops the packets to the peer port in exactly these directions. Connections that were opened
+// in the opposite direction keep working.
+func (n *network) block(ways ...direction) error { return n.replace(&n.blocked, ways) }
+
+// replace sets a list of directions, and rewrites the filters that depend on it.
+func (n *network) replace(list *[]direction, ways []direction) (err error) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	touched := slices.Concat(n.refused, ways)
-	n.refused = ways
+	touched := slices.Concat(*list, ways)
+	*list = ways
 	for i := range n.slots {
 		if slices.ContainsFunc(touched, func(d direction) bool { return d.To == i }) {
 			err = errors.Join(err, n.filter(i))
@@ -208,6 +217,11 @@ func (n *network) filter(i int) error {
 			rules = append(rules, "-A INPUT -s "+n.address(d.From)+" -p tcp --syn -j REJECT --reject-with tcp-reset")
 		}
 	}
+	for _, d := range n.blocked {
+		if d.To == i {
+			rules = append(rules, "-A INPUT -s "+n.address(d.From)+" -p tcp --dport 2380 -j DROP")
+		}
+	}
 	rules = append(rules, "COMMIT", "")
 	return commandWith([]byte(strings.Join(rules, "\n")), "ip", "netns", "exec", n.namespace(i), "iptables-restore")
 }
@@ -218,6 +232,14 @@ func (n *network) setNarrow(i int, rate string) error {
 		return command("tc", "-n", n.namespace(i), "qdisc", "del", "dev", "eth0", "root")
 	}
 	return command("tc", "-n", n.namespace(i), "qdisc", "replace", "dev", "eth0", "root", "tbf", "rate", rate, "burst", "16kb", "latency", "400ms")
+}
+
+// limitInput bounds the bytes per second that a slot receives. A rate of 0 removes the bound.
+func (n *network) limitInput(i, rate int) error {
+	if rate == 0 {
+		return command("tc", "qdisc", "del", "dev", n.port(i), "root")
+	}
+	return command("tc", "qdisc", "replace", "dev", n.port(i), "root", "tbf", "rate", fmt.Sprint(8*rate, "bit"), "burst", "128kb", "latency", "100ms")
 }
 
 // detour sends what goes in a direction through the forwarder, or takes the straight way again.

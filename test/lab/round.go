@@ -148,7 +148,7 @@ func (lab *laboratory) initial(ctx context.Context) (initial history.Initial, er
 			initial.Revision = at
 		}
 	}
-	all, err := cl.Get(ctx, "\x00", clientv3.WithFromKey(), clientv3.WithRev(initial.Revision))
+	all, err := cl.Get(ctx, "\x00", clientv3.WithRange(ballast), clientv3.WithRev(initial.Revision))
 	if err != nil {
 		return initial, err
 	}
@@ -186,6 +186,10 @@ func (lab *laboratory) load(ctx context.Context) (stop func()) {
 	var working, followed sync.WaitGroup
 	lab.l.run(clients, lab.o.clients, &working)
 	lab.others(clients, &working)
+	if lab.o.judgesLiveness() && lab.o.elections == 0 { // both builds of a comparison have the same load
+		lab.probeMembers(clients, &working)
+		lab.holdLeases(clients, &working)
+	}
 	for _, w := range lab.watchers {
 		followed.Go(func() { w.follow(watching) })
 	}
@@ -228,10 +232,8 @@ func (lab *laboratory) end(ctx context.Context) (history.History, error) {
 
 // awaitRecovery waits until every member answers, and a new write has reached every watcher.
 func (lab *laboratory) awaitRecovery(ctx context.Context) error {
-	for _, m := range lab.c.all() {
-		if err := lab.c.ready(ctx, m, recoverWithin); err != nil {
-			return fmt.Errorf("after the last fault of the round: %w", err)
-		}
+	if err := lab.awaitHealed(ctx); err != nil {
+		return err
 	}
 	var final int64
 	if err := testkit.Poll(ctx, recoverWithin, func() error {
@@ -244,7 +246,12 @@ func (lab *laboratory) awaitRecovery(ctx context.Context) error {
 	}); err != nil {
 		return err
 	}
-	return testkit.Poll(ctx, recoverWithin, func() error {
+	return lab.awaitWatchers(ctx, final, recoverWithin)
+}
+
+// awaitWatchers waits until every watcher has reached the revision final.
+func (lab *laboratory) awaitWatchers(ctx context.Context, final int64, limit time.Duration) error {
+	return testkit.Poll(ctx, limit, func() error {
 		for _, w := range lab.watchers {
 			if reached := w.next.Load() - 1; reached < final {
 				return fmt.Errorf("the watch of %q has reached revision %d, want %d", w.span, reached, final)

@@ -54,6 +54,10 @@ func traits() []trait {
 		{"cut-one-way", "one member is heard by the others and does not hear them, or the other way round", 2 * s, 12 * s, 4, 3, false},
 		{"cut-flapping", "a cut that comes and goes every 0.1 to 2 s", 4 * s, 12 * s, 3, 3, false},
 		{"cut-briefly", "the leader is repeatedly isolated for a fraction of the election timeout", 2 * s, 6 * s, 2, 3, false},
+		{"cut-long-leader", "the leader and one follower do not hear each other", 40 * s, 45 * s, 1, 3, false},
+		{"cut-long-followers", "two followers do not hear each other", 40 * s, 45 * s, 1, 3, false},
+		{"cut-long-one-way", "cut-one-way, for longer than the status may hide it", 40 * s, 45 * s, 1, 3, false},
+		{"cut-long-dial", "of the leader and one follower, only one can connect to the other", 40 * s, 45 * s, 1, 3, false},
 		{"cut-answers", "clients' requests reach a member, its answers do not reach them", 1 * s, 5 * s, 3, 1, false},
 		{"reset-follower", "connections between the leader and one follower are reset and refused", 200 * ms, 6 * s, 2, 3, false},
 		{"reset-flapping", "the same for 50 to 400 ms, for one follower after the other", 2 * s, 6 * s, 2, 3, false},
@@ -74,8 +78,16 @@ func traits() []trait {
 		{"descriptors", "one member can open no more files", 2 * s, 8 * s, 3, 1, false},
 		{"transfer", "the leadership is moved five times", 1 * s, 4 * s, 4, 3, false},
 		{"replace", "a member is removed for good and another one joins", 1 * s, 2 * s, 4, 3, false},
+		{"large-snapshot", "a follower receives a snapshot of -snapshot-mb over a link of 5 MB/s", 0, 0, 1, 3, false},
+		{"large-delete", "one request deletes -delete-keys keys", 0, 0, 1, 1, false},
 		{"compact", "everything but the last thousand revisions is compacted, members are defragmented", 0, 1 * s, 4, 1, true},
 	}
+}
+
+// isLong reports whether a kind of fault has checks that need a healthy cluster at its start, and
+// no second fault.
+func isLong(kind string) bool {
+	return strings.HasPrefix(kind, "cut-long-") || strings.HasPrefix(kind, "large-")
 }
 
 // choose returns the kinds that the comma-separated list allows and that make sense for so many members. A minus before a
@@ -127,12 +139,22 @@ func plan(seed uint64, kinds []trait, length time.Duration) (faults []fault) {
 	for at := time.Second; at < length; {
 		t := weighted(kinds, rng.IntN(total))
 		f := fault{At: at, Kind: t.kind, For: between(rng, t), Seed: rng.Uint64()}
-		if len(middles) > 0 && !t.process && f.For > 200*time.Millisecond && rng.IntN(4) == 0 {
+		if len(middles) > 0 && !t.process && !isLong(t.kind) && f.For > 200*time.Millisecond && rng.IntN(4) == 0 {
 			m := middles[rng.IntN(len(middles))]
 			f.Also, f.AlsoAt, f.AlsoFor, f.AlsoSeed = m.kind, time.Duration(rng.Int64N(int64(f.For))), min(between(rng, m), 3*time.Second), rng.Uint64()
 		}
 		faults = append(faults, f)
 		at += f.For + 500*time.Millisecond + time.Duration(rng.Int64N(int64(3500*time.Millisecond)))
+	}
+	return faults
+}
+
+// planEach makes a schedule that has each of the kinds once.
+func planEach(seed uint64, kinds []trait) (faults []fault) {
+	rng, at := rand.New(rand.NewPCG(seed, 0xeac)), time.Second
+	for _, n := range rng.Perm(len(kinds)) {
+		f := fault{At: at, Kind: kinds[n].kind, For: between(rng, kinds[n]), Seed: rng.Uint64()}
+		faults, at = append(faults, f), at+f.For+2*time.Second
 	}
 	return faults
 }

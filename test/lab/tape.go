@@ -47,14 +47,19 @@ type caller struct {
 
 // do asks a member through the official client and records what came of it.
 func (a *caller) do(ctx context.Context, slot int, cl *clientv3.Client, r history.Request) (history.Response, history.Outcome) {
+	return a.record(ctx, slot, r, opTimeout, func(ctx context.Context) (history.Response, error) { return ask(ctx, cl, r) })
+}
+
+// record calls send, and records the call as the request r.
+func (a *caller) record(ctx context.Context, slot int, r history.Request, limit time.Duration, send func(context.Context) (history.Response, error)) (history.Response, history.Outcome) {
 	a.tape.gate.RLock()
 	defer a.tape.gate.RUnlock()
 	rec := a.tape.rec
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), opTimeout) // the end of a round leaves no outcome unknown
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), limit) // the end of a round leaves no outcome unknown
 	defer cancel()
 	call := a.tape.now()
 	number := rec.Call(history.Operation{Client: a.id, Member: slot, Call: call, Certificate: a.certificate, Request: r})
-	resp, err := ask(ctx, cl, r)
+	resp, err := send(ctx)
 	back := a.tape.now()
 	outcome, text := judgeError(err)
 	a.why = text

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"bytes"
 	"context"
 	"math/rand/v2"
 	"sync"
@@ -25,7 +26,8 @@ type watcher struct {
 	noPut    bool
 	noDelete bool
 
-	next atomic.Int64 // revision to go on from
+	next            atomic.Int64 // revision to go on from
+	largestDeletion atomic.Int64 // most ballast keys that one response has deleted at one revision
 }
 
 // allKeys is the span of the watchers from whose events the judges know what happened.
@@ -120,8 +122,16 @@ func (w *watcher) told(rec *history.Recorder, number int, a clientv3.WatchRespon
 		return false // the client's own word for a stream that broke, or a member without a leader
 	}
 	r := history.WatchResponse{Time: w.tape.now(), Revision: a.Header.Revision, Progress: a.IsProgressNotify(), Canceled: a.Canceled, CompactRevision: a.CompactRevision}
+	deleted := map[int64]int64{} // by revision
 	for _, e := range a.Events {
-		r.Events = append(r.Events, event(e))
+		if !bytes.HasPrefix(e.Kv.Key, []byte(ballast)) {
+			r.Events = append(r.Events, event(e))
+		} else if e.Type == mvccpb.DELETE {
+			deleted[e.Kv.ModRevision]++
+		}
+	}
+	for _, n := range deleted {
+		w.largestDeletion.Store(max(w.largestDeletion.Load(), n))
 	}
 	rec.Respond(number, r)
 	switch {
