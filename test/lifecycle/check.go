@@ -68,6 +68,7 @@ func (w *world) check() {
 	}
 	w.awaitTrackers()
 	w.checkStatus()
+	w.checkCleared()
 }
 
 // awaitAgreement waits until the members agree on the voters, the leader and the applied index.

@@ -168,6 +168,7 @@ func (w *world) checkConsul() {
 	}
 	w.checkTokens()
 	w.checkTLS()
+	w.checkCleared()
 	for _, h := range w.members {
 		if !h.released {
 			w.unrecorded(func() { w.eventually("healthy %s", h) })

@@ -148,4 +148,5 @@ func (w *world) checkEtcd() {
 		})
 	}
 	w.unrecorded(w.awaitAgreement)
+	w.checkCleared()
 }

@@ -19,6 +19,7 @@ func (w *world) enter(hosts ...*host) {
 func (w *world) replaceCrashed(inherit func(successor, dead *agent)) (dead *host) {
 	dead = w.spare()
 	w.crash(dead)
+	w.checkReported(dead)
 	h := w.newServer(todayBinaryName)
 	inherit(h.agent, dead.agent)
 	w.enter(h)
@@ -103,6 +104,7 @@ func (w *world) leaveAndReturn() {
 // server returns with its data.
 func (w *world) evict(h *host, c command) {
 	w.crash(h)
+	w.checkReported(h)
 	w.awaitGossip(w.admin(), false, h) // a server that gossip takes for alive would be added again
 	w.awaitWrites(1)
 	c.host, c.program = w.admin(), "cli"

@@ -71,6 +71,7 @@ func (w *world) removeAndAdd() {
 	h := w.spare()
 	if w.random.IntN(2) == 0 && len(w.members) > 1 { // then it does not learn of its removal
 		w.halt(h)
+		w.checkReported(h)
 	}
 	w.expel(h)
 	w.destroy("rm -rf %s/member", h.data)

@@ -90,6 +90,7 @@ func (w *world) loseDisk() *host {
 	w.must("wipe %s", h)
 	h.fileKEK = false
 	w.awaitWrites(1)
+	w.checkReported(h)
 	return h
 }
 
@@ -101,6 +102,7 @@ func (w *world) crashLeader() {
 	w.awaitWrites(1)
 	w.crash(h)
 	w.awaitWrites(3)
+	w.checkReported(h)
 	w.members = append(w.members, h)
 	w.serve(h, "")
 	w.awaitMembers()
