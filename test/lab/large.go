@@ -117,6 +117,8 @@ func (i *incident) largeDelete(ctx context.Context) error {
 	}
 	for _, w := range i.lab.watchers {
 		w.largestDeletion.Store(0)
+		w.stay.Store(true)
+		defer w.stay.Store(false)
 	}
 	began := time.Now()
 	if _, err := i.writeBallast(ctx, m, clientv3.OpDelete(prefix, clientv3.WithPrefix())); err != nil {

@@ -63,7 +63,7 @@ func (lab *laboratory) run(ctx context.Context) error {
 		lab.result.Rounds = round
 		lab.judge(h, round)
 		last = &h
-		lab.say("round %d: %d operations from revision %d on, %d faults so far, %.0f s of %v", round, len(h.Operations), initial.Revision, lab.result.total(), time.Since(start).Seconds(), lab.o.length)
+		lab.say("round %d: %d operations from revision %d on, %d faults and %.0f s so far", round, len(h.Operations), initial.Revision, lab.result.total(), time.Since(start).Seconds())
 		if time.Since(start) >= lab.o.length || next >= len(lab.schedule) {
 			return nil
 		}

@@ -27,6 +27,7 @@ type watcher struct {
 	noDelete bool
 
 	next            atomic.Int64 // revision to go on from
+	stay            atomic.Bool  // do not move to another member, because a response may take longer than a turn
 	largestDeletion atomic.Int64 // most ballast keys that one response has deleted at one revision
 }
 
@@ -63,7 +64,14 @@ func (w *watcher) follow(ctx context.Context) {
 			wait(ctx, 100*time.Millisecond)
 			continue
 		}
-		turn, done := context.WithTimeout(ctx, 4*time.Second+time.Duration(w.rng.IntN(20))*time.Second)
+		turn, done := context.WithCancel(ctx)
+		length := 4*time.Second + time.Duration(w.rng.IntN(20))*time.Second
+		go func() {
+			defer done()
+			for wait(turn, length); w.stay.Load() && turn.Err() == nil; {
+				wait(turn, time.Second)
+			}
+		}()
 		w.turn(turn, slot, cl)
 		done()
 		wait(ctx, 20*time.Millisecond)
