@@ -90,7 +90,7 @@ func (s *Service) resetChain() {
 	}
 	s.cancelFull()
 	s.chain = chain{}
-	s.holdLog(scheduleHolder, 0)
+	s.holdLog(0)
 	s.mu.Lock()
 	s.last, s.lastRevision = backuptypes.Progress{}, 0
 	s.mu.Unlock()

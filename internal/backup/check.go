@@ -197,7 +197,7 @@ func (s *Service) resume(ctx context.Context, plan *backupplan.Plan, now time.Ti
 		c.history = h.ID
 		s.continueFiles(h)
 	}
-	s.holdLog(scheduleHolder, c.at.Index)
+	s.holdLog(c.at.Index)
 	if working && c.base.Index == 0 {
 		s.o.Log.Warn("the chain of backup files at the destination is broken; taking a new full backup", "to", c.schedule.To)
 		s.updateProgress(func(p *backuptypes.Progress) { p.Broken = now.UTC() })

@@ -74,8 +74,9 @@ func (s *Service) Follow(ctx context.Context, who policy.Principal, r FollowRequ
 	if err := s.catchUpForStandby(ctx); err != nil {
 		return err
 	}
-	f := &follower{s: s, r: r, by: who, out: wire.NewPartWriter(w), flush: flush, index: r.After.Index, confirmed: confirmed}
-	defer s.holdLog(f, 0) // holds are per connection, because the standby may already have reconnected
+	hold := &standbyHold{Writer: w, s: s, holder: standbyHolder{r.Standby, r.Recipient}}
+	f := &follower{s: s, r: r, by: who, hold: hold, out: wire.NewPartWriter(hold), flush: flush, index: r.After.Index, confirmed: confirmed}
+	defer hold.end()
 	if r.After.Index == 0 {
 		if err := f.sendFull(ctx); err != nil {
 			return err
@@ -92,6 +93,7 @@ type follower struct {
 	s            *Service
 	r            FollowRequest
 	by           policy.Principal
+	hold         *standbyHold
 	out          *wire.PartWriter
 	flush        func() error
 	index        uint64 // index of the newest entry sent
@@ -101,19 +103,19 @@ type follower struct {
 
 // sendFull sends a full backup.
 func (f *follower) sendFull(ctx context.Context) error {
-	f.s.holdLog(f, f.s.o.Replica.Status().Applied) // the backup is taken at this index or later
+	f.hold.full = true
+	f.hold.begin(f.s.o.Replica.Status().Applied) // the backup is taken at this index or later
 	info, err := f.s.write(ctx, Request{Recipients: []string{f.r.Recipient}}, f.out, func(backupfile.Info) {})
 	if err == nil {
 		err = f.out.End()
 	}
-	f.index = info.Index
-	f.s.holdLog(f, f.index)
+	f.index, f.hold.full = info.Index, false
 	return err
 }
 
 // checkContinuity returns an error unless this member's log continues from the standby's position.
 func (f *follower) checkContinuity(ctx context.Context) error {
-	f.s.holdLog(f, f.index)
+	f.hold.begin(f.index)
 	if err := f.s.checkHistory(ctx, f.r.After); err != nil {
 		return err
 	}
@@ -157,7 +159,7 @@ func (f *follower) drain(ctx context.Context) error {
 		if err == nil && !ok {
 			err = ErrLogCut
 		}
-		if err != nil || len(entries) == 0 {
+		if f.hold.behind = len(entries) > 0; err != nil || len(entries) == 0 {
 			return err
 		}
 		if err := f.send(ctx, entries); err != nil {
@@ -192,7 +194,7 @@ func (f *follower) send(ctx context.Context, entries []replica.Entry) error {
 		return err
 	}
 	f.index = o.Info.Index
-	f.s.holdLog(f, f.index)
+	f.hold.advance(f.index)
 	return f.flush()
 }
 

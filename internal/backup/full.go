@@ -24,7 +24,7 @@ type fullBackup struct {
 func (s *Service) startFull(ctx, stepCtx context.Context) {
 	c := &s.chain
 	if c.at.Index == 0 {
-		s.holdLog(scheduleHolder, s.o.Replica.Status().Applied) // the backup is taken at this index or later
+		s.holdLog(s.o.Replica.Status().Applied) // the backup is taken at this index or later
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	f := &fullBackup{cancel: cancel, done: make(chan error, 1)}
@@ -52,7 +52,7 @@ func (s *Service) startFull(ctx, stepCtx context.Context) {
 		}
 		if f.name = fullName(info, r.Recipients); c.at.Index == 0 {
 			c.at = positionOf(info)
-			s.holdLog(scheduleHolder, info.Index)
+			s.holdLog(info.Index)
 		}
 	case <-stepCtx.Done():
 		s.cancelFull()

@@ -84,7 +84,7 @@ func (s *Service) writeIncremental(ctx context.Context, o backupfile.Options, en
 		return err
 	}
 	c.at, c.tip = end, name
-	s.holdLog(scheduleHolder, end.Index)
+	s.holdLog(end.Index)
 	return nil
 }
 

@@ -38,7 +38,7 @@ func TestStandbyStreamEndsWithItsUser(t *testing.T) {
 		t.Fatal(err)
 	}
 	l.o.Secrets = nil // as under `holdfast etcd`
-	f := &follower{s: l.Service, r: FollowRequest{Recipient: key.Recipient().String()}, by: who, flush: func() error { return nil }, out: wire.NewPartWriter(io.Discard)}
+	f := &follower{s: l.Service, hold: &standbyHold{s: l.Service}, r: FollowRequest{Recipient: key.Recipient().String()}, by: who, flush: func() error { return nil }, out: wire.NewPartWriter(io.Discard)}
 	if err := errors.Join(f.sendFull(ctx), f.send(ctx, nil), users.AuthChange(ctx, system, &state.AuthChange{Op: state.UserDelete, User: "dr"})); err != nil {
 		t.Fatal(err)
 	}

@@ -27,7 +27,7 @@ import (
 type Log interface {
 	ReadIndex(ctx context.Context) (uint64, error)
 	AppliedAfter(index, maxBytes uint64) (entries []replica.Entry, ok bool, err error)
-	Hold(index uint64)
+	Hold(holder any, h replica.Hold)
 	Status() replica.Status
 }
 
@@ -74,9 +74,6 @@ type Service struct {
 	pendingSince time.Time // start of the pending request to the destination; zero if none
 
 	reader chan reader // empty while a request reads the destination
-
-	holdMu   sync.Mutex
-	logHolds map[any]uint64 // newest entry copied by each reader of the log
 }
 
 // New returns the backup service of a member.

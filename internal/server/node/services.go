@@ -101,7 +101,7 @@ func (l replicaLog) AppliedAfter(index, maxBytes uint64) ([]replica.Entry, bool,
 }
 
 // Hold implements backup.Log.
-func (l replicaLog) Hold(index uint64) { l.replica().Hold(index) }
+func (l replicaLog) Hold(holder any, h replica.Hold) { l.replica().Hold(holder, h) }
 
 // Status implements backup.Log.
 func (l replicaLog) Status() replica.Status { return l.replica().Status() }

@@ -161,6 +161,7 @@ type node struct {
 	opts   Options
 	cancel context.CancelFunc
 	ended  chan error
+	hook   func(step string) // see ledger.hook
 
 	loseState     bool   // the next start finds no good state
 	opened        uint64 // number of the state directory that was opened
@@ -257,7 +258,7 @@ func (n *node) open(s *Store) {
 	if n.opts.StateCorrupt = n.loseState; n.loseState {
 		n.ledger = newLedger(n.store.FS, "")
 	}
-	n.ledger.flushEvery = 7
+	n.ledger.flushEvery, n.ledger.hook = 7, n.hook
 	n.opened, n.openedApplied = s.marker.state, n.ledger.state.Applied
 	n.desk = newDesk()
 	n.ledger.onApply = n.desk.applied

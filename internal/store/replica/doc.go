@@ -26,6 +26,7 @@
 //
 //	Wake()                                   // signals that Source has new proposals; never blocks
 //	ReadIndex(ctx) (index, error)            // returns once a quorum has confirmed the index and the machine has applied it
+//	Confirm(ctx) error                       // like ReadIndex, but does not wait for the machine; see Backlog
 //	ProposeConf(ctx, Change) error           // forwards to the leader and waits until applied; returns the Machine's error if rejected
 //	TransferLeader(ctx, to) error            // asks the leader to transfer and waits until to is the leader
 //	Call(ctx, member, method, payload) ([]byte, error) // returns the handler's fault unchanged
@@ -64,9 +65,9 @@
 // A lightly loaded sole voter appends and applies on the loop itself, which saves two wakeups per
 // write. Both workers are idle at that point, so Machine.Apply still has one caller at a time.
 //
-// The lock order is transport.mu, then link.mu. Replica.mu, Replica.randMu, raftLog.mu, mailbox.mu
-// and queue.mu are leaf locks. None of these locks is held during a call to Machine, Source, a
-// callback or a Handler, or during file or network I/O.
+// The lock order is transport.mu, then link.mu. Replica.mu, Replica.randMu, raftLog.mu, holds.mu,
+// staging.mu, mailbox.mu and queue.mu are leaf locks. None of these locks is held during a call to
+// Machine, Source, a callback or a Handler, or during file or network I/O.
 //
 // # Files
 //

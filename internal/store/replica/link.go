@@ -27,8 +27,9 @@ const (
 	linkQueueBytes = 64 << 20 // bytes queued for writing; further messages are dropped
 	linkWriteBytes = 256 << 10
 	linkKeepBuffer = 1 << 20
-	linkChunk      = 1 << 20 // large writes are split into chunks of this size, each with its own linkDeadline
-	maxBusyCalls   = 256     // concurrent calls served per peer
+	linkChunk      = 1 << 20  // large writes are split into chunks of this size, each with its own linkDeadline
+	linkCallBytes  = 64 << 20 // memory for the calls that are being served per peer; further calls are refused
+	callOverhead   = 8 << 10  // approximate memory of a call in addition to its payload
 	maxMethod      = 128
 	callTimeout    = 30 * time.Second // for calls without a deadline
 	callSlack      = time.Second      // makes the caller time out before the callee, because the caller's error is more informative
@@ -61,7 +62,7 @@ type link struct {
 	calls    map[uint64]chan callReply
 	forwards map[uint64]bool // tickets of forwarded proposals that await a response
 	nextCall uint64
-	busy     int
+	busy     int // memory of the calls that are being served
 }
 
 // outgoing is an item in the write queue: a message, a proposal, or a complete frame.
@@ -464,7 +465,8 @@ func (l *link) handleReply(r *reader) error {
 // errCallTimeout is returned to the caller when a handler times out.
 var errCallTimeout = fault.New(fault.Unavailable, "request timed out")
 
-// errBusyCalls is returned to a peer that has too many calls in flight.
+// errBusyCalls is returned to a peer whose calls in flight exceed linkCallBytes. Callers compare it
+// with fault.ErrTooManyRequests.
 var errBusyCalls = fault.New(fault.Exhausted, "too many requests")
 
 func (l *link) serveCall(r *reader) error {
@@ -476,9 +478,10 @@ func (l *link) serveCall(r *reader) error {
 	}
 	h := l.t.handlers[string(method)]
 	l.mu.Lock()
-	busy := l.busy >= maxBusyCalls
+	size := len(payload) + callOverhead
+	busy := l.busy >= linkCallBytes // the last call admitted may exceed the limit by any amount
 	if !busy && h != nil {
-		l.busy++
+		l.busy += size
 	}
 	l.mu.Unlock()
 	switch {
@@ -500,7 +503,7 @@ func (l *link) serveCall(r *reader) error {
 		}
 		l.mustSend(replyFrame(id, answer, err))
 		l.mu.Lock()
-		l.busy--
+		l.busy -= size
 		l.mu.Unlock()
 	})
 	return nil

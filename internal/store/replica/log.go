@@ -33,6 +33,10 @@ type raftLog struct {
 	logger *slog.Logger
 	rolled func() error // called when a new segment is durable, before any entry is written to it
 
+	// held is set while a hold retains more than keepEntries. Segments are then filled completely,
+	// because short segments would spend the hold's disk space on zeros.
+	held atomic.Bool
+
 	// These fields are used only by the appender.
 	writer       *seal.StreamWriter
 	preparing    sync.WaitGroup
@@ -147,7 +151,7 @@ func (l *raftLog) startSegment(number uint64, prev seal.PrevSegment, need int64)
 	l.writer, l.fresh, l.inSegment, l.segmentSyncs = w, true, 0, 0
 	l.newestWriter.Store(w)
 	l.mu.Lock()
-	l.segments = append(l.segments, &segment{number: number, path: path, handle: w})
+	l.segments = append(l.segments, &segment{number: number, path: path, handle: w, allocated: l.zeroed})
 	l.mu.Unlock()
 	return nil
 }
@@ -270,7 +274,7 @@ func (l *raftLog) write(c *record) error {
 	if need > l.limits.frame && len(c.entries) > 1 {
 		return l.writeParts(c)
 	}
-	if most := l.limits.rollEntries(); l.writer.End().EndOffset+need > l.zeroed || !l.fresh && most > 0 && l.inSegment >= most {
+	if most := l.limits.rollEntries(); l.writer.End().EndOffset+need > l.zeroed || !l.fresh && most > 0 && l.inSegment >= most && !l.held.Load() {
 		if err := l.roll(need); err != nil {
 			return err
 		}

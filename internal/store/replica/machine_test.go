@@ -34,6 +34,7 @@ type ledger struct {
 	flushes int // that were asked for
 	failing error
 	onApply func([]Entry)
+	hook    func(step string) // if not nil, called before "apply", "stage" and "install"; it may block
 }
 
 const ledgerFile = "ledger"
@@ -135,7 +136,14 @@ func stampBatch(data []byte) bool {
 
 var errRefusedChange = fault.New(fault.Conflict, "the ledger refuses the change")
 
+func (m *ledger) before(step string) {
+	if m.hook != nil {
+		m.hook(step)
+	}
+}
+
 func (m *ledger) Apply(entries []Entry) ([]Decision, error) {
+	m.before("apply")
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if m.failing != nil {
@@ -269,6 +277,7 @@ type stagedLedger struct {
 }
 
 func (m *ledger) Stage(dir string, r io.Reader) (Staged, error) {
+	m.before("stage")
 	data, err := io.ReadAll(r)
 	if err != nil {
 		return nil, err
@@ -296,6 +305,7 @@ func (s *stagedLedger) Apply(entries []Entry) error {
 }
 
 func (s *stagedLedger) Install() error {
+	s.live.before("install")
 	s.live.mu.Lock()
 	defer s.live.mu.Unlock()
 	if s.next.state.Applied < s.live.state.Applied {

@@ -88,7 +88,7 @@ func (s *Store) recoverLog(removeUnfinished func(*Store) error) error {
 		return ErrRolledBack.WithHint("segment %s is incomplete; %s", segmentName(s.marker.segment), rejoinHint)
 	}
 	for i, r := range readers {
-		l.segments = append(l.segments, &segment{number: numbers[i], path: paths[i], handle: r})
+		l.segments = append(l.segments, &segment{number: numbers[i], path: paths[i], handle: r, allocated: l.limits.segment})
 	}
 	var end seal.PrevSegment
 	var confs confTracker

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"maps"
+	"math"
 	"slices"
 	"sync/atomic"
 	"syscall"
@@ -61,7 +62,6 @@ type repair struct {
 	wanted    atomic.Bool   // accept a new state from any member that sends one
 	stalled   atomic.Bool   // entries cannot be applied, because the state is corrupt or absent
 	needed    atomic.Bool   // the member must stop soon unless it gets a new state
-	hold      atomic.Uint64 // entries above this index are retained during the repair
 	lastStall atomic.Uint64 // index of the last stall; a second stall at the same index means that replacing the state did not help
 
 	since      time.Time // guarded by Replica.mu, as is waitReason; zero if no repair is in progress
@@ -249,7 +249,7 @@ func (r *Replica) sources() []uint64 {
 func (r *Replica) requestState(id uint64) error {
 	least, _ := r.log.FirstIndex() // never fails
 	least = max(least-1, r.o.Machine.State().Applied)
-	r.repair.hold.Store(max(least, 1))
+	r.Hold(repairHolder{}, Hold{After: max(least, 1), ExtraBytes: math.MaxInt64}) // the size of the state is unknown
 	ctx, cancel := context.WithTimeout(r.peers.ctx, stateTimeout)
 	defer cancel()
 	_, err := r.Call(ctx, id, methodState, binary.AppendUvarint(nil, least))
@@ -276,7 +276,7 @@ func (r *Replica) serveState(ctx context.Context, _ policy.Principal, payload []
 		if p := r.beginSending(Caller(ctx)); p == nil || r.repair.paused {
 			sent <- errSending
 		} else {
-			r.startSending(p, r.member.term, func(err error) { sent <- err })
+			r.startSending(p, r.member.term, false, func(err error) { sent <- err })
 		}
 	}); err != nil {
 		return nil, err
@@ -297,10 +297,10 @@ func (r *Replica) composeState() error {
 	if r.o.Compose == nil {
 		return errAlsoCorrupt
 	}
-	if !r.receiving.CompareAndSwap(false, true) {
-		return errReceiving
+	if err := r.staging.enter(&transfer{}); err != nil {
+		return err
 	}
-	defer r.receiving.Store(false)
+	defer r.staging.leave()
 	s, term, err := r.o.Compose(r.peers.ctx, r.sources())
 	if err != nil {
 		return err
@@ -396,9 +396,11 @@ func (r *Replica) restartRaft(repaired bool) error {
 		r.repair.wanted.Store(false)
 		r.repair.stalled.Store(false)
 		r.repair.needed.Store(false)
-		r.repair.hold.Store(0)
 	}
 	r.mu.Unlock()
+	if repaired {
+		r.Hold(repairHolder{}, Hold{})
+	}
 	r.appending--
 	r.applying = 0 // work given to the stalled applier never completed
 	r.repair.paused = false

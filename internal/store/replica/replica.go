@@ -39,12 +39,12 @@ type Replica struct {
 	fatal    error         // set once, before stop is closed
 
 	started   atomic.Bool
-	receiving atomic.Bool // a snapshot is being received
 	oversized atomic.Pointer[oversized]
 	solo      atomic.Bool // reads need no quorum round; see updateSolo
 	applied   atomic.Uint64
 	term      atomic.Uint64
-	hold      atomic.Uint64 // entries above this index are retained for a log reader; 0 if there is none
+	leading   atomic.Uint64 // Backlog.Term
+	committed atomic.Uint64 // Backlog.Committed
 
 	// These fields are used only by the loop.
 	events       []event // the events currently being handled
@@ -68,12 +68,15 @@ type Replica struct {
 	heardAt      time.Time // time of the last message from a leader
 	leadership   Leadership
 
-	repair repair
-	disk   diskWatch
+	repair  repair
+	staging staging
+	holds   holds
+	disk    diskWatch
 
 	mu       sync.Mutex
 	reading  []*readWaiter // readers that the loop has not yet assigned to a round
 	indexed  []*readWaiter // readers waiting for their index to be applied
+	logGrew  chan struct{} // closed by the next append; nil if there are no waiters
 	status   Status
 	counters Counters
 	members  []Peer
@@ -107,6 +110,7 @@ func New(s *Store, o Options) (*Replica, error) {
 		stop: make(chan struct{}), done: make(chan struct{}),
 		pending: map[uint64]pendingBatch{}, groups: map[uint64][]*readWaiter{}, confs: map[confID]*confWaiter{},
 		members: state.Members, lostSince: o.Clock.Now(),
+		holds: holds{by: map[any]hold{}, catchingUp: map[uint64]*catchingUp{}},
 	}
 	r.run = max(r.rand.Uint64(), 1)
 	if err := s.createDirectoryID(r.rand.Uint64); err != nil {
@@ -339,6 +343,7 @@ func (r *Replica) handle(e *event) error {
 	case e.appended != nil:
 		r.appending--
 		r.member.Appended(e.appended)
+		r.notifyAppended()
 	case e.applied != nil:
 		r.applying--
 		return r.handleApplied(e.applied)
@@ -421,6 +426,7 @@ func (r *Replica) takePending(ticket uint64) (pendingBatch, bool) {
 // The pulled argument is the size of the batches just taken from Source.
 func (r *Replica) runEffects(pulled int) (more bool, err error) {
 	out := r.member.Take()
+	r.publishBacklog()
 	if out.Leadership != nil {
 		r.leadershipChanged(*out.Leadership)
 		r.box.wake() // requests waiting in Source can now be proposed

@@ -18,6 +18,9 @@ type segment struct {
 	path   string
 	frames []frame
 	bytes  int64
+	// allocated is the size of the file when it was created, or the regular size of a segment if that
+	// was in an earlier run.
+	allocated int64
 
 	// These fields are guarded by raftLog.mu.
 	handle  frameReader

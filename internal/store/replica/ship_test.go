@@ -17,7 +17,7 @@ func TestHeldLog(t *testing.T) {
 	}
 	settle()
 	held := n.r.Status().Applied
-	n.r.Hold(held)
+	n.r.Hold(t, Hold{After: held})
 	big := string(make([]byte, 8<<10))
 	write := func(round string) {
 		for i := range 100 {
@@ -41,7 +41,7 @@ func TestHeldLog(t *testing.T) {
 	if err != nil || !ok || len(entries) != 200 || entries[0].Index != held+1 {
 		t.Fatalf("%d entries, %v, %v", len(entries), ok, err)
 	}
-	n.r.Hold(0)
+	n.r.Hold(t, Hold{})
 	testkit.Until(c.t, "the log is cut", func() bool { return n.r.Status().First > held+1 })
 	if _, ok, err := n.r.AppliedAfter(held, 1); ok || err != nil {
 		t.Errorf("entries that were cut: %v, %v", ok, err)

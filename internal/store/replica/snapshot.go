@@ -92,7 +92,7 @@ func (r *Replica) send(m *pb.Message) {
 		r.box.put(event{do: func() { r.member.SnapshotSent(id, false) }})
 		return
 	}
-	r.startSending(p, m.GetTerm(), func(err error) {
+	r.startSending(p, m.GetTerm(), true, func(err error) {
 		r.box.put(event{do: func() { r.member.SnapshotSent(id, err == nil) }})
 	})
 }
@@ -111,10 +111,20 @@ func (r *Replica) beginSending(id uint64) *peer {
 	return p
 }
 
-// startSending starts sending the machine's state to p and calls done with the result. It must be
-// called from the loop.
-func (r *Replica) startSending(p *peer, term uint64, done func(error)) {
+// startSending starts sending the machine's state to p and calls done with the result. If forRaft is
+// set, the state is useful only in the given term. startSending must be called from the loop.
+func (r *Replica) startSending(p *peer, term uint64, forRaft bool, done func(error)) {
 	t := r.peers
+	after := r.member.applied // raft continues from here until it learns the index of the pinned state
+	r.releaseReceiver(p.id)
+	r.holdForReceiver(p.id, after, 0)
+	progress := func(sent uint64) error {
+		if forRaft && r.term.Load() > term {
+			return errNotNeeded
+		}
+		r.holdForReceiver(p.id, after, int64(sent))
+		return nil
+	}
 	pinned := make(chan func() (Snapshot, error), 1)
 	r.applying++
 	r.applies.put(applyWork{do: func() {
@@ -125,11 +135,12 @@ func (r *Replica) startSending(p *peer, term uint64, done func(error)) {
 		var err error
 		select {
 		case get := <-pinned:
-			err = r.sendSnapshot(p, term, get)
+			err = r.sendSnapshot(p, term, get, progress)
 		case <-r.stop:
 			err = ErrStopped
 		}
 		if err != nil {
+			r.Hold(receiverHolder(p.id), Hold{})
 			r.logger.Warn("failed to send a snapshot", "peer", hex(p.id), "err", err)
 			select {
 			case <-r.o.Clock.After(snapshotPause):
@@ -137,6 +148,9 @@ func (r *Replica) startSending(p *peer, term uint64, done func(error)) {
 			}
 		} else {
 			r.count(func(c *Counters) { c.SnapshotsSent++ })
+			r.box.put(event{do: func() {
+				r.holds.catchingUp[p.id] = &catchingUp{since: r.o.Clock.Now(), match: after, target: r.applied.Load()}
+			}})
 		}
 		t.mu.Lock()
 		p.sending = false
@@ -145,7 +159,7 @@ func (r *Replica) startSending(p *peer, term uint64, done func(error)) {
 	})
 }
 
-func (r *Replica) sendSnapshot(p *peer, term uint64, pinned func() (Snapshot, error)) (err error) {
+func (r *Replica) sendSnapshot(p *peer, term uint64, pinned func() (Snapshot, error), progress func(sent uint64) error) (err error) {
 	s, err := pinned()
 	if err != nil {
 		return fmt.Errorf("failed to pin the state: %w", err)
@@ -163,7 +177,7 @@ func (r *Replica) sendSnapshot(p *peer, term uint64, pinned func() (Snapshot, er
 	}
 	defer conn.Close() // the peer has acknowledged everything, or sending has failed
 	r.logger.Info("sending a snapshot", "peer", hex(p.id), "index", at.index)
-	w := &chunkWriter{r: r, conn: r.peers.counted(conn, p.id)}
+	w := &chunkWriter{r: r, conn: r.peers.counted(conn, p.id), progress: progress}
 	if err := w.write(snapshotHead{max(term, at.term), at, conf.Voters, conf.Learners}.encode()); err != nil {
 		return err
 	}
@@ -183,6 +197,18 @@ type chunkWriter struct {
 	buf  []byte
 	sum  uint32
 	size uint64
+	// progress, if not nil, is called before each write and read. An error ends the transfer.
+	progress func(sent uint64) error
+}
+
+// proceed prepares the next write or read.
+func (w *chunkWriter) proceed() error {
+	if w.progress != nil {
+		if err := w.progress(w.size); err != nil {
+			return err
+		}
+	}
+	return w.conn.SetDeadline(w.r.o.Clock.Now().Add(snapshotDeadline))
 }
 
 func (w *chunkWriter) Write(p []byte) (int, error) {
@@ -214,7 +240,7 @@ func (w *chunkWriter) flush() error {
 }
 
 func (w *chunkWriter) write(b []byte) error {
-	if err := w.conn.SetDeadline(w.r.o.Clock.Now().Add(snapshotDeadline)); err != nil {
+	if err := w.proceed(); err != nil {
 		return err
 	}
 	_, err := w.conn.Write(b)
@@ -234,7 +260,7 @@ func (w *chunkWriter) end() error {
 // refusing it.
 func (w *chunkWriter) awaitResult() error {
 	for {
-		if err := w.conn.SetDeadline(w.r.o.Clock.Now().Add(snapshotDeadline)); err != nil {
+		if err := w.proceed(); err != nil {
 			return err
 		}
 		t, text, err := readFrame(w.conn, maxSnapshotHead)
@@ -304,12 +330,7 @@ func (c *chunkReader) next() error {
 
 // receiveSnapshot serves a connection over which a peer sends a snapshot.
 func (r *Replica) receiveSnapshot(conn net.Conn, from uint64) {
-	if !r.receiving.CompareAndSwap(false, true) {
-		r.sendSnapshotResult(conn, errReceiving)
-		return
-	}
 	err := r.receive(conn, from)
-	r.receiving.Store(false)
 	if err != nil {
 		r.logger.Warn("failed to receive a snapshot", "peer", hex(from), "err", err)
 	}
@@ -343,6 +364,10 @@ func (r *Replica) receive(conn net.Conn, from uint64) error {
 	if err != nil {
 		return err
 	}
+	if err := r.staging.enter(&transfer{from: from, term: head.term, conn: conn}); err != nil {
+		return err
+	}
+	defer r.staging.leave()
 	repairs := r.repair.wanted.Load()
 	if s := r.Status(); !repairs && (head.index <= s.Committed || head.term < s.Term) {
 		return errNotNeeded

@@ -12,21 +12,24 @@ import (
 	"holdfast.dev/holdfast/internal/base/faultinject"
 )
 
-// readWaiter represents a blocked caller of ReadIndex.
+// readWaiter represents a blocked caller of ReadIndex or Confirm.
 type readWaiter struct {
 	done  chan uint64 // capacity 1; receives the read index
 	index uint64      // confirmed by a quorum but not yet applied locally
+	apply bool        // the caller waits until the index is applied
 	gone  bool        // the caller has stopped waiting; guarded by Replica.mu
 }
 
 // ReadIndex returns an index that covers every write acknowledged by any member before the call. It
 // returns once a quorum has confirmed the index and the local machine has applied it. If the leader
 // changes, it keeps waiting until ctx is done.
-func (r *Replica) ReadIndex(ctx context.Context) (uint64, error) {
+func (r *Replica) ReadIndex(ctx context.Context) (uint64, error) { return r.read(ctx, true) }
+
+func (r *Replica) read(ctx context.Context, apply bool) (uint64, error) {
 	if r.solo.Load() || faultinject.LocalRead.Planted() {
 		return r.applied.Load(), nil
 	}
-	w := &readWaiter{done: make(chan uint64, 1)}
+	w := &readWaiter{done: make(chan uint64, 1), apply: apply}
 	r.mu.Lock()
 	first := len(r.reading) == 0
 	r.reading = append(r.reading, w)
@@ -79,7 +82,7 @@ func (r *Replica) readsDone(d ReadDone) {
 			w.index = d.Index
 			switch {
 			case w.gone:
-			case d.Index <= applied:
+			case d.Index <= applied || !w.apply:
 				w.done <- d.Index
 			default:
 				r.indexed = append(r.indexed, w)

@@ -340,6 +340,7 @@ func (r *Replica) setMembers(s State) {
 func (r *Replica) everyTick() {
 	r.proposeConfs()
 	r.watchDisk()
+	r.followReceivers()
 	r.publish()
 	if r.log.outdated() {
 		r.onAppender(r.log.rollIfOutdated)
@@ -397,7 +398,7 @@ func (r *Replica) trimLog() (durable uint64, disk int64, cut uint64) {
 	if !full {
 		return durable, disk, 0
 	}
-	cut = r.cutTo(durable, disk)
+	cut = r.cutTo(durable)
 	r.onAppender(func() error { return r.log.cut(cut, keep) })
 	return durable, disk, cut
 }

@@ -70,6 +70,23 @@ func (l *Log) apply(e replica.Entry) ([]replica.Decision, error) {
 // ReadIndex implements core's Log.
 func (l *Log) ReadIndex(context.Context) (uint64, error) { return l.Status().Applied, nil }
 
+// Confirm implements core's Log.
+func (l *Log) Confirm(context.Context) error { return nil }
+
+// Backlog implements core's Log. The backlog is always empty.
+func (l *Log) Backlog() replica.Backlog {
+	s := l.Status()
+	if !s.Self {
+		s.Term = 0
+	}
+	return replica.Backlog{Term: s.Term, Applied: s.Applied, Committed: s.Applied}
+}
+
+// CommittedAfter implements core's Log.
+func (l *Log) CommittedAfter(_ context.Context, index, maxBytes uint64) ([]replica.Entry, bool, error) {
+	return l.AppliedAfter(index, maxBytes)
+}
+
 // ProposeConf implements core's Log.
 func (l *Log) ProposeConf(_ context.Context, c replica.Change) error {
 	decisions, err := l.apply(replica.Entry{Conf: c.Data})
@@ -127,10 +144,10 @@ func (l *Log) Truncate() {
 }
 
 // Hold records the index for Held. Truncate ignores it.
-func (l *Log) Hold(index uint64) {
+func (l *Log) Hold(_ any, h replica.Hold) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.held = index
+	l.held = h.After
 }
 
 // Held returns the index passed to the last call to Hold.
