@@ -273,17 +273,22 @@ func (s countedStream) RecvMsg(m any) error {
 // goroutine. API.Wait waits for the goroutine instead.
 func (a *API) receive(name string, loop func() error) <-chan error {
 	ended := make(chan error, 1)
+	a.spawn(name, loop, func(err error) { ended <- err })
+	return ended
+}
+
+// spawn is like receive, but passes the result of loop to then.
+func (a *API) spawn(name string, loop func() error, then func(error)) {
 	a.goroutines.Go(func() {
 		var err error
 		defer func() {
 			if p := recover(); p != nil {
 				err = a.panicked(name, p)
 			}
-			ended <- err
+			then(err)
 		}()
 		err = loop()
 	})
-	return ended
 }
 
 // streamEnd returns the error for a stream whose context is done.

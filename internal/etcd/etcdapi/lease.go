@@ -3,10 +3,8 @@ package etcdapi
 import (
 	"context"
 	"errors"
-	"io"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
-	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
 	"holdfast.dev/holdfast/internal/store/core"
 	"holdfast.dev/holdfast/internal/store/mvcc"
@@ -40,51 +38,6 @@ func (s leaseServer) LeaseRevoke(ctx context.Context, r *pb.LeaseRevokeRequest) 
 		return nil, err
 	}
 	return &pb.LeaseRevokeResponse{Header: s.headerAt(revision).proto()}, nil
-}
-
-// LeaseKeepAlive renews each lease whose ID the client sends, in order, until the client closes the
-// stream.
-func (s leaseServer) LeaseKeepAlive(ss pb.Lease_LeaseKeepAliveServer) error {
-	ctx, cancel := context.WithCancel(ss.Context())
-	defer cancel()
-	ended := s.receive("/etcdserverpb.Lease/LeaseKeepAlive", func() error { return s.renewals(ctx, ss) })
-	select {
-	case err := <-ended:
-		return err
-	case <-s.leaderLost(ctx):
-		return rpctypes.ErrGRPCNoLeader
-	case <-ctx.Done():
-		return streamEnd(ctx)
-	}
-}
-
-func (s leaseServer) renewals(ctx context.Context, ss pb.Lease_LeaseKeepAliveServer) error {
-	for {
-		r, err := ss.Recv()
-		if err != nil {
-			if errors.Is(err, io.EOF) {
-				return nil
-			}
-			return err
-		}
-		who, err := s.identify(ctx)
-		if err != nil {
-			return err
-		}
-		// Create the header before the renewal, because the lease may no longer exist at a later
-		// revision.
-		h := s.header()
-		ttl, err := s.core.Leases.LeaseRenew(ctx, who, r.ID)
-		if errors.Is(err, mvcc.ErrLeaseNotFound) {
-			ttl, err = 0, nil
-		}
-		if err != nil {
-			return s.leaderless(err)
-		}
-		if err := ss.Send(&pb.LeaseKeepAliveResponse{Header: h.proto(), ID: r.ID, TTL: ttl}); err != nil {
-			return err
-		}
-	}
 }
 
 // leaderless converts the error of a call that only the leader can serve. If the call timed out

@@ -256,6 +256,20 @@ func (l *instantLog) ReadIndex(ctx context.Context) (uint64, error) {
 	return l.index.Load(), nil
 }
 
+func (l *instantLog) Confirm(context.Context) error { return nil }
+
+func (l *instantLog) Backlog() (b replica.Backlog) {
+	if l.leader.Load() {
+		b.Term = 2
+	}
+	b.Applied = l.index.Load()
+	return b
+}
+
+func (l *instantLog) CommittedAfter(context.Context, uint64, uint64) ([]replica.Entry, bool, error) {
+	return nil, false, nil
+}
+
 func (l *instantLog) ProposeConf(_ context.Context, c replica.Change) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -45,14 +45,18 @@ type counters struct {
 //     proposeAsLeader propose internally generated requests.
 //   - control checks a permission that does not concern keys. recordControl and commitAudit write
 //     to the audit log before an operation is performed.
-//   - onLeader runs a call on the leader. confirm and confirmRefusal guard against decisions based
-//     on stale state.
+//   - onLeader runs a call on the leader. confirm, confirmRefusal and renew guard against
+//     decisions based on stale state.
 type base struct {
 	*common
-	*consensus     // Raft log, leader and peers
-	*auditTrail    // audit log
-	currentMachine // current state machine
-	readRounds     // linearizable reads
+	*consensus                // Raft log, leader and peers
+	*auditTrail               // audit log
+	currentMachine            // current state machine
+	readRounds                // linearizable reads
+	confirmations  readRounds // see confirm
+	proof          leaderProof
+	backlog        backlog
+	lag            applyLag
 	proposals      proposals
 	connection     func(context.Context) any // see Options.Connection
 	trust          trust
@@ -66,6 +70,8 @@ func newBase(env *common, o *Options) *base {
 	log.leadership.setup()
 	b := &base{common: env, consensus: log, auditTrail: &auditTrail{common: env, audit: o.Audit, prefixes: o.AuditPrefixes}}
 	b.readRounds.consensus = log
+	b.confirmations.consensus, b.confirmations.confirmOnly = log, true
+	b.backlog.turn, b.backlog.marks = make(chan struct{}, 1), map[any]uint64{}
 	b.connection = o.Connection
 	b.trust.limit = o.StaleTrust
 	b.delay.enabled = o.DelayRefusals

@@ -37,28 +37,30 @@ func (p *leaderProof) valid(term uint64, now time.Time, life time.Duration) bool
 	return p.term == term && now.Sub(p.at) < life
 }
 
-// confirm blocks until a quorum confirms that no other leader was elected before the call. If this
-// member does not consider itself the leader, confirm returns immediately. A lease or session
-// renewal acknowledged after confirm is either known to the next leader or covered by that leader's
-// grace period, which is longer than a confirmation is reused.
-func (r *readRounds) confirm(ctx context.Context) error {
-	now := r.clock()
-	if seen := r.lastStatus.Load(); seen.Self && r.proof.valid(seen.Term, now, min(r.election/2, maxProofAge)) {
-		return nil
+// confirm blocks until a quorum confirms that no other leader was elected before the call, and
+// returns this leader's term. It does not wait for the applier. A lease or session renewal
+// acknowledged after confirm is either known to the next leader or covered by that leader's grace
+// period, which is longer than a confirmation is reused.
+func (b *base) confirm(ctx context.Context) (term uint64, err error) {
+	now := b.clock()
+	if term = b.replog.Backlog().Term; term == 0 {
+		return 0, ErrNotLeader
 	}
-	s := r.observe(now) // stops the expiry clocks if this member stepped down since the last tick
-	if !s.Self {
-		return nil
+	if b.proof.valid(term, now, min(b.election/2, maxProofAge)) {
+		return term, nil
 	}
-	if err := r.linearize(ctx); err != nil {
-		return err
+	if err := b.confirmations.linearize(ctx); err != nil {
+		return 0, err
 	}
-	if r.observe(r.clock()).Leadership == s.Leadership {
-		r.proof.mu.Lock()
-		r.proof.at, r.proof.term = now, s.Term
-		r.proof.mu.Unlock()
+	if b.observe(b.clock()); b.replog.Backlog().Term != term {
+		return 0, ErrNotLeader
 	}
-	return nil
+	b.proof.mu.Lock()
+	defer b.proof.mu.Unlock()
+	if term > b.proof.term || term == b.proof.term && now.After(b.proof.at) {
+		b.proof.at, b.proof.term = now, term
+	}
+	return term, nil
 }
 
 // outlastProofs blocks while a previous leader may still acknowledge renewals. It delays the
@@ -81,9 +83,9 @@ func (c *consensus) outlastProofs(ctx context.Context) error {
 	return nil
 }
 
-// outlastSessionProofs calls outlastProofs if ops destroy a session.
+// outlastSessionProofs calls outlastProofs if ops may end a session.
 func (c *consensus) outlastSessionProofs(ctx context.Context, ops []catalog.Op) error {
-	if !slices.ContainsFunc(ops, func(op catalog.Op) bool { return op.Verb == catalog.SessionDestroy }) {
+	if !slices.ContainsFunc(ops, func(op catalog.Op) bool { return op.MayEndSessions() }) {
 		return nil
 	}
 	return c.outlastProofs(ctx)

@@ -26,6 +26,13 @@ func (m *member) behind(f func()) {
 	})
 }
 
+// mustConfirm makes the leader confirm its term, so that the next renewals need no round.
+func (m *member) mustConfirm() {
+	m.t.Helper()
+	_, err := m.confirm(m.ctx)
+	must(m.t, err)
+}
+
 // TestAskerIsAhead: the calling member has applied an acknowledged entry before the called one. The called member must not answer that the
 // lease does not exist.
 func TestAskerIsAhead(t *testing.T) {
@@ -33,7 +40,7 @@ func TestAskerIsAhead(t *testing.T) {
 	leader, follower := pair(t)
 	renew := func(m *member, id int64) {
 		t.Helper()
-		must(t, leader.confirm(leader.ctx)) // so that the search for the lease needs another round
+		leader.mustConfirm() // so that the search for the lease needs another round
 		leader.behind(func() { leader.grant(id, 60) })
 		if ttl, err := m.Leases.LeaseRenew(m.ctx, m.anon, id); err != nil || ttl != 60 {
 			t.Errorf("a lease that is new to the leader: ttl %d, %v", ttl, err)
@@ -79,7 +86,7 @@ func TestRightsAreAhead(t *testing.T) {
 	change := func(op state.AuthOp) {
 		must(t, m.Users.AuthChange(m.ctx, root, &state.AuthChange{Op: op, User: "bob", Role: "alice"}))
 	}
-	must(t, m.confirm(m.ctx))
+	m.mustConfirm()
 	m.behind(func() { change(state.UserGrantRole) })
 	if _, err = m.Leases.LeaseRenew(m.ctx, bob, 1); err != nil {
 		t.Errorf("a lease: %v", err)
@@ -140,7 +147,7 @@ func TestGracePeriodCoversRenewalByDeposedLeader(t *testing.T) {
 			both[i].session(sid(1), "10s") // expires after 20s
 		}
 		deposed, next := both[0], both[1]
-		must(t, deposed.confirm(deposed.ctx))
+		deposed.mustConfirm()
 		deposed.loop.set(func() { deposed.loop.readErr = ErrTimeout })
 		next.lead(next.member, 2)
 		_, err := next.Leases.LeaseRenew(next.ctx, next.anon, 1) // must not shorten the grace period

@@ -32,6 +32,8 @@ type leaderClock interface {
 	// follow starts the clock when this member becomes the leader and stops it when the member
 	// steps down.
 	follow(leads bool, term uint64, now time.Time)
+	// limit keeps timers that are due after horizon from expiring. Zero removes the limit.
+	limit(horizon time.Time)
 	// reload makes the clock reread its timers after the state machine has been replaced.
 	reload()
 }
@@ -66,6 +68,19 @@ func (c *consensus) observe(now time.Time) replica.Status {
 // no leader is reachable, onLeader retries at every tick until the request times out. Because of
 // these retries, the call must be idempotent.
 func (c *consensus) onLeader(ctx context.Context, method string, payload []byte, local func() ([]byte, error)) ([]byte, error) {
+	return c.untilAnswered(ctx, func(tenure context.Context, s *replica.Status) ([]byte, error) {
+		switch {
+		case s.Self:
+			return local()
+		case s.Leader == 0 || s.Leader == c.member:
+			return nil, ErrNoLeader
+		}
+		return c.callLeader(ctx, tenure, s.Leader, method, payload)
+	})
+}
+
+// untilAnswered repeats try at every tick while it fails because of a missing or changing leader.
+func (c *consensus) untilAnswered(ctx context.Context, try func(tenure context.Context, s *replica.Status) ([]byte, error)) ([]byte, error) {
 	start := c.clock()
 	for {
 		if err := c.checkRunning(ctx); err != nil {
@@ -73,16 +88,7 @@ func (c *consensus) onLeader(ctx context.Context, method string, payload []byte,
 		}
 		tick, tenure := c.leadership.next(), c.currentTenure()
 		s := c.observe(c.clock())
-		var answer []byte
-		var err error
-		switch {
-		case s.Self:
-			answer, err = local()
-		case s.Leader == 0 || s.Leader == c.member:
-			err = ErrNoLeader
-		default:
-			answer, err = c.callLeader(ctx, tenure, s.Leader, method, payload)
-		}
+		answer, err := try(tenure, &s)
 		if err == nil || !retriable(err) {
 			return answer, err
 		}
@@ -146,7 +152,7 @@ func (c *consensus) checkState() error {
 }
 
 func retriable(err error) bool {
-	for _, again := range []error{ErrNoLeader, ErrNotLeader, replica.ErrUnreachable, replica.ErrLeaderChanged, replica.ErrDropped} {
+	for _, again := range []error{ErrNoLeader, ErrNotLeader, errLeaderBusy, replica.ErrUnreachable, replica.ErrLeaderChanged, replica.ErrDropped} {
 		if errors.Is(err, again) {
 			return true
 		}

@@ -121,5 +121,5 @@ func (c *Copies) RestoreConsul(ctx context.Context, who policy.Principal, r *sta
 	for _, f := range out.Failures {
 		return 0, errRestoreRefused.WithHint("snapshot entry %d: %s", f.Op+1, f.What)
 	}
-	return out.Revoked, nil
+	return out.Revoked, c.outlastProofs(ctx) // the restore may have ended sessions
 }

@@ -276,6 +276,10 @@ func (c *Core) Attach(log Log, peers Peers) {
 	c.observe(c.clock())
 	peers.Handle(methodLease, c.Leases.serveLease)
 	peers.Handle(methodSession, c.Sessions.serveSession)
+	peers.Handle(methodSessionSecret, c.Sessions.serveSession)
+	peers.Handle(methodLeaseRenewals, c.serveBatch(c.confirm, c.Leases.renewInBatch))
+	peers.Handle(methodLeaseReads, c.serveBatch(c.Leases.prepareReads, c.Leases.readInBatch))
+	peers.Handle(methodSessionRenewals, c.serveBatch(c.confirm, c.Sessions.renewInBatch))
 	peers.Handle(methodToken, c.Logins.serveToken)
 	peers.Handle(methodPromote, c.Membership.servePromote)
 	peers.Handle(methodRemove, c.Membership.serveRemove)
@@ -299,6 +303,7 @@ func (c *Core) Close() {
 	}
 	c.proposals.stop(ErrStopped)
 	c.readRounds.stop()
+	c.confirmations.stop()
 	c.Lookups.recheck()
 	for _, space := range mvcc.Spaces() {
 		c.hubs[space].Close()

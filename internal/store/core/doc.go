@@ -35,18 +35,21 @@
 //   - A read is authorized against the auth revision that is current when the read finishes.
 //   - A blocked lookup is woken by every change to its result and by no other write. It does not
 //     hold a storage snapshot while it waits.
-//   - Core starts no goroutines. All work runs on the goroutines of its callers, the applier
-//     (Apply) and the clock loop (Tick).
+//   - A renewal waits for the applier only if an unapplied entry may make it fail, or to confirm a
+//     refusal. No renewal succeeds after any member has acknowledged the end of its lease or session.
+//   - Core starts goroutines only for calls that several callers share. All other work runs on the
+//     goroutines of its callers, the applier (Apply) and the clock loop (Tick).
 //   - No data structure grows with the number of keys. Leases, sessions, watchers, blocked lookups
 //     and tokens are counted and limited by the parts that own them.
 //
 // # Lock order
 //
 // proposals.mu, readRounds.mu, expiryClock.mu, Lookups.mu, flights.mu, tokenStore.mu, passwords.mu,
-// pilot.mu and leadership.mu are leaf locks, except that storage may be read while they are held
-// (for example, a page of leases or sessions under expiryClock.mu). The locks of package watch are
-// acquired before them, because a stream checks permissions under its own lock. The applier holds
-// each lock only briefly, and no lock is held during a call to Log or Peers.
+// pilot.mu, forwarder.mu and leadership.mu are leaf locks, except that storage may be read while
+// they are held (for example, a page of leases or sessions under expiryClock.mu). The locks of
+// package watch are acquired before them, because a stream checks permissions under its own lock.
+// The applier holds each lock only briefly, and no lock is held during a call to Log or Peers. The
+// exception is backlog.turn, which only renewals take.
 //
 // A generation (a state machine and its readers) uses a reference count instead of a lock. Install
 // waits for the readers, so a caller must not wait for the Raft log while it holds a generation.

@@ -54,6 +54,8 @@ type expiryClock[K comparable, V any] struct {
 	mu       sync.Mutex
 	leads    bool
 	term     uint64
+	ran      uint64    // the last term in which the clock was started
+	horizon  time.Time // see applyLag; zero if the timers follow the clock
 	from     time.Time // start time of the timers created by load
 	loaded   bool
 	cursor   K // last ID read by load
@@ -75,6 +77,35 @@ func (c *expiryClock[K, V]) follow(leads bool, term uint64, now time.Time) {
 	c.clearLocked()
 	c.leads, c.term, c.from = leads, term, now.Add(c.grace)
 	c.inFlight, c.took, c.retry = 0, 0, time.Time{}
+	if leads {
+		c.ran = term
+	}
+}
+
+// limit implements leaderClock.
+func (c *expiryClock[K, V]) limit(horizon time.Time) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.horizon = horizon
+}
+
+// cutoffLocked returns the time up to which timers have expired.
+func (c *expiryClock[K, V]) cutoffLocked(now time.Time) time.Time {
+	if c.horizon.IsZero() {
+		return now
+	}
+	return c.horizon
+}
+
+// runningLocked reports whether the clock is running in term. A new leader starts its clock once it
+// has applied the entries of earlier terms. Until then, a renewal needs no timer, because every timer
+// starts later than the renewal. The result is ErrNotLeader if the clock has stopped, because an
+// expiry may have been proposed.
+func (c *expiryClock[K, V]) runningLocked(term uint64) (bool, error) {
+	if c.ran > term || c.ran == term && !c.leads {
+		return false, ErrNotLeader
+	}
+	return c.ran == term, nil
 }
 
 // reload makes the clock reread its timers after the state machine has been replaced.
@@ -214,7 +245,7 @@ func (c *expiryClock[K, V]) expired(now time.Time, limit int) (ids []K, term uin
 		return nil, 0
 	}
 	for room := min(limit, c.windowLocked(now, limit)-c.inFlight); len(ids) < room; {
-		t := c.schedule.due(now)
+		t := c.schedule.due(c.cutoffLocked(now))
 		if t == nil {
 			break
 		}

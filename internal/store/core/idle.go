@@ -70,7 +70,9 @@ func (c *Core) needsTicks(now time.Time) bool {
 }
 
 // Busy reports whether a write or a linearizable read is waiting for Raft.
-func (c *Core) Busy() bool { return c.proposals.pending() || c.readRounds.pending() }
+func (c *Core) Busy() bool {
+	return c.proposals.pending() || c.readRounds.pending() || c.confirmations.pending()
+}
 
 // pending reports whether a request is unanswered.
 func (p *proposals) pending() bool {

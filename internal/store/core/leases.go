@@ -17,11 +17,14 @@ import (
 // as Core.Leases.
 type Leases struct {
 	*base
-	lessor lessor
+	lessor          lessor
+	renewals, reads forwarder
 }
 
 func newLeases(b *base, checkpoints time.Duration) *Leases {
 	l := &Leases{base: b}
+	l.renewals = forwarder{base: b, batchMethod: methodLeaseRenewals}
+	l.reads = forwarder{base: b, batchMethod: methodLeaseReads}
 	l.lessor.setup(b.election, checkpoints)
 	b.clocks = append(b.clocks, &l.lessor)
 	return l
@@ -89,6 +92,17 @@ func encodeLeaseCall(op byte, id int64, who policy.Principal) []byte {
 	return who.AppendBinary(b)
 }
 
+func decodeLeaseCall(payload []byte) (op byte, id int64, who policy.Principal, err error) {
+	if len(payload) < 9 {
+		return 0, 0, who, errMalformedCall
+	}
+	who, rest, err := policy.DecodePrincipal(payload[9:])
+	if err != nil || len(rest) > 0 {
+		return 0, 0, policy.Principal{}, errMalformedCall
+	}
+	return payload[0], int64(binary.BigEndian.Uint64(payload[1:])), who, nil
+}
+
 // LeaseRenew renews a lease and returns its TTL, or 0 if the lease does not exist. Any member
 // accepts the call and forwards it to the leader.
 func (l *Leases) LeaseRenew(ctx context.Context, who policy.Principal, id int64) (int64, error) {
@@ -101,7 +115,7 @@ func (l *Leases) LeaseRenew(ctx context.Context, who policy.Principal, id int64)
 	ttl, err := l.renewLocal(ctx, who, id) // fast path that avoids encoding a payload
 	if retriable(err) {
 		var answer []byte
-		answer, err = l.onLeader(ctx, methodLease, encodeLeaseCall(leaseCallRenew, id, who), func() ([]byte, error) { return l.renewHere(ctx, who, id) })
+		answer, err = l.renewals.onLeader(ctx, methodLease, encodeLeaseCall(leaseCallRenew, id, who), true, func() ([]byte, error) { return l.renewHere(ctx, who, id) })
 		if err == nil {
 			var n int
 			if ttl, n = binary.Varint(answer); n <= 0 {
@@ -118,18 +132,9 @@ func (l *Leases) LeaseRenew(ctx context.Context, who policy.Principal, id int64)
 
 // renewLocal renews a lease if this member is the leader, and otherwise returns ErrNotLeader.
 func (l *Leases) renewLocal(ctx context.Context, who policy.Principal, id int64) (int64, error) {
-	if !l.lastStatus.Load().Self {
-		return 0, ErrNotLeader
-	}
-	if err := l.confirm(ctx); err != nil {
-		return 0, err
-	}
 	for {
 		var r renewed
-		err := l.confirmRefusal(ctx, func() (err error) {
-			r, err = l.renewOnce(who, id)
-			return err
-		})
+		err := l.renew(ctx, l.renewal(who, id, &r))
 		if errors.Is(err, mvcc.ErrLeaseNotFound) {
 			return leaseTTLNotServed, nil
 		}
@@ -145,9 +150,34 @@ func (l *Leases) renewLocal(ctx context.Context, who policy.Principal, id int64)
 	}
 }
 
+// renewal returns the renewal of a lease, which stores its result in r.
+func (l *Leases) renewal(who policy.Principal, id int64, r *renewed) renewal {
+	return renewal{
+		who:    who,
+		topics: func(*state.Machine) ([]any, error) { return []any{leaseTopic(id)}, nil },
+		try: func(term uint64) (err error) {
+			*r, err = l.renewOnce(who, id, term)
+			return err
+		},
+	}
+}
+
+// renewInBatch serves a request of methodLeaseRenewals.
+func (l *Leases) renewInBatch(ctx context.Context, term uint64, request []byte) ([]byte, error) {
+	op, id, who, err := decodeLeaseCall(request)
+	if err != nil || op != leaseCallRenew {
+		return nil, errMalformedCall
+	}
+	var r renewed
+	if err := l.renewAtOnce(ctx, term, l.renewal(who, id, &r)); err != nil || r.checkpointSeq != 0 {
+		return nil, cmp.Or(err, errMustWait)
+	}
+	return binary.AppendVarint(nil, r.ttl), nil
+}
+
 // renewOnce renews a lease based on this member's applied state. The permission check also uses the
 // applied state, because permissions depend on the keys attached to the lease.
-func (l *Leases) renewOnce(who policy.Principal, id int64) (renewed, error) {
+func (l *Leases) renewOnce(who policy.Principal, id int64, term uint64) (renewed, error) {
 	err := l.read(who, func(m *state.Machine, who policy.Principal) error {
 		if err := m.AuthorizeLeaseRenewal(who, id); err != nil {
 			return err
@@ -157,12 +187,8 @@ func (l *Leases) renewOnce(who policy.Principal, id int64) (renewed, error) {
 	if err != nil {
 		return renewed{}, err
 	}
-	r, leads, err := l.lessor.renew(id, l.clock(), l.lifetime)
-	switch {
-	case err != nil:
-	case !leads:
-		err = ErrNotLeader
-	case r.ttl == leaseTTLNotServed:
+	r, err := l.lessor.renew(id, term, l.clock(), l.lifetime)
+	if err == nil && r.ttl == leaseTTLNotServed {
 		err = mvcc.ErrLeaseNotFound
 	}
 	return r, err
@@ -216,7 +242,7 @@ func (l *Leases) LeaseInfo(ctx context.Context, who policy.Principal, id int64, 
 	if keys {
 		op = leaseCallKeys
 	}
-	answer, err := l.onLeader(ctx, methodLease, encodeLeaseCall(op, id, who), func() ([]byte, error) { return l.infoHere(ctx, who, id, keys) })
+	answer, err := l.reads.onLeader(ctx, methodLease, encodeLeaseCall(op, id, who), !keys, func() ([]byte, error) { return l.infoHere(ctx, who, id, keys) })
 	if err != nil {
 		l.refused(who, "lease info", err)
 		return LeaseInfo{}, err
@@ -224,14 +250,38 @@ func (l *Leases) LeaseInfo(ctx context.Context, who policy.Principal, id int64, 
 	return decodeLeaseInfo(id, answer)
 }
 
-// infoHere encodes the granted TTL, the remaining TTL and the length-prefixed keys of a lease. The
-// read is linearizable, because the caller may have created the lease and attached the keys through
-// a member that is ahead of this member.
+// infoHere reads a lease on the leader.
 func (l *Leases) infoHere(ctx context.Context, who policy.Principal, id int64, keys bool) ([]byte, error) {
-	if err := l.linearize(ctx); err != nil {
+	if _, err := l.prepareReads(ctx); err != nil {
 		return nil, err
 	}
-	l.observe(l.clock())
+	return l.encodeInfo(who, id, keys)
+}
+
+// prepareReads makes the following lease reads linearizable, because a caller may have created its
+// lease and attached keys through a member that is ahead of this member. It returns the term.
+func (l *Leases) prepareReads(ctx context.Context) (term uint64, err error) {
+	if err := l.linearize(ctx); err != nil {
+		return 0, err
+	}
+	s := l.observe(l.clock())
+	if !s.Self {
+		return 0, ErrNotLeader
+	}
+	return s.Term, nil
+}
+
+// readInBatch serves a request of methodLeaseReads.
+func (l *Leases) readInBatch(_ context.Context, _ uint64, request []byte) ([]byte, error) {
+	op, id, who, err := decodeLeaseCall(request)
+	if err != nil || op != leaseCallInfo {
+		return nil, errMalformedCall
+	}
+	return l.encodeInfo(who, id, false)
+}
+
+// encodeInfo encodes the granted TTL, the remaining TTL and the length-prefixed keys of a lease.
+func (l *Leases) encodeInfo(who policy.Principal, id int64, keys bool) ([]byte, error) {
 	if err := l.control(who, policy.LeaseRead, ""); err != nil {
 		return nil, err
 	}
@@ -287,15 +337,10 @@ func (l *Leases) serveLease(ctx context.Context, from policy.Principal, payload 
 	if err := fromPeer(from); err != nil {
 		return nil, err
 	}
-	if len(payload) < 9 {
-		return nil, errMalformedCall
+	op, id, who, err := decodeLeaseCall(payload)
+	if err != nil {
+		return nil, err
 	}
-	op, id := payload[0], int64(binary.BigEndian.Uint64(payload[1:]))
-	who, rest, err := policy.DecodePrincipal(payload[9:])
-	if err != nil || len(rest) > 0 {
-		return nil, errMalformedCall
-	}
-	l.observe(l.clock())
 	switch op {
 	case leaseCallRenew:
 		return l.renewHere(ctx, who, id)

@@ -98,16 +98,27 @@ type renewed struct {
 	checkpointSeq, term uint64
 }
 
-// renew restarts the timer of a lease. leads is false if this member is not the leader.
-func (l *lessor) renew(id int64, now time.Time, row func(id int64) (lifetime[int64], error)) (r renewed, leads bool, err error) {
+// renew restarts the timer of a lease, as the leader of term.
+func (l *lessor) renew(id int64, term uint64, now time.Time, row func(id int64) (lifetime[int64], error)) (renewed, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+	running, err := l.runningLocked(term)
+	if err != nil {
+		return renewed{}, err
+	}
+	if !running {
+		life, err := row(id)
+		if err == nil && life.remaining < life.ttl {
+			err = ErrNotLeader // only a running clock can undo a checkpoint
+		}
+		return renewed{ttl: int64(life.ttl / time.Second)}, err
+	}
 	t, err := l.findLocked(id, row)
-	if err != nil || t == nil || !t.pending() || !now.Before(t.at) {
-		return renewed{ttl: leaseTTLNotServed}, l.leads, err
+	if err != nil || t == nil || !t.pending() || !l.cutoffLocked(now).Before(t.at) {
+		return renewed{ttl: leaseTTLNotServed}, err
 	}
 	l.renewLocked(t, now)
-	return renewed{ttlOf(t), t.value.extra.seq, l.term}, true, nil
+	return renewed{ttlOf(t), t.value.extra.seq, l.term}, nil
 }
 
 // confirmUndo is called once a checkpoint with the full TTL has been applied, superseding the
@@ -136,10 +147,10 @@ func (l *lessor) remainingTTL(id int64, now time.Time, row func(id int64) (lifet
 		return 0, leaseTTLUnknown, l.leads, err
 	}
 	granted, ttl = ttlOf(t), int64(t.at.Sub(now)/time.Second)
-	if !t.pending() || ttl < 0 {
-		ttl = leaseTTLUnknown
+	if !t.pending() || t.at.Sub(l.cutoffLocked(now)) <= -time.Second {
+		return granted, leaseTTLUnknown, true, nil
 	}
-	return granted, ttl, true, nil
+	return granted, max(ttl, 0), true, nil
 }
 
 // due returns the leases that are due for a checkpoint, with their remaining TTLs.

@@ -11,9 +11,7 @@ import (
 // Log is the replicated Raft log, implemented by *replica.Replica. Tests use a fake that applies
 // entries on demand.
 type Log interface {
-	// ReadIndex returns once this member has applied every write that any member acknowledged
-	// before the call.
-	ReadIndex(ctx context.Context) (index uint64, err error)
+	LogReader
 	// Wake tells the log to call Core.Next. It never blocks.
 	Wake()
 	// ProposeConf proposes a membership change and waits until it is applied. If the state machine
@@ -23,6 +21,20 @@ type Log interface {
 	TransferLeader(ctx context.Context, to uint64) error
 	// Status returns the current status. It is cheap and never blocks.
 	Status() replica.Status
+}
+
+// LogReader is the part of Log that serves reads and renewals.
+type LogReader interface {
+	// ReadIndex returns once this member has applied every write that any member acknowledged
+	// before the call.
+	ReadIndex(ctx context.Context) (index uint64, err error)
+	// Confirm is like ReadIndex, but does not wait until the writes are applied.
+	Confirm(ctx context.Context) error
+	// Backlog describes the entries that this member has committed as the leader. It never blocks.
+	Backlog() replica.Backlog
+	// CommittedAfter returns at least one of the backlog's entries after index, and up to about
+	// maxBytes. ok is false if the log no longer contains those entries.
+	CommittedAfter(ctx context.Context, index, maxBytes uint64) (entries []replica.Entry, ok bool, err error)
 }
 
 // Peers sends requests between members. *replica.Replica implements it.
@@ -44,6 +56,11 @@ const (
 	methodRemove  = "core/remove"
 	methodSurvey  = "core/survey"
 	methodHash    = "core/hash"
+
+	methodLeaseRenewals   = "core/lease-renewals"
+	methodLeaseReads      = "core/lease-reads"
+	methodSessionSecret   = "core/session-secret"
+	methodSessionRenewals = "core/session-renewals"
 )
 
 var errMalformedCall = fault.New(fault.Invalid, "malformed peer RPC")

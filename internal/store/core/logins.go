@@ -274,6 +274,13 @@ func (l *Logins) findToken(token string) (string, *state.AuthView, error) {
 		}
 		return user, view, err
 	}
+	// A slow applier must not delay a lease renewal, and the issuing member has applied the login.
+	if _, known := l.memberRow(home); known && home != l.member && l.lag.behind.Load() && l.tokens.beginSearch(ctx) {
+		user, view, err := l.askForLogin(ctx, home, token)
+		if l.tokens.endSearch(); err == nil {
+			return user, view, nil
+		}
+	}
 	start := l.clock()
 	if err := l.linearize(ctx); err != nil {
 		if ctx.Err() != nil {
@@ -296,14 +303,18 @@ func (l *Logins) findToken(token string) (string, *state.AuthView, error) {
 		return cmp.Compare(bit(a.ID != home), bit(b.ID != home))
 	})
 	for _, m := range others {
-		ctx, cancel := context.WithTimeout(ctx, tokenPeerTimeout)
-		user, view, err := l.askForToken(ctx, m.ID, token, session{used: true, expires: l.clock().Add(l.tokens.ttl)})
-		cancel()
-		if err == nil {
+		if user, view, err := l.askForLogin(ctx, m.ID, token); err == nil {
 			return user, view, nil
 		}
 	}
 	return "", nil, errTokenUnknown
+}
+
+// askForLogin asks another member for a token that was replicated through the Raft log.
+func (l *Logins) askForLogin(ctx context.Context, member uint64, token string) (string, *state.AuthView, error) {
+	ctx, cancel := context.WithTimeout(ctx, tokenPeerTimeout)
+	defer cancel()
+	return l.askForToken(ctx, member, token, session{used: true, expires: l.clock().Add(l.tokens.ttl)})
 }
 
 // beginSearch waits until other members may be asked for a token. It returns false if ctx ends first.

@@ -40,6 +40,10 @@ type loopback struct {
 	onRead  func()
 	confErr error
 
+	backlog []replica.Entry // committed but not applied; see member.commit
+	applied chan struct{}   // closed when the backlog has been applied
+	waiting int             // callers of ReadIndex that wait for the backlog
+
 	peers    map[uint64]*loopback
 	handlers map[string]replica.Handler
 	callErr  error
@@ -116,18 +120,55 @@ func (l *loopback) release() {
 }
 
 func (l *loopback) ReadIndex(ctx context.Context) (uint64, error) {
+	if err := l.Confirm(ctx); err != nil {
+		return 0, err
+	}
+	var applied chan struct{}
+	l.set(func() { applied = l.applied })
+	if applied != nil {
+		l.set(func() { l.waiting++ })
+		defer l.set(func() { l.waiting-- })
+		select {
+		case <-applied:
+		case <-ctx.Done():
+			return 0, ctx.Err()
+		}
+	}
+	return l.Backlog().Applied, nil
+}
+
+func (l *loopback) Backlog() replica.Backlog {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	b := replica.Backlog{Applied: l.index, Committed: l.index + uint64(len(l.backlog))}
+	if l.status.Leader == l.core.member {
+		b.Term = l.status.Term
+	}
+	return b
+}
+
+func (l *loopback) CommittedAfter(_ context.Context, index, _ uint64) ([]replica.Entry, bool, error) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if index < l.index {
+		return nil, false, nil
+	}
+	return []replica.Entry{l.backlog[index-l.index]}, true, nil
+}
+
+func (l *loopback) Confirm(ctx context.Context) error {
 	l.mu.Lock()
 	l.reads++
-	block, err, index, f := l.block, l.readErr, l.index, l.onRead
+	block, err, f := l.block, l.readErr, l.onRead
 	l.mu.Unlock()
 	if f != nil {
 		f()
 	}
 	if block {
 		<-ctx.Done()
-		return 0, ctx.Err()
+		return ctx.Err()
 	}
-	return index, err
+	return err
 }
 
 func (l *loopback) ProposeConf(_ context.Context, change replica.Change) error {

@@ -18,7 +18,8 @@ import (
 // shortDeadline.
 type readRounds struct {
 	*consensus
-	proof leaderProof
+	// confirmOnly makes the rounds call Log.Confirm instead, so that they do not wait for the applier.
+	confirmOnly bool
 
 	mu      sync.Mutex
 	running bool
@@ -144,7 +145,12 @@ func (r *readRounds) leadAndUnlock(ctx context.Context, round *readRound) error 
 func (r *readRounds) runRound(shared context.Context, round *readRound) error {
 	start := r.clock()
 	ticks := r.ticks.Load()
-	_, err := r.replog.ReadIndex(shared)
+	var err error
+	if r.confirmOnly {
+		err = r.replog.Confirm(shared)
+	} else {
+		_, err = r.replog.ReadIndex(shared)
+	}
 	r.countRound(err, ticks)
 	r.mu.Lock()
 	if r.next != nil && r.next.members > 0 {

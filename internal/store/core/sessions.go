@@ -44,34 +44,37 @@ func (k *sessionClock) applyEffects(effects []state.SessionEffect, now time.Time
 	}
 }
 
-// renew restarts the timer of a session. leads is false if this member is not the leader, and ok is
-// false if the session has expired. A session without a timer either has no TTL or does not exist;
-// Sessions.row distinguishes the two cases.
-func (k *sessionClock) renew(id string, now time.Time, row func(id string) (lifetime[string], error)) (ok, leads bool, err error) {
+// renew restarts the timer of a session, as the leader of term. It returns ErrSessionNotFound if the
+// session has expired. A session without a timer either has no TTL or does not exist; Sessions.row
+// distinguishes the two cases.
+func (k *sessionClock) renew(id string, term uint64, now time.Time, row func(id string) (lifetime[string], error)) error {
 	k.mu.Lock()
 	defer k.mu.Unlock()
+	if running, err := k.runningLocked(term); !running {
+		return err
+	}
 	t, err := k.findLocked(id, row)
 	switch {
-	case err != nil || !k.leads:
-		return false, k.leads, err
 	case t == nil:
-		return true, true, nil
+		return err
 	case !t.pending():
-		return false, true, nil
+		return ErrSessionNotFound
 	}
 	k.renewLocked(t, now)
-	return true, true, nil
+	return nil
 }
 
 // Sessions is the part of Core that renews and expires Consul sessions; callers reach it as
 // Core.Sessions. Sessions are created and destroyed through Core.Discover.
 type Sessions struct {
 	*base
-	expiry sessionClock
+	expiry   sessionClock
+	renewals forwarder
 }
 
 func newSessions(b *base) *Sessions {
 	s := &Sessions{base: b}
+	s.renewals = forwarder{base: b, batchMethod: methodSessionRenewals}
 	s.expiry.grace = gracePeriod(b.election)
 	b.clocks = append(b.clocks, &s.expiry)
 	return s
@@ -134,11 +137,17 @@ func (s *Sessions) RenewSession(ctx context.Context, who policy.Principal, id st
 	if s.Learner() {
 		return catalog.Session{}, fault.ErrLearner
 	}
-	if err := s.resolve(ctx, &who); err != nil {
-		s.refused(who, "session renew", err)
-		return catalog.Session{}, err
+	if !s.leavesTokenToLeader(who) {
+		if err := s.resolve(ctx, &who); err != nil {
+			s.refused(who, "session renew", err)
+			return catalog.Session{}, err
+		}
 	}
-	answer, err := s.onLeader(ctx, methodSession, encodeRenewal(id, who), func() ([]byte, error) { return s.renewHere(ctx, who, id) })
+	method := methodSession
+	if unresolved(who) {
+		method = methodSessionSecret
+	}
+	answer, err := s.renewals.onLeader(ctx, method, encodeRenewal(id, who), method == methodSession, func() ([]byte, error) { return s.renewHere(ctx, who, id) })
 	if err != nil {
 		s.refused(who, "session renew", err)
 		return catalog.Session{}, err
@@ -150,24 +159,71 @@ func (s *Sessions) RenewSession(ctx context.Context, who policy.Principal, id st
 	return found.Sessions[0], nil
 }
 
+// unresolved reports whether the ACL token of who has yet to be looked up.
+func unresolved(who policy.Principal) bool { return who.ACL() != policy.ACLOff && who.Token() == "" }
+
+// leavesTokenToLeader reports whether the token of who may be among the entries that this member is
+// slow to apply. Waiting for those entries would not stop the leader's timers.
+func (s *Sessions) leavesTokenToLeader(who policy.Principal) bool {
+	if !s.lag.behind.Load() || !unresolved(who) || s.featureLevel() < state.BatchedCallLevel {
+		return false
+	}
+	token, _ := s.findACLToken(&who)
+	return token.Accessor == ""
+}
+
 // renewHere renews a session on this member and returns it as an encoded catalog.Answer.
 func (s *Sessions) renewHere(ctx context.Context, who policy.Principal, id string) ([]byte, error) {
-	if err := s.confirm(ctx); err != nil {
+	if unresolved(who) {
+		if err := s.resolve(ctx, &who); err != nil {
+			return nil, err
+		}
+	}
+	var answer []byte
+	if err := s.renew(ctx, s.renewal(who, id, &answer)); err != nil {
 		return nil, err
 	}
-	var row catalog.Session
-	err := s.confirmRefusal(ctx, func() (err error) {
-		row, err = s.renewOnce(who, id)
-		return err
-	})
-	if err != nil {
+	return answer, nil
+}
+
+// renewInBatch serves a request of methodSessionRenewals.
+func (s *Sessions) renewInBatch(ctx context.Context, term uint64, request []byte) ([]byte, error) {
+	id, who, err := decodeRenewal(request)
+	if err != nil || unresolved(who) {
+		return nil, errMalformedCall
+	}
+	var answer []byte
+	if err := s.renewAtOnce(ctx, term, s.renewal(who, id, &answer)); err != nil {
 		return nil, err
 	}
-	return catalog.AppendAnswer(nil, &catalog.Answer{Index: 1, Sessions: []catalog.Session{row}}), nil
+	return answer, nil
+}
+
+// renewal returns the renewal of a session, which stores the encoded session in answer.
+func (s *Sessions) renewal(who policy.Principal, id string, answer *[]byte) renewal {
+	return renewal{
+		who: who,
+		topics: func(m *state.Machine) ([]any, error) {
+			dependencies, err := catalog.SessionDependencies(m, id)
+			if dependencies == nil {
+				return nil, err
+			}
+			topics := []any{allSessions}
+			for _, d := range dependencies {
+				topics = append(topics, d)
+			}
+			return topics, nil
+		},
+		try: func(term uint64) error {
+			row, err := s.renewOnce(who, id, term)
+			*answer = catalog.AppendAnswer(nil, &catalog.Answer{Index: 1, Sessions: []catalog.Session{row}})
+			return err
+		},
+	}
 }
 
 // renewOnce renews a session based on this member's applied state.
-func (s *Sessions) renewOnce(who policy.Principal, id string) (catalog.Session, error) {
+func (s *Sessions) renewOnce(who policy.Principal, id string, term uint64) (catalog.Session, error) {
 	destroy := &state.ConsulTxn{Ops: []catalog.Op{{Verb: catalog.SessionDestroy, Session: &catalog.Session{ID: id}}}}
 	err := s.read(who, func(m *state.Machine, who policy.Principal) error {
 		if err := m.Authorize(who, destroy); err != nil {
@@ -178,14 +234,8 @@ func (s *Sessions) renewOnce(who policy.Principal, id string) (catalog.Session, 
 	if err != nil {
 		return catalog.Session{}, err
 	}
-	ok, leads, err := s.expiry.renew(id, s.clock(), s.lifetime)
-	switch {
-	case err != nil:
+	if err := s.expiry.renew(id, term, s.clock(), s.lifetime); err != nil {
 		return catalog.Session{}, err
-	case !leads:
-		return catalog.Session{}, ErrNotLeader
-	case !ok:
-		return catalog.Session{}, ErrSessionNotFound
 	}
 	row, ok, err := s.row(id)
 	if err == nil && !ok {
@@ -212,23 +262,36 @@ func (s *Sessions) lifetime(id string) (lifetime[string], error) {
 
 func encodeRenewal(id string, who policy.Principal) []byte {
 	b := binary.AppendUvarint(nil, uint64(len(id)))
-	return who.AppendBinary(append(b, id...))
+	if b = who.AppendBinary(append(b, id...)); unresolved(who) {
+		b = append(b, who.Secret()...)
+	}
+	return b
 }
 
-// serveSession handles methodSession. The calling member has already authenticated the principal.
+func decodeRenewal(payload []byte) (id string, who policy.Principal, err error) {
+	size, n := binary.Uvarint(payload)
+	if n <= 0 || size > uint64(len(payload)-n) {
+		return "", who, errMalformedCall
+	}
+	who, secret, err := policy.DecodePrincipal(payload[n+int(size):])
+	if err != nil || len(secret) > 0 && !unresolved(who) {
+		return "", policy.Principal{}, errMalformedCall
+	}
+	if unresolved(who) {
+		who = who.Carrying(string(secret))
+	}
+	return string(payload[n : n+int(size)]), who, nil
+}
+
+// serveSession handles methodSession and methodSessionSecret. The calling member has already
+// authenticated the principal, except for the ACL secret of methodSessionSecret.
 func (s *Sessions) serveSession(ctx context.Context, from policy.Principal, payload []byte) ([]byte, error) {
 	if err := fromPeer(from); err != nil {
 		return nil, err
 	}
-	size, n := binary.Uvarint(payload)
-	if n <= 0 || size > uint64(len(payload)-n) {
-		return nil, errMalformedCall
+	id, who, err := decodeRenewal(payload)
+	if err != nil {
+		return nil, err
 	}
-	id := string(payload[n : n+int(size)])
-	who, rest, err := policy.DecodePrincipal(payload[n+int(size):])
-	if err != nil || len(rest) > 0 {
-		return nil, errMalformedCall
-	}
-	s.observe(s.clock())
 	return s.renewHere(ctx, who, id)
 }

@@ -259,8 +259,8 @@ func TestSessionEndWithUnknownResult(t *testing.T) {
 		t.Fatal("given up")
 	}
 	// It can be renewed now: nothing has happened to it.
-	if ok, leads, err := m.Sessions.expiry.renew(sid(2), m.time.Now(), nil); !ok || !leads || err != nil {
-		t.Fatal(ok, leads, err)
+	if err := m.Sessions.expiry.renew(sid(2), m.loop.Status().Term, m.time.Now(), nil); err != nil {
+		t.Fatal(err)
 	}
 	m.pass(20*time.Second - 1)
 	m.pass(1)

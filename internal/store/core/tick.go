@@ -20,6 +20,12 @@ func (c *Core) Tick(now time.Time) {
 	defer c.leadership.ticked(c.leadership.isLost(now, &s, c.election))
 	c.expireProposals()
 	c.readRounds.expire(now)
+	c.confirmations.expire(now)
+	backlog := c.replog.Backlog() // unlike the status, it is current while a sole voter applies on the Raft loop
+	horizon := c.lag.tick(now, backlog.Applied, max(backlog.Committed, s.Committed), gracePeriod(c.election))
+	for _, clock := range c.clocks {
+		clock.limit(horizon)
+	}
 	c.Pins.expire(now)
 	c.Logins.tick(now)
 	c.Lookups.tick(now)

@@ -55,6 +55,9 @@ const (
 	ResendLevel uint32 = 10
 	// GuardedWritableLevel is the first level with SetReadOnly.Guarded.
 	GuardedWritableLevel uint32 = 10
+	// BatchedCallLevel is the first level at which a follower forwards renewals and lease reads in
+	// batches. Members that do not support this level do not serve those calls.
+	BatchedCallLevel uint32 = 11
 )
 
 const kindRaiseLevel requestKind = 11
