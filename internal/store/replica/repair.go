@@ -319,7 +319,7 @@ func (r *Replica) composeState() error {
 		_, err := s.WriteTo(out)
 		_ = out.CloseWithError(err) // never fails
 	})
-	err = r.adopt(in, rec, func() { r.replaceState(rec) }, func() {})
+	err = r.adopt(in, rec, func() { r.replaceState(rec) })
 	return errors.Join(err, in.Close(), s.Close())
 }
 

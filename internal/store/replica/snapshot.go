@@ -8,6 +8,7 @@ import (
 	"io"
 	"net"
 	"slices"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -384,16 +385,36 @@ func (r *Replica) receive(conn net.Conn, from uint64) error {
 	if repairs {
 		decide = func() { r.replaceState(rec) }
 	}
-	return r.adopt(&chunkReader{r: r, conn: conn}, rec, decide, func() {
-		if conn.SetDeadline(r.o.Clock.Now().Add(snapshotDeadline)) == nil {
-			_, _ = conn.Write(pingFrame()) // an error surfaces on the next read or write
-		}
-	})
+	defer r.pingSender(conn)()
+	return r.adopt(&chunkReader{r: r, conn: conn}, rec, decide)
 }
 
-// adopt stages a state, lets the loop decide whether to install it, and waits for the result,
-// calling ping periodically. If the state is not installed, all of its files are removed.
-func (r *Replica) adopt(in io.Reader, rec *received, decide, ping func()) error {
+// pingSender sends pings until stop is called. After the last chunk, a large state can take longer
+// than snapshotDeadline to be completed and installed.
+func (r *Replica) pingSender(conn net.Conn) (stop func()) {
+	done := make(chan struct{})
+	var pinger sync.WaitGroup
+	pinger.Go(func() {
+		for {
+			select {
+			case <-done:
+				return
+			case <-r.o.Clock.After(linkDeadline):
+			}
+			if conn.SetWriteDeadline(r.o.Clock.Now().Add(linkDeadline)) == nil {
+				_, _ = conn.Write(pingFrame()) // the snapshot may be installed even if the connection is broken
+			}
+		}
+	})
+	return func() {
+		close(done)
+		pinger.Wait()
+	}
+}
+
+// adopt stages a state, lets the loop decide whether to install it, and waits for the result. If the
+// state is not installed, all of its files are removed.
+func (r *Replica) adopt(in io.Reader, rec *received, decide func()) error {
 	dir := r.store.stateDir(rec.number)
 	defer r.log.space.Stage(dir)()
 	err := r.stage(in, dir, rec)
@@ -401,7 +422,7 @@ func (r *Replica) adopt(in io.Reader, rec *received, decide, ping func()) error 
 		err = r.catchUp(rec.staged)
 	}
 	if err == nil {
-		err = r.offer(rec, decide, ping)
+		err = r.offer(rec, decide)
 	}
 	if err != nil && rec.taken.CompareAndSwap(false, true) {
 		if rec.staged != nil {
@@ -447,19 +468,15 @@ func (r *Replica) snapshotStep(rec *received, from uint64) func() {
 }
 
 // offer runs decide on the loop and waits until the staged state is installed or rejected.
-func (r *Replica) offer(rec *received, decide, ping func()) error {
+func (r *Replica) offer(rec *received, decide func()) error {
 	if !r.box.put(event{do: decide}) {
 		return ErrStopped
 	}
-	for {
-		select {
-		case err := <-rec.done:
-			return err
-		case <-r.stop:
-			return ErrStopped
-		case <-r.o.Clock.After(linkDeadline):
-			ping() // keep waiting even if the connection is broken; the snapshot may still be installed
-		}
+	select {
+	case err := <-rec.done:
+		return err
+	case <-r.stop:
+		return ErrStopped
 	}
 }
 

@@ -5,6 +5,8 @@ import (
 	"net"
 	"strings"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
@@ -105,4 +107,18 @@ func TestSnapshotWaitsForInstallation(t *testing.T) {
 	if err := r.kill(); err != nil && !errors.Is(err, ErrStopped) || r.ledger.State().Applied != 60 {
 		t.Errorf("the member ended with %v at index %d, want index 60", err, r.ledger.State().Applied)
 	}
+}
+
+func TestSenderWaitsWhileALargeStateIsStaged(t *testing.T) {
+	testkit.RandomWithFakeClock(t)
+	synctest.Test(t, func(t *testing.T) {
+		r := newReceiver(t, func(step string) {
+			if step == "stage" {
+				time.Sleep(3 * snapshotDeadline)
+			}
+		})
+		if err := r.begin(1, 5, 50)(); err != nil {
+			t.Errorf("the transfer failed with %v, want it to succeed", err)
+		}
+	})
 }
