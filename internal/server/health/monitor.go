@@ -22,7 +22,7 @@ type Monitor struct {
 	corruptFiles corruptFiles
 	contacts     contacts
 	disks        diskComparison
-	own          ownStanding
+	own          ownCondition
 	metrics      *memberMetrics
 	latest       atomic.Pointer[admintypes.Status] // for the metrics; nil if the status is unavailable
 	returned     chan struct{}                     // signaled when an unreachable member sends a request
@@ -63,7 +63,7 @@ func (m *Monitor) report() *memberReport {
 		RecoveryCode: m.Data.HasRecovery(), Public: member.PublicEndpoints(m.Config), Audit: m.reportAudit(),
 	}
 	m.o.Mode.report(m, r)
-	r.Disk, r.Standing = m.disks.report(status), m.standing(status)
+	r.Disk, r.Condition = m.disks.report(status), m.condition(status)
 	r.Keys = m.Data.Keys().Problems()
 	for _, a := range m.Data.Keys().Advice() {
 		r.Advice = append(r.Advice, admintypes.StatusNeed{What: a.Text, Remedy: a.Hint})

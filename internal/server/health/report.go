@@ -58,9 +58,9 @@ type memberReport struct {
 	TotalDisk    int64                          `json:"totalDisk,omitempty"`
 	Reserve      int64                          `json:"reserve"`
 	Damage       int64                          `json:"damagedFiles"`
-	Repair       *memberRepair                  `json:"repair,omitempty"`   // set while a corrupt state is being repaired
-	Disk         *diskReport                    `json:"disk,omitempty"`     // nil in earlier releases
-	Standing     *standing                      `json:"standing,omitempty"` // inferred by the receiver for earlier releases
+	Repair       *memberRepair                  `json:"repair,omitempty"`    // set while a corrupt state is being repaired
+	Disk         *diskReport                    `json:"disk,omitempty"`      // nil in earlier releases
+	Condition    *condition                     `json:"condition,omitempty"` // inferred by the receiver for earlier releases
 	Certificates []admintypes.StatusCertificate `json:"certificates"`
 	Silent       map[string]int64               `json:"silent"`                 // seconds since it last heard from each peer, by ID
 	Backups      *backuptypes.Progress          `json:"backups,omitempty"`      // progress of scheduled backups; only on the leader
@@ -82,9 +82,9 @@ type contact struct {
 	invalid error         // why its last response could not be decoded
 	report  *memberReport // from its last response; nil if that was invalid or its release sends none
 
-	failing  spell     // of the requests
+	failing  timer     // of the requests
 	link     time.Time // PeerStatus.ActiveSince before the last request
-	inferred inferredStanding
+	inferred inferredCondition
 }
 
 // stillFails reports whether the last request failed, and no connection has been established since.
@@ -126,9 +126,9 @@ func (c *contacts) record(p probe, answer []byte, err error, now time.Time) cont
 	switch {
 	case !x.answers:
 		x.report = previous.report // hosts still need the endpoints of an unreachable member
-	case x.report != nil && x.report.Standing == nil:
+	case x.report != nil && x.report.Condition == nil:
 		x.inferred = previous.inferred
-		x.report.Standing = x.inferred.observe(p, x.report, now)
+		x.report.Condition = x.inferred.observe(p, x.report, now)
 	}
 	c.by[p.peer.ID] = x
 	return x

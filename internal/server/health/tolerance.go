@@ -9,21 +9,21 @@ import (
 	"holdfast.dev/holdfast/internal/api/admintypes"
 )
 
-// This file derives the failure tolerance, and the problems that reduce it, from the standings of
+// This file derives the failure tolerance, and the problems that reduce it, from the conditions of
 // the members.
 
-// standingOf returns the standing of a member, which is empty if it is unknown.
-func (a *assessment) standingOf(id string) *standing {
-	if r := a.reports[id]; r != nil && r.Standing != nil {
-		return r.Standing
+// conditionOf returns the condition of a member, which is empty if it is unknown.
+func (a *assessment) conditionOf(id string) *condition {
+	if r := a.reports[id]; r != nil && r.Condition != nil {
+		return r.Condition
 	}
-	return &standing{}
+	return &condition{}
 }
 
 // witness returns a member that still receives data from the member id, although the probes of the
 // queried member have been failing for some time. It returns "" if id may be down.
 func (a *assessment) witness(id string) string {
-	if !a.standingOf(a.Member).Unreachable[id].atLeast(disconnectedAfter) {
+	if !a.conditionOf(a.Member).Unreachable[id].atLeast(disconnectedAfter) {
 		return ""
 	}
 	for _, m := range a.Members {
@@ -38,7 +38,7 @@ func (a *assessment) witness(id string) string {
 
 // cannotReach reports whether the probes of one member have persistently failed to reach another.
 func (a *assessment) cannotReach(from, to string) bool {
-	return a.standingOf(from).Unreachable[to].atLeast(disconnectedAfter)
+	return a.conditionOf(from).Unreachable[to].atLeast(disconnectedAfter)
 }
 
 // connected reports whether two members can reach each other. Raft needs both directions.
@@ -54,7 +54,7 @@ func (a *assessment) connected(x, y admintypes.StatusMember) bool {
 	if r == nil || a.witness(y.ID) == "" {
 		return false
 	}
-	_, fails := a.standingOf(x.ID).Unreachable[y.ID]
+	_, fails := a.conditionOf(x.ID).Unreachable[y.ID]
 	ago, heard := r.Silent[y.ID]
 	return !fails && heard && recent(ago)
 }
@@ -130,7 +130,7 @@ func (a *assessment) assessLinks() {
 			if a.cannotReach(to, from) {
 				what = "%s and %s have been unable to reach each other for %s"
 			}
-			a.toleranceProblem(needLink, x.Learner || y.Learner, fmt.Sprintf(what, a.NameOf(from), a.NameOf(to), a.standingOf(from).Unreachable[to]), connectRemedy(x, y))
+			a.toleranceProblem(needLink, x.Learner || y.Learner, fmt.Sprintf(what, a.NameOf(from), a.NameOf(to), a.conditionOf(from).Unreachable[to]), connectRemedy(x, y))
 		}
 	}
 }
@@ -142,11 +142,11 @@ const (
 
 // impairment describes why a member cannot serve current data. It returns "" if the member can.
 func (a *assessment) impairment(m admintypes.StatusMember) (what, remedy string) {
-	s, repairs := a.standingOf(m.ID), a.reports[m.ID] != nil && a.reports[m.ID].Repair != nil
+	s, repairs := a.conditionOf(m.ID), a.reports[m.ID] != nil && a.reports[m.ID].Repair != nil
 	var missed seconds
 	snapshot := false
 	for id := range a.reports { // only a leader reports these facts
-		leader := a.standingOf(id)
+		leader := a.conditionOf(id)
 		missed, snapshot = max(missed, leader.Missed[m.ID]), snapshot || slices.Contains(leader.Snapshots, m.ID)
 	}
 	switch {

@@ -31,14 +31,14 @@ func (c scenario) statusOn(self string) *assessment {
 	}
 	ids := strings.Split(c.members, "")
 	for _, id := range ids {
-		r := &memberReport{Leader: "a", Silent: map[string]int64{}, Standing: &standing{Unreachable: map[string]seconds{}}}
+		r := &memberReport{Leader: "a", Silent: map[string]int64{}, Condition: &condition{Unreachable: map[string]seconds{}}}
 		for _, peer := range ids {
 			if peer == id {
 				continue
 			}
 			r.Silent[peer] = 1
 			if c.fails(id, peer) {
-				r.Standing.Unreachable[peer] = c.age
+				r.Condition.Unreachable[peer] = c.age
 			}
 			if strings.Contains(c.down, peer) || c.fails(id, peer) && c.fails(peer, id) {
 				r.Silent[peer] = int64(c.age)
@@ -64,11 +64,11 @@ func (c scenario) statusOn(self string) *assessment {
 
 func TestEveryMemberReportsReducedTolerance(t *testing.T) {
 	t.Parallel()
-	with := func(id string, s standing) func(map[string]*memberReport) {
+	with := func(id string, s condition) func(map[string]*memberReport) {
 		return func(r map[string]*memberReport) {
 			s := s
-			s.Unreachable = r[id].Standing.Unreachable
-			r[id].Standing = &s
+			s.Unreachable = r[id].Condition.Unreachable
+			r[id].Condition = &s
 		}
 	}
 	for name, test := range map[string]struct {
@@ -79,30 +79,30 @@ func TestEveryMemberReportsReducedTolerance(t *testing.T) {
 	}{
 		"healthy":       {scenario{members: "abc"}, 1, "", ""},
 		"single member": {scenario{members: "a"}, 0, "", ""},
-		"follower cut off from the leader": {scenario{members: "abc", cuts: "ac", age: 20, edit: with("c", standing{Leaderless: 20})}, 0,
+		"follower cut off from the leader": {scenario{members: "abc", cuts: "ac", age: 20, edit: with("c", condition{Leaderless: 20})}, 0,
 			"b", "members-disconnected|ma (a) and mc (c) have been unable to reach each other for 20s; one more failure will stop writes|https://a:2380 and https://c:2380"},
 		"an end of a cut":           {scenario{members: "abc", cuts: "ac", age: 20}, 0, "a", "member-silent|it is running: mb (b) receives|check firewalls"},
 		"cut between followers":     {scenario{members: "abc", cuts: "bc", age: 20}, 0, "a", "members-disconnected|mb (b) and mc (c)"},
 		"connections in one way":    {scenario{members: "abc", cuts: "c>a", age: 20}, 0, "a", "members-disconnected|mc (c) has been unable to reach ma (a)"},
 		"five with one cut":         {scenario{members: "abcde", cuts: "bc", age: 20}, 2, "e", "members-disconnected"},
-		"five with a cut-off voter": {scenario{members: "abcde", cuts: "ac", age: 20, edit: with("a", standing{Missed: map[string]seconds{"c": 20}})}, -2, "e", "members-disconnected|tolerates one more"},
+		"five with a cut-off voter": {scenario{members: "abcde", cuts: "ac", age: 20, edit: with("a", condition{Missed: map[string]seconds{"c": 20}})}, -2, "e", "members-disconnected|tolerates one more"},
 		"five in a star":            {scenario{members: "abcde", cuts: "bc bd be cd ce de", age: 20}, 0, "b", "member-silent|one more failure will stop writes"},
 		"no voter can lead":         {scenario{members: "abc", cuts: "b>a", down: "c", age: 20}, -1, "a", "no-quorum|no 2 voting members are connected|members-disconnected"},
 		"learner cut off":           {scenario{members: "abcd", learners: "d", cuts: "ad", age: 20}, 1, "b", "members-disconnected|md (d)"},
-		"learner needs a snapshot":  {scenario{members: "abcd", learners: "d", edit: with("a", standing{Snapshots: []string{"d"}})}, 1, "", ""},
-		"voter needs a snapshot":    {scenario{members: "abc", edit: with("a", standing{Snapshots: []string{"c"}})}, 0, "b", "member-behind|mc (c) is so far behind"},
-		"voter cannot apply":        {scenario{members: "abc", edit: with("c", standing{Behind: 15})}, 0, "b", "member-behind|mc (c) has been unable to apply writes in time for 15s"},
-		"voter misses heartbeats":   {scenario{members: "abc", edit: with("a", standing{Missed: map[string]seconds{"c": 12}})}, 0, "b", "member-behind|heartbeats for 12s"},
-		"voter does not start":      {scenario{members: "abc", edit: with("c", standing{Starting: 15})}, 0, "b", "member-behind|has been starting"},
-		"leader is stalled":         {scenario{members: "abc", edit: with("a", standing{Leaderless: 15})}, 0, "b", "member-behind|stalled as the leader"},
-		"single member is stuck":    {scenario{members: "a", edit: with("a", standing{Behind: 15})}, 0, "a", "member-behind"},
-		"election and large write":  {scenario{members: "abc", edit: with("c", standing{Leaderless: 9, Behind: 14, Starting: 14})}, 1, "", ""},
+		"learner needs a snapshot":  {scenario{members: "abcd", learners: "d", edit: with("a", condition{Snapshots: []string{"d"}})}, 1, "", ""},
+		"voter needs a snapshot":    {scenario{members: "abc", edit: with("a", condition{Snapshots: []string{"c"}})}, 0, "b", "member-behind|mc (c) is so far behind"},
+		"voter cannot apply":        {scenario{members: "abc", edit: with("c", condition{Behind: 15})}, 0, "b", "member-behind|mc (c) has been unable to apply writes in time for 15s"},
+		"voter misses heartbeats":   {scenario{members: "abc", edit: with("a", condition{Missed: map[string]seconds{"c": 12}})}, 0, "b", "member-behind|heartbeats for 12s"},
+		"voter does not start":      {scenario{members: "abc", edit: with("c", condition{Starting: 15})}, 0, "b", "member-behind|has been starting"},
+		"leader is stalled":         {scenario{members: "abc", edit: with("a", condition{Leaderless: 15})}, 0, "b", "member-behind|stalled as the leader"},
+		"single member is stuck":    {scenario{members: "a", edit: with("a", condition{Behind: 15})}, 0, "a", "member-behind"},
+		"election and large write":  {scenario{members: "abc", edit: with("c", condition{Leaderless: 9, Behind: 14, Starting: 14})}, 1, "", ""},
 		"voter waits for its repair": {scenario{members: "abc", edit: func(r map[string]*memberReport) {
-			r["c"].Standing.Behind, r["c"].Repair = 20, &memberRepair{Since: 20}
+			r["c"].Condition.Behind, r["c"].Repair = 20, &memberRepair{Since: 20}
 		}}, 0, "b", "member-behind|the repair continues automatically"},
 		"slow voters still have a quorum": {scenario{members: "abc", edit: func(r map[string]*memberReport) {
 			for _, x := range r {
-				x.Standing.Behind = 20
+				x.Condition.Behind = 20
 			}
 		}}, 0, "b", "member-behind"},
 	} {

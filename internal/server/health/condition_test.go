@@ -12,8 +12,8 @@ import (
 
 func at(second int) time.Time { return time.Unix(int64(1000+second), 0) }
 
-// TestOwnStanding samples a member every five seconds, from second 0 to second 30.
-func TestOwnStanding(t *testing.T) {
+// TestOwnCondition samples a member every five seconds, from second 0 to second 30.
+func TestOwnCondition(t *testing.T) {
 	t.Parallel()
 	type sample func(second uint64, s *replica.Status, w *workload)
 	for name, test := range map[string]struct {
@@ -34,8 +34,8 @@ func TestOwnStanding(t *testing.T) {
 		"serving learner":     {func(_ uint64, s *replica.Status, w *workload) { s.Learner, w.newest = true, 9 }, 0, 30, 0},
 		"promoted learner":    {func(n uint64, s *replica.Status, w *workload) { s.Learner, w.ready = n < 25, false }, 0, 0, 5},
 	} {
-		var own ownStanding
-		var got *standing
+		var own ownCondition
+		var got *condition
 		for second := 0; second <= 30; second += 5 {
 			s, w := replica.Status{LeaderContact: at(second), Peers: make([]replica.PeerStatus, 2)}, workload{ready: true}
 			test.sample(uint64(second), &s, &w)
@@ -49,19 +49,19 @@ func TestOwnStanding(t *testing.T) {
 
 func peerWithID(id uint64) replica.PeerStatus { return replica.PeerStatus{Peer: replica.Peer{ID: id}} }
 
-func TestStandingOfAnEarlierRelease(t *testing.T) {
+func TestConditionOfAnEarlierRelease(t *testing.T) {
 	t.Parallel()
 	one, three, four := admintypes.HexID(1), admintypes.HexID(3), admintypes.HexID(4)
 	p := probe{peer: peerWithID(2), self: 1, newest: 9, status: replica.Status{Peers: []replica.PeerStatus{peerWithID(2), peerWithID(3), peerWithID(4)}}}
 	c := contacts{by: map[uint64]contact{}}
 	report := fmt.Appendf(nil, `{"leader":"","appliedIndex":5,"silent":{%q:1,%q:40}}`, one, three)
 	c.record(p, report, nil, at(0))
-	got := c.record(p, report, nil, at(20)).report.Standing
-	if want := (standing{Unreachable: map[string]seconds{three: 40, four: 20}, Leaderless: 20, Behind: 20}); fmt.Sprint(*got) != fmt.Sprint(want) {
+	got := c.record(p, report, nil, at(20)).report.Condition
+	if want := (condition{Unreachable: map[string]seconds{three: 40, four: 20}, Leaderless: 20, Behind: 20}); fmt.Sprint(*got) != fmt.Sprint(want) {
 		t.Errorf("got %+v, want %+v", *got, want)
 	}
 	c.record(p, nil, context.DeadlineExceeded, at(25))
-	if got := c.record(p, report, nil, at(60)).report.Standing; got.Leaderless != 0 || got.Behind != 0 || got.Unreachable[four] != 0 {
+	if got := c.record(p, report, nil, at(60)).report.Condition; got.Leaderless != 0 || got.Behind != 0 || got.Unreachable[four] != 0 {
 		t.Errorf("after a restart of the peer, got %+v, want new measurements", *got)
 	}
 }

@@ -12,7 +12,7 @@ import (
 // for how long it has been impaired, and reports the durations. All members then draw the same
 // conclusions, including a member that has just started. The durations use the monotonic clock.
 
-// A condition is a problem after these durations. An election, a restart or a large write takes
+// An impairment is a problem after these durations. An election, a restart or a large write takes
 // less time. Sampling adds up to reportEvery + reportTimeout, and the sum must stay below the 30
 // seconds that docs/cluster/monitoring.md promises.
 const (
@@ -34,8 +34,8 @@ func (s seconds) atLeast(d time.Duration) bool { return s >= toSeconds(d) }
 // String implements fmt.Stringer.
 func (s seconds) String() string { return (time.Duration(s) * time.Second).String() }
 
-// standing is a member's report on its ability to serve. Peers are identified by their IDs.
-type standing struct {
+// condition is a member's report on its ability to serve. Peers are identified by their IDs.
+type condition struct {
 	Unreachable map[string]seconds `json:"unreachable,omitempty"` // peers that do not respond to its probes
 	Leaderless  seconds            `json:"leaderless,omitempty"`  // without a sign of life from a leader
 	Behind      seconds            `json:"behind,omitempty"`      // applying entries later than applyWithin
@@ -44,28 +44,28 @@ type standing struct {
 	Snapshots   []string           `json:"snapshots,omitempty"`   // leader only: peers that need a snapshot
 }
 
-// spell measures for how long a sampled condition has held without interruption.
-type spell struct{ since time.Time }
+// timer measures for how long a sampled fact has held without interruption.
+type timer struct{ since time.Time }
 
-func (s *spell) observe(holds bool, now time.Time) {
+func (t *timer) observe(holds bool, now time.Time) {
 	if !holds {
-		s.since = time.Time{}
-	} else if s.since.IsZero() {
-		s.since = now
+		t.since = time.Time{}
+	} else if t.since.IsZero() {
+		t.since = now
 	}
 }
 
-func (s *spell) length(now time.Time) seconds {
-	if s.since.IsZero() {
+func (t *timer) length(now time.Time) seconds {
+	if t.since.IsZero() {
 		return 0
 	}
-	return toSeconds(now.Sub(s.since))
+	return toSeconds(now.Sub(t.since))
 }
 
 // lag measures for how long a member has been applying entries late. A distance in entries would
 // not do, because one entry can take a minute, and a thousand entries can take a millisecond.
 type lag struct {
-	spell
+	timer
 	mark   uint64    // an index that the member has to apply
 	marked time.Time // when the mark was set
 }
@@ -74,33 +74,33 @@ type lag struct {
 func (l *lag) observe(applied, goal uint64, now time.Time) {
 	switch {
 	case applied >= min(l.mark, goal): // the goal decreases when uncommitted entries are dropped
-		l.spell.observe(false, now)
+		l.timer.observe(false, now)
 	case now.Sub(l.marked) >= applyWithin:
-		l.spell.observe(true, l.marked)
+		l.timer.observe(true, l.marked)
 	default:
 		return
 	}
 	l.mark, l.marked = goal, now
 }
 
-// ownStanding holds the measurements of this member.
-type ownStanding struct {
+// ownCondition holds the measurements of this member.
+type ownCondition struct {
 	mu       sync.Mutex // leaf lock
 	lag      lag
-	starting spell
-	silence  spell     // since contact last changed
+	starting timer
+	silence  timer     // since contact last changed
 	contact  time.Time // the latest value of replica.Status.LeaderContact
 }
 
-// workload is what ownStanding needs in addition to the Raft status.
+// workload is what ownCondition needs in addition to the Raft status.
 type workload struct {
 	newest  uint64 // highest index that a peer has applied
 	waiting bool   // a client waits for a write
 	ready   bool   // the member has begun to serve clients
 }
 
-// observe takes a sample, and returns the standing without the results of probes.
-func (o *ownStanding) observe(s replica.Status, w workload, now time.Time) *standing {
+// observe takes a sample, and returns the condition without the results of probes.
+func (o *ownCondition) observe(s replica.Status, w workload, now time.Time) *condition {
 	goal := max(s.Last, w.newest)
 	if w.waiting || s.Stalled { // a write to a hung disk may not have reached the log
 		goal = max(goal, s.Applied+1)
@@ -113,10 +113,10 @@ func (o *ownStanding) observe(s replica.Status, w workload, now time.Time) *stan
 	o.lag.observe(s.Applied, goal, now)
 	o.starting.observe(!s.Learner && !w.ready, now)
 	if len(s.Peers) == 0 || !s.LeaderContact.Equal(o.contact) { // an idle sole member rarely ticks
-		o.contact, o.silence = s.LeaderContact, spell{}
+		o.contact, o.silence = s.LeaderContact, timer{}
 	}
 	o.silence.observe(true, now)
-	own := &standing{
+	own := &condition{
 		Leaderless: o.silence.length(now), Behind: o.lag.length(now), Starting: o.starting.length(now),
 		Unreachable: map[string]seconds{}, Missed: map[string]seconds{},
 	}
@@ -131,8 +131,8 @@ func (o *ownStanding) observe(s replica.Status, w workload, now time.Time) *stan
 	return own
 }
 
-// standing returns this member's standing.
-func (m *Monitor) standing(s replica.Status) *standing {
+// condition returns this member's condition.
+func (m *Monitor) condition(s replica.Status) *condition {
 	now, w := time.Now(), workload{newest: m.newestApplied(s), waiting: m.Core.Counters().Pending > 0}
 	select {
 	case <-m.Life.Ready:
@@ -159,18 +159,18 @@ func (m *Monitor) newestApplied(s replica.Status) uint64 {
 	return newest
 }
 
-// inferredStanding holds this member's measurements of a peer whose release reports no standing.
-type inferredStanding struct {
-	answering, leaderless spell
+// inferredCondition holds this member's measurements of a peer whose release reports no condition.
+type inferredCondition struct {
+	answering, leaderless timer
 	lag                   lag
 }
 
-// observe takes the response to a probe as a sample, and returns the peer's standing.
-func (i *inferredStanding) observe(p probe, r *memberReport, now time.Time) *standing {
+// observe takes the response to a probe as a sample, and returns the peer's condition.
+func (i *inferredCondition) observe(p probe, r *memberReport, now time.Time) *condition {
 	i.answering.observe(true, now)
 	i.leaderless.observe(r.Leader == "", now)
 	i.lag.observe(r.AppliedIndex, p.newest, now)
-	inferred := &standing{Leaderless: i.leaderless.length(now), Unreachable: map[string]seconds{}}
+	inferred := &condition{Leaderless: i.leaderless.length(now), Unreachable: map[string]seconds{}}
 	others, learner := []uint64{p.self}, p.peer.Learner
 	for _, x := range p.status.Peers {
 		if x.ID != p.peer.ID {
