@@ -120,12 +120,14 @@ func checkSafeRestart(s *admintypes.Status) error {
 }
 
 // checkImpairedQuorum decides for a cluster that tolerates no failure because running members are
-// disconnected or behind. The only member that is behind may restart, because that can be the cure.
+// disconnected or behind. The only member that is behind may restart, because that can be the cure,
+// but only if no link is broken: it may be the one member that connects the others.
 func checkImpairedQuorum(s *admintypes.Status) error {
 	needed := slices.ContainsFunc(s.Members, func(m admintypes.StatusMember) bool {
 		return !m.Learner && (!m.Answers || m.Behind != (m.ID == s.Member))
 	})
-	if !needed {
+	cut := slices.ContainsFunc(s.Needs, func(n admintypes.StatusNeed) bool { return n.Reason == "members-disconnected" })
+	if !needed && !cut {
 		return nil
 	}
 	return cmdutil.WithHint(errors.New("some voting members are disconnected or behind: restarting a member could stop writes"),

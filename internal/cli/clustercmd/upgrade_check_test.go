@@ -44,6 +44,10 @@ func TestRestartBesideImpairedMembers(t *testing.T) {
 		if err := checkSafeRestart(&s); (err == nil) != safe {
 			t.Errorf("restart of member 1 without tolerance, while %q is behind: got %v, want safe = %t", behind, err, safe)
 		}
+		s.Needs = []admintypes.StatusNeed{{Reason: "members-disconnected"}}
+		if checkSafeRestart(&s) == nil {
+			t.Errorf("restart of member 1, while %q is behind and the other members are disconnected: got no error, want a refusal", behind)
+		}
 	}
 }
 

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"holdfast.dev/holdfast/internal/api/admintypes"
+	"holdfast.dev/holdfast/internal/base/wait"
 	"holdfast.dev/holdfast/internal/store/replica"
 )
 
@@ -12,9 +13,10 @@ import (
 // for how long it has been impaired, and reports the durations. All members then draw the same
 // conclusions, including a member that has just started. The durations use the monotonic clock.
 
-// An impairment is a problem after these durations. An election, a restart or a large write takes
-// less time. Sampling adds up to reportEvery + reportTimeout, and the sum must stay below the 30
-// seconds that docs/cluster/monitoring.md promises.
+// An impairment is a problem after these durations. An election or a large write takes less time.
+// Sampling adds up to reportEvery + reportTimeout, and the sum must stay below the 30 seconds that
+// docs/cluster/monitoring.md promises. A start has no such allowance, because a member that crashes
+// during each start would never exceed it.
 const (
 	leaderlessAfter   = 10 * time.Second
 	disconnectedAfter = 10 * time.Second
@@ -39,7 +41,7 @@ type condition struct {
 	Unreachable map[string]seconds `json:"unreachable,omitempty"` // peers that do not respond to its probes
 	Leaderless  seconds            `json:"leaderless,omitempty"`  // without a sign of life from a leader
 	Behind      seconds            `json:"behind,omitempty"`      // applying entries later than applyWithin
-	Starting    seconds            `json:"starting,omitempty"`    // a voter that does not serve clients yet
+	Starting    bool               `json:"starting,omitempty"`    // it does not serve clients yet
 	Missed      map[string]seconds `json:"missed,omitempty"`      // leader only: peers that miss heartbeats
 	Snapshots   []string           `json:"snapshots,omitempty"`   // leader only: peers that need a snapshot
 }
@@ -85,11 +87,10 @@ func (l *lag) observe(applied, goal uint64, now time.Time) {
 
 // ownCondition holds the measurements of this member.
 type ownCondition struct {
-	mu       sync.Mutex // leaf lock
-	lag      lag
-	starting timer
-	silence  timer     // since contact last changed
-	contact  time.Time // the latest value of replica.Status.LeaderContact
+	mu      sync.Mutex // leaf lock
+	lag     lag
+	silence timer     // since contact last changed
+	contact time.Time // the latest value of replica.Status.LeaderContact
 }
 
 // workload is what ownCondition needs in addition to the Raft status.
@@ -105,19 +106,15 @@ func (o *ownCondition) observe(s replica.Status, w workload, now time.Time) *con
 	if w.waiting || s.Stalled { // a write to a hung disk may not have reached the log
 		goal = max(goal, s.Applied+1)
 	}
-	if s.Learner && !w.ready { // clients do not depend on a member that is still joining
-		goal = 0
-	}
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	o.lag.observe(s.Applied, goal, now)
-	o.starting.observe(!s.Learner && !w.ready, now)
 	if len(s.Peers) == 0 || !s.LeaderContact.Equal(o.contact) { // an idle sole member rarely ticks
 		o.contact, o.silence = s.LeaderContact, timer{}
 	}
 	o.silence.observe(true, now)
 	own := &condition{
-		Leaderless: o.silence.length(now), Behind: o.lag.length(now), Starting: o.starting.length(now),
+		Leaderless: o.silence.length(now), Behind: o.lag.length(now), Starting: !w.ready,
 		Unreachable: map[string]seconds{}, Missed: map[string]seconds{},
 	}
 	for _, p := range s.Peers {
@@ -133,12 +130,8 @@ func (o *ownCondition) observe(s replica.Status, w workload, now time.Time) *con
 
 // condition returns this member's condition.
 func (m *Monitor) condition(s replica.Status) *condition {
-	now, w := time.Now(), workload{newest: m.newestApplied(s), waiting: m.Core.Counters().Pending > 0}
-	select {
-	case <-m.Life.Ready:
-		w.ready = true
-	default:
-	}
+	now := time.Now()
+	w := workload{newest: m.newestApplied(s), waiting: m.Core.Counters().Pending > 0, ready: wait.Closed(m.Life.Ready)}
 	own := m.own.observe(s, w, now)
 	for _, p := range s.Peers {
 		if c := m.contacts.of(p.ID); c.stillFails(p) {
@@ -170,21 +163,18 @@ func (i *inferredCondition) observe(p probe, r *memberReport, now time.Time) *co
 	i.answering.observe(true, now)
 	i.leaderless.observe(r.Leader == "", now)
 	i.lag.observe(r.AppliedIndex, p.newest, now)
-	inferred := &condition{Leaderless: i.leaderless.length(now), Unreachable: map[string]seconds{}}
+	inferred := &condition{Leaderless: i.leaderless.length(now), Behind: i.lag.length(now), Unreachable: map[string]seconds{}}
 	others, learner := []uint64{p.self}, p.peer.Learner
 	for _, x := range p.status.Peers {
 		if x.ID != p.peer.ID {
 			others = append(others, x.ID)
 		}
 	}
-	if !learner { // a learner may still be joining
-		inferred.Behind = i.lag.length(now)
-	}
 	for _, other := range others {
 		ago, heard := r.Silent[admintypes.HexID(other)]
 		switch {
 		case heard && !recent(ago):
-			inferred.Unreachable[admintypes.HexID(other)] = seconds(ago)
+			inferred.Unreachable[admintypes.HexID(other)] = seconds(max(ago, 0))
 		case !heard && !learner && r.Silent != nil: // not since the peer started
 			inferred.Unreachable[admintypes.HexID(other)] = i.answering.length(now)
 		}
@@ -193,5 +183,6 @@ func (i *inferredCondition) observe(p probe, r *memberReport, now time.Time) *co
 }
 
 // recent reports whether an entry of memberReport.Silent shows a working connection. An idle
-// connection carries a ping every two seconds.
-func recent(ago int64) bool { return ago < 5 }
+// connection carries a ping every two seconds. A negative age means that the wall clock was set
+// back, and that nothing has arrived since.
+func recent(ago int64) bool { return 0 <= ago && ago < 5 }

@@ -17,22 +17,21 @@ func TestOwnCondition(t *testing.T) {
 	t.Parallel()
 	type sample func(second uint64, s *replica.Status, w *workload)
 	for name, test := range map[string]struct {
-		sample                       sample
-		leaderless, behind, starting seconds
+		sample             sample
+		leaderless, behind seconds
 	}{
-		"idle":                {func(uint64, *replica.Status, *workload) {}, 0, 0, 0},
-		"busy":                {func(n uint64, s *replica.Status, w *workload) { s.Applied, s.Last, w.waiting = 1e6*n, 1e6*(n+3), true }, 0, 0, 0},
-		"always 8 s late":     {func(n uint64, s *replica.Status, _ *workload) { s.Applied, s.Last = n, n+8 }, 0, 30, 0},
-		"receives no entries": {func(_ uint64, _ *replica.Status, w *workload) { w.newest = 1 }, 0, 30, 0},
-		"hung disk":           {func(_ uint64, _ *replica.Status, w *workload) { w.waiting = true }, 0, 30, 0},
-		"corrupt state":       {func(_ uint64, s *replica.Status, _ *workload) { s.Stalled = true }, 0, 30, 0},
-		"catches up":          {func(n uint64, s *replica.Status, _ *workload) { s.Applied, s.Last = n/30, 1 }, 0, 0, 0},
-		"entries are dropped": {func(n uint64, s *replica.Status, _ *workload) { s.Last = 1 - n/30 }, 0, 0, 0},
-		"no leader":           {func(n uint64, s *replica.Status, _ *workload) { s.LeaderContact = at(int(min(n, 10))) }, 20, 0, 0},
-		"idle single member":  {func(_ uint64, s *replica.Status, _ *workload) { s.LeaderContact, s.Peers = at(0), nil }, 0, 0, 0},
-		"joining learner":     {func(_ uint64, s *replica.Status, w *workload) { s.Learner, *w = true, workload{newest: 9} }, 0, 0, 0},
-		"serving learner":     {func(_ uint64, s *replica.Status, w *workload) { s.Learner, w.newest = true, 9 }, 0, 30, 0},
-		"promoted learner":    {func(n uint64, s *replica.Status, w *workload) { s.Learner, w.ready = n < 25, false }, 0, 0, 5},
+		"idle":                {func(uint64, *replica.Status, *workload) {}, 0, 0},
+		"busy":                {func(n uint64, s *replica.Status, w *workload) { s.Applied, s.Last, w.waiting = 1e6*n, 1e6*(n+3), true }, 0, 0},
+		"always 8 s late":     {func(n uint64, s *replica.Status, _ *workload) { s.Applied, s.Last = n, n+8 }, 0, 30},
+		"receives no entries": {func(_ uint64, _ *replica.Status, w *workload) { w.newest = 1 }, 0, 30},
+		"hung disk":           {func(_ uint64, _ *replica.Status, w *workload) { w.waiting = true }, 0, 30},
+		"corrupt state":       {func(_ uint64, s *replica.Status, _ *workload) { s.Stalled = true }, 0, 30},
+		"catches up":          {func(n uint64, s *replica.Status, _ *workload) { s.Applied, s.Last = n/30, 1 }, 0, 0},
+		"entries are dropped": {func(n uint64, s *replica.Status, _ *workload) { s.Last = 1 - n/30 }, 0, 0},
+		"no leader":           {func(n uint64, s *replica.Status, _ *workload) { s.LeaderContact = at(int(min(n, 10))) }, 20, 0},
+		"idle single member":  {func(_ uint64, s *replica.Status, _ *workload) { s.LeaderContact, s.Peers = at(0), nil }, 0, 0},
+		"restarted learner":   {func(_ uint64, s *replica.Status, w *workload) { s.Learner, *w = true, workload{newest: 9} }, 0, 30},
+		"serving learner":     {func(_ uint64, s *replica.Status, w *workload) { s.Learner, w.newest = true, 9 }, 0, 30},
 	} {
 		var own ownCondition
 		var got *condition
@@ -41,8 +40,8 @@ func TestOwnCondition(t *testing.T) {
 			test.sample(uint64(second), &s, &w)
 			got = own.observe(s, w, at(second))
 		}
-		if got.Leaderless != test.leaderless || got.Behind != test.behind || got.Starting != test.starting {
-			t.Errorf("%s: got %+v, want leaderless for %v, behind for %v and starting for %v", name, got, test.leaderless, test.behind, test.starting)
+		if got.Leaderless != test.leaderless || got.Behind != test.behind {
+			t.Errorf("%s: got %+v, want leaderless for %v and behind for %v", name, got, test.leaderless, test.behind)
 		}
 	}
 }
@@ -79,5 +78,27 @@ func TestNewConnectionEndsTheReportOfAFailedProbe(t *testing.T) {
 	}
 	if x = c.record(p, nil, context.DeadlineExceeded, at(10)); !x.stillFails(p.peer) {
 		t.Error("a connected peer that does not respond counts as reachable")
+	}
+}
+
+func TestStartIsReportedAtOnce(t *testing.T) {
+	t.Parallel()
+	for _, learner := range []bool{false, true} {
+		var own ownCondition
+		for _, ready := range []bool{false, true} {
+			if got := own.observe(replica.Status{Learner: learner}, workload{ready: ready}, at(0)); got.Starting == ready {
+				t.Errorf("learner = %t, ready = %t: got %+v, want starting only until the member is ready", learner, ready, got)
+			}
+		}
+	}
+}
+
+func TestOvertakenReportIsDiscarded(t *testing.T) {
+	t.Parallel()
+	c := contacts{by: map[uint64]contact{}}
+	c.record(probe{peer: peerWithID(2), began: at(1)}, []byte(`{"condition":{}}`), nil, at(1))
+	c.record(probe{peer: peerWithID(2), began: at(0)}, []byte(`{"condition":{"starting":true}}`), nil, at(2))
+	if c.of(2).report.Condition.Starting {
+		t.Error("the member counts as starting, want the result of the later request")
 	}
 }

@@ -82,13 +82,23 @@ func recoveryAdvice(s *admintypes.Status, reports map[string]*memberReport) []ad
 func lastHeard(id string, reports map[string]*memberReport, now time.Time) *time.Time {
 	var newest *time.Time
 	for _, r := range reports {
-		if ago, ok := r.Silent[id]; ok {
+		if ago, ok := r.Silent[id]; ok && ago >= 0 { // negative after the clock was set back
 			if at := now.Add(-time.Duration(ago) * time.Second).Truncate(time.Second); newest == nil || at.After(*newest) {
 				newest = &at
 			}
 		}
 	}
 	return newest
+}
+
+// seen reports whether any reachable member has heard from the member with the given ID.
+func (a *assessment) seen(id string) bool {
+	for _, r := range a.reports {
+		if _, ok := r.Silent[id]; ok {
+			return true
+		}
+	}
+	return false
 }
 
 // quorum counts the voting members and computes how many more failures the cluster tolerates.
@@ -103,12 +113,16 @@ func (a *assessment) quorum() admintypes.StatusQuorum {
 		}
 	}
 	q.Needed = q.Voters/2 + 1
-	q.CanLose = a.tolerance(q.Needed)
+	q.CanLose, a.stalled = a.tolerance(q.Needed)
 	switch {
 	case q.CanLose < 0 && q.Answer >= q.Needed:
 		q.Text = fmt.Sprintf("no quorum: no %d voting members are connected to each other, so the cluster cannot accept writes", q.Needed)
 	case q.CanLose < 0:
 		q.Text = fmt.Sprintf("no quorum: %s and %d are required, so the cluster cannot accept writes", answering(q), q.Needed)
+	case a.stalled && q.Voters == 1:
+		q.Text = "the only voting member is not keeping up, so writes may have stopped"
+	case a.stalled:
+		q.Text = fmt.Sprintf("fewer than %d connected voting members are keeping up, so writes may have stopped", q.Needed)
 	case q.Voters == 1:
 		q.Text = "a single-member cluster tolerates no failure"
 	case q.CanLose == 0:
@@ -269,7 +283,7 @@ func (a *assessment) assessUnreachable() {
 			what = name + " was added but has never started"
 		case m.LastHeard != nil:
 			what += fmt.Sprintf(", last seen at %s (%s ago)", m.LastHeard.UTC().Format("2006-01-02 15:04:05 UTC"), a.now.Sub(*m.LastHeard).Round(time.Second))
-		default:
+		case !a.seen(m.ID):
 			what += ", and no running member has seen it since startup"
 		}
 		if replaced {

@@ -82,6 +82,7 @@ type contact struct {
 	invalid error         // why its last response could not be decoded
 	report  *memberReport // from its last response; nil if that was invalid or its release sends none
 
+	asked    time.Time // when the last request began
 	failing  timer     // of the requests
 	link     time.Time // PeerStatus.ActiveSince before the last request
 	inferred inferredCondition
@@ -97,7 +98,8 @@ type probe struct {
 	peer   replica.PeerStatus
 	self   uint64         // this member's ID
 	status replica.Status // this member's status before the request
-	newest uint64         // highest index that any member had applied
+	began  time.Time
+	newest uint64 // highest index that any member had applied
 }
 
 // contacts holds the contact of each peer.
@@ -112,15 +114,18 @@ func (c *contacts) of(id uint64) contact {
 	return c.by[id]
 }
 
-// record stores the outcome of a report request, and returns the peer's new contact.
+// record stores the outcome of a report request, and returns it as a contact.
 func (c *contacts) record(p probe, answer []byte, err error, now time.Time) contact {
-	x := contact{probed: true, link: p.peer.ActiveSince, answers: err == nil || fault.From(err).Kind == fault.Unsupported} // a release without reports
+	x := contact{probed: true, asked: p.began, link: p.peer.ActiveSince, answers: err == nil || fault.From(err).Kind == fault.Unsupported} // a release without reports
 	if err == nil {
 		x.report, x.invalid = decodeReport(answer)
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	previous := c.by[p.peer.ID]
+	if p.began.Before(previous.asked) { // rounds overlap, and a later request has already ended
+		return x
+	}
 	x.failing = previous.failing
 	x.failing.observe(!x.answers, now)
 	switch {
@@ -197,7 +202,7 @@ func (m *Monitor) askAll(ctx context.Context) {
 	status := m.Replica.Status()
 	answers, newest := make([]*memberReport, len(status.Peers)), m.newestApplied(status)
 	for i, p := range status.Peers {
-		asking.Go(func() { answers[i] = m.ask(ctx, probe{p, m.MemberID(), status, newest}, question) })
+		asking.Go(func() { answers[i] = m.ask(ctx, probe{p, m.MemberID(), status, time.Now(), newest}, question) })
 	}
 	asking.Wait()
 	if !errors.Is(ctx.Err(), context.Canceled) { // a canceled round says nothing about the peers
@@ -207,12 +212,12 @@ func (m *Monitor) askAll(ctx context.Context) {
 
 // ask requests the report of one member. It returns nil if the member did not send a report.
 func (m *Monitor) ask(ctx context.Context, p probe, question []byte) *memberReport {
-	id, begin := p.peer.ID, time.Now()
+	id := p.peer.ID
 	answer, err := m.Replica.Call(ctx, id, MethodReport, question)
 	if errors.Is(ctx.Err(), context.Canceled) { // the caller is gone, which says nothing about the peer
 		return nil
 	}
-	took, c := time.Since(begin), m.contacts.record(p, answer, err, time.Now())
+	took, c := time.Since(p.began), m.contacts.record(p, answer, err, time.Now())
 	if !c.answers {
 		return nil
 	}

@@ -24,6 +24,7 @@ type assessment struct {
 	now        time.Time
 	leaderless time.Duration // how long this member has had no leader
 	largest    int64         // maximum quota that one request can use
+	stalled    bool          // the quorum depends on voters that are behind
 	warned     bool          // a problem says that no further failure is tolerated
 }
 

@@ -61,15 +61,17 @@ func (a *assessment) connected(x, y admintypes.StatusMember) bool {
 
 // tolerance returns how many more voters can fail, or -1 if no voter is connected to a quorum. A
 // voter that is behind still votes, so it reduces the tolerance but never causes a lost quorum.
-func (a *assessment) tolerance(needed int) int {
+// stalled reports whether the quorum depends on such voters.
+func (a *assessment) tolerance(needed int) (spare int, stalled bool) {
 	running := slices.DeleteFunc(slices.Clone(a.Members), func(m admintypes.StatusMember) bool {
 		return m.Learner || !m.Answers && a.witness(m.ID) == ""
 	})
 	if spareVoters(running, needed, a.connected) < 0 {
-		return -1
+		return -1, false
 	}
 	current := slices.DeleteFunc(running, func(m admintypes.StatusMember) bool { return m.Behind })
-	return max(spareVoters(current, needed, a.connected), 0)
+	spare = spareVoters(current, needed, a.connected)
+	return max(spare, 0), spare < 0
 }
 
 // maxEnumerated limits the voters whose subsets spareVoters enumerates.
@@ -136,7 +138,8 @@ func (a *assessment) assessLinks() {
 }
 
 const (
-	catchUpRemedy = "it catches up automatically unless its disk or its link to the leader is too slow: check both, and that member's log. Until then, send clients to the other members"
+	catchUpRemedy = "it catches up automatically unless its disk or its link to the leader is too slow: check both, and that member's log"
+	diskRemedy    = "check that member's disk and log"
 	leaderRemedy  = "check that member's disk and log, and allow connections in both directions between its peer address and the leader's"
 )
 
@@ -149,24 +152,36 @@ func (a *assessment) impairment(m admintypes.StatusMember) (what, remedy string)
 		leader := a.conditionOf(id)
 		missed, snapshot = max(missed, leader.Missed[m.ID]), snapshot || slices.Contains(leader.Snapshots, m.ID)
 	}
+	joined := !m.Learner || len(m.ClientURLs) > 0 // no client depends on a learner that has never served
 	switch {
 	case s.Leaderless.atLeast(leaderlessAfter) && a.reports[m.ID].Leader != m.ID:
 		what, remedy = fmt.Sprintf("has not heard from a leader for %s", s.Leaderless), leaderRemedy
 	case missed.atLeast(disconnectedAfter):
 		what, remedy = fmt.Sprintf("has not responded to the leader's heartbeats for %s", missed), leaderRemedy
-	case snapshot && !m.Learner:
+	case snapshot && joined:
 		what, remedy = "is so far behind that it needs a snapshot from the leader", catchUpRemedy
-	case s.Behind.atLeast(behindAfter):
-		what, remedy = fmt.Sprintf("has been unable to apply writes in time for %s", s.Behind), catchUpRemedy
+	case s.Behind.atLeast(behindAfter) && joined:
+		what, remedy = fmt.Sprintf("has been unable to apply writes in time for %s", s.Behind), a.lagRemedy(m)
 	case s.Leaderless.atLeast(behindAfter):
-		what, remedy = fmt.Sprintf("has been stalled as the leader for %s", s.Leaderless), "check that member's disk and log"
-	case s.Starting.atLeast(behindAfter):
-		what, remedy = fmt.Sprintf("has been starting for %s, and does not serve clients yet", s.Starting), "check that member's log for what it is waiting for"
+		what, remedy = fmt.Sprintf("has been stalled as the leader for %s", s.Leaderless), diskRemedy
+	case s.Starting && joined:
+		what, remedy = "is starting, and does not serve clients yet", "wait until it is ready. If the problem persists, check that member's log for repeated restarts, or for what it is waiting for"
 	}
 	if what != "" && repairs {
-		return "cannot serve clients until its corrupt state is replaced", "keep the other members running; the repair continues automatically. Until then, send clients to the other members"
+		return "cannot serve clients until its corrupt state is replaced", "keep the other members running; the repair continues automatically"
 	}
 	return what, remedy
+}
+
+// lagRemedy is the remedy for a member that applies writes late.
+func (a *assessment) lagRemedy(m admintypes.StatusMember) string {
+	switch {
+	case !slices.ContainsFunc(a.Members, func(x admintypes.StatusMember) bool { return x.ID != m.ID && !x.Learner }):
+		return diskRemedy
+	case m.Leader:
+		return diskRemedy + ", and the disks of the other voting members, because a majority must store each write"
+	}
+	return catchUpRemedy
 }
 
 // assessImpaired lists the reachable members that are behind, except for a member whose broken link
@@ -176,6 +191,9 @@ func (a *assessment) assessImpaired() {
 		cut := slices.ContainsFunc(a.Members, func(x admintypes.StatusMember) bool { return x.Leader && x.ID != m.ID && !a.connected(x, m) })
 		if m.Answers && m.Behind && !cut {
 			what, remedy := a.impairment(m)
+			if !a.stalled {
+				remedy += ". Meanwhile, send clients to the other members"
+			}
 			a.toleranceProblem(needBehind, m.Learner, a.NameOf(m.ID)+" "+what, remedy)
 		}
 	}

@@ -2,6 +2,7 @@ package health
 
 import (
 	"fmt"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -13,6 +14,7 @@ import (
 // scenario is a cluster of the members a, b, c and so on, which a leads.
 type scenario struct {
 	members, learners, down string
+	joining                 string // learners that have not published client URLs
 	cuts                    string // "ab" is cut in both directions, and "a>b" only for the connections from a to b
 	age                     seconds
 	edit                    func(r map[string]*memberReport)
@@ -49,6 +51,9 @@ func (c scenario) statusOn(self string) *assessment {
 			ID: id, Name: "m" + id, PeerURLs: []string{"https://" + id + ":2380"},
 			Leader: id == "a", Learner: strings.Contains(c.learners, id), Answers: !c.fails(self, id),
 		})
+		if !strings.Contains(c.joining, id) {
+			a.Members[len(a.Members)-1].ClientURLs = []string{"https://" + id + ":2379"}
+		}
 	}
 	if c.edit != nil {
 		c.edit(a.reports)
@@ -89,14 +94,17 @@ func TestEveryMemberReportsReducedTolerance(t *testing.T) {
 		"five in a star":            {scenario{members: "abcde", cuts: "bc bd be cd ce de", age: 20}, 0, "b", "member-silent|one more failure will stop writes"},
 		"no voter can lead":         {scenario{members: "abc", cuts: "b>a", down: "c", age: 20}, -1, "a", "no-quorum|no 2 voting members are connected|members-disconnected"},
 		"learner cut off":           {scenario{members: "abcd", learners: "d", cuts: "ad", age: 20}, 1, "b", "members-disconnected|md (d)"},
-		"learner needs a snapshot":  {scenario{members: "abcd", learners: "d", edit: with("a", condition{Snapshots: []string{"d"}})}, 1, "", ""},
+		"joining with a snapshot":   {scenario{members: "abcd", learners: "d", joining: "d", edit: with("a", condition{Snapshots: []string{"d"}})}, 1, "", ""},
+		"joining slowly":            {scenario{members: "abcd", learners: "d", joining: "d", edit: with("d", condition{Starting: true, Behind: 60})}, 1, "", ""},
+		"learner needs a snapshot":  {scenario{members: "abcd", learners: "d", edit: with("a", condition{Snapshots: []string{"d"}})}, 1, "b", "member-behind|md (d) is so far behind"},
+		"learner restarts":          {scenario{members: "abcd", learners: "d", edit: with("d", condition{Starting: true})}, 1, "b", "member-behind|md (d) is starting"},
 		"voter needs a snapshot":    {scenario{members: "abc", edit: with("a", condition{Snapshots: []string{"c"}})}, 0, "b", "member-behind|mc (c) is so far behind"},
 		"voter cannot apply":        {scenario{members: "abc", edit: with("c", condition{Behind: 15})}, 0, "b", "member-behind|mc (c) has been unable to apply writes in time for 15s"},
 		"voter misses heartbeats":   {scenario{members: "abc", edit: with("a", condition{Missed: map[string]seconds{"c": 12}})}, 0, "b", "member-behind|heartbeats for 12s"},
-		"voter does not start":      {scenario{members: "abc", edit: with("c", condition{Starting: 15})}, 0, "b", "member-behind|has been starting"},
+		"voter restarts":            {scenario{members: "abc", edit: with("c", condition{Starting: true})}, 0, "b", "member-behind|mc (c) is starting|one more failure will stop writes|send clients to the other"},
 		"leader is stalled":         {scenario{members: "abc", edit: with("a", condition{Leaderless: 15})}, 0, "b", "member-behind|stalled as the leader"},
 		"single member is stuck":    {scenario{members: "a", edit: with("a", condition{Behind: 15})}, 0, "a", "member-behind"},
-		"election and large write":  {scenario{members: "abc", edit: with("c", condition{Leaderless: 9, Behind: 14, Starting: 14})}, 1, "", ""},
+		"election and large write":  {scenario{members: "abc", edit: with("c", condition{Leaderless: 9, Behind: 14})}, 1, "", ""},
 		"voter waits for its repair": {scenario{members: "abc", edit: func(r map[string]*memberReport) {
 			r["c"].Condition.Behind, r["c"].Repair = 20, &memberRepair{Since: 20}
 		}}, 0, "b", "member-behind|the repair continues automatically"},
@@ -134,6 +142,35 @@ func TestBriefCutIsNoProblemForOtherMembers(t *testing.T) {
 	t.Parallel()
 	if a := (scenario{members: "abc", cuts: "ac", age: 9}).statusOn("b"); !a.Healthy() || a.Quorum.CanLose != 1 {
 		t.Errorf("got %+v and %+v, want no problem", a.Needs, a.Quorum)
+	}
+}
+
+func TestStalledQuorum(t *testing.T) {
+	t.Parallel()
+	for _, test := range []struct{ members, stuck, want, wrong string }{
+		{"abc", "bc", "fewer than 2 connected voting members are keeping up", "one more failure|send clients"},
+		{"abc", "abc", "a majority must store each write", "one more failure|send clients"},
+		{"a", "a", "the only voting member is not keeping up", "leader|other|tolerates"},
+	} {
+		a := scenario{members: test.members, edit: func(r map[string]*memberReport) {
+			for id := range strings.SplitSeq(test.stuck, "") {
+				r[id].Condition.Behind = 20
+			}
+		}}.statusOn("a")
+		text := fmt.Sprint(a.Needs, a.Quorum.Text)
+		if !strings.Contains(text, test.want) || regexp.MustCompile(test.wrong).MatchString(text) {
+			t.Errorf("%s of %s stuck: got %s, want %q and not %q", test.stuck, test.members, text, test.want, test.wrong)
+		}
+	}
+}
+
+func TestDeadMemberAfterClockStep(t *testing.T) {
+	t.Parallel()
+	a := scenario{members: "abc", down: "c", age: 20, edit: func(r map[string]*memberReport) {
+		r["a"].Silent["c"], r["b"].Silent["c"] = -3600, -3600
+	}}.statusOn("a")
+	if want := "mc (c) is unreachable; one more failure will stop writes"; len(a.Needs) != 1 || a.Needs[0].What != want {
+		t.Errorf("got %+v, want only %q", a.Needs, want)
 	}
 }
 
