@@ -45,7 +45,9 @@ type Outage struct {
 	Judged  int    // number of responses that were judged
 
 	since, checked time.Time
-	misses         int // consecutive checks in which a member hid the outage
+	sampled        time.Time // the latest call of Observe
+	unknown        bool      // the latest sample was passed to Unknown
+	misses         int       // consecutive checks in which a member hid the outage
 	missed         error
 }
 
@@ -53,6 +55,7 @@ type Outage struct {
 // most once a second. It returns a violation if a member hid the outage in two consecutive checks,
 // and the condition still holds afterward. A check that races with the recovery is thus harmless.
 func (o *Outage) Observe(ctx context.Context, holds bool, members ...Member) error {
+	o.sampled, o.unknown = time.Now(), false
 	switch {
 	case !holds:
 		o.since, o.misses = time.Time{}, 0
@@ -63,29 +66,51 @@ func (o *Outage) Observe(ctx context.Context, holds bool, members ...Member) err
 		o.since, o.misses = time.Time{}, 0
 		return err
 	case time.Since(o.since) >= Limit && time.Since(o.checked) >= time.Second:
-		if o.missed, o.checked = o.check(ctx, members), time.Now(); o.missed != nil {
+		before := o.Judged
+		hidden, _ := o.check(ctx, members)
+		if o.checked = time.Now(); hidden != nil {
+			o.missed = hidden
 			o.misses++
-		} else {
+		} else if o.Judged > before { // a check without a response proves nothing
 			o.misses = 0
 		}
 	}
 	return nil
 }
 
-// Await waits until every member that answers reports the condition, which must hold until Await
+// Unknown records a sample that cannot tell whether the condition holds, because the client's member
+// did not respond. One such sample only stops the clock. A second sample in a row ends the outage,
+// because the client no longer reaches its member.
+func (o *Outage) Unknown() {
+	if o.unknown {
+		o.since, o.misses = time.Time{}, 0
+	} else if !o.since.IsZero() {
+		o.since = o.since.Add(time.Since(o.sampled))
+	}
+	o.unknown = true
+}
+
+var errNoMembers = errors.New("there is no member to judge")
+
+// Await waits until every member answers and reports the condition, which must hold until Await
 // returns. It suits a test that cannot afford to wait for Limit.
 func (o *Outage) Await(ctx context.Context, members ...Member) error {
-	if err := within(ctx, func() error { return o.check(ctx, members) }); err != nil {
+	if len(members) == 0 {
+		return errNoMembers
+	}
+	if err := within(ctx, func() error { return errors.Join(o.check(ctx, members)) }); err != nil {
 		return fmt.Errorf("%s for %s, but %w", o.What, Limit, err)
 	}
 	return nil
 }
 
-// check returns an error for each member that answers and hides the outage.
-func (o *Outage) check(ctx context.Context, members []Member) (hidden error) {
+// check returns an error for each member that answers and hides the outage, and for each member that
+// does not answer.
+func (o *Outage) check(ctx context.Context, members []Member) (hidden, silent error) {
 	for _, m := range members {
 		s, err := m.Status(ctx)
 		if err != nil {
+			silent = errors.Join(silent, fmt.Errorf("the status of %s: %w", m.Name, err))
 			continue
 		}
 		o.Judged++
@@ -93,15 +118,14 @@ func (o *Outage) check(ctx context.Context, members []Member) (hidden error) {
 			hidden = errors.Join(hidden, fmt.Errorf("the status of %s says %q, with the problems %+v", m.Name, q.Text, s.Needs))
 		}
 	}
-	return hidden
+	return hidden, silent
 }
 
-// AwaitCleared waits until each member has answered without a problem of availability, and with the
-// full failure tolerance. Call it when all members serve clients again.
+// AwaitCleared waits until all members answer in one round without a problem of availability, and
+// with the full failure tolerance. Call it when all members serve clients again.
 func AwaitCleared(ctx context.Context, members ...Member) error {
-	members = slices.Clone(members)
 	err := within(ctx, func() (left error) {
-		members = slices.DeleteFunc(members, func(m Member) bool {
+		for _, m := range members {
 			s, err := m.Status(ctx)
 			if err == nil && (slices.ContainsFunc(s.Needs, explains) || s.Quorum.CanLose != s.Quorum.Voters-s.Quorum.Needed) {
 				err = fmt.Errorf("it says %q, with the problems %+v", s.Quorum.Text, s.Needs)
@@ -109,8 +133,7 @@ func AwaitCleared(ctx context.Context, members ...Member) error {
 			if err != nil {
 				left = errors.Join(left, fmt.Errorf("the status of %s: %w", m.Name, err))
 			}
-			return err == nil
-		})
+		}
 		return left
 	})
 	if err != nil {

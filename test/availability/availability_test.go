@@ -10,6 +10,8 @@ import (
 	"holdfast.dev/holdfast/internal/api/admintypes"
 )
 
+var down = Member{Status: func(context.Context) (*admintypes.Status, error) { return nil, errors.New("refused") }}
+
 // reporting returns a member of three that reports a problem from second from until second to.
 func reporting(reason string, canLose int, from, to time.Duration) Member {
 	began := time.Now()
@@ -24,7 +26,6 @@ func reporting(reason string, canLose int, from, to time.Duration) Member {
 
 func TestOutage(t *testing.T) {
 	t.Parallel()
-	down := Member{Status: func(context.Context) (*admintypes.Status, error) { return nil, errors.New("refused") }}
 	for name, test := range map[string]struct {
 		reason          string
 		canLose         int
@@ -62,6 +63,51 @@ func TestAwait(t *testing.T) {
 			}
 			if err := AwaitCleared(t.Context(), reporting("no-leader", 0, 0, second)); (err != nil) != violated {
 				t.Errorf("a problem until second %d: got %v, want a violation: %t", second, err, violated)
+			}
+		})
+	}
+}
+
+func TestAwaitNeedsEveryResponse(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		for _, members := range [][]Member{nil, {down}, {down, reporting("no-leader", 0, 0, 999)}} {
+			if new(Outage).Await(t.Context(), members...) == nil {
+				t.Errorf("%d members: got no error, want one for the missing response", len(members))
+			}
+		}
+	})
+}
+
+func TestAwaitClearedNoticesARelapse(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		if AwaitCleared(t.Context(), reporting("no-leader", 0, 2, 99), reporting("no-leader", 0, 0, 5)) == nil {
+			t.Error("got no error, want a violation for the member whose problem returned")
+		}
+	})
+}
+
+// TestMissingResponses hides an outage from a client that gets only some responses from its member.
+func TestMissingResponses(t *testing.T) {
+	t.Parallel()
+	for samples, violated := range map[string]bool{"xxxx?": true, "x-": true, "xxxx??": false} { // ?: unknown; -: no status
+		synctest.Test(t, func(t *testing.T) {
+			var o Outage
+			var err error
+			for second := range 90 {
+				switch samples[second%len(samples)] {
+				case '?':
+					o.Unknown()
+				case '-':
+					err = errors.Join(err, o.Observe(t.Context(), true, down))
+				default:
+					err = errors.Join(err, o.Observe(t.Context(), true, reporting("", 1, 0, 0)))
+				}
+				<-time.After(time.Second)
+			}
+			if (err != nil) != violated {
+				t.Errorf("%s: got %v, want a violation: %t", samples, err, violated)
 			}
 		})
 	}

@@ -68,7 +68,11 @@ func (lab *laboratory) probeMembers(ctx context.Context, work *sync.WaitGroup) {
 				if conn, err := lab.l.connection(slot, c.id); m != nil && err == nil {
 					if _, outcome := c.do(ctx, slot, conn, history.Request{Kind: history.Put, Key: fmt.Sprint("probe/", slot), Value: lab.l.unique()}); outcome != history.Answered {
 						s, err := lab.c.status(ctx, m, opTimeout)
-						fails = err == nil && !s.IsLearner
+						if err != nil {
+							outage.Unknown()
+							continue
+						}
+						fails = !s.IsLearner
 						outage.What = fmt.Sprintf("writes through %s have failed (%s)", m.Name, c.why)
 					}
 				}

@@ -51,8 +51,11 @@ func (w *writer) write(ctx context.Context, key string) {
 	// A failure is the cluster's fault if the same client can still read the status.
 	fails := w.failure != nil && w.judged
 	if fails {
-		_, err := w.status(ctx)
-		fails, w.outage.What = err == nil, fmt.Sprintf("writes have failed (%v)", w.failure)
+		if _, err := w.status(ctx); err != nil {
+			w.outage.Unknown()
+			return
+		}
+		w.outage.What = fmt.Sprintf("writes have failed (%v)", w.failure)
 	}
 	w.hidden = cmp.Or(w.hidden, w.outage.Observe(ctx, fails, availability.Member{Name: w.host.name, Status: w.status}))
 }
