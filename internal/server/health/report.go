@@ -58,9 +58,9 @@ type memberReport struct {
 	TotalDisk    int64                          `json:"totalDisk,omitempty"`
 	Reserve      int64                          `json:"reserve"`
 	Damage       int64                          `json:"damagedFiles"`
-	Repair       *memberRepair                  `json:"repair,omitempty"`   // set while a corrupt state is being repaired
-	Disk         *diskReport                    `json:"disk,omitempty"`     // nil in earlier releases
-	Standing     *standing                      `json:"standing,omitempty"` // inferred by the receiver for earlier releases
+	Repair       *memberRepair                  `json:"repair,omitempty"`    // set while a corrupt state is being repaired
+	Disk         *diskReport                    `json:"disk,omitempty"`      // nil in earlier releases
+	Condition    *condition                     `json:"condition,omitempty"` // inferred by the receiver for earlier releases
 	Certificates []admintypes.StatusCertificate `json:"certificates"`
 	Silent       map[string]int64               `json:"silent"`                 // seconds since it last heard from each peer, by ID
 	Backups      *backuptypes.Progress          `json:"backups,omitempty"`      // progress of scheduled backups; only on the leader
@@ -82,9 +82,10 @@ type contact struct {
 	invalid error         // why its last response could not be decoded
 	report  *memberReport // from its last response; nil if that was invalid or its release sends none
 
-	failing  spell     // of the requests
+	asked    time.Time // when the last request began
+	failing  timer     // of the requests
 	link     time.Time // PeerStatus.ActiveSince before the last request
-	inferred inferredStanding
+	inferred inferredCondition
 }
 
 // stillFails reports whether the last request failed, and no connection has been established since.
@@ -97,7 +98,8 @@ type probe struct {
 	peer   replica.PeerStatus
 	self   uint64         // this member's ID
 	status replica.Status // this member's status before the request
-	newest uint64         // highest index that any member had applied
+	began  time.Time
+	newest uint64 // highest index that any member had applied
 }
 
 // contacts holds the contact of each peer.
@@ -112,23 +114,26 @@ func (c *contacts) of(id uint64) contact {
 	return c.by[id]
 }
 
-// record stores the outcome of a report request, and returns the peer's new contact.
+// record stores the outcome of a report request, and returns it as a contact.
 func (c *contacts) record(p probe, answer []byte, err error, now time.Time) contact {
-	x := contact{probed: true, link: p.peer.ActiveSince, answers: err == nil || fault.From(err).Kind == fault.Unsupported} // a release without reports
+	x := contact{probed: true, asked: p.began, link: p.peer.ActiveSince, answers: err == nil || fault.From(err).Kind == fault.Unsupported} // a release without reports
 	if err == nil {
 		x.report, x.invalid = decodeReport(answer)
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	previous := c.by[p.peer.ID]
+	if p.began.Before(previous.asked) { // rounds overlap, and a later request has already ended
+		return x
+	}
 	x.failing = previous.failing
 	x.failing.observe(!x.answers, now)
 	switch {
 	case !x.answers:
 		x.report = previous.report // hosts still need the endpoints of an unreachable member
-	case x.report != nil && x.report.Standing == nil:
+	case x.report != nil && x.report.Condition == nil:
 		x.inferred = previous.inferred
-		x.report.Standing = x.inferred.observe(p, x.report, now)
+		x.report.Condition = x.inferred.observe(p, x.report, now)
 	}
 	c.by[p.peer.ID] = x
 	return x
@@ -197,7 +202,7 @@ func (m *Monitor) askAll(ctx context.Context) {
 	status := m.Replica.Status()
 	answers, newest := make([]*memberReport, len(status.Peers)), m.newestApplied(status)
 	for i, p := range status.Peers {
-		asking.Go(func() { answers[i] = m.ask(ctx, probe{p, m.MemberID(), status, newest}, question) })
+		asking.Go(func() { answers[i] = m.ask(ctx, probe{p, m.MemberID(), status, time.Now(), newest}, question) })
 	}
 	asking.Wait()
 	if !errors.Is(ctx.Err(), context.Canceled) { // a canceled round says nothing about the peers
@@ -207,12 +212,12 @@ func (m *Monitor) askAll(ctx context.Context) {
 
 // ask requests the report of one member. It returns nil if the member did not send a report.
 func (m *Monitor) ask(ctx context.Context, p probe, question []byte) *memberReport {
-	id, begin := p.peer.ID, time.Now()
+	id := p.peer.ID
 	answer, err := m.Replica.Call(ctx, id, MethodReport, question)
 	if errors.Is(ctx.Err(), context.Canceled) { // the caller is gone, which says nothing about the peer
 		return nil
 	}
-	took, c := time.Since(begin), m.contacts.record(p, answer, err, time.Now())
+	took, c := time.Since(p.began), m.contacts.record(p, answer, err, time.Now())
 	if !c.answers {
 		return nil
 	}

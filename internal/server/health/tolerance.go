@@ -9,21 +9,21 @@ import (
 	"holdfast.dev/holdfast/internal/api/admintypes"
 )
 
-// This file derives the failure tolerance, and the problems that reduce it, from the standings of
+// This file derives the failure tolerance, and the problems that reduce it, from the conditions of
 // the members.
 
-// standingOf returns the standing of a member, which is empty if it is unknown.
-func (a *assessment) standingOf(id string) *standing {
-	if r := a.reports[id]; r != nil && r.Standing != nil {
-		return r.Standing
+// conditionOf returns the condition of a member, which is empty if it is unknown.
+func (a *assessment) conditionOf(id string) *condition {
+	if r := a.reports[id]; r != nil && r.Condition != nil {
+		return r.Condition
 	}
-	return &standing{}
+	return &condition{}
 }
 
 // witness returns a member that still receives data from the member id, although the probes of the
 // queried member have been failing for some time. It returns "" if id may be down.
 func (a *assessment) witness(id string) string {
-	if !a.standingOf(a.Member).Unreachable[id].atLeast(disconnectedAfter) {
+	if !a.conditionOf(a.Member).Unreachable[id].atLeast(disconnectedAfter) {
 		return ""
 	}
 	for _, m := range a.Members {
@@ -38,7 +38,7 @@ func (a *assessment) witness(id string) string {
 
 // cannotReach reports whether the probes of one member have persistently failed to reach another.
 func (a *assessment) cannotReach(from, to string) bool {
-	return a.standingOf(from).Unreachable[to].atLeast(disconnectedAfter)
+	return a.conditionOf(from).Unreachable[to].atLeast(disconnectedAfter)
 }
 
 // connected reports whether two members can reach each other. Raft needs both directions.
@@ -54,22 +54,24 @@ func (a *assessment) connected(x, y admintypes.StatusMember) bool {
 	if r == nil || a.witness(y.ID) == "" {
 		return false
 	}
-	_, fails := a.standingOf(x.ID).Unreachable[y.ID]
+	_, fails := a.conditionOf(x.ID).Unreachable[y.ID]
 	ago, heard := r.Silent[y.ID]
 	return !fails && heard && recent(ago)
 }
 
 // tolerance returns how many more voters can fail, or -1 if no voter is connected to a quorum. A
 // voter that is behind still votes, so it reduces the tolerance but never causes a lost quorum.
-func (a *assessment) tolerance(needed int) int {
+// stalled reports whether the quorum depends on such voters.
+func (a *assessment) tolerance(needed int) (spare int, stalled bool) {
 	running := slices.DeleteFunc(slices.Clone(a.Members), func(m admintypes.StatusMember) bool {
 		return m.Learner || !m.Answers && a.witness(m.ID) == ""
 	})
 	if spareVoters(running, needed, a.connected) < 0 {
-		return -1
+		return -1, false
 	}
 	current := slices.DeleteFunc(running, func(m admintypes.StatusMember) bool { return m.Behind })
-	return max(spareVoters(current, needed, a.connected), 0)
+	spare = spareVoters(current, needed, a.connected)
+	return max(spare, 0), spare < 0
 }
 
 // maxEnumerated limits the voters whose subsets spareVoters enumerates.
@@ -130,43 +132,56 @@ func (a *assessment) assessLinks() {
 			if a.cannotReach(to, from) {
 				what = "%s and %s have been unable to reach each other for %s"
 			}
-			a.toleranceProblem(needLink, x.Learner || y.Learner, fmt.Sprintf(what, a.NameOf(from), a.NameOf(to), a.standingOf(from).Unreachable[to]), connectRemedy(x, y))
+			a.toleranceProblem(needLink, x.Learner || y.Learner, fmt.Sprintf(what, a.NameOf(from), a.NameOf(to), a.conditionOf(from).Unreachable[to]), connectRemedy(x, y))
 		}
 	}
 }
 
 const (
-	catchUpRemedy = "it catches up automatically unless its disk or its link to the leader is too slow: check both, and that member's log. Until then, send clients to the other members"
+	catchUpRemedy = "it catches up automatically unless its disk or its link to the leader is too slow: check both, and that member's log"
+	diskRemedy    = "check that member's disk and log"
 	leaderRemedy  = "check that member's disk and log, and allow connections in both directions between its peer address and the leader's"
 )
 
 // impairment describes why a member cannot serve current data. It returns "" if the member can.
 func (a *assessment) impairment(m admintypes.StatusMember) (what, remedy string) {
-	s, repairs := a.standingOf(m.ID), a.reports[m.ID] != nil && a.reports[m.ID].Repair != nil
+	s, repairs := a.conditionOf(m.ID), a.reports[m.ID] != nil && a.reports[m.ID].Repair != nil
 	var missed seconds
 	snapshot := false
 	for id := range a.reports { // only a leader reports these facts
-		leader := a.standingOf(id)
+		leader := a.conditionOf(id)
 		missed, snapshot = max(missed, leader.Missed[m.ID]), snapshot || slices.Contains(leader.Snapshots, m.ID)
 	}
+	joined := !m.Learner || len(m.ClientURLs) > 0 // no client depends on a learner that has never served
 	switch {
 	case s.Leaderless.atLeast(leaderlessAfter) && a.reports[m.ID].Leader != m.ID:
 		what, remedy = fmt.Sprintf("has not heard from a leader for %s", s.Leaderless), leaderRemedy
 	case missed.atLeast(disconnectedAfter):
 		what, remedy = fmt.Sprintf("has not responded to the leader's heartbeats for %s", missed), leaderRemedy
-	case snapshot && !m.Learner:
+	case snapshot && joined:
 		what, remedy = "is so far behind that it needs a snapshot from the leader", catchUpRemedy
-	case s.Behind.atLeast(behindAfter):
-		what, remedy = fmt.Sprintf("has been unable to apply writes in time for %s", s.Behind), catchUpRemedy
+	case s.Behind.atLeast(behindAfter) && joined:
+		what, remedy = fmt.Sprintf("has been unable to apply writes in time for %s", s.Behind), a.lagRemedy(m)
 	case s.Leaderless.atLeast(behindAfter):
-		what, remedy = fmt.Sprintf("has been stalled as the leader for %s", s.Leaderless), "check that member's disk and log"
-	case s.Starting.atLeast(behindAfter):
-		what, remedy = fmt.Sprintf("has been starting for %s, and does not serve clients yet", s.Starting), "check that member's log for what it is waiting for"
+		what, remedy = fmt.Sprintf("has been stalled as the leader for %s", s.Leaderless), diskRemedy
+	case s.Starting && joined:
+		what, remedy = "is starting, and does not serve clients yet", "wait until it is ready. If the problem persists, check that member's log for repeated restarts, or for what it is waiting for"
 	}
 	if what != "" && repairs {
-		return "cannot serve clients until its corrupt state is replaced", "keep the other members running; the repair continues automatically. Until then, send clients to the other members"
+		return "cannot serve clients until its corrupt state is replaced", "keep the other members running; the repair continues automatically"
 	}
 	return what, remedy
+}
+
+// lagRemedy is the remedy for a member that applies writes late.
+func (a *assessment) lagRemedy(m admintypes.StatusMember) string {
+	switch {
+	case !slices.ContainsFunc(a.Members, func(x admintypes.StatusMember) bool { return x.ID != m.ID && !x.Learner }):
+		return diskRemedy
+	case m.Leader:
+		return diskRemedy + ", and the disks of the other voting members, because a majority must store each write"
+	}
+	return catchUpRemedy
 }
 
 // assessImpaired lists the reachable members that are behind, except for a member whose broken link
@@ -176,6 +191,9 @@ func (a *assessment) assessImpaired() {
 		cut := slices.ContainsFunc(a.Members, func(x admintypes.StatusMember) bool { return x.Leader && x.ID != m.ID && !a.connected(x, m) })
 		if m.Answers && m.Behind && !cut {
 			what, remedy := a.impairment(m)
+			if !a.stalled {
+				remedy += ". Meanwhile, send clients to the other members"
+			}
 			a.toleranceProblem(needBehind, m.Learner, a.NameOf(m.ID)+" "+what, remedy)
 		}
 	}
