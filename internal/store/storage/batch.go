@@ -1,7 +1,10 @@
 package storage
 
 import (
+	"bytes"
 	"fmt"
+	"iter"
+	"slices"
 
 	"github.com/cockroachdb/pebble/v2"
 )
@@ -12,6 +15,56 @@ import (
 type Batch struct {
 	b          *pebble.Batch
 	freesBlobs bool // the batch deletes a value that may be in a blob file
+
+	runs     []run
+	runBytes int // upper bound on the size of the runs' rows in b
+}
+
+// Row is one change to a key.
+type Row struct {
+	Key, Value []byte
+	Delete     bool
+}
+
+// run is a sequence of rows in key order.
+type run struct {
+	first []byte
+	rows  iter.Seq[Row]
+}
+
+// rowOverhead bounds the bytes that a row takes in a Pebble batch besides its key and value.
+const rowOverhead = 11
+
+// AddSorted adds changes that are generated when they are needed, so that any number of them can be
+// applied in little memory. The sequence must yield the same rows, in ascending key order, each time
+// until the batch has been applied. It may reuse their buffers. No other change of the batch may
+// have the key of one of these rows, and the key ranges of two sequences must not overlap.
+func (b *Batch) AddSorted(rows iter.Seq[Row]) {
+	var first []byte
+	for row := range rows {
+		if first == nil {
+			first = bytes.Clone(row.Key)
+		}
+		b.runBytes += len(row.Key) + len(row.Value) + rowOverhead
+	}
+	b.runs = append(b.runs, run{first, rows})
+}
+
+// expand copies the rows of the runs into Pebble's batch.
+func (b *Batch) expand() error {
+	if err := b.b.SetRepr(slices.Grow(b.b.Repr(), b.runBytes)); err != nil { // Pebble would double its buffer repeatedly
+		return err
+	}
+	for _, run := range b.runs {
+		for row := range run.rows {
+			if row.Delete {
+				b.Delete(row.Key)
+			} else {
+				b.Set(row.Key, row.Value)
+			}
+		}
+	}
+	return nil
 }
 
 // Set stores value under key.
@@ -50,17 +103,17 @@ func (b *Batch) DeleteRange(s Span) {
 	copy(op.Value, end)
 }
 
-// Len returns the number of changes.
+// Len returns the number of changes, without those of AddSorted.
 // Only the tests in package storagetest call it.
 func (b *Batch) Len() int { return int(b.b.Count()) }
 
-// Bytes returns the in-memory size of the batch.
-func (b *Batch) Bytes() int { return b.b.Len() }
+// Bytes returns the size of the batch's changes.
+func (b *Batch) Bytes() int { return b.b.Len() + b.runBytes }
 
 // Reset empties the batch and keeps its memory.
 func (b *Batch) Reset() {
 	b.b.Reset()
-	b.freesBlobs = false
+	b.freesBlobs, b.runs, b.runBytes = false, nil, 0
 }
 
 // Close releases the batch.

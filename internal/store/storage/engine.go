@@ -23,6 +23,7 @@
 //
 // # Lock order
 //
+// Engine.staging is acquired before Engine.applying, and both before Pebble's locks.
 // The locks of the iterator pool, the cache, the blob files and the waste tracker are leaf locks.
 package storage
 
@@ -121,14 +122,15 @@ type Options struct {
 	// of corruption. If it returns false, the engine deletes no table or blob file of an earlier run.
 	Intact func(Reader) bool
 
-	// OnFlushed, if set, is called after each flush has become durable. It must not call the
-	// engine.
+	// OnFlushed, if set, is called after each flush or ingestion has become durable. It must not
+	// call the engine.
 	OnFlushed func()
 }
 
 // Engine is an open storage directory. It is safe for concurrent use.
 type Engine struct {
 	db        *pebble.DB
+	options   *pebble.Options
 	fs        vfs.FS
 	dir       string
 	cache     *blockCache
@@ -150,6 +152,9 @@ type Engine struct {
 	space         claims
 	memTableBytes int64
 	compacting    chan struct{} // held by Compact, so that concurrent calls do not compete for space
+
+	staging  sync.Mutex   // held while the tables of a batch are written and ingested
+	applying sync.RWMutex // held for reading by a batch in memory, and for writing by an ingestion
 
 	closing sync.RWMutex // held for reading by background jobs while they call Pebble
 	closed  bool
@@ -210,6 +215,8 @@ func open(o Options, compactions bool) (*Engine, error) {
 		return nil, errors.Join(fmt.Errorf("storage: open: %w", corruptError(err)), watcher.Close())
 	}
 	e.db, e.fs, e.dir, e.waste = db, o.FS, o.Dir, newWasteTracker(e.compactWasted)
+	e.options = po.Clone()
+	e.options.EnsureDefaults()
 	e.blobs.enabled.Store(db.FormatMajorVersion() >= pebble.FormatValueSeparation)
 	e.cache.count(int64(db.Metrics().Table.Local.LiveSize))
 	if o.Intact == nil || o.Intact(e) {
@@ -257,6 +264,7 @@ func (e *Engine) pebbleOptions(o Options) *pebble.Options {
 	po.Experimental.CompactionScheduler = e.scheduler
 	po.Experimental.ValueSeparationPolicy = e.separationPolicy
 	po.Experimental.SpanPolicyFunc = e.spanPolicy
+	po.Experimental.DisableIngestAsFlushable = func() bool { return true } // needs a write-ahead log
 	profile := compression()
 	for i := range po.Levels {
 		po.Levels[i] = pebble.LevelOptions{
@@ -287,6 +295,7 @@ func (e *Engine) listener() *pebble.EventListener {
 		},
 		TableCreated:    func(info pebble.TableCreateInfo) { e.space.created(info.JobID, info.Path) },
 		BlobFileCreated: func(info pebble.BlobFileCreateInfo) { e.space.created(info.JobID, info.Path) },
+		TableIngested:   e.ingested,
 		FlushBegin:      func(info pebble.FlushInfo) { e.space.flushBytes = int64(info.InputBytes) },
 		FlushEnd: func(info pebble.FlushInfo) {
 			e.space.flushEnded()
@@ -437,13 +446,31 @@ func (e *Engine) Apply(b *Batch) error {
 	}
 	e.applied.Add(int64(b.Bytes()))
 	e.scheduler.applied(b)
-	err := e.db.Apply(b.b, pebble.NoSync)
+	err := e.commit(b)
 	e.generation.Add(1)
 	e.pool.drain()
 	if err != nil {
 		return fmt.Errorf("storage: apply: %w", e.check(err))
 	}
 	return nil
+}
+
+// commit passes the changes of b to Pebble.
+func (e *Engine) commit(b *Batch) error {
+	if len(b.runs) > 0 {
+		defer func() { b.runs, b.runBytes = nil, 0 }() // an idle batch must not keep the rows' source alive
+		if int64(b.runBytes) >= e.memTableBytes {
+			if done, err := e.ingest(b); done || err != nil {
+				return err
+			}
+		}
+		if err := b.expand(); err != nil {
+			return err
+		}
+	}
+	e.applying.RLock()
+	defer e.applying.RUnlock()
+	return e.db.Apply(b.b, pebble.NoSync)
 }
 
 // Close waits for background work and closes the files. Unflushed batches are lost. All iterators,

@@ -110,7 +110,7 @@ func (s scratchFS) Rename(from, to string) error { return s.memory.Rename(from, 
 // Remove implements vfs.FS. A MANIFEST in memory could make files obsolete that are still needed.
 func (s scratchFS) Remove(name string) error {
 	created, err := s.memory.List(s.PathDir(name))
-	if err != nil || !dataFile(name) || slices.ContainsFunc(created, func(name string) bool { return strings.HasPrefix(name, "MANIFEST-") }) {
+	if err != nil || !dataFile(name) && !strings.HasSuffix(name, stagedSuffix) || slices.ContainsFunc(created, func(name string) bool { return strings.HasPrefix(name, "MANIFEST-") }) {
 		return err
 	}
 	return s.FS.Remove(name)
