@@ -10,6 +10,8 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"holdfast.dev/holdfast/internal/store/storage"
 )
 
 func pebbleOptions(fs vfs.FS, wal bool) *pebble.Options {
@@ -85,6 +87,38 @@ func runPebble(t *testing.T, inner vfs.FS, ring *Keyring, dir string, wal bool) 
 	}
 	noPlaintext(t, inner, dir)
 	if err := Scrub(t.Context(), inner, ring, dir, Pace{BytesPerSecond: 1 << 40}, func(f Finding) { t.Errorf("scrub: %+v", f) }); err != nil {
+		t.Fatal(err)
+	}
+}
+
+// TestIngestedTablesAreEncrypted applies a batch that the engine writes directly to tables.
+func TestIngestedTablesAreEncrypted(t *testing.T) {
+	t.Parallel()
+	const n = 200
+	mem, ring, fs := newFS(t)
+	o := storage.Options{FS: fs, Dir: "/data/state-1", MemTableBytes: 64 << 10}
+	e := must(storage.Open(o))(t)
+	b := e.NewBatch()
+	b.AddSorted(func(yield func(storage.Row) bool) {
+		for i := 0; i < n && yield(storage.Row{Key: canaryKey(i), Value: canaryValue(1000)}); i++ {
+		}
+	})
+	if err := errors.Join(e.Apply(b), b.Close(), e.Close()); err != nil { // Close discards memtables
+		t.Fatal(err)
+	}
+	e = must(storage.Open(o))(t)
+	if value, _, err := e.Get(canaryKey(n-1), nil); err != nil || !bytes.Equal(value, canaryValue(1000)) {
+		t.Errorf("got %d bytes and %v, want the last row's value", len(value), err)
+	}
+	if err := e.Close(); err != nil {
+		t.Fatal(err)
+	}
+	for _, name := range must(mem.List(o.Dir))(t) {
+		if bytes.Contains(raw(t, mem, mem.PathJoin(o.Dir, name)), []byte("CANARY")) {
+			t.Errorf("%s holds a row in plain text", name)
+		}
+	}
+	if err := Scrub(t.Context(), mem, ring, "/data", Pace{BytesPerSecond: 1 << 40}, func(f Finding) { t.Errorf("scrub: %+v", f) }); err != nil {
 		t.Fatal(err)
 	}
 }

@@ -17,7 +17,8 @@
 //   - A reader uses a single iterator or a single cache entry, so it sees one consistent state. It
 //     skips versions above the published revision. A state from which Sweep has removed rows always
 //     includes the compaction that made those rows unreachable.
-//   - Memory use does not grow with the number of keys, and opening a space reads one row.
+//   - Memory use does not grow with the number of keys, and opening a space reads one row. A batch
+//     needs memory for each key that it changes; packed.go keeps that small for large deletions.
 //   - Every revision has at least one row in the revision log until it is compacted, so the log has
 //     no gaps.
 //

@@ -3,6 +3,8 @@ package mvcc
 import (
 	"fmt"
 	"slices"
+
+	"holdfast.dev/holdfast/internal/store/storage"
 )
 
 // Compact makes revisions below rev unreadable. It returns ErrCompacted if those revisions have
@@ -63,21 +65,41 @@ func (w *Writer) Finish() ([]RevisionEvents, error) {
 		return nil, err
 	}
 	w.finished = true
-	w.lastLen = len(w.events)
-	var out []RevisionEvents
-	if len(w.history) > 0 {
-		out = make([]RevisionEvents, len(w.history))
+	return w.takeEvents(), nil
+}
+
+// takeEvents returns the events of the batch's revisions.
+func (w *Writer) takeEvents() []RevisionEvents {
+	unpacked, all := w.events, w.events
+	w.lastLen, w.events = len(unpacked), nil
+	if len(w.history) == 0 {
+		return nil
 	}
+	if w.packed.n > 0 {
+		all = make([]Event, len(unpacked)+w.packed.n)
+	}
+	out := make([]RevisionEvents, len(w.history))
 	start := 0
 	for i, h := range w.history {
-		out[i] = RevisionEvents{Revision: w.base.revision + 1 + int64(i), Events: w.events[start:h.events:h.events]}
+		out[i] = RevisionEvents{Revision: w.base.revision + 1 + int64(i), Events: all[start:h.events:h.events]}
 		start = h.events
 	}
-	return out, nil
+	if w.packed.n == 0 {
+		return out
+	}
+	for _, d := range w.packed.all() {
+		out[d.rev-out[0].Revision].Events[d.sub] = Event{Type: EventDelete, KV: KV{Key: d.key, ModRevision: d.rev}, PrevRevision: d.prevRev}
+	}
+	for i := range all {
+		if all[i].KV.ModRevision == 0 {
+			all[i], unpacked = unpacked[0], unpacked[1:]
+		}
+	}
+	return out
 }
 
 // finishNet writes the rows that depend only on the net effect of the batch: live keys, their
-// index, and lease attachments.
+// index, and lease attachments. It also adds all rows of the packed deletions.
 func (w *Writer) finishNet() error {
 	var changed []liveChange
 	for i := range w.overlay.entries {
@@ -93,9 +115,6 @@ func (w *Writer) finishNet() error {
 			changed = append(changed, liveChange{key: t.key, created: now.live})
 		}
 	}
-	if len(changed) == 0 {
-		return nil
-	}
 	slices.SortFunc(changed, func(a, b liveChange) int { return compareKeys(a.key, b.key) })
 	for i := range changed {
 		c := &changed[i]
@@ -107,5 +126,27 @@ func (w *Writer) finishNet() error {
 			w.b.Delete(w.seek)
 		}
 	}
+	if w.packed.n > 0 {
+		w.packed.sort()
+		w.b.AddSorted(w.packed.rows(w.s.id))
+		changed = w.withPacked(changed)
+	}
+	if len(changed) == 0 {
+		return nil
+	}
 	return w.updateIndex(changed)
+}
+
+// withPacked merges the packed deletions into the overlay's changes, which are sorted by key.
+func (w *Writer) withPacked(changed []liveChange) []liveChange {
+	all := make([]liveChange, 0, len(changed)+w.packed.n)
+	for _, d := range w.packed.within(storage.Span{}) {
+		for ; len(changed) > 0 && compareKeys(changed[0].key, d.key) < 0; changed = changed[1:] {
+			all = append(all, changed[0])
+		}
+		if !d.adopted {
+			all = append(all, liveChange{key: d.key})
+		}
+	}
+	return append(all, changed...)
 }

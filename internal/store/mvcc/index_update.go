@@ -12,6 +12,13 @@ type liveChange struct {
 	created bool
 }
 
+func (c liveChange) delta() delta {
+	if c.created {
+		return delta{at: c.key, count: 1, children: 1}
+	}
+	return delta{at: c.key, count: -1, children: -1}
+}
+
 // nodeChange is the change that a batch makes to one row of the index.
 type nodeChange struct {
 	node
@@ -47,19 +54,16 @@ func (w *Writer) updateIndex(changed []liveChange) error {
 	w.index.id, w.index.it, w.index.root = w.s.id, it, w.base.root
 	u := indexUpdate{w: w, x: &w.index, limits: w.s.limits, root: w.base.root, live: changed}
 
-	deltas := make([]delta, len(changed))
-	for i, c := range changed {
-		deltas[i] = delta{at: c.key, count: -1, children: -1}
-		if c.created {
-			deltas[i].count, deltas[i].children = 1, 1
-		}
-	}
+	n, deltaAt := len(changed), func(i int) delta { return changed[i].delta() }
 	for level := 0; level < u.root.height; level++ {
-		if deltas, err = u.updateLevel(level, deltas); err != nil {
+		up, err := u.updateLevel(level, n, deltaAt)
+		if err != nil {
 			return err
 		}
+		n, deltaAt = len(up), func(i int) delta { return up[i] }
 	}
-	for _, d := range deltas {
+	for i := range n {
+		d := deltaAt(i)
 		u.root.count += d.count
 		u.root.children += d.children
 	}
@@ -72,20 +76,23 @@ func (w *Writer) updateIndex(changed []liveChange) error {
 	return nil
 }
 
-// updateLevel applies deltas, in order, to the nodes of a level and returns the deltas for the
-// level above.
-func (u *indexUpdate) updateLevel(level int, deltas []delta) (up []delta, err error) {
+// updateLevel applies a number of deltas, in order, to the nodes of a level and returns the deltas
+// for the level above.
+func (u *indexUpdate) updateLevel(level, deltas int, deltaAt func(int) delta) (up []delta, err error) {
 	var changes []nodeChange
-	for len(deltas) > 0 {
-		n, err := u.covering(level, &deltas[0])
+	for i := 0; i < deltas; {
+		next := deltaAt(i)
+		n, err := u.covering(level, &next)
 		if err != nil {
 			return nil, err
 		}
 		d := delta{at: n.upper.key, last: n.upper.last}
-		for len(deltas) > 0 && covers(level, n.upper, &deltas[0]) {
-			d.count += deltas[0].count
-			n.children += deltas[0].children
-			deltas = deltas[1:]
+		for ; i < deltas; i++ {
+			if next = deltaAt(i); !covers(level, n.upper, &next) {
+				break
+			}
+			d.count += next.count
+			n.children += next.children
 		}
 		n.count += d.count
 		switch {

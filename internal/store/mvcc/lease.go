@@ -2,6 +2,7 @@ package mvcc
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/binary"
 	"slices"
 
@@ -75,27 +76,35 @@ func (s *Space) LeaseInfo(r storage.Reader, id int64) (Lease, bool, error) {
 }
 
 // LeaseKeys returns the keys attached to a lease, in key order.
-func (s *Space) LeaseKeys(r storage.Reader, id int64) ([][]byte, error) {
+func (s *Space) LeaseKeys(r storage.Reader, id int64) (keys [][]byte, err error) {
+	var a arena
+	err = s.EachLeaseKey(r, id, func(key []byte) error {
+		keys = append(keys, a.copy(key))
+		return nil
+	})
+	return keys, err
+}
+
+// EachLeaseKey calls f for the keys attached to a lease, in key order, until f returns an error. The
+// key is valid only during the call.
+func (s *Space) EachLeaseKey(r storage.Reader, id int64, f func(key []byte) error) error {
 	it, err := r.NewIter(storage.Span{})
 	if err != nil {
-		return nil, err
+		return err
 	}
-	var keys [][]byte
-	var a arena
-	err = s.attached(it, id, func(key []byte) { keys = append(keys, a.copy(key)) })
-	if cerr := it.Close(); err == nil {
-		err = cerr
-	}
-	return keys, err
+	err = s.attached(it, id, f)
+	return cmp.Or(err, it.Close())
 }
 
 // attached calls f for every key attached to a lease in the iterator's state. It leaves the
 // iterator's bounds modified.
-func (s *Space) attached(it *storage.Iterator, id int64, f func(key []byte)) error {
+func (s *Space) attached(it *storage.Iterator, id int64, f func(key []byte) error) error {
 	start := appendAttachedKey(nil, s.id, id, nil)
 	it.SetBounds(storage.Span{Start: start, End: ordered.PrefixEnd(start)})
 	for ok := it.First(); ok; ok = it.NextPrefix() {
-		f(it.Key()[len(start):])
+		if err := f(it.Key()[len(start):]); err != nil {
+			return err
+		}
 	}
 	return it.Err()
 }
@@ -171,50 +180,72 @@ func (w *Writer) RevokeLease(id int64) (deleted int64, err error) {
 	if !ok {
 		return 0, ErrLeaseNotFound
 	}
-	keys, err := w.LeaseKeys(id)
+	var copies arena
+	err = w.EachLeaseKey(id, func(key []byte) error {
+		cur, err := w.leased(key)
+		if err == nil {
+			w.deleteKey(key, &cur, &copies)
+			w.deletes++
+			deleted++
+		}
+		return err
+	})
 	if err != nil {
 		return 0, err
 	}
-	for _, key := range keys {
-		n, err := w.touch(key, false)
-		if err != nil {
-			return 0, err
-		}
-		if !w.overlay.current(&w.overlay.entries[n]).live {
-			return 0, corrupt(tableAttached, "key does not exist")
-		}
-		w.deleteEntry(n)
-		w.deletes++
-	}
 	w.cacheLease(id, leaseState{})
 	w.b.Delete(appendLeaseKey(nil, w.s.id, id))
-	return int64(len(keys)), nil
+	return deleted, nil
 }
 
-// LeaseKeys returns the keys attached to a lease, in key order, including the batch's pending
-// changes.
-func (w *Writer) LeaseKeys(id int64) ([][]byte, error) {
+// leased returns the latest version of a key that EachLeaseKey has found.
+func (w *Writer) leased(key []byte) (cur record, err error) {
+	if n, _ := w.overlay.find(key); n >= 0 {
+		cur = *w.overlay.current(&w.overlay.entries[n])
+	} else if cur, err = w.stored(key, false); err != nil {
+		return cur, err
+	}
+	if !cur.live {
+		return cur, corrupt(tableAttached, "key does not exist")
+	}
+	return cur, nil
+}
+
+// EachLeaseKey is like Space.EachLeaseKey, but includes the batch's pending changes.
+func (w *Writer) EachLeaseKey(id int64, f func(key []byte) error) error {
 	it, err := w.walkIter()
 	if err != nil {
-		return nil, err
+		return err
 	}
-	var keys [][]byte
-	var a arena
-	err = w.s.attached(it, id, func(key []byte) {
-		if n, _ := w.overlay.find(key); n < 0 || w.overlay.entries[n].head == 0 {
-			keys = append(keys, a.copy(key))
-		}
-	})
-	if err != nil {
-		return nil, err
-	}
+	var written [][]byte // keys whose version in the batch has the lease
 	for i := range w.overlay.entries {
 		if t := &w.overlay.entries[i]; t.head != 0 && w.overlay.current(t).lease == id {
-			keys = append(keys, t.key)
+			written = append(written, t.key)
 		}
 	}
-	slices.SortFunc(keys, bytes.Compare)
-	return keys, nil
+	slices.SortFunc(written, bytes.Compare)
+	writtenBelow := func(key []byte) error {
+		for ; len(written) > 0 && (key == nil || bytes.Compare(written[0], key) < 0); written = written[1:] {
+			if err := f(written[0]); err != nil {
+				return err
+			}
+		}
+		return nil
+	}
+	w.packed.sort()
+	err = w.s.attached(it, id, func(key []byte) error {
+		if n, _ := w.overlay.find(key); n >= 0 && w.overlay.entries[n].head != 0 || w.packed.hides(key, w.current()) {
+			return nil
+		}
+		if err := writtenBelow(key); err != nil {
+			return err
+		}
+		return f(key)
+	})
+	if err != nil {
+		return err
+	}
+	return writtenBelow(nil)
 }
 
 // moveLease detaches key from the lease from and attaches it to the lease to. Either may be 0.

@@ -43,6 +43,10 @@ func (m *merger) nextMerged() bool {
 			if m.err = m.scan.err; m.err != nil {
 				return false
 			}
+			if m.ahead && m.w.packed.hides(m.scan.key, m.scan.rev) {
+				m.ahead = false
+				continue
+			}
 		}
 		i, more := m.touched.Value()
 		if !more {

@@ -84,10 +84,13 @@ func (c *newestCache) offer(key []byte, rec *record, revision int64) {
 
 // advance applies the changes of a batch to the cache. It is called before the batch's revision is
 // published.
-func (c *newestCache) advance(o *overlay, revision int64) {
+func (c *newestCache) advance(o *overlay, packed *packedDeletions, revision int64) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.revision = revision
+	for _, d := range packed.all() {
+		c.setLocked(d.key, &record{})
+	}
 	for i := range o.entries {
 		if t := &o.entries[i]; t.head != 0 {
 			c.setLocked(t.key, o.current(t))

@@ -16,7 +16,7 @@ func (c *newestCache) write(key []byte, rec record) {
 	_, hash := o.find(key)
 	n := o.insert(key, hash, record{})
 	o.push(&o.entries[n], rec)
-	c.advance(&o, rec.mod)
+	c.advance(&o, new(packedDeletions), rec.mod)
 }
 
 // TestNewestIsRightOrAbsent fills both generations many times, with values that grow, shrink, and pass the bound.

@@ -9,6 +9,7 @@ import (
 
 // overlay holds the pending changes of one batch, indexed by key. Later requests in the batch check
 // the overlay before reading from the engine. The next batch reuses the overlay's memory.
+// The deletions of a crowded batch are in packedDeletions instead.
 type overlay struct {
 	entries  []touched
 	versions []version

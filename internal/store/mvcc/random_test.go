@@ -253,6 +253,7 @@ func (c *trial) both(what string, want string, f func(x *instance) string) {
 }
 
 func (c *trial) batch() {
+	c.x[1].s.crowdedEntries = c.r.IntN(2) * c.r.IntN(8) // only this instance packs deletions
 	for _, x := range c.x {
 		x.b.Reset()
 		x.w = x.s.NewWriter(x.e, x.b)

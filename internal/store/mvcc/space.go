@@ -27,6 +27,8 @@ type Space struct {
 	newest newestCache
 	limits indexLimits
 
+	crowdedEntries int // only tests override the constant
+
 	remaining              remainingCounts
 	puts, deletes, changes atomic.Uint64
 
@@ -38,7 +40,7 @@ type Space struct {
 // OpenSpace opens a space by reading its meta row. In a new engine, the space has revision 1 and
 // compact revision -1.
 func OpenSpace(r storage.Reader, id SpaceID) (*Space, error) {
-	s := &Space{id: id, meta: freshMeta(), limits: indexLimits{maxLeaf, maxFanout}}
+	s := &Space{id: id, meta: freshMeta(), limits: indexLimits{maxLeaf, maxFanout}, crowdedEntries: crowdedEntries}
 	s.readers.New = func() any { return new(pageReader) }
 	var buf [3]byte
 	row, ok, err := r.Get(appendMetaKey(buf[:0], id, 'r'), nil)
@@ -98,6 +100,7 @@ func (s *Space) Publish(w *Writer) {
 	s.puts.Add(w.puts)
 	s.deletes.Add(w.deletes)
 	s.changes.Add(w.changes)
-	s.newest.advance(&w.overlay, w.m.revision)
+	s.newest.advance(&w.overlay, &w.packed, w.m.revision)
+	w.packed = packedDeletions{} // the next batch may be a long time away
 	s.publish()
 }

@@ -32,10 +32,11 @@ type Writer struct {
 	puts, deletes, changes uint64 // counts for this batch, for Metrics
 
 	overlay overlay
+	packed  packedDeletions
 	leases  map[int64]leaseState
 	history []revisionEnd // one element for each of the batch's consecutive revisions
-	events  []Event
-	lastLen int // number of events in the previous batch, used as a capacity hint
+	events  []Event       // without those of packed deletions
+	lastLen int           // number of events in the previous batch, used as a capacity hint
 
 	point *storage.Iterator // unbounded iterator for point lookups
 	walk  *storage.Iterator // iterator for range scans
@@ -60,6 +61,7 @@ func (s *Space) NewWriter(r storage.Reader, b *storage.Batch) *Writer {
 	w.sub, w.dirty, w.finished, w.large = 0, false, false, false
 	w.puts, w.deletes, w.changes = 0, 0, 0
 	w.overlay.reset()
+	w.packed = packedDeletions{}
 	clear(w.leases)
 	w.history = w.history[:0]
 	w.events = nil
@@ -103,7 +105,7 @@ func (w *Writer) End() (revision int64) {
 	if w.sub > 0 {
 		w.sub = 0
 		w.m.revision++
-		w.history = append(w.history, revisionEnd{len(w.events), w.m.garbage})
+		w.history = append(w.history, revisionEnd{len(w.events) + w.packed.n, w.m.garbage})
 	}
 	return w.m.revision
 }
@@ -155,7 +157,30 @@ func (w *Writer) touch(key []byte, withValue bool) (int32, error) {
 		w.overlay.entries[n].base = rec
 		return n, nil
 	}
-	return w.overlay.insert(key, hash, rec), nil
+	n = w.overlay.insert(key, hash, rec)
+	w.packed.sort()
+	if tombstone, ok := w.packed.adopt(key); ok {
+		w.overlay.push(&w.overlay.entries[n], tombstone)
+	}
+	return n, nil
+}
+
+// latest returns the latest version of key, including the batch's pending changes. It keeps the
+// version in the overlay for later requests, unless the batch is crowded.
+func (w *Writer) latest(key []byte, withValue bool) (record, error) {
+	if w.crowded() {
+		if n, _ := w.overlay.find(key); n < 0 {
+			if w.packed.sort(); w.packed.hides(key, w.current()) {
+				return record{}, nil
+			}
+			return w.stored(key, withValue)
+		}
+	}
+	n, err := w.touch(key, withValue)
+	if err != nil {
+		return record{}, err
+	}
+	return *w.overlay.current(&w.overlay.entries[n]), nil
 }
 
 // stored returns the newest version of key before the batch.
@@ -179,13 +204,9 @@ func (w *Writer) stored(key []byte, withValue bool) (record, error) {
 // included only if withValue is set. Get is the cheapest way to read. The returned KV.Key aliases
 // key.
 func (w *Writer) Get(key []byte, withValue bool) (kv KV, ok bool, err error) {
-	n, err := w.touch(key, withValue)
-	if err != nil {
+	rec, err := w.latest(key, withValue)
+	if err != nil || !rec.live {
 		return KV{}, false, err
-	}
-	rec := w.overlay.current(&w.overlay.entries[n])
-	if !rec.live {
-		return KV{}, false, nil
 	}
 	kv = rec.kv(key)
 	if !withValue {
@@ -228,11 +249,11 @@ func (w *Writer) Read(q Query) (Page, error) {
 func (w *Writer) readKey(q *Query, rev int64, page *Page) error {
 	key := q.Span.Start
 	if rev == w.current() {
-		n, err := w.touch(key, q.returnsValues())
+		rec, err := w.latest(key, q.returnsValues())
 		if err != nil {
 			return err
 		}
-		page.single(q, key, w.overlay.current(&w.overlay.entries[n]))
+		page.single(q, key, &rec)
 		return nil
 	}
 	if n, _ := w.overlay.find(key); n >= 0 {
@@ -240,6 +261,9 @@ func (w *Writer) readKey(q *Query, rev int64, page *Page) error {
 			page.single(q, key, rec)
 			return nil
 		}
+	}
+	if w.packed.sort(); w.packed.hides(key, rev) {
+		return nil
 	}
 	it, err := w.pointIter()
 	if err != nil {
@@ -263,6 +287,7 @@ func (w *Writer) merged(span storage.Span, rev int64) (merger, error) {
 	w.scan.start(span)
 	m := merger{scan: &w.scan}
 	if len(w.history) > 0 || w.sub > 0 {
+		w.packed.sort()
 		m.w, m.touched = w, w.overlay.ordered(span.Start, span.End)
 	}
 	return m, nil
@@ -279,6 +304,12 @@ func (w *Writer) countAt(span storage.Span, rev int64) (int64, error) {
 	count, err := w.index.countAt(span, &w.base, min(rev, w.base.revision))
 	if err != nil || rev <= w.base.revision {
 		return count, err
+	}
+	w.packed.sort()
+	for _, d := range w.packed.within(span) {
+		if !d.adopted && d.rev <= rev {
+			count--
+		}
 	}
 	for c := w.overlay.ordered(span.Start, span.End); ; c.Next() {
 		i, ok := c.Value()
@@ -348,14 +379,8 @@ func (w *Writer) writeVersion(key []byte, rec, cur *record) {
 	id := w.s.id
 	rec.large = w.large && rec.valueLen > maxSmallValue
 	putVersion(w.b, id, key, rec)
-	row := logRow{
-		rev: rec.mod, sub: rec.sub, deleted: !rec.live, hasPrev: cur.live, prevRev: cur.mod, prevSub: cur.sub,
-		garbage: w.m.garbage, key: key,
-	}
-	if cur.large {
-		var buf [maxHeaderLen]byte
-		row.prevHeader = appendHeader(buf[:0], cur)
-	}
+	var header [maxHeaderLen]byte
+	row := w.logRowOf(key, rec, cur, header[:0])
 	k, v := w.b.Reserve(2+stampLen, row.valueLen())
 	appendStampKey(k[:0], id, tableLog, rec.mod, rec.sub)
 	row.appendValue(v[:0])
@@ -372,6 +397,23 @@ func (w *Writer) writeVersion(key []byte, rec, cur *record) {
 		w.events = make([]Event, 0, max(w.lastLen, 4))
 	}
 	w.events = append(w.events, eventOf(key, rec, cur))
+	w.countChange()
+}
+
+// logRowOf returns the log row of a change in which rec replaces cur. It appends the header of a
+// large version to header.
+func (w *Writer) logRowOf(key []byte, rec, cur *record, header []byte) logRow {
+	row := logRow{
+		rev: rec.mod, sub: rec.sub, deleted: !rec.live, hasPrev: cur.live, prevRev: cur.mod, prevSub: cur.sub,
+		garbage: w.m.garbage, key: key,
+	}
+	if cur.large {
+		row.prevHeader = appendHeader(header, cur)
+	}
+	return row
+}
+
+func (w *Writer) countChange() {
 	w.sub++
 	w.changes++
 	w.dirty = true
@@ -386,74 +428,4 @@ func eventOf(key []byte, rec, prev *record) Event {
 		e.PrevRevision = prev.mod
 	}
 	return e
-}
-
-// deleteEntry deletes the key of an entry, which must be live.
-func (w *Writer) deleteEntry(n int32) {
-	t := &w.overlay.entries[n]
-	cur := *w.overlay.current(t)
-	rec := record{mod: w.m.revision + 1, sub: w.sub}
-	w.m.written += versionBytes(t.key, 0)
-	w.m.garbage += versionBytes(t.key, 0) + versionBytes(t.key, cur.valueLen)
-	w.writeVersion(t.key, &rec, &cur)
-	w.overlay.push(t, rec)
-}
-
-// DeleteSpan deletes every key in span, in key order. It returns the number of keys and, if
-// wantPrev is set, the deleted versions.
-func (w *Writer) DeleteSpan(span storage.Span, wantPrev bool) (prev []KV, deleted int64, err error) {
-	w.deletes++
-	if span.Empty() {
-		return nil, 0, nil
-	}
-	found, err := w.liveIn(span, wantPrev)
-	if err != nil {
-		return nil, 0, err
-	}
-	for _, n := range found {
-		if wantPrev {
-			t := &w.overlay.entries[n]
-			prev = append(prev, w.overlay.current(t).kv(t.key))
-		}
-		w.deleteEntry(n)
-	}
-	return prev, int64(len(found)), nil
-}
-
-// liveIn returns the overlay entries of all live keys in span, in key order.
-func (w *Writer) liveIn(span storage.Span, withValue bool) ([]int32, error) {
-	if span.SingleKey() {
-		n, err := w.touch(span.Start, withValue)
-		if err != nil || !w.overlay.current(&w.overlay.entries[n]).live {
-			return nil, err
-		}
-		return []int32{n}, nil
-	}
-	m, err := w.merged(span, w.current())
-	if err != nil {
-		return nil, err
-	}
-	var found []int32 // entries added during this loop are sorted only on the next ordered access
-	var keys arena
-	for m.next() {
-		if withValue {
-			if err := m.loadValue(); err != nil {
-				return nil, err
-			}
-		}
-		n, hash := w.overlay.find(m.key)
-		if n < 0 {
-			rec := m.rec
-			if withValue {
-				rec.value = keys.copy(rec.value)
-			} else {
-				rec.value, rec.hasValue = nil, false
-			}
-			n = w.overlay.insert(keys.copy(m.key), hash, rec)
-		} else if t := &w.overlay.entries[n]; withValue && t.head == 0 && !t.base.hasValue {
-			t.base.value, t.base.hasValue = keys.copy(m.rec.value), true
-		}
-		found = append(found, n)
-	}
-	return found, m.err
 }

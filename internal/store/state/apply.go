@@ -331,8 +331,8 @@ func (a *application) call(who *policy.Principal, c *BatchCall) (any, *fault.Err
 	return c.Request.apply(a)
 }
 
-func (a *application) leaseKeys(id int64) ([][]byte, error) {
-	return a.writer(mvcc.SpaceEtcd).LeaseKeys(id)
+func (a *application) eachLeaseKey(id int64, f func(key []byte) error) error {
+	return a.writer(mvcc.SpaceEtcd).EachLeaseKey(id, f)
 }
 
 // checkRevoked rejects a principal whose certificate was revoked earlier in the log. The check

@@ -92,11 +92,11 @@ func asError(f *fault.Error, err error) error {
 // batch being built.
 type authzData interface {
 	catalog.RowReader
-	leaseKeys(id int64) ([][]byte, error) // the keys attached to a lease
+	eachLeaseKey(id int64, f func(key []byte) error) error // see mvcc.Space.EachLeaseKey
 }
 
-func (m *Machine) leaseKeys(id int64) ([][]byte, error) {
-	return m.spaces[mvcc.SpaceEtcd].LeaseKeys(m.engine, id)
+func (m *Machine) eachLeaseKey(id int64, f func(key []byte) error) error {
+	return m.spaces[mvcc.SpaceEtcd].EachLeaseKey(m.engine, id, f)
 }
 
 // authorizer holds the inputs of a permission check.
@@ -169,14 +169,17 @@ func (a *authorizer) attached(who *policy.Principal, lease int64, verb policy.Ve
 	if a.view.Unrestricted(who) {
 		return nil, nil
 	}
-	keys, err := a.facts.leaseKeys(lease)
-	if err != nil {
-		return nil, err
+	return a.eachAttached(*who, lease, verb)
+}
+
+// eachAttached takes its inputs by value, so that they escape to the heap only if keys are checked.
+func (a authorizer) eachAttached(who policy.Principal, lease int64, verb policy.Verb) (denied *fault.Error, err error) {
+	err = a.facts.eachLeaseKey(lease, func(key []byte) error {
+		denied = a.key(&who, mvcc.SpaceEtcd, key, verb)
+		return asError(denied, nil)
+	})
+	if denied != nil {
+		return denied, nil
 	}
-	for _, key := range keys {
-		if f := a.key(who, mvcc.SpaceEtcd, key, verb); f != nil {
-			return f, nil
-		}
-	}
-	return nil, nil
+	return nil, err
 }
