@@ -1,6 +1,7 @@
 package catalog
 
 import (
+	"cmp"
 	"encoding/binary"
 
 	"holdfast.dev/holdfast/internal/store/mvcc"
@@ -164,13 +165,20 @@ func (a *application) unlock(p, cur *Pair, exists bool, r *Result) (*Failure, er
 
 // deletePair deletes an existing KV entry and its lock. No lock-delay applies afterwards.
 func (a *application) deletePair(p *Pair) error {
-	if p.Session != "" {
-		if _, err := a.drop(rowKey(tableLock, p.Session, p.Key)); err != nil {
-			return err
-		}
+	if err := a.dropLock(p); err != nil {
+		return err
 	}
 	a.kv.remove([]byte(p.Key))
 	return nil
+}
+
+// dropLock removes the row that links a KV entry to its session, if the entry is locked.
+func (a *application) dropLock(p *Pair) error {
+	if p.Session == "" {
+		return nil
+	}
+	_, err := a.drop(rowKey(tableLock, p.Session, p.Key))
+	return err
 }
 
 func (a *application) getTree(prefix string, r *Result) (*Failure, error) {
@@ -195,30 +203,22 @@ func (a *application) getTree(prefix string, r *Result) (*Failure, error) {
 	return nil, err
 }
 
+// deleteTree deletes the KV entries with a prefix, and their locks.
 func (a *application) deleteTree(prefix string) (*Failure, error) {
-	var found []Pair
+	found := false
 	var bad error
 	err := a.kv.each(tree(prefix), func(kv *mvcc.KV) bool {
 		var p Pair
-		if p, bad = readPair(kv); bad != nil {
-			return false
+		if p, bad = readPair(kv); bad == nil {
+			bad = a.dropLock(&p)
 		}
-		p.Value = nil // avoid holding all values in memory
-		found = append(found, p)
-		return true
+		found = true
+		return bad == nil
 	})
-	if err == nil {
-		err = bad
+	if err = cmp.Or(err, bad); err == nil && found {
+		a.kv.removeTree(prefix)
 	}
-	if err != nil {
-		return nil, err
-	}
-	for i := range found {
-		if err := a.deletePair(&found[i]); err != nil {
-			return nil, err
-		}
-	}
-	return nil, nil
+	return nil, err
 }
 
 // A lock-delay has two rows: one keyed by the KV key, and one keyed by expiry time. Expired

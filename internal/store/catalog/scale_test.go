@@ -232,17 +232,36 @@ func retagged(n int) []Op {
 	return ops
 }
 
+// TestDeletedTreeCountsAgainstTheLimit checks the count on which all members must agree: each walk
+// is charged for the entries of a tree, whether or not the batch has deleted them.
+func TestDeletedTreeCountsAgainstTheLimit(t *testing.T) {
+	b := newBench(t)
+	b.must(set("a/1", "1"), set("a/2", "1"), set("a/b/1", "1"), set("b", "1"))
+	b.write(func(kv, cat *mvcc.Writer) error {
+		a := newApplication(kv, cat, 0, false)
+		remove := func(prefix string) Op { return pairOp(KVDeleteTree, prefix, "", "") }
+		out, err := a.run([]Op{remove("a/b/"), set("a/3", "1"), remove("a/"), set("a/1", "2"), remove("a/2"), pairOp(KVGetTree, "", "", "")})
+		if got, want := maxVisited-a.visits, 1+4+1+5; got != want || len(out.Results[5].Pairs) != 2 {
+			t.Errorf("%d visits and the entries %+v, want %d visits, a/1 and b", got, out.Results[5].Pairs, want)
+		}
+		return err
+	})
+}
+
 // TestManyLocks: a session ends however many locks it holds.
 func TestManyLocks(t *testing.T) {
 	b := newBench(t)
 	b.must(node("n1"), session("s1", "n1"))
-	for i := range 50 {
-		b.must(pairOp(KVLock, fmt.Sprintf("k%02d", i), "", "s1"))
+	const n = locksPerPage + 50
+	var locks []Op
+	for i := range n {
+		locks = append(locks, pairOp(KVLock, fmt.Sprintf("k%04d", i), "", "s1"))
 	}
+	b.must(locks...)
 	if got := b.walked(destroy("s1")); got > 0 {
 		t.Errorf("%d rows charged", got)
 	}
-	if a := b.look(QueryPairs, ""); len(a.Pairs) != 50 || a.Pairs[49].Session != "" {
+	if a := b.look(QueryPairs, ""); len(a.Pairs) != n || a.Pairs[n-1].Session != "" {
 		t.Error("the locks are not free")
 	}
 }

@@ -4,6 +4,8 @@ import (
 	"math"
 
 	"holdfast.dev/holdfast/internal/base/ascii"
+	"holdfast.dev/holdfast/internal/store/mvcc"
+	"holdfast.dev/holdfast/internal/store/storage"
 )
 
 const (
@@ -12,6 +14,8 @@ const (
 
 	maxLockDelay = 60_000_000_000 // in nanoseconds; longer requested delays are capped
 	millisecond  = 1_000_000      // in nanoseconds
+
+	locksPerPage = 4 * pageRows
 )
 
 func (a *application) sessionOp(op *Op, r *Result) (*Failure, error) {
@@ -129,23 +133,39 @@ func (a *application) endSession(id string) error {
 		}
 	}
 	a.sessionChanged(&s)
-	// Locks do not count against the row limit until they are removed, so that a session with any
-	// number of locks can be invalidated.
-	locks, err := a.cat.collect(rows(tableLock, id), true)
-	if err != nil {
+	if err := a.freeLocks(&s); err != nil {
 		return err
 	}
-	for i := range locks {
-		parts, err := keyParts(locks[i].Key, 2)
+	return a.dropExpiredDelays()
+}
+
+// freeLocks frees the locks of a session, one page at a time. Locks do not count against the row
+// limit until they are removed, so that a session with any number of locks can be invalidated.
+func (a *application) freeLocks(s *Session) error {
+	for span := rows(tableLock, s.ID); ; {
+		var locks [][]byte
+		err := a.cat.walk(span, true, func(kv *mvcc.KV) bool {
+			locks = append(locks, kv.Key)
+			return len(locks) < locksPerPage
+		})
 		if err != nil {
 			return err
 		}
-		a.cat.remove(locks[i].Key)
-		if err := a.freeLock(&s, parts[1]); err != nil {
-			return err
+		for _, lock := range locks {
+			parts, err := keyParts(lock, 2)
+			if err != nil {
+				return err
+			}
+			a.cat.remove(lock)
+			if err := a.freeLock(s, parts[1]); err != nil {
+				return err
+			}
 		}
+		if len(locks) < locksPerPage {
+			return nil
+		}
+		span.Start = storage.KeySpan(locks[len(locks)-1]).End
 	}
-	return a.dropExpiredDelays()
 }
 
 func (a *application) freeLock(s *Session, key string) error {

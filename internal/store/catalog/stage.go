@@ -3,6 +3,9 @@ package catalog
 import (
 	"bytes"
 	"errors"
+	"slices"
+	"sort"
+	"strings"
 
 	"holdfast.dev/holdfast/internal/base/ordered"
 	"holdfast.dev/holdfast/internal/store/mvcc"
@@ -24,8 +27,9 @@ const (
 // flush passes them to the Writer.
 type stage struct {
 	w      *mvcc.Writer
-	rows   map[string]staged
+	rows   map[string]*mvcc.KV // staged version of each key; nil if the key is deleted
 	keys   ordered.Set[string] // sorted keys of rows
+	trees  []string            // sorted prefixes under which the writer's rows are deleted; none contains another
 	writes []write
 	visits *int // number of rows that the batch may still read
 
@@ -38,28 +42,40 @@ type stage struct {
 // errTooManyRows aborts a batch that reads more rows than allowed.
 var errTooManyRows = errors.New("catalog: the batch reads too many rows")
 
-// staged is the state of a key after the changes staged so far.
-type staged struct {
-	kv   mvcc.KV
-	live bool
+// write is one staged change.
+type write struct {
+	key  string
+	row  *mvcc.KV // nil for a delete
+	tree bool     // delete all keys that begin with key
 }
 
-type write struct {
-	key   []byte
-	value []byte // nil for a delete
+// staged returns the version of key after the changes staged so far, or nil if they delete the key.
+// It returns false if they do not affect the key.
+func (s *stage) staged(key []byte) (*mvcc.KV, bool) {
+	row, ok := s.rows[string(key)]
+	return row, ok || s.inRemovedTree(key)
+}
+
+func (s *stage) inRemovedTree(key []byte) bool {
+	i := sort.Search(len(s.trees), func(i int) bool { return s.trees[i] > string(key) }) - 1
+	return i >= 0 && len(key) >= len(s.trees[i]) && string(key[:len(s.trees[i])]) == s.trees[i]
 }
 
 // get returns the latest version of key, including staged changes.
 func (s *stage) get(key []byte) (mvcc.KV, bool, error) {
-	if row, ok := s.rows[string(key)]; ok {
-		return row.kv, row.live, nil
+	switch row, ok := s.staged(key); {
+	case !ok:
+		return s.w.Get(key, true)
+	case row == nil:
+		return mvcc.KV{}, false, nil
+	default:
+		return *row, true, nil
 	}
-	return s.w.Get(key, true)
 }
 
 func (s *stage) exists(key []byte) (bool, error) {
-	if row, ok := s.rows[string(key)]; ok {
-		return row.live, nil
+	if row, ok := s.staged(key); ok {
+		return row != nil, nil
 	}
 	_, ok, err := s.w.Get(key, false)
 	return ok, err
@@ -91,26 +107,41 @@ func (s *stage) force(key, value []byte, cur mvcc.KV, live bool) mvcc.KV {
 	if live {
 		kv.CreateRevision, kv.Version = cur.CreateRevision, cur.Version+1
 	}
-	s.set(key, staged{kv: kv, live: true})
-	s.writes = append(s.writes, write{key: key, value: value})
+	s.set(key, &kv)
 	return kv
 }
 
 // remove stages the deletion of key, which must exist.
-func (s *stage) remove(key []byte) {
-	s.set(key, staged{})
-	s.writes = append(s.writes, write{key: key})
+func (s *stage) remove(key []byte) { s.set(key, nil) }
+
+// removeTree stages the deletion of the keys that begin with prefix, of which at least one must
+// exist. It needs no memory for the keys that are not staged yet.
+func (s *stage) removeTree(prefix string) {
+	for c := s.stagedIn(tree(prefix)); ; c.Next() {
+		k, ok := c.Value()
+		if !ok {
+			break
+		}
+		s.rows[k] = nil
+	}
+	if !s.inRemovedTree([]byte(prefix)) {
+		s.trees = slices.DeleteFunc(s.trees, func(t string) bool { return strings.HasPrefix(t, prefix) })
+		i, _ := slices.BinarySearch(s.trees, prefix)
+		s.trees = slices.Insert(s.trees, i, prefix)
+	}
+	s.writes = append(s.writes, write{key: prefix, tree: true})
 }
 
-func (s *stage) set(key []byte, row staged) {
+func (s *stage) set(key []byte, row *mvcc.KV) {
 	if s.rows == nil {
-		s.rows = map[string]staged{}
+		s.rows = map[string]*mvcc.KV{}
 	}
 	k := string(key)
 	if _, ok := s.rows[k]; !ok {
 		s.keys.Insert(k, below(k))
 	}
 	s.rows[k] = row
+	s.writes = append(s.writes, write{key: k, row: row})
 }
 
 func below[T string | []byte](key T) func(string) bool {
@@ -126,7 +157,7 @@ func (s *stage) stagedIn(span storage.Span) ordered.Cursor[string] {
 }
 
 // each calls fn for every key in span, in order and including staged changes, until fn returns
-// false. fn must not stage any changes.
+// false. fn must not modify the version or change this stage.
 func (s *stage) each(span storage.Span, fn func(kv *mvcc.KV) bool) error {
 	return s.walk(span, false, fn)
 }
@@ -154,7 +185,7 @@ func (s *stage) walk(span storage.Span, deleting bool, fn func(kv *mvcc.KV) bool
 			}
 			cursor.Next()
 			row := s.rows[k]
-			if more, err = visit(&row.kv, row.live); err != nil || !more {
+			if more, err = visit(row, row != nil); err != nil || !more {
 				return false, false, err
 			}
 			if key != nil && k == string(key) {
@@ -171,7 +202,7 @@ func (s *stage) walk(span storage.Span, deleting bool, fn func(kv *mvcc.KV) bool
 			kv := &page.KVs[i]
 			hit, more, err := before(kv.Key)
 			if more && !hit {
-				more, err = visit(kv, true)
+				more, err = visit(kv, !s.inRemovedTree(kv.Key))
 			}
 			if err != nil || !more {
 				return err
@@ -235,10 +266,13 @@ func (s *stage) flush() (int64, error) {
 	s.w.Begin()
 	var err error
 	for _, w := range s.writes {
-		if w.value != nil {
-			_, err = s.w.Put(w.key, w.value, mvcc.PutOptions{})
-		} else {
-			_, _, err = s.w.DeleteSpan(storage.KeySpan(w.key), false)
+		switch {
+		case w.row != nil:
+			_, err = s.w.Put(w.row.Key, w.row.Value, mvcc.PutOptions{})
+		case w.tree:
+			_, _, err = s.w.DeleteSpan(tree(w.key), false)
+		default:
+			_, _, err = s.w.DeleteSpan(storage.KeySpan([]byte(w.key)), false)
 		}
 		if err != nil {
 			break
