@@ -346,32 +346,54 @@ func (s *watchSession) deliver(stream *watch.Stream, m *watch.Message, created i
 	return s.ss.SendMsg(resp)
 }
 
+// A message with more than joinedEvents events is encoded directly into parts of joinedBytes, which
+// the transport does not copy. Shared encodings would double the memory for such a message.
+const (
+	joinedEvents = 4096
+	joinedBytes  = 64 << 10
+)
+
 // encodeEvents returns the encoded events for w. An event with a large value consists of several
 // parts, so that the transport reads the value where it already is. A watch that accepts fragments
 // gets one part per event, because sendFragments splits a response between parts.
-func encodeEvents(events []*watch.Event, w *clientWatch) ([][]byte, error) {
-	if len(events) == 0 {
-		return nil, nil
+func encodeEvents(events []*watch.Event, w *clientWatch) (out [][]byte, err error) {
+	join := len(events) > joinedEvents && !w.fragment
+	if !join && len(events) > 0 {
+		out = make([][]byte, 0, len(events))
 	}
-	out := make([][]byte, 0, len(events))
+	var joined []byte // events that are not in out yet
+	endPart := func() {
+		if len(joined) > 0 {
+			out, joined = append(out, joined), joined[len(joined):]
+		}
+	}
 	for _, e := range events {
 		var prev *mvcc.KV
-		var err error
 		if w.prevKV {
 			if prev, err = e.Prev(); err != nil {
 				return nil, err
 			}
 		}
-		if !w.fragment && (len(e.KV.Value) >= spliceAt || prev != nil && len(prev.Value) >= spliceAt) {
+		switch {
+		case !w.fragment && (len(e.KV.Value) >= spliceAt || prev != nil && len(prev.Value) >= spliceAt):
+			endPart()
 			out = appendEventParts(out, &e.Event, prev)
-			continue
+		case join:
+			n := sizeEvent(&e.Event, prev)
+			if cap(joined)-len(joined) < sizeMessage(n) {
+				endPart()
+				joined = make([]byte, 0, max(sizeMessage(n), joinedBytes))
+			}
+			joined = appendEvent(joined, n, &e.Event, prev)
+		default:
+			wire, err := e.Encoded(w.prevKV, encodeShared)
+			if err != nil {
+				return nil, err
+			}
+			out = append(out, wire)
 		}
-		wire, err := e.Encoded(w.prevKV, encodeShared)
-		if err != nil {
-			return nil, err
-		}
-		out = append(out, wire)
 	}
+	endPart()
 	return out, nil
 }
 

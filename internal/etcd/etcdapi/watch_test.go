@@ -1,6 +1,7 @@
 package etcdapi
 
 import (
+	"bytes"
 	"context"
 	"crypto/rand"
 	"fmt"
@@ -70,6 +71,25 @@ func TestLargeEventsAreNotCopied(t *testing.T) {
 	}
 	if parts, err = encodeEvents(events, &clientWatch{fragment: true}); err != nil || len(parts) != 1 {
 		t.Errorf("a watch that accepts fragments gets %d parts for one event: %v", len(parts), err)
+	}
+}
+
+// TestManyEventsAreJoined checks that a message with many events has the usual bytes in few parts.
+func TestManyEventsAreJoined(t *testing.T) {
+	t.Parallel()
+	var events []*watch.Event
+	var want []byte
+	for i := range joinedEvents + 1 {
+		e := mvcc.Event{Type: mvcc.EventDelete, KV: mvcc.KV{Key: fmt.Appendf(nil, "%064d", i), ModRevision: 2}}
+		if i == 1000 {
+			e.Type, e.KV.Value = mvcc.EventPut, make([]byte, spliceAt)
+		}
+		events, want = append(events, &watch.Event{Event: e}), append(want, encodeEvent(&e, nil)...)
+	}
+	parts, err := encodeEvents(events, &clientWatch{})
+	must(t, err)
+	if got := bytes.Join(parts, nil); !bytes.Equal(got, want) || len(parts) > 10 {
+		t.Errorf("got %d bytes in %d parts, want the %d bytes of the single events in at most 10", len(got), len(parts), len(want))
 	}
 }
 

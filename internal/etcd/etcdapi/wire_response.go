@@ -220,7 +220,11 @@ func (r *watchResponse) appendWire(b []byte) []byte {
 // mvccpb.Event.
 func encodeEvent(e *mvcc.Event, prev *mvcc.KV) []byte {
 	n := sizeEvent(e, prev)
-	b := make([]byte, 0, sizeMessage(n))
+	return appendEvent(make([]byte, 0, sizeMessage(n)), n, e, prev)
+}
+
+// appendEvent appends the result of encodeEvent. n is the result of sizeEvent.
+func appendEvent(b []byte, n int, e *mvcc.Event, prev *mvcc.KV) []byte {
 	b = appendMessageHead(b, 11, n)
 	b = appendUint(b, 1, uint64(e.Type))
 	b = appendKV(b, 2, &e.KV)

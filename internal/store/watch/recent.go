@@ -7,7 +7,10 @@ import (
 	"holdfast.dev/holdfast/internal/store/mvcc"
 )
 
-const recentBytes = 4 << 20
+const (
+	recentBytes  = 4 << 20
+	recentEvents = recentBytes / eventOverhead // more events than this never fit
+)
 
 // recent caches the events of the latest revisions while watches are lagging. Thousands of watches
 // on one prefix can fall behind together. If each of them read and encoded the same events
@@ -41,6 +44,10 @@ func (r *recent) add(revs []mvcc.RevisionEvents, source Source, lagging bool) {
 			r.events, r.bytes, r.first = nil, 0, rev.Revision
 		}
 		r.last = rev.Revision
+		if len(rev.Events) > recentEvents {
+			r.left = 0
+			break
+		}
 		for _, e := range rev.Events {
 			shared := newEvent(e, source)
 			r.events, r.bytes, r.left = append(r.events, shared), r.bytes+shared.size(), r.left-shared.size()

@@ -2,6 +2,7 @@ package watch
 
 import (
 	"fmt"
+	"reflect"
 	"slices"
 	"strings"
 	"testing"
@@ -97,5 +98,39 @@ func TestRecentIsBounded(t *testing.T) {
 	}
 	if m.hub.recent.events != nil {
 		t.Error("events are kept although no watch lags")
+	}
+}
+
+// TestLargeDeletionIsQueuedAndShared checks that a stream with queued events does not read its own
+// copy of a deletion that is too large for the cache, unless its queue is already over the limit.
+func TestLargeDeletionIsQueuedAndShared(t *testing.T) {
+	t.Parallel()
+	m := start(t, nil)
+	keys := make([]string, recentEvents+1)
+	for i := range keys {
+		keys[i] = fmt.Sprintf("k%06d", i)
+	}
+	m.txnPuts(keys...)
+	idle, busy := m.stream(), m.stream()
+	idle.mustWatch(t, Request{Span: span("k", "l")})
+	busy.mustWatch(t, Request{Span: span("a", "l")})
+	busy.mustWatch(t, Request{Span: span("k", "m")})
+	m.put("a", "v")
+	m.del("k", "l")
+	want := idle.recv(t).Events
+	if len(want) != len(keys) || string(want[len(want)-1].KV.Key) != keys[len(keys)-1] {
+		t.Fatalf("got %d events, want one for each of %d keys", len(want), len(keys))
+	}
+	shared, copied := 0, 0
+	for range 3 {
+		switch got := busy.recv(t).Events; {
+		case slices.Equal(got, want):
+			shared++
+		case slices.EqualFunc(got, want, func(a, b *Event) bool { return reflect.DeepEqual(a.Event, b.Event) }):
+			copied++
+		}
+	}
+	if shared != 1 || copied != 1 {
+		t.Errorf("%d watches share the events and %d read them again, want 1 and 1", shared, copied)
 	}
 }

@@ -255,7 +255,11 @@ func (s *Stream) push(w *watcher) (dropped bool) {
 		return false
 	}
 	size := pendingBytes(events)
-	if s.buffered > 0 && s.buffered+size > s.hub.opt.StreamBytes {
+	fits := s.buffered == 0 || s.buffered+size <= s.hub.opt.StreamBytes
+	if len(events) > recentEvents { // queued events are shared, but each lagging watch would read its own copy
+		fits = s.buffered <= s.hub.opt.StreamBytes
+	}
+	if !fits {
 		w.lagging, w.next, w.missed = true, events[0].KV.ModRevision, last
 		s.lag = append(s.lag, w)
 		s.hub.slow.Add(1)
