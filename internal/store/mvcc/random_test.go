@@ -254,7 +254,7 @@ func (c *trial) both(what string, want string, f func(x *instance) string) {
 
 func (c *trial) batch() {
 	c.x[1].s.crowdedEntries = c.r.IntN(2) * c.r.IntN(8) // only this instance packs deletions
-	large := c.large && c.r.IntN(4) > 0 // all members use the same layout
+	large := c.large && c.r.IntN(4) > 0                 // all members use the same layout
 	for _, x := range c.x {
 		x.b.Reset()
 		x.w = x.s.NewWriter(x.e, x.b)

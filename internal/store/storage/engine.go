@@ -154,6 +154,7 @@ type Engine struct {
 	compacting    chan struct{} // held by Compact, so that concurrent calls do not compete for space
 
 	staging  sync.Mutex   // held while the tables of a batch are written and ingested
+	copies   []string     // the final names of those tables; guarded by staging
 	applying sync.RWMutex // held for reading by a batch in memory, and for writing by an ingestion
 
 	closing sync.RWMutex // held for reading by background jobs while they call Pebble

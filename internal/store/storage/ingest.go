@@ -9,6 +9,7 @@ import (
 	"iter"
 	"os"
 	"slices"
+	"strings"
 
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/objstorage/objstorageprovider"
@@ -36,6 +37,7 @@ func (e *Engine) ingest(b *Batch) (done bool, err error) {
 	defer e.staging.Unlock()
 	s := stagedTables{e: e, claim: e.space.Claim(diskspace.Rewrite)}
 	defer s.discard()
+	e.copies = nil
 	if err = s.write(rows); err == nil {
 		err = s.claim.Grow(withOverhead(s.bytes)) // Pebble copies an encrypted table instead of linking it
 	}
@@ -45,6 +47,7 @@ func (e *Engine) ingest(b *Batch) (done bool, err error) {
 	// A batch in memory needs no free space and reads no table, so it can still succeed.
 	if err = e.check(abandoned(err)); errors.Is(err, diskspace.ErrFull) || errors.Is(err, ErrCorrupt) {
 		e.log.Warn("a large write is held in memory because it cannot be written to disk now", "error", err.Error())
+		s.paths = append(s.paths, e.copies...) // Pebble leaves an incomplete copy, which a scrub would report as corrupt
 		return false, nil
 	}
 	return err == nil, err
@@ -59,6 +62,15 @@ func (e *Engine) ingestTables(paths []string) error {
 		return err
 	}
 	return e.db.Ingest(context.Background(), paths)
+}
+
+// Link implements vfs.FS. Pebble links each staged table to its final name, or copies it there if the
+// link fails.
+func (s *spaceFS) Link(from, to string) error {
+	if strings.HasSuffix(from, stagedSuffix) {
+		s.e.copies = append(s.e.copies, to)
+	}
+	return s.FS.Link(from, to)
 }
 
 // ingested is Pebble's callback for the end of an ingestion.

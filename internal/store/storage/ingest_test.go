@@ -4,10 +4,12 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"os"
 	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
+	"syscall"
 	"testing"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
@@ -162,6 +164,32 @@ func TestSortedRowsNeedNoFreeSpace(t *testing.T) {
 	}
 	wantNoStagedTables(t, v)
 	v.leave(1 << 30)
+}
+
+// An encrypted table cannot be linked, so Pebble copies it. Another program can take the space then.
+func TestFailedCopyOfStagedTableLeavesNoFile(t *testing.T) {
+	t.Parallel()
+	var copied atomic.Pointer[string]
+	fs := errorfs.Wrap(vfs.NewMem(), errorfs.InjectorFunc(func(op errorfs.Op) error {
+		switch {
+		case op.Kind == errorfs.OpLink:
+			return errors.ErrUnsupported
+		case op.Kind == errorfs.OpFileWrite && strings.HasSuffix(op.Path, ".sst") && copied.CompareAndSwap(nil, &op.Path):
+			return syscall.ENOSPC
+		}
+		return nil
+	}))
+	e := open(t, fs, nil)
+	defer func() { check(t, e.Close()) }()
+	check(t, applyBatch(e, func(b *storage.Batch) { addRun(b, 0, 4000, []byte("value")) }))
+	if _, ok, err := e.Get(rowKey(3998), nil); !ok || err != nil {
+		t.Errorf("the last row is missing: %v", err)
+	}
+	if path := copied.Load(); path == nil {
+		t.Error("no table was copied")
+	} else if _, err := fs.Stat(*path); !errors.Is(err, os.ErrNotExist) {
+		t.Errorf("%s: got %v, want the incomplete copy to be removed", *path, err)
+	}
 }
 
 func TestFailedSyncOfStagedTableAppliesNothing(t *testing.T) {
