@@ -40,8 +40,9 @@ does.
 etcdctl's --cert and --key flags are specified, the context's client certificate
 and CA are not used.
 
-Unless you specify endpoints, "snapshot save" uses one member that is up to
-date, and "move-leader" and "check datascale" skip members that are down.`,
+Unless you specify endpoints, "snapshot save" uses one member that is up to date
+and not corrupt, and "move-leader" and "check datascale" skip members that are
+down.`,
 		DisableFlagParsing: true,
 		Example: `  holdfast ctl put foo bar
   holdfast ctl get --prefix "" --keys-only
@@ -124,6 +125,9 @@ func ctlEnv(t *cmdutil.Target, args, env []string, warnings io.Writer) ([]string
 		if name == "" && (endpointsGiven || certs || ownIdentity || !needsServer(args)) {
 			return env, nil
 		}
+		if errors.Is(err, contexts.ErrNone) && isCommand(args, "snapshot", "save") { // a stopped service has no socket
+			err = cmdutil.WithHint(err, "if the member on this host is down, run the command on another member's host")
+		}
 		return nil, err
 	}
 	switch given := strings.Split(endpoints, ","); {
@@ -149,7 +153,7 @@ func ctlEnv(t *cmdutil.Target, args, env []string, warnings io.Writer) ([]string
 	default:
 		socket, err := t.SocketEndpoint(context.Background(), c.Sockets())
 		local := contexts.Context{Endpoints: []string{socket}}
-		if err != nil || !isCommand(args, "snapshot", "save") || newMemberProbe(args, nil).isCurrent(socket) {
+		if err != nil || !isCommand(args, "snapshot", "save") || usesSRV(args, env) || newMemberProbe(args, nil).isCurrent(socket) {
 			return append(env, "ETCDCTL_ENDPOINTS="+socket), err
 		}
 		if c, err = t.Borrow(c); err != nil { // only this host's member is accessible
@@ -193,6 +197,15 @@ func commandWords(args []string) (words []string) {
 func isCommand(args []string, name ...string) bool {
 	words := commandWords(args)
 	return len(words) >= len(name) && slices.EqualFunc(name, words[:len(name)], strings.HasPrefix)
+}
+
+// usesSRV reports whether etcdctl will look up its endpoints in DNS.
+func usesSRV(args, env []string) bool {
+	if end := slices.Index(args, "--"); end >= 0 {
+		args = args[:end]
+	}
+	domain, _ := etcdctlSetting("discovery-srv", args, env)
+	return domain != "" || slices.ContainsFunc(args, func(a string) bool { return strings.HasPrefix(a, "-d") })
 }
 
 // memberToRemove returns the ID in the etcdctl command line `member remove ID`.

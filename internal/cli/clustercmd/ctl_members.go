@@ -7,10 +7,12 @@ import (
 	"io"
 	"net/http"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 
 	"holdfast.dev/holdfast/internal/api/adminclient"
+	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/base/wait"
 	"holdfast.dev/holdfast/internal/cli/cmdutil"
 	"holdfast.dev/holdfast/internal/security/authn"
@@ -24,11 +26,13 @@ const (
 	readyPause   = 500 * time.Millisecond
 )
 
+var errOnlyCorrupt = errors.New("a CORRUPT alarm is raised, and no member that responded is known to be intact")
+
 // chooseEndpoints returns the endpoints for an etcdctl command line. Most commands fail over between
 // endpoints, but `snapshot save` accepts only one, and two other commands exit if the first is down.
 func chooseEndpoints(args, env, endpoints []string, warnings io.Writer) ([]string, error) {
 	switch p := newMemberProbe(args, env); {
-	case !needsServer(args):
+	case !needsServer(args), usesSRV(args, env):
 	case isCommand(args, "snapshot", "save"):
 		source, current, err := p.snapshotSource(endpoints, electionTime)
 		if err == nil && !current {
@@ -58,14 +62,44 @@ func (p memberProbe) client(endpoint string) *adminclient.Client {
 	return adminclient.New(adminclient.Options{Endpoints: []string{endpoint}, TLS: p.tls, Env: cmdutil.ClientEnv()})
 }
 
-// ready reports whether the member is a voter without corruption that has just completed a
-// linearizable read. It returns an error if the member does not respond. The request needs no
-// permission, so it also works for a user who logs in with a password.
-func (p memberProbe) ready(ctx context.Context, endpoint string) (bool, error) {
+// passes reports whether a health check succeeds. It returns an error if the member does not respond.
+// The request needs no permission, so it also works for a user who logs in with a password.
+func (p memberProbe) passes(ctx context.Context, endpoint, check string) (bool, error) {
 	ctx, cancel := context.WithTimeout(ctx, readyTimeout)
 	defer cancel()
-	r, err := p.client(endpoint).Do(ctx, adminclient.RawRequest{Method: http.MethodGet, Target: "/readyz"})
+	r, err := p.client(endpoint).Do(ctx, adminclient.RawRequest{Method: http.MethodGet, Target: check})
 	return r.Status == http.StatusOK, err
+}
+
+// ready reports whether the member is a voter that has just completed a linearizable read, and that
+// no CORRUPT alarm names. It returns an error if the member does not respond.
+func (p memberProbe) ready(ctx context.Context, endpoint string) (bool, error) {
+	if ok, err := p.passes(ctx, endpoint, "/readyz?exclude=data_corruption&exclude=disk_latency"); !ok {
+		return false, err
+	}
+	if p.knowsNoCorruption(ctx, endpoint) {
+		return true, nil
+	}
+	s, err := p.client(endpoint).Status(ctx)
+	return err == nil && !slices.Contains(corruptMembers(&s), s.Member), nil
+}
+
+// knowsNoCorruption reports whether the member confirms that no member has a CORRUPT alarm.
+func (p memberProbe) knowsNoCorruption(ctx context.Context, endpoint string) bool {
+	ok, _ := p.passes(ctx, endpoint, "/readyz/data_corruption")
+	return ok
+}
+
+// corruptMembers returns the IDs in the CORRUPT alarms of s. It reads etcd's text for the alarms,
+// which every release reports.
+func corruptMembers(s *admintypes.Status) (ids []string) {
+	for _, alarm := range s.Alarms {
+		member, kind, _ := strings.Cut(strings.TrimSpace(alarm), " ")
+		if id, err := strconv.ParseUint(strings.TrimPrefix(member, "memberID:"), 10, 64); err == nil && kind == "alarm:CORRUPT" {
+			ids = append(ids, admintypes.HexID(id))
+		}
+	}
+	return ids
 }
 
 func (p memberProbe) isCurrent(endpoint string) bool {
@@ -102,13 +136,14 @@ func (p memberProbe) survey(endpoints []string, enough int) (current, others []s
 		}
 	}
 	if len(current)+len(others) == 0 {
-		return nil, nil, cmdutil.WithHint(fmt.Errorf("no member responded at %s: %w", strings.Join(endpoints, ", "), err), "start a member, or name a running member with --endpoints")
+		return nil, nil, cmdutil.WithHint(fmt.Errorf("no member responded at %s: %w", strings.Join(endpoints, ", "), err),
+			"start a member, name a running member with --endpoints, or run the command on another member's host")
 	}
 	return current, others, nil
 }
 
 // snapshotSource returns the first endpoint whose member is ready. If no member becomes ready within
-// the given time, it returns the voter that has applied the most entries, and current is false.
+// the given time, it returns the result of furthest, and current is false.
 func (p memberProbe) snapshotSource(endpoints []string, patience time.Duration) (source string, current bool, err error) {
 	for deadline := time.Now().Add(patience); ; {
 		ready, others, err := p.survey(endpoints, 1)
@@ -118,20 +153,41 @@ func (p memberProbe) snapshotSource(endpoints []string, patience time.Duration) 
 		case len(ready) > 0:
 			return ready[0], true, nil
 		case !time.Now().Before(deadline):
-			return p.furthest(others), false, nil
+			source, err = p.furthest(others)
+			return source, false, err
 		}
 		wait.For(context.Background(), readyPause)
 	}
 }
 
 // furthest returns the endpoint of the voter with the highest applied index, or the first endpoint
-// if no voter reports its index.
-func (p memberProbe) furthest(endpoints []string) string {
-	applied := make([]uint64, len(endpoints))
-	for i, e := range endpoints {
-		if s, err := p.client(e).Status(context.Background()); err == nil && !s.Learner {
+// if no voter reports its index. It skips a member that any member knows to be corrupt, because a
+// member that is cut off may have missed its own alarm.
+func (p memberProbe) furthest(endpoints []string) (string, error) {
+	ctx := context.Background()
+	statuses := map[string]admintypes.Status{}
+	var corrupt []string
+	alarmed := false
+	for _, e := range endpoints {
+		if s, err := p.client(e).Status(ctx); err == nil {
+			statuses[e], corrupt = s, append(corrupt, corruptMembers(&s)...)
+		} else if !p.knowsNoCorruption(ctx, e) {
+			alarmed = true
+		}
+	}
+	intact := slices.DeleteFunc(slices.Clone(endpoints), func(e string) bool {
+		s, known := statuses[e]
+		return slices.Contains(corrupt, s.Member) || !known && (alarmed || len(corrupt) > 0)
+	})
+	if len(intact) == 0 {
+		return "", cmdutil.WithHint(errOnlyCorrupt, "find the corrupt members with `holdfast ctl alarm list`. "+
+			"Start another member and run the command on its host, or choose a member with --endpoints")
+	}
+	applied := make([]uint64, len(intact))
+	for i, e := range intact {
+		if s := statuses[e]; !s.Learner {
 			applied[i] = s.AppliedIndex
 		}
 	}
-	return endpoints[slices.Index(applied, slices.Max(applied))]
+	return intact[slices.Index(applied, slices.Max(applied))], nil
 }
