@@ -445,7 +445,11 @@ func (b *Bootstrap) OnlyDiscoveryURL() bool {
 // Discovery configures etcd's discovery protocols: v2 with URL, and v3 with Endpoints and Token. URL
 // and Proxy are validated only when they are used, because a member with data ignores them.
 type Discovery struct {
-	URL, Proxy                            string
+	URL, Proxy string
+	// URLFromFlag is true if URL is from the command line. Earlier releases ignored the variable and
+	// the file key, so a conflict with either is only logged.
+	URLFromFlag bool
+
 	Endpoints                             []string
 	Token                                 string
 	DialTimeout, RequestTimeout           time.Duration

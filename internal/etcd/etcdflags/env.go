@@ -43,6 +43,11 @@ func (p *parser) fromEnv(env map[string]string) error {
 		}
 		used[key] = true
 		switch {
+		case p.explicit[name] && (name == "discovery" || name == "discovery-proxy") && (value == "" || p.bindings[name].String() == ""):
+			// Units pass --discovery=${ETCD_DISCOVERY} even if the variable is empty.
+			if value != "" {
+				p.note(slog.LevelWarn, fmt.Sprintf("%s has no effect, because the command line has an empty --%s", key, name))
+			}
 		case p.explicit[name]:
 			if shadowed == "" {
 				shadowed = key

@@ -155,6 +155,8 @@ func (p *parser) run(args []string) error {
 		err = p.fromFile()
 	} else {
 		p.set.Visit(func(f *flag.Flag) { p.explicit[f.Name] = true })
+		d := &p.config.Bootstrap.Discovery
+		d.URLFromFlag = d.URL != ""
 		err = p.fromEnv(env)
 	}
 	if err != nil {
@@ -220,7 +222,9 @@ func (p *parser) derive() {
 	if p.file == "" && p.explicit["listen-client-urls"] && !p.explicit["advertise-client-urls"] {
 		c.Advertise.Client = nil
 	}
-	discovers := c.Bootstrap.SRVDomain != "" || len(c.Bootstrap.Discovery.Endpoints) > 0 || c.Bootstrap.Discovery.URL != ""
+	discovers := c.Bootstrap.SRVDomain != "" || len(c.Bootstrap.Discovery.Endpoints) > 0
+	// The default member list, which sample files contain, yields to a URL unless it names this member.
+	discovers = discovers || c.Bootstrap.Discovery.URL != "" && !(p.explicit["initial-cluster"] && c.Name == config.DefaultName)
 	if !p.explicit["advertise-client-urls"] {
 		p.useDefaultHost(c.Listen.Client, c.Advertise.Client)
 	}

@@ -3,6 +3,7 @@ package etcdflags
 import (
 	"bytes"
 	"log/slog"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -107,16 +108,39 @@ func TestDiscoveryURL(t *testing.T) {
 		if b := r.Config.Bootstrap; err != nil || b.Discovery.URL != url || b.Discovery.Proxy != proxy || !b.OnlyDiscoveryURL() {
 			t.Errorf("%+v: got %+v, %v; want only the URL and the proxy", c, b, err)
 		}
+		if got, want := r.Config.Bootstrap.Discovery.URLFromFlag, slices.Contains(c.args, url); got != want {
+			t.Errorf("%+v: URLFromFlag is %t, want %t", c, got, want)
+		}
 		if log := r.logged(t, err); strings.Contains(log, "hush") || strings.Contains(log, "no effect") {
 			t.Errorf("%+v: the log has a secret or a warning: %s", c, log)
 		}
 	}
-	for flag, want := range map[string]string{"--discovery-fallback=proxy": "remove the setting", "--discovery-proxy=p:1": "no effect without --discovery"} {
+	for flag, want := range map[string]string{
+		"--discovery-fallback=proxy": `v2 proxy is deprecated, and --discovery-fallback can't be configured as "proxy"; remove the setting`,
+		"--discovery-proxy=p:1":      "no effect without --discovery",
+	} {
 		var stderr strings.Builder
 		r, _ := Parse([]string{flag}, Options{Stderr: &stderr})
 		if !strings.Contains(stderr.String(), want) && (r == nil || !r.says(want)) {
 			t.Errorf("%s: no message contains %q", flag, want)
 		}
+	}
+}
+
+func TestDiscoverySettingsThatKeepTheMemberList(t *testing.T) {
+	t.Parallel()
+	const list = "default=http://localhost:2380"
+	for _, c := range []*call{
+		{args: []string{"--discovery=", "--discovery-proxy="}, env: []string{"ETCD_DISCOVERY=", "ETCD_DISCOVERY_PROXY="}},
+		{args: []string{"--discovery=", "--discovery-proxy="}, env: []string{"ETCD_DISCOVERY=x", "ETCD_DISCOVERY_PROXY=x"}},
+		{args: []string{"--initial-cluster=" + list}, env: []string{"ETCD_DISCOVERY=x"}},
+	} {
+		if r, err := c.parse(); err != nil || r.Config.Bootstrap.InitialCluster != list {
+			t.Errorf("%+v: got %+v, %v; want the members %s", c, r.Config.Bootstrap, err, list)
+		}
+	}
+	if _, err := (&call{args: []string{"--discovery=x"}, env: []string{"ETCD_DISCOVERY=y"}}).parse(); err == nil || !strings.Contains(err.Error(), "shadowed") {
+		t.Errorf("two URLs: got %v, want a shadowed variable", err)
 	}
 }
 

@@ -70,7 +70,7 @@ func (cr *Creator) etcd(ctx context.Context) (*Member, error) {
 	if err := discovery.find(ctx); err != nil {
 		return nil, err
 	}
-	f, peers, err := cr.initial(ctx)
+	f, peers, err := cr.initial(ctx, discovery.token)
 	if err != nil {
 		return nil, err
 	}
@@ -102,8 +102,8 @@ func (cr *Creator) etcd(ctx context.Context) (*Member, error) {
 }
 
 // initial derives the cluster ID and the member IDs from --initial-cluster. Every initial member
-// gets the same result.
-func (cr *Creator) initial(ctx context.Context) (*Member, []config.Peer, error) {
+// gets the same result. A discovery token, if any, takes the place of the cluster token in the IDs.
+func (cr *Creator) initial(ctx context.Context, discoveryToken string) (*Member, []config.Peer, error) {
 	c := cr.Config
 	peers, err := config.ParseInitialCluster(c.Bootstrap.InitialCluster)
 	if err != nil {
@@ -112,7 +112,7 @@ func (cr *Creator) initial(ctx context.Context) (*Member, []config.Peer, error) 
 	f := &Member{Level: state.StaticLevel}
 	f.Token = c.Bootstrap.Token
 	for _, p := range peers {
-		m := state.Member{ID: state.MemberID(p.URLs.Strings(), f.Token), Name: p.Name, PeerURLs: p.URLs.Strings()}
+		m := state.Member{ID: state.MemberID(p.URLs.Strings(), cmp.Or(discoveryToken, f.Token)), Name: p.Name, PeerURLs: p.URLs.Strings()}
 		f.Members = append(f.Members, m)
 		f.Voters = append(f.Voters, m.ID)
 		if p.Name == c.Name {

@@ -33,7 +33,7 @@ func TestInitialRefusesInconsistentFlags(t *testing.T) {
 		"URL not advertised":   etcdCreator("a", peerA, twoPeers+",a="+peerC, ""),
 		"invalid cluster list": etcdCreator("a", peerA, "a=", ""),
 	} {
-		if _, _, err := cr.initial(t.Context()); err == nil {
+		if _, _, err := cr.initial(t.Context(), ""); err == nil {
 			t.Errorf("%s: the flags were accepted", name)
 		}
 	}
@@ -42,7 +42,7 @@ func TestInitialRefusesInconsistentFlags(t *testing.T) {
 func TestInitialMembersAgreeOnIDs(t *testing.T) {
 	t.Parallel()
 	initial := func(name, advertised, cluster, token string) *Member {
-		m, _, err := etcdCreator(name, advertised, cluster, token).initial(t.Context())
+		m, _, err := etcdCreator(name, advertised, cluster, token).initial(t.Context(), "")
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -17,9 +17,10 @@ import (
 )
 
 var (
-	errDiscoveryJoins = fault.New(fault.Invalid, "--discovery cannot be used with --initial-cluster-state=existing")
-	errTwoSources     = fault.New(fault.Invalid, config.ErrConflictingBootstrap.Error())
-	errOtherCluster   = fault.New(fault.Conflict, "a member that registered with the discovery service already belongs to another cluster")
+	errDiscoveryJoins    = fault.New(fault.Invalid, "--discovery cannot be used with --initial-cluster-state=existing")
+	errDiscoveryRestores = fault.New(fault.Invalid, "--discovery cannot find the members of a restored snapshot")
+	errTwoSources        = fault.New(fault.Invalid, config.ErrConflictingBootstrap.Error())
+	errOtherCluster      = fault.New(fault.Conflict, "a member that registered with the discovery service already belongs to another cluster")
 )
 
 // etcdDiscovery finds the members of a new cluster as etcd does.
@@ -27,7 +28,9 @@ type etcdDiscovery struct {
 	config *config.Config
 	env    authn.Env
 
-	registered bool // the members were found through a discovery service
+	// token is set once the members were found through a discovery service. The initial IDs derive
+	// from it. It is a secret, so it does not become the cluster token, which backups contain.
+	token string
 }
 
 // checkURL refuses the settings of an empty member that contradict its discovery URL. The
@@ -40,9 +43,31 @@ func (e *etcdDiscovery) checkURL() error {
 		return errDiscoveryJoins.WithHint("discovery only bootstraps a new cluster. To join a running cluster, %s", joinInstead)
 	case joins:
 		e.env.Log.Warn("--discovery has no effect, because this member joins a running cluster")
-	case !b.OnlyDiscoveryURL():
-		return errTwoSources.WithHint("remove either --discovery (ETCD_DISCOVERY) or the other list of members, in the same way on every new member")
+	case b.OnlyDiscoveryURL():
+	case b.Discovery.URLFromFlag:
+		return errTwoSources.WithHint("remove either --discovery or the other list of members, in the same way on every new member")
+	default:
+		e.env.Log.Warn("the discovery URL has no effect, because --initial-cluster, --discovery-srv or --discovery-endpoints is set",
+			"hint", "remove ETCD_DISCOVERY or the key discovery in the configuration file")
 	}
+	return nil
+}
+
+// checkRestore handles a snapshot that was restored without a member list, if the flags have only a
+// discovery URL. A member with data does not register, so each host would form its own cluster.
+func (e *etcdDiscovery) checkRestore() error {
+	const remedy = "to form one cluster, start every member with the complete --initial-cluster instead of the discovery URL. " +
+		"Alternatively, start one member once with --force-new-cluster, and add the others with `etcdctl member add`"
+	c := e.config
+	switch {
+	case !c.Bootstrap.OnlyDiscoveryURL():
+		return nil
+	case c.Bootstrap.Discovery.URLFromFlag:
+		return errDiscoveryRestores.WithHint("%s", remedy)
+	}
+	e.env.Log.Warn("the discovery URL has no effect on a restored snapshot: this member forms a cluster alone, separate from any other host that restored the snapshot",
+		"hint", "if the cluster should have more members, stop them and restore the snapshot again; "+remedy)
+	c.Bootstrap.InitialCluster = c.Name + "=" + strings.Join(c.Advertise.Peer.Strings(), ","+c.Name+"=")
 	return nil
 }
 
@@ -73,7 +98,7 @@ func (e *etcdDiscovery) find(ctx context.Context) (err error) {
 	if err != nil {
 		return fmt.Errorf("discovery: %w", err)
 	}
-	b.InitialCluster, b.Token, e.registered = found, token, true
+	b.InitialCluster, e.token = found, token
 	return nil
 }
 
@@ -81,7 +106,7 @@ func (e *etcdDiscovery) find(ctx context.Context) (err error) {
 // happens if the size or the registrations were changed after the peer had bootstrapped.
 func (e *etcdDiscovery) checkPeers(cluster uint64, peers map[string]*peerapi.Standing) error {
 	for url, s := range peers {
-		if e.registered && s.Cluster != 0 && s.Cluster != cluster && s.Origin == nil {
+		if e.token != "" && s.Cluster != 0 && s.Cluster != cluster && s.Origin == nil {
 			return errOtherCluster.WithHint("the member at %s belongs to cluster %s. To join that cluster, %s. For a new cluster, %s", url, hexID(s.Cluster), joinInstead, useNewToken)
 		}
 	}

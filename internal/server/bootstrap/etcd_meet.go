@@ -37,11 +37,15 @@ var (
 // A discovery URL never applies, because the member has data.
 func (cr *Creator) Fit(ctx context.Context, o *peerapi.Offer) error {
 	c := cr.Config
-	if unnamed(o) && !c.Bootstrap.ForceNewCluster && !c.Bootstrap.OnlyDiscoveryURL() {
-		if err := (&etcdDiscovery{config: c, env: cr.Env}).find(ctx); err != nil {
+	if unnamed(o) && !c.Bootstrap.ForceNewCluster {
+		discovery := &etcdDiscovery{config: c, env: cr.Env}
+		if err := discovery.checkRestore(); err != nil {
 			return err
 		}
-		f, _, err := cr.initial(ctx)
+		if err := discovery.find(ctx); err != nil {
+			return err
+		}
+		f, _, err := cr.initial(ctx, discovery.token)
 		if err != nil {
 			return err
 		}

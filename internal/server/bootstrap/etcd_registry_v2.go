@@ -48,7 +48,7 @@ func (e *etcdDiscovery) openV2(d config.Discovery) (_ registry, err error) {
 	if r.base = httpURL(d.URL); r.base == nil {
 		return nil, errDiscoveryURL.WithHint("set --discovery (ETCD_DISCOVERY) to a URL such as https://HOST:2379/v2/keys/discovery/TOKEN, or remove it")
 	}
-	if r.base.User != nil { // the URL becomes the cluster token, which backups contain
+	if r.base.User != nil { // the IDs derive from the URL, so they would depend on the password
 		return nil, errDiscoveryURL.WithHint("move the user name and password from the URL to --discovery-user")
 	}
 	if d.Proxy != "" {

@@ -57,7 +57,7 @@ func v2Service() http.Handler {
 	return mux
 }
 
-func TestV2DiscoveryUsesTheURLAsToken(t *testing.T) {
+func TestV2DiscoveryDerivesIDsFromTheURL(t *testing.T) {
 	t.Parallel()
 	direct, proxy, secure := httptest.NewServer(v2Service()), httptest.NewServer(v2Service()), httptest.NewTLSServer(v2Service())
 	defer direct.Close()
@@ -72,11 +72,16 @@ func TestV2DiscoveryUsesTheURLAsToken(t *testing.T) {
 	} {
 		cr := discoveringCreator(d.URL)
 		cr.Config.Bootstrap.Discovery.Proxy, cr.Config.Bootstrap.Discovery.CACertFile = d.Proxy, d.CACertFile
-		if err := (&etcdDiscovery{config: cr.Config, env: cr.Env}).find(t.Context()); err != nil {
+		discovery := &etcdDiscovery{config: cr.Config, env: cr.Env}
+		if err := discovery.find(t.Context()); err != nil {
 			t.Fatalf("%+v: %s", d, describe(err))
 		}
-		if m, _, err := cr.initial(t.Context()); err != nil || len(m.Voters) != 1 || m.Member != state.MemberID([]string{peerA}, d.URL) {
-			t.Errorf("%+v: got %+v, %v; want one member whose ID derives from the URL", d, m, err)
+		m, _, err := cr.initial(t.Context(), discovery.token)
+		if err != nil || len(m.Voters) != 1 || m.Member != state.MemberID([]string{peerA}, d.URL) {
+			t.Fatalf("%+v: got %+v, %v; want one member whose ID derives from the URL", d, m, err)
+		}
+		if configured := cr.Config.Bootstrap.Token; m.Token != "etcd-cluster" || configured != m.Token {
+			t.Errorf("%+v: the cluster token is %q and %q; want etcd-cluster, because backups contain it", d, m.Token, configured)
 		}
 	}
 }
@@ -131,7 +136,7 @@ func TestEmptyMemberRefusesDiscoverySettings(t *testing.T) {
 	s := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) { t.Error("the service was contacted") }))
 	defer s.Close()
 	for want, change := range map[string]func(*config.Bootstrap){
-		"Choose one of":                 func(b *config.Bootstrap) { b.InitialCluster = "a=" + peerA },
+		"Choose one of":                 func(b *config.Bootstrap) { b.InitialCluster, b.Discovery.URLFromFlag = "a="+peerA, true },
 		"only bootstraps a new cluster": func(b *config.Bootstrap) { b.State = "existing" },
 		"set --discovery (":             func(b *config.Bootstrap) { b.Discovery.URL = "hush" },
 		"set --discovery-proxy":         func(b *config.Bootstrap) { b.Discovery.Proxy = "ftp://hush" },
@@ -145,11 +150,47 @@ func TestEmptyMemberRefusesDiscoverySettings(t *testing.T) {
 	}
 }
 
-func TestRestoredSnapshotIgnoresDiscoveryURL(t *testing.T) {
+func TestDiscoveryVariableYieldsToOtherSources(t *testing.T) {
 	t.Parallel()
-	o := &peerapi.Offer{Restored: true, Member: 1, Members: []state.Member{{ID: 1, Name: config.DefaultName, PeerURLs: []string{"http://localhost:2380"}}}}
-	if err := discoveringCreator("invalid").Fit(t.Context(), o); err != nil || !o.Alone {
-		t.Errorf("got %+v, %v; want the snapshot's only member", o, err)
+	for name, change := range map[string]func(*config.Bootstrap){
+		"list": func(b *config.Bootstrap) { b.InitialCluster = "a=" + peerA },
+		"SRV":  func(b *config.Bootstrap) { b.SRVDomain = "example.com" },
+		"v3":   func(b *config.Bootstrap) { b.Discovery.Endpoints = []string{peerB} },
+	} {
+		for _, clusterState := range []string{"new", "existing"} {
+			var logged strings.Builder
+			cr := discoveringCreator("invalid")
+			cr.Config.Bootstrap.State, cr.Env.Log = clusterState, slog.New(slog.NewTextHandler(&logged, nil))
+			change(&cr.Config.Bootstrap)
+			if err := (&etcdDiscovery{config: cr.Config, env: cr.Env}).checkURL(); err != nil || !strings.Contains(logged.String(), "has no effect") {
+				t.Errorf("%s, %s: got %v and the log %q; want only a warning", name, clusterState, err, &logged)
+			}
+		}
+	}
+}
+
+func TestUnnamedRestoreWithDiscoveryURL(t *testing.T) {
+	t.Parallel()
+	for _, c := range []struct {
+		flag, force bool
+		want        error
+		warns       bool
+	}{{flag: true, want: errDiscoveryRestores}, {flag: true, force: true}, {warns: true}} {
+		var logged strings.Builder
+		cr := discoveringCreator("invalid")
+		cr.Config.Bootstrap.Discovery.URLFromFlag, cr.Config.Bootstrap.ForceNewCluster = c.flag, c.force
+		cr.Env.Log = slog.New(slog.NewTextHandler(&logged, nil))
+		o := &peerapi.Offer{Restored: true, Member: 1, Members: []state.Member{{ID: 1, Name: config.DefaultName, PeerURLs: []string{"http://localhost:2380"}}}}
+		err := cr.Fit(t.Context(), o)
+		if !errors.Is(err, c.want) || o.Alone != (err == nil) || strings.Contains(logged.String(), "forms a cluster alone") != c.warns {
+			t.Errorf("%+v: got %+v, %v and the log %q", c, o, err, &logged)
+		}
+		if text := describe(err) + logged.String(); !c.force && !(strings.Contains(text, "--initial-cluster") && strings.Contains(text, "--force-new-cluster")) {
+			t.Errorf("%+v: got %q, want both remedies", c, text)
+		}
+		if want := state.MemberID([]string{peerA}, "etcd-cluster"); c.warns && o.Member != want {
+			t.Errorf("%+v: the member's ID is %x, want %x as without the URL", c, o.Member, want)
+		}
 	}
 }
 
