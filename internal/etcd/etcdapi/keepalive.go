@@ -1,10 +1,10 @@
 package etcdapi
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"io"
-	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -19,16 +19,17 @@ const (
 	// renewalPatience is how long a renewal may delay the later renewals of its stream. It is short
 	// compared with the smallest TTL.
 	renewalPatience = 250 * time.Millisecond
-	// maxRenewalsAside limits the concurrent renewals of a stream. Further requests are not read.
-	maxRenewalsAside = 256
+	// maxLeasesAside limits the leases that a stream renews concurrently. A request for a further
+	// lease stops the reading of the stream.
+	maxLeasesAside = 256
 )
 
 // LeaseKeepAlive renews each lease whose ID the client sends, until the client closes the stream.
 func (s leaseServer) LeaseKeepAlive(ss pb.Lease_LeaseKeepAliveServer) error {
 	ctx, cancel := context.WithCancel(ss.Context())
 	defer cancel()
-	k := &keepAlive{leaseServer: s, ss: ss, ended: make(chan error, 1), slots: make(chan struct{}, maxRenewalsAside)}
-	k.startReader(ctx, nil)
+	k := &keepAlive{leaseServer: s, ss: ss, ended: make(chan error, 1), slots: make(chan struct{}, maxLeasesAside), aside: map[int64]int{}}
+	k.run(func() error { return k.read(ctx) })
 	select {
 	case err := <-k.ended:
 		if errors.Is(err, io.EOF) {
@@ -49,31 +50,18 @@ type keepAlive struct {
 	leaseServer
 	ss     pb.Lease_LeaseKeepAliveServer
 	ended  chan error    // capacity 1; receives the first error
-	slots  chan struct{} // one element for each concurrent renewal
+	slots  chan struct{} // one element for each lease in aside
 	sendMu sync.Mutex
+
+	mu sync.Mutex // leaf lock
+	// aside counts the unanswered requests of each lease that the reader does not wait for. etcd's
+	// client repeats an unanswered request every 500 ms, so a request must not take a slot of its own.
+	aside map[int64]int
 }
 
-// renewalAside is a renewal that the reader of the stream does not wait for.
-type renewalAside struct {
-	lease int64
-	done  chan struct{}
-}
-
-func (r renewalAside) finished() bool {
-	select {
-	case <-r.done:
-		return true
-	default:
-		return false
-	}
-}
-
-// run runs f in a new goroutine, and ends the stream if f fails. It then closes the channel that it
-// has passed to f and returned.
-func (k *keepAlive) run(f func(done chan struct{}) error) chan struct{} {
-	done := make(chan struct{})
-	k.spawn("/etcdserverpb.Lease/LeaseKeepAlive", func() error { return f(done) }, func(err error) {
-		defer close(done)
+// run runs f in a new goroutine, and ends the stream if f fails.
+func (k *keepAlive) run(f func() error) {
+	k.spawn("/etcdserverpb.Lease/LeaseKeepAlive", f, func(err error) {
 		if err != nil {
 			select {
 			case k.ended <- err:
@@ -81,20 +69,17 @@ func (k *keepAlive) run(f func(done chan struct{}) error) chan struct{} {
 			}
 		}
 	})
-	return done
-}
-
-func (k *keepAlive) startReader(ctx context.Context, aside []renewalAside) {
-	k.run(func(done chan struct{}) error { return k.read(ctx, aside, done) })
 }
 
 // read reads the stream and renews on the same goroutine, which is the cheapest way. If a renewal
-// is slow, a new reader takes over, and read returns nil after that renewal.
-func (k *keepAlive) read(ctx context.Context, aside []renewalAside, done chan struct{}) error {
+// is slow, a new reader takes over, and read returns after the requests for that lease.
+func (k *keepAlive) read(ctx context.Context) error {
 	var current atomic.Int64
 	replaced := make(chan struct{})
 	slow := time.AfterFunc(time.Hour, func() {
-		k.startReader(ctx, []renewalAside{{current.Load(), done}})
+		k.slots <- struct{}{} // does not block, because no lease is aside
+		k.count(current.Load(), 1)
+		k.run(func() error { return k.read(ctx) })
 		close(replaced)
 	})
 	slow.Stop()
@@ -102,15 +87,15 @@ func (k *keepAlive) read(ctx context.Context, aside []renewalAside, done chan st
 	for {
 		r, err := k.ss.Recv()
 		if errors.Is(err, io.EOF) {
-			for _, r := range aside {
-				<-r.done
-			}
+			return cmp.Or(k.takeSlots(ctx, maxLeasesAside), err) // waits for the remaining responses
 		}
 		if err != nil {
 			return err
 		}
-		if aside = slices.DeleteFunc(aside, renewalAside.finished); len(aside) > 0 {
-			aside = append(aside, k.renewAside(ctx, r.ID, aside))
+		if len(k.slots) > 0 {
+			if err := k.renewAside(ctx, r.ID); err != nil {
+				return err
+			}
 			continue
 		}
 		current.Store(r.ID)
@@ -123,33 +108,63 @@ func (k *keepAlive) read(ctx context.Context, aside []renewalAside, done chan st
 		if err == nil {
 			err = k.send(resp)
 		}
-		if err != nil || late {
+		if err != nil {
 			return err
+		}
+		if late {
+			return k.drain(ctx, r.ID, k.count(r.ID, -1))
 		}
 	}
 }
 
-// renewAside starts a renewal that follows the earlier renewals of the same lease.
-func (k *keepAlive) renewAside(ctx context.Context, id int64, earlier []renewalAside) renewalAside {
-	var previous chan struct{}
-	for _, r := range earlier {
-		if r.lease == id {
-			previous = r.done
+func (k *keepAlive) takeSlots(ctx context.Context, n int) error {
+	for range n {
+		select {
+		case k.slots <- struct{}{}:
+		case <-ctx.Done():
+			return streamEnd(ctx)
 		}
 	}
-	k.slots <- struct{}{}
-	done := k.run(func(chan struct{}) error {
-		defer func() { <-k.slots }()
-		if previous != nil {
-			<-previous
-		}
+	return nil
+}
+
+// count adds delta to the unanswered requests of a lease, and returns their number.
+func (k *keepAlive) count(id int64, delta int) int {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	n := k.aside[id] + delta
+	if k.aside[id] = n; n == 0 {
+		delete(k.aside, id)
+	}
+	return n
+}
+
+// renewAside queues a renewal behind the earlier renewals of the same lease.
+func (k *keepAlive) renewAside(ctx context.Context, id int64) error {
+	if k.count(id, 1) > 1 {
+		return nil
+	}
+	if err := k.takeSlots(ctx, 1); err != nil {
+		return err
+	}
+	k.run(func() error { return k.drain(ctx, id, 1) })
+	return nil
+}
+
+// drain answers the requests for a lease until none is left, and then frees the lease's slot. It
+// keeps the slot after an error, so that the stream cannot end as a success.
+func (k *keepAlive) drain(ctx context.Context, id int64, unanswered int) error {
+	for ; unanswered > 0; unanswered = k.count(id, -1) {
 		resp, err := k.renew(ctx, id)
+		if err == nil {
+			err = k.send(resp)
+		}
 		if err != nil {
 			return err
 		}
-		return k.send(resp)
-	})
-	return renewalAside{id, done}
+	}
+	<-k.slots
+	return nil
 }
 
 func (k *keepAlive) renew(ctx context.Context, id int64) (*pb.LeaseKeepAliveResponse, error) {

@@ -3,6 +3,7 @@ package etcdapi
 import (
 	"errors"
 	"io"
+	"slices"
 	"sync"
 	"testing"
 
@@ -21,11 +22,13 @@ func TestSlowRenewalDoesNotDelayOtherLeasesOfItsStream(t *testing.T) {
 	m.log.behind.Store(&wait) // the renewal of the unknown lease 2 waits for the applier
 	stream, err := leases.LeaseKeepAlive(t.Context())
 	must(t, err)
-	for _, id := range []int64{2, 1, 2, 1} {
+	// etcd's client repeats the requests that are not answered.
+	const repeats = 2 * maxLeasesAside
+	for _, id := range slices.Concat([]int64{2, 1}, slices.Repeat([]int64{2}, repeats), []int64{1}) {
 		must(t, stream.Send(&pb.LeaseKeepAliveRequest{ID: id}))
 	}
 	must(t, stream.CloseSend())
-	for i, want := range [][2]int64{{1, 60}, {1, 60}, {2, 0}, {2, 0}} {
+	for i, want := range append([][2]int64{{1, 60}, {1, 60}}, slices.Repeat([][2]int64{{2, 0}}, 1+repeats)...) {
 		if i == 2 {
 			apply()
 		}

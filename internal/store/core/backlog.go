@@ -3,11 +3,9 @@ package core
 import (
 	"cmp"
 	"context"
-	"maps"
-	"slices"
+	"errors"
 
 	"holdfast.dev/holdfast/internal/security/policy"
-	"holdfast.dev/holdfast/internal/store/access"
 	"holdfast.dev/holdfast/internal/store/catalog"
 	"holdfast.dev/holdfast/internal/store/state"
 )
@@ -19,27 +17,11 @@ import (
 type backlog struct {
 	turn chan struct{} // capacity 1; a lock that is held while the log is read
 
-	marks    map[any]uint64 // for each topic, the last entry that may affect it
+	hazards  hazards
 	sessions catalog.Forecast
 	scanned  uint64 // the last entry that was read
-	pruneAt  uint64 // the applied index at which older marks are dropped
+	pruneAt  uint64 // the applied index at which older hazards are dropped
 }
-
-// The topics of a backlog, in addition to catalog.Dependency.
-type (
-	leaseTopic   int64
-	userTopic    string
-	roleTopic    string
-	subjectTopic string
-	tokenTopic   string
-	groupTopic   int
-)
-
-const (
-	allRenewals groupTopic = iota
-	allSessions
-	allTokens
-)
 
 // backlogPage is the size of the entries that are read at a time.
 const backlogPage = 1 << 20
@@ -54,6 +36,24 @@ func (b *base) affected(ctx context.Context, term uint64, r renewal) (bool, erro
 	if at.Applied >= at.Committed {
 		return false, nil
 	}
+	var affected bool
+	err := b.withBacklog(ctx, at.Committed, func(h *hazards, applied uint64) error {
+		if len(h.marks) == 0 {
+			return nil
+		}
+		return b.readStale(r.who, func(m *state.Machine, who policy.Principal) (err error) {
+			affected, err = h.affect(m, who, r, applied)
+			return err
+		})
+	})
+	if affected || errors.Is(err, state.ErrAuthOldRevision) {
+		return true, nil // the renewal reports any error after it has waited
+	}
+	return false, err
+}
+
+// withBacklog calls f with the hazards of the entries after applied, at least up to committed.
+func (b *base) withBacklog(ctx context.Context, committed uint64, f func(h *hazards, applied uint64) error) error {
 	start := b.clock()
 	limited, cancel := context.WithTimeout(ctx, b.timeout)
 	defer cancel()
@@ -62,40 +62,13 @@ func (b *base) affected(ctx context.Context, term uint64, r renewal) (bool, erro
 	case k.turn <- struct{}{}:
 		defer func() { <-k.turn }()
 	case <-limited.Done():
-		return false, cmp.Or(ctx.Err(), b.timeoutError(start, false))
+		return cmp.Or(ctx.Err(), b.timeoutError(start, false))
 	}
-	applied, err := b.scanBacklog(limited, at.Committed)
-	if err != nil || len(k.marks) == 0 {
-		return false, cmp.Or(ctx.Err(), b.readError(err, start))
+	applied, err := b.scanBacklog(limited, committed)
+	if err != nil {
+		return cmp.Or(ctx.Err(), b.readError(err, start))
 	}
-	g := b.acquire()
-	defer g.release()
-	if b.stopped.Load() {
-		return false, ErrStopped
-	}
-	topics, err := r.topics(g.machine)
-	if topics == nil || err != nil {
-		return true, err
-	}
-	topics = appendPermissionTopics(append(topics, allRenewals), g.machine, r.who)
-	return slices.ContainsFunc(topics, func(t any) bool { return k.marks[t] > applied }), nil
-}
-
-// appendPermissionTopics appends the topics on which the permissions of who depend.
-func appendPermissionTopics(topics []any, m *state.Machine, who policy.Principal) []any {
-	if user, ok := m.Auth().User(who.User()); ok {
-		topics = append(topics, userTopic(user.Name))
-		for _, role := range user.Roles {
-			topics = append(topics, roleTopic(role))
-		}
-	}
-	if who.MayBeSubject() {
-		topics = append(topics, subjectTopic(who.Name()))
-	}
-	if who.ACL() != policy.ACLOff {
-		topics = append(topics, allTokens, tokenTopic(who.Token()))
-	}
-	return topics
+	return f(&k.hazards, applied)
 }
 
 // scanBacklog reads the unapplied entries up to committed, and returns the applied index.
@@ -104,7 +77,7 @@ func (b *base) scanBacklog(ctx context.Context, committed uint64) (applied uint6
 	for lost := false; ; {
 		applied = b.replog.Backlog().Applied
 		if applied >= k.pruneAt {
-			maps.DeleteFunc(k.marks, func(_ any, index uint64) bool { return index <= applied })
+			k.hazards.forget(applied)
 			k.sessions.Forget(applied)
 			k.pruneAt = committed
 		}
@@ -135,10 +108,10 @@ func (b *base) scanEntry(index uint64, data []byte) error {
 		return nil
 	}
 	k := &b.backlog
-	mark := func(topic any) { k.marks[topic] = index }
+	h := &k.hazards
 	batch, err := state.DecodeBatch(data)
 	if err != nil {
-		mark(allRenewals)
+		h.mark(index, allRenewals)
 		return nil
 	}
 	g := b.acquire()
@@ -149,65 +122,14 @@ func (b *base) scanEntry(index uint64, data []byte) error {
 	for _, call := range batch.Calls {
 		txn, ok := call.Request.(*state.ConsulTxn)
 		if !ok {
-			markRequest(call.Request, mark)
+			h.add(index, batch.Proposal.Member, call.Request)
 			continue
 		}
 		for i := range txn.Ops {
-			if err := k.sessions.Add(index, &txn.Ops[i], g.machine, func(d catalog.Dependency) { mark(d) }); err != nil {
+			if err := k.sessions.Add(index, &txn.Ops[i], g.machine, func(d catalog.Dependency) { h.mark(index, d) }); err != nil {
 				return err
 			}
 		}
 	}
 	return nil
-}
-
-// markRequest marks the topics of a request that can make a renewal fail. A request that can only
-// make a renewal succeed needs no mark, because a refused renewal is checked again.
-func markRequest(r state.Request, mark func(topic any)) {
-	switch r := r.(type) {
-	case *state.LeaseRevoke:
-		for _, id := range r.IDs {
-			mark(leaseTopic(id))
-		}
-	case *state.LeaseCheckpoint:
-		for id := range r.Remaining {
-			mark(leaseTopic(id))
-		}
-	case *state.ConsulRestore:
-		mark(allSessions)
-		mark(allTokens)
-	case *state.SetReadOnly:
-		if r.On {
-			mark(allRenewals)
-		}
-	case *state.AuthChange:
-		switch {
-		case r.Op == state.AuthEnable:
-			mark(allRenewals)
-		case r.Op == state.UserDelete, r.Op == state.UserChangePassword, r.Op == state.UserRevokeRole:
-			mark(userTopic(r.User))
-		case r.Op == state.RoleDelete, r.Op == state.RoleRevoke, r.Op == state.RoleGrant && !r.Permission.Write:
-			mark(roleTopic(r.Role))
-		}
-	case *state.AccessChange:
-		for _, op := range r.Ops {
-			markAccess(op, mark)
-		}
-	}
-}
-
-func markAccess(op access.Op, mark func(topic any)) {
-	if op.Verb == access.Check || op.Verb == access.Touch || op.Verb == access.Expire {
-		return
-	}
-	switch o := op.Object.(type) {
-	case *access.Token, *access.SubjectToken:
-		mark(tokenTopic(o.Key()))
-		return
-	case *access.Subject:
-		mark(subjectTopic(o.Name))
-	}
-	if op.Verb != access.Create {
-		mark(allTokens)
-	}
 }

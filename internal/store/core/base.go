@@ -71,7 +71,7 @@ func newBase(env *common, o *Options) *base {
 	b := &base{common: env, consensus: log, auditTrail: &auditTrail{common: env, audit: o.Audit, prefixes: o.AuditPrefixes}}
 	b.readRounds.consensus = log
 	b.confirmations.consensus, b.confirmations.confirmOnly = log, true
-	b.backlog.turn, b.backlog.marks = make(chan struct{}, 1), map[any]uint64{}
+	b.backlog.turn, b.backlog.hazards = make(chan struct{}, 1), newHazards()
 	b.connection = o.Connection
 	b.trust.limit = o.StaleTrust
 	b.delay.enabled = o.DelayRefusals

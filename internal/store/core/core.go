@@ -279,6 +279,7 @@ func (c *Core) Attach(log Log, peers Peers) {
 	peers.Handle(methodSessionSecret, c.Sessions.serveSession)
 	peers.Handle(methodLeaseRenewals, c.serveBatch(c.confirm, c.Leases.renewInBatch))
 	peers.Handle(methodLeaseReads, c.serveBatch(c.Leases.prepareReads, c.Leases.readInBatch))
+	peers.Handle(methodLeaseGranted, c.Leases.serveGranted)
 	peers.Handle(methodSessionRenewals, c.serveBatch(c.confirm, c.Sessions.renewInBatch))
 	peers.Handle(methodToken, c.Logins.serveToken)
 	peers.Handle(methodPromote, c.Membership.servePromote)

@@ -62,7 +62,9 @@ func (f *forwarder) onLeader(ctx context.Context, method string, payload []byte,
 		var answer []byte
 		var err error
 		if batch && len(payload) <= batchBytes && f.featureLevel() >= state.BatchedCallLevel {
-			if answer, err = f.callInBatch(ctx, tenure, s.Leader, payload); err != nil || len(answer) > 0 {
+			// A member that is repairing its state may assume a level that the leader does not support.
+			answer, err = f.callInBatch(ctx, tenure, s.Leader, payload)
+			if len(answer) > 0 || err != nil && fault.From(err).Kind != fault.Unsupported {
 				return answer, err
 			}
 		}

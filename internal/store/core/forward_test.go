@@ -140,3 +140,11 @@ func FuzzBatchCalls(f *testing.F) {
 		}
 	})
 }
+
+func TestRenewalThroughLeaderWithoutBatches(t *testing.T) {
+	t.Parallel()
+	leader, m := pair(t)
+	leader.grant(1, 60)
+	leader.loop.handlers[methodLeaseRenewals] = unsupportedCall
+	must(t, m.leaseRenewal(m.anon, 1)())
+}

@@ -154,10 +154,15 @@ func (l *Leases) renewLocal(ctx context.Context, who policy.Principal, id int64)
 func (l *Leases) renewal(who policy.Principal, id int64, r *renewed) renewal {
 	return renewal{
 		who:    who,
+		lease:  id,
 		topics: func(*state.Machine) ([]any, error) { return []any{leaseTopic(id)}, nil },
 		try: func(term uint64) (err error) {
 			*r, err = l.renewOnce(who, id, term)
 			return err
+		},
+		vouched: func(ctx context.Context) bool {
+			*r = renewed{ttl: l.vouchedTTL(ctx, id)}
+			return r.ttl > 0
 		},
 	}
 }
@@ -179,7 +184,7 @@ func (l *Leases) renewInBatch(ctx context.Context, term uint64, request []byte) 
 // applied state, because permissions depend on the keys attached to the lease.
 func (l *Leases) renewOnce(who policy.Principal, id int64, term uint64) (renewed, error) {
 	err := l.read(who, func(m *state.Machine, who policy.Principal) error {
-		if err := m.AuthorizeLeaseRenewal(who, id); err != nil {
+		if err := cmp.Or(checkCertificate(m, who), m.AuthorizeLeaseRenewal(who, id)); err != nil {
 			return err
 		}
 		return m.CheckWritable() // fail after a failover, so that clients renew the lease in the new cluster

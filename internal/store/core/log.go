@@ -59,6 +59,7 @@ const (
 
 	methodLeaseRenewals   = "core/lease-renewals"
 	methodLeaseReads      = "core/lease-reads"
+	methodLeaseGranted    = "core/lease-granted"
 	methodSessionSecret   = "core/session-secret"
 	methodSessionRenewals = "core/session-renewals"
 )

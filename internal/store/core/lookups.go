@@ -327,14 +327,10 @@ func (l *Lookups) reauthorize(ctx context.Context, who policy.Principal, r *Look
 	if err := l.resolve(ctx, &who); err != nil {
 		return err
 	}
-	if cert, ok := who.Certificate(); ok {
-		revoked, err := l.Revoked(cert)
-		if err != nil {
+	return l.read(who, func(m *state.Machine, who policy.Principal) error {
+		if err := checkCertificate(m, who); err != nil {
 			return err
 		}
-		if revoked {
-			return state.ErrRevoked
-		}
-	}
-	return l.read(who, func(m *state.Machine, who policy.Principal) error { return r.authorize(m, who) })
+		return r.authorize(m, who)
+	})
 }

@@ -1,6 +1,7 @@
 package core
 
 import (
+	"cmp"
 	"context"
 	"encoding/binary"
 	"errors"
@@ -226,7 +227,7 @@ func (s *Sessions) renewal(who policy.Principal, id string, answer *[]byte) rene
 func (s *Sessions) renewOnce(who policy.Principal, id string, term uint64) (catalog.Session, error) {
 	destroy := &state.ConsulTxn{Ops: []catalog.Op{{Verb: catalog.SessionDestroy, Session: &catalog.Session{ID: id}}}}
 	err := s.read(who, func(m *state.Machine, who policy.Principal) error {
-		if err := m.Authorize(who, destroy); err != nil {
+		if err := cmp.Or(checkCertificate(m, who), m.Authorize(who, destroy)); err != nil {
 			return err
 		}
 		return m.CheckWritable() // see Leases.renewOnce
