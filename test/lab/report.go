@@ -78,6 +78,9 @@ func (r *result) figures(t record.Logger) {
 	if cuts, links := count("cut-"), count("-link", "reset-"); cuts+links > 0 {
 		record.Figure(t, "network-faults", "There was no violation in %d partitions and %d link faults.", cuts, links)
 	}
+	if cuts, large := count("cut-long-"), count("large-"); cuts > 0 && large > 0 {
+		record.Figure(t, "long-faults", "There was no violation in %d long partitions and %d large snapshots or deletions.", cuts, large)
+	}
 	if n := count("clock-"); n > 0 {
 		record.Figure(t, "clock-faults", "None of %d leases expired early in a run with %d clock faults.", r.Judged["leases"], n)
 	}

@@ -32,6 +32,7 @@ const shortMinutes = 5
 const (
 	engine         = "root dockerd ip openssl"
 	packageNeeds   = "root curl openssl pki swtpm vault"
+	longFaults     = "LAB='-each -faults cut-long,large,restart'"
 	packageSkips   = `^Fuzz\w+/|^TestWycheproof` // see docs/development/verify.md
 	oracleSummary  = `^\d+ cases, seed .* differences`
 	seedsSummary   = `\d+ seeds, \d+ failed, \d+ steps`
@@ -94,14 +95,16 @@ var suites = []suite{
 	{name: "lifecycle-planted", minutes: 20, needs: "root curl"},
 	{name: "bootstrap", minutes: 12, short: "SEEDS=2"},
 	{name: "simulate", target: "test-simulate FIRST=1000001 MINUTES=120", minutes: 122, short: "SEEDS=100", summary: simulatedSeeds},
-	{name: "simulate-flips", target: "test-simulate FLIPS=1 MINUTES=30", minutes: 32, short: "SEEDS=20", summary: simulatedSeeds},
+	{name: "simulate-flips", target: "test-simulate FLIPS=1 FIRST=1000001 MINUTES=30", minutes: 32, short: "SEEDS=20", summary: simulatedSeeds},
 	{name: "simulate-planted", minutes: 10},
 	{name: "scorecard-storage", minutes: 180, short: "SCORECARD=short"},
 	{name: "soak", minutes: 125, short: "FOR=5m", needs: "root"},
 
-	{name: "lab", minutes: 12, short: "LAB='-for 5m -seed 41227'", needs: "root fuse ip", alone: true, summary: labSummary},
-	{name: "lab-mixed", minutes: 12, short: "LAB='-for 2m -seed 41227'", needs: "root fuse ip", alone: true, summary: labSummary},
-	{name: "lab-elections", minutes: 2, needs: "root fuse ip", alone: true, summary: `^elections in .*`},
+	{name: "lab", minutes: 12, short: "LAB='-for 5m -seed 41227'", needs: "root fuse ip iptables", alone: true, summary: labSummary},
+	{name: "lab-mixed", minutes: 12, short: "LAB='-for 2m -seed 41227'", needs: "root fuse ip iptables", alone: true, summary: labSummary},
+	{name: "lab-long", target: "test-lab " + longFaults, minutes: 10, needs: "root fuse ip iptables", alone: true, summary: labSummary},
+	{name: "lab-long-mixed", target: "test-lab-mixed " + longFaults, minutes: 10, needs: "root fuse ip iptables", alone: true, summary: labSummary},
+	{name: "lab-elections", minutes: 2, needs: "root fuse ip iptables", alone: true, summary: `^elections in .*`},
 	{name: "robustness", minutes: 30, short: "RUNS=1", alone: true, summary: `^scenarios passed: .*`, rest: "need LazyFS and did not run"},
 	{name: "robustness-mixed", minutes: 15, short: "RUNS=1", alone: true, summary: `^scenarios passed: .*`},
 	{name: "scorecard-load", minutes: 75, short: "SCORECARD=short", needs: "root fuse", alone: true},
