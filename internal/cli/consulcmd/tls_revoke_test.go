@@ -38,7 +38,8 @@ func TestRevocationWithdrawsServices(t *testing.T) {
 	if _, _, err := other.request(t.Context(), "PUT", "catalog/deregister", deregister); err == nil {
 		t.Error("a caller without a token removed the check")
 	}
-	s1.until("PUT", "catalog/deregister", deregister, "true") // does not show that the node has access
+	other.token = root
+	other.until("PUT", "catalog/deregister", deregister, "true") // does not show that the node has access
 	s1.until("GET", "health/node/c1", "", agent.AccessCheck)
 
 	c1.Stop()
@@ -47,7 +48,7 @@ func TestRevocationWithdrawsServices(t *testing.T) {
 	s1.until("GET", passing, "", `"c1"`)
 	issuer := agenttls.Issuer{Store: func() (agenttls.Store, error) { return s1.Agent.Member().Core.Membership, nil }, Files: true, Issuing: true}
 	testkit.Until(t, "the leader no longer regards the node as cut off", func() bool {
-		nodes, err := issuer.CutOff(t.Context(), time.Now())
-		return err == nil && len(nodes) == 0
+		nodes, err := issuer.CutOff(t.Context(), new(agenttls.Revocations), time.Now())
+		return err == nil && nodes["c1"] == agent.Returned
 	})
 }

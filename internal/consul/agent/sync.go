@@ -148,22 +148,27 @@ func (a *Agent) syncChanges(ctx context.Context) error {
 
 // units collects the pending changes. Node-level checks come first, and service checks go in the
 // same proposal as their service. Otherwise a service could appear healthy because its checks have
-// not been written yet.
+// not been written yet. For the same reason, the removal of AccessCheck comes last.
 func (a *Agent) units() []unit {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if a.mu.left {
 		return nil
 	}
-	var units []unit
+	var units, last []unit
 	node := a.o.Node.Name
 	for _, id := range sortedKeys(a.mu.goneServices) {
 		units = append(units, unit{what: "service " + id, op: catalog.Op{Verb: catalog.ServiceDelete, Service: &catalog.Service{Node: node, ID: id}},
 			fallback: a.mu.goneServices[id], written: func() { delete(a.mu.goneServices, id) }})
 	}
 	for _, id := range sortedKeys(a.mu.goneChecks) {
-		units = append(units, unit{what: "check " + id, op: catalog.Op{Verb: catalog.CheckDelete, Check: &catalog.Check{Node: node, ID: id}},
-			fallback: a.mu.goneChecks[id], written: func() { delete(a.mu.goneChecks, id) }})
+		u := unit{what: "check " + id, op: catalog.Op{Verb: catalog.CheckDelete, Check: &catalog.Check{Node: node, ID: id}},
+			fallback: a.mu.goneChecks[id], written: func() { delete(a.mu.goneChecks, id) }}
+		if removesAccessCheck(u.op) {
+			last = append(last, u)
+		} else {
+			units = append(units, u)
+		}
 	}
 	now := a.o.Now()
 	late := map[string][]unit{} // checks by service
@@ -191,7 +196,7 @@ func (a *Agent) units() []unit {
 			units[i].follows = true
 		}
 	}
-	return units
+	return append(units, last...)
 }
 
 // checkUnit returns the unit that writes the current state of a check.
@@ -308,7 +313,7 @@ func (a *Agent) propose(ctx context.Context, batch []unit) error {
 		as = batch[0].as
 	}
 	ops := make([]catalog.Op, 0, len(batch)+1)
-	if !as.token || batch[0].op.Verb.Grows() {
+	if !as.token || batch[0].op.Verb.Grows() || removesAccessCheck(batch[0].op) {
 		ops = append(ops, catalog.Op{Verb: catalog.NodeSet, Node: &node, SkipNodeUpdate: as.token && !a.nodeRejected})
 	}
 	skipped := len(ops)

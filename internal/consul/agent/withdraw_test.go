@@ -2,9 +2,11 @@ package agent
 
 import (
 	"context"
+	"fmt"
 	"net"
 	"slices"
 	"testing"
+	"time"
 
 	"github.com/hashicorp/serf/serf"
 
@@ -21,11 +23,12 @@ func withdrawing(t *testing.T, d *directory, sets ...CutOffNodes) (leader *Agent
 		return next, nil
 	}
 	leader = build(t, o)
+	w := withdrawer{o: &leader.o}
 	return leader, func() {
 		t.Helper()
-		nodes, err := leader.unmarked(t.Context())
-		if err == nil && len(nodes) > 0 {
-			err = leader.withdraw(t.Context(), nodes)
+		mark, restore, err := w.survey(t.Context())
+		if err == nil {
+			err = w.apply(t.Context(), mark, restore)
 		}
 		if err != nil {
 			t.Fatal(err)
@@ -49,8 +52,8 @@ func TestLeaderMarksOnlyAgentsThatAreCutOff(t *testing.T) {
 	d.do(catalog.Op{Verb: catalog.ServiceSet, Service: &catalog.Service{Node: "prepared", ID: "s", Name: "s"}},
 		catalog.Op{Verb: catalog.CheckSet, Check: &catalog.Check{Node: "prepared", ID: AccessCheck, Name: "x", ServiceID: "s", Status: Critical}})
 	_, pass := withdrawing(t, d,
-		CutOffNodes{"revoked": true, "gossiping": false, "prepared": true, "external": false, "gone": true, "enrolled": true},
-		CutOffNodes{"revoked": true, "gossiping": false, "prepared": true, "external": false, "gone": true})
+		CutOffNodes{"revoked": CutOffLately, "gossiping": CutOffLongAgo, "prepared": CutOffLately, "external": CutOffLongAgo, "gone": CutOffLately, "enrolled": CutOffLately},
+		CutOffNodes{"revoked": CutOffLately, "gossiping": CutOffLongAgo, "prepared": CutOffLately, "external": CutOffLongAgo, "gone": CutOffLately})
 	pass()
 	for name, want := range want {
 		if got := d.withdrawn(name); got != want {
@@ -63,12 +66,13 @@ func TestLeaderMarksOnlyAgentsThatAreCutOff(t *testing.T) {
 	}
 }
 
-func TestOnlyTheAgentsSyncEndsWithdrawal(t *testing.T) {
+func TestGossipDoesNotEndWithdrawal(t *testing.T) {
 	t.Parallel()
 	d := openDirectory(t)
 	a := build(t, options(t, d, "node-02"))
 	registered(t, a, `{"Name":"web"}`)
-	leader, pass := withdrawing(t, d, CutOffNodes{"node-02": true}, CutOffNodes{"node-02": true}, nil)
+	cutOff := CutOffNodes{"node-02": CutOffLately}
+	leader, pass := withdrawing(t, d, cutOff, cutOff, cutOff, nil)
 	pass()
 	r := &reconciler{g: &gossip{a: leader}}
 	for _, m := range []serf.Member{
@@ -87,5 +91,83 @@ func TestOnlyTheAgentsSyncEndsWithdrawal(t *testing.T) {
 	}
 	if err := a.syncFull(t.Context()); err != nil || d.check("node-02", AccessCheck) != nil {
 		t.Errorf("the agent's sync did not remove the check: %v", err)
+	}
+}
+
+func TestDeregistrationDoesNotEndWithdrawal(t *testing.T) {
+	t.Parallel()
+	set := func(name, id string) catalog.Op {
+		return catalog.Op{Verb: catalog.NodeSet, Node: &catalog.Node{Name: name, ID: id}}
+	}
+	remove := catalog.Op{Verb: catalog.CheckDelete, Check: &catalog.Check{Node: "web1", ID: AccessCheck}}
+	for name, ops := range map[string][]catalog.Op{
+		"no operation": nil, "a deregistration": {remove}, "a registration": {set("web1", "id")},
+		"another node": {set("web2", "id"), remove}, "a node without an ID": {set("web1", ""), remove},
+	} {
+		if node := EndsWithdrawal(ops); node != "" {
+			t.Errorf("%s: got %q, want no node", name, node)
+		}
+	}
+}
+
+func TestSyncRemovesAccessCheckLast(t *testing.T) {
+	t.Parallel()
+	d := openDirectory(t)
+	a := build(t, options(t, d, "node-02"))
+	registered(t, a, `{"Name":"web","Check":{"TTL":"1h"}}`)
+	_, pass := withdrawing(t, d, CutOffNodes{"node-02": CutOffLately})
+	pass()
+	d.do(catalog.Op{Verb: catalog.CheckSet, Check: &catalog.Check{Node: "node-02", ID: "service:web", Name: "outdated", ServiceID: "web", Status: Passing}})
+	d.written()
+	if err := a.syncFull(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	ops := slices.Concat(d.writes...)
+	if !removesAccessCheck(ops[len(ops)-1]) || EndsWithdrawal(ops) != "node-02" || d.check("node-02", "service:web").Status != Critical {
+		t.Errorf("got %+v, want the node, the current result, and then the removal", ops)
+	}
+}
+
+func TestLeaderRestoresReturnedAgentAfterItsRetries(t *testing.T) {
+	t.Parallel()
+	d := openDirectory(t)
+	d.do(catalog.Op{Verb: catalog.NodeSet, Node: &catalog.Node{Name: "Web1", Address: "10.0.0.1"}})
+	nodes, now := CutOffNodes{}, time.Now()
+	leader, pass := withdrawing(t, d, nodes)
+	leader.o.Now = func() time.Time { return now }
+	for i, step := range []struct {
+		standing Standing
+		after    time.Duration
+		want     bool
+	}{
+		{CutOffLately, 0, true}, {0, time.Hour, true}, {Returned, time.Hour, true}, {CutOffLately, time.Hour, true},
+		{Returned, time.Hour, true}, {Returned, 2 * syncRetry, true}, {Returned, restoreAfter, false},
+	} {
+		nodes["web1"], now = step.standing, now.Add(step.after)
+		if pass(); d.withdrawn("Web1") != step.want {
+			t.Fatalf("step %d: withdrawn is %t, want %t", i, !step.want, step.want)
+		}
+	}
+}
+
+func TestMassWithdrawalSparesAgentsThatRecover(t *testing.T) {
+	t.Parallel()
+	d := openDirectory(t)
+	all := CutOffNodes{}
+	for i := range 3 * syncBatch {
+		name := fmt.Sprint("web", i)
+		all[name] = CutOffLately
+		d.do(catalog.Op{Verb: catalog.NodeSet, Node: &catalog.Node{Name: name, Address: "10.0.0.1"}})
+	}
+	d.written()
+	_, pass := withdrawing(t, d, all, all, nil) // the agents recover during the first batch
+	pass()
+	for name := range all {
+		if d.withdrawn(name) {
+			t.Fatalf("%s is withdrawn, want no check after its recovery", name)
+		}
+	}
+	if n := d.written(); n != 2 {
+		t.Errorf("got %d proposals, want one batch and its reversal", n)
 	}
 }

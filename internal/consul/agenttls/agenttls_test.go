@@ -37,9 +37,18 @@ type lab struct {
 	acls    bool
 	tokens  map[string]string // secret to the node that it may write
 	server  *machine
+
+	revision int64
+	level    uint32
+	scans    int // reads of all rows
 }
 
+func (l *lab) AgentTLSVersion() (int64, uint32) { return l.revision, l.level }
+
 func (l *lab) AgentTLSRows(_ context.Context, key string, _ bool) (rows []core.AgentTLSRow, err error) {
+	if key == "" {
+		l.scans++
+	}
 	for _, row := range l.rows {
 		if key == "" || key == row.Key {
 			rows = append(rows, row)
@@ -56,6 +65,7 @@ func (l *lab) WriteAgentTLS(_ context.Context, rows ...core.AgentTLSRow) (bool, 
 	}
 	for _, row := range rows {
 		row.Revision++
+		l.revision++
 		if l.rows[row.Key] = row; row.Value == nil {
 			delete(l.rows, row.Key)
 		}

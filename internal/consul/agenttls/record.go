@@ -108,9 +108,10 @@ func (c credentials) equal(o credentials) bool {
 type host struct {
 	credentials            // approved; empty if there are none
 	By          string     `json:"by,omitempty"`
-	Token       string     `json:"token,omitempty"`   // the accessor ID of the ACL token that last vouched for the key
-	Revoked     bool       `json:"revoked,omitempty"` // only an operator can approve the next key
-	Files       bool       `json:"files,omitempty"`   // since the revocation, the node has had access with a certificate file
+	Token       string     `json:"token,omitempty"`    // the accessor ID of the ACL token that last vouched for the key
+	Revoked     bool       `json:"revoked,omitempty"`  // only an operator can approve the next key
+	Withdraw    bool       `json:"withdraw,omitempty"` // the node was revoked at withdrawLevel or later
+	Returned    bool       `json:"returned,omitempty"` // the node has had access since its revocation
 	Pending     *candidate `json:"pending,omitempty"`
 	Report      report     `json:"report"`
 	Seen        int64      `json:"seen,omitempty"` // Unix time of a call, at most seenPrecision old
@@ -137,6 +138,7 @@ type report struct {
 type Store interface {
 	AgentTLSRows(ctx context.Context, key string, serializable bool) ([]core.AgentTLSRow, error)
 	WriteAgentTLS(ctx context.Context, rows ...core.AgentTLSRow) (written bool, err error)
+	AgentTLSVersion() (revision int64, level uint32)
 }
 
 const (
@@ -245,7 +247,7 @@ func (r *records) approve(node string, c credentials, by string, now time.Time) 
 		r.cluster.Roots = append(r.cluster.Roots, c.Issuer)
 		r.cluster.touch(now, true)
 	}
-	h.credentials, h.By, h.Revoked, h.Files, h.Pending, h.Seen = c, by, false, false, nil, now.Unix()
+	h.credentials, h.By, h.Revoked, h.Returned, h.Pending, h.Seen = c, by, false, false, nil, now.Unix()
 	return nil
 }
 
@@ -253,7 +255,8 @@ func (r *records) approve(node string, c credentials, by string, now time.Time) 
 func (r *records) revoke(node string, now time.Time) {
 	token := r.host(node).Token
 	r.withdraw(node, now)
-	*r.host(node) = host{Revoked: true, RevokedAt: now.UnixMilli(), Token: token}
+	_, level := r.store.AgentTLSVersion()
+	*r.host(node) = host{Revoked: true, Withdraw: level >= withdrawLevel, RevokedAt: now.UnixMilli(), Token: token}
 }
 
 // withdraw revokes the credentials of a node. For a server, that includes all certificates that the

@@ -226,6 +226,7 @@ func (e *enrollment) mayWait() bool {
 func (e *enrollment) serveApproved(ctx context.Context) (answer, error) {
 	c, h := &e.rows.cluster, e.rows.host(e.r.Node)
 	e.attribute(ctx, h)
+	h.Returned = h.RevokedAt != 0
 	if e.r.Verified && (e.r.Report.Stage != h.Report.Stage || c.Stage > Off) {
 		h.Report = e.r.Report
 	}

@@ -6,6 +6,7 @@ import (
 	"maps"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"holdfast.dev/holdfast/internal/api/pkitypes"
@@ -50,6 +51,7 @@ type AgentContacts struct {
 	own       *ClusterIssuers
 	directory *Directory
 	records   *records
+	lapsed    atomic.Pointer[lapsedAgents] // the last result of withoutValidCertificate
 
 	mu                sync.Mutex               // leaf lock
 	calls             map[string]contactRecord // the latest call of each agent to this member

@@ -3,6 +3,7 @@ package authority
 import (
 	"context"
 	"maps"
+	"slices"
 	"strings"
 	"time"
 
@@ -23,8 +24,8 @@ func (c *AgentContacts) CutOff(ctx context.Context) (map[string]bool, error) {
 	if c.own.ready() != nil || c.o.Core.FailedOver() {
 		return nil, nil
 	}
-	names, err := c.withoutValidCertificate(ctx)
-	if err != nil || len(names) == 0 {
+	lapsed, err := c.withoutValidCertificate(ctx)
+	if err != nil || len(lapsed.names) == 0 {
 		return nil, err
 	}
 	holders, err := c.reachableHolders(ctx)
@@ -35,37 +36,73 @@ func (c *AgentContacts) CutOff(ctx context.Context) (map[string]bool, error) {
 	now, started := c.o.Now(), c.started
 	c.mu.Unlock()
 	starting := started.IsZero() || now.Sub(started) <= contactSilence // the agents may not have called yet
-	err = c.each(ctx, func(name string, row contactRecord, _ *mvcc.KV) error {
-		name = ascii.Lower(name)
-		if _, ok := names[name]; !ok {
-			return nil
+	names := map[string]bool{}
+	for name, rows := range lapsed.names {
+		if !slices.ContainsFunc(rows, func(row contactRecord) bool {
+			return !lapsed.revoked[row.Certificate] && (starting || holders[row.Holder] || now.Sub(row.Released) <= contactHandover)
+		}) {
+			names[name] = len(rows) > 0
 		}
-		names[name] = true
-		revoked, err := c.revoked(ctx, parseName(row.Certificate))
-		if !revoked && (starting || holders[row.Holder] || now.Sub(row.Released) <= contactHandover) {
-			delete(names, name)
-		}
-		return err
-	})
-	return names, err
+	}
+	return names, nil
 }
 
-// withoutValidCertificate returns the lowercase names whose recorded agent certificates are all
-// revoked, expired, or from an issuer that a rotation has removed. All values are false.
-func (c *AgentContacts) withoutValidCertificate(ctx context.Context) (map[string]bool, error) {
-	current := c.own.roleCA(Roles()[policy.RoleAgent])
-	if current == nil {
-		return nil, nil
-	}
-	issuers, err := c.directory.revocable(ctx, current)
+// lapsedAgents lists the names without a valid agent certificate. It is immutable once it is cached.
+type lapsedAgents struct {
+	names   map[string][]contactRecord // the contact rows, by lowercase name
+	revoked map[string]bool            // by contactRecord.Certificate
+
+	// The list is correct for this revision and these issuers, within a period in which no
+	// certificate expires. until is zero if no certificate is valid.
+	revision    int64
+	accepted    map[string]bool
+	from, until time.Time
+}
+
+// withoutValidCertificate returns the names whose recorded agent certificates are all revoked,
+// expired, or from an issuer that a rotation has removed. It scans only if the result may have changed.
+func (c *AgentContacts) withoutValidCertificate(ctx context.Context) (*lapsedAgents, error) {
+	page, err := c.space.Range(ctx, caspace.Key([]byte(contactPrefix)), true)
 	if err != nil {
 		return nil, err
 	}
-	trusted, accepted := c.own.Trusted(), map[string]bool{}
-	for _, g := range trusted.generations() {
-		accepted[certs.KeyDigest(g.Issuers[policy.RoleAgent])] = true
+	l := &lapsedAgents{names: map[string][]contactRecord{}, revoked: map[string]bool{}, revision: page.Revision, accepted: map[string]bool{}, from: c.o.Now().UTC()}
+	current := c.own.roleCA(Roles()[policy.RoleAgent])
+	if current == nil {
+		return l, nil
 	}
-	valid, now := map[string]bool{}, c.o.Now()
+	trusted := c.own.Trusted()
+	for _, g := range trusted.generations() {
+		l.accepted[certs.KeyDigest(g.Issuers[policy.RoleAgent])] = true
+	}
+	if last := c.lapsed.Load(); last != nil && last.revision == l.revision && maps.Equal(last.accepted, l.accepted) &&
+		!l.from.Before(last.from) && (last.until.IsZero() || !l.from.After(last.until)) {
+		return last, nil
+	}
+	if err = c.scanCertificates(ctx, current, l); err == nil && len(l.names) > 0 {
+		err = c.each(ctx, func(name string, row contactRecord, _ *mvcc.KV) (err error) {
+			name = ascii.Lower(name)
+			if rows, ok := l.names[name]; ok {
+				l.names[name] = append(rows, row)
+				l.revoked[row.Certificate], err = c.revoked(ctx, parseName(row.Certificate))
+			}
+			return err
+		})
+	}
+	if err != nil {
+		return nil, err
+	}
+	c.lapsed.Store(l)
+	return l, nil
+}
+
+// scanCertificates sets the keys of l.names, and l.until.
+func (c *AgentContacts) scanCertificates(ctx context.Context, current *CA, l *lapsedAgents) error {
+	issuers, err := c.directory.revocable(ctx, current)
+	if err != nil {
+		return err
+	}
+	valid := map[string]bool{}
 	type summary struct { // the fields of issuedRecord that matter here, which spares decoding the certificate
 		Subject, Line string
 		NotAfter      time.Time
@@ -77,18 +114,24 @@ func (c *AgentContacts) withoutValidCertificate(ctx context.Context) (map[string
 			if valid[name] {
 				return nil
 			}
-			if valid[name] = false; !accepted[issuer] || now.After(r.NotAfter) {
+			if l.names[name] = nil; !l.accepted[issuer] || l.from.After(r.NotAfter) {
 				return nil
 			}
 			cert := parseName(strings.TrimPrefix(string(kv.Key), issuedPrefix))
 			revoked, err := c.records.isRevoked(ctx, cert, lineOf(cert, &issuedRecord{Line: r.Line}))
-			valid[name] = !revoked
-			return err
+			if err != nil || revoked {
+				return err
+			}
+			valid[name] = true
+			delete(l.names, name)
+			if l.until.IsZero() || r.NotAfter.Before(l.until) {
+				l.until = r.NotAfter
+			}
+			return nil
 		}))
 		if err != nil {
-			return nil, err
+			return err
 		}
 	}
-	maps.DeleteFunc(valid, func(_ string, ok bool) bool { return ok })
-	return valid, nil
+	return nil
 }

@@ -44,6 +44,24 @@ func TestRevokedAgentIsCutOff(t *testing.T) {
 	h.wantCutOff("after another enrollment", map[string]bool{"unused": false})
 }
 
+func TestUnchangedCertificatesAreScannedOnce(t *testing.T) {
+	t.Parallel()
+	h := newHouse(t)
+	h.agent("web1")
+	h.agent("web2")
+	h.revokeAgent("web2")
+	h.wantCutOff("at first", map[string]bool{"web2": false})
+	first, began := h.AgentContacts.lapsed.Load(), h.now
+	h.now = began.Add(time.Minute)
+	if h.wantCutOff("a minute later", map[string]bool{"web2": false}); h.AgentContacts.lapsed.Load() != first {
+		t.Error("the records were scanned again, want the cached result")
+	}
+	h.now = began.AddDate(2, 0, 0)
+	h.wantCutOff("after the expiry", map[string]bool{"web1": false, "web2": false})
+	h.now = began
+	h.wantCutOff("after the clock was corrected", map[string]bool{"web2": false})
+}
+
 func TestAgentWithLapsedCertificateIsCutOffOnceSilent(t *testing.T) {
 	t.Parallel()
 	for name, lapse := range map[string]func(*house){

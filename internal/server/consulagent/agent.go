@@ -74,6 +74,7 @@ type Agent struct {
 	gates      []*authn.Gate   // the RPC and replication port; empty on a client agent
 	acl        aclState
 	keyring    *gossipkeys.Service // nil on a client agent
+	revoked    agenttls.Revocations
 	serving    *agentapi.Server
 	client     *agentapi.Client
 	snapshots  consulapi.Snapshots              // forwards to a server on a client agent

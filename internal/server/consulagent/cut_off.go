@@ -19,7 +19,7 @@ func (a *Agent) issuer() agenttls.Issuer {
 
 // cutOffNodes implements agent.Options.CutOff.
 func (a *Agent) cutOffNodes(ctx context.Context) (agent.CutOffNodes, error) {
-	nodes, err := a.issuer().CutOff(ctx, a.env.Now())
+	nodes, err := a.issuer().CutOff(ctx, &a.revoked, a.env.Now())
 	if err != nil || len(nodes) == 0 || a.rpc == nil {
 		return nodes, err
 	}
@@ -30,20 +30,18 @@ func (a *Agent) cutOffNodes(ctx context.Context) (agent.CutOffNodes, error) {
 	return nodes, err
 }
 
-// noteAccess keeps the leader from marking a node again after ops have removed its
-// agent.AccessCheck.
+// noteAccess keeps the leader from marking a node again after its own agent has removed
+// agent.AccessCheck with ops.
 func (a *Agent) noteAccess(ctx context.Context, who policy.Principal, ops []catalog.Op) {
-	for _, op := range ops {
-		if op.Verb != catalog.CheckDelete || op.Check.ID != agent.AccessCheck {
-			continue
-		}
-		// Deleting a missing check needs no permission, and an issued certificate may just have been revoked.
-		caller, err := serverDirectory{a}.Identify(ctx, who, true)
-		if err != nil || who.Role() == policy.RoleAgent || caller.Check(policy.Write, policy.Resource{Space: policy.Node, Name: op.Check.Node}) != nil {
-			continue
-		}
-		if err := a.issuer().NoteAccess(ctx, op.Check.Node); err != nil {
-			a.log.Warn("failed to record that a revoked node has a certificate file", "node", op.Check.Node, "error", err)
-		}
+	node := agent.EndsWithdrawal(ops)
+	if node == "" || who.Role() == policy.RoleAgent { // an issued certificate may just have been revoked
+		return
+	}
+	caller, err := serverDirectory{a}.Identify(ctx, who, true) // deleting a missing check needs no permission
+	if err != nil || caller.Check(policy.Write, policy.Resource{Space: policy.Node, Name: node}) != nil {
+		return
+	}
+	if err := a.issuer().NoteAccess(ctx, node); err != nil {
+		a.log.Warn("failed to record that a revoked node has a certificate file", "node", node, "error", err)
 	}
 }

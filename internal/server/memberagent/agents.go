@@ -57,9 +57,15 @@ func Describe(ctx context.Context, m *member.Member) (*pkitypes.Discovery, error
 // cutOffNodes implements agent.Options.CutOff. A member needs no agent certificate, even if its host
 // once had one.
 func (d *Agent) cutOffNodes(ctx context.Context) (agent.CutOffNodes, error) {
-	nodes, err := d.Authority.AgentContacts.CutOff(ctx)
-	if err != nil || len(nodes) == 0 {
+	names, err := d.Authority.AgentContacts.CutOff(ctx)
+	if err != nil || len(names) == 0 {
 		return nil, err
+	}
+	nodes := agent.CutOffNodes{}
+	for name, lately := range names {
+		if nodes[name] = agent.CutOffLongAgo; lately {
+			nodes[name] = agent.CutOffLately
+		}
 	}
 	members, err := d.MemberNames(ctx)
 	for _, name := range members {

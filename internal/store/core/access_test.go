@@ -128,6 +128,26 @@ func TestUnknownTokenDuringAnOutage(t *testing.T) {
 	}
 }
 
+// TestStaleReadWithUnknownTokenDoesNotAwaitLeader: a read that asked for a leader would fail with
+// ErrTimeout.
+func TestStaleReadWithUnknownTokenDoesNotAwaitLeader(t *testing.T) {
+	t.Parallel()
+	m := start(t, nil)
+	known := m.tokenWith("t", prefixRule(policy.Key, "", policy.AllowRead))
+	m.loop.set(func() {
+		m.loop.status.Leader, m.loop.status.Self, m.loop.status.NoLeaderSince = 0, false, m.time.Now()
+		m.loop.readErr = ErrTimeout
+	})
+	m.pass(time.Second)
+	stale := LookupRequest{Query: pair1("a"), Serializable: true}
+	_, err := m.Lookups.Lookup(m.ctx, m.presenting("unknown"), stale)
+	want(t, err, ErrNoLeader)
+	_, err = m.Identify(m.ctx, m.presenting("unknown"), true)
+	want(t, err, ErrNoLeader)
+	_, err = m.Lookups.Lookup(m.ctx, known, stale)
+	must(t, err)
+}
+
 func TestLastUseOfAToken(t *testing.T) {
 	t.Parallel()
 	m := start(t, nil)

@@ -44,6 +44,14 @@ func (m *Membership) AgentTLSRows(ctx context.Context, key string, serializable 
 	return rows, err
 }
 
+// AgentTLSVersion returns a revision that changes with every row, and the feature level, according
+// to the local state.
+func (m *Membership) AgentTLSVersion() (revision int64, level uint32) {
+	g := m.acquire()
+	defer g.release()
+	return g.machine.Space(mvcc.SpaceSystem).Revision(), g.machine.FeatureLevel()
+}
+
 // WriteAgentTLS writes rows atomically, provided that each of them still has its Revision. A row
 // without a value is deleted. The caller must authorize the request. The rows are written only
 // after every member has been upgraded to a version that enforces them.

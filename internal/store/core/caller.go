@@ -58,7 +58,7 @@ func (c *Caller) LearnsOfFiltering() bool { return c.Who.Token() != access.Anony
 // call. An unknown or expired secret causes state.ErrTokenNotFound.
 func (c *Core) Identify(ctx context.Context, who policy.Principal, serializable bool) (caller Caller, err error) {
 	if err = c.checkRead(ctx, serializable); err == nil {
-		err = c.resolve(ctx, &who)
+		err = c.resolveRead(ctx, &who, serializable)
 	}
 	if err == nil {
 		err = c.read(who, func(m *state.Machine, who policy.Principal) error {
@@ -123,6 +123,17 @@ func (b *base) resolve(ctx context.Context, who *policy.Principal) error {
 	}
 	*who = who.WithToken(token.Accessor)
 	return nil
+}
+
+// resolveRead is like resolve, but a stale read with an unknown secret fails at once if no leader is
+// known. Otherwise, retries of such reads would use up the capacity that DNS needs in an outage.
+func (b *base) resolveRead(ctx context.Context, who *policy.Principal, serializable bool) error {
+	if serializable && who.ACL() != policy.ACLOff && b.lastStatus.Load().Leader == 0 {
+		if token, supported := b.findACLToken(who); supported && token.Accessor == "" && who.Token() == "" {
+			return ErrNoLeader
+		}
+	}
+	return b.resolve(ctx, who)
 }
 
 // findACLToken returns the token of who, and reports whether the cluster supports ACLs.

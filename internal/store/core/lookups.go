@@ -90,7 +90,7 @@ func (l *Lookups) lookup(ctx context.Context, who *policy.Principal, r *LookupRe
 	if err := l.checkRead(ctx, r.Serializable); err != nil {
 		return Answer{}, err
 	}
-	if err := l.resolve(ctx, who); err != nil {
+	if err := l.resolveRead(ctx, who, r.Serializable); err != nil {
 		return Answer{}, err
 	}
 	if r.MinIndex > 0 && r.Wait > 0 {
