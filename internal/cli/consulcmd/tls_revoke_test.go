@@ -46,7 +46,7 @@ func TestRevocationWithdrawsServices(t *testing.T) {
 	c1.HCL = strings.Replace(c1.HCL, "auto_encrypt { tls=true }", files, 1)
 	c1.Launch()
 	s1.until("GET", passing, "", `"c1"`)
-	issuer := agenttls.Issuer{Store: func() (agenttls.Store, error) { return s1.Agent.Member().Core.Membership, nil }, Files: true, Issuing: true}
+	issuer := agenttls.Issuer{Store: func() (agenttls.Store, error) { return s1.Agent.Member().Core.AgentTLS, nil }, Files: true, Issuing: true}
 	testkit.Until(t, "the leader no longer regards the node as cut off", func() bool {
 		nodes, err := issuer.CutOff(t.Context(), new(agenttls.Revocations), time.Now())
 		return err == nil && nodes["c1"] == agent.Returned

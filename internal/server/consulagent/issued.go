@@ -78,7 +78,7 @@ func (a *Agent) reconnect(outdated func(net.Conn) bool) {
 
 func (a *Agent) issuedStore() (agenttls.Store, error) {
 	if n := a.member.Load(); n != nil {
-		return n.Core.Membership, nil
+		return n.Core.AgentTLS, nil
 	}
 	return nil, agentapi.ErrNotMember
 }

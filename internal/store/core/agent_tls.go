@@ -13,6 +13,9 @@ import (
 // agentTLSPrefix is the prefix of the keys in SpaceSystem that package agenttls owns.
 const agentTLSPrefix = "agent-tls/"
 
+// AgentTLS stores the rows of package agenttls.
+type AgentTLS struct{ *base }
+
 // AgentTLSRow is a row of package agenttls. The rows contain no secrets.
 type AgentTLSRow struct {
 	Key      string
@@ -22,15 +25,15 @@ type AgentTLSRow struct {
 
 // AgentTLSRows returns the row with the given key, or all rows if key is empty. The caller must
 // authorize the request.
-func (m *Membership) AgentTLSRows(ctx context.Context, key string, serializable bool) (rows []AgentTLSRow, err error) {
-	if err := m.checkRead(ctx, serializable); err != nil {
+func (t *AgentTLS) AgentTLSRows(ctx context.Context, key string, serializable bool) (rows []AgentTLSRow, err error) {
+	if err := t.checkRead(ctx, serializable); err != nil {
 		return nil, err
 	}
 	span := storage.KeySpan([]byte(agentTLSPrefix + key))
 	if key == "" {
 		span.End = []byte(agentTLSPrefix + "\xff")
 	}
-	err = m.readStale(m.system, func(machine *state.Machine, _ policy.Principal) error {
+	err = t.readStale(t.system, func(machine *state.Machine, _ policy.Principal) error {
 		page, err := machine.Space(mvcc.SpaceSystem).Read(machine.Engine(), mvcc.Query{Span: span, NoCount: true})
 		if err != nil {
 			return err
@@ -46,8 +49,8 @@ func (m *Membership) AgentTLSRows(ctx context.Context, key string, serializable 
 
 // AgentTLSVersion returns a revision that changes with every row, and the feature level, according
 // to the local state.
-func (m *Membership) AgentTLSVersion() (revision int64, level uint32) {
-	g := m.acquire()
+func (t *AgentTLS) AgentTLSVersion() (revision int64, level uint32) {
+	g := t.acquire()
 	defer g.release()
 	return g.machine.Space(mvcc.SpaceSystem).Revision(), g.machine.FeatureLevel()
 }
@@ -55,8 +58,8 @@ func (m *Membership) AgentTLSVersion() (revision int64, level uint32) {
 // WriteAgentTLS writes rows atomically, provided that each of them still has its Revision. A row
 // without a value is deleted. The caller must authorize the request. The rows are written only
 // after every member has been upgraded to a version that enforces them.
-func (m *Membership) WriteAgentTLS(ctx context.Context, rows ...AgentTLSRow) (written bool, err error) {
-	if err := m.awaitLevel(ctx); err != nil {
+func (t *AgentTLS) WriteAgentTLS(ctx context.Context, rows ...AgentTLSRow) (written bool, err error) {
+	if err := t.awaitLevel(ctx); err != nil {
 		return false, err
 	}
 	txn := &state.Txn{Space: mvcc.SpaceSystem}
@@ -69,6 +72,6 @@ func (m *Membership) WriteAgentTLS(ctx context.Context, rows ...AgentTLSRow) (wr
 		}
 		txn.Success = append(txn.Success, op)
 	}
-	result, err := call[*state.TxnResult](m.base, ctx, m.system, txn)
+	result, err := call[*state.TxnResult](t.base, ctx, t.system, txn)
 	return err == nil && result.Succeeded, err
 }

@@ -166,6 +166,7 @@ type Core struct {
 	Logins     *Logins
 	Access     *Access
 	Membership *Membership
+	AgentTLS   *AgentTLS
 	Levels     *Levels
 	Lookups    *Lookups
 	Alarms     *Alarms
@@ -252,6 +253,7 @@ func New(o Options) (*Core, error) {
 		return nil, err
 	}
 	c.Membership = &Membership{base: c.base, changeSem: make(chan struct{}, 1), clusterToken: o.ClusterToken, strict: !o.NoStrictReconfig, pilot: newPilot(o.Autopilot)}
+	c.AgentTLS = &AgentTLS{c.base}
 	c.Levels = &Levels{base: c.base, highest: o.KnownLevel, delay: o.LevelDelay}
 	c.hubs = newHubs(c.Logins, o.Machine, watch.Options{
 		StreamBytes: c.limits.StreamBytes, ProgressInterval: o.ProgressInterval, Clock: c.clock, Random: c.random.number, Logger: c.log,
