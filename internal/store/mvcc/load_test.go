@@ -81,7 +81,7 @@ func TestLoader(t *testing.T) {
 			}
 			underWay := seed%3 == 0
 			c.x[1].close(t)
-			c.x[1] = c.m.load(t, c.small, underWay)
+			c.x[1], c.unrelated = c.m.load(t, c.small, underWay), true
 			first := max(c.m.compacted+1, 2)
 			events, _, err := c.x[1].s.Events(c.x[1].e, storage.Span{}, first, c.m.rev, 0, 0)
 			if got, want := showEvents(events), showEvents(c.m.events(storage.Span{}, first, c.m.rev)); err != nil || got != want {

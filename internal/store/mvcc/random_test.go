@@ -79,6 +79,10 @@ type trial struct {
 	large bool // some values are large, and some batches store them in large rows
 	keyN  int
 	small indexLimits
+
+	// unrelated is set if the instances have not applied the same log. Their running sums then
+	// differ, so their rows cannot be joined.
+	unrelated bool
 }
 
 func runRandom(t *testing.T, seed uint64, steps int) {

@@ -73,7 +73,7 @@ func (c *trial) repair(i int) {
 				sources[k] = sources[k][1:]
 			}
 		}
-		if c.r.IntN(mean) == 0 {
+		if c.r.IntN(mean) == 0 && !c.unrelated {
 			from = 1 - from
 		}
 	}

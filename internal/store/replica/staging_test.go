@@ -114,7 +114,7 @@ func TestSenderWaitsWhileALargeStateIsStaged(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newReceiver(t, func(step string) {
 			if step == "stage" {
-				time.Sleep(3 * snapshotDeadline)
+				<-time.After(3 * snapshotDeadline) // on the fake clock
 			}
 		})
 		if err := r.begin(1, 5, 50)(); err != nil {
