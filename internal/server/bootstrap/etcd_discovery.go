@@ -84,7 +84,9 @@ func (e *etcdDiscovery) find(ctx context.Context) (err error) {
 		token = b.Discovery.Token
 		service, err = e.openV3(b.Discovery)
 	case b.OnlyDiscoveryURL():
-		token = b.Discovery.URL // etcd derives the IDs from the whole URL
+		// etcd derives the IDs from the whole URL. A trailing slash on only some hosts would give
+		// them another cluster ID.
+		token = strings.TrimRight(b.Discovery.URL, "/")
 		service, err = e.openV2(b.Discovery)
 	default:
 		return nil
@@ -103,11 +105,13 @@ func (e *etcdDiscovery) find(ctx context.Context) (err error) {
 }
 
 // checkPeers refuses to bootstrap if a registered peer runs in a cluster with another ID. That
-// happens if the size or the registrations were changed after the peer had bootstrapped.
+// happens if the peer spells the URL differently, or if the size or the registrations were changed
+// after the peer had bootstrapped.
 func (e *etcdDiscovery) checkPeers(cluster uint64, peers map[string]*peerapi.Standing) error {
 	for url, s := range peers {
 		if e.token != "" && s.Cluster != 0 && s.Cluster != cluster && s.Origin == nil {
-			return errOtherCluster.WithHint("the member at %s belongs to cluster %s. To join that cluster, %s. For a new cluster, %s", url, hexID(s.Cluster), joinInstead, useNewToken)
+			return errOtherCluster.WithHint("the member at %s belongs to cluster %s. Check that all members spell the discovery URL or token identically. "+
+				"To join that cluster, %s. For a new cluster, %s", url, hexID(s.Cluster), joinInstead, useNewToken)
 		}
 	}
 	return nil

@@ -77,7 +77,7 @@ func TestV2DiscoveryDerivesIDsFromTheURL(t *testing.T) {
 			t.Fatalf("%+v: %s", d, describe(err))
 		}
 		m, _, err := cr.initial(t.Context(), discovery.token)
-		if err != nil || len(m.Voters) != 1 || m.Member != state.MemberID([]string{peerA}, d.URL) {
+		if err != nil || len(m.Voters) != 1 || m.Member != state.MemberID([]string{peerA}, strings.TrimSuffix(d.URL, "/")) {
 			t.Fatalf("%+v: got %+v, %v; want one member whose ID derives from the URL", d, m, err)
 		}
 		if configured := cr.Config.Bootstrap.Token; m.Token != "etcd-cluster" || configured != m.Token {
