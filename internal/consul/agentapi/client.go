@@ -371,8 +371,8 @@ func (c *Client) attemptOn(ctx context.Context, g *generation, address string, q
 func (c *Client) cause(address string, err error) error {
 	var d *dialError
 	if alert := c.conns.refusal(address); alert != nil && !errors.As(err, &d) {
-		return ErrRefused.WithHint("%s responded with %q. The server requires a certificate from a CA in its ca_file: set tls.defaults.cert_file and key_file. "+
-			"If this agent has a certificate, ask an admin whether it was revoked", address, alert.Error())
+		return ErrRefused.WithHint("%s responded with %q. If this agent has a certificate, ask an admin whether it was revoked; an agent with -identity then needs `holdfast consul enroll` again. "+
+			"Otherwise, the server requires a certificate from a CA in its ca_file: set tls.defaults.cert_file and key_file", address, alert.Error())
 	}
 	var (
 		unknown x509.UnknownAuthorityError
