@@ -131,20 +131,34 @@ func (a *answers) count(read func(mvcc.Query) (mvcc.Page, error)) error {
 	return nil
 }
 
+// advanceModel applies a committed entry to the model.
+func (w *world) advanceModel(e *replica.Entry) {
+	if _, err := w.model.Apply([]state.Entry{state.Entry(*e)}); err != nil {
+		w.violate("the model cannot apply entry %d: %v", e.Index, err)
+	} else if e.Index%w.plan.HashEvery == 0 {
+		w.askModel()
+	}
+}
+
+// askModel records the answers of the model at its current index.
+func (w *world) askModel() {
+	var a answers
+	var err error
+	if a.hash, err = w.model.Hash(); err == nil {
+		err = a.count(func(q mvcc.Query) (mvcc.Page, error) { return w.model.Space(w.churnSpace()).Read(w.model.Engine(), q) })
+	}
+	if err != nil {
+		w.violate("the model cannot be read: %v", err)
+	}
+	w.modelAnswers[w.model.Applied()] = a
+}
+
 // compareWithModel compares a member, whose state at index has the given hash, with the model.
 func (w *world) compareWithModel(m *member, index uint64, hash [32]byte) {
-	want, ok := w.modelAnswers[index]
-	if !ok { // this member is the first to reach the index, so the model is at the index too
-		var err error
-		if want.hash, err = w.model.Hash(); err == nil {
-			err = want.count(func(q mvcc.Query) (mvcc.Page, error) { return w.model.Space(w.churnSpace()).Read(w.model.Engine(), q) })
-		}
-		if err != nil || w.model.Applied() != index {
-			w.violate("the model is at entry %d (error: %v), want entry %d", w.model.Applied(), err, index)
-			return
-		}
-		w.modelAnswers[index] = want
+	if _, ok := w.modelAnswers[index]; !ok { // the last comparison can be at any index
+		w.askModel()
 	}
+	want := w.modelAnswers[index]
 	got := answers{hash: hash}
 	err := got.count(func(q mvcc.Query) (mvcc.Page, error) {
 		return m.core.Range(context.Background(), w.system, core.RangeRequest{Space: w.churnSpace(), Query: q, Serializable: true})

@@ -494,9 +494,7 @@ func (w *world) applied(m *member, e *replica.Entry) {
 	case !ok:
 		w.committed[e.Index] = print
 		if w.model != nil {
-			if _, err := w.model.Apply([]state.Entry{state.Entry(*e)}); err != nil {
-				w.violate("the model cannot apply entry %d: %v", e.Index, err)
-			}
+			w.advanceModel(e)
 		}
 		if b, err := state.DecodeBatch(e.Data); err == nil {
 			if w.batches[b.Proposal] {
