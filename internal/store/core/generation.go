@@ -96,6 +96,13 @@ func (c *currentMachine) memberRow(id uint64) (state.Member, bool) {
 	return g.machine.Member(id)
 }
 
+// permissions returns a value that changes whenever the permissions in the state change.
+func (c *currentMachine) permissions() state.ReadPermissions {
+	g := c.acquire()
+	defer g.release()
+	return g.machine.ReadPermissions()
+}
+
 // EncryptionInForce returns the active encryption configuration. See state.Machine.
 func (c *currentMachine) EncryptionInForce() ([]byte, error) {
 	g := c.acquire()

@@ -83,12 +83,6 @@ func (b *base) renewAtOnce(ctx context.Context, term uint64, r renewal) error {
 	return errMustWait
 }
 
-func (b *base) permissions() state.ReadPermissions {
-	g := b.acquire()
-	defer g.release()
-	return g.machine.ReadPermissions()
-}
-
 // checkCertificate returns state.ErrRevoked if the certificate of who is revoked in m. Closing the
 // connections of that certificate does not stop a renewal that has already arrived, or that a slower
 // member forwards.
