@@ -279,9 +279,11 @@ func (w *world) mend(m *member) {
 	}
 	synctest.Wait() // it asks others
 	w.touch(m)
-	if m.mending || m.stepper.Replica().Status().RepairSince.IsZero() {
+	since := m.stepper.Replica().Status().RepairSince
+	if m.mending || since.IsZero() || since.Equal(m.repairSince) { // a repair ends shortly after its state is installed
 		return
 	}
+	m.repairSince = since
 	w.log("%s replaces its state", m.name())
 	m.mending = true
 	for _, f := range m.hurt {

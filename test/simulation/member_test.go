@@ -82,6 +82,8 @@ type member struct {
 	reborn bool         // its disk was emptied: the others must not take it for what it was
 	older  uint64       // its disk is an older copy, which lacks this entry; 0: it is not
 
+	repairSince time.Time // when its latest repair began
+
 	fatal     fatal
 	busy      [numWork]bool
 	stalled   time.Duration // the disk stands still until then
