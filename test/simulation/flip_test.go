@@ -36,6 +36,12 @@ type flip struct {
 	noticed bool // the member has begun to replace the state since
 }
 
+// readAtStart reports whether the bit is in a file that the engine keeps open for writing. A scrub
+// skips such a file, so only the next start finds the bit.
+func (f *flip) readAtStart() bool {
+	return strings.Contains(f.path, "MANIFEST") || strings.HasSuffix(f.path, ".log")
+}
+
 // flipsOf draws bits that flip now and then, apart from the other faults.
 func flipsOf(rng *rand.Rand, duration time.Duration) (faults []scheduled) {
 	for at := length(rng, time.Minute, 10*time.Minute); at < duration-time.Minute; at += length(rng, 2*time.Minute, 15*time.Minute) {
@@ -337,8 +343,7 @@ func (w *world) scrub(m *member) {
 	}
 	m.hurt = slices.DeleteFunc(m.hurt, func(f *flip) bool {
 		there := m.disk.has(f)
-		// The manifest in use is read at the next start only.
-		harmless := !there || !named[f.path] && !strings.Contains(f.path, "MANIFEST")
+		harmless := !there || !named[f.path] && !f.readAtStart()
 		if harmless && !m.mending {
 			w.stats.Harmless++
 			return true
@@ -377,7 +382,7 @@ func (w *world) mendAll() {
 			if len(m.hurt) > 0 && !m.mending {
 				w.scrub(m)
 				m.hurt = slices.DeleteFunc(m.hurt, func(f *flip) bool { // it has been read by now
-					harmless := strings.Contains(f.path, "MANIFEST") && m.up() && !m.stepper.Replica().Status().Stalled
+					harmless := f.readAtStart() && m.up() && !m.stepper.Replica().Status().Stalled
 					if harmless {
 						w.stats.Harmless++
 					}
