@@ -49,6 +49,14 @@ func (s *Status) Succeeds(cluster uint64) bool {
 	return slices.Contains(s.TookOverFrom, HexID(cluster))
 }
 
+// Serves reports whether the member with the given ID is a voter that serves current data in a
+// cluster with a leader. A new member votes shortly before it serves.
+func (s *Status) Serves(id string) bool {
+	return s.Leader != "" && slices.ContainsFunc(s.Members, func(m StatusMember) bool {
+		return m.ID == id && m.Name != "" && m.Answers && !m.Learner && !m.Behind
+	})
+}
+
 // ClientURLs returns the client URLs of all members.
 func (s *Status) ClientURLs() (urls []string) {
 	for _, m := range s.Members {

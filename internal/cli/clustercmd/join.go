@@ -138,7 +138,7 @@ func awaitJoined(ctx context.Context, out io.Writer, joined admintypes.JoinedAns
 }
 
 // joinedStatus returns the status of the new cluster. An error is returned until the member has
-// written a context for the new cluster and has become a voter.
+// written a context for the new cluster and serves clients as a voter.
 func joinedStatus(ctx context.Context, joined admintypes.JoinedAnswer) (*admintypes.Status, error) {
 	c, err := cmdutil.CurrentContext(joined.Cluster)
 	if err != nil {
@@ -153,10 +153,8 @@ func joinedStatus(ctx context.Context, joined admintypes.JoinedAnswer) (*adminty
 	if err != nil {
 		return nil, err
 	}
-	for _, m := range s.Members {
-		if m.ID == joined.Member && !m.Learner && m.Name != "" {
-			return &s, nil
-		}
+	if !s.Serves(joined.Member) {
+		return nil, fmt.Errorf("the member has not caught up yet")
 	}
-	return nil, fmt.Errorf("the member has not caught up yet")
+	return &s, nil
 }

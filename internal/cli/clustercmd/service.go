@@ -244,16 +244,16 @@ func awaitService(ctx context.Context, observe func(context.Context) error) erro
 	}
 }
 
-// Serves returns a function that checks that the service's member is a voter, that its cluster has
-// a leader, and that ok accepts its status.
+// Serves returns a function that checks that the service's member serves clients as a voter, and
+// that ok accepts its status.
 func (p *Service) Serves(ok func(*admintypes.Status) error) func(context.Context) error {
 	return func(ctx context.Context) error {
 		s, err := p.status(ctx)
 		switch {
 		case err != nil:
 			return err
-		case s.Leader == "" || s.Learner:
-			return errors.New("the member has no leader or is not a voter yet")
+		case !s.Serves(s.Member):
+			return errors.New("the member has no leader, is not a voter yet, or is still starting")
 		}
 		return ok(s)
 	}
