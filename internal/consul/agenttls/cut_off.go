@@ -10,10 +10,6 @@ import (
 	"holdfast.dev/holdfast/internal/consul/gossipkeys"
 )
 
-// withdrawLevel is the feature level from which every server records that a revoked node has
-// returned with a certificate file. A node that was revoked earlier may have done so unnoticed.
-const withdrawLevel uint32 = 11
-
 // Revocations caches the rows of the nodes that have been revoked. The zero value is ready for use.
 type Revocations struct {
 	mu       sync.Mutex

@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"holdfast.dev/holdfast/internal/consul/agent"
+	"holdfast.dev/holdfast/internal/store/state"
 )
 
 func TestStandingOfRevokedNode(t *testing.T) {
@@ -35,16 +36,16 @@ func TestStandingOfRevokedNode(t *testing.T) {
 	}
 	must(t, issuer.NoteAccess(t.Context(), "C1"))
 	want("before a revocation", nil)
-	revoke(withdrawLevel - 1)
+	revoke(state.WithdrawLevel - 1)
 	want("if the node may have moved to certificate files unnoticed", nil)
-	revoke(withdrawLevel)
+	revoke(state.WithdrawLevel)
 	c.call()
 	want("after a revocation", agent.CutOffNodes{"c1": agent.CutOffLately})
 	l.approve(c)
 	want("after an approval that the agent has not used", nil)
 	c.call()
 	want("after the agent's call", agent.CutOffNodes{"c1": agent.Returned})
-	revoke(withdrawLevel)
+	revoke(state.WithdrawLevel)
 	l.now = l.now.Add(forgetAfter)
 	want("long after another revocation", agent.CutOffNodes{"c1": agent.CutOffLongAgo})
 	must(t, issuer.NoteAccess(t.Context(), "C1"))

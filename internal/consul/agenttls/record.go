@@ -14,6 +14,7 @@ import (
 
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/store/core"
+	"holdfast.dev/holdfast/internal/store/state"
 )
 
 // Stage is a step of the migration from plaintext to TLS.
@@ -110,7 +111,7 @@ type host struct {
 	By          string     `json:"by,omitempty"`
 	Token       string     `json:"token,omitempty"`    // the accessor ID of the ACL token that last vouched for the key
 	Revoked     bool       `json:"revoked,omitempty"`  // only an operator can approve the next key
-	Withdraw    bool       `json:"withdraw,omitempty"` // the node was revoked at withdrawLevel or later
+	Withdraw    bool       `json:"withdraw,omitempty"` // the node was revoked at state.WithdrawLevel or later
 	Returned    bool       `json:"returned,omitempty"` // the node has had access since its revocation
 	Pending     *candidate `json:"pending,omitempty"`
 	Report      report     `json:"report"`
@@ -256,7 +257,7 @@ func (r *records) revoke(node string, now time.Time) {
 	token := r.host(node).Token
 	r.withdraw(node, now)
 	_, level := r.store.AgentTLSVersion()
-	*r.host(node) = host{Revoked: true, Withdraw: level >= withdrawLevel, RevokedAt: now.UnixMilli(), Token: token}
+	*r.host(node) = host{Revoked: true, Withdraw: level >= state.WithdrawLevel, RevokedAt: now.UnixMilli(), Token: token}
 }
 
 // withdraw revokes the credentials of a node. For a server, that includes all certificates that the

@@ -131,17 +131,13 @@ func (h *hazards) addTxn(index uint64, space mvcc.SpaceID, t *state.Txn) {
 	}
 }
 
-// revokedPrefix begins every state.RevokedKey.
-var revokedPrefix = bytes.TrimSuffix(state.RevokedKey(policy.Certificate{}), []byte("/"))
-
 func (h *hazards) addPut(index uint64, space mvcc.SpaceID, p *state.Put) {
 	if space == mvcc.SpaceEtcd && p.Lease != 0 {
 		h.describe(attachTopic(p.Lease), detail{index: index, span: storage.KeySpan(bytes.Clone(p.Key))})
 	}
-	if name, ok := bytes.CutPrefix(p.Key, revokedPrefix); ok && space == mvcc.SpaceCA {
-		issuer, serial, _ := bytes.Cut(name, []byte("/"))
-		h.mark(index, policy.Certificate{Issuer: string(issuer), Serial: string(serial)})
-		h.issuers[string(issuer)] = index
+	if cert, ok := state.RevokedCertificate(p.Key); ok && space == mvcc.SpaceCA {
+		h.mark(index, cert)
+		h.issuers[cert.Issuer] = index
 	}
 }
 

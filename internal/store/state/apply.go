@@ -226,7 +226,7 @@ func (a *application) revocations(events []mvcc.RevisionEvents) {
 		before, imported := len(a.out.Effects.Revoked), false
 		for j := range events[i].Events {
 			e := &events[i].Events[j]
-			cert, ok := revokedCertificate(e.KV.Key)
+			cert, ok := RevokedCertificate(e.KV.Key)
 			switch {
 			case !ok:
 				imported = imported || bytes.HasPrefix(e.KV.Key, []byte(importPrefix))
@@ -383,7 +383,7 @@ func (a *application) wrote(space mvcc.SpaceID, key []byte) {
 	if key == nil || isEncryptionKey(key) {
 		a.encryptionChanged = true
 	}
-	if _, ok := revokedCertificate(key); ok {
+	if _, ok := RevokedCertificate(key); ok {
 		a.m.revoked = true
 	}
 }

@@ -58,6 +58,9 @@ const (
 	// BatchedCallLevel is the first level at which a follower forwards renewals and lease reads in
 	// batches. Members that do not support this level do not serve those calls.
 	BatchedCallLevel uint32 = 11
+	// WithdrawLevel is the first level at which every server records that a revoked Consul node has
+	// returned with a certificate file. A node that was revoked earlier may have done so unnoticed.
+	WithdrawLevel uint32 = 11
 )
 
 const kindRaiseLevel requestKind = 11

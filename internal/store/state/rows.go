@@ -47,8 +47,8 @@ func revokedSpan() storage.Span {
 	return storage.Span{Start: []byte(revokedPrefix), End: []byte("revoked0")}
 }
 
-// revokedCertificate parses a SpaceCA key. ok is false if the key is not a revocation record.
-func revokedCertificate(key []byte) (cert policy.Certificate, ok bool) {
+// RevokedCertificate parses a SpaceCA key. ok is false if the key is not a revocation record.
+func RevokedCertificate(key []byte) (cert policy.Certificate, ok bool) {
 	rest, ok := bytes.CutPrefix(key, []byte(revokedPrefix))
 	if !ok {
 		return policy.Certificate{}, false
