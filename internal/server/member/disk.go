@@ -34,7 +34,7 @@ const replacesName = "replaces" // bootstrap.Info of a replacement member, writt
 func (d *Disk) StoreOptions() replica.StoreOptions {
 	o := d.Data.StoreOptions()
 	o.FlushEntries, o.KeepEntries = d.Config.Raft.SnapshotCount, d.Config.Raft.CatchUpEntries
-	o.SegmentBytes = d.Env.SegmentBytes
+	o.SegmentBytes, o.ReserveBytes = d.Env.SegmentBytes, ReserveOf(d.Config)
 	return o
 }
 

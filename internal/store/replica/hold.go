@@ -19,7 +19,8 @@ const (
 )
 
 // Hold asks a member to retain entries that its log would otherwise drop. A hold has no effect
-// while those entries occupy more than 512 MiB plus ExtraBytes, or more than half of the free space.
+// while those entries occupy more than 512 MiB plus ExtraBytes, or more than half of the free space
+// above StoreOptions.ReserveBytes.
 type Hold struct {
 	After uint64 // the entries after this index are retained
 	// ExtraBytes is the size of the state that the holder has copied. A holder that reads faster than
@@ -80,7 +81,7 @@ func (r *Replica) cutTo(durable uint64) uint64 {
 		if !complete {
 			continue // the holder must start again from a copy of the state
 		}
-		if size-h.ExtraBytes <= maxHoldBytes && size <= r.log.space.Available()/2 {
+		if size-h.ExtraBytes <= maxHoldBytes && size <= max(r.log.space.Available()-r.log.limits.reserve, 0)/2 {
 			cut = min(cut, h.After)
 		} else if id, ok := holder.(receiverHolder); ok {
 			r.logger.Warn("the log has grown too large to be retained for a member that is catching up", "peer", hex(uint64(id)), "log", fmt.Sprintf("%d MiB", size>>20))

@@ -12,6 +12,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 
 	"holdfast.dev/holdfast/internal/base/diskspace"
+	"holdfast.dev/holdfast/internal/store/storage"
 	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
@@ -136,6 +137,58 @@ func TestFailedTransferReleasesLog(t *testing.T) {
 	testkit.Until(t, "the hold is released", func() bool { return lead.r.holders() == 0 })
 }
 
+func TestSenderStopsWhileReceiverHangs(t *testing.T) {
+	t.Parallel()
+	installing, resume := make(chan struct{}, 1), make(chan struct{})
+	c, lead := steadyCluster(t, 1, func(n *node) {
+		n.hook = func(step string) {
+			if step == "install" {
+				installing <- struct{}{}
+				<-resume
+			}
+		}
+	})
+	defer close(resume)
+	if err := lead.r.ProposeConf(c.ctx, ledgerChange(AddLearner, Peer{ID: 2, URLs: []string{urlOf(2)}, Learner: true})); err != nil {
+		t.Fatal(err)
+	}
+	c.create(2, nil, nil).start()
+	<-installing
+	lead.cancel()
+	select {
+	case <-lead.ended:
+		lead.cancel = nil
+	case <-c.ctx.Done():
+		t.Fatal("the sender is still running, want it to abandon the transfer")
+	}
+}
+
+func TestTransferForRepairOutlastsItsRequest(t *testing.T) {
+	t.Parallel()
+	staging, transferred := make(chan struct{}, 8), make(chan struct{})
+	c, lead := steadyCluster(t, 2, func(n *node) {
+		n.hook = func(step string) {
+			if step == "stage" {
+				staging <- struct{}{}
+				<-transferred
+			}
+		}
+	})
+	corrupt := c.nodes[2]
+	c.put(corrupt, "before the repair")
+	corrupt.r.Repair(storage.ErrCorrupt, false)
+	<-staging
+	corrupt.r.Hold(repairHolder{}, Hold{}) // the next request moves this hold
+	c.overflow(lead)
+	c.converge(1, 2)
+	c.trim(corrupt)
+	close(transferred)
+	testkit.Until(t, "the state is repaired", func() bool { return corrupt.r.Status().Counters.Repairs == 1 })
+	if len(staging) > 0 {
+		t.Errorf("the repair needed %d transfers, want 1", 1+len(staging))
+	}
+}
+
 // freeSpace is a file system that reports the given free space.
 type freeSpace struct {
 	vfs.FS
@@ -151,6 +204,7 @@ func TestLimitsOfHold(t *testing.T) {
 	for name, test := range map[string]struct {
 		segment, extra int64 // the size of one of the held segments, and Hold.ExtraBytes
 		free           uint64
+		reserve        int64
 		age            time.Duration
 		held           bool
 	}{
@@ -158,12 +212,15 @@ func TestLimitsOfHold(t *testing.T) {
 		"too large":         {segment: 600 << 20, free: 1 << 40},
 		"a large state":     {segment: 600 << 20, extra: 100 << 20, free: 1 << 40, held: true},
 		"little free space": {segment: 100 << 20, extra: 1 << 30, free: 128 << 20},
+		"a large reserve":   {segment: 300 << 20, free: 2300 << 20, reserve: 2 << 30},
 		"a silent holder":   {free: 1 << 40, age: 2 * time.Hour},
 	} {
 		t.Run(name, func(t *testing.T) {
 			var free atomic.Uint64
 			free.Store(test.free)
-			c, n := steadyCluster(t, 1, func(n *node) { n.store.Space = diskspace.New(freeSpace{n.fs, &free}, dataDir) })
+			c, n := steadyCluster(t, 1, func(n *node) {
+				n.store.Space, n.store.ReserveBytes = diskspace.New(freeSpace{n.fs, &free}, dataDir), test.reserve
+			})
 			n.r.Hold(t, Hold{After: 1, ExtraBytes: test.extra, For: time.Hour})
 			n.r.Hold(t, Hold{After: 1, For: time.Hour})
 			c.overflow(n)

@@ -66,6 +66,7 @@ type raftLog struct {
 
 type logLimits struct {
 	segment, keep, cache      int64  // sizes in bytes
+	reserve                   int64  // free space that holds leave
 	frame                     int64  // maximum frame size in bytes, unless a single entry is larger
 	keepEntries, flushEntries uint64 // if 0, only the byte limits apply
 }

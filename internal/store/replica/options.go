@@ -30,6 +30,7 @@ type StoreOptions struct {
 	SegmentBytes int64 // size at which a new segment is started; default 16 MiB
 	KeepBytes    int64 // amount of log retained for lagging members; default 128 MiB
 	CacheBytes   int64 // size of the in-memory entry cache; default 4 MiB
+	ReserveBytes int64 // free space that a Hold never uses
 
 	// KeepEntries, if nonzero, also limits the log by entry count: this many entries are retained
 	// below the last durable entry. Use it to make slow members catch up from a snapshot sooner.

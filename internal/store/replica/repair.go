@@ -1,6 +1,7 @@
 package replica
 
 import (
+	"cmp"
 	"context"
 	"encoding/binary"
 	"errors"
@@ -277,7 +278,9 @@ func (r *Replica) serveState(ctx context.Context, _ policy.Principal, payload []
 	}
 	sent := make(chan error, 1)
 	if err := r.onLoop(ctx, func() {
-		if p := r.beginSending(Caller(ctx)); p == nil || r.repair.paused {
+		if r.repair.paused {
+			sent <- errSending
+		} else if p := r.beginSending(Caller(ctx)); p == nil {
 			sent <- errSending
 		} else {
 			r.startSending(p, r.member.term, false, func(err error) { sent <- err })
@@ -338,7 +341,8 @@ func (r *Replica) replaceState(rec *received) {
 // installReplacement installs a state that raft did not request. The appender calls it while the
 // applier is idle.
 func (r *Replica) installReplacement(w *appendWork) error {
-	err := r.catchUp(w.received.staged)
+	// The log is trimmed on this goroutine, so the result of checkLogFollows holds during install.
+	err := cmp.Or(r.checkLogFollows(w.received.head), r.catchUp(w.received.staged))
 	if err != nil {
 		w.received.done <- err // the receiver discards the state
 	} else if _, err := r.install(w); err != nil {
@@ -351,6 +355,15 @@ func (r *Replica) installReplacement(w *appendWork) error {
 			r.halt(fmt.Errorf("failed to resume with the new state: %w", err))
 		}
 	}})
+	return nil
+}
+
+// checkLogFollows returns an error if the log has been trimmed beyond the index at which a
+// replacement was copied. Installing that state would reset the log, and drop acknowledged entries.
+func (r *Replica) checkLogFollows(h snapshotHead) error {
+	if !r.store.CanReplayFrom(h.index) {
+		return fmt.Errorf("this member's log no longer continues from entry %d: %w", h.index, errNotNeeded)
+	}
 	return nil
 }
 

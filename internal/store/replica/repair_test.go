@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"strings"
 	"sync"
 	"testing"
@@ -240,5 +241,39 @@ func TestCrashAtEachStepOfARepair(t *testing.T) {
 	}
 	if stages[1] == 0 || stages[2] == 0 || marked == 0 {
 		t.Errorf("not every stage was met: %v, %d with the damage noted", stages, marked)
+	}
+}
+
+// replayedState is a received state onto which the whole log has been replayed.
+type replayedState struct{ Staged }
+
+func (replayedState) State() State { return State{Applied: math.MaxUint64} }
+
+func TestReplacementIsRefusedOnceLogIsTrimmedBeyondIt(t *testing.T) {
+	t.Parallel()
+	c, lead := steadyCluster(t, 3, func(*node) {})
+	follower := c.nodes[2]
+	c.overflow(lead)
+	c.converge(1, 2, 3)
+	c.trim(follower)
+	last, _ := follower.r.log.LastIndex()
+	rec := &received{staged: replayedState{}, head: snapshotHead{term: 1, position: position{1, 1}}, done: make(chan error, 1)}
+	err := follower.r.offer(rec, func() { follower.r.replaceState(rec) })
+	if now, _ := follower.r.log.LastIndex(); !errors.Is(err, errNotNeeded) || now < last {
+		t.Fatalf("got %v and a log up to entry %d, want a refusal and the entries up to %d", err, now, last)
+	}
+	c.put(lead, "after the refusal")
+	c.converge(1, 2, 3)
+}
+
+func TestPausedMemberSendsItsStateLater(t *testing.T) {
+	t.Parallel()
+	c, lead := steadyCluster(t, 2, func(*node) {})
+	for _, paused := range []bool{true, false} {
+		testkit.Check(t, lead.r.onLoop(c.ctx, func() { lead.r.repair.paused = paused }))
+		// The caller needs no state, so it refuses the transfer that an unpaused member begins.
+		if _, err := c.nodes[2].r.Call(c.ctx, lead.id, methodState, []byte{0}); errors.Is(err, errSending) != paused {
+			t.Errorf("paused = %t: got %v, want %q only while the member is paused", paused, err, errSending)
+		}
 	}
 }

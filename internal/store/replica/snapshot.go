@@ -1,11 +1,13 @@
 package replica
 
 import (
+	"context"
 	"encoding/binary"
 	"errors"
 	"fmt"
 	"hash/crc32"
 	"io"
+	"math"
 	"net"
 	"slices"
 	"sync"
@@ -165,7 +167,8 @@ func (r *Replica) sendSnapshot(p *peer, term uint64, pinned func() (Snapshot, er
 	if err != nil {
 		return fmt.Errorf("failed to pin the state: %w", err)
 	}
-	defer func() { err = errors.Join(err, s.Close()) }()
+	unpin := sync.OnceValue(s.Close)
+	defer func() { err = errors.Join(err, unpin()) }()
 	state := s.State()
 	at := position{index: state.Applied}
 	if at.term, err = r.log.Term(at.index); err != nil {
@@ -177,6 +180,7 @@ func (r *Replica) sendSnapshot(p *peer, term uint64, pinned func() (Snapshot, er
 		return err
 	}
 	defer conn.Close() // the peer has acknowledged everything, or sending has failed
+	defer context.AfterFunc(r.peers.ctx, func() { _ = conn.Close() })()
 	r.logger.Info("sending a snapshot", "peer", hex(p.id), "index", at.index)
 	w := &chunkWriter{r: r, conn: r.peers.counted(conn, p.id), progress: progress}
 	if err := w.write(snapshotHead{max(term, at.term), at, conf.Voters, conf.Learners}.encode()); err != nil {
@@ -188,6 +192,7 @@ func (r *Replica) sendSnapshot(p *peer, term uint64, pinned func() (Snapshot, er
 	if err := w.end(); err != nil {
 		return err
 	}
+	_ = unpin() // the receiver may never finish, and a pinned state keeps its space; the error is returned above
 	return w.awaitResult()
 }
 
@@ -373,8 +378,8 @@ func (r *Replica) receive(conn net.Conn, from uint64) error {
 	if s := r.Status(); !repairs && (head.index <= s.Committed || head.term < s.Term) {
 		return errNotNeeded
 	}
-	if first, _ := r.log.FirstIndex(); repairs && head.index+1 < first {
-		return fmt.Errorf("this member's log begins after entry %d: %w", first-1, errNotNeeded)
+	if err := r.checkLogFollows(head); repairs && err != nil {
+		return err
 	}
 	if err := r.lacksSpace(); err != nil {
 		return err
@@ -417,6 +422,10 @@ func (r *Replica) pingSender(conn net.Conn) (stop func()) {
 func (r *Replica) adopt(in io.Reader, rec *received, decide func()) error {
 	dir := r.store.stateDir(rec.number)
 	defer r.log.space.Stage(dir)()
+	if r.repair.wanted.Load() { // the transfer may outlast the request, and with it the request's hold
+		r.Hold(rec, Hold{After: rec.head.index, ExtraBytes: math.MaxInt64})
+		defer r.Hold(rec, Hold{})
+	}
 	err := r.stage(in, dir, rec)
 	if err == nil && r.repair.wanted.Load() {
 		err = r.catchUp(rec.staged)

@@ -197,7 +197,7 @@ func newStore(o StoreOptions) *Store {
 }
 
 func (s *Store) newLog(o StoreOptions) *raftLog {
-	limits := logLimits{segment: o.SegmentBytes, keep: o.KeepBytes, cache: o.CacheBytes, frame: limits.SealedFrame}
+	limits := logLimits{segment: o.SegmentBytes, keep: o.KeepBytes, cache: o.CacheBytes, reserve: max(o.ReserveBytes, 0), frame: limits.SealedFrame}
 	const never = 1 << 62 // users specify the maximum integer to disable the limit; cap the value so that adding an index cannot overflow
 	limits.keepEntries, limits.flushEntries = min(o.KeepEntries, never), min(o.FlushEntries, never)
 	if roll := limits.rollEntries(); roll > 0 {
