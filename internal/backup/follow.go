@@ -103,13 +103,12 @@ type follower struct {
 
 // sendFull sends a full backup.
 func (f *follower) sendFull(ctx context.Context) error {
-	f.hold.full = true
 	f.hold.begin(f.s.o.Replica.Status().Applied) // the backup is taken at this index or later
-	info, err := f.s.write(ctx, Request{Recipients: []string{f.r.Recipient}}, f.out, func(backupfile.Info) {})
+	info, err := f.s.write(ctx, Request{Recipients: []string{f.r.Recipient}, copied: &f.hold.copied}, f.out, func(backupfile.Info) {})
 	if err == nil {
 		err = f.out.End()
 	}
-	f.index, f.hold.full = info.Index, false
+	f.index = info.Index
 	return err
 }
 
@@ -159,7 +158,7 @@ func (f *follower) drain(ctx context.Context) error {
 		if err == nil && !ok {
 			err = ErrLogCut
 		}
-		if f.hold.behind = len(entries) > 0; err != nil || len(entries) == 0 {
+		if f.hold.caughtUp = len(entries) == 0 && err == nil; err != nil || len(entries) == 0 {
 			return err
 		}
 		if err := f.send(ctx, entries); err != nil {

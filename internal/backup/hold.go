@@ -2,6 +2,7 @@ package backup
 
 import (
 	"io"
+	"sync/atomic"
 	"time"
 
 	"holdfast.dev/holdfast/internal/store/replica"
@@ -38,8 +39,9 @@ type standbyHold struct {
 	holder standbyHolder
 	hold   replica.Hold
 	sent   int64
-	full   bool // a full copy is being sent
-	behind bool // entries are being sent
+	copied byteCount // the full copy before compression, because the log is not compressed
+	// caughtUp means that all applied entries have been sent.
+	caughtUp bool
 
 	next     uint64 // the position of the hold after the current step
 	stepSent int64
@@ -64,7 +66,7 @@ func (h *standbyHold) advance(index uint64) {
 // end releases the hold, unless the standby is behind and will continue on another connection. Such
 // a connection may already exist, and repeats its hold with its next write.
 func (h *standbyHold) end() {
-	if !h.behind {
+	if h.caughtUp {
 		h.s.o.Replica.Hold(h.holder, replica.Hold{})
 	}
 }
@@ -72,11 +74,18 @@ func (h *standbyHold) end() {
 // Write implements io.Writer.
 func (h *standbyHold) Write(b []byte) (int, error) {
 	n, err := h.Writer.Write(b)
-	if h.sent += int64(n); h.full {
-		h.hold.ExtraBytes = h.sent
-	}
-	if err == nil {
+	if h.sent += int64(n); err == nil {
+		h.hold.ExtraBytes = h.copied.Load()
 		h.s.o.Replica.Hold(h.holder, h.hold)
 	}
 	return n, err
+}
+
+// byteCount counts the bytes that are written to it.
+type byteCount struct{ atomic.Int64 }
+
+// Write implements io.Writer.
+func (c *byteCount) Write(b []byte) (int, error) {
+	c.Add(int64(len(b)))
+	return len(b), nil
 }

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"errors"
+	"io"
 	"sync"
 	"testing"
 
@@ -33,13 +34,27 @@ func TestHoldOfStandbyOutlastsConnectionWhileBehind(t *testing.T) {
 	var stream bytes.Buffer
 	broken := errors.New("the connection timed out")
 	err = l.Follow(t.Context(), l.o.System, FollowRequest{Standby: "dr", Recipient: identity.Recipient().String()}, notifyingWriter{&stream, sync.OnceFunc(func() { l.append(1) })}, func() error { return broken })
-	if h := holds.last; !errors.Is(err, broken) || h.After != copied || h.For != standbySilence || h.ExtraBytes == 0 || h.ExtraBytes >= int64(stream.Len()) {
+	if h := holds.last; !errors.Is(err, broken) || h.After != copied || h.For != standbySilence || h.ExtraBytes == 0 {
 		t.Errorf("got %+v after %v, want a hold after entry %d that expires and allows for the full copy", h, err, copied)
 	}
 	ctx, disconnect := context.WithCancel(t.Context())
 	err = l.Follow(ctx, l.o.System, FollowRequest{Standby: "dr", Recipient: identity.Recipient().String()}, notifyingWriter{&stream, sync.OnceFunc(func() { l.append(1) })}, func() error { disconnect(); return nil })
 	if holds.last != (replica.Hold{}) {
 		t.Errorf("got %+v after %v, want no hold for a standby that had caught up", holds.last, err)
+	}
+}
+
+func TestHoldOfStandbyOutlastsFailureAfterFullCopy(t *testing.T) {
+	t.Parallel()
+	l := newLeader(t)
+	holds := &recordedHolds{Log: l.o.Replica}
+	l.o.Replica = holds
+	h := &standbyHold{Writer: io.Discard, s: l.Service}
+	h.begin(10)
+	h.copied.Write(make([]byte, 1000))
+	h.Write(make([]byte, 100)) // compressed
+	if h.end(); holds.last.After != 10 || holds.last.ExtraBytes != 1000 {
+		t.Errorf("got %+v, want a hold after entry 10 that allows for 1000 bytes", holds.last)
 	}
 }
 

@@ -189,6 +189,7 @@ type Request struct {
 	Local      bool     // back up this member's local state, even without a quorum
 
 	history backuptypes.History // set for scheduled backups only
+	copied  *byteCount          // if not nil, counts the state before compression
 }
 
 // Write writes a full backup to w. The backup is a consistent snapshot of the state. A caller that
@@ -237,7 +238,9 @@ func (s *Service) write(ctx context.Context, r Request, w io.Writer, onHeader fu
 		}
 		onHeader(o.Info)
 		var err error
-		file, err = backupfile.NewWriter(w, o)
+		if file, err = backupfile.NewWriter(w, o); r.copied != nil {
+			return io.MultiWriter(file, r.copied), err
+		}
 		return file, err
 	})
 	if err == nil {
