@@ -38,6 +38,9 @@ func chooseEndpoints(args, env, endpoints []string, warnings io.Writer) ([]strin
 		if err == nil && !current {
 			fmt.Fprintf(warnings, "warning: no member could confirm with a quorum that it is up to date; the snapshot of %s may be missing acknowledged writes\n", source)
 		}
+		if err == nil && !p.knowsNoCorruption(context.Background(), source) { // without a majority, the alarm may name the wrong member
+			fmt.Fprintf(warnings, "warning: a CORRUPT alarm is raised for another member; confirm with `holdfast debug hashes` that the data of %s is intact\n", source)
+		}
 		return []string{source}, err
 	case isCommand(args, "move-leader"), isCommand(args, "check", "datascale"):
 		current, others, err := p.survey(endpoints, len(endpoints))
@@ -91,12 +94,18 @@ func (p memberProbe) knowsNoCorruption(ctx context.Context, endpoint string) boo
 }
 
 // corruptMembers returns the IDs in the CORRUPT alarms of s. It reads etcd's text for the alarms,
-// which every release reports.
+// which every release reports. If the alarms leave no majority, it adds the other members: a leader
+// whose own data differs may have raised them.
 func corruptMembers(s *admintypes.Status) (ids []string) {
 	for _, alarm := range s.Alarms {
 		member, kind, _ := strings.Cut(strings.TrimSpace(alarm), " ")
 		if id, err := strconv.ParseUint(strings.TrimPrefix(member, "memberID:"), 10, 64); err == nil && kind == "alarm:CORRUPT" {
 			ids = append(ids, admintypes.HexID(id))
+		}
+	}
+	if len(ids) > 0 && 2*len(ids) >= len(s.Members) {
+		for _, m := range s.Members {
+			ids = append(ids, m.ID)
 		}
 	}
 	return ids
@@ -180,7 +189,7 @@ func (p memberProbe) furthest(endpoints []string) (string, error) {
 		return slices.Contains(corrupt, s.Member) || !known && (alarmed || len(corrupt) > 0)
 	})
 	if len(intact) == 0 {
-		return "", cmdutil.WithHint(errOnlyCorrupt, "find the corrupt members with `holdfast ctl alarm list`. "+
+		return "", cmdutil.WithHint(errOnlyCorrupt, "find the corrupt members with `holdfast ctl alarm list` and `holdfast debug hashes`. "+
 			"Start another member and run the command on its host, or choose a member with --endpoints")
 	}
 	applied := make([]uint64, len(intact))

@@ -93,6 +93,14 @@ func TestSnapshotSkipsCorruptMembers(t *testing.T) {
 	corrupt := admintypes.Status{Member: admintypes.HexID(10), AppliedIndex: 9, Alarms: alarms}
 	intact := admintypes.Status{Member: admintypes.HexID(11), AppliedIndex: 8, Alarms: alarms}
 	unaware, denied := admintypes.Status{Member: corrupt.Member, AppliedIndex: 9}, admintypes.Status{Alarms: alarms}
+	accuser := admintypes.Status{
+		Member: admintypes.HexID(12), Alarms: []string{"memberID:10 alarm:CORRUPT ", "memberID:11 alarm:CORRUPT "},
+		Members: []admintypes.StatusMember{{ID: corrupt.Member}, {ID: intact.Member}, {ID: admintypes.HexID(12)}},
+	}
+	var warnings strings.Builder
+	if _, err := chooseEndpoints([]string{"snapshot", "save", "f"}, nil, []string{fakeMember(t, true, intact)}, &warnings); err != nil || !strings.Contains(warnings.String(), "CORRUPT") {
+		t.Errorf("got %v and the warnings %q, want a warning about the alarm", err, &warnings)
+	}
 	for name, c := range map[string]struct {
 		quorum  bool
 		members []admintypes.Status
@@ -103,6 +111,7 @@ func TestSnapshotSkipsCorruptMembers(t *testing.T) {
 		"missed its own alarm":    {false, []admintypes.Status{unaware, intact}, nil},
 		"status denied, no alarm": {false, []admintypes.Status{{}}, nil},
 		"status denied":           {true, []admintypes.Status{denied, denied}, errOnlyCorrupt},
+		"a majority is named":     {true, []admintypes.Status{accuser}, errOnlyCorrupt},
 		"only the corrupt member": {true, []admintypes.Status{corrupt}, errOnlyCorrupt},
 	} {
 		var endpoints []string

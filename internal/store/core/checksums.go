@@ -5,6 +5,8 @@ import (
 	"crypto/sha256"
 	"encoding/binary"
 	"fmt"
+	"maps"
+	"slices"
 	"time"
 
 	"holdfast.dev/holdfast/internal/security/policy"
@@ -117,7 +119,7 @@ func (s *Checksums) Hash(ctx context.Context, who policy.Principal) (HashResult,
 }
 
 // CompareHashes requests the hash of SpaceEtcd at this member's revision from every other member,
-// and raises the CORRUPT alarm for each member whose hash differs. It skips members that are
+// and raises the CORRUPT alarm for the members that outliers returns. It skips members that are
 // lagging, unreachable or at a different compact revision.
 func (s *Checksums) CompareHashes(ctx context.Context) error {
 	own, err := s.hashSpace(mvcc.SpaceEtcd, 0)
@@ -125,7 +127,8 @@ func (s *Checksums) CompareHashes(ctx context.Context) error {
 		return err
 	}
 	ask := binary.BigEndian.AppendUint64([]byte{byte(mvcc.SpaceEtcd)}, uint64(own.HashRevision))
-	for _, m := range s.memberList() {
+	members, hashes := s.memberList(), map[uint64]uint32{s.member: own.Hash}
+	for _, m := range members {
 		if m.ID == s.member {
 			continue
 		}
@@ -134,17 +137,30 @@ func (s *Checksums) CompareHashes(ctx context.Context) error {
 			s.log.Info("failed to compare hashes with a member", "member", fmt.Sprintf("%x", m.ID), "error", err)
 			continue
 		}
-		hash, compacted := binary.BigEndian.Uint32(answer), int64(binary.BigEndian.Uint64(answer[4:]))
-		if compacted != own.CompactRevision || hash == own.Hash {
-			continue
+		if int64(binary.BigEndian.Uint64(answer[4:])) == own.CompactRevision {
+			hashes[m.ID] = binary.BigEndian.Uint32(answer)
 		}
-		s.log.Error("found a hash mismatch with a member", "member", fmt.Sprintf("%x", m.ID), "revision", own.HashRevision)
-		alarm := &state.AlarmChange{Alarm: state.Alarm{Member: m.ID, Kind: state.AlarmCorrupt}, Raise: true}
+	}
+	for _, id := range outliers(hashes, own.Hash, len(members)) {
+		s.log.Error("found a hash mismatch with a member", "member", fmt.Sprintf("%x", id), "revision", own.HashRevision)
+		alarm := &state.AlarmChange{Alarm: state.Alarm{Member: id, Kind: state.AlarmCorrupt}, Raise: true}
 		if _, err := s.propose(ctx, s.system, alarm); err != nil {
 			return err
 		}
 	}
 	return nil
+}
+
+// outliers returns the members whose hash differs from the hash of a majority of all members. If
+// there is no such majority, the leader's hash is the reference.
+func outliers(hashes map[uint64]uint32, leader uint32, members int) []uint64 {
+	reference, count := leader, map[uint32]int{}
+	for _, hash := range hashes {
+		if count[hash]++; count[hash] > members/2 {
+			reference = hash
+		}
+	}
+	return slices.DeleteFunc(slices.Sorted(maps.Keys(hashes)), func(id uint64) bool { return hashes[id] == reference })
 }
 
 // serveHash handles methodHash. It returns the hash and the compact revision.

@@ -1,6 +1,7 @@
 package core
 
 import (
+	"slices"
 	"testing"
 
 	"holdfast.dev/holdfast/internal/store/mvcc"
@@ -55,4 +56,22 @@ func TestHashesOfSpaces(t *testing.T) {
 	want(t, err, mvcc.ErrFutureRevision)
 	_, err = a.Checksums.Hashes(a.ctx, a.system, map[mvcc.SpaceID]int64{9: 1})
 	want(t, err, state.ErrUnknownSpace)
+}
+
+func TestOutliers(t *testing.T) {
+	t.Parallel()
+	for name, test := range map[string]struct {
+		hashes map[uint64]uint32 // of three members, of which the first leads
+		want   []uint64
+	}{
+		"all agree":             {map[uint64]uint32{1: 7, 2: 7, 3: 7}, nil},
+		"a follower differs":    {map[uint64]uint32{1: 7, 2: 7, 3: 8}, []uint64{3}},
+		"the leader differs":    {map[uint64]uint32{1: 8, 2: 7, 3: 7}, []uint64{1}},
+		"all differ":            {map[uint64]uint32{1: 7, 2: 8, 3: 9}, []uint64{2, 3}},
+		"a member is not known": {map[uint64]uint32{1: 7, 2: 8}, []uint64{2}},
+	} {
+		if got := outliers(test.hashes, test.hashes[1], 3); !slices.Equal(got, test.want) {
+			t.Errorf("%s: outliers = %v, want %v", name, got, test.want)
+		}
+	}
 }
