@@ -38,7 +38,7 @@ func chooseEndpoints(args, env, endpoints []string, warnings io.Writer) ([]strin
 		if err == nil && !current {
 			fmt.Fprintf(warnings, "warning: no member could confirm with a quorum that it is up to date; the snapshot of %s may be missing acknowledged writes\n", source)
 		}
-		if err == nil && !p.knowsNoCorruption(context.Background(), source) { // without a majority, the alarm may name the wrong member
+		if err == nil && p.reportsCorruption(context.Background(), source) { // without a majority, the alarm may name the wrong member
 			fmt.Fprintf(warnings, "warning: a CORRUPT alarm is raised for another member; confirm with `holdfast debug hashes` that the data of %s is intact\n", source)
 		}
 		return []string{source}, err
@@ -91,6 +91,12 @@ func (p memberProbe) ready(ctx context.Context, endpoint string) (bool, error) {
 func (p memberProbe) knowsNoCorruption(ctx context.Context, endpoint string) bool {
 	ok, _ := p.passes(ctx, endpoint, "/readyz/data_corruption")
 	return ok
+}
+
+// reportsCorruption reports whether the member responds that some member has a CORRUPT alarm.
+func (p memberProbe) reportsCorruption(ctx context.Context, endpoint string) bool {
+	ok, err := p.passes(ctx, endpoint, "/readyz/data_corruption")
+	return !ok && err == nil
 }
 
 // corruptMembers returns the IDs in the CORRUPT alarms of s. It reads etcd's text for the alarms,
