@@ -218,8 +218,10 @@ func (w *world) covered(spots []spot) bool {
 	var engines []*storage.Engine
 	opened := 0
 	for _, s := range spots {
-		d := s.m.disk.copy()
-		d.rot(s.path, s.bit, nil)
+		d := s.m.present().copy()
+		if s.path != "" {
+			d.rot(s.path, s.bit, nil)
+		}
 		w.guard(func() {
 			ring, err := seal.OpenKeyring(d, dataDir, s.m.kek)
 			if err != nil {

@@ -174,15 +174,23 @@ func (w *world) compareWithModel(m *member, index uint64, hash [32]byte) {
 
 // needsRestore reports whether the repair is right to refuse. Only rows of the same log index can be
 // joined, so a member that cannot apply entries anymore stops being a source when the others advance.
+// Neither is an intact member a source if no other log continues its own.
 func (w *world) needsRestore() bool {
-	newest := uint64(0)
+	newest, outdated := uint64(0), false
+	var corrupt []spot
 	for _, m := range w.members {
-		if m.sound() {
+		continues := func(x *member) bool { return x != m && x.store.CanReplayFrom(m.store.Last().Index) }
+		switch {
+		case !m.sound():
+			corrupt = append(corrupt, spot{m: m})
+		case slices.ContainsFunc(w.members, continues):
 			return false
+		default:
+			outdated = true
 		}
 		newest = max(newest, m.applied)
 	}
-	return slices.ContainsFunc(w.members, func(m *member) bool { return m.behind && m.applied < newest })
+	return slices.ContainsFunc(w.members, func(m *member) bool { return m.behind && m.applied < newest }) || outdated && !w.covered(corrupt)
 }
 
 // compose implements replica.Options.Compose. A flipped bit makes the source of the rows change only
