@@ -13,6 +13,7 @@ import (
 
 	"holdfast.dev/holdfast/internal/base/config"
 	"holdfast.dev/holdfast/internal/base/fsync"
+	"holdfast.dev/holdfast/internal/base/layout"
 	"holdfast.dev/holdfast/internal/base/shell"
 	"holdfast.dev/holdfast/internal/cli/cmdutil"
 	"holdfast.dev/holdfast/internal/security/keyprovider"
@@ -125,7 +126,7 @@ func (h hostKeys) inherit(w io.Writer, c *config.Config) (string, error) {
 }
 
 func hasKeyring(dir string) bool {
-	_, err := os.Lstat(filepath.Join(dir, "KEYRING"))
+	_, err := os.Lstat(filepath.Join(dir, layout.Keyring))
 	return !errors.Is(err, fs.ErrNotExist)
 }
 

@@ -18,6 +18,7 @@ import (
 	"holdfast.dev/holdfast/internal/api"
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/base/config"
+	"holdfast.dev/holdfast/internal/base/layout"
 	"holdfast.dev/holdfast/internal/cli/cmdutil"
 	"holdfast.dev/holdfast/internal/security/seal"
 	"holdfast.dev/holdfast/internal/server/datadir"
@@ -80,7 +81,7 @@ func (p *Service) clusterToFollow(ctx context.Context, env member.Env, t *cmduti
 	from, targetErr := followedCluster(t)
 	given := cmp.Or(from, onlyEndpoints(t))
 	isStandby, _ := failover.HoldsStandby(p.Config.DataDir)
-	if _, err := os.Stat(filepath.Join(p.Config.DataDir, "CURRENT")); err != nil || isStandby || given == nil || errors.Is(targetErr, cmdutil.ErrUsage) {
+	if _, err := os.Stat(filepath.Join(p.Config.DataDir, layout.Current)); err != nil || isStandby || given == nil || errors.Is(targetErr, cmdutil.ErrUsage) {
 		return from, targetErr
 	}
 	env, err := p.memberEnv(ctx, env)

@@ -12,12 +12,10 @@ import (
 
 	"holdfast.dev/holdfast/internal/api/consulclient"
 	"holdfast.dev/holdfast/internal/base/atomicfile"
+	"holdfast.dev/holdfast/internal/base/layout"
 	"holdfast.dev/holdfast/internal/base/userfile"
 	"holdfast.dev/holdfast/internal/cli/cmdutil"
 )
-
-// bootstrapResetFile is the file in a server's data directory that allows another bootstrap.
-const bootstrapResetFile = "acl-bootstrap-reset"
 
 var resetIndex = regexp.MustCompile(`ACL bootstrap no longer allowed.*reset index: (\d+)`)
 
@@ -77,7 +75,7 @@ func (a *aclCall) bootstrapAgain(dataDir, index string, body []byte) ([]byte, er
 	}
 	ctx, stop := untilSignal()
 	defer stop()
-	name := filepath.Join(dataDir, bootstrapResetFile)
+	name := filepath.Join(dataDir, layout.ACLReset)
 	if err := atomicfile.Write(name, []byte(index+"\n"), 0o644); err != nil { // the server may run as another user
 		return nil, fmt.Errorf("failed to write the reset file: %w", err)
 	}

@@ -10,13 +10,10 @@ import (
 	"time"
 
 	"holdfast.dev/holdfast/internal/api/consultypes"
+	"holdfast.dev/holdfast/internal/base/layout"
 	"holdfast.dev/holdfast/internal/base/userfile"
 	"holdfast.dev/holdfast/internal/store/access"
 )
-
-// resetFile is the file in the data directory that allows one more bootstrap. It must contain the
-// index that the refusal of a bootstrap reports.
-const resetFile = "acl-bootstrap-reset"
 
 func (c *call) bootstrap() (any, error) {
 	if _, err := c.loadAnonymously(false); err != nil {
@@ -46,7 +43,7 @@ func (c *call) bootstrap() (any, error) {
 	}
 	if index != 0 {
 		c.o.Log.Warn("the ACL bootstrap was reset; existing tokens remain valid", "accessor", t.AccessorID)
-		if err := os.Remove(filepath.Join(c.o.DataDir, resetFile)); err != nil {
+		if err := os.Remove(filepath.Join(c.o.DataDir, layout.ACLReset)); err != nil {
 			c.o.Log.Warn("cannot remove the ACL bootstrap reset file; it has no further effect", "error", err)
 		}
 	}
@@ -65,7 +62,7 @@ func (s *Service) resetRequested(index uint64) bool {
 	if s.o.DataDir == "" {
 		return false
 	}
-	name := filepath.Join(s.o.DataDir, resetFile)
+	name := filepath.Join(s.o.DataDir, layout.ACLReset)
 	text, err := userfile.ReadText(name, 1<<10)
 	switch {
 	case errors.Is(err, fs.ErrNotExist):

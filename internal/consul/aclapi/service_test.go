@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"holdfast.dev/holdfast/internal/base/layout"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/store/access"
 )
@@ -72,7 +73,7 @@ func TestBootstrapAndReset(t *testing.T) {
 	if _, err := fmt.Sscanf(refused, "Permission denied: ACL bootstrap no longer allowed (reset index: %d)", &index); err != nil {
 		t.Fatalf("%s: %v", refused, err)
 	}
-	file := filepath.Join(l.o.DataDir, resetFile)
+	file := filepath.Join(l.o.DataDir, layout.ACLReset)
 	write := func(index int) {
 		if err := os.WriteFile(file, fmt.Appendf(nil, "\ufeff%d\r\n", index), 0o600); err != nil {
 			t.Fatal(err)

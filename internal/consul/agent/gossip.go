@@ -15,13 +15,11 @@ import (
 	"github.com/hashicorp/serf/serf"
 
 	"holdfast.dev/holdfast/internal/api/consultypes"
+	"holdfast.dev/holdfast/internal/base/layout"
 	"holdfast.dev/holdfast/internal/base/wait"
 )
 
 const (
-	membersName = "agent-gossip-members"
-	keysName    = "agent-gossip-keys"
-
 	persistInterval = 5 * time.Second // how often changed members are persisted
 	maxEventSize    = 1024            // maximum encoded size of a user event, including name, filters and payload
 	eventPrefix     = "event:"        // prefix of user event names in serf
@@ -218,7 +216,7 @@ func (g *gossip) join(ctx context.Context) error {
 			g.a.o.Log.Warn("no agent could be joined; retrying", "addresses", addresses, "error", err)
 		}
 		if first && joined == 0 && len(g.o.StartJoin) == 0 {
-			g.joinStored(ctx, membersName)
+			g.joinStored(ctx, layout.GossipMembers)
 			g.strand()
 		}
 		// A failed lookup does not show that there is no cluster, so it must not lead to a bootstrap.
@@ -300,7 +298,7 @@ func (g *gossip) joinAfterRekey(ctx context.Context) {
 		}
 		addresses, _ := g.joinAddresses(ctx)
 		if joined, _ := g.serf.Join(addresses, true); joined == 0 {
-			g.joinStored(ctx, membersName)
+			g.joinStored(ctx, layout.GossipMembers)
 		}
 	}
 }
@@ -322,7 +320,7 @@ func (g *gossip) persistState() {
 	if len(addresses) == 0 || slices.Equal(addresses, g.storedMembers) {
 		return // with no other live members, keep the previous list, as they may return
 	}
-	if err := g.a.save(membersName, addresses); err != nil {
+	if err := g.a.save(layout.GossipMembers, addresses); err != nil {
 		g.a.o.Log.Error("failed to persist the gossip members", "error", err)
 		return
 	}

@@ -12,6 +12,7 @@ import (
 	"github.com/hashicorp/memberlist"
 
 	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/base/layout"
 	"holdfast.dev/holdfast/internal/base/wait"
 )
 
@@ -68,7 +69,7 @@ func withPrimary(keys [][]byte, key []byte) [][]byte {
 // stored keyring.
 func (g *gossip) openKeyring() error {
 	var kept storedKeyring
-	if _, err := g.a.loadDocument(keysName, &kept); err != nil {
+	if _, err := g.a.loadDocument(layout.GossipKeys, &kept); err != nil {
 		return fmt.Errorf("loading the gossip keyring: %w", err)
 	}
 	k, given := kept, g.o.Key
@@ -128,9 +129,9 @@ func (g *gossip) storeKeysLocked(k storedKeyring) (err error) {
 		return errKeyLength
 	case k.equal(old):
 	case len(k.Keys) == 0:
-		err = g.a.o.Store.Delete(keysName)
+		err = g.a.o.Store.Delete(layout.GossipKeys)
 	default:
-		err = g.a.save(keysName, k)
+		err = g.a.save(layout.GossipKeys, k)
 	}
 	if err != nil {
 		return fmt.Errorf("storing the gossip keyring: %w", err)

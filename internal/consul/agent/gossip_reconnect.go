@@ -11,6 +11,7 @@ import (
 
 	"github.com/hashicorp/serf/serf"
 
+	"holdfast.dev/holdfast/internal/base/layout"
 	"holdfast.dev/holdfast/internal/base/wait"
 )
 
@@ -18,8 +19,6 @@ import (
 // random every 30 seconds, and forgets the failed members when the agent restarts.
 
 const (
-	serversName = "agent-gossip-servers"
-
 	reconnectFirst = 500 * time.Millisecond // the pause between two rounds doubles up to reconnectEvery
 	reconnectEvery = 4 * time.Second
 	// Gossip spreads what one agent finds, so only about reconnectAgents agents of a pool take part
@@ -103,7 +102,7 @@ func (g *gossip) reconnect(ctx context.Context) {
 				try(target, func() { _, _ = g.serf.Memberlist().Join([]string{target}) }) // the next round tries again
 			}
 			if stranded {
-				try(serversName, func() { g.joinStored(ctx, serversName) })
+				try(layout.GossipServers, func() { g.joinStored(ctx, layout.GossipServers) })
 			}
 		}
 		wait.For(ctx, wait.Backoff{First: reconnectFirst, Limit: reconnectEvery}.Jittered(round, rand.IntN))
@@ -122,7 +121,7 @@ func (a *Agent) GreetServers() {
 
 // strand makes an agent that knows no server contact the servers of its previous run.
 func (g *gossip) strand() {
-	if stored, err := g.a.loadDocument(serversName, new([]string)); stored && err == nil {
+	if stored, err := g.a.loadDocument(layout.GossipServers, new([]string)); stored && err == nil {
 		g.stranded.Store(true)
 		wait.Signal(g.poolChanged)
 	}
@@ -142,7 +141,7 @@ func (g *gossip) persistServers() {
 	if slices.Sort(addresses); len(addresses) == 0 || slices.Equal(addresses, g.storedServers) {
 		return
 	}
-	if err := g.a.save(serversName, addresses); err != nil {
+	if err := g.a.save(layout.GossipServers, addresses); err != nil {
 		g.a.o.Log.Error("failed to persist the gossip addresses of the servers", "error", err)
 		return
 	}

@@ -8,6 +8,7 @@ import (
 
 	"github.com/hashicorp/memberlist"
 
+	"holdfast.dev/holdfast/internal/base/layout"
 	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
@@ -67,7 +68,7 @@ func TestGossipLevels(t *testing.T) {
 	if err := again.SetGossipLevel(GossipConfigured); err != nil {
 		t.Fatal(err)
 	}
-	if _, stored, _ := o.Store.Load(keysName); stored || again.Encrypted() {
+	if _, stored, _ := o.Store.Load(layout.GossipKeys); stored || again.Encrypted() {
 		t.Error("the learned key outlived the way back")
 	}
 }

@@ -20,6 +20,7 @@ import (
 
 	"holdfast.dev/holdfast/internal/api/consultypes"
 	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/base/layout"
 	"holdfast.dev/holdfast/internal/store/catalog"
 	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
@@ -287,14 +288,14 @@ func TestRejoinAfterLeave(t *testing.T) {
 		b := build(t, o)
 		stop := start(t, b)
 		joined(t, b, a)
-		if err := b.save(membersName, []string{a.gossipAddress()}); err != nil {
+		if err := b.save(layout.GossipMembers, []string{a.gossipAddress()}); err != nil {
 			t.Fatal(err)
 		}
 		if err := b.Leave(t.Context()); err != nil {
 			t.Fatal(err)
 		}
 		stop()
-		if _, kept, _ := o.Store.Load(membersName); kept != rejoin {
+		if _, kept, _ := o.Store.Load(layout.GossipMembers); kept != rejoin {
 			t.Errorf("rejoin %t: the others are remembered: %t", rejoin, kept)
 		}
 		if rejoin {
@@ -420,7 +421,7 @@ func TestKeyring(t *testing.T) {
 	step("remove", answer, err)
 	for _, agent := range []*Agent{a, b} { // a crash may come right after the answer
 		var kept storedKeyring
-		if _, err := agent.loadDocument(keysName, &kept); err != nil || len(kept.Keys) != 1 || !bytes.Equal(kept.Keys[0], k2) {
+		if _, err := agent.loadDocument(layout.GossipKeys, &kept); err != nil || len(kept.Keys) != 1 || !bytes.Equal(kept.Keys[0], k2) {
 			t.Errorf("%s has confirmed the rotation, and stored %d keys: %v", agent.o.Node.Name, len(kept.Keys), err)
 		}
 	}

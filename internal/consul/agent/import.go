@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"holdfast.dev/holdfast/internal/api/consultypes"
+	"holdfast.dev/holdfast/internal/base/layout"
 )
 
 // Imported is the state that an agent takes over from Consul.
@@ -70,26 +71,26 @@ func (m *Imported) Screen(scripts bool) (problems []string) {
 // Store replaces the registrations in d, and can be repeated after an interruption. As in Consul,
 // the keyring takes precedence over configuredKey, which is the value of encrypt or nil.
 func (m *Imported) Store(d Documents, configuredKey []byte, now time.Time) error {
-	documents := map[string]any{membersName: m.Members}
+	documents := map[string]any{layout.GossipMembers: m.Members}
 	for id, def := range m.Services {
-		documents[documentName("service", id)] = def
+		documents[documentName(layout.AgentService, id)] = def
 	}
 	for id, def := range m.Checks {
-		documents[documentName("check", id)] = def
+		documents[documentName(layout.AgentCheck, id)] = def
 	}
 	current := slices.DeleteFunc(sortedKeys(m.Results), func(id string) bool { return !m.Results[id].Expires.After(now) })
 	for _, id := range current {
 		r := m.Results[id]
-		documents[documentName(resultKind, id)] = observation{Status: r.Status, Output: r.Output, Since: now, Expires: r.Expires}
+		documents[documentName(layout.CheckResult, id)] = observation{Status: r.Status, Output: r.Output, Since: now, Expires: r.Expires}
 	}
 	// The first start deletes the results in Configured whose check does not exist.
-	documents[indexName] = index{Services: sortedKeys(m.Services), Checks: sortedKeys(m.Checks), Configured: current}
+	documents[layout.AgentIndex] = index{Services: sortedKeys(m.Services), Checks: sortedKeys(m.Checks), Configured: current}
 	if len(m.Keys) > 0 {
 		ring := storedKeyring{Keys: m.Keys}
 		if configuredKey != nil {
 			ring.Configured = keyHash(configuredKey)
 		}
-		documents[keysName] = ring
+		documents[layout.GossipKeys] = ring
 	}
 	for _, name := range sortedKeys(documents) {
 		if err := d.StoreJSON(name, documents[name]); err != nil {

@@ -11,6 +11,7 @@ import (
 	"slices"
 
 	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/base/layout"
 	"holdfast.dev/holdfast/internal/consul/agenttoken"
 )
 
@@ -25,11 +26,9 @@ type index struct {
 	ServiceTokens, CheckTokens, GoneServices, GoneChecks map[string]string `json:",omitempty"`
 }
 
-const indexName = "agent-index"
-
 func documentName(kind, id string) string {
 	sum := sha256.Sum256([]byte(id))
-	return "agent-" + kind + "-" + hex.EncodeToString(sum[:16])
+	return kind + hex.EncodeToString(sum[:16])
 }
 
 func (a *Agent) save(name string, v any) error {
@@ -65,7 +64,7 @@ func (a *Agent) persistService(s *service) error {
 	old := a.mu.services[s.s.ID]
 	def := s.def
 	def.Token = a.storedToken(def.Token)
-	if err := a.save(documentName("service", s.s.ID), def); err != nil {
+	if err := a.save(documentName(layout.AgentService, s.s.ID), def); err != nil {
 		return err
 	}
 	if old != nil && !old.local && old.def.Token == s.def.Token {
@@ -78,7 +77,7 @@ func (a *Agent) persistCheck(c *check) error {
 	old := a.mu.checks[c.def.ID]
 	def := *c.def
 	def.Token = a.storedToken(def.Token)
-	if err := a.save(documentName("check", c.def.ID), def); err != nil {
+	if err := a.save(documentName(layout.AgentCheck, c.def.ID), def); err != nil {
 		return err
 	}
 	if old != nil && !old.local && old.def.Token == c.def.Token {
@@ -119,7 +118,7 @@ func (a *Agent) saveIndex(change func(*index)) error {
 	for _, tokens := range []map[string]string{i.ServiceTokens, i.CheckTokens} {
 		maps.DeleteFunc(tokens, func(_, token string) bool { return token == "" })
 	}
-	return a.save(indexName, i)
+	return a.save(layout.AgentIndex, i)
 }
 
 // secretsOf returns the stored form of pending deregistrations. The tokens of slots are not stored.
@@ -156,14 +155,14 @@ func (a *Agent) forgetService(id string) error {
 	if err := a.saveIndex(func(i *index) { i.Services = slices.DeleteFunc(i.Services, func(s string) bool { return s == id }) }); err != nil {
 		return err
 	}
-	return a.forget("service", id)
+	return a.forget(layout.AgentService, id)
 }
 
 // forgetResults removes the stored results of checks. It must precede the removal of the checks.
 // Otherwise a crash could leave a result that a later check with the same ID inherits.
 func (a *Agent) forgetResults(ids ...string) error {
 	for _, id := range ids {
-		if err := a.forget(resultKind, id); err != nil {
+		if err := a.forget(layout.CheckResult, id); err != nil {
 			return err
 		}
 		a.mu.checks[id].stored = observation{} // if the check remains, its next result is stored again
@@ -179,7 +178,7 @@ func (a *Agent) forgetDefinition(id string) error {
 	if err := a.saveIndex(func(i *index) { i.Checks = slices.DeleteFunc(i.Checks, func(s string) bool { return s == id }) }); err != nil {
 		return err
 	}
-	return a.forget("check", id)
+	return a.forget(layout.AgentCheck, id)
 }
 
 func (a *Agent) forget(kind, id string) error {
@@ -193,7 +192,7 @@ func (a *Agent) forget(kind, id string) error {
 // and then the definitions from the configuration.
 func (a *Agent) restoreAll() error {
 	var before index
-	if _, err := a.loadDocument(indexName, &before); err != nil {
+	if _, err := a.loadDocument(layout.AgentIndex, &before); err != nil {
 		return fmt.Errorf("loading persisted registrations: %w", err)
 	}
 	if err := a.load(before); err != nil {
@@ -210,7 +209,7 @@ func (a *Agent) restoreAll() error {
 	for _, id := range before.Configured {
 		if a.mu.checks[id] == nil {
 			changed = true
-			if err := a.forget(resultKind, id); err != nil {
+			if err := a.forget(layout.CheckResult, id); err != nil {
 				return err
 			}
 		}
@@ -231,7 +230,7 @@ func (a *Agent) load(i index) error {
 	a.skipped.ServiceTokens, a.skipped.CheckTokens = i.ServiceTokens, i.CheckTokens
 	for _, id := range i.Services {
 		var def ServiceDefinition
-		ok, err := a.loadDocument(documentName("service", id), &def)
+		ok, err := a.loadDocument(documentName(layout.AgentService, id), &def)
 		if err != nil {
 			return fmt.Errorf("loading persisted registrations: %w", err)
 		}
@@ -259,7 +258,7 @@ func (a *Agent) load(i index) error {
 // is skipped but remains stored.
 func (a *Agent) loadCheck(id string) error {
 	var def CheckDefinition
-	if ok, err := a.loadDocument(documentName("check", id), &def); err != nil || !ok {
+	if ok, err := a.loadDocument(documentName(layout.AgentCheck, id), &def); err != nil || !ok {
 		return err
 	}
 	def.Token = cmp.Or(def.Token, a.skipped.CheckTokens[id])
@@ -292,7 +291,7 @@ func (a *Agent) adoptLocked() error {
 		case c == nil:
 			err = a.loadCheck(id)
 		case c.local: // the configuration now defines a check with this ID
-			err = a.forget("check", id)
+			err = a.forget(layout.AgentCheck, id)
 		}
 		if err != nil {
 			a.orphans = append(a.orphans, orphans[i:]...)

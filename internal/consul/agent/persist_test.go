@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/base/layout"
 	"holdfast.dev/holdfast/internal/store/catalog"
 	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
@@ -196,7 +197,7 @@ func TestInterruptedDeregistrationLeavesNoResult(t *testing.T) {
 		a := build(t, o)
 		const web = `{"Name":"web","Check":{"TTL":"1h"}}`
 		registered(t, a, web)
-		if err := a.save(documentName(resultKind, "service:web"), observation{Status: Passing}); err != nil {
+		if err := a.save(documentName(layout.CheckResult, "service:web"), observation{Status: Passing}); err != nil {
 			t.Fatal(err)
 		}
 		store.crashes = nil

@@ -11,6 +11,7 @@ import (
 
 	"holdfast.dev/holdfast/internal/api/consultypes"
 	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/base/layout"
 )
 
 func noGossip() *Error {
@@ -86,7 +87,7 @@ func (a *Agent) Leave(ctx context.Context) error {
 	}
 	err := a.gossip.leave()
 	if !a.gossip.o.Rejoin {
-		err = errors.Join(err, a.o.Store.Delete(membersName), a.o.Store.Delete(serversName))
+		err = errors.Join(err, a.o.Store.Delete(layout.GossipMembers), a.o.Store.Delete(layout.GossipServers))
 	}
 	return err
 }

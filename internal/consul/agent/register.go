@@ -9,6 +9,7 @@ import (
 
 	"holdfast.dev/holdfast/internal/api/consultypes"
 	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/base/layout"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/store/catalog"
 )
@@ -206,7 +207,7 @@ func (a *Agent) addCheckLocked(def *CheckDefinition, local bool) error {
 		if old.c.ServiceID == c.c.ServiceID {
 			c.c.Status, c.c.Output, c.hasResult, c.stored, c.deferUntil = old.c.Status, old.c.Output, old.hasResult, old.stored, old.deferUntil
 			c.synced = old.synced && sameCheck(&old.c, &c.c, true)
-		} else if err := a.forget(resultKind, def.ID); err != nil { // the stored result belongs to another service
+		} else if err := a.forget(layout.CheckResult, def.ID); err != nil { // the stored result belongs to another service
 			return err
 		}
 	}

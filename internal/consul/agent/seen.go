@@ -1,10 +1,10 @@
 package agent
 
-import "time"
+import (
+	"time"
 
-// resultKind is the document kind for check results. The value is "ttl" because older versions
-// stored results only for TTL checks.
-const resultKind = "ttl"
+	"holdfast.dev/holdfast/internal/base/layout"
+)
 
 // observation is the last result of a check. It restores the check's status after a restart.
 type observation struct {
@@ -37,7 +37,7 @@ func (a *Agent) persistResult(c *check, all bool) error {
 	if !c.hasResult || now.Status == c.stored.Status && !late && !(all && now.Output != c.stored.Output) {
 		return nil
 	}
-	if err := a.save(documentName(resultKind, c.def.ID), now); err != nil {
+	if err := a.save(documentName(layout.CheckResult, c.def.ID), now); err != nil {
 		return err
 	}
 	c.stored = now
@@ -60,7 +60,7 @@ func (a *Agent) persistAllResults() {
 // critical.
 func (c *check) restore(a *Agent) {
 	var kept observation
-	ok, err := a.loadDocument(documentName(resultKind, c.def.ID), &kept)
+	ok, err := a.loadDocument(documentName(layout.CheckResult, c.def.ID), &kept)
 	if err != nil {
 		a.o.Log.Warn("failed to load the stored check result; using the initial status", "check", c.def.ID, "error", err)
 	}

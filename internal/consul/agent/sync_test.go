@@ -9,6 +9,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"holdfast.dev/holdfast/internal/base/layout"
 	"holdfast.dev/holdfast/internal/store/catalog"
 	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
@@ -348,7 +349,7 @@ func TestReload(t *testing.T) {
 	if !slices.Equal(names, []string{"dynamic", "new", "stays"}) || len(a.Checks()) != 1 || local(t, a, "service:stays").Output != "fine" {
 		t.Errorf("services %v checks %+v", names, a.Checks())
 	}
-	if names := o.Store.(*shelf).names(); slices.Contains(names, documentName("service", "stays")) {
+	if names := o.Store.(*shelf).names(); slices.Contains(names, documentName(layout.AgentService, "stays")) {
 		t.Errorf("a service of the configuration was kept: %v", names)
 	}
 }

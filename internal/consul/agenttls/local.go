@@ -16,6 +16,7 @@ import (
 	"sync"
 
 	"holdfast.dev/holdfast/internal/api/consultypes"
+	"holdfast.dev/holdfast/internal/base/layout"
 	"holdfast.dev/holdfast/internal/consul/agent"
 	"holdfast.dev/holdfast/internal/security/authn"
 	"holdfast.dev/holdfast/internal/security/certs"
@@ -23,8 +24,6 @@ import (
 
 // Files in the data directory.
 const (
-	// DocumentName names the encrypted file that holds an agent's keys and stage.
-	DocumentName = "agent-tls"
 	// UnlockFile lets the agent follow the cluster from Require to a lower stage. An operator
 	// creates the file, and the agent deletes the file when it has left Require.
 	UnlockFile = "tls-allow-plaintext"
@@ -126,7 +125,7 @@ func Open(o Options) (*Local, error) {
 	}
 	l.tls = authn.NewEnrolled(enrolled, o.Env)
 	if l.exists(ResetFile) {
-		if err := o.Data.Remove(DocumentName); err != nil {
+		if err := o.Data.Remove(layout.AgentTLS); err != nil {
 			return nil, err
 		}
 		if err := os.Remove(o.Data.Path(ResetFile)); err != nil {
@@ -135,7 +134,7 @@ func Open(o Options) (*Local, error) {
 		o.Log.Warn("discarded this agent's issued certificate and TLS stage", "file", o.Data.Path(ResetFile))
 	}
 	var d document
-	if _, err := o.Data.LoadJSON(DocumentName, &d); err != nil {
+	if _, err := o.Data.LoadJSON(layout.AgentTLS, &d); err != nil {
 		return nil, fmt.Errorf("loading this agent's certificate: %w", err)
 	}
 	l.held.document, l.wanted = d, d.Key != nil || d.Stage != Off || o.Pinned || o.Issuing
@@ -305,7 +304,7 @@ func (l *Local) updateLocked(d document, g Gossip) error {
 		}
 	}
 	if !reflect.DeepEqual(h.document, old.document) {
-		if err := l.o.Data.StoreJSON(DocumentName, h.document); err != nil {
+		if err := l.o.Data.StoreJSON(layout.AgentTLS, h.document); err != nil {
 			return fmt.Errorf("storing this agent's certificate: %w", err)
 		}
 	}

@@ -1,6 +1,10 @@
 package agenttoken
 
-import "encoding/json"
+import (
+	"encoding/json"
+
+	"holdfast.dev/holdfast/internal/base/layout"
+)
 
 // Import replaces the persisted tokens. It must be called before Open.
 func Import(store Store, secrets map[Slot]string) error {
@@ -8,5 +12,5 @@ func Import(store Store, secrets map[Slot]string) error {
 	if err != nil {
 		return err
 	}
-	return store.Store(documentName, data)
+	return store.Store(layout.AgentTokens, data)
 }

@@ -16,6 +16,7 @@ import (
 	"sync"
 	"sync/atomic"
 
+	"holdfast.dev/holdfast/internal/base/layout"
 	"holdfast.dev/holdfast/internal/security/policy"
 )
 
@@ -57,8 +58,6 @@ type Store interface {
 	Load(name string) (data []byte, ok bool, err error)
 	Store(name string, data []byte) error
 }
-
-const documentName = "agent-tokens"
 
 // Options configure Slots.
 type Options struct {
@@ -106,12 +105,12 @@ type contents struct {
 func Open(o Options) (*Slots, error) {
 	s := &Slots{mode: o.Mode, enforced: o.Enforced, forwards: o.Forwards, enrolled: o.Enrolled, certified: o.Certified, store: o.Store, configured: o.Configured, set: map[string]string{}}
 	if o.Store != nil {
-		data, ok, err := o.Store.Load(documentName)
+		data, ok, err := o.Store.Load(layout.AgentTokens)
 		if err != nil {
 			return nil, fmt.Errorf("loading the persisted ACL tokens: %w", err)
 		}
 		if ok && (json.Unmarshal(data, &s.set) != nil || s.set == nil) { // the JSON error could quote a secret
-			return nil, fmt.Errorf("loading the persisted ACL tokens: the document %s is invalid", documentName)
+			return nil, fmt.Errorf("loading the persisted ACL tokens: the document %s is invalid", layout.AgentTokens)
 		}
 	}
 	s.publish()
@@ -230,7 +229,7 @@ func (s *Slots) Set(slot Slot, secret string) error {
 		maps.DeleteFunc(kept, func(_, secret string) bool { return secret == "" })
 		data, err := json.Marshal(kept)
 		if err == nil {
-			err = s.store.Store(documentName, data)
+			err = s.store.Store(layout.AgentTokens, data)
 		}
 		if err != nil {
 			return fmt.Errorf("persisting the ACL token: %w", err)

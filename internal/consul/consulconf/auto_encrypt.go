@@ -9,6 +9,7 @@ import (
 	"slices"
 
 	"holdfast.dev/holdfast/internal/base/config"
+	"holdfast.dev/holdfast/internal/base/layout"
 	"holdfast.dev/holdfast/internal/consul/agenttls"
 )
 
@@ -79,6 +80,6 @@ func (r *reader) gossipVerification(s *settings, c *config.Config, _ Options) er
 // hasIssuedKey reports whether the agent in the data directory has taken part in a migration to
 // TLS. Only the agent can decrypt how far it has come.
 func hasIssuedKey(dataDir string, o Options) bool {
-	entries, err := o.ReadDir(filepath.Join(dataDir, "pki"))
-	return err == nil && slices.ContainsFunc(entries, func(e fs.DirEntry) bool { return e.Name() == agenttls.DocumentName })
+	entries, err := o.ReadDir(filepath.Join(dataDir, layout.Sealed))
+	return err == nil && slices.ContainsFunc(entries, func(e fs.DirEntry) bool { return e.Name() == layout.AgentTLS })
 }

@@ -16,6 +16,7 @@ import (
 
 	"holdfast.dev/holdfast/internal/base/config"
 	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/base/layout"
 )
 
 // Errors that are returned with a hint.
@@ -296,5 +297,5 @@ func hasKeyring(dataDir string, o Options) bool {
 		entries, err := o.ReadDir(dir)
 		return err == nil && slices.ContainsFunc(entries, func(e fs.DirEntry) bool { return e.Name() == name })
 	}
-	return has(dataDir, "KEYRING") || has(filepath.Join(dataDir, "serf"), "local.keyring")
+	return has(dataDir, layout.Keyring) || has(filepath.Join(dataDir, "serf"), "local.keyring")
 }

@@ -12,6 +12,8 @@ import (
 	"sync"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"holdfast.dev/holdfast/internal/base/layout"
 )
 
 // FS is the encrypting file system that Pebble runs on. FS encrypts all data that Pebble writes to
@@ -53,7 +55,7 @@ const (
 // classify returns the kind and class of a Pebble file, given its base name.
 func classify(base string) (kind, class) {
 	switch {
-	case base == lockName:
+	case base == layout.Lock:
 		return kindLock, 0
 	case strings.HasPrefix(base, "MANIFEST-") && allDigits(base[len("MANIFEST-"):]):
 		return kindStream, classManifest
@@ -264,7 +266,7 @@ func (s *FS) Lock(name string) (io.Closer, error) {
 		return nil, err
 	}
 	if sf.kind != kindLock {
-		return nil, fmt.Errorf("lock %s: only a file named %s can be locked", name, lockName)
+		return nil, fmt.Errorf("lock %s: only a file named %s can be locked", name, layout.Lock)
 	}
 	return s.inner.Lock(name)
 }

@@ -20,12 +20,12 @@ import (
 	"sync"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"holdfast.dev/holdfast/internal/base/layout"
 )
 
 const (
-	keyringName = "KEYRING"
 	keyringTemp = "KEYRING.tmp"
-	lockName    = "LOCK"
 )
 
 // Keyring is the unlocked KEYRING of a data directory. A Keyring holds the root keys and their
@@ -149,7 +149,7 @@ func OpenKeyring(fs vfs.FS, dir string, keks ...KEK) (*Keyring, error) {
 }
 
 func newKeyring(fs vfs.FS, dir string) *Keyring {
-	return &Keyring{fs: fs, dir: dir, path: fs.PathJoin(dir, keyringName), open: newOpenFiles()}
+	return &Keyring{fs: fs, dir: dir, path: fs.PathJoin(dir, layout.Keyring), open: newOpenFiles()}
 }
 
 // checkKEK tests whether a KEK can wrap and unwrap.
@@ -213,7 +213,7 @@ func (k *Keyring) requireEmpty() error {
 	}
 	for _, name := range names {
 		switch name {
-		case lockName, keyringTemp, "lost+found":
+		case layout.Lock, keyringTemp, layout.LostFound:
 		default:
 			return fmt.Errorf("%s is not empty (it contains %s): a new store requires an empty directory, and existing data cannot be read without its KEYRING", k.dir, name)
 		}

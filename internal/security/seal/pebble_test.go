@@ -11,6 +11,7 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/vfs"
 
+	"holdfast.dev/holdfast/internal/base/layout"
 	"holdfast.dev/holdfast/internal/store/storage"
 )
 
@@ -143,13 +144,13 @@ func noPlaintext(t *testing.T, fs vfs.FS, dir string) {
 					t.Errorf("%s holds %q in plain text at byte %d", path, word, i)
 				}
 			}
-			if name == lockName {
+			if name == layout.Lock {
 				if len(b) != 0 {
 					t.Errorf("%s holds %d bytes", path, len(b))
 				}
 				continue
 			}
-			if name != keyringName && !strings.HasPrefix(string(b), magicFile) {
+			if name != layout.Keyring && !strings.HasPrefix(string(b), magicFile) {
 				t.Errorf("%s is not a sealed file", path)
 			}
 		}

@@ -8,9 +8,10 @@ import (
 	"slices"
 	"strings"
 
-	"holdfast.dev/holdfast/internal/base/fault"
-
 	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/base/layout"
 )
 
 // Finding describes a file that failed verification.
@@ -62,7 +63,7 @@ func (s *scrubber) dir(dir string) error {
 			s.addFinding(path, err)
 			continue
 		case info.IsDir():
-			if name == "lost+found" {
+			if name == layout.LostFound {
 				continue
 			}
 			if err := s.dir(path); err != nil {
@@ -87,7 +88,7 @@ func extension(name string) string { return name[strings.LastIndexByte(name, '.'
 // file verifies one file. If the file is a segment, next is the path of the following segment. An
 // error is returned only if ctx is done.
 func (s *scrubber) file(path, name, next string) error {
-	if name == lockName || strings.HasSuffix(name, tempSuffix) {
+	if name == layout.Lock || strings.HasSuffix(name, tempSuffix) {
 		return nil
 	}
 	place, err := s.ring.place(path)

@@ -12,6 +12,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/base/layout"
 )
 
 // Slot describes one of the KEKs that unlock the keyring.
@@ -50,7 +51,7 @@ func (k *Keyring) Slots() []Slot {
 // ReadSlots returns the IDs and key IDs of the slots of the KEYRING in dir. They are not
 // authenticated, because ReadSlots has no key.
 func ReadSlots(fs vfs.FS, dir string) (slots []Slot, err error) {
-	raw, err := readLimited(fs, fs.PathJoin(dir, keyringName), maxKeyringSize)
+	raw, err := readLimited(fs, fs.PathJoin(dir, layout.Keyring), maxKeyringSize)
 	if err != nil {
 		return nil, err
 	}

@@ -10,6 +10,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"holdfast.dev/holdfast/internal/base/diskspace"
+	"holdfast.dev/holdfast/internal/base/layout"
 )
 
 // Files identifies the sealed files of a keyring.
@@ -81,10 +82,10 @@ func (s Files) walk(dir string) (files []surveyed, dirs []string, failed error) 
 		info, err := s.FS.Stat(f.path)
 		switch {
 		case err != nil:
-		case info.IsDir() && f.own && name != "lost+found" && !f.temporary():
+		case info.IsDir() && f.own && name != layout.LostFound && !f.temporary():
 			below, more, err := s.walk(f.path)
 			files, dirs, failed = append(files, below...), append(dirs, more...), errors.Join(failed, err)
-		case info.Mode().IsRegular() && name != lockName: // closing LOCK would release the lock
+		case info.Mode().IsRegular() && name != layout.Lock: // closing LOCK would release the lock
 			var ok bool
 			if f.head, ok, err = s.header(f.path); ok {
 				f.size = info.Size()

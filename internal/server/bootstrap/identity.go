@@ -8,25 +8,12 @@ import (
 	"slices"
 
 	"holdfast.dev/holdfast/internal/base/config"
+	"holdfast.dev/holdfast/internal/base/layout"
 	"holdfast.dev/holdfast/internal/pki/authority"
 	"holdfast.dev/holdfast/internal/security/authn"
 	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/server/datadir"
-)
-
-// Encrypted files in pki/ that exist only under `holdfast server`.
-const (
-	identityName = datadir.IdentityName
-	secretName   = datadir.SecretName
-	issuersName  = "seed"
-	joiningName  = "joining"
-	// RootKeyFile contains the cluster's root key. The file exists on the member that created the
-	// cluster.
-	RootKeyFile = "root-key"
-	// NextRootKeyFile contains the key of the next root until that root becomes active. The file
-	// exists on the member that created the key.
-	NextRootKeyFile = "root-key-next"
 )
 
 // SecretSize is the size of a cluster secret in bytes.
@@ -153,7 +140,7 @@ func (id *Identity) file() (*identFile, error) {
 // LoadIdentity returns the identity of an existing member.
 func LoadIdentity(d *datadir.Dir) (Identity, error) {
 	var f identFile
-	ok, err := d.LoadJSON(identityName, &f)
+	ok, err := d.LoadJSON(layout.Identity, &f)
 	if err != nil || !ok {
 		return Identity{}, errors.Join(err, datadir.ErrDamaged.WithHint("%s does not contain the member's certificates (pki/identity)", d.Root()))
 	}
@@ -170,13 +157,13 @@ func (id *Identity) Store(d *datadir.Dir) error {
 	if err != nil {
 		return err
 	}
-	return d.StoreJSON(identityName, f)
+	return d.StoreJSON(layout.Identity, f)
 }
 
 // LoadSecret returns the concatenated cluster secrets: any previous secrets, followed by the
 // current secret.
 func LoadSecret(d *datadir.Dir) ([]byte, error) {
-	key, ok, err := d.Load(secretName)
+	key, ok, err := d.Load(layout.Secret)
 	if err != nil || !ok || len(key) == 0 || len(key)%SecretSize != 0 {
 		return nil, errors.Join(err, datadir.ErrDamaged.WithHint("%s does not contain the cluster secret (pki/secret)", d.Root()))
 	}
@@ -184,13 +171,13 @@ func LoadSecret(d *datadir.Dir) ([]byte, error) {
 }
 
 // StoreSecret stores the cluster secrets in the format that LoadSecret returns.
-func StoreSecret(d *datadir.Dir, keys []byte) error { return d.Store(secretName, keys) }
+func StoreSecret(d *datadir.Dir, keys []byte) error { return d.Store(layout.Secret, keys) }
 
 // LoadAuthority returns the CA of a new cluster, which the first member keeps on disk until it is
 // in the Raft log. The ok result is false if no such CA is stored.
 func (id *Identity) LoadAuthority(d *datadir.Dir) (a authority.Bootstrap, ok bool, err error) {
 	var f issuersFile
-	if ok, err = d.LoadJSON(issuersName, &f); err != nil || !ok {
+	if ok, err = d.LoadJSON(layout.IssuerKeys, &f); err != nil || !ok {
 		return a, false, err
 	}
 	a.Root = id.Signs.Root
@@ -205,7 +192,7 @@ func (id *Identity) LoadAuthority(d *datadir.Dir) (a authority.Bootstrap, ok boo
 }
 
 // ForgetAuthority deletes the issuer keys from disk once they are in the Raft log.
-func ForgetAuthority(d *datadir.Dir) error { return d.Remove(issuersName) }
+func ForgetAuthority(d *datadir.Dir) error { return d.Remove(layout.IssuerKeys) }
 
 // DER returns the DER encoding of each certificate in chain.
 func DER(chain []*x509.Certificate) [][]byte {

@@ -6,6 +6,7 @@ import (
 
 	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/base/layout"
 	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/server/datadir"
 	"holdfast.dev/holdfast/internal/store/state"
@@ -28,7 +29,7 @@ var errTooOld = fault.New(fault.Unsupported, "the other cluster runs a newer ver
 // member is not modified.
 func (cr *Creator) AskNext(ctx context.Context, token certs.Token) (*Next, error) {
 	var n Next
-	ok, err := cr.Data.LoadJSON(datadir.NextName, &n)
+	ok, err := cr.Data.LoadJSON(layout.Next, &n)
 	if err != nil {
 		return nil, err
 	}
@@ -37,7 +38,7 @@ func (cr *Creator) AskNext(ctx context.Context, token certs.Token) (*Next, error
 		if n.joiningFile, err = cr.newKeys(); err != nil {
 			return nil, err
 		}
-		if err := cr.Data.StoreJSON(datadir.NextName, n); err != nil {
+		if err := cr.Data.StoreJSON(layout.Next, n); err != nil {
 			return nil, err
 		}
 	}
@@ -53,12 +54,12 @@ func (cr *Creator) AskNext(ctx context.Context, token certs.Token) (*Next, error
 }
 
 // Store commits to the move by writing n to disk.
-func (n *Next) Store(d *datadir.Dir) error { return d.StoreJSON(datadir.NextName, n) }
+func (n *Next) Store(d *datadir.Dir) error { return d.StoreJSON(layout.Next, n) }
 
 // LoadNext returns the pending move to perform at this start, or nil if there is none.
 func LoadNext(d *datadir.Dir) (*Next, error) {
 	var n Next
-	ok, err := d.LoadJSON(datadir.NextName, &n)
+	ok, err := d.LoadJSON(layout.Next, &n)
 	if err != nil || !ok || n.Answer == nil {
 		return nil, err
 	}
@@ -66,7 +67,7 @@ func LoadNext(d *datadir.Dir) (*Next, error) {
 }
 
 // ForgetNext removes the file written by AskNext or Store.
-func ForgetNext(d *datadir.Dir) error { return d.Remove(datadir.NextName) }
+func ForgetNext(d *datadir.Dir) error { return d.Remove(layout.Next) }
 
 // Adopt stores the new member's identity in a directory whose previous member has been removed.
 func (n *Next) Adopt(d *datadir.Dir, log *slog.Logger) (*Member, error) {

@@ -14,6 +14,7 @@ import (
 	"holdfast.dev/holdfast/internal/api/adminclient"
 	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/base/layout"
 	"holdfast.dev/holdfast/internal/base/wait"
 	"holdfast.dev/holdfast/internal/pki/authority"
 	"holdfast.dev/holdfast/internal/security/authn"
@@ -62,7 +63,7 @@ func (cr *Creator) CertifyWithNewCA(f *Member, secret []byte) error {
 	if err != nil {
 		return err
 	}
-	if err := cr.Data.Store(RootKeyFile, root); err != nil { // kept permanently
+	if err := cr.Data.Store(layout.RootKey, root); err != nil { // kept permanently
 		return err
 	}
 	return cr.Certify(own, f, secret)
@@ -86,7 +87,7 @@ func (cr *Creator) Certify(own authority.Bootstrap, f *Member, secret []byte) er
 	if id.Serve, err = cr.firstPair(own, certs.ServerProfile, f); err != nil {
 		return err
 	}
-	return errors.Join(id.Store(cr.Data), cr.Data.Store(secretName, secret))
+	return errors.Join(id.Store(cr.Data), cr.Data.Store(layout.Secret, secret))
 }
 
 // keepIssuers stores the issuer keys on disk until the Raft log contains both them and the records
@@ -101,7 +102,7 @@ func (cr *Creator) keepIssuers(seed authority.Bootstrap) error {
 		}
 		f.Keys[names[i.Role]] = key
 	}
-	return cr.Data.StoreJSON(issuersName, f)
+	return cr.Data.StoreJSON(layout.IssuerKeys, f)
 }
 
 // firstPair issues one of the first member's certificates, before there is a log to record it in.
@@ -131,14 +132,14 @@ type joiningFile struct {
 
 // joiningKeys returns the stored keys. The first call creates them.
 func (cr *Creator) joiningKeys() (f joiningFile, err error) {
-	ok, err := cr.Data.LoadJSON(joiningName, &f)
+	ok, err := cr.Data.LoadJSON(layout.Joining, &f)
 	if err != nil || ok {
 		return f, err
 	}
 	if f, err = cr.newKeys(); err != nil {
 		return f, err
 	}
-	return f, cr.Data.StoreJSON(joiningName, f)
+	return f, cr.Data.StoreJSON(layout.Joining, f)
 }
 
 func (cr *Creator) newKeys() (f joiningFile, err error) {
@@ -239,7 +240,7 @@ func admitted(d *datadir.Dir, log *slog.Logger, answer *pkitypes.JoinResponse, k
 				"lost", fmt.Sprintf("%016x", m.ID), "name", m.Name, "hint", "if that member is only stopped, start it now to keep both members")
 		}
 	}
-	return f, errors.Join(d.StoreJSON(identityName, identityIn(answer, keys)), d.Store(secretName, answer.Secret))
+	return f, errors.Join(d.StoreJSON(layout.Identity, identityIn(answer, keys)), d.Store(layout.Secret, answer.Secret))
 }
 
 func (cr *Creator) signingRequest(pem []byte) ([]byte, error) {

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"holdfast.dev/holdfast/internal/base/layout"
 	"holdfast.dev/holdfast/internal/base/wait"
 	"holdfast.dev/holdfast/internal/consul/agent"
 	"holdfast.dev/holdfast/internal/security/policy"
@@ -20,9 +21,6 @@ import (
 // A server enforces the strictest of three ACL settings: its configuration, the cluster's record,
 // and what it last learned. The last covers the time in which its copy of the record is missing or
 // may be behind. docs/decisions/0210-servers-decide.md gives the reasons.
-
-// learnedPolicyName names the encrypted file with the ACL settings that this agent last learned.
-const learnedPolicyName = "acl-policy"
 
 // askPolicyEvery is how often a client that knows no policy asks whether the servers enforce ACLs.
 const askPolicyEvery = time.Minute
@@ -82,7 +80,7 @@ func storedPolicy(s access.ACLSettings) string { return fmt.Sprintf("%d %t", s.M
 
 func (a *Agent) loadLearnedPolicy() error {
 	var s access.ACLSettings
-	data, ok, err := a.data.Load(learnedPolicyName)
+	data, ok, err := a.data.Load(layout.ACLPolicy)
 	if ok { // anything but a known weaker setting counts as the strictest
 		s = access.ACLSettings{Mode: policy.ACLDeny, KeyList: true}
 		for _, known := range []access.ACLSettings{{}, {Mode: policy.ACLAllow}, {Mode: policy.ACLAllow, KeyList: true}, {Mode: policy.ACLDeny}} {
@@ -105,7 +103,7 @@ func (a *Agent) learnPolicy(s access.ACLSettings) {
 	if *a.acl.learned.Swap(&s) == s {
 		return
 	}
-	if err := a.data.Store(learnedPolicyName, []byte(storedPolicy(s))); err != nil {
+	if err := a.data.Store(layout.ACLPolicy, []byte(storedPolicy(s))); err != nil {
 		a.log.Warn("failed to store the cluster's ACL policy", "error", err)
 	}
 }

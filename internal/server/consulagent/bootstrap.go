@@ -8,6 +8,7 @@ import (
 
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/base/layout"
 	"holdfast.dev/holdfast/internal/base/wait"
 	"holdfast.dev/holdfast/internal/consul/agent"
 	"holdfast.dev/holdfast/internal/consul/agentapi"
@@ -22,9 +23,6 @@ import (
 // same reason as agentapi.ErrNotMember, so errors.Is treats the two as equal.
 var ErrNoCluster = fault.New(fault.Unavailable, "this server belongs to no cluster yet")
 
-// formationName names the encrypted file that stores a server's formationState.
-const formationName = "formation"
-
 // formationState is the persistent state that a server keeps about cluster formation. Values are
 // immutable, and are replaced as a whole.
 type formationState struct {
@@ -35,7 +33,7 @@ type formationState struct {
 
 func (a *Agent) loadFormation() error {
 	p := new(formationState)
-	if _, err := a.data.LoadJSON(formationName, p); err != nil {
+	if _, err := a.data.LoadJSON(layout.Formation, p); err != nil {
 		return err
 	}
 	a.formation.Store(p)
@@ -47,7 +45,7 @@ func (a *Agent) storeFormation(p formationState) error {
 	if old := a.formation.Load(); old.Seen == p.Seen && old.Plan == p.Plan && slices.Equal(old.Silent, p.Silent) {
 		return nil
 	}
-	if err := a.data.StoreJSON(formationName, p); err != nil {
+	if err := a.data.StoreJSON(layout.Formation, p); err != nil {
 		return fmt.Errorf("storing the cluster formation state: %w", err)
 	}
 	a.formation.Store(&p)

@@ -18,6 +18,7 @@ import (
 	"holdfast.dev/holdfast/internal/api/hostcert"
 	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/base/layout"
 	"holdfast.dev/holdfast/internal/base/wait"
 	"holdfast.dev/holdfast/internal/security/authn"
 	"holdfast.dev/holdfast/internal/security/certs"
@@ -26,10 +27,6 @@ import (
 
 // An enrolled agent belongs to a cluster of `holdfast server`. The tracker of package hostcert
 // renews its certificate and tells it which servers to call; gossip has no say in that.
-
-// clusterViewName names the encrypted file that holds the last clusterView, so that a restarted
-// agent can use a cluster that has no leader.
-const clusterViewName = "agent-cluster"
 
 var (
 	errIdentity    = fault.New(fault.Invalid, "the identity directory cannot be used")
@@ -53,7 +50,7 @@ type enrollment struct {
 	changed chan struct{} // signaled when the view has changed; capacity 1
 
 	learning sync.Mutex // held while the view changes
-	stored   []byte     // the content of clusterViewName
+	stored   []byte     // the content of layout.AgentCluster
 }
 
 // openEnrollment loads the identity directory. It does not contact the cluster.
@@ -76,7 +73,7 @@ func (a *Agent) openEnrollment(context.Context) error {
 		if err := e.store.CheckWritable(); err != nil {
 			return errIdentity.WithHint("the agent renews its certificate in %s, so its user must own that directory: %v", dir, err)
 		}
-		if e.stored, _, err = a.data.Load(clusterViewName); err != nil {
+		if e.stored, _, err = a.data.Load(layout.AgentCluster); err != nil {
 			return err
 		}
 	}
@@ -172,7 +169,7 @@ func (a *Agent) learn(t *pkitypes.Trust) error {
 	if err != nil || bytes.Equal(text, e.stored) {
 		return err
 	}
-	if err = a.data.Store(clusterViewName, text); err == nil {
+	if err = a.data.Store(layout.AgentCluster, text); err == nil {
 		e.stored = text
 	}
 	return err

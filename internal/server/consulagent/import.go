@@ -10,17 +10,14 @@ import (
 
 	"holdfast.dev/holdfast/internal/base/config"
 	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/base/layout"
 	"holdfast.dev/holdfast/internal/consul/agent"
 	"holdfast.dev/holdfast/internal/consul/agenttoken"
 	"holdfast.dev/holdfast/internal/consul/consuldir"
-	"holdfast.dev/holdfast/internal/server/datadir"
 )
 
 // This file takes over what Consul persisted in the data directory. That happens only once, because
 // Consul's files become outdated as soon as this agent serves requests.
-
-// importName names the encrypted file that holds an importRecord.
-const importName = "consul-import"
 
 type importRecord struct {
 	Done    bool   `json:"done"`              // until then, each start repeats the import
@@ -43,7 +40,7 @@ func readConsul(c *config.Config, dir string) (*consuldir.State, error) {
 
 // ImportProblems lists what the first start would omit from Consul's files. Consul may be running.
 func ImportProblems(c *config.Config) []string {
-	if _, err := os.Stat(filepath.Join(c.DataDir, datadir.SealedFiles, nodeIDName)); err == nil || c.DataDir == "" {
+	if _, err := os.Stat(filepath.Join(c.DataDir, layout.Sealed, layout.NodeID)); err == nil || c.DataDir == "" {
 		return nil
 	}
 	s, err := readConsul(c, c.DataDir)
@@ -56,8 +53,8 @@ func ImportProblems(c *config.Config) []string {
 // importConsul copies Consul's state into this agent's encrypted files.
 func (a *Agent) importConsul(context.Context) error {
 	var record importRecord
-	begun, err1 := a.data.LoadJSON(importName, &record)
-	_, hasRun, err2 := a.data.Load(nodeIDName)
+	begun, err1 := a.data.LoadJSON(layout.ConsulImport, &record)
+	_, hasRun, err2 := a.data.Load(layout.NodeID)
 	switch err := errors.Join(err1, err2); {
 	case err != nil:
 		return err
@@ -79,7 +76,7 @@ func (a *Agent) importConsul(context.Context) error {
 			return err
 		}
 	}
-	if err := a.data.StoreJSON(importName, record); err != nil {
+	if err := a.data.StoreJSON(layout.ConsulImport, record); err != nil {
 		return err
 	}
 	if err := errors.Join(s.Store(a.data, key, a.env.Now()), agenttoken.Import(a.data, s.Tokens)); err != nil {
@@ -97,7 +94,7 @@ func (a *Agent) importConsul(context.Context) error {
 // agent has not served a request yet.
 func (a *Agent) finishImport(context.Context) error {
 	var record importRecord
-	begun, err := a.data.LoadJSON(importName, &record)
+	begun, err := a.data.LoadJSON(layout.ConsulImport, &record)
 	if err != nil || !begun || record.Done {
 		return err
 	}
@@ -105,7 +102,7 @@ func (a *Agent) finishImport(context.Context) error {
 	if err != nil {
 		return err
 	}
-	return a.data.StoreJSON(importName, importRecord{Done: true, LastRun: run})
+	return a.data.StoreJSON(layout.ConsulImport, importRecord{Done: true, LastRun: run})
 }
 
 // checkNotRolledBack returns an error if both programs have state that the other lacks. Only an

@@ -15,14 +15,13 @@ import (
 	"strconv"
 	"strings"
 
+	"holdfast.dev/holdfast/internal/base/layout"
 	"holdfast.dev/holdfast/internal/base/userfile"
 )
 
 // This file handles the unencrypted files that Consul operators expect in a data directory.
 
 const (
-	nodeIDName    = "node-id"
-	raftName      = "raft"
 	peersName     = "peers.json"
 	peersInfoName = "peers.info"
 )
@@ -53,12 +52,12 @@ var uuidPattern = regexp.MustCompile(`^[0-9a-f]{8}-([0-9a-f]{4}-){3}[0-9a-f]{12}
 // directory exist only for operators: the node ID is stored in an encrypted file, and the Raft log
 // is stored elsewhere.
 func (a *Agent) writePlainFiles(context.Context) error {
-	err := writeIfChanged(a.data.Path(nodeIDName), a.config.Consul.NodeID)
+	err := writeIfChanged(a.data.Path(layout.PlainNodeID), a.config.Consul.NodeID)
 	if a.config.Consul.Server {
-		if mkdir := os.Mkdir(a.data.Path(raftName), 0o700); !errors.Is(mkdir, fs.ErrExist) {
+		if mkdir := os.Mkdir(a.data.Path(layout.Raft), 0o700); !errors.Is(mkdir, fs.ErrExist) {
 			err = errors.Join(err, mkdir)
 		}
-		err = errors.Join(err, writeIfChanged(a.data.Path(raftName, peersInfoName), peersInfo))
+		err = errors.Join(err, writeIfChanged(a.data.Path(layout.Raft, peersInfoName), peersInfo))
 	}
 	if err != nil {
 		a.log.Warn("failed to write the informational files node-id and raft/peers.info", "error", err, "hint", "make the agent's user the owner of the data directory and its contents (chown -R)")
@@ -76,13 +75,13 @@ func writeIfChanged(path, text string) error {
 // writtenNodeID returns the ID in the node-id file, which an installer or an operator may have
 // written. writtenNodeID returns "" if the file is missing or was left empty by a crash.
 func (a *Agent) writtenNodeID() (string, error) {
-	data, err := userfile.ReadText(a.data.Path(nodeIDName), userfile.MaxSecret)
+	data, err := userfile.ReadText(a.data.Path(layout.PlainNodeID), userfile.MaxSecret)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return "", err
 	}
 	id := strings.ToLower(strings.TrimSpace(string(data)))
 	if id != "" && !uuidPattern.MatchString(id) {
-		return "", fmt.Errorf("%s does not contain a UUID: correct the file, or remove it to keep this node's ID", a.data.Path(nodeIDName))
+		return "", fmt.Errorf("%s does not contain a UUID: correct the file, or remove it to keep this node's ID", a.data.Path(layout.PlainNodeID))
 	}
 	return id, nil
 }

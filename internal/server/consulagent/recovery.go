@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/base/layout"
 	"holdfast.dev/holdfast/internal/base/userfile"
 	"holdfast.dev/holdfast/internal/base/wait"
 	"holdfast.dev/holdfast/internal/server/joining"
@@ -35,7 +36,7 @@ var (
 	errOthersAnswer = fault.New(fault.Conflict, "-force-new-cluster is refused: another member of the cluster is running")
 )
 
-func (a *Agent) peersPath() string { return a.data.Path(raftName, peersName) }
+func (a *Agent) peersPath() string { return a.data.Path(layout.Raft, peersName) }
 
 // openRecovery reads raft/peers.json, and sets a.recovery if the member must wait for responses
 // from other servers before it starts.
@@ -106,7 +107,7 @@ func (a *Agent) retirePeersFile(outcome string) error {
 	to := a.peersPath() + "." + outcome
 	err := os.Rename(a.peersPath(), to)
 	if err == nil {
-		err = a.data.Sync(raftName)
+		err = a.data.Sync(layout.Raft)
 	}
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return fault.Advise(fmt.Errorf("raft/peers.json was %s, but cannot be renamed: %w", outcome, err),

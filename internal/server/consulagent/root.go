@@ -8,17 +8,11 @@ import (
 	"slices"
 	"time"
 
+	"holdfast.dev/holdfast/internal/base/layout"
 	"holdfast.dev/holdfast/internal/consul/consulapi"
 	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/server/discovery"
 )
-
-// connectRootName names the encrypted file that stores the root certificate of a server without a
-// CA file.
-const connectRootName = "connect-root"
-
-// connectKeyName names the encrypted file that stores the key of that root.
-const connectKeyName = "connect-key"
 
 // connectLife is the lifetime of that root certificate.
 const connectLife = 10 * 365 * 24 * time.Hour
@@ -46,7 +40,7 @@ func (a *Agent) roots(context.Context) (consulapi.Roots, error) {
 	if a.rpc != nil || len(out.Certificates) > 0 {
 		return out, nil
 	}
-	data, ok, err := a.data.Load(connectRootName)
+	data, ok, err := a.data.Load(layout.ConnectRoot)
 	if err != nil {
 		return out, err
 	}
@@ -63,7 +57,7 @@ func (a *Agent) ensureRoot(context.Context) error {
 	if !c.Server || !c.Connect || a.rpc != nil {
 		return nil
 	}
-	if _, ok, err := a.data.Load(connectRootName); ok || err != nil {
+	if _, ok, err := a.data.Load(layout.ConnectRoot); ok || err != nil {
 		return err
 	}
 	key, err := certs.GenerateKey(a.env.Rand)
@@ -82,8 +76,8 @@ func (a *Agent) ensureRoot(context.Context) error {
 	if err != nil {
 		return err
 	}
-	if err := a.data.Store(connectKeyName, pem); err != nil {
+	if err := a.data.Store(layout.ConnectKey, pem); err != nil {
 		return err // a stored certificate would prevent another attempt
 	}
-	return a.data.Store(connectRootName, certs.EncodeCertificates(cert))
+	return a.data.Store(layout.ConnectRoot, certs.EncodeCertificates(cert))
 }

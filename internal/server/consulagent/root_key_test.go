@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"holdfast.dev/holdfast/internal/base/config"
+	"holdfast.dev/holdfast/internal/base/layout"
 	"holdfast.dev/holdfast/internal/server/datadir"
 	"holdfast.dev/holdfast/internal/server/member"
 )
@@ -22,7 +23,7 @@ func TestRootIsNotStoredWithoutItsKey(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer a.data.Close()
-	obstacle := a.data.Path(datadir.SealedFiles, connectKeyName+".tmp")
+	obstacle := a.data.Path(layout.Sealed, layout.ConnectKey+".tmp")
 	if err := os.MkdirAll(filepath.Join(obstacle, "entry"), 0o700); err != nil {
 		t.Fatal(err)
 	}
@@ -32,7 +33,7 @@ func TestRootIsNotStoredWithoutItsKey(t *testing.T) {
 	if err := errors.Join(os.RemoveAll(obstacle), a.ensureRoot(t.Context())); err != nil {
 		t.Fatal(err)
 	}
-	if _, ok, err := a.data.Load(connectKeyName); err != nil || !ok {
+	if _, ok, err := a.data.Load(layout.ConnectKey); err != nil || !ok {
 		t.Errorf("the root has no key after the second attempt: %v", err)
 	}
 }

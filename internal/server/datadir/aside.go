@@ -15,19 +15,9 @@ import (
 	"holdfast.dev/holdfast/internal/base/atomicfile"
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/base/fsync"
+	"holdfast.dev/holdfast/internal/base/layout"
 	"holdfast.dev/holdfast/internal/base/userfile"
 	"holdfast.dev/holdfast/internal/security/seal"
-)
-
-const (
-	asidePrefix = "replaced-"
-	// movingName is the subdirectory that a member's files are moved into. Once the subdirectory
-	// exists, the move always completes: after a crash, the next Open or SetAside finishes the
-	// move.
-	movingName = asidePrefix + "partly"
-	// reservedName is a marker file that prevents a new cluster from being created in a directory
-	// without a member.
-	reservedName = "RESERVED"
 )
 
 var errReserved = fault.New(fault.Conflict, "cannot create an empty cluster in a data directory that is reserved for existing data")
@@ -35,7 +25,7 @@ var errReserved = fault.New(fault.Conflict, "cannot create an empty cluster in a
 // IsSetAside reports whether dir has a name of the form that SetAside uses.
 func IsSetAside(dir string) bool {
 	name := filepath.Base(dir)
-	return strings.HasPrefix(name, asidePrefix) || strings.Contains(name, "."+asidePrefix)
+	return strings.HasPrefix(name, layout.Aside) || strings.Contains(name, "."+layout.Aside)
 }
 
 // SetAside moves the member or standby in dir to DIR.replaced-TIME and returns that path. The data
@@ -48,7 +38,7 @@ func SetAside(dir string, now time.Time) (aside string, err error) {
 	if dir, err = filepath.Abs(dir); err != nil {
 		return "", err
 	}
-	lock, err := vfs.Default.Lock(filepath.Join(dir, lockName))
+	lock, err := vfs.Default.Lock(filepath.Join(dir, layout.Lock))
 	if errors.Is(err, fs.ErrPermission) || errors.Is(err, fs.ErrNotExist) {
 		return "", adviseAccess(fmt.Errorf("data directory: %w", err), dir)
 	}
@@ -70,12 +60,12 @@ func (d *Dir) SetAside(now time.Time) (aside string, err error) {
 		return aside, err
 	}
 	d.fresh = true
-	return aside, errors.Join(os.Mkdir(d.Path(SealedFiles), 0o700), d.sync())
+	return aside, errors.Join(os.Mkdir(d.Path(layout.Sealed), 0o700), d.sync())
 }
 
 // moveAside starts or continues the move. The caller holds the lock.
 func moveAside(dir string, now time.Time) (string, error) {
-	moving := filepath.Join(dir, movingName)
+	moving := filepath.Join(dir, layout.Moving)
 	if err := reserve(vfs.Default, dir); err != nil {
 		return "", adviseAccess(err, dir)
 	}
@@ -89,14 +79,14 @@ func moveAside(dir string, now time.Time) (string, error) {
 	var moved []string
 	shared := false // the directory also has unrelated files
 	for _, name := range slices.Sorted(slices.Values(names)) {
-		switch {
-		case slices.Contains([]string{lockName, keyringName, SocketName, reservedName, movingName}, name):
-		case name == SealedFiles && keepsSealed(dir):
+		switch how := layout.Lookup(name).SetAside; {
+		case how == layout.Stay, how == layout.Copy:
+		case how == layout.Pin:
+			shared = true
+		case how == layout.Share && keepsSealed(dir):
 			if err := forgetMember(dir); err != nil {
 				return "", err
 			}
-		case !ownName(name) || name == "lost+found":
-			shared = true
 		default:
 			if err := os.Rename(filepath.Join(dir, name), filepath.Join(moving, name)); err != nil {
 				return "", errors.Join(errUnmovable(err, dir, name), moveBack(dir, moved))
@@ -104,10 +94,13 @@ func moveAside(dir string, now time.Time) (string, error) {
 			moved = append(moved, name)
 		}
 	}
-	if err := errors.Join(copyKeyring(dir, moving), fsync.Dir(dir)); err != nil {
+	for _, name := range layout.With(layout.Copy, ".") {
+		err = errors.Join(err, copyFile(dir, moving, name))
+	}
+	if err := errors.Join(err, fsync.Dir(dir)); err != nil {
 		return "", err
 	}
-	stamp := asidePrefix + timeStamp(now)
+	stamp := layout.Aside + timeStamp(now)
 	aside := unusedPath(dir + "." + stamp)
 	if shared || os.Rename(moving, aside) != nil {
 		aside = unusedPath(filepath.Join(dir, stamp))
@@ -126,16 +119,16 @@ func errUnmovable(err error, dir, name string) error {
 // moveBack undoes a move that cannot be finished.
 func moveBack(dir string, names []string) error {
 	for _, name := range names {
-		if err := os.Rename(filepath.Join(dir, movingName, name), filepath.Join(dir, name)); err != nil {
+		if err := os.Rename(filepath.Join(dir, layout.Moving, name), filepath.Join(dir, name)); err != nil {
 			return err
 		}
 	}
-	return errors.Join(os.Remove(filepath.Join(dir, movingName)), fsync.Dir(dir))
+	return errors.Join(os.Remove(filepath.Join(dir, layout.Moving)), fsync.Dir(dir))
 }
 
 // finishAside finishes a move that was interrupted by a crash.
 func (d *Dir) finishAside() error {
-	info, err := d.env.FS.Stat(d.Path(movingName))
+	info, err := d.env.FS.Stat(d.Path(layout.Moving))
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
@@ -157,7 +150,7 @@ func (d *Dir) finishAside() error {
 func (d *Dir) Reserve() error { return reserve(d.env.FS, d.dir) }
 
 func reserve(fsys vfs.FS, dir string) error {
-	f, err := fsys.Create(fsys.PathJoin(dir, reservedName), "")
+	f, err := fsys.Create(fsys.PathJoin(dir, layout.Reserved), "")
 	if err != nil {
 		return err
 	}
@@ -171,18 +164,18 @@ func reserve(fsys vfs.FS, dir string) error {
 // an empty cluster. The instead argument is a hint that tells the operator how to populate the
 // directory.
 func (d *Dir) RefuseReserved(instead string) error {
-	if reserved, err := d.exists(reservedName); err != nil || !reserved {
+	if reserved, err := d.exists(layout.Reserved); err != nil || !reserved {
 		return err
 	}
-	return errReserved.WithHint("%s. To create an empty cluster, remove the file %s", instead, d.Path(reservedName))
+	return errReserved.WithHint("%s. To create an empty cluster, remove the file %s", instead, d.Path(layout.Reserved))
 }
 
 // Release removes the reservation once the directory has a member.
 func (d *Dir) Release() error {
-	if reserved, err := d.exists(reservedName); err != nil || !reserved {
+	if reserved, err := d.exists(layout.Reserved); err != nil || !reserved {
 		return err
 	}
-	return errors.Join(d.env.FS.Remove(d.Path(reservedName)), d.sync())
+	return errors.Join(d.env.FS.Remove(d.Path(layout.Reserved)), d.sync())
 }
 
 func timeStamp(t time.Time) string { return t.UTC().Format("20060102T150405Z") }
@@ -195,8 +188,6 @@ func unusedPath(path string) string {
 		try = fmt.Sprintf("%s-%d", path, i)
 	}
 }
-
-func copyKeyring(from, to string) error { return copyFile(from, to, keyringName) }
 
 // copyFile copies a small file from one directory to another and syncs it.
 func copyFile(from, to, name string) error {
@@ -211,8 +202,8 @@ func copyFile(from, to, name string) error {
 // or a recovery code.
 func (d *Dir) setAsideWithLocalKey() []string {
 	dir := escapeGlob(userfile.WithoutLinks(d.dir))
-	beside, _ := filepath.Glob(dir + "." + asidePrefix + "*") // the patterns are well formed
-	inside, _ := filepath.Glob(filepath.Join(dir, asidePrefix+"*"))
+	beside, _ := filepath.Glob(dir + "." + layout.Aside + "*") // the patterns are well formed
+	inside, _ := filepath.Glob(filepath.Join(dir, layout.Aside+"*"))
 	return slices.DeleteFunc(append(beside, inside...), func(path string) bool {
 		slots, _ := seal.ReadSlots(d.base, path) // an unreadable keyring opens nothing
 		return !slices.ContainsFunc(slots, isLocalKey)

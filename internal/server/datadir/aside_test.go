@@ -11,6 +11,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"holdfast.dev/holdfast/internal/base/config"
+	"holdfast.dev/holdfast/internal/base/layout"
 	"holdfast.dev/holdfast/internal/base/userfile"
 )
 
@@ -21,7 +22,7 @@ func TestSetAside(t *testing.T) {
 		parent := t.TempDir()
 		dir := filepath.Join(parent, "data")
 		for _, suffix := range []string{"", "-2"} { // twice in one second
-			for _, name := range []string{keyringName, "CURRENT", extra} {
+			for _, name := range []string{layout.Keyring, "CURRENT", extra} {
 				path := filepath.Join(dir, name)
 				if err := errors.Join(os.MkdirAll(filepath.Dir(path), 0o700), os.WriteFile(path, []byte(suffix), 0o600)); err != nil {
 					t.Fatal(err)
@@ -32,7 +33,7 @@ func TestSetAside(t *testing.T) {
 				t.Fatalf("got %q, %v; want %s", aside, err, want+suffix)
 			}
 			for path, there := range map[string]bool{
-				aside + "/CURRENT": true, aside + "/" + keyringName: true, dir + "/" + keyringName: true,
+				aside + "/CURRENT": true, aside + "/" + layout.Keyring: true, dir + "/" + layout.Keyring: true,
 				dir + "/CURRENT": false, dir + "/" + extra: extra == insideName,
 			} {
 				if data, err := os.ReadFile(path); (err == nil) != there || there && string(data) != suffix {
@@ -46,7 +47,7 @@ func TestSetAside(t *testing.T) {
 // TestSetAsideAfterCrash opens a directory in which the move has stopped after each of its steps.
 func TestSetAsideAfterCrash(t *testing.T) {
 	t.Parallel()
-	parts := []string{"CURRENT", "log", SealedFiles, "state-1"}
+	parts := []string{"CURRENT", "log", layout.Sealed, "state-1"}
 	for moved := range len(parts) + 1 {
 		c := config.Etcd()
 		c.DataDir = filepath.Join(t.TempDir(), "data")
@@ -55,10 +56,10 @@ func TestSetAsideAfterCrash(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		err = errors.Join(d.Reserve(), d.Close(), os.Mkdir(d.Path(movingName), 0o700))
+		err = errors.Join(d.Reserve(), d.Close(), os.Mkdir(d.Path(layout.Moving), 0o700))
 		for i, name := range parts {
 			if err = errors.Join(err, os.MkdirAll(d.Path(name), 0o700)); i < moved {
-				err = errors.Join(err, os.Rename(d.Path(name), d.Path(movingName, name)))
+				err = errors.Join(err, os.Rename(d.Path(name), d.Path(layout.Moving, name)))
 			}
 		}
 		if err != nil {
@@ -67,7 +68,7 @@ func TestSetAsideAfterCrash(t *testing.T) {
 		if d, err = Open(c, env); err != nil {
 			t.Fatal(err)
 		}
-		aside, _ := filepath.Glob(c.DataDir + "." + asidePrefix + "*/*")
+		aside, _ := filepath.Glob(c.DataDir + "." + layout.Aside + "*/*")
 		if !d.Fresh() || len(aside) != len(parts)+1 || !errors.Is(d.RefuseReserved(""), errReserved) {
 			t.Errorf("after %d steps: fresh %t, set aside %v", moved, d.Fresh(), aside)
 		}

@@ -6,6 +6,8 @@ import (
 	"runtime"
 	"sync"
 	"testing"
+
+	"holdfast.dev/holdfast/internal/base/layout"
 )
 
 func TestUnfinishedAttemptLeavesOnlyEarlierFiles(t *testing.T) {
@@ -27,7 +29,7 @@ func TestUnfinishedAttemptLeavesOnlyEarlierFiles(t *testing.T) {
 		if attempt.Wait(); crash {
 			k.restart(true)
 		}
-		for name, want := range map[string]bool{"pki/secret": true, "pki/root-key": false, "pki/" + attemptName: false, "state-1": false} {
+		for name, want := range map[string]bool{"pki/secret": true, "pki/root-key": false, "pki/" + layout.BeforeRestore: false, "state-1": false} {
 			if got, err := k.exists(name); err != nil || got != want {
 				t.Errorf("crash %v: %s exists: %v, %v; want %v", crash, name, got, err, want)
 			}

@@ -11,6 +11,7 @@ import (
 	"holdfast.dev/holdfast/internal/base/config"
 	"holdfast.dev/holdfast/internal/base/diskspace"
 	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/base/layout"
 )
 
 // The user who owns a data directory can replace its files with links at any time. A command that
@@ -67,7 +68,7 @@ func controller(path string) int {
 
 // RefuseRoot returns an error if root is about to run or move the member or standby of another user.
 func RefuseRoot(dir string) error {
-	if uid := ownerOf(os.Lstat(filepath.Join(dir, keyringName))); uid != 0 && os.Geteuid() == 0 {
+	if uid := ownerOf(os.Lstat(filepath.Join(dir, layout.Keyring))); uid != 0 && os.Geteuid() == 0 {
 		return errOtherOwner.WithHint("nothing was changed. Run the command as user %d, who owns %s", uid, dir)
 	}
 	return nil

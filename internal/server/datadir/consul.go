@@ -4,6 +4,7 @@ import (
 	"slices"
 
 	"holdfast.dev/holdfast/internal/base/config"
+	"holdfast.dev/holdfast/internal/base/layout"
 	"holdfast.dev/holdfast/internal/store/replica"
 )
 
@@ -29,16 +30,16 @@ func (d *Dir) checkConsulFiles(c *config.Consul, names, foreign []string) error 
 			}
 		}
 	}
-	if slices.Contains(names, keyringName) {
+	if slices.Contains(names, layout.Keyring) {
 		return nil
 	}
 	for _, name := range foreign {
-		if exists(name, keyringName) && exists(name, SealedFiles) {
+		if exists(name, layout.Keyring) && exists(name, layout.Sealed) {
 			return ErrForeign.WithHint("%s is a Holdfast data directory: set data_dir to that path, or move it away to start with no data", d.Path(name))
 		}
 	}
-	if own, err := (ownFS{d.env.FS, d.dir}).List(d.Path("log")); err == nil && len(own) == 0 && !exists(SealedFiles) {
-		return ErrForeign.WithHint("the path %s is reserved for the Raft log: rename that directory, and change log_file if it refers to that directory", d.Path("log"))
+	if own, err := (ownFS{d.env.FS, d.dir}).List(d.Path(layout.Log)); err == nil && len(own) == 0 && !exists(layout.Sealed) {
+		return ErrForeign.WithHint("the path %s is reserved for the Raft log: rename that directory, and change log_file if it refers to that directory", d.Path(layout.Log))
 	}
 	return nil
 }
@@ -47,5 +48,5 @@ func (d *Dir) checkConsulFiles(c *config.Consul, names, foreign []string) error 
 func (d *Dir) OwnNames() ([]string, error) {
 	names, err := d.env.FS.List(d.dir)
 	slices.Sort(names)
-	return slices.DeleteFunc(names, func(name string) bool { return !ownName(name) || name == "lost+found" }), err
+	return slices.DeleteFunc(names, func(name string) bool { return layout.Lookup(name).SetAside == layout.Pin || name == layout.Reserved }), err
 }

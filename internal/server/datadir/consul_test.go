@@ -11,6 +11,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"holdfast.dev/holdfast/internal/base/config"
+	"holdfast.dev/holdfast/internal/base/layout"
 )
 
 func TestConsulDataDirectory(t *testing.T) {
@@ -44,7 +45,7 @@ func TestConsulDataDirectory(t *testing.T) {
 		env := Env{FS: vfs.Default, Log: slog.New(slog.NewTextHandler(&log, nil))}
 		d, err := Open(conf, env)
 		if c.hint != "" {
-			if _, created := os.Stat(filepath.Join(conf.DataDir, keyringName)); !errors.Is(err, ErrForeign) || !strings.Contains(hintOf(err), c.hint) || created == nil {
+			if _, created := os.Stat(filepath.Join(conf.DataDir, layout.Keyring)); !errors.Is(err, ErrForeign) || !strings.Contains(hintOf(err), c.hint) || created == nil {
 				t.Errorf("%s: %v, hint %q", c.files, err, hintOf(err))
 			}
 			continue

@@ -32,17 +32,9 @@ import (
 	"holdfast.dev/holdfast/internal/base/diskspace"
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/base/faultinject"
+	"holdfast.dev/holdfast/internal/base/layout"
 	"holdfast.dev/holdfast/internal/security/seal"
 	"holdfast.dev/holdfast/internal/store/replica"
-)
-
-// Names of files in the data directory. Package replica defines additional names.
-const (
-	lockName    = "LOCK"
-	keyringName = "KEYRING"
-	auditName   = "audit"
-	// SealedFiles is the subdirectory for the small encrypted files.
-	SealedFiles = "pki"
 )
 
 // Errors returned when opening a data directory.
@@ -155,7 +147,7 @@ func open(c *config.Config, env Env, offline bool) (*Dir, error) {
 	if info, err := env.FS.Stat(dir); err == nil && info.Mode().Perm()&0o077 != 0 {
 		env.Log.Warn("the data directory is accessible to other users", "data-dir", dir, "mode", info.Mode().Perm().String(), "hint", "chmod 0700 "+dir)
 	}
-	d.lock, err = env.FS.Lock(env.FS.PathJoin(dir, lockName))
+	d.lock, err = env.FS.Lock(env.FS.PathJoin(dir, layout.Lock))
 	if errors.Is(err, fs.ErrPermission) || errors.Is(err, ErrLink) {
 		return nil, adviseAccess(fmt.Errorf("data directory: %w", err), dir)
 	}
@@ -171,7 +163,7 @@ func open(c *config.Config, env Env, offline bool) (*Dir, error) {
 	if err := d.openKeyring(c); err != nil {
 		return nil, errors.Join(err, d.Close())
 	}
-	if err := seal.MakeDir(env.FS, d.Path(SealedFiles)); err != nil {
+	if err := seal.MakeDir(env.FS, d.Path(layout.Sealed)); err != nil {
 		return nil, errors.Join(fmt.Errorf("data directory: %w", err), d.Close())
 	}
 	if err := d.endAttempt(); err != nil {
@@ -212,7 +204,7 @@ func (d *Dir) openKeyring(c *config.Config) error {
 	if !member && c.Mode == config.ModeServer && c.Bootstrap.ForceNewCluster {
 		return errNoDataToKeep.WithHint("there is no member in %s: set --data-dir to the directory of the member whose data you want to keep", d.dir)
 	}
-	if slices.Contains(names, keyringName) {
+	if slices.Contains(names, layout.Keyring) {
 		err = d.adviseDiscarded(d.openRing(places))
 	} else {
 		err = d.makeRing(places, c)
@@ -227,7 +219,7 @@ func (d *Dir) openKeyring(c *config.Config) error {
 	if member && !d.HasAuditRecord() && !d.isStandby() { // a standby has no audit log
 		d.env.Log.Error("this member's audit log is missing: it was deleted, or the directory was assembled from partial copies", "dir", d.AuditDir())
 	}
-	if d.fresh && !d.renewed && slices.Contains(names, auditName) && d.HasAuditRecord() {
+	if d.fresh && !d.renewed && slices.Contains(names, layout.Audit) && d.HasAuditRecord() {
 		return ErrDamaged.WithHint("%s contains an audit log, but its Raft log and state were deleted, and Holdfast will not reinitialize it. Move the directory away", d.dir)
 	}
 	if member {
@@ -237,14 +229,14 @@ func (d *Dir) openKeyring(c *config.Config) error {
 }
 
 // AuditDir returns the directory of the audit log.
-func (d *Dir) AuditDir() string { return d.Path(auditName) }
+func (d *Dir) AuditDir() string { return d.Path(layout.Audit) }
 
 // HasAuditRecord reports whether the audit log has any segments, which is true only for a member
 // that has run.
 func (d *Dir) HasAuditRecord() bool {
-	names, err := d.env.FS.List(d.env.FS.PathJoin(d.dir, auditName))
+	names, err := d.env.FS.List(d.env.FS.PathJoin(d.dir, layout.Audit))
 	return err == nil && slices.ContainsFunc(names, func(name string) bool {
-		return strings.HasSuffix(name, ".audit") && ownBelow[auditName].MatchString(name)
+		return strings.HasSuffix(name, ".audit") && layout.Lookup(layout.Audit).Entries.MatchString(name)
 	})
 }
 
@@ -360,16 +352,19 @@ func (d *Dir) Path(elem ...string) string {
 
 // Load reads a small encrypted file. The ok result is false if the file does not exist.
 func (d *Dir) Load(name string) (data []byte, ok bool, err error) {
-	data, err = seal.ReadFile(d.env.FS, d.ring, d.Path(SealedFiles, name))
+	data, err = seal.ReadFile(d.env.FS, d.ring, d.Path(layout.Sealed, name))
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, false, nil
 	}
 	return data, err == nil, err
 }
 
-// Store writes a small encrypted file.
+// Store writes a small encrypted file, which package layout must declare.
 func (d *Dir) Store(name string, data []byte) error {
-	return seal.WriteFile(d.env.FS, d.ring, d.Path(SealedFiles, name), data)
+	if !layout.Lookup(layout.Sealed, name).Encrypted {
+		return fmt.Errorf("%s/%s is not declared in package layout", layout.Sealed, name)
+	}
+	return seal.WriteFile(d.env.FS, d.ring, d.Path(layout.Sealed, name), data)
 }
 
 // StoreJSON writes v as JSON to a small encrypted file.
@@ -389,7 +384,7 @@ func (d *Dir) LoadJSON(name string, v any) (ok bool, err error) {
 		return false, err
 	}
 	if err := json.Unmarshal(data, v); err != nil {
-		return false, fmt.Errorf("%s/%s: %w", SealedFiles, name, err)
+		return false, fmt.Errorf("%s/%s: %w", layout.Sealed, name, err)
 	}
 	return true, nil
 }
@@ -397,12 +392,12 @@ func (d *Dir) LoadJSON(name string, v any) (ok bool, err error) {
 // Remove removes a small encrypted file and syncs the directory, so that the removal survives a
 // power failure.
 func (d *Dir) Remove(name string) error {
-	err := d.env.FS.Remove(d.Path(SealedFiles, name))
+	err := d.env.FS.Remove(d.Path(layout.Sealed, name))
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
 	if err != nil {
 		return err
 	}
-	return d.sync(SealedFiles)
+	return d.sync(layout.Sealed)
 }

@@ -14,6 +14,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"holdfast.dev/holdfast/internal/base/config"
+	"holdfast.dev/holdfast/internal/base/layout"
 )
 
 // TestProtects: what the status says of a key is about the key that is there.
@@ -52,7 +53,7 @@ func (f noAccess) MkdirAll(name string, mode fs.FileMode) error {
 // TestNoAccess: a directory that root made for a service user is not taken for one in use.
 func TestNoAccess(t *testing.T) {
 	t.Parallel()
-	for _, name := range []string{lockName, "one"} {
+	for _, name := range []string{layout.Lock, "one"} {
 		c := config.Etcd()
 		c.DataDir = "/var/lib/one"
 		_, err := Open(c, Env{FS: noAccess{vfs.NewMem(), name}, Log: slog.New(slog.DiscardHandler)})
@@ -86,12 +87,19 @@ func TestDurable(t *testing.T) {
 	if err := d.Store("joining", []byte("keys")); err != nil {
 		t.Fatal(err)
 	}
-	for _, name := range []string{"KEYRING", SealedFiles + "/joining"} {
+	for _, name := range []string{"KEYRING", layout.Sealed + "/joining"} {
 		if _, err := mem.CrashClone(vfs.CrashCloneCfg{}).Stat("/var/lib/one/" + name); err != nil {
 			t.Errorf("after a power cut: %v", err)
 		}
 	}
 	if err := d.Close(); err != nil {
 		t.Error(err)
+	}
+}
+
+func TestOnlyDeclaredFilesAreStored(t *testing.T) {
+	t.Parallel()
+	if err := new(Dir).Store("undeclared", nil); err == nil || !strings.Contains(err.Error(), "package layout") {
+		t.Errorf("got %v, want an error that names package layout", err)
 	}
 }

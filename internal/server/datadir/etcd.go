@@ -14,14 +14,11 @@ import (
 
 	"holdfast.dev/holdfast/internal/base/config"
 	"holdfast.dev/holdfast/internal/base/fsync"
+	"holdfast.dev/holdfast/internal/base/layout"
 	"holdfast.dev/holdfast/internal/base/userfile"
 )
 
-const (
-	etcdName      = "member" // the directory that holds all of etcd's data
-	retiredSuffix = ".imported-"
-	retiredPrefix = etcdName + retiredSuffix
-)
+const retiredSuffix = ".imported-"
 
 // importsEtcd reports whether a start with this configuration imports etcd's files.
 func importsEtcd(c *config.Config) bool { return c.Mode == config.ModeEtcd && !c.Bootstrap.Restore }
@@ -30,7 +27,7 @@ func importsEtcd(c *config.Config) bool { return c.Mode == config.ModeEtcd && !c
 // may create an empty member/.
 func (d *Dir) hasEtcd() bool {
 	for _, name := range []string{"snap", "wal"} {
-		if names, err := d.env.FS.List(d.Path(etcdName, name)); len(names) > 0 || errors.Is(err, fs.ErrPermission) {
+		if names, err := d.env.FS.List(d.Path(layout.Etcd, name)); len(names) > 0 || errors.Is(err, fs.ErrPermission) {
 			return true
 		}
 	}
@@ -53,7 +50,7 @@ func (d *Dir) EtcdFiles() (*EtcdFiles, error) {
 	if !d.hasEtcd() {
 		return nil, nil
 	}
-	f := &EtcdFiles{Path: d.Path(etcdName)}
+	f := &EtcdFiles{Path: d.Path(layout.Etcd)}
 	info, err := os.Lstat(f.Path)
 	if err != nil {
 		return nil, err
@@ -74,12 +71,12 @@ func (d *Dir) EtcdFiles() (*EtcdFiles, error) {
 // LastRun returns when the directory's member was last opened, by any version, and when the member
 // last wrote to its log. Both times are zero if there is no member.
 func (d *Dir) LastRun() (opened, wrote time.Time) {
-	if info, err := d.env.FS.Stat(d.Path("CURRENT")); err == nil {
+	if info, err := d.env.FS.Stat(d.Path(layout.Current)); err == nil {
 		opened = info.ModTime()
 	}
-	names, _ := d.env.FS.List(d.Path("log")) // errors are reported when the log is opened
+	names, _ := d.env.FS.List(d.Path(layout.Log)) // errors are reported when the log is opened
 	for _, name := range names {
-		if info, err := d.env.FS.Stat(d.Path("log", name)); err == nil && strings.HasSuffix(name, ".seg") && info.ModTime().After(wrote) {
+		if info, err := d.env.FS.Stat(d.Path(layout.Log, name)); err == nil && strings.HasSuffix(name, ".seg") && info.ModTime().After(wrote) {
 			wrote = info.ModTime()
 		}
 	}
@@ -89,7 +86,7 @@ func (d *Dir) LastRun() (opened, wrote time.Time) {
 // RetireEtcd renames etcd's files, including the write-ahead log in walDir, so that neither etcd
 // nor Holdfast starts from them again. It is safe to call RetireEtcd again after a crash.
 func (d *Dir) RetireEtcd(walDir string, now time.Time) error {
-	member := d.Path(etcdName)
+	member := d.Path(layout.Etcd)
 	if walDir != "" && !Within(member, walDir) {
 		if err := retire(walDir, Within(walDir, d.dir), now); err != nil {
 			return err
@@ -113,7 +110,7 @@ func retire(path string, stay bool, now time.Time) error {
 	if err != nil {
 		return err
 	}
-	to := unusedPath(filepath.Join(path, retiredPrefix+timeStamp(now)))
+	to := unusedPath(filepath.Join(path, layout.Imported+timeStamp(now)))
 	for i := len(files) - 1; i >= 0; i-- { // move snap last, since it provides the fingerprint
 		name := files[i].Name()
 		if name != "snap" && name != "wal" && filepath.Ext(name) != ".wal" {
@@ -129,12 +126,12 @@ func retire(path string, stay bool, now time.Time) error {
 // RetiredEtcd lists the paths that RetireEtcd has renamed and that still exist. For a symbolic
 // link, the result also includes the target.
 func (d *Dir) RetiredEtcd(walDir string) (paths []string) {
-	places := []string{d.Path(etcdName)}
+	places := []string{d.Path(layout.Etcd)}
 	if walDir != "" && !Within(places[0], walDir) {
 		places = append(places, walDir)
 	}
 	for _, place := range places {
-		for _, prefix := range []string{place + retiredSuffix, filepath.Join(place, retiredPrefix)} {
+		for _, prefix := range []string{place + retiredSuffix, filepath.Join(place, layout.Imported)} {
 			found, _ := filepath.Glob(escapeGlob(prefix) + "*") // the pattern is well formed
 			for _, path := range found {
 				paths = append(paths, path)

@@ -5,20 +5,11 @@ import (
 	"errors"
 	"io/fs"
 	"slices"
-	"strings"
 
 	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/base/layout"
 	"holdfast.dev/holdfast/internal/security/seal"
 	"holdfast.dev/holdfast/internal/store/replica"
-)
-
-const (
-	// fillingName is a marker file that exists while a restore or import is populating the
-	// directory. Without the marker, a member could start with partial or no data after the command
-	// was killed.
-	fillingName = "FILLING"
-	// legacyFillingName is the marker that earlier builds created in SealedFiles.
-	legacyFillingName = "filling"
 )
 
 // ErrHalfFilled means that a restore or import into the directory did not complete.
@@ -36,13 +27,13 @@ func (d *Dir) exists(elem ...string) (bool, error) {
 // instead marks the directory before anything else is written, and removes the remains of any
 // previous attempt. A member that was moving to another cluster resumes automatically.
 func (d *Dir) checkFilling(fill bool) error {
-	marked, err := d.exists(fillingName)
+	marked, err := d.exists(layout.Filling)
 	former := false
 	if err == nil && !marked {
-		former, err = d.exists(SealedFiles, legacyFillingName)
+		former, err = d.exists(layout.Sealed, layout.LegacyFilling)
 	}
 	if err == nil && marked && !fill {
-		d.renewed, err = d.exists(SealedFiles, NextName)
+		d.renewed, err = d.exists(layout.Sealed, layout.Next)
 	}
 	switch {
 	case err != nil:
@@ -82,18 +73,18 @@ func (d *Dir) Renew() error {
 		}
 		d.renewed = true
 	}
-	names, err := d.env.FS.List(d.Path(SealedFiles))
+	names, err := d.env.FS.List(d.Path(layout.Sealed))
 	if err != nil {
 		return err
 	}
 	for _, name := range names {
-		if name != NextName {
-			if err := d.env.FS.RemoveAll(d.Path(SealedFiles, name)); err != nil {
+		if name != layout.Next {
+			if err := d.env.FS.RemoveAll(d.Path(layout.Sealed, name)); err != nil {
 				return err
 			}
 		}
 	}
-	if err := errors.Join(d.sync(SealedFiles), d.clear(SealedFiles, auditName)); err != nil {
+	if err := errors.Join(d.sync(layout.Sealed), d.clear(layout.Sealed, layout.Audit)); err != nil {
 		return err
 	}
 	d.fresh = true
@@ -101,7 +92,7 @@ func (d *Dir) Renew() error {
 }
 
 func (d *Dir) markFilling() error {
-	f, err := d.env.FS.Create(d.Path(fillingName), "")
+	f, err := d.env.FS.Create(d.Path(layout.Filling), "")
 	if err != nil {
 		return err
 	}
@@ -116,9 +107,7 @@ func (d *Dir) clear(keep ...string) error {
 		return err
 	}
 	for _, name := range names {
-		switch {
-		case slices.Contains(keep, name):
-		case name == SealedFiles, name == auditName, name == "log", strings.HasPrefix(name, "CURRENT"), name == "CREATING", stateName.MatchString(name):
+		if f := layout.Lookup(name); f.Encrypted && f.Restore != layout.Keep && !slices.Contains(keep, name) {
 			if err := d.env.FS.RemoveAll(d.Path(name)); err != nil {
 				return err
 			}
@@ -129,7 +118,7 @@ func (d *Dir) clear(keep ...string) error {
 
 // Filled marks the directory as fully populated, which allows a member to start in it.
 func (d *Dir) Filled() error {
-	if err := d.env.FS.Remove(d.Path(fillingName)); err != nil {
+	if err := d.env.FS.Remove(d.Path(layout.Filling)); err != nil {
 		return err
 	}
 	d.renewed = false
@@ -139,18 +128,15 @@ func (d *Dir) Filled() error {
 // sync syncs the entries of the directory, or of a subdirectory, to disk.
 func (d *Dir) sync(elem ...string) error { return seal.SyncDir(d.env.FS, d.Path(elem...)) }
 
-// attemptName is the file in SealedFiles that lists the files that existed before Attempt.
-const attemptName = "before-restore"
-
 // Attempt calls create, which creates a member in the open, empty directory. If create fails or
 // the process crashes before the member exists, the keys and the data that it stored are removed.
 func (d *Dir) Attempt(create func() error) error {
 	if err := d.endAttempt(); err != nil {
 		return err
 	}
-	names, err := d.env.FS.List(d.Path(SealedFiles))
+	names, err := d.env.FS.List(d.Path(layout.Sealed))
 	if err == nil {
-		err = d.StoreJSON(attemptName, names)
+		err = d.StoreJSON(layout.BeforeRestore, names)
 	}
 	if err != nil {
 		return err
@@ -160,18 +146,18 @@ func (d *Dir) Attempt(create func() error) error {
 
 func (d *Dir) endAttempt() error {
 	var before []string
-	if ok, err := d.LoadJSON(attemptName, &before); !ok {
+	if ok, err := d.LoadJSON(layout.BeforeRestore, &before); !ok {
 		return err
 	}
 	member, err1 := replica.Exists(d.env.FS, d.dir)
-	names, err2 := d.env.FS.List(d.Path(SealedFiles))
+	names, err2 := d.env.FS.List(d.Path(layout.Sealed))
 	if err := cmp.Or(err1, err2); err != nil {
 		return err
 	}
 	if !member {
-		err := d.clear(SealedFiles, auditName, "CREATING")
+		err := d.clear(layout.Sealed, layout.Audit, layout.Creating)
 		for _, name := range names {
-			if name != attemptName && !slices.Contains(before, name) {
+			if name != layout.BeforeRestore && !slices.Contains(before, name) {
 				err = errors.Join(err, d.Remove(name))
 			}
 		}
@@ -179,5 +165,5 @@ func (d *Dir) endAttempt() error {
 			return err
 		}
 	}
-	return d.Remove(attemptName)
+	return d.Remove(layout.BeforeRestore)
 }

@@ -5,8 +5,10 @@ import (
 	"fmt"
 	"io/fs"
 	"slices"
+	"strings"
 
 	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/base/layout"
 )
 
 const (
@@ -59,11 +61,12 @@ func (d *Dir) checkParts() error {
 	absent := func(name string) error {
 		return ErrDamaged.WithHint("%s is missing or empty, and its files would be unreadable after a rotation. Mount all disks, and check that the member starts", d.Path(name))
 	}
-	parts := slices.DeleteFunc(slices.Clone(names), func(name string) bool { return name != auditName && !stateName.MatchString(name) })
-	if !slices.ContainsFunc(parts, stateName.MatchString) {
+	isState := func(name string) bool { return strings.HasPrefix(layout.Lookup(name).Name, layout.State) }
+	parts := slices.DeleteFunc(slices.Clone(names), func(name string) bool { return name != layout.Audit && !isState(name) })
+	if !slices.ContainsFunc(parts, isState) {
 		return absent("state-N")
 	}
-	for _, part := range append(parts, "log", SealedFiles) {
+	for _, part := range append(parts, layout.Log, layout.Sealed) {
 		below, err := ownFS{d.base, d.dir}.List(d.Path(part))
 		if err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return err

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/base/layout"
 	"holdfast.dev/holdfast/internal/security/keyprovider"
 )
 
@@ -23,7 +24,7 @@ func (k *Keys) refuseCircular(ctx context.Context, needs keyprovider.Dependencie
 	var member struct {
 		Cluster uint64 `json:",string"`
 	}
-	if _, err := k.d.LoadJSON(MemberName, &member); err != nil {
+	if _, err := k.d.LoadJSON(layout.Member, &member); err != nil {
 		return err
 	}
 	var why string

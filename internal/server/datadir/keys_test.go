@@ -15,6 +15,7 @@ import (
 
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/base/config"
+	"holdfast.dev/holdfast/internal/base/layout"
 	"holdfast.dev/holdfast/internal/security/keyprovider"
 	"holdfast.dev/holdfast/internal/security/seal"
 	"holdfast.dev/holdfast/internal/store/state"
@@ -267,7 +268,7 @@ func TestLostKey(t *testing.T) {
 func TestRotationRepairsKeyring(t *testing.T) {
 	t.Parallel()
 	k := newKeyed(t, nil)
-	check(t, os.WriteFile(k.Path(keyringName), []byte("overwritten"), 0o600))
+	check(t, os.WriteFile(k.Path(layout.Keyring), []byte("overwritten"), 0o600))
 	k.wantProblem(admintypes.SealSourceMismatch)
 	k.do(request{Op: admintypes.SealRotateData})
 	if s := k.settled(); len(s.Problems) != 0 || !k.opensWith("file:"+k.key) {
@@ -302,7 +303,7 @@ func TestMoveToProvider(t *testing.T) {
 	plugin.Stop()
 	k.wantProblem(admintypes.SealProviderUnavailable)
 	k.refuses(request{Op: admintypes.SealRotateData}, seal.ErrUnavailable)
-	check(t, k.Store("other", nil))
+	check(t, k.Store(layout.Joining, nil))
 	if k.opensWith("file:" + k.key) {
 		t.Fatal("the host's files open the directory without the provider")
 	}
@@ -385,10 +386,10 @@ func TestHostMayRefuseRotation(t *testing.T) {
 func TestVerifyReportsCorruptFile(t *testing.T) {
 	t.Parallel()
 	k := newKeyed(t, nil)
-	check(t, os.Truncate(k.Path(SealedFiles, "secret"), 130))
+	check(t, os.Truncate(k.Path(layout.Sealed, "secret"), 130))
 	k.do(request{Op: admintypes.SealVerify})
 	testkit.Until(t, "the verification ends", func() bool { return !k.Keys().State().Verification.Running })
-	if v := k.Keys().State().Verification; len(v.Findings) != 1 || v.Findings[0].Path != k.Path(SealedFiles, "secret") {
+	if v := k.Keys().State().Verification; len(v.Findings) != 1 || v.Findings[0].Path != k.Path(layout.Sealed, "secret") {
 		t.Errorf("verification %+v", v)
 	}
 	k.do(request{Op: admintypes.SealRotateData})

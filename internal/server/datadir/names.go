@@ -3,50 +3,14 @@ package datadir
 import (
 	"fmt"
 	"path/filepath"
-	"regexp"
 	"slices"
 	"strings"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"holdfast.dev/holdfast/internal/base/config"
+	"holdfast.dev/holdfast/internal/base/layout"
 )
-
-// SocketName is the control socket of a standby that is running in the directory.
-const SocketName = "follow.sock"
-
-// StandbyName is the file in SealedFiles that exists while the directory belongs to a standby.
-const StandbyName = "following"
-
-// NextName is the file in SealedFiles that describes a pending move of this member to another
-// cluster.
-const NextName = "next"
-
-// ownName reports whether name is one of Holdfast's files in the data directory.
-func ownName(name string) bool {
-	switch name {
-	case lockName, keyringName, SealedFiles, auditName, "CURRENT", "CREATING", "log", "lost+found", SocketName:
-		return true
-	}
-	return stateName.MatchString(name) || strings.HasPrefix(name, "CURRENT.") && !isCopy(name) || strings.HasSuffix(name, ".tmp")
-}
-
-// isCopy reports whether name looks like a backup copy made by a user or an editor.
-func isCopy(name string) bool {
-	return strings.HasPrefix(name, ".") || strings.HasSuffix(name, "~") || slices.Contains([]string{".bak", ".old", ".orig", ".save", ".copy", ".swp"}, filepath.Ext(name))
-}
-
-// stateName matches the state directories that package replica creates.
-var stateName = regexp.MustCompile(`^state-(0|[1-9][0-9]*)$`)
-
-// ownBelow matches the names of Holdfast's files in each subdirectory. The pki directory has many
-// different names, but only certificate files contain a dot.
-var ownBelow = map[string]*regexp.Regexp{
-	"log":       regexp.MustCompile(`^([0-9a-f]{16}\.seg|next\.zero)$`),
-	auditName:   regexp.MustCompile(`^([0-9a-f]{16}\.audit|key|sent-[0-9a-f]{16})$`),
-	SealedFiles: regexp.MustCompile(`^[^.~]+(\.pem)?$`),
-	"state":     regexp.MustCompile(`^([0-9]+(-[0-9]+)?\.(sst|blob|log)|(MANIFEST|OPTIONS)-[0-9]+|marker\..*)$`),
-}
 
 // ownFS lists only Holdfast's files in the data directory. Other files and a standby's socket are
 // not encrypted, and must not be reported as corrupt.
@@ -66,13 +30,10 @@ func (f ownFS) List(dir string) ([]string, error) {
 func ownPath(root, path string) bool {
 	dir, name := filepath.Dir(path), filepath.Base(path)
 	if dir == root {
-		return ownName(name) && name != SocketName
+		return layout.Lookup(name).Encrypted
 	}
-	in := filepath.Base(dir)
-	if stateName.MatchString(in) {
-		in = "state"
-	}
-	return filepath.Dir(dir) != root || ownBelow[in] == nil || ownBelow[in].MatchString(name)
+	entries := layout.Lookup(filepath.Base(dir)).Entries
+	return filepath.Dir(dir) != root || entries == nil || entries.MatchString(name)
 }
 
 // checkNames checks the directory's file names before anything is written to it. Unrelated files
@@ -91,17 +52,16 @@ func (d *Dir) checkNames(c *config.Config) error {
 	var foreign, parts []string
 	consul := c.Consul != nil || d.offline // an offline command does not know the mode
 	for _, name := range names {
-		switch {
-		case name == fillingName, name == reservedName: // not part of a member
-		case slices.Contains(names, keyringName) && (name == etcdName || strings.HasPrefix(name, retiredPrefix) || strings.HasPrefix(name, asidePrefix)):
-		case name == etcdName && importsEtcd(c):
-		case consul && (name == "node-id" || name == "raft"): // a Consul agent writes them for operators
-		case consul && name == "acl-bootstrap-reset": // an operator writes it for the agent
-		case !ownName(name):
+		switch f := layout.Lookup(name); {
+		case f.SetAside == layout.Stay, name == layout.Filling, name == layout.LostFound: // not part of a member
+		case slices.Contains(names, layout.Keyring) && (name == layout.Etcd || strings.HasPrefix(name, layout.Imported) || strings.HasPrefix(name, layout.Aside)):
+		case name == layout.Etcd && importsEtcd(c):
+		case consul && (name == layout.PlainNodeID || name == layout.Raft || name == layout.ACLReset):
+		case !f.Encrypted:
 			if !slices.ContainsFunc(c.Files(), func(path string) bool { return Within(d.env.FS.PathJoin(d.dir, name), path) }) {
 				foreign = append(foreign, name)
 			}
-		case name != lockName && name != "lost+found" && name != SocketName && !strings.Contains(name, ".tmp"):
+		case !strings.Contains(name, ".tmp"):
 			parts = append(parts, name)
 		}
 	}
@@ -110,11 +70,11 @@ func (d *Dir) checkNames(c *config.Config) error {
 			return err
 		}
 	}
-	if d.hasEtcd() && !importsEtcd(c) && !slices.Contains(names, "CURRENT") {
+	if d.hasEtcd() && !importsEtcd(c) && !slices.Contains(names, layout.Current) {
 		return ErrForeign.WithHint("%s is etcd's data directory (it contains member/). To use it in place, run `holdfast etcd` with etcd's flags. "+
 			"For `holdfast server`, import it into another directory with `holdfast import etcd %[1]s --as server --data-dir NEW`", d.dir)
 	}
-	if !slices.Contains(names, keyringName) {
+	if !slices.Contains(names, layout.Keyring) {
 		seen := slices.IndexFunc(foreign, func(name string) bool {
 			return !strings.HasPrefix(name, ".") && !(c.Mode == config.ModeEtcd && d.isFile(name))
 		})

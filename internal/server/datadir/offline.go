@@ -14,6 +14,7 @@ import (
 
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/base/config"
+	"holdfast.dev/holdfast/internal/base/layout"
 	"holdfast.dev/holdfast/internal/security/audit"
 	"holdfast.dev/holdfast/internal/security/keyfile"
 	"holdfast.dev/holdfast/internal/store/replica"
@@ -46,14 +47,14 @@ func OpenKeys(c *config.Config, env Env) (*Dir, error) {
 	if len(names) == 0 {
 		return nil, ErrDamaged.WithHint("%s is empty", c.DataDir)
 	}
-	if !slices.Contains(names, keyringName) { // Open would create one
+	if !slices.Contains(names, layout.Keyring) { // Open would create one
 		dir, err := filepath.Abs(c.DataDir)
 		if err == nil {
 			err = (&Dir{env: env, dir: dir}).checkNames(c)
 		}
 		return nil, cmp.Or(err, error(ErrDamaged.WithHint("%s contains no member", c.DataDir)))
 	}
-	if owner, err := env.FS.Stat(env.FS.PathJoin(c.DataDir, keyringName)); err == nil && os.Geteuid() == 0 && !Confined(env.FS) {
+	if owner, err := env.FS.Stat(env.FS.PathJoin(c.DataDir, layout.Keyring)); err == nil && os.Geteuid() == 0 && !Confined(env.FS) {
 		env.FS = ownedFS{env.FS, owner}
 	}
 	d, err := open(c, env, true)

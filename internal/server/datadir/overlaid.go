@@ -4,6 +4,8 @@ import (
 	"path/filepath"
 	"slices"
 	"time"
+
+	"holdfast.dev/holdfast/internal/base/layout"
 )
 
 // Overlaid reports whether an older copy of the directory appears to have been written over newer
@@ -12,8 +14,8 @@ import (
 // of the whole directory can look the same, so use Overlaid only to explain data that fails
 // verification.
 func (d *Dir) Overlaid() bool {
-	copied := changeTime(d.Path(keyringName))
-	for _, path := range []string{d.Path("CURRENT"), d.Path(SealedFiles, "member")} {
+	copied := changeTime(d.Path(layout.Keyring))
+	for _, path := range []string{d.Path(layout.Current), d.Path(layout.Sealed, layout.Member)} {
 		if t := changeTime(path); t.Before(copied) {
 			copied = t
 		}

@@ -10,6 +10,7 @@ import (
 
 	"holdfast.dev/holdfast/internal/base/config"
 	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/base/layout"
 	"holdfast.dev/holdfast/internal/security/seal"
 	"holdfast.dev/holdfast/internal/store/mvcc"
 	"holdfast.dev/holdfast/internal/store/replica"
@@ -84,25 +85,25 @@ func (d *Dir) missingFiles() ([]string, error) {
 	return append(paths, d.MissingIdentity()...), err
 }
 
-// MissingIdentity returns the paths of the files in SealedFiles that a member lacks.
+// MissingIdentity returns the paths of the files in layout.Sealed that a member lacks.
 func (d *Dir) MissingIdentity() (paths []string) {
 	if !d.HasAuditRecord() || d.isStandby() { // the audit log is created after these files
 		return nil
 	}
-	names := []string{MemberName}
+	names := []string{layout.Member}
 	var member struct{ Mode config.Mode }
-	if _, err := d.LoadJSON(MemberName, &member); err == nil && member.Mode == config.ModeServer {
-		names = append(names, IdentityName, SecretName)
+	if _, err := d.LoadJSON(layout.Member, &member); err == nil && member.Mode == config.ModeServer {
+		names = append(names, layout.Identity, layout.Secret)
 	}
 	for _, name := range names {
-		if name = SealedFiles + "/" + name; !d.isFile(name) {
+		if name = layout.Sealed + "/" + name; !d.isFile(name) {
 			paths = append(paths, d.Path(name))
 		}
 	}
 	return paths
 }
 
-func (d *Dir) isStandby() bool { return d.isFile(SealedFiles + "/" + StandbyName) }
+func (d *Dir) isStandby() bool { return d.isFile(layout.Sealed + "/" + layout.Following) }
 
 // checkLog compares a stopped member's log with its state, as its next start will.
 func (d *Dir) checkLog() error {

@@ -6,6 +6,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"holdfast.dev/holdfast/internal/base/diskspace"
+	"holdfast.dev/holdfast/internal/base/layout"
 	"holdfast.dev/holdfast/internal/security/seal"
 	"holdfast.dev/holdfast/internal/store/mvcc"
 	"holdfast.dev/holdfast/internal/store/replica"
@@ -48,7 +49,7 @@ func intact(s *replica.Store, r storage.Reader) bool {
 
 // removeUnfinished frees the space of the files that an earlier run did not finish.
 func (d *Dir) removeUnfinished(s *replica.Store) error {
-	err := seal.RemoveCopies(d.env.FS, s.StateDir(), d.Path("log"), d.AuditDir())
+	err := seal.RemoveCopies(d.env.FS, s.StateDir(), d.Path(layout.Log), d.AuditDir())
 	done := make(chan error, 2) // the engine can block forever after a fatal error
 	go func() {
 		// The regular open that follows reports corruption.

@@ -15,6 +15,7 @@ import (
 	"holdfast.dev/holdfast/internal/api"
 	"holdfast.dev/holdfast/internal/base/config"
 	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/base/layout"
 	"holdfast.dev/holdfast/internal/base/userfile"
 	"holdfast.dev/holdfast/internal/base/wait"
 	"holdfast.dev/holdfast/internal/security/certs"
@@ -30,9 +31,6 @@ const (
 	fastPeriod = 250 * time.Millisecond // for a while after a change
 	slowPeriod = 2 * time.Second
 )
-
-// recordName names the encrypted file that holds the record.
-const recordName = "listed"
 
 // record is what a listed host remembers across restarts.
 type record struct {
@@ -136,7 +134,7 @@ func (h *Host) store(change func(*record)) error {
 	if change(&r); r == h.current().record {
 		return nil
 	}
-	if err := h.Data.StoreJSON(recordName, r); err != nil {
+	if err := h.Data.StoreJSON(layout.Listed, r); err != nil {
 		return err
 	}
 	h.update(func(s *snapshot) { s.record = r })
@@ -214,13 +212,13 @@ func (h *Host) Open(ctx context.Context) error {
 	}
 	if h.listed = h.Config.Cluster.Listed() && !drill; !h.listed {
 		member.DeriveServer(h.Config)
-		if err := h.Data.Remove(recordName); err != nil { // the member may now serve at any stage
+		if err := h.Data.Remove(layout.Listed); err != nil { // the member may now serve at any stage
 			return err
 		}
 		return joining.OpenServer(ctx, h.Member, nil)
 	}
 	h.state.Cluster = h.Config.Cluster
-	if _, err := h.Data.LoadJSON(recordName, &h.state.record); err != nil {
+	if _, err := h.Data.LoadJSON(layout.Listed, &h.state.record); err != nil {
 		return err
 	}
 	err = joining.OpenServer(ctx, h.Member, h.create)

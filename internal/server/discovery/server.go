@@ -19,6 +19,7 @@ import (
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/base/budget"
 	"holdfast.dev/holdfast/internal/base/config"
+	"holdfast.dev/holdfast/internal/base/layout"
 	"holdfast.dev/holdfast/internal/base/uuid"
 	"holdfast.dev/holdfast/internal/consul/agent"
 	"holdfast.dev/holdfast/internal/consul/agenttoken"
@@ -332,16 +333,10 @@ func (s agentStore) Save(name string, data []byte) error { return s.data.Store(n
 // Delete implements agent.Store.
 func (s agentStore) Delete(name string) error { return s.data.Remove(name) }
 
-// nodeIDName names the encrypted file that stores this node's catalog ID.
-const nodeIDName = "node-id"
-
-// formerIDsName names the encrypted file that stores the node's previous IDs, one per line.
-const formerIDsName = "node-id-former"
-
 // NodeID returns the node's UUID. The configured ID takes precedence over the stored ID. If neither
 // ID exists, NodeID generates a random ID.
 func NodeID(h *datadir.Dir, random io.Reader, configured string) (string, error) {
-	data, ok, err := h.Load(nodeIDName)
+	data, ok, err := h.Load(layout.NodeID)
 	if err != nil {
 		return "", err
 	}
@@ -359,18 +354,18 @@ func NodeID(h *datadir.Dir, random io.Reader, configured string) (string, error)
 		formers, err := FormerIDs(h)
 		if err == nil {
 			formers = append(slices.DeleteFunc(formers, func(f string) bool { return f == id || f == string(data) }), string(data))
-			err = h.Store(formerIDsName, []byte(strings.Join(formers, "\n")))
+			err = h.Store(layout.FormerNodeIDs, []byte(strings.Join(formers, "\n")))
 		}
 		if err != nil {
 			return "", err
 		}
 	}
-	return id, h.Store(nodeIDName, []byte(id))
+	return id, h.Store(layout.NodeID, []byte(id))
 }
 
 // FormerIDs returns this node's previous IDs.
 func FormerIDs(h *datadir.Dir) ([]string, error) {
-	data, _, err := h.Load(formerIDsName)
+	data, _, err := h.Load(layout.FormerNodeIDs)
 	return strings.Fields(string(data)), err
 }
 

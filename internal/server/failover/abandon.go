@@ -11,6 +11,7 @@ import (
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/backup"
 	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/base/layout"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/server/member"
 	"holdfast.dev/holdfast/internal/store/caspace"
@@ -23,9 +24,6 @@ import (
 // member stops fencing, and the previous cluster refuses to be fenced by the abandoned cluster.
 
 const (
-	// abandonedName is the encrypted file that names the cluster to which an abandoned member yields.
-	// The name is empty once the member has yielded.
-	abandonedName = "abandoned"
 	// maxAbandoned limits the IDs that a cluster remembers and lists in each backup file.
 	maxAbandoned = 32
 )
@@ -35,14 +33,14 @@ var errAbandoned = fault.New(fault.Conflict, "the failover to this cluster was a
 // Abandon marks the stopped member. If it is ever started again, its cluster fences no other
 // cluster, takes no scheduled backups and becomes read-only in favor of the cluster to.
 func (m *StoredMember) Abandon(to *RemoteCluster) error {
-	return m.store(abandonedName, successorName(strings.Join(to.Endpoints[:min(1, len(to.Endpoints))], ""), to.Cluster))
+	return m.store(layout.Abandoned, successorName(strings.Join(to.Endpoints[:min(1, len(to.Endpoints))], ""), to.Cluster))
 }
 
 // Yield moves the mark of an abandoned member into the replicated state. It is idempotent, and runs
 // before the member serves clients.
 func (c Succession) Yield(ctx context.Context) error {
 	var to string
-	if _, err := c.Data.LoadJSON(abandonedName, &to); err != nil || to == "" {
+	if _, err := c.Data.LoadJSON(layout.Abandoned, &to); err != nil || to == "" {
 		return err
 	}
 	_, err := c.Core.MakeReadOnly(ctx, member.Self, 0, to)
@@ -58,7 +56,7 @@ func (c Succession) Yield(ctx context.Context) error {
 	if err := c.update(ctx, func(r *successionRow) { r.Formers = nil }); err != nil || unconfirmed {
 		return err
 	}
-	return c.Data.StoreJSON(abandonedName, "")
+	return c.Data.StoreJSON(layout.Abandoned, "")
 }
 
 // recordAbandoned records that the failover to the named cluster was abandoned. The name lists

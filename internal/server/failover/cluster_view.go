@@ -7,6 +7,7 @@ import (
 
 	"holdfast.dev/holdfast/internal/backup"
 	"holdfast.dev/holdfast/internal/base/config"
+	"holdfast.dev/holdfast/internal/base/layout"
 	"holdfast.dev/holdfast/internal/server/datadir"
 	"holdfast.dev/holdfast/internal/server/member"
 	"holdfast.dev/holdfast/internal/store/mvcc"
@@ -24,15 +25,13 @@ type clusterView struct {
 	ByServer   bool     `json:"byServer,omitempty"`   // Env.ServerCommand of the last start
 }
 
-const clusterViewName = "standing"
-
 // KeepClusterView keeps the stored clusterView up to date until the member stops.
 func (c Succession) KeepClusterView() {
 	if !c.Life.AwaitReady() {
 		return
 	}
 	var stored clusterView
-	if _, err := c.Data.LoadJSON(clusterViewName, &stored); err != nil {
+	if _, err := c.Data.LoadJSON(layout.ClusterView, &stored); err != nil {
 		c.Log.Warn("failed to read the cluster information stored for `holdfast standby run`", "error", err)
 	}
 	keep := func(ctx context.Context) {
@@ -62,7 +61,7 @@ func (c Succession) KeepClusterView() {
 		if reflect.DeepEqual(now, stored) {
 			return
 		}
-		if err := c.Data.StoreJSON(clusterViewName, now); err != nil {
+		if err := c.Data.StoreJSON(layout.ClusterView, now); err != nil {
 			c.Log.Warn("failed to store the cluster information for `holdfast standby run`", "error", err)
 		}
 		stored = now
@@ -80,7 +79,7 @@ func MarkJoining(c *config.Config, env member.Env, from RemoteCluster, replace b
 	if err != nil {
 		return err
 	}
-	return errors.Join(data.Reserve(), data.StoreJSON(member.LineageName, newLineage(0, from, &replace)), data.Close())
+	return errors.Join(data.Reserve(), data.StoreJSON(layout.Lineage, newLineage(0, from, &replace)), data.Close())
 }
 
 func newLineage(former uint64, from RemoteCluster, replace *bool) member.Lineage {

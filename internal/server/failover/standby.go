@@ -15,6 +15,7 @@ import (
 	"holdfast.dev/holdfast/internal/backup/restore"
 	"holdfast.dev/holdfast/internal/base/config"
 	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/base/layout"
 	"holdfast.dev/holdfast/internal/security/seal"
 	"holdfast.dev/holdfast/internal/server/datadir"
 	"holdfast.dev/holdfast/internal/server/hostadmin"
@@ -70,7 +71,7 @@ var ErrNoStandby = fault.New(fault.NotFound, "there is no standby in the data di
 // HoldsStandby reports whether dir is the data directory of a standby. HoldsStandby works while the
 // standby is running.
 func HoldsStandby(dir string) (bool, error) {
-	_, err := os.Stat(filepath.Join(dir, datadir.SealedFiles, datadir.StandbyName))
+	_, err := os.Stat(filepath.Join(dir, layout.Sealed, layout.Following))
 	if errors.Is(err, fs.ErrNotExist) {
 		return false, nil
 	}
@@ -101,7 +102,7 @@ func OpenStandby(c *config.Config, env member.Env, from *RemoteCluster) (*Standb
 }
 
 func (s *Standby) open(from *RemoteCluster) error {
-	exists, err := s.Data.LoadJSON(datadir.StandbyName, &s.following)
+	exists, err := s.Data.LoadJSON(layout.Following, &s.following)
 	switch {
 	case err != nil:
 		return err
@@ -175,7 +176,7 @@ func (s *Standby) Interrupted() bool { return s.takeOverStarted }
 // PreviousCluster returns the cluster that was passed to the interrupted TakeOver.
 func (s *Standby) PreviousCluster() (*RemoteCluster, error) {
 	f := new(RemoteCluster)
-	if ok, err := s.Data.LoadJSON(formerName, f); err != nil || !ok {
+	if ok, err := s.Data.LoadJSON(layout.Former, f); err != nil || !ok {
 		return nil, err
 	}
 	return f, nil
@@ -297,7 +298,7 @@ func (s *Standby) Begin(ctx context.Context, file io.Reader, progress func(int64
 		}
 	}
 	s.following.Info, s.following.Secrets, s.following.Signer = loaded.Info, loaded.Secrets, loaded.Info.Signer
-	if err := s.Data.StoreJSON(datadir.StandbyName, &s.following); err != nil {
+	if err := s.Data.StoreJSON(layout.Following, &s.following); err != nil {
 		return err
 	}
 	if err := s.note(func(n *standbyNotes) { n.From.Cluster = loaded.Info.Cluster }); err != nil {
@@ -366,7 +367,7 @@ func (s *Standby) learn(sent backupfile.Secrets, signer []byte) error {
 		return err
 	}
 	s.following.Secrets, s.following.Signer = s.loaded.Secrets, signer
-	return s.Data.StoreJSON(datadir.StandbyName, &s.following)
+	return s.Data.StoreJSON(layout.Following, &s.following)
 }
 
 const (

@@ -6,14 +6,12 @@ import (
 
 	"holdfast.dev/holdfast/internal/backup"
 	"holdfast.dev/holdfast/internal/base/config"
+	"holdfast.dev/holdfast/internal/base/layout"
 	"holdfast.dev/holdfast/internal/pki/authority"
 	"holdfast.dev/holdfast/internal/security/policy"
-	"holdfast.dev/holdfast/internal/server/datadir"
 	"holdfast.dev/holdfast/internal/server/member"
 	"holdfast.dev/holdfast/internal/store/caspace"
 )
-
-const notesName = "notes"
 
 // standbyNotes is the metadata that a standby stores in an encrypted file next to its copy.
 type standbyNotes struct {
@@ -30,7 +28,7 @@ func (s *Standby) note(change func(*standbyNotes)) error {
 	s.notesMu.Lock()
 	defer s.notesMu.Unlock()
 	change(&s.notes)
-	return s.Data.StoreJSON(notesName, &s.notes)
+	return s.Data.StoreJSON(layout.Notes, &s.notes)
 }
 
 func (s *Standby) noted() standbyNotes {
@@ -41,13 +39,13 @@ func (s *Standby) noted() standbyNotes {
 
 // openNotes loads the metadata. The given argument is the cluster specified at this start, if any.
 func (s *Standby) openNotes(given *RemoteCluster) error {
-	exists, err := s.Data.LoadJSON(notesName, &s.notes)
+	exists, err := s.Data.LoadJSON(layout.Notes, &s.notes)
 	if err != nil {
 		return err
 	}
 	if given != nil {
 		s.following.From = s.withUsableFiles(*given)
-		if err := s.Data.StoreJSON(datadir.StandbyName, &s.following); err != nil {
+		if err := s.Data.StoreJSON(layout.Following, &s.following); err != nil {
 			return err
 		}
 	}

@@ -13,6 +13,7 @@ import (
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/base/config"
 	"holdfast.dev/holdfast/internal/base/contexts"
+	"holdfast.dev/holdfast/internal/base/layout"
 	"holdfast.dev/holdfast/internal/security/audit"
 	"holdfast.dev/holdfast/internal/server/datadir"
 	"holdfast.dev/holdfast/internal/server/hostadmin"
@@ -45,12 +46,12 @@ func InspectMember(c *config.Config, env member.Env) (*StoredMember, error) {
 		return nil, err
 	}
 	d, m := &member.Disk{Config: c, Env: env, Data: data}, &StoredMember{config: c, env: env}
-	_, infoErr := data.LoadJSON(datadir.MemberName, &d.Info)
-	_, viewErr := data.LoadJSON(clusterViewName, &m.clusterView)
-	if m.Abandoned, err = data.LoadJSON(abandonedName, new(string)); err != nil {
+	_, infoErr := data.LoadJSON(layout.Member, &d.Info)
+	_, viewErr := data.LoadJSON(layout.ClusterView, &m.clusterView)
+	if m.Abandoned, err = data.LoadJSON(layout.Abandoned, new(string)); err != nil {
 		return nil, err
 	}
-	if m.WasStandby, err = data.LoadJSON(member.LineageName, &m.lineage); err == nil && !m.WasStandby {
+	if m.WasStandby, err = data.LoadJSON(layout.Lineage, &m.lineage); err == nil && !m.WasStandby {
 		err = m.readOrigin(data)
 	}
 	m.Cluster, m.Member, m.Former = d.Info.Cluster, d.Info.Member, cmp.Or(m.lineage.Former, m.Former)
@@ -108,7 +109,7 @@ func (m *StoredMember) NoteReplace(has bool) error {
 		return nil
 	}
 	m.lineage.Replace = &has
-	return m.store(member.LineageName, m.lineage)
+	return m.store(layout.Lineage, m.lineage)
 }
 
 // NoteStandby records that the member's cluster has had a standby.
@@ -117,7 +118,7 @@ func (m *StoredMember) NoteStandby() error {
 		return nil
 	}
 	m.HadStandby = true
-	return m.store(clusterViewName, m.clusterView)
+	return m.store(layout.ClusterView, m.clusterView)
 }
 
 // Name returns the addresses and the ID of the member's cluster, in the format of a successor.

@@ -14,6 +14,7 @@ import (
 	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/base/faultinject"
+	"holdfast.dev/holdfast/internal/base/layout"
 	"holdfast.dev/holdfast/internal/base/wait"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/server/hostadmin"
@@ -26,7 +27,6 @@ import (
 
 const (
 	successionKey   = "succession" // key of the successionRow in SpaceCA
-	formerName      = "former"     // encrypted file with a RemoteCluster that is not yet in the row
 	successionPause = 5 * time.Second
 )
 
@@ -63,7 +63,7 @@ func (c Succession) load(ctx context.Context, serializable bool) (row succession
 	}
 	if own := c.ClusterID(); row.Cluster != own {
 		var l member.Lineage
-		if _, err := c.Data.LoadJSON(member.LineageName, &l); err != nil {
+		if _, err := c.Data.LoadJSON(layout.Lineage, &l); err != nil {
 			return row, stored, err
 		}
 		if row.Cluster != l.Former {
@@ -76,7 +76,7 @@ func (c Succession) load(ctx context.Context, serializable bool) (row succession
 		row.accept(own)
 	}
 	var f RemoteCluster
-	exists, err := c.Data.LoadJSON(formerName, &f)
+	exists, err := c.Data.LoadJSON(layout.Former, &f)
 	if exists && row.find(f.Cluster) < 0 {
 		row.Formers = append(row.Formers, f)
 	}
@@ -114,7 +114,7 @@ func (c Succession) update(ctx context.Context, change func(*successionRow)) err
 				continue
 			}
 		}
-		return c.Data.Remove(formerName)
+		return c.Data.Remove(layout.Former)
 	}
 }
 

@@ -14,10 +14,10 @@ import (
 	"holdfast.dev/holdfast/internal/backup/restore"
 	"holdfast.dev/holdfast/internal/base/config"
 	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/base/layout"
 	"holdfast.dev/holdfast/internal/security/audit"
 	"holdfast.dev/holdfast/internal/security/seal"
 	"holdfast.dev/holdfast/internal/server/bootstrap"
-	"holdfast.dev/holdfast/internal/server/datadir"
 	"holdfast.dev/holdfast/internal/server/member"
 	"holdfast.dev/holdfast/internal/server/memberkeys"
 	"holdfast.dev/holdfast/internal/server/rebuild"
@@ -148,7 +148,7 @@ func (s *Standby) TakeOver(former *RemoteCluster, code *seal.Secret) (*rebuild.R
 		}
 		l.Failover = former.Failover
 	}
-	if err := s.Data.StoreJSON(member.LineageName, l); err != nil {
+	if err := s.Data.StoreJSON(layout.Lineage, l); err != nil {
 		return nil, err
 	}
 	return s.convert(rebuild.Conversion{Successor: true, Complete: former == nil}, former, code)
@@ -176,10 +176,10 @@ func (s *Standby) convert(how rebuild.Conversion, former *RemoteCluster, code *s
 	switch {
 	case s.takeOverStarted:
 	case former == nil:
-		err = s.Data.Remove(formerName)
+		err = s.Data.Remove(layout.Former)
 	default:
 		how.Gap = rebuild.RevisionGap
-		err = s.Data.StoreJSON(formerName, former)
+		err = s.Data.StoreJSON(layout.Former, former)
 	}
 	if err != nil {
 		return nil, err
@@ -200,10 +200,10 @@ func (s *Standby) convert(how rebuild.Conversion, former *RemoteCluster, code *s
 		}
 	}
 	s.machine = nil
-	if err := s.Data.Remove(datadir.StandbyName); err != nil {
+	if err := s.Data.Remove(layout.Following); err != nil {
 		return nil, err
 	}
-	return r, s.Data.Remove(notesName)
+	return r, s.Data.Remove(layout.Notes)
 }
 
 // CheckCode returns an error if TakeOver would reject the recovery code.

@@ -11,6 +11,7 @@ import (
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/base/config"
 	"holdfast.dev/holdfast/internal/base/contexts"
+	"holdfast.dev/holdfast/internal/base/layout"
 	"holdfast.dev/holdfast/internal/base/shell"
 	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/policy"
@@ -59,7 +60,7 @@ func (h *Host) KeyAdvice() (advice []admintypes.StatusNeed) {
 		}
 	}
 	var l member.Lineage
-	if _, err := h.Data.LoadJSON(member.LineageName, &l); err == nil && FileExists(l.KeyFile) && !slices.Contains(files, l.KeyFile) && h.accepts(l.CertFile) &&
+	if _, err := h.Data.LoadJSON(layout.Lineage, &l); err == nil && FileExists(l.KeyFile) && !slices.Contains(files, l.KeyFile) && h.accepts(l.CertFile) &&
 		!strings.HasPrefix(l.KeyFile, filepath.Join(parent, "standby-2")) { // reported above
 		advice = append(advice, admintypes.StatusNeed{
 			What: "the admin key of this host's former standby is stored unencrypted in " + l.KeyFile + CopyAdministers,

@@ -16,6 +16,7 @@ import (
 	"holdfast.dev/holdfast/internal/base/config"
 	"holdfast.dev/holdfast/internal/base/contexts"
 	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/base/layout"
 	"holdfast.dev/holdfast/internal/pki/authority"
 	"holdfast.dev/holdfast/internal/security/authn"
 	"holdfast.dev/holdfast/internal/security/certs"
@@ -27,9 +28,6 @@ import (
 // encrypted data directory. The member needs that certificate to reach the other cluster after a
 // failover, and local admins borrow it to reach the other members. It also counts as an admin
 // certificate wherever the CA protects the last one.
-
-// hostCredentialName is the encrypted file that holds an admintypes.HostCredential.
-const hostCredentialName = "host-admin"
 
 const (
 	actionBorrow    = "host certificate use"
@@ -47,7 +45,7 @@ func (h *Host) withoutKey(dir string) bool {
 	if mode := h.Config.Auth.AdminKey; mode == config.AdminKeyFile || mode == config.AdminKeyNone {
 		return mode == config.AdminKeyNone
 	}
-	_, encrypted, err := h.Data.Load(hostCredentialName)
+	_, encrypted, err := h.Data.Load(layout.HostAdmin)
 	return encrypted || err != nil || contexts.KeysForbidden(dir) || h.leftWithoutKey(dir)
 }
 
@@ -106,7 +104,7 @@ func (h *Host) roots() []byte {
 // keepHostCredential creates or renews the admin certificate in the encrypted data directory.
 func (h *Host) keepHostCredential(ctx context.Context) error {
 	var have admintypes.HostCredential
-	if _, err := h.Data.LoadJSON(hostCredentialName, &have); err != nil {
+	if _, err := h.Data.LoadJSON(layout.HostAdmin, &have); err != nil {
 		return err
 	}
 	chain := parseChain([]byte(have.Cert))
@@ -121,7 +119,7 @@ func (h *Host) keepHostCredential(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	return h.Data.StoreJSON(hostCredentialName, admintypes.HostCredential{CA: string(h.roots()), Cert: string(certs.EncodeCertificates(pair.Chain...)), Key: string(key)})
+	return h.Data.StoreJSON(layout.HostAdmin, admintypes.HostCredential{CA: string(h.roots()), Cert: string(certs.EncodeCertificates(pair.Chain...)), Key: string(key)})
 }
 
 // LoadCredential returns the admin certificate of this host: that of the client context if the
@@ -137,7 +135,7 @@ func LoadCredential(d *member.Disk, cluster uint64) (*admintypes.HostCredential,
 		}
 	}
 	own := new(admintypes.HostCredential)
-	ok, err := d.Data.LoadJSON(hostCredentialName, own)
+	ok, err := d.Data.LoadJSON(layout.HostAdmin, own)
 	if err == nil && !ok {
 		err = errNoHostCredential.WithHint("the member issues that certificate when it is ready; run `holdfast status` for details")
 	}

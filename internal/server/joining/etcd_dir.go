@@ -14,6 +14,7 @@ import (
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/base/config"
 	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/base/layout"
 	"holdfast.dev/holdfast/internal/base/shell"
 	"holdfast.dev/holdfast/internal/base/wait"
 	"holdfast.dev/holdfast/internal/etcd/etcdimport"
@@ -28,8 +29,6 @@ import (
 )
 
 const (
-	etcdRecordName = "etcd" // encrypted file that stores the bootstrap.EtcdRecord
-
 	// importedIndex is the lowest log index of an imported state. It is not 1, because a member
 	// that bootstraps an empty state from etcd's flags can get the same IDs, and Raft would assume
 	// that both members have the same data at index 1.
@@ -117,11 +116,11 @@ func (e *EtcdDir) find(ctx context.Context) (f *bootstrap.Findings, err error) {
 		return nil, err
 	}
 	record, info := new(bootstrap.EtcdRecord), &bootstrap.Info{}
-	hasRecord, err := data.LoadJSON(etcdRecordName, record)
+	hasRecord, err := data.LoadJSON(layout.EtcdImport, record)
 	if err != nil {
 		return nil, err
 	}
-	hasInfo, err := data.LoadJSON(datadir.MemberName, info)
+	hasInfo, err := data.LoadJSON(layout.Member, info)
 	if err != nil {
 		return nil, fmt.Errorf("member identity file: %w", err)
 	}
@@ -165,7 +164,7 @@ func (e *EtcdDir) keep(r bootstrap.EtcdRecord) error {
 	if old := e.stored.Load(); old != nil && reflect.DeepEqual(*old, r) {
 		return nil
 	}
-	if err := e.Data.StoreJSON(etcdRecordName, r); err != nil {
+	if err := e.Data.StoreJSON(layout.EtcdImport, r); err != nil {
 		return err
 	}
 	e.stored.Store(&r)

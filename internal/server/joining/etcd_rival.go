@@ -4,10 +4,9 @@ import (
 	"errors"
 
 	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/base/layout"
 	"holdfast.dev/holdfast/internal/server/bootstrap"
 )
-
-const rivalName = "rival" // encrypted file with a rivalRecord
 
 // rivalRecord makes bootstrap.ErrSecondCluster permanent. A supervisor keeps restarting a refused
 // member, which would otherwise start as soon as the other cluster is briefly down.
@@ -21,17 +20,17 @@ func (e *EtcdDir) rememberRival(data string, err error) error {
 	if !errors.Is(err, bootstrap.ErrSecondCluster) {
 		return err
 	}
-	return errors.Join(err, e.Data.StoreJSON(rivalName, rivalRecord{Data: data, Hint: fault.From(err).Hint}))
+	return errors.Join(err, e.Data.StoreJSON(layout.SplitBrain, rivalRecord{Data: data, Hint: fault.From(err).Hint}))
 }
 
 // checkRival repeats an earlier refusal of the same data, unless the start is forced.
 func (e *EtcdDir) checkRival(data string) error {
 	var r rivalRecord
-	if _, err := e.Data.LoadJSON(rivalName, &r); err != nil || r.Data != data {
+	if _, err := e.Data.LoadJSON(layout.SplitBrain, &r); err != nil || r.Data != data {
 		return err
 	}
 	if e.Config.Bootstrap.ForceNewCluster {
-		return e.Data.Remove(rivalName)
+		return e.Data.Remove(layout.SplitBrain)
 	}
 	return bootstrap.ErrSecondCluster.WithHint("an earlier start found that %s. To use this member's data instead, stop the other cluster permanently and start once with --force-new-cluster", r.Hint)
 }

@@ -12,6 +12,7 @@ import (
 
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/base/layout"
 	"holdfast.dev/holdfast/internal/base/wait"
 	"holdfast.dev/holdfast/internal/server/bootstrap"
 	"holdfast.dev/holdfast/internal/server/member"
@@ -21,13 +22,9 @@ import (
 	"holdfast.dev/holdfast/internal/store/state"
 )
 
-// forcedName names the encrypted file which records that --force-new-cluster was applied or
-// refused. The flag is easily left in a unit file, and a supervisor repeats a refused start until
-// the other members happen to be down. The flag is therefore ignored until the member has been
-// started once without it.
-const forcedName = "forced"
-
-// The contents of the file forcedName.
+// The contents of the file layout.Forced. --force-new-cluster is easily left in a unit file, and a
+// supervisor repeats a refused start until the other members happen to be down. The flag is
+// therefore ignored until the member has been started once without it.
 const (
 	forceApplied = "\x01"
 	forceRefused = "\x02"
@@ -35,12 +32,12 @@ const (
 
 // forceRequested reports whether --force-new-cluster takes effect at this start.
 func forceRequested(d *member.Disk) (bool, error) {
-	outcome, spent, err := d.Data.Load(forcedName)
+	outcome, spent, err := d.Data.Load(layout.Forced)
 	switch asked := d.Config.Bootstrap.ForceNewCluster; {
 	case err != nil || !spent:
 		return asked, err
 	case !asked:
-		return false, d.Data.Remove(forcedName)
+		return false, d.Data.Remove(layout.Forced)
 	}
 	what := "applied"
 	if string(outcome) == forceRefused {
@@ -52,7 +49,7 @@ func forceRequested(d *member.Disk) (bool, error) {
 
 // disarmForce records that --force-new-cluster was refused, and adds that to the refusal's hint.
 func disarmForce(d *member.Disk, refusal error) error {
-	if err := d.Data.Store(forcedName, []byte(forceRefused)); err != nil {
+	if err := d.Data.Store(layout.Forced, []byte(forceRefused)); err != nil {
 		return errors.Join(refusal, err)
 	}
 	f := fault.From(refusal)
@@ -101,7 +98,7 @@ func (s *ForcedStart) Run(ctx context.Context) error {
 	if !flag {
 		return nil
 	}
-	return data.Store(forcedName, []byte(forceApplied)) // safe to repeat after a crash: no member can have joined yet
+	return data.Store(layout.Forced, []byte(forceApplied)) // safe to repeat after a crash: no member can have joined yet
 }
 
 // Declared is like Run for cluster.force, which ends the given generation. The caller ensures that

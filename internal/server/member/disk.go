@@ -8,6 +8,7 @@ import (
 
 	"holdfast.dev/holdfast/internal/base/config"
 	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/base/layout"
 	"holdfast.dev/holdfast/internal/server/bootstrap"
 	"holdfast.dev/holdfast/internal/server/datadir"
 	"holdfast.dev/holdfast/internal/store/repair"
@@ -28,8 +29,6 @@ type Disk struct {
 	Force bool           // --force-new-cluster takes effect at this start
 }
 
-const replacesName = "replaces" // bootstrap.Info of a replacement member, written before its log exists
-
 // StoreOptions returns the configured options of the Raft log.
 func (d *Disk) StoreOptions() replica.StoreOptions {
 	o := d.Data.StoreOptions()
@@ -48,7 +47,7 @@ func (d *Disk) Open(ctx context.Context, create func(context.Context) (*bootstra
 	if next, err := d.next(o); err != nil || next != nil {
 		return errors.Join(err, d.becomeNext(o, next))
 	}
-	data, ok, err := d.Data.Load(datadir.MemberName)
+	data, ok, err := d.Data.Load(layout.Member)
 	if err != nil {
 		return fmt.Errorf("member identity file: %w", err)
 	}
@@ -65,14 +64,14 @@ func (d *Disk) Open(ctx context.Context, create func(context.Context) (*bootstra
 	}
 	if !ok && d.Data.HasAuditRecord() { // Info is written before the audit log is created
 		return datadir.ErrDamaged.WithHint("%s cannot be opened without the file %s/%s, which identifies the member and records how it was created. "+
-			"Restore the file from a copy of this directory. If the cluster has other members, you can instead remove this member, move the directory away and join again", d.Data.Root(), datadir.SealedFiles, datadir.MemberName)
+			"Restore the file from a copy of this directory. If the cluster has other members, you can instead remove this member, move the directory away and join again", d.Data.Root(), layout.Sealed, layout.Member)
 	}
 	if !d.Data.Fresh() {
 		if d.Store, err = replica.Open(o); err != nil || !ok {
 			return err
 		}
 		if d.Info.Cluster != d.ClusterID() || d.Info.Member != d.MemberID() {
-			return datadir.ErrDamaged.WithHint("the Raft log belongs to member %x of cluster %x, but %s/%s belongs to member %x of cluster %x", d.MemberID(), d.ClusterID(), datadir.SealedFiles, datadir.MemberName, d.Info.Member, d.Info.Cluster)
+			return datadir.ErrDamaged.WithHint("the Raft log belongs to member %x of cluster %x, but %s/%s belongs to member %x of cluster %x", d.MemberID(), d.ClusterID(), layout.Sealed, layout.Member, d.Info.Member, d.Info.Cluster)
 		}
 		return nil
 	}
@@ -86,7 +85,7 @@ func (d *Disk) Open(ctx context.Context, create func(context.Context) (*bootstra
 // create creates the Raft log and the initial state of a new member.
 func (d *Disk) create(o replica.StoreOptions, f *bootstrap.Member) (err error) {
 	if f.Replaces { // Info is written after the log, and nothing else records this
-		if err := d.Data.StoreJSON(replacesName, f.Info); err != nil {
+		if err := d.Data.StoreJSON(layout.Replaces, f.Info); err != nil {
 			return fmt.Errorf("member identity file: %w", err)
 		}
 	}
@@ -112,7 +111,7 @@ func (d *Disk) KeepInfo() error {
 		return nil
 	}
 	var made bootstrap.Info
-	if _, err := d.Data.LoadJSON(replacesName, &made); err != nil {
+	if _, err := d.Data.LoadJSON(layout.Replaces, &made); err != nil {
 		return err
 	}
 	d.Info.Mode, d.Info.Cluster, d.Info.Member = d.Config.Mode, d.ClusterID(), d.MemberID()
@@ -124,7 +123,7 @@ func (d *Disk) KeepInfo() error {
 	if err != nil {
 		return err
 	}
-	if err := d.Data.Store(datadir.MemberName, data); err != nil {
+	if err := d.Data.Store(layout.Member, data); err != nil {
 		return err
 	}
 	return d.Data.Release()
@@ -140,7 +139,7 @@ var errIsStandby = fault.New(fault.Conflict, "the data directory belongs to a st
 
 // refuseStandby refuses to start a member in the directory of a standby.
 func (d *Disk) refuseStandby() error {
-	_, exists, err := d.Data.Load(datadir.StandbyName)
+	_, exists, err := d.Data.Load(layout.Following)
 	if err != nil || !exists {
 		return err
 	}

@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"holdfast.dev/holdfast/internal/base/config"
+	"holdfast.dev/holdfast/internal/base/layout"
 	"holdfast.dev/holdfast/internal/server/bootstrap"
 	"holdfast.dev/holdfast/internal/server/datadir"
 	"holdfast.dev/holdfast/internal/store/repair"
@@ -41,7 +42,7 @@ func TestKilledBeforeMemberInfo(t *testing.T) {
 				defer data.Close()
 				d := &Disk{Config: c, Env: env, Data: data, Fail: func(err error) { t.Error(err) }, OnCorrupt: func(repair.Corruption) {}}
 				if test.stale != nil && data.Fresh() {
-					err = data.StoreJSON(replacesName, test.stale)
+					err = data.StoreJSON(layout.Replaces, test.stale)
 				}
 				err = errors.Join(err, d.Open(t.Context(), func(context.Context) (*bootstrap.Member, error) {
 					others := []state.Member{{ID: 1, Name: "m0", PeerURLs: []string{"https://127.0.0.1:1"}}}

@@ -4,10 +4,8 @@ import (
 	"cmp"
 
 	"holdfast.dev/holdfast/internal/api/admintypes"
+	"holdfast.dev/holdfast/internal/base/layout"
 )
-
-// LineageName names the encrypted file that holds the Lineage.
-const LineageName = "lineage"
 
 // Lineage marks the data directory of a member that `holdfast standby run` has created. It contains what
 // the host needs in order to become a standby again.
@@ -37,7 +35,7 @@ func (l *Lineage) HadReplace() bool {
 // Left returns the ID of this host's previous cluster, whose client context is obsolete.
 func (d *Disk) Left() uint64 {
 	var l Lineage
-	if _, err := d.Data.LoadJSON(LineageName, &l); err != nil {
+	if _, err := d.Data.LoadJSON(layout.Lineage, &l); err != nil {
 		d.Env.Log.Warn("failed to read the ID of this host's previous cluster", "error", err)
 	}
 	return cmp.Or(d.Info.Left, l.Left)

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"sync"
 
+	"holdfast.dev/holdfast/internal/base/layout"
 	"holdfast.dev/holdfast/internal/pki/pkiapi"
 	"holdfast.dev/holdfast/internal/security/authn"
 	"holdfast.dev/holdfast/internal/security/certs"
@@ -164,7 +165,7 @@ func (p *Certificates) RootKey() (pem []byte, ok bool, err error) {
 	if err != nil {
 		return nil, false, err
 	}
-	for _, name := range []string{bootstrap.RootKeyFile, bootstrap.NextRootKeyFile} {
+	for _, name := range []string{layout.RootKey, layout.NextRootKey} {
 		pem, ok, err := p.Data.Load(name)
 		if err != nil {
 			return nil, false, err
@@ -179,8 +180,8 @@ func (p *Certificates) RootKey() (pem []byte, ok bool, err error) {
 		if !certs.KeyMatches(key, root) {
 			continue
 		}
-		if name == bootstrap.NextRootKeyFile { // the next root is now active, so drop the previous key
-			if err := p.Data.Store(bootstrap.RootKeyFile, pem); err != nil {
+		if name == layout.NextRootKey { // the next root is now active, so drop the previous key
+			if err := p.Data.Store(layout.RootKey, pem); err != nil {
 				return nil, false, err // the other file has the only copy
 			}
 			return pem, true, p.Data.Remove(name)
@@ -195,7 +196,7 @@ func (p *Certificates) KeepRootKey(pem []byte) error {
 	if _, _, err := p.RootKey(); err != nil { // the file may still hold the active root's key; this moves it
 		return err
 	}
-	return p.Data.Store(bootstrap.NextRootKeyFile, pem)
+	return p.Data.Store(layout.NextRootKey, pem)
 }
 
 // NextRootKey returns the key of the staged root if this member has it.
@@ -204,12 +205,12 @@ func (p *Certificates) NextRootKey() (pem []byte, ok bool, err error) {
 	if err != nil || root == nil {
 		return nil, false, err
 	}
-	if pem, ok, err = p.Data.Load(bootstrap.NextRootKeyFile); err != nil || !ok {
+	if pem, ok, err = p.Data.Load(layout.NextRootKey); err != nil || !ok {
 		return nil, false, err
 	}
 	key, err := certs.ParseKey(pem)
 	if err != nil {
-		return nil, false, fmt.Errorf("pki/%s: %w", bootstrap.NextRootKeyFile, err)
+		return nil, false, fmt.Errorf("pki/%s: %w", layout.NextRootKey, err)
 	}
 	return pem, certs.KeyMatches(key, root), nil
 }

@@ -13,10 +13,10 @@ import (
 	"time"
 
 	"holdfast.dev/holdfast/internal/base/config"
+	"holdfast.dev/holdfast/internal/base/layout"
 	"holdfast.dev/holdfast/internal/pki/authority"
 	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/policy"
-	"holdfast.dev/holdfast/internal/server/bootstrap"
 	"holdfast.dev/holdfast/internal/server/datadir"
 	"holdfast.dev/holdfast/internal/server/member"
 	"holdfast.dev/holdfast/internal/testutil/fuzztest/onemember"
@@ -54,7 +54,7 @@ func smallPKI(t *testing.T, opening func()) *Certificates {
 		t.Fatal(err)
 	}
 	key, err := certs.EncodeKey(first.RootKey)
-	if err := errors.Join(err, data.Store(bootstrap.RootKeyFile, key), p.Authority.ClusterIssuers.Establish(t.Context(), first), p.Authority.ClusterIssuers.Load(t.Context())); err != nil {
+	if err := errors.Join(err, data.Store(layout.RootKey, key), p.Authority.ClusterIssuers.Establish(t.Context(), first), p.Authority.ClusterIssuers.Load(t.Context())); err != nil {
 		t.Fatal(err)
 	}
 	p.ident.Trusted = p.Authority.ClusterIssuers.Trusted()
@@ -154,7 +154,7 @@ func TestNewRootKeySurvivesFailedWrite(t *testing.T) {
 	_, stageErr := p.Authority.ClusterRotation.Stage(t.Context(), admin, false)
 	want, _, keyErr := p.NextRootKey()
 	_, applyErr := p.Authority.ClusterRotation.Apply(t.Context(), admin)
-	obstacle := p.Data.Path(datadir.SealedFiles, bootstrap.RootKeyFile+".tmp")
+	obstacle := p.Data.Path(layout.Sealed, layout.RootKey+".tmp")
 	if err := errors.Join(stageErr, keyErr, applyErr, os.MkdirAll(filepath.Join(obstacle, "entry"), 0o700)); err != nil {
 		t.Fatal(err)
 	}

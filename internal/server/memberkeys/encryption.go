@@ -10,6 +10,7 @@ import (
 
 	"holdfast.dev/holdfast/internal/base/config"
 	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/base/layout"
 	"holdfast.dev/holdfast/internal/security/seal"
 	"holdfast.dev/holdfast/internal/server/datadir"
 	"holdfast.dev/holdfast/internal/server/member"
@@ -29,10 +30,6 @@ type Encryption struct {
 	set      *k8sencrypt.Set // parsed from row
 	Warnings []string
 }
-
-// KeptEncryptionName names the encrypted file that stores the configuration which this member
-// declares when it is started without a configuration file.
-const KeptEncryptionName = "encryption"
 
 // OpenEncryption reads the encryption configuration. OpenEncryption runs before anything else is
 // opened, so that an invalid file fails the start before a cluster is created.
@@ -67,9 +64,9 @@ func OpenEncryption(c config.Seal, log *slog.Logger) (*Encryption, error) {
 // If the member was started with a configuration file, the stored configuration is deleted instead.
 func (e *Encryption) LoadKept(d *datadir.Dir) error {
 	if e.row != nil {
-		return d.Remove(KeptEncryptionName)
+		return d.Remove(layout.Encryption)
 	}
-	row, ok, err := d.Load(KeptEncryptionName)
+	row, ok, err := d.Load(layout.Encryption)
 	if err != nil || !ok {
 		return err
 	}
@@ -100,7 +97,7 @@ func (e *Encryption) KeepInForce(d *datadir.Dir, c *core.Core) error {
 	if err != nil || row == nil {
 		return err
 	}
-	return errors.Join(d.Store(KeptEncryptionName, row), e.use(row))
+	return errors.Join(d.Store(layout.Encryption, row), e.use(row))
 }
 
 // errNoLevel means that the member has to wait for an upgrade before declaring a configuration.

@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"holdfast.dev/holdfast/internal/base/config"
+	"holdfast.dev/holdfast/internal/base/layout"
 	"holdfast.dev/holdfast/internal/security/seal"
 	"holdfast.dev/holdfast/internal/server/bootstrap"
 	"holdfast.dev/holdfast/internal/server/datadir"
@@ -35,7 +36,7 @@ func TestSecretStoredFirst(t *testing.T) {
 	keys, err := seal.NewBoxes(make([]byte, bootstrap.SecretSize))
 	check(err)
 	s := &Secret{Keys: keys, Member: m}
-	next, dir := bytes.Repeat([]byte{1}, bootstrap.SecretSize), m.Data.Path(datadir.SealedFiles)
+	next, dir := bytes.Repeat([]byte{1}, bootstrap.SecretSize), m.Data.Path(layout.Sealed)
 	check(os.Rename(dir, dir+".away"))
 	for i := range 2 {
 		if s.learn(next) == nil {

@@ -14,12 +14,12 @@ import (
 	"holdfast.dev/holdfast/internal/backup/restore"
 	"holdfast.dev/holdfast/internal/base/config"
 	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/base/layout"
 	"holdfast.dev/holdfast/internal/consul/agenttls"
 	"holdfast.dev/holdfast/internal/pki/authority"
 	"holdfast.dev/holdfast/internal/security/audit"
 	"holdfast.dev/holdfast/internal/server/bootstrap"
 	"holdfast.dev/holdfast/internal/server/member"
-	"holdfast.dev/holdfast/internal/server/memberkeys"
 	"holdfast.dev/holdfast/internal/store/caspace"
 	"holdfast.dev/holdfast/internal/store/mvcc"
 	"holdfast.dev/holdfast/internal/store/state"
@@ -263,7 +263,7 @@ func (b *Builder) firstEntry(m *state.Machine, id uint64, how Conversion) error 
 // stores them along with the cluster's secrets.
 func (b *Builder) createIdentity(m *state.Machine, f *bootstrap.Member, r *Restored) error {
 	if r.Encryption != nil {
-		if err := b.Data.Store(memberkeys.KeptEncryptionName, r.Encryption); err != nil {
+		if err := b.Data.Store(layout.Encryption, r.Encryption); err != nil {
 			return err
 		}
 	}
@@ -282,7 +282,7 @@ func (b *Builder) createIdentity(m *state.Machine, f *bootstrap.Member, r *Resto
 	if err := b.Creator.Certify(own, f, r.Secrets.Cluster); err != nil {
 		return err
 	}
-	for name, file := range map[string]string{backup.RootKeyRow: bootstrap.RootKeyFile, backup.NextRootKeyRow: bootstrap.NextRootKeyFile} {
+	for name, file := range map[string]string{backup.RootKeyRow: layout.RootKey, backup.NextRootKeyRow: layout.NextRootKey} {
 		sealed, err := row([]byte(name))
 		if err != nil {
 			return err

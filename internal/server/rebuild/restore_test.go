@@ -20,6 +20,7 @@ import (
 	"holdfast.dev/holdfast/internal/api/backuptypes"
 	"holdfast.dev/holdfast/internal/backup/backupfile"
 	"holdfast.dev/holdfast/internal/backup/restore"
+	"holdfast.dev/holdfast/internal/base/layout"
 	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/seal"
 	"holdfast.dev/holdfast/internal/server/rebuild"
@@ -56,6 +57,7 @@ func TestBackupAndRestore(t *testing.T) {
 	if r.Revision != before.Header.Revision || !r.RootKey {
 		t.Errorf("restored %+v", r)
 	}
+	wantDeclaredAsRestored(t, next.Config.DataDir)
 	if _, err := next.TryRestore(restore.Options{From: file, Keys: backupfile.Keys{Code: code}}); err == nil || !strings.Contains(err.Error(), "already holds a member") {
 		t.Errorf("restored over a member: %v", err)
 	}
@@ -92,6 +94,20 @@ func TestBackupAndRestore(t *testing.T) {
 	inprocess.WantKey(t, fourth.Client(), "k", "v")
 	if next.Log.Contains("this member's audit log is missing") {
 		t.Error("the restored member misses its audit record")
+	}
+}
+
+// wantDeclaredAsRestored compares the files that a restore has left with their declarations.
+func wantDeclaredAsRestored(t *testing.T, dir string) {
+	t.Helper()
+	for _, sub := range []string{".", layout.Sealed} {
+		entries, err := os.ReadDir(filepath.Join(dir, sub))
+		testkit.Check(t, err)
+		for _, e := range entries {
+			if f := layout.Lookup(sub, e.Name()); f.Name == "" || f.Restore == layout.Drop {
+				t.Errorf("the restore has written %s/%s, want only files that are declared as Recreate or Keep", sub, e.Name())
+			}
+		}
 	}
 }
 

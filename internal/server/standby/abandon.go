@@ -9,6 +9,7 @@ import (
 
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/base/layout"
 	"holdfast.dev/holdfast/internal/server/datadir"
 	"holdfast.dev/holdfast/internal/server/failover"
 	"holdfast.dev/holdfast/internal/server/member"
@@ -50,7 +51,7 @@ func PlanAbandon(ctx context.Context, o Options) (*Abandonment, error) {
 	if is, _ := failover.HoldsStandby(o.Config.DataDir); is {
 		return nil, errNoFailover.WithHint("%s already belongs to a standby; nothing was changed", o.Config.DataDir)
 	}
-	if _, err := os.Stat(filepath.Join(o.Config.DataDir, "CURRENT")); err != nil {
+	if _, err := os.Stat(filepath.Join(o.Config.DataDir, layout.Current)); err != nil {
 		return nil, errNoFailover.WithHint("run this command on the host of the promoted standby, with its --data-dir (%v)", err)
 	}
 	m, err := failover.InspectMember(o.Config, o.Env)

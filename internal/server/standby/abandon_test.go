@@ -9,7 +9,7 @@ import (
 
 	"holdfast.dev/holdfast/internal/api"
 	"holdfast.dev/holdfast/internal/api/admintypes"
-	"holdfast.dev/holdfast/internal/server/datadir"
+	"holdfast.dev/holdfast/internal/base/layout"
 	"holdfast.dev/holdfast/internal/server/failover"
 	"holdfast.dev/holdfast/internal/testutil/clustertest/inprocess"
 	"holdfast.dev/holdfast/internal/testutil/testkit"
@@ -70,7 +70,7 @@ func TestAbandonWhileClusterIsDown(t *testing.T) {
 			b.stop()
 			for _, file := range []string{"lineage", "standing"} {
 				if earlier { // only the audit log records the failover, and the standby's key is gone
-					must(t, os.RemoveAll(filepath.Join(b.Config.DataDir, datadir.SealedFiles, file)))
+					must(t, os.RemoveAll(filepath.Join(b.Config.DataDir, layout.Sealed, file)))
 				}
 			}
 			if earlier { // a writable cluster is the only sign that the flag is new
@@ -146,7 +146,7 @@ func TestUnchangedCommandLineKeepsPromotedMember(t *testing.T) {
 	taken := b.mustTakeOver(false)
 	for _, earlier := range []bool{false, true} {
 		if b.stop(); earlier { // an earlier release has no record of the flag
-			must(t, os.Remove(filepath.Join(b.Config.DataDir, datadir.SealedFiles, "lineage")))
+			must(t, os.Remove(filepath.Join(b.Config.DataDir, layout.Sealed, "lineage")))
 		}
 		if must(t, b.follow(true)); b.cluster().Cluster != taken.Cluster {
 			t.Fatal("the restart has replaced the member")

@@ -19,8 +19,8 @@ import (
 	"holdfast.dev/holdfast/internal/api"
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/base/layout"
 	"holdfast.dev/holdfast/internal/security/authn"
-	"holdfast.dev/holdfast/internal/server/datadir"
 	"holdfast.dev/holdfast/internal/server/failover"
 )
 
@@ -50,7 +50,7 @@ func notRunning(dir string) error {
 	case standby:
 		return ErrNotRunning.WithHint("start the standby with: holdfast standby run --data-dir '%s'", dir)
 	}
-	if _, err := os.Stat(filepath.Join(dir, "CURRENT")); err == nil {
+	if _, err := os.Stat(filepath.Join(dir, layout.Current)); err == nil {
 		return errMember.WithHint("if this is the standby's host, the failover has already happened, and `holdfast status` shows the new cluster. Otherwise, leave this member running and run the command on the standby's host")
 	}
 	return errNoStandby.WithHint("%s is not a standby's data directory. Run this command on the standby's host, with the same --data-dir as `holdfast standby run`", dir)
@@ -58,7 +58,7 @@ func notRunning(dir string) error {
 
 // socketOf returns the address of the control socket in dir, which is valid until release is called.
 func socketOf(dir string) (address string, release func(), err error) {
-	address, pinned, err := authn.ShortAddress(filepath.Join(dir, datadir.SocketName))
+	address, pinned, err := authn.ShortAddress(filepath.Join(dir, layout.Socket))
 	return address, func() { pinned.Close() }, err // pinned is nil for a short path, which Close accepts
 }
 

@@ -7,14 +7,10 @@ import (
 	"slices"
 	"sync"
 
+	"holdfast.dev/holdfast/internal/base/layout"
 	"holdfast.dev/holdfast/internal/base/wire"
 	"holdfast.dev/holdfast/internal/security/seal"
 )
-
-// directoryName is the name of the file that stores data directory IDs. It shares the marker's
-// prefix so that downgrades work: older releases reject a data directory that contains unknown file
-// names.
-const directoryName = markerName + ".ids"
 
 // directories tracks data directory IDs: this member's own ID and the first ID seen for each peer.
 // If a member's disk is wiped, its new data directory gets a new ID even if the member's name,
@@ -24,7 +20,7 @@ type directories struct {
 	directoryFile
 }
 
-// directoryFile is the content of the directoryName file.
+// directoryFile is the content of the layout.IDs file.
 type directoryFile struct {
 	own  uint64
 	peer map[uint64]uint64 // directory ID by member ID
@@ -46,7 +42,7 @@ func (k directoryFile) encode() []byte {
 func decodeDirectoryFile(b []byte) (k directoryFile, err error) {
 	r := reader{wire.Reader{B: b}}
 	if version := r.Byte(); version != 1 {
-		return k, fmt.Errorf("%s has format version %d, which this release does not support", directoryName, version)
+		return k, fmt.Errorf("%s has format version %d, which this release does not support", layout.IDs, version)
 	}
 	k.own, k.peer = r.Fixed64(), map[uint64]uint64{}
 	for n := r.Uvarint(); n > 0 && !r.Bad; n-- {
@@ -54,18 +50,18 @@ func decodeDirectoryFile(b []byte) (k directoryFile, err error) {
 		k.peer[id] = r.Fixed64()
 	}
 	k.acked = position{index: r.Fixed64(), term: r.Fixed64()}
-	if err := r.end(directoryName); err != nil {
+	if err := r.end(layout.IDs); err != nil {
 		return directoryFile{}, err
 	}
 	if k.own == 0 {
-		return directoryFile{}, fmt.Errorf("%s: %w", directoryName, errMalformed)
+		return directoryFile{}, fmt.Errorf("%s: %w", layout.IDs, errMalformed)
 	}
 	return k, nil
 }
 
 // readDirectories loads the directory IDs if the file exists.
 func (s *Store) readDirectories() error {
-	data, err := seal.ReadFile(s.fs, s.ring, s.path(directoryName))
+	data, err := seal.ReadFile(s.fs, s.ring, s.path(layout.IDs))
 	if isNotExist(err) {
 		return nil
 	}
@@ -73,7 +69,7 @@ func (s *Store) readDirectories() error {
 		s.ids.directoryFile, err = decodeDirectoryFile(data)
 	}
 	if err != nil {
-		return fmt.Errorf("read %s: %w", directoryName, err)
+		return fmt.Errorf("read %s: %w", layout.IDs, err)
 	}
 	return nil
 }
@@ -93,8 +89,8 @@ func (s *Store) createDirectoryID(draw func() uint64) error {
 }
 
 func (s *Store) writeDirectoryFileLocked(k directoryFile) error {
-	if err := seal.WriteFile(s.fs, s.ring, s.path(directoryName), k.encode()); err != nil {
-		return fmt.Errorf("write %s: %w", directoryName, err)
+	if err := seal.WriteFile(s.fs, s.ring, s.path(layout.IDs), k.encode()); err != nil {
+		return fmt.Errorf("write %s: %w", layout.IDs, err)
 	}
 	s.ids.directoryFile = k
 	return nil
@@ -162,7 +158,7 @@ func (s *Store) pinPeerDirectory(member, directory uint64, gone func(member uint
 // removeDirectoryFile deletes the stored directory IDs. It is called when a new member is created
 // in the directory.
 func (s *Store) removeDirectoryFile() error {
-	if err := s.fs.Remove(s.path(directoryName)); err != nil && !isNotExist(err) {
+	if err := s.fs.Remove(s.path(layout.IDs)); err != nil && !isNotExist(err) {
 		return err
 	}
 	return nil

@@ -9,6 +9,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 	pb "go.etcd.io/raft/v3/raftpb"
 
+	"holdfast.dev/holdfast/internal/base/layout"
 	"holdfast.dev/holdfast/internal/security/seal"
 )
 
@@ -66,9 +67,9 @@ type piece struct {
 }
 
 func readMarker(l logLocation) (marker, error) {
-	data, err := seal.ReadFile(l.fs, l.ring, l.fs.PathJoin(l.dir, markerName))
+	data, err := seal.ReadFile(l.fs, l.ring, l.fs.PathJoin(l.dir, layout.Current))
 	if err != nil {
-		return marker{}, fmt.Errorf("read %s: %w", markerName, err)
+		return marker{}, fmt.Errorf("read %s: %w", layout.Current, err)
 	}
 	return decodeMarker(data)
 }
@@ -270,7 +271,7 @@ func (v *logView) Open(name string, o ...vfs.OpenOption) (vfs.File, error) {
 
 // viewLog returns a view of a log and the paths of its segments, including retained segments.
 func viewLog(l logLocation) (*logView, []string, error) {
-	dir := l.fs.PathJoin(l.dir, logName)
+	dir := l.fs.PathJoin(l.dir, layout.Log)
 	numbers, err := listSegments(l.fs, dir)
 	if err != nil {
 		return nil, nil, err

@@ -12,6 +12,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 
 	"holdfast.dev/holdfast/internal/base/diskspace"
+	"holdfast.dev/holdfast/internal/base/layout"
 	"holdfast.dev/holdfast/internal/store/storage"
 	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
@@ -83,7 +84,7 @@ func TestLogIsHeldUntilReceiverHasCaughtUp(t *testing.T) {
 				installed.CompareAndSwap(false, step == "install")
 			}
 			n.store.FS = errorfs.Wrap(n.fs, errorfs.InjectorFunc(func(op errorfs.Op) error {
-				if installed.Load() && op.Kind == errorfs.OpFileSyncData && strings.Contains(op.Path, logName) {
+				if installed.Load() && op.Kind == errorfs.OpFileSyncData && strings.Contains(op.Path, layout.Log) {
 					<-caughtUp // the entries after the snapshot arrive slowly
 				}
 				return nil

@@ -6,6 +6,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
+	"holdfast.dev/holdfast/internal/base/layout"
 	"holdfast.dev/holdfast/internal/security/seal"
 )
 
@@ -28,7 +29,7 @@ func CheckStopped(fs vfs.FS, dir string, ring *seal.Keyring, applied uint64) (er
 	if err := m.checkState(fs, dir); err != nil {
 		return err
 	}
-	if _, err := m.segments(fs, fs.PathJoin(dir, logName)); err != nil {
+	if _, err := m.segments(fs, fs.PathJoin(dir, layout.Log)); err != nil {
 		return err
 	}
 	d, err := readDump(at)
@@ -50,7 +51,7 @@ func (s *Store) MissingFiles() []string {
 	needed := func() []string {
 		s.log.mu.Lock()
 		defer s.log.mu.Unlock()
-		paths := []string{s.path(markerName)}
+		paths := []string{s.path(layout.Current)}
 		for _, segment := range s.log.segments {
 			paths = append(paths, segment.path)
 		}

@@ -13,6 +13,7 @@ import (
 	"go.etcd.io/raft/v3"
 	pb "go.etcd.io/raft/v3/raftpb"
 
+	"holdfast.dev/holdfast/internal/base/layout"
 	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
@@ -172,7 +173,7 @@ func TestDirectoryIDLasts(t *testing.T) {
 	if err := n.kill(); err != nil {
 		t.Fatal(err)
 	}
-	if err := n.fs.Remove(n.fs.PathJoin(dataDir, directoryName)); err != nil { // as a former build left it
+	if err := n.fs.Remove(n.fs.PathJoin(dataDir, layout.IDs)); err != nil { // as a former build left it
 		t.Fatal(err)
 	}
 	if err := c.restart(n, n.fs); err != nil {

@@ -15,6 +15,7 @@ import (
 	pb "go.etcd.io/raft/v3/raftpb"
 
 	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/base/layout"
 	"holdfast.dev/holdfast/internal/security/seal"
 )
 
@@ -250,14 +251,14 @@ func fill(t testing.TB, fs vfs.FS) {
 
 func logFiles(t testing.TB, fs vfs.FS) (paths []string) {
 	t.Helper()
-	names, err := fs.List(fs.PathJoin(dataDir, logName))
+	names, err := fs.List(fs.PathJoin(dataDir, layout.Log))
 	if err != nil {
 		t.Fatal(err)
 	}
 	slices.Sort(names)
 	for _, n := range names {
 		if strings.HasSuffix(n, segmentSuffix) {
-			paths = append(paths, fs.PathJoin(dataDir, logName, n))
+			paths = append(paths, fs.PathJoin(dataDir, layout.Log, n))
 		}
 	}
 	return paths
@@ -301,10 +302,10 @@ func TestRolledBackPartsAreRefused(t *testing.T) {
 			}
 		}, 1, ErrRolledBack},
 		"the log's directory is gone": {func(t *testing.T, fs *vfs.MemFS) {
-			remove(t, fs, fs.PathJoin(dataDir, logName))
+			remove(t, fs, fs.PathJoin(dataDir, layout.Log))
 		}, 1, ErrRolledBack},
 		"a segment in the middle is gone": {func(t *testing.T, fs *vfs.MemFS) { remove(t, fs, logFiles(t, fs)[1]) }, 41, ErrRolledBack},
-		"the marker is gone":              {func(t *testing.T, fs *vfs.MemFS) { remove(t, fs, "/data/"+markerName) }, 41, ErrRolledBack},
+		"the marker is gone":              {func(t *testing.T, fs *vfs.MemFS) { remove(t, fs, "/data/"+layout.Current) }, 41, ErrRolledBack},
 		"the state is gone":               {func(t *testing.T, fs *vfs.MemFS) { remove(t, fs, "/data/state-1") }, 41, ErrRolledBack},
 		"two segments changed places": {func(t *testing.T, fs *vfs.MemFS) {
 			files := logFiles(t, fs)
@@ -496,7 +497,7 @@ func TestCreateIsAtomicAndExclusive(t *testing.T) {
 	if !s.MarkedCorrupt() {
 		t.Error("the refused call deleted the existing member's corruption mark")
 	}
-	remove(t, fs, "/data/"+markerName)
+	remove(t, fs, "/data/"+layout.Current)
 	if there, err := Exists(fs, dataDir); err != nil || !there {
 		t.Errorf("without its marker, the member's data counts as nothing: %v, %v", there, err)
 	}

@@ -9,6 +9,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 	pb "go.etcd.io/raft/v3/raftpb"
 
+	"holdfast.dev/holdfast/internal/base/layout"
 	"holdfast.dev/holdfast/internal/security/seal"
 )
 
@@ -18,12 +19,12 @@ func isNotExist(err error) bool { return errors.Is(err, os.ErrNotExist) }
 // inconsistent.
 func Open(o StoreOptions) (*Store, error) {
 	s := newStore(o)
-	data, err := seal.ReadFile(s.fs, s.ring, s.path(markerName))
+	data, err := seal.ReadFile(s.fs, s.ring, s.path(layout.Current))
 	if err != nil {
 		if isNotExist(err) {
-			return nil, ErrRolledBack.WithHint("%s is missing from %s; %s", markerName, s.dir, rejoinHint)
+			return nil, ErrRolledBack.WithHint("%s is missing from %s; %s", layout.Current, s.dir, rejoinHint)
 		}
-		return nil, fmt.Errorf("read %s: %w", markerName, err)
+		return nil, fmt.Errorf("read %s: %w", layout.Current, err)
 	}
 	if s.marker, err = decodeMarker(data); err != nil {
 		return nil, err
@@ -212,7 +213,7 @@ func (s *Store) removeLeftovers() error {
 		return err
 	}
 	for _, name := range names {
-		if isStateName(name) && s.path(name) != s.StateDir() || name == creatingName {
+		if isStateName(name) && s.path(name) != s.StateDir() || name == layout.Creating {
 			s.logger.Info("removing leftover files", "name", name)
 			if err := s.fs.RemoveAll(s.path(name)); err != nil {
 				return err

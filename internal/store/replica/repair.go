@@ -17,6 +17,7 @@ import (
 	"go.etcd.io/raft/v3"
 
 	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/base/layout"
 	"holdfast.dev/holdfast/internal/base/wait"
 	"holdfast.dev/holdfast/internal/base/wire"
 	"holdfast.dev/holdfast/internal/security/policy"
@@ -76,17 +77,13 @@ type repair struct {
 	acked  position // entry that peers reported as acknowledged by this member while raft was paused
 }
 
-// corruptMarkerName is the name of the file that identifies the corrupt state while it is being
-// replaced, so that a restarted member resumes the repair.
-const corruptMarkerName = markerName + ".damaged"
-
-// markCorrupt writes the corruptMarkerName file. clearCorruptMark removes it.
+// markCorrupt writes the layout.Corrupt file. clearCorruptMark removes it.
 func (s *Store) markCorrupt() error {
-	return seal.WriteFile(s.fs, s.ring, s.path(corruptMarkerName), binary.BigEndian.AppendUint64([]byte{1}, s.state.Load()))
+	return seal.WriteFile(s.fs, s.ring, s.path(layout.Corrupt), binary.BigEndian.AppendUint64([]byte{1}, s.state.Load()))
 }
 
 func (s *Store) clearCorruptMark() error {
-	if err := s.fs.Remove(s.path(corruptMarkerName)); err != nil && !isNotExist(err) {
+	if err := s.fs.Remove(s.path(layout.Corrupt)); err != nil && !isNotExist(err) {
 		return err
 	}
 	return nil
@@ -94,7 +91,7 @@ func (s *Store) clearCorruptMark() error {
 
 // MarkedCorrupt reports whether the current state was found to be corrupt in an earlier run.
 func (s *Store) MarkedCorrupt() bool {
-	data, err := seal.ReadFile(s.fs, s.ring, s.path(corruptMarkerName))
+	data, err := seal.ReadFile(s.fs, s.ring, s.path(layout.Corrupt))
 	if err != nil || len(data) != 9 || data[0] != 1 {
 		return false // the file is missing or corrupt; any corruption of the state will be detected again
 	}

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"holdfast.dev/holdfast/internal/base/diskspace"
+	"holdfast.dev/holdfast/internal/base/layout"
 )
 
 const (
@@ -34,7 +35,7 @@ func (s *Store) makeRoom(removeUnfinished func(*Store) error) error {
 	names, err := s.fs.List(s.dir)
 	for _, name := range names {
 		// A previous state is removed later, once the marker is known to be durable.
-		if n, _ := strconv.ParseUint(strings.TrimPrefix(name, statePrefix), 10, 64); isStateName(name) && n > s.marker.state {
+		if n, _ := strconv.ParseUint(strings.TrimPrefix(name, layout.State), 10, 64); isStateName(name) && n > s.marker.state {
 			err = errors.Join(err, s.fs.RemoveAll(s.path(name)))
 		}
 	}

@@ -15,16 +15,10 @@ import (
 
 	"holdfast.dev/holdfast/internal/base/diskspace"
 	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/base/layout"
 	"holdfast.dev/holdfast/internal/base/limits"
 	"holdfast.dev/holdfast/internal/base/wire"
 	"holdfast.dev/holdfast/internal/security/seal"
-)
-
-const (
-	markerName   = "CURRENT"
-	creatingName = "CREATING"
-	logName      = "log"
-	statePrefix  = "state-"
 )
 
 // rejoinHint tells the operator how to recover a member whose data directory cannot be trusted.
@@ -55,11 +49,11 @@ func decodeMarker(b []byte) (marker, error) {
 	r := reader{wire.Reader{B: b}}
 	version := r.Byte()
 	if version != 1 {
-		return marker{}, fmt.Errorf("%s has format version %d, which this release does not support", markerName, version)
+		return marker{}, fmt.Errorf("%s has format version %d, which this release does not support", layout.Current, version)
 	}
 	m := marker{id: logID{r.Fixed64(), r.Fixed64()}, state: r.Fixed64(), start: position{r.Fixed64(), r.Fixed64()}, segment: r.Fixed64()}
 	m.voters, m.learners = r.ids(), r.ids()
-	return m, r.end(markerName)
+	return m, r.end(layout.Current)
 }
 
 // Store is a member's persistent storage: the marker, the log, and the state directory. It is used
@@ -84,17 +78,17 @@ func Exists(fs vfs.FS, dir string) (bool, error) {
 	if err != nil {
 		return false, err
 	}
-	return slices.Contains(names, markerName) || slices.ContainsFunc(names, ownName) && !slices.Contains(names, creatingName), nil
+	return slices.Contains(names, layout.Current) || slices.ContainsFunc(names, ownName) && !slices.Contains(names, layout.Creating), nil
 }
 
 func ownName(name string) bool {
-	return name == markerName || name == logName || isStateName(name)
+	return name == layout.Current || name == layout.Log || isStateName(name)
 }
 
 // isStateName reports whether name is the name of a state directory. Other names, such as a manual
 // copy called state-1.bak, are ignored.
 func isStateName(name string) bool {
-	digits, ok := strings.CutPrefix(name, statePrefix)
+	digits, ok := strings.CutPrefix(name, layout.State)
 	n, err := strconv.ParseUint(digits, 10, 64)
 	return ok && err == nil && digits == strconv.FormatUint(n, 10)
 }
@@ -124,7 +118,7 @@ func Create(o StoreOptions, boot Bootstrap, build func(stateDir string) error) (
 	if err := errors.Join(s.removeDirectoryFile(), s.clearCorruptMark()); err != nil {
 		return nil, err
 	}
-	if err := seal.WriteFile(s.fs, s.ring, s.path(creatingName), []byte{1}); err != nil {
+	if err := seal.WriteFile(s.fs, s.ring, s.path(layout.Creating), []byte{1}); err != nil {
 		return nil, err
 	}
 	if err := build(s.StateDir()); err != nil {
@@ -133,7 +127,7 @@ func Create(o StoreOptions, boot Bootstrap, build func(stateDir string) error) (
 		}
 		return nil, fmt.Errorf("failed to build the initial state: %w", err)
 	}
-	logDir := s.path(logName)
+	logDir := s.path(layout.Log)
 	if err := s.fs.MkdirAll(logDir, 0o700); err != nil {
 		return nil, err
 	}
@@ -163,7 +157,7 @@ func (s *Store) finishCreate() error {
 	if err := s.writeMarker(s.marker); err != nil {
 		return err
 	}
-	if err := s.fs.Remove(s.path(creatingName)); err != nil {
+	if err := s.fs.Remove(s.path(layout.Creating)); err != nil {
 		return err
 	}
 	return seal.SyncDir(s.fs, s.dir)
@@ -176,7 +170,7 @@ func (s *Store) clearForCreate() error {
 	if err != nil {
 		return err
 	}
-	crashed := slices.Contains(names, creatingName) && !slices.Contains(names, markerName)
+	crashed := slices.Contains(names, layout.Creating) && !slices.Contains(names, layout.Current)
 	for _, name := range names {
 		switch {
 		case !ownName(name):
@@ -207,7 +201,7 @@ func (s *Store) newLog(o StoreOptions) *raftLog {
 	orDefault(&limits.segment, 16<<20)
 	orDefault(&limits.keep, 128<<20)
 	orDefault(&limits.cache, 4<<20)
-	return &raftLog{fs: s.fs, space: cmp.Or(o.Space, diskspace.New(s.fs, s.dir)), dir: s.path(logName), ring: s.ring, limits: limits, id: s.marker.id, logger: s.logger, rolled: s.recordSegment}
+	return &raftLog{fs: s.fs, space: cmp.Or(o.Space, diskspace.New(s.fs, s.dir)), dir: s.path(layout.Log), ring: s.ring, limits: limits, id: s.marker.id, logger: s.logger, rolled: s.recordSegment}
 }
 
 func orDefault[T int | int64](v *T, def T) {
@@ -225,7 +219,7 @@ func orDiscard(l *slog.Logger) *slog.Logger {
 
 func (s *Store) path(name string) string { return s.fs.PathJoin(s.dir, name) }
 
-func stateName(number uint64) string { return fmt.Sprintf("%s%d", statePrefix, number) }
+func stateName(number uint64) string { return fmt.Sprintf("%s%d", layout.State, number) }
 
 func (s *Store) stateDir(number uint64) string { return s.path(stateName(number)) }
 
@@ -269,8 +263,8 @@ func (s *Store) recordSegment() error { return s.writeMarker(s.marker) }
 // writeMarker stores m with the number of the newest segment.
 func (s *Store) writeMarker(m marker) error {
 	m.segment = s.log.newest()
-	if err := seal.WriteFile(s.fs, s.ring, s.path(markerName), m.encode()); err != nil {
-		return fmt.Errorf("write %s: %w", markerName, err)
+	if err := seal.WriteFile(s.fs, s.ring, s.path(layout.Current), m.encode()); err != nil {
+		return fmt.Errorf("write %s: %w", layout.Current, err)
 	}
 	s.marker = m
 	s.state.Store(m.state)

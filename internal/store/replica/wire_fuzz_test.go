@@ -13,6 +13,7 @@ import (
 	pb "go.etcd.io/raft/v3/raftpb"
 	"google.golang.org/protobuf/proto"
 
+	"holdfast.dev/holdfast/internal/base/layout"
 	"holdfast.dev/holdfast/internal/security/seal"
 	"holdfast.dev/holdfast/internal/testutil/fuzztest"
 )
@@ -136,7 +137,7 @@ func FuzzLogFiles(f *testing.F) {
 		f.Fatalf("copy the golden directory: %v, %v", ok, err)
 	}
 	want := goldenModel()
-	names := []string{"log/0000000000000001.seg", "log/0000000000000002.seg", "log/0000000000000003.seg", markerName, "KEYRING"}
+	names := []string{"log/0000000000000001.seg", "log/0000000000000002.seg", "log/0000000000000003.seg", layout.Current, "KEYRING"}
 	for i := range names {
 		f.Add(uint8(i), uint16(100), []byte{1})
 		f.Add(uint8(i), uint16(4000), []byte{0xff, 0, 0xff})
@@ -148,7 +149,7 @@ func FuzzLogFiles(f *testing.F) {
 		}
 		name := names[int(file)%len(names)]
 		if name == "KEYRING" && len(bytes.Trim(change, "\x00")) > 0 {
-			name = markerName // a keyring that does not open is seal's
+			name = layout.Current // a keyring that does not open is seal's
 		}
 		corrupt(t, fs, fs.PathJoin(dataDir, name), int(at), change)
 		check := func(e *Logged) error {
