@@ -79,6 +79,14 @@ func (f *RemoteCluster) Client(env member.Env) *adminclient.Client {
 	return adminclient.New(adminclient.Options{Endpoints: f.Addresses(), TLS: f.tls(), Env: env.Authn()})
 }
 
+// Withdraw gives up a failover from the cluster. It takes at most WithdrawWait, even if ctx is canceled.
+func (f *RemoteCluster) Withdraw(ctx context.Context, env member.Env, r admintypes.ReadOnlyChange) error {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), WithdrawWait)
+	defer cancel()
+	r.Cluster = f.Cluster
+	return f.Client(env).WithdrawFailover(ctx, r)
+}
+
 // At returns a copy of f that has the same credentials but uses only the given endpoints.
 func (f *RemoteCluster) At(endpoints ...string) *RemoteCluster {
 	at := *f

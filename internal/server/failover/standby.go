@@ -31,20 +31,19 @@ import (
 // state, encrypted with this host's key and kept up to date from that cluster's Raft log. TakeOver
 // converts the standby into the first member of a new cluster.
 //
-// A Standby must be used from one goroutine. The exceptions are ServeMetrics, Broken, the Check
-// methods and the methods that access standbyNotes.
+// A Standby must be used from one goroutine. The exceptions are ServeMetrics, Broken, Phase, the
+// Check methods and the methods that access standbyNotes.
 type Standby struct {
 	*rebuild.Builder
-	following       following
-	loaded          *restore.Loaded // secrets that decrypt the state
-	engine          *storage.Engine // nil until there is a state
-	machine         *state.Machine
-	applied         state.Position // the last applied entry
-	takeOverStarted bool           // TakeOver is incomplete and may have modified the state
-	machineMu       sync.RWMutex   // held to replace machine, and to read it from other goroutines
-	converting      bool           // machine is closed for a failover; guarded by machineMu
-	broken          chan error     // the first storage engine error
-	boxes           *seal.Boxes    // the cluster secrets; guarded by machineMu
+	following following
+	loaded    *restore.Loaded // secrets that decrypt the state
+	engine    *storage.Engine // nil until there is a state
+	machine   *state.Machine
+	applied   state.Position // the last applied entry
+	machineMu sync.RWMutex   // held to replace machine, and to read it from other goroutines
+	files     files          // without the facts that Phase reads from notes; guarded by machineMu
+	broken    chan error     // the first storage engine error
+	boxes     *seal.Boxes    // the cluster secrets; guarded by machineMu
 
 	sealSocket *hostadmin.SealSocket // nil unless ServeSeal has opened it
 
@@ -87,7 +86,7 @@ func OpenStandby(c *config.Config, env member.Env, from *RemoteCluster) (*Standb
 	if err != nil {
 		return nil, err
 	}
-	s := &Standby{Builder: rebuild.NewBuilder(&own, env, data), broken: make(chan error, 1)}
+	s := &Standby{Builder: rebuild.NewBuilder(&own, env, data), files: files{following: true}, broken: make(chan error, 1)}
 	s.Fail = func(err error) {
 		env.Log.Error("the standby cannot continue", "error", err)
 		select {
@@ -165,13 +164,20 @@ func (s *Standby) openState() error {
 		return errors.Join(err, m.Close(), e.Close())
 	}
 	s.applied = head.Position
-	s.engine, s.machine, s.takeOverStarted = e, m, m.ClusterID() == s.ClusterID()
+	s.engine, s.machine, s.files.copied, s.files.converted = e, m, true, m.ClusterID() == s.ClusterID()
 	return nil
 }
 
-// Interrupted reports whether an earlier TakeOver was interrupted. An interrupted failover cannot
-// be undone, and TakeOver must be called again before any other operation.
-func (s *Standby) Interrupted() bool { return s.takeOverStarted }
+// Phase returns the directory's phase, until TakeOver or Salvage changes it. In the phase Converting,
+// TakeOver must be called again before any other operation.
+func (s *Standby) Phase() Phase {
+	s.machineMu.RLock()
+	defer s.machineMu.RUnlock()
+	f, n := s.files, s.noted()
+	on, by := s.ReadOnly()
+	f.requested, f.diverged = n.Asked && on && s.IsOwn(by), n.Diverged != ""
+	return phaseOf(f)
+}
 
 // PreviousCluster returns the cluster that was passed to the interrupted TakeOver.
 func (s *Standby) PreviousCluster() (*RemoteCluster, error) {
@@ -219,10 +225,12 @@ func (s *Standby) Name() string { return ownName(s.Config, s.ClusterID()) }
 // ReadOnly reports whether the cluster is read-only according to the copy, and returns its
 // successor.
 func (s *Standby) ReadOnly() (on bool, successor string) {
-	if s.machine == nil || s.machine.ReadOnly() == nil {
-		return false, ""
+	if s.machine != nil {
+		if r := s.machine.ReadOnly(); r != nil {
+			return true, r.Successor
+		}
 	}
-	return true, s.machine.ReadOnly().Successor
+	return false, ""
 }
 
 // IsOwn reports whether successor names the cluster that this standby becomes in a failover. IsOwn

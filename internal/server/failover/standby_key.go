@@ -104,7 +104,7 @@ func (s *Standby) accepts(file string) bool {
 	chain := hostadmin.ReadChain(file)
 	s.machineMu.RLock()
 	defer s.machineMu.RUnlock()
-	if chain == nil || s.converting || s.machine == nil || s.Env.Now().After(chain[0].NotAfter) {
+	if chain == nil || s.machine == nil || s.Env.Now().After(chain[0].NotAfter) {
 		return false
 	}
 	issuers, err := authority.AcceptedIssuers(caspace.ValuesOf(s.machine), policy.RoleAdmin)

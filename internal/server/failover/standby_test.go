@@ -11,6 +11,7 @@ import (
 	"net/url"
 	"os"
 	"path/filepath"
+	"slices"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -61,7 +62,7 @@ func TestStandbyCutOff(t *testing.T) {
 	testkit.Check(t, begin(s))
 	revision := s.Revision()
 	if age := next.Env.Now().Sub(s.LastEntryTime()); age > time.Hour {
-		t.Errorf("the copy says that it is %s old", age)
+		t.Errorf("the copy is %s old, want less than an hour", age)
 	}
 	testkit.Check(t, s.Close())
 
@@ -71,7 +72,7 @@ func TestStandbyCutOff(t *testing.T) {
 	testkit.Check(t, err)
 	testkit.Check(t, s.Close())
 	if log = nil; lastLogged.Len() > 0 {
-		t.Errorf("a standby that is started again complains: %s", &lastLogged)
+		t.Errorf("a restarted standby logged %q, want no errors", &lastLogged)
 	}
 
 	lost := errors.New("the power is gone")
@@ -81,8 +82,13 @@ func TestStandbyCutOff(t *testing.T) {
 			_, err := s.TakeOver(nil, nil)
 			return err
 		},
+		"take over from a lost cluster": func(s *failover.Standby) error {
+			_, err := s.TakeOver(&failover.RemoteCluster{Cluster: 1}, nil)
+			return err
+		},
 	} {
 		cuts, whole := 0, false
+		var phases []failover.Phase // after each cut, without repetitions
 		for ; !whole; cuts++ {
 			fs := disk.CrashClone(vfs.CrashCloneCfg{})
 			var writes, at atomic.Int64
@@ -111,26 +117,29 @@ func TestStandbyCutOff(t *testing.T) {
 
 			s, err = open(after)
 			if errors.Is(err, rebuild.ErrIsMember) {
-				if name == "copy" {
-					t.Fatalf("%s, cut at step %d: it is a member", name, cuts)
-				}
+				env := next.Env
+				env.FS = after
+				stored, err := failover.InspectMember(next.Config, env)
+				testkit.Check(t, err)
+				phases = slices.Compact(append(phases, stored.Phase()))
 				continue
 			}
 			if err != nil {
 				t.Fatalf("%s, cut at step %d: %v", name, cuts, err)
 			}
-			if name == "take over" && whole {
-				t.Errorf("%s, cut at step %d: it is a standby again", name, cuts)
+			phases = slices.Compact(append(phases, s.Phase()))
+			if former, err := s.PreviousCluster(); s.Phase() == failover.Converting && (err != nil || (former == nil) != (name == "take over")) {
+				t.Errorf("%s, cut at step %d: got the previous cluster %v and error %v, want a cluster only if it was lost", name, cuts, former, err)
 			}
 			if s.Revision() != revision {
 				t.Errorf("%s, cut at step %d: revision %d, want %d", name, cuts, s.Revision(), revision)
 			}
 			if _, err := s.TakeOver(nil, nil); err != nil {
-				t.Errorf("%s, cut at step %d: the next take-over: %v", name, cuts, err)
+				t.Errorf("%s, cut at step %d: the next failover returned %v, want success", name, cuts, err)
 			}
 			testkit.Check(t, s.Close())
 			if _, err := open(after); !errors.Is(err, rebuild.ErrIsMember) {
-				t.Errorf("%s, cut at step %d: after the take-over: %v", name, cuts, err)
+				t.Errorf("%s, cut at step %d: after the failover, got %v, want a member", name, cuts, err)
 			}
 			if cuts == 0 {
 				startsOn(t, next, after)
@@ -138,7 +147,14 @@ func TestStandbyCutOff(t *testing.T) {
 		}
 		t.Logf("%s: cut at each of %d steps", name, cuts)
 		if cuts < 10 {
-			t.Errorf("%s has only %d steps", name, cuts)
+			t.Errorf("%s has %d steps, want at least 10", name, cuts)
+		}
+		want := []failover.Phase{failover.Following, failover.Converting, failover.Promoted}
+		if name == "copy" {
+			want = want[:1]
+		}
+		if !slices.Equal(phases, want) {
+			t.Errorf("%s: the cuts left the phases %v, want %v", name, phases, want)
 		}
 	}
 }

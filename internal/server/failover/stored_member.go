@@ -27,12 +27,11 @@ type StoredMember struct {
 	Cluster, Member uint64
 	WasStandby      bool     // `holdfast standby run` created the member
 	Promoted        bool     // a failover created the member
-	Salvaged        bool     // `holdfast standby salvage` created the member
-	Abandoned       bool     // Abandon has marked the member
 	HadReplace      bool     // --replace is part of its usual `holdfast standby run` command line
 	ReplaceUnknown  bool     // an earlier release created the member, so HadReplace is a guess
 	Followed        []string // the endpoints of the cluster Former, if they are known
 
+	files   files
 	config  *config.Config
 	env     member.Env
 	lineage member.Lineage
@@ -48,7 +47,7 @@ func InspectMember(c *config.Config, env member.Env) (*StoredMember, error) {
 	d, m := &member.Disk{Config: c, Env: env, Data: data}, &StoredMember{config: c, env: env}
 	_, infoErr := data.LoadJSON(layout.Member, &d.Info)
 	_, viewErr := data.LoadJSON(layout.ClusterView, &m.clusterView)
-	if m.Abandoned, err = data.LoadJSON(layout.Abandoned, new(string)); err != nil {
+	if m.files.abandoned, err = data.LoadJSON(layout.Abandoned, new(string)); err != nil {
 		return nil, err
 	}
 	if m.WasStandby, err = data.LoadJSON(layout.Lineage, &m.lineage); err == nil && !m.WasStandby {
@@ -58,6 +57,8 @@ func InspectMember(c *config.Config, env member.Env) (*StoredMember, error) {
 	m.Failover = cmp.Or(m.lineage.Failover, m.Failover)
 	m.Promoted, m.HadReplace, m.Followed = m.lineage.Former != 0, m.lineage.HadReplace(), m.lineage.Endpoints
 	m.ReplaceUnknown = m.WasStandby && m.lineage.Replace == nil
+	m.files.promoted, m.files.settled = m.Former != 0, m.Settled
+	m.files.superseded = m.Successor != "" && (m.Former == 0 || ParseSuccessor(m.Successor).Cluster != m.Former)
 	if host, err := hostadmin.LoadCredential(d, m.Cluster); err == nil {
 		m.host = host
 		// Earlier releases recorded only the paths of the standby's certificate and key.
@@ -69,6 +70,16 @@ func InspectMember(c *config.Config, env member.Env) (*StoredMember, error) {
 		}
 	}
 	return m, errors.Join(infoErr, viewErr, err)
+}
+
+// Phase returns the directory's phase.
+func (m *StoredMember) Phase() Phase { return phaseOf(m.files) }
+
+// PhaseBeforeAbandon is like Phase, but ignores the mark of Abandon.
+func (m *StoredMember) PhaseBeforeAbandon() Phase {
+	f := m.files
+	f.abandoned = false
+	return phaseOf(f)
 }
 
 // readOrigin reads the first audit event, which is the only place where the earliest releases
@@ -86,7 +97,7 @@ func (m *StoredMember) readOrigin(data *datadir.Dir) error {
 	if !errors.Is(err, io.EOF) {
 		return err
 	}
-	m.Salvaged = first.Action == actionSalvage
+	m.files.salvaged = first.Action == actionSalvage
 	m.WasStandby = first.Action == actionTakeOver || first.Seq > 1
 	if words := strings.Fields(first.Subject); first.Action == actionTakeOver && len(words) > 1 {
 		m.lineage.Former, _ = strconv.ParseUint(words[1], 16, 64) // 0 means unknown

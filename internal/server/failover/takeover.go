@@ -120,41 +120,27 @@ func (s *Standby) checkPorts(ctx context.Context) error {
 // Salvage converts the standby into the only member of a separate, read-only cluster. Salvage does
 // not affect the followed cluster.
 func (s *Standby) Salvage() (*rebuild.Restored, error) {
-	if s.machine == nil {
-		return nil, ErrNoCopy
-	}
-	return s.convert(rebuild.Conversion{ReadOnlyFor: successorName(s.following.From.Endpoints[0], s.following.Info.Cluster)}, nil, nil)
+	return s.convert(Salvage, rebuild.Conversion{ReadOnlyFor: successorName(s.following.From.Endpoints[0], s.following.Info.Cluster)}, nil, nil)
 }
 
 // ErrNoCopy means that a standby has not received a full state yet.
 var ErrNoCopy = fault.New(fault.Conflict, "the standby has not received a full copy of the cluster's state yet")
 
 // TakeOver converts the standby into the first member of a new cluster, which `holdfast server` can
-// then start. If TakeOver is interrupted, the caller must call TakeOver again.
+// then start. If TakeOver is interrupted, the caller must open the directory and call it again.
 //
 // The previous cluster, former, is remembered until it is known to be read-only. A nil former means
 // that the previous cluster is already read-only and that the standby has all its writes, so
 // revisions continue without a gap. If code is the cluster's backup recovery code, the new member
 // also gets the cluster's root key.
 func (s *Standby) TakeOver(former *RemoteCluster, code *seal.Secret) (*rebuild.Restored, error) {
-	l := newLineage(s.following.Info.Cluster, s.From(), s.noted().Replace)
-	if former != nil {
-		if !s.takeOverStarted {
-			id, err := s.Env.RandomID()
-			if err != nil {
-				return nil, err
-			}
-			former.Failover = admintypes.HexID(id)
-		}
-		l.Failover = former.Failover
+	if former == nil {
+		return s.convert(Promote, rebuild.Conversion{Successor: true, Complete: true}, nil, code)
 	}
-	if err := s.Data.StoreJSON(layout.Lineage, l); err != nil {
-		return nil, err
-	}
-	return s.convert(rebuild.Conversion{Successor: true, Complete: former == nil}, former, code)
+	return s.convert(PromoteLost, rebuild.Conversion{Successor: true}, former, code)
 }
 
-func (s *Standby) convert(how rebuild.Conversion, former *RemoteCluster, code *seal.Secret) (*rebuild.Restored, error) {
+func (s *Standby) convert(e Event, how rebuild.Conversion, former *RemoteCluster, code *seal.Secret) (*rebuild.Restored, error) {
 	if s.machine == nil {
 		return nil, ErrNoCopy
 	}
@@ -167,43 +153,50 @@ func (s *Standby) convert(how rebuild.Conversion, former *RemoteCluster, code *s
 		return nil, err
 	}
 	s.Config.Mode = config.Mode(s.following.Info.Mode)
+	phase, machine := s.Phase(), s.machine
 	s.machineMu.Lock()
-	s.converting = true
-	s.machineMu.Unlock()
-	if err := s.machine.Close(); err != nil {
-		return nil, err
-	}
-	switch {
-	case s.takeOverStarted:
-	case former == nil:
-		err = s.Data.Remove(layout.Former)
-	default:
-		how.Gap = rebuild.RevisionGap
-		err = s.Data.StoreJSON(layout.Former, former)
-	}
-	if err != nil {
-		return nil, err
-	}
-	s.takeOverStarted = true
-	f := &bootstrap.Member{Info: bootstrap.Info{Cluster: r.Cluster, Member: r.Member}}
-	if err := errors.Join(s.ConvertState(s.engine, f, r, how), s.engine.Flush()); err != nil {
-		return nil, err
-	}
-	s.Info.Token = r.Info.Token
-	if !s.Data.HasAuditRecord() {
-		origin := audit.Event{Action: actionTakeOver, Subject: fmt.Sprintf("cluster %s at revision %d", admintypes.HexID(r.Info.Cluster), r.Revision)}
-		if !how.Successor {
-			origin.Action = actionSalvage
-		}
-		if err := errors.Join(s.KeepInfo(), s.RecordOrigin(origin)); err != nil {
-			return nil, err
-		}
-	}
 	s.machine = nil
-	if err := s.Data.Remove(layout.Following); err != nil {
+	s.machineMu.Unlock()
+	if err := machine.Close(); err != nil {
 		return nil, err
 	}
-	return r, s.Data.Remove(layout.Notes)
+	return r, phase.Apply(e, Steps{
+		NameFailover: func() error {
+			id, err := s.Env.RandomID()
+			former.Failover = admintypes.HexID(id)
+			return err
+		},
+		StoreLineage: func() error {
+			l := newLineage(s.following.Info.Cluster, s.From(), s.noted().Replace)
+			if former != nil {
+				l.Failover = former.Failover
+			}
+			return s.Data.StoreJSON(layout.Lineage, l)
+		},
+		StoreFormer: func() error {
+			how.Gap = rebuild.RevisionGap
+			return s.Data.StoreJSON(layout.Former, former)
+		},
+		RemoveFormer: func() error { return s.Data.Remove(layout.Former) },
+		ConvertState: func() error {
+			f := &bootstrap.Member{Info: bootstrap.Info{Cluster: r.Cluster, Member: r.Member}}
+			return errors.Join(s.ConvertState(s.engine, f, r, how), s.engine.Flush())
+		},
+		RecordOrigin:    func() error { return s.recordOrigin(r, how) },
+		RemoveFollowing: func() error { return s.Data.Remove(layout.Following) },
+		RemoveNotes:     func() error { return s.Data.Remove(layout.Notes) },
+	})
+}
+
+func (s *Standby) recordOrigin(r *rebuild.Restored, how rebuild.Conversion) error {
+	if s.Info.Token = r.Info.Token; s.Data.HasAuditRecord() {
+		return nil
+	}
+	origin := audit.Event{Action: actionTakeOver, Subject: fmt.Sprintf("cluster %s at revision %d", admintypes.HexID(r.Info.Cluster), r.Revision)}
+	if !how.Successor {
+		origin.Action = actionSalvage
+	}
+	return errors.Join(s.KeepInfo(), s.RecordOrigin(origin))
 }
 
 // CheckCode returns an error if TakeOver would reject the recovery code.

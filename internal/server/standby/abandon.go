@@ -65,11 +65,12 @@ func PlanAbandon(ctx context.Context, o Options) (*Abandonment, error) {
 	if len(from.Endpoints) == 0 {
 		from.Endpoints = m.Followed
 	}
+	phase := m.PhaseBeforeAbandon() // a repeated command passes the same checks
 	switch {
-	case m.Former == 0:
-		return nil, errNoFailover.WithHint("this member has no record of a failover; nothing was changed. Run this command on the host of the promoted standby")
-	case m.Successor != "" && failover.ParseSuccessor(m.Successor).Cluster != m.Former:
+	case phase == failover.Superseded && m.Former != 0:
 		return nil, errNoFailover.WithHint("another cluster, at %s, has since taken over from this member's cluster. To follow that cluster, run `holdfast standby run --replace`", m.Successor)
+	case !phase.Allows(failover.Abandon):
+		return nil, errNoFailover.WithHint("this member has no record of a failover; nothing was changed. Run this command on the host of the promoted standby")
 	case len(m.Credentials(from)) == 0:
 		return nil, errNoCertificate.WithHint("run `holdfast cert issue admin --name standby --out DIR` on that cluster, and pass the files with --cacert, --client-cert and --client-key")
 	}
@@ -85,7 +86,7 @@ func PlanAbandon(ctx context.Context, o Options) (*Abandonment, error) {
 	})
 	// A settled cluster fences nothing, so it can wait. It may also be the only cluster that is left.
 	// Only the previous cluster can refuse the other members of an unsettled cluster.
-	if (m.Settled || len(m.Members) > 0) && (s == nil || s.Quorum.CanLose < 0) {
+	if (phase == failover.Settled || len(m.Members) > 0) && (s == nil || s.Quorum.CanLose < 0) {
 		return nil, errNoPredecessor.WithHint("start a majority of cluster %s, or specify its --endpoints and a certificate that it accepts; nothing was changed. "+
 			"To follow a restored or unrelated cluster instead, stop the member and move its data directory away", admintypes.HexID(m.Former))
 	}
@@ -160,9 +161,7 @@ func reportAbandoned(ctx context.Context, env member.Env, from *failover.RemoteC
 	if from.Abandoned == "" {
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), failover.WithdrawWait)
-	defer cancel()
-	return from.Client(env).WithdrawFailover(ctx, admintypes.ReadOnlyChange{Cluster: from.Cluster, Withdraw: from.Abandoned, Abandon: true, Failover: from.Failover})
+	return from.Withdraw(ctx, env, admintypes.ReadOnlyChange{Withdraw: from.Abandoned, Abandon: true, Failover: from.Failover})
 }
 
 // finishAbandon reports an abandoned failover to a cluster that was unreachable at the time.

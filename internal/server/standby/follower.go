@@ -68,7 +68,7 @@ func New(o Options) (*Follower, error) {
 		return nil, err
 	}
 	switch {
-	case o.DryRun && dir.Interrupted():
+	case o.DryRun && dir.Phase() == failover.Converting:
 		err = errUnfinished
 	case o.KeptConfig:
 		err = dir.UseKeptConfig(o.Config)
@@ -211,7 +211,7 @@ func (f *Follower) Run(ctx context.Context) (*Member, error) {
 }
 
 func (f *Follower) run(ctx context.Context) (o outcome) {
-	if f.dir.Interrupted() {
+	if f.dir.Phase() == failover.Converting {
 		return f.takeOverOutcome(f.resume(ctx))
 	}
 	failed := f.startTasks(ctx)
@@ -259,7 +259,7 @@ func (f *Follower) handleReadOnly(ctx context.Context) (*Member, error) {
 	switch s := f.Status(); {
 	case s.Successor != "":
 		return f.joinSibling(ctx)
-	case s.Reserved && s.State == admintypes.StateFollowing && f.dir.ReadOnlyRequested():
+	case s.State == admintypes.StateFollowing && f.dir.Phase().Allows(failover.Withdraw):
 		// The standby was killed during a failover, or its read-only request arrived after it had
 		// given up.
 		err := f.withdraw(ctx)

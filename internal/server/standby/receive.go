@@ -21,7 +21,7 @@ import (
 // keepFollowing follows the cluster and reconnects as needed. keepFollowing returns nil when ctx is
 // canceled, or an error if the standby cannot continue.
 func (f *Follower) keepFollowing(ctx context.Context) error {
-	for f.dir.Diverged() == "" {
+	for f.dir.Phase() != failover.Diverged {
 		err := f.follow(ctx)
 		var own localError
 		if ctx.Err() != nil {

@@ -113,17 +113,16 @@ func Salvage(ctx context.Context, o Options) (revision int64, err error) {
 	return restored.Revision, nil
 }
 
-// salvageMember accepts a member that was salvaged before or abandoned, because neither affects
-// another cluster.
+// salvageMember accepts a member that was salvaged before or abandoned.
 func salvageMember(o Options) error {
 	m, err := failover.InspectMember(o.Config, o.Env)
 	switch {
 	case err != nil:
 		return err
-	case m.Abandoned:
-		o.Config.Bootstrap.ForceNewCluster = len(m.Members) > 0
-	case !m.Salvaged:
+	case !m.Phase().Allows(failover.Salvage):
 		return errMember.WithHint("as the directory's owner, start it with `holdfast server` and the same flags")
+	case m.Phase() == failover.Abandoned:
+		o.Config.Bootstrap.ForceNewCluster = len(m.Members) > 0
 	}
 	return nil
 }

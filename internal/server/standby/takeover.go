@@ -252,28 +252,32 @@ func (f *Follower) undo(ctx context.Context, a *attempt) string {
 
 // withdraw makes the cluster writable if it was made read-only for this standby.
 func (f *Follower) withdraw(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), failover.WithdrawWait)
-	defer cancel()
-	return f.client().WithdrawFailover(ctx, admintypes.ReadOnlyChange{Cluster: f.followed(), Withdraw: f.dir.Name()})
+	from := f.dir.From()
+	return from.Withdraw(ctx, f.o.Env, admintypes.ReadOnlyChange{Withdraw: f.dir.Name()})
 }
 
 // commit converts the copy, starts the member and waits for its first write. On failure, the method
 // rolls back to the previous cluster if possible. The method closes the directory.
 func (f *Follower) commit(ctx context.Context, a *attempt) (*admintypes.TakenOver, *node.Node, error) {
+	phase := f.dir.Phase()
 	restored, err := f.dir.TakeOver(a.former, recoveryCode(a.TakeOver))
+	if err = errors.Join(err, f.close()); err != nil {
+		return nil, nil, f.rollBack(ctx, phase, a, fmt.Errorf("%s: %w", errCannotStart.Reason, err))
+	}
 	var member *node.Node
-	if err = errors.Join(err, f.close()); err == nil {
-		if err := f.confirm(ctx, a); err != nil { // before the member can acknowledge a write
-			return nil, nil, f.rollBack(ctx, a, err)
+	if err := failover.Promoted.Apply(failover.Start, failover.Steps{
+		failover.ConfirmReadOnly: func() error { return f.confirm(ctx, a) },
+		failover.StartMember: func() error {
+			if member, err = f.start(ctx); err != nil {
+				return fmt.Errorf("%s: %w", errCannotStart.Reason, err)
+			}
+			return nil
+		},
+	}); err != nil {
+		if member != nil {
+			err = errors.Join(withOutcome(err, "the new member ran briefly, and any writes that it accepted are only in its copy"), stop(member))
 		}
-		member, err = f.start(ctx)
-	}
-	if err != nil {
-		return nil, nil, f.rollBack(ctx, a, fmt.Errorf("%s: %w", errCannotStart.Reason, err))
-	}
-	if err := f.confirm(ctx, a); err != nil {
-		err = withOutcome(err, "the new member ran briefly, and any writes that it accepted are only in its copy")
-		return nil, nil, f.rollBack(ctx, a, errors.Join(err, stop(member)))
+		return nil, nil, f.rollBack(ctx, failover.Promoted, a, err)
 	}
 	t := &admintypes.TakenOver{
 		Former: admintypes.HexID(restored.Info.Cluster), Cluster: admintypes.HexID(restored.Cluster), Revision: restored.Revision,
@@ -297,7 +301,7 @@ func (f *Follower) resume(ctx context.Context) (*admintypes.TakenOver, *node.Nod
 	}
 	a := &attempt{former: former, readOnlyRequested: former == nil, readOnlyConfirmed: former == nil}
 	if err := f.confirm(ctx, a); err != nil {
-		return nil, nil, f.rollBack(ctx, a, errors.Join(err, f.close()))
+		return nil, nil, f.rollBack(ctx, failover.Converting, a, errors.Join(err, f.close()))
 	}
 	return f.commit(ctx, a)
 }
@@ -339,18 +343,25 @@ func (f *Follower) confirm(ctx context.Context, a *attempt) error {
 	return nil
 }
 
-// rollBack rolls back a failover that failed after the conversion began. rollBack moves the
-// directory aside first, so that a restart cannot bring up a second writable cluster.
-func (f *Follower) rollBack(ctx context.Context, a *attempt, cause error) error {
-	const startAgain = "The standby has taken over, but no cluster accepts writes: fix the cause and run `holdfast standby run` again"
+// rollBack rolls back a failover that failed after the conversion began.
+func (f *Follower) rollBack(ctx context.Context, phase failover.Phase, a *attempt, cause error) error {
+	outcome := "The standby has taken over, but no cluster accepts writes: fix the cause and run `holdfast standby run` again"
 	if !a.readOnlyConfirmed {
-		return withOutcome(cause, startAgain)
+		return withOutcome(cause, outcome)
 	}
-	from := f.dir.From()
-	aside, err := setAside(f.o, &from)
-	if aside == "" {
-		return withOutcome(errors.Join(cause, err), startAgain)
-	}
-	f.replaced = err == nil
-	return withOutcome(errors.Join(cause, err), fmt.Sprintf("The standby has not taken over. %s. The standby needs a new copy; the previous copy is in %s", f.undo(ctx, a), aside))
+	var aside string
+	err := phase.Apply(failover.RollBack, failover.Steps{
+		failover.SetAside: func() (err error) {
+			if aside, err = setAside(f.o, new(f.dir.From())); aside == "" {
+				return err
+			}
+			f.replaced, cause = err == nil, errors.Join(cause, err)
+			return nil
+		},
+		failover.MakeWritable: func() error {
+			outcome = fmt.Sprintf("The standby has not taken over. %s. The standby needs a new copy; the previous copy is in %s", f.undo(ctx, a), aside)
+			return nil
+		},
+	})
+	return withOutcome(errors.Join(cause, err), outcome)
 }

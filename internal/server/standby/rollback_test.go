@@ -1,0 +1,90 @@
+package standby
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"net/http"
+	"net/http/httptest"
+	"strings"
+	"testing"
+	"time"
+
+	"holdfast.dev/holdfast/internal/api/admintypes"
+	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/server/failover"
+	"holdfast.dev/holdfast/internal/server/member"
+	"holdfast.dev/holdfast/internal/testutil/testkit"
+)
+
+func TestClusterIsCheckedAroundStartOfMember(t *testing.T) {
+	t.Parallel()
+	for name, beforeStart := range map[string]bool{"writable before the start": true, "writable during the start": false} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			a := newHost(t, "a").serve()
+			b := standbyOf(a, "b")
+			b.stop()
+			reopen := func() { must(t, a.setReadOnly(admintypes.ReadOnlyChange{Force: true})) }
+			env, started := b.Env, false
+			env.Started = func(*member.Member) { started = true; reopen() }
+			f, err := New(Options{Config: new(*b.Config), Env: env})
+			must(t, err)
+			f.startTasks(t.Context())
+			attempt := new(attempt)
+			must(t, f.stopCluster(t.Context(), attempt))
+			must(t, f.pause())
+			if beforeStart {
+				reopen()
+			}
+			_, _, err = f.commit(t.Context(), attempt)
+			wantError(t, err, errReopened)
+			if hint := fault.From(err).Hint; started == beforeStart || strings.Contains(hint, "ran briefly") != started {
+				t.Errorf("the member has started: %t, with the hint %q; want a start, and a hint about it, only if the cluster was still read-only", started, hint)
+			}
+			must(t, b.follow(false))
+			b.catchUp(a)
+		})
+	}
+}
+
+// A cluster that reports a later attempt each time would keep a rollback going, into the next failover.
+func TestStandbyEndsRollbackAfterWithdrawWait(t *testing.T) {
+	testkit.Slow(t)
+	t.Parallel()
+	cluster := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		w.Header().Set("Content-Type", "application/json")
+		json.NewEncoder(w).Encode(admintypes.ReadOnlyAnswer{Index: 2, Stale: true})
+	}))
+	defer cluster.Close()
+	from, env, ended := &failover.RemoteCluster{Endpoints: []string{cluster.URL}}, newHost(t, "b").Env, make(chan error, 1)
+	interrupted, interrupt := context.WithCancel(t.Context())
+	interrupt()
+	go func() { ended <- from.Withdraw(interrupted, env, admintypes.ReadOnlyChange{Withdraw: " (cluster 01)"}) }()
+	select {
+	case err := <-ended:
+		wantError(t, err, context.DeadlineExceeded)
+	case <-time.After(testkit.Patience):
+		t.Fatalf("the rollback continues, want it to end after %s", failover.WithdrawWait)
+	}
+}
+
+// A standby of an earlier release does not say which attempt it withdraws, so the cluster must not
+// keep the request until it has a quorum again.
+func TestClusterDropsRollbackAfterWithdrawWait(t *testing.T) {
+	testkit.Slow(t)
+	t.Parallel()
+	a := newHost(t, "a")
+	a.Config.Raft.Election = 20 * time.Second // other requests then wait longer than WithdrawWait
+	follower := newHost(t, "follower").join(a.serve())
+	const name = " (cluster 01)"
+	must(t, a.setReadOnly(admintypes.ReadOnlyChange{On: true, Successor: name}))
+	follower.stop()
+	_, err := (failover.Succession{Member: a.Node.Member}).SetReadOnly(t.Context(), member.Self, admintypes.ReadOnlyChange{Withdraw: name})
+	if !errors.Is(err, context.DeadlineExceeded) {
+		t.Errorf("got %v, want the deadline of the rollback", err)
+	}
+	if follower.serve(); a.writable() {
+		t.Error("the cluster is writable, want it to have dropped the rollback")
+	}
+}
