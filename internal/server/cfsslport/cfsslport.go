@@ -28,8 +28,11 @@ import (
 // Docker swarm) only accepts a server certificate from that same CA. A URL is opened as soon as its
 // CA exists.
 type Server struct {
-	*member.Member
-	Admin *adminapi.API
+	member.Runtime
+	Admin     *adminapi.API
+	Authority *authority.Authority
+	Binder    listeners.Binder
+	Authn     authn.Env
 
 	listeners []*signingListener
 	work      sync.WaitGroup
@@ -87,7 +90,7 @@ func (s *Server) open(ctx context.Context, d *signingListener) error {
 	if err := s.certify(ctx, d); err != nil || d.gates != nil {
 		return err
 	}
-	gates, err := s.Binder().Bind(ctx, d.urls.Strings(), authn.GateOptions{Side: authn.SigningSide, Routes: authn.ServeWeb, TLS: d.identity})
+	gates, err := s.Binder.Bind(ctx, d.urls.Strings(), authn.GateOptions{Side: authn.SigningSide, Routes: authn.ServeWeb, TLS: d.identity})
 	if err != nil {
 		return err
 	}
@@ -136,7 +139,7 @@ func (s *Server) certify(ctx context.Context, d *signingListener) error {
 		err = d.identity.Replace(issued)
 	} else {
 		c := s.Config.TLS
-		d.identity, err = authn.New(authn.Config{Side: authn.SigningSide, Issued: issued, MinVersion: c.MinVersion, MaxVersion: c.MaxVersion}, s.AuthnEnv())
+		d.identity, err = authn.New(authn.Config{Side: authn.SigningSide, Issued: issued, MinVersion: c.MinVersion, MaxVersion: c.MaxVersion}, s.Authn)
 	}
 	if err == nil {
 		d.renew, d.callers, d.server = membercert.RenewAt(issued.Server.Chain[0]), callers, issued.Server

@@ -37,6 +37,7 @@ import (
 	"holdfast.dev/holdfast/internal/server/member"
 	"holdfast.dev/holdfast/internal/server/node"
 	"holdfast.dev/holdfast/internal/store/catalog"
+	"holdfast.dev/holdfast/internal/store/core"
 	"holdfast.dev/holdfast/internal/store/replica"
 )
 
@@ -146,7 +147,7 @@ func (a *Agent) openDataDir(ctx context.Context) (err error) {
 }
 
 func (a *Agent) openAdminSocket(ctx context.Context) (err error) {
-	a.seal, err = hostadmin.ServeSeal(ctx, a.config, a.env, a.data, a.binder(), a.sharedMember)
+	a.seal, err = hostadmin.ServeSeal(ctx, a.config, a.env, a.data, a.binder(), a.runningCore)
 	return err
 }
 
@@ -682,10 +683,10 @@ func (a *Agent) writePid(context.Context) error {
 	return nil
 }
 
-// sharedMember returns the components of the running member, or nil if there is none.
-func (a *Agent) sharedMember() *member.Member {
+// runningCore returns the core and ID of the running member, or nil if there is none.
+func (a *Agent) runningCore() (*core.Core, uint64) {
 	if n := a.member.Load(); n != nil {
-		return n.Member
+		return n.Core, n.MemberID()
 	}
-	return nil
+	return nil, 0
 }

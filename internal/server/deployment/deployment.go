@@ -13,16 +13,20 @@ import (
 	"time"
 
 	"holdfast.dev/holdfast/internal/api"
+	"holdfast.dev/holdfast/internal/backup"
 	"holdfast.dev/holdfast/internal/base/config"
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/base/layout"
 	"holdfast.dev/holdfast/internal/base/userfile"
 	"holdfast.dev/holdfast/internal/base/wait"
+	"holdfast.dev/holdfast/internal/pki/authority"
 	"holdfast.dev/holdfast/internal/security/certs"
+	"holdfast.dev/holdfast/internal/security/listeners"
 	"holdfast.dev/holdfast/internal/server/bootstrap"
 	"holdfast.dev/holdfast/internal/server/joining"
 	"holdfast.dev/holdfast/internal/server/member"
 	"holdfast.dev/holdfast/internal/server/membership"
+	"holdfast.dev/holdfast/internal/store/core"
 	"holdfast.dev/holdfast/internal/store/replica"
 )
 
@@ -106,7 +110,17 @@ type snapshot struct {
 // Host is the part of a member that follows the member list. Without a list, and in a drill, it
 // leaves the member's behavior unchanged.
 type Host struct {
-	*member.Member
+	member.Runtime
+	Disk    *member.Disk
+	Creator func() *bootstrap.Creator
+	Binder  func() listeners.Binder
+
+	// Open does not use these components. Recover needs all but Replica.
+	Core      *core.Core
+	Authority *authority.Authority
+	Backups   *backup.Service
+	Replica   *replica.Replica
+
 	listed  bool
 	formed  chan struct{} // closed once the member may serve; nil if it could at its start
 	leaving error         // why Close sets the member aside, or nil
@@ -134,7 +148,7 @@ func (h *Host) store(change func(*record)) error {
 	if change(&r); r == h.current().record {
 		return nil
 	}
-	if err := h.Data.StoreJSON(layout.Listed, r); err != nil {
+	if err := h.Disk.Data.StoreJSON(layout.Listed, r); err != nil {
 		return err
 	}
 	h.update(func(s *snapshot) { s.record = r })
@@ -206,22 +220,22 @@ func failure(what string, err error) step {
 // Open completes the configuration from the host's entry, and opens the Raft log. In an empty data
 // directory, it waits until the host has bootstrapped or joined a cluster.
 func (h *Host) Open(ctx context.Context) error {
-	drill, err := h.Data.IsDrill()
+	drill, err := h.Disk.Data.IsDrill()
 	if err != nil {
 		return err
 	}
 	if h.listed = h.Config.Cluster.Listed() && !drill; !h.listed {
 		member.DeriveServer(h.Config)
-		if err := h.Data.Remove(layout.Listed); err != nil { // the member may now serve at any stage
+		if err := h.Disk.Data.Remove(layout.Listed); err != nil { // the member may now serve at any stage
 			return err
 		}
-		return joining.OpenServer(ctx, h.Member, nil)
+		return joining.Open(ctx, h.Disk, func(ctx context.Context) (*bootstrap.Member, error) { return joining.Create(ctx, h.Creator()) })
 	}
 	h.state.Cluster = h.Config.Cluster
-	if _, err := h.Data.LoadJSON(layout.Listed, &h.state.record); err != nil {
+	if _, err := h.Disk.Data.LoadJSON(layout.Listed, &h.state.record); err != nil {
 		return err
 	}
-	err = joining.OpenServer(ctx, h.Member, h.create)
+	err = joining.Open(ctx, h.Disk, h.create)
 	if err == nil {
 		err = h.identify(ctx)
 	}
@@ -248,8 +262,8 @@ func (h *Host) identify(ctx context.Context) error {
 	if own = cmp.Or(own, r.Own); own.Name == "" {
 		return errNotListed.WithHint("no entry is named %s, and there is not exactly one entry with an address of this host. Add this host to the list, or select its entry with --name", h.Config.Name)
 	}
-	if r.Own.Name == "" && h.Store != nil {
-		id, err := bootstrap.LoadIdentity(h.Data)
+	if r.Own.Name == "" && h.Disk.Store != nil {
+		id, err := bootstrap.LoadIdentity(h.Disk.Data)
 		if err != nil {
 			return err
 		}
@@ -318,14 +332,14 @@ func (h *Host) Close() error {
 	if h.leaving == nil {
 		return nil
 	}
-	aside, err := h.Data.SetAside(h.Env.Now())
+	aside, err := h.Disk.Data.SetAside(h.Env.Now())
 	if err != nil {
 		return err
 	}
 	h.Log.Warn("set this member's data aside; the host will ask to join again", "reason", h.leaving, "path", aside,
 		"hint", "the copy is not deleted automatically. After a forced recovery, it may contain writes that the cluster has lost")
 	if errors.Is(h.leaving, errDiscarded) {
-		return h.Data.Release()
+		return h.Disk.Data.Release()
 	}
 	return nil
 }

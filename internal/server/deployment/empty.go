@@ -61,7 +61,7 @@ type destination struct {
 
 func (w *waiter) checkDestination(ctx context.Context, s settings) (rebuild.Intent, error) {
 	if !w.checked.valid(s, w.Env.Now()) {
-		intent, err := rebuild.CheckDestination(ctx, s.Cluster, s.secret, w.Config.Name, w.Data.Root())
+		intent, err := rebuild.CheckDestination(ctx, s.Cluster, s.secret, w.Config.Name, w.Disk.Data.Root())
 		w.checked = cached[destination]{destination{intent, err}, s, w.Env.Now().Add(retryPeriod)}
 	}
 	return w.checked.value.intent, w.checked.value.err
@@ -69,7 +69,8 @@ func (w *waiter) checkDestination(ctx context.Context, s settings) (rebuild.Inte
 
 // create waits until the host may bootstrap or join a cluster, and returns the new member. After a
 // restore, it returns nil, and the log is already open.
-func (h *Host) create(ctx context.Context, creator *bootstrap.Creator) (*bootstrap.Member, error) {
+func (h *Host) create(ctx context.Context) (*bootstrap.Member, error) {
+	creator := h.Creator()
 	if err := member.TryPorts(ctx, h.Config); err != nil {
 		return nil, err
 	}
@@ -102,7 +103,7 @@ func (h *Host) create(ctx context.Context, creator *bootstrap.Creator) (*bootstr
 	}
 	for err == nil {
 		created, why, err := w.round(ctx)
-		if created != nil || h.Store != nil || err != nil {
+		if created != nil || h.Disk.Store != nil || err != nil {
 			h.update(func(s *snapshot) { s.waits, s.peers = step{}, nil })
 			return created, err
 		}
@@ -159,7 +160,7 @@ func (w *waiter) round(ctx context.Context) (*bootstrap.Member, step, error) {
 func (w *waiter) report() report {
 	s := w.current()
 	self := report{Name: w.Config.Name, List: s.list, Stage: stageEmpty, Key: keyOf(w.request.PeerCSR)}
-	if w.Config.Joins() || w.Data.RefuseReserved("") != nil {
+	if w.Config.Joins() || w.Disk.Data.RefuseReserved("") != nil {
 		self.Stage = stageReserved
 	}
 	if s.record.List == s.list {
@@ -185,7 +186,7 @@ func (w *waiter) bootstrap(ctx context.Context, s settings, cluster uint64, inte
 	w.announce(cmp.Or(w.failed.value, step{reason: "all listed members are empty and have agreed to " + intent.String(), hint: "wait until the restore is complete"}))
 	began := w.Env.Now()
 	err := rebuild.RestoreInto(ctx, w.Disk, s.Cluster, intent, cluster)
-	if err == nil || w.Store != nil {
+	if err == nil || w.Disk.Store != nil {
 		return nil, step{}, err
 	}
 	// A missing code is retried in the next round, and a failed download much later.
@@ -203,7 +204,7 @@ func (w *waiter) join(ctx context.Context, s settings, peers []report) (*bootstr
 	peers = slices.DeleteFunc(slices.Clone(peers), func(p report) bool { return !p.Leader })
 	peer := peers[w.turn%len(peers)]
 	w.turn++
-	if err := w.Data.Keys().RefuseProvidersOf(ctx, func() (uint64, error) { return peer.Cluster, nil }); err != nil {
+	if err := w.Disk.Data.Keys().RefuseProvidersOf(ctx, func() (uint64, error) { return peer.Cluster, nil }); err != nil {
 		return nil, failure("cannot join", err), nil
 	}
 	to, _ := s.entry(peer.Name)
@@ -240,7 +241,7 @@ func (w *waiter) servePeers(ctx context.Context) (err error) {
 		return err
 	}
 	w.publish(w.report())
-	id, err := authn.NewThrowaway(w.AuthnEnv())
+	id, err := authn.NewThrowaway(w.creator.Env)
 	if err != nil {
 		return err
 	}
@@ -267,7 +268,7 @@ func (w *waiter) servePeers(ctx context.Context) (err error) {
 
 // serveAdmins tells the callers of the admin socket why the host waits.
 func (w *waiter) serveAdmins(ctx context.Context) error {
-	socket, err := hostadmin.OpenSocket(ctx, w.Config, w.Env, w.Data.Root(), w.Binder(), authn.ServeWeb)
+	socket, err := hostadmin.OpenSocket(ctx, w.Config, w.Env, w.Disk.Data.Root(), w.Binder(), authn.ServeWeb)
 	if socket == nil {
 		return err
 	}

@@ -21,6 +21,7 @@ import (
 	"holdfast.dev/holdfast/internal/server/hostadmin"
 	"holdfast.dev/holdfast/internal/server/member"
 	"holdfast.dev/holdfast/internal/store/caspace"
+	"holdfast.dev/holdfast/internal/store/core"
 )
 
 // A standby keeps a copy of its certificate's key in its encrypted data directory, so that an admin
@@ -120,7 +121,7 @@ func (s *Standby) accepts(file string) bool {
 func (s *Standby) ServeSeal(ctx context.Context) (err error) {
 	s.Data.Keys().Attach(datadir.Host{FeatureLevel: s.featureLevel, MissingFiles: s.missingFiles})
 	b := listeners.Binder{Registry: authn.NewRegistry(), Log: s.Env.Log, Now: s.Env.Now}
-	s.sealSocket, err = hostadmin.ServeSeal(ctx, s.Config, s.Env, s.Data, b, func() *member.Member { return nil })
+	s.sealSocket, err = hostadmin.ServeSeal(ctx, s.Config, s.Env, s.Data, b, func() (*core.Core, uint64) { return nil, 0 })
 	return err
 }
 

@@ -15,6 +15,7 @@ import (
 	"holdfast.dev/holdfast/internal/base/contexts"
 	"holdfast.dev/holdfast/internal/base/layout"
 	"holdfast.dev/holdfast/internal/security/audit"
+	"holdfast.dev/holdfast/internal/server/bootstrap"
 	"holdfast.dev/holdfast/internal/server/datadir"
 	"holdfast.dev/holdfast/internal/server/hostadmin"
 	"holdfast.dev/holdfast/internal/server/member"
@@ -44,8 +45,8 @@ func InspectMember(c *config.Config, env member.Env) (*StoredMember, error) {
 	if err != nil {
 		return nil, err
 	}
-	d, m := &member.Disk{Config: c, Env: env, Data: data}, &StoredMember{config: c, env: env}
-	_, infoErr := data.LoadJSON(layout.Member, &d.Info)
+	info, m := new(bootstrap.Info), &StoredMember{config: c, env: env}
+	_, infoErr := data.LoadJSON(layout.Member, info)
 	_, viewErr := data.LoadJSON(layout.ClusterView, &m.clusterView)
 	if m.files.abandoned, err = data.LoadJSON(layout.Abandoned, new(string)); err != nil {
 		return nil, err
@@ -53,13 +54,13 @@ func InspectMember(c *config.Config, env member.Env) (*StoredMember, error) {
 	if m.WasStandby, err = data.LoadJSON(layout.Lineage, &m.lineage); err == nil && !m.WasStandby {
 		err = m.readOrigin(data)
 	}
-	m.Cluster, m.Member, m.Former = d.Info.Cluster, d.Info.Member, cmp.Or(m.lineage.Former, m.Former)
+	m.Cluster, m.Member, m.Former = info.Cluster, info.Member, cmp.Or(m.lineage.Former, m.Former)
 	m.Failover = cmp.Or(m.lineage.Failover, m.Failover)
 	m.Promoted, m.HadReplace, m.Followed = m.lineage.Former != 0, m.lineage.HadReplace(), m.lineage.Endpoints
 	m.ReplaceUnknown = m.WasStandby && m.lineage.Replace == nil
 	m.files.promoted, m.files.settled = m.Former != 0, m.Settled
 	m.files.superseded = m.Successor != "" && (m.Former == 0 || ParseSuccessor(m.Successor).Cluster != m.Former)
-	if host, err := hostadmin.LoadCredential(d, m.Cluster); err == nil {
+	if host, err := hostadmin.LoadCredential(env, data, m.Cluster); err == nil {
 		m.host = host
 		// Earlier releases recorded only the paths of the standby's certificate and key.
 		if l := &m.lineage; l.Credential == nil && !datadir.Confined(env.FS) {

@@ -17,6 +17,7 @@ import (
 	"holdfast.dev/holdfast/internal/base/layout"
 	"holdfast.dev/holdfast/internal/base/wait"
 	"holdfast.dev/holdfast/internal/security/policy"
+	"holdfast.dev/holdfast/internal/server/datadir"
 	"holdfast.dev/holdfast/internal/server/hostadmin"
 	"holdfast.dev/holdfast/internal/server/member"
 	"holdfast.dev/holdfast/internal/store/caspace"
@@ -45,7 +46,10 @@ type successionRow struct {
 // Succession prevents the clusters on both sides of a failover from accepting writes at the same
 // time.
 type Succession struct {
-	*member.Member
+	member.Runtime
+	Core *core.Core
+	Data *datadir.Dir
+	Left func() uint64 // see member.Disk.Left
 }
 
 func (c Succession) rows() caspace.Space { return caspace.Space{Core: c.Core, System: member.Self} }
@@ -149,7 +153,7 @@ func (c Succession) Run() {
 // withCredentials returns f with the admin certificate of this member's host. The member renews
 // that certificate. Related clusters accept the certificate because they have the same issuers.
 func (c Succession) withCredentials(f RemoteCluster) *RemoteCluster {
-	if own, err := hostadmin.LoadCredential(c.Disk, c.ClusterID()); err == nil {
+	if own, err := hostadmin.LoadCredential(c.Env, c.Data, c.ClusterID()); err == nil {
 		f.host = own
 	}
 	return &f

@@ -27,7 +27,7 @@ const (
 func agentNames(agents []pkitypes.Agent) string { return pkitypes.AgentNames(agents, len(agents)) }
 
 // checkAgents reports the Consul agents that have lost contact or are behind in a rotation.
-func (m *Monitor) checkAgents(ctx context.Context, a *assessment, gossip *gossipkeys.Service) {
+func (m *Monitor) checkAgents(ctx context.Context, a *assessment, agent *memberagent.Agent) {
 	// The agents do not belong to a drill, or to a cluster that has been replaced.
 	if m.Core.FailedOver() || a.DrillOf != "" {
 		return
@@ -48,15 +48,15 @@ func (m *Monitor) checkAgents(ctx context.Context, a *assessment, gossip *gossip
 	}
 	a.Needs = append(a.Needs, agentNeeds(needAgentBehind, behind, r.Behind)...)
 	a.Advice = append(a.Advice, unenrolledAdvice(r.Unenrolled)...)
-	a.Advice = append(a.Advice, gossipExposure(ctx, gossip)...)
+	a.Advice = append(a.Advice, gossipExposure(ctx, agent.Keys)...)
 	if r.InContact == 0 {
 		return
 	}
-	if names, err := gossip.Behind(ctx); !a.failed(needAgentBehind, "determine which Consul agents have the current gossip keyring", err) && len(names) > 0 {
+	if names, err := agent.Keys.Behind(ctx); !a.failed(needAgentBehind, "determine which Consul agents have the current gossip keyring", err) && len(names) > 0 {
 		a.problem(needAgentBehind, fmt.Sprintf("Consul agents have not confirmed the current gossip keyring (%d): %q", len(names), names[:min(len(names), 20)]),
 			"check each agent's log, and that the agent can write to its data directory. "+revokeAgentAdvice)
 	}
-	if d, err := memberagent.Describe(ctx, m.Member); !a.failed(needAgentSilent, "read the gossip addresses", err) && len(d.Gossip) == 0 {
+	if d, err := agent.Describe(ctx); !a.failed(needAgentSilent, "read the gossip addresses", err) && len(d.Gossip) == 0 {
 		a.problem(needAgentSilent, "no member takes part in gossip, so the failure of a Consul agent's host is not detected", gossipRemedy)
 	}
 }

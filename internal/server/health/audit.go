@@ -25,7 +25,7 @@ type auditReport struct {
 func (m *Monitor) reportAudit() *auditReport {
 	var r auditReport
 	now := m.Env.Now()
-	for _, t := range m.o.Exports.Status() {
+	for _, t := range m.Exports.Status() {
 		if t.Since != nil && now.Sub(*t.Since) >= auditLateAfter {
 			r.Late = max(r.Late, int64(now.Sub(*t.Since)/time.Second))
 			r.Pending = max(r.Pending, t.Pending)

@@ -218,7 +218,7 @@ func (m *Monitor) checkKMSKeys(ctx context.Context, a *assessment) {
 	for _, r := range a.reports {
 		all = append(all, r.KMSRefusals...)
 	}
-	refusals, err := m.o.KMSKeys.Unresolved(ctx, all)
+	refusals, err := m.KMSKeys.Unresolved(ctx, all)
 	if a.failed(needKMSKey, "read the disabled KMS keys", err) {
 		return
 	}

@@ -15,7 +15,6 @@ import (
 	"holdfast.dev/holdfast/internal/base/config"
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/base/shell"
-	"holdfast.dev/holdfast/internal/server/failover"
 	"holdfast.dev/holdfast/internal/server/member"
 )
 
@@ -168,7 +167,7 @@ func (m *Monitor) checkStandbys(ctx context.Context, a *assessment) {
 		}
 		a.Needs = append(a.Needs, need)
 	}
-	a.failed(needFormer, "read the failover history", failover.Succession{Member: m.Member}.Assess(ctx, a.Status))
+	a.failed(needFormer, "read the failover history", m.Succession.Assess(ctx, a.Status))
 	var err error
 	a.Standbys, err = m.Backups.Standbys(ctx)
 	a.failed(needStandby, "read the standbys", err)

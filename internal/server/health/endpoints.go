@@ -5,7 +5,6 @@ import (
 	"slices"
 
 	"holdfast.dev/holdfast/internal/api/pkitypes"
-	"holdfast.dev/holdfast/internal/server/failover"
 	"holdfast.dev/holdfast/internal/server/member"
 )
 
@@ -24,7 +23,7 @@ func (m *Monitor) Locate(ctx context.Context, t *pkitypes.Trust) error {
 			t.Partial = true
 		}
 	}
-	return failover.Succession{Member: m.Member}.Describe(ctx, t)
+	return m.Succession.Describe(ctx, t)
 }
 
 // StandbyEndpoints implements authority.Options.Standbys.

@@ -27,7 +27,7 @@ func (m *Monitor) reportHost(host *hostadmin.Host) *hostReport {
 	if host.Socket != "" {
 		r.AdminGroup = m.Config.Listen.AdminGroup
 	}
-	for _, t := range m.o.Exports.Status() {
+	for _, t := range m.Exports.Status() {
 		r.AuditTo = append(r.AuditTo, t.Target)
 	}
 	return r

@@ -82,7 +82,7 @@ func (m *Monitor) collect(w MetricWriter) {
 	m.collectPeers(w)
 	m.collectCertificates(w)
 	collectRefusals(w, m.Record.Refusals())
-	collectExports(w, m.o.Exports.Status(), m.Env.Now())
+	collectExports(w, m.Exports.Status(), m.Env.Now())
 	if status := m.latest.Load(); status != nil {
 		collectStatus(w, status)
 	}

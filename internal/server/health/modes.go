@@ -8,10 +8,10 @@ import (
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/base/config"
 	"holdfast.dev/holdfast/internal/base/fault"
-	"holdfast.dev/holdfast/internal/consul/gossipkeys"
 	"holdfast.dev/holdfast/internal/server/deployment"
 	"holdfast.dev/holdfast/internal/server/hostadmin"
 	"holdfast.dev/holdfast/internal/server/joining"
+	"holdfast.dev/holdfast/internal/server/memberagent"
 )
 
 // Mode holds the checks and the remedies that differ between the server modes.
@@ -49,7 +49,7 @@ func ctlRemedies(remove, replace string) remedies {
 }
 
 // ServerMode returns the mode of `holdfast server`.
-func ServerMode(host *hostadmin.Host, gossip *gossipkeys.Service, listed *deployment.Host) Mode {
+func ServerMode(host *hostadmin.Host, agent *memberagent.Agent, listed *deployment.Host) Mode {
 	fixes := ctlRemedies("`holdfast member remove {id}`", "replace it: run `holdfast token create`, then run `holdfast server --join-file FILE --name {name}` on the new host")
 	if listed.Summary() != nil {
 		fixes.replace = "start a host at its listed address with the same configuration and an empty data directory"
@@ -71,7 +71,7 @@ func ServerMode(host *hostadmin.Host, gossip *gossipkeys.Service, listed *deploy
 			},
 			withRoot((*Monitor).checkAuthorities), (*Monitor).checkIssued, (*Monitor).checkGrants, (*Monitor).checkUnrecorded, withRoot((*Monitor).checkNames),
 			(*Monitor).checkKMSKeys, withRoot((*Monitor).checkRemoved), (*Monitor).checkBackups,
-			withRoot(func(m *Monitor, ctx context.Context, a *assessment) { m.checkAgents(ctx, a, gossip) }), // after checkBackups, which recognizes a drill
+			withRoot(func(m *Monitor, ctx context.Context, a *assessment) { m.checkAgents(ctx, a, agent) }), // after checkBackups, which recognizes a drill
 			(*Monitor).checkStandbys, (*Monitor).checkStrangers,
 		},
 	}

@@ -6,18 +6,28 @@ import (
 	"time"
 
 	"holdfast.dev/holdfast/internal/api/admintypes"
+	"holdfast.dev/holdfast/internal/backup"
+	"holdfast.dev/holdfast/internal/pki/authority"
 	"holdfast.dev/holdfast/internal/pki/kmskeys"
+	"holdfast.dev/holdfast/internal/security/audit"
+	"holdfast.dev/holdfast/internal/security/authn"
 	"holdfast.dev/holdfast/internal/server/auditexport"
+	"holdfast.dev/holdfast/internal/server/datadir"
+	"holdfast.dev/holdfast/internal/server/failover"
 	"holdfast.dev/holdfast/internal/server/joining"
 	"holdfast.dev/holdfast/internal/server/member"
+	"holdfast.dev/holdfast/internal/server/tracing"
+	"holdfast.dev/holdfast/internal/store/core"
+	"holdfast.dev/holdfast/internal/store/repair"
+	"holdfast.dev/holdfast/internal/store/replica"
 	"holdfast.dev/holdfast/internal/store/state"
 )
 
 // Monitor exchanges reports with the other members, and assesses the health of the cluster for
 // the status and the metrics. It never modifies the cluster.
 type Monitor struct {
-	*member.Member
-	o Options
+	member.Runtime
+	Options
 
 	corruptFiles corruptFiles
 	contacts     contacts
@@ -28,8 +38,21 @@ type Monitor struct {
 	returned     chan struct{}                     // signaled when an unreachable member sends a request
 }
 
-// Options holds what a Monitor observes in addition to its member. All fields are required.
+// Options holds what a Monitor observes. Only Authority and Tracer may be nil.
 type Options struct {
+	Core               *core.Core
+	Data               *datadir.Dir
+	Store              *replica.Store
+	Replica            *replica.Replica
+	Authority          *authority.Authority
+	Backups            *backup.Service
+	Record             *audit.Record
+	Registry           *authn.Registry
+	Keeper             *repair.Keeper
+	Strangers          *member.Strangers
+	TLS                member.Identities
+	Tracer             *tracing.Tracer
+	Succession         failover.Succession
 	Mode               Mode
 	Addresses          *joining.Addresses
 	Exports            *auditexport.Exporter
@@ -38,18 +61,19 @@ type Options struct {
 	RefusedBeforeStart uint64 // commands rejected because of a bug before this start
 }
 
-// NewMonitor returns the monitor of m. Its methods can be passed to other components at once, but
-// only Machine, ObserveSync and Register may be called before Attach.
-func NewMonitor(m *member.Member) *Monitor {
+// NewMonitor returns a monitor whose Options the caller sets as the components open. Its methods can
+// be passed to other components at once, but only Machine, ObserveSync and Register may be called
+// before Attach.
+func NewMonitor(r member.Runtime) *Monitor {
 	return &Monitor{
-		Member: m, corruptFiles: corruptFiles{fs: m.Env.FS, files: map[string]bool{}}, contacts: contacts{by: map[uint64]contact{}},
+		Runtime: r, corruptFiles: corruptFiles{fs: r.Env.FS, files: map[string]bool{}}, contacts: contacts{by: map[uint64]contact{}},
 		metrics: newMemberMetrics(), returned: make(chan struct{}, 1),
 	}
 }
 
-// Attach serves the requests of other members once the replica is open.
-func (m *Monitor) Attach(o Options) {
-	m.o = o
+// Attach serves the requests of other members through r.
+func (m *Monitor) Attach(r *replica.Replica) {
+	m.Replica = r
 	m.Replica.Handle(MethodReport, m.serve)
 	m.Replica.Handle(methodConnections, m.serveConnections)
 }
@@ -62,13 +86,13 @@ func (m *Monitor) report() *memberReport {
 		Certificates: m.certificates(), Silent: map[string]int64{}, Moved: map[string][]string{}, FreeDisk: -1, Reserve: member.ReserveOf(m.Config),
 		RecoveryCode: m.Data.HasRecovery(), Public: member.PublicEndpoints(m.Config), Audit: m.reportAudit(),
 	}
-	m.o.Mode.report(m, r)
+	m.Mode.report(m, r)
 	r.Disk, r.Condition = m.disks.report(status), m.condition(status)
 	r.Keys = m.Data.Keys().Problems()
 	for _, a := range m.Data.Keys().Advice() {
 		r.Advice = append(r.Advice, admintypes.StatusNeed{What: a.Text, Remedy: a.Hint})
 	}
-	r.KMSRefusals = m.o.KMSKeys.Refusals()
+	r.KMSRefusals = m.KMSKeys.Refusals()
 	if status.Leader != 0 {
 		r.Leader = admintypes.HexID(status.Leader)
 	}
@@ -80,7 +104,7 @@ func (m *Monitor) report() *memberReport {
 		r.Backups = &p
 	}
 	for _, p := range status.Peers {
-		if urls := m.o.Addresses.Reported(p.ID); len(urls) > 0 && !slices.Contains(p.URLs, urls[0]) {
+		if urls := m.Addresses.Reported(p.ID); len(urls) > 0 && !slices.Contains(p.URLs, urls[0]) {
 			r.Moved[admintypes.HexID(p.ID)] = urls
 		}
 		if !p.HeardAt.IsZero() {

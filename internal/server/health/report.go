@@ -193,7 +193,7 @@ func paceReports(ctx context.Context, ready, returned <-chan struct{}, round fun
 func (m *Monitor) askAll(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, reportTimeout)
 	defer cancel()
-	question, err := json.Marshal(introduction{PeerURLs: m.o.Addresses.Own()})
+	question, err := json.Marshal(introduction{PeerURLs: m.Addresses.Own()})
 	if err != nil {
 		m.Log.Error("failed to encode the report request", "error", err)
 		return
@@ -236,7 +236,7 @@ func (m *Monitor) learn(moved map[string][]string) {
 	for _, p := range m.Replica.Status().Peers {
 		urls := moved[admintypes.HexID(p.ID)]
 		if len(urls) > 0 && len(urls) <= maxAddresses && !m.contacts.of(p.ID).answers { // a reachable member reports its own address
-			m.o.Addresses.SetReported(p.ID, urls)
+			m.Addresses.SetReported(p.ID, urls)
 		}
 	}
 }
@@ -307,7 +307,7 @@ func (m *Monitor) serve(ctx context.Context, from policy.Principal, question []b
 	if err != nil {
 		return nil, fault.New(fault.Invalid, "invalid report request")
 	}
-	m.o.Addresses.SetReported(replica.Caller(ctx), urls)
+	m.Addresses.SetReported(replica.Caller(ctx), urls)
 	if !m.contacts.of(replica.Caller(ctx)).answers {
 		wait.Signal(m.returned)
 	}

@@ -67,7 +67,7 @@ func (m *Monitor) assess(ctx context.Context, cs core.Status) (*admintypes.Statu
 		Cluster: admintypes.HexID(cs.Header.Cluster), Member: admintypes.HexID(cs.Header.Member), Term: cs.Header.Term, Revision: cs.Header.Revision,
 		RaftIndex: cs.RaftIndex, AppliedIndex: cs.AppliedIndex, FeatureLevel: cs.FeatureLevel, Learner: cs.Learner,
 		Size: cs.DBSize, SizeInUse: cs.DBSizeInUse, Quota: cs.Quota,
-		Members: []admintypes.StatusMember{}, Alarms: []string{}, Weakenings: m.o.InsecureSettings(), Damage: m.corruptFiles.count(),
+		Members: []admintypes.StatusMember{}, Alarms: []string{}, Weakenings: m.InsecureSettings(), Damage: m.corruptFiles.count(),
 	}
 	if cs.Leader != 0 {
 		s.Leader = admintypes.HexID(cs.Leader)
@@ -77,7 +77,7 @@ func (m *Monitor) assess(ctx context.Context, cs core.Status) (*admintypes.Statu
 	}
 	a := &assessment{
 		Status: s, own: cs, members: members, reports: m.reports(), invalid: map[string]bool{},
-		remedies: m.o.Mode.remedies, now: m.Env.Now(), largest: 2 * int64(m.Config.Limits.MaxRequestBytes), // keys count twice
+		remedies: m.Mode.remedies, now: m.Env.Now(), largest: 2 * int64(m.Config.Limits.MaxRequestBytes), // keys count twice
 	}
 	if since, leaderless := m.Core.NoLeaderSince(); leaderless {
 		a.leaderless = a.now.Sub(since)
@@ -92,7 +92,7 @@ func (m *Monitor) assess(ctx context.Context, cs core.Status) (*admintypes.Statu
 	}
 	s.Alarms = append(s.Alarms, cs.Errors...)
 	s.Sealing, s.RestartBlocker = m.Data.Sealing(), admintypes.RestartBlocker(m.Data.Keys().State())
-	s.Audit = m.o.Exports.Status()
+	s.Audit = m.Exports.Status()
 	if e, err := m.Core.Encryption.Encryption(ctx, member.Self); err == nil && e != nil {
 		s.Encryption = &admintypes.StatusEncryption{EncryptionStatus: adminapi.DescribeEncryption(e), File: m.Config.Seal.EncryptionConfig}
 	}
@@ -104,11 +104,11 @@ func (m *Monitor) assess(ctx context.Context, cs core.Status) (*admintypes.Statu
 		a.advise("member "+s.Name+" is serving only admins and health checks, because no leader has confirmed its revocations within --stale-trust",
 			"reconnect this member to a majority of the members, or restart the member without --stale-trust")
 	}
-	for _, check := range m.o.Mode.checks {
+	for _, check := range m.Mode.checks {
 		check(m, ctx, a)
 	}
-	if s.Refused > m.o.RefusedBeforeStart {
-		a.problem(needCommand, fmt.Sprintf("%d commands were rejected since %s started because they trigger a bug in this release; the latest is in log entry %s", s.Refused-m.o.RefusedBeforeStart, s.NameOf(s.Member), s.RefusedEntry),
+	if s.Refused > m.RefusedBeforeStart {
+		a.problem(needCommand, fmt.Sprintf("%d commands were rejected since %s started because they trigger a bug in this release; the latest is in log entry %s", s.Refused-m.RefusedBeforeStart, s.NameOf(s.Member), s.RefusedEntry),
 			"only those commands were lost. Report the bug with the entry that `holdfast debug raft-log` shows, and install a newer release")
 	}
 	return s, nil

@@ -17,11 +17,14 @@ import (
 	"holdfast.dev/holdfast/internal/base/contexts"
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/base/layout"
+	"holdfast.dev/holdfast/internal/base/wait"
 	"holdfast.dev/holdfast/internal/pki/authority"
 	"holdfast.dev/holdfast/internal/security/authn"
 	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/policy"
+	"holdfast.dev/holdfast/internal/server/datadir"
 	"holdfast.dev/holdfast/internal/server/member"
+	"holdfast.dev/holdfast/internal/store/core"
 )
 
 // A member whose client context uses the admin socket keeps its host's admin certificate in the
@@ -124,8 +127,8 @@ func (h *Host) keepHostCredential(ctx context.Context) error {
 
 // LoadCredential returns the admin certificate of this host: that of the client context if the
 // context has a key, and otherwise the encrypted one.
-func LoadCredential(d *member.Disk, cluster uint64) (*admintypes.HostCredential, error) {
-	for _, dir := range ContextDirs(d.Env, d.Data.Root()) {
+func LoadCredential(env member.Env, data *datadir.Dir, cluster uint64) (*admintypes.HostCredential, error) {
+	for _, dir := range ContextDirs(env, data.Root()) {
 		file, err := contexts.Load(dir)
 		if err != nil {
 			continue
@@ -135,7 +138,7 @@ func LoadCredential(d *member.Disk, cluster uint64) (*admintypes.HostCredential,
 		}
 	}
 	own := new(admintypes.HostCredential)
-	ok, err := d.Data.LoadJSON(layout.HostAdmin, own)
+	ok, err := data.LoadJSON(layout.HostAdmin, own)
 	if err == nil && !ok {
 		err = errNoHostCredential.WithHint("the member issues that certificate when it is ready; run `holdfast status` for details")
 	}
@@ -145,8 +148,13 @@ func LoadCredential(d *member.Disk, cluster uint64) (*admintypes.HostCredential,
 // Host maintains the client context and the admin certificate on the host of a member of
 // `holdfast server`. It implements adminapi.Host.
 type Host struct {
-	*member.Member
-	Socket string // path of the admin socket, or "" if there is none; set before the member runs
+	member.Runtime
+	Core            *core.Core
+	Data            *datadir.Dir
+	Authority       *authority.Authority
+	ClientEndpoints func(context.Context) ([]string, error)
+	Left            func() uint64 // see member.Disk.Left
+	Socket          string        // path of the admin socket, or "" if there is none; set before the member runs
 
 	contextMu sync.Mutex // held while the client context or the host's admin certificate changes
 	admin     authn.Pair // issued for a client context that could not be written yet
@@ -160,7 +168,7 @@ type Host struct {
 
 // Credential lends the host's admin certificate to a local admin. It does not need a quorum.
 func (h *Host) Credential(ctx context.Context, who policy.Principal) (*admintypes.HostCredential, error) {
-	own, err := LoadCredential(h.Disk, h.ClusterID())
+	own, err := LoadCredential(h.Env, h.Data, h.ClusterID())
 	if err != nil {
 		return nil, err
 	}
@@ -198,9 +206,7 @@ func (h *Host) RemoveKeys(_ context.Context, who policy.Principal) (*admintypes.
 	if h.Config.Auth.AdminKey == config.AdminKeyFile {
 		return nil, errKeyRequired.WithHint("nothing was changed. Remove --admin-key or auth.admin-key from the member's configuration, restart the member, and repeat the command")
 	}
-	select {
-	case <-h.Life.Ready:
-	default:
+	if !wait.Closed(h.Life.Ready) {
 		return nil, fault.New(fault.Unavailable, "the member is not ready").WithHint("nothing was changed. A revocation requires a quorum; run `holdfast status` for details")
 	}
 	ctx, cancel := context.WithTimeout(h.Life.Ctx, 30*time.Second)

@@ -16,6 +16,7 @@ import (
 	"holdfast.dev/holdfast/internal/server/datadir"
 	"holdfast.dev/holdfast/internal/server/member"
 	"holdfast.dev/holdfast/internal/server/memberkeys"
+	"holdfast.dev/holdfast/internal/store/core"
 )
 
 // SealSocket is an admin socket that serves only `holdfast seal`. It belongs to a process whose
@@ -27,8 +28,8 @@ type SealSocket struct {
 }
 
 // ServeSeal serves the keys of data on the admin socket. It returns nil if there is no socket.
-// running returns the member whose audit log records changes, or nil if there is none.
-func ServeSeal(ctx context.Context, c *config.Config, env member.Env, data *datadir.Dir, b listeners.Binder, running func() *member.Member) (*SealSocket, error) {
+// running returns the core and ID of the member whose audit log records changes, or nil.
+func ServeSeal(ctx context.Context, c *config.Config, env member.Env, data *datadir.Dir, b listeners.Binder, running func() (*core.Core, uint64)) (*SealSocket, error) {
 	socket, err := OpenSocket(ctx, c, env, data.Root(), b, authn.ServeWeb)
 	if socket == nil {
 		return nil, err
@@ -41,19 +42,18 @@ func ServeSeal(ctx context.Context, c *config.Config, env member.Env, data *data
 		if r.Op != admintypes.SealStatus && r.Op != admintypes.SealProgress {
 			who := authn.PrincipalFromContext(ctx)
 			env.Log.Info("a local admin has requested an operation on the keys", "operation", r.Op, "by", who.String())
-			if m := running(); m != nil {
-				if err := m.Core.RecordControl(who, "seal "+string(r.Op), memberkeys.SealSubject(m.MemberID(), r)); err != nil {
+			if c, id := running(); c != nil {
+				if err := c.RecordControl(who, "seal "+string(r.Op), memberkeys.SealSubject(id, r)); err != nil {
 					return admintypes.SealState{}, err
 				}
 			}
 		}
 		return data.Keys().Do(ctx, r)
 	}, adminapi.LocalKeyring{Dir: data, Log: env.Log, Principal: authn.PrincipalFromContext, Record: func(who policy.Principal, action string) error {
-		n := running()
-		if n == nil {
-			return nil
+		if c, id := running(); c != nil {
+			return c.RecordControl(who, action, fmt.Sprintf("member %x", id))
 		}
-		return n.Core.RecordControl(who, action, fmt.Sprintf("member %x", n.MemberID()))
+		return nil
 	}})
 	s := &SealSocket{gate: socket.Gate, web: member.NewWebServer(seal, authn.ClientSide, c, env.Log)}
 	s.work.Go(func() { s.web.Serve(s.gate.Web()) }) // it ends with the gate

@@ -14,6 +14,7 @@ import (
 	"holdfast.dev/holdfast/internal/base/config"
 	"holdfast.dev/holdfast/internal/server/member"
 	"holdfast.dev/holdfast/internal/server/peerapi"
+	"holdfast.dev/holdfast/internal/store/core"
 	"holdfast.dev/holdfast/internal/store/replica"
 	"holdfast.dev/holdfast/internal/store/state"
 )
@@ -24,7 +25,9 @@ import (
 // requests, and its peers also try that address. Connections to a reported address are
 // authenticated as usual.
 type Addresses struct {
-	*member.Member
+	member.Runtime
+	Disk   *member.Disk
+	Dialer func() peerapi.Dialer
 
 	mu sync.Mutex // leaf lock
 	by map[uint64]location
@@ -138,15 +141,15 @@ func configuredPeerURLs(c *config.Config, name string) (urls []string) {
 }
 
 // move updates this member's peer URLs in the member list if they have changed.
-func (a *Addresses) move(ctx context.Context) error {
+func (a *Addresses) move(ctx context.Context, list *core.Membership) error {
 	own, ok := a.ownEntry()
 	want := a.Config.Advertise.Peer.Strings()
 	if !ok || peerapi.SameURLs(own.PeerURLs, want) {
 		return nil
 	}
-	_, err := a.Core.Membership.MemberUpdate(ctx, member.Self, own.ID, want)
+	_, err := list.MemberUpdate(ctx, member.Self, own.ID, want)
 	if errors.Is(err, state.ErrPeerURLExists) {
-		return a.freeAddress(ctx, own, want)
+		return a.freeAddress(ctx, list, own, want)
 	}
 	if err == nil {
 		a.Log.Info("updated this member's address in the member list", "old", strings.Join(own.PeerURLs, ","), "new", strings.Join(want, ","))
@@ -158,7 +161,7 @@ func (a *Addresses) move(ctx context.Context) error {
 // be updated while the other entry still has the wanted address. If the other member has also
 // moved, this member releases its old address in the member list so that another member can use
 // that address.
-func (a *Addresses) freeAddress(ctx context.Context, own state.Member, want []string) error {
+func (a *Addresses) freeAddress(ctx context.Context, list *core.Membership, own state.Member, want []string) error {
 	members, err := a.Members(ctx)
 	if err != nil {
 		return err
@@ -178,7 +181,7 @@ func (a *Addresses) freeAddress(ctx context.Context, own state.Member, want []st
 	if slices.Contains(own.PeerURLs, nowhere) {
 		return errors.New("members have swapped addresses, and some members have not reported their new address yet")
 	}
-	_, err = a.Core.Membership.MemberUpdate(ctx, member.Self, own.ID, []string{nowhere})
+	_, err = list.MemberUpdate(ctx, member.Self, own.ID, []string{nowhere})
 	return errors.Join(err, errors.New("this member has released its old address in the member list and is waiting for its new address to become free"))
 }
 
@@ -204,11 +207,11 @@ func (a *Addresses) CheckOldAddresses(ctx context.Context) error {
 			continue // no response, or a different member
 		}
 		stop := context.AfterFunc(ctx, func() { _ = conn.Close() })
-		runs := a.Store.RunsAt(conn)
+		runs := a.Disk.Store.RunsAt(conn)
 		stop()
 		_ = conn.Close()
 		if runs {
-			return a.Advise(fmt.Errorf("%w, and is responding at %s", replica.ErrDuplicateMember, u))
+			return a.Disk.Advise(fmt.Errorf("%w, and is responding at %s", replica.ErrDuplicateMember, u))
 		}
 	}
 	return nil

@@ -156,7 +156,7 @@ func TestOnlyListedAddressReportsRefusal(t *testing.T) {
 	t.Parallel()
 	for scheme, m := range map[string]*inprocess.Member{"https://": inprocess.NewServer(t, "one"), "http://": inprocess.NewEtcd(t, 1)[0]} {
 		m.Start()
-		a, id := &joining.Addresses{Member: m.Node.Member}, m.Node.MemberID()
+		a, id := &joining.Addresses{Runtime: m.Node.Runtime(), Dialer: m.Node.Dialer}, m.Node.MemberID()
 		a.SetFound(id, scheme+inprocess.Address(t))
 		address := scheme + inprocess.Address(t)
 		for _, isListed := range []bool{true, false} {

@@ -19,6 +19,8 @@ import (
 	"holdfast.dev/holdfast/internal/base/wait"
 	"holdfast.dev/holdfast/internal/etcd/etcdimport"
 	"holdfast.dev/holdfast/internal/security/audit"
+	"holdfast.dev/holdfast/internal/security/authn"
+	"holdfast.dev/holdfast/internal/security/listeners"
 	"holdfast.dev/holdfast/internal/server/bootstrap"
 	"holdfast.dev/holdfast/internal/server/datadir"
 	"holdfast.dev/holdfast/internal/server/member"
@@ -38,8 +40,11 @@ const (
 // EtcdDir executes the action that package bootstrap chooses for the data directory of `holdfast
 // etcd`.
 type EtcdDir struct {
-	*member.Member
-	creator *bootstrap.Creator
+	*member.Disk
+	Life    *member.Lifetime
+	Binder  listeners.Binder
+	Peer    *authn.Identity // nil without TLS
+	Creator *bootstrap.Creator
 	stored  atomic.Pointer[bootstrap.EtcdRecord] // the version on disk
 }
 
@@ -143,7 +148,7 @@ func (e *EtcdDir) find(ctx context.Context) (f *bootstrap.Findings, err error) {
 			}
 		}
 	}
-	e.creator.AskPeers(ctx, f, restored)
+	e.Creator.AskPeers(ctx, f, restored)
 	return f, ctx.Err() // if the start was canceled, the peers were not queried
 }
 
@@ -220,11 +225,11 @@ func (e *EtcdDir) importFiles(ctx context.Context, f *bootstrap.Findings) (err e
 		record.Rivals = previous.Peers
 	}
 	peers, waiting := &member.Peers{Life: e.Life}, &peerapi.Waiting{Offer: offer}
-	if err := peers.BindForOffer(ctx, e.Binder(), e.Config, e.TLS.Peer, waiting.Handler(e.Env.Log)); err != nil {
+	if err := peers.BindForOffer(ctx, e.Binder, e.Config, e.Peer, waiting.Handler(e.Env.Log)); err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, peers.Close()) }()
-	origin, err := e.creator.Meet(ctx, waiting, previous)
+	origin, err := e.Creator.Meet(ctx, waiting, previous)
 	if err != nil {
 		return e.rememberRival(snapshot, err)
 	}
@@ -268,7 +273,7 @@ func (e *EtcdDir) complete(ctx context.Context, o *peerapi.Offer, db *etcdimport
 		return err
 	}
 	e.Env.Log.Info("found etcd's data", "path", path, "restored-snapshot", o.Restored, "applied-index", o.Applied, "revision", o.Revision, "members", len(o.Members))
-	if err = e.creator.Fit(ctx, o); err == nil && o.Digest == "" && !o.Alone { // the flags list more members
+	if err = e.Creator.Fit(ctx, o); err == nil && o.Digest == "" && !o.Alone { // the flags list more members
 		o.Digest, _, err = db.Digest()
 	}
 	return err
@@ -281,7 +286,7 @@ func (e *EtcdDir) announce(ctx context.Context, origin *peerapi.Origin) (stop fu
 	var running sync.WaitGroup
 	running.Go(func() {
 		for again := true; again; again = wait.For(ctx, member.SlowPeriod) {
-			e.creator.Expect(ctx, origin, func(uint64) bool { return true })
+			e.Creator.Expect(ctx, origin, func(uint64) bool { return true })
 		}
 	})
 	return func() { cancel(); running.Wait() }
@@ -318,8 +323,7 @@ func (e *EtcdDir) create(ctx context.Context, origin *peerapi.Origin, f *bootstr
 // NotePeers stores the addresses of the other members, so that a restore can ask whether they still
 // have a quorum even if this member's state is unreadable. It also announces a restored cluster to
 // the members that have not started yet, and stops a member that turns out to be a second cluster.
-func (e *EtcdDir) NotePeers(context.Context) {
-	s := e.Core.State()
+func (e *EtcdDir) NotePeers(s replica.State) {
 	if s.Applied == 0 { // without a state, the member list may be incomplete
 		return
 	}
@@ -333,7 +337,7 @@ func (e *EtcdDir) NotePeers(context.Context) {
 	if len(s.Members) > 1 {
 		record.Rivals = nil
 	} else if len(record.Rivals) > 0 {
-		if err := e.creator.CheckRivals(e.Life.Ctx, record.Origin, record.Rivals); err != nil {
+		if err := e.Creator.CheckRivals(e.Life.Ctx, record.Origin, record.Rivals); err != nil {
 			e.Life.Fail(e.rememberRival(admintypes.HexID(e.ClusterID()), err))
 			return
 		}
@@ -341,7 +345,7 @@ func (e *EtcdDir) NotePeers(context.Context) {
 	if err := e.keep(record); err != nil {
 		e.Env.Log.Debug("failed to store the addresses of the other members", "error", err)
 	}
-	e.creator.Expect(e.Life.Ctx, record.Origin, func(id uint64) bool {
+	e.Creator.Expect(e.Life.Ctx, record.Origin, func(id uint64) bool {
 		return slices.ContainsFunc(s.Members, func(m replica.Peer) bool { return m.ID == id && m.Directory == 0 })
 	})
 }
@@ -378,10 +382,10 @@ func ignoredEtcdFiles(path string) admintypes.StatusNeed {
 
 // WarnIfAlone logs a warning if the cluster has a single member although --initial-cluster lists
 // several.
-func (e *EtcdDir) WarnIfAlone() {
+func (e *EtcdDir) WarnIfAlone(s replica.State) {
 	b := e.Config.Bootstrap
 	peers, _ := config.ParseInitialCluster(b.InitialCluster) // empty when discovery is used
-	if s := e.Core.State(); len(peers) > 1 && len(s.Members) == 1 && s.Applied > 0 && !b.ForceNewCluster {
+	if len(peers) > 1 && len(s.Members) == 1 && s.Applied > 0 && !b.ForceNewCluster {
 		e.Env.Log.Warn("this member is running as a single-member cluster, without the other members listed in --initial-cluster", "initial-cluster", b.InitialCluster,
 			"hint", "the flag only applies to an empty data directory. If the other members should belong to this cluster, add each with `etcdctl member add` and start it "+
 				"with an empty data directory; otherwise remove those members from the flag")

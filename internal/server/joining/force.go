@@ -18,6 +18,8 @@ import (
 	"holdfast.dev/holdfast/internal/server/member"
 	"holdfast.dev/holdfast/internal/server/memberkeys"
 	"holdfast.dev/holdfast/internal/server/membership"
+	"holdfast.dev/holdfast/internal/server/peerapi"
+	"holdfast.dev/holdfast/internal/store/core"
 	"holdfast.dev/holdfast/internal/store/replica"
 	"holdfast.dev/holdfast/internal/store/state"
 )
@@ -69,7 +71,10 @@ type Survivor struct {
 
 // ForcedStart turns a stopped member into the only member of its cluster.
 type ForcedStart struct {
-	*member.Member
+	member.Runtime
+	Disk       *member.Disk
+	Core       *core.Core
+	Dialer     func() peerapi.Dialer
 	Encryption *memberkeys.Encryption                        // nil if the cluster has no secret to encrypt with
 	Recover    func(context.Context, Survivor) (bool, error) // node.AgentResources.Recover; if nil, the flag decides unless a peer responds
 }
@@ -78,7 +83,7 @@ type ForcedStart struct {
 // requests a forced recovery. The member keeps its data, all other members are removed, and a
 // learner becomes a voter. Every entry in the log is treated as committed.
 func (s *ForcedStart) Run(ctx context.Context) error {
-	data, flag := s.Data, s.Force
+	data, flag := s.Disk.Data, s.Disk.Force
 	if !data.Fresh() && (flag || s.Recover != nil) {
 		known, err := s.readMembers()
 		if err != nil {
@@ -120,14 +125,14 @@ func (s *ForcedStart) Declared(ctx context.Context, generation string) error {
 // decide reports whether the member may continue alone. A Consul agent queries the other servers
 // itself, because the agent can discover servers through gossip.
 func (s *ForcedStart) decide(ctx context.Context, known *knownMembers, flag bool) (bool, error) {
-	store := s.Store
+	store := s.Disk.Store
 	if s.Recover != nil {
 		return s.Recover(ctx, Survivor{Cluster: store.Cluster(), Member: store.Member(), Last: store.Last(), Members: slices.Collect(maps.Values(known.present)), Flag: flag})
 	}
 	d := membership.Decide(membership.Disk{Member: true}, membership.Config{Force: flag}, s.survey(ctx, known.present))
 	if d.Action == membership.Refuse {
 		return false, bootstrap.ErrOthersAnswer.WithHint("the running member is %s. While a majority of the members remains, there is no need to force a new cluster: remove the lost members and add new members. "+
-			"If the majority is permanently lost, first stop all other members. If the other members have continued without this member, move %s away and join as a new member", d.Peer, s.Data.Root())
+			"If the majority is permanently lost, first stop all other members. If the other members have continued without this member, move %s away and join as a new member", d.Peer, s.Disk.Data.Root())
 	}
 	return d.Action == membership.Force, context.Cause(ctx) // an interrupted survey proves nothing
 }
@@ -141,7 +146,7 @@ func (s *ForcedStart) continueAlone(known *knownMembers) error {
 	delete(known.learner, self)
 	delete(known.present, self)
 	if s.Encryption != nil {
-		if err := s.Encryption.KeepInForce(s.Data, s.Core); err != nil {
+		if err := s.Encryption.KeepInForce(s.Disk.Data, s.Core); err != nil {
 			return err
 		}
 	}
@@ -149,7 +154,7 @@ func (s *ForcedStart) continueAlone(known *knownMembers) error {
 	if err != nil || len(changes) == 0 {
 		return err
 	}
-	if err := s.Store.Force(changes); err != nil {
+	if err := s.Disk.Store.Force(changes); err != nil {
 		return err
 	}
 	var removed []string
@@ -231,7 +236,7 @@ func (s *ForcedStart) ask(ctx context.Context, m state.Member, url string) membe
 	if conn, err := s.Dialer().Dial(query, m.ID, url); err == nil {
 		defer conn.Close()
 		defer context.AfterFunc(query, func() { _ = conn.Close() })()
-		switch responds, belongs := s.Store.AnswersAt(conn); {
+		switch responds, belongs := s.Disk.Store.AnswersAt(conn); {
 		case belongs, s.Dialer().Secured: // the handshake has verified the cluster ID
 			return membership.Answer{Peer: describe(m) + ", at " + url, Fact: membership.Running}
 		case responds:
@@ -262,7 +267,7 @@ func (s *ForcedStart) readMembers() (*knownMembers, error) {
 		k.present[m.ID], k.learner[m.ID] = m, m.Learner
 	}
 	applied := s.Core.State().Applied
-	err = replica.ReadLog(s.Env.FS, s.Data.Root(), s.Data.Ring(), func(e replica.Logged) error {
+	err = replica.ReadLog(s.Env.FS, s.Disk.Data.Root(), s.Disk.Data.Ring(), func(e replica.Logged) error {
 		k.last = max(k.last, e.Index, e.Missing)
 		if len(e.Data) > 0 {
 			k.readBatch(e.Data)

@@ -11,6 +11,7 @@ import (
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/server/member"
 	"holdfast.dev/holdfast/internal/server/peerapi"
+	"holdfast.dev/holdfast/internal/store/core"
 	"holdfast.dev/holdfast/internal/store/replica"
 	"holdfast.dev/holdfast/internal/store/state"
 )
@@ -19,19 +20,22 @@ import (
 // its identity with its peer certificate files, which are stored elsewhere. Under `holdfast
 // server`, a join token serves that purpose (see internal/pki/authority).
 
-// lostMembers implements peerapi.Cluster, which serves members that have no log.
-type lostMembers struct {
-	*member.Member
-	origin *peerapi.Origin // nil unless this member imported etcd's data
+// LostMembers implements peerapi.Cluster, which serves members that have no log.
+type LostMembers struct {
+	View      member.View
+	Core      *core.Core
+	Replica   *replica.Replica
+	Stateless bool            // the state could not be opened
+	origin    *peerapi.Origin // nil unless this member imported etcd's data
 }
 
 // Standing describes the cluster to a starting member.
-func (l lostMembers) Standing(ctx context.Context) (*peerapi.Standing, error) {
+func (l LostMembers) Standing(ctx context.Context) (*peerapi.Standing, error) {
 	members, err := l.Members(ctx)
 	if err != nil {
 		return nil, err
 	}
-	s := &peerapi.Standing{Cluster: l.ClusterID(), Members: members, Removed: l.Core.RemovedMembers(), Origin: l.origin}
+	s := &peerapi.Standing{Cluster: l.View.ClusterID(), Members: members, Removed: l.Core.RemovedMembers(), Origin: l.origin}
 	for _, p := range l.Replica.Status().Peers {
 		if p.Directory != 0 || !p.HeardAt.IsZero() { // the state records the directory slightly later
 			s.Met = append(s.Met, p.ID)
@@ -41,8 +45,8 @@ func (l lostMembers) Standing(ctx context.Context) (*peerapi.Standing, error) {
 }
 
 // Members lists the members of the cluster.
-func (l lostMembers) Members(ctx context.Context) ([]state.Member, error) {
-	members, err := l.Member.Members(ctx)
+func (l LostMembers) Members(ctx context.Context) ([]state.Member, error) {
+	members, err := l.View.Members(ctx)
 	if err == nil && l.Stateless && l.Core.State().Applied == 0 {
 		err = errors.New("this member has no state, so it does not know the other members")
 	}
@@ -51,8 +55,8 @@ func (l lostMembers) Members(ctx context.Context) ([]state.Member, error) {
 
 // Replace readmits a member that the cluster has previously seen with a different data directory.
 // Replace returns a zero ID if there is no such member.
-func (l lostMembers) Replace(ctx context.Context, who policy.Principal, name string, peerURLs []string) (uint64, []state.Member, error) {
-	members, err := l.Member.Members(ctx) // local read: a bootstrapping cluster may need the caller for its quorum
+func (l LostMembers) Replace(ctx context.Context, who policy.Principal, name string, peerURLs []string) (uint64, []state.Member, error) {
+	members, err := l.View.Members(ctx) // local read: a bootstrapping cluster may need the caller for its quorum
 	if err != nil {
 		return 0, nil, err
 	}
@@ -92,6 +96,7 @@ func previousEntry(members []state.Member, name string, peerURLs []string) (i in
 }
 
 // Handler serves the members that have no log yet.
-func (e *EtcdDir) Handler() http.Handler {
-	return peerapi.NewHandler(e.ClusterID(), lostMembers{e.Member, e.stored.Load().Origin}, e.Log)
+func (e *EtcdDir) Handler(l LostMembers) http.Handler {
+	l.origin = e.stored.Load().Origin
+	return peerapi.NewHandler(e.ClusterID(), l, e.Env.Log)
 }

@@ -20,7 +20,11 @@ import (
 // Startup makes a started member ready to serve. It waits for a leader and for the member's
 // state, and then publishes the member.
 type Startup struct {
-	*member.Member
+	member.Runtime
+	Core               *core.Core
+	Replica            *replica.Replica
+	Stateless          bool // the state could not be opened
+	Replaces           bool // the member replaces a lost member
 	Addresses          *Addresses
 	Serve              func()                      // releases the requests that wait for the member
 	Prepare            func(context.Context) error // optional final step
@@ -130,7 +134,7 @@ func (s *Startup) step(published *bool, timeout time.Duration) error {
 			"cluster-id", fmt.Sprintf("%x", s.ClusterID()))
 	}
 	if own, ok := s.Addresses.ownEntry(); !ok || own.Learner { // use the applied state; the Raft status lags behind it
-		if s.Config.Mode == config.ModeEtcd && !s.Info.Replaces {
+		if s.Config.Mode == config.ModeEtcd && !s.Replaces {
 			return nil // an admin promotes it
 		}
 		s.promotionRequested = true
@@ -152,7 +156,7 @@ func (s *Startup) step(published *bool, timeout time.Duration) error {
 	if s.Config.Mode == config.ModeEtcd {
 		return nil
 	}
-	if err := s.Addresses.move(ctx); err != nil || s.Prepare == nil {
+	if err := s.Addresses.move(ctx, s.Core.Membership); err != nil || s.Prepare == nil {
 		return err
 	}
 	return s.Prepare(ctx)

@@ -9,6 +9,7 @@ import (
 	"holdfast.dev/holdfast/internal/api/adminclient"
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/pki/authority"
+	"holdfast.dev/holdfast/internal/security/authn"
 	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/server/member"
 )
@@ -18,7 +19,7 @@ var errOtherCluster = fault.New(fault.Conflict, "the join token and the data dir
 // RefuseOtherCluster refuses to start an existing member with the join token of another cluster. A
 // token of the member's own cluster is accepted even if the token was used or deleted, because
 // tokens are often left in the unit file after joining.
-func RefuseOtherCluster(m *member.Member, t authority.Trusted) error {
+func RefuseOtherCluster(m *member.Disk, env authn.Env, t authority.Trusted) error {
 	text, err := m.Config.JoinToken()
 	if err != nil {
 		return nil // an existing member does not need the token
@@ -28,7 +29,7 @@ func RefuseOtherCluster(m *member.Member, t authority.Trusted) error {
 		return nil // an existing member does not need the token
 	}
 	if slices.ContainsFunc(slices.Concat(t.Roots(), t.Retired), func(root *x509.Certificate) bool { return token.PinsRoot(root.Raw) }) {
-		return refuseRestored(m, token)
+		return refuseRestored(m, env, token)
 	}
 	return errOtherCluster.WithHint("%s belongs to a member of cluster %016x. To stay in that cluster, start without the token. To join the token's cluster, use an empty --data-dir or, if this member is unused, start without the token and run `holdfast join --token-file FILE`", m.Data.Root(), m.ClusterID())
 }
@@ -40,10 +41,10 @@ const tokenProbeTimeout = 2 * time.Second
 // refuseRestored refuses to start a member if the endpoints in its token now belong to a cluster
 // that was restored from a backup of the member's cluster. Otherwise the member and its old peers
 // would keep the previous cluster running alongside the restored cluster.
-func refuseRestored(m *member.Member, token certs.Token) error {
+func refuseRestored(m *member.Disk, env authn.Env, token certs.Token) error {
 	ctx, cancel := context.WithTimeout(context.Background(), tokenProbeTimeout)
 	defer cancel()
-	cluster, err := adminclient.New(adminclient.Options{Endpoints: token.Endpoints, Env: m.AuthnEnv()}).Cluster(ctx, token)
+	cluster, err := adminclient.New(adminclient.Options{Endpoints: token.Endpoints, Env: env}).Cluster(ctx, token)
 	if err != nil || cluster == 0 || cluster == m.ClusterID() {
 		return nil // no response, or an earlier version
 	}

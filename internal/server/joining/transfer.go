@@ -11,9 +11,12 @@ import (
 	"holdfast.dev/holdfast/internal/api/adminclient"
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/pki/authority"
 	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/policy"
+	"holdfast.dev/holdfast/internal/server/bootstrap"
 	"holdfast.dev/holdfast/internal/server/member"
+	"holdfast.dev/holdfast/internal/store/core"
 	"holdfast.dev/holdfast/internal/store/state"
 )
 
@@ -30,8 +33,12 @@ var (
 
 // Transfer moves an unused member to another cluster. The member's own cluster ceases to exist.
 type Transfer struct {
-	*member.Member
-	busy atomic.Bool
+	member.Runtime
+	Disk      *member.Disk
+	Core      *core.Core
+	Authority *authority.Authority
+	Creator   *bootstrap.Creator
+	busy      atomic.Bool
 }
 
 // Join asks the other cluster to admit this host and stores the response, from which the next start
@@ -57,7 +64,7 @@ func (t *Transfer) Join(ctx context.Context, who policy.Principal, text string, 
 	if err := t.check(ctx, token); err != nil {
 		return err
 	}
-	next, err := creatorOf(t.Member).AskNext(ctx, token)
+	next, err := t.Creator.AskNext(ctx, token)
 	if err != nil {
 		return notAdmitted(err)
 	}
@@ -73,8 +80,8 @@ func (t *Transfer) Join(ctx context.Context, who policy.Principal, text string, 
 		return fault.Advise(err, errClusterInUse.WithHint("%s. The data was written while the join was in progress. Remove member %s from the other cluster with `holdfast member remove ID`",
 			fault.From(err).Hint, admintypes.HexID(next.Answer.Member)))
 	}
-	next.Left, next.Term = t.ClusterID(), t.Store.Term()
-	if err := next.Store(t.Data); err != nil {
+	next.Left, next.Term = t.ClusterID(), t.Disk.Store.Term()
+	if err := next.Store(t.Disk.Data); err != nil {
 		return err
 	}
 	t.Log.Info("restarting this member to join another cluster", "cluster", admintypes.HexID(next.Answer.Cluster), "member", admintypes.HexID(next.Answer.Member))
@@ -118,7 +125,7 @@ func (t *Transfer) check(ctx context.Context, token certs.Token) error {
 func (t *Transfer) reach(ctx context.Context, token certs.Token) (cluster uint64, err error) {
 	ctx, cancel := context.WithTimeout(ctx, reachTimeout)
 	defer cancel()
-	return adminclient.New(adminclient.Options{Endpoints: token.Endpoints, Env: t.AuthnEnv()}).Cluster(ctx, token)
+	return adminclient.New(adminclient.Options{Endpoints: token.Endpoints, Env: t.Creator.Env}).Cluster(ctx, token)
 }
 
 // notAdmitted converts the other cluster's rejection into an error for the user.

@@ -19,6 +19,7 @@ import (
 	"holdfast.dev/holdfast/internal/security/authn"
 	"holdfast.dev/holdfast/internal/server/bootstrap"
 	"holdfast.dev/holdfast/internal/server/datadir"
+	"holdfast.dev/holdfast/internal/store/replica"
 )
 
 // Env is a member's environment: its file system, clock, source of randomness and logger.
@@ -43,7 +44,7 @@ type Env struct {
 	// Waiting, if not nil, is told why a listed member cannot start or serve yet.
 	Waiting func(reason string)
 	// Started, if not nil, is called for each member once its components are open.
-	Started func(*Member)
+	Started func(*Lifetime, *replica.Replica)
 	// TPM is the device of the host's TPM 2.0, or empty if there is none.
 	TPM string
 	// ServerCommand is true if `holdfast server` has started the member, and not `holdfast standby run`.

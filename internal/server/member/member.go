@@ -25,8 +25,28 @@ import (
 // Self is the principal for operations that the member initiates itself.
 var Self = policy.NewSystem("holdfast")
 
-// Member holds the components that all parts of a running member share. Package node sets each
-// field once, before the member serves requests or starts its background tasks.
+// Runtime is what every part of a member has from the start. A part receives each component that it
+// uses separately, from package node.
+type Runtime struct {
+	Config *config.Config
+	Env    Env
+	Log    *slog.Logger
+	Life   *Lifetime
+	View
+}
+
+// View is a member's local view of its cluster. The IDs are known once the Raft log is open, the
+// members once the state is, and the leader once the replica is.
+type View interface {
+	ClusterID() uint64
+	MemberID() uint64
+	Members(context.Context) ([]state.Member, error)
+	MemberNames(context.Context) ([]string, error)
+	IsLeader() bool
+}
+
+// Member holds the components of a running member. Only package node uses it, and sets each field
+// once, before the member serves requests or starts its background tasks.
 type Member struct {
 	*Disk
 	Log      *slog.Logger
@@ -56,6 +76,9 @@ func New(ctx context.Context, c *config.Config, env Env, r *authn.Registry) *Mem
 	m.Disk = &Disk{Config: c, Env: env, Fail: m.Life.Fail, OnCorrupt: m.Keeper.Report}
 	return m
 }
+
+// Runtime returns the Runtime of the member's parts.
+func (m *Member) Runtime() Runtime { return Runtime{m.Config, m.Env, m.Log, m.Life, m} }
 
 // IsLeader reports whether the member is the leader.
 func (m *Member) IsLeader() bool { return m.Replica.Status().Self }

@@ -12,6 +12,7 @@ import (
 	"holdfast.dev/holdfast/internal/base/config"
 	"holdfast.dev/holdfast/internal/security/authn"
 	"holdfast.dev/holdfast/internal/security/listeners"
+	"holdfast.dev/holdfast/internal/server/bootstrap"
 	"holdfast.dev/holdfast/internal/server/peerapi"
 )
 
@@ -20,6 +21,11 @@ func (m *Member) Dialer() peerapi.Dialer {
 	d := peerapi.NewDialer(m.Config, m.Registry, m.TLS.Peer)
 	d.Enrolled = m.TLS.Enrolled
 	return d
+}
+
+// Creator returns what creates the member in an empty data directory.
+func (m *Member) Creator() *bootstrap.Creator {
+	return &bootstrap.Creator{Config: m.Config, Data: m.Data, Env: m.AuthnEnv(), Peers: m.Dialer()}
 }
 
 // Binder returns the Binder that opens the member's sockets. It records refused handshakes if the

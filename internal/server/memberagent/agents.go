@@ -22,12 +22,12 @@ import (
 // This file tells enrolled Consul agents where the members are, and records which agents call them.
 
 // Describe returns what an agent needs to reach the members, from the local state.
-func Describe(ctx context.Context, m *member.Member) (*pkitypes.Discovery, error) {
-	servers, err := m.Core.Servers(ctx, member.Self)
+func (d *Agent) Describe(ctx context.Context) (*pkitypes.Discovery, error) {
+	servers, err := d.Core.Servers(ctx, member.Self)
 	if err != nil {
 		return nil, err
 	}
-	page, err := m.Core.Range(ctx, member.Self, core.RangeRequest{
+	page, err := d.Core.Range(ctx, member.Self, core.RangeRequest{
 		Space: mvcc.SpaceCA, Serializable: true, Query: mvcc.Query{Span: storage.Span{Start: []byte(gossipRows), End: []byte(gossipRowsEnd)}, NoCount: true},
 	})
 	if err != nil {
@@ -37,21 +37,21 @@ func Describe(ctx context.Context, m *member.Member) (*pkitypes.Discovery, error
 	for _, kv := range page.KVs {
 		gossip[string(kv.Key)] = string(kv.Value)
 	}
-	trusted := m.Authority.ClusterIssuers.Trusted()
+	trusted := d.Authority.ClusterIssuers.Trusted()
 	issuers := []*x509.Certificate{trusted.Signs.Issuers[policy.RoleMember]}
 	if trusted.Other != nil {
 		issuers = append(issuers, trusted.Other.Issuers[policy.RoleMember])
 	}
-	d := &pkitypes.Discovery{Issuers: string(certs.EncodeCertificates(issuers...))}
+	out := &pkitypes.Discovery{Issuers: string(certs.EncodeCertificates(issuers...))}
 	for _, s := range servers {
 		if s.Voter && s.Address != "" {
-			d.Servers = append(d.Servers, pkitypes.DiscoveryServer{ID: s.ID, RPC: s.Address})
+			out.Servers = append(out.Servers, pkitypes.DiscoveryServer{ID: s.ID, RPC: s.Address})
 			if at := gossip[gossipRows+admintypes.HexID(s.ID)]; at != "" {
-				d.Gossip = append(d.Gossip, at)
+				out.Gossip = append(out.Gossip, at)
 			}
 		}
 	}
-	return d, nil
+	return out, nil
 }
 
 // cutOffNodes implements agent.Options.CutOff. A member needs no agent certificate, even if its host
@@ -85,7 +85,7 @@ func (d *Agent) RecordAgents(ctx context.Context) {
 
 func (d *Agent) agentSightings() authority.AgentSightings {
 	s := authority.AgentSightings{Connected: map[policy.Certificate]bool{}}
-	for _, l := range d.Registry.Incoming() {
+	for _, l := range d.Binder.Registry.Incoming() {
 		if l.Side == authn.PeerSide && l.Principal.Role() == policy.RoleAgent {
 			s.Connected[l.Certificates[0]] = true
 		}

@@ -12,20 +12,25 @@ import (
 
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/api/consultypes"
+	"holdfast.dev/holdfast/internal/base/budget"
 	"holdfast.dev/holdfast/internal/base/wait"
 	"holdfast.dev/holdfast/internal/consul/agent"
 	"holdfast.dev/holdfast/internal/consul/agentapi"
 	"holdfast.dev/holdfast/internal/consul/consulapi"
 	"holdfast.dev/holdfast/internal/consul/dnsapi"
 	"holdfast.dev/holdfast/internal/consul/gossipkeys"
+	"holdfast.dev/holdfast/internal/pki/authority"
 	"holdfast.dev/holdfast/internal/security/authn"
 	"holdfast.dev/holdfast/internal/security/listeners"
+	"holdfast.dev/holdfast/internal/server/datadir"
 	"holdfast.dev/holdfast/internal/server/discovery"
 	"holdfast.dev/holdfast/internal/server/member"
+	"holdfast.dev/holdfast/internal/server/tracing"
 	"holdfast.dev/holdfast/internal/store/caspace"
 	"holdfast.dev/holdfast/internal/store/catalog"
 	"holdfast.dev/holdfast/internal/store/core"
 	"holdfast.dev/holdfast/internal/store/mvcc"
+	"holdfast.dev/holdfast/internal/store/replica"
 	"holdfast.dev/holdfast/internal/store/state"
 	"holdfast.dev/holdfast/internal/store/storage"
 )
@@ -44,20 +49,27 @@ const (
 
 // Agent serves discovery on a member of `holdfast server`.
 type Agent struct {
-	*member.Member
-	Keys   *gossipkeys.Service
+	member.Runtime
+	Core      *core.Core
+	Data      *datadir.Dir
+	Authority *authority.Authority
+	Answers   *budget.Budget
+	Binder    listeners.Binder
+	TLS       *authn.Identity
+	Tracer    *tracing.Tracer // may be nil
+	Raft      func() replica.Status
+
+	Keys   *gossipkeys.Service // set by OpenKeys
 	opened atomic.Pointer[discovery.Server]
 }
 
-// New returns the discovery services of m. Its gossip keys are encrypted with secrets.
-func New(m *member.Member, secrets caspace.Secrets) *Agent {
-	d := &Agent{Member: m}
+// OpenKeys creates Keys, whose gossip keys are encrypted with secrets.
+func (d *Agent) OpenKeys(secrets caspace.Secrets) {
 	d.Keys = gossipkeys.NewService(gossipkeys.Options{
-		Core: func() (*core.Core, error) { return m.Core, nil }, Agent: d.gossipAgent,
-		Issuer: poolIssuer{m}, Secrets: secrets, System: member.Self, Now: m.Env.Now, Rand: m.Env.Rand, Log: m.Log,
-		LastRemoved: m.Authority.Removals.LastRemoved,
+		Core: func() (*core.Core, error) { return d.Core, nil }, Agent: d.gossipAgent,
+		Issuer: poolIssuer{d}, Secrets: secrets, System: member.Self, Now: d.Env.Now, Rand: d.Env.Rand, Log: d.Log,
+		LastRemoved: d.Authority.Removals.LastRemoved,
 	})
-	return d
 }
 
 // gossipAgent returns the member's agent if it takes part in gossip, and nil otherwise.
@@ -166,7 +178,7 @@ func (d *Agent) startsWithoutLeader(ctx context.Context, serving <-chan struct{}
 		case <-d.Life.Ready:
 			return false
 		case <-time.After(member.ClockPeriod):
-			if wait.Closed(serving) && d.Replica.Status().Leader == 0 {
+			if wait.Closed(serving) && d.Raft().Leader == 0 {
 				return true
 			}
 		}
@@ -177,7 +189,7 @@ func (d *Agent) open(ctx context.Context, id, host string, gossip *agent.GossipO
 	c := d.Config
 	o := discovery.Options{
 		Data: d.Data, Log: d.Life.Log, Now: d.Env.Now, Rand: d.Env.Rand, Directory: d.Core.Directory(), Who: member.Self, Server: true, Gossip: gossip, Answers: d.Answers, UpdateInterval: 5 * time.Minute,
-		Binder: d.Binder(),
+		Binder: d.Binder,
 		Node: catalog.Node{ID: id, Name: c.Name, Address: host, Datacenter: serverDatacenter, TaggedAddresses: discovery.TaggedAddresses(host, nil),
 			Meta: map[string]string{"consul-network-segment": "", "consul-version": discovery.ConsulVersion}},
 		Leader: d.IsLeader, Members: d.MemberNames, CutOff: d.cutOffNodes,
@@ -197,7 +209,7 @@ func (d *Agent) open(ctx context.Context, id, host string, gossip *agent.GossipO
 	}
 	if len(c.Listen.Consul) > 0 {
 		o.HTTP = []discovery.HTTP{{URLs: c.Listen.Consul.Strings(), Streams: listeners.WebStreams,
-			Gate: authn.GateOptions{Side: authn.DiscoverySide, Routes: authn.ServeWeb, TLS: d.TLS.Discovery}}}
+			Gate: authn.GateOptions{Side: authn.DiscoverySide, Routes: authn.ServeWeb, TLS: d.TLS}}}
 	}
 	return discovery.Open(ctx, o)
 }

@@ -9,7 +9,6 @@ import (
 	"holdfast.dev/holdfast/internal/consul/gossipkeys"
 	"holdfast.dev/holdfast/internal/pki/authority"
 	"holdfast.dev/holdfast/internal/security/policy"
-	"holdfast.dev/holdfast/internal/server/member"
 	"holdfast.dev/holdfast/internal/store/mvcc"
 	"holdfast.dev/holdfast/internal/store/state"
 	"holdfast.dev/holdfast/internal/store/storage"
@@ -56,9 +55,7 @@ func (d *Agent) explainNoGossip(ctx context.Context) error {
 }
 
 // poolIssuer implements gossipkeys.Issuer with the cluster's CA.
-type poolIssuer struct {
-	*member.Member
-}
+type poolIssuer struct{ agent *Agent }
 
 // Coverage implements gossipkeys.Issuer.
 func (poolIssuer) Coverage(context.Context) (gossipkeys.Coverage, error) {
@@ -68,7 +65,7 @@ func (poolIssuer) Coverage(context.Context) (gossipkeys.Coverage, error) {
 // Hosts implements gossipkeys.Issuer.
 func (p poolIssuer) Hosts(ctx context.Context) (gossipkeys.Hosts, error) {
 	hosts := gossipkeys.Hosts{}
-	err := p.Authority.Removals.PoolCertificates(ctx, func(c authority.PoolCertificate) {
+	err := p.agent.Authority.Removals.PoolCertificates(ctx, func(c authority.PoolCertificate) {
 		h := hosts[c.Name]
 		if h.Revoked = h.Revoked.Latest(gossipkeys.Moment{Time: c.RevokedAt.UnixMilli(), Revision: c.Revoked}); c.Revoked == 0 {
 			h.Valid, h.Enrolled = h.Valid || c.Valid, h.Enrolled.Latest(gossipkeys.Moment{Revision: c.Enrolled})
@@ -79,7 +76,7 @@ func (p poolIssuer) Hosts(ctx context.Context) (gossipkeys.Hosts, error) {
 	if err != nil {
 		return nil, err
 	}
-	members, err := p.MemberNames(ctx)
+	members, err := p.agent.MemberNames(ctx)
 	for _, name := range members {
 		h := hosts[name]
 		h.Valid, h.Unclaimed = true, false
@@ -92,7 +89,7 @@ func (p poolIssuer) Hosts(ctx context.Context) (gossipkeys.Hosts, error) {
 // admitted.
 func (p poolIssuer) Admit(ctx context.Context, who policy.Principal, _ string) (issued bool, err error) {
 	cert, _ := who.Certificate()
-	rows, err := p.Core.Membership.InternalRows(ctx, mvcc.SpaceCA, storage.KeySpan(state.RevokedKey(cert)), false)
+	rows, err := p.agent.Core.Membership.InternalRows(ctx, mvcc.SpaceCA, storage.KeySpan(state.RevokedKey(cert)), false)
 	if err == nil && (len(rows.KVs) > 0 || who.Role() != policy.RoleAgent && !who.IsAdmin()) {
 		err = gossipkeys.ErrNotAdmitted
 	}

@@ -8,12 +8,12 @@ import (
 	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/server/bootstrap"
-	"holdfast.dev/holdfast/internal/server/member"
 )
 
 // KMSCertificates issues certificates for KMS plugins.
 type KMSCertificates struct {
-	*member.Member
+	Authority       *authority.Authority
+	ClientEndpoints func(context.Context) ([]string, error)
 }
 
 // Issue issues a certificate with the role kms.

@@ -9,21 +9,26 @@ import (
 	"sync"
 
 	"holdfast.dev/holdfast/internal/base/layout"
+	"holdfast.dev/holdfast/internal/pki/authority"
 	"holdfast.dev/holdfast/internal/pki/pkiapi"
 	"holdfast.dev/holdfast/internal/security/authn"
 	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/security/seal"
 	"holdfast.dev/holdfast/internal/server/bootstrap"
+	"holdfast.dev/holdfast/internal/server/datadir"
 	"holdfast.dev/holdfast/internal/server/member"
 )
 
 // Certificates holds this member's share of the PKI under `holdfast server`: its certificates, the TLS
 // identities that use them, and the cluster secret.
 type Certificates struct {
-	*member.Member
-	Secret    *seal.Boxes // encrypts with the cluster secret
-	Responder *pkiapi.API // nil until the ports are open
+	member.Runtime
+	Data      *datadir.Dir
+	TLS       member.Identities    // created by Open
+	Authority *authority.Authority // nil until the state is open
+	Secret    *seal.Boxes          // encrypts with the cluster secret
+	Responder *pkiapi.API          // nil until the ports are open
 
 	rootFiles sync.Mutex // held while a root key is moved between files
 
@@ -34,13 +39,13 @@ type Certificates struct {
 
 // Open loads this member's certificates and the cluster secret, and creates the identities of
 // all listeners.
-func Open(m *member.Member) (*Certificates, error) {
-	p, c, env := &Certificates{Member: m}, m.Config, m.AuthnEnv()
+func Open(r member.Runtime, data *datadir.Dir, env authn.Env) (*Certificates, error) {
+	p, c := &Certificates{Runtime: r, Data: data}, r.Config
 	var err error
-	if p.ident, err = bootstrap.LoadIdentity(m.Data); err != nil {
+	if p.ident, err = bootstrap.LoadIdentity(data); err != nil {
 		return nil, err
 	}
-	key, err := bootstrap.LoadSecret(m.Data)
+	key, err := bootstrap.LoadSecret(data)
 	if err != nil {
 		return nil, err
 	}

@@ -10,19 +10,24 @@ import (
 	"sync/atomic"
 	"time"
 
+	"holdfast.dev/holdfast/internal/base/wait"
 	"holdfast.dev/holdfast/internal/pki/acme"
 	"holdfast.dev/holdfast/internal/pki/authority"
 	"holdfast.dev/holdfast/internal/security/authn"
 	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/server/bootstrap"
+	"holdfast.dev/holdfast/internal/server/datadir"
 	"holdfast.dev/holdfast/internal/server/member"
 )
 
 // Renewal keeps this member's certificates, its client context and the CAs of `holdfast server` up
 // to date.
 type Renewal struct {
-	*member.Member
+	member.Runtime
+	Data         *datadir.Dir
+	Registry     *authn.Registry
+	Authority    *authority.Authority
 	KeepContext  func(context.Context) // renews the admin certificate of the host
 	Certificates *Certificates
 	ACME         *acme.Server
@@ -102,9 +107,7 @@ const renewCheckInterval = time.Minute
 // Tick is called every second and must not block. Each slow task runs in its own goroutine, one
 // instance at a time.
 func (r *Renewal) Tick(now time.Time) {
-	select {
-	case <-r.Life.Ready:
-	default:
+	if !wait.Closed(r.Life.Ready) {
 		return
 	}
 	r.maintain()
@@ -155,7 +158,7 @@ func (r *Renewal) follow(now time.Time) {
 
 // maintain runs periodic CA maintenance on the leader, one round at a time.
 func (r *Renewal) maintain() {
-	if !r.Replica.Status().Self || r.maintaining.Swap(true) {
+	if !r.IsLeader() || r.maintaining.Swap(true) {
 		return
 	}
 	r.Life.Work.Go(func() {
@@ -172,7 +175,7 @@ func (r *Renewal) maintain() {
 // renewLargeCRLs signs large CRLs on the leader. The method runs separately from maintain, so that
 // signing does not delay other maintenance tasks.
 func (r *Renewal) renewLargeCRLs() {
-	if !r.Replica.Status().Self || r.renewingCRLs.Swap(true) {
+	if !r.IsLeader() || r.renewingCRLs.Swap(true) {
 		return
 	}
 	r.Life.Work.Go(func() {

@@ -43,8 +43,7 @@ func smallPKI(t *testing.T, opening func()) *Certificates {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { data.Close() })
-	p := &Certificates{Member: member.New(t.Context(), c, member.System(slog.New(slog.DiscardHandler)), nil)}
-	p.Data = data
+	p := &Certificates{Runtime: member.New(t.Context(), c, member.System(slog.New(slog.DiscardHandler)), nil).Runtime(), Data: data}
 	p.Authority = authority.New(authority.Options{
 		Core: onemember.Start(t), Secrets: openSecrets{opening}, System: member.Self, Cluster: onemember.Cluster, Member: onemember.Member,
 		Now: onemember.Now, Rand: rand.Reader, Log: p.Log, RootKey: p.RootKey, KeepRootKey: p.KeepRootKey,
@@ -111,7 +110,7 @@ func TestClockDoesNotWait(t *testing.T) {
 		t.Fatal(err)
 	}
 	wait = true
-	r := &Renewal{Certificates: p, Member: p.Member}
+	r := &Renewal{Certificates: p, Runtime: p.Runtime, Data: p.Data, Authority: p.Authority}
 	returned := make(chan struct{})
 	go func() {
 		r.follow(time.Now())
@@ -136,7 +135,7 @@ func TestBehindTriesEachSecond(t *testing.T) {
 		t.Fatal(err)
 	}
 	var log bytes.Buffer
-	r := &Renewal{Certificates: p, Member: p.Member}
+	r := &Renewal{Certificates: p, Runtime: p.Runtime, Data: p.Data, Authority: p.Authority}
 	r.Env.Log = slog.New(slog.NewTextHandler(&log, nil))
 	for second := range 4 { // each fails: this part of a member has no key that could be stored
 		r.follow(onemember.Now().Add(time.Duration(second) * time.Second))

@@ -12,6 +12,7 @@ import (
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/base/config"
 	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/pki/authority"
 	"holdfast.dev/holdfast/internal/pki/kmskeys"
 	"holdfast.dev/holdfast/internal/security/keyprovider"
 	"holdfast.dev/holdfast/internal/security/policy"
@@ -19,6 +20,7 @@ import (
 	"holdfast.dev/holdfast/internal/server/member"
 	"holdfast.dev/holdfast/internal/store/core"
 	"holdfast.dev/holdfast/internal/store/mvcc"
+	"holdfast.dev/holdfast/internal/store/replica"
 	"holdfast.dev/holdfast/internal/store/state"
 	"holdfast.dev/holdfast/internal/store/storage"
 )
@@ -31,7 +33,12 @@ const (
 
 // Keys connects the keys of the data directory to the cluster.
 type Keys struct {
-	*member.Member
+	member.Runtime
+	Core      *core.Core
+	Data      *datadir.Dir
+	Store     *replica.Store
+	Replica   *replica.Replica
+	Authority *authority.Authority // nil if a Consul agent runs the member, which never calls Do
 }
 
 // Start attaches the member to the keys until it stops. A Consul agent's keys outlive its member.

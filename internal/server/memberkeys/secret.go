@@ -21,7 +21,9 @@ import (
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/security/seal"
 	"holdfast.dev/holdfast/internal/server/bootstrap"
+	"holdfast.dev/holdfast/internal/server/datadir"
 	"holdfast.dev/holdfast/internal/server/member"
+	"holdfast.dev/holdfast/internal/store/core"
 	"holdfast.dev/holdfast/internal/store/replica"
 	"holdfast.dev/holdfast/internal/store/state"
 )
@@ -31,9 +33,12 @@ import (
 // active, and the leader re-encrypts the secrets in the state. The cluster secret is never written
 // to the Raft log. Members keep previous secrets in order to decrypt older backups and log entries.
 type Secret struct {
-	*member.Member
-	Keys  *seal.Boxes
-	peers atomic.Pointer[replica.Replica] // nil while the member is starting
+	member.Runtime
+	Data      *datadir.Dir
+	Keys      *seal.Boxes
+	Core      *core.Core // nil until the state is open, as is Authority
+	Authority *authority.Authority
+	peers     atomic.Pointer[replica.Replica] // nil while the member is starting
 
 	storeMu sync.Mutex // serializes writes to the secrets file, since peers may call concurrently
 }
@@ -300,7 +305,7 @@ func (s *Secret) askPeers(r *replica.Replica) (all bool) {
 }
 
 // Attach lets the members exchange secrets once the replica is open.
-func (s *Secret) Attach() {
-	s.Replica.Handle(MethodSecret, s.serve)
-	s.peers.Store(s.Replica)
+func (s *Secret) Attach(r *replica.Replica) {
+	r.Handle(MethodSecret, s.serve)
+	s.peers.Store(r)
 }

@@ -35,7 +35,7 @@ func TestSecretStoredFirst(t *testing.T) {
 	defer m.Data.Close()
 	keys, err := seal.NewBoxes(make([]byte, bootstrap.SecretSize))
 	check(err)
-	s := &Secret{Keys: keys, Member: m}
+	s := &Secret{Keys: keys, Runtime: m.Runtime(), Data: m.Data}
 	next, dir := bytes.Repeat([]byte{1}, bootstrap.SecretSize), m.Data.Path(layout.Sealed)
 	check(os.Rename(dir, dir+".away"))
 	for i := range 2 {

@@ -24,7 +24,9 @@ import (
 // clientSide holds all client-facing servers. The member of a Consul agent has none, because
 // its clients connect through the agent.
 type clientSide struct {
-	*member.Member
+	member.Runtime
+	Core      *core.Core
+	Binder    listeners.Binder
 	listed    *deployment.Host
 	etcdRules bool         // etcd's access rules apply, so clients may be anonymous
 	web       http.Handler // serves HTTP on the client ports
@@ -57,6 +59,7 @@ func warnAfter(d time.Duration) time.Duration {
 // bindClients opens the client and metrics sockets and builds their servers.
 func (n *Node) bindClients(ctx context.Context, admin http.Handler) error {
 	c, f := n.Config, n.clients
+	f.Core, f.Binder = n.Core, n.Binder()
 	o := etcdapi.Options{
 		Core: n.Core, Principal: authn.PrincipalFromContext, Reader: listeners.ReaderOf, Budget: n.Answers, Report: f.report, Logger: n.Log, Now: n.Env.Now, Opened: f.opened,
 		NotServingOnDefrag: c.Gates.NotServingOnDefrag, SlowDisk: n.Health.SlowDisk,
@@ -81,12 +84,12 @@ func (n *Node) bindClients(ctx context.Context, admin http.Handler) error {
 	if f.web, err = f.webHandler(api, admin); err != nil {
 		return err
 	}
-	return f.bindAll(ctx, f.web, api.NewMetricsHandler())
+	return f.bindAll(ctx, n.TLS, f.web, api.NewMetricsHandler())
 }
 
 // bindAll opens the sockets that etcd also has.
-func (f *clientSide) bindAll(ctx context.Context, web, metrics http.Handler) error {
-	c, ids, open := f.Config, f.TLS, f.etcdRules
+func (f *clientSide) bindAll(ctx context.Context, ids member.Identities, web, metrics http.Handler) error {
+	c, open := f.Config, f.etcdRules
 	client := authn.GateOptions{Side: authn.ClientSide, Routes: authn.ServeGRPC | authn.ServeWeb, TLS: ids.Client, Open: open}
 	if len(c.Listen.HTTP) > 0 {
 		client.Routes = authn.ServeGRPC
@@ -174,7 +177,7 @@ func orAll(list []string) []string {
 
 // bind opens the sockets for urls, all served by h.
 func (f *clientSide) bind(ctx context.Context, urls config.URLs, o authn.GateOptions, h http.Handler) error {
-	gates, err := f.Binder().Bind(ctx, urls.Strings(), o)
+	gates, err := f.Binder.Bind(ctx, urls.Strings(), o)
 	if err != nil {
 		return err
 	}

@@ -70,7 +70,12 @@ func (n *Node) openConsulLog(ctx context.Context) error {
 	a := n.agent
 	n.Data, n.TLS.Peer, n.TLS.Enrolled, n.recovery.Recover = a.Data, a.Peer, a.Enrolled, a.Recover
 	n.onClose(n.closeLog)
-	return joining.OpenConsul(ctx, n.Member, a.New)
+	if a.New != nil {
+		if err := n.Data.SetAsideMember(n.Env.Now()); err != nil {
+			return err
+		}
+	}
+	return joining.Open(ctx, n.Disk, func(context.Context) (*bootstrap.Member, error) { return a.New, nil })
 }
 
 // openConsulServices takes over the agent's peer connections, and creates the services that the
@@ -81,8 +86,8 @@ func (n *Node) openConsulServices(context.Context) error {
 	b := n.backupOptions()
 	b.AuthHint = "use a client certificate (tls.https with verify_incoming), or a unix socket of a server's HTTP API (addresses.http) with --endpoints unix:///PATH"
 	n.Backups, n.kmsKeys, n.metrics = backup.New(b), kmskeys.New(n.kmsOptions()), prometheus.NewRegistry()
-	n.TLS.Discovery, n.monitoring.Mode = n.agent.HTTPS, health.ConsulMode(n.agent.OtherCluster)
-	n.monitoring.InsecureSettings = n.agent.InsecureSettings
+	n.TLS.Discovery, n.Health.Mode = n.agent.HTTPS, health.ConsulMode(n.agent.OtherCluster)
+	n.Health.InsecureSettings = n.agent.InsecureSettings
 	n.background(n.runBackups)
 	return n.Health.Register(n.metrics)
 }

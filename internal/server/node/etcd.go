@@ -13,7 +13,7 @@ import (
 	"holdfast.dev/holdfast/internal/server/hostadmin"
 	"holdfast.dev/holdfast/internal/server/joining"
 	"holdfast.dev/holdfast/internal/server/member"
-	"holdfast.dev/holdfast/internal/server/memberagent"
+	"holdfast.dev/holdfast/internal/store/core"
 )
 
 // This file contains the parts that only `holdfast etcd` has.
@@ -23,25 +23,27 @@ func (n *Node) openCertificateFiles(context.Context) (err error) {
 	return err
 }
 
-func (n *Node) openEtcdLog(ctx context.Context) (err error) {
+func (n *Node) openEtcdLog(ctx context.Context) error {
 	n.onClose(n.closeLog)
-	n.etcd, err = joining.OpenEtcd(ctx, n.Member)
-	return err
+	n.etcd = &joining.EtcdDir{Disk: n.Disk, Life: n.Life, Binder: n.Binder(), Peer: n.TLS.Peer, Creator: n.Creator()}
+	return n.etcd.OpenOrImport(ctx)
 }
 
 // openEtcdServices creates the services without a cluster secret, so the CA stores nothing.
 func (n *Node) openEtcdServices(context.Context) error {
 	n.Authority, n.Backups = authority.New(n.authorityOptions()), backup.New(n.backupOptions())
-	n.agents, n.kmsKeys = memberagent.New(n.Member, noSecrets{}), kmskeys.New(n.kmsOptions())
-	n.monitoring.Mode = health.EtcdMode(n.Config, n.etcd)
+	n.openAgent(noSecrets{})
+	n.kmsKeys, n.Health.Mode = kmskeys.New(n.kmsOptions()), health.EtcdMode(n.Config, n.etcd)
 	n.background(n.runBackups)
 	return nil
 }
 
 func (n *Node) bindEtcdPeers(ctx context.Context) error {
 	n.onClose(n.peers.Close)
-	n.onStart(func() { n.peers.Serve(n.etcd.Handler()) })
-	n.everySecond(n.etcd.NotePeers)
+	n.onStart(func() {
+		n.peers.Serve(n.etcd.Handler(joining.LostMembers{View: n.Member, Core: n.Core, Replica: n.Replica, Stateless: n.Stateless}))
+	})
+	n.everySecond(func(context.Context) { n.etcd.NotePeers(n.Core.State()) })
 	return n.peers.Bind(ctx, n.Binder(), n.Config, n.TLS.Peer)
 }
 
@@ -53,7 +55,7 @@ func (n *Node) bindEtcdClients(ctx context.Context) error {
 }
 
 func (n *Node) bindSealSocket(ctx context.Context) error {
-	s, err := hostadmin.ServeSeal(ctx, n.Config, n.Env, n.Data, n.Binder(), func() *member.Member { return n.Member })
+	s, err := hostadmin.ServeSeal(ctx, n.Config, n.Env, n.Data, n.Binder(), func() (*core.Core, uint64) { return n.Core, n.MemberID() })
 	closeOnce := sync.OnceValue(s.Close)
 	n.onClose(closeOnce)
 	context.AfterFunc(n.Life.Ctx, func() { closeOnce() }) // the keys must not change while the member stops

@@ -6,7 +6,6 @@ import (
 	"testing"
 
 	"holdfast.dev/holdfast/internal/api"
-	"holdfast.dev/holdfast/internal/server/member"
 	"holdfast.dev/holdfast/internal/server/memberagent"
 	"holdfast.dev/holdfast/internal/testutil/clustertest/inprocess"
 	"holdfast.dev/holdfast/internal/testutil/testkit"
@@ -51,11 +50,11 @@ func TestGossipStartsAfterQuorumReturns(t *testing.T) {
 	members := inprocess.StartServers(t, 2)
 	m := members[0]
 	members[1].Stop()
-	n, disk := m.Node, *m.Node.Disk
-	disk.Config = new(*disk.Config)
-	disk.Config.Listen.Gossip = inprocess.Address(t)
-	withGossip := &member.Member{Disk: &disk, Log: n.Log, Life: n.Life, Registry: n.Registry, Answers: n.Answers, Core: n.Core, Authority: n.Authority, Replica: n.Replica}
-	n.Life.Work.Go(func() { (&memberagent.Agent{Member: withGossip, Keys: n.AgentForTest().Keys}).Run(nil) })
+	n := m.Node
+	withGossip := &memberagent.Agent{Runtime: n.Runtime(), Core: n.Core, Data: n.Data, Authority: n.Authority, Answers: n.Answers, Binder: n.Binder(), Raft: n.Raft, Keys: n.AgentForTest().Keys}
+	withGossip.Config = new(*n.Config)
+	withGossip.Config.Listen.Gossip = inprocess.Address(t)
+	n.Life.Work.Go(func() { withGossip.Run(nil) })
 	m.AwaitLog("failed to start gossip; retrying")
 	members[1].Start()
 	m.AwaitLog("serving discovery")

@@ -17,6 +17,7 @@ import (
 	"holdfast.dev/holdfast/internal/server/adminapi"
 	"holdfast.dev/holdfast/internal/server/auditexport"
 	"holdfast.dev/holdfast/internal/server/deployment"
+	"holdfast.dev/holdfast/internal/server/failover"
 	"holdfast.dev/holdfast/internal/server/health"
 	"holdfast.dev/holdfast/internal/server/hostadmin"
 	"holdfast.dev/holdfast/internal/server/joining"
@@ -30,19 +31,20 @@ import (
 	"holdfast.dev/holdfast/internal/store/storage"
 )
 
-// Node is a running member.
+// Node is a running member. It opens the components, and gives each part those that it uses.
 type Node struct {
 	*member.Member
-	Health    *health.Monitor
-	addresses *joining.Addresses
-	peers     *member.Peers
-	clients   *clientSide
-	metrics   *prometheus.Registry
-	exports   *auditexport.Exporter
-	kmsKeys   *kmskeys.Keys
-	startup   joining.Startup
-	recovery  joining.ForcedStart
-	listed    *deployment.Host
+	Health     *health.Monitor
+	addresses  *joining.Addresses
+	peers      *member.Peers
+	clients    *clientSide
+	metrics    *prometheus.Registry
+	exports    *auditexport.Exporter
+	kmsKeys    *kmskeys.Keys
+	keys       memberkeys.Keys
+	Succession failover.Succession
+	recovery   joining.ForcedStart
+	listed     *deployment.Host
 
 	// Only some modes have these components.
 	agent      AgentResources
@@ -56,7 +58,7 @@ type Node struct {
 	admin      *adminapi.API
 
 	// The parts add to these fields while they open.
-	monitoring   health.Options
+	prepare      func(context.Context) error // see joining.Startup.Prepare
 	stateOptions state.Options
 	closeExpired bool           // close a connection when its certificate expires
 	warnings     []string       // insecure settings
@@ -92,15 +94,18 @@ func StartInAgent(ctx context.Context, c *config.Config, env member.Env, a Agent
 	return n.start(ctx, n.consulParts())
 }
 
+// newNode creates the parts that the lists in modes.go refer to. They receive the components that are
+// not open yet from the part that opens them.
 func newNode(m *member.Member) *Node {
+	r := m.Runtime()
 	n := &Node{
-		Member: m, Health: health.NewMonitor(m), addresses: &joining.Addresses{Member: m}, recovery: joining.ForcedStart{Member: m},
-		peers: &member.Peers{Life: m.Life}, clients: &clientSide{Member: m, opened: make(chan struct{})},
-		closeExpired: m.Config.TLS.CloseExpired, done: make(chan struct{}), listed: &deployment.Host{Member: m},
+		Member: m, Health: health.NewMonitor(r), peers: &member.Peers{Life: m.Life}, closeExpired: m.Config.TLS.CloseExpired, done: make(chan struct{}),
+		addresses: &joining.Addresses{Runtime: r, Disk: m.Disk, Dialer: m.Dialer},
+		recovery:  joining.ForcedStart{Runtime: r, Disk: m.Disk, Dialer: m.Dialer},
+		listed:    &deployment.Host{Runtime: r, Disk: m.Disk, Creator: m.Creator, Binder: m.Binder},
 	}
-	n.clients.listed = n.listed
-	n.startup = joining.Startup{Member: m, Addresses: n.addresses, Serve: func() { n.listed.WhenFormed(func() { close(n.clients.opened) }) }}
-	n.monitoring.Addresses, n.monitoring.InsecureSettings = n.addresses, n.insecureSettings
+	n.clients = &clientSide{Runtime: r, listed: n.listed, opened: make(chan struct{})}
+	n.Health.Addresses, n.Health.InsecureSettings = n.addresses, n.insecureSettings
 	return n
 }
 
@@ -113,7 +118,7 @@ func (n *Node) start(ctx context.Context, parts []part) (*Node, error) {
 		return nil, errors.Join(member.Advise(member.AdviseOverlaid(n.Data, err)), n.closeParts())
 	}
 	if n.Env.Started != nil {
-		n.Env.Started(n.Member)
+		n.Env.Started(n.Life, n.Replica)
 	}
 	n.run()
 	return n, nil

@@ -11,6 +11,7 @@ import (
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/security/authn"
 	"holdfast.dev/holdfast/internal/server/datadir"
+	"holdfast.dev/holdfast/internal/server/failover"
 	"holdfast.dev/holdfast/internal/server/health"
 	"holdfast.dev/holdfast/internal/server/memberkeys"
 	"holdfast.dev/holdfast/internal/server/tracing"
@@ -59,7 +60,7 @@ func (n *Node) openCore(context.Context) error {
 	if err != nil {
 		return err
 	}
-	n.Stateless, n.monitoring.RefusedBeforeStart = stateless, machine.Refusals().Count
+	n.Stateless, n.Health.RefusedBeforeStart = stateless, machine.Refusals().Count
 	err = n.openAudit()
 	n.onClose(func() error {
 		if n.Core != nil {
@@ -75,13 +76,16 @@ func (n *Node) openCore(context.Context) error {
 		return err
 	}
 	n.background(n.runClock, n.housekeep)
+	o.Connection = func(ctx context.Context) any { return authn.ReaderFromContext(ctx) }
+	if n.Core, err = core.New(o); err != nil {
+		return err
+	}
+	n.recovery.Core, n.Succession = n.Core, failover.Succession{Runtime: n.Runtime(), Core: n.Core, Data: n.Data, Left: n.Left}
 	if limit := n.Config.TLS.StaleTrust; limit > 0 {
-		s := staleTrust{Member: n.Member, limit: limit}
+		s := staleTrust{Runtime: n.Runtime(), Core: n.Core, Registry: n.Registry, limit: limit}
 		n.background(s.confirm, s.cut)
 	}
-	o.Connection = func(ctx context.Context) any { return authn.ReaderFromContext(ctx) }
-	n.Core, err = core.New(o)
-	return err
+	return nil
 }
 
 // openAudit writes the member's identity file before it creates the audit log, so an audit log
@@ -106,7 +110,9 @@ func (n *Node) openReplica(context.Context) error {
 	if err != nil {
 		return err
 	}
-	c := n.Config
+	c, h := n.Config, n.Health
+	h.Core, h.Data, h.Store, h.Authority, h.Backups, h.Record, h.Registry = n.Core, n.Data, n.Store, n.Authority, n.Backups, n.Record, n.Registry
+	h.Keeper, h.Strangers, h.TLS, h.Tracer, h.Succession, h.Exports, h.KMSKeys = n.Keeper, &n.Strangers, n.TLS, n.Tracer, n.Succession, n.exports, n.kmsKeys
 	n.peers.Cluster = n.ClusterID()
 	o := replica.Options{
 		Machine: n.Health.Machine(), Source: n.Core, Stamp: core.Stamp(n.Env.Now),
@@ -125,8 +131,8 @@ func (n *Node) openReplica(context.Context) error {
 	if n.Tracer != nil {
 		n.Replica.Handle(tracing.Method, n.Tracer.Serve)
 	}
-	n.monitoring.Exports, n.monitoring.KMSKeys = n.exports, n.kmsKeys
-	n.Health.Attach(n.monitoring)
+	h.Attach(n.Replica)
+	n.listed.Replica, n.keys = n.Replica, memberkeys.Keys{Runtime: n.Runtime(), Core: n.Core, Data: n.Data, Store: n.Store, Replica: n.Replica, Authority: n.Authority}
 	n.Core.Attach(n.Replica, n.Replica)
 	n.background(n.Health.Run, func() { n.Health.Scrub(n.metrics) }, func() {
 		n.Keeper.Run(n.Life.Ctx, repair.Member{Store: n.Store, Replica: n.Replica, Fail: n.Life.Fail})

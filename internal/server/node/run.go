@@ -5,14 +5,14 @@ import (
 	"errors"
 	"time"
 
+	"holdfast.dev/holdfast/internal/server/joining"
 	"holdfast.dev/holdfast/internal/server/member"
-	"holdfast.dev/holdfast/internal/server/memberkeys"
 	"holdfast.dev/holdfast/internal/store/core"
 )
 
 // run starts the goroutines that run until the member stops.
 func (n *Node) run() {
-	memberkeys.Keys{Member: n.Member}.Start()
+	n.keys.Start()
 	for _, start := range n.starters {
 		start()
 	}
@@ -97,14 +97,18 @@ func (n *Node) housekeep() {
 // becomeReady makes a started member ready to serve.
 func (n *Node) becomeReady() {
 	n.addresses.WarnIfMoved()
-	if err := n.startup.Join(); err != nil {
+	startup := joining.Startup{
+		Runtime: n.Runtime(), Core: n.Core, Replica: n.Replica, Stateless: n.Stateless, Replaces: n.Info.Replaces, Addresses: n.addresses,
+		Serve: func() { n.listed.WhenFormed(func() { close(n.clients.opened) }) }, Prepare: n.prepare,
+	}
+	if err := startup.Join(); err != nil {
 		if n.Life.Ctx.Err() == nil {
 			n.Life.Fail(err)
 		}
 		return
 	}
 	if n.etcd != nil {
-		n.etcd.WarnIfAlone()
+		n.etcd.WarnIfAlone(n.Core.State())
 	}
 	if !n.listed.AwaitFormed() {
 		return

@@ -16,12 +16,10 @@ import (
 	"holdfast.dev/holdfast/internal/server/adminapi"
 	"holdfast.dev/holdfast/internal/server/cfsslport"
 	"holdfast.dev/holdfast/internal/server/datadir"
-	"holdfast.dev/holdfast/internal/server/failover"
 	"holdfast.dev/holdfast/internal/server/health"
 	"holdfast.dev/holdfast/internal/server/hostadmin"
 	"holdfast.dev/holdfast/internal/server/joining"
 	"holdfast.dev/holdfast/internal/server/member"
-	"holdfast.dev/holdfast/internal/server/memberagent"
 	"holdfast.dev/holdfast/internal/server/membercert"
 	"holdfast.dev/holdfast/internal/server/memberkeys"
 	"holdfast.dev/holdfast/internal/server/subjects"
@@ -37,19 +35,21 @@ func (n *Node) openServerLog(ctx context.Context) error {
 
 // followList applies cluster.force, and follows the cluster section while the member runs.
 func (n *Node) followList(ctx context.Context) error {
+	n.listed.Core, n.listed.Authority, n.listed.Backups = n.Core, n.Authority, n.Backups
 	n.background(n.listed.Run)
 	return n.listed.Recover(ctx, &n.recovery)
 }
 
 // openCertificates loads the member's certificates and the cluster secret.
 func (n *Node) openCertificates(context.Context) (err error) {
-	if n.pki, err = membercert.Open(n.Member); err != nil {
+	if n.pki, err = membercert.Open(n.Runtime(), n.Data, n.AuthnEnv()); err != nil {
 		return err
 	}
-	if err := joining.RefuseOtherCluster(n.Member, n.pki.Current().Trusted); err != nil {
+	n.TLS = n.pki.TLS
+	if err := joining.RefuseOtherCluster(n.Disk, n.AuthnEnv(), n.pki.Current().Trusted); err != nil {
 		return err
 	}
-	n.secret = &memberkeys.Secret{Member: n.Member, Keys: n.pki.Secret}
+	n.secret = &memberkeys.Secret{Runtime: n.Runtime(), Data: n.Data, Keys: n.pki.Secret}
 	n.stateOptions.Unseal = n.secret.Unseal // decrypts the rows that hold encryption configurations
 	n.recovery.Encryption, n.closeExpired = n.encryption, true
 	return n.encryption.LoadKept(n.Data)
@@ -57,7 +57,7 @@ func (n *Node) openCertificates(context.Context) (err error) {
 
 // openAuthority creates the CAs and the other services that use the cluster secret.
 func (n *Node) openAuthority(context.Context) error {
-	secrets, history := n.pki.Secret, failover.Succession{Member: n.Member}
+	secrets, history := n.pki.Secret, n.Succession
 	b := n.backupOptions()
 	b.Secrets, b.Secret, b.RootKey, b.NextRootKey, b.Abandoned = secrets, secrets.Keys, n.pki.RootKey, n.pki.NextRootKey, history.GivenUp
 	n.Backups = backup.New(b)
@@ -65,19 +65,20 @@ func (n *Node) openAuthority(context.Context) error {
 		n.background(n.runBackups)
 	}
 
-	n.host = &hostadmin.Host{Member: n.Member}
-	n.Renewal = &membercert.Renewal{Member: n.Member, Certificates: n.pki, KeepContext: n.host.KeepContext}
-	n.everySecond(n.host.FollowMembers)
 	o := n.authorityOptions()
 	o.Secrets, o.Secret = secrets, secrets.Keys
 	o.RootKey, o.KeepRootKey, o.BackUpRootKey = n.pki.RootKey, n.pki.KeepRootKey, n.Backups.SealNextRootKey
 	o.Standbys, o.Locate, o.Outlets = n.Health.StandbyEndpoints, n.Health.Locate, n.Health.Outlets
 	o.Credentials = append(acme.CredentialRows(), subjects.TokenCredentials(n.Core, member.Self))
-	o.Discovery = func(ctx context.Context) (*pkitypes.Discovery, error) { return memberagent.Describe(ctx, n.Member) }
+	o.Discovery = func(ctx context.Context) (*pkitypes.Discovery, error) { return n.agents.Describe(ctx) }
 	o.ACMEClients = func(ctx context.Context) ([]string, error) { return n.Renewal.ACME.Clients(ctx) }
 	o.SigningSecret = n.Backups.SigningSecret
 	n.Authority = authority.New(o)
 	n.Core.Membership.BeforeRemoval = n.Authority.Joining.KeepOut
+	n.pki.Authority, n.secret.Authority, n.secret.Core = n.Authority, n.Authority, n.Core
+	n.host = &hostadmin.Host{Runtime: n.Runtime(), Core: n.Core, Data: n.Data, Authority: n.Authority, ClientEndpoints: n.ClientEndpoints, Left: n.Left}
+	n.everySecond(n.host.FollowMembers)
+	n.Renewal = &membercert.Renewal{Runtime: n.Runtime(), Data: n.Data, Registry: n.Registry, Authority: n.Authority, Certificates: n.pki, KeepContext: n.host.KeepContext}
 	n.Renewal.ACME = acme.New(acme.Options{
 		Authority: n.Authority, Core: n.Core, System: member.Self, Secrets: secrets, Env: n.AuthnEnv(), Log: n.Log,
 		Account: func(id string) policy.Principal { return policy.NewSystem(authority.ACMEAccount + id) },
@@ -85,9 +86,9 @@ func (n *Node) openAuthority(context.Context) error {
 
 	k := n.kmsOptions()
 	k.Secrets = secrets
-	n.agents = memberagent.New(n.Member, secrets)
-	n.kmsKeys, n.monitoring.Mode = kmskeys.New(k), health.ServerMode(n.host, n.agents.Keys, n.listed)
-	n.OnAccepted, n.startup.Prepare = n.Renewal.NoteUse, n.prepareServer
+	n.openAgent(secrets)
+	n.kmsKeys, n.Health.Mode = kmskeys.New(k), health.ServerMode(n.host, n.agents, n.listed)
+	n.OnAccepted, n.prepare = n.Renewal.NoteUse, n.prepareServer
 	n.background(n.Renewal.StoreLastUses, history.Run, history.KeepClusterView, func() { n.agents.Run(n.clients.opened) })
 	n.everySecond(n.Renewal.RecordUnknown)
 	n.everySecond(n.agents.RecordAgents)
@@ -102,7 +103,7 @@ func (n *Node) prepareServer(ctx context.Context) error {
 	if err := n.Renewal.SetUp(ctx); err != nil {
 		return err
 	}
-	if err := (failover.Succession{Member: n.Member}).Yield(ctx); err != nil {
+	if err := n.Succession.Yield(ctx); err != nil {
 		return err
 	}
 	n.pki.Staple(ctx)
@@ -122,8 +123,8 @@ func (n *Node) bindServerPeers(ctx context.Context) error {
 
 // shareSecrets serves the peer calls that require members to authenticate each other.
 func (n *Node) shareSecrets(context.Context) error {
-	n.secret.Attach()
-	n.Replica.Handle(memberkeys.MethodSeal, memberkeys.Keys{Member: n.Member}.Serve)
+	n.secret.Attach(n.Replica)
+	n.Replica.Handle(memberkeys.MethodSeal, n.keys.Serve)
 	n.background(n.secret.Run)
 	return nil
 }
@@ -131,7 +132,7 @@ func (n *Node) shareSecrets(context.Context) error {
 // bindServerClients opens the client ports, and the ports that serve the CAs.
 func (n *Node) bindServerClients(ctx context.Context) error {
 	o := n.adminOptions()
-	o.ACME, o.ReplaceSecret, o.SecretReplaced, o.Seal = n.Renewal.ACME, n.secret.Rotate, n.secret.Describe, memberkeys.Keys{Member: n.Member}.Do
+	o.ACME, o.ReplaceSecret, o.SecretReplaced, o.Seal = n.Renewal.ACME, n.secret.Rotate, n.secret.Describe, n.keys.Do
 	n.admin = adminapi.New(o)
 	if err := n.bindClients(ctx, n.agents.WithConsul(n.admin.AdminHandler(api.Server))); err != nil {
 		return err
@@ -139,7 +140,7 @@ func (n *Node) bindServerClients(ctx context.Context) error {
 	n.pki.Responder = pkiapi.New(pkiapi.Options{Authority: n.Authority, Now: n.Env.Now, Log: n.Log, SendCRL: n.admin.SendList})
 	n.everySecond(n.pki.Staple)
 	if len(n.Config.Listen.CFSSL) > 0 {
-		n.background((&cfsslport.Server{Member: n.Member, Admin: n.admin}).Run)
+		n.background((&cfsslport.Server{Runtime: n.Runtime(), Admin: n.admin, Authority: n.Authority, Binder: n.Binder(), Authn: n.AuthnEnv()}).Run)
 	}
 	f, l := n.clients, n.Config.Listen
 	public := authn.GateOptions{Side: authn.PublicSide, Routes: authn.ServeWeb, TLS: n.TLS.Public, RequestCert: n.Authority.EST.ServesEST}

@@ -13,12 +13,13 @@ import (
 	"holdfast.dev/holdfast/internal/security/idtoken"
 	"holdfast.dev/holdfast/internal/server/adminapi"
 	"holdfast.dev/holdfast/internal/server/auditexport"
-	"holdfast.dev/holdfast/internal/server/failover"
 	"holdfast.dev/holdfast/internal/server/joining"
 	"holdfast.dev/holdfast/internal/server/member"
+	"holdfast.dev/holdfast/internal/server/memberagent"
 	"holdfast.dev/holdfast/internal/server/membercert"
 	"holdfast.dev/holdfast/internal/server/rebuild"
 	"holdfast.dev/holdfast/internal/server/subjects"
+	"holdfast.dev/holdfast/internal/store/caspace"
 	"holdfast.dev/holdfast/internal/store/replica"
 )
 
@@ -43,21 +44,26 @@ func (noSecrets) Seal(string, string, []byte) ([]byte, error) { return nil, pkit
 func (noSecrets) Open(string, string, []byte) ([]byte, error) { return nil, pkitypes.ErrNoAuthority }
 
 func (n *Node) adminOptions() adminapi.Options {
-	s := failover.Succession{Member: n.Member}
+	s, transfer := n.Succession, &joining.Transfer{Runtime: n.Runtime(), Disk: n.Disk, Core: n.Core, Authority: n.Authority, Creator: n.Creator()}
 	return adminapi.Options{
 		Backups: n.Backups, Record: n.Record, Connected: n.Health.Connections,
 		Authority: n.Authority, Core: n.Core, Member: n.MemberID(), Now: n.Env.Now, Log: n.Log,
 		Principal: authn.PrincipalFromContext, Keys: n.kmsKeys, Status: n.Status, Keyring: n.Data,
 		Subjects:        subjects.New(subjects.Options{Mode: n.Config.Mode, Core: n.Core, Authority: n.Authority, Backups: n.Backups, Consul: member.ConsulEndpoint(n.Config), AdminGroups: n.Health.AdminGroups}),
 		RotateGossipKey: n.agents.RotateGossipKey, GossipKey: n.agents.Keys.PrimaryKey,
-		ForgetFormer: s.Forget, SetReadOnly: s.SetReadOnly, Join: (&joining.Transfer{Member: n.Member}).Join,
+		ForgetFormer: s.Forget, SetReadOnly: s.SetReadOnly, Join: transfer.Join,
 	}
+}
+
+func (n *Node) openAgent(secrets caspace.Secrets) {
+	n.agents = &memberagent.Agent{Runtime: n.Runtime(), Core: n.Core, Data: n.Data, Authority: n.Authority, Answers: n.Answers, Binder: n.Binder(), TLS: n.TLS.Discovery, Tracer: n.Tracer, Raft: n.Raft}
+	n.agents.OpenKeys(secrets)
 }
 
 func (n *Node) kmsOptions() kmskeys.Options {
 	return kmskeys.Options{
 		Core: n.Core, System: member.Self, Cluster: n.ClusterID(), Now: n.Env.Now, Rand: n.Env.Rand, Log: n.Log,
-		DependsOn: n.Data.Keys().Clusters, Certify: membercert.KMSCertificates{Member: n.Member}.Issue,
+		DependsOn: n.Data.Keys().Clusters, Certify: membercert.KMSCertificates{Authority: n.Authority, ClientEndpoints: n.ClientEndpoints}.Issue,
 	}
 }
 
@@ -75,7 +81,7 @@ func (n *Node) runBackups() {
 	if !n.Life.AwaitReady() {
 		return
 	}
-	seeder := rebuild.Seeder{Member: n.Member}
+	seeder := rebuild.Seeder{Runtime: n.Runtime(), Backups: n.Backups, Authority: n.Authority, DataDir: n.Data.Root()}
 	seeder.Run(n.Life.Ctx)
 	n.Life.Every(member.SlowPeriod, func(ctx context.Context) {
 		seeder.Run(ctx)

@@ -6,14 +6,17 @@ import (
 
 	"holdfast.dev/holdfast/internal/security/authn"
 	"holdfast.dev/holdfast/internal/server/member"
+	"holdfast.dev/holdfast/internal/store/core"
 )
 
 // staleTrust periodically asks the leader to confirm that this member has applied all revocations.
 // If that fails for longer than --stale-trust, core rejects requests and staleTrust closes open
 // watches and streams.
 type staleTrust struct {
-	*member.Member
-	limit time.Duration
+	member.Runtime
+	Core     *core.Core
+	Registry *authn.Registry
+	limit    time.Duration
 }
 
 // confirm requests confirmations until the member stops. A round can be slow on a lagging member,

@@ -11,6 +11,7 @@ import (
 	"sync/atomic"
 
 	"holdfast.dev/holdfast/internal/base/config"
+	"holdfast.dev/holdfast/internal/base/wait"
 	"holdfast.dev/holdfast/internal/security/authn"
 	"holdfast.dev/holdfast/internal/security/listeners"
 	"holdfast.dev/holdfast/internal/server/member"
@@ -19,10 +20,10 @@ import (
 
 // Server serves /livez and /readyz. Its responses have no body.
 type Server struct {
-	member atomic.Pointer[member.Member] // nil until the first member has started
-	gates  []*authn.Gate
-	web    *http.Server
-	work   sync.WaitGroup
+	ready atomic.Pointer[func() bool] // nil until the first member has started
+	gates []*authn.Gate
+	web   *http.Server
+	work  sync.WaitGroup
 }
 
 // Listen serves the URLs of listen.probe, if there are any, until Close is called.
@@ -47,8 +48,13 @@ func Listen(ctx context.Context, c *config.Config, env member.Env) (*Server, err
 	return s, nil
 }
 
-// Follow makes /readyz report on m, whose components must be open.
-func (s *Server) Follow(m *member.Member) { s.member.Store(m) }
+// Follow makes /readyz report on a member. A ready member has applied an entry that it proposed after
+// its start.
+func (s *Server) Follow(life *member.Lifetime, r *replica.Replica) {
+	s.ready.Store(new(func() bool {
+		return life.Ctx.Err() == nil && !life.IsStopping() && wait.Closed(life.Ready) && caughtUp(r.Status())
+	}))
+}
 
 // Close closes the sockets and their connections.
 func (s *Server) Close() (err error) {
@@ -61,26 +67,14 @@ func (s *Server) Close() (err error) {
 
 // ServeHTTP answers from memory, so a probe waits neither for a disk nor for another member.
 func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
-	switch {
+	switch ready := s.ready.Load(); {
 	case r.URL.Path != "/livez" && r.URL.Path != "/readyz":
 		w.WriteHeader(http.StatusNotFound)
 	case r.Method != http.MethodGet && r.Method != http.MethodHead:
 		w.Header().Set("Allow", "GET, HEAD")
 		w.WriteHeader(http.StatusMethodNotAllowed)
-	case r.URL.Path == "/readyz" && !ready(s.member.Load()):
+	case r.URL.Path == "/readyz" && (ready == nil || !(*ready)()):
 		w.WriteHeader(http.StatusServiceUnavailable)
-	}
-}
-
-func ready(m *member.Member) bool {
-	if m == nil || m.Life.Ctx.Err() != nil || m.Life.IsStopping() {
-		return false
-	}
-	select {
-	case <-m.Life.Ready: // the member has applied an entry that it proposed after its start
-		return caughtUp(m.Replica.Status())
-	default:
-		return false
 	}
 }
 

@@ -6,10 +6,12 @@ import (
 	"slices"
 	"time"
 
+	"holdfast.dev/holdfast/internal/backup"
 	"holdfast.dev/holdfast/internal/backup/backupfile"
 	"holdfast.dev/holdfast/internal/base/config"
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/base/userfile"
+	"holdfast.dev/holdfast/internal/pki/authority"
 	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/server/member"
 	"holdfast.dev/holdfast/internal/store/state"
@@ -17,8 +19,11 @@ import (
 
 // Seeder applies the section cluster.backup to a running cluster.
 type Seeder struct {
-	Member *member.Member
-	next   time.Time // earliest time of the next attempt
+	member.Runtime
+	Backups   *backup.Service
+	Authority *authority.Authority
+	DataDir   string
+	next      time.Time // earliest time of the next attempt
 }
 
 // A failed attempt may write an audit event and a probe file, so it is repeated less often.
@@ -27,21 +32,20 @@ const seedEvery, seedRetry = 3 * time.Second, 30 * time.Second
 // Run calls backup.Service.Seed if the member is the leader and an attempt is due. It is not safe
 // for concurrent use.
 func (s *Seeder) Run(ctx context.Context) {
-	m := s.Member
-	if !m.Config.Cluster.Listed() || !m.IsLeader() || m.Env.Now().Before(s.next) {
+	if !s.Config.Cluster.Listed() || !s.IsLeader() || s.Env.Now().Before(s.next) {
 		return
 	}
-	s.next = m.Env.Now().Add(seedEvery)
-	c, err := m.Config.ReadCluster()
+	s.next = s.Env.Now().Add(seedEvery)
+	c, err := s.Config.ReadCluster()
 	if err != nil || c.Backup.PublicKey == "" {
 		return // the status reports an invalid file
 	}
-	if members, err := m.Members(ctx); err != nil || !hasMajority(c, members) {
+	if members, err := s.Members(ctx); err != nil || !hasMajority(c, members) {
 		return
 	}
 	if err := s.seed(ctx, c); err != nil && ctx.Err() == nil {
-		s.next = m.Env.Now().Add(seedRetry)
-		m.Log.Error("cannot set up the backups of cluster.backup; retrying", "error", err, "hint", fault.From(err).Hint)
+		s.next = s.Env.Now().Add(seedRetry)
+		s.Log.Error("cannot set up the backups of cluster.backup; retrying", "error", err, "hint", fault.From(err).Hint)
 	}
 }
 
@@ -56,24 +60,23 @@ func hasMajority(c config.Cluster, members []state.Member) bool {
 }
 
 func (s *Seeder) seed(ctx context.Context, c config.Cluster) error {
-	m := s.Member
 	key, err := backupfile.ParsePublicKey(c.Backup.PublicKey)
 	if err != nil {
 		return err
 	}
-	anew, err := m.Backups.SeedsAnew(ctx, key)
+	anew, err := s.Backups.SeedsAnew(ctx, key)
 	if err == nil && anew && c.Backup.To != "" {
-		err = refuseRival(ctx, c, key.Code, m.Data.Root())
+		err = refuseRival(ctx, c, key.Code, s.DataDir)
 	}
 	if err != nil {
 		return err
 	}
 	text, _ := userfile.ReadSecret(c.SecretFile)
 	secret, _ := certs.ParseJoinSecret(text)
-	if revoked, err := m.Authority.Joining.SecretRevoked(ctx, secret.ID()); err != nil || revoked {
+	if revoked, err := s.Authority.Joining.SecretRevoked(ctx, secret.ID()); err != nil || revoked {
 		secret = certs.JoinSecret{} // no signing key may be derived from it
 	}
-	return m.Backups.Seed(ctx, key, secret, c.Backup.To)
+	return s.Backups.Seed(ctx, key, secret, c.Backup.To)
 }
 
 var errRival = fault.New(fault.Conflict, "this cluster lacks the data of the deployment's backups")

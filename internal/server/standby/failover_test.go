@@ -154,7 +154,7 @@ func TestBackupsDoNotListCurrentSuccessorAsGivenUp(t *testing.T) {
 	for _, giveUp := range []admintypes.ReadOnlyChange{{Withdraw: name, Abandon: true, Failover: "first"}, {}} {
 		must(t, a.setReadOnly(giveUp))
 		wantError(t, a.setReadOnly(admintypes.ReadOnlyChange{On: true, Successor: name, Failover: "second"}), failover.ErrReopening)
-		if ids, err := (failover.Succession{Member: a.Node.Member}).GivenUp(t.Context()); err != nil || len(ids) > 0 {
+		if ids, err := a.Node.Succession.GivenUp(t.Context()); err != nil || len(ids) > 0 {
 			t.Errorf("after %+v: got %v and error %v, want no IDs", giveUp, ids, err)
 		}
 	}

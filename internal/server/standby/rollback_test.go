@@ -14,6 +14,7 @@ import (
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/server/failover"
 	"holdfast.dev/holdfast/internal/server/member"
+	"holdfast.dev/holdfast/internal/store/replica"
 	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
@@ -27,7 +28,7 @@ func TestClusterIsCheckedAroundStartOfMember(t *testing.T) {
 			b.stop()
 			reopen := func() { must(t, a.setReadOnly(admintypes.ReadOnlyChange{Force: true})) }
 			env, started := b.Env, false
-			env.Started = func(*member.Member) { started = true; reopen() }
+			env.Started = func(*member.Lifetime, *replica.Replica) { started = true; reopen() }
 			f, err := New(Options{Config: new(*b.Config), Env: env})
 			must(t, err)
 			f.startTasks(t.Context())
@@ -80,7 +81,7 @@ func TestClusterDropsRollbackAfterWithdrawWait(t *testing.T) {
 	const name = " (cluster 01)"
 	must(t, a.setReadOnly(admintypes.ReadOnlyChange{On: true, Successor: name}))
 	follower.stop()
-	_, err := (failover.Succession{Member: a.Node.Member}).SetReadOnly(t.Context(), member.Self, admintypes.ReadOnlyChange{Withdraw: name})
+	_, err := a.Node.Succession.SetReadOnly(t.Context(), member.Self, admintypes.ReadOnlyChange{Withdraw: name})
 	if !errors.Is(err, context.DeadlineExceeded) {
 		t.Errorf("got %v, want the deadline of the rollback", err)
 	}

@@ -4,6 +4,7 @@ import (
 	"go/ast"
 	"go/parser"
 	"go/token"
+	"go/types"
 	"io/fs"
 	"os"
 	"path"
@@ -149,6 +150,39 @@ func TestSelectors(t *testing.T) {
 					}
 				}
 				t.Errorf("%s uses %s: %s", tr.fset.Position(sel.Pos()), sel.Sel.Name, r.reason)
+			}
+			return true
+		})
+	}
+}
+
+// TestPartsReceiveWhatTheyUse keeps the record of all components in the package that opens them.
+func TestPartsReceiveWhatTheyUse(t *testing.T) {
+	t.Parallel()
+	tr := load(t)
+	for _, s := range tr.written() {
+		imports := s.imports()
+		names := func(x ast.Expr, pkg, name string) bool {
+			if star, ok := x.(*ast.StarExpr); ok {
+				x = star.X
+			}
+			own := s.pkg == "internal/server/"+pkg
+			return own && types.ExprString(x) == name || types.ExprString(x) == imports[module+"internal/server/"+pkg]+"."+name
+		}
+		ast.Inspect(s.file, func(n ast.Node) bool {
+			switch n := n.(type) {
+			case *ast.SelectorExpr:
+				if names(n, "member", "Member") && s.pkg != "internal/server/node" {
+					t.Errorf("%s: uses member.Member, want member.Runtime and a field for each component that is used", tr.fset.Position(n.Pos()))
+				}
+			case *ast.TypeSpec:
+				if fields, ok := n.Type.(*ast.StructType); ok && !s.test && (s.pkg != "internal/server/node" || n.Name.Name != "Node") {
+					for _, f := range fields.Fields.List {
+						if f.Names == nil && (names(f.Type, "member", "Member") || names(f.Type, "node", "Node")) {
+							t.Errorf("%s: %s embeds a whole member, want a field for each component that it uses", tr.fset.Position(f.Pos()), n.Name.Name)
+						}
+					}
+				}
 			}
 			return true
 		})
