@@ -32,18 +32,18 @@ const (
 	outputNoAccess  = "The agent's certificate was revoked or is no longer valid, so the state of its services is unknown"
 )
 
-// Standing describes a node whose agent has lost its access.
-type Standing uint8
+// NodeAccess describes a node whose agent has lost its access.
+type NodeAccess uint8
 
-// The standings. The leader leaves a node without a standing alone.
+// The states of access. The leader leaves all other nodes alone.
 const (
-	CutOffLately  Standing = iota + 1 // an agent has used the name lately
-	CutOffLongAgo                     // the name may now belong to an external node
-	Returned                          // the agent has had access again
+	CutOffLately  NodeAccess = iota + 1 // an agent has used the name lately
+	CutOffLongAgo                       // the name may now belong to an external node
+	Returned                            // the agent has had access again
 )
 
 // CutOffNodes holds the nodes whose agents have lost their access, by lowercase name.
-type CutOffNodes map[string]Standing
+type CutOffNodes map[string]NodeAccess
 
 func (c CutOffNodes) lacksAccess(name string) bool {
 	s := c[ascii.Lower(name)]
@@ -106,7 +106,7 @@ func (w *withdrawer) survey(ctx context.Context) (mark, restore []string, err er
 	if err != nil {
 		return nil, nil, err
 	}
-	for name, standing := range nodes {
+	for name, access := range nodes {
 		found, err := w.lookup(ctx, catalog.QueryNodeChecks, name, true)
 		if err != nil {
 			return nil, nil, err
@@ -116,11 +116,11 @@ func (w *withdrawer) survey(ctx context.Context) (mark, restore []string, err er
 			return c.ID == AccessCheck && c.ServiceID == "" && c.Status == Critical
 		})
 		switch {
-		case marked && standing == Returned:
+		case marked && access == Returned:
 			if w.returned[name] = cmp.Or(previous[name], now); now.Sub(w.returned[name]) >= restoreAfter {
 				restore = append(restore, name)
 			}
-		case !marked && (standing == CutOffLately || standing == CutOffLongAgo && gossips):
+		case !marked && (access == CutOffLately || access == CutOffLongAgo && gossips):
 			if found, err = w.lookup(ctx, catalog.QueryNode, name, true); err != nil {
 				return nil, nil, err
 			}
@@ -132,7 +132,7 @@ func (w *withdrawer) survey(ctx context.Context) (mark, restore []string, err er
 	return mark, restore, nil
 }
 
-// apply writes the result of a survey in batches. The standings are read again before and after
+// apply writes the result of a survey in batches. The states are read again before and after
 // each batch, because agents recover in the meantime.
 func (w *withdrawer) apply(ctx context.Context, mark, restore []string) error {
 	if len(mark)+len(restore) == 0 {

@@ -136,14 +136,14 @@ func TestLeaderRestoresReturnedAgentAfterItsRetries(t *testing.T) {
 	leader, pass := withdrawing(t, d, nodes)
 	leader.o.Now = func() time.Time { return now }
 	for i, step := range []struct {
-		standing Standing
-		after    time.Duration
-		want     bool
+		access NodeAccess
+		after  time.Duration
+		want   bool
 	}{
 		{CutOffLately, 0, true}, {0, time.Hour, true}, {Returned, time.Hour, true}, {CutOffLately, time.Hour, true},
 		{Returned, time.Hour, true}, {Returned, 2 * syncRetry, true}, {Returned, restoreAfter, false},
 	} {
-		nodes["web1"], now = step.standing, now.Add(step.after)
+		nodes["web1"], now = step.access, now.Add(step.after)
 		if pass(); d.withdrawn("Web1") != step.want {
 			t.Fatalf("step %d: withdrawn is %t, want %t", i, !step.want, step.want)
 		}

@@ -56,9 +56,9 @@ type ServerOptions struct {
 	// Join admits a new member if the principal is allowed to join. If Join is nil, all join
 	// requests are rejected.
 	Join func(ctx context.Context, who policy.Principal, j JoinRequest) (JoinAnswer, error)
-	// Standing reports to another server whether this server belongs to a cluster. If Standing is
+	// ServerStatus reports to another server whether this server belongs to a cluster. If ServerStatus is
 	// nil, the call is not registered.
-	Standing func(who policy.Principal, question []byte) ([]byte, error)
+	ServerStatus func(who policy.Principal, question []byte) ([]byte, error)
 	// Snapshots saves and restores snapshots of the Consul state. If Snapshots is nil, all snapshot
 	// requests are rejected.
 	Snapshots Snapshots
@@ -210,8 +210,8 @@ func (s *Server) handler() http.Handler {
 		mux.HandleFunc("POST "+pathFetchKeyring, func(w http.ResponseWriter, r *http.Request) { s.serve(w, r, s.fetchKeyring) })
 		mux.HandleFunc("POST "+pathOperateKeyring, func(w http.ResponseWriter, r *http.Request) { s.serve(w, r, s.operateKeyring) })
 	}
-	if s.o.Standing != nil {
-		mux.HandleFunc("POST "+pathStanding, func(w http.ResponseWriter, r *http.Request) { s.serve(w, r, s.standing) })
+	if s.o.ServerStatus != nil {
+		mux.HandleFunc("POST "+pathServerStatus, func(w http.ResponseWriter, r *http.Request) { s.serve(w, r, s.serverStatus) })
 	}
 	mux.HandleFunc("POST "+pathSave, s.saveSnapshot)
 	mux.HandleFunc("POST "+pathRestore, s.restoreSnapshot)

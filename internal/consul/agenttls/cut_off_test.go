@@ -8,7 +8,7 @@ import (
 	"holdfast.dev/holdfast/internal/store/state"
 )
 
-func TestStandingOfRevokedNode(t *testing.T) {
+func TestAccessOfRevokedNode(t *testing.T) {
 	t.Parallel()
 	l := newLab(t, true)
 	c := l.add("C1", "node", Options{Pinned: true})

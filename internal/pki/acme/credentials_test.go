@@ -134,8 +134,8 @@ func TestRevokeOrdered(t *testing.T) {
 	n, err := h.own.Directory.Lookup(ctx, "web")
 	check(t, err)
 	for leaf, want := range revoked {
-		if standing, err := h.own.Responder.Status(ctx, n, leaf.SerialNumber); err != nil || standing.RevokedAt.IsZero() == want {
-			t.Errorf("%+v, %v; want revoked: %t", standing, err, want)
+		if certStatus, err := h.own.Responder.Status(ctx, n, leaf.SerialNumber); err != nil || certStatus.RevokedAt.IsZero() == want {
+			t.Errorf("%+v, %v; want revoked: %t", certStatus, err, want)
 		}
 	}
 }

@@ -255,13 +255,13 @@ func (s *Server) serveRenewalInfo(c *call, id string) error {
 	if err != nil {
 		return err
 	}
-	standing, err := s.o.Authority.Responder.Status(c.ctx, n, cert.SerialNumber)
+	certStatus, err := s.o.Authority.Responder.Status(c.ctx, n, cert.SerialNumber)
 	if err != nil {
 		return err
 	}
 	life := cert.NotAfter.Sub(certs.IssuedAt(cert))
 	start, end := cert.NotAfter.Add(-life/3), cert.NotAfter.Add(-life/4)
-	if n.Name != c.name || !standing.RevokedAt.IsZero() {
+	if n.Name != c.name || !certStatus.RevokedAt.IsZero() {
 		end = s.o.Now().Add(-time.Hour)
 		start = end.Add(-time.Hour)
 	}

@@ -22,46 +22,46 @@
 // on parts above it in the following table, and never on Authority. Most parts depend on
 // ClusterIssuers and Directory, so the last column omits these two.
 //
-//	Part                File                Purpose                         Depends on
-//	ClusterIssuers      generation.go       cluster CA, cached in memory
-//	Directory           directory.go        lookup of CAs by name
-//	signers             signers.go          encryption of CA keys
-//	records             records.go          issued and revoked certificates
-//	Usage               last_used.go        last use of credentials
-//	Unrecorded          unrecorded.go       certificates issued elsewhere   records
-//	Inventory           inventory.go        list of active credentials      records, Usage
-//	Listing             listing.go          certificates by expiry          records, Usage
-//	CRLs                crl.go              full and delta CRLs             signers
-//	Responder           standing.go         OCSP, certificate downloads     signers, records
-//	Lifecycle           create.go           creating and changing CAs       signers, records, CRLs
-//	Grants              grants.go           access for non-admins
-//	Signing             sign.go             issuance from CSRs              signers, records,
-//	                                                                        Grants, Usage
-//	Renewals            renew.go            renewal by the holder           signers, records,
-//	                                                                        Grants, Signing
-//	Revoker             revoke.go           revocation                      records, CRLs, Grants
-//	Removals            rotate_removed.go   cleanup after member removal    records, Revoker,
-//	                                                                        Inventory
-//	MemberCertificates  members.go          member certificates and pins    records
-//	Joining             join.go             join tokens, new members        MemberCertificates
-//	Swarms              swarm.go            Docker swarms                   signers, records,
-//	                                                                        Signing, Revoker
-//	EST                 est.go              EST enrollment                  Grants, Signing,
-//	                                                                        Renewals
-//	ClusterRotation     rotate.go           rotation of the cluster CA      records, Removals,
-//	                                                                        Grants, EST
-//	servicesRotation    rotate_services.go  rotation of the services root   signers, CRLs
-//	NamedRotation       rotate_named.go     rotation of named CAs           signers, records,
-//	                                                                        Swarms, both rotations
-//	SharedSecrets       sealed.go           re-encryption                   Removals
-//	Expirations         ending.go           expiry warnings                 records
-//	CertificateLog      log.go              certificate log
-//	Describer           describe.go         CA details, trust anchors       CRLs
-//	Hosts               hosts.go            check-ins from hosts            records, Renewals,
-//	                                                                        Describer, Usage
-//	AgentContacts       agent_contacts.go   calls from Consul agents        records
-//	Transfers           import.go           import and export               signers, records,
-//	                                                                        CRLs, Lifecycle
+//	Part                File                  Purpose                         Depends on
+//	ClusterIssuers      generation.go         cluster CA, cached in memory
+//	Directory           directory.go          lookup of CAs by name
+//	signers             signers.go            encryption of CA keys
+//	records             records.go            issued and revoked certificates
+//	Usage               last_used.go          last use of credentials
+//	Unrecorded          unrecorded.go         certificates issued elsewhere   records
+//	Inventory           inventory.go          list of active credentials      records, Usage
+//	Listing             listing.go            certificates by expiry          records, Usage
+//	CRLs                crl.go                full and delta CRLs             signers
+//	Responder           certificate_status.go OCSP, certificate downloads     signers, records
+//	Lifecycle           create.go             creating and changing CAs       signers, records, CRLs
+//	Grants              grants.go             access for non-admins
+//	Signing             sign.go               issuance from CSRs              signers, records,
+//	                                                                          Grants, Usage
+//	Renewals            renew.go              renewal by the holder           signers, records,
+//	                                                                          Grants, Signing
+//	Revoker             revoke.go             revocation                      records, CRLs, Grants
+//	Removals            rotate_removed.go     cleanup after member removal    records, Revoker,
+//	                                                                          Inventory
+//	MemberCertificates  members.go            member certificates and pins    records
+//	Joining             join.go               join tokens, new members        MemberCertificates
+//	Swarms              swarm.go              Docker swarms                   signers, records,
+//	                                                                          Signing, Revoker
+//	EST                 est.go                EST enrollment                  Grants, Signing,
+//	                                                                          Renewals
+//	ClusterRotation     rotate.go             rotation of the cluster CA      records, Removals,
+//	                                                                          Grants, EST
+//	servicesRotation    rotate_services.go    rotation of the services root   signers, CRLs
+//	NamedRotation       rotate_named.go       rotation of named CAs           signers, records,
+//	                                                                          Swarms, both rotations
+//	SharedSecrets       sealed.go             re-encryption                   Removals
+//	Expirations         ending.go             expiry warnings                 records
+//	CertificateLog      log.go                certificate log
+//	Describer           describe.go           CA details, trust anchors       CRLs
+//	Hosts               hosts.go              check-ins from hosts            records, Renewals,
+//	                                                                          Describer, Usage
+//	AgentContacts       agent_contacts.go     calls from Consul agents        records
+//	Transfers           import.go             import and export               signers, records,
+//	                                                                          CRLs, Lifecycle
 //
 // # Records
 //

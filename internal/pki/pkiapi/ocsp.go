@@ -269,7 +269,7 @@ func (a *API) sign(ctx context.Context, n *authority.CA, q ocspQuery) (answer, e
 	if !ok {
 		return answer{}, errUnknownIssuer
 	}
-	standing, err := a.o.Authority.Responder.Status(ctx, n, serial)
+	certStatus, err := a.o.Authority.Responder.Status(ctx, n, serial)
 	if err != nil {
 		return answer{}, err
 	}
@@ -279,9 +279,9 @@ func (a *API) sign(ctx context.Context, n *authority.CA, q ocspQuery) (answer, e
 		r.NextUpdate = end
 	}
 	switch {
-	case !standing.RevokedAt.IsZero():
-		r.Status, r.RevokedAt, r.RevocationReason = ocsp.Revoked, standing.RevokedAt, standing.Reason
-	case standing.Issued:
+	case !certStatus.RevokedAt.IsZero():
+		r.Status, r.RevokedAt, r.RevocationReason = ocsp.Revoked, certStatus.RevokedAt, certStatus.Reason
+	case certStatus.Issued:
 		r.Status = ocsp.Good
 	}
 	var nonce []byte
@@ -290,7 +290,7 @@ func (a *API) sign(ctx context.Context, n *authority.CA, q ocspQuery) (answer, e
 	}
 	der, err := a.o.Authority.Responder.SignStatus(ctx, n, r, nonce)
 	digest := sha256.Sum256(der)
-	return answer{der: der, tag: fmt.Sprintf(`"%x"`, digest[:16]), made: now, next: r.NextUpdate, unknown: !standing.Issued}, err
+	return answer{der: der, tag: fmt.Sprintf(`"%x"`, digest[:16]), made: now, next: r.NextUpdate, unknown: !certStatus.Issued}, err
 }
 
 // namesOf returns the issuerName of a CA for each supported hash algorithm.

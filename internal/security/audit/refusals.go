@@ -13,7 +13,7 @@ import (
 //
 //  1. After sourceBurst refusals, a source's refusals are only counted, and are written as summaries
 //     at growing intervals.
-//  2. The sources of each Standing share a budget of bytes. It refills at a rate that is
+//  2. The sources of each CallerClass share a budget of bytes. It refills at a rate that is
 //     proportional to the space that remains, so a long flood is sampled ever more thinly instead of
 //     filling the space. Refusals that exceed the budget are summarized together.
 //  3. Nothing is written beyond Options.RefusalBytes. That space is additional to
@@ -21,7 +21,7 @@ import (
 const (
 	sourceBurst  = 20
 	sourceExpiry = 15 * time.Minute // a source that is idle for this long starts again
-	maxSources   = 1024             // per Standing
+	maxSources   = 1024             // per CallerClass
 
 	firstSummary = 10 * time.Second
 	lastSummary  = time.Hour
@@ -34,22 +34,22 @@ const (
 	eventOverhead = 20 + frameOverhead + 8
 )
 
-// Standing states how far a refused caller is known. A flood does not use up the budget of callers
-// with another Standing.
-type Standing uint8
+// CallerClass states how far a refused caller is known. A flood does not use up the budget of callers
+// with another CallerClass.
+type CallerClass uint8
 
 const (
-	Unverified Standing = iota // any client could have caused the refusal
-	Presented                  // the client presented a certificate that was rejected
-	Verified                   // the caller holds a valid credential
-	numStandings
+	Unverified CallerClass = iota // any client could have caused the refusal
+	Presented                     // the client presented a certificate that was rejected
+	Verified                      // the caller holds a valid credential
+	numCallerClasses
 )
 
 // Source identifies the cause of a refusal for rate limiting. Events with the same Action and Source
 // share a limit, so Key must not contain anything that the caller can choose freely.
 type Source struct {
-	Standing Standing
-	Key      string
+	CallerClass CallerClass
+	Key         string
 }
 
 // isRefusal reports whether e records a request that was refused or has failed.
@@ -76,10 +76,10 @@ func (r *Record) Refusals() RefusalStats {
 type refusalLimiter struct {
 	RefusalStats
 	reserved int64 // space for events that have been admitted but not written
-	groups   [numStandings]refusalGroup
+	groups   [numCallerClasses]refusalGroup
 }
 
-// refusalGroup holds the sources of one Standing.
+// refusalGroup holds the sources of one CallerClass.
 type refusalGroup struct {
 	sources map[[2]string]*tally // by action and key
 	rest    tally                // refusals that did not fit into the budget or into sources
@@ -123,8 +123,8 @@ func (t *tally) summary(e Event, now time.Time) Event {
 // admit counts a refusal, and reports whether to write it as an individual event.
 func (l *refusalLimiter) admit(e *Event, now time.Time) bool {
 	l.Total++
-	standing := min(e.Source.Standing, Verified)
-	g, key := &l.groups[standing], [2]string{e.Action, e.Source.Key}
+	class := min(e.Source.CallerClass, Verified)
+	g, key := &l.groups[class], [2]string{e.Action, e.Source.Key}
 	t := g.sources[key]
 	if t == nil && len(g.sources) < maxSources {
 		if t = new(tally); g.sources == nil {
@@ -137,7 +137,7 @@ func (l *refusalLimiter) admit(e *Event, now time.Time) bool {
 		g.rest.add(1, now, now)
 	case t.seen < sourceBurst:
 		t.seen, t.last = t.seen+1, now
-		if l.spend(standing, e, now) {
+		if l.spend(class, e, now) {
 			return true
 		}
 		g.rest.add(1, now, now)
@@ -149,15 +149,15 @@ func (l *refusalLimiter) admit(e *Event, now time.Time) bool {
 	return false
 }
 
-// spend charges e to the budget of a Standing, and reports whether the budget sufficed. Callers
+// spend charges e to the budget of a CallerClass, and reports whether the budget sufficed. Callers
 // without a valid credential can use half of the space. An eighth is reserved for the summaries
 // that sweep writes outside the budgets.
-func (l *refusalLimiter) spend(standing Standing, e *Event, now time.Time) bool {
+func (l *refusalLimiter) spend(class CallerClass, e *Event, now time.Time) bool {
 	limit := l.Limit / 2
-	if standing == Verified {
+	if class == Verified {
 		limit = l.Limit / 8 * 7
 	}
-	g, left := &l.groups[standing], max(limit-l.Bytes-l.reserved, 0)
+	g, left := &l.groups[class], max(limit-l.Bytes-l.reserved, 0)
 	g.spent = max(g.spent-float64(left)*max(now.Sub(g.spentAt).Seconds(), 0)/budgetHorizon.Seconds(), 0)
 	g.spentAt = now
 	size := maxSize(e)
@@ -196,15 +196,15 @@ func (l *refusalLimiter) active() bool {
 // sweep returns the summaries that are due, or all summaries if final is set. It forgets idle
 // sources.
 func (l *refusalLimiter) sweep(now time.Time, final bool) (summaries []Event) {
-	who := [numStandings]string{"unverified clients", "clients with rejected certificates", "verified clients"}
-	for standing := range numStandings {
-		g := &l.groups[standing]
+	who := [numCallerClasses]string{"unverified clients", "clients with rejected certificates", "verified clients"}
+	for class := range numCallerClasses {
+		g := &l.groups[class]
 		for key, t := range g.sources {
 			switch {
 			case t.idle(now):
 				delete(g.sources, key)
 			case t.count > 0 && (final || t.due(now)):
-				if e := t.summary(t.sample, now); l.spend(standing, &e, now) {
+				if e := t.summary(t.sample, now); l.spend(class, &e, now) {
 					summaries = append(summaries, e)
 				} else {
 					g.rest.add(t.count, t.first, t.last)
@@ -216,7 +216,7 @@ func (l *refusalLimiter) sweep(now time.Time, final bool) (summaries []Event) {
 		case t.count == 0 && now.Sub(t.last) >= lastSummary:
 			*t = tally{}
 		case t.count > 0 && (final || t.due(now)):
-			if e := t.summary(Event{Action: "refusals", Who: who[standing], Outcome: "refused"}, now); l.reserve(&e, maxSize(&e), l.Limit) {
+			if e := t.summary(Event{Action: "refusals", Who: who[class], Outcome: "refused"}, now); l.reserve(&e, maxSize(&e), l.Limit) {
 				summaries, t.count, t.summaries = append(summaries, e), 0, t.summaries+1
 			}
 		}

@@ -11,8 +11,8 @@ import (
 	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
-func refusal(standing Standing, key, user string) Event {
-	return Event{Action: "authenticate", User: user, Outcome: "authentication failed", Source: Source{standing, key}}
+func refusal(class CallerClass, key, user string) Event {
+	return Event{Action: "authenticate", User: user, Outcome: "authentication failed", Source: Source{class, key}}
 }
 
 // counted returns the number of refusals that events stand for.
@@ -93,7 +93,7 @@ func TestLongFloodLeavesRoom(t *testing.T) {
 	l, now := &refusalLimiter{RefusalStats: RefusalStats{Limit: 16 << 20}}, time.Unix(1e9, 0)
 	const steps = 200 * 24 * 2
 	name := strings.Repeat("n", 4096)
-	written := flood(l, &now, steps, 30*time.Minute, func(i int) Event { return refusal(Standing(i%2), fmt.Sprint(i), name) })
+	written := flood(l, &now, steps, 30*time.Minute, func(i int) Event { return refusal(CallerClass(i%2), fmt.Sprint(i), name) })
 	if l.reserved > l.Limit*5/8 || counted(t, written) != steps {
 		t.Errorf("%d bytes of %d for %d of %d refusals", l.reserved, l.Limit, counted(t, written), steps)
 	}
@@ -134,7 +134,7 @@ func TestFloodEvictsNothing(t *testing.T) {
 		r := f.open(t, options)
 		for i := range 60 {
 			for j := range perEvent {
-				r.Note(refusal(Standing(j%3), fmt.Sprint(i, j), strings.Repeat("\x01", 1000)))
+				r.Note(refusal(CallerClass(j%3), fmt.Sprint(i, j), strings.Repeat("\x01", 1000)))
 			}
 			advance(10 * 24 * time.Hour)
 			r.sweep()

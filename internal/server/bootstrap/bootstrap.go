@@ -79,20 +79,20 @@ func (cr *Creator) etcd(ctx context.Context) (*Member, error) {
 		return readmitted, err
 	}
 	c, urls := membership.Config{Static: true, Join: cr.Config.Bootstrap.State == "existing"}, peers[own].URLs.Strings()
-	var standings map[string]*peerapi.Standing
+	var statuses map[string]*peerapi.PeerStatus
 	if !c.Join {
-		standings, _ = cr.askOthers(ctx, peerURLs(slices.Delete(slices.Clone(f.Members), own, own+1)))
+		statuses, _ = cr.askOthers(ctx, peerURLs(slices.Delete(slices.Clone(f.Members), own, own+1)))
 	}
-	if err := discovery.checkPeers(f.Cluster, standings); err != nil {
+	if err := discovery.checkPeers(f.Cluster, statuses); err != nil {
 		return nil, err
 	}
-	answers, conflicts := answersToEmpty(urls, standings)
+	answers, conflicts := answersToEmpty(urls, statuses)
 	reserved := cr.Data.RefuseReserved("restore a snapshot into it with `etcdutl snapshot restore`, or join a running cluster with `etcdctl member add` and --initial-cluster-state=existing")
 	switch d := membership.Decide(membership.Disk{Reserved: reserved != nil}, c, answers); {
 	case d.Action == membership.Bootstrap:
 		return f, ctx.Err()
 	case d.Reason == membership.Expects:
-		s := standings[d.Peer]
+		s := statuses[d.Peer]
 		return &Member{Info: Info{Cluster: s.Cluster, Member: s.Members[indexAt(s.Members, urls)].ID}, Members: s.Members, Level: state.StaticLevel}, nil
 	case d.Action == membership.Join:
 		return cr.existing(ctx, peers, own)

@@ -31,7 +31,7 @@ const (
 // round holds a member's own offer and its peers' responses.
 type round struct {
 	own      peerapi.Offer
-	answers  map[string]*peerapi.Standing // by peer URL
+	answers  map[string]*peerapi.PeerStatus // by peer URL
 	failures map[string]error
 }
 
@@ -54,16 +54,16 @@ func (r *round) agree() (outcome, error) {
 }
 
 // of returns the response from a member's peer URLs, or the zero value if there is none.
-func (r *round) of(m state.Member) *peerapi.Standing {
+func (r *round) of(m state.Member) *peerapi.PeerStatus {
 	if m.ID == r.own.Member {
-		return &peerapi.Standing{Offer: &r.own}
+		return &peerapi.PeerStatus{Offer: &r.own}
 	}
 	for _, url := range m.PeerURLs {
 		if s := r.answers[url]; s != nil {
 			return s
 		}
 	}
-	return &peerapi.Standing{}
+	return &peerapi.PeerStatus{}
 }
 
 // absent explains why a member is not participating.
@@ -81,7 +81,7 @@ func named(m state.Member) string {
 	return fmt.Sprintf("%s (%s)", m.Name, strings.Join(m.PeerURLs, ","))
 }
 
-func knows(s *peerapi.Standing, member uint64) bool {
+func knows(s *peerapi.PeerStatus, member uint64) bool {
 	return slices.Contains(s.Met, member) || slices.Contains(s.Removed, member)
 }
 

@@ -52,9 +52,9 @@ type Findings struct {
 	// Opened is when Holdfast's member was last opened, and Wrote is when it last wrote to its log.
 	Opened, Wrote time.Time
 
-	Existing bool                         // --initial-cluster-state=existing
-	PeerURLs []string                     // --initial-advertise-peer-urls
-	Answers  map[string]*peerapi.Standing // by peer URL
+	Existing bool                           // --initial-cluster-state=existing
+	PeerURLs []string                       // --initial-advertise-peer-urls
+	Answers  map[string]*peerapi.PeerStatus // by peer URL
 }
 
 var (
@@ -210,10 +210,10 @@ func (cr *Creator) otherInitialURLs() (urls []string) {
 }
 
 // askOthers queries all the given URLs except this member's own.
-func (cr *Creator) askOthers(ctx context.Context, urls []string) (map[string]*peerapi.Standing, map[string]error) {
+func (cr *Creator) askOthers(ctx context.Context, urls []string) (map[string]*peerapi.PeerStatus, map[string]error) {
 	own := cr.Config.Advertise.Peer.Strings()
 	urls = slices.DeleteFunc(slices.Compact(slices.Sorted(slices.Values(urls))), func(u string) bool { return slices.Contains(own, u) })
-	return cr.Peers.Standings(ctx, urls)
+	return cr.Peers.PeerStatuses(ctx, urls)
 }
 
 func peerURLs(members []state.Member) (urls []string) {
@@ -228,10 +228,10 @@ var errEmptyAmongData = fault.New(fault.Conflict, "this data directory is empty,
 // answersToEmpty translates the responses for a member with an empty data directory, and returns
 // the error for each conflicting peer. The member must not bootstrap with peers that have data from
 // etcd, because the initial states would differ.
-func answersToEmpty(own []string, standings map[string]*peerapi.Standing) (answers []membership.Answer, conflicts map[string]error) {
+func answersToEmpty(own []string, statuses map[string]*peerapi.PeerStatus) (answers []membership.Answer, conflicts map[string]error) {
 	const join = "run `etcdctl member remove` for this member if it is listed, run `etcdctl member add`, and start it with --initial-cluster-state=existing"
 	conflicts = map[string]error{}
-	for url, s := range standings {
+	for url, s := range statuses {
 		fact := membership.Conflicts
 		switch i := indexAt(s.Members, own); {
 		case s.Etcd:

@@ -22,16 +22,16 @@ func three() []state.Member {
 	return []state.Member{{ID: 1, Name: "a", PeerURLs: []string{urlA}}, {ID: 2, Name: "b", PeerURLs: []string{urlB}}, {ID: 3, Name: "c", PeerURLs: []string{urlC}}}
 }
 
-type answers = map[string]*peerapi.Standing
+type answers = map[string]*peerapi.PeerStatus
 
 // TestDecide begins with member a of cluster 7, into whose directory a snapshot was restored after it
 // had stopped.
 func TestDecide(t *testing.T) {
 	t.Parallel()
 	at := func(second int64) time.Time { return time.Unix(second, 0) }
-	former := &peerapi.Standing{Cluster: 7, Members: three()}
+	former := &peerapi.PeerStatus{Cluster: 7, Members: three()}
 	added := append(three()[1:], state.Member{ID: 9, PeerURLs: []string{urlA}})
-	rejoins := func(s peerapi.Standing) func(*Findings) {
+	rejoins := func(s peerapi.PeerStatus) func(*Findings) {
 		return func(f *Findings) { f.Files, f.Existing, f.Answers = nil, true, answers{urlB: &s} }
 	}
 	for name, c := range map[string]struct {
@@ -59,13 +59,13 @@ func TestDecide(t *testing.T) {
 		"and etcd ran meanwhile":   {func(f *Findings) { f.Record.Importing, f.Files.Placed, f.Restored = "y", at(5), false }, Open, errTwoStores},
 		"of holdfast server":       {func(f *Findings) { f.Member.Mode = config.ModeServer }, Open, nil},
 
-		"removed and added":     {rejoins(peerapi.Standing{Cluster: 7, Members: added, Removed: []uint64{1}}), Rejoin, nil},
-		"only removed":          {rejoins(peerapi.Standing{Cluster: 7, Members: three()[1:], Removed: []uint64{1}}), Open, nil},
-		"a peer that lags":      {rejoins(peerapi.Standing{Cluster: 7, Members: added}), Open, nil},
-		"another host was it":   {rejoins(peerapi.Standing{Cluster: 7, Members: added, Removed: []uint64{1}, Met: []uint64{9}}), Open, nil},
-		"added after a restore": {rejoins(peerapi.Standing{Cluster: 8, Members: added, Origin: &peerapi.Origin{Replaced: 7}}), Rejoin, nil},
-		"not restored yet":      {rejoins(peerapi.Standing{Cluster: 8, Members: three(), Origin: &peerapi.Origin{Replaced: 7}}), Open, errOtherAdded},
-		"added elsewhere":       {rejoins(peerapi.Standing{Cluster: 8, Members: added, Removed: []uint64{1}}), Open, errOtherAdded},
+		"removed and added":     {rejoins(peerapi.PeerStatus{Cluster: 7, Members: added, Removed: []uint64{1}}), Rejoin, nil},
+		"only removed":          {rejoins(peerapi.PeerStatus{Cluster: 7, Members: three()[1:], Removed: []uint64{1}}), Open, nil},
+		"a peer that lags":      {rejoins(peerapi.PeerStatus{Cluster: 7, Members: added}), Open, nil},
+		"another host was it":   {rejoins(peerapi.PeerStatus{Cluster: 7, Members: added, Removed: []uint64{1}, Met: []uint64{9}}), Open, nil},
+		"added after a restore": {rejoins(peerapi.PeerStatus{Cluster: 8, Members: added, Origin: &peerapi.Origin{Replaced: 7}}), Rejoin, nil},
+		"not restored yet":      {rejoins(peerapi.PeerStatus{Cluster: 8, Members: three(), Origin: &peerapi.Origin{Replaced: 7}}), Open, errOtherAdded},
+		"added elsewhere":       {rejoins(peerapi.PeerStatus{Cluster: 8, Members: added, Removed: []uint64{1}}), Open, errOtherAdded},
 	} {
 		f := &Findings{
 			Member: &Info{Mode: config.ModeEtcd, Cluster: 7, Member: 1}, Record: &EtcdRecord{}, Restored: true, PeerURLs: []string{urlA},
@@ -78,12 +78,12 @@ func TestDecide(t *testing.T) {
 	}
 }
 
-func offer(member, applied uint64, change ...func(*peerapi.Offer)) *peerapi.Standing {
+func offer(member, applied uint64, change ...func(*peerapi.Offer)) *peerapi.PeerStatus {
 	o := &peerapi.Offer{Cluster: 7, Member: member, Members: three(), Applied: applied, Revision: int64(applied), Digest: string(rune('A' + applied))}
 	for _, f := range change {
 		f(o)
 	}
-	return &peerapi.Standing{Offer: o}
+	return &peerapi.PeerStatus{Offer: o}
 }
 
 func TestAgree(t *testing.T) {
@@ -96,15 +96,15 @@ func TestAgree(t *testing.T) {
 	fourth := func(name string, learner bool) func(*peerapi.Offer) {
 		return with(append(three(), state.Member{ID: 4, Name: name, Learner: learner, PeerURLs: []string{"http://d:1"}}))
 	}
-	runs := func(seed *peerapi.Standing, met ...uint64) *peerapi.Standing {
+	runs := func(seed *peerapi.PeerStatus, met ...uint64) *peerapi.PeerStatus {
 		cluster := seed.Offer.Cluster
 		if seed.Offer.Restored {
 			cluster = restoredCluster(seed.Offer)
 		}
-		return &peerapi.Standing{Cluster: cluster, Members: three(), Met: met, Origin: &peerapi.Origin{Cluster: cluster, Seed: *seed.Offer}}
+		return &peerapi.PeerStatus{Cluster: cluster, Members: three(), Met: met, Origin: &peerapi.Origin{Cluster: cluster, Seed: *seed.Offer}}
 	}
-	snap := func(member uint64) *peerapi.Standing { return offer(member, 3, restored) }
-	old := &peerapi.Standing{Cluster: 7, Members: three(), Met: []uint64{1}}
+	snap := func(member uint64) *peerapi.PeerStatus { return offer(member, 3, restored) }
+	old := &peerapi.PeerStatus{Cluster: 7, Members: three(), Met: []uint64{1}}
 	ends := func(last uint64) func(*peerapi.Offer) {
 		return func(o *peerapi.Offer) { o.Term, o.Last, o.Commit = 4, last, o.Applied }
 	}
@@ -113,7 +113,7 @@ func TestAgree(t *testing.T) {
 	single := offer(3, 3, restored, with(three()[2:]), func(o *peerapi.Offer) { o.Alone = true })
 	const waits = 0
 	for name, c := range map[string]struct {
-		own, b, c *peerapi.Standing
+		own, b, c *peerapi.PeerStatus
 		seed      uint64
 		err       error
 	}{
@@ -131,7 +131,7 @@ func TestAgree(t *testing.T) {
 		"a voter added meanwhile": {offer(1, 5), offer(2, 9, fourth("d", false)), offer(3, 5), waits, nil},
 		"a learner is away":       {offer(1, 5), offer(2, 9, fourth("d", true)), offer(3, 5), 2, nil},
 		"one has never started":   {offer(1, 5), offer(2, 9, fourth("", false)), offer(3, 5), 2, nil},
-		"etcd runs":               {offer(1, 5), &peerapi.Standing{Etcd: true}, nil, 0, errRunningEtcd},
+		"etcd runs":               {offer(1, 5), &peerapi.PeerStatus{Etcd: true}, nil, 0, errRunningEtcd},
 		"late":                    {offer(1, 5), runs(offer(3, 9)), nil, 3, nil},
 		"late and ahead":          {offer(1, 10), runs(offer(3, 9)), nil, 0, errAhead},
 		"has run before":          {offer(1, 5), runs(offer(3, 9)), runs(offer(3, 9), 1), 0, errOutdated},
@@ -148,7 +148,7 @@ func TestAgree(t *testing.T) {
 		"a majority by flags": {byFlags, snap(2), nil, waits, nil},
 		"all by flags":        {byFlags, snap(2), snap(3), 1, nil},
 		"a peer starts alone": {snap(1), snap(2), single, 0, ErrSecondCluster},
-		"a peer runs alone":   {snap(1), snap(2), &peerapi.Standing{Cluster: 8, Members: three()[2:]}, 0, ErrSecondCluster},
+		"a peer runs alone":   {snap(1), snap(2), &peerapi.PeerStatus{Cluster: 8, Members: three()[2:]}, 0, ErrSecondCluster},
 
 		"restored alone":           {snap(1), nil, nil, waits, nil},
 		"restored on a majority":   {snap(1), snap(2), nil, 1, nil},
@@ -189,12 +189,12 @@ func TestRestoredAgain(t *testing.T) {
 	t.Parallel()
 	first := restoredCluster(offer(1, 3).Offer)
 	again := func(o *peerapi.Offer) { o.Restored, o.Former = true, first }
-	old := &peerapi.Standing{Cluster: first, Members: three(), Met: []uint64{1, 2}}
+	old := &peerapi.PeerStatus{Cluster: first, Members: three(), Met: []uint64{1, 2}}
 	out, err := (&round{own: *offer(1, 3, again).Offer, answers: answers{urlB: offer(2, 3, again), urlC: old}}).agree()
 	if err != nil || out.origin == nil || out.origin.Cluster == first {
 		t.Fatalf("%+v, %v", out.origin, err)
 	}
-	runs := &peerapi.Standing{Cluster: out.origin.Cluster, Members: three(), Met: []uint64{1, 2}, Origin: out.origin}
+	runs := &peerapi.PeerStatus{Cluster: out.origin.Cluster, Members: three(), Met: []uint64{1, 2}, Origin: out.origin}
 	late, err := (&round{own: *offer(3, 3, again).Offer, answers: answers{urlA: runs, urlB: runs}}).agree()
 	if err != nil || late.origin == nil || late.origin.Cluster != runs.Cluster {
 		t.Errorf("the late member: %+v, %v", late.origin, err)
@@ -228,15 +228,15 @@ func TestContradiction(t *testing.T) {
 func TestAmongImported(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
-		peer  *peerapi.Standing
+		peer  *peerapi.PeerStatus
 		joins bool
 		err   error
 	}{
-		"an ordinary member": {&peerapi.Standing{Cluster: 7, Members: three()}, false, nil},
-		"etcd":               {&peerapi.Standing{Etcd: true}, false, errRunningEtcd},
+		"an ordinary member": {&peerapi.PeerStatus{Cluster: 7, Members: three()}, false, nil},
+		"etcd":               {&peerapi.PeerStatus{Etcd: true}, false, errRunningEtcd},
 		"one that waits":     {offer(2, 5), false, errEmptyAmongData},
-		"never met":          {&peerapi.Standing{Cluster: 7, Members: three(), Origin: &peerapi.Origin{}}, true, nil},
-		"met":                {&peerapi.Standing{Cluster: 7, Members: three(), Origin: &peerapi.Origin{}, Met: []uint64{1}}, false, errEmptyAmongData},
+		"never met":          {&peerapi.PeerStatus{Cluster: 7, Members: three(), Origin: &peerapi.Origin{}}, true, nil},
+		"met":                {&peerapi.PeerStatus{Cluster: 7, Members: three(), Origin: &peerapi.Origin{}, Met: []uint64{1}}, false, errEmptyAmongData},
 	} {
 		facts, conflicts := answersToEmpty([]string{urlA}, answers{urlB: c.peer})
 		d := membership.Decide(membership.Disk{}, membership.Config{Static: true}, facts)
@@ -287,14 +287,14 @@ func TestOnlyOneRestoredMemberStartsAlone(t *testing.T) {
 		return &peerapi.Origin{Cluster: cluster, Seed: *offer(3, 3, alone).Offer}
 	}
 	for name, c := range map[string]struct {
-		peer *peerapi.Standing
+		peer *peerapi.PeerStatus
 		want error
 	}{
 		"a lower ID":              {offer(1, 3, alone), ErrSecondCluster},
 		"a higher ID":             {offer(3, 3, alone), nil},
-		"a higher ID has decided": {&peerapi.Standing{Offer: offer(3, 3, alone).Offer, Origin: origin(8)}, ErrSecondCluster},
-		"a restored cluster":      {&peerapi.Standing{Cluster: 8, Origin: origin(8)}, ErrSecondCluster},
-		"the previous cluster":    {&peerapi.Standing{Cluster: 5, Origin: origin(5)}, nil},
+		"a higher ID has decided": {&peerapi.PeerStatus{Offer: offer(3, 3, alone).Offer, Origin: origin(8)}, ErrSecondCluster},
+		"a restored cluster":      {&peerapi.PeerStatus{Cluster: 8, Origin: origin(8)}, ErrSecondCluster},
+		"the previous cluster":    {&peerapi.PeerStatus{Cluster: 5, Origin: origin(5)}, nil},
 	} {
 		if err := (&round{own: *offer(2, 3, alone).Offer, answers: answers{urlA: c.peer}}).rival(); !errors.Is(err, c.want) {
 			t.Errorf("%s: %v", name, err)
@@ -304,7 +304,7 @@ func TestOnlyOneRestoredMemberStartsAlone(t *testing.T) {
 
 func TestRestoredMemberDoesNotStartBesideRunningMajority(t *testing.T) {
 	t.Parallel()
-	old, etcd := &peerapi.Standing{Cluster: 5, Members: three()}, &peerapi.Standing{Etcd: true}
+	old, etcd := &peerapi.PeerStatus{Cluster: 5, Members: three()}, &peerapi.PeerStatus{Etcd: true}
 	for name, c := range map[string]struct {
 		own   string
 		peers answers

@@ -107,7 +107,7 @@ func (e *etcdDiscovery) find(ctx context.Context) (err error) {
 // checkPeers refuses to bootstrap if a registered peer runs in a cluster with another ID. That
 // happens if the peer spells the URL differently, or if the size or the registrations were changed
 // after the peer had bootstrapped.
-func (e *etcdDiscovery) checkPeers(cluster uint64, peers map[string]*peerapi.Standing) error {
+func (e *etcdDiscovery) checkPeers(cluster uint64, peers map[string]*peerapi.PeerStatus) error {
 	for url, s := range peers {
 		if e.token != "" && s.Cluster != 0 && s.Cluster != cluster && s.Origin == nil {
 			return errOtherCluster.WithHint("the member at %s belongs to cluster %s. Check that all members spell the discovery URL or token identically. "+

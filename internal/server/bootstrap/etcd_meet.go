@@ -178,9 +178,9 @@ func (cr *Creator) alone(ctx context.Context, own peerapi.Offer) (*peerapi.Origi
 	if len(own.Members) == 1 {
 		return origin, nil
 	}
-	standings, failures := cr.askOthers(ctx, peerURLs(own.Members))
+	statuses, failures := cr.askOthers(ctx, peerURLs(own.Members))
 	answers := cr.Peers.Suspects(ctx, own.Cluster, slices.Collect(maps.Keys(failures)))
-	for url, s := range standings {
+	for url, s := range statuses {
 		if s.Etcd || s.Cluster == own.Cluster || s.Offer != nil && s.Offer.Cluster == own.Cluster {
 			answers = append(answers, membership.Answer{Peer: "at " + url, Fact: membership.Running})
 		}

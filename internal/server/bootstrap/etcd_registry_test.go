@@ -148,7 +148,7 @@ func TestCanceledDiscoveryFindsNoCluster(t *testing.T) {
 func TestRegisteredPeerOfAnotherClusterPreventsBootstrap(t *testing.T) {
 	t.Parallel()
 	for cluster, want := range map[uint64]error{7: nil, 8: errOtherCluster} {
-		if err := (&etcdDiscovery{token: "hush"}).checkPeers(7, map[string]*peerapi.Standing{peerB: {Cluster: cluster}}); !errors.Is(err, want) {
+		if err := (&etcdDiscovery{token: "hush"}).checkPeers(7, map[string]*peerapi.PeerStatus{peerB: {Cluster: cluster}}); !errors.Is(err, want) {
 			t.Errorf("peer in cluster %d: got %v, want %v", cluster, err, want)
 		}
 	}

@@ -31,7 +31,7 @@ func refuseSecond(url string) error {
 
 // excludes reports whether s is a running cluster in which no member has started at this member's
 // peer URLs.
-func (r *round) excludes(s *peerapi.Standing) bool {
+func (r *round) excludes(s *peerapi.PeerStatus) bool {
 	self, _ := memberOf(r.own.Members, r.own.Member)
 	return s.Cluster != 0 && !slices.ContainsFunc(s.Members, func(m state.Member) bool {
 		return m.Name != "" && peerapi.SameURLs(m.PeerURLs, self.PeerURLs)
@@ -39,7 +39,7 @@ func (r *round) excludes(s *peerapi.Standing) bool {
 }
 
 // restoredApart reports whether s comes from a restore in which this host has never taken part.
-func (r *round) restoredApart(s *peerapi.Standing) bool {
+func (r *round) restoredApart(s *peerapi.PeerStatus) bool {
 	self, _ := memberOf(r.own.Members, r.own.Member)
 	return s.Origin != nil && s.Origin.Seed.Restored && s.Origin.Cluster != r.own.Former && !slices.ContainsFunc(s.Members, func(m state.Member) bool {
 		return peerapi.SameURLs(m.PeerURLs, self.PeerURLs) && knows(s, m.ID)

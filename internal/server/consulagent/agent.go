@@ -87,14 +87,14 @@ type Agent struct {
 	peers          *peerPort
 	formation      atomic.Pointer[formationState]
 	claims         claims
-	contacted      chan struct{}               // closed after the first attempt to join other agents
-	leaderSeen     atomic.Bool                 // no local member, but another server has reported a leader
-	otherCluster   atomic.Pointer[fault.Error] // set while the gossip pool contains another cluster
-	leaving        atomic.Bool                 // the server is leaving and must not rejoin
-	recovery       *recovery                   // nil unless a recovery was requested
-	opening        atomic.Bool                 // a recovery has not read the member yet
-	recovering     atomic.Pointer[standing]    // set while a recovery is waiting
-	membershipWork sync.WaitGroup              // tracks the goroutine that starts members
+	contacted      chan struct{}                // closed after the first attempt to join other agents
+	leaderSeen     atomic.Bool                  // no local member, but another server has reported a leader
+	otherCluster   atomic.Pointer[fault.Error]  // set while the gossip pool contains another cluster
+	leaving        atomic.Bool                  // the server is leaving and must not rejoin
+	recovery       *recovery                    // nil unless a recovery was requested
+	opening        atomic.Bool                  // a recovery has not read the member yet
+	recovering     atomic.Pointer[serverStatus] // set while a recovery is waiting
+	membershipWork sync.WaitGroup               // tracks the goroutine that starts members
 
 	ctx      context.Context // canceled by Stop or after a fatal error
 	cancel   context.CancelCauseFunc
@@ -239,7 +239,7 @@ func (a *Agent) openRPC(ctx context.Context) (err error) {
 	a.keyring = a.newKeyring()
 	a.serving = agentapi.NewServer(agentapi.ServerOptions{
 		Directory: server{serverDirectory{a}, a.metrics, &a.blocking, true}, Principal: discovery.PrincipalOf,
-		Join: a.admit, Standing: a.serveStanding, Snapshots: a.snapshots, Operator: serverOperator{a}, Keyring: a.keyring,
+		Join: a.admit, ServerStatus: a.serveServerStatus, Snapshots: a.snapshots, Operator: serverOperator{a}, Keyring: a.keyring,
 		ACL: a.acl.tokens.Mode, ACLs: serverDirectory{a}, Identify: serverDirectory{a}.Identify, Approve: a.approveOwn, Log: a.log,
 	})
 	return err

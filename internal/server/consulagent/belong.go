@@ -169,9 +169,9 @@ func (a *Agent) track(n *node.Node) error {
 	if status.Leader == 0 {
 		servers = append(servers, a.claims.list(a.env.Now())...)
 	}
-	own := a.standing(identity{})
+	own := a.serverStatus(identity{})
 	answers, _ := a.survey(a.ctx, own.identity, servers)
-	rivals := slices.ContainsFunc(answers, func(s standing) bool { return isRival(n, own, s) })
+	rivals := slices.ContainsFunc(answers, func(s serverStatus) bool { return isRival(n, own, s) })
 	for _, s := range answers {
 		own.Leader = n.Raft().Leader != 0
 		mutual := n.Removed(s.Member) || rivals && s.Epoch > own.Epoch // a server that joined a rival cluster has a new ID
@@ -192,14 +192,14 @@ func (a *Agent) track(n *node.Node) error {
 // isRival reports whether other is a server that n's cluster removed and that was then forced to
 // continue alone. The data of such a server predates the removal, so the server's higher epoch must
 // be ignored.
-func isRival(n *node.Node, own, other standing) bool {
+func isRival(n *node.Node, own, other serverStatus) bool {
 	return other.Cluster == own.Cluster && other.Epoch > own.Epoch && n.Removed(other.Member)
 }
 
 // leftBehind reports whether another server's response proves that own is no longer a member,
 // because the cluster either removed it or was forced to continue without it. The mutual argument
 // is true if own has also removed the other server.
-func leftBehind(own, other standing, mutual bool) bool {
+func leftBehind(own, other serverStatus, mutual bool) bool {
 	switch {
 	case other.Cluster != own.Cluster || other.Member == own.Member || mutual:
 		return false
@@ -211,7 +211,7 @@ func leftBehind(own, other standing, mutual bool) bool {
 
 // memberOf returns a server's member ID in the given cluster, or 0. A server that runs an earlier
 // release does not report its ID and is matched by name or address.
-func memberOf(cluster uint64, members []state.Member, s standing) uint64 {
+func memberOf(cluster uint64, members []state.Member, s serverStatus) uint64 {
 	if !s.joined {
 		if s.Cluster != cluster {
 			return 0

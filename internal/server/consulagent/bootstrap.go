@@ -76,7 +76,7 @@ func (a *Agent) expected(p *formationState) (out []contact) {
 }
 
 // surveyAll queries the expected servers and, transitively, the servers that they expect.
-func (a *Agent) surveyAll(ctx context.Context, own standing) (others []standing, silent []contact) {
+func (a *Agent) surveyAll(ctx context.Context, own serverStatus) (others []serverStatus, silent []contact) {
 	asked := []contact{own.contact}
 	for next := own.Sees; len(next) > 0; {
 		answers, _ := a.survey(ctx, identity{}, next)
@@ -93,7 +93,7 @@ func (a *Agent) surveyAll(ctx context.Context, own standing) (others []standing,
 			asked, next = append(asked, next...), nil // treat them as unreachable
 		}
 	}
-	return others, unanswered(asked, append([]standing{own}, others...))
+	return others, unanswered(asked, append([]serverStatus{own}, others...))
 }
 
 // findCluster takes the next steps toward joining or bootstrapping a cluster.
@@ -101,19 +101,19 @@ func (a *Agent) findCluster(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, 30*time.Second)
 	defer cancel()
 	contacted := a.hasContacted() // must be read before the gossip members
-	own := a.standing(identity{})
+	own := a.serverStatus(identity{})
 	others, silent := a.surveyAll(ctx, own)
 	if err := ctx.Err(); err != nil {
 		return err
 	}
 	d := decideFormation(own, others, silent)
 	a.leaderSeen.Store(d.move == join)
-	if d.move == create && slices.ContainsFunc(others, standing.belongs) {
+	if d.move == create && slices.ContainsFunc(others, serverStatus.belongs) {
 		return a.createPlanned(ctx, own.Plan)
 	}
 	now := formationState{Seen: true}
-	if !own.Seen && !slices.ContainsFunc(others, standing.belongs) {
-		now = formationState{Plan: own.Plan, Silent: unanswered(own.Sees, append([]standing{own}, others...))}
+	if !own.Seen && !slices.ContainsFunc(others, serverStatus.belongs) {
+		now = formationState{Plan: own.Plan, Silent: unanswered(own.Sees, append([]serverStatus{own}, others...))}
 	}
 	if err := a.storeFormation(now); err != nil {
 		return err
@@ -131,7 +131,7 @@ func (a *Agent) findCluster(ctx context.Context) error {
 		return a.bootstrapAlone(ctx)
 	case d.move == propose:
 		var err error
-		if d.plan, err = newPlan(append([]standing{own}, others...), a.env.RandomID); err != nil {
+		if d.plan, err = newPlan(append([]serverStatus{own}, others...), a.env.RandomID); err != nil {
 			return err
 		}
 	}
@@ -143,7 +143,7 @@ func (a *Agent) hasContacted() bool { return wait.Closed(a.contacted) }
 
 // bootstrapAlone creates a new cluster with only this server.
 func (a *Agent) bootstrapAlone(ctx context.Context) error {
-	p, err := newPlan([]standing{a.standing(identity{})}, a.env.RandomID)
+	p, err := newPlan([]serverStatus{a.serverStatus(identity{})}, a.env.RandomID)
 	if err != nil {
 		return err
 	}

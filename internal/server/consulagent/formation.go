@@ -43,17 +43,17 @@ func (p *plan) contacts() (out []contact) {
 }
 
 // covers reports whether the plan comes from proposer and lists exactly the given servers.
-func (p *plan) covers(proposer standing, all []standing) bool {
-	return p != nil && p.Proposer == proposer.NodeID && len(p.Servers) == len(all) && !slices.ContainsFunc(all, func(s standing) bool {
+func (p *plan) covers(proposer serverStatus, all []serverStatus) bool {
+	return p != nil && p.Proposer == proposer.NodeID && len(p.Servers) == len(all) && !slices.ContainsFunc(all, func(s serverStatus) bool {
 		return s.Level < p.Level || !slices.ContainsFunc(p.Servers, func(f plannedServer) bool { return f.contact == s.contact && f.Earlier == s.earlier })
 	})
 }
 
 // heldBy reports whether a server has stored this plan.
-func (p *plan) heldBy(s standing) bool { return s.Plan != nil && s.Plan.Cluster == p.Cluster }
+func (p *plan) heldBy(s serverStatus) bool { return s.Plan != nil && s.Plan.Cluster == p.Cluster }
 
 // newPlan returns a plan for the given servers, with the first server as the proposer.
-func newPlan(all []standing, randomID func() (uint64, error)) (*plan, error) {
+func newPlan(all []serverStatus, randomID func() (uint64, error)) (*plan, error) {
 	cluster, err := randomID()
 	if err != nil {
 		return nil, err
@@ -116,10 +116,10 @@ const hintSeen = "this server waits for that cluster and will not bootstrap a ne
 
 // decideFormation returns the next step, given the responses of the other servers and the known
 // servers that have not responded.
-func decideFormation(own standing, others []standing, silent []contact) decision {
-	all := append([]standing{own}, others...)
-	slices.SortFunc(all, func(x, y standing) int { return cmp.Compare(x.NodeID, y.NodeID) })
-	sized := slices.DeleteFunc(slices.Clone(all), func(s standing) bool { return s.Expect <= 0 })
+func decideFormation(own serverStatus, others []serverStatus, silent []contact) decision {
+	all := append([]serverStatus{own}, others...)
+	slices.SortFunc(all, func(x, y serverStatus) int { return cmp.Compare(x.NodeID, y.NodeID) })
+	sized := slices.DeleteFunc(slices.Clone(all), func(s serverStatus) bool { return s.Expect <= 0 })
 	switch d := membership.Decide(membership.Disk{Seen: own.Seen}, membership.Config{Expect: own.Expect}, answersTo(own, others, silent)); {
 	case d.Reason == membership.Expects:
 		return decision{move: create}
@@ -128,13 +128,13 @@ func decideFormation(own standing, others []standing, silent []contact) decision
 	case d.Action != membership.Bootstrap:
 		return explainWait(d, len(all), sized)
 	}
-	if s := sized[0]; s.earlier && len(sized) >= s.Expect && !slices.ContainsFunc(sized, func(x standing) bool { return x.Expect != s.Expect }) {
+	if s := sized[0]; s.earlier && len(sized) >= s.Expect && !slices.ContainsFunc(sized, func(x serverStatus) bool { return x.Expect != s.Expect }) {
 		return waitFor("waiting for the server %s, which runs an earlier release, to bootstrap the cluster", s.contact)
 	}
-	if p := own.Plan; p != nil && slices.ContainsFunc(others, func(s standing) bool { return s.NodeID == p.Proposer && p.heldBy(s) }) {
+	if p := own.Plan; p != nil && slices.ContainsFunc(others, func(s serverStatus) bool { return s.NodeID == p.Proposer && p.heldBy(s) }) {
 		return decision{}
 	}
-	proposer := all[slices.IndexFunc(all, func(s standing) bool { return !s.earlier })]
+	proposer := all[slices.IndexFunc(all, func(s serverStatus) bool { return !s.earlier })]
 	switch covers := proposer.Plan.covers(proposer, all); {
 	case proposer.NodeID != own.NodeID && covers:
 		return decision{move: pledge, plan: proposer.Plan}
@@ -142,14 +142,14 @@ func decideFormation(own standing, others []standing, silent []contact) decision
 		return decision{}
 	case !covers:
 		return decision{move: propose}
-	case slices.ContainsFunc(others, func(s standing) bool { return !s.earlier && !own.Plan.heldBy(s) }):
+	case slices.ContainsFunc(others, func(s serverStatus) bool { return !s.earlier && !own.Plan.heldBy(s) }):
 		return decision{}
 	}
 	return decision{move: create}
 }
 
 // answersTo translates the result of a survey by own, a server without a member.
-func answersTo(own standing, others []standing, silent []contact) (answers []membership.Answer) {
+func answersTo(own serverStatus, others []serverStatus, silent []contact) (answers []membership.Answer) {
 	for _, s := range others {
 		fact := membership.Empty
 		switch {
@@ -172,7 +172,7 @@ func answersTo(own standing, others []standing, silent []contact) (answers []mem
 
 // explainWait explains a decision to wait. Of the servers that see each other, those in sized set
 // bootstrap_expect.
-func explainWait(d membership.Decision, servers int, sized []standing) decision {
+func explainWait(d membership.Decision, servers int, sized []serverStatus) decision {
 	switch d.Reason {
 	case membership.Running:
 		return waitFor("the cluster of server %s has no leader; this server will join once a leader is elected", d.Peer)
@@ -197,9 +197,9 @@ func explainWait(d membership.Decision, servers int, sized []standing) decision 
 
 // unanswered returns the expected servers that have not responded, matching responses by address or
 // node ID.
-func unanswered(expected []contact, answers []standing) (silent []contact) {
+func unanswered(expected []contact, answers []serverStatus) (silent []contact) {
 	for _, c := range expected {
-		answers := slices.ContainsFunc(answers, func(s standing) bool { return s.at == c.Address || s.Address == c.Address || s.NodeID == c.NodeID })
+		answers := slices.ContainsFunc(answers, func(s serverStatus) bool { return s.at == c.Address || s.Address == c.Address || s.NodeID == c.NodeID })
 		if !answers && !slices.Contains(silent, c) {
 			silent = append(silent, c)
 		}

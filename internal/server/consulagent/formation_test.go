@@ -12,27 +12,29 @@ import (
 )
 
 // free is the answer of server n without a member. Lower numbers have lower node IDs.
-func free(n, expect int) standing {
+func free(n, expect int) serverStatus {
 	c := contact{Name: fmt.Sprint("s", n), NodeID: fmt.Sprintf("%08d-0000-0000-0000-000000000000", n), Address: fmt.Sprintf("127.0.0.%d:8300", n), Expect: expect}
-	return standing{contact: c, Level: state.MaxLevel, at: c.Address}
+	return serverStatus{contact: c, Level: state.MaxLevel, at: c.Address}
 }
 
-func (s standing) with(change func(*standing)) standing {
+func (s serverStatus) with(change func(*serverStatus)) serverStatus {
 	change(&s)
 	return s
 }
 
-func (s standing) holding(p *plan) standing { return s.with(func(s *standing) { s.Plan = p }) }
-
-func (s standing) in(cluster uint64, leader bool) standing {
-	return s.with(func(s *standing) { s.Cluster, s.Member, s.Leader = cluster, 1, leader })
+func (s serverStatus) holding(p *plan) serverStatus {
+	return s.with(func(s *serverStatus) { s.Plan = p })
 }
 
-func (s standing) ofEarlierRelease() standing {
-	return s.with(func(s *standing) { s.earlier, s.Level = true, state.StaticLevel })
+func (s serverStatus) in(cluster uint64, leader bool) serverStatus {
+	return s.with(func(s *serverStatus) { s.Cluster, s.Member, s.Leader = cluster, 1, leader })
 }
 
-func planOf(all ...standing) *plan {
+func (s serverStatus) ofEarlierRelease() serverStatus {
+	return s.with(func(s *serverStatus) { s.earlier, s.Level = true, state.StaticLevel })
+}
+
+func planOf(all ...serverStatus) *plan {
 	p, _ := newPlan(all, func() (uint64, error) { return rand.Uint64() | 1, nil })
 	return p
 }
@@ -40,12 +42,12 @@ func planOf(all ...standing) *plan {
 func TestDecideFormation(t *testing.T) {
 	t.Parallel()
 	s1, s2, s3, s4 := free(1, 3), free(2, 3), free(3, 3), free(4, 3)
-	seen := func(s *standing) { s.Seen = true }
+	seen := func(s *serverStatus) { s.Seen = true }
 	p, q := planOf(s1, s2, s3), planOf(s2, s1, s3)
 	old1, old3 := s1.ofEarlierRelease(), s3.ofEarlierRelease()
-	type list = []standing
+	type list = []serverStatus
 	for name, c := range map[string]struct {
-		own    standing
+		own    serverStatus
 		others list
 		silent []contact
 		want   move
@@ -75,7 +77,7 @@ func TestDecideFormation(t *testing.T) {
 		"this one has seen a cluster":  {own: free(1, 1).with(seen), why: "this server has already seen a cluster"},
 		"another has seen a cluster":   {own: s1, others: list{s2, s3.with(seen)}, why: `"s3" (127.0.0.3:8300) has already seen a cluster`},
 		"an earlier release founds":    {own: s2, others: list{old1, s3}, why: "earlier release"},
-		"an earlier release is joined": {own: s1, others: list{s2, old3.with(func(s *standing) { s.joined, s.Leader = true, true })}, want: join},
+		"an earlier release is joined": {own: s1, others: list{s2, old3.with(func(s *serverStatus) { s.joined, s.Leader = true, true })}, want: join},
 		"an earlier release follows":   {own: s1.holding(planOf(s1, free(2, 0).ofEarlierRelease(), old3)), others: list{free(2, 0).ofEarlierRelease(), old3}, want: create},
 	} {
 		d := decideFormation(c.own, c.others, c.silent)
@@ -113,9 +115,9 @@ func TestFormationAgrees(t *testing.T) {
 	t.Parallel()
 	for seed := range uint64(60) {
 		r := rand.New(rand.NewPCG(seed, 1))
-		var servers [5]standing
+		var servers [5]serverStatus
 		var sees [5][]int
-		var read [5][]standing
+		var read [5][]serverStatus
 		for i := range servers {
 			servers[i] = free(i+1, 3)
 			sees[i] = slices.DeleteFunc(r.Perm(5), func(j int) bool { return j == i })
@@ -136,13 +138,13 @@ func TestFormationAgrees(t *testing.T) {
 			}
 			switch d := decideFormation(*own, read[i], nil); d.move {
 			case propose:
-				own.Plan = planOf(append([]standing{*own}, read[i]...)...)
+				own.Plan = planOf(append([]serverStatus{*own}, read[i]...)...)
 			case pledge:
 				own.Plan = d.plan
 			case create:
 				*own = own.in(own.Plan.Cluster, true).holding(nil)
 			case join:
-				*own = own.in(read[i][slices.IndexFunc(read[i], standing.belongs)].Cluster, true).holding(nil)
+				*own = own.in(read[i][slices.IndexFunc(read[i], serverStatus.belongs)].Cluster, true).holding(nil)
 			case hold:
 			}
 			read[i] = nil

@@ -38,7 +38,7 @@ var errTwoClusters = fault.New(fault.Conflict, "the gossip pool contains servers
 // findOtherClusters returns an error if the gossip pool contains servers that belong to another
 // cluster. Clusters with data cannot be merged with retry_join, and clients would get responses
 // from either cluster.
-func (a *Agent) findOtherClusters(n *node.Node, own standing, answers []standing) error {
+func (a *Agent) findOtherClusters(n *node.Node, own serverStatus, answers []serverStatus) error {
 	if !a.local.Load() {
 		return nil
 	}

@@ -15,9 +15,9 @@ func TestIssuedCertificateIsNoServer(t *testing.T) {
 	a.member.Store(new(node.Node))
 	who := policy.NewHolder("web-1", policy.Certificate{Issuer: "a", Serial: "1"}, policy.RoleAgent, true)
 	if _, err := a.admit(t.Context(), who, agentapi.JoinRequest{Name: "web-1", Address: "127.0.0.1:1"}); err == nil || fault.From(err).Kind != fault.Denied {
-		t.Errorf("join: %v", err)
+		t.Errorf("join returned %v, want a denial", err)
 	}
-	if _, err := a.serveStanding(who, []byte("{}")); err == nil || fault.From(err).Kind != fault.Denied {
-		t.Errorf("standing: %v", err)
+	if _, err := a.serveServerStatus(who, []byte("{}")); err == nil || fault.From(err).Kind != fault.Denied {
+		t.Errorf("the server status returned %v, want a denial", err)
 	}
 }

@@ -122,7 +122,7 @@ func (a *Agent) recover(ctx context.Context, m joining.Survivor) (alone bool, er
 	if a.recovery.listed == nil && !m.Flag {
 		return false, nil
 	}
-	own := standing{contact: a.contact(), Level: state.MaxLevel, identity: identity{m.Cluster, m.Member}, Epoch: m.Last.Epoch}
+	own := serverStatus{contact: a.contact(), Level: state.MaxLevel, identity: identity{m.Cluster, m.Member}, Epoch: m.Last.Epoch}
 	if slices.ContainsFunc(m.Members, func(x state.Member) bool { return x.ID == m.Member }) {
 		own.Term, own.Index = m.Last.Term, m.Last.Index
 	}
@@ -183,7 +183,7 @@ func (a *Agent) recover(ctx context.Context, m joining.Survivor) (alone bool, er
 }
 
 // runningMembers returns an answer for each server that belongs to the cluster of own.
-func runningMembers(own standing, members []state.Member, others []standing) (answers []membership.Answer) {
+func runningMembers(own serverStatus, members []state.Member, others []serverStatus) (answers []membership.Answer) {
 	for _, s := range others {
 		if memberOf(own.Cluster, members, s) != 0 {
 			answers = append(answers, membership.Answer{Peer: s.String(), Fact: membership.Running})
@@ -194,7 +194,7 @@ func runningMembers(own standing, members []state.Member, others []standing) (an
 
 // surveySurvivors queries every known server address from gossip, the member list and
 // raft/peers.json.
-func (a *Agent) surveySurvivors(ctx context.Context, own standing, members []state.Member) (others []standing, failed []string) {
+func (a *Agent) surveySurvivors(ctx context.Context, own serverStatus, members []state.Member) (others []serverStatus, failed []string) {
 	servers := a.serversSeen()
 	for _, m := range members {
 		if at, err := netip.ParseAddrPort(hostOf(m.PeerURLs)); err == nil { // a member that is moving has no address

@@ -46,8 +46,8 @@ type identity struct {
 	Member  uint64 `json:"member,string,omitempty"`
 }
 
-// standing is a server's report on its own status. New versions only add fields.
-type standing struct {
+// serverStatus is a server's report on its own status. New versions only add fields.
+type serverStatus struct {
 	contact
 	Level uint32 `json:"level"` // the highest feature level that it supports
 
@@ -70,13 +70,13 @@ type standing struct {
 	joined  bool   // that earlier release reports that it belongs to a cluster
 }
 
-func (s standing) belongs() bool { return s.Cluster != 0 || s.joined }
+func (s serverStatus) belongs() bool { return s.Cluster != 0 || s.joined }
 
-var errBadStanding = errors.New("invalid server status response")
+var errBadServerStatus = errors.New("invalid server status response")
 
-func decodeStanding(data []byte) (s standing, err error) {
+func decodeServerStatus(data []byte) (s serverStatus, err error) {
 	if err := json.Unmarshal(data, &s); err != nil {
-		return standing{}, fmt.Errorf("%w: %w", errBadStanding, err)
+		return serverStatus{}, fmt.Errorf("%w: %w", errBadServerStatus, err)
 	}
 	all := append([]contact{s.contact}, s.Sees...)
 	if s.Plan != nil {
@@ -87,7 +87,7 @@ func decodeStanding(data []byte) (s standing, err error) {
 		return err != nil || c.Name == "" || c.Expect < 0
 	}
 	if s.NodeID == "" || s.Level < state.FirstLevel || len(all) > 2*maxServers+1 || slices.ContainsFunc(all, invalid) {
-		return standing{}, errBadStanding
+		return serverStatus{}, errBadServerStatus
 	}
 	return s, nil
 }
@@ -99,8 +99,8 @@ func decodeIdentity(data []byte) (id identity, err error) {
 	return id, nil
 }
 
-// serveStanding handles a survey request from another server.
-func (a *Agent) serveStanding(who policy.Principal, question []byte) ([]byte, error) {
+// serveServerStatus handles a survey request from another server.
+func (a *Agent) serveServerStatus(who policy.Principal, question []byte) ([]byte, error) {
 	if !isServerCaller(who) {
 		return nil, fault.New(fault.Denied, "only servers may make this request")
 	}
@@ -111,18 +111,18 @@ func (a *Agent) serveStanding(who policy.Principal, question []byte) ([]byte, er
 	if err != nil {
 		return nil, err
 	}
-	return json.Marshal(a.standing(asker))
+	return json.Marshal(a.serverStatus(asker))
 }
 
-// standing describes this server. The method reads the member last, because a plan or a recovery is
+// serverStatus describes this server. The method reads the member last, because a plan or a recovery is
 // cleared only after its member has started. This order ensures that a response always includes
 // either the pending operation or the resulting member.
-func (a *Agent) standing(asker identity) standing {
+func (a *Agent) serverStatus(asker identity) serverStatus {
 	if s := a.recovering.Load(); s != nil {
 		return *s
 	}
 	past := a.formation.Load()
-	s := standing{contact: a.contact(), Level: state.MaxLevel}
+	s := serverStatus{contact: a.contact(), Level: state.MaxLevel}
 	n := a.member.Load()
 	if n == nil {
 		s.Seen, s.Plan, s.Sees = past.Seen, past.Plan, a.expected(past)
@@ -195,14 +195,14 @@ func (c *claims) list(now time.Time) (out []contact) {
 // survey queries servers concurrently and returns one response for each other server that responds.
 // The method queries each address once, and skips this server's own address. It also returns the
 // peer URLs at which the query failed.
-func (a *Agent) survey(ctx context.Context, own identity, servers []contact) (out []standing, failed []string) {
+func (a *Agent) survey(ctx context.Context, own identity, servers []contact) (out []serverStatus, failed []string) {
 	var distinct []contact
 	for _, c := range servers {
 		if len(distinct) < maxServers && c.Address != a.contact().Address && !slices.ContainsFunc(distinct, func(x contact) bool { return x.Address == c.Address }) {
 			distinct = append(distinct, c)
 		}
 	}
-	answers, failures := membership.Survey(distinct, func(c contact) (standing, error) { return a.askStanding(ctx, own, c) })
+	answers, failures := membership.Survey(distinct, func(c contact) (serverStatus, error) { return a.askServerStatus(ctx, own, c) })
 	for _, c := range distinct {
 		if s, err := answers[c], failures[c]; err != nil {
 			a.log.Debug("a server did not respond", "server", c.Name, "address", c.Address, "error", err, "hint", fault.From(err).Hint)
@@ -217,30 +217,30 @@ func (a *Agent) survey(ctx context.Context, own identity, servers []contact) (ou
 
 // addAnswers appends the responses in more, skipping servers that have already responded at another
 // address.
-func addAnswers(list []standing, more ...standing) []standing {
+func addAnswers(list []serverStatus, more ...serverStatus) []serverStatus {
 	for _, s := range more {
-		if s.NodeID == "" || !slices.ContainsFunc(list, func(x standing) bool { return x.NodeID == s.NodeID }) {
+		if s.NodeID == "" || !slices.ContainsFunc(list, func(x serverStatus) bool { return x.NodeID == s.NodeID }) {
 			list = append(list, s)
 		}
 	}
 	return list
 }
 
-func (a *Agent) askStanding(ctx context.Context, own identity, c contact) (standing, error) {
+func (a *Agent) askServerStatus(ctx context.Context, own identity, c contact) (serverStatus, error) {
 	question, err := json.Marshal(own)
 	if err != nil {
-		return standing{}, err
+		return serverStatus{}, err
 	}
-	answer, known, err := a.client.Standing(ctx, c.Address, question)
+	answer, known, err := a.client.ServerStatus(ctx, c.Address, question)
 	if err != nil {
-		return standing{}, err
+		return serverStatus{}, err
 	}
 	if known {
-		return decodeStanding(answer)
+		return decodeServerStatus(answer)
 	}
 	servers, err := a.client.ServersAt(ctx, c.Address)
 	if err != nil && !errors.Is(err, agentapi.ErrNotMember) {
-		return standing{}, err
+		return serverStatus{}, err
 	}
-	return standing{contact: c, Level: state.StaticLevel, Leader: slices.ContainsFunc(servers, isLeader), earlier: true, joined: err == nil}, nil
+	return serverStatus{contact: c, Level: state.StaticLevel, Leader: slices.ContainsFunc(servers, isLeader), earlier: true, joined: err == nil}, nil
 }

@@ -19,9 +19,9 @@ import (
 // decideRecovery returns the action for the stopped member own, and the reason for it. Replace
 // means that another survivor was forced, and Start that a quorum is running. The members argument
 // is the member list of own, and listed contains the other servers in raft/peers.json.
-func decideRecovery(own standing, members []state.Member, listed []listedServer, others []standing) (membership.Action, string) {
-	peers := slices.DeleteFunc(slices.Clone(others), func(s standing) bool { return memberOf(own.Cluster, members, s) == 0 })
-	if i := slices.IndexFunc(peers, func(s standing) bool { return s.Epoch > own.Epoch && s.Recovering == nil }); i >= 0 {
+func decideRecovery(own serverStatus, members []state.Member, listed []listedServer, others []serverStatus) (membership.Action, string) {
+	peers := slices.DeleteFunc(slices.Clone(others), func(s serverStatus) bool { return memberOf(own.Cluster, members, s) == 0 })
+	if i := slices.IndexFunc(peers, func(s serverStatus) bool { return s.Epoch > own.Epoch && s.Recovering == nil }); i >= 0 {
 		return membership.Replace, fmt.Sprintf("the cluster was recovered with the data of server %s", peers[i].contact)
 	}
 	if why := quorumAnswers(own, members, peers); why != "" {
@@ -34,7 +34,7 @@ func decideRecovery(own standing, members []state.Member, listed []listedServer,
 	}
 	best := own
 	for _, l := range listed {
-		i := slices.IndexFunc(others, func(s standing) bool { return l.is(s.contact) })
+		i := slices.IndexFunc(others, func(s serverStatus) bool { return l.is(s.contact) })
 		if i < 0 {
 			return membership.Wait, fmt.Sprintf("the server %s is unreachable and may have newer data: start it with the same file. If the server is lost or its id is wrong, correct the file and restart", l)
 		}
@@ -61,8 +61,8 @@ func decideRecovery(own standing, members []state.Member, listed []listedServer,
 // quorumAnswers explains why the cluster needs no recovery, or returns "" if recovery is required.
 // Stopped members count toward the quorum only if some voter is running, because a file on every
 // survivor shows that the recovery is intended.
-func quorumAnswers(own standing, members []state.Member, peers []standing) string {
-	if i := slices.IndexFunc(peers, func(s standing) bool { return s.Leader }); i >= 0 {
+func quorumAnswers(own serverStatus, members []state.Member, peers []serverStatus) string {
+	if i := slices.IndexFunc(peers, func(s serverStatus) bool { return s.Leader }); i >= 0 {
 		return fmt.Sprintf("the server %s has a leader", peers[i].contact)
 	}
 	voters, answering, running := 0, 0, false
@@ -71,7 +71,7 @@ func quorumAnswers(own standing, members []state.Member, peers []standing) strin
 			continue
 		}
 		voters++
-		i := slices.IndexFunc(peers, func(s standing) bool { return memberOf(own.Cluster, members, s) == m.ID })
+		i := slices.IndexFunc(peers, func(s serverStatus) bool { return memberOf(own.Cluster, members, s) == m.ID })
 		if i >= 0 || m.ID == own.Member {
 			answering++
 		}
@@ -84,7 +84,7 @@ func quorumAnswers(own standing, members []state.Member, peers []standing) strin
 }
 
 // newer reports whether s should continue rather than other. Every server computes the same order.
-func newer(s, other standing) bool {
+func newer(s, other serverStatus) bool {
 	if c := cmp.Or(cmp.Compare(s.Term, other.Term), cmp.Compare(s.Index, other.Index)); c != 0 {
 		return c > 0
 	}

@@ -11,22 +11,22 @@ import (
 )
 
 // running is the answer of member n of cluster 7, without a leader.
-func running(n int, term, index uint64) standing {
-	return free(n, 0).with(func(s *standing) { s.identity, s.Term, s.Index = identity{7, uint64(n)}, term, index })
+func running(n int, term, index uint64) serverStatus {
+	return free(n, 0).with(func(s *serverStatus) { s.identity, s.Term, s.Index = identity{7, uint64(n)}, term, index })
 }
 
-func stopped(n int, term, index uint64) standing {
-	return running(n, term, index).with(func(s *standing) { s.Recovering = []string{"the list"} })
+func stopped(n int, term, index uint64) serverStatus {
+	return running(n, term, index).with(func(s *serverStatus) { s.Recovering = []string{"the list"} })
 }
 
 func TestDecideRecovery(t *testing.T) {
 	t.Parallel()
-	type list = []standing
+	type list = []serverStatus
 	own := stopped(2, 5, 100)
-	leads := func(s *standing) { s.Leader = true }
-	earlier := free(1, 0).ofEarlierRelease().with(func(s *standing) { s.joined = true })
+	leads := func(s *serverStatus) { s.Leader = true }
+	earlier := free(1, 0).ofEarlierRelease().with(func(s *serverStatus) { s.joined = true })
 	for name, c := range map[string]struct {
-		own    standing
+		own    serverStatus
 		voters int
 		listed []int
 		others list
@@ -41,7 +41,7 @@ func TestDecideRecovery(t *testing.T) {
 		"equal logs, higher id":        {own, 5, []int{1}, list{stopped(1, 5, 100)}, membership.Wait, "has the newest data"},
 		"equal logs, lower id":         {own, 5, []int{3}, list{stopped(3, 5, 100)}, membership.Force, ""},
 		"all have the file":            {own, 3, []int{1, 3}, list{stopped(1, 5, 1), stopped(3, 5, 1)}, membership.Force, ""},
-		"the other was forced":         {own, 5, []int{3}, list{running(3, 9, 1).with(func(s *standing) { s.Epoch = 1 })}, membership.Replace, ""},
+		"the other was forced":         {own, 5, []int{3}, list{running(3, 9, 1).with(func(s *serverStatus) { s.Epoch = 1 })}, membership.Replace, ""},
 		"a leader answers":             {own, 5, nil, list{running(9, 5, 1).with(leads)}, membership.Start, "has a leader"},
 		"a quorum with this one":       {own, 3, nil, list{running(1, 5, 1)}, membership.Start, "2 of 3 voters"},
 		"a quorum with an old release": {own, 3, nil, list{earlier}, membership.Start, "2 of 3 voters"},
@@ -52,7 +52,7 @@ func TestDecideRecovery(t *testing.T) {
 		"an old release is listed":     {own, 5, []int{1}, list{earlier}, membership.Wait, "earlier release"},
 		"newer data without the file":  {own, 5, []int{1}, list{running(1, 5, 101)}, membership.Wait, "give it the same file"},
 		"equal data without the file":  {own, 5, []int{1}, list{running(1, 5, 100)}, membership.Force, ""},
-		"the files differ":             {own, 5, nil, list{stopped(1, 5, 1).with(func(s *standing) { s.Recovering = []string{"other"} })}, membership.Wait, "a different list"},
+		"the files differ":             {own, 5, nil, list{stopped(1, 5, 1).with(func(s *serverStatus) { s.Recovering = []string{"other"} })}, membership.Wait, "a different list"},
 		"this one had left":            {stopped(2, 0, 0), 3, nil, nil, membership.Wait, "none of the listed servers has a member's data"},
 	} {
 		var members []state.Member
@@ -72,10 +72,10 @@ func TestDecideRecovery(t *testing.T) {
 func TestLeftBehind(t *testing.T) {
 	t.Parallel()
 	own, other := running(1, 5, 100), running(2, 5, 100)
-	forced, dismisses := func(s *standing) { s.Epoch = 1 }, func(s *standing) { s.Dismissed = true }
-	leads := func(s *standing) { s.Leader = true }
+	forced, dismisses := func(s *serverStatus) { s.Epoch = 1 }, func(s *serverStatus) { s.Dismissed = true }
+	leads := func(s *serverStatus) { s.Leader = true }
 	for name, c := range map[string]struct {
-		own, other   standing
+		own, other   serverStatus
 		mutual, want bool
 	}{
 		"a peer":                        {own, other, false, false},
@@ -146,10 +146,10 @@ func FuzzParsePeers(f *testing.F) {
 	})
 }
 
-// FuzzStanding: whatever another server answers, the decisions do not panic, and no answer alone
+// FuzzServerStatus: whatever another server answers, the decisions do not panic, and no answer alone
 // makes a server that has seen a cluster bootstrap another one.
-func FuzzStanding(f *testing.F) {
-	for _, s := range []standing{free(1, 3).holding(planOf(free(1, 3), free(2, 3))), stopped(1, 5, 100), {}} {
+func FuzzServerStatus(f *testing.F) {
+	for _, s := range []serverStatus{free(1, 3).holding(planOf(free(1, 3), free(2, 3))), stopped(1, 5, 100), {}} {
 		data, err := json.Marshal(s)
 		if err != nil {
 			f.Fatal(err)
@@ -159,13 +159,13 @@ func FuzzStanding(f *testing.F) {
 	f.Fuzz(func(t *testing.T, data []byte) {
 		fuzztest.Bounded(t, len(data), func() {
 			_, _ = decodeIdentity(data)
-			s, err := decodeStanding(data)
+			s, err := decodeServerStatus(data)
 			if err != nil {
 				return
 			}
-			decideFormation(free(2, 2), []standing{s}, nil)
-			decideRecovery(stopped(2, 5, 100), nil, []listedServer{{ID: s.NodeID}}, []standing{s})
-			if d := decideFormation(free(2, 2).with(func(s *standing) { s.Seen = true }), []standing{s}, nil); d.move != hold && d.move != join {
+			decideFormation(free(2, 2), []serverStatus{s}, nil)
+			decideRecovery(stopped(2, 5, 100), nil, []listedServer{{ID: s.NodeID}}, []serverStatus{s})
+			if d := decideFormation(free(2, 2).with(func(s *serverStatus) { s.Seen = true }), []serverStatus{s}, nil); d.move != hold && d.move != join {
 				t.Errorf("move %d", d.move)
 			}
 		})

@@ -29,13 +29,13 @@ type LostMembers struct {
 	origin    *peerapi.Origin // nil unless this member imported etcd's data
 }
 
-// Standing describes the cluster to a starting member.
-func (l LostMembers) Standing(ctx context.Context) (*peerapi.Standing, error) {
+// PeerStatus describes the cluster to a starting member.
+func (l LostMembers) PeerStatus(ctx context.Context) (*peerapi.PeerStatus, error) {
 	members, err := l.Members(ctx)
 	if err != nil {
 		return nil, err
 	}
-	s := &peerapi.Standing{Cluster: l.View.ClusterID(), Members: members, Removed: l.Core.RemovedMembers(), Origin: l.origin}
+	s := &peerapi.PeerStatus{Cluster: l.View.ClusterID(), Members: members, Removed: l.Core.RemovedMembers(), Origin: l.origin}
 	for _, p := range l.Replica.Status().Peers {
 		if p.Directory != 0 || !p.HeardAt.IsZero() { // the state records the directory slightly later
 			s.Met = append(s.Met, p.ID)

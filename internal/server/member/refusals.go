@@ -38,7 +38,7 @@ func handshakeRefusal(f authn.Refusal) audit.Event {
 		e.Subject += fmt.Sprintf(", for %q", clip(f.ServerName))
 	}
 	if f.Serial != "" {
-		e.Certificate, e.Source.Standing = clip(f.Issuer)+"/"+clip(f.Serial), audit.Presented
+		e.Certificate, e.Source.CallerClass = clip(f.Issuer)+"/"+clip(f.Serial), audit.Presented
 	}
 	return e
 }
@@ -50,7 +50,7 @@ func PublicRefusal(f authority.PublicRefusal) audit.Event {
 		Subject: "public port, from " + f.Remote, Source: audit.Source{Key: audit.Host(f.Remote)},
 	}
 	if f.Proven {
-		e.Source = audit.Source{Standing: audit.Verified, Key: e.Who}
+		e.Source = audit.Source{CallerClass: audit.Verified, Key: e.Who}
 	}
 	return e
 }

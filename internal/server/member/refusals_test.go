@@ -19,7 +19,7 @@ func TestRefusalSources(t *testing.T) {
 	}
 	e = handshakeRefusal(authn.Refusal{Side: authn.ClientSide, Remote: "10.0.0.2:2", Subject: "CN=eve", Issuer: "CN=x", Serial: "1f", Reason: "expired"})
 	if e.Who != "CN=eve" || e.Certificate != "CN=x/1f" || e.Outcome != "expired" || !strings.Contains(e.Subject, "client side, from 10.0.0.2:2") ||
-		e.Source != (audit.Source{Standing: audit.Presented, Key: "10.0.0.2"}) {
+		e.Source != (audit.Source{CallerClass: audit.Presented, Key: "10.0.0.2"}) {
 		t.Errorf("with a certificate: %+v", e)
 	}
 	f := authority.PublicRefusal{Action: "est request", Remote: "10.0.0.3:3", Credential: "token 1", Reason: "denied"}
@@ -27,7 +27,7 @@ func TestRefusalSources(t *testing.T) {
 		t.Errorf("unverified credential: %+v", e)
 	}
 	f.Proven = true
-	if e = PublicRefusal(f); e.Source != (audit.Source{Standing: audit.Verified, Key: "token 1"}) {
+	if e = PublicRefusal(f); e.Source != (audit.Source{CallerClass: audit.Verified, Key: "token 1"}) {
 		t.Errorf("verified credential: %+v", e)
 	}
 }

@@ -76,7 +76,7 @@ func (d Dialer) route(rawURL string) (*url.URL, *net.Dialer, error) {
 // gone. Any server that responds counts as a member of cluster, unless its certificate rules that
 // out. Certificates from files name no cluster, and therefore cannot do so.
 func (d Dialer) Suspect(ctx context.Context, cluster uint64, rawURL string) (a membership.Answer) {
-	ctx, cancel := context.WithTimeout(ctx, wait.AllowLookup(rawURL, standingTime))
+	ctx, cancel := context.WithTimeout(ctx, wait.AllowLookup(rawURL, peerStatusTimeout))
 	defer cancel()
 	u, dialer, err := d.route(rawURL)
 	if err != nil {

@@ -54,12 +54,12 @@ func TestReplaceRefusesInvalidResponses(t *testing.T) {
 	}
 }
 
-func TestStandingsFallsBackToMemberList(t *testing.T) {
+func TestPeerStatusesFallsBackToMemberList(t *testing.T) {
 	t.Parallel()
 	d, etcd := servePeer(t, respondWith(membersPath, "7", etcdMembers), "http")
 	_, older := servePeer(t, respondWith(membersPath, "1f", `[{"id":"1"}]`), "http")
 	_, other := servePeer(t, http.NotFoundHandler(), "http")
-	answers, failures := d.Standings(t.Context(), []string{etcd.String(), older.String(), other.String()})
+	answers, failures := d.PeerStatuses(t.Context(), []string{etcd.String(), older.String(), other.String()})
 	if s := answers[etcd.String()]; s == nil || !s.Etcd {
 		t.Errorf("etcd is reported as %+v", s)
 	}

@@ -14,8 +14,8 @@ type Cluster interface {
 	// Members lists the members. Members returns an error if this member does not currently have
 	// the member list.
 	Members(ctx context.Context) ([]state.Member, error)
-	// Standing describes the cluster to a starting member.
-	Standing(ctx context.Context) (*Standing, error)
+	// PeerStatus describes the cluster to a starting member.
+	PeerStatus(ctx context.Context) (*PeerStatus, error)
 	// Replace readmits, on behalf of who, a member that the cluster has previously seen with a
 	// different data directory. Replace returns the member's new ID and the member list. The ID is
 	// 0 if there is no such member.
@@ -35,6 +35,6 @@ func NewHandler(cluster uint64, source Cluster, log *slog.Logger) http.Handler {
 	mux := http.NewServeMux()
 	mux.Handle("GET "+membersPath, serveToMembers(h, func(ctx context.Context) (MemberList, error) { return source.Members(ctx) }))
 	mux.HandleFunc("POST "+replacePath, h.serveReplace)
-	mux.Handle("GET "+standingPath, serveToMembers(h, source.Standing))
+	mux.Handle("GET "+peerStatusPath, serveToMembers(h, source.PeerStatus))
 	return mux
 }

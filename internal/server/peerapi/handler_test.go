@@ -41,9 +41,9 @@ func (c *fakeCluster) Members(context.Context) ([]state.Member, error) {
 	return testMembers(), c.err
 }
 
-func (c *fakeCluster) Standing(context.Context) (*Standing, error) {
+func (c *fakeCluster) PeerStatus(context.Context) (*PeerStatus, error) {
 	c.calls.Add(1)
-	return &Standing{Cluster: testCluster, Members: testMembers(), Met: []uint64{testMember}}, c.err
+	return &PeerStatus{Cluster: testCluster, Members: testMembers(), Met: []uint64{testMember}}, c.err
 }
 
 func (c *fakeCluster) Replace(_ context.Context, who policy.Principal, name string, urls []string) (uint64, []state.Member, error) {
@@ -96,7 +96,7 @@ func servePeer(t *testing.T, h http.Handler, scheme string) (Dialer, url.URL) {
 func TestHandlerRefusesNonMembers(t *testing.T) {
 	t.Parallel()
 	c := new(fakeCluster)
-	for path, method := range map[string]string{membersPath: http.MethodGet, standingPath: http.MethodGet, replacePath: http.MethodPost} {
+	for path, method := range map[string]string{membersPath: http.MethodGet, peerStatusPath: http.MethodGet, replacePath: http.MethodPost} {
 		w := httptest.NewRecorder()
 		c.handler().ServeHTTP(w, httptest.NewRequest(method, path, strings.NewReader(`{"name":"known","peerURLs":["https://a"]}`)))
 		if w.Code != http.StatusForbidden || w.Header().Get(clusterHeader) != "" || c.calls.Load() != 0 {
@@ -142,8 +142,8 @@ func TestUnavailableCluster(t *testing.T) {
 	if _, members, err := d.Members(t.Context(), u); members != nil || err == nil {
 		t.Errorf("Members returned %v, %v", members, err)
 	}
-	if s, err := d.standing(t.Context(), u.String()); s != nil || err == nil {
-		t.Errorf("standing returned %+v, %v", s, err)
+	if s, err := d.peerStatus(t.Context(), u.String()); s != nil || err == nil {
+		t.Errorf("peerStatus returned %+v, %v", s, err)
 	}
 	// After ErrNoResponse, the member would start with its previous ID instead of retrying.
 	if r, err := d.Replace(t.Context(), u, "known", []string{"https://a"}); r != nil || err == nil || errors.Is(err, ErrNoResponse) {
@@ -158,8 +158,8 @@ func TestRoundTrips(t *testing.T) {
 	if cluster, members, err := d.Members(t.Context(), u); err != nil || cluster != testCluster || !reflect.DeepEqual(members, testMembers()) {
 		t.Errorf("Members returned %x, %+v, %v", cluster, members, err)
 	}
-	if s, err := d.standing(t.Context(), u.String()); !reflect.DeepEqual(s, must(c.Standing(t.Context()))) {
-		t.Errorf("standing returned %+v, %v", s, err)
+	if s, err := d.peerStatus(t.Context(), u.String()); !reflect.DeepEqual(s, must(c.PeerStatus(t.Context()))) {
+		t.Errorf("peerStatus returned %+v, %v", s, err)
 	}
 	for name, want := range map[string]*Replaced{"known": {testCluster, testMember, testMembers()}, "new": nil} {
 		if r, err := d.Replace(t.Context(), u, name, []string{"https://a"}); err != nil || !reflect.DeepEqual(r, want) {

@@ -30,8 +30,8 @@ type Waiting struct {
 func (m *Waiting) Handler(log *slog.Logger) http.Handler {
 	h := &handler{cluster: m.Offer.Cluster, log: log}
 	mux := http.NewServeMux()
-	mux.Handle("GET "+standingPath, serveToMembers(h, func(context.Context) (*Standing, error) {
-		return &Standing{Offer: &m.Offer, Origin: m.Chosen.Load()}, nil
+	mux.Handle("GET "+peerStatusPath, serveToMembers(h, func(context.Context) (*PeerStatus, error) {
+		return &PeerStatus{Offer: &m.Offer, Origin: m.Chosen.Load()}, nil
 	}))
 	mux.HandleFunc("POST "+expectPath, func(w http.ResponseWriter, r *http.Request) {
 		var members MemberList
@@ -52,7 +52,7 @@ func (m *Waiting) Handler(log *slog.Logger) http.Handler {
 // member whose flags name only itself has no other way to find out. Failures are ignored, because
 // those members are usually down and the caller repeats the call.
 func (d Dialer) Expect(ctx context.Context, urls []string, members MemberList) {
-	ctx, cancel := context.WithTimeout(ctx, standingTime/3)
+	ctx, cancel := context.WithTimeout(ctx, peerStatusTimeout/3)
 	defer cancel()
 	var told sync.WaitGroup
 	for _, raw := range urls {

@@ -81,7 +81,7 @@ func sourceOf(e *audit.Event) audit.Source {
 	if e.Certificate == "" && e.User == "" && (e.Token == "" || e.Token == access.AnonymousID) {
 		return audit.Source{}
 	}
-	return audit.Source{Standing: audit.Verified, Key: e.Certificate + " " + e.Token + " " + e.User}
+	return audit.Source{CallerClass: audit.Verified, Key: e.Certificate + " " + e.Token + " " + e.User}
 }
 
 // commitAudit records an administrative operation before it is performed. If commitAudit fails, the
@@ -169,7 +169,7 @@ func (a *auditTrail) noteConf(conf state.AppliedConf) {
 		outcome = fault.From(conf.Err).Reason
 	}
 	e := a.event(a.system, confName(conf.Change.Op), fmt.Sprintf("member %x", conf.Change.Member.ID), outcome)
-	e.Source = audit.Source{Standing: audit.Verified, Key: e.Subject}
+	e.Source = audit.Source{CallerClass: audit.Verified, Key: e.Subject}
 	a.audit.Note(e)
 }
 

@@ -47,7 +47,7 @@ var unfuzzed = map[string]string{
 	"internal/server/auditexport.displayName":                commandLine,
 	"internal/cli.memberIDs":                                 ownAnswer + ", as etcdctl prints it",
 	"(*internal/api/pkitypes.EnrolResponse).PEM":             ownAnswer,
-	"(internal/server/peerapi.Dialer).standing":              "parses a peer URL of the flags or of a list of members; the answer goes to decodeStanding, which has a target",
+	"(internal/server/peerapi.Dialer).peerStatus":            "parses a peer URL of the flags or of a list of members; the answer goes to decodePeerStatus, which has a target",
 	"(*internal/clients/swarm.Manager).call":                 localEngine,
 	"(*internal/clients/swarm.Manager).change":               localEngine,
 	"(*internal/clients/swarm.Swarm).read":                   localEngine,

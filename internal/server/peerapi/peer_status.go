@@ -16,9 +16,9 @@ import (
 )
 
 const (
-	standingPath = "/holdfast/v1/standing"
-	standingTime = 3 * time.Second
-	maxAnswer    = 1 << 20
+	peerStatusPath    = "/holdfast/v1/standing"
+	peerStatusTimeout = 3 * time.Second
+	maxAnswer         = 1 << 20
 )
 
 // MemberList is a list of members that uses the JSON format of GET /members.
@@ -70,9 +70,9 @@ type Origin struct {
 	Time time.Time `json:"time,omitzero"`
 }
 
-// Standing describes the process at a peer URL, which is either a member waiting with an Offer, a
+// PeerStatus describes the process at a peer URL, which is either a member waiting with an Offer, a
 // running member of Cluster, or etcd.
-type Standing struct {
+type PeerStatus struct {
 	Offer *Offer `json:"offer,omitempty"`
 
 	Cluster uint64     `json:"cluster,omitempty,string"`
@@ -84,20 +84,20 @@ type Standing struct {
 	Etcd bool `json:"-"`
 }
 
-// Standings queries all URLs concurrently. Each URL appears either in answers or, with its error,
+// PeerStatuses queries all URLs concurrently. Each URL appears either in answers or, with its error,
 // in failures.
-func (d Dialer) Standings(ctx context.Context, urls []string) (answers map[string]*Standing, failures map[string]error) {
-	ctx, cancel := context.WithTimeout(ctx, standingTime)
+func (d Dialer) PeerStatuses(ctx context.Context, urls []string) (answers map[string]*PeerStatus, failures map[string]error) {
+	ctx, cancel := context.WithTimeout(ctx, peerStatusTimeout)
 	defer cancel()
-	return membership.Survey(urls, func(u string) (*Standing, error) { return d.standing(ctx, u) })
+	return membership.Survey(urls, func(u string) (*PeerStatus, error) { return d.peerStatus(ctx, u) })
 }
 
-func (d Dialer) standing(ctx context.Context, rawURL string) (*Standing, error) {
+func (d Dialer) peerStatus(ctx context.Context, rawURL string) (*PeerStatus, error) {
 	u, err := url.Parse(rawURL)
 	if err != nil {
 		return nil, err
 	}
-	resp, err := d.ask(ctx, replaceDialTime, *u, http.MethodGet, standingPath, nil)
+	resp, err := d.ask(ctx, replaceDialTime, *u, http.MethodGet, peerStatusPath, nil)
 	if wrapped := (*url.Error)(nil); errors.As(err, &wrapped) {
 		err = wrapped.Err // drop the wrapper, whose URL is not the configured URL
 	}
@@ -111,19 +111,19 @@ func (d Dialer) standing(ctx context.Context, rawURL string) (*Standing, error) 
 		if err != nil {
 			return nil, err
 		}
-		return decodeStanding(data)
+		return decodePeerStatus(data)
 	case http.StatusNotFound: // etcd, or an earlier release
 		cluster, members, err := d.Members(ctx, *u)
 		if errors.Is(err, ErrEtcd) {
-			return &Standing{Etcd: true}, nil
+			return &PeerStatus{Etcd: true}, nil
 		}
-		return &Standing{Cluster: cluster, Members: members}, err
+		return &PeerStatus{Cluster: cluster, Members: members}, err
 	}
 	return nil, fmt.Errorf("the peer returned %s", resp.Status)
 }
 
-func decodeStanding(data []byte) (*Standing, error) {
-	s := new(Standing)
+func decodePeerStatus(data []byte) (*PeerStatus, error) {
+	s := new(PeerStatus)
 	if err := json.Unmarshal(data, s); err != nil {
 		return nil, fmt.Errorf("cannot decode its answer: %w", err)
 	}

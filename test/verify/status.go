@@ -93,7 +93,7 @@ func (all runs) retained() runs {
 	return all.where(func(r result) bool { return needed.contains(r) || len(r.problems()) > 0 })
 }
 
-// status is the standing of a guarantee. A greater value is worse.
+// status says how far a guarantee is met. A greater value is worse.
 type status int
 
 const (

@@ -12,26 +12,26 @@ import (
 // leader. These calls are not retried.
 
 const (
-	pathStanding = "/agent/1/standing"
+	pathServerStatus = "/agent/1/standing"
 
 	// quickCallTimeout is the per-server timeout for these calls.
 	quickCallTimeout = 3 * time.Second
 )
 
-func (s *Server) standing(ctx context.Context, from caller, body []byte) (result []byte, err error) {
+func (s *Server) serverStatus(ctx context.Context, from caller, body []byte) (result []byte, err error) {
 	err = s.work(ctx, s.local, func(context.Context) (err error) {
-		result, err = s.o.Standing(from.conn, body)
+		result, err = s.o.ServerStatus(from.conn, body)
 		return err
 	})
 	return result, err
 }
 
-// Standing sends body to ServerOptions.Standing on the server at address. known is false if the
+// ServerStatus sends body to ServerOptions.ServerStatus on the server at address. known is false if the
 // server responds but runs a version that lacks this call.
-func (c *Client) Standing(ctx context.Context, address string, body []byte) (answer []byte, known bool, err error) {
+func (c *Client) ServerStatus(ctx context.Context, address string, body []byte) (answer []byte, known bool, err error) {
 	ctx, cancel := context.WithTimeout(ctx, quickCallTimeout)
 	defer cancel()
-	answer, err = c.attempt(ctx, address, rpcRequest{path: pathStanding, body: body})
+	answer, err = c.attempt(ctx, address, rpcRequest{path: pathServerStatus, body: body})
 	if errors.Is(err, errUnknownCall) {
 		return nil, false, nil
 	}

@@ -25,21 +25,21 @@ const (
 func TestOfferIsForMembersOnly(t *testing.T) {
 	t.Parallel()
 	w := httptest.NewRecorder()
-	(&Waiting{Offer: Offer{Digest: "secret"}}).Handler(slog.New(slog.DiscardHandler)).ServeHTTP(w, httptest.NewRequest(http.MethodGet, standingPath, nil))
+	(&Waiting{Offer: Offer{Digest: "secret"}}).Handler(slog.New(slog.DiscardHandler)).ServeHTTP(w, httptest.NewRequest(http.MethodGet, peerStatusPath, nil))
 	if w.Code != http.StatusForbidden || strings.Contains(w.Body.String(), "secret") {
 		t.Errorf("%d %s", w.Code, w.Body)
 	}
 }
 
-func TestStandingFormat(t *testing.T) {
+func TestPeerStatusFormat(t *testing.T) {
 	t.Parallel()
 	for _, golden := range []string{goldenWaiting, goldenRunning} {
-		s, err := decodeStanding([]byte(golden))
+		s, err := decodePeerStatus([]byte(golden))
 		if again, _ := json.Marshal(s); err != nil || string(again) != golden {
 			t.Errorf("got %s, %v; want %s", again, err, golden)
 		}
 	}
-	if s, err := decodeStanding([]byte("{}")); err == nil {
+	if s, err := decodePeerStatus([]byte("{}")); err == nil {
 		t.Errorf("an empty answer is taken: %+v", s)
 	}
 	if _, err := decodeMembers(strings.NewReader(etcdMembers)); !errors.Is(err, ErrEtcd) {
@@ -47,13 +47,13 @@ func TestStandingFormat(t *testing.T) {
 	}
 }
 
-func FuzzStanding(f *testing.F) {
+func FuzzPeerStatus(f *testing.F) {
 	for _, seed := range []string{goldenWaiting, goldenRunning, etcdMembers} {
 		f.Add([]byte(seed))
 	}
 	f.Fuzz(func(t *testing.T, data []byte) {
 		fuzztest.Bounded(t, len(data), func() {
-			if s, err := decodeStanding(data); err == nil && s.Offer != nil && s.Cluster != 0 {
+			if s, err := decodePeerStatus(data); err == nil && s.Offer != nil && s.Cluster != 0 {
 				t.Error("a member waits and runs")
 			}
 			_, _ = decodeMembers(bytes.NewReader(data))
