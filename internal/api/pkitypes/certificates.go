@@ -69,7 +69,7 @@ type Credential struct {
 	Member    string    `json:"member,omitempty"`  // the member whose host holds the credential
 	Serial    string    `json:"serial,omitempty"`  // serial number of a standby's admin certificate
 	Shared    bool      `json:"shared,omitempty"`  // whether every member can read the credential's secret
-	Removal   string    `json:"removal,omitempty"` // how to remove an outlet, as an instruction; empty for other kinds
+	Removal   string    `json:"removal,omitempty"` // how to remove an export target, as an instruction; empty for other kinds
 }
 
 // CredentialQuery selects credentials. The zero value selects all credentials except the
@@ -81,14 +81,14 @@ type CredentialQuery struct {
 	Shared bool     `query:"shared,flag"` // select only credentials with Credential.Shared set
 	From   string   `query:"from"`        // CredentialPage.Next of the previous page
 
-	Outlets      bool `query:"outlets,flag"`      // select only the kinds in OutletKinds
-	Unattributed bool `query:"unattributed,flag"` // with By, also select the outlets whose creator is unknown
+	ExportTargets bool `query:"outlets,flag"`      // select only the kinds in ExportTargetKinds
+	Unattributed  bool `query:"unattributed,flag"` // with By, also select the export targets whose creator is unknown
 }
 
 // CredentialPage is a page of credentials. A page can be empty even if Next is set.
 type CredentialPage struct {
 	Credentials []Credential `json:"credentials"`
 	Next        string       `json:"next,omitempty"`
-	// Unlisted names the members that did not report their outlets. It is set on the last page.
+	// Unlisted names the members that did not report their export targets. It is set on the last page.
 	Unlisted []string `json:"unlistedMembers,omitempty"`
 }

@@ -68,7 +68,7 @@ const unenforced = "note: user authentication is disabled, so every client has a
 type removal struct {
 	admintypes.AccessRemoved
 	// Remaining lists the credentials that the identity created for others, which are still valid,
-	// and the outlets that it has or may have added.
+	// and the export targets that it has or may have added.
 	Remaining []pkitypes.Credential `json:"remaining,omitempty"`
 	Unlisted  []string              `json:"unlistedMembers,omitempty"` // see pkitypes.CredentialPage
 	// Certificates counts, for each named CA, the valid or renewable certificates that still have
@@ -88,7 +88,7 @@ its permissions. Adding the name again makes none of these credentials valid.
 
 If the command is interrupted, run it again. The last admin cannot be removed.
 Credentials that an admin or CA operator created for others remain valid, and
-so do the backup recipients and other outlets that an admin added. The command
+so do the backup recipients and other export targets that an admin added. The command
 lists them. Other certificates of named CAs also remain valid. The command
 counts those with the identity's name, and prints how to revoke them.`,
 		Example: `  holdfast access remove web
@@ -136,7 +136,7 @@ func (r *removal) findRemaining(cmd *cobra.Command, t *cmdutil.Target) {
 		fmt.Fprintf(cmd.ErrOrStderr(), "note: credentials that this identity created remain valid, but could not be listed; run `holdfast credential list --by %s`\n", shell.Quote(r.Name))
 	}
 	r.Remaining, r.Unlisted = found.Credentials, found.Unlisted
-	cmdutil.NoteUnlisted(cmd.ErrOrStderr(), cmdutil.HostOutlets, r.Unlisted)
+	cmdutil.NoteUnlisted(cmd.ErrOrStderr(), cmdutil.HostExportTargets, r.Unlisted)
 }
 
 // countCertificates sets r.Certificates. As in findRemaining, a failure only prints a note. It
@@ -198,7 +198,7 @@ func (r *removal) print(cmd *cobra.Command) error {
 	for _, c := range created {
 		fmt.Fprintf(&b, "  %s  %s\n", cell(c.ID), cell(c.Subject))
 	}
-	cmdutil.PrintOutlets(&b, r.Remaining)
+	cmdutil.PrintExportTargets(&b, r.Remaining)
 	if slices.Contains(r.Roles, policy.StandbyRole.String()) {
 		fmt.Fprintln(cmd.ErrOrStderr(), "note: a standby keeps its copy of the data and of all keys; if its host is not trusted, run `holdfast rotate --all`")
 	} else if r.Kind == policy.AdminRole.String() {

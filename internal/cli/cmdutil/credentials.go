@@ -26,7 +26,7 @@ func ListCredentials(ctx context.Context, t *Target, query pkitypes.CredentialQu
 	}
 }
 
-// AddedBy states who added an outlet. by is empty if that is unknown.
+// AddedBy states who added an export target. by is empty if that is unknown.
 func AddedBy(by string) string {
 	if by == "" {
 		return "no record of who added it"
@@ -34,9 +34,9 @@ func AddedBy(by string) string {
 	return "added by " + Printable(by)
 }
 
-// PrintOutlets prints the outlets in list with the commands that remove them, after the removal of
+// PrintExportTargets prints the export targets in list with the commands that remove them, after the removal of
 // an identity that has or may have added them.
-func PrintOutlets(w io.Writer, list []pkitypes.Credential) {
+func PrintExportTargets(w io.Writer, list []pkitypes.Credential) {
 	heading := "\nData can still leave the cluster through these credentials:\n"
 	for _, c := range list {
 		if c.Removal != "" {
@@ -46,8 +46,8 @@ func PrintOutlets(w io.Writer, list []pkitypes.Credential) {
 	}
 }
 
-// HostOutlets names the credentials that only a member itself can list.
-const HostOutlets = "key slots and audit destinations"
+// HostExportTargets names the credentials that only a member itself can list.
+const HostExportTargets = "key slots and audit destinations"
 
 // NoteUnlisted prints that a list lacks what the given members would have reported.
 func NoteUnlisted(w io.Writer, what string, members []string) {

@@ -26,7 +26,7 @@ func NewCredential() *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "credential", Aliases: []string{"credentials"}, Short: "List and revoke certificates, tokens and other credentials",
 		Long: `List and revoke credentials: certificates, join tokens, grants, cfssl keys, ACME
-accounts and their keys, KMS identities, and the outlets through which data
+accounts and their keys, KMS identities, and the export targets through which data
 leaves the cluster, such as backup recipients and standbys.`,
 		Example: `  holdfast credential list
   holdfast credential revoke join-token/5f0c1e9a7b3d2c41`,
@@ -56,12 +56,12 @@ The kinds are:
   request-token, client-grant, cfssl-key, oidc-grant
   acme-account, acme-key, consul-token
 
-Data leaves the cluster through these kinds, which are called outlets:
+Data leaves the cluster through these kinds, which are called export targets:
 
   backup-recipient, backup-destination, backup-recovery-code, standby
   key-slot, audit-destination, ca-export
 
-"holdfast etcd" and Consul servers have only the first four kinds of outlets.`,
+"holdfast etcd" and Consul servers have only the first four kinds of export targets.`,
 		Example: `  holdfast credential list
   holdfast credential list --kind acme-account
   holdfast credential list --by ann`,
@@ -94,7 +94,7 @@ func NewTokenList() *cobra.Command {
 func listCredentials(cmd *cobra.Command, t *authorityTarget, q pkitypes.CredentialQuery) error {
 	found, err := cmdutil.ListCredentials(cmd.Context(), &t.Target, q)
 	list := found.Credentials
-	cmdutil.NoteUnlisted(cmd.ErrOrStderr(), cmdutil.HostOutlets, found.Unlisted)
+	cmdutil.NoteUnlisted(cmd.ErrOrStderr(), cmdutil.HostExportTargets, found.Unlisted)
 	switch {
 	case err != nil:
 		return err
@@ -151,7 +151,7 @@ func newCredentialRevoke() *cobra.Command {
 certificate also revokes its predecessors and renewals, and closes all
 connections that use those certificates. Revoking a standby revokes its admin
 certificate. Revoking a backup recipient removes it from the schedule. For other
-outlets, the command fails and names the command that replaces or removes them.
+export targets, the command fails and names the command that replaces or removes them.
 
 Certificates obtained with a revoked grant or ACME account can no longer be
 renewed. These certificates remain valid until they expire. Use --certificates
@@ -201,8 +201,8 @@ func (r *revocation) run(cmd *cobra.Command) (effect string, err error) {
 		admintypes.KindConsulToken:   "the servers no longer accept it",
 	}[kind]
 	switch {
-	case effect == "" && !isCertificate && slices.Contains(pkitypes.OutletKinds(), kind):
-		return "", r.explainOutlet(ctx, kind)
+	case effect == "" && !isCertificate && slices.Contains(pkitypes.ExportTargetKinds(), kind):
+		return "", r.explainExportTarget(ctx, kind)
 	case rest == "" || effect == "" && !isCertificate:
 		return "", cmdutil.UsageError(fmt.Errorf("%q is not a credential ID; see `holdfast credential list`", r.ID))
 	case r.certificates && !obtains:
@@ -235,8 +235,8 @@ func (r *revocation) run(cmd *cobra.Command) (effect string, err error) {
 	return effect, nil
 }
 
-// explainOutlet returns the error for an outlet that needs a replacement or a step on a host.
-func (r *revocation) explainOutlet(ctx context.Context, kind string) error {
+// explainExportTarget returns the error for an export target that needs a replacement or a step on a host.
+func (r *revocation) explainExportTarget(ctx context.Context, kind string) error {
 	found, err := cmdutil.ListCredentials(ctx, &r.t.Target, pkitypes.CredentialQuery{Kind: kind})
 	if err != nil {
 		return err
@@ -331,12 +331,12 @@ func createdByRevoked(cmd *cobra.Command, t *cmdutil.Target, issuer string, revo
 	if err != nil {
 		fmt.Fprintln(cmd.ErrOrStderr(), "note: credentials created by this admin remain valid, but could not be listed; another admin can run `holdfast credential list --by NAME`")
 	}
-	cmdutil.NoteUnlisted(cmd.ErrOrStderr(), cmdutil.HostOutlets, found.Unlisted)
+	cmdutil.NoteUnlisted(cmd.ErrOrStderr(), cmdutil.HostExportTargets, found.Unlisted)
 	return found.Credentials
 }
 
 func printRemaining(w io.Writer, list []pkitypes.Credential) error {
-	cmdutil.PrintOutlets(w, list)
+	cmdutil.PrintExportTargets(w, list)
 	list = slices.DeleteFunc(slices.Clone(list), func(c pkitypes.Credential) bool { return c.Removal != "" })
 	if len(list) == 0 {
 		return nil

@@ -135,7 +135,7 @@ func (p *rotationPlan) plan(ctx context.Context) error {
 	if err != nil {
 		return p.explainMode(ctx, err)
 	}
-	p.planOutlets(ctx)
+	p.planExportTargets(ctx)
 	if err := p.planBackups(ctx); err != nil { // first, so that the previous recovery code opens no backup with a new key
 		return err
 	}

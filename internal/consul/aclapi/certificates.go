@@ -14,12 +14,12 @@ import (
 const maxWarning = 1500
 
 // nameCertificates reports the agent certificates that were obtained with the deleted tokens, and
-// the outlets that were added with them.
+// the export targets that were added with them.
 func (c *call) nameCertificates(deleted func(accessor string) bool) {
 	if c.o.NodesByToken == nil {
 		return
 	}
-	lines := c.describeOutlets(deleted)
+	lines := c.describeExportTargets(deleted)
 	nodes, err := c.o.NodesByToken(c.ctx)
 	if err != nil {
 		lines = append(lines, "The agent certificates could not be read. Look for the token in `holdfast consul tls host list`.")
@@ -39,7 +39,7 @@ func (c *call) nameCertificates(deleted func(accessor string) bool) {
 		return
 	}
 	text := strings.Join(lines, "\n")
-	c.o.Log.Warn("deleting an ACL token does not revoke agent certificates or outlets", "hint", text)
+	c.o.Log.Warn("deleting an ACL token does not revoke agent certificates or export targets", "hint", text)
 	if len(text) > maxWarning {
 		text = text[:strings.LastIndexAny(text[:maxWarning], ",\n")] + " ...\n`holdfast consul tls host list` shows all agents with their tokens."
 	}

@@ -42,8 +42,8 @@ type Options struct {
 	// NodesByToken returns the agents that obtained a certificate with a token, by accessor ID. The
 	// ID is empty if it is unknown. NodesByToken is nil if tokens cannot obtain certificates.
 	NodesByToken func(context.Context) (map[string][]string, error)
-	// Outlets lists the backup recipients and the other outlets of the cluster. It is optional.
-	Outlets func(context.Context) ([]pkitypes.Credential, error)
+	// ExportTargets lists the backup recipients and the other export targets of the cluster. It is optional.
+	ExportTargets func(context.Context) ([]pkitypes.Credential, error)
 }
 
 // Service serves the ACL endpoints. It is safe for concurrent use.

@@ -66,9 +66,9 @@ type Options struct {
 	Refused func(PublicRefusal)
 	// Credentials describes the kinds of credentials that other packages store.
 	Credentials []CredentialRows
-	// Outlets lists the outlets of backups and of the members' hosts. If kind is not empty, it may
+	// ExportTargets lists the export targets of backups and of the members' hosts. If kind is not empty, it may
 	// omit the other kinds.
-	Outlets func(ctx context.Context, kind string) (pkitypes.CredentialPage, error)
+	ExportTargets func(ctx context.Context, kind string) (pkitypes.CredentialPage, error)
 	// SigningSecret returns the ID of the join secret that can sign backups, or "". It is nil if
 	// the cluster takes no backups.
 	SigningSecret func(ctx context.Context) (string, error)

@@ -22,7 +22,7 @@ func credentialKinds() []string {
 	return append([]string{
 		"admin", "client", "agent", "kms", kindCertificate, kindJoinToken, kindRequestToken, kindClientGrant, kindCFSSLKey, kindOIDCGrant,
 		"acme-account", "acme-key", "consul-token", pkitypes.KindJoinSecret,
-	}, pkitypes.OutletKinds()...)
+	}, pkitypes.ExportTargetKinds()...)
 }
 
 const (
@@ -108,7 +108,7 @@ func (in *Inventory) Credentials(ctx context.Context, q pkitypes.CredentialQuery
 			return nil, err
 		}
 	}
-	return out, in.addOutlets(ctx, q, created, out)
+	return out, in.addExportTargets(ctx, q, created, out)
 }
 
 // scanRows calls f with each of the rows in span.
@@ -153,7 +153,7 @@ func (in *Inventory) sources(ctx context.Context, q pkitypes.CredentialQuery) ([
 		}
 	}
 	all = slices.DeleteFunc(all, func(r CredentialRows) bool {
-		return q.Kind != "" && !slices.Contains(r.Kinds, q.Kind) || q.Shared && !r.Shared || q.Outlets && !slices.Contains(pkitypes.OutletKinds(), r.Kinds[0])
+		return q.Kind != "" && !slices.Contains(r.Kinds, q.Kind) || q.Shared && !r.Shared || q.ExportTargets && !slices.Contains(pkitypes.ExportTargetKinds(), r.Kinds[0])
 	})
 	slices.SortStableFunc(all, func(a, b CredentialRows) int { return cmp.Compare(a.Prefix, b.Prefix) })
 	return slices.CompactFunc(all, func(a, b CredentialRows) bool { return a.Prefix == b.Prefix }), nil

@@ -84,7 +84,7 @@ func (a *Agent) openACLs(context.Context) (err error) {
 	}
 	a.acl.service = aclapi.New(aclapi.Options{
 		Core: a.ownCore, Datacenter: c.Datacenter, DataDir: a.data.Root(), Now: a.env.Now, Rand: a.env.Rand, Log: a.log,
-		Node: a.config.Name, DownPolicy: a.downPolicy(), NodesByToken: a.nodesByToken, Outlets: a.outlets,
+		Node: a.config.Name, DownPolicy: a.downPolicy(), NodesByToken: a.nodesByToken, ExportTargets: a.exportTargets,
 	})
 	return nil
 }

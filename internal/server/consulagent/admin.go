@@ -54,10 +54,10 @@ func (a *Agent) ownCore() (*core.Core, error) {
 	return nil, errNoState
 }
 
-// outlets implements aclapi.Options.Outlets.
-func (a *Agent) outlets(ctx context.Context) ([]pkitypes.Credential, error) {
+// exportTargets implements aclapi.Options.ExportTargets.
+func (a *Agent) exportTargets(ctx context.Context) ([]pkitypes.Credential, error) {
 	if n := a.member.Load(); n != nil {
-		return n.Backups.Outlets(ctx)
+		return n.Backups.ExportTargets(ctx)
 	}
 	return nil, errNoState
 }

@@ -70,16 +70,16 @@ func (m *Monitor) AdminGroups(ctx context.Context) (groups []admintypes.AdminGro
 	return groups, unlisted, err
 }
 
-// Outlets implements authority.Options.Outlets.
-func (m *Monitor) Outlets(ctx context.Context, kind string) (page pkitypes.CredentialPage, err error) {
-	page.Credentials, err = m.Backups.Outlets(ctx)
+// ExportTargets implements authority.Options.ExportTargets.
+func (m *Monitor) ExportTargets(ctx context.Context, kind string) (page pkitypes.CredentialPage, err error) {
+	page.Credentials, err = m.Backups.ExportTargets(ctx)
 	if err != nil || kind != "" && kind != pkitypes.KindKeySlot && kind != pkitypes.KindAuditDestination {
 		return page, err
 	}
 	var hosts []memberHost
 	hosts, page.Unlisted, err = m.hosts(ctx)
 	for _, h := range hosts {
-		list, err := h.outlets(ctx, m.Authority.Inventory)
+		list, err := h.exportTargets(ctx, m.Authority.Inventory)
 		if err != nil {
 			return page, err
 		}
@@ -88,9 +88,9 @@ func (m *Monitor) Outlets(ctx context.Context, kind string) (page pkitypes.Crede
 	return page, err
 }
 
-// outlets lists the member's audit destinations and key slots. The slot of the member's own KEK is
+// exportTargets lists the member's audit destinations and key slots. The slot of the member's own KEK is
 // included only if an admin has supplied that key.
-func (h memberHost) outlets(ctx context.Context, inventory *authority.Inventory) (list []pkitypes.Credential, err error) {
+func (h memberHost) exportTargets(ctx context.Context, inventory *authority.Inventory) (list []pkitypes.Credential, err error) {
 	for _, slot := range h.Slots {
 		added, err := inventory.KeySlotAddition(ctx, h.id, slot.Key)
 		if err != nil {
@@ -103,10 +103,10 @@ func (h memberHost) outlets(ctx context.Context, inventory *authority.Inventory)
 			}
 			removal = "replace the key with `holdfast rotate kek --member " + shell.Quote(h.name) + "`"
 		}
-		list = append(list, added.Outlet(pkitypes.KindKeySlot, fmt.Sprintf("%s/%d", h.name, slot.ID), slot.Key, removal))
+		list = append(list, added.ExportTarget(pkitypes.KindKeySlot, fmt.Sprintf("%s/%d", h.name, slot.ID), slot.Key, removal))
 	}
 	for i, to := range h.AuditTo {
-		list = append(list, pkitypes.Addition{}.Outlet(pkitypes.KindAuditDestination, fmt.Sprintf("%s/%d", h.name, i+1), to,
+		list = append(list, pkitypes.Addition{}.ExportTarget(pkitypes.KindAuditDestination, fmt.Sprintf("%s/%d", h.name, i+1), to,
 			"restart member "+h.name+" without this --audit-to destination"))
 	}
 	for i := range list {

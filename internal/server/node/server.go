@@ -68,7 +68,7 @@ func (n *Node) openAuthority(context.Context) error {
 	o := n.authorityOptions()
 	o.Secrets, o.Secret = secrets, secrets.Keys
 	o.RootKey, o.KeepRootKey, o.BackUpRootKey = n.pki.RootKey, n.pki.KeepRootKey, n.Backups.SealNextRootKey
-	o.Standbys, o.Locate, o.Outlets = n.Health.StandbyEndpoints, n.Health.Locate, n.Health.Outlets
+	o.Standbys, o.Locate, o.ExportTargets = n.Health.StandbyEndpoints, n.Health.Locate, n.Health.ExportTargets
 	o.Credentials = append(acme.CredentialRows(), subjects.TokenCredentials(n.Core, member.Self))
 	o.Discovery = func(ctx context.Context) (*pkitypes.Discovery, error) { return n.agents.Describe(ctx) }
 	o.ACMEClients = func(ctx context.Context) ([]string, error) { return n.Renewal.ACME.Clients(ctx) }

@@ -5,13 +5,13 @@ import (
 	"strings"
 )
 
-// describeOutlets returns a warning for each backup recipient or other outlet that was added with a
+// describeExportTargets returns a warning for each backup recipient or other export target that was added with a
 // deleted token.
-func (c *call) describeOutlets(deleted func(accessor string) bool) (lines []string) {
-	if c.o.Outlets == nil {
+func (c *call) describeExportTargets(deleted func(accessor string) bool) (lines []string) {
+	if c.o.ExportTargets == nil {
 		return nil
 	}
-	list, err := c.o.Outlets(c.ctx)
+	list, err := c.o.ExportTargets(c.ctx)
 	if err != nil {
 		return []string{"The backup recipients could not be read. Look for the token in `holdfast credential list`."}
 	}

@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-// An outlet is a credential through which data or keys leave the cluster. Its holder needs no
+// An export target is a credential through which data or keys leave the cluster. Its holder needs no
 // connection of an admin, so it outlives the admin who added it.
 const (
 	KindBackupRecipient   = "backup-recipient"
@@ -17,20 +17,20 @@ const (
 	KindCAExport          = "ca-export"
 )
 
-// OutletKinds lists the kinds of outlets.
-func OutletKinds() []string {
+// ExportTargetKinds lists the kinds of export targets.
+func ExportTargetKinds() []string {
 	return []string{KindBackupRecipient, KindBackupDestination, KindBackupCode, KindStandby, KindKeySlot, KindAuditDestination, KindCAExport}
 }
 
-// Addition records who added an outlet. The zero value means that this is unknown.
+// Addition records who added an export target. The zero value means that this is unknown.
 type Addition struct {
 	By      string    `json:"by,omitempty"`
 	Parent  string    `json:"parent,omitempty"` // ISSUER/SERIAL of the certificate of By
 	Created time.Time `json:"created,omitzero"`
 }
 
-// Outlet describes the outlet with the ID kind/name.
-func (a Addition) Outlet(kind, name, subject, removal string) Credential {
+// ExportTarget describes the export target with the ID kind/name.
+func (a Addition) ExportTarget(kind, name, subject, removal string) Credential {
 	return Credential{ID: kind + "/" + name, Kind: kind, Subject: subject, By: a.By, Parent: a.Parent, Created: a.Created, Removal: removal}
 }
 
@@ -40,7 +40,7 @@ func (c *Credential) CreatedBy(name string) bool {
 	return c.By == name || strings.HasPrefix(c.By, name+" (user ") || strings.HasSuffix(c.By, " (user "+name+")") || strings.HasSuffix(c.By, " (token "+name+")")
 }
 
-// Unattributed reports whether c is an outlet that any admin could have added.
+// Unattributed reports whether c is an export target that any admin could have added.
 func (c *Credential) Unattributed() bool { return c.Removal != "" && c.By == "" }
 
 // MatchesCreator reports whether c satisfies q.By and q.Unattributed.

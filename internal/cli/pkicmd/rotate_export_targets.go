@@ -9,12 +9,12 @@ import (
 	"holdfast.dev/holdfast/internal/cli/cmdutil"
 )
 
-// planOutlets names everything that also receives the new keys or later data. Only an admin knows
-// whether an outlet is still wanted, so none is removed.
-func (p *rotationPlan) planOutlets(ctx context.Context) {
-	found, err := cmdutil.ListCredentials(ctx, p.t, pkitypes.CredentialQuery{Outlets: true})
+// planExportTargets names everything that also receives the new keys or later data. Only an admin knows
+// whether an export target is still wanted, so none is removed.
+func (p *rotationPlan) planExportTargets(ctx context.Context) {
+	found, err := cmdutil.ListCredentials(ctx, p.t, pkitypes.CredentialQuery{ExportTargets: true})
 	if err != nil {
-		p.addManualStep("backup recipients", "and other outlets could not be listed; see `holdfast credential list`", nil)
+		p.addManualStep("backup recipients", "and other export targets could not be listed; see `holdfast credential list`", nil)
 	}
 	for _, c := range found.Credentials {
 		effect, then := "can also read the new keys", ", and then repeat this rotation"
@@ -30,6 +30,6 @@ func (p *rotationPlan) planOutlets(ctx context.Context) {
 		}
 	}
 	for _, member := range found.Unlisted {
-		p.addManualStep("outlets of "+cell(member), "are unknown, because the member is unreachable or runs an earlier release; check its "+cmdutil.HostOutlets, nil)
+		p.addManualStep("outlets of "+cell(member), "are unknown, because the member is unreachable or runs an earlier release; check its "+cmdutil.HostExportTargets, nil)
 	}
 }

@@ -15,7 +15,7 @@ import (
 )
 
 // An earlier release records only the author of the latest change.
-func TestChangeDoesNotClaimEarlierOutlets(t *testing.T) {
+func TestChangeDoesNotClaimEarlierExportTargets(t *testing.T) {
 	t.Parallel()
 	s := Schedule{To: "/a", Recipients: []string{"old", "new"}}
 	s.attribute(&backuptypes.ScheduleView{To: "/a", By: "bob", Recipients: []string{"old"}}, pkitypes.Addition{By: "ann"})

@@ -54,7 +54,7 @@ func exportRows(n *CA) CredentialRows {
 		if err := json.Unmarshal(value, &a); err != nil || n.Mode == pkitypes.ModeExternal && n.Ended != nil {
 			return nil, err
 		}
-		c := a.Outlet(pkitypes.KindCAExport, n.Name+"/"+name, n.Name, removal)
+		c := a.ExportTarget(pkitypes.KindCAExport, n.Name+"/"+name, n.Name, removal)
 		c.Authority, c.Expires = n.Name, n.Certificate().NotAfter
 		return &c, nil
 	}
@@ -81,12 +81,12 @@ func (in *Inventory) KeySlotAddition(ctx context.Context, member uint64, key str
 	return a, err
 }
 
-// addOutlets adds the outlets of Options.Outlets that match q to its last page.
-func (in *Inventory) addOutlets(ctx context.Context, q pkitypes.CredentialQuery, created func(*pkitypes.Credential) (bool, error), page *pkitypes.CredentialPage) error {
-	if in.o.Outlets == nil || page.Next != "" || q.Shared || q.Kind != "" && !slices.Contains(pkitypes.OutletKinds(), q.Kind) {
+// addExportTargets adds the export targets of Options.ExportTargets that match q to its last page.
+func (in *Inventory) addExportTargets(ctx context.Context, q pkitypes.CredentialQuery, created func(*pkitypes.Credential) (bool, error), page *pkitypes.CredentialPage) error {
+	if in.o.ExportTargets == nil || page.Next != "" || q.Shared || q.Kind != "" && !slices.Contains(pkitypes.ExportTargetKinds(), q.Kind) {
 		return nil
 	}
-	found, err := in.o.Outlets(ctx, q.Kind)
+	found, err := in.o.ExportTargets(ctx, q.Kind)
 	if err != nil {
 		return err
 	}

@@ -47,9 +47,9 @@ func recipientID(recipient string) string {
 	return hex.EncodeToString(sum[:8])
 }
 
-// Outlets lists the recipients and the destination of the schedule, the recovery code and the
-// standbys. The result includes every acknowledged change. Outlets checks no permission.
-func (s *Service) Outlets(ctx context.Context) (list []pkitypes.Credential, err error) {
+// ExportTargets lists the recipients and the destination of the schedule, the recovery code and the
+// standbys. The result includes every acknowledged change. ExportTargets checks no permission.
+func (s *Service) ExportTargets(ctx context.Context) (list []pkitypes.Credential, err error) {
 	var schedule Schedule
 	scheduled, err := s.readJSON(ctx, scheduleRow, false, &schedule)
 	if err != nil {
@@ -57,18 +57,18 @@ func (s *Service) Outlets(ctx context.Context) (list []pkitypes.Credential, err 
 	}
 	for _, r := range slices.Compact(slices.Sorted(slices.Values(schedule.Recipients))) {
 		id := recipientID(r)
-		list = append(list, schedule.Added.Recipients[r].Outlet(pkitypes.KindBackupRecipient, id, r,
+		list = append(list, schedule.Added.Recipients[r].ExportTarget(pkitypes.KindBackupRecipient, id, r,
 			"run `holdfast credential revoke "+pkitypes.KindBackupRecipient+"/"+id+"`"))
 	}
 	if scheduled {
-		list = append(list, schedule.Added.Destination.Outlet(pkitypes.KindBackupDestination, "schedule", cmp.Or(schedule.Resolved, schedule.To),
+		list = append(list, schedule.Added.Destination.ExportTarget(pkitypes.KindBackupDestination, "schedule", cmp.Or(schedule.Resolved, schedule.To),
 			"choose another destination with `holdfast backup schedule TO`"))
 	}
 	var code Recovery
 	if exists, err := s.readJSON(ctx, RecoveryRow, true, &code); err != nil {
 		return nil, err
 	} else if exists {
-		list = append(list, pkitypes.Addition{By: code.By, Created: code.Created}.Outlet(pkitypes.KindBackupCode, "current", code.Code,
+		list = append(list, pkitypes.Addition{By: code.By, Created: code.Created}.ExportTarget(pkitypes.KindBackupCode, "current", code.Code,
 			"replace it with `holdfast rotate backup --code-out FILE`"))
 	}
 	standbys, err := s.Standbys(ctx)
@@ -77,7 +77,7 @@ func (s *Service) Outlets(ctx context.Context) (list []pkitypes.Credential, err 
 		if s.o.Secrets == nil {
 			removal = "remove its user or revoke its certificate, and run `holdfast standby forget " + shell.Quote(standby.Name) + "`"
 		}
-		c := pkitypes.Addition{By: standby.By, Parent: standby.Certificate, Created: standby.Since}.Outlet(pkitypes.KindStandby, standby.Name, standby.Name, removal)
+		c := pkitypes.Addition{By: standby.By, Parent: standby.Certificate, Created: standby.Since}.ExportTarget(pkitypes.KindStandby, standby.Name, standby.Name, removal)
 		_, c.Serial, _ = strings.Cut(standby.Certificate, "/")
 		c.LastUsed = standby.Seen
 		list = append(list, c)
@@ -85,7 +85,7 @@ func (s *Service) Outlets(ctx context.Context) (list []pkitypes.Credential, err 
 	return list, err
 }
 
-// Credentials lists the credentials of a cluster that has no CA, which are only its outlets.
+// Credentials lists the credentials of a cluster that has no CA, which are only its export targets.
 func (s *Service) Credentials(ctx context.Context, who policy.Principal, q pkitypes.CredentialQuery) (*pkitypes.CredentialPage, error) {
 	if err := s.o.Core.Permit(who, s.needed(policy.BackupManage)); err != nil {
 		return nil, err
@@ -94,7 +94,7 @@ func (s *Service) Credentials(ctx context.Context, who policy.Principal, q pkity
 	if q.Kind != "" && !slices.Contains(kinds, q.Kind) || q.Shared || len(q.Admins) > 0 {
 		return nil, pkitypes.ErrBadRequest.WithHint("without `holdfast server`, the credential kinds are: %s", strings.Join(kinds, ", "))
 	}
-	list, err := s.Outlets(ctx)
+	list, err := s.ExportTargets(ctx)
 	page := &pkitypes.CredentialPage{Credentials: []pkitypes.Credential{}}
 	for _, c := range list {
 		if (q.Kind == "" || q.Kind == c.Kind) && q.MatchesCreator(&c) {
