@@ -2845,7 +2845,7 @@ components:
         indexing: {$ref: '#/components/schemas/pki.Indexing'}
         lastUsed: {type: string, format: date-time}
         later: {type: integer, format: int64}
-        line: {type: array, description: 'Line is the part of the renewal line around the certificate, oldest first. Earlier and Later count the omitted certificates.', items: {$ref: '#/components/schemas/pki.ListedCertificate'}}
+        line: {type: array, description: 'Line is the part of the renewal chain around the certificate, oldest first. Earlier and Later count the omitted certificates.', items: {$ref: '#/components/schemas/pki.ListedCertificate'}}
         member: {type: string, description: the member that holds the certificate or on whose host the certificate is stored.}
         names: {type: array, items: {type: string}}
         notAfter: {type: string, format: date-time}
@@ -3318,7 +3318,7 @@ components:
       type: object
       required: [certificates, permitted]
       properties:
-        certificates: {type: array, nullable: true, description: 'Certificates begins with the selected certificate, followed by the other certificates of its renewal line that would be revoked.', items: {$ref: '#/components/schemas/pki.ListedCertificate'}}
+        certificates: {type: array, nullable: true, description: 'Certificates begins with the selected certificate, followed by the other certificates of its renewal chain that would be revoked.', items: {$ref: '#/components/schemas/pki.ListedCertificate'}}
         hint: {type: string, description: 'explains LastAdmin or Quorum, which require force.'}
         lastAdmin: {type: boolean, description: no valid admin certificate would remain.}
         own: {type: boolean, description: they include the caller's certificate.}

@@ -27,7 +27,7 @@ type Renewal string
 // The renewal states of a certificate that is not revoked. A revoked successor does not count.
 const (
 	Unrenewed Renewal = "unrenewed"
-	Renewed   Renewal = "renewed"   // its renewal line contains a later certificate
+	Renewed   Renewal = "renewed"   // its renewal chain contains a later certificate
 	Replaced  Renewal = "replaced"  // a certificate with the same names and profile outlives it
 	Automatic Renewal = "automatic" // a member holds it, and renews it in time
 )
@@ -88,7 +88,7 @@ type CertificateDetails struct {
 	Renewable bool      `json:"renewable,omitempty"` // its holder can still renew it with its key
 	LastUsed  time.Time `json:"lastUsed,omitzero"`
 
-	// Line is the part of the renewal line around the certificate, oldest first. Earlier and Later
+	// Line is the part of the renewal chain around the certificate, oldest first. Earlier and Later
 	// count the omitted certificates.
 	Line       []ListedCertificate `json:"line,omitempty"`
 	Earlier    int                 `json:"earlier,omitempty"`
@@ -101,7 +101,7 @@ type CertificateDetails struct {
 // RevocationPreview is the result of a dry run of a revocation.
 type RevocationPreview struct {
 	// Certificates begins with the selected certificate, followed by the other certificates of its
-	// renewal line that would be revoked.
+	// renewal chain that would be revoked.
 	Certificates []ListedCertificate `json:"certificates"`
 	Own          bool                `json:"own,omitempty"`       // they include the caller's certificate
 	Permitted    bool                `json:"permitted"`           // the caller may revoke them

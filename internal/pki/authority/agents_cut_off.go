@@ -118,7 +118,7 @@ func (c *AgentContacts) scanCertificates(ctx context.Context, current *CA, l *la
 				return nil
 			}
 			cert := parseName(strings.TrimPrefix(string(kv.Key), issuedPrefix))
-			revoked, err := c.records.isRevoked(ctx, cert, lineOf(cert, &issuedRecord{Line: r.Line}))
+			revoked, err := c.records.isRevoked(ctx, cert, renewalChainOf(cert, &issuedRecord{RenewalChain: r.Line}))
 			if err != nil || revoked {
 				return err
 			}

@@ -107,26 +107,26 @@ func (i *issuance) add(conditions []state.Compare, puts ...*state.Put) {
 	i.conditions, i.puts = append(i.conditions, conditions...), append(i.puts, puts...)
 }
 
-// addToLine adds a new certificate to the renewal line of an earlier certificate, so that revoking
+// addToChain adds a new certificate to the renewal chain of an earlier certificate, so that revoking
 // either of them revokes both.
-func (rs *records) addToLine(ctx context.Context, i *issuance, previous policy.Certificate, record *issuedRecord) error {
-	line, err := rs.line(ctx, lineOf(previous, record), false)
+func (rs *records) addToChain(ctx context.Context, i *issuance, previous policy.Certificate, record *issuedRecord) error {
+	chain, err := rs.chain(ctx, renewalChainOf(previous, record), false)
 	if err != nil {
 		return err
 	}
-	if line.Ended {
+	if chain.Ended {
 		return pkitypes.ErrRenewRevoked
 	}
-	if line.dropExpired(rs.o.Now()); len(line.Live) >= maxLive {
-		return pkitypes.ErrRenewsTooOften.WithHint("%d renewals of the same certificate are currently valid; check whether a client is renewing in a loop", len(line.Live))
+	if chain.dropExpired(rs.o.Now()); len(chain.Live) >= maxLive {
+		return pkitypes.ErrRenewsTooOften.WithHint("%d renewals of the same certificate are currently valid; check whether a client is renewing in a loop", len(chain.Live))
 	}
-	line.Live = append(line.Live, liveCertificate{i.name.Issuer, i.name.Serial, i.leaf.NotAfter})
-	row, err := putJSON(lineKey(line.name), line)
+	chain.Live = append(chain.Live, liveCertificate{i.name.Issuer, i.name.Serial, i.leaf.NotAfter})
+	row, err := putJSON(renewalChainKey(chain.name), chain)
 	if err != nil {
 		return err
 	}
-	i.record.Line = line.name
-	i.add([]state.Compare{caspace.Unchanged(row.Key, line.revision)}, row)
+	i.record.RenewalChain = chain.name
+	i.add([]state.Compare{caspace.Unchanged(row.Key, chain.revision)}, row)
 	return nil
 }
 
@@ -140,7 +140,7 @@ func (rs *records) recordRenewal(ctx context.Context, i *issuance, previous poli
 	if revoked != nil {
 		return pkitypes.ErrRenewRevoked
 	}
-	if err := rs.addToLine(ctx, i, previous, record); err != nil {
+	if err := rs.addToChain(ctx, i, previous, record); err != nil {
 		return err
 	}
 	i.record.By, i.record.Via, i.record.Parent, i.record.Grant = record.By, record.via(), record.Parent, record.Grant

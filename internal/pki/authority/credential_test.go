@@ -277,12 +277,12 @@ func TestRevocationIncludesUnlinkedRenewals(t *testing.T) {
 				id := h.nameOf(p.authority, c)
 				r, err := h.records.issued(t.Context(), id, false)
 				h.check(err)
-				if r.Line != "" && name == "KMS plugin" {
+				if r.RenewalChain != "" && name == "KMS plugin" {
 					r.By = r.Subject
 				}
-				r.Via, r.Parent, r.Line = "", "", ""
+				r.Via, r.Parent, r.RenewalChain = "", "", ""
 				h.putRow(issuedKey(id.Issuer, id.Serial), r)
-				h.putRow(lineKey(nameText(id)), lineRecord{})
+				h.putRow(renewalChainKey(nameText(id)), renewalChainRecord{})
 			}
 			linked, err := p.next(h, line[2]) // after the upgrade
 			h.check(err)

@@ -66,7 +66,7 @@
 // # Records
 //
 // Every certificate that the cluster issues is recorded by records.keep. A certificate and its
-// successive renewals form a renewal line, which records.addToLine extends. Both functions are in
+// successive renewals form a renewal chain, which records.addToLine extends. Both functions are in
 // credential.go. The key schema is documented in docs/formats/pki.md.
 //
 // # Invariants

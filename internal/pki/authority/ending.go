@@ -58,7 +58,7 @@ type latestRecord struct {
 // its lifetime, so its warnings begin when a sixth of the lifetime remains.
 func warnFrom(r *issuedRecord) time.Time {
 	life := r.NotAfter.Sub(r.NotBefore)
-	if r.Line != "" {
+	if r.RenewalChain != "" {
 		return r.NotAfter.Add(-life / 6)
 	}
 	return r.NotAfter.Add(-min(30*24*time.Hour, life/4))
@@ -81,7 +81,7 @@ func reminderRows(authority string, c policy.Certificate, r *issuedRecord) ([]*s
 		return nil, nil
 	}
 	row, err := putJSON(reminderKey(c, warnFrom(r)), reminderRecord{authority, r.NotAfter})
-	if err != nil || r.Line != "" {
+	if err != nil || r.RenewalChain != "" {
 		return []*state.Put{row}, err
 	}
 	latest, err := putJSON(latestKey(c.Issuer, r), latestRecord{c.Serial, r.NotAfter})
@@ -167,26 +167,26 @@ func (en *Expirations) needsAttention(ctx context.Context, kv *mvcc.KV) (bool, e
 	if err != nil {
 		return false, err
 	}
-	line, err := en.records.line(ctx, lineOf(c, record), true)
-	if err != nil || line.Ended {
+	chain, err := en.records.chain(ctx, renewalChainOf(c, record), true)
+	if err != nil || chain.Ended {
 		return false, err
 	}
-	if renewed, err := en.renewed(ctx, c, e.NotAfter, line); err != nil || renewed {
+	if renewed, err := en.renewed(ctx, c, e.NotAfter, chain); err != nil || renewed {
 		return false, err
 	}
 	replaced, err := en.replaced(ctx, c, record)
 	return err == nil && !replaced, err
 }
 
-// renewed reports whether the line of c contains a later certificate that is not revoked and does
+// renewed reports whether the chain of c contains a later certificate that is not revoked and does
 // not expire more than renewalSlack before c. An earlier certificate does not count, because the
 // holder has replaced it.
-func (en *Expirations) renewed(ctx context.Context, c policy.Certificate, notAfter time.Time, line *lineRecord) (bool, error) {
+func (en *Expirations) renewed(ctx context.Context, c policy.Certificate, notAfter time.Time, chain *renewalChainRecord) (bool, error) {
 	own, err := en.records.sequence(ctx, c)
 	if err != nil {
 		return false, err
 	}
-	for _, live := range slices.Backward(line.Live) {
+	for _, live := range slices.Backward(chain.Live) {
 		if notAfter.Sub(live.NotAfter) > renewalSlack {
 			continue
 		}
@@ -206,7 +206,7 @@ func (en *Expirations) renewed(ctx context.Context, c policy.Certificate, notAft
 }
 
 // replaced reports whether c is superseded by the newest certificate that an admin has issued for
-// the same names. That certificate must begin another line, and must be unrevoked or renewed.
+// the same names. That certificate must begin another chain, and must be unrevoked or renewed.
 func (en *Expirations) replaced(ctx context.Context, c policy.Certificate, r *issuedRecord) (bool, error) {
 	var latest latestRecord
 	if revision, err := en.space.Load(ctx, latestKey(c.Issuer, r), true, &latest); err != nil || revision == 0 {
@@ -216,17 +216,17 @@ func (en *Expirations) replaced(ctx context.Context, c policy.Certificate, r *is
 	// certificate therefore counts as superseded only if the newest certificate outlives it by more
 	// than the warning period.
 	other := policy.Certificate{Issuer: c.Issuer, Serial: latest.Serial}
-	if latest.NotAfter.Sub(r.NotAfter) <= r.NotAfter.Sub(warnFrom(r)) || nameText(other) == r.Line {
+	if latest.NotAfter.Sub(r.NotAfter) <= r.NotAfter.Sub(warnFrom(r)) || nameText(other) == r.RenewalChain {
 		return false, nil
 	}
 	if revoked, err := en.space.Get(ctx, state.RevokedKey(other), true); err != nil || revoked == nil {
 		return err == nil, err
 	}
-	line, err := en.records.line(ctx, nameText(other), true)
+	chain, err := en.records.chain(ctx, nameText(other), true)
 	if err != nil {
 		return false, err
 	}
-	return en.renewed(ctx, other, latest.NotAfter, line)
+	return en.renewed(ctx, other, latest.NotAfter, chain)
 }
 
 // ExpiringSoon returns up to limit certificates that an admin should renew, ordered by the time at

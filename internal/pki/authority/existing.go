@@ -139,7 +139,7 @@ func (s *Signing) existing(ctx context.Context, n *CA, o certs.Order, leaf *x509
 	if err != nil {
 		return nil, err
 	}
-	revoked, err := s.records.isRevoked(ctx, name, lineOf(name, record))
+	revoked, err := s.records.isRevoked(ctx, name, renewalChainOf(name, record))
 	if err != nil {
 		return nil, err
 	}
@@ -148,7 +148,7 @@ func (s *Signing) existing(ctx context.Context, n *CA, o certs.Order, leaf *x509
 			o.Life = min(o.Life, time.Duration(o.Limits.MaxLife))
 		}
 	}
-	switch what, err := n.Policy.Difference(s.source(), issuer.Certificate(), o, leaf, record.Line != ""); {
+	switch what, err := n.Policy.Difference(s.source(), issuer.Certificate(), o, leaf, record.RenewalChain != ""); {
 	case revoked:
 		return refuse("is revoked")
 	case s.o.Now().After(leaf.NotAfter):

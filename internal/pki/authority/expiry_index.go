@@ -64,9 +64,9 @@ type indexEntry struct {
 	notAfter int64
 	warning  int64 // length of the warning period in seconds
 	sequence sequence
-	line     *indexedLine // nil if the certificate is alone in its line
-	names    uint64       // hash of latestKey and the holding member
-	sibling  *indexEntry  // the next certificate with the same value of names
+	chain    *indexedChain // nil if the certificate is alone in its chain
+	names    uint64        // hash of latestKey and the holding member
+	sibling  *indexEntry   // the next certificate with the same value of names
 
 	class              class
 	revoked, automatic bool
@@ -85,15 +85,15 @@ type issuerIndex struct {
 	orders  [classes]expiryOrder
 }
 
-// indexedLine is a renewal line. Unlike a lineRecord, it includes expired certificates.
-type indexedLine struct{ entries []*indexEntry } // oldest first
+// indexedChain is a renewal chain. Unlike a renewalChainRecord, it includes expired certificates.
+type indexedChain struct{ entries []*indexEntry } // oldest first
 
 // renewed applies the rule of Expirations.renewed to e.
 func (e *indexEntry) renewed() bool {
-	if e.line == nil {
+	if e.chain == nil {
 		return false
 	}
-	for _, later := range slices.Backward(e.line.entries) {
+	for _, later := range slices.Backward(e.chain.entries) {
 		if later == e || !later.revoked && e.notAfter-later.notAfter <= int64(renewalSlack.Seconds()) {
 			return later != e
 		}
@@ -118,10 +118,10 @@ type expiryIndex struct {
 	seed        maphash.Seed
 
 	issuers    map[string]*issuerIndex
-	lines      map[policy.Certificate]*indexedLine // by the first certificate
-	siblings   map[uint64]*indexEntry              // the first certificate with each value of names
-	unrecorded map[policy.Certificate]bool         // revocations whose certificate has no entry
-	changed    map[uint64]bool                     // values of names whose certificates may be in the wrong class
+	chains     map[policy.Certificate]*indexedChain // by the first certificate
+	siblings   map[uint64]*indexEntry               // the first certificate with each value of names
+	unrecorded map[policy.Certificate]bool          // revocations whose certificate has no entry
+	changed    map[uint64]bool                      // values of names whose certificates may be in the wrong class
 }
 
 func newExpiryIndex(ctx context.Context, b *base) (*expiryIndex, error) {
@@ -135,7 +135,7 @@ func newExpiryIndex(ctx context.Context, b *base) (*expiryIndex, error) {
 		return nil, errIndexFull
 	}
 	x := &expiryIndex{
-		base: b, total: page.Count, seed: maphash.MakeSeed(), issuers: map[string]*issuerIndex{}, lines: map[policy.Certificate]*indexedLine{},
+		base: b, total: page.Count, seed: maphash.MakeSeed(), issuers: map[string]*issuerIndex{}, chains: map[policy.Certificate]*indexedChain{},
 		siblings: map[uint64]*indexEntry{}, unrecorded: map[policy.Certificate]bool{}, changed: map[uint64]bool{},
 	}
 	x.rows = [...]followedRows{{issued, issued.Start, page.Revision, x.addIssued}, {revoked, revoked.Start, page.Revision, x.addRevoked}}
@@ -258,7 +258,7 @@ func (x *expiryIndex) addIssued(c policy.Certificate, kv *mvcc.KV) error {
 	e.issuer.entries[e.serial] = e
 	e.sibling, x.siblings[e.names] = x.siblings[e.names], e
 	x.done++
-	x.addToLine(e, r.Line)
+	x.addToChain(e, r.RenewalChain)
 	x.changed[e.names] = true
 	return nil
 }
@@ -274,33 +274,33 @@ func searchText(dn, commonName string, hosts []string) string {
 	return strings.ToLower(text)
 }
 
-// addToLine adds e to the line with the given name, or to its own line if the name is empty. The
-// certificates of a line can arrive in any order.
-func (x *expiryIndex) addToLine(e *indexEntry, name string) {
+// addToChain adds e to the chain with the given name, or to its own chain if the name is empty. The
+// certificates of a chain can arrive in any order.
+func (x *expiryIndex) addToChain(e *indexEntry, name string) {
 	first := e.name()
 	if name != "" {
 		first = parseName(name)
 	}
-	l := x.lines[first]
+	l := x.chains[first]
 	if l == nil && name == "" {
 		return
 	}
 	if l == nil {
-		l = &indexedLine{}
-		x.lines[first] = l
-		if head := x.find(first); head != nil && head != e && head.line == nil {
-			head.line, l.entries = l, []*indexEntry{head}
+		l = &indexedChain{}
+		x.chains[first] = l
+		if head := x.find(first); head != nil && head != e && head.chain == nil {
+			head.chain, l.entries = l, []*indexEntry{head}
 		}
 	}
 	at, _ := slices.BinarySearchFunc(l.entries, e, func(a, b *indexEntry) int {
 		return cmp.Or(a.sequence.compare(b.sequence), a.position().compare(b.position()))
 	})
-	e.line, l.entries = l, slices.Insert(l.entries, at, e)
+	e.chain, l.entries = l, slices.Insert(l.entries, at, e)
 	x.predecessorsChanged(l.entries[:at])
 }
 
 // predecessorsChanged marks the certificates whose class may depend on the certificate that follows
-// earlier in its line: those that earlier does not renew, and those that the line replaces.
+// earlier in its chain: those that earlier does not renew, and those that the chain replaces.
 func (x *expiryIndex) predecessorsChanged(earlier []*indexEntry) {
 	if len(earlier) > 0 {
 		x.changed[earlier[0].names] = true
@@ -319,8 +319,8 @@ func (x *expiryIndex) addRevoked(c policy.Certificate, _ *mvcc.KV) error {
 		x.unrecorded[c] = true
 		return nil
 	}
-	if e.revoked, x.changed[e.names] = true, true; e.line != nil {
-		x.predecessorsChanged(e.line.entries[:slices.Index(e.line.entries, e)])
+	if e.revoked, x.changed[e.names] = true, true; e.chain != nil {
+		x.predecessorsChanged(e.chain.entries[:slices.Index(e.chain.entries, e)])
 	}
 	return nil
 }
@@ -346,7 +346,7 @@ func (x *expiryIndex) replacements(names uint64) (r replacements) {
 // of returns the certificate that replaces e, or nil.
 func (r replacements) of(e *indexEntry) *indexEntry {
 	for _, other := range r {
-		if other != nil && other.notAfter-e.notAfter > e.warning && (e.line == nil || other.line != e.line) {
+		if other != nil && other.notAfter-e.notAfter > e.warning && (e.chain == nil || other.chain != e.chain) {
 			return other
 		}
 	}

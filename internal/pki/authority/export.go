@@ -53,7 +53,7 @@ func (m Mover) Export(ctx context.Context, who policy.Principal, name string, be
 		return err
 	}
 	return m.records.eachIssued(ctx, issuer, func(serial string, r *issuedRecord) (bool, error) {
-		out := pkitypes.PortableRecord{Serial: serial, DER: r.DER, Profile: r.Profile, By: r.By, Line: r.Line, Grant: r.Grant, Renewable: r.renewable(n)}
+		out := pkitypes.PortableRecord{Serial: serial, DER: r.DER, Profile: r.Profile, By: r.By, Line: r.RenewalChain, Grant: r.Grant, Renewable: r.renewable(n)}
 		if r.DER == nil {
 			out.DN, out.CommonName, out.NotAfter = r.DN, r.Subject, r.NotAfter
 		}

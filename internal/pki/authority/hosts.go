@@ -23,7 +23,7 @@ const (
 	hostReportTTL = 30 * 24 * time.Hour
 )
 
-// hostRecord is the row that holds the latest report for a renewal line.
+// hostRecord is the row that holds the latest report for a renewal chain.
 type hostRecord struct {
 	pkitypes.Host
 	Issuer  string `json:"issuer"`
@@ -57,15 +57,15 @@ func (h *Hosts) CheckIn(ctx context.Context, c pkitypes.CheckIn, address string)
 	if err != nil {
 		return err
 	}
-	line := lineOf(name, record)
-	if over, err := h.records.isRevoked(ctx, name, line); err != nil || over {
+	chain := renewalChainOf(name, record)
+	if over, err := h.records.isRevoked(ctx, name, chain); err != nil || over {
 		return cmp.Or[error](err, pkitypes.ErrRenewRevoked)
 	}
 	h.uses.NoteCertificateUse(name)
 	if h.requireLevel(ctx, credentialLevel) != nil {
 		return nil // the host will report again later
 	}
-	return h.storeReport(ctx, []byte(hostPrefix+line), hostRecord{
+	return h.storeReport(ctx, []byte(hostPrefix+chain), hostRecord{
 		Host:   pkitypes.Host{Authority: issuer.baseName(), Subject: record.DN, Serial: name.Serial, Address: address, Seen: h.o.Now().UTC().Truncate(time.Second)},
 		Issuer: name.Issuer, Trusted: c.Trusted,
 	})

@@ -40,14 +40,14 @@ func (m Mover) Add(ctx context.Context, who policy.Principal, name, id string, f
 		if err != nil {
 			return nil, nil, fmt.Errorf("failed to decode the import record of %s: %w", name, err)
 		}
-		b := &importBatch{base: m.base, records: m.records, name: name, own: own, issuer: certs.KeyDigest(own), count: &r.Import, rows: map[string]*state.Put{}, lines: map[string]*lineRecord{}}
+		b := &importBatch{base: m.base, records: m.records, name: name, own: own, issuer: certs.KeyDigest(own), count: &r.Import, rows: map[string]*state.Put{}, chains: map[string]*renewalChainRecord{}}
 		revoked := r.Revoked
 		for i := range records {
 			if err := b.add(ctx, &records[i]); err != nil {
 				return nil, nil, err
 			}
 		}
-		if err := b.revokeLines(ctx); err != nil {
+		if err := b.revokeChains(ctx); err != nil {
 			return nil, nil, err
 		}
 		if r.Done += int64(len(records)); r.Revoked > revoked {
@@ -68,7 +68,7 @@ type importBatch struct {
 
 	conditions []state.Compare
 	rows       map[string]*state.Put // indexed by key, because a transaction cannot write a key twice
-	lines      map[string]*lineRecord
+	chains     map[string]*renewalChainRecord
 	targets    []revocationTarget // known certificates that this batch revokes; this cluster may have renewed them
 }
 
@@ -159,22 +159,22 @@ func (b *importBatch) addIssued(ctx context.Context, c policy.Certificate, p *pk
 		return err
 	}
 	b.put(reminder[:min(1, len(reminder))]...) // omit the latestRecord row, because records arrive in any order
-	if r.Line == "" || b.o.Now().After(r.NotAfter) {
+	if r.RenewalChain == "" || b.o.Now().After(r.NotAfter) {
 		return nil
 	}
-	l := b.lines[r.Line]
+	l := b.chains[r.RenewalChain]
 	if l == nil {
-		if l, err = b.records.line(ctx, r.Line, true); err != nil {
+		if l, err = b.records.chain(ctx, r.RenewalChain, true); err != nil {
 			return err
 		}
-		b.lines[r.Line], b.conditions = l, append(b.conditions, caspace.Unchanged(lineKey(r.Line), l.revision))
+		b.chains[r.RenewalChain], b.conditions = l, append(b.conditions, caspace.Unchanged(renewalChainKey(r.RenewalChain), l.revision))
 	}
-	if l.Ended { // this cluster revoked the line before it knew of this certificate
+	if l.Ended { // this cluster revoked the chain before it knew of this certificate
 		_, err := b.revoke(ctx, c, revokedRecord{At: b.o.Now()})
 		return err
 	}
 	l.Live = append(l.Live, liveCertificate{c.Issuer, c.Serial, r.NotAfter})
-	row, err := putJSON(lineKey(r.Line), l)
+	row, err := putJSON(renewalChainKey(r.RenewalChain), l)
 	b.put(row)
 	return err
 }
@@ -209,7 +209,7 @@ func (b *importBatch) addCompromised(ctx context.Context, c policy.Certificate, 
 // over the values in p.
 func (b *importBatch) record(c policy.Certificate, p *pkitypes.PortableRecord) (*issuedRecord, error) {
 	r := &issuedRecord{
-		Profile: p.Profile, DN: p.DN, Subject: p.CommonName, NotAfter: p.NotAfter, By: cmp.Or(p.By, b.by()), Line: p.Line, Grant: p.Grant, Renewable: new(bool), Imported: true, DER: p.DER,
+		Profile: p.Profile, DN: p.DN, Subject: p.CommonName, NotAfter: p.NotAfter, By: cmp.Or(p.By, b.by()), RenewalChain: p.Line, Grant: p.Grant, Renewable: new(bool), Imported: true, DER: p.DER,
 	}
 	if p.DER != nil {
 		leaf, err := x509.ParseCertificate(p.DER)
@@ -243,10 +243,10 @@ func printable(s string) string {
 	return s[1 : len(s)-1]
 }
 
-// revokeLines revokes this cluster's renewals of the certificates that the batch revokes, as a
+// revokeChains revokes this cluster's renewals of the certificates that the batch revokes, as a
 // regular revocation would.
-func (b *importBatch) revokeLines(ctx context.Context) error {
-	all, conditions, rows, err := b.records.revokeLines(ctx, &CA{certify: true}, b.issuer, b.targets, 0)
+func (b *importBatch) revokeChains(ctx context.Context) error {
+	all, conditions, rows, err := b.records.revokeChains(ctx, &CA{certify: true}, b.issuer, b.targets, 0)
 	if err != nil {
 		return err
 	}

@@ -178,8 +178,8 @@ func (in *Inventory) certificates(n, generation *CA) CredentialRows {
 			if !renewable {
 				return nil, nil
 			}
-			line, err := in.records.line(ctx, lineOf(name, r), true)
-			if err != nil || line.Ended || len(line.Live) > 0 && line.Live[len(line.Live)-1].Serial != serial {
+			chain, err := in.records.chain(ctx, renewalChainOf(name, r), true)
+			if err != nil || chain.Ended || len(chain.Live) > 0 && chain.Live[len(chain.Live)-1].Serial != serial {
 				return nil, err
 			}
 		}
@@ -199,7 +199,7 @@ func (in *Inventory) certificates(n, generation *CA) CredentialRows {
 }
 
 // renews reports whether n, the current generation of a CA, would renew a certificate now, unless
-// the certificate or its renewal line is revoked.
+// the certificate or its renewal chain is revoked.
 func (in *Inventory) renews(ctx context.Context, n *CA, r *issuedRecord) (bool, error) {
 	renewable := n.certify && n.Ended == nil && r.renewable(n) && !in.o.Now().After(n.Policy.RenewableUntil(r.NotAfter))
 	if renewable && r.Grant != "" {
@@ -262,13 +262,13 @@ func (in *Inventory) createdBy(ctx context.Context, q pkitypes.CredentialQuery) 
 	if err != nil {
 		return nil, err
 	}
-	lines, names := map[string]bool{}, map[string]bool{}
+	chains, names := map[string]bool{}, map[string]bool{}
 	for _, n := range issuers {
 		for _, serial := range q.Admins {
 			c := policy.Certificate{Issuer: certs.KeyDigest(n.Certificate()), Serial: serial}
 			r, err := in.records.issued(ctx, c, true)
 			if err == nil {
-				lines[lineOf(c, r)], names[r.Subject] = true, true
+				chains[renewalChainOf(c, r)], names[r.Subject] = true, true
 			} else if !errors.Is(err, pkitypes.ErrNoSuchCertificate) {
 				return nil, err
 			}
@@ -289,7 +289,7 @@ func (in *Inventory) createdBy(ctx context.Context, q pkitypes.CredentialQuery) 
 		if err != nil {
 			return false, err
 		}
-		parents[c.Parent] = lines[lineOf(parseName(c.Parent), r)]
+		parents[c.Parent] = chains[renewalChainOf(parseName(c.Parent), r)]
 		return parents[c.Parent], nil
 	}, nil
 }

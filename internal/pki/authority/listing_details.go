@@ -13,8 +13,8 @@ import (
 	"holdfast.dev/holdfast/internal/store/state"
 )
 
-// lineRadius is the number of predecessors, and of successors, in the details of a certificate.
-const lineRadius = 10
+// chainRadius is the number of predecessors, and of successors, in the details of a certificate.
+const chainRadius = 10
 
 // issuerSet maps the digests of issuer keys to their CAs.
 type issuerSet map[string]*CA
@@ -140,7 +140,7 @@ func (l *Listing) Find(ctx context.Context, names []pkitypes.CertificateName) (*
 
 // renewable reports whether the holder of a certificate of the named CA can still renew it.
 func (l *Listing) renewable(ctx context.Context, ca string, c policy.Certificate, r *issuedRecord) (bool, error) {
-	if revoked, err := l.records.isRevoked(ctx, c, lineOf(c, r)); err != nil || revoked {
+	if revoked, err := l.records.isRevoked(ctx, c, renewalChainOf(c, r)); err != nil || revoked {
 		return false, err
 	}
 	n, err := l.directory.Lookup(ctx, ca)
@@ -150,7 +150,7 @@ func (l *Listing) renewable(ctx context.Context, ca string, c policy.Certificate
 	return l.inventory.renews(ctx, n, r)
 }
 
-// Details describes a certificate and its renewal line.
+// Details describes a certificate and its renewal chain.
 func (l *Listing) Details(ctx context.Context, name pkitypes.CertificateName) (*pkitypes.CertificateDetails, error) {
 	issuers, err := l.directory.issuers(ctx, name.Authority)
 	if err != nil {
@@ -173,7 +173,7 @@ func (l *Listing) Details(ctx context.Context, name pkitypes.CertificateName) (*
 	if out.LastUsed, err = l.uses.lastUse(ctx, string(issuedKey(c.Issuer, c.Serial))); err != nil {
 		return nil, err
 	}
-	var line, replacement []match
+	var chain, replacement []match
 	out.Indexing, err = l.withIndex(ctx, func(x *expiryIndex) {
 		e := x.find(c)
 		if e == nil {
@@ -182,25 +182,25 @@ func (l *Listing) Details(ctx context.Context, name pkitypes.CertificateName) (*
 		if out.Renewal = e.class.renewal(); e.class == classReplaced {
 			replacement = []match{x.replacements(e.names).of(e).match()}
 		}
-		if e.line == nil {
+		if e.chain == nil {
 			return
 		}
-		all := e.line.entries
+		all := e.chain.entries
 		at := slices.Index(all, e)
-		out.Earlier, out.Later = max(0, at-lineRadius), max(0, len(all)-1-at-lineRadius)
+		out.Earlier, out.Later = max(0, at-chainRadius), max(0, len(all)-1-at-chainRadius)
 		for _, other := range all[out.Earlier : len(all)-out.Later] {
-			line = append(line, other.match())
+			chain = append(chain, other.match())
 		}
 	})
 	if err != nil {
 		return nil, err
 	}
-	list, err := l.describeAll(ctx, issuers, append(line, replacement...))
+	list, err := l.describeAll(ctx, issuers, append(chain, replacement...))
 	if err != nil {
 		return nil, err
 	}
-	if out.Line = list[:len(line)]; replacement != nil {
-		out.ReplacedBy = &list[len(line)]
+	if out.Line = list[:len(chain)]; replacement != nil {
+		out.ReplacedBy = &list[len(chain)]
 	}
 	return out, nil
 }

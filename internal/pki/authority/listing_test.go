@@ -254,9 +254,9 @@ func TestSequence(t *testing.T) {
 	at := time.Unix(1e9, 0)
 	line := []sequence{
 		sequenceOf(&mvcc.KV{CreateRevision: 9}, &issuedRecord{NotBefore: at.Add(time.Minute)}),
-		sequenceOf(&mvcc.KV{CreateRevision: 8}, &issuedRecord{Line: "a/1", NotBefore: at}),
-		sequenceOf(&mvcc.KV{CreateRevision: 2}, &issuedRecord{Line: "a/1", NotBefore: at.Add(time.Hour)}),
-		sequenceOf(&mvcc.KV{CreateRevision: 3}, &issuedRecord{Line: "a/1", NotBefore: at.Add(time.Hour)}),
+		sequenceOf(&mvcc.KV{CreateRevision: 8}, &issuedRecord{RenewalChain: "a/1", NotBefore: at}),
+		sequenceOf(&mvcc.KV{CreateRevision: 2}, &issuedRecord{RenewalChain: "a/1", NotBefore: at.Add(time.Hour)}),
+		sequenceOf(&mvcc.KV{CreateRevision: 3}, &issuedRecord{RenewalChain: "a/1", NotBefore: at.Add(time.Hour)}),
 	}
 	for i, s := range line[1:] {
 		if line[i].compare(s) >= 0 {
@@ -362,7 +362,7 @@ func BenchmarkIndexMemory(b *testing.B) {
 			c, name := policy.Certificate{Issuer: strings.Repeat("a", 64), Serial: fmt.Sprintf("%032x", i)}, fmt.Sprintf("host-%06d.example.com", i/2)
 			r := issuedRecord{Profile: "server", Subject: name, DN: "/CN=" + name, Hosts: []string{name}, NotBefore: h.now, NotAfter: h.now.Add(time.Duration(i) * time.Minute)}
 			if i%2 == 1 {
-				r.Line = nameText(previous)
+				r.RenewalChain = nameText(previous)
 			}
 			row, err := putJSON(issuedKey(c.Issuer, c.Serial), r)
 			h.check(err)

@@ -60,19 +60,19 @@ func (mc *MemberCertificates) Reissue(ctx context.Context, previous policy.Certi
 	_, role := profileName(r.Profile)
 	return mc.issueBy(ctx, mc.own.current().issuers[role], mc.o.System, mc.o.Member, r, func(i *issuance) error {
 		record, err := mc.records.issued(ctx, previous, false)
-		if err == nil && record.By == mc.o.System.String() && mc.lineStartedHere(ctx, previous, record) {
+		if err == nil && record.By == mc.o.System.String() && mc.chainStartedHere(ctx, previous, record) {
 			err = mc.records.recordRenewal(ctx, i, previous, record)
 		}
 		if errors.Is(err, pkitypes.ErrNoSuchCertificate) || errors.Is(err, pkitypes.ErrRenewRevoked) || errors.Is(err, pkitypes.ErrRenewsTooOften) {
-			return nil // start a new renewal line
+			return nil // start a new renewal chain
 		}
 		return err
 	})
 }
 
-// lineStartedHere reports whether this member issued the first certificate in a renewal line.
-func (mc *MemberCertificates) lineStartedHere(ctx context.Context, c policy.Certificate, record *issuedRecord) bool {
-	first, err := mc.records.issued(ctx, parseName(lineOf(c, record)), true)
+// chainStartedHere reports whether this member issued the first certificate in a renewal chain.
+func (mc *MemberCertificates) chainStartedHere(ctx context.Context, c policy.Certificate, record *issuedRecord) bool {
+	first, err := mc.records.issued(ctx, parseName(renewalChainOf(c, record)), true)
 	return err == nil && first.Member == memberName(mc.o.Member)
 }
 

@@ -59,7 +59,7 @@ func (rm *Removals) poolCertificate(ctx context.Context, kv *mvcc.KV, role polic
 	if err := caspace.Decode(kv, &r); err != nil {
 		return c, err
 	}
-	if c.Name = r.Subject; r.Line == "" && role == policy.RoleAgent {
+	if c.Name = r.Subject; r.RenewalChain == "" && role == policy.RoleAgent {
 		c.Enrolled = kv.CreateRevision
 	}
 	name := parseName(strings.TrimPrefix(string(kv.Key), issuedPrefix))
@@ -79,12 +79,12 @@ func (rm *Removals) poolCertificate(ctx context.Context, kv *mvcc.KV, role polic
 		}
 		return c, err
 	}
-	line, err := rm.records.line(ctx, lineOf(name, &r), true)
+	chain, err := rm.records.chain(ctx, renewalChainOf(name, &r), true)
 	if err != nil {
 		return c, err
 	}
-	if c.Valid = !line.Ended && rm.o.Now().Before(r.NotAfter); line.Ended {
-		c.Revoked = line.revision
+	if c.Valid = !chain.Ended && rm.o.Now().Before(r.NotAfter); chain.Ended {
+		c.Revoked = chain.revision
 	}
 	return c, nil
 }

@@ -104,7 +104,7 @@ func (rm *Removals) revokeRemovedAdmins(ctx context.Context) error {
 	return err
 }
 
-// adminsOf returns one certificate for each admin renewal line that started on the host of one of
+// adminsOf returns one certificate for each admin renewal chain that started on the host of one of
 // the given members and still grants access. others is true if any other admin certificate is
 // valid.
 func (rm *Removals) adminsOf(ctx context.Context, members map[string]bool) (list []hostAdmin, others bool, err error) {
@@ -118,35 +118,35 @@ func (rm *Removals) adminsOf(ctx context.Context, members map[string]bool) (list
 	}
 	type usable struct {
 		hostAdmin
-		line     string
+		chain    string
 		recorded bool
 	}
 	var all []usable
-	hostOf := map[string]string{} // maps a renewal line to the member on whose host it started
+	hostOf := map[string]string{} // maps a renewal chain to the member on whose host it started
 	for _, n := range issuers {
 		issuer := certs.KeyDigest(n.Certificate())
 		err = errors.Join(err, rm.records.eachIssued(ctx, issuer, func(serial string, r *issuedRecord) (bool, error) {
-			line := lineOf(policy.Certificate{Issuer: issuer, Serial: serial}, r)
+			chain := renewalChainOf(policy.Certificate{Issuer: issuer, Serial: serial}, r)
 			if members[r.Member] && r.By == rm.o.System.String() {
-				hostOf[line] = r.Member
+				hostOf[chain] = r.Member
 			}
 			if rm.o.Now().After(r.NotAfter) { // an expired admin certificate is never renewed
 				return true, nil
 			}
 			old, err := rm.records.revocation(ctx, issuer, serial)
 			if err == nil && old == nil {
-				all = append(all, usable{hostAdmin{n, SparedAdmin{Serial: serial}}, line, r.via() != viaUnrecorded})
+				all = append(all, usable{hostAdmin{n, SparedAdmin{Serial: serial}}, chain, r.via() != viaUnrecorded})
 			}
 			return true, err
 		}))
 	}
 	listed := map[string]bool{}
 	for _, u := range all {
-		u.Member = hostOf[u.line]
+		u.Member = hostOf[u.chain]
 		if u.Member == "" {
 			others = others || u.recorded && !u.issuer.keyless // a certificate from a retired issuer can only be used for renewal
-		} else if !listed[u.line] {
-			listed[u.line], list = true, append(list, u.hostAdmin)
+		} else if !listed[u.chain] {
+			listed[u.chain], list = true, append(list, u.hostAdmin)
 		}
 	}
 	return list, others, err

@@ -28,7 +28,7 @@ const (
 	// maxCertificateBytes is the maximum size of a presented certificate, which unauthenticated
 	// clients can send. Certificates issued by this package have at most 100 names.
 	maxCertificateBytes = 64 << 10
-	// maxLive is the maximum number of valid certificates in one renewal line. Any holder can renew
+	// maxLive is the maximum number of valid certificates in one renewal chain. Any holder can renew
 	// a certificate and every renewal is recorded, so a client that renews in a loop could
 	// otherwise fill the store.
 	maxLive = 100
@@ -218,7 +218,7 @@ func (rn *Renewals) mayRenew(ctx context.Context, n, issuer *CA, old *x509.Certi
 		return form, err
 	}
 	current := certs.Name(old, issuer.Certificate())
-	over, err := rn.records.isRevoked(ctx, current, lineOf(current, record))
+	over, err := rn.records.isRevoked(ctx, current, renewalChainOf(current, record))
 	if err != nil {
 		return form, err
 	}

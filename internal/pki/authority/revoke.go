@@ -74,12 +74,14 @@ type revocationTarget struct {
 	expired  bool           // already expired, so only its renewal must be prevented
 }
 
-// lastOfLine reports whether v expires last among the targets in its renewal line.
-func (v revocationTarget) lastOfLine(issuer string, all []revocationTarget) bool {
-	line := func(v revocationTarget) string {
-		return lineOf(policy.Certificate{Issuer: cmp.Or(v.issuer, issuer), Serial: v.serial}, &v.record)
+// lastOfChain reports whether v expires last among the targets in its renewal chain.
+func (v revocationTarget) lastOfChain(issuer string, all []revocationTarget) bool {
+	chain := func(v revocationTarget) string {
+		return renewalChainOf(policy.Certificate{Issuer: cmp.Or(v.issuer, issuer), Serial: v.serial}, &v.record)
 	}
-	return !slices.ContainsFunc(all, func(o revocationTarget) bool { return o.record.NotAfter.After(v.record.NotAfter) && line(o) == line(v) })
+	return !slices.ContainsFunc(all, func(o revocationTarget) bool {
+		return o.record.NotAfter.After(v.record.NotAfter) && chain(o) == chain(v)
+	})
 }
 
 // maxRevocationsPerTxn limits the number of certificates that one transaction revokes. Revoking a
@@ -158,10 +160,10 @@ type revocationPlan struct {
 	targets    []revocationTarget
 	more       bool // further certificates match the request
 	conditions []state.Compare
-	puts       []*state.Put // the rows that end renewal lines
+	puts       []*state.Put // the rows that end renewal chains
 }
 
-// plan selects the certificates of one issuer that r revokes, and their renewal lines.
+// plan selects the certificates of one issuer that r revokes, and their renewal chains.
 func (rv *Revoker) plan(ctx context.Context, n *CA, r RevokeRequest, reason int) (p *revocationPlan, err error) {
 	p, issuer := new(revocationPlan), certs.KeyDigest(n.Certificate())
 	if p.targets, p.more, err = rv.findTargets(ctx, n, issuer, r); err != nil {
@@ -172,7 +174,7 @@ func (rv *Revoker) plan(ctx context.Context, n *CA, r RevokeRequest, reason int)
 			return nil, err
 		}
 	}
-	p.targets, p.conditions, p.puts, err = rv.records.revokeLines(ctx, n, issuer, p.targets, reason)
+	p.targets, p.conditions, p.puts, err = rv.records.revokeChains(ctx, n, issuer, p.targets, reason)
 	return p, err
 }
 
@@ -237,7 +239,7 @@ func (rv *Revoker) revokeSome(ctx context.Context, who policy.Principal, n *CA, 
 				return nil, false, err
 			}
 			renewed := v.record.renewable(n) || v.record.Profile == profileSwarmNode
-			if renewed && reason != reasonSuperseded && v.lastOfLine(issuer, targets) {
+			if renewed && reason != reasonSuperseded && v.lastOfChain(issuer, targets) {
 				done = append(done, pkitypes.Revoked{Serial: v.serial, Subject: v.record.DN, At: now, Reason: certs.Reasons()[reason], Expired: true})
 			}
 			continue
@@ -384,7 +386,7 @@ func (rv *Revoker) findTargetsByName(ctx context.Context, n *CA, issuer, name st
 			if ofPod || !n.allowsRenewal() || rv.o.Now().After(n.Policy.RenewableUntil(r.NotAfter)) {
 				return true, nil
 			}
-			l, err := rv.records.line(ctx, lineOf(policy.Certificate{Issuer: issuer, Serial: serial}, r), false)
+			l, err := rv.records.chain(ctx, renewalChainOf(policy.Certificate{Issuer: issuer, Serial: serial}, r), false)
 			if err != nil || l.Ended {
 				return true, err
 			}

@@ -112,7 +112,7 @@ func (c *AgentContacts) revoked(ctx context.Context, cert policy.Certificate) (b
 	if err != nil {
 		return false, err
 	}
-	return c.records.isRevoked(ctx, cert, lineOf(cert, record))
+	return c.records.isRevoked(ctx, cert, renewalChainOf(cert, record))
 }
 
 // agentDeadline returns the time at which a staged rotation stops waiting for agents, because the

@@ -58,15 +58,15 @@ func (nr *NamedRotation) RotationHolders(ctx context.Context, name string) (*pki
 }
 
 // unrenewed adds to r the valid certificates issued by former that are the newest in their renewal
-// lines.
+// chains.
 func (nr *NamedRotation) unrenewed(ctx context.Context, former *CA, r *pkitypes.Rotation) error {
 	issuer := certs.KeyDigest(former.Certificate())
 	return nr.records.eachIssued(ctx, issuer, func(serial string, c *issuedRecord) (bool, error) {
 		if c.By == nr.o.System.String() || nr.o.Now().After(c.NotAfter) {
 			return true, nil
 		}
-		line, err := nr.records.line(ctx, lineOf(policy.Certificate{Issuer: issuer, Serial: serial}, c), true)
-		if err != nil || len(line.Live) > 0 && line.Live[len(line.Live)-1].Serial != serial {
+		chain, err := nr.records.chain(ctx, renewalChainOf(policy.Certificate{Issuer: issuer, Serial: serial}, c), true)
+		if err != nil || len(chain.Live) > 0 && chain.Live[len(chain.Live)-1].Serial != serial {
 			return true, err
 		}
 		if old, err := nr.records.revocation(ctx, issuer, serial); err != nil || old != nil {

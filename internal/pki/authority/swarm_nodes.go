@@ -126,7 +126,7 @@ func (sw *Swarms) CertifySwarm(ctx context.Context, who policy.Principal, name, 
 const profileSwarmNode = "swarm-node"
 
 // recordNodeCertificate records a certificate as the newest certificate of a swarm node, and adds
-// it to the renewal line of the node's previous certificate.
+// it to the renewal chain of the node's previous certificate.
 func (s *Signing) recordNodeCertificate(ctx context.Context, n *CA, r SignRequest, made *certs.Certificate, i *issuance) error {
 	if r.Subject != nil {
 		if err := checkNodeSubject(n, r.Subject, made); err != nil {
@@ -139,10 +139,10 @@ func (s *Signing) recordNodeCertificate(ctx context.Context, n *CA, r SignReques
 	if err != nil || record == nil {
 		return err
 	}
-	switch err := s.records.addToLine(ctx, i, newest, record); {
+	switch err := s.records.addToChain(ctx, i, newest, record); {
 	case errors.Is(err, pkitypes.ErrRenewRevoked):
 		return nodeRevoked(id)
-	case !errors.Is(err, pkitypes.ErrRenewsTooOften): // if the line is full, start a new line rather than lock out the node
+	case !errors.Is(err, pkitypes.ErrRenewsTooOften): // if the chain is full, start a new chain rather than lock out the node
 		return err
 	}
 	return nil

@@ -14,12 +14,12 @@ import (
 	"holdfast.dev/holdfast/internal/store/state"
 )
 
-// lineRecord is the row of a renewal line, which consists of a certificate and all of its
+// renewalChainRecord is the row of a renewal chain, which consists of a certificate and all of its
 // successive renewals. The row is created by the first renewal. Anyone who had the key of a
-// certificate in the line could have renewed that certificate, so revoking one certificate revokes
-// the whole line.
-type lineRecord struct {
-	Ended bool              `json:"ended,omitempty"` // no certificate in the line can be renewed
+// certificate in the chain could have renewed that certificate, so revoking one certificate revokes
+// the whole chain.
+type renewalChainRecord struct {
+	Ended bool              `json:"ended,omitempty"` // no certificate in the chain can be renewed
 	Live  []liveCertificate `json:"live,omitempty"`  // renewals that were valid when the row was last written
 
 	name     string
@@ -32,26 +32,26 @@ type liveCertificate struct {
 	NotAfter time.Time `json:"notAfter"`
 }
 
-const linePrefix = "line/"
+const renewalChainPrefix = "line/"
 
-func lineKey(name string) []byte { return []byte(linePrefix + name) }
+func renewalChainKey(name string) []byte { return []byte(renewalChainPrefix + name) }
 
-// lineOf returns the name of a certificate's renewal line, which is the ISSUER/SERIAL of the first
-// certificate in the line.
-func lineOf(c policy.Certificate, r *issuedRecord) string {
-	if r.Line != "" {
-		return r.Line
+// renewalChainOf returns the name of a certificate's renewal chain, which is the ISSUER/SERIAL of the first
+// certificate in the chain.
+func renewalChainOf(c policy.Certificate, r *issuedRecord) string {
+	if r.RenewalChain != "" {
+		return r.RenewalChain
 	}
 	return nameText(c)
 }
 
-// A sequence orders the certificates of a renewal line. The revision only breaks ties, because an
+// A sequence orders the certificates of a renewal chain. The revision only breaks ties, because an
 // import and a restore write records in any order.
 type sequence struct{ issued, revision int64 }
 
 // sequenceOf returns the sequence of r, whose row is kv.
 func sequenceOf(kv *mvcc.KV, r *issuedRecord) sequence {
-	if r.Line == "" { // the first certificate may be backdated by less than its renewals
+	if r.RenewalChain == "" { // the first certificate may be backdated by less than its renewals
 		return sequence{}
 	}
 	return sequence{r.NotBefore.Unix(), kv.CreateRevision}
@@ -73,26 +73,26 @@ func (rs *records) sequence(ctx context.Context, c policy.Certificate) (sequence
 	return sequenceOf(kv, &r), err
 }
 
-// line reads the row of a renewal line. The result has revision 0 if the row does not exist because
+// chain reads the row of a renewal chain. The result has revision 0 if the row does not exist because
 // the certificate was never renewed.
-func (rs *records) line(ctx context.Context, name string, serializable bool) (l *lineRecord, err error) {
-	l = &lineRecord{name: name}
-	l.revision, err = rs.space.Load(ctx, lineKey(name), serializable, l)
+func (rs *records) chain(ctx context.Context, name string, serializable bool) (l *renewalChainRecord, err error) {
+	l = &renewalChainRecord{name: name}
+	l.revision, err = rs.space.Load(ctx, renewalChainKey(name), serializable, l)
 	return l, err
 }
 
-// isRevoked reports whether a certificate or its renewal line is revoked in this member's local
+// isRevoked reports whether a certificate or its renewal chain is revoked in this member's local
 // state.
-func (rs *records) isRevoked(ctx context.Context, c policy.Certificate, line string) (bool, error) {
+func (rs *records) isRevoked(ctx context.Context, c policy.Certificate, chain string) (bool, error) {
 	if kv, err := rs.space.Get(ctx, state.RevokedKey(c), true); err != nil || kv != nil {
 		return kv != nil, err
 	}
-	l, err := rs.line(ctx, line, true)
+	l, err := rs.chain(ctx, chain, true)
 	return err == nil && l.Ended, err
 }
 
-// dropExpired removes expired certificates from the line.
-func (l *lineRecord) dropExpired(now time.Time) {
+// dropExpired removes expired certificates from the chain.
+func (l *renewalChainRecord) dropExpired(now time.Time) {
 	l.Live = slices.DeleteFunc(l.Live, func(c liveCertificate) bool { return now.After(c.NotAfter) })
 }
 
@@ -102,13 +102,13 @@ func (l *lineRecord) dropExpired(now time.Time) {
 func (n *CA) allowsRenewal() bool { return n.certify || n.former && n.role != policy.RoleMember }
 
 // reasonSuperseded is the RFC 5280 reason for a certificate that has been replaced. With this
-// reason, the rest of the renewal line is not revoked.
+// reason, the rest of the renewal chain is not revoked.
 const reasonSuperseded = 4
 
-// revokeLines extends the targets of a revocation with the valid certificates in their renewal
-// lines, and returns the rows that prevent further renewals. The returned conditions fail if a
+// revokeChains extends the targets of a revocation with the valid certificates in their renewal
+// chains, and returns the rows that prevent further renewals. The returned conditions fail if a
 // renewal commits first.
-func (rs *records) revokeLines(ctx context.Context, n *CA, issuer string, targets []revocationTarget, reason int) ([]revocationTarget, []state.Compare, []*state.Put, error) {
+func (rs *records) revokeChains(ctx context.Context, n *CA, issuer string, targets []revocationTarget, reason int) ([]revocationTarget, []state.Compare, []*state.Put, error) {
 	if reason == reasonSuperseded || !n.allowsRenewal() {
 		return targets, nil, nil, nil
 	}
@@ -117,23 +117,23 @@ func (rs *records) revokeLines(ctx context.Context, n *CA, issuer string, target
 	var puts []*state.Put
 	seen := map[string]bool{}
 	for _, v := range targets {
-		name := lineOf(policy.Certificate{Issuer: cmp.Or(v.issuer, issuer), Serial: v.serial}, &v.record)
+		name := renewalChainOf(policy.Certificate{Issuer: cmp.Or(v.issuer, issuer), Serial: v.serial}, &v.record)
 		if seen[name] {
 			continue
 		}
 		seen[name] = true
-		l, err := rs.line(ctx, name, false)
+		l, err := rs.chain(ctx, name, false)
 		if err != nil {
 			return nil, nil, nil, err
 		}
-		conditions = append(conditions, caspace.Unchanged(lineKey(name), l.revision))
+		conditions = append(conditions, caspace.Unchanged(renewalChainKey(name), l.revision))
 		if l.Ended || l.revision == 0 && !v.expired { // if there were no renewals, the revocation row is sufficient
 			continue
 		}
 		if all, err = rs.addLineCertificates(ctx, l, all); err != nil {
 			return nil, nil, nil, err
 		}
-		row, err := putJSON(lineKey(name), lineRecord{Ended: true})
+		row, err := putJSON(renewalChainKey(name), renewalChainRecord{Ended: true})
 		if err != nil {
 			return nil, nil, nil, err
 		}
@@ -142,9 +142,9 @@ func (rs *records) revokeLines(ctx context.Context, n *CA, issuer string, target
 	return all, conditions, puts, nil
 }
 
-// addLineCertificates appends the unexpired, unrevoked certificates of a renewal line to the
+// addLineCertificates appends the unexpired, unrevoked certificates of a renewal chain to the
 // targets.
-func (rs *records) addLineCertificates(ctx context.Context, l *lineRecord, targets []revocationTarget) ([]revocationTarget, error) {
+func (rs *records) addLineCertificates(ctx context.Context, l *renewalChainRecord, targets []revocationTarget) ([]revocationTarget, error) {
 	all := []policy.Certificate{parseName(l.name)}
 	for _, c := range l.Live {
 		all = append(all, policy.Certificate{Issuer: c.Issuer, Serial: c.Serial})

@@ -16,7 +16,7 @@ import (
 // standbys as new certificates. This file finds such renewals, so that a revocation includes them.
 
 func (r *issuedRecord) mayBeUnlinked() bool {
-	return r.Via == "" && r.Line == "" && slices.Contains([]string{"kms", "admin", profileSwarmNode}, r.Profile)
+	return r.Via == "" && r.RenewalChain == "" && slices.Contains([]string{"kms", "admin", profileSwarmNode}, r.Profile)
 }
 
 // sameHolder reports whether one of two unlinked certificates may be a renewal of the other.
@@ -41,9 +41,9 @@ func (rv *Revoker) addUnlinked(ctx context.Context, n *CA, r RevokeRequest, targ
 		return targets, nil
 	}
 	serial, first := targets[0].serial, new(targets[0].record)
-	if first.Line != "" {
+	if first.RenewalChain != "" {
 		var err error
-		if first, err = rv.records.issued(ctx, parseName(first.Line), false); errors.Is(err, pkitypes.ErrNoSuchCertificate) {
+		if first, err = rv.records.issued(ctx, parseName(first.RenewalChain), false); errors.Is(err, pkitypes.ErrNoSuchCertificate) {
 			return targets, nil
 		} else if err != nil {
 			return nil, err
@@ -61,7 +61,7 @@ func (rv *Revoker) addUnlinked(ctx context.Context, n *CA, r RevokeRequest, targ
 			}
 			expired := rv.o.Now().After(record.NotAfter)
 			if expired && record.Profile != "kms" { // it cannot be renewed, so only its linked renewals matter
-				if l, err := rv.records.line(ctx, nameText(policy.Certificate{Issuer: issuer, Serial: other}), false); err != nil || l.revision == 0 {
+				if l, err := rv.records.chain(ctx, nameText(policy.Certificate{Issuer: issuer, Serial: other}), false); err != nil || l.revision == 0 {
 					return true, err
 				}
 			}
