@@ -233,7 +233,7 @@ func completeMembers(ctx context.Context, cmd *cobra.Command, _ []string) (out [
 }
 
 func completeKeptOut(ctx context.Context, cmd *cobra.Command, _ []string) (out []string) {
-	for _, k := range fetchForCompletion(ctx, cmd, api.Status, api.None{}).KeptOut {
+	for _, k := range fetchForCompletion(ctx, cmd, api.Status, api.None{}).DeniedMembers {
 		out = append(out, k.Name)
 	}
 	return out

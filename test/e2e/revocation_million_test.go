@@ -106,11 +106,11 @@ func (l *longList) cutAtMembers() {
 
 		last, _ := rpc.cut(l.operator, "agent", node)
 		ofAgent = append(ofAgent, last)
-		l.keptOut(agent, l.ports(clustertest.Peer))
+		l.deniedMembers(agent, l.ports(clustertest.Peer))
 
 		last, _ = others.cut(l.operator, "admin", user)
 		ofAdmin = append(ofAdmin, last)
-		l.keptOut(admin, l.ports(clustertest.Client))
+		l.deniedMembers(admin, l.ports(clustertest.Client))
 	}
 	l.spread("the last of 60 RPC connections of an agent is cut", ofAgent)
 	l.spread("the last of 1,000 connections to members is cut", ofAdmin)

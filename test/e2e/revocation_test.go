@@ -246,12 +246,12 @@ func (s *testCluster) revokeOnce(a *admin, run, connections int) (last, answered
 	name := fmt.Sprintf("leaver%d", run)
 	conf, _ := s.issue("admin", name)
 	last, answered = s.open(connections, conf).cut(a, "admin", name)
-	s.keptOut(conf, s.ports(clustertest.Client))
+	s.deniedMembers(conf, s.ports(clustertest.Client))
 	return last, answered
 }
 
-// keptOut checks that a revoked certificate does not come in again, at one port of each member.
-func (s *testCluster) keptOut(conf *tls.Config, ports []int) {
+// deniedMembers checks that a revoked certificate does not come in again, at one port of each member.
+func (s *testCluster) deniedMembers(conf *tls.Config, ports []int) {
 	s.t.Helper()
 	for i, port := range ports {
 		conn, err := (&tls.Dialer{Config: conf, NetDialer: &net.Dialer{Timeout: 5 * time.Second}}).Dial("tcp", fmt.Sprintf("127.0.0.1:%d", port))

@@ -101,6 +101,9 @@ func (g *schemas) object(t reflect.Type) *schema {
 		return s
 	}
 	name := strings.TrimSuffix(path.Base(t.PkgPath()), "types") + "." + t.Name()
+	if name == "pki.DeniedMember" { // generated clients have the released name
+		name = "pki.KeptOut"
+	}
 	if g.named[name] == nil {
 		g.named[name] = s
 		g.addFields(s, t, g.inRequest)

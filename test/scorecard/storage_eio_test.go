@@ -238,7 +238,7 @@ func (m *testMember) oneStrike(base *vfs.MemFS, l *ledger, s *strike, y *tally) 
 		check(t, err)
 		done := make(chan error, 1)
 		go func() { done <- lifetime(cl, l.writer(uint64(s.n))) }()
-		ending := m.node.Ending()
+		ending := m.node.Stopping()
 		go func() {
 			<-ending
 			now := time.Now()
@@ -291,11 +291,11 @@ func (m *testMember) judge(s *strike, y *tally) {
 	limit := time.NewTimer(max(time.Millisecond, time.Until(s.at.Load().Add(500*time.Millisecond))))
 	defer limit.Stop()
 	select {
-	case <-m.node.Ending():
+	case <-m.node.Stopping():
 	case <-limit.C:
 	}
 	select {
-	case <-m.node.Ending():
+	case <-m.node.Stopping():
 		now := time.Now()
 		s.ended.CompareAndSwap(nil, &now)
 		y.ending(s.ended.Load().Sub(*s.at.Load()))

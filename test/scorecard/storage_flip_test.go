@@ -444,7 +444,7 @@ func (m *testMember) servesWrong(t *testing.T, p flipper) bool {
 	got, _, err := readAll(cl)
 	if err != nil {
 		select {
-		case <-m.node.Ending():
+		case <-m.node.Stopping():
 		case <-time.After(5 * time.Second):
 			t.Errorf("%s: the read fails (%v), the member goes on", where, err)
 		}

@@ -283,7 +283,7 @@ func (c *cluster) waitForIt(m *testMember, k *strike, powered chan struct{}) {
 		select {
 		case <-powered:
 			return
-		case <-m.node.Ending():
+		case <-m.node.Stopping():
 			return
 		case <-deadline:
 			return

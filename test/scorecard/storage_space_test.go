@@ -63,7 +63,7 @@ func (m *testMember) oneFull(base *vfs.MemFS, l *ledger, f *full, y *spaceTally,
 		go func() { done <- lifetime(cl, l.writer(uint64(f.n))) }()
 		select {
 		case <-done:
-		case <-m.node.Ending():
+		case <-m.node.Stopping():
 			lives = false
 			cl.Close()
 			<-done
@@ -72,7 +72,7 @@ func (m *testMember) oneFull(base *vfs.MemFS, l *ledger, f *full, y *spaceTally,
 	}
 	if lives {
 		select {
-		case <-m.node.Ending():
+		case <-m.node.Stopping():
 			lives = false
 		case <-time.After(20 * time.Millisecond):
 		}

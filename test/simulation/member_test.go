@@ -52,7 +52,7 @@ type member struct {
 	core    *core.Core
 	store   *replica.Store
 	ring    *seal.Keyring
-	keeper  *repair.Keeper // has a damaged state replaced
+	keeper  *repair.Repairer // has a damaged state replaced
 	cancel  context.CancelFunc
 	keepers sync.WaitGroup
 	leads   uint64 // the term in which it was last seen to lead
@@ -298,7 +298,7 @@ func (m *member) start() (err error) {
 	if fresh := m.disk.dead(); fresh != nil {
 		m.disk = fresh
 	}
-	m.fatal.err, m.guarded, m.keeper = nil, m.rotten || len(m.hurt) > 0, repair.NewKeeper()
+	m.fatal.err, m.guarded, m.keeper = nil, m.rotten || len(m.hurt) > 0, repair.NewRepairer()
 	ring, err := seal.OpenKeyring(m.disk, dataDir, m.kek)
 	if err != nil {
 		return err

@@ -105,8 +105,8 @@ type Status struct {
 	Refused      uint64 `json:"refusedCommands"`
 	RefusedEntry string `json:"refusedEntry,omitempty"`
 
-	JoinSecret bool               `json:"joinSecret,omitempty"` // whether the cluster has ever had a join secret
-	KeptOut    []pkitypes.KeptOut `json:"keptOut,omitempty"`    // removed members that the join secret does not admit
+	JoinSecret    bool                    `json:"joinSecret,omitempty"` // whether the cluster has ever had a join secret
+	DeniedMembers []pkitypes.DeniedMember `json:"keptOut,omitempty"`    // removed members that the join secret does not admit
 
 	Needs        []StatusNeed  `json:"needs"`  // problems that an operator has to solve
 	Advice       []StatusNeed  `json:"advice"` // recommendations that are not urgent

@@ -1,7 +1,7 @@
 // Package hostcert keeps a host's certificate valid, and follows the cluster that issued it.
 //
 // A Store is the set of files that `holdfast cert issue` writes. A Tracker follows the cluster's
-// members, roots and failovers. A Keeper uses both to renew the certificate and its CA bundle.
+// members, roots and failovers. A Renewer uses both to renew the certificate and its CA bundle.
 //
 // Files are synced to disk and then replaced atomically. A certificate is requested only if the
 // certificate files are writable. While the cluster is unreachable, the files are left unchanged.

@@ -27,9 +27,9 @@ type ClientPort interface {
 	Learned(t *pkitypes.Trust) error
 }
 
-// NewOwn returns a Keeper for the certificate that a program uses to connect to its cluster. issuer
+// NewOwn returns a Renewer for the certificate that a program uses to connect to its cluster. issuer
 // must be one of the cluster's built-in CAs. Each renewal generates a new key.
-func NewOwn(s Store, issuer string, port ClientPort, env authn.Env, log *slog.Logger) *Keeper {
+func NewOwn(s Store, issuer string, port ClientPort, env authn.Env, log *slog.Logger) *Renewer {
 	k := NewFollower(s, port.Learned, env, log)
 	k.port, k.issuer, k.o.NewKey = port, issuer, true
 	return k
@@ -38,15 +38,15 @@ func NewOwn(s Store, issuer string, port ClientPort, env authn.Env, log *slog.Lo
 // NewFollower is like NewOwn for a program that has no client port. learned is called with each
 // up-to-date response from the cluster and after each renewal, and may read the store. Renewals keep
 // the key, so `holdfast cert agent` can safely run for the same directory.
-func NewFollower(s Store, learned func(*pkitypes.Trust) error, env authn.Env, log *slog.Logger) *Keeper {
-	k := NewKeeper(s, Options{}, env, log.With("certificate", filepath.Dir(s.Cert)))
+func NewFollower(s Store, learned func(*pkitypes.Trust) error, env authn.Env, log *slog.Logger) *Renewer {
+	k := NewRenewer(s, Options{}, env, log.With("certificate", filepath.Dir(s.Cert)))
 	k.notify = learned
 	return k
 }
 
 // NewPinned is like NewOwn, for a standby, which holds a copy of one cluster. While port responds,
-// the Keeper follows no other cluster. Renewals keep the key.
-func NewPinned(s Store, issuer string, port ClientPort, env authn.Env, log *slog.Logger) *Keeper {
+// the Renewer follows no other cluster. Renewals keep the key.
+func NewPinned(s Store, issuer string, port ClientPort, env authn.Env, log *slog.Logger) *Renewer {
 	k := NewOwn(s, issuer, port, env, log)
 	k.o.NewKey, k.pinned, k.refusalDelay = false, true, time.Minute
 	return k
@@ -54,7 +54,7 @@ func NewPinned(s Store, issuer string, port ClientPort, env authn.Env, log *slog
 
 // Check makes one round of Run, for a program that notices changes in the cluster itself. It returns
 // the errors that keep the files from being up to date.
-func (k *Keeper) Check(ctx context.Context) error {
+func (k *Renewer) Check(ctx context.Context) error {
 	if k.reconcile(ctx); k.adopted != nil {
 		k.tracker.checkIn(ctx, k.store, k.log)
 	}
@@ -62,7 +62,7 @@ func (k *Keeper) Check(ctx context.Context) error {
 }
 
 // trust fetches trust data from the public ports or the client port.
-func (k *Keeper) trust(ctx context.Context) (pkitypes.Trust, error) {
+func (k *Renewer) trust(ctx context.Context) (pkitypes.Trust, error) {
 	if k.pinned {
 		if t, ok := k.trustFromPort(ctx); ok {
 			return t, nil
@@ -84,7 +84,7 @@ func (k *Keeper) trust(ctx context.Context) (pkitypes.Trust, error) {
 
 // trustFromPort passes the client port's trust data to the tracker, and reports whether the data is
 // up to date.
-func (k *Keeper) trustFromPort(ctx context.Context) (pkitypes.Trust, bool) {
+func (k *Renewer) trustFromPort(ctx context.Context) (pkitypes.Trust, bool) {
 	t, err := k.port.Trust(ctx)
 	if err != nil || t.Stale {
 		return t, false
@@ -99,7 +99,7 @@ func (k *Keeper) trustFromPort(ctx context.Context) (pkitypes.Trust, bool) {
 
 // renew renews the certificate through the public ports or the client port. The client port can
 // also renew a valid certificate whose record was lost in a restore.
-func (k *Keeper) renew(ctx context.Context, h *KeyPair) (*admintypes.SignAnswer, error) {
+func (k *Renewer) renew(ctx context.Context, h *KeyPair) (*admintypes.SignAnswer, error) {
 	public, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	if k.o.Workload != nil {

@@ -49,7 +49,7 @@ func enroll(c *publicport.Cluster, csr []byte) pkitypes.EnrolResponse {
 }
 
 // identity writes the directory of a KMS plugin, and returns its keeper.
-func identity(c *publicport.Cluster) (*Keeper, *clientPort) {
+func identity(c *publicport.Cluster) (*Renewer, *clientPort) {
 	c.T.Helper()
 	dir, port := c.T.TempDir(), &clientPort{c: c}
 	key, err := certs.GenerateKey(rand.Reader)
@@ -79,20 +79,20 @@ func TestOwnCertificateIsRenewed(t *testing.T) {
 	const day = 24 * time.Hour
 	for name, test := range map[string]struct {
 		after        time.Duration
-		mishap       func(*publicport.Cluster, *Keeper, *clientPort)
+		mishap       func(*publicport.Cluster, *Renewer, *clientPort)
 		renewed      bool
 		atClientPort int
 	}{
-		"revoked": {after: 25 * day, mishap: func(c *publicport.Cluster, _ *Keeper, _ *clientPort) {
+		"revoked": {after: 25 * day, mishap: func(c *publicport.Cluster, _ *Renewer, _ *clientPort) {
 			_, err := c.CA.Revoker.Revoke(c.T.Context(), publicport.Admin(), authority.RevokeRequest{Authority: "kms", CommonName: "cp"})
 			check(c.T, err)
 		}},
-		"no port answers": {after: 25 * day, mishap: func(c *publicport.Cluster, _ *Keeper, p *clientPort) { c.Away.Store(true); p.away = true }},
+		"no port answers": {after: 25 * day, mishap: func(c *publicport.Cluster, _ *Renewer, p *clientPort) { c.Away.Store(true); p.away = true }},
 		"too early":       {after: 10 * day},
 		"due":             {after: 25 * day, renewed: true},
 		"expired":         {after: 35 * day, renewed: true},
-		"no public port":  {after: 25 * day, renewed: true, atClientPort: 1, mishap: func(c *publicport.Cluster, _ *Keeper, _ *clientPort) { c.Away.Store(true) }},
-		"no renew.yaml":   {after: 25 * day, renewed: true, atClientPort: 1, mishap: func(c *publicport.Cluster, k *Keeper, _ *clientPort) { check(c.T, os.Remove(k.store.Origin)) }},
+		"no public port":  {after: 25 * day, renewed: true, atClientPort: 1, mishap: func(c *publicport.Cluster, _ *Renewer, _ *clientPort) { c.Away.Store(true) }},
+		"no renew.yaml":   {after: 25 * day, renewed: true, atClientPort: 1, mishap: func(c *publicport.Cluster, k *Renewer, _ *clientPort) { check(c.T, os.Remove(k.store.Origin)) }},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()

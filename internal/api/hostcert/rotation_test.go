@@ -16,7 +16,7 @@ func TestAgentFollowsRotation(t *testing.T) {
 	look := func(dir string, renewed bool, trusted int) {
 		t.Helper()
 		before := read(t, dir, CertFile)
-		k, log := newKeeper(c, dir)
+		k, log := newRenewer(c, dir)
 		k.reconcile(t.Context())
 		anchors, err := certs.ParseCertificates([]byte(read(t, dir, CAFile)))
 		check(t, err)

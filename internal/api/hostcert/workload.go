@@ -26,7 +26,7 @@ type Workload struct {
 }
 
 // load reads the certificate. A workload that has no certificate obtains one.
-func (k *Keeper) load(ctx context.Context) (*KeyPair, error) {
+func (k *Renewer) load(ctx context.Context) (*KeyPair, error) {
 	h, err := k.store.loadDated()
 	w := k.o.Workload
 	if w != nil && err == nil && h.Leaf().Subject.CommonName != w.Name {
@@ -64,7 +64,7 @@ func (k *Keeper) load(ctx context.Context) (*KeyPair, error) {
 }
 
 // requestWithToken installs a certificate that the workload's current token authorizes.
-func (k *Keeper) requestWithToken(ctx context.Context, h *KeyPair, newKey bool) (*admintypes.SignAnswer, error) {
+func (k *Renewer) requestWithToken(ctx context.Context, h *KeyPair, newKey bool) (*admintypes.SignAnswer, error) {
 	w := k.o.Workload
 	text, err := userfile.ReadConfig(w.TokenFile)
 	if err != nil {

@@ -18,7 +18,7 @@ var (
 // Refusals of a host that has proved a join secret.
 var (
 	ErrSecretRevoked = fault.New(fault.Denied, "the join secret has been revoked")
-	ErrKeptOut       = fault.New(fault.Denied, "an admin removed this member")
+	ErrMemberDenied  = fault.New(fault.Denied, "an admin removed this member")
 	ErrPlaceTaken    = fault.New(fault.Conflict, "a reachable member has this name or address")
 )
 

@@ -17,9 +17,9 @@ type JoinSecretRotation struct {
 	Changed bool     `json:"changed"` // false if an earlier request had completed the rotation
 }
 
-// KeptOut is a member that an admin removed. The join secret admits neither its name nor its peer
+// DeniedMember is a member that an admin removed. The join secret admits neither its name nor its peer
 // URLs until an admin readmits the name.
-type KeptOut struct {
+type DeniedMember struct {
 	Name     string    `json:"name"`
 	Member   string    `json:"member"`
 	PeerURLs []string  `json:"peerURLs"`

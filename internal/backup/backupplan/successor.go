@@ -19,9 +19,9 @@ func (p *Plan) Successor(c *Cluster) *Cluster {
 	return nil
 }
 
-// Outlived returns the clusters that were created from c, and whose backups end before c accepted
+// StaleSuccessors returns the clusters that were created from c, and whose backups end before c accepted
 // further writes. Nothing records whether such a cluster was given up.
-func (p *Plan) Outlived(c *Cluster) []*Cluster {
+func (p *Plan) StaleSuccessors(c *Cluster) []*Cluster {
 	return slices.DeleteFunc(p.descendants(c), func(next *Cluster) bool { return !c.outlives(next) })
 }
 

@@ -31,7 +31,7 @@ func TestSuccessorThatWasGivenUp(t *testing.T) {
 			f.Header = &headers[f.Index-1]
 		}
 		first := p.Cluster(1)
-		if recommended, outlived := p.Successor(first) != nil, len(p.Outlived(first)) > 0; recommended != c.recommended || outlived != c.outlived {
+		if recommended, outlived := p.Successor(first) != nil, len(p.StaleSuccessors(first)) > 0; recommended != c.recommended || outlived != c.outlived {
 			t.Errorf("%s: recommended %v, outlived %v", name, recommended, outlived)
 		}
 		want := c.recommended || c.outlived

@@ -23,15 +23,15 @@ type Interval struct {
 	Covered     bool // a later full backup was read that includes the changes of this period
 }
 
-// Later collects forward-only state, such as keys and revocations, from the backups after the
+// Carryover collects forward-only state, such as keys and revocations, from the backups after the
 // restore point.
 //
-// The log contains requests, not their results. Later therefore replays the log on an in-memory
+// The log contains requests, not their results. Carryover therefore replays the log on an in-memory
 // copy of the control state (the shadow), and compares the outcome with the restored state. A later
 // full backup replaces the shadow. Between a gap and the next full backup, transaction conditions
 // cannot be evaluated, so every write is recorded as an unconfirmed change. rowKinds defines how
 // each change is handled.
-type Later struct {
+type Carryover struct {
 	loaded   *Loaded
 	restored *storage.Engine
 
@@ -65,15 +65,15 @@ type changes struct {
 // newLater returns the collector for the state described by l, which is being restored into e. The
 // engine must have reached the restore point before the first call to addEntry, addState or
 // nextHistory.
-func newLater(e *storage.Engine, l *Loaded) *Later {
-	return &Later{loaded: l, restored: e, last: l.Info.Index, seen: map[state.Proposal]bool{}}
+func newLater(e *storage.Engine, l *Loaded) *Carryover {
+	return &Carryover{loaded: l, restored: e, last: l.Info.Index, seen: map[state.Proposal]bool{}}
 }
 
 // applied records that the entry at index has been fully applied to the restored state.
-func (l *Later) applied(index uint64) { l.last = index }
+func (l *Carryover) applied(index uint64) { l.last = index }
 
 // addEntry processes a log entry after the restore point. Entries may be repeated or missing.
-func (l *Later) addEntry(e backupfile.Entry) error {
+func (l *Carryover) addEntry(e backupfile.Entry) error {
 	if e.Index <= l.last {
 		return nil
 	}
@@ -114,7 +114,7 @@ func (l *Later) addEntry(e backupfile.Entry) error {
 
 // replay applies an entry to the shadow. It returns false without applying anything if the entry
 // does not match the shadow's state.
-func (l *Later) replay(e backupfile.Entry, batch state.Batch, calls []state.Call) (bool, error) {
+func (l *Carryover) replay(e backupfile.Entry, batch state.Batch, calls []state.Call) (bool, error) {
 	if l.shadow == nil {
 		m, err := l.openShadow(func(to *storage.Engine) error { return state.CopyControl(l.restored, to) })
 		if err != nil {
@@ -144,7 +144,7 @@ func (l *Later) replay(e backupfile.Entry, batch state.Batch, calls []state.Call
 // in the shadow. A false result means that the shadow has diverged from the cluster's history and
 // would reject transactions that actually succeeded. The shadow can diverge if the files were
 // written by a release without history digests.
-func (l *Later) matchesShadow(calls []state.Call) (bool, error) {
+func (l *Carryover) matchesShadow(calls []state.Call) (bool, error) {
 	for _, call := range calls {
 		txn, ok := call.Request.(*state.Txn)
 		if !ok || txn.Space != mvcc.SpaceCA {
@@ -169,7 +169,7 @@ func (l *Later) matchesShadow(calls []state.Call) (bool, error) {
 }
 
 // addState processes a later full backup. It discards the data unless the stream ends with io.EOF.
-func (l *Later) addState(r io.Reader) error {
+func (l *Carryover) addState(r io.Reader) error {
 	m, err := l.openShadow(func(to *storage.Engine) error {
 		if _, err := state.ReadControl(r, to); err != nil {
 			return err
@@ -196,7 +196,7 @@ func (l *Later) addState(r io.Reader) error {
 }
 
 // nextHistory signals that the following files belong to another history of the cluster.
-func (l *Later) nextHistory() {
+func (l *Carryover) nextHistory() {
 	l.failed = errors.Join(l.failed, l.beginGap())
 	l.keepAssumed()
 	clear(l.seen)
@@ -204,14 +204,14 @@ func (l *Later) nextHistory() {
 }
 
 // finish releases the resources used for reading. No files can be added afterwards.
-func (l *Later) finish() error {
+func (l *Carryover) finish() error {
 	l.nextHistory()
 	return l.failed
 }
 
-func (l *Later) keepAssumed() { l.found, l.assumed = append(l.found, l.assumed), changes{} }
+func (l *Carryover) keepAssumed() { l.found, l.assumed = append(l.found, l.assumed), changes{} }
 
-func (l *Later) openShadow(fill func(*storage.Engine) error) (*state.Machine, error) {
+func (l *Carryover) openShadow(fill func(*storage.Engine) error) (*state.Machine, error) {
 	o, err := l.loaded.Options()
 	if err != nil {
 		return nil, err
@@ -239,7 +239,7 @@ func closeShadow(m *state.Machine) error {
 
 // startFrom uses the state in e as the baseline of the current history, unless a baseline is
 // already set.
-func (l *Later) startFrom(e *storage.Engine) error {
+func (l *Carryover) startFrom(e *storage.Engine) error {
 	if l.rows != nil {
 		return nil
 	}
@@ -260,7 +260,7 @@ func (l *Later) startFrom(e *storage.Engine) error {
 }
 
 // beginGap records the changes in the shadow and then discards the shadow.
-func (l *Later) beginGap() error {
+func (l *Carryover) beginGap() error {
 	m := l.shadow
 	if l.shadow, l.gap = nil, true; m == nil {
 		return nil
@@ -269,7 +269,7 @@ func (l *Later) beginGap() error {
 }
 
 // compare records the differences between m and the last known state.
-func (l *Later) compare(m *state.Machine) error {
+func (l *Carryover) compare(m *state.Machine) error {
 	restored, err := mvcc.OpenSpace(l.restored, mvcc.SpaceCA)
 	if err != nil {
 		return err
@@ -309,7 +309,7 @@ func (l *Later) compare(m *state.Machine) error {
 
 // assume records the changes that calls would make if they succeeded. now is the time of their
 // entry.
-func (l *Later) assume(calls []state.Call, now int64) error {
+func (l *Carryover) assume(calls []state.Call, now int64) error {
 	if !l.other {
 		if err := l.startFrom(l.restored); err != nil {
 			return err
@@ -354,7 +354,7 @@ func (l *Later) assume(calls []state.Call, now int64) error {
 	return nil
 }
 
-func (l *Later) assumeOp(found *changes, op state.Op) {
+func (l *Carryover) assumeOp(found *changes, op state.Op) {
 	switch {
 	case op.Put != nil:
 		key := string(op.Put.Key)

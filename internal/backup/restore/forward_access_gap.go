@@ -34,7 +34,7 @@ func controlCalls(b state.Batch) []state.Call {
 
 // assumeAccess evaluates a change that follows a gap on the last known access store. now is the
 // time of the entry.
-func (l *Later) assumeAccess(ch *access.Change, now int64) error {
+func (l *Carryover) assumeAccess(ch *access.Change, now int64) error {
 	s := &l.assumed.access
 	if s.before == nil {
 		if s.before = l.access; s.before == nil { // no full backup of this history has been read

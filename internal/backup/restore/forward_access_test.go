@@ -192,7 +192,7 @@ func TestTokenDeletedInAnotherHistory(t *testing.T) {
 	f.mark()
 	f.access(access.Delete, aclToken("deleted"))
 	for name, read := range map[string]reader{"log": readLog, "full backup": readFullBackup} {
-		v := f.restore(func(f *former, l *Later) { l.nextHistory(); read(f, l) }, false).m.Access()
+		v := f.restore(func(f *former, l *Carryover) { l.nextHistory(); read(f, l) }, false).m.Access()
 		if v.TokenBySecret("secret-deleted") != nil || v.TokenBySecret("secret-kept") == nil {
 			t.Errorf("%s: tokens %v", name, access.All[*access.Token](v))
 		}

@@ -79,7 +79,7 @@ func readAgentRows(m *state.Machine, other bool) (rows []agentRow, err error) {
 }
 
 // assumeAgentRows records the rows that a transaction in SpaceSystem writes if it succeeds.
-func (l *Later) assumeAgentRows(txn *state.Txn) {
+func (l *Carryover) assumeAgentRows(txn *state.Txn) {
 	for _, op := range txn.Success {
 		if op.Put != nil && bytes.HasPrefix(op.Put.Key, []byte(agentPrefix)) {
 			l.assumed.agents = append(l.assumed.agents, agentRow{string(op.Put.Key), cloneNonNil(op.Put.Value), l.other})

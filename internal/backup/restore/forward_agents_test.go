@@ -63,7 +63,7 @@ func TestAgentsStayRevoked(t *testing.T) {
 	}
 
 	// Another history can hold an earlier key, so only a revocation withdraws a key.
-	o = f.restore(func(f *former, l *Later) {
+	o = f.restore(func(f *former, l *Carryover) {
 		l.nextHistory()
 		readFullBackup(f, l)
 	}, false)
@@ -78,7 +78,7 @@ func TestMigrationIsReported(t *testing.T) {
 		f := newFormer(t)
 		f.agents("cluster", `{"serial":1,"stage":"`+stage+`"}`)
 		f.mark()
-		if got := f.restore(func(*former, *Later) {}, false).AgentTLS; got != want {
+		if got := f.restore(func(*former, *Carryover) {}, false).AgentTLS; got != want {
 			t.Errorf("at the stage %s: %t", stage, got)
 		}
 	}
@@ -127,7 +127,7 @@ func TestGossipKeyOfRevokedAgentIsReported(t *testing.T) {
 		f.do(&state.Put{Space: mvcc.SpaceCA, Key: []byte("gossip-keyring"), Value: []byte(`{"keys":[{"secret":"AQ==","after":{"time":` + after + `}}]}`)})
 		f.agents("host/gone", `{"revoked":true,"revokedAt":5}`)
 		f.mark()
-		undone := f.restore(func(*former, *Later) {}, false).Undone
+		undone := f.restore(func(*former, *Carryover) {}, false).Undone
 		if slices.ContainsFunc(undone, func(u carryover.Undone) bool { return u.Kind == "gossip-key" }) != want {
 			t.Errorf("a key added after %s: %v", after, undone)
 		}

@@ -40,7 +40,7 @@ type carry struct {
 // CarryOver writes the forward-only state into m, which is the restored state before it becomes a
 // new cluster. who is the cluster's system principal. If skipRevocations is true, only keys and
 // records are carried over.
-func (l *Later) CarryOver(m *state.Machine, who policy.Principal, skipRevocations bool) (*Carried, error) {
+func (l *Carryover) CarryOver(m *state.Machine, who policy.Principal, skipRevocations bool) (*Carried, error) {
 	keys, err := l.loaded.Keys()
 	if err != nil {
 		return nil, err

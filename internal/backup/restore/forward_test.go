@@ -147,18 +147,18 @@ func (f *former) mark() {
 	f.moment, f.index, f.secrets, f.log = f.fullBackup(), f.m.Applied(), f.keys.Keys(), nil
 }
 
-// reader gives Later the files after the moment.
-type reader func(*former, *Later)
+// reader gives Carryover the files after the moment.
+type reader func(*former, *Carryover)
 
-func readLog(f *former, l *Later) {
+func readLog(f *former, l *Carryover) {
 	for _, e := range f.log {
 		check(f.t, l.addEntry(e))
 	}
 }
 
-func readFullBackup(f *former, l *Later) { check(f.t, l.addState(bytes.NewReader(f.fullBackup()))) }
+func readFullBackup(f *former, l *Carryover) { check(f.t, l.addState(bytes.NewReader(f.fullBackup()))) }
 
-func readAfterGap(f *former, l *Later) {
+func readAfterGap(f *former, l *Carryover) {
 	for _, e := range f.log {
 		e.Index++
 		check(f.t, l.addEntry(e))
@@ -168,13 +168,13 @@ func readAfterGap(f *former, l *Later) {
 func readers() map[string]reader {
 	return map[string]reader{
 		"log": readLog, "full backup": readFullBackup, "log after a gap": readAfterGap,
-		"gap, then full backup": func(f *former, l *Later) {
+		"gap, then full backup": func(f *former, l *Carryover) {
 			if len(f.log) > 1 {
 				check(f.t, l.addEntry(f.log[len(f.log)-1]))
 			}
 			readFullBackup(f, l)
 		},
-		"all twice": func(f *former, l *Later) { readLog(f, l); readLog(f, l); readFullBackup(f, l); readLog(f, l) },
+		"all twice": func(f *former, l *Carryover) { readLog(f, l); readLog(f, l); readFullBackup(f, l); readLog(f, l) },
 	}
 }
 
@@ -487,7 +487,7 @@ func TestOtherHistory(t *testing.T) {
 	other.mark()
 	other.put("revoked/ISSUER/1", "{}")
 	other.do(&state.AuthChange{Op: state.UserDelete, User: "both"})
-	got := f.restore(func(_ *former, l *Later) {
+	got := f.restore(func(_ *former, l *Carryover) {
 		l.nextHistory()
 		check(t, l.addState(bytes.NewReader(other.moment)))
 		readLog(other, l)
@@ -504,7 +504,7 @@ func TestUnverifiedFullBackup(t *testing.T) {
 	f.mark()
 	f.put("revoked/ISSUER/1", "{}")
 	forged := errors.New("the signature is wrong")
-	f.restore(func(f *former, l *Later) {
+	f.restore(func(f *former, l *Carryover) {
 		if err := l.addState(io.MultiReader(bytes.NewReader(f.fullBackup()), iotest.ErrReader(forged))); !errors.Is(err, forged) {
 			t.Errorf("got %v", err)
 		}

@@ -24,9 +24,9 @@ type Loaded struct {
 	Revision int64     // etcd revision
 	Time     time.Time // time of the newest entry
 	Known    time.Time // time of the newest file read, including files after the restore point
-	// Later is the forward-only state collected from the files after the restore point. Unreadable
+	// Carryover is the forward-only state collected from the files after the restore point. Unreadable
 	// lists the periods for which those files could not be read.
-	Later      *Later
+	Carryover  *Carryover
 	Unreadable []Interval
 	// Encryption is the active encryption configuration (a state.EncryptionRow), or nil if there is
 	// none.
@@ -126,7 +126,7 @@ func (s *Source) Load(ctx context.Context, e *storage.Engine) (*Loaded, error) {
 	if err != nil {
 		return nil, err
 	}
-	l.Later = newLater(e, l)
+	l.Carryover = newLater(e, l)
 	p := newPlayer(&s.o, l, m)
 	if err = s.replay(ctx, p); err == nil {
 		l.Encryption, err = m.EncryptionInForce()
@@ -134,7 +134,7 @@ func (s *Source) Load(ctx context.Context, e *storage.Engine) (*Loaded, error) {
 	if err == nil && s.history != nil {
 		err = s.readLater(ctx, l, p.at.Index)
 	}
-	if err = errors.Join(err, l.Later.finish(), m.Close()); err != nil {
+	if err = errors.Join(err, l.Carryover.finish(), m.Close()); err != nil {
 		return nil, err
 	}
 	return l, nil

@@ -20,7 +20,7 @@ func (s *Source) noteNewer(ctx context.Context) error {
 	if !t.Latest() && !t.Time.After(until) {
 		return nil
 	}
-	for _, other := range s.plan.Outlived(s.cluster) {
+	for _, other := range s.plan.StaleSuccessors(s.cluster) {
 		s.o.Note(fmt.Sprintf("cluster %016x was created from this cluster and has separate writes. Its backups end at %s, and this cluster has backed up writes since then",
 			other.ID, backupplan.Moment(other.Newest().Until())))
 	}

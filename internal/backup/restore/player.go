@@ -10,7 +10,7 @@ import (
 )
 
 // player applies log entries up to the target, and passes the remaining entries of that file to
-// Loaded.Later. Without a state machine, it only decodes the entries and takes revisions from the
+// Loaded.Carryover. Without a state machine, it only decodes the entries and takes revisions from the
 // file headers.
 type player struct {
 	o *Options
@@ -92,14 +92,14 @@ func (p *player) play(e backupfile.Entry) error {
 			if p.m == nil {
 				return nil
 			}
-			p.l.Later.applied(e.Index)
+			p.l.Carryover.applied(e.Index)
 			return p.apply(e.Data, e.Conf, e.Term)
 		}
 	}
 	if p.m == nil {
 		return nil
 	}
-	return p.l.Later.addEntry(e)
+	return p.l.Carryover.addEntry(e)
 }
 
 func (p *player) revision() int64 { return p.m.Space(mvcc.SpaceEtcd).Revision() }
@@ -124,10 +124,10 @@ func (p *player) apply(data, conf []byte, term uint64) error {
 func (p *player) applyUpToRevision(e backupfile.Entry, batch state.Batch) error {
 	if p.revision() >= p.o.Revision {
 		p.past = true
-		return p.l.Later.addEntry(e)
+		return p.l.Carryover.addEntry(e)
 	}
 	if admitted, err := p.admit(batch, e.Term); !admitted {
-		p.l.Later.applied(e.Index)
+		p.l.Carryover.applied(e.Index)
 		return err
 	}
 	batch.Calls = splitExpirations(batch.Calls)
@@ -138,7 +138,7 @@ func (p *player) applyUpToRevision(e backupfile.Entry, batch state.Batch) error 
 			if err != nil {
 				return err
 			}
-			return p.l.Later.addEntry(backupfile.Entry{Index: e.Index, Term: e.Term, Data: rest})
+			return p.l.Carryover.addEntry(backupfile.Entry{Index: e.Index, Term: e.Term, Data: rest})
 		}
 		one, err := p.encode(batch, []state.BatchCall{c})
 		if err != nil {
@@ -149,7 +149,7 @@ func (p *player) applyUpToRevision(e backupfile.Entry, batch state.Batch) error 
 		}
 		p.l.Time = time.UnixMilli(batch.Time).UTC()
 	}
-	p.l.Later.applied(e.Index)
+	p.l.Carryover.applied(e.Index)
 	return nil
 }
 

@@ -44,11 +44,11 @@ func newMemberList() *cobra.Command {
 			if cmdutil.WantsJSON(cmd) {
 				result := map[string]any{"cluster": s.Cluster, "members": s.Members, "quorum": s.Quorum}
 				if s.JoinSecret {
-					result["keptOut"] = append([]pkitypes.KeptOut{}, s.KeptOut...)
+					result["keptOut"] = append([]pkitypes.DeniedMember{}, s.DeniedMembers...)
 				}
 				return cmdutil.PrintJSON(cmd.OutOrStdout(), result)
 			}
-			return cmp.Or(printMembers(cmd.OutOrStdout(), s.Members), printKeptOut(cmd.OutOrStdout(), s.KeptOut))
+			return cmp.Or(printMembers(cmd.OutOrStdout(), s.Members), printKeptOut(cmd.OutOrStdout(), s.DeniedMembers))
 		},
 	}
 	cmdutil.AddResultFlag(cmd)

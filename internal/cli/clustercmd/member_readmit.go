@@ -39,7 +39,7 @@ these names. A readmitted member must also be listed in cluster.members.`,
 	return cmd
 }
 
-func printKeptOut(w io.Writer, list []pkitypes.KeptOut) error {
+func printKeptOut(w io.Writer, list []pkitypes.DeniedMember) error {
 	if len(list) == 0 {
 		return nil
 	}

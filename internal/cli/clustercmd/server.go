@@ -335,7 +335,7 @@ func AwaitMember(ctx context.Context, n *node.Node, log *slog.Logger) error {
 				cmdutil.NotifySystemd("STATUS=") // the member no longer waits
 			}
 			gctune.ReleaseStartup()
-		case <-n.Ending():
+		case <-n.Stopping():
 			return awaitShutdown(n, log)
 		case <-ctx.Done():
 			cmdutil.NotifySystemd("STOPPING=1")

@@ -261,7 +261,7 @@ func awaitConsul(a *consulagent.Agent, c *config.Consul, signals <-chan os.Signa
 		case <-ready:
 			ready = nil
 			cmdutil.NotifySystemd("READY=1")
-		case <-a.Ending():
+		case <-a.Stopping():
 			return a.Wait()
 		case s := <-signals:
 			if s == syscall.SIGHUP {

@@ -30,6 +30,6 @@ func (p *rotationPlan) planExportTargets(ctx context.Context) {
 		}
 	}
 	for _, member := range found.Unlisted {
-		p.addManualStep("outlets of "+cell(member), "are unknown, because the member is unreachable or runs an earlier release; check its "+cmdutil.HostExportTargets, nil)
+		p.addManualStep("export targets of "+cell(member), "are unknown, because the member is unreachable or runs an earlier release; check its "+cmdutil.HostExportTargets, nil)
 	}
 }

@@ -38,7 +38,7 @@ type kmsIdentity struct {
 
 // agent returns the agent that renews the certificate and keeps the root certificates and endpoints
 // up to date.
-func (k *kmsIdentity) agent(log *slog.Logger) *hostcert.Keeper {
+func (k *kmsIdentity) agent(log *slog.Logger) *hostcert.Renewer {
 	certAndKey := filepath.Join(k.dir, identityFile)
 	store := hostcert.Store{Cert: certAndKey, Key: certAndKey, CA: filepath.Join(k.dir, caFile), Origin: filepath.Join(k.dir, hostcert.OriginFile)}
 	if o, err := hostcert.ReadOrigin(store.Origin); err == nil {

@@ -50,7 +50,7 @@ func New(c *Config, env authn.Env, log *slog.Logger) (*Agent, error) {
 		if one.TokenFile != "" {
 			o.Workload = &hostcert.Workload{TokenFile: one.TokenFile, Origin: one.Origin, Name: one.Name}
 		}
-		k.renewal = hostcert.NewKeeper(k.store, o, env, k.log)
+		k.renewal = hostcert.NewRenewer(k.store, o, env, k.log)
 		a.keepers = append(a.keepers, k)
 	}
 	return a, nil
@@ -77,7 +77,7 @@ func (a *Agent) Run(ctx context.Context, ready func()) {
 // keeper delivers one certificate to its application. It implements hostcert.Application.
 type keeper struct {
 	Certificate
-	renewal    *hostcert.Keeper
+	renewal    *hostcert.Renewer
 	store      hostcert.Store
 	attributes atomicfile.Attributes // owner and mode of the certificate and key files
 	metrics    *metrics

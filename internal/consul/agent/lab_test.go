@@ -113,7 +113,7 @@ func (d *directory) Lookup(ctx context.Context, who policy.Principal, r core.Loo
 			d.mu.Unlock()
 			return core.Answer{}, errDown
 		}
-		answer, err := catalog.Look(d.engine, d.kv, d.cat, r.Query)
+		answer, err := catalog.Read(d.engine, d.kv, d.cat, r.Query)
 		changed := d.changed
 		d.mu.Unlock()
 		if err != nil || r.MinIndex == 0 || answer.Index > r.MinIndex {

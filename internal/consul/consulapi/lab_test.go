@@ -141,7 +141,7 @@ func (d *directory) Lookup(ctx context.Context, _ policy.Principal, r core.Looku
 			found.LastContact = d.stale
 		}
 		if err == nil {
-			found.Answer, err = catalog.Look(d.engine, d.kv, d.cat, r.Query)
+			found.Answer, err = catalog.Read(d.engine, d.kv, d.cat, r.Query)
 		}
 		forgotten := r.Query.Kind > catalog.QueryKeys && found.Index < r.MinIndex && r.MinIndex < uint64(max(d.cat.CompactRevision(), 0))
 		d.mu.Unlock()

@@ -54,7 +54,7 @@
 //	NamedRotation       rotate_named.go       rotation of named CAs           signers, records,
 //	                                                                          Swarms, both rotations
 //	SharedSecrets       sealed.go             re-encryption                   Removals
-//	Expirations         ending.go             expiry warnings                 records
+//	Expirations         expiry.go             expiry warnings                 records
 //	CertificateLog      log.go                certificate log
 //	Describer           describe.go           CA details, trust anchors       CRLs
 //	Hosts               hosts.go              check-ins from hosts            records, Renewals,

@@ -67,10 +67,10 @@ func (j *Joining) checkListed(ctx context.Context, secretID string, r pkitypes.J
 	if err := j.reviewRemovals(ctx); err != nil {
 		return record, 0, err
 	}
-	removed, err := j.KeptOut(ctx) // as recent as the secret's row
+	removed, err := j.DeniedMembers(ctx) // as recent as the secret's row
 	for _, k := range removed {
 		if occupies(k.Name, k.PeerURLs, r) {
-			return record, 0, pkitypes.ErrKeptOut.WithHint("to let it join again, run: holdfast member readmit %s", shell.Quote(k.Name))
+			return record, 0, pkitypes.ErrMemberDenied.WithHint("to let it join again, run: holdfast member readmit %s", shell.Quote(k.Name))
 		}
 	}
 	return record, revision, err
@@ -98,7 +98,7 @@ func (j *Joining) place(ctx context.Context, r pkitypes.JoinRequest, key []byte)
 			return state.Member{}, nil, placeTaken(m)
 		}
 		// An admin's removal through an earlier release would leave the replacement in the cluster.
-		if old, mixed := membership.VoterBelow(keptOutLevel, m.ID); mixed && m.Name == r.Name {
+		if old, mixed := membership.VoterBelow(deniedMemberLevel, m.ID); mixed && m.Name == r.Name {
 			return state.Member{}, nil, state.ErrFeatureLevel.WithHint("upgrade %s, or run `holdfast member remove %x` and then `holdfast member readmit %s`", old.Name, m.ID, shell.Quote(r.Name))
 		}
 	}
@@ -168,7 +168,7 @@ func (j *Joining) bind(ctx context.Context, secretID string, r pkitypes.JoinRequ
 		if err != nil {
 			return err
 		}
-		unchanged := []state.Compare{caspace.Unchanged(row.Key, revision), caspace.Unchanged(pinKey(member), caspace.Revision(pin)), caspace.Absent(keptOutKey(r.Name))}
+		unchanged := []state.Compare{caspace.Unchanged(row.Key, revision), caspace.Unchanged(pinKey(member), caspace.Revision(pin)), caspace.Absent(deniedMemberKey(r.Name))}
 		if done, err := j.commit(ctx, j.o.System, unchanged, row, caspace.Put(pinKey(member), key)); err != nil || done {
 			return err
 		}

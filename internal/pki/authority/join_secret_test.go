@@ -17,7 +17,7 @@ const firstSecret, secondSecret = "1111111111111111", "2222222222222222"
 func newListedCluster(t *testing.T) *house {
 	t.Parallel()
 	h := newHouse(t)
-	h.o.Core.Membership.BeforeRemoval = h.Joining.KeepOut
+	h.o.Core.Membership.BeforeRemoval = h.Joining.DenyMember
 	return h
 }
 
@@ -102,15 +102,15 @@ func TestRemovedMemberStaysOutUntilReadmitted(t *testing.T) {
 			t.Errorf("rotation %d: %v, want %v; exposed: %v", id, err, want, e.What)
 		}
 	}
-	h.wantAdmission(secondSecret, h.listed("b", "127.0.0.3"), pkitypes.ErrKeptOut)
-	h.wantAdmission(secondSecret, h.listed("c", "127.0.0.2"), pkitypes.ErrKeptOut)
+	h.wantAdmission(secondSecret, h.listed("b", "127.0.0.3"), pkitypes.ErrMemberDenied)
+	h.wantAdmission(secondSecret, h.listed("c", "127.0.0.2"), pkitypes.ErrMemberDenied)
 	_, err = h.Joining.Readmit(ctx, h.admin, "b")
 	h.check(err)
 	h.wantAdmission(secondSecret, h.listed("b", "127.0.0.3"), nil)
 }
 
 func TestRevokedMemberStaysOut(t *testing.T) {
-	for reason, want := range map[string]error{"": pkitypes.ErrKeptOut, "superseded": nil} {
+	for reason, want := range map[string]error{"": pkitypes.ErrMemberDenied, "superseded": nil} {
 		t.Run(reason, func(t *testing.T) {
 			h := newListedCluster(t)
 			r := h.listed("b", "127.0.0.2")
@@ -142,7 +142,7 @@ func TestRemovalThroughEarlierReleaseKeepsOut(t *testing.T) {
 	h.o.Core.Membership.BeforeRemoval = nil
 	_, err := h.o.Core.Membership.MemberRemove(ctx, h.admin, b.Member)
 	h.check(errors.Join(err, h.Removals.revokeRemoved(ctx)))
-	h.wantAdmission(firstSecret, h.listed("b", "127.0.0.3"), pkitypes.ErrKeptOut)
+	h.wantAdmission(firstSecret, h.listed("b", "127.0.0.3"), pkitypes.ErrMemberDenied)
 	_, err = h.Joining.Readmit(ctx, h.admin, "b")
 	h.check(err)
 	h.wantAdmission(firstSecret, h.listed("b", "127.0.0.3"), nil)
@@ -153,9 +153,9 @@ func TestKeepOutRemovesAdmittedReplacement(t *testing.T) {
 	r := h.listed("b", "127.0.0.2")
 	next := h.wantAdmission(firstSecret, r, nil)
 	_, err := h.o.Core.Membership.MemberUpdate(ctx, h.o.System, h.o.Member, []string{state.SuccessorURL(next.Member)})
-	h.check(errors.Join(err, h.Joining.KeepOut(ctx, h.admin, h.o.Member)))
+	h.check(errors.Join(err, h.Joining.DenyMember(ctx, h.admin, h.o.Member)))
 	if !slices.Contains(h.o.Core.RemovedMembers(), next.Member) {
 		t.Error("the replacement is still a member")
 	}
-	h.wantAdmission(firstSecret, r, pkitypes.ErrKeptOut)
+	h.wantAdmission(firstSecret, r, pkitypes.ErrMemberDenied)
 }

@@ -211,11 +211,11 @@ func (rv *Revoker) revokeSome(ctx context.Context, who policy.Principal, n *CA, 
 			return nil, false, err
 		}
 	}
-	keptOut, err := rv.keptOutRows(ctx, who, evictedMembers(n, targets, reason)...)
+	deniedMembers, err := rv.deniedMemberRows(ctx, who, evictedMembers(n, targets, reason)...)
 	if err != nil {
 		return nil, false, err
 	}
-	puts = append(puts, keptOut...)
+	puts = append(puts, deniedMembers...)
 	if reason == reasonCompromised {
 		var certificates [][]byte
 		for _, v := range targets {

@@ -15,9 +15,9 @@ func (c *Merger) joinSecret(r Change) error {
 	return nil
 }
 
-// keptOut carries over an admin's removal of a member, and a readmission that is known to have
+// deniedMembers carries over an admin's removal of a member, and a readmission that is known to have
 // taken effect.
-func (c *Merger) keptOut(r Change) error {
+func (c *Merger) deniedMembers(r Change) error {
 	switch {
 	case !r.Changed():
 	case r.After != nil:

@@ -30,7 +30,7 @@ func Kinds() []Kind {
 		{Prefix: "compromised/", Merge: (*Merger).compromisedKey},
 		{Prefix: "line/", Merge: (*Merger).renewals},
 		{Prefix: "join-secret/", Merge: (*Merger).joinSecret},
-		{Prefix: "kept-out/", Merge: (*Merger).keptOut, Tracked: true},
+		{Prefix: "kept-out/", Merge: (*Merger).deniedMembers, Tracked: true},
 		{Prefix: "grant/", Merge: (*Merger).grant},
 		{Prefix: "removed-name/", Merge: (*Merger).withdrawal},
 		{Prefix: "withdrawn/", Merge: (*Merger).withdrawal},

@@ -34,7 +34,7 @@ func (g *Gate) acceptSwitching(ctx context.Context, c *conn) (*route, net.Conn, 
 		}
 		if h.protocol == PeerProtocol && m.RequireTLS && len(m.Roots) == 0 {
 			// A server that awaits approval can have no peers. It sends no alert, because any
-			// response to Glimpse would prevent the recovery that its approval depends on.
+			// response to ProbeClusterID would prevent the recovery that its approval depends on.
 			c.Close()
 			return nil, errNotEnrolled
 		}

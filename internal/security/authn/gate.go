@@ -76,9 +76,9 @@ type Refusal struct {
 	Reason                  string // human-readable explanation
 	Err                     error
 
-	// Stranger is true if the client dialed as a member does, and then aborted the handshake with an
+	// ForeignPeer is true if the client dialed as a member does, and then aborted the handshake with an
 	// alert. A member of another cluster does so, because it rejects this member's certificate.
-	Stranger bool
+	ForeignPeer bool
 }
 
 // Gate accepts connections on one socket, authenticates them, and hands each to the server for its

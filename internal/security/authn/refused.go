@@ -41,7 +41,7 @@ func (r *refusalLog) add(c *conn, err error) {
 	}
 	what := Refusal{Side: r.side, Remote: c.RemoteAddr().String(), ServerName: c.serverName, Reason: why.reason, Err: err}
 	var alert *net.OpError
-	what.Stranger = r.side == PeerSide && c.asMember && errors.As(err, &alert) && alert.Op == "remote error"
+	what.ForeignPeer = r.side == PeerSide && c.asMember && errors.As(err, &alert) && alert.Op == "remote error"
 	if why.cert != nil {
 		what.Subject, what.Issuer, what.Serial = why.cert.Subject.String(), why.cert.Issuer.String(), why.cert.SerialNumber.Text(16)
 	}

@@ -144,7 +144,7 @@ func (g *Gate) plainRoute(ctx context.Context, c *conn) (*route, error) {
 		return nil, err
 	}
 	// Every HTTP method and the HTTP/2 preface start with a capital letter. A TLS client receives an
-	// HTTP error, from which Glimpse learns that a server is running.
+	// HTTP error, from which ProbeClusterID learns that a server is running.
 	if head[0] >= 'A' && head[0] <= 'Z' || head[0] == tlsHandshakeRecord {
 		if g.serves(ServeAgent) {
 			return g.routes[3], nil

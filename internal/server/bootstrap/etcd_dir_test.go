@@ -334,7 +334,7 @@ func TestRestoredMemberDoesNotStartBesideUnverifiableMajority(t *testing.T) {
 	cr.Env.Now = func() time.Time { now = now.Add(meetGrace); return now }
 	w := &peerapi.Waiting{Offer: peerapi.Offer{Member: 1, Former: 5, Restored: true, Alone: true}}
 	for _, want := range []error{errUnidentifiedPeers, nil} {
-		if err := cr.watchForRivals(t.Context(), w, Previous{Peers: []string{b.URL, c.URL}, Voters: 3}); !errors.Is(err, want) {
+		if err := cr.watchForSplitBrain(t.Context(), w, Previous{Peers: []string{b.URL, c.URL}, Voters: 3}); !errors.Is(err, want) {
 			t.Errorf("got %v, want %v", err, want)
 		}
 		c.Close()

@@ -46,10 +46,10 @@ func (r *round) restoredApart(s *peerapi.PeerStatus) bool {
 	})
 }
 
-// CheckRivals returns ErrSecondCluster if a member that still runs alone after a restore must yield
+// CheckSplitBrain returns ErrSecondCluster if a member that still runs alone after a restore must yield
 // to a cluster at urls that was unreachable at the time. A cluster with several members has
 // precedence, and otherwise the earlier restore, so that exactly one of two clusters yields.
-func (cr *Creator) CheckRivals(ctx context.Context, own *peerapi.Origin, urls []string) error {
+func (cr *Creator) CheckSplitBrain(ctx context.Context, own *peerapi.Origin, urls []string) error {
 	r := &round{own: own.Seed}
 	answers, _ := cr.askOthers(ctx, urls)
 	for url, s := range answers {
@@ -107,9 +107,9 @@ type Previous struct {
 	Voters int      // according to the snapshot; 0 if unknown
 }
 
-// watchForRivals returns an error if another member restores the cluster from which this member is
+// watchForSplitBrain returns an error if another member restores the cluster from which this member is
 // about to start alone.
-func (cr *Creator) watchForRivals(ctx context.Context, w *peerapi.Waiting, previous Previous) error {
+func (cr *Creator) watchForSplitBrain(ctx context.Context, w *peerapi.Waiting, previous Previous) error {
 	r := &round{own: w.Offer}
 	urls := slices.Concat(previous.Peers, peerURLs(others(r.own.Members, r.own.Member)), cr.otherInitialURLs())
 	if len(urls) == 0 && previous.Voters == 1 {

@@ -525,8 +525,8 @@ func (a *Agent) Member() *node.Node { return a.member.Load() }
 // Ready returns a channel that is closed when the agent has found a leader.
 func (a *Agent) Ready() <-chan struct{} { return a.ready }
 
-// Ending returns a channel that is closed when the agent begins to stop for any reason.
-func (a *Agent) Ending() <-chan struct{} { return a.ctx.Done() }
+// Stopping returns a channel that is closed when the agent begins to stop for any reason.
+func (a *Agent) Stopping() <-chan struct{} { return a.ctx.Done() }
 
 // Wait blocks until the agent has stopped. Wait returns nil after Stop, and otherwise the fatal
 // error.

@@ -60,7 +60,7 @@ func (m *Monitor) checkRemoved(ctx context.Context, a *assessment) {
 	e, other := m.Authority.Removals.ExposedKeys(ctx)
 	a.failed(needRemovedHost, "determine which keys removed members had", cmp.Or(err, other))
 	a.JoinSecret, err = m.Authority.HasJoinSecret(ctx)
-	a.KeptOut, other = m.Authority.Joining.KeptOut(ctx)
+	a.DeniedMembers, other = m.Authority.Joining.DeniedMembers(ctx)
 	a.failed(needRemovedHost, "determine which members are kept out", cmp.Or(err, other))
 	for _, admin := range spared {
 		a.problem(needRemovedHost, fmt.Sprintf("admin certificate %s on the host of removed member %s has not been revoked, because no other admin certificate is valid", admin.Serial, admin.Member),

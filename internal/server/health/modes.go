@@ -72,7 +72,7 @@ func ServerMode(host *hostadmin.Host, agent *memberagent.Agent, listed *deployme
 			withRoot((*Monitor).checkAuthorities), (*Monitor).checkIssued, (*Monitor).checkGrants, (*Monitor).checkUnrecorded, withRoot((*Monitor).checkNames),
 			(*Monitor).checkKMSKeys, withRoot((*Monitor).checkRemoved), (*Monitor).checkBackups,
 			withRoot(func(m *Monitor, ctx context.Context, a *assessment) { m.checkAgents(ctx, a, agent) }), // after checkBackups, which recognizes a drill
-			(*Monitor).checkStandbys, (*Monitor).checkStrangers,
+			(*Monitor).checkStandbys, (*Monitor).checkForeignPeers,
 		},
 	}
 }
@@ -95,7 +95,7 @@ func EtcdMode(c *config.Config, dir *joining.EtcdDir) Mode {
 	}
 	return Mode{
 		report: func(_ *Monitor, r *memberReport) { r.Advice = dir.Advice() }, remedies: ctlRemedies(remove, replace),
-		checks: []check{(*Monitor).checkKMSKeys, (*Monitor).checkBackups, (*Monitor).checkStandbys, (*Monitor).checkStrangers},
+		checks: []check{(*Monitor).checkKMSKeys, (*Monitor).checkBackups, (*Monitor).checkStandbys, (*Monitor).checkForeignPeers},
 	}
 }
 

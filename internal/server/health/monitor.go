@@ -48,8 +48,8 @@ type Options struct {
 	Backups            *backup.Service
 	Record             *audit.Record
 	Registry           *authn.Registry
-	Keeper             *repair.Keeper
-	Strangers          *member.Strangers
+	Repairer           *repair.Repairer
+	ForeignPeers       *member.ForeignPeers
 	TLS                member.Identities
 	Tracer             *tracing.Tracer
 	Succession         failover.Succession

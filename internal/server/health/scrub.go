@@ -42,7 +42,7 @@ func (m *Monitor) Scrub(metrics *prometheus.Registry) {
 func (m *Monitor) scrubOnce() {
 	found := map[string]bool{}
 	err := m.Data.Scrub(m.Life.Ctx, int(m.Config.Seal.ScrubBytesPerSecond), func(f seal.Finding) {
-		inState := m.Keeper.Scrubbed(m.Store, f)
+		inState := m.Repairer.Scrubbed(m.Store, f)
 		found[f.Path] = f.Kind == "missing" && !inState
 		m.corruptFiles.add(f.Path, found[f.Path])
 		hint := scrubHint

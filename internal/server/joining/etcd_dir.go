@@ -80,7 +80,7 @@ func (e *EtcdDir) open(ctx context.Context, create func(context.Context) (*boots
 		create, record.Origin, record.Rivals = func(context.Context) (*bootstrap.Member, error) { return joined, nil }, nil, nil
 	case bootstrap.Open, bootstrap.Tolerate:
 		if f.Member != nil {
-			err = e.checkRival(admintypes.HexID(f.Member.Cluster))
+			err = e.checkRecordedSplitBrain(admintypes.HexID(f.Member.Cluster))
 		}
 	}
 	if err != nil {
@@ -214,7 +214,7 @@ func (e *EtcdDir) importFiles(ctx context.Context, f *bootstrap.Findings) (err e
 	record := bootstrap.EtcdRecord{Importing: f.Files.Fingerprint, LogDir: m.LogDir}
 	snapshot := fmt.Sprint(f.Files.Fingerprint, "/", f.Files.Made.UnixNano()) // a repeated restore is a new decision
 	if offer.Alone && offer.Restored {
-		if err := e.checkRival(snapshot); err != nil {
+		if err := e.checkRecordedSplitBrain(snapshot); err != nil {
 			return err
 		}
 		stored, err := db.KubeadmPeers(e.Config.Advertise.Peer.Strings())
@@ -229,9 +229,9 @@ func (e *EtcdDir) importFiles(ctx context.Context, f *bootstrap.Findings) (err e
 		return err
 	}
 	defer func() { err = errors.Join(err, peers.Close()) }()
-	origin, err := e.Creator.Meet(ctx, waiting, previous)
+	origin, err := e.Creator.AwaitAgreement(ctx, waiting, previous)
 	if err != nil {
-		return e.rememberRival(snapshot, err)
+		return e.rememberSplitBrain(snapshot, err)
 	}
 	origin.Replaced, origin.Time, record.Origin = offer.Former, e.Env.Now().UTC(), origin
 	waiting.Chosen.Store(origin)
@@ -337,8 +337,8 @@ func (e *EtcdDir) NotePeers(s replica.State) {
 	if len(s.Members) > 1 {
 		record.Rivals = nil
 	} else if len(record.Rivals) > 0 {
-		if err := e.Creator.CheckRivals(e.Life.Ctx, record.Origin, record.Rivals); err != nil {
-			e.Life.Fail(e.rememberRival(admintypes.HexID(e.ClusterID()), err))
+		if err := e.Creator.CheckSplitBrain(e.Life.Ctx, record.Origin, record.Rivals); err != nil {
+			e.Life.Fail(e.rememberSplitBrain(admintypes.HexID(e.ClusterID()), err))
 			return
 		}
 	}

@@ -56,7 +56,7 @@ func TestConcurrentAdmissionsReplaceOnlyLostMember(t *testing.T) {
 			t.Errorf("%d members were removed, want %d", n, lostLearners)
 		}
 	}
-	if list, err := first.Authority.Joining.KeptOut(ctx); err != nil || len(list) > 0 {
+	if list, err := first.Authority.Joining.DeniedMembers(ctx); err != nil || len(list) > 0 {
 		t.Errorf("kept out: %v, %v; want no member", list, err)
 	}
 }

@@ -98,7 +98,7 @@ func catalogUses(m *state.Machine, name string, add func(n int, one, many string
 		return nil
 	}
 	look := func(k catalog.Kind, of string) (catalog.Answer, error) {
-		return catalog.Look(m.Engine(), m.Space(mvcc.SpaceConsulKV), m.Space(mvcc.SpaceCatalog), catalog.Query{Kind: k, Name: of})
+		return catalog.Read(m.Engine(), m.Space(mvcc.SpaceConsulKV), m.Space(mvcc.SpaceCatalog), catalog.Query{Kind: k, Name: of})
 	}
 	pairs, err := look(catalog.QueryKeys, "")
 	if err != nil {

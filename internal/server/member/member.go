@@ -52,8 +52,8 @@ type Member struct {
 	Log      *slog.Logger
 	Life     *Lifetime
 	Registry *authn.Registry
-	Keeper   *repair.Keeper // repairs a corrupt state
-	Answers  *budget.Budget // memory limit for large responses, shared by all APIs
+	Repairer *repair.Repairer // repairs a corrupt state
+	Answers  *budget.Budget   // memory limit for large responses, shared by all APIs
 
 	TLS       Identities
 	Tracer    *tracing.Tracer // nil if tracing is disabled
@@ -64,7 +64,7 @@ type Member struct {
 	Backups   *backup.Service
 	Replica   *replica.Replica
 
-	Strangers Strangers
+	ForeignPeers ForeignPeers
 
 	// OnAccepted, if not nil, is called for the certificate of each client that connects.
 	OnAccepted func(policy.Certificate, *x509.Certificate)
@@ -72,8 +72,8 @@ type Member struct {
 
 // New returns a member whose components are not open yet.
 func New(ctx context.Context, c *config.Config, env Env, r *authn.Registry) *Member {
-	m := &Member{Log: env.Log, Life: newLifetime(ctx, env.Log), Registry: r, Keeper: repair.NewKeeper(), Answers: budget.New(budget.Options{})}
-	m.Disk = &Disk{Config: c, Env: env, Fail: m.Life.Fail, OnCorrupt: m.Keeper.Report}
+	m := &Member{Log: env.Log, Life: newLifetime(ctx, env.Log), Registry: r, Repairer: repair.NewRepairer(), Answers: budget.New(budget.Options{})}
+	m.Disk = &Disk{Config: c, Env: env, Fail: m.Life.Fail, OnCorrupt: m.Repairer.Report}
 	return m
 }
 

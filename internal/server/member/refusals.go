@@ -16,14 +16,14 @@ const refusalText = 256
 // NoteRefusal writes a rejected handshake to the audit log, which limits their rate. It is called
 // while accepting connections and therefore does not block on disk I/O.
 func (m *Member) NoteRefusal(f authn.Refusal) {
-	if f.Stranger {
-		m.NoteStranger(f.Remote)
+	if f.ForeignPeer {
+		m.NoteForeignPeer(f.Remote)
 	}
 	m.Record.Note(handshakeRefusal(f))
 }
 
-// NoteStranger records that a member of another cluster has connected from the address remote.
-func (m *Member) NoteStranger(remote string) { m.Strangers.Note(remote, m.Env.Now()) }
+// NoteForeignPeer records that a member of another cluster has connected from the address remote.
+func (m *Member) NoteForeignPeer(remote string) { m.ForeignPeers.Note(remote, m.Env.Now()) }
 
 func handshakeRefusal(f authn.Refusal) audit.Event {
 	reason := f.Reason

@@ -152,7 +152,7 @@ func stopOnADeadDisk(t *testing.T, log bool) {
 	go func() { ended <- n.Stop(ctx) }()
 	m.AwaitLog("closing server")
 	if !log {
-		<-n.Ending()
+		<-n.Stopping()
 	}
 	close(ending)
 	select {

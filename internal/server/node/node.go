@@ -151,9 +151,9 @@ func (n *Node) Ready() <-chan struct{} { return n.Life.Ready }
 // Done returns a channel that is closed when the member has stopped. Wait returns the reason.
 func (n *Node) Done() <-chan struct{} { return n.done }
 
-// Ending returns a channel that is closed when the member begins to stop for any reason. Done
+// Stopping returns a channel that is closed when the member begins to stop for any reason. Done
 // follows, unless the shutdown hangs on a failing disk.
-func (n *Node) Ending() <-chan struct{} { return n.Life.Ctx.Done() }
+func (n *Node) Stopping() <-chan struct{} { return n.Life.Ctx.Done() }
 
 // Wait blocks until the member has stopped. Wait returns nil after Stop, and otherwise ErrRemoved
 // or the error that stopped the member.
@@ -185,7 +185,7 @@ func (n *Node) CheckWritable(ctx context.Context) error {
 		case <-ready:
 			ready = nil
 		case <-poll.C:
-		case <-n.Ending():
+		case <-n.Stopping():
 			return member.Advise(context.Cause(n.Life.Ctx))
 		case <-ctx.Done():
 			return context.Cause(ctx)

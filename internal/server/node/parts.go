@@ -56,7 +56,7 @@ func (n *Node) openTracer(ctx context.Context) error {
 
 // openCore opens the state and the audit log, and creates core on top of them.
 func (n *Node) openCore(context.Context) error {
-	machine, stateless, err := n.Keeper.Open(n.Disk.StateStart(n.stateOptions))
+	machine, stateless, err := n.Repairer.Open(n.Disk.StateStart(n.stateOptions))
 	if err != nil {
 		return err
 	}
@@ -112,13 +112,13 @@ func (n *Node) openReplica(context.Context) error {
 	}
 	c, h := n.Config, n.Health
 	h.Core, h.Data, h.Store, h.Authority, h.Backups, h.Record, h.Registry = n.Core, n.Data, n.Store, n.Authority, n.Backups, n.Record, n.Registry
-	h.Keeper, h.Strangers, h.TLS, h.Tracer, h.Succession, h.Exports, h.KMSKeys = n.Keeper, &n.Strangers, n.TLS, n.Tracer, n.Succession, n.exports, n.kmsKeys
+	h.Repairer, h.ForeignPeers, h.TLS, h.Tracer, h.Succession, h.Exports, h.KMSKeys = n.Repairer, &n.ForeignPeers, n.TLS, n.Tracer, n.Succession, n.exports, n.kmsKeys
 	n.peers.Cluster = n.ClusterID()
 	o := replica.Options{
 		Machine: n.Health.Machine(), Source: n.Core, Stamp: core.Stamp(n.Env.Now),
 		Clock: clock{n.Env.Now}, Rand: mrand.NewPCG(a, b), Logger: n.Log,
 		NextTick: n.Life.Grid.Next, Tick: c.Raft.Heartbeat, ElectionTicks: int(c.Raft.Election / c.Raft.Heartbeat),
-		Dial: n.addresses.Dial, Listener: n.peers.Joint, Identify: n.peers.Identify, Permit: permitCall, OnStranger: n.NoteStranger,
+		Dial: n.addresses.Dial, Listener: n.peers.Joint, Identify: n.peers.Identify, Permit: permitCall, OnForeignPeer: n.NoteForeignPeer,
 		Repairs: true, StateCorrupt: n.Stateless, Compose: n.Core.Pins.Compose, OnSync: n.Health.ObserveSync,
 		EarlyElections: n.Core.EarlyElections, OnLeader: n.Core.LeaderChanged,
 	}
@@ -135,7 +135,7 @@ func (n *Node) openReplica(context.Context) error {
 	n.listed.Replica, n.keys = n.Replica, memberkeys.Keys{Runtime: n.Runtime(), Core: n.Core, Data: n.Data, Store: n.Store, Replica: n.Replica, Authority: n.Authority}
 	n.Core.Attach(n.Replica, n.Replica)
 	n.background(n.Health.Run, func() { n.Health.Scrub(n.metrics) }, func() {
-		n.Keeper.Run(n.Life.Ctx, repair.Member{Store: n.Store, Replica: n.Replica, Fail: n.Life.Fail})
+		n.Repairer.Run(n.Life.Ctx, repair.Member{Store: n.Store, Replica: n.Replica, Fail: n.Life.Fail})
 	})
 	return nil
 }

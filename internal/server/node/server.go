@@ -74,7 +74,7 @@ func (n *Node) openAuthority(context.Context) error {
 	o.ACMEClients = func(ctx context.Context) ([]string, error) { return n.Renewal.ACME.Clients(ctx) }
 	o.SigningSecret = n.Backups.SigningSecret
 	n.Authority = authority.New(o)
-	n.Core.Membership.BeforeRemoval = n.Authority.Joining.KeepOut
+	n.Core.Membership.BeforeRemoval = n.Authority.Joining.DenyMember
 	n.pki.Authority, n.secret.Authority, n.secret.Core = n.Authority, n.Authority, n.Core
 	n.host = &hostadmin.Host{Runtime: n.Runtime(), Core: n.Core, Data: n.Data, Authority: n.Authority, ClientEndpoints: n.ClientEndpoints, Left: n.Left}
 	n.everySecond(n.host.FollowMembers)

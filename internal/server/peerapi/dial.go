@@ -88,7 +88,7 @@ func (d Dialer) Suspect(ctx context.Context, cluster uint64, rawURL string) (a m
 		return a
 	}
 	defer conn.Close()
-	if claimed, responded := authn.Glimpse(ctx, conn, u.Hostname()); responded && (claimed == cluster || claimed == 0 && !d.Secured) {
+	if claimed, responded := authn.ProbeClusterID(ctx, conn, u.Hostname()); responded && (claimed == cluster || claimed == 0 && !d.Secured) {
 		a.Fact, a.Peer = membership.Running, "probably the server at "+address+", which this member cannot identify (compare their certificates and TLS settings; if that server is unrelated, block its address)"
 	}
 	return a

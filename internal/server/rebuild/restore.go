@@ -144,7 +144,7 @@ func (b *Builder) carryOver(e *storage.Engine, r *Restored, o *RestoreOptions) (
 	}
 	defer func() { err = errors.Join(err, m.Close()) }()
 	r.WasReadOnly = m.ReadOnly() != nil
-	if r.Carried, err = r.Later.CarryOver(m, member.Self, o.SkipLaterRevocations); err != nil {
+	if r.Carried, err = r.Carryover.CarryOver(m, member.Self, o.SkipLaterRevocations); err != nil {
 		return err
 	}
 	for _, text := range o.CRLs {

@@ -89,7 +89,7 @@ func (f *Follower) noteSuccessor(t *pkitypes.Trust) {
 type access struct {
 	env   member.Env
 	store hostcert.Store
-	agent *hostcert.Keeper
+	agent *hostcert.Renewer
 
 	member *adminclient.Client // nil while the cluster is unreachable
 	found  pkitypes.Trust      // the cluster that the last refresh found, which can be a successor

@@ -103,7 +103,7 @@ func (b *bench) must(ops ...Op) Outcome {
 
 func (b *bench) look(kind Kind, name string) Answer {
 	b.t.Helper()
-	a, err := Look(b.e, b.kv, b.cat, Query{Kind: kind, Name: name})
+	a, err := Read(b.e, b.kv, b.cat, Query{Kind: kind, Name: name})
 	if err != nil {
 		b.t.Fatal(err)
 	}

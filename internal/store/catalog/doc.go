@@ -2,7 +2,7 @@
 // their locks, nodes, services, checks and sessions. It applies batches of operations to two mvcc
 // spaces.
 //
-// The package applies operations (Apply), answers queries (Look), identifies the rows that an
+// The package applies operations (Apply), answers queries (Read), identifies the rows that an
 // answer depends on (Watched), and encodes operations, queries and answers for the Raft log and for
 // agent RPC. Permissions, session expiry, running health checks, filters, HTTP, DNS and gossip
 // belong to other packages.
@@ -21,6 +21,6 @@
 //   - A locked KV entry refers to an existing session. A session refers to an existing node and to
 //     existing checks that are not critical.
 //
-// The package has no locks. Apply must not be called concurrently with itself, and Look uses only
+// The package has no locks. Apply must not be called concurrently with itself, and Read uses only
 // the reader that it is given. The key schema is described in docs/formats/catalog.md.
 package catalog

@@ -32,7 +32,7 @@ func TestExtremeOps(t *testing.T) {
 		q := Query{Kind: k, Name: "n", Separator: "/"}
 		fuzztest.Extremes(&q, func(path string) {
 			what = fmt.Sprintf("query %d: %s", k, path)
-			if _, err := Look(b.e, b.kv, b.cat, q); err != nil && q.Kind >= QueryPair && q.Kind <= QueryLocks {
+			if _, err := Read(b.e, b.kv, b.cat, q); err != nil && q.Kind >= QueryPair && q.Kind <= QueryLocks {
 				t.Errorf("%s: %v", what, err)
 			}
 		})

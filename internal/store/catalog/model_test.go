@@ -435,7 +435,7 @@ func (m *model) checkOp(verb Verb, c Check, now int64) FailureKind {
 	return 0
 }
 
-// answer is what Look must say, without the index.
+// answer is what Read must say, without the index.
 func (m *model) answer(q Query) Answer {
 	var a Answer
 	switch q.Kind {

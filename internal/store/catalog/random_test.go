@@ -98,7 +98,7 @@ func questions() []Query {
 	return list
 }
 
-// TestAgainstModel holds Apply and Look against the naive model: failures, answers, indexes; that whoever waits for an
+// TestAgainstModel holds Apply and Read against the naive model: failures, answers, indexes; that whoever waits for an
 // answer is woken when it changes, with a higher index, and not otherwise; and that what fails or changes nothing leaves
 // no trace. Some batches share one storage batch, as the requests of an entry do.
 func TestAgainstModel(t *testing.T) {
@@ -146,7 +146,7 @@ func TestAgainstModel(t *testing.T) {
 				t.Fatalf("seed %d step %d: %s\nthe spaces are at %d and %d, want %d and %d", seed, step, describe(batches...), kv, cat, d.m.kv, d.m.cat)
 			}
 			for _, q := range asked {
-				a, err := Look(b.e, b.kv, b.cat, q)
+				a, err := Read(b.e, b.kv, b.cat, q)
 				if err != nil {
 					t.Fatal(err)
 				}

@@ -68,7 +68,7 @@ func TestReplace(t *testing.T) {
 		want := from.copied()
 		before, indexes := map[Query]string{}, map[Query]uint64{}
 		look := func(q Query) (string, uint64) {
-			a, err := Look(to.e, to.kv, to.cat, q)
+			a, err := Read(to.e, to.kv, to.cat, q)
 			if err != nil {
 				t.Fatal(err)
 			}

@@ -321,7 +321,7 @@ func TestTotal(t *testing.T) {
 			t.Errorf("verb %d grows without writing", v)
 		}
 	}
-	if _, err := Look(b.e, b.kv, b.cat, Query{}); err == nil {
+	if _, err := Read(b.e, b.kv, b.cat, Query{}); err == nil {
 		t.Error("a query of no kind is answered")
 	}
 	if space, spans := Watched(Query{Kind: 200}); space != 0 || spans != nil {
@@ -346,7 +346,7 @@ func TestLookIsOneState(t *testing.T) {
 				return
 			default:
 			}
-			a, err := Look(b.e, b.kv, b.cat, Query{Kind: QueryInstances, Name: "web"})
+			a, err := Read(b.e, b.kv, b.cat, Query{Kind: QueryInstances, Name: "web"})
 			if err == nil && len(a.Instances) == 2 {
 				x, y := a.Instances[0].Service, a.Instances[1].Service
 				if x.Port != y.Port || x.ModifyIndex != a.Index || a.Index < last {

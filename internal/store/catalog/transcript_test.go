@@ -39,7 +39,7 @@ func TestTranscripts(t *testing.T) {
 						q.Separator = unquote(arg.Key)
 					}
 				}
-				a, err := Look(b.e, b.kv, b.cat, q)
+				a, err := Read(b.e, b.kv, b.cat, q)
 				if err != nil {
 					return "error: " + err.Error()
 				}

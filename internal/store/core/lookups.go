@@ -206,10 +206,10 @@ func readAnswer(m *state.Machine, q catalog.Query) (s datedAnswer, err error) {
 	kv, cat := m.Space(mvcc.SpaceConsulKV), m.Space(mvcc.SpaceCatalog)
 	// The catalog is read at a fixed revision, so a snapshot is needed only if that revision is
 	// compacted during the read.
-	s.Answer, err = catalog.Look(m.Engine(), kv, cat, q)
+	s.Answer, err = catalog.Read(m.Engine(), kv, cat, q)
 	if errors.Is(err, mvcc.ErrCompacted) {
 		snapshot := m.Engine().NewSnapshot()
-		s.Answer, err = catalog.Look(snapshot, kv, cat, q)
+		s.Answer, err = catalog.Read(snapshot, kv, cat, q)
 		if cerr := snapshot.Close(); err == nil {
 			err = cerr
 		}

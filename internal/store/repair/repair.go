@@ -1,6 +1,6 @@
 // Package repair decides how a member responds when its state is corrupt.
 //
-// Components that detect corruption notify a Keeper, which arranges for the state to be replaced
+// Components that detect corruption notify a Repairer, which arranges for the state to be replaced
 // with a copy from another member. A member whose state cannot be opened starts with an empty
 // placeholder. Corruption is detected by the storage engine and the scrubber, and the replacement
 // itself is performed by replica.Repair.
@@ -34,16 +34,16 @@ type Corruption struct {
 // errMarkedCorrupt is the cause reported when a repair from an earlier run is resumed.
 var errMarkedCorrupt = fault.New(fault.Corrupt, "the state was found to be corrupt in an earlier run")
 
-// Keeper initiates the replacement of a member's corrupt state.
-type Keeper struct {
+// Repairer initiates the replacement of a member's corrupt state.
+type Repairer struct {
 	reports chan Corruption
 }
 
-// NewKeeper returns a Keeper for a member whose state is not open yet.
-func NewKeeper() *Keeper { return &Keeper{reports: make(chan Corruption, 1)} }
+// NewRepairer returns a Repairer for a member whose state is not open yet.
+func NewRepairer() *Repairer { return &Repairer{reports: make(chan Corruption, 1)} }
 
 // Report reports corruption. It does not block.
-func (k *Keeper) Report(d Corruption) {
+func (k *Repairer) Report(d Corruption) {
 	select {
 	case k.reports <- d:
 	default: // a report is already queued; any other corruption will be reported again when next encountered
@@ -64,7 +64,7 @@ type Start struct {
 
 // Open opens a member's state. If the state is corrupt and another member may have an intact copy,
 // Open returns an empty placeholder and sets stateless; see replica.Options.StateCorrupt.
-func (k *Keeper) Open(s *Start) (m *state.Machine, stateless bool, err error) {
+func (k *Repairer) Open(s *Start) (m *state.Machine, stateless bool, err error) {
 	m, err = s.open()
 	switch {
 	case err == nil && s.Store.MarkedCorrupt():
@@ -126,7 +126,7 @@ func (s *Start) empty(reason error) (*state.Machine, error) {
 	return m, nil
 }
 
-// Member holds the parts of a running member that a Keeper needs.
+// Member holds the parts of a running member that a Repairer needs.
 type Member struct {
 	Store   *replica.Store
 	Replica *replica.Replica
@@ -134,7 +134,7 @@ type Member struct {
 }
 
 // Run starts a repair for each reported corruption until ctx is done.
-func (k *Keeper) Run(ctx context.Context, m Member) {
+func (k *Repairer) Run(ctx context.Context, m Member) {
 	for {
 		select {
 		case <-ctx.Done():
@@ -147,7 +147,7 @@ func (k *Keeper) Run(ctx context.Context, m Member) {
 
 // Step handles one pending report, like one iteration of Run. It is used by simulations, which
 // control the timing.
-func (k *Keeper) Step(m Member) (noticed bool) {
+func (k *Repairer) Step(m Member) (noticed bool) {
 	select {
 	case d := <-k.reports:
 		m.repair(d)
@@ -165,7 +165,7 @@ func (m Member) repair(d Corruption) {
 
 // Scrubbed handles a corrupt file found by the scrubber. It reports whether the file belongs to the
 // member's state.
-func (k *Keeper) Scrubbed(s *replica.Store, f seal.Finding) bool {
+func (k *Repairer) Scrubbed(s *replica.Store, f seal.Finding) bool {
 	dir := s.StateDir()
 	if !strings.HasPrefix(f.Path, dir+string(filepath.Separator)) {
 		return false

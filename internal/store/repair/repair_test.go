@@ -45,12 +45,12 @@ type member struct {
 	fs     *vfs.MemFS
 	ring   *seal.Keyring
 	voters []uint64
-	keeper *repair.Keeper
+	keeper *repair.Repairer
 }
 
 func newMember(t *testing.T, voters ...uint64) *member {
 	t.Helper()
-	m := &member{t: t, fs: vfs.NewMem(), voters: voters, keeper: repair.NewKeeper()}
+	m := &member{t: t, fs: vfs.NewMem(), voters: voters, keeper: repair.NewRepairer()}
 	err := m.fs.MkdirAll("/data", 0o700)
 	if root, e := m.fs.OpenDir("/"); e != nil || root.Sync() != nil {
 		t.Fatal("the data directory cannot be synced")

@@ -145,8 +145,8 @@ func (t *transport) acceptHandshake(conn net.Conn) (h hello, peer introduction, 
 func (t *transport) checkHello(conn net.Conn, h hello) (verdict, policy.Principal, string) {
 	var none policy.Principal
 	if h.cluster != t.cluster {
-		if t.r.o.OnStranger != nil {
-			t.r.o.OnStranger(addrOf(conn))
+		if t.r.o.OnForeignPeer != nil {
+			t.r.o.OnForeignPeer(addrOf(conn))
 		}
 		return refusedCluster, none, fmt.Sprintf("member %x of cluster %x tried to connect to cluster %x", h.from, h.cluster, t.cluster)
 	}

@@ -81,8 +81,8 @@ type Options struct {
 	// its principal. It is called for both dialed and accepted connections, before anything other
 	// than the hello is exchanged. If it is nil, all peers are rejected.
 	Identify func(conn net.Conn, member uint64) (policy.Principal, error)
-	// OnStranger, if non-nil, is told the address of each rejected member of another cluster.
-	OnStranger func(remote string)
+	// OnForeignPeer, if non-nil, is told the address of each rejected member of another cluster.
+	OnForeignPeer func(remote string)
 	// Permit, if non-nil, can reject a call received on conn. It is not consulted for the methods
 	// that replicas use internally.
 	Permit func(conn net.Conn, method string) error

@@ -52,7 +52,7 @@ func (b *bench) discover(who policy.Principal, ops ...catalog.Op) *catalog.Outco
 
 func (b *bench) look(kind catalog.Kind, name string) catalog.Answer {
 	b.t.Helper()
-	a, err := catalog.Look(b.engine, b.machine.Space(mvcc.SpaceConsulKV), b.machine.Space(mvcc.SpaceCatalog), catalog.Query{Kind: kind, Name: name})
+	a, err := catalog.Read(b.engine, b.machine.Space(mvcc.SpaceConsulKV), b.machine.Space(mvcc.SpaceCatalog), catalog.Query{Kind: kind, Name: name})
 	if err != nil {
 		b.t.Fatal(err)
 	}

@@ -40,7 +40,7 @@ type Member struct {
 // service is what a member and a Consul agent have in common.
 type service interface {
 	Ready() <-chan struct{}
-	Ending() <-chan struct{}
+	Stopping() <-chan struct{}
 	Wait() error
 }
 
@@ -97,7 +97,7 @@ func (m *Member) AwaitReady() {
 	s := m.running()
 	select {
 	case <-s.Ready():
-	case <-s.Ending():
+	case <-s.Stopping():
 		m.T.Fatalf("%s exited with %v, want it to become ready", m.Config.Name, m.Wait())
 	case <-time.After(testkit.Patience):
 		m.T.Fatalf("%s is not ready after %s", m.Config.Name, testkit.Patience)

@@ -54,7 +54,7 @@ func Settle[M Embedder](voters ...M) (leader M) {
 // metrics of requests.
 func (m *Member) view() (v clustertest.View, err error) {
 	select {
-	case <-m.running().Ending():
+	case <-m.running().Stopping():
 		return v, testkit.Permanent(fmt.Errorf("%s has exited: %s", m.Config.Name, ErrorText(m.Wait())))
 	default:
 	}

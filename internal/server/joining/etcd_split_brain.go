@@ -8,24 +8,24 @@ import (
 	"holdfast.dev/holdfast/internal/server/bootstrap"
 )
 
-// rivalRecord makes bootstrap.ErrSecondCluster permanent. A supervisor keeps restarting a refused
+// splitBrainRecord makes bootstrap.ErrSecondCluster permanent. A supervisor keeps restarting a refused
 // member, which would otherwise start as soon as the other cluster is briefly down.
-type rivalRecord struct {
+type splitBrainRecord struct {
 	Data string `json:"data"` // identifies the refused snapshot or cluster
 	Hint string `json:"hint"`
 }
 
-// rememberRival returns err, and records it if it refuses data as a second cluster.
-func (e *EtcdDir) rememberRival(data string, err error) error {
+// rememberSplitBrain returns err, and records it if it refuses data as a second cluster.
+func (e *EtcdDir) rememberSplitBrain(data string, err error) error {
 	if !errors.Is(err, bootstrap.ErrSecondCluster) {
 		return err
 	}
-	return errors.Join(err, e.Data.StoreJSON(layout.SplitBrain, rivalRecord{Data: data, Hint: fault.From(err).Hint}))
+	return errors.Join(err, e.Data.StoreJSON(layout.SplitBrain, splitBrainRecord{Data: data, Hint: fault.From(err).Hint}))
 }
 
-// checkRival repeats an earlier refusal of the same data, unless the start is forced.
-func (e *EtcdDir) checkRival(data string) error {
-	var r rivalRecord
+// checkRecordedSplitBrain repeats an earlier refusal of the same data, unless the start is forced.
+func (e *EtcdDir) checkRecordedSplitBrain(data string) error {
+	var r splitBrainRecord
 	if _, err := e.Data.LoadJSON(layout.SplitBrain, &r); err != nil || r.Data != data {
 		return err
 	}

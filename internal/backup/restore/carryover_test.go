@@ -43,7 +43,7 @@ func TestLaterFilesMayHaveRotatedSigner(t *testing.T) {
 func TestUndecodableLaterEntryIsReported(t *testing.T) {
 	t.Parallel()
 	l := &Loaded{Known: time.Unix(100, 0)}
-	l.Later = newLater(memoryEngine(t), l)
+	l.Carryover = newLater(memoryEngine(t), l)
 	w := laterWalk{l: l}
 	info := backupfile.Info{Index: 1, Time: time.Unix(200, 0)}
 	check(t, w.add(increment{info: info, entries: []backupfile.Entry{{Index: 1, Term: 1, Data: []byte("not a batch")}}}))

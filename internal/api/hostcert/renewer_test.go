@@ -30,10 +30,10 @@ func read(t *testing.T, parts ...string) string {
 	return string(data)
 }
 
-// newKeeper returns the Keeper of a directory, and its log.
-func newKeeper(c *publicport.Cluster, dir string) (*Keeper, *bytes.Buffer) {
+// newRenewer returns the Renewer of a directory, and its log.
+func newRenewer(c *publicport.Cluster, dir string) (*Renewer, *bytes.Buffer) {
 	log := new(bytes.Buffer)
-	return NewKeeper(In(dir), Options{}, c.Env(), slog.New(slog.NewTextHandler(log, nil))), log
+	return NewRenewer(In(dir), Options{}, c.Env(), slog.New(slog.NewTextHandler(log, nil))), log
 }
 
 // TestAgentRefused: a revoked certificate is not asked for at every look, but another one in its place is taken at once.
@@ -41,7 +41,7 @@ func TestAgentRefused(t *testing.T) {
 	t.Parallel()
 	c := publicport.Start(t)
 	dir := c.Issue("web")
-	k, log := newKeeper(c, dir)
+	k, log := newRenewer(c, dir)
 	h, err := k.store.loadDated()
 	check(t, err)
 	_, err = c.CA.Revoker.Revoke(t.Context(), publicport.Admin(), authority.RevokeRequest{Authority: "web", Certificate: h.Leaf()})

@@ -82,7 +82,7 @@ func (a *Agent) watchMember(n *node.Node) {
 	select {
 	case <-n.Ready():
 		a.local.Store(true)
-	case <-n.Ending():
+	case <-n.Stopping():
 	case <-n.Done():
 	}
 	if err := ignoreRemoved(n.Wait()); err != nil {

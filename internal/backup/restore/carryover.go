@@ -11,7 +11,7 @@ import (
 	"holdfast.dev/holdfast/internal/backup/backupplan"
 )
 
-// readLater passes all data after the restore point to l.Later: the rest of the restored history
+// readLater passes all data after the restore point to l.Carryover: the rest of the restored history
 // after the given index, the histories that follow it, and the newest manual backup if it is later
 // than those. Periods that cannot be read are added to l.Unreadable.
 func (s *Source) readLater(ctx context.Context, l *Loaded, after uint64) error {
@@ -25,7 +25,7 @@ func (s *Source) readLater(ctx context.Context, l *Loaded, after uint64) error {
 		}
 		w := laterWalk{s: s, l: l, keys: keys, at: after, first: len(l.Unreadable)}
 		if i > 0 {
-			l.Later.nextHistory()
+			l.Carryover.nextHistory()
 			w.at, w.fresh = 0, true
 		}
 		if err := w.run(ctx, h); err != nil {
@@ -46,7 +46,7 @@ func (s *Source) readLaterManual(ctx context.Context, l *Loaded, clusters []uint
 		if !f.Time.After(l.Known) || !slices.ContainsFunc(clusters, func(id uint64) bool { return fmt.Sprintf("%016x", id) == f.Cluster }) {
 			continue
 		}
-		l.Later.nextHistory() // the name of a manual backup does not identify its history
+		l.Carryover.nextHistory() // the name of a manual backup does not identify its history
 		file, fileErr := s.store.Open(ctx, f.File)
 		if fileErr == nil {
 			fileErr, err = s.readFull(ctx, file, keys, l.addState)
@@ -66,9 +66,9 @@ func (s *Source) readLaterManual(ctx context.Context, l *Loaded, clusters []uint
 	return nil
 }
 
-// addState passes a later full backup to l.Later.
+// addState passes a later full backup to l.Carryover.
 func (l *Loaded) addState(r *backupfile.Reader) error {
-	return l.withSecrets(r.Secrets, func() error { return l.Later.addState(r) })
+	return l.withSecrets(r.Secrets, func() error { return l.Carryover.addState(r) })
 }
 
 // laterWalk reads the files of one history after the restore point. Incremental backups are
@@ -130,7 +130,7 @@ func (w *laterWalk) add(in increment) error {
 		return err
 	}
 	for _, e := range in.entries {
-		if err := w.l.Later.addEntry(e); err != nil {
+		if err := w.l.Carryover.addEntry(e); err != nil {
 			w.cause = err
 			w.skipped(in.info.Time)
 			break

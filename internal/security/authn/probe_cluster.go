@@ -6,10 +6,10 @@ import (
 	"net"
 )
 
-// Glimpse starts a TLS handshake on raw and abandons it before anything is authenticated. It reports
+// ProbeClusterID starts a TLS handshake on raw and abandons it before anything is authenticated. It reports
 // whether the server responded at all, and returns the cluster ID in the server's certificate, or 0.
 // The ID is not verified, so it must never grant access.
-func Glimpse(ctx context.Context, raw net.Conn, host string) (cluster uint64, responded bool) {
+func ProbeClusterID(ctx context.Context, raw net.Conn, host string) (cluster uint64, responded bool) {
 	config := clientConfig(nil, settings{min: tls.VersionTLS12}, &material{}, func(cs tls.ConnectionState) error {
 		if len(cs.PeerCertificates) > 0 {
 			cluster, _, _ = memberOf(cs.PeerCertificates[0])

@@ -18,9 +18,9 @@ import (
 // A removed member still has the join secret and may still be listed, so it would join again at
 // once. This file records the names that the join secret does not admit.
 
-const keptOutPrefix = "kept-out/"
+const deniedMemberPrefix = "kept-out/"
 
-func keptOutKey(name string) []byte { return []byte(keptOutPrefix + name) }
+func deniedMemberKey(name string) []byte { return []byte(deniedMemberPrefix + name) }
 
 // HasJoinSecret reports whether the cluster has ever had a join secret. It reads this member's
 // local state.
@@ -29,9 +29,9 @@ func (b *base) HasJoinSecret(ctx context.Context) (bool, error) {
 	return len(page.KVs) > 0, err
 }
 
-// keptOutRows returns the rows that keep out the members with the given IDs, or nothing if the
+// deniedMemberRows returns the rows that keep out the members with the given IDs, or nothing if the
 // cluster has no join secret.
-func (b *base) keptOutRows(ctx context.Context, who policy.Principal, ids ...string) ([]*state.Put, error) {
+func (b *base) deniedMemberRows(ctx context.Context, who policy.Principal, ids ...string) ([]*state.Put, error) {
 	if len(ids) == 0 || who.Kind() == policy.System {
 		return nil, nil
 	}
@@ -47,14 +47,14 @@ func (b *base) keptOutRows(ctx context.Context, who policy.Principal, ids ...str
 		if !slices.Contains(ids, memberName(m.ID)) {
 			continue
 		}
-		k := pkitypes.KeptOut{Member: memberName(m.ID), PeerURLs: m.PeerURLs, At: b.o.Now().UTC().Truncate(time.Second), By: who.String()}
+		k := pkitypes.DeniedMember{Member: memberName(m.ID), PeerURLs: m.PeerURLs, At: b.o.Now().UTC().Truncate(time.Second), By: who.String()}
 		if next, ok := successorOf(members, m.ID); ok { // it has taken over the address
 			k.PeerURLs = next.PeerURLs
 		}
 		if k.Name, err = b.nameOfMember(ctx, m); err != nil {
 			return nil, err
 		}
-		if rows[k.Name], err = putJSON(keptOutKey(k.Name), k); err != nil {
+		if rows[k.Name], err = putJSON(deniedMemberKey(k.Name), k); err != nil {
 			return nil, err
 		}
 	}
@@ -84,13 +84,13 @@ func evictedMembers(n *CA, targets []revocationTarget, reason int) (ids []string
 	return ids
 }
 
-// KeepOut records that who is about to remove a member, and removes a replacement that has already
+// DenyMember records that who is about to remove a member, and removes a replacement that has already
 // been admitted. It implements core.Membership.BeforeRemoval.
-func (j *Joining) KeepOut(ctx context.Context, who policy.Principal, member uint64) error {
+func (j *Joining) DenyMember(ctx context.Context, who policy.Principal, member uint64) error {
 	if who.Kind() == policy.System {
 		return j.reviewRemovals(ctx, memberName(member))
 	}
-	rows, err := j.keptOutRows(ctx, who, memberName(member))
+	rows, err := j.deniedMemberRows(ctx, who, memberName(member))
 	if err != nil || len(rows) == 0 {
 		return err
 	}
@@ -117,10 +117,10 @@ func successorOf(members []state.Member, id uint64) (state.Member, bool) {
 	return state.Member{}, false
 }
 
-// KeptOut lists the members that an admin has removed and not readmitted. It reads this member's
+// DeniedMembers lists the members that an admin has removed and not readmitted. It reads this member's
 // local state.
-func (j *Joining) KeptOut(ctx context.Context) (list []pkitypes.KeptOut, err error) {
-	err = j.space.Scan(ctx, caspace.Prefix(keptOutPrefix), true, caspace.JSON(func(_ *mvcc.KV, k pkitypes.KeptOut) error {
+func (j *Joining) DeniedMembers(ctx context.Context) (list []pkitypes.DeniedMember, err error) {
+	err = j.space.Scan(ctx, caspace.Prefix(deniedMemberPrefix), true, caspace.JSON(func(_ *mvcc.KV, k pkitypes.DeniedMember) error {
 		list = append(list, k)
 		return nil
 	}))
@@ -135,7 +135,7 @@ func (j *Joining) Readmit(ctx context.Context, who policy.Principal, name string
 	if err := j.reviewRemovals(ctx); err != nil { // a later review would undo the readmission
 		return false, err
 	}
-	kv, err := j.space.Get(ctx, keptOutKey(name), false)
+	kv, err := j.space.Get(ctx, deniedMemberKey(name), false)
 	if err != nil || kv == nil {
 		return false, err
 	}

@@ -49,9 +49,9 @@ func Watched(q Query) (mvcc.SpaceID, []storage.Span) {
 	return 0, nil
 }
 
-// Look answers q from the state in r. The whole answer is read at a single revision, even if r is
+// Read answers q from the state in r. The whole answer is read at a single revision, even if r is
 // the engine itself and not a snapshot.
-func Look(r storage.Reader, kv, cat *mvcc.Space, q Query) (Answer, error) {
+func Read(r storage.Reader, kv, cat *mvcc.Space, q Query) (Answer, error) {
 	if q.Kind == QueryPair && q.Name != "" {
 		return lookPair(r, kv, q.Name)
 	}

@@ -63,7 +63,7 @@ func TestOtherClientsOfThePeerPortAreNoCluster(t *testing.T) {
 		clock.Advance(2 * time.Second)
 	}
 	for range 10 { // a short burst is not enough either
-		m.Node.NoteStranger("127.0.0.1:1")
+		m.Node.NoteForeignPeer("127.0.0.1:1")
 	}
 	if reportsOtherCluster(t, m) {
 		t.Error("clients that are not members raised the problem")

@@ -32,7 +32,7 @@ type Application interface {
 	Observe(step string, at time.Time, err error)
 }
 
-// Options configures a Keeper.
+// Options configures a Renewer.
 type Options struct {
 	NewKey      bool          // generate a new key for each renewal
 	RenewBefore time.Duration // renew this long before expiry, if that is earlier than two thirds of the lifetime
@@ -40,17 +40,17 @@ type Options struct {
 	Workload    *Workload     // nil if the certificate's key authorizes renewals
 }
 
-// NewKeeper returns a Keeper that renews the certificate in s through the public ports.
-func NewKeeper(s Store, o Options, env authn.Env, log *slog.Logger) *Keeper {
-	k := &Keeper{o: o, store: s, tracker: NewTracker(env, s.Origin), env: env, log: log, lastLogged: map[string]loggedError{}, refusalDelay: time.Hour}
+// NewRenewer returns a Renewer that renews the certificate in s through the public ports.
+func NewRenewer(s Store, o Options, env authn.Env, log *slog.Logger) *Renewer {
+	k := &Renewer{o: o, store: s, tracker: NewTracker(env, s.Origin), env: env, log: log, lastLogged: map[string]loggedError{}, refusalDelay: time.Hour}
 	if o.Workload != nil { // the next token may be accepted
 		k.refusalDelay = time.Minute
 	}
 	return k
 }
 
-// Keeper renews one certificate and keeps its CA bundle up to date.
-type Keeper struct {
+// Renewer renews one certificate and keeps its CA bundle up to date.
+type Renewer struct {
 	o       Options
 	store   Store
 	tracker *Tracker
@@ -88,7 +88,7 @@ const (
 
 // Run maintains the files until ctx is done. It calls looked after each check of the certificate,
 // and when it returns.
-func (k *Keeper) Run(ctx context.Context, looked func()) {
+func (k *Renewer) Run(ctx context.Context, looked func()) {
 	defer looked()
 	for {
 		rest := k.reconcile(ctx)
@@ -109,7 +109,7 @@ func (k *Keeper) Run(ctx context.Context, looked func()) {
 // pause polls the cluster until the rest interval has elapsed or the cluster reports a change that
 // the files do not reflect. The loaded argument specifies whether the application has reloaded the
 // files. pause returns false if ctx is done.
-func (k *Keeper) pause(ctx context.Context, rest time.Duration, loaded bool) bool {
+func (k *Renewer) pause(ctx context.Context, rest time.Duration, loaded bool) bool {
 	for end := time.Now().Add(rest); ; {
 		// The cluster does not link a workload's certificates, and would list each as another host.
 		if loaded && k.o.Workload == nil && k.adopted != nil && k.lastLogged[stepWrite].text == "" {
@@ -127,7 +127,7 @@ func (k *Keeper) pause(ctx context.Context, rest time.Duration, loaded bool) boo
 
 // learned passes a response from the cluster to the application, and returns an error if the
 // response cannot be stored.
-func (k *Keeper) learned(t *pkitypes.Trust) error {
+func (k *Renewer) learned(t *pkitypes.Trust) error {
 	if k.notify == nil || t.Cluster == "" || t.Stale || t.TakenOver {
 		return k.tracker.Unsaved()
 	}
@@ -135,7 +135,7 @@ func (k *Keeper) learned(t *pkitypes.Trust) error {
 }
 
 // refresh fetches and stores the cluster's current trust data.
-func (k *Keeper) refresh(ctx context.Context, h *KeyPair) error {
+func (k *Renewer) refresh(ctx context.Context, h *KeyPair) error {
 	k.adopted = nil
 	t, err := k.trust(ctx)
 	if err != nil {
@@ -149,7 +149,7 @@ func (k *Keeper) refresh(ctx context.Context, h *KeyPair) error {
 
 // reconcile renews the certificate if it is due, refreshes the trust data, and writes the copies.
 // It returns the time until the next check.
-func (k *Keeper) reconcile(ctx context.Context) time.Duration {
+func (k *Renewer) reconcile(ctx context.Context) time.Duration {
 	h, err := k.load(ctx)
 	if err == nil && k.port == nil {
 		_, err = k.tracker.Origin()
@@ -183,7 +183,7 @@ func (k *Keeper) reconcile(ctx context.Context) time.Duration {
 
 // nextInterval returns the time until the next check, which is shorter for short-lived
 // certificates. It adds jitter so that agents that started together do not stay synchronized.
-func (k *Keeper) nextInterval(h *KeyPair) time.Duration {
+func (k *Renewer) nextInterval(h *KeyPair) time.Duration {
 	rest := min(max(h.Leaf().NotAfter.Sub(h.issued)/30, time.Second), maxCheckInterval)
 	var b [1]byte
 	if _, err := k.env.Rand.Read(b[:]); err != nil {
@@ -194,7 +194,7 @@ func (k *Keeper) nextInterval(h *KeyPair) time.Duration {
 
 // due returns the renewal time, which is at or slightly before two thirds of the lifetime. The
 // jitter keeps certificates that were issued together from being renewed at the same moment.
-func (k *Keeper) due(h *KeyPair) time.Time {
+func (k *Renewer) due(h *KeyPair) time.Time {
 	leaf := h.Leaf()
 	life := leaf.NotAfter.Sub(h.issued)
 	serial := append([]byte{0}, leaf.SerialNumber.Bytes()...) // an imported certificate can have serial number 0
@@ -208,7 +208,7 @@ func (k *Keeper) due(h *KeyPair) time.Time {
 	return at
 }
 
-func (k *Keeper) renewIfDue(ctx context.Context, h *KeyPair) (bool, error) {
+func (k *Renewer) renewIfDue(ctx context.Context, h *KeyPair) (bool, error) {
 	now, serial := k.env.Now(), h.Leaf().SerialNumber.Text(16)
 	if k.refusedSerial != serial || !now.Before(k.again) {
 		k.refusal = nil
@@ -235,7 +235,7 @@ func isRefusal(err error) bool {
 
 // report passes the result of a step to the application and logs any error. A persistent error is
 // logged once per hour.
-func (k *Keeper) report(ctx context.Context, step string, err error) {
+func (k *Renewer) report(ctx context.Context, step string, err error) {
 	if ctx.Err() != nil {
 		return
 	}

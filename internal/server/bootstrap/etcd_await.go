@@ -86,12 +86,12 @@ func contradiction(c *config.Config, o *peerapi.Offer) error {
 	return nil
 }
 
-// Meet waits until the members with etcd data directories agree on the origin of their cluster.
+// AwaitAgreement waits until the members with etcd data directories agree on the origin of their cluster.
 // Meanwhile, the caller must serve w to the peers.
-func (cr *Creator) Meet(ctx context.Context, w *peerapi.Waiting, previous Previous) (*peerapi.Origin, error) {
+func (cr *Creator) AwaitAgreement(ctx context.Context, w *peerapi.Waiting, previous Previous) (*peerapi.Origin, error) {
 	own := w.Offer
 	if own.Alone && own.Restored {
-		if err := cr.watchForRivals(ctx, w, previous); err != nil {
+		if err := cr.watchForSplitBrain(ctx, w, previous); err != nil {
 			return nil, err
 		}
 	}

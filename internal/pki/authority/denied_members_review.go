@@ -13,15 +13,15 @@ import (
 	"holdfast.dev/holdfast/internal/store/state"
 )
 
-// keptOutLevel is the feature level from which every member calls KeepOut.
-const keptOutLevel = state.AgentLevel
+// deniedMemberLevel is the feature level from which every member calls DenyMember.
+const deniedMemberLevel = state.AgentLevel
 
 const removalReviewKey = "removals-reviewed"
 
 // removalReview is the row that records the progress of reviewRemovals.
 type removalReview struct {
 	Members  []string `json:"members,omitempty"`
-	Complete bool     `json:"complete,omitempty"` // KeepOut records all later removals
+	Complete bool     `json:"complete,omitempty"` // DenyMember records all later removals
 }
 
 // reviewRemovals keeps out the members that were removed before the first join secret, or through a
@@ -37,7 +37,7 @@ func (j *Joining) reviewRemovals(ctx context.Context, automatic ...string) error
 		if err != nil || r.Complete {
 			return err
 		}
-		r.Complete = j.requireLevel(ctx, keptOutLevel) == nil // read before the removals
+		r.Complete = j.requireLevel(ctx, deniedMemberLevel) == nil // read before the removals
 		var pending []string
 		for _, id := range j.o.Core.RemovedMembers() {
 			if !slices.Contains(r.Members, memberName(id)) {
@@ -65,7 +65,7 @@ func (j *Joining) unrecordedRows(ctx context.Context, ids []string) (rows []*sta
 		return nil, nil
 	}
 	members, err1 := j.o.Core.Membership.Members(ctx, j.o.System, true)
-	recorded, err2 := j.KeptOut(ctx)
+	recorded, err2 := j.DeniedMembers(ctx)
 	if err := cmp.Or(err1, err2); err != nil {
 		return nil, err
 	}
@@ -90,7 +90,7 @@ func (j *Joining) unrecordedRows(ctx context.Context, ids []string) (rows []*sta
 			if r.Profile != profilePeer || settled[r.Subject] || !slices.Contains(ids, r.Member) {
 				return nil
 			}
-			row, err := putJSON(keptOutKey(r.Subject), pkitypes.KeptOut{Name: r.Subject, Member: r.Member, PeerURLs: []string{}, At: j.now(), By: "unknown"})
+			row, err := putJSON(deniedMemberKey(r.Subject), pkitypes.DeniedMember{Name: r.Subject, Member: r.Member, PeerURLs: []string{}, At: j.now(), By: "unknown"})
 			rows, settled[r.Subject] = append(rows, row), true
 			return err
 		})); err != nil {
