@@ -301,22 +301,27 @@ func spentForce(forced string, force config.ClusterForce, name string, hasLeader
 	return ""
 }
 
-// decideForce is stricter than --force-new-cluster, which accepts silence as a lost member.
+// decideForce explains the decision about cluster.force.
 func decideForce(v view, peers []report) step {
-	switch others := namesOf(peers, func(p report) bool { return !p.vacant() }); {
-	case v.forced == v.Generation:
+	answers := answersOf(peers)
+	for _, name := range v.unlisted {
+		answers = append(answers, membership.Answer{Peer: name, Fact: membership.Unlisted})
+	}
+	switch d := membership.Decide(membership.Disk{Member: true}, membership.Config{Force: true, Declared: true, Spent: v.forced == v.Generation, Revoked: v.revoked}, answers); {
+	case d.Action == membership.Force:
+		return step{action: actForce}
+	case d.Reason == membership.Spent:
 		return step{
 			reason: "cluster.force has no effect, because the cluster has had a quorum since it was set",
 			hint:   "start the other members that have data. If they have lost it permanently, remove cluster.force, wait until this message changes, and set it again",
 		}
-	case v.revoked:
+	case d.Reason == membership.Revoked:
 		return step{reason: "cluster.force has no effect, because the join secret is revoked", hint: "copy the current join secret to every host, or use --force-new-cluster"}
-	case len(v.unlisted) > 0:
+	case d.Reason == membership.Unlisted:
 		return step{reason: "cluster.force has no effect, because these members are not listed and may still have data: " + strings.Join(v.unlisted, ", "), hint: "add them to cluster.members again, or use --force-new-cluster"}
-	case others != "":
-		return step{reason: "cluster.force is waiting until these members run with an empty data directory: " + others, hint: "if they still have their data, start them instead, and remove cluster.force"}
 	}
-	return step{action: actForce}
+	others := namesOf(peers, func(p report) bool { return !p.vacant() })
+	return step{reason: "cluster.force is waiting until these members run with an empty data directory: " + others, hint: "if they still have their data, start them instead, and remove cluster.force"}
 }
 
 // digest returns a short hash of a list of values.

@@ -35,10 +35,10 @@ const (
 // forceRequested reports whether --force-new-cluster takes effect at this start.
 func forceRequested(d *member.Disk) (bool, error) {
 	outcome, spent, err := d.Data.Load(layout.Forced)
-	switch asked := d.Config.Bootstrap.ForceNewCluster; {
+	switch next := membership.Decide(membership.Disk{Member: true}, membership.Config{Force: d.Config.Bootstrap.ForceNewCluster, Spent: spent}, nil); {
 	case err != nil || !spent:
-		return asked, err
-	case !asked:
+		return next.Action == membership.Force, err
+	case next.Reason != membership.Spent:
 		return false, d.Data.Remove(layout.Forced)
 	}
 	what := "applied"

@@ -21,6 +21,11 @@ type Config struct {
 	// Static means that the configuration determines all IDs, so that every bootstrap yields the
 	// same cluster. Otherwise, a bootstrap requires that every peer has answered Empty.
 	Static bool
+
+	// These fields restrict Force.
+	Spent    bool // it was applied, refused or unnecessary, and has been set ever since
+	Declared bool // it is in a file that all hosts share, so every peer must prove that it is empty
+	Revoked  bool // the secret that authenticates those proofs is revoked
 }
 
 // A Fact is a peer's answer, or another reason for a decision.
@@ -37,6 +42,7 @@ const (
 	Expects               // its cluster was created with an identity for this member that is unused
 	Readmits              // its cluster has given this member a new identity in place of the last
 	Conflicts             // this member cannot start beside its data
+	Unlisted              // it is a member that the configuration omits, so it cannot be asked
 )
 
 // The reasons that do not come from a single peer.
@@ -48,6 +54,8 @@ const (
 	NoSize                       // no member sets Expect
 	SizesDiffer                  // the members set different values of Expect
 	TooFew                       // fewer members than expected have answered
+	Spent                        // Config.Spent is set
+	Revoked                      // Config.Revoked is set
 )
 
 // Answer is the result of querying one peer.
@@ -91,10 +99,16 @@ func Decide(disk Disk, c Config, answers []Answer) Decision {
 		}
 		return false
 	}
-	switch {
-	case disk.Member && c.Force && some(Running, HasLeader, Denies, Expects, Readmits, Conflicts):
+	switch force := disk.Member && c.Force; {
+	case force && c.Spent:
+		return Decision{Start, Spent, ""}
+	case force && c.Declared && c.Revoked:
+		return Decision{Wait, Revoked, ""}
+	case force && c.Declared && some(Unlisted, Silent):
+		return Decision{Wait, found.Fact, found.Peer}
+	case force && some(Running, HasLeader, Denies, Expects, Readmits, Conflicts):
 		return Decision{Refuse, found.Fact, found.Peer}
-	case disk.Member && c.Force:
+	case force:
 		return Decision{Force, Configured, ""}
 	case disk.Member && !c.Join:
 		return Decision{Start, Configured, ""}

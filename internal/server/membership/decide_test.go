@@ -223,3 +223,25 @@ func TestSurveyAsksAllPeersAtOnce(t *testing.T) {
 		t.Errorf("got %s, want %s", got, want)
 	}
 }
+
+func TestRestrictionsOfForce(t *testing.T) {
+	t.Parallel()
+	sequences(3, 2, func(s []int) {
+		c := Config{Force: true, Spent: s[0] > 0, Declared: s[1] > 0, Revoked: s[2] > 0}
+		for peers := range maxMembers {
+			sequences(peers, int(Unlisted)+1, func(facts []int) {
+				o := outcome{Config: c}
+				for _, f := range facts {
+					o.answers = append(o.answers, Answer{Fact: Fact(f)})
+				}
+				want := !c.Spent && o.all(Silent, Empty, Witness, Unlisted)
+				if c.Declared {
+					want = !c.Spent && !c.Revoked && o.all(Empty, Witness)
+				}
+				if got := Decide(Disk{Member: true}, c, o.answers); (got.Action == Force) != want || (got.Action == Start) != c.Spent {
+					t.Fatalf("Decide(%+v, %v) = %+v, want a recovery: %t, and a normal start: %t", c, facts, got, want, c.Spent)
+				}
+			})
+		}
+	})
+}
