@@ -18,8 +18,7 @@ const (
 	flagColumn = 28 // column at which a flag's usage starts
 )
 
-// setHelp replaces cobra's help output, which does not wrap text and uses a full line for each
-// command.
+// setHelp replaces cobra's help output, which does not wrap text.
 func setHelp(root *cobra.Command, groups []commandGroup) {
 	root.SetHelpFunc(func(cmd *cobra.Command, _ []string) {
 		if cmd.HasParent() {
@@ -46,15 +45,14 @@ func checkHelpTopic(help *cobra.Command, args []string) error {
 	return cmdutil.UnknownCommand(cmd, rest)
 }
 
-// printOverview prints the help of the root command, which fits on one screen.
+// printOverview prints the help of the root command.
 func printOverview(w io.Writer, root *cobra.Command, groups []commandGroup) {
-	fmt.Fprintf(w, "%s\n\n", root.Long)
+	fmt.Fprintln(w, root.Long)
 	for _, g := range groups {
-		fmt.Fprintf(w, "%s: %s\n", g.title, g.summary)
+		fmt.Fprintf(w, "\n%s:\n", g.title)
 		for _, cmd := range g.commands {
-			fmt.Fprintf(w, "  %s", cmd.Name())
+			fmt.Fprintf(w, "  %-11s %s\n", cmd.Name(), cmd.Short)
 		}
-		fmt.Fprintln(w)
 	}
 	fmt.Fprintf(w, "\nExamples:\n%s\n\n", root.Example)
 	fmt.Fprintln(w, `Run "holdfast COMMAND --help" for the flags and examples of a command.`)

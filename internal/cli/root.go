@@ -17,8 +17,8 @@ import (
 
 // commandGroup is one section of `holdfast --help`. Its commands are listed in this order.
 type commandGroup struct {
-	title, summary string
-	commands       []*cobra.Command
+	title    string
+	commands []*cobra.Command
 }
 
 func commandGroups(revision string) []commandGroup {
@@ -26,28 +26,19 @@ func commandGroups(revision string) []commandGroup {
 	token.AddCommand(pkicmd.NewTokenList())
 	rotate.AddCommand(securitycmd.NewRotateDataKeys(), securitycmd.NewRotateKEK(), securitycmd.NewRotateKMS())
 	return []commandGroup{
-		{"Cluster", "run and monitor members, rolling upgrades, failover to a standby", []*cobra.Command{
-			clustercmd.NewInit(), clustercmd.NewServer(), clustercmd.NewStatus(), clustercmd.NewMember(), token,
-			clustercmd.NewJoin(), clustercmd.NewUpgrade(), clustercmd.NewStandby(), clustercmd.NewContext(),
+		{"Daily work", []*cobra.Command{
+			clustercmd.NewStatus(), clustercmd.NewCtl(), toolcmd.NewUI(), pkicmd.NewCert(), accesscmd.NewAccess(), backupcmd.NewBackup(), clustercmd.NewContext(),
 		}},
-		{"Data", "keys, permissions, backups, point-in-time recovery, migration from etcd", []*cobra.Command{
-			clustercmd.NewCtl(), toolcmd.NewUI(), accesscmd.NewAccess(), applycmd.NewApply(), backupcmd.NewBackup(), backupcmd.NewRestore(),
-			backupcmd.NewImport(), clustercmd.NewReadOnly(),
+		{"Cluster", []*cobra.Command{
+			clustercmd.NewServer(), clustercmd.NewInit(), applycmd.NewApply(), clustercmd.NewMember(), token, clustercmd.NewJoin(), clustercmd.NewUpgrade(),
 		}},
-		{"Certificates", "CAs, issuing, ACME, revocation, mutual TLS for Docker", []*cobra.Command{
-			pkicmd.NewCA(), pkicmd.NewCert(), pkicmd.NewCredential(), dockercmd.NewDocker(),
-			dockercmd.NewSwarm(), dockercmd.NewProxy(),
+		{"Recovery", []*cobra.Command{backupcmd.NewRestore(), clustercmd.NewStandby(), clustercmd.NewReadOnly()}},
+		{"Security", []*cobra.Command{pkicmd.NewCA(), pkicmd.NewCredential(), rotate, securitycmd.NewSeal(), securitycmd.NewAudit(), toolcmd.NewDoctor()}},
+		{"Other software", []*cobra.Command{
+			clustercmd.NewEtcd(revision), consulcmd.NewConsul(revision), backupcmd.NewImport(), securitycmd.NewKMS(),
+			dockercmd.NewDocker(), dockercmd.NewSwarm(), dockercmd.NewProxy(),
 		}},
-		{"Encryption", "encryption at rest, Kubernetes KMS, rotation of keys and CAs", []*cobra.Command{
-			securitycmd.NewSeal(), securitycmd.NewKMS(), rotate,
-		}},
-		{"Compatibility", "run in place of etcd or Consul, with their flags and files", []*cobra.Command{
-			clustercmd.NewEtcd(revision), consulcmd.NewConsul(revision),
-		}},
-		{"Diagnostics", "audit log, security checks, troubleshooting, benchmarks", []*cobra.Command{
-			securitycmd.NewAudit(), toolcmd.NewDoctor(), clustercmd.NewProbe(), securitycmd.NewDebug(), toolcmd.NewBench(),
-			toolcmd.NewDemo(), newVersion(revision), newCompletion(),
-		}},
+		{"Tools", []*cobra.Command{toolcmd.NewDemo(), toolcmd.NewBench(), clustercmd.NewProbe(), securitycmd.NewDebug(), newVersion(revision), newCompletion()}},
 	}
 }
 
@@ -56,15 +47,9 @@ func newRoot(revision string) *cobra.Command {
 	groups := commandGroups(revision)
 	commands := []*cobra.Command{newManPages()}
 	for _, g := range groups {
-		for _, cmd := range g.commands {
-			cmd.GroupID = g.title
-			commands = append(commands, cmd)
-		}
+		commands = append(commands, g.commands...)
 	}
 	root := cmdutil.NewRoot(commands...)
-	for _, g := range groups {
-		root.AddGroup(&cobra.Group{ID: g.title, Title: g.title})
-	}
 	root.Short = "A secure store with the etcd and Consul APIs and built-in CAs"
 	root.Long = `Holdfast is a replicated key-value store with the etcd v3 and Consul APIs,
 certificate authorities (CAs) and encryption at rest, in one binary.`

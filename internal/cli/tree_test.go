@@ -2,6 +2,7 @@ package cli
 
 import (
 	"errors"
+	"fmt"
 	"io"
 	"slices"
 	"strings"
@@ -49,25 +50,16 @@ func runLine(t *testing.T, line string) (string, error) {
 func TestRootHelp(t *testing.T) {
 	t.Parallel()
 	help, err := runLine(t, "--help")
-	if lines := strings.Count(help, "\n"); err != nil || lines > 24 {
-		t.Errorf("%d lines, %v", lines, err)
+	if err != nil {
+		t.Fatal(err)
 	}
 	checkWidth(t, "holdfast --help", help)
-	root := newRoot("")
-	var titles []string
-	for _, g := range root.Groups() {
-		titles = append(titles, g.Title)
+	if want := "\n\nDaily work:\n  status "; strings.Index(help, want) != strings.Index(help, "\n\n") {
+		t.Errorf("the help is %q, want its commands to begin with %q", help, want)
 	}
-	if got := strings.Join(titles, " "); got != "Cluster Data Certificates Encryption Compatibility Diagnostics" {
-		t.Errorf("the groups are %s", got)
-	}
-	for _, cmd := range root.Commands() {
-		if !cmd.IsAvailableCommand() {
-			continue
-		}
-		_, section, _ := strings.Cut(help, "\n"+cmd.GroupID+": ")
-		if lines := strings.Split(section, "\n"); len(lines) < 2 || !slices.Contains(strings.Fields(lines[1]), cmd.Name()) {
-			t.Errorf("the help does not list %s in its group %q", cmd.Name(), cmd.GroupID)
+	for _, cmd := range newRoot("").Commands() {
+		if want := fmt.Sprintf("\n  %-11s %s\n", cmd.Name(), cmd.Short); cmd.IsAvailableCommand() && strings.Count(help, want) != 1 {
+			t.Errorf("the help has the line %q %d times, want once", want, strings.Count(help, want))
 		}
 	}
 }
