@@ -997,8 +997,8 @@ paths:
         - {name: admin, in: query, schema: {type: array, items: {type: string}}, description: serial numbers of admin certificates; selects credentials created with these certificates or their renewals.}
         - {name: shared, in: query, schema: {type: boolean, enum: [true]}, description: select only credentials with Credential.Shared set. Any value enables it; omit the parameter to disable it.}
         - {name: from, in: query, schema: {type: string}, description: CredentialPage.Next of the previous page.}
-        - {name: outlets, in: query, schema: {type: boolean, enum: [true]}, description: select only the kinds in OutletKinds. Any value enables it; omit the parameter to disable it.}
-        - {name: unattributed, in: query, schema: {type: boolean, enum: [true]}, description: 'with By, also select the outlets whose creator is unknown. Any value enables it; omit the parameter to disable it.'}
+        - {name: outlets, in: query, schema: {type: boolean, enum: [true]}, description: select only the kinds in ExportTargetKinds. Any value enables it; omit the parameter to disable it.}
+        - {name: unattributed, in: query, schema: {type: boolean, enum: [true]}, description: 'with By, also select the export targets whose creator is unknown. Any value enables it; omit the parameter to disable it.'}
       responses:
         "200":
           content: {application/json: {schema: {$ref: '#/components/schemas/pki.CredentialPage'}}}
@@ -2905,7 +2905,7 @@ components:
         member: {type: string, description: the member whose host holds the credential.}
         obtained: {type: string, description: 'how a certificate was obtained: admin, host, grant, oidc, acme or swarm.'}
         parent: {type: string, description: ISSUER/SERIAL of the creator's certificate.}
-        removal: {type: string, description: 'how to remove an outlet, as an instruction; empty for other kinds.'}
+        removal: {type: string, description: 'how to remove an export target, as an instruction; empty for other kinds.'}
         renewable: {type: boolean}
         serial: {type: string, description: serial number of a standby's admin certificate.}
         shared: {type: boolean, description: whether every member can read the credential's secret.}
@@ -2916,7 +2916,7 @@ components:
       properties:
         credentials: {type: array, nullable: true, items: {$ref: '#/components/schemas/pki.Credential'}}
         next: {type: string}
-        unlistedMembers: {type: array, description: Unlisted names the members that did not report their outlets. It is set on the last page., items: {type: string}}
+        unlistedMembers: {type: array, description: Unlisted names the members that did not report their export targets. It is set on the last page., items: {type: string}}
     pki.DeltaSettings:
       type: object
       properties:
