@@ -60,7 +60,7 @@ func (d *Dir) SetAside(now time.Time) (aside string, err error) {
 		return aside, err
 	}
 	d.fresh = true
-	return aside, errors.Join(os.Mkdir(d.Path(layout.Sealed), 0o700), d.sync())
+	return aside, errors.Join(os.Mkdir(d.Path(layout.Sealed), 0o700), d.Sync())
 }
 
 // moveAside starts or continues the move. The caller holds the lock.
@@ -175,7 +175,7 @@ func (d *Dir) Release() error {
 	if reserved, err := d.exists(layout.Reserved); err != nil || !reserved {
 		return err
 	}
-	return errors.Join(d.env.FS.Remove(d.Path(layout.Reserved)), d.sync())
+	return errors.Join(d.env.FS.Remove(d.Path(layout.Reserved)), d.Sync())
 }
 
 func timeStamp(t time.Time) string { return t.UTC().Format("20060102T150405Z") }

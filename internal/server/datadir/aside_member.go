@@ -42,9 +42,6 @@ func (d *Dir) SetAsideMember(now time.Time) error {
 	return nil
 }
 
-// Sync syncs the entries of a subdirectory to disk.
-func (d *Dir) Sync(name string) error { return d.sync(name) }
-
 // keepsSealed reports whether the move in dir was started by SetAsideMember.
 func keepsSealed(dir string) bool {
 	_, err := os.Stat(filepath.Join(dir, layout.Moving, layout.Sealed))

@@ -6,6 +6,7 @@ import (
 	"log/slog"
 	"time"
 
+	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/base/wait"
 	"holdfast.dev/holdfast/internal/security/seal"
 )
@@ -30,7 +31,7 @@ func Await[T any](ctx context.Context, log *slog.Logger, open func() (T, error))
 		}
 		if time.Since(logged) >= awaitLogEvery {
 			logged = time.Now()
-			log.Warn("waiting for the key provider; the data directory cannot be opened without it", "error", err, "hint", hintOf(err),
+			log.Warn("waiting for the key provider; the data directory cannot be opened without it", "error", err, "hint", fault.From(err).Hint,
 				"alternative", "start with a recovery code (--seal-kek recovery-file:PATH) or another key that has a slot")
 		}
 		if !wait.For(ctx, pause) {

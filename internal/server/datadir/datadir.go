@@ -76,10 +76,7 @@ type Env struct {
 
 // System returns the Env backed by the operating system.
 func System(log *slog.Logger) Env {
-	user, err := contexts.UserDir()
-	if err != nil {
-		user = ""
-	}
+	user, _ := contexts.UserDir() // empty if the user has no such directory
 	env := Env{FS: faultinject.FS(vfs.Default), Log: log, UserConfigDir: user, Mounts: Mounts}
 	if _, err := os.Stat("/sys/class/tpmrm/tpmrm0"); err == nil { // a service may have a private /dev
 		env.TPM = "/dev/tpmrm0"
@@ -99,7 +96,6 @@ type Dir struct {
 	fresh   bool // no member exists yet
 	stopped bool // opened by OpenKeys, to inspect a stopped member
 	key     Key  // the key that opened the keyring
-	code    *seal.Secret
 
 	places     []Key    // where the next start looks for the KEK
 	placements sync.Map // see knownPlacement
@@ -258,19 +254,20 @@ func (d *Dir) makeRing(places []Key, c *config.Config) error {
 			"and then run `holdfast rotate kek --to tpm:DEVICE --recovery-file FILE`. The resulting key file also serves for new data directories")
 	}
 	keks = append(keks, s.recovery...)
+	var code *seal.Secret
 	if d.env.ShowRecoveryCode != nil {
-		code, recovery, err := seal.NewRecoveryCode()
+		secret, recovery, err := seal.NewRecoveryCode()
 		if err != nil {
 			return err
 		}
-		keks, d.code = append(keks, recovery), &code
+		keks, code = append(keks, recovery), &secret
 	}
 	if d.ring, err = seal.CreateKeyring(ownFS{d.env.FS, d.dir}, d.dir, keks...); err != nil {
 		return err
 	}
 	d.keys = newKeys(d, s)
-	if d.code != nil {
-		d.env.ShowRecoveryCode(string(d.code.Reveal()))
+	if code != nil {
+		d.env.ShowRecoveryCode(string(code.Reveal()))
 	} else if len(s.recovery) == 0 {
 		text := "created the key encryption key (KEK)"
 		if found {
@@ -399,5 +396,5 @@ func (d *Dir) Remove(name string) error {
 	if err != nil {
 		return err
 	}
-	return d.sync(layout.Sealed)
+	return d.Sync(layout.Sealed)
 }

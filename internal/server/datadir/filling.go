@@ -84,7 +84,7 @@ func (d *Dir) Renew() error {
 			}
 		}
 	}
-	if err := errors.Join(d.sync(layout.Sealed), d.clear(layout.Sealed, layout.Audit)); err != nil {
+	if err := errors.Join(d.Sync(layout.Sealed), d.clear(layout.Sealed, layout.Audit)); err != nil {
 		return err
 	}
 	d.fresh = true
@@ -96,7 +96,7 @@ func (d *Dir) markFilling() error {
 	if err != nil {
 		return err
 	}
-	return errors.Join(f.Sync(), f.Close(), d.sync())
+	return errors.Join(f.Sync(), f.Close(), d.Sync())
 }
 
 // clear removes a member's files, except those named in keep. The method also keeps the keyring,
@@ -113,7 +113,7 @@ func (d *Dir) clear(keep ...string) error {
 			}
 		}
 	}
-	return d.sync()
+	return d.Sync()
 }
 
 // Filled marks the directory as fully populated, which allows a member to start in it.
@@ -122,11 +122,11 @@ func (d *Dir) Filled() error {
 		return err
 	}
 	d.renewed = false
-	return d.sync()
+	return d.Sync()
 }
 
-// sync syncs the entries of the directory, or of a subdirectory, to disk.
-func (d *Dir) sync(elem ...string) error { return seal.SyncDir(d.env.FS, d.Path(elem...)) }
+// Sync syncs the entries of the directory, or of a subdirectory, to disk.
+func (d *Dir) Sync(elem ...string) error { return seal.SyncDir(d.env.FS, d.Path(elem...)) }
 
 // Attempt calls create, which creates a member in the open, empty directory. If create fails or
 // the process crashes before the member exists, the keys and the data that it stored are removed.

@@ -193,15 +193,9 @@ func (k Key) isPrevious(other Key) bool {
 // otherKeys lists the key files in the default locations that are named after other data
 // directories.
 func (d *Dir) otherKeys(tried []Key) (out []Key) {
-	defaults, err := d.kekLocations(&config.Config{})
-	if err != nil {
-		return nil
-	}
+	defaults, _ := d.kekLocations(&config.Config{}) // only a configured location can be invalid
 	for _, d := range defaults {
-		found, err := filepath.Glob(filepath.Join(escapeGlob(filepath.Dir(d.at)), "*.kek"))
-		if err != nil {
-			continue
-		}
+		found, _ := filepath.Glob(filepath.Join(escapeGlob(filepath.Dir(d.at)), "*.kek")) // the pattern is well formed
 		for _, at := range found {
 			if !slices.ContainsFunc(tried, func(k Key) bool { return k.at == at }) {
 				out = append(append(out, d.sibling(at)), d.sibling(at).previous()...)

@@ -2,7 +2,6 @@ package datadir
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"math"
 	"slices"
@@ -142,9 +141,8 @@ func (k *Keys) mayRotate(ctx context.Context) error {
 // periodically, and resumes an unfinished rotation. Calls after the first have no effect.
 func (k *Keys) Start() {
 	k.mu.Lock()
-	first := !k.running
-	k.running = true
-	if first {
+	if !k.running {
+		k.running = true
 		k.goLocked(k.watch)
 	}
 	k.mu.Unlock()
@@ -212,18 +210,12 @@ func (k *Keys) Do(ctx context.Context, r admintypes.SealRequest) (admintypes.Sea
 	if err := ctx.Err(); err != nil {
 		return admintypes.SealState{}, err
 	}
-	if r.Op == admintypes.SealAddRecovery {
-		return k.addRecovery(r.RecoveryCodes)
-	}
 	return k.perform(r)
 }
 
 // addRecovery adds recovery codes. It does not test the source, because a code is most urgent when
 // the source fails. The caller holds k.change.
 func (k *Keys) addRecovery(codes []string) (admintypes.SealState, error) {
-	if k.ctx.Err() != nil {
-		return admintypes.SealState{}, errClosed
-	}
 	for _, code := range codes {
 		if err := k.d.AddRecoveryCode(code); err != nil {
 			return admintypes.SealState{}, visible(err)
@@ -238,9 +230,10 @@ func (k *Keys) perform(r admintypes.SealRequest) (admintypes.SealState, error) {
 	if k.ctx.Err() != nil {
 		return admintypes.SealState{}, errClosed
 	}
-	defer func() {
-		wait.Signal(k.wake)
-	}()
+	if r.Op == admintypes.SealAddRecovery {
+		return k.addRecovery(r.RecoveryCodes)
+	}
+	defer wait.Signal(k.wake)
 	c := &change{Keys: k, request: r, rate: int(min(r.BytesPerSecond, math.MaxInt))}
 	if err := c.run(k.ctx); err != nil { // a change is not abandoned halfway because its caller left
 		return admintypes.SealState{}, visible(err)
@@ -256,11 +249,10 @@ func (k *Keys) perform(r admintypes.SealRequest) (admintypes.SealState, error) {
 // visible returns err in a form that reaches a remote caller whole. The kind is never Unavailable,
 // because a client would then repeat the request on another member.
 func visible(err error) error {
-	f := &fault.Error{Kind: fault.Conflict, Reason: err.Error()}
-	if cause := (*fault.Error)(nil); errors.As(err, &cause) {
-		if f.Hint = cause.Hint; cause.Kind == fault.Invalid || cause.Kind == fault.NotFound || cause.Kind == fault.Unsupported {
-			f.Kind = cause.Kind
-		}
+	cause := fault.From(err)
+	f := &fault.Error{Kind: fault.Conflict, Reason: err.Error(), Hint: cause.Hint}
+	if cause.Kind == fault.Invalid || cause.Kind == fault.NotFound || cause.Kind == fault.Unsupported {
+		f.Kind = cause.Kind
 	}
 	return fault.Advise(err, f)
 }
@@ -336,9 +328,7 @@ func (k *Keys) Clusters() (ids []uint64) {
 // protects describes what encryption at rest protects. A provider protects a stolen disk only if no
 // other slot belongs to a key that may be on that disk.
 func (k *Keys) protects() string {
-	k.mu.Lock()
-	s := k.test.source
-	k.mu.Unlock()
+	s := k.latestTest().source
 	slots := k.d.ring.Slots()
 	if i := slices.IndexFunc(slots, isLocalKey); i >= 0 && s.external() {
 		return fmt.Sprintf("protects the data only if the key of slot %d (%s) is not on this host", slots[i].ID, slots[i].KEKID)

@@ -163,7 +163,7 @@ func (c *change) rotate(drop ...uint32) error {
 	c.now = c.testSource(c.ctx)
 	c.note("the data keys were rotated; generation %d encrypts all new files", c.d.ring.Generation())
 	if err := c.requireEnvelopes(nil); !whole && err != nil {
-		c.note("a key whose slot was removed can still open the new files together with an earlier copy of KEYRING: %s", hintOf(err))
+		c.note("a key whose slot was removed can still open the new files together with an earlier copy of KEYRING: %s", fault.From(err).Hint)
 	}
 	return nil
 }

@@ -90,9 +90,7 @@ func (k *Keys) checkProviders(ctx context.Context, t sourceTest, urgent bool) er
 // the directory's member joins or follows that cluster. The function id is called only if a provider
 // depends on any cluster.
 func (k *Keys) RefuseProvidersOf(ctx context.Context, id func() (uint64, error)) error {
-	k.mu.Lock()
-	keks, _ := k.test.source.keks()
-	k.mu.Unlock()
+	keks, _ := k.latestTest().source.keks()
 	for _, kek := range keks {
 		p, ok := kek.(keyprovider.Provider)
 		if !ok {

@@ -1,7 +1,6 @@
 package datadir
 
 import (
-	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -34,7 +33,7 @@ func (k *Keys) nextStep(slot seal.Slot) string {
 	}
 	switch {
 	case plan.arrived && unfinished != nil:
-		return fmt.Sprintf("the member retries the last step, which failed: %v. %s", unfinished, hintOf(unfinished))
+		return fmt.Sprintf("the member retries the last step, which failed: %v. %s", unfinished, fault.From(unfinished).Hint)
 	case plan.arrived && running:
 		return "no action is needed; the member is completing the change"
 	case plan.arrived:
@@ -45,13 +44,6 @@ func (k *Keys) nextStep(slot seal.Slot) string {
 		return fmt.Sprintf("store the new key or location in %s, or set --seal-kek to the new location, and then restart the member. %s", key, cancel)
 	}
 	return "set --seal-kek to the new location and restart the member. " + cancel
-}
-
-func hintOf(err error) string {
-	if f := (*fault.Error)(nil); errors.As(err, &f) {
-		return f.Hint
-	}
-	return ""
 }
 
 // Problems returns what an operator must solve, according to the latest test of the source.
@@ -69,7 +61,7 @@ func (k *Keys) problemsOf(test sourceTest) (problems []admintypes.SealProblem) {
 	problems = test.problems(k.d.key)
 	problems = append(problems, k.d.placementProblems(test.source)...)
 	if circular != nil {
-		problems = append(problems, admintypes.SealProblem{Reason: admintypes.SealProviderCircular, Text: circular.Error(), Hint: hintOf(circular)})
+		problems = append(problems, admintypes.SealProblem{Reason: admintypes.SealProviderCircular, Text: circular.Error(), Hint: fault.From(circular).Hint})
 	}
 	if slot, ok := k.pending(); ok {
 		problems = append(problems, admintypes.SealProblem{
@@ -123,9 +115,7 @@ func (k *Keys) logWarnings(s *source) {
 
 // Advice returns recommendations about the keys on this host. Their reasons are empty.
 func (k *Keys) Advice() (advice []admintypes.SealProblem) {
-	k.mu.Lock()
-	s := k.test.source
-	k.mu.Unlock()
+	s := k.latestTest().source
 	advice = s.warnings()
 	if _, pending := k.pending(); pending {
 		return advice

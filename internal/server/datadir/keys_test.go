@@ -15,6 +15,7 @@ import (
 
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/base/config"
+	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/base/layout"
 	"holdfast.dev/holdfast/internal/security/keyprovider"
 	"holdfast.dev/holdfast/internal/security/seal"
@@ -32,6 +33,14 @@ type keyed struct {
 	config *config.Config
 	key    string
 	log    *testkit.Log
+}
+
+// hintOf returns the hint of err, which may be nil.
+func hintOf(err error) string {
+	if err == nil {
+		return ""
+	}
+	return fault.From(err).Hint
 }
 
 func check(t *testing.T, err error) {

@@ -106,7 +106,7 @@ func (t sourceTest) failure() error {
 
 func (t sourceTest) problems(key Key) (problems []admintypes.SealProblem) {
 	add := func(at Key, err error) {
-		p := admintypes.SealProblem{Reason: admintypes.SealSourceMismatch, Text: fmt.Sprintf("%s does not open the keyring: %v", at, err), Hint: hintOf(err)}
+		p := admintypes.SealProblem{Reason: admintypes.SealSourceMismatch, Text: fmt.Sprintf("%s does not open the keyring: %v", at, err), Hint: fault.From(err).Hint}
 		effect := "; the member keeps running, but could not restart"
 		if keyprovider.Is(at.provider) && errors.Is(err, seal.ErrWrongKEK) { // err names the provider
 			p.Text = "the key provider does not open the keyring: " + err.Error()
@@ -149,17 +149,15 @@ func (t sourceTest) problems(key Key) (problems []admintypes.SealProblem) {
 
 // providerHint returns the advice of a provider that cannot open its slot.
 func providerHint(at Key, err error) string {
-	if !keyprovider.Is(at.provider) || hintOf(err) == "" {
+	if !keyprovider.Is(at.provider) || fault.From(err).Hint == "" {
 		return ""
 	}
-	return "do not restart the member; " + hintOf(err) + ". To switch to the provider's current key instead, run `holdfast rotate kek`"
+	return "do not restart the member; " + fault.From(err).Hint + ". To switch to the provider's current key instead, run `holdfast rotate kek`"
 }
 
 // testSource reads the source again and tries it on the KEYRING on disk. The caller holds k.change.
 func (k *Keys) testSource(ctx context.Context) sourceTest {
-	k.mu.Lock()
-	last := k.test
-	k.mu.Unlock()
+	last := k.latestTest()
 	t := sourceTest{source: last.source}
 	s, err := k.d.key.load(false, last.source)
 	if t.err = err; err == nil {
@@ -253,10 +251,7 @@ func (k *Keys) nextTest(last time.Time) time.Time {
 	if k.unsettled() {
 		pause = testEveryAlert
 	}
-	k.mu.Lock()
-	providers := k.test.source.providers()
-	k.mu.Unlock()
-	for _, p := range providers {
+	for _, p := range k.latestTest().source.providers() {
 		switch due := keyprovider.NextRenewal(p); {
 		case due.After(last):
 			pause = min(pause, max(due.Sub(last), testEveryMin))
@@ -325,10 +320,8 @@ func (k *Keys) wrapSlots(t sourceTest) (written bool) {
 // resumeInstall renames the next content of the key file into place if it opens the pending slot.
 func (k *Keys) resumeInstall(ctx context.Context, pending seal.Slot) bool {
 	key := k.d.key
-	if key.provider != "file" {
-		return false
-	}
-	if !key.sibling(key.file().Next()).exists() {
+	prepared := key.sibling(key.file().Next())
+	if key.provider != "file" || !prepared.exists() {
 		return false
 	}
 	unlock, err := k.lockKeyFile(ctx)
@@ -336,7 +329,7 @@ func (k *Keys) resumeInstall(ctx context.Context, pending seal.Slot) bool {
 		return false
 	}
 	defer unlock()
-	next, err := key.sibling(key.file().Next()).load(false, nil)
+	next, err := prepared.load(false, nil)
 	if err != nil || next.entries[0].err != nil {
 		return false
 	}

@@ -123,7 +123,7 @@ func (d *Dir) placementProblems(s *source) []admintypes.SealProblem {
 
 // adviseDiscarded adds a hint to the error for a key file that a previous container may have had.
 func (d *Dir) adviseDiscarded(err error) error {
-	if !errors.Is(err, fs.ErrNotExist) || hintOf(err) != "" || d.knownPlacement(d.key).Ephemeral == "" {
+	if !errors.Is(err, fs.ErrNotExist) || fault.From(err).Hint != "" || d.knownPlacement(d.key).Ephemeral == "" {
 		return err
 	}
 	if rescued := d.key.sibling(d.Path(insideName)); rescued.exists() {
