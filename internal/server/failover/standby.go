@@ -414,11 +414,7 @@ func (s *Standby) Flush() error {
 
 // Close closes the directory. A standby that has not taken over can be opened again.
 func (s *Standby) Close() error {
-	errs := []error{s.sealSocket.Close()}
-	if s.engine != nil {
-		errs = append(errs, s.engine.Flush())
-	}
-	errs = append(errs, s.closeState())
+	errs := []error{s.sealSocket.Close(), s.Flush(), s.closeState()}
 	if s.Store != nil {
 		errs = append(errs, s.Store.Close())
 	}

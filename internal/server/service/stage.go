@@ -10,6 +10,7 @@ import (
 	"strconv"
 
 	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/base/fsync"
 )
 
 // Stage is a data directory that root prepares for the unit, next to the current data directory.
@@ -146,7 +147,7 @@ func (s *Stage) installCredentials() (err error) {
 			return err
 		}
 	}
-	return errors.Join(d.Chown(s.unit.uid, s.unit.gid), d.Sync(), syncPath(s.unit.home))
+	return errors.Join(d.Chown(s.unit.uid, s.unit.gid), d.Sync(), fsync.Dir(s.unit.home))
 }
 
 // pathViaFD returns a path to name in dir that remains valid if dir is renamed.
@@ -156,7 +157,7 @@ func pathViaFD(dir *os.File, name string) string {
 
 // chownAndSync makes the unit's user the owner of a file or directory, and syncs it.
 func (s *Stage) chownAndSync(path string) error {
-	return errors.Join(os.Lchown(path, s.unit.uid, s.unit.gid), syncPath(path))
+	return errors.Join(os.Lchown(path, s.unit.uid, s.unit.gid), fsync.Dir(path)) // also works for a file
 }
 
 // Commit stops the unit, replaces its data directory with the staged directory, and starts the
@@ -234,12 +235,4 @@ func (u *Unit) renameContexts(from, to string) error {
 	}
 	dir := filepath.Base(u.ConfigDir)
 	return errors.Join(root.Rename(filepath.Join(dir, from), filepath.Join(dir, to)), root.Close())
-}
-
-func syncPath(path string) error {
-	f, err := os.Open(path)
-	if err != nil {
-		return err
-	}
-	return errors.Join(f.Sync(), f.Close())
 }

@@ -31,7 +31,6 @@ import (
 var ErrNotRunning = fault.New(fault.NotFound, "the standby is not running")
 
 var (
-	errNoStandby = fault.New(fault.NotFound, "there is no standby in the data directory")
 	errMember    = fault.New(fault.Conflict, "the data directory belongs to a member, not to a standby")
 	errOtherUser = fault.New(fault.Denied, "the standby belongs to another user")
 )
@@ -53,7 +52,7 @@ func notRunning(dir string) error {
 	if _, err := os.Stat(filepath.Join(dir, layout.Current)); err == nil {
 		return errMember.WithHint("if this is the standby's host, the failover has already happened, and `holdfast status` shows the new cluster. Otherwise, leave this member running and run the command on the standby's host")
 	}
-	return errNoStandby.WithHint("%s is not a standby's data directory. Run this command on the standby's host, with the same --data-dir as `holdfast standby run`", dir)
+	return failover.ErrNoStandby.WithHint("%s is not a standby's data directory. Run this command on the standby's host, with the same --data-dir as `holdfast standby run`", dir)
 }
 
 // socketOf returns the address of the control socket in dir, which is valid until release is called.
@@ -170,11 +169,8 @@ func answer(w http.ResponseWriter, v any, err error) {
 		r.Value, err = json.Marshal(v)
 	}
 	if err != nil {
-		r = reply{Kind: fault.Internal, Error: err.Error()}
-		var f *fault.Error
-		if errors.As(err, &f) {
-			r.Kind, r.Hint = f.Kind, f.Hint
-		}
+		cause := fault.From(err)
+		r = reply{Kind: cause.Kind, Error: err.Error(), Hint: cause.Hint}
 	}
 	w.Header().Set("Content-Type", "application/json")
 	json.NewEncoder(w).Encode(r)

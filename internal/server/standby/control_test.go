@@ -10,6 +10,7 @@ import (
 
 	"holdfast.dev/holdfast/internal/api"
 	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/server/failover"
 )
 
 // TestAskNobody: where no standby answers, the error says whether there is one, and never that a member has to be stopped.
@@ -21,7 +22,7 @@ func TestAskNobody(t *testing.T) {
 	}{
 		{[]string{"KEYRING", "CURRENT", "pki/following"}, ErrNotRunning, "holdfast standby run --data-dir"},
 		{[]string{"KEYRING", "CURRENT", "pki/identity"}, errMember, "the failover has already happened"},
-		{nil, errNoStandby, "on the standby's host"},
+		{nil, failover.ErrNoStandby, "on the standby's host"},
 	} {
 		dir := t.TempDir()
 		for _, name := range c.files {

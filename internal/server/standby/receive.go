@@ -23,11 +23,10 @@ import (
 func (f *Follower) keepFollowing(ctx context.Context) error {
 	for f.dir.Phase() != failover.Diverged {
 		err := f.follow(ctx)
-		var own localError
 		if ctx.Err() != nil {
 			return nil
 		}
-		if errors.As(err, &own) {
+		if own, ok := errors.AsType[localError](err); ok {
 			f.setState(admintypes.StateWaiting, own.Error(), "")
 			return own.error
 		}
@@ -42,8 +41,7 @@ func (f *Follower) keepFollowing(ctx context.Context) error {
 		pause := retryPause
 		if err != nil {
 			f.noteDisconnect(err)
-			var copying copyError
-			if errors.As(err, &copying) {
+			if errors.As(err, new(copyError)) {
 				pause = copyPause
 			}
 		}
