@@ -1,6 +1,7 @@
 package agent
 
 import (
+	"cmp"
 	"context"
 	"encoding/binary"
 	"errors"
@@ -74,17 +75,9 @@ func New(o Options) (*Agent, error) {
 	case o.Directory == nil, o.Store == nil, o.Log == nil, o.Now == nil, o.Rand == nil:
 		return nil, errors.New("agent: Directory, Store, Log, Now and Rand are required")
 	}
-	for _, d := range []struct {
-		value *time.Duration
-		or    time.Duration
-	}{
-		{&o.SyncInterval, defaultSyncInterval}, {&o.ReapInterval, defaultReapInterval},
-		{&o.ScriptTimeout, defaultScriptTimeout},
-	} {
-		if *d.value == 0 {
-			*d.value = d.or
-		}
-	}
+	o.SyncInterval = cmp.Or(o.SyncInterval, defaultSyncInterval)
+	o.ReapInterval = cmp.Or(o.ReapInterval, defaultReapInterval)
+	o.ScriptTimeout = cmp.Or(o.ScriptTimeout, defaultScriptTimeout)
 	a := &Agent{o: o, syncing: make(chan struct{}, 1), kick: make(chan struct{}, 1), resync: make(chan struct{}, 1), events: newRing()}
 	a.mu.services = map[string]*service{}
 	a.mu.checks = map[string]*check{}
@@ -104,11 +97,9 @@ func New(o Options) (*Agent, error) {
 	return a, nil
 }
 
-// Run runs the health checks, anti-entropy and gossip until parent is done, and waits for them to
-// stop. It returns an error if gossip cannot listen or no StartJoin address is reachable.
-func (a *Agent) Run(parent context.Context) error {
-	ctx, cancel := context.WithCancelCause(parent)
-	defer cancel(nil)
+// Run runs the health checks, anti-entropy and gossip until ctx is done, and waits for them to
+// stop. It returns an error if the agent is already running.
+func (a *Agent) Run(ctx context.Context) error {
 	var group sync.WaitGroup
 	a.mu.Lock()
 	if a.mu.running != nil {
@@ -126,11 +117,7 @@ func (a *Agent) Run(parent context.Context) error {
 		group.Go(func() { a.withdrawLoop(ctx) })
 	}
 	if a.gossip != nil {
-		group.Go(func() {
-			if err := a.gossip.run(ctx); err != nil {
-				cancel(fmt.Errorf("gossip: %w", err))
-			}
-		})
+		group.Go(func() { a.gossip.run(ctx) })
 	}
 	<-ctx.Done()
 	a.mu.Lock()
@@ -142,10 +129,7 @@ func (a *Agent) Run(parent context.Context) error {
 	a.runners.Wait()
 	group.Wait()
 	a.persistAllResults()
-	if parent.Err() != nil {
-		return nil
-	}
-	return context.Cause(ctx)
+	return nil
 }
 
 // Close releases the resources that New opened. Calling Close is required only if Run was never

@@ -1,6 +1,7 @@
 package agent
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -54,14 +55,12 @@ type gossip struct {
 
 // newGossip opens the gossip listeners and starts serf.
 func newGossip(a *Agent, o GossipOptions) (*gossip, error) {
-	if o.Port == 0 && o.Advertise != "" && o.AdvertisePort == 0 && o.Advertise != o.Bind {
+	if o.Port == 0 && o.Advertise != "" && o.Advertise != o.Bind {
 		return nil, errors.New("cannot advertise a different address when gossip listens on a random port")
 	}
 	g := &gossip{a: a, o: o, events: make(chan serf.Event, 512), changedMembers: make(chan []string, 512)}
 	g.queried, g.rekeyed, g.poolChanged = make(chan struct{}, 1), make(chan struct{}, 1), make(chan struct{}, 1)
-	if o.RetryInterval == 0 {
-		g.o.RetryInterval = defaultRetryInterval
-	}
+	g.o.RetryInterval = cmp.Or(o.RetryInterval, defaultRetryInterval)
 	config := serf.DefaultConfig()
 	config.Init()
 	config.NodeName = a.o.Node.Name
@@ -81,10 +80,7 @@ func newGossip(a *Agent, o GossipOptions) (*gossip, error) {
 	m.MetricLabels, m.Label = config.MetricLabels, o.Pool
 	m.LogOutput = config.LogOutput
 	m.BindAddr, m.BindPort = o.Bind, o.Port
-	m.AdvertiseAddr, m.AdvertisePort = o.Advertise, o.AdvertisePort
-	if m.AdvertisePort == 0 {
-		m.AdvertisePort = o.Port
-	}
+	m.AdvertiseAddr, m.AdvertisePort = o.Advertise, o.Port
 	m.TCPTimeout = 5 * time.Second
 	m.DeadNodeReclaimTime = 30 * time.Second // lets an agent reclaim its name from a new address
 	if o.quick {
@@ -124,38 +120,27 @@ func shortenTimeouts(c *serf.Config) {
 }
 
 // run handles serf events until ctx is done, then shuts serf down.
-func (g *gossip) run(ctx context.Context) error {
-	ctx, cancel := context.WithCancel(ctx)
-	done := make(chan error, 1)
-	go func() { done <- g.join(ctx) }()
-	var work sync.WaitGroup
+func (g *gossip) run(ctx context.Context) {
+	var joining, work sync.WaitGroup
+	joining.Go(func() { g.join(ctx) })
 	work.Go(func() { g.reconcile(ctx) })
 	work.Go(func() { g.joinAfterRekey(ctx) })
 	work.Go(func() { g.reconnect(ctx) })
-	err := g.serve(ctx, done)
-	cancel()
-	err = errors.Join(err, g.serf.Shutdown())
+	g.serve(ctx)
+	joining.Wait()
+	g.persistState()
+	_ = g.serf.Shutdown() // never fails
 	g.log.off.Store(true)
 	work.Wait()
-	return err
 }
 
-func (g *gossip) serve(ctx context.Context, joined <-chan error) error {
-	defer g.persistState()
+func (g *gossip) serve(ctx context.Context) {
 	t := time.NewTicker(persistInterval)
 	defer t.Stop()
 	for {
 		select {
 		case <-ctx.Done():
-			if joined != nil {
-				<-joined
-			}
-			return nil
-		case err := <-joined:
-			if err != nil {
-				return err
-			}
-			joined = nil
+			return
 		case e := <-g.events:
 			g.handleEvent(e)
 		case <-t.C:
@@ -198,16 +183,10 @@ func (g *gossip) handleEvent(e serf.Event) {
 	}
 }
 
-// join contacts the StartJoin addresses, and then retries the RetryJoin addresses until an agent
-// responds. Previously known members are tried only if no configured address responds. Contacting
-// previously known members first could merge two clusters if the agent has been moved between
-// clusters.
-func (g *gossip) join(ctx context.Context) error {
-	if len(g.o.StartJoin) > 0 {
-		if _, err := g.serf.Join(g.o.StartJoin, true); err != nil {
-			return fmt.Errorf("joining %v: %w", g.o.StartJoin, err)
-		}
-	}
+// join retries the RetryJoin addresses until an agent responds. Previously known members are tried
+// only if no configured address responds. Contacting previously known members first could merge two
+// clusters if the agent has been moved between clusters.
+func (g *gossip) join(ctx context.Context) {
 	retries, attempted := len(g.o.RetryJoin) > 0 || g.o.AutoJoin != nil, g.o.OnFirstJoinAttempt
 	for first := true; ctx.Err() == nil; first = false {
 		addresses, complete := g.joinAddresses(ctx)
@@ -215,7 +194,7 @@ func (g *gossip) join(ctx context.Context) error {
 		if joined == 0 && retries {
 			g.a.o.Log.Warn("no agent could be joined; retrying", "addresses", addresses, "error", err)
 		}
-		if first && joined == 0 && len(g.o.StartJoin) == 0 {
+		if first && joined == 0 {
 			g.joinStored(ctx, layout.GossipMembers)
 			g.strand()
 		}
@@ -228,11 +207,10 @@ func (g *gossip) join(ctx context.Context) error {
 			g.stranded.Store(false)
 		}
 		if joined > 0 || !retries {
-			return nil
+			return
 		}
 		wait.For(ctx, g.o.RetryInterval)
 	}
-	return nil
 }
 
 // joinAddresses returns the addresses for one join attempt, and whether every lookup has succeeded.
@@ -366,7 +344,7 @@ func (g *gossip) checkName(m *serf.Member, alive bool) {
 		return
 	}
 	g.conflictLogged.Do(func() {
-		g.a.o.Log.Error("node name conflict with another agent; the agent that joined first keeps the name", "name", m.Name, "other", net.JoinHostPort(m.Addr.String(), strconv.Itoa(int(m.Port))),
+		g.a.o.Log.Error("node name conflict with another agent; the agent that joined first keeps the name", "name", m.Name, "other", addressOf(*m),
 			"hint", "node names must be unique in a cluster; start the second agent with a different -node (node_name)")
 	})
 }

@@ -2,7 +2,6 @@ package agent
 
 import (
 	"bytes"
-	"context"
 	"crypto/rand"
 	"encoding/base64"
 	"errors"
@@ -529,18 +528,6 @@ func TestNoKeyringWithoutEncryption(t *testing.T) {
 
 func second[T any](_ T, err error) error { return err }
 
-func TestStartJoin(t *testing.T) {
-	t.Parallel()
-	o := gossiping(t, openDirectory(t), "node-01", nil)
-	o.Gossip.StartJoin = []string{"127.0.0.1:1"}
-	a := build(t, o)
-	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
-	defer cancel()
-	if err := a.Run(ctx); err == nil || !strings.Contains(err.Error(), "joining [127.0.0.1:1]") {
-		t.Errorf("Run: %v", err)
-	}
-}
-
 // TestRetryJoin starts before the agent that it looks for.
 func TestRetryJoin(t *testing.T) {
 	t.Parallel()
@@ -574,9 +561,7 @@ func TestMovedToOtherCluster(t *testing.T) {
 
 	o.Gossip.RetryJoin = []string{other.gossipAddress()}
 	moved = build(t, o)
-	if err := moved.gossip.join(t.Context()); err != nil {
-		t.Fatal(err)
-	}
+	moved.gossip.join(t.Context())
 	if statusOf(moved, "node-02") != MemberAlive || statusOf(moved, "node-01") != MemberNone {
 		t.Errorf("after the move it knows %+v", moved.Members())
 	}
@@ -584,8 +569,9 @@ func TestMovedToOtherCluster(t *testing.T) {
 
 	o.Gossip.RetryJoin = nil
 	moved = build(t, o)
-	if err := moved.gossip.join(t.Context()); err != nil || statusOf(moved, "node-01") != MemberAlive && statusOf(moved, "node-02") != MemberAlive {
-		t.Errorf("without a word of the configuration it does not find those of before: %v, %+v", err, moved.Members())
+	moved.gossip.join(t.Context())
+	if statusOf(moved, "node-01") != MemberAlive && statusOf(moved, "node-02") != MemberAlive {
+		t.Errorf("without a word of the configuration it does not find those of before: %+v", moved.Members())
 	}
 	start(t, moved)
 }

@@ -90,16 +90,14 @@ type Options struct {
 
 // GossipOptions configure gossip within the agent's datacenter.
 type GossipOptions struct {
-	Bind          string            // IP address to listen on, TCP and UDP
-	Port          int               // 0 picks a free port
-	Advertise     string            // IP address advertised to other agents; defaults to Bind
-	AdvertisePort int               // defaults to Port
-	Key           []byte            // AES-GCM key of 16, 24 or 32 bytes (see ParseGossipKey); nil uses the stored key
-	Plaintext     bool              // allow unencrypted gossip instead of failing when there is no key
-	Fetched       bool              // without a key, gossip with no other agent until SetKeyring provides the keys
-	Tags          map[string]string // role, dc, id, port, vsn, cluster …; at most 512 bytes encoded
-	StartJoin     []string          // addresses to join at startup; Run fails if none responds
-	RetryJoin     []string          // addresses to retry until one responds
+	Bind      string            // IP address to listen on, TCP and UDP
+	Port      int               // 0 picks a free port
+	Advertise string            // IP address advertised to other agents; defaults to Bind
+	Key       []byte            // AES-GCM key of 16, 24 or 32 bytes (see ParseGossipKey); nil uses the stored key
+	Plaintext bool              // allow unencrypted gossip instead of failing when there is no key
+	Fetched   bool              // without a key, gossip with no other agent until SetKeyring provides the keys
+	Tags      map[string]string // role, dc, id, port, vsn, cluster …; at most 512 bytes encoded
+	RetryJoin []string          // addresses to retry until one responds
 	// AutoJoin, if not nil, adds addresses to each attempt with RetryJoin, even if it returns an error.
 	AutoJoin      func(context.Context) ([]string, error)
 	RetryInterval time.Duration // defaults to 30 seconds

@@ -3,6 +3,7 @@ package agent
 import (
 	"context"
 	"fmt"
+	"maps"
 	"slices"
 	"strconv"
 	"strings"
@@ -41,7 +42,6 @@ type reconciler struct {
 // the server becomes leader and every minute after that.
 func (g *gossip) reconcile(ctx context.Context) {
 	if g.a.o.IsLeader == nil {
-		g.drain(ctx)
 		return
 	}
 	r := &reconciler{g: g}
@@ -81,16 +81,6 @@ func (g *gossip) reconcile(ctx context.Context) {
 		}
 		if ctx.Err() == nil {
 			r.failures.report(g.a.o.Log, err, fullPass, "failed to reconcile gossip members with the catalog; retrying", "resumed reconciling gossip members with the catalog")
-		}
-	}
-}
-
-func (g *gossip) drain(ctx context.Context) {
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case <-g.changedMembers:
 		}
 	}
 }
@@ -356,10 +346,6 @@ func (r *reconciler) reap(ctx context.Context, members []serf.Member, servers ma
 			}
 		}
 	}
-	for name := range r.strays {
-		if !seen[name] {
-			delete(r.strays, name)
-		}
-	}
+	maps.DeleteFunc(r.strays, func(name string, _ time.Time) bool { return !seen[name] })
 	return nil
 }
