@@ -3,6 +3,7 @@ package agent
 import (
 	"context"
 	"fmt"
+	"slices"
 	"time"
 
 	"holdfast.dev/holdfast/internal/base/fault"
@@ -96,10 +97,7 @@ func (a *Agent) followRemote(ctx context.Context, c *check) {
 			continue
 		}
 		index = checks.Index
-		found := false
-		for _, s := range node.Services {
-			found = found || s.ID == c.def.AliasService
-		}
+		found := slices.ContainsFunc(node.Services, func(s catalog.Service) bool { return s.ID == c.def.AliasService })
 		status, output := aliasOf(c.def, c.def.AliasNode, found, checks.Checks)
 		a.mu.Lock()
 		a.reportLocked(c, status, output, true)

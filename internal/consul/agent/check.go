@@ -1,6 +1,7 @@
 package agent
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"time"
@@ -97,10 +98,7 @@ func (a *Agent) applyThresholds(c *check, status, output string) {
 	} else {
 		c.failures++
 		c.successes = 0
-		warn := c.def.FailuresBeforeWarning
-		if warn == 0 {
-			warn = c.def.FailuresBeforeCritical
-		}
+		warn := cmp.Or(c.def.FailuresBeforeWarning, c.def.FailuresBeforeCritical)
 		if c.failures < c.def.FailuresBeforeCritical {
 			status, enough = c.c.Status, false
 			if c.failures >= warn && status != Critical {

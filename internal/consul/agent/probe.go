@@ -2,6 +2,7 @@ package agent
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -54,10 +55,8 @@ func (a *Agent) probe(def *CheckDefinition) probe {
 	}
 }
 
-// outputSize returns the size limit for a check's output. As in Consul, a definition can lower the
+// outputLimit returns the size limit for a check's output. As in Consul, a definition can lower the
 // agent's limit but not raise it, because the output may come from an untrusted server.
-func outputSize(def *CheckDefinition) int { return outputLimit(def.OutputMaxSize) }
-
 func outputLimit(asked int) int {
 	if asked > 0 {
 		return min(asked, defaultOutputSize)
@@ -93,10 +92,7 @@ func (a *Agent) probeHTTP(def *CheckDefinition) probe {
 	if def.DisableRedirects {
 		client.CheckRedirect = func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }
 	}
-	method := def.Method
-	if method == "" {
-		method = http.MethodGet
-	}
+	method := cmp.Or(def.Method, http.MethodGet)
 	shown := def.HTTP
 	if u, err := url.Parse(def.HTTP); err == nil {
 		shown = u.Redacted()
@@ -123,7 +119,7 @@ func (a *Agent) probeHTTP(def *CheckDefinition) probe {
 			return Critical, err.Error()
 		}
 		defer func() { _ = answer.Body.Close() }() // the response has already been read
-		body, err := io.ReadAll(io.LimitReader(answer.Body, int64(outputSize(def)+maxDrained)))
+		body, err := io.ReadAll(io.LimitReader(answer.Body, int64(outputLimit(def.OutputMaxSize)+maxDrained)))
 		if err != nil {
 			body = fmt.Appendf(body, " (reading the body: %v)", err)
 		}
@@ -201,7 +197,7 @@ func (a *Agent) probeGRPC(ctx context.Context, def *CheckDefinition) (string, st
 // probeScript runs a command: exit status 0 is passing, 1 is warning, and anything else is
 // critical. The command runs in its own process group, and the whole group is killed on timeout.
 func probeScript(ctx context.Context, def *CheckDefinition, timeout time.Duration) (string, string) {
-	out := &tail{limit: outputSize(def)}
+	out := &tail{limit: outputLimit(def.OutputMaxSize)}
 	cmd := exec.CommandContext(ctx, def.Args[0], def.Args[1:]...)
 	cmd.Stdout, cmd.Stderr = out, out
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}

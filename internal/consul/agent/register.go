@@ -161,12 +161,9 @@ func (a *Agent) RegisterCheck(ctx context.Context, by Requester, def CheckDefini
 }
 
 func (a *Agent) registerCheck(by Requester, def CheckDefinition, local bool) error {
-	def.ID = def.id()
+	def.ID = cmp.Or(def.ID, def.CheckID, def.Name)
 	if def.Name == "" {
 		return invalid("Missing check name")
-	}
-	if def.ID == "" {
-		def.ID = def.Name
 	}
 	if def.Status != "" && !validStatus(def.Status) {
 		return invalid("Bad check status")
@@ -365,9 +362,7 @@ func (a *Agent) Reload(ctx context.Context, services []ServiceDefinition, checks
 		}
 	}
 	for _, def := range checks {
-		if def.ID = def.id(); def.ID == "" {
-			def.ID = def.Name
-		}
+		def.ID = cmp.Or(def.ID, def.CheckID, def.Name)
 		namedChecks[def.ID] = true
 		if err := a.check(&def, true); err != nil {
 			return fmt.Errorf("check %q in the configuration: %w", def.Name, err)

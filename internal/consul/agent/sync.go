@@ -457,10 +457,8 @@ func (a *Agent) compareServicesLocked(existing []catalog.Service, partial bool) 
 			s.synced = false
 		}
 	}
-	for id := range a.mu.goneServices {
-		if !seen[id] && !partial {
-			delete(a.mu.goneServices, id)
-		}
+	if !partial {
+		maps.DeleteFunc(a.mu.goneServices, func(id string, _ credential) bool { return !seen[id] })
 	}
 }
 
@@ -482,10 +480,8 @@ func (a *Agent) compareChecksLocked(existing []catalog.Check, partial bool) {
 			c.synced = false
 		}
 	}
-	for id := range a.mu.goneChecks {
-		if !seen[id] && !partial {
-			delete(a.mu.goneChecks, id)
-		}
+	if !partial {
+		maps.DeleteFunc(a.mu.goneChecks, func(id string, _ credential) bool { return !seen[id] })
 	}
 }
 

@@ -1,6 +1,7 @@
 package agent
 
 import (
+	"cmp"
 	"encoding/json"
 	"fmt"
 	"maps"
@@ -70,9 +71,7 @@ func (a *Agent) service(def ServiceDefinition, local bool) (*catalog.Service, []
 	if err := validateService(def); err != nil {
 		return nil, nil, err
 	}
-	if def.ID == "" {
-		def.ID = def.Name
-	}
+	def.ID = cmp.Or(def.ID, def.Name)
 	s := &catalog.Service{
 		Node: a.o.Node.Name, ID: def.ID, Name: def.Name, Tags: slices.Clone(def.Tags), Address: def.Address,
 		SocketPath: def.SocketPath, Port: def.Port, TaggedAddresses: maps.Clone(def.TaggedAddresses),
@@ -98,7 +97,7 @@ func (a *Agent) service(def ServiceDefinition, local bool) (*catalog.Service, []
 			return nil, nil, invalid("Invalid check: a check in a service definition cannot have its own token; set the token of the service")
 		}
 		c.ServiceID, c.Token = def.ID, def.Token
-		c.ID = c.id()
+		c.ID = cmp.Or(c.ID, c.CheckID)
 		if c.ID == "" {
 			c.ID = "service:" + def.ID
 			if len(given) > 1 {
@@ -221,13 +220,6 @@ func addLocalAddresses(s *catalog.Service) {
 	}
 }
 
-func (c *CheckDefinition) id() string {
-	if c.ID != "" {
-		return c.ID
-	}
-	return c.CheckID
-}
-
 // empty reports whether the definition has no fields set, as in "Check": {}.
 func (c *CheckDefinition) empty() bool { return reflect.ValueOf(*c).IsZero() }
 
@@ -247,7 +239,13 @@ func (c *CheckDefinition) unsupportedKind() string {
 
 // kind returns the check type, or "" if the definition specifies no type or more than one.
 func (c *CheckDefinition) kind() string {
-	kinds := make([]string, 0, 1)
+	if kinds := c.kinds(); len(kinds) == 1 {
+		return kinds[0]
+	}
+	return ""
+}
+
+func (c *CheckDefinition) kinds() (kinds []string) {
 	for _, k := range []struct {
 		kind string
 		is   bool
@@ -259,10 +257,7 @@ func (c *CheckDefinition) kind() string {
 			kinds = append(kinds, k.kind)
 		}
 	}
-	if len(kinds) != 1 {
-		return ""
-	}
-	return kinds[0]
+	return kinds
 }
 
 // check validates a definition whose ID and Name are set, and fills in its defaults.
@@ -333,14 +328,8 @@ func (c *CheckDefinition) validateTarget(kind string) *Error {
 }
 
 func (c *CheckDefinition) validateTypeAndLimits(kind string) *Error {
-	several := 0
-	for _, is := range []bool{c.TTL != 0, c.HTTP != "", c.TCP != "", c.UDP != "", c.GRPC != "", len(c.Args)+len(c.ScriptArgs) > 0, c.AliasNode != "" || c.AliasService != ""} {
-		if is {
-			several++
-		}
-	}
 	switch {
-	case several > 1:
+	case len(c.kinds()) > 1:
 		return invalid("only one of TTL, HTTP, TCP, UDP, GRPC, Args and AliasNode or AliasService can be specified")
 	case c.TTL < 0 || kind == "" && c.Interval == 0:
 		return invalid("TTL must be > 0 for TTL checks")
