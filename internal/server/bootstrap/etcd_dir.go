@@ -137,17 +137,14 @@ func (f *Findings) runningVoters() (running, needed int) {
 		if !answers(url) {
 			continue
 		}
-		voters, up := 0, 0
+		up, majority := 0, quorum(s.Members)
 		for _, m := range s.Members {
-			if !m.Learner {
-				voters++
-				if m.ID != f.Member.Member && slices.ContainsFunc(m.PeerURLs, answers) {
-					up++
-				}
+			if !m.Learner && m.ID != f.Member.Member && slices.ContainsFunc(m.PeerURLs, answers) {
+				up++
 			}
 		}
-		if needed == 0 || up-(voters/2+1) > running-needed {
-			running, needed = up, voters/2+1
+		if needed == 0 || up-majority > running-needed {
+			running, needed = up, majority
 		}
 	}
 	return running, needed

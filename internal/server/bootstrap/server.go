@@ -283,12 +283,10 @@ func (cr *Creator) askToJoin(ctx context.Context, token certs.Token, r pkitypes.
 		if isPermanent(err) {
 			return nil, fmt.Errorf("joining the cluster: %w", adviseToken(err))
 		}
-		var refusal *fault.Error
-		errors.As(err, &refusal)
 		err = fmt.Errorf("joining the cluster: %w", err)
 		args := []any{"error", err}
-		if refusal != nil && refusal.Hint != "" {
-			args = append(args, "hint", refusal.Hint)
+		if hint := fault.From(err).Hint; hint != "" {
+			args = append(args, "hint", hint)
 		}
 		cr.Env.Log.Info("not admitted yet; retrying", args...)
 		if !wait.For(ctx, joinPause) {

@@ -215,11 +215,7 @@ const aclTag = "acls"
 
 // announcedACLs returns the names of the live servers with and without aclTag.
 func (a *Agent) announcedACLs() (on, off []string) {
-	f := a.discovery.Load()
-	if f == nil {
-		return nil, nil
-	}
-	for _, m := range f.Agent().Members() {
+	for _, m := range a.gossipMembers() {
 		switch {
 		case m.Tags["role"] != "consul" || m.Status != agent.MemberAlive:
 		case m.Tags[aclTag] == "1":

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -176,12 +177,10 @@ func (a *Agent) aclsPrepared() bool { return wait.Closed(a.acl.prepared) }
 
 // awaitACLs waits until prepareACLs has finished for the first time.
 func (a *Agent) awaitACLs(ctx context.Context) error {
-	timeout := time.NewTimer(holdTime)
-	defer timeout.Stop()
 	select {
 	case <-a.acl.prepared:
 		return nil
-	case <-timeout.C:
+	case <-time.After(holdTime):
 		if n := a.voter(); n != nil && n.Raft().Leader != 0 {
 			return errACLsStarting
 		}
@@ -308,12 +307,9 @@ func (a *Agent) recordRefusal(who policy.Principal, action string, err error) {
 // knownToGossip reports whether a server with the name, ID and address in j has announced itself.
 // A join request has no token, so with ACLs the gossip key is what authorizes it.
 func (a *Agent) knownToGossip(j agentapi.JoinRequest) bool {
-	for _, c := range append(a.serversSeen(), a.claims.list(a.env.Now())...) {
-		if c.Name == j.Name && c.NodeID == j.NodeID && c.Address == j.Address {
-			return true
-		}
-	}
-	return false
+	return slices.ContainsFunc(append(a.serversSeen(), a.claims.list(a.env.Now())...), func(c contact) bool {
+		return c.Name == j.Name && c.NodeID == j.NodeID && c.Address == j.Address
+	})
 }
 
 // insecureACLSettings lists the ACL settings that are less secure than Holdfast's defaults.
@@ -352,14 +348,6 @@ func (a *Agent) insecureACLSettings() (out []string) {
 func (a *Agent) withListPolicy(r core.LookupRequest) core.LookupRequest {
 	r.ListPolicy = a.enforcedPolicy().KeyList
 	return r
-}
-
-// aclStatus returns the value of consul.acl in agent/self.
-func (a *Agent) aclStatus() string {
-	if a.acl.tokens.Enabled() {
-		return "enabled"
-	}
-	return "disabled"
 }
 
 // removeWithoutToken removes n through the peer protocol, because the agent RPC would require a

@@ -1,6 +1,7 @@
 package consulagent
 
 import (
+	"cmp"
 	"context"
 	"net/http"
 
@@ -30,10 +31,7 @@ func (a *Agent) identifyAdmin(r *http.Request) (policy.Principal, error) {
 	if err := a.awaitPolicy(r.Context()); err != nil {
 		return policy.Principal{}, err
 	}
-	secret := consultypes.TokenOf(r.Header)
-	if secret == "" {
-		secret = a.acl.tokens.Get(agenttoken.Default)
-	}
+	secret := cmp.Or(consultypes.TokenOf(r.Header), a.acl.tokens.Get(agenttoken.Default))
 	who := a.acl.tokens.Present(authn.PrincipalFromContext(r.Context()), secret)
 	n := a.member.Load()
 	if n == nil {
@@ -86,7 +84,7 @@ func (a *Agent) adminOptions(route *api.Spec) (*adminapi.Options, error) {
 			}
 			return s, err
 		},
-		Subjects: subjects.New(subjects.Options{Mode: config.ModeConsul, Core: n.Core, ListPolicy: a.withListPolicy(core.LookupRequest{}).ListPolicy}),
+		Subjects: subjects.New(subjects.Options{Mode: config.ModeConsul, Core: n.Core, ListPolicy: a.enforcedPolicy().KeyList}),
 	}, nil
 }
 

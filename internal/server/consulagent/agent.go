@@ -101,12 +101,10 @@ type Agent struct {
 	owned    sync.WaitGroup
 	ready    chan struct{}
 	done     chan struct{}
+	fault    error      // set before done is closed
 	pid      string     // path of the PID file, once it is written
 	reopenMu sync.Mutex // held while discovery is reopened, reloaded or drained
 	admitMu  sync.Mutex // serializes the admission of servers
-
-	mu    sync.Mutex
-	fault error
 }
 
 // errStopped is the cancellation cause after Stop.
@@ -262,18 +260,22 @@ func (a *Agent) dialRPC(ctx context.Context, address string) (_ net.Conn, err er
 	return a.rpc.Dial(ctx, dialer, address, authn.Target{Protocols: []string{authn.AgentProtocol}})
 }
 
+// gossipMembers returns the members of the gossip pool, or nil if discovery is not open yet.
+func (a *Agent) gossipMembers() []consultypes.Member {
+	if f := a.discovery.Load(); f != nil {
+		return f.Agent().Members()
+	}
+	return nil
+}
+
 // otherServers returns the addresses of the other servers that are alive according to gossip, plus
 // any new addresses that gossip has not accepted yet. An enrolled agent uses its tracker instead.
 func (a *Agent) otherServers() (out []string) {
 	if a.enrollment != nil {
 		return a.enrollment.servers()
 	}
-	f := a.discovery.Load()
-	if f == nil {
-		return nil
-	}
 	claimed := a.claims.list(a.env.Now())
-	for _, m := range f.Agent().Members() {
+	for _, m := range a.gossipMembers() {
 		c, ok := contactOf(m)
 		if !ok || m.Name == a.config.Name || m.Status == agent.MemberLeft {
 			continue
@@ -295,11 +297,7 @@ func (a *Agent) otherServers() (out []string) {
 
 // serversSeen returns the other servers that are alive according to gossip.
 func (a *Agent) serversSeen() (out []contact) {
-	f := a.discovery.Load()
-	if f == nil {
-		return nil
-	}
-	for _, m := range f.Agent().Members() {
+	for _, m := range a.gossipMembers() {
 		if c, ok := contactOf(m); ok && m.Status == agent.MemberAlive && m.Name != a.config.Name {
 			out = append(out, c)
 		}
@@ -360,7 +358,7 @@ func (a *Agent) openDiscovery(ctx context.Context) error {
 		o.Outbound = authn.Outbound{CertFile: c.HTTPSFiles.CertFile, KeyFile: c.HTTPSFiles.KeyFile, CAFile: c.HTTPSFiles.CAFile}
 	}
 	if c.Server {
-		o.Leader = func() bool { n := a.member.Load(); return n != nil && a.local.Load() && n.IsLeader() }
+		o.Leader = func() bool { n := a.voter(); return n != nil && n.IsLeader() }
 		o.Members, o.CutOff = a.memberNames, a.cutOffNodes
 	}
 	f, err := discovery.Open(ctx, o)
@@ -466,10 +464,7 @@ func (a *Agent) run() {
 	go func() {
 		defer close(a.done)
 		<-a.ctx.Done()
-		err := a.end()
-		a.mu.Lock()
-		a.fault = err
-		a.mu.Unlock()
+		a.fault = a.end()
 	}()
 }
 
@@ -532,8 +527,6 @@ func (a *Agent) Stopping() <-chan struct{} { return a.ctx.Done() }
 // error.
 func (a *Agent) Wait() error {
 	<-a.done
-	a.mu.Lock()
-	defer a.mu.Unlock()
 	return a.fault
 }
 

@@ -25,7 +25,7 @@ func (a *Agent) runAutopilot() {
 	var departed departures
 	lastLogged := ""
 	for range wait.NowAndEvery(a.ctx, autopilotPeriod) {
-		gossip := departed.observe(a.discovery.Load().Agent().Members())
+		gossip := departed.observe(a.gossipMembers())
 		if n := a.member.Load(); n != nil {
 			ctx, cancel := context.WithTimeout(a.ctx, autopilotTimeout)
 			err := n.Core.Membership.RunAutopilot(ctx, gossip)

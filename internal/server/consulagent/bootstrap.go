@@ -57,7 +57,7 @@ func (a *Agent) storeFormation(p formationState) error {
 // servers that are not in gossip.
 func (a *Agent) expected(p *formationState) (out []contact) {
 	known := map[string]bool{a.config.Name: true}
-	for _, m := range a.discovery.Load().Agent().Members() {
+	for _, m := range a.gossipMembers() {
 		if c, ok := contactOf(m); ok && !known[m.Name] && m.Status != agent.MemberLeft {
 			out = append(out, c)
 		}
@@ -100,7 +100,7 @@ func (a *Agent) surveyAll(ctx context.Context, own serverStatus) (others []serve
 func (a *Agent) findCluster(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, 30*time.Second)
 	defer cancel()
-	contacted := a.hasContacted() // must be read before the gossip members
+	contacted := wait.Closed(a.contacted) // must be read before the gossip members
 	own := a.serverStatus(identity{})
 	others, silent := a.surveyAll(ctx, own)
 	if err := ctx.Err(); err != nil {
@@ -137,9 +137,6 @@ func (a *Agent) findCluster(ctx context.Context) error {
 	}
 	return a.storeFormation(formationState{Plan: d.plan})
 }
-
-// hasContacted reports whether the first attempt to join other agents has finished.
-func (a *Agent) hasContacted() bool { return wait.Closed(a.contacted) }
 
 // bootstrapAlone creates a new cluster with only this server.
 func (a *Agent) bootstrapAlone(ctx context.Context) error {

@@ -28,10 +28,8 @@ func (a *Agent) resign(ctx context.Context) {
 	defer cancel()
 	var err error
 	for again := true; again; again = wait.For(ctx, leaderPeriod) {
-		select {
-		case <-n.Done():
+		if wait.Closed(n.Done()) {
 			return
-		default:
 		}
 		if !slices.ContainsFunc(n.Raft().Peers, func(p replica.PeerStatus) bool { return !p.Learner }) {
 			a.log.Info("this server is the last voter, so it keeps the cluster's data and will become the leader again when it restarts")

@@ -135,7 +135,7 @@ func (a *Agent) measureMember(s replica.Status) {
 	a.metrics.Gauge(float64(s.Last), "raft.last_index")
 	a.metrics.Gauge(float64(a.blocking.Load()), "rpc.queries_blocking")
 	servers, clients := 0, 0
-	for _, m := range a.discovery.Load().Agent().Members() {
+	for _, m := range a.gossipMembers() {
 		switch {
 		case m.Status != agent.MemberAlive:
 		case m.Tags["role"] == "consul":

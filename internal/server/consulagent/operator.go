@@ -47,8 +47,8 @@ type serverOperator struct{ a *Agent }
 
 // Operate implements agentapi.Operator.
 func (o serverOperator) Operate(ctx context.Context, who policy.Principal, r autopilot.Request) (autopilot.Answer, error) {
-	n := o.a.member.Load()
-	if n == nil || !o.a.local.Load() || n.Core.Learner() {
+	n := o.a.voter()
+	if n == nil || n.Core.Learner() {
 		return autopilot.Answer{}, agentapi.ErrNotMember
 	}
 	return o.a.operate(ctx, who, n, r)
@@ -179,7 +179,7 @@ func (a *Agent) removeOwn(ctx context.Context, who policy.Principal, n *node.Nod
 // describe returns the gossip and catalog information about servers. A name alone does not identify
 // a server, because a dead member and its replacement may have the same name.
 func (a *Agent) describe(ctx context.Context, n *node.Node, servers []autopilot.Server) map[uint64]autopilot.Node {
-	members := a.discovery.Load().Agent().Members()
+	members := a.gossipMembers()
 	nodes := make(map[uint64]autopilot.Node, len(servers))
 	for _, s := range servers {
 		d := autopilot.Node{ID: admintypes.HexID(s.ID), Status: "none"}

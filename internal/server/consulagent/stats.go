@@ -13,7 +13,10 @@ import (
 // prints. addStats uses only local information.
 func (a *Agent) addStats(stats map[string]map[string]string) {
 	consul := stats["consul"]
-	consul["acl"] = a.aclStatus()
+	consul["acl"] = "disabled"
+	if a.acl.tokens.Enabled() {
+		consul["acl"] = "enabled"
+	}
 	if !a.config.Consul.Server {
 		consul["known_servers"] = strconv.Itoa(len(a.serversSeen()))
 		return

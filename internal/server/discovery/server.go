@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
+	"maps"
 	"math/rand/v2"
 	"net"
 	"net/http"
@@ -377,9 +378,7 @@ func TaggedAddresses(host string, more map[string]string) map[string]string {
 		family = "_ipv6"
 	}
 	out["lan"+family], out["wan"+family] = host, host
-	for k, v := range more {
-		out[k] = v
-	}
+	maps.Copy(out, more)
 	return out
 }
 
