@@ -4,6 +4,7 @@ import (
 	"context"
 	"crypto/x509"
 	"fmt"
+	"maps"
 	"net"
 	"slices"
 	"strings"
@@ -80,11 +81,7 @@ func (a *addressChecker) store(key string, k lookup, now time.Time) {
 		a.cache = map[string]lookup{}
 	}
 	if len(a.cache) >= maxLookups {
-		for old, v := range a.cache {
-			if !now.Before(v.until) {
-				delete(a.cache, old)
-			}
-		}
+		maps.DeleteFunc(a.cache, func(_ string, v lookup) bool { return !now.Before(v.until) })
 		if len(a.cache) >= maxLookups {
 			clear(a.cache)
 		}

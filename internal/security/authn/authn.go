@@ -143,11 +143,8 @@ type Issued struct {
 	Previous Pair
 
 	// Issuers lists the only issuers that this side accepts, each with the role that its
-	// certificates confer.
+	// certificates confer. Issuers with RoleMember also verify the servers that this side dials.
 	Issuers []Issuer
-	// Roots verify the servers that this side connects to. If Roots is empty, the Issuers with
-	// RoleMember are used.
-	Roots []*x509.Certificate
 	// NoClientCert disables client certificates. It is allowed only on PublicSide.
 	NoClientCert bool
 	// Pinned reports whether the replicated state lists key (the SHA-256 of a SubjectPublicKeyInfo)
@@ -175,9 +172,9 @@ type Issuer struct {
 // Store persists auto-tls certificates. Names are short file names. The content is PEM and includes
 // the private key.
 type Store interface {
-	// Load returns the data saved under name. If there is none, the error matches fs.ErrNotExist.
-	Load(name string) ([]byte, error)
-	Save(name string, pem []byte) error
+	// Load returns the data stored under name. The ok result is false if there is none.
+	Load(name string) (pem []byte, ok bool, err error)
+	Store(name string, pem []byte) error
 }
 
 // Resolver performs DNS lookups for the peer address check. *net.Resolver implements it.

@@ -6,9 +6,7 @@ import (
 	"crypto/x509"
 	"crypto/x509/pkix"
 	"encoding/pem"
-	"errors"
 	"fmt"
-	"io/fs"
 	"log/slog"
 	"net"
 	"slices"
@@ -23,16 +21,19 @@ import (
 // and stores a new certificate. On error, a running Identity keeps its current certificate.
 func (i *Identity) loadSelfSigned(now time.Time) (pair tls.Certificate, changed bool, err error) {
 	store, name := i.config.AutoTLSStore, i.config.Side.String()+"-auto-tls.pem"
-	kept, loadErr := i.storedSelfSigned(store, name)
-	if loadErr == nil && now.Before(renewAt(kept.Leaf)) && !now.Before(kept.Leaf.NotBefore) && coversHosts(kept.Leaf, i.config.AutoTLSHosts) {
-		return kept, i.current.Load() == nil || !bytes.Equal(kept.Leaf.Raw, i.current.Load().server[0].Leaf.Raw), nil
+	data, stored, err := store.Load(name)
+	if err == nil && stored {
+		pair, err = pemfile.KeyPair(data, data)
 	}
-	if loadErr != nil && !errors.Is(loadErr, fs.ErrNotExist) {
-		return tls.Certificate{}, false, fmt.Errorf("failed to read the auto-tls certificate: %w", loadErr)
+	if err != nil {
+		return tls.Certificate{}, false, fmt.Errorf("failed to read the auto-tls certificate: %w", err)
 	}
-	data, err := i.selfSign(now)
+	if stored && now.Before(renewAt(pair.Leaf)) && !now.Before(pair.Leaf.NotBefore) && coversHosts(pair.Leaf, i.config.AutoTLSHosts) {
+		return pair, i.current.Load() == nil || !bytes.Equal(pair.Leaf.Raw, i.current.Load().server[0].Leaf.Raw), nil
+	}
+	data, err = i.selfSign(now)
 	if err == nil {
-		if err = store.Save(name, data); err == nil {
+		if err = store.Store(name, data); err == nil {
 			pair, err = pemfile.KeyPair(data, data)
 		}
 	}
@@ -42,14 +43,6 @@ func (i *Identity) loadSelfSigned(now time.Time) (pair tls.Certificate, changed 
 	i.env.Log.Warn("automatically generate certificates", "side", i.config.Side.String(),
 		"certificate-validity-bound-not-after", pair.Leaf.NotAfter)
 	return pair, true, nil
-}
-
-func (i *Identity) storedSelfSigned(store Store, name string) (tls.Certificate, error) {
-	data, err := store.Load(name)
-	if err != nil {
-		return tls.Certificate{}, err
-	}
-	return pemfile.KeyPair(data, data)
 }
 
 // renewAt returns the time to renew c, which is after two thirds of its lifetime.
@@ -119,14 +112,9 @@ func NewThrowaway(env Env) (*Identity, error) {
 // lastSaved is a Store for one certificate in memory.
 type lastSaved struct{ pem []byte }
 
-func (s *lastSaved) Load(string) ([]byte, error) {
-	if s.pem == nil {
-		return nil, fs.ErrNotExist
-	}
-	return s.pem, nil
-}
+func (s *lastSaved) Load(string) ([]byte, bool, error) { return s.pem, s.pem != nil, nil }
 
-func (s *lastSaved) Save(_ string, pem []byte) error {
+func (s *lastSaved) Store(_ string, pem []byte) error {
 	s.pem = pem
 	return nil
 }

@@ -2,9 +2,11 @@ package authn
 
 import (
 	"crypto/x509"
+	"crypto/x509/pkix"
 	"encoding/asn1"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -187,21 +189,11 @@ func sameSigner(a, b *revocationList, anchors []*x509.Certificate) bool {
 	if !certs.SameName(a.list.RawIssuer, b.list.RawIssuer) || delta(a.list) != delta(b.list) {
 		return false
 	}
-	for _, c := range anchors {
-		if a.signedBy(c) && b.signedBy(c) {
-			return true
-		}
-	}
-	return false
+	return slices.ContainsFunc(anchors, func(c *x509.Certificate) bool { return a.signedBy(c) && b.signedBy(c) })
 }
 
 func delta(l *x509.RevocationList) bool {
-	for _, e := range l.Extensions {
-		if e.Id.Equal(asn1.ObjectIdentifier{2, 5, 29, 27}) {
-			return true
-		}
-	}
-	return false
+	return slices.ContainsFunc(l.Extensions, func(e pkix.Extension) bool { return e.Id.Equal(asn1.ObjectIdentifier{2, 5, 29, 27}) })
 }
 
 // older reports whether the first CRL is older than the second. A CRL is older if its number or

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"crypto/tls"
+	"crypto/x509"
 	"fmt"
 	"net"
 
@@ -95,7 +96,7 @@ func (i *Identity) verifyServer(cs tls.ConnectionState, t Target) (*verifiedPeer
 	if len(cs.PeerCertificates) == 0 {
 		return nil, errNotAllowed
 	}
-	p, err := i.current.Load().verify(cs.PeerCertificates, i.env.Now(), usage(true))
+	p, err := i.current.Load().verify(cs.PeerCertificates, i.env.Now(), x509.ExtKeyUsageServerAuth)
 	if err != nil {
 		return nil, err
 	}

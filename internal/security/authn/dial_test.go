@@ -116,7 +116,7 @@ func TestDialCut(t *testing.T) {
 	if _, err := conn.Read(make([]byte, 1)); err == nil {
 		t.Error("the dialled connection to a revoked server lives")
 	}
-	if all, _ := l.registry.Count(); all != 0 {
+	if all := l.registry.Count(); all != 0 {
 		t.Errorf("%d in the registry", all)
 	}
 }

@@ -154,7 +154,7 @@ func (m *enrolledMaterial) verify(presented []*x509.Certificate, now time.Time, 
 	if len(presented) == 0 {
 		return nil, errNotAllowed
 	}
-	if err := checkChainSize(presented); err != nil {
+	if err := checkChainSize(presented, maxChainCertificates); err != nil {
 		return nil, err
 	}
 	leaf := presented[0]

@@ -18,7 +18,8 @@ type GateCounts struct {
 func (g *Gate) Counts() GateCounts {
 	return GateCounts{
 		Accepted: g.counts.accepted.Load(), Rejected: g.counts.rejected.Load(), Overflow: g.counts.overflow.Load(),
-		GRPC: g.counts.grpc.Load(), Web: g.counts.web.Load(), Peer: g.counts.peer.Load(), Agent: g.counts.agent.Load(), Stream: g.counts.stream.Load(),
+		GRPC: g.routes[0].delivered.Load(), Web: g.routes[1].delivered.Load(), Peer: g.routes[2].delivered.Load(),
+		Agent: g.routes[3].delivered.Load(), Stream: g.routes[4].delivered.Load(),
 		Pending: g.admit.pending(),
 	}
 }

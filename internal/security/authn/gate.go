@@ -3,6 +3,7 @@ package authn
 import (
 	"context"
 	"crypto/tls"
+	"crypto/x509"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -102,7 +103,7 @@ type Gate struct {
 }
 
 type gateCounts struct {
-	accepted, rejected, overflow, grpc, web, peer, agent, stream atomic.Uint64
+	accepted, rejected, overflow atomic.Uint64
 }
 
 // NewGate returns a gate that takes ownership of socket. Call Serve to run the gate.
@@ -131,11 +132,10 @@ func NewGate(socket net.Listener, o GateOptions) (*Gate, error) {
 	if o.MaxHandshakesPerAddress <= 0 {
 		o.MaxHandshakesPerAddress = defaultPerAddress
 	}
-	g := &Gate{options: o, socket: socket}
 	if o.MaxConnections <= 0 && o.Side.Unauthenticated() {
 		o.MaxConnections = defaultPublicConnections
 	}
-	g.options.MaxConnections = o.MaxConnections
+	g := &Gate{options: o, socket: socket}
 	g.admit = admission{
 		maxActive: o.MaxHandshakes, maxPerAddress: o.MaxHandshakesPerAddress, maxWaiting: o.MaxHandshakes * waitingFactor,
 		perAddr: map[string]int{}, running: map[string]int{},
@@ -506,7 +506,7 @@ func (i *Identity) verifyClient(ctx context.Context, m *material, cs tls.Connect
 	if len(cs.PeerCertificates) == 0 {
 		return nil, errNotAllowed
 	}
-	p, err := m.verify(cs.PeerCertificates, i.env.Now(), usage(false))
+	p, err := m.verify(cs.PeerCertificates, i.env.Now(), x509.ExtKeyUsageClientAuth)
 	if err != nil {
 		return nil, err
 	}

@@ -420,11 +420,3 @@ func (i *Identity) Weaknesses() []string {
 	}
 	return out
 }
-
-// usage returns the extended key usage that the peer's certificate must have.
-func usage(outbound bool) x509.ExtKeyUsage {
-	if outbound {
-		return x509.ExtKeyUsageServerAuth
-	}
-	return x509.ExtKeyUsageClientAuth
-}

@@ -10,7 +10,6 @@ import (
 	"encoding/pem"
 	"fmt"
 	"io"
-	"io/fs"
 	"log/slog"
 	"math/big"
 	"net"
@@ -383,16 +382,14 @@ type memStore struct {
 	fail error
 }
 
-func (s *memStore) Load(name string) ([]byte, error) {
+func (s *memStore) Load(name string) ([]byte, bool, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if d, ok := s.data[name]; ok {
-		return d, nil
-	}
-	return nil, fs.ErrNotExist
+	d, ok := s.data[name]
+	return d, ok, nil
 }
 
-func (s *memStore) Save(name string, data []byte) error {
+func (s *memStore) Store(name string, data []byte) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.fail != nil {

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"slices"
 	"time"
 
 	"holdfast.dev/holdfast/internal/base/userfile"
@@ -36,20 +37,14 @@ type fileGroup struct {
 	files []string
 	load  func(into *material) error
 
-	seen      []fileStamp
+	seen      []os.FileInfo
 	stable    bool   // the files were old enough when read that equal stamps imply equal content
 	lastError string // the last failure that was logged
 }
 
-type fileStamp struct {
-	modified time.Time
-	size     int64
-	id       os.FileInfo
-}
-
 // stat returns the stamps of p's files and reports whether they have changed since the last
 // successful load.
-func (p *fileGroup) stat() (marks []fileStamp, changed bool, err error) {
+func (p *fileGroup) stat() (marks []os.FileInfo, changed bool, err error) {
 	var names []string
 	for _, name := range p.files {
 		files, err := filesOf(name)
@@ -63,18 +58,14 @@ func (p *fileGroup) stat() (marks []fileStamp, changed bool, err error) {
 		if err != nil {
 			return nil, true, err
 		}
-		marks = append(marks, fileStamp{info.ModTime(), info.Size(), info})
+		marks = append(marks, info)
 	}
-	if len(p.seen) != len(marks) || !p.stable {
-		return marks, true, nil
-	}
-	for i, m := range marks {
-		s := p.seen[i]
-		if !m.modified.Equal(s.modified) || m.size != s.size || !os.SameFile(m.id, s.id) {
-			return marks, true, nil
-		}
-	}
-	return marks, false, nil
+	return marks, !p.stable || !slices.EqualFunc(marks, p.seen, sameStamp), nil
+}
+
+// sameStamp reports whether a and b describe one file with the same size and modification time.
+func sameStamp(a, b os.FileInfo) bool {
+	return a.ModTime().Equal(b.ModTime()) && a.Size() == b.Size() && os.SameFile(a, b)
 }
 
 // read loads p's files into m if they have changed. On error, m is unchanged.
@@ -89,7 +80,7 @@ func (p *fileGroup) read(m *material, now time.Time) (changed bool, err error) {
 	}
 	*m, p.seen, p.stable = next, marks, true
 	for _, f := range marks {
-		if d := now.Sub(f.modified); d < 2*time.Second && d > -2*time.Second {
+		if d := now.Sub(f.ModTime()); d < 2*time.Second && d > -2*time.Second {
 			p.stable = false // a second write within one tick of the file system's clock would have the same time
 		}
 	}
@@ -189,9 +180,8 @@ func issuedMaterial(i *Issued) (*material, error) {
 	if m.previous, err = certificateOf(i.Previous); err != nil {
 		return nil, fmt.Errorf("issued certificate of the previous root: %w", err)
 	}
-	var accepted []*x509.Certificate
+	var accepted, roots []*x509.Certificate
 	m.memberIssuers = poolOf(i.Retired)
-	roots := i.Roots
 	for _, iss := range i.Issuers {
 		key := certs.KeyDigest(iss.Certificate)
 		if r, known := m.roles[key]; known && r != iss.Role {
@@ -201,18 +191,13 @@ func issuedMaterial(i *Issued) (*material, error) {
 		accepted = append(accepted, iss.Certificate)
 		if iss.Role == policy.RoleMember {
 			m.memberIssuers.AddCert(iss.Certificate)
-		}
-		if len(i.Roots) == 0 && iss.Role == policy.RoleMember {
 			roots = append(roots, iss.Certificate)
 		}
 	}
 	if !i.NoClientCert {
 		m.setAnchors(accepted)
 	}
-	m.roots = x509.NewCertPool() // never use the system roots
-	for _, c := range roots {
-		m.roots.AddCert(c)
-	}
+	m.roots = poolOf(roots) // never use the system roots
 	return m, nil
 }
 

@@ -158,7 +158,7 @@ func TestPossession(t *testing.T) {
 		}
 	}
 	testkit.Until(t, "two refusals", func() bool { return s.Counts().Rejected == 2 })
-	if all, _ := l.registry.Count(); all != 0 || s.Counts().Web != 0 {
+	if all := l.registry.Count(); all != 0 || s.Counts().Web != 0 {
 		t.Error("a thief came through")
 	}
 }

@@ -75,7 +75,7 @@ func verifyPinned(presented []*x509.Certificate, host string, env Env, pins func
 	if len(presented) < 2 {
 		return errNoRoot
 	}
-	if err := checkChainSizeLimit(presented, maxPublicCertificates); err != nil {
+	if err := checkChainSize(presented, maxPublicCertificates); err != nil {
 		return err
 	}
 	root := presented[len(presented)-1]
@@ -85,13 +85,10 @@ func verifyPinned(presented []*x509.Certificate, host string, env Env, pins func
 		}
 	}
 	opts := x509.VerifyOptions{
-		Roots: x509.NewCertPool(), Intermediates: x509.NewCertPool(), CurrentTime: env.Now(), DNSName: host,
+		Roots: x509.NewCertPool(), Intermediates: poolOf(presented[1:]), CurrentTime: env.Now(), DNSName: host,
 		KeyUsages: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth},
 	}
 	opts.Roots.AddCert(root)
-	for _, c := range presented[1:] {
-		opts.Intermediates.AddCert(c)
-	}
 	if _, err := presented[0].Verify(opts); err != nil {
 		return fmt.Errorf("tls: failed to verify certificate: %w", err)
 	}

@@ -84,7 +84,7 @@ func TestRefusals(t *testing.T) {
 		}
 	})
 	t.Cleanup(func() {
-		if n, _ := l.registry.Count(); n > 2 {
+		if n := l.registry.Count(); n > 2 {
 			t.Errorf("%d connections stayed in the registry", n)
 		}
 	})

@@ -3,7 +3,9 @@ package authn
 import (
 	"crypto/x509/pkix"
 	"log/slog"
+	"maps"
 	"net"
+	"slices"
 	"sync"
 	"time"
 
@@ -44,10 +46,7 @@ func NewRegistry() *Registry {
 // returns the number of connections closed.
 func (r *Registry) Cut(cert policy.Certificate) int {
 	r.mu.Lock()
-	victims := make([]*conn, 0, len(r.byCert[cert]))
-	for c := range r.byCert[cert] {
-		victims = append(victims, c)
-	}
+	victims := slices.Collect(maps.Keys(r.byCert[cert]))
 	r.mu.Unlock()
 	return closeAll(victims)
 }
@@ -113,30 +112,17 @@ func (r *Registry) CloseExpired(now time.Time, log *slog.Logger) {
 
 func (r *Registry) cut(match func(*conn) bool) int {
 	r.mu.Lock()
-	all := make([]*conn, 0, len(r.conns))
-	for c := range r.conns {
-		all = append(all, c)
-	}
+	all := slices.Collect(maps.Keys(r.conns))
 	r.mu.Unlock()
-	victims := all[:0]
-	for _, c := range all {
-		if match(c) {
-			victims = append(victims, c)
-		}
-	}
+	victims := slices.DeleteFunc(all, func(c *conn) bool { return !match(c) })
 	return closeAll(victims)
 }
 
-// Count returns the number of live connections and how many of them presented a certificate.
-func (r *Registry) Count() (all, certified int) {
+// Count returns the number of live connections.
+func (r *Registry) Count() int {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	for c := range r.conns {
-		if len(c.live.Certificates) > 0 {
-			certified++
-		}
-	}
-	return len(r.conns), certified
+	return len(r.conns)
 }
 
 // Incoming returns the live incoming connections that presented a certificate.
@@ -186,11 +172,9 @@ func (r *Registry) remove(c *conn) {
 	}
 	delete(r.conns, c)
 	for _, cert := range c.live.Certificates {
-		if m := r.byCert[cert]; m != nil {
-			delete(m, c)
-			if len(m) == 0 {
-				delete(r.byCert, cert)
-			}
+		delete(r.byCert[cert], c)
+		if len(r.byCert[cert]) == 0 {
+			delete(r.byCert, cert)
 		}
 	}
 }

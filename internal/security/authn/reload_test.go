@@ -286,7 +286,7 @@ func TestRevokedHook(t *testing.T) {
 	if got := s.get(t, config, false); got.err == nil {
 		t.Error("a revocation during the handshake was missed")
 	}
-	testkit.Until(t, "no connection in the registry", func() bool { all, _ := l.registry.Count(); return all == 0 })
+	testkit.Until(t, "no connection in the registry", func() bool { return l.registry.Count() == 0 })
 }
 
 // TestRevokedIntermediate: a row that revokes an intermediate keeps out what it signed.

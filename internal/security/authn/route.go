@@ -10,14 +10,16 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 )
 
 // route is the net.Listener for one protocol behind a gate.
 type route struct {
-	gate  *Gate
-	conns chan net.Conn
-	once  sync.Once
-	done  chan struct{}
+	gate      *Gate
+	conns     chan net.Conn
+	once      sync.Once
+	done      chan struct{}
+	delivered atomic.Uint64
 }
 
 // Accept returns the next connection of this protocol.
@@ -48,18 +50,7 @@ var errServerStopped = errors.New("the server behind this port has stopped")
 func (r *route) deliver(ctx context.Context, c net.Conn) error {
 	select {
 	case r.conns <- c:
-		switch r {
-		case r.gate.routes[0]:
-			r.gate.counts.grpc.Add(1)
-		case r.gate.routes[1]:
-			r.gate.counts.web.Add(1)
-		case r.gate.routes[3]:
-			r.gate.counts.agent.Add(1)
-		case r.gate.routes[4]:
-			r.gate.counts.stream.Add(1)
-		default:
-			r.gate.counts.peer.Add(1)
-		}
+		r.delivered.Add(1)
 		return nil
 	case <-r.done:
 		return errServerStopped

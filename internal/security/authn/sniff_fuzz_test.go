@@ -140,7 +140,7 @@ func checkPair(t *testing.T, pair tls.Certificate) {
 	if len(chain) == 0 || pair.Leaf == nil || !chain[0].Equal(pair.Leaf) {
 		t.Fatalf("a pair whose chain has %d certificates that can be read", len(chain))
 	}
-	if err := checkChainSize(chain); err == nil {
+	if err := checkChainSize(chain, maxChainCertificates); err == nil {
 		m := &material{anchors: poolOf([]*x509.Certificate{}), anchorCerts: nil}
 		if _, err := m.verify(chain, time.Unix(2e9, 0), x509.ExtKeyUsageClientAuth); err == nil {
 			t.Error("verified without an anchor")

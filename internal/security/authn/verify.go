@@ -44,11 +44,7 @@ var (
 )
 
 // checkChainSize rejects an oversized chain before any part of it is verified.
-func checkChainSize(presented []*x509.Certificate) error {
-	return checkChainSizeLimit(presented, maxChainCertificates)
-}
-
-func checkChainSizeLimit(presented []*x509.Certificate, most int) error {
+func checkChainSize(presented []*x509.Certificate, most int) error {
 	size, names := 0, 0
 	for _, c := range presented {
 		size += len(c.Raw)
@@ -68,7 +64,7 @@ func checkChainSizeLimit(presented []*x509.Certificate, most int) error {
 
 // verify verifies the peer's chain for the given usage and returns the peer's identity.
 func (m *material) verify(presented []*x509.Certificate, now time.Time, usage x509.ExtKeyUsage) (*verifiedPeer, error) {
-	if err := checkChainSize(presented); err != nil {
+	if err := checkChainSize(presented, maxChainCertificates); err != nil {
 		return nil, err
 	}
 	leaf, pool := presented[0], m.anchors
@@ -78,10 +74,8 @@ func (m *material) verify(presented []*x509.Certificate, now time.Time, usage x5
 		return nil, errNotAllowed // a nil pool would trust the system roots
 	}
 	opts := x509.VerifyOptions{Roots: pool, Intermediates: x509.NewCertPool(), CurrentTime: now, KeyUsages: []x509.ExtKeyUsage{usage}}
-	if m.issued == nil || len(m.issued.Roots) > 0 {
-		for _, c := range presented[1:] {
-			opts.Intermediates.AddCert(c)
-		}
+	if m.issued == nil {
+		opts.Intermediates = poolOf(presented[1:])
 	}
 	chains, err := leaf.Verify(opts)
 	late := false

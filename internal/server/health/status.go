@@ -98,7 +98,7 @@ func (m *Monitor) assess(ctx context.Context, cs core.Status) (*admintypes.Statu
 	}
 	s.Upgrade = adminapi.DescribeUpgrade(cs.Upgrade)
 	s.Certificates = m.certificates()
-	s.Connections, _ = m.Registry.Count()
+	s.Connections = m.Registry.Count()
 	a.assessMembers()
 	if m.Core.TrustIsStale() { // the missing leader is already listed as a problem
 		a.advise("member "+s.Name+" is serving only admins and health checks, because no leader has confirmed its revocations within --stale-trust",

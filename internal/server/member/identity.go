@@ -1,7 +1,6 @@
 package member
 
 import (
-	"io/fs"
 	"slices"
 	"time"
 
@@ -67,22 +66,7 @@ func fileConfig(c *config.Config, d *datadir.Dir, side authn.Side, f config.TLSF
 		Side: side, CertFile: f.CertFile, KeyFile: f.KeyFile, ClientCertFile: f.ClientCertFile, ClientKeyFile: f.ClientKeyFile,
 		ClientCertAuth: f.ClientCertAuth, TrustedCAFile: f.TrustedCAFile, CRLFile: f.CRLFile,
 		AllowedCNs: f.AllowedCNs, AllowedHostnames: f.AllowedHostnames, SkipClientSANVerify: f.SkipClientSANVerify,
-		AutoTLS: f.AutoTLS, AutoTLSValidity: time.Duration(t.SelfSignedYears) * 365 * 24 * time.Hour, AutoTLSStore: pemStore{d},
+		AutoTLS: f.AutoTLS, AutoTLSValidity: time.Duration(t.SelfSignedYears) * 365 * 24 * time.Hour, AutoTLSStore: d,
 		CipherSuites: t.CipherSuites, MinVersion: t.MinVersion, MaxVersion: t.MaxVersion,
 	}
 }
-
-// pemStore stores the auto-TLS certificates and keys, encrypted at rest.
-type pemStore struct{ data *datadir.Dir }
-
-// Load implements authn.Store.
-func (s pemStore) Load(name string) ([]byte, error) {
-	data, ok, err := s.data.Load(name)
-	if err == nil && !ok {
-		return nil, fs.ErrNotExist
-	}
-	return data, err
-}
-
-// Save implements authn.Store.
-func (s pemStore) Save(name string, pem []byte) error { return s.data.Store(name, pem) }
