@@ -170,10 +170,8 @@ func (m *Monitor) Run() {
 func paceReports(ctx context.Context, ready, returned <-chan struct{}, round func()) {
 	for {
 		var rest time.Duration
-		select {
-		case <-ready:
+		if wait.Closed(ready) {
 			rest = reportEvery - reportPause
-		default:
 		}
 		round()
 		if !wait.For(ctx, reportPause) {

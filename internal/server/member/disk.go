@@ -119,11 +119,7 @@ func (d *Disk) KeepInfo() error {
 	if d.Config.Mode == config.ModeEtcd {
 		d.Info.Token = d.Config.Bootstrap.Token
 	}
-	data, err := json.Marshal(d.Info)
-	if err != nil {
-		return err
-	}
-	if err := d.Data.Store(layout.Member, data); err != nil {
+	if err := d.Data.StoreJSON(layout.Member, d.Info); err != nil {
 		return err
 	}
 	return d.Data.Release()

@@ -7,6 +7,7 @@ import (
 	"net"
 	"net/http"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"google.golang.org/grpc"
@@ -25,8 +26,7 @@ type Lifetime struct {
 	Broken chan error     // the first fatal error
 	Grid   wait.Grid      // aligns the periodic timers of the member
 
-	mu       sync.Mutex // leaf lock
-	stopping bool
+	stopping atomic.Bool
 }
 
 // newLifetime returns the lifetime of a member that is started with ctx. Canceling ctx affects only
@@ -48,20 +48,10 @@ func (l *Lifetime) Fail(err error) {
 }
 
 // BeginStop marks the member as stopping. BeginStop reports whether this is the first call.
-func (l *Lifetime) BeginStop() bool {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	first := !l.stopping
-	l.stopping = true
-	return first
-}
+func (l *Lifetime) BeginStop() bool { return l.stopping.CompareAndSwap(false, true) }
 
 // IsStopping reports whether a graceful stop has begun.
-func (l *Lifetime) IsStopping() bool {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return l.stopping
-}
+func (l *Lifetime) IsStopping() bool { return l.stopping.Load() }
 
 // AwaitReady waits until the member is ready. AwaitReady returns false if the member stops first.
 func (l *Lifetime) AwaitReady() bool {

@@ -110,21 +110,30 @@ func (r *Renewal) Tick(now time.Time) {
 	if !wait.Closed(r.Life.Ready) {
 		return
 	}
-	r.maintain()
-	r.renewLargeCRLs()
+	if r.IsLeader() {
+		r.startTask(&r.maintaining, 30*time.Second, r.maintain)
+		r.startTask(&r.renewingCRLs, 10*time.Minute, r.renewLargeCRLs)
+	}
 	r.follow(now)
+}
+
+// startTask runs task in the background, unless running shows that its previous run has not ended.
+func (r *Renewal) startTask(running *atomic.Bool, timeout time.Duration, task func(context.Context)) {
+	if running.Swap(true) {
+		return
+	}
+	r.Life.Work.Go(func() {
+		defer running.Store(false)
+		ctx, cancel := context.WithTimeout(r.Life.Ctx, timeout)
+		defer cancel()
+		task(ctx)
+	})
 }
 
 // follow picks up changes to the CA and renews any certificates that are due. Renewal requires a
 // quorum.
 func (r *Renewal) follow(now time.Time) {
-	if r.busy.Swap(true) {
-		return
-	}
-	r.Life.Work.Go(func() {
-		defer r.busy.Store(false)
-		ctx, cancel := context.WithTimeout(r.Life.Ctx, 30*time.Second)
-		defer cancel()
+	r.startTask(&r.busy, 30*time.Second, func(ctx context.Context) {
 		moved, err := r.Authority.ClusterIssuers.Refresh(ctx)
 		if err != nil && r.Life.Ctx.Err() == nil {
 			r.Env.Log.Warn("failed to load the rotated cluster CA; retrying in a second", "error", err)
@@ -157,35 +166,19 @@ func (r *Renewal) follow(now time.Time) {
 }
 
 // maintain runs periodic CA maintenance on the leader, one round at a time.
-func (r *Renewal) maintain() {
-	if !r.IsLeader() || r.maintaining.Swap(true) {
-		return
+func (r *Renewal) maintain(ctx context.Context) {
+	err := errors.Join(r.Authority.Maintain(ctx), r.Authority.CertificateLog.AppendLog(ctx), r.ACME.Clean(ctx), r.Authority.SharedSecrets.DeleteRemovedConfigurations(ctx))
+	if err != nil && r.Life.Ctx.Err() == nil {
+		r.Env.Log.Warn("CA maintenance failed; retrying in a second", "error", err)
 	}
-	r.Life.Work.Go(func() {
-		defer r.maintaining.Store(false)
-		ctx, cancel := context.WithTimeout(r.Life.Ctx, 30*time.Second)
-		defer cancel()
-		err := errors.Join(r.Authority.Maintain(ctx), r.Authority.CertificateLog.AppendLog(ctx), r.ACME.Clean(ctx), r.Authority.SharedSecrets.DeleteRemovedConfigurations(ctx))
-		if err != nil && r.Life.Ctx.Err() == nil {
-			r.Env.Log.Warn("CA maintenance failed; retrying in a second", "error", err)
-		}
-	})
 }
 
 // renewLargeCRLs signs large CRLs on the leader. The method runs separately from maintain, so that
 // signing does not delay other maintenance tasks.
-func (r *Renewal) renewLargeCRLs() {
-	if !r.IsLeader() || r.renewingCRLs.Swap(true) {
-		return
+func (r *Renewal) renewLargeCRLs(ctx context.Context) {
+	if err := r.Authority.CRLs.RenewLargeCRLs(ctx); err != nil && r.Life.Ctx.Err() == nil {
+		r.Env.Log.Warn("failed to renew a large CRL; retrying in a second", "error", err)
 	}
-	r.Life.Work.Go(func() {
-		defer r.renewingCRLs.Store(false)
-		ctx, cancel := context.WithTimeout(r.Life.Ctx, 10*time.Minute)
-		defer cancel()
-		if err := r.Authority.CRLs.RenewLargeCRLs(ctx); err != nil && r.Life.Ctx.Err() == nil {
-			r.Env.Log.Warn("failed to renew a large CRL; retrying in a second", "error", err)
-		}
-	})
 }
 
 // adoptTrust updates this member's trusted certificates to match the cluster's.
@@ -289,21 +282,17 @@ func (r *Renewal) issue(ctx context.Context, profile certs.Profile, former ...st
 	if err != nil {
 		return authn.Pair{}, err
 	}
-	q := certs.Request{Profile: profile, CommonName: r.Config.Name, Key: key.Public()}
-	hosts := bootstrap.Hosts(r.Config)
+	q := certs.Request{Profile: profile, CommonName: r.Config.Name, Hosts: bootstrap.Hosts(r.Config), Key: key.Public()}
 	for _, h := range former {
-		if !slices.Contains(hosts, h) {
-			hosts = append(hosts, h)
+		if !slices.Contains(q.Hosts, h) {
+			q.Hosts = append(q.Hosts, h)
 		}
 	}
-	switch profile {
-	case certs.PeerProfile:
-		q.Hosts, q.Cluster, q.Member = hosts, r.ClusterID(), r.MemberID()
+	if profile == certs.PeerProfile {
+		q.Cluster, q.Member = r.ClusterID(), r.MemberID()
 		if err := r.Authority.MemberCertificates.HoldPin(ctx, r.Certificates.Current().Peer.Chain[0]); err != nil {
 			return authn.Pair{}, err
 		}
-	case certs.ServerProfile:
-		q.Hosts = hosts
 	}
 	chain, err := r.Authority.MemberCertificates.Issue(ctx, member.Self, q)
 	if err != nil {

@@ -1,6 +1,7 @@
 package memberkeys
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -137,10 +138,7 @@ func (e *Encryption) Declare(ctx context.Context, c *core.Core, id uint64, box *
 	if e.row == nil {
 		e.log.Warn("withdrew this member's encryption configuration because the member was started without one")
 	} else {
-		from := e.file
-		if from == "" {
-			from = "none: carried over from before the restore or --force-new-cluster"
-		}
+		from := cmp.Or(e.file, "none: carried over from before the restore or --force-new-cluster")
 		e.log.Info("declared the encryption configuration; it now applies to every member", "file", from, "prefix", e.prefix)
 	}
 	return nil

@@ -250,14 +250,3 @@ func (f *clientSide) close() error {
 	f.work.Wait()
 	return errors.Join(errs...)
 }
-
-// addresses serves Node.Address, which only tests call.
-func (f *clientSide) addresses() []string {
-	var out []string
-	for _, p := range f.parts {
-		if p.grpc && !p.local {
-			out = append(out, p.gate.Addr().String())
-		}
-	}
-	return out
-}
