@@ -12,17 +12,10 @@ import (
 // restore of a Consul snapshot with ACLs. Such a request replaces all of Consul's data, so its
 // outcome on the shadow is the same as in the cluster.
 func controlCalls(b state.Batch) []state.Call {
-	restoresACLs := func(c state.BatchCall) bool {
-		r, ok := c.Request.(*state.ConsulRestore)
-		return ok && r.ACLs != nil
-	}
-	if !slices.ContainsFunc(b.Calls, restoresACLs) {
-		return b.ControlCalls()
-	}
 	var calls []state.Call
 	for i, c := range b.Calls {
-		if restoresACLs(c) {
-			calls = append(calls, state.Call{Who: principal(b, c), Request: c.Request})
+		if r, ok := c.Request.(*state.ConsulRestore); ok && r.ACLs != nil {
+			calls = append(calls, state.Call{Who: b.Principals[c.Who], Request: r})
 			continue
 		}
 		one := b

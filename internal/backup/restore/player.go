@@ -4,7 +4,6 @@ import (
 	"time"
 
 	"holdfast.dev/holdfast/internal/backup/backupfile"
-	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/store/mvcc"
 	"holdfast.dev/holdfast/internal/store/state"
 )
@@ -185,7 +184,7 @@ func (p *player) encode(of state.Batch, calls []state.BatchCall) ([]byte, error)
 	p.seq++
 	list := make([]state.Call, len(calls))
 	for i, c := range calls {
-		list[i] = state.Call{Who: principal(of, c), Request: c.Request}
+		list[i] = state.Call{Who: of.Principals[c.Who], Request: c.Request}
 	}
 	data, err := state.EncodeBatch(state.Proposal{Member: of.Proposal.Member, Boot: ^of.Proposal.Boot, Seq: p.seq}, list)
 	if err == nil {
@@ -193,5 +192,3 @@ func (p *player) encode(of state.Batch, calls []state.BatchCall) ([]byte, error)
 	}
 	return data, err
 }
-
-func principal(b state.Batch, c state.BatchCall) policy.Principal { return b.Principals[c.Who] }

@@ -1,6 +1,7 @@
 package restore
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"time"
@@ -59,10 +60,8 @@ func (s *Source) noBase() error {
 func fileError(f *backupplan.File, more string) error {
 	err := fmt.Errorf("%s: %w", f, f.Problem)
 	cause := fault.From(f.Problem)
-	if cause.Hint == "" {
-		return fault.Advise(err, cause.WithHint("the file cannot be used%s", more))
-	}
-	return fault.Advise(err, cause.WithHint("%s%s", cause.Hint, more))
+	hint := cmp.Or(cause.Hint, "the file cannot be used")
+	return fault.Advise(err, cause.WithHint("%s%s", hint, more))
 }
 
 // gapAfter returns the error for a restore that would stop at the gap after span. The hint lists
