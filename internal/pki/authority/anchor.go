@@ -1,6 +1,7 @@
 package authority
 
 import (
+	"cmp"
 	"context"
 	"crypto/x509"
 	"fmt"
@@ -17,10 +18,7 @@ const anchorLevel = state.RotationLevel
 // trustAnchor returns the certificate that relying parties of n should trust. The certificate is
 // self-signed so that all TLS libraries accept it as a trust anchor.
 func (n *CA) trustAnchor() *x509.Certificate {
-	if n.anchor != nil {
-		return n.anchor
-	}
-	return n.Chain[0]
+	return cmp.Or(n.anchor, n.Chain[0])
 }
 
 // readAnchor parses the trust anchor stored in a CA's row. It ignores an anchor that was created
@@ -64,9 +62,9 @@ func (l *Lifecycle) ensureAnchor(ctx context.Context, n *CA) error {
 	return err
 }
 
-// lookupWithAnchor looks up a CA and ensures that it has a trust anchor before it issues its first
-// certificate.
-func (l *Lifecycle) lookupWithAnchor(ctx context.Context, name string) (*CA, error) {
+// activate looks up a CA that has just been stored, ensures that it has a trust anchor before it
+// issues its first certificate, and renews its CRL.
+func (l *Lifecycle) activate(ctx context.Context, name string) (*CA, error) {
 	n, err := l.directory.Lookup(ctx, name)
 	if err == nil {
 		err = l.ensureAnchor(ctx, n)
@@ -74,5 +72,9 @@ func (l *Lifecycle) lookupWithAnchor(ctx context.Context, name string) (*CA, err
 	if err != nil {
 		return nil, err
 	}
-	return l.directory.Lookup(ctx, name)
+	if n, err = l.directory.Lookup(ctx, name); err != nil {
+		return nil, err
+	}
+	l.crls.tryRenewCRL(ctx, n)
+	return n, nil
 }

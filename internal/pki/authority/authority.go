@@ -131,17 +131,18 @@ func New(o Options) *Authority {
 	a.Directory = &Directory{base: b, own: a.ClusterIssuers}
 	a.signers = &signers{base: b, own: a.ClusterIssuers, opened: map[string]cachedKey{}}
 	a.records = &records{base: b}
-	a.Usage = &Usage{base: b}
+	a.Usage = &Usage{base: b, pending: map[string]time.Time{}}
 	a.Unrecorded = &Unrecorded{base: b, own: a.ClusterIssuers, records: a.records, presented: map[policy.Certificate]*x509.Certificate{}}
 	a.Inventory = &Inventory{base: b, own: a.ClusterIssuers, directory: a.Directory, records: a.records, uses: a.Usage}
 	a.Listing = &Listing{base: b, directory: a.Directory, records: a.records, inventory: a.Inventory, uses: a.Usage, step: indexStep, lock: make(chan struct{}, 1)}
 	a.CRLs = &CRLs{base: b, own: a.ClusterIssuers, directory: a.Directory, signers: a.signers}
-	a.Responder = &Responder{base: b, directory: a.Directory, signers: a.signers, records: a.records}
+	a.Responder = &Responder{base: b, directory: a.Directory, signers: a.signers}
 	a.Lifecycle = &Lifecycle{
 		base: b, own: a.ClusterIssuers, directory: a.Directory, signers: a.signers, records: a.records, crls: a.CRLs,
 	}
 	a.Grants = &Grants{base: b, own: a.ClusterIssuers, directory: a.Directory}
 	a.Signing = &Signing{base: b, own: a.ClusterIssuers, directory: a.Directory, signers: a.signers, records: a.records, grants: a.Grants, uses: a.Usage}
+	a.Signing.issuingCache = issuingCache{cas: map[string]*CA{}, chains: map[string]*issuingChain{}}
 	a.Renewals = &Renewals{
 		base: b, own: a.ClusterIssuers, directory: a.Directory, signers: a.signers, records: a.records, grants: a.Grants, signing: a.Signing,
 	}

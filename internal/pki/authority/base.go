@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"slices"
+	"time"
 
 	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/security/certs"
@@ -105,6 +106,9 @@ func (b *base) SecretRow(ctx context.Context, serializable bool) (*SecretRow, in
 }
 
 func (b *base) source() certs.Source { return certs.Source{Now: b.o.Now(), Rand: b.o.Rand} }
+
+// now returns the current time in UTC and in whole seconds, as most rows store it.
+func (b *base) now() time.Time { return b.o.Now().UTC().Truncate(time.Second) }
 
 // Cluster returns the cluster ID.
 func (b *base) Cluster() uint64 { return b.o.Cluster }

@@ -3,7 +3,6 @@ package authority
 import (
 	"context"
 	"crypto/x509"
-	"errors"
 	"fmt"
 	"math/big"
 	"time"
@@ -29,7 +28,6 @@ type Responder struct {
 	*base
 	directory *Directory
 	signers   *signers
-	records   *records
 }
 
 // Status returns the status of the certificate with the given serial number.
@@ -92,11 +90,9 @@ func (re *Responder) Certificate(ctx context.Context, name string) (*x509.Certif
 // IssuedCertificate returns the certificate with the given serial number, or nil if n has not
 // issued it. It reads this member's local state.
 func (re *Responder) IssuedCertificate(ctx context.Context, n *CA, serial *big.Int) (*x509.Certificate, error) {
-	r, err := re.records.issued(ctx, policy.Certificate{Issuer: certs.KeyDigest(n.Certificate()), Serial: serial.Text(16)}, true)
-	if errors.Is(err, pkitypes.ErrNoSuchCertificate) || err == nil && r.DER == nil {
-		return nil, nil
-	}
-	if err != nil {
+	var r issuedRecord
+	_, err := re.space.Load(ctx, issuedKey(certs.KeyDigest(n.Certificate()), serial.Text(16)), true, &r)
+	if err != nil || r.DER == nil {
 		return nil, err
 	}
 	return x509.ParseCertificate(r.DER)

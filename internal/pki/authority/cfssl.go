@@ -82,9 +82,10 @@ func (gs *Grants) newAuthKey(ctx context.Context, g *pkitypes.Grant) (*state.Put
 
 // GrantOfKey returns the cfssl grant that authenticates a request. proven reports whether the
 // request proves possession of the given key.
-func (gs *Grants) GrantOfKey(ctx context.Context, proven func(key []byte) bool) (g *pkitypes.Grant, err error) {
+func (gs *Grants) GrantOfKey(ctx context.Context, proven func(key []byte) bool) (*pkitypes.Grant, error) {
 	NoteCredential(ctx, "unknown cfssl auth key", false)
-	err = gs.eachAuthKey(ctx, func(_ *mvcc.KV, r authKeyRecord) error {
+	var g *grantRecord
+	err := gs.eachAuthKey(ctx, func(_ *mvcc.KV, r authKeyRecord) error {
 		key, err := gs.o.Secrets.Open(authKeyPurpose, authKeyPrefix+r.Grant, r.Sealed)
 		if err == nil && proven(key) {
 			g, err = gs.findGrant(ctx, r.Grant)
@@ -95,12 +96,12 @@ func (gs *Grants) GrantOfKey(ctx context.Context, proven func(key []byte) bool) 
 		return nil, err
 	}
 	if g != nil {
-		noteGrant(ctx, g)
+		noteGrant(ctx, &g.Grant)
 	}
 	if g == nil || !g.Active(gs.o.Now()) {
 		return nil, errAuthKey
 	}
-	return g, nil
+	return &g.Grant, nil
 }
 
 // ServedByCFSSL returns the CA with the given name if it has auth keys. If name is empty, it

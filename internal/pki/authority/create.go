@@ -105,8 +105,7 @@ func (l *Lifecycle) Create(ctx context.Context, who policy.Principal, r CreateRe
 		return nil, err
 	}
 	if r.Policy == nil {
-		p := certs.DefaultPolicy()
-		r.Policy = &p
+		r.Policy = new(certs.DefaultPolicy())
 	}
 	if err := l.checkPolicy(ctx, r.Policy); err != nil {
 		return nil, err
@@ -115,14 +114,17 @@ func (l *Lifecycle) Create(ctx context.Context, who policy.Principal, r CreateRe
 		r.Subject = certs.DN{{Name: "commonName", Value: r.Name}}
 	}
 	r.KeyKind, r.CRLLife = cmp.Or(r.KeyKind, "p256"), cmp.Or(r.CRLLife, defaultCRLLife)
+	switch r.Mode {
+	case pkitypes.ModeSelfSigned:
+		r.Life = cmp.Or(r.Life, selfSignedLifetime)
+	case pkitypes.ModeInternal:
+		r.Life = cmp.Or(r.Life, internalLifetime)
+	}
 	if r.Existing {
 		return l.existing(ctx, r)
 	}
 	if existing, err := l.row(ctx, authorityKey(r.Name)); err != nil || existing != nil {
-		if err == nil {
-			err = pkitypes.ErrAuthorityExists.WithHint("see: holdfast ca show %s", r.Name)
-		}
-		return nil, err
+		return nil, cmp.Or[error](err, pkitypes.ErrAuthorityExists.WithHint("see: holdfast ca show %s", r.Name))
 	}
 	if err := l.o.Core.RecordControl(who, actionCreate, fmt.Sprintf("%s, %s, %v", r.Name, r.Mode, r.Subject)); err != nil {
 		return nil, err
@@ -138,27 +140,13 @@ func (l *Lifecycle) create(ctx context.Context, who policy.Principal, r CreateRe
 	}
 	record := authorityRecord{Mode: r.Mode, Created: src.Now, By: who.String(), Policy: *r.Policy, CRLURLs: r.CRLURLs, CRLLife: certs.Duration(r.CRLLife), IssuerURLs: r.IssuerURLs, OCSPURLs: r.OCSPURLs}
 	var chain []*x509.Certificate
-	switch r.Mode {
-	case pkitypes.ModeExternal:
-		if record.Request, err = certs.NewRequest(src, key, r.Subject, r.Names); err != nil {
-			return nil, err
-		}
-	case pkitypes.ModeSelfSigned:
-		cert, err := certs.NewSelfSigned(src, key, r.Subject, cmp.Or(r.Life, selfSignedLifetime), r.Names)
-		if err != nil {
-			return nil, err
-		}
-		chain = []*x509.Certificate{cert}
-	case pkitypes.ModeInternal:
-		root, err := l.signers.servicesRoot(ctx, who)
-		if err != nil {
-			return nil, err
-		}
-		cert, err := certs.NewInternal(src, root, key.Public(), r.Subject, cmp.Or(r.Life, internalLifetime), r.Names)
-		if err != nil {
-			return nil, err
-		}
-		chain = []*x509.Certificate{cert, root.Certificate}
+	if r.Mode == pkitypes.ModeExternal {
+		record.Request, err = certs.NewRequest(src, key, r.Subject, r.Names)
+	} else {
+		chain, err = l.signers.newChain(ctx, who, src, key, r)
+	}
+	if err != nil {
+		return nil, err
 	}
 	record.Chain = ders(chain)
 	secret, err := l.signers.sealKey("authority/"+r.Name, key)
@@ -173,11 +161,10 @@ func (l *Lifecycle) create(ctx context.Context, who policy.Principal, r CreateRe
 		return nil, pkitypes.ErrAuthorityExists
 	}
 	l.o.Log.Info("created a CA", "name", r.Name, "mode", string(r.Mode), "by", who.String())
-	n, err := l.lookupWithAnchor(ctx, r.Name)
+	n, err := l.activate(ctx, r.Name)
 	if err != nil {
 		return nil, err
 	}
-	l.crls.tryRenewCRL(ctx, n)
 	if r.Mode == pkitypes.ModeInternal {
 		l.crls.tryRenewCRL(ctx, rootCA(servicesName, chain[1]))
 	}
@@ -229,11 +216,7 @@ func (l *Lifecycle) Accept(ctx context.Context, who policy.Principal, name strin
 		return nil, err
 	}
 	l.o.Log.Info("installed a CA certificate", "name", name, "issuer", chain[0].Issuer.String(), "by", who.String())
-	if n, err = l.lookupWithAnchor(ctx, name); err != nil {
-		return nil, err
-	}
-	l.crls.tryRenewCRL(ctx, n)
-	return n, nil
+	return l.activate(ctx, name)
 }
 
 // checkConstraintsKept returns an error if the CSR of a CA requests name constraints but no

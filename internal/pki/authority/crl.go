@@ -256,7 +256,7 @@ func (rl *CRLs) CreateRootCRL(ctx context.Context, key crypto.Signer) error {
 	if err != nil || existing != nil {
 		return err
 	}
-	r := crlRecord{Number: 1, Made: rl.o.Now().UTC().Truncate(time.Second), Next: n.Certificate().NotAfter.UTC()}
+	r := crlRecord{Number: 1, Made: rl.now(), Next: n.Certificate().NotAfter.UTC()}
 	r.This = certs.ListDate(r.Made, time.Time{})
 	if r.Signature, err = r.template(n).Sign(rl.o.Rand, key, rl.entries(ctx, issuer, r.Revision)); err != nil {
 		return err

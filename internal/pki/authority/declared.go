@@ -106,7 +106,7 @@ func (gs *Grants) declare(ctx context.Context, who policy.Principal, r GrantRequ
 		return nil, err
 	}
 	record.ID, record.Name = pkitypes.GrantID(r.Name), r.Name
-	old, err := gs.grant(ctx, record.ID)
+	old, err := gs.findGrant(ctx, record.ID)
 	if err == nil {
 		record.Created, record.Used, record.revision = old.Created, old.Used, old.revision
 		record.Updated = max(gs.o.Now().UnixMilli(), old.Updated+1)
@@ -118,8 +118,7 @@ func (gs *Grants) declare(ctx context.Context, who policy.Principal, r GrantRequ
 		return nil, err
 	}
 	record.Expires = r.Expiry(record.Created)
-	g, _, err := gs.storeGrant(ctx, who, record, certs.Token{})
-	return g, err
+	return gs.storeGrant(ctx, who, record, certs.Token{})
 }
 
 // checkHolder returns an error if the name was removed and has not been added again.

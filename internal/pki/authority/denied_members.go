@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"time"
 
 	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/security/policy"
@@ -47,7 +46,7 @@ func (b *base) deniedMemberRows(ctx context.Context, who policy.Principal, ids .
 		if !slices.Contains(ids, memberName(m.ID)) {
 			continue
 		}
-		k := pkitypes.DeniedMember{Member: memberName(m.ID), PeerURLs: m.PeerURLs, At: b.o.Now().UTC().Truncate(time.Second), By: who.String()}
+		k := pkitypes.DeniedMember{Member: memberName(m.ID), PeerURLs: m.PeerURLs, At: b.now(), By: who.String()}
 		if next, ok := successorOf(members, m.ID); ok { // it has taken over the address
 			k.PeerURLs = next.PeerURLs
 		}

@@ -32,7 +32,7 @@
 //	Inventory           inventory.go          list of active credentials      records, Usage
 //	Listing             listing.go            certificates by expiry          records, Usage
 //	CRLs                crl.go                full and delta CRLs             signers
-//	Responder           certificate_status.go OCSP, certificate downloads     signers, records
+//	Responder           certificate_status.go OCSP, certificate downloads     signers
 //	Lifecycle           create.go             creating and changing CAs       signers, records, CRLs
 //	Grants              grants.go             access for non-admins
 //	Signing             sign.go               issuance from CSRs              signers, records,

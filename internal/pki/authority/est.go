@@ -149,10 +149,7 @@ func (e *EST) EnrolHolder(ctx context.Context, name string, presented *x509.Cert
 		return nil, refused
 	}
 	if revoked, err := e.row(ctx, state.RevokedKey(holder)); err != nil || revoked != nil {
-		if err == nil {
-			err = refused
-		}
-		return nil, err
+		return nil, cmp.Or[error](err, refused)
 	}
 	g, err := e.grants.grantOfName(ctx, presented.Subject.CommonName, name)
 	if err != nil {

@@ -53,11 +53,8 @@ func (r *CreateRequest) difference(n *CA) (string, error) {
 	if n.Mode != r.Mode || n.record.Imported {
 		return "mode", nil
 	}
-	own, life := n.Certificate(), cmp.Or(r.Life, internalLifetime)
-	switch r.Mode {
-	case pkitypes.ModeSelfSigned:
-		life = cmp.Or(r.Life, selfSignedLifetime)
-	case pkitypes.ModeExternal: // the parent CA may have changed what the CSR requests
+	own, life := n.Certificate(), r.Life
+	if r.Mode == pkitypes.ModeExternal { // the parent CA may have changed what the CSR requests
 		csr, err := x509.ParseCertificateRequest(n.Request)
 		if err != nil {
 			return "", err

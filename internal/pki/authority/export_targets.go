@@ -28,7 +28,7 @@ func textDigest(text string) string {
 }
 
 func (b *base) recordAddition(ctx context.Context, who policy.Principal, key string) error {
-	return b.space.Store(ctx, []byte(key), pkitypes.Addition{By: who.String(), Parent: ParentOf(who), Created: b.o.Now().UTC().Truncate(time.Second)})
+	return b.space.Store(ctx, []byte(key), pkitypes.Addition{By: who.String(), Parent: ParentOf(who), Created: b.now()})
 }
 
 // recordExport records that who has a copy of the key of n. A full store must not prevent an admin

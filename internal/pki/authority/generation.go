@@ -349,12 +349,7 @@ func (is *ClusterIssuers) generationRows(s Bootstrap, suffix string) ([]state.Op
 }
 
 func (is *ClusterIssuers) sealIssuer(name string, i certs.Authority) (*state.Put, error) {
-	key, err := certs.EncodeKey(i.Signer)
-	if err != nil {
-		return nil, err
-	}
-	wrapped, err := is.o.Secrets.Seal(issuerKeyPurpose, "issuer/"+name, key)
-	return caspace.Put(secretKey("issuer/"+name), wrapped), err
+	return is.sealedKeyRow(issuerKeyPurpose, "issuer/"+name, i.Signer)
 }
 
 // ready returns an error if the cluster has no built-in CA.

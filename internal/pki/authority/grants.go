@@ -159,7 +159,7 @@ func (gs *Grants) Grant(ctx context.Context, who policy.Principal, r GrantReques
 	if err != nil {
 		return nil, none, err
 	}
-	now := gs.o.Now().UTC().Truncate(time.Second)
+	now := gs.now()
 	record := grantRecord{Grant: pkitypes.Grant{
 		Authority: n.Name, To: r.To, Client: r.Client, CFSSL: r.CFSSL, OIDC: r.OIDC, Created: now, By: who.String(), Parent: ParentOf(who), Expires: now.Add(r.Life), Uses: r.Uses,
 	}}
@@ -193,55 +193,48 @@ func (gs *Grants) Grant(ctx context.Context, who policy.Principal, r GrantReques
 	if r.Client || r.CFSSL || r.OIDC != nil {
 		token = none
 	}
-	return gs.storeGrant(ctx, who, &record, token)
+	g, err := gs.storeGrant(ctx, who, &record, token)
+	return g, token, err
 }
 
-func (gs *Grants) storeGrant(ctx context.Context, who policy.Principal, r *grantRecord, token certs.Token) (*pkitypes.Grant, certs.Token, error) {
+func (gs *Grants) storeGrant(ctx context.Context, who policy.Principal, r *grantRecord, token certs.Token) (*pkitypes.Grant, error) {
 	row, err := putJSON(grantKey(r.ID), r)
 	if err != nil {
-		return nil, token, err
+		return nil, err
 	}
-	puts, conditions := []*state.Put{row}, []state.Compare{caspace.Unchanged(row.Key, r.revision)}
+	conditions := []state.Compare{caspace.Unchanged(row.Key, r.revision)}
+	var holder *state.Put // the row through which the holder's requests find the grant
 	switch {
 	case r.CFSSL:
-		secret, err := gs.newAuthKey(ctx, &r.Grant)
-		if err != nil {
-			return nil, token, err
-		}
-		puts = append(puts, secret)
+		holder, err = gs.newAuthKey(ctx, &r.Grant)
 	case r.OIDC != nil:
-		index, err := gs.indexOIDC(ctx, &r.Grant)
-		if err != nil {
-			return nil, token, err
-		}
-		puts = append(puts, index)
+		holder, err = gs.indexOIDC(ctx, &r.Grant)
 	case !r.Client:
 		hash := token.Hash()
-		secret, err := putJSON(grantTokenKey(r.ID), tokenRecord{Hash: hash[:], Expires: r.Expires, By: r.By})
-		if err != nil {
-			return nil, token, err
-		}
-		puts = append(puts, secret)
+		holder, err = putJSON(grantTokenKey(r.ID), tokenRecord{Hash: hash[:], Expires: r.Expires, By: r.By})
 	default:
 		key := granteeKey(r.Authority, r.To)
 		kv, err := gs.space.Get(ctx, key, false)
 		if err != nil {
-			return nil, token, err
+			return nil, err
 		}
 		if kv != nil {
 			old, err := gs.findGrant(ctx, string(kv.Value))
 			if err != nil {
-				return nil, token, err
+				return nil, err
 			}
 			if old.ID != r.ID && old.HasUsesLeft(gs.o.Now()) {
-				return nil, token, pkitypes.ErrGrantExists.WithHint("revoke the existing grant first: holdfast ca revoke-grant %s", old.ID)
+				return nil, pkitypes.ErrGrantExists.WithHint("revoke the existing grant first: holdfast ca revoke-grant %s", old.ID)
 			}
 		}
-		puts, conditions = append(puts, caspace.Put(key, []byte(r.ID))), append(conditions, caspace.Unchanged(key, caspace.Revision(kv)))
+		holder, conditions = caspace.Put(key, []byte(r.ID)), append(conditions, caspace.Unchanged(key, caspace.Revision(kv)))
+	}
+	if err != nil {
+		return nil, err
 	}
 	limits, err := json.Marshal(r.Limits)
 	if err != nil {
-		return nil, token, err
+		return nil, err
 	}
 	if i := r.OIDC; i != nil {
 		limits = fmt.Appendf(limits, ", with OIDC tokens of %q for %q and the claims %q", i.URL, i.Audience, i.Claims)
@@ -251,22 +244,14 @@ func (gs *Grants) storeGrant(ctx context.Context, who policy.Principal, r *grant
 		action = actionChangeGrant
 	}
 	if err := gs.o.Core.RecordControl(who, action, fmt.Sprintf("%s, for %s, from the authority %s until %s: %s", r.ID, r.To, r.Authority, r.Expires.Format(time.RFC3339), limits)); err != nil {
-		return nil, token, err
+		return nil, err
 	}
-	return &r.Grant, token, committed(gs.commit(ctx, who, conditions, puts...))
+	return &r.Grant, committed(gs.commit(ctx, who, conditions, row, holder))
 }
 
 // findGrant returns the grant with the given ID. It performs no authentication, so a caller that
 // uses the grant must already have identified its holder.
-func (gs *Grants) findGrant(ctx context.Context, id string) (*pkitypes.Grant, error) {
-	r, err := gs.grant(ctx, id)
-	if err != nil {
-		return nil, err
-	}
-	return &r.Grant, nil
-}
-
-func (gs *Grants) grant(ctx context.Context, id string) (*grantRecord, error) {
+func (gs *Grants) findGrant(ctx context.Context, id string) (*grantRecord, error) {
 	if len(id) != 16 || strings.Trim(id, "0123456789abcdef") != "" {
 		return nil, pkitypes.ErrNoSuchGrant.WithHint("a grant ID has 16 hexadecimal digits; see: holdfast ca grants")
 	}
@@ -276,6 +261,15 @@ func (gs *Grants) grant(ctx context.Context, id string) (*grantRecord, error) {
 	}
 	if kv == nil {
 		return nil, pkitypes.ErrNoSuchGrant.WithHint("see: holdfast ca grants")
+	}
+	return parseGrant(kv)
+}
+
+// appliedGrant returns a grant from this member's local state, or nil if there is none.
+func (b *base) appliedGrant(ctx context.Context, id string) (*grantRecord, error) {
+	kv, err := b.space.Get(ctx, grantKey(id), true)
+	if err != nil || kv == nil {
+		return nil, err
 	}
 	return parseGrant(kv)
 }
@@ -305,8 +299,8 @@ func (gs *Grants) GrantOfToken(ctx context.Context, token certs.Token) (*pkitype
 	if err != nil {
 		return nil, err
 	}
-	noteGrant(ctx, g)
-	return g, checkActive(g, gs.o.Now())
+	noteGrant(ctx, &g.Grant)
+	return &g.Grant, checkActive(&g.Grant, gs.o.Now())
 }
 
 // grantOfClient returns the grant for the holder of a client certificate, or nil if there is none.
@@ -331,7 +325,7 @@ func (gs *Grants) grantOfName(ctx context.Context, name, authority string) (*pki
 	if err != nil || !g.Client || g.To != name || g.Authority != authority || !g.Active(gs.o.Now()) {
 		return nil, err
 	}
-	return g, nil
+	return &g.Grant, nil
 }
 
 // usable returns the grant with the given ID, or an error if it is not active. It returns nil if id
@@ -340,7 +334,7 @@ func (gs *Grants) usable(ctx context.Context, id string) (*grantRecord, error) {
 	if id == "" {
 		return nil, nil
 	}
-	r, err := gs.grant(ctx, id)
+	r, err := gs.findGrant(ctx, id)
 	if err == nil {
 		err = checkActive(&r.Grant, gs.o.Now())
 	}
@@ -393,7 +387,7 @@ func (gs *Grants) inherit(ctx context.Context, i *issuance, form certs.Form) err
 	if id == "" {
 		return nil
 	}
-	r, err := gs.grant(ctx, id)
+	r, err := gs.findGrant(ctx, id)
 	if errors.Is(err, pkitypes.ErrNoSuchGrant) || err == nil && r.Revoked != nil {
 		err = pkitypes.ErrGrantRevoked.WithHint("ask an admin for a new grant: holdfast ca grant")
 	}
@@ -434,7 +428,7 @@ func (gs *Grants) RevokeGrant(ctx context.Context, who policy.Principal, id stri
 		return nil, err
 	}
 	for range 100 { // each concurrent issuance may modify the row
-		r, err := gs.grant(ctx, id)
+		r, err := gs.findGrant(ctx, id)
 		if err != nil {
 			return nil, err
 		}
@@ -447,7 +441,7 @@ func (gs *Grants) RevokeGrant(ctx context.Context, who policy.Principal, id stri
 		if err := gs.o.Core.RecordControl(who, actionRevokeGrant, fmt.Sprintf("%s, for %s, from the authority %s", r.ID, r.To, r.Authority)); err != nil {
 			return nil, err
 		}
-		now := gs.o.Now().UTC().Truncate(time.Second)
+		now := gs.now()
 		r.Revoked, r.RevokedBy = &now, who.String()
 		if done, err := gs.update(ctx, who, grantKey(id), r.revision, r); err != nil || done {
 			return &r.Grant, err

@@ -88,17 +88,16 @@ var beforePath = regexp.MustCompile(`^[^{]*://(\{[^}]*\}|[^/{])*`)
 func (gs *Grants) oidcGrants(ctx context.Context, authority string) (list []*pkitypes.Grant, over []*mvcc.KV, err error) {
 	prefix := oidcPrefix + authority + "/"
 	err = gs.space.Scan(ctx, caspace.Prefix(prefix), false, func(index *mvcc.KV) error {
-		kv, err := gs.space.Get(ctx, grantKey(string(index.Key[len(prefix):])), true)
-		if err != nil || kv == nil {
+		r, err := gs.appliedGrant(ctx, string(index.Key[len(prefix):]))
+		if err != nil || r == nil {
 			return err
 		}
-		r, err := parseGrant(kv)
-		if err == nil && r.OIDC != nil && r.HasUsesLeft(gs.o.Now()) {
+		if r.OIDC != nil && r.HasUsesLeft(gs.o.Now()) {
 			list = append(list, &r.Grant)
 		} else {
 			over = append(over, index)
 		}
-		return err
+		return nil
 	})
 	return list, over, err
 }

@@ -27,12 +27,8 @@ func (en *Expirations) ungrantedName(ctx context.Context, n *CA, r *issuedRecord
 	if n == nil || r.Grant == "" {
 		return "", nil
 	}
-	kv, err := en.space.Get(ctx, grantKey(r.Grant), true)
-	if err != nil || kv == nil {
-		return "", err
-	}
-	g, err := parseGrant(kv)
-	if err != nil || g.Revoked != nil || !r.exceeds(&g.Grant, n) {
+	g, err := en.appliedGrant(ctx, r.Grant)
+	if g == nil || g.Revoked != nil || !r.exceeds(&g.Grant, n) {
 		return "", err
 	}
 	return r.Subject, nil

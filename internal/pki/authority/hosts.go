@@ -66,7 +66,7 @@ func (h *Hosts) CheckIn(ctx context.Context, c pkitypes.CheckIn, address string)
 		return nil // the host will report again later
 	}
 	return h.storeReport(ctx, []byte(hostPrefix+chain), hostRecord{
-		Host:   pkitypes.Host{Authority: issuer.baseName(), Subject: record.DN, Serial: name.Serial, Address: address, Seen: h.o.Now().UTC().Truncate(time.Second)},
+		Host:   pkitypes.Host{Authority: issuer.baseName(), Subject: record.DN, Serial: name.Serial, Address: address, Seen: h.now()},
 		Issuer: name.Issuer, Trusted: c.Trusted,
 	})
 }

@@ -205,10 +205,7 @@ func (m Mover) Finish(ctx context.Context, who policy.Principal, name, id string
 		return nil, err
 	}
 	m.o.Log.Info("imported a CA", "name", name, "certificates", out.Issued, "revocations", out.Revoked, "by", who.String())
-	n, err := m.lifecycle.lookupWithAnchor(ctx, name)
-	if err == nil {
-		m.crls.tryRenewCRL(ctx, n)
-	}
+	_, err = m.lifecycle.activate(ctx, name)
 	return out, err
 }
 

@@ -202,20 +202,11 @@ func (in *Inventory) certificates(n, generation *CA) CredentialRows {
 // the certificate or its renewal chain is revoked.
 func (in *Inventory) renews(ctx context.Context, n *CA, r *issuedRecord) (bool, error) {
 	renewable := n.certify && n.Ended == nil && r.renewable(n) && !in.o.Now().After(n.Policy.RenewableUntil(r.NotAfter))
-	if renewable && r.Grant != "" {
-		return in.grantRenews(ctx, n, r)
+	if !renewable || r.Grant == "" {
+		return renewable, nil
 	}
-	return renewable, nil
-}
-
-// grantRenews reports whether the grant of a certificate issued by n still allows its renewal.
-func (in *Inventory) grantRenews(ctx context.Context, n *CA, r *issuedRecord) (bool, error) {
-	kv, err := in.space.Get(ctx, grantKey(r.Grant), true)
-	if err != nil || kv == nil {
-		return false, err
-	}
-	g, err := parseGrant(kv)
-	return err == nil && g.Revoked == nil && !r.exceeds(&g.Grant, n), err
+	g, err := in.appliedGrant(ctx, r.Grant) // the grant must still allow the renewal
+	return g != nil && g.Revoked == nil && !r.exceeds(&g.Grant, n), err
 }
 
 func (in *Inventory) readGrant(ctx context.Context, id string, value []byte) (*pkitypes.Credential, error) {
@@ -282,14 +273,12 @@ func (in *Inventory) createdBy(ctx context.Context, q pkitypes.CredentialQuery) 
 		if is, known := parents[c.Parent]; known {
 			return is, nil
 		}
-		r, err := in.records.issued(ctx, parseName(c.Parent), true)
-		if errors.Is(err, pkitypes.ErrNoSuchCertificate) {
-			r, err = new(issuedRecord), nil
-		}
-		if err != nil {
+		parent := parseName(c.Parent)
+		var r issuedRecord // stays empty if there is no record
+		if _, err := in.space.Load(ctx, issuedKey(parent.Issuer, parent.Serial), true, &r); err != nil {
 			return false, err
 		}
-		parents[c.Parent] = chains[renewalChainOf(parseName(c.Parent), r)]
+		parents[c.Parent] = chains[renewalChainOf(parent, &r)]
 		return parents[c.Parent], nil
 	}, nil
 }

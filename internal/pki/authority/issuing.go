@@ -57,9 +57,6 @@ func (s *Signing) issuing(ctx context.Context, name string) (*CA, error) {
 	}
 	cache.Lock()
 	defer cache.Unlock()
-	if cache.cas == nil {
-		cache.cas = map[string]*CA{}
-	}
 	cache.cas[name] = n
 	return n, nil
 }
@@ -77,9 +74,6 @@ func (s *Signing) chainOf(n *CA) *issuingChain {
 	c = &issuingChain{all: n.Chain, sent: slices.DeleteFunc(slices.Clone(n.Chain), certs.IsRoot), digest: certs.KeyDigest(n.Certificate())}
 	cache.Lock()
 	defer cache.Unlock()
-	if cache.chains == nil {
-		cache.chains = map[string]*issuingChain{}
-	}
 	cache.chains[n.Name] = c
 	return c
 }

@@ -82,8 +82,6 @@ func (j *Joining) SecretRevoked(ctx context.Context, id string) (bool, error) {
 	return !r.Revoked.IsZero(), err
 }
 
-func (j *Joining) now() time.Time { return j.o.Now().UTC().Truncate(time.Second) }
-
 // refuseSigning rejects a revocation that would not end all access. ends reports whether the
 // revocation covers a secret.
 func (j *Joining) refuseSigning(ctx context.Context, ends func(id string) bool) error {

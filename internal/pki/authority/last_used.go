@@ -34,11 +34,8 @@ type Usage struct {
 func (u *Usage) NoteUse(row string) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	if u.pending == nil {
-		u.pending = map[string]time.Time{}
-	}
 	if len(u.pending) < maxPending {
-		u.pending[row] = u.o.Now().UTC().Truncate(time.Second)
+		u.pending[row] = u.now()
 	}
 }
 

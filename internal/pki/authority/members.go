@@ -1,6 +1,7 @@
 package authority
 
 import (
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"crypto/x509"
@@ -94,9 +95,7 @@ func (mc *MemberCertificates) issueBy(ctx context.Context, issuer certs.Authorit
 	if issuer.Certificate == nil {
 		return nil, pkitypes.ErrNoAuthority
 	}
-	if r.Life == 0 {
-		r.Life = LeafLifetime
-	}
+	r.Life = cmp.Or(r.Life, LeafLifetime)
 	leaf, err := certs.Issue(mc.source(), issuer, r)
 	if err != nil {
 		return nil, err

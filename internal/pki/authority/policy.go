@@ -134,7 +134,7 @@ func (l *Lifecycle) Disable(ctx context.Context, who policy.Principal, name stri
 	if undo {
 		r.Policy.Profiles, r.Ended = r.Ended.Profiles, nil
 	} else {
-		r.Ended = &disabledRecord{At: l.o.Now().UTC().Truncate(time.Second), By: who.String(), Profiles: r.Policy.Profiles}
+		r.Ended = &disabledRecord{At: l.now(), By: who.String(), Profiles: r.Policy.Profiles}
 		r.Policy.Profiles = []string{}
 	}
 	if n, err = l.change(ctx, who, n, r); err == nil {

@@ -39,10 +39,7 @@ func renewalChainKey(name string) []byte { return []byte(renewalChainPrefix + na
 // renewalChainOf returns the name of a certificate's renewal chain, which is the ISSUER/SERIAL of the first
 // certificate in the chain.
 func renewalChainOf(c policy.Certificate, r *issuedRecord) string {
-	if r.RenewalChain != "" {
-		return r.RenewalChain
-	}
-	return nameText(c)
+	return cmp.Or(r.RenewalChain, nameText(c))
 }
 
 // A sequence orders the certificates of a renewal chain. The revision only breaks ties, because an

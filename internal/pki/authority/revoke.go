@@ -227,7 +227,7 @@ func (rv *Revoker) revokeSome(ctx context.Context, who policy.Principal, n *CA, 
 		}
 		puts = append(puts, rows...)
 	}
-	now := rv.o.Now().UTC().Truncate(time.Second)
+	now := rv.now()
 	changed := map[string][]string{issuer: nil} // serial numbers by issuer
 	by := who.String()
 	if r.grant != nil {
@@ -320,13 +320,12 @@ func (rv *Revoker) findTargets(ctx context.Context, n *CA, issuer string, r Revo
 		// The CA signed the certificate, but the cluster was restored from a backup taken before it
 		// was recorded.
 		v.record = issuedRecord{Profile: viaUnrecorded, DN: printable(r.Certificate.Subject.String()), DER: r.Certificate.Raw}
-		v.existing, err = rv.records.revocation(ctx, issuer, serial)
-		return []revocationTarget{v}, false, err
 	case data == nil:
 		return nil, false, rv.otherIssuer(ctx, n, serial)
-	}
-	if err := json.Unmarshal(data, &v.record); err != nil {
-		return nil, false, fmt.Errorf("failed to decode the record of certificate %s: %w", serial, err)
+	default:
+		if err := json.Unmarshal(data, &v.record); err != nil {
+			return nil, false, fmt.Errorf("failed to decode the record of certificate %s: %w", serial, err)
+		}
 	}
 	v.existing, err = rv.records.revocation(ctx, issuer, serial)
 	return []revocationTarget{v}, false, err

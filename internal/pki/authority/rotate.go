@@ -338,13 +338,7 @@ func (ro *ClusterRotation) Rotation(ctx context.Context) (*pkitypes.Rotation, er
 	if out.Clients, err = ro.pinningClients(ctx); err != nil || r.Phase == pkitypes.Idle {
 		return out, err
 	}
-	waiting, silent, err := ro.laggingMembers(ctx, r)
-	for _, m := range waiting {
-		out.Waiting = append(out.Waiting, nameOf(m))
-	}
-	for _, m := range silent {
-		out.Silent = append(out.Silent, nameOf(m))
-	}
+	out.Waiting, out.Silent, err = ro.laggingMembers(ctx, r)
 	return out, err
 }
 
@@ -359,22 +353,15 @@ func (r *rotation) describe() *pkitypes.Rotation {
 	return out
 }
 
-func nameOf(m state.Member) string {
-	if m.Name == "" {
-		return memberName(m.ID)
-	}
-	return m.Name
-}
-
 func (ro *ClusterRotation) phase(ctx context.Context, serializable bool) (*rotation, error) {
 	r := &rotation{}
 	_, err := ro.space.Load(ctx, []byte(rotationKey), serializable, r)
 	return r, err
 }
 
-// laggingMembers returns the members that have not adopted the phase, split into reachable and
-// unreachable members.
-func (ro *ClusterRotation) laggingMembers(ctx context.Context, r *rotation) (waiting, silent []state.Member, err error) {
+// laggingMembers returns the names of the members that have not adopted the phase, split into
+// reachable and unreachable members.
+func (ro *ClusterRotation) laggingMembers(ctx context.Context, r *rotation) (waiting, silent []string, err error) {
 	members, err := ro.o.Core.Membership.Members(ctx, ro.o.System, false)
 	if err != nil {
 		return nil, nil, err
@@ -389,9 +376,9 @@ func (ro *ClusterRotation) laggingMembers(ctx context.Context, r *rotation) (wai
 		switch {
 		case adopted[memberName(m.ID)]:
 		case m.Name == "" || slices.ContainsFunc(off, func(o state.Member) bool { return o.ID == m.ID }):
-			silent = append(silent, m)
+			silent = append(silent, cmp.Or(m.Name, memberName(m.ID)))
 		default:
-			waiting = append(waiting, m)
+			waiting = append(waiting, m.Name)
 		}
 	}
 	return waiting, silent, err

@@ -2,7 +2,6 @@ package authority
 
 import (
 	"context"
-	"errors"
 	"slices"
 	"strings"
 	"time"
@@ -105,14 +104,11 @@ func (c *AgentContacts) readiness(ctx context.Context, phase pkitypes.Phase) (fu
 }
 
 func (c *AgentContacts) revoked(ctx context.Context, cert policy.Certificate) (bool, error) {
-	record, err := c.records.issued(ctx, cert, true)
-	if errors.Is(err, pkitypes.ErrNoSuchCertificate) {
-		record, err = new(issuedRecord), nil
-	}
-	if err != nil {
+	var r issuedRecord // stays empty if there is no record
+	if _, err := c.space.Load(ctx, issuedKey(cert.Issuer, cert.Serial), true, &r); err != nil {
 		return false, err
 	}
-	return c.records.isRevoked(ctx, cert, renewalChainOf(cert, record))
+	return c.records.isRevoked(ctx, cert, renewalChainOf(cert, &r))
 }
 
 // agentDeadline returns the time at which a staged rotation stops waiting for agents, because the

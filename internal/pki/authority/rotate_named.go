@@ -131,29 +131,18 @@ func (nr *NamedRotation) stageNamed(ctx context.Context, who policy.Principal, n
 	if err != nil {
 		return err
 	}
-	next, life := record, own.NotAfter.Sub(own.NotBefore)
-	var chain []*x509.Certificate
+	same := CreateRequest{Mode: n.Mode, Subject: subject, Life: own.NotAfter.Sub(own.NotBefore), Names: certs.SameConstraints(own)}
+	chain, err := nr.signers.newChain(ctx, who, src, key, same)
+	if err != nil {
+		return err
+	}
+	next := record
 	if n.Mode == pkitypes.ModeInternal {
-		root, err := nr.signers.servicesRoot(ctx, who)
-		if err != nil {
-			return err
-		}
-		cert, err := certs.NewInternal(src, root, key.Public(), subject, life, certs.SameConstraints(own))
-		if err != nil {
-			return err
-		}
-		chain = []*x509.Certificate{cert, root.Certificate}
-		anchor, err := certs.NewAnchor(src, cert, key) // create it now, because hosts restart programs whenever ca.pem changes
+		anchor, err := certs.NewAnchor(src, chain[0], key) // create it now, because hosts restart programs whenever ca.pem changes
 		if err != nil {
 			return err
 		}
 		next.Anchor = anchor.Raw
-	} else {
-		cert, err := certs.NewSelfSigned(src, key, subject, life, certs.SameConstraints(own))
-		if err != nil {
-			return err
-		}
-		chain = []*x509.Certificate{cert}
 	}
 	next.Chain, next.Created, next.By, next.Rotation, next.Imported = ders(chain), src.Now, who.String(), nil, false
 	r := rotation{Generation: n.rotation.Generation, Phase: pkitypes.Staged, Since: src.Now.UTC(), By: who.String(), NewRoot: true}

@@ -112,19 +112,22 @@ func (rm *Removals) noteRemoval(ctx context.Context, held *mvcc.KV, member uint6
 	return err
 }
 
+// lastRemoval returns the most recent removal, or the zero value, and those of its keys that are
+// still in use.
+func (rm *Removals) lastRemoval(ctx context.Context) (r removal, keys []keyInUse, err error) {
+	if revision, err := rm.space.Load(ctx, []byte(removalKey), true, &r); err != nil || revision == 0 {
+		return removal{}, nil, err
+	}
+	keys, err = rm.keysInUse(ctx)
+	return r, slices.DeleteFunc(keys, func(k keyInUse) bool { return !slices.Contains(r.Keys, k.id) }), err
+}
+
 // ExposedKeys returns the keys that the most recently removed member had access to and that are
 // still in use, or nil if all of them have been rotated. It reads this member's local state.
 func (rm *Removals) ExposedKeys(ctx context.Context) (*pkitypes.ExposedKeys, error) {
-	var r removal
-	if revision, err := rm.space.Load(ctx, []byte(removalKey), true, &r); err != nil || revision == 0 {
-		return nil, err
-	}
-	keys, err := rm.keysInUse(ctx)
+	r, keys, err := rm.lastRemoval(ctx)
 	e := &pkitypes.ExposedKeys{Member: r.Member, At: r.At}
 	for _, k := range keys {
-		if !slices.Contains(r.Keys, k.id) {
-			continue
-		}
 		e.JoinSecret = e.JoinSecret || k.what == joinSecret
 		if e.Public = e.Public || k.what == previousKey; k.what == sharedSecret {
 			e.Credentials = append(e.Credentials, k.id)
@@ -142,12 +145,8 @@ func (rm *Removals) ExposedKeys(ctx context.Context) (*pkitypes.ExposedKeys, err
 // LastRemoved returns the most recently removed member, or "", and whether that member had access to
 // a cluster CA that is still trusted. It reads this member's local state.
 func (rm *Removals) LastRemoved(ctx context.Context) (member string, knowsCA bool, err error) {
-	var r removal
-	if revision, err := rm.space.Load(ctx, []byte(removalKey), true, &r); err != nil || revision == 0 {
-		return "", false, err
-	}
-	keys, err := rm.keysInUse(ctx)
-	return r.Member, slices.ContainsFunc(keys, func(k keyInUse) bool { return k.what == clusterCAKeys && slices.Contains(r.Keys, k.id) }), err
+	r, keys, err := rm.lastRemoval(ctx)
+	return r.Member, slices.ContainsFunc(keys, func(k keyInUse) bool { return k.what == clusterCAKeys }), err
 }
 
 // revokeRemoved revokes the certificates of removed members. Maintain repeats it until it succeeds.
@@ -165,13 +164,9 @@ func (rm *Removals) revokeRemoved(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	current := map[uint64]bool{}
-	for _, m := range members {
-		current[m.ID] = true
-	}
 	for _, kv := range rows {
 		c, member, ok := parseHeldBy(kv.Key)
-		if !ok || current[member] {
+		if !ok || slices.ContainsFunc(members, func(m state.Member) bool { return m.ID == member }) {
 			continue
 		}
 		// The revocation must not wait for the note. The row remains until both have succeeded.
@@ -192,7 +187,7 @@ func (rm *Removals) revokeRemovedOne(ctx context.Context, c policy.Certificate, 
 	if err := rm.o.Core.RecordControl(rm.o.System, actionRevoke, fmt.Sprintf("certificate %s/%s of the removed member %016x", c.Issuer, c.Serial, member)); err != nil {
 		return err
 	}
-	revoked, err := putJSON(state.RevokedKey(c), revokedRecord{At: rm.o.Now().UTC().Truncate(time.Second), Reason: reasonCeased, By: "removal of the member"})
+	revoked, err := putJSON(state.RevokedKey(c), revokedRecord{At: rm.now(), Reason: reasonCeased, By: "removal of the member"})
 	if err != nil {
 		return err
 	}

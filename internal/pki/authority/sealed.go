@@ -79,8 +79,7 @@ type Resealer interface {
 // known lists the rows that hold secrets. Reseal returns the number of rows that it changed. After
 // a pass that returns 0 and no error, no row is encrypted with a previous secret.
 func (s *SharedSecrets) Reseal(ctx context.Context, keys Resealer, known []SealedRows) (changed int, err error) {
-	n, err := s.resealEncryption(ctx, keys)
-	changed += n
+	changed, err = s.resealEncryption(ctx, keys)
 	if err != nil {
 		return changed, err
 	}
@@ -145,8 +144,8 @@ func (s *SharedSecrets) resealEncryption(ctx context.Context, keys Resealer) (ch
 	if err != nil {
 		return 0, err
 	}
-	var rows, plain [][]byte
-	var at []int64
+	var plain [][]byte
+	var rows []mvcc.KV // the stale rows, with their next values
 	err = s.space.Scan(ctx, caspace.Prefix(state.EncryptionRows), false, func(kv *mvcc.KV) error {
 		config, err := s.o.Secrets.Open(state.EncryptionPurpose(), string(kv.Key), kv.Value)
 		if err != nil {
@@ -161,7 +160,7 @@ func (s *SharedSecrets) resealEncryption(ctx context.Context, keys Resealer) (ch
 			plain = append(plain, config)
 		}
 		if stale {
-			rows, at = append(rows, bytes.Clone(kv.Key), sealed), append(at, kv.ModRevision)
+			rows = append(rows, mvcc.KV{Key: bytes.Clone(kv.Key), Value: sealed, ModRevision: kv.ModRevision})
 		}
 		return nil
 	})
@@ -173,9 +172,8 @@ func (s *SharedSecrets) resealEncryption(ctx context.Context, keys Resealer) (ch
 			return 0, kmskeys.ErrEncryptionInUse.WithHint("the members have different encryption configurations; restart them with the same configuration")
 		}
 	}
-	for i, revision := range at {
-		key := rows[2*i]
-		if _, err := s.commit(ctx, s.o.System, []state.Compare{caspace.Unchanged(key, revision)}, caspace.Put(key, rows[2*i+1])); err != nil {
+	for _, kv := range rows {
+		if _, err := s.commit(ctx, s.o.System, []state.Compare{caspace.Unchanged(kv.Key, kv.ModRevision)}, caspace.Put(kv.Key, kv.Value)); err != nil {
 			return changed, err
 		}
 		changed++

@@ -81,15 +81,31 @@ func (s *signers) decryptKey(place string, wrapped []byte) (crypto.Signer, error
 
 // sealKey encrypts a key and returns the row that openKey reads.
 func (s *signers) sealKey(place string, key crypto.Signer) (*state.Put, error) {
+	return s.sealedKeyRow(authorityKeyPurpose, place, key)
+}
+
+func (b *base) sealedKeyRow(purpose, place string, key crypto.Signer) (*state.Put, error) {
 	pem, err := certs.EncodeKey(key)
 	if err != nil {
 		return nil, err
 	}
-	wrapped, err := s.o.Secrets.Seal(authorityKeyPurpose, place, pem)
+	wrapped, err := b.o.Secrets.Seal(purpose, place, pem)
+	return caspace.Put(secretKey(place), wrapped), err
+}
+
+// newChain signs the certificate of a CA with the given key, and returns its chain. The services
+// root signs an internal CA, and any other CA signs itself. r.Life has no default here.
+func (s *signers) newChain(ctx context.Context, who policy.Principal, src certs.Source, key crypto.Signer, r CreateRequest) ([]*x509.Certificate, error) {
+	if r.Mode != pkitypes.ModeInternal {
+		cert, err := certs.NewSelfSigned(src, key, r.Subject, r.Life, r.Names)
+		return []*x509.Certificate{cert}, err
+	}
+	root, err := s.servicesRoot(ctx, who)
 	if err != nil {
 		return nil, err
 	}
-	return caspace.Put(secretKey(place), wrapped), nil
+	cert, err := certs.NewInternal(src, root, key.Public(), r.Subject, r.Life, r.Names)
+	return []*x509.Certificate{cert, root.Certificate}, err
 }
 
 // servicesRoot returns the root that signs the internal CAs. It creates the root on first use.
