@@ -43,7 +43,7 @@ func TestLaterFilesMayHaveRotatedSigner(t *testing.T) {
 func TestUndecodableLaterEntryIsReported(t *testing.T) {
 	t.Parallel()
 	l := &Loaded{Known: time.Unix(100, 0)}
-	l.Carryover = newLater(memoryEngine(t), l)
+	l.Carryover = newCarryover(memoryEngine(t), l)
 	w := laterWalk{l: l}
 	info := backupfile.Info{Index: 1, Time: time.Unix(200, 0)}
 	check(t, w.add(increment{info: info, entries: []backupfile.Entry{{Index: 1, Term: 1, Data: []byte("not a batch")}}}))
@@ -74,7 +74,7 @@ func TestResentLaterBatchIsIgnored(t *testing.T) {
 	e := memoryEngine(t)
 	_, err := state.ReadSnapshot(bytes.NewReader(f.moment), e)
 	check(t, err)
-	l := newLater(e, &Loaded{Info: backupfile.Info{Index: f.index}})
+	l := newCarryover(e, &Loaded{Info: backupfile.Info{Index: f.index}})
 	for i, entry := range []backupfile.Entry{f.log[0], f.log[1], f.log[0]} {
 		entry.Index = f.index + 2 + uint64(i)
 		check(t, l.addEntry(entry))

@@ -62,10 +62,10 @@ type changes struct {
 	agents  []agentRow
 }
 
-// newLater returns the collector for the state described by l, which is being restored into e. The
+// newCarryover returns the collector for the state described by l, which is being restored into e. The
 // engine must have reached the restore point before the first call to addEntry, addState or
 // nextHistory.
-func newLater(e *storage.Engine, l *Loaded) *Carryover {
+func newCarryover(e *storage.Engine, l *Loaded) *Carryover {
 	return &Carryover{loaded: l, restored: e, last: l.Info.Index, seen: map[state.Proposal]bool{}}
 }
 

@@ -191,7 +191,7 @@ func (f *former) restore(read reader, skip bool) outcome {
 	_, err := state.ReadSnapshot(bytes.NewReader(f.moment), e)
 	check(f.t, err)
 	loaded := &Loaded{Info: backupfile.Info{Index: f.index}, Secrets: backupfile.Secrets{Cluster: f.secrets}}
-	l := newLater(e, loaded)
+	l := newCarryover(e, loaded)
 	_, err = loaded.AddSecrets(backupfile.Secrets{Cluster: f.keys.Keys()})
 	check(f.t, err)
 	read(f, l)

@@ -126,7 +126,7 @@ func (s *Source) Load(ctx context.Context, e *storage.Engine) (*Loaded, error) {
 	if err != nil {
 		return nil, err
 	}
-	l.Carryover = newLater(e, l)
+	l.Carryover = newCarryover(e, l)
 	p := newPlayer(&s.o, l, m)
 	if err = s.replay(ctx, p); err == nil {
 		l.Encryption, err = m.EncryptionInForce()

@@ -24,7 +24,7 @@ func TestRestoreToRevisionSkipsResentBatches(t *testing.T) {
 		_, err := state.ReadSnapshot(bytes.NewReader(f.moment), e)
 		check(t, err)
 		loaded := &Loaded{Info: backupfile.Info{Index: f.index}}
-		loaded.Carryover = newLater(e, loaded)
+		loaded.Carryover = newCarryover(e, loaded)
 		p := newPlayer(&Options{Revision: revision}, loaded, openMachine(t, e))
 		for i, entry := range []backupfile.Entry{f.log[0], f.log[0], f.log[1]} {
 			entry.Index = f.index + 1 + uint64(i)

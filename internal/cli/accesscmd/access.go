@@ -88,9 +88,9 @@ its permissions. Adding the name again makes none of these credentials valid.
 
 If the command is interrupted, run it again. The last admin cannot be removed.
 Credentials that an admin or CA operator created for others remain valid, and
-so do the backup recipients and other export targets that an admin added. The command
-lists them. Other certificates of named CAs also remain valid. The command
-counts those with the identity's name, and prints how to revoke them.`,
+so do the backup recipients and other export targets that an admin added. The
+command lists them. Other certificates of named CAs also remain valid. The
+command counts those with the identity's name, and prints how to revoke them.`,
 		Example: `  holdfast access remove web
   holdfast access remove ann --kind admin`,
 		RunE: func(cmd *cobra.Command, args []string) error {

@@ -26,8 +26,8 @@ func NewCredential() *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "credential", Aliases: []string{"credentials"}, Short: "List and revoke certificates, tokens and other credentials",
 		Long: `List and revoke credentials: certificates, join tokens, grants, cfssl keys, ACME
-accounts and their keys, KMS identities, and the export targets through which data
-leaves the cluster, such as backup recipients and standbys.`,
+accounts and their keys, KMS identities, and the export targets through which
+data leaves the cluster, such as backup recipients and standbys.`,
 		Example: `  holdfast credential list
   holdfast credential revoke join-token/5f0c1e9a7b3d2c41`,
 	}
@@ -61,7 +61,7 @@ Data leaves the cluster through these kinds, which are called export targets:
   backup-recipient, backup-destination, backup-recovery-code, standby
   key-slot, audit-destination, ca-export
 
-"holdfast etcd" and Consul servers have only the first four kinds of export targets.`,
+"holdfast etcd" and Consul servers have only the first four of these kinds.`,
 		Example: `  holdfast credential list
   holdfast credential list --kind acme-account
   holdfast credential list --by ann`,
@@ -151,7 +151,8 @@ func newCredentialRevoke() *cobra.Command {
 certificate also revokes its predecessors and renewals, and closes all
 connections that use those certificates. Revoking a standby revokes its admin
 certificate. Revoking a backup recipient removes it from the schedule. For other
-export targets, the command fails and names the command that replaces or removes them.
+export targets, the command fails and names the command that replaces or removes
+them.
 
 Certificates obtained with a revoked grant or ACME account can no longer be
 renewed. These certificates remain valid until they expire. Use --certificates

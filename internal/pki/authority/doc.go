@@ -15,7 +15,7 @@
 // [Authority] is divided into parts. Each part is a type that holds its own state and has a field
 // for each part that it depends on. The exported parts are named fields of Authority. They are not
 // embedded, so callers name the part that they use, as in a.Signing.Sign. The exception is
-// [Transfers], which is returned by a method. [New] connects the parts, and [Authority.Maintain]
+// [Mover], which is returned by a method. [New] connects the parts, and [Authority.Maintain]
 // runs their periodic work.
 //
 // Every part embeds base, which reads and commits rows and checks permissions. A part depends only
@@ -60,13 +60,13 @@
 //	Hosts               hosts.go              check-ins from hosts            records, Renewals,
 //	                                                                          Describer, Usage
 //	AgentContacts       agent_contacts.go     calls from Consul agents        records
-//	Transfers           import.go             import and export               signers, records,
+//	Mover               import.go             import and export               signers, records,
 //	                                                                          CRLs, Lifecycle
 //
 // # Records
 //
 // Every certificate that the cluster issues is recorded by records.keep. A certificate and its
-// successive renewals form a renewal chain, which records.addToLine extends. Both functions are in
+// successive renewals form a renewal chain, which records.addToChain extends. Both functions are in
 // credential.go. The key schema is documented in docs/formats/pki.md.
 //
 // # Invariants

@@ -127,7 +127,7 @@ func (rs *records) revokeChains(ctx context.Context, n *CA, issuer string, targe
 		if l.Ended || l.revision == 0 && !v.expired { // if there were no renewals, the revocation row is sufficient
 			continue
 		}
-		if all, err = rs.addLineCertificates(ctx, l, all); err != nil {
+		if all, err = rs.addChainCertificates(ctx, l, all); err != nil {
 			return nil, nil, nil, err
 		}
 		row, err := putJSON(renewalChainKey(name), renewalChainRecord{Ended: true})
@@ -139,9 +139,9 @@ func (rs *records) revokeChains(ctx context.Context, n *CA, issuer string, targe
 	return all, conditions, puts, nil
 }
 
-// addLineCertificates appends the unexpired, unrevoked certificates of a renewal chain to the
+// addChainCertificates appends the unexpired, unrevoked certificates of a renewal chain to the
 // targets.
-func (rs *records) addLineCertificates(ctx context.Context, l *renewalChainRecord, targets []revocationTarget) ([]revocationTarget, error) {
+func (rs *records) addChainCertificates(ctx context.Context, l *renewalChainRecord, targets []revocationTarget) ([]revocationTarget, error) {
 	all := []policy.Certificate{parseName(l.name)}
 	for _, c := range l.Live {
 		all = append(all, policy.Certificate{Issuer: c.Issuer, Serial: c.Serial})
