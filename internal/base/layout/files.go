@@ -50,7 +50,7 @@ var (
 	Secret      = sealed("secret", Recreate, "Has the cluster secrets of `holdfast server`, 32 bytes each.")
 	RootKey     = sealed("root-key", Recreate, "Has the private key of the root CA, on the member that bootstrapped the cluster or last rotated the root.")
 	NextRootKey = sealed("root-key-next", Recreate, "Has the private key of the next root, until that root starts to sign.")
-	IssuerKeys  = sealed("seed", Drop, "Has `keys`, the private keys of the issuers by role, until they are in the log.")
+	IssuerKeys  = sealed("seed", Recreate, "Has `keys`, the private keys of the issuers by role, until they are in the log.")
 	Joining     = sealed("joining", Drop, "Has the `peerKey` and `serveKey` of the join request, so that a repeated request has the same identity.")
 	Listed      = sealed("listed", Drop, "Has the host's [entry, commitment and stage](member-list.md#the-file-pkilisted), with `cluster.members`.")
 	Next        = sealed("next", Drop, "Has the identity with which the member will join another cluster, during `holdfast join`.")

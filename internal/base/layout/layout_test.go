@@ -40,6 +40,9 @@ func TestDeclarations(t *testing.T) {
 		if !strings.HasSuffix(f.Purpose, ".") {
 			t.Errorf("the purpose of %s is %q, want a sentence", f.Name, f.Purpose)
 		}
+		if path.Dir(f.Name) == Sealed && f.Restore == Keep {
+			t.Errorf("%s is declared as Keep, want Drop or Recreate, because a restore clears its directory", f.Name)
+		}
 		if f.Encrypted && (f.SetAside == Pin || f.SetAside == Stay) {
 			t.Errorf("%s is encrypted but stays behind, want it to be set aside with the data", f.Name)
 		}
