@@ -87,6 +87,7 @@ const (
 	StoreLineage                  // write layout.Lineage
 	StoreFormer                   // write layout.Former, so that the member will fence that cluster
 	RemoveFormer                  // remove the layout.Former of an earlier attempt
+	MarkAbandoned                 // write layout.Abandoned
 	ConvertState                  // give the state its own cluster ID
 	RecordOrigin                  // write layout.Member and the first audit event
 	RemoveFollowing               // remove layout.Following, which allows the member to start
@@ -127,8 +128,8 @@ func next(p Phase, e Event) (Phase, []Effect) {
 		return Abandoned, nil
 	case e == Salvage && standby:
 		return Salvaged, append([]Effect{RemoveFormer}, convert...)
-	case e == Salvage && in(Converting):
-		return Salvaged, convert
+	case e == Salvage && in(Converting): // an interrupted failover has left a writable state
+		return Abandoned, append([]Effect{MarkAbandoned}, convert...)
 	case e == Salvage && in(Salvaged, Abandoned): // neither member affects another cluster
 		return p, nil
 	case e == Replace && !in(Converting):

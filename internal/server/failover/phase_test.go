@@ -66,7 +66,7 @@ func TestTransitions(t *testing.T) {
 		Following:  {Request: {to: Fencing}, Diverge: {to: Diverged}, Promote: promote, PromoteLost: lost, RollBack: rollBack, Salvage: salvage, Replace: replace, Join: {to: Primary}},
 		Fencing:    {Withdraw: {to: Following}, Diverge: {to: Diverged}, Promote: promote, PromoteLost: lost, RollBack: rollBack, Salvage: salvage, Replace: replace, Join: {to: Primary}},
 		Diverged:   {Promote: promote, PromoteLost: lost, RollBack: rollBack, Salvage: salvage, Replace: replace, Join: {to: Primary}},
-		Converting: {Promote: resume, PromoteLost: resume, RollBack: rollBack, Salvage: {Salvaged, salvage.effects[1:]}},
+		Converting: {Promote: resume, PromoteLost: resume, RollBack: rollBack, Salvage: {Abandoned, []Effect{MarkAbandoned, ConvertState, RecordOrigin, RemoveFollowing, RemoveNotes}}},
 		Promoted:   {Start: start, RollBack: rollBack, Settle: {to: Settled}, Supersede: {to: Superseded}, Abandon: {to: Abandoned}, Replace: replace},
 		Settled:    {Supersede: {to: Superseded}, Abandon: {to: Abandoned}, Replace: replace},
 		Primary:    {Supersede: {to: Superseded}, Replace: replace},
@@ -106,6 +106,7 @@ func (s *site) run(e Event, effects int) error {
 		StoreLineage:    func() { s.lineage, s.promoted = true, true },
 		StoreFormer:     func() { s.former = true },
 		RemoveFormer:    func() { s.former = false },
+		MarkAbandoned:   func() { s.abandoned = true },
 		ConvertState:    func() { s.converted = true },
 		RecordOrigin:    func() { s.origin, s.salvaged = true, e == Salvage && !s.lineage },
 		RemoveFollowing: func() { s.following = false },
@@ -151,6 +152,7 @@ func TestCrashAtEveryEffect(t *testing.T) {
 			t.Fatalf("%s: the phase is %s, want %s, or an earlier phase from which to continue", at, got, to)
 		}
 		if got != to {
+			to, _ = next(got, e)
 			if err := s.run(e, len(effects)); err != nil || phaseOf(s.files) != to {
 				t.Fatalf("%s: the repetition ends in %s with error %v, want %s", at, phaseOf(s.files), err, to)
 			}

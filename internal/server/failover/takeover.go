@@ -177,7 +177,8 @@ func (s *Standby) convert(e Event, how rebuild.Conversion, former *RemoteCluster
 			how.Gap = rebuild.RevisionGap
 			return s.Data.StoreJSON(layout.Former, former)
 		},
-		RemoveFormer: func() error { return s.Data.Remove(layout.Former) },
+		MarkAbandoned: func() error { return s.Data.StoreJSON(layout.Abandoned, how.ReadOnlyFor) },
+		RemoveFormer:  func() error { return s.Data.Remove(layout.Former) },
 		ConvertState: func() error {
 			f := &bootstrap.Member{Info: bootstrap.Info{Cluster: r.Cluster, Member: r.Member}}
 			return errors.Join(s.ConvertState(s.engine, f, r, how), s.engine.Flush())

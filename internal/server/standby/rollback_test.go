@@ -6,12 +6,16 @@ import (
 	"errors"
 	"net/http"
 	"net/http/httptest"
+	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 	"time"
 
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/base/layout"
+	"holdfast.dev/holdfast/internal/server/datadir"
 	"holdfast.dev/holdfast/internal/server/failover"
 	"holdfast.dev/holdfast/internal/server/member"
 	"holdfast.dev/holdfast/internal/store/replica"
@@ -87,5 +91,29 @@ func TestClusterDropsRollbackAfterWithdrawWait(t *testing.T) {
 	}
 	if follower.serve(); a.writable() {
 		t.Error("the cluster is writable, want it to have dropped the rollback")
+	}
+}
+
+func TestSalvagedCopyOfInterruptedFailoverIsReadOnly(t *testing.T) {
+	t.Parallel()
+	a := newHost(t, "a").serve()
+	b := standbyOf(a, "b")
+	b.stop()
+	marker := filepath.Join(b.Config.DataDir, layout.Sealed, layout.Following)
+	following, err := os.ReadFile(marker)
+	must(t, err)
+	dir, err := failover.OpenStandby(b.Config, b.Env, nil)
+	must(t, err)
+	_, err = dir.TakeOver(nil, nil)
+	must(t, errors.Join(err, dir.Close(), os.WriteFile(marker, following, 0o600))) // as after a crash before its removal
+	b.Config.DataDir, err = datadir.SetAside(b.Config.DataDir, b.Env.Now())
+	must(t, err)
+	for range 2 {
+		_, err = Salvage(t.Context(), Options{Config: b.Config, Env: b.Env})
+		must(t, err)
+		if b.serve(); b.writable() || !a.writable() {
+			t.Errorf("the copy is writable: %t, and the cluster: %t; want only the cluster", b.writable(), a.writable())
+		}
+		b.stop()
 	}
 }
