@@ -37,10 +37,10 @@ type kept []byte
 func (k kept) Load(string) ([]byte, bool, error) { return k, true, nil }
 
 // Save implements Store.
-func (kept) Save(string, []byte) error { return nil }
+func (kept) Store(string, []byte) error { return nil }
 
 // Delete implements Store.
-func (kept) Delete(string) error { return nil }
+func (kept) Remove(string) error { return nil }
 
 // FuzzKept: what an agent has written down it reads back, and what is no such document it says.
 func FuzzKept(f *testing.F) {

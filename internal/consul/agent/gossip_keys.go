@@ -129,7 +129,7 @@ func (g *gossip) storeKeysLocked(k storedKeyring) (err error) {
 		return errKeyLength
 	case k.equal(old):
 	case len(k.Keys) == 0:
-		err = g.a.o.Store.Delete(layout.GossipKeys)
+		err = g.a.o.Store.Remove(layout.GossipKeys)
 	default:
 		err = g.a.save(layout.GossipKeys, k)
 	}

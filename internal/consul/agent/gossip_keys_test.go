@@ -78,22 +78,22 @@ func TestGossipCannotListOrChangeReplicatedKeyring(t *testing.T) {
 
 // fullStore is a Store whose disk can fill up.
 type fullStore struct {
-	Store
+	*shelf
 	full atomic.Bool
 }
 
-func (s *fullStore) Save(name string, data []byte) error {
+func (s *fullStore) Store(name string, data []byte) error {
 	if s.full.Load() {
 		return syscall.ENOSPC
 	}
-	return s.Store.Save(name, data)
+	return s.shelf.Store(name, data)
 }
 
 func TestUnstoredKeyringChangeIsNotConfirmed(t *testing.T) {
 	t.Parallel()
 	old, next, text := key(t, 32), key(t, 32), base64.StdEncoding.EncodeToString
 	o := gossiping(t, openDirectory(t), "node-01", old)
-	disk := &fullStore{Store: o.Store}
+	disk := &fullStore{shelf: o.Store.(*shelf)}
 	o.Store = disk
 	a := build(t, o)
 	start(t, a)

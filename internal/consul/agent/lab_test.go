@@ -196,7 +196,7 @@ func (s *shelf) Load(name string) ([]byte, bool, error) {
 	return bytes.Clone(data), ok, nil
 }
 
-func (s *shelf) Save(name string, data []byte) error {
+func (s *shelf) Store(name string, data []byte) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.bad {
@@ -206,7 +206,7 @@ func (s *shelf) Save(name string, data []byte) error {
 	return nil
 }
 
-func (s *shelf) Delete(name string) error {
+func (s *shelf) Remove(name string) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	delete(s.docs, name)

@@ -28,10 +28,10 @@ type Directory interface {
 type Store interface {
 	// Load returns a document. The ok result is false if the document does not exist.
 	Load(name string) (data []byte, ok bool, err error)
-	// Save replaces a document. The document is durable when Save returns.
-	Save(name string, data []byte) error
-	// Delete removes a document. Deleting a missing document is not an error.
-	Delete(name string) error
+	// Store replaces a document. The document is durable when Store returns.
+	Store(name string, data []byte) error
+	// Remove removes a document. Removing a missing document is not an error.
+	Remove(name string) error
 }
 
 // TLSTarget describes the server to which a check connects.

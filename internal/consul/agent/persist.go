@@ -34,7 +34,7 @@ func documentName(kind, id string) string {
 func (a *Agent) save(name string, v any) error {
 	data, err := json.Marshal(v)
 	if err == nil {
-		err = a.o.Store.Save(name, data)
+		err = a.o.Store.Store(name, data)
 	}
 	if err != nil {
 		return persistError(err)
@@ -182,7 +182,7 @@ func (a *Agent) forgetDefinition(id string) error {
 }
 
 func (a *Agent) forget(kind, id string) error {
-	if err := a.o.Store.Delete(documentName(kind, id)); err != nil {
+	if err := a.o.Store.Remove(documentName(kind, id)); err != nil {
 		return persistError(err)
 	}
 	return nil

@@ -160,8 +160,8 @@ type crashingStore struct {
 	crashes []*shelf
 }
 
-func (s *crashingStore) Save(name string, data []byte) error {
-	err := s.shelf.Save(name, data)
+func (s *crashingStore) Store(name string, data []byte) error {
+	err := s.shelf.Store(name, data)
 	s.crashes = append(s.crashes, &shelf{docs: maps.Clone(s.docs)})
 	return err
 }

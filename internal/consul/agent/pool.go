@@ -87,7 +87,7 @@ func (a *Agent) Leave(ctx context.Context) error {
 	}
 	err := a.gossip.leave()
 	if !a.gossip.o.Rejoin {
-		err = errors.Join(err, a.o.Store.Delete(layout.GossipMembers), a.o.Store.Delete(layout.GossipServers))
+		err = errors.Join(err, a.o.Store.Remove(layout.GossipMembers), a.o.Store.Remove(layout.GossipServers))
 	}
 	return err
 }

@@ -195,14 +195,14 @@ func (m *memoryStore) Load(name string) ([]byte, bool, error) {
 	return d, ok, nil
 }
 
-func (m *memoryStore) Save(name string, data []byte) error {
+func (m *memoryStore) Store(name string, data []byte) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.docs[name] = bytes.Clone(data)
 	return nil
 }
 
-func (m *memoryStore) Delete(name string) error {
+func (m *memoryStore) Remove(name string) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	delete(m.docs, name)

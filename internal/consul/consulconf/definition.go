@@ -75,8 +75,8 @@ func describeDefinition(i int, m map[string]any) string {
 type discardStore struct{}
 
 func (discardStore) Load(string) ([]byte, bool, error) { return nil, false, nil }
-func (discardStore) Save(string, []byte) error         { return nil }
-func (discardStore) Delete(string) error               { return nil }
+func (discardStore) Store(string, []byte) error        { return nil }
+func (discardStore) Remove(string) error               { return nil }
 
 func decodeDefinition(m map[string]any, into any) error {
 	data, err := json.Marshal(coerce(m, reflect.TypeOf(into).Elem()))

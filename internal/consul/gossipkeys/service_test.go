@@ -28,8 +28,8 @@ import (
 type disk struct{ full atomic.Bool }
 
 func (*disk) Load(string) ([]byte, bool, error) { return nil, false, nil }
-func (*disk) Delete(string) error               { return nil }
-func (d *disk) Save(string, []byte) error {
+func (*disk) Remove(string) error               { return nil }
+func (d *disk) Store(string, []byte) error {
 	if d.full.Load() {
 		return syscall.ENOSPC
 	}

@@ -28,7 +28,7 @@ func (i *Identity) loadSelfSigned(now time.Time) (pair tls.Certificate, changed 
 	if err != nil {
 		return tls.Certificate{}, false, fmt.Errorf("failed to read the auto-tls certificate: %w", err)
 	}
-	if stored && now.Before(renewAt(pair.Leaf)) && !now.Before(pair.Leaf.NotBefore) && coversHosts(pair.Leaf, i.config.AutoTLSHosts) {
+	if stored && now.Before(RenewAt(pair.Leaf)) && !now.Before(pair.Leaf.NotBefore) && coversHosts(pair.Leaf, i.config.AutoTLSHosts) {
 		return pair, i.current.Load() == nil || !bytes.Equal(pair.Leaf.Raw, i.current.Load().server[0].Leaf.Raw), nil
 	}
 	data, err = i.selfSign(now)
@@ -45,8 +45,8 @@ func (i *Identity) loadSelfSigned(now time.Time) (pair tls.Certificate, changed 
 	return pair, true, nil
 }
 
-// renewAt returns the time to renew c, which is after two thirds of its lifetime.
-func renewAt(c *x509.Certificate) time.Time {
+// RenewAt returns the time to renew c, which is after two thirds of its lifetime.
+func RenewAt(c *x509.Certificate) time.Time {
 	return c.NotBefore.Add(c.NotAfter.Sub(c.NotBefore) / 3 * 2)
 }
 

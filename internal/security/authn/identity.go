@@ -187,7 +187,7 @@ func (i *Identity) reloadLocked(now time.Time) (changed bool) {
 		changed = changed || did
 		i.reportLocked(&p.lastError, p.what, err, did)
 	}
-	if i.config.selfSigned() && !now.Before(renewAt(next.server[0].Leaf)) {
+	if i.config.selfSigned() && !now.Before(RenewAt(next.server[0].Leaf)) {
 		pair, did, err := i.loadSelfSigned(now)
 		if err == nil && did {
 			next.server, next.client, changed = []tls.Certificate{pair}, []tls.Certificate{pair}, true

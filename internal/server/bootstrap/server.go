@@ -81,10 +81,10 @@ func (cr *Creator) Certify(own authority.Bootstrap, f *Member, secret []byte) er
 		id.Signs.Issuers[i.Role] = i.Certificate
 	}
 	var err error
-	if id.Peer, err = cr.firstPair(own, certs.PeerProfile, f); err != nil {
+	if id.Peer, err = cr.UnrecordedPair(own, certs.PeerProfile, f); err != nil {
 		return err
 	}
-	if id.Serve, err = cr.firstPair(own, certs.ServerProfile, f); err != nil {
+	if id.Serve, err = cr.UnrecordedPair(own, certs.ServerProfile, f); err != nil {
 		return err
 	}
 	return errors.Join(id.Store(cr.Data), cr.Data.Store(layout.Secret, secret))
@@ -105,8 +105,9 @@ func (cr *Creator) keepIssuers(seed authority.Bootstrap) error {
 	return cr.Data.StoreJSON(layout.IssuerKeys, f)
 }
 
-// firstPair issues one of the first member's certificates, before there is a log to record it in.
-func (cr *Creator) firstPair(seed authority.Bootstrap, profile certs.Profile, f *Member) (authn.Pair, error) {
+// UnrecordedPair issues a member's certificate while there is no log to record it in. Only the peer
+// profile needs f.
+func (cr *Creator) UnrecordedPair(seed authority.Bootstrap, profile certs.Profile, f *Member) (authn.Pair, error) {
 	key, err := certs.GenerateKey(cr.Env.Rand)
 	if err != nil {
 		return authn.Pair{}, err

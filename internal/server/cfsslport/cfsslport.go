@@ -21,7 +21,6 @@ import (
 	"holdfast.dev/holdfast/internal/server/adminapi"
 	"holdfast.dev/holdfast/internal/server/bootstrap"
 	"holdfast.dev/holdfast/internal/server/member"
-	"holdfast.dev/holdfast/internal/server/membercert"
 )
 
 // Server serves named CAs over the CFSSL protocol. Each CA has its own URLs, because the client (a
@@ -142,7 +141,7 @@ func (s *Server) certify(ctx context.Context, d *signingListener) error {
 		d.identity, err = authn.New(authn.Config{Side: authn.SigningSide, Issued: issued, MinVersion: c.MinVersion, MaxVersion: c.MaxVersion}, s.Authn)
 	}
 	if err == nil {
-		d.renew, d.callers, d.server = membercert.RenewAt(issued.Server.Chain[0]), callers, issued.Server
+		d.renew, d.callers, d.server = authn.RenewAt(issued.Server.Chain[0]), callers, issued.Server
 	}
 	return err
 }

@@ -111,7 +111,7 @@ func Open(ctx context.Context, o Options) (f *Server, err error) {
 		return f, err
 	}
 	f.agent, err = agent.New(agent.Options{
-		Node: o.Node, FormerIDs: o.FormerIDs, Directory: o.Directory, Who: o.Who, Tokens: o.Tokens, Identify: o.Directory.Identify, Store: agentStore{o.Data}, Log: o.Log, Now: o.Now, Rand: o.Rand,
+		Node: o.Node, FormerIDs: o.FormerIDs, Directory: o.Directory, Who: o.Who, Tokens: o.Tokens, Identify: o.Directory.Identify, Store: o.Data, Log: o.Log, Now: o.Now, Rand: o.Rand,
 		Gossip: o.Gossip, Scripts: o.Scripts, LocalScripts: o.LocalScripts, Secure: f.secure, Services: services, Checks: checks,
 		UpdateInterval: o.UpdateInterval, Server: o.Server, IsLeader: o.Leader, RaftMembers: o.Members, CutOff: o.CutOff,
 	})
@@ -321,18 +321,6 @@ func definitions(services, checks []json.RawMessage) (s []agent.ServiceDefinitio
 	}
 	return s, c, nil
 }
-
-// agentStore stores an agent's documents as encrypted files in the data directory.
-type agentStore struct{ data *datadir.Dir }
-
-// Load implements agent.Store.
-func (s agentStore) Load(name string) ([]byte, bool, error) { return s.data.Load(name) }
-
-// Save implements agent.Store.
-func (s agentStore) Save(name string, data []byte) error { return s.data.Store(name, data) }
-
-// Delete implements agent.Store.
-func (s agentStore) Delete(name string) error { return s.data.Remove(name) }
 
 // NodeID returns the node's UUID. The configured ID takes precedence over the stored ID. If neither
 // ID exists, NodeID generates a random ID.

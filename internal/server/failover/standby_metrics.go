@@ -2,7 +2,6 @@ package failover
 
 import (
 	"context"
-	"crypto/x509"
 	"errors"
 	"net/http"
 	"slices"
@@ -15,9 +14,7 @@ import (
 	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/listeners"
 	"holdfast.dev/holdfast/internal/security/policy"
-	"holdfast.dev/holdfast/internal/server/bootstrap"
 	"holdfast.dev/holdfast/internal/server/member"
-	"holdfast.dev/holdfast/internal/server/membercert"
 	"holdfast.dev/holdfast/internal/store/caspace"
 )
 
@@ -104,7 +101,6 @@ func (s *Standby) serverIdentity(current *authn.Issued) (*authn.Issued, error) {
 	if s.machine == nil {
 		return nil, ErrNoCopy
 	}
-	c, env := s.Config, s.Env
 	next := &authn.Issued{Cluster: s.machine.ClusterID()}
 	for _, role := range []policy.Role{policy.RoleAdmin, policy.RoleClient} {
 		certificates, err := authority.AcceptedIssuers(caspace.ValuesOf(s.machine), role)
@@ -116,23 +112,13 @@ func (s *Standby) serverIdentity(current *authn.Issued) (*authn.Issued, error) {
 		}
 	}
 	same := func(a, b authn.Issuer) bool { return a.Certificate.Equal(b.Certificate) }
-	if current != nil && slices.EqualFunc(current.Issuers, next.Issuers, same) && env.Now().Before(membercert.RenewAt(current.Server.Chain[0])) {
+	if current != nil && slices.EqualFunc(current.Issuers, next.Issuers, same) && s.Env.Now().Before(authn.RenewAt(current.Server.Chain[0])) {
 		return current, nil
 	}
 	own, err := authority.BootstrapFromRows(caspace.ValuesOf(s.machine), s.boxes)
 	if err != nil {
 		return nil, err
 	}
-	key, err := certs.GenerateKey(env.Rand)
-	if err != nil {
-		return nil, err
-	}
-	issuer := own.Issuer(policy.RoleMember)
-	leaf, err := certs.Issue(certs.Source{Now: env.Now(), Rand: env.Rand}, issuer,
-		certs.Request{Profile: certs.ServerProfile, CommonName: c.Name, Hosts: bootstrap.Hosts(c), Key: key.Public(), Life: authority.LeafLifetime})
-	if err != nil {
-		return nil, err
-	}
-	next.Server = authn.Pair{Chain: []*x509.Certificate{leaf, issuer.Certificate}, Key: key}
-	return next, nil
+	next.Server, err = s.Creator.UnrecordedPair(own, certs.ServerProfile, nil)
+	return next, err
 }

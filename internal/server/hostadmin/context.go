@@ -21,7 +21,6 @@ import (
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/server/datadir"
 	"holdfast.dev/holdfast/internal/server/member"
-	"holdfast.dev/holdfast/internal/server/membercert"
 )
 
 // ContextDirs returns the directories that can hold the client contexts of the user who runs the
@@ -232,7 +231,7 @@ func (h *Host) adminValid(ctx context.Context, certificates []*x509.Certificate,
 		return false
 	}
 	admin := h.Authority.ClusterIssuers.Issuers()[policy.RoleAdmin]
-	if admin == nil || !admin.Equal(certificates[1]) || !h.Env.Now().Before(membercert.RenewAt(certificates[0])) {
+	if admin == nil || !admin.Equal(certificates[1]) || !h.Env.Now().Before(authn.RenewAt(certificates[0])) {
 		return false
 	}
 	if !bytes.Equal(roots, h.roots()) {

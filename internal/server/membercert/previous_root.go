@@ -19,7 +19,7 @@ func (r *Renewal) keepPrevious(ctx context.Context, now time.Time) error {
 		return nil
 	case issuer == nil:
 		return r.Certificates.servePrevious(authn.Pair{})
-	case pair.Chain != nil && pair.Chain[1].Equal(issuer) && (now.Before(RenewAt(pair.Chain[0])) || pair.Chain[0].NotAfter.Equal(issuer.NotAfter)):
+	case pair.Chain != nil && pair.Chain[1].Equal(issuer) && (now.Before(authn.RenewAt(pair.Chain[0])) || pair.Chain[0].NotAfter.Equal(issuer.NotAfter)):
 		return nil
 	}
 	key, err := certs.GenerateKey(r.Env.Rand)

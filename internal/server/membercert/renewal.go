@@ -97,11 +97,6 @@ func (r *Renewal) createRootCRL(ctx context.Context) error {
 	return r.Authority.CRLs.CreateRootCRL(ctx, key)
 }
 
-// RenewAt returns the renewal time of a certificate, which is two thirds into its lifetime.
-func RenewAt(c *x509.Certificate) time.Time {
-	return c.NotBefore.Add(c.NotAfter.Sub(c.NotBefore) / 3 * 2)
-}
-
 const renewCheckInterval = time.Minute
 
 // Tick is called every second and must not block. Each slow task runs in its own goroutine, one
@@ -206,7 +201,7 @@ func (r *Renewal) renew(ctx context.Context, now time.Time) error {
 		pair    *authn.Pair
 		profile certs.Profile
 	}{{&id.Peer, certs.PeerProfile}, {&id.Serve, certs.ServerProfile}} {
-		if now.Before(RenewAt(c.pair.Chain[0])) && c.pair.Chain[1].Equal(id.Signs.Issuers[policy.RoleMember]) {
+		if now.Before(authn.RenewAt(c.pair.Chain[0])) && c.pair.Chain[1].Equal(id.Signs.Issuers[policy.RoleMember]) {
 			continue
 		}
 		pair, err := r.issue(ctx, c.profile)
