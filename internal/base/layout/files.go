@@ -19,7 +19,7 @@ var (
 		Purpose: "Holds the [audit log](audit.md)."})
 	Sealed = declare(File{Name: "pki", Encrypted: true, SetAside: Share, Restore: Recreate, Entries: regexp.MustCompile(`^[^.~]+(\.pem)?$`),
 		Purpose: "Holds the [small files](#small-files), including those of other releases."})
-	_           = declare(File{Name: "{NAME}.tmp", Encrypted: true, SetAside: Move, Purpose: "Exists while the file NAME is being replaced."})
+	_           = declare(File{Name: "{NAME}.tmp", Encrypted: true, SetAside: Move, Purpose: "Exists while the file NAME is being replaced. The name may also be `.NAME.RANDOM.tmp`."})
 	Filling     = declare(File{Name: "FILLING", Restore: Recreate, Purpose: "Is empty, and prevents a start while a restore or an import fills the directory."})
 	Reserved    = declare(File{Name: "RESERVED", SetAside: Stay, Restore: Drop, Purpose: "Is empty, and prevents a bootstrap in a directory that has held data or awaits data."})
 	Socket      = declare(File{Name: "follow.sock", SetAside: Stay, Purpose: "Is the control socket of a running standby."})
@@ -29,7 +29,7 @@ var (
 	Etcd        = declare(File{Name: "member", Purpose: "Holds etcd's data, which `holdfast etcd` imports."})
 	Imported    = declare(File{Name: "member.imported-{TIME}", Purpose: "Holds etcd's data after the import."})
 	PlainNodeID = declare(File{Name: "node-id", Purpose: "Shows the UUID of a Consul agent. It takes precedence over `pki/node-id`."})
-	Raft        = declare(File{Name: "raft", Purpose: "Holds `peers.info` on a Consul server, and an operator's `peers.json`."})
+	Raft        = declare(File{Name: "raft", Purpose: "Holds `peers.info` on a Consul server, and an operator's `peers.json`, which the server renames to `peers.json.applied` or `peers.json.refused`."})
 	ACLReset    = declare(File{Name: "acl-bootstrap-reset", Purpose: "Allows another ACL bootstrap on a Consul server. An operator writes the index into it that the refusal of a bootstrap reports."})
 )
 
