@@ -62,6 +62,14 @@ type jsonWalk struct {
 }
 
 func walkJSON(text []byte, t reflect.Type) (*jsonWalk, error) {
+	w, err := walkTokens(text, t)
+	return w, ExplainSpaces(err, text, func(plain []byte) error {
+		_, err := walkTokens(plain, t)
+		return err
+	})
+}
+
+func walkTokens(text []byte, t reflect.Type) (*jsonWalk, error) {
 	w := &jsonWalk{text: text, dec: json.NewDecoder(bytes.NewReader(text)), line: 1, reported: map[string]bool{}}
 	w.dec.UseNumber()
 	w.size.values = -len(text) / 8 // a large export has more values than any configuration

@@ -227,3 +227,27 @@ func TestRoundedSize(t *testing.T) {
 		}
 	}
 }
+
+func TestErrorNamesANoBreakSpace(t *testing.T) {
+	t.Parallel()
+	type settings struct {
+		Name    string
+		Count   int
+		Section struct{ Key string }
+	}
+	for text, want := range map[string]string{
+		"name:\u00a0a\n": "line 1 contains a no-break space (U+00A0)",
+		"# a\u00a0b\nsection:\n\u00a0\u00a0key: a\n": "line 3 contains a no-break space (U+00A0)",
+		"name: a\ncount:\u202f1\n":                  "line 2 contains a no-break space (U+202F)",
+		"{\n\u00a0\"Name\": \"a\"}":                  "line 2 contains a no-break space (U+00A0)",
+		"name: a\u00a0b\ncount: x\n":                 "", // the space is not the cause
+	} {
+		err := DecodeYAML([]byte(text), new(settings))
+		if text[0] == '{' {
+			_, err = DecodeJSON([]byte(text), new(settings))
+		}
+		if err == nil || !strings.Contains(err.Error(), want) || strings.Count(err.Error(), "contains a no-break") != min(len(want), 1) {
+			t.Errorf("%q: got %v, want an error with %q", text, err, want)
+		}
+	}
+}

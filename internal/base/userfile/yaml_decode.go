@@ -25,7 +25,13 @@ var ErrUnknownKey = errors.New("is not known")
 // A time.Duration is parsed by ParseDuration. An integer tagged unit:"bytes" is parsed by
 // ParseSize, and an integer tagged unit:"seconds" may also be written as a duration.
 func DecodeYAML(data []byte, v any) error {
-	docs, err := YAML(data)
+	return ExplainSpaces(decodeYAML(data, v), data, func(plain []byte) error {
+		return decodeYAML(plain, reflect.New(reflect.TypeOf(v).Elem()).Interface())
+	})
+}
+
+func decodeYAML(data []byte, v any) error {
+	docs, err := parseYAML(data)
 	if err != nil || len(docs) == 0 {
 		return err
 	}

@@ -4,8 +4,10 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"strings"
 
 	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/base/userfile"
 )
 
 // hintedError is an error with a hint.
@@ -43,6 +45,10 @@ func PrintError(w io.Writer, err error) {
 	fmt.Fprintf(w, "error: %v\n", err)
 	if hint := HintOf(err); hint != "" {
 		fmt.Fprintf(w, "hint: %s\n", hint)
+	}
+	text := err.Error() + HintOf(err)
+	if space := userfile.NoBreakSpace(text); space != "" && !strings.Contains(text, space) {
+		fmt.Fprintf(w, "hint: the input contains %s\n", space)
 	}
 }
 

@@ -28,18 +28,29 @@ func Parse(data []byte, convert func(*ast.ObjectList) error) (err error) {
 	if err := checkNesting(data); err != nil {
 		return err
 	}
-	file, err := hcl.ParseBytes(data)
-	if at, ok := errors.AsType[*parser.PosError](err); ok {
-		return fmt.Errorf("line %d: %w%s", at.Pos.Line, at.Err, advice(at.Err))
-	}
+	file, err := parse(data)
 	if err != nil {
-		return err
+		return userfile.ExplainSpaces(err, data, func(plain []byte) error {
+			if err := checkNesting(plain); err != nil {
+				return err
+			}
+			_, err := parse(plain)
+			return err
+		})
 	}
 	list, ok := file.Node.(*ast.ObjectList)
 	if !ok {
 		return errors.New("expected key-value pairs")
 	}
 	return convert(list)
+}
+
+func parse(data []byte) (*ast.File, error) {
+	file, err := hcl.ParseBytes(data)
+	if at, ok := errors.AsType[*parser.PosError](err); ok {
+		return nil, fmt.Errorf("line %d: %w%s", at.Pos.Line, at.Err, advice(at.Err))
+	}
+	return file, err
 }
 
 // advice returns a hint about the likely cause of a scanner error, because the error does not
