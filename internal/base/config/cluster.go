@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"net"
-	"os"
 	"path/filepath"
 	"regexp"
 	"slices"
@@ -164,25 +163,4 @@ func (c *Config) ReadCluster() (Cluster, error) {
 	}
 	_, err := current.ExpandPaths()
 	return current.Cluster, cmp.Or(err, current.Cluster.Validate())
-}
-
-// usePackageDefaults gives a listed member the data directory and the KEK of the package, if its
-// file has replaced the package's file below root and does not set them. The file of
-// `holdfast init` therefore works with and without the package.
-func (c *Config) usePackageDefaults(root string) {
-	exists := func(path string) bool {
-		_, err := os.Lstat(filepath.Join(root, path))
-		return err == nil
-	}
-	if name, _ := filepath.Abs(c.file.name); !c.Cluster.Listed() || name != filepath.Join(root, "etc/holdfast/holdfast.yaml") {
-		return
-	}
-	const data = "/var/lib/holdfast/data"
-	hasKey := exists("etc/holdfast/sealing.key")
-	if (hasKey || exists(data)) && !slices.ContainsFunc(c.file.settings, func(s setting) bool { return s.location().Path == "data-dir" }) {
-		c.DataDir = data
-	}
-	if hasKey {
-		c.Seal.KEK = cmp.Or(c.Seal.KEK, "credential:sealing-key")
-	}
 }

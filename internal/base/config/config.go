@@ -472,7 +472,7 @@ func Server() *Config {
 	c := common()
 	c.Mode = ModeServer
 	c.Name = hostName()
-	c.DataDir = "holdfast.data"
+	c.DataDir = defaultDataDir
 	c.Listen.Client = MustURLs("https://0.0.0.0:2379")
 	c.Listen.Peer = MustURLs("https://0.0.0.0:2380")
 	c.Listen.Public = MustURLs("https://0.0.0.0:2378")

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"io/fs"
 	"log/slog"
 	"os"
 	"strings"
@@ -13,8 +14,13 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
+	"holdfast.dev/holdfast/internal/backup"
+	"holdfast.dev/holdfast/internal/backup/backupfile"
+	"holdfast.dev/holdfast/internal/backup/backupplan"
 	"holdfast.dev/holdfast/internal/base/config"
+	"holdfast.dev/holdfast/internal/base/userfile"
 	"holdfast.dev/holdfast/internal/cli/cmdutil"
+	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/server/failover"
 	"holdfast.dev/holdfast/internal/server/gctune"
 	"holdfast.dev/holdfast/internal/server/logs"
@@ -189,7 +195,11 @@ func (f *serverFlags) prepare(cmd *cobra.Command, c *config.Config) (*config.Con
 		if _, err := logs.Open(trial, logs.Streams{Stderr: io.Discard, Now: time.Now}); err != nil {
 			return nil, nil, cmdutil.UsageError(err)
 		}
-		for _, w := range warnings {
+		more, err := checkClusterFiles(final.Cluster)
+		if err != nil {
+			return nil, nil, cmdutil.UsageError(err)
+		}
+		for _, w := range append(warnings, more...) {
 			fmt.Fprintln(cmd.ErrOrStderr(), "warning:", w)
 		}
 		data, err := final.YAML()
@@ -197,6 +207,11 @@ func (f *serverFlags) prepare(cmd *cobra.Command, c *config.Config) (*config.Con
 			_, err = cmd.OutOrStdout().Write(data)
 		}
 		return final, nil, err
+	}
+	if !cmd.Flags().Changed("data-dir") {
+		if err := final.CheckDefaultDataDir(); err != nil {
+			return nil, nil, err
+		}
 	}
 	log, err := logs.Open(final.Log, logs.Streams{Stdout: cmd.OutOrStdout(), Stderr: cmd.ErrOrStderr(), Now: time.Now})
 	if err != nil {
@@ -207,6 +222,35 @@ func (f *serverFlags) prepare(cmd *cobra.Command, c *config.Config) (*config.Con
 	}
 	cmdutil.SurviveHangup()
 	return final, log, nil
+}
+
+// checkClusterFiles validates the join secret and the backup settings, which a member reads only
+// after it has started. A secret that this user cannot read causes only a warning.
+func checkClusterFiles(c config.Cluster) (warnings []string, err error) {
+	if c.Backup.PublicKey != "" {
+		if _, err := backupfile.ParsePublicKey(c.Backup.PublicKey); err != nil {
+			return nil, fmt.Errorf("cluster.backup.public-key: %w", err)
+		}
+	}
+	if c.Backup.To != "" {
+		if err := backup.CheckConfigured(c.Backup.To); err != nil {
+			return nil, fmt.Errorf("cluster.backup.to: %s", backupplan.Reason(err))
+		}
+	}
+	if c.SecretFile == "" {
+		return nil, nil
+	}
+	text, err := userfile.ReadSecret(c.SecretFile)
+	if errors.As(err, new(*fs.PathError)) {
+		return []string{fmt.Sprintf("cluster.secret-file was not checked: %v", err)}, nil
+	}
+	if err == nil {
+		_, err = certs.ParseJoinSecret(text)
+	}
+	if err != nil {
+		return nil, fmt.Errorf("cluster.secret-file %s: %w", c.SecretFile, err)
+	}
+	return nil, nil
 }
 
 // loadWithEnv is like load, but also applies this process's environment.
