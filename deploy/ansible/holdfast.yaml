@@ -13,6 +13,38 @@
           echo "This host has data, but no join secret. See 'Join a cluster' in docs/start/installation.md."; exit 1; }
       changed_when: false
 
+    - name: Copy the package
+      ansible.builtin.copy: {src: "{{ holdfast_deb }}", dest: /var/cache/holdfast.deb, mode: "0644"}
+
+    # A running member reads some of the files at once, so they are installed only if they are valid.
+    - name: Validate the files
+      vars: {staged: /var/cache/holdfast-staged}
+      check_mode: false
+      diff: false
+      block:
+        - name: Create a private directory
+          ansible.builtin.file: {path: "{{ staged }}", state: directory, owner: root, mode: "0700"}
+          changed_when: false
+
+        - name: Copy the files to that directory
+          ansible.builtin.copy: {src: "{{ holdfast_files }}/{{ item }}", dest: "{{ staged }}/{{ item }}", mode: "0600"}
+          loop: [join-secret, holdfast.yaml]
+          changed_when: false
+          no_log: true
+
+        - name: Check the configuration and the join secret
+          ansible.builtin.shell: |
+            program=holdfast
+            if dpkg-deb --extract /var/cache/holdfast.deb package 2>/dev/null; then program=package/usr/bin/holdfast; fi
+            $program server --config holdfast.yaml --print-config >effective.yaml || exit 1
+            grep -q '^ *members:' effective.yaml || { echo "holdfast.yaml has no cluster.members." >&2; exit 1; }
+          args: {chdir: "{{ staged }}"}
+          changed_when: false
+      always:
+        - name: Remove the private directory
+          ansible.builtin.file: {path: "{{ staged }}", state: absent}
+          changed_when: false
+
     - name: Create the service's group
       ansible.builtin.group: {name: holdfast, system: true}
 
@@ -34,6 +66,7 @@
       when: item.name != 'environment' or (holdfast_files ~ '/environment') is exists
       no_log: "{{ item.mode != '0644' }}"
       diff: "{{ ansible_diff_mode and item.mode == '0644' }}"
+      register: files
 
     # A running member follows the cluster section. Unlike a handler, this file survives an interrupted run.
     - name: Record the settings that need a restart
@@ -41,9 +74,6 @@
         content: "{{ lookup('file', holdfast_files ~ '/holdfast.yaml') | from_yaml | combine({'cluster': none}) | to_yaml | hash('sha256') }}"
         dest: /etc/holdfast/.settings
         mode: "0600"
-
-    - name: Copy the package
-      ansible.builtin.copy: {src: "{{ holdfast_deb }}", dest: /var/cache/holdfast.deb, mode: "0644"}
 
     - name: Find the hosts that have no running member
       ansible.builtin.shell: |
@@ -76,11 +106,18 @@
   any_errors_fatal: true
   environment: *local
   tasks:
-    - name: Check that no host has bootstrapped a cluster alone
+    - name: Let the members read the changed files
+      ansible.builtin.wait_for: {timeout: 5}
+      when: files is changed
+
+    - name: Check that the members accept the files, and that no host has bootstrapped a cluster alone
       ansible.builtin.command: holdfast status -o json
       register: status
       changed_when: false
-      failed_when: status.rc != 0 or '"other-cluster"' in status.stdout
+      until: >-
+        status.rc == 0 and status.stdout is not search('"reason": "(cluster-config|join-secret|other-cluster)"')
+      retries: 3
+      delay: 3
       check_mode: false
 
     - name: Apply apply.yaml
