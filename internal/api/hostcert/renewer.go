@@ -28,6 +28,8 @@ type Application interface {
 	Install(*KeyPair) error
 	// Reload makes the application read its files, if they have changed.
 	Reload(context.Context) error
+	// Learned is called with each up-to-date response from the cluster.
+	Learned(*pkitypes.Trust) error
 	// Observe receives the result of each step.
 	Observe(step string, at time.Time, err error)
 }
@@ -43,6 +45,9 @@ type Options struct {
 // NewRenewer returns a Renewer that renews the certificate in s through the public ports.
 func NewRenewer(s Store, o Options, env authn.Env, log *slog.Logger) *Renewer {
 	k := &Renewer{o: o, store: s, tracker: NewTracker(env, s.Origin), env: env, log: log, lastLogged: map[string]loggedError{}, refusalDelay: time.Hour}
+	if o.Application != nil {
+		k.notify = o.Application.Learned
+	}
 	if o.Workload != nil { // the next token may be accepted
 		k.refusalDelay = time.Minute
 	}

@@ -87,6 +87,8 @@ func (a *adder) switchEnvToToken(env environment) error {
 	if err := atomicfile.Write(name, []byte(strings.TrimRight(direct.ReplaceAllString(string(text), ""), "\n")+"\n"+added), 0o600); err != nil {
 		return err
 	}
-	a.result.Written = append(a.result.Written, envFile)
+	if !slices.Contains(a.result.Written, envFile) {
+		a.result.Written = append(a.result.Written, envFile)
+	}
 	return nil
 }

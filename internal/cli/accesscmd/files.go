@@ -8,11 +8,12 @@ import (
 	"path/filepath"
 	"strings"
 
+	"holdfast.dev/holdfast/internal/api/hostcert"
 	"holdfast.dev/holdfast/internal/base/shell"
 	"holdfast.dev/holdfast/internal/cli/cmdutil"
 )
 
-const envFile = "env"
+const envFile = hostcert.EnvFile
 
 func (a *adder) path(name string) string { return filepath.Join(a.dir, name) }
 
@@ -42,9 +43,18 @@ func (a *adder) reserve(names ...string) (*cmdutil.PendingFiles, error) {
 	return cmdutil.CreateFiles(a.dir, true, 0o600, names...)
 }
 
-// writeEnv writes the environment file, unless it exists.
+// writeEnv writes the environment file. If it exists, only the addresses are updated.
 func (a *adder) writeEnv(env environment) error {
-	if exists, err := a.has(envFile); err != nil || exists {
+	if exists, err := a.has(envFile); err != nil {
+		return err
+	} else if exists {
+		changed, edited, err := hostcert.UpdateEnv(a.path(envFile), env.addresses())
+		if changed {
+			a.result.Written = append(a.result.Written, envFile)
+		}
+		if len(edited) > 0 {
+			a.note("%s keeps its own value of %s; to use the cluster's current addresses, delete that file and run the command again", a.path(envFile), strings.Join(edited, " and "))
+		}
 		return err
 	}
 	file, err := a.reserve(envFile)
@@ -68,12 +78,25 @@ func (a *adder) loadEnvStep() string {
 // environment is a list of variables and their values.
 type environment [][2]string
 
+func (e environment) addresses() (a hostcert.Addresses) {
+	for _, v := range e {
+		switch v[0] {
+		case "ETCDCTL_ENDPOINTS":
+			a.Endpoints = strings.Split(v[1], ",")
+		case "CONSUL_HTTP_ADDR":
+			a.Consul = v[1]
+		}
+	}
+	return a
+}
+
 // text returns a file that both a shell and systemd's EnvironmentFile read. systemd ignores the
 // last line, because that line is not an assignment.
 func (e environment) text(name string) []byte {
-	b, names := fmt.Appendf(nil, "# Client settings of %s. Adjust the paths if you move this directory.\n", name), ""
+	b, names := fmt.Appendf(nil, "%s%s. Adjust the paths if you move this directory.\n", hostcert.EnvHeading, name), ""
 	for _, v := range e {
 		b, names = fmt.Appendf(b, "%s=%s\n", v[0], shell.Quote(v[1])), names+" "+v[0]
 	}
-	return fmt.Appendf(b, "export%s\n", names)
+	marked, _, _ := e.addresses().Apply(fmt.Sprintf("%sexport%s\n", b, names))
+	return []byte(marked)
 }

@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"holdfast.dev/holdfast/internal/api/hostcert"
+	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/base/atomicfile"
 	"holdfast.dev/holdfast/internal/base/userfile"
 	"holdfast.dev/holdfast/internal/security/authn"
@@ -118,6 +119,16 @@ func (k *keeper) Install(h *hostcert.KeyPair) error {
 		}
 	}
 	return k.copyPKCS12(h)
+}
+
+// Learned updates the addresses in the application's environment file, if it has one.
+func (k *keeper) Learned(t *pkitypes.Trust) error {
+	name := filepath.Join(k.Dir, hostcert.EnvFile)
+	changed, _, err := hostcert.UpdateEnv(name, hostcert.Addresses{Endpoints: t.Endpoints})
+	if changed {
+		k.log.Info("updated the cluster's addresses", "file", name)
+	}
+	return err
 }
 
 // digest returns a hash of all files that the application may read.
