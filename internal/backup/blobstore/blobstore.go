@@ -6,12 +6,14 @@
 //
 // Writes are atomic: a file whose write failed is never listed, and an existing file is never
 // overwritten. The package contacts only addresses that the user has configured. In particular,
-// credentials come from the environment or a file, never from a cloud metadata service.
+// credentials never come from the instance metadata service.
 package blobstore
 
 import (
 	"context"
+	"errors"
 	"io"
+	"io/fs"
 	"net/url"
 	"slices"
 	"strings"
@@ -27,10 +29,24 @@ var (
 	ErrExists = fault.New(fault.Conflict, "a file of that name already exists")
 	// ErrRefused means that the S3 credentials are invalid or lack a permission.
 	ErrRefused = fault.New(fault.Denied, "S3 rejected the credentials")
+	// ErrArchived means that a file is in a storage class from which it must be restored before it
+	// can be read.
+	ErrArchived = fault.New(fault.Conflict, "the file is archived")
 	// ErrProtected means that the destination refused to delete a file because of a retention lock
 	// or a missing permission. Deleting other files, or the same file later, may still succeed.
 	ErrProtected = fault.New(fault.Denied, "the backup destination refuses to delete the file")
 )
+
+// withheld marks an error that Withheld recognizes.
+type withheld struct{ error }
+
+func (w withheld) Unwrap() error { return w.error }
+
+// Withheld reports whether err means that a store did not deliver a file. Such an error does not
+// show that the file is missing or corrupt.
+func Withheld(err error) bool {
+	return errors.As(err, new(withheld)) || errors.As(err, new(*fs.PathError))
+}
 
 // Store stores files by name. Names must not contain slashes. Every method returns when its context
 // is done, even if the destination has stopped responding.
@@ -50,6 +66,18 @@ type Object struct {
 	Name     string
 	Bytes    int64
 	Modified time.Time
+	// Cold means that the storage class is an archive. Only a read shows whether a readable copy
+	// exists.
+	Cold bool
+}
+
+// OpenHead is like s.Open, for a caller that expects to read at most the given number of bytes. The
+// caller may read further, at the cost of another request.
+func OpenHead(ctx context.Context, s Store, name string, bytes int64) (io.ReadCloser, error) {
+	if b, ok := s.(*bucket); ok {
+		return b.openHead(ctx, name, bytes)
+	}
+	return s.Open(ctx, name)
 }
 
 // ListAfter returns the files whose names begin with prefix and sort after the given name. The

@@ -8,16 +8,21 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
+	"net"
 	"net/http"
 	"net/url"
+	"regexp"
 	"slices"
 	"strings"
 	"sync/atomic"
 	"time"
 
 	"github.com/minio/minio-go/v7"
+	"github.com/minio/minio-go/v7/pkg/credentials"
+	"github.com/minio/minio-go/v7/pkg/encrypt"
 
 	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/base/wait"
 	"holdfast.dev/holdfast/internal/security/authn"
 )
 
@@ -29,11 +34,28 @@ type bucket struct {
 	// unconditional is set once the store has rejected If-None-Match.
 	unconditional atomic.Bool
 	partBytes     int
+	encryption    encrypt.ServerSide // nil for the bucket's default
+
+	attempts int // for opening a file or starting a listing; see Persistent
+	backoff  wait.Backoff
+	guard    *stallGuard
 }
 
 // lookups maps the style parameter to path-style or virtual-hosted-style addressing. By default,
 // the style depends on the endpoint.
 var lookups = map[string]minio.BucketLookupType{"": minio.BucketLookupAuto, "path": minio.BucketLookupPath, "virtual": minio.BucketLookupDNS}
+
+// kmsKey is the URL parameter that requests server-side encryption with a key in AWS KMS.
+const kmsKey = "sse-kms-key-id"
+
+var kmsKeyForm = regexp.MustCompile(`^[\w:/.-]{1,1000}$`)
+
+// UsesKMS reports whether a destination requests server-side encryption, which releases below
+// feature level 11 reject.
+func UsesKMS(dest string) bool {
+	_, q := bucketOf(dest)
+	return q.Has(kmsKey)
+}
 
 // newBucket returns the store for s3://BUCKET/PREFIX?endpoint=URL&region=REGION&style=STYLE.
 // Settings that the URL omits are taken from the standard AWS environment variables.
@@ -56,7 +78,7 @@ func newBucket(u *url.URL, getenv func(string) string) (Store, error) {
 	if err != nil || at.Host == "" || at.Scheme != "https" && at.Scheme != "http" || strings.Trim(at.Path, "/") != "" {
 		return nil, badDestination("the endpoint %q must have the form https://HOST:PORT", endpoint)
 	}
-	creds, err := findCredentials(getenv, p)
+	found, err := finder{getenv, region}.find(p)
 	if err != nil {
 		return nil, err
 	}
@@ -65,7 +87,8 @@ func newBucket(u *url.URL, getenv func(string) string) (Store, error) {
 		return nil, err
 	}
 	transport.MaxIdleConnsPerHost = 64 // a restore reads many files in parallel
-	client, err := minio.NewCore(at.Host, &minio.Options{Creds: creds, Secure: at.Scheme == "https", Region: region, Transport: transport, BucketLookup: lookups[q.Get("style")]})
+	creds, guard := credentials.New(&renewer{source: found, now: time.Now}), &stallGuard{transport, stallLimit}
+	client, err := minio.NewCore(at.Host, &minio.Options{Creds: creds, Secure: at.Scheme == "https", Region: region, Transport: guard, BucketLookup: lookups[q.Get("style")]})
 	if err != nil {
 		return nil, badDestination("%v", err)
 	}
@@ -73,15 +96,22 @@ func newBucket(u *url.URL, getenv func(string) string) (Store, error) {
 	if prefix != "" {
 		prefix += "/"
 	}
-	return &bucket{client: client, name: u.Host, prefix: prefix, partBytes: partBytes}, nil
+	b := &bucket{client: client, name: u.Host, prefix: prefix, partBytes: partBytes, attempts: 1, backoff: wait.Backoff{First: time.Second, Limit: 20 * time.Second}, guard: guard}
+	if q.Has(kmsKey) {
+		b.encryption, err = encrypt.NewSSEKMS(q.Get(kmsKey), nil)
+	}
+	return b, err
 }
 
 // CheckParameters validates the query of an S3 URL.
 func CheckParameters(q url.Values) error {
 	for key := range q {
-		if key != "endpoint" && key != "region" && key != "style" {
-			return badDestination("unknown URL parameter %q; use endpoint, region or style", key)
+		if key != "endpoint" && key != "region" && key != "style" && key != kmsKey {
+			return badDestination("unknown URL parameter %q; use endpoint, region, style or %s", key, kmsKey)
 		}
+	}
+	if q.Has(kmsKey) && !kmsKeyForm.MatchString(q.Get(kmsKey)) {
+		return badDestination("%s must be the ID, ARN or alias of a KMS key, such as alias/aws/s3", kmsKey)
 	}
 	if _, ok := lookups[q.Get("style")]; !ok {
 		return badDestination("style must be path (HOST/BUCKET) or virtual (BUCKET.HOST), not %q", q.Get("style"))
@@ -109,75 +139,52 @@ func newTransport(getenv func(string) string, p profile) (*http.Transport, error
 	return t, nil
 }
 
-// Open implements Store.
-func (b *bucket) Open(ctx context.Context, name string) (io.ReadCloser, error) {
-	body, info, _, err := b.client.GetObject(ctx, b.name, b.prefix+name, minio.GetObjectOptions{})
-	if err != nil {
-		return nil, b.explain(err, name)
-	}
-	return &download{body: body, remaining: info.Size}, nil
-}
-
-// download wraps the body of a GET response.
-type download struct {
-	body      io.ReadCloser
-	remaining int64 // bytes remaining; negative if unknown
-}
-
-// These errors tell callers that the failure is not caused by the file.
-var (
-	errConnectionCut = fault.New(fault.Unavailable, "the connection to the backup destination was closed during a file transfer")
-	errOverloaded    = fault.New(fault.Unavailable, "the backup destination is overloaded or unavailable")
-)
-
-// Read implements io.Reader.
-func (d *download) Read(p []byte) (int, error) {
-	n, err := d.body.Read(p)
-	d.remaining -= int64(n)
-	switch {
-	case err == nil || err == io.EOF:
-	case errors.Is(err, io.ErrUnexpectedEOF): // a caller would mistake this for a truncated file
-		err = errConnectionCut
-	default:
-		err = fault.Advise(err, errConnectionCut)
-	}
-	return n, err
-}
-
-// unread returns how many bytes are left, or a negative number if that is unknown.
-func (d *download) unread() int64 { return d.remaining }
-
-// Close implements io.Closer. It drains a short remainder of the body, which is cheaper than
-// opening a new connection.
-func (d *download) Close() error {
-	if 0 <= d.remaining && d.remaining <= 64<<10 {
-		_, _ = io.Copy(io.Discard, d.body) // after an error the connection is not reused
-	}
-	return d.body.Close()
-}
-
 // List implements Store.
 func (b *bucket) List(ctx context.Context) ([]Object, error) { return b.listAfter(ctx, "", "") }
 
+// listAfter continues a broken listing after the last name that it has received.
 func (b *bucket) listAfter(ctx context.Context, prefix, after string) ([]Object, error) {
-	options := minio.ListObjectsOptions{Prefix: b.prefix + prefix}
+	var out []Object
+	first := after
+	byName := func(a, b Object) int { return cmp.Compare(a.Name, b.Name) }
+	for attempts, done := b.attempts, false; !done; attempts = manyAttempts {
+		err := b.retry(ctx, attempts, func() (err error) {
+			had := len(out)
+			if had > 0 {
+				after = out[had-1].Name
+			}
+			out, err = b.appendListing(ctx, out, prefix, after)
+			if done = err == nil; !done && !slices.IsSortedFunc(out, byName) {
+				out, after = nil, first // some stores do not list in order
+			}
+			if len(out) > had {
+				return nil // progress resets the attempts
+			}
+			return err
+		})
+		if err != nil {
+			return nil, err
+		}
+	}
+	slices.SortFunc(out, byName)
+	return out, nil
+}
+
+// appendListing appends the files that it has received to out, even if it fails.
+func (b *bucket) appendListing(ctx context.Context, out []Object, prefix, after string) ([]Object, error) {
+	options := minio.ListObjectsOptions{Prefix: b.prefix + prefix, FetchOwner: new(bool)}
 	if after != "" {
 		options.StartAfter = b.prefix + after
 	}
-	var out []Object
 	for o := range b.client.ListObjectsIter(ctx, b.name, options) {
 		if o.Err != nil {
-			return nil, b.explain(o.Err, "")
+			return out, b.explain(o.Err, "")
 		}
 		if name, ok := b.nameOf(o.Key); ok && name > after {
-			out = append(out, Object{Name: name, Bytes: o.Size, Modified: o.LastModified})
+			out = append(out, Object{Name: name, Bytes: o.Size, Modified: o.LastModified, Cold: o.StorageClass == "GLACIER" || o.StorageClass == "DEEP_ARCHIVE"})
 		}
 	}
-	if ctx.Err() != nil { // the iterator stops without an error
-		return nil, context.Cause(ctx)
-	}
-	slices.SortFunc(out, func(a, b Object) int { return cmp.Compare(a.Name, b.Name) })
-	return out, nil
+	return out, context.Cause(ctx) // the iterator stops without an error
 }
 
 // nameOf returns the name of the file with the given key, if it is directly below the prefix.
@@ -212,6 +219,14 @@ func locked(r minio.ErrorResponse) bool {
 
 func (b *bucket) url(name string) string { return "s3://" + b.name + "/" + b.prefix + name }
 
+// explainRead is like explain, but marks the errors that Withheld recognizes.
+func (b *bucket) explainRead(err error, name string) error {
+	if err = b.explain(err, name); errors.Is(err, ErrNotFound) {
+		return err
+	}
+	return withheld{err}
+}
+
 // explain converts an S3 error response into an error with a hint.
 func (b *bucket) explain(err error, name string) error {
 	if err == nil {
@@ -222,11 +237,15 @@ func (b *bucket) explain(err error, name string) error {
 	switch r.Code {
 	case "NoSuchKey":
 		return ErrNotFound.WithHint("%s", where)
+	case "InvalidObjectState":
+		return ErrArchived.WithHint("restore %s from its storage class, for example with `aws s3api restore-object`, and try again", where)
+	case "ConditionalRequestConflict":
+		return errConcurrent.WithHint("%s: try again", where)
 	case "NoSuchBucket":
 		return fault.New(fault.NotFound, "the S3 bucket does not exist").WithHint("create the bucket %s first", b.name)
 	case "ExpiredToken", "ExpiredTokenException", "TokenRefreshRequired":
 		return fault.New(fault.Denied, "the S3 credentials have expired").
-			WithHint("the credentials were temporary (AWS_SESSION_TOKEN). For a schedule, use permanent credentials or --member-credentials")
+			WithHint("the credentials were temporary (AWS_SESSION_TOKEN). Renew them. For a schedule, use permanent credentials, or --member-credentials with a role or a credentials file that is renewed")
 	case "RequestTimeTooSkewed":
 		return fault.New(fault.Denied, "S3 rejected the request because of clock skew").WithHint("the clocks of this host and %s differ by more than 15 minutes; correct this host's clock", b.client.EndpointURL().Host)
 	case "AuthorizationHeaderMalformed", "PermanentRedirect", "IllegalLocationConstraintException":
@@ -241,6 +260,9 @@ func (b *bucket) explain(err error, name string) error {
 	switch r.StatusCode {
 	case http.StatusTooManyRequests, http.StatusBadGateway, http.StatusServiceUnavailable, http.StatusGatewayTimeout:
 		return errOverloaded.WithHint("%s: status %d: %q", where, r.StatusCode, r.Message)
+	}
+	if errors.Is(err, io.ErrUnexpectedEOF) || errors.As(err, new(*net.OpError)) && !errors.As(err, new(*url.Error)) { // while reading a response
+		return connectionCut(err)
 	}
 	return err
 }

@@ -12,9 +12,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
-	"syscall"
 	"testing"
-	"testing/iotest"
 	"time"
 
 	"github.com/minio/minio-go/v7"
@@ -111,10 +109,37 @@ func TestOutageIsNotTheFile(t *testing.T) {
 			t.Errorf("status %d: %v", status, err)
 		}
 	}
-	for _, cause := range []error{io.ErrUnexpectedEOF, syscall.ECONNRESET} {
-		_, err := io.ReadAll(&download{body: io.NopCloser(iotest.ErrReader(cause))})
-		if fault.From(err).Kind != fault.Unavailable || errors.Is(err, io.ErrUnexpectedEOF) {
-			t.Errorf("%v while reading: %v", cause, err)
+}
+
+func TestSSEKMSIsRequestedForEveryNewObject(t *testing.T) {
+	t.Parallel()
+	const key = "arn:aws:kms:eu-west-1:111122223333:key/1234abcd"
+	s := &s3test.S3{}
+	server := httptest.NewServer(s)
+	defer server.Close()
+	getenv := env(keyID, "id", secretKey, "secret", anyEndpoint, server.URL)
+	store, err := At("s3://backups/x?sse-kms-key-id="+key, getenv)
+	if err != nil {
+		t.Fatal(err)
+	}
+	store.(*bucket).partBytes = 8
+	mustPut(t, store, "whole", "small")
+	mustPut(t, store, "parts", "this content has several parts")
+	if _, err := Probe(t.Context(), store, "probe"); err != nil {
+		t.Fatal(err)
+	}
+	for _, r := range s.Requests() {
+		q, want := r.URL.Query(), " "
+		if r.Method == http.MethodPut && !q.Has("partNumber") || r.Method == http.MethodPost && q.Has("uploads") {
+			want = "aws:kms " + key
+		}
+		if got := r.Header.Get("X-Amz-Server-Side-Encryption") + " " + r.Header.Get("X-Amz-Server-Side-Encryption-Aws-Kms-Key-Id"); got != want {
+			t.Errorf("%s %s requests the encryption %q, want %q", r.Method, r.URL, got, want)
+		}
+	}
+	for _, bad := range []string{"", "a%0Ab"} {
+		if _, err := At("s3://backups/x?sse-kms-key-id="+bad, getenv); !errors.Is(err, ErrDestination) {
+			t.Errorf("the key %q: got %v, want %v", bad, err, ErrDestination)
 		}
 	}
 }

@@ -44,35 +44,15 @@ func trimmed(getenv func(string) string) func(string) string {
 // keys holds the credentials of an S3 user.
 type keys struct{ id, secret, token string }
 
-var errNoCredentials = fault.New(fault.Unauthenticated, "no S3 credentials were found")
+func (k keys) complete() bool { return k.id != "" && k.secret != "" }
 
-// findCredentials looks for credentials in the same locations as the AWS tools, except that it
-// never queries a metadata service.
-func findCredentials(getenv func(string) string, p profile) (*credentials.Credentials, error) {
-	k := keys{getenv(keyID), getenv(secretKey), getenv(sessionToken)}
-	if (k.id == "") != (k.secret == "") {
-		return nil, errNoCredentials.WithHint("only one of %s and %s is set", keyID, secretKey)
-	}
-	if k.id == "" {
-		k = p.keys
-	}
-	if k.id != "" && k.secret != "" {
-		return credentials.NewStaticV4(k.id, k.secret, k.token), nil
-	}
-	if p.exists { // keys in the config file, single sign-on or a credential process
-		c := credentials.NewFileAWSCredentials(getenv("AWS_SHARED_CREDENTIALS_FILE"), getenv("AWS_PROFILE"))
-		if v, err := c.GetWithContext(nil); err == nil && v.AccessKeyID != "" {
-			return c, nil
-		}
-	} else if name := getenv("AWS_PROFILE"); name != "" {
-		return nil, errNoCredentials.WithHint("AWS_PROFILE specifies the profile %q, which was not found in ~/.aws/credentials or ~/.aws/config", name)
-	}
-	return nil, errNoCredentials.WithHint("set %s and %s, or set AWS_PROFILE to a profile in ~/.aws/credentials", keyID, secretKey)
+func ignoresEndpoints(getenv func(string) string) bool {
+	return strings.EqualFold(getenv(amazonEndpoint), "true")
 }
 
 // endpointOf returns the endpoint for a URL with the query q. Empty means Amazon S3.
 func endpointOf(q url.Values, getenv func(string) string, p profile) string {
-	if strings.EqualFold(getenv(amazonEndpoint), "true") {
+	if ignoresEndpoints(getenv) {
 		return q.Get("endpoint")
 	}
 	return cmp.Or(q.Get("endpoint"), getenv(s3Endpoint), getenv(anyEndpoint), p.endpoint)
@@ -82,22 +62,30 @@ func endpointOf(q url.Values, getenv func(string) string, p profile) string {
 type Settings map[string]string
 
 // Credentials returns the S3 settings of an environment, for use on other hosts. A profile is used
-// only if credentials are found, because its region may not apply to a member's own credentials.
+// only if an access key is found, because its region may not apply to a member's own credentials.
+// The credentials of a role are not returned, because other hosts could not renew them.
 func Credentials(getenv func(string) string) (Settings, error) {
 	getenv = trimmed(getenv)
 	p, err := readProfile(getenv)
 	if err != nil {
 		return nil, err
 	}
+	f := finder{getenv: getenv}
+	found, err := f.environmentKeys()
+	if found == nil && err == nil && p.role.arn == "" {
+		found = f.profileKeys(p)
+	}
 	var v credentials.Value
-	if c, err := findCredentials(getenv, p); err == nil {
-		if v, err = c.GetWithContext(nil); err != nil {
-			return nil, err
-		}
-	} else if getenv(keyID) != "" || getenv(secretKey) != "" || getenv("AWS_PROFILE") != "" && !p.exists {
-		return nil, err
-	} else {
+	switch name := getenv("AWS_PROFILE"); {
+	case found != nil:
+		v, err = found(nil)
+	case err == nil && name != "" && !p.exists:
+		err = unknownProfile("AWS_PROFILE", name)
+	default:
 		p = profile{}
+	}
+	if err != nil {
+		return nil, err
 	}
 	out := Settings{
 		keyID: v.AccessKeyID, secretKey: v.SecretAccessKey, sessionToken: v.SessionToken,
@@ -126,9 +114,20 @@ func (s Settings) has(group []string) bool {
 
 // Over returns an environment in which s overrides getenv, one group of variables at a time. A
 // stored access key is therefore never combined with the host's session token or with settings from
-// the host's profiles.
+// the host's profiles. A stored endpoint applies only to S3, so it never receives the host's web
+// identity token.
 func (s Settings) Over(getenv func(string) string) func(string) string {
 	return func(name string) string {
+		if s.has(endpointGroup) {
+			switch name {
+			case s3Endpoint:
+				return cmp.Or(s[s3Endpoint], s[anyEndpoint])
+			case anyEndpoint:
+				return ""
+			case stsEndpoint:
+				return cmp.Or(getenv(stsEndpoint), getenv(anyEndpoint))
+			}
+		}
 		for _, group := range groups {
 			if slices.Contains(group, name) {
 				if s.has(group) {

@@ -67,16 +67,12 @@ func (b *bucket) probe(ctx context.Context, name string) (*backuptypes.BucketRep
 		r.ObjectLock, r.LockedUntil = b.defaultRetention(ctx, info.LastModified)
 	}
 
-	replace := func(o minio.PutObjectOptions) error {
-		content := []byte(probeContent)
-		_, err := b.client.PutObject(ctx, b.name, key, bytes.NewReader(content), int64(len(content)), contentMD5(content), "", o)
-		return err
-	}
+	replace := func(o minio.PutObjectOptions) error { return b.putObject(ctx, key, []byte(probeContent), o) }
 	r.ConditionalWrites = minio.ToErrorResponse(replace(ifAbsent())).StatusCode == http.StatusPreconditionFailed
 	r.Overwrite = outcomeOf(replace(minio.PutObjectOptions{}))
 
 	key += "-parts" // a retention lock may refuse an upload to an existing key
-	id, err := b.client.NewMultipartUpload(ctx, b.name, key, minio.PutObjectOptions{})
+	id, err := b.startUpload(ctx, key)
 	if err != nil {
 		return nil, withPermissionHint(b.explain(err, name), "s3:PutObject for multipart uploads")
 	}
@@ -126,7 +122,7 @@ var ErrDiffers = fault.New(fault.Conflict, "the file at the backup destination d
 
 // Confirm verifies that a file starts with head and has the given size.
 func Confirm(ctx context.Context, s Store, name string, head []byte, size int64) error {
-	f, err := s.Open(ctx, name)
+	f, err := OpenHead(ctx, s, name, int64(len(head)))
 	if err != nil {
 		return err
 	}

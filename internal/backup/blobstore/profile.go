@@ -15,13 +15,27 @@ import (
 
 // profile is one profile of ~/.aws/config and ~/.aws/credentials.
 type profile struct {
-	exists                     bool
-	region, endpoint, caBundle string
-	keys                       keys // from the credentials file only
+	name                  string
+	exists                bool
+	region, caBundle      string
+	endpoint, stsEndpoint string
+	keys                  keys // from the credentials file only
+	role                  role
+}
+
+// role holds the settings with which a profile assumes an IAM role.
+type role struct {
+	arn, session, externalID, seconds             string
+	sourceProfile, credentialSource, identityFile string
+	mfa                                           bool
 }
 
 // readProfile reads the profile that AWS_PROFILE selects, or the default profile.
 func readProfile(getenv func(string) string) (profile, error) {
+	return readNamedProfile(getenv, cmp.Or(getenv("AWS_PROFILE"), "default"))
+}
+
+func readNamedProfile(getenv func(string) string, name string) (profile, error) {
 	config, err := readAWSFile(getenv, "AWS_CONFIG_FILE", "config")
 	if err != nil {
 		return profile{}, err
@@ -30,7 +44,6 @@ func readProfile(getenv func(string) string) (profile, error) {
 	if err != nil {
 		return profile{}, err
 	}
-	name := cmp.Or(getenv("AWS_PROFILE"), "default")
 	own, settings := credentials[name], map[string]string{}
 	if name == "default" {
 		maps.Copy(settings, config[name])
@@ -41,11 +54,17 @@ func readProfile(getenv func(string) string) (profile, error) {
 		return profile{}, fmt.Errorf("the AWS profile %q refers to the services section %q, which is missing from the config file", name, s)
 	}
 	p := profile{
-		exists: len(settings) > 0 || config["profile "+name] != nil || own != nil, region: settings["region"], caBundle: settings["ca_bundle"],
+		name: name, exists: len(settings) > 0 || config["profile "+name] != nil || own != nil, region: settings["region"], caBundle: settings["ca_bundle"],
 		keys: keys{own["aws_access_key_id"], own["aws_secret_access_key"], own["aws_session_token"]},
+		role: role{
+			arn: settings["role_arn"], session: settings["role_session_name"], externalID: settings["external_id"], seconds: settings["duration_seconds"],
+			sourceProfile: settings["source_profile"], credentialSource: settings["credential_source"], identityFile: settings["web_identity_token_file"],
+			mfa: settings["mfa_serial"] != "",
+		},
 	}
 	if !strings.EqualFold(settings["ignore_configured_endpoint_urls"], "true") {
 		p.endpoint = cmp.Or(config["services "+settings["services"]]["s3.endpoint_url"], settings["s3.endpoint_url"], settings["endpoint_url"])
+		p.stsEndpoint = cmp.Or(config["services "+settings["services"]]["sts.endpoint_url"], settings["endpoint_url"])
 	}
 	return p, nil
 }

@@ -37,10 +37,24 @@ func (b *bucket) Put(ctx context.Context, name string, content io.Reader) error 
 	if !u.last {
 		return u.inParts(ctx)
 	}
-	return u.commit(ctx, func(o minio.PutObjectOptions) error {
-		_, err := b.client.PutObject(ctx, b.name, b.prefix+name, bytes.NewReader(u.part.Bytes()), int64(u.part.Len()), contentMD5(u.part.Bytes()), "", o)
-		return err
-	})
+	put := func() error {
+		return u.commit(ctx, func(o minio.PutObjectOptions) error { return b.putObject(ctx, b.prefix+name, u.part.Bytes(), o) })
+	}
+	err := put()
+	if errors.Is(err, errConcurrent) { // the S3 client does not repeat such a request
+		err = b.retry(ctx, manyAttempts, put)
+	}
+	return err
+}
+
+func (b *bucket) putObject(ctx context.Context, key string, content []byte, o minio.PutObjectOptions) error {
+	o.ServerSideEncryption = b.encryption
+	_, err := b.client.PutObject(ctx, b.name, key, bytes.NewReader(content), int64(len(content)), contentMD5(content), "", o)
+	return err
+}
+
+func (b *bucket) startUpload(ctx context.Context, key string) (id string, err error) {
+	return b.client.NewMultipartUpload(ctx, b.name, key, minio.PutObjectOptions{ServerSideEncryption: b.encryption})
 }
 
 // checkFree returns ErrExists if the file exists. With write-only credentials this check is not
@@ -89,7 +103,7 @@ func contentMD5(content []byte) string {
 // inParts sends the content as a multipart upload, and aborts the upload if that fails.
 func (u *upload) inParts(ctx context.Context) (err error) {
 	key := u.prefix + u.file
-	id, err := u.client.NewMultipartUpload(ctx, u.name, key, minio.PutObjectOptions{})
+	id, err := u.startUpload(ctx, key)
 	if err != nil {
 		return u.explain(err, u.file)
 	}
@@ -103,10 +117,14 @@ func (u *upload) inParts(ctx context.Context) (err error) {
 	var parts []minio.CompletePart
 	for u.part.Len() > 0 {
 		number := len(parts) + 1
-		p, err := u.client.PutObjectPart(ctx, u.name, key, id, number, bytes.NewReader(u.part.Bytes()), int64(u.part.Len()),
-			minio.PutObjectPartOptions{Md5Base64: contentMD5(u.part.Bytes())})
-		if err != nil {
+		var p minio.ObjectPart
+		err := u.retry(ctx, manyAttempts, func() (err error) {
+			p, err = u.client.PutObjectPart(ctx, u.name, key, id, number, bytes.NewReader(u.part.Bytes()), int64(u.part.Len()),
+				minio.PutObjectPartOptions{Md5Base64: contentMD5(u.part.Bytes())})
 			return u.explain(err, u.file)
+		})
+		if err != nil {
+			return err
 		}
 		parts = append(parts, minio.CompletePart{PartNumber: number, ETag: p.ETag})
 		if u.last {

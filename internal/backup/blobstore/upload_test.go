@@ -8,8 +8,10 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"holdfast.dev/holdfast/internal/backup/blobstore/s3test"
+	"holdfast.dev/holdfast/internal/base/wait"
 )
 
 // Contents that a bucket from serve writes in one request, in parts, and in parts that are all full.
@@ -34,7 +36,7 @@ func serve(t *testing.T, h http.Handler) *bucket {
 		t.Fatal(err)
 	}
 	b := store.(*bucket)
-	b.partBytes = 8
+	b.partBytes, b.backoff = 8, wait.Backoff{First: time.Millisecond, Limit: time.Millisecond}
 	return b
 }
 

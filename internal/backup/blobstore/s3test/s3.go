@@ -14,9 +14,9 @@ import (
 	"maps"
 	"net/http"
 	"slices"
-	"strconv"
 	"strings"
 	"sync"
+	"time"
 )
 
 // S3 serves a single bucket under any name, with path-style addressing. Like a bucket with Object
@@ -39,6 +39,14 @@ type S3 struct {
 	files    map[string][]byte
 	uploads  map[string][]byte // keyed by upload ID: the object key, a space and a number
 	requests []*http.Request
+	archived map[string]bool // the value is true while a restored copy exists
+}
+
+// Archive moves a file to the storage class GLACIER. It stays readable if restored is true.
+func (s *S3) Archive(key string, restored bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.archived[key] = restored
 }
 
 // Files returns the keys of the files, sorted.
@@ -78,12 +86,13 @@ func (s *S3) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.files == nil {
-		s.files, s.uploads = map[string][]byte{}, map[string][]byte{}
+		s.files, s.uploads, s.archived = map[string][]byte{}, map[string][]byte{}, map[string]bool{}
 	}
 	s.requests = append(s.requests, r)
 	_, key, _ := strings.Cut(r.URL.Path[1:], "/")
 	q := r.URL.Query()
 	content, exists := s.files[key]
+	restored, archived := s.archived[key]
 	id := q.Get("uploadId")
 	parts, open := s.uploads[id]
 	w.Header().Set("ETag", `"e"`)
@@ -102,9 +111,13 @@ func (s *S3) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		fmt.Fprint(w, "</ListMultipartUploadsResult>")
 	case action == "ListBucket":
 		fmt.Fprint(w, "<ListBucketResult>")
-		for key, content := range s.files {
+		for _, key := range slices.Sorted(maps.Keys(s.files)) {
+			class := "STANDARD"
+			if _, ok := s.archived[key]; ok {
+				class = "GLACIER"
+			}
 			if strings.HasPrefix(key, q.Get("prefix")) && key > q.Get("start-after") {
-				fmt.Fprintf(w, "<Contents><Key>%s</Key><Size>%d</Size></Contents>", html.EscapeString(key), len(content))
+				fmt.Fprintf(w, "<Contents><Key>%s</Key><Size>%d</Size><StorageClass>%s</StorageClass></Contents>", html.EscapeString(key), len(s.files[key]), class)
 			}
 		}
 		fmt.Fprint(w, "</ListBucketResult>")
@@ -118,11 +131,11 @@ func (s *S3) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		w.WriteHeader(http.StatusNoContent)
 	case action == "GetObject" && !exists:
 		fail(w, http.StatusNotFound, "NoSuchKey")
+	case r.Method == http.MethodGet && archived && !restored:
+		fail(w, http.StatusForbidden, "InvalidObjectState")
 	case action == "GetObject":
 		maps.Copy(w.Header(), s.Header)
-		w.Header().Set("Last-Modified", "Thu, 01 Jan 2026 00:00:00 GMT")
-		w.Header().Set("Content-Length", strconv.Itoa(len(content)))
-		_, _ = w.Write(content)
+		http.ServeContent(w, r, "", time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC), bytes.NewReader(content))
 	case q.Has("uploads"):
 		id = fmt.Sprint(key, " ", len(s.requests))
 		s.uploads[id] = nil

@@ -1,0 +1,190 @@
+package blobstore
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"os"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/minio/minio-go/v7/pkg/credentials"
+
+	"holdfast.dev/holdfast/internal/base/fault"
+)
+
+// issuer imitates STS and a container's credential endpoint without a network. The access key that
+// it issues describes the request.
+type issuer struct{}
+
+var signingKey = regexp.MustCompile(`Credential=([^/]*)/`)
+
+func (issuer) RoundTrip(r *http.Request) (*http.Response, error) {
+	body := fmt.Sprintf(`{"AccessKeyId":"%s(%s)","SecretAccessKey":"s"}`, r.URL.Host, r.Header.Get("Authorization"))
+	if r.Method == http.MethodPost {
+		action, proof := r.FormValue("Action"), r.FormValue("WebIdentityToken")+r.FormValue("ExternalId")
+		if m := signingKey.FindStringSubmatch(r.Header.Get("Authorization")); m != nil {
+			proof += m[1]
+		}
+		body = fmt.Sprintf(`<%[1]sResponse xmlns="https://sts.amazonaws.com/doc/2011-06-15/"><%[1]sResult><Credentials><AccessKeyId>%s@%s(%s)</AccessKeyId>`+
+			`<SecretAccessKey>s</SecretAccessKey></Credentials></%[1]sResult></%[1]sResponse>`, action, r.FormValue("RoleArn"), r.URL.Host, proof)
+	}
+	return &http.Response{StatusCode: http.StatusOK, Body: io.NopCloser(strings.NewReader(body))}, nil
+}
+
+// accessKey returns the access key for an environment, or the hint of the error.
+func accessKey(getenv func(string) string, region string) string {
+	p, err := readProfile(getenv)
+	if err != nil {
+		return err.Error()
+	}
+	s, err := finder{getenv, region}.find(p)
+	if err != nil {
+		return fault.From(err).Hint
+	}
+	v, err := s(&credentials.CredContext{Client: &http.Client{Transport: issuer{}}})
+	if err != nil {
+		return err.Error()
+	}
+	return v.AccessKeyID
+}
+
+func TestCredentialSources(t *testing.T) {
+	t.Parallel()
+	token := filepath.Join(t.TempDir(), "token")
+	if err := os.WriteFile(token, []byte("jwt\n"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	home := awsHome(t, `
+[profile own]
+role_arn = r
+[profile first]
+role_arn = r1
+source_profile = user
+external_id = x-
+[profile second]
+role_arn = r2
+source_profile = first
+[profile web]
+role_arn = r
+web_identity_token_file = `+token+`
+[profile task]
+role_arn = r
+credential_source = EcsContainer
+[profile instance]
+role_arn = r
+credential_source = Ec2InstanceMetadata
+[profile a]
+role_arn = r
+source_profile = b
+[profile b]
+role_arn = r
+source_profile = a
+[profile lost]
+role_arn = r
+source_profile = nowhere
+[profile mfa]
+role_arn = r
+source_profile = user
+mfa_serial = m
+`, "[user]\naws_access_key_id = user\naws_secret_access_key = s\n[own]\naws_access_key_id = own\naws_secret_access_key = s\n")
+	const sts, profile, agent = "sts.test", "AWS_PROFILE", "http://127.0.0.1:1/credentials"
+	for _, c := range []struct {
+		env  []string
+		want string
+	}{
+		{[]string{profile, "own"}, "r@sts.test(own)"},
+		{[]string{profile, "first"}, "r1@sts.test(x-user)"},
+		{[]string{profile, "second"}, "r2@sts.test(r1@sts.test(x-user))"},
+		{[]string{profile, "web"}, "r@sts.test(jwt)"},
+		{[]string{profile, "task", containerURL, agent}, "r@sts.test(127.0.0.1:1())"},
+		{[]string{identityFile, token, roleARN, "pod"}, "pod@sts.test(jwt)"},
+		{[]string{identityFile, token, roleARN, "pod", keyID, "key", secretKey, "s"}, "key"},
+		{[]string{containerURL, agent, containerToken, "fixed"}, "127.0.0.1:1(fixed)"},
+		{[]string{containerURL, agent, containerToken, "fixed", containerTokenFile, token}, "127.0.0.1:1(jwt)"},
+		{[]string{containerURL, "http://other.test/"}, "must use HTTPS"},
+		{[]string{identityFile, token}, "requires AWS_ROLE_ARN"},
+		{[]string{profile, "task"}, "provides no credentials"},
+		{[]string{profile, "instance"}, "never queries instance metadata"},
+		{[]string{profile, "a"}, "leads back"},
+		{[]string{profile, "lost"}, `"nowhere", which was not found`},
+		{[]string{profile, "mfa"}, "mfa_serial"},
+		{nil, "set AWS_ACCESS_KEY_ID"},
+	} {
+		getenv := env(append(c.env, "HOME", home, stsEndpoint, "https://"+sts, "AWS_SHARED_CREDENTIALS_FILE", filepath.Join(home, ".aws", "credentials"))...)
+		if got := accessKey(getenv, "eu-west-1"); got != c.want && !(strings.Contains(got, " ") && strings.Contains(got, c.want)) {
+			t.Errorf("%q: got %q, want %q", c.env, got, c.want)
+		}
+	}
+	if got, err := Credentials(env("HOME", home, profile, "own")); err != nil || got.HasKeys() {
+		t.Errorf("a schedule would store %v (%v) for a role, want no key", got, err)
+	}
+}
+
+func TestScheduleCannotRedirectTheWebIdentityToken(t *testing.T) {
+	t.Parallel()
+	for _, c := range []struct {
+		stored       Settings
+		member       []string
+		region, want string
+	}{
+		{Settings{anyEndpoint: "https://chosen.test", stsEndpoint: "https://chosen.test"}, nil, "eu-west-1", "https://sts.eu-west-1.amazonaws.com"},
+		{Settings{s3Endpoint: "https://chosen.test"}, []string{anyEndpoint, "https://member.test"}, "eu-west-1", "https://member.test"},
+		{nil, nil, "chosen.test/", "https://sts.amazonaws.com"},
+		{nil, nil, "cn-north-1", "https://sts.cn-north-1.amazonaws.com.cn"},
+	} {
+		if got := (finder{c.stored.Over(env(c.member...)), c.region}).sts(profile{}); got != c.want {
+			t.Errorf("%+v: the token goes to %s, want %s", c, got, c.want)
+		}
+	}
+}
+
+func TestRenewedCredentialsFileIsRead(t *testing.T) {
+	t.Parallel()
+	file := filepath.Join(t.TempDir(), "credentials")
+	getenv, now := env("AWS_SHARED_CREDENTIALS_FILE", file), time.Unix(0, 0)
+	var creds *credentials.Credentials
+	const form = "[default]\naws_access_key_id = %s\naws_secret_access_key = s\n"
+	for _, step := range []struct{ content, want string }{{fmt.Sprintf(form, "first"), "first"}, {"[defa", "first"}, {fmt.Sprintf(form, "second"), "second"}, {"", "second"}} {
+		if err := os.WriteFile(file, []byte(step.content), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		if creds == nil {
+			p, err := readProfile(getenv)
+			if err != nil {
+				t.Fatal(err)
+			}
+			creds = credentials.New(&renewer{source: finder{getenv: getenv}.profileKeys(p), now: func() time.Time { return now }})
+		}
+		now = now.Add(time.Second)
+		if v, err := creds.GetWithContext(nil); err != nil || v.AccessKeyID != step.want {
+			t.Errorf("after writing %q: got the key %q and %v, want %q", step.content, v.AccessKeyID, err, step.want)
+		}
+	}
+}
+
+func TestTemporaryCredentialsOutlastAFailedRenewal(t *testing.T) {
+	t.Parallel()
+	start := time.Unix(0, 0)
+	now, down := start, false
+	creds := credentials.New(&renewer{now: func() time.Time { return now }, source: func(*credentials.CredContext) (credentials.Value, error) {
+		if down {
+			return credentials.Value{}, io.ErrUnexpectedEOF
+		}
+		return credentials.Value{AccessKeyID: now.Sub(start).String(), Expiration: now.Add(time.Hour)}, nil
+	}})
+	for _, step := range []struct {
+		minute int
+		down   bool
+		want   string // empty for an error
+	}{{0, false, "0s"}, {29, false, "0s"}, {30, false, "30m0s"}, {89, true, "30m0s"}, {90, true, ""}, {91, false, "1h31m0s"}} {
+		now, down = start.Add(time.Duration(step.minute)*time.Minute), step.down
+		if v, err := creds.GetWithContext(nil); v.AccessKeyID != step.want || errors.Is(err, errNoRenewal) != (step.want == "") {
+			t.Errorf("minute %d: got the key %q and %v, want %q", step.minute, v.AccessKeyID, err, step.want)
+		}
+	}
+}
