@@ -2638,6 +2638,7 @@ components:
       required: [state, covered]
       properties:
         abandoned: {type: string, description: Abandoned is a history at the destination with writes that the cluster does not have.}
+        archived: {type: string, format: date-time, description: Archived is the time of the newest file within the retention period that cannot be read because of its storage class.}
         base: {type: string, description: 'Base is the full backup that the chain starts with, and Index the newest entry in the chain.'}
         broken: {type: string, format: date-time, description: Broken is the time at which a break in the backup chain was detected. The field is reset when a new chain has been created.}
         checked: {type: string, format: date-time, description: Checked is when the whole chain was last verified to exist at the destination.}

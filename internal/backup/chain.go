@@ -89,6 +89,7 @@ func (s *Service) resetChain() {
 		return
 	}
 	s.cancelFull()
+	s.chain.checks.cancelListing()
 	s.chain = chain{}
 	s.holdLog(0)
 	s.mu.Lock()
@@ -110,9 +111,10 @@ func (s *Service) prepare(ctx context.Context, schedule *Schedule, term uint64) 
 	if err != nil {
 		return err
 	}
+	c.checks.cancelListing()
 	if c.schedule != nil && c.schedule.To == schedule.To && c.term == term && c.keys == keys {
 		// The destination is unchanged, so keep the chain and any full backup in progress.
-		c.schedule, c.store, c.checks, c.nextLog, c.nextFull = schedule, store, checks{}, time.Time{}, time.Time{}
+		c.schedule, c.store, c.checks, c.nextLog, c.nextFull = schedule, store, checks{allCost: c.checks.allCost, chainCost: c.checks.chainCost}, time.Time{}, time.Time{}
 		return nil
 	}
 	s.cancelFull()
@@ -122,12 +124,12 @@ func (s *Service) prepare(ctx context.Context, schedule *Schedule, term uint64) 
 }
 
 // step performs the work that is due now. stepCtx bounds the requests made by step itself, while
-// ctx bounds a full backup, which keeps running after step returns.
+// ctx bounds a full backup and a large listing, which keep running after step returns.
 func (s *Service) step(ctx, stepCtx context.Context, now time.Time) error {
 	c := &s.chain
 	s.finishFull(stepCtx, now)
 	due := !waiting(now, c.nextLog, c.schedule.Log)
-	if err := s.check(stepCtx, now, due); err != nil {
+	if err := s.check(ctx, stepCtx, now, due); err != nil {
 		return err
 	}
 	// Use the absolute age, because the clock may have been wrong when the base was written.
@@ -148,7 +150,7 @@ func (s *Service) step(ctx, stepCtx context.Context, now time.Time) error {
 		if c.base.Index != 0 {
 			p.Covered, p.Base, p.Index, p.Broken = now.UTC(), c.base.String(), c.at.Index, time.Time{}
 		}
-		if !c.fullFailed {
+		if !c.fullFailed && !c.checks.failed {
 			p.Failed, p.Since = "", time.Time{}
 		}
 	})

@@ -2,18 +2,16 @@ package backup
 
 import (
 	"context"
-	"crypto/rand"
-	"encoding/binary"
-	"errors"
+	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"holdfast.dev/holdfast/internal/api/backuptypes"
 	"holdfast.dev/holdfast/internal/backup/backupfile"
 	"holdfast.dev/holdfast/internal/backup/backupplan"
+	"holdfast.dev/holdfast/internal/backup/blobstore"
 	"holdfast.dev/holdfast/internal/base/fault"
-	"holdfast.dev/holdfast/internal/base/wait"
-	"holdfast.dev/holdfast/internal/store/state"
 )
 
 // Backup files can disappear without notice: a disk may be unmounted, members may see different
@@ -23,9 +21,15 @@ import (
 
 // checks holds the state used to rate-limit listings of a destination.
 type checks struct {
-	chain, all time.Time // when the current chain and the whole destination were last listed
+	// tip, chain and all are the times at which the newest file, the current chain and the whole
+	// destination were last checked.
+	tip, chain, all time.Time
 	// chainCost and allCost are the costs of those listings, measured in files.
 	chainCost, allCost int
+
+	running *listing  // the listing in the background, or nil
+	failed  bool      // the last listing in the background failed
+	retryAt time.Time // earliest start of the next listing in the background
 
 	broken    time.Time // when the chain was last found broken
 	breaks    int       // recent breaks of the chain, which delay the next full backup
@@ -37,10 +41,7 @@ const (
 	// fullCost is the listing cost of one full backup. Reading its header takes a separate request.
 	fullCost = listPage / 8
 
-	// If a listing costs less than one page, it runs before every incremental backup. Larger
-	// listings run at these intervals, and only the newest file is checked in between.
-	checkChainEvery = 30 * time.Second
-	checkAllEvery   = time.Hour
+	checkAllEvery = time.Hour
 
 	// longestPause is the maximum delay between full backups to a destination that keeps losing
 	// files.
@@ -50,43 +51,134 @@ const (
 	overtakeEvery = 10 * time.Minute
 )
 
+// pace holds the intervals between checks. A listing that costs less than one page also runs before
+// every incremental backup. Larger listings run in the background, and only the newest file is
+// checked in between.
+type pace struct {
+	idle    time.Duration // between checks of the newest file while there are no writes
+	chain   time.Duration // minimum between listings of the chain
+	perFile time.Duration // minimum between listings for each listed file, which caps the traffic
+}
+
+var (
+	directoryPace = pace{chain: 30 * time.Second}
+	// A bucket charges for requests and traffic.
+	bucketPace = pace{idle: 30 * time.Second, chain: 5 * time.Minute, perFile: 50 * time.Millisecond}
+)
+
+func (c *chain) inBucket() bool { return blobstore.IsURL(c.schedule.To) }
+
 var errOtherWriter = fault.New(fault.Conflict, "another cluster with the same ID writes to the backup destination").
 	WithHint("the other cluster was started from a copy of this cluster's data directory; stop that cluster, or configure a different backup destination for it")
 
 // check compares the chain with the files at the destination and adjusts the chain if they differ.
-// copying indicates that an incremental backup is about to extend the chain.
-func (s *Service) check(ctx context.Context, now time.Time, copying bool) error {
-	c, k := &s.chain, &s.chain.checks
-	switch {
-	case now.Sub(k.all).Abs() >= checkAllEvery || copying && k.allCost < listPage:
-		return s.checkAll(ctx, now)
-	case c.base.Index == 0:
-		return nil // there is nothing to verify until the full backup is complete
-	case now.Sub(k.chain).Abs() >= checkChainEvery || copying && k.chainCost < listPage:
-		plan, err := s.readPlan(ctx, c.store, backupfile.NamePrefix(s.o.Cluster, c.base.Index))
-		if err != nil {
+// due indicates that an incremental backup is due. For the contexts, see step.
+func (s *Service) check(ctx, stepCtx context.Context, now time.Time, due bool) error {
+	c, k, p := &s.chain, &s.chain.checks, directoryPace
+	if c.inBucket() {
+		p = bucketPace
+	}
+	if c.history == 0 && c.inBucket() {
+		if err := s.resumeRecorded(stepCtx, now); err != nil {
 			return err
 		}
-		if cluster := plan.Cluster(s.o.Cluster); c.intact(cluster) {
-			k.chain, k.chainCost = now, listingCost(plan)
-			s.updateProgress(func(p *backuptypes.Progress) { p.Checked = now.UTC() })
-			return nil
-		}
-	case !copying:
-		return nil
-	default:
-		if _, err := backupplan.ReadHeader(ctx, c.store, c.tip.String()); err == nil {
-			return nil
-		}
 	}
-	return s.checkAll(ctx, now)
+	if intact, err := s.finishListing(stepCtx, now); err != nil {
+		return err
+	} else if !intact || c.history == 0 {
+		return s.checkAll(stepCtx, now)
+	}
+	copying := due && (p.idle == 0 || s.o.Replica.Status().Applied > c.at.Index)
+	isDue := func(last time.Time, every time.Duration, cost int) bool {
+		return now.Sub(last).Abs() >= max(every, time.Duration(cost)*p.perFile) || copying && cost < listPage
+	}
+	if isDue(k.all, checkAllEvery, k.allCost) {
+		if k.allCost < listPage {
+			return s.checkAll(stepCtx, now)
+		}
+		s.startListing(ctx, now, "")
+	}
+	if c.base.Index == 0 {
+		return nil // there is nothing to verify until the full backup is complete
+	}
+	after, chainDue := backupfile.NamePrefix(s.o.Cluster, c.base.Index), isDue(k.chain, p.chain, k.chainCost)
+	if chainDue && k.chainCost < listPage {
+		plan, err := s.readPlan(stepCtx, c.store, after)
+		if err != nil || s.confirmChain(plan, c.at.Index, now) {
+			return err
+		}
+		return s.checkAll(stepCtx, now)
+	}
+	if chainDue {
+		s.startListing(ctx, now, after)
+	}
+	if !copying && (!due || now.Sub(k.tip).Abs() < p.idle) {
+		return nil
+	}
+	if ok, err := s.checkTip(stepCtx); err != nil || ok {
+		k.tip = now
+		return err
+	}
+	return s.checkAll(stepCtx, now)
 }
 
-func listingCost(p *backupplan.Plan) int {
-	n := len(p.Others)
+// checkTip reports whether the newest file still exists. In a bucket, where a short listing is as
+// cheap as a read, it also requires that no other writer is ahead.
+func (s *Service) checkTip(ctx context.Context) (bool, error) {
+	c := &s.chain
+	if !c.inBucket() {
+		_, err := backupplan.ReadHeader(ctx, c.store, c.tip.String())
+		return err == nil, nil
+	}
+	after := backupfile.NamePrefix(s.o.Cluster, c.tip.Index)
+	prefix, _, _ := strings.Cut(after, "-")
+	list, err := blobstore.ListAfter(ctx, c.store, prefix, after)
+	if err != nil {
+		return false, err
+	}
+	cluster := backupplan.New(list).Cluster(s.o.Cluster)
+	h := cluster.History(c.history)
+	return h != nil && h == cluster.Newest() && !c.overtakenIn(h) &&
+		slices.ContainsFunc(h.Files, func(f *backupplan.File) bool { return f.Name == c.tip && f.Problem == nil }), nil
+}
+
+// confirmChain reports whether a listing shows the chain intact, and records that. The listing
+// began at the given time, when the chain ended at index.
+func (s *Service) confirmChain(plan *backupplan.Plan, index uint64, began time.Time) bool {
+	c, k := &s.chain, &s.chain.checks
+	cluster := plan.Cluster(s.o.Cluster)
+	if !unbroken(cluster, c.base, index) || c.overtakenIn(cluster.Newest()) {
+		return false
+	}
+	k.chainCost = listingCost(plan, c.base)
+	if k.running == nil || !began.Before(k.chain) { // a later listing may have finished first
+		k.tip, k.chain = began, began
+		s.updateProgress(func(p *backuptypes.Progress) { p.State, p.Checked = c.base.Time, began.UTC() })
+	}
+	return true
+}
+
+// listingCost returns the cost of listing the files of a cluster from a full backup on, or all
+// files if from is zero.
+func listingCost(p *backupplan.Plan, from backupfile.Name) (n int) {
+	after := backupfile.NamePrefix(from.Cluster, from.Index)
+	prefix, _, _ := strings.Cut(after, "-")
+	for _, o := range p.Others {
+		if from.Cluster == 0 || o.Name > after && strings.HasPrefix(o.Name, prefix) {
+			n++
+		}
+	}
 	for _, c := range p.Clusters {
 		for _, h := range c.Histories {
-			n += len(h.Files) + (fullCost-1)*len(h.Full())
+			for _, f := range h.Files {
+				switch {
+				case from.Cluster != 0 && (f.Cluster != from.Cluster || f.Index < from.Index):
+				case f.Full():
+					n += fullCost
+				default:
+					n++
+				}
+			}
 		}
 	}
 	return n
@@ -103,41 +195,60 @@ func unbroken(cluster *backupplan.Cluster, base backupfile.Name, index uint64) b
 	return ok && slices.ContainsFunc(span.Full, func(f *backupplan.File) bool { return f.Name == base })
 }
 
-// intact reports whether the chain is unbroken, and no other writer has extended it.
-func (c *chain) intact(cluster *backupplan.Cluster) bool {
-	if !unbroken(cluster, c.base, c.at.Index) {
-		return false
+// withheldFrom returns the error of a file in the chain of base that the destination has not
+// delivered, or nil.
+func withheldFrom(cluster *backupplan.Cluster, base backupfile.Name) error {
+	if f := cluster.History(base.History).Withheld(func(f *backupplan.File) bool { return f.Name == base || f.Index > base.Index }); f != nil {
+		return fmt.Errorf("cannot read %s: %w", f, f.Problem)
 	}
-	last := cluster.Newest().Last()
-	return last.Index <= c.at.Index || c.full != nil && last.Name == c.full.name
+	return nil
 }
 
-// checkAll is like check, but always lists the whole destination.
+// overtakenIn reports whether another writer has extended h beyond the chain.
+func (c *chain) overtakenIn(h *backupplan.History) bool {
+	last := h.Last()
+	return last.Index > c.at.Index && (c.full == nil || last.Name != c.full.name)
+}
+
+// checkAll lists the whole destination and waits for the result. If the chain is not intact,
+// checkAll resumes it or starts a new chain.
 func (s *Service) checkAll(ctx context.Context, now time.Time) error {
-	c, k := &s.chain, &s.chain.checks
+	c := &s.chain
+	c.checks.cancelListing()
 	plan, err := s.readPlan(ctx, c.store, "")
 	if err != nil {
 		return err
 	}
-	cluster := plan.Cluster(s.o.Cluster)
-	missing, err := s.findMissing(ctx, cluster)
-	if err != nil {
+	if err := s.reportMissing(ctx, plan); err != nil {
 		return err
 	}
-	s.updateProgress(func(p *backuptypes.Progress) { p.Missing = missing })
-	if c.history == 0 || c.base.Index != 0 && !c.intact(cluster) {
+	if c.history == 0 || c.base.Index != 0 && !s.confirmChain(plan, c.at.Index, now) {
 		if err := s.resume(ctx, plan, now); err != nil {
 			return err
 		}
 	}
-	k.all, k.chain, k.allCost, k.chainCost = now, now, listingCost(plan), 0
-	s.updateProgress(func(p *backuptypes.Progress) {
-		if c.base.Index != 0 {
-			p.State, p.Checked = c.base.Time, now.UTC()
-			p.Gap, p.Abandoned = c.losses(cluster)
-		}
-	})
+	s.confirmAll(plan, now)
 	return nil
+}
+
+func (s *Service) reportMissing(ctx context.Context, plan *backupplan.Plan) error {
+	missing, err := s.findMissing(ctx, plan.Cluster(s.o.Cluster))
+	if err == nil {
+		s.updateProgress(func(p *backuptypes.Progress) { p.Missing = missing })
+	}
+	return err
+}
+
+// confirmAll records a listing of the whole destination in which the chain is intact or empty.
+func (s *Service) confirmAll(plan *backupplan.Plan, began time.Time) {
+	c, k, cluster := &s.chain, &s.chain.checks, plan.Cluster(s.o.Cluster)
+	k.all, k.allCost, k.failed = began, listingCost(plan, backupfile.Name{}), false
+	if c.base.Index == 0 {
+		return
+	}
+	gap, abandoned := c.losses(cluster)
+	archived := cluster.NewestArchived(began, c.schedule.Keep, c.schedule.Every)
+	s.updateProgress(func(p *backuptypes.Progress) { p.Gap, p.Abandoned, p.Archived = gap, abandoned, archived })
 }
 
 // losses returns the newest gap before the chain, and the newest history that the cluster abandoned
@@ -161,122 +272,4 @@ func (c *chain) losses(cluster *backupplan.Cluster) (gap *backuptypes.Gap, aband
 		}
 	}
 	return gap, abandoned
-}
-
-// resume continues the chain from the files at the destination, provided that they are unbroken and
-// belong to this cluster's history. Otherwise the next backup is a full backup.
-func (s *Service) resume(ctx context.Context, plan *backupplan.Plan, now time.Time) error {
-	c, k, cluster := &s.chain, &s.chain.checks, plan.Cluster(s.o.Cluster)
-	if err := s.catchUp(ctx); err != nil {
-		return err
-	}
-	// The progress reported so far is no longer valid.
-	s.updateProgress(func(p *backuptypes.Progress) {
-		p.State, p.Covered, p.Checked, p.Base = time.Time{}, time.Time{}, time.Time{}, ""
-	})
-	h, err := s.ownHistory(ctx, cluster)
-	if err != nil {
-		return err
-	}
-	if own := cluster.History(c.history); h == nil && own != nil && own != cluster.Newest() {
-		if now.Sub(k.overtaken).Abs() < overtakeEvery {
-			return errOtherWriter
-		}
-		k.overtaken = now
-	}
-	deployed, err := s.readJSON(ctx, DeploymentRow, true, new(deployment))
-	if err != nil {
-		return err
-	}
-	working := c.history != 0
-	s.cancelFull()
-	c.at, c.base, c.tip = state.Position{}, backupfile.Name{}, backupfile.Name{}
-	if h == nil {
-		c.history = nextHistory(plan, cluster, deployed)
-	} else {
-		c.history = h.ID
-		s.continueFiles(h)
-	}
-	s.holdLog(c.at.Index)
-	if working && c.base.Index == 0 {
-		s.o.Log.Warn("the chain of backup files at the destination is broken; taking a new full backup", "to", c.schedule.To)
-		s.updateProgress(func(p *backuptypes.Progress) { p.Broken = now.UTC() })
-		if now.Sub(k.broken).Abs() > 4*longestPause {
-			k.breaks = 0
-		}
-		// The first break is repaired immediately, and the following ones after 1s, 3s, 7s and so
-		// on.
-		pause := wait.Backoff{First: time.Second, Limit: longestPause + time.Second}.Delay(k.breaks) - time.Second
-		c.nextFull, k.broken, k.breaks = now.Add(pause), now, k.breaks+1
-	}
-	return nil
-}
-
-// ownHistory returns the newest history at the destination if all of it is known to be part of this
-// cluster's log, and nil otherwise.
-func (s *Service) ownHistory(ctx context.Context, cluster *backupplan.Cluster) (*backupplan.History, error) {
-	if cluster == nil {
-		return nil, nil
-	}
-	c, h := &s.chain, cluster.Newest()
-	last := h.Last()
-	if h.ID == 0 {
-		return nil, nil
-	}
-	if h.ID == c.history && last.Index <= c.at.Index {
-		return h, nil // this leader has verified or written every file
-	}
-	info, err := backupplan.ReadHeader(ctx, c.store, last.String())
-	if err != nil && backupplan.Unavailable(ctx, err) {
-		return nil, err
-	}
-	if err != nil || last.Matches(info) != nil || info.Digest == 0 {
-		return nil, nil
-	}
-	switch err := s.checkHistory(ctx, positionOf(info)); {
-	case errors.Is(err, ErrDiverged):
-		s.o.Log.Warn("the backups at the destination contain writes that this cluster does not have, because it runs from an older copy of its data; "+
-			"starting a new history with a full backup", "to", c.schedule.To, "previous-history", h.ID.String(), "hint", "both histories can be restored; to see them, run: holdfast backup list")
-		return nil, nil
-	case errors.Is(err, ErrHistoryUnknown):
-		return nil, nil
-	default:
-		return h, err
-	}
-}
-
-// continueFiles resumes the chain from the last span of h, unless there are files beyond that span.
-func (s *Service) continueFiles(h *backupplan.History) {
-	c := &s.chain
-	span, ok := h.SpanAt(h.Last().Index)
-	if !ok {
-		return
-	}
-	c.at, c.tip = positionOf(*span.End.Header), span.End.Name
-	// The same key must decrypt the full backup and every file after it.
-	base := span.Full[len(span.Full)-1]
-	if base.Keys == c.keys && !slices.ContainsFunc(h.Chain(base.Index), func(f *backupplan.File) bool { return f.Keys != c.keys }) {
-		c.base = base.Name
-		s.updateProgress(func(p *backuptypes.Progress) { p.Covered, p.Base, p.Index = span.Until, base.String(), c.at.Index })
-	}
-}
-
-func positionOf(i backupfile.Info) state.Position {
-	return state.Position{Index: i.Index, Term: i.Term, Digest: i.Digest, Origin: i.Origin}
-}
-
-// nextHistory returns an ID that sorts after all histories of a cluster, or of all clusters if
-// all is set. backupplan.Plan.Latest relies on the latter.
-func nextHistory(plan *backupplan.Plan, cluster *backupplan.Cluster, all bool) backuptypes.History {
-	var newest backuptypes.History
-	for _, c := range plan.Clusters {
-		for _, h := range c.Histories {
-			if all || c == cluster {
-				newest = max(newest, h.ID)
-			}
-		}
-	}
-	var random [4]byte
-	rand.Read(random[:])
-	return newest.Next(binary.BigEndian.Uint32(random[:]))
 }

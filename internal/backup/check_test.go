@@ -91,7 +91,7 @@ func TestLongChain(t *testing.T) {
 	if p := l.Progress(); !p.Checked.Equal(checked) {
 		t.Errorf("claims a check at %v, although the last listing was at %v", p.Checked, checked)
 	}
-	l.until("a new chain", func() bool { return l.store.states() == 2 && l.covered() })
+	l.until("a new chain", func() bool { return l.store.states() == 2 && l.covered() && l.chain.checks.running == nil })
 	if p := l.Progress(); l.clock().Sub(checked) > time.Minute || p.Gap == nil {
 		t.Errorf("after %v: %+v", l.clock().Sub(checked), p)
 	}

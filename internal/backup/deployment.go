@@ -102,7 +102,7 @@ func (s *Service) seedCode(ctx context.Context, d *deployment, key *backupfile.P
 	if previous != nil { // standbys know this key
 		signer, err = s.signer(ctx, true)
 	}
-	if err := cmp.Or(err, s.checkRotationLevel(ctx)); err != nil {
+	if err := cmp.Or(err, s.checkLevel(ctx, rotationLevel)); err != nil {
 		return nil, err
 	}
 	if err := s.signerRows(ctx, signer, next, rows); err != nil {

@@ -94,7 +94,8 @@ func (s *Service) finishFull(ctx context.Context, now time.Time) {
 	}
 	c.base, c.tip = f.name, f.name
 	s.recordFull(ctx, f.name.String(), f.bytes)
-	c.checks.all, c.nextLog = time.Time{}, time.Time{} // report the backup only after a listing confirms it
+	// Report the backup only after a listing confirms it.
+	c.checks.all, c.checks.chain, c.checks.chainCost, c.nextLog = time.Time{}, time.Time{}, 0, time.Time{}
 }
 
 // writeTo writes a full backup to store. It sends the header to begun before writing the first

@@ -137,6 +137,9 @@ func (l *leader) until(what string, ok func() bool) {
 		l.pass(time.Second)
 		l.RunDue(l.t.Context())
 		l.awaitFull()
+		if listing := l.chain.checks.running; listing != nil {
+			<-listing.done
+		}
 	}
 }
 

@@ -113,10 +113,14 @@ func (s *Service) Check(ctx context.Context, who policy.Principal) (*backuptypes
 	}
 	err = s.readDestination(ctx, func(_ *Schedule, store blobstore.Store) error {
 		plan, err := s.readPlan(ctx, store, backupfile.NamePrefix(base.Cluster, base.Index))
-		if err == nil && !unbroken(plan.Cluster(base.Cluster), base, p.Index) {
-			add("files are missing or unusable between the full backup taken at %s and the newest write; run `holdfast backup list` for details", base.Time.Format(time.RFC3339))
+		if err != nil || unbroken(plan.Cluster(base.Cluster), base, p.Index) {
+			return err
 		}
-		return err
+		if err := withheldFrom(plan.Cluster(base.Cluster), base); err != nil {
+			return err
+		}
+		add("files are missing or unusable between the full backup taken at %s and the newest write; run `holdfast backup list` for details", base.Time.Format(time.RFC3339))
+		return nil
 	})
 	if err != nil {
 		add("%s", backupplan.Reason(err))

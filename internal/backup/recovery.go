@@ -75,7 +75,7 @@ func (c CodeChange) begin(ctx context.Context, who policy.Principal, action stri
 		return codeRows{}, err
 	}
 	if c.Rotate {
-		if err := c.Service.checkRotationLevel(ctx); err != nil {
+		if err := c.Service.checkLevel(ctx, rotationLevel); err != nil {
 			return codeRows{}, err
 		}
 	}

@@ -27,9 +27,9 @@ func (s *Service) Rotate(ctx context.Context, who policy.Principal) (code string
 	return CodeChange{Service: s, Rotate: true}.createAndCommit(ctx, who)
 }
 
-func (s *Service) checkRotationLevel(ctx context.Context) error {
+func (s *Service) checkLevel(ctx context.Context, level uint32) error {
 	status, err := s.o.Core.Status(ctx, s.o.System)
-	if err == nil && status.FeatureLevel < rotationLevel {
+	if err == nil && status.FeatureLevel < level {
 		return state.ErrFeatureLevel.WithHint("upgrade every member to this release and finish the upgrade; to check the progress, run: holdfast upgrade status")
 	}
 	return err

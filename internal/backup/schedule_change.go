@@ -14,6 +14,7 @@ import (
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/policy"
+	"holdfast.dev/holdfast/internal/store/state"
 )
 
 // ChangeSchedule applies c to the stored schedule.
@@ -146,6 +147,11 @@ func (s *Service) checkDraft(ctx context.Context, want draft) (*backuptypes.Dest
 	if s.o.Secrets == nil && len(want.settings) > 0 {
 		return nil, fault.New(fault.Unsupported, "this cluster cannot store S3 credentials").
 			WithHint("set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY in the environment of every member, and use --member-credentials")
+	}
+	if blobstore.UsesKMS(schedule.To) {
+		if err := s.checkLevel(ctx, state.BucketKMSLevel); err != nil {
+			return nil, err
+		}
 	}
 	if !want.probe { // allow extending the retention period while the destination is down
 		return nil, nil

@@ -39,6 +39,9 @@ type Progress struct {
 	Missing time.Time `json:"missing,omitzero"`
 	// Gap is the newest part of the cluster's history that cannot be restored.
 	Gap *Gap `json:"gap,omitempty"`
+	// Archived is the time of the newest file within the retention period that cannot be read
+	// because of its storage class.
+	Archived time.Time `json:"archived,omitzero"`
 	// Abandoned is a history at the destination with writes that the cluster does not have.
 	Abandoned *History `json:"abandoned,omitempty"`
 }

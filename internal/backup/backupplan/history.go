@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"holdfast.dev/holdfast/internal/api/backuptypes"
+	"holdfast.dev/holdfast/internal/backup/blobstore"
 )
 
 // History is a set of files that belong to the same log. Files from different histories are never
@@ -141,4 +142,16 @@ func (h *History) Gaps() (gaps []backuptypes.Gap) {
 		}
 	}
 	return gaps
+}
+
+// Withheld returns the first file that matches and that the destination has not delivered, or nil.
+// Such a file is unusable for now, but is not known to be missing or corrupt. h may be nil.
+func (h *History) Withheld(match func(*File) bool) *File {
+	if h == nil {
+		return nil
+	}
+	if i := slices.IndexFunc(h.Files, func(f *File) bool { return f.Problem != nil && blobstore.Withheld(f.Problem) && match(f) }); i >= 0 {
+		return h.Files[i]
+	}
+	return nil
 }

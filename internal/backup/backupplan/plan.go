@@ -46,7 +46,12 @@ type File struct {
 	Header *backupfile.Info
 	// Problem is the reason why the file cannot be used, or nil if no problem is known.
 	Problem error
+
+	cold bool // see blobstore.Object.Cold
 }
+
+// Archived reports whether f cannot be read because of its storage class.
+func (f *File) Archived() bool { return errors.Is(f.Problem, blobstore.ErrArchived) }
 
 // Full reports whether f is a full backup.
 func (f *File) Full() bool { return f.Kind == backupfile.KindState }
@@ -91,7 +96,7 @@ func Read(ctx context.Context, store blobstore.Store, after string, written ...b
 // inaccessible returns an error if none of the files could be opened. A failure to open every file
 // indicates a problem with the destination or the credentials.
 func inaccessible(files []*File) error {
-	if len(files) == 0 || slices.ContainsFunc(files, func(f *File) bool { return f.Problem == nil || corruptOrGone(f.Problem) }) {
+	if len(files) == 0 || slices.ContainsFunc(files, func(f *File) bool { return f.Problem == nil || f.Archived() || corruptOrGone(f.Problem) }) {
 		return nil
 	}
 	return fmt.Errorf("%s: %w", files[0], files[0].Problem)
@@ -119,7 +124,7 @@ func New(list []blobstore.Object, written ...blobstore.Object) *Plan {
 		if i := slices.IndexFunc(written, func(w blobstore.Object) bool { return w.Name == o.Name }); i >= 0 {
 			want = uint64(written[i].Bytes)
 		}
-		h.Files = append(h.Files, &File{Name: n, Size: o.Bytes, Problem: sizeProblem(o.Bytes, want)})
+		h.Files = append(h.Files, &File{Name: n, Size: o.Bytes, Problem: sizeProblem(o.Bytes, want), cold: o.Cold})
 	}
 	for _, id := range slices.Sorted(maps.Keys(clusters)) {
 		p.Clusters = append(p.Clusters, newCluster(id, slices.Collect(maps.Values(clusters[id]))))
@@ -177,7 +182,8 @@ func (c *Cluster) History(id backuptypes.History) *History {
 // withoutHeader returns the files whose headers are needed but have not been read: the full
 // backups, the last file of each unconfirmed span, and up to depth-1 preceding files. The preceding
 // files need not be in the span's chain, because any preceding file could replace an unusable last
-// file.
+// file. Of the span's incremental backups in an archive storage class, the first and the last are
+// read to find out whether they are readable.
 func (p *Plan) withoutHeader(depth int) (files []*File) {
 	for _, c := range p.Clusters {
 		for _, h := range c.Histories {
@@ -192,11 +198,19 @@ func (p *Plan) withoutHeader(depth int) (files []*File) {
 					before := slices.DeleteFunc(slices.Clone(rest[:n]), func(f *File) bool { return f.Full() || f.Problem != nil || f == s.End })
 					files = append(append(files, s.End), before[max(0, len(before)-depth+1):]...)
 				}
+				if cold := slices.DeleteFunc(slices.Clone(s.Chain), func(f *File) bool { return !f.cold }); len(cold) > 0 {
+					files = append(files, cold[0], cold[len(cold)-1])
+				}
 				rest = rest[n:]
 			}
 		}
 	}
-	return slices.DeleteFunc(files, func(f *File) bool { return f.Header != nil })
+	seen := map[*File]bool{}
+	return slices.DeleteFunc(files, func(f *File) bool {
+		twice := seen[f]
+		seen[f] = true
+		return twice || f.Header != nil
+	})
 }
 
 // readHeader sets Header or Problem, unless the destination is unavailable.
@@ -226,9 +240,12 @@ func corruptOrGone(err error) bool {
 	return errors.Is(err, backupfile.ErrCorrupt) || errors.Is(err, backupfile.ErrNoBackup) || errors.Is(err, blobstore.ErrNotFound)
 }
 
+// headerBytes is enough for the header of a file with several recipients.
+const headerBytes = 4 << 10
+
 // ReadHeader reads the header of a backup file. The result is not authenticated.
 func ReadHeader(ctx context.Context, store blobstore.Store, name string) (backupfile.Info, error) {
-	r, err := store.Open(ctx, name)
+	r, err := blobstore.OpenHead(ctx, store, name, headerBytes)
 	if err != nil {
 		return backupfile.Info{}, err
 	}

@@ -28,6 +28,7 @@ func planOf(t *testing.T, files string) *Plan {
 		}
 		n, size, minute := backupfile.Name{Kind: backupfile.KindState, Cluster: 1, History: history}, int64(1), 0
 		word, empty := strings.CutSuffix(word, "!")
+		word, cold := strings.CutSuffix(word, "*") // archived
 		if empty {
 			size = 0
 		}
@@ -38,10 +39,14 @@ func planOf(t *testing.T, files string) *Plan {
 			}
 		}
 		n.Time = at(minute)
-		list = append(list, blobstore.Object{Name: n.String(), Bytes: size})
+		list = append(list, blobstore.Object{Name: n.String(), Bytes: size, Cold: cold})
 	}
 	p := New(list)
 	for _, f := range p.withoutHeader(1) {
+		if f.cold {
+			f.Problem = blobstore.ErrArchived
+			continue
+		}
 		f.Header = &backupfile.Info{Revision: int64(f.Index)}
 	}
 	return p
@@ -123,6 +128,10 @@ func TestExpired(t *testing.T) {
 		"before the oldest needed":     {regular, 40, "10 20"},
 		"an unusable full backup":      {strings.Replace(regular, "F20@10", "F20@10!", 1) + " F60@50", 50, "10 20 20 30"},
 		"a former history":             {"F10@0 10-20@5 | F14@10 F30@20 F40@30 F50@40", 40, "10 20"},
+		"archived backups":             {"F10@0* F20@10* F30@20* F40@30* F50@40", 40, "10"},
+		"a readable base is needed":    {"F5@-20 F10@-10 10-15@-5 F15@0* 15-20@5 F20@10* F30@20 F40@30 F50@40", 40, "5 15"},
+		"a readable base is cut off":   {"F10@0 10-15@5 F20@10* F30@20 F40@30 F50@40", 40, "10 15"},
+		"the newest readable backup":   {"F10@0 F20@10* F30@20* F40@30* F50@40*", 40, ""},
 		"the clock jumps ahead":        {"F10@0 F20@10 F30@20 F40@500000", 500000, ""},
 		"and no backup succeeds":       {"F10@0 F20@10 F30@20", 500000, ""},
 		"and stays ahead":              {"F10@0 F20@10 F30@20 F40@500000 F50@500010 F60@500020", 500020, "10"},

@@ -19,11 +19,37 @@ import (
 // longer than every counts only as every, and the most recent such interval does not count at all.
 // A forward clock jump is thus treated like an outage of the schedule: both delay the removal of
 // older files.
+//
+// An archived full backup counts like a readable one. However, if the retention period begins with
+// an archived full backup, an earlier readable full backup is kept as well while it leads into that
+// period, or while it is the newest readable one.
 func (c *Cluster) Expired(now time.Time, keep, every time.Duration) []*File {
 	var files []*File
 	for _, h := range c.Histories {
 		files = append(files, h.Files...)
 	}
+	base := oldestNeeded(files, now, keep, every)
+	if base == 0 || !files[base].Archived() {
+		return files[:base]
+	}
+	readable := func(f *File) bool { return f.Full() && f.Problem == nil }
+	for i, f := range slices.Backward(files[:base]) {
+		if !readable(f) {
+			continue
+		}
+		span, _ := c.History(f.History).SpanAt(f.Index)
+		if f.History == files[base].History && span.End.Index >= files[base].Index || !slices.ContainsFunc(files[base:], readable) {
+			unneeded := slices.DeleteFunc(slices.Clone(files[i:base]), func(f *File) bool { return !f.Full() || !f.Archived() })
+			return slices.Concat(files[:i], unneeded)
+		}
+		break
+	}
+	return files[:base]
+}
+
+// oldestNeeded returns the position in files of the full backup with which the retention period
+// begins, or 0 if there is none.
+func oldestNeeded(files []*File, now time.Time, keep, every time.Duration) int {
 	since := now.Add(-keep)
 	// A later leader's clock may have been slow, so a file never counts as older than the files
 	// before it.
@@ -32,7 +58,7 @@ func (c *Cluster) Expired(now time.Time, keep, every time.Duration) []*File {
 	var age time.Duration
 	later, jumped := now, false
 	for i, f := range slices.Backward(files) {
-		if !f.Full() || f.Problem != nil {
+		if !f.Full() || f.Problem != nil && !f.Archived() {
 			continue
 		}
 		switch interval := later.Sub(f.Time); {
@@ -45,10 +71,19 @@ func (c *Cluster) Expired(now time.Time, keep, every time.Duration) []*File {
 		}
 		later = f.Time
 		if age >= keep && !f.Time.After(since) && (young < 0 || i < young) {
-			return files[:i]
+			return i
 		}
 	}
-	return nil
+	return 0
+}
+
+// NewestArchived returns the time of the newest archived file that has not expired, or the zero
+// time.
+func (c *Cluster) NewestArchived(now time.Time, keep, every time.Duration) time.Time {
+	if f := c.lastFile((*File).Archived); f != nil && !slices.Contains(c.Expired(now, keep, every), f) {
+		return f.Time
+	}
+	return time.Time{}
 }
 
 // Remove deletes files, which must be sorted oldest first, and calls removed after each deletion.

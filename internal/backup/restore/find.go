@@ -89,7 +89,7 @@ func Find(ctx context.Context, o Options) (*Source, error) {
 	if err != nil {
 		return nil, err
 	}
-	plan, err := backupplan.Read(ctx, store, "")
+	plan, err := backupplan.Read(ctx, blobstore.Persistent(store), "")
 	if err != nil {
 		return nil, err
 	}
@@ -123,7 +123,7 @@ func single(ctx context.Context, o Options) (*Source, error) {
 	if err != nil {
 		return nil, ErrNothing.WithHint("%s has no backups", o.From)
 	}
-	f, err := store.Open(ctx, name)
+	f, err := blobstore.Persistent(store).Open(ctx, name)
 	if errors.Is(err, blobstore.ErrNotFound) {
 		return nil, ErrNothing.WithHint("%s has no backups", o.From)
 	}

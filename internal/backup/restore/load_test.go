@@ -2,8 +2,11 @@ package restore
 
 import (
 	"bytes"
+	"context"
 	"errors"
 	"fmt"
+	"io"
+	"io/fs"
 	"log/slog"
 	"os"
 	"path/filepath"
@@ -16,6 +19,7 @@ import (
 	"holdfast.dev/holdfast/internal/backup"
 	"holdfast.dev/holdfast/internal/backup/backupfile"
 	"holdfast.dev/holdfast/internal/backup/backupplan"
+	"holdfast.dev/holdfast/internal/backup/blobstore"
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/security/seal"
 	"holdfast.dev/holdfast/internal/store/core"
@@ -197,6 +201,48 @@ func TestGap(t *testing.T) {
 				t.Errorf("unreadable %+v, known until %v", u, l.Known)
 			}
 		})
+	}
+}
+
+// refusing is a destination that denies access to one file.
+type refusing struct {
+	blobstore.Store
+	name string
+}
+
+func (r refusing) Open(ctx context.Context, name string) (io.ReadCloser, error) {
+	if name == r.name {
+		return nil, &fs.PathError{Op: "open", Path: name, Err: fs.ErrPermission}
+	}
+	return r.Store.Open(ctx, name)
+}
+
+func TestUnreadableFileIsNoGap(t *testing.T) {
+	t.Parallel()
+	s := newScheduled(t)
+	a, b, _ := s.write("a"), s.write("b"), s.write("c")
+	verify := func(o Options) (*Loaded, error) {
+		o.From, o.Now, o.Keys = s.dir, s.now, backupfile.Keys{Code: &s.codes[0]}
+		from, err := Find(t.Context(), o)
+		check(t, err)
+		from.store = refusing{from.store, filepath.Base(b.file)}
+		return from.Verify(t.Context())
+	}
+	var hint string
+	for _, o := range []Options{{}, {StopAtGap: true}} {
+		_, err := verify(o)
+		if !errors.Is(err, fs.ErrPermission) {
+			t.Fatalf("%+v: got %v, want %v", o, err, fs.ErrPermission)
+		}
+		if hint = fault.From(err).Hint; !strings.Contains(hint, "try again") || strings.Contains(hint, "--stop-at-gap") {
+			t.Errorf("%+v: got the hint %q, want the advice to try again, and no gap", o, hint)
+		}
+	}
+	_, moment, _ := strings.Cut(hint, "--at ")
+	target, err := backupplan.ParsePointInTime(moment, s.now())
+	check(t, err)
+	if l, err := verify(Options{Time: target.Time}); err != nil || l.Revision != a.revision {
+		t.Errorf("following %q: got %+v and %v, want revision %d", hint, l, err, a.revision)
 	}
 }
 

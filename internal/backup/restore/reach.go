@@ -4,9 +4,11 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"holdfast.dev/holdfast/internal/backup/backupplan"
+	"holdfast.dev/holdfast/internal/backup/blobstore"
 	"holdfast.dev/holdfast/internal/base/fault"
 )
 
@@ -24,7 +26,7 @@ func (s *Source) checkPlan() error {
 	if base == nil {
 		return s.noBase()
 	}
-	if span, _ := s.history.SpanAt(base.Index); t.Latest() && !s.o.StopAtGap && span.End.Index < s.history.Last().Index {
+	if span, _ := s.history.SpanAt(base.Index); t.Latest() && span.End.Index < s.history.Last().Index && !s.mayStopAfter(span) {
 		return s.gapAfter(span)
 	}
 	if n := len(s.cluster.Histories); n > 1 {
@@ -61,13 +63,36 @@ func fileError(f *backupplan.File, more string) error {
 	err := fmt.Errorf("%s: %w", f, f.Problem)
 	cause := fault.From(f.Problem)
 	hint := cmp.Or(cause.Hint, "the file cannot be used")
+	if blobstore.Withheld(f.Problem) && !f.Archived() {
+		hint = strings.TrimPrefix(cause.Hint+". ", ". ") + "The destination lists this file but did not deliver it; check the destination and the permissions, and try again"
+	}
 	return fault.Advise(err, cause.WithHint("%s%s", hint, more))
+}
+
+// withheldAfter returns a file that could continue span, but that the destination has not
+// delivered.
+func (s *Source) withheldAfter(span backupplan.Span) *backupplan.File {
+	return s.history.Withheld(func(f *backupplan.File) bool {
+		if f.Full() {
+			return f.Index > span.End.Index && s.o.target().Latest()
+		}
+		return f.Index > span.End.Index && f.From <= span.End.Index
+	})
+}
+
+// mayStopAfter reports whether the restore may end at the gap after span. StopAtGap never gives up
+// the writes behind a file that may be intact.
+func (s *Source) mayStopAfter(span backupplan.Span) bool {
+	return s.o.StopAtGap && s.withheldAfter(span) == nil
 }
 
 // gapAfter returns the error for a restore that would stop at the gap after span. The hint lists
 // the available options.
 func (s *Source) gapAfter(span backupplan.Span) error {
 	h := s.history
+	if f := s.withheldAfter(span); f != nil {
+		return fileError(f, fmt.Sprintf(". Only if the file can never be read again, give up the writes until %s with --at %s", backupplan.Moment(h.Until()), backupplan.Moment(span.Until)))
+	}
 	choices := fmt.Sprintf(". The backups are contiguous until %s, but later files extend to %s. ", backupplan.Moment(span.Until), backupplan.Moment(h.Until()))
 	choices += "Either restore the original files, or add --stop-at-gap to recover the state before the gap"
 	if spans := h.Spans(); spans[len(spans)-1].End.Index > span.End.Index {
@@ -101,7 +126,7 @@ func (s *Source) checkReached(p *player) error {
 	}
 	gap := !reached && p.at.Index < s.history.Last().Index
 	switch {
-	case gap && !s.o.StopAtGap:
+	case gap && !s.mayStopAfter(span):
 		return s.gapAfter(span)
 	case l.RevisionUnknown && l.Revision < max(s.o.MinRevision, t.Revision):
 		return fault.New(fault.Unsupported, "the final revision cannot be determined without restoring the backup").

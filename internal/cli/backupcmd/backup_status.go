@@ -108,6 +108,9 @@ func printBackups(out io.Writer, s *backuptypes.Status, output string) error {
 		if p.Gap != nil {
 			w.Printf("gap\tfrom %s until %s: holdfast backup list\n", cmdutil.FormatTime(p.Gap.From), cmdutil.FormatTime(p.Gap.Until))
 		}
+		if !p.Archived.IsZero() {
+			w.Printf("archived\tfiles until %s must be restored from their storage class first: holdfast backup list\n", cmdutil.FormatTime(p.Archived))
+		}
 		if p.Failed != "" {
 			w.Printf("FAILING since %s\t%s\n", p.Since.Format(time.RFC3339), p.Failed)
 		}

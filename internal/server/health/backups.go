@@ -105,13 +105,19 @@ func (a *assessment) assessDestination(c config.ClusterBackup, seeded bool) {
 	}
 }
 
-// backupAdvice reports gaps and abandoned histories in earlier backups. These conditions do not put
-// current writes at risk.
+// backupAdvice reports gaps, archived files and abandoned histories in earlier backups. These
+// conditions do not put current writes at risk.
 func backupAdvice(p *backuptypes.Progress) (advice []admintypes.StatusNeed) {
 	if p != nil && p.Gap != nil {
 		advice = append(advice, admintypes.StatusNeed{
 			What:   fmt.Sprintf("the backups have a gap: no point in time from %s until %s can be restored", p.Gap.From.Format(time.RFC3339), p.Gap.Until.Format(time.RFC3339)),
 			Remedy: "run `holdfast backup list` to see what can be restored",
+		})
+	}
+	if p != nil && !p.Archived.IsZero() {
+		advice = append(advice, admintypes.StatusNeed{
+			What:   fmt.Sprintf("backup files until %s are in an archive storage class, so part of the retention period cannot be restored at once", p.Archived.Format(time.RFC3339)),
+			Remedy: "run `holdfast backup list` to see what can be restored, and change the bucket's lifecycle rule to archive files only after --keep plus --every",
 		})
 	}
 	if p != nil && p.Abandoned != nil {

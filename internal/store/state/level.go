@@ -61,6 +61,8 @@ const (
 	// WithdrawLevel is the first level at which every server records that a revoked Consul node has
 	// returned with a certificate file. A node that was revoked earlier may have done so unnoticed.
 	WithdrawLevel uint32 = 11
+	// BucketKMSLevel allows a backup schedule whose destination requests SSE-KMS.
+	BucketKMSLevel uint32 = 11
 )
 
 const kindRaiseLevel requestKind = 11

@@ -1,0 +1,77 @@
+package backup
+
+import (
+	"context"
+	"time"
+
+	"holdfast.dev/holdfast/internal/backup/backupfile"
+	"holdfast.dev/holdfast/internal/backup/backupplan"
+	"holdfast.dev/holdfast/internal/backup/blobstore"
+	"holdfast.dev/holdfast/internal/base/wait"
+)
+
+// listing is a large listing that runs concurrently with the incremental backups. Its result is
+// compared with the chain as it was when the listing began.
+type listing struct {
+	all   bool // it covers the whole destination, not only the chain
+	began time.Time
+	base  backupfile.Name
+	index uint64
+
+	cancel context.CancelFunc
+	done   chan struct{}
+	plan   *backupplan.Plan // valid once done is closed
+	err    error
+}
+
+// startListing starts to list the files after a name, unless another listing is running or has
+// failed recently.
+func (s *Service) startListing(ctx context.Context, now time.Time, after string) {
+	c, k := &s.chain, &s.chain.checks
+	if k.running != nil || waiting(now, k.retryAt, retryFullAfter) {
+		return
+	}
+	ctx, cancel := context.WithTimeoutCause(ctx, stuckAfter, blobstore.ErrNoAnswer)
+	l, store := &listing{all: after == "", began: now, base: c.base, index: c.at.Index, cancel: cancel, done: make(chan struct{})}, c.store
+	k.running = l
+	go func() {
+		defer close(l.done)
+		defer cancel()
+		l.plan, l.err = s.readPlan(ctx, store, after)
+	}()
+}
+
+func (k *checks) cancelListing() {
+	if k.running != nil {
+		k.running.cancel()
+		k.running = nil
+	}
+}
+
+// finishListing records the result of a listing that has finished. It returns false if that listing
+// does not show the chain intact.
+func (s *Service) finishListing(ctx context.Context, now time.Time) (intact bool, err error) {
+	c, k, l := &s.chain, &s.chain.checks, s.chain.checks.running
+	if l == nil || l.base == c.base && !wait.Closed(l.done) {
+		return true, nil
+	}
+	defer k.cancelListing()
+	switch {
+	case l.base != c.base: // the listing may lack the current full backup
+		return true, nil
+	case l.err != nil:
+		k.failed, k.retryAt = true, now.Add(retryFullAfter)
+		s.recordFailure(l.err, now)
+		return true, nil
+	case l.base.Index != 0 && !s.confirmChain(l.plan, l.index, l.began):
+		return false, nil
+	case !l.all:
+		k.failed = false
+		return true, nil
+	}
+	if err := s.reportMissing(ctx, l.plan); err != nil {
+		return false, err
+	}
+	s.confirmAll(l.plan, l.began)
+	return true, nil
+}
