@@ -124,9 +124,7 @@ func TestListingDoesNotDelayIncrementalBackups(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			l := newBucketLeader(t)
-			for range listPage / fullCost {
-				l.nextDay()
-			}
+			l.nextDay()
 			base, release := l.chain.base, make(chan struct{})
 			hold := func(_ http.ResponseWriter, r *http.Request) bool {
 				if q := r.URL.Query(); q.Has("list-type") && q.Get("start-after") == "" {
@@ -152,6 +150,31 @@ func TestListingDoesNotDelayIncrementalBackups(t *testing.T) {
 				t.Errorf("got %+v, want the same intact chain", p)
 			}
 		})
+	}
+}
+
+func TestBrokenChainIsNotExtendedWhileListingFails(t *testing.T) {
+	t.Parallel()
+	l := newBucketLeader(t)
+	middle := l.writeCovered()
+	l.writeCovered()
+	if err := l.bucket.Remove(t.Context(), middle); err != nil {
+		t.Fatal(err)
+	}
+	refuse := func(w http.ResponseWriter, r *http.Request) bool {
+		if q := r.URL.Query(); !q.Has("list-type") || q.Get("start-after") != "" {
+			return false
+		}
+		w.WriteHeader(http.StatusForbidden)
+		return true
+	}
+	l.intercept.Store(&refuse)
+	l.until("a failure", func() bool { return l.Progress().Failed != "" })
+	l.chain.checks.chainCost = listPage // as if the listing of the chain had run in the background
+	covered, end := l.Progress().Covered, l.clock().Add(time.Minute)
+	l.until("a minute", func() bool { return l.clock().After(end) })
+	if p := l.Progress(); p.Covered.After(covered) || p.Failed == "" {
+		t.Errorf("got %+v, want a failure, and no writes covered after %v", p, covered)
 	}
 }
 

@@ -31,6 +31,7 @@ type checks struct {
 	failed  bool      // the last listing in the background failed
 	retryAt time.Time // earliest start of the next listing in the background
 
+	suspect   bool      // checkAll has failed, so the chain must not be extended until it succeeds
 	broken    time.Time // when the chain was last found broken
 	breaks    int       // recent breaks of the chain, which delay the next full backup
 	overtaken time.Time // when another writer was last found ahead of this one
@@ -52,8 +53,8 @@ const (
 )
 
 // pace holds the intervals between checks. A listing that costs less than one page also runs before
-// every incremental backup. Larger listings run in the background, and only the newest file is
-// checked in between.
+// every incremental backup. Larger listings, and all listings of a whole bucket, run in the
+// background, and only the newest file is checked in between.
 type pace struct {
 	idle    time.Duration // between checks of the newest file while there are no writes
 	chain   time.Duration // minimum between listings of the chain
@@ -85,7 +86,7 @@ func (s *Service) check(ctx, stepCtx context.Context, now time.Time, due bool) e
 	}
 	if intact, err := s.finishListing(stepCtx, now); err != nil {
 		return err
-	} else if !intact || c.history == 0 {
+	} else if !intact || k.suspect || c.history == 0 {
 		return s.checkAll(stepCtx, now)
 	}
 	copying := due && (p.idle == 0 || s.o.Replica.Status().Applied > c.at.Index)
@@ -93,7 +94,7 @@ func (s *Service) check(ctx, stepCtx context.Context, now time.Time, due bool) e
 		return now.Sub(last).Abs() >= max(every, time.Duration(cost)*p.perFile) || copying && cost < listPage
 	}
 	if isDue(k.all, checkAllEvery, k.allCost) {
-		if k.allCost < listPage {
+		if k.allCost < listPage && !c.inBucket() {
 			return s.checkAll(stepCtx, now)
 		}
 		s.startListing(ctx, now, "")
@@ -215,6 +216,7 @@ func (c *chain) overtakenIn(h *backupplan.History) bool {
 func (s *Service) checkAll(ctx context.Context, now time.Time) error {
 	c := &s.chain
 	c.checks.cancelListing()
+	c.checks.suspect = true
 	plan, err := s.readPlan(ctx, c.store, "")
 	if err != nil {
 		return err
@@ -242,7 +244,7 @@ func (s *Service) reportMissing(ctx context.Context, plan *backupplan.Plan) erro
 // confirmAll records a listing of the whole destination in which the chain is intact or empty.
 func (s *Service) confirmAll(plan *backupplan.Plan, began time.Time) {
 	c, k, cluster := &s.chain, &s.chain.checks, plan.Cluster(s.o.Cluster)
-	k.all, k.allCost, k.failed = began, listingCost(plan, backupfile.Name{}), false
+	k.all, k.allCost, k.failed, k.suspect = began, listingCost(plan, backupfile.Name{}), false, false
 	if c.base.Index == 0 {
 		return
 	}

@@ -96,7 +96,7 @@ func (s *Service) resumeRecorded(ctx context.Context, now time.Time) error {
 		return err
 	}
 	if s.continueFiles(h); c.base.Index != 0 {
-		c.history, c.checks.allCost = h.ID, listPage // the cost is unknown
+		c.history = h.ID
 		s.holdLog(c.at.Index)
 		s.confirmChain(plan, c.at.Index, now)
 	}

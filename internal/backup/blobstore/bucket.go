@@ -87,7 +87,7 @@ func newBucket(u *url.URL, getenv func(string) string) (Store, error) {
 		return nil, err
 	}
 	transport.MaxIdleConnsPerHost = 64 // a restore reads many files in parallel
-	creds, guard := credentials.New(&renewer{source: found, now: time.Now}), &stallGuard{transport, stallLimit}
+	creds, guard := credentials.New(&renewer{source: found, now: time.Now}), &stallGuard{RoundTripper: transport, limit: stallLimit}
 	client, err := minio.NewCore(at.Host, &minio.Options{Creds: creds, Secure: at.Scheme == "https", Region: region, Transport: guard, BucketLookup: lookups[q.Get("style")]})
 	if err != nil {
 		return nil, badDestination("%v", err)

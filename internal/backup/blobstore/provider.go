@@ -2,9 +2,13 @@ package blobstore
 
 import (
 	"cmp"
+	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
+	"io"
 	"net"
+	"net/http"
 	"net/url"
 	"regexp"
 	"slices"
@@ -216,20 +220,46 @@ func (f finder) container() (source, error) {
 		return nil, errNoCredentials.WithHint("%s must use HTTPS, a loopback address, or the address of the ECS or EKS agent", containerURL)
 	}
 	return func(cc *credentials.CredContext) (v credentials.Value, err error) {
-		// With an endpoint and a relative URI, the provider cannot fall back to instance metadata.
-		provider := credentials.IAM{Endpoint: endpoint}
-		provider.Container.CredentialsRelativeURI, provider.Container.AuthorizationToken = "/", f.getenv(containerToken)
+		token := f.getenv(containerToken)
 		if file := f.getenv(containerTokenFile); file != "" {
-			provider.Container.AuthorizationToken, err = readToken(file)
+			token, err = readToken(file)
 		}
 		if err == nil {
-			v, err = provider.RetrieveWithCredContext(cc)
+			v, err = fetchContainer(cc, endpoint, token)
 		}
 		if err != nil {
 			return v, fmt.Errorf("container credentials from %s: %w", u.Host, err)
 		}
 		return v, nil
 	}, nil
+}
+
+// fetchContainer calls a container's credential endpoint. The IAM provider of the S3 client is not
+// used, because it prefers the variables of the process and can fall back to instance metadata.
+func fetchContainer(cc *credentials.CredContext, endpoint, token string) (v credentials.Value, err error) {
+	r, err := http.NewRequestWithContext(cmp.Or(cc.Context, context.Background()), http.MethodGet, endpoint, nil)
+	if err != nil {
+		return v, err
+	}
+	if token != "" {
+		r.Header.Set("Authorization", token)
+	}
+	response, err := cc.Client.Do(r)
+	if err != nil {
+		return v, err
+	}
+	defer response.Body.Close()
+	if response.StatusCode != http.StatusOK {
+		return v, fmt.Errorf("status %d", response.StatusCode)
+	}
+	var issued struct {
+		AccessKeyID, SecretAccessKey, Token string
+		Expiration                          time.Time
+	}
+	err = json.NewDecoder(io.LimitReader(response.Body, userfile.MaxSecret)).Decode(&issued)
+	v, _ = keys{issued.AccessKeyID, issued.SecretAccessKey, issued.Token}.source(cc)
+	v.Expiration = issued.Expiration
+	return v, err
 }
 
 // renewer caches the credentials of a source. The S3 client serializes the calls of its methods.

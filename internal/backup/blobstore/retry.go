@@ -5,7 +5,9 @@ import (
 	"errors"
 	"io"
 	"math/rand/v2"
+	"net"
 	"net/http"
+	"sync/atomic"
 	"time"
 
 	"holdfast.dev/holdfast/internal/base/fault"
@@ -39,7 +41,8 @@ func Persistent(s Store) Store {
 func (b *bucket) retry(ctx context.Context, attempts int, do func() error) error {
 	for n := 0; ; n++ {
 		err := do()
-		transient := errors.Is(err, errConnectionCut) || errors.Is(err, errStalled) || errors.Is(err, errOverloaded) || errors.Is(err, errConcurrent)
+		transient := errors.Is(err, errConnectionCut) || errors.Is(err, errStalled) || errors.Is(err, errOverloaded) || errors.Is(err, errConcurrent) ||
+			errors.As(err, new(*net.OpError)) && b.guard.answered.Load() // otherwise the address is probably wrong
 		if !transient || n+1 >= attempts {
 			return err
 		}
@@ -56,7 +59,8 @@ const stallLimit = 30 * time.Second
 // time within Read counts, so a slow consumer causes no timeout.
 type stallGuard struct {
 	http.RoundTripper
-	limit time.Duration
+	limit    time.Duration
+	answered atomic.Bool // a response has arrived
 }
 
 // RoundTrip implements http.RoundTripper.
@@ -67,6 +71,7 @@ func (g *stallGuard) RoundTrip(r *http.Request) (*http.Response, error) {
 		cancel(nil)
 		return nil, err
 	}
+	g.answered.Store(true)
 	response.Body = &guardedBody{ReadCloser: response.Body, limit: g.limit, cancel: cancel}
 	return response, nil
 }

@@ -116,7 +116,7 @@ func backupAdvice(p *backuptypes.Progress) (advice []admintypes.StatusNeed) {
 	}
 	if p != nil && !p.Archived.IsZero() {
 		advice = append(advice, admintypes.StatusNeed{
-			What:   fmt.Sprintf("backup files until %s are in an archive storage class, so part of the retention period cannot be restored at once", p.Archived.Format(time.RFC3339)),
+			What:   fmt.Sprintf("backup files until %s are in an archive storage class, so part of the retention period cannot be restored at once, and expired files may be kept", p.Archived.Format(time.RFC3339)),
 			Remedy: "run `holdfast backup list` to see what can be restored, and change the bucket's lifecycle rule to archive files only after --keep plus --every",
 		})
 	}
