@@ -36,7 +36,9 @@
           ansible.builtin.shell: |
             program=holdfast
             if dpkg-deb --extract /var/cache/holdfast.deb package 2>/dev/null; then program=package/usr/bin/holdfast; fi
-            $program server --config holdfast.yaml --print-config >effective.yaml || exit 1
+            sed -i 's#/etc/holdfast/join-secret#join-secret#' holdfast.yaml
+            $program server --config holdfast.yaml --print-config >effective.yaml 2>messages &&
+              ! grep -q 'cluster.secret-file was not checked' messages || { cat messages >&2; exit 1; }
             grep -q '^ *members:' effective.yaml || { echo "holdfast.yaml has no cluster.members." >&2; exit 1; }
           args: {chdir: "{{ staged }}"}
           changed_when: false

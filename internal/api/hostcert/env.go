@@ -28,8 +28,8 @@ const envMark = "# Holdfast keeps the addresses current unless you edit them:"
 // Addresses are the addresses of a cluster that an EnvFile contains.
 type Addresses struct {
 	Endpoints []string // client URLs
-	// Consul is the URL of one member's Consul API. It replaces the URL in the file only when the
-	// host of that URL has left the cluster. The default is the same port at the first endpoint.
+	// Consul is the URL of one member's Consul API. It replaces a URL that is not on a member's host.
+	// If Consul is empty, a URL whose host has left the cluster moves to the first endpoint's host.
 	Consul string
 }
 
@@ -57,6 +57,9 @@ func UpdateEnv(name string, a Addresses) (changed bool, edited []string, err err
 // Apply is like UpdateEnv for the content of the file. An address line without a digest, as earlier
 // releases wrote it, gets one as soon as it equals the current address.
 func (a Addresses) Apply(text string) (updated string, changed bool, edited []string) {
+	if len(a.Endpoints) == 0 {
+		return text, false, nil
+	}
 	lines := strings.SplitAfter(text, "\n")
 	mark := slices.IndexFunc(lines, func(line string) bool { return strings.HasPrefix(line, envMark) })
 	var known []string
@@ -67,19 +70,22 @@ func (a Addresses) Apply(text string) (updated string, changed bool, edited []st
 	}
 	digest := func(line string) string { return fmt.Sprintf("%.4x", sha256.Sum256([]byte(line))) }
 	digests := envMark
+	var previous []string // the endpoints in the file
 	for i, whole := range lines {
 		line := strings.TrimRight(whole, "\r\n")
 		variable, value, _ := strings.Cut(line, "=")
 		switch variable {
 		case "HOLDFAST_ENDPOINTS", "ETCDCTL_ENDPOINTS":
+			previous = append(previous, strings.Split(strings.Trim(value, "'"), ",")...)
 			value = strings.Join(a.Endpoints, ",")
 		case "CONSUL_HTTP_ADDR":
-			value = a.consul(strings.Trim(value, "'"))
+			value = a.consul(strings.Trim(value, "'"), previous)
 		default:
 			continue
 		}
+		adoptable := variable != "CONSUL_HTTP_ADDR" || mark < 0 && (value == a.Consul || hasHost(a.Endpoints, value))
 		switch current := variable + "=" + shell.Quote(value); {
-		case line == current && (variable != "CONSUL_HTTP_ADDR" || value == a.Consul || a.onMember(value)) || slices.Contains(known, digest(line)):
+		case line == current && adoptable || slices.Contains(known, digest(line)):
 			lines[i], digests = current+whole[len(line):], digests+" "+digest(current)
 			changed = changed || line != current
 		case line != current:
@@ -102,20 +108,20 @@ func hostOf(text string) string {
 	return u.Hostname()
 }
 
-// onMember reports whether a URL has the host of an endpoint.
-func (a Addresses) onMember(text string) bool {
-	return slices.ContainsFunc(a.Endpoints, func(e string) bool { return hostOf(e) == hostOf(text) })
+// hasHost reports whether one of the endpoints has the host of a URL.
+func hasHost(endpoints []string, text string) bool {
+	return slices.ContainsFunc(endpoints, func(e string) bool { return hostOf(e) == hostOf(text) })
 }
 
 // consul returns the URL of the Consul API that replaces have.
-func (a Addresses) consul(have string) string {
+func (a Addresses) consul(have string, previous []string) string {
 	u, err := url.Parse(have)
 	switch {
-	case a.onMember(have):
+	case hasHost(a.Endpoints, have):
 		return have
 	case a.Consul != "":
 		return a.Consul
-	case err != nil || u.Port() == "" || hostOf(a.Endpoints[0]) == "":
+	case err != nil || !hasHost(previous, have) || u.Port() == "" || hostOf(a.Endpoints[0]) == "":
 		return have
 	}
 	u.Host = net.JoinHostPort(hostOf(a.Endpoints[0]), u.Port())

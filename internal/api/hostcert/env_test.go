@@ -11,17 +11,21 @@ func TestEnvFollowsTheMembersUnlessEdited(t *testing.T) {
 	const written = EnvHeading + "shop.\nHOLDFAST_ENDPOINTS=https://a:1\nETCDCTL_ENDPOINTS=https://a:1\nETCDCTL_CERT=/x\nCONSUL_HTTP_ADDR=https://a:2\n"
 	before, after := Addresses{Endpoints: []string{"https://a:1"}}, Addresses{Endpoints: []string{"https://b:1", "https://c:1"}}
 	marked, _, _ := before.Apply(written)
+	proxied, _, _ := before.Apply(strings.Replace(marked, "a:2", "a:9", 1))
+	separate, _, _ := Addresses{before.Endpoints, "https://other:2"}.Apply(strings.Replace(written, "a:2", "other:2", 1))
 	for name, c := range map[string]struct {
 		text   string
 		want   string // the values of the four variables
 		edited []string
 	}{
-		"unchanged":                {marked, "https://b:1,https://c:1 https://b:1,https://c:1 /x https://b:2", nil},
-		"CRLF and another path":    {strings.NewReplacer("\n", "\r\n", "/x", "/y").Replace(marked), "https://b:1,https://c:1 https://b:1,https://c:1 /y https://b:2", nil},
-		"one load balancer":        {strings.Replace(marked, "ETCDCTL_ENDPOINTS=https://a", "ETCDCTL_ENDPOINTS=https://lb", 1), "https://b:1,https://c:1 https://lb:1 /x https://b:2", []string{"ETCDCTL_ENDPOINTS"}},
-		"the local Consul agent":   {strings.Replace(marked, "https://a:2", "http://localhost:2", 1), "https://b:1,https://c:1 https://b:1,https://c:1 /x http://localhost:2", []string{"CONSUL_HTTP_ADDR"}},
-		"outdated, without digest": {written, "https://a:1 https://a:1 /x https://a:2", []string{"HOLDFAST_ENDPOINTS", "ETCDCTL_ENDPOINTS", "CONSUL_HTTP_ADDR"}},
-		"another program's file":   {strings.TrimPrefix(written, EnvHeading), "https://a:1 https://a:1 /x https://a:2", nil},
+		"unchanged":                 {marked, "https://b:1,https://c:1 https://b:1,https://c:1 /x https://b:2", nil},
+		"CRLF and another path":     {strings.NewReplacer("\n", "\r\n", "/x", "/y").Replace(marked), "https://b:1,https://c:1 https://b:1,https://c:1 /y https://b:2", nil},
+		"one load balancer":         {strings.Replace(marked, "ETCDCTL_ENDPOINTS=https://a", "ETCDCTL_ENDPOINTS=https://lb", 1), "https://b:1,https://c:1 https://lb:1 /x https://b:2", []string{"ETCDCTL_ENDPOINTS"}},
+		"the local Consul agent":    {strings.Replace(marked, "https://a:2", "http://localhost:2", 1), "https://b:1,https://c:1 https://b:1,https://c:1 /x http://localhost:2", nil},
+		"Consul on its own address": {separate, "https://b:1,https://c:1 https://b:1,https://c:1 /x https://other:2", nil},
+		"a proxy on a member":       {proxied, "https://b:1,https://c:1 https://b:1,https://c:1 /x https://a:9", []string{"CONSUL_HTTP_ADDR"}},
+		"outdated, without digest":  {written, "https://a:1 https://a:1 /x https://a:2", []string{"HOLDFAST_ENDPOINTS", "ETCDCTL_ENDPOINTS", "CONSUL_HTTP_ADDR"}},
+		"another program's file":    {strings.TrimPrefix(written, EnvHeading), "https://a:1 https://a:1 /x https://a:2", nil},
 	} {
 		text, _, edited := after.Apply(c.text)
 		var values []string

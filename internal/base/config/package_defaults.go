@@ -43,14 +43,8 @@ func (c *Config) usePackageDefaults(root string) {
 		return
 	}
 	hasKey := exists(root, packageKey)
-	if !c.fileSetsDataDir() {
-		if hasFiles(root, packageHome, defaultDataDir) && !hasFiles(root, packageData) {
-			c.DataDir = filepath.Join(packageHome, defaultDataDir) // the member ran before it had a list
-			return
-		}
-		if hasKey || exists(root, packageData) {
-			c.DataDir = packageData
-		}
+	if (hasKey || exists(root, packageData)) && !c.fileSetsDataDir() {
+		c.DataDir = packageData
 	}
 	if hasKey {
 		c.Seal.KEK = cmp.Or(c.Seal.KEK, "credential:sealing-key")
@@ -75,7 +69,12 @@ func (c *Config) checkDefaultDataDir(root, wd string) error {
 		packaged = packaged || filepath.Dir(name) == filepath.Join(root, filepath.Dir(packageConfig))
 	}
 	switch {
-	case !packaged || c.DataDir != defaultDataDir || c.fileSetsDataDir() || hasFiles(wd, defaultDataDir):
+	case !packaged || c.fileSetsDataDir():
+		return nil
+	case c.DataDir == packageData && !hasFiles(root, packageData) && hasFiles(root, packageHome, defaultDataDir):
+		return ErrBesideData.WithHint("this host has data in %s. If that is this member's data, set data-dir to that directory and seal.kek to its key. "+
+			"Otherwise, move the directory away", filepath.Join(packageHome, defaultDataDir))
+	case c.DataDir != defaultDataDir || hasFiles(wd, defaultDataDir):
 		return nil
 	case hasFiles(root, packageData):
 		return ErrBesideData.WithHint("this host has data in %s. Put the previous configuration back in %s, "+

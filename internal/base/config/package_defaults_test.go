@@ -49,7 +49,7 @@ func TestPackagedMemberDoesNotStartEmptyBesideItsData(t *testing.T) {
 		"a first start":              {packageConfig, "name: a", nil, defaultDataDir},
 		"the default is chosen":      {packageConfig, "data-dir: holdfast.data", []string{data}, defaultDataDir},
 		"the default is in use":      {packageConfig, "name: a", []string{data, other}, defaultDataDir},
-		"that host adopts a list":    {packageConfig, listed, []string{other}, packageHome + "/holdfast.data"},
+		"that host adopts a list":    {packageConfig, listed, []string{other}, refused},
 	} {
 		root, c := t.TempDir(), Server()
 		for _, file := range append(test.files, packageKey, test.file) {

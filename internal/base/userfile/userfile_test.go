@@ -238,7 +238,7 @@ func TestErrorNamesANoBreakSpace(t *testing.T) {
 	for text, want := range map[string]string{
 		"name:\u00a0a\n": "line 1 contains a no-break space (U+00A0)",
 		"# a\u00a0b\nsection:\n\u00a0\u00a0key: a\n": "line 3 contains a no-break space (U+00A0)",
-		"name: a\ncount:\u202f1\n":                  "line 2 contains a no-break space (U+202F)",
+		"name: a\ncount:\u202f1\n":                   "line 2 contains a no-break space (U+202F)",
 		"{\n\u00a0\"Name\": \"a\"}":                  "line 2 contains a no-break space (U+00A0)",
 		"name: a\u00a0b\ncount: x\n":                 "", // the space is not the cause
 	} {

@@ -160,7 +160,7 @@ func (a *adder) newCertificate() error {
 			return err
 		}
 	}
-	if err := files.Write(key, []byte(signed.CA), origin, env.text(a.request.Name), []byte(signed.Certificate)); err != nil {
+	if err := files.Write(key, []byte(signed.CA), origin, a.envText(env), []byte(signed.Certificate)); err != nil {
 		return cmdutil.UnwrittenCertificate(err, a.result.Kind, signed.Serial)
 	}
 	if a.result.Written = append(names, a.result.Written...); origin != nil {

@@ -48,11 +48,11 @@ func (a *adder) writeEnv(env environment) error {
 	if exists, err := a.has(envFile); err != nil {
 		return err
 	} else if exists {
-		changed, edited, err := hostcert.UpdateEnv(a.path(envFile), env.addresses())
+		changed, edited, err := hostcert.UpdateEnv(a.path(envFile), a.addresses())
 		if changed {
 			a.result.Written = append(a.result.Written, envFile)
 		}
-		if len(edited) > 0 {
+		if len(edited) > 0 && a.request.Password == "" { // an etcd user's file has the endpoints of the command
 			a.note("%s keeps its own value of %s; to use the cluster's current addresses, delete that file and run the command again", a.path(envFile), strings.Join(edited, " and "))
 		}
 		return err
@@ -63,7 +63,17 @@ func (a *adder) writeEnv(env environment) error {
 	}
 	defer file.Discard()
 	a.result.Written = append(a.result.Written, envFile)
-	return file.Write(env.text(a.request.Name))
+	return file.Write(a.envText(env))
+}
+
+func (a *adder) addresses() hostcert.Addresses {
+	return hostcert.Addresses{Endpoints: a.result.Endpoints, Consul: a.result.Consul}
+}
+
+// envText returns the content of a new environment file.
+func (a *adder) envText(env environment) []byte {
+	text, _, _ := a.addresses().Apply(string(env.text(a.request.Name)))
+	return []byte(text)
 }
 
 // loadEnvStep returns the step that loads the environment file into a shell.
@@ -78,18 +88,6 @@ func (a *adder) loadEnvStep() string {
 // environment is a list of variables and their values.
 type environment [][2]string
 
-func (e environment) addresses() (a hostcert.Addresses) {
-	for _, v := range e {
-		switch v[0] {
-		case "ETCDCTL_ENDPOINTS":
-			a.Endpoints = strings.Split(v[1], ",")
-		case "CONSUL_HTTP_ADDR":
-			a.Consul = v[1]
-		}
-	}
-	return a
-}
-
 // text returns a file that both a shell and systemd's EnvironmentFile read. systemd ignores the
 // last line, because that line is not an assignment.
 func (e environment) text(name string) []byte {
@@ -97,6 +95,5 @@ func (e environment) text(name string) []byte {
 	for _, v := range e {
 		b, names = fmt.Appendf(b, "%s=%s\n", v[0], shell.Quote(v[1])), names+" "+v[0]
 	}
-	marked, _, _ := e.addresses().Apply(fmt.Sprintf("%sexport%s\n", b, names))
-	return []byte(marked)
+	return fmt.Appendf(b, "export%s\n", names)
 }
