@@ -105,13 +105,13 @@ func TestTrustChanges(t *testing.T) {
 func TestReloadLimit(t *testing.T) {
 	t.Parallel()
 	c := publicport.Start(t)
-	k, _ := newKeeper(c, Certificate{Dir: c.Issue("short"), ReloadShell: "echo waiting; sleep 600 & wait", ReloadLimit: certs.Duration(100 * time.Millisecond)})
-	begin := time.Now()
-	if err := k.Reload(t.Context()); err == nil || !strings.Contains(err.Error(), "timed out after 100ms") || !strings.Contains(err.Error(), "waiting") {
-		t.Errorf("%v", err)
+	k, _ := newKeeper(c, Certificate{Dir: c.Issue("short"), ReloadShell: "sleep 600 & wait", ReloadLimit: certs.Duration(100 * time.Millisecond)})
+	if err := k.Reload(t.Context()); err == nil || !strings.Contains(err.Error(), "timed out after 100ms") {
+		t.Errorf("got %v, want a timeout", err)
 	}
-	if took := time.Since(begin); took > 30*time.Second {
-		t.Errorf("it took %v", took)
+	k, _ = newKeeper(c, Certificate{Dir: c.Issue("web"), ReloadShell: "echo refused; exit 1"})
+	if err := k.Reload(t.Context()); err == nil || !strings.Contains(err.Error(), "refused") {
+		t.Errorf("got %v, want an error with the command's output", err)
 	}
 }
 

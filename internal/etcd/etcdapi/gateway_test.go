@@ -175,8 +175,12 @@ func TestWebsocketEnds(t *testing.T) {
 	_, _, err = ws.ReadMessage()
 	must(t, err)
 	m.api.Wait()
-	if _, _, err := ws.ReadMessage(); err == nil {
-		t.Error("it goes on")
+	_, msg, err := ws.ReadMessage()
+	if err == nil && strings.HasPrefix(string(msg), `{"error"`) { // the stream's error may precede the close
+		_, msg, err = ws.ReadMessage()
+	}
+	if err == nil {
+		t.Errorf("got the message %s, want a closed connection", msg)
 	}
 }
 
