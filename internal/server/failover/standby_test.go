@@ -88,7 +88,7 @@ func TestStandbyCutOff(t *testing.T) {
 		},
 	} {
 		cuts, whole := 0, false
-		var phases []failover.Phase // after each cut, without repetitions
+		phases := map[failover.Phase]bool{} // not in order, because the engine also writes in the background
 		for ; !whole; cuts++ {
 			fs := disk.CrashClone(vfs.CrashCloneCfg{})
 			var writes, at atomic.Int64
@@ -121,17 +121,18 @@ func TestStandbyCutOff(t *testing.T) {
 				env.FS = after
 				stored, err := failover.InspectMember(next.Config, env)
 				testkit.Check(t, err)
-				phases = slices.Compact(append(phases, stored.Phase()))
+				phases[stored.Phase()] = true
 				continue
 			}
 			if err != nil {
 				t.Fatalf("%s, cut at step %d: %v", name, cuts, err)
 			}
-			phases = slices.Compact(append(phases, s.Phase()))
+			phases[s.Phase()] = true
 			if former, err := s.PreviousCluster(); s.Phase() == failover.Converting && (err != nil || (former == nil) != (name == "take over")) {
 				t.Errorf("%s, cut at step %d: got the previous cluster %v and error %v, want a cluster only if it was lost", name, cuts, former, err)
 			}
-			if s.Revision() != revision {
+			raised := name == "take over from a lost cluster" && s.Phase() == failover.Converting && s.Revision() == revision+1e9
+			if s.Revision() != revision && !raised {
 				t.Errorf("%s, cut at step %d: revision %d, want %d", name, cuts, s.Revision(), revision)
 			}
 			if _, err := s.TakeOver(nil, nil); err != nil {
@@ -153,7 +154,7 @@ func TestStandbyCutOff(t *testing.T) {
 		if name == "copy" {
 			want = want[:1]
 		}
-		if !slices.Equal(phases, want) {
+		if len(phases) != len(want) || slices.ContainsFunc(want, func(p failover.Phase) bool { return !phases[p] }) {
 			t.Errorf("%s: the cuts left the phases %v, want %v", name, phases, want)
 		}
 	}

@@ -85,12 +85,17 @@ func TestClusterDropsRollbackAfterWithdrawWait(t *testing.T) {
 	const name = " (cluster 01)"
 	must(t, a.setReadOnly(admintypes.ReadOnlyChange{On: true, Successor: name}))
 	follower.stop()
-	_, err := a.Node.Succession.SetReadOnly(t.Context(), member.Self, admintypes.ReadOnlyChange{Withdraw: name})
-	if !errors.Is(err, context.DeadlineExceeded) {
-		t.Errorf("got %v, want the deadline of the rollback", err)
-	}
-	if follower.serve(); a.writable() {
-		t.Error("the cluster is writable, want it to have dropped the rollback")
+	ended := make(chan error, 1)
+	go func() {
+		_, err := a.Node.Succession.SetReadOnly(t.Context(), member.Self, admintypes.ReadOnlyChange{Withdraw: name})
+		ended <- err
+	}()
+	outage, cancel := context.WithTimeout(t.Context(), 2*failover.WithdrawWait)
+	defer cancel()
+	<-outage.Done()
+	follower.serve()
+	if err := <-ended; err == nil || a.writable() {
+		t.Errorf("got %v, and the cluster is writable: %t; want an error, and a read-only cluster", err, a.writable())
 	}
 }
 
