@@ -164,7 +164,7 @@ func (f finder) assumeRole(p profile, base source) (source, error) {
 // webIdentity reads the token for each request, because Kubernetes replaces the file.
 func (f finder) webIdentity(p profile, file, role string) source {
 	sts := credentials.STSWebIdentity{STSEndpoint: f.sts(p), RoleARN: role, GetWebIDTokenExpiry: func() (*credentials.WebIdentityToken, error) {
-		token, err := readToken(file)
+		token, err := userfile.ReadSecret(file)
 		return &credentials.WebIdentityToken{Token: token}, err
 	}}
 	return func(cc *credentials.CredContext) (credentials.Value, error) {
@@ -178,11 +178,6 @@ func roleError(role string, err error) error {
 		return fmt.Errorf("role %q: %w", role, err)
 	}
 	return nil
-}
-
-func readToken(file string) (string, error) {
-	text, err := userfile.ReadConfig(file)
-	return strings.TrimSpace(string(text)), err
 }
 
 var amazonRegion = regexp.MustCompile(`^[a-z]{2}(-[a-z]+)+-[0-9]+$`)
@@ -222,7 +217,7 @@ func (f finder) container() (source, error) {
 	return func(cc *credentials.CredContext) (v credentials.Value, err error) {
 		token := f.getenv(containerToken)
 		if file := f.getenv(containerTokenFile); file != "" {
-			token, err = readToken(file)
+			token, err = userfile.ReadSecret(file)
 		}
 		if err == nil {
 			v, err = fetchContainer(cc, endpoint, token)
