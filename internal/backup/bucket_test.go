@@ -178,6 +178,20 @@ func TestBrokenChainIsNotExtendedWhileListingFails(t *testing.T) {
 	}
 }
 
+func TestIdleClusterKeepsReportingAFailingBucket(t *testing.T) {
+	t.Parallel()
+	l := newBucketLeader(t)
+	l.until("the end of the listing", func() bool { return l.chain.checks.running == nil })
+	refuse := func(w http.ResponseWriter, _ *http.Request) bool { w.WriteHeader(http.StatusForbidden); return true }
+	l.intercept.Store(&refuse)
+	l.until("a failure", func() bool { return l.Progress().Failed != "" })
+	first := l.Progress()
+	l.until("a minute", func() bool { return l.clock().Sub(first.Since) > time.Minute })
+	if p := l.Progress(); !p.Since.Equal(first.Since) || !p.Covered.Equal(first.Covered) {
+		t.Errorf("got %+v, want the failure of %v, and no later time covered", p, first.Since)
+	}
+}
+
 func TestRefusedFileIsNotReportedAsMissing(t *testing.T) {
 	t.Parallel()
 	l := newBucketLeader(t)

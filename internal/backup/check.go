@@ -116,9 +116,11 @@ func (s *Service) check(ctx, stepCtx context.Context, now time.Time, due bool) e
 	if !copying && (!due || now.Sub(k.tip).Abs() < p.idle) {
 		return nil
 	}
-	if ok, err := s.checkTip(stepCtx); err != nil || ok {
-		k.tip = now
+	if ok, err := s.checkTip(stepCtx); err != nil {
 		return err
+	} else if ok {
+		k.tip = now
+		return nil
 	}
 	return s.checkAll(stepCtx, now)
 }
