@@ -132,7 +132,9 @@ test-migration: $(if $(HOLDFAST_BIN),,build) ## Migrate from five etcd releases 
 
 # Builds the server from its Go module.
 test-s3: build ## Test backups against a real S3 server
-	cd test && $(SUITE) -run '^TestS3' ./e2e
+	$(GO) -C test/compat/s3 build -o $(CURDIR)/bin/versitygw github.com/versity/versitygw/cmd/versitygw
+	cd test && VERSITYGW=$(CURDIR)/bin/versitygw $(SUITE) -run '^TestS3' ./e2e
+	VERSITYGW=$(CURDIR)/bin/versitygw $(GO) test -count=1 -v -timeout 60m -run '^TestS3' ./internal/backup
 
 # Requires Prometheus (apt-get install prometheus).
 test-alerts: build ## Check that Prometheus raises alerts for a broken cluster

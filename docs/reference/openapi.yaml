@@ -1414,6 +1414,20 @@ paths:
         default: {$ref: '#/components/responses/Error'}
       summary: Ensures that a ticket can no longer activate a recovery code for the member's keyring.
       tags: [Keys]
+  /holdfast/v1/relatives:
+    post:
+      description: 'Listeners: server (`read-only`).'
+      operationId: WatchRelative
+      requestBody:
+        content: {application/json: {schema: {$ref: '#/components/schemas/admin.Relative'}}}
+        required: true
+      responses:
+        "200":
+          content: {application/json: {schema: {type: object}}}
+          description: The request succeeded.
+        default: {$ref: '#/components/responses/Error'}
+      summary: Makes the cluster report a related cluster while both accept writes.
+      tags: [Cluster]
   /holdfast/v1/seal:
     post:
       description: 'Listeners: server (`key rotate`), seal socket.'
@@ -2102,6 +2116,10 @@ components:
       properties:
         code: {type: string}
         member: {type: string, description: the member whose keyring the code opens.}
+    admin.Relative:
+      type: object
+      properties:
+        name: {type: string}
     admin.RequestBody:
       type: object
       properties:
@@ -2595,6 +2613,14 @@ components:
         fromIndex: {type: integer, format: uint64, minimum: 0}
         until: {type: string, format: date-time}
         untilIndex: {type: integer, format: uint64, minimum: 0}
+    backup.HistorySummary:
+      type: object
+      required: [cluster, history]
+      properties:
+        cluster: {type: string}
+        history: {type: string}
+        hosts: {type: array, items: {type: string}}
+        until: {type: string, format: date-time, description: time of its last file; zero if not known yet.}
     backup.ListedCluster:
       type: object
       required: [id, histories]
@@ -2619,8 +2645,10 @@ components:
       required: [id, files, bytes, ranges, gaps]
       properties:
         bytes: {type: integer, format: int64}
+        competing: {type: boolean, description: 'Competing means that copies of the cluster ran side by side, and no admin has chosen one.'}
         files: {type: integer, format: int64}
         gaps: {type: array, nullable: true, items: {$ref: '#/components/schemas/backup.Gap'}}
+        hosts: {type: array, description: 'Hosts are the hosts that wrote the full backups and the last file, most recent first.', items: {type: string}}
         id: {type: string}
         ranges: {type: array, nullable: true, items: {$ref: '#/components/schemas/backup.Range'}}
     backup.Listing:
@@ -2644,9 +2672,11 @@ components:
         checked: {type: string, format: date-time, description: Checked is when the whole chain was last verified to exist at the destination.}
         covered: {type: string, format: date-time, description: Covered is the time up to which all writes are in an unbroken chain of files.}
         failed: {type: string}
+        foreign: {type: array, description: Foreign are the newest histories of other deployments at the destination., items: {$ref: '#/components/schemas/backup.HistorySummary'}}
         gap: {$ref: '#/components/schemas/backup.Gap'}
         index: {type: integer, format: uint64, minimum: 0}
         missing: {type: string, format: date-time, description: Missing is the time of a full backup that has disappeared from the destination.}
+        rivals: {type: array, description: Rivals are the histories that a copy or a relative of the cluster writes beside its own., items: {$ref: '#/components/schemas/backup.Rival'}}
         since: {type: string, format: date-time, description: time of the first consecutive failure.}
         state: {type: string, format: date-time, description: time of the newest full backup.}
     backup.Range:
@@ -2669,6 +2699,15 @@ components:
         created: {type: string, format: date-time}
         rootKey: {type: string, description: RootKeyKept or RootKeyMissing; empty if the cluster has no root CA.}
         signer: {type: string, description: empty until the first backup.}
+    backup.Rival:
+      type: object
+      required: [running, cluster, history]
+      properties:
+        cluster: {type: string}
+        history: {type: string}
+        hosts: {type: array, items: {type: string}}
+        running: {type: boolean, description: its writer has answered recently.}
+        until: {type: string, format: date-time, description: time of its last file; zero if not known yet.}
     backup.S3Summary:
       type: object
       properties:
@@ -2688,6 +2727,7 @@ components:
         memberCredentials: {type: boolean, description: 'MemberCredentials deletes the stored access key, so that each member uses its own.'}
         recipients: {type: array, description: Recipients replaces the stored list unless it is nil., items: {type: string}}
         shortenFrom: {type: integer, format: int64, description: ShortenFrom is the retention period that may be shortened despite KeepExisting.}
+        supersede: {type: boolean, description: Supersede starts a new history that ends the competition with all current rivals.}
         to: {type: string}
     backup.ScheduleRequest:
       type: object
@@ -2711,6 +2751,7 @@ components:
         recovery: {$ref: '#/components/schemas/backup.RecoveryStatus'}
         s3: {$ref: '#/components/schemas/backup.S3Summary'}
         schedule: {$ref: '#/components/schemas/backup.ScheduleView'}
+        superseding: {type: boolean, description: see ScheduleChange.Supersede; false if nothing competes.}
     backup.ScheduleView:
       type: object
       required: [to, every, log, keep, by, created]

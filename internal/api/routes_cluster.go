@@ -29,6 +29,8 @@ var (
 		"Moves the member from its unused cluster to the cluster that issued a join token.", refusedIn(Etcd, errEtcdJoin), refusedIn(Consul, errConsulJoin))
 	SetReadOnly = post[admintypes.ReadOnlyChange, admintypes.ReadOnlyAnswer]("SetReadOnly", "read-only", Server|Etcd, inHandler(policy.MakeReadOnly),
 		"Makes the cluster read-only or writable.")
+	WatchRelative = post[admintypes.Relative, Empty]("WatchRelative", "relatives", Server, inHandler(policy.MakeReadOnly),
+		"Makes the cluster report a related cluster while both accept writes.")
 	HostCredential = post[None, admintypes.HostCredential]("HostCredential", "host/credential", HostSocket, localAdmins,
 		"Returns the admin certificate and key of the member's host.")
 	RemoveHostKeys = post[None, admintypes.KeyRemoval]("RemoveHostKeys", "host/remove-key", HostSocket, localAdmins,

@@ -35,7 +35,13 @@ func newBucketLeader(t *testing.T) *bucketLeader {
 		}
 	}))
 	t.Cleanup(server.Close)
-	to := "s3://bucket/p?endpoint=" + server.URL
+	l.scheduleTo("s3://bucket/p?endpoint=" + server.URL)
+	return l
+}
+
+func (l *bucketLeader) scheduleTo(to string) {
+	t := l.t
+	t.Helper()
 	bucket, err := blobstore.At(to, func(name string) string {
 		return map[string]string{"AWS_ACCESS_KEY_ID": "id", "AWS_SECRET_ACCESS_KEY": "secret"}[name]
 	})
@@ -48,7 +54,6 @@ func newBucketLeader(t *testing.T) *bucketLeader {
 		t.Fatal(err)
 	}
 	l.until("the first full backup", l.covered)
-	return l
 }
 
 // nextDay takes the next daily full backup, and returns its key.
@@ -226,7 +231,7 @@ func TestArchivedBackupsAreReportedAndExpire(t *testing.T) {
 		l.s3.Archive(keys[len(keys)-1], false)
 		keys = append(keys, l.nextDay())
 	}
-	if err := l.cleanUp(t.Context(), l.bucket, l.chain.schedule, l.clock()); err != nil {
+	if err := l.cleanUp(t.Context(), l.bucket, l.chain.schedule, l.chain.history, l.clock(), true); err != nil {
 		t.Fatal(err)
 	}
 	left := slices.DeleteFunc(l.s3.Files(), func(key string) bool { return !isState(key) })

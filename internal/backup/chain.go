@@ -20,12 +20,14 @@ type chain struct {
 	store    blobstore.Store
 
 	history backuptypes.History // history of new files; 0 until the destination has been read
+	begun   time.Time           // when this leader started that history; zero if it continues the history
 	at      state.Position      // newest entry backed up; zero if a full backup must come first
 	base    backupfile.Name     // newest full backup that the chain continues; zero if none
 	tip     backupfile.Name     // most recently written or discovered file
 
 	retryAt, nextLog time.Time
 	checks           checks
+	rivals           rivals
 
 	full       *fullBackup // full backup in progress, or nil
 	nextFull   time.Time   // earliest start of the next full backup
@@ -114,11 +116,11 @@ func (s *Service) prepare(ctx context.Context, schedule *Schedule, term uint64) 
 	c.checks.cancelListing()
 	if c.schedule != nil && c.schedule.To == schedule.To && c.term == term && c.keys == keys {
 		// The destination is unchanged, so keep the chain and any full backup in progress.
-		c.schedule, c.store, c.checks, c.nextLog, c.nextFull = schedule, store, checks{allCost: c.checks.allCost, chainCost: c.checks.chainCost, suspect: c.checks.suspect}, time.Time{}, time.Time{}
+		c.schedule, c.store, c.checks, c.nextLog, c.nextFull = schedule, store, checks{allCost: c.checks.allCost, chainCost: c.checks.chainCost, crowded: c.checks.crowded, suspect: c.checks.suspect}, time.Time{}, time.Time{}
 		return nil
 	}
 	s.cancelFull()
-	*c = chain{schedule: schedule, term: term, keys: keys, store: store}
+	*c = chain{schedule: schedule, term: term, keys: keys, store: store, rivals: newRivals()}
 	s.updateProgress(func(p *backuptypes.Progress) { *p = backuptypes.Progress{Failed: p.Failed, Since: p.Since} })
 	return nil
 }
@@ -132,6 +134,8 @@ func (s *Service) step(ctx, stepCtx context.Context, now time.Time) error {
 	if err := s.check(ctx, stepCtx, now, due); err != nil {
 		return err
 	}
+	s.reportRivals(now)
+	defer s.announce(stepCtx, now)
 	// Use the absolute age, because the clock may have been wrong when the base was written.
 	if c.full == nil && !waiting(now, c.nextFull, retryFullAfter) && now.Sub(c.base.Time).Abs() >= c.schedule.Every {
 		s.startFull(ctx, stepCtx)

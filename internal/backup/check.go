@@ -11,7 +11,6 @@ import (
 	"holdfast.dev/holdfast/internal/backup/backupfile"
 	"holdfast.dev/holdfast/internal/backup/backupplan"
 	"holdfast.dev/holdfast/internal/backup/blobstore"
-	"holdfast.dev/holdfast/internal/base/fault"
 )
 
 // Backup files can disappear without notice: a disk may be unmounted, members may see different
@@ -31,10 +30,10 @@ type checks struct {
 	failed  bool      // the last listing in the background failed
 	retryAt time.Time // earliest start of the next listing in the background
 
-	suspect   bool      // checkAll has failed, so the chain must not be extended until it succeeds
-	broken    time.Time // when the chain was last found broken
-	breaks    int       // recent breaks of the chain, which delay the next full backup
-	overtaken time.Time // when another writer was last found ahead of this one
+	suspect bool      // checkAll has failed, so the chain must not be extended until it succeeds
+	broken  time.Time // when the chain was last found broken
+	breaks  int       // recent breaks of the chain, which delay the next full backup
+	crowded bool      // so many names follow the newest file that checkTip does not list them
 }
 
 const (
@@ -42,14 +41,15 @@ const (
 	// fullCost is the listing cost of one full backup. Reading its header takes a separate request.
 	fullCost = listPage / 8
 
+	// crowdedCost is the cost above which the names after the newest file are no longer listed
+	// before each incremental backup. Only the notes of the last recentNotes are listed then.
+	crowdedCost, recentNotes = listPage / 2, 10 * time.Minute
+
 	checkAllEvery = time.Hour
 
 	// longestPause is the maximum delay between full backups to a destination that keeps losing
 	// files.
 	longestPause = 30 * time.Second
-	// overtakeEvery limits how often two clusters that run from copies of the same data directory
-	// can take the destination over from each other.
-	overtakeEvery = 10 * time.Minute
 )
 
 // pace holds the intervals between checks. A listing that costs less than one page also runs before
@@ -69,15 +69,15 @@ var (
 
 func (c *chain) inBucket() bool { return blobstore.IsURL(c.schedule.To) }
 
-var errOtherWriter = fault.New(fault.Conflict, "another cluster with the same ID writes to the backup destination").
-	WithHint("the other cluster was started from a copy of this cluster's data directory; stop that cluster, or configure a different backup destination for it")
-
 // check compares the chain with the files at the destination and adjusts the chain if they differ.
 // due indicates that an incremental backup is due. For the contexts, see step.
 func (s *Service) check(ctx, stepCtx context.Context, now time.Time, due bool) error {
 	c, k, p := &s.chain, &s.chain.checks, directoryPace
 	if c.inBucket() {
 		p = bucketPace
+	}
+	if c.rivals.expecting(now) {
+		p.idle = min(p.idle, time.Second)
 	}
 	if c.history == 0 && c.inBucket() {
 		if err := s.resumeRecorded(stepCtx, now); err != nil {
@@ -86,7 +86,7 @@ func (s *Service) check(ctx, stepCtx context.Context, now time.Time, due bool) e
 	}
 	if intact, err := s.finishListing(stepCtx, now); err != nil {
 		return err
-	} else if !intact || k.suspect || c.history == 0 {
+	} else if !intact || k.suspect || c.history <= c.schedule.Supersedes {
 		return s.checkAll(stepCtx, now)
 	}
 	copying := due && (p.idle == 0 || s.o.Replica.Status().Applied > c.at.Index)
@@ -116,7 +116,7 @@ func (s *Service) check(ctx, stepCtx context.Context, now time.Time, due bool) e
 	if !copying && (!due || now.Sub(k.tip).Abs() < p.idle) {
 		return nil
 	}
-	if ok, err := s.checkTip(stepCtx); err != nil {
+	if ok, err := s.checkTip(stepCtx, now); err != nil {
 		return err
 	} else if ok {
 		k.tip = now
@@ -126,23 +126,28 @@ func (s *Service) check(ctx, stepCtx context.Context, now time.Time, due bool) e
 }
 
 // checkTip reports whether the newest file still exists. In a bucket, where a short listing is as
-// cheap as a read, it also requires that no other writer is ahead.
-func (s *Service) checkTip(ctx context.Context) (bool, error) {
+// cheap as a read, it also requires that no other writer has appeared.
+func (s *Service) checkTip(ctx context.Context, now time.Time) (bool, error) {
 	c := &s.chain
-	if !c.inBucket() {
-		_, err := backupplan.ReadHeader(ctx, c.store, c.tip.String())
-		return err == nil, nil
+	after, direct := backupfile.NamePrefix(s.o.Cluster, c.tip.Index), !c.inBucket() || c.checks.crowded
+	if direct {
+		if _, err := backupplan.ReadHeader(ctx, c.store, c.tip.String()); err != nil || !c.inBucket() {
+			return err == nil, nil
+		}
+		after = backupfile.NotePrefix(s.o.Cluster, now.Add(-recentNotes))
 	}
-	after := backupfile.NamePrefix(s.o.Cluster, c.tip.Index)
-	prefix, _, _ := strings.Cut(after, "-")
-	list, err := blobstore.ListAfter(ctx, c.store, prefix, after)
+	plan, err := backupplan.ReadNames(ctx, c.store, after)
 	if err != nil {
 		return false, err
 	}
-	cluster := backupplan.New(list).Cluster(s.o.Cluster)
-	h := cluster.History(c.history)
-	return h != nil && h == cluster.Newest() && !c.overtakenIn(h) &&
-		slices.ContainsFunc(h.Files, func(f *backupplan.File) bool { return f.Name == c.tip && f.Problem == nil }), nil
+	h := plan.Cluster(s.o.Cluster).History(c.history)
+	found := h != nil && !c.overtakenIn(h) && slices.ContainsFunc(h.Files, func(f *backupplan.File) bool { return f.Name == c.tip && f.Problem == nil })
+	if !direct && !found || s.unexplained(plan) {
+		return false, nil
+	}
+	s.hear(plan.Notes, now)
+	c.checks.crowded = direct || listingCost(plan, c.tip) > crowdedCost
+	return true, nil
 }
 
 // confirmChain reports whether a listing shows the chain intact, and records that. The listing
@@ -150,10 +155,11 @@ func (s *Service) checkTip(ctx context.Context) (bool, error) {
 func (s *Service) confirmChain(plan *backupplan.Plan, index uint64, began time.Time) bool {
 	c, k := &s.chain, &s.chain.checks
 	cluster := plan.Cluster(s.o.Cluster)
-	if !unbroken(cluster, c.base, index) || c.overtakenIn(cluster.Newest()) {
+	if !unbroken(cluster, c.base, index) || c.overtakenIn(cluster.History(c.history)) || s.unexplained(plan) {
 		return false
 	}
-	k.chainCost = listingCost(plan, c.base)
+	s.hear(plan.Notes, s.o.Now())
+	k.chainCost, k.crowded = listingCost(plan, c.base), listingCost(plan, c.tip) > crowdedCost
 	if k.running == nil || !began.Before(k.chain) { // a later listing may have finished first
 		k.tip, k.chain = began, began
 		s.updateProgress(func(p *backuptypes.Progress) { p.State, p.Checked = c.base.Time, began.UTC() })
@@ -166,6 +172,11 @@ func (s *Service) confirmChain(plan *backupplan.Plan, index uint64, began time.T
 func listingCost(p *backupplan.Plan, from backupfile.Name) (n int) {
 	after := backupfile.NamePrefix(from.Cluster, from.Index)
 	prefix, _, _ := strings.Cut(after, "-")
+	for _, note := range p.Notes {
+		if from.Cluster == 0 || note.To == from.Cluster {
+			n++
+		}
+	}
 	for _, o := range p.Others {
 		if from.Cluster == 0 || o.Name > after && strings.HasPrefix(o.Name, prefix) {
 			n++
@@ -191,7 +202,7 @@ func listingCost(p *backupplan.Plan, from backupfile.Name) (n int) {
 // to index.
 func unbroken(cluster *backupplan.Cluster, base backupfile.Name, index uint64) bool {
 	h := cluster.History(base.History)
-	if h == nil || h != cluster.Newest() {
+	if h == nil {
 		return false
 	}
 	span, ok := h.SpanAt(index)
@@ -226,13 +237,18 @@ func (s *Service) checkAll(ctx context.Context, now time.Time) error {
 	if err := s.reportMissing(ctx, plan); err != nil {
 		return err
 	}
-	if c.history == 0 || c.base.Index != 0 && !s.confirmChain(plan, c.at.Index, now) {
-		if err := s.resume(ctx, plan, now); err != nil {
+	s.surveyRivals(plan, now)
+	mixed, err := s.examine(ctx, plan, now)
+	if err != nil {
+		return err
+	}
+	s.hear(plan.Notes, now)
+	if mixed || c.history <= c.schedule.Supersedes || c.base.Index != 0 && !s.confirmChain(plan, c.at.Index, now) {
+		if err := s.resume(ctx, plan, mixed, now); err != nil {
 			return err
 		}
 	}
-	s.confirmAll(plan, now)
-	return nil
+	return s.confirmAll(ctx, plan, now)
 }
 
 func (s *Service) reportMissing(ctx context.Context, plan *backupplan.Plan) error {
@@ -244,21 +260,30 @@ func (s *Service) reportMissing(ctx context.Context, plan *backupplan.Plan) erro
 }
 
 // confirmAll records a listing of the whole destination in which the chain is intact or empty.
-func (s *Service) confirmAll(plan *backupplan.Plan, began time.Time) {
+func (s *Service) confirmAll(ctx context.Context, plan *backupplan.Plan, began time.Time) error {
 	c, k, cluster := &s.chain, &s.chain.checks, plan.Cluster(s.o.Cluster)
+	if err := s.supersede(ctx, plan, began); err != nil {
+		return err
+	}
+	s.surveyRivals(plan, began)
+	c.rivals.listed = true
 	k.all, k.allCost, k.failed, k.suspect = began, listingCost(plan, backupfile.Name{}), false, false
 	if c.base.Index == 0 {
-		return
+		return nil
 	}
 	gap, abandoned := c.losses(cluster)
 	archived := cluster.NewestArchived(began, c.schedule.Keep, c.schedule.Every)
 	s.updateProgress(func(p *backuptypes.Progress) { p.Gap, p.Abandoned, p.Archived = gap, abandoned, archived })
+	return nil
 }
 
 // losses returns the newest gap before the chain, and the newest history that the cluster abandoned
 // by reverting to an older copy of its data. The chain must be intact.
 func (c *chain) losses(cluster *backupplan.Cluster) (gap *backuptypes.Gap, abandoned *backuptypes.History) {
 	for i, h := range cluster.Histories {
+		if cluster.Contested(h) != nil { // retention leaves a gap there, and the next history may be a clone's
+			continue
+		}
 		for _, g := range h.Gaps() {
 			if h.ID != c.history || g.FromIndex < c.base.Index {
 				gap = &g

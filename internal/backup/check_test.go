@@ -252,28 +252,6 @@ func TestCheckHistoryWithoutLog(t *testing.T) {
 	}
 }
 
-// TestTwoCopiesWrite runs two clusters from one data directory. They must not take full backups in
-// turns, and the one whose files a restore would not use must say so.
-func TestTwoCopiesWrite(t *testing.T) {
-	t.Parallel()
-	l := scheduledLeader(t)
-	start := l.copyData()
-	l.writeCovered()
-	clone := start()
-	clone.until("the clone's history", clone.covered)
-	l.writeCovered()
-	clone.writeCovered()
-	l.until("a failure", func() bool { return l.Progress().Failed != "" })
-	if p := l.Progress(); !p.Covered.IsZero() || l.store.states() != 4 {
-		t.Errorf("%d full backups, %+v", l.store.states(), p)
-	}
-	l.pass(overtakeEvery) // the clone has been stopped
-	l.writeCovered()
-	if problems := l.problems(); len(problems) != 0 {
-		t.Errorf("afterwards: %q", problems)
-	}
-}
-
 // TestNewKeys checks that one key opens the chain after the code or the recipients have changed.
 func TestNewKeys(t *testing.T) {
 	t.Parallel()
@@ -319,7 +297,7 @@ func TestRetentionAndClock(t *testing.T) {
 		l.pass(after)
 		l.append(1)
 		l.until("a full backup", func() bool { return l.chain.base != previous && l.covered() })
-		if err := l.cleanUp(t.Context(), l.store, l.chain.schedule, l.clock()); err != nil {
+		if err := l.cleanUp(t.Context(), l.store, l.chain.schedule, l.chain.history, l.clock(), true); err != nil {
 			t.Fatal(err)
 		}
 	}

@@ -38,15 +38,17 @@ type deployment struct {
 	Kept      *string   `json:"kept,omitempty"`
 	Scheduled bool      `json:"scheduled,omitempty"` // the cluster has had a schedule
 	Previous  *Schedule `json:"previous,omitempty"`  // the schedule that a restore has deleted
+	// Restored is backupfile.Info.Restored for Cluster. It is nil until Seed has recorded it.
+	Restored *string `json:"restored,omitempty"`
 }
 
 // maxDeployments limits the size of a header.
 const maxDeployments = 8
 
 // Seed gives the cluster the recovery code of key and a schedule for the destination to, which may
-// be empty. It does so once, and never replaces a code or a schedule. Seed has no effect in a drill
-// or after a failover to another cluster.
-func (s *Service) Seed(ctx context.Context, key *backupfile.PublicKey, secret certs.JoinSecret, to string) error {
+// be empty. It does so once, and never replaces a code or a schedule. restored is the value of
+// cluster.restore.history. Seed has no effect in a drill or after a failover to another cluster.
+func (s *Service) Seed(ctx context.Context, key *backupfile.PublicKey, secret certs.JoinSecret, to, restored string) error {
 	if of, err := s.DrillOf(ctx); err != nil || of != "" || s.o.Core.FailedOver() {
 		return err
 	}
@@ -62,7 +64,9 @@ func (s *Service) Seed(ctx context.Context, key *backupfile.PublicKey, secret ce
 			d.IDs = append(d.IDs[max(0, len(d.IDs)+1-maxDeployments):], key.Code)
 			conditions, err = s.seedCode(ctx, &d, key, secret, rows, conditions)
 		case d.Cluster != s.o.Cluster: // a restored copy may belong to another deployment
-			d.Cluster, d.IDs, d.Scheduled = s.o.Cluster, []string{key.Code}, false
+			d.Cluster, d.IDs, d.Scheduled, d.Restored = s.o.Cluster, []string{key.Code}, false, &restored
+		case d.Restored == nil: // an earlier release created the cluster
+			d.Restored = &restored
 		case to != "" && !d.Scheduled:
 			err = s.seedSchedule(ctx, d, to)
 			d.Scheduled, d.Previous = true, nil

@@ -27,7 +27,7 @@ func seeder(t *testing.T) (seed func(*leader) *backuptypes.Status, code string) 
 	to := t.TempDir()
 	return func(l *leader) *backuptypes.Status {
 		t.Helper()
-		testkit.Check(t, l.Seed(t.Context(), key, secret, to))
+		testkit.Check(t, l.Seed(t.Context(), key, secret, to, ""))
 		status, err := l.Status(t.Context(), l.o.System)
 		testkit.Check(t, err)
 		return status

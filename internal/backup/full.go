@@ -1,11 +1,13 @@
 package backup
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"io"
 	"time"
 
+	"holdfast.dev/holdfast/internal/api/backuptypes"
 	"holdfast.dev/holdfast/internal/backup/backupfile"
 	"holdfast.dev/holdfast/internal/backup/backupplan"
 	"holdfast.dev/holdfast/internal/backup/blobstore"
@@ -30,6 +32,8 @@ func (s *Service) startFull(ctx, stepCtx context.Context) {
 	f := &fullBackup{cancel: cancel, done: make(chan error, 1)}
 	c.full = f
 	store, schedule, r := c.store, c.schedule, Request{Recipients: c.schedule.Recipients, history: c.history}
+	// A new history may be a clone's. It deletes nothing before the original has had time to say so.
+	expire := len(c.rivals.summaries) == 0 || s.o.Now().Sub(c.begun).Abs() >= rivalSilence
 	begun := make(chan backupfile.Info, 1)
 	go func() {
 		defer cancel()
@@ -41,7 +45,7 @@ func (s *Service) startFull(ctx, stepCtx context.Context) {
 			s.o.Log.Info("full backup completed", "to", schedule.To, "revision", info.Revision)
 		}
 		// Clean up even after a failure, because the destination may be full.
-		if err := s.cleanUp(ctx, store, schedule, started); err != nil && ctx.Err() == nil {
+		if err := s.cleanUp(ctx, store, schedule, r.history, started, expire); err != nil && ctx.Err() == nil {
 			s.o.Log.Warn("cannot remove expired backups", "to", schedule.To, "error", err)
 		}
 	}()
@@ -153,37 +157,42 @@ func (m progressWriter) Write(p []byte) (int, error) {
 	return m.Writer.Write(p)
 }
 
-// abandonedAfter is how long another writer's temporary file in a directory may remain unmodified
-// before it is removed.
+// abandonedAfter is how long another writer's unfinished upload or obsolete note remains.
 const abandonedAfter = 24 * time.Hour
 
-// cleanUp removes expired files, and any unfinished uploads that this cluster started before the
-// given time.
-func (s *Service) cleanUp(ctx context.Context, store blobstore.Store, schedule *Schedule, before time.Time) error {
+// cleanUp removes the unfinished uploads that were started for the history own before the given
+// time. If expire is set, it also removes expired files.
+func (s *Service) cleanUp(ctx context.Context, store blobstore.Store, schedule *Schedule, own backuptypes.History, before time.Time, expire bool) error {
 	limit, cancel := context.WithTimeoutCause(ctx, stuckAfter, blobstore.ErrNoAnswer)
 	defer cancel()
-	_, err := blobstore.RemoveUnfinished(limit, store, func(o blobstore.Object) bool {
-		if n, ok := backupfile.ParseName(o.Name); ok && n.Cluster == s.o.Cluster {
-			return n.Time.Before(before.Truncate(time.Millisecond))
-		}
-		return !blobstore.IsURL(schedule.To) && before.Sub(o.Modified) > abandonedAfter
-	})
-	if err != nil && ctx.Err() == nil {
-		s.o.Log.Warn("cannot remove unfinished uploads", "to", schedule.To, "error", err)
-	}
 	plan, err := s.readPlan(limit, store, "")
 	if err != nil {
 		return err
 	}
+	cluster := plan.Cluster(s.o.Cluster)
+	_, err = blobstore.RemoveUnfinished(limit, store, func(o blobstore.Object) bool {
+		n, ok := backupfile.ParseName(o.Name)
+		switch old := before.Sub(o.Modified) > abandonedAfter; {
+		case !ok || n.Cluster != s.o.Cluster:
+			return old && !blobstore.IsURL(schedule.To)
+		case n.History != own && cluster.History(n.History) != nil: // a copy may be writing it
+			return old
+		}
+		return n.Time.Before(before.Truncate(time.Millisecond))
+	})
+	if err != nil && ctx.Err() == nil {
+		s.o.Log.Warn("cannot remove unfinished uploads", "to", schedule.To, "error", err)
+	}
 	// The retention period may have been extended while the backup was written.
 	current, err := s.scheduled(ctx)
-	cluster := plan.Cluster(s.o.Cluster)
-	if err != nil || cluster == nil || current == nil || current.To != schedule.To {
+	if err != nil || !expire || cluster == nil || current == nil || current.To != schedule.To {
 		return err
 	}
-	protected, err := backupplan.Remove(ctx, store, cluster.Expired(s.o.Now(), current.Keep, current.Every), func(*backupplan.File) {})
+	protected, err := backupplan.Remove(ctx, store, cluster.Expired(own, s.o.Now(), current.Keep, current.Every), func(*backupplan.File) {})
 	if protected > 0 {
 		s.o.Log.Info("the backup destination does not permit deleting expired backups yet", "to", schedule.To, "files", protected)
 	}
-	return err
+	return cmp.Or(err, backupplan.RemoveNotes(limit, store, plan, func(n backupfile.Note) bool {
+		return (n.To == s.o.Cluster || n.Cluster == s.o.Cluster) && plan.Obsolete(n) && before.Sub(n.Time) > abandonedAfter
+	}))
 }

@@ -103,6 +103,9 @@ func (s *Service) Check(ctx context.Context, who policy.Principal) (*backuptypes
 		add("the full backup taken at %s has disappeared from the destination. Mount the destination on every member, "+
 			"or acknowledge the loss with `holdfast backup schedule TO`", p.Missing.UTC().Format(time.RFC3339))
 	}
+	if running := p.RunningRivals(); len(running) > 0 {
+		add("another cluster with this cluster's data writes to the same destination (%s): run `holdfast status`", backuptypes.Describe(running))
+	}
 	base, ok := backupfile.ParseName(p.Base)
 	if !ok || p.Covered.IsZero() {
 		add("there is no complete full backup for the current writes yet")

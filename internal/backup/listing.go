@@ -56,6 +56,9 @@ func (s *Service) finishListing(ctx context.Context, now time.Time) (intact bool
 		return true, nil
 	}
 	defer k.cancelListing()
+	if l.base == c.base && l.err == nil && l.all {
+		s.surveyRivals(l.plan, l.began)
+	}
 	switch {
 	case l.base != c.base: // the listing may lack the current full backup
 		return true, nil
@@ -72,6 +75,6 @@ func (s *Service) finishListing(ctx context.Context, now time.Time) (intact bool
 	if err := s.reportMissing(ctx, l.plan); err != nil {
 		return false, err
 	}
-	s.confirmAll(l.plan, l.began)
-	return true, nil
+	s.hear(l.plan.Notes, now)
+	return true, s.confirmAll(ctx, l.plan, l.began)
 }

@@ -1,6 +1,7 @@
 package backup
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"encoding/binary"
@@ -16,8 +17,9 @@ import (
 )
 
 // resume continues the chain from the files at the destination, provided that they are unbroken and
-// belong to this cluster's history. Otherwise the next backup is a full backup.
-func (s *Service) resume(ctx context.Context, plan *backupplan.Plan, now time.Time) error {
+// belong to this cluster's history. Otherwise the next backup is a full backup. mixed means that a
+// copy of the cluster has written to the chain's history.
+func (s *Service) resume(ctx context.Context, plan *backupplan.Plan, mixed bool, now time.Time) error {
 	c, k, cluster := &s.chain, &s.chain.checks, plan.Cluster(s.o.Cluster)
 	if err := s.catchUp(ctx); err != nil {
 		return err
@@ -30,26 +32,27 @@ func (s *Service) resume(ctx context.Context, plan *backupplan.Plan, now time.Ti
 	if err != nil {
 		return err
 	}
-	if own := cluster.History(c.history); h == nil && own != nil && own != cluster.Newest() {
-		if now.Sub(k.overtaken).Abs() < overtakeEvery {
-			return errOtherWriter
-		}
-		k.overtaken = now
-	}
 	deployed, err := s.readJSON(ctx, DeploymentRow, true, new(deployment))
 	if err != nil {
 		return err
 	}
-	working, unreadable := c.history != 0, withheldFrom(cluster, c.base)
+	previous := c.history
+	working, unreadable := previous > c.schedule.Supersedes && !mixed, withheldFrom(cluster, c.base)
+	if previous != 0 && previous <= c.schedule.Supersedes {
+		clear(c.rivals.heard) // a rival that still runs answers again
+	}
 	s.cancelFull()
 	c.at, c.base, c.tip = state.Position{}, backupfile.Name{}, backupfile.Name{}
-	if h == nil {
-		c.history = nextHistory(plan, cluster, deployed)
+	if h == nil || mixed {
+		c.history, c.begun = nextHistory(plan, cluster, deployed, c.schedule.Supersedes), now
 	} else {
 		c.history = h.ID
 		s.continueFiles(h)
 	}
 	s.holdLog(c.at.Index)
+	if mixed && c.rivals.listed {
+		return s.mark(ctx, plan, cluster.History(previous), now)
+	}
 	if c.base.Index != 0 {
 		s.confirmChain(plan, c.at.Index, now)
 	} else if working {
@@ -85,7 +88,7 @@ func (s *Service) resumeRecorded(ctx context.Context, now time.Time) error {
 		return nil // the listing of the whole destination reports the error
 	}
 	cluster := plan.Cluster(s.o.Cluster)
-	if h := cluster.History(base.History); h == nil || !unbroken(cluster, base, h.Last().Index) {
+	if h := cluster.History(base.History); h == nil || h != cluster.Newest() || !unbroken(cluster, base, h.Last().Index) {
 		return nil
 	}
 	if err := s.catchUp(ctx); err != nil {
@@ -103,30 +106,28 @@ func (s *Service) resumeRecorded(ctx context.Context, now time.Time) error {
 	return nil
 }
 
-// ownHistory returns the newest history at the destination if all of it is known to be part of this
-// cluster's log, and nil otherwise.
+// ownHistory returns the history that this cluster may continue, or nil if there is none. That is
+// the newest history, or the cluster's previous history if that competes with later ones. Its last
+// file must be part of this cluster's log.
 func (s *Service) ownHistory(ctx context.Context, cluster *backupplan.Cluster) (*backupplan.History, error) {
-	if cluster == nil {
-		return nil, nil
-	}
-	c, h := &s.chain, cluster.Newest()
-	last := h.Last()
-	if h.ID == 0 {
-		return nil, nil
-	}
-	if h.ID == c.history && last.Index <= c.at.Index {
-		return h, nil // this leader has verified or written every file
-	}
-	info, err := backupplan.ReadHeader(ctx, c.store, last.String())
-	if err != nil && backupplan.Unavailable(ctx, err) {
+	newest, err := s.newestFull(ctx)
+	if err != nil || cluster == nil {
 		return nil, err
 	}
-	if err != nil || last.Matches(info) != nil || info.Digest == 0 {
+	c, h := &s.chain, cluster.Newest()
+	recorded, _ := backupfile.ParseName(newest.Name)
+	if previous := cmp.Or(c.history, recorded.History); c.rivals.competes(previous) {
+		h = cluster.History(previous)
+	}
+	if h.ID <= c.schedule.Supersedes {
 		return nil, nil
 	}
-	switch err := s.checkHistory(ctx, positionOf(info)); {
+	if h.ID == c.history && h.Last().Index <= c.at.Index {
+		return h, nil // this leader has verified or written every file
+	}
+	switch err := s.checkFile(ctx, h.Last()); {
 	case errors.Is(err, ErrDiverged):
-		s.o.Log.Warn("the backups at the destination contain writes that this cluster does not have, because it runs from an older copy of its data; "+
+		s.o.Log.Warn("the backups at the destination contain writes that this cluster does not have, because it runs from an older copy of its data or a copy of it has written them; "+
 			"starting a new history with a full backup", "to", c.schedule.To, "previous-history", h.ID.String(), "hint", "both histories can be restored; to see them, run: holdfast backup list")
 		return nil, nil
 	case errors.Is(err, ErrHistoryUnknown):
@@ -134,6 +135,22 @@ func (s *Service) ownHistory(ctx context.Context, cluster *backupplan.Cluster) (
 	default:
 		return h, err
 	}
+}
+
+// checkFile is like checkHistory for the last entry of a file. It returns ErrHistoryUnknown if the
+// header is unusable, or has no digest to confirm the file.
+func (s *Service) checkFile(ctx context.Context, f *backupplan.File) error {
+	info, err := backupplan.ReadHeader(ctx, s.chain.store, f.String())
+	if err != nil && backupplan.Unavailable(ctx, err) {
+		return err
+	}
+	if err != nil || f.Matches(info) != nil {
+		return ErrHistoryUnknown
+	}
+	if err := s.checkHistory(ctx, positionOf(info)); err != nil || info.Digest != 0 {
+		return err
+	}
+	return ErrHistoryUnknown
 }
 
 // continueFiles resumes the chain from the last span of h, unless there are files beyond that span.
@@ -156,10 +173,9 @@ func positionOf(i backupfile.Info) state.Position {
 	return state.Position{Index: i.Index, Term: i.Term, Digest: i.Digest, Origin: i.Origin}
 }
 
-// nextHistory returns an ID that sorts after all histories of a cluster, or of all clusters if
-// all is set. backupplan.Plan.Latest relies on the latter.
-func nextHistory(plan *backupplan.Plan, cluster *backupplan.Cluster, all bool) backuptypes.History {
-	var newest backuptypes.History
+// nextHistory returns an ID that sorts after newest and after all histories of a cluster, or of all
+// clusters if all is set. backupplan.Plan.Latest relies on the latter.
+func nextHistory(plan *backupplan.Plan, cluster *backupplan.Cluster, all bool, newest backuptypes.History) backuptypes.History {
 	for _, c := range plan.Clusters {
 		for _, h := range c.Histories {
 			if all || c == cluster {

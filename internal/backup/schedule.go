@@ -29,6 +29,9 @@ type Schedule struct {
 	// are any. It is for display only.
 	Resolved string                `json:"resolved,omitempty"`
 	Added    backuptypes.Additions `json:"added,omitzero"`
+	// Supersedes is the newest history that the cluster must supersede; see
+	// backuptypes.ScheduleChange.Supersede.
+	Supersedes backuptypes.History `json:"supersedes,omitempty"`
 
 	revision int64 // revision of the schedule row, which changes on every update
 }
@@ -99,9 +102,10 @@ var errScheduleContended = fault.New(fault.Conflict, "the backup schedule was ch
 
 // stored is a snapshot of the stored schedule and its S3 settings.
 type stored struct {
-	view      *backuptypes.ScheduleView // nil if there is no schedule
-	settings  blobstore.Settings
-	unchanged []state.Compare // conditions that hold until either row changes
+	view       *backuptypes.ScheduleView // nil if there is no schedule
+	settings   blobstore.Settings
+	supersedes backuptypes.History // see Schedule
+	unchanged  []state.Compare     // conditions that hold until either row changes
 }
 
 // draft is a requested schedule that has not been stored yet.
@@ -112,7 +116,8 @@ type draft struct {
 	// keepImplied is true if the request sets a new destination without specifying a retention
 	// period.
 	keepImplied bool
-	shortenFrom int64 // see backuptypes.ScheduleChange
+	shortenFrom int64               // see backuptypes.ScheduleChange
+	supersedes  backuptypes.History // see Schedule; 0 keeps the stored value
 }
 
 // putSchedule applies edit to the stored schedule and stores the result. If another request changes
@@ -162,7 +167,7 @@ func (s *Service) putSchedule(ctx context.Context, who policy.Principal, to stri
 		} else if done {
 			return &backuptypes.ScheduleResult{
 				Previous: have.view, PreviousS3: have.settings.Summary(), S3: want.settings.Summary(),
-				NewKeys: !have.settings.SameKeys(want.settings), Destination: report,
+				NewKeys: !have.settings.SameKeys(want.settings), Destination: report, Superseding: want.supersedes != 0,
 			}, nil
 		}
 	}
@@ -187,7 +192,7 @@ func (s *Service) readSchedule(ctx context.Context) (have stored, err error) {
 	if err := caspace.Decode(schedule, &row); err != nil {
 		return have, err
 	}
-	have.view = row.view()
+	have.view, have.supersedes = row.view(), row.Supersedes
 	have.settings, err = s.openSettings(sealed)
 	return have, err
 }
@@ -212,6 +217,9 @@ func (s *Service) writeSchedule(ctx context.Context, who policy.Principal, have 
 	schedule.By, schedule.Created = who.String(), s.o.Now().UTC().Truncate(time.Second)
 	if resolved := want.settings.Resolve(schedule.To); resolved != schedule.To {
 		schedule.Resolved = resolved
+	}
+	if have.view != nil && have.view.To == schedule.To { // each destination numbers its own histories
+		schedule.Supersedes = max(have.supersedes, want.supersedes)
 	}
 	schedule.attribute(have.view, s.additionBy(who))
 	row, err := json.Marshal(schedule)

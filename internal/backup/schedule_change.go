@@ -1,6 +1,7 @@
 package backup
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"errors"
@@ -25,6 +26,11 @@ func (s *Service) ChangeSchedule(ctx context.Context, who policy.Principal, c ba
 		}
 		if d.shortenFrom = c.ShortenFrom; c.KeepExisting {
 			if d.view.Keep, err = s.retain(ctx, c, have.view, d.view.Keep); err != nil {
+				return d, err
+			}
+		}
+		if c.Supersede {
+			if d.supersedes, err = s.newestRival(ctx, who); err != nil {
 				return d, err
 			}
 		}
@@ -53,6 +59,29 @@ func (s *Service) ChangeSchedule(ctx context.Context, who policy.Principal, c ba
 	}
 	result.Status = *status
 	return result, nil
+}
+
+var errRivalsUnknown = fault.New(fault.Unavailable, "the leader has not checked the backup destination yet").
+	WithHint("nothing was changed. Try again once `holdfast backup status` shows a full backup")
+
+// newestRival returns the newest history of the competition that the leader reports, or 0 if there
+// is no competition.
+func (s *Service) newestRival(ctx context.Context, who policy.Principal) (newest backuptypes.History, err error) {
+	status, err := s.Status(ctx, who)
+	if err != nil {
+		return 0, err
+	}
+	p := cmp.Or(status.Progress, new(backuptypes.Progress))
+	base, ok := backupfile.ParseName(p.Base)
+	if !ok {
+		return 0, errRivalsUnknown
+	}
+	for _, r := range p.Rivals {
+		if newest = max(newest, base.History); r.Cluster == status.Cluster {
+			newest = max(newest, r.History)
+		}
+	}
+	return newest, nil
 }
 
 var errShortened = fault.New(fault.Conflict, "a shorter retention period deletes backups")

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"io"
+	"reflect"
 	"testing"
 
 	"holdfast.dev/holdfast/internal/api/backuptypes"
@@ -34,7 +35,7 @@ func TestProgressOfAnotherPlace(t *testing.T) {
 	l.until("the first state", func() bool { return !l.Progress().Covered.IsZero() })
 	l.schedule(nil)
 	s, err := l.Status(t.Context(), l.o.System)
-	if err != nil || *s.Progress != (backuptypes.Progress{}) {
+	if err != nil || !reflect.ValueOf(*s.Progress).IsZero() {
 		t.Errorf("a schedule that has not begun: %+v, %v", s.Progress, err)
 	}
 	l.store.decide(func(context.Context, string, io.Reader) error { return errors.New("full") })

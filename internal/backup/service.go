@@ -43,6 +43,7 @@ type Options struct {
 	Token   string // etcd's cluster token
 	Release string // version of this binary
 	DataDir string // the member's data directory, which a schedule must not write to
+	Host    string // see backupfile.Info.Host
 	Now     func() time.Time
 	Getenv  func(string) string
 	Log     *slog.Logger
@@ -276,7 +277,7 @@ func (s *Service) catchUp(ctx context.Context) error {
 
 // fileOptions returns the options that are common to all backup files of this cluster.
 func (s *Service) fileOptions(ctx context.Context, r Request) (backupfile.Options, error) {
-	o := backupfile.Options{Info: backupfile.Info{Cluster: s.o.Cluster, Mode: s.o.Mode, Token: s.o.Token, Release: s.o.Release}}
+	o := backupfile.Options{Info: backupfile.Info{Cluster: s.o.Cluster, Mode: s.o.Mode, Token: s.o.Token, Release: s.o.Release, Host: s.o.Host}}
 	var err error
 	if o.Recipients, err = recipients(r.Recipients); err != nil {
 		return o, err
@@ -289,6 +290,9 @@ func (s *Service) fileOptions(ctx context.Context, r Request) (backupfile.Option
 		return o, err
 	}
 	o.Info.Deployments, o.Info.Founder = d.IDs, d.Founder
+	if d.Restored != nil && d.Cluster == s.o.Cluster {
+		o.Info.Restored = *d.Restored
+	}
 	if s.o.Secret != nil {
 		o.Secrets.Cluster = s.o.Secret()
 	}

@@ -36,7 +36,13 @@ var serverMishaps = []*mishap{
 		possible: func(s situation, _ *step) bool { return s.members == 1 && (s.schedule || s.standbys > 0) },
 	},
 	{name: "all-hints-followed", before: (*world).allHintsFollowed},
+	{name: "host-cloned", before: (*world).hostCloned, possible: func(s situation, _ *step) bool { return modern(s) }},
+	{name: "cluster-cloned", before: (*world).clusterCloned, possible: backsUp},
+	{name: "site-rebuilt", before: (*world).siteRebuilt, possible: backsUp},
+	{name: "destination-misbehaves", before: (*world).destinationMisbehaves, possible: backsUp},
 }
+
+func backsUp(s situation, _ *step) bool { return s.schedule && modern(s) }
 
 func (m *mishap) fits(s situation, t *step) bool { return m.possible == nil || m.possible(s, t) }
 

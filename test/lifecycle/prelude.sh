@@ -23,6 +23,16 @@ write_list() { # HOST...
 		mv "$W/$h/list.new" "$W/$h/list.yaml"
 	done
 }
+write_site() { # HOST [HISTORY CODE-FILE]: a list of one with the backup section in HOST/files
+	echo "cluster: {members: ['$1=$(listens "$1" public | cut -d/ -f3)'], secret-file: files/join-secret," \
+		"backup: {to: $W/backups, $(grep public-key: "$W/$1/files/holdfast.yaml")}" \
+		"${2:+, restore: {history: '$2', code-file: $W/$3\}}}" >"$W/$1/list.new"
+	mv "$W/$1/list.new" "$W/$1/list.yaml"
+}
+copy_disk() { # FROM TO
+	wipe "$2"
+	(cd "$W/$1" && shopt -s nullglob && cp -af .config data* kek* list.y[a]ml "$W/$2")
+}
 flags() { echo "$(identity "$1") $(list_flag "$1") $(<"$W/${2:-$1}/listen")"; } # HOST [HOST-WHOSE-PORTS]
 credentials() { echo "--cacert $W/$1/ca.pem --cert $W/$1/cert.pem --key $W/$1/key.pem"; }
 wipe() { rm -rf "$W/$1"/data* "$W/$1/.config" "$W/$1"/kek*; provision "$1"; }

@@ -18,6 +18,7 @@ start() { daemon "$@" & echo $! >"$W/$1/pid"; }
 exited() { ! kill -0 "$(<"$W/$1/pid")" 2>/dev/null; }
 stop() { exited "$1" || kill -"${2:-TERM}" "$(<"$W/$1/pid")"; await exited "$1"; }
 crash() { stop "$1" KILL; }
+signal() { kill -"$1" "$(<"$W/$2/pid")"; }
 serves() { on "$1" ctl --endpoints "$(url "$1")" get anything; }
 accepts() { on "$1" ctl --endpoints "$(url "$1")" put probe probe; }
 put() { on "$1" ctl --endpoints "$(url "$1")" put "$2" "$2" -w json | jq -e .header.revision; }

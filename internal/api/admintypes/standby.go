@@ -101,6 +101,9 @@ func (s *StandbyStatus) Lags(now time.Time) (problems []string) {
 	if s.Successor != "" {
 		problems = append(problems, "another cluster has taken over from the followed cluster")
 	}
+	if s.Reserved {
+		problems = append(problems, "the cluster is read-only for a failover to this standby, or to a copy of its data directory")
+	}
 	return problems
 }
 

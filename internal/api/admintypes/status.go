@@ -224,6 +224,14 @@ func RestartBlocker(keys SealState) *StatusNeed {
 // ReasonFormer is the reason of a problem with the cluster on the other side of a failover.
 const ReasonFormer = "former-cluster"
 
+// Relative names a cluster on the other side of a failover, in the form "URL,URL (cluster ID)".
+type Relative struct {
+	Name string `json:"name"`
+}
+
+// ReasonCopy is the reason of a problem with a running copy of the cluster or of one of its members.
+const ReasonCopy = "copy-running"
+
 // ErrClientAgent is the response of a Consul client agent to a status request.
 var ErrClientAgent = fault.New(fault.Unavailable, "this is a Consul client agent, which has no cluster status").
 	WithHint("pass the address of a server in --endpoints; `holdfast consul members` lists the servers")

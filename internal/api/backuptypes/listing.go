@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"slices"
 	"strconv"
+	"strings"
 	"time"
 )
 
@@ -64,6 +65,47 @@ type ListedHistory struct {
 	Bytes  int64   `json:"bytes"`
 	Ranges []Range `json:"ranges"`
 	Gaps   []Gap   `json:"gaps"`
+	// Hosts are the hosts that wrote the full backups and the last file, most recent first.
+	Hosts []string `json:"hosts,omitempty"`
+	// Competing means that copies of the cluster ran side by side, and no admin has chosen one.
+	Competing bool `json:"competing,omitempty"`
+}
+
+// HistorySummary describes a history for an admin who must choose among several.
+type HistorySummary struct {
+	Cluster string    `json:"cluster"`
+	History History   `json:"history"`
+	Until   time.Time `json:"until,omitzero"` // time of its last file; zero if not known yet
+	Hosts   []string  `json:"hosts,omitempty"`
+}
+
+// MomentLayout is the format of the time of a file.
+const MomentLayout = "2006-01-02T15:04:05.000Z"
+
+// String returns the summary as a phrase.
+func (s HistorySummary) String() string {
+	text := fmt.Sprintf("history %s of cluster %s", s.History, s.Cluster)
+	if !s.Until.IsZero() {
+		text += ", which ends at " + s.Until.UTC().Format(MomentLayout)
+	}
+	return text + s.By()
+}
+
+// By returns a phrase that names the hosts and begins with a comma, or "" if they are unknown.
+func (s HistorySummary) By() string {
+	if len(s.Hosts) == 0 {
+		return ""
+	}
+	return ", written by " + strings.Join(s.Hosts, " and ")
+}
+
+// Describe returns several summaries as one line.
+func Describe[T fmt.Stringer](summaries []T) string {
+	var list []string
+	for _, s := range summaries {
+		list = append(list, s.String())
+	}
+	return strings.Join(list, "; ")
 }
 
 // Range is a part of a Span that can be restored with a single key.

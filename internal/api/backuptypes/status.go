@@ -1,6 +1,9 @@
 package backuptypes
 
-import "time"
+import (
+	"slices"
+	"time"
+)
 
 // Standby is the cluster's record of a standby.
 type Standby struct {
@@ -44,6 +47,21 @@ type Progress struct {
 	Archived time.Time `json:"archived,omitzero"`
 	// Abandoned is a history at the destination with writes that the cluster does not have.
 	Abandoned *History `json:"abandoned,omitempty"`
+	// Rivals are the histories that a copy or a relative of the cluster writes beside its own.
+	Rivals []Rival `json:"rivals,omitempty"`
+	// Foreign are the newest histories of other deployments at the destination.
+	Foreign []HistorySummary `json:"foreign,omitempty"`
+}
+
+// Rival is a history that competes with the cluster's own history.
+type Rival struct {
+	HistorySummary
+	Running bool `json:"running"` // its writer has answered recently
+}
+
+// RunningRivals returns the rivals whose writers are running.
+func (p *Progress) RunningRivals() []Rival {
+	return slices.DeleteFunc(slices.Clone(p.Rivals), func(r Rival) bool { return !r.Running })
 }
 
 // RecoveryStatus describes the recovery code and the key that signs backups. It contains no

@@ -55,6 +55,10 @@ type Info struct {
 	// Founder is the cluster that took its signing key from that setting, and from which this
 	// cluster descends. It distinguishes unrelated clusters that started with the same files.
 	Founder uint64 `json:"founder,string,omitempty"`
+	// Restored is the value that cluster.restore.history had when the cluster was created, if any.
+	Restored string `json:"restored,omitempty"`
+	// Host names the machine that wrote the file. Releases without this field do not set Restored.
+	Host string `json:"host,omitempty"`
 
 	padded bool // set only by ReadInfo; see CheckSize
 }

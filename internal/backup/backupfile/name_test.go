@@ -1,6 +1,7 @@
 package backupfile
 
 import (
+	"strings"
 	"testing"
 	"time"
 )
@@ -41,4 +42,20 @@ func TestKeysTag(t *testing.T) {
 	if KeysTag("other", []string{"a", "b"}) == tag || KeysTag("code", []string{"a"}) == tag {
 		t.Error("other keys have the same tag")
 	}
+}
+
+func FuzzParseNote(f *testing.F) {
+	note := Note{To: 1, Time: time.Date(2026, 12, 22, 14, 0, 0, 5e6, time.UTC), Cluster: 2, History: 3 << 32, Kind: NoteCompetes, Other: 4 << 32}
+	const text = "0000000000000001-note-20261222T140000.005Z-0000000000000002-00000300000000-competes-00000400000000"
+	if got, ok := ParseNote(text); !ok || got != note {
+		f.Fatalf("ParseNote(%q) = %+v, %v", text, got, ok)
+	}
+	f.Add(text)
+	f.Add(strings.Replace(text, "competes", "running", 1))
+	f.Fuzz(func(t *testing.T, text string) {
+		n, ok := ParseNote(text)
+		if _, backup := ParseName(text); ok && (backup || n.String() != text || text <= NamePrefix(n.To, 1<<64-1)) {
+			t.Errorf("ParseNote(%q) = %+v", text, n)
+		}
+	})
 }

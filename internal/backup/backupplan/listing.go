@@ -24,7 +24,9 @@ func List(ctx context.Context, store blobstore.Store, destination string, now ti
 	for _, c := range p.Clusters {
 		listed := backuptypes.ListedCluster{ID: fmt.Sprintf("%016x", c.ID)}
 		for _, h := range c.Histories {
-			listed.Histories = append(listed.Histories, listHistory(l, h))
+			history := listHistory(l, h)
+			history.Competing = slices.Contains(c.Competing(), h)
+			listed.Histories = append(listed.Histories, history)
 		}
 		l.Clusters = append(l.Clusters, listed)
 	}
@@ -35,7 +37,7 @@ func List(ctx context.Context, store blobstore.Store, destination string, now ti
 }
 
 func listHistory(l *backuptypes.Listing, h *History) backuptypes.ListedHistory {
-	out := backuptypes.ListedHistory{ID: h.ID, Files: len(h.Files), Ranges: []backuptypes.Range{}, Gaps: append([]backuptypes.Gap{}, h.Gaps()...)}
+	out := backuptypes.ListedHistory{ID: h.ID, Hosts: h.Hosts(), Files: len(h.Files), Ranges: []backuptypes.Range{}, Gaps: append([]backuptypes.Gap{}, h.Gaps()...)}
 	for _, s := range h.Spans() {
 		out.Ranges = append(out.Ranges, s.Ranges()...)
 	}

@@ -28,6 +28,7 @@ import (
 // Plan describes the files at a destination.
 type Plan struct {
 	Clusters []*Cluster         // sorted by the time of their newest file, oldest first
+	Notes    []backupfile.Note  // sorted by name
 	Others   []blobstore.Object // files not written by a schedule
 }
 
@@ -35,6 +36,8 @@ type Plan struct {
 type Cluster struct {
 	ID        uint64
 	Histories []*History // oldest first; never empty
+
+	contests []contest
 }
 
 // File is a scheduled backup file.
@@ -69,12 +72,10 @@ func (f *File) Matches(i backupfile.Info) error {
 // selected. The name of a full backup does not include its size, so a caller that knows the
 // expected size can pass it in written.
 func Read(ctx context.Context, store blobstore.Store, after string, written ...blobstore.Object) (*Plan, error) {
-	cluster, _, _ := strings.Cut(after, "-")
-	list, err := blobstore.ListAfter(ctx, store, cluster, after)
+	p, err := ReadNames(ctx, store, after, written...)
 	if err != nil {
 		return nil, err
 	}
-	p := New(list, written...)
 	// If the last file of a span turns out to be unusable, the span ends earlier. Each round looks
 	// twice as far back.
 	var read []*File
@@ -93,6 +94,16 @@ func Read(ctx context.Context, store blobstore.Store, after string, written ...b
 	}
 }
 
+// ReadNames is like Read, but reads no headers.
+func ReadNames(ctx context.Context, store blobstore.Store, after string, written ...blobstore.Object) (*Plan, error) {
+	cluster, _, _ := strings.Cut(after, "-")
+	list, err := blobstore.ListAfter(ctx, store, cluster, after)
+	if err != nil {
+		return nil, err
+	}
+	return New(list, written...), nil
+}
+
 // inaccessible returns an error if none of the files could be opened. A failure to open every file
 // indicates a problem with the destination or the credentials.
 func inaccessible(files []*File) error {
@@ -109,7 +120,11 @@ func New(list []blobstore.Object, written ...blobstore.Object) *Plan {
 	for _, o := range list {
 		n, ok := backupfile.ParseName(o.Name)
 		if !ok {
-			p.Others = append(p.Others, o)
+			if note, ok := backupfile.ParseNote(o.Name); ok {
+				p.Notes = append(p.Notes, note)
+			} else {
+				p.Others = append(p.Others, o)
+			}
 			continue
 		}
 		if clusters[n.Cluster] == nil {
@@ -130,6 +145,7 @@ func New(list []blobstore.Object, written ...blobstore.Object) *Plan {
 		p.Clusters = append(p.Clusters, newCluster(id, slices.Collect(maps.Values(clusters[id]))))
 	}
 	slices.SortStableFunc(p.Clusters, func(a, b *Cluster) int { return a.Newest().Last().Time.Compare(b.Newest().Last().Time) })
+	p.findContests()
 	return p
 }
 

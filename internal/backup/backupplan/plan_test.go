@@ -140,7 +140,8 @@ func TestExpired(t *testing.T) {
 		"many backups in a short time": {"F10@0 F20@1 F30@2 F40@3 F50@4 F60@5", 5, ""},
 	} {
 		var got []string
-		for _, f := range planOf(t, c.files).Clusters[0].Expired(at(c.now), 30*time.Minute, 10*time.Minute) {
+		cluster := planOf(t, c.files).Clusters[0]
+		for _, f := range cluster.Expired(cluster.Newest().ID, at(c.now), 30*time.Minute, 10*time.Minute) {
 			got = append(got, fmt.Sprint(f.Index))
 		}
 		if got := strings.Join(got, " "); got != c.want {

@@ -7,6 +7,8 @@ import (
 	"sync"
 	"time"
 
+	"holdfast.dev/holdfast/internal/api/backuptypes"
+	"holdfast.dev/holdfast/internal/backup/backupfile"
 	"holdfast.dev/holdfast/internal/backup/blobstore"
 )
 
@@ -23,11 +25,10 @@ import (
 // An archived full backup counts like a readable one. However, if the retention period begins with
 // an archived full backup, an earlier readable full backup is kept as well while it leads into that
 // period, or while it is the newest readable one.
-func (c *Cluster) Expired(now time.Time, keep, every time.Duration) []*File {
-	var files []*File
-	for _, h := range c.Histories {
-		files = append(files, h.Files...)
-	}
+//
+// own is the caller's history. See expirable for the files that are considered.
+func (c *Cluster) Expired(own backuptypes.History, now time.Time, keep, every time.Duration) []*File {
+	files := c.expirable(own)
 	base := oldestNeeded(files, now, keep, every)
 	if base == 0 || !files[base].Archived() {
 		return files[:base]
@@ -45,6 +46,28 @@ func (c *Cluster) Expired(now time.Time, keep, every time.Duration) []*File {
 		break
 	}
 	return files[:base]
+}
+
+// expirable returns the files that the writer of a history may delete. While another history
+// competes with it, these are only its own files since the competition began, because the earlier
+// files may be the past of both.
+func (c *Cluster) expirable(own backuptypes.History) (files []*File) {
+	var since time.Time
+	for _, k := range c.contests {
+		if k.end == openEnd && k.since.After(since) {
+			since = k.since
+		}
+	}
+	for _, h := range c.Histories {
+		if h.ID == own || since.IsZero() && own == c.Newest().ID {
+			files = append(files, h.Files...)
+		}
+	}
+	first := slices.IndexFunc(files, func(f *File) bool { return since.IsZero() || f.Full() && f.Time.After(since) })
+	if first < 0 {
+		return nil
+	}
+	return files[first:]
 }
 
 // oldestNeeded returns the position in files of the full backup with which the retention period
@@ -80,7 +103,7 @@ func oldestNeeded(files []*File, now time.Time, keep, every time.Duration) int {
 // NewestArchived returns the time of the newest archived file that has not expired, or the zero
 // time.
 func (c *Cluster) NewestArchived(now time.Time, keep, every time.Duration) time.Time {
-	if f := c.lastFile((*File).Archived); f != nil && !slices.Contains(c.Expired(now, keep, every), f) {
+	if f := c.lastFile((*File).Archived); f != nil && !slices.Contains(c.Expired(c.Newest().ID, now, keep, every), f) {
 		return f.Time
 	}
 	return time.Time{}
@@ -128,3 +151,16 @@ func Remove(ctx context.Context, store blobstore.Store, files []*File, removed f
 
 // removeWait is the timeout for deleting one file.
 const removeWait = 10 * time.Minute
+
+// RemoveNotes deletes the notes that match, unless the destination protects them.
+func RemoveNotes(ctx context.Context, store blobstore.Store, p *Plan, match func(backupfile.Note) bool) error {
+	return parallel(p.Notes, func(n backupfile.Note) error {
+		if !match(n) {
+			return nil
+		}
+		if err := store.Remove(ctx, n.String()); !errors.Is(err, blobstore.ErrProtected) {
+			return err
+		}
+		return nil
+	})
+}

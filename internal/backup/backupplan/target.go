@@ -28,6 +28,7 @@ var ErrNothing = fault.New(fault.NotFound, "no matching backup was found")
 var (
 	errSeveralClusters  = fault.New(fault.Invalid, "the destination contains backups of several clusters")
 	errSeveralHistories = fault.New(fault.Invalid, "several histories of the cluster match")
+	errCompeting        = fault.New(fault.Invalid, "copies of the cluster have written competing backups")
 )
 
 // clockSkew is the tolerated difference between the clocks of two leaders.
@@ -60,6 +61,9 @@ func (p *Plan) Select(t Target, now time.Time) (*Cluster, *History, error) {
 		return c, h, nil
 	}
 	matching := c.matching(t, now)
+	if contested := c.Contested(matching[len(matching)-1]); contested != nil {
+		return nil, nil, errCompeting.WithHint("the most recent history may belong to a clone. Choose one with --history: %s", describe(contested))
+	}
 	if len(matching) > 1 {
 		return nil, nil, errSeveralHistories.WithHint("the cluster was started from an older copy of its data. Choose one with --history: %s", describe(matching))
 	}
@@ -121,9 +125,11 @@ func (h *History) Base(t Target) *File {
 
 // After returns the histories that may contain changes made after h: the later histories of the
 // same cluster, followed by the histories of clusters that may have been created from it by a
-// restore or failover and were not abandoned.
+// restore or failover and were not abandoned. The histories that compete with h are left out,
+// because their changes were made to another copy of the cluster.
 func (p *Plan) After(c *Cluster, h *History) []*History {
-	later := slices.Clone(c.Histories[slices.Index(c.Histories, h)+1:])
+	contested := c.Contested(h)
+	later := slices.DeleteFunc(slices.Clone(c.Histories[slices.Index(c.Histories, h)+1:]), func(h *History) bool { return slices.Contains(contested, h) })
 	for _, next := range p.laterRelatives(c) {
 		if p.AbandonedBy(next) == nil {
 			later = append(later, next.Histories...)
@@ -186,7 +192,10 @@ func (c *Cluster) signers() (keys []string) {
 func (p *Plan) describe() string {
 	var list []string
 	for _, c := range p.Clusters {
-		text := fmt.Sprintf("%016x until %s", c.ID, Moment(c.Newest().Until()))
+		text := fmt.Sprintf("%016x until %s%s (history %s)", c.ID, Moment(c.Newest().Until()), c.Newest().Summary().By(), c.Newest().ID)
+		if c.Competing() != nil {
+			text = fmt.Sprintf("%016x with competing histories (%s)", c.ID, describe(c.Competing()))
+		}
 		if p.AbandonedBy(c) != nil {
 			text += " (abandoned)"
 		} else if next := p.Successor(c); next != nil {
@@ -194,17 +203,17 @@ func (p *Plan) describe() string {
 		}
 		list = append(list, text)
 	}
-	return strings.Join(list, ", ")
+	return strings.Join(list, "; ")
 }
 
 func describe(histories []*History) string {
 	var list []string
 	for _, h := range histories {
-		list = append(list, fmt.Sprintf("%s from %s until %s", h.ID, Moment(h.Files[0].Time), Moment(h.Until())))
+		list = append(list, fmt.Sprintf("%s from %s until %s%s", h.ID, Moment(h.Files[0].Time), Moment(h.Until()), h.Summary().By()))
 	}
-	return strings.Join(list, ", ")
+	return strings.Join(list, "; ")
 }
 
 // Moment formats the time of a file. It keeps the milliseconds, so that restoring at the printed
 // time selects that file.
-func Moment(t time.Time) string { return t.UTC().Format("2006-01-02T15:04:05.000Z") }
+func Moment(t time.Time) string { return t.UTC().Format(backuptypes.MomentLayout) }

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 
+	"holdfast.dev/holdfast/internal/api/backuptypes"
 	"holdfast.dev/holdfast/internal/backup/backupplan"
 )
 
@@ -15,6 +16,10 @@ func (s *Source) noteNewer(ctx context.Context) error {
 	by := s.plan.AbandonedBy(s.cluster)
 	if by != nil {
 		s.o.Note(fmt.Sprintf("the failover to this cluster was abandoned; to restore the cluster that stayed in use, pass --cluster %016x", by.ID))
+	}
+	if contested := s.cluster.Contested(s.history); contested != nil {
+		others := slices.DeleteFunc(contested, func(h *backupplan.History) bool { return h == s.history })
+		s.o.Note("neither the writes nor the revocations and keys of these competing histories are included: " + backuptypes.Describe(others))
 	}
 	t, until := s.o.target(), s.history.Until()
 	if !t.Latest() && !t.Time.After(until) {

@@ -164,7 +164,7 @@ func (s *Source) noteClockChange(p *player) {
 }
 
 func (s *Source) latestStateHint() string {
-	if s.history == s.cluster.Newest() {
+	if s.history == s.cluster.Newest() && s.cluster.Contested(s.history) == nil {
 		return "omit --at"
 	}
 	return "replace --at with --history " + s.history.ID.String()

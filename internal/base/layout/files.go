@@ -41,6 +41,7 @@ var (
 	LegacyFilling = sealed("filling", Drop, "Is the name of `FILLING` in earlier builds.")
 	Drill         = sealed("drill", Recreate, "Has the byte 01 on the member that `restore --drill` created. The state has a mark too, but gossip and offline commands do not open the state.")
 	Forced        = sealed("forced", Drop, "Has the byte 01 if `--force-new-cluster` was applied, or 02 if it was refused. A start without the flag deletes it.")
+	LeftBehind    = sealed("left-behind", Drop, "Lists the members that a forced recovery removed, as JSON: `id`, `label`, `url` and `seen`.")
 	Encryption    = sealed("encryption", Recreate, "Has the [encryption configuration](encryption-configuration.md) that the member declares if it is started without one.")
 	EtcdImport    = sealed("etcd", Drop, "Has the state of an import from etcd: `origin`, `importing`, `tolerated`, `logDir`, `peers` and `rivals`.")
 	SplitBrain    = sealed("rival", Drop, "Records that `holdfast etcd` refused to run as a second cluster: `data` (the snapshot or cluster ID) and `hint`.")
@@ -66,6 +67,7 @@ var (
 
 // The small files of service discovery.
 var (
+	EnrolledAs    = sealed("enrolled-as", Drop, "Has the name that an enrolled Consul agent had at its last start. Another name gets a new node ID.")
 	NodeID        = sealed("node-id", Drop, "Has the node's UUID in the catalog, as text.")
 	FormerNodeIDs = sealed("node-id-former", Drop, "Has the previous UUIDs of a Consul agent whose `node_id` has changed, one per line.")
 	Formation     = sealed("formation", Drop, "Has a Consul server's `seen` and `plan` as in the [server status](agent-rpc.md#server-status), and `silent`, the known servers that have not responded.")

@@ -110,10 +110,13 @@ func printListing(out io.Writer, l *backuptypes.Listing) error {
 		w.Printf("\ncluster %s%s\n", c.ID, which)
 		for i, h := range c.Histories {
 			which = ""
-			if i > 0 && i == len(c.Histories)-1 {
+			if h.Competing {
+				which = ", COMPETING"
+			} else if i > 0 && i == len(c.Histories)-1 {
 				which = ", the newest"
 			}
-			w.Printf("  history %s%s: %d files, %s\n", h.ID, which, h.Files, userfile.RoundedSize(h.Bytes))
+			by := cmdutil.Printable(backuptypes.HistorySummary{Hosts: h.Hosts}.By())
+			w.Printf("  history %s%s: %d files, %s%s\n", h.ID, which, h.Files, userfile.RoundedSize(h.Bytes), by)
 			printHistory(w, h)
 		}
 	}

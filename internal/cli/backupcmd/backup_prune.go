@@ -11,6 +11,7 @@ import (
 
 	"holdfast.dev/holdfast/internal/api"
 	"holdfast.dev/holdfast/internal/api/admintypes"
+	"holdfast.dev/holdfast/internal/backup/backupfile"
 	"holdfast.dev/holdfast/internal/backup/backupplan"
 	"holdfast.dev/holdfast/internal/backup/blobstore"
 	"holdfast.dev/holdfast/internal/base/shell"
@@ -76,9 +77,11 @@ func (p *pruneFlags) run(cmd *cobra.Command, destination string) error {
 	if len(plan.Clusters) == 0 {
 		return backupplan.ErrNothing.WithHint("%q contains no scheduled backups", destination)
 	}
-	cluster, _, err := plan.Select(backupplan.Target{Cluster: id, History: history}, time.Time{})
-	if err != nil {
-		return err
+	cluster := plan.Cluster(id)
+	if cluster == nil || history != nil {
+		if _, _, err := plan.Select(backupplan.Target{Cluster: id, History: history}, time.Time{}); err != nil {
+			return err
+		}
 	}
 	histories := cluster.Histories
 	if history != nil {
@@ -108,7 +111,10 @@ func (p *pruneFlags) run(cmd *cobra.Command, destination string) error {
 			return err
 		}
 	}
-	return p.remove(cmd, store, files, what)
+	if err := p.remove(cmd, store, files, what); err != nil || history != nil {
+		return err
+	}
+	return backupplan.RemoveNotes(ctx, store, plan, func(n backupfile.Note) bool { return n.To == id || n.Cluster == id })
 }
 
 // refuseNeeded returns an error if the histories to delete are the ones that a restore is most
@@ -117,6 +123,8 @@ func (p *pruneFlags) refuseNeeded(ctx context.Context, plan *backupplan.Plan, cl
 	const hint = "nothing was deleted. If you are sure that the files are not needed, add --force"
 	newest := plan.Clusters[len(plan.Clusters)-1].Newest()
 	switch {
+	case slices.ContainsFunc(toDelete, func(h *backupplan.History) bool { return slices.Contains(cluster.Competing(), h) }):
+		return cmdutil.WithHint(errors.New("these backups compete with those of a copy of the cluster, and may be production's"), hint)
 	case slices.Contains(toDelete, newest):
 		return cmdutil.WithHint(errors.New("these are the newest backups at the destination"), hint)
 	case len(newest.Full()) == 0:

@@ -28,6 +28,7 @@ type scheduleFlags struct {
 	every, log, keep  time.Duration
 	recipients        []string
 	memberCredentials bool
+	supersede         bool
 	output            string
 }
 
@@ -73,12 +74,13 @@ client to schedule backups. Use a client certificate, --user, or a Unix socket
 	cmdutil.DurationVar(f, &o.keep, "keep", backup.DefaultKeep, "retention period for point-in-time recovery")
 	f.StringArrayVar(&o.recipients, "recipient", nil, "additional age public key to encrypt backups for (repeatable); replaces the stored recipients, and \"none\" clears the list")
 	f.BoolVar(&o.memberCredentials, "member-credentials", false, "use the S3 credentials in the environment of each member")
+	f.BoolVar(&o.supersede, "supersede", false, "declare this cluster production after a copy of it has written competing backups")
 	cmdutil.AddOutputFlag(cmd, &o.output)
 	return cmd
 }
 
 func (o *scheduleFlags) run(cmd *cobra.Command, t *cmdutil.Target, args []string) error {
-	anySetting := o.memberCredentials || slices.ContainsFunc([]string{"every", "log-every", "keep", "recipient"}, cmd.Flags().Changed)
+	anySetting := o.memberCredentials || o.supersede || slices.ContainsFunc([]string{"every", "log-every", "keep", "recipient"}, cmd.Flags().Changed)
 	switch end := len(args) == 1 && args[0] == "none"; {
 	case end && anySetting:
 		return cmdutil.UsageError(errors.New("\"none\" removes the schedule and cannot be combined with other settings"))
@@ -107,7 +109,7 @@ func (o *scheduleFlags) run(cmd *cobra.Command, t *cmdutil.Target, args []string
 		}
 	}
 	r, err := api.ChangeSchedule.Call(cmd.Context(), members, change)
-	if errors.Is(err, admintypes.ErrNoRoute) {
+	if errors.Is(err, admintypes.ErrNoRoute) && !o.supersede {
 		r, err = changeOnEarlierRelease(cmd.Context(), members, change)
 	}
 	if err != nil {
@@ -127,7 +129,7 @@ func (o *scheduleFlags) change(cmd *cobra.Command, args []string) (c backuptypes
 		}
 		return new(int64(d / time.Second))
 	}
-	c = backuptypes.ScheduleChange{Every: given("every", o.every), Log: given("log-every", o.log), Keep: given("keep", o.keep), MemberCredentials: o.memberCredentials}
+	c = backuptypes.ScheduleChange{Every: given("every", o.every), Log: given("log-every", o.log), Keep: given("keep", o.keep), MemberCredentials: o.memberCredentials, Supersede: o.supersede}
 	if cmd.Flags().Changed("recipient") {
 		if c.Recipients, err = cmdutil.ListFromFlag("recipient", o.recipients); err != nil {
 			return c, err
@@ -196,6 +198,9 @@ func (o *scheduleFlags) print(cmd *cobra.Command, r *backuptypes.ScheduleResult)
 	changes := cmdutil.SettingChanges(scheduleSettings(r.Previous, r.PreviousS3), scheduleSettings(r.Schedule, r.S3))
 	if r.NewKeys && r.PreviousS3.Key == r.S3.Key {
 		changes = append(changes, "credentials replaced")
+	}
+	if r.Superseding {
+		changes = append(changes, "a new history supersedes the competing histories once its full backup is complete")
 	}
 	if o.output == "json" {
 		return cmdutil.PrintJSON(w, struct {

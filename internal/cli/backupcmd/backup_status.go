@@ -111,6 +111,9 @@ func printBackups(out io.Writer, s *backuptypes.Status, output string) error {
 		if !p.Archived.IsZero() {
 			w.Printf("archived\tfiles until %s must be restored from their storage class first: holdfast backup list\n", cmdutil.FormatTime(p.Archived))
 		}
+		for _, r := range p.Rivals {
+			w.Printf("COMPETING\t%s: holdfast status\n", cmdutil.Printable(r.String()))
+		}
 		if p.Failed != "" {
 			w.Printf("FAILING since %s\t%s\n", p.Since.Format(time.RFC3339), p.Failed)
 		}

@@ -27,6 +27,8 @@ type Agent struct {
 	// compared is true once this node has been read from the catalog since the agent started. It is
 	// guarded by syncing.
 	compared bool
+	// located is true once the catalog has had this agent's address. It is guarded like compared.
+	located bool
 	// nodeRejected is true while the catalog rejects this node, for example because another node
 	// has its name. It is guarded by syncing.
 	nodeRejected bool

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"net"
 	"slices"
 	"strconv"
@@ -25,6 +26,9 @@ const (
 	maxEventSize    = 1024            // maximum encoded size of a user event, including name, filters and payload
 	eventPrefix     = "event:"        // prefix of user event names in serf
 	reconnectLimit  = 72 * time.Hour  // how long the agent tries to reach a failed member
+
+	// nodeAddressTag is the gossip tag with the node's address in the catalog. Earlier releases omit it.
+	nodeAddressTag = "node_addr"
 )
 
 // gossip manages this agent's membership in the gossip pool. serf starts its own goroutines, and
@@ -41,6 +45,8 @@ type gossip struct {
 	changedMembers chan []string // names of members that changed, for reconcile
 	nameConflict   atomic.Bool   // another agent may use the same node name; cleared when the catalog accepts this agent
 	conflictLogged sync.Once
+	twin           atomic.Bool // gossip has shown this agent's name and ID at another address
+	aliveByID      sync.Map    // maps the node ID of each live member to its name
 
 	poolChanged chan struct{} // wakes reconnect; capacity 1
 	stranded    atomic.Bool   // see strand
@@ -64,7 +70,10 @@ func newGossip(a *Agent, o GossipOptions) (*gossip, error) {
 	config := serf.DefaultConfig()
 	config.Init()
 	config.NodeName = a.o.Node.Name
-	config.Tags = o.Tags
+	config.Tags = maps.Clone(o.Tags)
+	if config.Tags["id"] != "" {
+		config.Tags[nodeAddressTag] = a.o.Node.Address
+	}
 	config.EventCh = g.events
 	g.log = &serfLog{log: a.o.Log}
 	config.LogOutput = g.log
@@ -161,6 +170,11 @@ func (g *gossip) handleEvent(e serf.Event) {
 		names := make([]string, 0, len(e.Members))
 		for _, m := range e.Members {
 			names = append(names, m.Name)
+			if id := m.Tags["id"]; m.Status == serf.StatusAlive && id != "" {
+				g.aliveByID.LoadOrStore(id, m.Name)
+			} else {
+				g.aliveByID.CompareAndDelete(id, m.Name)
+			}
 			switch e.Type {
 			case serf.EventMemberFailed:
 				g.failedAt.Store(m.Name, g.a.o.Now())
@@ -323,6 +337,12 @@ func (g *gossip) NotifyMerge(members []*serf.Member) error {
 			//lint:ignore ST1005 Consul's text
 			return fmt.Errorf("Member '%s' has conflicting node ID '%s' with this agent's ID", m.Name, id)
 		}
+		// A longer list comes from a member that may have admitted a clone. Each of its elements is
+		// presented again on its own.
+		if other, ok := g.aliveByID.Load(m.Tags["id"]); ok && other != m.Name && len(members) == 1 && m.Status != serf.StatusLeft {
+			//lint:ignore ST1005 Consul's text
+			return fmt.Errorf("Member '%s' has conflicting node ID '%s' with member '%s'", m.Name, m.Tags["id"], other)
+		}
 	}
 	for _, m := range members {
 		if g.o.OnMember != nil {
@@ -337,7 +357,14 @@ func (g *gossip) NotifyMerge(members []*serf.Member) error {
 // is known to be alive. A conflict typically occurs when two agents on one host use the default name.
 func (g *gossip) checkName(m *serf.Member, alive bool) {
 	id := g.o.Tags["id"]
-	if m.Name != g.a.o.Node.Name || id == "" || m.Tags["id"] == "" || m.Tags["id"] == id || m.Status == serf.StatusLeft {
+	if m.Name != g.a.o.Node.Name || id == "" || m.Tags["id"] == "" || m.Status == serf.StatusLeft {
+		return
+	}
+	if m.Tags["id"] == id { // this agent, an earlier run at another address, or a clone
+		if cmp.Or(m.Tags[nodeAddressTag], m.Addr.String()) != g.a.o.Node.Address {
+			g.twin.Store(true)
+			g.nameConflict.Store(true)
+		}
 		return
 	}
 	if g.nameConflict.Store(true); !alive {

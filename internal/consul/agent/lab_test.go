@@ -18,6 +18,7 @@ import (
 	"holdfast.dev/holdfast/internal/store/catalog"
 	"holdfast.dev/holdfast/internal/store/core"
 	"holdfast.dev/holdfast/internal/store/mvcc"
+	"holdfast.dev/holdfast/internal/store/state"
 	"holdfast.dev/holdfast/internal/store/storage"
 	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
@@ -81,7 +82,7 @@ func (d *directory) Discover(ctx context.Context, who policy.Principal, ops []ca
 	kv.Begin()
 	cat.Begin()
 	before := cat.Revision()
-	outcome, err := catalog.Apply(kv, cat, catalog.Batch{Ops: ops, Time: time.Now().UnixMilli(), Level: 3}, false)
+	outcome, err := catalog.Apply(kv, cat, catalog.Batch{Ops: ops, Time: time.Now().UnixMilli(), Level: state.MaxLevel}, false)
 	if err != nil {
 		return outcome, err
 	}

@@ -49,12 +49,12 @@ func (g *gossip) reconcile(ctx context.Context) {
 	defer leads.Stop()
 	var due time.Time // time of the next full pass; zero if the local server is not the leader
 	for {
-		var moved []string
+		var changed []string
 		select {
 		case <-ctx.Done():
 			return
-		case moved = <-g.changedMembers:
-			moved = g.collectChanged(moved)
+		case changed = <-g.changedMembers:
+			changed = g.collectChanged(changed)
 		case <-leads.C:
 		}
 		if !g.a.o.IsLeader() {
@@ -70,8 +70,8 @@ func (g *gossip) reconcile(ctx context.Context) {
 			r.recheck = false
 			err = r.reconcileAll(ctx)
 			due = now.Add(reconcileEvery)
-		case moved != nil:
-			err = r.reconcileNamed(ctx, moved)
+		case changed != nil:
+			err = r.reconcileNamed(ctx, changed)
 		}
 		if r.recheck && due.Sub(now) > reconcileRetry {
 			due = now.Add(reconcileRetry)
@@ -221,6 +221,8 @@ func (r *reconciler) ops(ctx context.Context, m serf.Member, server bool) ([]cat
 			// node's sessions.
 			ops = append(health(m.Name, Critical, outputFailed, currentChecks), set)
 			currentChecks = nil
+		default:
+			ops = moved(m, found.Nodes[0])
 		}
 		ops = append(ops, consulService(m, server, found.Services)...)
 		return append(ops, health(m.Name, Passing, outputAlive, currentChecks)...), nil
@@ -241,6 +243,17 @@ func (r *reconciler) ops(ctx context.Context, m serf.Member, server bool) ([]cat
 		return []catalog.Op{{Verb: catalog.NodeDelete, Node: &catalog.Node{Name: m.Name}}}, nil
 	}
 	return nil, nil
+}
+
+// moved returns the operation that gives a node the address of the agent that holds its name in
+// gossip, or nil if the node has that address. The agent waits for this; see Agent.checkAddress.
+func moved(m serf.Member, node catalog.Node) []catalog.Op {
+	address := m.Tags[nodeAddressTag]
+	if address == "" || address == node.Address || !strings.EqualFold(m.Tags["id"], node.ID) {
+		return nil
+	}
+	node.Address, node.TaggedAddresses = address, nil // the agent adds its own
+	return []catalog.Op{{Verb: catalog.NodeSet, Node: &node}}
 }
 
 // mayReplace reports whether member may replace node, which has the same name but a different ID.

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"maps"
 	"math/bits"
@@ -78,6 +79,9 @@ func (a *Agent) syncLoop(ctx context.Context) {
 		if err != nil && ctx.Err() == nil {
 			if fullSync || failed == 0 { // frequent changes must not postpone the full sync
 				d := wait.Backoff{First: syncSoon, Limit: syncRetry}.Delay(failed)
+				if errors.Is(err, errAliveElsewhere) { // an agent that has moved must not wait long
+					d = syncSoon
+				}
 				full.Reset(d + a.stagger(d))
 				failed++
 			}
@@ -232,7 +236,7 @@ func nextBatch(units []unit) int {
 func (a *Agent) write(ctx context.Context, units []unit, node bool) error {
 	a.refused.keepOnly(units)
 	var first error
-	if node && (len(units) == 0 || units[0].as.token) { // only the agent's identity updates the node
+	if node && (len(units) == 0 || units[0].as.token || a.hasTwin()) { // only the agent's identity updates the node
 		if first = a.propose(ctx, nil); !continues(first) {
 			return first
 		}
@@ -314,7 +318,7 @@ func (a *Agent) propose(ctx context.Context, batch []unit) error {
 	}
 	ops := make([]catalog.Op, 0, len(batch)+1)
 	if !as.token || batch[0].op.Verb.Grows() || removesAccessCheck(batch[0].op) {
-		ops = append(ops, catalog.Op{Verb: catalog.NodeSet, Node: &node, SkipNodeUpdate: as.token && !a.nodeRejected})
+		ops = append(ops, catalog.Op{Verb: catalog.NodeSet, Node: &node, SkipNodeUpdate: (as.token || len(batch) > 0 && a.hasTwin()) && !a.nodeRejected})
 	}
 	skipped := len(ops)
 	for _, u := range batch {
@@ -353,9 +357,9 @@ func (a *Agent) propose(ctx context.Context, batch []unit) error {
 	return nil
 }
 
-// ownsName records that the catalog has this agent's ID under its node name.
+// ownsName records that the catalog has this agent's ID and address under its node name.
 func (a *Agent) ownsName() {
-	if a.gossip != nil {
+	if a.located = true; a.gossip != nil {
 		a.gossip.nameConflict.Store(false)
 	}
 }
@@ -407,6 +411,10 @@ func (a *Agent) compareAndWrite(ctx context.Context) error {
 	if !continues(err) {
 		return err
 	}
+	if err := a.checkAddress(node.Nodes, checks.Checks); err != nil {
+		a.compared = false
+		return err
+	}
 	a.mu.Lock()
 	left := a.mu.left
 	a.compareServicesLocked(node.Services, node.Hidden != policy.NoSpace)
@@ -416,7 +424,7 @@ func (a *Agent) compareAndWrite(ctx context.Context) error {
 	if left {
 		return nil
 	}
-	if len(node.Nodes) > 0 && node.Nodes[0].ID == a.o.Node.ID {
+	if len(node.Nodes) > 0 && node.Nodes[0].ID == a.o.Node.ID && node.Nodes[0].Address == a.o.Node.Address {
 		a.ownsName()
 	}
 	wrong := len(node.Nodes) == 0 || !sameNode(&node.Nodes[0], &a.o.Node)

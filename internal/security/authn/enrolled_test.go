@@ -266,7 +266,7 @@ func TestGlimpseIgnoresOnlyServersThatCanHaveNoPeers(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if _, responded := ProbeClusterID(t.Context(), c, "127.0.0.1"); responded != (name != "unapproved") {
+		if _, _, responded := ProbeClusterID(t.Context(), c, "127.0.0.1"); responded != (name != "unapproved") {
 			t.Errorf("%s: responded = %t", name, responded)
 		}
 		c.Close()

@@ -32,6 +32,9 @@ func serveCluster(m *mux) {
 	serve(m, api.SetReadOnly, func(c *call, change admintypes.ReadOnlyChange) (admintypes.ReadOnlyAnswer, error) {
 		return c.SetReadOnly(c.ctx, c.who, change)
 	})
+	serve(m, api.WatchRelative, func(c *call, r admintypes.Relative) (api.Empty, error) {
+		return api.Empty{}, c.WatchRelative(c.ctx, c.who, r.Name)
+	})
 	serve(m, api.Hashes, (*call).hashes)
 	serve(m, api.CreateJoinToken, (*call).createJoinToken)
 	serve(m, api.RotateJoinSecret, func(c *call, b pkitypes.NewJoinSecret) (pkitypes.JoinSecretRotation, error) {

@@ -39,6 +39,8 @@ type Options struct {
 	// ForgetFormer records that the cluster that this one replaced in a failover is permanently
 	// gone.
 	ForgetFormer func(context.Context) error
+	// WatchRelative checks the caller's permission, and watches the named cluster from then on.
+	WatchRelative func(context.Context, policy.Principal, string) error
 	// SetReadOnly checks the caller's permission and the successor, and then applies the change.
 	SetReadOnly func(context.Context, policy.Principal, admintypes.ReadOnlyChange) (admintypes.ReadOnlyAnswer, error)
 	// ACME serves ACME on the public port.

@@ -1,7 +1,6 @@
 package consulagent
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -308,10 +307,7 @@ func (a *Agent) serversSeen() (out []contact) {
 // openDiscovery opens gossip, HTTP and DNS.
 func (a *Agent) openDiscovery(ctx context.Context) error {
 	c := a.config.Consul
-	id, err := a.writtenNodeID()
-	if err == nil || c.NodeID != "" {
-		id, err = discovery.NodeID(a.data, a.env.Rand, cmp.Or(c.NodeID, id))
-	}
+	id, err := a.nodeID()
 	if err != nil {
 		return fmt.Errorf("loading this node's ID: %w", err)
 	}

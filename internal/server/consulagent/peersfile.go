@@ -72,20 +72,6 @@ func writeIfChanged(path, text string) error {
 	return os.WriteFile(path, []byte(text), 0o600)
 }
 
-// writtenNodeID returns the ID in the node-id file, which an installer or an operator may have
-// written. writtenNodeID returns "" if the file is missing or was left empty by a crash.
-func (a *Agent) writtenNodeID() (string, error) {
-	data, err := userfile.ReadText(a.data.Path(layout.PlainNodeID), userfile.MaxSecret)
-	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return "", err
-	}
-	id := strings.ToLower(strings.TrimSpace(string(data)))
-	if id != "" && !uuidPattern.MatchString(id) {
-		return "", fmt.Errorf("%s does not contain a UUID: correct the file, or remove it to keep this node's ID", a.data.Path(layout.PlainNodeID))
-	}
-	return id, nil
-}
-
 // listedServer is one entry of raft/peers.json.
 type listedServer struct {
 	ID       string `json:"id"` // empty in the format that has only addresses

@@ -38,13 +38,15 @@ type report struct {
 	Hint    string `json:"hint,omitempty"`
 
 	// These fields describe a member.
-	Cluster    uint64 `json:"cluster,omitempty,string"`
-	Member     uint64 `json:"member,omitempty,string"`
-	Generation string `json:"generation,omitempty"`
-	Leader     bool   `json:"leader,omitempty"` // it is a voter and knows a leader
-	Voters     int    `json:"voters,omitempty"`
-	Term       uint64 `json:"term,omitempty"` // of its last log entry
-	Index      uint64 `json:"index,omitempty"`
+	Cluster    uint64   `json:"cluster,omitempty,string"`
+	Member     uint64   `json:"member,omitempty,string"`
+	Run        uint64   `json:"run,omitempty,string"` // distinguishes the processes that run on copies of one directory
+	PeerURLs   []string `json:"peerURLs,omitempty"`
+	Generation string   `json:"generation,omitempty"`
+	Leader     bool     `json:"leader,omitempty"` // it is a voter and knows a leader
+	Voters     int      `json:"voters,omitempty"`
+	Term       uint64   `json:"term,omitempty"` // of its last log entry
+	Index      uint64   `json:"index,omitempty"`
 
 	silence string // why there is no report; only Name is set beside it
 }

@@ -122,6 +122,7 @@ type Host struct {
 	Replica   *replica.Replica
 
 	listed  bool
+	run     uint64        // see report.Run
 	formed  chan struct{} // closed once the member may serve; nil if it could at its start
 	leaving error         // why Close sets the member aside, or nil
 	changed time.Time     // when the reason for waiting last changed
@@ -173,8 +174,7 @@ func (h *Host) reload() settings {
 
 // survey queries the given hosts. own is the report from this host's address, if it is among them.
 func (h *Host) survey(ctx context.Context, entries []config.ListedMember) (peers []report, own report) {
-	secret := h.current().secret
-	reports, _ := membership.Survey(entries, func(e config.ListedMember) (report, error) { return ask(ctx, h.Env.Authn(), secret, e), nil })
+	reports, _ := membership.Survey(entries, func(e config.ListedMember) (report, error) { return h.ask(ctx, e), nil })
 	for _, e := range entries {
 		if e.Name == h.Config.Name {
 			own = reports[e]
@@ -184,6 +184,14 @@ func (h *Host) survey(ctx context.Context, entries []config.ListedMember) (peers
 	}
 	h.update(func(s *snapshot) { s.peers = peers })
 	return peers, own
+}
+
+func (h *Host) ask(ctx context.Context, e config.ListedMember) report {
+	var q request
+	if h.Core != nil {
+		q.Member, q.Run = h.MemberID(), h.run
+	}
+	return ask(ctx, h.Env.Authn(), h.current().secret, e, q)
 }
 
 // announce publishes why the host waits, and logs the reason if it is new.
@@ -230,6 +238,9 @@ func (h *Host) Open(ctx context.Context) error {
 			return err
 		}
 		return joining.Open(ctx, h.Disk, func(ctx context.Context) (*bootstrap.Member, error) { return joining.Create(ctx, h.Creator()) })
+	}
+	if h.run, err = h.Env.RandomID(); err != nil {
+		return err
 	}
 	h.state.Cluster = h.Config.Cluster
 	if _, err := h.Disk.Data.LoadJSON(layout.Listed, &h.state.record); err != nil {

@@ -208,7 +208,7 @@ func (w *waiter) join(ctx context.Context, s settings, peers []report) (*bootstr
 		return nil, failure("cannot join", err), nil
 	}
 	to, _ := s.entry(peer.Name)
-	r, err := call(ctx, w.Env.Authn(), s.secret, to, &w.request)
+	r, err := call(ctx, w.Env.Authn(), s.secret, to, request{Join: &w.request})
 	switch {
 	case err != nil:
 		err = errors.New(describeSilence(to, err))

@@ -35,6 +35,9 @@ const (
 type request struct {
 	To   string                `json:"to"`
 	Join *pkitypes.JoinRequest `json:"join,omitempty"`
+	// Member and Run describe the sender if it is a member; see report.
+	Member uint64 `json:"member,omitempty,string"`
+	Run    uint64 `json:"run,omitempty,string"`
 }
 
 type response struct {
@@ -78,7 +81,7 @@ func (s session) decode(direction string, h http.Header, r io.Reader, v any) err
 }
 
 // call sends one request to a listed host, on a new connection.
-func call(ctx context.Context, env authn.Env, secret certs.JoinSecret, to config.ListedMember, join *pkitypes.JoinRequest) (*response, error) {
+func call(ctx context.Context, env authn.Env, secret certs.JoinSecret, to config.ListedMember, message request) (*response, error) {
 	conn, err := authn.DialUnverified(ctx, env, to.Address())
 	if err != nil {
 		return nil, err
@@ -89,7 +92,8 @@ func call(ctx context.Context, env authn.Env, secret certs.JoinSecret, to config
 	if err != nil {
 		return nil, err
 	}
-	body, err := json.Marshal(request{To: to.Name, Join: join})
+	message.To = to.Name
+	body, err := json.Marshal(message)
 	if err != nil {
 		return nil, err
 	}
@@ -145,10 +149,10 @@ func serveExchange(w http.ResponseWriter, r *http.Request, secret certs.JoinSecr
 }
 
 // ask returns the report of a listed host.
-func ask(ctx context.Context, env authn.Env, secret certs.JoinSecret, to config.ListedMember) report {
+func ask(ctx context.Context, env authn.Env, secret certs.JoinSecret, to config.ListedMember, message request) report {
 	ctx, cancel := context.WithTimeout(ctx, wait.AllowLookup("https://"+to.Address(), stateTimeout))
 	defer cancel()
-	r, err := call(ctx, env, secret, to, nil)
+	r, err := call(ctx, env, secret, to, message)
 	if err != nil {
 		return report{Name: to.Name, silence: describeSilence(to, err)}
 	}

@@ -68,7 +68,7 @@ func TestUnprovedResponseIsSilence(t *testing.T) {
 		forge(secret, "response", body)(w, r)
 		recorded.Store(w.Header().Get(proofHeader))
 	})
-	if r, err := call(t.Context(), testEnv(), secret, genuine, nil); err != nil || !r.Report.vacant() {
+	if r, err := call(t.Context(), testEnv(), secret, genuine, request{}); err != nil || !r.Report.vacant() {
 		t.Fatalf("a genuine response gives %+v, %v", r, err)
 	}
 	for name, h := range map[string]http.HandlerFunc{
@@ -86,12 +86,12 @@ func TestUnprovedResponseIsSilence(t *testing.T) {
 		},
 	} {
 		to, _ := listen(t, h)
-		if _, err := call(t.Context(), testEnv(), secret, to, nil); !errors.Is(err, errUnproved) {
+		if _, err := call(t.Context(), testEnv(), secret, to, request{}); !errors.Is(err, errUnproved) {
 			t.Errorf("%s: got %v, want %v", name, err, errUnproved)
 		}
 	}
 	genuine.Name = "c"
-	if r := ask(t.Context(), testEnv(), secret, genuine); r.fact() != membership.Silent {
+	if r := ask(t.Context(), testEnv(), secret, genuine, request{}); r.fact() != membership.Silent {
 		t.Errorf("the response of b counts for c: %+v", r)
 	}
 }
@@ -119,7 +119,7 @@ func TestUnprovedRequestIsRejected(t *testing.T) {
 		secret certs.JoinSecret
 		to     config.ListedMember
 	}{"wrong secret": {newSecret(t), direct}, "no secret": {to: direct}, "no secret on both sides": {to: unset}, "relay": {secret, relay}} {
-		if _, err := call(t.Context(), testEnv(), test.secret, test.to, nil); !errors.Is(err, errUnproved) || accepted.Load() > 0 {
+		if _, err := call(t.Context(), testEnv(), test.secret, test.to, request{}); !errors.Is(err, errUnproved) || accepted.Load() > 0 {
 			t.Errorf("%s: got %v and %d accepted requests, want %v and none", name, err, accepted.Load(), errUnproved)
 		}
 	}

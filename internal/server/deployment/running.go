@@ -69,6 +69,9 @@ func (h *Host) round(ctx context.Context, started time.Time) (step, error) {
 			named := func(m state.Member) bool { return m.Name == e.Name }
 			return slices.ContainsFunc(members, named) && !slices.ContainsFunc(silent, named)
 		}))
+		if err := h.checkAlone(ctx, members); err != nil {
+			h.Life.Cancel(h.Disk.Advise(err))
+		}
 		h.register(ctx, s.secret)
 		return step{}, nil
 	}
@@ -76,6 +79,10 @@ func (h *Host) round(ctx context.Context, started time.Time) (step, error) {
 	patience := h.Env.Now().Add(-strandedElections * h.Config.Raft.Election)
 	v.stranded = raft.Leader == 0 && raft.Applied >= raft.Committed && started.Before(patience) && raft.NoLeaderSince.Before(patience)
 	peers, own := h.survey(ctx, entries)
+	if err := h.refuseCopy(own); err != nil {
+		h.Life.Cancel(h.Disk.Advise(err))
+		return step{}, nil
+	}
 	next := decideMember(v, peers)
 	if why, twin := twoHosts(v.report, own); twin && (next.reason != "" || next.action == actForce) {
 		next = why
@@ -121,6 +128,7 @@ func (h *Host) isDrill(ctx context.Context) bool {
 func (h *Host) view(ctx context.Context, members []state.Member) view {
 	s := h.current()
 	v := view{report: report{Name: h.Config.Name, List: s.list, Stage: h.stage(), Cluster: h.ClusterID(), Member: h.MemberID()}, forced: s.record.Forced}
+	v.Run, v.PeerURLs = h.run, h.Config.Advertise.Peer.Strings()
 	if s.invalid == nil {
 		v.force = s.Force
 	}
@@ -192,6 +200,9 @@ func (h *Host) Handler(public http.Handler) http.Handler {
 					}
 				}
 			}
+			if q.Member == h.MemberID() && q.Run != h.run {
+				h.Replica.NoteCopy(r.RemoteAddr)
+			}
 			members, _ := h.Members(ctx) // a member without a readable state still prevents a bootstrap
 			out.Report = h.view(ctx, members).report
 			return out
@@ -235,7 +246,7 @@ func (s settings) verify(ctx context.Context, env authn.Env, r pkitypes.JoinRequ
 	if !ok || !atHost(r.PeerURLs, e.Host) {
 		return nil, errUnlisted.WithHint("%s. If advertise.peer is set, it must name the listed host", hintSameFile)
 	}
-	at, key := ask(ctx, env, s.secret, e), keyOf(r.PeerCSR)
+	at, key := ask(ctx, env, s.secret, e, request{}), keyOf(r.PeerCSR)
 	if !at.vacant() || key == nil || !bytes.Equal(at.Key, key) {
 		return nil, errCallBack.WithHint("%s. Check that the members reach this host at %s", cmp.Or(at.silence, "another host responds under this name"), e.Address())
 	}

@@ -37,10 +37,11 @@ type successionRow struct {
 	Cluster   uint64          `json:"cluster"`             // owner of the row; a restored cluster ignores it
 	Ancestors []uint64        `json:"ancestors,omitempty"` // oldest first
 	Formers   []RemoteCluster `json:"formers,omitempty"`   // clusters that may still accept writes
-	Successor *RemoteCluster  `json:"successor,omitempty"` // with its last known members
+	Successor *RemoteCluster  `json:"successor,omitempty"` // as last seen running; Since identifies the failover
 	Abandoned []uint64        `json:"abandoned,omitempty"` // successors that may no longer take over, oldest first
 	Undone    []string        `json:"undone,omitempty"`    // the IDs of their unplanned failovers, oldest first
 	Dismissed []uint64        `json:"dismissed,omitempty"` // successors that `read-only off` gave up, oldest first
+	Relatives []relative      `json:"relatives,omitempty"` // oldest first
 }
 
 // Succession prevents the clusters on both sides of a failover from accepting writes at the same
@@ -78,6 +79,11 @@ func (c Succession) load(ctx context.Context, serializable bool) (row succession
 		}
 		row.Cluster, row.Successor = own, nil
 		row.accept(own)
+		row.Relatives = slices.DeleteFunc(row.Relatives, func(r relative) bool { return r.Cluster == own })
+		for i := range row.Relatives {
+			row.Relatives[i].Writable = ""
+		}
+		row.watch(&RemoteCluster{Cluster: l.Former, Endpoints: l.Endpoints})
 	}
 	var f RemoteCluster
 	exists, err := c.Data.LoadJSON(layout.Former, &f)
@@ -202,6 +208,7 @@ func (c Succession) fence(ctx context.Context, row *successionRow, f RemoteClust
 		if i := r.find(f.Cluster); i >= 0 {
 			r.Formers[i] = f
 		}
+		r.watch(ParseSuccessor(f.Rival))
 	})
 }
 
@@ -282,10 +289,10 @@ func (c Succession) watchSuccessor(ctx context.Context, row *successionRow) erro
 	if s.ReadOnly != nil {
 		members = append(members, ParseSuccessor(s.ReadOnly.Successor).Endpoints...)
 	}
-	if slices.Equal(members, f.Members) {
+	if slices.Equal(members, f.Members) && row.Successor != nil && row.Successor.Since.UnixMilli() == own.ReadOnly.Since {
 		return nil
 	}
-	f.Members = members
+	f.Members, f.Since = members, time.UnixMilli(own.ReadOnly.Since).UTC()
 	return c.update(ctx, func(r *successionRow) { r.Successor = f })
 }
 
@@ -319,6 +326,9 @@ func (c Succession) SetReadOnly(ctx context.Context, who policy.Principal, r adm
 	case current != nil && current.Successor != "" && !r.Force && !faultinject.ReviveFormer.Planted():
 		err = c.dismiss(ctx, current.Successor)
 	}
+	if err == nil && current != nil && current.Successor != "" {
+		err = c.update(ctx, func(row *successionRow) { row.watch(row.successor(current.Successor)) })
+	}
 	if err == nil && current != nil {
 		answer.Index, err = c.Core.MakeWritable(ctx, who, r.Cluster, *current)
 		if r.Through != 0 && errors.Is(err, core.ErrRequestedAgain) {
@@ -338,6 +348,13 @@ func (c Succession) withdraw(ctx context.Context, who policy.Principal, r admint
 		defer cancel()
 		if s, address, _ := c.locateSuccessor(brief, by); s != nil { // the request may come from a copy of the standby's disk
 			return nil, errSuccessorAnswers.WithHint("cluster %s is running at %s", s.Cluster, address)
+		}
+		row, _, err := c.load(ctx, false)
+		if err != nil {
+			return nil, err
+		}
+		if seen := row.Successor; !r.Abandon && seen != nil && seen.Cluster == by.Cluster && seen.Since.UnixMilli() == current.Since {
+			return nil, errSuccessorAnswers.WithHint("cluster %s has completed this failover and may be stopped only briefly. If it is permanently lost, run `holdfast read-only off`", admintypes.HexID(by.Cluster))
 		}
 	} else {
 		current = nil
@@ -392,6 +409,7 @@ func (c Succession) Assess(ctx context.Context, s *admintypes.Status) error {
 	for _, id := range row.Ancestors {
 		s.TookOverFrom = append(s.TookOverFrom, admintypes.HexID(id))
 	}
+	row.assessRelatives(s)
 	for _, f := range row.Formers {
 		need, at := admintypes.StatusNeed{Reason: admintypes.ReasonFormer}, strings.Join(f.Addresses(), ",")
 		switch {

@@ -42,6 +42,7 @@ func (m *Monitor) checkBackups(ctx context.Context, a *assessment) {
 	case b.Schedule != nil:
 		a.Needs = append(a.Needs, backupNeeds(b, a.now)...)
 		a.Advice = append(a.Advice, backupAdvice(b.Progress)...)
+		a.assessRivals(b)
 		if old, ok := m.Core.Outdated(0); ok {
 			a.problem(needBackupRelease, old.Name+" runs an earlier release that does not take backups, so scheduled backups stop while it is the leader",
 				"upgrade that member to this release ("+member.Version+")")
@@ -102,6 +103,28 @@ func (a *assessment) assessDestination(c config.ClusterBackup, seeded bool) {
 		for _, further := range recoveryAdvice(a.Status, a.reports) {
 			a.Advice = slices.DeleteFunc(a.Advice, func(n admintypes.StatusNeed) bool { return n.What == further.What })
 		}
+	}
+}
+
+// assessRivals reports the other clusters that write to the backup destination. Both sides of a
+// competition print the same remedy, so it must not assume that this cluster is production.
+func (a *assessment) assessRivals(b *backuptypes.Status) {
+	p := b.Progress
+	if p == nil {
+		return
+	}
+	const supersede = "run `holdfast backup schedule --supersede` against the cluster that is production"
+	switch running := p.RunningRivals(); {
+	case len(running) > 0:
+		a.problem(needCopy, "another cluster with this cluster's data accepts writes and uses the same backup destination: "+backuptypes.Describe(running),
+			"find out which cluster is production. Stop the other cluster, or give it its own backup destination. Then "+supersede)
+	case len(p.Rivals) > 0:
+		a.advise("a restore must choose between this cluster's backups and those of a copy that has stopped writing: "+backuptypes.Describe(p.Rivals),
+			"to make one history the default again and let the others expire, "+supersede)
+	}
+	if len(p.Foreign) > 0 {
+		a.advise("the backup destination also holds the backups of another deployment, whose data this cluster does not have: "+backuptypes.Describe(p.Foreign),
+			"if this cluster should have that data, restore those backups with their own recovery code (docs/cluster/restore-listed.md)")
 	}
 }
 

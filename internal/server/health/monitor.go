@@ -55,6 +55,7 @@ type Options struct {
 	Succession         failover.Succession
 	Mode               Mode
 	Addresses          *joining.Addresses
+	LeftBehind         *joining.LeftBehind
 	Exports            *auditexport.Exporter
 	KMSKeys            *kmskeys.Keys
 	InsecureSettings   func() []string
@@ -92,7 +93,7 @@ func (m *Monitor) report() *memberReport {
 	for _, a := range m.Data.Keys().Advice() {
 		r.Advice = append(r.Advice, admintypes.StatusNeed{What: a.Text, Remedy: a.Hint})
 	}
-	r.KMSRefusals = m.KMSKeys.Refusals()
+	r.KMSRefusals, r.Copies, r.LeftBehind = m.KMSKeys.Refusals(), m.reportCopies(), m.LeftBehind.Running()
 	if status.Leader != 0 {
 		r.Leader = admintypes.HexID(status.Leader)
 	}

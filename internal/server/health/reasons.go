@@ -40,6 +40,7 @@ const (
 	needBackupMissing = "backup-missing"
 	needBackupRelease = "backup-earlier-release"
 	needBackupConfig  = "backup-destination-differs"
+	needCopy          = admintypes.ReasonCopy
 	needAuditLate     = "audit-late"
 	needAuditMissed   = "audit-missed"
 )
@@ -47,7 +48,7 @@ const (
 func needReasons() []string {
 	return []string{
 		needReach, needQuorum, needLeader, needMember, needLink, needBehind, needOtherCluster, needNoSpace, needCorrupt, needState, needFiles, needDisk, needCertificate, needAuthority, needIssued, needGrant, needRemovedHost, needUnrecorded, needNameCollision, needKMSKey, needACLs, needCommand,
-		needReadOnly, needStandby, needAgentSilent, needAgentBehind, needFormer, needBackup, needBackupMissing, needBackupRelease, needBackupConfig, needAuditLate, needAuditMissed,
+		needReadOnly, needStandby, needAgentSilent, needAgentBehind, needFormer, needBackup, needBackupMissing, needBackupRelease, needBackupConfig, needCopy, needAuditLate, needAuditMissed,
 		admintypes.SealProviderUnavailable, admintypes.SealSourceMismatch, admintypes.SealKeyEphemeral, admintypes.SealProviderCircular, admintypes.SealRecoveryMissing,
 		admintypes.SealChangePending, admintypes.SealReencryptionBlocked,
 		deployment.ReasonConfig, deployment.ReasonSecret, deployment.ReasonWaiting, deployment.ReasonUnlisted,

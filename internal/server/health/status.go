@@ -100,6 +100,7 @@ func (m *Monitor) assess(ctx context.Context, cs core.Status) (*admintypes.Statu
 	s.Certificates = m.certificates()
 	s.Connections = m.Registry.Count()
 	a.assessMembers()
+	a.assessCopies()
 	if m.Core.TrustIsStale() { // the missing leader is already listed as a problem
 		a.advise("member "+s.Name+" is serving only admins and health checks, because no leader has confirmed its revocations within --stale-trust",
 			"reconnect this member to a majority of the members, or restart the member without --stale-trust")

@@ -28,6 +28,9 @@ type Addresses struct {
 	member.Runtime
 	Disk   *member.Disk
 	Dialer func() peerapi.Dialer
+	// Listed returns the peer URLs that cluster.members implies for a member, and whether it has an
+	// entry. Such a member cannot move by reporting another address.
+	Listed func(state.Member) ([]string, bool)
 
 	mu sync.Mutex // leaf lock
 	by map[uint64]location
@@ -113,14 +116,27 @@ func (a *Addresses) Dial(ctx context.Context, member uint64, listed string) (net
 	return conn, err
 }
 
-// alternatives returns the alternative addresses of a member: the addresses that it has reported,
-// its address from gossip, and the addresses given for its name in --initial-cluster or --peers.
+// Anchored implements replica.Options.Anchored.
+func (a *Addresses) Anchored(member uint64) bool {
+	m, ok := a.entry(member)
+	if ok {
+		_, ok = a.Listed(m)
+	}
+	return ok
+}
+
+// alternatives returns the alternative addresses of a member: the addresses of its entry or else
+// those that it has reported, its address from gossip, and the addresses given for its name in
+// --initial-cluster or --peers.
 func (a *Addresses) alternatives(member uint64) []string {
 	m, ok := a.entry(member)
 	if !ok {
 		return nil
 	}
 	c := a.of(member)
+	if urls, ok := a.Listed(m); ok {
+		c.reported = urls
+	}
 	urls := slices.Concat(c.reported, configuredPeerURLs(a.Config, m.Name))
 	if c.found != "" {
 		urls = append(urls, c.found)

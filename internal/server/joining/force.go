@@ -154,6 +154,9 @@ func (s *ForcedStart) continueAlone(known *knownMembers) error {
 	if err != nil || len(changes) == 0 {
 		return err
 	}
+	if err := leaveBehind(s.Disk.Data, known.present, s.Env.Now()); err != nil {
+		return err
+	}
 	if err := s.Disk.Store.Force(changes); err != nil {
 		return err
 	}

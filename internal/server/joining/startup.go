@@ -93,7 +93,7 @@ func (s *Startup) logWaiting(serving bool, err error) {
 	} else if peers := s.Replica.Status().Peers; len(peers) > 0 && !slices.ContainsFunc(peers, func(p replica.PeerStatus) bool { return !p.ActiveSince.IsZero() }) {
 		args = append(args, "hint", "this member is not connected to any peer: start the other members. If they are running, run `holdfast status` on one of them to check that this member "+
 			"is still listed. If it was removed, move its data directory away and join as a new member. If all members have new addresses, "+
-			"specify the address of a peer with --peers NAME=URL (--initial-cluster under `holdfast etcd`)")
+			"write them in cluster.members, or specify the address of a peer with --peers NAME=URL (--initial-cluster under `holdfast etcd`)")
 	}
 	s.Log.Warn(text, args...)
 }

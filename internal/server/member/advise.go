@@ -45,8 +45,8 @@ func AdviseOverlaid(data *datadir.Dir, err error) error {
 // member previously used a different directory or because another process is running on a copy.
 func (d *Disk) Advise(err error) error {
 	if errors.Is(err, replica.ErrDuplicateMember) {
-		hint := "another process is running on a copy of the data directory %s, but a member must have exactly one directory. " +
-			"Delete this copy, and use an empty directory to join as a new member"
+		hint := "either %s or the directory of that process is a copy, and only the directory that was in use most recently has all of the member's data. " +
+			"`holdfast status` on another member names the rejected host. Stop the process that runs on the copy; its host can join as a new member with an empty directory"
 		if d.Config.Mode != config.ModeConsul {
 			hint += ". To turn the copy into a separate cluster, start it once with --force-new-cluster on a host that cannot reach the original cluster"
 		}

@@ -1,6 +1,7 @@
 package member
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"io"
@@ -82,6 +83,19 @@ func lanHost() (host string, ok bool) {
 		return "", false
 	}
 	return firstHost(addresses)
+}
+
+// DescribeHost returns the name and an address of this machine. A clone often keeps the name.
+func DescribeHost() string {
+	name, _ := os.Hostname()
+	address, ok := DefaultHost()
+	if !ok {
+		address, ok = lanHost()
+	}
+	if name = cmp.Or(name, "unknown"); ok {
+		return name + " (" + address + ")"
+	}
+	return name
 }
 
 // firstHost returns the first global unicast address, preferring IPv4 as DefaultHost does.

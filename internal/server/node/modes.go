@@ -20,6 +20,7 @@ func (n *Node) serverParts() []part {
 		n.openAuthority, // before peers are contacted, because it recognizes their expired certificates
 		n.recovery.Run,
 		n.followList,
+		n.listed.CheckOriginal,
 		n.addresses.CheckOldAddresses,
 		n.bindServerPeers,
 		n.openReplica,

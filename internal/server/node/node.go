@@ -105,7 +105,9 @@ func newNode(m *member.Member) *Node {
 		listed:    &deployment.Host{Runtime: r, Disk: m.Disk, Creator: m.Creator, Binder: m.Binder},
 	}
 	n.clients = &clientSide{Runtime: r, listed: n.listed, opened: make(chan struct{})}
+	n.addresses.Listed = n.listed.Locate
 	n.Health.Addresses, n.Health.InsecureSettings = n.addresses, n.insecureSettings
+	n.Health.LeftBehind = &joining.LeftBehind{Runtime: r, Disk: m.Disk, Dialer: m.Dialer}
 	return n
 }
 

@@ -118,7 +118,7 @@ func (n *Node) openReplica(context.Context) error {
 		Machine: n.Health.Machine(), Source: n.Core, Stamp: core.Stamp(n.Env.Now),
 		Clock: clock{n.Env.Now}, Rand: mrand.NewPCG(a, b), Logger: n.Log,
 		NextTick: n.Life.Grid.Next, Tick: c.Raft.Heartbeat, ElectionTicks: int(c.Raft.Election / c.Raft.Heartbeat),
-		Dial: n.addresses.Dial, Listener: n.peers.Joint, Identify: n.peers.Identify, Permit: permitCall, OnForeignPeer: n.NoteForeignPeer,
+		Dial: n.addresses.Dial, Anchored: n.addresses.Anchored, Listener: n.peers.Joint, Identify: n.peers.Identify, Permit: permitCall, OnForeignPeer: n.NoteForeignPeer,
 		Repairs: true, StateCorrupt: n.Stateless, Compose: n.Core.Pins.Compose, OnSync: n.Health.ObserveSync,
 		EarlyElections: n.Core.EarlyElections, OnLeader: n.Core.LeaderChanged,
 	}
@@ -134,7 +134,7 @@ func (n *Node) openReplica(context.Context) error {
 	h.Attach(n.Replica)
 	n.listed.Replica, n.keys = n.Replica, memberkeys.Keys{Runtime: n.Runtime(), Core: n.Core, Data: n.Data, Store: n.Store, Replica: n.Replica, Authority: n.Authority}
 	n.Core.Attach(n.Replica, n.Replica)
-	n.background(n.Health.Run, func() { n.Health.Scrub(n.metrics) }, func() {
+	n.background(n.Health.Run, h.LeftBehind.Run, func() { n.Health.Scrub(n.metrics) }, func() {
 		n.Repairer.Run(n.Life.Ctx, repair.Member{Store: n.Store, Replica: n.Replica, Fail: n.Life.Fail})
 	})
 	return nil

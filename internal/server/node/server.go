@@ -89,7 +89,7 @@ func (n *Node) openAuthority(context.Context) error {
 	n.openAgent(secrets)
 	n.kmsKeys, n.Health.Mode = kmskeys.New(k), health.ServerMode(n.host, n.agents, n.listed)
 	n.OnAccepted, n.prepare = n.Renewal.NoteUse, n.prepareServer
-	n.background(n.Renewal.StoreLastUses, history.Run, history.KeepClusterView, func() { n.agents.Run(n.clients.opened) })
+	n.background(n.Renewal.StoreLastUses, history.Run, history.WatchRelatives, history.KeepClusterView, func() { n.agents.Run(n.clients.opened) })
 	n.everySecond(n.Renewal.RecordUnknown)
 	n.everySecond(n.agents.RecordAgents)
 	return nil

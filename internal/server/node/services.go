@@ -51,7 +51,7 @@ func (n *Node) adminOptions() adminapi.Options {
 		Principal: authn.PrincipalFromContext, Keys: n.kmsKeys, Status: n.Status, Keyring: n.Data,
 		Subjects:        subjects.New(subjects.Options{Mode: n.Config.Mode, Core: n.Core, Authority: n.Authority, Backups: n.Backups, Consul: member.ConsulEndpoint(n.Config), AdminGroups: n.Health.AdminGroups}),
 		RotateGossipKey: n.agents.RotateGossipKey, GossipKey: n.agents.Keys.PrimaryKey,
-		ForgetFormer: s.Forget, SetReadOnly: s.SetReadOnly, Join: transfer.Join,
+		ForgetFormer: s.Forget, SetReadOnly: s.SetReadOnly, WatchRelative: s.WatchRelative, Join: transfer.Join,
 	}
 }
 
@@ -70,7 +70,7 @@ func (n *Node) kmsOptions() kmskeys.Options {
 func (n *Node) backupOptions() backup.Options {
 	return backup.Options{
 		Core: n.Core, Replica: replicaLog{func() *replica.Replica { return n.Replica }}, System: member.Self, Cluster: n.ClusterID(), Mode: string(n.Config.Mode), Token: n.Info.Token,
-		Release: member.Version, DataDir: n.Config.DataDir, Now: n.Env.Now, Getenv: os.Getenv, Log: n.Log, Reported: n.Health.BackupProgress,
+		Release: member.Version, DataDir: n.Config.DataDir, Host: member.DescribeHost(), Now: n.Env.Now, Getenv: os.Getenv, Log: n.Log, Reported: n.Health.BackupProgress,
 		AuthHint: "use a client certificate, or enable authentication (`holdfast ctl auth enable`) and pass --user",
 	}
 }

@@ -76,22 +76,45 @@ func (d Dialer) route(rawURL string) (*url.URL, *net.Dialer, error) {
 // gone. Any server that responds counts as a member of cluster, unless its certificate rules that
 // out. Certificates from files name no cluster, and therefore cannot do so.
 func (d Dialer) Suspect(ctx context.Context, cluster uint64, rawURL string) (a membership.Answer) {
+	if claimed, _, address := d.probe(ctx, rawURL); address != "" && (claimed == cluster || claimed == 0 && !d.Secured) {
+		a.Fact, a.Peer = membership.Running, "probably the server at "+address+", which this member cannot identify (compare their certificates and TLS settings; if that server is unrelated, block its address)"
+	}
+	return a
+}
+
+// probe returns the unverified IDs in the certificate of the server at a URL. address is "" if no
+// server responds.
+func (d Dialer) probe(ctx context.Context, rawURL string) (cluster, member uint64, address string) {
 	ctx, cancel := context.WithTimeout(ctx, wait.AllowLookup(rawURL, peerStatusTimeout))
 	defer cancel()
 	u, dialer, err := d.route(rawURL)
 	if err != nil {
-		return a
+		return 0, 0, ""
 	}
 	network, address := config.Socket(*u)
 	conn, err := dialer.DialContext(ctx, network, address)
 	if err != nil {
-		return a
+		return 0, 0, ""
 	}
 	defer conn.Close()
-	if claimed, responded := authn.ProbeClusterID(ctx, conn, u.Hostname()); responded && (claimed == cluster || claimed == 0 && !d.Secured) {
-		a.Fact, a.Peer = membership.Running, "probably the server at "+address+", which this member cannot identify (compare their certificates and TLS settings; if that server is unrelated, block its address)"
+	cluster, member, responded := authn.ProbeClusterID(ctx, conn, u.Hostname())
+	if !responded {
+		return 0, 0, ""
 	}
-	return a
+	return cluster, member, address
+}
+
+// RunsWithout reports whether the removed member of a cluster still runs at a URL. Under
+// `holdfast server`, each side rejects the other's certificate, which however names the member. In
+// the other modes, the peer must report that it has removed the member self.
+func (d Dialer) RunsWithout(ctx context.Context, rawURL string, cluster, removed, self uint64) bool {
+	if d.Secured {
+		claimedCluster, claimedMember, _ := d.probe(ctx, rawURL)
+		return claimedCluster == cluster && claimedMember == removed
+	}
+	answers, _ := d.PeerStatuses(ctx, []string{rawURL})
+	s := answers[rawURL]
+	return s != nil && s.Cluster == cluster && slices.Contains(s.Removed, self)
 }
 
 // Suspects calls Suspect for all URLs concurrently.

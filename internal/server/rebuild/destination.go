@@ -117,11 +117,13 @@ func findManual(ctx context.Context, store blobstore.Store, plan *backupplan.Pla
 
 // choose applies cluster.restore and cluster.start-empty to the backups at the destination.
 func choose(c config.Cluster, plan *backupplan.Plan, deployment, manual string) (Intent, error) {
-	if latest := plan.Latest(deployment); latest != nil {
-		switch h := latest.Newest().ID; {
-		case c.Restore.History == h.String():
-			return Intent{latest.ID, h}, nil
-		case c.StartEmpty != h.String():
+	latest := plan.Latest(deployment)
+	if h := chosen(c, plan, latest); h != nil {
+		return Intent{h.Last().Cluster, h.ID}, nil
+	}
+	if latest != nil {
+		switch {
+		case c.StartEmpty != latest.Newest().ID.String():
 			return Intent{}, errHasBackups.WithHint("%s", choices(c, plan, latest))
 		case cmp.Or(latest.NewestHeader().Code, deployment) != deployment:
 			return Intent{}, errCodeReplaced
@@ -132,15 +134,10 @@ func choose(c config.Cluster, plan *backupplan.Plan, deployment, manual string) 
 	var doubtful *backupplan.Cluster
 	acknowledged := false
 	for _, other := range plan.Clusters {
-		h, ids := other.Newest().ID, other.Deployments()
-		superseded := plan.Successor(other) != nil || plan.AbandonedBy(other) != nil || ids != nil && plan.Latest(ids[0]) != other
-		if c.Restore.History == h.String() && !superseded {
-			return Intent{other.ID, h}, nil
-		}
-		if ids == nil && (doubtful == nil || !superseded) {
+		if other.Deployments() == nil && (doubtful == nil || !superseded(plan, other)) {
 			doubtful = other
 		}
-		acknowledged = acknowledged || c.StartEmpty == h.String()
+		acknowledged = acknowledged || c.StartEmpty == other.Newest().ID.String()
 	}
 	acknowledged = acknowledged || doubtful == nil && manual != "" && c.StartEmpty == onlyManual
 	// A cluster that started empty with this value may be the cluster whose headers are unreadable.
@@ -159,23 +156,6 @@ func choose(c config.Cluster, plan *backupplan.Plan, deployment, manual string) 
 		return Intent{}, errNoHistory.WithHint("check with `holdfast backup list FROM` that cluster.backup.to is the right destination. To start empty, remove cluster.restore and cluster.start-empty")
 	}
 	return Intent{}, nil
-}
-
-// choices returns the hint for members that have found the backups of a cluster.
-func choices(c config.Cluster, plan *backupplan.Plan, found *backupplan.Cluster) string {
-	h := found.Newest()
-	text := fmt.Sprintf("history %s of cluster %016x ends at %s. To restore it, set cluster.restore.history to '%[1]s' and cluster.restore.code-file to a file with the backup recovery code. "+
-		"To start without its data, set cluster.start-empty to '%[1]s' instead. Make the same change on every member", h.ID, found.ID, backupplan.Moment(h.Until()))
-	if c.Restore.History != "" || c.StartEmpty != "" {
-		text += ". The current value names another history, and has no effect"
-	}
-	if found.NewestHeader().Replaced {
-		text += ". WARNING: that cluster has failed over to a standby, which may still be in use"
-	}
-	if plan.Clusters[len(plan.Clusters)-1] != found {
-		text += ". Another cluster has written more recent files there; compare them with `holdfast backup list FROM`"
-	}
-	return text
 }
 
 // RestoreInto creates the first member of the given cluster in the open, empty data directory of

@@ -36,31 +36,39 @@ func TestCheckDestination(t *testing.T) {
 		newSecret                    bool
 		want                         string
 	}{
-		"first installation":        {want: "fresh"},
-		"missing directory":         {to: "missing", want: "cannot be checked"},
-		"bare mount point":          {to: ".holdfast-mounted", want: "may not be mounted"},
-		"lost disks":                {clusters: "own", want: "start-empty to '" + one},
-		"rotated code":              {clusters: "rotated", want: "backups of this deployment"},
-		"restore":                   {clusters: "rotated", restore: one, newSecret: true, want: "restore history " + one},
-		"start empty":               {clusters: "own", empty: one, want: "fresh"},
-		"empty with a rotated code": {clusters: "rotated", empty: one, want: "no longer used"},
-		"empty with a new secret":   {clusters: "own", empty: one, newSecret: true, want: "another join secret"},
-		"restore left in place":     {clusters: "own own", restore: one, want: "history to '" + two},
-		"start-empty left in place": {clusters: "own own", empty: one, want: "history to '" + two},
-		"both values":               {clusters: "own own", restore: one, empty: two, want: "fresh"},
-		"later history is corrupt":  {clusters: "own corrupt", empty: one, want: "has no effect"},
-		"only history is corrupt":   {clusters: "released corrupt", empty: one, want: "has no effect"},
-		"restore without files":     {restore: one, want: "names a history"},
-		"start-empty without files": {empty: one, want: "names a history"},
-		"neighbor":                  {clusters: "foreign", want: "fresh"},
-		"later neighbors":           {clusters: "own foreign released", restore: one, want: "restore history " + one},
-		"configuration was lost":    {clusters: "foreign", restore: one, want: "restore history " + one},
-		"and the history is old":    {clusters: "foreign foreign", restore: one, want: "names a history"},
-		"before adoption":           {clusters: "released", want: "may belong"},
-		"restore before adoption":   {clusters: "released", restore: one, want: "restore history " + one},
-		"released neighbors":        {clusters: "released released", empty: one, want: "fresh"},
-		"manual backup":             {clusters: "manual", want: "may belong"},
-		"manual backup left behind": {clusters: "manual", empty: "manual", want: "fresh"},
+		"first installation":           {want: "fresh"},
+		"missing directory":            {to: "missing", want: "cannot be checked"},
+		"bare mount point":             {to: ".holdfast-mounted", want: "may not be mounted"},
+		"lost disks":                   {clusters: "own", want: "start-empty to '" + one},
+		"rotated code":                 {clusters: "rotated", want: "backups of this deployment"},
+		"restore":                      {clusters: "rotated", restore: one, newSecret: true, want: "restore history " + one},
+		"start empty":                  {clusters: "own", empty: one, want: "fresh"},
+		"empty with a rotated code":    {clusters: "rotated", empty: one, want: "no longer used"},
+		"empty with a new secret":      {clusters: "own", empty: one, newSecret: true, want: "another join secret"},
+		"restore left in place":        {clusters: "own own", restore: one, want: "has no effect"},
+		"start-empty left in place":    {clusters: "own own", empty: one, want: "start-empty to '" + two},
+		"both values":                  {clusters: "own own", restore: one, empty: two, want: "fresh"},
+		"later history is corrupt":     {clusters: "own corrupt", empty: one, want: "has no effect"},
+		"only history is corrupt":      {clusters: "released corrupt", empty: one, want: "has no effect"},
+		"restore without files":        {restore: one, want: "names a history"},
+		"start-empty without files":    {empty: one, want: "names a history"},
+		"neighbor":                     {clusters: "foreign", want: "fresh"},
+		"later neighbors":              {clusters: "own foreign released", restore: one, want: "restore history " + one},
+		"configuration was lost":       {clusters: "foreign", restore: one, want: "restore history " + one},
+		"and the history is old":       {clusters: "foreign foreign", restore: one, want: "names a history"},
+		"before adoption":              {clusters: "released", want: "may belong"},
+		"restore before adoption":      {clusters: "released", restore: one, want: "restore history " + one},
+		"released neighbors":           {clusters: "released released", empty: one, want: "fresh"},
+		"competing clusters":           {clusters: "current current", want: "The choices are history " + two + " of cluster 0000000000000002, which ends at 2026-01-18T00:00:00.000Z, written by db; history " + one},
+		"earlier one is chosen":        {clusters: "current current", restore: one, want: "restore history " + one},
+		"later one is chosen":          {clusters: "current current", restore: two, want: "restore history " + two},
+		"choice left in place":         {clusters: "current restored", restore: one, want: "may be left over"},
+		"successor may run":            {clusters: "restored", want: "may still be in use on other hosts"},
+		"second init":                  {clusters: "foreign current", want: "their own recovery codes: history " + one},
+		"restore after second init":    {clusters: "foreign current", restore: one, want: "restore history " + one},
+		"foreign choice left in place": {clusters: "foreign restored", restore: one, want: "has no effect"},
+		"manual backup":                {clusters: "manual", want: "may belong"},
+		"manual backup left behind":    {clusters: "manual", empty: "manual", want: "fresh"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			dir, secret := t.TempDir(), secret
@@ -98,6 +106,10 @@ func writeBackup(t *testing.T, dir string, n int, kind string, r backupfile.Reco
 		r.Code = "recovery:next"
 	case "foreign":
 		i.Deployments = []string{"recovery:other"}
+	case "current":
+		i.Host = "db"
+	case "restored":
+		i.Host, i.Restored, i.Founder = "db", "00000100000000", 9
 	case "released":
 		i.Deployments = nil
 	case "manual":

@@ -20,6 +20,10 @@ type Batch struct {
 // which a node that is unknown to gossip can change its ID.
 const levelConsulRules = 3
 
+// levelLiveNodes is the first feature level at which a node that gossip reports as alive cannot be
+// renamed.
+const levelLiveNodes = 11
+
 // Apply applies a batch through the writers of SpaceConsulKV and SpaceCatalog. Each operation sees
 // the changes made by the preceding operations. system indicates that the caller is the System
 // principal. The returned error is set only for storage failures.

@@ -88,8 +88,8 @@ func (a *application) charge(n int) *Failure {
 
 // setNode writes a node. cur is the existing node with that name. Node IDs are unique, so if the ID
 // is registered under a different name, that node is renamed, and everything registered under the
-// old name is deleted. A name that belongs to another ID can be reused only if gossip does not
-// report that node as alive.
+// old name is deleted. Neither the name nor the ID of another node can be taken while gossip reports
+// that node as alive.
 func (a *application) setNode(n, cur *Node, ok bool, r *Result) (*Failure, error) {
 	if n.ID == "" {
 		n.ID = cur.ID
@@ -109,6 +109,15 @@ func (a *application) setNode(n, cur *Node, ok bool, r *Result) (*Failure, error
 		}
 		if exists && serf.Status != Critical || !exists && a.level < levelConsulRules {
 			return refused("Node name %s is reserved by node %s with name %s", n.Name, cur.ID, cur.Name), nil
+		}
+	}
+	if renames && a.level >= levelLiveNodes {
+		serf, exists, err := a.check(owner, SerfHealth)
+		if err != nil {
+			return nil, err
+		}
+		if exists && serf.Status != Critical {
+			return refused("Node ID %s is in use by the live node %s; a cloned agent needs its own node_id or an empty data directory", n.ID, owner), nil
 		}
 	}
 	if renames {

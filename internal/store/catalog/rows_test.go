@@ -237,6 +237,20 @@ func TestNodeGetsAnotherID(t *testing.T) {
 	b.checkRows()
 }
 
+func TestLiveNodeCannotBeRenamed(t *testing.T) {
+	named := func(name string) Op {
+		op := node(name)
+		op.Node.ID = "id-1"
+		return op
+	}
+	b := newBench(t)
+	b.must(named("n1"), check("n1", SerfHealth, "", Passing), named("n2"), check("n2", SerfHealth, "", Passing))
+	b.level = levelLiveNodes
+	b.fails(map[int]string{0: "Node ID id-1 is in use by the live node n2; a cloned agent needs its own node_id or an empty data directory"}, named("n3"))
+	b.must(check("n2", SerfHealth, "", Critical), named("n3"), named("n4"))
+	b.checkRows()
+}
+
 // TestBounds: what one batch may make a member read and hold is bounded.
 func TestBounds(t *testing.T) {
 	b := newBench(t)

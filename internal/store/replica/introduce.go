@@ -257,6 +257,7 @@ func (t *transport) dialHandshake(conn net.Conn, id uint64, kind byte) (policy.P
 			return none, introduction{}, err
 		}
 	}
+	t.setLocated(id, peer.run)
 	if v := t.checkIntroduction(id, peer); v != verdictAccepted {
 		if version >= introducingVersion {
 			_, _ = conn.Write(refusal(v)) // if this write fails, the peer is notified on the next connection
@@ -305,11 +306,17 @@ func (t *transport) exchangeIntroductions(conn net.Conn, h hello) (introduction,
 	if err != nil {
 		return introduction{}, err
 	}
-	v := t.checkIntroduction(h.from, peer)
+	v, text := t.checkIntroduction(h.from, peer), ""
+	if v == verdictAccepted && !t.locate(h.from, peer.run) { // not fatal, because the list or DNS may be outdated
+		v, text = refusedBusy, "the listed address of the connecting member does not lead to its process"
+	}
+	if v != refusedBusy || text != "" {
+		t.noteVerdict(h.from, peer.run, addrOf(conn), v)
+	}
 	if v == verdictAccepted {
 		v = t.pinDirectory(h.from, peer)
 	}
-	if _, err := conn.Write(encodeVerdict(v, h.version, "")); err != nil {
+	if _, err := conn.Write(encodeVerdict(v, h.version, text)); err != nil {
 		return introduction{}, err
 	}
 	if v != verdictAccepted {

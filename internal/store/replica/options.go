@@ -83,6 +83,9 @@ type Options struct {
 	Identify func(conn net.Conn, member uint64) (policy.Principal, error)
 	// OnForeignPeer, if non-nil, is told the address of each rejected member of another cluster.
 	OnForeignPeer func(remote string)
+	// Anchored, if non-nil, reports whether a member is accepted only from the process that Dial
+	// reaches. It must not block.
+	Anchored func(member uint64) bool
 	// Permit, if non-nil, can reject a call received on conn. It is not consulted for the methods
 	// that replicas use internally.
 	Permit func(conn net.Conn, method string) error

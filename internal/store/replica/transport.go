@@ -48,6 +48,8 @@ type transport struct {
 	removed     map[uint64]bool
 	traffic     map[uint64]*traffic
 	handshaking int
+	relocated   chan struct{} // closed and replaced when peer.located changes
+	rejections  []Rejection
 }
 
 // peer represents another member and the goroutine that maintains the link to it.
@@ -57,6 +59,7 @@ type peer struct {
 	kick    chan struct{} // triggers an immediate dial
 	urls    []string      // this field and the following fields are guarded by transport.mu
 	link    *link
+	located uint64 // run ID of the process that last answered a dial
 	dropped uint64
 	sending bool // a snapshot is being sent
 	state   string
@@ -67,6 +70,7 @@ func newTransport(r *Replica) *transport {
 	t := &transport{
 		r: r, self: r.store.Member(), cluster: r.store.Cluster(), logger: r.logger, handlers: map[string]Handler{},
 		peers: map[uint64]*peer{}, inbound: map[uint64]*link{}, removed: map[uint64]bool{}, traffic: map[uint64]*traffic{},
+		relocated: make(chan struct{}),
 	}
 	t.ctx, t.cancel = context.WithCancel(context.Background())
 	return t

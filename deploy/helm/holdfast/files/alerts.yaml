@@ -266,6 +266,14 @@ groups:
           summary: "Clients may still be writing to the previous cluster after a failover"
           description: "Run `holdfast status` for the affected members and the recommended action."
           runbook: docs/cluster/failover.md#fail-over
+      - alert: HoldfastCopyRunning
+        expr: max by (job) (holdfast_needs{reason="copy-running"}) > 0
+        labels:
+          severity: critical
+        annotations:
+          summary: "A copy of the cluster or of a member is running beside the original"
+          description: "Run `holdfast status` for the affected members and the recommended action."
+          runbook: docs/cluster/copies.md#cloned-hosts-and-clusters
       - alert: HoldfastBackupFails
         expr: max by (job) (holdfast_needs{reason="backup-fails"}) > 0
         labels:
