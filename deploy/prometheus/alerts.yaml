@@ -268,6 +268,7 @@ groups:
           runbook: docs/cluster/failover.md#fail-over
       - alert: HoldfastCopyRunning
         expr: max by (job) (holdfast_needs{reason="copy-running"}) > 0
+        for: 1m
         labels:
           severity: critical
         annotations:

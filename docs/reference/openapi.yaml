@@ -2645,7 +2645,7 @@ components:
       required: [id, files, bytes, ranges, gaps]
       properties:
         bytes: {type: integer, format: int64}
-        competing: {type: boolean, description: 'Competing means that copies of the cluster ran side by side, and no admin has chosen one.'}
+        competing: {type: boolean, description: 'Competing means that copies or relatives of the cluster ran side by side, and no admin has chosen one.'}
         files: {type: integer, format: int64}
         gaps: {type: array, nullable: true, items: {$ref: '#/components/schemas/backup.Gap'}}
         hosts: {type: array, description: 'Hosts are the hosts that wrote the full backups and the last file, most recent first.', items: {type: string}}

@@ -134,8 +134,8 @@ func (s *Service) step(ctx, stepCtx context.Context, now time.Time) error {
 	if err := s.check(ctx, stepCtx, now, due); err != nil {
 		return err
 	}
+	s.announce(stepCtx, now)
 	s.reportRivals(now)
-	defer s.announce(stepCtx, now)
 	// Use the absolute age, because the clock may have been wrong when the base was written.
 	if c.full == nil && !waiting(now, c.nextFull, retryFullAfter) && now.Sub(c.base.Time).Abs() >= c.schedule.Every {
 		s.startFull(ctx, stepCtx)

@@ -175,7 +175,7 @@ func (s *Service) cleanUp(ctx context.Context, store blobstore.Store, schedule *
 		switch old := before.Sub(o.Modified) > abandonedAfter; {
 		case !ok || n.Cluster != s.o.Cluster:
 			return old && !blobstore.IsURL(schedule.To)
-		case n.History != own && cluster.History(n.History) != nil: // a copy may be writing it
+		case n.History != own && (cluster.History(n.History) != nil || cluster.Competing() != nil): // a copy may be writing it
 			return old
 		}
 		return n.Time.Before(before.Truncate(time.Millisecond))

@@ -44,14 +44,14 @@ func (s *Service) resume(ctx context.Context, plan *backupplan.Plan, mixed bool,
 	s.cancelFull()
 	c.at, c.base, c.tip = state.Position{}, backupfile.Name{}, backupfile.Name{}
 	if h == nil || mixed {
-		c.history, c.begun = nextHistory(plan, cluster, deployed, c.schedule.Supersedes), now
+		c.history, c.begun = nextHistory(plan, s.o.Cluster, deployed, c.schedule.Supersedes), now
 	} else {
 		c.history = h.ID
 		s.continueFiles(h)
 	}
 	s.holdLog(c.at.Index)
 	if mixed && c.rivals.listed {
-		return s.mark(ctx, plan, cluster.History(previous), now)
+		s.mark(plan, cluster.History(previous), now)
 	}
 	if c.base.Index != 0 {
 		s.confirmChain(plan, c.at.Index, now)
@@ -119,7 +119,7 @@ func (s *Service) ownHistory(ctx context.Context, cluster *backupplan.Cluster) (
 	if previous := cmp.Or(c.history, recorded.History); c.rivals.competes(previous) {
 		h = cluster.History(previous)
 	}
-	if h.ID <= c.schedule.Supersedes {
+	if h == nil || h.ID <= c.schedule.Supersedes {
 		return nil, nil
 	}
 	if h.ID == c.history && h.Last().Index <= c.at.Index {
@@ -175,12 +175,17 @@ func positionOf(i backupfile.Info) state.Position {
 
 // nextHistory returns an ID that sorts after newest and after all histories of a cluster, or of all
 // clusters if all is set. backupplan.Plan.Latest relies on the latter.
-func nextHistory(plan *backupplan.Plan, cluster *backupplan.Cluster, all bool, newest backuptypes.History) backuptypes.History {
+func nextHistory(plan *backupplan.Plan, cluster uint64, all bool, newest backuptypes.History) backuptypes.History {
 	for _, c := range plan.Clusters {
 		for _, h := range c.Histories {
-			if all || c == cluster {
+			if all || c.ID == cluster {
 				newest = max(newest, h.ID)
 			}
+		}
+	}
+	for _, n := range plan.Notes { // they may name a history that has no files
+		if all || n.Cluster == cluster {
+			newest = max(newest, n.History, n.Other)
 		}
 	}
 	var random [4]byte

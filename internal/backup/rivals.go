@@ -52,12 +52,13 @@ type rivals struct {
 	greet     []uint64              // the clusters that may be running without knowing this history
 	foreign   []backuptypes.HistorySummary
 
-	notes    map[backupfile.Note]time.Time // the known notes, and when each was first seen
-	heard    map[writer]time.Time          // when each rival last showed that it is running
-	sent     map[uint64]backupfile.Note    // this leader's last note to each cluster
-	writable time.Time                     // since when this leader knows that the cluster accepts writes
-	verified map[backupfile.Name]bool      // doubtful files that are not known to be foreign
-	retryAt  time.Time                     // earliest time of the next note
+	notes     map[backupfile.Note]time.Time // the known notes, and when each was first seen
+	heard     map[writer]time.Time          // when each rival last showed that it is running
+	sent      map[uint64]backupfile.Note    // this leader's last note to each cluster
+	writable  time.Time                     // since when this leader knows that the cluster accepts writes
+	verified  map[backupfile.Name]bool      // doubtful files that are not known to be foreign
+	unwritten []backupfile.Note             // marks that the destination has not accepted yet
+	retryAt   time.Time                     // earliest time of the next note
 }
 
 func newRivals() rivals {
@@ -65,7 +66,9 @@ func newRivals() rivals {
 }
 
 // competes reports whether a history is among the competing histories.
-func (r *rivals) competes(h backuptypes.History) bool { return slices.Contains(r.competing, h) }
+func (r *rivals) competes(h backuptypes.History) bool {
+	return len(r.competing) > 0 && h >= r.competing[0]
+}
 
 // expecting reports whether a note may arrive soon.
 func (r *rivals) expecting(now time.Time) bool {
@@ -80,14 +83,14 @@ func (r *rivals) expecting(now time.Time) bool {
 // surveyRivals records what a listing of the whole destination says about other writers.
 func (s *Service) surveyRivals(plan *backupplan.Plan, began time.Time) {
 	r, own := &s.chain.rivals, plan.Cluster(s.o.Cluster)
-	r.summaries, r.competing, r.greet = map[writer]backuptypes.HistorySummary{}, nil, nil
+	for _, n := range r.unwritten {
+		plan.AddNote(n)
+	}
+	r.summaries, r.competing, r.greet = map[writer]backuptypes.HistorySummary{}, own.Competing(), nil
 	for _, c := range plan.Clusters {
 		for _, h := range c.Histories {
 			r.summaries[writer{c.ID, h.ID}] = h.Summary()
 		}
-	}
-	for _, h := range own.Competing() {
-		r.competing = append(r.competing, h.ID)
 	}
 	exists := map[backupfile.Note]bool{}
 	for _, n := range plan.Notes {
@@ -154,7 +157,7 @@ func (s *Service) unexplained(plan *backupplan.Plan) bool {
 	}
 	return r.listed && slices.ContainsFunc(plan.Notes, func(n backupfile.Note) bool {
 		_, known := r.notes[n]
-		return !known && n.Cluster == s.o.Cluster && n.To == n.Cluster && (!n.Presence() || n.History > c.history && !r.competes(n.History))
+		return !known && n.Cluster == s.o.Cluster && n.To == n.Cluster && (!n.Presence() || n.History > c.history && !slices.Contains(r.competing, n.History))
 	})
 }
 
@@ -186,38 +189,39 @@ func (s *Service) examine(ctx context.Context, plan *backupplan.Plan, now time.T
 	}
 	if later := cluster.Newest(); r.listed && later.ID > own.ID && !r.competes(own.ID) {
 		foreign, err := s.diverges(ctx, append([]*backupplan.File{later.Last()}, later.Full()...))
-		if err == nil && foreign {
-			err = s.mark(ctx, plan, later, now)
-		}
 		if err != nil {
 			return false, err
+		}
+		if foreign {
+			s.mark(plan, later, now)
 		}
 	}
 	return s.diverges(ctx, c.doubtful(own))
 }
 
-// mark records at the destination that the chain's history competes with another history.
-func (s *Service) mark(ctx context.Context, plan *backupplan.Plan, other *backupplan.History, now time.Time) error {
-	n, err := s.putNote(ctx, backupfile.Note{To: s.o.Cluster, Kind: backupfile.NoteCompetes, Other: other.ID}, now)
-	if err != nil {
-		return err
-	}
-	plan.AddNote(n)
+// mark records that the chain's history competes with another history. The backups do not wait for
+// the note; see announce.
+func (s *Service) mark(plan *backupplan.Plan, other *backupplan.History, now time.Time) {
+	n := s.newNote(s.o.Cluster, backupfile.NoteCompetes, now)
+	n.Other = other.ID
+	s.chain.rivals.unwritten, s.chain.rivals.notes[n] = append(s.chain.rivals.unwritten, n), now
 	s.surveyRivals(plan, now)
 	s.chain.rivals.heard[writer{s.o.Cluster, other.ID}] = now
 	s.o.Log.Error("a copy of this cluster writes to the same backup destination; both keep their backups, and a restore must now choose one",
 		"other", other.Summary().String(), "hint", "run `holdfast status`")
-	return nil
 }
 
-func (s *Service) putNote(ctx context.Context, n backupfile.Note, now time.Time) (backupfile.Note, error) {
+func (s *Service) newNote(to uint64, kind backupfile.NoteKind, now time.Time) backupfile.Note {
+	return backupfile.Note{To: to, Time: now.UTC().Truncate(time.Millisecond), Cluster: s.o.Cluster, History: s.chain.history, Kind: kind}
+}
+
+func (s *Service) putNote(ctx context.Context, n backupfile.Note) error {
 	c := &s.chain
-	n.Cluster, n.History, n.Time = s.o.Cluster, c.history, now.UTC().Truncate(time.Millisecond)
-	if err := c.store.Put(ctx, n.String(), strings.NewReader("")); err != nil && !errors.Is(err, blobstore.ErrExists) {
-		return n, fmt.Errorf("cannot write %s: %w", n, err)
+	if err := c.store.Put(ctx, n.String(), strings.NewReader(backupfile.NoteText)); err != nil && !errors.Is(err, blobstore.ErrExists) {
+		return fmt.Errorf("cannot write %s: %w", n, err)
 	}
-	c.rivals.notes[n] = now
-	return n, nil
+	c.rivals.notes[n] = s.o.Now()
+	return nil
 }
 
 // hear records the notes of a listing. The notes must be sorted by name.
@@ -247,9 +251,12 @@ func (s *Service) hear(notes []backupfile.Note, now time.Time) {
 // runningRivals returns the other writers that are running, sorted by cluster and history.
 func (s *Service) runningRivals(now time.Time) (list []writer) {
 	c, r := &s.chain, &s.chain.rivals
+	for _, n := range r.unwritten { // it cannot answer a mark that it does not see
+		r.heard[writer{n.Cluster, n.Other}] = now
+	}
 	maps.DeleteFunc(r.heard, func(_ writer, at time.Time) bool { return now.Sub(at).Abs() >= rivalSilence })
 	for w := range r.heard {
-		if w.cluster == s.o.Cluster && w.history != c.history && r.competes(w.history) || w.cluster != s.o.Cluster && !s.o.Core.FailedOver() {
+		if w.cluster == s.o.Cluster && w.history != c.history && r.competes(w.history) || w.cluster != s.o.Cluster && s.o.Core.AppliedReadOnly() == nil {
 			list = append(list, w)
 		}
 	}
@@ -262,25 +269,37 @@ func (s *Service) runningRivals(now time.Time) (list []writer) {
 // announce writes the notes that are due. A failure does not interrupt the backups.
 func (s *Service) announce(ctx context.Context, now time.Time) {
 	c, r := &s.chain, &s.chain.rivals
-	if s.o.Core.FailedOver() {
+	if s.o.Core.AppliedReadOnly() != nil {
 		r.writable = time.Time{}
 	} else if r.writable.IsZero() {
 		r.writable = now
 	}
-	if !r.listed || c.base.Index == 0 || waiting(now, r.retryAt, retryAfter) {
+	if !r.listed || waiting(now, r.retryAt, retryAfter) {
 		return
 	}
-	due := s.dueNotes(now)
-	for _, to := range slices.Sorted(maps.Keys(due)) {
-		n, err := s.putNote(ctx, backupfile.Note{To: to, Kind: due[to]}, now)
-		if err != nil {
+	due := slices.Clone(r.unwritten)
+	if c.base.Index != 0 {
+		for to, kind := range s.dueNotes(now) {
+			due = append(due, s.newNote(to, kind, now))
+		}
+	}
+	for _, n := range due {
+		if err := s.putNote(ctx, n); err != nil {
+			if r.retryAt.IsZero() {
+				s.o.Log.Warn("cannot inform the other clusters at the backup destination; retrying", "error", err)
+			}
 			r.retryAt = now.Add(retryAfter)
-			s.o.Log.Warn("cannot inform the other clusters at the backup destination; retrying", "error", err)
 			return
 		}
-		r.sent[to] = n
+		if !n.Presence() {
+			r.unwritten = r.unwritten[1:]
+			c.checks.cancelListing() // it may lack the mark
+			continue
+		}
+		r.sent[n.To] = n
 		s.removeReplaced(ctx, n)
 	}
+	r.retryAt = time.Time{}
 }
 
 // dueNotes returns the kind of the note that is due for each cluster.
@@ -320,15 +339,18 @@ func (s *Service) removeReplaced(ctx context.Context, n backupfile.Note) {
 // supersede ends the competition that an admin has decided, once the new history can be restored.
 func (s *Service) supersede(ctx context.Context, plan *backupplan.Plan, now time.Time) error {
 	c := &s.chain
-	if competing := c.rivals.competing; len(competing) == 0 || competing[0] > c.schedule.Supersedes || c.history <= c.schedule.Supersedes || c.base.Index == 0 {
+	own := plan.Cluster(s.o.Cluster)
+	if own == nil || c.schedule.Supersedes == 0 || c.history <= c.schedule.Supersedes || c.base.Index == 0 || len(c.rivals.unwritten) > 0 ||
+		slices.Min(append(own.Competing(), own.Histories[0].ID)) > c.schedule.Supersedes {
 		return nil
 	}
 	if slices.ContainsFunc(plan.Notes, func(n backupfile.Note) bool {
-		return n.Kind == backupfile.NoteSupersedes && n.History > c.schedule.Supersedes
+		return n.Kind == backupfile.NoteSupersedes && n.Cluster == s.o.Cluster && n.History > c.schedule.Supersedes
 	}) {
-		return nil // the competition has begun again since
+		return nil
 	}
-	n, err := s.putNote(ctx, backupfile.Note{To: s.o.Cluster, Kind: backupfile.NoteSupersedes}, now)
+	n := s.newNote(s.o.Cluster, backupfile.NoteSupersedes, s.o.Now())
+	err := s.putNote(ctx, n)
 	if err == nil {
 		plan.AddNote(n)
 		s.surveyRivals(plan, now)
@@ -350,6 +372,9 @@ func (s *Service) reportRivals(now time.Time) {
 	for i, w := range others[:min(len(others), maxReported)] {
 		summary := r.summaries[w]
 		summary.Cluster, summary.History = fmt.Sprintf("%016x", w.cluster), w.history
+		if i < len(running) {
+			summary.Until = time.Time{} // outdated
+		}
 		list = append(list, backuptypes.Rival{HistorySummary: summary, Running: i < len(running)})
 	}
 	s.updateProgress(func(p *backuptypes.Progress) { p.Rivals, p.Foreign = list, r.foreign })

@@ -1,7 +1,10 @@
 package backup
 
 import (
+	"context"
+	"errors"
 	"fmt"
+	"io"
 	"slices"
 	"strings"
 	"testing"
@@ -252,6 +255,89 @@ func TestRetentionOfCloneSparesProduction(t *testing.T) {
 	}
 }
 
+// The clone continues the history of an idle cluster, which cannot write its next full backup.
+func TestMarkCountsBeforeTheNewHistoryHasFiles(t *testing.T) {
+	t.Parallel()
+	s, production := newSite(t, false)
+	s.run(5 * time.Second)
+	clone := s.start(production.copyData())
+	production.store.decide(func(_ context.Context, name string, _ io.Reader) error {
+		if isState(name) {
+			return errors.New("no space")
+		}
+		return nil
+	})
+	s.run(time.Minute)
+	if h, err := s.plainRestore(); err == nil || len(clone.Progress().Rivals) == 0 {
+		t.Errorf("a plain restore uses %s, and the clone reports %+v", h, clone.Progress().Rivals)
+	}
+}
+
+func TestBackupsContinueIfNotesAreRefused(t *testing.T) {
+	t.Parallel()
+	s, production := newSite(t, false)
+	copied := production.copyData()
+	production.writeCovered()
+	production.store.decide(func(_ context.Context, name string, _ io.Reader) error {
+		if _, note := backupfile.ParseNote(name); note {
+			return blobstore.ErrRefused
+		}
+		return nil
+	})
+	s.start(copied)
+	s.run(2*rivalSilence, production)
+	if s.wantOwnBackups(production); running(production) != 1 {
+		t.Errorf("production reports %+v", production.Progress().Rivals)
+	}
+	production.store.decide(nil)
+	s.run(2 * retryAfter)
+	if len(production.clusterIn(s).Competing()) != 2 {
+		t.Error("the mark was not written later")
+	}
+}
+
+func TestPruningOneCloneDoesNotEndTheCompetition(t *testing.T) {
+	t.Parallel()
+	s, production := newSite(t, true)
+	copied := production.copyData()
+	production.writeCovered()
+	for range 2 {
+		clone := s.start(copied)
+		s.run(time.Minute)
+		s.stop(clone)
+	}
+	_, err := backupplan.Remove(t.Context(), s.store, production.clusterIn(s).Histories[1].Files, func(*backupplan.File) {})
+	testkit.Check(t, err)
+	if h, err := s.plainRestore(); err == nil {
+		t.Errorf("a plain restore uses %s", h)
+	}
+}
+
+func TestSupersededHistoriesExpireTogether(t *testing.T) {
+	t.Parallel()
+	s, production := newSite(t, false)
+	copied := production.copyData()
+	first := production.writeCovered()
+	clone := s.start(copied)
+	s.run(time.Minute)
+	s.stop(clone)
+	production.pass(30 * time.Minute)
+	s.run(5 * time.Second)
+	supersede(production)
+	for range 60 {
+		production.pass(30 * time.Minute)
+		s.run(2 * time.Second)
+		testkit.Check(t, production.cleanUp(t.Context(), s.store, production.chain.schedule, production.chain.history, production.clock(), true))
+		_, err := backupplan.ReadHeader(t.Context(), s.store, first)
+		if err != nil && production.clusterIn(s).History(clone.chain.history) != nil {
+			t.Fatal("production's history has expired before the clone's")
+		}
+	}
+	if plan := s.plan(); len(plan.Clusters[0].Histories) != 1 || slices.ContainsFunc(plan.Notes, func(n backupfile.Note) bool { return !n.Presence() }) {
+		t.Errorf("after a day: %v and %v", plan.Clusters[0].Histories, plan.Notes)
+	}
+}
+
 // A promoted standby has the data and the signing key of its predecessor, but another cluster ID.
 func TestRelatedClustersReportEachOther(t *testing.T) {
 	t.Parallel()
@@ -270,10 +356,30 @@ func TestRelatedClustersReportEachOther(t *testing.T) {
 	if heads := plan.Heads(plan.Cluster(successor.o.Cluster)); len(heads) != 2 || len(plan.Notes) != 2 {
 		t.Errorf("the choices are %v, and the notes %v", heads, plan.Notes)
 	}
-	_, err := former.o.Core.MakeReadOnly(t.Context(), former.o.System, 0, "successor")
+	for _, c := range plan.Clusters {
+		if !plan.Competes(c.Newest()) {
+			t.Errorf("%s does not compete", c.Newest())
+		}
+	}
+	_, err := former.o.Core.MakeReadOnly(t.Context(), former.o.System, 0, "")
 	testkit.Check(t, err)
 	s.run(15 * time.Second)
 	if running(former)+running(successor) != 0 || !slices.ContainsFunc(s.plan().Notes, func(n backupfile.Note) bool { return n.Kind == backupfile.NoteStopped }) {
 		t.Errorf("one is read-only, but they report %+v and %+v", former.Progress().Rivals, successor.Progress().Rivals)
+	}
+}
+
+func TestSupersedingARelatedCluster(t *testing.T) {
+	t.Parallel()
+	s, production := newSite(t, false)
+	other := s.start(production.copyData())
+	other.o.Cluster++
+	s.run(time.Minute, production, other)
+	s.stop(other)
+	supersede(production)
+	s.run(10 * time.Second)
+	plan := s.plan()
+	if c := plan.Cluster(production.o.Cluster); len(plan.Heads(c)) != 1 || plan.Competes(c.Newest()) || plan.Successor(c) != nil || running(production) != 0 {
+		t.Errorf("the choices are %v, the successor is %v, and the rivals are %+v", plan.Heads(c), plan.Successor(c), production.Progress().Rivals)
 	}
 }

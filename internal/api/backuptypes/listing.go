@@ -67,7 +67,7 @@ type ListedHistory struct {
 	Gaps   []Gap   `json:"gaps"`
 	// Hosts are the hosts that wrote the full backups and the last file, most recent first.
 	Hosts []string `json:"hosts,omitempty"`
-	// Competing means that copies of the cluster ran side by side, and no admin has chosen one.
+	// Competing means that copies or relatives of the cluster ran side by side, and no admin has chosen one.
 	Competing bool `json:"competing,omitempty"`
 }
 
@@ -93,10 +93,13 @@ func (s HistorySummary) String() string {
 
 // By returns a phrase that names the hosts and begins with a comma, or "" if they are unknown.
 func (s HistorySummary) By() string {
-	if len(s.Hosts) == 0 {
+	switch len(s.Hosts) {
+	case 0:
 		return ""
+	case 1:
+		return ", written by " + s.Hosts[0]
 	}
-	return ", written by " + strings.Join(s.Hosts, " and ")
+	return ", last written by " + s.Hosts[0] + " and earlier by " + strings.Join(s.Hosts[1:], " and ")
 }
 
 // Describe returns several summaries as one line.

@@ -9,8 +9,8 @@ import (
 	"holdfast.dev/holdfast/internal/api/backuptypes"
 )
 
-// Note is an empty file by which the leader of one history informs the other writers at a
-// destination. Its name is its whole content.
+// Note is a file by which the leader of one history informs the other writers at a destination. Only
+// its name is read.
 type Note struct {
 	// To is the cluster that should read the note. The name sorts directly after the backups of
 	// that cluster, so its leader finds the note without another request.
@@ -23,6 +23,9 @@ type Note struct {
 	Kind  NoteKind
 	Other backuptypes.History // NoteCompetes only: the other history
 }
+
+// NoteText is the content of every note. Some stores reject an empty upload.
+const NoteText = "Holdfast uses this file to detect other clusters at this backup destination.\n"
 
 // NoteKind says what the writer of a note reports.
 type NoteKind string

@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"slices"
 	"strconv"
-	"time"
 
 	"holdfast.dev/holdfast/internal/api/backuptypes"
 	"holdfast.dev/holdfast/internal/backup/backupfile"
@@ -17,8 +16,8 @@ import (
 // backupfile.NoteCompetes. It also includes every later history, because either side may have
 // started that history, until a backupfile.NoteSupersedes ends it.
 type contest struct {
+	mark       backupfile.Note
 	first, end backuptypes.History // end is excluded, and is openEnd until an admin has chosen
-	since      time.Time
 }
 
 const openEnd = ^backuptypes.History(0)
@@ -31,13 +30,21 @@ func (p *Plan) AddNote(n backupfile.Note) {
 
 func (p *Plan) findContests() {
 	for _, c := range p.Clusters {
-		c.contests = nil
-		notes := slices.DeleteFunc(slices.Clone(p.Notes), func(n backupfile.Note) bool { return n.Presence() || n.Cluster != c.ID || p.Obsolete(n) })
+		c.contests, c.since, c.lastSeen = nil, c.begins(), c.Newest().Until()
+		for _, n := range p.Notes {
+			if n.Cluster == c.ID && n.Time.After(c.lastSeen) { // an idle cluster writes only notes
+				c.lastSeen = n.Time
+			}
+			if n.Cluster == c.ID && n.Kind == backupfile.NoteSupersedes && n.Time.After(c.since) {
+				c.since = n.Time
+			}
+		}
+		notes := slices.DeleteFunc(slices.Clone(p.Notes), func(n backupfile.Note) bool { return n.Presence() || n.Cluster != c.ID })
 		for _, mark := range notes {
 			if mark.Kind != backupfile.NoteCompetes {
 				continue
 			}
-			k := contest{min(mark.History, mark.Other), openEnd, mark.Time}
+			k := contest{mark, min(mark.History, mark.Other), openEnd}
 			for _, n := range notes {
 				if n.Kind == backupfile.NoteSupersedes && n.History > max(mark.History, mark.Other) {
 					k.end = min(k.end, n.History)
@@ -48,18 +55,23 @@ func (p *Plan) findContests() {
 	}
 }
 
-// Obsolete reports whether a note names a history that has no files. p must cover the whole
-// destination.
+// Obsolete reports whether a note no longer concerns any file. p must cover the whole destination.
+// A competition does not end when a history loses its files or has none yet.
 func (p *Plan) Obsolete(n backupfile.Note) bool {
 	c := p.Cluster(n.Cluster)
-	return c.History(n.History) == nil || n.Kind == backupfile.NoteCompetes && c.History(n.Other) == nil
+	switch {
+	case c == nil:
+		return true
+	case n.Kind == backupfile.NoteCompetes:
+		return c.within(func(k contest) bool { return k.mark == n }) == nil
+	case n.Kind == backupfile.NoteSupersedes: // it must outlast the marks that it has ended
+		return c.Histories[0].ID >= n.History && !slices.ContainsFunc(c.contests, func(k contest) bool { return k.end <= n.History })
+	}
+	return c.History(n.History) == nil
 }
 
-// within returns the histories of the contests that match, oldest first. c may be nil.
+// within returns the histories of the contests that match, oldest first.
 func (c *Cluster) within(match func(contest) bool) (list []*History) {
-	if c == nil {
-		return nil
-	}
 	for _, h := range c.Histories {
 		if slices.ContainsFunc(c.contests, func(k contest) bool { return k.has(h.ID) && match(k) }) {
 			list = append(list, h)
@@ -70,9 +82,22 @@ func (c *Cluster) within(match func(contest) bool) (list []*History) {
 
 func (k contest) has(h backuptypes.History) bool { return k.first <= h && h < k.end }
 
-// Competing returns the histories among which no admin has chosen yet, oldest first. c may be nil.
-func (c *Cluster) Competing() []*History {
-	return c.within(func(k contest) bool { return k.end == openEnd })
+// Competing returns the sorted IDs of the histories among which no admin has chosen yet. Some of
+// them may have no files. c may be nil.
+func (c *Cluster) Competing() (ids []backuptypes.History) {
+	if c == nil {
+		return nil
+	}
+	for _, k := range c.contests {
+		if k.end == openEnd {
+			ids = append(ids, k.mark.History, k.mark.Other)
+		}
+	}
+	for _, h := range c.within(func(k contest) bool { return k.end == openEnd }) {
+		ids = append(ids, h.ID)
+	}
+	slices.Sort(ids)
+	return slices.Compact(ids)
 }
 
 // Contested returns h and the histories that compete or have competed with it, oldest first. It
@@ -95,12 +120,11 @@ func (p *Plan) Related(c *Cluster) []*Cluster {
 
 // Heads returns the histories that may hold the current data of c or of its relatives. These are
 // the newest history of c, the histories that compete with it, and likewise for each related
-// cluster that still accepted writes after c began.
+// cluster that still accepted writes after c began or was chosen.
 func (p *Plan) Heads(c *Cluster) (heads []*History) {
 	related := p.Related(c)
 	for _, other := range p.Clusters {
-		beside := slices.Contains(related, other) && p.AbandonedBy(other) == nil && !other.NewestHeader().Replaced && p.lastSeen(other).After(c.begins())
-		if other != c && !beside {
+		if other != c && !(slices.Contains(related, other) && p.ranSince(other, c)) {
 			continue
 		}
 		if contested := other.Contested(other.Newest()); contested != nil {
@@ -112,15 +136,21 @@ func (p *Plan) Heads(c *Cluster) (heads []*History) {
 	return heads
 }
 
-// lastSeen returns the last time at which c is known to have run. An idle cluster writes only notes.
-func (p *Plan) lastSeen(c *Cluster) time.Time {
-	last := c.Newest().Until()
-	for _, n := range p.Notes {
-		if n.Cluster == c.ID && n.Time.After(last) {
-			last = n.Time
-		}
-	}
-	return last
+// ranSince reports whether c may have accepted writes after other began or was chosen.
+func (p *Plan) ranSince(c, other *Cluster) bool {
+	return p.AbandonedBy(c) == nil && !c.NewestHeader().Replaced && c.lastSeen.After(other.since)
+}
+
+// Beside returns the related clusters that have accepted writes at the same time as c, unless an
+// admin has chosen between them since.
+func (p *Plan) Beside(c *Cluster) []*Cluster {
+	return slices.DeleteFunc(p.Related(c), func(other *Cluster) bool { return !p.ranSince(c, other) || !p.ranSince(other, c) })
+}
+
+// Competes reports whether h may be production's history, although another history is too.
+func (p *Plan) Competes(h *History) bool {
+	c := p.Cluster(h.Last().Cluster)
+	return slices.Contains(c.Competing(), h.ID) || h == c.Newest() && len(p.Beside(c)) > 0
 }
 
 // Limits for the unauthenticated text of a summary.

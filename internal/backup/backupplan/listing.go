@@ -25,7 +25,7 @@ func List(ctx context.Context, store blobstore.Store, destination string, now ti
 		listed := backuptypes.ListedCluster{ID: fmt.Sprintf("%016x", c.ID)}
 		for _, h := range c.Histories {
 			history := listHistory(l, h)
-			history.Competing = slices.Contains(c.Competing(), h)
+			history.Competing = p.Competes(h)
 			listed.Histories = append(listed.Histories, history)
 		}
 		l.Clusters = append(l.Clusters, listed)

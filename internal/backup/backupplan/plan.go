@@ -18,6 +18,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"time"
 
 	"holdfast.dev/holdfast/internal/api/backuptypes"
 	"holdfast.dev/holdfast/internal/backup/backupfile"
@@ -38,6 +39,8 @@ type Cluster struct {
 	Histories []*History // oldest first; never empty
 
 	contests []contest
+	since    time.Time // when the cluster began, or when an admin last chose it
+	lastSeen time.Time // of its newest file or note
 }
 
 // File is a scheduled backup file.

@@ -30,6 +30,12 @@ import (
 func (c *Cluster) Expired(own backuptypes.History, now time.Time, keep, every time.Duration) []*File {
 	files := c.expirable(own)
 	base := oldestNeeded(files, now, keep, every)
+	if base > 0 { // a clone's full backup does not replace the files of the history beside it
+		contested := c.Contested(c.History(files[base].History))
+		if i := slices.IndexFunc(files, func(f *File) bool { return contested != nil && f.History == contested[0].ID }); i >= 0 && files[i].History != files[base].History {
+			base = i
+		}
+	}
 	if base == 0 || !files[base].Archived() {
 		return files[:base]
 	}
@@ -54,8 +60,8 @@ func (c *Cluster) Expired(own backuptypes.History, now time.Time, keep, every ti
 func (c *Cluster) expirable(own backuptypes.History) (files []*File) {
 	var since time.Time
 	for _, k := range c.contests {
-		if k.end == openEnd && k.since.After(since) {
-			since = k.since
+		if k.end == openEnd && k.mark.Time.After(since) {
+			since = k.mark.Time
 		}
 	}
 	for _, h := range c.Histories {

@@ -53,6 +53,9 @@ func (p *Plan) descendants(c *Cluster) []*Cluster {
 // outlives reports whether c has backed up new writes since the last backup of next, and has not
 // been made read-only by a successor.
 func (c *Cluster) outlives(next *Cluster) bool {
+	if c.since.After(c.begins()) && c.since.After(next.lastSeen) { // an admin has chosen c
+		return true
+	}
 	then, now := c.fileAtEndOf(next), c.NewestHeader()
 	return then != nil && then.Header != nil && then.Header.Revision != 0 && now.Revision > then.Header.Revision && !now.Replaced
 }

@@ -62,7 +62,11 @@ func (p *Plan) Select(t Target, now time.Time) (*Cluster, *History, error) {
 	}
 	matching := c.matching(t, now)
 	if contested := c.Contested(matching[len(matching)-1]); contested != nil {
-		return nil, nil, errCompeting.WithHint("the most recent history may belong to a clone. Choose one with --history: %s", describe(contested))
+		doubt := "the most recent history may belong to a clone"
+		if len(contested) == 1 {
+			doubt = "the other copy has no files here, and the remaining history may belong to a clone"
+		}
+		return nil, nil, errCompeting.WithHint("%s. Choose one with --history: %s", doubt, describe(contested))
 	}
 	if len(matching) > 1 {
 		return nil, nil, errSeveralHistories.WithHint("the cluster was started from an older copy of its data. Choose one with --history: %s", describe(matching))
@@ -193,13 +197,16 @@ func (p *Plan) describe() string {
 	var list []string
 	for _, c := range p.Clusters {
 		text := fmt.Sprintf("%016x until %s%s (history %s)", c.ID, Moment(c.Newest().Until()), c.Newest().Summary().By(), c.Newest().ID)
-		if c.Competing() != nil {
-			text = fmt.Sprintf("%016x with competing histories (%s)", c.ID, describe(c.Competing()))
+		if contested := c.Contested(c.Newest()); contested != nil {
+			text = fmt.Sprintf("%016x with competing histories (%s)", c.ID, describe(contested))
 		}
 		if p.AbandonedBy(c) != nil {
 			text += " (abandoned)"
 		} else if next := p.Successor(c); next != nil {
 			text += fmt.Sprintf(" (continued by %016x)", next.ID)
+		}
+		if beside := p.Beside(c); len(beside) > 0 {
+			text += fmt.Sprintf(" (COMPETING: it was writable at the same time as %016x)", beside[0].ID)
 		}
 		list = append(list, text)
 	}

@@ -17,7 +17,7 @@ func (s *Source) noteNewer(ctx context.Context) error {
 	if by != nil {
 		s.o.Note(fmt.Sprintf("the failover to this cluster was abandoned; to restore the cluster that stayed in use, pass --cluster %016x", by.ID))
 	}
-	if contested := s.cluster.Contested(s.history); contested != nil {
+	if contested := s.cluster.Contested(s.history); len(contested) > 1 {
 		others := slices.DeleteFunc(contested, func(h *backupplan.History) bool { return h == s.history })
 		s.o.Note("neither the writes nor the revocations and keys of these competing histories are included: " + backuptypes.Describe(others))
 	}
@@ -25,11 +25,15 @@ func (s *Source) noteNewer(ctx context.Context) error {
 	if !t.Latest() && !t.Time.After(until) {
 		return nil
 	}
+	beside := s.plan.Beside(s.cluster)
+	for _, other := range beside {
+		s.o.Note(fmt.Sprintf("a related cluster ran at the same time and has separate writes, which are NOT included: %s. To restore them, pass --cluster %016x", other.Newest(), other.ID))
+	}
 	for _, other := range s.plan.StaleSuccessors(s.cluster) {
 		s.o.Note(fmt.Sprintf("cluster %016x was created from this cluster and has separate writes. Its backups end at %s, and this cluster has backed up writes since then",
 			other.ID, backupplan.Moment(other.Newest().Until())))
 	}
-	if next := s.plan.Successor(s.cluster); next != nil && by == nil {
+	if next := s.plan.Successor(s.cluster); next != nil && by == nil && !slices.Contains(beside, next) {
 		s.o.Note(fmt.Sprintf("cluster %016x has continued this cluster after a failover or a restore. Its writes, up to %s, are NOT included; to restore them, pass --cluster %016[1]x",
 			next.ID, backupplan.Moment(next.Newest().Until())))
 	}

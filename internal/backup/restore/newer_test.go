@@ -66,7 +66,7 @@ func TestSuccessorIsNamed(t *testing.T) {
 	if got := s.notes(Options{Cluster: former.cluster}); !strings.Contains(got, fmt.Sprintf("--cluster %016x", s.cluster)) {
 		t.Errorf("for the former cluster: %q", got)
 	}
-	if got := s.notes(Options{Cluster: s.cluster}); got != "" {
+	if got := s.notes(Options{Cluster: s.cluster}); !strings.Contains(got, "ran at the same time") || strings.Contains(got, "has continued") {
 		t.Errorf("for the successor: %s", got)
 	}
 	_, err := Find(t.Context(), Options{From: s.dir})

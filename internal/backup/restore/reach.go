@@ -30,7 +30,7 @@ func (s *Source) checkPlan() error {
 		return s.gapAfter(span)
 	}
 	if n := len(s.cluster.Histories); n > 1 {
-		s.o.Note(fmt.Sprintf("using history %s, one of this cluster's %d histories; run `holdfast backup list FROM` to list them, and pass --history to select another", s.history.ID, n))
+		s.o.Note(fmt.Sprintf("using history %s, one of this cluster's %d histories%s; run `holdfast backup list FROM` to list them, and pass --history to select another", s.history.ID, n, s.history.Summary().By()))
 	}
 	return nil
 }

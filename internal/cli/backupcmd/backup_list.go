@@ -100,6 +100,7 @@ func printListing(out io.Writer, l *backuptypes.Listing) error {
 		w.Printf("there are no backups\n")
 		return w.Flush()
 	}
+	competing := false
 	for _, c := range l.Clusters {
 		which := ""
 		if c.ID == l.Current {
@@ -111,7 +112,7 @@ func printListing(out io.Writer, l *backuptypes.Listing) error {
 		for i, h := range c.Histories {
 			which = ""
 			if h.Competing {
-				which = ", COMPETING"
+				which, competing = ", COMPETING", true
 			} else if i > 0 && i == len(c.Histories)-1 {
 				which = ", the newest"
 			}
@@ -133,7 +134,9 @@ func printListing(out io.Writer, l *backuptypes.Listing) error {
 		w.Printf("  %s: %s\n", f.File, f.Reason)
 	}
 	w.Printf("\nThe contents of the files were not read. To check them: holdfast backup verify FROM\n")
-	if len(l.Clusters) > 1 {
+	if competing {
+		w.Printf("Competing histories were written by clusters that ran at the same time. See docs/cluster/copies.md.\n")
+	} else if len(l.Clusters) > 1 {
 		w.Printf("Retention does not delete the files of a previous cluster. To delete them: holdfast backup prune FROM --cluster ID\n")
 	}
 	return w.Flush()

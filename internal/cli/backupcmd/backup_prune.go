@@ -123,8 +123,9 @@ func (p *pruneFlags) refuseNeeded(ctx context.Context, plan *backupplan.Plan, cl
 	const hint = "nothing was deleted. If you are sure that the files are not needed, add --force"
 	newest := plan.Clusters[len(plan.Clusters)-1].Newest()
 	switch {
-	case slices.ContainsFunc(toDelete, func(h *backupplan.History) bool { return slices.Contains(cluster.Competing(), h) }):
-		return cmdutil.WithHint(errors.New("these backups compete with those of a copy of the cluster, and may be production's"), hint)
+	case slices.ContainsFunc(toDelete, plan.Competes):
+		return cmdutil.WithHint(errors.New("these backups compete with those of a cluster that ran at the same time, and may be production's"),
+			"nothing was deleted. Run `holdfast backup schedule --supersede` against production first, or add --force")
 	case slices.Contains(toDelete, newest):
 		return cmdutil.WithHint(errors.New("these are the newest backups at the destination"), hint)
 	case len(newest.Full()) == 0:

@@ -46,7 +46,7 @@ type gossip struct {
 	nameConflict   atomic.Bool   // another agent may use the same node name; cleared when the catalog accepts this agent
 	conflictLogged sync.Once
 	twin           atomic.Bool // gossip has shown this agent's name and ID at another address
-	aliveByID      sync.Map    // maps the node ID of each live member to its name
+	ids            nodeIDs
 
 	poolChanged chan struct{} // wakes reconnect; capacity 1
 	stranded    atomic.Bool   // see strand
@@ -170,11 +170,7 @@ func (g *gossip) handleEvent(e serf.Event) {
 		names := make([]string, 0, len(e.Members))
 		for _, m := range e.Members {
 			names = append(names, m.Name)
-			if id := m.Tags["id"]; m.Status == serf.StatusAlive && id != "" {
-				g.aliveByID.LoadOrStore(id, m.Name)
-			} else {
-				g.aliveByID.CompareAndDelete(id, m.Name)
-			}
+			g.ids.update(m, e.Type == serf.EventMemberReap || m.Status == serf.StatusLeft)
 			switch e.Type {
 			case serf.EventMemberFailed:
 				g.failedAt.Store(m.Name, g.a.o.Now())
@@ -339,7 +335,7 @@ func (g *gossip) NotifyMerge(members []*serf.Member) error {
 		}
 		// A longer list comes from a member that may have admitted a clone. Each of its elements is
 		// presented again on its own.
-		if other, ok := g.aliveByID.Load(m.Tags["id"]); ok && other != m.Name && len(members) == 1 && m.Status != serf.StatusLeft {
+		if other := g.ids.holder(m); other != "" && len(members) == 1 && m.Status != serf.StatusLeft {
 			//lint:ignore ST1005 Consul's text
 			return fmt.Errorf("Member '%s' has conflicting node ID '%s' with member '%s'", m.Name, m.Tags["id"], other)
 		}

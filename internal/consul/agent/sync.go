@@ -373,6 +373,9 @@ func (a *Agent) changeID(ctx context.Context) error {
 	if err != nil || len(found.Nodes) == 0 || !slices.Contains(a.o.FormerIDs, found.Nodes[0].ID) {
 		return err
 	}
+	if found.Nodes[0].Address != node.Address { // this agent may be a clone, so gossip must decide
+		return nil
+	}
 	ops := health(node.Name, Critical, "the node ID is changing", nil)
 	ops = append(ops, catalog.Op{Verb: catalog.NodeSet, Node: &node})
 	ops = append(ops, health(node.Name, Passing, outputAlive, nil)...)

@@ -5,6 +5,9 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"sync"
+
+	"github.com/hashicorp/serf/serf"
 
 	"holdfast.dev/holdfast/internal/store/catalog"
 )
@@ -30,4 +33,40 @@ func (a *Agent) checkAddress(nodes []catalog.Node, checks []catalog.Check) error
 		return fmt.Errorf("%w (%q). If this agent has moved, it continues once that address has failed. If it is a clone, give it its own name and an empty data directory", errAliveElsewhere, n.Address)
 	}
 	return nil
+}
+
+// nodeIDs tracks which member of the pool has each node ID. A failed member keeps its ID, so that a
+// clone with another name cannot take it during a restart.
+type nodeIDs struct {
+	mu     sync.Mutex // leaf lock
+	byID   map[string]serf.Member
+	byName map[string]string
+}
+
+// update records the ID of m, or releases it if m is gone.
+func (n *nodeIDs) update(m serf.Member, gone bool) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	if n.byID == nil {
+		n.byID, n.byName = map[string]serf.Member{}, map[string]string{}
+	}
+	if previous := n.byName[m.Name]; n.byID[previous].Name == m.Name {
+		delete(n.byID, previous)
+	}
+	delete(n.byName, m.Name)
+	id := m.Tags["id"]
+	if other, taken := n.byID[id]; !gone && id != "" && (!taken || addressOf(other) == addressOf(m)) {
+		n.byID[id], n.byName[m.Name] = m, id
+	}
+}
+
+// holder returns the name of another member that has the ID of m, or "". A member at the same address
+// is the same agent under its previous name.
+func (n *nodeIDs) holder(m *serf.Member) string {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	if other, ok := n.byID[m.Tags["id"]]; ok && other.Name != m.Name && addressOf(other) != addressOf(*m) {
+		return other.Name
+	}
+	return ""
 }

@@ -2,6 +2,7 @@ package agent
 
 import (
 	"errors"
+	"github.com/hashicorp/serf/serf"
 	"strings"
 	"testing"
 
@@ -32,12 +33,21 @@ func TestCloneLeavesLiveNodeAlone(t *testing.T) {
 		}
 	}
 	testkit.Until(t, "the original is in the catalog", at(original.o.Node.Address))
-	testkit.Until(t, "the server knows its ID", func() bool { _, ok := server.gossip.aliveByID.Load(original.o.Node.ID); return ok })
 
 	renamed := build(t, cloneOf(t, d, original, "node-03", k))
 	stop := start(t, renamed)
 	if _, err := server.Join([]string{renamed.gossipAddress()}); err == nil || !strings.Contains(err.Error(), "conflicting node ID") {
 		t.Errorf("a clone with another name joins: %v", err)
+	}
+	stop()
+
+	o = cloneOf(t, d, original, "node-02", k)
+	o.Node.ID, o.FormerIDs = "8f69fde6-3271-483f-9bcc-e213773be190", []string{original.o.Node.ID}
+	o.Gossip.Tags["id"] = o.Node.ID
+	namesake := build(t, o)
+	stop = start(t, namesake)
+	if err := namesake.syncFull(t.Context()); err == nil {
+		t.Error("a clone with a new ID takes the node")
 	}
 	stop()
 
@@ -75,5 +85,24 @@ func TestLeaderMovesNodeToItsGossipAddress(t *testing.T) {
 	testkit.Until(t, "the agent can sync", func() bool { return a.syncFull(t.Context()) == nil })
 	if n := d.look(catalog.QueryNode, "node-01").Nodes[0]; n.Address != o.Node.Address {
 		t.Errorf("the catalog has %+v", n)
+	}
+}
+
+func TestFailedMemberKeepsItsID(t *testing.T) {
+	t.Parallel()
+	member := func(name, id string, port uint16) serf.Member {
+		return serf.Member{Name: name, Port: port, Tags: map[string]string{"id": id}}
+	}
+	var ids nodeIDs
+	ids.update(member("a", "1", 1), false)
+	if clone, renamed := member("b", "1", 2), member("b", "1", 1); ids.holder(&clone) != "a" || ids.holder(&renamed) != "" {
+		t.Errorf("the holder is %q for a clone, and %q for a renamed agent", ids.holder(&clone), ids.holder(&renamed))
+	}
+	ids.update(member("a", "2", 1), false)
+	if other := member("b", "1", 2); ids.holder(&other) != "" {
+		t.Error("a member keeps its previous ID")
+	}
+	if ids.update(member("a", "2", 1), true); len(ids.byID)+len(ids.byName) != 0 {
+		t.Error("a member that has left keeps its ID")
 	}
 }

@@ -46,6 +46,7 @@ func fuzzAPI(f testing.TB, now func() time.Time) (a *API, csr string) {
 	})
 	a = New(Options{
 		Authority: own, Core: c, Member: onemember.Member, Now: now, Log: log, Principal: func(context.Context) policy.Principal { return admin },
+		WatchRelative: func(context.Context, policy.Principal, string) error { return nil },
 		SetReadOnly: func(context.Context, policy.Principal, admintypes.ReadOnlyChange) (admintypes.ReadOnlyAnswer, error) {
 			return admintypes.ReadOnlyAnswer{Index: 1}, nil
 		},

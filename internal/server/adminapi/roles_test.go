@@ -94,6 +94,10 @@ func newRoleFixture(t *testing.T) *roleFixture {
 	o.Status = func(ctx context.Context, who policy.Principal) (*admintypes.Status, error) {
 		return nil, c.Permit(who, policy.StatusRead)
 	}
+	o.WatchRelative = func(ctx context.Context, who policy.Principal, _ string) error {
+		_, err := o.Core.ReadOnly(ctx, who, 0)
+		return err
+	}
 	o.SetReadOnly = func(ctx context.Context, who policy.Principal, _ admintypes.ReadOnlyChange) (admintypes.ReadOnlyAnswer, error) {
 		index, err := c.MakeWritable(ctx, who, onemember.Cluster, state.ReadOnly{})
 		return admintypes.ReadOnlyAnswer{Index: index}, err

@@ -14,6 +14,8 @@ import (
 const (
 	// copyActive is how long a rejected copy counts as running. Supervisors restart it sooner.
 	copyActive = 20 * time.Second
+	// copyPatience is how long an outdated DNS record may lead elsewhere than to a restarted member.
+	copyPatience = 90 * time.Second
 	// copyRemembered is how long the status mentions a copy that has stopped.
 	copyRemembered = time.Hour
 )
@@ -30,7 +32,9 @@ func (m *Monitor) reportCopies() (list []copyReport) {
 	now := m.Env.Now()
 	for _, r := range m.Replica.Rejections() {
 		if age := now.Sub(r.Last); age < copyRemembered && (r.Duplicate || age < copyActive) {
-			list = append(list, copyReport{admintypes.HexID(r.Member), r.Host, age < copyActive && r.Last.Sub(r.First) >= time.Second, r.Duplicate})
+			lasts := r.Last.Sub(r.First)
+			active := age < copyActive && (r.Duplicate && lasts >= time.Second || lasts >= copyPatience)
+			list = append(list, copyReport{admintypes.HexID(r.Member), r.Host, active, r.Duplicate})
 		}
 	}
 	return list
@@ -65,7 +69,7 @@ func (a *assessment) assessCopies() {
 		}
 		if c.Active {
 			a.problem(needCopy, what, remedy)
-		} else if c.Duplicate {
+		} else {
 			a.advise(what, remedy)
 		}
 	}

@@ -106,6 +106,9 @@ func (a *Addresses) entry(id uint64) (state.Member, bool) {
 // Dial repeatedly until the member responds.
 func (a *Addresses) Dial(ctx context.Context, member uint64, listed string) (net.Conn, error) {
 	candidates, turn := appendNew([]string{listed}, a.alternatives(member)...), 0
+	if a.Anchored(member) { // its entry is newer than its address in the Raft log
+		candidates = append(candidates[1:], listed)
+	}
 	a.update(member, func(c *location) { turn, c.dials = c.dials, c.dials+1 })
 	address := candidates[turn%len(candidates)]
 	conn, err := a.Dialer().Dial(ctx, member, address)

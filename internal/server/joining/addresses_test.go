@@ -12,6 +12,7 @@ import (
 	"holdfast.dev/holdfast/internal/base/config"
 	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/server/joining"
+	"holdfast.dev/holdfast/internal/store/state"
 	"holdfast.dev/holdfast/internal/testutil/clustertest/inprocess"
 	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
@@ -156,7 +157,7 @@ func TestOnlyListedAddressReportsRefusal(t *testing.T) {
 	t.Parallel()
 	for scheme, m := range map[string]*inprocess.Member{"https://": inprocess.NewServer(t, "one"), "http://": inprocess.NewEtcd(t, 1)[0]} {
 		m.Start()
-		a, id := &joining.Addresses{Runtime: m.Node.Runtime(), Dialer: m.Node.Dialer}, m.Node.MemberID()
+		a, id := &joining.Addresses{Runtime: m.Node.Runtime(), Dialer: m.Node.Dialer, Listed: func(state.Member) ([]string, bool) { return nil, false }}, m.Node.MemberID()
 		a.SetFound(id, scheme+inprocess.Address(t))
 		address := scheme + inprocess.Address(t)
 		for _, isListed := range []bool{true, false} {

@@ -7,6 +7,7 @@ import (
 	"holdfast.dev/holdfast/internal/api/backuptypes"
 	"holdfast.dev/holdfast/internal/backup/backupplan"
 	"holdfast.dev/holdfast/internal/base/config"
+	"holdfast.dev/holdfast/internal/server/member"
 )
 
 // This file decides which histories cluster.restore.history may name, and describes them. A value
@@ -58,7 +59,8 @@ func choices(c config.Cluster, plan *backupplan.Plan, found *backupplan.Cluster)
 	h, heads := found.Newest(), plan.Heads(found)
 	text := fmt.Sprintf("history %s of cluster %016x ends at %s%s. To restore it, set cluster.restore.history to '%[1]s' and %[5]s",
 		h.ID, found.ID, backupplan.Moment(h.Until()), h.Summary().By(), withCode)
-	if len(heads) > 1 {
+	competing := len(heads) > 1 || found.Competing() != nil
+	if competing {
 		text = fmt.Sprintf("several clusters with this data ran at the same time, and the most recent history may not be production's. "+
 			"To restore one, set cluster.restore.history to its ID and %s. The choices are %s", withCode, backuptypes.Describe(heads))
 	}
@@ -70,7 +72,7 @@ func choices(c config.Cluster, plan *backupplan.Plan, found *backupplan.Cluster)
 	case c.Restore.History != "" || c.StartEmpty != "":
 		text += ". The current value names another history, and has no effect"
 	}
-	return text + warning(plan, found, len(heads) > 1) + otherDeployments(plan, found)
+	return text + warning(plan, found, competing) + otherDeployments(plan, found)
 }
 
 // warning returns a sentence about a cluster that may still serve the data of found, or "".
@@ -81,6 +83,7 @@ func warning(plan *backupplan.Plan, found *backupplan.Cluster, competing bool) s
 		return ". WARNING: that cluster has failed over to a standby, which may still be in use. " + consequence
 	case competing:
 		return ". WARNING: check on the named hosts whether one of these clusters is still in use. " + consequence
+	case header.Restored != "" && header.Host == member.DescribeHost(): // this host was rebuilt before
 	case header.Founder != 0 && header.Founder != found.ID || plan.Predecessor(found) != nil:
 		return ". WARNING: that cluster is the successor of an earlier cluster after a failover or a restore, and may still be in use on other hosts. " + consequence
 	}

@@ -208,7 +208,7 @@ func RestoreInto(ctx context.Context, d *member.Disk, c config.Cluster, intent I
 // A wrong code also looks like a gap, but stopping there would lose all writes since a rotation.
 func adviseManual(err error) error {
 	if errors.Is(err, backupfile.ErrWrongCode) {
-		return fault.Advise(err, backupfile.ErrWrongCode.WithHint("store the newest backup recovery code in the file of cluster.restore.code-file; the member reads it again. "+
+		return fault.Advise(err, backupfile.ErrWrongCode.WithHint("store the newest recovery code of the chosen history in the file of cluster.restore.code-file; the member reads it again. "+
 			"To see which code each backup needs, run `holdfast backup list FROM`"))
 	}
 	if f := fault.From(err); strings.Contains(f.Hint, " --") {

@@ -37,10 +37,11 @@ func (c *Core) ReadOnly(ctx context.Context, who policy.Principal, cluster uint6
 	if err := c.mayMakeReadOnly(ctx, who, cluster); err != nil {
 		return nil, err
 	}
-	return c.appliedReadOnly(), nil
+	return c.AppliedReadOnly(), nil
 }
 
-func (c *Core) appliedReadOnly() *state.ReadOnly {
+// AppliedReadOnly returns the read-only mode in this member's applied state, or nil if it is off.
+func (c *Core) AppliedReadOnly() *state.ReadOnly {
 	g := c.acquire()
 	defer g.release()
 	return g.machine.ReadOnly()
@@ -74,7 +75,7 @@ func (c *Core) MakeReadOnly(ctx context.Context, who policy.Principal, cluster u
 	case err != nil || successor == "":
 		return index, err
 	case index == 0:
-		return 0, alreadyFailedOverError(c.appliedReadOnly())
+		return 0, alreadyFailedOverError(c.AppliedReadOnly())
 	}
 	return r.confirmFailover(ctx, successor)
 }
@@ -99,6 +100,6 @@ func alreadyFailedOverError(r *state.ReadOnly) error {
 // FailedOver reports whether this cluster has failed over to another cluster, according to this
 // member's applied state.
 func (c *Core) FailedOver() bool {
-	r := c.appliedReadOnly()
+	r := c.AppliedReadOnly()
 	return r != nil && r.Successor != ""
 }

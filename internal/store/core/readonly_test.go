@@ -25,12 +25,12 @@ func TestReadOnlyOther(t *testing.T) {
 	if put() == nil {
 		t.Error("a read-only cluster accepts a write")
 	}
-	_, err = m.MakeWritable(m.ctx, policy.NewSystem("test"), testCluster+1, *m.appliedReadOnly())
+	_, err = m.MakeWritable(m.ctx, policy.NewSystem("test"), testCluster+1, *m.AppliedReadOnly())
 	want(t, err, ErrOtherCluster)
 	if put() == nil {
 		t.Error("writable again, though another cluster was meant")
 	}
-	_, err = m.MakeWritable(m.ctx, policy.NewSystem("test"), 0, *m.appliedReadOnly())
+	_, err = m.MakeWritable(m.ctx, policy.NewSystem("test"), 0, *m.AppliedReadOnly())
 	must(t, err)
 	must(t, put())
 }
@@ -44,13 +44,13 @@ func TestGuardedChangeDoesNotUndoFailover(t *testing.T) {
 		for _, successor := range []string{"", "b", "b"} {
 			_, err := m.MakeReadOnly(m.ctx, who, 0, successor)
 			must(t, err)
-			observed = append(observed, *m.appliedReadOnly())
+			observed = append(observed, *m.AppliedReadOnly())
 		}
 		_, err := m.MakeWritable(m.ctx, who, 0, state.ReadOnly{Successor: "a", Index: observed[2].Index})
 		want(t, err, ErrAlreadyFailedOver)
 		for i, refusal := range []error{ErrAlreadyFailedOver, ErrRequestedAgain, nil} {
 			if _, err := m.MakeWritable(m.ctx, who, 0, observed[i]); !errors.Is(err, refusal) || m.FailedOver() != (refusal != nil) {
-				t.Errorf("level %d, request %d: got error %v and state %+v, want error %v", level, i, err, m.appliedReadOnly(), refusal)
+				t.Errorf("level %d, request %d: got error %v and state %+v, want error %v", level, i, err, m.AppliedReadOnly(), refusal)
 			}
 		}
 	}

@@ -54,7 +54,7 @@ func (r reopener) reopen(request context.Context, observed state.ReadOnly) (inde
 	if _, err = r.propose(ctx, r.system, &state.Put{Space: mvcc.SpaceSystem, Key: key}); err == nil {
 		err = r.checkRead(request, false)
 	}
-	switch current := r.appliedReadOnly(); {
+	switch current := r.AppliedReadOnly(); {
 	case err != nil || current == nil:
 	case current.Successor != observed.Successor:
 		err = alreadyFailedOverError(current)
@@ -70,7 +70,7 @@ func (r reopener) reopen(request context.Context, observed state.ReadOnly) (inde
 		if index, err = call[uint64](r.base, ctx, r.system, change); err != nil && !isRefused(err) {
 			return 0, err // the entry may still be committed, so the announcement remains
 		} else if err == nil && index == 0 {
-			err = alreadyFailedOverError(r.appliedReadOnly())
+			err = alreadyFailedOverError(r.AppliedReadOnly())
 		}
 	}
 	r.retract(ctx, key)
@@ -109,7 +109,7 @@ func (r reopener) confirmFailover(ctx context.Context, successor string) (index 
 	if err != nil {
 		return 0, err
 	}
-	current := r.appliedReadOnly()
+	current := r.AppliedReadOnly()
 	if len(rows.KVs) > 0 || current == nil || current.Successor != successor {
 		return 0, ErrReopening
 	}

@@ -17,7 +17,7 @@ func TestFailoverIsRefusedWhileAnEntryCanUndoIt(t *testing.T) {
 		return err
 	}
 	off := func() error {
-		_, err := m.MakeWritable(m.ctx, r.system, 0, *m.appliedReadOnly())
+		_, err := m.MakeWritable(m.ctx, r.system, 0, *m.AppliedReadOnly())
 		return err
 	}
 
@@ -33,7 +33,7 @@ func TestFailoverIsRefusedWhileAnEntryCanUndoIt(t *testing.T) {
 	// A request whose caller has given up changes nothing, and leaves no announcement.
 	canceled, cancel := context.WithCancel(m.ctx)
 	cancel()
-	if _, err := r.reopen(canceled, *m.appliedReadOnly()); err == nil {
+	if _, err := r.reopen(canceled, *m.AppliedReadOnly()); err == nil {
 		t.Error("a canceled request has succeeded")
 	}
 	_, err = r.confirmFailover(m.ctx, "b")

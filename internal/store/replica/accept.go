@@ -151,6 +151,11 @@ func (t *transport) checkHello(conn net.Conn, h hello) (verdict, policy.Principa
 		return refusedCluster, none, fmt.Sprintf("member %x of cluster %x tried to connect to cluster %x", h.from, h.cluster, t.cluster)
 	}
 	if h.to == t.self && h.from == t.self && h.version >= introducingVersion {
+		if identify := t.r.o.Identify; identify != nil {
+			if _, err := identify(conn, h.from); err == nil {
+				t.r.NoteCopy(addrOf(conn))
+			}
+		}
 		return refusedDuplicate, none, "this member is already running here"
 	}
 	if h.to != t.self || h.from == t.self {

@@ -300,7 +300,7 @@ func (t *transport) exchangeIntroductions(conn net.Conn, h hello) (introduction,
 		return introduction{}, err
 	}
 	peer, err := readIntroduction(conn)
-	if refused := refusedError(0); errors.As(err, &refused) {
+	if refused := refusedError(0); errors.As(err, &refused) && (verdict(refused) != refusedDuplicate || !t.anchored(h.from)) { // the dialer may be a copy
 		t.haltOnFatalVerdict(h.from, verdict(refused))
 	}
 	if err != nil {

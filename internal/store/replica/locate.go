@@ -30,6 +30,10 @@ type Rejection struct {
 	run uint64
 }
 
+func (t *transport) anchored(member uint64) bool {
+	return t.r.o.Anchored != nil && t.r.o.Anchored(member)
+}
+
 // setLocated records the run ID of the process that has answered a dial to a member.
 func (t *transport) setLocated(member, run uint64) {
 	t.mu.Lock()
@@ -45,7 +49,7 @@ func (t *transport) setLocated(member, run uint64) {
 // that address if necessary. Two members can wait for each other, because each sends its
 // introduction before it waits.
 func (t *transport) locate(member, run uint64) bool {
-	if t.r.o.Anchored == nil || !t.r.o.Anchored(member) {
+	if !t.anchored(member) {
 		return true
 	}
 	for timeout := t.r.o.Clock.After(locateTimeout); ; {
