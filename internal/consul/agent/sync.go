@@ -79,7 +79,7 @@ func (a *Agent) syncLoop(ctx context.Context) {
 		if err != nil && ctx.Err() == nil {
 			if fullSync || failed == 0 { // frequent changes must not postpone the full sync
 				d := wait.Backoff{First: syncSoon, Limit: syncRetry}.Delay(failed)
-				if errors.Is(err, errAliveElsewhere) { // an agent that has moved must not wait long
+				if errors.Is(err, errRegisteredElsewhere) { // an agent that has moved must not wait long
 					d = syncSoon
 				}
 				full.Reset(d + a.stagger(d))

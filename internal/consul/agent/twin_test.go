@@ -55,8 +55,8 @@ func TestCloneLeavesLiveNodeAlone(t *testing.T) {
 	stop = start(t, clone)
 	_, err := clone.Join([]string{server.gossipAddress()})
 	testkit.Check(t, err)
-	if err := clone.syncFull(t.Context()); !errors.Is(err, errAliveElsewhere) {
-		t.Errorf("the clone's sync: got %v, want %v", err, errAliveElsewhere)
+	if err := clone.syncFull(t.Context()); !errors.Is(err, errRegisteredElsewhere) {
+		t.Errorf("the clone's sync: got %v, want %v", err, errRegisteredElsewhere)
 	}
 	testkit.Check(t, clone.Leave(t.Context()))
 	stop()
