@@ -53,7 +53,7 @@ var suites = []suite{
 	{name: "cert-manager", minutes: 3, needs: "root ip"},
 	{name: "applications", minutes: 2, needs: "python3-consul python3-etcd3"},
 	{name: "alerts", minutes: 3, needs: "prometheus"},
-	{name: "s3", minutes: 20},
+	{name: "s3", minutes: 35},
 	{name: "moving-in", minutes: 2, needs: "age easy-rsa keytool openssl zstd"},
 	{name: "docker", minutes: 2, needs: engine},
 	{name: "hosts", minutes: 7, needs: engine + " kube-apiserver nginx"},

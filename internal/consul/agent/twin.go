@@ -13,8 +13,8 @@ import (
 )
 
 // A clone of an agent has its name and its node ID, and so does an agent that restarts at a new
-// address. Gossip tells them apart, because it gives the name to the new address only some
-// time after the previous address has failed. Until the leader has moved the node, the agent leaves the node alone.
+// address. Gossip tells them apart, because it gives the name to the new address only some time
+// after the previous address has failed. The agent writes nothing until the leader has moved the node.
 
 var errRegisteredElsewhere = errors.New("an agent with this node name and ID is registered at another address")
 
