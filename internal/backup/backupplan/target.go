@@ -187,7 +187,9 @@ func (c *Cluster) begins() time.Time { return c.Histories[0].Files[0].Time }
 func (c *Cluster) signers() (keys []string) {
 	for _, h := range c.Histories {
 		for _, f := range h.Full() {
-			keys = append(keys, fmt.Sprintf("%x/%x", f.Header.Signer, f.Header.Founder))
+			if f.Header != nil {
+				keys = append(keys, fmt.Sprintf("%x/%x", f.Header.Signer, f.Header.Founder))
+			}
 		}
 	}
 	return slices.Compact(keys)

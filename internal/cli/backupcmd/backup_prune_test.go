@@ -46,6 +46,13 @@ func TestPruneRefusesNeededFiles(t *testing.T) {
 
 func TestPruneAfterFailover(t *testing.T) {
 	t.Parallel()
+	pruneAfterFailover(t, true, "is the successor of cluster 0000000000000001", "the newest backups")
+	pruneAfterFailover(t, false, "compete", "compete")
+}
+
+// replaced says whether the previous cluster has learned of the failover. The other arguments are the
+// refusals to prune the successor and the previous cluster.
+func pruneAfterFailover(t *testing.T, replaced bool, successor, previous string) {
 	dir := t.TempDir()
 	key, err := age.GenerateX25519Identity()
 	if err != nil {
@@ -56,7 +63,7 @@ func TestPruneAfterFailover(t *testing.T) {
 		n := backupfile.Name{Kind: backupfile.KindState, Cluster: cluster, Index: 1, Time: time.Unix(int64(i), 0), History: 1}
 		var file bytes.Buffer
 		w, err := backupfile.NewWriter(&file, backupfile.Options{
-			Info:   backupfile.Info{Kind: n.Kind, Cluster: n.Cluster, Index: n.Index, Time: n.Time, History: n.History},
+			Info:   backupfile.Info{Kind: n.Kind, Cluster: n.Cluster, Index: n.Index, Time: n.Time, History: n.History, Replaced: replaced && i == 2},
 			Signer: ed25519.NewKeyFromSeed(make([]byte, ed25519.SeedSize)), Recipients: []age.Recipient{key.Recipient()},
 		})
 		if err != nil {
@@ -70,8 +77,8 @@ func TestPruneAfterFailover(t *testing.T) {
 		flags, refusal string
 		left           int
 	}{
-		{"--cluster 2", "is the successor of cluster 0000000000000001", 3},
-		{"--cluster 1", "the newest backups", 3},
+		{"--cluster 2", successor, 3},
+		{"--cluster 1", previous, 3},
 		{"--cluster 2 --force --history=", "--history is empty", 3},
 		{"--cluster 2 --force", "", 2},
 	} {
