@@ -23,7 +23,7 @@ const (
 )
 
 const (
-	maxAccounts = 10_000 // per CA
+	maxAccounts = 10_000 // active accounts per CA; see hasRoom
 	maxContacts = 10
 	// maxOrders is the maximum number of orders that an account may create per day.
 	maxOrders = 2_000
@@ -128,8 +128,8 @@ func (s *Server) newAccount(c *call, _ string) error {
 	case c.settings.External:
 		return refusal(http.StatusForbidden, "externalAccountRequired", "this CA requires external account binding; ask an admin for a key (holdfast ca acme NAME --new-key)")
 	}
-	if n, err := s.count(c.ctx, accountRows+c.name+"/"); err != nil || n >= maxAccounts {
-		return errors.Join(err, refusal(http.StatusTooManyRequests, "rateLimited", "the CA has reached its limit of accounts; share one account between several hosts"))
+	if room, err := s.hasRoom(c.ctx, c.name); err != nil || !room {
+		return errors.Join(err, refusal(http.StatusTooManyRequests, "rateLimited", "the CA has reached its limit of accounts that were active in the last 90 days; share one account between several hosts"))
 	}
 	if err := s.write(c.ctx, changes...); err != nil {
 		return err

@@ -67,6 +67,42 @@ const (
 	idleAccountTTL = 30 * 24 * time.Hour
 )
 
+// activePeriod is how long an account counts toward maxAccounts after its creation or its last order.
+const activePeriod = 90 * 24 * time.Hour
+
+// dormantCount is the number of accounts of a CA that were no longer active at a time.
+type dormantCount struct {
+	at    time.Time
+	count int64
+}
+
+// hasRoom reports whether a CA may have another account. Dormant accounts are kept, because deleting
+// a revoked account would let its key register again. They are counted at most once an hour.
+func (s *Server) hasRoom(ctx context.Context, ca string) (bool, error) {
+	prefix, now := accountRows+ca+"/", s.o.Now()
+	all, err := s.count(ctx, prefix)
+	if err != nil || all < maxAccounts {
+		return err == nil, err
+	}
+	cached, _ := s.dormant.Load(ca)
+	dormant, _ := cached.(dormantCount)
+	if now.Sub(dormant.at).Abs() >= idleScanInterval {
+		dormant = dormantCount{at: now}
+		since := now.Add(-activePeriod).UTC()
+		err := s.space.Scan(ctx, caspace.Prefix(prefix), true, caspace.JSON(func(_ *mvcc.KV, a account) error {
+			if a.Created.Before(since) && a.Day < since.Format(time.DateOnly) {
+				dormant.count++
+			}
+			return nil
+		}))
+		if err != nil {
+			return false, err
+		}
+		s.dormant.Store(ca, dormant)
+	}
+	return all-dormant.count < maxAccounts, nil
+}
+
 // deleteIdleAccounts deletes accounts that are older than idleAccountTTL and have never created an
 // order.
 func (s *Server) deleteIdleAccounts(ctx context.Context) error {

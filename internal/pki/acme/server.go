@@ -12,6 +12,7 @@ import (
 	"net/http"
 	"net/url"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -44,6 +45,7 @@ type Server struct {
 	dial            dialer
 
 	rates        rates
+	dormant      sync.Map     // from CA name to dormantCount
 	lastClean    atomic.Int64 // Unix time of the last Clean
 	lastIdleScan atomic.Int64 // Unix time of the last scan for idle accounts
 }
