@@ -257,6 +257,17 @@ paths:
       security: [{}, {token: []}]
       summary: Ensures that a ticket can no longer activate a recovery code for backups.
       tags: [Backups and standbys]
+  /holdfast/v1/backup/root-key:
+    get:
+      description: 'Listeners: server (`backup manage`).'
+      operationId: SealedRootKey
+      responses:
+        "200":
+          content: {application/json: {schema: {$ref: '#/components/schemas/backup.SealedRootKey'}}}
+          description: The request succeeded.
+        default: {$ref: '#/components/responses/Error'}
+      summary: Returns the key of the cluster's root CA, encrypted for the recovery code of the backups.
+      tags: [Backups and standbys]
   /holdfast/v1/backup/rotate:
     post:
       description: 'Listeners: server (`backup manage`), etcd (the role `root`), Consul (`acl:write`).'
@@ -495,6 +506,22 @@ paths:
           description: The request succeeded.
         default: {$ref: '#/components/responses/Error'}
       summary: Lists a page of the certificates of a CA that match a filter.
+      tags: [Certificates]
+  /holdfast/v1/ca/authorities/{name}/confirm:
+    post:
+      description: 'Listeners: server (`ca manage`). Only admins can use the built-in CAs.'
+      operationId: ConfirmCA
+      parameters:
+        - {name: name, in: path, required: true, schema: {type: string}}
+      requestBody:
+        content: {application/json: {schema: {type: object}}}
+        required: true
+      responses:
+        "200":
+          content: {application/json: {schema: {$ref: '#/components/schemas/pki.Info'}}}
+          description: The request succeeded.
+        default: {$ref: '#/components/responses/Error'}
+      summary: Records that the copies of a CA's earlier ca.pem have been replaced.
       tags: [Certificates]
   /holdfast/v1/ca/authorities/{name}/crl:
     get:
@@ -2166,6 +2193,7 @@ components:
       type: object
       properties:
         keepRoot: {type: boolean}
+        rootKey: {type: string, description: 'RootKey is the root key in PEM, for KeepRoot on a member that lacks it. It is not stored.'}
         step: {type: string, description: 'stage, apply, finish or cancel.'}
     admin.Rule:
       type: object
@@ -2505,6 +2533,7 @@ components:
         advice: {type: array, description: 'about Consul agents, and the unencrypted admin keys on this host.', items: {$ref: '#/components/schemas/admin.StatusNeed'}}
         checked: {type: boolean, description: 'false only from standbys of earlier releases, which do not wait for the write.'}
         cluster: {type: string, description: the new cluster.}
+        clusterCA: {type: string, description: says what has replaced an expired cluster CA.}
         complete: {type: boolean, description: 'no acknowledged write is missing, and the previous cluster is read-only.'}
         covered: {type: string, format: date-time, description: 'unless Complete, writes after this time may be lost.'}
         diverged: {type: boolean, description: the previous cluster has a different history.}
@@ -2765,6 +2794,12 @@ components:
         recipients: {type: array, items: {type: string}}
         resolved: {type: string, description: see Schedule.}
         to: {type: string}
+    backup.SealedRootKey:
+      type: object
+      required: [recovery, key]
+      properties:
+        key: {type: string, format: byte, nullable: true, description: the row backup/root-key.}
+        recovery: {type: string, format: byte, nullable: true, description: the row backup/recovery.}
     backup.Standby:
       type: object
       required: [name, since, seen, by]
@@ -3087,6 +3122,7 @@ components:
         above: {type: string, description: 'name of the parent CA in this cluster, if it has a CRL.'}
         ca: {type: string, description: PEM trust anchors for relying parties.}
         chain: {type: string, description: 'PEM, CA certificate first.'}
+        copiesExpire: {type: string, format: date-time, description: expiry of an earlier ca.pem that may still be in use.}
         created: {type: string, format: date-time}
         crl: {$ref: '#/components/schemas/pki.CRLInfo'}
         crlLife: {type: string, description: 'A duration, such as 12h or 90d.'}
@@ -3409,6 +3445,7 @@ components:
         unrenewed: {type: integer, format: int64, description: These fields are set only by NamedRotation.RotationHolders in package authority. valid certificates of the previous generation that have not been renewed.}
         until: {type: string, format: date-time}
         waiting: {type: array, description: members that have not adopted the phase yet., items: {type: string}}
+        waitsForApply: {type: boolean, description: WaitsForApply is true if other programs than Holdfast's must load the staged root. Until is then shortly before the current CA expires.}
     pki.Sealed:
       type: object
       properties:
@@ -3426,6 +3463,7 @@ components:
         discovery: {$ref: '#/components/schemas/pki.Discovery'}
         dismissed: {type: array, description: 'lost successors, from which an admin has failed back to this cluster.', items: {type: string}}
         endpoints: {type: array, description: client URLs; set only for built-in issuers., items: {type: string}}
+        extended: {type: boolean, description: 'Extended is true if the cluster has extended the CA automatically. A host that already trusts the same keys takes CA with its next renewal, so that the hosts do not all reload at once.'}
         lists: {type: array, description: 'Lists contains the names of the CRLs that apply to certificates of this CA: the CRL of the current generation and, during a rotation, the CRL of the previous generation. Earlier releases do not send this field.', items: {type: string}}
         members: {type: array, description: see Origin.Roots., items: {type: string}}
         partial: {type: boolean, description: Members omits members that have not responded since this member started.}

@@ -22,6 +22,8 @@ var (
 		"Creates the backup schedule or changes some of its settings.")
 	ShowBackupCode = get[None, backuptypes.RecoveryStatus]("ShowBackupCode", "backup/recovery", members, need(policy.StatusRead),
 		"Describes the active recovery code for backups without revealing it.")
+	SealedRootKey = get[None, backuptypes.SealedRootKey]("SealedRootKey", "backup/root-key", Server, manageBackups,
+		"Returns the key of the cluster's root CA, encrypted for the recovery code of the backups.")
 	BackupCode = codeRoutes("BackupCode", "backup/recovery", members, manageBackups, "a recovery code for backups")
 	BackupKeys = codeRoutes("BackupKeys", "backup/rotate", members, manageBackups, "a recovery code and a new signing key for backups")
 

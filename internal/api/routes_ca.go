@@ -18,6 +18,8 @@ var (
 		"Describes a CA.")
 	AcceptCA = post[admintypes.AcceptBody, pkitypes.Info]("AcceptCA", "ca/authorities/{name}/accept", Server, manageCA,
 		"Installs the certificate that an external CA has issued for a named CA.")
+	ConfirmCA = post[Empty, pkitypes.Info]("ConfirmCA", "ca/authorities/{name}/confirm", Server, manageCA,
+		"Records that the copies of a CA's earlier ca.pem have been replaced.")
 	SetPolicy = post[admintypes.PolicyBody, pkitypes.Info]("SetPolicy", "ca/authorities/{name}/policy", Server, manageCA,
 		"Replaces the policy of a CA.")
 	TryPolicy = post[admintypes.PolicyBody, pkitypes.PolicyTrial]("TryPolicy", "ca/authorities/{name}/policy/try", Server, readCAs,

@@ -1,12 +1,16 @@
 package backup
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
 	"time"
 
+	"holdfast.dev/holdfast/internal/api/backuptypes"
+	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/base/wait"
+	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/store/caspace"
 	"holdfast.dev/holdfast/internal/store/state"
 )
@@ -114,4 +118,27 @@ func OpenRootKey(row []byte, decrypt func([]byte) ([]byte, error)) ([]byte, erro
 		return nil, fmt.Errorf("cannot decode row %s: %w", RootKeyRow, err)
 	}
 	return decrypt(r.Sealed)
+}
+
+var errNoSealedRootKey = fault.New(fault.NotFound, "the backups do not include the root key for the current recovery code").
+	WithHint("send the request without --code-file to the member that has the key, or create a new root with `holdfast rotate ca`")
+
+// SealedRootKey returns the rows with which the recovery code decrypts the root key.
+func (s *Service) SealedRootKey(ctx context.Context, who policy.Principal) (out backuptypes.SealedRootKey, err error) {
+	if err := s.allow(who, policy.BackupManage, "root key export", "encrypted for the recovery code"); err != nil {
+		return out, err
+	}
+	var recovery Recovery
+	var key rootKey
+	_, err1 := s.readJSON(ctx, RecoveryRow, false, &recovery)
+	ok, err2 := s.readJSON(ctx, RootKeyRow, false, &key)
+	if err := cmp.Or(err1, err2); err != nil {
+		return out, err
+	}
+	if !ok || key.Code != recovery.Code {
+		return out, errNoSealedRootKey
+	}
+	out.Recovery, err1 = json.Marshal(recovery)
+	out.Key, err2 = json.Marshal(key)
+	return out, cmp.Or(err1, err2)
 }

@@ -152,7 +152,8 @@ func (a attempt) hint() string {
 		return "the server is a member of another cluster, whose CA this command does not trust. Run `holdfast context list` to see the clusters that you have " +
 			"certificates for, and select one with --context NAME. For any other cluster, specify its CA and a client certificate (see --help)"
 	case errors.As(a.why, new(x509.CertificateInvalidError)):
-		return "if the server's certificate is valid, check for clock skew between the two hosts"
+		return "if the server's certificate is valid, check for clock skew between the two hosts. " +
+			"If the cluster's own CA has expired, run `holdfast status --endpoints unix://SOCKET` on a member's host for the command that renews it (docs/security/local-administration.md)"
 	case errors.Is(a.why, syscall.ECONNREFUSED):
 		return "nothing is listening at this address: check that the member is running and that this is its client port (2379 by default)"
 	}

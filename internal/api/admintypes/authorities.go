@@ -77,6 +77,8 @@ type (
 type RotationBody struct {
 	Step     string `json:"step"` // stage, apply, finish or cancel
 	KeepRoot bool   `json:"keepRoot,omitempty"`
+	// RootKey is the root key in PEM, for KeepRoot on a member that lacks it. It is not stored.
+	RootKey string `json:"rootKey,omitempty"`
 }
 
 // SwarmBody is the request for one step of migrating a Docker swarm to or from a CA.

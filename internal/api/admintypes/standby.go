@@ -126,7 +126,8 @@ type TakenOver struct {
 	Diverged   bool      `json:"diverged,omitempty"` // the previous cluster has a different history
 	GrantsKept bool      `json:"grantsKept"`         // request tokens and cfssl auth keys remain valid
 	RootKey    bool      `json:"rootKey"`
-	Checked    bool      `json:"checked"` // false only from standbys of earlier releases, which do not wait for the write
+	ClusterCA  string    `json:"clusterCA,omitempty"` // says what has replaced an expired cluster CA
+	Checked    bool      `json:"checked"`             // false only from standbys of earlier releases, which do not wait for the write
 
 	Sealing Sealing      `json:"sealing,omitzero"` // the keyring, which the member inherits from the standby
 	Advice  []StatusNeed `json:"advice,omitempty"` // about Consul agents, and the unencrypted admin keys on this host

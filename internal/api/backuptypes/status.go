@@ -87,3 +87,9 @@ type Status struct {
 	Schedule *ScheduleView  `json:"schedule,omitempty"`
 	Progress *Progress      `json:"progress,omitempty"` // set only if there is a schedule and a leader
 }
+
+// SealedRootKey is the copy of the root CA key that backups include. Only the recovery code decrypts it.
+type SealedRootKey struct {
+	Recovery []byte `json:"recovery"` // the row backup/recovery
+	Key      []byte `json:"key"`      // the row backup/root-key
+}

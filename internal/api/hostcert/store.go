@@ -353,7 +353,20 @@ func (s Store) adopt(t *pkitypes.Trust, h *KeyPair) error {
 		}
 		h.replaced = slices.ContainsFunc(former, func(c *x509.Certificate) bool { return h.Leaf().CheckSignatureFrom(c) == nil })
 	}
+	if t.Extended && s.trustsKeysOf(t.CA, h.Leaf().NotAfter) {
+		return nil
+	}
 	return s.keepCA([]byte(t.CA))
+}
+
+// trustsKeysOf reports whether the CA file has the keys of bundle, and is valid until at least until.
+func (s Store) trustsKeysOf(bundle string, until time.Time) bool {
+	text, readErr := userfile.ReadFile(s.CA, pemfile.MaxSize)
+	have, haveErr := certs.ParseCertificates(text)
+	want, wantErr := certs.ParseCertificates([]byte(bundle))
+	return cmp.Or(readErr, haveErr, wantErr) == nil && slices.EqualFunc(have, want, func(a, b *x509.Certificate) bool {
+		return bytes.Equal(a.RawSubjectPublicKeyInfo, b.RawSubjectPublicKeyInfo) && !a.NotAfter.Before(until)
+	})
 }
 
 // Adopt stores the public ports and roots that a member has reported for the certificate's CA.

@@ -32,6 +32,8 @@ type Info struct {
 	Former    string         `json:"former,omitempty"` // name of the previous generation, while its certificates are accepted
 	Renew     *Origin        `json:"renew,omitempty"`  // where holders renew the certificates of this CA
 
+	CopiesExpire *time.Time `json:"copiesExpire,omitempty"` // expiry of an earlier ca.pem that may still be in use
+
 	Generation int `json:"generation,omitempty"` // number of previous generations (NAME.0 and so on), whose certificates remain renewable
 
 	IssuerURLs []string `json:"issuerURLs,omitempty"`

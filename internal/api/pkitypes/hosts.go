@@ -76,6 +76,9 @@ type Trust struct {
 	// certificate issued by a previous generation should be renewed immediately. The certificates
 	// in Replaced must not be used as trust anchors.
 	Replaced string `json:"replaced,omitempty"`
+	// Extended is true if the cluster has extended the CA automatically. A host that already trusts the
+	// same keys takes CA with its next renewal, so that the hosts do not all reload at once.
+	Extended bool `json:"extended,omitempty"`
 
 	// The remaining fields tell the host how to reach the cluster. Earlier releases do not send
 	// these fields.

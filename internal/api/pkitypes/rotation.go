@@ -29,6 +29,10 @@ type Rotation struct {
 	Waiting    []string   `json:"waiting,omitempty"` // members that have not adopted the phase yet
 	Silent     []string   `json:"silent,omitempty"`  // unreachable members, which catch up when they return
 
+	// WaitsForApply is true if other programs than Holdfast's must load the staged root. Until is then
+	// shortly before the current CA expires.
+	WaitsForApply bool `json:"waitsForApply,omitempty"`
+
 	Imported  bool     `json:"imported,omitempty"`  // the old key was imported and may have unrecorded certificates
 	Addresses []string `json:"addresses,omitempty"` // URLs that appear only in certificates of the new key
 	Below     []string `json:"below,omitempty"`     // services root only: CAs that are still signed by a previous root

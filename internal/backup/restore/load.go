@@ -13,6 +13,7 @@ import (
 	"holdfast.dev/holdfast/internal/backup/backupplan"
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/security/seal"
+	"holdfast.dev/holdfast/internal/store/mvcc"
 	"holdfast.dev/holdfast/internal/store/state"
 	"holdfast.dev/holdfast/internal/store/storage"
 )
@@ -142,8 +143,12 @@ func (s *Source) Load(ctx context.Context, e *storage.Engine) (*Loaded, error) {
 
 // Verify reads and verifies the files that Load would use to build the state, without storing
 // anything.
-func (s *Source) Verify(ctx context.Context) (*Loaded, error) {
-	l, err := s.loadBase(ctx, state.CheckSnapshot)
+// rows receives the rows of the full backup.
+func (s *Source) Verify(ctx context.Context, rows *mvcc.Picker) (*Loaded, error) {
+	l, err := s.loadBase(ctx, func(r io.Reader) (state.SnapshotInfo, error) {
+		rows.Reset() // an unusable file may have been read first
+		return state.CheckSnapshot(r, rows.Add)
+	})
 	if err != nil {
 		return nil, err
 	}

@@ -127,7 +127,7 @@ func (s *scheduled) restore(o Options) (string, *Loaded, error) {
 	}
 	from, verifyErr := Find(s.t.Context(), o)
 	if verifyErr == nil {
-		_, verifyErr = from.Verify(s.t.Context())
+		_, verifyErr = from.Verify(s.t.Context(), mvcc.NewPicker(mvcc.SpaceCA, nil))
 	}
 	e := memoryEngine(s.t)
 	var l *Loaded
@@ -226,7 +226,7 @@ func TestUnreadableFileIsNoGap(t *testing.T) {
 		from, err := Find(t.Context(), o)
 		check(t, err)
 		from.store = refusing{from.store, filepath.Base(b.file)}
-		return from.Verify(t.Context())
+		return from.Verify(t.Context(), mvcc.NewPicker(mvcc.SpaceCA, nil))
 	}
 	var hint string
 	for _, o := range []Options{{}, {StopAtGap: true}} {

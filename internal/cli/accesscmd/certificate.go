@@ -263,7 +263,8 @@ func (a *adder) advise() {
 		a.next = append(a.next, a.loadEnvStep())
 	}
 	if r.Renewable {
-		a.next = append(a.next, "renew the certificate automatically: holdfast cert agent "+quote(a.dir))
+		a.next = append(a.next, "renew the certificate automatically: holdfast cert agent "+quote(a.dir),
+			"if the program reads its certificate only at startup, add: --reload 'systemctl restart PROGRAM'")
 	} else {
 		a.note("this certificate cannot be renewed; renewal requires a lifetime of at least 30d and a member with a public port")
 	}

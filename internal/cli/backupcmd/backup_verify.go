@@ -11,7 +11,10 @@ import (
 	"holdfast.dev/holdfast/internal/api/backuptypes"
 	"holdfast.dev/holdfast/internal/backup/backupfile"
 	"holdfast.dev/holdfast/internal/backup/restore"
+	"holdfast.dev/holdfast/internal/base/faultinject"
 	"holdfast.dev/holdfast/internal/cli/cmdutil"
+	"holdfast.dev/holdfast/internal/pki/authority"
+	"holdfast.dev/holdfast/internal/server/rebuild"
 )
 
 func newBackupVerify() *cobra.Command {
@@ -39,7 +42,7 @@ use "holdfast backup list".`,
 			if err != nil {
 				return err
 			}
-			l, err := from.Verify(cmd.Context())
+			l, revival, err := rebuild.Verify(cmd.Context(), from, faultinject.Step(time.Now()))
 			p.End()
 			if err != nil {
 				return err
@@ -47,7 +50,7 @@ use "holdfast backup list".`,
 			if len(l.Skipped) > 0 && (errors.Is(l.Skipped[0], backupfile.ErrCorrupt) || !o.stopAtGap) {
 				return cmdutil.WithHint(fmt.Errorf("a full backup cannot be used: %v", l.Skipped[0]), "you can still restore from an earlier full backup. If the file is corrupt, move it out of the destination")
 			}
-			return printVerified(cmd, l, options, output)
+			return printVerified(cmd, l, revival, options, output)
 		},
 	}
 	o.flags(cmd)
@@ -55,7 +58,7 @@ use "holdfast backup list".`,
 	return cmd
 }
 
-func printVerified(cmd *cobra.Command, l *restore.Loaded, o restore.Options, output string) error {
+func printVerified(cmd *cobra.Command, l *restore.Loaded, revival authority.Revival, o restore.Options, output string) error {
 	w := cmd.OutOrStdout()
 	until := l.Known
 	switch {
@@ -72,7 +75,8 @@ func printVerified(cmd *cobra.Command, l *restore.Loaded, o restore.Options, out
 			Revision int64               `json:"revision,omitempty"` // omitted if only a restore can determine it
 			Time     time.Time           `json:"time,omitzero"`
 			Files    int                 `json:"files"`
-		}{admintypes.HexID(l.Info.Cluster), l.Info.History, l.Info.Time, l.Revision, until.UTC(), l.Files}
+			Revival  authority.Revival   `json:"clusterCA,omitempty"`
+		}{admintypes.HexID(l.Info.Cluster), l.Info.History, l.Info.Time, l.Revision, until.UTC(), l.Files, revival}
 		if l.RevisionUnknown {
 			out.Revision = 0
 		}
@@ -89,5 +93,8 @@ func printVerified(cmd *cobra.Command, l *restore.Loaded, o restore.Options, out
 		fmt.Fprintf(w, "; they restore revision %d", l.Revision)
 	}
 	fmt.Fprintln(w)
+	if revival != authority.KeepsCA {
+		fmt.Fprintln(w, revival.Describe())
+	}
 	return nil
 }

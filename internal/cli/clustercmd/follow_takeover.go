@@ -183,6 +183,9 @@ func printTakenOver(w io.Writer, t *admintypes.TakenOver, dataDir string, runnin
 	if !t.Checked {
 		fmt.Fprintln(w, "the standby runs an earlier release, which does not check that the new member started; run `holdfast status` on this host")
 	}
+	if t.ClusterCA != "" {
+		fmt.Fprintln(w, t.ClusterCA)
+	}
 	if !t.RootKey {
 		fmt.Fprintln(w, "the root CA's key was not recovered. Only `holdfast rotate ca --issuers` needs it, and `holdfast rotate ca` creates a new root")
 	}

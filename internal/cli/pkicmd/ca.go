@@ -45,7 +45,7 @@ the store, and the "admin" CA issues certificates for administrators.`,
   # Let Caddy, certbot and other ACME clients request certificates.
   holdfast ca acme web --on`,
 	}
-	cmd.AddCommand(newCAInit(), newCAAccept(), newCAList(), newCAShow(), newCASign(), newCACRL(), newCALog(), newCAPolicy(), newCAEnd(), newCAACME(), newCAEST(), newCAGrant(), newCAGrants(), newCADelta(), newCARevokeGrant())
+	cmd.AddCommand(newCAInit(), newCAAccept(), newCAConfirm(), newCAList(), newCAShow(), newCASign(), newCACRL(), newCALog(), newCAPolicy(), newCAEnd(), newCAACME(), newCAEST(), newCAGrant(), newCAGrants(), newCADelta(), newCARevokeGrant())
 	cmd.AddCommand(newCAImport(), newCAExport(), newCAPKCS12())
 	cmdutil.Suggest(cmd, "delete remove rm stop", "ca disable")
 	cmdutil.Suggest(cmd, "enable resume", "ca disable CA --undo")
@@ -198,7 +198,7 @@ func newCAInit() *cobra.Command {
 	f.StringVar((*string)(&b.Mode), "mode", string(pkitypes.ModeInternal), "type of CA: internal, self-signed or external")
 	f.StringVar(&b.Subject, "subject", "", "subject of the CA, such as /C=DE/ST=Bayern/O=Example/CN=Example CA (default: the name of the CA as the common name)")
 	f.StringVar(&b.Key, "key", "p256", "key type of the CA: "+strings.Join(certs.KeyKinds(), ", "))
-	f.StringVar(&life, "ttl", "", "lifetime of the CA certificate, such as 3650d (default: 5 years for an internal CA, 10 years for a self-signed CA)")
+	f.StringVar(&life, "ttl", "", "lifetime of the CA certificate, such as 3650d (default: 15 years; an internal CA expires with the services root)")
 	cmdutil.AddFlagAlias(f, "valid-for", "ttl")
 	f.StringArrayVar(&b.CRLURLs, "crl-url", nil, "CRL URL to include in issued certificates (repeatable)")
 	f.StringArrayVar(&b.IssuerURLs, "issuer-url", nil, "URL of the CA certificate (DER) to include in issued certificates (repeatable)")
@@ -289,6 +289,10 @@ Previously issued certificates must verify against the renewed certificate.`,
 				return cmdutil.PrintJSON(cmd.OutOrStdout(), i)
 			}
 			fmt.Fprintf(cmd.OutOrStdout(), "CA %s is active: %s, issued by %s, valid until %s\n", i.Name, i.Subject, i.Issuer, i.NotAfter.UTC().Format("2006-01-02"))
+			if i.CopiesExpire != nil {
+				fmt.Fprintf(cmd.OutOrStdout(), "copies of its previous ca.pem are valid only until %s. Replace those that no certificate agent maintains with the output of "+
+					"`holdfast ca show %s --output ca`, and run `holdfast ca confirm %[2]s`\n", i.CopiesExpire.UTC().Format("2006-01-02"), i.Name)
+			}
 			return nil
 		},
 	}

@@ -157,6 +157,32 @@ func dryRunPolicy(cmd *cobra.Command, t *authorityTarget, name string, next *cer
 	return err
 }
 
+func newCAConfirm() *cobra.Command {
+	var t authorityTarget
+	cmd := &cobra.Command{
+		Use: "confirm CA", Short: "Confirm that copies of a CA's previous ca.pem were replaced", Args: cobra.ExactArgs(1),
+		Long: `When a CA is extended, copies of its previous ca.pem still expire on the
+previous date, and "holdfast status" reports that date. Replace the copies,
+restart the programs that read the file only at startup, and then run this
+command to end the report.`,
+		Example: `  holdfast ca show web --output ca > ca.pem
+  holdfast ca confirm web`,
+		RunE: func(cmd *cobra.Command, args []string) error {
+			i, err := api.ConfirmCA.At(args[0]).Call(cmd.Context(), &t.Target, api.Empty{})
+			if err != nil {
+				return err
+			}
+			if t.output == "json" {
+				return cmdutil.PrintJSON(cmd.OutOrStdout(), i)
+			}
+			_, err = fmt.Fprintf(cmd.OutOrStdout(), "`holdfast status` reports no earlier ca.pem of CA %s\n", i.Name)
+			return err
+		},
+	}
+	t.flags(cmd)
+	return cmd
+}
+
 func newCAEnd() *cobra.Command {
 	var t authorityTarget
 	var undo bool

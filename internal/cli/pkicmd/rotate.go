@@ -14,6 +14,7 @@ import (
 	"holdfast.dev/holdfast/internal/api"
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/api/pkitypes"
+	"holdfast.dev/holdfast/internal/backup"
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/base/wait"
 	"holdfast.dev/holdfast/internal/cli/cmdutil"
@@ -34,6 +35,10 @@ rotated. Add --dry-run to see the plan first. Docker swarms, external CAs, the
 join secret and the members' key encryption keys (KEKs) require manual steps,
 which the command lists.
 
+--keep-roots omits everything that would change a ca.pem: the cluster's root,
+the services root and the named CAs. Running clients do not notice such a
+rotation, but it does not exclude a compromised member.
+
 Other commands replace these secrets:
 
   a certificate and its key         holdfast cert issue, and then
@@ -45,7 +50,10 @@ Other commands replace these secrets:
   an EncryptionConfiguration key    holdfast seal reencrypt, after you have
                                     changed the file on every member`,
 		Args: cobra.NoArgs,
-		Example: `  # Rotate everything, once a year or after a member was compromised.
+		Example: `  # The routine rotation, once a year.
+  holdfast rotate --all --keep-roots
+
+  # Rotate everything after a member was compromised.
   holdfast rotate --all --dry-run
   holdfast rotate --all
 
@@ -56,6 +64,9 @@ Other commands replace these secrets:
 			if !all && (plan.dryRun || plan.codeOut != "" || plan.yes) {
 				return cmdutil.UsageError(errors.New("--yes, --dry-run and --code-out require --all"))
 			}
+			if !all && plan.keepRoots {
+				return cmdutil.UsageError(errors.New("--keep-roots requires --all"))
+			}
 			if !all {
 				return cmd.Help()
 			}
@@ -63,6 +74,7 @@ Other commands replace these secrets:
 		},
 	}
 	cmd.Flags().BoolVar(&all, "all", false, "start rotating every CA and key that can be rotated")
+	cmd.Flags().BoolVar(&plan.keepRoots, "keep-roots", false, "with --all, keep the cluster's root and the named CAs, which clients trust")
 	cmd.Flags().BoolVar(&plan.dryRun, "dry-run", false, "print the rotation plan for --all without making changes")
 	cmd.Flags().StringVar(&plan.codeOut, "code-out", "", "with --all, also rotate the backup keys and write the new recovery code to this new `FILE`")
 	cmdutil.AddYesFlag(cmd, &plan.yes)
@@ -191,12 +203,7 @@ func printOtherRotations(ctx context.Context, t *cmdutil.Target, w io.Writer) er
 	return nil
 }
 
-func newRotateCA() *cobra.Command {
-	var t authorityTarget
-	var issuers, apply, finish, cancel bool
-	cmd := &cobra.Command{
-		Use: "ca [NAME]", Short: "Rotate the cluster's root and issuers, or a named CA", Args: cobra.MaximumNArgs(1),
-		Long: `Rotate the cluster CA: the root and the issuers that sign the certificates of
+const rotateCAHelp = `Rotate the cluster CA: the root and the issuers that sign the certificates of
 members, admins, clients, agents and KMS plugins. If an internal or self-signed
 CA is specified, that CA is rotated instead, and its subject and policy are
 preserved. A rotation has three phases:
@@ -207,10 +214,12 @@ preserved. A rotation has three phases:
              The previous certificates are still accepted.
   finished   The previous certificates are rejected.
 
-The leader advances to the next phase automatically when no client would lose
-access: every reachable member has adopted the current phase, and all
-certificates issued to clients before that phase have expired. If no
-certificates have been issued to clients, the rotation completes within seconds.
+If applications hold certificates, a staged root waits for --apply, so that you
+can restart the programs that read ca.pem only at startup. It is applied a week
+before the current CA expires at the latest. Otherwise, the leader advances when
+every reachable member has adopted the current phase, and all certificates
+issued before that phase have expired. If only members hold certificates, the
+rotation completes within seconds.
 A member that is unavailable during the rotation catches up when it reconnects.
 The staged phase also waits for Consul agents that do not trust the new CA yet.
 
@@ -230,7 +239,16 @@ retired when it has no remaining intermediate CAs, or when you run --finish.
 With --issuers, the root is kept, so ca.pem does not change and the staged phase
 waits only for Consul agents. --issuers requires a connection to the member that
 stores the root key. The root key is stored on the member that bootstrapped the
-cluster or last rotated the root.`,
+cluster or last rotated the root. With --code-file, the command instead decrypts
+the copy that backups include, and any member uses that key once.`
+
+func newRotateCA() *cobra.Command {
+	var t authorityTarget
+	var issuers, apply, finish, cancel bool
+	var codeFile string
+	cmd := &cobra.Command{
+		Use: "ca [NAME]", Short: "Rotate the cluster's root and issuers, or a named CA", Args: cobra.MaximumNArgs(1),
+		Long: rotateCAHelp,
 		Example: `  # Rotate the cluster's root and issuers.
   holdfast rotate ca
 
@@ -253,6 +271,16 @@ cluster or last rotated the root.`,
 			if given > 1 || given == 1 && issuers {
 				return cmdutil.UsageError(errors.New("specify only one of --issuers, --apply, --finish and --cancel"))
 			}
+			if cmd.Flags().Changed("code-file") {
+				if !issuers {
+					return cmdutil.UsageError(errors.New("--code-file requires --issuers"))
+				}
+				key, err := openRootKey(cmd.Context(), &t.Target, codeFile)
+				if err != nil {
+					return err
+				}
+				b.RootKey = string(key)
+			}
 			var before pkitypes.Rotation
 			if apply || finish {
 				if err := awaitAdoption(cmd.Context(), &t.Target, args, &before); err != nil {
@@ -274,11 +302,29 @@ cluster or last rotated the root.`,
 	}
 	f := cmd.Flags()
 	f.BoolVar(&issuers, "issuers", false, "rotate only the intermediate CAs and keep the root CA")
+	f.StringVar(&codeFile, "code-file", "", "with --issuers, a file containing the backup recovery code, which decrypts the root key")
 	f.BoolVar(&apply, "apply", false, "start signing with the new keys immediately, even if some clients do not trust the new CA yet")
 	f.BoolVar(&finish, "finish", false, "reject the previous certificates now, even if some are still in use")
 	f.BoolVar(&cancel, "cancel", false, "cancel a staged rotation and discard its new keys")
 	t.flags(cmd)
 	return cmd
+}
+
+// openRootKey decrypts the root key on this host, so that no member receives the recovery code.
+func openRootKey(ctx context.Context, t *cmdutil.Target, codeFile string) ([]byte, error) {
+	code, err := cmdutil.ReadRecoveryCode(codeFile)
+	if err != nil {
+		return nil, err
+	}
+	sealed, err := api.SealedRootKey.Call(ctx, t, api.None{})
+	if err != nil {
+		return nil, err
+	}
+	decrypt, err := backup.RootOpener(sealed.Recovery, code)
+	if err != nil {
+		return nil, err
+	}
+	return backup.OpenRootKey(sealed.Key, decrypt)
 }
 
 // awaitAdoption waits up to settleTime for the reachable members to adopt the current phase.
@@ -335,6 +381,8 @@ func printRotation(w io.Writer, r *pkitypes.Rotation, args []string, output stri
 	return nil
 }
 
+const restartAdvice = "give every host the new ca.pem, and restart the programs that read it only at startup, such as Go clients, etcd and dockerd"
+
 func printPhase(w io.Writer, r *pkitypes.Rotation, args []string) {
 	date := func(t *time.Time) string { return t.Local().Format("2006-01-02 15:04") }
 	what, command, subject := "the issuers", "holdfast rotate ca", "the cluster's own authority"
@@ -371,6 +419,16 @@ func printPhase(w io.Writer, r *pkitypes.Rotation, args []string) {
 		fmt.Fprintf(w, "not waiting for these unreachable members, which catch up when they return: %s\n", strings.Join(r.Silent, ", "))
 	}
 	if !r.WaitsForHolders(time.Now()) {
+		return
+	}
+	if r.WaitsForApply {
+		fmt.Fprintf(w, "waits for you, because other programs hold its certificates (valid certificates at the last count: %d); otherwise, it continues on %s, shortly before the current CA expires\n",
+			r.Holders, r.Until.Local().Format(time.DateOnly))
+		fmt.Fprintf(w, "to continue: %s; then run %s --apply\n", restartAdvice, command)
+		return
+	}
+	if r.AgentsUntil != nil && r.Until.Equal(*r.AgentsUntil) && time.Until(*r.Until) > nearDeadline {
+		fmt.Fprintf(w, "continues once the Consul agents below trust the new CA, or when you run %s --apply\n", command)
 		return
 	}
 	next, need, advice := "--apply", "trust the new CA", "renew the certificates, or copy the new ca.pem to every host that has the previous file"

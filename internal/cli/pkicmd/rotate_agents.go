@@ -4,9 +4,14 @@ import (
 	"fmt"
 	"io"
 	"slices"
+	"time"
 
 	"holdfast.dev/holdfast/internal/api/pkitypes"
 )
+
+// nearDeadline is the longest wait for Consul agents whose end is worth printing. The deadline is
+// shortly before the current CA expires, and the wait normally ends long before.
+const nearDeadline = 90 * 24 * time.Hour
 
 // This file reports the Consul agents that a rotation of the cluster CA affects.
 
@@ -20,6 +25,8 @@ func printAgents(w io.Writer, r *pkitypes.Rotation) {
 		return
 	}
 	switch names := pkitypes.AgentNames(r.Agents, r.AgentsBehind); {
+	case r.AgentsUntil != nil && time.Until(*r.AgentsUntil) > nearDeadline:
+		fmt.Fprintf(w, "waiting for these Consul agents to trust the new CA: %s\n", names)
 	case r.AgentsUntil != nil:
 		fmt.Fprintf(w, "waiting, until %s at the latest, for these Consul agents to trust the new CA: %s\n", r.AgentsUntil.Local().Format("2006-01-02"), names)
 	case r.Phase == pkitypes.Applied:

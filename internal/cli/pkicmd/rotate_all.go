@@ -39,12 +39,13 @@ type rotationItem struct {
 
 // rotationPlan holds the flags and the planned steps of `holdfast rotate --all`.
 type rotationPlan struct {
-	t       *cmdutil.Target
-	dryRun  bool
-	codeOut string
-	yes     bool
-	code    *cmdutil.CodeChange // rotates the backup keys
-	items   []rotationItem
+	t         *cmdutil.Target
+	dryRun    bool
+	keepRoots bool
+	codeOut   string
+	yes       bool
+	code      *cmdutil.CodeChange // rotates the backup keys
+	items     []rotationItem
 }
 
 // run starts every rotation that can run automatically and prints the manual steps for the rest. A
@@ -83,7 +84,7 @@ func (p *rotationPlan) run(cmd *cobra.Command, output string) error {
 	case p.dryRun:
 		fmt.Fprintln(w, "\nNothing was changed; omit --dry-run to start the rotation")
 	default:
-		fmt.Fprintln(w, "\nCA rotations continue automatically as certificates expire; see: holdfast rotate status [NAME]")
+		fmt.Fprintln(w, "\nCA rotations that do not wait for you continue as certificates expire; see: holdfast rotate status [NAME]")
 	}
 	if failed > 0 {
 		return fmt.Errorf("%d of the rotations failed", failed)
@@ -135,6 +136,9 @@ func (p *rotationPlan) plan(ctx context.Context) error {
 	if err != nil {
 		return p.explainMode(ctx, err)
 	}
+	if p.keepRoots {
+		all.Authorities = nil
+	}
 	p.planExportTargets(ctx)
 	if err := p.planBackups(ctx); err != nil { // first, so that the previous recovery code opens no backup with a new key
 		return err
@@ -159,6 +163,10 @@ func (p *rotationPlan) plan(ctx context.Context) error {
 	p.addStep("gossip key", "would be rotated if this member uses gossip", p.gossip)
 	p.planShared(ctx)
 	p.planMembers(ctx)
+	if p.keepRoots {
+		p.addStep("the cluster's issuers", "would be rotated under the same root", p.issuers)
+		return nil
+	}
 	p.planAuthority(ctx, "the cluster's own CA") // last, because this command's certificate may be rejected seconds later
 	return nil
 }
@@ -203,7 +211,7 @@ func (p *rotationPlan) planAuthority(ctx context.Context, what string, args ...s
 	case len(r.Swarms) > 0:
 		p.addManualStep(what, swarmSteps(args[0], r.Swarms), nil)
 	default:
-		p.addStep(what, "would be staged: the new key is trusted immediately and signs once no client would lose access", p.stage(args...))
+		p.addStep(what, "would be staged: the new key is trusted immediately. If other programs hold certificates, it signs after you restart them with the new ca.pem and run --apply", p.stage(args...))
 	}
 }
 
@@ -241,9 +249,20 @@ func (p *rotationPlan) planBackups(ctx context.Context) error {
 
 func (p *rotationPlan) stage(args ...string) func(context.Context) (string, string, error) {
 	return func(ctx context.Context) (string, string, error) {
-		_, err := stepRotation(ctx, p.t, args, admintypes.RotationBody{Step: "stage"})
+		r, err := stepRotation(ctx, p.t, args, admintypes.RotationBody{Step: "stage"})
+		if r.WaitsForApply {
+			return outcomeStarted, fmt.Sprintf("started, and waits for you: %s; then run `%s --apply`", restartAdvice, strings.Join(append([]string{"holdfast rotate ca"}, args...), " ")), err
+		}
 		return outcomeStarted, "started", err
 	}
+}
+
+func (p *rotationPlan) issuers(ctx context.Context) (outcome, text string, err error) {
+	_, err = stepRotation(ctx, p.t, nil, admintypes.RotationBody{Step: "stage", KeepRoot: true})
+	if errors.Is(err, pkitypes.ErrNoRootKey) {
+		return outcomeManual, "need the root key: run `holdfast rotate ca --issuers` on the member that has it, or add --code-file with the backup recovery code", nil
+	}
+	return outcomeStarted, "started", err
 }
 
 func (p *rotationPlan) secret(ctx context.Context) (outcome, text string, err error) {

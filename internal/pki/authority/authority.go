@@ -27,10 +27,9 @@ const issuerKeyPurpose = "issuer key"
 
 // Lifetimes of certificates and tokens.
 const (
-	LeafLifetime   = 30 * 24 * time.Hour       // member and admin certificates, which their holders renew
-	issuerLifetime = 5 * 365 * 24 * time.Hour  // built-in issuers
-	rootLifetime   = 15 * 365 * 24 * time.Hour // cluster root
-	TokenLifetime  = time.Hour                 // default for join tokens
+	LeafLifetime  = 30 * 24 * time.Hour       // member and admin certificates, which their holders renew
+	rootLifetime  = 15 * 365 * 24 * time.Hour // cluster root and its issuers
+	TokenLifetime = time.Hour                 // default for join tokens
 )
 
 // Options configures an Authority. Fields are required unless they are documented as optional.
@@ -62,6 +61,8 @@ type Options struct {
 
 	// The remaining fields are optional.
 
+	// AgreedTime returns a time that the clocks of most voters have reached, as its first result.
+	AgreedTime func() (reached, notPassed time.Time, ok bool)
 	// Refused writes a rejected request on the public port to the audit log.
 	Refused func(PublicRefusal)
 	// Credentials describes the kinds of credentials that other packages store.
@@ -108,6 +109,8 @@ type Authority struct {
 	EST                *EST
 	ClusterRotation    *ClusterRotation
 	NamedRotation      *NamedRotation
+	Extensions         *Extensions
+	StaleClients       *StaleClients
 	SharedSecrets      *SharedSecrets
 	Expirations        *Expirations
 	CertificateLog     *CertificateLog
@@ -159,6 +162,8 @@ func New(o Options) *Authority {
 		base: b, own: a.ClusterIssuers, directory: a.Directory, signers: a.signers, records: a.records, swarms: a.Swarms,
 		ownRotation: a.ClusterRotation, services: services,
 	}
+	a.Extensions = &Extensions{base: b, directory: a.Directory, signers: a.signers, records: a.records, removals: a.Removals, swarms: a.Swarms, swarmSeen: map[string]time.Time{}}
+	a.StaleClients = &StaleClients{base: b, own: a.ClusterIssuers, records: a.records, seen: map[string]*clientUse{}}
 	a.SharedSecrets = &SharedSecrets{base: b, removals: a.Removals}
 	a.Expirations = &Expirations{base: b, uses: a.Usage, own: a.ClusterIssuers, directory: a.Directory, records: a.records}
 	a.CertificateLog = &CertificateLog{base: b, own: a.ClusterIssuers, issuedLog: certlog.New(o.Core, o.System, o.Secrets, o.Rand)}
@@ -199,7 +204,7 @@ func NewBootstrap(src certs.Source, cluster uint64) (Bootstrap, error) {
 	return s, s.newIssuers(src)
 }
 
-// newIssuers creates one issuer for each role, signed by the root.
+// newIssuers creates one issuer for each role, which expires with the root.
 func (s *Bootstrap) newIssuers(src certs.Source) error {
 	root := certs.Authority{Certificate: s.Root, Signer: s.RootKey}
 	for _, role := range []policy.Role{policy.RoleMember, policy.RoleAdmin, policy.RoleClient, policy.RoleAgent, policy.RoleKMS} {
@@ -207,7 +212,7 @@ func (s *Bootstrap) newIssuers(src certs.Source) error {
 		if err != nil {
 			return err
 		}
-		cert, err := certs.NewIssuer(src, root, role, key.Public(), issuerLifetime)
+		cert, err := certs.NewIssuer(src, root, role, key.Public(), rootLifetime)
 		if err != nil {
 			return err
 		}
@@ -252,7 +257,7 @@ func (a *Authority) Maintain(ctx context.Context) error {
 		}
 	}
 	for _, n := range all { // runs after the CRL renewals, because a rotation step may retire a CA
-		errs = append(errs, a.Lifecycle.ensureAnchor(ctx, n), a.NamedRotation.advanceNamed(ctx, n))
+		errs = append(errs, a.Lifecycle.ensureAnchor(ctx, n), a.NamedRotation.advanceNamed(ctx, n), a.Extensions.extend(ctx, n))
 	}
 	return errors.Join(append(errs, a.Signing.pruneRequests(ctx), a.Revoker.backfillCompromised(ctx), a.Expirations.pruneReminders(ctx), a.ClusterRotation.advance(ctx))...)
 }

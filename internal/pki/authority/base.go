@@ -113,6 +113,14 @@ func (b *base) now() time.Time { return b.o.Now().UTC().Truncate(time.Second) }
 // Cluster returns the cluster ID.
 func (b *base) Cluster() uint64 { return b.o.Cluster }
 
+// agreedTime returns a time that the clocks of most voters have reached, or the zero time.
+func (b *base) agreedTime() (reached time.Time) {
+	if b.o.AgreedTime != nil {
+		reached, _, _ = b.o.AgreedTime()
+	}
+	return reached
+}
+
 func (b *base) requireLevel(ctx context.Context, level uint32) error {
 	s, err := b.o.Core.Status(ctx, b.o.System)
 	if err == nil && s.FeatureLevel < level {

@@ -17,10 +17,10 @@ import (
 	"holdfast.dev/holdfast/internal/store/caspace"
 )
 
-// Default lifetimes of the certificates of named CAs.
+// The default lifetimes of named CAs in earlier releases.
 const (
-	internalLifetime   = 5 * 365 * 24 * time.Hour
-	selfSignedLifetime = 10 * 365 * 24 * time.Hour
+	earlierInternalLifetime   = 5 * 365 * 24 * time.Hour
+	earlierSelfSignedLifetime = 10 * 365 * 24 * time.Hour
 )
 
 const (
@@ -34,7 +34,7 @@ type CreateRequest struct {
 	Mode    pkitypes.Mode
 	Subject certs.DN      // default: /CN=NAME
 	KeyKind string        // one of certs.KeyKinds; default: p256
-	Life    time.Duration // certificate lifetime; default: internalLifetime or selfSignedLifetime; 0 for ModeExternal
+	Life    time.Duration // certificate lifetime; default: rootLifetime, within that of the services root; 0 for ModeExternal
 	Policy  *certs.Policy // default: certs.DefaultPolicy
 	CRLURLs []string      // URLs from which clients fetch the CRL
 	CRLLife time.Duration // default: 7 days
@@ -114,12 +114,6 @@ func (l *Lifecycle) Create(ctx context.Context, who policy.Principal, r CreateRe
 		r.Subject = certs.DN{{Name: "commonName", Value: r.Name}}
 	}
 	r.KeyKind, r.CRLLife = cmp.Or(r.KeyKind, "p256"), cmp.Or(r.CRLLife, defaultCRLLife)
-	switch r.Mode {
-	case pkitypes.ModeSelfSigned:
-		r.Life = cmp.Or(r.Life, selfSignedLifetime)
-	case pkitypes.ModeInternal:
-		r.Life = cmp.Or(r.Life, internalLifetime)
-	}
 	if r.Existing {
 		return l.existing(ctx, r)
 	}
@@ -139,6 +133,7 @@ func (l *Lifecycle) create(ctx context.Context, who policy.Principal, r CreateRe
 		return nil, err
 	}
 	record := authorityRecord{Mode: r.Mode, Created: src.Now, By: who.String(), Policy: *r.Policy, CRLURLs: r.CRLURLs, CRLLife: certs.Duration(r.CRLLife), IssuerURLs: r.IssuerURLs, OCSPURLs: r.OCSPURLs}
+	record.Life, r.Life = certs.Duration(r.Life), cmp.Or(r.Life, rootLifetime)
 	var chain []*x509.Certificate
 	if r.Mode == pkitypes.ModeExternal {
 		record.Request, err = certs.NewRequest(src, key, r.Subject, r.Names)
@@ -208,8 +203,8 @@ func (l *Lifecycle) Accept(ctx context.Context, who policy.Principal, name strin
 	if err := l.o.Core.RecordControl(who, actionAccept, fmt.Sprintf("%s, issued by %v, until %s", name, chain[0].Issuer, chain[0].NotAfter.UTC().Format(time.RFC3339))); err != nil {
 		return nil, err
 	}
-	record := n.record
-	record.By, record.Chain = who.String(), ders(chain)
+	record := n.withChain(chain)
+	record.By = who.String()
 	// The current CRL may contain a different authority key identifier, so mark it as stale.
 	stale := caspace.Put(changedKey(certs.KeyDigest(chain[0])), nil)
 	if err := committed(l.update(ctx, who, authorityKey(name), n.revision, record, stale)); err != nil {

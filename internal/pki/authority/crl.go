@@ -13,6 +13,7 @@ import (
 
 	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/security/certs"
+	"holdfast.dev/holdfast/internal/store/caspace"
 	"holdfast.dev/holdfast/internal/store/mvcc"
 	"holdfast.dev/holdfast/internal/store/state"
 )
@@ -175,6 +176,7 @@ type crlRecord struct {
 	Capped    bool            `json:"capped,omitempty"`    // entry dates are capped at the date of the CRL
 	Anonymous bool            `json:"anonymous,omitempty"` // the CRL has no authority key identifier
 	Signature certs.Signature `json:"signature"`
+	Cutoff    time.Time       `json:"cutoff,omitzero"` // certificates that expired and were revoked before it are omitted
 
 	Changes  int64    `json:"changes,omitempty"`  // version of the changedKey row at Revision
 	Freshest []string `json:"freshest,omitempty"` // full CRL only: URLs of the delta CRL
@@ -214,13 +216,13 @@ func (r *crlRecord) template(n *CA) *certs.List {
 	return l
 }
 
-// entries iterates over the revocations of an issuer up to revision. It reads this member's local
+// entries iterates over the entries of the full CRL that list describes. It reads this member's local
 // state one page at a time.
-func (rl *CRLs) entries(ctx context.Context, issuer string, revision int64) certs.Entries {
+func (rl *CRLs) entries(ctx context.Context, issuer string, list *crlRecord) certs.Entries {
 	prefix := string(revokedSpan(issuer, "").Start)
 	return func(each func(certs.Revocation) error) error {
 		return rl.space.Scan(ctx, revokedSpan(issuer, ""), true, func(kv *mvcc.KV) error {
-			if kv.CreateRevision > revision {
+			if kv.CreateRevision > list.Revision {
 				return nil
 			}
 			serial, ok := new(big.Int).SetString(strings.TrimPrefix(string(kv.Key), prefix), 16)
@@ -228,9 +230,26 @@ func (rl *CRLs) entries(ctx context.Context, issuer string, revision int64) cert
 			if err != nil || !ok {
 				return fmt.Errorf("read row %s: %w", kv.Key, err)
 			}
+			if r.At.Before(list.Cutoff) {
+				if omit, err := rl.expiredBefore(ctx, issuedKey(issuer, string(kv.Key[len(prefix):])), list); err != nil || omit {
+					return err
+				}
+			}
 			return each(certs.Revocation{Serial: serial, At: r.At, Reason: r.Reason})
 		})
 	}
+}
+
+// expiredBefore reports whether the record at key shows that its certificate expired before the cutoff
+// of list. A record that is newer than list does not count, so that the CRL remains reproducible.
+func (rl *CRLs) expiredBefore(ctx context.Context, key []byte, list *crlRecord) (bool, error) {
+	kv, err := rl.space.Get(ctx, key, true)
+	if err != nil || kv == nil || kv.CreateRevision > list.Revision {
+		return false, err
+	}
+	var r issuedRecord
+	err = caspace.Decode(kv, &r)
+	return err == nil && !r.NotAfter.IsZero() && r.NotAfter.Before(list.Cutoff), err
 }
 
 // createdAt returns the time at which the CRL was created. Its thisUpdate field is an hour earlier.
@@ -258,7 +277,7 @@ func (rl *CRLs) CreateRootCRL(ctx context.Context, key crypto.Signer) error {
 	}
 	r := crlRecord{Number: 1, Made: rl.now(), Next: n.Certificate().NotAfter.UTC()}
 	r.This = certs.ListDate(r.Made, time.Time{})
-	if r.Signature, err = r.template(n).Sign(rl.o.Rand, key, rl.entries(ctx, issuer, r.Revision)); err != nil {
+	if r.Signature, err = r.template(n).Sign(rl.o.Rand, key, rl.entries(ctx, issuer, &r)); err != nil {
 		return err
 	}
 	_, err = rl.update(ctx, rl.o.System, crlKey(issuer), 0, r)
@@ -287,5 +306,5 @@ func (rl *CRLs) writeCRL(ctx context.Context, n *CA, r *crlRecord, w io.Writer) 
 		}
 		return r.template(n).Write(w, r.Signature, certs.EntriesOf(lines))
 	}
-	return r.template(n).Write(w, r.Signature, rl.entries(ctx, certs.KeyDigest(n.Certificate()), r.Revision))
+	return r.template(n).Write(w, r.Signature, rl.entries(ctx, certs.KeyDigest(n.Certificate()), r))
 }

@@ -132,11 +132,31 @@ func (rl *CRLs) renewOnce(ctx context.Context, n *CA, needed int64) (bool, error
 		r = &crlRecord{Number: delta.Number, Made: delta.Made, This: delta.This, Revision: delta.Revision, Changes: delta.Changes}
 		conditions = []state.Compare{l.fullRow}
 	}
-	r.Freshest = freshest
-	if err := rl.signCRL(ctx, n, r, n.CRLLife, rl.entries(ctx, d.issuer, r.Revision)); err != nil {
+	r.Freshest, r.Cutoff = freshest, rl.cutoff(ctx, n, l.full)
+	if err := rl.signCRL(ctx, n, r, n.CRLLife, rl.entries(ctx, d.issuer, r)); err != nil {
 		return false, err
 	}
 	return rl.commitJSON(ctx, rl.o.System, crlKey(d.issuer), r, conditions...)
+}
+
+// minCRLRetention is the minimum time for which CRLs list a certificate after it has expired.
+const minCRLRetention = 400 * 24 * time.Hour
+
+// cutoff returns the cutoff of the full CRL that follows previous. An entry must have appeared on a CRL
+// after its certificate expired (RFC 5280, section 3.3). It also stays while the certificate could be
+// renewed, because a restore takes revocations from CRLs.
+func (rl *CRLs) cutoff(ctx context.Context, n *CA, previous *crlRecord) time.Time {
+	if previous == nil {
+		return time.Time{}
+	}
+	at := rl.agreedTime()
+	if at.IsZero() || rl.requireLevel(ctx, state.LifetimeLevel) != nil {
+		return previous.Cutoff
+	}
+	if previous.This.Before(at) {
+		at = previous.This
+	}
+	return at.Add(-max(minCRLRetention, n.Policy.RenewableUntil(at).Sub(at))).UTC()
 }
 
 // signCRL completes and signs a CRL record whose number and issue date are already set.

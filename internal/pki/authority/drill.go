@@ -83,7 +83,7 @@ func (s *signers) standIn(n *CA, rows func(storage.Span) ([]mvcc.KV, error), src
 	if key, err = certs.GenerateKeyOf(src, certs.KindOf(own.PublicKey)); err != nil {
 		return nil, err
 	}
-	cert, err := certs.NewSelfSigned(src, key, subject, selfSignedLifetime, certs.SameConstraints(own))
+	cert, err := certs.NewSelfSigned(src, key, subject, rootLifetime, certs.SameConstraints(own))
 	if err != nil {
 		return nil, err
 	}

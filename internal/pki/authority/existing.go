@@ -53,7 +53,7 @@ func (r *CreateRequest) difference(n *CA) (string, error) {
 	if n.Mode != r.Mode || n.record.Imported {
 		return "mode", nil
 	}
-	own, life := n.Certificate(), r.Life
+	own := n.Certificate()
 	if r.Mode == pkitypes.ModeExternal { // the parent CA may have changed what the CSR requests
 		csr, err := x509.ParseCertificateRequest(n.Request)
 		if err != nil {
@@ -79,15 +79,29 @@ func (r *CreateRequest) difference(n *CA) (string, error) {
 		return "CRL lifetime", nil
 	case !slices.EqualFunc(n.CRLURLs, r.CRLURLs, n.sameAddress) || !slices.EqualFunc(n.IssuerURLs, r.IssuerURLs, n.sameAddress) || !slices.Equal(n.OCSPURLs, r.OCSPURLs):
 		return "set of URLs", nil
-	case r.Mode == pkitypes.ModeInternal:
-		life = min(life, n.Chain[1].NotAfter.Sub(n.Created))
-	}
-	// Each rotation adds the hour by which the previous certificate was backdated.
-	gained := time.Duration(n.rotation.Generation) * time.Hour
-	if r.Mode != pkitypes.ModeExternal && (own.NotAfter.Sub(n.Created)-life).Abs() > gained+certs.LifeTolerance {
+	case r.Mode != pkitypes.ModeExternal && !r.hasLifetimeOf(n):
 		return "lifetime", nil
 	}
 	return "", nil
+}
+
+// hasLifetimeOf reports whether r, in this or an earlier release, gives a CA the lifetime of n.
+func (r *CreateRequest) hasLifetimeOf(n *CA) bool {
+	earlier := earlierSelfSignedLifetime
+	if r.Mode == pkitypes.ModeInternal {
+		earlier = earlierInternalLifetime
+	}
+	if n.record.Extended && r.Life == earlier {
+		return true
+	}
+	// Each rotation adds the hour by which the previous certificate was backdated.
+	gained := time.Duration(n.rotation.Generation) * time.Hour
+	return slices.ContainsFunc([]time.Duration{cmp.Or(r.Life, rootLifetime), cmp.Or(r.Life, earlier)}, func(life time.Duration) bool {
+		if r.Mode == pkitypes.ModeInternal {
+			life = min(life, n.Chain[1].NotAfter.Sub(n.Created))
+		}
+		return (n.Certificate().NotAfter.Sub(n.Created) - life).Abs() <= gained+certs.LifeTolerance
+	})
 }
 
 // sameAddress reports whether have is the URL requested, or the URL that a rotation derived from it.

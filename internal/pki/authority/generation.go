@@ -35,7 +35,7 @@ type Trusted struct {
 	Signs Generation
 	Other *Generation // the next or previous generation; nil outside a rotation
 
-	// Retired holds the roots and member issuers that no longer sign. A member that was offline
+	// Retired holds each root and member issuer that no longer sign, in pairs. A member that was offline
 	// during a rotation returns with a certificate from a retired issuer, and an old join token can
 	// refer to a retired root.
 	Retired []*x509.Certificate

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"slices"
 	"testing"
-	"time"
 
 	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/security/certs"
@@ -48,9 +47,8 @@ func TestCachedChainFollowsRotation(t *testing.T) {
 	_, err := h.ClusterRotation.Stage(t.Context(), h.admin, false)
 	h.check(err)
 	h.follow()
-	h.now = before.Chain[0].NotAfter.Add(time.Second)
-	h.follow()
-	h.phase(pkitypes.Applied)
+	_, err = h.ClusterRotation.Apply(t.Context(), h.admin)
+	h.check(err)
 	h.follow()
 	after, issuer := h.client("after"), h.ClusterIssuers.Issuers()[policy.RoleClient]
 	if len(after.Chain) != 2 || !after.Chain[1].Equal(issuer) || issuer.Equal(before.Chain[1]) {

@@ -95,6 +95,10 @@ type authorityRecord struct {
 	Lists    crlFloor `json:"lists,omitzero"`     // last CRL signed before the CA was imported
 	Imported bool     `json:"imported,omitempty"` // the key was used elsewhere and may have signed unrecorded certificates
 
+	Life         certs.Duration `json:"life,omitempty"`        // lifetime that an admin requested; earlier releases did not record it
+	Extended     bool           `json:"extended,omitempty"`    // the CA had the default lifetime of an earlier release
+	CopiesExpire time.Time      `json:"copiesExpire,omitzero"` // expiry of an earlier ca.pem that may still be in use
+
 	Rotation *rotation `json:"rotation,omitempty"` // set from the start of the first rotation
 	Keyless  bool      `json:"keyless,omitempty"`  // a previous generation whose key has been deleted
 
@@ -166,3 +170,12 @@ func (n *CA) builtin() bool { return n.Mode == pkitypes.ModeRole || n.Mode == pk
 func (n *CA) errNotCurrent() error {
 	return pkitypes.ErrBadRequest.WithHint("%s is a previous or staged generation of a CA; use the name %s instead", n.Name, n.baseName())
 }
+
+// Phase returns the phase of a named CA's rotation.
+func (n *CA) Phase() pkitypes.Phase { return n.rotation.Phase }
+
+// Replaced reports whether n is a previous generation, which no longer issues certificates.
+func (n *CA) Replaced() bool { return n.former }
+
+// WaitsForApply reports whether the staged rotation of a named CA waits for an admin.
+func (n *CA) WaitsForApply() bool { return n.rotation.waitsForApply() }

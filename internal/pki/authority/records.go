@@ -21,22 +21,23 @@ type records struct {
 
 // issuedRecord is the row of one issued certificate.
 type issuedRecord struct {
-	Profile      string    `json:"profile"`
-	Subject      string    `json:"subject"` // common name
-	DN           string    `json:"dn,omitempty"`
-	Hosts        []string  `json:"hosts,omitempty"`
-	Member       string    `json:"member,omitempty"` // the member that holds the certificate, or whose host does
-	NotBefore    time.Time `json:"notBefore"`
-	NotAfter     time.Time `json:"notAfter"`
-	By           string    `json:"by"`
-	Via          string    `json:"via,omitempty"`       // how the certificate was obtained; see via
-	Parent       string    `json:"parent,omitempty"`    // ISSUER/SERIAL of the requester's certificate
-	RenewalChain string    `json:"line,omitempty"`      // for a renewal, the first certificate in its chain; see renewalChainOf
-	Grant        string    `json:"grant,omitempty"`     // ID of the grant under which it was issued
-	Swarm        string    `json:"swarm,omitempty"`     // for the next root of a departing swarm, the swarm ID
-	Renewable    *bool     `json:"renewable,omitempty"` // nil if issued by an earlier release or to a member
-	Imported     bool      `json:"imported,omitempty"`  // issued outside this cluster
-	DER          []byte    `json:"der,omitempty"`
+	Profile      string         `json:"profile"`
+	Subject      string         `json:"subject"` // common name
+	DN           string         `json:"dn,omitempty"`
+	Hosts        []string       `json:"hosts,omitempty"`
+	Member       string         `json:"member,omitempty"` // the member that holds the certificate, or whose host does
+	NotBefore    time.Time      `json:"notBefore"`
+	NotAfter     time.Time      `json:"notAfter"`
+	By           string         `json:"by"`
+	Via          string         `json:"via,omitempty"`       // how the certificate was obtained; see via
+	Parent       string         `json:"parent,omitempty"`    // ISSUER/SERIAL of the requester's certificate
+	RenewalChain string         `json:"line,omitempty"`      // for a renewal, the first certificate in its chain; see renewalChainOf
+	Grant        string         `json:"grant,omitempty"`     // ID of the grant under which it was issued
+	Swarm        string         `json:"swarm,omitempty"`     // for the next root of a departing swarm, the swarm ID
+	Renewable    *bool          `json:"renewable,omitempty"` // nil if issued by an earlier release or to a member
+	Life         certs.Duration `json:"life,omitempty"`      // lifetime that its renewals get; 0 if issued by an earlier release
+	Imported     bool           `json:"imported,omitempty"`  // issued outside this cluster
+	DER          []byte         `json:"der,omitempty"`
 }
 
 var errNoRecord = pkitypes.ErrNoSuchCertificate.WithHint("the certificate has no record, because the cluster was restored from a backup that predates the certificate; ask an admin for a new certificate")

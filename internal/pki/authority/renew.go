@@ -168,12 +168,17 @@ func (rn *Renewals) renewOnce(ctx context.Context, issuer *CA, old *x509.Certifi
 	if out, err := rn.signing.repeated(ctx, n, known); err != nil || out != nil {
 		return out, false, err
 	}
-	made, err := rn.certifyRenewal(ctx, n, form, old, csr)
+	full, err := rn.fullLifetime(ctx, n, form, record)
+	if err != nil {
+		return nil, false, err
+	}
+	made, life, err := rn.certifyRenewal(ctx, n, form, old, csr, full)
 	if err != nil {
 		return nil, false, err
 	}
 	i := newIssuance(made.Leaf, n.Certificate(), record.Profile, "", policy.Principal{})
 	i.record.Subject, i.record.DN, i.record.Hosts, i.record.Renewable = made.Subject.CommonName(), made.Subject.String(), made.Names, new(true)
+	i.record.Life = certs.Duration(life)
 	i.add([]state.Compare{caspace.Absent(compromisedKey(old))})
 	if err := rn.records.recordRenewal(ctx, i, current, record); err != nil {
 		return nil, false, err
@@ -241,20 +246,41 @@ func (rn *Renewals) checkRoleUnchanged(ctx context.Context, n *CA, i *issuance) 
 	return err
 }
 
-func (rn *Renewals) certifyRenewal(ctx context.Context, n *CA, form certs.Form, old *x509.Certificate, csr *x509.CertificateRequest) (*certs.Certificate, error) {
+// fullLifetime returns the lifetime that a certificate would have had if its issuer had lasted longer,
+// within the current limits. It returns 0 if that lifetime is unknown.
+func (rn *Renewals) fullLifetime(ctx context.Context, n *CA, form certs.Form, r *issuedRecord) (time.Duration, error) {
+	p, life := n.Policy.For(form.Name), r.Life
+	if life == 0 && !r.Imported { // a renewable certificate was requested with at least the default
+		life = p.Life
+	}
+	if r.Grant != "" {
+		g, err := rn.grants.findGrant(ctx, r.Grant)
+		if errors.Is(err, pkitypes.ErrNoSuchGrant) {
+			return 0, nil // inherit reports it
+		} else if err != nil {
+			return 0, err
+		}
+		life = min(life, cmp.Or(g.Limits.MaxLife, life))
+	}
+	return time.Duration(min(life, p.MaxLife)), nil
+}
+
+// certifyRenewal signs the renewal of old. It also returns the lifetime that the certificate has
+// unless its issuer expires sooner, which is at least full.
+func (rn *Renewals) certifyRenewal(ctx context.Context, n *CA, form certs.Form, old *x509.Certificate, csr *x509.CertificateRequest, full time.Duration) (*certs.Certificate, time.Duration, error) {
 	order, err := n.Policy.Renewal(old, csr, form, n.CRLURLs)
 	if err != nil {
-		return nil, err
+		return nil, 0, err
 	}
 	order.IssuerURLs, order.OCSPURLs = n.IssuerURLs, n.OCSPURLs
-	now := rn.o.Now()
-	order.Life = min(order.Life, n.Certificate().NotAfter.Sub(now)) // Certify rejects a lifetime beyond the CA's, and reports an expired CA
+	now, life := rn.o.Now(), max(order.Life, full)
+	order.Life = min(life, n.Certificate().NotAfter.Sub(now)) // Certify rejects a lifetime beyond the CA's, and reports an expired CA
 	key, err := rn.signers.signer(ctx, n)
 	if err != nil {
-		return nil, err
+		return nil, 0, err
 	}
 	made, err := n.Policy.Certify(certs.Source{Now: now, Rand: rn.o.Rand}, rn.signing.chainOf(n).authority(key), order)
-	return made, n.withPolicyHint(err)
+	return made, life, n.withPolicyHint(err)
 }
 
 // renewable reports whether the holder can renew the certificate. A certificate that was requested

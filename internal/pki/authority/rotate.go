@@ -35,9 +35,13 @@ type rotation struct {
 	NewRoot    bool           `json:"newRoot,omitempty"`
 	Holders    int            `json:"holders,omitempty"`  // number of client-held certificates that the next step would invalidate
 	Until      time.Time      `json:"until,omitzero"`     // when the last of those certificates expires
+	Manual     bool           `json:"manual,omitempty"`   // other programs must load the staged root, so Until is the last possible moment
 	Imported   bool           `json:"imported,omitempty"` // the old key was imported and may have unrecorded certificates
 	Public     *int           `json:"public,omitempty"`   // generation that the public port still serves; see previous_root.go
 }
+
+// waitsForApply also checks the phase, because Manual is meaningless in any other.
+func (r *rotation) waitsForApply() bool { return r.Manual && r.Phase == pkitypes.Staged }
 
 // otherSuffix returns the suffix of the generation that is trusted but does not sign, if any.
 func (r *rotation) otherSuffix() string {
@@ -81,9 +85,26 @@ type ClusterRotation struct {
 // Stage creates the next generation of the cluster CA and makes members trust it. If keepRoot is
 // true, only the issuers are replaced, and this member must have the root key.
 func (ro *ClusterRotation) Stage(ctx context.Context, who policy.Principal, keepRoot bool) (*pkitypes.Rotation, error) {
+	if keepRoot {
+		return ro.StageIssuers(ctx, who, nil)
+	}
 	if err := ro.begin(ctx, who, "stage"); err != nil {
 		return nil, err
 	}
+	return ro.stage(ctx, who, ro.nextRoot)
+}
+
+// StageIssuers is like Stage with keepRoot. rootPEM is the root key, which is not stored. If it is
+// nil, this member must have the key.
+func (ro *ClusterRotation) StageIssuers(ctx context.Context, who policy.Principal, rootPEM []byte) (*pkitypes.Rotation, error) {
+	if err := ro.begin(ctx, who, "stage"); err != nil {
+		return nil, err
+	}
+	return ro.stage(ctx, who, func(l *loaded) (Bootstrap, error) { return ro.nextIssuers(l, ro.source(), rootPEM) })
+}
+
+// stage stages the generation that create returns.
+func (ro *ClusterRotation) stage(ctx context.Context, who policy.Principal, create func(*loaded) (Bootstrap, error)) (*pkitypes.Rotation, error) {
 	ro.staging.Lock() // a concurrent call that loses must not overwrite the winner's root key
 	defer ro.staging.Unlock()
 	l, err := ro.own.load(ctx)
@@ -93,7 +114,7 @@ func (ro *ClusterRotation) Stage(ctx context.Context, who policy.Principal, keep
 	if l.rotation.Phase != pkitypes.Idle {
 		return nil, pkitypes.ErrRotating.WithHint("see: holdfast rotate status")
 	}
-	next, err := ro.nextGeneration(l, keepRoot)
+	next, err := create(l)
 	if err != nil {
 		return nil, err
 	}
@@ -101,11 +122,16 @@ func (ro *ClusterRotation) Stage(ctx context.Context, who policy.Principal, keep
 	if err != nil {
 		return nil, err
 	}
-	r := rotation{Generation: l.rotation.Generation, Phase: pkitypes.Staged, Since: ro.o.Now().UTC(), By: who.String(), NewRoot: !keepRoot, Public: l.rotation.Public}
-	if !keepRoot {
+	r := rotation{Generation: l.rotation.Generation, Phase: pkitypes.Staged, Since: ro.o.Now().UTC(), By: who.String(), NewRoot: !next.Root.Equal(l.trust.Signs.Root), Public: l.rotation.Public}
+	if r.NewRoot {
 		if r.Holders, r.Until, err = ro.records.countValid(ctx, l.issuers); err != nil {
 			return nil, err
 		}
+		clients, _, err := ro.records.countValid(ctx, map[policy.Role]certs.Authority{policy.RoleClient: l.issuers[policy.RoleClient]})
+		if err != nil {
+			return nil, err
+		}
+		r.Manual = clients > 0
 		r.limitDeadline(l.issuers[policy.RoleMember].Certificate.NotAfter)
 		backup, err := ro.backUpNextRoot(ctx, next.RootKey)
 		if err != nil {
@@ -121,9 +147,10 @@ const handoverMargin = 7 * 24 * time.Hour
 
 // limitDeadline caps the deadline so that a staged CA starts signing before the current CA expires,
 // even if certificates are outstanding. Outstanding certificates expire no later than the current
-// CA. A client that renews in time must receive a certificate that outlives the current CA.
+// CA. A client that renews in time must receive a certificate that outlives the current CA. A manual
+// rotation waits that long, because a renewed certificate does not show that a program has read ca.pem.
 func (r *rotation) limitDeadline(end time.Time) {
-	if latest := end.Add(-min(handoverMargin, end.Sub(r.Since)/2)).UTC(); r.Until.After(latest) {
+	if latest := end.Add(-min(handoverMargin, end.Sub(r.Since)/2)).UTC(); r.Manual || r.Until.After(latest) {
 		r.Until = latest
 	}
 }
@@ -148,29 +175,31 @@ func (ro *ClusterRotation) prepare(ctx context.Context) error {
 	return ro.removals.revokeRemoved(ctx) // a member that was just removed must not be recorded as knowing the new keys
 }
 
-func (ro *ClusterRotation) nextGeneration(l *loaded, keepRoot bool) (next Bootstrap, err error) {
-	src := ro.source()
-	if !keepRoot {
-		if next, err = NewBootstrap(src, ro.o.Cluster); err != nil {
-			return next, err
-		}
-		key, err := certs.EncodeKey(next.RootKey)
-		if err != nil {
-			return next, err
-		}
-		return next, ro.o.KeepRootKey(key)
-	}
-	pem, ok, err := ro.o.RootKey()
+func (ro *ClusterRotation) nextRoot(*loaded) (Bootstrap, error) {
+	next, err := NewBootstrap(ro.source(), ro.o.Cluster)
 	if err != nil {
 		return next, err
 	}
-	if ok {
-		if next.RootKey, err = certs.ParseKey(pem); err != nil {
+	key, err := certs.EncodeKey(next.RootKey)
+	if err != nil {
+		return next, err
+	}
+	return next, ro.o.KeepRootKey(key)
+}
+
+func (ro *ClusterRotation) nextIssuers(l *loaded, src certs.Source, rootPEM []byte) (next Bootstrap, err error) {
+	if rootPEM == nil {
+		if rootPEM, _, err = ro.o.RootKey(); err != nil {
 			return next, err
 		}
 	}
-	if next.Root = l.trust.Signs.Root; !ok || !certs.KeyMatches(next.RootKey, next.Root) {
-		return next, pkitypes.ErrNoRootKey.WithHint("use --endpoints to send the request to the member that bootstrapped the cluster, or omit --issuers to rotate the root as well")
+	next.Root = l.trust.Signs.Root
+	if next.RootKey, err = certs.ParseKey(rootPEM); err != nil || !certs.KeyMatches(next.RootKey, next.Root) {
+		return next, pkitypes.ErrNoRootKey.WithHint("use --endpoints to send the request to the member that bootstrapped the cluster, " +
+			"or add --code-file with the backup recovery code, or omit --issuers to rotate the root as well")
+	}
+	if !ro.o.Now().Before(next.Root.NotAfter) {
+		return next, pkitypes.ErrBadRequest.WithHint("the root has expired; omit --issuers to rotate the root as well")
 	}
 	return next, next.newIssuers(src)
 }
@@ -343,7 +372,7 @@ func (ro *ClusterRotation) Rotation(ctx context.Context) (*pkitypes.Rotation, er
 }
 
 func (r *rotation) describe() *pkitypes.Rotation {
-	out := &pkitypes.Rotation{Generation: r.Generation, Phase: r.Phase, By: r.By, NewRoot: r.NewRoot, Holders: r.Holders, Imported: r.Imported, PreviousServed: r.Public != nil}
+	out := &pkitypes.Rotation{Generation: r.Generation, Phase: r.Phase, By: r.By, NewRoot: r.NewRoot, Holders: r.Holders, Imported: r.Imported, WaitsForApply: r.waitsForApply(), PreviousServed: r.Public != nil}
 	if !r.Since.IsZero() {
 		out.Since = &r.Since
 	}
@@ -405,7 +434,9 @@ func (ro *ClusterRotation) advance(ctx context.Context) error {
 		return err
 	}
 	waiting, _, err := ro.laggingMembers(ctx, r)
-	if err != nil || len(waiting) > 0 {
+	// A member adopts a phase after it has renewed its certificates, which an expired issuer prevents.
+	expired := r.Phase == pkitypes.Staged && !ro.o.Now().Before(ro.own.Issuers()[policy.RoleMember].NotAfter)
+	if err != nil || len(waiting) > 0 && !expired {
 		return err
 	}
 	if r.Phase == pkitypes.Staged {

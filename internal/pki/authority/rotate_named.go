@@ -4,6 +4,7 @@ import (
 	"context"
 	"crypto/x509"
 	"slices"
+	"time"
 
 	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/security/certs"
@@ -132,11 +133,15 @@ func (nr *NamedRotation) stageNamed(ctx context.Context, who policy.Principal, n
 		return err
 	}
 	same := CreateRequest{Mode: n.Mode, Subject: subject, Life: own.NotAfter.Sub(own.NotBefore), Names: certs.SameConstraints(own)}
+	if n.hasDefaultLifetime() {
+		same.Life = rootLifetime
+	}
 	chain, err := nr.signers.newChain(ctx, who, src, key, same)
 	if err != nil {
 		return err
 	}
 	next := record
+	next.Extended, next.CopiesExpire = record.Extended || n.extendedExpiry().After(own.NotAfter), time.Time{}
 	if n.Mode == pkitypes.ModeInternal {
 		anchor, err := certs.NewAnchor(src, chain[0], key) // create it now, because hosts restart programs whenever ca.pem changes
 		if err != nil {
@@ -149,6 +154,7 @@ func (nr *NamedRotation) stageNamed(ctx context.Context, who policy.Principal, n
 	if err := nr.holdersOf(ctx, n, &r); err != nil {
 		return err
 	}
+	r.Manual = r.Holders > 0
 	r.limitDeadline(own.NotAfter)
 	record.Rotation = &r
 	secret, err := nr.signers.sealKey("authority/"+n.Name+nextSuffix, key)

@@ -33,6 +33,7 @@ type keyInUse struct{ id, what string }
 // These descriptions identify the keys that ExposedKeys treats specially.
 const (
 	clusterCAKeys = "the cluster CA"
+	retiredIssuer = "a previous issuer, which clients accept under the same root"
 	previousKey   = "the public port's issuer from before the rotation"
 	sharedSecret  = "cfssl or ACME account keys"
 	joinSecret    = "the join secret"
@@ -64,6 +65,12 @@ func (rm *Removals) keysInUse(ctx context.Context) ([]keyInUse, error) {
 	t := rm.own.Trusted()
 	for _, g := range t.generations() {
 		add(g.Issuers[policy.RoleMember], clusterCAKeys)
+	}
+	// Members reject a retired issuer, but other programs accept whatever chains to their root.
+	for pair := range slices.Chunk(t.Retired, 2) {
+		if slices.ContainsFunc(t.Roots(), pair[0].Equal) {
+			add(pair[1], retiredIssuer)
+		}
 	}
 	if issuer := rm.own.PreviousIssuer(); issuer != nil {
 		add(issuer, previousKey)
@@ -132,7 +139,7 @@ func (rm *Removals) ExposedKeys(ctx context.Context) (*pkitypes.ExposedKeys, err
 		if e.Public = e.Public || k.what == previousKey; k.what == sharedSecret {
 			e.Credentials = append(e.Credentials, k.id)
 		}
-		if !slices.Contains(e.What, k.what) {
+		if !slices.Contains(e.What, k.what) && (k.what != retiredIssuer || !slices.Contains(e.What, clusterCAKeys)) {
 			e.What = append(e.What, k.what)
 		}
 	}

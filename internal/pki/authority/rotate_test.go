@@ -59,8 +59,8 @@ func TestRotation(t *testing.T) {
 	}
 	staged, err := h.ClusterRotation.Stage(ctx, h.admin, false)
 	h.check(err)
-	if staged.Holders != 1 || !staged.Until.Equal(before.Chain[0].NotAfter) {
-		t.Errorf("it waits for %d until %v, not for %v", staged.Holders, staged.Until, before.Chain[0].NotAfter)
+	if end := before.Chain[1].NotAfter; staged.Holders != 1 || !staged.WaitsForApply || !staged.Until.Equal(end.Add(-handoverMargin)) {
+		t.Errorf("it waits for %d until %v, and the issuers expire at %v", staged.Holders, staged.Until, end)
 	}
 	if _, err := h.ClusterRotation.Stage(ctx, h.admin, false); !errors.Is(err, pkitypes.ErrRotating) {
 		t.Errorf("twice at once: %v", err)
@@ -79,6 +79,10 @@ func TestRotation(t *testing.T) {
 	kept := h.issue("client", "", "kept", 0)
 
 	h.now = before.Chain[0].NotAfter.Add(time.Second)
+	h.follow()
+	h.phase(pkitypes.Staged) // a renewal does not show that the client has read ca.pem
+	_, err = h.ClusterRotation.Apply(ctx, h.admin)
+	h.check(err)
 	h.follow()
 	h.phase(pkitypes.Applied)
 	h.follow()
@@ -194,7 +198,7 @@ func TestReplaceNamed(t *testing.T) {
 
 		r, err := step(pkitypes.Staged)
 		h.check(err)
-		if r.Holders != 1 || !r.Until.Equal(held.NotAfter) {
+		if r.Holders != 1 || !r.WaitsForApply || !r.Until.Equal(first.Certificate().NotAfter.Add(-handoverMargin)) {
 			t.Errorf("it waits for %d until %v", r.Holders, r.Until)
 		}
 		if _, err := step(pkitypes.Idle); !errors.Is(err, pkitypes.ErrNotRotating) {
@@ -246,10 +250,12 @@ func TestReplaceNamed(t *testing.T) {
 			t.Error("the former one is listed")
 		}
 
-		_, err = step(pkitypes.Staged) // once more, by itself when everything has ended
+		_, err = step(pkitypes.Staged) // once more; it finishes automatically when everything has expired
 		h.check(err)
 		h.now = kept.NotAfter.Add(time.Second)
 		h.check(h.Maintain(ctx))
+		_, err = step(pkitypes.Applied)
+		h.check(err)
 		h.check(h.Maintain(ctx))
 		if now := lookup("web"); now.rotation.Generation != 2 || now.rotation.Phase != pkitypes.Idle {
 			t.Errorf("%+v", now.rotation)

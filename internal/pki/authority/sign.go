@@ -207,6 +207,7 @@ func (s *Signing) issuanceOf(ctx context.Context, who policy.Principal, n *CA, f
 	i.record.DN, i.record.Subject, i.record.Hosts = made.Subject.String(), made.Subject.CommonName(), made.Names
 	shorter := r.Life != 0 && r.Life < time.Duration(n.Policy.For(form.Name).Life) // a shorter lifetime than the default means that the certificate should expire
 	i.record.Renewable = new(!shorter && i.record.needsProof() == nil)
+	i.record.Life = cmp.Or(certs.Duration(r.Life), n.Policy.For(form.Name).Life)
 	if err := s.grants.recordUse(grant, i, n); err != nil {
 		return nil, err
 	}

@@ -214,7 +214,7 @@ func TestSwarmMovesAway(t *testing.T) {
 // selfSigned is the certificate of a swarm's own CA for a key.
 func (h *house) selfSigned(key crypto.Signer) *x509.Certificate {
 	h.t.Helper()
-	c, err := certs.NewSelfSigned(certs.Source{Now: h.now, Rand: rand.Reader}, key, certs.DN{{Name: "commonName", Value: "swarm-ca"}}, issuerLifetime, certs.Constraints{})
+	c, err := certs.NewSelfSigned(certs.Source{Now: h.now, Rand: rand.Reader}, key, certs.DN{{Name: "commonName", Value: "swarm-ca"}}, rootLifetime, certs.Constraints{})
 	h.check(err)
 	return c
 }

@@ -92,7 +92,7 @@ func (d *Describer) trustIn(ctx context.Context, n *CA) (*pkitypes.Trust, error)
 	if err != nil {
 		return nil, err
 	}
-	t := &pkitypes.Trust{CA: string(certs.EncodeCertificates(anchors...)), Roots: d.roots(), Lists: []string{n.Name}}
+	t := &pkitypes.Trust{CA: string(certs.EncodeCertificates(anchors...)), Roots: d.roots(), Lists: []string{n.Name}, Extended: n.record.Extended}
 	if n.rotation.Phase == pkitypes.Applied && n.Mode != pkitypes.ModeRole {
 		t.Lists = append(t.Lists, n.Name+numbered(n.rotation.Generation-1))
 	}

@@ -99,15 +99,16 @@ func (r *Registry) ExpiresBefore(t time.Time) (expires bool, changed <-chan stru
 }
 
 // CloseExpired closes the connections of clients whose certificate has expired, and logs each
-// certificate.
-func (r *Registry) CloseExpired(now time.Time, log *slog.Logger) {
+// certificate. It returns one connection for each certificate.
+func (r *Registry) CloseExpired(now time.Time, log *slog.Logger) (closed []Live) {
 	logged := map[policy.Certificate]bool{}
 	for _, l := range r.cutExpired(now) {
 		if c := l.Certificates[0]; !logged[c] {
-			logged[c] = true
+			logged[c], closed = true, append(closed, l)
 			log.Info("closed the connections that used an expired certificate", "subject", l.Subject.String(), "serial", c.Serial, "remote-addr", l.Remote.String())
 		}
 	}
+	return closed
 }
 
 func (r *Registry) cut(match func(*conn) bool) int {

@@ -91,7 +91,7 @@ func (m *material) verify(presented []*x509.Certificate, now time.Time, usage x5
 	if err != nil {
 		return nil, err
 	}
-	p := &verifiedPeer{chain: chain, names: namesOf(chain), late: late, expired: late && now.After(leaf.NotAfter)}
+	p := &verifiedPeer{chain: chain, names: namesOf(chain), late: late, expired: late && (now.After(leaf.NotAfter) || now.Before(leaf.NotBefore))}
 	if m.issued != nil {
 		if err := m.identify(p); err != nil {
 			return nil, err
@@ -110,6 +110,8 @@ func (m *material) verifyLate(presented []*x509.Certificate, now time.Time, opts
 		opts.Roots = m.memberIssuers
 		if now.After(leaf.NotAfter) { // verify everything but the dates, as of a time when the leaf was valid; the issuer may have expired too
 			opts.CurrentTime = leaf.NotAfter.Add(-time.Second)
+		} else if now.Before(leaf.NotBefore) { // it was renewed by a clock that ran ahead
+			opts.CurrentTime = leaf.NotBefore
 		}
 		if chains, err := leaf.Verify(opts); err == nil {
 			return chains

@@ -82,6 +82,17 @@ func NewInternal(src Source, root Authority, key crypto.PublicKey, subject DN, l
 	return newCA(src, root, key, subject, 0, life, limits)
 }
 
+// Extend returns a certificate like own, a CA's, that expires at end. by.Certificate is nil for a
+// self-signed CA.
+func Extend(src Source, by Authority, own *x509.Certificate, end time.Time) (*x509.Certificate, error) {
+	subject, err := SubjectOf(own)
+	if err != nil {
+		return nil, err
+	}
+	src.Now = own.NotBefore.Add(longBackdate)
+	return newCA(src, by, own.PublicKey, subject, own.MaxPathLen, end.Sub(src.Now), SameConstraints(own))
+}
+
 func newCA(src Source, by Authority, key crypto.PublicKey, subject DN, pathLen int, life time.Duration, limits Constraints) (*x509.Certificate, error) {
 	if err := subject.check(); err != nil {
 		return nil, err

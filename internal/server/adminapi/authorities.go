@@ -26,6 +26,9 @@ func serveCAs(m *mux) {
 		}
 		return c.describe(c.Authority.Lifecycle.Accept(c.ctx, c.who, c.name, chain))
 	})
+	serve(m, api.ConfirmCA, func(c *call, _ api.Empty) (pkitypes.Info, error) {
+		return c.describe(c.Authority.Extensions.ConfirmCopies(c.ctx, c.who, c.name))
+	})
 	serve(m, api.SetPolicy, func(c *call, b admintypes.PolicyBody) (pkitypes.Info, error) {
 		return c.describe(c.Authority.Lifecycle.ChangePolicy(authority.WithDeclared(c.ctx, b.Declared), c.who, c.name, b.Policy, b.Revision))
 	})

@@ -42,6 +42,9 @@ func serveBackups(m *mux) {
 	serve(m, api.ShowBackupCode, func(c *call, _ api.None) (backuptypes.RecoveryStatus, error) {
 		return c.Backups.Recovery(c.ctx, c.who)
 	})
+	serve(m, api.SealedRootKey, func(c *call, _ api.None) (backuptypes.SealedRootKey, error) {
+		return c.Backups.SealedRootKey(c.ctx, c.who)
+	})
 	serve(m, api.BackupCode.Create, func(c *call, _ api.None) (admintypes.RecoveryAnswer, error) {
 		code, err := c.Backups.CreateRecovery(c.ctx, c.who)
 		return admintypes.RecoveryAnswer{Code: code}, err

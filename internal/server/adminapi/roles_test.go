@@ -56,8 +56,8 @@ var routeCallers = map[string]string{
 	"GET ca/certificates": caReaders, "POST ca/certificates/find": caReaders,
 
 	"POST ca/authorities": caOperator, "POST ca/grants/{id}/revoke": caOperator, "POST ca/grants/{id}/certificates": caOperator,
-	"POST credentials/revoke": caOperator,
-	"POST CA/accept":          caOperator, "POST CA/policy": caOperator, "POST CA/delta": caOperator, "POST CA/end": caOperator,
+	"POST credentials/revoke": caOperator, "POST CA/confirm": caOperator,
+	"POST CA/accept": caOperator, "POST CA/policy": caOperator, "POST CA/delta": caOperator, "POST CA/end": caOperator,
 	"POST CA/sign": caOperator, "POST CA/revoke": caOperator, "POST CA/grants": caOperator, "POST CA/rotation": caOperator,
 	"POST CA/acme": caOperator, "POST CA/acme/keys": caOperator, "POST CA/est": caOperator,
 	"GET CA/swarm-root": caOperator, "POST CA/swarms/{id}": caOperator,

@@ -39,6 +39,9 @@ func (c *call) rotate(b admintypes.RotationBody) (*pkitypes.Rotation, error) {
 	}
 	switch b.Step {
 	case "stage":
+		if b.KeepRoot && b.RootKey != "" {
+			return own.ClusterRotation.StageIssuers(c.ctx, who, []byte(b.RootKey))
+		}
 		return own.ClusterRotation.Stage(c.ctx, who, b.KeepRoot)
 	case "apply":
 		return own.ClusterRotation.Apply(c.ctx, who)

@@ -3,11 +3,14 @@ package health
 import (
 	"cmp"
 	"context"
+	"crypto/x509"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
 	"holdfast.dev/holdfast/internal/api/admintypes"
+	"holdfast.dev/holdfast/internal/api/backuptypes"
 	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/pki/authority"
 	"holdfast.dev/holdfast/internal/pki/kmskeys"
@@ -17,22 +20,108 @@ import (
 // client that trusts the CA has to be updated.
 const authorityWarning = 90 * 24 * time.Hour
 
+const year = 365 * 24 * time.Hour
+
 // checkAuthorities lists the CAs that expire soon.
 func (m *Monitor) checkAuthorities(ctx context.Context, a *assessment) {
 	list, err := m.Authority.Directory.AllApplied(ctx)
 	if a.failed(needAuthority, "read the CAs", err) {
 		return
 	}
+	exposed, err := m.Authority.Removals.ExposedKeys(ctx)
+	a.failed(needAuthority, "determine which keys removed members had", err)
+	if m.Authority.ClusterRotation.WaitsForApply() {
+		a.adviseApply("the cluster's new root", "holdfast rotate ca")
+	}
 	for _, ca := range list {
-		if need, ok := expiringAuthority(ca, a.now); ok {
+		if ca.WaitsForApply() {
+			a.adviseApply("the new key of CA "+ca.Name, "holdfast rotate ca "+ca.Name)
+		}
+		a.checkCopies(ca)
+		phase, warning := ca.Phase(), authorityWarning
+		if ca.Mode == pkitypes.ModeRole {
+			phase = m.Authority.ClusterRotation.Phase()
+		} else if exposed != nil && slices.Contains(exposed.What, "the "+ca.Name+" CA") {
+			warning = year
+		}
+		need, ok := expiringAuthority(ca, a.now, warning)
+		switch status := strings.TrimSpace("holdfast rotate status " + rotationName(ca)); {
+		case !ok:
+		case ca.Replaced():
+			a.advise("CA "+ca.Name+" is the previous key of a running rotation, and expires on "+ca.Certificate().NotAfter.UTC().Format(time.DateOnly),
+				"renew the certificates that `"+status+" --holders` lists")
+		case phase != pkitypes.Staged:
 			a.Needs = append(a.Needs, need)
+		case handsOverInTime(ca.Certificate(), a.now):
+			a.advise(need.What+", but its rotation is staged", "the new key signs before that date; `"+status+"` shows what the rotation waits for")
+		default:
+			a.problem(needAuthority, need.What+", and its staged rotation has not continued",
+				"run `"+status+"` to see what it waits for, or continue with `"+strings.Replace(status, "status", "ca", 1)+" --apply`")
 		}
 	}
 }
 
-func expiringAuthority(a *authority.CA, now time.Time) (admintypes.StatusNeed, bool) {
+func (a *assessment) adviseApply(what, command string) {
+	a.advise(what+" is staged, and waits for --apply, because other programs hold certificates",
+		"give every host the new ca.pem, restart the programs that read it only at startup, and run `"+command+" --apply`")
+}
+
+// checkCopies reports the copies of ca.pem from before a CA was extended. They are a problem only
+// around their expiry: afterward, no working client can have such a copy.
+func (a *assessment) checkCopies(ca *authority.CA) {
+	end := ca.CopiesExpire()
+	if end.IsZero() || ca.Ended != nil || ca.Replaced() {
+		return
+	}
+	what := fmt.Sprintf("CA %s was extended, but copies of its previous ca.pem are valid only until %s", ca.Name, end.UTC().Format(time.DateOnly))
+	remedy := fmt.Sprintf("replace the copies that no certificate agent maintains with the output of `holdfast ca show %s --output ca`, "+
+		"restart the programs that read the file only at startup, and run `holdfast ca confirm %[1]s`", ca.Name)
+	if end.Sub(a.now).Abs() < authorityWarning {
+		a.problem(needAuthority, what, remedy)
+	} else {
+		a.advise(what, remedy)
+	}
+}
+
+// rotationName returns the argument of the rotate commands for a CA.
+func rotationName(ca *authority.CA) string {
+	if ca.Mode == pkitypes.ModeRole {
+		return ""
+	}
+	name, _, _ := strings.Cut(ca.Name, ".")
+	return name
+}
+
+// handsOverInTime reports whether a staged rotation of c is not overdue. A rotation is applied a week
+// before c expires, or sooner after it was staged if less time was left.
+func handsOverInTime(c *x509.Certificate, now time.Time) bool {
+	return c.NotAfter.Sub(now) > min(3*24*time.Hour, c.NotAfter.Sub(c.NotBefore)/32)
+}
+
+// checkRootKey reports issuers that no member can renew. It runs after checkBackups.
+func (m *Monitor) checkRootKey(_ context.Context, a *assessment) {
+	issuer := m.Authority.ClusterRotation.ShortIssuer()
+	if issuer == nil || m.Core.FailedOver() || slices.ContainsFunc(a.Members, func(x admintypes.StatusMember) bool {
+		r := a.reports[x.ID]
+		return r == nil || r.RootKey == nil || *r.RootKey
+	}) {
+		return
+	}
+	what := "the cluster's issuers expire on " + issuer.NotAfter.UTC().Format(time.DateOnly) + ", and no member has the root key to renew them"
+	remedy := "run `holdfast rotate ca --issuers --code-file FILE` with the backup recovery code. Clients keep their ca.pem"
+	if a.Backups == nil || a.Backups.Recovery.RootKey != backuptypes.RootKeyKept {
+		remedy = "the current backup recovery code does not open the root key either, so create a new root with `holdfast rotate ca`. Clients need the new ca.pem"
+	}
+	if issuer.NotAfter.Sub(a.now) < year {
+		a.problem(needAuthority, what, remedy)
+	} else {
+		a.advise(what, remedy)
+	}
+}
+
+func expiringAuthority(a *authority.CA, now time.Time, warning time.Duration) (admintypes.StatusNeed, bool) {
 	c := a.Certificate()
-	if c == nil || a.Ended != nil || c.NotAfter.Sub(now) > min(authorityWarning, c.NotAfter.Sub(c.NotBefore)/4) {
+	if c == nil || a.Ended != nil || c.NotAfter.Sub(now) > min(warning, c.NotAfter.Sub(c.NotBefore)/4) {
 		return admintypes.StatusNeed{}, false
 	}
 	verb := "expires"
@@ -45,7 +134,10 @@ func expiringAuthority(a *authority.CA, now time.Time) (admintypes.StatusNeed, b
 	case pkitypes.ModeRoot:
 		need.Remedy = "rotate the CA with `holdfast rotate ca services`, then rotate each internal CA, because internal CAs expire with this CA"
 	case pkitypes.ModeRole:
-		need.Remedy = "this is the cluster's own CA: rotate it with `holdfast rotate ca`, which does not disconnect any client"
+		need.Remedy = "this is the cluster's own CA: rotate it with `holdfast rotate ca`, and give every client the new ca.pem"
+		if root := a.Chain[len(a.Chain)-1]; root.NotAfter.Sub(c.NotAfter) > year && now.Before(root.NotAfter) {
+			need.Remedy = "this is the cluster's own CA: renew it with `holdfast rotate ca --issuers`, which keeps the root that clients trust"
+		}
 	case pkitypes.ModeExternal:
 		need.Remedy = "have the parent CA sign its CSR again, then run `holdfast ca accept`"
 	case pkitypes.ModeInternal, pkitypes.ModeSelfSigned:
@@ -118,6 +210,16 @@ func (m *Monitor) checkIssued(ctx context.Context, a *assessment) {
 	if more := count - int64(len(list)); more > 0 {
 		a.problem(needIssued, fmt.Sprintf("%d more issued certificates expire soon or have expired, and have not been renewed", more),
 			"list them with `holdfast cert list --expiring 30d`")
+	}
+}
+
+// checkStaleClients lists up to maxExpiringIssued programs that have kept an expired certificate.
+func (m *Monitor) checkStaleClients(ctx context.Context, a *assessment) {
+	list, err := m.Authority.StaleClients.List(ctx, maxExpiringIssued)
+	a.failed(needIssued, "read the clients with expired certificates", err)
+	for _, c := range list {
+		a.problem(needIssued, fmt.Sprintf("client %q used its certificate until it expired at %s, and has not connected with a renewed certificate since", c.Name, c.NotAfter.Format(time.RFC3339)),
+			"restart the program, and let `holdfast cert agent DIR --reload COMMAND` restart it after each renewal. If the program was stopped, this problem ends 24 hours after the expiry")
 	}
 }
 

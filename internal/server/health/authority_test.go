@@ -27,15 +27,15 @@ func TestEndingAuthority(t *testing.T) {
 		{pkitypes.ModeRole, 1825 * day, -day, "expired on 2027-01-09", "holdfast rotate ca"},
 	} {
 		c := &x509.Certificate{NotAfter: now.Add(test.left), NotBefore: now.Add(test.left - test.life)}
-		need, ok := expiringAuthority(&authority.CA{Name: "web", Mode: test.mode, Chain: []*x509.Certificate{c}}, now)
+		need, ok := expiringAuthority(&authority.CA{Name: "web", Mode: test.mode, Chain: []*x509.Certificate{c}}, now, authorityWarning)
 		if ok != (test.what != "") || !strings.Contains(need.What, test.what) || !strings.Contains(need.Remedy, test.way) {
 			t.Errorf("%s, %s left: %v %+v, wanted %q and %q", test.mode, test.left, ok, need, test.what, test.way)
 		}
 	}
-	if _, ok := expiringAuthority(&authority.CA{Chain: []*x509.Certificate{{NotAfter: now}}, Ended: &now}, now); ok {
+	if _, ok := expiringAuthority(&authority.CA{Chain: []*x509.Certificate{{NotAfter: now}}, Ended: &now}, now, authorityWarning); ok {
 		t.Error("somebody has to replace an authority that issues nothing any more")
 	}
-	if _, ok := expiringAuthority(&authority.CA{Mode: pkitypes.ModeExternal}, now); ok {
+	if _, ok := expiringAuthority(&authority.CA{Mode: pkitypes.ModeExternal}, now, authorityWarning); ok {
 		t.Error("an authority that waits for its certificate ends")
 	}
 }

@@ -58,6 +58,9 @@ func ServerMode(host *hostadmin.Host, agent *memberagent.Agent, listed *deployme
 	return Mode{
 		report: func(m *Monitor, r *memberReport) {
 			r.Advice, r.Host, r.Listed = host.Advice(), m.reportHost(host), listed.Summary()
+			if rotation := m.Authority.ClusterRotation; rotation.ShortIssuer() != nil {
+				r.RootKey = new(rotation.HasRootKey())
+			}
 		},
 		remedies: fixes,
 		checks: []check{
@@ -69,10 +72,10 @@ func ServerMode(host *hostadmin.Host, agent *memberagent.Agent, listed *deployme
 				}
 				listed.Assess(ctx, a.Status, a.members, summaries)
 			},
-			withRoot((*Monitor).checkAuthorities), (*Monitor).checkIssued, (*Monitor).checkGrants, (*Monitor).checkUnrecorded, withRoot((*Monitor).checkNames),
+			withRoot((*Monitor).checkAuthorities), (*Monitor).checkIssued, (*Monitor).checkStaleClients, (*Monitor).checkGrants, (*Monitor).checkUnrecorded, withRoot((*Monitor).checkNames),
 			(*Monitor).checkKMSKeys, withRoot((*Monitor).checkRemoved), (*Monitor).checkBackups,
 			withRoot(func(m *Monitor, ctx context.Context, a *assessment) { m.checkAgents(ctx, a, agent) }), // after checkBackups, which recognizes a drill
-			(*Monitor).checkStandbys, (*Monitor).checkForeignPeers,
+			(*Monitor).checkRootKey, (*Monitor).checkStandbys, (*Monitor).checkForeignPeers,
 		},
 	}
 }

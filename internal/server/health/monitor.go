@@ -87,6 +87,7 @@ func (m *Monitor) report() *memberReport {
 		Certificates: m.certificates(), Silent: map[string]int64{}, Moved: map[string][]string{}, FreeDisk: -1, Reserve: member.ReserveOf(m.Config),
 		RecoveryCode: m.Data.HasRecovery(), Public: member.PublicEndpoints(m.Config), Audit: m.reportAudit(),
 	}
+	r.Time = m.Env.Now().UTC()
 	m.Mode.report(m, r)
 	r.Disk, r.Condition = m.disks.report(status), m.condition(status)
 	r.Keys = m.Data.Keys().Problems()

@@ -73,6 +73,8 @@ type memberReport struct {
 	Advice       []admintypes.StatusNeed        `json:"advice,omitempty"`       // recommendations about files on its host
 	Host         *hostReport                    `json:"host,omitempty"`         // nil in earlier releases
 	Listed       *deployment.Summary            `json:"listed,omitempty"`       // nil without cluster.members
+	Time         time.Time                      `json:"time,omitzero"`          // its clock; zero in earlier releases
+	RootKey      *bool                          `json:"rootKey,omitempty"`      // it has the root key; set only while the issuers need it
 	Copies       []copyReport                   `json:"copies,omitempty"`       // processes that it has rejected as copies of members
 	LeftBehind   []string                       `json:"leftBehind,omitempty"`   // see joining.LeftBehind.Running
 }

@@ -231,7 +231,7 @@ func (h *Host) adminValid(ctx context.Context, certificates []*x509.Certificate,
 		return false
 	}
 	admin := h.Authority.ClusterIssuers.Issuers()[policy.RoleAdmin]
-	if admin == nil || !admin.Equal(certificates[1]) || !h.Env.Now().Before(authn.RenewAt(certificates[0])) {
+	if admin == nil || !admin.Equal(certificates[1]) || !h.Env.Now().Before(authn.RenewAt(certificates[0])) || h.Premature(certificates[0]) {
 		return false
 	}
 	if !bytes.Equal(roots, h.roots()) {

@@ -152,6 +152,7 @@ type Host struct {
 	Core            *core.Core
 	Data            *datadir.Dir
 	Authority       *authority.Authority
+	Premature       func(*x509.Certificate) bool // see membercert.Renewal.Premature
 	ClientEndpoints func(context.Context) ([]string, error)
 	Left            func() uint64 // see member.Disk.Left
 	Socket          string        // path of the admin socket, or "" if there is none; set before the member runs

@@ -172,3 +172,21 @@ func TestNewHostName(t *testing.T) {
 		t.Error("a former name needed a new certificate")
 	}
 }
+
+// A member renews its certificates while its clock is ahead, and is restarted with a corrected clock.
+func TestCorrectedClock(t *testing.T) {
+	testkit.Slow(t)
+	t.Parallel()
+	members := inprocess.StartServers(t, 3)
+	m := members[2]
+	m.Stop()
+	m.Env.Now = func() time.Time { return time.Now().Add(25 * 24 * time.Hour) }
+	m.Launch()
+	peer := func() time.Time { return m.Node.Renewal.Certificates.Current().Peer.Chain[0].NotBefore }
+	testkit.Until(t, "the member has renewed into the future", func() bool { return time.Now().Before(peer()) })
+	m.Stop()
+	m.Env.Now = time.Now
+	m.Start()
+	testkit.Until(t, "its certificates are valid", func() bool { return peer().Before(time.Now()) && shown(m).NotBefore.Before(time.Now()) })
+	inprocess.Put(t, m.Client(), "k", "v")
+}

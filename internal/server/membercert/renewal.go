@@ -28,7 +28,8 @@ type Renewal struct {
 	Data         *datadir.Dir
 	Registry     *authn.Registry
 	Authority    *authority.Authority
-	KeepContext  func(context.Context) // renews the admin certificate of the host
+	KeepContext  func(context.Context)                          // renews the admin certificate of the host
+	AgreedTime   func() (reached, notPassed time.Time, ok bool) // see health.Monitor.AgreedTime
 	Certificates *Certificates
 	ACME         *acme.Server
 
@@ -135,10 +136,15 @@ func (r *Renewal) follow(now time.Time) {
 		}
 		r.behind = r.behind || moved
 		removed := r.Authority.Removals.Count() // removing a member on this host also revokes the context's certificate
-		if !r.behind && now.Sub(r.lastCheck) < renewCheckInterval && removed == r.removed {
+		if !r.behind && now.Sub(r.lastCheck).Abs() < renewCheckInterval && removed == r.removed {
 			return
 		}
 		r.lastCheck, r.removed = now, removed
+		if reached, _, ok := r.AgreedTime(); ok { // before renew, which fails if the issuers have expired
+			if err := r.Authority.ClusterRotation.RenewIssuers(ctx, reached); err != nil && r.Life.Ctx.Err() == nil {
+				r.Env.Log.Warn("failed to renew the cluster's issuers; retrying", "error", err)
+			}
+		}
 		err = r.renew(ctx, now)
 		if err == nil && r.behind {
 			err = r.createRootCRL(ctx)
@@ -201,7 +207,7 @@ func (r *Renewal) renew(ctx context.Context, now time.Time) error {
 		pair    *authn.Pair
 		profile certs.Profile
 	}{{&id.Peer, certs.PeerProfile}, {&id.Serve, certs.ServerProfile}} {
-		if now.Before(authn.RenewAt(c.pair.Chain[0])) && c.pair.Chain[1].Equal(id.Signs.Issuers[policy.RoleMember]) {
+		if now.Before(authn.RenewAt(c.pair.Chain[0])) && !r.Premature(c.pair.Chain[0]) && c.pair.Chain[1].Equal(id.Signs.Issuers[policy.RoleMember]) {
 			continue
 		}
 		pair, err := r.issue(ctx, c.profile)
@@ -215,6 +221,17 @@ func (r *Renewal) renew(ctx context.Context, now time.Time) error {
 	}
 	r.KeepContext(ctx)
 	return r.Authority.MemberCertificates.ReleasePin(ctx, id.Peer.Chain[0])
+}
+
+// Premature reports whether c is not valid yet because it was issued by a clock that ran ahead. If
+// only this member's clock says so, or if it precedes the CA, that clock is behind instead.
+func (r *Renewal) Premature(c *x509.Certificate) bool {
+	now := r.Env.Now()
+	if !now.Before(c.NotBefore) || now.Before(r.Authority.ClusterIssuers.Issuers()[policy.RoleMember].NotBefore) {
+		return false
+	}
+	_, notPassed, ok := r.AgreedTime()
+	return ok && notPassed.Before(c.NotBefore)
 }
 
 // renewForNames replaces certificates that lack any of this member's currently configured names or

@@ -110,7 +110,7 @@ func TestClockDoesNotWait(t *testing.T) {
 		t.Fatal(err)
 	}
 	wait = true
-	r := &Renewal{Certificates: p, Runtime: p.Runtime, Data: p.Data, Authority: p.Authority}
+	r := &Renewal{Certificates: p, Runtime: p.Runtime, Data: p.Data, Authority: p.Authority, AgreedTime: noAgreedTime}
 	returned := make(chan struct{})
 	go func() {
 		r.follow(time.Now())
@@ -135,7 +135,7 @@ func TestBehindTriesEachSecond(t *testing.T) {
 		t.Fatal(err)
 	}
 	var log bytes.Buffer
-	r := &Renewal{Certificates: p, Runtime: p.Runtime, Data: p.Data, Authority: p.Authority}
+	r := &Renewal{Certificates: p, Runtime: p.Runtime, Data: p.Data, Authority: p.Authority, AgreedTime: noAgreedTime}
 	r.Env.Log = slog.New(slog.NewTextHandler(&log, nil))
 	for second := range 4 { // each fails: this part of a member has no key that could be stored
 		r.follow(onemember.Now().Add(time.Duration(second) * time.Second))
@@ -170,3 +170,5 @@ func TestNewRootKeySurvivesFailedWrite(t *testing.T) {
 		t.Errorf("RootKey: found %t, error %v; want the key of the new root", ok, err)
 	}
 }
+
+func noAgreedTime() (reached, notPassed time.Time, ok bool) { return }

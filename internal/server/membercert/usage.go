@@ -13,6 +13,14 @@ import (
 func (r *Renewal) NoteUse(cert policy.Certificate, leaf *x509.Certificate) {
 	r.Authority.Usage.NoteCertificateUse(cert)
 	r.Authority.Unrecorded.Note(cert, leaf)
+	r.Authority.StaleClients.NoteUse(cert, leaf)
+}
+
+// ReviewStaleClients records the clients that have kept an expired certificate.
+func (r *Renewal) ReviewStaleClients(ctx context.Context) {
+	if err := r.Authority.StaleClients.Review(ctx); err != nil {
+		r.Env.Log.Debug("failed to record a client that has kept an expired certificate", "error", err)
+	}
 }
 
 // RecordUnknown records the certificates that clients have presented and that have no record.

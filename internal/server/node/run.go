@@ -66,7 +66,11 @@ func (n *Node) runClock() {
 		n.Core.Tick(now)
 		work, connected = n.Core.Idle(now), nil
 		if n.closeExpired {
-			n.Registry.CloseExpired(now, n.Log)
+			for _, l := range n.Registry.CloseExpired(now, n.Log) {
+				if n.Authority != nil {
+					n.Authority.StaleClients.NoteExpired(l.Certificates[0], l.Subject.CommonName)
+				}
+			}
 			if expires, changed := n.Registry.ExpiresBefore(now.Add(2 * core.IdlePeriod)); expires {
 				work = nil
 			} else if work != nil {

@@ -72,13 +72,14 @@ func (n *Node) openAuthority(context.Context) error {
 	o.Credentials = append(acme.CredentialRows(), subjects.TokenCredentials(n.Core, member.Self))
 	o.Discovery = func(ctx context.Context) (*pkitypes.Discovery, error) { return n.agents.Describe(ctx) }
 	o.ACMEClients = func(ctx context.Context) ([]string, error) { return n.Renewal.ACME.Clients(ctx) }
-	o.SigningSecret = n.Backups.SigningSecret
+	o.SigningSecret, o.AgreedTime = n.Backups.SigningSecret, n.Health.AgreedTime
 	n.Authority = authority.New(o)
 	n.Core.Membership.BeforeRemoval = n.Authority.Joining.DenyMember
 	n.pki.Authority, n.secret.Authority, n.secret.Core = n.Authority, n.Authority, n.Core
 	n.host = &hostadmin.Host{Runtime: n.Runtime(), Core: n.Core, Data: n.Data, Authority: n.Authority, ClientEndpoints: n.ClientEndpoints, Left: n.Left}
 	n.everySecond(n.host.FollowMembers)
-	n.Renewal = &membercert.Renewal{Runtime: n.Runtime(), Data: n.Data, Registry: n.Registry, Authority: n.Authority, Certificates: n.pki, KeepContext: n.host.KeepContext}
+	n.Renewal = &membercert.Renewal{Runtime: n.Runtime(), Data: n.Data, Registry: n.Registry, Authority: n.Authority, Certificates: n.pki, KeepContext: n.host.KeepContext, AgreedTime: n.Health.AgreedTime}
+	n.host.Premature = n.Renewal.Premature
 	n.Renewal.ACME = acme.New(acme.Options{
 		Authority: n.Authority, Core: n.Core, System: member.Self, Secrets: secrets, Env: n.AuthnEnv(), Log: n.Log,
 		Account: func(id string) policy.Principal { return policy.NewSystem(authority.ACMEAccount + id) },
@@ -91,6 +92,7 @@ func (n *Node) openAuthority(context.Context) error {
 	n.OnAccepted, n.prepare = n.Renewal.NoteUse, n.prepareServer
 	n.background(n.Renewal.StoreLastUses, history.Run, history.WatchRelatives, history.KeepClusterView, func() { n.agents.Run(n.clients.opened) })
 	n.everySecond(n.Renewal.RecordUnknown)
+	n.everySecond(n.Renewal.ReviewStaleClients)
 	n.everySecond(n.agents.RecordAgents)
 	return nil
 }

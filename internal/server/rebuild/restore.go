@@ -34,8 +34,9 @@ const RevisionGap = 1_000_000_000
 type Restored struct {
 	*restore.Loaded
 	Cluster, Member uint64
-	RootKey         bool   // the cluster's root key was restored from the backup
-	BackedUpTo      string // the previous cluster's backup destination, if it had a schedule
+	RootKey         bool              // the cluster's root key was restored from the backup
+	Revival         authority.Revival // in a drill, what a real restore would have done
+	BackedUpTo      string            // the previous cluster's backup destination, if it had a schedule
 
 	// Only Restore sets the fields below.
 	Carried         *restore.Carried
@@ -123,7 +124,7 @@ func (b *Builder) ConvertState(e *storage.Engine, f *bootstrap.Member, r *Restor
 		return err
 	}
 	if m.Applied() == 0 {
-		err = b.firstEntry(m, f.Member, how)
+		err = b.firstEntry(m, r, how)
 	}
 	if err == nil && b.Config.Mode == config.ModeServer {
 		err = b.createIdentity(m, f, r)
@@ -213,8 +214,8 @@ func (r *Restored) describe(m *state.Machine, listed bool) error {
 
 // firstEntry applies the first entry of the new cluster. The entry deletes the previous cluster's
 // join tokens and standby records, and advances the CRL numbers. The entry also deletes the backup
-// schedule, except in a failover.
-func (b *Builder) firstEntry(m *state.Machine, id uint64, how Conversion) error {
+// schedule, except in a failover, and replaces an expired cluster CA.
+func (b *Builder) firstEntry(m *state.Machine, r *Restored, how Conversion) error {
 	gone := []storage.Span{authority.TokenSpan(), backup.StandbySpan()}
 	if how.Complete {
 		gone = append(authority.JoinTokenSpans(), backup.StandbySpan())
@@ -235,6 +236,13 @@ func (b *Builder) firstEntry(m *state.Machine, id uint64, how Conversion) error 
 	for _, p := range floors {
 		calls = append(calls, state.Call{Who: member.Self, Request: p})
 	}
+	revival, err := b.revive(m, r)
+	if err != nil {
+		return err
+	}
+	for _, request := range revival {
+		calls = append(calls, state.Call{Who: member.Self, Request: request})
+	}
 	if how.ReadOnlyFor != "" {
 		calls = append(calls, state.Call{Who: member.Self, Request: &state.SetReadOnly{On: true, Successor: how.ReadOnlyFor}})
 	}
@@ -242,7 +250,7 @@ func (b *Builder) firstEntry(m *state.Machine, id uint64, how Conversion) error 
 	if err != nil {
 		return err
 	}
-	data, err := state.EncodeBatch(state.Proposal{Member: id, Boot: boot, Seq: 1}, calls)
+	data, err := state.EncodeBatch(state.Proposal{Member: r.Member, Boot: boot, Seq: 1}, calls)
 	if err != nil {
 		return err
 	}

@@ -63,6 +63,9 @@ const (
 	WithdrawLevel uint32 = 11
 	// BucketKMSLevel allows a backup schedule whose destination requests SSE-KMS.
 	BucketKMSLevel uint32 = 11
+	// LifetimeLevel is the first level at which CRLs omit certificates that expired long ago, and
+	// named CAs are extended automatically.
+	LifetimeLevel uint32 = 11
 )
 
 const kindRaiseLevel requestKind = 11

@@ -276,8 +276,8 @@ func readSnapshot(r io.Reader, e *storage.Engine, keep func(key []byte) bool) (S
 }
 
 // CheckSnapshot reads a stream without storing it, and verifies the frames, the row order and the
-// digest.
-func CheckSnapshot(r io.Reader) (SnapshotInfo, error) {
+// digest. It passes each row to each.
+func CheckSnapshot(r io.Reader, each func(key, value []byte) error) (SnapshotInfo, error) {
 	in := newStreamReader(r)
 	info, err := in.header()
 	if err != nil {
@@ -293,7 +293,11 @@ func CheckSnapshot(r io.Reader) (SnapshotInfo, error) {
 		}
 		d := decoder{Reader: wire.Reader{B: frame}}
 		for len(d.B) > 0 {
-			if _, _, err := in.row(&d); err != nil {
+			key, value, err := in.row(&d)
+			if err == nil {
+				err = each(key, value)
+			}
+			if err != nil {
 				return SnapshotInfo{}, err
 			}
 		}

@@ -1,0 +1,150 @@
+package authority
+
+import (
+	"context"
+	"crypto/x509"
+	"errors"
+	"slices"
+	"time"
+
+	"holdfast.dev/holdfast/internal/api/pkitypes"
+	"holdfast.dev/holdfast/internal/security/certs"
+	"holdfast.dev/holdfast/internal/security/policy"
+	"holdfast.dev/holdfast/internal/store/state"
+)
+
+const (
+	actionExtend  = "authority extend"
+	actionConfirm = "authority confirm copies"
+)
+
+// Extensions gives the named CAs of earlier releases today's default lifetime, with the same key.
+type Extensions struct {
+	*base
+	directory *Directory
+	signers   *signers
+	records   *records
+	removals  *Removals
+	swarms    *Swarms
+
+	swarmSeen map[string]time.Time // when each CA was found to serve a swarm; used only by Maintain
+}
+
+// hasDefaultLifetime reports whether this cluster chose the lifetime of n.
+func (n *CA) hasDefaultLifetime() bool {
+	return (n.Mode == pkitypes.ModeInternal || n.Mode == pkitypes.ModeSelfSigned) && !n.record.Imported && n.record.Life == 0 &&
+		(&CreateRequest{Mode: n.Mode}).hasLifetimeOf(n)
+}
+
+// extendedExpiry returns the expiry that n would have if this release had created it, or the zero time
+// if that is no later than its actual expiry.
+func (n *CA) extendedExpiry() time.Time {
+	if !n.hasDefaultLifetime() {
+		return time.Time{}
+	}
+	end := n.Created.Add(rootLifetime)
+	if root := n.Chain[len(n.Chain)-1]; n.Mode == pkitypes.ModeInternal && root.NotAfter.Before(end) {
+		end = root.NotAfter
+	}
+	if end.Sub(n.Certificate().NotAfter) < 24*time.Hour {
+		return time.Time{}
+	}
+	return end
+}
+
+// withChain returns the row of n with a new certificate for the same key.
+func (n *CA) withChain(chain []*x509.Certificate) authorityRecord {
+	r := n.record
+	r.Chain = ders(chain)
+	if own := n.Certificate(); own != nil && r.CopiesExpire.IsZero() && chain[0].NotAfter.After(own.NotAfter) {
+		r.CopiesExpire = own.NotAfter.UTC()
+	}
+	return r
+}
+
+// CopiesExpire returns the expiry of an earlier ca.pem of n whose replacement no admin has confirmed,
+// or the zero time.
+func (n *CA) CopiesExpire() time.Time { return n.record.CopiesExpire }
+
+// extend extends n after half of its lifetime, by the clocks of most voters.
+func (e *Extensions) extend(ctx context.Context, n *CA) error {
+	end := n.extendedExpiry()
+	if end.IsZero() || !n.certify || n.Ended != nil || n.rotation.Phase != pkitypes.Idle {
+		return nil
+	}
+	own, now := n.Certificate(), e.agreedTime()
+	if now.Before(own.NotBefore.Add(own.NotAfter.Sub(own.NotBefore)/2)) || !now.Before(end) || e.o.Core.FailedOver() || e.requireLevel(ctx, state.LifetimeLevel) != nil {
+		return nil
+	}
+	if barred, err := e.barred(ctx, n); err != nil || barred {
+		return err
+	}
+	key, err := e.signers.signer(ctx, n)
+	if err != nil {
+		return err
+	}
+	by := certs.Authority{Signer: key}
+	if n.Mode == pkitypes.ModeInternal {
+		if by, err = e.signers.servicesRoot(ctx, e.o.System); err != nil || !by.Certificate.Equal(n.Chain[1]) {
+			return err // a CA under a previous services root must be rotated instead
+		}
+	}
+	cert, err := certs.Extend(e.source(), by, own, end)
+	if err != nil {
+		return err
+	}
+	record := n.withChain(append([]*x509.Certificate{cert}, n.Chain[1:]...))
+	record.Extended = true
+	if n.Mode == pkitypes.ModeInternal { // in the same write, so that ca.pem changes once
+		anchor, err := certs.NewAnchor(e.source(), cert, key)
+		if err != nil {
+			return err
+		}
+		record.Anchor = anchor.Raw
+	}
+	if err := e.o.Core.RecordControl(e.o.System, actionExtend, n.Name+" until "+end.UTC().Format(time.RFC3339)); err != nil {
+		return err
+	}
+	done, err := e.update(ctx, e.o.System, authorityKey(n.Name), n.revision, record)
+	if done {
+		e.o.Log.Info("extended a CA with the same key", "name", n.Name, "until", end, "previous", own.NotAfter)
+	}
+	return err
+}
+
+// barred reports whether a removed member knew the key of n, or n is revoked or serves a swarm.
+func (e *Extensions) barred(ctx context.Context, n *CA) (bool, error) {
+	digest := certs.KeyDigest(n.Certificate())
+	last, _, err := e.removals.lastRemoval(ctx)
+	if err != nil || slices.Contains(last.Keys, digest[:16]) || e.o.Now().Sub(e.swarmSeen[digest]).Abs() < 24*time.Hour {
+		return true, err
+	}
+	if n.Mode == pkitypes.ModeInternal {
+		if revoked, err := e.space.Get(ctx, state.RevokedKey(certs.Name(n.Chain[0], n.Chain[1])), true); err != nil || revoked != nil {
+			return true, err
+		}
+	}
+	if err = e.swarms.checkNoSwarm(ctx, n); errors.Is(err, errUsedBySwarm) { // reads all certificates of n
+		e.swarmSeen[digest] = e.o.Now()
+		return true, nil
+	}
+	return err != nil, err
+}
+
+// ConfirmCopies records that all copies of the earlier ca.pem of a CA have been replaced.
+func (e *Extensions) ConfirmCopies(ctx context.Context, who policy.Principal, name string) (*CA, error) {
+	ctx, err := e.AdministerCA(ctx, who, policy.CAManage, name, actionConfirm, name)
+	if err != nil {
+		return nil, err
+	}
+	n, err := e.directory.Lookup(ctx, name)
+	if err != nil || n.record.CopiesExpire.IsZero() {
+		return n, err
+	}
+	record := n.record
+	record.CopiesExpire = time.Time{}
+	if err := committed(e.update(ctx, who, authorityKey(name), n.revision, record)); err != nil {
+		return nil, err
+	}
+	return e.directory.Lookup(ctx, name)
+}
