@@ -9,6 +9,7 @@ import (
 // so that the plan can continue.
 type mishap struct {
 	name     string
+	late     int                         // as in step
 	possible func(situation, *step) bool // nil: always
 
 	// Each of these hooks can be nil.
@@ -36,10 +37,10 @@ var serverMishaps = []*mishap{
 		possible: func(s situation, _ *step) bool { return s.members == 1 && (s.schedule || s.standbys > 0) },
 	},
 	{name: "all-hints-followed", before: (*world).allHintsFollowed},
-	{name: "host-cloned", before: (*world).hostCloned, possible: func(s situation, _ *step) bool { return modern(s) }},
-	{name: "cluster-cloned", before: (*world).clusterCloned, possible: backsUp},
-	{name: "site-rebuilt", before: (*world).siteRebuilt, possible: backsUp},
-	{name: "destination-misbehaves", before: (*world).destinationMisbehaves, possible: backsUp},
+	{name: "host-cloned", late: 3, before: (*world).hostCloned, possible: func(s situation, _ *step) bool { return modern(s) }},
+	{name: "cluster-cloned", late: 3, before: (*world).clusterCloned, possible: backsUp},
+	{name: "site-rebuilt", late: 3, before: (*world).siteRebuilt, possible: backsUp},
+	{name: "destination-misbehaves", late: 3, before: (*world).destinationMisbehaves, possible: backsUp},
 }
 
 func backsUp(s situation, _ *step) bool { return s.schedule && modern(s) }

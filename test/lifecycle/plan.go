@@ -153,6 +153,7 @@ func (m *mode) round(number uint64) (plans []plan) {
 		if group := slices.Index(m.lateSeeds, i+1) + 1; i == 0 || group > 0 {
 			known := *m
 			known.steps = slices.DeleteFunc(slices.Clone(m.steps), func(s *step) bool { return s.late > group })
+			known.mishaps = slices.DeleteFunc(slices.Clone(m.mishaps), func(k *mishap) bool { return k.late > group })
 			p.mode, p.missing = &known, known.possiblePairs()
 			for _, earlier := range plans {
 				for _, covered := range pairsOf(earlier.moves) {
