@@ -40,6 +40,8 @@ var unfuzzed = map[string]string{
 	"internal/security/seal.ReadSlots":                       handsOn,
 	"internal/store/replica.ReadStateDir":                    handsOn,
 	"(*internal/server/health.Monitor).connectionsOf":        ownAnswer,
+	"(internal/server/deployment.snapshot).locate":           "parses only the peer URLs of the replicated member list",
+	"internal/pki/authority.retireRows":                      ownRow,
 	"internal/pki/acme.readAccount":                          ownRow,
 	"internal/pki/acme.readExternal":                         ownRow,
 	"internal/pki/authority.collidingCredential":             ownRow,
