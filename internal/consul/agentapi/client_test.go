@@ -11,6 +11,7 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -296,13 +297,30 @@ func TestChoice(t *testing.T) {
 	}
 }
 
+// countedConn increments used at its first write.
+type countedConn struct {
+	net.Conn
+	used *atomic.Int64
+	once sync.Once
+}
+
+func (c *countedConn) Write(b []byte) (int, error) {
+	c.once.Do(func() { c.used.Add(1) })
+	return c.Conn.Write(b)
+}
+
 func TestCloseIsForGood(t *testing.T) {
 	address, _ := serve(t, listen(t), ServerOptions{Directory: &directory{}, Principal: open})
-	var opened atomic.Int64
+	// Package net/http hands a new connection to its request before it adds the connection to the
+	// pool. A second request in between dials a spare connection, which is closed unused.
+	var used atomic.Int64
 	o := impatient(options(address))
 	o.Dial = func(ctx context.Context, address string) (net.Conn, error) {
-		opened.Add(1)
-		return dialPlain(ctx, address)
+		conn, err := dialPlain(ctx, address)
+		if err != nil {
+			return nil, err
+		}
+		return &countedConn{Conn: conn, used: &used}, nil
 	}
 	c := client(t, o)
 	for range 5 {
@@ -310,7 +328,7 @@ func TestCloseIsForGood(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	if n := opened.Load(); n != 1 {
+	if n := used.Load(); n != 1 {
 		t.Errorf("%d connections for five calls", n)
 	}
 	c.Close()
