@@ -248,7 +248,7 @@ func passing(path string) []string {
 	case "/v3/cluster/member/list":
 		fields = append(fields, "peerURLs", "clientURLs")
 	case "/holdfast/v1/status":
-		fields = append(fields, "version", "term", "revision", "raftIndex", "appliedIndex", "featureLevel", "sizeBytes", "sizeInUseBytes", "connections", "certificates", "peerURLs", "clientURLs", "key", "protects",
+		fields = append(fields, "version", "term", "revision", "raftIndex", "appliedIndex", "featureLevel", "sizeBytes", "sizeInUseBytes", "caSizeBytes", "connections", "certificates", "peerURLs", "clientURLs", "key", "protects",
 			"weakenings", "quotaBytes", "file", "inForce", "adminSocket", "disk", "nextCertificate")
 		fields = append(fields, "advice", "what", "remedy", "cause", "text") // prose for people
 	}

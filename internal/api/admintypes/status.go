@@ -82,6 +82,7 @@ type Status struct {
 	Size         int64               `json:"sizeBytes"`
 	SizeInUse    int64               `json:"sizeInUseBytes"`
 	Quota        int64               `json:"quotaBytes"`
+	CASize       int64               `json:"caSizeBytes"` // logical size of the certificate records, which the quota does not count
 	Members      []StatusMember      `json:"members"`
 	Alarms       []string            `json:"alarms"`
 	Sealing      Sealing             `json:"sealing"`

@@ -115,12 +115,13 @@ func (k *Renewer) Run(ctx context.Context, looked func()) {
 // the files do not reflect. The loaded argument specifies whether the application has reloaded the
 // files. pause returns false if ctx is done.
 func (k *Renewer) pause(ctx context.Context, rest time.Duration, loaded bool) bool {
-	for end := time.Now().Add(rest); ; {
+	// Certificates expire by the wall clock, which can step, and continues while a host is suspended.
+	for end, began := time.Now().Add(rest), k.env.Now().Round(0); ; {
 		// The cluster does not link a workload's certificates, and would list each as another host.
 		if loaded && k.o.Workload == nil && k.adopted != nil && k.lastLogged[stepWrite].text == "" {
 			k.tracker.checkIn(ctx, k.store, k.log)
 		}
-		if !wait.For(ctx, min(trackEvery, time.Until(end))) || !time.Now().Before(end) {
+		if !wait.For(ctx, min(trackEvery, time.Until(end))) || !time.Now().Before(end) || k.env.Now().Sub(began).Abs() > maxCheckInterval {
 			return ctx.Err() == nil
 		}
 		t, err := k.trust(ctx)

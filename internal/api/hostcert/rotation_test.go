@@ -38,3 +38,23 @@ func TestAgentFollowsRotation(t *testing.T) {
 	look(awake, false, 1)
 	look(asleep, true, 1)
 }
+
+// TestExtendedAnchorWaitsForRenewal: hosts renew at different times, so they do not reload together.
+func TestExtendedAnchorWaitsForRenewal(t *testing.T) {
+	t.Parallel()
+	c := publicport.Start(t)
+	s := In(c.Issue("web"))
+	h, err := s.Load()
+	check(t, err)
+	before := read(t, s.CA)
+	sameKey, otherKey := before+"\n", read(t, c.Issue("short"), CAFile)
+	check(t, s.adopt(&pkitypes.Trust{CA: sameKey, Extended: true}, h))
+	if read(t, s.CA) != before {
+		t.Error("an extension has replaced the file before a renewal")
+	}
+	for _, trust := range []pkitypes.Trust{{CA: sameKey}, {CA: otherKey, Extended: true}} {
+		if check(t, s.adopt(&trust, h)); read(t, s.CA) != trust.CA {
+			t.Errorf("the file was not replaced (extended: %t)", trust.Extended)
+		}
+	}
+}

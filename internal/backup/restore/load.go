@@ -142,8 +142,7 @@ func (s *Source) Load(ctx context.Context, e *storage.Engine) (*Loaded, error) {
 }
 
 // Verify reads and verifies the files that Load would use to build the state, without storing
-// anything.
-// rows receives the rows of the full backup.
+// anything. rows receives the rows of the full backup and the later writes.
 func (s *Source) Verify(ctx context.Context, rows *mvcc.Picker) (*Loaded, error) {
 	l, err := s.loadBase(ctx, func(r io.Reader) (state.SnapshotInfo, error) {
 		rows.Reset() // an unusable file may have been read first
@@ -152,7 +151,9 @@ func (s *Source) Verify(ctx context.Context, rows *mvcc.Picker) (*Loaded, error)
 	if err != nil {
 		return nil, err
 	}
-	if err := s.replay(ctx, newPlayer(&s.o, l, nil)); err != nil {
+	p := newPlayer(&s.o, l, nil)
+	p.rows = rows
+	if err := s.replay(ctx, p); err != nil {
 		return nil, err
 	}
 	return l, nil

@@ -15,6 +15,8 @@ type player struct {
 	o *Options
 	l *Loaded
 	m *state.Machine // nil when only verifying
+	// rows receives the writes when only verifying. It may be nil.
+	rows *mvcc.Picker
 
 	at   state.Position // end of the last file that was replayed
 	past bool           // the target has been passed
@@ -89,6 +91,7 @@ func (p *player) play(e backupfile.Entry) error {
 				p.l.Time = time.UnixMilli(batch.Time).UTC()
 			}
 			if p.m == nil {
+				p.pick(batch)
 				return nil
 			}
 			p.l.Carryover.applied(e.Index)
@@ -99,6 +102,32 @@ func (p *player) play(e backupfile.Entry) error {
 		return nil
 	}
 	return p.l.Carryover.addEntry(e)
+}
+
+// pick passes the writes of a batch to p.rows. Without the state, it must assume that every
+// transaction has succeeded.
+func (p *player) pick(batch state.Batch) {
+	if p.rows == nil {
+		return
+	}
+	for _, c := range batch.Calls {
+		var ops []state.Op
+		switch r := c.Request.(type) {
+		case *state.Put:
+			ops = []state.Op{{Put: r}}
+		case *state.Delete:
+			ops = []state.Op{{Delete: r}}
+		case *state.Txn:
+			ops = r.Success
+		}
+		for _, op := range ops {
+			if op.Put != nil {
+				p.rows.Set(state.SpaceOf(c.Request), op.Put.Key, op.Put.Value)
+			} else if op.Delete != nil && op.Delete.Span.SingleKey() {
+				p.rows.Set(state.SpaceOf(c.Request), op.Delete.Span.Start, nil)
+			}
+		}
+	}
 }
 
 func (p *player) revision() int64 { return p.m.Space(mvcc.SpaceEtcd).Revision() }

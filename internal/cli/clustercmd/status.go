@@ -146,6 +146,9 @@ func printStatus(w io.Writer, s *admintypes.Status, now time.Time) error {
 		line("revision", "%d (term %d, index %d, applied %d)", s.Revision, s.Term, s.RaftIndex, s.AppliedIndex)
 		line("size", "%s in use, %s on disk, quota %s", formatBytes(s.SizeInUse), formatBytes(s.Size), formatBytes(s.Quota))
 	}
+	if s.Mode == string(config.ModeServer) && s.CASize > 0 {
+		line("", "%s of certificate records, outside the quota", formatBytes(s.CASize))
+	}
 	line("connections", "%d", s.Connections)
 	line("encryption", "key %s, generation %d, unlocked by %s", s.Sealing.Fingerprint, s.Sealing.Generation, s.Sealing.Key)
 	line("", "%s", s.Sealing.Protects)

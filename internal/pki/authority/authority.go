@@ -162,13 +162,13 @@ func New(o Options) *Authority {
 		base: b, own: a.ClusterIssuers, directory: a.Directory, signers: a.signers, records: a.records, swarms: a.Swarms,
 		ownRotation: a.ClusterRotation, services: services,
 	}
-	a.Extensions = &Extensions{base: b, directory: a.Directory, signers: a.signers, records: a.records, removals: a.Removals, swarms: a.Swarms, swarmSeen: map[string]time.Time{}}
 	a.StaleClients = &StaleClients{base: b, own: a.ClusterIssuers, records: a.records, seen: map[string]*clientUse{}}
 	a.SharedSecrets = &SharedSecrets{base: b, removals: a.Removals}
 	a.Expirations = &Expirations{base: b, uses: a.Usage, own: a.ClusterIssuers, directory: a.Directory, records: a.records}
 	a.CertificateLog = &CertificateLog{base: b, own: a.ClusterIssuers, issuedLog: certlog.New(o.Core, o.System, o.Secrets, o.Rand)}
 	a.Describer = &Describer{base: b, own: a.ClusterIssuers, directory: a.Directory, crls: a.CRLs}
 	a.Hosts = &Hosts{base: b, directory: a.Directory, records: a.records, renewals: a.Renewals, describer: a.Describer, uses: a.Usage}
+	a.Extensions = &Extensions{base: b, directory: a.Directory, signers: a.signers, hosts: a.Hosts, removals: a.Removals, swarms: a.Swarms, refused: map[string]time.Time{}}
 	a.mover = Mover{
 		base: b, own: a.ClusterIssuers, directory: a.Directory, signers: a.signers, records: a.records, crls: a.CRLs, lifecycle: a.Lifecycle,
 	}

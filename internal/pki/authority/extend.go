@@ -4,7 +4,6 @@ import (
 	"context"
 	"crypto/x509"
 	"errors"
-	"slices"
 	"time"
 
 	"holdfast.dev/holdfast/internal/api/pkitypes"
@@ -23,11 +22,11 @@ type Extensions struct {
 	*base
 	directory *Directory
 	signers   *signers
-	records   *records
+	hosts     *Hosts
 	removals  *Removals
 	swarms    *Swarms
 
-	swarmSeen map[string]time.Time // when each CA was found to serve a swarm; used only by Maintain
+	refused map[string]time.Time // when each key was last found to be barred; used only by Maintain
 }
 
 // hasDefaultLifetime reports whether this cluster chose the lifetime of n.
@@ -73,10 +72,17 @@ func (e *Extensions) extend(ctx context.Context, n *CA) error {
 		return nil
 	}
 	own, now := n.Certificate(), e.agreedTime()
-	if now.Before(own.NotBefore.Add(own.NotAfter.Sub(own.NotBefore)/2)) || !now.Before(end) || e.o.Core.FailedOver() || e.requireLevel(ctx, state.LifetimeLevel) != nil {
+	if now.Before(halfLife(own)) || !now.Before(end) || e.o.Core.FailedOver() || e.requireLevel(ctx, state.LifetimeLevel) != nil {
+		return nil
+	}
+	digest := certs.KeyDigest(own)
+	if now.Sub(e.refused[digest]).Abs() < 24*time.Hour { // barred can read all certificates of n
 		return nil
 	}
 	if barred, err := e.barred(ctx, n); err != nil || barred {
+		if err == nil {
+			e.refused[digest] = now
+		}
 		return err
 	}
 	key, err := e.signers.signer(ctx, n)
@@ -85,8 +91,8 @@ func (e *Extensions) extend(ctx context.Context, n *CA) error {
 	}
 	by := certs.Authority{Signer: key}
 	if n.Mode == pkitypes.ModeInternal {
-		if by, err = e.signers.servicesRoot(ctx, e.o.System); err != nil || !by.Certificate.Equal(n.Chain[1]) {
-			return err // a CA under a previous services root must be rotated instead
+		if by, err = e.signers.servicesRoot(ctx, e.o.System); err != nil {
+			return err
 		}
 	}
 	cert, err := certs.Extend(e.source(), by, own, end)
@@ -112,26 +118,29 @@ func (e *Extensions) extend(ctx context.Context, n *CA) error {
 	return err
 }
 
-// barred reports whether a removed member knew the key of n, or n is revoked or serves a swarm.
+// barred reports whether n must be rotated instead: a removed member knew its key, or it is revoked,
+// is under a previous services root or serves a swarm.
 func (e *Extensions) barred(ctx context.Context, n *CA) (bool, error) {
-	digest := certs.KeyDigest(n.Certificate())
-	last, _, err := e.removals.lastRemoval(ctx)
-	if err != nil || slices.Contains(last.Keys, digest[:16]) || e.o.Now().Sub(e.swarmSeen[digest]).Abs() < 24*time.Hour {
-		return true, err
+	if exposed, err := e.removals.Knew(ctx, n); err != nil || exposed {
+		return exposed, err
 	}
 	if n.Mode == pkitypes.ModeInternal {
+		if root, err := e.signers.servicesRoot(ctx, e.o.System); err != nil || !root.Certificate.Equal(n.Chain[1]) {
+			return true, err
+		}
 		if revoked, err := e.space.Get(ctx, state.RevokedKey(certs.Name(n.Chain[0], n.Chain[1])), true); err != nil || revoked != nil {
 			return true, err
 		}
 	}
-	if err = e.swarms.checkNoSwarm(ctx, n); errors.Is(err, errUsedBySwarm) { // reads all certificates of n
-		e.swarmSeen[digest] = e.o.Now()
+	err := e.swarms.checkNoSwarm(ctx, n)
+	if errors.Is(err, errUsedBySwarm) {
 		return true, nil
 	}
-	return err != nil, err
+	return false, err
 }
 
-// ConfirmCopies records that all copies of the earlier ca.pem of a CA have been replaced.
+// ConfirmCopies records that all copies of the earlier ca.pem of a CA have been replaced. It fails while
+// a certificate agent reports such a copy, because a program that was restarted has read that copy.
 func (e *Extensions) ConfirmCopies(ctx context.Context, who policy.Principal, name string) (*CA, error) {
 	ctx, err := e.AdministerCA(ctx, who, policy.CAManage, name, actionConfirm, name)
 	if err != nil {
@@ -140,6 +149,15 @@ func (e *Extensions) ConfirmCopies(ctx context.Context, who policy.Principal, na
 	n, err := e.directory.Lookup(ctx, name)
 	if err != nil || n.record.CopiesExpire.IsZero() {
 		return n, err
+	}
+	var behind pkitypes.Rotation
+	if err := e.hosts.AddHosts(ctx, name, &behind); err != nil {
+		return nil, err
+	}
+	if behind.HostsBehind > 0 {
+		first := behind.Hosts[0]
+		return nil, pkitypes.ErrCopiesRemain.WithHint("%q at %s is one of %d hosts that `holdfast rotate status %s` lists. On each host, wait for the next renewal or run `holdfast cert renew DIR`, "+
+			"and then restart the programs that read ca.pem only at startup", first.Subject, first.Address, behind.HostsBehind, name)
 	}
 	record := n.record
 	record.CopiesExpire = time.Time{}

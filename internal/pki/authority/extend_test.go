@@ -48,7 +48,8 @@ func TestEarlierDefaultLifetimeIsExtended(t *testing.T) {
 		if h.check(h.Maintain(ctx)); !h.lookUp("web").Certificate().Equal(before.Certificate()) {
 			t.Fatalf("%s: one clock has caused an extension", mode)
 		}
-		earlier := h.sign("web", "one.example.com")
+		earlier, host := h.sign("web", "one.example.com"), h.issue("web", "server", "db", 0, "db.example.com")
+		h.checkIn("web", host)
 		h.agreeOn(h.now)
 		h.check(h.Maintain(ctx))
 		after := h.lookUp("web")
@@ -69,6 +70,9 @@ func TestEarlierDefaultLifetimeIsExtended(t *testing.T) {
 			_, err := h.Lifecycle.Create(ctx, h.admin, CreateRequest{Name: "web", Mode: mode, Life: requested, Existing: true})
 			h.check(err)
 		}
+		_, err = h.Extensions.ConfirmCopies(ctx, h.admin, "web")
+		h.wantError("a confirmation while an agent has the previous file", err, pkitypes.ErrCopiesRemain)
+		h.checkIn("web", host)
 		_, err = h.Extensions.ConfirmCopies(ctx, h.admin, "web")
 		h.check(err)
 		h.check(h.Maintain(ctx))

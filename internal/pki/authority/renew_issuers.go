@@ -43,12 +43,15 @@ func (ro *ClusterRotation) HasRootKey() bool {
 	return ok && err == nil
 }
 
+// halfLife returns the time after which a CA with a short lifetime is renewed.
+func halfLife(c *x509.Certificate) time.Time { return c.NotBefore.Add(c.NotAfter.Sub(c.NotBefore) / 2) }
+
 // RenewIssuers stages new issuers under the same root once the current issuers have passed half of
 // their lifetime. reached is a time that the clocks of most members have reached. RenewIssuers does
 // nothing on a member without the root key, or after a failover to another cluster.
 func (ro *ClusterRotation) RenewIssuers(ctx context.Context, reached time.Time) error {
 	issuer := ro.ShortIssuer()
-	if issuer == nil || reached.Before(issuer.NotBefore.Add(issuer.NotAfter.Sub(issuer.NotBefore)/2)) ||
+	if issuer == nil || reached.Before(halfLife(issuer)) ||
 		!reached.Before(ro.own.Root().NotAfter) || ro.o.Core.FailedOver() || !ro.HasRootKey() {
 		return nil
 	}
@@ -81,8 +84,8 @@ const (
 // Describe returns a sentence for the admin, or "" for KeepsCA.
 func (r Revival) Describe() string {
 	return map[Revival]string{
-		NewIssuers: "the cluster's issuers have expired, so a restore replaces them under the same root; clients keep their ca.pem, but need new certificates",
-		NewRoot:    "the cluster's issuers have expired, and its root has expired or its key is not available, so a restore creates a new root; clients need a new ca.pem and new certificates",
+		NewIssuers: "the cluster's issuers have expired, so a restore or a failover replaces them under the same root; clients keep their ca.pem, but need new certificates",
+		NewRoot:    "the cluster's issuers have expired, and its root has expired or its key is not available, so a restore or a failover creates a new root; clients need a new ca.pem and new certificates",
 	}[r]
 }
 

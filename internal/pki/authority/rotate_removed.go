@@ -129,6 +129,14 @@ func (rm *Removals) lastRemoval(ctx context.Context) (r removal, keys []keyInUse
 	return r, slices.DeleteFunc(keys, func(k keyInUse) bool { return !slices.Contains(r.Keys, k.id) }), err
 }
 
+// Knew reports whether the most recently removed member had access to the key of the named CA n. It
+// reads this member's local state.
+func (rm *Removals) Knew(ctx context.Context, n *CA) (bool, error) {
+	var r removal
+	_, err := rm.space.Load(ctx, []byte(removalKey), true, &r)
+	return n.Certificate() != nil && slices.Contains(r.Keys, certs.KeyDigest(n.Certificate())[:16]), err
+}
+
 // ExposedKeys returns the keys that the most recently removed member had access to and that are
 // still in use, or nil if all of them have been rotated. It reads this member's local state.
 func (rm *Removals) ExposedKeys(ctx context.Context) (*pkitypes.ExposedKeys, error) {

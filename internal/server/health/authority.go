@@ -28,8 +28,6 @@ func (m *Monitor) checkAuthorities(ctx context.Context, a *assessment) {
 	if a.failed(needAuthority, "read the CAs", err) {
 		return
 	}
-	exposed, err := m.Authority.Removals.ExposedKeys(ctx)
-	a.failed(needAuthority, "determine which keys removed members had", err)
 	if m.Authority.ClusterRotation.WaitsForApply() {
 		a.adviseApply("the cluster's new root", "holdfast rotate ca")
 	}
@@ -41,7 +39,7 @@ func (m *Monitor) checkAuthorities(ctx context.Context, a *assessment) {
 		phase, warning := ca.Phase(), authorityWarning
 		if ca.Mode == pkitypes.ModeRole {
 			phase = m.Authority.ClusterRotation.Phase()
-		} else if exposed != nil && slices.Contains(exposed.What, "the "+ca.Name+" CA") {
+		} else if exposed, err := m.Authority.Removals.Knew(ctx, ca); !a.failed(needAuthority, "determine which keys removed members had", err) && exposed && !ca.Replaced() {
 			warning = year
 		}
 		need, ok := expiringAuthority(ca, a.now, warning)
@@ -74,8 +72,8 @@ func (a *assessment) checkCopies(ca *authority.CA) {
 		return
 	}
 	what := fmt.Sprintf("CA %s was extended, but copies of its previous ca.pem are valid only until %s", ca.Name, end.UTC().Format(time.DateOnly))
-	remedy := fmt.Sprintf("replace the copies that no certificate agent maintains with the output of `holdfast ca show %s --output ca`, "+
-		"restart the programs that read the file only at startup, and run `holdfast ca confirm %[1]s`", ca.Name)
+	remedy := fmt.Sprintf("replace the copies with the output of `holdfast ca show %s --output ca`; certificate agents do that at their next renewal. "+
+		"Then restart the programs that read the file only at startup, and run `holdfast ca confirm %[1]s`", ca.Name)
 	if end.Sub(a.now).Abs() < authorityWarning {
 		a.problem(needAuthority, what, remedy)
 	} else {
@@ -129,7 +127,6 @@ func expiringAuthority(a *authority.CA, now time.Time, warning time.Duration) (a
 		verb = "expired"
 	}
 	need := admintypes.StatusNeed{Reason: needAuthority, What: fmt.Sprintf("CA %s %s on %s, and its certificates are not valid after that date", a.Name, verb, c.NotAfter.UTC().Format("2006-01-02"))}
-	name, _, _ := strings.Cut(a.Name, ".")
 	switch a.Mode {
 	case pkitypes.ModeRoot:
 		need.Remedy = "rotate the CA with `holdfast rotate ca services`, then rotate each internal CA, because internal CAs expire with this CA"
@@ -141,7 +138,7 @@ func expiringAuthority(a *authority.CA, now time.Time, warning time.Duration) (a
 	case pkitypes.ModeExternal:
 		need.Remedy = "have the parent CA sign its CSR again, then run `holdfast ca accept`"
 	case pkitypes.ModeInternal, pkitypes.ModeSelfSigned:
-		need.Remedy = fmt.Sprintf("rotate it with `holdfast rotate ca %s`. Alternatively, create a new CA with `holdfast ca create`, configure clients to trust both CAs, and reissue the certificates from the new CA", name)
+		need.Remedy = fmt.Sprintf("rotate it with `holdfast rotate ca %s`. Alternatively, create a new CA with `holdfast ca create`, configure clients to trust both CAs, and reissue the certificates from the new CA", rotationName(a))
 	}
 	return need, true
 }

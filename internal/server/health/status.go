@@ -66,7 +66,7 @@ func (m *Monitor) assess(ctx context.Context, cs core.Status) (*admintypes.Statu
 		Mode: string(m.Config.Mode), Name: m.Config.Name, Version: member.Version,
 		Cluster: admintypes.HexID(cs.Header.Cluster), Member: admintypes.HexID(cs.Header.Member), Term: cs.Header.Term, Revision: cs.Header.Revision,
 		RaftIndex: cs.RaftIndex, AppliedIndex: cs.AppliedIndex, FeatureLevel: cs.FeatureLevel, Learner: cs.Learner,
-		Size: cs.DBSize, SizeInUse: cs.DBSizeInUse, Quota: cs.Quota,
+		Size: cs.DBSize, SizeInUse: cs.DBSizeInUse, Quota: cs.Quota, CASize: cs.CASize,
 		Members: []admintypes.StatusMember{}, Alarms: []string{}, Weakenings: m.InsecureSettings(), Damage: m.corruptFiles.count(),
 	}
 	if cs.Leader != 0 {

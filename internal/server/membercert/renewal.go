@@ -139,8 +139,8 @@ func (r *Renewal) follow(now time.Time) {
 		if !r.behind && now.Sub(r.lastCheck).Abs() < renewCheckInterval && removed == r.removed {
 			return
 		}
-		r.lastCheck, r.removed = now, removed
-		if reached, _, ok := r.AgreedTime(); ok { // before renew, which fails if the issuers have expired
+		r.lastCheck, r.removed = now.Round(0), removed // certificates expire by the wall clock, also during a suspension
+		if reached, _, ok := r.AgreedTime(); ok {      // before renew, which fails if the issuers have expired
 			if err := r.Authority.ClusterRotation.RenewIssuers(ctx, reached); err != nil && r.Life.Ctx.Err() == nil {
 				r.Env.Log.Warn("failed to renew the cluster's issuers; retrying", "error", err)
 			}

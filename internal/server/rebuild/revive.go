@@ -32,8 +32,7 @@ func planRevival(l *restore.Loaded, row func([]byte) ([]byte, error), now time.T
 	return authority.PlanRevival(row, key, now)
 }
 
-// Verify is like from.Verify, but also says what a restore would do with the cluster CA of the full
-// backup.
+// Verify is like from.Verify, but also says what a restore would do with the cluster CA.
 func Verify(ctx context.Context, from *restore.Source, now time.Time) (*restore.Loaded, authority.Revival, error) {
 	rows := mvcc.NewPicker(mvcc.SpaceCA, append(authority.RevivalRows(), []byte(backup.RootKeyRow)))
 	l, err := from.Verify(ctx, rows)

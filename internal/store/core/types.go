@@ -38,6 +38,7 @@ type Status struct {
 	Learner      bool
 	DBSize       int64 // bytes on disk
 	DBSizeInUse  int64 // logical bytes of SpaceEtcd
+	CASize       int64 // logical bytes of SpaceCA
 	Quota        int64
 	FeatureLevel uint32
 	Upgrade      Upgrade

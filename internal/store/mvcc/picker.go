@@ -1,6 +1,9 @@
 package mvcc
 
-import "bytes"
+import (
+	"bytes"
+	"slices"
+)
 
 // Picker reads the current values of a few keys from the rows of a snapshot, without storing the
 // other rows.
@@ -35,6 +38,13 @@ func (p *Picker) Add(key, value []byte) error {
 		p.found[string(wanted)] = bytes.Clone(r.value)
 	}
 	return nil
+}
+
+// Set records a later change of a key in a space. A nil value deletes the key.
+func (p *Picker) Set(space SpaceID, key, value []byte) {
+	if space == p.space && slices.ContainsFunc(p.keys, func(wanted []byte) bool { return bytes.Equal(wanted, key) }) {
+		p.found[string(key)] = bytes.Clone(value)
+	}
 }
 
 // Value returns the value of a key, or nil if it does not exist. It never fails.

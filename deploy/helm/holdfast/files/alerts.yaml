@@ -121,7 +121,7 @@ groups:
         annotations:
           summary: "A CA expires soon, and clients that trust it need a replacement"
           description: "Run `holdfast status` for the affected members and the recommended action."
-          runbook: docs/certificates/managing-cas.md#lifetimes-and-expiry
+          runbook: docs/certificates/lifetimes.md#what-expires-when
       - alert: HoldfastIssuedCertificateEnds
         expr: max by (job) (holdfast_needs{reason="issued-certificate-ends"}) > 0
         labels:
