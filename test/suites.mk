@@ -226,6 +226,10 @@ test-docker: engine-tools build ## Test the Docker plugin, the proxy and Swarm w
 test-hosts: engine-tools build ## Test the KMS and Docker plugins through cluster changes
 	cd test && HOLDFAST_HOSTS=1 $(SUITE) -run '^TestRealHosts' ./e2e
 
+# Steps the laboratory clock under running programs. Requires openssl.
+test-decade: ## Run a new and a released cluster for ten years (about 15 minutes)
+	cd test && HOLDFAST_DECADE=1 $(SUITE) -timeout 60m -parallel 2 -run '^TestDecade' ./e2e
+
 # Fails if dockerd cannot run. Otherwise the tests that need it would be skipped and appear to pass.
 engine-tools:
 	@dockerd --version && unshare --net --mount --pid --fork true || { echo "this needs root and dockerd: apt-get install docker.io"; exit 1; }

@@ -210,7 +210,7 @@ const maxPublic = 8
 // recordSeen records the time at which the standby was last seen, so that the status on any member
 // can report a standby that has stopped following.
 func (f *follower) recordSeen(ctx context.Context, now time.Time) {
-	if now.Sub(f.lastRecorded) < followRecordInterval {
+	if wait.Elapsed(f.lastRecorded, now) < followRecordInterval {
 		return
 	}
 	f.lastRecorded = now

@@ -14,7 +14,6 @@ import (
 	"holdfast.dev/holdfast/internal/security/seal"
 	"holdfast.dev/holdfast/internal/store/caspace"
 	"holdfast.dev/holdfast/internal/store/mvcc"
-	"holdfast.dev/holdfast/internal/store/state"
 )
 
 // Recovery is the cluster's stored record of its recovery code. It does not contain the code
@@ -175,7 +174,11 @@ func (c CodeChange) replace(ctx context.Context, who policy.Principal, before co
 	if rows[RecoveryRow], err = json.Marshal(recovery); err != nil {
 		return err
 	}
-	done, err := s.putIf(ctx, []state.Compare{caspace.Unchanged([]byte(RecoveryRow), caspace.Revision(before.recovery)), caspace.Unchanged([]byte(withdrawnRow), caspace.Revision(before.withdrawn))}, rows)
+	conditions, err := s.keepOpenable(ctx, before.recovery, rows)
+	if err != nil {
+		return err
+	}
+	done, err := s.putIf(ctx, append(conditions, caspace.Unchanged([]byte(RecoveryRow), caspace.Revision(before.recovery)), caspace.Unchanged([]byte(withdrawnRow), caspace.Revision(before.withdrawn))), rows)
 	if err != nil {
 		return err
 	}

@@ -11,7 +11,9 @@ import (
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/base/wait"
 	"holdfast.dev/holdfast/internal/security/policy"
+	"holdfast.dev/holdfast/internal/security/seal"
 	"holdfast.dev/holdfast/internal/store/caspace"
+	"holdfast.dev/holdfast/internal/store/mvcc"
 	"holdfast.dev/holdfast/internal/store/state"
 )
 
@@ -44,6 +46,26 @@ func (s *Service) awaitRootKey(ctx context.Context, code string) {
 type rootKey struct {
 	Code   string `json:"code"`
 	Sealed []byte `json:"sealed"`
+	// Recovery is the value that RecoveryRow had before the code was replaced. If no member has the key,
+	// nothing encrypts it for the new code, and the previous code is the only way to open it.
+	Recovery json.RawMessage `json:"recovery,omitempty"`
+}
+
+// keepOpenable adds a write to rows after which the root key still opens with the recovery code in
+// previous, and returns the conditions of that write.
+func (s *Service) keepOpenable(ctx context.Context, previous *mvcc.KV, rows map[string][]byte) ([]state.Compare, error) {
+	kv, err := s.space.Get(ctx, []byte(RootKeyRow), true)
+	if err != nil || kv == nil || previous == nil {
+		return nil, err
+	}
+	var key rootKey
+	var recovery Recovery
+	if err := cmp.Or(caspace.Decode(kv, &key), caspace.Decode(previous, &recovery)); err != nil || key.Code != recovery.Code {
+		return nil, err
+	}
+	key.Recovery = previous.Value
+	rows[RootKeyRow], err = json.Marshal(key)
+	return []state.Compare{caspace.Unchanged(kv.Key, kv.ModRevision)}, err
 }
 
 // rotationRow is owned by package authority. It changes whenever a root CA changes.
@@ -111,11 +133,17 @@ func (s *Service) sealRootKey(ctx context.Context, row string, pem []byte) ([]by
 	return json.Marshal(rootKey{Code: recovery.Code, Sealed: sealed})
 }
 
-// OpenRootKey decrypts a row written by KeepRootKey and returns the key as PEM.
-func OpenRootKey(row []byte, decrypt func([]byte) ([]byte, error)) ([]byte, error) {
+// OpenRootKey decrypts a row written by KeepRootKey and returns the key as PEM. If the row is
+// encrypted for a previous recovery code, OpenRootKey tries codes.
+func OpenRootKey(row []byte, decrypt func([]byte) ([]byte, error), codes ...seal.Secret) ([]byte, error) {
 	var r rootKey
 	if err := json.Unmarshal(row, &r); err != nil {
 		return nil, fmt.Errorf("cannot decode row %s: %w", RootKeyRow, err)
+	}
+	for _, code := range codes {
+		if previous, err := RootOpener(r.Recovery, code); err == nil {
+			decrypt = previous
+		}
 	}
 	return decrypt(r.Sealed)
 }
@@ -135,10 +163,14 @@ func (s *Service) SealedRootKey(ctx context.Context, who policy.Principal) (out 
 	if err := cmp.Or(err1, err2); err != nil {
 		return out, err
 	}
-	if !ok || key.Code != recovery.Code {
+	switch {
+	case ok && key.Code == recovery.Code:
+		out.Recovery, err1 = json.Marshal(recovery)
+	case key.Recovery != nil:
+		out.Recovery = key.Recovery
+	default:
 		return out, errNoSealedRootKey
 	}
-	out.Recovery, err1 = json.Marshal(recovery)
 	out.Key, err2 = json.Marshal(key)
 	return out, cmp.Or(err1, err2)
 }

@@ -33,7 +33,9 @@ func (s *Service) recoveryStatus(ctx context.Context) (backuptypes.RecoveryStatu
 	if out.RootKey = backuptypes.RootKeyKept; s.o.Secrets == nil {
 		out.RootKey = ""
 	} else if root.Code != have.Code {
-		out.RootKey = backuptypes.RootKeyMissing
+		if out.RootKey = backuptypes.RootKeyMissing; root.Recovery != nil {
+			out.RootKeyCode = root.Code
+		}
 	}
 	signer, err := s.signer(ctx, true)
 	if err != nil {

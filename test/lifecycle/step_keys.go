@@ -138,3 +138,19 @@ func (w *world) rotateAll() {
 	w.changes(func() { w.administer("rotate --all --code-out $CODE") },
 		fmt.Sprintf("code_id %s", w.admin()), fmt.Sprintf("secret_since %s", w.admin()), fmt.Sprintf("api %s kms/status", w.admin()))
 }
+
+// rotateRoutine is the yearly rotation, which must change no ca.pem.
+func (w *world) rotateRoutine() {
+	trusted := func() (files string) {
+		for _, name := range []string{"client", "web"} {
+			files += w.eventually("on %s ca show %s --output ca", w.admin(), name).stdout
+		}
+		return files
+	}
+	idle := w.rotation("").Phase == "" && w.rotation("web").Phase == "" // another rotation can advance at any time
+	before := trusted()
+	w.changes(func() { w.administer("rotate --all --keep-roots") }, fmt.Sprintf("secret_since %s", w.admin()), fmt.Sprintf("api %s kms/status", w.admin()))
+	if idle && trusted() != before {
+		failf("rotate --all --keep-roots has changed a ca.pem")
+	}
+}

@@ -122,6 +122,7 @@ var serverSteps = []*step{
 		possible: func(s situation) bool { return s.provider },
 	},
 
+	{name: "rotate-routine", run: (*world).rotateRoutine, possible: modern, late: 3},
 	{name: "apply", run: (*world).apply, possible: modern, late: 3},
 	{name: "list", run: (*world).list, local: true, onlyStarts: true, possible: modern, late: 3},
 	{

@@ -58,6 +58,7 @@ var suites = []suite{
 	{name: "docker", minutes: 2, needs: engine},
 	{name: "hosts", minutes: 7, needs: engine + " kube-apiserver nginx"},
 	{name: "rotation", minutes: 20, short: "ROUNDS=4", needs: engine + " kube-apiserver nginx"},
+	{name: "decade", minutes: 15, needs: "openssl"},
 	{name: "aws-kms", minutes: 2, needs: "aws-encryption-provider"},
 	{name: "vault", minutes: 5, needs: "vault"},
 	{name: "keys", minutes: 60, short: "STEPS=50", needs: "swtpm"},

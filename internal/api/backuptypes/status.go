@@ -72,6 +72,8 @@ type RecoveryStatus struct {
 	By      string    `json:"by,omitempty"`
 	Signer  string    `json:"signer,omitempty"`  // empty until the first backup
 	RootKey string    `json:"rootKey,omitempty"` // RootKeyKept or RootKeyMissing; empty if the cluster has no root CA
+	// RootKeyCode is the ID of the previous recovery code that still opens a missing root key.
+	RootKeyCode string `json:"rootKeyCode,omitempty"`
 }
 
 // Values of RecoveryStatus.RootKey.

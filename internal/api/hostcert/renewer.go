@@ -115,13 +115,12 @@ func (k *Renewer) Run(ctx context.Context, looked func()) {
 // the files do not reflect. The loaded argument specifies whether the application has reloaded the
 // files. pause returns false if ctx is done.
 func (k *Renewer) pause(ctx context.Context, rest time.Duration, loaded bool) bool {
-	// Certificates expire by the wall clock, which can step, and continues while a host is suspended.
-	for end, began := time.Now().Add(rest), k.env.Now().Round(0); ; {
+	for end, began := time.Now().Add(rest), k.env.Now(); ; {
 		// The cluster does not link a workload's certificates, and would list each as another host.
 		if loaded && k.o.Workload == nil && k.adopted != nil && k.lastLogged[stepWrite].text == "" {
 			k.tracker.checkIn(ctx, k.store, k.log)
 		}
-		if !wait.For(ctx, min(trackEvery, time.Until(end))) || !time.Now().Before(end) || k.env.Now().Sub(began).Abs() > maxCheckInterval {
+		if !wait.For(ctx, min(trackEvery, time.Until(end))) || !time.Now().Before(end) || wait.Elapsed(began, k.env.Now()) > maxCheckInterval {
 			return ctx.Err() == nil
 		}
 		t, err := k.trust(ctx)
@@ -219,7 +218,8 @@ func (k *Renewer) renewIfDue(ctx context.Context, h *KeyPair) (bool, error) {
 	if k.refusedSerial != serial || !now.Before(k.again) {
 		k.refusal = nil
 	}
-	if now.Before(k.due(h)) && !h.replaced || k.refusal != nil {
+	premature := now.Before(h.Leaf().NotBefore) && k.adopted != nil && !k.adopted.Time.IsZero() && k.adopted.Time.Before(h.Leaf().NotBefore)
+	if now.Before(k.due(h)) && !h.replaced && !premature || k.refusal != nil {
 		return false, nil
 	}
 	answer, err := k.renew(ctx, h)

@@ -217,11 +217,17 @@ func (s Store) renew(ctx context.Context, t *Tracker, h *KeyPair, newKey bool) (
 	if err != nil {
 		return nil, err
 	}
+	// Certificates are backdated by up to an hour.
+	if next, err := parse([]byte(answer.Certificate), keyText); err == nil && t.env.Now().After(h.Leaf().NotBefore) && h.Leaf().NotBefore.Sub(next.Leaf().NotBefore) > 2*time.Hour {
+		return nil, errClockBehind
+	}
 	if err := s.accept(t, origin, answer, keyText); err != nil {
 		return nil, err
 	}
 	return answer, nil
 }
+
+var errClockBehind = fault.New(fault.Denied, "the renewed certificate is older than the current certificate, which was kept").WithHint("check the clocks of the members")
 
 // accept stores a new certificate, and what the response says about the cluster at origin.
 func (s Store) accept(t *Tracker, origin pkitypes.Origin, answer *admintypes.SignAnswer, keyText []byte) error {

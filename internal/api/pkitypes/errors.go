@@ -64,6 +64,7 @@ var (
 	ErrMembersOnly         = fault.New(fault.Denied, "member certificates are issued only when a member joins")
 	ErrDisabled            = fault.New(fault.Denied, "the CA is disabled and no longer issues certificates")
 	ErrConcurrentChange    = fault.New(fault.Unavailable, "the CA was modified concurrently; try again")
+	ErrServicesRootInvalid = fault.New(fault.Conflict, "the services root is not valid at this time")
 	ErrCopiesRemain        = fault.New(fault.Conflict, "some hosts do not have the current ca.pem yet")
 	ErrPolicyConflict      = fault.New(fault.Conflict, "the CA has been modified since it was read")
 )

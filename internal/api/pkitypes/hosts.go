@@ -79,6 +79,8 @@ type Trust struct {
 	// Extended is true if the cluster has extended the CA automatically. A host that already trusts the
 	// same keys takes CA with its next renewal, so that the hosts do not all reload at once.
 	Extended bool `json:"extended,omitempty"`
+	// Time is the member's time. A host renews a certificate that is not valid yet by both clocks.
+	Time time.Time `json:"time,omitzero"`
 
 	// The remaining fields tell the host how to reach the cluster. Earlier releases do not send
 	// these fields.

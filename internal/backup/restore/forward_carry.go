@@ -53,6 +53,12 @@ func (l *Carryover) CarryOver(m *state.Machine, who policy.Principal, skipRevoca
 	if faultinject.RollBackKeys.Planted() {
 		l.found = nil
 	}
+	for _, found := range slices.Backward(l.found) {
+		if found.certain {
+			c.CarryIssuers(found.rows)
+			break
+		}
+	}
 	restored := m.Access()
 	var agents []agentRow
 	for _, found := range l.found {

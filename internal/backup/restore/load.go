@@ -33,6 +33,7 @@ type Loaded struct {
 	// none.
 	Encryption []byte
 	Decrypt    func(sealed []byte) ([]byte, error) // decrypts data that was encrypted for the recovery code
+	Codes      []seal.Secret                       // the recovery codes that the admin has given
 	// RevisionUnknown means that Revision is only a lower bound. Only Verify can leave it unknown.
 	RevisionUnknown bool
 	// Files is the number of files used to build the state. Skipped holds the errors of files that
@@ -189,6 +190,9 @@ func (s *Source) loadBase(ctx context.Context, read func(io.Reader) (state.Snaps
 			err = backupfile.ErrCorrupt.WithHint("the header does not match the content")
 		}
 		l = &Loaded{Info: r.Info, Secrets: r.Secrets, Revision: r.Info.Revision, Known: r.Info.Time, Decrypt: r.Decrypt, Files: 1}
+		if code := s.o.Keys.Code; code != nil {
+			l.Codes = append([]seal.Secret{*code}, s.o.Keys.MoreCodes...)
+		}
 		return err
 	}
 	if s.history == nil {

@@ -80,6 +80,10 @@ directory recovery code, use "holdfast seal recovery create".`,
 			case backuptypes.RootKeyKept:
 				w.Printf("root CA key\tin every backup\n")
 			case backuptypes.RootKeyMissing:
+				if s.RootKeyCode != "" {
+					w.Printf("root CA key\tonly the previous code %s opens it, until the member that holds the key runs; keep that code\n", s.RootKeyCode)
+					break
+				}
 				w.Printf("root CA key\tnot in backups: the member that holds the key has not run since the code was created\n")
 			}
 			return w.Flush()

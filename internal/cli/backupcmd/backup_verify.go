@@ -13,7 +13,6 @@ import (
 	"holdfast.dev/holdfast/internal/backup/restore"
 	"holdfast.dev/holdfast/internal/base/faultinject"
 	"holdfast.dev/holdfast/internal/cli/cmdutil"
-	"holdfast.dev/holdfast/internal/pki/authority"
 	"holdfast.dev/holdfast/internal/server/rebuild"
 )
 
@@ -42,7 +41,7 @@ use "holdfast backup list".`,
 			if err != nil {
 				return err
 			}
-			l, revival, err := rebuild.Verify(cmd.Context(), from, faultinject.Step(time.Now()))
+			l, expired, err := rebuild.Verify(cmd.Context(), from, faultinject.Step(time.Now()))
 			p.End()
 			if err != nil {
 				return err
@@ -50,7 +49,7 @@ use "holdfast backup list".`,
 			if len(l.Skipped) > 0 && (errors.Is(l.Skipped[0], backupfile.ErrCorrupt) || !o.stopAtGap) {
 				return cmdutil.WithHint(fmt.Errorf("a full backup cannot be used: %v", l.Skipped[0]), "you can still restore from an earlier full backup. If the file is corrupt, move it out of the destination")
 			}
-			return printVerified(cmd, l, revival, options, output)
+			return printVerified(cmd, l, expired, options, output)
 		},
 	}
 	o.flags(cmd)
@@ -58,7 +57,7 @@ use "holdfast backup list".`,
 	return cmd
 }
 
-func printVerified(cmd *cobra.Command, l *restore.Loaded, revival authority.Revival, o restore.Options, output string) error {
+func printVerified(cmd *cobra.Command, l *restore.Loaded, expired rebuild.Expired, o restore.Options, output string) error {
 	w := cmd.OutOrStdout()
 	until := l.Known
 	switch {
@@ -75,8 +74,8 @@ func printVerified(cmd *cobra.Command, l *restore.Loaded, revival authority.Revi
 			Revision int64               `json:"revision,omitempty"` // omitted if only a restore can determine it
 			Time     time.Time           `json:"time,omitzero"`
 			Files    int                 `json:"files"`
-			Revival  authority.Revival   `json:"clusterCA,omitempty"`
-		}{admintypes.HexID(l.Info.Cluster), l.Info.History, l.Info.Time, l.Revision, until.UTC(), l.Files, revival}
+			rebuild.Expired
+		}{admintypes.HexID(l.Info.Cluster), l.Info.History, l.Info.Time, l.Revision, until.UTC(), l.Files, expired}
 		if l.RevisionUnknown {
 			out.Revision = 0
 		}
@@ -93,8 +92,8 @@ func printVerified(cmd *cobra.Command, l *restore.Loaded, revival authority.Revi
 		fmt.Fprintf(w, "; they restore revision %d", l.Revision)
 	}
 	fmt.Fprintln(w)
-	if revival != authority.KeepsCA {
-		fmt.Fprintln(w, revival.Describe())
+	for _, line := range expired.Describe() {
+		fmt.Fprintln(w, line)
 	}
 	return nil
 }

@@ -15,7 +15,6 @@ import (
 	"holdfast.dev/holdfast/internal/base/config"
 	"holdfast.dev/holdfast/internal/base/userfile"
 	"holdfast.dev/holdfast/internal/cli/cmdutil"
-	"holdfast.dev/holdfast/internal/pki/authority"
 	"holdfast.dev/holdfast/internal/pki/carryover"
 	"holdfast.dev/holdfast/internal/security/pemfile"
 	"holdfast.dev/holdfast/internal/server/rebuild"
@@ -63,11 +62,11 @@ type restoreReport struct {
 	Unreadable   []unreadableInterval `json:"unreadable"`
 	RecoveryCode string               `json:"recoveryCode,omitempty"` // ID of the code, not the code itself
 	RootKey      bool                 `json:"rootKey"`
-	Revival      authority.Revival    `json:"clusterCA,omitempty"`
-	Drill        bool                 `json:"drill"`
-	WasReadOnly  bool                 `json:"wasReadOnly"`
-	Standbys     []string             `json:"formerStandbys"`
-	Schedule     string               `json:"scheduleCommand,omitempty"`
+	rebuild.Expired
+	Drill       bool     `json:"drill"`
+	WasReadOnly bool     `json:"wasReadOnly"`
+	Standbys    []string `json:"formerStandbys"`
+	Schedule    string   `json:"scheduleCommand,omitempty"`
 }
 
 type unreadableInterval struct {
@@ -81,7 +80,7 @@ func newRestoreReport(c *config.Config, r *rebuild.Restored) restoreReport {
 	out := restoreReport{
 		Cluster: admintypes.HexID(r.Cluster), FormerCluster: admintypes.HexID(r.Info.Cluster), Time: r.Moment().UTC(), Revision: r.Revision, DataDir: c.DataDir,
 		Carried: r.Carried, FromCRLs: r.FromCRLs, KnownUntil: r.Known.UTC(), Unreadable: []unreadableInterval{},
-		RootKey: r.RootKey, Revival: r.Revival, Drill: r.Drill, WasReadOnly: r.WasReadOnly, Standbys: append([]string{}, r.Standbys...), Schedule: r.ScheduleCommand,
+		RootKey: r.RootKey, Expired: r.Expired, Drill: r.Drill, WasReadOnly: r.WasReadOnly, Standbys: append([]string{}, r.Standbys...), Schedule: r.ScheduleCommand,
 	}
 	for _, i := range r.Unreadable {
 		out.Unreadable = append(out.Unreadable, unreadableInterval{i.From.UTC(), i.Until.UTC(), i.Reason, i.Covered})
@@ -105,8 +104,8 @@ func (f *restoreFlags) report(cmd *cobra.Command, c *config.Config, r *rebuild.R
 		printRestored(w, c, r)
 		fmt.Fprintln(w)
 	}
-	if r.Revival != authority.KeepsCA {
-		fmt.Fprintln(w, r.Revival.Describe())
+	for _, line := range r.Expired.Describe() {
+		fmt.Fprintln(w, line)
 	}
 	if c.Mode == config.ModeServer && !r.Drill {
 		fmt.Fprintln(w, sharedKeysWarning)

@@ -175,7 +175,7 @@ command to end the report.`,
 			if t.output == "json" {
 				return cmdutil.PrintJSON(cmd.OutOrStdout(), i)
 			}
-			_, err = fmt.Fprintf(cmd.OutOrStdout(), "`holdfast status` reports no earlier ca.pem of CA %s\n", i.Name)
+			_, err = fmt.Fprintf(cmd.OutOrStdout(), "confirmed that all copies of the ca.pem of CA %s are current; `holdfast status` no longer reports them\n", i.Name)
 			return err
 		},
 	}

@@ -164,7 +164,7 @@ func (p *rotationPlan) plan(ctx context.Context) error {
 	p.planShared(ctx)
 	p.planMembers(ctx)
 	if p.keepRoots {
-		p.addStep("the cluster's issuers", "would be rotated under the same root", p.issuers)
+		p.addStep("the cluster's issuers", "would be rotated under the same root, if this member has the root key", p.issuers)
 		return nil
 	}
 	p.planAuthority(ctx, "the cluster's own CA") // last, because this command's certificate may be rejected seconds later
@@ -260,7 +260,7 @@ func (p *rotationPlan) stage(args ...string) func(context.Context) (string, stri
 func (p *rotationPlan) issuers(ctx context.Context) (outcome, text string, err error) {
 	_, err = stepRotation(ctx, p.t, nil, admintypes.RotationBody{Step: "stage", KeepRoot: true})
 	if errors.Is(err, pkitypes.ErrNoRootKey) {
-		return outcomeManual, "need the root key: run `holdfast rotate ca --issuers` on the member that has it, or add --code-file with the backup recovery code", nil
+		return outcomeManual, "need the root key: run `holdfast rotate ca --issuers` on the member that has it. If no member has it, run `holdfast rotate ca --issuers --code-file FILE` with the backup recovery code from before this rotation, and keep that code", nil
 	}
 	return outcomeStarted, "started", err
 }

@@ -104,10 +104,10 @@ func (s *Server) hasRoom(ctx context.Context, ca string) (bool, error) {
 }
 
 // deleteIdleAccounts deletes accounts that are older than idleAccountTTL and have never created an
-// order.
+// order. A revoked account stays, so that its key cannot register again.
 func (s *Server) deleteIdleAccounts(ctx context.Context) error {
 	return s.space.Scan(ctx, caspace.Prefix(accountRows), true, caspace.JSON(func(kv *mvcc.KV, a account) error {
-		if a.Day != "" || s.o.Now().Sub(a.Created) < idleAccountTTL {
+		if a.Day != "" || a.Status == statusRevoked || s.o.Now().Sub(a.Created) < idleAccountTTL {
 			return nil
 		}
 		k, err := parseKey(a.Key)

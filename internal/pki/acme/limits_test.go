@@ -27,3 +27,15 @@ func TestOnlyActiveAccountsCountTowardLimit(t *testing.T) {
 		}
 	}
 }
+
+func TestRevokedAccountWithoutOrdersIsKept(t *testing.T) {
+	t.Parallel()
+	h := newHouse(t)
+	s, key := h.members[0], fmt.Sprintf("%sweb/%032x", accountRows, 1)
+	check(t, s.write(t.Context(), change{row{key: key}, &account{Status: statusRevoked, Created: h.now()}}))
+	h.ahead.Store(int64(2 * idleAccountTTL))
+	check(t, s.deleteIdleAccounts(t.Context()))
+	if kv, err := s.space.Get(t.Context(), []byte(key), true); kv == nil || err != nil {
+		t.Errorf("the account is gone: %v", err)
+	}
+}

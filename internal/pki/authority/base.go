@@ -2,6 +2,7 @@ package authority
 
 import (
 	"context"
+	"crypto/x509"
 	"encoding/json"
 	"slices"
 	"time"
@@ -119,6 +120,22 @@ func (b *base) agreedTime() (reached time.Time) {
 		reached, _, _ = b.o.AgreedTime()
 	}
 	return reached
+}
+
+// reached reports whether this member's clock and the clocks of most voters have reached t. Steps that
+// cannot be undone must not depend on one clock.
+func (b *base) reached(t time.Time) bool {
+	return !b.o.Now().Before(t) && (b.o.AgreedTime == nil || !b.agreedTime().Before(t))
+}
+
+// Premature reports whether c is not valid yet because it was issued by a clock that ran ahead. If
+// only this member's clock says so, or if it precedes the issuer, that clock is behind instead.
+func (b *base) Premature(c, issuer *x509.Certificate) bool {
+	if now := b.o.Now(); !now.Before(c.NotBefore) || now.Before(issuer.NotBefore) || b.o.AgreedTime == nil {
+		return false
+	}
+	_, notPassed, ok := b.o.AgreedTime()
+	return ok && notPassed.Before(c.NotBefore)
 }
 
 func (b *base) requireLevel(ctx context.Context, level uint32) error {

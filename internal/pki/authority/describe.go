@@ -32,7 +32,7 @@ func (d *Describer) Describe(ctx context.Context, n *CA) (*pkitypes.Info, error)
 		Name: n.Name, Mode: n.Mode, Created: n.Created, Ended: n.Ended, Issues: n.certify && n.Ended == nil, Revision: n.revision, Policy: n.Policy, CRLURLs: n.CRLURLs, CRLLife: certs.Duration(n.CRLLife),
 		IssuerURLs: n.IssuerURLs, OCSPURLs: n.OCSPURLs, Waiting: n.Certificate() == nil,
 	}
-	if end := n.CopiesExpire(); !end.IsZero() {
+	if end := n.CopiesExpire(d.o.Now()); !end.IsZero() {
 		i.CopiesExpire = &end
 	}
 	if n.Request != nil {

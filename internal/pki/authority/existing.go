@@ -164,6 +164,8 @@ func (s *Signing) existing(ctx context.Context, n *CA, o certs.Order, leaf *x509
 		return refuse("is revoked")
 	case s.o.Now().After(leaf.NotAfter):
 		return refuse("has expired")
+	case s.o.Now().Before(leaf.NotBefore):
+		return refuse("is not valid yet")
 	case err != nil:
 		return nil, n.withPolicyHint(err)
 	case what != "" || record.Profile != o.Form.Name:

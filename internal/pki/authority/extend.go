@@ -4,6 +4,7 @@ import (
 	"context"
 	"crypto/x509"
 	"errors"
+	"slices"
 	"time"
 
 	"holdfast.dev/holdfast/internal/api/pkitypes"
@@ -55,15 +56,22 @@ func (n *CA) extendedExpiry() time.Time {
 func (n *CA) withChain(chain []*x509.Certificate) authorityRecord {
 	r := n.record
 	r.Chain = ders(chain)
-	if own := n.Certificate(); own != nil && r.CopiesExpire.IsZero() && chain[0].NotAfter.After(own.NotAfter) {
-		r.CopiesExpire = own.NotAfter.UTC()
+	if own := n.Certificate(); own != nil && chain[0].NotAfter.After(own.NotAfter) {
+		r.CopiesExpire = append(slices.Clone(r.CopiesExpire), own.NotAfter.UTC())
 	}
 	return r
 }
 
-// CopiesExpire returns the expiry of an earlier ca.pem of n whose replacement no admin has confirmed,
-// or the zero time.
-func (n *CA) CopiesExpire() time.Time { return n.record.CopiesExpire }
+// CopiesExpire returns the next expiry of an earlier ca.pem of n whose replacement no admin has
+// confirmed. If all have expired, it returns the last expiry, and if there is none, the zero time.
+func (n *CA) CopiesExpire(now time.Time) (end time.Time) {
+	for _, end = range n.record.CopiesExpire {
+		if end.After(now) {
+			break
+		}
+	}
+	return end
+}
 
 // extend extends n after half of its lifetime, by the clocks of most voters.
 func (e *Extensions) extend(ctx context.Context, n *CA) error {
@@ -147,7 +155,7 @@ func (e *Extensions) ConfirmCopies(ctx context.Context, who policy.Principal, na
 		return nil, err
 	}
 	n, err := e.directory.Lookup(ctx, name)
-	if err != nil || n.record.CopiesExpire.IsZero() {
+	if err != nil || n.record.CopiesExpire == nil {
 		return n, err
 	}
 	var behind pkitypes.Rotation
@@ -160,7 +168,7 @@ func (e *Extensions) ConfirmCopies(ctx context.Context, who policy.Principal, na
 			"and then restart the programs that read ca.pem only at startup", first.Subject, first.Address, behind.HostsBehind, name)
 	}
 	record := n.record
-	record.CopiesExpire = time.Time{}
+	record.CopiesExpire = nil
 	if err := committed(e.update(ctx, who, authorityKey(name), n.revision, record)); err != nil {
 		return nil, err
 	}

@@ -53,8 +53,8 @@ func TestEarlierDefaultLifetimeIsExtended(t *testing.T) {
 		h.agreeOn(h.now)
 		h.check(h.Maintain(ctx))
 		after := h.lookUp("web")
-		if after.Certificate().NotAfter.Before(began.Add(14*year)) || !after.CopiesExpire().Equal(before.Certificate().NotAfter) {
-			t.Fatalf("%s: the CA expires at %v, and its copies at %v", mode, after.Certificate().NotAfter, after.CopiesExpire())
+		if after.Certificate().NotAfter.Before(began.Add(14*year)) || !after.CopiesExpire(h.now).Equal(before.Certificate().NotAfter) {
+			t.Fatalf("%s: the CA expires at %v, and its copies at %v", mode, after.Certificate().NotAfter, after.CopiesExpire(h.now))
 		}
 		for _, n := range []*CA{exposed, other, chosen} {
 			if !h.lookUp(n.Name).Certificate().Equal(n.Certificate()) {
@@ -76,8 +76,8 @@ func TestEarlierDefaultLifetimeIsExtended(t *testing.T) {
 		_, err = h.Extensions.ConfirmCopies(ctx, h.admin, "web")
 		h.check(err)
 		h.check(h.Maintain(ctx))
-		if n := h.lookUp("web"); !n.CopiesExpire().IsZero() || !n.Certificate().Equal(after.Certificate()) {
-			t.Errorf("%s: after the confirmation, copies expire at %v", mode, n.CopiesExpire())
+		if n := h.lookUp("web"); !n.CopiesExpire(h.now).IsZero() || !n.Certificate().Equal(after.Certificate()) {
+			t.Errorf("%s: after the confirmation, copies expire at %v", mode, n.CopiesExpire(h.now))
 		}
 	}
 }
@@ -108,4 +108,72 @@ func TestCRLOmitsCertificatesThatExpiredLongAgo(t *testing.T) {
 	if r, err := h.records.revocation(t.Context(), certs.KeyDigest(web.Certificate()), h.nameOf("web", c).Serial); err != nil || r == nil {
 		t.Errorf("the revocation is gone: %v", err)
 	}
+}
+
+func TestDisabledCAStaysExposed(t *testing.T) {
+	t.Parallel()
+	h := newHouse(t)
+	h.create("web")
+	_, err := h.Lifecycle.Disable(t.Context(), h.admin, "web", false)
+	h.check(err)
+	h.removeMemberWithCertificate()
+	if knew, err := h.Removals.Knew(t.Context(), h.lookUp("web")); !knew || err != nil {
+		t.Errorf("the removed member knew the disabled CA: %t, %v", knew, err)
+	}
+}
+
+func TestEachUnconfirmedCopyIsReported(t *testing.T) {
+	t.Parallel()
+	first := time.Now()
+	second := first.Add(year)
+	n := &CA{record: authorityRecord{CopiesExpire: []time.Time{first, second}}}
+	for at, want := range map[time.Duration]time.Time{-time.Hour: first, time.Hour: second, 2 * year: second} {
+		if got := n.CopiesExpire(first.Add(at)); !got.Equal(want) {
+			t.Errorf("at %v: got %v, want %v", at, got, want)
+		}
+	}
+}
+
+func TestOneClockFinishesNoRotation(t *testing.T) {
+	t.Parallel()
+	h := newHouse(t)
+	h.create("web")
+	h.sign("web", "db.example.com")
+	h.replace("web", pkitypes.Staged, pkitypes.Applied)
+	began := h.now
+	h.now = began.Add(year)
+	for _, agreed := range []time.Time{began, h.now} {
+		h.agreeOn(agreed)
+		h.check(h.Maintain(t.Context()))
+		if got := h.lookUp("web").Phase(); (got == pkitypes.Idle) != agreed.Equal(h.now) {
+			t.Errorf("when most clocks show %v, the phase is %q", agreed, got)
+		}
+	}
+}
+
+func TestCertificateFromFastClockIsRenewed(t *testing.T) {
+	t.Parallel()
+	h := newHouse(t)
+	h.create("web")
+	began := h.now
+	h.now = began.Add(25 * 24 * time.Hour)
+	c := h.issue("web", "server", "db", 0, "db.example.com")
+	h.agreeOn(h.now)
+	if h.now = began; h.Premature(c.Certificate, h.lookUp("web").Certificate()) {
+		t.Error("a member whose clock is behind would replace a good certificate")
+	}
+	h.agreeOn(began)
+	if got := h.renew(c); got.NotBefore.After(began) {
+		t.Errorf("the renewal is not valid before %v", got.NotBefore)
+	}
+}
+
+func TestExpiredServicesRootNamesItsRotation(t *testing.T) {
+	t.Parallel()
+	h := newHouse(t)
+	_, err := h.Lifecycle.Create(t.Context(), h.admin, CreateRequest{Name: "web", Mode: pkitypes.ModeInternal})
+	h.check(err)
+	h.now = h.now.Add(16 * year)
+	_, err = h.NamedRotation.Rotate(t.Context(), h.admin, pkitypes.RotationStep{Name: "web", To: pkitypes.Staged})
+	h.wantError("a rotation under an expired root", err, pkitypes.ErrServicesRootInvalid)
 }

@@ -95,9 +95,9 @@ type authorityRecord struct {
 	Lists    crlFloor `json:"lists,omitzero"`     // last CRL signed before the CA was imported
 	Imported bool     `json:"imported,omitempty"` // the key was used elsewhere and may have signed unrecorded certificates
 
-	Life         certs.Duration `json:"life,omitempty"`        // lifetime that an admin requested; earlier releases did not record it
-	Extended     bool           `json:"extended,omitempty"`    // the CA had the default lifetime of an earlier release
-	CopiesExpire time.Time      `json:"copiesExpire,omitzero"` // expiry of an earlier ca.pem that may still be in use
+	Life         certs.Duration `json:"life,omitempty"`         // lifetime that an admin requested; earlier releases did not record it
+	Extended     bool           `json:"extended,omitempty"`     // the CA had the default lifetime of an earlier release
+	CopiesExpire []time.Time    `json:"copiesExpire,omitempty"` // expiry of each earlier ca.pem that may still be in use
 
 	Rotation *rotation `json:"rotation,omitempty"` // set from the start of the first rotation
 	Keyless  bool      `json:"keyless,omitempty"`  // a previous generation whose key has been deleted

@@ -219,7 +219,7 @@ func (rn *Renewals) mayRenew(ctx context.Context, n, issuer *CA, old *x509.Certi
 	if !record.renewable(n) {
 		return form, certs.ErrPolicy.WithHint("the certificate was issued with a shorter lifetime than the CA's default, so it cannot be renewed; ask an admin for a new certificate (holdfast cert issue %s)", n.Name)
 	}
-	if err := n.Policy.CheckRenewable(old, rn.o.Now()); err != nil {
+	if err := n.Policy.CheckRenewable(old, rn.o.Now()); err != nil && !rn.Premature(old, n.Certificate()) {
 		return form, err
 	}
 	current := certs.Name(old, issuer.Certificate())

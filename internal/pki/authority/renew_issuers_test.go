@@ -128,7 +128,7 @@ func TestReviveExpiredClusterCA(t *testing.T) {
 	}{
 		"valid":           {age: 4 * year, want: KeepsCA},
 		"expired issuers": {age: 7 * year, want: NewIssuers},
-		"during rotation": {age: 7 * year, staged: true, want: NewIssuers},
+		"during rotation": {age: 7 * year, staged: true, want: StagedCA},
 		"without the key": {age: 7 * year, keyLost: true, want: NewRoot},
 		"expired root":    {age: 16 * year, want: NewRoot},
 	} {
@@ -147,7 +147,7 @@ func TestReviveExpiredClusterCA(t *testing.T) {
 		} else if got == KeepsCA {
 			continue
 		}
-		_, requests, err := Revive(row, h.o.Secrets, certs.Source{Now: h.now, Rand: rand.Reader}, h.o.Cluster, key)
+		_, requests, err := Revive(row, h.o.Secrets, certs.Source{Now: h.now, Rand: rand.Reader}, h.o.Cluster, got, key)
 		h.check(err)
 		var ops []state.Op
 		for _, r := range requests {
@@ -158,7 +158,7 @@ func TestReviveExpiredClusterCA(t *testing.T) {
 		h.apply(ops)
 		h.finishRotation()
 		trust := h.ClusterIssuers.Trusted()
-		if trust.Signs.Root.Equal(root) != (got == NewIssuers) || trust.Other != nil || !h.client("later").Chain[1].Equal(trust.Signs.Issuers[policy.RoleClient]) {
+		if trust.Signs.Root.Equal(root) != (got != NewRoot) || trust.Other != nil || !h.client("later").Chain[1].Equal(trust.Signs.Issuers[policy.RoleClient]) {
 			t.Errorf("%s: the cluster trusts %+v", name, trust)
 		}
 	}

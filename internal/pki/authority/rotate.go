@@ -195,7 +195,7 @@ func (ro *ClusterRotation) nextIssuers(l *loaded, src certs.Source, rootPEM []by
 	}
 	next.Root = l.trust.Signs.Root
 	if next.RootKey, err = certs.ParseKey(rootPEM); err != nil || !certs.KeyMatches(next.RootKey, next.Root) {
-		return next, pkitypes.ErrNoRootKey.WithHint("use --endpoints to send the request to the member that bootstrapped the cluster, " +
+		return next, pkitypes.ErrNoRootKey.WithHint("use --endpoints to send the request to the member that bootstrapped the cluster or last rotated its root, " +
 			"or add --code-file with the backup recovery code, or omit --issuers to rotate the root as well")
 	}
 	if !ro.o.Now().Before(next.Root.NotAfter) {
@@ -430,12 +430,12 @@ func (ro *ClusterRotation) Adopted(ctx context.Context) error {
 // and the Consul agents trust the new CA.
 func (ro *ClusterRotation) advance(ctx context.Context) error {
 	r, err := ro.phase(ctx, true)
-	if err != nil || r.Phase == pkitypes.Idle || ro.o.Now().Before(r.Until) {
+	if err != nil || r.Phase == pkitypes.Idle || !ro.reached(r.Until) || ro.o.Core.FailedOver() {
 		return err
 	}
 	waiting, _, err := ro.laggingMembers(ctx, r)
 	// A member adopts a phase after it has renewed its certificates, which an expired issuer prevents.
-	expired := r.Phase == pkitypes.Staged && !ro.o.Now().Before(ro.own.Issuers()[policy.RoleMember].NotAfter)
+	expired := r.Phase == pkitypes.Staged && ro.reached(ro.own.Issuers()[policy.RoleMember].NotAfter)
 	if err != nil || len(waiting) > 0 && !expired {
 		return err
 	}

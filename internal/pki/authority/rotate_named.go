@@ -4,7 +4,6 @@ import (
 	"context"
 	"crypto/x509"
 	"slices"
-	"time"
 
 	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/security/certs"
@@ -141,7 +140,7 @@ func (nr *NamedRotation) stageNamed(ctx context.Context, who policy.Principal, n
 		return err
 	}
 	next := record
-	next.Extended, next.CopiesExpire = record.Extended || n.extendedExpiry().After(own.NotAfter), time.Time{}
+	next.Extended, next.CopiesExpire = record.Extended || n.extendedExpiry().After(own.NotAfter), nil
 	if n.Mode == pkitypes.ModeInternal {
 		anchor, err := certs.NewAnchor(src, chain[0], key) // create it now, because hosts restart programs whenever ca.pem changes
 		if err != nil {
@@ -250,7 +249,7 @@ func (nr *NamedRotation) advanceNamed(ctx context.Context, n *CA) error {
 	switch {
 	case n.Mode == pkitypes.ModeRoot && n.former:
 		return nr.services.retire(ctx, false)
-	case r.Phase == pkitypes.Idle || nr.o.Now().Before(r.Until):
+	case r.Phase == pkitypes.Idle || !nr.reached(r.Until) || nr.o.Core.FailedOver():
 		return nil
 	case r.Phase == pkitypes.Staged:
 		return nr.applyNamed(ctx, n)

@@ -28,7 +28,7 @@ type removal struct {
 }
 
 // keyInUse is a key that every member can read.
-type keyInUse struct{ id, what string }
+type keyInUse struct{ id, what string } // what is empty for a disabled CA, which an admin can enable again
 
 // These descriptions identify the keys that ExposedKeys treats specially.
 const (
@@ -91,7 +91,11 @@ func (rm *Removals) keysInUse(ctx context.Context) ([]keyInUse, error) {
 		return nil, err
 	}
 	for _, n := range all {
-		if n.Mode != pkitypes.ModeRole && n.Certificate() != nil && n.Ended == nil {
+		switch {
+		case n.Mode == pkitypes.ModeRole || n.Certificate() == nil:
+		case n.Ended != nil:
+			add(n.Certificate(), "")
+		default:
 			add(n.Certificate(), "the "+n.baseName()+" CA")
 		}
 	}
@@ -126,7 +130,7 @@ func (rm *Removals) lastRemoval(ctx context.Context) (r removal, keys []keyInUse
 		return removal{}, nil, err
 	}
 	keys, err = rm.keysInUse(ctx)
-	return r, slices.DeleteFunc(keys, func(k keyInUse) bool { return !slices.Contains(r.Keys, k.id) }), err
+	return r, slices.DeleteFunc(keys, func(k keyInUse) bool { return k.what == "" || !slices.Contains(r.Keys, k.id) }), err
 }
 
 // Knew reports whether the most recently removed member had access to the key of the named CA n. It

@@ -20,13 +20,18 @@ import (
 // returns the value of a key in SpaceCA, or nil if the key does not exist. The result does not
 // include the root key.
 func BootstrapFromRows(row func(key []byte) ([]byte, error), secrets caspace.Secrets) (Bootstrap, error) {
+	return bootstrapOf(row, secrets, "")
+}
+
+// bootstrapOf is like BootstrapFromRows, for the generation with the given suffix.
+func bootstrapOf(row func(key []byte) ([]byte, error), secrets caspace.Secrets, suffix string) (Bootstrap, error) {
 	var s Bootstrap
 	var err error
-	if s.Root, err = certificateIn(row, rootName); err != nil {
+	if s.Root, err = certificateIn(row, rootName+suffix); err != nil {
 		return s, err
 	}
 	for _, role := range []policy.Role{policy.RoleMember, policy.RoleAdmin, policy.RoleClient, policy.RoleAgent, policy.RoleKMS} {
-		name := Roles()[role]
+		name := Roles()[role] + suffix
 		i := certs.Authority{Role: role}
 		if i.Certificate, err = certificateIn(row, name); err != nil {
 			return s, err

@@ -7,6 +7,7 @@ import (
 	"crypto/x509"
 	"fmt"
 	"sync"
+	"time"
 
 	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/security/certs"
@@ -103,6 +104,10 @@ func (s *signers) newChain(ctx context.Context, who policy.Principal, src certs.
 	root, err := s.servicesRoot(ctx, who)
 	if err != nil {
 		return nil, err
+	}
+	if c := root.Certificate; src.Now.Before(c.NotBefore) || !src.Now.Before(c.NotAfter) {
+		return nil, pkitypes.ErrServicesRootInvalid.WithHint("it is valid from %s until %s. If the members' clocks are correct, run `holdfast rotate ca services` first",
+			c.NotBefore.UTC().Format(time.RFC3339), c.NotAfter.UTC().Format(time.RFC3339))
 	}
 	cert, err := certs.NewInternal(src, root, key.Public(), r.Subject, r.Life, r.Names)
 	return []*x509.Certificate{cert, root.Certificate}, err

@@ -71,6 +71,7 @@ func (d *Describer) Trust(ctx context.Context, name string) (*pkitypes.Trust, er
 		return nil, err
 	}
 	t.Cluster, t.Members, t.Standbys = memberName(d.o.Cluster), d.o.AllEndpoints(), d.standbys()
+	t.Time = d.now()
 	t.Stale, t.TakenOver = d.o.Core.Health(ctx, core.HealthLeader) != nil, d.o.Core.FailedOver()
 	if d.o.Locate != nil {
 		err = d.o.Locate(ctx, t)

@@ -17,6 +17,7 @@ type rotation struct {
 	Generation int
 	Phase      pkitypes.Phase
 	Since      time.Time
+	NewRoot    bool
 }
 
 // step returns the total number of rotation steps completed. Each rotation has three: stage, apply
@@ -62,7 +63,7 @@ func (c *Merger) reportRotation(name, subject, command string, have, after rotat
 
 func (c *Merger) clusterCARotation(r Change) error {
 	have, after, err := Versions[rotation](c, r)
-	if err == nil {
+	if err == nil && r.After != nil {
 		c.reportRotation("", "the cluster's own CA", "holdfast rotate ca", have, after)
 	}
 	return err
@@ -76,7 +77,7 @@ func (c *Merger) servicesRotation(r Change) error {
 	return err
 }
 
-// namedCA keeps a disabled CA disabled, and reports all other changes to a named CA.
+// namedCA keeps a disabled CA disabled and an extended CA extended, and reports all other changes to a named CA.
 func (c *Merger) namedCA(r Change) error {
 	name := r.name(1)
 	if r.After == nil || strings.Contains(name, ".") { // a previous or the next generation
@@ -93,7 +94,7 @@ func (c *Merger) namedCA(r Change) error {
 	}
 	have, after, err := Versions[record](c, r)
 	var before record
-	if err = errors.Join(err, Decode(r.Before, &before)); err != nil {
+	if err = errors.Join(err, Decode(r.Before, &before), c.carryExtension(r)); err != nil {
 		return err
 	}
 	c.reportRotation(name, fmt.Sprintf("the CA %q", name), "holdfast rotate ca "+name, have.Rotation, after.Rotation)

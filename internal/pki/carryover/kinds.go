@@ -59,16 +59,18 @@ func Kinds() []Kind {
 		{Prefix: "delta/", Merge: (*Merger).crlNumber},
 		{Prefix: "crl-floor/", Merge: (*Merger).crlNumber},
 
-		// These rows are reverted, and the report lists the operations to repeat. A CA rotation is not
-		// carried over, because its steps involve hosts outside the cluster. Settings are not carried
+		// These rows are reverted, and the report lists the operations to repeat. A new root is not
+		// carried over, because its rotation involves hosts outside the cluster. Settings are not carried
 		// over, because the purpose of the restore may be to undo a configuration change.
-		{Prefix: "rotation/ca", Merge: (*Merger).clusterCARotation},
+		{Prefix: clusterRotationKey, Merge: (*Merger).clusterCARotation, Tracked: true},
 		{Prefix: "rotation/services", Merge: (*Merger).servicesRotation},
 		{Prefix: "acme/settings/", Merge: (*Merger).enrollmentSettings, Tracked: true},
 		{Prefix: "est/", Merge: (*Merger).enrollmentSettings, Tracked: true},
 
-		// These rows are reverted together with the rotation that they belong to.
-		{Prefix: "root/"}, {Prefix: "secret/issuer/"}, {Prefix: "secret/root/"}, {Prefix: "secret/authority/"},
+		// These rows are reverted or carried over together with the rotation that they belong to.
+		{Prefix: "root/", Merge: (*Merger).withIssuers, Tracked: true},
+		{Prefix: "secret/issuer/", Merge: (*Merger).withIssuers, Tracked: true},
+		{Prefix: "secret/root/"}, {Prefix: "secret/authority/"},
 
 		// These rows are reverted together with the data that they describe.
 		{Prefix: "log/"}, {Prefix: "secret/log"}, // later certificates are appended again

@@ -183,7 +183,7 @@ func CheckChain(now time.Time, chain []*x509.Certificate, key crypto.PublicKey) 
 		case now.Before(c.NotBefore):
 			return bad("the certificate of %q is not valid before %s", c.Subject, c.NotBefore.UTC().Format(time.RFC3339))
 		case now.After(c.NotAfter):
-			return bad("the certificate of %q expired at %s", c.Subject, c.NotAfter.UTC().Format(time.RFC3339))
+			return bad("the certificate of %q expired at %s. Use a later certificate or export of this CA; if there is none, create a new CA", c.Subject, c.NotAfter.UTC().Format(time.RFC3339))
 		case !c.BasicConstraintsValid || !c.IsCA:
 			return bad("the certificate of %q is not a CA certificate: basicConstraints CA:TRUE is missing (openssl x509 -req … -extfile with basicConstraints=critical,CA:TRUE,pathlen:0)", c.Subject)
 		case c.KeyUsage != 0 && c.KeyUsage&x509.KeyUsageCertSign == 0:

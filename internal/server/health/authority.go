@@ -36,6 +36,7 @@ func (m *Monitor) checkAuthorities(ctx context.Context, a *assessment) {
 			a.adviseApply("the new key of CA "+ca.Name, "holdfast rotate ca "+ca.Name)
 		}
 		a.checkCopies(ca)
+		a.checkStart(ca)
 		phase, warning := ca.Phase(), authorityWarning
 		if ca.Mode == pkitypes.ModeRole {
 			phase = m.Authority.ClusterRotation.Phase()
@@ -64,21 +65,36 @@ func (a *assessment) adviseApply(what, command string) {
 		"give every host the new ca.pem, restart the programs that read it only at startup, and run `"+command+" --apply`")
 }
 
-// checkCopies reports the copies of ca.pem from before a CA was extended. They are a problem only
-// around their expiry: afterward, no working client can have such a copy.
+// checkCopies reports the copies of ca.pem from before a CA was extended.
 func (a *assessment) checkCopies(ca *authority.CA) {
-	end := ca.CopiesExpire()
+	end := ca.CopiesExpire(a.now)
 	if end.IsZero() || ca.Ended != nil || ca.Replaced() {
 		return
 	}
 	what := fmt.Sprintf("CA %s was extended, but copies of its previous ca.pem are valid only until %s", ca.Name, end.UTC().Format(time.DateOnly))
+	if a.now.After(end) {
+		what = strings.Replace(what, "are valid only until", "expired on", 1)
+	}
 	remedy := fmt.Sprintf("replace the copies with the output of `holdfast ca show %s --output ca`; certificate agents do that at their next renewal. "+
 		"Then restart the programs that read the file only at startup, and run `holdfast ca confirm %[1]s`", ca.Name)
-	if end.Sub(a.now).Abs() < authorityWarning {
+	if end.Sub(a.now) < authorityWarning {
 		a.problem(needAuthority, what, remedy)
 	} else {
 		a.advise(what, remedy)
 	}
+}
+
+// checkStart reports a CA that was created while the clocks ran ahead.
+func (a *assessment) checkStart(ca *authority.CA) {
+	c := ca.Certificate()
+	if c == nil || ca.Ended != nil || ca.Replaced() || ca.Mode == pkitypes.ModeRole && ca.Name != "member" || !a.now.Before(c.NotBefore) {
+		return
+	}
+	remedy := "check the clocks of the members. If they are correct, run `" + strings.TrimSpace("holdfast rotate ca "+rotationName(ca)) + "`"
+	if ca.Mode == pkitypes.ModeExternal {
+		remedy = "check the clocks of the members and of the parent CA"
+	}
+	a.problem(needAuthority, fmt.Sprintf("CA %s is not valid before %s", ca.Name, c.NotBefore.UTC().Format("2006-01-02 15:04 UTC")), remedy)
 }
 
 // rotationName returns the argument of the rotate commands for a CA.
@@ -107,7 +123,9 @@ func (m *Monitor) checkRootKey(_ context.Context, a *assessment) {
 	}
 	what := "the cluster's issuers expire on " + issuer.NotAfter.UTC().Format(time.DateOnly) + ", and no member has the root key to renew them"
 	remedy := "run `holdfast rotate ca --issuers --code-file FILE` with the backup recovery code. Clients keep their ca.pem"
-	if a.Backups == nil || a.Backups.Recovery.RootKey != backuptypes.RootKeyKept {
+	if a.Backups != nil && a.Backups.Recovery.RootKeyCode != "" {
+		remedy = "run `holdfast rotate ca --issuers --code-file FILE` with the previous backup recovery code " + a.Backups.Recovery.RootKeyCode + ". Clients keep their ca.pem"
+	} else if a.Backups == nil || a.Backups.Recovery.RootKey != backuptypes.RootKeyKept {
 		remedy = "the current backup recovery code does not open the root key either, so create a new root with `holdfast rotate ca`. Clients need the new ca.pem"
 	}
 	if issuer.NotAfter.Sub(a.now) < year {
@@ -119,7 +137,15 @@ func (m *Monitor) checkRootKey(_ context.Context, a *assessment) {
 
 func expiringAuthority(a *authority.CA, now time.Time, warning time.Duration) (admintypes.StatusNeed, bool) {
 	c := a.Certificate()
-	if c == nil || a.Ended != nil || c.NotAfter.Sub(now) > min(warning, c.NotAfter.Sub(c.NotBefore)/4) {
+	if c == nil || a.Ended != nil {
+		return admintypes.StatusNeed{}, false
+	}
+	life, parent := c.NotAfter.Sub(c.NotBefore), a.Chain[len(a.Chain)-1]
+	cut := a.Mode == pkitypes.ModeInternal && c.NotAfter.Equal(parent.NotAfter) // a rotation under the same root gains nothing
+	if cut {
+		life = parent.NotAfter.Sub(parent.NotBefore)
+	}
+	if c.NotAfter.Sub(now) > min(warning, life/4) {
 		return admintypes.StatusNeed{}, false
 	}
 	verb := "expires"
@@ -139,6 +165,9 @@ func expiringAuthority(a *authority.CA, now time.Time, warning time.Duration) (a
 		need.Remedy = "have the parent CA sign its CSR again, then run `holdfast ca accept`"
 	case pkitypes.ModeInternal, pkitypes.ModeSelfSigned:
 		need.Remedy = fmt.Sprintf("rotate it with `holdfast rotate ca %s`. Alternatively, create a new CA with `holdfast ca create`, configure clients to trust both CAs, and reissue the certificates from the new CA", rotationName(a))
+	}
+	if cut {
+		need.Remedy = "it expires with its services root, so first run `holdfast rotate ca services`, unless you have done that. Then " + need.Remedy
 	}
 	return need, true
 }

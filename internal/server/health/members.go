@@ -300,7 +300,7 @@ func (a *assessment) assessUnreachable() {
 func expiring(c admintypes.StatusCertificate, now time.Time) (what, remedy string) {
 	if now.Before(c.NotBefore) {
 		return fmt.Sprintf("its %s certificate on the %s side is not valid before %s", c.Use, c.Side, c.NotBefore.UTC().Format("2006-01-02 15:04 UTC")),
-			"check the clocks of the members. A certificate that a member renews itself is replaced within a minute once most clocks agree"
+			"check the clocks of the members. A certificate that a member renews itself is replaced within a minute once most clocks agree, unless its CA is not valid yet either"
 	}
 	left, life := c.NotAfter.Sub(now), c.NotAfter.Sub(c.NotBefore)
 	if c.RenewsItself && left > life/6 || left > min(life/4, 30*24*time.Hour) {

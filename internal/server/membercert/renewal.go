@@ -136,11 +136,11 @@ func (r *Renewal) follow(now time.Time) {
 		}
 		r.behind = r.behind || moved
 		removed := r.Authority.Removals.Count() // removing a member on this host also revokes the context's certificate
-		if !r.behind && now.Sub(r.lastCheck).Abs() < renewCheckInterval && removed == r.removed {
+		if !r.behind && wait.Elapsed(r.lastCheck, now) < renewCheckInterval && removed == r.removed {
 			return
 		}
-		r.lastCheck, r.removed = now.Round(0), removed // certificates expire by the wall clock, also during a suspension
-		if reached, _, ok := r.AgreedTime(); ok {      // before renew, which fails if the issuers have expired
+		r.lastCheck, r.removed = now, removed
+		if reached, _, ok := r.AgreedTime(); ok { // before renew, which fails if the issuers have expired
 			if err := r.Authority.ClusterRotation.RenewIssuers(ctx, reached); err != nil && r.Life.Ctx.Err() == nil {
 				r.Env.Log.Warn("failed to renew the cluster's issuers; retrying", "error", err)
 			}
@@ -223,15 +223,10 @@ func (r *Renewal) renew(ctx context.Context, now time.Time) error {
 	return r.Authority.MemberCertificates.ReleasePin(ctx, id.Peer.Chain[0])
 }
 
-// Premature reports whether c is not valid yet because it was issued by a clock that ran ahead. If
-// only this member's clock says so, or if it precedes the CA, that clock is behind instead.
+// Premature reports whether c, a certificate of this member or its host, was issued by a clock that
+// ran ahead.
 func (r *Renewal) Premature(c *x509.Certificate) bool {
-	now := r.Env.Now()
-	if !now.Before(c.NotBefore) || now.Before(r.Authority.ClusterIssuers.Issuers()[policy.RoleMember].NotBefore) {
-		return false
-	}
-	_, notPassed, ok := r.AgreedTime()
-	return ok && notPassed.Before(c.NotBefore)
+	return r.Authority.Premature(c, r.Authority.ClusterIssuers.Issuers()[policy.RoleMember])
 }
 
 // renewForNames replaces certificates that lack any of this member's currently configured names or

@@ -25,7 +25,7 @@ func (b *Builder) isolate(m *state.Machine, r *Restored) error {
 		if _, err := authority.BootstrapFromRows(caspace.ValuesOf(m), keys); err != nil { // a real restore would fail
 			return err
 		}
-		if r.Revival, _, err = planRevival(r.Loaded, caspace.ValuesOf(m), b.Env.Now()); err != nil {
+		if r.Expired, _, err = planRevival(r.Loaded, caspace.RowsOf(m), b.Env.Now()); err != nil {
 			return err
 		}
 		replace, err := authority.ReplaceKeys(caspace.RowsOf(m), keys, certs.Source{Now: b.Env.Now(), Rand: b.Env.Rand})

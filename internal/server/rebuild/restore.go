@@ -34,9 +34,9 @@ const RevisionGap = 1_000_000_000
 type Restored struct {
 	*restore.Loaded
 	Cluster, Member uint64
-	RootKey         bool              // the cluster's root key was restored from the backup
-	Revival         authority.Revival // in a drill, what a real restore would have done
-	BackedUpTo      string            // the previous cluster's backup destination, if it had a schedule
+	RootKey         bool   // the cluster's root key was restored from the backup
+	Expired                // in a drill, what a real restore would have done
+	BackedUpTo      string // the previous cluster's backup destination, if it had a schedule
 
 	// Only Restore sets the fields below.
 	Carried         *restore.Carried
@@ -298,7 +298,7 @@ func (b *Builder) createIdentity(m *state.Machine, f *bootstrap.Member, r *Resto
 		if sealed == nil {
 			continue
 		}
-		key, err := backup.OpenRootKey(sealed, r.Decrypt)
+		key, err := backup.OpenRootKey(sealed, r.Decrypt, r.Codes...)
 		if err != nil {
 			b.Env.Log.Warn("the backup contains no cluster root key for this recovery code; the cluster works without that key until its issuers need renewal", "row", name, "error", err)
 			continue

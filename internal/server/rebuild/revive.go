@@ -3,6 +3,7 @@ package rebuild
 import (
 	"context"
 	"crypto"
+	"fmt"
 	"time"
 
 	"holdfast.dev/holdfast/internal/backup"
@@ -14,33 +15,57 @@ import (
 	"holdfast.dev/holdfast/internal/store/caspace"
 	"holdfast.dev/holdfast/internal/store/mvcc"
 	"holdfast.dev/holdfast/internal/store/state"
+	"holdfast.dev/holdfast/internal/store/storage"
 )
 
-// planRevival decides what a restore of l does with the cluster CA in the given rows.
-func planRevival(l *restore.Loaded, row func([]byte) ([]byte, error), now time.Time) (authority.Revival, crypto.Signer, error) {
-	if config.Mode(l.Info.Mode) != config.ModeServer {
-		return authority.KeepsCA, nil, nil
-	}
-	sealed, err := row([]byte(backup.RootKeyRow))
-	if err != nil {
-		return authority.KeepsCA, nil, err
-	}
-	var key []byte
-	if sealed != nil {
-		key, _ = backup.OpenRootKey(sealed, l.Decrypt) // without the key, the root is replaced
-	}
-	return authority.PlanRevival(row, key, now)
+// Expired describes the CAs of a backup that have expired.
+type Expired struct {
+	Revival authority.Revival `json:"clusterCA,omitempty"`
+	CAs     []string          `json:"expiredCAs,omitempty"` // see authority.ExpiredCAs
 }
 
-// Verify is like from.Verify, but also says what a restore would do with the cluster CA.
-func Verify(ctx context.Context, from *restore.Source, now time.Time) (*restore.Loaded, authority.Revival, error) {
-	rows := mvcc.NewPicker(mvcc.SpaceCA, append(authority.RevivalRows(), []byte(backup.RootKeyRow)))
-	l, err := from.Verify(ctx, rows)
-	if err != nil {
-		return nil, authority.KeepsCA, err
+// Describe returns the lines that tell an admin what to expect.
+func (e Expired) Describe() (lines []string) {
+	if e.Revival != authority.KeepsCA {
+		lines = append(lines, e.Revival.Describe())
 	}
-	revival, _, err := planRevival(l, rows.Value, now)
-	return l, revival, err
+	for _, name := range e.CAs {
+		lines = append(lines, fmt.Sprintf("CA %s has expired, and issues nothing until you run `holdfast rotate ca %[1]s` on the new cluster; its clients then need the new ca.pem", name))
+	}
+	return lines
+}
+
+// planRevival decides what a restore of l does with the CAs in the given rows. See
+// authority.PlanRevival for the key.
+func planRevival(l *restore.Loaded, rows func(storage.Span) ([]mvcc.KV, error), now time.Time) (e Expired, key crypto.Signer, err error) {
+	if config.Mode(l.Info.Mode) != config.ModeServer {
+		return e, nil, nil
+	}
+	if e.CAs, err = authority.ExpiredCAs(rows, now); err != nil {
+		return e, nil, err
+	}
+	row := caspace.ValuesIn(rows)
+	sealed, err := row([]byte(backup.RootKeyRow))
+	if err != nil {
+		return e, nil, err
+	}
+	var pem []byte
+	if sealed != nil {
+		pem, _ = backup.OpenRootKey(sealed, l.Decrypt, l.Codes...) // without the key, the root is replaced
+	}
+	e.Revival, key, err = authority.PlanRevival(row, pem, now)
+	return e, key, err
+}
+
+// Verify is like from.Verify, but also says what a restore would do with expired CAs.
+func Verify(ctx context.Context, from *restore.Source, now time.Time) (*restore.Loaded, Expired, error) {
+	picked := mvcc.NewPicker(mvcc.SpaceCA, append(authority.RevivalRows(), storage.KeySpan([]byte(backup.RootKeyRow))))
+	l, err := from.Verify(ctx, picked)
+	if err != nil {
+		return nil, Expired{}, err
+	}
+	expired, _, err := planRevival(l, picked.Rows, now)
+	return l, expired, err
 }
 
 // revive returns the requests that replace the cluster CA if it has expired, and stores the key of a
@@ -50,18 +75,20 @@ func (b *Builder) revive(m *state.Machine, r *Restored) (requests []state.Reques
 		return nil, nil
 	}
 	var key crypto.Signer
-	if r.Revival, key, err = planRevival(r.Loaded, caspace.ValuesOf(m), b.Env.Now()); err != nil || r.Revival == authority.KeepsCA {
+	if r.Expired, key, err = planRevival(r.Loaded, caspace.RowsOf(m), b.Env.Now()); err != nil || r.Revival == authority.KeepsCA {
 		return nil, err
 	}
 	secrets, err := r.Keys()
 	if err != nil {
 		return nil, err
 	}
-	next, requests, err := authority.Revive(caspace.ValuesOf(m), secrets, certs.Source{Now: b.Env.Now(), Rand: b.Env.Rand}, r.Cluster, key)
+	next, requests, err := authority.Revive(caspace.ValuesOf(m), secrets, certs.Source{Now: b.Env.Now(), Rand: b.Env.Rand}, r.Cluster, r.Revival, key)
 	if err != nil {
 		return nil, err
 	}
-	b.Env.Log.Warn(r.Revival.Describe())
+	if b.Env.Log.Warn(r.Revival.Describe()); next.RootKey == nil {
+		return requests, nil
+	}
 	pem, err := certs.EncodeKey(next.RootKey)
 	if r.RootKey = true; err != nil {
 		return nil, err

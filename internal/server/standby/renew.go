@@ -47,8 +47,8 @@ func (f *Follower) keepAccess(ctx context.Context) {
 		if failed || f.Status().State == admintypes.StateWaiting {
 			pause = refreshRetry
 		}
-		if err == nil && now != outline || time.Since(lastRefresh) >= pause {
-			if lastRefresh = time.Now(); now != outline || lastChange.IsZero() {
+		if err == nil && now != outline || wait.Elapsed(lastRefresh, f.o.Env.Now()) >= pause {
+			if lastRefresh = f.o.Env.Now(); now != outline || lastChange.IsZero() {
 				outline, lastChange = now, lastRefresh
 			}
 			from := f.dir.From()

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"holdfast.dev/holdfast/internal/api/admintypes"
@@ -281,7 +282,7 @@ func (f *Follower) commit(ctx context.Context, a *attempt) (*admintypes.TakenOve
 	}
 	t := &admintypes.TakenOver{
 		Former: admintypes.HexID(restored.Info.Cluster), Cluster: admintypes.HexID(restored.Cluster), Revision: restored.Revision,
-		Complete: a.former == nil, GrantsKept: a.former == nil, Diverged: a.diverged, RootKey: restored.RootKey, Checked: true, ClusterCA: restored.Revival.Describe(),
+		Complete: a.former == nil, GrantsKept: a.former == nil, Diverged: a.diverged, RootKey: restored.RootKey, Checked: true, ClusterCA: strings.Join(restored.Expired.Describe(), "\n"),
 		Sealing: member.Data.Sealing(), Advice: append(member.Health.AgentSteps(context.WithoutCancel(ctx)), member.AdminKeys()...),
 	}
 	if a.former != nil {

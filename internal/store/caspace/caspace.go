@@ -183,8 +183,13 @@ func RowsOf(m *state.Machine) func(storage.Span) ([]mvcc.KV, error) {
 
 // ValuesOf returns a function that reads the value of a row of m, or nil if there is no such row.
 func ValuesOf(m *state.Machine) func(key []byte) ([]byte, error) {
+	return ValuesIn(RowsOf(m))
+}
+
+// ValuesIn is like ValuesOf, for any source of rows.
+func ValuesIn(rows func(storage.Span) ([]mvcc.KV, error)) func(key []byte) ([]byte, error) {
 	return func(key []byte) ([]byte, error) {
-		kvs, err := RowsOf(m)(storage.KeySpan(key))
+		kvs, err := rows(storage.KeySpan(key))
 		if err != nil || len(kvs) == 0 {
 			return nil, err
 		}

@@ -52,6 +52,7 @@ type Cluster struct {
 	t         testkit.TB
 	configure []func(*Host)
 	added     int
+	clock     *Clock // nil for the real time
 }
 
 // Start starts a cluster of n members, and waits until it has settled.

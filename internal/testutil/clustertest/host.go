@@ -127,6 +127,9 @@ func (h *Host) binary() string {
 	if h.Binary != "" {
 		return h.Binary
 	}
+	if h.c.clock != nil {
+		return LabBinary(h.c.t)
+	}
 	return Binary(h.c.t)
 }
 
@@ -166,6 +169,9 @@ func (h *Host) Command(args ...string) *exec.Cmd {
 	cmd.Dir, cmd.Env = h.c.Dir, append(Environment(), "HOME="+h.Path("home"))
 	if h.isConsulAgent() {
 		cmd.Env = append(cmd.Env, "CONSUL_HTTP_ADDR="+h.Address(ConsulHTTP), "CONSUL_HTTP_TOKEN="+h.c.Token)
+	}
+	if h.c.clock != nil {
+		cmd.Env = append(cmd.Env, "HOLDFAST_LAB_CLOCK="+h.c.clock.file)
 	}
 	cmd.Env = append(cmd.Env, h.Env...)
 	return cmd

@@ -40,7 +40,11 @@ func (h *Host) TLS() (*tls.Config, error) {
 	if err != nil {
 		return nil, err
 	}
-	return testca.LoadTLS(current.CAFile, current.CertFile, current.KeyFile)
+	conf, err := testca.LoadTLS(current.CAFile, current.CertFile, current.KeyFile)
+	if err == nil && h.c.clock != nil {
+		conf.Time = h.c.clock.Now
+	}
+	return conf, err
 }
 
 // webClient keeps the connections to a host. It is closed after an error, so that the next request

@@ -1,0 +1,201 @@
+package e2e
+
+import (
+	"context"
+	"crypto/tls"
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"os"
+	"os/exec"
+	"strings"
+	"time"
+
+	"github.com/go-acme/lego/v4/certcrypto"
+	"github.com/go-acme/lego/v4/certificate"
+	"github.com/go-acme/lego/v4/challenge/dns01"
+	"github.com/go-acme/lego/v4/lego"
+	"github.com/go-acme/lego/v4/registration"
+	clientv3 "go.etcd.io/etcd/client/v3"
+	"go.uber.org/zap"
+
+	"holdfast.dev/holdfast/internal/security/certs"
+	"holdfast.dev/holdfast/internal/testutil/clustertest"
+	"holdfast.dev/holdfast/internal/testutil/testkit"
+)
+
+// The copies of ca.pem that the stock clients of a decade have. No agent maintains them.
+const (
+	clusterCopy = "cluster-ca.pem"
+	webCopy     = "web-ca.pem"
+)
+
+// copyCA saves the current ca.pem of a directory under another name.
+func (d *decade) copyCA(dir, name string) {
+	text, err := os.ReadFile(d.Path(dir, "ca.pem"))
+	check(d.t, err)
+	check(d.t, os.WriteFile(d.Path(name), text, 0o600))
+}
+
+// trusting returns the configuration of a Go client that has loaded a copy of ca.pem.
+func (d *decade) trusting(name string) *tls.Config {
+	text, err := os.ReadFile(d.Path(name))
+	check(d.t, err)
+	roots := x509.NewCertPool()
+	roots.AppendCertsFromPEM(text)
+	return &tls.Config{RootCAs: roots, Time: d.clock.Now}
+}
+
+// reloaded returns the current certificate in a directory, as a program has it after a reload.
+func (d *decade) reloaded(dir string) (*tls.Certificate, error) {
+	pair, err := tls.LoadX509KeyPair(d.Path(dir, "cert.pem"), d.Path(dir, "key.pem"))
+	return &pair, err
+}
+
+// opensslGet sends a request with openssl s_client, and returns an error unless the status is 200.
+func (d *decade) opensslGet(address, path string, args ...string) error {
+	ctx, cancel := context.WithTimeout(d.t.Context(), time.Minute)
+	defer cancel()
+	cmd := exec.CommandContext(ctx, "openssl", append([]string{
+		"s_client", "-quiet", "-connect", address, "-verify_return_error", "-verify_ip", "127.0.0.1",
+		"-no-CApath", "-no-CAstore", "-attime", fmt.Sprint(d.clock.Now().Unix()),
+	}, args...)...)
+	cmd.Dir, cmd.Stdin = d.Dir, strings.NewReader("GET "+path+" HTTP/1.0\r\n\r\n")
+	out, err := cmd.CombinedOutput()
+	if !strings.Contains(string(out), "HTTP/1.0 200") {
+		return fmt.Errorf("openssl (%v): %s", err, out)
+	}
+	return nil
+}
+
+// addStoreClients adds clients of the etcd API, which have the certificate in the directory app.
+func (d *decade) addStoreClients() {
+	d.copyCA("app", clusterCopy)
+	conf := d.trusting(clusterCopy)
+	conf.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return d.reloaded("app") }
+	dial := func() (*clientv3.Client, error) {
+		return clientv3.New(clientv3.Config{Endpoints: []string{d.serving.URL(clustertest.Client)}, TLS: conf, Logger: zap.NewNop()})
+	}
+	reader, err := dial()
+	check(d.t, err)
+	d.t.Cleanup(func() { reader.Close() })
+	writes := 0
+	d.clients["the Go client of the store"] = func() error {
+		ctx, cancel := context.WithTimeout(d.t.Context(), time.Minute)
+		defer cancel()
+		writer, err := dial()
+		if err != nil {
+			return err
+		}
+		defer writer.Close()
+		if _, err := writer.Put(ctx, fmt.Sprint("/app/", writes), "v"); err != nil {
+			return err
+		}
+		writes++
+		// The reader keeps its connection until the member closes it at the certificate's expiry.
+		if reader.Endpoints()[0] != writer.Endpoints()[0] {
+			reader.SetEndpoints(writer.Endpoints()...)
+		}
+		got, err := reader.Get(ctx, "/app/", clientv3.WithPrefix(), clientv3.WithCountOnly())
+		if err == nil && got.Count != int64(writes) {
+			err = fmt.Errorf("the store has %d keys, want %d", got.Count, writes)
+		}
+		return err
+	}
+	d.clients["the OpenSSL client of the store"] = func() error {
+		return d.opensslGet(d.serving.Address(clustertest.Client), "/version", "-CAfile", clusterCopy, "-cert", "app/cert.pem", "-cert_chain", "app/cert.pem", "-key", "app/key.pem")
+	}
+}
+
+// addSiteClients starts a web server with the certificate in the directory site, and adds its clients.
+func (d *decade) addSiteClients() {
+	d.loadWebCA()
+	listener, err := tls.Listen("tcp", "127.0.0.1:0", &tls.Config{
+		GetCertificate: func(*tls.ClientHelloInfo) (*tls.Certificate, error) { return d.reloaded("site") },
+	})
+	check(d.t, err)
+	site := &http.Server{Handler: http.HandlerFunc(func(http.ResponseWriter, *http.Request) {})}
+	go site.Serve(listener)
+	d.t.Cleanup(func() { site.Close() })
+	d.clients["the Go client of the site"] = func() error {
+		conn, err := tls.Dial("tcp", listener.Addr().String(), d.web)
+		if err == nil {
+			conn.Close()
+		}
+		return err
+	}
+	d.clients["the OpenSSL client of the site"] = func() error { return d.opensslGet(listener.Addr().String(), "/", "-CAfile", webCopy) }
+}
+
+// loadWebCA gives the stock clients of the CA web its current ca.pem.
+func (d *decade) loadWebCA() {
+	check(d.t, os.WriteFile(d.Path(webCopy), []byte(d.Must("ca", "show", "web", "--output", "ca")), 0o600))
+	d.web = d.trusting(webCopy)
+}
+
+// addACMEClient adds lego, with one account for the whole decade.
+func (d *decade) addACMEClient() {
+	o := newOrderer(d.t)
+	d.Must("ca", "acme", "web", "--on", "--resolver", o.nameserver, "--root-out", "acme-root.pem")
+	conf := lego.NewConfig(o)
+	conf.CADirURL = d.serving.URL(clustertest.Public) + "/acme/web/directory"
+	conf.Certificate.KeyType = certcrypto.EC256
+	conf.HTTPClient = &http.Client{Timeout: time.Minute, Transport: &http.Transport{
+		TLSClientConfig: d.trusting("acme-root.pem"), DisableKeepAlives: true,
+		DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
+			return new(net.Dialer).DialContext(ctx, "tcp", d.serving.Address(clustertest.Public))
+		},
+	}}
+	client, err := lego.NewClient(conf)
+	check(d.t, err)
+	check(d.t, client.Challenge.SetDNS01Provider(o, dns01.AddRecursiveNameservers([]string{o.nameserver}),
+		dns01.WrapPreCheck(func(string, string, string, dns01.PreCheckFunc) (bool, error) { return true, nil })))
+	o.account, err = client.Registration.Register(registration.RegisterOptions{TermsOfServiceAgreed: true})
+	check(d.t, err)
+	var chain []*x509.Certificate
+	d.clients["the ACME client"] = func() error {
+		if chain == nil || chain[0].NotAfter.Sub(d.clock.Now()) < decadeStep+time.Hour {
+			got, err := client.Certificate.Obtain(certificate.ObtainRequest{Domains: []string{"acme.example.com"}, Bundle: true})
+			if err != nil {
+				return err
+			}
+			if chain, err = certs.ParseCertificates(got.Certificate); err != nil {
+				return err
+			}
+		}
+		intermediates := x509.NewCertPool()
+		for _, c := range chain[1:] {
+			intermediates.AddCert(c)
+		}
+		_, err := chain[0].Verify(x509.VerifyOptions{Roots: d.web.RootCAs, Intermediates: intermediates, CurrentTime: d.clock.Now()})
+		return err
+	}
+}
+
+// addConsulClient starts an enrolled agent, and adds a program that writes through it.
+func (d *decade) addConsulClient() {
+	agent := d.NewAgent("agent")
+	agent.Launch()
+	d.renewed = append(d.renewed, agent.Path("identity", "cert.pem"))
+	token, err := os.ReadFile(d.Path("app", "consul-token"))
+	check(d.t, err)
+	write := func() error {
+		r, err := http.NewRequestWithContext(d.t.Context(), http.MethodPut, agent.URL(clustertest.ConsulHTTP)+"/v1/kv/app/key", strings.NewReader("v"))
+		check(d.t, err)
+		r.Header.Set("X-Consul-Token", strings.TrimSpace(string(token)))
+		answer, err := http.DefaultClient.Do(r)
+		if err != nil {
+			return err
+		}
+		defer answer.Body.Close()
+		if body, _ := io.ReadAll(answer.Body); strings.TrimSpace(string(body)) != "true" {
+			return errors.New(answer.Status + ": " + string(body))
+		}
+		return nil
+	}
+	testkit.Eventually(d.t, "the agent serves", write)
+	d.clients["the client of the Consul agent"] = write
+}
