@@ -12,6 +12,7 @@ import (
 
 	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/security/policy"
+	"holdfast.dev/holdfast/internal/store/caspace"
 	"holdfast.dev/holdfast/internal/store/mvcc"
 	"holdfast.dev/holdfast/internal/store/state"
 	"holdfast.dev/holdfast/internal/store/storage"
@@ -86,6 +87,35 @@ func reminderRows(authority string, c policy.Certificate, r *issuedRecord) ([]*s
 	}
 	latest, err := putJSON(latestKey(c.Issuer, r), latestRecord{c.Serial, r.NotAfter})
 	return []*state.Put{row, latest}, err
+}
+
+// ChainReminders returns the spans of the reminders in the renewal chain of a certificate, which is
+// named as ISSUER/SERIAL. Deleting them ends the warnings for a holder that no longer renews.
+func ChainReminders(value func(key []byte) ([]byte, error), certificate string) (spans []storage.Span, err error) {
+	load := func(key []byte, v any) error {
+		row, err := value(key)
+		if err != nil || row == nil {
+			return err
+		}
+		return caspace.Decode(&mvcc.KV{Key: key, Value: row}, v)
+	}
+	c := parseName(certificate)
+	var r issuedRecord
+	var chain renewalChainRecord
+	if err := load(issuedKey(c.Issuer, c.Serial), &r); err != nil {
+		return nil, err
+	}
+	if err := load(renewalChainKey(renewalChainOf(c, &r)), &chain); err != nil {
+		return nil, err
+	}
+	for _, live := range append(chain.Live, liveCertificate{Issuer: c.Issuer, Serial: c.Serial}) {
+		var r issuedRecord
+		if err := load(issuedKey(live.Issuer, live.Serial), &r); err != nil {
+			return nil, err
+		}
+		spans = append(spans, storage.KeySpan(reminderKey(policy.Certificate{Issuer: live.Issuer, Serial: live.Serial}, warnFrom(&r))))
+	}
+	return spans, nil
 }
 
 // dueReminderSpan returns the span of the reminders that are due at the given time.

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"holdfast.dev/holdfast/internal/api/admintypes"
+	"holdfast.dev/holdfast/internal/api/backuptypes"
 	"holdfast.dev/holdfast/internal/backup"
 	"holdfast.dev/holdfast/internal/backup/restore"
 	"holdfast.dev/holdfast/internal/base/config"
@@ -224,6 +225,15 @@ func (b *Builder) firstEntry(m *state.Machine, r *Restored, how Conversion) erro
 		for _, key := range backup.ScheduleRows() {
 			gone = append(gone, storage.KeySpan(key))
 		}
+	}
+	// A promoted standby stops renewing its certificate, which is no reason for a warning.
+	err := caspace.ScanState(m, backup.StandbySpan(), caspace.JSON(func(_ *mvcc.KV, s backuptypes.Standby) error {
+		reminders, err := authority.ChainReminders(caspace.ValuesOf(m), s.Certificate)
+		gone = append(gone, reminders...)
+		return err
+	}))
+	if err != nil {
+		return err
 	}
 	var calls []state.Call
 	for _, span := range gone {

@@ -196,3 +196,21 @@ func TestReadLeafIgnoresPendingRenewal(t *testing.T) {
 		t.Error("readLeaf returned a certificate for a missing file")
 	}
 }
+
+func TestPromotedStandbyIsNotReportedAsExpiring(t *testing.T) {
+	t.Parallel()
+	a := newHost(t, "a").serve()
+	b := standbyOf(a, "b")
+	testkit.Until(t, "the cluster lists the standby", func() bool { return len(a.cluster().Standbys) == 1 })
+	leaf, _, err := hostcert.In(b.Dir).Pair()
+	must(t, err)
+	b.mustTakeOver(false)
+	b.stop()
+	ahead := time.Until(leaf.NotAfter) - time.Hour
+	b.Env.Now = func() time.Time { return time.Now().Add(ahead) }
+	for _, need := range b.serve().cluster().Needs {
+		if strings.Contains(need.What, "has not been renewed; it was requested") {
+			t.Errorf("status reports %q", need.What)
+		}
+	}
+}
