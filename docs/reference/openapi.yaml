@@ -2356,7 +2356,7 @@ components:
         successor: {type: string, description: Successor is the address and ID of another cluster that has taken over from the followed cluster.}
     admin.Status:
       type: object
-      required: [mode, name, version, cluster, member, term, revision, raftIndex, appliedIndex, featureLevel, learner, sizeBytes, sizeInUseBytes, quotaBytes, members, alarms, sealing, certificates, connections, weakenings, damagedFiles, refusedCommands, needs, advice, quorum, alarmDetails, cutOff]
+      required: [mode, name, version, cluster, member, term, revision, raftIndex, appliedIndex, featureLevel, learner, sizeBytes, sizeInUseBytes, quotaBytes, caSizeBytes, members, alarms, sealing, certificates, connections, weakenings, damagedFiles, refusedCommands, needs, advice, quorum, alarmDetails, cutOff]
       properties:
         adminSocket: {type: string, description: path on this member's host.}
         advice: {type: array, nullable: true, description: recommendations that are not urgent., items: {$ref: '#/components/schemas/admin.StatusNeed'}}
@@ -2365,6 +2365,7 @@ components:
         appliedIndex: {type: integer, format: uint64, minimum: 0}
         audit: {type: array, description: this member's audit log export targets., items: {$ref: '#/components/schemas/admin.AuditExport'}}
         backups: {$ref: '#/components/schemas/backup.Status'}
+        caSizeBytes: {type: integer, format: int64, description: 'logical size of the certificate records, which the quota does not count.'}
         certificates: {type: array, nullable: true, items: {$ref: '#/components/schemas/admin.StatusCertificate'}}
         cluster: {type: string}
         connections: {type: integer, format: int64}
@@ -2727,6 +2728,7 @@ components:
         code: {type: string, description: ID of the recovery code; empty if there is none.}
         created: {type: string, format: date-time}
         rootKey: {type: string, description: RootKeyKept or RootKeyMissing; empty if the cluster has no root CA.}
+        rootKeyCode: {type: string, description: RootKeyCode is the ID of the previous recovery code that still opens a missing root key.}
         signer: {type: string, description: empty until the first backup.}
     backup.Rival:
       type: object
@@ -3473,6 +3475,7 @@ components:
         standbys: {type: array, description: see Origin.Roots., items: {type: string}}
         successor: {type: string, description: ID of the cluster that replaced this cluster.}
         takenOver: {type: boolean, description: this cluster has been replaced in a failover.}
+        time: {type: string, format: date-time, description: Time is the member's time. A host renews a certificate that is not valid yet by both clocks.}
     pki.WindowCount:
       type: object
       required: [all, unrenewed]
