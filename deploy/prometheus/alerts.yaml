@@ -138,6 +138,15 @@ groups:
           summary: "A declared grant is in use and expires soon"
           description: "Run `holdfast status` for the affected grants and the recommended action."
           runbook: docs/cluster/apply.md#renew-a-grant
+      - alert: HoldfastApplyFailed
+        expr: max by (job) (holdfast_needs{reason="apply-failed"}) > 0
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The last `holdfast apply` has failed or has skipped entries"
+          description: "Run `holdfast status` for the affected members and the recommended action."
+          runbook: docs/cluster/apply.md#failed-runs
       - alert: HoldfastRemovedHostAccess
         expr: max by (job) (holdfast_needs{reason="removed-host-access"}) > 0
         labels:

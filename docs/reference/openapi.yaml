@@ -55,6 +55,20 @@ paths:
       security: [{}, {token: []}]
       summary: Adds or updates a subject or an etcd user.
       tags: [Access and audit]
+  /holdfast/v1/access/applied:
+    post:
+      description: 'Listeners: server (`access manage`).'
+      operationId: RecordApply
+      requestBody:
+        content: {application/json: {schema: {$ref: '#/components/schemas/admin.ApplyOutcome'}}}
+        required: true
+      responses:
+        "200":
+          content: {application/json: {schema: {type: object}}}
+          description: The request succeeded.
+        default: {$ref: '#/components/responses/Error'}
+      summary: Records the outcome of `holdfast apply` for the status.
+      tags: [Access and audit]
   /holdfast/v1/access/check:
     post:
       description: 'Listeners: server (`access read`), etcd (the role `root`), Consul (`acl:read`).'
@@ -1864,6 +1878,12 @@ components:
       properties:
         group: {type: string}
         member: {type: string}
+    admin.ApplyOutcome:
+      type: object
+      properties:
+        file: {type: string}
+        problem: {type: string, description: why the cluster does not match the file; empty if it does.}
+        watch: {type: boolean, description: the run belongs to `holdfast apply --watch`.}
     admin.AuditExport:
       type: object
       required: [target, sent, pending, failures]
@@ -2244,6 +2264,7 @@ components:
       type: object
       properties:
         bytesPerSecond: {type: integer, format: int64, description: 'BytesPerSecond limits the rate of re-encryption or verification. If it is 0, the default applies.'}
+        keepSource: {type: boolean, description: 'KeepSource leaves the change to Key pending, even if the member could replace its source.'}
         key: {type: string, description: 'Key is the text of a new KEK that the operator will store in the configured source. If To and Key are empty, SealRotateKEK lets the member choose or generate the key.'}
         member: {type: string, description: Member is the name or hexadecimal ID of the member. The default is the member that receives the request.}
         op: {type: string, description: 'Known values: "status", "progress", "rotate-data", "rotate-kek", "add-slot", "remove-slot", "verify", "add-recovery".'}
@@ -2298,6 +2319,7 @@ components:
         key: {type: string, description: location of the KEK that unlocked the keyring.}
         protects: {type: string}
         slots: {type: array, nullable: true, items: {type: string}}
+        throwaway: {type: boolean, description: the data directory is deleted with its container or pod.}
     admin.SecretRotation:
       type: object
       required: [done]

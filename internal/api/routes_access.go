@@ -17,6 +17,8 @@ var (
 		"Adds or updates a subject or an etcd user.", noSubjects)
 	RemoveAccess = post[admintypes.AccessRemove, admintypes.AccessRemoved]("RemoveAccess", "access/remove", Server|Etcd, manageAccess,
 		"Ends all access of an identity.", noSubjects)
+	RecordApply = post[admintypes.ApplyOutcome, Empty]("RecordApply", "access/applied", Server, inHandler(policy.AccessManage),
+		"Records the outcome of `holdfast apply` for the status.")
 	CheckAccess = post[admintypes.AccessCheck, admintypes.AccessDecision]("CheckAccess", "access/check", members, readAccess,
 		"Explains whether an identity has a permission.")
 	ListCredentials = get[pkitypes.CredentialQuery, pkitypes.CredentialPage]("ListCredentials", "credentials", members, readCAs.in(Etcd|Consul, policy.SnapshotRead),

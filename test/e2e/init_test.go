@@ -7,6 +7,7 @@ import (
 	"os"
 	"strings"
 	"testing"
+	"time"
 
 	"holdfast.dev/holdfast/internal/base/atomicfile"
 	"holdfast.dev/holdfast/internal/testutil/clustertest"
@@ -142,7 +143,7 @@ func TestInitClusterIsRestoredAfterRotation(t *testing.T) {
 	c.code = strings.TrimSpace(string(next))
 	c.put("green")
 	c.set("restore: {history: " + c.loseAll() + ", code-file: code}")
-	c.Admin.AwaitLog("store the newest backup recovery code")
+	c.Admin.AwaitLog("store the newest recovery code")
 	c.write("code", c.code)
 	c.expect("green")
 
@@ -156,4 +157,25 @@ func TestInitClusterIsRestoredAfterRotation(t *testing.T) {
 	m.Launch()
 	c.expect("red")
 	c.put("white")
+}
+
+func TestInitClusterKeepsRevocationsWhenRestoredBeforeRotation(t *testing.T) {
+	c := startInitialized(t)
+	c.Must("backup", "schedule", "--log-every", "1s")
+	c.Must("access", "add", "bob", "--etcd-ro", "/")
+	c.put("blue")
+	at, first := time.Now().UTC().Format(time.RFC3339Nano), c.code
+	c.put("green")
+	c.Must("rotate", "backup", "--code-out", "next")
+	next, err := os.ReadFile(c.Path("next"))
+	check(t, err)
+	c.code = strings.TrimSpace(string(next))
+	c.Must("access", "remove", "bob")
+	c.put("red")
+	c.write("code", first)
+	c.set(fmt.Sprintf("restore: {history: %q, at: %q, code-file: code}", c.loseAll(), at))
+	c.Admin.AwaitLog("the restore would undo their revocations")
+	c.write("code", first+"\n"+c.code+"\n")
+	c.expect("blue")
+	c.Admin.Refused([]string{"access", "show", "bob"}, "bob")
 }

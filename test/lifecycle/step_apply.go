@@ -48,5 +48,10 @@ func (w *world) checkDeclarations() {
 			failf("CA %s should have only the grant %[1]s, but has %+v", d.name, grants)
 		}
 		w.refused("no identity", "on %s access show %s-removed", w.admin(), d.name)
+
+		// The skipped entries are a problem until a file applies completely.
+		w.eventually("on %s status | grep 'does not match %s.yaml' >/dev/null", w.admin(), d.name)
+		w.must("echo '{}' >empty.yaml")
+		w.eventually("on %s apply -f empty.yaml", w.admin())
 	}
 }

@@ -6,6 +6,7 @@ import (
 	"maps"
 	"math/rand/v2"
 	"regexp"
+	"slices"
 	"strings"
 	"time"
 
@@ -239,6 +240,9 @@ func (l *lane) strangers() string {
 		return ""
 	}
 	for _, name := range []string{"", foreignRoot} {
+		if slices.Contains(l.world.certs, name) {
+			continue
+		}
 		if in, _ := handshake(l.server.Address(clustertest.Client), l.server.tls(name)); in {
 			return fmt.Sprintf("the client port lets in certificate %q", name)
 		}

@@ -31,7 +31,7 @@ func main() {
 	flag.StringVar(&o.against, "against", "holdfast", "the program to check against the model: holdfast, etcd or consul")
 	flag.StringVar(&o.etcd, "etcd", "", "the etcd binary, for -against etcd (default: built from its Go module)")
 	flag.StringVar(&o.consul, "consul", "consul", "the binary of Consul 1.7.3, for -against consul")
-	flag.StringVar(&o.worlds, "world", "", "only these, comma-separated: plain, names, jwt, secured, listeners, acl-deny, acl-deny-list, acl-allow, acl-allow-list, acl-deny-tokens, subjects, subjects-consul")
+	flag.StringVar(&o.worlds, "world", "", "only these, comma-separated: plain, names, jwt, secured, passwords, listeners, acl-deny, acl-deny-list, acl-allow, acl-allow-list, acl-deny-tokens, subjects, subjects-consul")
 	flag.StringVar(&o.replay, "replay", "", "a JSON list of cases, as a difference prints them; needs one -world")
 	flag.Uint64Var(&o.seed, "seed", 1, "the same seed makes the same cases")
 	flag.IntVar(&o.cases, "cases", 100_000, "cases in all worlds together")

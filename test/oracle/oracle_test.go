@@ -16,7 +16,7 @@ import (
 // TestServerMatchesModel plays a few thousand cases. `make test-oracle` plays a hundred thousand.
 func TestServerMatchesModel(t *testing.T) {
 	t.Parallel()
-	for worlds, cases := range map[string]int{"plain,names,jwt,secured,listeners": 4000, "acl-deny,acl-allow-list,subjects,subjects-consul": 2000} {
+	for worlds, cases := range map[string]int{"plain,names,jwt,secured,passwords,listeners": 4200, "acl-deny,acl-allow-list,subjects,subjects-consul": 2000} {
 		t.Run(worlds, func(t *testing.T) {
 			t.Parallel()
 			testkit.Check(t, run(options{binary: clustertest.Binary(t), against: "holdfast", worlds: worlds, cases: cases, seed: 11, shrink: 20 * time.Second}))

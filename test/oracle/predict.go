@@ -36,6 +36,9 @@ func reply(text string, m proto.Message) answer { return answer{refusal: text, r
 
 // predict returns the expected answer of a case, and applies its changes to the model.
 func (m *model) predict(method string, c caller, req proto.Message) answer {
+	if m.passwordOnly(c) && !m.on {
+		return refuse(denied)
+	}
 	if k := kinds[method]; k.queued() {
 		return m.queue(method, c, req.(*pbPut))
 	}
@@ -295,6 +298,9 @@ func (m *model) manage(c caller, req proto.Message) answer {
 // kmsOnly: a certificate of the role kms has no status and no token.
 func (m *model) kmsOnly(c caller) bool { return m.secured && c.role == "kms" }
 
+// passwordOnly reports whether c has connected to `holdfast server` without a certificate.
+func (m *model) passwordOnly(c caller) bool { return m.secured && c.cert == "" }
+
 func (m *model) auth(c caller, req proto.Message) answer {
 	switch r := req.(type) {
 	case *etcdserverpb.AuthStatusRequest:
@@ -304,6 +310,8 @@ func (m *model) auth(c caller, req proto.Message) answer {
 			refusal = m.checkToken(c)
 		case m.kmsOnly(c):
 			refusal = denied
+		case m.passwordOnly(c):
+			refusal = m.control(c, forUser)
 		}
 		return reply(refusal, &etcdserverpb.AuthStatusResponse{Enabled: m.on, AuthRevision: m.people.revision})
 	case *etcdserverpb.AuthenticateRequest:

@@ -31,7 +31,7 @@ type world struct {
 // certificate returns who the holder of a certificate is.
 func (w *world) certificate(cert string) caller {
 	switch {
-	case !w.secured:
+	case !w.secured || cert == "":
 		return caller{cert: cert}
 	case cert == "admin" || cert == "kms":
 		return caller{cert: cert, role: cert}
@@ -47,6 +47,7 @@ func worlds(etcd bool) []world {
 		{name: "secured", certs: []string{"admin", "alice", "bob", "root", "ghost", "kms"}, anyCert: "ghost", flavour: flavour{secured: true, names: true}},
 	}
 	ws = append(ws, world{name: "subjects", certs: []string{"admin", "alice", "bob", "ghost"}, anyCert: "admin", withSubjects: true, flavour: flavour{secured: true, names: true}})
+	ws = append(ws, world{name: "passwords", certs: []string{"", "", "admin", "alice"}, flavour: flavour{secured: true, names: true}})
 	if etcd {
 		ws = ws[:3]
 		for i := range ws {
@@ -105,12 +106,17 @@ func start(w world, binary string, configure ...func(*clustertest.Host)) (*serve
 
 func (s *server) startSecured(c *clustertest.Cluster) {
 	clustertest.Listen(clustertest.ConsulHTTP, clustertest.DNS, clustertest.Metrics)(s.Host)
+	if slices.Contains(s.world.certs, "") {
+		s.Flags = append(s.Flags, "--password-clients")
+	}
 	c.Start()
 	conf, err := s.TLS()
 	testkit.Check(&s.scope, err)
 	s.pool = conf.RootCAs
 	for _, name := range s.world.certs {
-		testkit.Check(&s.scope, s.issue(name, s.world.certificate(name).role, "--name", name))
+		if name != "" {
+			testkit.Check(&s.scope, s.issue(name, s.world.certificate(name).role, "--name", name))
+		}
 	}
 }
 

@@ -275,3 +275,10 @@ type AccessDecision struct {
 	Permission string `json:"permission"`
 	Reason     string `json:"reason"` // the rule, role or default that decides
 }
+
+// ApplyOutcome is the result of a run of `holdfast apply`.
+type ApplyOutcome struct {
+	Watch   bool   `json:"watch,omitempty"` // the run belongs to `holdfast apply --watch`
+	File    string `json:"file"`
+	Problem string `json:"problem,omitempty"` // why the cluster does not match the file; empty if it does
+}

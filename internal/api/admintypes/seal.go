@@ -40,6 +40,8 @@ type SealRequest struct {
 	// Key is the text of a new KEK that the operator will store in the configured source. If To and
 	// Key are empty, SealRotateKEK lets the member choose or generate the key.
 	Key string `json:"key,omitempty"`
+	// KeepSource leaves the change to Key pending, even if the member could replace its source.
+	KeepSource bool `json:"keepSource,omitempty"`
 	// RecoveryCodes are existing recovery codes of the keyring. A TPM slot requires one as proof. A
 	// code that an earlier release created must be given once before the KEK can be replaced.
 	RecoveryCodes []string `json:"recoveryCodes,omitempty"`
@@ -156,4 +158,5 @@ type Sealing struct {
 	Key         string   `json:"key"` // location of the KEK that unlocked the keyring
 	Slots       []string `json:"slots"`
 	Protects    string   `json:"protects"`
+	Throwaway   bool     `json:"throwaway,omitempty"` // the data directory is deleted with its container or pod
 }

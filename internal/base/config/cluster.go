@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 )
 
 // Cluster lets every member of `holdfast server` start with the same configuration. A member reads
@@ -47,7 +48,11 @@ type ClusterRestore struct {
 	// History names the history to restore. It has no effect once the backup destination holds a
 	// later history. Default: none.
 	History string `yaml:"history,omitempty"`
-	// CodeFile is the path of a file with the backup recovery code. It is read only for a restore.
+	// At is the time to restore, such as 2026-12-22T14:30:00Z. It must lie within that history.
+	// Default: the newest state.
+	At string `yaml:"at,omitempty"`
+	// CodeFile is the path of a file with the backup recovery code, or with several codes, one for each
+	// line. It is read only for a restore.
 	// A relative path is relative to the directory of the configuration file.
 	CodeFile string `yaml:"code-file,omitempty"`
 }
@@ -138,8 +143,20 @@ func (c Cluster) Validate() error {
 	case (c.Force.Survivor == "") != (c.Force.Generation == ""):
 		return errors.New("cluster.force requires both survivor and generation")
 	}
+	if _, err := c.Restore.Time(); err != nil {
+		return err
+	}
 	_, err := c.Entries()
 	return err
+}
+
+// Time returns the value of At, or the zero time. A relative time would change while members wait.
+func (r ClusterRestore) Time() (time.Time, error) {
+	t, err := time.Parse(time.RFC3339, r.At)
+	if r.At != "" && err != nil {
+		return t, fmt.Errorf("cluster.restore.at: %q: expected a time such as 2026-12-22T14:30:00Z", r.At)
+	}
+	return t, nil
 }
 
 // resolve makes the section's paths relative to the configuration file.

@@ -303,6 +303,10 @@ type Auth struct {
 	// With none, the context uses the admin socket. With file, the member always writes a key. With
 	// auto, it writes a key unless `holdfast context remove-key` has removed the key. Default: auto.
 	AdminKey string `yaml:"admin-key"`
+	// PasswordClients is an insecure setting. It lets clients without a certificate connect over TLS, log
+	// in to the etcd API, and act as that etcd user. They have no access while authentication is
+	// disabled. It applies only to `holdfast server`, from feature level 11. Default: false.
+	PasswordClients bool `yaml:"password-clients,omitempty"`
 }
 
 // Values of Auth.AdminKey.

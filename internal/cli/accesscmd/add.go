@@ -99,6 +99,7 @@ func newAdd() *cobra.Command {
 	f.BoolVar(&a.noPassword, "no-password", false, "under \"holdfast etcd\", create a user without a password, for a client certificate whose common name is NAME")
 	f.BoolVar(&a.consulToken, "consul-token", false, "also issue a token for use with the local Consul agent")
 	addCommonFlags(cmd, &a.target)
+	cmdutil.PrintableDirectory(cmd, "out")
 	return cmd
 }
 

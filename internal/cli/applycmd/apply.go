@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"io/fs"
 	"reflect"
 	"strings"
 	"time"
@@ -15,6 +16,7 @@ import (
 	"go.yaml.in/yaml/v3"
 
 	"holdfast.dev/holdfast/internal/api"
+	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/base/userfile"
 	"holdfast.dev/holdfast/internal/base/wait"
 	"holdfast.dev/holdfast/internal/cli/cmdutil"
@@ -41,7 +43,8 @@ skips a revoked grant, a removed subject, a disabled CA, and an entry that would
 restore a permission or a CA setting that an admin withdrew by hand.
 
 The exit code is 0 if the cluster matches the file, 1 after an error, and 3 if
---check finds a difference or an entry is skipped.
+--check finds a difference or an entry is skipped. After a rejected file or a
+skipped entry, "holdfast status" reports a problem until a later run succeeds.
 
 docs/reference/apply-file.md describes all keys.`
 
@@ -53,6 +56,8 @@ type options struct {
 	file                 string
 	check, export, watch bool
 	wait                 time.Duration
+
+	skipped []string // the entries that the last run has skipped
 }
 
 // NewApply returns the command `holdfast apply`.
@@ -89,13 +94,65 @@ func (o *options) run(cmd *cobra.Command) error {
 		return cmdutil.UsageError(errors.New("--watch cannot be combined with --check, --wait or standard input"))
 	case o.watch:
 		o.wait = 0 // watch retries by itself, with the newest file
-		return watch(cmd.Context(), o.file, cmd.ErrOrStderr(), func(f *file) error { return o.apply(cmd, f) })
+		return watch(cmd.Context(), o.file, cmd.ErrOrStderr(), watchSteps{
+			apply:   func(f *file) error { return o.apply(cmd, f) },
+			recheck: func(f *file) error { return o.recheck(cmd.Context(), f) },
+			record:  func(outcome error) error { return o.record(cmd.Context(), outcome) },
+		})
 	}
 	f, err := load(cmd.InOrStdin(), o.file)
-	if err != nil {
+	if err == nil {
+		err = o.apply(cmd, f)
+	} else if errors.As(err, new(*fs.PathError)) { // a mistyped name is no outcome of a file
 		return err
 	}
-	return o.apply(cmd, f)
+	if o.check {
+		return err
+	}
+	if unrecorded := o.record(cmd.Context(), err); unrecorded != nil && (err == nil || errors.Is(err, exitDiffers)) {
+		fmt.Fprintln(cmd.ErrOrStderr(), "note: `holdfast status` does not show this outcome:", unrecorded)
+	}
+	return err
+}
+
+// record tells the cluster the outcome of a run, for its status.
+func (o *options) record(ctx context.Context, outcome error) error {
+	report := admintypes.ApplyOutcome{File: o.file, Watch: o.watch}
+	if o.file == "-" {
+		report.File = cmdutil.StandardInput
+	}
+	switch {
+	case errors.Is(outcome, cmdutil.ErrUsage):
+		return nil
+	case errors.Is(outcome, exitDiffers):
+		report.Problem = "these entries were skipped: " + strings.Join(o.skipped, ", ")
+	case outcome != nil:
+		report.Problem = strings.ReplaceAll(strings.ReplaceAll(outcome.Error(), report.File+": ", ""), "\n", "; ")
+	}
+	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
+	defer cancel()
+	_, err := api.RecordApply.Call(ctx, &o.target, report)
+	if errors.Is(err, admintypes.ErrNoRoute) { // the member runs an earlier release
+		return nil
+	}
+	return err
+}
+
+func (o *options) noteSkipped(r *report) {
+	o.skipped = nil
+	for _, i := range r.Skipped {
+		o.skipped = append(o.skipped, i.Entry)
+	}
+}
+
+// recheck returns exitDiffers unless it finds that no entry of f is skipped anymore.
+func (o *options) recheck(ctx context.Context, f *file) error {
+	if r, err := converge(ctx, &o.target, f, true, io.Discard); err == nil {
+		if o.noteSkipped(r); len(o.skipped) == 0 {
+			return nil
+		}
+	}
+	return exitDiffers
 }
 
 func (o *options) apply(cmd *cobra.Command, f *file) error {
@@ -110,6 +167,7 @@ func (o *options) apply(cmd *cobra.Command, f *file) error {
 	if r == nil {
 		return err
 	}
+	o.noteSkipped(r)
 	var text strings.Builder
 	printItems(&text, "", r.Changes)
 	printItems(&text, "skipped", r.Skipped)
@@ -174,27 +232,51 @@ const (
 	maxRetryDelay = 30 * time.Second
 )
 
+// watchSteps are the actions of watch.
+type watchSteps struct {
+	apply, recheck func(*file) error
+	record         func(outcome error) error
+}
+
 // watch applies each version of a file once, and retries after errors. It does not undo later changes
 // to the cluster, because hosts that receive a new version at different times would undo each other's.
-func watch(ctx context.Context, name string, log io.Writer, apply func(*file) error) error {
+//
+// watch passes each outcome to record until that succeeds. It repeats a failure, because the success of
+// another host or file ends the report.
+func watch(ctx context.Context, name string, log io.Writer, steps watchSteps) error {
 	var (
 		seen     *file
 		applied  bool
 		since    time.Time // when this version was first read
 		next     time.Time // of the next attempt
 		reported string
+		outcome  error
+		recordAt time.Time // zero if the outcome needs no further record
 	)
 	for range wait.NowAndEvery(ctx, watchInterval) {
 		f, err := load(nil, name)
 		if !reflect.DeepEqual(f, seen) {
 			// A file that is being written can be valid but lack a limit, so wait until it is stable.
-			seen, applied, since, next, reported = f, false, time.Now(), time.Time{}, ""
+			seen, applied, since, next, reported, recordAt = f, false, time.Now(), time.Time{}, "", time.Time{}
 			continue
 		}
 		if err == nil && !applied && !time.Now().Before(next) {
-			err = apply(f)
+			err = steps.apply(f)
 			applied = err == nil || errors.Is(err, exitDiffers)
 			next = time.Now().Add(min(time.Since(since)/4, maxRetryDelay))
+			outcome, recordAt = err, time.Now()
+		} else if err != nil && err.Error() != reported { // the file cannot be loaded
+			outcome, recordAt = err, time.Now()
+		} else if errors.Is(outcome, exitDiffers) && !recordAt.IsZero() && !time.Now().Before(recordAt) {
+			outcome = steps.recheck(f)
+		}
+		if !recordAt.IsZero() && !time.Now().Before(recordAt) {
+			switch unrecorded := steps.record(outcome); {
+			case f != nil && !applied, unrecorded == nil && outcome == nil: // the next attempt has its own outcome
+				recordAt = time.Time{}
+			case unrecorded == nil:
+				recordAt = time.Now().Add(maxRetryDelay)
+			}
 		}
 		if errors.Is(err, cmdutil.ErrUsage) {
 			return err

@@ -74,6 +74,7 @@ func NewInit() *cobra.Command {
 	f.StringVar(&o.to, "backup-to", "", "backup destination: s3://BUCKET/PREFIX, or a directory that all members share")
 	f.BoolVar(&o.helm, "helm", false, "write values and secrets for the Helm chart, which lists the members itself")
 	cmdutil.AddResultFlag(cmd)
+	cmdutil.PrintableTree(cmd, "out")
 	return cmd
 }
 

@@ -147,6 +147,7 @@ func (f *serverFlags) define(fl *pflag.FlagSet, c *config.Config) {
 	fl.StringVar(&c.Listen.AdminSocket, "admin-socket", "", "path of the Unix socket for local admins, or off (default: a socket in the user's configuration directory)")
 	fl.StringVar(&c.Listen.AdminGroup, "admin-group", "", "group whose members are admins on the admin socket, in addition to root and the member's user")
 	fl.StringVar(&c.Auth.AdminKey, "admin-key", c.Auth.AdminKey, "whether to write an admin key for the client context: file, none (use the admin socket) or auto (file, until the key is removed)")
+	fl.BoolVar(&c.Auth.PasswordClients, "password-clients", false, "insecure: let clients without a certificate log in to the etcd API with a password")
 	fl.StringArrayVar(&f.listenCFSSL, "listen-cfssl", nil, "serve a CA as the external CA of a Docker swarm, specified as NAME=URL (repeatable)")
 	fl.StringVar(&c.Advertise.Host, "advertise-host", "", "hostname or IP address to advertise to other hosts and include in the member's certificates (default: the host's first address)")
 	fl.StringVar(&c.Seal.KEK, "seal-kek", "", "location of the key encryption key (KEK): file:PATH, env:VARIABLE, passphrase-file:PATH, recovery-file:PATH, credential:NAME, kms:SOCKET, transit:URL or tpm:DEVICE")
@@ -301,6 +302,9 @@ func (f *serverFlags) load(cmd *cobra.Command, flags *config.Config) (*config.Co
 	set("encryption-provider-config", &c.Seal.EncryptionConfig, flags.Seal.EncryptionConfig)
 	set("encryption-etcd-prefix", &c.Seal.EncryptionPrefix, flags.Seal.EncryptionPrefix)
 	set("skip-entry", &c.SkipEntry, flags.SkipEntry)
+	if cmd.Flags().Changed("password-clients") {
+		c.Auth.PasswordClients = flags.Auth.PasswordClients
+	}
 	if cmd.Flags().Changed("audit-to") {
 		c.Audit.To = flags.Audit.To
 	}

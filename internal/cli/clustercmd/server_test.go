@@ -23,7 +23,7 @@ func TestServerFlags(t *testing.T) {
 		"listen-cfssl": "a=https://127.0.0.1:1", "seal-kek": "file:/x", "encryption-provider-config": "x", "encryption-etcd-prefix": "x",
 		"skip-entry": "x", "audit-to": "syslog:", "force-new-cluster": "true", "log-level": "debug", "log-format": "json",
 		"tracing-endpoint": "http://127.0.0.1:1", "tracing-sampling-rate": "1", "stale-trust": "1m",
-		"admin-socket": "x", "admin-group": "x", "admin-key": "none",
+		"admin-socket": "x", "admin-group": "x", "admin-key": "none", "password-clients": "true",
 	}
 	final := func(args ...string) *config.Config {
 		t.Helper()

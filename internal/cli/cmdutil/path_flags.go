@@ -17,7 +17,8 @@ import (
 func checkPathFlags(cmd *cobra.Command) {
 	for _, name := range []string{"out", "csr-out", "code-out"} {
 		if f := cmd.Flags().Lookup(name); f != nil {
-			f.Value = pathValue{f.Value}
+			_, stdout := f.Annotations[printable]
+			f.Value = pathValue{f.Value, stdout}
 		}
 	}
 	for _, sub := range cmd.Commands() {
@@ -25,11 +26,16 @@ func checkPathFlags(cmd *cobra.Command) {
 	}
 }
 
-type pathValue struct{ pflag.Value }
+type pathValue struct {
+	pflag.Value
+	stdout bool // the command accepts Stdout
+}
 
 // Set implements pflag.Value.
 func (v pathValue) Set(text string) error {
 	switch {
+	case text == Stdout && !v.stdout:
+		return errors.New("this command cannot print its files; to use that name as a path, specify ./-")
 	case text == "json" || text == "text":
 		return fmt.Errorf("did you mean --output %s? To use that name as a path, specify ./%[1]s", text)
 	case text == "~" || strings.HasPrefix(text, "~") && strings.Contains(text, "/"):

@@ -37,9 +37,10 @@ type CodeChange struct {
 
 	File      *PendingFiles // if set, receives the code instead of standard output
 	FileName  string
-	AsJSON    bool   // print the code as {"code": …}
-	Member    string // named in the JSON output
-	IfMissing bool   // the caller does not call Apply if there is a Previous code
+	out       io.Writer // standard output
+	AsJSON    bool      // print the code as {"code": …}
+	Member    string    // named in the JSON output
+	IfMissing bool      // the caller does not call Apply if there is a Previous code
 
 	before admintypes.CodeState
 	legacy bool // the member runs an older release that creates a code in one step
@@ -47,7 +48,7 @@ type CodeChange struct {
 
 // NewCodeChange returns a CodeChange that calls the members of t.
 func NewCodeChange(cmd *cobra.Command, t *Target, routes api.CodeRoutes, yes bool) *CodeChange {
-	return &CodeChange{cmd: cmd, routes: routes, yes: yes, AsJSON: WantsJSON(cmd), Caller: t}
+	return &CodeChange{cmd: cmd, routes: routes, yes: yes, AsJSON: WantsJSON(cmd), Caller: t, out: cmd.OutOrStdout()}
 }
 
 // AddYesFlag adds --yes to a command that replaces the recovery code of backups.
@@ -80,7 +81,7 @@ func (c *CodeChange) Prepare(ctx context.Context) (err error) {
 	if replaces && c.IfMissing {
 		return nil
 	}
-	if c.File == nil && IsNullDevice(c.cmd.OutOrStdout()) {
+	if c.File == nil && IsNullDevice(c.out) {
 		if replaces && !c.yes {
 			return WithHint(
 				errors.New("the new recovery code would be discarded, so the current code stays active"),
@@ -220,7 +221,7 @@ func (c *CodeChange) write(ctx context.Context, code string) (err error) {
 			return err
 		}
 	}
-	return WriteSecret(ctx, c.cmd.OutOrStdout(), text)
+	return WriteSecret(ctx, c.out, text)
 }
 
 // ReadRecoveryCode reads a recovery code from a file.

@@ -68,7 +68,7 @@ func (m *codeMember) change(out io.Writer) *CodeChange {
 	cmd := &cobra.Command{}
 	cmd.SetOut(out)
 	cmd.SetErr(io.Discard)
-	return &CodeChange{cmd: cmd, routes: api.BackupKeys, Caller: m}
+	return &CodeChange{cmd: cmd, routes: api.BackupKeys, Caller: m, out: cmd.OutOrStdout()}
 }
 
 func TestCodeChange(t *testing.T) {

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"flag"
 	"fmt"
+	"io"
 	"io/fs"
 	"os"
 	"os/signal"
@@ -45,7 +46,8 @@ type enrolling struct {
 func consulEnroll(args []string, std streams) (err error) {
 	var e enrolling
 	set := flag.NewFlagSet("consul enroll", flag.ContinueOnError)
-	set.StringVar(&e.Directory, "out", "", "`directory` to write the identity to; an existing identity of the node is kept, and receives the cluster's current addresses")
+	set.StringVar(&e.Directory, "out", "", "`directory` to write the identity to; an existing identity of the node is kept, and receives the cluster's current addresses; - prints a tar archive")
+	secret := set.String("secret", "", cmdutil.SecretUsage)
 	output := set.String("output", "text", "text or json")
 	connection := new(cobra.Command)
 	e.target.AddFlags(connection)
@@ -61,29 +63,40 @@ func consulEnroll(args []string, std streams) (err error) {
 		return err
 	}
 	switch e.Name = set.Arg(0); {
-	case e.Directory == "":
+	case *secret != "" && e.Directory != "" && e.Directory != cmdutil.Stdout:
+		return errors.New("-secret prints the files; omit -out")
+	case e.Directory == "" && *secret == "":
 		return errors.New("-out DIR is required")
 	case *output != "text" && *output != "json":
 		return fmt.Errorf("-output %q: expected text or json", *output)
 	case !regexp.MustCompile(`^[A-Za-z0-9_-]+(\.[A-Za-z0-9_-]+)*$`).MatchString(e.Name):
 		return fmt.Errorf("node name %q is not a valid host name", e.Name)
 	}
-	if e.Directory, _, err = userfile.Path(e.Directory); err != nil {
-		return err
-	}
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
+	enroll := func(dir string, report io.Writer) error { return e.enroll(ctx, dir, report, *output == "json") }
+	if *secret != "" || e.Directory == cmdutil.Stdout {
+		return cmdutil.Printer{Out: std.out, Report: std.err, Directory: true, Secret: *secret}.Run(ctx, enroll)
+	}
+	return enroll(e.Directory, std.out)
+}
+
+// enroll writes the identity to dir, and reports the result to w.
+func (e *enrolling) enroll(ctx context.Context, dir string, w io.Writer, asJSON bool) (err error) {
+	if e.Directory, _, err = userfile.Path(dir); err != nil {
+		return err
+	}
 	if err := e.run(ctx); err != nil {
 		return err
 	}
-	if *output == "json" {
-		return cmdutil.PrintJSON(std.out, &e)
+	if asJSON {
+		return cmdutil.PrintJSON(w, e)
 	}
 	result := "enrolled " + e.Name
 	if !e.Created {
 		result = e.Name + " is already enrolled; its directory has the cluster's current addresses"
 	}
-	_, err = fmt.Fprintf(std.out, "%s\n%s contains a private key. Move it to the agent's host, and run there: holdfast consul agent -identity %[2]s -data-dir PATH\n", result, shell.Quote(e.Directory))
+	_, err = fmt.Fprintf(w, "%s\n%s contains a private key. Move it to the agent's host, and run there: holdfast consul agent -identity %[2]s -data-dir PATH\n", result, shell.Quote(e.Directory))
 	return err
 }
 

@@ -213,6 +213,8 @@ func newCAInit() *cobra.Command {
 	f.StringVar(&rootOut, "root-out", "", rootOutHelp)
 	p.flags(cmd)
 	t.flags(cmd)
+	cmdutil.PrintableFile(cmd, "csr-out")
+	cmdutil.PrintableFile(cmd, "root-out")
 	return cmd
 }
 

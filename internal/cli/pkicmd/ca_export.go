@@ -38,7 +38,7 @@ the export has access to the CA's private key. The audit log records the
 requester and the recipients.`,
 		Example: "  holdfast ca export web --out web.age",
 		RunE: func(cmd *cobra.Command, args []string) error {
-			if out == "" || out == "-" || blobstore.IsURL(out) {
+			if out == "" || blobstore.IsURL(out) {
 				return cmdutil.UsageError(errors.New("--out FILE must specify a new local file"))
 			}
 			if _, err := os.Lstat(out); err == nil {
@@ -71,6 +71,7 @@ requester and the recipients.`,
 	cmd.Flags().StringVar(&out, "out", "", "new file to write the export to")
 	cmd.Flags().StringArrayVar(&recipients, "recipient", nil, "also encrypt the export for this age public key (age1…; repeatable)")
 	t.flags(cmd)
+	cmdutil.PrintableFile(cmd, "out")
 	return cmd
 }
 

@@ -153,6 +153,7 @@ The profiles are:
 	f.StringVar(&kind, "key", "p256", "type of the new key: "+strings.Join(append(certs.KeyKinds(), "ed25519"), ", "))
 	f.StringVar(&out, "out", ".", "directory to write the files to")
 	o.flags(cmd)
+	cmdutil.PrintableDirectory(cmd, "out")
 	return cmd
 }
 
@@ -316,6 +317,7 @@ same certificate. The profiles are:
 	f.StringVar(&file, "csr", "", "path to the CSR file, or - for standard input")
 	f.StringVar(&out, "out", "", "new file to write the certificate to (default: standard output)")
 	o.flags(cmd)
+	cmdutil.PrintableFile(cmd, "out")
 	return cmd
 }
 

@@ -118,6 +118,8 @@ automatically.`,
 	f.BoolVar(&p.Legacy, "legacy", false, "use 3DES and SHA-1, for programs that do not support AES in PKCS #12")
 	f.BoolVar(&replace, "replace", false, "overwrite existing files")
 	cmdutil.AddOutputFlag(cmd, &output)
+	cmdutil.PrintableFile(cmd, "out")
+	cmdutil.PrintableFile(cmd, "truststore")
 	return cmd
 }
 

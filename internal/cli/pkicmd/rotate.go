@@ -77,6 +77,8 @@ Other commands replace these secrets:
 	cmd.Flags().BoolVar(&plan.keepRoots, "keep-roots", false, "with --all, keep the cluster's root and the named CAs, which clients trust")
 	cmd.Flags().BoolVar(&plan.dryRun, "dry-run", false, "print the rotation plan for --all without making changes")
 	cmd.Flags().StringVar(&plan.codeOut, "code-out", "", "with --all, also rotate the backup keys and write the new recovery code to this new `FILE`")
+	cmdutil.AcceptStdout(cmd, "code-out")
+	cmdutil.AddEphemeralFlag(cmd)
 	cmdutil.AddYesFlag(cmd, &plan.yes)
 	t.flags(cmd)
 	cmd.AddCommand(newRotateCA(), newRotateSecret(), newRotateJoinSecret(), newRotateGossip(), newRotateBackup(), newRotateStatus())

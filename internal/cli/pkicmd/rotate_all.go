@@ -51,17 +51,24 @@ type rotationPlan struct {
 // run starts every rotation that can run automatically and prints the manual steps for the rest. A
 // failed rotation does not stop the others.
 func (p *rotationPlan) run(cmd *cobra.Command, output string) error {
-	ctx, w := cmd.Context(), cmd.OutOrStdout()
-	file, err := cmdutil.CreateFile(p.codeOut, 0o600)
-	if errors.Is(err, cmdutil.ErrFileExists) {
-		return fmt.Errorf("--code-out %s exists; choose another file, and keep this one for older backups", p.codeOut)
-	}
-	if err != nil {
+	if err := cmdutil.RequireDurable(cmd, "code-out", p.t.Throwaway(cmd)); err != nil {
 		return err
 	}
-	defer file.Discard()
+	var err error
 	p.code = cmdutil.NewCodeChange(cmd, p.t, api.BackupKeys, p.yes || p.dryRun)
-	p.code.File, p.code.FileName = file, p.codeOut
+	if p.codeOut == cmdutil.Stdout {
+		p.code.AsJSON, p.codeOut = false, "standard output"
+		cmdutil.DivertReport(cmd)
+	} else {
+		if p.code.File, err = cmdutil.CreateFile(p.codeOut, 0o600); errors.Is(err, cmdutil.ErrFileExists) {
+			return fmt.Errorf("--code-out %s exists; choose another file, and keep this one for older backups", p.codeOut)
+		} else if err != nil {
+			return err
+		}
+		defer p.code.File.Discard()
+		p.code.FileName = p.codeOut
+	}
+	ctx, w := cmd.Context(), cmd.OutOrStdout()
 	if err := p.plan(ctx); err != nil {
 		return err
 	}

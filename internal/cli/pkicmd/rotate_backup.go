@@ -28,6 +28,12 @@ The keys are rotated only after the new code has been written successfully. On a
 terminal, the command asks for confirmation before it replaces a code.`,
 		Example: "  holdfast rotate backup --code-out new-code",
 		RunE: func(cmd *cobra.Command, _ []string) error {
+			if err := cmdutil.RequireDurable(cmd, "code-out", t.Throwaway(cmd)); err != nil {
+				return err
+			}
+			if out == cmdutil.Stdout {
+				out = ""
+			}
 			file, err := cmdutil.CreateFile(out, 0o600)
 			if err != nil {
 				return err
@@ -52,6 +58,8 @@ terminal, the command asks for confirmation before it replaces a code.`,
 		},
 	}
 	cmd.Flags().StringVar(&out, "code-out", "", "write the recovery code to this new `FILE` instead of standard output")
+	cmdutil.AcceptStdout(cmd, "code-out")
+	cmdutil.AddEphemeralFlag(cmd)
 	cmdutil.AddYesFlag(cmd, &yes)
 	t.flags(cmd)
 	t.AddUserFlag(cmd)

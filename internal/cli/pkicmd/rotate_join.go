@@ -22,6 +22,7 @@ const rotateJoinStep = "run `holdfast rotate join-secret --out FILE`, and copy t
 func newRotateJoinSecret() *cobra.Command {
 	var t authorityTarget
 	var out string
+	var patch bool
 	cmd := &cobra.Command{
 		Use: "join-secret --out FILE", Short: "Write a new join secret and revoke the previous secrets", Args: cobra.NoArgs,
 		PostRunE: t.checkRevocation,
@@ -35,17 +36,28 @@ a member that loses its disk cannot replace itself.
 The first backup signing key is derived from the secret of "holdfast init". To
 rotate that secret, run "holdfast rotate backup" first.
 
-If the command is interrupted, run it again with the same file.`,
-		Example: "  holdfast rotate join-secret --out join-secret.new",
+If the command is interrupted, run it again with the same file. With --out -,
+the secret is printed first, and each run creates another secret.`,
+		Example: `  holdfast rotate join-secret --out join-secret.new
+  holdfast rotate join-secret --out - --patch > join-secret.json`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			if out == "" || out == "-" {
-				return cmdutil.UsageError(errors.New("--out must name a file for the new join secret"))
+			if out == "" || patch && out != cmdutil.Stdout {
+				return cmdutil.UsageError(errors.New("--out must name a file for the new join secret, or be - for standard output, which --patch requires"))
+			}
+			if err := cmdutil.RequireDurable(cmd, "out", t.Throwaway(cmd)); err != nil {
+				return err
 			}
 			// Leave no file behind if the cluster is unreachable or does not support join secrets.
 			if _, err := listJoinSecrets(cmd.Context(), &t.Target); err != nil {
 				return err
 			}
-			secret, err := saveJoinSecret(out)
+			save, again := saveJoinSecret, "to complete it, keep "+out+" and run the command again"
+			if out == cmdutil.Stdout {
+				stdout := cmdutil.DivertReport(cmd)
+				save = func(string) (certs.JoinSecret, error) { return printJoinSecret(cmd.Context(), stdout, patch) }
+				out, again = "standard output", "run the command again, and use only the secret that it then prints"
+			}
+			secret, err := save(out)
 			if err != nil {
 				return err
 			}
@@ -57,7 +69,7 @@ If the command is interrupted, run it again with the same file.`,
 				return err
 			}
 			if err != nil {
-				fmt.Fprintf(cmd.ErrOrStderr(), "note: the rotation is unconfirmed; to complete it, keep %s and run the command again\n", out)
+				fmt.Fprintf(cmd.ErrOrStderr(), "note: the rotation is unconfirmed; %s\n", again)
 				return err
 			}
 			w := cmd.OutOrStdout()
@@ -77,8 +89,29 @@ If the command is interrupted, run it again with the same file.`,
 		},
 	}
 	cmd.Flags().StringVar(&out, "out", "", "write the new join secret to this `FILE`")
+	cmdutil.AcceptStdout(cmd, "out")
+	cmdutil.AddPatchFlag(cmd, &patch, joinSecretKey)
+	cmdutil.AddEphemeralFlag(cmd)
 	t.flags(cmd)
 	return cmd
+}
+
+// joinSecretKey is the key in the Helm chart's Secret.
+const joinSecretKey = "join-secret"
+
+// printJoinSecret creates a secret, and returns it once w has received it.
+func printJoinSecret(ctx context.Context, w io.Writer, patch bool) (certs.JoinSecret, error) {
+	secret, err := certs.NewJoinSecret(rand.Reader)
+	if err == nil && cmdutil.IsNullDevice(w) {
+		err = errors.New("standard output is " + os.DevNull)
+	}
+	if err == nil {
+		err = cmdutil.WriteSecret(ctx, w, cmdutil.KeyText(patch, joinSecretKey, secret.Text()+"\n"))
+	}
+	if err != nil {
+		return secret, fmt.Errorf("the new join secret could not be written, so nothing was changed: %w", err)
+	}
+	return secret, nil
 }
 
 // saveJoinSecret writes a new secret to the named file, or returns the secret that an earlier run

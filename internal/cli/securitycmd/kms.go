@@ -182,6 +182,7 @@ command requires an admin's client context.`,
 	cmdutil.AddResultFlag(cmd)
 	t.AddFlags(cmd)
 	cmd.Flags().StringVar(&out, "out", "", "directory to write the identity to")
+	cmdutil.PrintableDirectory(cmd, "out")
 	return cmd
 }
 

@@ -9,9 +9,11 @@ import (
 	"net/netip"
 	"net/url"
 	"os"
+	"os/signal"
 	"path/filepath"
 	"slices"
 	"strings"
+	"syscall"
 
 	"github.com/spf13/cobra"
 
@@ -26,11 +28,13 @@ import (
 type sealRotation struct {
 	sealTarget
 	kek, noWait, service bool
+	patch                bool
 	to, newKey, out      string
 	recoveryFiles        []string
 	rate                 int
 
 	request admintypes.SealRequest // set by prepare
+	stdout  io.Writer              // receives the text for the source, if --new-key or --out is -
 }
 
 const ownKeyrings = `Each member and each standby has its own keyring. Earlier releases cannot open a
@@ -75,6 +79,9 @@ restart of holdfast.service. If it is interrupted, run it again.
   # Prepare a new key for a Secret that all members share.
   holdfast rotate kek --new-key new.key --all-members
 
+  # Do the same in a pod, and print the key as a patch for the Secret.
+  holdfast rotate kek --new-key - --patch --all-members > kek.json
+
   # Move from a key file to a KMS plugin.
   holdfast rotate kek --to kms:/run/kms/plugin.sock`,
 	})
@@ -109,6 +116,10 @@ func (r *sealRotation) defineKEK(cmd *cobra.Command) *cobra.Command {
 	f.StringVar(&r.to, "to", "", "`LOCATION` of the new KEK on the member's host, in the syntax of --seal-kek")
 	f.StringVar(&r.newKey, "new-key", "", "use the key in this local `FILE` as the new KEK, and create the file if it is missing")
 	f.StringVar(&r.out, "out", "", "with --to, write the text to store in the configured source to this new `FILE`")
+	cmdutil.AcceptStdout(cmd, "out")
+	cmdutil.AcceptStdout(cmd, "new-key")
+	cmdutil.AddPatchFlag(cmd, &r.patch, kekKey)
+	cmdutil.AddEphemeralFlag(cmd)
 	f.Lookup("service").Usage = "act on holdfast.service, and replace its key and restart it if necessary (requires root)"
 	addRecoveryFlag(cmd, &r.recoveryFiles)
 	return cmd
@@ -130,12 +141,20 @@ func (r *sealRotation) run(cmd *cobra.Command) error {
 	if r.service {
 		return r.runService(cmd)
 	}
-	out, err := cmdutil.CreateFile(r.out, 0o600)
+	out, err := r.prepareOutput(cmd)
 	if err != nil {
 		return err
 	}
 	defer out.Discard()
+	if r.stdout != nil { // a closed pipe must not end the command before it has withdrawn its slots
+		unread := make(chan os.Signal, 1)
+		signal.Notify(unread, syscall.SIGPIPE)
+		defer signal.Stop(unread)
+	}
 	return r.with(cmd, func(rings []*keyring) error {
+		if r.patch && !r.all && rings[0].peers != 0 {
+			return cmdutil.WithHint(errors.New("the patch would lock out the other members that share the Secret; nothing was changed"), "add --all-members")
+		}
 		if err := r.loadNewKey(); err != nil {
 			return err
 		}
@@ -144,9 +163,13 @@ func (r *sealRotation) run(cmd *cobra.Command) error {
 			return r.rotate(ctx, w, cmd.ErrOrStderr(), k)
 		})
 		printKeyringAdvice(w, results)
+		if err == nil {
+			err = r.printNextSteps(cmd.Context(), w, rings, results, out)
+		}
 		switch {
 		case err == nil:
-			err = r.printNextSteps(w, rings, results, out)
+		case r.stdout != nil:
+			withdraw(cmd.Context(), w, rings, results)
 		case r.kek && r.all:
 			err = cmdutil.WithHint(err, "do not change a source that the members share: a member without the new slot could not start. Fix the cause, and run the same command again")
 		}
@@ -168,6 +191,10 @@ func (r *sealRotation) prepare(cmd *cobra.Command) (err error) {
 		problem = "specify only one of --to and --new-key"
 	case r.out != "" && (r.to == "" || r.service):
 		problem = "--out requires --to, and cannot be combined with --service"
+	case r.newKey == cmdutil.Stdout && r.service:
+		problem = "--new-key - cannot be combined with --service"
+	case r.patch && r.newKey != cmdutil.Stdout && r.out != cmdutil.Stdout:
+		problem = "--patch requires --new-key - or --out -"
 	case len(r.recoveryFiles) > 0 && !r.kek:
 		problem = "--recovery-file requires --kek, --to or --new-key"
 	case r.service && (r.all || r.member != "" || r.offline != offlineFlags{}):
@@ -295,7 +322,9 @@ func (t *sealTarget) refusePlaintext() error {
 
 // loadNewKey adds the key in --new-key to the request.
 func (r *sealRotation) loadNewKey() (err error) {
-	if r.newKey != "" {
+	if r.newKey == cmdutil.Stdout {
+		r.request.Key, r.request.KeepSource = string(seal.NewKeyText().Reveal()), true
+	} else if r.newKey != "" {
 		r.request.Key, err = durableKey(r.newKey)
 	}
 	return err
@@ -329,7 +358,7 @@ func (r *sealRotation) rotate(ctx context.Context, w, stderr io.Writer, k *keyri
 
 // printNextSteps prints how to complete the pending KEK changes, and writes their source text to
 // out. It must be called only if no keyring failed, because the keyrings may share a source.
-func (r *sealRotation) printNextSteps(w io.Writer, rings []*keyring, results []sealResult, out *cmdutil.PendingFiles) error {
+func (r *sealRotation) printNextSteps(ctx context.Context, w io.Writer, rings []*keyring, results []sealResult, out *cmdutil.PendingFiles) error {
 	var source []string // the distinct lines of all members, so that one text serves all of them
 	var pending []int
 	for i, result := range results {
@@ -344,6 +373,10 @@ func (r *sealRotation) printNextSteps(w io.Writer, rings []*keyring, results []s
 		}
 	}
 	switch {
+	case r.stdout != nil:
+		if err := r.printSource(ctx, source); err != nil {
+			return err
+		}
 	case r.out != "" && len(source) == 0:
 		fmt.Fprintf(w, "%s was not written, because no text needs to be stored in the configured source\n", r.out)
 	case r.out != "":
@@ -360,7 +393,7 @@ func (r *sealRotation) printNextSteps(w io.Writer, rings []*keyring, results []s
 	if len(pending) == 0 {
 		return nil
 	}
-	if r.newKey != "" {
+	if r.newKey != "" && r.stdout == nil {
 		fmt.Fprintf(w, "the new key is in %s\n", r.newKey)
 	}
 	if r.all {

@@ -65,7 +65,7 @@ func (r *sealRotation) runService(cmd *cobra.Command) error {
 			results[0].Outcome, results[0].Error = outcomeFailed, err.Error()
 		} else {
 			printKeyringAdvice(s.w, results)
-			err = r.printNextSteps(s.w, []*keyring{k}, results, nil)
+			err = r.printNextSteps(cmd.Context(), s.w, []*keyring{k}, results, nil)
 		}
 		return r.printResults(cmd, results, err)
 	})

@@ -48,7 +48,14 @@ func (s authServer) AuthDisable(ctx context.Context, _ *pb.AuthDisableRequest) (
 // AuthStatus does not require a token. As in etcd, any client may check whether authentication is
 // enabled.
 func (s authServer) AuthStatus(ctx context.Context, _ *pb.AuthStatusRequest) (*pb.AuthStatusResponse, error) {
-	enabled, revision, err := s.core.Users.AuthStatus(ctx, s.o.Principal(ctx))
+	who := s.o.Principal(ctx)
+	if who.IsPasswordClient() { // it must log in first
+		var err error
+		if who, err = s.identify(ctx); err != nil {
+			return nil, err
+		}
+	}
+	enabled, revision, err := s.core.Users.AuthStatus(ctx, who)
 	if err != nil {
 		return nil, err
 	}

@@ -68,6 +68,14 @@ func (a *API) admit(ctx context.Context, stream bool) error {
 	if !utf8.ValidString(ver) {
 		return rpctypes.ErrGRPCInvalidClientAPIVersion
 	}
+	if who := a.o.Principal(ctx); who.IsPasswordClient() {
+		if method, _ := grpc.Method(ctx); strings.HasPrefix(method, "/grpc.health.") { // like /health
+			return rpctypes.ErrGRPCPermissionDenied
+		}
+		if err := a.core.Logins.Admit(who); err != nil {
+			return err
+		}
+	}
 	a.metrics.clients.count(stream, ver)
 	if requiresLeader(ctx) {
 		if _, lost := a.core.NoLeaderSince(); lost {

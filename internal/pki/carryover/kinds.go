@@ -74,7 +74,7 @@ func Kinds() []Kind {
 
 		// These rows are reverted together with the data that they describe.
 		{Prefix: "log/"}, {Prefix: "secret/log"}, // later certificates are appended again
-		{Prefix: "grantee/"}, {Prefix: "oidc/"}, {Prefix: "used/"}, {Prefix: "host/"}, {Prefix: "stale/"}, {Prefix: "rotation/spared"}, {Prefix: "delta-at/"}, {Prefix: "delta-kept/"}, {Prefix: "import/"},
+		{Prefix: "grantee/"}, {Prefix: "oidc/"}, {Prefix: "used/"}, {Prefix: "host/"}, {Prefix: "stale/"}, {Prefix: "last-apply"}, {Prefix: "rotation/spared"}, {Prefix: "delta-at/"}, {Prefix: "delta-kept/"}, {Prefix: "import/"},
 		{Prefix: "changed/"}, {Prefix: "journal/"}, // a carried-over revocation already marks the CRL as stale
 
 		// These rows expire within hours. A nonce or an order is useless without its account's key.

@@ -1,6 +1,7 @@
 package authn
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"crypto/x509"
@@ -45,6 +46,12 @@ type GateOptions struct {
 	// authentication is disabled, as in etcd. On the peer side, every accepted connection is
 	// treated as a member.
 	Open bool
+	// Passwords makes the certificate optional on a client port of `holdfast server`. A TLS client
+	// without one is policy.NewPasswordClient.
+	Passwords bool
+	// MaxPasswordClients limits the connections of such clients, so that strangers cannot exhaust the
+	// file descriptors of the process. The default is 4096.
+	MaxPasswordClients int
 	// Local, if not nil, makes the socket an admin socket. It accepts only the given users, as
 	// admins, and identifies them by their peer credentials instead of TLS.
 	Local *LocalAdmins
@@ -115,6 +122,8 @@ func NewGate(socket net.Listener, o GateOptions) (*Gate, error) {
 		return nil, fmt.Errorf("%w: gate: only the public side may request unverified certificates", ErrConfig)
 	case o.Local != nil && (o.Side != ClientSide || o.TLS != nil || o.Plain || o.Routes&^(ServeGRPC|ServeWeb) != 0):
 		return nil, fmt.Errorf("%w: gate: an admin socket serves only the client APIs, to local admins", ErrConfig)
+	case o.Passwords && (o.Side != ClientSide || o.Open):
+		return nil, fmt.Errorf("%w: gate: only a client port with issued certificates accepts password clients", ErrConfig)
 	case o.TLS == nil && !o.Plain && o.Local == nil:
 		return nil, fmt.Errorf("%w: gate: neither TLS nor plaintext is enabled", ErrConfig)
 	case o.Routes&ServeStream != 0 && (o.Routes != ServeStream || o.Plain):
@@ -135,6 +144,7 @@ func NewGate(socket net.Listener, o GateOptions) (*Gate, error) {
 	if o.MaxConnections <= 0 && o.Side.Unauthenticated() {
 		o.MaxConnections = defaultPublicConnections
 	}
+	o.MaxPasswordClients = cmp.Or(o.MaxPasswordClients, 4096)
 	g := &Gate{options: o, socket: socket}
 	g.admit = admission{
 		maxActive: o.MaxHandshakes, maxPerAddress: o.MaxHandshakesPerAddress, maxWaiting: o.MaxHandshakes * waitingFactor,
@@ -400,10 +410,13 @@ func (g *Gate) acceptTLS(ctx context.Context, c *conn) (*route, net.Conn, error)
 		if config.Certificates = id.stapled(m); m.previous != nil && g.options.Side == PublicSide && !followsLinks(hello) {
 			config.Certificates = m.previous
 		}
-		if g.options.RequestCert != nil && g.options.RequestCert(ctx) {
+		if g.options.Passwords || g.options.RequestCert != nil && g.options.RequestCert(ctx) {
 			config.ClientAuth = tls.RequestClientCert
 		}
 		config.VerifyConnection = func(cs tls.ConnectionState) error {
+			if g.options.Passwords && len(cs.PeerCertificates) == 0 {
+				return nil
+			}
 			var err error
 			p, err = id.verifyClient(ctx, m, cs, c.RemoteAddr())
 			return err
@@ -428,6 +441,12 @@ func (g *Gate) acceptTLS(ctx context.Context, c *conn) (*route, net.Conn, error)
 	if p == nil {
 		if shown := secured.ConnectionState().PeerCertificates; len(shown) > 0 && g.options.RequestCert != nil {
 			c.unverifiedCert = shown[0]
+		}
+		if g.options.Passwords {
+			if g.options.Registry.passwordClients.Load() >= int64(g.options.MaxPasswordClients) {
+				return nil, nil, errTooManyConnections
+			}
+			c.live.Principal = policy.NewPasswordClient()
 		}
 		g.options.Registry.add(c)
 		return to, secured, nil

@@ -219,6 +219,22 @@ func TestMaxConnections(t *testing.T) {
 	}
 }
 
+func TestPasswordClientsCannotCrowdOutCertificates(t *testing.T) {
+	l := newLab(t)
+	a := makeAuthority(t, "CA")
+	s := l.stand(GateOptions{TLS: l.identity(l.mutual(a)), Passwords: true, MaxPasswordClients: 1, Now: l.bursts})
+	bare := clientTLS(a.Cert, nil)
+	first, _ := s.session(t, bare)
+	if got := s.get(t, bare, false); got.err == nil {
+		t.Fatal("a second connection without a certificate was served")
+	}
+	if got := s.get(t, clientTLS(a.Cert, nil, a.leaf("me", nil)), false); got.err != nil {
+		t.Fatal(got.err)
+	}
+	first.Close()
+	testkit.Until(t, "a password client is served again", func() bool { return s.get(t, bare, false).err == nil })
+}
+
 // TestHandshakeDeadline: a client that stops in the middle is closed after handshakeTimeout, and the log says so.
 func TestHandshakeDeadline(t *testing.T) {
 	testkit.Slow(t)

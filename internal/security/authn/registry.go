@@ -7,6 +7,7 @@ import (
 	"net"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"holdfast.dev/holdfast/internal/base/wait"
@@ -21,6 +22,8 @@ type Registry struct {
 	byCert map[policy.Certificate]map[*conn]struct{}
 	expiry time.Time     // lower bound on the expiry of client certificates; zero if there are none
 	sooner chan struct{} // signaled when expiry moves to an earlier time
+
+	passwordClients atomic.Int64 // number of connections whose principal is a password client
 }
 
 // Live describes one live connection.
@@ -153,7 +156,9 @@ func (r *Registry) add(c *conn) {
 	if c.closed.Load() {
 		return
 	}
-	r.conns[c] = struct{}{}
+	if r.conns[c] = struct{}{}; c.live.Principal.IsPasswordClient() {
+		r.passwordClients.Add(1)
+	}
 	r.noteExpiryLocked(c)
 	for _, cert := range c.live.Certificates {
 		m := r.byCert[cert]
@@ -171,7 +176,9 @@ func (r *Registry) remove(c *conn) {
 	if _, ok := r.conns[c]; !ok {
 		return // never registered; its handshake may still be writing c.live
 	}
-	delete(r.conns, c)
+	if delete(r.conns, c); c.live.Principal.IsPasswordClient() {
+		r.passwordClients.Add(-1)
+	}
 	for _, cert := range c.live.Certificates {
 		delete(r.byCert[cert], c)
 		if len(r.byCert[cert]) == 0 {

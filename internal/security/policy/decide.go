@@ -212,7 +212,7 @@ func agent(who *Principal, verb Verb, r *Resource) Decision {
 
 // mayActAsUser reports whether who can act as an etcd user.
 func mayActAsUser(who *Principal) bool {
-	return who.OpenWhenAuthOff() || who.kind == Holder && who.role == RoleClient
+	return who.OpenWhenAuthOff() || who.kind == Holder && who.role == RoleClient || who.IsPasswordClient()
 }
 
 // account returns the etcd user that who acts as, which is nil if the user does not exist. The
@@ -261,6 +261,14 @@ func (v *View) action(who *Principal, r *Resource) Decision {
 			return allowAs(KMSRole)
 		}
 		return deny(NoPermission)
+	case class == ClassOpen && who.IsPasswordClient():
+		if !v.authEnabled() {
+			return deny(NoPermission)
+		}
+		if r.Action == Authenticate {
+			return allow(ByAnyCaller)
+		}
+		class = ClassUser
 	case class == ClassOpen:
 		if who.kind == Holder && !mayActAsUser(who) {
 			return deny(NoPermission)

@@ -301,3 +301,35 @@ func TestDecideDoesNotAllocate(t *testing.T) {
 		}
 	}
 }
+
+type passwordUsers struct{ enabled bool }
+
+func (u passwordUsers) Enabled() bool  { return u.enabled }
+func (passwordUsers) Revision() uint64 { return 1 }
+func (passwordUsers) Account(name string) *Account {
+	return map[string]*Account{"root": {Root: true}}[name]
+}
+
+// TestPasswordClientGetsOnlyItsEtcdUser uses the user root, who has every permission that a user can have.
+func TestPasswordClientGetsOnlyItsEtcdUser(t *testing.T) {
+	t.Parallel()
+	for _, enabled := range []bool{false, true} {
+		for _, user := range []string{"", "root"} {
+			v, who := &View{Users: passwordUsers{enabled}}, NewPasswordClient().WithUser(user, 1, true)
+			loggedIn := enabled && user != ""
+			for i := range 256 {
+				a := Action(i)
+				want := a.Class() != ClassNone && a.Class() != ClassAdmin && loggedIn || a == Authenticate && enabled
+				if got := Decide(v, &who, Do, &Resource{Space: Control, Action: a}).Allowed; got != want {
+					t.Errorf("enabled: %t, user %q: %v is allowed: %t", enabled, user, a, got)
+				}
+				for _, verb := range []Verb{Read, Write, Browse, List} {
+					r := &Resource{Space: Space(i), OneKey: true, Span: Span{Start: []byte("k")}}
+					if got := Decide(v, &who, verb, r).Allowed; got != (loggedIn && r.Space == EtcdKey && (verb == Read || verb == Write)) {
+						t.Errorf("enabled: %t, user %q: verb %d in space %d is allowed: %t", enabled, user, verb, i, got)
+					}
+				}
+			}
+		}
+	}
+}

@@ -21,7 +21,7 @@ type Kind uint8
 
 const (
 	Nobody    Kind = iota // the zero value; has no permissions
-	Anonymous             // `holdfast etcd` only: an unauthenticated connection, subject to etcd's "auth off = all" rule
+	Anonymous             // has no certificate; see NewAnonymous and NewPasswordClient
 	Holder                // has a certificate that the listener accepted
 	Member                // a peer of this cluster, over peer mTLS
 	System                // the member itself, for internal work such as expiry, compaction and feature level changes
@@ -78,6 +78,14 @@ type Certificate struct {
 
 // NewAnonymous returns the principal of an unauthenticated connection under `holdfast etcd`.
 func NewAnonymous() Principal { return Principal{kind: Anonymous, name: "anonymous", open: true} }
+
+// NewPasswordClient returns the principal of a connection without a certificate under `holdfast server`.
+// It can only log in as an etcd user, and has no permissions while authentication is disabled. Earlier
+// releases deny all its requests, so it must not reach the log below feature level 11.
+func NewPasswordClient() Principal { return Principal{kind: Anonymous, name: "anonymous"} }
+
+// IsPasswordClient reports whether p came from NewPasswordClient.
+func (p Principal) IsPasswordClient() bool { return p.kind == Anonymous && !p.open && p.acl == ACLOff }
 
 // NewHolder returns the principal of a verified certificate. open is set by listeners of `holdfast
 // etcd`.
@@ -291,7 +299,9 @@ func shortUvarint(b []byte) (uint64, int) {
 
 // NeedsCurrentRevocations reports whether a member with stale revocation data must refuse p. Admins
 // are exempt, because they must be able to repair the cluster.
-func (p Principal) NeedsCurrentRevocations() bool { return p.kind == Holder && !p.IsAdmin() }
+func (p Principal) NeedsCurrentRevocations() bool {
+	return p.kind == Holder && !p.IsAdmin() || p.IsPasswordClient()
+}
 
 // MayBeSubject reports whether the stored permissions of a subject can apply to p's certificate.
 func (p Principal) MayBeSubject() bool { return p.Role() == RoleClient }

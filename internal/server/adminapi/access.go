@@ -27,6 +27,9 @@ func serveAccess(m *mux) {
 	serve(m, api.RemoveAccess, func(c *call, b admintypes.AccessRemove) (admintypes.AccessRemoved, error) {
 		return deref(c.Subjects.Remove(c.ctx, c.who, b))
 	})
+	serve(m, api.RecordApply, func(c *call, b admintypes.ApplyOutcome) (api.Empty, error) {
+		return api.Empty{}, c.Authority.RecordApply(c.ctx, c.who, b)
+	})
 	serve(m, api.CheckAccess, func(c *call, b admintypes.AccessCheck) (admintypes.AccessDecision, error) {
 		return deref(c.Subjects.Check(c.ctx, c.who, b))
 	})

@@ -140,6 +140,9 @@ func (t mountTable) place(dataPath, keyPath string, s containerEvidence) Placeme
 			dataLasts = emptyDir
 		}
 	}
+	if dataLasts < persistent && (dataLasts > containerRoot || p.Pod || t.of(imageVolume).point == imageVolume) {
+		p.Discarded = dataLasts.String()
+	}
 	switch {
 	case data == key, dataLasts == containerRoot:
 	case keyLasts < dataLasts, keyLasts == anonymousVolume:

@@ -492,7 +492,7 @@ func (c *change) stage(ctx context.Context, t target) error {
 		return err
 	}
 	kept, prepared := "", false
-	if !t.inPlace {
+	if !t.inPlace && !c.request.KeepSource {
 		var err error
 		kept, err = key.prepareNext(t.text, time.Now())
 		if prepared = err == nil; !prepared && t.generated {

@@ -90,6 +90,7 @@ func (o ownedFS) Create(name string, category vfs.DiskWriteCategory) (vfs.File, 
 func (d *Dir) Sealing() admintypes.Sealing {
 	s := admintypes.Sealing{
 		Fingerprint: d.ring.Fingerprint(), Generation: d.ring.Generation(), Key: d.key.String(), Protects: d.keys.protects(), Slots: []string{},
+		Throwaway: d.dataPlacement().Discarded != "",
 	}
 	for _, slot := range d.ring.Slots() {
 		s.Slots = append(s.Slots, fmt.Sprintf("%d: %s", slot.ID, slot.KEKID))

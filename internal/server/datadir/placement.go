@@ -23,9 +23,11 @@ type Placement struct {
 	Ephemeral string
 	// DataEphemeral is like Ephemeral, but names the storage of data that a runtime discards.
 	DataEphemeral string
-	ReadOnly      bool // the key is on a read-only mount
-	Container     bool // this process runs in a container
-	Pod           bool // the container belongs to a Kubernetes pod
+	// Discarded is like DataEphemeral, but also names storage that lasts as long as a pod.
+	Discarded string
+	ReadOnly  bool // the key is on a read-only mount
+	Container bool // this process runs in a container
+	Pod       bool // the container belongs to a Kubernetes pod
 }
 
 // insideName is the file name that hints suggest for a key in the data directory.
@@ -79,10 +81,14 @@ func (k Key) locationHint() string {
 // warnEphemeralData warns about a new data directory that is outside the container's volumes, as
 // happens if a manifest relies on another image's working directory.
 func (d *Dir) warnEphemeralData() {
-	if p, _ := (Key{provider: "file", at: d.dir, dir: d.dir, env: d.env}).placement(); p.DataEphemeral != "" {
+	if p := d.dataPlacement(); p.DataEphemeral != "" {
 		d.env.Log.Warn("the data directory is in "+p.DataEphemeral+", so the data can be lost with the container", "data-dir", d.dir,
 			"hint", "to keep the data, set --data-dir to a directory on a named or persistent volume")
 	}
+}
+
+func (d *Dir) dataPlacement() Placement {
+	return d.knownPlacement(Key{provider: "file", at: d.dir, dir: d.dir, env: d.env})
 }
 
 // knownPlacement is like Key.placement, but examines each location only once, because every health

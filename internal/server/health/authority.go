@@ -301,6 +301,16 @@ func (m *Monitor) checkGrants(ctx context.Context, a *assessment) {
 	a.Advice = append(a.Advice, advice[:min(len(advice), maxExpiringIssued)]...)
 }
 
+// checkApply reports a file that `holdfast apply` could not apply. Its removals may be missing too.
+func (m *Monitor) checkApply(ctx context.Context, a *assessment) {
+	failed, err := m.Authority.FailedApplies(ctx)
+	a.failed(needApply, "read the outcome of the last apply", err)
+	for _, last := range failed {
+		a.problem(needApply, fmt.Sprintf("since %s, the cluster does not match %s, so access that the file removes may still work: %s", last.Since.Format(time.RFC3339), last.File, last.Problem),
+			"correct the file, or the value `apply` of the Helm chart, and apply it again. If the file is no longer used, run `echo {} | holdfast apply -f -`")
+	}
+}
+
 // maxUnrecorded is the maximum number of unrecorded certificates that the status lists.
 const maxUnrecorded = 10
 

@@ -25,6 +25,7 @@ const (
 	needAuthority     = "authority-ends"
 	needIssued        = "issued-certificate-ends"
 	needGrant         = "grant-ends"
+	needApply         = "apply-failed"
 	needRemovedHost   = "removed-host-access"
 	needUnrecorded    = "unrecorded-certificate"
 	needNameCollision = "name-collision"
@@ -47,7 +48,7 @@ const (
 
 func needReasons() []string {
 	return []string{
-		needReach, needQuorum, needLeader, needMember, needLink, needBehind, needOtherCluster, needNoSpace, needCorrupt, needState, needFiles, needDisk, needCertificate, needAuthority, needIssued, needGrant, needRemovedHost, needUnrecorded, needNameCollision, needKMSKey, needACLs, needCommand,
+		needReach, needQuorum, needLeader, needMember, needLink, needBehind, needOtherCluster, needNoSpace, needCorrupt, needState, needFiles, needDisk, needCertificate, needAuthority, needIssued, needGrant, needApply, needRemovedHost, needUnrecorded, needNameCollision, needKMSKey, needACLs, needCommand,
 		needReadOnly, needStandby, needAgentSilent, needAgentBehind, needFormer, needBackup, needBackupMissing, needBackupRelease, needBackupConfig, needCopy, needAuditLate, needAuditMissed,
 		admintypes.SealProviderUnavailable, admintypes.SealSourceMismatch, admintypes.SealKeyEphemeral, admintypes.SealProviderCircular, admintypes.SealRecoveryMissing,
 		admintypes.SealChangePending, admintypes.SealReencryptionBlocked,

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"net/http"
+	"path"
 	"slices"
 	"strings"
 	"sync"
@@ -90,7 +91,7 @@ func (n *Node) bindClients(ctx context.Context, admin http.Handler) error {
 // bindAll opens the sockets that etcd also has.
 func (f *clientSide) bindAll(ctx context.Context, ids member.Identities, web, metrics http.Handler) error {
 	c, open := f.Config, f.etcdRules
-	client := authn.GateOptions{Side: authn.ClientSide, Routes: authn.ServeGRPC | authn.ServeWeb, TLS: ids.Client, Open: open}
+	client := authn.GateOptions{Side: authn.ClientSide, Routes: authn.ServeGRPC | authn.ServeWeb, TLS: ids.Client, Open: open, Passwords: c.Auth.PasswordClients}
 	if len(c.Listen.HTTP) > 0 {
 		client.Routes = authn.ServeGRPC
 	}
@@ -131,6 +132,8 @@ func (f *clientSide) webHandler(api *etcdapi.API, own http.Handler) (http.Handle
 	admin := http.NewCrossOriginProtection().Handler(own)
 	return f.waitUntilReady(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		switch {
+		case !f.admitsPasswordClient(r):
+			http.Error(w, "permission denied", http.StatusForbidden)
 		case strings.HasPrefix(r.URL.Path, admintypes.AdminPrefix):
 			admin.ServeHTTP(w, r)
 		case !f.etcdRules && (r.URL.Path == "/metrics" || strings.HasPrefix(r.URL.Path, "/debug/")) && !f.maySeeStatus(r):
@@ -140,6 +143,26 @@ func (f *clientSide) webHandler(api *etcdapi.API, own http.Handler) (http.Handle
 		}
 	})), nil
 }
+
+// admitsPasswordClient reports false if a client without a certificate asks for anything but the etcd
+// API, which checks each call itself. Patroni and APISIX read /version before they log in.
+func (f *clientSide) admitsPasswordClient(r *http.Request) bool {
+	who := authn.PrincipalFromContext(r.Context())
+	if !who.IsPasswordClient() {
+		return true
+	}
+	switch top, _, _ := strings.Cut(strings.TrimPrefix(path.Clean(r.URL.Path), "/"), "/"); {
+	case r.URL.Path != path.Clean(r.URL.Path):
+		return false
+	case top == "version":
+		return f.Core.Logins.Admit(who) == nil
+	default:
+		return top == "v3" || top == "v3beta" || slices.Contains(grpcPackages, strings.Split(top, ".")[0])
+	}
+}
+
+// grpcPackages are the packages of the etcd API's services.
+var grpcPackages = []string{"etcdserverpb", "v3lockpb", "v3electionpb"}
 
 // waitUntilReady makes requests wait until this member is ready, except for probes, metrics, the
 // status, and the requests that a new cluster may need in order to admit its listed members.

@@ -53,6 +53,9 @@ func (n *Node) insecureSettings() []string {
 	if address, secured, err := member.TracesTo(n.Config); err == nil && address != "" && !secured && !config.Loopback(url.URL{Host: address}) {
 		out = append(out, "traces: sent to "+address+" in plaintext, which reveals method names and timing but no keys or values")
 	}
+	if n.Config.Auth.PasswordClients {
+		out = append(out, "client side: auth.password-clients is set, so anyone who can reach the port can guess the passwords of etcd users, and a password alone grants access")
+	}
 	if n.Config.Web.Pprof {
 		out = append(out, "client side: profiling data is served at /debug/pprof")
 	}

@@ -1,6 +1,7 @@
 package rebuild
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"errors"
@@ -49,11 +50,14 @@ var (
 	errHasBackups   = fault.New(fault.Conflict, "the backup destination holds backups of this deployment")
 	errMaybeBackups = fault.New(fault.Conflict, "the backup destination holds backups that may belong to this deployment")
 	errNoHistory    = fault.New(fault.Conflict, "the configuration names a history that is not the newest of a cluster at the backup destination")
+	errLaterUnread  = fault.New(fault.Conflict, "later backups cannot be read, so the restore would undo their revocations")
 	errCodeReplaced = fault.New(fault.Conflict, "an empty cluster would use a backup recovery code that the previous cluster no longer used").
 			WithHint("run `holdfast init` with a new directory, and start the members with its files")
 )
 
 const (
+	allCodesHint = "store the recovery code of that time, and every later code, in the file of cluster.restore.code-file, one for each line; the member reads it again"
+
 	checkWait = 5 * time.Minute // enough to list the files of a long retention period
 	// onlyManual is the value of cluster.start-empty for manual backups, which have no history.
 	onlyManual = "manual"
@@ -162,21 +166,21 @@ func choose(c config.Cluster, plan *backupplan.Plan, deployment, manual string) 
 // d, from the backups that intent identifies. On success, the member's log is open in d. After a
 // failure or a crash, the directory is either as before or holds the complete member.
 func RestoreInto(ctx context.Context, d *member.Disk, c config.Cluster, intent Intent, cluster uint64) error {
-	text, err := userfile.ReadFile(c.Restore.CodeFile, userfile.MaxSecret)
-	code := seal.NewSecret(text)
-	if err == nil {
-		_, err = seal.RecoveryKEK(code)
-	}
+	codes, err := readCodes(c.Restore.CodeFile)
 	if err != nil {
 		return fault.New(fault.Invalid, "cannot read the backup recovery code").WithHint("%v. Store the code in %s on %s, readable by the member's user", err, c.Restore.CodeFile, d.Config.Name)
 	}
+	at, err := c.Restore.Time()
+	if err != nil {
+		return err
+	}
 	log := d.Env.Log
 	from, err := restore.Find(ctx, restore.Options{
-		From: c.Backup.To, Keys: backupfile.Keys{Code: &code}, Cluster: intent.Cluster, History: &intent.History,
+		From: c.Backup.To, Keys: backupfile.Keys{Code: &codes[0], MoreCodes: codes[1:]}, Cluster: intent.Cluster, History: &intent.History, Time: at,
 		Getenv: os.Getenv, Now: d.Env.Now, Note: func(text string) { log.Info(text) },
 	})
 	if err != nil {
-		return adviseManual(err)
+		return adviseManual(err, c.Restore.At)
 	}
 	b := &Builder{Disk: d, Creator: &bootstrap.Creator{Config: d.Config, Data: d.Data, Env: d.Env.Authn()}}
 	f, err := b.Creator.First()
@@ -186,10 +190,10 @@ func RestoreInto(ctx context.Context, d *member.Disk, c config.Cluster, intent I
 	f.Cluster = cluster
 	var r *Restored
 	if err := d.Data.Attempt(func() (err error) {
-		r, err = b.restore(ctx, f, from, &RestoreOptions{})
+		r, err = b.restore(ctx, f, from, &RestoreOptions{needsLater: !at.IsZero()})
 		return err
 	}); err != nil {
-		return adviseManual(err)
+		return adviseManual(err, c.Restore.At)
 	}
 	log.Warn("restored "+r.origin().Subject, "hint", "after the first new backup, delete the file with the recovery code, repeat later revocations, and set up standbys again (docs/cluster/restore.md)")
 	for _, u := range r.Carried.Undone {
@@ -204,14 +208,43 @@ func RestoreInto(ctx context.Context, d *member.Disk, c config.Cluster, intent I
 	return d.RecordOrigin(r.origin())
 }
 
+// readCodes returns the recovery codes in a file, one for each line.
+func readCodes(name string) (codes []seal.Secret, err error) {
+	text, err := userfile.ReadFile(name, userfile.MaxSecret)
+	if err != nil {
+		return nil, err
+	}
+	if _, err := seal.RecoveryKEK(seal.NewSecret(text)); err == nil { // a single code may span lines
+		return []seal.Secret{seal.NewSecret(text)}, nil
+	}
+	for line := range bytes.SplitSeq(bytes.TrimSpace(text), []byte("\n")) {
+		if len(codes) > 0 && len(bytes.TrimSpace(line)) == 0 {
+			continue
+		}
+		codes = append(codes, seal.NewSecret(line))
+		if _, err := seal.RecoveryKEK(codes[len(codes)-1]); err != nil {
+			return nil, err
+		}
+	}
+	return codes, nil
+}
+
 // adviseManual says to which command the flags in the hint of a failed restore belong.
 // A wrong code also looks like a gap, but stopping there would lose all writes since a rotation.
-func adviseManual(err error) error {
+func adviseManual(err error, at string) error {
+	if errors.Is(err, errLaterUnread) {
+		return err
+	}
 	if errors.Is(err, backupfile.ErrWrongCode) {
+		if at != "" {
+			return fault.Advise(err, backupfile.ErrWrongCode.WithHint(allCodesHint))
+		}
 		return fault.Advise(err, backupfile.ErrWrongCode.WithHint("store the newest recovery code of the chosen history in the file of cluster.restore.code-file; the member reads it again. "+
 			"To see which code each backup needs, run `holdfast backup list FROM`"))
 	}
-	if f := fault.From(err); strings.Contains(f.Hint, " --") {
+	if f := fault.From(err); at != "" {
+		return fault.Advise(err, f.WithHint("cluster.restore.at is %s. Choose a time that `holdfast backup list FROM` shows for the history, or remove the value to restore the newest state", at))
+	} else if strings.Contains(f.Hint, " --") {
 		return fault.Advise(err, f.WithHint("%s. To use these flags, stop this member and run `holdfast restore` on its host", f.Hint))
 	}
 	return err

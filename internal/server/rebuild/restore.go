@@ -54,6 +54,8 @@ type RestoreOptions struct {
 	CRLs                 [][]byte // contents of CRL files whose entries are also revoked
 	SkipLaterRevocations bool     // ignore revocations in later backups
 	Drill                bool     // see Restored.Drill
+
+	needsLater bool // fail if later backups cannot be read, because no admin sees a report
 }
 
 // Restore creates the first member of a new cluster from a backup, in an empty data directory.
@@ -80,6 +82,11 @@ func (b *Builder) restore(ctx context.Context, f *bootstrap.Member, from *restor
 	err := b.CreateFilled(f, func(e *storage.Engine) (err error) {
 		if r.Loaded, err = from.Load(ctx, e); err != nil {
 			return err
+		}
+		for _, i := range r.Unreadable {
+			if o.needsLater && !i.Covered {
+				return errLaterUnread.WithHint("%s. After a rotation, %s. To restore anyway, stop this member and run `holdfast restore` on its host", i.Reason, allCodesHint)
+			}
 		}
 		if err := b.carryOver(e, r, o); err != nil {
 			return err

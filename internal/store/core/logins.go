@@ -205,13 +205,27 @@ func (l *Logins) tick(now time.Time) {
 	}
 }
 
+// errPasswordLevel protects members of earlier releases, which would deny a write that the others apply.
+var errPasswordLevel = fault.New(fault.Denied, "clients without a certificate need feature level 11").WithHint("upgrade all members, and run `holdfast upgrade finish`")
+
+// Admit returns an error for a password client that cannot log in at all. It admits all other callers.
+func (l *Logins) Admit(who policy.Principal) error {
+	switch {
+	case !who.IsPasswordClient():
+		return nil
+	case l.featureLevel() < state.PasswordLevel:
+		return errPasswordLevel
+	}
+	return l.control(who, policy.Authenticate, "")
+}
+
 // Identify returns who with its user set, based on the token or on the common name of the client
 // certificate. If user authentication is disabled, it returns who unchanged.
 func (l *Logins) Identify(who policy.Principal, token string) (policy.Principal, error) {
 	g := l.acquire()
 	view := g.machine.Auth()
 	g.release()
-	if !view.Enabled() {
+	if !view.Enabled() || who.IsPasswordClient() && l.featureLevel() < state.PasswordLevel {
 		return who, nil
 	}
 	if token == "" {

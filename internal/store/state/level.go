@@ -66,6 +66,8 @@ const (
 	// LifetimeLevel is the first level at which CRLs omit certificates that expired long ago, and
 	// named CAs are extended automatically.
 	LifetimeLevel uint32 = 11
+	// PasswordLevel allows the requests of policy.NewPasswordClient.
+	PasswordLevel uint32 = 11
 )
 
 const kindRaiseLevel requestKind = 11

@@ -24,7 +24,7 @@ var memberParts = []string{
 var selectors = []selectorRule{
 	{"", []string{"PeerCertificates", "VerifiedChains"}, []string{"internal/security/authn"}, false, "verification lives in authn alone"},
 	{"crypto/tls", []string{"Config"}, []string{"internal/security/authn", "internal/clients/loadgen"}, false, "authn is the only builder of tls.Config"},
-	{"holdfast.dev/holdfast/internal/security/policy", []string{"NewAnonymous", "NewHolder", "NewMember"}, []string{"internal/security/authn", "internal/server/subjects"}, false, "only authn creates principals for callers; subjects passes its principals only to policy.Decide"},
+	{"holdfast.dev/holdfast/internal/security/policy", []string{"NewAnonymous", "NewPasswordClient", "NewHolder", "NewMember"}, []string{"internal/security/authn", "internal/server/subjects"}, false, "only authn creates principals for callers; subjects passes its principals only to policy.Decide"},
 	{"holdfast.dev/holdfast/internal/security/policy", []string{"NewSystem"}, []string{"internal/store/core", "internal/server/node", "internal/server/member", "internal/server/consulagent"}, false, "only background tasks of a member or an agent act as the system"},
 	{"holdfast.dev/holdfast/internal/server/member", []string{"Self"}, memberParts, false, "only the parts of a member act as that member"},
 	{"encoding/pem", []string{"Decode"}, nil, false, "it skips unreadable blocks: internal/security/pemfile accounts for every block"},
