@@ -354,11 +354,13 @@ test-image: build bin/image-5cc28946/SHA256SUMS ## Replace containers of the ima
 		HOLDFAST_EARLIER_IMAGE=$$(ls $(CURDIR)/bin/image-5cc28946/*.oci.tar) $(GOTEST) -count=1 -v -run '^TestImage/$(ONLY)' ./e2e
 
 # Requires root, cgroup v1, Debian's docker.io and containernetworking-plugins (or CNI_PATH), and helm,
-# coredns and the programs of Kubernetes in PATH. ONLY='scale|restore' selects scenarios.
-test-helm: build ## Install, scale and recover the Helm chart on a kubelet, under checked writes
+# prometheus, coredns and the programs of Kubernetes in PATH. ONLY='scale|restore' selects scenarios.
+test-helm: build bin/image-755b44de/SHA256SUMS ## Install, scale and recover the Helm chart on a kubelet, under checked writes
 	cd test && $(GOTEST) -count=1 -v ./chart
 	cd tools/package && $(GO) run . build -arch $$($(GO) env GOARCH) -dist bin/helm-image
+	$(GO) -C test/compat/etcd-releases/3.5.37 build -o $(CURDIR)/bin/etcd-3.5/etcd go.etcd.io/etcd/server/v3
 	cd test && HOLDFAST_BIN=$(abspath $(BIN)) HOLDFAST_IMAGE=$$(ls $(CURDIR)/bin/helm-image/*.oci.tar) \
+		HOLDFAST_EARLIER_IMAGE=$$(ls $(CURDIR)/bin/image-755b44de/*.oci.tar) HOLDFAST_ETCD_DIR=$(CURDIR)/bin/etcd-3.5 \
 		HOLDFAST_HELM_CHART=$$(ls $(CURDIR)/bin/helm-image/*.tgz) $(GOTEST) -timeout 60m -count=1 -v -run '^TestHelm$$/($(ONLY))' ./e2e
 
 # Requires an amd64 machine with qemu-aarch64-static. No other suite compiles for another platform.

@@ -24,9 +24,10 @@ const (
 	dashboard = "../../deploy/grafana/holdfast.json"
 
 	backup   = "cluster.backup.to=/backups,cluster.backup.public-key=key,"
-	optional = "alerts.enabled=true,alerts.labels.a=b,dashboard.enabled=true,networkPolicy.enabled=true,"
+	optional = "alerts.enabled=true,alerts.labels.a=b,dashboard.enabled=true,networkPolicy.enabled=true,podMonitor.enabled=true,"
 	extras   = "env[0].name=A,envFrom[0].secretRef.name=s3,extraContainers[0].name=kms,extraVolumes[0].name=a,extraVolumeMounts[0].name=a," +
-		"podLabels.a=b,podAnnotations.a=b,service.annotations.a=b,nodeSelector.a=b,priorityClassName=a,persistence.storageClass=a,"
+		"podLabels.a=b,podAnnotations.a=b,service.annotations.a=b,nodeSelector.a=b,priorityClassName=a,persistence.storageClass=a," +
+		"serviceAccount.create=true,serviceAccount.annotations.a=b,commonLabels.c=d,commonAnnotations.c=d,initContainers[0].name=first,"
 )
 
 func read(t *testing.T, name string) string {
@@ -172,6 +173,9 @@ func TestInvalidValuesAreRefused(t *testing.T) {
 	for _, c := range []struct{ values, want string }{
 		{"replicas=2", "replicas"},
 		{"service.headless=true,service.type=NodePort", "requires service.type ClusterIP"},
+		{"config.listen.consul={https://0.0.0.0}", "needs a port number"},
+		{"serviceAccount.annotations.a=b", "requires serviceAccount.create"},
+		{"cluster.restore.at=yesterday", "yesterday"},
 		{"replicaCount=3", "replicaCount"},
 		{"config.data-dir=/tmp", "data-dir"},
 		{"config.seal.kek=", "kek"},
@@ -184,6 +188,55 @@ func TestInvalidValuesAreRefused(t *testing.T) {
 	} {
 		if out, err := helm(t, "template", "holdfast", chart, "--set", c.values); err == nil || !strings.Contains(out, c.want) {
 			t.Errorf("%s: want an error with %q, got %v:\n%.500s", c.values, c.want, err, out)
+		}
+	}
+}
+
+func toYAML(t *testing.T, v any) string {
+	text, err := yaml.Marshal(v)
+	testkit.Check(t, err)
+	return strings.Join(strings.Fields(string(text)), " ")
+}
+
+func TestConventionalValuesTakeEffect(t *testing.T) {
+	objects := render(t, optional+extras+"fullnameOverride=db,nameOverride=store,securityContext.readOnlyRootFilesystem=false,"+
+		"affinity.podAntiAffinity.requiredDuringSchedulingIgnoredDuringExecution[0].topologyKey=zone")
+	for name, o := range objects {
+		if !strings.Contains(name, "/db") || o.Metadata.Labels["c"] != "d" || o.Metadata.Annotations["c"] != "d" || o.Metadata.Labels["app.kubernetes.io/name"] != "store" {
+			t.Errorf("%s has the metadata %+v", name, o.Metadata)
+		}
+	}
+	set := objects["StatefulSet/db"].Spec
+	pod := toYAML(t, set["template"])
+	for _, want := range []string{
+		"topologyKey: zone", "topologyKey: kubernetes.io/hostname", "serviceAccountName: db", "initContainers: - name: first",
+		"allowPrivilegeEscalation: false", "readOnlyRootFilesystem: false",
+	} {
+		if !strings.Contains(pod, want) {
+			t.Errorf("the pod lacks %q: %s", want, pod)
+		}
+	}
+	if fixed := toYAML(t, []any{set["selector"], set["volumeClaimTemplates"]}); strings.Contains(fixed, "c: d") {
+		t.Errorf("a common label has reached the fields that cannot change: %s", fixed)
+	}
+	if objects["ServiceAccount/db"].Metadata.Annotations["a"] != "b" {
+		t.Error("the service account lacks its annotation")
+	}
+}
+
+func TestPortsFollowListen(t *testing.T) {
+	objects := render(t, optional+"config.listen.consul={https://0.0.0.0:8501,https://127.0.0.1:8502},config.listen.dns=[::]:8600,"+
+		"config.listen.pki=http://0.0.0.0:8080,config.listen.gossip=0.0.0.0:8301")
+	for name, field := range map[string]string{"Service/holdfast": "ports", "Service/holdfast-dns": "ports", "Service/holdfast-members": "ports", "NetworkPolicy/holdfast": "ingress"} {
+		got := toYAML(t, objects[name].Spec[field])
+		clients, dns := name != "Service/holdfast-dns", name != "Service/holdfast"
+		for port, want := range map[string]bool{
+			"8501 protocol: TCP": clients, "8600 protocol: TCP": dns, "8600 protocol: UDP": dns, "8080 protocol: TCP": clients, "8502": false,
+			"8301 protocol: UDP": clients && dns, "2380": clients && dns,
+		} {
+			if strings.Contains(got, "port: "+port) != want {
+				t.Errorf("%s: want port %s: %t; got %s", name, port, want, got)
+			}
 		}
 	}
 }

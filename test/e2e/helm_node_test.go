@@ -33,7 +33,7 @@ const (
 )
 
 func newHelmNode(t *testing.T) helmNode {
-	n := helmNode{newContainerHost(t, "helm", "kubectl", "kube-apiserver", "coredns")}
+	n := helmNode{newContainerHost(t, "helm", "kubectl", "kube-apiserver", "coredns", "prometheus")}
 	// Helm accepts an archive under any name, so the documented commands install the packaged chart.
 	n.must(`rm -r deploy/helm/holdfast; cp "$HOLDFAST_HELM_CHART" deploy/helm/holdfast`)
 	script, err := filepath.Abs("testdata/control-plane")
@@ -114,6 +114,10 @@ func (n helmNode) settle(size int) (s admintypes.Status) {
 
 // dial connects from the node's network namespace, and resolves names with the node's DNS server.
 func (n helmNode) dial(ctx context.Context, address string) (net.Conn, error) {
+	return n.dialName(ctx, "tcp", address)
+}
+
+func (n helmNode) dialName(ctx context.Context, network, address string) (net.Conn, error) {
 	host, port, err := net.SplitHostPort(address)
 	if err != nil {
 		return nil, err
@@ -125,7 +129,7 @@ func (n helmNode) dial(ctx context.Context, address string) (net.Conn, error) {
 	if err != nil {
 		return nil, err
 	}
-	return n.dialIP(ctx, "tcp", net.JoinHostPort(ips[0].String(), port))
+	return n.dialIP(ctx, network, net.JoinHostPort(ips[0].String(), port))
 }
 
 func (n helmNode) dialIP(ctx context.Context, network, address string) (conn net.Conn, err error) {

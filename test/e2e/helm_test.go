@@ -36,6 +36,14 @@ func TestHelm(t *testing.T) {
 		{"start-empty", helmNode.startEmpty},
 		{"restore", helmNode.restore},
 		{"service-account", helmNode.useServiceAccount},
+		{"certificates", helmNode.giveCertificates},
+		{"rejected-apply", helmNode.rejectApply},
+		{"discovery", helmNode.resolveService},
+		{"prometheus", helmNode.scrape},
+		{"enlarge", helmNode.enlarge},
+		{"rotate-keys", helmNode.rotateKeys},
+		{"from-release", helmNode.upgradeRelease},
+		{"from-etcd", helmNode.migrate},
 	} {
 		if !t.Run(s.name, func(t *testing.T) {
 			n := helmNode{containerHost{t, n.dir}}
@@ -47,6 +55,13 @@ func TestHelm(t *testing.T) {
 }
 
 func (n helmNode) install() {
+	n.initialize()
+	n.follow("install")
+	n.settle(3)
+}
+
+// initialize writes the directory production and the file code.
+func (n helmNode) initialize() {
 	values, err := os.ReadFile("testdata/helm-values.yaml")
 	check(n.t, err)
 	var result struct{ Code string }
@@ -54,8 +69,6 @@ func (n helmNode) install() {
 	check(n.t, json.Unmarshal([]byte(out), &result))
 	check(n.t, os.WriteFile(filepath.Join(n.dir, "code"), []byte(result.Code), 0o600))
 	n.must("cat >>production/values.yaml <<'EOF'\n" + string(values) + "EOF")
-	n.follow("install")
-	n.settle(3)
 }
 
 func (n helmNode) checkInstallation(l *helmLoad) {

@@ -78,7 +78,7 @@ var suites = []suite{
 	{name: "package", minutes: 20, needs: "root debootstrap ip openssl", summary: `^parts passed: .*`},
 	{name: "image", minutes: 10, needs: engine + " cgroup-v1 curl docker-compose iptables kubeadm kubelet"},
 	{name: "ansible", minutes: 15, needs: "root ansible-playbook debootstrap ip openssl scp", summary: `^parts passed: .*`},
-	{name: "helm", minutes: 20, needs: engine + " cgroup-v1 cni coredns helm kube-apiserver kubeadm kubectl kubelet"},
+	{name: "helm", minutes: 30, needs: engine + " cgroup-v1 cni coredns curl helm kube-apiserver kubeadm kubectl kubelet prometheus"},
 	{name: "platforms", minutes: 12, needs: "amd64 qemu-aarch64-static"},
 
 	{name: "race", minutes: 40, needs: packageNeeds + " gcc", alone: true, inapplicable: packageSkips},

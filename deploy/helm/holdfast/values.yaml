@@ -1,7 +1,16 @@
 # See docs/cluster/helm.md. Changes to replicas, cluster and apply restart no pod.
+# The values replicaCount, volumes and volumeMounts of other charts are replicas, extraVolumes and
+# extraVolumeMounts here. The probes and the client port are fixed.
 
 # The number of members: 1, 3, 5 or 7. Remove the last members before you reduce it.
 replicas: 3
+
+# These values name the objects and the volumes, so they cannot change after the installation.
+nameOverride: ""
+fullnameOverride: ""
+# Added to all objects and pods, but not to selectors or volumes.
+commonLabels: {}
+commonAnnotations: {}
 
 # The image that `make package` builds.
 image:
@@ -23,6 +32,7 @@ cluster:
   # Waiting members log the following values. Each takes effect once, and can stay in place.
   restore:
     history: ""
+    # at: "2026-12-22T14:30:00Z" # default: the newest state
     code-file: /etc/holdfast/recovery/code # the key code of the Secret STATEFULSET-recovery
   start-empty: ""
   force:
@@ -32,14 +42,15 @@ cluster:
 # The file of `holdfast apply`: CAs, subjects, grants and the backup schedule.
 apply: {}
 
-# The other sections of the configuration file (docs/reference/configuration.md).
+# The other sections of the configuration file (docs/reference/configuration.md). The Services and
+# the NetworkPolicy follow the ports in listen.
 config:
   seal:
     kek: file:/etc/holdfast/keys/kek
   compaction:
     retention: 1h
 
-# Kubernetes does not allow changing these values after the installation.
+# To change the size, see "Enlarge the volumes" in docs/cluster/helm-operations.md.
 persistence:
   size: 10Gi
   storageClass: "" # default: the default class
@@ -53,6 +64,7 @@ clusterDomain: cluster.local
 
 # With required, each member needs its own node. With preferred, members can share a node.
 antiAffinity: required
+affinity: {} # in addition to antiAffinity
 nodeSelector: {}
 tolerations: []
 topologySpreadConstraints: []
@@ -71,9 +83,17 @@ podSecurityContext:
   fsGroupChangePolicy: OnRootMismatch
   runAsNonRoot: true
   seccompProfile: {type: RuntimeDefault}
+# Each key replaces that key of the containers' restricted security context.
+securityContext: {}
 podAnnotations: {}
 podLabels: {}
-serviceAccountName: ""
+
+# For web identity, set create and the annotations of your cloud provider.
+serviceAccount:
+  create: false
+  name: "" # default: the name of the StatefulSet if create is set, otherwise the namespace's default
+  annotations: {}
+  automount: false # members do not call the Kubernetes API
 
 # Additions for S3 credentials, a backup directory or a key provider, in the syntax of a pod.
 env: []
@@ -81,15 +101,21 @@ envFrom: []
 extraVolumes: []
 extraVolumeMounts: []
 extraContainers: []
+initContainers: []
 
-# Admits only members to the peer port, and these sources to the client, public and metrics ports.
+# Admits these sources to the ports for clients and metrics. Without config.listen.gossip, only
+# members reach the peer port.
 networkPolicy:
   enabled: false
   from:
     - podSelector: {} # every pod of this namespace
 
-# A PrometheusRule for the Prometheus Operator. Scrape the pods' port "metrics" with a client
-# certificate (docs/cluster/alerts.md).
+# A PodMonitor and a PrometheusRule for the Prometheus Operator (docs/cluster/helm-operations.md).
+podMonitor:
+  enabled: false
+  labels: {}
+  interval: 15s
+  tlsSecret: "" # with ca.pem, cert.pem and key.pem; default: STATEFULSET-prometheus
 alerts:
   enabled: false
   labels: {}

@@ -9,4 +9,5 @@ extraVolumeMounts: [{name: shared, mountPath: /shared}]
 apply:
   subjects:
     load: {etcd-rw: [/load/]}
+persistence: {size: 1Gi}
 resources: {requests: {cpu: 350m}} # five members fit on two cores

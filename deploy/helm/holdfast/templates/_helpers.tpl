@@ -1,8 +1,14 @@
+{{/* `helm upgrade --reuse-values` omits the defaults of newer values, so these may be missing. */}}
+{{- define "holdfast.app" -}}
+{{- .Values.nameOverride | default "holdfast" -}}
+{{- end -}}
+
 {{/* The name of the StatefulSet. Kubernetes appends 11 characters to it in a label. */}}
 {{- define "holdfast.name" -}}
-{{- $name := ternary .Release.Name (print .Release.Name "-holdfast") (contains "holdfast" .Release.Name) -}}
+{{- $app := include "holdfast.app" . -}}
+{{- $name := .Values.fullnameOverride | default (ternary .Release.Name (print .Release.Name "-" $app) (contains $app .Release.Name)) -}}
 {{- if not (regexMatch "^[a-z][a-z0-9-]{0,51}$" $name) -}}
-{{- fail (printf "%s cannot name a StatefulSet and its Services; choose a release name that begins with a letter, has no dot and has at most 43 characters" $name) -}}
+{{- fail (printf "%s cannot name a StatefulSet and its Services; choose a release name or a fullnameOverride that begins with a letter and has no dot, so that the result has at most 52 characters" $name) -}}
 {{- end -}}
 {{- $name -}}
 {{- end -}}
@@ -12,27 +18,74 @@
 {{- end -}}
 
 {{- define "holdfast.selector" -}}
-app.kubernetes.io/name: holdfast
+app.kubernetes.io/name: {{ include "holdfast.app" . | quote }}
 app.kubernetes.io/instance: {{ .Release.Name | quote }}
 {{- end -}}
 
-{{/* The metadata of every object. It ends with the labels, so that an object can add its own. */}}
+{{/* The metadata of an object, from a dict of root and the optional name, labels and annotations. */}}
 {{- define "holdfast.metadata" -}}
-namespace: {{ .Release.Namespace | quote }}
-labels:
-  {{- include "holdfast.selector" . | nindent 2 }}
-  app.kubernetes.io/managed-by: {{ .Release.Service }}
-  helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version | replace "+" "_" }}
+{{- $root := .root -}}
+{{- $own := dict "app.kubernetes.io/managed-by" $root.Release.Service "helm.sh/chart" (printf "%s-%s" $root.Chart.Name $root.Chart.Version | replace "+" "_") -}}
+name: {{ .name | default (include "holdfast.name" $root) }}
+namespace: {{ $root.Release.Namespace | quote }}
+labels: {{- merge (include "holdfast.selector" $root | fromYaml) $own (.labels | default dict) ($root.Values.commonLabels | default dict) | toYaml | nindent 2 }}
+{{- with merge dict (.annotations | default dict) ($root.Values.commonAnnotations | default dict) }}
+annotations: {{- toYaml . | nindent 2 }}
+{{- end }}
+{{- end -}}
+
+{{- define "holdfast.serviceAccount" -}}
+{{- $account := .Values.serviceAccount | default dict -}}
+{{- $account.name | default .Values.serviceAccountName | default (ternary (include "holdfast.name" .) "" (eq true ($account.create | default false))) -}}
 {{- end -}}
 
 {{- define "holdfast.container" -}}
+{{- $restricted := dict "allowPrivilegeEscalation" false "readOnlyRootFilesystem" true "capabilities" (dict "drop" (list "ALL")) -}}
+{{- range $key, $value := .Values.securityContext }}{{ $_ := set $restricted $key $value }}{{ end -}}
 image: {{ printf "%s:%s" .Values.image.repository (.Values.image.tag | default .Chart.AppVersion) | quote }}
 imagePullPolicy: {{ .Values.image.pullPolicy }}
 terminationMessagePolicy: FallbackToLogsOnError
-securityContext:
-  allowPrivilegeEscalation: false
-  readOnlyRootFilesystem: true
-  capabilities: {drop: [ALL]}
+securityContext: {{- toYaml $restricted | nindent 2 }}
+{{- end -}}
+
+{{/* The value affinity, with the term of antiAffinity added. */}}
+{{- define "holdfast.affinity" -}}
+{{- $affinity := deepCopy (.Values.affinity | default dict) -}}
+{{- $term := dict "topologyKey" "kubernetes.io/hostname" "labelSelector" (dict "matchLabels" (include "holdfast.selector" . | fromYaml)) -}}
+{{- if eq .Values.antiAffinity "preferred" -}}
+{{- $term = dict "weight" 100 "podAffinityTerm" $term -}}
+{{- end -}}
+{{- $anti := $affinity.podAntiAffinity | default dict -}}
+{{- $key := print .Values.antiAffinity "DuringSchedulingIgnoredDuringExecution" -}}
+{{- set $anti $key (append (get $anti $key | default list) $term) | set $affinity "podAntiAffinity" | toYaml -}}
+{{- end -}}
+
+{{/*
+The ports that config.listen opens to other pods, as a JSON list of name, port and protocol. Listeners
+on loopback addresses and Unix sockets are omitted.
+*/}}
+{{- define "holdfast.ports" -}}
+{{- $listen := .Values.config.listen | default dict -}}
+{{- $all := pick $listen "consul" "dns" "gossip" "http" "pki" -}}
+{{- range $i, $ca := keys ($listen.cfssl | default dict) | sortAlpha }}{{ $_ := set $all (print "cfssl-" $i) (get $listen.cfssl $ca) }}{{ end -}}
+{{- $ports := list -}}
+{{- range $name, $value := $all -}}
+{{- $seen := list -}}
+{{- range $address := ternary $value (toString ($value | default "") | splitList ",") (kindIs "slice" $value) -}}
+{{- $address = trim $address -}}
+{{- if and $address (not (regexMatch "^unixs?:|^([a-z]+://)?(127\\.|localhost:|\\[::1\\])" $address)) -}}
+{{- $port := regexFind ":[0-9]+/?$" $address | trimAll ":/" | atoi -}}
+{{- if not $port }}{{ fail (printf "config.listen: %s needs a port number" $address) }}{{ end -}}
+{{- if not (has $port $seen) -}}
+{{- $label := ternary $name (print $name "-" (len $seen)) (empty $seen) -}}
+{{- $ports = append $ports (dict "name" $label "port" $port "protocol" "TCP") -}}
+{{- if has $name (list "dns" "gossip") }}{{ $ports = append $ports (dict "name" (print $label "-udp") "port" $port "protocol" "UDP") }}{{ end -}}
+{{- $seen = append $seen $port -}}
+{{- end -}}
+{{- end -}}
+{{- end -}}
+{{- end -}}
+{{- toJson $ports -}}
 {{- end -}}
 
 {{- define "holdfast.mounts" -}}
@@ -78,6 +131,17 @@ does not complete a rollout while its pods wait for a recovery.
 {{- $name := include "holdfast.name" . -}}
 {{- if and .Values.service.headless (ne .Values.service.type "ClusterIP") -}}
 {{- fail "service.headless requires service.type ClusterIP" -}}
+{{- end -}}
+{{- /* Under another name, the release would start empty beside its volumes. */ -}}
+{{- if .Release.IsUpgrade -}}
+{{- range (lookup "apps/v1" "StatefulSet" .Release.Namespace "").items -}}
+{{- $labels := .metadata.labels | default dict -}}
+{{- if and (eq (get $labels "app.kubernetes.io/instance") $.Release.Name) (hasPrefix (print $.Chart.Name "-") (get $labels "helm.sh/chart")) -}}
+{{- if or (ne .metadata.name $name) (ne (get $labels "app.kubernetes.io/name") (include "holdfast.app" $)) -}}
+{{- fail (printf "nameOverride and fullnameOverride cannot change after the installation, because the volumes belong to the StatefulSet %s; keep the previous values" .metadata.name) -}}
+{{- end -}}
+{{- end -}}
+{{- end -}}
 {{- end -}}
 {{- with .Values.cluster -}}
 {{- $history := dig "restore" "history" "" . -}}

@@ -2,8 +2,7 @@
 apiVersion: v1
 kind: ConfigMap
 metadata:
-  name: {{ include "holdfast.name" . }}
-  {{- include "holdfast.metadata" . | nindent 2 }}
+  {{- include "holdfast.metadata" (dict "root" .) | nindent 2 }}
 data:
   holdfast.yaml: |
     {{- include "holdfast.config" . | nindent 4 }}

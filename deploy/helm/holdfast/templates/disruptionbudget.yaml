@@ -1,8 +1,7 @@
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
-  name: {{ include "holdfast.name" . }}
-  {{- include "holdfast.metadata" . | nindent 2 }}
+  {{- include "holdfast.metadata" (dict "root" .) | nindent 2 }}
 spec:
   maxUnavailable: 1
   selector:

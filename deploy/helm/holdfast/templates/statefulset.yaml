@@ -3,8 +3,7 @@
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
-  name: {{ $name }}
-  {{- include "holdfast.metadata" . | nindent 2 }}
+  {{- include "holdfast.metadata" (dict "root" .) | nindent 2 }}
 spec:
   replicas: {{ .Values.replicas }}
   serviceName: {{ $name }}-members
@@ -14,25 +13,22 @@ spec:
     matchLabels: {{- toYaml $selector | nindent 6 }}
   template:
     metadata:
-      labels: {{- merge dict $selector (.Values.podLabels | default dict) | toYaml | nindent 8 }}
+      labels: {{- merge dict $selector (.Values.podLabels | default dict) (.Values.commonLabels | default dict) | toYaml | nindent 8 }}
       {{- $checksum := dict "checksum/config" (include "holdfast.config" . | sha256sum) }}
-      annotations: {{- dict "kubectl.kubernetes.io/default-container" "holdfast" | merge $checksum (.Values.podAnnotations | default dict) | toYaml | nindent 8 }}
+      annotations: {{- dict "kubectl.kubernetes.io/default-container" "holdfast" | merge $checksum (.Values.podAnnotations | default dict) (.Values.commonAnnotations | default dict) | toYaml | nindent 8 }}
     spec:
-      automountServiceAccountToken: false
+      automountServiceAccountToken: {{ dig "automount" false (.Values.serviceAccount | default dict) }}
+      {{- with include "holdfast.serviceAccount" . }}
+      serviceAccountName: {{ . }}
+      {{- end }}
       enableServiceLinks: false # the variables would begin with HOLDFAST_
       securityContext: {{- toYaml .Values.podSecurityContext | nindent 8 }}
-      {{- range $key := list "imagePullSecrets" "nodeSelector" "priorityClassName" "serviceAccountName" "tolerations" "topologySpreadConstraints" }}
+      {{- range $key := list "imagePullSecrets" "initContainers" "nodeSelector" "priorityClassName" "tolerations" "topologySpreadConstraints" }}
       {{- with get $.Values $key }}
       {{- dict $key . | toYaml | nindent 6 }}
       {{- end }}
       {{- end }}
-      affinity:
-        podAntiAffinity:
-          {{- $term := dict "topologyKey" "kubernetes.io/hostname" "labelSelector" (dict "matchLabels" $selector) }}
-          {{- if eq .Values.antiAffinity "preferred" }}
-          {{- $term = dict "weight" 100 "podAffinityTerm" $term }}
-          {{- end }}
-          {{ .Values.antiAffinity }}DuringSchedulingIgnoredDuringExecution: {{- list $term | toYaml | nindent 12 }}
+      affinity: {{- include "holdfast.affinity" . | nindent 8 }}
       containers:
         - name: holdfast
           {{- include "holdfast.container" . | nindent 10 }}
@@ -52,6 +48,9 @@ spec:
             - {name: peer, containerPort: 2380}
             - {name: metrics, containerPort: 2381}
             - {name: probe, containerPort: 2382}
+            {{- range include "holdfast.ports" . | fromJsonArray }}
+            - {name: {{ .name }}, containerPort: {{ .port }}, protocol: {{ .protocol }}}
+            {{- end }}
           livenessProbe:
             httpGet: {path: /livez, port: probe}
             timeoutSeconds: 5
