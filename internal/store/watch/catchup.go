@@ -31,7 +31,7 @@ func (s *Stream) catchUp(w *watcher) (*Message, error) {
 	w.next = next
 	if next > published && w.missed <= published {
 		w.lagging, w.from = false, next
-		s.lag = removeWatcher(s.lag, w)
+		s.lag.Remove(w.inLag)
 	}
 	if len(events) > 0 {
 		s.takeLocked(w, events, next-1)

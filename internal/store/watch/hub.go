@@ -124,7 +124,7 @@ func (h *Hub) add(w *watcher) {
 	if w.span.SingleKey() {
 		s := h.shard(w.span.Start)
 		s.Lock()
-		s.keys[string(w.span.Start)] = append(s.keys[string(w.span.Start)], w)
+		s.keys[string(w.span.Start)] = addWatcher(s.keys[string(w.span.Start)], w)
 		s.Unlock()
 		return
 	}

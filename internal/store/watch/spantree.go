@@ -80,7 +80,7 @@ func rotateLeft(n *spanNode) *spanNode {
 }
 
 func (t *spanTree) add(w *watcher) {
-	t.root = t.insert(t.root, w.span, func(n *spanNode) { n.watchers = append(n.watchers, w) })
+	t.root = t.insert(t.root, w.span, func(n *spanNode) { n.watchers = addWatcher(n.watchers, w) })
 }
 
 func (t *spanTree) subscribe(w *notifier) {
@@ -176,10 +176,18 @@ func (n *spanNode) stab(key []byte, visit func(*spanNode)) {
 	}
 }
 
+// addWatcher appends w to the watchers of its span.
+func addWatcher(ws []*watcher, w *watcher) []*watcher {
+	w.slot = len(ws)
+	return append(ws, w)
+}
+
+// removeWatcher undoes addWatcher in constant time. The last watcher takes the place of w.
 func removeWatcher(ws []*watcher, w *watcher) []*watcher {
-	i := slices.Index(ws, w)
-	if i < 0 {
+	last := len(ws) - 1
+	if w.slot > last || ws[w.slot] != w {
 		return ws
 	}
-	return slices.Delete(ws, i, i+1)
+	ws[w.slot], ws[last].slot = ws[last], w.slot
+	return slices.Delete(ws, last, last+1)
 }

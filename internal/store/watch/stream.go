@@ -1,6 +1,7 @@
 package watch
 
 import (
+	"container/list"
 	"context"
 	"slices"
 	"sync"
@@ -67,14 +68,16 @@ type watcher struct {
 	prev            bool
 	notify          bool
 	separate        bool
-	batch           []*Event // events for this watcher in the current Dispatch; used only by the applier
-	pending         []*Event // stream.mu guards this field and the following fields
-	queued          bool     // the watcher is in stream.ready
-	lagging         bool     // new events are not queued; Recv reads them from the space
-	next            int64    // if lagging, the next revision to read
-	missed          int64    // if lagging, the latest revision that was not queued
-	from            int64    // if not lagging, events before this revision are ignored
-	sent            bool     // events were delivered since the last progress notification
+	slot            int           // position among the watchers of the same span; guarded by the hub's lock for that span
+	batch           []*Event      // events for this watcher in the current Dispatch; used only by the applier
+	pending         []*Event      // stream.mu guards this field and the following fields
+	queued          bool          // the watcher is in stream.ready
+	lagging         bool          // new events are not queued; Recv reads them from the space
+	inLag           *list.Element // if lagging, the element in stream.lag
+	next            int64         // if lagging, the next revision to read
+	missed          int64         // if lagging, the latest revision that was not queued
+	from            int64         // if not lagging, events before this revision are ignored
+	sent            bool          // events were delivered since the last progress notification
 	progressQueued  bool
 	canceled        bool
 }
@@ -104,9 +107,9 @@ type Stream struct {
 	watches        map[int64]*watcher
 	nextID         int64
 	ready          []item
-	lag            []*watcher
-	laggingFirst   bool  // the next Recv serves lagging watchers first
-	buffered       int64 // total size of the pending events
+	lag            list.List // the lagging watchers
+	laggingFirst   bool      // the next Recv serves lagging watchers first
+	buffered       int64     // total size of the pending events
 	progressWanted bool
 	progressQueued *Message // the response to RequestProgress that is in ready, or nil
 	delivered      int64    // latest revision of an event that Recv has returned or holds in its backlog
@@ -165,7 +168,7 @@ func (s *Stream) Watch(r Request) (int64, error) {
 		w.from = r.StartRevision
 	case r.StartRevision > 0:
 		w.lagging, w.next, w.missed = true, r.StartRevision, now
-		s.lag = append(s.lag, w)
+		w.inLag = s.lag.PushBack(w)
 		s.wake()
 	}
 	if w.notify && s.nextProgress.IsZero() {
@@ -193,7 +196,7 @@ func (s *Stream) removeLocked(w *watcher) {
 	s.buffered -= pendingBytes(w.pending)
 	w.pending = nil
 	if w.lagging {
-		s.lag = removeWatcher(s.lag, w)
+		s.lag.Remove(w.inLag)
 	}
 	s.hub.remove(w)
 }
@@ -214,8 +217,8 @@ func (s *Stream) Close() {
 	s.mu.Lock()
 	if !s.closed {
 		s.closed = true
-		for _, w := range s.watches {
-			s.removeLocked(w)
+		for _, id := range s.idsLocked() { // the order of removals determines the order of the remaining watchers
+			s.removeLocked(s.watches[id])
 		}
 		s.ready = nil
 	}
@@ -261,7 +264,7 @@ func (s *Stream) push(w *watcher) (dropped bool) {
 	}
 	if !fits {
 		w.lagging, w.next, w.missed = true, events[0].KV.ModRevision, last
-		s.lag = append(s.lag, w)
+		w.inLag = s.lag.PushBack(w)
 		s.hub.slow.Add(1)
 		s.wake()
 		return true
@@ -288,7 +291,7 @@ func (s *Stream) fallBehind(served, revision int64) {
 		w := s.watches[id]
 		if !w.lagging {
 			w.lagging, w.next = true, max(w.from, served+1)
-			s.lag = append(s.lag, w)
+			w.inLag = s.lag.PushBack(w)
 		}
 		w.missed = max(w.missed, revision)
 	}
@@ -350,14 +353,16 @@ func (s *Stream) Recv(ctx context.Context) (*Message, error) {
 	}
 }
 
-// laggingLocked returns the next lagging watch to catch up. It skips watches with queued events,
-// because those events are older and must be delivered first.
+// laggingLocked returns the lagging watch whose turn it is. It returns nil if that watch has queued
+// events, because those events are older and must be delivered first.
 func (s *Stream) laggingLocked() *watcher {
-	for i, w := range s.lag {
-		if len(w.pending) == 0 {
-			s.lag = append(slices.Delete(s.lag, i, i+1), w)
-			return w
-		}
+	first := s.lag.Front()
+	if first == nil {
+		return nil
+	}
+	s.lag.MoveToBack(first)
+	if w := first.Value.(*watcher); len(w.pending) == 0 {
+		return w
 	}
 	return nil
 }
@@ -376,7 +381,7 @@ func (s *Stream) popLocked() *Message {
 			if it.msg == s.progressQueued {
 				s.progressQueued = nil
 			}
-			if it.msg.Kind == Progress && len(s.lag) > 0 {
+			if it.msg.Kind == Progress && s.lag.Len() > 0 {
 				s.progressWanted = true // a watch has since fallen behind, so send the notification later
 				continue
 			}
@@ -438,7 +443,7 @@ func (s *Stream) takeLocked(w *watcher, events []*Event, through int64) {
 // progressLocked responds to RequestProgress once no watch is lagging. The response is queued
 // behind all events up to its revision.
 func (s *Stream) progressLocked() {
-	if !s.progressWanted || s.progressQueued != nil || len(s.lag) > 0 {
+	if !s.progressWanted || s.progressQueued != nil || s.lag.Len() > 0 {
 		return
 	}
 	if s.delivered > s.hub.dispatched.Load() { // Recv has already returned an event from the Dispatch in progress

@@ -238,7 +238,7 @@ func TestWatchSlowConsumer(t *testing.T) {
 		}
 	}
 	s.nothing(t)
-	if len(s.lag) != 0 || s.buffered != 0 {
+	if s.lag.Len() != 0 || s.buffered != 0 {
 		t.Fatal("still behind")
 	}
 	m.put("k7", "live again")
@@ -515,7 +515,7 @@ func TestWatchProgressOnRequest(t *testing.T) {
 	for {
 		msg := s.recv(t)
 		if msg.Kind == Progress {
-			if msg.Revision < seen || msg.Revision > 18 || len(s.lag) > 0 {
+			if msg.Revision < seen || msg.Revision > 18 || s.lag.Len() > 0 {
 				t.Fatalf("%+v after %d", msg, seen)
 			}
 			break
