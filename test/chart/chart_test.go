@@ -240,3 +240,14 @@ func TestPortsFollowListen(t *testing.T) {
 		}
 	}
 }
+
+func TestCacheFollowsMemoryRequest(t *testing.T) {
+	for values, want := range map[string]string{
+		"replicas=3": "128MiB", "resources.requests.memory=1.5Gi": "768MiB", "resources.requests.memory=2G": "953MiB",
+		"resources.requests.memory=1073741824": "512MiB", "config.limits.cache-bytes=1GiB": "1GiB", "resources.limits.memory=256Mi": "64MiB",
+	} {
+		if got := render(t, values)["ConfigMap/holdfast"].Data["holdfast.yaml"]; !strings.Contains(got, "cache-bytes: "+want+"\n") {
+			t.Errorf("%s: want a cache of %s, got\n%s", values, want, got)
+		}
+	}
+}

@@ -70,6 +70,7 @@ tolerations: []
 topologySpreadConstraints: []
 priorityClassName: ""
 
+# config.limits.cache-bytes defaults to half of the memory request, and at most a quarter of the limit.
 resources:
   requests: {cpu: 500m, memory: 256Mi}
 applyResources:

@@ -247,6 +247,10 @@ type Limits struct {
 	// raised. The alarm is cleared when twice that amount is free, or earlier on a small volume. A
 	// value of 0 means 128 MiB, and a negative value disables the check.
 	ReserveBytes int64 `yaml:"reserve-bytes" unit:"bytes"`
+	// CacheBytes is the size in bytes to which the table cache grows with the store, between
+	// 64 MiB and 1 TiB. A value of 0 means a quarter of the memory limit (the cgroup's limit or GOMEMLIMIT), or
+	// 512 MiB if there is no limit.
+	CacheBytes int64 `yaml:"cache-bytes" unit:"bytes"`
 	// MaxTxnOps is the maximum number of operations in one transaction. It must be at least 1.
 	// Default: 128.
 	MaxTxnOps uint `yaml:"max-txn-ops"`

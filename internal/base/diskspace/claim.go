@@ -9,7 +9,13 @@ const (
 	Rewrite Purpose = iota
 	// Flush is data that must be written before the Raft log can be trimmed. It may use the headroom.
 	Flush
+	// Scratch is a temporary file that its writer can do without. Such files count as used space, and
+	// together they leave half of the free space, and at least scratchMargin.
+	Scratch
 )
+
+// scratchMargin is twice the default reserve.
+const scratchMargin = 256 << 20
 
 // claimStep is the amount by which Use extends a claim, to avoid a system call for every write.
 const claimStep = 256 << 10
@@ -19,8 +25,8 @@ type Claim struct {
 	v       *Volume
 	purpose Purpose
 
-	promised, borrowed int64 // guarded by v.mu, as is released
-	released           bool
+	promised, borrowed, scratch int64 // guarded by v.mu, as is released
+	released                    bool
 }
 
 // Claim returns an empty claim, which must be released.
@@ -33,8 +39,11 @@ func (c *Claim) Grow(n int64) error {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	leave := int64(metadata)
-	if c.purpose == Rewrite {
+	switch c.purpose {
+	case Rewrite:
 		leave = max(leave, min(Headroom, (free+v.borrowed)/2))
+	case Scratch:
+		leave = max(scratchMargin, (free+v.scratch)/2)
 	}
 	if free-v.promised < n+leave {
 		return v.refuse(free-v.promised, n+leave)
@@ -70,6 +79,9 @@ func (c *Claim) Wrote(n int) {
 	if c.purpose == Rewrite && !c.released {
 		c.borrowed += int64(n)
 		v.borrowed += int64(n)
+	} else if c.purpose == Scratch && !c.released {
+		c.scratch += int64(n)
+		v.scratch += int64(n)
 	}
 }
 
@@ -87,5 +99,6 @@ func (c *Claim) Release() {
 	c.v.mu.Lock()
 	defer c.v.mu.Unlock()
 	c.v.borrowed -= c.borrowed
-	c.borrowed, c.released = 0, true
+	c.v.scratch -= c.scratch
+	c.borrowed, c.scratch, c.released = 0, 0, true
 }

@@ -47,6 +47,7 @@ type Volume struct {
 	mu       sync.Mutex // leaf lock
 	promised int64      // claimed, but not written yet
 	borrowed int64      // written by rewrites whose input still exists
+	scratch  int64      // size of the files of Scratch claims
 	staging  string     // see Stage
 }
 

@@ -31,11 +31,12 @@ const (
 // reconciler writes the state of gossip members to the catalog. It is active only while the local
 // server is the leader.
 type reconciler struct {
-	g        *gossip
-	strays   map[string]time.Time // when each node with a serfHealth check was first found missing from gossip
-	claims   map[string]time.Time // when each name was first found with another ID in gossip
-	failures failureLog           // logs catalog write failures
-	recheck  bool                 // gossip disagrees with Raft or the catalog, so the next pass runs early
+	g         *gossip
+	strays    map[string]time.Time // when each node with a serfHealth check was first found missing from gossip
+	claims    map[string]time.Time // when each name was first found with another ID in gossip
+	failures  failureLog           // logs catalog write failures
+	confirmed bool                 // a quorum has confirmed a read of this pass
+	recheck   bool                 // gossip disagrees with Raft or the catalog, so the next pass runs early
 }
 
 // reconcile runs until ctx is done. It reconciles changed members immediately, and all members when
@@ -64,7 +65,7 @@ func (g *gossip) reconcile(ctx context.Context) {
 		now := g.a.o.Now()
 		fullPass := due.IsZero() || !now.Before(due)
 		var err error
-		switch {
+		switch r.confirmed = false; {
 		case fullPass:
 			r.begin()
 			r.recheck = false
@@ -192,8 +193,12 @@ func (r *reconciler) members(ctx context.Context, members []serf.Member, servers
 	return nil
 }
 
+// lookup reads the catalog. Only the first read of a pass waits for a quorum. The later reads of the
+// local state are then at least as new as the start of the pass.
 func (r *reconciler) lookup(ctx context.Context, kind catalog.Kind, name string) (core.Answer, error) {
-	return r.g.a.o.Directory.Lookup(ctx, r.g.a.o.Who, core.LookupRequest{Query: catalog.Query{Kind: kind, Name: name}})
+	found, err := r.g.a.o.Directory.Lookup(ctx, r.g.a.o.Who, core.LookupRequest{Query: catalog.Query{Kind: kind, Name: name}, Serializable: r.confirmed})
+	r.confirmed = err == nil
+	return found, err
 }
 
 // ops returns the operations that make the catalog agree with gossip about one member.

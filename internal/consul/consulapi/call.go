@@ -54,6 +54,7 @@ func (c *call) setHeader(name, value string) {
 type queryOptions struct {
 	stale, consistent bool
 	maxStale          time.Duration // staleness limit for stale reads; 0 means no limit
+	shared            bool          // the handler does not modify the answer; see core.LookupRequest
 	index             uint64        // 0 for a non-blocking query
 	wait              time.Duration
 	filter            string
@@ -298,7 +299,7 @@ func (c *call) discover(ops ...catalog.Op) (catalog.Outcome, error) {
 
 // lookup queries the directory. It blocks if the call is a blocking query.
 func (c *call) lookup(q catalog.Query) (core.Answer, error) {
-	req := core.LookupRequest{Query: q, Serializable: c.read.stale}
+	req := core.LookupRequest{Query: q, Serializable: c.read.stale, Shared: c.read.shared}
 	if c.read.index > 0 {
 		release, err := c.api.waiters.enter(c.client(), c.api.o.MaxWaiting, c.api.o.MaxWaitingAll)
 		if err != nil {

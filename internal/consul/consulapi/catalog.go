@@ -93,7 +93,7 @@ func (c *call) catalogServices() error {
 	}
 	q := catalog.Query{Kind: catalog.QueryServiceNames}
 	if len(c.read.nodeMeta) == 0 && c.read.filter == "" {
-		found, err := c.lookup(q)
+		found, err := c.lookupWithoutNodes(q)
 		if err != nil {
 			return err
 		}

@@ -103,8 +103,10 @@ func (s *Server) pointer(ctx context.Context, address netip.Addr, owner string) 
 	seen := map[string]bool{}
 	for i := range found.Services {
 		service := &found.Services[i]
-		name := service.Name + ".service." + domain
-		if is(service.Address) && !seen[name] && isHostName(name) {
+		if service.Address == "" || !is(service.Address) {
+			continue
+		}
+		if name := service.Name + ".service." + domain; !seen[name] && isHostName(name) {
 			seen[name] = true
 			f.answer = append(f.answer, &dns.PTR{Hdr: header(owner, dns.TypePTR, ttl), Ptr: name})
 		}

@@ -201,17 +201,18 @@ func (f *importer) abort() error {
 }
 
 func (f *importer) keys(ctx context.Context, tx *bolt.Tx, compacted int64, progress func(int64)) error {
-	var v mvcc.Version
-	return rows(tx, bucketKeys, func(k, value []byte) (err error) {
-		v, err = decodeVersion(k, value)
-		return err
-	}, func() error {
-		progress(int64(len(v.Key) + len(v.Value)))
-		if len(v.Key) == 0 && v.ModRevision <= compacted { // `etcdutl snapshot restore --bump-revision` writes an empty key only to set the revision
-			return nil
-		}
-		return errors.Join(ctx.Err(), f.l.Add(v))
-	})
+	return f.l.AddAll(ctx, func(add func(mvcc.Version) error) error {
+		var v mvcc.Version
+		return rows(tx, bucketKeys, func(k, value []byte) (err error) {
+			v, err = decodeVersion(k, value)
+			return err
+		}, func() error {
+			if len(v.Key) == 0 && v.ModRevision <= compacted { // `etcdutl snapshot restore --bump-revision` writes an empty key only to set the revision
+				return nil
+			}
+			return errors.Join(ctx.Err(), add(v))
+		})
+	}, progress)
 }
 
 func (f *importer) users(tx *bolt.Tx) error {

@@ -33,6 +33,7 @@ import (
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/base/faultinject"
 	"holdfast.dev/holdfast/internal/base/layout"
+	"holdfast.dev/holdfast/internal/base/memlimit"
 	"holdfast.dev/holdfast/internal/security/seal"
 	"holdfast.dev/holdfast/internal/store/replica"
 )
@@ -86,6 +87,8 @@ func System(log *slog.Logger) Env {
 
 // Dir is an open data directory. The directory is locked, and its keyring is open.
 type Dir struct {
+	cacheBytes int64
+
 	env     Env    // its FS is guarded once the keyring is open
 	base    vfs.FS // env.FS as it was given
 	dir     string // absolute path
@@ -133,7 +136,7 @@ func open(c *config.Config, env Env, offline bool) (*Dir, error) {
 	if env.calls = new(providerCalls); env.Starting != nil {
 		defer context.AfterFunc(env.Starting, env.calls.stop)()
 	}
-	d := &Dir{env: env, base: env.FS, dir: dir, space: diskspace.New(env.FS, dir), offline: offline}
+	d := &Dir{env: env, base: env.FS, dir: dir, space: diskspace.New(env.FS, dir), offline: offline, cacheBytes: cacheBytes(c.Limits.CacheBytes, memlimit.Bytes())}
 	if err := seal.MakeDir(env.FS, dir); err != nil {
 		return nil, adviseAccess(fmt.Errorf("data directory: %w", err), dir)
 	}

@@ -1,6 +1,7 @@
 package datadir
 
 import (
+	"cmp"
 	"errors"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
@@ -30,7 +31,7 @@ func (d *Dir) OpenEngine(s *replica.Store, stateDir string, onFatal, onCorrupt f
 
 func (d *Dir) engineOptions(s *replica.Store, stateDir string, onFatal, onCorrupt func(error)) storage.Options {
 	o := storage.Options{
-		FS: d.base, Dir: stateDir, Space: d.space, Split: mvcc.Split, Logger: d.env.Log, OnFatal: onFatal, OnCorrupt: onCorrupt,
+		FS: d.base, Dir: stateDir, Space: d.space, CacheBytes: d.cacheBytes, Split: mvcc.Split, Logger: d.env.Log, OnFatal: onFatal, OnCorrupt: onCorrupt,
 		Encrypt:     func(fs vfs.FS) vfs.FS { return seal.NewFS(fs, d.ring, d.dir) },
 		MakeDurable: func(path string) error { return seal.Rewrite(d.env.FS, path) },
 	}
@@ -38,6 +39,12 @@ func (d *Dir) engineOptions(s *replica.Store, stateDir string, onFatal, onCorrup
 		o.Intact = func(r storage.Reader) bool { return intact(s, r) }
 	}
 	return o
+}
+
+// cacheBytes returns the size to which an engine's cache grows. The share of the memory limit leaves
+// space for garbage, and for a second engine that receives a snapshot.
+func cacheBytes(configured, memoryLimit int64) int64 {
+	return min(max(cmp.Or(configured, memoryLimit/4, 512<<20), storage.DefaultCacheBytes), 1<<40)
 }
 
 // intact reports whether a state matches its log and does not await a repair. The mark of an

@@ -4,6 +4,7 @@ import (
 	"math"
 	"time"
 
+	"holdfast.dev/holdfast/internal/base/memlimit"
 	"holdfast.dev/holdfast/internal/server/bootstrap"
 	"holdfast.dev/holdfast/internal/server/member"
 	"holdfast.dev/holdfast/internal/store/core"
@@ -28,7 +29,7 @@ func (n *Node) coreOptions(m *state.Machine) (core.Options, error) {
 		Member:    n.MemberID(), Boot: boot, Clock: n.Env.Now, Rand: n.Env.Rand, Logger: n.Log, Audit: n.Record,
 		Limits: core.Limits{
 			RequestBytes: int64(c.Limits.MaxRequestBytes), TxnOps: int(c.Limits.MaxTxnOps), QuotaBytes: c.Limits.QuotaBytes,
-			ReserveBytes: c.Limits.ReserveBytes, MaxLearners: learners(c.Raft.MaxLearners),
+			CatalogBytes: memlimit.Bytes() / 4, ReserveBytes: c.Limits.ReserveBytes, MaxLearners: learners(c.Raft.MaxLearners),
 		},
 		FreeDisk: n.Free, DiskSize: n.Size, AuditPrefixes: prefixes(c.Audit.Prefixes),
 		Election: c.Raft.Election, StaleTrust: c.TLS.StaleTrust,

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
+	"reflect"
 	"strings"
 	"testing"
 
@@ -19,6 +20,7 @@ type bench struct {
 	t       testing.TB
 	e       *storage.Engine
 	kv, cat *mvcc.Space
+	mirrors [2]Mirror
 	time    int64
 	level   uint32                                 // the feature level
 	events  map[mvcc.SpaceID][]mvcc.RevisionEvents // of the last batch
@@ -198,4 +200,17 @@ func (b *bench) dump() string {
 		b.t.Fatal(err)
 	}
 	return out.String()
+}
+
+// compareMirror checks a mirror that follows every step, and one that is asked only now and then.
+func (b *bench) compareMirror(q Query, want Answer, step int) {
+	b.t.Helper()
+	for i, every := range [...]int{1, 17} {
+		if !q.Kind.Mirrored() || step%every != 0 {
+			continue
+		}
+		if got, err := b.mirrors[i].Read(b.e, b.cat, q); err != nil || !reflect.DeepEqual(got, want) {
+			b.t.Fatalf("step %d, %+v: mirror %d returns\n%+v (%v), want\n%+v", step, q, i, got, err, want)
+		}
+	}
 }

@@ -220,20 +220,10 @@ func (l *answerBuilder) serviceNames() (err error) {
 	if l.Services, err = listOf(l.space, storage.PrefixSpan([]byte{tableService}), readService); err != nil {
 		return err
 	}
-	l.Names = map[string][]string{}
-	seen := map[[2]string]struct{}{}
+	l.Names = tagsByName(l.Services)
 	last := ""
 	for i := range l.Services {
 		s := &l.Services[i]
-		if _, ok := l.Names[s.Name]; !ok {
-			l.Names[s.Name] = nil
-		}
-		for _, tag := range s.Tags {
-			if _, ok := seen[[2]string{s.Name, tag}]; !ok {
-				seen[[2]string{s.Name, tag}] = struct{}{}
-				l.Names[s.Name] = append(l.Names[s.Name], tag)
-			}
-		}
 		if name := ascii.Lower(s.Node); i == 0 || name != last {
 			n, ok, err := getRow(l.get, rowKey(tableNode, name), readNode)
 			if err != nil {
@@ -246,6 +236,24 @@ func (l *answerBuilder) serviceNames() (err error) {
 		}
 	}
 	return nil
+}
+
+// tagsByName returns the distinct tags of each service name, in the order of their first use.
+func tagsByName(services []Service) map[string][]string {
+	names, seen := map[string][]string{}, map[[2]string]struct{}{}
+	for i := range services {
+		s := &services[i]
+		if _, ok := names[s.Name]; !ok {
+			names[s.Name] = nil
+		}
+		for _, tag := range s.Tags {
+			if _, ok := seen[[2]string{s.Name, tag}]; !ok {
+				seen[[2]string{s.Name, tag}] = struct{}{}
+				names[s.Name] = append(names[s.Name], tag)
+			}
+		}
+	}
+	return names
 }
 
 // instances reads the instances of a service from the service name index, which is sorted by node

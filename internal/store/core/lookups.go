@@ -68,7 +68,7 @@ type Lookups struct {
 func newLookups(b *base, h *hubs) *Lookups {
 	return &Lookups{
 		base: b, hubs: h, changed: make(chan struct{}),
-		flights: flights{inFlight: map[catalog.Query]*flight{}}, cache: answerCache{entries: map[catalog.Query]*cachedAnswer{}},
+		flights: flights{inFlight: map[catalog.Query]*flight{}}, cache: answerCache{turn: make(chan struct{}, 1), entries: map[catalog.Query]*cachedAnswer{}},
 	}
 }
 
@@ -108,6 +108,7 @@ type datedAnswer struct {
 	catalog.Answer
 	exact     bool // the answer depends on a single key, whose latest version shows whether it has changed
 	compacted uint64
+	shared    bool // the slices and the map must be cloned before they are modified
 	cached    *cachedAnswer
 	hidden    policy.Space // see Answer.Hidden
 	filtered  bool         // see Answer.Filtered
@@ -165,8 +166,8 @@ func (l *Lookups) readAuthorized(who policy.Principal, r *LookupRequest, shared 
 			q.Separator = "" // rules apply to whole keys
 		}
 		switch {
-		case q.Kind == catalog.QueryInstances:
-			s, err = l.cache.get(m, q, &l.flights)
+		case q.Kind.Mirrored():
+			s, err = l.cache.get(m, q, l.limits.CatalogBytes, &l.flights)
 		case shared != nil:
 			s, err = shared.do(m, q)
 		default:
@@ -175,7 +176,7 @@ func (l *Lookups) readAuthorized(who policy.Principal, r *LookupRequest, shared 
 		if err == nil && m.Access() != before { // the answer may be newer than the permissions
 			err, caller.View, all = r.authorize(m, who), m.PolicyView(), false
 		}
-		if s.cached != nil && !(all && r.Shared) {
+		if s.shared && !(all && r.Shared) {
 			s = s.clone()
 		}
 		if err == nil && !all {

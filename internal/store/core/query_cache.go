@@ -1,6 +1,7 @@
 package core
 
 import (
+	"errors"
 	"sync"
 	"sync/atomic"
 
@@ -9,79 +10,117 @@ import (
 	"holdfast.dev/holdfast/internal/store/state"
 )
 
-// Limits of the answer cache.
+// Limits of the cache of encodings.
 const (
 	maxCacheBytes        = 16 << 20          // total size
-	maxCachedAnswerBytes = maxCacheBytes / 4 // size of one answer, including its encodings
+	maxCachedAnswerBytes = maxCacheBytes / 4 // size of one entry
 	maxCachedEncodings   = 8                 // encodings per answer
+	cachedAnswerBytes    = 512               // overhead of an entry
 	instanceBytes        = 2 << 10           // approximate overhead of an instance's structs and maps, excluding strings
 )
 
-// answerCache caches the instances of services, which are queried far more often than they change.
-// Every change to a service updates one index row, which shows whether a cached answer is still
-// valid. A query therefore reads one row instead of three rows per instance. Callers check
-// permissions before they use the cache.
+// answerCache serves the catalog queries that span many nodes from memory, and caches the encoded
+// instances of services. Callers check permissions before they use the cache.
 type answerCache struct {
+	turn     chan struct{} // holds a value while a caller uses the next three fields, because it can wait for the disk
+	machine  *state.Machine
+	mirror   catalog.Mirror
+	tooLarge bool // the catalog exceeds the memory for the mirror
+
 	mu      sync.Mutex
 	entries map[catalog.Query]*cachedAnswer
 	bytes   int
 }
 
+// cachedAnswer holds the encodings of one answer.
 type cachedAnswer struct {
 	cache   *answerCache
 	query   catalog.Query
 	machine *state.Machine // source of the answer; replacing a corrupt state machine invalidates its cached answers
-	answer  datedAnswer
-	validAt atomic.Int64 // catalog revision at which the answer is known to be valid
-	bytes   int          // guarded by cache.mu
+	index   uint64
+	answer  atomic.Pointer[catalog.Answer] // set only by readRows
+	bytes   int                            // guarded by cache.mu
 
 	mu        sync.Mutex // held while encoding, so that concurrent callers share the work; acquired before cache.mu
 	encodings map[string][]byte
 }
 
-// get returns the answer to an instances query, from the cache if possible.
-func (k *answerCache) get(m *state.Machine, q catalog.Query, shared *flights) (datedAnswer, error) {
+// get returns the answer to a mirrored query. memoryBytes limits the mirror, unless it is 0.
+func (k *answerCache) get(m *state.Machine, q catalog.Query, memoryBytes int64, shared *flights) (s datedAnswer, err error) {
 	space := m.Space(mvcc.SpaceCatalog)
-	revision := space.Revision()
+	answer, fits, err := k.readMirror(m, q, memoryBytes)
+	if !fits || errors.Is(err, mvcc.ErrCompacted) {
+		return k.readRows(m, q, shared)
+	}
+	s = datedAnswer{Answer: answer, exact: true, shared: true, compacted: uint64(max(space.CompactRevision(), 0))}
+	if err == nil && len(s.Instances) > 0 { // any client can ask for names that do not exist
+		s.cached = k.entry(m, q, s.Index)
+	}
+	return s, err
+}
+
+// readMirror answers q from the mirror, if the catalog fits in memoryBytes.
+func (k *answerCache) readMirror(m *state.Machine, q catalog.Query, memoryBytes int64) (a catalog.Answer, fits bool, err error) {
+	k.turn <- struct{}{}
+	defer func() { <-k.turn }()
+	space := m.Space(mvcc.SpaceCatalog)
+	if k.tooLarge { // a catalog near the limit must not be read again and again
+		memoryBytes -= memoryBytes / 8
+	}
+	if k.tooLarge = memoryBytes > 0 && catalog.MirrorBytes(space) > memoryBytes; k.tooLarge || k.machine != m {
+		k.machine, k.mirror = m, catalog.Mirror{}
+	}
+	if !k.tooLarge {
+		a, err = k.mirror.Read(m.Engine(), space, q)
+	}
+	return a, !k.tooLarge, err
+}
+
+// readRows answers q without the mirror. It keeps the instances of a service beside their encodings,
+// and checks them against the one row that every change of the service updates.
+func (k *answerCache) readRows(m *state.Machine, q catalog.Query, shared *flights) (datedAnswer, error) {
+	space := m.Space(mvcc.SpaceCatalog)
 	k.mu.Lock()
 	old := k.entries[q]
 	k.mu.Unlock()
-	if old != nil && old.machine == m {
-		if old.validAt.Load() >= revision {
-			return old.share(space), nil
-		}
+	if old != nil && old.machine == m && old.answer.Load() != nil {
 		_, spans := catalog.Watched(q)
-		changed, err := space.LastModified(m.Engine(), spans[0])
-		if err != nil {
-			return datedAnswer{}, err
-		}
-		if uint64(changed) == old.answer.Index {
-			old.validAt.Store(revision)
-			return old.share(space), nil
+		if changed, err := space.LastModified(m.Engine(), spans[0]); err != nil || uint64(changed) == old.index {
+			return datedAnswer{Answer: *old.answer.Load(), exact: true, shared: true, cached: old, compacted: uint64(max(space.CompactRevision(), 0))}, err
 		}
 	}
 	s, err := shared.do(m, q)
-	if err != nil || len(s.Instances) == 0 || len(s.Instances) > maxCachedAnswerBytes/instanceBytes { // skip empty answers, because any client can query nonexistent names
+	if err != nil || len(s.Instances) == 0 {
 		return s, err
 	}
-	return k.insert(m, q, s).share(space), nil
+	if s.cached = k.entry(m, q, s.Index); s.cached != nil && len(s.Instances) <= maxCachedAnswerBytes/instanceBytes {
+		answer := s.Answer
+		size := len(catalog.AppendAnswer(nil, &answer)) + instanceBytes*len(answer.Instances)
+		k.mu.Lock()
+		defer k.mu.Unlock()
+		if s.shared = s.cached.answer.Load() == nil && k.growLocked(s.cached, size); s.shared {
+			s.cached.answer.Store(&answer)
+		}
+	}
+	return s, nil
 }
 
-// insert adds s to the cache and returns the cache entry.
-func (k *answerCache) insert(m *state.Machine, q catalog.Query, s datedAnswer) *cachedAnswer {
+// entry returns the entry for the answer with the given index, or nil if a later answer has replaced it.
+func (k *answerCache) entry(m *state.Machine, q catalog.Query, index uint64) *cachedAnswer {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	if old := k.entries[q]; old != nil {
-		if old.machine == m && old.answer.Index >= s.Index { // a concurrent caller has already cached the answer
-			return old
-		}
+	switch old := k.entries[q]; {
+	case old == nil:
+	case old.machine != m || old.index < index:
 		k.dropLocked(old)
+	case old.index == index:
+		return old
+	default:
+		return nil
 	}
-	a := &cachedAnswer{cache: k, query: q, machine: m, answer: s, encodings: map[string][]byte{}}
+	a := &cachedAnswer{cache: k, query: q, machine: m, index: index, encodings: map[string][]byte{}}
 	k.entries[q] = a
-	if !k.growLocked(a, len(catalog.AppendAnswer(nil, &s.Answer))+instanceBytes*len(s.Instances)) {
-		k.dropLocked(a)
-	}
+	k.growLocked(a, cachedAnswerBytes+len(q.Name))
 	return a
 }
 
@@ -107,13 +146,6 @@ func (k *answerCache) growLocked(a *cachedAnswer, bytes int) bool {
 func (k *answerCache) dropLocked(a *cachedAnswer) {
 	delete(k.entries, a.query)
 	k.bytes -= a.bytes
-}
-
-// share returns the cached answer. The caller must clone it before reordering or filtering it.
-func (a *cachedAnswer) share(space *mvcc.Space) datedAnswer {
-	s := a.answer
-	s.cached, s.compacted = a, uint64(max(space.CompactRevision(), 0))
-	return s
 }
 
 // Encoded returns the result of encode. The result is cached per form until the answer changes. The

@@ -83,3 +83,26 @@ func TestKeptAnswersAreBounded(t *testing.T) {
 		t.Errorf("%d bytes are kept", held)
 	}
 }
+
+func TestCatalogAboveItsMemoryLimitIsReadFromRows(t *testing.T) {
+	t.Parallel()
+	m := start(t, func(o *Options) { o.Limits.CatalogBytes = 16 << 10 })
+	m.discover(nodeSet("n", "10.0.0.1"))
+	for i := range 40 {
+		m.discover(serviceSet("n", fmt.Sprint("s", i), 1))
+		if found := m.mustLook(catalog.Query{Kind: catalog.QueryServiceNames}); len(found.Names) != i+1 {
+			t.Fatalf("got %d services, want %d", len(found.Names), i+1)
+		}
+		for range 2 {
+			m.discover(serviceSet("n", "s0", i+2))
+			if found := m.mustLook(instancesOf("s0")); len(found.Instances) != 1 || found.Instances[0].Service.Port != i+2 {
+				t.Fatalf("got %+v, want port %d", found.Instances, i+2)
+			} else {
+				clear(found.Instances)
+			}
+		}
+		if held := !reflect.ValueOf(m.Lookups.cache.mirror).IsZero(); i == 0 && !held || i == 39 && held {
+			t.Errorf("with %d services, the catalog is in memory: %t", i+1, held)
+		}
+	}
+}

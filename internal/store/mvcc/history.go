@@ -4,13 +4,11 @@ import (
 	"cmp"
 	"context"
 	"encoding/binary"
-	"slices"
+	"errors"
 
+	"holdfast.dev/holdfast/internal/base/diskspace"
 	"holdfast.dev/holdfast/internal/store/storage"
 )
-
-// historyBudget is the memory budget for one scan of a History, not counting the largest change.
-const historyBudget = 32 << 20
 
 // Change is a single change to a key.
 type Change struct {
@@ -24,24 +22,28 @@ type Change struct {
 // History provides the readable history of a space in write order: each key as of the compact
 // revision, the deletions at that revision, and every later change.
 //
-// Below the compact revision, rows are ordered only by key, and they may not fit in memory. History
-// therefore scans them repeatedly. Each pass collects as many of the next changes as fit in the
-// memory budget.
+// Below the compact revision, rows are ordered only by key, so History sorts them.
 type History struct {
-	r         storage.Reader
+	r         SortingReader
 	id        SpaceID
 	revision  int64
 	compacted int64
 	budget    int
 }
 
+// SortingReader is an engine or one of its snapshots.
+type SortingReader interface {
+	storage.Reader
+	NewSorter(budget int) *storage.Sorter
+}
+
 // OpenHistory returns the history of a space in r, which must not change while the history is read.
-func OpenHistory(r storage.Reader, id SpaceID) (*History, error) {
+func OpenHistory(r SortingReader, id SpaceID) (*History, error) {
 	s, err := OpenSpace(r, id)
 	if err != nil {
 		return nil, err
 	}
-	return &History{r: r, id: id, revision: s.Revision(), compacted: s.CompactRevision(), budget: historyBudget}, nil
+	return &History{r: r, id: id, revision: s.Revision(), compacted: s.CompactRevision(), budget: storage.SortBytes}, nil
 }
 
 // Changes calls f with each change. The change is valid only during the call.
@@ -50,11 +52,30 @@ func (h *History) Changes(ctx context.Context, f func(*Change) error) error {
 	if err != nil {
 		return err
 	}
+	// A small value is sorted with its key, because a seek for each value would miss the cache.
 	var seek []byte
-	keep := func(c *Change, key []byte) ([]byte, error) { return append(key, c.Key...), nil }
-	err = h.walk(ctx, keep, false, func(c *Change, key []byte) error {
-		c.Key = key
-		if c.Deleted {
+	keep := func(c *Change, dst []byte, brief bool) ([]byte, error) {
+		dst = append(binary.AppendUvarint(dst, uint64(len(c.Key))), c.Key...)
+		if brief || c.Deleted || c.ValueLen > maxSmallValue {
+			return dst, nil
+		}
+		return append(appendHeader(dst, &record{mod: c.ModRevision, create: c.CreateRevision, version: c.Version, lease: c.Lease}), c.Value...), nil
+	}
+	w := historyWalk{History: h, ctx: ctx, keep: keep}
+	w.yield = func(c *Change, kept []byte) error {
+		keyLen, n := binary.Uvarint(kept)
+		key, rest := kept[n:][:keyLen], kept[n+int(keyLen):]
+		if c.Key = key; c.Deleted {
+			return f(c)
+		}
+		if len(rest) > 0 {
+			rec := record{mod: c.ModRevision}
+			value, err := rec.decodeHeader(rest)
+			if err != nil {
+				return err
+			}
+			rec.value = value
+			c.KV = rec.kv(key)
 			return f(c)
 		}
 		seek = appendVersionKey(seek[:0], h.id, key, c.ModRevision, c.Sub)
@@ -67,64 +88,98 @@ func (h *History) Changes(ctx context.Context, f func(*Change) error) error {
 		}
 		c.KV = rec.kv(key)
 		return f(c)
-	})
-	return cmp.Or(err, values.Close())
+	}
+	return cmp.Or(w.run(storage.Span{}), values.Close())
 }
 
 // Sizes calls f for each change, in the same order as Changes, with the value that size returned
 // for it. The size function is called in arbitrary order and receives the whole change; f receives
 // only the revision, Sub and Deleted. Large values are read only if withValues is set.
 func (h *History) Sizes(ctx context.Context, withValues bool, size func(*Change) (int, error), f func(c *Change, size int) error) error {
-	measure := func(c *Change, dst []byte) ([]byte, error) {
+	measure := func(c *Change, dst []byte, _ bool) ([]byte, error) {
 		n, err := size(c)
 		return binary.AppendUvarint(dst, uint64(n)), err
 	}
-	return h.walk(ctx, measure, withValues, func(c *Change, kept []byte) error {
+	w := historyWalk{History: h, ctx: ctx, withValues: withValues, keep: measure, yield: func(c *Change, kept []byte) error {
 		n, _ := binary.Uvarint(kept)
 		return f(c, int(n))
-	})
+	}}
+	return w.run(storage.Span{})
 }
 
-// walk calls f for each change, in order, with the bytes that keep appended for it. The change that
-// keep receives may lack its value unless withValues is set.
-func (h *History) walk(ctx context.Context, keep func(c *Change, dst []byte) ([]byte, error), withValues bool, f func(c *Change, kept []byte) error) error {
-	w := window{budget: h.budget}
+// historyWalk calls yield for each change, in order, with the bytes that keep appended for it.
+type historyWalk struct {
+	*History
+	ctx        context.Context
+	withValues bool // the change that keep receives includes even a large value
+	keep       func(c *Change, dst []byte, brief bool) ([]byte, error)
+	yield      func(c *Change, kept []byte) error
+
+	brief       bool // disk space is short, so keep should append as little as it can
+	stamp, kept []byte
+}
+
+// run walks the changes whose log rows lie in span. A snapshot is most needed when the disk is full,
+// so run then divides the span until each part can be sorted.
+func (w *historyWalk) run(span storage.Span) error {
+	sorter := w.r.NewSorter(w.budget)
+	defer sorter.Close()
 	var c Change
-	for {
-		if err := h.collect(ctx, &w, keep, withValues); err != nil {
-			return err
-		}
-		w.sort()
-		for _, e := range w.entries {
-			if ctx.Err() != nil {
-				return context.Cause(ctx)
+	yielded := false
+	err := w.collect(sorter, span)
+	if err == nil {
+		err = sorter.Each(func(stamp, kept []byte) error {
+			if yielded = true; w.ctx.Err() != nil {
+				return context.Cause(w.ctx)
 			}
-			kept, deleted := w.kept(e)
-			c = Change{KV: KV{ModRevision: e.rev}, Sub: e.sub, Deleted: deleted}
-			if err := f(&c, kept); err != nil {
-				return err
-			}
-		}
-		if !w.next() {
-			return nil
-		}
+			c = Change{Deleted: kept[0] == 1}
+			c.ModRevision, c.Sub = rowStamp(stamp)
+			return w.yield(&c, kept[1:])
+		})
 	}
+	if yielded || !errors.Is(err, diskspace.ErrFull) {
+		return err
+	}
+	middle := sorter.Middle()
+	sorter.Close()
+	w.brief = true
+	if err := w.run(storage.Span{Start: span.Start, End: middle}); err != nil {
+		return err
+	}
+	return w.run(storage.Span{Start: middle, End: span.End})
 }
 
 // cancelCheckRows is the number of rows read between checks for context cancellation.
 const cancelCheckRows = 4096
 
-// collect fills w with the next changes.
-func (h *History) collect(ctx context.Context, w *window, keep func(c *Change, dst []byte) ([]byte, error), withValues bool) error {
-	it, err := h.r.NewIter(tableSpan(h.id, tableVersions))
+// within reports whether a change lies in span, and sets w.stamp to its key.
+func (w *historyWalk) within(span storage.Span, rev int64, sub uint32) bool {
+	w.stamp = appendStampKey(w.stamp[:0], w.id, tableLog, rev, sub)
+	return span.Contains(w.stamp)
+}
+
+// add passes the change of the last call of within to sorter.
+func (w *historyWalk) add(sorter *storage.Sorter, c *Change) (err error) {
+	if w.kept = append(w.kept[:0], 0); c.Deleted {
+		w.kept[0] = 1
+	}
+	if w.kept, err = w.keep(c, w.kept, w.brief); err != nil {
+		return err
+	}
+	return sorter.Add(w.stamp, w.kept)
+}
+
+// collect passes the changes in span to sorter.
+func (w *historyWalk) collect(sorter *storage.Sorter, span storage.Span) error {
+	it, err := w.r.NewIter(tableSpan(w.id, tableVersions))
 	if err != nil {
 		return err
 	}
 	var key []byte
 	var c Change
 	for steps, ok := 1, it.First(); ok; steps++ {
-		if steps%cancelCheckRows == 0 && ctx.Err() != nil {
-			return cmp.Or(context.Cause(ctx), it.Close())
+		if steps%cancelCheckRows == 0 && w.ctx.Err() != nil {
+			return cmp.Or(context.Cause(w.ctx), it.Close())
 		}
 		row := it.Key()
 		var rec record
@@ -133,19 +188,19 @@ func (h *History) collect(ctx context.Context, w *window, keep func(c *Change, d
 		}
 		// Of the versions up to the compact revision, only the latest matters. Deletions at that
 		// revision are read from the log instead.
-		if old := rec.mod <= h.compacted; w.wants(rec.mod, rec.sub) && rec.mod <= h.revision && (rec.live || !old) {
-			if withValues {
+		if old := rec.mod <= w.compacted; w.within(span, rec.mod, rec.sub) && rec.mod <= w.revision && (rec.live || !old) {
+			if w.withValues {
 				if err := rec.loadValue(it); err != nil {
 					return cmp.Or(err, it.Close())
 				}
 			}
 			key = userKey(key[:0], row)
 			c = Change{KV: rec.kv(key), Sub: rec.sub, Deleted: !rec.live, ValueLen: rec.valueLen}
-			if err := w.add(&c, keep); err != nil {
+			if err := w.add(sorter, &c); err != nil {
 				return cmp.Or(err, it.Close())
 			}
 		}
-		if rec.mod <= h.compacted {
+		if rec.mod <= w.compacted {
 			ok = it.NextPrefix()
 		} else {
 			ok = it.Next()
@@ -154,105 +209,26 @@ func (h *History) collect(ctx context.Context, w *window, keep func(c *Change, d
 	if err := it.Close(); err != nil {
 		return err
 	}
-	return h.collectDeleted(w, keep)
+	return w.collectDeleted(sorter, span)
 }
 
 // collectDeleted adds the deletions at the compact revision. A watch may start at the compact
 // revision, but the tombstones of these deletions may already have been swept.
-func (h *History) collectDeleted(w *window, keep func(c *Change, dst []byte) ([]byte, error)) error {
-	if h.compacted < 0 {
+func (w *historyWalk) collectDeleted(sorter *storage.Sorter, span storage.Span) error {
+	if w.compacted < 0 {
 		return nil
 	}
-	it, err := h.r.NewIter(storage.Span{
-		Start: appendStampKey(nil, h.id, tableLog, h.compacted, 0), End: appendStampKey(nil, h.id, tableLog, h.compacted+1, 0),
+	it, err := w.r.NewIter(storage.Span{
+		Start: appendStampKey(nil, w.id, tableLog, w.compacted, 0), End: appendStampKey(nil, w.id, tableLog, w.compacted+1, 0),
 	})
 	if err != nil {
 		return err
 	}
 	for ok := it.First(); ok && err == nil; ok = it.Next() {
 		var row logRow
-		if err = row.decode(it.Key(), it.Value()); err == nil && row.deleted && w.wants(row.rev, row.sub) {
-			err = w.add(&Change{KV: KV{Key: row.key, ModRevision: row.rev}, Sub: row.sub, Deleted: true}, keep)
+		if err = row.decode(it.Key(), it.Value()); err == nil && row.deleted && w.within(span, row.rev, row.sub) {
+			err = w.add(sorter, &Change{KV: KV{Key: row.key, ModRevision: row.rev}, Sub: row.sub, Deleted: true})
 		}
 	}
 	return cmp.Or(err, it.Close())
-}
-
-// window holds as many of the next changes as fit in the memory budget.
-type window struct {
-	budget  int
-	from    windowEntry // inclusive lower bound; earlier changes were already returned
-	end     windowEntry // exclusive upper bound; zero means unbounded
-	entries []windowEntry
-	data    []byte // for each entry: uv(length<<1 | deleted), then the retained bytes
-	spare   []byte
-	scratch []byte
-}
-
-type windowEntry struct {
-	rev  int64
-	sub  uint32
-	data uint32 // offset into window.data
-}
-
-const windowEntryBytes = 16
-
-func (e windowEntry) compare(x windowEntry) int {
-	return cmp.Or(cmp.Compare(e.rev, x.rev), cmp.Compare(e.sub, x.sub))
-}
-
-// wants reports whether a change falls within the window.
-func (w *window) wants(rev int64, sub uint32) bool {
-	e := windowEntry{rev: rev, sub: sub}
-	return e.compare(w.from) >= 0 && (w.end.rev == 0 || e.compare(w.end) < 0)
-}
-
-func (w *window) add(c *Change, keep func(c *Change, dst []byte) ([]byte, error)) error {
-	kept, err := keep(c, w.scratch[:0])
-	if err != nil {
-		return err
-	}
-	w.scratch = kept
-	w.entries = append(w.entries, windowEntry{rev: c.ModRevision, sub: c.Sub, data: uint32(len(w.data))})
-	head := uint64(len(kept)) << 1
-	if c.Deleted {
-		head |= 1
-	}
-	w.data = append(binary.AppendUvarint(w.data, head), kept...)
-	if len(w.entries)*windowEntryBytes+len(w.data) > w.budget && len(w.entries) > 1 {
-		w.halve()
-	}
-	return nil
-}
-
-// halve defers the later half of the entries to a subsequent window.
-func (w *window) halve() {
-	w.sort()
-	half := len(w.entries) / 2
-	w.end = w.entries[half]
-	w.entries = w.entries[:half]
-	data := w.spare[:0]
-	for i := range w.entries {
-		e := &w.entries[i]
-		head, n := binary.Uvarint(w.data[e.data:])
-		row := w.data[e.data:][:n+int(head>>1)]
-		e.data = uint32(len(data))
-		data = append(data, row...)
-	}
-	w.data, w.spare = data, w.data
-}
-
-func (w *window) sort() { slices.SortFunc(w.entries, windowEntry.compare) }
-
-func (w *window) kept(e windowEntry) (kept []byte, deleted bool) {
-	head, n := binary.Uvarint(w.data[e.data:])
-	return w.data[int(e.data)+n:][:head>>1], head&1 != 0
-}
-
-// next clears the window and advances it. It returns false if no changes remain.
-func (w *window) next() bool {
-	more := w.end.rev != 0
-	w.from, w.end = w.end, windowEntry{}
-	w.entries, w.data = w.entries[:0], w.data[:0]
-	return more
 }

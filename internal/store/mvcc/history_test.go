@@ -7,9 +7,13 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"holdfast.dev/holdfast/internal/store/storage"
+	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
 // history returns what a History must tell, line by line.
@@ -101,5 +105,46 @@ func TestHistoryEnds(t *testing.T) {
 	bad := func(*Change) (int, error) { return 0, enough }
 	if err := h.Sizes(t.Context(), false, bad, func(*Change, int) error { return nil }); !errors.Is(err, enough) {
 		t.Errorf("a size that cannot be told: %v", err)
+	}
+}
+
+// fullVolume has no free space once full is set.
+type fullVolume struct {
+	vfs.FS
+	full atomic.Bool
+}
+
+func (v *fullVolume) GetDiskUsage(string) (vfs.DiskUsage, error) {
+	if v.full.Load() {
+		return vfs.DiskUsage{TotalBytes: 1 << 40, UsedBytes: 1 << 40}, nil
+	}
+	return vfs.DiskUsage{TotalBytes: 1 << 40, AvailBytes: 1 << 40}, nil
+}
+
+func TestHistoryNeedsNoDiskSpace(t *testing.T) {
+	t.Parallel()
+	volume := &fullVolume{FS: vfs.NewMem()}
+	e, err := storage.Open(storage.Options{FS: volume, Dir: "data", Split: Split})
+	testkit.Check(t, err)
+	defer e.Close()
+	l, err := NewLoader(e, SpaceEtcd, -1)
+	testkit.Check(t, err)
+	var want, got []string
+	for i := range int64(300) {
+		v := Version{KV: KV{Key: fmt.Append(nil, i*7919%1000), Value: fmt.Append(nil, i), CreateRevision: i + 2, ModRevision: i + 2, Version: 1}}
+		want = append(want, showKV(v.KV))
+		testkit.Check(t, l.Add(v))
+	}
+	testkit.Check(t, l.Close())
+	h, err := OpenHistory(e, SpaceEtcd)
+	testkit.Check(t, err)
+	h.budget = 512
+	volume.full.Store(true)
+	testkit.Check(t, h.Changes(t.Context(), func(c *Change) error {
+		got = append(got, showKV(c.KV))
+		return nil
+	}))
+	if !slices.Equal(got, want) {
+		t.Errorf("got %q, want %q", got, want)
 	}
 }

@@ -29,6 +29,7 @@ type Loader struct {
 	sub uint32 // sub-revision of the latest version
 
 	compacted int64 // compact revision of the source store
+	sortBytes int   // memory budget of each sort in AddAll
 	started   bool  // the space's revision is the revision of the last added version
 }
 
@@ -47,7 +48,7 @@ func NewLoader(e *storage.Engine, id SpaceID, compacted int64) (*Loader, error) 
 	if s.Revision() != 1 || s.Keys() != 0 {
 		return nil, fmt.Errorf("mvcc: space %d is not empty", id)
 	}
-	l := &Loader{e: e, s: s, b: e.NewBatch(), compacted: compacted}
+	l := &Loader{e: e, s: s, b: e.NewBatch(), compacted: compacted, sortBytes: storage.SortBytes}
 	l.startBatch()
 	return l, nil
 }
@@ -70,6 +71,37 @@ func (l *Loader) Revision() int64 { return l.w.m.revision }
 // Add adds a version. Its key and value must not be modified before the next Flush. Add returns
 // ErrHistory if v does not follow the previous version.
 func (l *Loader) Add(v Version) error {
+	rec, err := v.record()
+	if err != nil {
+		return err
+	}
+	if l.b.Bytes() >= loadBytes || len(l.w.overlay.versions) >= loadRows {
+		if err := l.Flush(); err != nil {
+			return err
+		}
+	}
+	w := l.w
+	n, err := w.touch(v.Key, false)
+	if err != nil {
+		return err
+	}
+	cur := *w.overlay.current(&w.overlay.entries[n])
+	if err := l.checkSuccessor(&rec, &cur); err != nil {
+		return err
+	}
+	if err := l.advance(&v); err != nil {
+		return err
+	}
+	w.m.written += versionBytes(v.Key, rec.valueLen)
+	w.m.garbage += obsoleteBytes(v.Key, &rec, &cur)
+	w.writeVersion(v.Key, &rec, &cur)
+	w.sub, w.events = 0, w.events[:0] // there are no watchers during a load
+	w.overlay.push(&w.overlay.entries[n], rec)
+	return nil
+}
+
+// advance moves the space to the revision of v, or returns ErrHistory if v cannot be the next version.
+func (l *Loader) advance(v *Version) error {
 	m := &l.w.m
 	if v.ModRevision > l.compacted {
 		l.reachCompacted()
@@ -79,15 +111,7 @@ func (l *Loader) Add(v Version) error {
 	if !next && !(later && v.ModRevision <= l.compacted) {
 		return fmt.Errorf("%w: revision %d.%d follows revision %d.%d", ErrHistory, v.ModRevision, v.Sub, m.revision, l.sub)
 	}
-	if l.b.Bytes() >= loadBytes || len(l.w.overlay.versions) >= loadRows {
-		if err := l.Flush(); err != nil {
-			return err
-		}
-	}
-	if err := l.w.load(&v, v.ModRevision > l.compacted); err != nil {
-		return err
-	}
-	l.w.m.revision, l.sub, l.started = v.ModRevision, v.Sub, true
+	m.revision, l.sub, l.started = v.ModRevision, v.Sub, true
 	return nil
 }
 
@@ -103,36 +127,38 @@ func (l *Loader) reachCompacted() {
 	m.compacted, m.freed, l.w.dirty = l.compacted, m.garbage, true
 }
 
-// load writes a version with its original revisions. If whole is set, the version must be the
-// direct successor of the key's current version.
-func (w *Writer) load(v *Version, whole bool) error {
-	n, err := w.touch(v.Key, false)
-	if err != nil {
-		return err
-	}
-	cur := *w.overlay.current(&w.overlay.entries[n])
+// record returns v with its original revisions.
+func (v *Version) record() (record, error) {
 	rec := record{mod: v.ModRevision, sub: v.Sub}
-	if !v.Deleted {
-		rec.live, rec.create, rec.version, rec.lease = true, v.CreateRevision, v.Version, v.Lease
-		rec.value, rec.valueLen, rec.hasValue = v.Value, len(v.Value), true
-		if rec.create < 1 || rec.create > rec.mod || rec.version < 1 {
-			return fmt.Errorf("%w: revision %d has version %d, created at %d", ErrHistory, rec.mod, rec.version, rec.create)
-		}
+	if v.Deleted {
+		return rec, nil
 	}
-	if whole && !follows(&rec, &cur) {
+	rec.live, rec.create, rec.version, rec.lease = true, v.CreateRevision, v.Version, v.Lease
+	rec.value, rec.valueLen, rec.hasValue = v.Value, len(v.Value), true
+	if rec.create < 1 || rec.create > rec.mod || rec.version < 1 {
+		return rec, fmt.Errorf("%w: revision %d has version %d, created at %d", ErrHistory, rec.mod, rec.version, rec.create)
+	}
+	return rec, nil
+}
+
+// checkSuccessor returns ErrHistory if a version of a key is missing between cur and rec, although no
+// compaction can have removed it.
+func (l *Loader) checkSuccessor(rec, cur *record) error {
+	if rec.mod > l.compacted && !follows(rec, cur) {
 		return fmt.Errorf("%w: revision %d does not follow revision %d of the same key", ErrHistory, rec.mod, cur.mod)
 	}
-	w.m.written += versionBytes(v.Key, rec.valueLen)
+	return nil
+}
+
+// obsoleteBytes returns the size that becomes obsolete when rec replaces cur.
+func obsoleteBytes(key []byte, rec, cur *record) (n int64) {
 	if !rec.live {
-		w.m.garbage += versionBytes(v.Key, 0)
+		n += versionBytes(key, 0)
 	}
 	if cur.live {
-		w.m.garbage += versionBytes(v.Key, cur.valueLen)
+		n += versionBytes(key, cur.valueLen)
 	}
-	w.writeVersion(v.Key, &rec, &cur)
-	w.sub, w.events = 0, w.events[:0] // there are no watchers during a load
-	w.overlay.push(&w.overlay.entries[n], rec)
-	return nil
+	return n
 }
 
 // follows reports whether rec can be the next change of a key after cur.

@@ -33,10 +33,43 @@ func (m *model) export(underWay bool) []Version {
 	return out
 }
 
-// load fills a fresh space with what the model holds.
-func (m *model) load(t *testing.T, limits indexLimits, underWay bool) *instance {
+func sourceOf(versions []Version) func(func(Version) error) error {
+	return func(add func(Version) error) (err error) {
+		for i := 0; i < len(versions) && err == nil; i++ {
+			err = add(versions[i])
+		}
+		return err
+	}
+}
+
+// sharedRows returns the rows that are equal on all members, which excludes the shape of the index.
+func (x *instance) sharedRows(t *testing.T) (rows []string) {
+	it, err := x.e.NewIter(storage.Span{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	for ok := it.First(); ok; ok = it.Next() {
+		if it.Key()[1] != tableIndex && !isMetaKey(it.Key()) {
+			rows = append(rows, fmt.Sprintf("%q=%q", it.Key(), it.Value()))
+		}
+	}
+	if err := it.Close(); err != nil {
+		t.Fatal(err)
+	}
+	m := x.s.meta
+	m.root.children, m.root.height = 0, 0
+	return append(rows, fmt.Sprintf("%+v", m))
+}
+
+// load fills a fresh space with what the model holds. AddAll receives the given percentage of the versions.
+func (m *model) load(t *testing.T, limits indexLimits, underWay, large bool, sorted int) *instance {
 	t.Helper()
 	x := openInstance(t, vfs.NewMem(), limits)
+	if large {
+		if err := x.e.SeparateValues(); err != nil {
+			t.Fatal(err)
+		}
+	}
 	l, err := NewLoader(x.e, SpaceEtcd, m.compacted)
 	if err != nil {
 		t.Fatal(err)
@@ -45,7 +78,15 @@ func (m *model) load(t *testing.T, limits indexLimits, underWay bool) *instance 
 	for _, lease := range m.leases {
 		l.Lease(lease)
 	}
-	for i, v := range m.export(underWay) {
+	all := m.export(underWay)
+	if l.sortBytes = 1 << 10; sorted > 0 {
+		n := len(all) * sorted / 100
+		if err := l.AddAll(t.Context(), sourceOf(all[:n]), func(int64) {}); err != nil {
+			t.Fatal(err)
+		}
+		all = all[n:]
+	}
+	for i, v := range all {
 		if err := l.Add(v); err != nil {
 			t.Fatal(err)
 		}
@@ -81,7 +122,15 @@ func TestLoader(t *testing.T) {
 			}
 			underWay := seed%3 == 0
 			c.x[1].close(t)
-			c.x[1], c.unrelated = c.m.load(t, c.small, underWay), true
+			for _, large := range []bool{false, true} {
+				single, sorted := c.m.load(t, c.small, underWay, large, 0), c.m.load(t, c.small, underWay, large, 100)
+				if got, want := sorted.sharedRows(t), single.sharedRows(t); !slices.Equal(got, want) {
+					t.Fatalf("AddAll writes\n%q, but Add writes\n%q", got, want)
+				}
+				single.close(t)
+				sorted.close(t)
+			}
+			c.x[1], c.unrelated = c.m.load(t, c.small, underWay, false, []int{0, 30, 80, 100}[seed%4]), true
 			first := max(c.m.compacted+1, 2)
 			events, _, err := c.x[1].s.Events(c.x[1].e, storage.Span{}, first, c.m.rev, 0, 0)
 			if got, want := showEvents(events), showEvents(c.m.events(storage.Span{}, first, c.m.rev)); err != nil || got != want {
@@ -173,6 +222,18 @@ func TestLoaderRefuses(t *testing.T) {
 		}
 		if _, err := NewLoader(x.e, SpaceEtcd, -1); len(c.good) > 0 && err == nil {
 			t.Error("a space with keys is filled again")
+		}
+		x.close(t)
+
+		x = openInstance(t, vfs.NewMem(), indexLimits{4, 4})
+		if l, err = NewLoader(x.e, SpaceEtcd, c.compacted); err != nil {
+			t.Fatal(err)
+		}
+		if err := l.AddAll(t.Context(), sourceOf(append(c.good, c.bad)), func(int64) {}); !errors.Is(err, ErrHistory) {
+			t.Errorf("%s: AddAll returns %v", name, err)
+		}
+		if err := l.Abandon(); err != nil {
+			t.Error(err)
 		}
 		x.close(t)
 	}

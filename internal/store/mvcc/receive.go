@@ -68,13 +68,15 @@ func (r *Receiver) Add(key, value []byte) error {
 	return r.flush(loadBytes)
 }
 
-// flush applies each batch that has reached the given size.
-func (r *Receiver) flush(size int) error {
-	for _, b := range [...]*storage.Batch{r.rows, r.nodes} {
+func (r *Receiver) flush(size int) error { return applyBatches(r.e, size, r.rows, r.nodes) }
+
+// applyBatches applies and resets each batch that has reached the given size.
+func applyBatches(e *storage.Engine, size int, batches ...*storage.Batch) error {
+	for _, b := range batches {
 		if b.Bytes() < size {
 			continue
 		}
-		if err := r.e.Apply(b); err != nil {
+		if err := e.Apply(b); err != nil {
 			return err
 		}
 		b.Reset()

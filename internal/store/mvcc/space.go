@@ -14,7 +14,7 @@ var ErrKeyNotFound = fault.New(fault.Invalid, "key not found")
 
 // published is the state of a space that is visible to readers. Publish replaces it atomically.
 type published struct {
-	revision, compacted, bytes, keys int64
+	revision, compacted, bytes, liveBytes, keys int64
 }
 
 // Space is a revisioned keyspace. Reads may run concurrently with other reads, one Writer, and
@@ -57,7 +57,7 @@ func OpenSpace(r storage.Reader, id SpaceID) (*Space, error) {
 
 func (s *Space) publish() {
 	m := &s.meta
-	s.now.Store(&published{revision: m.revision, compacted: m.compacted, bytes: m.bytes(), keys: m.root.count})
+	s.now.Store(&published{revision: m.revision, compacted: m.compacted, bytes: m.bytes(), liveBytes: m.written - m.garbage, keys: m.root.count})
 }
 
 // Revision returns the latest revision that is visible to readers.
@@ -73,6 +73,9 @@ func (s *Space) Bytes() int64 { return s.now.Load().bytes }
 // BytesInUse returns the same value as Bytes, because a space has no internal free space. See the
 // package comment.
 func (s *Space) BytesInUse() int64 { return s.now.Load().bytes }
+
+// LiveBytes returns the logical size of the keys at Revision, without their history.
+func (s *Space) LiveBytes() int64 { return s.now.Load().liveBytes }
 
 // Keys returns the number of keys at Revision.
 func (s *Space) Keys() int64 { return s.now.Load().keys }

@@ -187,6 +187,7 @@ func (a *application) commit() error {
 		}
 	}
 	// gofail: var afterWritebackBuf struct{}
+	m.fitCache()
 	m.clock = a.clock
 	if a.authOwned {
 		m.auth.Store(a.auth)

@@ -193,6 +193,7 @@ func (m *Machine) load() error {
 			return fmt.Errorf("state: open space %d: %w", id, err)
 		}
 	}
+	m.fitCache()
 	if m.revoked, err = m.anyRevoked(); err != nil {
 		return err
 	}
@@ -208,6 +209,16 @@ func (m *Machine) load() error {
 	m.access.Store(grants)
 	m.refusals.Store(refusals)
 	return nil
+}
+
+// fitCache sizes the engine's cache for the current keys of the two key-value stores. Their history
+// counts only with its share of the indexes and filters.
+func (m *Machine) fitCache() {
+	var data int64
+	for _, id := range [...]mvcc.SpaceID{mvcc.SpaceEtcd, mvcc.SpaceConsulKV} {
+		data += m.spaces[id].LiveBytes() + m.spaces[id].Bytes()/16
+	}
+	m.engine.FitCache(data)
 }
 
 // Close releases the machine's resources but leaves the engine open. No other method may be called

@@ -6,56 +6,49 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 )
 
-// The default cache grows by cacheStep for each cacheStepAt bytes of tables, at most cacheSteps
-// times.
+// The cache starts at DefaultCacheBytes, and grows in steps once the data exceeds smallStoreBytes.
 const (
-	cacheStep   = 16 << 20
-	cacheStepAt = 256 << 20
-	cacheSteps  = 6
+	cacheStep       = 16 << 20
+	smallStoreBytes = 128 << 20
 )
 
 // shardBytes is the cache size needed per processor so that each of Pebble's shards can hold an
 // index or filter block.
 const shardBytes = 16 << 20
 
-// blockCache is a block cache that grows with the size of the tables. Every seek needs the index
-// and filter blocks, which make up about 1% of the table size. If these blocks do not fit in the
-// cache, reading one key loads and decrypts hundreds of kilobytes. Pebble's cache cannot be
-// resized, so blockCache creates the cache at the maximum size and reserves the unused portion.
+// blockCache is a block cache that grows with the data. Every write looks up its key, and a miss has to
+// read, decrypt and decompress a block. Pebble's cache cannot be resized, so blockCache creates the
+// cache at the maximum size and reserves the unused portion.
 type blockCache struct {
 	*pebble.Cache
 
 	mu       sync.Mutex
-	tables   int64    // total table size in bytes
+	size     int64    // current size
 	reserved []func() // each function releases one cacheStep
 }
 
-// newBlockCache returns a cache of the given size. If size is 0, the cache starts at
-// DefaultCacheBytes and grows.
-func newBlockCache(size int64, processors int) *blockCache {
-	if size != 0 {
-		return &blockCache{Cache: pebble.NewCache(size)}
-	}
-	const most = DefaultCacheBytes + cacheSteps*cacheStep
-	c, least := &blockCache{Cache: pebble.NewCache(most)}, DefaultCacheBytes
-	if sharded := processors * shardBytes; sharded <= most { // otherwise Pebble creates only a few shards
+// newBlockCache returns a cache that grows to the given size.
+func newBlockCache(most int64, processors int) *blockCache {
+	c, least := &blockCache{Cache: pebble.NewCache(most), size: most}, int64(DefaultCacheBytes)
+	if sharded := int64(processors) * shardBytes; sharded <= most { // otherwise Pebble creates only a few shards
 		least = max(least, sharded)
 	}
-	for range (most - least) / cacheStep {
+	for ; c.size-cacheStep >= least; c.size -= cacheStep {
 		c.reserved = append(c.reserved, c.Reserve(cacheStep))
 	}
 	return c
 }
 
-// count records a change in the total table size and grows the cache if needed. The cache never
-// shrinks.
-func (c *blockCache) count(bytes int64) {
+// FitCache grows the cache for the given amount of data that requests are likely to read. The size of
+// the tables is no guide, because the cache holds uncompressed blocks. The cache never shrinks.
+func (e *Engine) FitCache(data int64) { e.cache.fit(data) }
+
+func (c *blockCache) fit(data int64) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.tables += bytes
-	for len(c.reserved) > 0 && int64(cacheSteps-len(c.reserved)) < c.tables/cacheStepAt {
+	for len(c.reserved) > 0 && c.size+cacheStep <= DefaultCacheBytes+(data-smallStoreBytes)*5/4 {
 		c.reserved[0]()
-		c.reserved = c.reserved[1:]
+		c.reserved, c.size = c.reserved[1:], c.size+cacheStep
 	}
 }
 

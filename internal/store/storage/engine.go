@@ -89,7 +89,7 @@ type Options struct {
 	// Space is the volume that the engine shares with other writers. It defaults to the volume of Dir.
 	Space *diskspace.Volume
 
-	CacheBytes    int64 // block cache size; if 0, it starts at DefaultCacheBytes and grows with the tables
+	CacheBytes    int64 // size to which the block cache can grow; see FitCache. Defaults to DefaultCacheBytes
 	MemTableBytes int64 // unflushed bytes that trigger a flush; defaults to DefaultMemTableBytes
 
 	// Split returns the length of the prefix of key. If it is nil, the prefix is the whole key. A
@@ -153,6 +153,8 @@ type Engine struct {
 	memTableBytes int64
 	compacting    chan struct{} // held by Compact, so that concurrent calls do not compete for space
 
+	sorts atomic.Int64 // number of temporary files that sorters have created
+
 	staging  sync.Mutex   // held while the tables of a batch are written and ingested
 	copies   []string     // the final names of those tables; guarded by staging
 	applying sync.RWMutex // held for reading by a batch in memory, and for writing by an ingestion
@@ -175,7 +177,7 @@ func open(o Options, compactions bool) (*Engine, error) {
 	if o.Logger == nil {
 		o.Logger = slog.Default()
 	}
-	e := &Engine{log: o.Logger, onFatal: o.OnFatal, onCorrupt: o.OnCorrupt, onFlushed: o.OnFlushed, cache: newBlockCache(o.CacheBytes, runtime.GOMAXPROCS(0))}
+	e := &Engine{log: o.Logger, onFatal: o.OnFatal, onCorrupt: o.OnCorrupt, onFlushed: o.OnFlushed, cache: newBlockCache(cmp.Or(o.CacheBytes, DefaultCacheBytes), runtime.GOMAXPROCS(0))}
 	e.scheduler, e.compacting = newScheduler(e.settle, e.rewritesOverdue, e.cramped), make(chan struct{}, 1)
 	if o.FS == nil {
 		o.FS = vfs.Default
@@ -219,7 +221,6 @@ func open(o Options, compactions bool) (*Engine, error) {
 	e.options = po.Clone()
 	e.options.EnsureDefaults()
 	e.blobs.enabled.Store(db.FormatMajorVersion() >= pebble.FormatValueSeparation)
-	e.cache.count(int64(db.Metrics().Table.Local.LiveSize))
 	if o.Intact == nil || o.Intact(e) {
 		if err := held.release(); err != nil {
 			e.log.Warn("failed to delete obsolete files", "error", err) // retried at the next start
@@ -302,7 +303,6 @@ func (e *Engine) listener() *pebble.EventListener {
 			e.space.flushEnded()
 			stale()
 			e.scheduler.flushed(info)
-			e.cache.count(tableBytes(info.Output))
 			if info.Err == nil && e.onFlushed != nil {
 				e.onFlushed()
 			}
@@ -311,13 +311,6 @@ func (e *Engine) listener() *pebble.EventListener {
 			stale()
 			e.space.ended(info.JobID)
 			e.blobs.changed()
-			if info.Err != nil {
-				return
-			}
-			for _, level := range info.Input {
-				e.cache.count(-tableBytes(level.Tables))
-			}
-			e.cache.count(tableBytes(info.Output.Tables))
 		},
 		BlobFileRewriteBegin: func(info pebble.BlobFileRewriteInfo) { e.blobs.input.Store(uint64(info.Input.DiskFileNum)) },
 		BlobFileRewriteEnd:   e.blobRewritten,

@@ -75,9 +75,6 @@ func (s *spaceFS) Link(from, to string) error {
 
 // ingested is Pebble's callback for the end of an ingestion.
 func (e *Engine) ingested(info pebble.TableIngestInfo) {
-	for i := range info.Tables {
-		e.cache.count(int64(info.Tables[i].Size))
-	}
 	if info.Err == nil && e.onFlushed != nil {
 		e.onFlushed()
 	}

@@ -110,6 +110,7 @@ volume, because a removed member renames the directory.
 {{- $names = concat $names (list . $short (print $short ".svc") (print $short ".svc." (trimSuffix "." $.Values.clusterDomain))) -}}
 {{- end -}}
 {{- $listen := dict "admin-socket" "/run/holdfast-admin/admin.sock" "metrics" (list "https://0.0.0.0:2381") "probe" (list "http://0.0.0.0:2382") -}}
+{{- with include "holdfast.cacheBytes" . }}{{ $config = merge $config (dict "limits" (dict "cache-bytes" .)) }}{{ end -}}
 {{- dict "data-dir" "/data/member" "listen" $listen "advertise" (dict "names" $names) "auth" (dict "admin-key" "none") | mergeOverwrite $config | toYaml -}}
 {{- end -}}
 
@@ -167,4 +168,19 @@ does not complete a rollout while its pods wait for a recovery.
 {{- end -}}
 {{- end -}}
 {{- end -}}
+{{- end -}}
+
+{{/* A Kubernetes quantity in MiB, or 0 if it is empty. */}}
+{{- define "holdfast.mebibytes" -}}
+{{- $number := regexFind "^[0-9.]+([eE][+]?[0-9]+)?" . -}}
+{{- $units := dict "" 1 "k" 1000 "M" 1000000 "G" 1000000000 "T" 1000000000000 "Ki" 1024 "Mi" 1048576 "Gi" 1073741824 "Ti" 1099511627776 -}}
+{{- divf (mulf ($number | default 0) (get $units (trimPrefix $number .) | default 0)) 1048576 | int64 -}}
+{{- end -}}
+
+{{/* Half of the memory request, but at most a quarter of the limit. Empty if there is no request. */}}
+{{- define "holdfast.cacheBytes" -}}
+{{- $resources := .Values.resources | default dict -}}
+{{- $size := div (dig "requests" "memory" "" $resources | toString | include "holdfast.mebibytes") 2 -}}
+{{- with div (dig "limits" "memory" "" $resources | toString | include "holdfast.mebibytes") 4 }}{{ $size = min $size . }}{{ end -}}
+{{- if $size }}{{ $size }}MiB{{ end -}}
 {{- end -}}
