@@ -123,25 +123,30 @@ func resolver(conn net.Conn) func(n int) error {
 	query := dnsmessage.Message{Questions: []dnsmessage.Question{{Name: dnsmessage.MustNewName("web.service.consul."), Type: dnsmessage.TypeA, Class: dnsmessage.ClassINET}}}
 	buf := make([]byte, 1500)
 	return func(int) error {
-		query.ID++
-		packet, err := query.AppendPack(buf[:0])
-		if err := errors.Join(err, conn.SetDeadline(time.Now().Add(10*time.Second))); err != nil {
-			return err
+		answer, err := exchange(conn, &query, buf)
+		if err == nil && len(answer.Answers) != instances {
+			err = fmt.Errorf("unexpected DNS response: %v with %d records", answer.RCode, len(answer.Answers))
 		}
-		if _, err := conn.Write(packet); err != nil {
-			return err
-		}
-		n, err := conn.Read(buf)
-		if err != nil {
-			return err
-		}
-		var answer dnsmessage.Message
-		if err := answer.Unpack(buf[:n]); err != nil {
-			return err
-		}
-		if answer.ID != query.ID || len(answer.Answers) != instances {
-			return fmt.Errorf("unexpected DNS response: %v with %d records", answer.RCode, len(answer.Answers))
-		}
-		return nil
+		return err
 	}
+}
+
+// exchange sends a query with its next ID, and returns the response.
+func exchange(conn net.Conn, query *dnsmessage.Message, buf []byte) (answer dnsmessage.Message, err error) {
+	query.ID++
+	packet, err := query.AppendPack(buf[:0])
+	if err := errors.Join(err, conn.SetDeadline(time.Now().Add(10*time.Second))); err != nil {
+		return answer, err
+	}
+	if _, err := conn.Write(packet); err != nil {
+		return answer, err
+	}
+	n, err := conn.Read(buf)
+	if err != nil {
+		return answer, err
+	}
+	if err = answer.Unpack(buf[:n]); err == nil && answer.ID != query.ID {
+		err = errors.New("a DNS response belongs to another query")
+	}
+	return answer, err
 }

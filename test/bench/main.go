@@ -67,8 +67,8 @@ func main() {
 
 type bench struct {
 	options
-	restored            string                 // a data directory from etcdutl
-	restoredPort        int                    // the peer port that it records
+	restored            map[int]string         // data directories from etcdutl, by their number of keys
+	restoredPort        int                    // the peer port that they record
 	kept                map[[2]string]*cluster // stopped between rounds, by first workload and server
 	work, tool, etcdutl string
 	raw                 string // the file that receives the results after every turn
@@ -77,7 +77,7 @@ type bench struct {
 }
 
 func run(ctx context.Context, o options) (err error) {
-	b := &bench{options: o, kept: map[[2]string]*cluster{}, results: results{Long: o.long}}
+	b := &bench{options: o, restored: map[int]string{}, kept: map[[2]string]*cluster{}, results: results{Long: o.long}}
 	if o.long {
 		b.results.Keys, b.results.CompactInterval = o.keys, o.compactInterval
 	}

@@ -65,9 +65,9 @@ func execute(ctx context.Context, t testkit.TB, program string, args ...string) 
 	testkit.Check(t, err)
 }
 
-// restoreOnce fills an etcd member, and lets etcdutl restore its database into b.restored.
+// restoreOnce fills an etcd member, and lets etcdutl restore its database into a directory of b.restored.
 func (b *bench) restoreOnce(ctx context.Context, w workload) error {
-	if b.restored != "" {
+	if b.restored[w.total] != "" {
 		return nil
 	}
 	c := &cluster{t: new(testkit.Scope), server: etcdPlain}
@@ -75,15 +75,19 @@ func (b *bench) restoreOnce(ctx context.Context, w workload) error {
 	return c.t.Try(func() {
 		c.Cluster = b.layOut(c.t, c.server, w)
 		c.start(ctx)
-		w.command, w.clients, w.keys = "list", 1, w.total
-		testkit.Check(c.t, b.seedList(ctx, c, w))
+		if w.command != "" {
+			testkit.Check(c.t, b.update(ctx, c, w))
+		} else {
+			w.command, w.clients, w.keys = "list", 1, w.total
+			testkit.Check(c.t, b.seedList(ctx, c, w))
+		}
 		h, peerURL := c.Members[0], fmt.Sprint("https://127.0.0.1:", b.restoredPort)
 		_ = h.Stop() // etcd ends by raising the signal again
 		dir, err := os.MkdirTemp(b.work, "restored-")
 		testkit.Check(c.t, err)
 		execute(ctx, c.t, b.etcdutl, "snapshot", "restore", filepath.Join(h.DataDir, "member/snap/db"), "--skip-hash-check",
 			"--data-dir", dir, "--name", h.Name, "--initial-cluster", h.Name+"="+peerURL, "--initial-advertise-peer-urls", peerURL)
-		b.restored = dir
+		b.restored[w.total] = dir
 	})
 }
 
@@ -95,9 +99,9 @@ func (b *bench) measureRestore(ctx context.Context, c *cluster, w workload) (sam
 	h.SetPort(clustertest.Peer, b.restoredPort)
 	testkit.Check(c.t, errors.Join(os.RemoveAll(h.DataDir), b.restoreOnce(ctx, w)))
 	if c.server == etcdPlain {
-		execute(ctx, c.t, "cp", "-a", b.restored, h.DataDir)
+		execute(ctx, c.t, "cp", "-a", b.restored[w.total], h.DataDir)
 	} else { // Holdfast only reads these files
-		execute(ctx, c.t, "cp", "-a", "--link", b.restored, h.DataDir)
+		execute(ctx, c.t, "cp", "-a", "--link", b.restored[w.total], h.DataDir)
 	}
 	execute(ctx, c.t, "sync", "--file-system", h.DataDir)
 	begin := time.Now()

@@ -164,7 +164,7 @@ func (r *results) section() string {
 	}
 	if groups := r.groups(); r.Long {
 		r.heading(&w, "Costs")
-		r.table(&w, "Workload", "etcd, plain text", r.workloads())
+		r.table(&w, "Workload", "etcd or Consul, plain text", r.workloads())
 	} else {
 		r.heading(&w, "Stalls")
 		slices.SortStableFunc(groups[0], func(x, y workload) int { return cmp.Compare(min(x.clients, 1), min(y.clients, 1)) }) // faults first

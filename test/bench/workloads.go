@@ -138,25 +138,25 @@ func standardWorkloads() []group {
 
 // longWorkloads returns the workloads of `make bench-long`.
 func longWorkloads(keys int, compactInterval time.Duration) []group {
-	rows := func(cpu target) []row {
-		return []row{{"CPU µs", cpuTime, cpu}, {"p99, ms", p99, ratioAtMost(1.2)}, {"p99.9, ms", p999, ratioAtMost(1.2)}, {"peak memory, MiB", memory, target{}}}
+	rows := func(cpu, tail, peak target) []row {
+		return []row{{"CPU µs", cpuTime, cpu}, {"p99, ms", p99, tail}, {"p99.9, ms", p999, ratioAtMost(1.2)}, {"peak memory, MiB", memory, peak}}
 	}
 	// The second compaction is the first to discard much, so the run continues beyond it.
 	length := compactInterval * 11 / 5
 	mix := workload{name: "kubernetes", label: "Kubernetes request mix", command: "kubernetes", series: "update", clients: 200, keys: 10_000, length: length, warmup: 300 * time.Millisecond,
-		measure: (*bench).measureLoad, rival: etcdPlain, rows: rows(target{}),
+		measure: (*bench).measureLoad, rival: etcdPlain, rows: rows(target{}, ratioAtMost(1.2), target{}),
 		flags:       []string{"--rate", "500", "--compact", "--compact-interval", compactInterval.String()},
 		description: fmt.Sprintf("500 requests per second on 10,000 objects for %v, with a compaction every %v. CPU time is per request of any kind, and latency is that of updates.", length, compactInterval)}
 	// Both workloads use the command "mixed", so that they access the same keys.
 	get := workload{name: "many-keys-get", label: "read among " + grouped(keys) + " keys", command: "mixed", series: "range", flags: []string{"--read-ratio", "1"},
 		clients: 64, keys: keys, size: 256, total: 300_000, warmup: 30 * time.Second,
-		measure: (*bench).measureLoad, rival: etcdPlain, fills: true, rows: rows(ratioAtMost(0.8)),
+		measure: (*bench).measureLoad, rival: etcdPlain, fills: true, rows: rows(ratioAtMost(0.8), ratioAtMost(1), ratioAtMost(0.15)),
 		description: "64 clients send 300,000 reads of random keys with values of 256 B, 30 s after the keys were written in ascending order."}
 	update := get
 	update.name, update.label, update.series, update.flags = "many-keys-put", "put among "+grouped(keys)+" keys", "put", []string{"--read-ratio", "0"}
 	update.warmup, update.description = time.Second, "64 clients then send 300,000 puts to random keys of the same store."
 	update.rows = append(update.rows, row{"bytes written per byte put", written, target{}})
-	return []group{{mix}, {get, update}}
+	return append([]group{{mix}, {get, update}, millionWorkloads()}, catalogWorkloads()...)
 }
 
 // selectGroups returns the workloads with the comma-separated names, or all if names is empty.
