@@ -102,7 +102,7 @@ var secretName = regexp.MustCompile(`^[a-z0-9]([a-z0-9.-]{0,251}[a-z0-9])?$`)
 func (p Printer) Run(ctx context.Context, write func(path string, report io.Writer) error) error {
 	switch f, isFile := OutputFile(p.Out); {
 	case p.Secret != "" && !secretName.MatchString(p.Secret):
-		return UsageError(errors.New("the name of a Secret consists of lowercase letters, digits, - and ."))
+		return UsageError(errors.New("the name of a Secret consists of lowercase letters, digits, hyphens and dots"))
 	case IsNullDevice(p.Out), p.Directory && p.Secret == "" && isFile && IsTerminal(f):
 		return WithHint(errors.New("standard output cannot receive the files; nothing was changed"), "redirect it to a file or a pipe, and omit -t from `kubectl exec`")
 	}
