@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"io"
+	"strings"
 	"time"
 
 	"holdfast.dev/holdfast/internal/api/backuptypes"
@@ -173,6 +174,8 @@ func (s *Service) cleanUp(ctx context.Context, store blobstore.Store, schedule *
 	_, err = blobstore.RemoveUnfinished(limit, store, func(o blobstore.Object) bool {
 		n, ok := backupfile.ParseName(o.Name)
 		switch old := before.Sub(o.Modified) > abandonedAfter; {
+		case strings.HasPrefix(o.Name, probeName): // it may be in use, and its age depends on the file server's clock
+			return false
 		case !ok || n.Cluster != s.o.Cluster:
 			return old && !blobstore.IsURL(schedule.To)
 		case n.History != own && (cluster.History(n.History) != nil || cluster.Competing() != nil): // a copy may be writing it
