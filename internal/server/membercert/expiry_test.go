@@ -188,5 +188,10 @@ func TestCorrectedClock(t *testing.T) {
 	m.Env.Now = time.Now
 	m.Start()
 	testkit.Until(t, "its certificates are valid", func() bool { return peer().Before(time.Now()) && shown(m).NotBefore.Before(time.Now()) })
+	testkit.Until(t, "the admin certificate of its host is valid", func() bool {
+		o := m.Outbound()
+		pair, err := tls.LoadX509KeyPair(o.CertFile, o.KeyFile)
+		return err == nil && pair.Leaf.NotBefore.Before(time.Now())
+	})
 	inprocess.Put(t, m.Client(), "k", "v")
 }
