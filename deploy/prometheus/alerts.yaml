@@ -309,6 +309,15 @@ groups:
           summary: "A member runs an older release that takes no backups while it is the leader"
           description: "Run `holdfast status` for the affected members and the recommended action."
           runbook: docs/cluster/upgrades.md#upgrade-without-downtime
+      - alert: HoldfastBackupCodePending
+        expr: max by (job) (holdfast_needs{reason="backup-code-pending"}) > 0
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: "A printed backup recovery code has not been confirmed"
+          description: "Run `holdfast status` for the affected members and the recommended action."
+          runbook: docs/cluster/helm-operations.md#rotate-the-keys
       - alert: HoldfastBackupDestinationDiffers
         expr: max by (job) (holdfast_needs{reason="backup-destination-differs"}) > 0
         for: 10m

@@ -1,10 +1,12 @@
 package backup
 
 import (
+	"cmp"
 	"context"
 	"crypto/ed25519"
 	"encoding/json"
 	"fmt"
+	"regexp"
 	"slices"
 	"time"
 
@@ -33,6 +35,34 @@ func (s *Service) recoveryCodeID(ctx context.Context) (string, error) {
 
 // withdrawnRow is written whenever a CodeChange is withdrawn. Only its revision matters.
 const withdrawnRow = "backup/recovery-withdrawn"
+
+// pendingRow is a pendingCode.
+const pendingRow = "backup/recovery-pending"
+
+// pendingCode records a recovery code that an admin may have stored, although it opens no backup yet.
+// The activation of any code makes the record obsolete.
+type pendingCode struct {
+	ID       string `json:"id"`
+	Replaces string `json:"replaces"` // the ID of the code that was active
+}
+
+var codeID = regexp.MustCompile(`^[\w:-]{1,64}$`)
+
+// SetPendingCode records the ID of a code whose delivery the client could not observe.
+func (s *Service) SetPendingCode(ctx context.Context, who policy.Principal, id string) error {
+	rows, err := CodeChange{Service: s, Rotate: true}.begin(ctx, who, "backup recovery code print")
+	if err != nil {
+		return err
+	}
+	if !codeID.MatchString(id) {
+		return fault.New(fault.Invalid, "id is not the ID of a recovery code")
+	}
+	value, err := json.Marshal(pendingCode{ID: id, Replaces: cmp.Or(rows.inForce...)})
+	if err != nil {
+		return err
+	}
+	return s.space.Write(ctx, []byte(pendingRow), value)
+}
 
 // CodeChange replaces the recovery code of the cluster's backups in steps, so that the client can
 // store the new code before it takes effect. Earlier backups still need the previous code.

@@ -21,7 +21,14 @@ func (s *Service) Recovery(ctx context.Context, who policy.Principal) (backuptyp
 func (s *Service) recoveryStatus(ctx context.Context) (backuptypes.RecoveryStatus, error) {
 	var out backuptypes.RecoveryStatus
 	var have Recovery
+	var pending pendingCode
+	if _, err := s.readJSON(ctx, pendingRow, true, &pending); err != nil {
+		return out, err
+	}
 	ok, err := s.readJSON(ctx, RecoveryRow, true, &have)
+	if pending.Replaces == have.Code {
+		out.Pending = pending.ID
+	}
 	if err != nil || !ok {
 		return out, err
 	}

@@ -144,6 +144,11 @@ func (n helmNode) rotateKeys(l *helmLoad) {
 		n.refuses(inFirstPod+command, "would be lost with this container")
 	}
 	before := n.must("kubectl get secret holdfast -o jsonpath={.data.*}")
+	active := n.must(inFirstPod + "backup recovery show")
+	n.must(inFirstPod + "rotate backup --code-out - >/dev/full || true")
+	if got := n.must(inFirstPod + "backup recovery show"); got != active {
+		n.t.Fatalf("after kubectl has lost a code, the active code is %q, want %q", got, active)
+	}
 	n.must(n.operations("rotate"))
 	n.must(n.operations("patch"))
 	n.settle(3)
@@ -163,7 +168,7 @@ func (n helmNode) rotateKeys(l *helmLoad) {
 	at := time.Now().UTC().Format(time.RFC3339Nano)
 	n.must(inFirstPod + "ctl put /load/later value")
 	n.awaitBackup(l)
-	n.must("mv new-code code; " + inFirstPod + "rotate backup --code-out - >>code") // the restore needs both codes
+	n.must("mv new-code code; " + inFirstPod + "rotate backup >>code") // the restore needs both codes
 	n.awaitBackup(l)
 	var list backuptypes.Listing
 	check(n.t, n.query("backup list", &list))

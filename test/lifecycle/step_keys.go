@@ -125,8 +125,13 @@ func (w *world) rotateKMS() {
 	w.changes(func() { w.administer("kms rotate") }, fmt.Sprintf("api %s kms/status", w.admin()))
 }
 
-// rotateBackup replaces the recovery code, with or without the signing key.
+// rotateBackup replaces the recovery code, with or without the signing key. The code of a first
+// attempt is lost behind a pipe.
 func (w *world) rotateBackup() {
+	if h := w.admin(); !h.released {
+		w.may("on %s rotate backup --code-out - | cat >/dev/null", h)
+		w.codeInForce()
+	}
 	arguments := []string{"rotate backup", "backup recovery create"}[w.random.IntN(2)]
 	w.changes(func() {
 		w.followHints(w.admin(), w.perform(command{host: w.admin(), arguments: arguments, secret: true}).stderr)

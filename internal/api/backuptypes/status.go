@@ -74,6 +74,13 @@ type RecoveryStatus struct {
 	RootKey string    `json:"rootKey,omitempty"` // RootKeyKept or RootKeyMissing; empty if the cluster has no root CA
 	// RootKeyCode is the ID of the previous recovery code that still opens a missing root key.
 	RootKeyCode string `json:"rootKeyCode,omitempty"`
+	// Pending is the ID of a recovery code that was printed, and that takes effect when an admin confirms it.
+	Pending string `json:"pending,omitempty"`
+}
+
+// PendingCode names a recovery code that waits for its confirmation.
+type PendingCode struct {
+	ID string `json:"id"`
 }
 
 // Values of RecoveryStatus.RootKey.

@@ -50,8 +50,11 @@ func (o *checkedOutput) Exit(code int, stderr io.Writer) int {
 
 // OutputFile returns the file that w writes to; ok is false if w is not a file.
 func OutputFile(w io.Writer) (f *os.File, ok bool) {
-	if o, checked := w.(*checkedOutput); checked {
-		w = o.w
+	switch o := w.(type) {
+	case *checkedOutput:
+		return OutputFile(o.w)
+	case renamingWriter:
+		return OutputFile(o.w)
 	}
 	f, ok = w.(*os.File)
 	return f, ok

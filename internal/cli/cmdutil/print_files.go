@@ -15,6 +15,7 @@ import (
 	"strings"
 
 	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
 
 	"holdfast.dev/holdfast/internal/base/userfile"
 )
@@ -63,23 +64,26 @@ func printAfterward(cmd *cobra.Command, flag string, directory bool, secret *str
 		f.Usage += " as a tar archive"
 	}
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		var other string
+		cmd.Flags().Visit(func(o *pflag.Flag) {
+			if _, ok := o.Annotations[printable]; ok && o != f && o.Value.String() == Stdout {
+				other = o.Name
+			}
+		})
 		switch {
 		case directory && cmd.Flags().Changed("secret") && *secret == "":
 			return UsageError(errors.New("--secret must not be empty"))
-		case f.Value.String() == Stdout && cmd.Annotations[printable] != "":
-			return UsageError(fmt.Errorf("only one of --%s and --%s can be -", flag, cmd.Annotations[printable]))
+		case f.Value.String() == Stdout && other != "":
+			return UsageError(fmt.Errorf("only one of --%s and --%s can be -", other, flag))
 		case *secret != "" && f.Changed && f.Value.String() != Stdout:
 			return UsageError(fmt.Errorf("--secret prints the files; omit --%s", flag))
 		case *secret == "" && f.Value.String() != Stdout:
 			return run(cmd, args)
 		}
-		p := Printer{Out: cmd.OutOrStdout(), Report: cmd.ErrOrStderr(), Directory: directory, Secret: *secret}
+		p := Printer{Out: cmd.OutOrStdout(), Report: cmd.ErrOrStderr(), Directory: directory, JSON: WantsJSON(cmd), Secret: *secret}
 		return p.Run(cmd.Context(), func(path string, report io.Writer) error {
 			cmd.SetOut(report)
-			if cmd.Annotations == nil {
-				cmd.Annotations = map[string]string{}
-			}
-			cmd.Annotations[printable] = flag
+			cmd.SetErr(report)
 			if err := f.Value.Set(path); err != nil {
 				return err
 			}
@@ -92,6 +96,7 @@ func printAfterward(cmd *cobra.Command, flag string, directory bool, secret *str
 type Printer struct {
 	Out, Report io.Writer
 	Directory   bool
+	JSON        bool   // the report is JSON
 	Secret      string // the name of a Kubernetes Secret for the directory; empty selects a tar archive
 }
 
@@ -113,8 +118,11 @@ func (p Printer) Run(ctx context.Context, write func(path string, report io.Writ
 		}
 	}
 	defer os.RemoveAll(dir)
-	path, report := filepath.Join(dir, "out"), new(strings.Builder)
-	if err := write(path, report); err != nil {
+	path, name := filepath.Join(dir, "out"), "standard output"
+	if p.Directory {
+		name = "DIR"
+	}
+	if err := write(path, renamingWriter{p.Report, path, name}); err != nil {
 		return err
 	}
 	text, err := p.encode(path)
@@ -124,14 +132,25 @@ func (p Printer) Run(ctx context.Context, write func(path string, report io.Writ
 	if err != nil {
 		return WithHint(fmt.Errorf("the command has succeeded, but its files could not be printed: %w", err), "fix the output destination, and run the command again")
 	}
-	name, note := "standard output", ""
-	if p.Directory && !strings.HasPrefix(report.String(), "{") {
-		name, note = "DIR", "note: the files were printed. DIR is where you unpack or mount them, and paths in them are relative to DIR.\n"
-	} else if p.Directory {
-		name = "DIR"
+	if p.Directory && !p.JSON {
+		fmt.Fprintln(p.Report, "note: the files were printed. DIR is where you unpack or mount them, and paths in them are relative to DIR.")
 	}
-	_, err = io.WriteString(p.Report, note+strings.ReplaceAll(report.String(), path, name))
-	return err
+	return nil
+}
+
+// renamingWriter replaces a temporary path in a report. It has no buffer, because a report can contain
+// a secret whose delivery the command checks.
+type renamingWriter struct {
+	w          io.Writer
+	path, name string
+}
+
+// Write implements io.Writer.
+func (r renamingWriter) Write(p []byte) (int, error) {
+	if _, err := io.WriteString(r.w, strings.ReplaceAll(string(p), r.path, r.name)); err != nil {
+		return 0, err
+	}
+	return len(p), nil
 }
 
 func (p Printer) encode(path string) ([]byte, error) {

@@ -16,6 +16,7 @@ import (
 
 	"holdfast.dev/holdfast/internal/api"
 	"holdfast.dev/holdfast/internal/api/admintypes"
+	"holdfast.dev/holdfast/internal/api/backuptypes"
 	"holdfast.dev/holdfast/internal/base/faultinject"
 	"holdfast.dev/holdfast/internal/base/shell"
 	"holdfast.dev/holdfast/internal/base/userfile"
@@ -41,9 +42,11 @@ type CodeChange struct {
 	AsJSON    bool      // print the code as {"code": …}
 	Member    string    // named in the JSON output
 	IfMissing bool      // the caller does not call Apply if there is a Previous code
+	Pending   bool      // Apply only prints the code, and a later call of Confirm activates it
 
-	before admintypes.CodeState
-	legacy bool // the member runs an older release that creates a code in one step
+	before     admintypes.CodeState
+	legacy     bool // the member runs an older release that creates a code in one step
+	confirming bool // the admin has passed the code in
 }
 
 // NewCodeChange returns a CodeChange that calls the members of t.
@@ -128,7 +131,7 @@ func (c *CodeChange) prepareLegacy(ctx context.Context) error {
 
 // Apply writes a new code out and then activates it.
 func (c *CodeChange) Apply(ctx context.Context) error {
-	if c.legacy {
+	if c.legacy && !c.Pending {
 		return c.applyLegacy(ctx)
 	}
 	secret, key, err := seal.NewRecoveryCode()
@@ -142,11 +145,53 @@ func (c *CodeChange) Apply(ctx context.Context) error {
 			"nothing was changed, and the new code is not active; run the command again",
 		)
 	}
+	if c.Pending {
+		if _, err := api.SetPendingBackupCode.Call(ctx, c.Caller, backuptypes.PendingCode{ID: key.ID()}); err != nil {
+			return c.notActiveError(err)
+		}
+		return nil
+	}
+	if err := c.commit(ctx, code, key.ID()); err != nil {
+		return err
+	}
+	if c.File == nil && c.routes != api.KeyringCode && IsRelay(c.out) {
+		fmt.Fprintln(c.cmd.ErrOrStderr(), "note: this command cannot tell whether the code was saved behind the pipe. To check, "+ConfirmAdvice("rotate backup"))
+	}
+	return nil
+}
+
+// Confirm activates the pending recovery code of the backups, and returns its ID. It changes nothing
+// if code is already active.
+func (c *CodeChange) Confirm(ctx context.Context, code string) (id string, changed bool, err error) {
+	const again = "nothing was changed. Pass the code that was printed last; if it is lost, repeat the rotation"
+	key, err := seal.RecoveryKEK(seal.NewSecret([]byte(code)))
+	if err != nil {
+		return "", false, WithHint(err, again)
+	}
+	id, c.confirming = key.ID(), true
+	if c.before, err = c.routes.Prepare.Call(ctx, c.Caller, admintypes.CodeStep{}); err != nil {
+		return id, false, err
+	}
+	switch s, err := api.ShowBackupCode.Call(ctx, c.Caller, api.None{}); {
+	case err != nil:
+		return id, false, err
+	case s.Pending == id:
+		return id, true, c.commit(ctx, code, id)
+	case s.Pending != "":
+		return id, false, WithHint(fmt.Errorf("the given recovery code is %s, but the pending code is %s", id, s.Pending), again)
+	case c.Previous() != id:
+		return id, false, WithHint(fmt.Errorf("the recovery code %s is neither active nor pending", id), again)
+	}
+	return id, false, nil
+}
+
+// commit activates a code that the admin has received.
+func (c *CodeChange) commit(ctx context.Context, code, id string) error {
 	var connected atomic.Bool
 	traced := httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{GotConn: func(httptrace.GotConnInfo) { connected.Store(true) }})
 	after, err := c.routes.Commit.Call(traced, c.Caller, admintypes.CodeStep{Ticket: c.before.Ticket, Code: code})
 	switch {
-	case err == nil && slices.Contains(after.InForce, key.ID()):
+	case err == nil && slices.Contains(after.InForce, id):
 		return nil
 	case err == nil:
 		return c.notActiveError(errors.New("another recovery code replaced it immediately"))
@@ -156,7 +201,7 @@ func (c *CodeChange) Apply(ctx context.Context) error {
 	if !connected.Load() {
 		return c.notActiveError(err)
 	}
-	return c.resolveCommit(ctx, key.ID(), err)
+	return c.resolveCommit(ctx, id, err)
 }
 
 // resolveCommit determines whether a commit that failed with cause took effect. If the commit was
@@ -185,6 +230,9 @@ func (c *CodeChange) resolveCommit(ctx context.Context, id string, cause error) 
 // notActiveError returns the error for a code that was written but will never take effect.
 func (c *CodeChange) notActiveError(cause error) error {
 	hint := "discard the printed code and keep the previous one; run the command again"
+	if c.confirming {
+		hint = "keep both codes, and run the command again"
+	}
 	if c.File != nil {
 		hint = "keep the previous code, and run the command again"
 		if err := os.Remove(c.FileName); err != nil {

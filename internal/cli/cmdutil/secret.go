@@ -9,6 +9,10 @@ import (
 	"os"
 	"os/signal"
 	"syscall"
+
+	"github.com/spf13/cobra"
+
+	"holdfast.dev/holdfast/internal/base/userfile"
 )
 
 // ErrInterrupted is returned if a signal interrupts a command.
@@ -64,6 +68,47 @@ func IsNullDevice(w io.Writer) bool {
 	info, err := f.Stat()
 	null, nullErr := os.Stat(os.DevNull)
 	return err == nil && nullErr == nil && os.SameFile(info, null)
+}
+
+// IsRelay reports whether w leads to another program, such as kubectl or ssh. That program can read a
+// secret and then fail to store it, which the writer cannot observe.
+func IsRelay(w io.Writer) bool {
+	f, ok := OutputFile(w)
+	if !ok {
+		return false
+	}
+	info, err := f.Stat()
+	return err != nil || info.Mode()&(fs.ModeNamedPipe|fs.ModeSocket) != 0
+}
+
+// ConfirmAdvice says how an admin returns a printed secret to the given command.
+func ConfirmAdvice(command string) string {
+	return "pass the saved copy to `holdfast " + command + " --confirm - < FILE` (with `kubectl exec`, add -i)"
+}
+
+// ReadConfirmed returns the secret in the file of --confirm, which has the output of an earlier run:
+// the secret itself, the JSON form of a recovery code, or a patch with one key.
+func ReadConfirmed(cmd *cobra.Command, file string) (string, error) {
+	data, err := ReadText(cmd.InOrStdin(), file, userfile.MaxSecret)
+	if err != nil {
+		return "", err
+	}
+	text := userfile.Trim(string(data))
+	if text == "" {
+		return "", WithHint(errors.New("the input of --confirm is empty; nothing was changed"),
+			"with `kubectl exec`, add -i. If the saved file is empty, repeat the rotation")
+	}
+	var printed struct {
+		Code string            `json:"code"`
+		Data map[string][]byte `json:"data"`
+	}
+	if _, err := userfile.DecodeJSON(data, &printed); err != nil || len(printed.Data) > 1 {
+		return text, nil // the caller rejects what is not its secret
+	}
+	for _, value := range printed.Data {
+		return userfile.Trim(string(value)), nil
+	}
+	return printed.Code, nil
 }
 
 // PrintCredential prints a new credential, such as a token, with WriteSecret. Unlike a recovery

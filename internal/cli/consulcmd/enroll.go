@@ -76,7 +76,7 @@ func consulEnroll(args []string, std streams) (err error) {
 	defer stop()
 	enroll := func(dir string, report io.Writer) error { return e.enroll(ctx, dir, report, *output == "json") }
 	if *secret != "" || e.Directory == cmdutil.Stdout {
-		return cmdutil.Printer{Out: std.out, Report: std.err, Directory: true, Secret: *secret}.Run(ctx, enroll)
+		return cmdutil.Printer{Out: std.out, Report: std.err, Directory: true, JSON: *output == "json", Secret: *secret}.Run(ctx, enroll)
 	}
 	return enroll(e.Directory, std.out)
 }

@@ -58,7 +58,7 @@ func (p *rotationPlan) run(cmd *cobra.Command, output string) error {
 	p.code = cmdutil.NewCodeChange(cmd, p.t, api.BackupKeys, p.yes || p.dryRun)
 	if p.codeOut == cmdutil.Stdout {
 		p.code.AsJSON, p.codeOut = false, "standard output"
-		cmdutil.DivertReport(cmd)
+		p.code.Pending = cmdutil.IsRelay(cmdutil.DivertReport(cmd))
 	} else {
 		if p.code.File, err = cmdutil.CreateFile(p.codeOut, 0o600); errors.Is(err, cmdutil.ErrFileExists) {
 			return fmt.Errorf("--code-out %s exists; choose another file, and keep this one for older backups", p.codeOut)
@@ -244,6 +244,9 @@ func (p *rotationPlan) planBackups(ctx context.Context) error {
 			return nil
 		}
 		p.addStep(what, "would be rotated, with a new recovery code in "+p.codeOut, func(ctx context.Context) (string, string, error) {
+			if p.code.Pending {
+				return outcomeManual, "wait for you: " + pendingCodeAdvice(), p.code.Apply(ctx)
+			}
 			return outcomeReplaced, "were rotated, with a new recovery code in " + p.codeOut + ": " + recoveryCodeAdvice, p.code.Apply(ctx)
 		})
 		return nil

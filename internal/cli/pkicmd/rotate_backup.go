@@ -11,7 +11,7 @@ import (
 
 func newRotateBackup() *cobra.Command {
 	var t authorityTarget
-	var out string
+	var out, confirm string
 	var yes bool
 	cmd := &cobra.Command{
 		Use: "backup", Short: "Rotate the backup keys and create a new recovery code", Args: cobra.NoArgs,
@@ -25,27 +25,39 @@ replicate. If you decrypt backups with --identity, pass the new signer to
 --signed-by. To print the signer, run "holdfast backup recovery show".
 
 The keys are rotated only after the new code has been written successfully. On a
-terminal, the command asks for confirmation before it replaces a code.`,
-		Example: "  holdfast rotate backup --code-out new-code",
+terminal, the command asks for confirmation before it replaces a code.
+
+If --code-out - prints to a pipe, as under "kubectl exec", the previous keys
+stay in force until you pass the saved code to --confirm.`,
+		Example: `  holdfast rotate backup --code-out new-code
+
+  kubectl exec holdfast-0 -- holdfast rotate backup --code-out - > new-code
+  kubectl exec -i holdfast-0 -- holdfast rotate backup --confirm - < new-code`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
+			change := cmdutil.NewCodeChange(cmd, &t.Target, api.BackupKeys, yes)
+			if cmd.Flags().Changed("confirm") {
+				return confirmBackupCode(cmd, change, confirm)
+			}
 			if err := cmdutil.RequireDurable(cmd, "code-out", t.Throwaway(cmd)); err != nil {
 				return err
 			}
 			if out == cmdutil.Stdout {
-				out = ""
+				out, change.Pending = "", cmdutil.IsRelay(cmd.OutOrStdout())
 			}
 			file, err := cmdutil.CreateFile(out, 0o600)
 			if err != nil {
 				return err
 			}
 			defer file.Discard()
-			change := cmdutil.NewCodeChange(cmd, &t.Target, api.BackupKeys, yes)
 			if out != "" {
 				change.File, change.FileName = file, out
 			}
 			switch err := change.Run(cmd.Context()); {
 			case err != nil:
 				return err
+			case change.Pending:
+				fmt.Fprintln(cmd.ErrOrStderr(), pendingCodeAdvice())
+				return nil
 			case out != "" && change.AsJSON:
 				return cmdutil.PrintJSON(cmd.OutOrStdout(), map[string]string{"file": out})
 			case change.AsJSON:
@@ -59,6 +71,8 @@ terminal, the command asks for confirmation before it replaces a code.`,
 	}
 	cmd.Flags().StringVar(&out, "code-out", "", "write the recovery code to this new `FILE` instead of standard output")
 	cmdutil.AcceptStdout(cmd, "code-out")
+	cmd.Flags().StringVar(&confirm, "confirm", "", "activate or check the printed code that you have saved in `FILE`; - reads standard input")
+	cmd.MarkFlagsMutuallyExclusive("confirm", "code-out")
 	cmdutil.AddEphemeralFlag(cmd)
 	cmdutil.AddYesFlag(cmd, &yes)
 	t.flags(cmd)
@@ -67,3 +81,23 @@ terminal, the command asks for confirmation before it replaces a code.`,
 }
 
 const recoveryCodeAdvice = "store the new code separately from the backups, and keep the previous code for older backups"
+
+func pendingCodeAdvice() string {
+	return "the new recovery code is NOT active yet. To rotate the backup keys, " + cmdutil.ConfirmAdvice("rotate backup")
+}
+
+func confirmBackupCode(cmd *cobra.Command, change *cmdutil.CodeChange, file string) error {
+	code, err := cmdutil.ReadConfirmed(cmd, file)
+	if err != nil {
+		return err
+	}
+	id, changed, err := change.Confirm(cmd.Context(), code)
+	if err != nil {
+		return err
+	}
+	text := "nothing changed: the recovery code " + id + " is already active"
+	if changed {
+		text = "rotated the backup keys, and activated the recovery code " + id + "; " + recoveryCodeAdvice
+	}
+	return cmdutil.PrintResult(cmd, map[string]any{"codeId": id, "changed": changed}, "%s\n", text)
+}

@@ -21,7 +21,7 @@ const rotateJoinStep = "run `holdfast rotate join-secret --out FILE`, and copy t
 
 func newRotateJoinSecret() *cobra.Command {
 	var t authorityTarget
-	var out string
+	var out, confirm string
 	var patch bool
 	cmd := &cobra.Command{
 		Use: "join-secret --out FILE", Short: "Write a new join secret and revoke the previous secrets", Args: cobra.NoArgs,
@@ -37,11 +37,14 @@ The first backup signing key is derived from the secret of "holdfast init". To
 rotate that secret, run "holdfast rotate backup" first.
 
 If the command is interrupted, run it again with the same file. With --out -,
-the secret is printed first, and each run creates another secret.`,
+the secret is printed first, and each run creates another secret. If it is
+printed to a pipe, as under "kubectl exec", the previous secret stays in force
+until you pass the saved output to --confirm.`,
 		Example: `  holdfast rotate join-secret --out join-secret.new
-  holdfast rotate join-secret --out - --patch > join-secret.json`,
+  holdfast rotate join-secret --out - --patch > join-secret.json
+  holdfast rotate join-secret --confirm - < join-secret.json`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			if out == "" || patch && out != cmdutil.Stdout {
+			if out == "" && confirm == "" || patch && out != cmdutil.Stdout {
 				return cmdutil.UsageError(errors.New("--out must name a file for the new join secret, or be - for standard output, which --patch requires"))
 			}
 			if err := cmdutil.RequireDurable(cmd, "out", t.Throwaway(cmd)); err != nil {
@@ -51,49 +54,76 @@ the secret is printed first, and each run creates another secret.`,
 			if _, err := listJoinSecrets(cmd.Context(), &t.Target); err != nil {
 				return err
 			}
-			save, again := saveJoinSecret, "to complete it, keep "+out+" and run the command again"
-			if out == cmdutil.Stdout {
+			switch {
+			case confirm != "":
+				return confirmJoinSecret(cmd, &t.Target, confirm)
+			case out == cmdutil.Stdout:
 				stdout := cmdutil.DivertReport(cmd)
-				save = func(string) (certs.JoinSecret, error) { return printJoinSecret(cmd.Context(), stdout, patch) }
-				out, again = "standard output", "run the command again, and use only the secret that it then prints"
+				secret, err := printJoinSecret(cmd.Context(), stdout, patch)
+				if err != nil {
+					return err
+				}
+				advice := cmdutil.ConfirmAdvice("rotate join-secret")
+				if cmdutil.IsRelay(stdout) {
+					return cmdutil.PrintResult(cmd, map[string]any{"pending": secret.ID(), "changed": false},
+						"the previous join secret is NOT revoked yet. To rotate it, %s\n", advice)
+				}
+				return activateJoinSecret(cmd, &t.Target, secret, "standard output", advice)
 			}
-			secret, err := save(out)
+			secret, err := saveJoinSecret(out)
 			if err != nil {
 				return err
 			}
-			r, err := api.RotateJoinSecret.Call(cmd.Context(), &t.Target, pkitypes.NewJoinSecret{ID: secret.ID()})
-			if errors.Is(err, pkitypes.ErrSecretNotNew) {
-				return cmdutil.WithHint(fmt.Errorf("%s: %w", out, err), "nothing was changed; give --out the name of a file that does not exist")
-			}
-			if errors.Is(err, pkitypes.ErrSecretSigns) {
-				return err
-			}
-			if err != nil {
-				fmt.Fprintf(cmd.ErrOrStderr(), "note: the rotation is unconfirmed; %s\n", again)
-				return err
-			}
-			w := cmd.OutOrStdout()
-			if t.output == "json" {
-				return cmdutil.PrintJSON(w, r)
-			}
-			if r.Changed {
-				fmt.Fprintf(w, "%s contains the new %v\n", out, secret)
-			} else {
-				fmt.Fprintf(w, "nothing changed: %s already contains the current %v; to rotate again, name a new file\n", out, secret)
-			}
-			for _, id := range r.Revoked {
-				fmt.Fprintf(w, "revoked join-secret/%s\n", cell(id))
-			}
-			fmt.Fprintln(w, "copy the file to the path in cluster.secret-file on every host; members read it without a restart")
-			return nil
+			return activateJoinSecret(cmd, &t.Target, secret, out, "keep "+out+" and run the command again")
 		},
 	}
 	cmd.Flags().StringVar(&out, "out", "", "write the new join secret to this `FILE`")
 	cmdutil.AcceptStdout(cmd, "out")
 	cmdutil.AddPatchFlag(cmd, &patch, joinSecretKey)
+	cmd.Flags().StringVar(&confirm, "confirm", "", "activate the printed secret or patch that you have saved in `FILE`; - reads standard input")
+	cmd.MarkFlagsMutuallyExclusive("confirm", "out")
 	cmdutil.AddEphemeralFlag(cmd)
 	t.flags(cmd)
 	return cmd
+}
+
+func confirmJoinSecret(cmd *cobra.Command, t *cmdutil.Target, file string) error {
+	text, err := cmdutil.ReadConfirmed(cmd, file)
+	if err != nil {
+		return err
+	}
+	secret, err := certs.ParseJoinSecret(text)
+	if err != nil {
+		return cmdutil.WithHint(errors.New("the input of --confirm is not a complete join secret; nothing was changed"), "repeat the rotation with --out -")
+	}
+	return activateJoinSecret(cmd, t, secret, "the saved file", "run the command again")
+}
+
+// activateJoinSecret revokes the predecessors of a secret that the admin has received in the named
+// place. again says how to complete an interrupted call.
+func activateJoinSecret(cmd *cobra.Command, t *cmdutil.Target, secret certs.JoinSecret, name, again string) error {
+	r, err := api.RotateJoinSecret.Call(cmd.Context(), t, pkitypes.NewJoinSecret{ID: secret.ID()})
+	w := cmd.OutOrStdout()
+	switch {
+	case errors.Is(err, pkitypes.ErrSecretNotNew):
+		return cmdutil.WithHint(fmt.Errorf("%s: %w", name, err), "nothing was changed; give --out the name of a file that does not exist, or -")
+	case errors.Is(err, pkitypes.ErrSecretSigns):
+		return err
+	case err != nil:
+		fmt.Fprintf(cmd.ErrOrStderr(), "note: the rotation is unconfirmed; to complete it, %s\n", again)
+		return err
+	case cmdutil.WantsJSON(cmd):
+		return cmdutil.PrintJSON(w, r)
+	case r.Changed:
+		fmt.Fprintf(w, "%s contains the new %v\n", name, secret)
+	default:
+		fmt.Fprintf(w, "nothing changed: %s already contains the current %v; to rotate again, name a new file\n", name, secret)
+	}
+	for _, id := range r.Revoked {
+		fmt.Fprintf(w, "revoked join-secret/%s\n", cell(id))
+	}
+	fmt.Fprintln(w, "copy the file to the path in cluster.secret-file on every host; members read it without a restart")
+	return nil
 }
 
 // joinSecretKey is the key in the Helm chart's Secret.

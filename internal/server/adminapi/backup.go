@@ -42,6 +42,9 @@ func serveBackups(m *mux) {
 	serve(m, api.ShowBackupCode, func(c *call, _ api.None) (backuptypes.RecoveryStatus, error) {
 		return c.Backups.Recovery(c.ctx, c.who)
 	})
+	serve(m, api.SetPendingBackupCode, func(c *call, b backuptypes.PendingCode) (api.Empty, error) {
+		return api.Empty{}, c.Backups.SetPendingCode(c.ctx, c.who, b.ID)
+	})
 	serve(m, api.SealedRootKey, func(c *call, _ api.None) (backuptypes.SealedRootKey, error) {
 		return c.Backups.SealedRootKey(c.ctx, c.who)
 	})

@@ -37,6 +37,10 @@ func (m *Monitor) checkBackups(ctx context.Context, a *assessment) {
 		return
 	}
 	a.Backups = b
+	if id := b.Recovery.Pending; id != "" {
+		a.problem(needBackupCode, "the backup recovery code "+id+" was printed but not confirmed, so it opens no backup",
+			"keep the previous code, and run `holdfast rotate backup --confirm FILE` with the saved code. If that code is lost, repeat the rotation")
+	}
 	configured := m.checkConfiguredBackups(ctx, a)
 	switch {
 	case b.Schedule != nil:

@@ -41,6 +41,7 @@ const (
 	needBackupMissing = "backup-missing"
 	needBackupRelease = "backup-earlier-release"
 	needBackupConfig  = "backup-destination-differs"
+	needBackupCode    = "backup-code-pending"
 	needCopy          = admintypes.ReasonCopy
 	needAuditLate     = "audit-late"
 	needAuditMissed   = "audit-missed"
@@ -49,7 +50,7 @@ const (
 func needReasons() []string {
 	return []string{
 		needReach, needQuorum, needLeader, needMember, needLink, needBehind, needOtherCluster, needNoSpace, needCorrupt, needState, needFiles, needDisk, needCertificate, needAuthority, needIssued, needGrant, needApply, needRemovedHost, needUnrecorded, needNameCollision, needKMSKey, needACLs, needCommand,
-		needReadOnly, needStandby, needAgentSilent, needAgentBehind, needFormer, needBackup, needBackupMissing, needBackupRelease, needBackupConfig, needCopy, needAuditLate, needAuditMissed,
+		needReadOnly, needStandby, needAgentSilent, needAgentBehind, needFormer, needBackup, needBackupMissing, needBackupRelease, needBackupConfig, needBackupCode, needCopy, needAuditLate, needAuditMissed,
 		admintypes.SealProviderUnavailable, admintypes.SealSourceMismatch, admintypes.SealKeyEphemeral, admintypes.SealProviderCircular, admintypes.SealRecoveryMissing,
 		admintypes.SealChangePending, admintypes.SealReencryptionBlocked,
 		deployment.ReasonConfig, deployment.ReasonSecret, deployment.ReasonWaiting, deployment.ReasonUnlisted,
