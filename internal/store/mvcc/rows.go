@@ -39,6 +39,13 @@ func versionBytes(key []byte, valueLen int) int64 {
 	return int64(2*len(key) + valueLen + versionOverhead)
 }
 
+// Fences returns the keys that separate the large tables of SpaceEtcd; see storage.Options.Fences. An
+// update writes to a random place among the versions, but only to the end of the log, and not at all
+// to the other tables.
+func Fences() [][]byte {
+	return [][]byte{{byte(SpaceEtcd), tableVersions + 1}, {byte(SpaceEtcd), tableLog}, {byte(SpaceEtcd), tableKeyEvents}}
+}
+
 // corrupt returns the error for a row that cannot be decoded.
 func corrupt(table byte, what string) error {
 	return fmt.Errorf("mvcc: table %c: %s: %w", table, what, storage.ErrCorrupt)

@@ -5,15 +5,13 @@ import (
 	"fmt"
 	"iter"
 	"slices"
-
-	"github.com/cockroachdb/pebble/v2"
 )
 
 // Batch accumulates changes that Engine.Apply makes visible atomically. If a batch changes a key
 // more than once, the last change wins. Keys and values are copied. A Batch is not safe for
 // concurrent use.
 type Batch struct {
-	b          *pebble.Batch
+	b          any  // see batchOf
 	freesBlobs bool // the batch deletes a value that may be in a blob file
 
 	runs     []run
@@ -52,7 +50,7 @@ func (b *Batch) AddSorted(rows iter.Seq[Row]) {
 
 // expand copies the rows of the runs into Pebble's batch.
 func (b *Batch) expand() error {
-	if err := b.b.SetRepr(slices.Grow(b.b.Repr(), b.runBytes)); err != nil { // Pebble would double its buffer repeatedly
+	if err := batchOf(b).SetRepr(slices.Grow(batchOf(b).Repr(), b.runBytes)); err != nil { // Pebble would double its buffer repeatedly
 		return err
 	}
 	for _, run := range b.runs {
@@ -78,18 +76,18 @@ func (b *Batch) Set(key, value []byte) {
 // must fill before the next call on the batch. This lets callers build rows in place without a
 // separate buffer.
 func (b *Batch) Reserve(keyLen, valueLen int) (key, value []byte) {
-	op := b.b.SetDeferred(keyLen, valueLen)
+	op := batchOf(b).SetDeferred(keyLen, valueLen)
 	return op.Key, op.Value
 }
 
 // Delete removes key. It is not an error if the key does not exist.
-func (b *Batch) Delete(key []byte) { copy(b.b.DeleteDeferred(len(key)).Key, key) }
+func (b *Batch) Delete(key []byte) { copy(batchOf(b).DeleteDeferred(len(key)).Key, key) }
 
 // DeleteSized is like Delete for a key whose value has valueLen bytes. The size lets the engine
 // prefer the compactions that free the most space.
 func (b *Batch) DeleteSized(key []byte, valueLen int) {
 	b.freesBlobs = b.freesBlobs || valueLen > MaxInlineValue
-	copy(b.b.DeleteSizedDeferred(len(key), uint32(valueLen)).Key, key)
+	copy(batchOf(b).DeleteSizedDeferred(len(key), uint32(valueLen)).Key, key)
 }
 
 // DeleteRange removes every key in s.
@@ -98,27 +96,27 @@ func (b *Batch) DeleteRange(s Span) {
 		return
 	}
 	end := s.upper()
-	op := b.b.DeleteRangeDeferred(len(s.Start), len(end))
+	op := batchOf(b).DeleteRangeDeferred(len(s.Start), len(end))
 	copy(op.Key, s.Start)
 	copy(op.Value, end)
 }
 
 // Len returns the number of changes, without those of AddSorted.
 // Only the tests in package storagetest call it.
-func (b *Batch) Len() int { return int(b.b.Count()) }
+func (b *Batch) Len() int { return int(batchOf(b).Count()) }
 
 // Bytes returns the size of the batch's changes.
-func (b *Batch) Bytes() int { return b.b.Len() + b.runBytes }
+func (b *Batch) Bytes() int { return batchOf(b).Len() + b.runBytes }
 
 // Reset empties the batch and keeps its memory.
 func (b *Batch) Reset() {
-	b.b.Reset()
+	batchOf(b).Reset()
 	b.freesBlobs, b.runs, b.runBytes = false, nil, 0
 }
 
 // Close releases the batch.
 func (b *Batch) Close() error {
-	if err := b.b.Close(); err != nil {
+	if err := batchOf(b).Close(); err != nil {
 		return fmt.Errorf("storage: close batch: %w", err)
 	}
 	return nil

@@ -56,7 +56,7 @@ func (e *Engine) SeparateValues() error {
 	if e.blobs.enabled.Load() {
 		return nil
 	}
-	if err := e.db.RatchetFormatMajorVersion(pebble.FormatValueSeparation); err != nil {
+	if err := dbOf(e).RatchetFormatMajorVersion(pebble.FormatValueSeparation); err != nil {
 		return fmt.Errorf("storage: enable blob files: %w", e.check(err))
 	}
 	e.blobs.enabled.Store(true)
@@ -114,7 +114,7 @@ func (b *blobFiles) changed() {
 
 // rewritesOverdue reports whether blob file rewrites must no longer wait for compactions to finish.
 func (e *Engine) rewritesOverdue() bool {
-	m := e.db.Metrics().BlobFiles
+	m := dbOf(e).Metrics().BlobFiles
 	garbage := m.ValueSize - min(m.ValueSize, m.ReferencedValueSize)
 	limit := max(uint64(overdueGarbage*float64(m.ReferencedValueSize)), uint64(stopMemTables*e.memTableBytes))
 	overdue := garbage > 0 && e.blobs.reclaiming.Load() > 0 || garbage > limit
@@ -133,7 +133,7 @@ func (e *Engine) awaitBlobRewrites(ctx context.Context) error {
 	}
 	for {
 		changed := e.blobs.nextChange()
-		if m := e.db.Metrics().BlobFiles; m.ValueSize <= m.ReferencedValueSize {
+		if m := dbOf(e).Metrics().BlobFiles; m.ValueSize <= m.ReferencedValueSize {
 			return nil
 		}
 		select {

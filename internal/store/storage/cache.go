@@ -41,7 +41,7 @@ func newBlockCache(most int64, processors int) *blockCache {
 
 // FitCache grows the cache for the given amount of data that requests are likely to read. The size of
 // the tables is no guide, because the cache holds uncompressed blocks. The cache never shrinks.
-func (e *Engine) FitCache(data int64) { e.cache.fit(data) }
+func (e *Engine) FitCache(data int64) { handlesOf(e).cache.fit(data) }
 
 func (c *blockCache) fit(data int64) {
 	c.mu.Lock()

@@ -75,10 +75,6 @@ func (e *Engine) compactAtOnce(ctx context.Context, s Span) error {
 // compactPieces moves the rows up to newest to the last level, one table at a time, and then waits
 // for the blob file rewrites. It skips the tables that do not fit.
 func (e *Engine) compactPieces(ctx context.Context, s Span, newest pebble.SeqNum) error {
-	type position struct {
-		level  int
-		number uint64
-	}
 	tried := map[position]bool{}
 	var skipped []Span // flushed tables that begin in these spans belong to a piece that does not fit
 	next := func(l layout) Span {
@@ -115,11 +111,32 @@ func (e *Engine) compactPieces(ctx context.Context, s Span, newest pebble.SeqNum
 	return refused
 }
 
+// lowerTables moves the tables that overlap no other table to the last level, which rewrites
+// nothing. Rows that are loaded in key order would otherwise stay in level 0 until the first writes, whose
+// compaction would then rewrite the whole store and invalidate the cache.
+func (e *Engine) lowerTables() error {
+	for tried := map[position]bool{}; ; {
+		l, err := e.layout()
+		if err != nil || l.tableBytes() < largeStoreBytes {
+			return err
+		}
+		t, ok := l.nextLoneTable(tried)
+		if !ok {
+			return nil
+		}
+		if err := e.compactSpan(context.Background(), KeySpan(t.first)); errors.Is(err, diskspace.ErrFull) {
+			return nil // the store is complete without the moves
+		} else if err != nil {
+			return err
+		}
+	}
+}
+
 func (e *Engine) compactSpan(ctx context.Context, s Span) error {
 	if err := e.admitTable(); err != nil || s.Empty() { // Pebble may flush first
 		return err
 	}
-	return e.await(ctx, func(ctx context.Context) error { return e.db.Compact(ctx, s.Start, s.upper(), false) })
+	return e.await(ctx, func(ctx context.Context) error { return dbOf(e).Compact(ctx, s.Start, s.upper(), false) })
 }
 
 // await calls work, which waits for compactions. It cancels the work after corruption or a lack of

@@ -98,6 +98,10 @@ type Options struct {
 	// the key format and must never change for an existing directory.
 	Split func(key []byte) int
 
+	// Fences are ascending keys that no table of a large store spans, so that a compaction does not
+	// rewrite the key ranges that have not changed.
+	Fences [][]byte
+
 	Logger *slog.Logger // defaults to slog.Default()
 
 	// OnFatal is called at most once, when the engine can no longer guarantee durability or
@@ -129,11 +133,10 @@ type Options struct {
 
 // Engine is an open storage directory. It is safe for concurrent use.
 type Engine struct {
-	db        *pebble.DB
-	options   *pebble.Options
+	handles   any // see handlesOf
 	fs        vfs.FS
 	dir       string
-	cache     *blockCache
+	fences    [][]byte
 	blobs     blobFiles
 	log       *slog.Logger
 	onFatal   func(error)
@@ -177,7 +180,8 @@ func open(o Options, compactions bool) (*Engine, error) {
 	if o.Logger == nil {
 		o.Logger = slog.Default()
 	}
-	e := &Engine{log: o.Logger, onFatal: o.OnFatal, onCorrupt: o.OnCorrupt, onFlushed: o.OnFlushed, cache: newBlockCache(cmp.Or(o.CacheBytes, DefaultCacheBytes), runtime.GOMAXPROCS(0))}
+	h := &handles{cache: newBlockCache(cmp.Or(o.CacheBytes, DefaultCacheBytes), runtime.GOMAXPROCS(0))}
+	e := &Engine{log: o.Logger, fences: o.Fences, onFatal: o.OnFatal, onCorrupt: o.OnCorrupt, onFlushed: o.OnFlushed, handles: h}
 	e.scheduler, e.compacting = newScheduler(e.settle, e.rewritesOverdue, e.cramped), make(chan struct{}, 1)
 	if o.FS == nil {
 		o.FS = vfs.Default
@@ -194,7 +198,7 @@ func open(o Options, compactions bool) (*Engine, error) {
 		err = o.makeDurable(names)
 	}
 	if err != nil {
-		e.cache.Unref()
+		h.cache.Unref()
 		return nil, fmt.Errorf("storage: failed to sync the files from the previous run: %w", corruptError(err))
 	}
 	// Pebble enables disk health checks only for its default file system.
@@ -202,7 +206,7 @@ func open(o Options, compactions bool) (*Engine, error) {
 	e.watcher = watcher
 	held := holdFiles(watched, o.Dir, names)
 	o.FS = &dirSyncFS{&blobFS{&spaceFS{&pacedTables{held, e}, e}, e}, e}
-	po := e.pebbleOptions(o)
+	po := pebbleOptions(e, o)
 	po.DisableAutomaticCompactions, po.DisableTableStats = !compactions, !compactions
 	db, err := pebble.Open(o.Dir, po)
 	if err == nil {
@@ -211,15 +215,15 @@ func open(o Options, compactions bool) (*Engine, error) {
 		}
 	}
 	if err != nil {
-		e.cache.Unref()
+		h.cache.Unref()
 		if errors.Is(err, os.ErrNotExist) { // a table listed in the MANIFEST is missing; a missing directory would have been created
 			err = fmt.Errorf("%w: %w", ErrCorrupt, err)
 		}
 		return nil, errors.Join(fmt.Errorf("storage: open: %w", corruptError(err)), watcher.Close())
 	}
-	e.db, e.fs, e.dir, e.waste = db, o.FS, o.Dir, newWasteTracker(e.compactWasted)
-	e.options = po.Clone()
-	e.options.EnsureDefaults()
+	h.db, e.fs, e.dir, e.waste = db, o.FS, o.Dir, newWasteTracker(e.compactWasted)
+	h.options = po.Clone()
+	h.options.EnsureDefaults()
 	e.blobs.enabled.Store(db.FormatMajorVersion() >= pebble.FormatValueSeparation)
 	if o.Intact == nil || o.Intact(e) {
 		if err := held.release(); err != nil {
@@ -245,10 +249,10 @@ func (o *Options) makeDurable(names []string) error {
 	return nil
 }
 
-func (e *Engine) pebbleOptions(o Options) *pebble.Options {
+func pebbleOptions(e *Engine, o Options) *pebble.Options {
 	po := &pebble.Options{
 		FS:                          o.FS,
-		Cache:                       e.cache.Cache,
+		Cache:                       handlesOf(e).cache.Cache,
 		Comparer:                    newComparer(o.Split),
 		DisableWAL:                  true,
 		FormatMajorVersion:          formatVersion,
@@ -261,7 +265,7 @@ func (e *Engine) pebbleOptions(o Options) *pebble.Options {
 		CompactionConcurrencyRange:  func() (int, int) { return 1, 2 },
 		Logger:                      logAdapter{e},
 		AllocatorSizeClasses:        allocatorClasses(),
-		EventListener:               e.listener(),
+		EventListener:               listener(e),
 	}
 	po.Experimental.CompactionScheduler = e.scheduler
 	po.Experimental.ValueSeparationPolicy = e.separationPolicy
@@ -288,7 +292,7 @@ func allocatorClasses() []int {
 	return []int{6144, 6528, 6784, 6912, 8192, 9472, 9728, 10240, 10880, 12288, 13568, 14336, 16384}
 }
 
-func (e *Engine) listener() *pebble.EventListener {
+func listener(e *Engine) *pebble.EventListener {
 	stale := func() { e.generation.Add(1) }
 	return &pebble.EventListener{
 		BackgroundError: e.backgroundError,
@@ -391,7 +395,7 @@ func corruptError(err error) error {
 
 // Get appends the value of key to buf[:0] and returns it. If the key does not exist, ok is false.
 func (e *Engine) Get(key, buf []byte) (value []byte, ok bool, err error) {
-	value, ok, err = get(e.db, key, buf)
+	value, ok, err = get(dbOf(e), key, buf)
 	return value, ok, e.check(err)
 }
 
@@ -410,7 +414,7 @@ func get(r pebble.Reader, key, buf []byte) ([]byte, bool, error) {
 // Durable looks up key in the durable state, that is, the state that would survive a crash. The
 // value is newly allocated.
 func (e *Engine) Durable(key []byte) (value []byte, ok bool, err error) {
-	it, err := e.db.NewIter(&pebble.IterOptions{OnlyReadGuaranteedDurable: true})
+	it, err := dbOf(e).NewIter(&pebble.IterOptions{OnlyReadGuaranteedDurable: true})
 	if err != nil {
 		return nil, false, e.check(err)
 	}
@@ -429,13 +433,13 @@ func (e *Engine) Durable(key []byte) (value []byte, ok bool, err error) {
 
 // NewBatch returns an empty batch. It must be closed.
 func (e *Engine) NewBatch() *Batch {
-	return &Batch{b: e.db.NewBatch(pebble.WithMaxRetainedSizeBytes(keptBatchBytes))}
+	return &Batch{b: dbOf(e).NewBatch(pebble.WithMaxRetainedSizeBytes(keptBatchBytes))}
 }
 
 // Apply makes the batch visible atomically. On error, none of it is applied. The batch can then be
 // Reset and reused.
 func (e *Engine) Apply(b *Batch) error {
-	if err := cmp.Or(e.scheduler.checkCapacity(e.db), e.admitLoaded(int64(b.Bytes())), e.admit()); err != nil {
+	if err := cmp.Or(e.checkCapacity(), e.admitLoaded(int64(b.Bytes())), e.admit()); err != nil {
 		return fmt.Errorf("storage: apply: %w", err)
 	}
 	e.applied.Add(int64(b.Bytes()))
@@ -464,7 +468,7 @@ func (e *Engine) commit(b *Batch) error {
 	}
 	e.applying.RLock()
 	defer e.applying.RUnlock()
-	return e.db.Apply(b.b, pebble.NoSync)
+	return dbOf(e).Apply(batchOf(b), pebble.NoSync)
 }
 
 // Close waits for background work and closes the files. Unflushed batches are lost. All iterators,
@@ -476,9 +480,9 @@ func (e *Engine) Close() error {
 	e.closing.Unlock()
 	e.generation.Add(1)
 	e.pool.drain()
-	err := errors.Join(e.db.Close(), e.watcher.Close())
+	err := errors.Join(dbOf(e).Close(), e.watcher.Close())
 	e.settle()
-	e.cache.Unref()
+	handlesOf(e).cache.Unref()
 	if err != nil {
 		return fmt.Errorf("storage: close: %w", corruptError(err))
 	}

@@ -61,7 +61,7 @@ func (e *Engine) ingestTables(paths []string) error {
 	if err := e.Flush(); err != nil {
 		return err
 	}
-	return e.db.Ingest(context.Background(), paths)
+	return dbOf(e).Ingest(context.Background(), paths)
 }
 
 // Link implements vfs.FS. Pebble links each staged table to its final name, or copies it there if the
@@ -83,8 +83,8 @@ func (e *Engine) ingested(info pebble.TableIngestInfo) {
 // inOrder returns the last change of each key in b, in key order. It returns false if b has a change
 // that a Row cannot express.
 func (b *Batch) inOrder() (iter.Seq[Row], bool) {
-	single := make([]Row, 0, b.b.Count())
-	for r := b.b.Reader(); len(r) > 0; {
+	single := make([]Row, 0, batchOf(b).Count())
+	for r := batchOf(b).Reader(); len(r) > 0; {
 		kind, key, value, _, err := r.Next()
 		if err != nil || kind != pebble.InternalKeyKindSet && kind != pebble.InternalKeyKindDelete {
 			return nil, false
@@ -163,7 +163,7 @@ func (s *stagedTables) startTable(first []byte) error {
 	if err != nil {
 		return err
 	}
-	o := e.options.MakeWriterOptions(0, e.db.TableFormat())
+	o := handlesOf(e).options.MakeWriterOptions(0, dbOf(e).TableFormat())
 	o.DisableValueBlocks = policy.DisableValueSeparationBySuffix
 	s.w, s.fence = sstable.NewWriter(objstorageprovider.NewFileWritable(&claimedFile{File: f, claim: s.claim, abortable: true}), o), fence
 	return nil

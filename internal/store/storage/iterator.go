@@ -22,7 +22,7 @@ type Reader interface {
 // results of Key and Value are valid until the next move. Each move reports whether the iterator is
 // positioned at a key; if it is not, check Err.
 type Iterator struct {
-	it      *pebble.Iterator
+	it      any // see iteratorOf
 	e       *Engine
 	gen     uint64
 	pooled  bool // may be returned to the engine's pool
@@ -51,7 +51,7 @@ func (e *Engine) NewIter(s Span) (*Iterator, error) {
 		it.SetBounds(s)
 		return it, nil
 	}
-	pit, err := e.db.NewIter(iteratorOptions(s))
+	pit, err := dbOf(e).NewIter(iteratorOptions(s))
 	if err != nil {
 		return nil, fmt.Errorf("storage: iterator: %w", e.check(err))
 	}
@@ -64,39 +64,39 @@ func (it *Iterator) SetBounds(s Span) {
 		return
 	}
 	it.bounded = s.Start != nil || s.End != nil
-	it.it.SetBounds(s.Start, s.End)
+	iteratorOf(it).SetBounds(s.Start, s.End)
 }
 
 // First moves to the first key.
-func (it *Iterator) First() bool { return it.it.First() }
+func (it *Iterator) First() bool { return iteratorOf(it).First() }
 
 // SeekGE moves to the first key at or after key.
-func (it *Iterator) SeekGE(key []byte) bool { return it.it.SeekGE(key) }
+func (it *Iterator) SeekGE(key []byte) bool { return iteratorOf(it).SeekGE(key) }
 
 // SeekPrefixGE moves to the first key at or after key that has the same prefix. Filters make it
 // cheap if there is no such key. Until the next absolute move, Next stays within that prefix.
-func (it *Iterator) SeekPrefixGE(key []byte) bool { return it.it.SeekPrefixGE(key) }
+func (it *Iterator) SeekPrefixGE(key []byte) bool { return iteratorOf(it).SeekPrefixGE(key) }
 
 // SeekLT moves to the last key before key.
-func (it *Iterator) SeekLT(key []byte) bool { return it.it.SeekLT(key) }
+func (it *Iterator) SeekLT(key []byte) bool { return iteratorOf(it).SeekLT(key) }
 
 // Next moves to the next key.
-func (it *Iterator) Next() bool { return it.it.Next() }
+func (it *Iterator) Next() bool { return iteratorOf(it).Next() }
 
 // NextPrefix moves to the first key with a greater prefix, regardless of how many keys share the
 // current prefix.
-func (it *Iterator) NextPrefix() bool { return it.it.NextPrefix() }
+func (it *Iterator) NextPrefix() bool { return iteratorOf(it).NextPrefix() }
 
 // Valid reports whether the iterator is positioned at a key.
-func (it *Iterator) Valid() bool { return it.it.Valid() }
+func (it *Iterator) Valid() bool { return iteratorOf(it).Valid() }
 
 // Key returns the current key.
-func (it *Iterator) Key() []byte { return it.it.Key() }
+func (it *Iterator) Key() []byte { return iteratorOf(it).Key() }
 
 // Value returns the current value. If the value cannot be read, it returns nil and Err returns the
 // cause.
 func (it *Iterator) Value() []byte {
-	v, err := it.it.ValueAndErr()
+	v, err := iteratorOf(it).ValueAndErr()
 	if err != nil {
 		it.err = err
 		return nil
@@ -110,16 +110,16 @@ func (it *Iterator) Err() error {
 	if it.err != nil {
 		return it.e.check(it.err)
 	}
-	return it.e.check(it.it.Error())
+	return it.e.check(iteratorOf(it).Error())
 }
 
 // Close releases the iterator and returns any error that it encountered.
 func (it *Iterator) Close() error {
-	if it.pooled && it.err == nil && it.it.Error() == nil && it.e.pool.put(it) {
+	if it.pooled && it.err == nil && iteratorOf(it).Error() == nil && it.e.pool.put(it) {
 		return nil
 	}
 	err := it.err
-	if cerr := it.it.Close(); err == nil {
+	if cerr := iteratorOf(it).Close(); err == nil {
 		err = cerr
 	}
 	return it.e.check(err)
@@ -183,7 +183,7 @@ func (p *iteratorPool) drain() {
 	p.free = kept
 	p.mu.Unlock()
 	for _, it := range stale[:n] {
-		if err := it.it.Close(); err != nil {
+		if err := iteratorOf(it).Close(); err != nil {
 			it.e.log.Warn("failed to close an idle iterator", "error", it.e.check(err))
 		}
 	}
@@ -192,22 +192,22 @@ func (p *iteratorPool) drain() {
 // Snapshot is a point-in-time view of the engine. It keeps overwritten data on disk until it is
 // closed.
 type Snapshot struct {
-	s *pebble.Snapshot
+	s any // see snapshotOf
 	e *Engine
 }
 
 // NewSnapshot returns a snapshot of the current state. The snapshot must be closed.
-func (e *Engine) NewSnapshot() *Snapshot { return &Snapshot{s: e.db.NewSnapshot(), e: e} }
+func (e *Engine) NewSnapshot() *Snapshot { return &Snapshot{s: dbOf(e).NewSnapshot(), e: e} }
 
 // Get appends the value of key to buf[:0] and returns it. If the key does not exist, ok is false.
 func (s *Snapshot) Get(key, buf []byte) (value []byte, ok bool, err error) {
-	value, ok, err = get(s.s, key, buf)
+	value, ok, err = get(snapshotOf(s), key, buf)
 	return value, ok, s.e.check(err)
 }
 
 // NewIter returns an iterator over span in the snapshot's state.
 func (s *Snapshot) NewIter(span Span) (*Iterator, error) {
-	pit, err := s.s.NewIter(iteratorOptions(span))
+	pit, err := snapshotOf(s).NewIter(iteratorOptions(span))
 	if err != nil {
 		return nil, fmt.Errorf("storage: iterator: %w", s.e.check(err))
 	}
@@ -216,7 +216,7 @@ func (s *Snapshot) NewIter(span Span) (*Iterator, error) {
 
 // Close releases the snapshot.
 func (s *Snapshot) Close() error {
-	if err := s.s.Close(); err != nil {
+	if err := snapshotOf(s).Close(); err != nil {
 		return fmt.Errorf("storage: close snapshot: %w", err)
 	}
 	return nil

@@ -3,6 +3,7 @@ package storage
 import (
 	"bytes"
 	"context"
+	"slices"
 
 	"github.com/cockroachdb/pebble/v2"
 )
@@ -61,9 +62,47 @@ func (e *Engine) layout() (l layout, err error) {
 	if e.closed || !e.scheduler.open.Load() {
 		return l, context.Canceled
 	}
-	err = withLayout(e.db, func(current layout) { l = current })
+	err = withLayout(dbOf(e), func(current layout) { l = current })
 	return l, err
 }
+
+func (l layout) tableBytes() (sum int64) {
+	for _, level := range l.levels {
+		for _, t := range level {
+			sum += t.size
+		}
+	}
+	return sum
+}
+
+// position identifies a table in a level.
+type position struct {
+	level  int
+	number uint64
+}
+
+// nextLoneTable returns a table above the last level that overlaps no other table. It adds the tables
+// that it has examined to tried, and skips them.
+func (l layout) nextLoneTable(tried map[position]bool) (table, bool) {
+	all := slices.Concat(l.levels...)
+	for level, tables := range slices.Backward(l.levels[:len(l.levels)-1]) {
+		for _, t := range tables {
+			overlaps := func(o table) bool {
+				return o.number != t.number && bytes.Compare(o.first, t.last) <= 0 && bytes.Compare(t.first, o.last) <= 0
+			}
+			if at := (position{level, t.number}); !tried[at] {
+				if tried[at] = true; !slices.ContainsFunc(all, overlaps) {
+					return t, true
+				}
+			}
+		}
+	}
+	return table{}, false
+}
+
+// largeStoreBytes is the size of the tables from which it pays to avoid rewriting them. Each further
+// table of a flush, and each move of a table, costs a sync.
+const largeStoreBytes = baseTableBytes
 
 // fenceBytes is the minimum amount of table data in a level between two fences.
 const fenceBytes = 8 << 20
@@ -78,10 +117,13 @@ const fenceBytes = 8 << 20
 // A compaction then copies about one table.
 func (e *Engine) spanPolicy(start []byte) (_ pebble.SpanPolicy, fence []byte, _ error) {
 	policy := pebble.SpanPolicy{DisableValueSeparationBySuffix: true}
-	if !e.tight() {
-		return policy, nil, nil
-	}
 	l, _ := e.layout() // fails only while the engine is not open, and fences are optional
+	if i := slices.IndexFunc(e.fences, func(f []byte) bool { return bytes.Compare(f, start) > 0 }); i >= 0 && l.tableBytes() >= largeStoreBytes {
+		fence = e.fences[i]
+	}
+	if !e.tight() {
+		return policy, fence, nil
+	}
 	for i := 1; i < len(l.levels); i++ {
 		var size int64
 		for _, t := range l.levels[i] {

@@ -24,7 +24,7 @@ type Metrics struct {
 // Metrics returns the engine's statistics.
 func (e *Engine) Metrics() Metrics {
 	e.pool.drain() // idle iterators must not pin replaced tables on disk
-	m := e.db.Metrics()
+	m := dbOf(e).Metrics()
 	blobs := &m.BlobFiles
 	return Metrics{
 		DiskBytes:          diskBytes(m),

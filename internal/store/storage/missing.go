@@ -14,7 +14,7 @@ import (
 
 // MissingFiles returns the paths of the tables and blob files that the engine needs but that do not
 // exist. An engine keeps reading a deleted file until it closes that file.
-func (e *Engine) MissingFiles() ([]string, error) { return missingFiles(e.db, e.fs, e.dir) }
+func (e *Engine) MissingFiles() ([]string, error) { return missingFiles(dbOf(e), e.fs, e.dir) }
 
 // MissingFiles is like Engine.MissingFiles, for a directory that no engine has open. It modifies
 // nothing, and uses only the fields FS, Dir and Split.

@@ -117,8 +117,9 @@ func (s *scheduler) flushed(info pebble.FlushInfo) {
 // left no capacity for new tables. Without this check, Pebble would block the batch forever. A
 // blocked batch would also prevent the installation of a replacement state, which happens between
 // batches.
-func (s *scheduler) checkCapacity(db *pebble.DB) error {
-	if !s.grown.Swap(false) || db.Metrics().Levels[0].Sublevels < stopSublevels-stopMemTables {
+func (e *Engine) checkCapacity() error {
+	s := e.scheduler
+	if !s.grown.Swap(false) || dbOf(e).Metrics().Levels[0].Sublevels < stopSublevels-stopMemTables {
 		return nil
 	}
 	s.grown.Store(true)

@@ -263,7 +263,7 @@ func (e *Engine) deleting() bool {
 	if e.pool.drain(); !e.tight() {
 		return false
 	}
-	m := e.db.Metrics()
+	m := dbOf(e).Metrics()
 	return m.Table.Local.ObsoleteCount+m.BlobFiles.Local.ObsoleteCount > 0
 }
 
@@ -297,7 +297,7 @@ func (e *Engine) Full() error {
 
 // admit returns diskspace.ErrFull if Pebble would block a write until space has been freed.
 func (e *Engine) admit() error {
-	for e.space.waiting.Load() != nil && int64(e.db.Metrics().MemTable.Size) >= stopMemTables*e.memTableBytes {
+	for e.space.waiting.Load() != nil && int64(dbOf(e).Metrics().MemTable.Size) >= stopMemTables*e.memTableBytes {
 		if err := e.Full(); err != nil {
 			return err
 		}
@@ -310,7 +310,7 @@ func (e *Engine) admit() error {
 // of the flushed tables do not fit, or because an earlier flush has no space. Each queued flush would
 // occupy a whole memtable, even if it is empty.
 func (e *Engine) admitTable() error {
-	if r := e.space.refused.Load(); r.recent() && e.db.Metrics().Levels[0].Sublevels >= stopSublevels-stopMemTables {
+	if r := e.space.refused.Load(); r.recent() && dbOf(e).Metrics().Levels[0].Sublevels >= stopSublevels-stopMemTables {
 		return r.err
 	}
 	for e.space.waiting.Load() != nil {
@@ -328,7 +328,7 @@ func (e *Engine) Flush() error {
 	var done <-chan struct{}
 	err := e.admitTable()
 	if err == nil {
-		done, err = e.db.AsyncFlush()
+		done, err = dbOf(e).AsyncFlush()
 	}
 	for ; err == nil; err = e.Full() {
 		select {
@@ -348,7 +348,10 @@ func (e *Engine) Load(fill func() error) error {
 	if err := fill(); err != nil {
 		return err
 	}
-	return e.Flush()
+	if err := e.Flush(); err != nil {
+		return err
+	}
+	return e.lowerTables()
 }
 
 // admitLoaded checks the space for a batch of n bytes during Load. A small state needs less headroom.
@@ -359,7 +362,7 @@ func (e *Engine) admitLoaded(n int64) error {
 	if err := e.admitTable(); err != nil {
 		return err
 	}
-	return e.space.Require(withOverhead(n+int64(e.db.Metrics().MemTable.Size)) + min(e.applied.Load(), diskspace.Headroom))
+	return e.space.Require(withOverhead(n+int64(dbOf(e).Metrics().MemTable.Size)) + min(e.applied.Load(), diskspace.Headroom))
 }
 
 // separationPolicy returns the value separation policy for the next flush or compaction.

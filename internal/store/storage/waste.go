@@ -28,7 +28,7 @@ const (
 
 // BeginWalk marks the start of a scan, which is ended by Walked.
 func (it *Iterator) BeginWalk() {
-	it.it.ResetStats()
+	iteratorOf(it).ResetStats()
 	it.valueBytes = 0
 }
 
@@ -37,7 +37,7 @@ func (it *Iterator) BeginWalk() {
 // a store with few writes. The engine therefore compacts spans in which scans repeatedly skip
 // deleted rows. This access pattern is typical of queues and locks.
 func (it *Iterator) Walked(start, limit []byte) {
-	stats := it.it.Stats()
+	stats := iteratorOf(it).Stats()
 	seen := uint64(stats.ForwardStepCount[pebble.InterfaceCall] + stats.ForwardSeekCount[pebble.InterfaceCall])
 	rows, values := stats.InternalStats.PointCount, stats.InternalStats.ValueBytes
 	waste := rows + (values-min(values, it.valueBytes))/rowBytes
