@@ -36,11 +36,17 @@ func TestPoison(t *testing.T) {
 
 // openState opens a machine that has a defect: it panics in the middle of every command that writes a key of that name.
 func (m *member) openState(e *storage.Engine) (*state.Machine, error) {
-	return state.Open(e, state.Options{TestHook: func(name []byte) {
+	return state.Open(e, state.Options{Workers: dropHints(m.id), TestHook: func(name []byte) {
 		if bytes.Contains(name, []byte("poison")) {
 			panic("a defect")
 		}
 	}})
+}
+
+// dropHints returns workers that omit a random part of the lookups, which differs between members.
+func dropHints(member uint64) mvcc.Workers {
+	rng := rand.New(rand.NewPCG(member, 0))
+	return func(n int, job func(from, to int)) { job(rng.IntN(n+1), n) }
 }
 
 // poison sends a command that panics on every member. If it were applied in part, clients would notice values that none of them has written.

@@ -51,6 +51,7 @@ func (d *Disk) StateStart(o state.Options) *repair.Start {
 
 // OpenMachine opens the state in e.
 func (d *Disk) OpenMachine(e *storage.Engine, o state.Options) (*state.Machine, error) {
+	o.Workers = lookUpInParallel
 	m, err := state.Open(e, o)
 	if err != nil {
 		return nil, err

@@ -7,6 +7,7 @@ import (
 	"math/rand/v2"
 	"reflect"
 	"slices"
+	"sync"
 	"testing"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
@@ -274,6 +275,7 @@ func (c *trial) batch() {
 		for _, x := range c.x {
 			x.w.Begin()
 		}
+		c.prefetch()
 		ops := 1
 		if c.r.IntN(3) == 0 {
 			ops = 1 + c.r.IntN(5)
@@ -300,6 +302,27 @@ func (c *trial) batch() {
 		}
 		x.s.Publish(x.w)
 	}
+}
+
+// prefetch gives one instance hints, of which the workers drop a random part.
+func (c *trial) prefetch() {
+	w := c.x[1].w
+	if c.r.IntN(2) == 0 { // a cached key gets no hint
+		w.s.newest.young, w.s.newest.old = generation{}, generation{}
+	}
+	for range c.r.IntN(20) {
+		w.Expect(c.key())
+	}
+	w.Prefetch(func(n int, job func(from, to int)) {
+		var workers sync.WaitGroup
+		for next := 0; next < n; {
+			from, to := next, next+1+c.r.IntN(n-next)
+			if next = to; c.r.IntN(4) > 0 {
+				workers.Go(func() { job(from, to) })
+			}
+		}
+		workers.Wait()
+	})
 }
 
 func (c *trial) operation() {

@@ -38,6 +38,9 @@ type Writer struct {
 	events  []Event       // without those of packed deletions
 	lastLen int           // number of events in the previous batch, used as a capacity hint
 
+	expected   []hint  // for the next Prefetch
+	prefetched overlay // the results of the last Prefetch
+
 	point *storage.Iterator // unbounded iterator for point lookups
 	walk  *storage.Iterator // iterator for range scans
 	scan  scanner
@@ -61,6 +64,8 @@ func (s *Space) NewWriter(r storage.Reader, b *storage.Batch) *Writer {
 	w.sub, w.dirty, w.finished, w.large = 0, false, false, false
 	w.puts, w.deletes, w.changes = 0, 0, 0
 	w.overlay.reset()
+	w.prefetched.reset()
+	w.expected = w.expected[:0]
 	w.packed = packedDeletions{}
 	clear(w.leases)
 	w.history = w.history[:0]
@@ -185,6 +190,11 @@ func (w *Writer) latest(key []byte, withValue bool) (record, error) {
 
 // stored returns the newest version of key before the batch.
 func (w *Writer) stored(key []byte, withValue bool) (record, error) {
+	if !withValue && len(w.prefetched.entries) > 0 {
+		if n, _ := w.prefetched.find(key); n >= 0 {
+			return w.prefetched.entries[n].base, nil
+		}
+	}
 	rec, ok := w.s.newest.get(key, withValue)
 	if ok {
 		return rec, nil

@@ -269,6 +269,7 @@ func (a *application) entry(e *Entry) error {
 	if !a.admit(batch.Proposal) {
 		return nil
 	}
+	a.prefetch(batch.Calls)
 	results := make([]Result, len(batch.Calls))
 	a.revoked = append(a.revoked[:0], make([]int8, len(batch.Principals))...)
 	a.recheck, a.read = false, 0

@@ -47,6 +47,8 @@ type Options struct {
 	// Unseal decrypts a replicated secret of this cluster. Tools that apply no entries may leave
 	// Unseal nil. If Unseal is nil, the machine cannot use an encryption configuration.
 	Unseal func(purpose, place string, sealed []byte) ([]byte, error)
+	// Workers, if set, look up keys before an entry is applied. They affect only its speed.
+	Workers mvcc.Workers
 	// TestHook is nil except in tests. While a command is being applied, the hook is called with
 	// each key that the command has written and with the peer URLs of each membership change. Tests
 	// panic in the hook to simulate a bug in a command.
@@ -82,6 +84,7 @@ type Machine struct {
 	spaces   [mvcc.SpaceSystem + 1]*mvcc.Space
 	maxLevel uint32 // highest feature level that this build supports
 	limits   readLimits
+	workers  mvcc.Workers
 
 	applied atomic.Uint64
 	cluster atomic.Pointer[clusterView]
@@ -151,7 +154,7 @@ func Open(e *storage.Engine, o Options) (*Machine, error) {
 	if o.MaxLevel == 0 {
 		o.MaxLevel = MaxLevel
 	}
-	m := &Machine{engine: e, maxLevel: o.MaxLevel, unseal: o.Unseal, limits: readLimits{MaxTxnRead, MaxEntryRead}, fixedPanics: fixedPanics(), testHook: o.TestHook}
+	m := &Machine{engine: e, maxLevel: o.MaxLevel, unseal: o.Unseal, workers: o.Workers, limits: readLimits{MaxTxnRead, MaxEntryRead}, fixedPanics: fixedPanics(), testHook: o.TestHook}
 	if err := m.load(); err != nil {
 		return nil, err
 	}

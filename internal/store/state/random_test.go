@@ -118,6 +118,7 @@ func TestRandom(t *testing.T) {
 				return
 			}
 			var got []Result
+			many.machine.workers = func(n int, job func(from, to int)) { job(rapid.IntRange(0, n).Draw(rt, "dropped hints"), n) }
 			out := many.apply(pending...)
 			for _, b := range out.Batches {
 				got = append(got, b.Results...)
