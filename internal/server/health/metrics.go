@@ -34,7 +34,7 @@ func diskBuckets() []float64 { return prometheus.ExponentialBuckets(0.001, 2, 14
 func newMemberMetrics() *memberMetrics {
 	return &memberMetrics{
 		logSync: prometheus.NewHistogram(prometheus.HistogramOpts{
-			Name: "etcd_disk_wal_fsync_duration_seconds", Help: "The latency of Raft log fsyncs, which must complete before a write is acknowledged.", Buckets: diskBuckets()}),
+			Name: "etcd_disk_wal_fsync_duration_seconds", Help: "The latency of writing and syncing the Raft log, which must complete before a write is acknowledged.", Buckets: diskBuckets()}),
 		commit: prometheus.NewHistogram(prometheus.HistogramOpts{
 			Name: "etcd_disk_backend_commit_duration_seconds", Help: "The latency of applying a batch of entries and writing it to the storage engine.", Buckets: diskBuckets()}),
 		slowApplies: prometheus.NewCounter(prometheus.CounterOpts{

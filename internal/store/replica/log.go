@@ -21,8 +21,8 @@ import (
 )
 
 // raftLog is the encrypted log. It implements raft.Storage. Only the appender may call append,
-// sync, reset and cut; all other methods are safe for concurrent use. After append, sync or reset
-// fails, the contents of the disk are unknown and the log must not be used again.
+// sync, reset, cut and startCut; all other methods are safe for concurrent use. After append, sync
+// or reset fails, the contents of the disk are unknown and the log must not be used again.
 type raftLog struct {
 	fs     vfs.FS
 	space  *diskspace.Volume
@@ -36,6 +36,8 @@ type raftLog struct {
 	// held is set while a hold retains more than keepEntries. Segments are then filled completely,
 	// because short segments would spend the hold's disk space on zeros.
 	held atomic.Bool
+
+	removal removal
 
 	// These fields are used only by the appender.
 	writer       *seal.StreamWriter
@@ -429,70 +431,6 @@ func (l *raftLog) truncateLocked(index uint64) {
 	l.last = min(l.last, max(index, 1)-1)
 }
 
-// cut removes the oldest segments as long as the log exceeds keep bytes and the segment contains no
-// entry above durable.
-func (l *raftLog) cut(durable uint64, keep int64) error {
-	for {
-		s := l.cutOne(durable, keep)
-		if s == nil {
-			return nil
-		}
-		remove := l.fs.Remove
-		if faultinject.KeepLog() {
-			remove = func(path string) error { return keepSegment(l.fs, path) }
-		}
-		if err := remove(s.path); err != nil {
-			return fmt.Errorf("failed to remove a log segment: %w", err)
-		}
-		l.release(s)
-	}
-}
-
-func (l *raftLog) cutOne(durable uint64, keep int64) *segment {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if len(l.segments) < 2 {
-		return nil
-	}
-	s := l.segments[0]
-	last, any := s.last()
-	many := l.limits.keepEntries > 0 && last+l.limits.keepEntries <= durable
-	if l.bytesLocked() <= keep && !many {
-		return nil
-	}
-	if any && last > durable {
-		return nil
-	}
-	if any {
-		start := position{last, l.termLocked(last)}
-		l.cutTermsLocked(last)
-		l.start = start
-		drop := 0
-		for drop < len(l.cache) && l.cache[drop].GetIndex() <= last {
-			l.cacheLen -= int64(len(l.cache[drop].GetData())) + entryOverhead
-			l.cache[drop] = nil
-			drop++
-		}
-		l.cache = l.cache[drop:]
-	}
-	l.segments = slices.Clone(l.segments[1:])
-	s.dropped, s.readers = true, s.readers+1 // released by cut
-	return s
-}
-
-// cutTermsLocked drops the terms of the entries up to index.
-func (l *raftLog) cutTermsLocked(index uint64) {
-	if l.last == index {
-		l.terms = nil
-		return
-	}
-	next := l.termLocked(index + 1)
-	for len(l.terms) > 0 && l.terms[0].index <= index+1 {
-		l.terms = l.terms[1:]
-	}
-	l.terms = slices.Insert(slices.Clone(l.terms), 0, position{index + 1, next})
-}
-
 // bytesLocked returns the size of the log, including the preallocated space of finished segments.
 // Preallocated space is counted because every restart finishes a segment, so a crash-looping member
 // could fill its disk with nearly empty segments.
@@ -542,6 +480,7 @@ func (l *raftLog) close() error { return errors.Join(l.writeHardState(), l.aband
 // abandon closes every segment without writing anything.
 func (l *raftLog) abandon() (err error) {
 	l.preparing.Wait()
+	l.removal.running.Wait()
 	l.mu.Lock()
 	segments := l.segments
 	l.segments = nil

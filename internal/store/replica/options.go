@@ -103,7 +103,8 @@ type Options struct {
 	// argument lists the reachable peers. Compose may take a long time.
 	Compose func(ctx context.Context, members []uint64) (Snapshot, uint64, error)
 
-	// OnSync, if non-nil, is called with the duration of each log sync. It must not block.
+	// OnSync, if non-nil, is called with the duration of each log sync, including the writes and
+	// any change of segment before it. It must not block.
 	OnSync func(took time.Duration)
 	// Observer, if non-nil, is notified of the progress of log entries.
 	Observer Observer

@@ -103,6 +103,7 @@ func (s *Stepper) Write() error {
 	s.pending = s.pending[1:]
 	return s.step(func() error {
 		if w.do != nil {
+			defer s.r.log.removal.running.Wait()
 			return w.do()
 		}
 		return s.r.installStaged(&w)
@@ -116,7 +117,7 @@ func (s *Stepper) Sync() error {
 	}
 	return s.step(func() error {
 		s.r.log.preparing.Wait()
-		if err := s.r.syncLog(); err != nil {
+		if err := s.r.syncLog(s.r.o.Clock.Now()); err != nil {
 			return err
 		}
 		for _, m := range s.written {

@@ -125,16 +125,13 @@ func (r *Replica) installStaged(w *appendWork) error {
 func (r *Replica) appendAll(messages []*pb.Message) error {
 	// gofail: var raftBeforeSave struct{}
 
-	var began time.Time
-	if r.o.Observer != nil {
-		began = r.o.Clock.Now()
-	}
+	began := r.o.Clock.Now()
 	for _, m := range messages {
 		if err := r.log.append(hardOf(m), m.GetEntries()); err != nil {
 			return err
 		}
 	}
-	if err := r.syncLog(); err != nil || r.o.Observer == nil {
+	if err := r.syncLog(began); err != nil || r.o.Observer == nil {
 		return err
 	}
 	if first, last := span(messages); last != 0 {
@@ -158,7 +155,9 @@ func span(messages []*pb.Message) (first, last uint64) {
 	return first, last
 }
 
-func (r *Replica) syncLog() error {
+// syncLog makes the appends since began durable. The reported latency starts at began, because an
+// append that starts a segment also waits for the disk.
+func (r *Replica) syncLog(began time.Time) error {
 	if r.log.synced {
 		return nil
 	}
@@ -169,6 +168,7 @@ func (r *Replica) syncLog() error {
 	took := r.o.Clock.Now().Sub(begin)
 	r.disk.took.Store(int64(took))
 	r.count(func(c *Counters) { c.SyncSeconds += took.Seconds() })
+	took += begin.Sub(began)
 	if r.o.OnSync != nil {
 		r.o.OnSync(took)
 	}
@@ -399,7 +399,10 @@ func (r *Replica) trimLog() (durable uint64, disk int64, cut uint64) {
 		return durable, disk, 0
 	}
 	cut = r.cutTo(durable)
-	r.onAppender(func() error { return r.log.cut(cut, keep) })
+	r.onAppender(func() error {
+		r.log.startCut(cut, keep, r.halt)
+		return nil
+	})
 	return durable, disk, cut
 }
 
