@@ -119,7 +119,7 @@ BENCH = cd test/bench && $(GO) run . -binary $(abspath $(BIN)) $(if $(ROUNDS),-r
 bench: build ## Benchmark Holdfast against etcd and Consul (about 20 minutes)
 	$(BENCH)
 
-# KEYS is the size of the large store (default 10000000). The Kubernetes mix runs for 2.2 times
+# KEYS is the size of the largest store (default 10000000). The Kubernetes mix runs for 2.2 times
 # COMPACT_INTERVAL (default 5m) on each server.
 bench-long: build ## Benchmark the Kubernetes mix and 10 million keys (about an hour)
 	$(BENCH) -long $(if $(KEYS),-keys $(KEYS)) $(if $(COMPACT_INTERVAL),-compact-interval $(COMPACT_INTERVAL))

@@ -76,8 +76,10 @@ func (c *cluster) start(ctx context.Context) {
 }
 
 // client returns a client of all members.
-func (c *cluster) client() *clientv3.Client {
-	config := clientv3.Config{Endpoints: c.Endpoints(), Logger: zap.NewNop()}
+func (c *cluster) client() *clientv3.Client { return c.clientOf(c.Endpoints()...) }
+
+func (c *cluster) clientOf(endpoints ...string) *clientv3.Client {
+	config := clientv3.Config{Endpoints: endpoints, Logger: zap.NewNop()}
 	if c.CA != nil {
 		config.TLS = c.ClientCert.ClientTLS(c.CA)
 	}

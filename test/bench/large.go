@@ -73,7 +73,7 @@ func (b *bench) measureUpdates(ctx context.Context, c *cluster, w workload) (s s
 // measureSnapshotGrowth returns the CPU time per key of a snapshot, relative to a tenth of the keys.
 func (b *bench) measureSnapshotGrowth(ctx context.Context, c *cluster, w workload) (sample, error) {
 	var perKey [2]float64
-	for i, keys := range [...]int{w.keys / 10, w.keys} {
+	for i, keys := range [...]int{w.total / 10, w.total} {
 		w.keys, w.total = keys, keys
 		if _, err := b.measureRestore(ctx, c, w); err != nil {
 			return sample{}, err

@@ -53,7 +53,7 @@ func main() {
 	flag.IntVar(&o.rounds, "rounds", 0, "number of rounds, without a time limit (default 5, or 1 with -long)")
 	flag.Float64Var(&o.scale, "scale", 1, "multiply the length of every measurement by this factor")
 	flag.BoolVar(&o.long, "long", false, "run the long workloads instead of the standard workloads")
-	flag.IntVar(&o.keys, "keys", 10_000_000, "with -long, the number of keys in the large store")
+	flag.IntVar(&o.keys, "keys", 10_000_000, "with -long, the number of keys in the largest store")
 	flag.DurationVar(&o.compactInterval, "compact-interval", 5*time.Minute, "with -long, the time between compactions in the Kubernetes mix")
 	flag.BoolVar(&o.alone, "alone", false, "with -rows, omit the earlier workloads that fill the store")
 	flag.Parse()

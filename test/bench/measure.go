@@ -46,11 +46,23 @@ type report struct {
 
 // measureLoad measures with `holdfast bench`.
 func (b *bench) measureLoad(ctx context.Context, c *cluster, w workload) (sample, error) {
-	out, err := testkit.Output(exec.CommandContext(ctx, b.binary, b.arguments(c, w)...))
-	if err != nil {
-		return sample{}, err
+	var before histograms
+	var scrapeErr error
+	progress := &progressLog{measuring: func() { // filling the store does not count
+		if w.timings {
+			before, scrapeErr = c.scrape()
+		}
+	}}
+	cmd := exec.CommandContext(ctx, b.binary, b.arguments(c, w)...)
+	cmd.Stderr = progress
+	out, err := cmd.Output()
+	if err := cmp.Or(err, scrapeErr); err != nil {
+		return sample{}, fmt.Errorf("holdfast bench %s: %w\n%s%s", w.command, err, progress.text, out)
 	}
-	s, err := parseReport([]byte(out), w)
+	s, err := parseReport(out, w)
+	if err == nil && w.timings {
+		err = c.setTimings(&s, before)
+	}
 	if err != nil || w.total == 0 || w.series != "put" {
 		return s, err
 	}

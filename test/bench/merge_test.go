@@ -12,13 +12,13 @@ import (
 	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
-// measured returns a run of put-4k on the given day, with one round for each of Holdfast's CPU times.
-// etcd takes 100 µs, so the target is 55 µs. A time of 0 is a round that did not complete.
+// measured returns a run of put-16k on the given day, with one round for each of Holdfast's CPU times.
+// etcd takes 100 µs, so the target is 80 µs. A time of 0 is a round that did not complete.
 func measured(day int, code string, times ...float64) results {
 	run := runInfo{Started: fmt.Sprint("day ", day), Code: code, Rounds: len(times), Conditions: [][2]string{{"Holdfast", "commit " + code + ", go1"}}}
 	r := results{Runs: []runInfo{run}}
 	for i, cpu := range times {
-		ours := sample{Run: run.Started, Round: i + 1, Workload: "put-4k", Server: holdfast, CPU: cpu}
+		ours := sample{Run: run.Started, Round: i + 1, Workload: "put-16k", Server: holdfast, CPU: cpu}
 		theirs := ours
 		theirs.Server, theirs.CPU = etcdPlain, 100
 		if cpu == 0 {
@@ -43,7 +43,7 @@ func TestNoRoundIsLeftOut(t *testing.T) {
 		figures, verdict string
 	}{
 		"a repeat adds rounds":         {[]results{measured(1, "a", 900), measured(2, "a", 40, 50)}, "50 (40 to 900)", "met by the median; **missed in 1 of 3 rounds**"},
-		"a run counts once":            {[]results{measured(1, "a", 60), measured(2, "a", 40), measured(2, "a", 40)}, "50 (40 to 60)", "met by the median; **missed in 1 of 2 rounds**"},
+		"a run counts once":            {[]results{measured(1, "a", 90), measured(2, "a", 40), measured(2, "a", 40)}, "65 (40 to 90)", "met by the median; **missed in 1 of 2 rounds**"},
 		"other code replaces rounds":   {[]results{measured(1, "a", 50), measured(2, "b", 40)}, "40", met},
 		"other code keeps a miss":      {[]results{measured(1, "a", 900), measured(2, "b", 40), measured(3, "c", 30)}, "30", "met; **missed on a** with 900 against 100"},
 		"other code keeps a bad round": {[]results{measured(1, "a", 40, 50, 900), measured(2, "b", 40)}, "40", "met; **missed on a** with 50 (40 to 900) against 100"},
@@ -51,10 +51,10 @@ func TestNoRoundIsLeftOut(t *testing.T) {
 		"an incomplete round counts":   {[]results{measured(1, "a", 40), measured(2, "b", 0)}, "40", "met by the median; **missed in 1 of 2 rounds**"},
 	} {
 		r := merged(t, c.runs...)
-		if got := r.samples("put-4k", holdfast).spread(cpuTime); got != c.figures {
+		if got := r.samples("put-16k", holdfast).spread(cpuTime); got != c.figures {
 			t.Errorf("%s: the figures are %s, want %s", name, got, c.figures)
 		}
-		if want := "| 0.55 | " + c.verdict + " |"; !strings.Contains(r.targets(), want) {
+		if want := "| 0.80 | " + c.verdict + " |"; !strings.Contains(r.targets(), want) {
 			t.Errorf("%s: the targets lack %q:\n%s", name, want, r.targets())
 		}
 	}
@@ -63,7 +63,7 @@ func TestNoRoundIsLeftOut(t *testing.T) {
 func TestNamedFixExplainsAMiss(t *testing.T) {
 	r := merged(t, measured(1, "a", 900), measured(2, "b", 40))
 	r.Misses[0].Fix = "0123abcd"
-	if want := "| 0.55 | met |"; !strings.Contains(r.targets(), want) {
+	if want := "| 0.80 | met |"; !strings.Contains(r.targets(), want) {
 		t.Errorf("the targets lack %q:\n%s", want, r.targets())
 	}
 }
@@ -75,7 +75,7 @@ func TestRunOfOneWorkloadKeepsTheOthers(t *testing.T) {
 	if got := r.samples("get", holdfast).spread(cpuTime); got != "7" {
 		t.Errorf("get = %q, want 7", got)
 	}
-	if want := "A later run measured `put-4k` (1 of its 1 rounds); Holdfast: commit b"; !strings.Contains(r.section(), want) {
+	if want := "A later run measured `put-16k` (1 of its 1 rounds); Holdfast: commit b"; !strings.Contains(r.section(), want) {
 		t.Errorf("the page lacks %q:\n%s", want, r.section())
 	}
 }

@@ -28,7 +28,7 @@ func TestPage(t *testing.T) {
 			have, err := os.ReadFile(file)
 			current = current && err == nil && bytes.Equal(have, want)
 		}
-		chart := r.chart()
+		chartFile, chart := r.chart()
 		if !current || chart != "" && chart != read(filepath.Join(filepath.Dir(pageFile), chartFile)) {
 			t.Errorf("the page or its chart does not match %s; run in test/bench: go run . -from %[1]s -write %s", name, pageFile)
 		}
@@ -45,15 +45,15 @@ func TestPage(t *testing.T) {
 
 func TestVerdicts(t *testing.T) {
 	r := results{Runs: []runInfo{{Rounds: 3}}, Samples: []sample{
-		{Workload: "put-4k", Server: etcdPlain, CPU: 90},
-		{Workload: "put-4k", Server: etcdPlain, CPU: 110},
-		{Workload: "put-4k", Server: floor, CPU: 30},
-		{Round: 1, Workload: "put-4k", Server: holdfast, CPU: 55},
-		{Round: 2, Workload: "put-4k", Server: holdfast, Problem: "did not complete"},
-		{Workload: "put-16k", Server: etcdPlain, CPU: 1000},
-		{Workload: "put-16k", Server: holdfast, CPU: 801},
-		{Workload: "put-512k", Server: etcdPlain, CPU: 100},
-		{Workload: "put-512k", Server: holdfast, CPU: 1, Failures: map[string]int64{"put: timeout": 1}},
+		{Workload: "put-16k", Server: etcdPlain, CPU: 90},
+		{Workload: "put-16k", Server: etcdPlain, CPU: 110},
+		{Workload: "put-16k", Server: floor, CPU: 30},
+		{Round: 1, Workload: "put-16k", Server: holdfast, CPU: 55},
+		{Round: 2, Workload: "put-16k", Server: holdfast, Problem: "did not complete"},
+		{Workload: "snapshot", Server: etcdPlain, Seconds: 1000},
+		{Workload: "snapshot", Server: holdfast, Seconds: 1001},
+		{Workload: kvGet, Server: consul, CPU: 100},
+		{Workload: kvGet, Server: holdfast, CPU: 1, Failures: map[string]int64{"put: timeout": 1}},
 		{Workload: "dns-a", Server: holdfast, CPU: 10},
 		{Workload: "churn", Server: holdfast, DiskMiB: 201, LogicalMiB: 100},
 		{Workload: "leader-killed", Server: etcdMTLS, FailedElsewhere: 100},
@@ -65,14 +65,14 @@ func TestVerdicts(t *testing.T) {
 	}}
 	section := r.section() + r.targets()
 	for _, want := range []string{
-		"| 100 (90 to 110) | 55 | 0.55 | 0.30 |", "4 KiB, 64 clients: CPU µs | 0.55 | met by the median; **missed in 1 of 2 rounds** |",
-		"| 1,000 | 801 | 0.81 |  |", "| 0.80 | **missed** |",
-		"| 0.90 | **requests failed** |",
+		"| 100 (90 to 110) | 55 | 0.55 | 0.30 |", "16 KiB, 64 clients: CPU µs | 0.80 | met by the median; **missed in 1 of 2 rounds** |",
+		"| 1,000 | 1,001 | 1.01 |  |", "| 1.00 | **missed** |",
+		"| 0.50 | **requests failed** |",
 		"| 10 |  |  |", "| 0.60 | not measured |",
 		"| 2.01 |  |  |", "| 2 in every round | **missed** |",
 		"| 100 | 0 (0 to 1) |  |", "| 0 in every round | **missed** |",
 		"| pause + 100 ms | met |",
-		"`put-4k` did not complete.", "`churn` has only 1 of the 3 rounds.", "1 times put: timeout",
+		"`put-16k` did not complete.", "`churn` has only 1 of the 3 rounds.", "1 times put: timeout",
 	} {
 		if !strings.Contains(section, want) {
 			t.Errorf("missing: %s", want)

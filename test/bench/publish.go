@@ -60,6 +60,9 @@ type sample struct {
 	Failures map[string]int64 `json:"failures,omitempty"`
 	// SeriesP99 holds the p99 latency of each series of the Kubernetes mix.
 	SeriesP99 map[string]float64 `json:"seriesP99Ms,omitempty"`
+	// SlowestSync and SlowestApply are the highest histogram buckets that grew during the load.
+	SlowestSync  *bucket `json:"slowestSync,omitempty"`
+	SlowestApply *bucket `json:"slowestApply,omitempty"`
 
 	Seconds    float64 `json:"seconds,omitempty"`
 	DiskMiB    float64 `json:"diskMiB,omitempty"`
@@ -148,8 +151,8 @@ func (b *bench) publish() error {
 			return err
 		}
 	}
-	if chart := r.chart(); chart != "" {
-		return os.WriteFile(filepath.Join(filepath.Dir(b.write), chartFile), []byte(chart), 0o644)
+	if file, chart := r.chart(); chart != "" {
+		return os.WriteFile(filepath.Join(filepath.Dir(b.write), file), []byte(chart), 0o644)
 	}
 	return nil
 }

@@ -109,7 +109,7 @@ const met, missed, notMeasured, invalid = "met", "**missed**", "not measured", "
 // for which no fix is named.
 func (r *results) verdict(w workload, row row) string {
 	verdict := r.roundsVerdict(w, row)
-	if verdict == missed || verdict == invalid {
+	if verdict == "" || verdict == missed || verdict == invalid {
 		return verdict
 	}
 	for _, m := range r.Misses {
@@ -165,17 +165,17 @@ func (r *results) section() string {
 	if groups := r.groups(); r.Long {
 		r.heading(&w, "Costs")
 		r.table(&w, "Workload", "etcd or Consul, plain text", r.workloads())
+		r.image(&w, "CPU time per read and per put, and peak memory, by the number of keys, for etcd and Holdfast")
 	} else {
 		r.heading(&w, "Stalls")
 		slices.SortStableFunc(groups[0], func(x, y workload) int { return cmp.Compare(min(x.clients, 1), min(y.clients, 1)) }) // faults first
 		r.table(&w, "The quiet client, while", "etcd, mTLS", groups[0])
-		if r.chart() != "" {
-			fmt.Fprintf(&w, "\n![Latency of each put of the quiet client while the leader is killed, for etcd and Holdfast](%s)\n", chartFile)
-		}
+		r.image(&w, "Latency of each put of the quiet client while the leader is killed, for etcd and Holdfast")
 		r.heading(&w, "Costs")
 		r.table(&w, "Workload", "etcd or Consul, plain text", slices.Concat(groups[1:]...))
 	}
 	r.notes(&w)
+	r.timings(&w)
 	r.heading(&w, "Workloads")
 	fmt.Fprint(&w, "Workloads with the same cluster number run in this order on the same store.\n\n| Cluster | Name | Load |\n|---|---|---|\n")
 	for i, g := range r.groups() {
@@ -184,6 +184,13 @@ func (r *results) section() string {
 		}
 	}
 	return w.String()
+}
+
+// image shows the chart, if its workloads were measured.
+func (r *results) image(w *strings.Builder, description string) {
+	if file, chart := r.chart(); chart != "" {
+		fmt.Fprintf(w, "\n![%s](%s)\n", description, file)
+	}
 }
 
 // heading starts a subsection. The two sections of the page must not have the same headings.
@@ -336,6 +343,7 @@ func (r *results) details() string {
 		}
 	}
 	r.notes(&w)
+	r.timings(&w)
 	return w.String()
 }
 

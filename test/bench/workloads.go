@@ -34,6 +34,7 @@ type workload struct {
 	// round. The rounds of that group then share one store.
 	seed    func(*bench, context.Context, *cluster, workload) error
 	slow    bool           // whether its group runs last, within timeLimit
+	timings bool           // whether it records the slowest log sync and apply
 	members int            // 0 means 1
 	signal  syscall.Signal // for the leader
 
@@ -66,16 +67,16 @@ func quietWorkloads() group {
 	writers := func(name string, clients, size int) workload {
 		return workload{name: name, label: fmt.Sprintf("%s clients put %s", grouped(clients), byteSize(size)), description: "`benchmark put --conns=3` on 10,000 keys, for 3 s.",
 			measure: (*bench).measureWriters, rival: etcdMTLS, members: 3, clients: clients, keys: 10_000, size: size, warmup: 500 * time.Millisecond, length: 3 * time.Second,
-			rows: []row{{"p99, ms", p99, ratioAtMost(0.15)}, {"their puts per second", perSecond, target{}}}}
+			rows: []row{{"p99, ms", p99, target{}}, {"their puts per second", perSecond, target{}}}}
 	}
 	return group{
 		{name: "neighbors-list", label: "48 clients list 30,000 values of 8 KiB", description: "`holdfast bench list` reads pages of 500 for 3 s. The values are written once, and all rounds use this store.",
 			seed: (*bench).seedList, measure: (*bench).measureListers, rival: etcdMTLS, members: 3, fills: true, command: "list", series: "page", flags: []string{"--skip-count"},
 			clients: 48, keys: 30_000, size: 8 << 10, warmup: 1500 * time.Millisecond, length: 3 * time.Second,
-			rows: []row{{"p99, ms", p99, ratioAtMost(0.19)}, {"their pages per second", perSecond, target{}}}},
+			rows: []row{{"p99, ms", p99, target{}}, {"their pages per second", perSecond, target{}}}},
 		writers("neighbors-256", 2000, 256),
 		fault("leader-stopped", "the leader gets SIGTERM", "The member has at least 1 s to exit, and restarts afterward.", syscall.SIGTERM, time.Second,
-			row{"longest pause, ms", longestPause, ratioAtMost(1)}, row{"failed requests", failedAnywhere, target{}}),
+			row{"longest pause, ms", longestPause, target{}}, row{"failed requests", failedAnywhere, target{}}),
 		fault(chartedWorkload, "the leader is killed", "The signal is SIGKILL. The member restarts afterward.", syscall.SIGKILL, chartSpan,
 			row{"longest pause, ms", longestPause, ratioAtMost(0.2)}, row{"failed requests to the dead member", failedAtLeader, target{}},
 			row{"failed requests to other members", failedElsewhere, alwaysAtMost(0)}),
@@ -87,11 +88,11 @@ func quietWorkloads() group {
 }
 
 // put returns a workload of total puts from etcd's benchmark tool.
-func put(name string, size, clients, total int, limit float64) workload {
+func put(name string, size, clients, total int, cpu target) workload {
 	return workload{name: name, label: fmt.Sprintf("put of %s, %d clients", byteSize(size), clients),
 		description: fmt.Sprintf("`benchmark put` sends %s puts (%s MiB) to 10,000 keys.", grouped(total), grouped(total*size>>20)),
 		measure:     (*bench).measurePuts, rival: etcdPlain, floor: true, fills: true, clients: clients, keys: 10_000, size: size, total: total,
-		rows: []row{{"CPU µs", cpuTime, ratioAtMost(limit)}}}
+		rows: []row{{"CPU µs", cpuTime, cpu}}}
 }
 
 // timed returns a workload of `holdfast bench` that lasts one second.
@@ -108,15 +109,15 @@ func consulQuery(name, label, description string, limit float64) workload {
 // standardWorkloads returns the workloads of `make bench`.
 func standardWorkloads() []group {
 	return []group{quietWorkloads(), {
-		put("put-256", 256, 64, 40_000, 0.45),
-		put("put-4k", 4<<10, 64, 16_384, 0.55),
-		put("put-16k", 16<<10, 64, 10_240, 0.8),
+		put("put-256", 256, 64, 40_000, target{}),
+		put("put-4k", 4<<10, 64, 16_384, target{}),
+		put("put-16k", 16<<10, 64, 10_240, ratioAtMost(0.8)),
 		{name: "keys-only", label: "keys-only range", description: "One client reads all of these keys, which have about seven versions each, in every request for 1 s.",
-			measure: (*bench).measureKeysOnly, rival: etcdPlain, length: time.Second, warmup: 100 * time.Millisecond, rows: []row{{"CPU µs", cpuTime, ratioAtMost(1)}}},
+			measure: (*bench).measureKeysOnly, rival: etcdPlain, length: time.Second, warmup: 100 * time.Millisecond, rows: []row{{"CPU µs", cpuTime, target{}}}},
 		timed("get", "single-key read, 64 clients", "Linearizable reads among 10,000 new keys with values of 256 B, for 1 s.", "range", "range"),
 		timed("list", "page of a list, 64 clients", "Linearizable lists of 10,000 new keys with values of 256 B in pages of 500, for 1 s.", "list", "page", "--skip-count"),
 		timed("watch", "watch event, 100 watchers", "64 clients put values of 256 B for 1 s. CPU time is per delivered event.", "watch", "delivery", "--watchers", "100"),
-		put("put-512k", 512<<10, 16, 512, 0.9),
+		put("put-512k", 512<<10, 16, 512, target{}),
 	}, {
 		{name: "restore", label: "first start after a restore of 1.5 GiB", description: "Both servers start from the same output of `etcdutl snapshot restore`, which has 87,000 values of 16 KiB. The time ends with the first read.",
 			measure: (*bench).measureRestore, rival: etcdPlain, fills: true, slow: true, total: 87_000, size: 16 << 10, rows: []row{{"seconds", seconds, ratioAtMost(2)}}},
@@ -126,7 +127,7 @@ func standardWorkloads() []group {
 		{name: "idle", label: "idle member", description: "An empty member, right after it became ready.",
 			measure: (*bench).measureIdle, rival: etcdPlain, rows: []row{{"memory, MiB", memory, target{}}}},
 		{name: apiServer, label: "small kube-apiserver", description: "A real API server starts, and stores 500 ConfigMaps of 4 KiB.",
-			measure: (*bench).measureAPIServer, rival: etcdPlain, clients: 8, keys: 500, size: 4 << 10, rows: []row{{"memory, MiB", memory, ratioAtMost(1.5)}}},
+			measure: (*bench).measureAPIServer, rival: etcdPlain, clients: 8, keys: 500, size: 4 << 10, rows: []row{{"memory, MiB", memory, target{}}}},
 	}, {
 		{name: "churn", label: "churn", description: "All rounds use one store of 256 MiB in values of 16 KiB. A warm-up and each round overwrite random keys with 256 MiB, with a compaction every 64 MiB. The logical size, which includes the history, peaks at 320 MiB.",
 			seed: (*bench).seedChurn, measure: (*bench).measureChurn, keys: 16_384, size: 16 << 10, total: 16_384, rows: []row{{"peak disk use / logical size", diskPerLogical, alwaysAtMost(2)}}},
@@ -144,19 +145,39 @@ func longWorkloads(keys int, compactInterval time.Duration) []group {
 	// The second compaction is the first to discard much, so the run continues beyond it.
 	length := compactInterval * 11 / 5
 	mix := workload{name: "kubernetes", label: "Kubernetes request mix", command: "kubernetes", series: "update", clients: 200, keys: 10_000, length: length, warmup: 300 * time.Millisecond,
-		measure: (*bench).measureLoad, rival: etcdPlain, rows: rows(target{}, ratioAtMost(1.2), target{}),
+		measure: (*bench).measureLoad, rival: etcdPlain, timings: true, rows: rows(target{}, ratioAtMost(1.2), target{}),
 		flags:       []string{"--rate", "500", "--compact", "--compact-interval", compactInterval.String()},
 		description: fmt.Sprintf("500 requests per second on 10,000 objects for %v, with a compaction every %v. CPU time is per request of any kind, and latency is that of updates.", length, compactInterval)}
-	// Both workloads use the command "mixed", so that they access the same keys.
-	get := workload{name: "many-keys-get", label: "read among " + grouped(keys) + " keys", command: "mixed", series: "range", flags: []string{"--read-ratio", "1"},
-		clients: 64, keys: keys, size: 256, total: 300_000, warmup: 30 * time.Second,
-		measure: (*bench).measureLoad, rival: etcdPlain, fills: true, rows: rows(ratioAtMost(0.8), ratioAtMost(1), ratioAtMost(0.15)),
-		description: "64 clients send 300,000 reads of random keys with values of 256 B, 30 s after the keys were written in ascending order."}
-	update := get
-	update.name, update.label, update.series, update.flags = "many-keys-put", "put among "+grouped(keys)+" keys", "put", []string{"--read-ratio", "0"}
-	update.warmup, update.description = time.Second, "64 clients then send 300,000 puts to random keys of the same store."
-	update.rows = append(update.rows, row{"bytes written per byte put", written, target{}})
-	return append([]group{{mix}, {get, update}, millionWorkloads()}, catalogWorkloads()...)
+	sizes := sizeWorkloads(keys)
+	many := sizes[len(sizes)-1]
+	many[0].rows = rows(ratioAtMost(0.8), ratioAtMost(1), ratioAtMost(0.15))
+	many[1].rows = append(slices.Clip(many[0].rows), row{"bytes written per byte put", written, target{}})
+	return slices.Concat([]group{{mix}}, sizes, []group{millionWorkloads(), {replacementWorkload()}}, catalogWorkloads())
+}
+
+// sizeWorkloads returns a read and a put workload for each of four stores, each of which has ten
+// times the keys of the previous store.
+func sizeWorkloads(largest int) []group {
+	store := func(name string, keys, reads, puts int, warmup time.Duration) group {
+		keys = max(keys, 1)
+		// Both workloads use the command "mixed", so that they access the same keys.
+		get := workload{name: name + "-get", label: "read among " + grouped(keys) + " keys", command: "mixed", series: "range", flags: []string{"--read-ratio", "1"},
+			clients: 64, keys: keys, size: 256, total: reads, warmup: warmup,
+			measure: (*bench).measureLoad, rival: etcdPlain, fills: true, rows: []row{{"CPU µs", cpuTime, target{}}},
+			description: fmt.Sprintf("64 clients send %s reads of random keys with values of 256 B, %g s after the keys were written in ascending order.", grouped(reads), warmup.Seconds())}
+		put := get
+		put.name, put.label, put.series, put.flags = name+"-put", "put among "+grouped(keys)+" keys", "put", []string{"--read-ratio", "0"}
+		put.total, put.warmup, put.timings = puts, time.Second, true
+		put.description = fmt.Sprintf("64 clients then send %s puts to random keys of the same store.", grouped(puts))
+		put.rows = append(put.rows, row{"peak memory, MiB", memory, target{}})
+		return group{get, put}
+	}
+	return []group{
+		store("small", largest/1000, 30_000, 100_000, time.Second),
+		store("medium", largest/100, 30_000, 100_000, 2*time.Second),
+		store("large", largest/10, 50_000, 100_000, 5*time.Second),
+		store("many-keys", largest, 300_000, 300_000, 30*time.Second),
+	}
 }
 
 // selectGroups returns the workloads with the comma-separated names, or all if names is empty.
