@@ -5,6 +5,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
+	"net"
+	"net/http"
 	"os"
 	"path/filepath"
 	"strings"
@@ -160,4 +163,87 @@ func TestKilledRestoreInPlaceResumes(t *testing.T) {
 			return
 		}
 	}
+}
+
+// TestEtcdImportAgreesOnRowLayout imports a large value on three members, of which the last member may run
+// a release that imports only at feature level 2.
+func TestEtcdImportAgreesOnRowLayout(t *testing.T) {
+	t.Parallel()
+	if testing.Short() {
+		t.Skip("builds an earlier release; `make test-e2e` runs it")
+	}
+	for name, tc := range map[string]struct {
+		restored, mixed, late bool
+		level                 int
+	}{
+		"stopped":             {level: 9},
+		"stopped mixed":       {mixed: true, level: 2},
+		"stopped downgraded":  {mixed: true, late: true, level: 9},
+		"restored mixed":      {restored: true, mixed: true, level: 2},
+		"restored mixed late": {restored: true, mixed: true, late: true, level: 9},
+	} {
+		t.Run(name, func(t *testing.T) {
+			c := withClients(t, clustertest.New(t, clustertest.Etcd, 3))
+			c.CA = nil // startBesideOfferOfLast uses plaintext
+			for _, m := range c.Members {
+				launchEtcd(m, clustertest.EtcdProgram(t, "etcd"))
+			}
+			c.Settle()
+			_, err := c.dial(0).Put(t.Context(), "large", strings.Repeat("v", 8<<10))
+			check(t, err)
+			c.Settle()
+			want, _ := dump(t, c.dial(0))
+			file := c.saveSnapshot(0)
+			for i, m := range c.Members {
+				if _ = m.Stop(); tc.restored {
+					check(t, os.RemoveAll(filepath.Join(m.DataDir, "member")))
+					c.placeSnapshot(i, file)
+				}
+			}
+			last := c.Members[2]
+			switch {
+			case tc.late && tc.restored:
+				c.Members[0].Launch()
+				c.Members[1].Start()
+				last.Binary = clustertest.Release(t, "755b44de")
+				c.refusesStart(2, "Nothing was changed")
+				last.Binary = ""
+			case tc.late:
+				c.startBesideOfferOfLast()
+				last.Binary = clustertest.Release(t, "755b44de")
+				last.Launch()
+				last.AwaitLog("starts from another member's data")
+			case tc.mixed:
+				last.Binary = clustertest.Release(t, "755b44de")
+				last.Launch()
+				last.AwaitLog("waiting for the other members")
+			}
+			c.Start()
+			c.Members[0].AwaitLog(fmt.Sprint(`"roles":0,"feature-level":`, tc.level))
+			for i := range 3 {
+				got, _ := dump(t, c.dial(i))
+				sameDump(t, fmt.Sprint("member ", i), got, want)
+			}
+		})
+	}
+}
+
+// startBesideOfferOfLast starts two members, which decide with an offer that member 2 made before it
+// was killed.
+func (c *testCluster) startBesideOfferOfLast() {
+	last := c.Members[2]
+	last.Launch()
+	last.AwaitLog("waiting for the other members")
+	resp, err := http.Get(last.URL(clustertest.Peer) + "/holdfast/v1/standing")
+	check(c.t, err)
+	offer, err := io.ReadAll(resp.Body)
+	check(c.t, errors.Join(err, resp.Body.Close()))
+	last.Kill()
+	l, err := net.Listen("tcp", resp.Request.URL.Host)
+	check(c.t, err)
+	replay := &http.Server{Handler: http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { _, _ = w.Write(offer) })}
+	defer replay.Close()
+	go func() { _ = replay.Serve(l) }()
+	c.Members[0].Launch()
+	c.Members[1].Start()
 }

@@ -103,9 +103,21 @@ func voters(members []state.Member) (ids []uint64) {
 
 func quorum(members []state.Member) int { return len(voters(members))/2 + 1 }
 
+// withLayout returns seed with large rows, unless a voter's offer rules them out: the voter runs an
+// earlier release, or has already decided without them. Absent members and learners do not count, so
+// that members of this release reach the same result whichever peers they have heard from.
+func (r *round) withLayout(seed *peerapi.Offer) *peerapi.Offer {
+	for _, m := range seed.Members {
+		if s := r.of(m); awaited(m) && s.Offer != nil && (s.Offer.Level < state.LargeValueLevel || s.Origin != nil) {
+			return seed
+		}
+	}
+	return seed.WithLargeRows()
+}
+
 // restoredCluster returns the ID of a cluster that starts from a restored snapshot. etcd's own
 // cluster ID depends only on the flags, so it would not exclude members that have a different
-// snapshot or data from before the restore.
+// snapshot, a different row layout or data from before the restore.
 func restoredCluster(o *peerapi.Offer) uint64 {
 	h := sha256.New()
 	fmt.Fprintf(h, "%x %q", o.Cluster, o.Digest)
@@ -119,11 +131,22 @@ func restoredCluster(o *peerapi.Offer) uint64 {
 // cluster.
 func restoredAgain(first uint64) uint64 { return max(^first, 1) }
 
+// restoredOrigin returns the origin of cluster if it has started from this member's snapshot, or nil.
+func (r *round) restoredOrigin(cluster uint64) *peerapi.Origin {
+	for _, seed := range []*peerapi.Offer{&r.own, r.own.WithLargeRows()} {
+		if first := restoredCluster(seed); cluster == first || cluster == restoredAgain(first) {
+			return &peerapi.Origin{Cluster: cluster, Seed: *seed}
+		}
+	}
+	return nil
+}
+
 // agreeRestored requires a majority of the members to have the same snapshot, just as etcd needs a
 // majority to start. If the member list comes from the flags, agreeRestored requires all members,
 // because the flags of an absent member may name only that member.
 func (r *round) agreeRestored() (out outcome, differs error) {
-	first := restoredCluster(&r.own)
+	seed := r.withLayout(&r.own)
+	first := restoredCluster(seed)
 	cluster := first
 	if slices.ContainsFunc(r.own.Members, func(m state.Member) bool { o := r.of(m).Offer; return o != nil && o.Former == first }) {
 		cluster = restoredAgain(first)
@@ -136,12 +159,12 @@ func (r *round) agreeRestored() (out outcome, differs error) {
 		switch s := r.of(m); {
 		case s.Offer != nil && s.Offer.Restored && s.Offer.Alone:
 			second = refuseSecond(m.PeerURLs[0])
-		case s.Offer != nil && s.Offer.Restored && s.Offer.Member == m.ID && restoredCluster(s.Offer) == first:
+		case s.Offer != nil && s.Offer.Restored && s.Offer.Member == m.ID && restoredCluster(s.Offer) == restoredCluster(&r.own):
 			same++
 		case s.Offer != nil:
 			differs = errDifferent.WithHint("%s %s. %s", named(m), difference(&r.own, s.Offer), restoreAllHint)
-		case (s.Cluster == first || s.Cluster == restoredAgain(first)) && !knows(s, r.own.Member):
-			running = &peerapi.Origin{Cluster: s.Cluster, Seed: r.own}
+		case r.restoredOrigin(s.Cluster) != nil && !knows(s, r.own.Member):
+			running = r.restoredOrigin(s.Cluster)
 		case s.Origin != nil && s.Origin.Seed.Restored && s.Origin.Seed.Cluster == r.own.Cluster && !knows(s, r.own.Member):
 			differs = errDifferent.WithHint("%s is already running and %s. Restore the same snapshot on this member. Nothing was changed", named(m), difference(&r.own, &s.Origin.Seed))
 		case r.excludes(s):
@@ -165,7 +188,7 @@ func (r *round) agreeRestored() (out outcome, differs error) {
 	case differs != nil:
 		return outcome{}, differs
 	case same == len(r.own.Members) || same >= quorum(r.own.Members) && !r.own.FromFlags:
-		out.origin = &peerapi.Origin{Cluster: cluster, Seed: r.own}
+		out.origin = &peerapi.Origin{Cluster: cluster, Seed: *seed}
 	}
 	return out, nil
 }
@@ -177,7 +200,7 @@ func difference(own, other *peerapi.Offer) string {
 		return "has a data directory that etcd has used, while this member has a restored snapshot"
 	case !own.Restored && other.Restored:
 		return "has a restored snapshot, while this member has a data directory that etcd has used"
-	case own.Restored && own.Digest != other.Digest:
+	case own.Restored && !own.SameData(other):
 		return fmt.Sprintf("has a different snapshot (revision %d, while this member has %d)", other.Revision, own.Revision)
 	case own.Restored && own.Cluster != other.Cluster:
 		return "has the same snapshot, but a different --initial-cluster or --initial-cluster-token"

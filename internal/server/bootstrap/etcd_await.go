@@ -197,11 +197,9 @@ func (cr *Creator) alone(ctx context.Context, own peerapi.Offer) (*peerapi.Origi
 // not set and the leader sends the member a snapshot.
 func Imported(origin *peerapi.Origin, own *peerapi.Offer) *Member {
 	f := &Member{Info: Info{Cluster: origin.Cluster, Member: own.Member}, Members: origin.Seed.Members, Level: state.StaticLevel}
-	if ids := voters(f.Members); own.Digest == origin.Seed.Digest && slices.Contains(ids, own.Member) {
+	if ids := voters(f.Members); own.SameData(&origin.Seed) && slices.Contains(ids, own.Member) {
 		f.Voters = ids
-		// No other member has to create the same state, and the level is about to be raised anyway.
-		// Large values can therefore go straight to blob files.
-		if len(f.Members) == 1 {
+		if len(f.Members) == 1 || origin.Seed.LargeRows() { // a sole member needs no agreement
 			f.Level = state.LargeValueLevel
 		}
 	}

@@ -357,7 +357,8 @@ func TestForcedImportIsRefusedWhileUnverifiablePeerRuns(t *testing.T) {
 	}
 }
 
-// Members of different releases must create the same state, so only a sole member may skip levels.
+// Members of different releases must create the same state, so only a sole member may skip levels
+// without an agreement.
 func TestImportedLevel(t *testing.T) {
 	for members, want := range map[int]uint32{1: state.LargeValueLevel, 2: state.StaticLevel, 3: state.StaticLevel} {
 		own := offer(1, 3, func(o *peerapi.Offer) { o.Members = o.Members[:members] }).Offer

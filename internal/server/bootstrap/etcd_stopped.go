@@ -75,7 +75,7 @@ func (r *round) agreeStopped() (out outcome, err error) {
 	if err := r.checkSeed(seed, offers); err != nil {
 		return out, err
 	}
-	out.origin = &peerapi.Origin{Cluster: r.own.Cluster, Seed: *seed}
+	out.origin = &peerapi.Origin{Cluster: r.own.Cluster, Seed: *r.withLayout(seed)}
 	if !slices.ContainsFunc(offers, fromEarlierRelease) { // all members must start at the same position
 		for _, o := range offers {
 			out.origin.Index, out.origin.Term = max(out.origin.Index, o.Last), max(out.origin.Term, o.Term)
@@ -127,7 +127,7 @@ func (r *round) checkSeed(seed *peerapi.Offer, offers []*peerapi.Offer) error {
 
 // newer reports whether o has committed changes that the seed lacks.
 func newer(o, seed *peerapi.Offer) bool {
-	return o.Revision > seed.Revision || o.Applied > seed.Applied && o.Digest != seed.Digest || min(o.Unapplied, o.Commit) > seed.Applied
+	return o.Revision > seed.Revision || o.Applied > seed.Applied && !o.SameData(seed) || min(o.Unapplied, o.Commit) > seed.Applied
 }
 
 // runningOrigin returns the origin of the cluster if other members have already started it.

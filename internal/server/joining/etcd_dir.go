@@ -199,7 +199,7 @@ func (e *EtcdDir) importFiles(ctx context.Context, f *bootstrap.Findings) (err e
 	defer func() { err = errors.Join(err, db.Close()) }() // its lock keeps etcd from starting until the files are renamed
 	offer := peerapi.Offer{
 		Cluster: m.Cluster, Member: m.ID, Members: m.Members, Restored: m.Restored, Corrupt: m.Corrupt,
-		Applied: m.Applied, Unapplied: m.Unapplied, Term: m.Term, Last: m.Last, Commit: m.Commit,
+		Applied: m.Applied, Unapplied: m.Unapplied, Term: m.Term, Last: m.Last, Commit: m.Commit, Level: state.LargeValueLevel,
 	}
 	previous := bootstrap.Previous{Voters: m.Voters}
 	if f.Record != nil {
@@ -307,7 +307,7 @@ func (e *EtcdDir) create(ctx context.Context, origin *peerapi.Origin, f *bootstr
 		if err != nil {
 			return err
 		}
-		e.Env.Log.Info("imported etcd's data", "cluster", admintypes.HexID(f.Cluster), "revision", r.Revision, "keys", r.Keys, "leases", r.Leases, "users", r.Users, "roles", r.Roles)
+		e.Env.Log.Info("imported etcd's data", "cluster", admintypes.HexID(f.Cluster), "revision", r.Revision, "keys", r.Keys, "leases", r.Leases, "users", r.Users, "roles", r.Roles, "feature-level", f.Level)
 		return state.StartAt(engine, index, term)
 	}
 	boot := replica.Bootstrap{Cluster: f.Cluster, Member: f.Member, Voters: f.Voters, Index: index, Term: term}

@@ -26,12 +26,22 @@ type Waiting struct {
 	ExpectedBy atomic.Pointer[MemberList]
 }
 
+// Status returns the response to a peer. A member that has chosen large rows responds like a running
+// member, because an earlier release would derive a different origin from its offer.
+func (m *Waiting) Status() *PeerStatus {
+	origin := m.Chosen.Load()
+	if origin != nil && origin.Seed.LargeRows() {
+		return &PeerStatus{Cluster: origin.Cluster, Members: origin.Seed.Members, Origin: origin}
+	}
+	return &PeerStatus{Offer: &m.Offer, Origin: origin}
+}
+
 // Handler returns the handler for the member's peer URLs.
 func (m *Waiting) Handler(log *slog.Logger) http.Handler {
 	h := &handler{cluster: m.Offer.Cluster, log: log}
 	mux := http.NewServeMux()
 	mux.Handle("GET "+peerStatusPath, serveToMembers(h, func(context.Context) (*PeerStatus, error) {
-		return &PeerStatus{Offer: &m.Offer, Origin: m.Chosen.Load()}, nil
+		return m.Status(), nil
 	}))
 	mux.HandleFunc("POST "+expectPath, func(w http.ResponseWriter, r *http.Request) {
 		var members MemberList

@@ -9,6 +9,7 @@ import (
 	"io"
 	"net/http"
 	"net/url"
+	"strings"
 	"time"
 
 	"holdfast.dev/holdfast/internal/server/membership"
@@ -50,10 +51,33 @@ type Offer struct {
 	Term   uint64 `json:"term,omitempty"`
 	Last   uint64 `json:"last,omitempty"`
 	Commit uint64 `json:"commit,omitempty"`
+	// Level is the highest feature level at which the member can import together with other members.
+	// Earlier releases omit it, and import at state.StaticLevel.
+	Level uint32 `json:"level,omitempty"`
 
 	Corrupt   bool `json:"corrupt,omitempty"` // etcd's CORRUPT alarm is raised
 	Alone     bool `json:"alone,omitempty"`   // the member will start a single-member cluster
 	FromFlags bool `json:"-"`                 // Members comes from the server's flags, not from etcd's files
+}
+
+// largeRowsTag precedes the digest of a seed that is imported at state.LargeValueLevel. An earlier
+// release would ignore a separate field, and create a different state. With the tag, it finds that its
+// data is not the seed's, and it also passes the tag on to other members.
+const largeRowsTag = "9:"
+
+// WithLargeRows returns o as the seed of an import at state.LargeValueLevel.
+func (o *Offer) WithLargeRows() *Offer {
+	seed := *o
+	seed.Digest = largeRowsTag + o.Digest
+	return &seed
+}
+
+// LargeRows reports whether o is a result of WithLargeRows.
+func (o *Offer) LargeRows() bool { return strings.HasPrefix(o.Digest, largeRowsTag) }
+
+// SameData reports whether o describes the same etcd data as another offer or seed.
+func (o *Offer) SameData(other *Offer) bool {
+	return strings.TrimPrefix(o.Digest, largeRowsTag) == strings.TrimPrefix(other.Digest, largeRowsTag)
 }
 
 // Origin identifies the etcd data directory that a cluster was created from.
