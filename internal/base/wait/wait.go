@@ -7,6 +7,7 @@ package wait
 import (
 	"context"
 	"iter"
+	"sync"
 	"time"
 )
 
@@ -45,6 +46,21 @@ func ticks(ctx context.Context, period time.Duration, immediate bool) iter.Seq[t
 			}
 		}
 	}
+}
+
+// ProgressPeriod is the time between two log messages about the progress of long work.
+const ProgressPeriod = 5 * time.Second
+
+// Meanwhile calls f in another goroutine at the end of each period. No call runs after stop returns.
+func Meanwhile(ctx context.Context, period time.Duration, f func()) (stop func()) {
+	ctx, cancel := context.WithCancel(ctx)
+	var running sync.WaitGroup
+	running.Go(func() {
+		for range Every(ctx, period) {
+			f()
+		}
+	})
+	return func() { cancel(); running.Wait() }
 }
 
 // Signal wakes the receiver of a buffered channel. It does nothing if a signal is already pending.

@@ -48,3 +48,16 @@ func TestPeriodicLoops(t *testing.T) {
 		})
 	}
 }
+
+func TestMeanwhileCallsUntilStopped(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		calls := 0
+		stop := Meanwhile(t.Context(), 2*time.Second, func() { calls++ })
+		For(t.Context(), 5*time.Second)
+		stop()
+		if For(t.Context(), time.Minute); calls != 2 {
+			t.Errorf("got %d calls, want 2", calls)
+		}
+	})
+}

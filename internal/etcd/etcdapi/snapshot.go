@@ -4,11 +4,13 @@ import (
 	"context"
 	"crypto/sha256"
 	"slices"
+	"sync/atomic"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/base/wait"
 	"holdfast.dev/holdfast/internal/etcd/etcdfile"
 	"holdfast.dev/holdfast/internal/store/state"
 )
@@ -45,6 +47,8 @@ func (s maintenanceServer) Snapshot(_ *pb.SnapshotRequest, ss pb.Maintenance_Sna
 			return s.writeStore(ctx, store, w)
 		})
 	})
+	var sent atomic.Int64
+	defer wait.Meanwhile(ctx, wait.ProgressPeriod, func() { s.log.Info("still writing a snapshot in etcd's format", "sent-bytes", sent.Load()) })()
 	digest := sha256.New()
 	for p := range pieces {
 		digest.Write(p.data)
@@ -55,6 +59,7 @@ func (s maintenanceServer) Snapshot(_ *pb.SnapshotRequest, ss pb.Maintenance_Sna
 				return err
 			}
 		}
+		sent.Add(int64(len(p.data)))
 	}
 	if err := <-ended; err != nil {
 		return err

@@ -264,6 +264,7 @@ func (e *EtcdDir) importFiles(ctx context.Context, f *bootstrap.Findings) (err e
 // complete reads the whole database, adds its revision and digest to the offer, and fits the offer to
 // the flags. A snapshot that is restored for one member needs no digest, because no peer compares it.
 func (e *EtcdDir) complete(ctx context.Context, o *peerapi.Offer, db *etcdimport.Database, path string) (err error) {
+	defer wait.Meanwhile(ctx, wait.ProgressPeriod, func() { e.Env.Log.Info("still checking etcd's data", "path", path) })()
 	if o.Restored && len(o.Members) == 1 {
 		o.Revision, err = db.Check()
 	} else {
@@ -295,6 +296,8 @@ func (e *EtcdDir) announce(ctx context.Context, origin *peerapi.Origin) (stop fu
 // create creates the Raft log and state of the imported member.
 func (e *EtcdDir) create(ctx context.Context, origin *peerapi.Origin, f *bootstrap.Member, db *etcdimport.Database, source string) (err error) {
 	index, term := max(origin.Index, importedIndex), max(origin.Term, 1)
+	var loaded atomic.Int64
+	defer wait.Meanwhile(ctx, wait.ProgressPeriod, func() { e.Env.Log.Info("still importing etcd's data", "imported-bytes", loaded.Load()) })()
 	fill := func(engine *storage.Engine) error {
 		if err := state.Bootstrap(engine, f.Cluster, f.Members, f.Level, false); err != nil {
 			return err
@@ -303,7 +306,7 @@ func (e *EtcdDir) create(ctx context.Context, origin *peerapi.Origin, f *bootstr
 			e.Env.Log.Info("the cluster starts from another member's data, which the leader will send to this member", "cluster", admintypes.HexID(f.Cluster))
 			return nil
 		}
-		r, err := db.Load(ctx, engine, func(int64) {})
+		r, err := db.Load(ctx, engine, func(n int64) { loaded.Add(n) })
 		if err != nil {
 			return err
 		}

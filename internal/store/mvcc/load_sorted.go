@@ -56,6 +56,8 @@ type sortedLoad struct {
 	progress func(int64)
 	rows     int // for the checks of ctx
 
+	unreported, unlogged int64 // the progress that is left for the log rows, and their number
+
 	// versions has the keys: prefix revision(8) sub(4). The values are: uv(length) header [value].
 	versions *storage.Sorter
 	// others has the rows of all other tables. A log row has the size that it makes obsolete instead of
@@ -128,7 +130,8 @@ func (s *sortedLoad) storeVersion(row, value []byte) (err error) {
 		return err
 	}
 	size := int64(len(s.key) + rec.valueLen)
-	s.progress(size - size/4)
+	s.progress(size - size/4*2)
+	s.unreported, s.unlogged = s.unreported+size/4, s.unlogged+1
 	s.w.m.written += versionBytes(s.key, rec.valueLen)
 	s.last, s.last.value = rec, nil
 
@@ -168,6 +171,9 @@ func (s *sortedLoad) storeOther(row, value []byte) error {
 	case tableLive:
 		s.index.addKey(row[2:])
 	case tableLog:
+		share := s.unreported / s.unlogged
+		s.unreported, s.unlogged = s.unreported-share, s.unlogged-1
+		s.progress(share)
 		var log logRow
 		if err := log.decode(row, value); err != nil {
 			return err

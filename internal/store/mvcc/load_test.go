@@ -81,8 +81,16 @@ func (m *model) load(t *testing.T, limits indexLimits, underWay, large bool, sor
 	all := m.export(underWay)
 	if l.sortBytes = 1 << 10; sorted > 0 {
 		n := len(all) * sorted / 100
-		if err := l.AddAll(t.Context(), sourceOf(all[:n]), func(int64) {}); err != nil {
+		var left int64
+		for _, v := range all[:n] {
+			left += int64(len(v.Key) + len(v.Value))
+		}
+		reports := 0
+		if err := l.AddAll(t.Context(), sourceOf(all[:n]), func(size int64) { left, reports = left-size, reports+1 }); err != nil {
 			t.Fatal(err)
+		}
+		if left != 0 || reports != 3*n {
+			t.Errorf("%d progress reports omit %d bytes, want all bytes in three passes over %d versions", reports, left, n)
 		}
 		all = all[n:]
 	}
