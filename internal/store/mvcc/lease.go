@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"cmp"
 	"encoding/binary"
+	"errors"
 	"slices"
 
 	"holdfast.dev/holdfast/internal/base/ordered"
@@ -85,8 +86,20 @@ func (s *Space) LeaseKeys(r storage.Reader, id int64) (keys [][]byte, err error)
 	return keys, err
 }
 
-// EachLeaseKey calls f for the keys attached to a lease, in key order, until f returns an error. The
-// key is valid only during the call.
+// SkipTo, returned by the callback of EachLeaseKey, skips the keys below Key. Key must be above
+// the current key. A nil Key skips all remaining keys.
+type SkipTo struct{ Key []byte }
+
+// Error implements error.
+func (*SkipTo) Error() string { return "mvcc: skip keys" }
+
+// skips reports whether s, which may be nil, excludes key.
+func (s *SkipTo) skips(key []byte) bool {
+	return s != nil && (s.Key == nil || bytes.Compare(key, s.Key) < 0)
+}
+
+// EachLeaseKey calls f for the keys attached to a lease, in key order, until f returns an error other
+// than SkipTo. The key is valid only during the call.
 func (s *Space) EachLeaseKey(r storage.Reader, id int64, f func(key []byte) error) error {
 	it, err := r.NewIter(storage.Span{})
 	if err != nil {
@@ -101,9 +114,15 @@ func (s *Space) EachLeaseKey(r storage.Reader, id int64, f func(key []byte) erro
 func (s *Space) attached(it *storage.Iterator, id int64, f func(key []byte) error) error {
 	start := appendAttachedKey(nil, s.id, id, nil)
 	it.SetBounds(storage.Span{Start: start, End: ordered.PrefixEnd(start)})
-	for ok := it.First(); ok; ok = it.NextPrefix() {
-		if err := f(it.Key()[len(start):]); err != nil {
+	for ok := it.First(); ok; {
+		err := f(it.Key()[len(start):])
+		switch skip, skips := errors.AsType[*SkipTo](err); {
+		case skips:
+			ok = skip.Key != nil && it.SeekGE(appendAttachedKey(nil, s.id, id, skip.Key))
+		case err != nil:
 			return err
+		default:
+			ok = it.NextPrefix()
 		}
 	}
 	return it.Err()
@@ -224,9 +243,20 @@ func (w *Writer) EachLeaseKey(id int64, f func(key []byte) error) error {
 		}
 	}
 	slices.SortFunc(written, bytes.Compare)
+	var skip *SkipTo // the latest request of f, which applies to both written and stored keys
+	visit := func(key []byte) error {
+		if skip.skips(key) {
+			return nil
+		}
+		err := f(key)
+		if next, ok := errors.AsType[*SkipTo](err); ok {
+			skip, err = next, nil
+		}
+		return err
+	}
 	writtenBelow := func(key []byte) error {
 		for ; len(written) > 0 && (key == nil || bytes.Compare(written[0], key) < 0); written = written[1:] {
-			if err := f(written[0]); err != nil {
+			if err := visit(written[0]); err != nil {
 				return err
 			}
 		}
@@ -234,13 +264,16 @@ func (w *Writer) EachLeaseKey(id int64, f func(key []byte) error) error {
 	}
 	w.packed.sort()
 	err = w.s.attached(it, id, func(key []byte) error {
+		if skip.skips(key) {
+			return skip
+		}
 		if n, _ := w.overlay.find(key); n >= 0 && w.overlay.entries[n].head != 0 || w.packed.hides(key, w.current()) {
 			return nil
 		}
 		if err := writtenBelow(key); err != nil {
 			return err
 		}
-		return f(key)
+		return visit(key)
 	})
 	if err != nil {
 		return err

@@ -1,7 +1,10 @@
 package state
 
 import (
+	"sort"
+
 	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/base/ordered"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/store/catalog"
 	"holdfast.dev/holdfast/internal/store/mvcc"
@@ -174,12 +177,31 @@ func (a *authorizer) attached(who *policy.Principal, lease int64, verb policy.Ve
 
 // eachAttached takes its inputs by value, so that they escape to the heap only if keys are checked.
 func (a authorizer) eachAttached(who policy.Principal, lease int64, verb policy.Verb) (denied *fault.Error, err error) {
+	const skipEvery = 4 // a seek costs more than the checks of a small lease
+	checked := 0
 	err = a.facts.eachLeaseKey(lease, func(key []byte) error {
 		denied = a.key(&who, mvcc.SpaceEtcd, key, verb)
+		if checked++; denied == nil && checked%skipEvery == 0 {
+			return a.skipPermitted(&who, key, verb)
+		}
 		return asError(denied, nil)
 	})
 	if denied != nil {
 		return denied, nil
 	}
 	return nil, err
+}
+
+// skipPermitted finds the shortest prefix of key under which who may access all later keys, and
+// returns the mvcc.SkipTo for those keys, or nil. The check of a lease therefore grows with the number
+// of permissions instead of the number of keys.
+func (a *authorizer) skipPermitted(who *policy.Principal, key []byte, verb policy.Verb) error {
+	n := sort.Search(len(key), func(n int) bool {
+		rest := policy.Span{Start: key, End: ordered.PrefixEnd(key[:n])}
+		return policy.Decide(&a.view, who, verb, &policy.Resource{Space: policy.EtcdKey, Span: rest}).Allowed
+	})
+	if n == len(key) {
+		return nil
+	}
+	return &mvcc.SkipTo{Key: ordered.PrefixEnd(key[:n])}
 }
