@@ -30,6 +30,9 @@ type file struct {
 
 	name string     // for messages
 	doc  *yaml.Node // for line numbers, and to distinguish an empty value from a missing key
+	// excerpts has, by section and name, a document with only that entry. It spares each look-up a
+	// search of the whole section.
+	excerpts map[[2]string]*yaml.Node
 }
 
 // load reads a file, or standard input if name is "-", and the files that it refers to.
@@ -69,7 +72,23 @@ func parse(name string, text []byte) (*file, error) {
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", name, err)
 	}
+	f.excerpts = excerptsOf(f.doc)
 	return f, nil
+}
+
+func excerptsOf(doc *yaml.Node) map[[2]string]*yaml.Node {
+	mapping := func(key, value *yaml.Node) *yaml.Node {
+		return &yaml.Node{Kind: yaml.MappingNode, Content: []*yaml.Node{key, value}}
+	}
+	excerpts := map[[2]string]*yaml.Node{}
+	sections, _ := userfile.Entries(doc) // decoding has reported the errors
+	for _, section := range sections {
+		entries, _ := userfile.Entries(section.Value)
+		for _, e := range entries {
+			excerpts[[2]string{section.Key.Value, e.Key.Value}] = mapping(section.Key, mapping(e.Key, e.Value))
+		}
+	}
+	return excerpts
 }
 
 // position identifies a key of a file. The key does not have to be present.
@@ -85,14 +104,22 @@ func (p position) key(name string) position { return p.file.at(append(slices.Cli
 // entry returns the name of the key in reports, such as cas.web.policy.
 func (p position) entry() string { return strings.Join(p.path, ".") }
 
+func (p position) locate() (userfile.Key, *yaml.Node) {
+	doc := p.file.doc
+	if len(p.path) >= 2 {
+		doc = cmp.Or(p.file.excerpts[[2]string(p.path)], doc)
+	}
+	return userfile.Locate(doc, p.path...)
+}
+
 // value returns nil if the key is not present.
 func (p position) value() *yaml.Node {
-	_, value := userfile.Locate(p.file.doc, p.path...)
+	_, value := p.locate()
 	return value
 }
 
 func (p position) String() string {
-	key, _ := userfile.Locate(p.file.doc, p.path...)
+	key, _ := p.locate()
 	return p.file.name + ": " + key.String()
 }
 

@@ -57,6 +57,7 @@ type step struct {
 // plan lists the steps that make a state match a file.
 type plan struct {
 	*state
+	accessIndex
 	file     *file
 	warnings io.Writer
 
@@ -71,6 +72,7 @@ type plan struct {
 // newPlan validates the whole file against s, and returns the errors of all its entries.
 func newPlan(f *file, s *state, warnings io.Writer) (*plan, error) {
 	p := &plan{state: s, file: f, warnings: warnings, skipped: []item{}, kinds: map[string]string{}, trials: map[string]request{}, issuers: map[string]pkitypes.Info{}}
+	p.accessIndex = indexAccess(&s.access)
 	for name, ca := range s.cas {
 		p.issuers[name] = ca.Info
 	}
@@ -115,7 +117,7 @@ func (p *plan) add(at position, action string, details []string, send request, n
 // reports whether it did. The command restores it.
 func (p *plan) skipWithdrawn(at position, gives []string, command string) bool {
 	gives = slices.DeleteFunc(gives, func(what string) bool {
-		return !slices.Contains(p.access.Withdrawn, authority.WithdrawalID(at.entry(), what))
+		return !p.withdrawn[authority.WithdrawalID(at.entry(), what)]
 	})
 	if len(gives) > 0 {
 		p.skip(at, "the file would restore what an admin withdrew by hand (%s); make the file match `holdfast apply --export`, or restore it with `holdfast %s`", strings.Join(gives, ", "), command)

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"slices"
 	"strings"
 	"time"
 
@@ -79,19 +78,6 @@ func readState(ctx context.Context, c api.Caller) (*state, error) {
 	s.level = upgrade.FeatureLevel
 	s.backups, err = api.BackupStatus.Call(ctx, c, api.None{})
 	return s, err
-}
-
-// subject returns the subject with the given name, or nil.
-func (s *state) subject(name string) *admintypes.Identity {
-	if i := slices.IndexFunc(s.access.Identities, func(i admintypes.Identity) bool { return i.Managed && i.Name == name }); i >= 0 {
-		return &s.access.Identities[i]
-	}
-	return nil
-}
-
-// removed reports whether an admin has removed the name and has not added it again.
-func (s *state) removed(name string) bool {
-	return slices.Contains(s.access.Removed, name) && s.subject(name) == nil
 }
 
 // export returns the file that declares s. It omits whatever gives no access anymore, so that the

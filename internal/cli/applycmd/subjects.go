@@ -62,12 +62,46 @@ func exportSubject(have admintypes.Permissions) (e subjectEntry) {
 	return e
 }
 
+// accessIndex holds the lists of an admintypes.AccessList by name.
+type accessIndex struct {
+	identities             map[string][]admintypes.Identity
+	everRemoved, withdrawn map[string]bool
+}
+
+func indexAccess(list *admintypes.AccessList) accessIndex {
+	x := accessIndex{map[string][]admintypes.Identity{}, map[string]bool{}, map[string]bool{}}
+	for _, i := range list.Identities {
+		x.identities[i.Name] = append(x.identities[i.Name], i)
+	}
+	for _, name := range list.Removed {
+		x.everRemoved[name] = true
+	}
+	for _, id := range list.Withdrawn {
+		x.withdrawn[id] = true
+	}
+	return x
+}
+
+// subject returns the subject with the given name, or nil.
+func (x accessIndex) subject(name string) *admintypes.Identity {
+	for _, i := range x.identities[name] {
+		if i.Managed {
+			return &i
+		}
+	}
+	return nil
+}
+
+// removed reports whether an admin has removed the name and has not added it again.
+func (x accessIndex) removed(name string) bool { return x.everRemoved[name] && x.subject(name) == nil }
+
 // removeSubjects plans the removal of the absent subjects. Their client certificates and grants can
 // exist without them, for example after a restore.
 func (p *plan) removeSubjects() {
-	all := slices.Clone(p.access.Identities)
+	all, added := slices.Clone(p.access.Identities), map[string]bool{}
 	for _, g := range sorted(p.grants) {
-		if g.Revoked == nil && p.file.Subjects[g.To].Absent && !slices.ContainsFunc(all, func(i admintypes.Identity) bool { return i.Name == g.To }) {
+		if g.Revoked == nil && p.file.Subjects[g.To].Absent && p.identities[g.To] == nil && !added[g.To] {
+			added[g.To] = true
 			all = append(all, admintypes.Identity{Name: g.To, Kind: authority.ClientCA})
 		}
 	}
@@ -105,11 +139,11 @@ func (p *plan) planSubject(name string, e subjectEntry) (err error) {
 		return at.wrap(err)
 	}
 	p.kinds[name] = want.Kind
-	shares := func(i admintypes.Identity) bool { return i.Name == name && i.Kind == want.Kind }
+	shares := func(i admintypes.Identity) bool { return i.Kind == want.Kind }
 	switch have := p.subject(name); {
 	case p.removed(name):
 		p.skip(at, "the subject was removed; mark it as absent, or run `holdfast access add %s` with its permissions", name)
-	case have == nil && !e.Adopt && slices.ContainsFunc(p.access.Identities, shares):
+	case have == nil && !e.Adopt && slices.ContainsFunc(p.identities[name], shares):
 		p.skip(at, "existing credentials have this name; review them with `holdfast access show %s`, and set adopt: true to give them the permissions", name)
 	case have == nil && p.skipWithdrawn(at, want.Gains(admintypes.Permissions{}), "access add "+name): // lost in a restore
 	case have == nil:
