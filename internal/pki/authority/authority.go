@@ -136,6 +136,7 @@ func New(o Options) *Authority {
 	a.records = &records{base: b}
 	a.Usage = &Usage{base: b, pending: map[string]time.Time{}}
 	a.Unrecorded = &Unrecorded{base: b, own: a.ClusterIssuers, records: a.records, presented: map[policy.Certificate]*x509.Certificate{}}
+	b.byHolder = &holderIndex{base: b, limit: maxHeldRows, lock: make(chan struct{}, 1)}
 	a.Inventory = &Inventory{base: b, own: a.ClusterIssuers, directory: a.Directory, records: a.records, uses: a.Usage}
 	a.Listing = &Listing{base: b, directory: a.Directory, records: a.records, inventory: a.Inventory, uses: a.Usage, step: indexStep, lock: make(chan struct{}, 1)}
 	a.CRLs = &CRLs{base: b, own: a.ClusterIssuers, directory: a.Directory, signers: a.signers}

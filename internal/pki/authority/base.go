@@ -20,6 +20,8 @@ import (
 type base struct {
 	o     Options
 	space caspace.Space
+
+	byHolder *holderIndex
 }
 
 // row returns the value of a row, or nil if the row does not exist. The read is linearizable.

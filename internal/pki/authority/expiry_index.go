@@ -146,17 +146,12 @@ func newExpiryIndex(ctx context.Context, b *base) (*expiryIndex, error) {
 // After errIndexStale, the index must be discarded. After any other error, it can be advanced again.
 func (x *expiryIndex) advance(ctx context.Context, revision int64, budget int) (ready bool, err error) {
 	for i := range x.rows {
-		for f := &x.rows[i]; f.resume != nil || f.revision < revision; {
+		for f := &x.rows[i]; f.behind(revision); {
 			if budget <= 0 {
 				return false, nil
 			}
-			var n int
-			if f.resume != nil {
-				n, err = x.scanRows(ctx, f, min(budget, scanPage))
-			} else {
-				n, err = x.followRows(ctx, f, revision)
-			}
-			if err = cmp.Or(err, ctx.Err()); err != nil {
+			n, err := f.step(ctx, x.base, revision, min(budget, scanPage))
+			if err != nil {
 				return false, err
 			}
 			budget -= n
@@ -174,9 +169,21 @@ func (x *expiryIndex) advance(ctx context.Context, revision int64, budget int) (
 	return true, nil
 }
 
+func (f *followedRows) behind(revision int64) bool { return f.resume != nil || f.revision < revision }
+
+// step reads the next rows or changes up to revision, and returns their cost in rows.
+func (f *followedRows) step(ctx context.Context, b *base, revision int64, limit int) (n int, err error) {
+	if f.resume != nil {
+		n, err = f.scanRows(ctx, b, limit)
+	} else {
+		n, err = f.followRows(ctx, b, revision)
+	}
+	return n, cmp.Or(err, ctx.Err())
+}
+
 // scanRows reads the next page of f, and returns the number of rows.
-func (x *expiryIndex) scanRows(ctx context.Context, f *followedRows, limit int) (int, error) {
-	page, err := x.space.Range(ctx, mvcc.Query{Span: storage.Span{Start: f.resume, End: f.span.End}, Limit: int64(limit), NoCount: true}, true)
+func (f *followedRows) scanRows(ctx context.Context, b *base, limit int) (int, error) {
+	page, err := b.space.Range(ctx, mvcc.Query{Span: storage.Span{Start: f.resume, End: f.span.End}, Limit: int64(limit), NoCount: true}, true)
 	if err != nil {
 		return 0, err
 	}
@@ -192,8 +199,8 @@ func (x *expiryIndex) scanRows(ctx context.Context, f *followedRows, limit int) 
 }
 
 // followRows reads the next changes of f up to revision, and returns their cost in rows.
-func (x *expiryIndex) followRows(ctx context.Context, f *followedRows, revision int64) (n int, err error) {
-	changes, next, err := x.o.Core.AuthorityHistory(ctx, x.o.System, f.span, f.revision+1, revision, historyBytes)
+func (f *followedRows) followRows(ctx context.Context, b *base, revision int64) (n int, err error) {
+	changes, next, err := b.o.Core.AuthorityHistory(ctx, b.o.System, f.span, f.revision+1, revision, historyBytes)
 	if errors.Is(err, mvcc.ErrCompacted) {
 		return 0, errIndexStale
 	}

@@ -265,6 +265,18 @@ func (gs *Grants) findGrant(ctx context.Context, id string) (*grantRecord, error
 	return parseGrant(kv)
 }
 
+// HeldBy returns the grants to a name whose ID is at least from, including revoked and expired grants.
+func (gs *Grants) HeldBy(ctx context.Context, name, from string) (list []pkitypes.Grant, err error) {
+	err = gs.byHolder.scan(ctx, grantPrefix, from, name, func(kv *mvcc.KV) error {
+		g, err := parseGrant(kv)
+		if err == nil && g.To == name {
+			list = append(list, g.Grant)
+		}
+		return err
+	})
+	return list, err
+}
+
 // appliedGrant returns a grant from this member's local state, or nil if there is none.
 func (b *base) appliedGrant(ctx context.Context, id string) (*grantRecord, error) {
 	kv, err := b.space.Get(ctx, grantKey(id), true)

@@ -40,11 +40,13 @@ type CredentialRows struct {
 	Kinds  []string
 	Shared bool // the range may contain credentials with Credential.Shared set
 	// Names, if not nil, lists credentials that are not stored in SpaceCA, in order. Each of them
-	// counts as a row without a value.
-	Names func(ctx context.Context) ([]string, error)
+	// counts as a row without a value. If subject is not empty, Names may omit other subjects.
+	Names func(ctx context.Context, subject string) ([]string, error)
 	// Read describes the row whose key is Prefix followed by name. It returns nil if the row does
 	// not grant access.
 	Read func(ctx context.Context, name string, value []byte) (*pkitypes.Credential, error)
+
+	indexed bool // holderIndex can read the rows
 }
 
 // span returns the key range of the rows, excluding keys before from.
@@ -65,6 +67,12 @@ type Inventory struct {
 
 // Credentials returns a page of credentials.
 func (in *Inventory) Credentials(ctx context.Context, q pkitypes.CredentialQuery) (*pkitypes.CredentialPage, error) {
+	return in.CredentialsOf(ctx, "", q)
+}
+
+// CredentialsOf is like Credentials, but may omit the credentials of other subjects unless subject is
+// empty.
+func (in *Inventory) CredentialsOf(ctx context.Context, subject string, q pkitypes.CredentialQuery) (*pkitypes.CredentialPage, error) {
 	if q.Kind != "" && !slices.Contains(credentialKinds(), q.Kind) {
 		return nil, pkitypes.ErrBadRequest.WithHint("use one of these credential kinds: %s", strings.Join(credentialKinds(), ", "))
 	}
@@ -82,7 +90,7 @@ func (in *Inventory) Credentials(ctx context.Context, q pkitypes.CredentialQuery
 		if string(span.Start) >= string(span.End) {
 			continue
 		}
-		err := in.scanRows(ctx, rows, span, seen > 0, func(kv *mvcc.KV) error {
+		err := in.scanRows(ctx, rows, span, subject, seen > 0, func(kv *mvcc.KV) error {
 			if seen++; seen > searchPage || len(out.Credentials) == scanPage {
 				out.Next = string(kv.Key)
 				return caspace.ErrStop
@@ -111,12 +119,15 @@ func (in *Inventory) Credentials(ctx context.Context, q pkitypes.CredentialQuery
 	return out, in.addExportTargets(ctx, q, created, out)
 }
 
-// scanRows calls f with each of the rows in span.
-func (in *Inventory) scanRows(ctx context.Context, rows CredentialRows, span storage.Span, local bool, f func(*mvcc.KV) error) error {
+// scanRows calls f with each of the rows in span, except that it may omit other subjects.
+func (in *Inventory) scanRows(ctx context.Context, rows CredentialRows, span storage.Span, subject string, local bool, f func(*mvcc.KV) error) error {
+	if rows.indexed && subject != "" {
+		return in.byHolder.scan(ctx, rows.Prefix, string(span.Start[len(rows.Prefix):]), subject, f)
+	}
 	if rows.Names == nil {
 		return in.space.Scan(ctx, span, local, f)
 	}
-	names, err := rows.Names(ctx)
+	names, err := rows.Names(ctx, subject)
 	for _, name := range names {
 		if key := rows.Prefix + name; err == nil && key >= string(span.Start) {
 			err = f(&mvcc.KV{Key: []byte(key)})
@@ -128,7 +139,7 @@ func (in *Inventory) scanRows(ctx context.Context, rows CredentialRows, span sto
 // sources returns the row ranges that can contain matches for q, in key order.
 func (in *Inventory) sources(ctx context.Context, q pkitypes.CredentialQuery) ([]CredentialRows, error) {
 	all := append(slices.Clone(in.o.Credentials),
-		CredentialRows{Prefix: grantPrefix, Kinds: []string{kindRequestToken, kindClientGrant, kindCFSSLKey, kindOIDCGrant}, Shared: true, Read: in.readGrant},
+		CredentialRows{Prefix: grantPrefix, Kinds: []string{kindRequestToken, kindClientGrant, kindCFSSLKey, kindOIDCGrant}, Shared: true, Read: in.readGrant, indexed: true},
 		CredentialRows{Prefix: tokenPrefix, Kinds: []string{kindJoinToken}, Read: in.readJoinToken},
 		CredentialRows{Prefix: joinSecretPrefix, Kinds: []string{pkitypes.KindJoinSecret}, Shared: true, Read: readJoinSecret},
 	)
@@ -187,7 +198,7 @@ func (in *Inventory) certificates(n, generation *CA) CredentialRows {
 			return nil, err
 		}
 		c := &pkitypes.Credential{
-			ID: kindCertificate + "/" + n.Name + "/" + serial, Kind: kind, Subject: cmp.Or(r.Subject, strings.Join(r.Hosts, ",")), Authority: n.Name, Via: r.via(),
+			ID: kindCertificate + "/" + n.Name + "/" + serial, Kind: kind, Subject: r.holder(), Authority: n.Name, Via: r.via(),
 			Created: r.NotBefore, By: r.By, Parent: r.Parent, Expires: r.NotAfter, Renewable: renewable,
 		}
 		if r.By == in.o.System.String() {
@@ -195,7 +206,7 @@ func (in *Inventory) certificates(n, generation *CA) CredentialRows {
 		}
 		return c, nil
 	}
-	return CredentialRows{Prefix: string(issuedKey(issuer, "")), Kinds: []string{kind}, Read: read}
+	return CredentialRows{Prefix: string(issuedKey(issuer, "")), Kinds: []string{kind}, Read: read, indexed: true}
 }
 
 // renews reports whether n, the current generation of a CA, would renew a certificate now, unless

@@ -62,6 +62,27 @@ func (rs *records) eachIssued(ctx context.Context, issuer string, each func(seri
 	}))
 }
 
+// eachNamed is like eachIssued for the certificates with one common name. It begins at the serial
+// number from, and visits the lower serial numbers last.
+func (rs *records) eachNamed(ctx context.Context, issuer, name, from string, each func(serial string, r *issuedRecord) (bool, error)) error {
+	prefix, on, wrapped := string(issuedKey(issuer, "")), true, false
+	visit := caspace.JSON(func(kv *mvcc.KV, r issuedRecord) (err error) {
+		serial := string(kv.Key[len(prefix):])
+		if on = !wrapped || serial < from; on && r.Subject == name {
+			on, err = each(serial, &r)
+		}
+		if err == nil && !on {
+			err = caspace.ErrStop
+		}
+		return err
+	})
+	if err := rs.byHolder.scan(ctx, prefix, from, name, visit); err != nil || !on || from == "" {
+		return err
+	}
+	wrapped = true
+	return rs.byHolder.scan(ctx, prefix, "", name, visit)
+}
+
 // revocation returns the revocation record of a certificate, or nil if it is not revoked.
 func (rs *records) revocation(ctx context.Context, issuer, serial string) (r *revokedRecord, err error) {
 	_, err = rs.space.Load(ctx, state.RevokedKey(policy.Certificate{Issuer: issuer, Serial: serial}), false, &r)

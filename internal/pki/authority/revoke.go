@@ -35,6 +35,9 @@ type RevokeRequest struct {
 	Force       bool   // revoke even the last admin certificate, or certificates needed for quorum
 
 	grant *grantRecord // the requester's grant; nil for an admin
+	// resume, if not nil, holds the serial number at which the search for CommonName begins, so that
+	// a transaction does not read again what all previous transactions have revoked.
+	resume *string
 }
 
 // revokedRecord is the row of a revocation.
@@ -180,6 +183,7 @@ func (rv *Revoker) plan(ctx context.Context, n *CA, r RevokeRequest, reason int)
 
 // revokeAll revokes the certificates of one issuer that r selects.
 func (rv *Revoker) revokeAll(ctx context.Context, who policy.Principal, n *CA, r RevokeRequest, reason int) (all []pkitypes.Revoked, err error) {
+	r.resume = new(string)
 	for range 1000 {
 		done, again, err := rv.revokeSome(ctx, who, n, r, reason)
 		if err != nil {
@@ -291,7 +295,7 @@ func (rv *Revoker) findTargets(ctx context.Context, n *CA, issuer string, r Revo
 		return nil, false, pkitypes.ErrBadRequest.WithHint("specify exactly one of a serial number, a certificate and a common name")
 	}
 	if r.CommonName != "" {
-		return rv.findTargetsByName(ctx, n, issuer, r.CommonName)
+		return rv.findTargetsByName(ctx, n, issuer, r.CommonName, cmp.Or(r.resume, new(string)))
 	}
 	serial := ""
 	if r.Certificate != nil {
@@ -371,13 +375,10 @@ func parseRevocation(kv *mvcc.KV) (*revokedRecord, error) {
 }
 
 // findTargetsByName finds the unrevoked certificates with the given common name that are unexpired
-// or still renewable.
-func (rv *Revoker) findTargetsByName(ctx context.Context, n *CA, issuer, name string) (list []revocationTarget, more bool, err error) {
+// or still renewable. It moves resume to the first result.
+func (rv *Revoker) findTargetsByName(ctx context.Context, n *CA, issuer, name string, resume *string) (list []revocationTarget, more bool, err error) {
 	known := false
-	err = rv.records.eachIssued(ctx, issuer, func(serial string, r *issuedRecord) (bool, error) {
-		if r.Subject != name {
-			return true, nil
-		}
+	err = rv.records.eachNamed(ctx, issuer, name, *resume, func(serial string, r *issuedRecord) (bool, error) {
 		known = true
 		over := rv.o.Now().After(r.NotAfter)
 		if over {
@@ -399,6 +400,7 @@ func (rv *Revoker) findTargetsByName(ctx context.Context, n *CA, issuer, name st
 			return false, nil
 		}
 		list = append(list, revocationTarget{serial: serial, record: *r, expired: over})
+		*resume = list[0].serial
 		return true, nil
 	})
 	if err == nil && !known {

@@ -104,7 +104,7 @@ func (s *Service) addSubject(ctx context.Context, who policy.Principal, r admint
 	if r.Password != "" || r.Existing {
 		return nil, errInvalid.WithHint("a subject of `holdfast server` has a certificate instead of a password")
 	}
-	all, now, err := s.identities(ctx, who)
+	all, now, err := s.identities(ctx, who, r.Name)
 	if err != nil {
 		return nil, err
 	}

@@ -56,7 +56,7 @@ func (s *Service) askAsIdentity(ctx context.Context, who policy.Principal, r adm
 	if err := s.authorize(who, policy.AccessRead); err != nil {
 		return nil, err
 	}
-	all, now, err := s.identities(ctx, who)
+	all, now, err := s.identities(ctx, who, r.Name)
 	if err != nil {
 		return nil, err
 	}

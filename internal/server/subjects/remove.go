@@ -34,7 +34,7 @@ func (s *Service) Remove(ctx context.Context, who policy.Principal, r admintypes
 	}
 	out := &admintypes.AccessRemoved{Name: r.Name, Kind: r.Kind, Revoked: []pkitypes.Revoked{}}
 	for try := range maxTries {
-		all, now, err := s.identities(ctx, who)
+		all, now, err := s.identities(ctx, who, r.Name)
 		if err != nil {
 			return nil, err
 		}
@@ -155,34 +155,31 @@ func (s *Service) revokeJoinTokens(ctx context.Context, who policy.Principal, ou
 // more than one page of certificates, revokeGrants sets out.Next and returns.
 func (s *Service) revokeGrants(ctx context.Context, who policy.Principal, from string, out *admintypes.AccessRemoved) error {
 	first, position, _ := strings.Cut(from, "/")
-	for next, more := first, true; more; more = next != "" {
-		grants, err := s.o.Authority.Grants.Grants(ctx, "", next)
+	grants, err := s.o.Authority.Grants.HeldBy(ctx, out.Name, first)
+	if err != nil {
+		return err
+	}
+	for _, g := range grants {
+		if (g.Client || g.Authority == authority.ClientCA) && out.Kind != kindClient {
+			continue
+		}
+		if g.Revoked == nil {
+			if _, err := s.o.Authority.Grants.RevokeGrant(ctx, who, g.ID); err != nil {
+				return err
+			}
+			out.Grants = append(out.Grants, g.ID)
+		}
+		if g.ID != first {
+			position = ""
+		}
+		page, err := s.o.Authority.Revoker.RevokeGranted(ctx, who, g.ID, position, authority.RemovalReason)
 		if err != nil {
 			return err
 		}
-		for _, g := range grants.Grants {
-			if g.To != out.Name || (g.Client || g.Authority == authority.ClientCA) && out.Kind != kindClient {
-				continue
-			}
-			if g.Revoked == nil {
-				if _, err := s.o.Authority.Grants.RevokeGrant(ctx, who, g.ID); err != nil {
-					return err
-				}
-				out.Grants = append(out.Grants, g.ID)
-			}
-			if g.ID != first {
-				position = ""
-			}
-			page, err := s.o.Authority.Revoker.RevokeGranted(ctx, who, g.ID, position, authority.RemovalReason)
-			if err != nil {
-				return err
-			}
-			if out.Revoked = append(out.Revoked, page.Revoked...); page.Next != "" {
-				out.Next = g.ID + "/" + page.Next
-				return nil
-			}
+		if out.Revoked = append(out.Revoked, page.Revoked...); page.Next != "" {
+			out.Next = g.ID + "/" + page.Next
+			return nil
 		}
-		next = grants.Next
 	}
 	return nil
 }

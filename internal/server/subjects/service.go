@@ -123,7 +123,7 @@ func (s *Service) List(ctx context.Context, who policy.Principal, name string) (
 	if err := s.authorize(who, policy.AccessRead); err != nil {
 		return nil, err
 	}
-	all, now, err := s.identities(ctx, who)
+	all, now, err := s.identities(ctx, who, "")
 	if err != nil {
 		return nil, err
 	}
@@ -167,11 +167,13 @@ func (set identitySet) get(name, kind string) *admintypes.Identity {
 
 // identities returns all identities, sorted by name and kind. The credentials are read before the
 // snapshot, so the snapshot has the subject of every certificate that a concurrent request added.
-func (s *Service) identities(ctx context.Context, who policy.Principal) ([]*admintypes.Identity, snapshot, error) {
+//
+// If only is not empty, the result is complete only for that name and for the admins' certificates.
+func (s *Service) identities(ctx context.Context, who policy.Principal, only string) ([]*admintypes.Identity, snapshot, error) {
 	set, userKind := identitySet{}, admintypes.KindUser
 	if s.o.Mode == config.ModeServer {
 		userKind = kindClient // a client certificate acts as the etcd user with its name
-		if err := s.addCredentials(ctx, set); err != nil {
+		if err := s.addCredentials(ctx, set, only); err != nil {
 			return nil, snapshot{}, err
 		}
 	}
@@ -179,15 +181,16 @@ func (s *Service) identities(ctx context.Context, who policy.Principal) ([]*admi
 	if err != nil {
 		return nil, now, err
 	}
-	for _, name := range now.users.Users() {
+	users, subjects := now.selected(only)
+	for _, name := range users {
 		i := set.get(name, userKind)
 		i.User = describeUser(now.users, name)
 		i.EquivalentToAdmin = s.o.Mode == config.ModeEtcd && now.users.HasRole(name, state.RootName)
 	}
 	if s.o.Mode == config.ModeEtcd {
-		addOwnRoles(now.users, set)
+		addOwnRoles(now.users, set, only)
 	} else {
-		for _, subject := range access.All[*access.Subject](now.subjects) {
+		for _, subject := range subjects {
 			i := set.get(subject.Name, authority.Roles()[subject.Issuer()])
 			i.Managed, i.Permissions = true, permissionsOf(subject)
 		}
@@ -205,12 +208,30 @@ func (s *Service) identities(ctx context.Context, who policy.Principal) ([]*admi
 	}), now, nil
 }
 
+// selected returns the users and subjects with the given name, or all of them if name is empty.
+func (now snapshot) selected(name string) (users []string, subjects []*access.Subject) {
+	if name == "" {
+		return now.users.Users(), access.All[*access.Subject](now.subjects)
+	}
+	if _, ok := now.users.User(name); ok {
+		users = append(users, name)
+	}
+	if subject := access.Get[*access.Subject](now.subjects, name); subject != nil {
+		subjects = append(subjects, subject)
+	}
+	return users, subjects
+}
+
 // addCredentials adds the certificates of the built-in issuers, the grants for client certificates
 // and the standbys.
-func (s *Service) addCredentials(ctx context.Context, set identitySet) error {
+func (s *Service) addCredentials(ctx context.Context, set identitySet, only string) error {
 	for _, kind := range []string{kindAdmin, kindClient, kindAgent, kindKMS, "client-grant", "oidc-grant", admintypes.KindConsulToken, "standby"} {
+		subject := only
+		if kind == kindAdmin || kind == "standby" { // a standby belongs to the admin that created it
+			subject = ""
+		}
 		for q, more := (pkitypes.CredentialQuery{Kind: kind}), true; more; more = q.From != "" {
-			page, err := s.o.Authority.Inventory.Credentials(ctx, q)
+			page, err := s.o.Authority.Inventory.CredentialsOf(ctx, subject, q)
 			if err != nil {
 				return err
 			}

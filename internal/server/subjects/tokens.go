@@ -53,12 +53,12 @@ func (s *Service) RevokeToken(ctx context.Context, who policy.Principal, id stri
 // TokenCredentials adds the Consul tokens of subjects to the inventory of credentials.
 func TokenCredentials(c *core.Core, system policy.Principal) authority.CredentialRows {
 	const kind = admintypes.KindConsulToken
-	names := func(ctx context.Context) (ids []string, _ error) {
+	names := func(ctx context.Context, subject string) (ids []string, _ error) {
 		found, err := c.Access.Read(ctx, system, core.AccessRequest{})
 		if err != nil {
 			return nil, err
 		}
-		for _, t := range access.All[*access.SubjectToken](found.View) {
+		for _, t := range access.Select(found.View, func(t *access.SubjectToken) bool { return subject == "" || t.Subject() == subject }) {
 			ids = append(ids, t.ID)
 		}
 		return ids, nil

@@ -197,9 +197,9 @@ func describePermission(p state.Permission) admintypes.Rule {
 
 // addOwnRoles marks the users that Add has created. It also adds the names whose role remains from
 // an interrupted request.
-func addOwnRoles(users *state.AuthView, set identitySet) {
+func addOwnRoles(users *state.AuthView, set identitySet, only string) {
 	for _, role := range users.Roles() {
-		if name, ok := strings.CutPrefix(role, rolePrefix); ok && access.ValidSubjectName(name) {
+		if name, ok := strings.CutPrefix(role, rolePrefix); ok && (only == "" || name == only) && access.ValidSubjectName(name) {
 			set.get(name, admintypes.KindUser).Managed = true
 		}
 	}

@@ -363,10 +363,8 @@ func (e *editor) delete(o Object) {
 	case *Token:
 		e.revoke(o)
 	case *Subject:
-		for _, t := range All[*SubjectToken](e.View) {
-			if t.Subject() == o.Name {
-				e.remove(t)
-			}
+		for _, t := range Select(e.View, func(t *SubjectToken) bool { return t.Subject() == o.Name }) {
+			e.remove(t)
 		}
 	case *AuthMethod:
 		for _, r := range All[*BindingRule](e.View) {

@@ -137,12 +137,16 @@ func (v *View) Len(kind Kind) int { return v.objects[kind].len }
 func Get[T Object](v *View, key string) (o T) { return typed[T](v.objects[o.Kind()].get(key)) }
 
 // All returns all objects of type T, sorted by key.
-func All[T Object](v *View) []T {
+func All[T Object](v *View) []T { return Select(v, func(T) bool { return true }) }
+
+// Select returns the objects of type T that match, sorted by key.
+func Select[T Object](v *View, match func(T) bool) []T {
 	var zero T
-	t := &v.objects[zero.Kind()]
-	all := make([]T, 0, t.len)
-	for e := range t.each {
-		all = append(all, e.Object.(T))
+	all := []T{}
+	for e := range v.objects[zero.Kind()].each {
+		if o := e.Object.(T); match(o) {
+			all = append(all, o)
+		}
 	}
 	slices.SortFunc(all, func(a, b T) int { return strings.Compare(a.Key(), b.Key()) })
 	return all
