@@ -42,7 +42,8 @@ type gossip struct {
 	rekeyed        chan struct{} // signals that the agent has received a key that it had missed
 	log            *serfLog
 	events         chan serf.Event
-	changedMembers chan []string // names of members that changed, for reconcile
+	changedMembers sync.Map      // its keys are the names of the members that reconcile has yet to look at
+	membersChanged chan struct{} // wakes reconcile; capacity 1
 	nameConflict   atomic.Bool   // another agent may use the same node name; cleared when the catalog accepts this agent
 	conflictLogged sync.Once
 	twin           atomic.Bool // gossip has shown this agent's name and ID at another address
@@ -64,7 +65,7 @@ func newGossip(a *Agent, o GossipOptions) (*gossip, error) {
 	if o.Port == 0 && o.Advertise != "" && o.Advertise != o.Bind {
 		return nil, errors.New("cannot advertise a different address when gossip listens on a random port")
 	}
-	g := &gossip{a: a, o: o, events: make(chan serf.Event, 512), changedMembers: make(chan []string, 512)}
+	g := &gossip{a: a, o: o, events: make(chan serf.Event, 512), membersChanged: make(chan struct{}, 1)}
 	g.queried, g.rekeyed, g.poolChanged = make(chan struct{}, 1), make(chan struct{}, 1), make(chan struct{}, 1)
 	g.o.RetryInterval = cmp.Or(o.RetryInterval, defaultRetryInterval)
 	config := serf.DefaultConfig()
@@ -167,9 +168,10 @@ func (g *gossip) handleEvent(e serf.Event) {
 			g.o.OnAnnouncement(string(e.Payload))
 		}
 	case serf.MemberEvent:
-		names := make([]string, 0, len(e.Members))
 		for _, m := range e.Members {
-			names = append(names, m.Name)
+			if g.a.o.IsLeader != nil {
+				g.changedMembers.Store(m.Name, nil)
+			}
 			g.ids.update(m, e.Type == serf.EventMemberReap || m.Status == serf.StatusLeft)
 			switch e.Type {
 			case serf.EventMemberFailed:
@@ -186,10 +188,7 @@ func (g *gossip) handleEvent(e serf.Event) {
 				g.persistState() // the agent may crash or leave before the next tick
 			}
 		}
-		select {
-		case g.changedMembers <- names:
-		default: // the periodic reconcile picks up these members
-		}
+		wait.Signal(g.membersChanged)
 	}
 }
 

@@ -265,12 +265,25 @@ func TestSuspectedNamesakeIsAConflict(t *testing.T) {
 func TestRegistrationsFollowTheFirstServer(t *testing.T) {
 	t.Parallel()
 	a := build(t, options(t, openDirectory(t), "node-01"))
-	g := &gossip{a: a, changedMembers: make(chan []string, 1)}
+	g := &gossip{a: a}
 	g.handleEvent(serf.MemberEvent{Type: serf.EventMemberJoin, Members: []serf.Member{{Name: "node-02"}}})
 	select {
 	case <-a.kick:
 	default:
 		t.Error("the catalog is not written when a member joins")
+	}
+}
+
+func TestNoFailureOfABurstIsDropped(t *testing.T) {
+	t.Parallel()
+	o := options(t, openDirectory(t), "node-01")
+	o.IsLeader = func() bool { return true }
+	g := &gossip{a: build(t, o), membersChanged: make(chan struct{}, 1)}
+	for i := range 4000 {
+		g.handleEvent(serf.MemberEvent{Type: serf.EventMemberFailed, Members: []serf.Member{{Name: fmt.Sprint("host", i/2)}}})
+	}
+	if first, second := g.collectChanged(), g.collectChanged(); len(first) != 2000 || second != nil || len(g.membersChanged) != 1 {
+		t.Errorf("got %d members and then %d, with %d signals; want 2000, 0 and 1", len(first), len(second), len(g.membersChanged))
 	}
 }
 

@@ -54,8 +54,8 @@ func (g *gossip) reconcile(ctx context.Context) {
 		select {
 		case <-ctx.Done():
 			return
-		case changed = <-g.changedMembers:
-			changed = g.collectChanged(changed)
+		case <-g.membersChanged:
+			changed = g.collectChanged()
 		case <-leads.C:
 		}
 		if !g.a.o.IsLeader() {
@@ -86,18 +86,15 @@ func (g *gossip) reconcile(ctx context.Context) {
 	}
 }
 
-// collectChanged appends the names that are already queued, so that a burst of changes needs only
-// one pass.
-func (g *gossip) collectChanged(names []string) []string {
-	for {
-		select {
-		case more := <-g.changedMembers:
-			names = append(names, more...)
-		default:
-			slices.Sort(names)
-			return slices.Compact(names)
-		}
+// collectChanged returns the sorted names of the members that have changed since the previous call, so
+// that a burst of changes needs only one pass.
+func (g *gossip) collectChanged() (names []string) {
+	for name := range g.changedMembers.Range {
+		g.changedMembers.Delete(name)
+		names = append(names, name.(string))
 	}
+	slices.Sort(names)
+	return names
 }
 
 func (r *reconciler) begin() {
