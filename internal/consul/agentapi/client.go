@@ -124,7 +124,7 @@ func (c *Client) Lookup(ctx context.Context, who policy.Principal, r core.Lookup
 	r.Wait = min(max(r.Wait, 0), maxWait)
 	until := c.o.Now().Add(r.Wait)
 	_, err = c.invoke(ctx, rpcRequest{
-		path: c.detailed(pathLookup, who), who: who, until: until, page: encodePage(&r.Query),
+		path: c.detailed(pathLookup, who), who: who, until: until, page: encodePage(&r.Query), part: encodePart(r.Part),
 		stale: r.Serializable, blocks: r.MinIndex > 0 && r.Wait > 0, knowsLeader: func() bool { return found.KnownLeader || !r.Serializable },
 		buildBody: func() ([]byte, time.Duration) { // a retried blocking query waits only for the remaining time
 			q := r
@@ -200,6 +200,7 @@ func (c *Client) Free(ctx context.Context, address string) (bool, error) {
 // rpcRequest describes one call and its retry policy.
 type rpcRequest struct {
 	page string // see headerPage
+	part string // see headerPart
 
 	path      string
 	who       policy.Principal // the zero value for calls that need no token
@@ -341,6 +342,9 @@ func (c *Client) attemptOn(ctx context.Context, g *generation, address string, q
 	c.present(r.Header, q.who)
 	if c.o.Trusts != nil {
 		r.Header.Set(headerTrusts, c.o.Trusts())
+	}
+	if q.part != "" {
+		r.Header.Set(headerPart, q.part)
 	}
 	if q.page != "" {
 		r.Header.Set(headerPage, q.page)

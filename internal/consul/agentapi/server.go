@@ -119,6 +119,8 @@ type caller struct {
 	// The page of a KV listing that the request asks for; see headerPage.
 	limit    int
 	firstKey string
+
+	part catalog.Part // see headerPart
 }
 
 // Serve handles connections from l until ctx is done or l fails. Serve closes l and returns after
@@ -379,6 +381,7 @@ func (s *Server) lookup(ctx context.Context, from caller, body []byte) (result [
 		return nil, refusal{err}
 	}
 	q.Query.Limit, q.Query.From = from.limit, from.firstKey
+	q.Part, q.Shared = from.part, true
 	look := func(ctx context.Context) error {
 		found, err := s.o.Directory.Lookup(ctx, from.who, q)
 		if !from.details {

@@ -40,7 +40,7 @@ func TestEveryCall(t *testing.T) {
 	if asked.Wait > time.Minute || asked.Wait < 50*time.Second {
 		t.Errorf("asked to wait %v", asked.Wait)
 	}
-	if asked.Wait = q.Wait; asked != q {
+	if asked.Wait, q.Shared = q.Wait, true; asked != q { // the server only encodes the answer
 		t.Errorf("the directory was asked %+v", asked)
 	}
 	if got, err := c.Discover(t.Context(), anybody, set()); err != nil || !reflect.DeepEqual(got, outcome) || !reflect.DeepEqual(did, set()) {

@@ -59,6 +59,7 @@ func (s *Server) callerOf(r *http.Request) caller {
 	from, _ := r.Context().Value(callerKey{}).(caller)
 	from.conn, from.details = from.who, r.URL.RawQuery == queryDetails
 	from.limit, from.firstKey = decodePage(r.Header)
+	from.part = decodePart(r.Header)
 	escaped := r.Header.Get(headerToken)
 	secret, err := url.QueryUnescape(escaped)
 	if err != nil {

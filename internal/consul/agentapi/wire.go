@@ -131,7 +131,12 @@ func decodeLookup(b []byte) (core.LookupRequest, error) {
 func appendFound(b []byte, f *core.Answer) []byte {
 	b = append(b, foundFlags(f))
 	b = binary.AppendUvarint(b, uint64(max(f.LastContact, 0)))
-	return catalog.AppendAnswer(b, &f.Answer)
+	if len(f.Instances) == 0 {
+		return catalog.AppendAnswer(b, &f.Answer)
+	}
+	// One change wakes the same query on many agents.
+	shared, _ := f.Encoded("agent", func() ([]byte, error) { return catalog.AppendAnswer(nil, &f.Answer), nil })
+	return append(b, shared...)
 }
 
 func decodeFound(b []byte) (core.Answer, error) {

@@ -32,6 +32,7 @@ type call struct {
 	denial   error            // the last permission check of this agent that failed
 	lacks    permission       // what the last failed call of check required
 	shared   bool             // the servers' policy applies even if this agent has no ACLs; see shared
+	part     catalog.Part     // see core.LookupRequest.Part
 	hid      bool             // a list of this agent was filtered
 	read     queryOptions     // set by parseReading
 
@@ -55,6 +56,7 @@ type queryOptions struct {
 	stale, consistent bool
 	maxStale          time.Duration // staleness limit for stale reads; 0 means no limit
 	shared            bool          // the handler does not modify the answer; see core.LookupRequest
+	part              catalog.Part  // see core.LookupRequest.Part
 	index             uint64        // 0 for a non-blocking query
 	wait              time.Duration
 	filter            string
@@ -299,7 +301,7 @@ func (c *call) discover(ops ...catalog.Op) (catalog.Outcome, error) {
 
 // lookup queries the directory. It blocks if the call is a blocking query.
 func (c *call) lookup(q catalog.Query) (core.Answer, error) {
-	req := core.LookupRequest{Query: q, Serializable: c.read.stale, Shared: c.read.shared}
+	req := core.LookupRequest{Query: q, Serializable: c.read.stale, Shared: c.read.shared, Part: c.read.part}
 	if c.read.index > 0 {
 		release, err := c.api.waiters.enter(c.client(), c.api.o.MaxWaiting, c.api.o.MaxWaitingAll)
 		if err != nil {

@@ -93,7 +93,8 @@ func (c *call) catalogServices() error {
 	}
 	q := catalog.Query{Kind: catalog.QueryServiceNames}
 	if len(c.read.nodeMeta) == 0 && c.read.filter == "" {
-		found, err := c.lookupWithoutNodes(q)
+		c.read.shared, c.read.part = true, catalog.Part{Names: true}
+		found, err := c.lookup(q)
 		if err != nil {
 			return err
 		}
@@ -139,12 +140,13 @@ const maxCacheKey = 1 << 10
 // instances to response entries. The form argument identifies the conversion in the cache key, so
 // that identical requests share one encoded response.
 func writeInstances[T any](c *call, form string, wire func([]catalog.Instance) []T) error {
+	c.read.shared = true // only the caller that encodes needs a copy
 	found, err := c.lookup(catalog.Query{Kind: catalog.QueryInstances, Name: c.name})
 	if err != nil {
 		return err
 	}
 	encode := func() ([]byte, error) {
-		all := slices.DeleteFunc(found.Instances, func(i catalog.Instance) bool {
+		all := slices.DeleteFunc(slices.Clone(found.Instances), func(i catalog.Instance) bool {
 			return !c.hasMeta(&i.Node) || !hasTags(i.Service.Tags, c.query["tag"])
 		})
 		nearest(c, all, func(i *catalog.Instance) string { return i.Node.Name })

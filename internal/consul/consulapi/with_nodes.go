@@ -2,10 +2,7 @@ package consulapi
 
 import (
 	"context"
-	"maps"
-	"slices"
 	"strings"
-	"time"
 
 	"holdfast.dev/holdfast/internal/store/catalog"
 	"holdfast.dev/holdfast/internal/store/core"
@@ -97,43 +94,4 @@ func (c *call) waitForEither(q catalog.Query, from [2]uint64) error {
 	cancel()
 	<-ended // this query was canceled; a real error would recur on the next read
 	return first
-}
-
-// lookupWithoutNodes runs a query for the service names, but keeps blocking if only nodes have
-// changed. The directory reports such changes, because agents of earlier releases rely on that.
-func (c *call) lookupWithoutNodes(q catalog.Query) (core.Answer, error) {
-	index, deadline := c.read.index, time.Now().Add(c.read.wait)
-	c.read.index, c.read.shared = 0, true
-	before, err := c.lookup(q)
-	if err != nil || index == 0 || before.Index > index {
-		return before, err
-	}
-	known, current := versionOf(&before), before.Index == index // the wait must not keep the services in memory
-	for c.read.index = index; ; c.read.wait = max(time.Until(deadline), 1) {
-		found, err := c.lookup(q)
-		if err != nil || !current || found.Index <= c.read.index || !known.equal(versionOf(&found)) || !time.Now().Before(deadline) {
-			return found, err
-		}
-		c.read.index = found.Index
-	}
-}
-
-// servicesVersion identifies the services of an answer. A write raises newest, and a deletion without
-// a write lowers count.
-type servicesVersion struct {
-	count  int
-	newest uint64
-	names  map[string][]string // includes the services on nodes that the caller may not read
-}
-
-func versionOf(a *core.Answer) servicesVersion {
-	v := servicesVersion{count: len(a.Services), names: a.Names}
-	for i := range a.Services {
-		v.newest = max(v.newest, a.Services[i].ModifyIndex)
-	}
-	return v
-}
-
-func (v servicesVersion) equal(w servicesVersion) bool {
-	return v.count == w.count && v.newest == w.newest && maps.EqualFunc(v.names, w.names, slices.Equal)
 }

@@ -129,7 +129,12 @@ func endsIn(name, end string) bool { return strings.HasSuffix(ascii.Lower(name),
 // lookup queries the directory with a stale read. If the result is older than MaxStale, lookup
 // repeats the query as a consistent read.
 func (s *Server) lookup(ctx context.Context, kind catalog.Kind, name string) (core.Answer, error) {
-	r := core.LookupRequest{Query: catalog.Query{Kind: kind, Name: name}, Serializable: s.o.MaxStale > 0, Shared: true}
+	return s.lookupPart(ctx, catalog.Query{Kind: kind, Name: name}, catalog.Part{})
+}
+
+// lookupPart is like lookup. The answer contains at least the given part.
+func (s *Server) lookupPart(ctx context.Context, q catalog.Query, part catalog.Part) (core.Answer, error) {
+	r := core.LookupRequest{Query: q, Part: part, Serializable: s.o.MaxStale > 0, Shared: true}
 	found, err := s.o.Directory.Lookup(ctx, s.o.Who, r)
 	if err == nil && r.Serializable && found.LastContact > s.o.MaxStale {
 		r.Serializable = false
@@ -214,7 +219,7 @@ func (s *Server) node(ctx context.Context, p queryName, owner string, qtype uint
 // becomes a CNAME. An unspecified address, such as 0.0.0.0, has no record, because no client can
 // connect to it.
 func addressRecords(owner, address string, qtype uint16, ttl uint32) []dns.RR {
-	ip, ok := parseAddress(address)
+	ip, ok := catalog.ParseAddress(address)
 	if !ok {
 		if !isHostName(address) || qtype != dns.TypeA && qtype != dns.TypeAAAA && qtype != dns.TypeANY && qtype != dns.TypeCNAME {
 			return nil
@@ -302,7 +307,7 @@ func (s *Server) service(ctx context.Context, p queryName, owner string, qtype u
 // address, addressOf returns the node's address.
 func addressOf(i *catalog.Instance, qtype uint16) string {
 	address, own, node := i.Service.Address, i.Service.TaggedAddresses, i.Node.TaggedAddresses
-	if ip, ok := parseAddress(address); address == "" || ok && ip.IsUnspecified() {
+	if ip, ok := catalog.ParseAddress(address); address == "" || ok && ip.IsUnspecified() {
 		address = ofFamily(qtype, i.Node.Address, node["lan_ipv4"], node["lan_ipv6"])
 	}
 	return ofFamily(qtype, address, own["lan_ipv4"].Address, own["lan_ipv6"].Address)
@@ -318,7 +323,7 @@ func ofFamily(qtype uint16, address, v4, v6 string) string {
 	if tagged == address || qtype != dns.TypeA && qtype != dns.TypeAAAA {
 		return address
 	}
-	if ip, ok := parseAddress(tagged); ok && !ip.IsUnspecified() && ip.Is4() == (qtype == dns.TypeA) {
+	if ip, ok := catalog.ParseAddress(tagged); ok && !ip.IsUnspecified() && ip.Is4() == (qtype == dns.TypeA) {
 		return tagged
 	}
 	return address
@@ -443,7 +448,7 @@ func (s *Server) addressesOf(ctx context.Context, host string) []dns.RR {
 // or its host name.
 func (s *Server) target(i *catalog.Instance, domain string, ttl uint32) (name string, addresses, meta []dns.RR) {
 	address := addressOf(i, dns.TypeSRV)
-	ip, ok := parseAddress(address)
+	ip, ok := catalog.ParseAddress(address)
 	switch {
 	case ok && ip.IsUnspecified(), !ok && !isHostName(address):
 		return "", nil, nil

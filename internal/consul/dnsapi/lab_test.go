@@ -52,7 +52,7 @@ func (b *book) Lookup(_ context.Context, who policy.Principal, r core.LookupRequ
 	b.calls.Add(1)
 	f := core.Answer{KnownLeader: true}
 	switch {
-	case who.Kind() != policy.System || r.Wait != 0 || r.MinIndex != 0:
+	case who.Kind() != policy.System || r.Wait != 0 || r.MinIndex != 0 || r.Query.Kind == catalog.QueryServiceNames && !r.Part.Address.IsValid():
 		return f, errors.New("asked in the wrong way")
 	case b.fail != nil:
 		return f, b.fail

@@ -197,16 +197,6 @@ func aboveReverse(name string) bool {
 	return false
 }
 
-// parseAddress parses a registered IP address, which may be in brackets. The IPv6 zone is dropped
-// because it is meaningless on other hosts.
-func parseAddress(text string) (netip.Addr, bool) {
-	if text == "" { // a common case, for which ParseAddr would allocate an error
-		return netip.Addr{}, false
-	}
-	ip, err := netip.ParseAddr(strings.Trim(text, "[]"))
-	return ip.Unmap().WithZone(""), err == nil
-}
-
 // plainLabel decodes the \DDD and \X escapes that miekg/dns uses in a label.
 func plainLabel(l string) string {
 	if !strings.Contains(l, `\`) {

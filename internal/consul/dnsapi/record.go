@@ -79,13 +79,14 @@ func (s *Server) reverseLookup(ctx context.Context, q dns.Question) (sections, e
 // pointer returns the PTR records for an address. It looks for matching nodes first, and for
 // services only if no node matches.
 func (s *Server) pointer(ctx context.Context, address netip.Addr, owner string) (sections, error) {
+	part := catalog.Part{Address: address.Unmap()}
 	is := func(text string) bool {
-		ip, ok := parseAddress(text)
-		return ok && !ip.IsUnspecified() && ip == address.Unmap()
+		ip, ok := catalog.ParseAddress(text)
+		return ok && !ip.IsUnspecified() && ip == part.Address
 	}
 	domain, ttl := s.domains[0], seconds(s.o.NodeTTL)
 	var f sections
-	found, err := s.lookup(ctx, catalog.QueryNodes, "")
+	found, err := s.lookupPart(ctx, catalog.Query{Kind: catalog.QueryNodes}, part)
 	if err != nil {
 		return f, err
 	}
@@ -97,7 +98,7 @@ func (s *Server) pointer(ctx context.Context, address netip.Addr, owner string) 
 	if len(f.answer) > 0 {
 		return f, nil
 	}
-	if found, err = s.lookup(ctx, catalog.QueryServiceNames, ""); err != nil {
+	if found, err = s.lookupPart(ctx, catalog.Query{Kind: catalog.QueryServiceNames}, part); err != nil {
 		return f, err
 	}
 	seen := map[string]bool{}

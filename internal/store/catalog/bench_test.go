@@ -20,7 +20,7 @@ type bench struct {
 	t       testing.TB
 	e       *storage.Engine
 	kv, cat *mvcc.Space
-	mirrors [2]Mirror
+	views   [2]map[Query]View
 	time    int64
 	level   uint32                                 // the feature level
 	events  map[mvcc.SpaceID][]mvcc.RevisionEvents // of the last batch
@@ -202,15 +202,39 @@ func (b *bench) dump() string {
 	return out.String()
 }
 
-// compareMirror checks a mirror that follows every step, and one that is asked only now and then.
-func (b *bench) compareMirror(q Query, want Answer, step int) {
+// advance brings a view to the current revision.
+func (b *bench) advance(v View, q Query) View {
+	b.t.Helper()
+	var changes []*Change
+	_, watched := Watched(q)
+	err := ReadChanges(b.e, b.cat, v.Revision, b.cat.Revision(), func(topic []byte, c *Change) {
+		if string(topic) == string(watched[0].Start) {
+			changes = append(changes, c)
+		}
+	})
+	if err == nil {
+		v, err = v.Advance(b.e, b.cat, q, b.cat.Revision(), changes)
+	}
+	if err != nil {
+		b.t.Fatal(err)
+	}
+	return v
+}
+
+// compareViews checks a view that follows every step, and one that is asked only now and then.
+func (b *bench) compareViews(q Query, want Answer, step int) {
 	b.t.Helper()
 	for i, every := range [...]int{1, 17} {
-		if !q.Kind.Mirrored() || step%every != 0 {
+		if !q.Kind.SpansNodes() || step%every != 0 {
 			continue
 		}
-		if got, err := b.mirrors[i].Read(b.e, b.cat, q); err != nil || !reflect.DeepEqual(got, want) {
-			b.t.Fatalf("step %d, %+v: mirror %d returns\n%+v (%v), want\n%+v", step, q, i, got, err, want)
+		got := b.advance(b.views[i][q], q)
+		if !reflect.DeepEqual(got.Answer, want) || got.Bytes != want.memory() {
+			b.t.Fatalf("step %d, %+v: view %d is\n%+v, want %d bytes and\n%+v", step, q, i, got, want.memory(), want)
 		}
+		if b.views[i] == nil {
+			b.views[i] = map[Query]View{}
+		}
+		b.views[i][q] = got
 	}
 }

@@ -150,7 +150,7 @@ func TestAgainstModel(t *testing.T) {
 				if err != nil {
 					t.Fatal(err)
 				}
-				b.compareMirror(q, a, step)
+				b.compareViews(q, a, step)
 				index := a.Index
 				a.Index = 0
 				want := printAnswer(d.m.answer(q))

@@ -1,6 +1,7 @@
 package catalog
 
 import (
+	"bytes"
 	"fmt"
 	"strings"
 
@@ -108,7 +109,8 @@ func lookPair(r storage.Reader, kv *mvcc.Space, key string) (Answer, error) {
 type answerBuilder struct {
 	space
 	Answer
-	exact bool // Index has already been set
+	exact bool     // Index has already been set
+	only  []string // if it holds a folded node name, a query that spans nodes reads only that node
 }
 
 func (l *answerBuilder) answer(q Query) (err error) {
@@ -118,7 +120,7 @@ func (l *answerBuilder) answer(q Query) (err error) {
 	case QueryKeys:
 		return l.keys(q.Name, q.Separator)
 	case QueryNodes:
-		l.Nodes, err = listOf(l.space, storage.PrefixSpan([]byte{tableNode}), readNode)
+		l.Nodes, err = listOf(l.space, rows(tableNode, l.only...), readNode)
 	case QueryNode:
 		return l.node(q.Name)
 	case QueryServiceNames:
@@ -217,7 +219,7 @@ func (l *answerBuilder) node(name string) error {
 // serviceNames reads the tags of each service. The services and their nodes are also read for use
 // by filters.
 func (l *answerBuilder) serviceNames() (err error) {
-	if l.Services, err = listOf(l.space, storage.PrefixSpan([]byte{tableService}), readService); err != nil {
+	if l.Services, err = listOf(l.space, rows(tableService, l.only...), readService); err != nil {
 		return err
 	}
 	l.Names = tagsByName(l.Services)
@@ -259,7 +261,7 @@ func tagsByName(services []Service) map[string][]string {
 // instances reads the instances of a service from the service name index, which is sorted by node
 // and then by service ID.
 func (l *answerBuilder) instances(name string) error {
-	index, err := l.list(rows(tableInstance, ascii.Lower(name)))
+	index, err := l.list(rows(tableInstance, append([]string{ascii.Lower(name)}, l.only...)...))
 	if err != nil {
 		return err
 	}
@@ -375,14 +377,27 @@ func (l *answerBuilder) serviceChecks(name string) error {
 	return nil
 }
 
+// checksInState reads in pages, because the answer is often a small part of the checks.
 func (l *answerBuilder) checksInState(state string) error {
-	all, err := listOf(l.space, storage.PrefixSpan([]byte{tableCheck}), readCheck)
-	for i := range all {
-		if state == anyState || all[i].Status == state {
-			l.Checks = append(l.Checks, all[i])
+	for span := rows(tableCheck, l.only...); ; {
+		page, err := l.s.Read(l.r, mvcc.Query{Span: span, Revision: l.rev, NoCount: true, Limit: pageRows})
+		if err != nil {
+			return err
 		}
+		for i := range page.KVs {
+			c, err := readCheck(&page.KVs[i])
+			if err != nil {
+				return err
+			}
+			if state == anyState || c.Status == state {
+				l.Checks = append(l.Checks, c)
+			}
+		}
+		if !page.More {
+			return nil
+		}
+		span.Start = append(bytes.Clone(page.KVs[len(page.KVs)-1].Key), 0)
 	}
-	return err
 }
 
 func (l *answerBuilder) session(id string) error {

@@ -289,3 +289,28 @@ func TestCrowdedInstances(t *testing.T) {
 	}
 	b.checkRows()
 }
+
+func TestViewReadsOnlyChangedNodes(t *testing.T) {
+	b := newBench(t)
+	var ops []Op
+	for i := range pageRows + 10 {
+		name := fmt.Sprintf("n%05d", i)
+		ops = append(ops, node(name), service(name, "web", "web"), check(name, "c", "", Passing))
+	}
+	b.inBatches(ops)
+	q := Query{Kind: QueryInstances, Name: "web"}
+	before := b.advance(View{}, q)
+	b.must(check("n00003", "c", "", Critical), check("N00007", "c", "", Critical))
+	var read []int
+	for i, in := range b.advance(before, q).Instances {
+		if &in.Checks[0] != &before.Instances[i].Checks[0] {
+			read = append(read, i)
+		}
+	}
+	if !slices.Equal(read, []int{3, 7}) {
+		t.Errorf("the instances %v were read again, want 3 and 7", read)
+	}
+	if got := len(b.look(QueryChecksInState, Passing).Checks); got != pageRows+8 {
+		t.Errorf("%d checks pass, want %d", got, pageRows+8)
+	}
+}

@@ -43,7 +43,7 @@ func TestTranscripts(t *testing.T) {
 				if err != nil {
 					return "error: " + err.Error()
 				}
-				b.compareMirror(q, a, 0)
+				b.compareViews(q, a, 0)
 				return printAnswer(a)
 			case "wakes":
 				return wakes(b)

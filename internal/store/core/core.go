@@ -37,7 +37,7 @@ type Limits struct {
 	TxnOps       int   // maximum operations per transaction; default 128
 	QueueBytes   int64 // maximum size of all pending proposals; default limits.Queue
 	StreamBytes  int64 // maximum size of the events queued per watch stream; default 4 MiB
-	CatalogBytes int64 // memory for a copy of the Consul catalog; 0 means no limit
+	CatalogBytes int64 // memory for answers from the Consul catalog; 0 means 512 MiB
 	QuotaBytes   int64 // logical size of SpaceEtcd above which NOSPACE is raised; default 2 GiB; negative disables
 	ReserveBytes int64 // free disk space below which NOSPACE is raised; default 128 MiB; negative disables
 	MaxLearners  int   // maximum learners in the cluster; default 1; negative allows none

@@ -1,6 +1,7 @@
 package core
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"sync"
@@ -34,6 +35,9 @@ type LookupRequest struct {
 	// Shared states that the caller will not reorder or remove elements of the answer, so a cached
 	// answer need not be copied.
 	Shared bool
+	// Part is the part of the answer that the caller needs. A server of an earlier release returns the
+	// whole answer. With Part.Names, a change that affects only nodes does not end the wait.
+	Part catalog.Part
 }
 
 // Answer is the result of a LookupRequest. Callers with the same query may share the elements of
@@ -68,7 +72,8 @@ type Lookups struct {
 func newLookups(b *base, h *hubs) *Lookups {
 	return &Lookups{
 		base: b, hubs: h, changed: make(chan struct{}),
-		flights: flights{inFlight: map[catalog.Query]*flight{}}, cache: answerCache{turn: make(chan struct{}, 1), entries: map[catalog.Query]*cachedAnswer{}},
+		flights: flights{inFlight: map[catalog.Query]*flight{}},
+		cache:   answerCache{limit: cmp.Or(b.limits.CatalogBytes, defaultCatalogBytes), following: make(chan struct{}, 1)},
 	}
 }
 
@@ -112,6 +117,8 @@ type datedAnswer struct {
 	cached    *cachedAnswer
 	hidden    policy.Space // see Answer.Hidden
 	filtered  bool         // see Answer.Filtered
+
+	servicesIndex uint64 // see catalog.View; 0 if it is unknown
 }
 
 // index returns the index to report to the caller. For an answer that depends on several keys, the
@@ -129,6 +136,15 @@ func (s *datedAnswer) newer(index uint64) bool {
 	// The caller's index was a revision of this key. If the key's index is now lower, the key has
 	// since been deleted and its tombstone compacted.
 	return s.index() > index || s.Index < index && index < s.compacted
+}
+
+// sameServices reports whether the answer is known to have had the same services at index.
+func (s *datedAnswer) sameServices(index uint64) bool {
+	return 0 < s.servicesIndex && s.servicesIndex <= index && index <= s.Index
+}
+
+func (r *LookupRequest) namesOnly() bool {
+	return r.Part.Names && r.Query.Kind == catalog.QueryServiceNames
 }
 
 // Listed returns the prefix on which the request requires the list permission, if there is one.
@@ -166,8 +182,9 @@ func (l *Lookups) readAuthorized(who policy.Principal, r *LookupRequest, shared 
 			q.Separator = "" // rules apply to whole keys
 		}
 		switch {
-		case q.Kind.Mirrored():
-			s, err = l.cache.get(m, q, l.limits.CatalogBytes, &l.flights)
+		case q.Kind.SpansNodes():
+			s, err = l.cache.get(m, q)
+			s.Answer = r.Part.Of(q.Kind, s.Answer)
 		case shared != nil:
 			s, err = shared.do(m, q)
 		default:
@@ -181,6 +198,9 @@ func (l *Lookups) readAuthorized(who policy.Principal, r *LookupRequest, shared 
 		}
 		if err == nil && !all {
 			caller.filter(r.Query, &s)
+		}
+		if r.Part.Address.IsValid() { // the caller must not learn which addresses hidden nodes have
+			s.hidden, s.filtered = policy.NoSpace, false
 		}
 		return err
 	})
@@ -267,12 +287,12 @@ func (l *Lookups) await(ctx context.Context, who policy.Principal, r *LookupRequ
 		if err != nil {
 			return Answer{}, err
 		}
-		if over := !l.clock().Before(w.deadline.at); over || !unchanged {
+		if over := !l.clock().Before(w.deadline.at); over || !unchanged || r.namesOnly() { // the cache must hold the names to tell what changes
 			s, err := l.readAuthorized(who, r, &l.flights)
 			if err != nil {
 				return Answer{}, err
 			}
-			if over || s.newer(r.MinIndex) {
+			if over || s.newer(r.MinIndex) && !(r.namesOnly() && s.sameServices(r.MinIndex)) {
 				return l.answerOf(s, r), nil
 			}
 		}

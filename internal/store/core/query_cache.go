@@ -2,150 +2,193 @@ package core
 
 import (
 	"errors"
+	"slices"
 	"sync"
-	"sync/atomic"
 
 	"holdfast.dev/holdfast/internal/store/catalog"
 	"holdfast.dev/holdfast/internal/store/mvcc"
 	"holdfast.dev/holdfast/internal/store/state"
 )
 
-// Limits of the cache of encodings.
+// Limits of the answer cache.
 const (
-	maxCacheBytes        = 16 << 20          // total size
-	maxCachedAnswerBytes = maxCacheBytes / 4 // size of one entry
-	maxCachedEncodings   = 8                 // encodings per answer
-	cachedAnswerBytes    = 512               // overhead of an entry
-	instanceBytes        = 2 << 10           // approximate overhead of an instance's structs and maps, excluding strings
+	defaultCatalogBytes = 512 << 20
+	maxCachedEncodings  = 8    // encodings per answer
+	cachedAnswerBytes   = 768  // overhead of an entry
+	changedNodeBytes    = 96   // overhead of a node in a change that an entry has not applied
+	maxBacklog          = 4096 // revisions by which the cache or an entry may lag before it is dropped
 )
 
-// answerCache serves the catalog queries that span many nodes from memory, and caches the encoded
-// instances of services. Callers check permissions before they use the cache.
+// answerCache holds the answers to catalog queries that span nodes, and their encodings. It follows
+// the revision log, and notes each change in the entries that it affects. The next query for such an
+// entry reads the changed nodes again. Callers check permissions before they use the cache.
+//
+// The locks that are held while reading the disk are channels. They are acquired before mu.
 type answerCache struct {
-	turn     chan struct{} // holds a value while a caller uses the next three fields, because it can wait for the disk
-	machine  *state.Machine
-	mirror   catalog.Mirror
-	tooLarge bool // the catalog exceeds the memory for the mirror
+	limit     int64         // of bytes
+	following chan struct{} // held while reading the revision log, and to change machine or revision
 
-	mu      sync.Mutex
-	entries map[catalog.Query]*cachedAnswer
-	bytes   int
+	mu       sync.Mutex
+	machine  *state.Machine         // replacing a corrupt state machine invalidates its answers
+	revision int64                  // the entries know all changes up to here
+	entries  map[string]*cacheEntry // by the key of their topic
+	bytes    int64
 }
 
-// cachedAnswer holds the encodings of one answer.
+// cacheEntry tracks the answer to one query. A dropped entry learns of no further changes, but still
+// serves the callers that have found it before.
+type cacheEntry struct {
+	topic   string
+	reading chan struct{} // held while advancing the answer, so that concurrent callers share the work
+
+	// answerCache.mu guards these fields.
+	answer  *cachedAnswer
+	changes []*catalog.Change // all changes of the topic after the answer's revision, up to known
+	known   int64
+	changed int64 // an answer before this revision is out of date
+	bytes   int64
+}
+
+// cachedAnswer is one version of an entry's answer.
 type cachedAnswer struct {
-	cache   *answerCache
-	query   catalog.Query
-	machine *state.Machine // source of the answer; replacing a corrupt state machine invalidates its cached answers
-	index   uint64
-	answer  atomic.Pointer[catalog.Answer] // set only by readRows
-	bytes   int                            // guarded by cache.mu
+	view  catalog.View
+	cache *answerCache
+	entry *cacheEntry
 
 	mu        sync.Mutex // held while encoding, so that concurrent callers share the work; acquired before cache.mu
 	encodings map[string][]byte
 }
 
-// get returns the answer to a mirrored query. memoryBytes limits the mirror, unless it is 0.
-func (k *answerCache) get(m *state.Machine, q catalog.Query, memoryBytes int64, shared *flights) (s datedAnswer, err error) {
-	space := m.Space(mvcc.SpaceCatalog)
-	answer, fits, err := k.readMirror(m, q, memoryBytes)
-	if !fits || errors.Is(err, mvcc.ErrCompacted) {
-		return k.readRows(m, q, shared)
+// get returns the answer to a query that spans nodes.
+func (k *answerCache) get(m *state.Machine, q catalog.Query) (datedAnswer, error) {
+	e, a, needed, err := k.find(m, q)
+	if err == nil && a.view.Revision < needed {
+		a, err = k.advance(m, q, e, needed)
 	}
-	s = datedAnswer{Answer: answer, exact: true, shared: true, compacted: uint64(max(space.CompactRevision(), 0))}
-	if err == nil && len(s.Instances) > 0 { // any client can ask for names that do not exist
-		s.cached = k.entry(m, q, s.Index)
+	if errors.Is(err, mvcc.ErrCompacted) { // a compaction has overtaken the read
+		return readAnswer(m, q)
+	} else if err != nil {
+		return datedAnswer{}, err
 	}
-	return s, err
-}
-
-// readMirror answers q from the mirror, if the catalog fits in memoryBytes.
-func (k *answerCache) readMirror(m *state.Machine, q catalog.Query, memoryBytes int64) (a catalog.Answer, fits bool, err error) {
-	k.turn <- struct{}{}
-	defer func() { <-k.turn }()
-	space := m.Space(mvcc.SpaceCatalog)
-	if k.tooLarge { // a catalog near the limit must not be read again and again
-		memoryBytes -= memoryBytes / 8
-	}
-	if k.tooLarge = memoryBytes > 0 && catalog.MirrorBytes(space) > memoryBytes; k.tooLarge || k.machine != m {
-		k.machine, k.mirror = m, catalog.Mirror{}
-	}
-	if !k.tooLarge {
-		a, err = k.mirror.Read(m.Engine(), space, q)
-	}
-	return a, !k.tooLarge, err
-}
-
-// readRows answers q without the mirror. It keeps the instances of a service beside their encodings,
-// and checks them against the one row that every change of the service updates.
-func (k *answerCache) readRows(m *state.Machine, q catalog.Query, shared *flights) (datedAnswer, error) {
-	space := m.Space(mvcc.SpaceCatalog)
-	k.mu.Lock()
-	old := k.entries[q]
-	k.mu.Unlock()
-	if old != nil && old.machine == m && old.answer.Load() != nil {
-		_, spans := catalog.Watched(q)
-		if changed, err := space.LastModified(m.Engine(), spans[0]); err != nil || uint64(changed) == old.index {
-			return datedAnswer{Answer: *old.answer.Load(), exact: true, shared: true, cached: old, compacted: uint64(max(space.CompactRevision(), 0))}, err
-		}
-	}
-	s, err := shared.do(m, q)
-	if err != nil || len(s.Instances) == 0 {
-		return s, err
-	}
-	if s.cached = k.entry(m, q, s.Index); s.cached != nil && len(s.Instances) <= maxCachedAnswerBytes/instanceBytes {
-		answer := s.Answer
-		size := len(catalog.AppendAnswer(nil, &answer)) + instanceBytes*len(answer.Instances)
-		k.mu.Lock()
-		defer k.mu.Unlock()
-		if s.shared = s.cached.answer.Load() == nil && k.growLocked(s.cached, size); s.shared {
-			s.cached.answer.Store(&answer)
-		}
+	s := datedAnswer{Answer: a.view.Answer, exact: true, shared: true, servicesIndex: a.view.ServicesIndex}
+	s.compacted = uint64(max(m.Space(mvcc.SpaceCatalog).CompactRevision(), 0))
+	if len(s.Instances) > 0 { // a list of services can differ between callers without counting as filtered
+		s.cached = a
 	}
 	return s, nil
 }
 
-// entry returns the entry for the answer with the given index, or nil if a later answer has replaced it.
-func (k *answerCache) entry(m *state.Machine, q catalog.Query, index uint64) *cachedAnswer {
+// find returns the entry for q, its answer, and the revision that an answer needs to be current.
+func (k *answerCache) find(m *state.Machine, q catalog.Query) (e *cacheEntry, a *cachedAnswer, needed int64, err error) {
+	_, topic := catalog.Watched(q)
+	revision := m.Space(mvcc.SpaceCatalog).Revision()
 	k.mu.Lock()
-	defer k.mu.Unlock()
-	switch old := k.entries[q]; {
-	case old == nil:
-	case old.machine != m || old.index < index:
-		k.dropLocked(old)
-	case old.index == index:
-		return old
-	default:
-		return nil
+	if e = k.entries[string(topic[0].Start)]; e == nil || k.machine != m || k.revision < revision {
+		k.mu.Unlock()
+		k.following <- struct{}{} // an entry that was added in the middle of follow would miss changes
+		defer func() { <-k.following }()
+		if err := k.follow(m, revision); err != nil {
+			return nil, nil, 0, err
+		}
+		k.mu.Lock()
+		e = k.entries[string(topic[0].Start)]
 	}
-	a := &cachedAnswer{cache: k, query: q, machine: m, index: index, encodings: map[string][]byte{}}
-	k.entries[q] = a
-	k.growLocked(a, cachedAnswerBytes+len(q.Name))
-	return a
+	defer k.mu.Unlock()
+	if e == nil {
+		e = &cacheEntry{topic: string(topic[0].Start), reading: make(chan struct{}, 1), answer: new(cachedAnswer), changed: k.revision}
+		k.entries[e.topic] = e
+	}
+	e.known = max(e.known, k.revision)
+	return e, e.answer, e.changed, nil
 }
 
-// growLocked reserves more bytes for a, evicting other entries if necessary. It reports whether the
-// reservation succeeded.
-func (k *answerCache) growLocked(a *cachedAnswer, bytes int) bool {
-	if k.entries[a.query] != a || a.bytes+bytes > maxCachedAnswerBytes {
+// follow tells the entries of all changes up to revision. The caller holds k.following.
+func (k *answerCache) follow(m *state.Machine, revision int64) (err error) {
+	if k.machine == m && k.revision >= revision {
+		return nil
+	}
+	usable := k.machine == m && revision-k.revision <= maxBacklog
+	if usable {
+		err = catalog.ReadChanges(m.Engine(), m.Space(mvcc.SpaceCatalog), k.revision, revision, k.note)
+	}
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	if k.machine, k.revision = m, revision; !usable || err != nil {
+		k.entries, k.bytes = map[string]*cacheEntry{}, 0
+	}
+	if errors.Is(err, mvcc.ErrCompacted) {
+		return nil
+	}
+	return err
+}
+
+// note records a change of a topic.
+func (k *answerCache) note(topic []byte, c *catalog.Change) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	if e := k.entries[string(topic)]; e != nil {
+		e.changes, e.changed, e.known = append(e.changes, c), c.Revision, c.Revision
+		if len(e.changes) > maxBacklog || !k.resizeLocked(e, e.bytes+changeBytes(c)) {
+			k.dropLocked(e)
+		}
+	}
+}
+
+func changeBytes(changes ...*catalog.Change) (bytes int64) {
+	for _, c := range changes {
+		bytes += changedNodeBytes * int64(len(c.Nodes))
+	}
+	return bytes
+}
+
+// advance returns an answer of e that is at least as new as needed. It delays no other query.
+func (k *answerCache) advance(m *state.Machine, q catalog.Query, e *cacheEntry, needed int64) (*cachedAnswer, error) {
+	e.reading <- struct{}{}
+	defer func() { <-e.reading }()
+	k.mu.Lock()
+	old, changes, revision := e.answer, e.changes, e.known
+	k.mu.Unlock()
+	if old.view.Revision >= needed {
+		return old, nil
+	}
+	view, err := old.view.Advance(m.Engine(), m.Space(mvcc.SpaceCatalog), q, revision, changes)
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	if err != nil {
+		k.dropLocked(e)
+		return nil, err
+	}
+	e.answer, e.changes = &cachedAnswer{view: view, cache: k, entry: e, encodings: map[string][]byte{}}, slices.Concat(e.changes[len(changes):])
+	if view.Transient || !k.resizeLocked(e, cachedAnswerBytes+int64(len(e.topic))+view.Bytes+changeBytes(e.changes...)) {
+		k.dropLocked(e)
+	}
+	return e.answer, nil
+}
+
+// resizeLocked sets the memory that is reserved for e, and reports whether it has succeeded. It evicts
+// other entries at random. Unlike eviction by age, that keeps a share of hits when clients ask in turn
+// for more answers than fit.
+func (k *answerCache) resizeLocked(e *cacheEntry, bytes int64) bool {
+	if k.entries[e.topic] != e || bytes > k.limit {
 		return false
 	}
-	a.bytes += bytes
-	k.bytes += bytes
-	for _, other := range k.entries { // evict in random order
-		if k.bytes <= maxCacheBytes {
+	k.bytes, e.bytes = k.bytes-e.bytes+bytes, bytes
+	for _, other := range k.entries {
+		if k.bytes <= k.limit {
 			break
 		}
-		if other != a {
+		if other != e {
 			k.dropLocked(other)
 		}
 	}
 	return true
 }
 
-func (k *answerCache) dropLocked(a *cachedAnswer) {
-	delete(k.entries, a.query)
-	k.bytes -= a.bytes
+func (k *answerCache) dropLocked(e *cacheEntry) {
+	if k.entries[e.topic] == e {
+		delete(k.entries, e.topic)
+		k.bytes -= e.bytes
+	}
 }
 
 // Encoded returns the result of encode. The result is cached per form until the answer changes. The
@@ -169,7 +212,9 @@ func (a *Answer) Encoded(form string, encode func() ([]byte, error)) ([]byte, er
 	b, err := encode()
 	k.cache.mu.Lock()
 	defer k.cache.mu.Unlock()
-	if k.encodings[form] = nil; err == nil && k.cache.growLocked(k, len(form)+cap(b)) { // a nil entry lets later callers encode concurrently
+	k.encodings[form] = nil // lets later callers encode concurrently
+	// A replaced answer needs no reservation, because it lives only as long as its callers.
+	if e := k.entry; err == nil && (e.answer != k || k.cache.resizeLocked(e, e.bytes+int64(len(form)+cap(b)))) {
 		k.encodings[form] = b
 	}
 	return b, err

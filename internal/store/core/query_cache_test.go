@@ -3,13 +3,18 @@ package core
 import (
 	"fmt"
 	"math/rand/v2"
+	"net/netip"
 	"reflect"
+	"sync"
+	"sync/atomic"
 	"testing"
+	"time"
 
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/store/catalog"
 	"holdfast.dev/holdfast/internal/store/mvcc"
 	"holdfast.dev/holdfast/internal/store/state"
+	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
 func instancesOf(name string) catalog.Query {
@@ -21,6 +26,9 @@ func TestKeptAnswers(t *testing.T) {
 	t.Parallel()
 	m, r := start(t, nil), rand.New(rand.NewPCG(1, 2))
 	one := func(of ...string) string { return of[r.IntN(len(of))] }
+	if index := m.mustLook(instancesOf("web")).Index; index != 1 {
+		t.Errorf("an empty catalog has index %d, want 1", index)
+	}
 	reused := 0
 	for step := range 2000 {
 		node, service := one("a", "b", "c"), one("web", "db")
@@ -60,7 +68,8 @@ func TestKeptAnswers(t *testing.T) {
 
 func TestKeptAnswersAreBounded(t *testing.T) {
 	t.Parallel()
-	m := start(t, nil)
+	const limit = 16 << 20
+	m := start(t, func(o *Options) { o.Limits.CatalogBytes = limit })
 	m.discover(nodeSet("n", "10.0.0.1"))
 	large := make([]byte, 1<<20)
 	for i := range 20 {
@@ -75,34 +84,146 @@ func TestKeptAnswersAreBounded(t *testing.T) {
 	}
 	held := 0
 	for _, a := range m.Lookups.cache.entries {
-		for _, b := range a.encodings {
+		for _, b := range a.answer.encodings {
 			held += len(b)
 		}
 	}
-	if held > maxCacheBytes || held < maxCacheBytes/2 {
+	if held > limit || held < limit/2 {
 		t.Errorf("%d bytes are kept", held)
 	}
 }
 
-func TestCatalogAboveItsMemoryLimitIsReadFromRows(t *testing.T) {
+func TestFullCacheEvictsOnlyTheExcess(t *testing.T) {
 	t.Parallel()
-	m := start(t, func(o *Options) { o.Limits.CatalogBytes = 16 << 10 })
+	const limit = 16 << 10
+	m := start(t, func(o *Options) { o.Limits.CatalogBytes = limit })
 	m.discover(nodeSet("n", "10.0.0.1"))
-	for i := range 40 {
-		m.discover(serviceSet("n", fmt.Sprint("s", i), 1))
-		if found := m.mustLook(catalog.Query{Kind: catalog.QueryServiceNames}); len(found.Names) != i+1 {
-			t.Fatalf("got %d services, want %d", len(found.Names), i+1)
+	for i := range 80 {
+		name := fmt.Sprint("s", i)
+		m.discover(serviceSet("n", name, i))
+		if found := m.mustLook(instancesOf(name)); len(found.Instances) != 1 || found.Instances[0].Service.Port != i {
+			t.Fatalf("got %+v, want port %d", found.Instances, i)
 		}
-		for range 2 {
-			m.discover(serviceSet("n", "s0", i+2))
-			if found := m.mustLook(instancesOf("s0")); len(found.Instances) != 1 || found.Instances[0].Service.Port != i+2 {
-				t.Fatalf("got %+v, want port %d", found.Instances, i+2)
-			} else {
-				clear(found.Instances)
+		m.mustLook(instancesOf("no-" + name))
+	}
+	if found := m.mustLook(catalog.Query{Kind: catalog.QueryServiceNames}); len(found.Names) != 80 { // exceeds the limit alone
+		t.Errorf("got %d services, want 80", len(found.Names))
+	}
+	var held int64
+	for _, e := range m.Lookups.cache.entries {
+		if held += e.bytes; len(e.answer.view.Instances) != 1 {
+			t.Errorf("the cache holds %q", e.topic)
+		}
+	}
+	if held != m.Lookups.cache.bytes || held > limit || held < limit*7/8 {
+		t.Errorf("the cache holds %d bytes and counts %d, want nearly %d", held, m.Lookups.cache.bytes, limit)
+	}
+}
+
+func TestConcurrentLookupsSeeTheirOwnWrites(t *testing.T) {
+	t.Parallel()
+	for _, limit := range []int64{1, 5 << 10, 1 << 20} {
+		m := start(t, func(o *Options) { o.Limits.CatalogBytes = limit })
+		var writers sync.WaitGroup
+		for n := range 6 {
+			node, service := fmt.Sprint("n", n), fmt.Sprint("s", n%2)
+			m.discover(nodeSet(node, "10.0.0.1"), serviceSet(node, service, 0))
+			writers.Go(func() {
+				for port := range 100 {
+					_, werr := m.Discover(m.ctx, m.anon, []catalog.Op{serviceSet(node, service, port)})
+					found, err := m.Lookups.Lookup(m.ctx, m.anon, LookupRequest{Query: instancesOf(service)})
+					if werr != nil || err != nil || len(found.Instances) <= n/2 || found.Instances[n/2].Service.Port != port {
+						t.Errorf("limit %d: got %+v (%v, %v), want port %d on %s", limit, found.Instances, werr, err, port, node)
+						return
+					}
+				}
+			})
+		}
+		writers.Wait()
+	}
+}
+
+func TestSlowAnswerDelaysNoOtherQuery(t *testing.T) {
+	t.Parallel()
+	m := start(t, nil)
+	index := m.discover(nodeSet("n", "10.0.0.1"), serviceSet("n", "web", 1), serviceSet("n", "db", 1))
+	reading := m.mustLook(instancesOf("web")).cached.entry.reading
+	reading <- struct{}{}
+	m.discover(serviceSet("n", "web", 2), serviceSet("n", "db", 2))
+	slow := m.waitFor(instancesOf("web"), index)
+	db := m.mustLook(instancesOf("db"))
+	<-reading
+	if web, err := slow(); err != nil || web.Instances[0].Service.Port != 2 || db.Instances[0].Service.Port != 2 {
+		t.Errorf("got %+v (%v) and %+v, want port 2", web.Instances, err, db.Instances)
+	}
+}
+
+func TestWokenLookupsShareOneReadAndEncoding(t *testing.T) {
+	t.Parallel()
+	m := start(t, nil)
+	index := m.discover(nodeSet("n", "10.0.0.1"), serviceSet("n", "web", 1))
+	var waiters sync.WaitGroup
+	var encodings atomic.Int64
+	for range 2000 {
+		waiters.Go(func() {
+			found, err := m.Lookups.Lookup(m.ctx, m.anon, LookupRequest{Query: instancesOf("web"), Serializable: true, MinIndex: index, Wait: time.Minute, Shared: true})
+			text, _ := found.Encoded("status", func() ([]byte, error) { encodings.Add(1); return []byte(found.Instances[0].Checks[0].Status), nil })
+			if err != nil || string(text) != "critical" {
+				t.Errorf("got %q (%v), want critical", text, err)
 			}
-		}
-		if held := !reflect.ValueOf(m.Lookups.cache.mirror).IsZero(); i == 0 && !held || i == 39 && held {
-			t.Errorf("with %d services, the catalog is in memory: %t", i+1, held)
+		})
+	}
+	testkit.Until(t, "the lookups wait", func() bool { return m.Counters().Waiters == 2000 })
+	m.discover(checkSet("n", "c", "web", "critical"))
+	if waiters.Wait(); encodings.Load() != 1 {
+		t.Errorf("the answer was encoded %d times, want once", encodings.Load())
+	}
+}
+
+func TestOnlyServicesEndTheWaitForNames(t *testing.T) {
+	t.Parallel()
+	m := start(t, nil)
+	m.discover(nodeSet("n", "10.0.0.1"), serviceSet("n", "web", 1))
+	r := LookupRequest{Query: catalog.Query{Kind: catalog.QueryServiceNames}, Part: catalog.Part{Names: true}, Wait: time.Minute}
+	r.MinIndex = m.mustLook(r.Query).Index
+	m.discover(nodeSet("n", "10.0.0.2"))
+	wait := m.blocked(m.ctx, m.anon, r)
+	index := m.discover(serviceSet("n", "db", 1))
+	if found, err := wait(); err != nil || !reflect.DeepEqual(found.Answer, catalog.Answer{Index: index, Names: map[string][]string{"db": nil, "web": nil}}) {
+		t.Errorf("got %+v (%v), want two names at index %d", found.Answer, err, index)
+	}
+	// The caller has seen a service on another server that this server's cache never held.
+	r.MinIndex = m.discover(serviceSet("n", "brief", 1))
+	index = m.discover(catalog.Op{Verb: catalog.ServiceDelete, Service: &catalog.Service{Node: "n", ID: "brief"}})
+	if found, err := m.Lookups.Lookup(m.ctx, m.anon, r); err != nil || found.Index != index {
+		t.Errorf("got index %d (%v), want %d", found.Index, err, index)
+	}
+}
+
+func TestPartsAreFiltered(t *testing.T) {
+	t.Parallel()
+	m := start(t, nil)
+	at := func(node, name string) catalog.Op {
+		op := serviceSet(node, name, 1)
+		op.Service.Address = "[::ffff:10.0.0.1]"
+		return op
+	}
+	m.discover(nodeSet("n1", "10.0.0.1"), nodeSet("n2", "10.0.0.1"), nodeSet("n3", "10.0.0.3"), at("n1", "web"), at("n1", "db"), at("n2", "web2"), serviceSet("n1", "web3", 1))
+	who := m.tokenWith("t", prefixRule(policy.Node, "n1", policy.AllowRead), prefixRule(policy.Service, "web", policy.AllowRead))
+	address, names := catalog.Part{Address: netip.MustParseAddr("10.0.0.1")}, catalog.Part{Names: true}
+	for i, c := range []struct {
+		who  policy.Principal
+		kind catalog.Kind
+		part catalog.Part
+		want string // the numbers of nodes, services and names, and Filtered
+	}{
+		{who, catalog.QueryNodes, address, "1 0 0 false"}, {m.anon, catalog.QueryNodes, address, "2 0 0 false"},
+		{who, catalog.QueryServiceNames, address, "0 1 0 false"}, {m.anon, catalog.QueryServiceNames, address, "0 3 0 false"},
+		{who, catalog.QueryServiceNames, names, "0 0 3 true"}, {m.anon, catalog.QueryServiceNames, names, "0 0 4 false"},
+	} {
+		f, err := m.Lookups.Lookup(m.ctx, c.who, LookupRequest{Query: catalog.Query{Kind: c.kind}, Part: c.part, Shared: true})
+		if got := fmt.Sprint(len(f.Nodes), len(f.Services), len(f.Names), f.Filtered); err != nil || got != c.want || !f.Filtered && f.Hidden != policy.NoSpace {
+			t.Errorf("case %d: got %s and hidden space %v (%v), want %s", i, got, f.Hidden, err, c.want)
 		}
 	}
 }
