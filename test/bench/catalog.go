@@ -37,7 +37,7 @@ func catalogWorkloads() []group {
 		query("catalog-services", "service list", "The clients read `/v1/catalog/services`.", "/v1/catalog/services", 0.5),
 		query("catalog-critical", "critical checks", "The clients read `/v1/health/state/critical`, which is empty.", "/v1/health/state/critical", 2),
 		query("catalog-reverse", "unknown reverse lookup", "The clients ask for the names of unknown addresses.", "#.0.9.10.in-addr.arpa.", 0.5),
-	}, {large}}
+	}, {large}, {failedHostWorkload()}}
 }
 
 type object = map[string]any
