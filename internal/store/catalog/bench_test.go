@@ -232,6 +232,12 @@ func (b *bench) compareViews(q Query, want Answer, step int) {
 		if !reflect.DeepEqual(got.Answer, want) || got.Bytes != want.memory() {
 			b.t.Fatalf("step %d, %+v: view %d is\n%+v, want %d bytes and\n%+v", step, q, i, got, want.memory(), want)
 		}
+		if _, watched := Watched(q); i == 0 && len(want.Instances) > 0 {
+			all, err := InstanceViews(b.e, b.cat, got.Revision, 1<<30)
+			if v := all[string(watched[0].Start)]; err != nil || !reflect.DeepEqual(v.Answer, want) || v.Bytes != got.Bytes {
+				b.t.Fatalf("step %d, %+v: InstanceViews returns\n%+v (%v), want\n%+v", step, q, v, err, got)
+			}
+		}
 		if b.views[i] == nil {
 			b.views[i] = map[Query]View{}
 		}

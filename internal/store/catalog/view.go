@@ -139,6 +139,52 @@ func (v *View) fill(s space, q Query, old *View, changes []*Change) error {
 	return nil
 }
 
+// InstanceTopics returns the topic row of every service's instances, at a revision.
+func InstanceTopics(r storage.Reader, cat *mvcc.Space, revision int64) ([]mvcc.KV, error) {
+	return space{r, cat, revision}.list(storage.PrefixSpan([]byte{tableTopic, topicInstances}))
+}
+
+// InstanceViews returns the views of all services' instances, by the key of their topic. It reads each
+// node once, instead of once for each of its services. It returns nil if the views exceed maxBytes.
+func InstanceViews(r storage.Reader, cat *mvcc.Space, revision, maxBytes int64) (map[string]View, error) {
+	l, views := answerBuilder{space: space{r, cat, revision}}, map[string]View{}
+	if err := l.answer(Query{Kind: QueryNodes}); err != nil {
+		return nil, err
+	}
+	for _, node := range l.Nodes {
+		services, err := listOf(l.space, rows(tableService, ascii.Lower(node.Name)), readService)
+		if err != nil {
+			return nil, err
+		}
+		checks, err := l.checksOn(ascii.Lower(node.Name))
+		if err != nil {
+			return nil, err
+		}
+		for _, s := range services {
+			own, err := l.checksFor(&checks, ascii.Lower(s.ID))
+			one := Answer{Instances: []Instance{{Node: node, Service: s, Checks: own}}}
+			one.detach()
+			topic, size := string(topicKey(topicInstances, ascii.Lower(s.Name))), one.memory()
+			if maxBytes -= size; err != nil || maxBytes < 0 {
+				return nil, err
+			}
+			v := views[topic]
+			v.Instances, v.Bytes = append(v.Instances, one.Instances[0]), v.Bytes+size
+			views[topic] = v
+		}
+	}
+	topics, err := InstanceTopics(r, cat, revision)
+	if err != nil {
+		return nil, err
+	}
+	for i := range topics {
+		v, index := views[string(topics[i].Key)], uint64(topics[i].ModRevision)
+		v.Revision, v.Index, v.ServicesIndex = revision, index, index
+		views[string(topics[i].Key)] = v
+	}
+	return views, nil
+}
+
 // splice returns a copy of old in which the elements of fresh replace all elements on the given nodes.
 // All three lists are sorted by folded node name.
 func splice[T any](old, fresh []T, nodes []string, nodeOf func(*T) string) (result, replaced []T) {
@@ -188,7 +234,7 @@ func (a *Answer) detach() {
 // memory estimates the bytes that the nodes, services and checks of a occupy.
 func (a *Answer) memory() (total int64) {
 	const structBytes, tagBytes, mapBytes, entryBytes = 256, 24, 256, 80 // in addition to the encoded size
-	var b []byte
+	b := make([]byte, 0, structBytes)
 	add := func(encoded []byte, tags int, mapSizes ...int) {
 		b, total = encoded[:0], total+int64(len(encoded)+structBytes+tags*tagBytes)
 		for _, n := range mapSizes {

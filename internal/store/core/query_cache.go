@@ -16,6 +16,7 @@ const (
 	maxCachedEncodings  = 8    // encodings per answer
 	cachedAnswerBytes   = 768  // overhead of an entry
 	changedNodeBytes    = 96   // overhead of a node in a change that an entry has not applied
+	preloadRows         = 256  // catalog rows for each instance that is read singly before preload reads the rest
 	maxBacklog          = 4096 // revisions by which the cache or an entry may lag before it is dropped
 )
 
@@ -28,11 +29,13 @@ type answerCache struct {
 	limit     int64         // of bytes
 	following chan struct{} // held while reading the revision log, and to change machine or revision
 
-	mu       sync.Mutex
-	machine  *state.Machine         // replacing a corrupt state machine invalidates its answers
-	revision int64                  // the entries know all changes up to here
-	entries  map[string]*cacheEntry // by the key of their topic
-	bytes    int64
+	mu        sync.Mutex
+	machine   *state.Machine         // replacing a corrupt state machine invalidates its answers
+	revision  int64                  // the entries know all changes up to here
+	entries   map[string]*cacheEntry // by the key of their topic
+	bytes     int64
+	missed    int64 // instances in the answers that were read from scratch
+	preloaded bool
 }
 
 // cacheEntry tracks the answer to one query. A dropped entry learns of no further changes, but still
@@ -63,7 +66,10 @@ type cachedAnswer struct {
 func (k *answerCache) get(m *state.Machine, q catalog.Query) (datedAnswer, error) {
 	e, a, needed, err := k.find(m, q)
 	if err == nil && a.view.Revision < needed {
-		a, err = k.advance(m, q, e, needed)
+		cold := a.view.Revision == 0
+		if a, err = k.advance(m, q, e, needed); err == nil && cold && k.countMiss(m, len(a.view.Instances)) {
+			err = k.preload(m, a.view.Revision)
+		}
 	}
 	if errors.Is(err, mvcc.ErrCompacted) { // a compaction has overtaken the read
 		return readAnswer(m, q)
@@ -95,11 +101,63 @@ func (k *answerCache) find(m *state.Machine, q catalog.Query) (e *cacheEntry, a 
 	}
 	defer k.mu.Unlock()
 	if e == nil {
-		e = &cacheEntry{topic: string(topic[0].Start), reading: make(chan struct{}, 1), answer: new(cachedAnswer), changed: k.revision}
-		k.entries[e.topic] = e
+		e = k.addLocked(string(topic[0].Start))
 	}
 	e.known = max(e.known, k.revision)
 	return e, e.answer, e.changed, nil
+}
+
+// addLocked adds an entry without an answer. The caller also holds k.following.
+func (k *answerCache) addLocked(topic string) *cacheEntry {
+	e := &cacheEntry{topic: topic, reading: make(chan struct{}, 1), answer: new(cachedAnswer), changed: k.revision}
+	k.entries[topic] = e
+	return e
+}
+
+// countMiss counts instances that were read from scratch, and reports whether to call preload.
+func (k *answerCache) countMiss(m *state.Machine, instances int) bool {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	if k.missed += int64(instances); k.preloaded || k.missed*preloadRows <= m.Space(mvcc.SpaceCatalog).Keys() {
+		return false
+	}
+	k.preloaded = true
+	return true
+}
+
+// preload reads the instances of the services that existed at a revision, if they all fit. One pass
+// over the nodes is much cheaper than a miss for each service. Cached answers do not wait for it.
+func (k *answerCache) preload(m *state.Machine, existed int64) error {
+	space := m.Space(mvcc.SpaceCatalog)
+	topics, err := catalog.InstanceTopics(m.Engine(), space, existed)
+	var added []*cacheEntry
+	k.following <- struct{}{}
+	k.mu.Lock()
+	revision, free := k.revision, k.limit-k.bytes-cachedAnswerBytes*int64(len(topics))
+	for i := range topics {
+		if topic := string(topics[i].Key); k.machine == m && k.entries[topic] == nil && free > space.LiveBytes() {
+			e := k.addLocked(topic)
+			e.reading <- struct{}{} // no other caller knows the entry yet
+			added = append(added, e)
+		}
+	}
+	k.mu.Unlock()
+	<-k.following
+	if len(added) == 0 {
+		return err
+	}
+	views, err := catalog.InstanceViews(m.Engine(), space, revision, free)
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	for _, e := range added {
+		if view, ok := views[e.topic]; ok {
+			k.storeLocked(e, view, 0)
+		} else {
+			k.dropLocked(e)
+		}
+		<-e.reading
+	}
+	return err
 }
 
 // follow tells the entries of all changes up to revision. The caller holds k.following.
@@ -114,7 +172,7 @@ func (k *answerCache) follow(m *state.Machine, revision int64) (err error) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	if k.machine, k.revision = m, revision; !usable || err != nil {
-		k.entries, k.bytes = map[string]*cacheEntry{}, 0
+		k.entries, k.bytes, k.missed, k.preloaded = map[string]*cacheEntry{}, 0, 0, false
 	}
 	if errors.Is(err, mvcc.ErrCompacted) {
 		return nil
@@ -158,11 +216,16 @@ func (k *answerCache) advance(m *state.Machine, q catalog.Query, e *cacheEntry, 
 		k.dropLocked(e)
 		return nil, err
 	}
-	e.answer, e.changes = &cachedAnswer{view: view, cache: k, entry: e, encodings: map[string][]byte{}}, slices.Concat(e.changes[len(changes):])
+	k.storeLocked(e, view, len(changes))
+	return e.answer, nil
+}
+
+// storeLocked gives e a new answer, which includes the given number of its changes.
+func (k *answerCache) storeLocked(e *cacheEntry, view catalog.View, applied int) {
+	e.answer, e.changes = &cachedAnswer{view: view, cache: k, entry: e, encodings: map[string][]byte{}}, slices.Concat(e.changes[applied:])
 	if view.Transient || !k.resizeLocked(e, cachedAnswerBytes+int64(len(e.topic))+view.Bytes+changeBytes(e.changes...)) {
 		k.dropLocked(e)
 	}
-	return e.answer, nil
 }
 
 // resizeLocked sets the memory that is reserved for e, and reports whether it has succeeded. It evicts

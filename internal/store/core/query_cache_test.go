@@ -227,3 +227,20 @@ func TestPartsAreFiltered(t *testing.T) {
 		}
 	}
 }
+
+func TestColdCacheLoadsAllServicesIfTheyFit(t *testing.T) {
+	t.Parallel()
+	for limit, want := range map[int64]int{1 << 20: 10, 12 << 10: 1} {
+		m := start(t, func(o *Options) { o.Limits.CatalogBytes = limit })
+		for i := range 10 {
+			m.discover(nodeSet("n", "10.0.0.1"), serviceSet("n", fmt.Sprint("s", i), 1))
+		}
+		if m.mustLook(instancesOf("s0")); len(m.Lookups.cache.entries) != want {
+			t.Errorf("limit %d: %d answers are cached, want %d", limit, len(m.Lookups.cache.entries), want)
+		}
+		index := m.discover(serviceSet("n", "s1", 2))
+		if found := m.mustLook(instancesOf("s1")); found.Index != index || found.Instances[0].Service.Port != 2 {
+			t.Errorf("limit %d: got %+v, want port 2 at index %d", limit, found.Answer, index)
+		}
+	}
+}
