@@ -241,6 +241,21 @@ paths:
       security: [{}, {token: []}]
       summary: Activates a recovery code for backups, given a ticket.
       tags: [Backups and standbys]
+  /holdfast/v1/backup/recovery/pending:
+    post:
+      description: 'Listeners: server (`backup manage`), etcd (the role `root`), Consul (`acl:write`).'
+      operationId: SetPendingBackupCode
+      requestBody:
+        content: {application/json: {schema: {$ref: '#/components/schemas/backup.PendingCode'}}}
+        required: true
+      responses:
+        "200":
+          content: {application/json: {schema: {type: object}}}
+          description: The request succeeded.
+        default: {$ref: '#/components/responses/Error'}
+      security: [{}, {token: []}]
+      summary: Records the ID of a recovery code that was printed but is not active yet, so that the status reports it.
+      tags: [Backups and standbys]
   /holdfast/v1/backup/recovery/prepare:
     post:
       description: 'Listeners: server (`backup manage`), etcd (the role `root`), Consul (`acl:write`).'
@@ -2713,6 +2728,10 @@ components:
         destination: {type: string}
         manual: {type: array, nullable: true, description: manual backups., items: {$ref: '#/components/schemas/backup.ListedFile'}}
         unusable: {type: array, nullable: true, items: {$ref: '#/components/schemas/backup.UnusableFile'}}
+    backup.PendingCode:
+      type: object
+      properties:
+        id: {type: string}
     backup.Progress:
       type: object
       required: [state, covered]
@@ -2749,6 +2768,7 @@ components:
         by: {type: string}
         code: {type: string, description: ID of the recovery code; empty if there is none.}
         created: {type: string, format: date-time}
+        pending: {type: string, description: 'Pending is the ID of a recovery code that was printed, and that takes effect when an admin confirms it.'}
         rootKey: {type: string, description: RootKeyKept or RootKeyMissing; empty if the cluster has no root CA.}
         rootKeyCode: {type: string, description: RootKeyCode is the ID of the previous recovery code that still opens a missing root key.}
         signer: {type: string, description: empty until the first backup.}
