@@ -139,6 +139,23 @@ func TestGatewayWatch(t *testing.T) {
 	}
 }
 
+func TestGatewayCreatesManyWatchesInOneRequest(t *testing.T) {
+	const watches = 200
+	m := startMember(t, memberOptions{})
+	body := strings.Repeat(fmt.Sprintf(`{"create_request":{"key":%q}}`, b64("foo")), watches)
+	req, err := http.NewRequestWithContext(short(t), http.MethodPost, m.web.URL+"/v3/watch", strings.NewReader(body))
+	must(t, err)
+	resp, err := http.DefaultClient.Do(req)
+	must(t, err)
+	defer resp.Body.Close()
+	lines := bufio.NewScanner(resp.Body)
+	for i := range watches {
+		if !lines.Scan() || !strings.Contains(normalJSON(t, lines.Text()), `"created":true`) {
+			t.Fatalf("response %d is %q (%v), want a created watch", i, lines.Text(), lines.Err())
+		}
+	}
+}
+
 func TestGatewayWebsocket(t *testing.T) {
 	m := startMember(t, memberOptions{})
 	ws, _, err := websocket.DefaultDialer.DialContext(short(t), "ws"+strings.TrimPrefix(m.web.URL, "http")+"/v3/watch", nil)

@@ -147,6 +147,14 @@ func (a *API) limitBody(h http.Handler) http.Handler {
 		if strings.HasPrefix(r.URL.Path, "/v3/watch") || strings.HasPrefix(r.URL.Path, "/v3/lease/keepalive") {
 			ctx, cancel := context.WithCancel(r.Context())
 			defer cancel()
+			if r.ProtoMajor == 1 && r.ContentLength > 0 && r.ContentLength <= limit { // the first response discards an unread body
+				all, err := io.ReadAll(r.Body)
+				if err != nil {
+					http.Error(w, "the request body is incomplete", http.StatusBadRequest)
+					return
+				}
+				r.Body = io.NopCloser(bytes.NewReader(all))
+			}
 			body := &messages{body: r.Body, limit: limit, cancel: cancel}
 			r = r.WithContext(context.WithValue(ctx, messagesKey{}, body))
 			r.Body = body
