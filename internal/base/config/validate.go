@@ -427,6 +427,9 @@ func (c *Config) validateRest() error {
 	if c.Limits.MaxRequestBytes == 0 || c.Limits.MaxTxnOps == 0 {
 		return errors.New("--max-request-bytes and --max-txn-ops must be >0")
 	}
+	if size := c.Limits.CacheBytes; size != 0 && size < 1<<20 {
+		return fmt.Errorf("limits.cache-bytes is %d bytes; specify a size such as 512MiB, or 0 for the default", size)
+	}
 	if c.Limits.MaxRequestBytes > limits.MaxRequest {
 		return fmt.Errorf("--max-request-bytes (limits.max-request-bytes) is %d, but members can replicate only requests of up to %d bytes; set it to that value or less",
 			c.Limits.MaxRequestBytes, limits.MaxRequest)

@@ -76,6 +76,9 @@ directory recovery code, use "holdfast seal recovery create".`,
 			}
 			w := cmdutil.NewTable(cmd.OutOrStdout())
 			w.Printf("code\t%s\ncreated\t%s by %s\nsigner\t%s\n", s.Code, s.Created.Format(time.RFC3339), s.By, s.Signer)
+			if s.Pending != "" {
+				w.Printf("pending code\t%s, not confirmed\n", s.Pending)
+			}
 			switch s.RootKey {
 			case backuptypes.RootKeyKept:
 				w.Printf("root CA key\tin every backup\n")

@@ -130,7 +130,7 @@ func (p Printer) Run(ctx context.Context, write func(path string, report io.Writ
 		err = WriteSecret(ctx, p.Out, string(text))
 	}
 	if err != nil {
-		return WithHint(fmt.Errorf("the command has succeeded, but its files could not be printed: %w", err), "fix the output destination, and run the command again")
+		return WithHint(fmt.Errorf("the command has succeeded, but its files could not be printed: %w", err), "discard its output, including any recovery code. Fix the output destination, and run the command again")
 	}
 	if p.Directory && !p.JSON {
 		fmt.Fprintln(p.Report, "note: the files were printed. DIR is where you unpack or mount them, and paths in them are relative to DIR.")

@@ -146,7 +146,10 @@ func (c *CodeChange) Apply(ctx context.Context) error {
 		)
 	}
 	if c.Pending {
-		if _, err := api.SetPendingBackupCode.Call(ctx, c.Caller, backuptypes.PendingCode{ID: key.ID()}); err != nil {
+		if _, err := api.SetPendingBackupCode.Call(ctx, c.Caller, backuptypes.PendingCode{ID: key.ID()}); errors.Is(err, admintypes.ErrNoRoute) {
+			return WithHint(errors.New("the new recovery code is NOT active: the member's release cannot wait for its confirmation"),
+				"discard the printed code and keep the previous one; upgrade the members, or use --code-out FILE")
+		} else if err != nil {
 			return c.notActiveError(err)
 		}
 		return nil
@@ -154,7 +157,7 @@ func (c *CodeChange) Apply(ctx context.Context) error {
 	if err := c.commit(ctx, code, key.ID()); err != nil {
 		return err
 	}
-	if c.File == nil && c.routes != api.KeyringCode && IsRelay(c.out) {
+	if c.File == nil && c.routes != api.KeyringCode && IsRelay(c.out) && !IsNullDevice(c.out) && !OnTerminal(c.cmd) {
 		fmt.Fprintln(c.cmd.ErrOrStderr(), "note: this command cannot tell whether the code was saved behind the pipe. To check, "+ConfirmAdvice("rotate backup"))
 	}
 	return nil
@@ -177,10 +180,10 @@ func (c *CodeChange) Confirm(ctx context.Context, code string) (id string, chang
 		return id, false, err
 	case s.Pending == id:
 		return id, true, c.commit(ctx, code, id)
-	case s.Pending != "":
-		return id, false, WithHint(fmt.Errorf("the given recovery code is %s, but the pending code is %s", id, s.Pending), again)
 	case c.Previous() != id:
 		return id, false, WithHint(fmt.Errorf("the recovery code %s is neither active nor pending", id), again)
+	case s.Pending != "": // the admin may believe that this call completes the rotation
+		return id, false, WithHint(fmt.Errorf("the recovery code %s is still active, but the pending code is %s", id, s.Pending), again)
 	}
 	return id, false, nil
 }

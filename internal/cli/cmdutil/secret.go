@@ -70,15 +70,15 @@ func IsNullDevice(w io.Writer) bool {
 	return err == nil && nullErr == nil && os.SameFile(info, null)
 }
 
-// IsRelay reports whether w leads to another program, such as kubectl or ssh. That program can read a
-// secret and then fail to store it, which the writer cannot observe.
+// IsRelay reports whether w is a file, but not a regular file. A program behind a pipe or a terminal,
+// such as kubectl or ssh, can read a secret and then fail to store it, which the writer cannot observe.
 func IsRelay(w io.Writer) bool {
 	f, ok := OutputFile(w)
 	if !ok {
 		return false
 	}
 	info, err := f.Stat()
-	return err != nil || info.Mode()&(fs.ModeNamedPipe|fs.ModeSocket) != 0
+	return err != nil || !info.Mode().IsRegular()
 }
 
 // ConfirmAdvice says how an admin returns a printed secret to the given command.

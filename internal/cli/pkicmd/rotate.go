@@ -67,6 +67,9 @@ Other commands replace these secrets:
 			if !all && plan.keepRoots {
 				return cmdutil.UsageError(errors.New("--keep-roots requires --all"))
 			}
+			if cmd.Flags().Changed("confirm") && (!all || plan.confirm == "") {
+				return cmdutil.UsageError(errors.New("--confirm requires --all and a file"))
+			}
 			if !all {
 				return cmd.Help()
 			}
@@ -78,6 +81,9 @@ Other commands replace these secrets:
 	cmd.Flags().BoolVar(&plan.dryRun, "dry-run", false, "print the rotation plan for --all without making changes")
 	cmd.Flags().StringVar(&plan.codeOut, "code-out", "", "with --all, also rotate the backup keys and write the new recovery code to this new `FILE`")
 	cmdutil.AcceptStdout(cmd, "code-out")
+	cmd.Flags().StringVar(&plan.confirm, "confirm", "", "with --all, first activate the code in `FILE`, which \"rotate backup --code-out -\" has printed; - reads standard input")
+	cmd.MarkFlagsMutuallyExclusive("confirm", "code-out")
+	cmd.MarkFlagsMutuallyExclusive("confirm", "dry-run")
 	cmdutil.AddEphemeralFlag(cmd)
 	cmdutil.AddYesFlag(cmd, &plan.yes)
 	t.flags(cmd)

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -43,6 +44,7 @@ type rotationPlan struct {
 	dryRun    bool
 	keepRoots bool
 	codeOut   string
+	confirm   string // the file with a printed recovery code
 	yes       bool
 	code      *cmdutil.CodeChange // rotates the backup keys
 	items     []rotationItem
@@ -58,7 +60,10 @@ func (p *rotationPlan) run(cmd *cobra.Command, output string) error {
 	p.code = cmdutil.NewCodeChange(cmd, p.t, api.BackupKeys, p.yes || p.dryRun)
 	if p.codeOut == cmdutil.Stdout {
 		p.code.AsJSON, p.codeOut = false, "standard output"
-		p.code.Pending = cmdutil.IsRelay(cmdutil.DivertReport(cmd))
+		if cmdutil.IsRelay(cmdutil.DivertReport(cmd)) && !p.dryRun {
+			return cmdutil.WithHint(errors.New("a recovery code that goes to a pipe or a terminal must be confirmed before the other keys are rotated; nothing was changed"),
+				"save a code with `holdfast rotate backup --code-out - > FILE`. Then repeat this command with `--confirm - < FILE` instead of --code-out (with `kubectl exec`, add -i)")
+		}
 	} else {
 		if p.code.File, err = cmdutil.CreateFile(p.codeOut, 0o600); errors.Is(err, cmdutil.ErrFileExists) {
 			return fmt.Errorf("--code-out %s exists; choose another file, and keep this one for older backups", p.codeOut)
@@ -71,6 +76,17 @@ func (p *rotationPlan) run(cmd *cobra.Command, output string) error {
 	ctx, w := cmd.Context(), cmd.OutOrStdout()
 	if err := p.plan(ctx); err != nil {
 		return err
+	}
+	if p.confirm != "" { // a wrong file must stop all rotations
+		_, changed, text, err := confirmBackupCode(cmd, p.code, p.confirm)
+		if err != nil {
+			return err
+		}
+		item := rotationItem{What: backupKeys, Outcome: outcomeReplaced, Text: text}
+		if !changed {
+			item.Outcome, item.Text = outcomeManual, text+". Unless that code is new, run `holdfast rotate backup`"
+		}
+		p.items = slices.Insert(p.items, 0, item)
 	}
 	failed := 0
 	for k := range p.items {
@@ -226,11 +242,13 @@ func swarmSteps(name string, swarms []string) string {
 	return fmt.Sprintf("is the CA of the swarm %s: on a manager, run `holdfast swarm leave %s`, `holdfast rotate ca %[2]s` and `holdfast swarm move %[2]s --url URL`", strings.Join(swarms, ", "), name)
 }
 
+const backupKeys = "keys of backups"
+
 // planBackups plans to rotate the backup keys only if --code-out is set, because all later backups
 // would be unusable if the new recovery code were not saved. planBackups returns an error if the
 // admin does not confirm the new code.
 func (p *rotationPlan) planBackups(ctx context.Context) error {
-	const what = "keys of backups"
+	const what = backupKeys
 	s, statusErr := api.BackupStatus.Call(ctx, p.t, api.None{})
 	if s.Schedule != nil && strings.HasPrefix(s.Schedule.To, "s3:") {
 		p.addManualStep("backup destination", "has an access key that every member knows: create a new key at the provider, run `holdfast backup schedule` with it, and delete the previous key", nil)
@@ -244,12 +262,16 @@ func (p *rotationPlan) planBackups(ctx context.Context) error {
 			return nil
 		}
 		p.addStep(what, "would be rotated, with a new recovery code in "+p.codeOut, func(ctx context.Context) (string, string, error) {
-			if p.code.Pending {
-				return outcomeManual, "wait for you: " + pendingCodeAdvice(), p.code.Apply(ctx)
-			}
 			return outcomeReplaced, "were rotated, with a new recovery code in " + p.codeOut + ": " + recoveryCodeAdvice, p.code.Apply(ctx)
 		})
 		return nil
+	}
+	if p.confirm != "" {
+		return nil
+	}
+	if s.Recovery.Pending != "" && !p.dryRun {
+		return cmdutil.WithHint(errors.New("a printed recovery code is not confirmed, so the previous code would open the new keys; nothing was changed"),
+			"repeat this command with `--confirm - < FILE` and the saved code")
 	}
 	if statusErr != nil || s.Recovery.Code != "" || s.Schedule != nil {
 		p.addManualStep(what, "need a new recovery code, which you must save: run `holdfast rotate backup`, or add --code-out FILE", statusErr)

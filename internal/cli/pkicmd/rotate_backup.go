@@ -27,8 +27,8 @@ replicate. If you decrypt backups with --identity, pass the new signer to
 The keys are rotated only after the new code has been written successfully. On a
 terminal, the command asks for confirmation before it replaces a code.
 
-If --code-out - prints to a pipe, as under "kubectl exec", the previous keys
-stay in force until you pass the saved code to --confirm.`,
+If --code-out - prints to a pipe or a terminal, as under "kubectl exec", the
+previous keys stay in force until you pass the saved code to --confirm.`,
 		Example: `  holdfast rotate backup --code-out new-code
 
   kubectl exec holdfast-0 -- holdfast rotate backup --code-out - > new-code
@@ -36,7 +36,11 @@ stay in force until you pass the saved code to --confirm.`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			change := cmdutil.NewCodeChange(cmd, &t.Target, api.BackupKeys, yes)
 			if cmd.Flags().Changed("confirm") {
-				return confirmBackupCode(cmd, change, confirm)
+				id, changed, text, err := confirmBackupCode(cmd, change, confirm)
+				if err != nil {
+					return err
+				}
+				return cmdutil.PrintResult(cmd, map[string]any{"codeId": id, "changed": changed}, "%s\n", text)
 			}
 			if err := cmdutil.RequireDurable(cmd, "code-out", t.Throwaway(cmd)); err != nil {
 				return err
@@ -56,7 +60,7 @@ stay in force until you pass the saved code to --confirm.`,
 			case err != nil:
 				return err
 			case change.Pending:
-				fmt.Fprintln(cmd.ErrOrStderr(), pendingCodeAdvice())
+				fmt.Fprintln(cmd.ErrOrStderr(), "the new recovery code is NOT active yet. To rotate the backup keys, "+cmdutil.ConfirmAdvice("rotate backup"))
 				return nil
 			case out != "" && change.AsJSON:
 				return cmdutil.PrintJSON(cmd.OutOrStdout(), map[string]string{"file": out})
@@ -82,22 +86,14 @@ stay in force until you pass the saved code to --confirm.`,
 
 const recoveryCodeAdvice = "store the new code separately from the backups, and keep the previous code for older backups"
 
-func pendingCodeAdvice() string {
-	return "the new recovery code is NOT active yet. To rotate the backup keys, " + cmdutil.ConfirmAdvice("rotate backup")
-}
-
-func confirmBackupCode(cmd *cobra.Command, change *cmdutil.CodeChange, file string) error {
+// confirmBackupCode activates the code in file, and describes the result.
+func confirmBackupCode(cmd *cobra.Command, change *cmdutil.CodeChange, file string) (id string, changed bool, text string, err error) {
 	code, err := cmdutil.ReadConfirmed(cmd, file)
-	if err != nil {
-		return err
+	if err == nil {
+		id, changed, err = change.Confirm(cmd.Context(), code)
 	}
-	id, changed, err := change.Confirm(cmd.Context(), code)
-	if err != nil {
-		return err
+	if !changed {
+		return id, false, "nothing changed: the recovery code " + id + " is already active", err
 	}
-	text := "nothing changed: the recovery code " + id + " is already active"
-	if changed {
-		text = "rotated the backup keys, and activated the recovery code " + id + "; " + recoveryCodeAdvice
-	}
-	return cmdutil.PrintResult(cmd, map[string]any{"codeId": id, "changed": changed}, "%s\n", text)
+	return id, true, "rotated the backup keys, and activated the recovery code " + id + "; " + recoveryCodeAdvice, err
 }

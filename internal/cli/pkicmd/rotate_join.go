@@ -38,8 +38,8 @@ rotate that secret, run "holdfast rotate backup" first.
 
 If the command is interrupted, run it again with the same file. With --out -,
 the secret is printed first, and each run creates another secret. If it is
-printed to a pipe, as under "kubectl exec", the previous secret stays in force
-until you pass the saved output to --confirm.`,
+printed to a pipe or a terminal, as under "kubectl exec", the previous secret
+stays in force until you pass the saved output to --confirm.`,
 		Example: `  holdfast rotate join-secret --out join-secret.new
   holdfast rotate join-secret --out - --patch > join-secret.json
   holdfast rotate join-secret --confirm - < join-secret.json`,
@@ -106,7 +106,7 @@ func activateJoinSecret(cmd *cobra.Command, t *cmdutil.Target, secret certs.Join
 	w := cmd.OutOrStdout()
 	switch {
 	case errors.Is(err, pkitypes.ErrSecretNotNew):
-		return cmdutil.WithHint(fmt.Errorf("%s: %w", name, err), "nothing was changed; give --out the name of a file that does not exist, or -")
+		return cmdutil.WithHint(fmt.Errorf("%s: %w", name, err), "nothing was changed. To create another secret, give --out the name of a file that does not exist, or -")
 	case errors.Is(err, pkitypes.ErrSecretSigns):
 		return err
 	case err != nil:

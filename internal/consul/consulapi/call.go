@@ -32,7 +32,6 @@ type call struct {
 	denial   error            // the last permission check of this agent that failed
 	lacks    permission       // what the last failed call of check required
 	shared   bool             // the servers' policy applies even if this agent has no ACLs; see shared
-	part     catalog.Part     // see core.LookupRequest.Part
 	hid      bool             // a list of this agent was filtered
 	read     queryOptions     // set by parseReading
 

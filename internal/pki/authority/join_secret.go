@@ -82,6 +82,17 @@ func (j *Joining) SecretRevoked(ctx context.Context, id string) (bool, error) {
 	return !r.Revoked.IsZero(), err
 }
 
+// ValidSecrets counts the join secrets that are not revoked. It reads this member's local state.
+func (j *Joining) ValidSecrets(ctx context.Context) (n int, err error) {
+	err = j.space.Scan(ctx, caspace.Prefix(joinSecretPrefix), true, caspace.JSON(func(_ *mvcc.KV, r joinSecretRecord) error {
+		if r.Revoked.IsZero() {
+			n++
+		}
+		return nil
+	}))
+	return n, err
+}
+
 // refuseSigning rejects a revocation that would not end all access. ends reports whether the
 // revocation covers a secret.
 func (j *Joining) refuseSigning(ctx context.Context, ends func(id string) bool) error {

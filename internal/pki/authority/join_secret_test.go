@@ -72,6 +72,9 @@ func TestJoinSecretRotationCompletesAfterMemberRegisteredSecret(t *testing.T) {
 		}
 	}
 	for _, want := range [][]string{{firstSecret}, nil} {
+		if n, err := h.Joining.ValidSecrets(ctx); n != 1+len(want) {
+			t.Errorf("%d secrets are valid (%v), want %d", n, err, 1+len(want))
+		}
 		if r, err := h.Joining.RotateSecret(ctx, h.admin, secondSecret); err != nil || !slices.Equal(r.Revoked, want) {
 			t.Errorf("rotation revoked %v, %v; want %v", r.Revoked, err, want)
 		}

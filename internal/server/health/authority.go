@@ -180,6 +180,10 @@ func (m *Monitor) checkRemoved(ctx context.Context, a *assessment) {
 	a.JoinSecret, err = m.Authority.HasJoinSecret(ctx)
 	a.DeniedMembers, other = m.Authority.Joining.DeniedMembers(ctx)
 	a.failed(needRemovedHost, "determine which members are kept out", cmp.Or(err, other))
+	if valid, _ := m.Authority.Joining.ValidSecrets(ctx); valid > 1 { // HasJoinSecret has reported unreadable rows
+		a.advise(fmt.Sprintf("%d join secrets are valid, because a secret was installed without completing its rotation", valid),
+			"pass the newest secret to `holdfast rotate join-secret --confirm - < FILE`, which revokes the others")
+	}
 	for _, admin := range spared {
 		a.problem(needRemovedHost, fmt.Sprintf("admin certificate %s on the host of removed member %s has not been revoked, because no other admin certificate is valid", admin.Serial, admin.Member),
 			"issue another admin certificate with `holdfast cert issue admin --name NAME --out DIR`; the old certificate is then revoked automatically")

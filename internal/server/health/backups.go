@@ -39,7 +39,7 @@ func (m *Monitor) checkBackups(ctx context.Context, a *assessment) {
 	a.Backups = b
 	if id := b.Recovery.Pending; id != "" {
 		a.problem(needBackupCode, "the backup recovery code "+id+" was printed but not confirmed, so it opens no backup",
-			"keep the previous code, and run `holdfast rotate backup --confirm FILE` with the saved code. If that code is lost, repeat the rotation")
+			"keep the previous code, and pass the saved code to `holdfast rotate backup --confirm - < FILE`. If that code is lost, repeat the rotation")
 	}
 	configured := m.checkConfiguredBackups(ctx, a)
 	switch {
