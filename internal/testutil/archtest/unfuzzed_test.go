@@ -64,6 +64,7 @@ var unfuzzed = map[string]string{
 	"internal/cli/cmdutil.ReadInput":                         handsOn,
 	"internal/cli/cmdutil.ReadText":                          handsOn,
 	"internal/cli/cmdutil.ReadRecoveryCode":                  handsOn,
+	"internal/cli/cmdutil.ReadConfirmed":                     handsOn,
 	"internal/base/userfile.ReadSecret":                      handsOn,
 	"(*internal/cli/cmdutil.byteSize).Set":                   commandLine,
 	"internal/cli/pkicmd.describeEntry":                      ownAnswer,
