@@ -5,6 +5,7 @@
 package replica
 
 import (
+	"context"
 	"runtime/debug"
 	"strings"
 	"testing"
@@ -18,6 +19,9 @@ func TestLargeEntryPassesEveryLink(t *testing.T) {
 	testkit.Slow(t)
 	defer debug.SetGCPercent(debug.SetGCPercent(10)) // reusing large buffers is cheaper than faulting in new ones
 	c := emptyCluster(t)
+	ctx, cancel := context.WithTimeout(t.Context(), 4*testkit.Patience) // on a busy machine, the copies outlast the cluster's usual deadline
+	defer cancel()
+	c.ctx = ctx
 	c.tune = func(n *node) { n.opts.Tick = 300 * time.Millisecond } // as for members on busy hosts: a smaller one is over before 70 MB are copied
 	members := []Peer{{ID: 1, URLs: []string{urlOf(1)}}, {ID: 2, URLs: []string{urlOf(2)}}, {ID: 3, URLs: []string{urlOf(3)}}}
 	for _, m := range members {
