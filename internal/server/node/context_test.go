@@ -39,7 +39,7 @@ func TestAdminWithoutHome(t *testing.T) {
 func TestContextListsNewMemberAtOnce(t *testing.T) {
 	t.Parallel()
 	one, two := inprocess.NewServer(t, "one"), inprocess.NewServer(t, "two")
-	now := time.Now()
+	now := time.Now().Add(testkit.Patience) // socket deadlines follow this clock, so it must not fall behind
 	one.Env.Now = func() time.Time { return now }
 	one.Start()
 	one.Node.Renewal.Tick(now) // the first tick always renews
