@@ -96,6 +96,9 @@ func relocate(t *testing.T, s *Server, r *Record) *strings.Replacer {
 	t.Helper()
 	pairs := []string{r.Dir, s.Dir}
 	for purpose, port := range r.Ports {
+		if port >= testkit.FirstPort { // the encrypted files keep the recorded ports
+			t.Fatalf("the golden data names port %d, which another test may be using", port)
+		}
 		pairs = append(pairs, fmt.Sprint("127.0.0.1:", port), s.Address(purpose))
 	}
 	replacer := strings.NewReplacer(pairs...)

@@ -6,11 +6,27 @@ import (
 	"math/rand/v2"
 	"net"
 	"sync"
+	"sync/atomic"
 	"syscall"
 )
 
 // claims keeps ClaimPort's listeners reachable, so that the garbage collector does not close them.
 var claims = new(sync.Map)
+
+// Tests use the ports from FirstPort on. They lie above the default ports, and above the ranges of the
+// kernel and of etcd's and Consul's suites.
+const (
+	FirstPort         = 61000
+	firstRecordedPort = 2400
+	portCount         = 4500
+)
+
+// recording is set by UseRecordedPorts.
+var recording = new(atomic.Bool)
+
+// UseRecordedPorts makes this process claim ports that no test uses. A program that writes golden data
+// calls it, because a member that later opens the data connects to the recorded addresses.
+func UseRecordedPorts() { recording.Store(true) }
 
 // FreePort returns an unused port and reserves it until t finishes.
 func FreePort(t TB) int {
@@ -24,9 +40,12 @@ func FreePort(t TB) int {
 // ClaimPort is like FreePort, but for code without a TB. No other test can claim the port
 // until release is called or this process exits.
 func ClaimPort() (port int, release func(), err error) {
+	first := FirstPort
+	if recording.Load() {
+		first = firstRecordedPort
+	}
 	for range 1000 {
-		// Avoid the default ports, and the ranges of the kernel and of etcd's and Consul's suites.
-		port := 2400 + rand.IntN(5600)
+		port := first + rand.IntN(portCount)
 		// Claim the port with an abstract socket. Tests of other packages run concurrently, and
 		// would otherwise see the port as free before it is used and whenever its member is down.
 		claim, err := net.Listen("unix", fmt.Sprintf("@holdfast-test-port-%d", port))

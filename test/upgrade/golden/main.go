@@ -17,6 +17,7 @@ func main() {
 	out := flag.String("out", "", "a new directory for what it writes")
 	recovery := flag.Bool("recovery", true, "also write backups and the other files for a recovery")
 	flag.Parse()
+	testkit.UseRecordedPorts()
 	t := new(testkit.Scope)
 	err := t.Try(func() { testkit.Check(t, write(t, *binary, *out, *recovery)) })
 	if err := errors.Join(err, t.Close()); err != nil {
