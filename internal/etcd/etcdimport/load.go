@@ -200,13 +200,23 @@ func (f *importer) abort() error {
 	return f.l.Abandon()
 }
 
+// eachVersion calls f for each row of the key bucket. The version is valid only during the call.
+func eachVersion(tx *bolt.Tx, f func(mvcc.Version) error) error {
+	var v mvcc.Version
+	var row []byte // f must not read the mapped file, because a corrupt page would cause a fault
+	return rows(tx, bucketKeys, func(key, value []byte) (err error) {
+		if len(value) > int(tx.Size()) {
+			return errRow
+		}
+		row = append(row[:0], value...)
+		v, err = decodeVersion(key, row)
+		return err
+	}, func() error { return f(v) })
+}
+
 func (f *importer) keys(ctx context.Context, tx *bolt.Tx, compacted int64, progress func(int64)) error {
 	return f.l.AddAll(ctx, func(add func(mvcc.Version) error) error {
-		var v mvcc.Version
-		return rows(tx, bucketKeys, func(k, value []byte) (err error) {
-			v, err = decodeVersion(k, value)
-			return err
-		}, func() error {
+		return eachVersion(tx, func(v mvcc.Version) error {
 			if len(v.Key) == 0 && v.ModRevision <= compacted { // `etcdutl snapshot restore --bump-revision` writes an empty key only to set the revision
 				return nil
 			}

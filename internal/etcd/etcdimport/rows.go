@@ -21,7 +21,7 @@ var errRow = errors.New("row is not in etcd's format")
 // deletion has a trailing 't'.
 const revisionLen = 17
 
-// decodeVersion decodes a row of the key bucket.
+// decodeVersion decodes a row of the key bucket. The result aliases value.
 func decodeVersion(key, value []byte) (mvcc.Version, error) {
 	deleted := len(key) == revisionLen+1 && key[revisionLen] == 't'
 	if len(key) != revisionLen && !deleted || key[8] != '_' {
@@ -32,8 +32,24 @@ func decodeVersion(key, value []byte) (mvcc.Version, error) {
 		return mvcc.Version{}, errRow
 	}
 	var kv mvccpb.KeyValue
-	if err := proto.Unmarshal(value, &kv); err != nil {
-		return mvcc.Version{}, fmt.Errorf("%w: %w", errRow, err)
+	err := fields(value, func(n protowire.Number, v uint64, data []byte) {
+		switch n {
+		case 1:
+			kv.Key = data
+		case 2:
+			kv.CreateRevision = int64(v)
+		case 3:
+			kv.ModRevision = int64(v)
+		case 4:
+			kv.Version = int64(v)
+		case 5:
+			kv.Value = data
+		case 6:
+			kv.Lease = int64(v)
+		}
+	})
+	if err != nil {
+		return mvcc.Version{}, err
 	}
 	v := versionOf(&kv, deleted)
 	if v.Sub = uint32(sub); !deleted && len(kv.Key) > 0 && v.ModRevision != rev {

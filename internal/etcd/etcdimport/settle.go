@@ -118,14 +118,11 @@ func liveKeys(tx *bolt.Tx, spans []storage.Span) (map[string]mvcc.Version, error
 	if len(spans) == 0 {
 		return keys, nil
 	}
-	var v mvcc.Version
-	return keys, rows(tx, bucketKeys, func(k, value []byte) (err error) {
-		v, err = decodeVersion(k, value)
-		return err
-	}, func() error {
+	return keys, eachVersion(tx, func(v mvcc.Version) error {
 		if v.Deleted {
 			delete(keys, string(v.Key))
 		} else if slices.ContainsFunc(spans, func(s storage.Span) bool { return s.Contains(v.Key) }) {
+			v.Key, v.Value = slices.Clone(v.Key), slices.Clone(v.Value)
 			keys[string(v.Key)] = v
 		}
 		return nil

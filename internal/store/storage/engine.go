@@ -319,6 +319,9 @@ func listener(e *Engine) *pebble.EventListener {
 		BlobFileRewriteBegin: func(info pebble.BlobFileRewriteInfo) { e.blobs.input.Store(uint64(info.Input.DiskFileNum)) },
 		BlobFileRewriteEnd:   e.blobRewritten,
 		WriteStallBegin: func(info pebble.WriteStallBeginInfo) {
+			if e.space.loading.Load() { // a load is meant to write as fast as the engine can
+				return
+			}
 			e.writeStalls.Add(1)
 			e.log.Warn("writes are stalled by the storage engine", "reason", info.Reason)
 		},

@@ -37,18 +37,28 @@ type Sorter struct {
 	e       *Engine
 	budget  int
 	purpose diskspace.Purpose
-	data    []byte
-	rows    []sortedRow
+	sortBuffer
 
-	path   string
-	claim  *diskspace.Claim
-	file   vfs.File // open for writing until Each reopens it for reading
-	w      *bufio.Writer
-	middle []byte  // median key of the last run
-	runs   []int64 // size of each run in the file
+	// One run at a time is sorted and written in the background. That goroutine owns the remaining
+	// fields until it has sent its result.
+	spilled chan error // nil if no run is being written
+	spills  bool       // a run has been started
+	spare   sortBuffer
+	path    string
+	claim   *diskspace.Claim
+	file    vfs.File // open for writing until Each reopens it for reading
+	w       *bufio.Writer
+	middle  []byte  // median key of the last run
+	runs    []int64 // size of each run in the file
 }
 
-// sortedRow locates a key and its value in Sorter.data.
+// sortBuffer holds rows in memory.
+type sortBuffer struct {
+	data []byte
+	rows []sortedRow
+}
+
+// sortedRow locates a key and its value in sortBuffer.data.
 type sortedRow struct{ at, keyLen, valueLen uint32 }
 
 // NewSorter returns an empty Sorter that holds about budget bytes in memory. It must be closed.
@@ -56,12 +66,20 @@ func (e *Engine) NewSorter(budget int) *Sorter {
 	return &Sorter{e: e, budget: budget, purpose: diskspace.Rewrite}
 }
 
-// Add copies a row. Keys must be unique. If the volume has no space, Add returns diskspace.ErrFull.
+// Add copies a row. Keys must be unique. If the volume has no space, a later call of Add or Each
+// returns diskspace.ErrFull.
 func (s *Sorter) Add(key, value []byte) error {
-	if len(s.data)+len(s.rows)*sortedRowBytes+len(key)+len(value) > s.budget && len(s.rows) > 1 {
-		if err := s.spill(); err != nil {
+	limit := s.budget
+	if s.spills {
+		limit /= 2
+	}
+	if len(s.data)+len(s.rows)*sortedRowBytes+len(key)+len(value) > limit && len(s.rows) > 1 {
+		if err := s.awaitSpill(); err != nil {
 			return err
 		}
+		spilled := make(chan error, 1)
+		s.sortBuffer, s.spare, s.spilled, s.spills = s.spare, s.sortBuffer, spilled, true
+		go func() { spilled <- s.spill(&s.spare) }()
 	}
 	s.rows = append(s.rows, sortedRow{uint32(len(s.data)), uint32(len(key)), uint32(len(value))})
 	s.data = append(append(s.data, key...), value...)
@@ -72,16 +90,24 @@ func (s *Sorter) Add(key, value []byte) error {
 // belongs to the upper part. Middle is valid only after Add or Each has returned diskspace.ErrFull.
 func (s *Sorter) Middle() []byte { return s.middle }
 
-func (s *Sorter) key(r sortedRow) []byte { return s.data[r.at:][:r.keyLen] }
+func (b *sortBuffer) key(r sortedRow) []byte { return b.data[r.at:][:r.keyLen] }
 
-func (s *Sorter) sort() {
-	slices.SortFunc(s.rows, func(a, b sortedRow) int { return bytes.Compare(s.key(a), s.key(b)) })
+func (b *sortBuffer) sort() {
+	slices.SortFunc(b.rows, func(x, y sortedRow) int { return bytes.Compare(b.key(x), b.key(y)) })
 }
 
-// spill appends the rows in memory to the file as one run.
-func (s *Sorter) spill() (err error) {
-	s.sort()
-	if s.middle = bytes.Clone(s.key(s.rows[len(s.rows)/2])); s.file == nil {
+// awaitSpill waits for the run that is being written, if there is one.
+func (s *Sorter) awaitSpill() (err error) {
+	if s.spilled != nil {
+		err, s.spilled = <-s.spilled, nil
+	}
+	return err
+}
+
+// spill appends the rows of b to the file as one run, and empties b.
+func (s *Sorter) spill(b *sortBuffer) error {
+	b.sort()
+	if s.middle = bytes.Clone(b.key(b.rows[len(b.rows)/2])); s.file == nil {
 		s.path = s.e.fs.PathJoin(s.e.dir, fmt.Sprintf("temporary.%d%s", firstSortFile+s.e.sorts.Add(1), stagedSuffix))
 		s.claim = s.e.space.Claim(s.purpose)
 		f, err := s.e.fs.Create(s.path, vfs.WriteCategoryUnspecified)
@@ -91,17 +117,17 @@ func (s *Sorter) spill() (err error) {
 		s.file, s.w = f, bufio.NewWriterSize(&claimedFile{File: f, claim: s.claim, abortable: true}, maxRunBuffer)
 	}
 	var header [runHeaderBytes]byte
-	for _, r := range s.rows { // Flush returns the first error
+	for _, r := range b.rows { // Flush returns the first error
 		binary.BigEndian.PutUint32(header[:], r.keyLen)
 		binary.BigEndian.PutUint32(header[4:], r.valueLen)
 		_, _ = s.w.Write(header[:])
-		_, _ = s.w.Write(s.data[r.at:][:r.keyLen+r.valueLen])
+		_, _ = s.w.Write(b.data[r.at:][:r.keyLen+r.valueLen])
 	}
 	if err := s.w.Flush(); err != nil {
 		return sortError(err)
 	}
-	s.runs = append(s.runs, int64(len(s.data)+runHeaderBytes*len(s.rows)))
-	s.data, s.rows = s.data[:0], s.rows[:0]
+	s.runs = append(s.runs, int64(len(b.data)+runHeaderBytes*len(b.rows)))
+	b.data, b.rows = b.data[:0], b.rows[:0]
 	return nil
 }
 
@@ -113,6 +139,10 @@ func sortError(err error) error {
 // Sorter can only be closed.
 func (s *Sorter) Each(f func(key, value []byte) error) error {
 	s.sort()
+	if err := s.awaitSpill(); err != nil {
+		return err
+	}
+	s.spare = sortBuffer{}
 	runs, err := s.openRuns()
 	if err != nil {
 		return sortError(err)
@@ -154,6 +184,7 @@ func (s *Sorter) openRuns() (runs runHeap, err error) {
 
 // Close releases the memory and the disk space.
 func (s *Sorter) Close() {
+	_ = s.awaitSpill()
 	if s.file != nil {
 		_ = s.file.Close() // the content is no longer needed
 	}
