@@ -9,7 +9,7 @@ export PATH := $(PATH):/usr/sbin:/sbin:$(CURDIR)/bin/conda/bin
 
 # A developer's settings for a real cluster must not reach the commands that tests run.
 unexport $(filter-out CONSUL_BIN,$(filter ETCD_% ETCDCTL_% CONSUL_% VAULT_% BAO_%,$(.VARIABLES))) \
-	$(addprefix HOLDFAST_,ENDPOINTS CACERT CLIENT_CERT CLIENT_KEY JOIN BACKUP_CODE)
+	$(addprefix HOLDFAST_,ENDPOINTS CACERT CLIENT_CERT CLIENT_KEY JOIN BACKUP_CODE) KUBERNETES_SERVICE_HOST
 
 # The vet target makes the vet pass of go test redundant. Tests that run whole members mostly wait
 # for timers, so more of them run in parallel than a small machine has cores.

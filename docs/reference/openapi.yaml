@@ -254,7 +254,7 @@ paths:
           description: The request succeeded.
         default: {$ref: '#/components/responses/Error'}
       security: [{}, {token: []}]
-      summary: Records the ID of a recovery code that was printed but is not active yet, so that the status reports it.
+      summary: Records the ID of a recovery code that was printed but is not confirmed yet, so that the status reports it.
       tags: [Backups and standbys]
   /holdfast/v1/backup/recovery/prepare:
     post:

@@ -23,7 +23,7 @@ var (
 	ShowBackupCode = get[None, backuptypes.RecoveryStatus]("ShowBackupCode", "backup/recovery", members, need(policy.StatusRead),
 		"Describes the active recovery code for backups without revealing it.")
 	SetPendingBackupCode = post[backuptypes.PendingCode, Empty]("SetPendingBackupCode", "backup/recovery/pending", members, manageBackups,
-		"Records the ID of a recovery code that was printed but is not active yet, so that the status reports it.")
+		"Records the ID of a recovery code that was printed but is not confirmed yet, so that the status reports it.")
 	SealedRootKey = get[None, backuptypes.SealedRootKey]("SealedRootKey", "backup/root-key", Server, manageBackups,
 		"Returns the key of the cluster's root CA, encrypted for the recovery code of the backups.")
 	BackupCode = codeRoutes("BackupCode", "backup/recovery", members, manageBackups, "a recovery code for backups")

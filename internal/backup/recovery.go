@@ -16,6 +16,7 @@ import (
 	"holdfast.dev/holdfast/internal/security/seal"
 	"holdfast.dev/holdfast/internal/store/caspace"
 	"holdfast.dev/holdfast/internal/store/mvcc"
+	"holdfast.dev/holdfast/internal/store/state"
 )
 
 // Recovery is the cluster's stored record of its recovery code. It does not contain the code
@@ -39,8 +40,8 @@ const withdrawnRow = "backup/recovery-withdrawn"
 // pendingRow is a pendingCode.
 const pendingRow = "backup/recovery-pending"
 
-// pendingCode records a recovery code that an admin may have stored, although it opens no backup yet.
-// The activation of any code makes the record obsolete.
+// pendingCode records a recovery code that an admin may or may not have stored. The code is active only
+// if it replaces itself. The activation of another code makes the record obsolete.
 type pendingCode struct {
 	ID       string `json:"id"`
 	Replaces string `json:"replaces"` // the ID of the code that was active
@@ -62,6 +63,17 @@ func (s *Service) SetPendingCode(ctx context.Context, who policy.Principal, id s
 		return err
 	}
 	return s.space.Write(ctx, []byte(pendingRow), value)
+}
+
+// confirmActive deletes the pendingCode of the active code, which a client has presented.
+func (s *Service) confirmActive(ctx context.Context, id string) error {
+	var pending pendingCode
+	row := []byte(pendingRow)
+	revision, err := s.space.Load(ctx, row, true, &pending)
+	if err == nil && pending == (pendingCode{ID: id, Replaces: id}) {
+		_, err = s.space.Txn(ctx, []state.Compare{caspace.Unchanged(row, revision)}, caspace.Delete(row))
+	}
+	return err
 }
 
 // CodeChange replaces the recovery code of the cluster's backups in steps, so that the client can
@@ -140,7 +152,7 @@ func (c CodeChange) Commit(ctx context.Context, who policy.Principal, ticket, co
 	case err != nil:
 		return nil, fault.New(fault.Invalid, err.Error())
 	case slices.Contains(rows.inForce, key.ID()):
-		return rows.inForce, nil
+		return rows.inForce, c.Service.confirmActive(ctx, key.ID())
 	case rows.ticket() != ticket:
 		return nil, errOtherCode
 	}

@@ -74,7 +74,7 @@ type RecoveryStatus struct {
 	RootKey string    `json:"rootKey,omitempty"` // RootKeyKept or RootKeyMissing; empty if the cluster has no root CA
 	// RootKeyCode is the ID of the previous recovery code that still opens a missing root key.
 	RootKeyCode string `json:"rootKeyCode,omitempty"`
-	// Pending is the ID of a recovery code that was printed, and that takes effect when an admin confirms it.
+	// Pending is the ID of a recovery code that was printed but not confirmed. It is not active unless it equals Code.
 	Pending string `json:"pending,omitempty"`
 }
 

@@ -158,13 +158,30 @@ func (c *CodeChange) Apply(ctx context.Context) error {
 		return err
 	}
 	if c.File == nil && c.routes != api.KeyringCode && IsRelay(c.out) && !IsNullDevice(c.out) && !OnTerminal(c.cmd) {
-		fmt.Fprintln(c.cmd.ErrOrStderr(), "note: this command cannot tell whether the code was saved behind the pipe. To check, "+ConfirmAdvice("rotate backup"))
+		c.requestConfirmation(ctx, key.ID())
 	}
 	return nil
 }
 
-// Confirm activates the pending recovery code of the backups, and returns its ID. It changes nothing
-// if code is already active.
+// requestConfirmation follows the activation of a code that went to a pipe. The code cannot wait for
+// its confirmation, because existing scripts rely on it at once. In a pod, the pipe leads to kubectl,
+// which exits with 0 even if it could not save the code, so the status reports the code meanwhile.
+func (c *CodeChange) requestConfirmation(ctx context.Context, id string) {
+	next := "To check, "
+	if os.Getenv("KUBERNETES_SERVICE_HOST") != "" {
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), WithdrawTimeout)
+		defer cancel()
+		if _, err := api.SetPendingBackupCode.Call(ctx, c.Caller, backuptypes.PendingCode{ID: id}); err != nil {
+			fmt.Fprintln(c.cmd.ErrOrStderr(), "warning: `holdfast status` will not remind you to confirm the code:", Printable(err.Error()))
+		} else {
+			next = "`holdfast status` reports a problem until you "
+		}
+	}
+	fmt.Fprintln(c.cmd.ErrOrStderr(), "note: this command cannot tell whether the code was saved behind the pipe. "+next+ConfirmAdvice("rotate backup"))
+}
+
+// Confirm activates the pending recovery code of the backups, and returns its ID. If code is already
+// active, changed is false.
 func (c *CodeChange) Confirm(ctx context.Context, code string) (id string, changed bool, err error) {
 	const again = "nothing was changed. Pass the code that was printed last; if it is lost, repeat the rotation"
 	key, err := seal.RecoveryKEK(seal.NewSecret([]byte(code)))
@@ -177,6 +194,9 @@ func (c *CodeChange) Confirm(ctx context.Context, code string) (id string, chang
 	}
 	switch s, err := api.ShowBackupCode.Call(ctx, c.Caller, api.None{}); {
 	case err != nil:
+		return id, false, err
+	case s.Pending == id && s.Code == id:
+		_, err := c.routes.Commit.Call(ctx, c.Caller, admintypes.CodeStep{Ticket: c.before.Ticket, Code: code})
 		return id, false, err
 	case s.Pending == id:
 		return id, true, c.commit(ctx, code, id)

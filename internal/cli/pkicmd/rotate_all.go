@@ -248,7 +248,6 @@ const backupKeys = "keys of backups"
 // would be unusable if the new recovery code were not saved. planBackups returns an error if the
 // admin does not confirm the new code.
 func (p *rotationPlan) planBackups(ctx context.Context) error {
-	const what = backupKeys
 	s, statusErr := api.BackupStatus.Call(ctx, p.t, api.None{})
 	if s.Schedule != nil && strings.HasPrefix(s.Schedule.To, "s3:") {
 		p.addManualStep("backup destination", "has an access key that every member knows: create a new key at the provider, run `holdfast backup schedule` with it, and delete the previous key", nil)
@@ -258,10 +257,10 @@ func (p *rotationPlan) planBackups(ctx context.Context) error {
 		case errors.Is(err, cmdutil.ErrDeclined):
 			return err
 		case err != nil:
-			p.addManualStep(what, "", err)
+			p.addManualStep(backupKeys, "", err)
 			return nil
 		}
-		p.addStep(what, "would be rotated, with a new recovery code in "+p.codeOut, func(ctx context.Context) (string, string, error) {
+		p.addStep(backupKeys, "would be rotated, with a new recovery code in "+p.codeOut, func(ctx context.Context) (string, string, error) {
 			return outcomeReplaced, "were rotated, with a new recovery code in " + p.codeOut + ": " + recoveryCodeAdvice, p.code.Apply(ctx)
 		})
 		return nil
@@ -269,12 +268,12 @@ func (p *rotationPlan) planBackups(ctx context.Context) error {
 	if p.confirm != "" {
 		return nil
 	}
-	if s.Recovery.Pending != "" && !p.dryRun {
+	if s.Recovery.Pending != "" && s.Recovery.Pending != s.Recovery.Code && !p.dryRun {
 		return cmdutil.WithHint(errors.New("a printed recovery code is not confirmed, so the previous code would open the new keys; nothing was changed"),
 			"repeat this command with `--confirm - < FILE` and the saved code")
 	}
 	if statusErr != nil || s.Recovery.Code != "" || s.Schedule != nil {
-		p.addManualStep(what, "need a new recovery code, which you must save: run `holdfast rotate backup`, or add --code-out FILE", statusErr)
+		p.addManualStep(backupKeys, "need a new recovery code, which you must save: run `holdfast rotate backup`, or add --code-out FILE", statusErr)
 	}
 	return nil
 }

@@ -93,7 +93,7 @@ func confirmBackupCode(cmd *cobra.Command, change *cmdutil.CodeChange, file stri
 		id, changed, err = change.Confirm(cmd.Context(), code)
 	}
 	if !changed {
-		return id, false, "nothing changed: the recovery code " + id + " is already active", err
+		return id, false, "confirmed the recovery code " + id + ", which is already active", err
 	}
 	return id, true, "rotated the backup keys, and activated the recovery code " + id + "; " + recoveryCodeAdvice, err
 }

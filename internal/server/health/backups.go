@@ -37,7 +37,12 @@ func (m *Monitor) checkBackups(ctx context.Context, a *assessment) {
 		return
 	}
 	a.Backups = b
-	if id := b.Recovery.Pending; id != "" {
+	switch id := b.Recovery.Pending; id {
+	case "":
+	case b.Recovery.Code:
+		a.problem(needBackupCode, "the backup recovery code "+id+" was printed but not confirmed, and no other code opens new backups",
+			"pass the saved code to `holdfast rotate backup --confirm - < FILE`. If that code is lost, run `holdfast rotate backup --code-out - > FILE` now, and confirm the new code")
+	default:
 		a.problem(needBackupCode, "the backup recovery code "+id+" was printed but not confirmed, so it opens no backup",
 			"keep the previous code, and pass the saved code to `holdfast rotate backup --confirm - < FILE`. If that code is lost, repeat the rotation")
 	}
