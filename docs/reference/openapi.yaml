@@ -2768,7 +2768,7 @@ components:
         by: {type: string}
         code: {type: string, description: ID of the recovery code; empty if there is none.}
         created: {type: string, format: date-time}
-        pending: {type: string, description: 'Pending is the ID of a recovery code that was printed, and that takes effect when an admin confirms it.'}
+        pending: {type: string, description: Pending is the ID of a recovery code that was printed but not confirmed. It is not active unless it equals Code.}
         rootKey: {type: string, description: RootKeyKept or RootKeyMissing; empty if the cluster has no root CA.}
         rootKeyCode: {type: string, description: RootKeyCode is the ID of the previous recovery code that still opens a missing root key.}
         signer: {type: string, description: empty until the first backup.}
