@@ -19,8 +19,10 @@ GOTEST := $(GO) test -vet=off -parallel 8 -timeout 30m
 
 ##@ Build and run
 
+# Only `make install` needs the licenses, but it may run without Go.
 build: ## Build bin/holdfast
 	$(GO) build -o $(BIN) ./cmd/holdfast
+	-@GOOS= GOARCH= $(GO) -C tools run ./licenses -module .. $(abspath $(BIN)) >$(BIN).licenses
 
 run: build ## Start a secured demo server; stop it with Ctrl-C
 	$(BIN) demo
@@ -126,10 +128,10 @@ bench-long: build ## Benchmark the Kubernetes mix and 10 million keys (about an 
 
 ##@ Packaging
 
-# Installs the binary, manual, man pages, completions and systemd units. Go is not required after
+# Installs the binary, licenses, manual, man pages, completions and systemd units. Go is not required after
 # `make build`, because root's PATH may not contain it.
 install: $(if $(shell command -v $(GO)),build) ## Install under DESTDIR and PREFIX (default /usr/local)
-	PREFIX=$(or $(PREFIX),/usr/local) DESTDIR=$(DESTDIR) tools/package/install $(BIN)
+	PREFIX=$(or $(PREFIX),/usr/local) DESTDIR=$(DESTDIR) tools/package/install $(BIN) $(BIN).licenses
 
 # ARCH selects from amd64,arm64,darwin-arm64 (default: all). SIGNING_KEY=FILE signs the checksums.
 package: ## Build deb, rpm, tar.gz, OCI and Helm packages in dist/

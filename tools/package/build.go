@@ -97,7 +97,7 @@ func build(ctx context.Context, o options) error {
 
 // packages makes everything for one architecture.
 func packages(ctx context.Context, o options, src source, binary, help, work string) error {
-	parts, err := readParts(ctx, o.root, binary)
+	parts, err := readParts(ctx, o.root, ".", binary)
 	if err != nil {
 		return err
 	}
@@ -107,7 +107,7 @@ func packages(ctx context.Context, o options, src source, binary, help, work str
 	}); err != nil {
 		return err
 	}
-	local, err := installed(ctx, o.root, binary, help, work, "/usr/local", parts.licences("Holdfast's binary"))
+	local, err := installed(ctx, o.root, binary, help, work, "/usr/local", parts.Text)
 	if err != nil {
 		return err
 	}
@@ -121,7 +121,7 @@ func packages(ctx context.Context, o options, src source, binary, help, work str
 	if src.os != "linux" {
 		return nil
 	}
-	system, err := installed(ctx, o.root, binary, help, work, "/usr", parts.licences("Holdfast's binary"))
+	system, err := installed(ctx, o.root, binary, help, work, "/usr", parts.Text)
 	if err != nil {
 		return err
 	}
@@ -137,9 +137,13 @@ func packages(ctx context.Context, o options, src source, binary, help, work str
 }
 
 // installed installs a binary below work and returns the files, with paths that begin with prefix.
-func installed(ctx context.Context, root, binary, help, work, prefix string, licences []byte) ([]file, error) {
+func installed(ctx context.Context, root, binary, help, work, prefix, licenses string) ([]file, error) {
+	licenseFile := filepath.Join(work, "licenses.txt")
+	if err := os.WriteFile(licenseFile, []byte(licenses), 0o644); err != nil {
+		return nil, err
+	}
 	dest := filepath.Join(work, strings.ReplaceAll(prefix, "/", "_"))
-	cmd := exec.CommandContext(ctx, filepath.Join(root, "tools/package/install"), binary, help)
+	cmd := exec.CommandContext(ctx, filepath.Join(root, "tools/package/install"), binary, licenseFile, help)
 	cmd.Env = append(os.Environ(), "PREFIX="+prefix, "DESTDIR="+dest, "LC_ALL=C")
 	cmd.Stderr = os.Stderr
 	if err := cmd.Run(); err != nil {
@@ -158,7 +162,6 @@ func installed(ctx context.Context, root, binary, help, work, prefix string, lic
 		files = append(files, file{path: strings.TrimPrefix(path, dest), mode: info.Mode().Perm(), data: data})
 		return err
 	})
-	files = append(files, file{path: prefix + "/share/doc/holdfast/third-party-licenses.txt", mode: 0o644, data: licences})
 	slices.SortFunc(files, func(a, b file) int { return strings.Compare(a.path, b.path) })
 	return files, err
 }

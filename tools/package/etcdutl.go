@@ -26,7 +26,7 @@ func buildEtcdutl(ctx context.Context, o options, src source, work, sbom string)
 	if err != nil {
 		return nil, err
 	}
-	parts, err := readParts(ctx, module, binary)
+	parts, err := readParts(ctx, o.root, "tools/etcdutl", binary, "-program", "etcdutl, which has the Apache License 2.0,")
 	if err != nil {
 		return nil, err
 	}
@@ -37,5 +37,5 @@ func buildEtcdutl(ctx context.Context, o options, src source, work, sbom string)
 		return nil, err
 	}
 	data, err := os.ReadFile(binary)
-	return []file{{etcdutlPath, 0o755, data}, {etcdutlLicenses, 0o644, parts.licences("etcdutl, which has the Apache License 2.0,")}}, err
+	return []file{{etcdutlPath, 0o755, data}, {etcdutlLicenses, 0o644, []byte(parts.Text)}}, err
 }

@@ -363,17 +363,12 @@ func TestReleasable(t *testing.T) {
 	expect("2.0.0-rc.1", "")
 }
 
-// TestLicences: a module without a licence must not get into a package unseen.
-func TestLicences(t *testing.T) {
+func TestLicenseIsIdentified(t *testing.T) {
 	t.Parallel()
-	p := part{path: "x", version: "v1"}
-	if err := p.readLicences(t.TempDir()); err == nil {
-		t.Error("a module without a licence passes")
-	}
-	if err := p.readLicences("../.."); err != nil || len(p.ids) != 1 || p.ids[0] != "Apache-2.0" {
-		t.Errorf("%v %v", p.ids, err)
-	}
-	if text := (parts{p, {path: "y", version: "v2", texts: p.texts}}).licences("x"); bytes.Count(text, []byte("Apache License")) == 0 || !bytes.Contains(text, []byte("x v1\ny v2\n")) {
-		t.Errorf("%s", text[:300])
+	text, err := os.ReadFile("../../LICENSE")
+	check(t, err)
+	p := part{Files: []struct{ Name, Text string }{{"LICENSE", string(text)}}}
+	if ids := p.ids(); len(ids) != 1 || ids[0] != "Apache-2.0" {
+		t.Errorf("got %v, want Apache-2.0", ids)
 	}
 }

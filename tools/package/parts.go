@@ -1,16 +1,13 @@
 package main
 
 import (
-	"bytes"
 	"context"
 	"crypto/sha256"
-	"debug/buildinfo"
-	"errors"
+	"encoding/json"
 	"fmt"
 	"io"
 	"os"
 	"path/filepath"
-	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -19,107 +16,41 @@ import (
 	"github.com/google/licensecheck"
 )
 
+// parts is the output of tools/licenses for a binary.
+type parts struct {
+	Text    string
+	Modules []part
+}
+
 // part is a module in a binary.
 type part struct {
-	path, version string
-	texts         [][]byte // licences and notices
-	ids           []string // SPDX names of the licences
+	Path, Version string
+	Files         []struct{ Name, Text string }
 }
 
-type parts []part
-
-var licenceFile = regexp.MustCompile(`(?i)^(licen[cs]e|copying|notice|copyright|patents)([-_.].*)?$`)
-
-// readParts reads from the binary what it is made of, and the licences from the module cache, where the build has just put the modules.
-func readParts(ctx context.Context, root, binary string) (parts, error) {
-	info, err := buildinfo.ReadFile(binary)
-	if err != nil {
-		return nil, err
+// readParts lists the modules of a binary with their licenses. module is relative to root.
+func readParts(ctx context.Context, root, module, binary string, flags ...string) (ps parts, err error) {
+	args := slices.Concat([]string{"run", "./licenses", "-json", "-module", filepath.Join("..", module)}, flags, []string{binary})
+	text, err := output(ctx, filepath.Join(root, "tools"), "go", args...)
+	if err == nil {
+		err = json.Unmarshal([]byte(text), &ps)
 	}
-	goroot, err := output(ctx, root, "go", "env", "GOROOT")
-	if err != nil {
-		return nil, err
-	}
-	args := []string{"list", "-mod=readonly", "-m", "-f", "{{.Path}} {{.Dir}}"}
-	for _, m := range info.Deps {
-		if m.Replace != nil {
-			return nil, fmt.Errorf("module %s is replaced: say in parts.go where its licence is", m.Path)
-		}
-		args = append(args, m.Path)
-	}
-	text, err := output(ctx, root, "go", args...)
-	if err != nil {
-		return nil, err
-	}
-	dirs := map[string]string{}
-	for line := range strings.Lines(text) {
-		path, dir, _ := strings.Cut(strings.TrimSpace(line), " ")
-		dirs[path] = dir
-	}
-	list := parts{{path: "stdlib", version: strings.TrimPrefix(info.GoVersion, "go")}}
-	dirs["stdlib"] = goroot
-	for _, m := range info.Deps {
-		list = append(list, part{path: m.Path, version: m.Version})
-	}
-	for i := range list {
-		if err := list[i].readLicences(dirs[list[i].path]); err != nil {
-			return nil, fmt.Errorf("licence of %s: %w", list[i].path, err)
-		}
-	}
-	return list, nil
+	return ps, err
 }
 
-func (p *part) readLicences(dir string) error {
-	if dir == "" {
-		return errors.New("the module is not in the module cache")
-	}
-	entries, err := os.ReadDir(dir)
-	if err != nil {
-		return err
-	}
-	for _, e := range entries {
-		if e.IsDir() || !licenceFile.MatchString(e.Name()) {
+// ids returns the SPDX names of the module's licenses.
+func (p part) ids() (ids []string) {
+	for _, f := range p.Files {
+		if strings.HasPrefix(strings.ToLower(f.Name), "patents") { // a patent grant has no name in SPDX
 			continue
 		}
-		text, err := os.ReadFile(filepath.Join(dir, e.Name()))
-		if err != nil {
-			return err
-		}
-		p.texts = append(p.texts, text)
-		if strings.HasPrefix(strings.ToLower(e.Name()), "patents") { // a grant beside the licence, without a name in SPDX
-			continue
-		}
-		for _, m := range licensecheck.Scan(text).Match {
-			if !m.IsURL && !slices.Contains(p.ids, m.ID) {
-				p.ids = append(p.ids, m.ID)
+		for _, m := range licensecheck.Scan([]byte(f.Text)).Match {
+			if !m.IsURL && !slices.Contains(ids, m.ID) {
+				ids = append(ids, m.ID)
 			}
 		}
 	}
-	if len(p.texts) == 0 {
-		return errors.New("no file looks like one")
-	}
-	return nil
-}
-
-// licences returns the texts that go with the binary. Modules that share a text stand together above it.
-func (ps parts) licences(program string) []byte {
-	var order []string
-	names := map[string][]string{}
-	for _, p := range ps {
-		for _, t := range p.texts {
-			text := string(bytes.TrimSpace(t))
-			if names[text] == nil {
-				order = append(order, text)
-			}
-			names[text] = append(names[text], p.path+" "+p.version)
-		}
-	}
-	var b bytes.Buffer
-	b.WriteString(program + " contains these modules, each under its own licence.\n")
-	for _, text := range order {
-		fmt.Fprintf(&b, "\n%s\n%s\n\n%s\n", strings.Repeat("=", 80), strings.Join(names[text], "\n"), text)
-	}
-	return b.Bytes()
+	return ids
 }
 
 // component is the program that an SBOM describes.
@@ -144,11 +75,11 @@ func (ps parts) writeSBOM(w io.Writer, src source, binary string, of component) 
 		Properties: &[]cyclonedx.Property{{Name: "revision", Value: src.commit}, {Name: "platform", Value: src.os + "/" + src.arch}},
 	}}
 	var components []cyclonedx.Component
-	for _, p := range ps {
-		url := fmt.Sprintf("pkg:golang/%s@%s", p.path, p.version)
-		c := cyclonedx.Component{BOMRef: url, Type: cyclonedx.ComponentTypeLibrary, Name: p.path, Version: p.version, PackageURL: url}
+	for _, p := range ps.Modules {
+		url := fmt.Sprintf("pkg:golang/%s@%s", p.Path, p.Version)
+		c := cyclonedx.Component{BOMRef: url, Type: cyclonedx.ComponentTypeLibrary, Name: p.Path, Version: p.Version, PackageURL: url}
 		var licences cyclonedx.Licenses
-		for _, id := range p.ids {
+		for _, id := range p.ids() {
 			licences = append(licences, cyclonedx.LicenseChoice{License: &cyclonedx.License{ID: id}})
 		}
 		if licences != nil {
