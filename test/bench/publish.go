@@ -160,11 +160,11 @@ func (b *bench) publish() error {
 // sections returns the generated section of each page, given the path of the benchmark page.
 func (r *results) sections(page string) map[string]string {
 	dir := filepath.Dir(page)
-	all := map[string]string{page: r.section(), filepath.Join(dir, "../development/performance.md"): r.targets()}
-	if !r.Long {
-		all[filepath.Join(dir, "../../README.md")] = r.highlights()
+	return map[string]string{
+		page: r.section(),
+		filepath.Join(dir, "../development/performance.md"): r.targets(),
+		filepath.Join(dir, "../../README.md"):               r.highlights(),
 	}
-	return all
 }
 
 // page returns the named page with its generated section replaced.

@@ -256,6 +256,15 @@ func (r *results) highlights() string {
 			line(&w, label+", "+unit, ours.spread(m), theirs.spread(m))
 		}
 	}
+	if r.Long {
+		header(&w, "Large stores and catalogs", "Holdfast", "etcd or Consul (plaintext)")
+		add("CPU per update among a million keys", "million-put", cpuTime, "µs")
+		add("CPU per read among ten million keys", "many-keys-get", cpuTime, "µs")
+		add("CPU per put among ten million keys", "many-keys-put", cpuTime, "µs")
+		add("Peak memory with ten million keys", "many-keys-put", memory, "MiB")
+		add("CPU per DNS query among 25,000 instances", "catalog-dns", cpuTime, "µs")
+		return w.String()
+	}
 	header(&w, "Three members with mutual TLS", "Holdfast", "etcd")
 	add("Longest pause when the leader is killed", "leader-killed", longestPause, "ms")
 	add("Slowest put through a follower when the leader freezes", "leader-frozen", slowest, "ms")
