@@ -16,13 +16,13 @@ var habitsPrelude string
 
 // The mishaps that steps act out themselves.
 const (
-	someHosts          = "some-hosts"
-	differentSnapshots = "different-snapshots"
-	restoredAlone      = "restored-alone"
-	lateHost           = "late-host"
-	lostReturns        = "lost-returns"
-	formerServersMeet  = "former-servers-meet"
-	replacementsFirst  = "replacements-first"
+	someHosts          = "some-hosts"          // the step is applied to only some hosts
+	differentSnapshots = "different-snapshots" // one host restores a newer snapshot than the others
+	restoredAlone      = "restored-alone"      // each host restores a single-member cluster
+	lateHost           = "late-host"           // the last host starts well after the others
+	lostReturns        = "lost-returns"        // a removed or lost member restarts with its data
+	formerServersMeet  = "former-servers-meet" // servers that left start while the cluster is down
+	replacementsFirst  = "replacements-first"  // new servers start before quorum is restored
 )
 
 // habitMishaps are the mishaps of both modes.
