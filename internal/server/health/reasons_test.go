@@ -2,12 +2,13 @@ package health
 
 import (
 	"os"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
 )
 
-// TestAlerts: every reason has an alert rule, and a row of the page that says what to do.
+// TestAlerts checks that the reasons, the alert rules and the rows of the reference match one to one.
 func TestAlerts(t *testing.T) {
 	t.Parallel()
 	rules, err := os.ReadFile("../../../deploy/prometheus/alerts.yaml")
@@ -18,13 +19,35 @@ func TestAlerts(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, reason := range needReasons() {
-		if !strings.Contains(string(rules), `{reason="`+reason+`"}) > 0`) && reason != needQuorum { // its rule has two reasons
-			t.Errorf("no rule for %s", reason)
+	inRules, onPage := map[string]string{}, map[string]string{} // reasons by alert
+	var reasons []string
+	problem := regexp.MustCompile(`holdfast_needs\{reason=~?"([\w-]+)[^"]*"\}\)* > 0`)
+	for _, rule := range strings.Split(string(rules), "- alert: ")[1:] {
+		reason := ""
+		if m := problem.FindStringSubmatch(rule); m != nil {
+			reason = m[1]
+			reasons = append(reasons, reason)
 		}
-		if !strings.Contains(string(page), "| `"+reason+"` |") {
-			t.Errorf("no row for %s", reason)
+		inRules[strings.Fields(rule)[0]] = reason
+	}
+	row := regexp.MustCompile("(?m)^\\| (Holdfast[\\w, ]+) \\|(?: `([\\w-]+)` \\|)?")
+	for _, m := range row.FindAllStringSubmatch(string(page), -1) {
+		for alert := range strings.SplitSeq(m[1], ", ") {
+			onPage[alert] = m[2]
+			if _, ok := inRules[alert]; !ok {
+				t.Errorf("the page lists %s; want a rule with that name", alert)
+			}
 		}
+	}
+	for alert, want := range inRules {
+		if got, ok := onPage[alert]; !ok || got != want {
+			t.Errorf("the page has no row for %s with the reason %q", alert, want)
+		}
+	}
+	want := append(needReasons(), "no-servers") // only client agents report this reason
+	slices.Sort(want)
+	if slices.Sort(reasons); !slices.Equal(reasons, want) {
+		t.Errorf("the rules have the reasons\n%q, want\n%q", reasons, want)
 	}
 }
 
