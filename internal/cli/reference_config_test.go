@@ -65,6 +65,9 @@ type configPage struct {
 	withKey  map[string]bool // the flags that set a key
 }
 
+// keylessFlags are the flags of `holdfast server` that set no configuration key.
+const keylessFlags = "config force-new-cluster or-standby peers print-config replace service skip-entry"
+
 func TestConfigurationPage(t *testing.T) {
 	t.Parallel()
 	p := &configPage{t: t, comments: fieldComments(t), flags: clustercmd.NewServer().Flags(), withKey: map[string]bool{}}
@@ -81,7 +84,7 @@ func TestConfigurationPage(t *testing.T) {
 			keyless = append(keyless, f.Name)
 		}
 	})
-	if got := strings.Join(keyless, " "); got != "config force-new-cluster or-standby peers print-config replace service skip-entry" {
+	if got := strings.Join(keyless, " "); got != keylessFlags {
 		t.Errorf("these flags of `holdfast server` match no key: %s", got)
 	}
 	checkPage(t, "configuration.md", "Configuration", p.String())
@@ -112,7 +115,11 @@ func (p *configPage) section(prefix string, v reflect.Value) {
 		if !strings.HasPrefix(f.Name, strings.TrimSuffix(comment, rest)) || strings.HasPrefix(rest, " and ") {
 			rest = ": " + comment
 		}
-		fmt.Fprintf(p, "- **`%s`**%s%s\n", keys[f.Name], p.facts(keys[f.Name], v.FieldByIndex(f.Index)), markdown(withKeys(rest, keys)))
+		facts := p.facts(keys[f.Name], v.FieldByIndex(f.Index))
+		if _, value, ok := strings.Cut(facts, "default `"); ok {
+			rest = strings.TrimSuffix(rest, " Default: "+strings.TrimSuffix(value, "`)")+".")
+		}
+		fmt.Fprintf(p, "- **`%s`**%s%s\n", keys[f.Name], facts, markdown(withKeys(rest, keys)))
 	}
 	for _, f := range sections {
 		fmt.Fprintf(p, "\n## %s\n\n", keys[f.Name])

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 
@@ -12,7 +13,6 @@ import (
 	"github.com/spf13/pflag"
 
 	"holdfast.dev/holdfast/internal/cli/cmdutil"
-	"holdfast.dev/holdfast/internal/cli/consulcmd"
 )
 
 var rewrite = flag.Bool("rewrite", false, "write the generated pages in docs/reference instead of comparing them")
@@ -89,7 +89,7 @@ func commandLink(path string) string {
 }
 
 // commandSection returns the section of one command. listed maps the items of earlier sections to
-// their commands, so that a long run of equal flags is replaced by a link.
+// their commands, so that a link replaces all but the shortest repetitions.
 func commandSection(cmd *cobra.Command, listed map[string]string) string {
 	path := pathOf(cmd)
 	if cmd.Hidden {
@@ -105,17 +105,23 @@ func commandSection(cmd *cobra.Command, listed map[string]string) string {
 	}
 	synopsis := strings.TrimSuffix(cmd.UseLine(), " [flags]")
 	var flags []*pflag.Flag
+	var keyed []string                // the flags that set a configuration key
 	repeated := map[string][]string{} // flag names by the command that lists them
+	words := map[string]int{}         // the length of their descriptions
 	cmd.Flags().VisitAll(func(f *pflag.Flag) {
 		switch {
 		case f.Name == "output":
 			synopsis += " [-o " + strings.NewReplacer(", ", "|", " or ", "|").Replace(f.Usage) + "]"
 		case f.Name == "user":
 			synopsis += " [--user USER]"
+		case path == "server" && !f.Hidden && !slices.Contains(strings.Fields(keylessFlags), f.Name):
+			keyed = append(keyed, "`--"+f.Name+"`")
+			listed[flagItem(f)] = path
 		case !f.Hidden && !cmdutil.IsConnectionFlag(f):
 			flags = append(flags, f)
 			first := listed[flagItem(f)]
 			repeated[first] = append(repeated[first], "`--"+f.Name+"`")
+			words[first] += len(strings.Fields(f.Usage))
 		}
 	})
 	if cmd.Flags().Lookup("context") != nil {
@@ -125,7 +131,7 @@ func commandSection(cmd *cobra.Command, listed map[string]string) string {
 	for _, f := range flags {
 		item := flagItem(f)
 		first := listed[item]
-		if names := repeated[first]; first == "" || len(names) < 4 {
+		if names := repeated[first]; first == "" || words[first] < 10 {
 			items += item
 		} else if names[0] == "`--"+f.Name+"`" {
 			links += fmt.Sprintf("- %s: as for %s\n", strings.Join(names, ", "), commandLink(first))
@@ -134,11 +140,8 @@ func commandSection(cmd *cobra.Command, listed map[string]string) string {
 			listed[item] = path
 		}
 	}
-	if path == "consul" {
-		for _, c := range consulcmd.Completions() {
-			name, about, _ := strings.Cut(c, "\t")
-			items += fmt.Sprintf("- `%s`: %s\n", name, markdown(about))
-		}
+	if keyed != nil {
+		links += fmt.Sprintf("- %s: see [Configuration](configuration.md)\n", strings.Join(keyed, ", "))
 	}
 	text += fmt.Sprintf("\n\n`%s`\n", synopsis)
 	if items+links != "" {

@@ -21,7 +21,7 @@ const routesHead = `# HTTP routes
 
 <!-- Generated from internal/api by: make docs -->
 
-This page lists every route with its listeners and the permission that each listener requires. [HTTP API](http-api.md) explains the listeners and sets up the examples, and [openapi.yaml](openapi.yaml) describes all fields. A lowercase variable in an example stands for a value of your own or from an earlier response.
+This page lists every route with its listeners and the permission that each listener requires. [HTTP API](http-api.md) explains the listeners and sets up the examples, and [openapi.yaml](openapi.yaml) describes all fields, including those of the JSON responses. A lowercase variable in an example stands for a value of your own or from an earlier response.
 `
 
 // listener describes a mode. Examples use the first listener that serves a route.
@@ -152,12 +152,7 @@ func (d *table) describe(r *route, example step) string {
 	if r.body != nil {
 		text += "- Body: " + d.fields(r.body) + "\n"
 	}
-	switch {
-	case r.Modes == api.Standby:
-		text += "- Response, in `value`: " + d.fields(r.response.Properties["value"]) + "\n"
-	case r.response.Ref != "" || r.response.Type == "object":
-		text += "- Response: " + d.fields(r.response) + "\n"
-	default:
+	if r.response.Ref == "" && r.response.Type != "object" {
 		text += "- Response: `" + r.MediaType + "`\n"
 	}
 	if example.method == "" { // TestEveryRouteIsRecorded reports it

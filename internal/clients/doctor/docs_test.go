@@ -37,9 +37,10 @@ func TestPage(t *testing.T) {
 func findingsTable() string {
 	var b strings.Builder
 	cell := func(text string) string { return strings.ReplaceAll(text, "|", `\|`) }
-	b.WriteString("| Name | Systems | Severity | Finding | Risk | Fix | With Holdfast |\n|---|---|---|---|---|---|---|\n")
+	b.WriteString("With each finding, `doctor` also prints its risk and what Holdfast does instead.\n\n")
+	b.WriteString("| Name | Systems | Severity | Finding | Fix |\n|---|---|---|---|---|\n")
 	for _, r := range rules() {
-		fmt.Fprintf(&b, "| `%s` | %s | %s | %s | %s | %s | %s |\n", r.name, r.systems, r.severity, cell(r.what), cell(r.why), cell(r.change), cell(r.holdfast))
+		fmt.Fprintf(&b, "| `%s` | %s | %s | %s | %s |\n", r.name, r.systems, r.severity, cell(r.what), cell(r.change))
 	}
 	return b.String()
 }

@@ -425,16 +425,22 @@ This page describes how ` + "`holdfast consul agent`" + ` handles each Consul co
 	}
 	b.WriteString("\n## Service and check definitions\n\nThe values of `service`, `services`, `check` and `checks` use the same keys as registrations in the HTTP API. Both CamelCase and snake_case are accepted (`TaggedAddresses`, `tagged_addresses`).\n" +
 		"The agent refuses to start if a definition contains an unknown key or uses an unsupported feature (service mesh, Docker checks).\n" +
-		"As in Consul, the agent still starts if a service has the ID `consul` (the service is skipped), a definition has a `token` (the token is ignored), or two checks share an ID (the last definition is used). The agent logs a warning for each such definition.\n")
-	b.WriteString("\n## Flags\n\n`holdfast consul agent -help` describes all flags. The following flags correspond to configuration keys:\n\n| Flag | Key |\n|---|---|\n")
+		"As in Consul, the agent still starts if a service has the ID `consul` (the service is skipped), or two checks share an ID (the last definition is used). The agent logs a warning for each such definition.\n")
+	b.WriteString("\n## Flags\n\n`holdfast consul agent -help` describes all flags. The following flags set a key with a different name:\n\n| Flag | Key |\n|---|---|\n")
 	others := "\nThe following flags have no equivalent key:\n\n| Flag | Description |\n|---|---|\n"
+	var same []string
 	for _, f := range describedFlags() {
+		if f.key == strings.ReplaceAll(f.name, "-", "_") {
+			same = append(same, "`-"+f.name+"`")
+			continue
+		}
 		if f.key == "" {
 			others += fmt.Sprintf("| `-%s` | %s |\n", f.name, f.what)
 			continue
 		}
 		fmt.Fprintf(&b, "| `-%s` | `%s` |\n", f.name, f.key)
 	}
+	fmt.Fprintf(&b, "\nThese flags set the key of the same name, with `_` for `-`: %s.\n", strings.Join(same, ", "))
 	b.WriteString(others)
 	return b.String()
 }

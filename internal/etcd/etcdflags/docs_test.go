@@ -69,13 +69,31 @@ func className(c class) string {
 	return "NO CLASS"
 }
 
+// asInEtcd lists the flags whose help adds nothing to etcd's, so that the page only names them.
+const asInEtcd = `name heartbeat-interval election-timeout listen-peer-urls listen-client-urls
+	listen-client-http-urls max-txn-ops max-concurrent-streams grpc-keepalive-min-time
+	grpc-keepalive-interval grpc-keepalive-timeout socket-reuse-port socket-reuse-address
+	enable-grpc-gateway initial-advertise-peer-urls initial-cluster initial-cluster-token
+	advertise-client-urls strict-reconfig-check auto-compaction-retention auto-compaction-mode
+	discovery-token discovery-endpoints discovery-dial-timeout discovery-keepalive-time
+	discovery-keepalive-timeout discovery-srv discovery-srv-name client-cert-allowed-hostname
+	cert-file key-file client-cert-auth client-cert-file client-key-file auto-tls peer-cert-file
+	peer-key-file peer-client-cert-auth peer-client-cert-file peer-client-key-file peer-auto-tls
+	peer-cert-allowed-cn peer-cert-allowed-hostname peer-skip-client-san-verification
+	self-signed-cert-validity cipher-suites tls-min-version tls-max-version cors host-whitelist
+	auth-token bcrypt-cost auth-token-ttl enable-pprof metrics listen-metrics-urls log-level
+	log-format enable-log-rotation warning-unary-request-duration enable-distributed-tracing
+	distributed-tracing-service-name distributed-tracing-instance-id corrupt-check-time
+	watch-progress-notify-interval warning-apply-duration max-learners`
+
 // flagsPage is the page as the tables have it.
 func flagsPage() string {
 	var b strings.Builder
 	b.WriteString(flagsHead)
 	p := newParser(Options{Stderr: &b})
 	for _, section := range sections() {
-		fmt.Fprintf(&b, "\n## %s\n\n| Flag | Class | Default | Description |\n|---|---|---|---|\n", section)
+		var same []string
+		rows := ""
 		for _, s := range table() {
 			if s.section != section {
 				continue
@@ -84,6 +102,10 @@ func flagsPage() string {
 			if v, ok := p.bindings[s.name]; ok && v.String() != "" {
 				def = "`" + v.String() + "`"
 			}
+			if s.class == honoured && slices.Contains(strings.Fields(asInEtcd), s.name) {
+				same = append(same, strings.TrimSuffix("`--"+s.name+"` ("+def+")", " ()"))
+				continue
+			}
 			text := s.usage
 			switch {
 			case s.name == "feature-gates":
@@ -91,7 +113,14 @@ func flagsPage() string {
 			case s.why != "":
 				text = strings.TrimPrefix(s.why, "--"+s.name+" has no effect: ")
 			}
-			fmt.Fprintf(&b, "| `--%s` | %s | %s | %s |\n", s.name, className(s.class), cell(def), cell(text))
+			rows += fmt.Sprintf("| `--%s` | %s | %s | %s |\n", s.name, className(s.class), cell(def), cell(text))
+		}
+		fmt.Fprintf(&b, "\n## %s\n", section)
+		if same != nil {
+			fmt.Fprintf(&b, "\nThese flags have etcd's meaning: %s.\n", strings.Join(same, ", "))
+		}
+		if rows != "" {
+			b.WriteString("\n| Flag | Class | Default | Description |\n|---|---|---|---|\n" + rows)
 		}
 	}
 	b.WriteString("\n## Ignored legacy flags\n\nThese flags are obsolete, and etcd also ignores them. Each logs a warning.\n\n")
@@ -140,7 +169,7 @@ func cell(text string) string {
 const flagsHead = `# The flags of ` + "`holdfast etcd`" + `
 
 Every flag has a corresponding ` + "`ETCD_*`" + ` environment variable and configuration file key, as in etcd: ` + "`--data-dir`, `ETCD_DATA_DIR`, `data-dir`" + `. TLS and v3 discovery keys belong in the same sections of the file as in etcd.
-This page is generated from the tables in internal/etcd/etcdflags, and a test checks that it is up to date.
+This page is generated from the tables in internal/etcd/etcdflags. Defaults are in parentheses, and ` + "`holdfast etcd --help`" + ` describes every flag.
 
 | Class | Meaning |
 |---|---|
