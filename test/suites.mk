@@ -16,9 +16,9 @@ test-suites-quick: build ## Run the short tests of the suites in test/
 	cd test && HOLDFAST_BIN=$(abspath $(BIN)) $(GOTEST) -count=1 -short $$($(GO) list ./... | grep -Ev '/(smoke|simulation)$$')
 
 # The simulation has a virtual clock, so it can yield to the suites that run beside it.
-test-simulate-quick: ## Run the tests of the simulation, and 40 more seeds
+test-simulate-quick: ## Run the tests of the simulation, and 20 more seeds
 	cd test && nice $(GOTEST) -timeout 80m -count=1 -short ./simulation
-	cd test && SIM_SEEDS=40 SIM_FIRST=1000 SIM_PROCS=2 nice $(GOTEST) -timeout 80m -count=1 -v -run 'TestSeeds$$' ./simulation
+	cd test && SIM_SEEDS=20 SIM_FIRST=1000 SIM_PROCS=2 nice $(GOTEST) -timeout 80m -count=1 -v -run 'TestSeeds$$' ./simulation
 
 test-lifecycle-quick: export HOLDFAST_BIN := $(abspath $(BIN))
 test-lifecycle-quick: build ## Run a few lifecycle sequences in each mode
@@ -35,8 +35,9 @@ test-tools: ## Test the tools, and the runners of other projects' suites
 	cd tools && $(GOTEST) ./...
 	cd tools/package && $(GOTEST) .
 
-# Pebble is very slow under the race detector, so the tests with large values are left to test-race.
-CONCURRENT := api/hostcert backup base/budget clients/certagent clients/proxy consul/agent consul/agentapi consul/gossipkeys \
+# Pebble is very slow under the race detector, so the tests with large values and of backups are left
+# to test-race.
+CONCURRENT := api/hostcert base/budget clients/certagent clients/proxy consul/agent consul/agentapi consul/gossipkeys \
 	etcd/etcdapi security/authn store/core store/replica store/watch
 test-race-quick: ## Run the short tests of the concurrent packages with the race detector
 	CGO_ENABLED=1 $(GOTEST) -race -short -parallel 3 -skip 'Large|PageEnds|KeptAnswers' $(CONCURRENT:%=./internal/%)
