@@ -129,7 +129,7 @@ func Start(ctx context.Context, c *config.Config, env member.Env, hooks Hooks) (
 	for _, step := range []func(context.Context) error{a.openDataDir, a.importConsul, a.openTLS, a.openEnrollment, a.openMetrics, a.openACLs, a.openIssued, a.openRPC, a.openDiscovery, a.finishImport, a.writePlainFiles, a.openMember, a.ensureRoot, a.openAdminSocket, a.writePid} {
 		if err := step(ctx); err != nil {
 			a.cancel(err)
-			return nil, errors.Join(member.Advise(err), a.closeParts())
+			return nil, errors.Join(member.Advise(a.data.AdviseAccess(err)), a.closeParts())
 		}
 	}
 	node.LogInsecureSettings(a.log, a.insecureSettings())
@@ -455,7 +455,7 @@ func (a *Agent) run() {
 	}
 	a.owned.Go(a.followKeyring)
 	a.owned.Go(a.awaitLeader)
-	a.owned.Go(a.watchTLS)
+	a.owned.Go(a.watchFiles)
 	a.owned.Go(a.keepMeasuring)
 	go func() {
 		defer close(a.done)
@@ -491,9 +491,10 @@ func (a *Agent) awaitLeader() {
 	}
 }
 
-// watchTLS periodically checks for changed TLS files and expired certificates.
-func (a *Agent) watchTLS() {
+// watchFiles periodically checks the data directory, the TLS files and the expiry of certificates.
+func (a *Agent) watchFiles() {
 	for range wait.Every(a.ctx, filePeriod) {
+		a.ended(a.data.CheckInPlace())
 		a.tickTLS()
 	}
 }

@@ -39,11 +39,8 @@ func SetAside(dir string, now time.Time) (aside string, err error) {
 		return "", err
 	}
 	lock, err := vfs.Default.Lock(filepath.Join(dir, layout.Lock))
-	if errors.Is(err, fs.ErrPermission) || errors.Is(err, fs.ErrNotExist) {
-		return "", adviseAccess(fmt.Errorf("data directory: %w", err), dir)
-	}
 	if err != nil {
-		return "", ErrLocked.WithHint("%s is in use by a running member, a standby or `holdfast debug`: stop that process first (%v)", dir, err)
+		return "", lockError(err, dir)
 	}
 	defer func() { err = errors.Join(err, lock.Close()) }()
 	return moveAside(userfile.WithoutLinks(dir), now)
@@ -52,7 +49,7 @@ func SetAside(dir string, now time.Time) (aside string, err error) {
 // SetAside is like the package-level SetAside, but for an open directory. Its log and state must be
 // closed. Afterwards, Fresh returns true.
 func (d *Dir) SetAside(now time.Time) (aside string, err error) {
-	if err := d.refuseMove(); err != nil {
+	if err := errors.Join(d.refuseMove(), d.CheckInPlace()); err != nil {
 		return "", err
 	}
 	defer d.keys.pause()()

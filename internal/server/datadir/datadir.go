@@ -50,6 +50,7 @@ var (
 	// ErrKeyLocation means that the KEK could be lost while the data survives.
 	ErrKeyLocation = fault.New(fault.Conflict, "there is no durable location for the key encryption key (KEK)")
 
+	errDangling     = fault.New(fault.Invalid, "the data directory is behind a broken symbolic link")
 	errNotLinux     = fault.New(fault.Invalid, "commands that use a data directory require Linux")
 	errNoDataToKeep = fault.New(fault.Invalid, "--force-new-cluster requires the data of an existing member")
 )
@@ -90,7 +91,7 @@ type Dir struct {
 	cacheBytes int64
 
 	env     Env    // its FS is guarded once the keyring is open
-	base    vfs.FS // env.FS as it was given
+	base    vfs.FS // env.FS without the guard
 	dir     string // absolute path
 	space   *diskspace.Volume
 	lock    io.Closer
@@ -137,7 +138,9 @@ func open(c *config.Config, env Env, offline bool) (*Dir, error) {
 		defer context.AfterFunc(env.Starting, env.calls.stop)()
 	}
 	d := &Dir{env: env, base: env.FS, dir: dir, space: diskspace.New(env.FS, dir), offline: offline, cacheBytes: cacheBytes(c.Limits.CacheBytes, memlimit.Bytes())}
-	if err := seal.MakeDir(env.FS, dir); err != nil {
+	if err := seal.MakeDir(env.FS, dir); errors.Is(err, fs.ErrExist) {
+		return nil, fault.Advise(fmt.Errorf("data directory: %w", err), errDangling.WithHint("a symbolic link on the path %s has no target: mount the volume that it points to", dir))
+	} else if err != nil {
 		return nil, adviseAccess(fmt.Errorf("data directory: %w", err), dir)
 	}
 	if err := d.checkNames(c); err != nil {
@@ -147,11 +150,13 @@ func open(c *config.Config, env Env, offline bool) (*Dir, error) {
 		env.Log.Warn("the data directory is accessible to other users", "data-dir", dir, "mode", info.Mode().Perm().String(), "hint", "chmod 0700 "+dir)
 	}
 	d.lock, err = env.FS.Lock(env.FS.PathJoin(dir, layout.Lock))
-	if errors.Is(err, fs.ErrPermission) || errors.Is(err, ErrLink) {
-		return nil, adviseAccess(fmt.Errorf("data directory: %w", err), dir)
-	}
 	if err != nil {
-		return nil, ErrLocked.WithHint("%s is in use by a running member, a standby or `holdfast debug`: stop that process first (%v)", dir, err)
+		return nil, lockError(err, dir)
+	}
+	d.anchor()
+	if !offline && !Confined(d.base) && RefuseRoot(dir) != nil { // not refused, because etcd's pods run as root on such directories
+		env.Log.Warn("root is using the data directory of another user, who cannot read the files that root writes", "data-dir", dir,
+			"hint", "before that user starts the member again, change the owner of the directory's contents and of new backup files (chown -R)")
 	}
 	if err := d.finishAside(); err != nil {
 		return nil, errors.Join(err, d.Close())
@@ -160,7 +165,7 @@ func open(c *config.Config, env Env, offline bool) (*Dir, error) {
 		return nil, errors.Join(err, d.Close())
 	}
 	if err := d.openKeyring(c); err != nil {
-		return nil, errors.Join(err, d.Close())
+		return nil, errors.Join(d.AdviseAccess(err), d.Close())
 	}
 	if err := seal.MakeDir(env.FS, d.Path(layout.Sealed)); err != nil {
 		return nil, errors.Join(fmt.Errorf("data directory: %w", err), d.Close())
@@ -169,6 +174,24 @@ func open(c *config.Config, env Env, offline bool) (*Dir, error) {
 		return nil, errors.Join(err, d.Close())
 	}
 	return d, nil
+}
+
+// lockError explains why dir could not be locked. A lock file that cannot be opened, as on a
+// read-only or full disk, is no sign of another process.
+func lockError(err error, dir string) error {
+	if _, unopened := errors.AsType[*fs.PathError](err); unopened || errors.Is(err, fs.ErrPermission) || errors.Is(err, ErrLink) || errors.Is(err, syscall.ENOLCK) {
+		return adviseAccess(fmt.Errorf("data directory: %w", err), dir)
+	}
+	return ErrLocked.WithHint("%s is in use by a running member, a standby or `holdfast debug`: stop that process first (%v)", dir, err)
+}
+
+// AdviseAccess adds a hint to err if the user cannot access a file in the directory, as happens
+// after root has run the member. The receiver may be nil.
+func (d *Dir) AdviseAccess(err error) error {
+	if e, ok := errors.AsType[*fs.PathError](err); ok && d != nil && Within(d.dir, e.Path) && fault.From(err).Hint == "" {
+		return adviseAccess(err, d.dir)
+	}
+	return err
 }
 
 // adviseAccess adds a hint to err if the user cannot access the data directory, for example because

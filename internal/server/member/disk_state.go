@@ -90,7 +90,7 @@ func (d *Disk) skipEntry(m *state.Machine) error {
 
 // OpenRecord opens the audit log.
 func (d *Disk) OpenRecord() (*audit.Record, error) {
-	o := audit.Options{FS: d.Env.FS, Dir: d.Data.AuditDir(), Ring: d.Data.Ring(), Now: d.Env.Now, Logger: d.Env.Log, Name: d.Config.Name}
+	o := audit.Options{FS: d.Data.FS(), Dir: d.Data.AuditDir(), Ring: d.Data.Ring(), Now: d.Env.Now, Logger: d.Env.Log, Name: d.Config.Name}
 	targets, err := d.Config.Audit.Targets()
 	if err != nil {
 		return nil, err

@@ -117,7 +117,7 @@ func (n *Node) start(ctx context.Context, parts []part) (*Node, error) {
 			return nil, member.Advise(err)
 		}
 		n.Life.Cancel(err)
-		return nil, errors.Join(member.Advise(member.AdviseOverlaid(n.Data, err)), n.closeParts())
+		return nil, errors.Join(member.Advise(member.AdviseOverlaid(n.Data, n.Data.AdviseAccess(err))), n.closeParts())
 	}
 	if n.Env.Started != nil {
 		n.Env.Started(n.Life, n.Replica)

@@ -33,6 +33,11 @@ func (n *Node) openDataDir(ctx context.Context) (err error) {
 	n.Data, err = datadir.Await(ctx, n.Log, func() (*datadir.Dir, error) { return datadir.Open(n.Config, n.Env.Starting(ctx).DataDir()) })
 	if err == nil {
 		n.onClose(n.Data.Close)
+		n.everySecond(func(context.Context) {
+			if err := n.Data.CheckInPlace(); err != nil {
+				n.Life.Fail(err)
+			}
+		})
 	}
 	return err
 }
