@@ -106,6 +106,14 @@ groups:
           summary: "A member is not ready because its disk is slower than the disks of a majority"
           description: "Run `holdfast status` for the affected members and the recommended action."
           runbook: docs/cluster/disk-failures.md#slow-disks
+      - alert: HoldfastOpenFiles
+        expr: max by (job) (holdfast_needs{reason="open-files"}) > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: "A member rejects new clients because it is close to its limit on open files"
+          description: "Run `holdfast status` for the affected members and the recommended action."
+          runbook: docs/reference/ports-and-limits.md#limits
       - alert: HoldfastCertificateEnds
         expr: max by (job) (holdfast_needs{reason="certificate-ends"}) > 0
         labels:

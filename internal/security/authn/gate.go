@@ -14,6 +14,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"holdfast.dev/holdfast/internal/base/fdlimit"
 	"holdfast.dev/holdfast/internal/base/wait"
 	"holdfast.dev/holdfast/internal/security/policy"
 )
@@ -73,6 +74,8 @@ type GateOptions struct {
 	// side and unlimited on other sides. The limit prevents unauthenticated clients from exhausting
 	// the file descriptors of the process.
 	MaxConnections int
+
+	descriptors func() fdlimit.Limit // set only by tests
 }
 
 // Refusal describes a rejected handshake, including the certificate that caused the rejection, if
@@ -145,6 +148,9 @@ func NewGate(socket net.Listener, o GateOptions) (*Gate, error) {
 		o.MaxConnections = defaultPublicConnections
 	}
 	o.MaxPasswordClients = cmp.Or(o.MaxPasswordClients, 4096)
+	if o.descriptors == nil {
+		o.descriptors = fdlimit.Current
+	}
 	g := &Gate{options: o, socket: socket}
 	g.admit = admission{
 		maxActive: o.MaxHandshakes, maxPerAddress: o.MaxHandshakesPerAddress, maxWaiting: o.MaxHandshakes * waitingFactor,
@@ -255,9 +261,7 @@ func (g *Gate) Serve() error {
 		case start:
 			g.begin(c)
 		case refuse:
-			g.counts.overflow.Add(1)
-			g.refused.add(c, errOverflow)
-			c.Close()
+			g.shed(c, errOverflow)
 		case enqueue:
 		}
 	}
@@ -265,17 +269,26 @@ func (g *Gate) Serve() error {
 
 var errOverflow = errors.New("too many connections are waiting for their handshake")
 
-// rejectIfFull closes c and returns true if the connection limit has been reached. Otherwise,
+// shed rejects c before its handshake.
+func (g *Gate) shed(c *conn, why error) {
+	g.counts.overflow.Add(1)
+	g.refused.add(c, why)
+	c.Close()
+}
+
+// rejectIfFull closes c and returns true if a connection limit has been reached. Otherwise,
 // rejectIfFull increments the count of open connections.
 func (g *Gate) rejectIfFull(c *conn) bool {
+	if g.takesReserve(c) {
+		g.shed(c, errNoDescriptors)
+		return true
+	}
 	if g.options.MaxConnections <= 0 {
 		return false
 	}
 	if g.open.Add(1) > int64(g.options.MaxConnections) {
 		g.open.Add(-1)
-		g.counts.overflow.Add(1)
-		g.refused.add(c, errTooManyConnections)
-		c.Close()
+		g.shed(c, errTooManyConnections)
 		return true
 	}
 	c.onClose = func() { g.open.Add(-1) }
@@ -334,6 +347,9 @@ func (g *Gate) admitOne(c *conn) {
 	if err == nil && to == nil { // an enrollment call, which has been served
 		c.Close()
 		return
+	}
+	if err == nil {
+		err = g.checkClientShare(c, to)
 	}
 	if err == nil {
 		err = to.deliver(ctx, served)

@@ -23,7 +23,8 @@ type Registry struct {
 	expiry time.Time     // lower bound on the expiry of client certificates; zero if there are none
 	sooner chan struct{} // signaled when expiry moves to an earlier time
 
-	passwordClients atomic.Int64 // number of connections whose principal is a password client
+	passwordClients atomic.Int64              // number of connections whose principal is a password client
+	shortage        atomic.Pointer[time.Time] // see ShortOfDescriptors
 }
 
 // Live describes one live connection.

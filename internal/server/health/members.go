@@ -219,6 +219,9 @@ func (a *assessment) assessReport(id string, r *memberReport) {
 	case r.Damage > 0:
 		a.problem(needFiles, fmt.Sprintf("corrupt files on %s: %d", name, r.Damage), "check that member's log for the file names, and replace the member before it needs those files")
 	}
+	if r.FewFiles {
+		a.problem(needDescriptors, name+" rejects new clients, because it is close to its limit on open files", "raise that member's limit (LimitNOFILE, or ulimit -n) and restart it, or stop clients that leak connections")
+	}
 	a.Needs = append(a.Needs, diskNeeds(name, r.Disk)...)
 	a.Needs = append(a.Needs, auditNeeds(name, r.Audit)...)
 	for _, p := range r.credentialProblems(a.now) {

@@ -90,6 +90,7 @@ func (m *Monitor) report() *memberReport {
 	r.Time = m.Env.Now().UTC()
 	m.Mode.report(m, r)
 	r.Disk, r.Condition = m.disks.report(status), m.condition(status)
+	r.FewFiles = m.Registry.ShortOfDescriptors(r.Time)
 	r.Keys = m.Data.Keys().Problems()
 	for _, a := range m.Data.Keys().Advice() {
 		r.Advice = append(r.Advice, admintypes.StatusNeed{What: a.Text, Remedy: a.Hint})

@@ -21,6 +21,7 @@ const (
 	needState         = "state-damaged"
 	needFiles         = "files-damaged"
 	needDisk          = "disk-slow"
+	needDescriptors   = "open-files"
 	needCertificate   = "certificate-ends"
 	needAuthority     = "authority-ends"
 	needIssued        = "issued-certificate-ends"
@@ -49,7 +50,7 @@ const (
 
 func needReasons() []string {
 	return []string{
-		needReach, needQuorum, needLeader, needMember, needLink, needBehind, needOtherCluster, needNoSpace, needCorrupt, needState, needFiles, needDisk, needCertificate, needAuthority, needIssued, needGrant, needApply, needRemovedHost, needUnrecorded, needNameCollision, needKMSKey, needACLs, needCommand,
+		needReach, needQuorum, needLeader, needMember, needLink, needBehind, needOtherCluster, needNoSpace, needCorrupt, needState, needFiles, needDisk, needDescriptors, needCertificate, needAuthority, needIssued, needGrant, needApply, needRemovedHost, needUnrecorded, needNameCollision, needKMSKey, needACLs, needCommand,
 		needReadOnly, needStandby, needAgentSilent, needAgentBehind, needFormer, needBackup, needBackupMissing, needBackupRelease, needBackupConfig, needBackupCode, needCopy, needAuditLate, needAuditMissed,
 		admintypes.SealProviderUnavailable, admintypes.SealSourceMismatch, admintypes.SealKeyEphemeral, admintypes.SealProviderCircular, admintypes.SealRecoveryMissing,
 		admintypes.SealChangePending, admintypes.SealReencryptionBlocked,

@@ -49,6 +49,7 @@ import (
 
 	"holdfast.dev/holdfast/internal/base/diskspace"
 	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/base/fdlimit"
 )
 
 // Default sizes in bytes, used when the corresponding option is 0.
@@ -63,7 +64,6 @@ const (
 	filterBits     = bloom.FilterPolicy(10)
 	baseTableBytes = 16 << 20
 	keptBatchBytes = 4 << 20 // a batch keeps this much memory when it is reset
-	maxOpenFiles   = 1000
 
 	// Flushed tables overlap, so compacting them rewrites the entire base level. The base level is
 	// small because a deletion frees no space until it has left that level.
@@ -258,7 +258,7 @@ func pebbleOptions(e *Engine, o Options) *pebble.Options {
 		FormatMajorVersion:          formatVersion,
 		MemTableSize:                uint64(o.MemTableBytes),
 		MemTableStopWritesThreshold: stopMemTables,
-		MaxOpenFiles:                maxOpenFiles,
+		MaxOpenFiles:                fdlimit.Current().Tables(),
 		L0CompactionThreshold:       2 * compactSublevels, // Pebble counts each sublevel twice
 		L0StopWritesThreshold:       stopSublevels,
 		LBaseMaxBytes:               baseLevelBytes,

@@ -1,0 +1,80 @@
+package authn
+
+import (
+	"net"
+	"syscall"
+	"testing"
+	"time"
+
+	"holdfast.dev/holdfast/internal/base/fdlimit"
+	"holdfast.dev/holdfast/internal/security/policy"
+)
+
+// numberedConn is a connection that claims to have a certain descriptor.
+type numberedConn struct {
+	net.Conn
+	fd uintptr
+}
+
+func (c numberedConn) SyscallConn() (syscall.RawConn, error) { return numberedRaw{fd: c.fd}, nil }
+
+type numberedRaw struct {
+	syscall.RawConn
+	fd uintptr
+}
+
+func (r numberedRaw) Control(f func(uintptr)) error { f(r.fd); return nil }
+
+type numberedListener struct {
+	net.Listener
+	fd uintptr
+}
+
+func (l numberedListener) Accept() (net.Conn, error) {
+	c, err := l.Listener.Accept()
+	return numberedConn{c, l.fd}, err
+}
+
+func lowLimit() fdlimit.Limit { return 1024 }
+
+func TestConnectionsDoNotKeepReservedDescriptors(t *testing.T) {
+	l := newLab(t)
+	for _, test := range []struct {
+		side             Side
+		fd               uintptr
+		served, reported bool
+	}{
+		{ClientSide, 703, true, false},
+		{ClientSide, 704, false, true},
+		{DiscoverySide, 704, false, true},
+		{MetricsSide, 767, true, false},
+		{MetricsSide, 768, false, false},
+		{PeerSide, 831, true, false},
+		{PeerSide, 832, false, false},
+	} {
+		l.registry = NewRegistry()
+		socket, err := new(net.ListenConfig).Listen(t.Context(), "tcp", "127.0.0.1:0")
+		if err != nil {
+			t.Fatal(err)
+		}
+		s := l.standOn(numberedListener{socket, test.fd}, GateOptions{Side: test.side, Routes: ServeWeb, Plain: true, Open: true, descriptors: lowLimit})
+		got := s.get(t, nil, false)
+		if reported := l.registry.ShortOfDescriptors(l.clock()); (got.err == nil) != test.served || reported != test.reported {
+			t.Errorf("got error %v and reported=%t, want %+v", got.err, reported, test)
+		}
+		if l.registry.ShortOfDescriptors(l.clock().Add(shortageLasts)) {
+			t.Errorf("%+v: the shortage is reported forever", test)
+		}
+	}
+}
+
+func TestShortageAdmitsAdminsAndIgnoresStrangers(t *testing.T) {
+	admin := policy.NewHolder("admin", policy.Certificate{}, policy.RoleAdmin, false)
+	for i, who := range []policy.Principal{admin, policy.NewPasswordClient(), {}} {
+		g := &Gate{options: GateOptions{Side: ClientSide, Registry: NewRegistry(), Now: func() time.Time { return time.Time{} }, descriptors: lowLimit}}
+		admitted := g.checkClientShare(&conn{Conn: numberedConn{fd: 704}, live: Live{Principal: who}}, nil) == nil
+		if want, reported := i == 0, g.options.Registry.ShortOfDescriptors(time.Time{}); admitted != want || reported != want {
+			t.Errorf("%v: admitted=%t and reported=%t, want both %t", who, admitted, reported, want)
+		}
+	}
+}
