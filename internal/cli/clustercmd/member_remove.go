@@ -12,6 +12,7 @@ import (
 	"github.com/spf13/cobra"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.uber.org/zap"
+	"google.golang.org/grpc"
 
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/base/config"
@@ -107,7 +108,8 @@ func removeMember(ctx context.Context, t *cmdutil.Target, m admintypes.StatusMem
 	}
 	ctx, cancel := context.WithTimeout(ctx, removeTimeout)
 	defer cancel()
-	conf := clientv3.Config{Context: ctx, Logger: zap.NewNop()}
+	// Like the request that found the member, this request ignores HTTPS_PROXY.
+	conf := clientv3.Config{Context: ctx, Logger: zap.NewNop(), DialOptions: []grpc.DialOption{grpc.WithNoProxy()}}
 	// The removed member may exit before it responds, so prefer the other members.
 	conf.Endpoints = slices.DeleteFunc(slices.Clone(c.Endpoints), func(e string) bool { return slices.Contains(m.ClientURLs, e) || slices.Contains(own, e) })
 	if len(conf.Endpoints) == 0 {
