@@ -49,7 +49,7 @@ func listed(ctx context.Context, urls config.URLs, u url.URL) bool {
 
 // SameAddress reports whether two HOST:PORT strings resolve to the same address.
 func SameAddress(ctx context.Context, a, b string) bool {
-	if a == b {
+	if strings.EqualFold(a, b) {
 		return true
 	}
 	resolve := func(s string) []string {
@@ -57,12 +57,13 @@ func SameAddress(ctx context.Context, a, b string) bool {
 		if err != nil {
 			return nil
 		}
-		addrs, err := net.DefaultResolver.LookupHost(ctx, host)
+		found, err := net.DefaultResolver.LookupIPAddr(ctx, host) // also normalizes an IPv6 address
 		if err != nil {
 			return nil
 		}
-		for i := range addrs {
-			addrs[i] = net.JoinHostPort(addrs[i], port)
+		addrs := make([]string, len(found))
+		for i, ip := range found {
+			addrs[i] = net.JoinHostPort(ip.String(), port)
 		}
 		return addrs
 	}

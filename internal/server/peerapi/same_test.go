@@ -7,6 +7,20 @@ import (
 	"holdfast.dev/holdfast/internal/base/config"
 )
 
+func TestSameAddressIgnoresSpelling(t *testing.T) {
+	t.Parallel()
+	for pair, want := range map[[2]string]bool{
+		{"[FD00:0::2]:1", "[fd00::2]:1"}:   true,
+		{"[fd00::2]:1", "[fd00::3]:1"}:     false,
+		{"[fd00:0::2]:1", "[fd00::2]:2"}:   false,
+		{"DB1.invalid:1", "db1.invalid:1"}: true,
+	} {
+		if got := SameAddress(t.Context(), pair[0], pair[1]); got != want {
+			t.Errorf("SameAddress(%q) = %v, want %v", pair, got, want)
+		}
+	}
+}
+
 func TestPeerURLComparison(t *testing.T) {
 	t.Parallel()
 	const a, b = "http://127.0.0.1:1", "http://127.0.0.1:2"
