@@ -254,7 +254,7 @@ func (p *parser) useDefaultHost(listen, advertise config.URLs) {
 		return
 	}
 	host, ok := p.o.DefaultHost()
-	if !ok {
+	if !ok || strings.Contains(host, ":") { // 0.0.0.0 stands for an IPv4 address
 		p.note(slog.LevelInfo, "failed to detect default host")
 		return
 	}

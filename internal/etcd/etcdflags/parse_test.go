@@ -431,6 +431,14 @@ discovery-config:
 	}
 }
 
+func TestAnIPv6DefaultHostIsNotAdvertisedForAnIPv4Wildcard(t *testing.T) {
+	t.Parallel()
+	r, err := (&call{host: "fd00::7", args: []string{"--listen-peer-urls=http://0.0.0.0:2380"}}).parse()
+	if err != nil || r.Config.Advertise.Peer.String() != "http://localhost:2380" {
+		t.Errorf("got %v, %v, want the default URL", r.Config.Advertise, err)
+	}
+}
+
 func TestDefaultHost(t *testing.T) {
 	t.Parallel()
 	r, err := (&call{host: "192.0.2.7", args: []string{"--listen-peer-urls=http://0.0.0.0:2390"}}).parse()

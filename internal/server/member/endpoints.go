@@ -77,10 +77,7 @@ func DeriveServer(c *config.Config) {
 
 func deriveAddresses(c *config.Config) {
 	if c.Advertise.Host == "" {
-		host, ok := DefaultHost()
-		if !ok {
-			host, ok = lanHost()
-		}
+		host, ok := serverHost()
 		if !ok {
 			host = "127.0.0.1"
 		}

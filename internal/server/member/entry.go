@@ -49,10 +49,7 @@ func isLocal(ctx context.Context, c *config.Config, e config.ListedMember) bool 
 	ips, _ := net.DefaultResolver.LookupIP(ctx, "ip", e.Host) // after an error, nothing matches
 	addresses, _ := net.InterfaceAddrs()
 	return slices.ContainsFunc(ips, func(ip net.IP) bool {
-		return listensFor(c, e, ip) && (ip.IsLoopback() || slices.ContainsFunc(addresses, func(a net.Addr) bool {
-			n, ok := a.(*net.IPNet)
-			return ok && n.IP.Equal(ip)
-		}))
+		return listensFor(c, e, ip) && (ip.IsLoopback() || hasAddress(addresses, ip))
 	})
 }
 

@@ -88,10 +88,7 @@ func lanHost() (host string, ok bool) {
 // DescribeHost returns the name and an address of this machine. A clone often keeps the name.
 func DescribeHost() string {
 	name, _ := os.Hostname()
-	address, ok := DefaultHost()
-	if !ok {
-		address, ok = lanHost()
-	}
+	address, ok := serverHost()
 	if name = cmp.Or(name, "unknown"); ok {
 		return name + " (" + address + ")"
 	}
@@ -115,10 +112,38 @@ func firstHost(addresses []net.Addr) (host string, ok bool) {
 	return host, ok
 }
 
-// DefaultHost returns this host's address on its default route, or false if there is no default
-// route. DefaultHost sends no packets.
-func DefaultHost() (host string, ok bool) {
-	c, err := net.Dial("udp", "192.0.2.1:9")
+// These addresses are reserved for documentation, so only a default route leads to them.
+const (
+	beyondIPv4 = "192.0.2.1:9"
+	beyondIPv6 = "[2001:db8::1]:9"
+)
+
+// serverHost returns the default address of `holdfast server`. It ignores the IPv6 default route,
+// which would move a member that already advertises another address.
+func serverHost() (host string, ok bool) {
+	if host, ok = sourceFor(beyondIPv4); ok {
+		return host, true
+	}
+	return lanHost()
+}
+
+// DefaultHost returns this host's address on its IPv4 or else its IPv6 default route, or false if
+// there is no default route.
+func DefaultHost() (host string, ok bool) { return defaultHost(sourceFor) }
+
+func defaultHost(source func(to string) (string, bool)) (host string, ok bool) {
+	if host, ok = source(beyondIPv4); ok {
+		return host, true
+	}
+	if host, _ = source(beyondIPv6); net.ParseIP(host).IsGlobalUnicast() {
+		return host, true
+	}
+	return "", false
+}
+
+// sourceFor returns this host's address on the route to a destination. It sends no packets.
+func sourceFor(to string) (host string, ok bool) {
+	c, err := net.Dial("udp", to)
 	if err != nil {
 		return "", false
 	}

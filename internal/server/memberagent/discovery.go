@@ -144,7 +144,9 @@ func (d *Agent) start(ctx context.Context, serving <-chan struct{}) (*discovery.
 	if err != nil {
 		return nil, err
 	}
-	host, err := addressOf(ctx, d.Config.Advertise.Host)
+	host, err := member.AwaitAddress(ctx, d.Config, net.DefaultResolver.LookupIP, func(err error) {
+		d.Log.Warn("discovery cannot start until the advertised host name resolves; retrying", "error", err, "hint", "check --advertise-host and this host's name servers")
+	})
 	if err != nil {
 		return nil, err
 	}
@@ -212,21 +214,6 @@ func (d *Agent) open(ctx context.Context, id, host string, gossip *agent.GossipO
 			Gate: authn.GateOptions{Side: authn.DiscoverySide, Routes: authn.ServeWeb, TLS: d.TLS}}}
 	}
 	return discovery.Open(ctx, o)
-}
-
-// addressOf resolves host, a name or an IP address, to an IP address.
-func addressOf(ctx context.Context, host string) (string, error) {
-	if net.ParseIP(host) != nil {
-		return host, nil
-	}
-	found, err := net.DefaultResolver.LookupHost(ctx, host)
-	if err == nil && len(found) == 0 {
-		err = errors.New("the host name has no IP address")
-	}
-	if err != nil {
-		return "", fmt.Errorf("--advertise-host %s: %w", host, err)
-	}
-	return found[0], nil
 }
 
 // gossip returns this member's gossip options, or nil if gossip is not configured.
