@@ -21,6 +21,7 @@ import (
 	"holdfast.dev/holdfast/internal/api"
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/base/wait"
 	"holdfast.dev/holdfast/internal/security/authn"
 )
 
@@ -84,7 +85,7 @@ const crlTimeout = 5 * time.Minute
 
 // New returns a Client.
 func New(o Options) *Client {
-	return &Client{o: o, timeout: commandTimeout, dial: new(net.Dialer).DialContext, tokens: map[string]string{}}
+	return &Client{o: o, timeout: commandTimeout, dial: wait.Dial, tokens: map[string]string{}}
 }
 
 // ErrEndpoint is wrapped by all errors caused by an invalid endpoint.

@@ -12,6 +12,7 @@ import (
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/base/wait"
 	"holdfast.dev/holdfast/internal/security/authn"
 )
 
@@ -41,13 +42,13 @@ func NewCRLClient(env authn.Env, o pkitypes.Origin) *CRLClient {
 	if _, err := io.ReadFull(env.Rand, any[:]); err == nil && len(o.Members) > 0 {
 		l.first = int(any[0]) % len(o.Members)
 	}
-	l.public.members.timeout = crlDialTimeout
+	l.public.members.timeout = wait.AllowLookups(o.Members, crlDialTimeout)
 	l.web = &http.Client{
 		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
 		Transport: &http.Transport{
 			MaxIdleConnsPerHost: 1, IdleConnTimeout: 10 * time.Second, ResponseHeaderTimeout: crlDialTimeout,
 			DialTLSContext: func(ctx context.Context, _, address string) (net.Conn, error) {
-				ctx, cancel := context.WithTimeout(ctx, crlDialTimeout)
+				ctx, cancel := context.WithTimeout(ctx, wait.AllowLookup(address, crlDialTimeout))
 				defer cancel()
 				return authn.DialPinned(ctx, env, address, l.public.members.pins)
 			},

@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/base/wait"
 	"holdfast.dev/holdfast/internal/security/authn"
 )
 
@@ -103,7 +104,7 @@ func (c *Client) Login() (user, password string) { return c.o.User, c.o.Password
 // connection on which the caller speaks gRPC without further TLS.
 func (c *Client) DialGRPC(ctx context.Context) (conn net.Conn, endpoint string, err error) {
 	err = c.call(ctx, clientRequest{connect: func(to string) (err error) {
-		ctx, cancel := context.WithTimeout(ctx, dialTimeout)
+		ctx, cancel := context.WithTimeout(ctx, wait.AllowLookup(to, dialTimeout))
 		defer cancel()
 		endpoint = to
 		conn, err = c.dialGRPC(ctx, to)

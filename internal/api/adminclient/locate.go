@@ -7,6 +7,7 @@ import (
 
 	"holdfast.dev/holdfast/internal/api"
 	"holdfast.dev/holdfast/internal/api/pkitypes"
+	"holdfast.dev/holdfast/internal/base/wait"
 	"holdfast.dev/holdfast/internal/security/authn"
 )
 
@@ -152,7 +153,7 @@ func askAll(ctx context.Context, env authn.Env, o pkitypes.Origin, addresses []s
 }
 
 func (r *Renewer) trustAt(ctx context.Context, address string) (*located, error) {
-	ctx, cancel := context.WithTimeout(ctx, locateTimeout)
+	ctx, cancel := context.WithTimeout(ctx, wait.AllowLookup(address, locateTimeout))
 	defer cancel()
 	trust, err := api.Trust.At(r.origin.Authority).Call(ctx, r.members.only(address), api.None{})
 	if err != nil {

@@ -13,6 +13,7 @@ import (
 	"strings"
 	"time"
 
+	"holdfast.dev/holdfast/internal/base/wait"
 	"holdfast.dev/holdfast/internal/security/authn"
 )
 
@@ -35,7 +36,7 @@ type Agent struct {
 // that gets no response is passed through explain.
 func (a *Agent) Open(explain func(error) error) error {
 	a.Address = cmp.Or(a.Address, "127.0.0.1:8500")
-	transport := &http.Transport{DisableKeepAlives: true}
+	transport := &http.Transport{DisableKeepAlives: true, DialContext: wait.Dial}
 	if path, ok := strings.CutPrefix(a.Address, "unix://"); ok {
 		transport.DialContext = func(ctx context.Context, _, _ string) (net.Conn, error) {
 			return (&net.Dialer{}).DialContext(ctx, "unix", path)

@@ -1,8 +1,8 @@
 package wait
 
 import (
-	"net/netip"
 	"net/url"
+	"strings"
 	"time"
 )
 
@@ -10,15 +10,23 @@ import (
 // a name server before it asks the next one.
 const lookupTimeout = 8 * time.Second
 
-// AllowLookup returns the timeout for connecting to a URL. It extends d if the URL has a host name,
-// because every attempt would otherwise fail while the first name server is down.
-func AllowLookup(rawURL string, d time.Duration) time.Duration {
-	u, err := url.Parse(rawURL)
-	if err != nil || u.Scheme != "http" && u.Scheme != "https" {
-		return d
+// AllowLookup returns the timeout for connecting to a URL or to HOST:PORT. It extends d for a host
+// name, because every attempt would otherwise fail while the first name server is down.
+func AllowLookup(address string, d time.Duration) time.Duration {
+	if !strings.Contains(address, "://") {
+		address = "https://" + address
 	}
-	if _, err := netip.ParseAddr(u.Hostname()); err == nil {
+	u, err := url.Parse(address)
+	if err != nil || u.Scheme != "http" && u.Scheme != "https" || !isName(u.Hostname()) {
 		return d
 	}
 	return max(d, lookupTimeout)
+}
+
+// AllowLookups is like AllowLookup for a timeout that applies to several addresses.
+func AllowLookups(addresses []string, d time.Duration) time.Duration {
+	for _, address := range addresses {
+		d = AllowLookup(address, d)
+	}
+	return d
 }

@@ -1,4 +1,5 @@
 // Package wait provides a sleep and periodic loops that a context can cancel, and aligned timers.
+// It also determines how long a connection waits for a host name and for each of its addresses.
 //
 // It lets callers wait between retries without delaying shutdown. Retry policy is left to the
 // caller. No timer outlives a call of For.

@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/base/wait"
 	"holdfast.dev/holdfast/internal/base/wire"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/store/access"
@@ -79,7 +80,7 @@ func NewClient(o ClientOptions) *Client {
 
 // dial opens a connection and registers it, so that Client.Close closes it.
 func (c *Client) dial(ctx context.Context, address string, g *generation) (net.Conn, error) {
-	ctx, cancel := context.WithTimeout(ctx, dialTime)
+	ctx, cancel := context.WithTimeout(ctx, wait.AllowLookup(address, dialTime))
 	defer cancel()
 	conn, err := c.o.Dial(ctx, address)
 	if err != nil {

@@ -13,10 +13,11 @@ import (
 )
 
 const (
-	lookupTimeout = time.Second
-	lookupHitTTL  = time.Minute      // cache TTL for an address that matched
-	lookupMissTTL = 10 * time.Second // cache TTL for a mismatch or a failed lookup
-	maxLookups    = 1024
+	lookupTimeout  = 8 * time.Second  // a resolver waits 5 seconds for a dead name server
+	reverseTimeout = time.Second      // many networks never answer a reverse lookup
+	lookupHitTTL   = time.Minute      // cache TTL for an address that matched
+	lookupMissTTL  = 10 * time.Second // cache TTL for a mismatch or a failed lookup
+	maxLookups     = 1024
 )
 
 // addressChecker checks that a peer's address matches a name in its certificate, as etcd does. A
@@ -92,7 +93,9 @@ func (a *addressChecker) store(key string, k lookup, now time.Time) {
 func (a *addressChecker) resolve(ctx context.Context, host string, names []string) error {
 	ctx, cancel := context.WithTimeout(ctx, lookupTimeout)
 	defer cancel()
-	reverse, lastErr := a.resolver.LookupAddr(ctx, host)
+	brief, stop := context.WithTimeout(ctx, reverseTimeout)
+	defer stop()
+	reverse, lastErr := a.resolver.LookupAddr(brief, host)
 	for _, r := range reverse {
 		r = strings.TrimSuffix(r, ".")
 		for _, n := range names {

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"net"
 
+	"holdfast.dev/holdfast/internal/base/wait"
 	"holdfast.dev/holdfast/internal/security/policy"
 )
 
@@ -40,7 +41,7 @@ func (i *Identity) Dial(ctx context.Context, dialer *net.Dialer, address string,
 	}
 	ctx, cancel := context.WithTimeout(ctx, handshakeTimeout)
 	defer cancel()
-	raw, err := dialer.DialContext(ctx, t.Network, address)
+	raw, err := wait.DialWith(ctx, dialer, t.Network, address)
 	if err != nil {
 		return nil, err
 	}

@@ -3,6 +3,8 @@ package authn
 import (
 	"context"
 	"net"
+
+	"holdfast.dev/holdfast/internal/base/wait"
 )
 
 // PlainTarget describes the server of an outgoing plaintext connection.
@@ -18,7 +20,7 @@ func DialPlain(ctx context.Context, dialer *net.Dialer, t PlainTarget) (net.Conn
 	if dialer == nil {
 		dialer = &net.Dialer{}
 	}
-	raw, err := dialer.DialContext(ctx, t.Network, t.Address)
+	raw, err := wait.DialWith(ctx, dialer, t.Network, t.Address)
 	if err != nil {
 		return nil, err
 	}

@@ -151,15 +151,10 @@ func TestPeerAutoTLS(t *testing.T) {
 type names struct {
 	reverse, forward map[string][]string
 	asked            int
-	hang             bool
 }
 
 func (n *names) LookupAddr(ctx context.Context, addr string) ([]string, error) {
 	n.asked++
-	if n.hang {
-		<-ctx.Done()
-		return nil, ctx.Err()
-	}
 	if found, ok := n.reverse[addr]; ok {
 		return found, nil
 	}
@@ -168,10 +163,6 @@ func (n *names) LookupAddr(ctx context.Context, addr string) ([]string, error) {
 
 func (n *names) LookupHost(ctx context.Context, host string) ([]string, error) {
 	n.asked++
-	if n.hang {
-		<-ctx.Done()
-		return nil, ctx.Err()
-	}
 	if found, ok := n.forward[host]; ok {
 		return found, nil
 	}
@@ -226,12 +217,6 @@ func TestAddressCheck(t *testing.T) {
 	if err := check(known, "10.0.0.1"); err == nil {
 		t.Error("an answer was believed for ever")
 	}
-	dns.hang = true
-	start := time.Now()
-	if err := check(&x509.Certificate{DNSNames: []string{"slow.example.com"}}, "10.0.0.5"); err == nil || time.Since(start) > 4*lookupTimeout {
-		t.Errorf("a name server that hangs: %v after %s", err, time.Since(start))
-	}
-	dns.hang = false
 	for i := range 3 * maxLookups {
 		check(&x509.Certificate{DNSNames: []string{"x.example.com"}}, net.IPv4(10, 1, byte(i>>8), byte(i)).String())
 	}

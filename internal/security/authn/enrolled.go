@@ -12,6 +12,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"holdfast.dev/holdfast/internal/base/wait"
 	"holdfast.dev/holdfast/internal/security/certs"
 )
 
@@ -255,7 +256,7 @@ func (e *Enrolled) handshake(ctx context.Context, dialer *net.Dialer, address, p
 	}
 	ctx, cancel := context.WithTimeout(ctx, handshakeTimeout)
 	defer cancel()
-	raw, err := dialer.DialContext(ctx, "tcp", address)
+	raw, err := wait.DialWith(ctx, dialer, "tcp", address)
 	if err != nil {
 		return nil, nil, err
 	}

@@ -8,6 +8,8 @@ import (
 	"fmt"
 	"net"
 	"slices"
+
+	"holdfast.dev/holdfast/internal/base/wait"
 )
 
 // Errors for a server that does not belong to the expected cluster.
@@ -45,8 +47,7 @@ func dialPublic(ctx context.Context, env Env, address string, verify func(tls.Co
 	host, _, _ := net.SplitHostPort(address) // the dialer reports an invalid address
 	ctx, cancel := context.WithTimeout(ctx, handshakeTimeout)
 	defer cancel()
-	var d net.Dialer
-	raw, err := d.DialContext(ctx, "tcp", address)
+	raw, err := wait.Dial(ctx, "tcp", address)
 	if err != nil {
 		return nil, err
 	}

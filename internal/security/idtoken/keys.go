@@ -14,6 +14,7 @@ import (
 	"github.com/coreos/go-oidc/v3/oidc"
 	"github.com/go-jose/go-jose/v4"
 
+	"holdfast.dev/holdfast/internal/base/wait"
 	"holdfast.dev/holdfast/internal/security/authn"
 )
 
@@ -139,7 +140,7 @@ func (v *Verifier) fetch(ctx context.Context, from keySource) (*oidc.StaticKeySe
 	if err != nil {
 		return nil, err
 	}
-	transport := &http.Transport{Proxy: http.ProxyFromEnvironment, TLSClientConfig: config, DisableKeepAlives: true}
+	transport := &http.Transport{Proxy: http.ProxyFromEnvironment, DialContext: wait.Dial, TLSClientConfig: config, DisableKeepAlives: true}
 	client := &http.Client{Transport: limitedTransport{transport, from.plaintext}}
 	var discovered struct {
 		Keys string `json:"jwks_uri"`

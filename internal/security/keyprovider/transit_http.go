@@ -21,6 +21,7 @@ import (
 	"time"
 
 	"holdfast.dev/holdfast/internal/base/userfile"
+	"holdfast.dev/holdfast/internal/base/wait"
 	"holdfast.dev/holdfast/internal/security/authn"
 )
 
@@ -154,7 +155,7 @@ func (s *vaultServer) transport() (*http.Transport, error) {
 		if t.TLSClientConfig, err = authn.OutboundConfig(o, authn.Env{Now: time.Now}); err != nil {
 			return nil, unavailable("check the files that ca-file, cert-file and key-file name", "cannot load the TLS files: %v", err)
 		}
-		t.Proxy, t.TLSHandshakeTimeout = http.ProxyFromEnvironment, maxTimeout
+		t.Proxy, t.DialContext, t.TLSHandshakeTimeout = http.ProxyFromEnvironment, wait.Dial, maxTimeout
 	}
 	return t, nil
 }

@@ -17,6 +17,7 @@ import (
 
 	"holdfast.dev/holdfast/internal/base/config"
 	"holdfast.dev/holdfast/internal/base/userfile"
+	"holdfast.dev/holdfast/internal/base/wait"
 	"holdfast.dev/holdfast/internal/security/authn"
 )
 
@@ -92,7 +93,7 @@ const truncatedSize = 8 << 10
 
 func (s *datagramSink) send(ctx context.Context, lines [][]byte) (err error) {
 	if s.conn == nil {
-		if s.conn, err = new(net.Dialer).DialContext(ctx, s.network, s.address); err != nil {
+		if s.conn, err = wait.Dial(ctx, s.network, s.address); err != nil {
 			s.conn = nil
 			return err
 		}
@@ -142,7 +143,7 @@ func (s *httpSink) send(ctx context.Context, lines [][]byte) error {
 			return err
 		}
 		s.client = &http.Client{
-			Transport:     &http.Transport{TLSClientConfig: tls, MaxIdleConnsPerHost: 1},
+			Transport:     &http.Transport{DialContext: wait.Dial, TLSClientConfig: tls, MaxIdleConnsPerHost: 1},
 			CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }, // a redirect could leak the token
 		}
 	}

@@ -8,6 +8,7 @@ import (
 	"net"
 	"time"
 
+	"holdfast.dev/holdfast/internal/base/wait"
 	"holdfast.dev/holdfast/internal/security/authn"
 )
 
@@ -36,7 +37,7 @@ const settle = 100 * time.Millisecond
 var errStreamClosed = errors.New("the receiver has closed the connection")
 
 func (s *streamSink) open(ctx context.Context) error {
-	c, err := new(net.Dialer).DialContext(ctx, "tcp", s.address)
+	c, err := wait.Dial(ctx, "tcp", s.address)
 	if err != nil {
 		return err
 	}

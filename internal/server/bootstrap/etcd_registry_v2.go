@@ -15,6 +15,7 @@ import (
 
 	"holdfast.dev/holdfast/internal/base/config"
 	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/base/wait"
 	"holdfast.dev/holdfast/internal/security/authn"
 )
 
@@ -43,7 +44,7 @@ type v2Registry struct {
 }
 
 func (e *etcdDiscovery) openV2(d config.Discovery) (_ registry, err error) {
-	r := &v2Registry{transport: &http.Transport{DisableKeepAlives: true, MaxResponseHeaderBytes: maxV2Response}, timeout: d.RequestTimeout}
+	r := &v2Registry{transport: &http.Transport{DialContext: wait.Dial, DisableKeepAlives: true, MaxResponseHeaderBytes: maxV2Response}, timeout: d.RequestTimeout}
 	r.user, r.password = discoveryLogin(d)
 	if r.base = httpURL(d.URL); r.base == nil {
 		return nil, errDiscoveryURL.WithHint("set --discovery (ETCD_DISCOVERY) to a URL such as https://HOST:2379/v2/keys/discovery/TOKEN, or remove it")

@@ -15,6 +15,7 @@ import (
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/base/config"
 	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/base/wait"
 	"holdfast.dev/holdfast/internal/security/authn"
 	"holdfast.dev/holdfast/internal/server/hostadmin"
 	"holdfast.dev/holdfast/internal/server/member"
@@ -81,7 +82,7 @@ func (f *RemoteCluster) Client(env member.Env) *adminclient.Client {
 
 // Withdraw gives up a failover from the cluster. It takes at most WithdrawWait, even if ctx is canceled.
 func (f *RemoteCluster) Withdraw(ctx context.Context, env member.Env, r admintypes.ReadOnlyChange) error {
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), WithdrawWait)
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), wait.AllowLookups(f.Addresses(), WithdrawWait))
 	defer cancel()
 	r.Cluster = f.Cluster
 	return f.Client(env).WithdrawFailover(ctx, r)
@@ -133,7 +134,7 @@ var errDifferentCluster = fault.New(fault.Unavailable, "a different cluster is r
 // the address that sent it. If there is no match and TLS authentication failed with a server that
 // did respond, the error is of kind fault.Denied.
 func (f *RemoteCluster) Locate(ctx context.Context, env member.Env, match func(*admintypes.Status) bool) (*admintypes.Status, string, error) {
-	ctx, cancel := context.WithTimeout(ctx, locateTimeout)
+	ctx, cancel := context.WithTimeout(ctx, wait.AllowLookups(f.Addresses(), locateTimeout))
 	defer cancel()
 	type answer struct {
 		status  admintypes.Status

@@ -12,6 +12,7 @@ import (
 
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/base/config"
+	"holdfast.dev/holdfast/internal/base/wait"
 	"holdfast.dev/holdfast/internal/server/member"
 	"holdfast.dev/holdfast/internal/server/peerapi"
 	"holdfast.dev/holdfast/internal/store/core"
@@ -219,7 +220,7 @@ func (a *Addresses) CheckOldAddresses(ctx context.Context) error {
 		if slices.Contains(a.Config.Advertise.Peer.Strings(), u) {
 			continue
 		}
-		ctx, cancel := context.WithTimeout(ctx, oldAddressTimeout)
+		ctx, cancel := context.WithTimeout(ctx, wait.AllowLookup(u, oldAddressTimeout))
 		defer cancel()
 		conn, err := a.Dialer().Dial(ctx, own.ID, u)
 		if err != nil {

@@ -8,6 +8,7 @@ import (
 
 	"holdfast.dev/holdfast/internal/api/adminclient"
 	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/base/wait"
 	"holdfast.dev/holdfast/internal/pki/authority"
 	"holdfast.dev/holdfast/internal/security/authn"
 	"holdfast.dev/holdfast/internal/security/certs"
@@ -42,7 +43,7 @@ const tokenProbeTimeout = 2 * time.Second
 // that was restored from a backup of the member's cluster. Otherwise the member and its old peers
 // would keep the previous cluster running alongside the restored cluster.
 func refuseRestored(m *member.Disk, env authn.Env, token certs.Token) error {
-	ctx, cancel := context.WithTimeout(context.Background(), tokenProbeTimeout)
+	ctx, cancel := context.WithTimeout(context.Background(), wait.AllowLookups(token.Endpoints, tokenProbeTimeout))
 	defer cancel()
 	cluster, err := adminclient.New(adminclient.Options{Endpoints: token.Endpoints, Env: env}).Cluster(ctx, token)
 	if err != nil || cluster == 0 || cluster == m.ClusterID() {

@@ -92,7 +92,7 @@ func (d Dialer) probe(ctx context.Context, rawURL string) (cluster, member uint6
 		return 0, 0, ""
 	}
 	network, address := config.Socket(*u)
-	conn, err := dialer.DialContext(ctx, network, address)
+	conn, err := wait.DialWith(ctx, dialer, network, address)
 	if err != nil {
 		return 0, 0, ""
 	}
@@ -155,13 +155,13 @@ func (d Dialer) ask(ctx context.Context, connect time.Duration, u url.URL, metho
 	dial := func(ctx context.Context, _, _ string) (net.Conn, error) {
 		dialer := &net.Dialer{Timeout: connect}
 		if !config.Secure(u) {
-			return dialer.DialContext(ctx, network, address)
+			return wait.DialWith(ctx, dialer, network, address)
 		}
 		if d.Identity == nil {
 			return nil, errNoTLS
 		}
 		// A proxy in front of a stopped member accepts the connection but never responds.
-		ctx, cancel := context.WithTimeout(ctx, connect+handshakeTime)
+		ctx, cancel := context.WithTimeout(ctx, wait.AllowLookup(u.String(), connect+handshakeTime))
 		defer cancel()
 		return d.Identity.Dial(ctx, dialer, address, authn.Target{Network: network, Host: u.Hostname(), Protocols: []string{"http/1.1"}})
 	}

@@ -10,6 +10,7 @@ import (
 	"sync"
 	"sync/atomic"
 
+	"holdfast.dev/holdfast/internal/base/wait"
 	"holdfast.dev/holdfast/internal/security/authn"
 	"holdfast.dev/holdfast/internal/security/policy"
 )
@@ -62,7 +63,7 @@ func (m *Waiting) Handler(log *slog.Logger) http.Handler {
 // member whose flags name only itself has no other way to find out. Failures are ignored, because
 // those members are usually down and the caller repeats the call.
 func (d Dialer) Expect(ctx context.Context, urls []string, members MemberList) {
-	ctx, cancel := context.WithTimeout(ctx, peerStatusTimeout/3)
+	ctx, cancel := context.WithTimeout(ctx, wait.AllowLookups(urls, peerStatusTimeout/3))
 	defer cancel()
 	var told sync.WaitGroup
 	for _, raw := range urls {

@@ -12,6 +12,7 @@ import (
 	"strings"
 	"time"
 
+	"holdfast.dev/holdfast/internal/base/wait"
 	"holdfast.dev/holdfast/internal/server/membership"
 	"holdfast.dev/holdfast/internal/store/state"
 )
@@ -111,7 +112,7 @@ type PeerStatus struct {
 // PeerStatuses queries all URLs concurrently. Each URL appears either in answers or, with its error,
 // in failures.
 func (d Dialer) PeerStatuses(ctx context.Context, urls []string) (answers map[string]*PeerStatus, failures map[string]error) {
-	ctx, cancel := context.WithTimeout(ctx, peerStatusTimeout)
+	ctx, cancel := context.WithTimeout(ctx, wait.AllowLookups(urls, peerStatusTimeout))
 	defer cancel()
 	return membership.Survey(urls, func(u string) (*PeerStatus, error) { return d.peerStatus(ctx, u) })
 }
