@@ -42,12 +42,16 @@ type PolicyBody struct {
 type ACMEBody struct {
 	pkitypes.ACMESettings
 	Declared bool `json:"declared,omitempty"` // as in PolicyBody
+	// Previous is the digest of the settings that the caller has read and edited. It is a query
+	// parameter, because earlier releases reject unknown fields.
+	Previous string `json:"-" query:"previous"`
 }
 
 // ESTBody is the request to replace the EST settings of a CA.
 type ESTBody struct {
 	pkitypes.ESTSettings
-	Declared bool `json:"declared,omitempty"` // as in PolicyBody
+	Declared bool   `json:"declared,omitempty"` // as in PolicyBody
+	Previous string `json:"-" query:"previous"` // as in ACMEBody
 }
 
 // EndBody is the request to stop a CA from issuing certificates, or to undo that.

@@ -13,6 +13,7 @@ import (
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/cli/cmdutil"
+	"holdfast.dev/holdfast/internal/pki/authority"
 )
 
 func newCAACME() *cobra.Command {
@@ -73,7 +74,8 @@ remove a setting, use --external=false, --network none, --profile none or
 				if err != nil {
 					return err
 				}
-				if now, err = api.SetACME.At(args[0]).Call(cmd.Context(), &t.Target, admintypes.ACMEBody{ACMESettings: to}); err != nil {
+				body := admintypes.ACMEBody{ACMESettings: to, Previous: authority.SettingsDigest(now.ACMESettings)}
+				if now, err = api.SetACME.At(args[0]).Call(cmd.Context(), &t.Target, body); err != nil {
 					return err
 				}
 				cmdutil.PrintChanges(cmdutil.Notes(cmd), "the ACME settings of "+args[0], cmdutil.SettingChanges(before, acmeSettings(now.ACMESettings)))

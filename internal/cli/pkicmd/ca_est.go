@@ -11,6 +11,7 @@ import (
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/cli/cmdutil"
+	"holdfast.dev/holdfast/internal/pki/authority"
 )
 
 func newCAEST() *cobra.Command {
@@ -44,7 +45,8 @@ preserves the profile setting.`,
 			}
 			if before := now.ESTSettings; on || off || profile != "" {
 				to := pkitypes.ESTSettings{On: on || before.On && !off, Profile: cmp.Or(profile, before.Profile)}
-				if now, err = api.SetEST.At(args[0]).Call(cmd.Context(), &t.Target, admintypes.ESTBody{ESTSettings: to}); err != nil {
+				body := admintypes.ESTBody{ESTSettings: to, Previous: authority.SettingsDigest(before)}
+				if now, err = api.SetEST.At(args[0]).Call(cmd.Context(), &t.Target, body); err != nil {
 					return err
 				}
 				cmdutil.PrintChanges(cmdutil.Notes(cmd), "the EST settings of "+args[0], cmdutil.SettingChanges(estSettings(before), estSettings(now.ESTSettings)))

@@ -83,11 +83,7 @@ func (e *EST) ChangeEST(ctx context.Context, who policy.Principal, name string, 
 	if err := e.GuardSettings(ctx, name, "est", stored, to); err != nil {
 		return err
 	}
-	if isDeclared(ctx) { // must not overwrite a concurrent change by hand
-		return committed(e.update(ctx, who, key, revision, to))
-	}
-	_, err = e.commitJSON(ctx, who, key, to)
-	return err
+	return committed(e.update(ctx, who, key, revision, to))
 }
 
 // OnlyEST returns the name of the only CA that serves EST. It is used for requests that do not name

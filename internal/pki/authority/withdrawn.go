@@ -12,6 +12,7 @@ import (
 	"slices"
 	"strings"
 
+	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/store/caspace"
 	"holdfast.dev/holdfast/internal/store/mvcc"
@@ -80,8 +81,28 @@ func (b *base) GuardChange(ctx context.Context, entry string, gives, takes []str
 	return nil
 }
 
-// GuardSettings is GuardChange for the section policy, acme or est of a CA.
+type previousSettingsKey struct{}
+
+// WithPrevious returns a context whose change applies only to the settings with the given
+// SettingsDigest. An empty digest matches all settings.
+func WithPrevious(ctx context.Context, digest string) context.Context {
+	return context.WithValue(ctx, previousSettingsKey{}, digest)
+}
+
+// SettingsDigest identifies the ACME or EST settings of a CA.
+func SettingsDigest(settings any) string {
+	data, _ := json.Marshal(settings) // settings are stored as JSON
+	return fmt.Sprintf("%.16x", sha256.Sum256(data))
+}
+
+// GuardSettings is GuardChange for the section policy, acme or est of a CA. It also refuses an edit
+// of outdated settings, which would undo another admin's change.
 func (b *base) GuardSettings(ctx context.Context, ca, section string, before, after any) error {
+	if read, _ := ctx.Value(previousSettingsKey{}).(string); read != "" {
+		if now := SettingsDigest(before); now != read && now != SettingsDigest(after) {
+			return pkitypes.ErrPolicyConflict.WithHint("review the current settings and try again: holdfast ca %s %s", section, ca)
+		}
+	}
 	gives, err1 := NewValues(before, after)
 	takes, err2 := NewValues(after, before)
 	if err := cmp.Or(err1, err2); err != nil {

@@ -102,7 +102,8 @@ func (c *call) createCA(b admintypes.CreateBody) (pkitypes.Info, error) {
 func serveEnrollment(m *mux) {
 	serve(m, api.ShowACME, (*call).acmeSettings)
 	serve(m, api.SetACME, func(c *call, b admintypes.ACMEBody) (pkitypes.ACMEAnswer, error) {
-		if err := c.ACME.Change(authority.WithDeclared(c.ctx, b.Declared), c.who, c.name, b.ACMESettings); err != nil {
+		ctx := authority.WithPrevious(authority.WithDeclared(c.ctx, b.Declared), b.Previous)
+		if err := c.ACME.Change(ctx, c.who, c.name, b.ACMESettings); err != nil {
 			return pkitypes.ACMEAnswer{}, err
 		}
 		return c.acmeSettings(api.None{})
@@ -112,7 +113,8 @@ func serveEnrollment(m *mux) {
 	})
 	serve(m, api.ShowEST, (*call).estSettings)
 	serve(m, api.SetEST, func(c *call, b admintypes.ESTBody) (admintypes.ESTAnswer, error) {
-		if err := c.Authority.EST.ChangeEST(authority.WithDeclared(c.ctx, b.Declared), c.who, c.name, b.ESTSettings); err != nil {
+		ctx := authority.WithPrevious(authority.WithDeclared(c.ctx, b.Declared), b.Previous)
+		if err := c.Authority.EST.ChangeEST(ctx, c.who, c.name, b.ESTSettings); err != nil {
 			return admintypes.ESTAnswer{}, err
 		}
 		return c.estSettings(api.None{})
