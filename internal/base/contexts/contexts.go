@@ -135,6 +135,14 @@ func Prepare(dir string) error {
 // own directory, so that the certificate and key always match, even for a program that reads them
 // concurrently.
 func Save(dir string, c Context, p Credentials) error {
+	if err := os.MkdirAll(filepath.Join(dir, "holdfast"), 0o700); err != nil {
+		return err
+	}
+	unlock, err := lock(dir)
+	if err != nil {
+		return err
+	}
+	defer unlock()
 	f, err := Load(dir)
 	if err != nil {
 		return err
@@ -179,6 +187,11 @@ func prune(all string, keep ...string) error {
 // SaveOrigin writes renew.yaml next to a context's certificate, so that `holdfast cert renew` works
 // on that directory and on copies of it.
 func SaveOrigin(dir, name string, text []byte) error {
+	unlock, err := lock(dir)
+	if err != nil {
+		return err
+	}
+	defer unlock()
 	f, err := Load(dir)
 	if err != nil {
 		return err
@@ -197,10 +210,19 @@ func SaveOrigin(dir, name string, text []byte) error {
 // Touch updates the endpoints of an existing context. Members of one cluster on the same host share
 // the context, so the order in which they start does not matter.
 func Touch(dir string, c Context) error {
+	unlock, err := lock(dir)
+	if err != nil {
+		return err
+	}
+	defer unlock()
 	f, err := Load(dir)
 	if err != nil {
 		return err
 	}
+	return f.touch(dir, c)
+}
+
+func (f File) touch(dir string, c Context) error {
 	if have, err := f.Get(c.Name); err == nil && !f.shouldBecomeCurrent(c) && len(have.Endpoints) == len(c.Endpoints) &&
 		!slices.ContainsFunc(c.Endpoints, func(e string) bool { return !slices.Contains(have.Endpoints, e) }) {
 		return nil
@@ -233,6 +255,11 @@ func (f File) shouldBecomeCurrent(c Context) bool {
 
 // Use makes the context with the given name or unique name prefix the current context.
 func Use(dir, name string) (Context, error) {
+	unlock, err := lock(dir)
+	if err != nil {
+		return Context{}, err
+	}
+	defer unlock()
 	f, err := Load(dir)
 	if err != nil {
 		return Context{}, err
@@ -248,6 +275,11 @@ func Use(dir, name string) (Context, error) {
 // Remove removes a context and its certificates. If it was the current context and exactly one
 // context remains, that context becomes current.
 func Remove(dir, name string) (Context, error) {
+	unlock, err := lock(dir)
+	if err != nil {
+		return Context{}, err
+	}
+	defer unlock()
 	f, err := Load(dir)
 	if err != nil {
 		return Context{}, err

@@ -52,12 +52,17 @@ func SaveLocal(dir string, c Context, ca []byte) error {
 			return err
 		}
 	}
+	unlock, err := lock(dir)
+	if err != nil {
+		return err
+	}
+	defer unlock()
 	f, err := Load(dir)
 	if err != nil {
 		return err
 	}
 	if have, err := f.Get(c.Name); err == nil && have.Local() {
-		return Touch(dir, c)
+		return f.touch(dir, c)
 	}
 	return f.put(dir, c)
 }

@@ -1,0 +1,36 @@
+//go:build unix
+
+package contexts
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"syscall"
+	"time"
+)
+
+// lockTimeout keeps a suspended command from blocking a member.
+const lockTimeout = 10 * time.Second
+
+// lock excludes other writers of the contexts under dir, which all members and commands of a user
+// share. The lock is on the directory, because the file is replaced. Nothing is locked if the file
+// system has no locks.
+func lock(dir string) (unlock func(), err error) {
+	f, err := os.Open(filepath.Join(dir, "holdfast"))
+	if err != nil {
+		return func() {}, nil // the caller finds no contexts, or fails for the same reason
+	}
+	unlock = func() { _ = f.Close() } // nothing was written
+	timeout := time.After(lockTimeout)
+	for errors.Is(syscall.Flock(int(f.Fd()), syscall.LOCK_EX|syscall.LOCK_NB), syscall.EWOULDBLOCK) {
+		select {
+		case <-time.After(5 * time.Millisecond):
+		case <-timeout:
+			unlock()
+			return nil, fmt.Errorf("another process is changing the client contexts in %s", f.Name())
+		}
+	}
+	return unlock, nil
+}
