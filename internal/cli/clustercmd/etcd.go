@@ -57,7 +57,7 @@ func RunEtcd(args []string, revision string) int {
 	if errors.As(err, &exit) {
 		return stdout.Exit(exit.Code, os.Stderr)
 	}
-	streams := logs.Streams{Stdout: os.Stdout, Stderr: os.Stderr, Now: time.Now}
+	streams := logs.Streams{Stdout: cmdutil.LogOutput(os.Stdout), Stderr: cmdutil.LogOutput(os.Stderr), Now: time.Now}
 	log, logErr := logs.Open(result.Config.Log, streams)
 	if logErr != nil {
 		// The configured log cannot be opened, so report the error in the default log.

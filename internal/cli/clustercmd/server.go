@@ -214,7 +214,7 @@ func (f *serverFlags) prepare(cmd *cobra.Command, c *config.Config) (*config.Con
 			return nil, nil, err
 		}
 	}
-	log, err := logs.Open(final.Log, logs.Streams{Stdout: cmd.OutOrStdout(), Stderr: cmd.ErrOrStderr(), Now: time.Now})
+	log, err := logs.Open(final.Log, logs.Streams{Stdout: cmdutil.LogOutput(cmd.OutOrStdout()), Stderr: cmdutil.LogOutput(cmd.ErrOrStderr()), Now: time.Now})
 	if err != nil {
 		return nil, nil, cmdutil.UsageError(err)
 	}

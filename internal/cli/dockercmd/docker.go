@@ -25,6 +25,7 @@ import (
 	"holdfast.dev/holdfast/internal/clients/crlwatch"
 	"holdfast.dev/holdfast/internal/clients/dockerauthz"
 	"holdfast.dev/holdfast/internal/clients/kmsapi"
+	"holdfast.dev/holdfast/internal/server/logs"
 )
 
 // NewDocker returns the command `holdfast docker`.
@@ -211,7 +212,7 @@ func runDockerAuthz(cmd *cobra.Command, f *followFlags, listen string, paths []s
 	if err := f.check(); err != nil {
 		return err
 	}
-	log := slog.New(slog.NewTextHandler(cmd.ErrOrStderr(), nil))
+	log := logs.NewText(cmdutil.LogOutput(cmd.ErrOrStderr()))
 	rules, err := f.readRules()
 	if err != nil {
 		return err

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"log/slog"
 	"net"
 	"os"
 	"path/filepath"
@@ -23,6 +22,7 @@ import (
 	"holdfast.dev/holdfast/internal/clients/proxy"
 	"holdfast.dev/holdfast/internal/security/authn"
 	"holdfast.dev/holdfast/internal/security/policy"
+	"holdfast.dev/holdfast/internal/server/logs"
 )
 
 // proxyFlags holds the flags of `holdfast proxy`.
@@ -94,7 +94,7 @@ func runProxy(cmd *cobra.Command, f *proxyFlags, dir string) error {
 	if err := f.check(); err != nil {
 		return err
 	}
-	log := slog.New(slog.NewTextHandler(cmd.ErrOrStderr(), nil))
+	log := logs.NewText(cmdutil.LogOutput(cmd.ErrOrStderr()))
 	o := proxy.Options{Registry: authn.NewRegistry(), Network: network, Address: address, Now: time.Now, Log: log}
 	var rules atomic.Pointer[dockerauthz.Rules]
 	if f.rules != "" {

@@ -17,6 +17,7 @@ import (
 	"holdfast.dev/holdfast/internal/base/userfile"
 	"holdfast.dev/holdfast/internal/cli/cmdutil"
 	"holdfast.dev/holdfast/internal/clients/certagent"
+	"holdfast.dev/holdfast/internal/server/logs"
 )
 
 // NewCert returns the command `holdfast cert`.
@@ -170,7 +171,7 @@ func runCertAgent(cmd *cobra.Command, f *agentFlags, args []string) error {
 	if err != nil {
 		return err
 	}
-	log := slog.New(slog.NewTextHandler(cmd.ErrOrStderr(), nil))
+	log := logs.NewText(cmdutil.LogOutput(cmd.ErrOrStderr()))
 	hangup := make(chan os.Signal, 1)
 	signal.Notify(hangup, syscall.SIGHUP)
 	defer signal.Stop(hangup)

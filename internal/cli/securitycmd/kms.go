@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"log/slog"
 	"path/filepath"
 	"strings"
 	"time"
@@ -18,6 +17,7 @@ import (
 	"holdfast.dev/holdfast/internal/base/userfile"
 	"holdfast.dev/holdfast/internal/cli/cmdutil"
 	"holdfast.dev/holdfast/internal/clients/kmsapi"
+	"holdfast.dev/holdfast/internal/server/logs"
 )
 
 // kmsFlags are the flags of `holdfast kms`.
@@ -81,7 +81,7 @@ func runKMS(cmd *cobra.Command, f *kmsFlags) error {
 	}
 	ctx, stop := context.WithCancel(cmd.Context())
 	defer stop()
-	log := slog.New(slog.NewTextHandler(cmd.ErrOrStderr(), nil))
+	log := logs.NewText(cmdutil.LogOutput(cmd.ErrOrStderr()))
 	forward := adminclient.NewKeyClient(cmdutil.ClientOptions(c))
 	l, err := kmsapi.Listen(ctx, address)
 	if err != nil {

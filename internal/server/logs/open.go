@@ -23,6 +23,7 @@ type Log struct {
 	*slog.Logger
 	level   *slog.LevelVar
 	closers []io.Closer
+	relays  []*relay
 }
 
 // SetLevel sets the minimum level to log: debug, info, warn or error.
@@ -34,8 +35,16 @@ func (l *Log) SetLevel(name string) error {
 	return err
 }
 
-// Close closes the files.
+// Close closes the outputs. If a reader has stopped, Close leaves that to the exit of the process,
+// because closing would wait for the blocked write.
 func (l *Log) Close() error {
+	flushed := true
+	for _, r := range l.relays {
+		flushed = r.flush() && flushed
+	}
+	if !flushed {
+		return nil
+	}
 	var err error
 	for _, c := range l.closers {
 		err = errors.Join(err, c.Close())
@@ -73,22 +82,37 @@ func Open(c config.Log, s Streams) (*Log, error) {
 	if err := l.SetLevel(c.Level); err != nil {
 		return nil, err
 	}
-	w, err := l.open(c, s)
+	writers, err := l.open(c, s)
 	if err != nil {
 		return nil, errors.Join(err, l.Close())
 	}
-	h := &handler{style: st, level: l.level, out: &output{w: w}, limits: &limits{budgets: map[limitKey]*budget{}}}
+	h := &handler{style: st, level: l.level, out: new(output), limits: &limits{budgets: map[limitKey]*budget{}}}
+	for _, w := range writers {
+		out := sinkOf(w)
+		if hasReader(w) {
+			out = l.relay(out, st)
+		}
+		h.out.sinks = append(h.out.sinks, out)
+	}
 	if c.Syslog != "" {
-		if h.syslog, err = openSyslog(c.Syslog, syslogTag, s.SyslogSocket); err != nil {
+		daemon, err := openSyslog(c.Syslog, syslogTag, s.SyslogSocket)
+		if err != nil {
 			return nil, errors.Join(err, l.Close())
 		}
-		l.closers = append(l.closers, h.syslog)
+		l.closers = append(l.closers, daemon)
+		h.out.syslog = l.relay(func(level slog.Level, line []byte) { _ = daemon.line(level, string(line)) }, styleSyslog)
 	}
 	l.Logger = slog.New(h)
 	return l, nil
 }
 
-func (l *Log) open(c config.Log, s Streams) (io.Writer, error) {
+func (l *Log) relay(out sink, st style) sink {
+	r := &relay{out: out, format: func(r slog.Record) []byte { return st.format(r, attrsOf(r)) }}
+	l.relays = append(l.relays, r)
+	return r.send
+}
+
+func (l *Log) open(c config.Log, s Streams) ([]io.Writer, error) {
 	outputs := slices.Clone(c.Outputs)
 	if len(outputs) == 0 {
 		outputs = []string{"default"}
@@ -97,7 +121,7 @@ func (l *Log) open(c config.Log, s Streams) (io.Writer, error) {
 		return nil, fmt.Errorf("multi logoutput for %q is not supported yet", "default")
 	}
 	if slices.Contains(outputs, "/dev/null") {
-		return io.Discard, nil
+		return nil, nil
 	}
 	slices.Sort(outputs)
 	outputs = slices.Compact(outputs)
@@ -132,10 +156,7 @@ func (l *Log) open(c config.Log, s Streams) (io.Writer, error) {
 			writers = append(writers, f)
 		}
 	}
-	if len(writers) == 1 {
-		return writers[0], nil
-	}
-	return io.MultiWriter(writers...), nil
+	return writers, nil
 }
 
 func parseLevel(s string) (slog.Level, error) {

@@ -6,15 +6,15 @@
 //
 // Each record is one line and one write. Every JSON line starts with level, ts, caller and msg, in
 // that order. Logging never returns an error to the caller, so a line that cannot be written is
-// lost. Messages that a client can cause at will are rate-limited.
+// lost. A reader that stops does not block the caller.
+//
+// Messages that a client can cause at will are rate-limited.
 package logs
 
 import (
 	"context"
 	"encoding/json"
-	"errors"
 	"fmt"
-	"io"
 	"log/slog"
 	"path/filepath"
 	"runtime"
@@ -36,6 +36,7 @@ const (
 	styleJSON style = iota
 	styleConsole
 	styleText
+	styleSyslog
 )
 
 // handler writes records in one of the styles. Attributes given by WithAttrs are kept with the
@@ -45,15 +46,15 @@ type handler struct {
 	level  slog.Leveler
 	out    *output
 	limits *limits
-	syslog *hostLog // nil if syslog is disabled
 	attrs  []slog.Attr
 	groups []string
 }
 
 // output serializes writes.
 type output struct {
-	mu sync.Mutex
-	w  io.Writer
+	mu     sync.Mutex
+	sinks  []sink
+	syslog sink // nil if syslog is disabled
 }
 
 func (h *handler) Enabled(_ context.Context, l slog.Level) bool { return l >= h.level.Level() }
@@ -89,31 +90,35 @@ func (h *handler) Handle(_ context.Context, r slog.Record) error {
 	if !ok {
 		return nil
 	}
-	var own []slog.Attr
-	r.Attrs(func(a slog.Attr) bool {
-		own = append(own, a)
-		return true
-	})
-	attrs := slices.Concat(h.attrs, nest(h.groups, own))
+	attrs := slices.Concat(h.attrs, nest(h.groups, attrsOf(r)))
 	if suppressed > 0 {
 		attrs = append(attrs, slog.Int("suppressed", suppressed))
 	}
-	line := make([]byte, 0, 256)
-	switch h.style {
-	case styleJSON:
-		line = appendJSONLine(line, r, attrs)
-	case styleConsole:
-		line = appendConsoleLine(line, r, attrs)
-	case styleText:
-		line = appendTextLine(line, r, attrs)
-	}
+	line := h.style.format(r, attrs)
 	h.out.mu.Lock()
 	defer h.out.mu.Unlock()
-	_, err := h.out.w.Write(line)
-	if h.syslog != nil {
-		err = errors.Join(err, h.syslog.line(r.Level, string(appendPairs([]byte(r.Message), "", attrs))))
+	for _, write := range h.out.sinks {
+		write(r.Level, line)
 	}
-	return err
+	if h.out.syslog != nil {
+		h.out.syslog(r.Level, styleSyslog.format(r, attrs))
+	}
+	return nil
+}
+
+func attrsOf(r slog.Record) []slog.Attr { return slices.Collect(r.Attrs) }
+
+func (s style) format(r slog.Record, attrs []slog.Attr) []byte {
+	line := make([]byte, 0, 256)
+	switch s {
+	case styleJSON:
+		return appendJSONLine(line, r, attrs)
+	case styleConsole:
+		return appendConsoleLine(line, r, attrs)
+	case styleSyslog:
+		return appendPairs(append(line, r.Message...), "", attrs)
+	}
+	return appendTextLine(line, r, attrs)
 }
 
 // levelName returns zap's name for a level.
