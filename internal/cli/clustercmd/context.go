@@ -3,6 +3,7 @@ package clustercmd
 import (
 	"fmt"
 	"io"
+	"os"
 	"strings"
 	"time"
 
@@ -66,6 +67,7 @@ func newContextList() *cobra.Command {
 			for _, c := range f.Contexts {
 				list = append(list, contextInfo{Name: c.Name, Current: c.Name == f.Current, Endpoints: c.Endpoints, Until: certificateExpiry(c.CertFile), Socket: c.Local()})
 			}
+			warnOverridden(cmd.ErrOrStderr())
 			return printContexts(cmd.OutOrStdout(), list, output)
 		},
 	}
@@ -140,6 +142,15 @@ recreates its context within one minute.`,
 	return cmd
 }
 
+// warnOverridden names the variables that keep commands from using the current context.
+func warnOverridden(w io.Writer) {
+	for _, name := range []string{cmdutil.EndpointsVariable, "ETCDCTL_ENDPOINTS"} {
+		if os.Getenv(name) != "" {
+			fmt.Fprintf(w, "warning: %s is set and overrides the current context; unset it, or pass --context\n", name)
+		}
+	}
+}
+
 func changeContext(cmd *cobra.Command, name string, change func(dir, name string) (contexts.Context, error), done string) error {
 	if name == "" {
 		return cmdutil.UsageError(fmt.Errorf("the context name is empty; run holdfast context list to see the names"))
@@ -148,9 +159,14 @@ func changeContext(cmd *cobra.Command, name string, change func(dir, name string
 	if err != nil {
 		return err
 	}
+	before, _ := contexts.Load(dir) // change reports the error
 	c, err := change(dir, name)
 	if err != nil {
 		return cmdutil.ExplainServiceContext(err, name, cmdutil.ContextDirs())
 	}
+	if now, err := contexts.Load(dir); err == nil && now.Current != "" && now.Current != before.Current && now.Current != c.Name {
+		fmt.Fprintf(cmd.ErrOrStderr(), "warning: %s is now the current context\n", now.Current)
+	}
+	warnOverridden(cmd.ErrOrStderr())
 	return cmdutil.PrintResult(cmd, map[string]any{"name": c.Name, "endpoints": c.Endpoints}, done, c.Name, strings.Join(c.Endpoints, ","))
 }

@@ -30,7 +30,8 @@ func NewCtl() *cobra.Command {
 		Long: `Run any etcdctl command. Endpoints and certificates are read from the client
 context created by "holdfast server". Flags and ETCDCTL_* variables take
 precedence over the context. To use a different context, pass --context NAME as
-the first argument. To see the available contexts, run "holdfast context list".
+the first argument; it overrides ETCDCTL_ENDPOINTS and the credentials that are
+set with it. To see the available contexts, run "holdfast context list".
 
 The context's certificates are used only for servers in the context's cluster.
 For any other server, --endpoints HOST:PORT connects without TLS, as etcdctl
@@ -58,13 +59,16 @@ down.`,
 					return cmdutil.BothNamesError(flag, "client-"+flag)
 				}
 			}
-			name := ""
+			name, all := "", len(args)
 			if len(args) > 0 {
 				if v, ok := strings.CutPrefix(args[0], "--context="); ok {
 					name, args = v, args[1:]
 				} else if args[0] == "--context" && len(args) > 1 {
 					name, args = args[1], args[2:]
 				}
+			}
+			if name == "" && len(args) < all {
+				return cmdutil.UsageError(fmt.Errorf("--context: %w", cmdutil.ErrEmptyTarget))
 			}
 			t := &cmdutil.Target{Context: name}
 			defer runtime.KeepAlive(t) // etcdctl inherits its files
@@ -113,6 +117,9 @@ func CtlEnv(name string, args, env []string) ([]string, error) {
 // ctlEnv implements CtlEnv for the context of t. The result may refer to files that t keeps open.
 func ctlEnv(t *cmdutil.Target, args, env []string, warnings io.Writer) ([]string, error) {
 	name := t.Context
+	if name != "" {
+		env = withoutTarget(env, warnings)
+	}
 	endpoints, endpointsGiven := etcdctlSetting("endpoints", args, env)
 	certs := false
 	for _, flag := range []string{"cacert", "cert", "key", "insecure-skip-tls-verify"} {
@@ -129,6 +136,9 @@ func ctlEnv(t *cmdutil.Target, args, env []string, warnings io.Writer) ([]string
 			err = cmdutil.WithHint(err, "if the member on this host is down, run the command on another member's host")
 		}
 		return nil, err
+	}
+	if name == "" && !endpointsGiven && needsServer(args) && os.Getenv(cmdutil.EndpointsVariable) != "" {
+		fmt.Fprintf(warnings, "warning: using the current context, because `holdfast ctl` reads ETCDCTL_ENDPOINTS instead of %s\n", cmdutil.EndpointsVariable)
 	}
 	switch given := strings.Split(endpoints, ","); {
 	case c.Local() && !needsServer(args), endpointsGiven && isPlainSocket(c, given):
@@ -174,6 +184,24 @@ func ctlEnv(t *cmdutil.Target, args, env []string, warnings io.Writer) ([]string
 	}
 	chosen, err := chooseEndpoints(args, env, c.Endpoints, warnings)
 	return append(env, "ETCDCTL_ENDPOINTS="+strings.Join(chosen, ",")), err
+}
+
+// withoutTarget removes the variables that select a cluster from env, together with the credentials
+// for that cluster. Credentials that are set without a cluster remain, and apply to the context.
+func withoutTarget(env []string, warnings io.Writer) []string {
+	oneOf := func(names string) func(string) bool {
+		return func(variable string) bool {
+			name, _, _ := strings.Cut(variable, "=")
+			name, ok := strings.CutPrefix(name, "ETCDCTL_")
+			return ok && slices.Contains(strings.Fields(names), name)
+		}
+	}
+	if !slices.ContainsFunc(env, oneOf("ENDPOINTS DISCOVERY_SRV")) {
+		return env
+	}
+	fmt.Fprintln(warnings, "warning: --context overrides the endpoints and credentials in the ETCDCTL_* variables")
+	return slices.DeleteFunc(slices.Clone(env), oneOf(`ENDPOINTS DISCOVERY_SRV DISCOVERY_SRV_NAME
+		CACERT CERT KEY INSECURE_SKIP_TLS_VERIFY INSECURE_TRANSPORT USER PASSWORD AUTH_JWT_TOKEN`))
 }
 
 // commandWords returns the arguments of an etcdctl command line that are neither global flags nor

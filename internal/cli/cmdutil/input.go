@@ -50,6 +50,9 @@ func checkInput(cmd *cobra.Command, args []string) (err error) {
 	if err := checkFlagAliases(cmd.Flags()); err != nil {
 		return err
 	}
+	if changesInSteps(cmd) {
+		surviveBrokenPipe()
+	}
 	cmd.Flags().Visit(func(f *pflag.Flag) {
 		if AliasedFlag(f) != "" { // the aliased flag is visited too
 			return
@@ -66,7 +69,14 @@ func checkInput(cmd *cobra.Command, args []string) (err error) {
 	return err
 }
 
+// ErrEmptyTarget rejects an empty --context or --endpoints, so that an unset shell variable does not
+// select the current context.
+var ErrEmptyTarget = errors.New("the value is empty; omit the flag to use the current context")
+
 func checkFlag(cmd *cobra.Command, f *pflag.Flag) error {
+	if IsConnectionFlag(f) && (f.Name == "context" || f.Name == "endpoints") && f.Value.String() == "" {
+		return ErrEmptyTarget
+	}
 	given := []string{f.Value.String()}
 	list, isList := f.Value.(pflag.SliceValue)
 	if isList {
