@@ -42,13 +42,13 @@ func NewCRLClient(env authn.Env, o pkitypes.Origin) *CRLClient {
 	if _, err := io.ReadFull(env.Rand, any[:]); err == nil && len(o.Members) > 0 {
 		l.first = int(any[0]) % len(o.Members)
 	}
-	l.public.members.timeout = wait.AllowLookups(o.Members, crlDialTimeout)
+	l.public.members.timeout, l.public.members.stagger = wait.AllowLookups(o.Members, crlDialTimeout), crlDialTimeout
 	l.web = &http.Client{
 		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
 		Transport: &http.Transport{
 			MaxIdleConnsPerHost: 1, IdleConnTimeout: 10 * time.Second, ResponseHeaderTimeout: crlDialTimeout,
 			DialTLSContext: func(ctx context.Context, _, address string) (net.Conn, error) {
-				ctx, cancel := context.WithTimeout(ctx, wait.AllowLookup(address, crlDialTimeout))
+				ctx, cancel := wait.WithTimeout(ctx, crlDialTimeout, address)
 				defer cancel()
 				return authn.DialPinned(ctx, env, address, l.public.members.pins)
 			},

@@ -104,7 +104,7 @@ func (c *Client) Login() (user, password string) { return c.o.User, c.o.Password
 // connection on which the caller speaks gRPC without further TLS.
 func (c *Client) DialGRPC(ctx context.Context) (conn net.Conn, endpoint string, err error) {
 	err = c.call(ctx, clientRequest{connect: func(to string) (err error) {
-		ctx, cancel := context.WithTimeout(ctx, wait.AllowLookup(to, dialTimeout))
+		ctx, cancel := wait.WithTimeout(ctx, dialTimeout, to)
 		defer cancel()
 		endpoint = to
 		conn, err = c.dialGRPC(ctx, to)

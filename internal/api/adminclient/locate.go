@@ -153,7 +153,7 @@ func askAll(ctx context.Context, env authn.Env, o pkitypes.Origin, addresses []s
 }
 
 func (r *Renewer) trustAt(ctx context.Context, address string) (*located, error) {
-	ctx, cancel := context.WithTimeout(ctx, wait.AllowLookup(address, locateTimeout))
+	ctx, cancel := wait.WithTimeout(ctx, locateTimeout, address)
 	defer cancel()
 	trust, err := api.Trust.At(r.origin.Authority).Call(ctx, r.members.only(address), api.None{})
 	if err != nil {

@@ -117,7 +117,7 @@ func (t *Tracker) checkIn(ctx context.Context, s Store, log *slog.Logger) {
 	if state == t.reported && now.Sub(t.reportedAt).Abs() < pkitypes.CheckInInterval {
 		return
 	}
-	ctx, cancel := context.WithTimeout(ctx, 2*wait.AllowLookups(origin.Members, trackEvery/2)) // two requests
+	ctx, cancel := wait.WithTimeout(ctx, trackEvery, origin.Members...)
 	defer cancel()
 	changed := state != t.reported
 	t.reported, t.reportedAt = state, now

@@ -68,7 +68,7 @@ func (p memberProbe) client(endpoint string) *adminclient.Client {
 // passes reports whether a health check succeeds. It returns an error if the member does not respond.
 // The request needs no permission, so it also works for a user who logs in with a password.
 func (p memberProbe) passes(ctx context.Context, endpoint, check string) (bool, error) {
-	ctx, cancel := context.WithTimeout(ctx, wait.AllowLookup(endpoint, readyTimeout))
+	ctx, cancel := wait.WithTimeout(ctx, readyTimeout, endpoint)
 	defer cancel()
 	r, err := p.client(endpoint).Do(ctx, adminclient.RawRequest{Method: http.MethodGet, Target: check})
 	return r.Status == http.StatusOK, err

@@ -80,7 +80,7 @@ func NewClient(o ClientOptions) *Client {
 
 // dial opens a connection and registers it, so that Client.Close closes it.
 func (c *Client) dial(ctx context.Context, address string, g *generation) (net.Conn, error) {
-	ctx, cancel := context.WithTimeout(ctx, wait.AllowLookup(address, dialTime))
+	ctx, cancel := wait.WithTimeout(ctx, dialTime, address)
 	defer cancel()
 	conn, err := c.o.Dial(ctx, address)
 	if err != nil {

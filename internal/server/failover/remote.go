@@ -80,9 +80,10 @@ func (f *RemoteCluster) Client(env member.Env) *adminclient.Client {
 	return adminclient.New(adminclient.Options{Endpoints: f.Addresses(), TLS: f.tls(), Env: env.Authn()})
 }
 
-// Withdraw gives up a failover from the cluster. It takes at most WithdrawWait, even if ctx is canceled.
+// Withdraw gives up a failover from the cluster. Apart from lookups, it takes at most WithdrawWait,
+// even if ctx is canceled.
 func (f *RemoteCluster) Withdraw(ctx context.Context, env member.Env, r admintypes.ReadOnlyChange) error {
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), wait.AllowLookups(f.Addresses(), WithdrawWait))
+	ctx, cancel := wait.WithTimeout(context.WithoutCancel(ctx), WithdrawWait, f.Addresses()...)
 	defer cancel()
 	r.Cluster = f.Cluster
 	return f.Client(env).WithdrawFailover(ctx, r)
@@ -134,7 +135,7 @@ var errDifferentCluster = fault.New(fault.Unavailable, "a different cluster is r
 // the address that sent it. If there is no match and TLS authentication failed with a server that
 // did respond, the error is of kind fault.Denied.
 func (f *RemoteCluster) Locate(ctx context.Context, env member.Env, match func(*admintypes.Status) bool) (*admintypes.Status, string, error) {
-	ctx, cancel := context.WithTimeout(ctx, wait.AllowLookups(f.Addresses(), locateTimeout))
+	ctx, cancel := wait.WithTimeout(ctx, locateTimeout, f.Addresses()...)
 	defer cancel()
 	type answer struct {
 		status  admintypes.Status

@@ -344,7 +344,7 @@ func (c Succession) withdraw(ctx context.Context, who policy.Principal, r admint
 	by := ParseSuccessor(r.Withdraw)
 	if current != nil && ParseSuccessor(current.Successor).Cluster == by.Cluster {
 		by.Members = ParseSuccessor(current.Successor).Endpoints
-		brief, cancel := context.WithTimeout(ctx, 2*time.Second)
+		brief, cancel := wait.WithTimeout(ctx, 2*time.Second, by.Addresses()...)
 		defer cancel()
 		if s, address, _ := c.locateSuccessor(brief, by); s != nil { // the request may come from a copy of the standby's disk
 			return nil, errSuccessorAnswers.WithHint("cluster %s is running at %s", s.Cluster, address)
@@ -448,7 +448,11 @@ func (c Succession) Forget(ctx context.Context) error {
 	if len(row.Formers) == 0 {
 		return admintypes.ErrNoFormer
 	}
-	last, cancel := context.WithTimeout(ctx, 3*time.Second)
+	var addresses []string
+	for _, f := range row.Formers {
+		addresses = append(addresses, f.Addresses()...)
+	}
+	last, cancel := wait.WithTimeout(ctx, 3*time.Second, addresses...)
 	defer cancel()
 	for _, f := range row.Formers {
 		if err := c.fence(last, &row, f); err != nil && last.Err() == nil {

@@ -220,7 +220,7 @@ func (a *Addresses) CheckOldAddresses(ctx context.Context) error {
 		if slices.Contains(a.Config.Advertise.Peer.Strings(), u) {
 			continue
 		}
-		ctx, cancel := context.WithTimeout(ctx, wait.AllowLookup(u, oldAddressTimeout))
+		ctx, cancel := wait.WithTimeout(ctx, oldAddressTimeout, u)
 		defer cancel()
 		conn, err := a.Dialer().Dial(ctx, own.ID, u)
 		if err != nil {

@@ -43,7 +43,7 @@ const tokenProbeTimeout = 2 * time.Second
 // that was restored from a backup of the member's cluster. Otherwise the member and its old peers
 // would keep the previous cluster running alongside the restored cluster.
 func refuseRestored(m *member.Disk, env authn.Env, token certs.Token) error {
-	ctx, cancel := context.WithTimeout(context.Background(), wait.AllowLookups(token.Endpoints, tokenProbeTimeout))
+	ctx, cancel := wait.WithTimeout(context.Background(), tokenProbeTimeout, token.Endpoints...)
 	defer cancel()
 	cluster, err := adminclient.New(adminclient.Options{Endpoints: token.Endpoints, Env: env}).Cluster(ctx, token)
 	if err != nil || cluster == 0 || cluster == m.ClusterID() {

@@ -85,7 +85,7 @@ func (d Dialer) Suspect(ctx context.Context, cluster uint64, rawURL string) (a m
 // probe returns the unverified IDs in the certificate of the server at a URL. address is "" if no
 // server responds.
 func (d Dialer) probe(ctx context.Context, rawURL string) (cluster, member uint64, address string) {
-	ctx, cancel := context.WithTimeout(ctx, wait.AllowLookup(rawURL, peerStatusTimeout))
+	ctx, cancel := wait.WithTimeout(ctx, peerStatusTimeout, rawURL)
 	defer cancel()
 	u, dialer, err := d.route(rawURL)
 	if err != nil {
@@ -161,7 +161,7 @@ func (d Dialer) ask(ctx context.Context, connect time.Duration, u url.URL, metho
 			return nil, errNoTLS
 		}
 		// A proxy in front of a stopped member accepts the connection but never responds.
-		ctx, cancel := context.WithTimeout(ctx, wait.AllowLookup(u.String(), connect+handshakeTime))
+		ctx, cancel := wait.WithTimeout(ctx, connect+handshakeTime, u.String())
 		defer cancel()
 		return d.Identity.Dial(ctx, dialer, address, authn.Target{Network: network, Host: u.Hostname(), Protocols: []string{"http/1.1"}})
 	}

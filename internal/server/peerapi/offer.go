@@ -63,7 +63,7 @@ func (m *Waiting) Handler(log *slog.Logger) http.Handler {
 // member whose flags name only itself has no other way to find out. Failures are ignored, because
 // those members are usually down and the caller repeats the call.
 func (d Dialer) Expect(ctx context.Context, urls []string, members MemberList) {
-	ctx, cancel := context.WithTimeout(ctx, wait.AllowLookups(urls, peerStatusTimeout/3))
+	ctx, cancel := wait.WithTimeout(ctx, peerStatusTimeout/3, urls...)
 	defer cancel()
 	var told sync.WaitGroup
 	for _, raw := range urls {

@@ -112,7 +112,7 @@ type PeerStatus struct {
 // PeerStatuses queries all URLs concurrently. Each URL appears either in answers or, with its error,
 // in failures.
 func (d Dialer) PeerStatuses(ctx context.Context, urls []string) (answers map[string]*PeerStatus, failures map[string]error) {
-	ctx, cancel := context.WithTimeout(ctx, wait.AllowLookups(urls, peerStatusTimeout))
+	ctx, cancel := wait.WithTimeout(ctx, peerStatusTimeout, urls...)
 	defer cancel()
 	return membership.Survey(urls, func(u string) (*PeerStatus, error) { return d.peerStatus(ctx, u) })
 }

@@ -10,6 +10,7 @@ import (
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/base/layout"
+	"holdfast.dev/holdfast/internal/base/wait"
 	"holdfast.dev/holdfast/internal/server/datadir"
 	"holdfast.dev/holdfast/internal/server/failover"
 	"holdfast.dev/holdfast/internal/server/member"
@@ -132,7 +133,7 @@ func (a *Abandonment) Certify(ctx context.Context) {
 	if !a.member.UsesHostCertificate(a.From) {
 		return
 	}
-	ctx, cancel := context.WithTimeout(ctx, failover.WithdrawWait)
+	ctx, cancel := wait.WithTimeout(ctx, failover.WithdrawWait, a.From.Addresses()...)
 	defer cancel()
 	c, err := newCredential(ctx, a.o.Env, a.From.Client(a.o.Env))
 	if a.NeedsCertificate = err != nil; err == nil {
