@@ -31,9 +31,12 @@ func (d *Dir) OpenEngine(s *replica.Store, stateDir string, onFatal, onCorrupt f
 
 func (d *Dir) engineOptions(s *replica.Store, stateDir string, onFatal, onCorrupt func(error)) storage.Options {
 	o := storage.Options{
-		FS: d.base, Dir: stateDir, Space: d.space, CacheBytes: d.cacheBytes, Split: mvcc.Split, Fences: mvcc.Fences(), Logger: d.env.Log, OnFatal: onFatal, OnCorrupt: onCorrupt,
+		FS: d.base, Dir: stateDir, Space: d.space, CacheBytes: d.cacheBytes, Split: mvcc.Split, Fences: mvcc.Fences(), Logger: d.env.Log, OnCorrupt: onCorrupt,
 		Encrypt:     func(fs vfs.FS) vfs.FS { return seal.NewFS(fs, d.ring, d.dir) },
 		MakeDurable: func(path string) error { return seal.Rewrite(d.env.FS, path) },
+	}
+	if onFatal != nil { // a directory that has gone explains any failure of the engine
+		o.OnFatal = func(err error) { onFatal(cmp.Or(d.CheckInPlace(), err)) }
 	}
 	if s != nil && stateDir == s.StateDir() {
 		o.Intact = func(r storage.Reader) bool { return intact(s, r) }

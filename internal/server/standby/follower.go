@@ -222,6 +222,9 @@ func (f *Follower) run(ctx context.Context) (o outcome) {
 		case <-failed:
 			return outcome{err: f.pause()}
 		case <-tick.C:
+			if err := f.dir.Data.CheckInPlace(); err != nil {
+				return outcome{err: err}
+			}
 			if !f.o.DryRun {
 				f.finishAbandon(ctx)
 				o.member, o.err = f.handleReadOnly(ctx)
