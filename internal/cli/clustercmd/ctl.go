@@ -30,8 +30,8 @@ func NewCtl() *cobra.Command {
 		Long: `Run any etcdctl command. Endpoints and certificates are read from the client
 context created by "holdfast server". Flags and ETCDCTL_* variables take
 precedence over the context. To use a different context, pass --context NAME as
-the first argument; it overrides ETCDCTL_ENDPOINTS and the credentials that are
-set with it. To see the available contexts, run "holdfast context list".
+the first argument; it overrides variables that set both endpoints and
+certificates. To see the available contexts, run "holdfast context list".
 
 The context's certificates are used only for servers in the context's cluster.
 For any other server, --endpoints HOST:PORT connects without TLS, as etcdctl
@@ -68,7 +68,7 @@ down.`,
 				}
 			}
 			if name == "" && len(args) < all {
-				return cmdutil.UsageError(fmt.Errorf("--context: %w", cmdutil.ErrEmptyTarget))
+				cmdutil.WarnEmptyTarget(cmd, "context")
 			}
 			t := &cmdutil.Target{Context: name}
 			defer runtime.KeepAlive(t) // etcdctl inherits its files
@@ -197,6 +197,10 @@ func withoutTarget(env []string, warnings io.Writer) []string {
 		}
 	}
 	if !slices.ContainsFunc(env, oneOf("ENDPOINTS DISCOVERY_SRV")) {
+		return env
+	}
+	if !slices.ContainsFunc(env, oneOf("CACERT CERT")) { // scripts select one member of the context like this
+		fmt.Fprintln(warnings, "warning: the ETCDCTL_* variables override the endpoints of --context")
 		return env
 	}
 	fmt.Fprintln(warnings, "warning: --context overrides the endpoints and credentials in the ETCDCTL_* variables")

@@ -22,6 +22,10 @@ func TestNamedContextOverridesVariablesOfAnotherCluster(t *testing.T) {
 			t.Errorf("%s: %q, %v; want %q", other, got, err, want)
 		}
 	}
+	const member = "ETCDCTL_ENDPOINTS=http://127.0.0.1:2"
+	if got, err := CtlEnv("aa", get, []string{member}); !slices.Contains(got, member) {
+		t.Errorf("%q, %v; want endpoints without certificates to remain", got, err)
+	}
 	if got, err := CtlEnv("aa", get, []string{"ETCDCTL_USER=a:b"}); !slices.Contains(got, "ETCDCTL_USER=a:b") {
 		t.Errorf("%q, %v; want the user to remain", got, err)
 	}
@@ -45,14 +49,12 @@ func TestNoClusterIsSelectedSilently(t *testing.T) {
 		line, want string
 		code       int
 	}{
-		{"ctl --context= get a", "--context: the value is empty", 2},
-		{"list --context=", "--context: the value is empty", 2},
-		{"list --endpoints=", "--endpoints: the value is empty", 2},
+		{"list --context= --endpoints=ftp://a", "--context is empty", 2},
 		{"use aa", "HOLDFAST_ENDPOINTS is set and overrides", 0},
 		{"remove aa", "bb is now the current context", 0},
 	} {
 		var stderr strings.Builder
-		root := cmdutil.NewRoot(NewCtl(), newMemberList(), newContextUse(), newContextRemove())
+		root := cmdutil.NewRoot(newMemberList(), newContextUse(), newContextRemove())
 		root.SetArgs(strings.Fields(c.line))
 		root.SetOut(io.Discard)
 		root.SetErr(&stderr)

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 	"syscall"
+	"time"
 
 	"github.com/spf13/cobra"
 )
@@ -25,6 +26,22 @@ func LogOutput(w io.Writer) io.Writer {
 		return f
 	}
 	return w
+}
+
+// printInTime prints a command's final error, and gives up if the reader has stopped. A server that
+// has failed must exit, so that it is restarted.
+func printInTime(w io.Writer, err error) bool {
+	printed := make(chan struct{})
+	go func() {
+		defer close(printed)
+		PrintError(w, err)
+	}()
+	select {
+	case <-printed:
+		return true
+	case <-time.After(30 * time.Second):
+		return false
+	}
 }
 
 // changesInSteps reports whether cmd makes its change in several steps. `| head` must not kill such

@@ -36,7 +36,9 @@ func Execute(ctx context.Context, root *cobra.Command, stderr io.Writer) (status
 	case errors.As(err, &code):
 		return int(code)
 	}
-	PrintError(stderr, reviseHint(cmd, err))
+	if !printInTime(stderr, reviseHint(cmd, err)) {
+		return 1
+	}
 	if errors.Is(err, ErrUsage) || errors.Is(err, adminclient.ErrEndpoint) {
 		fmt.Fprintf(stderr, "hint: %s --help\n", cmd.CommandPath())
 		return 2
