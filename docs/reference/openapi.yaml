@@ -466,6 +466,7 @@ paths:
       operationId: SetACME
       parameters:
         - {name: name, in: path, required: true, schema: {type: string}}
+        - {name: previous, in: query, schema: {type: string}, description: 'Previous is the digest of the settings that the caller has read and edited. It is a query parameter, because earlier releases reject unknown fields.'}
       requestBody:
         content: {application/json: {schema: {$ref: '#/components/schemas/admin.ACMEBody'}}}
         required: true
@@ -619,6 +620,7 @@ paths:
       operationId: SetEST
       parameters:
         - {name: name, in: path, required: true, schema: {type: string}}
+        - {name: previous, in: query, schema: {type: string}, description: as in ACMEBody.}
       requestBody:
         content: {application/json: {schema: {$ref: '#/components/schemas/admin.ESTBody'}}}
         required: true
