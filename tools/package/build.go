@@ -138,6 +138,9 @@ func packages(ctx context.Context, o options, src source, binary, help, work str
 
 // installed installs a binary below work and returns the files, with paths that begin with prefix.
 func installed(ctx context.Context, root, binary, help, work, prefix, licenses string) ([]file, error) {
+	if err := os.MkdirAll(work, 0o755); err != nil {
+		return nil, err
+	}
 	licenseFile := filepath.Join(work, "licenses.txt")
 	if err := os.WriteFile(licenseFile, []byte(licenses), 0o644); err != nil {
 		return nil, err

@@ -38,7 +38,7 @@ func realTree(t *testing.T, prefix string) []file {
 	t.Helper()
 	binary, err := exec.LookPath("true")
 	check(t, err)
-	tree, err := installed(t.Context(), "../..", binary, binary, t.TempDir(), prefix, "others")
+	tree, err := installed(t.Context(), "../..", binary, binary, filepath.Join(t.TempDir(), "tree"), prefix, "others")
 	check(t, err)
 	if got := string(content(tree, "/third-party-licenses.txt")); got != "others" {
 		t.Fatalf("the third-party licenses are %q, want the given text", got)
