@@ -6,6 +6,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -169,7 +170,13 @@ func (n helmNode) scale(l *helmLoad) {
 		n.follow("grow")
 		n.settle(5)
 		n.refuses(helmUpgrade+"--set replicas=3", "would stop the voter holdfast-3")
-		n.follow("shrink")
+		n.eventually(func() error { // as in etcd, members count only after five seconds of connection
+			out, err := n.run(n.documented("helm.md", "shrink"))
+			if err != nil && !strings.Contains(out+err.Error(), "unhealthy cluster") {
+				n.t.Fatalf("cannot shrink the cluster: %v\n%s", err, out)
+			}
+			return err
+		})
 		n.settle(3)
 		n.must(inFirstPod + "member readmit holdfast-3; " + inFirstPod + "member readmit holdfast-4")
 	}
