@@ -144,9 +144,9 @@ func (n helmNode) rotateKeys(l *helmLoad) {
 		n.refuses(inFirstPod+command, "would be lost with this container")
 	}
 	before := n.must("kubectl get secret holdfast -o jsonpath={.data.*}")
-	active := n.must(inFirstPod + "backup recovery show | grep ^code | tr -d ' '")
+	active := n.match(inFirstPod+"backup recovery show", `(?m)^code +(\S+)`)
 	n.must(inFirstPod + "rotate backup --code-out - >/dev/full || true")
-	if got := n.must(inFirstPod + "backup recovery show | grep ^code | tr -d ' '"); got != active {
+	if got := n.match(inFirstPod+"backup recovery show", `(?m)^code +(\S+)`); got != active {
 		n.t.Fatalf("after kubectl has lost a code, the active code is %q, want %q", got, active)
 	}
 	n.must(n.operations("rotate"))
