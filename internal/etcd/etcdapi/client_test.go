@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"strings"
 	"testing"
 	"time"
@@ -720,7 +721,10 @@ func TestPanicEndsOneCall(t *testing.T) {
 	}
 	s, err := pb.NewWatchClient(conn).Watch(boom)
 	must(t, err)
-	must(t, s.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: &pb.WatchCreateRequest{}}}))
+	err = s.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: &pb.WatchCreateRequest{}}})
+	if !errors.Is(err, io.EOF) { // the server may already have ended the stream; Recv returns the status
+		must(t, err)
+	}
 	if _, err := s.Recv(); status.Code(err) != codes.Internal {
 		t.Errorf("stream: %v", err)
 	}

@@ -17,6 +17,7 @@ import (
 	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/testutil/testca"
+	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
 // arrival is a connection that a port of members and agents handed on.
@@ -25,8 +26,9 @@ type arrival struct {
 	who   string
 }
 
-// agents collects what comes out of a gate's two routes.
-func (l *lab) agents(s *stand) func() (arrival, bool) {
+// agents collects what comes out of a gate's two routes. The returned function waits only briefly
+// unless an arrival is expected.
+func (l *lab) agents(s *stand) func(expected bool) (arrival, bool) {
 	l.t.Helper()
 	out := make(chan arrival, 8)
 	var work sync.WaitGroup
@@ -47,11 +49,15 @@ func (l *lab) agents(s *stand) func() (arrival, bool) {
 		})
 	}
 	l.t.Cleanup(func() { s.Close(); work.Wait() })
-	return func() (arrival, bool) {
+	return func(expected bool) (arrival, bool) {
+		limit := 300 * time.Millisecond
+		if expected {
+			limit = testkit.Patience
+		}
 		select {
 		case a := <-out:
 			return a, true
-		case <-time.After(300 * time.Millisecond):
+		case <-time.After(limit):
 			return arrival{}, false
 		}
 	}
@@ -66,7 +72,7 @@ func TestSharedPortIssued(t *testing.T) {
 	id := l.identity(Config{Side: PeerSide, Issued: &Issued{Cluster: h.cluster, Server: peer, Client: peer, Issuers: []Issuer{h.issuer(policy.RoleMember), h.issuer(policy.RoleAgent)}}})
 	s := l.stand(GateOptions{Side: PeerSide, TLS: id, Routes: ServePeer | ServeAgent})
 	next := l.agents(s)
-	try := func(protocol string, p Pair) (arrival, bool) {
+	try := func(protocol string, p Pair, expected bool) (arrival, bool) {
 		certificates, err := certificateOf(p)
 		if err != nil {
 			t.Fatal(err)
@@ -80,14 +86,14 @@ func TestSharedPortIssued(t *testing.T) {
 			return arrival{}, false
 		}
 		t.Cleanup(func() { c.Close() })
-		return next()
+		return next(expected)
 	}
 	member := h.leaf(certs.Request{Profile: certs.PeerProfile, CommonName: "m2", Cluster: h.cluster, Member: 2})
 	agent := h.leaf(certs.Request{Profile: certs.AgentProfile, CommonName: "web1"})
-	if got, ok := try(AgentProtocol, agent); !ok || got != (arrival{true, `kind=2 role=4 name="web1" open=false`}) {
+	if got, ok := try(AgentProtocol, agent, true); !ok || got != (arrival{true, `kind=2 role=4 name="web1" open=false`}) {
 		t.Errorf("an agent at the agents' RPC: %+v %v", got, ok)
 	}
-	if got, ok := try(PeerProtocol, member); !ok || got != (arrival{false, `kind=3 role=3 name="m2" open=false`}) {
+	if got, ok := try(PeerProtocol, member, true); !ok || got != (arrival{false, `kind=3 role=3 name="m2" open=false`}) {
 		t.Errorf("a member at the members' protocol: %+v %v", got, ok)
 	}
 	for name, refused := range map[string]struct {
@@ -101,7 +107,7 @@ func TestSharedPortIssued(t *testing.T) {
 		"another cluster's agent":           {AgentProtocol, newHouse(t).leaf(certs.Request{Profile: certs.AgentProfile, CommonName: "web1"})},
 		"nobody":                            {AgentProtocol, Pair{}},
 	} {
-		if got, ok := try(refused.protocol, refused.pair); ok {
+		if got, ok := try(refused.protocol, refused.pair, false); ok {
 			t.Errorf("%s came in: %+v", name, got)
 		}
 	}
@@ -134,18 +140,18 @@ func TestSharedPortFiles(t *testing.T) {
 		s := l.stand(GateOptions{Side: PeerSide, TLS: l.identity(judge(l.consulTLS(a, "server", server))), Routes: ServePeer | ServeAgent, Open: true})
 		next := l.agents(s)
 		mine := l.identity(judge(l.consulTLS(a, "client", client)))
-		dial := func(protocol string) (arrival, bool) {
+		dial := func(protocol string, expected bool) (arrival, bool) {
 			c, err := mine.Dial(t.Context(), nil, s.address, Target{Protocols: []string{protocol}})
 			if err != nil {
 				return arrival{}, false
 			}
 			t.Cleanup(func() { c.Close() })
-			return next()
+			return next(expected)
 		}
-		if got, ok := dial(AgentProtocol); !ok || got != (arrival{true, `kind=2 role=0 name="" open=true`}) {
+		if got, ok := dial(AgentProtocol, true); !ok || got != (arrival{true, `kind=2 role=0 name="" open=true`}) {
 			t.Errorf("strict=%v: an agent: %+v %v", strict, got, ok)
 		}
-		if got, ok := dial(PeerProtocol); ok == strict {
+		if got, ok := dial(PeerProtocol, !strict); ok == strict {
 			t.Errorf("strict=%v: an agent's certificate at the members' protocol: %+v %v", strict, got, ok)
 		}
 		// The other way round: whoever pretends to be a server with an agent's certificate.
@@ -160,7 +166,7 @@ func TestSharedPortFiles(t *testing.T) {
 			c.ServerName = "server.dc1.consul"
 			if conn, err := tls.Dial("tcp", s.address, c); err == nil {
 				t.Cleanup(func() { conn.Close() })
-				if got, ok := next(); ok {
+				if got, ok := next(false); ok {
 					t.Errorf("%s: %+v", name, got)
 				}
 			}
@@ -183,7 +189,7 @@ func TestRootsOnly(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer conn.Close()
-	if got, ok := next(); !ok || got != (arrival{true, `kind=1 role=0 name="anonymous" open=true`}) {
+	if got, ok := next(true); !ok || got != (arrival{true, `kind=1 role=0 name="anonymous" open=true`}) {
 		t.Errorf("%+v %v", got, ok)
 	}
 	other := makeAuthority(t, "other")
@@ -212,7 +218,7 @@ func TestSharedPortPlain(t *testing.T) {
 			if _, err := c.Write([]byte(first)); err != nil {
 				t.Fatal(err)
 			}
-			if got, ok := next(); !ok || got.agent != agent || agent && got.who != want {
+			if got, ok := next(true); !ok || got.agent != agent || agent && got.who != want {
 				t.Errorf("open=%v %q: %+v %v", open, first, got, ok)
 			}
 		}
@@ -329,7 +335,7 @@ func TestDismissedMember(t *testing.T) {
 		if conn, err := tls.Dial("tcp", s.address, clientTLS(h.root.Certificate, []string{c.protocol}, certificates...)); err == nil {
 			defer conn.Close()
 		}
-		if got, ok := next(); ok != c.comes || got != (arrival{who: got.who}) || ok && got.who != describe(policy.Principal{}) {
+		if got, ok := next(c.comes); ok != c.comes || got != (arrival{who: got.who}) || ok && got.who != describe(policy.Principal{}) {
 			t.Errorf("%s: %+v %v", name, got, ok)
 		}
 	}

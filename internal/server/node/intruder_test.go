@@ -243,7 +243,9 @@ func alive(ctx context.Context, conf *tls.Config, at string) error {
 		return err
 	}
 	defer c.Close()
-	if err := c.SetReadDeadline(time.Now().Add(300 * time.Millisecond)); err != nil {
+	// In TLS 1.3, a rejection arrives after the client's handshake has finished. The deadline must be
+	// shorter than the server's timeouts for silent clients, which would look like a rejection.
+	if err := c.SetReadDeadline(time.Now().Add(3 * time.Second)); err != nil {
 		return err
 	}
 	var b [1]byte
@@ -282,9 +284,7 @@ func TestRevocationCuts(t *testing.T) {
 	if err := alive(t.Context(), conf, m.Config.Listen.Client[0].Host); err == nil {
 		t.Error("a revoked certificate comes in again")
 	}
-	if !m.Log.Contains("revoked") {
-		t.Errorf("nothing says why\n%s", m.Log)
-	}
+	m.AwaitLog("revoked")
 	inprocess.Put(t, m.Client(), "k2", fmt.Sprint(1))
 }
 

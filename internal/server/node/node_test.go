@@ -165,9 +165,7 @@ func TestLaggardGetsSnapshot(t *testing.T) {
 	inprocess.Put(t, cl, "last", "v")
 	late.Start()
 	inprocess.WantKey(t, inprocess.Dial(t, late), "last", "v")
-	if !late.Log.Contains("installed a snapshot") {
-		t.Errorf("it caught up without a snapshot:\n%s", late.Log)
-	}
+	late.AwaitLog("installed a snapshot")
 }
 
 // TestOneLimitOfTheLog: kubeadm sets --snapshot-count and not --snapshot-catchup-entries. The one that is not given keeps its default, so a
