@@ -51,15 +51,19 @@ func (c *Config) usePackageDefaults(root string) {
 	}
 }
 
-// ErrBesideData means that a packaged member would start with an empty default data directory,
+// ErrBesideData means that a member would start with an empty default data directory,
 // although it probably has data in another directory.
 var ErrBesideData = fault.New(fault.Conflict, "the configuration sets no data directory, so the member would start empty")
 
 // CheckDefaultDataDir returns ErrBesideData if the configuration of a packaged member has lost the
-// settings that locate its data. The caller skips it if a flag sets the data directory.
-func (c *Config) CheckDefaultDataDir() error {
+// settings that locate its data, or if a listed member starts in another working directory. userDir is
+// the user's configuration directory, if any. The caller skips it if a flag sets the data directory.
+func (c *Config) CheckDefaultDataDir(userDir string) error {
 	wd, _ := os.Getwd() // the member reports a missing working directory
-	return c.checkDefaultDataDir("/", wd)
+	if err := c.checkDefaultDataDir("/", wd); err != nil {
+		return err
+	}
+	return c.checkWorkingDir(userDir, wd)
 }
 
 func (c *Config) checkDefaultDataDir(root, wd string) error {

@@ -87,7 +87,7 @@ func (a Advertise) validateNames() error {
 	}
 	for _, name := range a.Names {
 		if host, _ := plainHost(name); host == "" || host != name {
-			return fmt.Errorf("advertise.names: %q is not a DNS name or an IP address without a scheme or port", name)
+			return fmt.Errorf("advertise.names: %q is not a DNS name or an IP address without a scheme, port or trailing dot", name)
 		}
 	}
 	return nil

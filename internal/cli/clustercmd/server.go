@@ -18,6 +18,7 @@ import (
 	"holdfast.dev/holdfast/internal/backup/backupfile"
 	"holdfast.dev/holdfast/internal/backup/backupplan"
 	"holdfast.dev/holdfast/internal/base/config"
+	"holdfast.dev/holdfast/internal/base/contexts"
 	"holdfast.dev/holdfast/internal/base/userfile"
 	"holdfast.dev/holdfast/internal/cli/cmdutil"
 	"holdfast.dev/holdfast/internal/security/certs"
@@ -210,7 +211,8 @@ func (f *serverFlags) prepare(cmd *cobra.Command, c *config.Config) (*config.Con
 		return final, nil, err
 	}
 	if !cmd.Flags().Changed("data-dir") {
-		if err := final.CheckDefaultDataDir(); err != nil {
+		userDir, _ := contexts.UserDir() // empty if the user has none
+		if err := final.CheckDefaultDataDir(userDir); err != nil {
 			return nil, nil, err
 		}
 	}

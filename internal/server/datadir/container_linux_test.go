@@ -100,3 +100,13 @@ func FuzzMounts(f *testing.F) {
 		}
 	})
 }
+
+func TestMountPoint(t *testing.T) {
+	t.Parallel()
+	for path, want := range map[string]string{"/proc": "/proc", "/proc/missing/data": "/proc", "/missing/data": ""} {
+		dev, _, err := device(path)
+		if got := mountPoint(path, dev); err != nil || got != want {
+			t.Errorf("%s: got %q, %v; want %q", path, got, err, want)
+		}
+	}
+}

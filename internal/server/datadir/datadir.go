@@ -138,6 +138,9 @@ func open(c *config.Config, env Env, offline bool) (*Dir, error) {
 		defer context.AfterFunc(env.Starting, env.calls.stop)()
 	}
 	d := &Dir{env: env, base: env.FS, dir: dir, space: diskspace.New(env.FS, dir), offline: offline, cacheBytes: cacheBytes(c.Limits.CacheBytes, memlimit.Bytes())}
+	if err := d.checkMounted(); err != nil && !c.Bootstrap.Restore { // a restore may follow the loss of the volume
+		return nil, err
+	}
 	if err := seal.MakeDir(env.FS, dir); errors.Is(err, fs.ErrExist) {
 		return nil, fault.Advise(fmt.Errorf("data directory: %w", err), errDangling.WithHint("a symbolic link on the path %s has no target: mount the volume that it points to", dir))
 	} else if err != nil {
@@ -172,6 +175,9 @@ func open(c *config.Config, env Env, offline bool) (*Dir, error) {
 	}
 	if err := d.endAttempt(); err != nil {
 		return nil, errors.Join(err, d.Close())
+	}
+	if !offline && !c.Bootstrap.Restore && !Confined(d.base) { // a command may run as another user
+		d.recordVolume()
 	}
 	return d, nil
 }

@@ -31,8 +31,22 @@ func Mounts(data, key string) (Placement, error) {
 	p.Apart = dataDev != keyDev
 	if !p.Container {
 		p.Volatile = p.Apart && !inMemory(dataKind) && (inMemory(kind) || kind == magicOverlay)
+		if !inMemory(dataKind) {
+			p.Volume = mountPoint(userfile.WithoutLinks(data), dataDev)
+		}
 	}
 	return p, nil
+}
+
+// mountPoint returns the highest directory of path that is on the device dev, or "" if that is the
+// root. The mount table would also list the bind mounts of a systemd unit's sandbox.
+func mountPoint(path string, dev uint64) string {
+	for parent := filepath.Dir(path); parent != path; path, parent = parent, filepath.Dir(parent) {
+		if above, _, err := device(parent); err == nil && above != dev {
+			return path
+		}
+	}
+	return ""
 }
 
 func readMounts() mountTable {

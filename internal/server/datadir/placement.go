@@ -15,6 +15,9 @@ import (
 // Placement describes the storage of a key file in relation to its data directory.
 type Placement struct {
 	Apart bool // the key and the data are on different devices
+	// Volume is the mount point of the data's file system. It is empty for the root file system, in
+	// memory, and in a container, whose runtime mounts all volumes before the start.
+	Volume string
 	// Volatile reports that the key, unlike the data, is in memory or on an overlay. Hosts also use
 	// those file systems for keys that are supplied at every boot.
 	Volatile bool

@@ -117,6 +117,9 @@ func (h *Host) create(ctx context.Context) (*bootstrap.Member, error) {
 // round queries the other hosts and acts once. It returns a member, a reason to wait, or a fatal
 // error.
 func (w *waiter) round(ctx context.Context) (*bootstrap.Member, step, error) {
+	if err := w.Disk.Data.CheckInPlace(); err != nil {
+		return nil, step{}, err
+	}
 	s, self := w.reload(), w.report()
 	if why := w.checkSettings(); why.reason != "" { // the edit may have been meant to prevent a bootstrap
 		w.publish(self)
