@@ -14,6 +14,9 @@ type DeltaSettings struct {
 	PKIURLs []string `json:"pkiURLs,omitempty"` // http://HOST:PORT of the members' PKI ports; default: the stored URLs, or else the CA's CRL URLs
 	// Default discards the stored URLs and derives new URLs from the CA's CRL URLs.
 	Default bool `json:"default,omitempty"`
+	// KeepOn fails the request if delta CRLs are disabled, so that a change of the URLs cannot enable
+	// them. It is a query parameter, because earlier releases reject unknown fields.
+	KeepOn bool `json:"-" query:"keepOn"`
 }
 
 // CRLInfo describes a certificate revocation list (CRL).

@@ -2,6 +2,7 @@ package consulcmd
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -89,12 +90,13 @@ type aclCall struct {
 	client     *consulClient
 	std        streams
 	json, meta bool
-	id, name   string // the object that the flags select
+	id, name   string            // the object that the flags select
+	texts      map[string]string // see textArg
 }
 
 func newACLCall(name string, std streams) *aclCall {
 	set, c := clientFlags(name)
-	return &aclCall{FlagSet: set, client: c, std: std}
+	return &aclCall{FlagSet: set, client: c, std: std, texts: map[string]string{}}
 }
 
 // withFormat defines -format.
@@ -172,6 +174,14 @@ func (a *aclCall) send(method, path string, query url.Values, body any) ([]byte,
 	return a.client.call(method, "/v1/acl/"+path, query, body)
 }
 
+// aclHeader has the fields that identify a version of any ACL object.
+type aclHeader struct {
+	ID, AccessorID, Name string
+	ModifyIndex          uint64
+}
+
+func (h aclHeader) key() string { return cmp.Or(h.AccessorID, h.ID, h.Name) }
+
 // uuidLength is the length of a complete ID.
 const uuidLength = 36
 
@@ -191,13 +201,13 @@ func (a *aclCall) find(k aclKind, id, name string) (string, error) {
 		return access.ReadOnlyPolicyID, nil
 	}
 	what := "Error determining " + k.noun + " ID"
-	all, err := callJSON[[]struct{ ID, AccessorID, Name string }](a.client, http.MethodGet, "/v1/acl/"+k.plural, nil, nil)
+	all, err := callJSON[[]aclHeader](a.client, http.MethodGet, "/v1/acl/"+k.plural, nil, nil)
 	if err != nil {
 		return "", a.fail(what, err)
 	}
 	var found []string
 	for _, o := range all {
-		if key := o.ID + o.AccessorID; id != "" && strings.HasPrefix(key, id) || id == "" && strings.EqualFold(o.Name, name) {
+		if key := o.key(); id != "" && strings.HasPrefix(key, id) || id == "" && strings.EqualFold(o.Name, name) {
 			found = append(found, key)
 		}
 	}
@@ -245,15 +255,6 @@ func (a *aclCall) fetch(k aclKind, query url.Values) ([]byte, error) {
 	return data, nil
 }
 
-// currentACL returns the object that the flags select, so that a command can change it.
-func currentACL[T any](a *aclCall, k aclKind) (o T, _ error) {
-	data, err := a.fetch(k, nil)
-	if err != nil {
-		return o, err
-	}
-	return consulclient.Decode[T](data)
-}
-
 // aclObject is an ACL object that can be printed alone or as an entry of a list.
 type aclObject interface {
 	describe(p *page)
@@ -297,20 +298,48 @@ func (a *aclCall) printNewToken(data []byte) error {
 	return nil
 }
 
-// storeACL creates an object, or replaces it if key is not empty, and prints the result.
-func storeACL[T aclObject](a *aclCall, k aclKind, key string, o T) error {
-	path, what := k.command, "Failed to create new "+k.noun
-	if key != "" {
-		path, what = k.path(key), fmt.Sprintf("Error updating %s %q", k.noun, key)
-	}
-	data, err := a.send(http.MethodPut, path, nil, o)
+// createACL creates an object, and prints the result.
+func createACL[T aclObject](a *aclCall, k aclKind, o T) error {
+	data, err := a.send(http.MethodPut, k.command, nil, o)
 	switch {
 	case err != nil:
-		return a.fail(what, err)
-	case k == aclTokens && key == "":
+		return a.fail("Failed to create new "+k.noun, err)
+	case k == aclTokens:
 		return a.printNewToken(data)
 	}
 	return printACL(a, data, T.describe)
+}
+
+// maxUpdateAttempts is also the number of concurrent updates of one object that all succeed.
+const maxUpdateAttempts = 100
+
+// updateACL edits the object that the flags select, and prints the result. If another admin changes
+// the object in the meantime, updateACL edits the new version, so that neither change is lost.
+func updateACL[T aclObject](a *aclCall, k aclKind, edit func(*T) error) error {
+	for attempt := 1; ; attempt++ {
+		data, err := a.fetch(k, nil)
+		if err != nil {
+			return err
+		}
+		o, err := consulclient.Decode[T](data)
+		if err != nil {
+			return err
+		}
+		read, err := consulclient.Decode[aclHeader](data)
+		if err != nil {
+			return err
+		}
+		if err := edit(&o); err != nil {
+			return err
+		}
+		data, err = a.send(http.MethodPut, k.path(read.key()), url.Values{"cas": {fmt.Sprint(read.ModifyIndex)}}, o)
+		if err == nil {
+			return printACL(a, data, T.describe)
+		}
+		if consulclient.StatusOf(err) != http.StatusConflict || attempt == maxUpdateAttempts {
+			return a.fail(fmt.Sprintf("Error updating %s %q", k.noun, read.key()), err)
+		}
+	}
 }
 
 // showACL returns the command that prints one object of kind k.
@@ -391,12 +420,19 @@ func listFlag(set *flag.FlagSet, list *[]string, name, usage string) {
 }
 
 // textArg is like readDataArg, but converts the content of a file or of standard input to UTF-8.
-func textArg(arg string, std streams) (string, error) {
+// It reads each source only once, because a pipe would be empty when an update is repeated.
+func (a *aclCall) textArg(arg string) (string, error) {
+	if text, ok := a.texts[arg]; ok {
+		return text, nil
+	}
 	data, err := []byte(arg), error(nil)
 	if name, ok := strings.CutPrefix(arg, "@"); ok {
 		data, err = userfile.ReadConfig(name)
 	} else if arg == "-" {
-		data, err = userfile.ReadTextFrom(std.in, cmdutil.StandardInput, userfile.MaxConfig)
+		data, err = userfile.ReadTextFrom(a.std.in, cmdutil.StandardInput, userfile.MaxConfig)
+	}
+	if err == nil {
+		a.texts[arg] = string(data)
 	}
 	return string(data), err
 }

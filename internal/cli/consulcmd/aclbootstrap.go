@@ -125,7 +125,7 @@ func aclSetAgentToken(args []string, std streams) error {
 	if slots == nil {
 		return std.fail("Unknown token type") // the argument may be a secret in the wrong place
 	}
-	token, err := textArg(a.Arg(1), std)
+	token, err := a.textArg(a.Arg(1))
 	if err != nil {
 		return a.fail("Error loading the token", err)
 	}

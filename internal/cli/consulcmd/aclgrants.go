@@ -193,7 +193,7 @@ func aclRoleCreate(args []string, std streams) error {
 	if err := a.complete(variables, &o.Grants); err != nil {
 		return err
 	}
-	return storeACL(a, aclRoles, "", o)
+	return createACL(a, aclRoles, o)
 }
 
 const replaceTemplateUsage = "replace all templated policies with the one of this `name`"
@@ -214,23 +214,21 @@ func aclRoleUpdate(args []string, std streams) error {
 	if countGrants(replacing) > 0 && len(added.TemplatedPolicies) > 0 {
 		return std.fail(cannotCombine("templated policies"))
 	}
-	o, err := currentACL[aclRole](a, aclRoles)
-	if err != nil {
-		return err
-	}
-	if err := a.complete(variables, &added, &replacing); err != nil {
-		return err
-	}
-	if *noMerge {
-		o = aclRole{ID: o.ID, Name: o.Name}
-	}
-	if countGrants(replacing) > 0 {
-		o.TemplatedPolicies = replacing.TemplatedPolicies
-	}
-	a.override(&o.Name, "name")
-	a.override(&o.Description, "description")
-	addGrants(&o.Grants, added)
-	return storeACL(a, aclRoles, o.ID, o)
+	return updateACL(a, aclRoles, func(o *aclRole) error {
+		if err := a.complete(variables, &added, &replacing); err != nil {
+			return err
+		}
+		if *noMerge {
+			*o = aclRole{ID: o.ID, Name: o.Name}
+		}
+		if countGrants(replacing) > 0 {
+			o.TemplatedPolicies = replacing.TemplatedPolicies
+		}
+		a.override(&o.Name, "name")
+		a.override(&o.Description, "description")
+		addGrants(&o.Grants, added)
+		return nil
+	})
 }
 
 func cannotCombine(what string) string {

@@ -65,7 +65,7 @@ func methodFlags(a *aclCall) func(*aclMethod) error {
 			o.MaxTokenTTL = consultypes.TTL(ttl)
 		}
 		if a.given("config") {
-			text, err := textArg(*config, a.std)
+			text, err := a.textArg(*config)
 			if err != nil {
 				return a.fail("Error loading configuration file", err)
 			}
@@ -80,7 +80,7 @@ func methodFlags(a *aclCall) func(*aclMethod) error {
 			if !a.given(f[0]) {
 				continue
 			}
-			text, err := textArg(a.Lookup(f[0]).Value.String(), a.std)
+			text, err := a.textArg(a.Lookup(f[0]).Value.String())
 			if err == nil {
 				o.Config[f[1]], err = json.Marshal(text)
 			}
@@ -104,7 +104,7 @@ func aclMethodCreate(args []string, std streams) error {
 	if err := apply(&o); err != nil {
 		return err
 	}
-	return storeACL(a, aclMethods, "", o)
+	return createACL(a, aclMethods, o)
 }
 
 func aclMethodUpdate(args []string, std streams) error {
@@ -113,17 +113,12 @@ func aclMethodUpdate(args []string, std streams) error {
 	if err := a.begin(args); err != nil {
 		return err
 	}
-	o, err := currentACL[aclMethod](a, aclMethods)
-	if err != nil {
-		return err
-	}
-	if *noMerge {
-		o = aclMethod{AuthMethod: consultypes.AuthMethod{Name: o.Name, Type: o.Type}}
-	}
-	if err := apply(&o); err != nil {
-		return err
-	}
-	return storeACL(a, aclMethods, o.Name, o)
+	return updateACL(a, aclMethods, func(o *aclMethod) error {
+		if *noMerge {
+			*o = aclMethod{AuthMethod: consultypes.AuthMethod{Name: o.Name, Type: o.Type}}
+		}
+		return apply(o)
+	})
 }
 
 type aclBinding consultypes.BindingRule
@@ -180,7 +175,7 @@ func aclBindingCreate(args []string, std streams) error {
 		return err
 	}
 	apply(&o)
-	return storeACL(a, aclBindings, "", o)
+	return createACL(a, aclBindings, o)
 }
 
 func aclBindingUpdate(args []string, std streams) error {
@@ -189,15 +184,13 @@ func aclBindingUpdate(args []string, std streams) error {
 	if err := a.begin(args); err != nil {
 		return err
 	}
-	o, err := currentACL[aclBinding](a, aclBindings)
-	if err != nil {
-		return err
-	}
-	if *noMerge {
-		o = aclBinding{ID: o.ID, AuthMethod: o.AuthMethod, BindType: defaultBindType}
-	}
-	apply(&o)
-	return storeACL(a, aclBindings, o.ID, o)
+	return updateACL(a, aclBindings, func(o *aclBinding) error {
+		if *noMerge {
+			*o = aclBinding{ID: o.ID, AuthMethod: o.AuthMethod, BindType: defaultBindType}
+		}
+		apply(o)
+		return nil
+	})
 }
 
 // consulLogin exchanges a bearer token for an ACL token, and writes the ACL token to a file.

@@ -49,7 +49,7 @@ func policyFlags(a *aclCall) func(*aclPolicy) error {
 			o.Datacenters = datacenters
 		}
 		if a.given("rules") {
-			if o.Rules, err = textArg(*rules, a.std); err != nil {
+			if o.Rules, err = a.textArg(*rules); err != nil {
 				return a.fail("Error loading rules", err)
 			}
 		}
@@ -68,7 +68,7 @@ func aclPolicyCreate(args []string, std streams) error {
 	if err := apply(&o); err != nil {
 		return err
 	}
-	return storeACL(a, aclPolicies, "", o)
+	return createACL(a, aclPolicies, o)
 }
 
 const noMergeUsage = "reset the fields that no flag sets, instead of keeping them"
@@ -79,17 +79,12 @@ func aclPolicyUpdate(args []string, std streams) error {
 	if err := a.begin(args); err != nil {
 		return err
 	}
-	o, err := currentACL[aclPolicy](a, aclPolicies)
-	if err != nil {
-		return err
-	}
-	if *noMerge {
-		o = aclPolicy{PolicyEntry: consultypes.PolicyEntry{ID: o.ID, Name: o.Name}}
-	}
-	if err := apply(&o); err != nil {
-		return err
-	}
-	return storeACL(a, aclPolicies, o.ID, o)
+	return updateACL(a, aclPolicies, func(o *aclPolicy) error {
+		if *noMerge {
+			*o = aclPolicy{PolicyEntry: consultypes.PolicyEntry{ID: o.ID, Name: o.Name}}
+		}
+		return apply(o)
+	})
 }
 
 type aclTemplate consultypes.Template

@@ -127,7 +127,7 @@ func aclTokenCreate(args []string, std streams) error {
 	if err := a.complete(variables, &o.Grants); err != nil {
 		return err
 	}
-	return storeACL(a, aclTokens, "", o)
+	return createACL(a, aclTokens, o)
 }
 
 func aclTokenClone(args []string, std streams) error {
@@ -200,30 +200,28 @@ func aclTokenUpdate(args []string, std streams) error {
 	if err := a.begin(args); err != nil {
 		return err
 	}
-	o, err := currentACL[aclToken](a, aclTokens)
-	if err != nil {
-		return err
-	}
-	if err := a.complete(variables, &replacing, &added); err != nil {
-		return err
-	}
-	if *noMerge {
-		o.Grants = consultypes.Grants{}
-	}
-	if conflict := cmp.Or(
-		makeRoom("policies", &o.Policies, replacing.Policies, added.Policies, *policies),
-		makeRoom("roles", &o.Roles, replacing.Roles, added.Roles, *roles),
-		makeRoom("service identities", &o.ServiceIdentities, replacing.ServiceIdentities, added.ServiceIdentities, *services),
-		makeRoom("node identities", &o.NodeIdentities, replacing.NodeIdentities, added.NodeIdentities, *nodes),
-		makeRoom("templated policies", &o.TemplatedPolicies, replacing.TemplatedPolicies, added.TemplatedPolicies, false),
-	); conflict != "" {
-		return std.fail(conflict)
-	}
-	addGrants(&o.Grants, replacing)
-	addGrants(&o.Grants, added)
-	a.override(&o.Description, "description")
-	o.LastUsedTime = time.Time{} // Consul does not know this field
-	return storeACL(a, aclTokens, o.AccessorID, o)
+	return updateACL(a, aclTokens, func(o *aclToken) error {
+		if err := a.complete(variables, &replacing, &added); err != nil {
+			return err
+		}
+		if *noMerge {
+			o.Grants = consultypes.Grants{}
+		}
+		if conflict := cmp.Or(
+			makeRoom("policies", &o.Policies, replacing.Policies, added.Policies, *policies),
+			makeRoom("roles", &o.Roles, replacing.Roles, added.Roles, *roles),
+			makeRoom("service identities", &o.ServiceIdentities, replacing.ServiceIdentities, added.ServiceIdentities, *services),
+			makeRoom("node identities", &o.NodeIdentities, replacing.NodeIdentities, added.NodeIdentities, *nodes),
+			makeRoom("templated policies", &o.TemplatedPolicies, replacing.TemplatedPolicies, added.TemplatedPolicies, false),
+		); conflict != "" {
+			return std.fail(conflict)
+		}
+		addGrants(&o.Grants, replacing)
+		addGrants(&o.Grants, added)
+		a.override(&o.Description, "description")
+		o.LastUsedTime = time.Time{} // Consul does not know this field
+		return nil
+	})
 }
 
 // makeRoom empties a list that the flags replace. It returns an error message if the flags also

@@ -48,7 +48,8 @@ preserves the URLs.`,
 			}
 			if s.On || off || urls {
 				before, wasOn := deltaSettings(&i), len(i.DeltaURLs) > 0
-				s.On, s.Default = s.On || wasOn && !off, urls && len(s.PKIURLs) == 0
+				s.KeepOn = wasOn && !s.On && !off
+				s.On, s.Default = s.On || s.KeepOn, urls && len(s.PKIURLs) == 0
 				if urls && !s.On {
 					return cmdutil.UsageError(errors.New("--pki-url requires --on"))
 				}

@@ -192,17 +192,23 @@ func (c *call) apply(op access.Op) (access.Object, error) {
 		return result.Objects[0], nil
 	case errors.Is(err, access.ErrNotFound):
 		return nil, missing(op.Object.Kind())
-	case errors.Is(err, access.ErrInvalid), errors.Is(err, access.ErrExists), errors.Is(err, access.ErrChanged):
+	case errors.Is(err, access.ErrChanged):
+		return nil, refuse(http.StatusConflict, "%s", fault.From(err).Hint)
+	case errors.Is(err, access.ErrInvalid), errors.Is(err, access.ErrExists):
 		return nil, invalid("%s", fault.From(err).Hint)
 	}
 	return nil, err
 }
 
-// store creates o, or replaces the object with the key of o. It returns the stored object.
+// store creates o, or replaces the object with the key of o. It returns the stored object. The
+// parameter cas, which Consul ignores, is the ModifyIndex that a replaced object must have.
 func store[T access.Object](c *call, o T, replace bool) (stored T, err error) {
 	op := access.Op{Verb: access.Create, Object: o}
 	if replace {
 		op.Verb = access.Update
+		if op.Index, err = strconv.ParseUint(cmp.Or(c.query.Get("cas"), "0"), 10, 64); err != nil {
+			return stored, badRequest("Invalid cas index")
+		}
 	}
 	result, err := c.apply(op)
 	if err != nil {

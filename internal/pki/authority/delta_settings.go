@@ -92,7 +92,14 @@ func (rl *CRLs) SetDelta(ctx context.Context, who policy.Principal, name string,
 	case status.FeatureLevel < deltaLevel:
 		return nil, fault.New(fault.Conflict, "members running earlier releases cannot serve delta CRLs").WithHint("finish the upgrade first; see: holdfast upgrade")
 	}
-	stored, err := rl.storedDeltaDirectories(ctx, n)
+	var stored []string
+	revision, err := rl.space.Load(ctx, deltaDirectoriesKey(n), false, &stored)
+	if err == nil && len(stored) == 0 {
+		if s.KeepOn {
+			return nil, pkitypes.ErrPolicyConflict.WithHint("another admin has disabled delta CRLs; to enable them again, add --on")
+		}
+		_, err = rl.space.Load(ctx, deltaSavedDirectoriesKey(n), false, &stored)
+	}
 	if err != nil {
 		return nil, err
 	}
@@ -104,27 +111,12 @@ func (rl *CRLs) SetDelta(ctx context.Context, who policy.Principal, name string,
 	if err != nil {
 		return nil, err
 	}
-	row, err := putJSON(deltaDirectoriesKey(n), dirs)
-	if err != nil {
-		return nil, err
-	}
 	if err := rl.o.Core.RecordControl(who, actionDelta, fmt.Sprintf("%s, at %q", n.Name, dirs)); err != nil {
 		return nil, err
 	}
-	if _, err := rl.commit(ctx, who, nil, row, kept); err != nil {
+	if err := committed(rl.update(ctx, who, deltaDirectoriesKey(n), revision, dirs, kept)); err != nil {
 		return nil, err
 	}
 	rl.tryRenewCRL(ctx, n)
 	return n, nil
-}
-
-// storedDeltaDirectories returns the URL directories of the delta CRLs. If delta CRLs are disabled,
-// it returns the directories that were last used.
-func (rl *CRLs) storedDeltaDirectories(ctx context.Context, n *CA) (dirs []string, err error) {
-	for _, key := range [][]byte{deltaDirectoriesKey(n), deltaSavedDirectoriesKey(n)} {
-		if _, err = rl.space.Load(ctx, key, false, &dirs); err != nil || len(dirs) > 0 {
-			break
-		}
-	}
-	return dirs, err
 }

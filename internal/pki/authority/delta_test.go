@@ -95,6 +95,7 @@ func TestDeltaRefused(t *testing.T) {
 	}{
 		{policy.Principal{}, "web", on("http://a"), errNotAdmin}, {h.admin, "admin", on("http://a"), pkitypes.ErrBadRequest}, {h.admin, "web", on(), pkitypes.ErrBadRequest},
 		{h.admin, "web", on("ldap://a"), pkitypes.ErrBadRequest}, {h.admin, "web", on("http://ä"), pkitypes.ErrBadRequest},
+		{h.admin, "web", pkitypes.DeltaSettings{On: true, KeepOn: true, PKIURLs: []string{"http://a"}}, pkitypes.ErrPolicyConflict},
 	} {
 		if _, err := h.CRLs.SetDelta(t.Context(), c.who, c.name, c.s); !errors.Is(err, c.want) {
 			t.Errorf("%s, %+v: %v", c.name, c.s, err)
