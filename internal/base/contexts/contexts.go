@@ -204,7 +204,7 @@ func SaveOrigin(dir, name string, text []byte) error {
 	if have, err := userfile.ReadConfig(file); err == nil && bytes.Equal(have, text) {
 		return nil
 	}
-	return atomicfile.Write(file, text, 0o600)
+	return rewrite(file, text)
 }
 
 // Touch updates the endpoints of an existing context. Members of one cluster on the same host share
@@ -223,7 +223,7 @@ func Touch(dir string, c Context) error {
 }
 
 func (f File) touch(dir string, c Context) error {
-	if have, err := f.Get(c.Name); err == nil && !f.shouldBecomeCurrent(c) && len(have.Endpoints) == len(c.Endpoints) &&
+	if have, err := f.Get(c.Name); err == nil && !f.shouldBecomeCurrent(c) && !slices.ContainsFunc(f.Contexts, c.sharesSocket) && len(have.Endpoints) == len(c.Endpoints) &&
 		!slices.ContainsFunc(c.Endpoints, func(e string) bool { return !slices.Contains(have.Endpoints, e) }) {
 		return nil
 	}
@@ -231,6 +231,7 @@ func (f File) touch(dir string, c Context) error {
 }
 
 func (f File) put(dir string, c Context) error {
+	f.Contexts = f.withoutSockets(c)
 	yields := f.shouldBecomeCurrent(c)
 	f.Contexts = slices.DeleteFunc(slices.Clone(f.Contexts), func(o Context) bool { return o.Name == c.Name })
 	f.Contexts = append(f.Contexts, c)
@@ -325,5 +326,19 @@ func (f File) write(dir string) error {
 	if err != nil {
 		return err
 	}
-	return atomicfile.Write(filepath.Join(dir, "holdfast", fileName), data, 0o600)
+	return rewrite(filepath.Join(dir, "holdfast", fileName), data)
+}
+
+// rewrite replaces a file that contains no secret. The file keeps its owner if possible, because root
+// may run a command in a user's home.
+func rewrite(name string, data []byte) error {
+	return atomicfile.Writer{}.Write(name, func(f *os.File) error {
+		if info, err := os.Lstat(name); err == nil {
+			if uid, gid, ok := atomicfile.Owner(info); ok {
+				_ = f.Chown(uid, gid) // any user but root becomes the owner
+			}
+		}
+		_, err := f.Write(data)
+		return err
+	})
 }

@@ -6,6 +6,8 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"holdfast.dev/holdfast/internal/base/atomicfile"
 )
 
 func TestSaveAndLoad(t *testing.T) {
@@ -145,6 +147,49 @@ func TestRemoveStaysBelow(t *testing.T) {
 			if _, err := os.Stat(filepath.Join(own, file)); err != nil {
 				t.Errorf("removing %q: %v", name, err)
 			}
+		}
+	}
+}
+
+func TestRootKeepsTheOwner(t *testing.T) {
+	t.Parallel()
+	dir := t.TempDir()
+	file := filepath.Join(dir, "holdfast", fileName)
+	if err := Save(dir, Context{Name: "c1"}, Credentials{}); err != nil {
+		t.Fatal(err)
+	}
+	const user = 4321
+	if err := os.Chown(file, user, user); err != nil {
+		t.Skipf("requires root: %v", err)
+	}
+	if _, err := Use(dir, "c1"); err != nil {
+		t.Fatal(err)
+	}
+	info, err := os.Stat(file)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if uid, gid, _ := atomicfile.Owner(info); uid != user || gid != user {
+		t.Errorf("the owner is %d:%d, want %d", uid, gid, user)
+	}
+}
+
+func TestSocketBelongsToOneContext(t *testing.T) {
+	t.Parallel()
+	dir := t.TempDir()
+	for _, step := range []struct{ name, endpoints, want string }{
+		{"old", "unix:///a unix:///b https://x", "old; old unix:///a unix:///b"},
+		{"new", "unix:///a https://y", "old; old unix:///b; new unix:///a"},
+		{"new", "unix:///a unix:///b https://y", "new; new unix:///a unix:///b"},
+	} {
+		err := SaveLocal(dir, Context{Name: step.name, Endpoints: strings.Fields(step.endpoints)}, nil)
+		f, loadErr := Load(dir)
+		got := f.Current
+		for _, c := range f.Contexts {
+			got += "; " + c.Name + " " + strings.Join(c.Sockets(), " ")
+		}
+		if err := errors.Join(err, loadErr); err != nil || got != step.want {
+			t.Errorf("got %q, %v; want %q", got, err, step.want)
 		}
 	}
 }

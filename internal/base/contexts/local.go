@@ -39,6 +39,31 @@ func (c Context) Sockets() []string {
 // Network returns all other endpoints.
 func (c Context) Network() []string { return slices.DeleteFunc(slices.Clone(c.Endpoints), IsSocket) }
 
+func (c Context) hasSocket(endpoint string) bool {
+	return IsSocket(endpoint) && slices.Contains(c.Endpoints, endpoint)
+}
+
+// sharesSocket reports whether other belongs to another cluster, but names an admin socket of c.
+func (c Context) sharesSocket(other Context) bool {
+	return other.Name != c.Name && slices.ContainsFunc(other.Endpoints, c.hasSocket)
+}
+
+// withoutSockets returns the contexts after c has taken over its admin sockets. A socket does not
+// identify its cluster, so the context of its previous cluster would reach the cluster of c. A context
+// that is left with neither a socket nor a key is omitted.
+func (f File) withoutSockets(c Context) (kept []Context) {
+	for _, other := range f.Contexts {
+		if c.sharesSocket(other) {
+			other.Endpoints = slices.DeleteFunc(slices.Clone(other.Endpoints), c.hasSocket)
+			if other.CertFile == "" && !other.Local() {
+				continue
+			}
+		}
+		kept = append(kept, other)
+	}
+	return kept
+}
+
 // SaveLocal writes c as a context without a key, with the cluster's roots in ca. It leaves the
 // files of a previous key in place.
 func SaveLocal(dir string, c Context, ca []byte) error {

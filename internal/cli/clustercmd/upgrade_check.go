@@ -53,7 +53,10 @@ too, and for the key provider.`,
 				if clientErr != nil {
 					return clientErr
 				}
-				err = await(func(ctx context.Context) error { return checkMember(ctx, members) })
+				var s admintypes.Status
+				if err = await(func(ctx context.Context) error { return checkMember(ctx, members, &s) }); err == nil {
+					fmt.Fprintf(cmd.ErrOrStderr(), "member %s of cluster %s can restart\n", cmdutil.Printable(s.Name), cmdutil.Printable(s.Cluster))
+				}
 			}
 			result := map[string]any{"safe": err == nil}
 			if err != nil {
@@ -70,20 +73,20 @@ too, and for the key provider.`,
 	return cmd
 }
 
-// checkMember returns an error if the member that answers must not be restarted.
-func checkMember(ctx context.Context, members *adminclient.Client) error {
-	s, err := members.Status(ctx)
-	if err != nil {
+// checkMember returns an error if the member that answers must not be restarted. It stores that
+// member's status in s.
+func checkMember(ctx context.Context, members *adminclient.Client, s *admintypes.Status) (err error) {
+	if *s, err = members.Status(ctx); err != nil {
 		return err
 	}
 	if checked, err := CheckServiceKey(ctx, s.Sealing.Fingerprint); checked {
-		return cmp.Or(err, checkQuorum(&s))
+		return cmp.Or(err, checkQuorum(s))
 	}
 	// Have the member test its KEK now. If it declines, the periodic test counts.
 	if keys, err := api.Seal.Call(ctx, members, admintypes.SealRequest{Op: admintypes.SealStatus, Member: s.Member}); err == nil {
 		s.RestartBlocker = admintypes.RestartBlocker(keys)
 	}
-	return checkSafeRestart(&s)
+	return checkSafeRestart(s)
 }
 
 // awaitSafeRestart calls check at intervals of pause until it succeeds. If limit elapses first,
