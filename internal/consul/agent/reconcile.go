@@ -1,16 +1,19 @@
 package agent
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"maps"
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/hashicorp/serf/serf"
 
+	"holdfast.dev/holdfast/internal/base/ascii"
 	"holdfast.dev/holdfast/internal/store/catalog"
 	"holdfast.dev/holdfast/internal/store/core"
 )
@@ -151,10 +154,14 @@ func (r *reconciler) members(ctx context.Context, members []serf.Member, servers
 		name string
 		ops  []catalog.Op
 	}
+	alive := sync.OnceValue(r.aliveNames)
 	for batch := range slices.Chunk(members, reconcileBatch) {
 		var changes []change
 		var all []catalog.Op
 		for _, m := range batch {
+			if m.Status != serf.StatusAlive && alive()[ascii.Lower(m.Name)] {
+				continue // the node belongs to an agent that spells the name differently
+			}
 			if m.Tags["role"] == "consul" && (m.Status == serf.StatusAlive && !servers[m.Name] || m.Status == serf.StatusLeft && servers[m.Name]) {
 				r.recheck = true
 			}
@@ -188,6 +195,18 @@ func (r *reconciler) members(ctx context.Context, members []serf.Member, servers
 		}
 	}
 	return nil
+}
+
+// aliveNames returns the names of the live members in lower case. Gossip distinguishes names by case,
+// but the catalog does not.
+func (r *reconciler) aliveNames() map[string]bool {
+	names := map[string]bool{}
+	for _, m := range r.g.serf.Members() {
+		if m.Status == serf.StatusAlive {
+			names[ascii.Lower(m.Name)] = true
+		}
+	}
+	return names
 }
 
 // lookup reads the catalog. Only the first read of a pass waits for a quorum. The later reads of the
@@ -322,9 +341,13 @@ func health(node, status, output string, existing []catalog.Check) []catalog.Op 
 // deregistered later. The delay is needed because a newly started leader has not yet discovered all
 // members. Voting servers are never deregistered.
 func (r *reconciler) reap(ctx context.Context, members []serf.Member, servers map[string]bool) error {
-	member := map[string]bool{}
+	type host struct{ id, address string }
+	member, live := map[string]bool{}, map[host]bool{}
 	for _, m := range members {
-		member[m.Name] = true
+		member[ascii.Lower(m.Name)] = true
+		if id := m.Tags["id"]; id != "" && m.Status == serf.StatusAlive {
+			live[host{ascii.Lower(id), cmp.Or(m.Tags[nodeAddressTag], m.Addr.String())}] = true
+		}
 	}
 	nodes, err := r.lookup(ctx, catalog.QueryNodes, "")
 	if err != nil {
@@ -333,7 +356,7 @@ func (r *reconciler) reap(ctx context.Context, members []serf.Member, servers ma
 	now := r.g.a.o.Now()
 	seen := map[string]bool{}
 	for _, n := range nodes.Nodes {
-		if member[n.Name] {
+		if member[ascii.Lower(n.Name)] {
 			continue
 		}
 		checks, err := r.lookup(ctx, catalog.QueryNodeChecks, n.Name)
@@ -347,6 +370,9 @@ func (r *reconciler) reap(ctx context.Context, members []serf.Member, servers ma
 		since, ok := r.strays[n.Name]
 		var ops []catalog.Op
 		switch {
+		case live[host{ascii.Lower(n.ID), n.Address}]: // renamed; the critical check frees the ID
+			ops = health(n.Name, Critical, outputFailed, checks.Checks)
+			r.recheck = r.recheck || len(ops) > 0
 		case !ok:
 			r.strays[n.Name] = now
 		case now.Sub(since) >= strayDeregisterAfter && !servers[n.Name]:
