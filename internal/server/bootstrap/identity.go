@@ -203,9 +203,10 @@ func DER(chain []*x509.Certificate) [][]byte {
 	return out
 }
 
-// Hosts returns the names and addresses for this member's certificates.
+// Hosts returns the names and addresses for this member's certificates. Behind NAT, commands on the
+// member's own host use listen addresses that are not advertised.
 func Hosts(c *config.Config) []string {
-	hosts := HostsOf(slices.Concat(c.Advertise.Client, c.Advertise.Peer))
+	hosts := HostsOf(slices.Concat(c.Advertise.Client, c.Advertise.Peer, c.Listen.Client, c.Listen.Public))
 	for _, h := range append([]string{c.Advertise.Host, c.Name}, c.Advertise.Names...) {
 		if h != "" && !slices.Contains(hosts, h) {
 			hosts = append(hosts, h)
