@@ -15,6 +15,7 @@ import (
 	"holdfast.dev/holdfast/internal/cli/clustercmd"
 	"holdfast.dev/holdfast/internal/cli/cmdutil"
 	"holdfast.dev/holdfast/internal/cli/consulcmd"
+	"holdfast.dev/holdfast/internal/server/logs"
 )
 
 // Main runs the command line of this process and returns its exit code. builtFrom is the source
@@ -30,6 +31,7 @@ func Main(builtFrom string) int {
 		return consulcmd.Run(args, revision)
 	}
 	disableCoreDumps()
+	logs.LimitGRPC(os.Stderr)
 	if code, done := runImageCommand(); done {
 		return code
 	}

@@ -42,7 +42,7 @@ var restrictedImports = []restrictedImport{
 	{"github.com/hashicorp/memberlist", []string{"consul/agent"}, "only the agent gossips"},
 	{"github.com/hashicorp/hcl", []string{"consul/hclparse", "consul/consulconf", "consul/aclrules"}, "HCL is the syntax of Consul's configuration and ACL rules"},
 	{"github.com/hashicorp/go-sockaddr", []string{"consul/consulconf"}, "address templates belong to Consul's configuration"},
-	{"google.golang.org/grpc", []string{"cli/clustercmd", "etcd/etcdimport", "clients/loadgen", "clients/kmsapi", "etcd/etcdapi", "etcd/etcdapi/lockpb", "security/authn", "server/node", "server/member", "consul/agent", "server/tracing", "security/keyprovider", "testutil/providertest", "console/backend"}, "only protocol servers and clients use gRPC, and authn passes them completed handshakes"},
+	{"google.golang.org/grpc", []string{"cli/clustercmd", "etcd/etcdimport", "clients/loadgen", "clients/kmsapi", "etcd/etcdapi", "etcd/etcdapi/lockpb", "security/authn", "server/node", "server/member", "consul/agent", "server/tracing", "server/logs", "security/keyprovider", "testutil/providertest", "console/backend"}, "only protocol servers and clients use gRPC, and authn passes them completed handshakes"},
 	{"github.com/go-jose/go-jose", []string{"pki/acme", "security/idtoken", "store/core"}, "only ACME, OIDC and etcd's tokens use JOSE"},
 	{"github.com/coreos/go-oidc", []string{"security/idtoken"}, "there is one OIDC verifier"},
 	{"github.com/google/go-tpm", []string{"security/keyprovider"}, "only keyprovider sends commands to a TPM"},
