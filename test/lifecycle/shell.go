@@ -35,6 +35,15 @@ const (
 	plantVariable    = "HOLDFAST_LAB_PLANT"                 // selects the bug of a laboratory build
 )
 
+// environment returns the shell commands that give a seed its time zone, locale, umask and limit on
+// open files. The lengths of the lists have no common divisor, so 30 seeds cover all combinations.
+func environment(seed uint64) string {
+	pick := func(values ...string) string { return values[seed%uint64(len(values))] }
+	return fmt.Sprintf("export %s\numask %s\nulimit -n %s\n",
+		pick("TZ=UTC", "TZ=America/St_Johns LANG=C.UTF-8", "TZ=Pacific/Kiritimati", "TZ=Asia/Kathmandu LANG=tr_TR.UTF-8", "TZ=Pacific/Pago_Pago"),
+		pick("022", "077", "002"), pick("hard", "1024"))
+}
+
 // shell runs command lines and records them, so that the record reproduces the run.
 type shell struct {
 	dir       string        // $W, and the working directory of all commands

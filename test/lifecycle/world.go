@@ -68,7 +68,7 @@ type world struct {
 func newWorld(t testkit.TB, s settings, p plan) *world {
 	variables := map[string]string{"TODAY": s.today, "RELEASED": s.released, "TOOLS": s.etcd, plantVariable: s.plant}
 	return &world{
-		shell: shell{dir: testkit.TempDir(t), patience: s.patience, variables: variables, prelude: prelude + p.mode.prelude},
+		shell: shell{dir: testkit.TempDir(t), patience: s.patience, variables: variables, prelude: environment(p.seed) + prelude + p.mode.prelude},
 		mode:  p.mode, seed: p.seed, settings: s, random: rand.New(rand.NewPCG(p.seed, 1)), t: violating{t}, mishap: new(mishap),
 	}
 }
