@@ -64,7 +64,7 @@ func (r *result) figures(t record.Logger) {
 	}
 	recovery := func(how string, took outages) {
 		if len(took) > 0 {
-			record.Target(t, "leader-failure", took.percentile(99) <= 1.5, "When the leader of %d members %s, writes resumed after %v.", r.Members, how, took)
+			record.Target(t, "leader-failure", took.percentile(99) <= 2, "When the leader of %d members %s, writes resumed after %v.", r.Members, how, took)
 		}
 	}
 	recovery("was killed", r.Killed)

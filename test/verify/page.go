@@ -75,7 +75,7 @@ func (s suite) explain(summary string) string {
 
 func (r result) fix(problem string) string {
 	if commits := r.Fixes[problem]; len(commits) > 0 {
-		return "fixed by " + strings.Join(commits, ", ")
+		return "resolved by " + strings.Join(commits, ", ")
 	}
 	return "no fix is named"
 }

@@ -82,7 +82,7 @@ var suites = []suite{
 	{name: "platforms", minutes: 12, needs: "amd64 qemu-aarch64-static"},
 
 	{name: "race", minutes: 40, needs: packageNeeds + " gcc", alone: true, inapplicable: packageSkips},
-	{name: "fips", minutes: 12, needs: packageNeeds, inapplicable: packageSkips},
+	{name: "fips", minutes: 12, needs: packageNeeds, alone: true, inapplicable: packageSkips},
 	{name: "fuzz-seeds", target: "fuzz-seeds", minutes: 8, summary: `\d+ targets in \d+ packages`},
 	{name: "fuzz", target: "fuzz", minutes: 65, short: "FUZZTIME=2s", summary: `^\d+ targets: .*`, incomplete: `[1-9]\d* not finished`},
 
