@@ -226,6 +226,9 @@ func printUnreadable(w io.Writer, c *config.Config, r *rebuild.Restored) {
 		}
 		fmt.Fprintf(w, "  - from %s until %s: %s\n    %s\n", timeOr(i.From, "an unknown time"), timeOr(i.Until, "an unknown time"), i.Reason, effect)
 	}
+	if slices.ContainsFunc(r.Unreadable, func(i restore.Interval) bool { return !i.Covered }) {
+		fmt.Fprintln(w, "if they need another recovery code, do not start this member: move its data away, and restore again with one --code-file for each code")
+	}
 }
 
 // printUnknownPeriods prints the time ranges from which revocations and keys could not be carried
