@@ -576,6 +576,7 @@ paths:
       operationId: SetDeltaCRL
       parameters:
         - {name: name, in: path, required: true, schema: {type: string}}
+        - {name: keepOn, in: query, schema: {type: boolean}, description: 'KeepOn fails the request if delta CRLs are disabled, so that a change of the URLs cannot enable them. It is a query parameter, because earlier releases reject unknown fields.'}
       requestBody:
         content: {application/json: {schema: {$ref: '#/components/schemas/pki.DeltaSettings'}}}
         required: true

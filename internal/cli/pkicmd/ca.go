@@ -433,20 +433,20 @@ func printAuthority(w io.Writer, i *pkitypes.Info) error {
 	} else {
 		line("issuer", "%s", i.Issuer)
 		line("serial", "%s", i.Serial)
-		line("valid", "%s until %s", i.NotBefore.UTC().Format(time.DateTime), i.NotAfter.UTC().Format(time.DateTime))
+		line("valid", "%s until %s UTC", i.NotBefore.UTC().Format(time.DateTime), i.NotAfter.UTC().Format(time.DateTime))
 	}
 	if m := i.Importing; m != nil {
 		line("import", "incomplete, %d of %d records; if it was interrupted, run holdfast ca import again", m.Done, m.Records)
 	}
 	printConstraints(line, i.Names)
 	if i.CRL != nil {
-		line("CRL", "number %d, %d revoked, until %s", i.CRL.Number, i.CRL.Revoked, i.CRL.NextUpdate.UTC().Format(time.DateTime))
+		line("CRL", "number %d, %d revoked, until %s UTC", i.CRL.Number, i.CRL.Revoked, i.CRL.NextUpdate.UTC().Format(time.DateTime))
 	}
 	for _, u := range i.CRLURLs {
 		line("CRL URL", "%s", u)
 	}
 	if d := i.Delta; d != nil {
-		line("delta CRL", "number %d, %d revoked since number %d, until %s", d.Number, d.Revoked, d.Base, d.NextUpdate.UTC().Format(time.DateTime))
+		line("delta CRL", "number %d, %d revoked since number %d, until %s UTC", d.Number, d.Revoked, d.Base, d.NextUpdate.UTC().Format(time.DateTime))
 	}
 	for _, u := range i.DeltaURLs {
 		line("delta URL", "%s", u)
@@ -461,7 +461,7 @@ func printAuthority(w io.Writer, i *pkitypes.Info) error {
 		what := "nothing on request; members receive their certificates when they join"
 		switch {
 		case i.Ended != nil:
-			what = fmt.Sprintf("only CRLs; disabled at %s", i.Ended.UTC().Format(time.DateTime))
+			what = fmt.Sprintf("only CRLs; disabled at %s UTC", i.Ended.UTC().Format(time.DateTime))
 		case i.Mode == pkitypes.ModeRoot:
 			what = "only CA certificates"
 		}

@@ -58,7 +58,7 @@ Applications must reload the certificate files after a renewal.
 			for _, n := range answer.Notes {
 				fmt.Fprintln(cmd.ErrOrStderr(), "note: "+n)
 			}
-			fmt.Fprintf(cmd.OutOrStdout(), "renewed %s, serial %s, until %s\nwrote %s\n", cmp.Or(answer.Subject, "(no subject)"), answer.Serial, answer.NotAfter.UTC().Format(time.DateTime), s.Cert)
+			fmt.Fprintf(cmd.OutOrStdout(), "renewed %s, serial %s, until %s UTC\nwrote %s\n", cmp.Or(answer.Subject, "(no subject)"), answer.Serial, answer.NotAfter.UTC().Format(time.DateTime), s.Cert)
 			return nil
 		},
 	}

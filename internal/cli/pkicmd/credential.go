@@ -308,7 +308,7 @@ func printRevoked(w io.Writer, list []pkitypes.Revoked) {
 		case r.Expired:
 			fmt.Fprintf(w, "blocked the renewal of %s %s, which has expired (%s)\n", r.Serial, cell(r.Subject), r.Reason)
 		case r.Already:
-			fmt.Fprintf(w, "revoked %s %s (%s, already revoked at %s)\n", r.Serial, cell(r.Subject), r.Reason, r.At.UTC().Format(time.DateTime))
+			fmt.Fprintf(w, "revoked %s %s (%s, already revoked at %s UTC)\n", r.Serial, cell(r.Subject), r.Reason, r.At.UTC().Format(time.DateTime))
 		default:
 			fmt.Fprintf(w, "revoked %s %s (%s)\n", r.Serial, cell(r.Subject), r.Reason)
 		}

@@ -392,7 +392,7 @@ func printRotation(w io.Writer, r *pkitypes.Rotation, args []string, output stri
 const restartAdvice = "give every host the new ca.pem, and restart the programs that read it only at startup, such as Go clients, etcd and dockerd"
 
 func printPhase(w io.Writer, r *pkitypes.Rotation, args []string) {
-	date := func(t *time.Time) string { return t.Local().Format("2006-01-02 15:04") }
+	date := func(t *time.Time) string { return t.Local().Format("2006-01-02 15:04 MST") }
 	what, command, subject := "the issuers", "holdfast rotate ca", "the cluster's own authority"
 	if r.NewRoot {
 		what = "the root and the issuers"

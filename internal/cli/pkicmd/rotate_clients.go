@@ -30,7 +30,7 @@ func printHosts(w io.Writer, r *pkitypes.Rotation) {
 	}
 	fmt.Fprintf(w, "hosts that have not caught up (%d); a running certificate agent, KMS plugin or standby catches up within seconds, or at its next renewal if the CA was only extended:\n", r.HostsBehind)
 	for _, h := range r.Hosts {
-		fmt.Fprintf(w, "  %s %s at %s lacks %s; last report %s\n", h.Authority, cell(h.Subject), h.Address, h.Lacks, h.Seen.Local().Format("2006-01-02 15:04"))
+		fmt.Fprintf(w, "  %s %s at %s lacks %s; last report %s\n", h.Authority, cell(h.Subject), h.Address, h.Lacks, h.Seen.Local().Format("2006-01-02 15:04 MST"))
 	}
 	if more := r.HostsBehind - len(r.Hosts); more > 0 {
 		fmt.Fprintf(w, "  and %d more\n", more)

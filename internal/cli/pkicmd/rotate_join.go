@@ -188,6 +188,6 @@ func listJoinSecrets(ctx context.Context, t *cmdutil.Target) ([]pkitypes.Credent
 func printJoinSecrets(ctx context.Context, t *cmdutil.Target, w io.Writer) {
 	list, _ := listJoinSecrets(ctx, t) // earlier releases reject the kind
 	for _, c := range list {
-		fmt.Fprintf(w, "%s has been valid since %s; to rotate it, %s\n", cell(c.ID), c.Created.Local().Format("2006-01-02 15:04"), rotateJoinStep)
+		fmt.Fprintf(w, "%s has been valid since %s; to rotate it, %s\n", cell(c.ID), c.Created.Local().Format("2006-01-02 15:04 MST"), rotateJoinStep)
 	}
 }

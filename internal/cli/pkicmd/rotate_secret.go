@@ -83,7 +83,7 @@ func printSecret(w io.Writer, s *admintypes.SecretRotation) {
 		fmt.Fprintln(w, "the cluster secret has never been rotated; to rotate it, run `holdfast rotate secret`")
 		return
 	}
-	since := s.Since.Local().Format("2006-01-02 15:04")
+	since := s.Since.Local().Format("2006-01-02 15:04 MST")
 	if s.Done {
 		fmt.Fprintf(w, "the cluster secret was rotated at %s; nothing in the current state is encrypted with a previous secret\n", since)
 	} else {

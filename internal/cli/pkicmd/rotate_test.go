@@ -30,11 +30,11 @@ func TestPrintRotation(t *testing.T) {
 		{pkitypes.Rotation{Since: &since}, []string{"web"}, []string{"web is not being replaced; certificates of the previous CA have been rejected since 2026-01-02 03:04"}},
 		{
 			pkitypes.Rotation{Since: &since, Phase: pkitypes.Staged, NewRoot: true, Waiting: []string{"two"}, Holders: 1, Until: &until}, nil,
-			[]string{"staged since 2026-01-02 03:04: new keys for the root and the issuers", "waiting for these members to catch up: two", "already renewed: 1)", "; then run holdfast rotate ca --apply"},
+			[]string{"staged since 2026-01-02 03:04 " + since.Local().Format("MST") + ": new keys for the root and the issuers", "waiting for these members to catch up: two", "already renewed: 1)", "; then run holdfast rotate ca --apply"},
 		},
 		{
 			pkitypes.Rotation{Since: &since, Phase: pkitypes.Applied, Holders: 3, Until: &until}, []string{"web"},
-			[]string{"applied since 2026-01-02 03:04: the new keys of web sign", "already renewed: 3)", "; then run holdfast rotate ca web --finish"},
+			[]string{"applied since 2026-01-02 03:04 " + since.Local().Format("MST") + ": the new keys of web sign", "already renewed: 3)", "; then run holdfast rotate ca web --finish"},
 		},
 	} {
 		var b strings.Builder

@@ -2,7 +2,9 @@ package loadgen
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"io"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -109,7 +111,7 @@ func (l *keepAliveLoad) worker(i int) (worker, error) {
 		req.ID = l.ids[int(l.next.Add(1))%len(l.ids)]
 		err = stream.Send(req)
 		var resp *pb.LeaseKeepAliveResponse
-		if err == nil || err.Error() == "EOF" { // after EOF, Recv returns the reason
+		if err == nil || errors.Is(err, io.EOF) { // after EOF, Recv returns the reason
 			resp, err = stream.Recv()
 		}
 		if err != nil {
@@ -189,7 +191,7 @@ func (l *expireLoad) prepare(ctx context.Context) (string, error) {
 	}
 	k := l.s.keySpace()
 	req := &pb.WatchCreateRequest{Key: []byte(k.prefix), RangeEnd: k.end(), Filters: []pb.WatchCreateRequest_FilterType{pb.WatchCreateRequest_NOPUT}}
-	if err := stream.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: req}}); err != nil {
+	if err := stream.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: req}}); err != nil && !errors.Is(err, io.EOF) {
 		return "", err
 	}
 	resp, err := stream.Recv()

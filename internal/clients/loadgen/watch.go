@@ -119,7 +119,10 @@ func (l *watchLoad) open(ctx context.Context, st *watchStream) error {
 	for id, g := range st.groupOf {
 		prefix := l.groupPrefix(g)
 		req := &pb.WatchCreateRequest{Key: prefix, RangeEnd: prefixEnd(prefix), WatchId: int64(id + 1), PrevKv: l.apiServer, ProgressNotify: l.apiServer}
-		if err := stream.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: req}}); err != nil {
+		if err := stream.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: req}}); errors.Is(err, io.EOF) {
+			<-st.finished // Recv returns the reason
+			return st.err
+		} else if err != nil {
 			return err
 		}
 	}

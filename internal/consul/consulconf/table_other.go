@@ -4,7 +4,7 @@ func raftKeys() []key {
 	return []key{
 		{name: "performance.raft_multiplier", class: supported, what: "a scaling factor for Raft timing, from 1 to 10; default 1 (0 selects the default). The election timeout (1s) and the heartbeat interval (100ms) are multiplied by this factor", bind: func(s *settings) any { return &s.raftMultiplier }},
 		{name: "performance.leave_drain_time", class: ignored, what: "the agent drains in-flight requests for up to one second before it exits"},
-		{name: "performance.rpc_hold_timeout", class: ignored, what: "a request blocks until a leader is elected or the client cancels the request"},
+		{name: "performance.rpc_hold_timeout", class: ignored, what: "the time for which a request waits for a leader is fixed"},
 		{name: "raft_protocol", class: silent, what: "servers use Holdfast's own replication protocol"},
 		{name: "raft_snapshot_interval", class: silent, what: "the Raft log is truncated based on its size"},
 		{name: "raft_snapshot_threshold", class: silent, what: "the Raft log is truncated based on its size"},
@@ -61,10 +61,10 @@ func otherKeys() []key {
 		{name: "atlas_infrastructure", class: ignored, what: gone},
 		{name: "atlas_token", class: ignored, what: gone},
 		{name: "atlas_join", class: ignored, what: gone},
-		{name: "statsd_addr", class: ignored, what: "this build exposes the same metrics as `holdfast server` and does not push them"},
-		{name: "statsite_addr", class: ignored, what: "this build exposes the same metrics as `holdfast server` and does not push them"},
-		{name: "statsite_prefix", class: ignored, what: "this build exposes the same metrics as `holdfast server` and does not push them"},
-		{name: "dogstatsd_addr", class: ignored, what: "this build exposes the same metrics as `holdfast server` and does not push them"},
+		{name: "statsd_addr", class: ignored, what: "the agent does not push metrics; scrape /v1/agent/metrics instead"},
+		{name: "statsite_addr", class: ignored, what: "the agent does not push metrics; scrape /v1/agent/metrics instead"},
+		{name: "statsite_prefix", class: ignored, what: "the agent does not push metrics; scrape /v1/agent/metrics instead"},
+		{name: "dogstatsd_addr", class: ignored, what: "the agent does not push metrics; scrape /v1/agent/metrics instead"},
 		{name: "http_api_response_headers", class: renamed, what: "use http_config.response_headers", bind: func(s *settings) any { return &s.headers }},
 		{name: "cloud.*", class: refused, what: "linking to HashiCorp Cloud Platform is not supported"},
 	}
