@@ -22,7 +22,8 @@ func (c *Config) checkWorkingDir(userDir, wd string) error {
 	text, _ := userfile.ReadConfig(record) // there is none at the first start
 	previous, dir := strings.TrimSuffix(string(text), "\n"), filepath.Join(wd, defaultDataDir)
 	if hasFiles(previous) && !hasFiles(dir) {
-		return ErrBesideData.WithHint("the default depends on the working directory, and this member has data in %s. Add `--data-dir %[1]s`, or set data-dir in %s", previous, file)
+		return ErrBesideData.WithHint("the default depends on the working directory, and this member has data in %s. Add `--data-dir %[1]s`, or set data-dir in %s. "+
+			"To start empty instead, add `--data-dir %s`", previous, file, dir)
 	}
 	if os.MkdirAll(filepath.Dir(record), 0o700) == nil { // a service may have no writable home
 		_ = atomicfile.Update(record, []byte(dir+"\n"), atomicfile.Attributes{}, 0o600)

@@ -8,7 +8,6 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"sync"
 	"time"
 
 	"github.com/hashicorp/serf/serf"
@@ -113,7 +112,7 @@ func (r *reconciler) reconcileNamed(ctx context.Context, names []string) error {
 		return err
 	}
 	var members []serf.Member
-	for _, m := range r.g.serf.Members() {
+	for _, m := range withoutPreviousSpellings(r.g.serf.Members()) {
 		if _, named := slices.BinarySearch(names, m.Name); named {
 			members = append(members, m)
 		}
@@ -127,7 +126,7 @@ func (r *reconciler) reconcileAll(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	members := r.g.serf.Members()
+	members := withoutPreviousSpellings(r.g.serf.Members())
 	if err := r.members(ctx, members, servers); err != nil {
 		return err
 	}
@@ -154,14 +153,10 @@ func (r *reconciler) members(ctx context.Context, members []serf.Member, servers
 		name string
 		ops  []catalog.Op
 	}
-	alive := sync.OnceValue(r.aliveNames)
 	for batch := range slices.Chunk(members, reconcileBatch) {
 		var changes []change
 		var all []catalog.Op
 		for _, m := range batch {
-			if m.Status != serf.StatusAlive && alive()[ascii.Lower(m.Name)] {
-				continue // the node belongs to an agent that spells the name differently
-			}
 			if m.Tags["role"] == "consul" && (m.Status == serf.StatusAlive && !servers[m.Name] || m.Status == serf.StatusLeft && servers[m.Name]) {
 				r.recheck = true
 			}
@@ -197,16 +192,16 @@ func (r *reconciler) members(ctx context.Context, members []serf.Member, servers
 	return nil
 }
 
-// aliveNames returns the names of the live members in lower case. Gossip distinguishes names by case,
-// but the catalog does not.
-func (r *reconciler) aliveNames() map[string]bool {
-	names := map[string]bool{}
-	for _, m := range r.g.serf.Members() {
+// withoutPreviousSpellings removes the members that are gone and whose node belongs to a live member.
+// Gossip distinguishes names by case, but the catalog does not.
+func withoutPreviousSpellings(members []serf.Member) []serf.Member {
+	alive := map[string]bool{}
+	for _, m := range members {
 		if m.Status == serf.StatusAlive {
-			names[ascii.Lower(m.Name)] = true
+			alive[ascii.Lower(m.Name)] = true
 		}
 	}
-	return names
+	return slices.DeleteFunc(members, func(m serf.Member) bool { return m.Status != serf.StatusAlive && alive[ascii.Lower(m.Name)] })
 }
 
 // lookup reads the catalog. Only the first read of a pass waits for a quorum. The later reads of the
@@ -368,16 +363,17 @@ func (r *reconciler) reap(ctx context.Context, members []serf.Member, servers ma
 		}
 		seen[n.Name] = true
 		since, ok := r.strays[n.Name]
+		if !ok {
+			since, r.strays[n.Name] = now, now
+		}
 		var ops []catalog.Op
 		switch {
-		case live[host{ascii.Lower(n.ID), n.Address}]: // renamed; the critical check frees the ID
-			ops = health(n.Name, Critical, outputFailed, checks.Checks)
-			r.recheck = r.recheck || len(ops) > 0
-		case !ok:
-			r.strays[n.Name] = now
 		case now.Sub(since) >= strayDeregisterAfter && !servers[n.Name]:
 			r.g.a.o.Log.Info("deregistering node that is no longer a gossip member", "node", n.Name)
 			ops = []catalog.Op{{Verb: catalog.NodeDelete, Node: &catalog.Node{Name: n.Name}}}
+		case live[host{ascii.Lower(n.ID), n.Address}]: // renamed; the critical check frees the ID
+			ops = health(n.Name, Critical, outputFailed, checks.Checks)
+			r.recheck = r.recheck || len(ops) > 0
 		case now.Sub(since) >= strayCriticalAfter:
 			ops = health(n.Name, Critical, outputFailed, checks.Checks)
 		}

@@ -3,8 +3,6 @@ package agent
 import (
 	"testing"
 
-	"github.com/hashicorp/serf/serf"
-
 	"holdfast.dev/holdfast/internal/store/catalog"
 	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
@@ -24,11 +22,20 @@ func registeredAs(t *testing.T, name string) (*reconciler, *directory) {
 func TestPreviousSpellingDoesNotAffectLiveNode(t *testing.T) {
 	t.Parallel()
 	r, d := registeredAs(t, "NODE-01")
-	for _, status := range []serf.MemberStatus{serf.StatusFailed, serf.StatusLeft} {
-		testkit.Check(t, r.members(t.Context(), []serf.Member{{Name: "NODE-01", Status: status}}, nil))
-		if c := d.check("node-01", SerfHealth); c == nil || c.Status != Passing {
-			t.Errorf("%v: the check is %+v, want passing", status, c)
-		}
+	o := gossiping(t, openDirectory(t), "node-02", nil)
+	o.Node.Name = "NODE-01"
+	previous := build(t, o)
+	start(t, previous)
+	joined(t, previous, r.g.a)
+	testkit.Check(t, previous.Leave(t.Context()))
+	testkit.Until(t, "the previous agent is gone", func() bool {
+		status := statusOf(r.g.a, "NODE-01")
+		return status == MemberLeft || status == MemberFailed
+	})
+	testkit.Check(t, r.reconcileAll(t.Context()))
+	testkit.Check(t, r.reconcileNamed(t.Context(), []string{"NODE-01"}))
+	if c := d.check("node-01", SerfHealth); c == nil || c.Status != Passing {
+		t.Errorf("the check is %+v, want passing", c)
 	}
 }
 

@@ -1,6 +1,8 @@
 package datadir
 
 import (
+	"errors"
+	"io/fs"
 	"os"
 	"path/filepath"
 	"strings"
@@ -35,8 +37,8 @@ func (d *Dir) recordedVolume(file string) string {
 // checkMounted returns an error if the directory is empty because its volume is missing. An empty
 // directory on a mounted volume was emptied on purpose, or belongs to a new disk.
 func (d *Dir) checkMounted() error {
-	if names, _ := d.env.FS.List(d.dir); len(names) > 0 { // a missing directory is empty too
-		return nil
+	if names, err := d.env.FS.List(d.dir); len(names) > 0 || err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return nil // the caller reports an unreadable directory
 	}
 	for _, file := range d.volumeRecords() {
 		volume := d.recordedVolume(file)
