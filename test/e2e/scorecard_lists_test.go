@@ -222,6 +222,10 @@ func TestScorecardSlowReadersUseBoundedMemory(t *testing.T) {
 	ctx, cancel := context.WithTimeout(context.Background(), 30*time.Minute)
 	defer cancel()
 	c.fillLists(ctx, size)
+	// The table cache has a limit of its own, so fill it first.
+	if _, err := listOf(ctx, c.rawConn(0, func(c net.Conn) net.Conn { return c }), "RangeStream"); !errors.Is(err, io.EOF) {
+		t.Fatal(err)
+	}
 	base := anonymous(t, c.Members[0].Process)
 	inPieces := c.slowReaders(ctx, readers, "RangeStream", base+8*size)
 	if inPieces.peak > base+512<<20 {
