@@ -204,6 +204,10 @@ func TestARenamedAgentComesBack(t *testing.T) {
 		status := statusOf(a, "node-02")
 		return status != MemberAlive && status != MemberLeaving
 	})
+	// The server can miss the announcement of the leave, and a failed member keeps its ID.
+	if statusOf(a, "node-02") == MemberFailed {
+		testkit.Check(t, a.ForceLeave("node-02", false))
+	}
 	after := gossiping(t, d, "node-03", k)
 	after.Node.ID, after.Gossip.Tags["id"] = before.Node.ID, before.Node.ID
 	b = build(t, after)
