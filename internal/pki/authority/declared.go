@@ -52,7 +52,7 @@ func (b *base) CheckNeverRemoved(ctx context.Context, name string) error {
 func (a *Authority) RemovedNames(ctx context.Context) ([]string, error) {
 	names, err1 := a.namesUnder(ctx, removedNamePrefix)
 	current, err2 := a.Directory.all(ctx, true)
-	retired, err3 := a.Directory.retiredIssuers(ctx)
+	retired, err3 := a.Directory.retiredIssuers(ctx, "")
 	reason, err4 := certs.ParseReason(RemovalReason)
 	if err := cmp.Or(err1, err2, err3, err4); err != nil {
 		return nil, err

@@ -28,6 +28,30 @@ type Describer struct {
 
 // Describe returns the description of a CA.
 func (d *Describer) Describe(ctx context.Context, n *CA) (*pkitypes.Info, error) {
+	return d.describe(ctx, n, false)
+}
+
+// List describes all CAs except the roots, because scripts expect every listed CA to be able to
+// issue.
+func (d *Describer) List(ctx context.Context) (list []pkitypes.Info, err error) {
+	all, err := d.directory.All(ctx)
+	if err != nil {
+		return nil, err
+	}
+	for _, n := range all {
+		if n.Mode == pkitypes.ModeRoot {
+			continue
+		}
+		i, err := d.describe(ctx, n, true) // the member has caught up in All
+		if err != nil {
+			return nil, err
+		}
+		list = append(list, *i)
+	}
+	return list, nil
+}
+
+func (d *Describer) describe(ctx context.Context, n *CA, serializable bool) (*pkitypes.Info, error) {
 	i := &pkitypes.Info{
 		Name: n.Name, Mode: n.Mode, Created: n.Created, Ended: n.Ended, Issues: n.certify && n.Ended == nil, Revision: n.revision, Policy: n.Policy, CRLURLs: n.CRLURLs, CRLLife: certs.Duration(n.CRLLife),
 		IssuerURLs: n.IssuerURLs, OCSPURLs: n.OCSPURLs, Waiting: n.Certificate() == nil,
@@ -92,7 +116,7 @@ func (d *Describer) Describe(ctx context.Context, n *CA) (*pkitypes.Info, error)
 	if err := d.crls.deltas(n).describe(ctx, i); err != nil {
 		return nil, err
 	}
-	list, _, err := d.crls.readRecord(ctx, certs.KeyDigest(c), false)
+	list, _, err := d.crls.readRecord(ctx, certs.KeyDigest(c), serializable)
 	if err == nil && list != nil {
 		i.CRL = &pkitypes.CRLInfo{Number: list.Number, ThisUpdate: list.This, NextUpdate: list.Next, Revoked: list.Count}
 	}

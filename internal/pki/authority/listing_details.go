@@ -26,7 +26,7 @@ func (d *Directory) issuers(ctx context.Context, name string) (issuerSet, error)
 	if err != nil {
 		return nil, err
 	}
-	retired, err := d.retiredIssuers(ctx)
+	retired, err := d.retiredIssuers(ctx, "")
 	if err != nil {
 		return nil, err
 	}

@@ -129,7 +129,7 @@ func (rn *Renewals) issuerOf(ctx context.Context, cert *x509.Certificate) (*CA, 
 	if err != nil {
 		return nil, err
 	}
-	retired, err := rn.directory.retiredIssuers(ctx)
+	retired, err := rn.directory.retiredIssuers(ctx, "")
 	if err != nil {
 		return nil, err
 	}

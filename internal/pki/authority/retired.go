@@ -6,6 +6,7 @@ import (
 	"crypto/x509"
 	"fmt"
 	"slices"
+	"strings"
 
 	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/store/caspace"
@@ -14,10 +15,10 @@ import (
 
 // retiredIssuers returns the rotated issuers whose keys have been deleted. Certificates from these
 // issuers can still be renewed, so that hosts that were offline during the rotation can obtain new
-// certificates.
-func (d *Directory) retiredIssuers(ctx context.Context) ([]*CA, error) {
-	all := slices.Clone(d.own.current().retired)
-	err := d.space.Scan(ctx, caspace.Prefix(authorityPrefix), true, func(kv *mvcc.KV) error {
+// certificates. Only issuers whose names begin with prefix are read.
+func (d *Directory) retiredIssuers(ctx context.Context, prefix string) ([]*CA, error) {
+	all := slices.DeleteFunc(slices.Clone(d.own.current().retired), func(n *CA) bool { return !strings.HasPrefix(n.Name, prefix) })
+	err := d.space.Scan(ctx, caspace.Prefix(authorityPrefix+prefix), true, func(kv *mvcc.KV) error {
 		n, err := parseCA(kv)
 		if err == nil && n.keyless {
 			all = append(all, n)
@@ -42,9 +43,9 @@ func (d *Directory) revocable(ctx context.Context, n *CA) ([]*CA, error) {
 	if err != nil {
 		return nil, err
 	}
-	retired, err := d.retiredIssuers(ctx)
+	retired, err := d.retiredIssuers(ctx, n.Name+".")
 	for _, r := range retired {
-		if r.baseName() == n.Name && r.allowsRenewal() {
+		if r.allowsRenewal() {
 			former := *r
 			former.Policy, former.keyless = n.Policy, true // the current policy determines how long they are renewable
 			all = append(all, &former)

@@ -59,21 +59,8 @@ func (c *call) spiffeBundle(api.None) (json.RawMessage, error) {
 }
 
 func (c *call) listCAs(api.None) (out api.CAList, err error) {
-	all, err := c.Authority.Directory.All(c.ctx)
-	if err != nil {
-		return out, err
-	}
-	for _, n := range all {
-		if n.Mode == pkitypes.ModeRoot { // omitted because scripts expect every listed CA to be able to issue
-			continue
-		}
-		i, err := c.Authority.Describer.Describe(c.ctx, n)
-		if err != nil {
-			return out, err
-		}
-		out.Authorities = append(out.Authorities, *i)
-	}
-	return out, nil
+	out.Authorities, err = c.Authority.Describer.List(c.ctx)
+	return out, err
 }
 
 // describe returns the description of n. If err is not nil, it returns err instead.
