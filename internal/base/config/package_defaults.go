@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/base/layout"
 	"holdfast.dev/holdfast/internal/base/userfile"
 )
 
@@ -75,10 +76,10 @@ func (c *Config) checkDefaultDataDir(root, wd string) error {
 	switch {
 	case !packaged || c.fileSetsDataDir():
 		return nil
-	case c.DataDir == packageData && !hasFiles(root, packageData) && hasFiles(root, packageHome, defaultDataDir):
+	case c.DataDir == packageData && !exists(root, packageData, layout.Keyring) && hasFiles(root, packageHome, defaultDataDir):
 		return ErrBesideData.WithHint("this host has data in %s. If that is this member's data, set data-dir to that directory and seal.kek to its key. "+
 			"Otherwise, move the directory away", filepath.Join(packageHome, defaultDataDir))
-	case c.DataDir != defaultDataDir || hasFiles(wd, defaultDataDir):
+	case c.DataDir != defaultDataDir || exists(wd, defaultDataDir, layout.Keyring):
 		return nil
 	case hasFiles(root, packageData):
 		return ErrBesideData.WithHint("this host has data in %s. Put the previous configuration back in %s, "+

@@ -40,16 +40,18 @@ func TestPackagedMemberDoesNotStartEmptyBesideItsData(t *testing.T) {
 		files      []string
 		want       string
 	}{
-		"the list is lost":           {packageConfig, "name: a", []string{data}, refused},
-		"the file is empty":          {packageConfig, "", []string{data}, refused},
-		"empty, with data elsewhere": {packageConfig, "# data-dir: /srv", nil, refused},
-		"the file is renamed":        {"/etc/holdfast/cluster.yaml", listed, []string{data}, refused},
-		"the file is moved":          {"/srv/holdfast.yaml", listed, []string{data}, refused},
-		"the file is intact":         {packageConfig, listed, []string{data, other}, packageData},
-		"a first start":              {packageConfig, "name: a", nil, defaultDataDir},
-		"the default is chosen":      {packageConfig, "data-dir: holdfast.data", []string{data}, defaultDataDir},
-		"the default is in use":      {packageConfig, "name: a", []string{data, other}, defaultDataDir},
-		"that host adopts a list":    {packageConfig, listed, []string{other}, refused},
+		"the list is lost":            {packageConfig, "name: a", []string{data}, refused},
+		"the file is empty":           {packageConfig, "", []string{data}, refused},
+		"empty, with data elsewhere":  {packageConfig, "# data-dir: /srv", nil, refused},
+		"the file is renamed":         {"/etc/holdfast/cluster.yaml", listed, []string{data}, refused},
+		"the file is moved":           {"/srv/holdfast.yaml", listed, []string{data}, refused},
+		"the file is intact":          {packageConfig, listed, []string{data, other}, packageData},
+		"a first start":               {packageConfig, "name: a", nil, defaultDataDir},
+		"the default is chosen":       {packageConfig, "data-dir: holdfast.data", []string{data}, defaultDataDir},
+		"the default is in use":       {packageConfig, "name: a", []string{data, other}, defaultDataDir},
+		"a stray file in the default": {packageConfig, "name: a", []string{data, packageHome + "/holdfast.data/.keep"}, refused},
+		"a stray file in the data":    {packageConfig, listed, []string{other, packageData + "/.keep"}, refused},
+		"that host adopts a list":     {packageConfig, listed, []string{other}, refused},
 	} {
 		root, c := t.TempDir(), Server()
 		for _, file := range append(test.files, packageKey, test.file) {

@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"holdfast.dev/holdfast/internal/base/atomicfile"
+	"holdfast.dev/holdfast/internal/base/layout"
 	"holdfast.dev/holdfast/internal/base/userfile"
 )
 
@@ -21,7 +22,7 @@ func (c *Config) checkWorkingDir(userDir, wd string) error {
 	record := filepath.Join(userDir, "holdfast", "data-dirs", fmt.Sprintf("%.8x", sha256.Sum256([]byte(file+"\x00"+c.Name))))
 	text, _ := userfile.ReadConfig(record) // there is none at the first start
 	previous, dir := strings.TrimSuffix(string(text), "\n"), filepath.Join(wd, defaultDataDir)
-	if hasFiles(previous) && !hasFiles(dir) {
+	if previous != dir && hasFiles(previous) && !exists(dir, layout.Keyring) {
 		return ErrBesideData.WithHint("the default depends on the working directory, and this member has data in %s. Add `--data-dir %[1]s`, or set data-dir in %s. "+
 			"To start empty instead, add `--data-dir %s`", previous, file, dir)
 	}

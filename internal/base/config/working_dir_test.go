@@ -27,9 +27,9 @@ func TestListedMemberDoesNotStartEmptyInAnotherDirectory(t *testing.T) {
 	} {
 		c.Name = step.name
 		wd := filepath.Join(root, step.wd)
-		err := errors.Join(os.RemoveAll(filepath.Join(root, step.remove)), c.checkWorkingDir(root, wd))
+		err := errors.Join(os.RemoveAll(filepath.Join(root, step.remove)), os.MkdirAll(filepath.Join(wd, defaultDataDir, "lost+found"), 0o700), c.checkWorkingDir(root, wd))
 		if err == nil {
-			err = os.MkdirAll(filepath.Join(wd, defaultDataDir, "log"), 0o700)
+			err = os.WriteFile(filepath.Join(wd, defaultDataDir, "KEYRING"), nil, 0o600)
 		}
 		if !errors.Is(err, step.want) {
 			t.Errorf("step %d: got %v, want %v", i, err, step.want)

@@ -10,6 +10,7 @@ import (
 	"holdfast.dev/holdfast/internal/base/atomicfile"
 	"holdfast.dev/holdfast/internal/base/config"
 	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/base/layout"
 	"holdfast.dev/holdfast/internal/base/userfile"
 )
 
@@ -34,10 +35,11 @@ func (d *Dir) recordedVolume(file string) string {
 	return ""
 }
 
-// checkMounted returns an error if the directory is empty because its volume is missing. An empty
+// checkMounted returns an error if the directory has no data because its volume is missing. Other
+// files prove nothing, because an installer may have written them beneath the mount point. An empty
 // directory on a mounted volume was emptied on purpose, or belongs to a new disk.
 func (d *Dir) checkMounted() error {
-	if names, err := d.env.FS.List(d.dir); len(names) > 0 || err != nil && !errors.Is(err, fs.ErrNotExist) {
+	if _, err := d.env.FS.Stat(d.Path(layout.Keyring)); !errors.Is(err, fs.ErrNotExist) || d.hasEtcd() {
 		return nil // the caller reports an unreadable directory
 	}
 	for _, file := range d.volumeRecords() {
@@ -46,7 +48,7 @@ func (d *Dir) checkMounted() error {
 			continue
 		}
 		if now := d.dataPlacement().Volume; now == "" || !Within(volume, now) {
-			return errNotMounted.WithHint("%s is empty, and was last used on a volume at %s: mount that volume. To start without it, remove the file %s", d.dir, volume, file)
+			return errNotMounted.WithHint("%s has no data, and was last used on a volume at %s: mount that volume. To start without it, remove the file %s", d.dir, volume, file)
 		}
 	}
 	return nil

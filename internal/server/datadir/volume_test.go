@@ -15,6 +15,7 @@ func TestUnmountedVolumeIsNotInitialized(t *testing.T) {
 	t.Parallel()
 	for name, test := range map[string]struct {
 		volumes []string // at each start; the directory is empty at the last
+		stray   string   // a file that the directory has nevertheless
 		noHome  bool
 		restore bool
 		want    error
@@ -23,6 +24,8 @@ func TestUnmountedVolumeIsNotInitialized(t *testing.T) {
 		"only its parent mounted":  {volumes: []string{"a/b", "a"}, want: errNotMounted},
 		"unmounted without a home": {volumes: []string{"a/b/data", ""}, noHome: true, want: errNotMounted},
 		"moved to a volume":        {volumes: []string{"", "a/b", ""}, want: errNotMounted},
+		"unmounted above a file":   {volumes: []string{"a/b", ""}, stray: ".keep", want: errNotMounted},
+		"unmounted above a lock":   {volumes: []string{"a/b", ""}, stray: "LOCK", want: errNotMounted},
 		"emptied":                  {volumes: []string{"a/b", "a/b"}},
 		"given a new volume":       {volumes: []string{"a", "a/b"}},
 		"moved off its volume":     {volumes: []string{"a/b", "", ""}},
@@ -47,6 +50,9 @@ func TestUnmountedVolumeIsNotInitialized(t *testing.T) {
 				check(t, start(volume))
 			}
 			check(t, os.RemoveAll(c.DataDir))
+			if test.stray != "" {
+				check(t, errors.Join(os.Mkdir(c.DataDir, 0o700), os.WriteFile(filepath.Join(c.DataDir, test.stray), nil, 0o600)))
+			}
 			c.Bootstrap.Restore = test.restore
 			err := start(test.volumes[last])
 			if !errors.Is(err, test.want) {
@@ -55,7 +61,7 @@ func TestUnmountedVolumeIsNotInitialized(t *testing.T) {
 			if err == nil {
 				return
 			}
-			if _, err := os.Stat(c.DataDir); err == nil {
+			if _, err := os.Stat(c.DataDir); err == nil && test.stray == "" {
 				t.Error("the refused start created the directory")
 			}
 			_, record, _ := strings.Cut(fault.From(err).Hint, "remove the file ")
