@@ -36,7 +36,8 @@ const (
 
 	pollEvery  = 400 * time.Millisecond // CRL polling interval; most responses are "not modified"
 	trustEvery = time.Minute            // refresh interval for a CA's names and certificates
-	retryDelay = time.Second            // retry delay after a failure
+	firstRetry = 50 * time.Millisecond  // short, so that one failed request cannot delay a revocation beyond a second
+	retryDelay = time.Second            // longest retry delay
 )
 
 // Source fetches the CRLs of one CA. It is implemented by *adminclient.Lister.
@@ -158,6 +159,8 @@ type caState struct {
 	origin pkitypes.Origin
 	source Source
 	lists  map[string]crlVersion // by name
+
+	failures int // since the last successful poll
 }
 
 // crlVersion identifies the CRL that was last served under a name.
@@ -175,7 +178,8 @@ func (f *Follower) follow(ctx context.Context, at int, looked func()) {
 		if err := f.session(ctx, l, looked); err != nil {
 			f.report(ctx, at, err)
 			looked()
-			wait.For(ctx, retryDelay)
+			wait.For(ctx, wait.Backoff{First: firstRetry, Limit: retryDelay}.Delay(l.failures))
+			l.failures++
 		}
 	}
 	looked()
@@ -242,6 +246,7 @@ func (f *Follower) session(ctx context.Context, l *caState, looked func()) error
 			}
 			signers = append(signers, l.lists[name].signer)
 		}
+		l.failures = 0
 		f.keepOnly(l.at, signers)
 		f.report(ctx, l.at, nil)
 		looked()

@@ -258,3 +258,22 @@ func FuzzList(f *testing.F) {
 		})
 	})
 }
+
+func TestFailedPollDoesNotDelayRevocationBeyondOneSecond(t *testing.T) {
+	testkit.ParallelWithFakeClock(t)
+	synctest.Test(t, func(t *testing.T) {
+		docker := newIssuing(t, "docker")
+		m := &members{trust: pkitypes.Trust{CA: string(certs.EncodeCertificates(docker.Cert)), Lists: []string{"docker"}}, lists: map[string][]byte{"docker": docker.list(1)}}
+		f, _ := follow(t, m)
+		run(t, f)
+		for serial := int64(2); serial < 12; serial++ {
+			synctest.Wait()
+			m.set(func() { m.lists["docker"], m.down = docker.list(serial, serial), errNone })
+			wait.For(t.Context(), pollEvery)
+			synctest.Wait()
+			m.set(func() { m.down = nil })
+			wait.For(t.Context(), time.Second-pollEvery)
+			wants(t, f, docker.leaf(serial), ErrRevoked)
+		}
+	})
+}
