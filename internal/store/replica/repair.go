@@ -54,9 +54,10 @@ const (
 var (
 	// errAlsoCorrupt is returned by a member whose own state is also corrupt. Peers compare its
 	// text, so the text must not change.
-	errAlsoCorrupt = fault.New(fault.Conflict, "the state of this member is damaged too")
-	errReceiving   = errors.New("another snapshot is being received")
-	errSending     = fault.New(fault.Exhausted, "a snapshot is already being sent to that member")
+	errAlsoCorrupt   = fault.New(fault.Conflict, "the state of this member is damaged too")
+	errReceiving     = errors.New("another snapshot is being received")
+	errStateReplaced = fault.New(fault.Exhausted, "the state was replaced while it was being sent")
+	errSending       = fault.New(fault.Exhausted, "a snapshot is already being sent to that member")
 )
 
 // errNoCopy carries the hint for a member that exits because its repair has failed.

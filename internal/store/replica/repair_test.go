@@ -1,12 +1,15 @@
 package replica
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
 	"math"
+	"net"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -275,5 +278,50 @@ func TestPausedMemberSendsItsStateLater(t *testing.T) {
 		if _, err := c.nodes[2].r.Call(c.ctx, lead.id, methodState, []byte{0}); errors.Is(err, errSending) != paused {
 			t.Errorf("paused = %t: got %v, want %q only while the member is paused", paused, err, errSending)
 		}
+	}
+}
+
+// stalledConn stops writing at the header of a snapshot, like a connection to a frozen receiver.
+type stalledConn struct {
+	net.Conn
+	stall func() bool
+}
+
+func (c stalledConn) Write(b []byte) (int, error) {
+	if t, _, err := readFrame(bytes.NewReader(b), maxSnapshotHead); err == nil && t == frameSnapshot && c.stall() {
+		_, err = c.Read(make([]byte, 1)) // the receiver is silent, so this waits for Close or the deadline
+		return 0, err
+	}
+	return c.Conn.Write(b)
+}
+
+func TestInstallationInterruptsOutgoingSnapshot(t *testing.T) {
+	t.Parallel()
+	var stalled atomic.Bool
+	c, lead := steadyCluster(t, 3, func(n *node) {
+		dial := n.opts.Dial
+		n.opts.Dial = func(ctx context.Context, to uint64, url string) (net.Conn, error) {
+			conn, err := dial(ctx, to, url)
+			return stalledConn{conn, func() bool { return !stalled.Swap(true) }}, err
+		}
+	})
+	c.put(lead, "before")
+	c.converge(1, 2, 3)
+	sender, sent := c.nodes[2], make(chan error, 1)
+	testkit.Check(t, sender.r.onLoop(c.ctx, func() {
+		sender.r.startSending(sender.r.beginSending(3), sender.r.member.term, false, func(err error) { sent <- err })
+	}))
+	testkit.Until(t, "the transfer stalls", stalled.Load)
+	sender.ledger.damage()
+	c.put(lead, "after")
+	if err := <-sent; !errors.Is(err, errStateReplaced) {
+		t.Fatalf("got %v, want %v", err, errStateReplaced)
+	}
+	testkit.Until(t, "the state is repaired", func() bool { return sender.r.Status().Counters.Repairs == 1 })
+	c.converge(1, 2, 3)
+	sender.r.peers.mu.Lock()
+	defer sender.r.peers.mu.Unlock()
+	if err := sender.r.peers.sends.Err(); err != nil {
+		t.Errorf("the new state cannot be sent: %v", err)
 	}
 }

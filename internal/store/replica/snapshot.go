@@ -1,6 +1,7 @@
 package replica
 
 import (
+	"cmp"
 	"context"
 	"encoding/binary"
 	"errors"
@@ -128,6 +129,9 @@ func (r *Replica) startSending(p *peer, term uint64, forRaft bool, done func(err
 		r.holdForReceiver(p.id, after, int64(sent))
 		return nil
 	}
+	t.mu.Lock()
+	ctx := t.sends
+	t.mu.Unlock()
 	pinned := make(chan func() (Snapshot, error), 1)
 	r.applying++
 	r.applies.put(applyWork{do: func() {
@@ -138,7 +142,7 @@ func (r *Replica) startSending(p *peer, term uint64, forRaft bool, done func(err
 		var err error
 		select {
 		case get := <-pinned:
-			err = r.sendSnapshot(p, term, get, progress)
+			err = r.sendSnapshot(ctx, p, term, get, progress)
 		case <-r.stop:
 			err = ErrStopped
 		}
@@ -162,7 +166,22 @@ func (r *Replica) startSending(p *peer, term uint64, forRaft bool, done func(err
 	})
 }
 
-func (r *Replica) sendSnapshot(p *peer, term uint64, pinned func() (Snapshot, error), progress func(sent uint64) error) (err error) {
+// interruptSends ends the transfers that have pinned the state, and fails new transfers until resume
+// is called.
+func (t *transport) interruptSends() (resume func()) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.cancelSends(errStateReplaced)
+	return func() {
+		t.mu.Lock()
+		defer t.mu.Unlock()
+		t.sends, t.cancelSends = context.WithCancelCause(t.ctx)
+	}
+}
+
+// sendSnapshot sends a state and waits for the receiver's result. Canceling ctx ends the transfer
+// only while the state is pinned.
+func (r *Replica) sendSnapshot(ctx context.Context, p *peer, term uint64, pinned func() (Snapshot, error), progress func(sent uint64) error) (err error) {
 	s, err := pinned()
 	if err != nil {
 		return fmt.Errorf("failed to pin the state: %w", err)
@@ -175,21 +194,20 @@ func (r *Replica) sendSnapshot(p *peer, term uint64, pinned func() (Snapshot, er
 		return fmt.Errorf("failed to look up the term of index %d: %w", at.index, err)
 	}
 	conf := confState(state.Members)
-	conn, _, _, err := r.peers.dial(r.peers.ctx, p, linkSnapshots)
+	conn, _, _, err := r.peers.dial(ctx, p, linkSnapshots)
 	if err != nil {
-		return err
+		return cmp.Or(context.Cause(ctx), err)
 	}
 	defer conn.Close() // the peer has acknowledged everything, or sending has failed
 	defer context.AfterFunc(r.peers.ctx, func() { _ = conn.Close() })()
 	r.logger.Info("sending a snapshot", "peer", hex(p.id), "index", at.index)
 	w := &chunkWriter{r: r, conn: r.peers.counted(conn, p.id), progress: progress}
-	if err := w.write(snapshotHead{max(term, at.term), at, conf.Voters, conf.Learners}.encode()); err != nil {
-		return err
+	stop := context.AfterFunc(ctx, func() { _ = conn.Close() })
+	err = w.writeState(snapshotHead{max(term, at.term), at, conf.Voters, conf.Learners}, s)
+	if !stop() {
+		return context.Cause(ctx)
 	}
-	if _, err := s.WriteTo(w); err != nil {
-		return err
-	}
-	if err := w.end(); err != nil {
+	if err != nil {
 		return err
 	}
 	_ = unpin() // the receiver may never finish, and a pinned state keeps its space; the error is returned above
@@ -205,6 +223,16 @@ type chunkWriter struct {
 	size uint64
 	// progress, if not nil, is called before each write and read. An error ends the transfer.
 	progress func(sent uint64) error
+}
+
+func (w *chunkWriter) writeState(head snapshotHead, s Snapshot) error {
+	if err := w.write(head.encode()); err != nil {
+		return err
+	}
+	if _, err := s.WriteTo(w); err != nil {
+		return err
+	}
+	return w.end()
 }
 
 // proceed prepares the next write or read.
@@ -522,6 +550,8 @@ func (r *Replica) install(w *appendWork) (State, error) {
 		return State{}, err
 	}
 	// gofail: var raftAfterWALRelease struct{}
+
+	defer r.peers.interruptSends()() // Install waits until the previous state is no longer pinned
 
 	// gofail: var applyBeforeOpenSnapshot struct{}
 	if err := rec.staged.Install(); err != nil {

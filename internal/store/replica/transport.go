@@ -50,6 +50,8 @@ type transport struct {
 	handshaking int
 	relocated   chan struct{} // closed and replaced when peer.located changes
 	rejections  []Rejection
+	sends       context.Context // of the snapshots of the current state
+	cancelSends context.CancelCauseFunc
 }
 
 // peer represents another member and the goroutine that maintains the link to it.
@@ -73,6 +75,7 @@ func newTransport(r *Replica) *transport {
 		relocated: make(chan struct{}),
 	}
 	t.ctx, t.cancel = context.WithCancel(context.Background())
+	t.sends, t.cancelSends = context.WithCancelCause(t.ctx)
 	return t
 }
 
