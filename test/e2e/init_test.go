@@ -173,6 +173,11 @@ func TestInitClusterKeepsRevocationsWhenRestoredBeforeRotation(t *testing.T) {
 	c.Must("access", "remove", "bob")
 	c.put("red")
 	c.write("code", first)
+	restore := []string{"restore", c.Path("backups"), "--at", at, "--code-file", "files/code", "--data-dir"}
+	c.Admin.Refused(append(restore, "manual"), "would undo their revocations")
+	c.Admin.Refused(append(restore, "manual", "--skip-later-revocations"), "KMS keys")
+	c.Must(append(restore, "manual", "--stop-at-gap")...)
+	c.Must(append(restore, "drill", "--drill")...)
 	c.set(fmt.Sprintf("restore: {history: %q, at: %q, code-file: code}", c.loseAll(), at))
 	c.Admin.AwaitLog("the restore would undo their revocations")
 	c.write("code", first+"\n"+c.code+"\n")

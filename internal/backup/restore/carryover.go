@@ -3,6 +3,7 @@ package restore
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"time"
@@ -61,7 +62,8 @@ func (s *Source) readLaterManual(ctx context.Context, l *Loaded, clusters []uint
 			l.Known = f.Time
 			break
 		}
-		l.Unreadable = append(l.Unreadable, Interval{From: l.Known, Until: f.Time, Reason: fmt.Sprintf("%q: %s", f.File, backupplan.Reason(fileErr))})
+		l.Unreadable = append(l.Unreadable, Interval{From: l.Known, Until: f.Time, Reason: fmt.Sprintf("%q: %s", f.File, backupplan.Reason(fileErr)),
+			NeedsCode: errors.Is(fileErr, backupfile.ErrWrongCode)})
 	}
 	return nil
 }
@@ -83,7 +85,7 @@ type laterWalk struct {
 	first      int                // index of this history's first interval in l.Unreadable
 	fresh      bool               // no file of this history has been read yet
 	incomplete bool               // entries were skipped since the last full backup that was read
-	cause      error              // error of the first file that failed after at
+	cause      error              // why the files after at are unreadable
 }
 
 func (w *laterWalk) run(ctx context.Context, h *backupplan.History) error {
@@ -190,8 +192,9 @@ func (w *laterWalk) catchUp(ctx context.Context, need, limit uint64) error {
 	return nil
 }
 
+// failed records why f is unreadable. A wrong code takes precedence, because an admin can correct it.
 func (w *laterWalk) failed(f *backupplan.File) {
-	if w.cause == nil {
+	if w.cause == nil || errors.Is(f.Problem, backupfile.ErrWrongCode) && !errors.Is(w.cause, backupfile.ErrWrongCode) {
 		w.cause = fileError(f, "")
 	}
 }
@@ -202,6 +205,6 @@ func (w *laterWalk) skipped(until time.Time) {
 	if w.cause != nil {
 		reason = backupplan.Reason(w.cause)
 	}
-	w.l.Unreadable = append(w.l.Unreadable, Interval{From: w.l.Known, Until: until, Reason: reason})
+	w.l.Unreadable = append(w.l.Unreadable, Interval{From: w.l.Known, Until: until, Reason: reason, NeedsCode: errors.Is(w.cause, backupfile.ErrWrongCode)})
 	w.incomplete = true
 }

@@ -197,7 +197,7 @@ func TestGap(t *testing.T) {
 			s.refuses(Options{StopAtGap: true, MinRevision: last.revision}, ErrNothing, "--min-revision")
 			s.restores(Options{Time: a.time}, "a")
 			l := s.restores(Options{Revision: a.revision}, "a")
-			if u := l.Unreadable; len(u) != 1 || u[0].Covered || u[0].From.After(b.time) || u[0].Until.Before(b.time) || l.Known.Before(last.time) {
+			if u := l.Unreadable; len(u) != 1 || u[0].Covered || u[0].NeedsCode || u[0].From.After(b.time) || u[0].Until.Before(b.time) || l.Known.Before(last.time) {
 				t.Errorf("unreadable %+v, known until %v", u, l.Known)
 			}
 		})
@@ -285,7 +285,7 @@ func TestSeveralCodes(t *testing.T) {
 	first, second := backupfile.Keys{Code: &s.codes[0]}, backupfile.Keys{Code: &s.codes[1]}
 	s.restores(Options{Keys: second}, "a b")
 	s.refuses(Options{Keys: first}, backupfile.ErrWrongCode, "--stop-at-gap")
-	if l := s.restores(Options{Keys: first, Time: a.time}, "a"); len(l.Unreadable) != 1 || !strings.Contains(l.Unreadable[0].Reason, "recovery code") {
+	if l := s.restores(Options{Keys: first, Time: a.time}, "a"); len(l.Unreadable) != 1 || !l.Unreadable[0].NeedsCode || !strings.Contains(l.Unreadable[0].Reason, "recovery code") {
 		t.Errorf("with the first code: %+v", l.Unreadable)
 	}
 	if l := s.restores(Options{Time: a.time}, "a"); len(l.Unreadable) != 0 {

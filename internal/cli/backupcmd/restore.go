@@ -47,8 +47,9 @@ log, and does not gossip with Consul agents of another cluster.
 
 Some state is never rolled back: KMS keys, the recovery code, certificate
 records, and all revocations, including removed users and permissions. This
-state is carried over from all later backups that can be read. The command
-reports the preserved state, any unreadable backups, and the remaining steps.
+state is carried over from all later backups, so pass their recovery codes too.
+If a later code is lost, add --stop-at-gap. The command reports the preserved
+state, any unreadable backups, and the remaining steps.
 
 After the restore, start the member and add the other members. If Holdfast was
 installed from a package, --service also starts the member. holdfast.service is
@@ -92,6 +93,7 @@ func NewRestore() *cobra.Command {
 		if err := refuseUnusableRestore(c, clustercmd.ServiceDefaults()); err != nil {
 			return err
 		}
+		how.withoutLaterCodes = o.stopAtGap
 		if r, err = runRestore(cmd, c, from, how, p); err != nil {
 			return err
 		}

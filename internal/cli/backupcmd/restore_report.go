@@ -27,6 +27,8 @@ type restoreFlags struct {
 	skip   bool
 	drill  bool
 	output string
+
+	withoutLaterCodes bool // set by --stop-at-gap
 }
 
 func (f *restoreFlags) define(cmd *cobra.Command) {
@@ -38,7 +40,7 @@ func (f *restoreFlags) define(cmd *cobra.Command) {
 }
 
 func (f *restoreFlags) options() (*rebuild.RestoreOptions, error) {
-	o := &rebuild.RestoreOptions{SkipLaterRevocations: f.skip, Drill: f.drill}
+	o := &rebuild.RestoreOptions{SkipLaterRevocations: f.skip, Drill: f.drill, WithoutLaterCodes: f.withoutLaterCodes}
 	for _, name := range f.crls {
 		text, err := userfile.ReadFile(name, pemfile.MaxSize)
 		if err != nil {
@@ -226,8 +228,8 @@ func printUnreadable(w io.Writer, c *config.Config, r *rebuild.Restored) {
 		}
 		fmt.Fprintf(w, "  - from %s until %s: %s\n    %s\n", timeOr(i.From, "an unknown time"), timeOr(i.Until, "an unknown time"), i.Reason, effect)
 	}
-	if slices.ContainsFunc(r.Unreadable, func(i restore.Interval) bool { return !i.Covered }) {
-		fmt.Fprintln(w, "if they need another recovery code, do not start this member: move its data away, and restore again with one --code-file for each code")
+	if slices.ContainsFunc(r.Unreadable, func(i restore.Interval) bool { return !i.Covered && i.NeedsCode }) {
+		fmt.Fprintln(w, "if you have the missing recovery code, do not start this member: move its data away, and restore again with one --code-file for each code")
 	}
 }
 

@@ -54,8 +54,9 @@ type RestoreOptions struct {
 	CRLs                 [][]byte // contents of CRL files whose entries are also revoked
 	SkipLaterRevocations bool     // ignore revocations in later backups
 	Drill                bool     // see Restored.Drill
+	WithoutLaterCodes    bool     // restore even if later backups need a recovery code that is missing
 
-	needsLater bool // fail if later backups cannot be read, because no admin sees a report
+	needsLater bool // also fail if later backups are missing or corrupt, because no admin sees a report
 }
 
 // Restore creates the first member of a new cluster from a backup, in an empty data directory.
@@ -84,8 +85,9 @@ func (b *Builder) restore(ctx context.Context, f *bootstrap.Member, from *restor
 			return err
 		}
 		for _, i := range r.Unreadable {
-			if o.needsLater && !i.Covered {
-				return errLaterUnread.WithHint("%s. After a rotation, %s. To restore anyway, stop this member and run `holdfast restore` on its host", i.Reason, allCodesHint)
+			if !i.Covered && (o.needsLater || i.NeedsCode && !o.WithoutLaterCodes && !o.Drill) {
+				return fmt.Errorf("%w: %s", errLaterUnread.WithHint("pass every later recovery code, each with --code-file (`holdfast backup list FROM` identifies them). "+
+					"Only if a code is lost, add --stop-at-gap, which gives up the revocations and KMS keys in its backups"), i.Reason)
 			}
 		}
 		if err := b.carryOver(e, r, o); err != nil {
