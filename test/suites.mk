@@ -288,10 +288,14 @@ test-bootstrap: build ## Bootstrap and recover listed members under random fault
 test-lifecycle-planted: ## Check that test-lifecycle finds each of six reverted fixes
 	cd test && LIFECYCLE_PLANTED=1 $(SUITE) -parallel 6 -timeout 0 -run 'TestPlanted$$' ./lifecycle
 
-# These two targets run the scenarios of docs/reference/reliability.md that have their own test.
+# These three targets run the scenarios of docs/reference/reliability.md that have their own test.
 # SCORECARD=short selects small samples.
-test-scorecard-storage: build ## Run the storage scenarios of the scorecard (hours)
-	cd test && SCORECARD=$(or $(SCORECARD),full) $(SUITE) -timeout 600m ./scorecard
+CORRUPTION := ^Test(BitFlips|Repairs|Exchanges)
+test-scorecard-storage: build ## Run the scenarios with failed and interrupted writes (over an hour)
+	cd test && SCORECARD=$(or $(SCORECARD),full) $(SUITE) -timeout 600m -skip '$(CORRUPTION)' ./scorecard
+
+test-scorecard-corruption: build ## Run the scenarios with corrupt files (over an hour)
+	cd test && SCORECARD=$(or $(SCORECARD),full) $(SUITE) -timeout 600m -run '$(CORRUPTION)' ./scorecard
 
 # Requires root and FUSE. The full setting requires 20 GB of memory and 15 GB of disk space.
 test-scorecard-load: build ## Run the load and recovery scenarios of the scorecard (over an hour)
@@ -385,5 +389,5 @@ $(ALIASES): %: test-%
 package-test: test-package
 test-house: test-all-apis
 test-revocation-million: test-revocation
-test-scorecard: test-scorecard-storage test-scorecard-load
+test-scorecard: test-scorecard-storage test-scorecard-corruption test-scorecard-load
 test-quick: test

@@ -86,7 +86,7 @@ var suites = []suite{
 	{name: "fuzz-seeds", target: "fuzz-seeds", minutes: 8, summary: `\d+ targets in \d+ packages`},
 	{name: "fuzz", target: "fuzz", minutes: 65, short: "FUZZTIME=2s", summary: `^\d+ targets: .*`, incomplete: `[1-9]\d* not finished`},
 
-	{name: "all-apis", minutes: 9, short: "ROUNDS=1", needs: "root"},
+	{name: "all-apis", minutes: 9, short: "ROUNDS=1", needs: "root", alone: true},
 	{name: "torture", minutes: 15, short: "TORTURE=short"},
 	{name: "steps", minutes: 15, short: "STEPS=100"},
 	{name: "full-disk", minutes: 13, needs: "root"},
@@ -98,7 +98,8 @@ var suites = []suite{
 	{name: "simulate", target: "test-simulate FIRST=1000001 MINUTES=120", minutes: 122, short: "SEEDS=100", summary: simulatedSeeds},
 	{name: "simulate-flips", target: "test-simulate FLIPS=1 FIRST=1000001 MINUTES=30", minutes: 32, short: "SEEDS=20", summary: simulatedSeeds},
 	{name: "simulate-planted", minutes: 10},
-	{name: "scorecard-storage", minutes: 180, short: "SCORECARD=short"},
+	{name: "scorecard-storage", minutes: 90, short: "SCORECARD=short"},
+	{name: "scorecard-corruption", minutes: 90, short: "SCORECARD=short"},
 	{name: "soak", minutes: 125, short: "FOR=5m", needs: "root"},
 
 	{name: "lab", minutes: 12, short: "LAB='-for 5m -seed 41227'", needs: "root fuse ip iptables", alone: true, summary: labSummary},
