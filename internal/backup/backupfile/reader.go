@@ -192,7 +192,7 @@ func (o *opener) unwrap(stanzas []*age.Stanza) ([]byte, error) {
 		}
 	}
 	if len(o.keys.Identities) > 0 {
-		return nil, fault.New(fault.Denied, "the backup is not encrypted for any of these identities")
+		return nil, errWrongIdentity
 	}
 	return nil, errNoKey
 }

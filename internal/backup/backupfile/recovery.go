@@ -107,14 +107,21 @@ func RecipientLabel(recipient string) string {
 	return recipient[:24] + "..." + recipient[len(recipient)-16:]
 }
 
+// NeedsOtherKey reports whether err means that a backup is encrypted for a recovery code or an
+// identity that was not given.
+func NeedsOtherKey(err error) bool {
+	return errors.Is(err, ErrWrongCode) || errors.Is(err, errWrongIdentity)
+}
+
 // Errors related to backup files.
 var (
 	ErrNoRecovery = fault.New(fault.Conflict, "cannot back up: no recovery code or recipient is configured").
 			WithHint("create a recovery code once with: holdfast backup recovery create. Alternatively, pass --recipient age1…")
-	ErrWrongCode = fault.New(fault.Denied, "the recovery code does not open this backup")
-	ErrCorrupt   = fault.New(fault.Corrupt, "the backup is corrupt")
-	errForeign   = fault.New(fault.Denied, "the backup was not made by this cluster")
-	ErrNoBackup  = fault.New(fault.Invalid, "the file is not a Holdfast backup")
+	ErrWrongCode     = fault.New(fault.Denied, "the recovery code does not open this backup")
+	errWrongIdentity = fault.New(fault.Denied, "the backup is not encrypted for any of these identities")
+	ErrCorrupt       = fault.New(fault.Corrupt, "the backup is corrupt")
+	errForeign       = fault.New(fault.Denied, "the backup was not made by this cluster")
+	ErrNoBackup      = fault.New(fault.Invalid, "the file is not a Holdfast backup")
 )
 
 var errNoKey = errors.New("no key was given")

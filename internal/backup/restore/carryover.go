@@ -3,7 +3,6 @@ package restore
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 	"time"
@@ -63,7 +62,7 @@ func (s *Source) readLaterManual(ctx context.Context, l *Loaded, clusters []uint
 			break
 		}
 		l.Unreadable = append(l.Unreadable, Interval{From: l.Known, Until: f.Time, Reason: fmt.Sprintf("%q: %s", f.File, backupplan.Reason(fileErr)),
-			NeedsCode: errors.Is(fileErr, backupfile.ErrWrongCode)})
+			NeedsCode: backupfile.NeedsOtherKey(fileErr)})
 	}
 	return nil
 }
@@ -194,7 +193,7 @@ func (w *laterWalk) catchUp(ctx context.Context, need, limit uint64) error {
 
 // failed records why f is unreadable. A wrong code takes precedence, because an admin can correct it.
 func (w *laterWalk) failed(f *backupplan.File) {
-	if w.cause == nil || errors.Is(f.Problem, backupfile.ErrWrongCode) && !errors.Is(w.cause, backupfile.ErrWrongCode) {
+	if w.cause == nil || backupfile.NeedsOtherKey(f.Problem) && !backupfile.NeedsOtherKey(w.cause) {
 		w.cause = fileError(f, "")
 	}
 }
@@ -205,6 +204,6 @@ func (w *laterWalk) skipped(until time.Time) {
 	if w.cause != nil {
 		reason = backupplan.Reason(w.cause)
 	}
-	w.l.Unreadable = append(w.l.Unreadable, Interval{From: w.l.Known, Until: until, Reason: reason, NeedsCode: errors.Is(w.cause, backupfile.ErrWrongCode)})
+	w.l.Unreadable = append(w.l.Unreadable, Interval{From: w.l.Known, Until: until, Reason: reason, NeedsCode: backupfile.NeedsOtherKey(w.cause)})
 	w.incomplete = true
 }

@@ -21,7 +21,7 @@ type Interval struct {
 	From, Until time.Time
 	Reason      string
 	Covered     bool // a later full backup was read that includes the changes of this period
-	NeedsCode   bool // a file of this period is encrypted for another recovery code
+	NeedsCode   bool // a file of this period is encrypted for another recovery code or identity
 }
 
 // Carryover collects forward-only state, such as keys and revocations, from the backups after the

@@ -15,6 +15,8 @@ import (
 	"testing"
 	"time"
 
+	"filippo.io/age"
+
 	"holdfast.dev/holdfast/internal/api/backuptypes"
 	"holdfast.dev/holdfast/internal/backup"
 	"holdfast.dev/holdfast/internal/backup/backupfile"
@@ -287,6 +289,12 @@ func TestSeveralCodes(t *testing.T) {
 	s.refuses(Options{Keys: first}, backupfile.ErrWrongCode, "--stop-at-gap")
 	if l := s.restores(Options{Keys: first, Time: a.time}, "a"); len(l.Unreadable) != 1 || !l.Unreadable[0].NeedsCode || !strings.Contains(l.Unreadable[0].Reason, "recovery code") {
 		t.Errorf("with the first code: %+v", l.Unreadable)
+	}
+	identity, err := age.GenerateX25519Identity()
+	check(t, err)
+	first.Identities = []age.Identity{identity}
+	if l := s.restores(Options{Keys: first, Time: a.time}, "a"); len(l.Unreadable) != 1 || !l.Unreadable[0].NeedsCode {
+		t.Errorf("with the first code and an identity: %+v", l.Unreadable)
 	}
 	if l := s.restores(Options{Time: a.time}, "a"); len(l.Unreadable) != 0 {
 		t.Errorf("with both codes: %+v", l.Unreadable)

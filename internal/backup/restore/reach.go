@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"holdfast.dev/holdfast/internal/backup/backupfile"
 	"holdfast.dev/holdfast/internal/backup/backupplan"
 	"holdfast.dev/holdfast/internal/backup/blobstore"
 	"holdfast.dev/holdfast/internal/base/fault"
@@ -94,12 +95,17 @@ func (s *Source) gapAfter(span backupplan.Span) error {
 		return fileError(f, fmt.Sprintf(". Only if the file can never be read again, give up the writes until %s with --at %s", backupplan.Moment(h.Until()), backupplan.Moment(span.Until)))
 	}
 	choices := fmt.Sprintf(". The backups are contiguous until %s, but later files extend to %s. ", backupplan.Moment(span.Until), backupplan.Moment(h.Until()))
-	choices += "Either restore the original files, or add --stop-at-gap to recover the state before the gap"
-	if spans := h.Spans(); spans[len(spans)-1].End.Index > span.End.Index {
-		next := spans[slices.IndexFunc(spans, func(x backupplan.Span) bool { return x.End.Index > span.End.Index })]
-		choices += fmt.Sprintf(", or restore the first state after it with --at %s", backupplan.Moment(next.Full[0].Time))
-	}
 	next := h.Files[slices.IndexFunc(h.Files, func(f *backupplan.File) bool { return f.Index > span.End.Index })]
+	if backupfile.NeedsOtherKey(next.Problem) {
+		choices += "Only if that code is lost, "
+	} else {
+		choices += "Either restore the original files, or "
+	}
+	choices += "add --stop-at-gap to recover the state before the gap (without the revocations in files that cannot be read or decrypted)"
+	if spans := h.Spans(); spans[len(spans)-1].End.Index > span.End.Index {
+		later := spans[slices.IndexFunc(spans, func(x backupplan.Span) bool { return x.End.Index > span.End.Index })]
+		choices += fmt.Sprintf(", or restore the first state after it with --at %s", backupplan.Moment(later.Full[0].Time))
+	}
 	if next.Problem != nil && (next.Full() || next.From <= span.End.Index) {
 		return fileError(next, choices)
 	}

@@ -135,7 +135,7 @@ func (o *sourceFlags) flags(cmd *cobra.Command) {
 	f.StringVar(&o.at, "at", "", `point in time to restore: a revision, or a time such as "5m ago", "2026-12-22 14:00" (local) or 2026-12-22T14:00:00Z (default: the newest state)`)
 	f.StringVar(&o.cluster, "cluster", "", "ID of the cluster, if the destination contains backups of several clusters")
 	f.StringVar(&o.history, "history", "", "ID of the backup history to use, as shown by \"holdfast backup list\" (default: the history that contains the point in time)")
-	f.BoolVar(&o.stopAtGap, "stop-at-gap", false, "stop at the first missing or corrupt file and use the last recoverable state")
+	f.BoolVar(&o.stopAtGap, "stop-at-gap", false, "stop at the first file that is missing, is corrupt or needs another recovery code, and use the last recoverable state")
 	f.Int64Var(&o.minRevision, "min-revision", 0, "fail if the last revision in the backup is lower than this revision")
 }
 
