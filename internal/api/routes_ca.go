@@ -11,7 +11,7 @@ import (
 // Routes about certificate authorities (CAs).
 var (
 	ListCAs = get[None, CAList]("ListCAs", "ca/authorities", Server, readCAs,
-		"Lists the CAs, except for the cluster's roots.")
+		"Lists the CAs, except for the cluster's roots.").UpTo(512 << 20) // a few KiB for each CA
 	CreateCA = post[admintypes.CreateBody, pkitypes.Info]("CreateCA", "ca/authorities", Server, inHandler(policy.CAManage),
 		"Creates a named CA.", noCA, slow) // it may generate an RSA key
 	ShowCA = get[None, pkitypes.Info]("ShowCA", "ca/authorities/{name}", Server, readCAs,

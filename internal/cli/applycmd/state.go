@@ -39,7 +39,7 @@ func (c *caState) named() bool {
 
 func readState(ctx context.Context, c api.Caller) (*state, error) {
 	s := &state{now: cmdutil.Now(), cas: map[string]caState{}, grants: map[string]pkitypes.Grant{}}
-	list, err := api.ListCAs.UpTo(userfile.MaxData).Call(ctx, c, api.None{})
+	list, err := api.ListCAs.Call(ctx, c, api.None{})
 	if err != nil {
 		return nil, err
 	}

@@ -129,8 +129,8 @@ func (e *Extensions) extend(ctx context.Context, n *CA) error {
 // barred reports whether n must be rotated instead: a removed member knew its key, or it is revoked,
 // is under a previous services root or serves a swarm.
 func (e *Extensions) barred(ctx context.Context, n *CA) (bool, error) {
-	if exposed, err := e.removals.Knew(ctx, n); err != nil || exposed {
-		return exposed, err
+	if knew, err := e.removals.Knew(ctx); err != nil || knew(n) {
+		return true, err
 	}
 	if n.Mode == pkitypes.ModeInternal {
 		if root, err := e.signers.servicesRoot(ctx, e.o.System); err != nil || !root.Certificate.Equal(n.Chain[1]) {

@@ -117,7 +117,7 @@ func TestDisabledCAStaysExposed(t *testing.T) {
 	_, err := h.Lifecycle.Disable(t.Context(), h.admin, "web", false)
 	h.check(err)
 	h.removeMemberWithCertificate()
-	if knew, err := h.Removals.Knew(t.Context(), h.lookUp("web")); !knew || err != nil {
+	if knew, err := h.Removals.Knew(t.Context()); !knew(h.lookUp("web")) || err != nil {
 		t.Errorf("the removed member knew the disabled CA: %t, %v", knew, err)
 	}
 }

@@ -80,3 +80,17 @@ func TestRevokeAfterReplacement(t *testing.T) {
 	h.now = h.now.Add(yearOff)
 	revoke(ended, RevokeRequest{Authority: "client", CommonName: "ended"})
 }
+
+func TestRevocationSparesRetiredIssuerOfCAWithSimilarName(t *testing.T) {
+	t.Parallel()
+	h, issued := newHouse(t), map[string]held{}
+	for _, name := range []string{"web", "web2"} {
+		h.create(name)
+		issued[name] = h.issue(name, "client", "ann", 0)
+		h.replace(name, pkitypes.Staged, pkitypes.Applied, pkitypes.Idle)
+	}
+	_, err := h.Revoker.Revoke(t.Context(), h.admin, RevokeRequest{Authority: "web", CommonName: "ann"})
+	h.check(err)
+	h.refuses("web", h.renewal(issued["web"], issued["web"].key), pkitypes.ErrRenewRevoked)
+	h.renew(issued["web2"])
+}

@@ -130,15 +130,25 @@ func (rm *Removals) lastRemoval(ctx context.Context) (r removal, keys []keyInUse
 		return removal{}, nil, err
 	}
 	keys, err = rm.keysInUse(ctx)
-	return r, slices.DeleteFunc(keys, func(k keyInUse) bool { return k.what == "" || !slices.Contains(r.Keys, k.id) }), err
+	known := r.keySet()
+	return r, slices.DeleteFunc(keys, func(k keyInUse) bool { return k.what == "" || !known[k.id] }), err
 }
 
-// Knew reports whether the most recently removed member had access to the key of the named CA n. It
-// reads this member's local state.
-func (rm *Removals) Knew(ctx context.Context, n *CA) (bool, error) {
+func (r *removal) keySet() map[string]bool {
+	set := make(map[string]bool, len(r.Keys))
+	for _, id := range r.Keys {
+		set[id] = true
+	}
+	return set
+}
+
+// Knew returns a function that reports whether the most recently removed member had access to the
+// key of a named CA. It reads this member's local state.
+func (rm *Removals) Knew(ctx context.Context) (func(*CA) bool, error) {
 	var r removal
 	_, err := rm.space.Load(ctx, []byte(removalKey), true, &r)
-	return n.Certificate() != nil && slices.Contains(r.Keys, certs.KeyDigest(n.Certificate())[:16]), err
+	known := r.keySet()
+	return func(n *CA) bool { return n.Certificate() != nil && known[certs.KeyDigest(n.Certificate())[:16]] }, err
 }
 
 // ExposedKeys returns the keys that the most recently removed member had access to and that are
@@ -146,13 +156,14 @@ func (rm *Removals) Knew(ctx context.Context, n *CA) (bool, error) {
 func (rm *Removals) ExposedKeys(ctx context.Context) (*pkitypes.ExposedKeys, error) {
 	r, keys, err := rm.lastRemoval(ctx)
 	e := &pkitypes.ExposedKeys{Member: r.Member, At: r.At}
+	listed := map[string]bool{}
 	for _, k := range keys {
 		e.JoinSecret = e.JoinSecret || k.what == joinSecret
 		if e.Public = e.Public || k.what == previousKey; k.what == sharedSecret {
 			e.Credentials = append(e.Credentials, k.id)
 		}
-		if !slices.Contains(e.What, k.what) && (k.what != retiredIssuer || !slices.Contains(e.What, clusterCAKeys)) {
-			e.What = append(e.What, k.what)
+		if !listed[k.what] && (k.what != retiredIssuer || !listed[clusterCAKeys]) {
+			e.What, listed[k.what] = append(e.What, k.what), true
 		}
 	}
 	if err != nil || len(e.What) == 0 {

@@ -31,6 +31,8 @@ func (m *Monitor) checkAuthorities(ctx context.Context, a *assessment) {
 	if m.Authority.ClusterRotation.WaitsForApply() {
 		a.adviseApply("the cluster's new root", "holdfast rotate ca")
 	}
+	exposed, err := m.Authority.Removals.Knew(ctx)
+	a.failed(needAuthority, "determine which keys removed members had", err)
 	for _, ca := range list {
 		if ca.WaitsForApply() {
 			a.adviseApply("the new key of CA "+ca.Name, "holdfast rotate ca "+ca.Name)
@@ -40,7 +42,7 @@ func (m *Monitor) checkAuthorities(ctx context.Context, a *assessment) {
 		phase, warning := ca.Phase(), authorityWarning
 		if ca.Mode == pkitypes.ModeRole {
 			phase = m.Authority.ClusterRotation.Phase()
-		} else if exposed, err := m.Authority.Removals.Knew(ctx, ca); !a.failed(needAuthority, "determine which keys removed members had", err) && exposed && !ca.Replaced() {
+		} else if exposed(ca) && !ca.Replaced() {
 			warning = year
 		}
 		need, ok := expiringAuthority(ca, a.now, warning)
