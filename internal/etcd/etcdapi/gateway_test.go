@@ -156,6 +156,30 @@ func TestGatewayCreatesManyWatchesInOneRequest(t *testing.T) {
 	}
 }
 
+func TestGatewayReadsChunksAfterFirstResponse(t *testing.T) {
+	m := startMember(t, memberOptions{})
+	ctx, create := short(t), fmt.Sprintf(`{"create_request":{"key":%q}}`, b64("foo"))
+	later, send := io.Pipe()
+	defer send.Close()
+	context.AfterFunc(ctx, func() { send.Close() })
+	req, err := http.NewRequestWithContext(ctx, http.MethodPost, m.web.URL+"/v3/watch", io.MultiReader(strings.NewReader(create), later))
+	must(t, err)
+	resp, err := http.DefaultClient.Do(req)
+	must(t, err)
+	defer resp.Body.Close()
+	if !resp.Close {
+		t.Error("the connection can be reused, although the body may be left unread")
+	}
+	lines := bufio.NewScanner(resp.Body)
+	for i := range 200 {
+		if !lines.Scan() || !strings.Contains(normalJSON(t, lines.Text()), `"created":true`) {
+			t.Fatalf("response %d is %q (%v), want a created watch", i, lines.Text(), lines.Err())
+		}
+		_, err := io.WriteString(send, create)
+		must(t, err)
+	}
+}
+
 func TestGatewayWebsocket(t *testing.T) {
 	m := startMember(t, memberOptions{})
 	ws, _, err := websocket.DefaultDialer.DialContext(short(t), "ws"+strings.TrimPrefix(m.web.URL, "http")+"/v3/watch", nil)

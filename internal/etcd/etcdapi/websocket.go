@@ -154,6 +154,9 @@ func (a *API) limitBody(h http.Handler) http.Handler {
 					return
 				}
 				r.Body = io.NopCloser(bytes.NewReader(all))
+			} else if r.ProtoMajor == 1 && r.ContentLength != 0 && http.NewResponseController(w).EnableFullDuplex() == nil {
+				// If the stream ends first, the rest of the body must not be read as another request.
+				w.Header().Set("Connection", "close")
 			}
 			body := &messages{body: r.Body, limit: limit, cancel: cancel}
 			r = r.WithContext(context.WithValue(ctx, messagesKey{}, body))
