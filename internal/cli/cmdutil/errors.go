@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io"
 	"strings"
+	"syscall"
 
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/base/userfile"
@@ -57,6 +58,8 @@ func HintOf(err error) string {
 	var f *fault.Error
 	var h *hintedError
 	switch {
+	case errors.Is(err, syscall.EMFILE): // any step can meet the limit, and its own hint would mislead
+		return "raise the limit on open files (LimitNOFILE, or ulimit -n)"
 	case errors.As(err, &f) && f.Hint != "":
 		return f.Hint
 	case errors.As(err, &h):

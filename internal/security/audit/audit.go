@@ -32,6 +32,7 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+	"syscall"
 	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
@@ -147,6 +148,9 @@ func Open(o Options) (*Record, error) {
 	var err error
 	if r.signer, err = openSigner(o); err == nil {
 		err = r.startSegment()
+	}
+	if errors.Is(err, syscall.EMFILE) { // the log is intact
+		return nil, fmt.Errorf("audit: %w", err)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("audit: cannot append to the audit log in %s (move the directory aside to start a new log): %w", o.Dir, err)
