@@ -9,6 +9,7 @@ import (
 	"math/rand/v2"
 	"os"
 	"slices"
+	"syscall"
 	"testing"
 	"time"
 
@@ -571,5 +572,19 @@ func TestAgainstPlain(t *testing.T) {
 		if !slices.Equal(a, b) {
 			t.Fatalf("seed %d: %v and %v", seed, a, b)
 		}
+	}
+}
+
+// noDescriptors is the file system of a process that has reached its limit on open files.
+type noDescriptors struct{ vfs.FS }
+
+func (noDescriptors) Open(string, ...vfs.OpenOption) (vfs.File, error) { return nil, syscall.EMFILE }
+
+func TestScrubStopsAtOpenFileLimit(t *testing.T) {
+	t.Parallel()
+	mem, ring, fs := newFS(t)
+	writeTable(t, fs, "/data/state-1/000001.sst", fill(100000))
+	if err := Scrub(t.Context(), noDescriptors{mem}, ring, "/data", unpaced, func(f Finding) { t.Error(f) }); !errors.Is(err, syscall.EMFILE) {
+		t.Errorf("got %v, want %v", err, syscall.EMFILE)
 	}
 }

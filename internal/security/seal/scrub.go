@@ -7,6 +7,7 @@ import (
 	"os"
 	"slices"
 	"strings"
+	"syscall"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
@@ -28,7 +29,7 @@ type Finding struct {
 // keyring, temporary files left by a crash, and the torn tail of a stream.
 //
 // Each finding is passed to report and does not stop the scan. Scrub returns an error only if ctx is
-// done or a directory cannot be listed.
+// done, a directory cannot be listed, or the process has reached its limit on open files.
 func Scrub(ctx context.Context, fs vfs.FS, ring *Keyring, dir string, pace Pace, report func(Finding)) error {
 	s := &scrubber{pacer: pacer{Pace: pace, ctx: ctx}, fs: fs, ring: ring, report: report}
 	return s.dir(dir)
@@ -86,7 +87,7 @@ func (s *scrubber) dir(dir string) error {
 func extension(name string) string { return name[strings.LastIndexByte(name, '.')+1:] }
 
 // file verifies one file. If the file is a segment, next is the path of the following segment. An
-// error is returned only if ctx is done.
+// error is returned only if ctx is done or no file descriptor is free.
 func (s *scrubber) file(path, name, next string) error {
 	if name == layout.Lock || strings.HasSuffix(name, tempSuffix) {
 		return nil
@@ -106,6 +107,9 @@ func (s *scrubber) file(path, name, next string) error {
 	}
 	if s.ctx.Err() != nil {
 		return s.ctx.Err()
+	}
+	if errors.Is(err, syscall.EMFILE) { // says nothing about the file
+		return err
 	}
 	if err == nil || errors.Is(err, os.ErrNotExist) || s.ring.isWriting(place) {
 		return nil
