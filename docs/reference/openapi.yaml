@@ -1944,6 +1944,7 @@ components:
       properties:
         code: {type: string, description: 'the new recovery code, a secret; commit step only.'}
         ticket: {type: string, description: returned by the prepare step.}
+        unconfirmed: {type: boolean, description: report a code for backups as pending; commit step only.}
     admin.Connected:
       type: object
       required: [certificates]

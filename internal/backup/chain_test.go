@@ -126,3 +126,27 @@ func TestLateRecovery(t *testing.T) {
 		}
 	}
 }
+
+func TestCommitRecordsUnconfirmedCode(t *testing.T) {
+	t.Parallel()
+	l := newLeader(t)
+	change := CodeChange{Service: l.Service}
+	ticket, _, err := change.Prepare(t.Context(), l.o.System)
+	if err != nil {
+		t.Fatal(err)
+	}
+	code, key, err := seal.NewRecoveryCode()
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, step := range []string{"commit", "retry", "confirmation"} {
+		change.Unconfirmed = step != "confirmation"
+		if _, err := change.Commit(t.Context(), l.o.System, ticket, string(code.Reveal())); err != nil {
+			t.Fatal(err)
+		}
+		s, err := l.recoveryStatus(t.Context())
+		if err != nil || s.Code != key.ID() || (s.Pending == key.ID()) != change.Unconfirmed {
+			t.Errorf("status after the %s: %+v, %v", step, s, err)
+		}
+	}
+}

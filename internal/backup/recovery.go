@@ -81,6 +81,8 @@ func (s *Service) confirmActive(ctx context.Context, id string) error {
 type CodeChange struct {
 	Service *Service
 	Rotate  bool // also rotate the key that signs backups
+
+	Unconfirmed bool // record the code as pending in the transaction that activates it
 }
 
 // codeRows are the rows on which a CodeChange depends.
@@ -151,6 +153,8 @@ func (c CodeChange) Commit(ctx context.Context, who policy.Principal, ticket, co
 	switch {
 	case err != nil:
 		return nil, fault.New(fault.Invalid, err.Error())
+	case slices.Contains(rows.inForce, key.ID()) && c.Unconfirmed: // a retry is no confirmation
+		return rows.inForce, nil
 	case slices.Contains(rows.inForce, key.ID()):
 		return rows.inForce, c.Service.confirmActive(ctx, key.ID())
 	case rows.ticket() != ticket:
@@ -215,6 +219,11 @@ func (c CodeChange) replace(ctx context.Context, who policy.Principal, before co
 	}
 	if rows[RecoveryRow], err = json.Marshal(recovery); err != nil {
 		return err
+	}
+	if c.Unconfirmed && s.checkLevel(ctx, rotationLevel) == nil { // the confirmation needs this level
+		if rows[pendingRow], err = json.Marshal(pendingCode{ID: recovery.Code, Replaces: recovery.Code}); err != nil {
+			return err
+		}
 	}
 	conditions, err := s.keepOpenable(ctx, before.recovery, rows)
 	if err != nil {

@@ -8,6 +8,8 @@ import (
 type CodeStep struct {
 	Ticket string `json:"ticket,omitempty"` // returned by the prepare step
 	Code   string `json:"code,omitempty"`   // the new recovery code, a secret; commit step only
+
+	Unconfirmed bool `json:"unconfirmed,omitempty"` // report a code for backups as pending; commit step only
 }
 
 // CodeState is the response to a CodeStep. It contains no secrets.

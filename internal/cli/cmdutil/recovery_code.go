@@ -17,6 +17,7 @@ import (
 	"holdfast.dev/holdfast/internal/api"
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/api/backuptypes"
+	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/base/faultinject"
 	"holdfast.dev/holdfast/internal/base/shell"
 	"holdfast.dev/holdfast/internal/base/userfile"
@@ -47,6 +48,8 @@ type CodeChange struct {
 	before     admintypes.CodeState
 	legacy     bool // the member runs an older release that creates a code in one step
 	confirming bool // the admin has passed the code in
+
+	unconfirmed bool // the status must report the code from its activation until its confirmation
 }
 
 // NewCodeChange returns a CodeChange that calls the members of t.
@@ -154,10 +157,12 @@ func (c *CodeChange) Apply(ctx context.Context) error {
 		}
 		return nil
 	}
+	piped := c.File == nil && c.routes != api.KeyringCode && IsRelay(c.out) && !IsNullDevice(c.out) && !OnTerminal(c.cmd)
+	c.unconfirmed = piped && os.Getenv("KUBERNETES_SERVICE_HOST") != ""
 	if err := c.commit(ctx, code, key.ID()); err != nil {
 		return err
 	}
-	if c.File == nil && c.routes != api.KeyringCode && IsRelay(c.out) && !IsNullDevice(c.out) && !OnTerminal(c.cmd) {
+	if piped {
 		c.requestConfirmation(ctx, key.ID())
 	}
 	return nil
@@ -168,7 +173,7 @@ func (c *CodeChange) Apply(ctx context.Context) error {
 // which exits with 0 even if it could not save the code, so the status reports the code meanwhile.
 func (c *CodeChange) requestConfirmation(ctx context.Context, id string) {
 	next := "To check, "
-	if os.Getenv("KUBERNETES_SERVICE_HOST") != "" {
+	if c.unconfirmed { // an older member has not recorded the code during the commit
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), WithdrawTimeout)
 		defer cancel()
 		if _, err := api.SetPendingBackupCode.Call(ctx, c.Caller, backuptypes.PendingCode{ID: id}); err != nil {
@@ -212,7 +217,12 @@ func (c *CodeChange) Confirm(ctx context.Context, code string) (id string, chang
 func (c *CodeChange) commit(ctx context.Context, code, id string) error {
 	var connected atomic.Bool
 	traced := httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{GotConn: func(httptrace.GotConnInfo) { connected.Store(true) }})
-	after, err := c.routes.Commit.Call(traced, c.Caller, admintypes.CodeStep{Ticket: c.before.Ticket, Code: code})
+	step := admintypes.CodeStep{Ticket: c.before.Ticket, Code: code, Unconfirmed: c.unconfirmed}
+	after, err := c.routes.Commit.Call(traced, c.Caller, step)
+	if step.Unconfirmed && errors.Is(err, pkitypes.ErrBadRequest) { // an older member rejects the field
+		step.Unconfirmed = false
+		after, err = c.routes.Commit.Call(traced, c.Caller, step)
+	}
 	switch {
 	case err == nil && slices.Contains(after.InForce, id):
 		return nil

@@ -10,6 +10,7 @@ import (
 
 	"holdfast.dev/holdfast/internal/api"
 	"holdfast.dev/holdfast/internal/api/admintypes"
+	"holdfast.dev/holdfast/internal/backup"
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/security/policy"
 )
@@ -29,7 +30,12 @@ func serveCodeSteps(m *mux, routes api.CodeRoutes, keeper func(*call) codeKeeper
 		return admintypes.CodeState{Ticket: ticket, InForce: inForce}, err
 	})
 	serve(m, routes.Commit, func(c *call, b admintypes.CodeStep) (admintypes.CodeState, error) {
-		inForce, err := keeper(c).Commit(c.ctx, c.who, b.Ticket, b.Code)
+		k := keeper(c)
+		if change, ok := k.(backup.CodeChange); ok {
+			change.Unconfirmed = b.Unconfirmed
+			k = change
+		}
+		inForce, err := k.Commit(c.ctx, c.who, b.Ticket, b.Code)
 		return admintypes.CodeState{Ticket: b.Ticket, InForce: inForce}, err
 	})
 	serve(m, routes.Withdraw, func(c *call, b admintypes.CodeStep) (admintypes.CodeState, error) {
