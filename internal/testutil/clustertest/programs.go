@@ -78,11 +78,13 @@ func Release(t testkit.TB, commit string) string {
 }
 
 // EtcdProgram returns the original etcd, etcdctl or etcdutl. It builds the program unless
-// HOLDFAST_ETCD_PROGRAMS names a directory that contains all three.
+// HOLDFAST_ETCD_PROGRAMS names a directory that contains it.
 func EtcdProgram(t testkit.TB, name string) string {
 	t.Helper()
 	if dir := os.Getenv("HOLDFAST_ETCD_PROGRAMS"); dir != "" {
-		return absolute(t, filepath.Join(dir, name))
+		if _, err := os.Stat(filepath.Join(dir, name)); err == nil {
+			return absolute(t, filepath.Join(dir, name))
+		}
 	}
 	module := name
 	if name == "etcd" {
