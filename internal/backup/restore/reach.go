@@ -102,7 +102,7 @@ func (s *Source) gapAfter(span backupplan.Span) error {
 		choices += "Either restore the original files, or "
 	}
 	choices += "add --stop-at-gap to recover the state before the gap (without the revocations in files that cannot be read or decrypted)"
-	if spans := h.Spans(); spans[len(spans)-1].End.Index > span.End.Index {
+	if spans := h.Spans(); spans[len(spans)-1].End.Index > span.End.Index && !backupfile.NeedsOtherKey(next.Problem) {
 		later := spans[slices.IndexFunc(spans, func(x backupplan.Span) bool { return x.End.Index > span.End.Index })]
 		choices += fmt.Sprintf(", or restore the first state after it with --at %s", backupplan.Moment(later.Full[0].Time))
 	}

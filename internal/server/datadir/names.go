@@ -82,7 +82,7 @@ func (d *Dir) checkNames(c *config.Config) error {
 		case len(parts) > 0:
 			return ErrDamaged.WithHint("%s contains a member's files but no KEYRING, so they cannot be decrypted, and Holdfast will not reinitialize the directory. Restore KEYRING from a copy, or move the directory away and join as a new member", d.dir)
 		case seen >= 0 && c.Consul == nil && !d.hasEtcd():
-			return ErrForeign.WithHint("%s has no member but contains %q, which does not belong to Holdfast; use an empty directory, such as --data-dir %s", d.dir, foreign[seen], filepath.Join(d.dir, "holdfast.data"))
+			return ErrForeign.WithHint("%s has no member but contains %q, which does not belong to Holdfast. If the data disk is not mounted, mount it. Otherwise, use an empty directory, such as --data-dir %s", d.dir, foreign[seen], filepath.Join(d.dir, "holdfast.data"))
 		}
 	}
 	foreign = slices.DeleteFunc(foreign, func(name string) bool { // an agent imports these from Consul
