@@ -118,7 +118,7 @@ func TestDisabledCAStaysExposed(t *testing.T) {
 	h.check(err)
 	h.removeMemberWithCertificate()
 	if knew, err := h.Removals.Knew(t.Context()); !knew(h.lookUp("web")) || err != nil {
-		t.Errorf("the removed member knew the disabled CA: %t, %v", knew, err)
+		t.Errorf("the removed member knew the disabled CA: %t, %v", knew(h.lookUp("web")), err)
 	}
 }
 
