@@ -55,6 +55,18 @@ func (s *Store) Force(changes []Change) error {
 	return s.acknowledge(position{}) // entries missing from this directory were lost with the other members
 }
 
+// forcedUntil returns the commit index if a new cluster was forced after the index applied, and
+// otherwise 0. Until the member has replayed that far, it does not know which peers it has removed.
+func (s *Store) forcedUntil(applied uint64) uint64 {
+	commit := s.log.hard.commit
+	from, _ := s.log.Term(applied) // an unknown term is 0, which belongs to the first epoch
+	to, _ := s.log.Term(commit)
+	if applied >= commit || epochOf(from) >= epochOf(to) {
+		return 0
+	}
+	return commit
+}
+
 // Position describes the end of a log.
 type Position struct {
 	Epoch       uint64 // number of times a new cluster was forced, as far as this member knows

@@ -220,6 +220,9 @@ func (s *Store) probe(conn net.Conn) verdict {
 func (t *transport) haltOnFatalVerdict(peer uint64, v verdict) {
 	switch v {
 	case refusedRemoved:
+		if t.forcedUntil.Load() != 0 && !t.r.repair.stalled.Load() {
+			return // the peer repeats its verdict at the next dial
+		}
 		t.mu.Lock()
 		gone := t.removed[peer]
 		t.mu.Unlock()

@@ -128,6 +128,7 @@ func New(s *Store, o Options) (*Replica, error) {
 	}
 	r.peers = newTransport(r)
 	r.peers.update(state)
+	r.peers.forcedUntil.Store(r.store.forcedUntil(state.Applied))
 	r.handleInternal()
 	r.publish()
 	return r, nil

@@ -8,6 +8,7 @@ import (
 	"net"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"time"
 
@@ -40,6 +41,8 @@ type transport struct {
 	workers  sync.WaitGroup
 	ctx      context.Context
 	cancel   context.CancelFunc
+
+	forcedUntil atomic.Uint64 // see Store.forcedUntil; 0 once that index is applied
 
 	mu          sync.Mutex
 	started     bool

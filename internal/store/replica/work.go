@@ -312,6 +312,9 @@ func (r *Replica) handleApplied(a *applied) error {
 			r.logger.Info("configuration changed", "configuration", fmt.Sprintf("voters %x, learners %x", r.member.conf.GetVoters(), r.member.conf.GetLearners()))
 		}
 	}
+	if until := r.peers.forcedUntil.Load(); until != 0 && r.member.applied >= until {
+		r.peers.forcedUntil.Store(0)
+	}
 	r.log.setSnapshot(r.member.applied, r.member.conf)
 	if changed {
 		r.publish() // which requests this member serves depends on whether it is a voter
