@@ -94,3 +94,49 @@ func TestCompareEpochs(t *testing.T) {
 		}
 	}
 }
+
+// A forced member learns which peers it has removed only when it applies the forced entries.
+func TestForcedMemberIgnoresRemovalDuringReplay(t *testing.T) {
+	c := newCluster(t, 3)
+	c.put(c.leader(1, 2, 3), "a")
+	c.converge(1, 2, 3)
+	for _, n := range c.nodes {
+		if err := n.kill(); err != nil {
+			t.Fatal(err)
+		}
+	}
+	c.opened = func(s *Store) {
+		if err := s.Force([]Change{ledgerChange(Remove, Peer{ID: 2}), ledgerChange(Remove, Peer{ID: 3})}); err != nil {
+			t.Fatal(err)
+		}
+	}
+	sole, replay := c.nodes[1], make(chan struct{})
+	sole.hook = func(string) { <-replay }
+	if err := c.restart(sole, sole.fs); err != nil {
+		t.Fatal(err)
+	}
+	stopsFor := func(peer uint64) bool {
+		sole.r.peers.haltOnFatalVerdict(peer, refusedRemoved)
+		select {
+		case <-sole.r.stop:
+			return true
+		default:
+			return false
+		}
+	}
+	stopped := stopsFor(2)
+	close(replay)
+	if stopped {
+		t.Fatal("a removed peer stopped the member during the replay")
+	}
+	c.put(c.leader(1), "alone")
+	if stopsFor(2) {
+		t.Fatal("a removed peer stopped the member after the replay")
+	}
+	if !stopsFor(4) {
+		t.Fatal("after the replay, the member ignored the verdict of a peer that it had not removed")
+	}
+	if err := sole.kill(); !errors.Is(err, ErrRemoved) {
+		t.Errorf("the member exited with %v, want %v", err, ErrRemoved)
+	}
+}
