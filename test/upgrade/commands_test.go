@@ -158,6 +158,13 @@ func exchangeCommands(t *testing.T, released, today string) {
 				runCommands(t, c, c.Admin, strings.NewReplacer("$SOCKET", socket, "$DIR", testkit.TempDir(t)).Replace(script))
 			})
 		}
+		// In a pod, a piped code is committed with a field that released servers reject.
+		t.Run(name+"/pod", func(t *testing.T) {
+			t.Parallel()
+			c := clustertest.Start(t, clustertest.Server, 1, func(h *clustertest.Host) { h.Binary = binary.server })
+			c.Admin.Binary, c.Admin.Env = binary.cli, append(c.Admin.Env, "KUBERNETES_SERVICE_HOST=127.0.0.1")
+			runCommands(t, c, c.Admin, "backup recovery create\nrotate backup\nbackup manual.backup")
+		})
 		t.Run(name+"/standby", func(t *testing.T) {
 			t.Parallel()
 			c := clustertest.Start(t, clustertest.Server, 1, func(h *clustertest.Host) { h.Binary = binary.server })

@@ -56,8 +56,11 @@ func serveBackups(m *mux) {
 		code, err := c.Backups.Rotate(c.ctx, c.who)
 		return admintypes.RecoveryAnswer{Code: code}, err
 	})
-	serveCodeSteps(m, api.BackupCode, func(c *call) codeKeeper { return backup.CodeChange{Service: c.Backups} })
-	serveCodeSteps(m, api.BackupKeys, func(c *call) codeKeeper { return backup.CodeChange{Service: c.Backups, Rotate: true} })
+	for _, routes := range []api.CodeRoutes{api.BackupCode, api.BackupKeys} {
+		serveCodeSteps(m, routes, func(c *call, b admintypes.CodeStep) codeKeeper {
+			return backup.CodeChange{Service: c.Backups, Rotate: routes == api.BackupKeys, Unconfirmed: b.Unconfirmed}
+		})
+	}
 }
 
 func serveStandbys(m *mux) {

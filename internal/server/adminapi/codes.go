@@ -10,7 +10,6 @@ import (
 
 	"holdfast.dev/holdfast/internal/api"
 	"holdfast.dev/holdfast/internal/api/admintypes"
-	"holdfast.dev/holdfast/internal/backup"
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/security/policy"
 )
@@ -24,22 +23,17 @@ type codeKeeper interface {
 
 // serveCodeSteps registers the routes with which a client stores a new recovery code before the code
 // takes effect.
-func serveCodeSteps(m *mux, routes api.CodeRoutes, keeper func(*call) codeKeeper) {
-	serve(m, routes.Prepare, func(c *call, _ admintypes.CodeStep) (admintypes.CodeState, error) {
-		ticket, inForce, err := keeper(c).Prepare(c.ctx, c.who)
+func serveCodeSteps(m *mux, routes api.CodeRoutes, keeper func(*call, admintypes.CodeStep) codeKeeper) {
+	serve(m, routes.Prepare, func(c *call, b admintypes.CodeStep) (admintypes.CodeState, error) {
+		ticket, inForce, err := keeper(c, b).Prepare(c.ctx, c.who)
 		return admintypes.CodeState{Ticket: ticket, InForce: inForce}, err
 	})
 	serve(m, routes.Commit, func(c *call, b admintypes.CodeStep) (admintypes.CodeState, error) {
-		k := keeper(c)
-		if change, ok := k.(backup.CodeChange); ok {
-			change.Unconfirmed = b.Unconfirmed
-			k = change
-		}
-		inForce, err := k.Commit(c.ctx, c.who, b.Ticket, b.Code)
+		inForce, err := keeper(c, b).Commit(c.ctx, c.who, b.Ticket, b.Code)
 		return admintypes.CodeState{Ticket: b.Ticket, InForce: inForce}, err
 	})
 	serve(m, routes.Withdraw, func(c *call, b admintypes.CodeStep) (admintypes.CodeState, error) {
-		inForce, err := keeper(c).Withdraw(c.ctx, c.who, b.Ticket)
+		inForce, err := keeper(c, b).Withdraw(c.ctx, c.who, b.Ticket)
 		return admintypes.CodeState{Ticket: b.Ticket, InForce: inForce}, err
 	})
 }

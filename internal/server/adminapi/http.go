@@ -117,7 +117,7 @@ func serveAdmin(m *mux, codes *keyringCodes) *mux {
 	} {
 		register(m)
 	}
-	serveCodeSteps(m, api.KeyringCode, func(*call) codeKeeper { return codes })
+	serveCodeSteps(m, api.KeyringCode, func(*call, admintypes.CodeStep) codeKeeper { return codes })
 	m.refuseOtherModes()
 	return m
 }

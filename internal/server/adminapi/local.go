@@ -65,7 +65,7 @@ func SealHandler(hint string, do func(context.Context, admintypes.SealRequest) (
 		return do(c.ctx, b)
 	})
 	codes := &keyringCodes{ring: k.Dir, owner: k.Dir.Root(), log: k.Log, allows: func(policy.Principal) bool { return true }, administer: k.Record}
-	serveCodeSteps(m, api.KeyringCode, func(*call) codeKeeper { return codes })
+	serveCodeSteps(m, api.KeyringCode, func(*call, admintypes.CodeStep) codeKeeper { return codes })
 	m.HandleFunc("/", func(w http.ResponseWriter, _ *http.Request) {
 		writeFault(w, admintypes.ErrSealOnly.WithHint("%s", hint))
 	})
