@@ -9,6 +9,7 @@ import (
 
 	"holdfast.dev/holdfast/internal/backup/backupfile"
 	"holdfast.dev/holdfast/internal/backup/backupplan"
+	"holdfast.dev/holdfast/internal/backup/blobstore"
 )
 
 // readLater passes all data after the restore point to l.Carryover: the rest of the restored history
@@ -61,8 +62,7 @@ func (s *Source) readLaterManual(ctx context.Context, l *Loaded, clusters []uint
 			l.Known = f.Time
 			break
 		}
-		l.Unreadable = append(l.Unreadable, Interval{From: l.Known, Until: f.Time, Reason: fmt.Sprintf("%q: %s", f.File, backupplan.Reason(fileErr)),
-			NeedsCode: backupfile.NeedsOtherKey(fileErr)})
+		l.Unreadable = append(l.Unreadable, Interval{From: l.Known, Until: f.Time, Reason: fmt.Sprintf("%q: %s", f.File, backupplan.Reason(fileErr)), Cause: fileErr})
 	}
 	return nil
 }
@@ -191,12 +191,16 @@ func (w *laterWalk) catchUp(ctx context.Context, need, limit uint64) error {
 	return nil
 }
 
-// failed records why f is unreadable. A wrong code takes precedence, because an admin can correct it.
+// failed records why f is unreadable. A cause that an admin can correct takes precedence.
 func (w *laterWalk) failed(f *backupplan.File) {
-	if w.cause == nil || backupfile.NeedsOtherKey(f.Problem) && !backupfile.NeedsOtherKey(w.cause) {
+	if w.cause == nil || MayBeIntact(f.Problem) && !MayBeIntact(w.cause) {
 		w.cause = fileError(f, "")
 	}
 }
+
+// MayBeIntact reports whether a file that failed with err could still be read, with another key or
+// once the destination delivers it.
+func MayBeIntact(err error) bool { return backupfile.NeedsOtherKey(err) || blobstore.Withheld(err) }
 
 // skipped records that the entries between the newest file read and until are missing.
 func (w *laterWalk) skipped(until time.Time) {
@@ -204,6 +208,6 @@ func (w *laterWalk) skipped(until time.Time) {
 	if w.cause != nil {
 		reason = backupplan.Reason(w.cause)
 	}
-	w.l.Unreadable = append(w.l.Unreadable, Interval{From: w.l.Known, Until: until, Reason: reason, NeedsCode: backupfile.NeedsOtherKey(w.cause)})
+	w.l.Unreadable = append(w.l.Unreadable, Interval{From: w.l.Known, Until: until, Reason: reason, Cause: w.cause})
 	w.incomplete = true
 }

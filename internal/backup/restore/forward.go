@@ -20,8 +20,8 @@ import (
 type Interval struct {
 	From, Until time.Time
 	Reason      string
-	Covered     bool // a later full backup was read that includes the changes of this period
-	NeedsCode   bool // a file of this period is encrypted for another recovery code or identity
+	Cause       error // why a file of this period is unreadable; nil if files are only missing
+	Covered     bool  // a later full backup was read that includes the changes of this period
 }
 
 // Carryover collects forward-only state, such as keys and revocations, from the backups after the

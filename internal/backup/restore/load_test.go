@@ -199,7 +199,7 @@ func TestGap(t *testing.T) {
 			s.refuses(Options{StopAtGap: true, MinRevision: last.revision}, ErrNothing, "--min-revision")
 			s.restores(Options{Time: a.time}, "a")
 			l := s.restores(Options{Revision: a.revision}, "a")
-			if u := l.Unreadable; len(u) != 1 || u[0].Covered || u[0].NeedsCode || u[0].From.After(b.time) || u[0].Until.Before(b.time) || l.Known.Before(last.time) {
+			if u := l.Unreadable; len(u) != 1 || u[0].Covered || MayBeIntact(u[0].Cause) || u[0].From.After(b.time) || u[0].Until.Before(b.time) || l.Known.Before(last.time) {
 				t.Errorf("unreadable %+v, known until %v", u, l.Known)
 			}
 		})
@@ -287,13 +287,13 @@ func TestSeveralCodes(t *testing.T) {
 	first, second := backupfile.Keys{Code: &s.codes[0]}, backupfile.Keys{Code: &s.codes[1]}
 	s.restores(Options{Keys: second}, "a b")
 	s.refuses(Options{Keys: first}, backupfile.ErrWrongCode, "--stop-at-gap")
-	if l := s.restores(Options{Keys: first, Time: a.time}, "a"); len(l.Unreadable) != 1 || !l.Unreadable[0].NeedsCode || !strings.Contains(l.Unreadable[0].Reason, "recovery code") {
+	if l := s.restores(Options{Keys: first, Time: a.time}, "a"); len(l.Unreadable) != 1 || !backupfile.NeedsOtherKey(l.Unreadable[0].Cause) || !strings.Contains(l.Unreadable[0].Reason, "recovery code") {
 		t.Errorf("with the first code: %+v", l.Unreadable)
 	}
 	identity, err := age.GenerateX25519Identity()
 	check(t, err)
 	first.Identities = []age.Identity{identity}
-	if l := s.restores(Options{Keys: first, Time: a.time}, "a"); len(l.Unreadable) != 1 || !l.Unreadable[0].NeedsCode {
+	if l := s.restores(Options{Keys: first, Time: a.time}, "a"); len(l.Unreadable) != 1 || !backupfile.NeedsOtherKey(l.Unreadable[0].Cause) {
 		t.Errorf("with the first code and an identity: %+v", l.Unreadable)
 	}
 	if l := s.restores(Options{Time: a.time}, "a"); len(l.Unreadable) != 0 {

@@ -11,6 +11,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"holdfast.dev/holdfast/internal/api/admintypes"
+	"holdfast.dev/holdfast/internal/backup/backupfile"
 	"holdfast.dev/holdfast/internal/backup/restore"
 	"holdfast.dev/holdfast/internal/base/config"
 	"holdfast.dev/holdfast/internal/base/userfile"
@@ -28,7 +29,7 @@ type restoreFlags struct {
 	drill  bool
 	output string
 
-	withoutLaterCodes bool // set by --stop-at-gap
+	acceptUnread bool // set by --stop-at-gap
 }
 
 func (f *restoreFlags) define(cmd *cobra.Command) {
@@ -40,7 +41,7 @@ func (f *restoreFlags) define(cmd *cobra.Command) {
 }
 
 func (f *restoreFlags) options() (*rebuild.RestoreOptions, error) {
-	o := &rebuild.RestoreOptions{SkipLaterRevocations: f.skip, Drill: f.drill, WithoutLaterCodes: f.withoutLaterCodes}
+	o := &rebuild.RestoreOptions{SkipLaterRevocations: f.skip, Drill: f.drill, AcceptUnread: f.acceptUnread}
 	for _, name := range f.crls {
 		text, err := userfile.ReadFile(name, pemfile.MaxSize)
 		if err != nil {
@@ -228,7 +229,7 @@ func printUnreadable(w io.Writer, c *config.Config, r *rebuild.Restored) {
 		}
 		fmt.Fprintf(w, "  - from %s until %s: %s\n    %s\n", timeOr(i.From, "an unknown time"), timeOr(i.Until, "an unknown time"), i.Reason, effect)
 	}
-	if slices.ContainsFunc(r.Unreadable, func(i restore.Interval) bool { return !i.Covered && i.NeedsCode }) {
+	if slices.ContainsFunc(r.Unreadable, func(i restore.Interval) bool { return !i.Covered && backupfile.NeedsOtherKey(i.Cause) }) {
 		fmt.Fprintln(w, "if you have the missing recovery code, do not start this member: move its data away, and restore again with one --code-file for each code")
 	}
 }

@@ -233,7 +233,7 @@ func readCodes(name string) (codes []seal.Secret, err error) {
 // A wrong code also looks like a gap, but stopping there would lose all writes since a rotation.
 func adviseManual(err error, at string) error {
 	if errors.Is(err, errLaterUnread) {
-		return fault.Advise(err, errLaterUnread.WithHint("after a rotation, %s. To restore anyway, stop this member and run `holdfast restore` on its host, with the same --history and --at, and with --stop-at-gap", allCodesHint))
+		return fault.Advise(err, errLaterUnread.WithHint("after a rotation, %s. For the other choices, stop this member and run `holdfast restore` on its host, with the same --history and --at", allCodesHint))
 	}
 	if errors.Is(err, backupfile.ErrWrongCode) {
 		if at != "" {

@@ -12,6 +12,7 @@ import (
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/api/backuptypes"
 	"holdfast.dev/holdfast/internal/backup"
+	"holdfast.dev/holdfast/internal/backup/backupfile"
 	"holdfast.dev/holdfast/internal/backup/restore"
 	"holdfast.dev/holdfast/internal/base/config"
 	"holdfast.dev/holdfast/internal/base/fault"
@@ -54,9 +55,26 @@ type RestoreOptions struct {
 	CRLs                 [][]byte // contents of CRL files whose entries are also revoked
 	SkipLaterRevocations bool     // ignore revocations in later backups
 	Drill                bool     // see Restored.Drill
-	WithoutLaterCodes    bool     // restore even if later backups need a recovery code that is missing
+	AcceptUnread         bool     // give up later backups that cannot be read, even if they may be intact
 
 	needsLater bool // also fail if later backups are missing or corrupt, because no admin sees a report
+}
+
+// checkLater fails if the restore would lose revocations and keys that the backups may still hold.
+// Missing and corrupt files are only reported, because no later attempt could read them.
+func (o *RestoreOptions) checkLater(unreadable []restore.Interval) error {
+	for _, i := range unreadable {
+		if i.Covered || o.AcceptUnread || o.Drill || !o.needsLater && !restore.MayBeIntact(i.Cause) {
+			continue
+		}
+		hint := "make the file readable, and try again. If that is impossible, see docs/reference/restore.md#limits"
+		if backupfile.NeedsOtherKey(i.Cause) {
+			hint = "pass every later recovery code, each with --code-file (`holdfast backup list FROM` identifies them). " +
+				"Only if a code is lost, add --stop-at-gap, which gives up the revocations and KMS keys in its backups"
+		}
+		return fmt.Errorf("%w: %s", errLaterUnread.WithHint("%s", hint), i.Reason)
+	}
+	return nil
 }
 
 // Restore creates the first member of a new cluster from a backup, in an empty data directory.
@@ -84,11 +102,8 @@ func (b *Builder) restore(ctx context.Context, f *bootstrap.Member, from *restor
 		if r.Loaded, err = from.Load(ctx, e); err != nil {
 			return err
 		}
-		for _, i := range r.Unreadable {
-			if !i.Covered && (o.needsLater || i.NeedsCode && !o.WithoutLaterCodes && !o.Drill) {
-				return fmt.Errorf("%w: %s", errLaterUnread.WithHint("pass every later recovery code, each with --code-file (`holdfast backup list FROM` identifies them). "+
-					"Only if a code is lost, add --stop-at-gap, which gives up the revocations and KMS keys in its backups"), i.Reason)
-			}
+		if err := o.checkLater(r.Unreadable); err != nil {
+			return err
 		}
 		if err := b.carryOver(e, r, o); err != nil {
 			return err

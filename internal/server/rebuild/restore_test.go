@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"net/http"
 	"os"
@@ -20,6 +21,7 @@ import (
 	"holdfast.dev/holdfast/internal/api/backuptypes"
 	"holdfast.dev/holdfast/internal/backup/backupfile"
 	"holdfast.dev/holdfast/internal/backup/restore"
+	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/base/layout"
 	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/seal"
@@ -180,6 +182,15 @@ func laterState(m *inprocess.Member, place string) {
 	testkit.Check(m.T, os.WriteFile(filepath.Join(place, name.String()), data, 0o600))
 }
 
+// awaitBackup waits until the scheduled backups cover the given time.
+func awaitBackup(m *inprocess.Member, since time.Time) {
+	m.T.Helper()
+	testkit.Until(m.T, "an incremental backup", func() bool {
+		s, _ := api.BackupStatus.Call(m.T.Context(), m, api.None{})
+		return s.Progress != nil && s.Progress.Covered.After(since)
+	})
+}
+
 // TestMoments restores moments between whole states: by time and by revision, with later revocations.
 func TestMoments(t *testing.T) {
 	t.Parallel()
@@ -190,24 +201,16 @@ func TestMoments(t *testing.T) {
 	code := m.RecoveryCode()
 	place := filepath.Join(t.TempDir(), "backups")
 	inprocess.Call(t, m, api.SetSchedule, backuptypes.ScheduleRequest{To: place, Every: 86400, Log: 1, Keep: 86400})
-	covered := func(since time.Time) {
-		t.Helper()
-		testkit.Until(t, "a copy of the log", func() bool {
-			s, _ := api.BackupStatus.Call(t.Context(), m, api.None{})
-			return s.Progress != nil && s.Progress.Covered.After(since)
-		})
-
-	}
-	covered(time.Time{})
+	awaitBackup(m, time.Time{})
 	inprocess.Put(t, cl, "k", "first")
 	inprocess.Put(t, cl, "k", "second")
-	covered(time.Now())
+	awaitBackup(m, time.Now())
 	moment := time.Now()
 	_, victim := m.IssueTLS(certs.Request{Profile: certs.ClientProfile, CommonName: "app"})
 	inprocess.Call(t, m, api.Revoke.At("client"), admintypes.RevokeBody{Serial: victim.Serial})
 	inprocess.Put(t, cl, "k", "third")
 	last := time.Now()
-	covered(last)
+	awaitBackup(m, last)
 	laterState(m, place)
 	m.Stop()
 
@@ -249,7 +252,57 @@ func TestMoments(t *testing.T) {
 	}
 }
 
-// TestRestoreEtcd does the same for a cluster of `holdfast etcd`, which stores no secrets.
+func TestRestoreWithUnreadableLaterFiles(t *testing.T) {
+	t.Parallel()
+	m := inprocess.NewServer(t, "one")
+	m.Start()
+	code := m.RecoveryCode()
+	original := filepath.Join(t.TempDir(), "backups")
+	inprocess.Call(t, m, api.SetSchedule, backuptypes.ScheduleRequest{To: original, Every: 86400, Log: 1, Keep: 86400})
+	for _, value := range []string{"first", "second", "third"} { // revisions 2 to 4
+		inprocess.Put(t, m.Client(), "k", value)
+		awaitBackup(m, time.Now())
+	}
+	m.Stop()
+
+	corrupt := func(name string) error { return os.WriteFile(name, []byte("garbage"), 0o600) }
+	// Even root cannot read a directory as a file.
+	withhold := func(name string) error { return errors.Join(os.Remove(name), os.Mkdir(name, 0o700)) }
+	for name, c := range map[string]struct {
+		fault   func(name string) error
+		o       rebuild.RestoreOptions
+		refused bool
+	}{
+		"withheld":                      {fault: withhold, refused: true},
+		"withheld, revocations skipped": {fault: withhold, o: rebuild.RestoreOptions{SkipLaterRevocations: true}, refused: true},
+		"withheld, loss accepted":       {fault: withhold, o: rebuild.RestoreOptions{AcceptUnread: true}},
+		"withheld, drill":               {fault: withhold, o: rebuild.RestoreOptions{Drill: true}},
+		"corrupt":                       {fault: corrupt},
+		"missing":                       {fault: os.Remove},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			dir, next := t.TempDir(), inprocess.NewServer(t, "two")
+			testkit.Check(t, os.CopyFS(dir, os.DirFS(original)))
+			from, err := restore.Find(t.Context(), restore.Options{From: dir, Revision: 2, Keys: backupfile.Keys{Code: code}, Getenv: os.Getenv})
+			testkit.Check(t, err)
+			files, err := filepath.Glob(filepath.Join(dir, "*.log.age"))
+			testkit.Check(t, err)
+			testkit.Check(t, c.fault(files[len(files)-1]))
+			r, err := rebuild.Restore(t.Context(), next.Config, next.Env, from, &c.o)
+			if !c.refused {
+				testkit.Check(t, err)
+				if len(r.Unreadable) != 1 || r.Unreadable[0].Covered {
+					t.Errorf("got the unreadable intervals %+v, want one that is not covered", r.Unreadable)
+				}
+			} else if err == nil || !strings.Contains(err.Error(), "would undo their revocations") || strings.Contains(fault.From(err).Hint, "--stop-at-gap") {
+				t.Errorf("got %v, want a refusal that does not suggest a gap", err)
+			}
+		})
+	}
+}
+
+// TestRestoreEtcd restores a cluster of `holdfast etcd`, which stores no secrets.
 func TestRestoreEtcd(t *testing.T) {
 	t.Parallel()
 	m := inprocess.NewEtcd(t, 1)[0]
