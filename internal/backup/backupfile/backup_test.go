@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/iotest"
 	"time"
 
 	"filippo.io/age"
@@ -107,6 +108,22 @@ func TestNothingIsReadable(t *testing.T) {
 	for _, secret := range []string{"canary", "the cluster secret", "AGE-SECRET-KEY", string(c.code.Reveal())} {
 		if bytes.Contains(file, []byte(secret)) {
 			t.Errorf("%q stands in the file", secret)
+		}
+	}
+}
+
+func TestReadErrorIsNotCorruption(t *testing.T) {
+	t.Parallel()
+	c := newCluster(t)
+	file := write(t, c.options(), long())
+	for n := 0; n < len(file); n += len(file) / 20 {
+		r, err := Open(io.MultiReader(bytes.NewReader(file[:n]), iotest.ErrReader(io.ErrClosedPipe)), Keys{Code: &c.code})
+		if err == nil {
+			err = r.Finish()
+			r.Close()
+		}
+		if !errors.Is(err, io.ErrClosedPipe) {
+			t.Errorf("after %d of %d bytes: got %v, want the read error", n, len(file), err)
 		}
 	}
 }

@@ -3,6 +3,7 @@ package backupfile
 import (
 	"bufio"
 	"bytes"
+	"cmp"
 	"crypto/ed25519"
 	"crypto/sha512"
 	"encoding/base64"
@@ -62,7 +63,7 @@ func Open(r io.Reader, k Keys) (*Reader, error) {
 	s.digest.Write(o.head)
 	out := &Reader{Info: o.header.Info, signed: s, identity: o.identity}
 	if out.Secrets, err = readSecrets(s); err != nil {
-		return nil, err
+		return nil, cmp.Or(src.err, err)
 	}
 	out.body, err = zstd.NewReader(s, zstd.WithDecoderMaxWindow(2*windowBytes), zstd.WithDecoderLowmem(true))
 	return out, err

@@ -30,9 +30,11 @@ func List(ctx context.Context, store blobstore.Store, destination string, now ti
 		}
 		l.Clusters = append(l.Clusters, listed)
 	}
-	var unusable []backuptypes.UnusableFile
+	var unusable []UnusableManual
 	l.Manual, unusable, err = p.Manual(ctx, store)
-	l.Unusable = append(l.Unusable, unusable...)
+	for _, f := range unusable {
+		l.Unusable = append(l.Unusable, backuptypes.UnusableFile{File: f.Name, Reason: Reason(f.Problem)})
+	}
 	return l, err
 }
 
@@ -89,9 +91,15 @@ func listed(name string, size int64, i *backupfile.Info) backuptypes.ListedFile 
 	}
 }
 
+// UnusableManual is a file that appears to be a manual backup, but cannot be used.
+type UnusableManual struct {
+	blobstore.Object
+	Problem error
+}
+
 // Manual reads the headers of the files that were not written by a schedule, and returns the full
 // backups among them, oldest first.
-func (p *Plan) Manual(ctx context.Context, store blobstore.Store) (manual []backuptypes.ListedFile, unusable []backuptypes.UnusableFile, err error) {
+func (p *Plan) Manual(ctx context.Context, store blobstore.Store) (manual []backuptypes.ListedFile, unusable []UnusableManual, err error) {
 	type result struct {
 		blobstore.Object
 		info backupfile.Info
@@ -120,7 +128,7 @@ func (p *Plan) Manual(ctx context.Context, store blobstore.Store) (manual []back
 			manual = append(manual, listed(r.Name, r.Bytes, &r.info))
 		case r.err == nil:
 		case strings.HasSuffix(r.Name, ".backup") || r.Bytes > 0 && errors.Is(r.err, backupfile.ErrCorrupt):
-			unusable = append(unusable, backuptypes.UnusableFile{File: r.Name, Reason: Reason(r.err)})
+			unusable = append(unusable, UnusableManual{r.Object, r.err})
 		}
 	}
 	slices.SortStableFunc(manual, func(a, b backuptypes.ListedFile) int { return a.Time.Compare(b.Time) })

@@ -33,13 +33,28 @@ func (s *Source) readLater(ctx context.Context, l *Loaded, after uint64) error {
 			return err
 		}
 	}
-	return s.readLaterManual(ctx, l, clusters, keys)
+	if err := s.readLaterManual(ctx, l, clusters, keys); err != nil {
+		return err
+	}
+	for _, c := range s.plan.Clusters {
+		// Only the header of a full backup shows whether a cluster continues the restored cluster.
+		identified := slices.ContainsFunc(c.Histories, func(h *backupplan.History) bool { return len(h.Full()) > 0 })
+		if f := c.Newest().Withheld((*backupplan.File).Full); f != nil && !identified && c.Newest().Until().After(l.Known) {
+			l.addUnreadable(c.Newest().Until(), fileError(f, ""))
+		}
+	}
+	return nil
+}
+
+// addUnreadable records that the backups between the newest file read and until are unreadable.
+func (l *Loaded) addUnreadable(until time.Time, cause error) {
+	l.Unreadable = append(l.Unreadable, Interval{From: l.Known, Until: until, Cause: cause})
 }
 
 // readLaterManual reads the newest manual backup of the given clusters, if it is newer than all
 // readable scheduled backups.
 func (s *Source) readLaterManual(ctx context.Context, l *Loaded, clusters []uint64, keys backupfile.Keys) error {
-	manual, _, err := s.plan.Manual(ctx, s.store)
+	manual, unusable, err := s.plan.Manual(ctx, s.store)
 	if err != nil {
 		return err
 	}
@@ -62,7 +77,12 @@ func (s *Source) readLaterManual(ctx context.Context, l *Loaded, clusters []uint
 			l.Known = f.Time
 			break
 		}
-		l.Unreadable = append(l.Unreadable, Interval{From: l.Known, Until: f.Time, Reason: fmt.Sprintf("%q: %s", f.File, backupplan.Reason(fileErr)), Cause: fileErr})
+		l.addUnreadable(f.Time, fmt.Errorf("%q: %w", f.File, fileErr))
+	}
+	for _, f := range unusable {
+		if f.Modified.After(l.Known) {
+			l.addUnreadable(f.Modified, fmt.Errorf("%q: %w", f.Name, f.Problem))
+		}
 	}
 	return nil
 }
@@ -176,6 +196,9 @@ func (w *laterWalk) catchUp(ctx context.Context, need, limit uint64) error {
 		}
 		if f.Problem != nil {
 			w.failed(f)
+			if n := len(w.l.Unreadable); w.incomplete { // f would have covered that interval
+				w.l.Unreadable[n-1].Cause = mainCause(w.l.Unreadable[n-1].Cause, w.cause)
+			}
 			continue
 		}
 		if f.Index > w.at && (!w.fresh || w.cause != nil) {
@@ -191,23 +214,28 @@ func (w *laterWalk) catchUp(ctx context.Context, need, limit uint64) error {
 	return nil
 }
 
-// failed records why f is unreadable. A cause that an admin can correct takes precedence.
+// failed records why f is unreadable.
 func (w *laterWalk) failed(f *backupplan.File) {
-	if w.cause == nil || MayBeIntact(f.Problem) && !MayBeIntact(w.cause) {
+	if w.cause == nil {
 		w.cause = fileError(f, "")
+	} else {
+		w.cause = mainCause(w.cause, fileError(f, ""))
 	}
 }
 
-// MayBeIntact reports whether a file that failed with err could still be read, with another key or
-// once the destination delivers it.
-func MayBeIntact(err error) bool { return backupfile.NeedsOtherKey(err) || blobstore.Withheld(err) }
+// mainCause selects the cause that is reported for several unreadable files. A cause that an admin
+// can correct takes precedence.
+func mainCause(first, next error) error {
+	switch {
+	case blobstore.Withheld(first):
+	case blobstore.Withheld(next), backupfile.NeedsOtherKey(next) && !backupfile.NeedsOtherKey(first):
+		return next
+	}
+	return first
+}
 
 // skipped records that the entries between the newest file read and until are missing.
 func (w *laterWalk) skipped(until time.Time) {
-	reason := "files are missing"
-	if w.cause != nil {
-		reason = backupplan.Reason(w.cause)
-	}
-	w.l.Unreadable = append(w.l.Unreadable, Interval{From: w.l.Known, Until: until, Reason: reason, Cause: w.cause})
+	w.l.addUnreadable(until, w.cause)
 	w.incomplete = true
 }

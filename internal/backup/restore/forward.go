@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"holdfast.dev/holdfast/internal/backup/backupfile"
+	"holdfast.dev/holdfast/internal/backup/backupplan"
 	"holdfast.dev/holdfast/internal/pki/carryover"
 	"holdfast.dev/holdfast/internal/store/access"
 	"holdfast.dev/holdfast/internal/store/caspace"
@@ -19,9 +20,16 @@ import (
 // Interval is a period after the restore point whose backups could not be read.
 type Interval struct {
 	From, Until time.Time
-	Reason      string
 	Cause       error // why a file of this period is unreadable; nil if files are only missing
 	Covered     bool  // a later full backup was read that includes the changes of this period
+}
+
+// Reason describes i.Cause.
+func (i Interval) Reason() string {
+	if i.Cause == nil {
+		return "files are missing"
+	}
+	return backupplan.Reason(i.Cause)
 }
 
 // Carryover collects forward-only state, such as keys and revocations, from the backups after the

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"time"
 
 	"holdfast.dev/holdfast/internal/backup/backupfile"
@@ -209,13 +210,20 @@ func (s *Source) loadBase(ctx context.Context, read func(io.Reader) (state.Snaps
 			return nil, err
 		}
 		if base.Problem == nil {
-			for _, err := range skipped {
-				s.o.Note("using an earlier full backup instead of " + backupplan.Reason(err))
-			}
+			s.noteUnusableAfter(base)
 			l.Skipped = skipped
 			return l, nil
 		}
 		skipped = append(skipped, fileError(base, ""))
+	}
+}
+
+// noteUnusableAfter names the full backups that could have replaced base if they were usable.
+func (s *Source) noteUnusableAfter(base *backupplan.File) {
+	for _, f := range s.history.Files[slices.Index(s.history.Files, base):] {
+		if f.Full() && f.Problem != nil && (s.o.Time.IsZero() || !f.Time.After(s.o.Time)) {
+			s.o.Note("using an earlier full backup instead of " + backupplan.Reason(fileError(f, "")))
+		}
 	}
 }
 

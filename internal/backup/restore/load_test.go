@@ -10,6 +10,7 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -199,7 +200,7 @@ func TestGap(t *testing.T) {
 			s.refuses(Options{StopAtGap: true, MinRevision: last.revision}, ErrNothing, "--min-revision")
 			s.restores(Options{Time: a.time}, "a")
 			l := s.restores(Options{Revision: a.revision}, "a")
-			if u := l.Unreadable; len(u) != 1 || u[0].Covered || MayBeIntact(u[0].Cause) || u[0].From.After(b.time) || u[0].Until.Before(b.time) || l.Known.Before(last.time) {
+			if u := l.Unreadable; len(u) != 1 || u[0].Covered || backupfile.NeedsOtherKey(u[0].Cause) || blobstore.Withheld(u[0].Cause) || u[0].From.After(b.time) || u[0].Until.Before(b.time) || l.Known.Before(last.time) {
 				t.Errorf("unreadable %+v, known until %v", u, l.Known)
 			}
 		})
@@ -230,21 +231,71 @@ func TestUnreadableFileIsNoGap(t *testing.T) {
 		from.store = refusing{from.store, filepath.Base(b.file)}
 		return from.Verify(t.Context(), mvcc.NewPicker(mvcc.SpaceCA, nil))
 	}
-	var hint string
 	for _, o := range []Options{{}, {StopAtGap: true}} {
 		_, err := verify(o)
 		if !errors.Is(err, fs.ErrPermission) {
 			t.Fatalf("%+v: got %v, want %v", o, err, fs.ErrPermission)
 		}
-		if hint = fault.From(err).Hint; !strings.Contains(hint, "try again") || strings.Contains(hint, "--stop-at-gap") {
+		if hint := fault.From(err).Hint; !strings.Contains(hint, "try again") || strings.Contains(hint, "--stop-at-gap") {
 			t.Errorf("%+v: got the hint %q, want the advice to try again, and no gap", o, hint)
 		}
 	}
-	_, moment, _ := strings.Cut(hint, "--at ")
-	target, err := backupplan.ParsePointInTime(moment, s.now())
-	check(t, err)
-	if l, err := verify(Options{Time: target.Time}); err != nil || l.Revision != a.revision {
-		t.Errorf("following %q: got %+v and %v, want revision %d", hint, l, err, a.revision)
+	if l, err := verify(Options{Time: a.time}); err != nil || l.Revision != a.revision {
+		t.Errorf("before the file: got %+v and %v, want revision %d", l, err, a.revision)
+	}
+}
+
+// The revocations in a withheld file are not lost yet, so no other problem may hide such a file.
+func TestWithheldLaterFileIsReported(t *testing.T) {
+	t.Parallel()
+	for name, withhold := range map[string]func(*scheduled) (file string){
+		"after a gap": func(s *scheduled) string {
+			b, c := s.write("b"), s.write("c")
+			check(s.t, os.Remove(b.file))
+			return c.file
+		},
+		"after a missing code": func(s *scheduled) string {
+			s.newCode()
+			s.write("b")
+			return s.write("c").file
+		},
+		"full backup that would cover a gap": func(s *scheduled) string {
+			b, _, full, _ := s.write("b"), s.write("c"), s.nextDay(), s.write("d")
+			check(s.t, os.Remove(b.file))
+			return full
+		},
+		"manual backup": func(s *scheduled) string {
+			file, later := filepath.Join(s.dir, "manual.backup"), s.now().Add(time.Hour)
+			check(s.t, os.WriteFile(file, []byte("unread"), 0o600))
+			check(s.t, os.Chtimes(file, later, later))
+			return file
+		},
+		"possible successor": func(s *scheduled) string {
+			name := backupfile.Name{Kind: backupfile.KindState, Cluster: s.cluster + 1, Index: 1, Time: s.now().Add(time.Hour)}
+			check(s.t, os.WriteFile(filepath.Join(s.dir, name.String()), make([]byte, 4096), 0o600))
+			return name.String()
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			s := newScheduled(t)
+			a := s.write("a")
+			file := filepath.Base(withhold(s))
+			from, err := Find(t.Context(), Options{From: s.dir, Now: s.now, Cluster: s.cluster, Revision: a.revision, Keys: backupfile.Keys{Code: &s.codes[0]}})
+			check(t, err)
+			from.store = refusing{from.store, file}
+			from.plan, err = backupplan.Read(t.Context(), from.store, "")
+			check(t, err)
+			from.cluster = from.plan.Clusters[0]
+			from.history = from.cluster.Histories[0]
+			l, err := from.Load(t.Context(), memoryEngine(t))
+			check(t, err)
+			if !slices.ContainsFunc(l.Unreadable, func(i Interval) bool {
+				return !i.Covered && blobstore.Withheld(i.Cause) && strings.Contains(i.Reason(), file)
+			}) {
+				t.Errorf("got %+v, want an interval in which %s is withheld", l.Unreadable, file)
+			}
+		})
 	}
 }
 
@@ -257,6 +308,11 @@ func TestCorruptFullBackup(t *testing.T) {
 	flipBit(t, full)
 	if l := s.restores(Options{}, "a b"); len(l.Skipped) != 1 || !errors.Is(l.Skipped[0], backupfile.ErrCorrupt) {
 		t.Errorf("skipped %v", l.Skipped)
+	}
+	check(t, os.Truncate(full, 100)) // the plan already rejects such a file
+	var notes string
+	if s.restores(Options{Note: func(text string) { notes += text }}, "a b"); !strings.Contains(notes, filepath.Base(full)) {
+		t.Errorf("got the notes %q, want the name of the truncated file", notes)
 	}
 }
 
@@ -287,7 +343,7 @@ func TestSeveralCodes(t *testing.T) {
 	first, second := backupfile.Keys{Code: &s.codes[0]}, backupfile.Keys{Code: &s.codes[1]}
 	s.restores(Options{Keys: second}, "a b")
 	s.refuses(Options{Keys: first}, backupfile.ErrWrongCode, "--stop-at-gap")
-	if l := s.restores(Options{Keys: first, Time: a.time}, "a"); len(l.Unreadable) != 1 || !backupfile.NeedsOtherKey(l.Unreadable[0].Cause) || !strings.Contains(l.Unreadable[0].Reason, "recovery code") {
+	if l := s.restores(Options{Keys: first, Time: a.time}, "a"); len(l.Unreadable) != 1 || !backupfile.NeedsOtherKey(l.Unreadable[0].Cause) || !strings.Contains(l.Unreadable[0].Reason(), "recovery code") {
 		t.Errorf("with the first code: %+v", l.Unreadable)
 	}
 	identity, err := age.GenerateX25519Identity()

@@ -19,6 +19,9 @@ import (
 // ErrGap means that later files exist but cannot be applied, because earlier files are missing.
 var ErrGap = fault.New(fault.Conflict, "the backups have a gap")
 
+// GiveUpWithheld tells an admin how to restore without a file that the destination does not deliver.
+const GiveUpWithheld = "Only if the file can never be read again, give up its contents: copy the other files to a new directory, and restore from there"
+
 // checkPlan fails early, before any content is read, if the plan shows that the restore cannot
 // succeed.
 func (s *Source) checkPlan() error {
@@ -92,7 +95,7 @@ func (s *Source) mayStopAfter(span backupplan.Span) bool {
 func (s *Source) gapAfter(span backupplan.Span) error {
 	h := s.history
 	if f := s.withheldAfter(span); f != nil {
-		return fileError(f, fmt.Sprintf(". Only if the file can never be read again, give up the writes until %s with --at %s", backupplan.Moment(h.Until()), backupplan.Moment(span.Until)))
+		return fileError(f, ". "+GiveUpWithheld)
 	}
 	choices := fmt.Sprintf(". The backups are contiguous until %s, but later files extend to %s. ", backupplan.Moment(span.Until), backupplan.Moment(h.Until()))
 	next := h.Files[slices.IndexFunc(h.Files, func(f *backupplan.File) bool { return f.Index > span.End.Index })]

@@ -93,7 +93,7 @@ func NewRestore() *cobra.Command {
 		if err := refuseUnusableRestore(c, clustercmd.ServiceDefaults()); err != nil {
 			return err
 		}
-		how.acceptUnread = o.stopAtGap
+		how.withoutLaterCodes = o.stopAtGap
 		if r, err = runRestore(cmd, c, from, how, p); err != nil {
 			return err
 		}

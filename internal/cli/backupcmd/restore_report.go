@@ -29,7 +29,7 @@ type restoreFlags struct {
 	drill  bool
 	output string
 
-	acceptUnread bool // set by --stop-at-gap
+	withoutLaterCodes bool // set by --stop-at-gap
 }
 
 func (f *restoreFlags) define(cmd *cobra.Command) {
@@ -41,7 +41,7 @@ func (f *restoreFlags) define(cmd *cobra.Command) {
 }
 
 func (f *restoreFlags) options() (*rebuild.RestoreOptions, error) {
-	o := &rebuild.RestoreOptions{SkipLaterRevocations: f.skip, Drill: f.drill, AcceptUnread: f.acceptUnread}
+	o := &rebuild.RestoreOptions{SkipLaterRevocations: f.skip, Drill: f.drill, WithoutLaterCodes: f.withoutLaterCodes}
 	for _, name := range f.crls {
 		text, err := userfile.ReadFile(name, pemfile.MaxSize)
 		if err != nil {
@@ -86,7 +86,7 @@ func newRestoreReport(c *config.Config, r *rebuild.Restored) restoreReport {
 		RootKey: r.RootKey, Expired: r.Expired, Drill: r.Drill, WasReadOnly: r.WasReadOnly, Standbys: append([]string{}, r.Standbys...), Schedule: r.ScheduleCommand,
 	}
 	for _, i := range r.Unreadable {
-		out.Unreadable = append(out.Unreadable, unreadableInterval{i.From.UTC(), i.Until.UTC(), i.Reason, i.Covered})
+		out.Unreadable = append(out.Unreadable, unreadableInterval{i.From.UTC(), i.Until.UTC(), i.Reason(), i.Covered})
 	}
 	if r.Recovery != nil {
 		out.RecoveryCode = r.Recovery.Code
@@ -227,7 +227,7 @@ func printUnreadable(w io.Writer, c *config.Config, r *rebuild.Restored) {
 		case c.Mode == config.ModeServer:
 			effect += "; any KMS key created in that period is missing, and data encrypted with it cannot be decrypted"
 		}
-		fmt.Fprintf(w, "  - from %s until %s: %s\n    %s\n", timeOr(i.From, "an unknown time"), timeOr(i.Until, "an unknown time"), i.Reason, effect)
+		fmt.Fprintf(w, "  - from %s until %s: %s\n    %s\n", timeOr(i.From, "an unknown time"), timeOr(i.Until, "an unknown time"), i.Reason(), effect)
 	}
 	if slices.ContainsFunc(r.Unreadable, func(i restore.Interval) bool { return !i.Covered && backupfile.NeedsOtherKey(i.Cause) }) {
 		fmt.Fprintln(w, "if you have the missing recovery code, do not start this member: move its data away, and restore again with one --code-file for each code")

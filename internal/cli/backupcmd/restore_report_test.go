@@ -26,7 +26,7 @@ func TestRestoreReport(t *testing.T) {
 	at := func(minute int) time.Time { return time.Date(2030, 1, 1, 0, minute, 0, 0, time.UTC) }
 	r := &rebuild.Restored{
 		Loaded: &restore.Loaded{Time: at(1), Revision: 7, Known: at(9), Unreadable: []restore.Interval{
-			{From: at(2), Until: at(3), Reason: "files are missing", Covered: true}, {From: at(4), Until: at(5), Reason: "wrong code"},
+			{From: at(2), Until: at(3), Covered: true}, {From: at(4), Until: at(5), Cause: errors.New("wrong code")},
 		}},
 		Carried: &restore.Carried{
 			Kept:   []carryover.Tally{{Kind: "user", Text: "deleted users", Count: 9, Names: []string{"a\nb", "c", "d", "e", "f", "g"}}},

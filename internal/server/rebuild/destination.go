@@ -50,7 +50,6 @@ var (
 	errHasBackups   = fault.New(fault.Conflict, "the backup destination holds backups of this deployment")
 	errMaybeBackups = fault.New(fault.Conflict, "the backup destination holds backups that may belong to this deployment")
 	errNoHistory    = fault.New(fault.Conflict, "the configuration names a history that is not the newest of a cluster at the backup destination")
-	errLaterUnread  = fault.New(fault.Conflict, "later backups cannot be read, so the restore would undo their revocations")
 	errCodeReplaced = fault.New(fault.Conflict, "an empty cluster would use a backup recovery code that the previous cluster no longer used").
 			WithHint("run `holdfast init` with a new directory, and start the members with its files")
 )
@@ -114,7 +113,7 @@ func findManual(ctx context.Context, store blobstore.Store, plan *backupplan.Pla
 		}
 	}
 	if len(unusable) > 0 {
-		return unusable[0].File, nil
+		return unusable[0].Name, nil
 	}
 	return "", err
 }
@@ -200,7 +199,7 @@ func RestoreInto(ctx context.Context, d *member.Disk, c config.Cluster, intent I
 		log.Warn("the restore has undone a later change", "change", u.Text, "hint", strings.Join(u.Commands, "; "))
 	}
 	for _, i := range r.Unreadable {
-		log.Warn("the restore could not read later backups", "from", i.From, "until", i.Until, "reason", i.Reason)
+		log.Warn("the restore could not read later backups", "from", i.From, "until", i.Until, "reason", i.Reason())
 	}
 	if err := d.KeepInfo(); err != nil {
 		return err
@@ -232,8 +231,11 @@ func readCodes(name string) (codes []seal.Secret, err error) {
 // adviseManual says to which command the flags in the hint of a failed restore belong.
 // A wrong code also looks like a gap, but stopping there would lose all writes since a rotation.
 func adviseManual(err error, at string) error {
+	if errors.Is(err, errLaterWithheld) || blobstore.Withheld(err) {
+		return err
+	}
 	if errors.Is(err, errLaterUnread) {
-		return fault.Advise(err, errLaterUnread.WithHint("after a rotation, %s. For the other choices, stop this member and run `holdfast restore` on its host, with the same --history and --at", allCodesHint))
+		return fault.Advise(err, errLaterUnread.WithHint("after a rotation, %s. To restore anyway, stop this member and run `holdfast restore` on its host, with the same --history and --at, and with --stop-at-gap", allCodesHint))
 	}
 	if errors.Is(err, backupfile.ErrWrongCode) {
 		if at != "" {

@@ -13,6 +13,7 @@ import (
 	"holdfast.dev/holdfast/internal/api/backuptypes"
 	"holdfast.dev/holdfast/internal/backup"
 	"holdfast.dev/holdfast/internal/backup/backupfile"
+	"holdfast.dev/holdfast/internal/backup/blobstore"
 	"holdfast.dev/holdfast/internal/backup/restore"
 	"holdfast.dev/holdfast/internal/base/config"
 	"holdfast.dev/holdfast/internal/base/fault"
@@ -55,7 +56,7 @@ type RestoreOptions struct {
 	CRLs                 [][]byte // contents of CRL files whose entries are also revoked
 	SkipLaterRevocations bool     // ignore revocations in later backups
 	Drill                bool     // see Restored.Drill
-	AcceptUnread         bool     // give up later backups that cannot be read, even if they may be intact
+	WithoutLaterCodes    bool     // restore even if later backups need a recovery code that is missing
 
 	needsLater bool // also fail if later backups are missing or corrupt, because no admin sees a report
 }
@@ -63,19 +64,26 @@ type RestoreOptions struct {
 // checkLater fails if the restore would lose revocations and keys that the backups may still hold.
 // Missing and corrupt files are only reported, because no later attempt could read them.
 func (o *RestoreOptions) checkLater(unreadable []restore.Interval) error {
+	var refusal error
 	for _, i := range unreadable {
-		if i.Covered || o.AcceptUnread || o.Drill || !o.needsLater && !restore.MayBeIntact(i.Cause) {
-			continue
+		switch {
+		case i.Covered || o.Drill:
+		case blobstore.Withheld(i.Cause):
+			return fmt.Errorf("%w: %s", errLaterWithheld, i.Reason())
+		case refusal == nil && (o.needsLater || backupfile.NeedsOtherKey(i.Cause) && !o.WithoutLaterCodes):
+			refusal = fmt.Errorf("%w: %s", errLaterUnread, i.Reason())
 		}
-		hint := "make the file readable, and try again. If that is impossible, see docs/reference/restore.md#limits"
-		if backupfile.NeedsOtherKey(i.Cause) {
-			hint = "pass every later recovery code, each with --code-file (`holdfast backup list FROM` identifies them). " +
-				"Only if a code is lost, add --stop-at-gap, which gives up the revocations and KMS keys in its backups"
-		}
-		return fmt.Errorf("%w: %s", errLaterUnread.WithHint("%s", hint), i.Reason)
 	}
-	return nil
+	return refusal
 }
+
+var (
+	errLaterWithheld = fault.New(fault.Conflict, "the destination does not deliver later backups, so the restore would undo their revocations").
+				WithHint("make the file readable. " + restore.GiveUpWithheld)
+	errLaterUnread = fault.New(fault.Conflict, "later backups cannot be read, so the restore would undo their revocations").
+			WithHint("pass every later recovery code, each with --code-file (`holdfast backup list FROM` identifies them). " +
+			"Only if a code is lost, add --stop-at-gap, which gives up the revocations and KMS keys in its backups")
+)
 
 // Restore creates the first member of a new cluster from a backup, in an empty data directory.
 // Restore does not start the member. The options may be nil.

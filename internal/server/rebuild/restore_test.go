@@ -275,7 +275,7 @@ func TestRestoreWithUnreadableLaterFiles(t *testing.T) {
 	}{
 		"withheld":                      {fault: withhold, refused: true},
 		"withheld, revocations skipped": {fault: withhold, o: rebuild.RestoreOptions{SkipLaterRevocations: true}, refused: true},
-		"withheld, loss accepted":       {fault: withhold, o: rebuild.RestoreOptions{AcceptUnread: true}},
+		"withheld, lost code accepted":  {fault: withhold, o: rebuild.RestoreOptions{WithoutLaterCodes: true}, refused: true},
 		"withheld, drill":               {fault: withhold, o: rebuild.RestoreOptions{Drill: true}},
 		"corrupt":                       {fault: corrupt},
 		"missing":                       {fault: os.Remove},
