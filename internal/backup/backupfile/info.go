@@ -36,7 +36,7 @@ type Info struct {
 	Time     time.Time         `json:"time"`     // point in time that the file captures
 	Release  string            `json:"release"`  // release that wrote the file
 	Signer   ed25519.PublicKey `json:"signer"`
-	Code     string            `json:"-"` // ID of the recovery code that decrypts the file, if any; set only by ReadInfo
+	Code     string            `json:"-"` // ID of the recovery code that decrypts the file, if any
 
 	// Digest and Origin complete the state.Position of the newest entry. Both fields are 0 below
 	// feature level 7.
@@ -101,6 +101,9 @@ func findHeader(stanzas []*age.Stanza) (h header, body []byte, err error) {
 		if err := json.Unmarshal(s.Body, &h); err != nil || h.Info.Cluster == 0 || len(h.Info.Signer) != ed25519.PublicKeySize {
 			return h, nil, ErrCorrupt.WithHint("the header is malformed")
 		}
+		if h.Recovery != nil {
+			h.Info.Code = h.Recovery.Code
+		}
 		return h, s.Body, nil
 	}
 	return h, nil, ErrNoBackup.WithHint("the file is encrypted with age, but was not written by `holdfast backup create`")
@@ -118,9 +121,6 @@ func ReadInfo(r io.Reader) (Info, error) {
 		return Info{}, src.notAge()
 	}
 	h, _, err := findHeader(seen.stanzas)
-	if h.Recovery != nil {
-		h.Info.Code = h.Recovery.Code
-	}
 	h.Info.padded = h.Padded
 	return h.Info, err
 }

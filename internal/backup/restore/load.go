@@ -42,7 +42,8 @@ type Loaded struct {
 	Files   int
 	Skipped []error
 
-	keys *seal.Boxes // built from Secrets.Cluster by the first call to Keys
+	keys     *seal.Boxes // built from Secrets.Cluster by the first call to Keys
+	lastCode string      // ID of the recovery code that was last added to Decrypt
 }
 
 // Keys returns the keys that decrypt the cluster's replicated secrets, or nil if the cluster has
@@ -76,6 +77,21 @@ func (l *Loaded) AddSecrets(s backupfile.Secrets) (changed bool, err error) {
 	keys.Use(sent.ActiveName())
 	l.Secrets.Cluster = keys.Keys()
 	return true, nil
+}
+
+// addCode extends l.Decrypt to the recovery code of in, which may be newer than the full backup.
+func (l *Loaded) addCode(in increment) {
+	if in.info.Code == cmp.Or(l.lastCode, l.Info.Code) {
+		return
+	}
+	previous, next := l.Decrypt, in.decrypt
+	l.lastCode = in.info.Code
+	l.Decrypt = func(sealed []byte) ([]byte, error) {
+		if plain, err := next(sealed); err == nil {
+			return plain, nil
+		}
+		return previous(sealed)
+	}
 }
 
 // Options returns the options for opening a state machine on the restored state.

@@ -46,6 +46,7 @@ func (p *player) checkContinuity(in increment) error {
 }
 
 func (p *player) playFile(in increment) error {
+	p.l.addCode(in)
 	if _, err := p.l.AddSecrets(in.secrets); err != nil {
 		return err
 	}

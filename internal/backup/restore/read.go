@@ -73,6 +73,7 @@ type increment struct {
 	info    backupfile.Info
 	secrets backupfile.Secrets
 	entries []backupfile.Entry
+	decrypt func(sealed []byte) ([]byte, error)
 	err     error
 }
 
@@ -128,7 +129,7 @@ func (s *Source) readIncrement(ctx context.Context, f *backupplan.File, keys bac
 	if err := f.Matches(r.Info); err != nil {
 		return err
 	}
-	into.info, into.secrets = r.Info, r.Secrets
+	into.info, into.secrets, into.decrypt = r.Info, r.Secrets, r.Decrypt
 	for entries := backupfile.NewEntries(r, f.From); ; {
 		e, err := entries.Next()
 		if errors.Is(err, io.EOF) {

@@ -6,12 +6,15 @@ import (
 	"errors"
 	"io"
 	"net/http"
+	"os"
+	"path/filepath"
 	"testing"
 	"time"
 
 	"holdfast.dev/holdfast/internal/api"
 	"holdfast.dev/holdfast/internal/api/adminclient"
 	"holdfast.dev/holdfast/internal/api/admintypes"
+	"holdfast.dev/holdfast/internal/api/backuptypes"
 	"holdfast.dev/holdfast/internal/backup"
 	"holdfast.dev/holdfast/internal/backup/backupfile"
 	"holdfast.dev/holdfast/internal/backup/restore"
@@ -56,6 +59,31 @@ func TestBackupWhileStaged(t *testing.T) {
 	last.Start()
 	if !hasRootKey(last) {
 		t.Error("a backup right after the step lacks the key of the root")
+	}
+}
+
+func TestRootKeySurvivesReplayAcrossCodeRotation(t *testing.T) {
+	t.Parallel()
+	m := inprocess.NewServer(t, "one")
+	m.Start()
+	first, dir := m.RecoveryCode(), filepath.Join(t.TempDir(), "backups")
+	inprocess.Call(t, m, api.SetSchedule, backuptypes.ScheduleRequest{To: dir, Every: 86400, Log: 1, Keep: 86400})
+	awaitBackup(m, time.Now())
+	second := seal.NewSecret([]byte(inprocess.Call(t, m, api.BackupKeys.Create, api.None{}).Code))
+	inprocess.Put(t, m.Client(), "k", "v")
+	awaitBackup(m, time.Now())
+	m.Stop()
+	full, err := filepath.Glob(filepath.Join(dir, "*.state.age"))
+	testkit.Check(t, err)
+	for _, name := range full[1:] {
+		testkit.Check(t, os.Remove(name))
+	}
+	next := inprocess.NewServer(t, "two")
+	next.Restore(restore.Options{From: dir, Keys: backupfile.Keys{Code: first, MoreCodes: []seal.Secret{second}}})
+	next.Start()
+	inprocess.WantKey(t, next.Client(), "k", "v")
+	if !hasRootKey(next) {
+		t.Error("the restored cluster lacks the key of its root")
 	}
 }
 
