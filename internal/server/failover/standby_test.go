@@ -131,7 +131,7 @@ func TestStandbyCutOff(t *testing.T) {
 			if former, err := s.PreviousCluster(); s.Phase() == failover.Converting && (err != nil || (former == nil) != (name == "take over")) {
 				t.Errorf("%s, cut at step %d: got the previous cluster %v and error %v, want a cluster only if it was lost", name, cuts, former, err)
 			}
-			raised := name == "take over from a lost cluster" && s.Phase() == failover.Converting && s.Revision() == revision+1e9
+			raised := name == "take over from a lost cluster" && s.Phase() == failover.Converting && s.Revision() >= revision+1e9
 			if s.Revision() != revision && !raised {
 				t.Errorf("%s, cut at step %d: revision %d, want %d", name, cuts, s.Revision(), revision)
 			}

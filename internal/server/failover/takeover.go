@@ -174,7 +174,7 @@ func (s *Standby) convert(e Event, how rebuild.Conversion, former *RemoteCluster
 			return s.Data.StoreJSON(layout.Lineage, l)
 		},
 		StoreFormer: func() error {
-			how.Gap = rebuild.RevisionGap
+			how.Gap = true
 			return s.Data.StoreJSON(layout.Former, former)
 		},
 		MarkAbandoned: func() error { return s.Data.StoreJSON(layout.Abandoned, how.ReadOnlyFor) },

@@ -29,10 +29,6 @@ import (
 	"holdfast.dev/holdfast/internal/store/storage"
 )
 
-// RevisionGap is added to the backup's revision in a restored cluster. The gap exceeds the number
-// of revisions that any cluster can have written since its backup.
-const RevisionGap = 1_000_000_000
-
 // Restored describes the result of a restore.
 type Restored struct {
 	*restore.Loaded
@@ -116,7 +112,7 @@ func (b *Builder) restore(ctx context.Context, f *bootstrap.Member, from *restor
 		if err := b.carryOver(e, r, o); err != nil {
 			return err
 		}
-		return b.ConvertState(e, f, r, Conversion{Gap: RevisionGap})
+		return b.ConvertState(e, f, r, Conversion{Gap: true})
 	})
 	if err != nil {
 		return nil, err
@@ -132,7 +128,7 @@ func (r *Restored) origin() audit.Event {
 
 // Conversion describes how a new cluster differs from the previous cluster.
 type Conversion struct {
-	Gap         int64  // offset added to the previous cluster's revision
+	Gap         bool   // clients may have seen later revisions; see unusedRevision
 	ReadOnlyFor string // if not empty, the new cluster is read-only and names this successor
 	Successor   bool   // it replaces the previous cluster; otherwise it may be a test alongside it
 	Complete    bool   // it has every write of the previous cluster, including all revocations of grants
@@ -145,7 +141,11 @@ func (b *Builder) ConvertState(e *storage.Engine, f *bootstrap.Member, r *Restor
 		return fault.New(fault.Invalid, "the backup is from a different server mode").WithHint("the backup was created by `holdfast %s`", made)
 	}
 	first := state.Member{ID: f.Member, Name: b.Config.Name, PeerURLs: b.Config.Advertise.Peer.Strings()}
-	if err := state.NewCluster(e, f.Cluster, first, how.Gap); err != nil {
+	var advance func(int64) int64
+	if now := b.Env.Now(); how.Gap {
+		advance = func(revision int64) int64 { return unusedRevision(revision, now) }
+	}
+	if err := state.NewCluster(e, f.Cluster, first, advance); err != nil {
 		return err
 	}
 	o, err := r.Options()

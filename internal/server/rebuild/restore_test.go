@@ -302,6 +302,31 @@ func TestRestoreWithUnreadableLaterFiles(t *testing.T) {
 	}
 }
 
+func TestSecondRestoreReusesNoRevision(t *testing.T) {
+	t.Parallel()
+	m := inprocess.NewServer(t, "one")
+	m.Start()
+	code := m.RecoveryCode()
+	file := m.Backup()
+	seen := int64(1)
+	for _, name := range []string{"first", "second"} {
+		m.Stop()
+		m = inprocess.NewServer(t, name)
+		m.Restore(restore.Options{From: file, Keys: backupfile.Keys{Code: code}})
+		m.Start()
+		cl := m.Client()
+		put, err := cl.Put(inprocess.Context(t), "k", name)
+		testkit.Check(t, err)
+		if put.Header.Revision <= seen {
+			t.Fatalf("the %s restore wrote revision %d, but a client has seen %d", name, put.Header.Revision, seen)
+		}
+		if event := <-cl.Watch(inprocess.Context(t), "k", clientv3.WithRev(seen+1)); event.CompactRevision == 0 {
+			t.Errorf("a watch resumed after the %s restore with %+v, want a compaction error", name, event)
+		}
+		seen = put.Header.Revision
+	}
+}
+
 // TestRestoreEtcd restores a cluster of `holdfast etcd`, which stores no secrets.
 func TestRestoreEtcd(t *testing.T) {
 	t.Parallel()

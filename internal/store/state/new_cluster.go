@@ -11,10 +11,10 @@ import (
 // single-member cluster. Keys, users and CAs are kept. The rows about the old members and their log
 // are deleted, so the new log starts at index 1.
 //
-// The revision of every space is advanced by gap, so that no revision that a client may have seen
-// is reused. A gap of 0 means that no client has seen a later revision. If the state already
-// belongs to this cluster, NewCluster does nothing.
-func NewCluster(e *storage.Engine, cluster uint64, member Member, gap int64) error {
+// Every space continues at the revision that advance returns for its current revision, so that no
+// revision that a client may have seen is reused. advance is nil if no client has seen a later
+// revision. If the state already belongs to this cluster, NewCluster does nothing.
+func NewCluster(e *storage.Engine, cluster uint64, member Member, advance func(revision int64) int64) error {
 	view, clock, err := loadCluster(e)
 	if err != nil {
 		return err
@@ -22,7 +22,7 @@ func NewCluster(e *storage.Engine, cluster uint64, member Member, gap int64) err
 	if cluster != 0 && cluster == view.cluster {
 		return nil
 	}
-	if cluster == 0 || member.ID == 0 || len(member.PeerURLs) == 0 || gap < 0 {
+	if cluster == 0 || member.ID == 0 || len(member.PeerURLs) == 0 {
 		return fmt.Errorf("state: invalid arguments for new cluster %x with member %x", cluster, member.ID)
 	}
 	b := e.NewBatch()
@@ -34,14 +34,14 @@ func NewCluster(e *storage.Engine, cluster uint64, member Member, gap int64) err
 	b.Set(clusterKey(), clusterRow{cluster: cluster, level: view.level, secure: view.secure}.encode())
 	b.Set(appliedKey(), appliedRow{time: clock.time}.encode())
 	for _, id := range mvcc.Spaces() {
-		if gap == 0 {
+		if advance == nil {
 			break
 		}
 		space, err := mvcc.OpenSpace(e, id)
 		if err != nil {
 			return err
 		}
-		if err := mvcc.Advance(e, b, id, space.Revision()+gap); err != nil {
+		if err := mvcc.Advance(e, b, id, advance(space.Revision())); err != nil {
 			return err
 		}
 	}

@@ -1,0 +1,18 @@
+package rebuild
+
+import "time"
+
+// unusedRevision returns the revision at which a cluster starts if it is created from a copy with
+// the given revision. Clients may have seen later revisions of the original cluster, and of any
+// cluster that was restored from it before. Such a cluster may have left no trace, so only the clock
+// can order it.
+func unusedRevision(revision int64, now time.Time) int64 {
+	// No cluster sustains a write for every tick. A faster tick or an earlier epoch would soon exceed
+	// the 14 digits that Lua clients print exactly.
+	const tick = 10 * time.Microsecond
+	epoch := time.Date(2026, time.January, 1, 0, 0, 0, 0, time.UTC)
+	if ticks := int64(now.Sub(epoch) / tick); ticks > revision {
+		return ticks
+	}
+	return revision + 1_000_000_000 // a clock is wrong, or an admin has raised the revision
+}
