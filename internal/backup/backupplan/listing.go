@@ -94,6 +94,7 @@ func listed(name string, size int64, i *backupfile.Info) backuptypes.ListedFile 
 // UnusableManual is a file that appears to be a manual backup, but cannot be used.
 type UnusableManual struct {
 	blobstore.Object
+	Header  backupfile.Info // zero if it cannot be read
 	Problem error
 }
 
@@ -128,7 +129,7 @@ func (p *Plan) Manual(ctx context.Context, store blobstore.Store) (manual []back
 			manual = append(manual, listed(r.Name, r.Bytes, &r.info))
 		case r.err == nil:
 		case strings.HasSuffix(r.Name, ".backup") || r.Bytes > 0 && errors.Is(r.err, backupfile.ErrCorrupt):
-			unusable = append(unusable, UnusableManual{r.Object, r.err})
+			unusable = append(unusable, UnusableManual{r.Object, r.info, r.err})
 		}
 	}
 	slices.SortStableFunc(manual, func(a, b backuptypes.ListedFile) int { return a.Time.Compare(b.Time) })

@@ -39,7 +39,7 @@ func (s *Source) readLater(ctx context.Context, l *Loaded, after uint64) error {
 	for _, c := range s.plan.Clusters {
 		// Only the header of a full backup shows whether a cluster continues the restored cluster.
 		identified := slices.ContainsFunc(c.Histories, func(h *backupplan.History) bool { return len(h.Full()) > 0 })
-		if f := c.Newest().Withheld((*backupplan.File).Full); f != nil && !identified && c.Newest().Until().After(l.Known) {
+		if f := c.Newest().Withheld((*backupplan.File).Full); f != nil && !identified && c.Newest().Until().After(l.Moment()) {
 			l.addUnreadable(c.Newest().Until(), fileError(f, ""))
 		}
 	}
@@ -80,8 +80,9 @@ func (s *Source) readLaterManual(ctx context.Context, l *Loaded, clusters []uint
 		l.addUnreadable(f.Time, fmt.Errorf("%q: %w", f.File, fileErr))
 	}
 	for _, f := range unusable {
-		if f.Modified.After(l.Known) {
-			l.addUnreadable(f.Modified, fmt.Errorf("%q: %w", f.Name, f.Problem))
+		taken := cmp.Or(f.Header.Time, f.Modified)
+		if taken.After(l.Known) && (blobstore.Withheld(f.Problem) || slices.Contains(clusters, f.Header.Cluster)) {
+			l.addUnreadable(taken, fmt.Errorf("%q: %w", f.Name, f.Problem))
 		}
 	}
 	return nil

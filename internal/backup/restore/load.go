@@ -237,7 +237,8 @@ func (s *Source) loadBase(ctx context.Context, read func(io.Reader) (state.Snaps
 // noteUnusableAfter names the full backups that could have replaced base if they were usable.
 func (s *Source) noteUnusableAfter(base *backupplan.File) {
 	for _, f := range s.history.Files[slices.Index(s.history.Files, base):] {
-		if f.Full() && f.Problem != nil && (s.o.Time.IsZero() || !f.Time.After(s.o.Time)) {
+		fits := s.o.target().Latest() || !f.Time.After(s.o.Time) || f.Header != nil && f.Header.Revision <= s.o.Revision
+		if f.Full() && f.Problem != nil && fits {
 			s.o.Note("using an earlier full backup instead of " + backupplan.Reason(fileError(f, "")))
 		}
 	}

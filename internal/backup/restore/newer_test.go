@@ -50,6 +50,14 @@ func TestNewerManualBackupIsNamed(t *testing.T) {
 	if got := s.notes(Options{Time: a.time}); got != "" {
 		t.Errorf("for an earlier time: %s", got)
 	}
+	for _, name := range []string{"older", "ahead"} {
+		info, err := os.Stat(filepath.Join(s.dir, name))
+		check(t, err)
+		check(t, os.Truncate(filepath.Join(s.dir, name), info.Size()-1))
+	}
+	if u := s.restores(Options{}, "a").Unreadable; len(u) != 1 || !strings.Contains(u[0].Reason(), `"ahead"`) {
+		t.Errorf("got the unreadable intervals %+v, want only the newer truncated file", u)
+	}
 }
 
 func TestSuccessorIsNamed(t *testing.T) {
