@@ -228,7 +228,18 @@ func (w *world) tryRestore(source string, check func(restored bound)) {
 	restored := w.saidRevision()
 	w.start(w.trial, "server $(flags trial)")
 	check(restored)
+	w.expectUnusedRevision()
 	w.crash(w.trial)
+}
+
+// expectUnusedRevision checks that the trial host continues after the revisions of every earlier
+// trial, whichever point in time it has restored.
+func (w *world) expectUnusedRevision() {
+	revision, err := w.trial.put("probe")
+	if err != nil || revision <= w.trialRevision {
+		failf("a write to the restored cluster returned revision %d and %v, but an earlier restore has used revision %d", revision, err, w.trialRevision)
+	}
+	w.trialRevision = revision
 }
 
 // saidRevision returns the revision that `restore` or `backup verify` wrote to the file "said".

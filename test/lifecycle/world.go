@@ -43,6 +43,8 @@ type world struct {
 	standbys []*host
 	former   formerCluster
 
+	trialRevision int64 // of the last write to a trial restore
+
 	history   *history   // of the cluster that clients use
 	histories []*history // all, oldest first
 	ledger    ledger
