@@ -291,8 +291,12 @@ test-lifecycle-planted: ## Check that test-lifecycle finds each of six reverted 
 # These three targets run the scenarios of docs/reference/reliability.md that have their own test.
 # SCORECARD=short selects small samples.
 CORRUPTION := ^Test(BitFlips|Repairs|Exchanges)
+
+# Only the exit of the process frees a storage engine that has failed, so each test has its own
+# process. TestIOErrors requires 9 GB of memory, and runs twice.
 test-scorecard-storage: build ## Run the scenarios with failed and interrupted writes (over an hour)
-	cd test && SCORECARD=$(or $(SCORECARD),full) $(SUITE) -timeout 600m -skip '$(CORRUPTION)' ./scorecard
+	cd test && tests=$$($(GOTEST) -list . ./scorecard) && printf '%s\n' "$$tests" TestIOErrors | grep ^Test | grep -Ev '$(CORRUPTION)' | \
+		xargs -P 2 -I TEST env SCORECARD=$(or $(SCORECARD),full) $(SUITE) -timeout 600m -run '^TEST$$' ./scorecard
 
 test-scorecard-corruption: build ## Run the scenarios with corrupt files (over an hour)
 	cd test && SCORECARD=$(or $(SCORECARD),full) $(SUITE) -timeout 600m -run '$(CORRUPTION)' ./scorecard

@@ -324,7 +324,7 @@ func TestIOErrors(t *testing.T) {
 		o.config.Advertise, o.config.Bootstrap = m.config.Advertise, m.config.Bootstrap
 	}
 	l := newLedger()
-	goal, step := int64(record.Pick(40, part(10_000))), int64(record.Pick(37, 1))
+	goal, step := int64(record.Pick(40, part(5_000))), int64(record.Pick(37, 1))
 	var y tally
 	var operations, strikes int64
 	start, tick := time.Now(), progress(t, int(goal/step))
