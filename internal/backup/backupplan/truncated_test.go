@@ -19,7 +19,7 @@ func TestTruncatedFullBackupsAreUnusable(t *testing.T) {
 		t.Errorf("the scheduled backup has the problem %v", problem)
 	}
 	manual, unusable, err := p.Manual(t.Context(), store)
-	if err != nil || len(manual) != 1 || len(unusable) != 1 || unusable[0].File != "cut.backup" {
+	if err != nil || len(manual) != 1 || len(unusable) != 1 || unusable[0].Name != "cut.backup" {
 		t.Errorf("usable: %v, unusable: %v, error: %v", manual, unusable, err)
 	}
 }
