@@ -441,6 +441,10 @@ func (m *testMember) servesWrong(t *testing.T, p flipper) bool {
 	cl, err := dial(m)
 	check(t, err)
 	defer cl.Close()
+	go func(stopping <-chan struct{}) { // the client would retry until its timeout
+		<-stopping
+		cl.Close()
+	}(m.node.Stopping())
 	got, _, err := readAll(cl)
 	if err != nil {
 		select {
