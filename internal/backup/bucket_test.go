@@ -71,11 +71,24 @@ func TestIdleClusterMakesFewRequests(t *testing.T) {
 	for range 15 {
 		l.nextDay()
 	}
-	before, end := len(l.s3.Requests()), l.clock().Add(time.Hour)
+	// The daily cleanup may still be running in the background, so the hour uses another access key.
+	var err error
+	l.chain.store, err = blobstore.At(l.chain.schedule.To, func(name string) string {
+		return map[string]string{"AWS_ACCESS_KEY_ID": "idle", "AWS_SECRET_ACCESS_KEY": "secret"}[name]
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	end := l.clock().Add(time.Hour)
 	l.until("an hour", func() bool { return !l.clock().Before(end) })
-	requests := l.s3.Requests()[before:]
-	if limit := 160_000 / (30 * 24); len(requests) > limit {
-		t.Errorf("an idle hour took %d requests, want at most %d", len(requests), limit)
+	var requests []*http.Request
+	for _, r := range l.s3.Requests() {
+		if strings.Contains(r.Header.Get("Authorization"), "Credential=idle/") {
+			requests = append(requests, r)
+		}
+	}
+	if limit := 160_000 / (30 * 24); len(requests) == 0 || len(requests) > limit {
+		t.Errorf("an idle hour took %d requests, want 1 to %d", len(requests), limit)
 	}
 	for _, r := range requests {
 		if r.Method == http.MethodGet && strings.HasSuffix(r.URL.Path, ".age") && r.Header.Get("Range") == "" {
