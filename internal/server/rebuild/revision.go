@@ -11,8 +11,15 @@ func unusedRevision(revision int64, now time.Time) int64 {
 	// the 14 digits that Lua clients print exactly.
 	const tick = 10 * time.Microsecond
 	epoch := time.Date(2026, time.January, 1, 0, 0, 0, 0, time.UTC)
-	if ticks := int64(now.Sub(epoch) / tick); ticks > revision {
+	ticks := int64(now.Sub(epoch) / tick)
+	if ticks > revision {
 		return ticks
 	}
-	return revision + 1_000_000_000 // a clock is wrong, or an admin has raised the revision
+	// A clock is or was wrong, or an admin has raised the revision. Count from a round number, which
+	// is the same for neighboring copies, so that the clock still separates their restores.
+	const block = 1_000_000_000_000
+	if ticks < 0 {
+		ticks = ticks%block + block
+	}
+	return (revision/block+2)*block + ticks
 }
