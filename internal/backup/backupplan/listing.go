@@ -30,7 +30,7 @@ func List(ctx context.Context, store blobstore.Store, destination string, now ti
 		}
 		l.Clusters = append(l.Clusters, listed)
 	}
-	var unusable []UnusableManual
+	var unusable []ManualFile
 	l.Manual, unusable, err = p.Manual(ctx, store)
 	for _, f := range unusable {
 		l.Unusable = append(l.Unusable, backuptypes.UnusableFile{File: f.Name, Reason: Reason(f.Problem)})
@@ -91,8 +91,8 @@ func listed(name string, size int64, i *backupfile.Info) backuptypes.ListedFile 
 	}
 }
 
-// UnusableManual is a file that appears to be a manual backup, but cannot be used.
-type UnusableManual struct {
+// ManualFile is a file that no schedule wrote, and that may be a manual backup.
+type ManualFile struct {
 	blobstore.Object
 	Header  backupfile.Info // zero if it cannot be read
 	Problem error
@@ -100,22 +100,17 @@ type UnusableManual struct {
 
 // Manual reads the headers of the files that were not written by a schedule, and returns the full
 // backups among them, oldest first.
-func (p *Plan) Manual(ctx context.Context, store blobstore.Store) (manual []backuptypes.ListedFile, unusable []UnusableManual, err error) {
-	type result struct {
-		blobstore.Object
-		info backupfile.Info
-		err  error
-	}
-	results := make([]*result, len(p.Others))
+func (p *Plan) Manual(ctx context.Context, store blobstore.Store) (manual []backuptypes.ListedFile, unusable []ManualFile, err error) {
+	results := make([]*ManualFile, len(p.Others))
 	for i, o := range p.Others {
-		results[i] = &result{Object: o}
+		results[i] = &ManualFile{Object: o}
 	}
-	err = parallel(results, func(r *result) error {
-		if r.info, r.err = ReadHeader(ctx, store, r.Name); r.err != nil && Unavailable(ctx, r.err) {
-			return fmt.Errorf("%q: %w", r.Name, r.err)
+	err = parallel(results, func(r *ManualFile) error {
+		if r.Header, r.Problem = ReadHeader(ctx, store, r.Name); r.Problem != nil && Unavailable(ctx, r.Problem) {
+			return fmt.Errorf("%q: %w", r.Name, r.Problem)
 		}
-		if r.err == nil {
-			r.err = r.info.CheckSize(r.Bytes)
+		if r.Problem == nil {
+			r.Problem = r.Header.CheckSize(r.Bytes)
 		}
 		return context.Cause(ctx)
 	})
@@ -125,11 +120,11 @@ func (p *Plan) Manual(ctx context.Context, store blobstore.Store) (manual []back
 	manual = []backuptypes.ListedFile{}
 	for _, r := range results {
 		switch {
-		case r.err == nil && r.info.Kind == backupfile.KindState:
-			manual = append(manual, listed(r.Name, r.Bytes, &r.info))
-		case r.err == nil:
-		case strings.HasSuffix(r.Name, ".backup") || r.Bytes > 0 && errors.Is(r.err, backupfile.ErrCorrupt):
-			unusable = append(unusable, UnusableManual{r.Object, r.info, r.err})
+		case r.Problem == nil && r.Header.Kind == backupfile.KindState:
+			manual = append(manual, listed(r.Name, r.Bytes, &r.Header))
+		case r.Problem == nil:
+		case strings.HasSuffix(r.Name, ".backup") || r.Bytes > 0 && errors.Is(r.Problem, backupfile.ErrCorrupt):
+			unusable = append(unusable, *r)
 		}
 	}
 	slices.SortStableFunc(manual, func(a, b backuptypes.ListedFile) int { return a.Time.Compare(b.Time) })

@@ -22,6 +22,11 @@ type Target struct {
 // Latest reports whether t asks for the newest state instead of a point in time.
 func (t Target) Latest() bool { return t.Time.IsZero() && t.Revision == 0 }
 
+// Includes reports whether the full backup f is known to be no later than t.
+func (t Target) Includes(f *File) bool {
+	return (t.Time.IsZero() || !f.Time.After(t.Time)) && (t.Revision == 0 || f.Header != nil && f.Header.Revision <= t.Revision)
+}
+
 // ErrNothing means that the destination has no backup of the target.
 var ErrNothing = fault.New(fault.NotFound, "no matching backup was found")
 
@@ -120,7 +125,7 @@ func (h *History) mayDifferAt(revision int64, later *History) bool {
 // Base returns the newest usable full backup that is not after the target, or nil if there is none.
 func (h *History) Base(t Target) *File {
 	for _, f := range slices.Backward(h.Full()) {
-		if (t.Time.IsZero() || !f.Time.After(t.Time)) && (t.Revision == 0 || f.Header.Revision <= t.Revision) {
+		if t.Includes(f) {
 			return f
 		}
 	}

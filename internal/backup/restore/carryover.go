@@ -40,7 +40,7 @@ func (s *Source) readLater(ctx context.Context, l *Loaded, after uint64) error {
 		// Only the header of a full backup shows whether a cluster continues the restored cluster.
 		identified := slices.ContainsFunc(c.Histories, func(h *backupplan.History) bool { return len(h.Full()) > 0 })
 		if f := c.Newest().Withheld((*backupplan.File).Full); f != nil && !identified && c.Newest().Until().After(l.Moment()) {
-			l.addUnreadable(c.Newest().Until(), fileError(f, ""))
+			l.Unreadable = append(l.Unreadable, Interval{From: l.Moment(), Until: c.Newest().Until(), Cause: fileError(f, "")})
 		}
 	}
 	return nil

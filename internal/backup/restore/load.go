@@ -237,8 +237,7 @@ func (s *Source) loadBase(ctx context.Context, read func(io.Reader) (state.Snaps
 // noteUnusableAfter names the full backups that could have replaced base if they were usable.
 func (s *Source) noteUnusableAfter(base *backupplan.File) {
 	for _, f := range s.history.Files[slices.Index(s.history.Files, base):] {
-		fits := s.o.target().Latest() || !f.Time.After(s.o.Time) || f.Header != nil && f.Header.Revision <= s.o.Revision
-		if f.Full() && f.Problem != nil && fits {
+		if f.Full() && f.Problem != nil && s.o.target().Includes(f) {
 			s.o.Note("using an earlier full backup instead of " + backupplan.Reason(fileError(f, "")))
 		}
 	}

@@ -291,7 +291,7 @@ func TestWithheldLaterFileIsReported(t *testing.T) {
 			l, err := from.Load(t.Context(), memoryEngine(t))
 			check(t, err)
 			if !slices.ContainsFunc(l.Unreadable, func(i Interval) bool {
-				return !i.Covered && blobstore.Withheld(i.Cause) && strings.Contains(i.Reason(), file)
+				return !i.Covered && !i.From.After(i.Until) && blobstore.Withheld(i.Cause) && strings.Contains(i.Reason(), file)
 			}) {
 				t.Errorf("got %+v, want an interval in which %s is withheld", l.Unreadable, file)
 			}
