@@ -84,7 +84,7 @@ var suites = []suite{
 	{name: "race", minutes: 40, needs: packageNeeds + " gcc", alone: true, inapplicable: packageSkips},
 	{name: "fips", minutes: 12, needs: packageNeeds, alone: true, inapplicable: packageSkips},
 	{name: "fuzz-seeds", target: "fuzz-seeds", minutes: 8, summary: `\d+ targets in \d+ packages`},
-	{name: "fuzz", target: "fuzz", minutes: 65, short: "FUZZTIME=2s", summary: `^\d+ targets: .*`, incomplete: `[1-9]\d* not finished`},
+	{name: "fuzz", target: "fuzz FUZZTIME=20s", minutes: 65, short: "FUZZTIME=2s", summary: `^\d+ targets: .*`, incomplete: `[1-9]\d* not finished`},
 
 	{name: "all-apis", minutes: 9, short: "ROUNDS=1", needs: "root", alone: true},
 	{name: "torture", minutes: 15, short: "TORTURE=short"},
