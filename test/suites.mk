@@ -272,8 +272,8 @@ test-simulate: ## Simulate SEEDS clusters (default 5000)
 test-simulate-planted: ## Check that 200 simulation seeds find each planted bug
 	cd test && SIM_PLANTED=1 $(SUITE) -timeout 0 -run 'TestPlantedSeeds$$' ./simulation
 
-# MODE is server, etcd or consul. SEEDS is the number of sequences; the default covers every pair of
-# steps. FIRST is the first seed (default 1), PROCS is the number of processors (default 2), and
+# MODE is server, etcd or consul. SEEDS is the number of sequences; the default is the rest of the
+# round. FIRST is the first seed (default 1), PROCS is the number of processors (default 2), and
 # MINUTES limits the run time. PLAN='STEP …' runs one sequence. PROVIDER is kms, holdfast, transit
 # or tpm; by default, the seed selects the key provider.
 test-lifecycle: $(if $(HOLDFAST_BIN),,build) ## Run random sequences of operator commands and failures

@@ -15,6 +15,7 @@ import (
 
 	"holdfast.dev/holdfast/internal/testutil/clustertest"
 	"holdfast.dev/holdfast/internal/testutil/providertest"
+	"holdfast.dev/holdfast/test/scorecard/record"
 )
 
 // seedsPerProcessor seeds share a processor, because a seed mostly waits.
@@ -29,6 +30,8 @@ type outcome struct {
 	details string // output of the last commands, and logs
 	script  string
 	logs    []byte // of all processes
+
+	quorumLosses int
 
 	provider string // the key provider, if the plan needs one
 	finished bool   // the plan has run until its end or until a violation
@@ -84,6 +87,7 @@ func runPlan(t *testing.T, s settings, p plan) (o outcome) {
 		}
 		began := time.Now()
 		o.passed, o.failure = w.execute(p)
+		o.quorumLosses = w.quorumLosses
 		o.took, o.finished = time.Since(began).Round(time.Second), true
 		if o.failure != "" {
 			o.details = strings.Join(w.outputs[max(0, len(w.outputs)-8):], "\n")
@@ -171,7 +175,8 @@ func TestSeeds(t *testing.T) {
 		t.Fatalf("MODE=%s: write server, etcd or consul", name)
 	}
 	m := modes[i]
-	plans := m.plansOf(number(t, "LIFECYCLE_FIRST", 1), number(t, "LIFECYCLE_SEEDS", m.roundSeeds))
+	first := number(t, "LIFECYCLE_FIRST", 1)
+	plans := m.plansOf(first, number(t, "LIFECYCLE_SEEDS", m.roundSeeds-(first-1)%m.roundSeeds))
 	if text := os.Getenv("LIFECYCLE_PLAN"); text != "" {
 		p, err := m.parsePlan(plans[0].seed, text)
 		if err != nil {
@@ -182,14 +187,14 @@ func TestSeeds(t *testing.T) {
 	s := settingsFor(t, clustertest.Binary(t), plans)
 	began, limit := time.Now(), time.Duration(number(t, "LIFECYCLE_MINUTES", 0))*time.Minute
 	missing := m.possiblePairs()
-	possible, seeds, failed, moves := len(missing), 0, 0, 0
+	possible, seeds, failed, moves, quorumLosses := len(missing), 0, 0, 0, 0
 	notRun := map[string]int{} // seeds, by provider
 	runPlans(t, s, plans, func(o outcome) bool {
 		if judge(t, o); !o.finished {
 			notRun[o.provider]++
 			return true
 		}
-		seeds, moves = seeds+1, moves+o.passed
+		seeds, moves, quorumLosses = seeds+1, moves+o.passed, quorumLosses+o.quorumLosses
 		if o.failure != "" {
 			failed++
 		}
@@ -198,7 +203,10 @@ func TestSeeds(t *testing.T) {
 		}
 		return limit == 0 || time.Since(began) < limit
 	})
-	t.Logf("%d seeds, %d failed, %d steps in %s", seeds, failed, moves, time.Since(began).Round(time.Second))
+	t.Logf("%d of %d seeds from %d on, %d failed, %d steps in %s", seeds, len(plans), first, failed, moves, time.Since(began).Round(time.Second))
+	if quorumLosses > 0 && failed == 0 {
+		record.Figure(t, "lost-quorum", "The surviving member continued with its data after all %d losses of quorum in %d sequences of operations.", quorumLosses, seeds)
+	}
 	t.Logf("pairs of steps covered: %d of %d possible%s", possible-len(missing), possible, m.describe(missing))
 	for provider, n := range notRun {
 		t.Logf("NOT RUN: %d seeds, because the key provider %s is not available", n, provider)

@@ -125,6 +125,9 @@ func (w *world) force() {
 			w.awaitStandby(h, since)
 		}
 	}
+	if len(all) > 1 {
+		w.quorumLosses++
+	}
 	w.crash(all[1:]...)
 	w.pauseWrites()
 	if strings.Contains(survivor.arguments, "--force-new-cluster") { // the flag counts once

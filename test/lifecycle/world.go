@@ -64,6 +64,8 @@ type world struct {
 	acls     bool // as in situation
 	tls      bool // as in situation
 	rebuilt  int  // the last step that replaced the Consul cluster by a new cluster
+
+	quorumLosses int // for the reliability page
 }
 
 // newWorld returns a world without processes in an empty directory.

@@ -32,10 +32,11 @@ const shortMinutes = 5
 const (
 	engine         = "root dockerd ip openssl"
 	packageNeeds   = "root curl openssl pki swtpm vault"
+	lifecycleNeeds = "root curl swtpm vault"
 	longFaults     = "LAB='-each -faults cut-long,large,restart'"
 	packageSkips   = `^Fuzz\w+/|^TestWycheproof` // see docs/development/verify.md
 	oracleSummary  = `^\d+ cases, seed .* differences`
-	seedsSummary   = `\d+ seeds, \d+ failed, \d+ steps`
+	seedsSummary   = simulatedSeeds + `, \d+ steps`
 	labSummary     = `\d+ members, seed .*`
 	guidesSummary  = `^\d+ guides: .*`
 	simulatedSeeds = `\d+ of \d+ seeds from \d+ on, \d+ failed`
@@ -90,7 +91,10 @@ var suites = []suite{
 	{name: "torture", minutes: 15, short: "TORTURE=short"},
 	{name: "steps", minutes: 15, short: "STEPS=100"},
 	{name: "full-disk", minutes: 13, needs: "root"},
-	{name: "lifecycle", minutes: 60, short: "MINUTES=3", needs: "root curl swtpm vault", summary: seedsSummary},
+	// A round takes about three hours, so it is divided where its groups of late steps begin.
+	{name: "lifecycle", target: "test-lifecycle SEEDS=64", minutes: 60, short: "MINUTES=3", needs: lifecycleNeeds, summary: seedsSummary},
+	{name: "lifecycle-keys", target: "test-lifecycle FIRST=65 SEEDS=60", minutes: 60, short: "MINUTES=3", needs: lifecycleNeeds, summary: seedsSummary},
+	{name: "lifecycle-clones", target: "test-lifecycle FIRST=125", minutes: 60, short: "MINUTES=3", needs: lifecycleNeeds, summary: seedsSummary},
 	{name: "lifecycle-etcd", target: "test-lifecycle MODE=etcd", minutes: 20, short: "MINUTES=2", needs: "curl", summary: seedsSummary},
 	{name: "lifecycle-consul", target: "test-lifecycle MODE=consul", minutes: 20, short: "MINUTES=2", needs: "curl", summary: seedsSummary},
 	{name: "lifecycle-planted", minutes: 20, needs: "root curl"},
