@@ -117,8 +117,9 @@ func readSecrets(r io.Reader) (Secrets, error) {
 	if err == nil && n > maxSecrets {
 		return s, ErrCorrupt.WithHint("the secrets section is too large (%d bytes)", n)
 	}
-	data := make([]byte, n)
+	var data []byte
 	if err == nil {
+		data = make([]byte, n)
 		_, err = io.ReadFull(r, data)
 	}
 	if err == nil {
