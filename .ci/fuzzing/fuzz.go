@@ -213,7 +213,7 @@ func (c *campaign) execute(ctx context.Context, t target, binary string) *done {
 	}
 	fuzzTime := max(c.remaining(t), time.Second)
 	cmd := exec.CommandContext(ctx, binary, "-test.run=^$", "-test.fuzz=^"+t.name+"$", "-test.fuzztime="+(corpusLimit+fuzzTime).String(), "-test.parallel=1",
-		"-test.fuzzminimizetime=2s", // for each interesting input, too: a minute of it leaves no time for new ones
+		"-test.fuzzminimizetime=0x", // Go also minimizes each interesting input, which can take the whole run
 		"-test.fuzzcachedir="+filepath.Join(c.cache, t.dir), "-test.timeout=0")
 	cmd.Dir = dir
 	cmd.Cancel = func() error { return cmd.Process.Signal(syscall.SIGINT) } // it ends its worker, too
