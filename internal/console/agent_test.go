@@ -14,6 +14,7 @@ import (
 
 	"holdfast.dev/holdfast/internal/api/consultypes"
 	"holdfast.dev/holdfast/internal/base/config"
+	"holdfast.dev/holdfast/internal/testutil/fuzztest"
 )
 
 // FuzzConsulURL checks that a bookmark leads only to a page of the console.
@@ -23,6 +24,7 @@ func FuzzConsulURL(f *testing.F) {
 	}
 	pages := []string{"services", "services/service", "services/instance", "nodes", "nodes/node", "kv", "kv/key"}
 	f.Fuzz(func(t *testing.T, path string) {
+		fuzztest.Limit(t, len(path))
 		to, ok := fromConsulURL(path, "dc1")
 		if u, err := url.Parse(to); ok && (err != nil || u.Host != "" || !slices.Contains(pages, u.Path)) {
 			t.Errorf("%q leads to %q", path, to)

@@ -24,6 +24,7 @@ import (
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/security/authn"
 	"holdfast.dev/holdfast/internal/security/certs"
+	"holdfast.dev/holdfast/internal/testutil/fuzztest"
 )
 
 func testEnv() authn.Env {
@@ -241,6 +242,7 @@ func FuzzEndpoint(f *testing.F) {
 	}
 	c := New(Options{Env: testEnv()})
 	f.Fuzz(func(t *testing.T, text string) {
+		fuzztest.Limit(t, len(text))
 		if _, base, err := c.open(text); err == nil && base == "" {
 			t.Errorf("%q leads nowhere", text)
 		}

@@ -4,6 +4,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"holdfast.dev/holdfast/internal/testutil/fuzztest"
 )
 
 func TestEnvFollowsTheMembersUnlessEdited(t *testing.T) {
@@ -46,6 +48,7 @@ func TestEnvFollowsTheMembersUnlessEdited(t *testing.T) {
 func FuzzEnvUpdateKeepsOtherLines(f *testing.F) {
 	f.Add(EnvHeading + "a\nETCDCTL_ENDPOINTS=https://b:1\nCONSUL_HTTP_ADDR='https://[::1]:2'\nOTHER=1")
 	f.Fuzz(func(t *testing.T, text string) {
+		fuzztest.Limit(t, len(text))
 		others := func(text string) []string {
 			return slices.DeleteFunc(strings.SplitAfter(text, "\n"), func(line string) bool {
 				return strings.HasPrefix(line, envMark) || strings.Contains(line, "_ENDPOINTS") || strings.HasPrefix(line, "CONSUL_HTTP_ADDR")

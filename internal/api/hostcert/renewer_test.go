@@ -13,6 +13,7 @@ import (
 
 	"holdfast.dev/holdfast/internal/pki/authority"
 	"holdfast.dev/holdfast/internal/security/pemfile"
+	"holdfast.dev/holdfast/internal/testutil/fuzztest"
 	"holdfast.dev/holdfast/internal/testutil/publicport"
 )
 
@@ -107,6 +108,7 @@ func FuzzStore(f *testing.F) {
 	f.Add([]byte("authority: web\nmembers: [a:1]\nroots: [aa]\n"), []byte("x"))
 	f.Add([]byte("{}"), pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: []byte{0x30, 0}}))
 	f.Fuzz(func(t *testing.T, origin, text []byte) {
+		fuzztest.Limit(t, len(origin)+len(text))
 		name := filepath.Join(t.TempDir(), OriginFile)
 		check(t, os.WriteFile(name, origin, 0o600))
 		if o, err := ReadOrigin(name); err == nil && (o.Authority == "" || len(o.Members) == 0) {

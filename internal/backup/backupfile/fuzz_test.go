@@ -11,6 +11,7 @@ import (
 
 	"holdfast.dev/holdfast/internal/api/backuptypes"
 	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/testutil/fuzztest"
 )
 
 // FuzzHeader: whatever stands in the place of a backup is read without a key, or refused with a reason.
@@ -33,6 +34,7 @@ func FuzzHeader(f *testing.F) {
 	f.Add([]byte("age-encryption.org/v1\n"), "0000000000000001-0000000000000003-0000000000000002-20261222T140000.000Z.log.age")
 	f.Add(append([]byte{0, 0, 0, 2}, "{}"...), "")
 	f.Fuzz(func(t *testing.T, data []byte, text string) {
+		fuzztest.Limit(t, len(data)+len(text))
 		refused := func(what string, err error) {
 			var reason *fault.Error
 			if err != nil && !errors.As(err, &reason) {
@@ -64,6 +66,7 @@ func FuzzHeader(f *testing.F) {
 func FuzzEntries(f *testing.F) {
 	f.Add(AppendEntry(AppendEntry(nil, Entry{Index: 1, Term: 1, Data: []byte("x")}), Entry{Index: 2, Term: 1, Conf: []byte("y")}))
 	f.Fuzz(func(t *testing.T, data []byte) {
+		fuzztest.Limit(t, len(data))
 		in := NewEntries(bytes.NewReader(data), 0)
 		for last := uint64(0); ; last++ {
 			e, err := in.Next()
@@ -83,6 +86,7 @@ func FuzzHistory(f *testing.F) {
 		f.Add([]byte(text))
 	}
 	f.Fuzz(func(t *testing.T, text []byte) {
+		fuzztest.Limit(t, len(text))
 		var h, again backuptypes.History
 		if h.UnmarshalText(text) != nil {
 			return

@@ -4,6 +4,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"holdfast.dev/holdfast/internal/testutil/fuzztest"
 )
 
 func TestNames(t *testing.T) {
@@ -53,6 +55,7 @@ func FuzzParseNote(f *testing.F) {
 	f.Add(text)
 	f.Add(strings.Replace(text, "competes", "running", 1))
 	f.Fuzz(func(t *testing.T, text string) {
+		fuzztest.Limit(t, len(text))
 		n, ok := ParseNote(text)
 		if _, backup := ParseName(text); ok && (backup || n.String() != text || text <= NamePrefix(n.To, 1<<64-1)) {
 			t.Errorf("ParseNote(%q) = %+v", text, n)

@@ -9,6 +9,7 @@ import (
 
 	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/seal"
+	"holdfast.dev/holdfast/internal/testutil/fuzztest"
 	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
@@ -69,6 +70,7 @@ func FuzzParsePublicKey(f *testing.F) {
 	text, _, _ := newPublicKey(f)
 	f.Add(text)
 	f.Fuzz(func(t *testing.T, text string) {
+		fuzztest.Limit(t, len(text))
 		if key, err := ParsePublicKey(text); (key == nil) == (err == nil) {
 			t.Fatalf("got %v and %v, want either a key or an error", key, err)
 		}

@@ -5,6 +5,8 @@ import (
 	"testing"
 	"time"
 	_ "time/tzdata"
+
+	"holdfast.dev/holdfast/internal/testutil/fuzztest"
 )
 
 func berlinNow(t testing.TB) time.Time {
@@ -73,6 +75,7 @@ func FuzzPointInTime(f *testing.F) {
 	}
 	now := berlinNow(f)
 	f.Fuzz(func(t *testing.T, text string) {
+		fuzztest.Limit(t, len(text))
 		if p, err := ParsePointInTime(text, now); err == nil && (p.Revision > 0) == !p.Time.IsZero() {
 			t.Errorf("%q = %+v", text, p)
 		}

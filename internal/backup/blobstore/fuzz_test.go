@@ -1,9 +1,12 @@
 package blobstore
 
 import (
+	"crypto/x509"
 	"reflect"
 	"strings"
 	"testing"
+
+	"holdfast.dev/holdfast/internal/testutil/fuzztest"
 )
 
 // FuzzAt: what an admin names is a directory, a bucket, or refused, and the names of files come out of places as they went in.
@@ -15,7 +18,9 @@ func FuzzAt(f *testing.F) {
 		f.Add(dest)
 	}
 	env := map[string]string{"AWS_ACCESS_KEY_ID": "id", "AWS_SECRET_ACCESS_KEY": "secret"}
+	_, _ = x509.SystemCertPool() // is loaded once, which must not count against an input
 	f.Fuzz(func(t *testing.T, dest string) {
+		fuzztest.Limit(t, len(dest))
 		store, err := At(dest, func(name string) string { return env[name] })
 		if (store == nil) != (err != nil) {
 			t.Fatalf("%v, %v", store, err)
@@ -41,6 +46,7 @@ func FuzzCheckDestination(f *testing.F) {
 		f.Add(text)
 	}
 	f.Fuzz(func(t *testing.T, text string) {
+		fuzztest.Limit(t, len(text))
 		if CheckDestination(text) == nil && IsURL(text) && !strings.HasPrefix(text, "s3://") {
 			t.Errorf("%q is accepted", text)
 		}
@@ -56,6 +62,7 @@ func FuzzAWSFile(f *testing.F) {
 		f.Add(text)
 	}
 	f.Fuzz(func(t *testing.T, text string) {
+		fuzztest.Limit(t, len(text))
 		text = strings.ReplaceAll(text, "\r", "")
 		unix, err := parseAWSFile(text)
 		windows, windowsErr := parseAWSFile(strings.ReplaceAll(text, "\n", "\r\n"))

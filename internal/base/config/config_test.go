@@ -6,6 +6,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"holdfast.dev/holdfast/internal/testutil/fuzztest"
 )
 
 func TestFileIsStrict(t *testing.T) {
@@ -234,6 +236,7 @@ func FuzzParseURLs(f *testing.F) {
 		f.Add(s)
 	}
 	f.Fuzz(func(t *testing.T, s string) {
+		fuzztest.Limit(t, len(s))
 		urls, err := ParseURLs(s)
 		if err != nil {
 			return

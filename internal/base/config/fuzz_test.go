@@ -58,6 +58,7 @@ func FuzzListedMember(f *testing.F) {
 		f.Add(seed)
 	}
 	f.Fuzz(func(t *testing.T, text string) {
+		fuzztest.Limit(t, len(text))
 		m, ok := parseListed(text)
 		if !ok {
 			return
@@ -74,6 +75,7 @@ func FuzzCollector(f *testing.F) {
 		f.Add(s)
 	}
 	f.Fuzz(func(t *testing.T, text string) {
+		fuzztest.Limit(t, len(text))
 		address, _, err := ParseCollector(text)
 		if err != nil {
 			return
@@ -90,6 +92,7 @@ func FuzzInitialCluster(f *testing.F) {
 		f.Add(s)
 	}
 	f.Fuzz(func(t *testing.T, text string) {
+		fuzztest.Limit(t, len(text))
 		peers, err := ParseInitialCluster(text)
 		if err != nil {
 			return
@@ -126,6 +129,7 @@ func FuzzAuditTarget(f *testing.F) {
 		f.Add(text)
 	}
 	f.Fuzz(func(t *testing.T, text string) {
+		fuzztest.Limit(t, len(text))
 		target, err := parseAuditTarget(text)
 		if err != nil {
 			return

@@ -7,6 +7,8 @@ import (
 	"testing"
 
 	"go.yaml.in/yaml/v3"
+
+	"holdfast.dev/holdfast/internal/testutil/fuzztest"
 )
 
 // FuzzLoad: the file of client contexts is read or refused; what was read, written and read again is the same.
@@ -26,6 +28,7 @@ func FuzzLoad(f *testing.F) {
 		return Load(filepath.Dir(filepath.Dir(name)))
 	}
 	f.Fuzz(func(t *testing.T, data []byte) {
+		fuzztest.Limit(t, len(data))
 		file, err := read(t, data)
 		if err != nil {
 			return

@@ -3,6 +3,8 @@ package wait
 import (
 	"testing"
 	"time"
+
+	"holdfast.dev/holdfast/internal/testutil/fuzztest"
 )
 
 func TestAllowLookupExtendsTheTimeoutOnlyForNames(t *testing.T) {
@@ -23,6 +25,7 @@ func TestAllowLookupExtendsTheTimeoutOnlyForNames(t *testing.T) {
 func FuzzAllowLookup(f *testing.F) {
 	f.Add("https://db1:2380")
 	f.Fuzz(func(t *testing.T, rawURL string) {
+		fuzztest.Limit(t, len(rawURL))
 		if got := AllowLookup(rawURL, time.Minute); got != time.Minute {
 			t.Errorf("a long timeout has changed to %v", got)
 		}

@@ -6,6 +6,8 @@ import (
 	"io"
 	"testing"
 	"testing/iotest"
+
+	"holdfast.dev/holdfast/internal/testutil/fuzztest"
 )
 
 // TestParts: files come out as they went in, whatever their sizes, and a connection that ends within one is an error.
@@ -49,6 +51,7 @@ func FuzzParts(f *testing.F) {
 	f.Add([]byte{0, 0, 0, 2, 'x'})
 	f.Add([]byte{255, 255, 255, 255, 'x'})
 	f.Fuzz(func(t *testing.T, data []byte) {
+		fuzztest.Limit(t, len(data))
 		r := NewPartReader(bytes.NewReader(data))
 		total := 0
 		for r.Next() == nil {

@@ -17,6 +17,7 @@ import (
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/pki/authority"
 	"holdfast.dev/holdfast/internal/security/certs"
+	"holdfast.dev/holdfast/internal/testutil/fuzztest"
 	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
@@ -227,6 +228,7 @@ func FuzzFile(f *testing.F) {
 	f.Add("{subjects: {a: {services: [a]}}, backup: {to: 's3://a/b', keep: 90d}}")
 	f.Add("grants: {a: {ca: web, expires: 2031-01-01, hosts: ['{sub}.a'], oidc: {issuer: 'https://a', audience: b, claims: {sub: c}}}}")
 	f.Fuzz(func(t *testing.T, text string) {
+		fuzztest.Limit(t, len(text))
 		_, _ = new(date).UnmarshalText([]byte(text)), new(duration).UnmarshalText([]byte(text))
 		if _, err := planOf(text); err != nil && !strings.HasPrefix(err.Error(), "f.yaml: ") {
 			t.Errorf("the error does not name the file: %v", err)

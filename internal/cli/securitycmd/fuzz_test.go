@@ -13,6 +13,7 @@ import (
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/base/userfile"
 	"holdfast.dev/holdfast/internal/security/audit"
+	"holdfast.dev/holdfast/internal/testutil/fuzztest"
 )
 
 // FuzzSince parses any text as the value of --since.
@@ -21,6 +22,7 @@ func FuzzSince(f *testing.F) {
 		f.Add(s)
 	}
 	f.Fuzz(func(t *testing.T, text string) {
+		fuzztest.Limit(t, len(text))
 		now, q := time.Unix(1_700_000_000, 0), admintypes.AuditQuery{}
 		if err := parseSince(text, now, &q); err != nil && q != (admintypes.AuditQuery{}) {
 			t.Errorf("%q is refused, and is %+v", text, q)
@@ -35,6 +37,7 @@ func FuzzAuditKeys(f *testing.F) {
 	f.Add([]byte("abc"))
 	f.Add([]byte("\xff\xfea\x00\n\x00")) // UTF-16
 	f.Fuzz(func(t *testing.T, data []byte) {
+		fuzztest.Limit(t, len(data))
 		keys, err := readAuditKeys(data)
 		for record, k := range keys {
 			if len(record) != 16 || len(k) != ed25519.PublicKeySize {

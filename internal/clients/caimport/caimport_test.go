@@ -166,6 +166,7 @@ func TestRenewedAuthority(t *testing.T) {
 func FuzzConfig(f *testing.F) {
 	f.Add(testConfig + "CN = supplied\n.pragma dollarid:on\na = '$b' $c\\t")
 	f.Fuzz(func(t *testing.T, text string) {
+		fuzztest.Limit(t, len(text))
 		c := newConfig(func(string) (string, bool) { return "1", true })
 		c.include = func(string) error { return nil }
 		s := &Source{Authority: pkitypes.Portable{Policy: certs.DefaultPolicy()}}
@@ -204,6 +205,7 @@ func FuzzFiles(f *testing.F) {
 	f.Add(listOf(a, 1))
 	f.Add([]byte(`{"chain":""}` + "\n" + `{"serial":"1"}`))
 	f.Fuzz(func(t *testing.T, data []byte) {
+		fuzztest.Limit(t, len(data))
 		if key, _, err := parseKey(data, func() (string, error) { return "x", nil }); err == nil && key == nil {
 			t.Error("neither a key nor an error")
 		}

@@ -14,6 +14,7 @@ import (
 
 	"holdfast.dev/holdfast/internal/api/hostcert"
 	"holdfast.dev/holdfast/internal/security/certs"
+	"holdfast.dev/holdfast/internal/testutil/fuzztest"
 	"holdfast.dev/holdfast/internal/testutil/publicport"
 )
 
@@ -175,6 +176,7 @@ func read(t *testing.T, parts ...string) string {
 func FuzzConfig(f *testing.F) {
 	f.Add([]byte("certificates: [{dir: a, mode: '0640', renew-before: 1h}]"))
 	f.Fuzz(func(t *testing.T, text []byte) {
+		fuzztest.Limit(t, len(text))
 		if c, err := ReadConfig(text); err == nil && len(c.Certificates) == 0 {
 			t.Errorf("%q has no certificate", text)
 		}

@@ -19,6 +19,7 @@ import (
 
 	"holdfast.dev/holdfast/internal/api/consulclient"
 	"holdfast.dev/holdfast/internal/api/consultypes"
+	"holdfast.dev/holdfast/internal/testutil/fuzztest"
 )
 
 func agentFunc(f func(ctx context.Context, path string, query url.Values) (consulclient.Response, error)) consulclient.Client {
@@ -163,6 +164,7 @@ func FuzzAnswers(f *testing.F) {
 	f.Add([]byte(`[{"ID":"a"},{"ID":"b"}]`))
 	f.Add(fmt.Appendf(nil, `[{"Key":".lock","ModifyIndex":1,"Flags":%d,"Value":"eyJMaW1pdCI6Mn0="}]`, uint64(semaphoreFlags)))
 	f.Fuzz(func(t *testing.T, body []byte) {
+		fuzztest.Limit(t, len(body))
 		for _, kind := range []string{"key", "keyprefix", "event", "nodes"} {
 			_, _ = (&Watch{kind: kind}).view(body)
 		}

@@ -12,6 +12,8 @@ import (
 	"strings"
 	"testing"
 	"testing/fstest"
+
+	"holdfast.dev/holdfast/internal/testutil/fuzztest"
 )
 
 // TestEndpoints: servers on this machine, under names that others would use.
@@ -77,6 +79,7 @@ func FuzzPage(f *testing.F) {
 	f.Add([]byte(`{"kvs":null}`))
 	f.Add([]byte(`[]`))
 	f.Fuzz(func(t *testing.T, data []byte) {
+		fuzztest.Limit(t, len(data))
 		if p, err := decodePage(data); err == nil && (p.plain > p.values || p.values > len(data)) {
 			t.Errorf("%+v of %q", p, data)
 		}

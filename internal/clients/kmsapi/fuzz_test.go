@@ -22,6 +22,7 @@ func FuzzSocket(f *testing.F) {
 		f.Add(s)
 	}
 	f.Fuzz(func(t *testing.T, text string) {
+		fuzztest.Limit(t, len(text))
 		address, err := ParseSocket(text)
 		if err == nil && (len(address) < 2 || address[0] != '/' && address[0] != '@') {
 			t.Errorf("%q is the socket %q", text, address)

@@ -14,6 +14,7 @@ import (
 	"testing"
 	"time"
 
+	"holdfast.dev/holdfast/internal/testutil/fuzztest"
 	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
@@ -206,6 +207,7 @@ func FuzzHijack(f *testing.F) {
 	}
 	f.Add("POST http://x/exec/%41/start HTTP/1.1\r\nExpect: 100-continue\r\nTransfer-Encoding: chunked\r\n\r\n2\r\n{}\r\n0\r\nA: b\r\n\r\n", notStreams()[1])
 	f.Fuzz(func(t *testing.T, request, answer string) {
+		fuzztest.Limit(t, len(request)+len(answer))
 		r, err := http.ReadRequest(bufio.NewReader(strings.NewReader(request)))
 		if err != nil || !hijacks(r) {
 			return

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"holdfast.dev/holdfast/internal/security/audit"
+	"holdfast.dev/holdfast/internal/testutil/fuzztest"
 )
 
 // searchModel searches a log as a member does. Event n has the time n*step, and every seventh matches.
@@ -64,6 +65,7 @@ func FuzzCursor(f *testing.F) {
 		f.Add(seed)
 	}
 	f.Fuzz(func(t *testing.T, text string) {
+		fuzztest.Limit(t, len(text))
 		c, err := parseCursor(text)
 		if err != nil {
 			return

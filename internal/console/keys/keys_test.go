@@ -7,6 +7,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"holdfast.dev/holdfast/internal/testutil/fuzztest"
 )
 
 const pod = "k8s\x00\x0a\x09\x0a\x02v1\x12\x03Pod\x12\x0d\x0a\x0b\x0a\x03web\x1a\x04prod"
@@ -130,6 +132,7 @@ func FuzzValue(f *testing.F) {
 		f.Add(seed, "a: 1\n")
 	}
 	f.Fuzz(func(t *testing.T, value, other string) {
+		fuzztest.Limit(t, len(value)+len(other))
 		if got, err := draftOf(value).value(); err != nil || got != value {
 			t.Errorf("a form changes %q to %q: %v", value, got, err)
 		}
@@ -153,6 +156,7 @@ func FuzzTally(f *testing.F) {
 	f.Add(seed.encode())
 	f.Add("eyJyIjp7ImYiOltudWxsXX19") // a folder that is null
 	f.Fuzz(func(t *testing.T, text string) {
+		fuzztest.Limit(t, len(text))
 		if sum, err := decodeTally(text); err == nil {
 			sum.add("a/b", "a/b", 1)
 			sum.Root.rows("", 0, sum.Root.Bytes)

@@ -5,6 +5,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"holdfast.dev/holdfast/internal/testutil/fuzztest"
 )
 
 const metricsText = `# TYPE etcd_server_id gauge
@@ -32,6 +34,7 @@ func FuzzSample(f *testing.F) {
 	f.Add([]byte(metricsText))
 	f.Add([]byte("# TYPE grpc_server_started_total counter\ngrpc_server_started_total +Inf\n"))
 	f.Fuzz(func(t *testing.T, text []byte) {
+		fuzztest.Limit(t, len(text))
 		s, err := parseSample(text)
 		if err != nil {
 			return

@@ -25,6 +25,7 @@ func FuzzServe(f *testing.F) {
 	f.Add("POST", "login", "", loginBody(theirs.sign(claims(nil))))
 	f.Add("PUT", "bootstrap", "", `{"BootstrapSecret":""}`)
 	f.Fuzz(func(t *testing.T, method, path, query, body string) {
+		fuzztest.Limit(t, len(method)+len(path)+len(query)+len(body))
 		if strings.Contains(body, ":/") || strings.Contains(body, `:\`) || strings.Contains(body, `\u`) {
 			t.Skip("the body may contain a URL, which the service would contact")
 		}
@@ -87,6 +88,7 @@ func FuzzValues(f *testing.F) {
 		f.Add([]byte(text))
 	}
 	f.Fuzz(func(t *testing.T, data []byte) {
+		fuzztest.Limit(t, len(data))
 		var d, sameDuration consultypes.TTL
 		if d.UnmarshalJSON(data) == nil {
 			if text, _ := json.Marshal(d); sameDuration.UnmarshalJSON(text) != nil || sameDuration != d {

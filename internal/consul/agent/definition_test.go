@@ -10,6 +10,7 @@ import (
 
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/store/catalog"
+	"holdfast.dev/holdfast/internal/testutil/fuzztest"
 )
 
 func serviceOf(t *testing.T, text string) ServiceDefinition {
@@ -185,6 +186,7 @@ func FuzzDefinition(f *testing.F) {
 		f.Add([]byte(seed))
 	}
 	f.Fuzz(func(t *testing.T, data []byte) {
+		fuzztest.Limit(t, len(data))
 		var def ServiceDefinition
 		if json.Unmarshal(data, &def) != nil {
 			return

@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/testutil/fuzztest"
 	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
@@ -136,6 +137,7 @@ func FuzzReceive(f *testing.F) {
 		f.Add("event:x", []byte(seed))
 	}
 	f.Fuzz(func(t *testing.T, name string, data []byte) {
+		fuzztest.Limit(t, len(name)+len(data))
 		o := options(t, nil, "node-01")
 		a := &Agent{o: o, events: newRing()}
 		a.mu.services = map[string]*service{}

@@ -17,6 +17,7 @@ func FuzzGossipKey(f *testing.F) {
 	f.Add(base64.StdEncoding.EncodeToString(bytes.Repeat([]byte{7}, 32)))
 	f.Add("X4SYOinf2pTAcAHRhpj7dA=")
 	f.Fuzz(func(t *testing.T, text string) {
+		fuzztest.Limit(t, len(text))
 		key, err := ParseGossipKey(text)
 		if err == nil {
 			if n := len(key); n != 16 && n != 24 && n != 32 {

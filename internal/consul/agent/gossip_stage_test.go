@@ -9,6 +9,7 @@ import (
 	"github.com/hashicorp/memberlist"
 
 	"holdfast.dev/holdfast/internal/base/layout"
+	"holdfast.dev/holdfast/internal/testutil/fuzztest"
 	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
@@ -84,6 +85,7 @@ func FuzzGossipCipher(f *testing.F) {
 	}
 	stage := &gossipStage{level: GossipRequire, kept: storedKeyring{Keys: [][]byte{k}}}
 	f.Fuzz(func(t *testing.T, data []byte) {
+		fuzztest.Limit(t, len(data))
 		if p, ok := (&stagedTransport{stage: stage}).openPacket(&memberlist.Packet{Buf: data}); ok && (!bytes.Equal(p.Buf, message) || len(data) != len(packet)) || !ok && bytes.Equal(data, packet) {
 			t.Fatalf("packet %x: accepted=%t", data, ok)
 		}

@@ -18,6 +18,7 @@ import (
 	"holdfast.dev/holdfast/internal/store/catalog"
 	"holdfast.dev/holdfast/internal/store/core"
 	"holdfast.dev/holdfast/internal/store/state"
+	"holdfast.dev/holdfast/internal/testutil/fuzztest"
 )
 
 // tokens knows the secret "web", which may write the service web, unless err is set.
@@ -217,6 +218,7 @@ func FuzzACLMessages(f *testing.F) {
 	f.Add(access.AppendGrant(wire.AppendBytes([]byte{byte(policy.ACLDeny)}, "id"), webGrant()))
 	f.Add(catalog.AppendOutcome(appendFault(nil, state.ErrPermissionDenied), &catalog.Outcome{}))
 	f.Fuzz(func(t *testing.T, b []byte) {
+		fuzztest.Limit(t, len(b))
 		if r, err := decodeACLRequest(b); err == nil {
 			if again, err := decodeACLRequest(appendACLRequest(nil, &r)); err != nil || again.Path != r.Path || again.Blocks() != r.Blocks() || string(again.Body) != string(r.Body) {
 				t.Errorf("%+v became %+v, %v", r, again, err)

@@ -8,6 +8,7 @@ import (
 
 	"holdfast.dev/holdfast/internal/store/catalog"
 	"holdfast.dev/holdfast/internal/store/core"
+	"holdfast.dev/holdfast/internal/testutil/fuzztest"
 )
 
 func TestPageReachesTheServer(t *testing.T) {
@@ -32,6 +33,7 @@ func FuzzPageHeader(f *testing.F) {
 		f.Add(seed)
 	}
 	f.Fuzz(func(t *testing.T, value string) {
+		fuzztest.Limit(t, len(value))
 		if limit, from := decodePage(http.Header{headerPage: {value}}); limit < 0 || limit > catalog.MaxLimit || limit == 0 && from != "" {
 			t.Errorf("got %d, %q", limit, from)
 		}

@@ -9,6 +9,7 @@ import (
 
 	"holdfast.dev/holdfast/internal/store/catalog"
 	"holdfast.dev/holdfast/internal/store/core"
+	"holdfast.dev/holdfast/internal/testutil/fuzztest"
 )
 
 func TestPartReachesTheServer(t *testing.T) {
@@ -30,6 +31,7 @@ func FuzzPartHeader(f *testing.F) {
 		f.Add(seed)
 	}
 	f.Fuzz(func(t *testing.T, value string) {
+		fuzztest.Limit(t, len(value))
 		part := decodePart(http.Header{headerPart: {value}})
 		if again := decodePart(http.Header{headerPart: {encodePart(part)}}); again != part {
 			t.Errorf("got %v, want %v", again, part)

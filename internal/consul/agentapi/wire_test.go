@@ -12,6 +12,7 @@ import (
 	"holdfast.dev/holdfast/internal/base/wire"
 	"holdfast.dev/holdfast/internal/store/catalog"
 	"holdfast.dev/holdfast/internal/store/core"
+	"holdfast.dev/holdfast/internal/testutil/fuzztest"
 )
 
 // TestGolden: the bytes of docs/formats/agent-rpc.md. A change of one of them needs another number in the paths.
@@ -47,6 +48,7 @@ func FuzzDecode(f *testing.F) {
 	f.Add(appendJoinAnswer(nil, &JoinAnswer{Members: []JoinMember{{ID: 1}}}))
 	f.Add(appendFault(nil, ErrBusy))
 	f.Fuzz(func(t *testing.T, b []byte) {
+		fuzztest.Limit(t, len(b))
 		if q, err := decodeLookup(b); err == nil {
 			again, err := decodeLookup(appendLookup(nil, q))
 			if err != nil || again != q || q.Wait < 0 || q.Wait > maxWait {

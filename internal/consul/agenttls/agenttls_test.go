@@ -19,6 +19,7 @@ import (
 	"holdfast.dev/holdfast/internal/security/authn"
 	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/store/core"
+	"holdfast.dev/holdfast/internal/testutil/fuzztest"
 )
 
 func must(t testing.TB, err error) {
@@ -356,6 +357,7 @@ func FuzzRequest(f *testing.F) {
 	}
 	f.Add([]byte(`{"node":"c1","report":{"stage":"later"},"names":{"ip":[""]}}`))
 	f.Fuzz(func(t *testing.T, data []byte) {
+		fuzztest.Limit(t, len(data))
 		var r request
 		if decode(bytes.NewReader(data), &r) != nil {
 			return
@@ -378,6 +380,7 @@ func FuzzAnswer(f *testing.F) {
 	f.Add([]byte(`{"approved":true,"cluster":{"stage":"off","roots":["AA=="]},"certificate":"AA=="}`))
 	f.Add([]byte(`{"revoked":true}`))
 	f.Fuzz(func(t *testing.T, data []byte) {
+		fuzztest.Limit(t, len(data))
 		c.held.Stage = Require
 		var a answer
 		if decode(bytes.NewReader(data), &a) == nil {
@@ -398,6 +401,7 @@ func FuzzStage(f *testing.F) {
 		f.Add([]byte(name))
 	}
 	f.Fuzz(func(t *testing.T, text []byte) {
+		fuzztest.Limit(t, len(text))
 		var s Stage
 		if s.UnmarshalText(text) == nil && (s > Complete || s.String() != string(text)) {
 			t.Fatalf("%q is read as stage %d", text, s)

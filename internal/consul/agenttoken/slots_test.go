@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"holdfast.dev/holdfast/internal/security/policy"
+	"holdfast.dev/holdfast/internal/testutil/fuzztest"
 )
 
 type memory struct {
@@ -85,6 +86,7 @@ func FuzzOpen(f *testing.F) {
 	f.Add([]byte(`{"agent": HUSH}`))
 	f.Add([]byte(`null`))
 	f.Fuzz(func(t *testing.T, data []byte) {
+		fuzztest.Limit(t, len(data))
 		s, err := Open(Options{Mode: policy.ACLDeny, Store: &memory{data: data}})
 		if err != nil {
 			if strings.Contains(err.Error(), "HUSH") {

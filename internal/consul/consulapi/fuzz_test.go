@@ -10,6 +10,7 @@ import (
 
 	"holdfast.dev/holdfast/internal/api/consultypes"
 	"holdfast.dev/holdfast/internal/store/catalog"
+	"holdfast.dev/holdfast/internal/testutil/fuzztest"
 )
 
 // Whatever a body holds, it is refused or becomes operations that have a form in the log.
@@ -24,6 +25,7 @@ func FuzzBodies(f *testing.F) {
 	}
 	a := &API{o: Options{Datacenter: "dc1"}}
 	f.Fuzz(func(t *testing.T, body []byte) {
+		fuzztest.Limit(t, len(body))
 		var ops []catalog.Op
 		var reg registration
 		if consultypes.DecodeStrictly(body, &reg) == nil {
@@ -64,6 +66,7 @@ func FuzzPaths(f *testing.F) {
 	a := &API{exact: map[string]*endpoint{}}
 	a.on("GET", kvPath, func(*call) error { return nil })
 	f.Fuzz(func(t *testing.T, at string) {
+		fuzztest.Limit(t, len(at))
 		u, err := url.ParseRequestURI(at)
 		if err != nil || !strings.HasPrefix(at, "/") {
 			return

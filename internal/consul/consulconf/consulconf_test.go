@@ -14,6 +14,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"holdfast.dev/holdfast/internal/testutil/fuzztest"
 )
 
 var rewrite = flag.Bool("rewrite", false, "write docs/compat/consul-config.md from the tables instead of comparing it with them")
@@ -450,6 +452,7 @@ func FuzzFile(f *testing.F) {
 	f.Add([]byte(`{"ports":{"http":1},"a":[{"b":{"c":1}}]}`))
 	f.Add([]byte("data_dir = \"/d\"\nports { http = 0x10 }\nservice \"a\" { check { ttl = \"1s\" } }\nnode_meta = { a = <<-E\n  x\n  E\n}"))
 	f.Fuzz(func(t *testing.T, data []byte) {
+		fuzztest.Limit(t, len(data))
 		o := options()
 		o.ReadFile = func(string) ([]byte, error) { return data, nil }
 		o.ReadDir = func(string) ([]fs.DirEntry, error) { return nil, fs.ErrNotExist }

@@ -42,6 +42,7 @@ func FuzzBrowserURL(f *testing.F) {
 		f.Add(text)
 	}
 	f.Fuzz(func(t *testing.T, text string) {
+		fuzztest.Limit(t, len(text))
 		r := newReader()
 		if r.addBrowserURL(text) != nil {
 			return

@@ -7,6 +7,8 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"holdfast.dev/holdfast/internal/testutil/fuzztest"
 )
 
 func short(n int) string { return fmt.Sprintf("%032x", n) }
@@ -94,6 +96,7 @@ func FuzzFile(f *testing.F) {
 		f.Add([]byte(text))
 	}
 	f.Fuzz(func(t *testing.T, data []byte) {
+		fuzztest.Limit(t, len(data))
 		s := newState(Options{Tokens: true, Keyring: true})
 		s.parseService(data)
 		s.parseCheck(data)

@@ -248,6 +248,7 @@ func FuzzRead(f *testing.F) {
 	f.Add(foreign(f))
 	f.Add(written(f, everything()[:6]))
 	f.Fuzz(func(t *testing.T, data []byte) {
+		fuzztest.Limit(t, len(data))
 		if len(data) > 64<<10 {
 			return
 		}

@@ -8,6 +8,7 @@ import (
 	"github.com/miekg/dns"
 
 	"holdfast.dev/holdfast/internal/base/ascii"
+	"holdfast.dev/holdfast/internal/testutil/fuzztest"
 )
 
 func TestParseName(t *testing.T) {
@@ -91,6 +92,7 @@ func FuzzName(f *testing.F) {
 		f.Fatal(err)
 	}
 	f.Fuzz(func(t *testing.T, name string, qtype uint16) {
+		fuzztest.Limit(t, len(name))
 		m := new(dns.Msg).SetQuestion(name, qtype)
 		wire, err := m.Pack()
 		if err != nil {

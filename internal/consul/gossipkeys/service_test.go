@@ -20,6 +20,7 @@ import (
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/store/catalog"
 	"holdfast.dev/holdfast/internal/store/core"
+	"holdfast.dev/holdfast/internal/testutil/fuzztest"
 	"holdfast.dev/holdfast/internal/testutil/fuzztest/onemember"
 	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
@@ -192,6 +193,7 @@ func FuzzRows(f *testing.F) {
 	f.Add(make([]byte, keySize))
 	f.Add([]byte(`{}`))
 	f.Fuzz(func(t *testing.T, value []byte) {
+		fuzztest.Limit(t, len(value))
 		if r, err := decodeReport(value); err == nil && len(r.Keys) > len(value) {
 			t.Error("a report has more keys than bytes")
 		}

@@ -17,6 +17,7 @@ import (
 
 	"holdfast.dev/holdfast/internal/store/mvcc"
 	"holdfast.dev/holdfast/internal/store/state"
+	"holdfast.dev/holdfast/internal/testutil/fuzztest"
 )
 
 func testCodec() codec {
@@ -213,7 +214,10 @@ func FuzzRequests(f *testing.F) {
 	for _, b := range sampleRequests(f) {
 		f.Add(b)
 	}
-	f.Fuzz(func(t *testing.T, b []byte) { checkRequest(t, b) })
+	f.Fuzz(func(t *testing.T, b []byte) {
+		fuzztest.Limit(t, len(b))
+		checkRequest(t, b)
+	})
 }
 
 // maker makes random messages: the same one for the hand-written codec and for proto.
@@ -386,7 +390,10 @@ func TestResponsesMatchProto(t *testing.T) {
 
 func FuzzResponses(f *testing.F) {
 	f.Add(uint64(1))
-	f.Fuzz(checkResponses)
+	f.Fuzz(func(t *testing.T, seed uint64) {
+		fuzztest.Limit(t, 0)
+		checkResponses(t, seed)
+	})
 }
 
 // TestGoldenWire pins bytes: a change here is a change that clients see.

@@ -28,6 +28,7 @@ import (
 
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/store/core"
+	"holdfast.dev/holdfast/internal/testutil/fuzztest"
 	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
@@ -483,6 +484,7 @@ func FuzzGatewayJSON(f *testing.F) {
 	paths := []string{"/v3/kv/range", "/v3/kv/put", "/v3/kv/deleterange", "/v3/kv/txn", "/v3/kv/compaction", "/v3/lease/grant", "/v3/lease/keepalive",
 		"/v3/lease/timetolive", "/v3/maintenance/alarm", "/v3/auth/role/grant", "/v3/auth/user/add", "/v3/cluster/member/update"}
 	f.Fuzz(func(t *testing.T, path uint8, body string) {
+		fuzztest.Limit(t, len(body))
 		resp, err := http.Post(m.web.URL+paths[int(path)%len(paths)], "application/json", strings.NewReader(body))
 		must(t, err)
 		if code, text := readBody(t, resp); code == 500 {

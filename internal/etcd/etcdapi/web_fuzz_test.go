@@ -71,6 +71,7 @@ func FuzzRPC(f *testing.F) {
 		f.Add(uint8(i), []byte{0x08, 1})
 	}
 	f.Fuzz(func(t *testing.T, which uint8, message []byte) {
+		fuzztest.Limit(t, len(message))
 		call := calls[int(which)%len(calls)]
 		if strings.HasSuffix(call, "/LeaseGrant") && fieldOf(message, 1) > 1<<40 {
 			return
@@ -144,6 +145,7 @@ func FuzzMessages(f *testing.F) {
 		f.Add([]byte(s), uint16(8))
 	}
 	f.Fuzz(func(t *testing.T, data []byte, limit uint16) {
+		fuzztest.Limit(t, len(data))
 		bound := int64(limit) + 1
 		m := &messages{body: io.NopCloser(bytes.NewReader(data)), limit: bound}
 		got, err := io.ReadAll(m)
@@ -161,6 +163,7 @@ func FuzzAnswers(f *testing.F) {
 		f.Add(b)
 	}
 	f.Fuzz(func(t *testing.T, wire []byte) {
+		fuzztest.Limit(t, len(wire))
 		from, to := new(pb.TxnResponse), new(pb.TxnResponse)
 		if proto.Unmarshal(wire, from) != nil {
 			return

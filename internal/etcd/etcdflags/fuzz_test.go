@@ -71,6 +71,7 @@ func FuzzBareURLs(f *testing.F) {
 		f.Add(s)
 	}
 	f.Fuzz(func(t *testing.T, list string) {
+		fuzztest.Limit(t, len(list))
 		bare := bareURLs(list)
 		if again := bareURLs(bare); again != bare {
 			t.Errorf("%q: %q, and then %q", list, bare, again)

@@ -6,6 +6,8 @@ import (
 	"net/netip"
 	"strings"
 	"testing"
+
+	"holdfast.dev/holdfast/internal/testutil/fuzztest"
 )
 
 // FuzzMessage sends any body of a stranger. It is refused with a reason, and is no internal error.
@@ -17,6 +19,7 @@ func FuzzMessage(f *testing.F) {
 	f.Add(uint8(2), `{"protected":"e30","payload":"","signature":""}`)
 	paths := []string{"new-account", "new-order", "revoke-cert", "key-change"}
 	f.Fuzz(func(t *testing.T, at uint8, body string) {
+		fuzztest.Limit(t, len(body))
 		path, s := paths[int(at)%len(paths)], s.in(t)
 		h.members[0].rates.by = nil // a new minute
 		if w, _ := s.post(0, path, body); w.Code >= http.StatusInternalServerError {
@@ -50,6 +53,7 @@ func FuzzAccount(f *testing.F) {
 	f.Add(proof, "{}", "")
 	f.Add("certificate/"+strings.TrimPrefix(order, "order/"), "", "")
 	f.Fuzz(func(t *testing.T, path, payload, key string) {
+		fuzztest.Limit(t, len(path)+len(payload)+len(key))
 		if strings.Trim(path, "abcdefghijklmnopqrstuvwxyz0123456789-/") != "" {
 			return // the signature would be for another spelling
 		}
@@ -74,6 +78,7 @@ func FuzzContacts(f *testing.F) {
 	f.Add("mailto:A <a@example.com>")
 	f.Add("tel:1")
 	f.Fuzz(func(t *testing.T, text string) {
+		fuzztest.Limit(t, len(text))
 		if checkContacts([]string{text}) == nil && (!strings.HasPrefix(text, "mailto:") || strings.Count(text, "@") == 0 || strings.ContainsAny(text, "\r\n")) {
 			t.Fatalf("%q is a contact", text)
 		}

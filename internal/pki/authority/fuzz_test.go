@@ -50,6 +50,7 @@ func FuzzCreateRequest(f *testing.F) {
 	f.Add("web", "internal", "http://crl.example/web.crl")
 	f.Add("kms", "external", "ftp://x")
 	f.Fuzz(func(t *testing.T, name, mode, url string) {
+		fuzztest.Limit(t, len(name)+len(mode)+len(url))
 		r := CreateRequest{Name: name, Mode: pkitypes.Mode(mode), CRLURLs: []string{url}}
 		var refusal *fault.Error
 		if err := r.Check(); err != nil && !errors.As(err, &refusal) {
@@ -73,6 +74,7 @@ func FuzzListedRows(f *testing.F) {
 	f.Add([]byte{}, list)
 	f.Add([]byte{0, 1}, list)
 	f.Fuzz(func(t *testing.T, change, list []byte) {
+		fuzztest.Limit(t, len(change)+len(list))
 		text := slices.Clone(list)
 		for i, c := range change {
 			if i < len(text) {
@@ -125,6 +127,7 @@ func FuzzCheckIn(f *testing.F) {
 	f.Add([]byte{0x30}, r.Trusted, r.Nonce, []byte{})
 	f.Add(r.Certificate, r.Trusted, []byte{}, r.Proof)
 	f.Fuzz(func(t *testing.T, certificate, trusted, nonce, proof []byte) {
+		fuzztest.Limit(t, len(certificate)+len(trusted)+len(nonce)+len(proof))
 		fuzztest.Typed(t, h.Hosts.CheckIn(WithPublicRequest(t.Context()), pkitypes.CheckIn{Certificate: certificate, Trusted: trusted, Nonce: nonce, Proof: proof}, ""))
 	})
 }

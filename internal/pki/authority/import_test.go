@@ -17,6 +17,7 @@ import (
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/policy"
+	"holdfast.dev/holdfast/internal/testutil/fuzztest"
 )
 
 func (h *house) export(name string) (p *pkitypes.Portable, records []pkitypes.PortableRecord) {
@@ -191,6 +192,7 @@ func FuzzImportedRecord(f *testing.F) {
 	f.Add([]byte{}, []byte{1}, "/CN=a\nb")
 	b := &importBatch{base: &base{o: Options{Now: func() time.Time { return src.Now }}}, own: own.Root, count: new(pkitypes.Import)}
 	f.Fuzz(func(t *testing.T, der, serial []byte, dn string) {
+		fuzztest.Limit(t, len(der)+len(serial)+len(dn))
 		r, err := b.record(policy.Certificate{Serial: new(big.Int).SetBytes(serial).Text(16)}, &pkitypes.PortableRecord{DER: append([]byte(nil), der...), DN: dn, Renewable: true})
 		if err != nil && !errors.Is(err, pkitypes.ErrBadRequest) || err == nil && (*r.Renewable || strings.ContainsAny(r.DN, "\t\n\x1b")) {
 			t.Errorf("%+v, %v", r, err)
@@ -226,6 +228,7 @@ func FuzzImportedAnchor(f *testing.F) {
 	f.Add(own.Root.Raw[:40])
 	f.Add(own.Issuers[0].Certificate.Raw)
 	f.Fuzz(func(t *testing.T, der []byte) {
+		fuzztest.Limit(t, len(der))
 		r, err := h.Mover().record(t.Context(), h.admin, &pkitypes.Portable{Anchor: der}, []*x509.Certificate{own.Root}, nil)
 		if err != nil && (!errors.Is(err, pkitypes.ErrBadRequest) || bytes.Equal(der, own.Root.Raw)) {
 			t.Errorf("%x: %v", der, err)

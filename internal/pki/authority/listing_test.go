@@ -17,6 +17,7 @@ import (
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/store/mvcc"
 	"holdfast.dev/holdfast/internal/store/state"
+	"holdfast.dev/holdfast/internal/testutil/fuzztest"
 )
 
 func (c held) serial() string { return c.SerialNumber.Text(16) }
@@ -382,6 +383,7 @@ func FuzzCursor(f *testing.F) {
 		f.Add(seed)
 	}
 	f.Fuzz(func(t *testing.T, cursor string) {
+		fuzztest.Limit(t, len(cursor))
 		for _, name := range pkitypes.Windows() {
 			whole := windowOf(name, time.Unix(1e9, 0))
 			if w := whole; w.resume(cursor) == nil && (w.from.compare(whole.from) < 0 || w.to.compare(whole.to) > 0) {

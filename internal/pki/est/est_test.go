@@ -25,6 +25,7 @@ import (
 	"holdfast.dev/holdfast/internal/pki/authority"
 	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/policy"
+	"holdfast.dev/holdfast/internal/testutil/fuzztest"
 	"holdfast.dev/holdfast/internal/testutil/fuzztest/onemember"
 )
 
@@ -176,6 +177,7 @@ func FuzzEnrol(f *testing.F) {
 	f.Add("cacerts", "", "")
 	f.Add("web/csrattrs", "", "HFR1-")
 	f.Fuzz(func(t *testing.T, path, body, password string) {
+		fuzztest.Limit(t, len(path)+len(body)+len(password))
 		method := http.MethodPost
 		if body == "" {
 			method = http.MethodGet

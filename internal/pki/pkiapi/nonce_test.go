@@ -14,6 +14,7 @@ import (
 
 	"holdfast.dev/holdfast/internal/pki/authority"
 	"holdfast.dev/holdfast/internal/security/certs"
+	"holdfast.dev/holdfast/internal/testutil/fuzztest"
 )
 
 // withNonce returns a request about the leaf whose nonce extension has this value.
@@ -104,6 +105,7 @@ func FuzzNonce(f *testing.F) {
 		f.Add(value)
 	}
 	f.Fuzz(func(t *testing.T, value []byte) {
+		fuzztest.Limit(t, len(value))
 		der := h.send(http.MethodPost, "/ocsp", h.withNonce(t, value)).Body.Bytes()
 		if bytes.Equal(der, ocsp.MalformedRequestErrorResponse) {
 			if len(value) > 2 && len(value) <= maxNonce {

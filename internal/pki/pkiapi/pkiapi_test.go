@@ -25,6 +25,7 @@ import (
 	"holdfast.dev/holdfast/internal/pki/authority"
 	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/policy"
+	"holdfast.dev/holdfast/internal/testutil/fuzztest"
 	"holdfast.dev/holdfast/internal/testutil/fuzztest/onemember"
 )
 
@@ -216,6 +217,7 @@ func FuzzStatus(f *testing.F) {
 	f.Add(one, true)
 	f.Add([]byte{0x30, 0}, false)
 	f.Fuzz(func(t *testing.T, der []byte, get bool) {
+		fuzztest.Limit(t, len(der))
 		method, path, body := http.MethodPost, "/ocsp", der
 		if get {
 			method, path, body = http.MethodGet, "/ocsp/"+url.PathEscape(base64.StdEncoding.EncodeToString(der)), nil

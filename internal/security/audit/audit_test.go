@@ -17,6 +17,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 
 	"holdfast.dev/holdfast/internal/security/seal"
+	"holdfast.dev/holdfast/internal/testutil/fuzztest"
 )
 
 // plainKEK wraps by turning bytes around: enough for a test of what stands on the keyring.
@@ -447,6 +448,7 @@ func FuzzDecode(f *testing.F) {
 	f.Add(frame)
 	f.Add([]byte{frameVersion})
 	f.Fuzz(func(t *testing.T, b []byte) {
+		fuzztest.Limit(t, len(b))
 		n := 0
 		if err := decode(b, func(Event) error { n++; return nil }); err == nil && len(b) == 0 {
 			t.Fatal("an empty frame is no frame")

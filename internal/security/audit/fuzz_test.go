@@ -68,6 +68,7 @@ func FuzzRecord(f *testing.F) {
 	f.Add(uint32(0), []byte("x"))
 	f.Add(uint32(len(good)), []byte{0})
 	f.Fuzz(func(t *testing.T, at uint32, change []byte) {
+		fuzztest.Limit(t, len(change))
 		data := slices.Clone(good)
 		for i, c := range change {
 			if p := int(at) + i; p < len(data) {

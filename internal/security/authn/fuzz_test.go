@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"holdfast.dev/holdfast/internal/security/certs"
+	"holdfast.dev/holdfast/internal/testutil/fuzztest"
 )
 
 // TestEveryListCounts: of a file with several lists all are in force, or none and the file is refused with the line.
@@ -59,6 +60,7 @@ func FuzzParseRevocations(f *testing.F) {
 		f.Add(der)
 	}
 	f.Fuzz(func(t *testing.T, data []byte) {
+		fuzztest.Limit(t, len(data))
 		r, err := parseRevocations(data)
 		if err != nil {
 			return
@@ -74,6 +76,7 @@ func FuzzParseRevocations(f *testing.F) {
 func FuzzPlanSockets(f *testing.F) {
 	f.Add("https://0.0.0.0:2379 http://127.0.0.1:2380 unix://a:b")
 	f.Fuzz(func(t *testing.T, text string) {
+		fuzztest.Limit(t, len(text))
 		urls := strings.Fields(text)
 		plan, err := PlanSockets(urls)
 		if err != nil {

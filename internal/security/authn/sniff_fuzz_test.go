@@ -48,6 +48,7 @@ func FuzzFirstBytes(f *testing.F) {
 	}
 	sets := []Routes{ServeGRPC, ServeWeb, ServePeer, ServeGRPC | ServeWeb, ServePeer | ServeWeb, ServePeer | ServeAgent}
 	f.Fuzz(func(t *testing.T, said []byte, routes, piece uint8) {
+		fuzztest.Limit(t, len(said))
 		set := sets[int(routes)%len(sets)]
 		g := &Gate{options: GateOptions{Routes: set}}
 		for i := range g.routes {
@@ -80,6 +81,7 @@ func FuzzALPN(f *testing.F) {
 	}
 	sets := []Routes{ServeGRPC, ServeWeb, ServePeer, ServeGRPC | ServeWeb, ServePeer | ServeWeb, ServePeer | ServeAgent, ServeStream}
 	f.Fuzz(func(t *testing.T, text string, routes uint8) {
+		fuzztest.Limit(t, len(text))
 		set := sets[int(routes)%len(sets)]
 		g := &Gate{options: GateOptions{Routes: set}}
 		for i := range g.routes {

@@ -10,6 +10,8 @@ import (
 	"testing"
 
 	"golang.org/x/net/http2"
+
+	"holdfast.dev/holdfast/internal/testutil/fuzztest"
 )
 
 // TestTurnsCountFrames: frames are counted as golang.org/x/net/http2 reads them, wherever reads end.
@@ -50,6 +52,7 @@ func FuzzTurns(f *testing.F) {
 	f.Add([]byte(http2Preface+"\x00\x00\x02\x00\x00\x00\x00\x00\x01ab\x00\x00\x00\x08"), 7)
 	f.Add([]byte(http2Preface+"\xff\xff\xff\x00\x00\x00\x00\x00\x01ab"), 30)
 	f.Fuzz(func(t *testing.T, data []byte, size int) {
+		fuzztest.Limit(t, len(data))
 		size = 1 + int(uint(size)%uint(len(data)+1))
 		whole, parts, inParts := newYieldingConn(nil), newYieldingConn(nil), 0
 		atOnce := whole.count(data)

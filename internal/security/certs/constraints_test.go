@@ -107,6 +107,7 @@ func FuzzConstraint(f *testing.F) {
 		f.Add(s)
 	}
 	f.Fuzz(func(t *testing.T, text string) {
+		fuzztest.Limit(t, len(text))
 		extensions, err := Constraints{Permitted: []string{text}}.extensions()
 		if _, alone := encodeConstraint(text); (alone == nil) != (err == nil) {
 			t.Fatalf("%q: %v, but in a list %v", text, alone, err)

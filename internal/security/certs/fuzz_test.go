@@ -24,6 +24,7 @@ func FuzzParseDN(f *testing.F) {
 		f.Add(s)
 	}
 	f.Fuzz(func(t *testing.T, text string) {
+		fuzztest.Limit(t, len(text))
 		dn, err := ParseDN(text)
 		if err != nil {
 			fuzztest.Hinted(t, err)
@@ -82,6 +83,7 @@ func FuzzPattern(f *testing.F) {
 		f.Add(s, "x.a.b")
 	}
 	f.Fuzz(func(t *testing.T, text, name string) {
+		fuzztest.Limit(t, len(text)+len(name))
 		p, err := parsePattern(text)
 		if err != nil {
 			return
@@ -144,6 +146,7 @@ func FuzzWords(f *testing.F) {
 		f.Add(s)
 	}
 	f.Fuzz(func(t *testing.T, text string) {
+		fuzztest.Limit(t, len(text))
 		if n, err := ParseReason(text); err != nil {
 			fuzztest.Hinted(t, err)
 		} else if Reasons()[n] == "" {
@@ -185,6 +188,7 @@ func FuzzCertify(f *testing.F) {
 	f.Add(subject, byte(19), []byte{0x30, 3, 1, 1, 0xff}, "10.0.0.1", uint8(2), int64(-1))
 	f.Add(subject, byte(37), []byte{0x30, 10, 6, 8, 0x2b, 6, 1, 5, 5, 7, 3, 1}, "*.a.b", uint8(3), int64(826*day))
 	f.Fuzz(func(t *testing.T, subject []byte, extension byte, value []byte, host string, profile uint8, life int64) {
+		fuzztest.Limit(t, len(subject)+len(value)+len(host))
 		template := x509.CertificateRequest{RawSubject: subject, ExtraExtensions: []pkix.Extension{{Id: extensionID(int(extension)), Value: value}}}
 		der, err := x509.CreateCertificateRequest(rand.Reader, &template, k)
 		if err != nil {
@@ -257,6 +261,7 @@ func FuzzDirectoryConstraint(f *testing.F) {
 		f.Add(encode(f, pkix.Name{Organization: []string{organization}}.ToRDNSequence()))
 	}
 	f.Fuzz(func(t *testing.T, name []byte) {
+		fuzztest.Limit(t, len(name))
 		allows := func(s subtrees) bool {
 			ca := &x509.Certificate{Extensions: []pkix.Extension{{Id: extensionID(30), Value: encode(t, s)}}}
 			return allowsSubject(ca, leaf) == nil

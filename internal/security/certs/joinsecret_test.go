@@ -8,6 +8,8 @@ import (
 	"log/slog"
 	"strings"
 	"testing"
+
+	"holdfast.dev/holdfast/internal/testutil/fuzztest"
 )
 
 const goldenJoinSecret = "HFS1-aaaqeayeaudaocajbifqydiob4ibceqtcqkrmfyydenbwha5dypyia5koq"
@@ -59,6 +61,7 @@ func TestJoinSecretIsNotPrinted(t *testing.T) {
 func FuzzParseJoinSecret(f *testing.F) {
 	f.Add(goldenJoinSecret)
 	f.Fuzz(func(t *testing.T, text string) {
+		fuzztest.Limit(t, len(text))
 		if s, err := ParseJoinSecret(text); err == nil && s.Text() != strings.TrimSpace(text) {
 			t.Errorf("accepted the non-canonical text %q", text)
 		}

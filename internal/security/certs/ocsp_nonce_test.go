@@ -8,6 +8,8 @@ import (
 	"testing"
 
 	"golang.org/x/crypto/ocsp"
+
+	"holdfast.dev/holdfast/internal/testutil/fuzztest"
 )
 
 // FuzzSignWithNonce: any nonce gives a response that verifies, and a malformed draft does not panic.
@@ -28,6 +30,7 @@ func FuzzSignWithNonce(f *testing.F) {
 	f.Add([]byte{})
 	f.Add(draft)
 	f.Fuzz(func(t *testing.T, data []byte) {
+		fuzztest.Limit(t, len(data))
 		if der, err := SignWithNonce(rand.Reader, data, nil, k, x509.ECDSAWithSHA256); (err == nil) == (der == nil) {
 			t.Errorf("%d bytes and %v", len(der), err)
 		}

@@ -99,6 +99,7 @@ func FuzzUsagesAndIDs(f *testing.F) {
 		f.Add(seed)
 	}
 	f.Fuzz(func(t *testing.T, text string) {
+		fuzztest.Limit(t, len(text))
 		if id, err := parseUsage(text); err == nil && id.String() != text {
 			if u, _ := extUsageOf(id); usageName(u) != text {
 				t.Errorf("the usage %v", id)

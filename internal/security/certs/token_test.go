@@ -159,6 +159,7 @@ func FuzzParseToken(f *testing.F) {
 	f.Add(token(f, "10.0.0.1:2379", "[::1]:1").Text())
 	f.Add("HF1-")
 	f.Fuzz(func(t *testing.T, text string) {
+		fuzztest.Limit(t, len(text))
 		tok, err := ParseToken(text)
 		if err != nil {
 			if !errors.Is(err, ErrToken) {
@@ -191,6 +192,7 @@ func FuzzParseRequest(f *testing.F) {
 func FuzzParseCertificates(f *testing.F) {
 	f.Add([]byte("-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n"))
 	f.Fuzz(func(t *testing.T, data []byte) {
+		fuzztest.Limit(t, len(data))
 		if certs, err := ParseCertificates(data); err == nil && len(certs) == 0 {
 			t.Fatal("neither certificates nor an error")
 		}
@@ -206,6 +208,7 @@ func FuzzParseRequestToken(f *testing.F) {
 	f.Add(tok.Text())
 	f.Add("HFR1-")
 	f.Fuzz(func(t *testing.T, text string) {
+		fuzztest.Limit(t, len(text))
 		tok, err := ParseRequestToken(text)
 		short, _, _ := strings.Cut(text, "@")
 		if password, wrong := ParseRequestPassword(short); err == nil && (wrong != nil || password.Hash() != tok.Hash()) {

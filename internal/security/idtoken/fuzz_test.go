@@ -60,6 +60,7 @@ func FuzzExpand(f *testing.F) {
 	f.Add("{a}{b/c}", "*.x")
 	f.Add("{a", "")
 	f.Fuzz(func(t *testing.T, template, value string) {
+		fuzztest.Limit(t, len(template)+len(value))
 		got, err := Expand(template, "", func(string) (string, bool) { return value, true })
 		if err != nil {
 			fuzztest.Hinted(t, err)

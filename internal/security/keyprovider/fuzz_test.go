@@ -18,6 +18,7 @@ func FuzzLocation(f *testing.F) {
 		f.Add(location)
 	}
 	f.Fuzz(func(t *testing.T, location string) {
+		fuzztest.Limit(t, len(location))
 		kind, at, _ := strings.Cut(location, ":")
 		p, err := Open(kind, at)
 		if err != nil {
@@ -44,6 +45,7 @@ func FuzzWrapped(f *testing.F) {
 		f.Add(blob)
 	}
 	f.Fuzz(func(t *testing.T, data []byte) {
+		fuzztest.Limit(t, len(data))
 		if e, err := parseEnvelope(seal.WrapKMS, data); err == nil {
 			if got, err := e.open(key, nil); err == nil && string(got) != testSecret {
 				t.Errorf("a forged secret was accepted: %q", got)
@@ -70,6 +72,7 @@ func FuzzResponse(f *testing.F) {
 	}
 	s := &vaultServer{base: url.URL{Scheme: "https", Host: "a.test"}}
 	f.Fuzz(func(t *testing.T, text string) {
+		fuzztest.Limit(t, len(text))
 		if _, err := readVaultResponse(200, strings.NewReader(text)); err != nil {
 			fuzztest.Hinted(t, err)
 		}

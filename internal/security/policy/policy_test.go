@@ -7,6 +7,8 @@ import (
 	"testing"
 
 	"pgregory.net/rapid"
+
+	"holdfast.dev/holdfast/internal/testutil/fuzztest"
 )
 
 // naiveContains looks at every key of up to two letters of a small alphabet.
@@ -154,6 +156,7 @@ func FuzzDecodePrincipal(f *testing.F) {
 	}
 	f.Add([]byte{1, 0, 0, 0x80, 0})
 	f.Fuzz(func(t *testing.T, data []byte) {
+		fuzztest.Limit(t, len(data))
 		p, rest, err := DecodePrincipal(data)
 		if err != nil {
 			return

@@ -5,6 +5,8 @@ import (
 	"testing"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"holdfast.dev/holdfast/internal/testutil/fuzztest"
 )
 
 func newCode(t testing.TB) (Secret, KEK) {
@@ -100,6 +102,7 @@ func FuzzEnvelope(f *testing.F) {
 	}
 	f.Add([]byte(must(FormatRecoveryKey(secret))(f)))
 	f.Fuzz(func(t *testing.T, b []byte) {
+		fuzztest.Limit(t, len(b))
 		if e, err := parseEnvelope(b); err == nil && !bytes.Equal(e.encode(), b) {
 			t.Error("an envelope has two encodings")
 		}

@@ -64,6 +64,7 @@ func FuzzRecoveryCode(f *testing.F) {
 	f.Add(good + "é")
 	f.Add(good[1:])
 	f.Fuzz(func(t *testing.T, text string) {
+		fuzztest.Limit(t, len(text))
 		k, err := RecoveryKEK(NewSecret([]byte(text)))
 		if err != nil {
 			if len(text) > 20 && strings.Contains(err.Error(), text) {
@@ -129,6 +130,7 @@ func FuzzSealedBytes(f *testing.F) {
 	f.Add([]byte{0, 0, 0, 9, 1}, "purpose", "place")
 	f.Add([]byte{1}, "purpose", "pla\x00ce")
 	f.Fuzz(func(t *testing.T, change []byte, purpose, place string) {
+		fuzztest.Limit(t, len(change)+len(purpose)+len(place))
 		sealed := slices.Clone(good)
 		for i, c := range change {
 			if i < len(sealed) {
@@ -196,6 +198,7 @@ func FuzzFrameRef(f *testing.F) {
 	}
 	f.Add(uint64(0), int64(-1), uint32(1), []byte{})
 	f.Fuzz(func(t *testing.T, number uint64, offset int64, length uint32, tag []byte) {
+		fuzztest.Limit(t, len(tag))
 		if length > 1<<20 {
 			length >>= 12
 		}

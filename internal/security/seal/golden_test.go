@@ -9,6 +9,8 @@ import (
 	"testing"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"holdfast.dev/holdfast/internal/testutil/fuzztest"
 )
 
 // goldenDir holds a store as the first version of each format wrote it. It must open for ever: a format that changes
@@ -123,6 +125,7 @@ func FuzzHeader(f *testing.F) {
 	f.Add(goldenFile(f, "1.seg")[:headerSize])
 	f.Add([]byte(magicFile))
 	f.Fuzz(func(t *testing.T, b []byte) {
+		fuzztest.Limit(t, len(b))
 		h, err := parseHeader("x", b)
 		if err == nil && !bytes.Equal(h.encode(), b[:headerSize]) {
 			t.Errorf("%x has a second encoding", b)
@@ -135,6 +138,7 @@ func FuzzKeyring(f *testing.F) {
 	f.Add(good)
 	f.Add(good[:keyringHead])
 	f.Fuzz(func(t *testing.T, b []byte) {
+		fuzztest.Limit(t, len(b))
 		parsed, body, _, err := parseRing(b)
 		if err == nil && !bytes.Equal(parsed.encode(), body) {
 			t.Errorf("%x has a second encoding", b)
@@ -158,6 +162,7 @@ func FuzzObject(f *testing.F) {
 	f.Add(good[:preambleSize+tagSize])
 	f.Add(append(bytes.Clone(good), 0))
 	f.Fuzz(func(t *testing.T, b []byte) {
+		fuzztest.Limit(t, len(b))
 		fs := NewFS(vfs.NewMem(), ring, "/data")
 		if err := fs.MkdirAll("/data/state-1", 0o700); err != nil {
 			t.Fatal(err)
@@ -179,6 +184,7 @@ func FuzzStream(f *testing.F) {
 	f.Add(append(bytes.Clone(good), make([]byte, 100)...), true)
 	f.Add(append(bytes.Clone(good[:900]), good...), true)
 	f.Fuzz(func(t *testing.T, b []byte, newest bool) {
+		fuzztest.Limit(t, len(b))
 		fs := vfs.NewMem()
 		if err := fs.MkdirAll("/data", 0o700); err != nil {
 			t.Fatal(err)

@@ -18,6 +18,7 @@ import (
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/security/certs"
+	"holdfast.dev/holdfast/internal/testutil/fuzztest"
 	"holdfast.dev/holdfast/internal/testutil/fuzztest/onemember"
 )
 
@@ -133,6 +134,7 @@ func FuzzCFSSLGrant(f *testing.F) {
 	f.Add(`"hosts":["a.example"],"subject":{"CN":"x","names":[{}]}`)
 	f.Add(`"serial":"7","authority_key_id":"A:0B","reason":"superseded"`)
 	f.Fuzz(func(t *testing.T, fields string) {
+		fuzztest.Limit(t, len(fields))
 		if cert, _ := c.sign(t, ","+fields); cert != nil && (cert.IsCA || len(cert.Subject.Names) > 1 || len(cert.IPAddresses) > 0) {
 			t.Errorf("%q gets %+v", fields, cert)
 		}

@@ -25,6 +25,7 @@ import (
 	"holdfast.dev/holdfast/internal/pki/kmskeys"
 	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/policy"
+	"holdfast.dev/holdfast/internal/testutil/fuzztest"
 	"holdfast.dev/holdfast/internal/testutil/fuzztest/onemember"
 )
 
@@ -130,6 +131,7 @@ func FuzzAdmin(f *testing.F) {
 	}
 	words := strings.NewReplacer("@CSR@", strings.ReplaceAll(csr, "\n", `\n`), "@DER@", base64.StdEncoding.EncodeToString(block.Bytes), "@CERT@", base64.StdEncoding.EncodeToString(a.o.Authority.ClusterIssuers.Root().Raw), "@ROOT@", strings.ReplaceAll(string(certs.EncodeCertificates(a.o.Authority.ClusterIssuers.Root())), "\n", `\n`))
 	f.Fuzz(func(t *testing.T, path uint8, body string) {
+		fuzztest.Limit(t, len(body))
 		at, h := paths[int(path)%len(paths)], admin
 		if at == "/v1/join" || at == api.Renew.Path || at == api.RequestCertificate.Path {
 			h = public
@@ -218,6 +220,7 @@ func FuzzCFSSL(f *testing.F) {
 	f.Add(`{}`, false)
 	f.Add(`[`, true)
 	f.Fuzz(func(t *testing.T, body string, sign bool) {
+		fuzztest.Limit(t, len(body))
 		at := cfsslPrefix + "info"
 		if sign {
 			at = cfsslPrefix + "sign"
@@ -259,6 +262,7 @@ func FuzzKeys(f *testing.F) {
 	f.Add(uint8(len(paths)-2), `{"key":"1"}`)
 	f.Add(uint8(len(paths)-1), `{"key":"1"}`)
 	f.Fuzz(func(t *testing.T, path uint8, body string) {
+		fuzztest.Limit(t, len(body))
 		at := paths[int(path)%len(paths)]
 		w := httptest.NewRecorder()
 		h.ServeHTTP(w, httptest.NewRequest(http.MethodPost, at, strings.NewReader(body)))

@@ -3,6 +3,8 @@ package datadir
 import (
 	"strings"
 	"testing"
+
+	"holdfast.dev/holdfast/internal/testutil/fuzztest"
 )
 
 const (
@@ -95,6 +97,7 @@ func FuzzMounts(f *testing.F) {
 	f.Add(vfsRoot + volume)
 	f.Add("1 0 - \n - \n")
 	f.Fuzz(func(t *testing.T, text string) {
+		fuzztest.Limit(t, len(text))
 		if parseMounts(text).place("/var/lib/etcd", "/var/lib/etcd", containerEvidence{runtime: true}).Ephemeral != "" {
 			t.Error("a directory is lost while it remains")
 		}

@@ -20,6 +20,7 @@ import (
 	"holdfast.dev/holdfast/internal/security/keyprovider"
 	"holdfast.dev/holdfast/internal/security/seal"
 	"holdfast.dev/holdfast/internal/store/state"
+	"holdfast.dev/holdfast/internal/testutil/fuzztest"
 	"holdfast.dev/holdfast/internal/testutil/providertest"
 	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
@@ -460,6 +461,7 @@ func FuzzListOfLocations(f *testing.F) {
 		f.Add(seed)
 	}
 	f.Fuzz(func(t *testing.T, text string) {
+		fuzztest.Limit(t, len(text))
 		if strings.Contains(text, "file:/") || strings.Contains(text, "env:") || strings.Contains(text, "credential:") {
 			t.Skip("the list would read this host's files or variables")
 		}

@@ -23,6 +23,7 @@ import (
 	"holdfast.dev/holdfast/internal/security/authn"
 	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/server/membership"
+	"holdfast.dev/holdfast/internal/testutil/fuzztest"
 	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
@@ -174,6 +175,7 @@ func FuzzExchange(f *testing.F) {
 	f.Add([]byte(`{"report":{"name":"b","stage":"serving","cluster":"1"},"join":{"peerURLs":["https://b:1"]}}`))
 	f.Add([]byte("HTTP/1.1 200 OK\r\nHoldfast-Proof: 00\r\n\r\n{}"))
 	f.Fuzz(func(t *testing.T, data []byte) {
+		fuzztest.Limit(t, len(data))
 		if _, err := s.readResponse(bytes.NewReader(data), "b"); err == nil {
 			t.Error("a response without the secret is accepted")
 		}

@@ -4,6 +4,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"holdfast.dev/holdfast/internal/testutil/fuzztest"
 )
 
 func FuzzSuccessorName(f *testing.F) {
@@ -13,6 +15,7 @@ func FuzzSuccessorName(f *testing.F) {
 	f.Add("", uint64(1)) // a successor that has no address
 	f.Add(" (cluster 1)", uint64(1))
 	f.Fuzz(func(t *testing.T, at string, cluster uint64) {
+		fuzztest.Limit(t, len(at))
 		if got := ParseSuccessor(at); slices.Contains(got.Endpoints, "") {
 			t.Errorf("%q has an empty address", at)
 		}

@@ -4,6 +4,7 @@ import (
 	"testing"
 
 	"holdfast.dev/holdfast/internal/base/config"
+	"holdfast.dev/holdfast/internal/testutil/fuzztest"
 )
 
 // FuzzOptions: levels and rotations as flags give them. What is accepted makes sense.
@@ -12,6 +13,7 @@ func FuzzOptions(f *testing.F) {
 		f.Add(s)
 	}
 	f.Fuzz(func(t *testing.T, text string) {
+		fuzztest.Limit(t, len(text))
 		if level, err := parseLevel(text); err == nil && len(text) > 6 {
 			t.Errorf("%q is the level %v", text, level)
 		}

@@ -3,6 +3,8 @@ package peerapi
 import (
 	"encoding/json"
 	"testing"
+
+	"holdfast.dev/holdfast/internal/testutil/fuzztest"
 )
 
 // FuzzReplace reads what a member with an empty disk asks, and what it is answered.
@@ -11,6 +13,7 @@ func FuzzReplace(f *testing.F) {
 	f.Add([]byte(`{"member":"7","members":[{"id":"7","name":"","peerURLs":["https://10.0.0.1:2380"],"clientURLs":null,"isLearner":true}]}`))
 	f.Add([]byte(`{"member":"8","members":[{"id":"x"}]}`))
 	f.Fuzz(func(t *testing.T, data []byte) {
+		fuzztest.Limit(t, len(data))
 		if q, err := decodeReplaceRequest(data); err == nil {
 			again, err := json.Marshal(q)
 			if err != nil {

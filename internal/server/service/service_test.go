@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/testutil/fuzztest"
 )
 
 const execStart = "{ path=/usr/bin/holdfast ; argv[]=/usr/bin/holdfast server --config /etc/h.yaml ; ignore_errors=no ; pid=0 }"
@@ -305,6 +306,7 @@ func FuzzUnit(f *testing.F) {
 	f.Add(execStart)
 	f.Add("ExecStart=a \\\n b\nLoadCredential=key:/path\nLoadCredential=\n\\")
 	f.Fuzz(func(t *testing.T, text string) {
+		fuzztest.Limit(t, len(text))
 		if args, err := parseCommandLine(text); err == nil && args[0] != "server" {
 			t.Errorf("accepted %q", args)
 		}

@@ -4,6 +4,7 @@ import (
 	"testing"
 
 	"holdfast.dev/holdfast/internal/security/policy"
+	"holdfast.dev/holdfast/internal/testutil/fuzztest"
 )
 
 // FuzzPermission checks that every accepted question is well formed. policy.Decide denies a
@@ -20,6 +21,7 @@ func FuzzPermission(f *testing.F) {
 	f.Add("browse", "\xff\xff", true)
 	admin := policy.NewHolder("admin", policy.Certificate{}, policy.RoleAdmin, false)
 	f.Fuzz(func(t *testing.T, verbText, text string, prefix bool) {
+		fuzztest.Limit(t, len(verbText)+len(text))
 		verb, r, err := parsePermission(verbText, text, prefix, policy.EtcdKey)
 		if err != nil {
 			return

@@ -368,6 +368,7 @@ func FuzzDecodeRow(f *testing.F) {
 		f.Add(row.Value)
 	}
 	f.Fuzz(func(t *testing.T, data []byte) {
+		fuzztest.Limit(t, len(data))
 		if o, err := decodeRow(data); err == nil && !bytes.Equal(rowValue(o), data) {
 			t.Fatal("a row has two encodings")
 		}
@@ -378,6 +379,7 @@ func FuzzDecodeGrant(f *testing.F) {
 	r, _ := Empty().Apply(sample(), 1000)
 	f.Add(AppendGrant(nil, r.View.OfToken("t")))
 	f.Fuzz(func(t *testing.T, data []byte) {
+		fuzztest.Limit(t, len(data))
 		g, err := DecodeGrant(data)
 		if err != nil {
 			return

@@ -12,6 +12,7 @@ import (
 	"holdfast.dev/holdfast/internal/store/caspace"
 	"holdfast.dev/holdfast/internal/store/mvcc"
 	"holdfast.dev/holdfast/internal/store/state"
+	"holdfast.dev/holdfast/internal/testutil/fuzztest"
 	"holdfast.dev/holdfast/internal/testutil/fuzztest/onemember"
 )
 
@@ -72,6 +73,7 @@ func FuzzDecode(f *testing.F) {
 	f.Add([]byte(`{"number":1}`))
 	f.Add([]byte(`{"number":`))
 	f.Fuzz(func(t *testing.T, value []byte) {
+		fuzztest.Limit(t, len(value))
 		var v struct{ Number int }
 		if err := caspace.Decode(&mvcc.KV{Value: value}, &v); err == nil && !json.Valid(value) {
 			t.Errorf("Decode accepted %q", value)

@@ -173,6 +173,7 @@ func FuzzDecodeOps(f *testing.F) {
 func FuzzDecodeQuery(f *testing.F) {
 	f.Add(AppendQuery(nil, Query{Kind: QueryPair, Name: "a"}))
 	f.Fuzz(func(t *testing.T, data []byte) {
+		fuzztest.Limit(t, len(data))
 		if q, err := DecodeQuery(data); err == nil && !bytes.Equal(AppendQuery(nil, q), data) {
 			t.Fatalf("%x is another form of %+v", data, q)
 		}
@@ -211,6 +212,7 @@ func FuzzApply(f *testing.F) {
 		f.Add(AppendOps(nil, ops[max(0, i-3):i+1]), int64(i), i%2 == 0)
 	}
 	f.Fuzz(func(t *testing.T, data []byte, now int64, system bool) {
+		fuzztest.Limit(t, len(data))
 		ops, err := DecodeOps(data)
 		if err != nil || len(ops) > 64 {
 			return

@@ -16,6 +16,7 @@ import (
 	"holdfast.dev/holdfast/internal/store/state"
 	"holdfast.dev/holdfast/internal/store/storage"
 	"holdfast.dev/holdfast/internal/store/watch"
+	"holdfast.dev/holdfast/internal/testutil/fuzztest"
 	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
@@ -688,6 +689,7 @@ func FuzzCallsBetweenMembers(f *testing.F) {
 	f.Add(byte(4), who.AppendBinary([]byte{1, 'x'}))
 	f.Add(byte(5), []byte{20, 10, 1, 'a'})
 	f.Fuzz(func(t *testing.T, which byte, payload []byte) {
+		fuzztest.Limit(t, len(payload))
 		from := policy.NewMember("b", policy.Certificate{})
 		handlers := []replica.Handler{m.Leases.serveLease, m.Logins.serveToken, m.Membership.servePromote, m.Checksums.serveHash, m.Sessions.serveSession}
 		if int(which) < len(handlers) {

@@ -12,6 +12,7 @@ import (
 	"holdfast.dev/holdfast/internal/base/wire"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/store/state"
+	"holdfast.dev/holdfast/internal/testutil/fuzztest"
 	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
@@ -127,6 +128,7 @@ func FuzzBatchCalls(f *testing.F) {
 	f.Add(wire.AppendBytes(wire.AppendBytes(nil, encodeRenewal(sid(1), m.anon)), encodeRenewal(sid(1), m.presenting("secret"))))
 	f.Add([]byte{0, 0, 5, 1})
 	f.Fuzz(func(t *testing.T, payload []byte) {
+		fuzztest.Limit(t, len(payload))
 		requests, malformed := splitBatch(payload)
 		for _, method := range []string{methodLeaseRenewals, methodLeaseReads, methodSessionRenewals} {
 			_, err := m.loop.handlers[method](t.Context(), m.anon, payload)

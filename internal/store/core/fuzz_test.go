@@ -86,6 +86,7 @@ func FuzzTokenOptions(f *testing.F) {
 	f.Add("jwt,sign-method=none,priv-key=k", []byte("x"))
 	f.Add("simple", []byte(nil))
 	f.Fuzz(func(t *testing.T, spec string, file []byte) {
+		fuzztest.Limit(t, len(spec)+len(file))
 		tokens, err := parseTokenOptions(spec, func(string) ([]byte, error) { return file, nil })
 		if err != nil || tokens == nil {
 			return
@@ -113,6 +114,7 @@ func FuzzPeerURLs(f *testing.F) {
 		f.Add(s)
 	}
 	f.Fuzz(func(t *testing.T, text string) {
+		fuzztest.Limit(t, len(text))
 		list := strings.Fields(text)
 		err := checkPeerURLs(list)
 		if err != nil {
@@ -189,6 +191,7 @@ func FuzzPinCalls(f *testing.F) {
 	f.Add([]byte{1})
 	f.Add([]byte("an index and a key"))
 	f.Fuzz(func(t *testing.T, payload []byte) {
+		fuzztest.Limit(t, len(payload))
 		defer pins.expire(time.Time{})
 		ctx, cancel := context.WithCancel(t.Context())
 		cancel() // do not wait for a future index

@@ -15,6 +15,7 @@ import (
 	"holdfast.dev/holdfast/internal/store/mvcc"
 	"holdfast.dev/holdfast/internal/store/state"
 	"holdfast.dev/holdfast/internal/store/storage"
+	"holdfast.dev/holdfast/internal/testutil/fuzztest"
 )
 
 func revocation(issuer, serial string) *state.Put {
@@ -178,6 +179,7 @@ func FuzzLeaseGrantedCall(f *testing.F) {
 	f.Add(make([]byte, 16))
 	f.Add([]byte{1})
 	f.Fuzz(func(t *testing.T, payload []byte) {
+		fuzztest.Limit(t, len(payload))
 		_, err := m.Leases.serveGranted(t.Context(), m.anon, payload)
 		want(t, err, state.ErrPermissionDenied)
 		answer, err := m.Leases.serveGranted(t.Context(), policy.NewMember("b", policy.Certificate{}), payload)

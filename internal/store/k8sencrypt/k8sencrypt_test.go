@@ -320,6 +320,7 @@ func FuzzDecrypt(f *testing.F) {
 		f.Add([]byte("k8s:enc:" + kind + ":v1:key1:0123456789abcdef"))
 	}
 	f.Fuzz(func(t *testing.T, stored []byte) {
+		fuzztest.Limit(t, len(stored))
 		plain, _, err := s.Decrypt([]byte(path), stored)
 		if err == nil && !bytes.HasPrefix(stored, []byte(encPrefix)) && !bytes.Equal(plain, stored) {
 			t.Fatal("a plain value changed")

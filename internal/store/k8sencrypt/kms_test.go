@@ -3,6 +3,8 @@ package k8sencrypt
 import (
 	"bytes"
 	"testing"
+
+	"holdfast.dev/holdfast/internal/testutil/fuzztest"
 )
 
 func kmsValues() map[string]string {
@@ -37,6 +39,7 @@ func FuzzParseKMSKeyID(f *testing.F) {
 		f.Add([]byte(value))
 	}
 	f.Fuzz(func(t *testing.T, value []byte) {
+		fuzztest.Limit(t, len(value))
 		if id := ParseKMSKeyID(value); id != nil && (!bytes.HasPrefix(value, []byte(kmsV2Prefix)) || !bytes.Contains(value, id)) {
 			t.Errorf("%q has the key ID %q", value, id)
 		}

@@ -5,6 +5,8 @@ import (
 	"reflect"
 	"slices"
 	"testing"
+
+	"holdfast.dev/holdfast/internal/testutil/fuzztest"
 )
 
 // fixedRow is a row that does not come from an iterator.
@@ -26,6 +28,7 @@ func FuzzRows(f *testing.F) {
 	f.Add([]byte{1, 'n', 0, 1}, []byte{2, 3})
 	f.Add([]byte{1, 'm', 'r'}, []byte{1, 2, 0, 0, 0, 0, 0, 0, 0, 0})
 	f.Fuzz(func(t *testing.T, key, value []byte) {
+		fuzztest.Limit(t, len(key)+len(value))
 		if n := Split(key); n != releasedSplit(key) || len(key) > 0 && n == 0 {
 			t.Fatalf("Split(%x) = %d", key, n)
 		}

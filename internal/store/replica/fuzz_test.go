@@ -142,6 +142,7 @@ func FuzzRecord(f *testing.F) {
 	f.Add(c.append(nil))
 	f.Add((&record{kind: recordReset, prev: position{9, 2}}).append(nil))
 	f.Fuzz(func(t *testing.T, b []byte) {
+		fuzztest.Limit(t, len(b))
 		c, err := decodeRecord(b)
 		if err != nil {
 			return
@@ -157,6 +158,7 @@ func FuzzHello(f *testing.F) {
 	f.Add(hello{version: 1, kind: linkMessages, cluster: 1, from: 2, to: 3}.encode())
 	f.Add(encodeVerdict(refusedCluster, 2, "no"))
 	f.Fuzz(func(t *testing.T, b []byte) {
+		fuzztest.Limit(t, len(b))
 		if h, err := decodeHello(b); err == nil && !bytes.Equal(h.encode(), b) {
 			t.Fatalf("%+v does not encode to what it was", h)
 		}
@@ -171,6 +173,7 @@ func FuzzIntroduction(f *testing.F) {
 	f.Add(introduction{directory: 1, run: 2, acked: position{300, 3}}.encode())
 	f.Add(directoryFile{own: 7, peer: map[uint64]uint64{1: 2, 3: 4}, acked: position{9, 2}}.encode())
 	f.Fuzz(func(t *testing.T, b []byte) {
+		fuzztest.Limit(t, len(b))
 		// An earlier release sends fewer fields.
 		if i, err := readIntroduction(bytes.NewReader(b)); err == nil && !bytes.HasPrefix(b[1:], i.encode()[1:][:min(b[0], introductionSize)]) {
 			t.Fatalf("%+v does not encode to what it was", i)

@@ -143,6 +143,7 @@ func FuzzLogFiles(f *testing.F) {
 		f.Add(uint8(i), uint16(4000), []byte{0xff, 0, 0xff})
 	}
 	f.Fuzz(func(t *testing.T, file uint8, at uint16, change []byte) {
+		fuzztest.Limit(t, len(change))
 		fs := vfs.NewMem()
 		if ok, err := vfs.Clone(golden, fs, dataDir, dataDir); err != nil || !ok {
 			t.Fatal(ok, err)

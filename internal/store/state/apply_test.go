@@ -12,6 +12,7 @@ import (
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/store/mvcc"
 	"holdfast.dev/holdfast/internal/store/storage"
+	"holdfast.dev/holdfast/internal/testutil/fuzztest"
 )
 
 // bootstrapped reports whether e holds a state.
@@ -346,6 +347,7 @@ func FuzzReadSnapshot(f *testing.F) {
 	}
 	f.Add(stream.Bytes())
 	f.Fuzz(func(t *testing.T, data []byte) {
+		fuzztest.Limit(t, len(data))
 		e := openEngine(t, vfs.NewMem())
 		defer e.Close()
 		if _, err := ReadSnapshot(bytes.NewReader(data), e); err != nil {

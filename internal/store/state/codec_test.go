@@ -299,6 +299,7 @@ func FuzzDecodeConf(f *testing.F) {
 	}
 	f.Add(data)
 	f.Fuzz(func(t *testing.T, data []byte) {
+		fuzztest.Limit(t, len(data))
 		c, err := DecodeConf(data)
 		if err != nil {
 			return
@@ -318,6 +319,7 @@ func FuzzRows(f *testing.F) {
 	f.Add(memberRow{Member: sampleConf().Change.Member, level: 1}.encode())
 	f.Add(appliedRow{Position{Index: 9, Term: 3}, -1}.encode())
 	f.Fuzz(func(t *testing.T, value []byte) {
+		fuzztest.Limit(t, len(value))
 		if u, err := decodeUser("u", value); err == nil && !bytes.Equal(u.encode(), value) {
 			t.Errorf("user %x", value)
 		}

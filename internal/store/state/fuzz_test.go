@@ -56,7 +56,9 @@ func FuzzTwoEntries(f *testing.F) {
 		for i := range entries {
 			entries[i].Index, entries[i].Term = many.index+1+uint64(i), 1
 		}
-		together, err := many.machine.Apply(entries)
+		var together *Outcome
+		var err error
+		fuzztest.Bounded(t, len(first)+len(second), func() { together, err = many.machine.Apply(entries) })
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -241,6 +243,7 @@ func FuzzEncryptionRow(f *testing.F) {
 func FuzzAppliedRow(f *testing.F) {
 	f.Add(appliedRow{Position{Index: 9, Term: 3}, -1}.encode())
 	f.Fuzz(func(t *testing.T, value []byte) {
+		fuzztest.Limit(t, len(value))
 		index, term, err := DecodeApplied(value)
 		row, err2 := decodeApplied(value)
 		if (err == nil) != (err2 == nil) || err == nil && (index != row.Index || term != row.Term) {

@@ -17,6 +17,7 @@ import (
 	"holdfast.dev/holdfast/internal/security/seal"
 	"holdfast.dev/holdfast/internal/store/mvcc"
 	"holdfast.dev/holdfast/internal/store/storage"
+	"holdfast.dev/holdfast/internal/testutil/fuzztest"
 )
 
 // poisoned panics in the middle of every command that writes something of that name.
@@ -362,6 +363,7 @@ func TestFixedPanic(t *testing.T) {
 func FuzzParseEntryID(f *testing.F) {
 	f.Add("812:00000000000003f9")
 	f.Fuzz(func(t *testing.T, text string) {
+		fuzztest.Limit(t, len(text))
 		id, err := ParseEntryID(text)
 		if err != nil {
 			return

@@ -7,6 +7,7 @@ import (
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/store/mvcc"
 	"holdfast.dev/holdfast/internal/store/storage"
+	"holdfast.dev/holdfast/internal/testutil/fuzztest"
 )
 
 // FuzzApply: every batch that can be decoded can be applied. No request stops the machine.
@@ -30,6 +31,7 @@ func FuzzApply(f *testing.F) {
 		f.Add(data)
 	}
 	f.Fuzz(func(t *testing.T, data []byte) {
+		fuzztest.Limit(t, len(data))
 		batch, err := DecodeBatch(data)
 		if err != nil {
 			return

@@ -4,6 +4,8 @@ import (
 	"testing"
 
 	"pgregory.net/rapid"
+
+	"holdfast.dev/holdfast/internal/testutil/fuzztest"
 )
 
 // TestWindowAgainstNaive: a sequence number is admitted only once, and a new one is admitted unless it is too old. The same holds after
@@ -91,6 +93,7 @@ func TestBootsForgotten(t *testing.T) {
 func FuzzWindowRow(f *testing.F) {
 	f.Add((&window{high: 3000, used: 2}).append(nil))
 	f.Fuzz(func(t *testing.T, value []byte) {
+		fuzztest.Limit(t, len(value))
 		w, err := decodeWindow(make([]byte, 16), value)
 		if err != nil {
 			return

@@ -79,11 +79,24 @@ type decoder struct {
 	target string // which reaches it; empty: none
 }
 
+func (f *function) isFuzzTarget() bool {
+	return f.test && strings.HasPrefix(f.decl.Name.Name, "Fuzz") && f.obj.Signature().Recv() == nil
+}
+
+// bounded reports whether f, or a helper that f calls directly, limits the resources of an input.
+func (g *graph) bounded(f *function) bool {
+	limits := regexp.MustCompile(`/fuzztest\.(Bounded|Limit)$`).MatchString
+	return slices.ContainsFunc(f.calls, func(name string) bool {
+		helper := g.functions[name]
+		return limits(name) || helper != nil && slices.ContainsFunc(helper.calls, limits)
+	})
+}
+
 // decoders lists the decoders of the module by name, each with a target, of its own package if one reaches it.
 func (g *graph) decoders() (list []decoder, targets int) {
 	reached := map[*function]string{}
 	for _, f := range g.functions {
-		if !f.test || !strings.HasPrefix(f.decl.Name.Name, "Fuzz") || f.obj.Signature().Recv() != nil {
+		if !f.isFuzzTarget() {
 			continue
 		}
 		targets++
@@ -110,6 +123,11 @@ func TestEveryDecoderIsFuzzed(t *testing.T) {
 	testkit.Slow(t)
 	t.Parallel()
 	g := newGraph(typecheck(t))
+	for _, f := range g.functions {
+		if f.isFuzzTarget() && !g.bounded(f) {
+			t.Errorf("%s does not limit memory and time: call fuzztest.Limit or fuzztest.Bounded", short(f.name))
+		}
+	}
 	list, targets := g.decoders()
 	var covered []profileBlock
 	if name := os.Getenv("HOLDFAST_FUZZ_COVERAGE"); name != "" {

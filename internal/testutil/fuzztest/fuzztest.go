@@ -44,13 +44,27 @@ func CPUTime(t testing.TB) time.Duration {
 // bytes.
 func Bounded(t testing.TB, size int, decode func()) {
 	t.Helper()
-	start, before := CPUTime(t), allocated()
+	check := measure(t, size)
 	decode()
-	if got, limit := allocated()-before, uint64(baseAllocLimit+allocLimitPerByte*size); got > limit {
-		t.Errorf("%d bytes of input allocated %d bytes; the limit is %d", size, got, limit)
-	}
-	if took := CPUTime(t) - start; took > timeLimit {
-		t.Errorf("%d bytes of input took %s", size, took)
+	check()
+}
+
+// Limit applies the limits of Bounded to the rest of the test.
+func Limit(t testing.TB, size int) {
+	t.Helper()
+	t.Cleanup(measure(t, size))
+}
+
+func measure(t testing.TB, size int) (check func()) {
+	start, before := CPUTime(t), allocated()
+	return func() {
+		t.Helper()
+		if got, limit := allocated()-before, uint64(baseAllocLimit+allocLimitPerByte*size); got > limit {
+			t.Errorf("%d bytes of input allocated %d bytes; the limit is %d", size, got, limit)
+		}
+		if took := CPUTime(t) - start; took > timeLimit {
+			t.Errorf("%d bytes of input took %s", size, took)
+		}
 	}
 }
 

@@ -28,6 +28,19 @@ func TestBounded(t *testing.T) {
 	}
 }
 
+func TestLimitCoversRestOfTest(t *testing.T) {
+	var sink []byte
+	r := new(recorder)
+	t.Run("input", func(t *testing.T) {
+		r.TB = t
+		Limit(r, 16)
+		sink = make([]byte, 2*baseAllocLimit)
+	})
+	if !r.failed {
+		t.Errorf("an input of 16 bytes may allocate %d bytes", len(sink))
+	}
+}
+
 func TestFaults(t *testing.T) {
 	plain, hinted := fault.New(fault.Invalid, "x"), fault.New(fault.Invalid, "x").WithHint("do y")
 	for _, c := range []struct {
