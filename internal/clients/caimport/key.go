@@ -92,7 +92,9 @@ func openBlock(b pemfile.Block, password func() (string, error)) (any, error) {
 	}
 	var key any
 	if b.Cipher == "" {
-		key, _, err = pkcs8.ParsePrivateKey(b.Bytes, []byte(word))
+		if key, _, err = pkcs8.ParsePrivateKey(b.Bytes, []byte(word)); errors.Is(err, errScryptCost) {
+			return nil, err
+		}
 	} else {
 		var der []byte
 		//lint:ignore SA1019 OpenSSL before 3.0 wrote keys so; its weakness needs an attacker who sends ciphertexts

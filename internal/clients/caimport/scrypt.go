@@ -1,0 +1,30 @@
+package caimport
+
+import (
+	"errors"
+
+	"github.com/youmark/pkcs8"
+	"golang.org/x/crypto/scrypt"
+)
+
+var errScryptCost = errors.New("the key's scrypt parameters are corrupt or exceed the limit of 1 GiB; encrypt the key again with `openssl pkey -in KEY -aes256 -out NEW`")
+
+// Package pkcs8 would allocate as much memory as the file requests.
+func init() {
+	pkcs8.RegisterKDF(pkcs8.ScryptOpts{}.OID(), func() pkcs8.KDFParameters { return new(scryptParameters) })
+}
+
+// scryptParameters is defined in RFC 7914, section 7.1.
+type scryptParameters struct {
+	Salt    []byte
+	N, R, P int
+}
+
+// DeriveKey implements pkcs8.KDFParameters.
+func (s scryptParameters) DeriveKey(password []byte, size int) ([]byte, error) {
+	const maxBlocks = 1 << 30 / 128
+	if s.R < 1 || s.P < 1 || s.N > maxBlocks/s.R/s.P {
+		return nil, errScryptCost
+	}
+	return scrypt.Key(password, s.Salt, s.N, s.R, s.P, size)
+}
