@@ -147,7 +147,7 @@ func gocmd(ctx context.Context, env []string, args ...string) ([]byte, error) {
 // build compiles the tests of a package once for all its targets.
 func build(ctx context.Context, dir, work string, flags ...string) (binary string, err error) {
 	binary = filepath.Join(work, strings.ReplaceAll(dir, "/", "_")+".test")
-	_, err = gocmd(ctx, nil, append([]string{"test", "-c", "-o", binary}, append(flags, "./"+dir)...)...)
+	_, err = gocmd(ctx, nil, append([]string{"test", "-c", "-vet=off", "-o", binary}, append(flags, "./"+dir)...)...)
 	return binary, err
 }
 

@@ -56,8 +56,11 @@ func FuzzHeader(f *testing.F) {
 		if n, ok := ParseName(text); ok && n.String() != text {
 			t.Errorf("%q is written as %q", text, n)
 		}
-		if key, err := ParseSigner(text); err == nil && SignerText(key) != text {
-			t.Errorf("%q is written as %q", text, SignerText(key))
+		if key, err := ParseSigner(text); err == nil {
+			// The text may differ, because base64 ignores line breaks and the last two bits.
+			if again, err := ParseSigner(SignerText(key)); err != nil || !key.Equal(again) {
+				t.Errorf("%q is written as %q, which is not the same key: %v", text, SignerText(key), err)
+			}
 		}
 	})
 }

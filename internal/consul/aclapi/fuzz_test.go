@@ -25,12 +25,12 @@ func FuzzServe(f *testing.F) {
 	f.Add("POST", "login", "", loginBody(theirs.sign(claims(nil))))
 	f.Add("PUT", "bootstrap", "", `{"BootstrapSecret":""}`)
 	f.Fuzz(func(t *testing.T, method, path, query, body string) {
-		fuzztest.Limit(t, len(method)+len(path)+len(query)+len(body))
 		if strings.Contains(body, ":/") || strings.Contains(body, `:\`) || strings.Contains(body, `\u`) {
 			t.Skip("the body may contain a URL, which the service would contact")
 		}
 		l := newLoginLab(t, nil)
 		before := l.revision()
+		fuzztest.Limit(t, len(method)+len(path)+len(query)+len(body))
 		serve := func(who policy.Principal) Response {
 			r, err := l.Serve(t.Context(), who, Request{Method: method, Path: path, Query: "index=0&" + query, Body: []byte(body)})
 			if err != nil && fault.From(err).Kind == fault.Internal || r.Header["Content-Type"] == "application/json" && !json.Valid(r.Body) {

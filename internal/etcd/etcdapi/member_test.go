@@ -52,7 +52,8 @@ type memberOptions struct {
 
 func startMember(t testing.TB, o memberOptions) *member {
 	t.Helper()
-	engine, err := storage.Open(storage.Options{FS: vfs.NewMem(), Dir: "state", Split: mvcc.Split, Logger: discard()})
+	// A larger memtable would exceed the allocation limit of the fuzz input that happens to need it.
+	engine, err := storage.Open(storage.Options{FS: vfs.NewMem(), Dir: "state", Split: mvcc.Split, MemTableBytes: 1 << 20, Logger: discard()})
 	must(t, err)
 	must(t, state.Bootstrap(engine, 0x123, []state.Member{{ID: testMember, Name: "m1", PeerURLs: []string{"http://127.0.0.1:2380"},
 		ClientURLs: []string{"http://127.0.0.1:2379"}}}, state.MaxLevel, true))

@@ -347,9 +347,9 @@ func FuzzReadSnapshot(f *testing.F) {
 	}
 	f.Add(stream.Bytes())
 	f.Fuzz(func(t *testing.T, data []byte) {
-		fuzztest.Limit(t, len(data))
 		e := openEngine(t, vfs.NewMem())
 		defer e.Close()
+		fuzztest.Limit(t, len(data))
 		if _, err := ReadSnapshot(bytes.NewReader(data), e); err != nil {
 			return
 		}

@@ -59,7 +59,8 @@ func StartAfter(t testing.TB, entries []replica.Entry, clock func() time.Time) (
 
 func start(t testing.TB, l *Log, boot uint64) *core.Core {
 	t.Helper()
-	engine, err := storage.Open(storage.Options{FS: vfs.NewMem(), Dir: "state", Split: mvcc.Split, Logger: slog.New(slog.DiscardHandler)})
+	// A larger memtable would exceed the allocation limit of the fuzz input that happens to need it.
+	engine, err := storage.Open(storage.Options{FS: vfs.NewMem(), Dir: "state", Split: mvcc.Split, MemTableBytes: 1 << 20, Logger: slog.New(slog.DiscardHandler)})
 	if err != nil {
 		t.Fatal(err)
 	}
