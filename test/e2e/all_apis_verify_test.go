@@ -304,7 +304,7 @@ func (h *allAPIs) canary() {
 		size += int64(len(p.Log.String()))
 		search("the log of "+strings.Join(p.Cmd.Args[1:4], " "), []byte(p.Log.String()), keyForms())
 	}
-	packets := 0
+	packets, dropped := 0, 0
 	if h.wire != nil {
 		found, lost := h.wire.search(needles)
 		for what, n := range found {
@@ -317,10 +317,11 @@ func (h *allAPIs) canary() {
 		if found[wireControl] != 1 {
 			t.Errorf("the capture contains the plaintext control %d times, want 1", found[wireControl])
 		}
-		packets = h.wire.packets
-		t.Logf("captured %d packets with %d bytes; the capture dropped %d", packets, h.wire.bytes, lost)
+		packets, dropped = h.wire.packets, int(lost)
+		t.Logf("captured %d packets with %d bytes", packets, h.wire.bytes)
 	}
-	record.Figure(t, "secret-leakage", "A search for %d secrets in %d files, %d logs and %s packets had %d matches.", len(h.secrets)+1, files, len(h.all), thousands(packets), hits)
+	record.Target(t, "secret-leakage", packets > 0, "A search for %d secrets in %d files, %d logs and %s packets had %d matches. The capture dropped %s packets.",
+		len(h.secrets)+1, files, len(h.all), thousands(packets), hits, thousands(dropped))
 	t.Logf("searched %d files and %d logs, %d bytes, for %d forms of %d secrets: %d hits", files, len(h.all), size, len(needles), len(h.secrets)+1, hits)
 	if files < 30 || len(needles) < 60 {
 		t.Errorf("searched %d files for %d forms, want at least 30 and 60", files, len(needles))

@@ -44,7 +44,7 @@ func TestTorturePausedLeaderServesNoStaleRead(t *testing.T) {
 			work.Go(func() {
 				for ctx.Err() == nil {
 					began := acked.Load()
-					call, done := context.WithTimeout(ctx, 8*time.Second)
+					call, done := context.WithTimeout(ctx, time.Minute)
 					resp, err := cl.Get(call, "counter")
 					done()
 					reads.Add(1)
@@ -65,11 +65,16 @@ func TestTorturePausedLeaderServesNoStaleRead(t *testing.T) {
 		}
 	}
 	rng := rand.New(rand.NewPCG(uint64(time.Now().UnixNano()), 9))
-	for range rounds(4, 30) {
+	shortest, longest := 100*time.Millisecond, time.Duration(rounds(5, 30))*time.Second
+	pauses := []time.Duration{shortest, longest}
+	for len(pauses) < rounds(4, 30) {
+		pauses = append(pauses, time.Duration(300+rng.IntN(4000))*time.Millisecond) // around an election
+	}
+	for _, pause := range pauses {
 		lead := c.Leader()
 		before := acked.Load()
 		lead.Signal(syscall.SIGSTOP)
-		wait(ctx, time.Duration(300+rng.IntN(4000))*time.Millisecond)
+		wait(ctx, pause)
 		lead.Signal(syscall.SIGCONT)
 		resumed := time.Now()
 		testkit.Until(t, "writes continue after the pause", func() bool { return acked.Load() >= before+50 })
@@ -84,6 +89,6 @@ func TestTorturePausedLeaderServesNoStaleRead(t *testing.T) {
 		default:
 		}
 	}
-	record.Figure(t, "pause", "None of %s reads was stale in %d pauses of the leader.", thousands(int(answered.Load())), rounds(4, 30))
+	record.Figure(t, "pause", "None of %s reads was stale in %d pauses of the leader, from %s to %s.", thousands(int(answered.Load())), len(pauses), rounded(shortest), rounded(longest))
 	t.Logf("%d writes acknowledged, %d of %d reads answered", acked.Load(), answered.Load(), reads.Load())
 }

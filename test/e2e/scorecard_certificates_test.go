@@ -149,7 +149,8 @@ func TestScorecardCertificateReplacementFailsNoRequest(t *testing.T) {
 		for _, move := range [][2]string{{server.KeyFile(), c.ServerCert.KeyFile()}, {server.CertFile(), c.ServerCert.CertFile()}, {peer.KeyFile(), c.PeerCert.KeyFile()}, {peer.CertFile(), c.PeerCert.CertFile()}, {crl + ".made", crl}} {
 			replace(t, move[0], move[1])
 		}
-		for _, port := range append(append([]int{}, c.ports(clustertest.Client)...), c.ports(clustertest.Peer)...) {
+		ports := slices.Concat(c.ports(clustertest.Client), c.ports(clustertest.Peer))
+		for _, port := range ports {
 			want := server.Cert
 			if slices.Contains(c.ports(clustertest.Peer), port) {
 				want = peer.Cert
@@ -157,7 +158,9 @@ func TestScorecardCertificateReplacementFailsNoRequest(t *testing.T) {
 			check(t, testkit.Poll(ctx, 15*time.Second, func() error { return c.presents(port, want) }))
 		}
 		replaced := time.Now()
-		testkit.Until(t, "the new CRL is in effect", func() bool { return c.refusesTLS(c.Members[0].Port(clustertest.Client), gone, tls.VersionTLS13) })
+		for _, port := range ports {
+			testkit.Until(t, "the new CRL is in effect", func() bool { return c.refusesTLS(port, gone, tls.VersionTLS13) })
+		}
 		requireWithin(t, 15*time.Second, replaced, "loading the new CRL")
 	}
 	stop()

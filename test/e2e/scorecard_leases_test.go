@@ -36,6 +36,13 @@ func TestScorecardLeasesNeverExpireEarly(t *testing.T) {
 	for i := range clients {
 		clients[i] = c.dial()
 	}
+	const lasting = 100 // leases that must survive both the expiry and the leader
+	for i := range lasting {
+		l, err := clients[0].Grant(ctx, 3600)
+		check(t, err)
+		_, err = clients[0].Put(ctx, fmt.Sprint("lasting/", i), "x", clientv3.WithLease(l.ID))
+		check(t, err)
+	}
 	longestTTL := 2*quiet + time.Duration(leases/grantRate)*time.Second
 	end := time.Now().Add(longestTTL)
 	var granted atomic.Int64
@@ -86,6 +93,11 @@ func TestScorecardLeasesNeverExpireEarly(t *testing.T) {
 	restarted := time.Now()
 	leader.Launch()
 	rest := awaitKeys(func(keys int64) bool { return keys == 0 }).Sub(restarted)
+	r, err := clients[1].Get(ctx, "lasting/", clientv3.WithPrefix(), clientv3.WithCountOnly())
+	check(t, err)
+	if r.Count != lasting {
+		t.Fatalf("%d leases of an hour expired early", lasting-r.Count)
+	}
 
 	count := thousands(int(granted.Load()))
 	if int(granted.Load()) < leases {

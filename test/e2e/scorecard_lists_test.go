@@ -208,16 +208,15 @@ func (s slowly) Read(b []byte) (int, error) {
 // TestScorecardSlowReadersUseBoundedMemory covers scenario 17 of the scorecard: clients that request all keys and read only a kilobyte a second must not use more memory than the member's budget,
 // or block other clients. A client that reads as fast as it can gets one answer that is larger than the budget.
 func TestScorecardSlowReadersUseBoundedMemory(t *testing.T) {
-	size, readers := record.Pick[int64](16<<20, 1<<30), record.Pick(4, 50)
 	if testing.Short() && !record.Full() {
 		t.Skip("`make test-scorecard-load` runs it")
 	}
-	if n, err := strconv.ParseInt(os.Getenv("ROW17_BYTES"), 10, 64); err == nil {
-		size = n
+	for _, megabytes := range record.Pick([]int64{16}, []int64{64, 1024}) { // within and above the budget
+		t.Run(fmt.Sprint(megabytes, "MB"), func(t *testing.T) { readListsSlowly(t, megabytes<<20, record.Pick(4, 50)) })
 	}
-	if n, err := strconv.Atoi(os.Getenv("ROW17_READERS")); err == nil {
-		readers = n
-	}
+}
+
+func readListsSlowly(t *testing.T, size int64, readers int) {
 	c := withClients(t, clustertest.Start(t, clustertest.Etcd, 1, clustertest.Flags("--quota-backend-bytes", strconv.Itoa(8<<30))))
 	ctx, cancel := context.WithTimeout(context.Background(), 30*time.Minute)
 	defer cancel()
@@ -238,6 +237,10 @@ func TestScorecardSlowReadersUseBoundedMemory(t *testing.T) {
 	whole := c.slowReaders(ctx, readers, "Range", base+2048<<20+8*size) // the machine's other guests
 	if budget := int64(512<<20) + max(size-256<<20, 0); whole.peak > base+budget {
 		t.Errorf("Range to %d slow readers took %d MB above the %d MB before", readers, (whole.peak-base)>>20, base>>20)
+	}
+	// A response also contains keys and revisions.
+	if held, budget := max(whole.held, inPieces.held), max(256<<20, size+size/10); held > budget {
+		t.Errorf("responses held %d MB, want at most %d MB", held>>20, budget>>20)
 	}
 	if cut := c.metric(0, "holdfast_answers_cut_total"); record.Full() && cut == 0 {
 		t.Error("no slow response was cut, although other clients waited")
@@ -294,6 +297,7 @@ func (c *testCluster) metric(member int, name string) float64 {
 // slowReading is what slow readers did to a member and to others.
 type slowReading struct {
 	peak    int64         // bytes of the member's memory
+	held    int64         // the most bytes that responses held
 	others  time.Duration // the longest read and write of another client
 	refused int64         // readers whose answer ended early
 }
@@ -337,6 +341,7 @@ func (c *testCluster) slowReaders(ctx context.Context, readers int, call string,
 			break
 		}
 		r.others = max(r.others, time.Since(begin))
+		r.held = max(r.held, int64(c.metric(0, "holdfast_answers_bytes")))
 		if r.peak = max(r.peak, anonymous(t, c.Members[0].Process)); r.peak > limit {
 			t.Errorf("%s: stopped at %d MB", call, r.peak>>20)
 			break

@@ -86,7 +86,7 @@ func floodLogins(t *testing.T, what string, name func(n int) string) {
 	t.Logf("%.0f bad logins a second for %s, %.0f s: %d hashed, %d refused without a hash, %d given up after %v; a good client's puts p50 %v, p99 %v (before: %v, %v), none failed; "+
 		"memory %d MB above %d MB, %.2f cores, %.1f MB of audit record; load of the machine %s",
 		rate, what, seconds, bad.hashed.Load(), bad.refused.Load(), bad.givenUp.Load(), loginPatience, loud50, loud99, quiet50, quiet99, (peak-base)>>20, base>>20, cores, float64(audit)/1e6, machineLoad())
-	record.Target(t, "login-flood", loud99 <= 500*time.Millisecond, "At %s logins per second for %s, the p99 latency of puts went from %s to %s.", thousands(int(rate)), what, rounded(quiet99), rounded(loud99))
+	record.Target(t, "login-flood", loud99 <= 500*time.Millisecond && (rate >= 9900 || !record.Full()), "At %s logins per second for %s, the p99 latency of puts went from %s to %s.", thousands(int(rate)), what, rounded(quiet99), rounded(loud99))
 }
 
 // withPassword turns authentication on, and returns a client that has logged in as the user good.

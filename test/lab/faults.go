@@ -162,7 +162,7 @@ func (i *incident) kill(ctx context.Context, members []*member, mode powerfs.Mod
 	if measure {
 		i.rec.leaderFailed(ctx, killed, at, members[0])
 	} else {
-		i.rec.abandon()
+		i.rec.abandon(i.l.tape.now())
 	}
 	work.Wait()
 	i.note("%s", names(members))
@@ -263,7 +263,7 @@ func (i *incident) pause(ctx context.Context, members []*member) error {
 	if measure {
 		i.rec.leaderFailed(ctx, frozen, i.l.tape.now(), members[0])
 	} else {
-		i.rec.abandon()
+		i.rec.abandon(i.l.tape.now())
 	}
 	wait(ctx, i.length)
 	for _, m := range members {

@@ -24,6 +24,9 @@ const (
 // continue before it has a successor.
 const shortestFreeze = 3 * time.Second
 
+// longestOutage is the guaranteed recovery time in seconds, which is two election timeouts.
+const longestOutage = 2
+
 // outages are recovery times in seconds, in ascending order.
 type outages []float64
 
@@ -102,11 +105,14 @@ func (r *recoveries) leaderFailed(ctx context.Context, how failure, at int64, le
 	}()
 }
 
-// abandon ends a measurement that something else has spoilt.
-func (r *recoveries) abandon() {
+// abandon ends a measurement when another fault begins. It counts only if it is already a miss.
+func (r *recoveries) abandon(at int64) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.since != 0 {
+		if took := time.Duration(at - r.since).Seconds(); took > longestOutage {
+			r.took[r.how] = append(r.took[r.how], took)
+		}
 		r.since = 0
 		close(r.done)
 	}

@@ -64,13 +64,13 @@ func (r *result) figures(t record.Logger) {
 	}
 	recovery := func(how string, took outages) {
 		if len(took) > 0 {
-			record.Target(t, "leader-failure", took.percentile(99) <= 2, "When the leader of %d members %s, writes resumed after %v.", r.Members, how, took)
+			record.Target(t, "leader-failure", took.percentile(99) <= longestOutage, "When the leader of %d members %s, writes resumed after %v.", r.Members, how, took)
 		}
 	}
 	recovery("was killed", r.Killed)
 	recovery("froze", r.Frozen)
-	if len(r.Isolated) > 0 { // the target is two election timeouts
-		record.Target(t, "partition-recovery", r.Isolated.percentile(100) <= 2, "When the leader of %d members was cut off, writes resumed after %v.", r.Members, r.Isolated)
+	if len(r.Isolated) > 0 {
+		record.Target(t, "partition-recovery", r.Isolated.percentile(100) <= longestOutage, "When the leader of %d members was cut off, writes resumed after %v.", r.Members, r.Isolated)
 	}
 	if r.Replaced > 0 {
 		record.Figure(t, "member-replacement", "There was no violation in %d replacements.", r.Replaced)

@@ -187,6 +187,9 @@ func TestExchanges(t *testing.T) {
 		}
 		switch wrong := m.boots(image(mem), now.known); {
 		case wrong == "" && classOf(x.path) == "audit segment":
+			if !undetected(x) {
+				t.Errorf("%s, %s (%s): the audit log does not detect it", x.how, x.path, x.detail)
+			}
 			note(x, "not noticed, and documented")
 			unnoticed[x.how+": "+classOf(x.path)] = true
 		case wrong == "":
