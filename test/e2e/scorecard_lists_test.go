@@ -238,8 +238,8 @@ func readListsSlowly(t *testing.T, size int64, readers int) {
 	if budget := int64(512<<20) + max(size-256<<20, 0); whole.peak > base+budget {
 		t.Errorf("Range to %d slow readers took %d MB above the %d MB before", readers, (whole.peak-base)>>20, base>>20)
 	}
-	// A response also contains keys and revisions.
-	if held, budget := max(whole.held, inPieces.held), max(256<<20, size+size/10); held > budget {
+	response := size + size/100 // with keys and revisions
+	if held, budget := max(whole.held, inPieces.held), 256<<20+response; held > budget {
 		t.Errorf("responses held %d MB, want at most %d MB", held>>20, budget>>20)
 	}
 	if cut := c.metric(0, "holdfast_answers_cut_total"); record.Full() && cut == 0 {
