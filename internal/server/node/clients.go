@@ -39,6 +39,9 @@ type clientSide struct {
 	work  sync.WaitGroup
 
 	opened chan struct{} // closed when the member is ready; until then only probes are served
+
+	// draining keeps drain from adding work once close may be waiting for it.
+	draining sync.Once
 }
 
 // clientPart is one gate and the servers behind it.
@@ -255,11 +258,12 @@ func (f *clientSide) drain() {
 			f.Log.Debug("failed to close a socket", "error", err)
 		}
 	}
-	f.work.Go(f.grpc.GracefulStop) // close forces the stop if clients stay connected
+	f.draining.Do(func() { f.work.Go(f.grpc.GracefulStop) }) // close forces the stop if clients stay connected
 }
 
 // close closes everything that is still open.
 func (f *clientSide) close() error {
+	f.draining.Do(func() {})
 	var errs []error
 	for _, g := range f.gates {
 		errs = append(errs, listeners.IgnoreClosed(g.Close()))

@@ -1,9 +1,13 @@
 package node
 
 import (
+	"runtime"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"google.golang.org/grpc"
 )
 
 func TestStopWaitsForRequestsWithinLimit(t *testing.T) {
@@ -18,4 +22,23 @@ func TestStopWaitsForRequestsWithinLimit(t *testing.T) {
 			}
 		}
 	})
+}
+
+// A stop signal can arrive while a fatal error closes the member.
+func TestDrainDuringClose(t *testing.T) {
+	t.Parallel()
+	for range 5000 {
+		f := &clientSide{grpc: grpc.NewServer()}
+		var signal sync.WaitGroup
+		f.work.Add(1)
+		signal.Go(func() {
+			runtime.Gosched()
+			f.work.Done() // the last server returns
+			f.drain()
+		})
+		if err := f.close(); err != nil {
+			t.Fatal(err)
+		}
+		signal.Wait()
+	}
 }
