@@ -56,14 +56,16 @@ func after(members []*testMember, n int64) <-chan struct{} {
 	reached := make(chan struct{})
 	var once sync.Once
 	base := int64(0)
+	var disks []*disk // the hook still runs after a member's disk is replaced
 	for _, m := range members {
+		disks = append(disks, m.disk)
 		base += m.disk.count.Load()
 	}
-	for _, m := range members {
-		m.disk.onOp(func(op) *trouble {
+	for _, d := range disks {
+		d.onOp(func(op) *trouble {
 			var sum int64
-			for _, o := range members {
-				sum += o.disk.count.Load()
+			for _, o := range disks {
+				sum += o.count.Load()
 			}
 			if sum-base >= n {
 				once.Do(func() { close(reached) })

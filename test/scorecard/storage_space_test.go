@@ -70,16 +70,14 @@ func (m *testMember) oneFull(base *vfs.MemFS, l *ledger, f *full, y *spaceTally,
 		}
 		cl.Close()
 	}
-	if lives {
-		select {
-		case <-m.node.Stopping():
-			lives = false
-		case <-time.After(20 * time.Millisecond):
-		}
-	}
 	if !f.hit.Load() {
 		m.abandon()
 		return
+	}
+	start := time.Now()
+	if lives {
+		f.room.Store(true)
+		lives = m.survives(l, start)
 	}
 	y.mu.Lock()
 	switch {
@@ -105,12 +103,7 @@ func (m *testMember) oneFull(base *vfs.MemFS, l *ledger, f *full, y *spaceTally,
 		}
 		m.abandon()
 		m.disk.kill(errPower)
-		old = m.disk
-	}
-	f.room.Store(true)
-	start := time.Now()
-	if !lives {
-		m.disk = newDisk(old.mem)
+		m.disk, start = newDisk(m.disk.mem), time.Now()
 		if err := m.start(); err != nil {
 			t.Errorf("full at operation %d: with space again it does not start: %s", f.n, text(err))
 			m.abandon()
@@ -137,6 +130,36 @@ func (m *testMember) oneFull(base *vfs.MemFS, l *ledger, f *full, y *spaceTally,
 	}
 	if found, err := scrub(m.disk.mem, m.config.DataDir, kek); err != nil || len(found) > 0 {
 		t.Errorf("full at operation %d: the scrub afterwards: %v, %v", f.n, found, err)
+	}
+}
+
+// survives reports whether a member continues after space was freed. An earlier error can still make
+// it exit, so a write and a flush must complete first. The caller reports a member that only hangs.
+func (m *testMember) survives(l *ledger, freed time.Time) bool {
+	cl, err := dial(m)
+	check(m.c.t, err)
+	defer cl.Close()
+	ctx, cancel := context.WithTimeout(m.c.t.Context(), testkit.Patience)
+	var probe sync.WaitGroup
+	defer probe.Wait()
+	defer cancel()
+	probe.Go(func() {
+		if awaitPuts(ctx, cl, l, freed) != nil {
+			return
+		}
+		flush := func() error { // is denied until the audit log has recovered
+			_, err := cl.Defragment(ctx, cl.Endpoints()[0])
+			return err
+		}
+		if testkit.Poll(ctx, testkit.Patience, flush) == nil {
+			cancel()
+		}
+	})
+	select {
+	case <-m.node.Stopping():
+		return false
+	case <-ctx.Done():
+		return true
 	}
 }
 
@@ -250,7 +273,10 @@ const resumeTarget = 10 * time.Second
 
 // awaitPuts waits until a put succeeds, for up to 30 seconds after space was freed.
 func awaitPuts(ctx context.Context, cl *clientv3.Client, l *ledger, freed time.Time) error {
-	return testkit.Poll(ctx, 30*time.Second-time.Since(freed), func() error {
+	deadline := freed.Add(30 * time.Second)
+	ctx, cancel := context.WithDeadline(ctx, deadline) // the client waits for a member that has exited
+	defer cancel()
+	return testkit.Poll(ctx, time.Until(deadline), func() error {
 		if !putsAgain(ctx, cl, l) {
 			return errors.New("writes are refused although the disk has space")
 		}
