@@ -92,6 +92,7 @@ func openBlock(b pemfile.Block, password func() (string, error)) (any, error) {
 	}
 	var key any
 	if b.Cipher == "" {
+		limitScrypt()
 		if key, _, err = pkcs8.ParsePrivateKey(b.Bytes, []byte(word)); errors.Is(err, errScryptCost) {
 			return nil, err
 		}

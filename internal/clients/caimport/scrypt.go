@@ -2,6 +2,7 @@ package caimport
 
 import (
 	"errors"
+	"sync"
 
 	"github.com/youmark/pkcs8"
 	"golang.org/x/crypto/scrypt"
@@ -9,10 +10,10 @@ import (
 
 var errScryptCost = errors.New("the key's scrypt parameters are corrupt or exceed the limit of 1 GiB; encrypt the key again with `openssl pkey -in KEY -aes256 -out NEW`")
 
-// Package pkcs8 would allocate as much memory as the file requests.
-func init() {
+// limitScrypt keeps package pkcs8 from allocating as much memory as a file requests.
+var limitScrypt = sync.OnceFunc(func() {
 	pkcs8.RegisterKDF(pkcs8.ScryptOpts{}.OID(), func() pkcs8.KDFParameters { return new(scryptParameters) })
-}
+})
 
 // scryptParameters is defined in RFC 7914, section 7.1.
 type scryptParameters struct {
