@@ -8,7 +8,7 @@ import (
 	"golang.org/x/crypto/scrypt"
 )
 
-var errScryptCost = errors.New("the key's scrypt parameters are corrupt or exceed the limit of 1 GiB; encrypt the key again with `openssl pkey -in KEY -aes256 -out NEW`")
+var errScryptCost = errors.New("the key's scrypt parameters are corrupt or exceed the limit of 1 GiB; export the key again with PBKDF2 from the program that encrypted it")
 
 // limitScrypt keeps package pkcs8 from allocating as much memory as a file requests.
 var limitScrypt = sync.OnceFunc(func() {
