@@ -317,7 +317,7 @@ func (h *allAPIs) canary() {
 		if found[wireControl] != 1 {
 			t.Errorf("the capture contains the plaintext control %d times, want 1", found[wireControl])
 		}
-		packets, dropped = h.wire.packets, int(lost)
+		packets, dropped = h.wire.packets, lost
 		t.Logf("captured %d packets with %d bytes", packets, h.wire.bytes)
 	}
 	record.Target(t, "secret-leakage", packets > 0, "A search for %d secrets in %d files, %d logs and %s packets had %d matches. The capture dropped %s packets.",

@@ -74,10 +74,10 @@ func (m *testMember) oneFull(base *vfs.MemFS, l *ledger, f *full, y *spaceTally,
 		m.abandon()
 		return
 	}
-	start := time.Now()
+	var resumed time.Duration
 	if lives {
 		f.room.Store(true)
-		lives = m.survives(l, start)
+		resumed, lives = m.survives(l)
 	}
 	y.mu.Lock()
 	switch {
@@ -89,8 +89,8 @@ func (m *testMember) oneFull(base *vfs.MemFS, l *ledger, f *full, y *spaceTally,
 		y.ended++
 	}
 	y.mu.Unlock()
-	old := m.disk
-	if !lives { // whoever restarts it finds a full disk again: that must damage nothing
+	old, start := m.disk, time.Now()
+	if !lives { // a restart on the full disk must not corrupt anything
 		m.abandon()
 		old.kill(errPower)
 		m.disk = newDisk(old.mem)
@@ -117,7 +117,7 @@ func (m *testMember) oneFull(base *vfs.MemFS, l *ledger, f *full, y *spaceTally,
 		t.Errorf("full at operation %d: %v\n%s", f.n, err, tail(m.log))
 	}
 	y.mu.Lock()
-	y.slowest = max(y.slowest, time.Since(start))
+	y.slowest = max(y.slowest, resumed+time.Since(start))
 	y.mu.Unlock()
 	got, _, err := readAll(cl)
 	if err != nil {
@@ -133,18 +133,19 @@ func (m *testMember) oneFull(base *vfs.MemFS, l *ledger, f *full, y *spaceTally,
 	}
 }
 
-// survives reports whether a member continues after space was freed. An earlier error can still make
-// it exit, so a write and a flush must complete first. The caller reports a member that only hangs.
-func (m *testMember) survives(l *ledger, freed time.Time) bool {
+// survives reports how soon writes resume after space was freed, and whether the member continues.
+// An earlier error can still make the member exit, so a write and a flush must complete first.
+func (m *testMember) survives(l *ledger) (resumed time.Duration, lives bool) {
+	freed := time.Now()
 	cl, err := dial(m)
 	check(m.c.t, err)
 	defer cl.Close()
 	ctx, cancel := context.WithTimeout(m.c.t.Context(), testkit.Patience)
 	var probe sync.WaitGroup
-	defer probe.Wait()
-	defer cancel()
 	probe.Go(func() {
-		if awaitPuts(ctx, cl, l, freed) != nil {
+		err := awaitPuts(ctx, cl, l, freed)
+		resumed = time.Since(freed)
+		if err != nil {
 			return
 		}
 		flush := func() error { // is denied until the audit log has recovered
@@ -157,10 +158,12 @@ func (m *testMember) survives(l *ledger, freed time.Time) bool {
 	})
 	select {
 	case <-m.node.Stopping():
-		return false
 	case <-ctx.Done():
-		return true
+		lives = true
 	}
+	cancel()
+	probe.Wait()
+	return resumed, lives
 }
 
 // TestDiskFullAnywhere covers this case: the disk becomes full at every operation of a lifetime in turn, without a reserve.
@@ -214,7 +217,8 @@ func TestDiskFullAnywhere(t *testing.T) {
 	close(queue)
 	wait.Wait()
 	t.Logf("in %s, %d starts were refused, %d members continued, and %d served after a restart on the full disk", time.Since(start), y.refused, y.alive, y.startsOn)
-	record.Target(t, "full-disk-no-reserve", y.slowest <= resumeTarget, "The member exited in %d of %d cases, and no write was lost. Writes resumed within %.1f s of freeing space, including the restart.", y.ended, tried, y.slowest.Seconds())
+	record.Target(t, "full-disk-no-reserve", y.slowest <= resumeTarget, "The disk became full in %d of %d attempts. The member exited or did not start in %d cases, and no write was lost. Writes resumed within %.1f s of freeing space, including the restart.",
+		y.ended+y.refused+y.alive, tried, y.ended+y.refused, y.slowest.Seconds())
 }
 
 // TestReserve covers this case: free space falls below the reserve on one member, of one and of three. Writes are
