@@ -90,6 +90,19 @@ func TestCorruptHistoryIsDetected(t *testing.T) {
 	}
 }
 
+func TestFiveMinutesIncludeEveryShortFault(t *testing.T) {
+	kinds, err := choose("", 3, true)
+	check(t, err)
+	for seed := range uint64(100) {
+		schedule := plan(seed, kinds, 5*time.Minute)
+		for _, k := range kinds {
+			if !isLong(k.kind) && !slices.ContainsFunc(schedule, func(f fault) bool { return f.Kind == k.kind }) {
+				t.Fatalf("the schedule of seed %d has no %s", seed, k.kind)
+			}
+		}
+	}
+}
+
 // TestPlan: same seed, same schedule; a schedule that was written down reads as the same; kinds are chosen as asked.
 func TestPlan(t *testing.T) {
 	kinds, err := choose("", 3, true)

@@ -123,7 +123,8 @@ func choose(list string, members int, holdfast bool) ([]trait, error) {
 	return all, nil
 }
 
-// plan makes a schedule for so long: same seed and kinds, same schedule.
+// plan returns a schedule of the given length, which depends only on the arguments. It begins with
+// each short kind of fault once, so that a run of a few minutes cannot omit a scenario by chance.
 func plan(seed uint64, kinds []trait, length time.Duration) (faults []fault) {
 	rng := rand.New(rand.NewPCG(seed, 0x1ab))
 	total, middles := 0, []trait{}
@@ -136,8 +137,14 @@ func plan(seed uint64, kinds []trait, length time.Duration) (faults []fault) {
 	if total == 0 {
 		return nil
 	}
+	unused := slices.DeleteFunc(slices.Clone(kinds), func(t trait) bool { return isLong(t.kind) })
 	for at := time.Second; at < length; {
 		t := weighted(kinds, rng.IntN(total))
+		if i := slices.Index(unused, t); i >= 0 {
+			unused = slices.Delete(unused, i, i+1)
+		} else if len(unused) > 0 {
+			continue
+		}
 		f := fault{At: at, Kind: t.kind, For: between(rng, t), Seed: rng.Uint64()}
 		if len(middles) > 0 && !t.process && !isLong(t.kind) && f.For > 200*time.Millisecond && rng.IntN(4) == 0 {
 			m := middles[rng.IntN(len(middles))]
