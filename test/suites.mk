@@ -296,7 +296,7 @@ CORRUPTION := ^Test(BitFlips|Repairs|Exchanges)
 # process. TestIOErrors requires 9 GB of memory, and runs twice.
 test-scorecard-storage: build ## Run the scenarios with failed and interrupted writes (over an hour)
 	cd test && tests=$$($(GOTEST) -list . ./scorecard) && printf '%s\n' "$$tests" TestIOErrors | grep ^Test | grep -Ev '$(CORRUPTION)' | \
-		xargs -P 2 -I TEST env SCORECARD=$(or $(SCORECARD),full) $(SUITE) -timeout 600m -run '^TEST$$' ./scorecard
+		xargs -P 3 -I TEST env SCORECARD=$(or $(SCORECARD),full) $(SUITE) -timeout 600m -run '^TEST$$' ./scorecard
 
 test-scorecard-corruption: build ## Run the scenarios with corrupt files (over an hour)
 	cd test && SCORECARD=$(or $(SCORECARD),full) $(SUITE) -timeout 600m -run '$(CORRUPTION)' ./scorecard

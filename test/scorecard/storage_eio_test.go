@@ -375,6 +375,7 @@ func TestIOErrors(t *testing.T) {
 // TestIOErrorsOfOne covers this case on one member of three under load: the others go on, and the struck one comes back by itself.
 func TestIOErrorsOfOne(t *testing.T) {
 	notInBrief(t)
+	boundHeap(t)
 	s := seed(t)
 	var y tally
 	rounds := record.Pick(3, part(700))
@@ -417,8 +418,11 @@ func TestIOErrorsOfOne(t *testing.T) {
 		stop := l.load(cl, 4, c.rng.Uint64())
 		testkit.Until(t, fmt.Sprintf("round %d reaches operation %d", round, k.n), func() bool { return k.at.Load() != nil })
 		before := time.Now()
-		c.goesOn(l, cl, round)
-		worst = max(worst, time.Since(before))
+		c.goesOn(l, round)
+		took := time.Since(before)
+		if worst = max(worst, took); took > 10*time.Second {
+			t.Logf("round %d, %s of %s: writes stalled for %s\n%s", round, k, victim.config.Name, took, c.logs())
+		}
 		stop()
 		cl.Close()
 		if victim.node != nil {
@@ -431,6 +435,7 @@ func TestIOErrorsOfOne(t *testing.T) {
 			victim.disk = newDisk(old.mem)
 		} else {
 			victim.disk = newDisk(old.mem.CrashClone(vfs.CrashCloneCfg{}))
+			check(t, erase(old.mem, victim.config.DataDir))
 		}
 		if err := victim.start(); err != nil {
 			t.Fatalf("round %d, %s: no unaided start afterwards: %s\n%s", round, k, text(err), c.logs())

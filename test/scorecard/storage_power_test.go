@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
-	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"holdfast.dev/holdfast/internal/testutil/testkit"
 	"holdfast.dev/holdfast/test/scorecard/record"
@@ -47,6 +46,9 @@ func (c *cluster) cutPower(members []*testMember, l *ledger, keep int, dead bool
 		m.drop()
 	}
 	for i, m := range members {
+		if dead { // a failed engine keeps its disk in memory
+			check(c.t, erase(m.disk.mem, m.config.DataDir))
+		}
 		m.disk = next[i]
 	}
 }
@@ -190,6 +192,7 @@ func TestPowerLoss(t *testing.T) {
 
 // TestPowerLossOfSome covers this case: one member of three, and then two, lose their power under load while the others continue.
 func TestPowerLossOfSome(t *testing.T) {
+	boundHeap(t)
 	s := seed(t)
 	rounds := record.Pick(2, part(300))
 	var c *cluster
@@ -223,7 +226,7 @@ func TestPowerLossOfSome(t *testing.T) {
 		}
 		c.cutPower(victims, l, []int{0, 0, 30, 70}[c.rng.IntN(4)], true)
 		if len(victims) == 1 { // the others must go on
-			c.goesOn(l, cl, round)
+			c.goesOn(l, round)
 		}
 		stop()
 		cl.Close()
@@ -244,7 +247,7 @@ func TestPowerLossOfSome(t *testing.T) {
 }
 
 // goesOn waits for further acknowledged writes.
-func (c *cluster) goesOn(l *ledger, _ *clientv3.Client, round int) {
+func (c *cluster) goesOn(l *ledger, round int) {
 	c.t.Helper()
 	if err := l.awaitAcked(c.t.Context(), l.acked.Load()+5, testkit.Patience); err != nil {
 		c.t.Fatalf("round %d: the other members accept no writes: %v", round, err)

@@ -131,6 +131,7 @@ func (m *testMember) oneFull(base *vfs.MemFS, l *ledger, f *full, y *spaceTally,
 	if found, err := scrub(m.disk.mem, m.config.DataDir, kek); err != nil || len(found) > 0 {
 		t.Errorf("full at operation %d: the scrub afterwards: %v, %v", f.n, found, err)
 	}
+	check(t, erase(m.disk.mem, m.config.DataDir)) // a failed engine keeps its disk in memory
 }
 
 // survives reports how soon writes resume after space was freed, and whether the member continues.
@@ -169,6 +170,7 @@ func (m *testMember) survives(l *ledger) (resumed time.Duration, lives bool) {
 // TestDiskFullAnywhere covers this case: the disk becomes full at every operation of a lifetime in turn, without a reserve.
 func TestDiskFullAnywhere(t *testing.T) {
 	notInBrief(t)
+	boundHeap(t)
 	s := seed(t)
 	pool := twins(t, record.Pick(2, 6), newRand(s, 11))
 	m := pool[0]
