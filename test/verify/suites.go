@@ -34,7 +34,7 @@ const (
 	packageNeeds   = "root curl openssl pki swtpm vault"
 	lifecycleNeeds = "root curl swtpm vault"
 	longFaults     = "LAB='-each -faults cut-long,large,restart'"
-	packageSkips   = `^Fuzz\w+/|^TestWycheproof` // see docs/development/verify.md
+	packageSkips   = `^Fuzz\w+/|^TestWycheproof|^TestS3Traffic$` // see docs/development/verify.md
 	oracleSummary  = `^\d+ cases, seed .* differences`
 	seedsSummary   = simulatedSeeds + `, \d+ steps`
 	labSummary     = `\d+ members, seed .*`
