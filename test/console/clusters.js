@@ -192,6 +192,7 @@ export async function startEtcd() {
     "etcd", "--name", "e1", "--data-dir", join(host.dir, "data"), "--listen-client-urls", host.clientURL,
     "--advertise-client-urls", host.clientURL, "--listen-peer-urls", peer, "--initial-advertise-peer-urls", peer,
     "--initial-cluster", `e1=${peer}`,
+    "--bcrypt-cost", "4", // on a busy machine, the default cost can exceed a page's timeout
   ];
   await host.start();
   return host;
