@@ -171,6 +171,9 @@ func survivable(o *op) bool {
 	return o.class() == "prepared segment" || o.class() == "audit segment" || o.class() == "LOCK"
 }
 
+// notReached is the outcome of a run that ended before the operation that was to fail.
+const notReached = "not reached"
+
 // tally counts what came of faults.
 type tally struct {
 	mu      sync.Mutex
@@ -250,7 +253,7 @@ func (m *testMember) oneStrike(base *vfs.MemFS, l *ledger, s *strike, y *tally) 
 		if s.where.Load() == nil { // the end of this life is shorter
 			m.stop()
 			if s.where.Load() == nil {
-				y.add("not reached")
+				y.add(notReached)
 				return
 			}
 		}
@@ -369,7 +372,7 @@ func TestIOErrors(t *testing.T) {
 	}
 	y.log(t)
 	t.Logf("%d operations in %s; %d exits, %d of them within a second, the slowest within %s", operations, time.Since(start), y.ended, y.within, y.slowest)
-	record.Figure(t, "io-error", "No write was lost in %d I/O errors on a single member.", strikes)
+	record.Figure(t, "io-error", "No write was lost in %d I/O errors on a single member.", strikes-int64(y.counts[notReached]))
 }
 
 // TestIOErrorsOfOne covers this case on one member of three under load: the others go on, and the struck one comes back by itself.
