@@ -28,10 +28,26 @@ func (s Succession) Add(current ed25519.PrivateKey, next ed25519.PublicKey) Succ
 
 func (s Succession) newest() Succession { return s[max(0, len(s)-maxSuccessors):] }
 
+// InheritsSigner reports whether i has the signing key of earlier, or a key that has replaced it
+// within maxSuccessors rotations. Like the headers, the result is not authenticated.
+func (i *Info) InheritsSigner(earlier *Info) bool {
+	if i.Founder != earlier.Founder {
+		return false
+	}
+	s := i.Succession.newest()
+	return i.Signer.Equal(earlier.Signer) ||
+		slices.ContainsFunc(s, func(next successor) bool { return next.Signer.Equal(earlier.Signer) }) ||
+		len(s) > 0 && s[0].signedBy(earlier.Signer) // the chain does not name the key that began it
+}
+
+func (s successor) signedBy(key ed25519.PublicKey) bool {
+	return len(key) == ed25519.PublicKeySize && len(s.Signer) == ed25519.PublicKeySize && ed25519.Verify(key, successorText(s.Signer), s.Signature)
+}
+
 // last returns the newest signing key that can be verified starting from known.
 func (s Succession) last(known ed25519.PublicKey) ed25519.PublicKey {
 	for _, next := range s.newest() {
-		if len(known) == ed25519.PublicKeySize && len(next.Signer) == ed25519.PublicKeySize && ed25519.Verify(known, successorText(next.Signer), next.Signature) {
+		if next.signedBy(known) {
 			known = next.Signer
 		}
 	}

@@ -113,7 +113,8 @@ func (p *Plan) Related(c *Cluster) []*Cluster {
 	}
 	signers, founder := c.signers(), c.NewestHeader().Founder
 	return slices.DeleteFunc(slices.Clone(p.Clusters), func(other *Cluster) bool {
-		return other == c || !shares(signers, other.signers()) && !shares(c.Deployments(), other.Deployments()) &&
+		theirs := other.signers()
+		return other == c || !signers.inherit(theirs) && !theirs.inherit(signers) && !shares(c.Deployments(), other.Deployments()) &&
 			(founder == 0 || founder != other.NewestHeader().Founder)
 	})
 }

@@ -98,6 +98,12 @@ type ManualFile struct {
 	Problem error
 }
 
+// LooksLikeBackup reports whether the name or the first bytes of an unusable file are those of a
+// backup. Any other file may be unrelated, so it must not prevent a restore or a bootstrap.
+func (f ManualFile) LooksLikeBackup() bool {
+	return strings.HasSuffix(f.Name, ".backup") || f.Bytes > 0 && errors.Is(f.Problem, backupfile.ErrCorrupt)
+}
+
 // Manual reads the headers of the files that were not written by a schedule, and returns the full
 // backups among them, oldest first.
 func (p *Plan) Manual(ctx context.Context, store blobstore.Store) (manual []backuptypes.ListedFile, unusable []ManualFile, err error) {
@@ -123,7 +129,7 @@ func (p *Plan) Manual(ctx context.Context, store blobstore.Store) (manual []back
 		case r.Problem == nil && r.Header.Kind == backupfile.KindState:
 			manual = append(manual, listed(r.Name, r.Bytes, &r.Header))
 		case r.Problem == nil:
-		case strings.HasSuffix(r.Name, ".backup") || r.Bytes > 0 && errors.Is(r.Problem, backupfile.ErrCorrupt):
+		case r.LooksLikeBackup() || r.Bytes > 0 && blobstore.Withheld(r.Problem):
 			unusable = append(unusable, *r)
 		}
 	}

@@ -1,6 +1,7 @@
 package backupplan
 
 import (
+	"crypto/ed25519"
 	"testing"
 
 	"holdfast.dev/holdfast/internal/backup/backupfile"
@@ -62,5 +63,52 @@ func TestFailoverAfterOneThatWasGivenUp(t *testing.T) {
 	}
 	if len(p.After(lost, lost.Newest())) == 0 {
 		t.Error("a restore does not carry over its keys and revocations")
+	}
+}
+
+// rotatedHeaders returns a header for a new signing key, and one after each of ten rotations.
+func rotatedHeaders() []backupfile.Info {
+	public, key, _ := ed25519.GenerateKey(nil)
+	headers := []backupfile.Info{{Signer: public}}
+	for i := range 10 {
+		public, next, _ := ed25519.GenerateKey(nil)
+		headers, key = append(headers, backupfile.Info{Signer: public, Succession: headers[i].Succession.Add(key, public)}), next
+	}
+	return headers
+}
+
+func TestClustersStayRelatedAfterRotation(t *testing.T) {
+	t.Parallel()
+	own, foreign := rotatedHeaders(), rotatedHeaders()
+	otherFounder := own[1]
+	otherFounder.Founder = 7
+	for name, c := range map[string]struct {
+		first, second      backupfile.Info
+		related, continues bool
+	}{
+		"another cluster":         {own[0], foreign[1], false, false},
+		"another founder":         {own[0], otherFounder, false, false},
+		"one rotation":            {own[0], own[1], true, true},
+		"eight rotations":         {own[0], own[8], true, true},
+		"both have rotated":       {own[2], own[4], true, true},
+		"start of a full chain":   {own[2], own[10], true, true},
+		"before a full chain":     {own[1], own[10], false, false},
+		"later files, former key": {own[1], own[0], true, false}, // its recovery code may be discarded
+	} {
+		var list []blobstore.Object
+		for i, cluster := range []uint64{1, 2} {
+			n := backupfile.Name{Kind: backupfile.KindState, Cluster: cluster, Index: 1, Time: at(i), History: 1}
+			list = append(list, blobstore.Object{Name: n.String(), Bytes: 1})
+		}
+		p := New(list)
+		first, second := p.Cluster(1), p.Cluster(2)
+		first.Newest().Last().Header, second.Newest().Last().Header = &c.first, &c.second
+		if a, b := len(p.Related(first)) > 0, len(p.Related(second)) > 0; a != c.related || b != c.related {
+			t.Errorf("%s: related %v and %v, want %v", name, a, b, c.related)
+		}
+		named, protected, read := p.Successor(first) == second, p.Predecessor(second) == first, len(p.After(first, first.Newest())) > 0
+		if named != c.continues || protected != c.continues || read != c.continues {
+			t.Errorf("%s: named as the successor %v, protected from pruning %v, read by a restore %v; want %v", name, named, protected, read, c.continues)
+		}
 	}
 }

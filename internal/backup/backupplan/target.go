@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"holdfast.dev/holdfast/internal/api/backuptypes"
+	"holdfast.dev/holdfast/internal/backup/backupfile"
 	"holdfast.dev/holdfast/internal/base/fault"
 )
 
@@ -147,14 +148,13 @@ func (p *Plan) After(c *Cluster, h *History) []*History {
 	return later
 }
 
-// laterRelatives returns the clusters that begin after c and share a signing key with c, either
-// directly or through another such cluster.
+// laterRelatives returns the clusters that begin after c and have inherited its signing key,
+// either directly or through another such cluster.
 func (p *Plan) laterRelatives(c *Cluster) (later []*Cluster) {
 	signers := c.signers()
 	clusters := slices.SortedFunc(slices.Values(p.Clusters), func(a, b *Cluster) int { return a.begins().Compare(b.begins()) })
 	for _, next := range clusters[slices.Index(clusters, c)+1:] {
-		own := next.signers()
-		if slices.ContainsFunc(own, func(key string) bool { return slices.Contains(signers, key) }) {
+		if own := next.signers(); own.inherit(signers) {
 			later, signers = append(later, next), append(signers, own...)
 		}
 	}
@@ -170,7 +170,7 @@ func (p *Plan) Predecessor(c *Cluster) *Cluster {
 	}
 	signers := c.signers()
 	for _, candidate := range slices.Backward(p.Clusters) {
-		related := slices.ContainsFunc(candidate.signers(), func(key string) bool { return slices.Contains(signers, key) })
+		related := signers.inherit(candidate.signers())
 		if candidate != c && (slices.Contains(p.descendants(candidate), c) || related && candidate.firstRevision() < c.firstRevision()) {
 			return candidate
 		}
@@ -189,15 +189,23 @@ func (c *Cluster) firstRevision() int64 {
 
 func (c *Cluster) begins() time.Time { return c.Histories[0].Files[0].Time }
 
-func (c *Cluster) signers() (keys []string) {
+// signingKeys has one header for each signing key of a cluster.
+type signingKeys []*backupfile.Info
+
+// inherit reports whether one of the keys is among the earlier keys, or has replaced one of them.
+func (keys signingKeys) inherit(earlier signingKeys) bool {
+	return slices.ContainsFunc(keys, func(i *backupfile.Info) bool { return slices.ContainsFunc(earlier, i.InheritsSigner) })
+}
+
+func (c *Cluster) signers() (keys signingKeys) {
 	for _, h := range c.Histories {
 		for _, f := range h.Full() {
 			if f.Header != nil {
-				keys = append(keys, fmt.Sprintf("%x/%x", f.Header.Signer, f.Header.Founder))
+				keys = append(keys, f.Header)
 			}
 		}
 	}
-	return slices.Compact(keys)
+	return slices.CompactFunc(keys, func(a, b *backupfile.Info) bool { return a.Signer.Equal(b.Signer) && a.Founder == b.Founder })
 }
 
 func (p *Plan) describe() string {

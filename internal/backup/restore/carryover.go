@@ -80,9 +80,12 @@ func (s *Source) readLaterManual(ctx context.Context, l *Loaded, clusters []uint
 		l.addUnreadable(f.Time, fmt.Errorf("%q: %w", f.File, fileErr))
 	}
 	for _, f := range unusable {
-		taken := cmp.Or(f.Header.Time, f.Modified)
-		if taken.After(l.Known) && (blobstore.Withheld(f.Problem) || slices.Contains(clusters, f.Header.Cluster)) {
+		switch taken := cmp.Or(f.Header.Time, f.Modified); {
+		case !taken.After(l.Known):
+		case blobstore.Withheld(f.Problem) && f.LooksLikeBackup() || slices.Contains(clusters, f.Header.Cluster):
 			l.addUnreadable(taken, fmt.Errorf("%q: %w", f.Name, f.Problem))
+		case f.Header.Cluster == 0:
+			s.o.Note(fmt.Sprintf("if %q is a later backup of this cluster, its keys and revocations are NOT carried over: %s", f.Name, backupplan.Reason(f.Problem)))
 		}
 	}
 	return nil

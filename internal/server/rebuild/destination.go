@@ -112,8 +112,8 @@ func findManual(ctx context.Context, store blobstore.Store, plan *backupplan.Pla
 			return f.File, err
 		}
 	}
-	if len(unusable) > 0 {
-		return unusable[0].Name, nil
+	if i := slices.IndexFunc(unusable, backupplan.ManualFile.LooksLikeBackup); i >= 0 {
+		return unusable[i].Name, nil
 	}
 	return "", err
 }
