@@ -24,7 +24,8 @@ type scryptParameters struct {
 // DeriveKey implements pkcs8.KDFParameters.
 func (s scryptParameters) DeriveKey(password []byte, size int) ([]byte, error) {
 	const maxBlocks = 1 << 30 / 128
-	if s.R < 1 || s.P < 1 || s.N > maxBlocks/s.R/s.P {
+	const maxMixed = 1 << 15 // scrypt needs R*(P+2) blocks in addition to its table
+	if s.R < 1 || s.P < 1 || s.R > maxMixed/s.P || s.N > maxBlocks/s.R/s.P {
 		return nil, errScryptCost
 	}
 	return scrypt.Key(password, s.Salt, s.N, s.R, s.P, size)

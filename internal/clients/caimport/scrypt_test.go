@@ -30,6 +30,7 @@ func TestScryptCostIsLimited(t *testing.T) {
 		{scryptParameters{N: 1 << 30, R: 8, P: 1}, errScryptCost},
 		{scryptParameters{N: 16, R: 1 << 28, P: 1}, errScryptCost},
 		{scryptParameters{N: 16, R: 8, P: 1 << 26}, errScryptCost},
+		{scryptParameters{N: 2, R: 1 << 22, P: 1}, errScryptCost},
 		{scryptParameters{N: 16, R: 0, P: 1}, errScryptCost},
 	} {
 		file := must(pkcs8.MarshalPrivateKey(newAuthority().Signer, []byte("x"), &pkcs8.Opts{Cipher: pkcs8.AES256CBC, KDFOpts: claimedCost{cheap, c.claimed}}))
