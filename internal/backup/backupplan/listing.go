@@ -30,8 +30,11 @@ func List(ctx context.Context, store blobstore.Store, destination string, now ti
 		}
 		l.Clusters = append(l.Clusters, listed)
 	}
-	var unusable []ManualFile
-	l.Manual, unusable, err = p.Manual(ctx, store)
+	manual, unusable, err := p.Manual(ctx, store)
+	l.Manual = []backuptypes.ListedFile{}
+	for _, f := range manual {
+		l.Manual = append(l.Manual, listed(f.Name, f.Bytes, &f.Header))
+	}
 	for _, f := range unusable {
 		l.Unusable = append(l.Unusable, backuptypes.UnusableFile{File: f.Name, Reason: Reason(f.Problem)})
 	}
@@ -106,7 +109,7 @@ func (f ManualFile) LooksLikeBackup() bool {
 
 // Manual reads the headers of the files that were not written by a schedule, and returns the full
 // backups among them, oldest first.
-func (p *Plan) Manual(ctx context.Context, store blobstore.Store) (manual []backuptypes.ListedFile, unusable []ManualFile, err error) {
+func (p *Plan) Manual(ctx context.Context, store blobstore.Store) (manual, unusable []ManualFile, err error) {
 	results := make([]*ManualFile, len(p.Others))
 	for i, o := range p.Others {
 		results[i] = &ManualFile{Object: o}
@@ -123,16 +126,15 @@ func (p *Plan) Manual(ctx context.Context, store blobstore.Store) (manual []back
 	if err != nil {
 		return nil, nil, err
 	}
-	manual = []backuptypes.ListedFile{}
 	for _, r := range results {
 		switch {
 		case r.Problem == nil && r.Header.Kind == backupfile.KindState:
-			manual = append(manual, listed(r.Name, r.Bytes, &r.Header))
+			manual = append(manual, *r)
 		case r.Problem == nil:
 		case r.LooksLikeBackup() || r.Bytes > 0 && blobstore.Withheld(r.Problem):
 			unusable = append(unusable, *r)
 		}
 	}
-	slices.SortStableFunc(manual, func(a, b backuptypes.ListedFile) int { return a.Time.Compare(b.Time) })
+	slices.SortStableFunc(manual, func(a, b ManualFile) int { return a.Header.Time.Compare(b.Header.Time) })
 	return manual, unusable, nil
 }

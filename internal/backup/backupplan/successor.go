@@ -41,6 +41,25 @@ func (p *Plan) AbandonedBy(c *Cluster) *Cluster {
 	return nil
 }
 
+// ManualSuccessors returns the IDs of the clusters that may have been created from c, and that only
+// the given manual backups identify. A restore deletes the schedule, so a successor may have none.
+func (p *Plan) ManualSuccessors(c *Cluster, files []ManualFile) (ids []uint64) {
+	signers, abandoned := c.signers(), c.NewestHeader().Abandoned
+	for _, next := range p.laterRelatives(c) {
+		signers = append(signers, next.signers()...)
+	}
+	for _, f := range files {
+		i, scheduled := &f.Header, p.Cluster(f.Header.Cluster)
+		switch {
+		case slices.Contains(ids, i.Cluster), scheduled != nil && scheduled.signers() != nil:
+		case slices.Contains(abandoned, fmt.Sprintf("%016x", i.Cluster)) && !i.Time.After(c.Newest().Until()):
+		case i.Time.After(c.begins()) && i.Revision >= c.firstRevision() && slices.ContainsFunc(signers, i.InheritsSigner):
+			ids = append(ids, i.Cluster)
+		}
+	}
+	return ids
+}
+
 // descendants returns the clusters that were created from c and were not abandoned, oldest first.
 func (p *Plan) descendants(c *Cluster) []*Cluster {
 	// A predecessor can also appear to begin later after retention has removed its oldest files.

@@ -112,3 +112,20 @@ func TestClustersStayRelatedAfterRotation(t *testing.T) {
 		}
 	}
 }
+
+// Cluster 1 has failed over to cluster 2, and retention has since removed its older files.
+func TestRestoreReadsSuccessorThatBeginsEarlier(t *testing.T) {
+	t.Parallel()
+	var list []blobstore.Object
+	for i, cluster := range []uint64{2, 1} {
+		n := backupfile.Name{Kind: backupfile.KindState, Cluster: cluster, Index: 1, Time: at(i), History: 1}
+		list = append(list, blobstore.Object{Name: n.String(), Bytes: 1})
+	}
+	p := New(list)
+	for _, f := range p.withoutHeader(1) {
+		f.Header = &backupfile.Info{Revision: 5, Replaced: f.Cluster == 1}
+	}
+	if got := p.After(p.Cluster(1), p.Cluster(1).Newest()); len(got) != 1 || got[0] != p.Cluster(2).Newest() {
+		t.Errorf("got the later histories %v, want the history of cluster 2", got)
+	}
+}

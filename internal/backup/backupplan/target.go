@@ -140,12 +140,21 @@ func (h *History) Base(t Target) *File {
 func (p *Plan) After(c *Cluster, h *History) []*History {
 	contested := c.Contested(h)
 	later := slices.DeleteFunc(slices.Clone(c.Histories[slices.Index(c.Histories, h)+1:]), func(h *History) bool { return slices.Contains(contested, h) })
-	for _, next := range p.laterRelatives(c) {
+	relatives := p.laterRelatives(c)
+	overtaken := slices.DeleteFunc(slices.Clone(p.Clusters), func(next *Cluster) bool { return slices.Contains(relatives, next) || !next.mayHaveReplaced(c) })
+	for _, next := range append(overtaken, relatives...) {
 		if p.AbandonedBy(next) == nil {
 			later = append(later, next.Histories...)
 		}
 	}
 	return later
+}
+
+// mayHaveReplaced reports whether earlier may have failed over to c. It ignores when the clusters
+// begin, because a replaced cluster keeps its schedule, and retention moves its beginning forward.
+func (c *Cluster) mayHaveReplaced(earlier *Cluster) bool {
+	return earlier.NewestHeader().Replaced && !c.NewestHeader().Replaced &&
+		c.firstRevision() >= earlier.firstRevision() && c.signers().inherit(earlier.signers())
 }
 
 // laterRelatives returns the clusters that begin after c and have inherited its signing key,

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"maps"
 	"slices"
 	"time"
 
@@ -13,57 +14,110 @@ import (
 )
 
 // readLater passes all data after the restore point to l.Carryover: the rest of the restored history
-// after the given index, the histories that follow it, and the newest manual backup if it is later
-// than those. Periods that cannot be read are added to l.Unreadable.
+// after the given index, the histories that follow it, and each cluster's newest manual backup if it
+// is later than those. Periods that cannot be read are added to l.Unreadable.
 func (s *Source) readLater(ctx context.Context, l *Loaded, after uint64) error {
 	keys := s.o.Keys
 	keys.Successors = true // `holdfast rotate backup` may have rotated the signing key since
-	clusters := []uint64{s.cluster.ID}
-	for i, h := range append([]*backupplan.History{s.history}, s.plan.After(s.cluster, s.history)...) {
-		if id := h.Last().Cluster; !slices.Contains(clusters, id) {
-			clusters = append(clusters, id)
-			s.o.Note(fmt.Sprintf("also reading the backups of cluster %016x, which was created from this cluster, to carry over later keys and revocations", id))
-		}
-		w := laterWalk{s: s, l: l, keys: keys, at: after, first: len(l.Unreadable)}
-		if i > 0 {
-			l.Carryover.nextHistory()
-			w.at, w.fresh = 0, true
-		}
-		if err := w.run(ctx, h); err != nil {
-			return err
-		}
-	}
-	if err := s.readLaterManual(ctx, l, clusters, keys); err != nil {
-		return err
-	}
-	for _, c := range s.plan.Clusters {
-		// Only the header of a full backup shows whether a cluster continues the restored cluster.
-		identified := slices.ContainsFunc(c.Histories, func(h *backupplan.History) bool { return len(h.Full()) > 0 })
-		if f := c.Newest().Withheld((*backupplan.File).Full); f != nil && !identified && c.Newest().Until().After(l.Moment()) {
-			l.Unreadable = append(l.Unreadable, Interval{From: l.Moment(), Until: c.Newest().Until(), Cause: fileError(f, "")})
-		}
-	}
-	return nil
-}
-
-// addUnreadable records that the backups between the newest file read and until are unreadable.
-func (l *Loaded) addUnreadable(until time.Time, cause error) {
-	l.Unreadable = append(l.Unreadable, Interval{From: l.Known, Until: until, Cause: cause})
-}
-
-// readLaterManual reads the newest manual backup of the given clusters, if it is newer than all
-// readable scheduled backups.
-func (s *Source) readLaterManual(ctx context.Context, l *Loaded, clusters []uint64, keys backupfile.Keys) error {
 	manual, unusable, err := s.plan.Manual(ctx, s.store)
 	if err != nil {
 		return err
 	}
+	manual = append(manual, unusable...)
+	slices.SortStableFunc(manual, func(a, b backupplan.ManualFile) int { return a.Header.Time.Compare(b.Header.Time) })
+
+	histories := append([]*backupplan.History{s.history}, s.plan.After(s.cluster, s.history)...)
+	var clusters []uint64
+	for _, h := range histories {
+		clusters = append(clusters, h.Last().Cluster)
+	}
+	clusters = append(slices.Compact(clusters), s.plan.ManualSuccessors(s.cluster, manual)...)
+	for _, id := range clusters {
+		until := l.Known // of this cluster's files, because clusters can run at the same time
+		if id != s.cluster.ID {
+			until = time.Time{}
+			s.o.Note(fmt.Sprintf("also reading the backups of cluster %016x, which was created from this cluster, to carry over later keys and revocations", id))
+		}
+		for ; len(histories) > 0 && histories[0].Last().Cluster == id; histories = histories[1:] {
+			w := laterWalk{s: s, l: l, keys: keys, at: after, until: until, first: len(l.Unreadable)}
+			if histories[0] != s.history {
+				l.nextHistory()
+				w.at, w.fresh = 0, true
+			}
+			if err := w.run(ctx, histories[0]); err != nil {
+				return err
+			}
+			until = w.until
+		}
+		later := slices.DeleteFunc(slices.Clone(manual), func(f backupplan.ManualFile) bool { return f.Header.Cluster != id || !f.Header.Time.After(until) })
+		if err := s.readNewest(ctx, l, later, keys); err != nil {
+			return err
+		}
+	}
+	s.reportUnread(l, clusters, manual)
+	return nil
+}
+
+// reportUnread names the later files that belong to none of the given clusters. Their headers can
+// be unreadable or too many key rotations ahead, so these files may contain revocations too.
+func (s *Source) reportUnread(l *Loaded, read []uint64, manual []backupplan.ManualFile) {
+	others := map[uint64]bool{}
+	for _, f := range manual {
+		switch {
+		case f.Header.Time.After(l.Moment()):
+			others[f.Header.Cluster] = true
+		case f.Header.Cluster != 0, !f.Modified.After(l.Known):
+		case blobstore.Withheld(f.Problem) && f.LooksLikeBackup():
+			l.addUnreadable(f.Modified, fmt.Errorf("%q: %w", f.Name, f.Problem))
+		default:
+			s.o.Note(fmt.Sprintf("if %q is a later backup of this cluster, its keys and revocations are NOT carried over: %s", f.Name, backupplan.Reason(f.Problem)))
+		}
+	}
+	for _, c := range s.plan.Clusters {
+		// Only the header of a full backup shows whether a cluster continues the restored cluster.
+		identified := slices.ContainsFunc(c.Histories, func(h *backupplan.History) bool { return len(h.Full()) > 0 })
+		switch f := c.Newest().Withheld((*backupplan.File).Full); {
+		case !c.Newest().Until().After(l.Moment()):
+		case f != nil && !identified:
+			l.Unreadable = append(l.Unreadable, Interval{From: l.Moment(), Until: c.Newest().Until(), Cause: fileError(f, "")})
+		case s.plan.AbandonedBy(c) == nil:
+			others[c.ID] = true
+		}
+	}
+	maps.DeleteFunc(others, func(id uint64, _ bool) bool { return slices.Contains(read, id) })
+	if len(others) > 0 {
+		s.o.Note(fmt.Sprintf("the later backups of the clusters %016x were not read, because their headers do not show that they continue this cluster. "+
+			"If they do, repeat their revocations", slices.Sorted(maps.Keys(others))))
+	}
+}
+
+// nextHistory signals that the following files do not continue the files that were read.
+func (l *Loaded) nextHistory() {
+	l.Carryover.nextHistory()
+	if l.HistoryEnd.IsZero() {
+		l.HistoryEnd = l.Known
+	}
+}
+
+// addUnreadable records that the backups between the newest file read and until are unreadable.
+func (l *Loaded) addUnreadable(until time.Time, cause error) {
+	from := l.Known
+	if from.After(until) { // another cluster has later files
+		from = slices.MinFunc([]time.Time{l.Moment(), until}, time.Time.Compare)
+	}
+	l.Unreadable = append(l.Unreadable, Interval{From: from, Until: until, Cause: cause})
+}
+
+// readNewest reads the last of the manual backups that is readable.
+func (s *Source) readNewest(ctx context.Context, l *Loaded, manual []backupplan.ManualFile, keys backupfile.Keys) error {
 	for _, f := range slices.Backward(manual) {
-		if !f.Time.After(l.Known) || !slices.ContainsFunc(clusters, func(id uint64) bool { return fmt.Sprintf("%016x", id) == f.Cluster }) {
+		if f.Problem != nil {
+			l.addUnreadable(f.Header.Time, fmt.Errorf("%q: %w", f.Name, f.Problem))
 			continue
 		}
-		l.Carryover.nextHistory() // the name of a manual backup does not identify its history
-		file, fileErr := s.store.Open(ctx, f.File)
+		l.nextHistory() // the name of a manual backup does not identify its history
+		var err error
+		file, fileErr := s.store.Open(ctx, f.Name)
 		if fileErr == nil {
 			fileErr, err = s.readFull(ctx, file, keys, l.addState)
 		}
@@ -71,25 +125,18 @@ func (s *Source) readLaterManual(ctx context.Context, l *Loaded, clusters []uint
 			return err
 		}
 		if fileErr != nil && backupplan.Unavailable(ctx, fileErr) {
-			return fmt.Errorf("%q: %w", f.File, fileErr)
+			return fmt.Errorf("%q: %w", f.Name, fileErr)
 		}
 		if fileErr == nil {
-			l.Known = f.Time
+			l.Known = latest(l.Known, f.Header.Time)
 			break
 		}
-		l.addUnreadable(f.Time, fmt.Errorf("%q: %w", f.File, fileErr))
-	}
-	for _, f := range unusable {
-		switch taken := cmp.Or(f.Header.Time, f.Modified); {
-		case !taken.After(l.Known):
-		case blobstore.Withheld(f.Problem) && f.LooksLikeBackup() || slices.Contains(clusters, f.Header.Cluster):
-			l.addUnreadable(taken, fmt.Errorf("%q: %w", f.Name, f.Problem))
-		case f.Header.Cluster == 0:
-			s.o.Note(fmt.Sprintf("if %q is a later backup of this cluster, its keys and revocations are NOT carried over: %s", f.Name, backupplan.Reason(f.Problem)))
-		}
+		l.addUnreadable(f.Header.Time, fmt.Errorf("%q: %w", f.Name, fileErr))
 	}
 	return nil
 }
+
+func latest(times ...time.Time) time.Time { return slices.MaxFunc(times, time.Time.Compare) }
 
 // addState passes a later full backup to l.Carryover.
 func (l *Loaded) addState(r *backupfile.Reader) error {
@@ -104,6 +151,7 @@ type laterWalk struct {
 	keys backupfile.Keys
 
 	at         uint64             // the newest entry that was read
+	until      time.Time          // of the newest file of this cluster that was read
 	full       []*backupplan.File // full backups that the walk has not reached yet
 	first      int                // index of this history's first interval in l.Unreadable
 	fresh      bool               // no file of this history has been read yet
@@ -167,9 +215,7 @@ func (w *laterWalk) add(in increment) error {
 
 func (w *laterWalk) reached(i backupfile.Info) {
 	w.at, w.fresh, w.cause = max(w.at, i.Index), false, nil
-	if i.Time.After(w.l.Known) {
-		w.l.Known = i.Time
-	}
+	w.until, w.l.Known = latest(w.until, i.Time), latest(w.l.Known, i.Time)
 }
 
 // catchUp advances past the full backups up to index limit. If any entries up to index need are

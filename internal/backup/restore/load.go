@@ -26,6 +26,9 @@ type Loaded struct {
 	Revision int64     // etcd revision
 	Time     time.Time // time of the newest entry
 	Known    time.Time // time of the newest file read, including files after the restore point
+	// HistoryEnd is the end of the restored history, if a manual backup or another history was read
+	// too. Their first state does not show whether a missing user was deleted or never existed.
+	HistoryEnd time.Time
 	// Carryover is the forward-only state collected from the files after the restore point. Unreadable
 	// lists the periods for which those files could not be read.
 	Carryover  *Carryover

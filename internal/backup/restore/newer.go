@@ -41,10 +41,12 @@ func (s *Source) noteNewer(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	successors := s.plan.ManualSuccessors(s.cluster, manual)
 	for _, f := range slices.Backward(manual) {
-		if f.Cluster == fmt.Sprintf("%016x", s.cluster.ID) && f.Time.After(until) && f.Index != s.history.Last().Index {
+		ahead := f.Header.Cluster == s.cluster.ID && f.Header.Index != s.history.Last().Index
+		if f.Header.Time.After(until) && (ahead || slices.Contains(successors, f.Header.Cluster)) {
 			s.o.Note(fmt.Sprintf("the scheduled backups end at %s. The manual backup %q, taken at %s, is newer, and its writes are NOT included; to restore them, specify that file",
-				backupplan.Moment(until), f.File, backupplan.Moment(f.Time)))
+				backupplan.Moment(until), f.Name, backupplan.Moment(f.Header.Time)))
 			break
 		}
 	}

@@ -245,6 +245,10 @@ func printUnknownPeriods(w io.Writer, c *config.Config, r *rebuild.Restored) {
 	case config.ModeEtcd:
 		fmt.Fprintf(w, "\nusers and permissions that were removed after %s have been restored: remove them again\n", known)
 	case config.ModeConsul:
+		fmt.Fprintf(w, "\nACL tokens and agents that were revoked after %s have been restored: revoke them again\n", known)
+	}
+	if !r.HistoryEnd.IsZero() {
+		fmt.Fprintf(w, "check the users, passwords and permissions that were changed after %s: the backups from outside the restored history may not show these changes\n", timeOr(r.HistoryEnd, ""))
 	}
 }
 

@@ -25,7 +25,7 @@ func TestRestoreReport(t *testing.T) {
 	t.Parallel()
 	at := func(minute int) time.Time { return time.Date(2030, 1, 1, 0, minute, 0, 0, time.UTC) }
 	r := &rebuild.Restored{
-		Loaded: &restore.Loaded{Time: at(1), Revision: 7, Known: at(9), Unreadable: []restore.Interval{
+		Loaded: &restore.Loaded{Time: at(1), Revision: 7, Known: at(9), HistoryEnd: at(8), Unreadable: []restore.Interval{
 			{From: at(2), Until: at(3), Covered: true}, {From: at(4), Until: at(5), Cause: errors.New("wrong code")},
 		}},
 		Carried: &restore.Carried{
@@ -56,6 +56,7 @@ func TestRestoreReport(t *testing.T) {
 		"00:03:00Z: files are missing\n    the state from that period was carried over from a later full backup",
 		"00:05:00Z: wrong code\n    WARNING: revocations",
 		"revocations after 2030-01-01T00:09:00Z are not in the backups",
+		"permissions that were changed after 2030-01-01T00:08:00Z",
 		`again: "far"`, "--keep 90d\n", "again: holdfast rotate backup\n", "start it",
 	} {
 		if !strings.Contains(text, want) {
@@ -66,6 +67,17 @@ func TestRestoreReport(t *testing.T) {
 	var got restoreReport
 	if err := json.Unmarshal([]byte(text), &got); err != nil || len(got.Unreadable) != 2 || got.Kept[0].Count != 9 || !strings.Contains(rest, "start it") {
 		t.Errorf("%v\n%s\n%s", err, text, rest)
+	}
+}
+
+func TestEveryModeReportsWhereTheBackupsEnd(t *testing.T) {
+	t.Parallel()
+	r := &rebuild.Restored{Loaded: &restore.Loaded{Known: time.Date(2030, 1, 1, 0, 0, 0, 0, time.UTC)}}
+	for _, mode := range []config.Mode{config.ModeServer, config.ModeEtcd, config.ModeConsul} {
+		var out strings.Builder
+		if printUnknownPeriods(&out, &config.Config{Mode: mode}, r); !strings.Contains(out.String(), "after 2030-01-01T00:00:00Z") {
+			t.Errorf("mode %v: got %q, want the end of the backups", mode, out.String())
+		}
 	}
 }
 

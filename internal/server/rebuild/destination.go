@@ -108,8 +108,8 @@ func inspect(ctx context.Context, c config.Cluster, deployment, dataDir string) 
 func findManual(ctx context.Context, store blobstore.Store, plan *backupplan.Plan, deployment string) (string, error) {
 	files, unusable, err := plan.Manual(ctx, store)
 	for _, f := range slices.Backward(files) {
-		if i, err := backupplan.ReadHeader(ctx, store, f.File); len(i.Deployments) == 0 || slices.Contains(i.Deployments, deployment) {
-			return f.File, err
+		if ids := f.Header.Deployments; len(ids) == 0 || slices.Contains(ids, deployment) {
+			return f.Name, nil
 		}
 	}
 	if i := slices.IndexFunc(unusable, backupplan.ManualFile.LooksLikeBackup); i >= 0 {
