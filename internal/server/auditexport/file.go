@@ -8,6 +8,7 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+	"syscall"
 
 	"holdfast.dev/holdfast/internal/base/fsync"
 )
@@ -55,7 +56,14 @@ func (s *fileSink) same() bool {
 }
 
 func (s *fileSink) open() error {
-	f, err := os.OpenFile(s.path, os.O_CREATE|os.O_RDWR|os.O_APPEND, 0o600)
+	flag := os.O_CREATE | os.O_RDWR | os.O_APPEND
+	if info, err := os.Stat(s.path); err == nil && info.Mode()&os.ModeNamedPipe != 0 {
+		flag = os.O_WRONLY | syscall.O_NONBLOCK // as its own reader, the sink would accept events that nothing reads
+	}
+	f, err := os.OpenFile(s.path, flag, 0o600)
+	if errors.Is(err, syscall.ENXIO) && flag&os.O_WRONLY != 0 {
+		return fmt.Errorf("no process reads the pipe %s", s.path)
+	}
 	if err != nil {
 		return err
 	}
