@@ -19,9 +19,10 @@ type fileSink struct {
 	path string
 	file *os.File
 	size int64 // offset after the last complete line; -1 if not a regular file
+	torn bool  // a write to a pipe or device ended within a line
 }
 
-func (s *fileSink) send(_ context.Context, lines [][]byte) error {
+func (s *fileSink) send(ctx context.Context, lines [][]byte) error {
 	if s.file != nil && !s.same() {
 		s.close()
 	}
@@ -31,10 +32,10 @@ func (s *fileSink) send(_ context.Context, lines [][]byte) error {
 		}
 	}
 	text := append(bytes.Join(lines, []byte("\n")), '\n')
-	_, err := s.file.Write(text)
 	if s.size < 0 {
-		return err
+		return s.stream(ctx, text)
 	}
+	_, err := s.file.Write(text)
 	if err == nil {
 		err = s.file.Sync()
 	}
@@ -43,6 +44,23 @@ func (s *fileSink) send(_ context.Context, lines [][]byte) error {
 	}
 	s.size += int64(len(text))
 	return nil
+}
+
+// stream writes to a pipe or device. A reader that has stalled must not block the member's shutdown.
+func (s *fileSink) stream(ctx context.Context, text []byte) error {
+	f := s.file
+	defer context.AfterFunc(ctx, func() { f.Close() })() // interrupts the write
+	if s.torn {
+		text = append([]byte("\n"), text...)
+	}
+	n, err := f.Write(text)
+	if n > 0 {
+		s.torn = text[n-1] != '\n'
+	}
+	if errors.Is(err, os.ErrClosed) {
+		return fmt.Errorf("the reader of %s has stopped reading: %w", s.path, ctx.Err())
+	}
+	return err
 }
 
 // same reports whether the open file is still at its path and has not been truncated.
