@@ -36,7 +36,7 @@ func (s *Source) readLater(ctx context.Context, l *Loaded, after uint64) error {
 		until := l.Known // of this cluster's files, because clusters can run at the same time
 		if id != s.cluster.ID {
 			until = time.Time{}
-			s.o.Note(fmt.Sprintf("also reading the backups of cluster %016x, which was created from this cluster, to carry over later keys and revocations", id))
+			s.o.Note(fmt.Sprintf("also reading the backups of cluster %016x, which was created from this cluster or from its predecessor, to carry over later keys and revocations", id))
 		}
 		for ; len(histories) > 0 && histories[0].Last().Cluster == id; histories = histories[1:] {
 			w := laterWalk{s: s, l: l, keys: keys, at: after, until: until, first: len(l.Unreadable)}

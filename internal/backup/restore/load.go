@@ -155,6 +155,8 @@ func (s *Source) Load(ctx context.Context, e *storage.Engine) (*Loaded, error) {
 	}
 	if err == nil && s.history != nil {
 		err = s.readLater(ctx, l, p.at.Index)
+	} else if err == nil {
+		s.o.Note("only this file is read, so the keys and revocations in later backups are NOT carried over. To carry them over, specify the destination of the backup schedule, with --at")
 	}
 	if err = errors.Join(err, l.Carryover.finish(), m.Close()); err != nil {
 		return nil, err

@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"holdfast.dev/holdfast/internal/api/backuptypes"
+	"holdfast.dev/holdfast/internal/backup/backupfile"
 	"holdfast.dev/holdfast/internal/backup/backupplan"
 )
 
@@ -35,20 +36,34 @@ func (s *Source) noteNewer(ctx context.Context) error {
 	}
 	if next := s.plan.Successor(s.cluster); next != nil && by == nil && !slices.Contains(beside, next) {
 		s.o.Note(fmt.Sprintf("cluster %016x has continued this cluster after a failover or a restore. Its writes, up to %s, are NOT included; to restore them, pass --cluster %016[1]x",
-			next.ID, backupplan.Moment(next.Newest().Until())))
+			next.ID, backupplan.Moment(next.Newest().Until())) + s.otherCode(next.NewestHeader()))
 	}
-	manual, _, err := s.plan.Manual(ctx, s.store)
+	manual, unusable, err := s.plan.Manual(ctx, s.store)
 	if err != nil {
 		return err
+	}
+	for _, f := range unusable {
+		if f.Header.Time.After(until) {
+			s.o.Note(fmt.Sprintf("the newer manual backup %q is unusable: %s", f.Name, backupplan.Reason(f.Problem)))
+		}
 	}
 	successors := s.plan.ManualSuccessors(s.cluster, manual)
 	for _, f := range slices.Backward(manual) {
 		ahead := f.Header.Cluster == s.cluster.ID && f.Header.Index != s.history.Last().Index
 		if f.Header.Time.After(until) && (ahead || slices.Contains(successors, f.Header.Cluster)) {
 			s.o.Note(fmt.Sprintf("the scheduled backups end at %s. The manual backup %q, taken at %s, is newer, and its writes are NOT included; to restore them, specify that file",
-				backupplan.Moment(until), f.Name, backupplan.Moment(f.Header.Time)))
+				backupplan.Moment(until), f.Name, backupplan.Moment(f.Header.Time)) + s.otherCode(f.Header))
 			break
 		}
 	}
 	return nil
+}
+
+// otherCode returns a sentence about the recovery code of a later backup, or "" if the selected
+// cluster has the same code. A verification does not open that backup, but a restore does.
+func (s *Source) otherCode(later backupfile.Info) string {
+	if later.Code == "" || later.Code == s.cluster.NewestHeader().Code {
+		return ""
+	}
+	return ". Either restore needs the later recovery code with the ID " + later.Code
 }

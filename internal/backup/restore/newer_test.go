@@ -45,6 +45,9 @@ func TestNewerManualBackupIsNamed(t *testing.T) {
 		check(t, err)
 		check(t, os.Truncate(filepath.Join(s.dir, name), info.Size()-1))
 	}
+	if got := s.notes(Options{}); !strings.Contains(got, `"ahead" is unusable`) || strings.Contains(got, `"older"`) {
+		t.Errorf("for truncated files: %q", got)
+	}
 	if u := s.restores(Options{}, "a").Unreadable; len(u) != 1 || !strings.Contains(u[0].Reason(), `"ahead"`) {
 		t.Errorf("got the unreadable intervals %+v, want only the newer truncated file", u)
 	}

@@ -61,6 +61,9 @@ func TestSuccessorIsReadOrNamed(t *testing.T) {
 				if !strings.Contains(notes, fmt.Sprintf("%016x", next.cluster)) || strings.Contains(notes, "were not read") == linked {
 					t.Errorf("got the notes %q", notes)
 				}
+				if got := s.notes(Options{Cluster: s.cluster}); strings.Contains(got, "later recovery code") != (linked && rotations > 0) {
+					t.Errorf("before any file is opened: got the notes %q", got)
+				}
 				l = s.restores(Options{Cluster: s.cluster, Keys: backupfile.Keys{Code: &s.codes[0]}}, "a")
 				if needsCode := len(l.Unreadable) == 1 && backupfile.NeedsOtherKey(l.Unreadable[0].Cause); needsCode != (linked && rotations > 0) {
 					t.Errorf("with the first code: got the unreadable intervals %+v", l.Unreadable)
@@ -119,5 +122,18 @@ func TestLaterFileWithoutHeaderIsNamed(t *testing.T) {
 		if got := strings.Contains(notes, name); got != want {
 			t.Errorf("%s is named: %v, want %v; notes: %s", name, got, want, notes)
 		}
+	}
+}
+
+func TestSingleFileWarnsOfLaterBackups(t *testing.T) {
+	t.Parallel()
+	s := newScheduled(t)
+	var notes string
+	from, err := Find(t.Context(), Options{From: s.manual("file").file, Keys: backupfile.Keys{Code: &s.codes[0]}, Note: func(text string) { notes += text }})
+	check(t, err)
+	_, err = from.Load(t.Context(), memoryEngine(t))
+	check(t, err)
+	if !strings.Contains(notes, "NOT carried over") {
+		t.Errorf("got the notes %q, want a warning", notes)
 	}
 }
