@@ -123,8 +123,9 @@ func followThenServe(ctx context.Context, c *config.Config, env member.Env, from
 		return err
 	}
 	if m.Node != nil {
-		stop := gctune.Pace()
+		stop, release := gctune.Pace(), env.Jobs.KeepSpare()
 		err := AwaitMember(ctx, m.Node, env.Log)
+		release()
 		if stop(); !errors.Is(err, member.ErrStartAgain) {
 			return err
 		}

@@ -355,6 +355,7 @@ func (f *serverFlags) load(cmd *cobra.Command, flags *config.Config) (*config.Co
 // join another cluster, serve restarts the member.
 func serve(ctx context.Context, c *config.Config, env member.Env) error {
 	defer gctune.Pace()()
+	defer env.Jobs.KeepSpare()()
 	for {
 		n, err := node.Start(ctx, c, env)
 		if err != nil && ctx.Err() != nil { // a real failure will recur at the next start

@@ -222,6 +222,7 @@ func runAgent(args []string, std streams, o consulconf.Options) error {
 	signal.Notify(signals, os.Interrupt, syscall.SIGTERM, syscall.SIGHUP)
 	defer signal.Stop(signals)
 	defer gctune.Pace()()
+	defer env.Jobs.KeepSpare()()
 	a, err := consulagent.Start(context.Background(), result.Config, env, consulagent.Hooks{
 		Console: console.NewAgent,
 		Reread: func() (*config.Config, error) {

@@ -33,6 +33,7 @@ import (
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/base/faultinject"
 	"holdfast.dev/holdfast/internal/base/layout"
+	"holdfast.dev/holdfast/internal/base/maxprocs"
 	"holdfast.dev/holdfast/internal/base/memlimit"
 	"holdfast.dev/holdfast/internal/security/seal"
 	"holdfast.dev/holdfast/internal/store/replica"
@@ -70,6 +71,8 @@ type Env struct {
 	ShowRecoveryCode func(code string)
 	// TPM is the device of the host's TPM 2.0, or empty if there is none.
 	TPM string
+	// Jobs counts the background jobs of the storage engine.
+	Jobs *maxprocs.Jobs
 	// Starting cancels the calls that Open makes to a key provider. It may be nil.
 	Starting context.Context
 

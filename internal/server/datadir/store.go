@@ -31,7 +31,7 @@ func (d *Dir) OpenEngine(s *replica.Store, stateDir string, onFatal, onCorrupt f
 
 func (d *Dir) engineOptions(s *replica.Store, stateDir string, onFatal, onCorrupt func(error)) storage.Options {
 	o := storage.Options{
-		FS: d.base, Dir: stateDir, Space: d.space, CacheBytes: d.cacheBytes, Split: mvcc.Split, Fences: mvcc.Fences(), Logger: d.env.Log, OnCorrupt: onCorrupt,
+		FS: d.base, Dir: stateDir, Space: d.space, Jobs: d.env.Jobs, CacheBytes: d.cacheBytes, Split: mvcc.Split, Fences: mvcc.Fences(), Logger: d.env.Log, OnCorrupt: onCorrupt,
 		Encrypt:     func(fs vfs.FS) vfs.FS { return seal.NewFS(fs, d.ring, d.dir) },
 		MakeDurable: func(path string) error { return seal.Rewrite(d.env.FS, path) },
 	}

@@ -16,6 +16,7 @@ import (
 
 	"holdfast.dev/holdfast/internal/base/contexts"
 	"holdfast.dev/holdfast/internal/base/faultinject"
+	"holdfast.dev/holdfast/internal/base/maxprocs"
 	"holdfast.dev/holdfast/internal/base/userfile"
 	"holdfast.dev/holdfast/internal/security/authn"
 	"holdfast.dev/holdfast/internal/server/bootstrap"
@@ -48,6 +49,8 @@ type Env struct {
 	Started func(*Lifetime, *replica.Replica)
 	// TPM is the device of the host's TPM 2.0, or empty if there is none.
 	TPM string
+	// Jobs counts the background jobs of the storage engine.
+	Jobs *maxprocs.Jobs
 	// ServerCommand is true if `holdfast server` has started the member, and not `holdfast standby run`.
 	ServerCommand bool
 	// SegmentBytes is the size of a Raft log segment, or 0 for the default. Only tests set it.
@@ -57,12 +60,12 @@ type Env struct {
 // System returns the Env backed by the operating system.
 func System(log *slog.Logger) Env {
 	dir := datadir.System(log)
-	return Env{FS: dir.FS, Log: log, Now: now, Rand: rand.Reader, UserConfigDir: dir.UserConfigDir, Mounts: dir.Mounts, TPM: dir.TPM, ServiceSocket: serviceSocket()}
+	return Env{FS: dir.FS, Log: log, Now: now, Rand: rand.Reader, UserConfigDir: dir.UserConfigDir, Mounts: dir.Mounts, TPM: dir.TPM, Jobs: maxprocs.NewJobs(), ServiceSocket: serviceSocket()}
 }
 
 // DataDir returns the environment for package datadir.
 func (e Env) DataDir() datadir.Env {
-	return datadir.Env{FS: e.FS, Log: e.Log, UserConfigDir: e.UserConfigDir, Mounts: e.Mounts, ShowRecoveryCode: e.ShowRecoveryCode, TPM: e.TPM, Starting: e.starting}
+	return datadir.Env{FS: e.FS, Log: e.Log, UserConfigDir: e.UserConfigDir, Mounts: e.Mounts, ShowRecoveryCode: e.ShowRecoveryCode, TPM: e.TPM, Jobs: e.Jobs, Starting: e.starting}
 }
 
 // Starting returns an Env in which ctx cancels the wait for a key provider's answer while a data

@@ -50,6 +50,7 @@ import (
 	"holdfast.dev/holdfast/internal/base/diskspace"
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/base/fdlimit"
+	"holdfast.dev/holdfast/internal/base/maxprocs"
 )
 
 // Default sizes in bytes, used when the corresponding option is 0.
@@ -88,6 +89,8 @@ type Options struct {
 	Encrypt func(vfs.FS) vfs.FS
 	// Space is the volume that the engine shares with other writers. It defaults to the volume of Dir.
 	Space *diskspace.Volume
+	// Jobs, if set, counts the running flushes and compactions.
+	Jobs *maxprocs.Jobs
 
 	CacheBytes    int64 // size to which the block cache can grow; see FitCache. Defaults to DefaultCacheBytes
 	MemTableBytes int64 // unflushed bytes that trigger a flush; defaults to DefaultMemTableBytes
@@ -265,7 +268,7 @@ func pebbleOptions(e *Engine, o Options) *pebble.Options {
 		CompactionConcurrencyRange:  func() (int, int) { return 1, 2 },
 		Logger:                      logAdapter{e},
 		AllocatorSizeClasses:        allocatorClasses(),
-		EventListener:               listener(e),
+		EventListener:               listener(e, o.Jobs),
 	}
 	po.Experimental.CompactionScheduler = e.scheduler
 	po.Experimental.ValueSeparationPolicy = e.separationPolicy
@@ -292,7 +295,7 @@ func allocatorClasses() []int {
 	return []int{6144, 6528, 6784, 6912, 8192, 9472, 9728, 10240, 10880, 12288, 13568, 14336, 16384}
 }
 
-func listener(e *Engine) *pebble.EventListener {
+func listener(e *Engine, jobs *maxprocs.Jobs) *pebble.EventListener {
 	stale := func() { e.generation.Add(1) }
 	return &pebble.EventListener{
 		BackgroundError: e.backgroundError,
@@ -302,8 +305,12 @@ func listener(e *Engine) *pebble.EventListener {
 		TableCreated:    func(info pebble.TableCreateInfo) { e.space.created(info.JobID, info.Path) },
 		BlobFileCreated: func(info pebble.BlobFileCreateInfo) { e.space.created(info.JobID, info.Path) },
 		TableIngested:   e.ingested,
-		FlushBegin:      func(info pebble.FlushInfo) { e.space.flushBytes = int64(info.InputBytes) },
+		FlushBegin: func(info pebble.FlushInfo) {
+			jobs.Add(1)
+			e.space.flushBytes = int64(info.InputBytes)
+		},
 		FlushEnd: func(info pebble.FlushInfo) {
+			jobs.Add(-1)
 			e.space.flushEnded()
 			stale()
 			e.scheduler.flushed(info)
@@ -311,7 +318,9 @@ func listener(e *Engine) *pebble.EventListener {
 				e.onFlushed()
 			}
 		},
+		CompactionBegin: func(pebble.CompactionInfo) { jobs.Add(1) },
 		CompactionEnd: func(info pebble.CompactionInfo) {
+			jobs.Add(-1)
 			stale()
 			e.space.ended(info.JobID)
 			e.blobs.changed()
