@@ -178,7 +178,7 @@ func (l *longList) storeBesideList() {
 	if n := len(list.RevokedCertificateEntries); n != l.revoked+1 {
 		t.Errorf("the CRL has %d entries, want %d", n, l.revoked+1)
 	}
-	record.Target(t, "large-crl", max(whileSigning, whileSending) <= longestStall, "Signing %s entries (%.1f MB) took %s and sending took %s. Meanwhile, puts took at most %s.",
+	record.Target(t, "large-crl", max(whileSigning, whileSending) <= 100*time.Millisecond, "Signing %s entries (%.1f MB) took %s and sending took %s. Meanwhile, puts took at most %s.",
 		thousands(l.revoked), float64(len(der))/1e6, rounded(signing), rounded(sending), rounded(max(whileSigning, whileSending)))
 }
 
