@@ -251,6 +251,9 @@ func (t *target) deliver(ctx context.Context) error {
 }
 
 func (t *target) send(ctx context.Context, lines [][]byte) error {
+	if _, ok := t.sink.(*fileSink); ok { // with a timeout, a slow reader would get the same batch forever
+		return t.sink.send(ctx, lines)
+	}
 	ctx, cancel := context.WithTimeout(ctx, sendTimeout)
 	defer cancel()
 	return t.sink.send(ctx, lines)

@@ -11,6 +11,7 @@ import (
 	"syscall"
 
 	"holdfast.dev/holdfast/internal/base/fsync"
+	"holdfast.dev/holdfast/internal/base/wait"
 )
 
 // fileSink appends lines to a file. The file may be renamed or removed at any time, in which case
@@ -19,7 +20,6 @@ type fileSink struct {
 	path string
 	file *os.File
 	size int64 // offset after the last complete line; -1 if not a regular file
-	torn bool  // a write to a pipe or device ended within a line
 }
 
 func (s *fileSink) send(ctx context.Context, lines [][]byte) error {
@@ -50,17 +50,15 @@ func (s *fileSink) send(ctx context.Context, lines [][]byte) error {
 func (s *fileSink) stream(ctx context.Context, text []byte) error {
 	f := s.file
 	defer context.AfterFunc(ctx, func() { f.Close() })() // interrupts the write
-	if s.torn {
-		text = append([]byte("\n"), text...)
+	for {
+		n, err := f.Write(text)
+		if !errors.Is(err, syscall.EAGAIN) { // Go does not poll named pipes on macOS
+			return err
+		}
+		if text = text[n:]; !wait.For(ctx, batchDelay) {
+			return ctx.Err()
+		}
 	}
-	n, err := f.Write(text)
-	if n > 0 {
-		s.torn = text[n-1] != '\n'
-	}
-	if errors.Is(err, os.ErrClosed) {
-		return fmt.Errorf("the reader of %s has stopped reading: %w", s.path, ctx.Err())
-	}
-	return err
 }
 
 // same reports whether the open file is still at its path and has not been truncated.

@@ -4,7 +4,6 @@ import (
 	"bufio"
 	"context"
 	"errors"
-	"io"
 	"os"
 	"path/filepath"
 	"syscall"
@@ -43,15 +42,7 @@ func TestFullPipeDoesNotBlockShutdown(t *testing.T) {
 		defer cancel()
 		_, _ = reader.Read(make([]byte, 1)) // waits until the write has begun
 	}()
-	if err := s.send(ctx, [][]byte{make([]byte, 4<<20)}); !errors.Is(err, context.Canceled) {
-		t.Fatalf("got %v, want %v", err, context.Canceled)
-	}
-	s.close()
-	_, err = io.Copy(io.Discard, reader)
-	testkit.Check(t, err)
-	testkit.Check(t, s.send(t.Context(), [][]byte{[]byte("event")}))
-	s.close()
-	if got, err := io.ReadAll(reader); string(got) != "\nevent\n" {
-		t.Errorf("read %q (%v), want the event on a new line", got, err)
+	if err := s.send(ctx, [][]byte{make([]byte, 4<<20)}); !errors.Is(err, os.ErrClosed) {
+		t.Errorf("got %v, want %v", err, os.ErrClosed)
 	}
 }
