@@ -3,6 +3,7 @@ package backupplan
 import (
 	"fmt"
 	"slices"
+	"time"
 
 	"holdfast.dev/holdfast/internal/backup/backupfile"
 )
@@ -29,12 +30,15 @@ func (p *Plan) StaleSuccessors(c *Cluster) []*Cluster {
 // nil if there is none. A standby keeps its cluster ID after an interrupted failover or a revert of
 // its disk, so a backup says nothing about a history of c that began later.
 func (p *Plan) AbandonedBy(c *Cluster) *Cluster {
-	began := c.Newest().Files[0].Time
+	return p.abandonedAfter(c.ID, c.Newest().Files[0].Time)
+}
+
+func (p *Plan) abandonedAfter(id uint64, began time.Time) *Cluster {
 	for _, other := range slices.Backward(p.Clusters) {
-		if other == c || other.Newest().Until().Before(began) {
+		if other.ID == id || other.Newest().Until().Before(began) {
 			continue
 		}
-		if slices.Contains(other.NewestHeader().Abandoned, fmt.Sprintf("%016x", c.ID)) {
+		if slices.Contains(other.NewestHeader().Abandoned, fmt.Sprintf("%016x", id)) {
 			return other
 		}
 	}
@@ -44,7 +48,7 @@ func (p *Plan) AbandonedBy(c *Cluster) *Cluster {
 // ManualSuccessors returns the IDs of the clusters that may have been created from c, and that only
 // the given manual backups identify. A restore deletes the schedule, so a successor may have none.
 func (p *Plan) ManualSuccessors(c *Cluster, files []ManualFile) (ids []uint64) {
-	signers, abandoned := c.signers(), c.NewestHeader().Abandoned
+	signers := c.signers()
 	for _, next := range p.laterRelatives(c) {
 		signers = append(signers, next.signers()...)
 	}
@@ -52,7 +56,7 @@ func (p *Plan) ManualSuccessors(c *Cluster, files []ManualFile) (ids []uint64) {
 		i, scheduled := &f.Header, p.Cluster(f.Header.Cluster)
 		switch {
 		case slices.Contains(ids, i.Cluster), scheduled != nil && scheduled.signers() != nil:
-		case slices.Contains(abandoned, fmt.Sprintf("%016x", i.Cluster)) && !i.Time.After(c.Newest().Until()):
+		case p.abandonedAfter(i.Cluster, i.Time) != nil:
 		case i.Time.After(c.begins()) && i.Revision >= c.firstRevision() && slices.ContainsFunc(signers, i.InheritsSigner):
 			ids = append(ids, i.Cluster)
 		}

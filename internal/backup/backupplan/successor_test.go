@@ -129,3 +129,20 @@ func TestRestoreReadsSuccessorThatBeginsEarlier(t *testing.T) {
 		t.Errorf("got the later histories %v, want the history of cluster 2", got)
 	}
 }
+
+// Cluster 2 continued cluster 1, and gave up a failover to cluster 3.
+func TestAbandonedClusterIsNoManualSuccessor(t *testing.T) {
+	t.Parallel()
+	var list []blobstore.Object
+	for i, cluster := range []uint64{1, 2} {
+		n := backupfile.Name{Kind: backupfile.KindState, Cluster: cluster, Index: 1, Time: at(2 * i), History: 1}
+		list = append(list, blobstore.Object{Name: n.String(), Bytes: 1})
+	}
+	p := New(list)
+	p.Cluster(1).Newest().Last().Header = &backupfile.Info{}
+	p.Cluster(2).Newest().Last().Header = &backupfile.Info{Abandoned: []string{"0000000000000003"}}
+	files := []ManualFile{{Header: backupfile.Info{Cluster: 3, Time: at(1)}}, {Header: backupfile.Info{Cluster: 4, Time: at(3)}}}
+	if got := p.ManualSuccessors(p.Cluster(1), files); len(got) != 1 || got[0] != 4 {
+		t.Errorf("got the successors %v, want only cluster 4", got)
+	}
+}

@@ -110,9 +110,16 @@ func (l *Loaded) addUnreadable(until time.Time, cause error) {
 
 // readNewest reads the last of the manual backups that is readable.
 func (s *Source) readNewest(ctx context.Context, l *Loaded, manual []backupplan.ManualFile, keys backupfile.Keys) error {
+	skip := func(f backupplan.ManualFile, cause error) {
+		if f.Header.Time.After(l.Moment()) {
+			l.addUnreadable(f.Header.Time, fmt.Errorf("%q: %w", f.Name, cause))
+		} else { // the restored cluster has outlived this relative, whose recovery code may be discarded
+			s.o.Note(fmt.Sprintf("the keys and revocations in %q are NOT carried over: %s", f.Name, backupplan.Reason(cause)))
+		}
+	}
 	for _, f := range slices.Backward(manual) {
 		if f.Problem != nil {
-			l.addUnreadable(f.Header.Time, fmt.Errorf("%q: %w", f.Name, f.Problem))
+			skip(f, f.Problem)
 			continue
 		}
 		l.nextHistory() // the name of a manual backup does not identify its history
@@ -131,7 +138,7 @@ func (s *Source) readNewest(ctx context.Context, l *Loaded, manual []backupplan.
 			l.Known = latest(l.Known, f.Header.Time)
 			break
 		}
-		l.addUnreadable(f.Header.Time, fmt.Errorf("%q: %w", f.Name, fileErr))
+		skip(f, fileErr)
 	}
 	return nil
 }

@@ -1,6 +1,7 @@
 package restore
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -43,7 +44,7 @@ func (s *Source) noteNewer(ctx context.Context) error {
 		return err
 	}
 	for _, f := range unusable {
-		if f.Header.Time.After(until) {
+		if f.LooksLikeBackup() && cmp.Or(f.Header.Time, f.Modified).After(until) {
 			s.o.Note(fmt.Sprintf("the newer manual backup %q is unusable: %s", f.Name, backupplan.Reason(f.Problem)))
 		}
 	}

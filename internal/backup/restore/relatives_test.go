@@ -112,6 +112,10 @@ func TestLaterFileWithoutHeaderIsNamed(t *testing.T) {
 	var notes string
 	from, err := Find(t.Context(), Options{From: s.dir, Now: s.now, Keys: backupfile.Keys{Code: &s.codes[0]}, Note: func(text string) { notes += text }})
 	check(t, err)
+	if !strings.Contains(notes, `"truncated"`) {
+		t.Errorf("a verification would print the notes %q, want the truncated file", notes)
+	}
+	notes = ""
 	from.store = refusing{from.store, "denied"}
 	l, err := from.Load(t.Context(), memoryEngine(t))
 	check(t, err)
@@ -135,5 +139,19 @@ func TestSingleFileWarnsOfLaterBackups(t *testing.T) {
 	check(t, err)
 	if !strings.Contains(notes, "NOT carried over") {
 		t.Errorf("got the notes %q, want a warning", notes)
+	}
+}
+
+func TestOutlivedRelativeDoesNotNeedPreviousCode(t *testing.T) {
+	t.Parallel()
+	s := newScheduled(t)
+	s.write("a")
+	s.successor().manual("test")
+	s.newCode()
+	s.write("b")
+	var notes string
+	l := s.restores(Options{Keys: backupfile.Keys{Code: &s.codes[1]}, Note: func(text string) { notes += text }}, "a b")
+	if len(l.Unreadable) > 0 || !strings.Contains(notes, `"test"`) {
+		t.Errorf("got the unreadable intervals %+v and the notes %q, want only a note", l.Unreadable, notes)
 	}
 }
