@@ -55,9 +55,7 @@ func (s *Service) checkHistory(ctx context.Context, p state.Position) error {
 	return nil
 }
 
-// checkTerm is the fallback of checkHistory for a log that has been truncated. A leader writes each
-// index only once in its term, so p is in this history if the same leader held p's term in this
-// cluster and reached at least p's index.
+// checkTerm is the fallback of checkHistory for a log that has been truncated.
 func (s *Service) checkTerm(ctx context.Context, p, head state.Position) (err error) {
 	end := head
 	if p.Term != head.Term {
@@ -66,16 +64,12 @@ func (s *Service) checkTerm(ctx context.Context, p, head state.Position) (err er
 		}
 	}
 	switch {
-	case p.Index > end.Index:
-		return divergedAt(p)
-	case p.Index == end.Index && p.Digest == end.Digest:
+	case p.Precedes(end):
 		return nil
 	case p.Index < end.Index && p.Origin == 0:
 		return ErrHistoryUnknown.WithHint("the copy ends at a leader election (log entry %d), and the cluster has compacted that part of the log", p.Index)
-	case p.Index == end.Index || p.Origin != end.Origin:
-		return divergedAt(p)
 	}
-	return nil
+	return divergedAt(p)
 }
 
 func divergedAt(p state.Position) error {

@@ -50,10 +50,27 @@ func (w *world) schedule() {
 	w.backups.scheduled = true
 }
 
-// restore loses all hosts, and restores the newest state.
+// restore loses all hosts, and restores the newest state. The new cluster deletes a user before its
+// first backup, and another restore of the previous cluster must not bring that user back.
 func (w *world) restore() {
-	source := fmt.Sprintf("backups --cluster %s --code-file %s", w.history.ref, w.codeInForce())
-	w.recoverFrom(source, w.released(), w.history, atLeast(w.backups.covered))
+	previous := w.history
+	source := fmt.Sprintf("backups --cluster %s --code-file %s", previous.ref, w.codeInForce())
+	if w.released() {
+		w.recoverFrom(source, true, previous, atLeast(w.backups.covered))
+		return
+	}
+	const users = "on %s ctl --endpoints $(url %[1]s) user %s"
+	user := fmt.Sprint("leaver-", w.step)
+	w.must(users, w.admin(), "add --no-password "+user)
+	w.awaitCovered(w.now())
+	r := w.restoreOnNewHost(source, false, previous, atLeast(w.backups.covered))
+	w.must(users, w.admin(), "delete "+user)
+	w.resumeBackups(r)
+	w.awaitCovered(w.now())
+	w.tryRestore(fmt.Sprintf("backups --cluster %s %s", previous.ref, w.codeFlags()), func(bound) {
+		w.eventually(users, w.trial, "list")
+		w.refused("the successor has deleted the user", users, w.trial, "get "+user)
+	})
 }
 
 // restoreAt loses all hosts, and restores the end of an earlier step by its revision or its time.
@@ -84,14 +101,23 @@ func (w *world) restoreFile() {
 
 // recoverFrom loses all hosts, restores a prefix of parent on a new host, and schedules its backups.
 func (w *world) recoverFrom(source string, released bool, parent *history, s span) {
+	w.resumeBackups(w.restoreOnNewHost(source, released, parent, s))
+}
+
+func (w *world) restoreOnNewHost(source string, released bool, parent *history, s span) result {
 	w.loseAllHosts()
 	h := w.newHost(released)
 	r := w.perform(command{host: h, arguments: fmt.Sprintf("restore %s $(identity %s)", source, h)})
 	w.serve(h, "")
 	w.adopt(parent, s, h)
-	w.reconnectAgents(r)
-	w.followHints(h, r.text())
-	w.must("on %s %s", h, scheduleArguments)
+	return r
+}
+
+// resumeBackups follows the report of a restore, and schedules the new cluster's backups.
+func (w *world) resumeBackups(report result) {
+	w.reconnectAgents(report)
+	w.followHints(w.admin(), report.text())
+	w.must("on %s %s", w.admin(), scheduleArguments)
 	w.backups.scheduled = true
 }
 

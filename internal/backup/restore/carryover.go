@@ -11,12 +11,14 @@ import (
 	"holdfast.dev/holdfast/internal/backup/backupfile"
 	"holdfast.dev/holdfast/internal/backup/backupplan"
 	"holdfast.dev/holdfast/internal/backup/blobstore"
+	"holdfast.dev/holdfast/internal/store/state"
 )
 
 // readLater passes all data after the restore point to l.Carryover: the rest of the restored history
-// after the given index, the histories that follow it, and each cluster's newest manual backup if it
+// after the given position, the histories that follow it, and each cluster's newest manual backup if it
 // is later than those. Periods that cannot be read are added to l.Unreadable.
-func (s *Source) readLater(ctx context.Context, l *Loaded, after uint64) error {
+func (s *Source) readLater(ctx context.Context, l *Loaded, after state.Position) error {
+	l.Carryover.start, l.Carryover.end = after, after
 	keys := s.o.Keys
 	keys.Successors = true // `holdfast rotate backup` may have rotated the signing key since
 	manual, unusable, err := s.plan.Manual(ctx, s.store)
@@ -39,9 +41,9 @@ func (s *Source) readLater(ctx context.Context, l *Loaded, after uint64) error {
 			s.o.Note(fmt.Sprintf("also reading the backups of cluster %016x, which was created from this cluster or from its predecessor, to carry over later keys and revocations", id))
 		}
 		for ; len(histories) > 0 && histories[0].Last().Cluster == id; histories = histories[1:] {
-			w := laterWalk{s: s, l: l, keys: keys, at: after, until: until, first: len(l.Unreadable)}
+			w := laterWalk{s: s, l: l, keys: keys, at: after.Index, until: until, first: len(l.Unreadable)}
 			if histories[0] != s.history {
-				l.nextHistory()
+				l.Carryover.nextHistory()
 				w.at, w.fresh = 0, true
 			}
 			if err := w.run(ctx, histories[0]); err != nil {
@@ -91,14 +93,6 @@ func (s *Source) reportUnread(l *Loaded, read []uint64, manual []backupplan.Manu
 	}
 }
 
-// nextHistory signals that the following files do not continue the files that were read.
-func (l *Loaded) nextHistory() {
-	l.Carryover.nextHistory()
-	if l.HistoryEnd.IsZero() {
-		l.HistoryEnd = l.Known
-	}
-}
-
 // addUnreadable records that the backups between the newest file read and until are unreadable.
 func (l *Loaded) addUnreadable(until time.Time, cause error) {
 	from := l.Known
@@ -122,7 +116,7 @@ func (s *Source) readNewest(ctx context.Context, l *Loaded, manual []backupplan.
 			skip(f, f.Problem)
 			continue
 		}
-		l.nextHistory() // the name of a manual backup does not identify its history
+		l.Carryover.nextHistory() // the name of a manual backup does not identify its history
 		var err error
 		file, fileErr := s.store.Open(ctx, f.Name)
 		if fileErr == nil {
@@ -135,7 +129,7 @@ func (s *Source) readNewest(ctx context.Context, l *Loaded, manual []backupplan.
 			return fmt.Errorf("%q: %w", f.Name, fileErr)
 		}
 		if fileErr == nil {
-			l.Known = latest(l.Known, f.Header.Time)
+			l.Known, l.Carryover.end = latest(l.Known, f.Header.Time), positionOf(f.Header)
 			break
 		}
 		skip(f, fileErr)
@@ -223,6 +217,9 @@ func (w *laterWalk) add(in increment) error {
 func (w *laterWalk) reached(i backupfile.Info) {
 	w.at, w.fresh, w.cause = max(w.at, i.Index), false, nil
 	w.until, w.l.Known = latest(w.until, i.Time), latest(w.l.Known, i.Time)
+	if i.Index == w.at {
+		w.l.Carryover.end = positionOf(i)
+	}
 }
 
 // catchUp advances past the full backups up to index limit. If any entries up to index need are

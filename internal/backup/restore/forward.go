@@ -5,6 +5,8 @@ import (
 	"errors"
 	"io"
 	"log/slog"
+	"slices"
+	"strings"
 	"time"
 
 	"holdfast.dev/holdfast/internal/backup/backupfile"
@@ -51,11 +53,10 @@ type Carryover struct {
 	seen   map[state.Proposal]bool // batches with control calls in the current history
 	copied int64                   // the revision of SpaceCA at which shadow was copied from restored, or 0
 
-	// rows, users and access are the last known state of the current history, used to detect changes
-	// and deletions.
-	rows   map[string][]byte // the rows of the tracked kinds; nil until they are needed
-	users  *state.AuthView
-	access *access.View
+	known       *control       // the last known state of the current history; nil until it is needed
+	start, end  state.Position // of the file with the restore point, and of the history's newest file
+	checkpoints []checkpoint   // empty until another history is read, and then led by the restored state
+	complete    bool           // see checkpoint.complete
 
 	found   []changes // oldest first
 	assumed changes   // unconfirmed changes since the current gap began
@@ -75,7 +76,7 @@ type changes struct {
 // engine must have reached the restore point before the first call to addEntry, addState or
 // nextHistory.
 func newCarryover(e *storage.Engine, l *Loaded) *Carryover {
-	return &Carryover{loaded: l, restored: e, last: l.Info.Index, seen: map[state.Proposal]bool{}}
+	return &Carryover{loaded: l, restored: e, last: l.Info.Index, complete: true, seen: map[state.Proposal]bool{}}
 }
 
 // applied records that the entry at index has been fully applied to the restored state.
@@ -130,7 +131,7 @@ func (l *Carryover) replay(e backupfile.Entry, batch state.Batch, calls []state.
 			return false, err
 		}
 		l.shadow, l.copied = m, m.Space(mvcc.SpaceCA).Revision()
-		if err := l.startFrom(m.Engine()); err != nil {
+		if err := l.startFromRestored(); err != nil {
 			return false, err
 		}
 	}
@@ -192,29 +193,42 @@ func (l *Carryover) addState(r io.Reader) error {
 	if !l.gap && m.Applied() < l.last { // the replayed log is already ahead of this backup
 		return closeShadow(m)
 	}
-	if m.Applied() < l.last || l.rows == nil {
+	if m.Applied() < l.last || l.known == nil {
 		l.keepAssumed()
 	}
 	l.assumed = changes{} // m shows which of the assumed changes took effect
 	err = closeShadow(l.shadow)
 	l.shadow, l.copied, l.last, l.gap = m, 0, m.Applied(), false
-	if l.other { // rows missing from m may have been created after the histories diverged
-		return errors.Join(err, l.startFrom(m.Engine()))
+	if l.other && l.known == nil {
+		return errors.Join(err, l.inherit(m))
 	}
-	return errors.Join(err, l.startFrom(l.restored))
+	return errors.Join(err, l.startFromRestored())
 }
 
-// nextHistory signals that the following files belong to another history of the cluster.
+// nextHistory signals that the following files do not continue the files that were read.
 func (l *Carryover) nextHistory() {
+	if !l.other {
+		restored, err := l.readRestored()
+		if l.failed = errors.Join(l.failed, err); err == nil {
+			l.checkpoints = []checkpoint{{control: restored, position: l.start}}
+		}
+	}
+	l.endHistory()
+}
+
+func (l *Carryover) endHistory() {
 	l.failed = errors.Join(l.failed, l.beginGap())
 	l.keepAssumed()
+	if l.known != nil && l.checkpoints != nil {
+		l.checkpoints = append(l.checkpoints, checkpoint{control: l.known, position: l.end, steps: len(l.found), complete: l.complete})
+	}
 	clear(l.seen)
-	l.last, l.other, l.rows, l.users, l.access = 0, true, nil, nil, nil
+	l.last, l.other, l.known, l.complete = 0, true, nil, false
 }
 
 // finish releases the resources used for reading. No files can be added afterwards.
 func (l *Carryover) finish() error {
-	l.nextHistory()
+	l.endHistory()
 	return l.failed
 }
 
@@ -246,26 +260,21 @@ func closeShadow(m *state.Machine) error {
 	return errors.Join(m.Close(), m.Engine().Close())
 }
 
-// startFrom uses the state in e as the baseline of the current history, unless a baseline is
-// already set.
-func (l *Carryover) startFrom(e *storage.Engine) error {
-	if l.rows != nil {
-		return nil
+// startFromRestored uses the restored state as the baseline, unless a baseline is already set.
+func (l *Carryover) startFromRestored() (err error) {
+	if l.known == nil {
+		l.known, err = l.readRestored()
 	}
-	m, err := state.Open(e, state.Options{})
+	return err
+}
+
+func (l *Carryover) readRestored() (*control, error) {
+	m, err := state.Open(l.restored, state.Options{})
 	if err != nil {
-		return err
+		return nil, err
 	}
-	l.rows, l.users, l.access = map[string][]byte{}, m.Auth(), m.Access()
-	for _, kind := range rowKinds {
-		if kind.tracked && err == nil {
-			err = caspace.ScanState(m, caspace.Prefix(kind.prefix), func(kv *mvcc.KV) error {
-				l.rows[string(kv.Key)] = cloneNonNil(kv.Value)
-				return nil
-			})
-		}
-	}
-	return errors.Join(err, m.Close())
+	c, err := readControl(m)
+	return c, errors.Join(err, m.Close())
 }
 
 // beginGap records the changes in the shadow and then discards the shadow.
@@ -283,36 +292,30 @@ func (l *Carryover) compare(m *state.Machine) error {
 	if err != nil {
 		return err
 	}
-	found, rows := changes{certain: true, users: accessRemoved(l.users, m.Auth())}, map[string][]byte{}
+	after, err := readControl(m)
+	if err != nil {
+		return err
+	}
+	found := l.known.changesUntil(after)
 	err = caspace.ScanState(m, storage.Span{Start: []byte{0}}, func(kv *mvcc.KV) error {
 		key := string(kv.Key)
-		switch kind := kindOf(key); {
-		case kind.merge == nil:
-		case kind.tracked:
-			rows[key] = cloneNonNil(kv.Value)
-			found.rows = append(found.rows, carryover.Change{Key: key, Before: l.rows[key], After: rows[key]})
-		case kv.ModRevision > l.copied:
-			have, err := readRow(restored, l.restored, key)
-			if err == nil && (have == nil || !bytes.Equal(have, kv.Value)) {
-				found.rows = append(found.rows, carryover.Change{Key: key, After: cloneNonNil(kv.Value)})
-			}
-			return err
+		if kind := kindOf(key); kind.merge == nil || kind.tracked || kv.ModRevision <= l.copied {
+			return nil
 		}
-		return nil
+		have, err := readRow(restored, l.restored, key)
+		if err == nil && (have == nil || !bytes.Equal(have, kv.Value)) {
+			found.rows = append(found.rows, carryover.Change{Key: key, After: cloneNonNil(kv.Value)})
+		}
+		return err
 	})
 	if err != nil {
 		return err
 	}
-	for key, before := range l.rows {
-		if rows[key] == nil {
-			found.rows = append(found.rows, carryover.Change{Key: key, Before: before})
-		}
-	}
+	slices.SortFunc(found.rows, func(a, b carryover.Change) int { return strings.Compare(a.Key, b.Key) })
 	if found.agents, err = readAgentRows(m, l.other); err != nil {
 		return err
 	}
-	found.access = accessStep{before: l.access, after: m.Access()}
-	l.found, l.rows, l.users, l.access = append(l.found, found), rows, m.Auth(), m.Access()
+	l.found, l.known = append(l.found, found), after
 	return nil
 }
 
@@ -320,7 +323,7 @@ func (l *Carryover) compare(m *state.Machine) error {
 // entry.
 func (l *Carryover) assume(calls []state.Call, now int64) error {
 	if !l.other {
-		if err := l.startFrom(l.restored); err != nil {
+		if err := l.startFromRestored(); err != nil {
 			return err
 		}
 	}
@@ -368,12 +371,12 @@ func (l *Carryover) assumeOp(found *changes, op state.Op) {
 	case op.Put != nil:
 		key := string(op.Put.Key)
 		if kindOf(key).merge != nil {
-			found.rows = append(found.rows, carryover.Change{Key: key, Before: l.rows[key], After: cloneNonNil(op.Put.Value)})
+			found.rows = append(found.rows, carryover.Change{Key: key, Before: l.known.row(key), After: cloneNonNil(op.Put.Value)})
 		}
 	case op.Delete != nil && op.Delete.Span.SingleKey(): // no tracked kind is deleted by range
 		key := string(op.Delete.Span.Start)
 		if kindOf(key).tracked {
-			found.rows = append(found.rows, carryover.Change{Key: key, Before: l.rows[key]})
+			found.rows = append(found.rows, carryover.Change{Key: key, Before: l.known.row(key)})
 		}
 	}
 }

@@ -54,14 +54,7 @@ func (c *carry) carryAccess(step accessStep) error {
 		c.reportAccessUnsupported(step.after)
 		return nil
 	}
-	p := &accessPlan{accessStep: step, c: c, now: c.m.Access(), planned: map[objectID]bool{}}
-	planKind[*access.Subject](p)
-	planKind[*access.SubjectToken](p)
-	planKind[*access.Token](p)
-	planKind[*access.BindingRule](p)
-	planKind[*access.AuthMethod](p)
-	planKind[*access.Role](p)
-	planKind[*access.Policy](p)
+	p := c.planAccess(step)
 	p.addDependencies()
 	p.keepEnforcement()
 	if step.incomplete && !c.SkipRevocations {
@@ -79,6 +72,19 @@ func (c *carry) carryAccess(step accessStep) error {
 		return fmt.Errorf("cannot carry over the later changes to subjects and ACLs (--skip-later-revocations omits them): %w", err)
 	}
 	return nil
+}
+
+// planAccess plans the deletions and changes of the restored objects.
+func (c *carry) planAccess(step accessStep) *accessPlan {
+	p := &accessPlan{accessStep: step, c: c, now: c.m.Access(), planned: map[objectID]bool{}}
+	planKind[*access.Subject](p)
+	planKind[*access.SubjectToken](p)
+	planKind[*access.Token](p)
+	planKind[*access.BindingRule](p)
+	planKind[*access.AuthMethod](p)
+	planKind[*access.Role](p)
+	planKind[*access.Policy](p)
+	return p
 }
 
 // planKind plans the deletions and changes of the restored objects of type T.

@@ -30,17 +30,14 @@ func controlCalls(b state.Batch) []state.Call {
 func (l *Carryover) assumeAccess(ch *access.Change, now int64) error {
 	s := &l.assumed.access
 	if s.before == nil {
-		if s.before = l.access; s.before == nil { // no full backup of this history has been read
-			m, err := state.Open(l.restored, state.Options{})
-			if err != nil {
-				return err
-			}
-			s.before = m.Access()
-			if err := m.Close(); err != nil {
+		known := l.known
+		if known == nil { // no full backup of this history has been read
+			var err error
+			if known, err = l.readRestored(); err != nil {
 				return err
 			}
 		}
-		s.after = s.before
+		s.before, s.after = known.access, known.access
 	}
 	if ch.Validate() != nil {
 		return nil // the cluster rejected the change

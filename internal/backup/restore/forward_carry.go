@@ -18,6 +18,8 @@ type Carried struct {
 	Kept    []carryover.Tally  `json:"carriedOver"`
 	Skipped []carryover.Tally  `json:"skipped"` // revocations skipped at the admin's request
 	Undone  []carryover.Undone `json:"undone"`
+	// Uncertain lists the restored access that another history lacks, and may have removed.
+	Uncertain []carryover.Tally `json:"uncertain"`
 	// AgentTLS is true if the Consul agents had migrated to TLS. Backups lack their keys.
 	AgentTLS bool `json:"agentTLSMigrated,omitempty"`
 	// AgentTLSRequired is true if they rejected plaintext at the restore point or in the last backup.
@@ -51,7 +53,7 @@ func (l *Carryover) CarryOver(m *state.Machine, who policy.Principal, skipRevoca
 	}
 	c.SkipRevocations = skipRevocations
 	if faultinject.RollBackKeys.Planted() {
-		l.found = nil
+		l.found, l.checkpoints = nil, nil
 	}
 	for _, found := range slices.Backward(l.found) {
 		if found.certain {
@@ -77,8 +79,11 @@ func (l *Carryover) CarryOver(m *state.Machine, who policy.Principal, skipRevoca
 	if err := c.carryAgents(agents); err != nil {
 		return nil, err
 	}
+	if err := l.reportUncertain(c); err != nil {
+		return nil, err
+	}
 	c.reportLostManagement(restored)
-	l.found = nil
+	l.found, l.checkpoints = nil, nil
 	requests, err := c.Finish()
 	if err != nil {
 		return nil, err
@@ -90,7 +95,7 @@ func (l *Carryover) CarryOver(m *state.Machine, who policy.Principal, skipRevoca
 		l.loaded.Secrets.Cluster = keys.Keys() // the active cluster secret may have changed
 	}
 	report := c.report
-	report.Kept, report.Skipped, report.Undone = c.Report()
+	report.Kept, report.Skipped, report.Uncertain, report.Undone = c.Report()
 	return &report, nil
 }
 

@@ -56,6 +56,8 @@ type former struct {
 	m      *state.Machine
 	keys   *seal.Boxes
 	issuer string
+	term   uint64
+	clock  *int64             // shared with the clusters that are copied from it
 	log    []backupfile.Entry // since the moment
 
 	moment  []byte // its full backup
@@ -70,7 +72,7 @@ func newFormer(t testing.TB) *former {
 	check(t, err)
 	key := ed25519.NewKeyFromSeed(make([]byte, ed25519.SeedSize))
 	cert := testca.Sign(t, &x509.Certificate{SerialNumber: big.NewInt(1)}, key, nil).Cert
-	f := &former{t: t, m: openMachine(t, e), keys: keys, issuer: certs.KeyDigest(cert)}
+	f := &former{t: t, m: openMachine(t, e), keys: keys, issuer: certs.KeyDigest(cert), term: 1, clock: new(int64)}
 	f.put("root/client", string(cert.Raw))
 	return f
 }
@@ -84,12 +86,14 @@ func (f *former) do(requests ...state.Request) {
 	index := f.m.Applied() + 1
 	data, err := state.EncodeBatch(state.Proposal{Member: 1, Boot: 1, Seq: index}, calls)
 	check(f.t, err)
-	out, err := f.m.Apply([]state.Entry{{Index: index, Term: 1, Data: data}})
+	*f.clock++
+	state.StampBatch(data, *f.clock)
+	out, err := f.m.Apply([]state.Entry{{Index: index, Term: f.term, Data: data}})
 	check(f.t, err)
 	for _, r := range out.Batches[0].Results {
 		check(f.t, r.Err)
 	}
-	f.log = append(f.log, backupfile.Entry{Index: index, Term: 1, Data: data})
+	f.log = append(f.log, backupfile.Entry{Index: index, Term: f.term, Data: data})
 }
 
 // txn returns a transaction that writes pairs of keys and values; the value "-" deletes. ISSUER in

@@ -26,9 +26,6 @@ type Loaded struct {
 	Revision int64     // etcd revision
 	Time     time.Time // time of the newest entry
 	Known    time.Time // time of the newest file read, including files after the restore point
-	// HistoryEnd is the end of the restored history, if a manual backup or another history was read
-	// too. Their first state does not show whether a missing user was deleted or never existed.
-	HistoryEnd time.Time
 	// Carryover is the forward-only state collected from the files after the restore point. Unreadable
 	// lists the periods for which those files could not be read.
 	Carryover  *Carryover
@@ -154,7 +151,7 @@ func (s *Source) Load(ctx context.Context, e *storage.Engine) (*Loaded, error) {
 		l.Encryption, err = m.EncryptionInForce()
 	}
 	if err == nil && s.history != nil {
-		err = s.readLater(ctx, l, p.at.Index)
+		err = s.readLater(ctx, l, p.at)
 	} else if err == nil {
 		s.o.Note("only this file is read, so the keys and revocations in later backups are NOT carried over. To carry them over, specify the destination of the backup schedule, with --at")
 	}

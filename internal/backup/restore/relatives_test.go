@@ -55,9 +55,6 @@ func TestSuccessorIsReadOrNamed(t *testing.T) {
 				if read := !l.Known.Before(b.time); read != linked || len(l.Unreadable) > 0 {
 					t.Errorf("read until %v with the unreadable intervals %+v; the successor's backup is from %v", l.Known, l.Unreadable, b.time)
 				}
-				if l.HistoryEnd.IsZero() == linked || !l.HistoryEnd.Before(b.time) {
-					t.Errorf("the restored history ends at %v; the successor's backup is from %v", l.HistoryEnd, b.time)
-				}
 				if !strings.Contains(notes, fmt.Sprintf("%016x", next.cluster)) || strings.Contains(notes, "were not read") == linked {
 					t.Errorf("got the notes %q", notes)
 				}

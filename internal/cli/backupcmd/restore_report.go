@@ -12,6 +12,7 @@ import (
 
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/backup/backupfile"
+	"holdfast.dev/holdfast/internal/backup/backupplan"
 	"holdfast.dev/holdfast/internal/backup/restore"
 	"holdfast.dev/holdfast/internal/base/config"
 	"holdfast.dev/holdfast/internal/base/userfile"
@@ -67,6 +68,7 @@ type restoreReport struct {
 	RootKey      bool                 `json:"rootKey"`
 	rebuild.Expired
 	Drill       bool     `json:"drill"`
+	Refusal     string   `json:"refusalWithoutDrill,omitempty"`
 	WasReadOnly bool     `json:"wasReadOnly"`
 	Standbys    []string `json:"formerStandbys"`
 	Schedule    string   `json:"scheduleCommand,omitempty"`
@@ -87,6 +89,9 @@ func newRestoreReport(c *config.Config, r *rebuild.Restored) restoreReport {
 	}
 	for _, i := range r.Unreadable {
 		out.Unreadable = append(out.Unreadable, unreadableInterval{i.From.UTC(), i.Until.UTC(), i.Reason(), i.Covered})
+	}
+	if r.Refusal != nil {
+		out.Refusal = backupplan.Reason(r.Refusal)
 	}
 	if r.Recovery != nil {
 		out.RecoveryCode = r.Recovery.Code
@@ -147,12 +152,16 @@ func printRestored(w io.Writer, c *config.Config, r *rebuild.Restored) {
 	fmt.Fprintf(w, "created cluster %s in %s\n", admintypes.HexID(r.Cluster), c.DataDir)
 	printTallies(w, "carried over from after the restore point:", r.Carried.Kept)
 	printTallies(w, "NOT carried over because of --skip-later-revocations (repeat any that were intended):", r.Carried.Skipped)
+	printTallies(w, uncertainWarning, r.Carried.Uncertain)
 	if r.FromCRLs > 0 {
 		fmt.Fprintf(w, "\ncertificates revoked because of --crl: %d\n", r.FromCRLs)
 	}
 	if r.Drill { // the steps that follow a real restore do not apply
 		printUnreadable(w, c, r)
 		printDrill(w, c)
+		if r.Refusal != nil {
+			fmt.Fprintf(w, "\nWARNING: without --drill, this restore would fail: %s\n", backupplan.Reason(r.Refusal))
+		}
 		return
 	}
 	if len(r.Carried.Undone) > 0 {
@@ -174,6 +183,9 @@ func printRestored(w io.Writer, c *config.Config, r *rebuild.Restored) {
 	printUnknownPeriods(w, c, r)
 	printDifferences(w, c, r)
 }
+
+const uncertainWarning = `WARNING: these differences to the backups of another history were NOT carried over, because that history may never have had the restored version.
+Repeat the changes that an admin has made there:`
 
 const agentTLSWarning = `
 WARNING: the cluster had migrated to TLS, and backups do not contain the agents' keys (docs/cluster/consul-tls.md):
@@ -246,9 +258,6 @@ func printUnknownPeriods(w io.Writer, c *config.Config, r *rebuild.Restored) {
 		fmt.Fprintf(w, "\nusers and permissions that were removed after %s have been restored: remove them again\n", known)
 	case config.ModeConsul:
 		fmt.Fprintf(w, "\nACL tokens and agents that were revoked after %s have been restored: revoke them again\n", known)
-	}
-	if !r.HistoryEnd.IsZero() {
-		fmt.Fprintf(w, "check the users, passwords and permissions that were changed after %s: the backups from outside the restored history may not show these changes\n", timeOr(r.HistoryEnd, ""))
 	}
 }
 

@@ -25,12 +25,13 @@ func TestRestoreReport(t *testing.T) {
 	t.Parallel()
 	at := func(minute int) time.Time { return time.Date(2030, 1, 1, 0, minute, 0, 0, time.UTC) }
 	r := &rebuild.Restored{
-		Loaded: &restore.Loaded{Time: at(1), Revision: 7, Known: at(9), HistoryEnd: at(8), Unreadable: []restore.Interval{
+		Loaded: &restore.Loaded{Time: at(1), Revision: 7, Known: at(9), Unreadable: []restore.Interval{
 			{From: at(2), Until: at(3), Covered: true}, {From: at(4), Until: at(5), Cause: errors.New("wrong code")},
 		}},
 		Carried: &restore.Carried{
-			Kept:   []carryover.Tally{{Kind: "user", Text: "deleted users", Count: 9, Names: []string{"a\nb", "c", "d", "e", "f", "g"}}},
-			Undone: []carryover.Undone{{Text: "it was rotated", Commands: []string{"holdfast rotate ca"}}},
+			Kept:      []carryover.Tally{{Kind: "user", Text: "deleted users", Count: 9, Names: []string{"a\nb", "c", "d", "e", "f", "g"}}},
+			Uncertain: []carryover.Tally{{Kind: "role", Text: "deleted roles", Count: 1, Names: []string{"ops"}}},
+			Undone:    []carryover.Undone{{Text: "it was rotated", Commands: []string{"holdfast rotate ca"}}},
 		},
 		Recovery: &backup.Recovery{}, Standbys: []string{"far"}, ScheduleCommand: "holdfast backup schedule /b --keep 90d",
 	}
@@ -56,7 +57,7 @@ func TestRestoreReport(t *testing.T) {
 		"00:03:00Z: files are missing\n    the state from that period was carried over from a later full backup",
 		"00:05:00Z: wrong code\n    WARNING: revocations",
 		"revocations after 2030-01-01T00:09:00Z are not in the backups",
-		"permissions that were changed after 2030-01-01T00:08:00Z",
+		"has made there:\n  deleted roles: 1 (\"ops\")",
 		`again: "far"`, "--keep 90d\n", "again: holdfast rotate backup\n", "start it",
 	} {
 		if !strings.Contains(text, want) {
@@ -67,6 +68,12 @@ func TestRestoreReport(t *testing.T) {
 	var got restoreReport
 	if err := json.Unmarshal([]byte(text), &got); err != nil || len(got.Unreadable) != 2 || got.Kept[0].Count != 9 || !strings.Contains(rest, "start it") {
 		t.Errorf("%v\n%s\n%s", err, text, rest)
+	}
+	r.Drill, r.Refusal = true, errors.New("a code is missing")
+	for _, output := range []string{"text", "json"} {
+		if text, _ := run(output); !strings.Contains(text, "a code is missing") || !strings.Contains(text, `"ops"`) {
+			t.Errorf("the %s report of a drill lacks the refusal or the uncertain role:\n%s", output, text)
+		}
 	}
 }
 

@@ -33,6 +33,7 @@ type Change struct {
 type Merger struct {
 	SkipRevocations bool
 	Certain         bool // the changes that are being merged are known to have taken effect
+	OnlyReport      bool // revocations are counted as uncertain, and not carried over
 
 	m             *state.Machine
 	keys          *seal.Boxes       // nil if the cluster has no secrets
@@ -40,6 +41,7 @@ type Merger struct {
 	kmsCurrent    []Change          // versions of the row that identifies the current KMS key
 	rows          map[string][]byte // pending writes; a nil value deletes the row
 	kept, skipped tallies
+	uncertain     tallies
 	undone        map[[2]string]Undone
 	failed        error // first error from reading the restored state
 }
@@ -48,7 +50,7 @@ type Merger struct {
 func New(m *state.Machine, keys *seal.Boxes) (*Merger, error) {
 	c := &Merger{
 		m: m, keys: keys, issuers: map[string]bool{}, rows: map[string][]byte{},
-		kept: tallies{}, skipped: tallies{}, undone: map[[2]string]Undone{},
+		kept: tallies{}, skipped: tallies{}, uncertain: tallies{}, undone: map[[2]string]Undone{},
 	}
 	issuers, err := authority.IssuersIn(caspace.RowsOf(m))
 	for _, cert := range issuers {

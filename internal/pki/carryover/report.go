@@ -51,12 +51,16 @@ func (t tallies) list() []Tally {
 // Revoke counts a revocation, and reports whether to carry it over.
 func (c *Merger) Revoke(kind, text, name string) bool {
 	what := topic{kind, text}
-	if c.SkipRevocations {
+	switch {
+	case c.SkipRevocations:
 		c.skipped.add(what, name)
-		return false
+	case c.OnlyReport:
+		c.uncertain.add(what, name)
+	default:
+		c.kept.add(what, name)
+		return true
 	}
-	c.kept.add(what, name)
-	return true
+	return false
 }
 
 // ReportUndone reports a later change that is not carried over. It replaces any earlier report with
@@ -71,9 +75,9 @@ func (c *Merger) Keep(kind, text, name string) { c.kept.add(topic{kind, text}, n
 // Retract withdraws a report of ReportUndone.
 func (c *Merger) Retract(kind, name string) { delete(c.undone, [2]string{kind, name}) }
 
-// Report returns the changes that were carried over, skipped and reverted, in sorted order.
-func (c *Merger) Report() (kept, skipped []Tally, undone []Undone) {
+// Report returns the changes that were carried over, skipped, uncertain and reverted, in sorted order.
+func (c *Merger) Report() (kept, skipped, uncertain []Tally, undone []Undone) {
 	undone = slices.AppendSeq([]Undone{}, maps.Values(c.undone))
 	slices.SortFunc(undone, func(a, b Undone) int { return cmp.Or(cmp.Compare(a.Kind, b.Kind), cmp.Compare(a.Name, b.Name)) })
-	return c.kept.list(), c.skipped.list(), undone
+	return c.kept.list(), c.skipped.list(), c.uncertain.list(), undone
 }

@@ -198,6 +198,9 @@ func RestoreInto(ctx context.Context, d *member.Disk, c config.Cluster, intent I
 	for _, u := range r.Carried.Undone {
 		log.Warn("the restore has undone a later change", "change", u.Text, "hint", strings.Join(u.Commands, "; "))
 	}
+	for _, t := range r.Carried.Uncertain {
+		log.Warn("the backups of another history may have removed access that the restored cluster grants", "change", t.Text, "count", t.Count, "names", t.Names)
+	}
 	for _, i := range r.Unreadable {
 		log.Warn("the restore could not read later backups", "from", i.From, "until", i.Until, "reason", i.Reason())
 	}

@@ -44,7 +44,10 @@ type Restored struct {
 	Standbys        []string         // the previous cluster's standbys, sorted
 	Recovery        *backup.Recovery // the current recovery code, or nil
 	WasReadOnly     bool
-	Drill           bool // the new cluster has its own keys, and cannot affect the previous cluster
+	Drill           bool  // the new cluster has its own keys, and cannot affect the previous cluster
+	Refusal         error // in a drill, why a real restore would fail
+
+	ancestor *state.Put // see restore.RecordAncestor
 }
 
 // RestoreOptions selects what a restore preserves.
@@ -63,7 +66,7 @@ func (o *RestoreOptions) checkLater(unreadable []restore.Interval) error {
 	var refusal error
 	for _, i := range unreadable {
 		switch {
-		case i.Covered || o.Drill:
+		case i.Covered:
 		case blobstore.Withheld(i.Cause):
 			return fmt.Errorf("%w: %s", errLaterWithheld, i.Reason())
 		case refusal == nil && (o.needsLater || backupfile.NeedsOtherKey(i.Cause) && !o.WithoutLaterCodes):
@@ -106,8 +109,8 @@ func (b *Builder) restore(ctx context.Context, f *bootstrap.Member, from *restor
 		if r.Loaded, err = from.Load(ctx, e); err != nil {
 			return err
 		}
-		if err := o.checkLater(r.Unreadable); err != nil {
-			return err
+		if r.Refusal = o.checkLater(r.Unreadable); r.Refusal != nil && !o.Drill {
+			return r.Refusal
 		}
 		if err := b.carryOver(e, r, o); err != nil {
 			return err
@@ -178,6 +181,9 @@ func (b *Builder) carryOver(e *storage.Engine, r *Restored, o *RestoreOptions) (
 	}
 	defer func() { err = errors.Join(err, m.Close()) }()
 	r.WasReadOnly = m.ReadOnly() != nil
+	if r.ancestor, err = restore.RecordAncestor(m, r.Info.Cluster); err != nil {
+		return err
+	}
 	if r.Carried, err = r.Carryover.CarryOver(m, member.Self, o.SkipLaterRevocations); err != nil {
 		return err
 	}
@@ -246,8 +252,9 @@ func (r *Restored) describe(m *state.Machine, listed bool) error {
 }
 
 // firstEntry applies the first entry of the new cluster. The entry deletes the previous cluster's
-// join tokens and standby records, and advances the CRL numbers. The entry also deletes the backup
-// schedule, except in a failover, and replaces an expired cluster CA.
+// join tokens and standby records, and advances the CRL numbers. The entry also records the
+// cluster's ancestor, deletes the backup schedule, except in a failover, and replaces an expired
+// cluster CA.
 func (b *Builder) firstEntry(m *state.Machine, r *Restored, how Conversion) error {
 	gone := []storage.Span{authority.TokenSpan(), backup.StandbySpan()}
 	if how.Complete {
@@ -267,7 +274,12 @@ func (b *Builder) firstEntry(m *state.Machine, r *Restored, how Conversion) erro
 	if err != nil {
 		return err
 	}
-	var calls []state.Call
+	if r.ancestor == nil { // a failover carries nothing over
+		if r.ancestor, err = restore.RecordAncestor(m, r.Info.Cluster); err != nil {
+			return err
+		}
+	}
+	calls := []state.Call{{Who: member.Self, Request: r.ancestor}}
 	for _, span := range gone {
 		calls = append(calls, state.Call{Who: member.Self, Request: &state.Delete{Space: mvcc.SpaceCA, Span: span}})
 	}

@@ -295,6 +295,9 @@ func TestRestoreWithUnreadableLaterFiles(t *testing.T) {
 				if len(r.Unreadable) != 1 || r.Unreadable[0].Covered {
 					t.Errorf("got the unreadable intervals %+v, want one that is not covered", r.Unreadable)
 				}
+				if (r.Refusal != nil) != c.o.Drill {
+					t.Errorf("got the refusal %v, want one only in the drill", r.Refusal)
+				}
 			} else if err == nil || !strings.Contains(err.Error(), "would undo their revocations") || strings.Contains(fault.From(err).Hint, "--stop-at-gap") {
 				t.Errorf("got %v, want a refusal that does not suggest a gap", err)
 			}

@@ -100,3 +100,23 @@ func (m *Machine) EndOfTerm(term uint64) (Position, error) {
 	}
 	return row.Position, nil
 }
+
+// Contains reports whether p is known to be a position in the machine's history. It needs no log.
+func (m *Machine) Contains(p Position) (bool, error) {
+	if p.Digest == 0 {
+		return false, nil
+	}
+	head, err := m.Head()
+	end := head.Position
+	if err == nil && p.Term != end.Term {
+		end, err = m.EndOfTerm(p.Term)
+	}
+	return err == nil && p.Precedes(end), err
+}
+
+// Precedes reports whether p is known to be end or an earlier position of its history. end must be
+// the last known position of p's term. A leader writes each index only once in its term, so it is
+// enough that the same leader has reached p's index.
+func (p Position) Precedes(end Position) bool {
+	return p.Index == end.Index && p.Digest == end.Digest || p.Index < end.Index && p.Origin != 0 && p.Origin == end.Origin
+}
