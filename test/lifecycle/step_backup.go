@@ -68,7 +68,8 @@ func (w *world) restore() {
 	w.resumeBackups(r)
 	w.awaitCovered(w.now())
 	w.tryRestore(fmt.Sprintf("backups --cluster %s %s", previous.ref, w.codeFlags()), func(bound) {
-		w.eventually(users, w.trial, "list")
+		w.eventually("on trial status")
+		w.must(users, w.trial, "list")
 		w.refused("the successor has deleted the user", users, w.trial, "get "+user)
 	})
 }

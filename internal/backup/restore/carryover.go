@@ -18,7 +18,7 @@ import (
 // after the given position, the histories that follow it, and each cluster's newest manual backup if it
 // is later than those. Periods that cannot be read are added to l.Unreadable.
 func (s *Source) readLater(ctx context.Context, l *Loaded, after state.Position) error {
-	l.Carryover.start, l.Carryover.end = after, after
+	l.Carryover.end = after
 	keys := s.o.Keys
 	keys.Successors = true // `holdfast rotate backup` may have rotated the signing key since
 	manual, unusable, err := s.plan.Manual(ctx, s.store)

@@ -54,9 +54,9 @@ type Carryover struct {
 	copied int64                   // the revision of SpaceCA at which shadow was copied from restored, or 0
 
 	known       *control       // the last known state of the current history; nil until it is needed
-	start, end  state.Position // of the file with the restore point, and of the history's newest file
-	checkpoints []checkpoint   // empty until another history is read, and then led by the restored state
-	complete    bool           // see checkpoint.complete
+	end         state.Position // of the newest file that was read from the current history
+	unexplained parts          // see checkpoint
+	checkpoints []checkpoint   // the restored state first; set by nextHistory
 
 	found   []changes // oldest first
 	assumed changes   // unconfirmed changes since the current gap began
@@ -76,7 +76,7 @@ type changes struct {
 // engine must have reached the restore point before the first call to addEntry, addState or
 // nextHistory.
 func newCarryover(e *storage.Engine, l *Loaded) *Carryover {
-	return &Carryover{loaded: l, restored: e, last: l.Info.Index, complete: true, seen: map[state.Proposal]bool{}}
+	return &Carryover{loaded: l, restored: e, last: l.Info.Index, seen: map[state.Proposal]bool{}}
 }
 
 // applied records that the entry at index has been fully applied to the restored state.
@@ -207,28 +207,28 @@ func (l *Carryover) addState(r io.Reader) error {
 
 // nextHistory signals that the following files do not continue the files that were read.
 func (l *Carryover) nextHistory() {
-	if !l.other {
-		restored, err := l.readRestored()
-		if l.failed = errors.Join(l.failed, err); err == nil {
-			l.checkpoints = []checkpoint{{control: restored, position: l.start}}
-		}
-	}
-	l.endHistory()
-}
-
-func (l *Carryover) endHistory() {
 	l.failed = errors.Join(l.failed, l.beginGap())
 	l.keepAssumed()
-	if l.known != nil && l.checkpoints != nil {
-		l.checkpoints = append(l.checkpoints, checkpoint{control: l.known, position: l.end, steps: len(l.found), complete: l.complete})
+	add := func(c *control) {
+		l.checkpoints = append(l.checkpoints, checkpoint{c, c.digests(), l.end, l.unexplained})
+	}
+	if !l.other {
+		if restored, err := l.readRestored(); err != nil {
+			l.failed = errors.Join(l.failed, err)
+		} else {
+			add(restored)
+		}
+	}
+	if l.known != nil {
+		add(l.known)
 	}
 	clear(l.seen)
-	l.last, l.other, l.known, l.complete = 0, true, nil, false
+	l.last, l.other, l.known = 0, true, nil
 }
 
 // finish releases the resources used for reading. No files can be added afterwards.
 func (l *Carryover) finish() error {
-	l.endHistory()
+	l.nextHistory()
 	return l.failed
 }
 

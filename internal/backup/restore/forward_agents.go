@@ -240,9 +240,12 @@ func (a *agentCarry) mergeHost(r agentRow) error {
 		return err
 	}
 	have := a.hosts[r.key]
-	replaced := !r.other && have.Key != "" && (after.Key != have.Key || have.Issuer != nil && !bytes.Equal(after.Issuer, have.Issuer))
-	if replaced || after.Revoked && !have.Revoked {
+	differs := have.Key != "" && (after.Key != have.Key || have.Issuer != nil && !bytes.Equal(after.Issuer, have.Issuer))
+	switch {
+	case differs && !r.other, after.Revoked && !have.Revoked:
 		a.withdraw(r.key, after.Revoked)
+	case differs:
+		a.Doubt("agent", "Consul agents whose key was replaced", strings.TrimPrefix(r.key, agentHostPrefix))
 	}
 	return nil
 }

@@ -70,6 +70,9 @@ func TestAgentsStayRevoked(t *testing.T) {
 	if got := agentValues(t, o.m); got["host/replaced"] != before["host/replaced"] || got["host/s2"] != want["host/s2"] || got["cluster"] != want["cluster"] {
 		t.Errorf("another history: rows %v", got)
 	}
+	if got := o.uncertain(); len(got) != 1 || !strings.Contains(got[0], "replaced") {
+		t.Errorf("another history: got the uncertain changes %q, want the replaced key", got)
+	}
 }
 
 func TestMigrationIsReported(t *testing.T) {

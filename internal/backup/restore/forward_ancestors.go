@@ -1,13 +1,12 @@
 package restore
 
 import (
+	"bytes"
 	"encoding/json"
 	"errors"
-	"maps"
 	"slices"
 
 	"holdfast.dev/holdfast/internal/pki/carryover"
-	"holdfast.dev/holdfast/internal/store/access"
 	"holdfast.dev/holdfast/internal/store/caspace"
 	"holdfast.dev/holdfast/internal/store/mvcc"
 	"holdfast.dev/holdfast/internal/store/state"
@@ -25,76 +24,14 @@ const ancestorsRow = "succession/ancestors"
 // maxAncestors limits the size of ancestorsRow.
 const maxAncestors = 32
 
-// version orders the control states of one history.
-type version struct {
-	Cluster uint64 `json:"cluster,string"`
-	Time    int64  `json:"time"`
-	Users   uint64 `json:"users"`
-	Access  uint64 `json:"access"`
-	Rows    int64  `json:"rows"` // the highest revision of a tracked row
+// ancestor identifies states by their contents, because a cluster that is rolled back uses the same
+// revisions for different changes.
+type ancestor struct {
+	From digests `json:"from"` // the state from which the next cluster was created
+	Last digests `json:"last"` // the last state of the same cluster whose changes were carried over
 }
 
-// includes reports whether v is a version of the same cluster with all users and ACLs of earlier.
-// The time rules out a cluster that was rolled back and has made different changes since.
-func (v version) includes(earlier version) bool {
-	same := v.Users == earlier.Users && v.Access == earlier.Access
-	return v.Cluster == earlier.Cluster && (same || v.Users >= earlier.Users && v.Access >= earlier.Access && v.Time >= earlier.Time)
-}
-
-// control is the part of a state whose changes and deletions are found by comparison.
-type control struct {
-	version
-	rows   map[string]mvcc.KV // of the tracked kinds
-	users  *state.AuthView
-	access *access.View
-}
-
-func readControl(m *state.Machine) (*control, error) {
-	c := &control{rows: map[string]mvcc.KV{}, users: m.Auth(), access: m.Access()}
-	c.version = version{Cluster: m.ClusterID(), Time: m.Time(), Users: c.users.Revision(), Access: c.access.Revision()}
-	for _, kind := range rowKinds {
-		if !kind.tracked {
-			continue
-		}
-		if err := caspace.ScanState(m, caspace.Prefix(kind.prefix), func(kv *mvcc.KV) error {
-			c.rows[string(kv.Key)] = mvcc.KV{Value: cloneNonNil(kv.Value), ModRevision: kv.ModRevision}
-			c.Rows = max(c.Rows, kv.ModRevision)
-			return nil
-		}); err != nil {
-			return nil, err
-		}
-	}
-	return c, nil
-}
-
-// row returns the value of a tracked row, or nil. c may be nil.
-func (c *control) row(key string) []byte {
-	if c == nil {
-		return nil
-	}
-	return c.rows[key].Value
-}
-
-// changesUntil returns the changes that lead from c to after. They include the unchanged rows.
-func (c *control) changesUntil(after *control) changes {
-	found := changes{certain: true, users: accessRemoved(c.users, after.users), access: accessStep{before: c.access, after: after.access}}
-	for _, key := range slices.Sorted(maps.Keys(after.rows)) {
-		found.rows = append(found.rows, carryover.Change{Key: key, Before: c.row(key), After: after.row(key)})
-	}
-	found.rows = append(found.rows, c.rowsMissingFrom(after)...)
-	return found
-}
-
-func (c *control) rowsMissingFrom(after *control) (deleted []carryover.Change) {
-	for key, kv := range c.rows {
-		if after.row(key) == nil {
-			deleted = append(deleted, carryover.Change{Key: key, Before: kv.Value})
-		}
-	}
-	return deleted
-}
-
-func readAncestors(m *state.Machine) (ancestors []version, err error) {
+func readAncestors(m *state.Machine) (ancestors []ancestor, err error) {
 	row, err := caspace.ValuesOf(m)([]byte(ancestorsRow))
 	if err != nil || carryover.Decode(row, &ancestors) != nil { // without the row, a restore only knows less
 		return nil, err
@@ -102,16 +39,20 @@ func readAncestors(m *state.Machine) (ancestors []version, err error) {
 	return ancestors, nil
 }
 
-// RecordAncestor returns the request by which a new cluster records that it was created from m, a
-// state of the given cluster. Nothing must have been carried over into m yet.
-func RecordAncestor(m *state.Machine, cluster uint64) (*state.Put, error) {
-	c, err1 := readControl(m)
+// RecordAncestor returns the request by which a new cluster records that it was created from m.
+// Nothing must have been carried over into m yet. later is nil in a failover.
+func RecordAncestor(m *state.Machine, later *Carryover) (*state.Put, error) {
+	from, err1 := readControl(m)
 	ancestors, err2 := readAncestors(m)
 	if err := errors.Join(err1, err2); err != nil {
 		return nil, err
 	}
-	c.Cluster = cluster
-	ancestors = append(ancestors, c.version)
+	d := from.digests()
+	a := ancestor{From: d, Last: d}
+	if later != nil && len(later.checkpoints) > 0 {
+		a.Last = later.lastOf(from.cluster).digests
+	}
+	ancestors = append(ancestors, a)
 	value, err := json.Marshal(ancestors[max(0, len(ancestors)-maxAncestors):])
 	return &state.Put{Space: mvcc.SpaceCA, Key: []byte(ancestorsRow), Value: value}, err
 }
@@ -119,81 +60,96 @@ func RecordAncestor(m *state.Machine, cluster uint64) (*state.Put, error) {
 // checkpoint is the restored state, or the last known state of a history that was read.
 type checkpoint struct {
 	*control
-	position   state.Position // in the same history, and not before the state
-	steps      int            // the length of Carryover.found at that state
-	rolledBack bool           // its cluster has continued without this state
-	complete   bool           // the history continues the checkpoint before it, so no change is unknown
+	digests     digests
+	position    state.Position // of the last file that was read from that history
+	unexplained parts          // the history may have changed these before its first backup
 }
 
-// inherit makes m the baseline of the current history. It first records the changes that m has made
-// to the newest checkpoint from which it descends.
+// parts selects parts of a control state.
+type parts struct{ users, access, rows bool }
+
+// lastOf returns the last checkpoint of a cluster, or nil.
+func (l *Carryover) lastOf(cluster uint64) *checkpoint {
+	for i, c := range slices.Backward(l.checkpoints) {
+		if c.cluster == cluster {
+			return &l.checkpoints[i]
+		}
+	}
+	return nil
+}
+
+// inherit makes m the baseline of the current history. It first records how m differs from the
+// checkpoints from which it descends.
 func (l *Carryover) inherit(m *state.Machine) (err error) {
 	if l.known, err = readControl(m); err != nil {
 		return err
 	}
-	if len(l.checkpoints) == 0 || m.Time() < l.checkpoints[0].Time {
+	l.unexplained = parts{true, true, true}
+	if len(l.checkpoints) == 0 || l.known.time < l.checkpoints[0].time {
 		return nil // the restored cluster has continued without the changes of m
+	}
+	if last := l.lastOf(l.known.cluster); last != nil {
+		if continues, err := m.Contains(last.position); continues || err != nil {
+			l.found, l.unexplained = append(l.found, last.changesUntil(l.known)), last.unexplained
+			return err
+		}
 	}
 	ancestors, err := readAncestors(m)
 	if err != nil {
 		return err
 	}
-	for i := range slices.Backward(l.checkpoints) {
-		c := &l.checkpoints[i]
-		inherited, descends := c.Rows, false // m has had the rows up to this revision
-		if c.Cluster == m.ClusterID() {
-			if descends, err = m.Contains(c.position); err != nil {
-				return err
-			}
-			c.rolledBack = c.rolledBack || !descends && c.position.Digest != 0
-		} else if at := slices.IndexFunc(ancestors, func(v version) bool { return v.includes(c.version) }); at >= 0 && !c.rolledBack {
-			inherited, descends = ancestors[at].Rows, true
+	before := *l.known
+	if c := l.origin(ancestors, func(d digests) string { return d.Users }); c != nil {
+		before.users, l.unexplained.users = c.users, false
+	}
+	if c := l.origin(ancestors, func(d digests) string { return d.Access }); c != nil {
+		before.access, l.unexplained.access = c.access, false
+	}
+	if c := l.origin(ancestors, func(d digests) string { return d.Rows }); c != nil {
+		before.rows, l.unexplained.rows = c.rows, false
+	}
+	found := before.changesUntil(l.known)
+	found.rows = slices.DeleteFunc(found.rows, func(r carryover.Change) bool { return kindOf(r.Key).local })
+	l.found = append(l.found, found)
+	return nil
+}
+
+// origin returns the newest checkpoint whose part an ancestor had, or nil. It skips a checkpoint
+// whose cluster has changed that part since, because those changes may be the newer ones.
+func (l *Carryover) origin(ancestors []ancestor, part func(digests) string) *checkpoint {
+	for i, c := range slices.Backward(l.checkpoints) {
+		from, last := part(c.digests), part(l.lastOf(c.cluster).digests)
+		if slices.ContainsFunc(ancestors, func(a ancestor) bool { return part(a.From) == from && part(a.Last) == last }) {
+			return &l.checkpoints[i]
 		}
-		if !descends {
-			continue
-		}
-		before := *c.control
-		before.rows = maps.Clone(c.rows)
-		for key, kv := range c.rows {
-			if kv.ModRevision <= inherited {
-				continue
-			}
-			delete(before.rows, key) // m has never had this version, so its own version is no change
-			if own, ok := l.known.rows[key]; ok {
-				before.rows[key] = own
-			}
-		}
-		// The changes that the ancestor has made since the checkpoint may be newer, so they come later.
-		l.found = slices.Insert(l.found, c.steps, before.changesUntil(l.known))
-		for later := i + 1; later < len(l.checkpoints); later++ {
-			l.checkpoints[later].steps++
-		}
-		l.complete = i == len(l.checkpoints)-1
-		break
 	}
 	return nil
 }
 
-// reportUncertain reports the access that the restored state still grants, although another history
-// lacks it and may have removed it.
+// reportUncertain reports the changes that other histories may have made to the restored state.
 func (l *Carryover) reportUncertain(c *carry) error {
-	if c.SkipRevocations || len(l.checkpoints) == 0 {
-		return nil
-	}
-	c.Certain, c.OnlyReport = false, true
-	defer func() { c.OnlyReport = false }()
-	restored := l.checkpoints[0]
-	for _, last := range l.checkpoints[1:] {
-		for _, row := range restored.rowsMissingFrom(last.control) {
-			c.Note(row, kindOf(row.Key).merge(c, row))
-		}
-		if last.complete {
+	for _, last := range l.checkpoints {
+		if last.unexplained == (parts{}) {
 			continue
 		}
-		if err := c.removeAccess(accessRemoved(restored.users, last.users)); err != nil {
+		found := l.checkpoints[0].changesUntil(last.control)
+		c.batch, c.Certain, c.nextCode = found.rows, true, false
+		if err := c.ReportUncertain(func() error {
+			for _, r := range found.rows {
+				if kind := kindOf(r.Key); last.unexplained.rows && !kind.local && r.Changed() && !bytes.Equal(r.After, c.Value(r.Key)) {
+					c.Note(r, kind.merge(c, r))
+				}
+			}
+			if last.unexplained.access {
+				c.planAccess(found.access)
+			}
+			if last.unexplained.users {
+				return c.removeAccess(found.users)
+			}
+			return nil
+		}); err != nil {
 			return err
 		}
-		c.planAccess(accessStep{before: restored.access, after: last.access})
 	}
 	return nil
 }

@@ -2,6 +2,7 @@ package restore
 
 import (
 	"bytes"
+	"cmp"
 	"fmt"
 	"maps"
 	"slices"
@@ -11,6 +12,7 @@ import (
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/store/access"
 	"holdfast.dev/holdfast/internal/store/state"
+	"holdfast.dev/holdfast/internal/store/storage"
 )
 
 // copied returns the same cluster, started from a copy of its data. Its leader has a new term.
@@ -26,7 +28,7 @@ func (f *former) copied() *former {
 // converted returns a new cluster with the state of f. Earlier releases recorded no ancestor.
 func (f *former) converted(id uint64, recordAncestor bool) *former {
 	next := f.copied()
-	put, err := RecordAncestor(f.m, f.m.ClusterID())
+	put, err := RecordAncestor(f.m, nil)
 	check(f.t, err)
 	check(f.t, state.NewCluster(next.m.Engine(), id, state.Member{ID: 1, PeerURLs: []string{"https://next"}}, nil))
 	if next.m = openMachine(f.t, next.m.Engine()); recordAncestor {
@@ -35,18 +37,43 @@ func (f *former) converted(id uint64, recordAncestor bool) *former {
 	return next
 }
 
+// restoredAs returns a new cluster with the marked state of f, and its later changes carried over.
+func (f *former) restoredAs(id uint64) *former {
+	var put *state.Put
+	next := *f
+	next.m = f.restore(func(f *former, l *Carryover) {
+		readLog(f, l)
+		check(f.t, l.finish())
+		var err error
+		put, err = RecordAncestor(openMachine(f.t, l.restored), l)
+		check(f.t, err)
+	}, false).m
+	converted := next.converted(id, false)
+	converted.do(put)
+	return converted
+}
+
+// busy changes every part of the control state, but removes no access.
+func busy(f *former) *former {
+	name := fmt.Sprint("other", *f.clock)
+	f.do(addUser(name))
+	f.access(access.Create, aclToken(name))
+	f.put("swarm/other/"+name, "{}")
+	return f
+}
+
 func (f *former) position() state.Position {
 	head, err := f.m.Head()
 	check(f.t, err)
 	return head.Position
 }
 
-// restoreBefore restores the marked state of f, which was at start. It reads the log of f, and then
-// only one full backup of each later history.
-func (f *former) restoreBefore(start state.Position, later ...*former) outcome {
+// restoreBefore restores the marked state of f. It reads the log of f, and then only one
+// full backup of each later history.
+func (f *former) restoreBefore(later ...*former) outcome {
 	return f.restore(func(f *former, l *Carryover) {
 		readLog(f, l)
-		l.start, l.end = start, f.position()
+		l.end = f.position()
 		for _, next := range later {
 			l.nextHistory()
 			readFullBackup(next, l)
@@ -84,14 +111,13 @@ type removal struct {
 // removals returns the removals by their entry in the report.
 func removals() map[string]removal {
 	do := func(requests ...state.Request) func(*former) { return func(f *former) { f.do(requests...) } }
-	hasRow := func(key string) func(outcome) bool {
-		return func(o outcome) bool {
+	row := func(key, before, after string) removal {
+		return removal{func(f *former) { f.put(key, before) }, func(f *former) { f.put(key, after) }, func(o outcome) bool {
 			c, err := readControl(o.m)
 			check(o.f.t, err)
-			return c.row(key) != nil
-		}
+			return cmp.Or(string(c.row(key)), "-") == before
+		}}
 	}
-	const account = "acme/account/web/a"
 	return map[string]removal{
 		"user eve": {
 			do(addUser("eve")), do(&state.AuthChange{Op: state.UserDelete, User: "eve"}),
@@ -118,8 +144,12 @@ func removals() map[string]removal {
 			func(f *former) { f.access(access.Update, aclPolicy("p", keyRule("", policy.AllowRead))) },
 			func(o outcome) bool { return mayWrite(o.m.Access(), "t", "x") },
 		},
-		"acme-account web/a": {func(f *former) { f.put(account, "{}") }, func(f *former) { f.put(account, "-") }, hasRow(account)},
-		"swarm-move web/s":   {func(f *former) { f.put("swarm/web/s", "{}") }, func(f *former) { f.put("swarm/web/s", "-") }, hasRow("swarm/web/s")},
+		"acme-account web/a":     row("acme/account/web/a", "{}", "-"),
+		"acme-account-key web/b": row("acme/account/web/b", `{"key":1}`, `{"key":2}`),
+		"swarm-move web/s":       row("swarm/web/s", "{}", "-"),
+		"removed-member b":       row("kept-out/b", "-", "{}"),
+		"gossip-key gossip":      row("gossip-keyring", "first", "second"),
+		"ended-ca web":           row("authority/web", `{"policy":{"profiles":["server"]}}`, `{"ended":{"profiles":["server"]},"policy":{"profiles":[]}}`),
 	}
 }
 
@@ -131,13 +161,16 @@ func TestRemovalBeforeFirstBackupOfAnotherHistory(t *testing.T) {
 		continued func(*former) *former
 		certain   bool
 	}{
-		"manual backup":               {(*former).copied, true},
-		"successor":                   {func(f *former) *former { return f.converted(2, true) }, true},
-		"successor of a successor":    {func(f *former) *former { return f.converted(2, true).converted(3, true) }, true},
-		"earlier release in between":  {func(f *former) *former { return f.converted(2, true).converted(3, false) }, true},
-		"successor without a record":  {func(f *former) *former { return f.converted(2, false) }, false},
-		"backups end before the fork": {func(f *former) *former { g := f.copied(); g.do(addUser("unread")); return g.converted(2, true) }, true},
-		"predecessor has continued":   {func(f *former) *former { defer f.do(addUser("later")); return f.converted(2, true) }, true},
+		"manual backup":                 {(*former).copied, true},
+		"successor":                     {func(f *former) *former { return f.converted(2, true) }, true},
+		"successor of a successor":      {func(f *former) *former { return f.converted(2, true).converted(3, true) }, true},
+		"earlier release in between":    {func(f *former) *former { return f.converted(2, true).converted(3, false) }, true},
+		"successor without a record":    {func(f *former) *former { return f.converted(2, false) }, false},
+		"backups end before the fork":   {func(f *former) *former { return busy(f.copied()).converted(2, true) }, false},
+		"predecessor has continued":     {func(f *former) *former { defer busy(f); return f.converted(2, true) }, false},
+		"fork after the restored state": {func(f *former) *former { return busy(f).converted(2, true) }, true},
+		"restore of the same state":     {func(f *former) *former { return busy(f).restoredAs(2) }, true},
+		"standby has reported since":    {func(f *former) *former { defer f.put("standby/s", "{}"); return f.converted(2, true) }, true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -146,14 +179,14 @@ func TestRemovalBeforeFirstBackupOfAnotherHistory(t *testing.T) {
 				r.give(f)
 			}
 			f.mark()
-			start, next := f.position(), c.continued(f)
-			if got := f.restoreBefore(start, next); len(got.Kept)+len(got.Uncertain) > 0 {
+			next := c.continued(f)
+			if got := f.restoreBefore(next); len(got.Kept)+len(got.Uncertain) > 0 {
 				t.Errorf("without a removal, the report has %v and %v", got.Kept, got.Uncertain)
 			}
 			for _, r := range all {
 				r.take(next)
 			}
-			got, want := f.restoreBefore(start, next), slices.Sorted(maps.Keys(all))
+			got, want := f.restoreBefore(next), slices.Sorted(maps.Keys(all))
 			for entry, r := range all {
 				if r.works(got) == c.certain {
 					t.Errorf("%s: the access works: %t, want %t", entry, c.certain, !c.certain)
@@ -172,30 +205,20 @@ func TestRemovalBeforeFirstBackupOfAnotherHistory(t *testing.T) {
 // TestAccessAddedAfterForkIsKept: what another history has never had is named, but not deleted.
 func TestAccessAddedAfterForkIsKept(t *testing.T) {
 	t.Parallel()
-	busy := func(f *former) *former { // so that its revisions overtake those of the restored state
-		for i := range 10 {
-			f.do(addUser(fmt.Sprint("other", i)))
-			f.access(access.Create, aclToken(fmt.Sprint("other", i)))
-			f.put(fmt.Sprint("swarm/other/", i), "{}")
-		}
-		return f
-	}
 	for name, diverge := range map[string]func(copied *former) []*former{
 		"restore of an earlier time": func(f *former) []*former { return []*former{busy(f.converted(2, true))} },
 		"rollback":                   func(f *former) []*former { return []*former{busy(f)} },
 		"successor of a rollback":    func(f *former) []*former { return []*former{busy(f), f.converted(2, true)} },
 	} {
-		for entry, r := range removals() {
-			if entry == "password ann" || entry == "acl-policy-changed p" {
-				continue // these are changes, not deletions
-			}
+		for _, entry := range []string{"user eve", "user-role bob", "subject shop", "acme-account web/a", "swarm-move web/s"} {
+			r := removals()[entry]
 			t.Run(name+"/"+entry, func(t *testing.T) {
 				t.Parallel()
 				f := newFormer(t)
 				earlier := f.copied()
 				r.give(f)
 				f.mark()
-				if got := f.restoreBefore(f.position(), diverge(earlier)...); !r.works(got) || len(got.Uncertain) == 0 {
+				if got := f.restoreBefore(diverge(earlier)...); !r.works(got) || len(got.Uncertain) == 0 {
 					t.Errorf("the access works: %t, and the uncertain changes are %q; want it to work and to be named", r.works(got), got.uncertain())
 				}
 			})
@@ -208,16 +231,20 @@ func TestSuccessorDoesNotRestorePreviousPassword(t *testing.T) {
 	f := newFormer(t)
 	f.do(addUser("ann"))
 	f.mark()
-	start := f.position()
 	f.do(setPassword("ann", "second"))
 	next := f.converted(2, true)
 	next.do(setPassword("ann", "successor's"))
-	if got := f.restoreBefore(start, next); got.password("ann") != "successor's" || len(got.Uncertain) > 0 {
+	if got := f.restoreBefore(next); got.password("ann") != "successor's" || len(got.Uncertain) > 0 {
 		t.Errorf("got the password %q and the uncertain changes %q, want the successor's password", got.password("ann"), got.uncertain())
 	}
-	next = f.converted(2, true)
+	next = f.restoredAs(2)
+	next.do(setPassword("ann", "successor's"))
+	if got := f.restoreBefore(next); got.password("ann") != "successor's" {
+		t.Errorf("got the password %q, want the password that replaced the one that was carried over", got.password("ann"))
+	}
+	next = f.restoredAs(2)
 	f.do(setPassword("ann", "third"))
-	if got := f.restoreBefore(start, next); got.password("ann") != "third" {
+	if got := f.restoreBefore(next); got.password("ann") != "third" {
 		t.Errorf("got the password %q, want the password that was set after the fork", got.password("ann"))
 	}
 }
@@ -230,23 +257,61 @@ func TestOutlivedSuccessorRemovesNothing(t *testing.T) {
 	test.do(&state.AuthChange{Op: state.UserDelete, User: "eve"})
 	f.put("used/x", "")
 	f.mark()
-	if got := f.restoreBefore(f.position(), test); got.password("eve") == "" || !slices.Equal(got.uncertain(), []string{"user eve"}) {
+	if got := f.restoreBefore(test); got.password("eve") == "" || !slices.Equal(got.uncertain(), []string{"user eve"}) {
 		t.Errorf("got the users %q and the uncertain changes %q, want eve in both", got.m.Auth().Users(), got.uncertain())
 	}
 }
 
-// TestRolledBackClusterIsNoAncestor restores a history that began after its successor was created.
+// TestRolledBackClusterIsNoAncestor restores a history that began after its successor was created,
+// and that has made as many changes.
 func TestRolledBackClusterIsNoAncestor(t *testing.T) {
 	t.Parallel()
 	lost := newFormer(t)
+	lost.put("gossip-keyring", "first")
 	f := lost.copied()
-	lost.do(addUser("a"), addUser("b"))
-	next := lost.converted(2, true)
+	next := busy(lost).converted(2, true)
 	f.do(addUser("own"))
+	f.put("gossip-keyring", "second")
 	f.mark()
 	next.put("used/x", "")
-	if got := f.restoreBefore(f.position(), next); got.password("own") == "" {
+	got := f.restoreBefore(next)
+	if got.want("gossip-keyring", "second"); got.password("own") == "" {
 		t.Errorf("got the users %q, want the user that the successor has never had", got.m.Auth().Users())
+	}
+}
+
+func TestFirstFullBackupOverridesEarlierLog(t *testing.T) {
+	t.Parallel()
+	f := newFormer(t)
+	f.do(addUser("ann"))
+	f.mark()
+	next := f.converted(2, true)
+	next.do(setPassword("ann", "leaked"))
+	next.do(setPassword("ann", "final"))
+	got := f.restore(func(_ *former, l *Carryover) {
+		l.nextHistory()
+		check(t, l.addEntry(next.log[1]))
+		readFullBackup(next, l)
+	}, false)
+	if got.password("ann") != "final" {
+		t.Errorf("got the password %q, want the password in the full backup", got.password("ann"))
+	}
+}
+
+// TestDigestsStay detects changes that would keep other releases from recognizing an ancestor.
+func TestDigestsStay(t *testing.T) {
+	t.Parallel()
+	f := newFormer(t)
+	for _, entry := range slices.Sorted(maps.Keys(removals())) {
+		removals()[entry].give(f)
+	}
+	f.do(&state.AuthChange{Op: state.RoleGrant, Role: "ops", Permission: state.Permission{Span: storage.KeySpan([]byte("k")), Read: true}})
+	f.put("root/client", "-")
+	c, err := readControl(f.m)
+	check(t, err)
+	d := c.digests()
+	if got, want := fmt.Sprintf("%.16s %.16s %.16s", d.Users, d.Access, d.Rows), "f3f5ead90c745ba8 bdc0caa61765c5af 0604b68737f45614"; got != want {
+		t.Errorf("the digests begin with %s, want %s", got, want)
 	}
 }
 
@@ -258,7 +323,7 @@ func TestAncestorsAreLimited(t *testing.T) {
 		f = f.converted(id+2, true)
 	}
 	got, err := readAncestors(f.m)
-	if err != nil || len(got) != maxAncestors || got[0].Cluster != 2 {
+	if err != nil || len(got) != maxAncestors {
 		t.Errorf("got %v, %v; want the last %d ancestors", got, err, maxAncestors)
 	}
 }

@@ -13,6 +13,7 @@ type rowKind struct {
 	prefix  string
 	merge   func(*carry, carryover.Change) error
 	tracked bool
+	local   bool // the rows describe one cluster, so a successor differs even if no admin has changed them
 }
 
 // rowKinds defines which state is forward-only; forward_users.go has the rules for users and roles.
@@ -34,8 +35,8 @@ var rowKinds = withPKI([]rowKind{
 
 	// The first entry of the new cluster deletes these rows. The report lists the last schedule and
 	// all standbys.
-	{prefix: "backup/schedule", merge: (*carry).schedule, tracked: true},
-	{prefix: "standby/", merge: (*carry).standby, tracked: true},
+	{prefix: "backup/schedule", merge: (*carry).schedule, tracked: true, local: true},
+	{prefix: "standby/", merge: (*carry).standby, tracked: true, local: true},
 	{prefix: "backup/newest"}, {prefix: "secret/backup/credentials"},
 })
 

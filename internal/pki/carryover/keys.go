@@ -23,7 +23,6 @@ func (c *Merger) previousKMSKey(r Change) error {
 func (c *Merger) disabledKMSKey(r Change) error {
 	id, disabled := r.name(2), c.Value(r.Key) != nil
 	switch {
-	case c.OnlyReport:
 	case r.After == nil:
 		c.Retract("kms-key-disabled", id)
 		if disabled {

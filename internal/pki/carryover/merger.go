@@ -33,7 +33,6 @@ type Change struct {
 type Merger struct {
 	SkipRevocations bool
 	Certain         bool // the changes that are being merged are known to have taken effect
-	OnlyReport      bool // revocations are counted as uncertain, and not carried over
 
 	m             *state.Machine
 	keys          *seal.Boxes       // nil if the cluster has no secrets
@@ -42,6 +41,7 @@ type Merger struct {
 	rows          map[string][]byte // pending writes; a nil value deletes the row
 	kept, skipped tallies
 	uncertain     tallies
+	trial         bool // see ReportUncertain
 	undone        map[[2]string]Undone
 	failed        error // first error from reading the restored state
 }

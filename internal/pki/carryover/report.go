@@ -51,17 +51,27 @@ func (t tallies) list() []Tally {
 // Revoke counts a revocation, and reports whether to carry it over.
 func (c *Merger) Revoke(kind, text, name string) bool {
 	what := topic{kind, text}
-	switch {
-	case c.SkipRevocations:
+	if c.SkipRevocations {
 		c.skipped.add(what, name)
-	case c.OnlyReport:
-		c.uncertain.add(what, name)
-	default:
-		c.kept.add(what, name)
-		return true
+		return false
 	}
-	return false
+	c.kept.add(what, name)
+	return !c.trial
 }
+
+// ReportUncertain calls merge on trial. It discards the changes, and reports them as uncertain.
+// Revoke returns false during the call.
+func (c *Merger) ReportUncertain(merge func() error) error {
+	before := *c
+	c.trial, c.rows, c.kept, c.skipped, c.undone = true, maps.Clone(c.rows), c.uncertain, tallies{}, map[[2]string]Undone{}
+	err := merge()
+	before.failed = c.failed
+	*c = before
+	return err
+}
+
+// Doubt counts a change that may have been made, and that is not carried over.
+func (c *Merger) Doubt(kind, text, name string) { c.uncertain.add(topic{kind, text}, name) }
 
 // ReportUndone reports a later change that is not carried over. It replaces any earlier report with
 // the same kind and name.

@@ -181,7 +181,7 @@ func (b *Builder) carryOver(e *storage.Engine, r *Restored, o *RestoreOptions) (
 	}
 	defer func() { err = errors.Join(err, m.Close()) }()
 	r.WasReadOnly = m.ReadOnly() != nil
-	if r.ancestor, err = restore.RecordAncestor(m, r.Info.Cluster); err != nil {
+	if r.ancestor, err = restore.RecordAncestor(m, r.Carryover); err != nil {
 		return err
 	}
 	if r.Carried, err = r.Carryover.CarryOver(m, member.Self, o.SkipLaterRevocations); err != nil {
@@ -275,7 +275,7 @@ func (b *Builder) firstEntry(m *state.Machine, r *Restored, how Conversion) erro
 		return err
 	}
 	if r.ancestor == nil { // a failover carries nothing over
-		if r.ancestor, err = restore.RecordAncestor(m, r.Info.Cluster); err != nil {
+		if r.ancestor, err = restore.RecordAncestor(m, nil); err != nil {
 			return err
 		}
 	}
