@@ -267,7 +267,7 @@ func awaitConsul(a *consulagent.Agent, c *config.Consul, signals <-chan os.Signa
 		case s := <-signals:
 			if s == syscall.SIGHUP {
 				if err := a.Reload(context.Background()); err != nil {
-					log.Error("the configuration was not reloaded; the previous configuration remains active", "error", err)
+					log.Error("the configuration was not reloaded, or only in part; correct the error and reload again", "error", err)
 				}
 				continue
 			}

@@ -140,6 +140,27 @@ func TestFirstFailureSaysWhy(t *testing.T) {
 	})
 }
 
+func TestCheckKeepsRunningAfterFailedRegistration(t *testing.T) {
+	testkit.ParallelWithFakeClock(t)
+	d := openDirectory(t)
+	synctest.Test(t, func(t *testing.T) {
+		o := options(t, d, "node-01")
+		a := build(t, o)
+		defer start(t, a)()
+		def := checkOf(t, `{"Name":"web","TTL":"1m","Status":"passing"}`)
+		testkit.Check(t, a.RegisterCheck(t.Context(), configuration{}, def))
+		synctest.Wait()
+		o.Store.(*shelf).bad = true
+		if err := a.RegisterCheck(t.Context(), configuration{}, def); err == nil {
+			t.Fatal("the registration succeeded on a full disk")
+		}
+		pass(2 * time.Minute)
+		if got := local(t, a, "web").Status; got != Critical {
+			t.Errorf("the check is %s after its TTL, want critical", got)
+		}
+	})
+}
+
 func TestThresholds(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct{ def, results, want string }{

@@ -199,8 +199,8 @@ func (a *Agent) addCheckLocked(def *CheckDefinition, local bool) error {
 	if def.DeregisterCriticalServiceAfter != 0 && time.Duration(def.DeregisterCriticalServiceAfter) < minDeregisterAfter {
 		a.o.Log.Warn("DeregisterCriticalServiceAfter is below the minimum; using one minute", "check", def.ID)
 	}
-	if old, ok := a.mu.checks[def.ID]; ok {
-		a.stopLocked(old)
+	old, replaces := a.mu.checks[def.ID]
+	if replaces {
 		if old.c.ServiceID == c.c.ServiceID {
 			c.c.Status, c.c.Output, c.hasResult, c.stored, c.deferUntil = old.c.Status, old.c.Output, old.hasResult, old.stored, old.deferUntil
 			c.synced = old.synced && sameCheck(&old.c, &c.c, true)
@@ -214,6 +214,9 @@ func (a *Agent) addCheckLocked(def *CheckDefinition, local bool) error {
 		}
 	} else if err := a.forgetDefinition(def.ID); err != nil {
 		return err
+	}
+	if replaces { // only now, because a check that stays registered after an error must keep running
+		a.stopLocked(old)
 	}
 	a.mu.checks[def.ID] = c
 	delete(a.mu.goneChecks, def.ID)
@@ -348,7 +351,8 @@ func (a *Agent) configure(services []ServiceDefinition, checks []CheckDefinition
 }
 
 // Reload replaces the definitions from the configuration. Definitions registered through the API
-// are kept. All definitions are validated before any is applied.
+// are kept. An invalid definition changes nothing, but a conflict between definitions or a disk error
+// can leave the reload partly applied.
 func (a *Agent) Reload(ctx context.Context, services []ServiceDefinition, checks []CheckDefinition) error {
 	named, namedChecks := map[string]bool{}, map[string]bool{}
 	for _, def := range services {
