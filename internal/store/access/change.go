@@ -401,6 +401,19 @@ func (e *editor) revoke(t *Token) {
 	e.store(r, nil)
 }
 
+// MissingRevocations returns the change that records the tokens that ch has deleted although they did
+// not exist. A Consul snapshot may have removed such a token, and another snapshot would bring it
+// back. v is the result of ch. Delete cannot write these records, because earlier releases must get
+// the same result from it.
+func (v *View) MissingRevocations(ch *Change, now int64) (record Change) {
+	for _, op := range ch.Ops {
+		if t, ok := op.Object.(*Token); ok && op.Verb == Delete && Get[*Revocation](v, t.AccessorID) == nil && v.Len(KindRevocation) < maxRevocations/2 {
+			record.Ops = append(record.Ops, Op{Verb: Import, Object: &Revocation{AccessorID: t.AccessorID, Until: now + revocationPeriod}})
+		}
+	}
+	return record
+}
+
 func (e *editor) expire() {
 	var due []Object
 	e.View.nextExpiry = 0

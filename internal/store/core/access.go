@@ -155,6 +155,11 @@ func (a *Access) Change(ctx context.Context, who policy.Principal, ch access.Cha
 	if err == nil && logout {
 		a.RecordUse(who, "acl logout", describeChange(&ch))
 	}
+	if err == nil {
+		if record := result.View.MissingRevocations(&ch, a.clock().UnixMilli()); len(record.Ops) > 0 {
+			_, err = call[*access.Result](a.base, ctx, a.system, &state.AccessChange{Change: record})
+		}
+	}
 	return result, err
 }
 

@@ -1,6 +1,7 @@
 package core
 
 import (
+	"errors"
 	"fmt"
 	"strings"
 	"testing"
@@ -146,6 +147,33 @@ func TestStaleReadWithUnknownTokenDoesNotAwaitLeader(t *testing.T) {
 	want(t, err, ErrNoLeader)
 	_, err = m.Lookups.Lookup(m.ctx, known, stale)
 	must(t, err)
+}
+
+func TestNoStaleReadBeforeTheLogIsReplayed(t *testing.T) {
+	t.Parallel()
+	m := start(t, nil)
+	who := m.tokenWith("reader", prefixRule(policy.Key, "", policy.AllowRead))
+	m.loop.status.Committed = m.loop.Backlog().Applied + 1
+	m.Attach(m.loop, m.loop)
+	if _, err := m.Identify(m.ctx, who, true); !errors.Is(err, ErrNoLeader) {
+		t.Errorf("during the replay: got %v, want ErrNoLeader", err)
+	}
+	_, err := m.Identify(m.ctx, m.system, true)
+	must(t, err)
+	m.tokenWith("next")
+	_, err = m.Identify(m.ctx, who, true)
+	must(t, err)
+}
+
+func TestDeletingAnAbsentTokenKeepsASnapshotFromRestoringIt(t *testing.T) {
+	t.Parallel()
+	m := start(t, nil)
+	token := &access.Token{AccessorID: "absent", SecretID: "s3cr3t"}
+	m.changeAccess(access.Delete, token)
+	m.changeAccess(access.Import, token)
+	if m.accessView().TokenBySecret(token.SecretID) != nil {
+		t.Error("the deleted token has returned")
+	}
 }
 
 func TestLastUseOfAToken(t *testing.T) {

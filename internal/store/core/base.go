@@ -1,6 +1,7 @@
 package core
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"log/slog"
@@ -369,13 +370,13 @@ func (b *base) checkRead(ctx context.Context, serializable bool) error {
 // read runs f on the current state machine. If the auth store changes while f runs, read discards
 // the result and runs f again.
 func (b *base) read(who policy.Principal, f func(m *state.Machine, who policy.Principal) error) error {
-	if err := b.CheckTrust(who); err != nil {
+	if err := cmp.Or(b.checkReplayed(who), b.CheckTrust(who)); err != nil {
 		return err
 	}
 	return b.readStale(who, f)
 }
 
-// readStale is like read, but skips CheckTrust.
+// readStale is like read, but does not check that the revocations are current.
 func (b *base) readStale(who policy.Principal, f func(m *state.Machine, who policy.Principal) error) error {
 	for attempt := 1; ; attempt++ {
 		g := b.acquire()

@@ -276,7 +276,7 @@ func New(o Options) (*Core, error) {
 // other method and before the log starts running.
 func (c *Core) Attach(log Log, peers Peers) {
 	c.replog, c.peers = log, peers
-	c.observe(c.clock())
+	c.trust.stored = c.observe(c.clock()).Committed
 	peers.Handle(methodLease, c.Leases.serveLease)
 	peers.Handle(methodSession, c.Sessions.serveSession)
 	peers.Handle(methodSessionSecret, c.Sessions.serveSession)

@@ -13,6 +13,7 @@ import (
 type trust struct {
 	limit     time.Duration             // 0 means no limit
 	confirmed atomic.Pointer[time.Time] // all entries committed before this time are applied; nil until the first confirmation
+	stored    uint64                    // the commit index in the log when this member started
 }
 
 // errStaleTrust appears to clients as "no leader", which makes them try another member.
@@ -44,6 +45,17 @@ func (b *base) TrustIsStale() bool {
 func (b *base) CheckTrust(who policy.Principal) error {
 	if b.TrustIsStale() && who.NeedsCurrentRevocations() {
 		return errStaleTrust
+	}
+	return nil
+}
+
+var errReplaying = ErrNoLeader.WithHint("this member is still replaying its log; try again, or try another member")
+
+// checkReplayed rejects clients while the state is older than it was before a restart, because the
+// state then lacks revocations that this member had already enforced.
+func (b *base) checkReplayed(who policy.Principal) error {
+	if !who.IsAdmin() && who.Kind() != policy.Member && b.replog.Backlog().Applied < b.trust.stored {
+		return errReplaying
 	}
 	return nil
 }

@@ -236,6 +236,16 @@ func (l *raftLog) writeHardState() error {
 	return l.sync()
 }
 
+// unwrittenCommit returns the commit index if no frame contains it yet, and 0 otherwise.
+func (l *raftLog) unwrittenCommit() uint64 {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.hard.commit <= l.written.commit {
+		return 0
+	}
+	return l.hard.commit
+}
+
 // append writes the entries and the hard state, if non-nil, as one frame. They are durable after
 // sync.
 //

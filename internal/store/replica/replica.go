@@ -47,26 +47,27 @@ type Replica struct {
 	committed atomic.Uint64 // Backlog.Committed
 
 	// These fields are used only by the loop.
-	events       []event // the events currently being handled
-	tickets      uint64
-	pending      map[uint64]pendingBatch // batches whose outcome is not known yet, by ticket
-	pendingBytes int
-	origins      []*link // the links on which to send the next Answers, in order
-	appending    int     // appends that the appender has not finished
-	applying     int
-	staged       *received // a received snapshot that raft may accept in this iteration
-	groups       map[uint64][]*readWaiter
-	confs        map[confID]*confWaiter
-	confQueue    []*confWaiter
-	confSeq      uint64
-	flushing     bool
-	idle         bool   // the loop is ticking once per idleTicks ticks
-	sinceCut     int    // bytes applied since the last trim
-	trimmed      uint64 // applied index at the last trim of the log
-	leadSince    time.Time
-	lostSince    time.Time
-	heardAt      time.Time // time of the last message from a leader
-	leadership   Leadership
+	events          []event // the events currently being handled
+	tickets         uint64
+	pending         map[uint64]pendingBatch // batches whose outcome is not known yet, by ticket
+	pendingBytes    int
+	origins         []*link // the links on which to send the next Answers, in order
+	appending       int     // appends that the appender has not finished
+	applying        int
+	staged          *received // a received snapshot that raft may accept in this iteration
+	groups          map[uint64][]*readWaiter
+	confs           map[confID]*confWaiter
+	confQueue       []*confWaiter
+	confSeq         uint64
+	flushing        bool
+	idle            bool   // the loop is ticking once per idleTicks ticks
+	unwrittenCommit uint64 // at the last tick; see storeCommit
+	sinceCut        int    // bytes applied since the last trim
+	trimmed         uint64 // applied index at the last trim of the log
+	leadSince       time.Time
+	lostSince       time.Time
+	heardAt         time.Time // time of the last message from a leader
+	leadership      Leadership
 
 	repair  repair
 	staging staging

@@ -5,6 +5,8 @@ import (
 	"testing"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
 func TestSingleMember(t *testing.T) {
@@ -31,6 +33,30 @@ func TestSingleMember(t *testing.T) {
 		t.Errorf("%d batches after a restart", got)
 	}
 	c.put(n, "more")
+}
+
+// TestIdleMemberStoresCommitIndex restarts one of three members after a power failure of all.
+func TestIdleMemberStoresCommitIndex(t *testing.T) {
+	c := newCluster(t, 3)
+	c.put(c.leader(1, 2, 3), "revocation")
+	c.converge(1, 2, 3)
+	crashed := map[*node]*vfs.MemFS{}
+	for _, n := range c.nodes {
+		testkit.Until(t, "the commit index is on the disk", func() bool {
+			idle := false
+			err := n.r.onLoop(t.Context(), func() { idle = n.r.appending == 0 && n.r.log.unwrittenCommit() == 0 })
+			return err == nil && idle
+		})
+		crashed[n] = n.fs.CrashClone(vfs.CrashCloneCfg{})
+	}
+	for _, n := range c.nodes {
+		testkit.Check(t, n.kill())
+	}
+	for n, fs := range crashed {
+		testkit.Check(t, c.restart(n, fs))
+		testkit.Until(t, "a member without a quorum applies the last write", func() bool { return len(n.ledger.list()) == 1 })
+		testkit.Check(t, n.kill())
+	}
 }
 
 func TestSingleMemberCrash(t *testing.T) {

@@ -343,6 +343,7 @@ func (r *Replica) setMembers(s State) {
 func (r *Replica) everyTick() {
 	r.proposeConfs()
 	r.watchDisk()
+	r.storeCommit()
 	r.followReceivers()
 	r.publish()
 	if r.log.outdated() {
@@ -353,6 +354,18 @@ func (r *Replica) everyTick() {
 	if r.member.ticks%10 == 0 || r.idle || many || r.sinceCut > int(limits.segment) {
 		r.sinceCut, r.trimmed = 0, r.applied.Load()
 		r.trim()
+	}
+}
+
+// storeCommit writes a commit index that no append has carried to the disk for a whole tick. A
+// member that restarts without a quorum applies only the entries that it knows to be committed, so it
+// would otherwise forget the last write before a quiet period, which may be a revocation. A sole
+// member commits its whole log when it starts.
+func (r *Replica) storeCommit() {
+	previous := r.unwrittenCommit
+	r.unwrittenCommit = r.log.unwrittenCommit()
+	if previous != 0 && previous == r.unwrittenCommit && r.appending == 0 && !r.member.soleMember() {
+		r.onAppender(r.log.writeHardState)
 	}
 }
 
