@@ -11,9 +11,9 @@ import (
 // single-member cluster. Keys, users and CAs are kept. The rows about the old members and their log
 // are deleted, so the new log starts at index 1.
 //
-// Every space continues at the revision that advance returns for its current revision, so that no
-// revision that a client may have seen is reused. advance is nil if no client has seen a later
-// revision. If the state already belongs to this cluster, NewCluster does nothing.
+// Every space and the auth store continue at the revision that advance returns for their current
+// revision, so that no revision that a client may have seen is reused. advance is nil if no client
+// has seen a later revision. If the state already belongs to this cluster, NewCluster does nothing.
 func NewCluster(e *storage.Engine, cluster uint64, member Member, advance func(revision int64) int64) error {
 	view, clock, err := loadCluster(e)
 	if err != nil {
@@ -33,10 +33,22 @@ func NewCluster(e *storage.Engine, cluster uint64, member Member, advance func(r
 	b.Set(memberKey(member.ID), memberRow{Member: member}.encode())
 	b.Set(clusterKey(), clusterRow{cluster: cluster, level: view.level, secure: view.secure}.encode())
 	b.Set(appliedKey(), appliedRow{time: clock.time}.encode())
+	if advance == nil {
+		return e.Apply(b)
+	}
+	// A JWT is valid if it has the current auth revision or a later one. Without a jump, the tokens
+	// from the lost period would outlast even later password changes.
+	auth, err := loadAuth(e)
+	if err != nil {
+		return err
+	}
+	revision := uint64(advance(int64(auth.revision)))
+	b.Set(authKey(), authRow{enabled: auth.enabled, revision: revision}.encode())
+	for _, u := range auth.users {
+		u.since = revision
+		b.Set(userKey(u.name), u.encode())
+	}
 	for _, id := range mvcc.Spaces() {
-		if advance == nil {
-			break
-		}
 		space, err := mvcc.OpenSpace(e, id)
 		if err != nil {
 			return err
