@@ -38,8 +38,8 @@ does not apply to the files of another cluster. To see the IDs, run
 
 The command lists the backups to be deleted and prompts for confirmation. The
 command refuses to delete the newest backups at the destination, the backups of
-the cluster created by the last failover or restore, and the backups of the
-cluster in the current context. Manual backups are never deleted.`,
+a cluster that has no successor there, and the backups of the cluster in the
+current context. Manual backups are never deleted.`,
 		Example: "  holdfast backup prune s3://backups/production --cluster 6451068f441d1f91",
 		RunE:    func(cmd *cobra.Command, args []string) error { return p.run(cmd, args[0]) },
 	}
@@ -49,7 +49,7 @@ cluster in the current context. Manual backups are never deleted.`,
 	f.StringVar(&p.cluster, "cluster", "", "ID of the cluster to delete backups for")
 	f.StringVar(&p.history, "history", "", "delete only the backups with this history ID")
 	f.BoolVar(&p.yes, "yes", false, "do not ask for confirmation; required without a terminal")
-	f.BoolVar(&p.force, "force", false, "delete the backups even if they are the most recent backups or the cluster is still running")
+	f.BoolVar(&p.force, "force", false, "delete the backups even if they are the most recent backups, or the cluster has no successor or is still running")
 	cmdutil.AddOutputFlag(cmd, &p.output)
 	return cmd
 }
@@ -138,7 +138,10 @@ func (p *pruneFlags) refuseNeeded(ctx context.Context, plan *backupplan.Plan, cl
 	if former := plan.Predecessor(cluster); former != nil {
 		return cmdutil.WithHint(fmt.Errorf("the specified cluster is the successor of cluster %s after a failover or restore and may contain the newest data", admintypes.HexID(former.ID)), hint)
 	}
-	// Two running clusters may share a destination, so ask the current cluster if it is reachable.
+	if plan.Successor(cluster) == nil && plan.AbandonedBy(cluster) == nil {
+		return cmdutil.WithHint(errors.New("no other cluster at the destination continues the specified cluster, so these may be its only backups"), hint)
+	}
+	// A test cluster also looks like a successor, so ask the current cluster if it is reachable.
 	ctx, cancel := context.WithTimeout(ctx, 3*time.Second)
 	defer cancel()
 	s, err := api.BackupStatus.Call(ctx, &p.t, api.None{})

@@ -44,6 +44,29 @@ func TestPruneRefusesNeededFiles(t *testing.T) {
 	}
 }
 
+func TestPruneRefusesClusterWithoutSuccessor(t *testing.T) {
+	t.Parallel()
+	var files []blobstore.Object
+	for cluster := range uint64(2) {
+		n := backupfile.Name{Kind: backupfile.KindState, Cluster: cluster + 1, History: 1, Index: 1, Time: time.Unix(int64(cluster), 0)}
+		files = append(files, blobstore.Object{Name: n.String(), Bytes: 1})
+	}
+	plan := backupplan.New(files)
+	for _, c := range plan.Clusters {
+		c.Newest().Last().Header = &backupfile.Info{Signer: bytes.Repeat([]byte{byte(c.ID)}, ed25519.PublicKeySize)}
+	}
+	refusal := func() error {
+		return new(pruneFlags).refuseNeeded(t.Context(), plan, plan.Cluster(1), plan.Cluster(1).Histories)
+	}
+	if err := refusal(); err == nil || !strings.Contains(err.Error(), "its only backups") {
+		t.Errorf("got %v, want a refusal to delete the backups of an unrelated cluster", err)
+	}
+	plan.Cluster(2).Newest().Last().Header = plan.Cluster(1).Newest().Last().Header
+	if err := refusal(); err != nil {
+		t.Errorf("got %v for a cluster with a successor", err)
+	}
+}
+
 func TestPruneAfterFailover(t *testing.T) {
 	t.Parallel()
 	pruneAfterFailover(t, true, "is the successor of cluster 0000000000000001", "the newest backups")
