@@ -174,9 +174,9 @@ func (w *world) checkList() {
 						w.bind("history", history.ID, path+`.id"`),
 						w.bind("until", r.Until.Format(time.RFC3339Nano), fmt.Sprintf(`%s.ranges[%d].until"`, path, k)),
 						w.codes()[r.Code])
+					source += " --stop-at-gap" // the range has no gap, but later backups may need other codes
 					w.must("on desk backup verify %s", source)
-					// The range has no gap, but later backups may need other codes.
-					w.tryRestore(source+" --stop-at-gap", func(restored bound) { w.expectAny(candidates, restored) })
+					w.tryRestore(source, func(restored bound) { w.expectAny(candidates, restored) })
 				})
 			}
 		}

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"io"
 	"maps"
 	"slices"
 	"time"
@@ -18,7 +19,7 @@ import (
 // after the given position, the histories that follow it, and each cluster's newest manual backup if it
 // is later than those. Periods that cannot be read are added to l.Unreadable.
 func (s *Source) readLater(ctx context.Context, l *Loaded, after state.Position) error {
-	l.Carryover.end = after
+	l.Carryover.reached(after)
 	keys := s.o.Keys
 	keys.Successors = true // `holdfast rotate backup` may have rotated the signing key since
 	manual, unusable, err := s.plan.Manual(ctx, s.store)
@@ -129,7 +130,8 @@ func (s *Source) readNewest(ctx context.Context, l *Loaded, manual []backupplan.
 			return fmt.Errorf("%q: %w", f.Name, fileErr)
 		}
 		if fileErr == nil {
-			l.Known, l.Carryover.end = latest(l.Known, f.Header.Time), positionOf(f.Header)
+			l.Known = latest(l.Known, f.Header.Time)
+			l.Carryover.reached(positionOf(f.Header))
 			break
 		}
 		skip(f, fileErr)
@@ -141,6 +143,10 @@ func latest(times ...time.Time) time.Time { return slices.MaxFunc(times, time.Ti
 
 // addState passes a later full backup to l.Carryover.
 func (l *Loaded) addState(r *backupfile.Reader) error {
+	if l.Carryover == nil {
+		_, err := io.Copy(io.Discard, r)
+		return err
+	}
 	return l.withSecrets(r.Secrets, func() error { return l.Carryover.addState(r) })
 }
 
@@ -218,7 +224,7 @@ func (w *laterWalk) reached(i backupfile.Info) {
 	w.at, w.fresh, w.cause = max(w.at, i.Index), false, nil
 	w.until, w.l.Known = latest(w.until, i.Time), latest(w.l.Known, i.Time)
 	if i.Index == w.at {
-		w.l.Carryover.end = positionOf(i)
+		w.l.Carryover.reached(positionOf(i))
 	}
 }
 

@@ -42,6 +42,8 @@ func (i Interval) Reason() string {
 // full backup replaces the shadow. Between a gap and the next full backup, transaction conditions
 // cannot be evaluated, so every write is recorded as an unconfirmed change. rowKinds defines how
 // each change is handled.
+//
+// A verification has a nil Carryover, which ignores calls to addEntry, reached and nextHistory.
 type Carryover struct {
 	loaded   *Loaded
 	restored *storage.Engine
@@ -82,9 +84,16 @@ func newCarryover(e *storage.Engine, l *Loaded) *Carryover {
 // applied records that the entry at index has been fully applied to the restored state.
 func (l *Carryover) applied(index uint64) { l.last = index }
 
+// reached records the position of the newest file that was read from the current history.
+func (l *Carryover) reached(p state.Position) {
+	if l != nil {
+		l.end = p
+	}
+}
+
 // addEntry processes a log entry after the restore point. Entries may be repeated or missing.
 func (l *Carryover) addEntry(e backupfile.Entry) error {
-	if e.Index <= l.last {
+	if l == nil || e.Index <= l.last {
 		return nil
 	}
 	var batch state.Batch
@@ -207,6 +216,9 @@ func (l *Carryover) addState(r io.Reader) error {
 
 // nextHistory signals that the following files do not continue the files that were read.
 func (l *Carryover) nextHistory() {
+	if l == nil {
+		return
+	}
 	l.failed = errors.Join(l.failed, l.beginGap())
 	l.keepAssumed()
 	add := func(c *control) {

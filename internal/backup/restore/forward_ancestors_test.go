@@ -327,3 +327,16 @@ func TestAncestorsAreLimited(t *testing.T) {
 		t.Errorf("got %v, %v; want the last %d ancestors", got, err, maxAncestors)
 	}
 }
+
+func TestSkippedRevocationsDoNotHideUncertainChanges(t *testing.T) {
+	t.Parallel()
+	f := newFormer(t)
+	f.do(addUser("eve"))
+	f.mark()
+	next := f.converted(2, false)
+	next.do(&state.AuthChange{Op: state.UserDelete, User: "eve"})
+	got := f.restore(func(_ *former, l *Carryover) { l.nextHistory(); readFullBackup(next, l) }, true)
+	if !slices.Equal(got.uncertain(), []string{"user eve"}) {
+		t.Errorf("got the uncertain changes %q, want eve", got.uncertain())
+	}
+}

@@ -99,7 +99,11 @@ func (c *carry) removes(change *state.AuthChange) (kind, text, name string, ok b
 	switch change.Op {
 	case state.AuthEnable:
 		if !v.Enabled() { // do not enable authentication, because the required users may be missing
-			c.ReportUndone("authentication", "", "user authentication was enabled after the restore point, and is disabled again", "holdfast ctl auth enable")
+			var commands []string
+			if _, ok := v.User(state.RootName); !ok {
+				commands = append(commands, "holdfast ctl user add root")
+			}
+			c.ReportUndone("authentication", "", "user authentication was enabled after the restore point, and is disabled again", append(commands, "holdfast ctl auth enable")...)
 		}
 	case state.UserDelete:
 		return "user", "deleted users", change.User, isUser && !rootUser

@@ -153,7 +153,8 @@ func (s *Source) Load(ctx context.Context, e *storage.Engine) (*Loaded, error) {
 	if err == nil && s.history != nil {
 		err = s.readLater(ctx, l, p.at)
 	} else if err == nil {
-		s.o.Note("only this file is read, so the keys and revocations in later backups are NOT carried over. To carry them over, specify the destination of the backup schedule, with --at")
+		s.o.Note("only this file is read, so the keys and revocations in later backups are NOT carried over. " +
+			"If scheduled backups cover its time, specify their destination instead, with --at " + backupplan.Moment(l.Info.Time) + ". Otherwise, repeat the revocations")
 	}
 	if err = errors.Join(err, l.Carryover.finish(), m.Close()); err != nil {
 		return nil, err
@@ -161,8 +162,8 @@ func (s *Source) Load(ctx context.Context, e *storage.Engine) (*Loaded, error) {
 	return l, nil
 }
 
-// Verify reads and verifies the files that Load would use to build the state, without storing
-// anything. rows receives the rows of the full backup and the later writes.
+// Verify reads and verifies the files that Load would read, without storing
+// anything. The result describes later files only in Unreadable. rows receives the rows of the full backup and the later writes.
 func (s *Source) Verify(ctx context.Context, rows *mvcc.Picker) (*Loaded, error) {
 	l, err := s.loadBase(ctx, func(r io.Reader) (state.SnapshotInfo, error) {
 		rows.Reset() // an unusable file may have been read first
@@ -173,7 +174,12 @@ func (s *Source) Verify(ctx context.Context, rows *mvcc.Picker) (*Loaded, error)
 	}
 	p := newPlayer(&s.o, l, nil)
 	p.rows = rows
-	if err := s.replay(ctx, p); err != nil {
+	if err = s.replay(ctx, p); err == nil && s.history != nil {
+		known := l.Known
+		err = s.readLater(ctx, l, p.at)
+		l.Known = known
+	}
+	if err != nil {
 		return nil, err
 	}
 	return l, nil

@@ -99,9 +99,6 @@ func (p *player) play(e backupfile.Entry) error {
 			return p.apply(e.Data, e.Conf, e.Term)
 		}
 	}
-	if p.m == nil {
-		return nil
-	}
 	return p.l.Carryover.addEntry(e)
 }
 

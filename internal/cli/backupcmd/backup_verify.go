@@ -27,8 +27,8 @@ file is signed by the cluster, and that no file is missing or corrupt. No files
 are written.
 
 For scheduled backups, the command reads the latest full backup before the point
-in time and the incremental backups that follow. To find gaps at other times,
-use "holdfast backup list".`,
+in time and all backups that follow, because a restore carries over their
+revocations. To find earlier gaps, use "holdfast backup list".`,
 		Example: `  holdfast backup verify s3://backups/production --code-file code
   holdfast backup verify /mnt/backups --at "yesterday 14:00" --code-file code`,
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -41,7 +41,7 @@ use "holdfast backup list".`,
 			if err != nil {
 				return err
 			}
-			l, expired, err := rebuild.Verify(cmd.Context(), from, faultinject.Step(time.Now()))
+			l, expired, err := rebuild.Verify(cmd.Context(), from, rebuild.RestoreOptions{WithoutLaterCodes: o.stopAtGap}, faultinject.Step(time.Now()))
 			p.End()
 			if err != nil {
 				return err
@@ -58,6 +58,11 @@ use "holdfast backup list".`,
 }
 
 func printVerified(cmd *cobra.Command, l *restore.Loaded, expired rebuild.Expired, o restore.Options, output string) error {
+	for _, i := range l.Unreadable {
+		if !i.Covered {
+			fmt.Fprintf(cmd.ErrOrStderr(), "warning: a restore would lack the revocations and keys from %s until %s: %s\n", timeOr(i.From, "an unknown time"), timeOr(i.Until, "an unknown time"), i.Reason())
+		}
+	}
 	w := cmd.OutOrStdout()
 	until := l.Known
 	switch {

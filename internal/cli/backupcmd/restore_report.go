@@ -184,8 +184,8 @@ func printRestored(w io.Writer, c *config.Config, r *rebuild.Restored) {
 	printDifferences(w, c, r)
 }
 
-const uncertainWarning = `WARNING: these differences to the backups of another history were NOT carried over, because that history may never have had the restored version.
-Repeat the changes that an admin has made there:`
+const uncertainWarning = `WARNING: the backups of a successor or another history differ as follows, and the differences were NOT carried over.
+That history may just never have had the restored user, password or key. Repeat only the changes that an admin has really made there:`
 
 const agentTLSWarning = `
 WARNING: the cluster had migrated to TLS, and backups do not contain the agents' keys (docs/cluster/consul-tls.md):

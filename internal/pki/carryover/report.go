@@ -63,7 +63,8 @@ func (c *Merger) Revoke(kind, text, name string) bool {
 // Revoke returns false during the call.
 func (c *Merger) ReportUncertain(merge func() error) error {
 	before := *c
-	c.trial, c.rows, c.kept, c.skipped, c.undone = true, maps.Clone(c.rows), c.uncertain, tallies{}, map[[2]string]Undone{}
+	c.trial, c.SkipRevocations = true, false
+	c.rows, c.kept, c.undone = maps.Clone(c.rows), c.uncertain, map[[2]string]Undone{}
 	err := merge()
 	before.failed = c.failed
 	*c = before

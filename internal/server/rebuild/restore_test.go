@@ -289,6 +289,9 @@ func TestRestoreWithUnreadableLaterFiles(t *testing.T) {
 			files, err := filepath.Glob(filepath.Join(dir, "*.log.age"))
 			testkit.Check(t, err)
 			testkit.Check(t, c.fault(files[len(files)-1]))
+			if _, _, err := rebuild.Verify(t.Context(), from, c.o, time.Now()); (err != nil) != (c.refused || c.o.Drill) {
+				t.Errorf("the verification returned %v, want an error only if a real restore fails", err)
+			}
 			r, err := rebuild.Restore(t.Context(), next.Config, next.Env, from, &c.o)
 			if !c.refused {
 				testkit.Check(t, err)
@@ -327,6 +330,29 @@ func TestSecondRestoreReusesNoRevision(t *testing.T) {
 			t.Errorf("a watch resumed after the %s restore with %+v, want a compaction error", name, event)
 		}
 		seen = put.Header.Revision
+	}
+}
+
+func TestRestoreReusesNoAuthRevision(t *testing.T) {
+	t.Parallel()
+	m := inprocess.NewServer(t, "one")
+	m.Start()
+	code, cl := m.RecoveryCode(), m.Client()
+	_, err := cl.UserAdd(inprocess.Context(t), "ann", "first")
+	testkit.Check(t, err)
+	file := m.Backup()
+	_, err = cl.RoleAdd(inprocess.Context(t), "later")
+	testkit.Check(t, err)
+	lost, err := cl.AuthStatus(inprocess.Context(t))
+	testkit.Check(t, err)
+	m.Stop()
+
+	next := inprocess.NewServer(t, "two")
+	next.Restore(restore.Options{From: file, Keys: backupfile.Keys{Code: code}})
+	next.Start()
+	status, err := next.Client().AuthStatus(inprocess.Context(t))
+	if err != nil || status.AuthRevision <= lost.AuthRevision {
+		t.Errorf("got %+v, %v; want an auth revision above %d", status, err, lost.AuthRevision)
 	}
 }
 

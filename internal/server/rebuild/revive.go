@@ -57,10 +57,14 @@ func planRevival(l *restore.Loaded, rows func(storage.Span) ([]mvcc.KV, error), 
 	return e, key, err
 }
 
-// Verify is like from.Verify, but also says what a restore would do with expired CAs.
-func Verify(ctx context.Context, from *restore.Source, now time.Time) (*restore.Loaded, Expired, error) {
+// Verify is like from.Verify, but also fails if a restore with the given options would refuse the
+// later backups, and says what that restore would do with expired CAs.
+func Verify(ctx context.Context, from *restore.Source, o RestoreOptions, now time.Time) (*restore.Loaded, Expired, error) {
 	picked := mvcc.NewPicker(mvcc.SpaceCA, append(authority.RevivalRows(), storage.KeySpan([]byte(backup.RootKeyRow))))
 	l, err := from.Verify(ctx, picked)
+	if err == nil {
+		err = o.checkLater(l.Unreadable)
+	}
 	if err != nil {
 		return nil, Expired{}, err
 	}

@@ -38,7 +38,7 @@ func TestVerifySeesRotationAfterFullBackup(t *testing.T) {
 	awaitBackups(t, m)
 	from, err := restore.Find(t.Context(), o)
 	testkit.Check(t, err)
-	if _, got, err := rebuild.Verify(t.Context(), from, firstExpires.Add(-45*time.Minute)); got.Revival != authority.KeepsCA || err != nil {
+	if _, got, err := rebuild.Verify(t.Context(), from, rebuild.RestoreOptions{}, firstExpires.Add(-45*time.Minute)); got.Revival != authority.KeepsCA || err != nil {
 		t.Errorf("verify says %+v, %v; want the second root to be kept", got, err)
 	}
 }
@@ -57,7 +57,7 @@ func TestBackupOutlivesItsCertificates(t *testing.T) {
 		next.Env.Now = func() time.Time { return time.Now().AddDate(years, 0, 0) }
 		from, err := restore.Find(t.Context(), o)
 		testkit.Check(t, err)
-		if _, got, err := rebuild.Verify(t.Context(), from, next.Env.Now()); got.Revival != want || slices.Contains(got.CAs, "web") != (years > 15) || err != nil {
+		if _, got, err := rebuild.Verify(t.Context(), from, rebuild.RestoreOptions{}, next.Env.Now()); got.Revival != want || slices.Contains(got.CAs, "web") != (years > 15) || err != nil {
 			t.Errorf("year %d: verify says %+v, %v; want %q", years, got, err, want)
 		}
 		if r := next.Restore(o); r.Revival != want || !r.RootKey {

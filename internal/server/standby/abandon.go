@@ -53,7 +53,7 @@ func PlanAbandon(ctx context.Context, o Options) (*Abandonment, error) {
 		return nil, errNoFailover.WithHint("%s already belongs to a standby; nothing was changed", o.Config.DataDir)
 	}
 	if _, err := os.Stat(filepath.Join(o.Config.DataDir, layout.Current)); err != nil {
-		return nil, errNoFailover.WithHint("run this command on the host of the promoted standby, with its --data-dir (%v)", err)
+		return nil, errNoFailover.WithHint("run this command on the host of the promoted standby, with its --data-dir. If it was interrupted there, `holdfast standby run` completes it (%v)", err)
 	}
 	m, err := failover.InspectMember(o.Config, o.Env)
 	if err != nil {
