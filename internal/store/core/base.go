@@ -370,7 +370,7 @@ func (b *base) checkRead(ctx context.Context, serializable bool) error {
 // read runs f on the current state machine. If the auth store changes while f runs, read discards
 // the result and runs f again.
 func (b *base) read(who policy.Principal, f func(m *state.Machine, who policy.Principal) error) error {
-	if err := cmp.Or(b.checkReplayed(who), b.CheckTrust(who)); err != nil {
+	if err := cmp.Or(b.trust.checkReplayed(who, b.replog), b.CheckTrust(who)); err != nil {
 		return err
 	}
 	return b.readStale(who, f)

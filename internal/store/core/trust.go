@@ -53,8 +53,8 @@ var errReplaying = ErrNoLeader.WithHint("this member is still replaying its log;
 
 // checkReplayed rejects clients while the state is older than it was before a restart, because the
 // state then lacks revocations that this member had already enforced.
-func (b *base) checkReplayed(who policy.Principal) error {
-	if !who.IsAdmin() && who.Kind() != policy.Member && b.replog.Backlog().Applied < b.trust.stored {
+func (t *trust) checkReplayed(who policy.Principal, log LogReader) error {
+	if !who.IsAdmin() && who.Kind() != policy.Member && log.Backlog().Applied < t.stored {
 		return errReplaying
 	}
 	return nil
