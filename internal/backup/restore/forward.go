@@ -135,14 +135,14 @@ func (l *Carryover) addEntry(e backupfile.Entry) error {
 // does not match the shadow's state.
 func (l *Carryover) replay(e backupfile.Entry, batch state.Batch, calls []state.Call) (bool, error) {
 	if l.shadow == nil {
+		if err := l.startFromRestored(); err != nil {
+			return false, err
+		}
 		m, err := l.openShadow(func(to *storage.Engine) error { return state.CopyControl(l.restored, to) })
 		if err != nil {
 			return false, err
 		}
 		l.shadow, l.copied = m, m.Space(mvcc.SpaceCA).Revision()
-		if err := l.startFromRestored(); err != nil {
-			return false, err
-		}
 	}
 	next := state.Entry{Index: l.shadow.Applied() + 1, Term: e.Term, Conf: e.Conf}
 	if len(calls) > 0 {
@@ -205,13 +205,18 @@ func (l *Carryover) addState(r io.Reader) error {
 	if m.Applied() < l.last || l.known == nil {
 		l.keepAssumed()
 	}
+	if l.other && l.known == nil {
+		err = l.inherit(m)
+	} else {
+		err = l.startFromRestored()
+	}
+	if err != nil {
+		return errors.Join(err, closeShadow(m))
+	}
 	l.assumed = changes{} // m shows which of the assumed changes took effect
 	err = closeShadow(l.shadow)
 	l.shadow, l.copied, l.last, l.gap = m, 0, m.Applied(), false
-	if l.other && l.known == nil {
-		return errors.Join(err, l.inherit(m))
-	}
-	return errors.Join(err, l.startFromRestored())
+	return err
 }
 
 // nextHistory signals that the following files do not continue the files that were read.

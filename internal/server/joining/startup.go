@@ -35,6 +35,7 @@ type Startup struct {
 // starts serving requests that do not need a leader, such as serializable reads.
 func (s *Startup) Join() error {
 	serving, published, lastLogged := false, false, ""
+	stored := s.Replica.Status().Committed
 	start, timeout := s.Env.Now(), 5*time.Second+2*s.Config.Raft.Election
 	for {
 		began := s.Env.Now()
@@ -44,7 +45,9 @@ func (s *Startup) Join() error {
 		}
 		waited := s.Env.Now().Sub(start)
 		late := waited > 5*s.Config.Raft.Election
-		if !serving && (err == nil || late && s.Replica.Status().Applied > 0) {
+		raft := s.Replica.Status()
+		replayed := raft.Applied >= stored || raft.Stalled // until then, a client's watch would be canceled
+		if !serving && (err == nil || late && raft.Applied > 0 && replayed) {
 			s.Serve()
 			serving = true
 		}

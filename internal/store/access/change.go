@@ -404,10 +404,10 @@ func (e *editor) revoke(t *Token) {
 // MissingRevocations returns the change that records the tokens that ch has deleted although they did
 // not exist. A Consul snapshot may have removed such a token, and another snapshot would bring it
 // back. v is the result of ch. Delete cannot write these records, because earlier releases must get
-// the same result from it.
+// the same result from it. The records leave room for those of logouts.
 func (v *View) MissingRevocations(ch *Change, now int64) (record Change) {
 	for _, op := range ch.Ops {
-		if t, ok := op.Object.(*Token); ok && op.Verb == Delete && Get[*Revocation](v, t.AccessorID) == nil && v.Len(KindRevocation) < maxRevocations/2 {
+		if t, ok := op.Object.(*Token); ok && op.Verb == Delete && Get[*Revocation](v, t.AccessorID) == nil && v.Len(KindRevocation) < maxRevocations/4 {
 			record.Ops = append(record.Ops, Op{Verb: Import, Object: &Revocation{AccessorID: t.AccessorID, Until: now + revocationPeriod}})
 		}
 	}

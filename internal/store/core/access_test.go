@@ -158,6 +158,9 @@ func TestNoStaleReadBeforeTheLogIsReplayed(t *testing.T) {
 	if _, err := m.Identify(m.ctx, who, true); !errors.Is(err, ErrNoLeader) {
 		t.Errorf("during the replay: got %v, want ErrNoLeader", err)
 	}
+	if _, err := m.Range(m.ctx, m.anon, RangeRequest{Serializable: true}); !errors.Is(err, ErrNoLeader) {
+		t.Errorf("a range during the replay: got %v, want ErrNoLeader", err)
+	}
 	_, err := m.Identify(m.ctx, m.system, true)
 	must(t, err)
 	m.tokenWith("next")

@@ -1,7 +1,6 @@
 package core
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"log/slog"
@@ -370,13 +369,13 @@ func (b *base) checkRead(ctx context.Context, serializable bool) error {
 // read runs f on the current state machine. If the auth store changes while f runs, read discards
 // the result and runs f again.
 func (b *base) read(who policy.Principal, f func(m *state.Machine, who policy.Principal) error) error {
-	if err := cmp.Or(b.trust.checkReplayed(who, b.replog), b.CheckTrust(who)); err != nil {
+	if err := b.CheckTrust(who); err != nil {
 		return err
 	}
 	return b.readStale(who, f)
 }
 
-// readStale is like read, but does not check that the revocations are current.
+// readStale is like read, but skips CheckTrust.
 func (b *base) readStale(who policy.Principal, f func(m *state.Machine, who policy.Principal) error) error {
 	for attempt := 1; ; attempt++ {
 		g := b.acquire()

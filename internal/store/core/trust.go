@@ -40,22 +40,18 @@ func (b *base) TrustIsStale() bool {
 	return at == nil || b.clock().Sub(*at) > b.trust.limit
 }
 
-// CheckTrust rejects clients that authenticate with a certificate while trust is stale. Writes do
-// not need this check, because Apply checks for revocations.
-func (b *base) CheckTrust(who policy.Principal) error {
-	if b.TrustIsStale() && who.NeedsCurrentRevocations() {
-		return errStaleTrust
-	}
-	return nil
-}
-
 var errReplaying = ErrNoLeader.WithHint("this member is still replaying its log; try again, or try another member")
 
-// checkReplayed rejects clients while the state is older than it was before a restart, because the
-// state then lacks revocations that this member had already enforced.
-func (t *trust) checkReplayed(who policy.Principal, log LogReader) error {
-	if !who.IsAdmin() && who.Kind() != policy.Member && log.Backlog().Applied < t.stored {
+// CheckTrust rejects clients that authenticate with a certificate while trust is stale. It rejects
+// all clients except admins while the log is replayed, because the state then lacks revocations that
+// this member has enforced before. Writes do not need this check, because Apply checks for
+// revocations.
+func (b *base) CheckTrust(who policy.Principal) error {
+	switch {
+	case !who.IsAdmin() && who.Kind() != policy.Member && b.replog.Backlog().Applied < b.trust.stored:
 		return errReplaying
+	case b.TrustIsStale() && who.NeedsCurrentRevocations():
+		return errStaleTrust
 	}
 	return nil
 }
