@@ -67,6 +67,18 @@ func (s *Store) forcedUntil(applied uint64) uint64 {
 	return commit
 }
 
+func (r *Replica) noteForceApplied() {
+	if until := r.peers.forcedUntil.Load(); until != 0 && r.member.applied >= until {
+		r.peers.forcedUntil.Store(0)
+	}
+}
+
+// replaysForce reports whether this member has yet to learn which peers it has removed by force. A
+// stalled member needs its peers to get any further.
+func (t *transport) replaysForce() bool {
+	return t.forcedUntil.Load() != 0 && !t.r.repair.stalled.Load()
+}
+
 // Position describes the end of a log.
 type Position struct {
 	Epoch       uint64 // number of times a new cluster was forced, as far as this member knows

@@ -1,8 +1,14 @@
 package replica
 
 import (
+	"context"
 	"errors"
+	"net"
+	"sync/atomic"
 	"testing"
+	"testing/synctest"
+
+	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
 // TestEpoch: the member that goes on alone had not heard yet that another one had joined. That one comes back as the leader of a majority
@@ -139,4 +145,33 @@ func TestForcedMemberIgnoresRemovalDuringReplay(t *testing.T) {
 	if err := sole.kill(); !errors.Is(err, ErrRemoved) {
 		t.Errorf("the member exited with %v, want %v", err, ErrRemoved)
 	}
+}
+
+// The forced member may be a clone, and its previous peers may be production.
+func TestForcedMemberDialsNoRemovedPeer(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 3)
+		c.put(c.leader(1, 2, 3), "a")
+		c.converge(1, 2, 3)
+		for _, n := range c.nodes {
+			testkit.Check(t, n.kill())
+		}
+		var dials atomic.Int32
+		sole, replay := c.nodes[1], make(chan struct{})
+		sole.hook = func(string) { <-replay }
+		c.opened = func(s *Store) {
+			testkit.Check(t, s.Force([]Change{ledgerChange(Remove, Peer{ID: 2}), ledgerChange(Remove, Peer{ID: 3})}))
+			sole.opts.Dial = func(context.Context, uint64, string) (net.Conn, error) {
+				dials.Add(1)
+				return nil, errors.New("unreachable")
+			}
+		}
+		testkit.Check(t, c.restart(sole, sole.fs))
+		synctest.Wait()
+		close(replay)
+		c.put(c.leader(1), "alone")
+		if n := dials.Load(); n > 0 {
+			t.Errorf("the forced member has dialed its previous peers %d times", n)
+		}
+	})
 }

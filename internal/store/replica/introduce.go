@@ -220,7 +220,7 @@ func (s *Store) probe(conn net.Conn) verdict {
 func (t *transport) haltOnFatalVerdict(peer uint64, v verdict) {
 	switch v {
 	case refusedRemoved:
-		if t.forcedUntil.Load() != 0 && !t.r.repair.stalled.Load() {
+		if t.replaysForce() {
 			return // the peer repeats its verdict at the next dial
 		}
 		t.mu.Lock()

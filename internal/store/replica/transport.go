@@ -195,6 +195,10 @@ func (p *peer) dialNow() { wait.Signal(p.kick) }
 func (t *transport) maintainLink(ctx context.Context, p *peer) {
 	backoff, failures := wait.Backoff{First: minBackoff, Limit: maxBackoff}, 0
 	for ctx.Err() == nil {
+		// This member may be a copy. A dial would then make the original cluster's members exit.
+		if !t.awaitForce(ctx, p) {
+			return
+		}
 		l, err := t.dialPeer(ctx, p)
 		if err == nil {
 			t.logState(p, "connected")
@@ -234,6 +238,20 @@ func (t *transport) maintainLink(ctx context.Context, p *peer) {
 			failures++
 		}
 	}
+}
+
+// awaitForce waits until a forced member knows its peers, and reports whether p is still one of them.
+func (t *transport) awaitForce(ctx context.Context, p *peer) bool {
+	for t.replaysForce() {
+		select {
+		case <-ctx.Done():
+			return false
+		case <-t.r.o.Clock.After(minBackoff):
+		}
+	}
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return !p.leaving
 }
 
 // logState logs the state of a peer's link if it has changed.

@@ -312,9 +312,7 @@ func (r *Replica) handleApplied(a *applied) error {
 			r.logger.Info("configuration changed", "configuration", fmt.Sprintf("voters %x, learners %x", r.member.conf.GetVoters(), r.member.conf.GetLearners()))
 		}
 	}
-	if until := r.peers.forcedUntil.Load(); until != 0 && r.member.applied >= until {
-		r.peers.forcedUntil.Store(0)
-	}
+	r.noteForceApplied()
 	r.log.setSnapshot(r.member.applied, r.member.conf)
 	if changed {
 		r.publish() // which requests this member serves depends on whether it is a voter
@@ -344,6 +342,7 @@ func (r *Replica) everyTick() {
 	r.proposeConfs()
 	r.watchDisk()
 	r.storeCommit()
+	r.noteForceApplied() // a received state can replace the replay
 	r.followReceivers()
 	r.publish()
 	if r.log.outdated() {
