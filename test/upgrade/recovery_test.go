@@ -61,6 +61,16 @@ func restore(t *testing.T, s *Server, w Way, r *Record, from string, flags ...st
 	check(t, s.Open(w, r))
 }
 
+// compareRestored is like compare for a cluster that may have lost writes, and has therefore
+// advanced its auth revision.
+func compareRestored(t *testing.T, s *Server, r *Record) {
+	t.Helper()
+	for i, q := range r.Questions {
+		r.Questions[i].Answer = lasting(q.Answer, []string{"authRevision"})
+	}
+	compare(t, s, r)
+}
+
 // TestGoldenBackup restores the manual backup of each mode.
 func TestGoldenBackup(t *testing.T) {
 	t.Parallel()
@@ -68,7 +78,7 @@ func TestGoldenBackup(t *testing.T) {
 		eachRecovery(t, w.Name, func(t *testing.T, format string) {
 			s, r := open(t, format, w.Name+"-recovery", time.Minute)
 			restore(t, s, w, &r, manualFile)
-			compare(t, s, &Record{Questions: r.at(momentManual).Questions})
+			compareRestored(t, s, &Record{Questions: r.at(momentManual).Questions})
 		})
 	}
 }
@@ -79,19 +89,19 @@ func TestGoldenSchedule(t *testing.T) {
 	eachRecovery(t, "newest", func(t *testing.T, format string) {
 		s, r := open(t, format, "server-recovery", time.Minute)
 		restore(t, s, serverWay(), &r, scheduleDir)
-		compare(t, s, &Record{Questions: r.at(momentLast).Questions})
+		compareRestored(t, s, &Record{Questions: r.at(momentLast).Questions})
 	})
 	eachRecovery(t, "time", func(t *testing.T, format string) {
 		s, r := open(t, format, "server-recovery", time.Minute)
 		m := r.at(momentStandby)
 		restore(t, s, serverWay(), &r, scheduleDir, "--at", m.Time.Format(time.RFC3339))
-		compare(t, s, carriedOver(m, r.at(momentLast)))
+		compareRestored(t, s, carriedOver(m, r.at(momentLast)))
 	})
 	eachRecovery(t, "revision", func(t *testing.T, format string) {
 		s, r := open(t, format, "server-recovery", time.Minute)
 		m := r.at(momentManual)
 		restore(t, s, serverWay(), &r, scheduleDir, "--at", fmt.Sprint(m.Revision))
-		compare(t, s, &Record{Questions: slices.DeleteFunc(m.Questions, aboutCertificates)})
+		compareRestored(t, s, &Record{Questions: slices.DeleteFunc(m.Questions, aboutCertificates)})
 	})
 }
 
@@ -127,10 +137,10 @@ func TestGoldenScheduleContinues(t *testing.T) {
 		check(t, awaitCovered(s.Host, s.skew))
 
 		restore(t, s, w, &r, scheduleDir)
-		compare(t, s, &g.record)
+		compareRestored(t, s, &g.record)
 		m := r.at(momentStandby)
 		restore(t, s, w, &r, scheduleDir, "--at", m.Time.Format(time.RFC3339))
-		compare(t, s, carriedOver(m, r.at(momentLast)))
+		compareRestored(t, s, carriedOver(m, r.at(momentLast)))
 	})
 }
 
@@ -154,7 +164,7 @@ func TestGoldenStandby(t *testing.T) {
 		standby := startStandby(t, s)
 		standby.Retry("follow", "status", "--data-dir", standby.DataDir)
 		takeOver(t, standby, s, "--lost")
-		compare(t, standby, &Record{Questions: r.at(momentStandby).Questions})
+		compareRestored(t, standby, &Record{Questions: r.at(momentStandby).Questions})
 		check(t, (&golden{Server: standby}).change("after the failover"))
 	})
 }
