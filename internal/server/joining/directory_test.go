@@ -34,6 +34,9 @@ func TestReplaceDeadDisk(t *testing.T) {
 	held := one.CARows(inprocess.Context(t), fmt.Sprintf("of/%016x/", before.ID))
 	last.Stop()
 	inprocess.Put(t, one.Client(), "k", "v2")
+	testkit.Until(t, "the status shows the lost connection", func() bool { // it is up to a tick old
+		return !slices.ContainsFunc(one.Node.Replica.Status().Peers, func(p replica.PeerStatus) bool { return p.ID == before.ID && !p.ActiveSince.IsZero() })
+	})
 	testkit.Check(t, os.RemoveAll(last.Config.DataDir))
 	last.Config.Join = one.JoinToken()
 	last.Start()
