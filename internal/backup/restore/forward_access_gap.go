@@ -2,7 +2,6 @@ package restore
 
 import (
 	"slices"
-	"time"
 
 	"holdfast.dev/holdfast/internal/store/access"
 	"holdfast.dev/holdfast/internal/store/state"
@@ -52,9 +51,6 @@ func (l *Carryover) assumeAccess(ch *access.Change, now int64) error {
 	return nil
 }
 
-// assumedRevocation is the period of the revocation record for a token that was created in a gap.
-const assumedRevocation = 365 * 24 * time.Hour
-
 // assume applies op as if its conditions held.
 func (s *accessStep) assume(op access.Op, now int64) {
 	if op.Object == nil {
@@ -64,10 +60,10 @@ func (s *accessStep) assume(op access.Op, now int64) {
 	exists := lookUp(s.after, id) != nil
 	switch op.Verb {
 	case access.Delete, access.Logout:
-		if !exists && id.kind == access.KindToken && op.Verb == access.Delete {
-			op = access.Op{Verb: access.Import, Object: &access.Revocation{AccessorID: id.key, Until: now + assumedRevocation.Milliseconds()}}
-		}
 		s.apply(now, op)
+		if record := s.after.MissingRevocations(&access.Change{Ops: []access.Op{op}}, now); len(record.Ops) > 0 {
+			s.apply(now, record.Ops...) // the token may have been created in the gap
+		}
 	case access.Import:
 		s.apply(now, op)
 	case access.Bootstrap:

@@ -69,12 +69,7 @@ const (
 	MaxObjectBytes = 2 << 20   // encoded size of one object
 	MaxStoreBytes  = 256 << 20 // encoded size of all objects
 
-	maxRevocations  = 200_000
 	maxExpiredPerOp = 4096
-
-	day                   = 24 * 60 * 60 * 1000
-	revocationPeriod      = 365 * day
-	loginRevocationPeriod = 7 * day // workloads log in and out at a high rate
 )
 
 // Errors of a change. Their hints identify the object.
@@ -244,9 +239,7 @@ func (e *editor) load(o, old Object) (Object, *fault.Error) {
 		if o.ExpiredAt(e.now) {
 			return nil, nil
 		}
-		// A new token may reuse the accessor ID of a deleted token, whose secret must stay revoked.
-		live := Get[*Token](e.before, o.AccessorID)
-		if Get[*Revocation](e.View, o.AccessorID) != nil && (live == nil || live.SecretID != o.SecretID) {
+		if Get[*Revocation](e.View, o.AccessorID) != nil && !e.before.contains(o) {
 			e.Revoked++
 			return nil, nil
 		}
@@ -379,39 +372,6 @@ func (e *editor) delete(o Object) {
 		}
 	}
 	e.remove(o)
-}
-
-// revoke records that t is being deleted. Half of the records are reserved for tokens that no login
-// created.
-func (e *editor) revoke(t *Token) {
-	period, limit := int64(revocationPeriod), maxRevocations
-	if t.AuthMethod != "" {
-		period, limit = loginRevocationPeriod, maxRevocations/2
-	}
-	if t.ExpiredAt(e.now) || e.View.Len(KindRevocation) >= limit {
-		return
-	}
-	r := &Revocation{AccessorID: t.AccessorID, Until: e.now + period}
-	if t.Expires != 0 {
-		r.Until = min(r.Until, t.Expires)
-	}
-	if earlier := Get[*Revocation](e.View, t.AccessorID); earlier != nil {
-		r.Until = max(r.Until, earlier.Until)
-	}
-	e.store(r, nil)
-}
-
-// MissingRevocations returns the change that records the tokens that ch has deleted although they did
-// not exist. A Consul snapshot may have removed such a token, and another snapshot would bring it
-// back. v is the result of ch. Delete cannot write these records, because earlier releases must get
-// the same result from it. The records leave room for those of logouts.
-func (v *View) MissingRevocations(ch *Change, now int64) (record Change) {
-	for _, op := range ch.Ops {
-		if t, ok := op.Object.(*Token); ok && op.Verb == Delete && Get[*Revocation](v, t.AccessorID) == nil && v.Len(KindRevocation) < maxRevocations/4 {
-			record.Ops = append(record.Ops, Op{Verb: Import, Object: &Revocation{AccessorID: t.AccessorID, Until: now + revocationPeriod}})
-		}
-	}
-	return record
 }
 
 func (e *editor) expire() {

@@ -93,7 +93,7 @@ func (c *Copies) MayRestoreConsul(ctx context.Context, who policy.Principal) err
 
 // RestoreConsul atomically replaces all KV entries, the catalog and the sessions with the contents
 // of r, and the ACL objects if r has any. It returns the number of tokens that were not restored
-// because they have been deleted in this cluster.
+// because they have been deleted in this cluster. It may remove such tokens from r.
 func (c *Copies) RestoreConsul(ctx context.Context, who policy.Principal, r *state.ConsulRestore) (revoked int, err error) {
 	if err := c.MayRestoreConsul(ctx, who); err != nil {
 		return 0, err
@@ -107,6 +107,7 @@ func (c *Copies) RestoreConsul(ctx context.Context, who policy.Principal, r *sta
 			return 0, err
 		}
 		subject += ", and all ACL objects"
+		revoked = c.accessView().OmitOverflowed(r.ACLs)
 	}
 	if state.Size(r) > limits.FirstMaxRequest {
 		return 0, errRestoreLarge
@@ -121,5 +122,5 @@ func (c *Copies) RestoreConsul(ctx context.Context, who policy.Principal, r *sta
 	for _, f := range out.Failures {
 		return 0, errRestoreRefused.WithHint("snapshot entry %d: %s", f.Op+1, f.What)
 	}
-	return out.Revoked, c.outlastProofs(ctx) // the restore may have ended sessions
+	return revoked + out.Revoked, c.outlastProofs(ctx) // the restore may have ended sessions
 }
