@@ -7,6 +7,8 @@ import (
 	"sync"
 
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
@@ -24,9 +26,9 @@ const watchService = "etcdserverpb.Watch"
 const noWatchID = -1
 
 // Reasons for rejecting a watch, which etcd sends as plain text.
-const (
-	reasonDuplicateID = "mvcc: duplicate watch ID provided on the WatchStream"
-	reasonEmptyRange  = "mvcc: watcher range is empty"
+var (
+	errDuplicateWatchID = errors.New("mvcc: duplicate watch ID provided on the WatchStream")
+	errEmptyWatchRange  = errors.New("mvcc: watcher range is empty")
 )
 
 func (a *API) watchServiceDesc() *grpc.ServiceDesc {
@@ -151,8 +153,9 @@ func (s *watchSession) requests(ctx context.Context) error {
 	}
 }
 
-// create starts a watch and responds to the client. It returns only stream errors. Errors in the
-// request are reported in the response.
+// create starts a watch and responds to the client. Errors in the request are reported in the
+// response. If this member is unavailable, create ends the stream instead, because a client resumes
+// the watches of a broken stream but never a canceled watch.
 func (s *watchSession) create(ctx context.Context, r *pb.WatchCreateRequest) error {
 	key := r.Key
 	if len(key) == 0 {
@@ -161,22 +164,25 @@ func (s *watchSession) create(ctx context.Context, r *pb.WatchCreateRequest) err
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	h := s.a.header()
-	w, reason := s.startLocked(ctx, r, key, h.revision)
-	if reason != "" {
-		return s.ss.SendMsg(&watchResponse{header: h, id: noWatchID, created: true, canceled: true, cancelReason: reason})
+	w, err := s.startLocked(ctx, r, key, h.revision)
+	switch {
+	case status.Code(err) == codes.Unavailable:
+		return err
+	case err != nil:
+		return s.ss.SendMsg(&watchResponse{header: h, id: noWatchID, created: true, canceled: true, cancelReason: err.Error()})
 	}
 	return s.ss.SendMsg(&watchResponse{header: h, id: w.id, created: true})
 }
 
 // startLocked starts a watch. Unless the request has a start revision, the watch begins after the
-// revision given by now. If the watch is rejected, startLocked returns the reason to send to the
+// revision given by now. If the watch is rejected, startLocked returns the error to send to the
 // client.
-func (s *watchSession) startLocked(ctx context.Context, r *pb.WatchCreateRequest, key []byte, now int64) (*clientWatch, string) {
+func (s *watchSession) startLocked(ctx context.Context, r *pb.WatchCreateRequest, key []byte, now int64) (*clientWatch, error) {
 	if r.StartRevision < 0 {
-		return nil, rpctypes.ErrCompacted.Error()
+		return nil, rpctypes.ErrCompacted
 	}
 	if err := s.openLocked(ctx); err != nil {
-		return nil, s.a.clientError(s.name, err).Error()
+		return nil, s.a.clientError(s.name, err)
 	}
 	req := watch.Request{Span: spanOf(key, r.RangeEnd), StartRevision: r.StartRevision, PrevKV: r.PrevKv, ProgressNotify: r.ProgressNotify}
 	// etcd sends each new revision in its own message. kube-apiserver, which always requests
@@ -189,7 +195,7 @@ func (s *watchSession) startLocked(ctx context.Context, r *pb.WatchCreateRequest
 		req.StartRevision = now + 1
 	}
 	if req.Span.Empty() {
-		return nil, reasonEmptyRange
+		return nil, errEmptyWatchRange
 	}
 	for _, f := range r.Filters {
 		switch f {
@@ -206,20 +212,20 @@ func (s *watchSession) startLocked(ctx context.Context, r *pb.WatchCreateRequest
 		}
 		id = s.nextID
 	} else if s.byID[id] != nil {
-		return nil, reasonDuplicateID
+		return nil, errDuplicateWatchID
 	}
 	s.nextInner++
 	req.ID = s.nextInner
 	inner, err := s.stream.Watch(req)
 	if err != nil {
-		return nil, s.a.clientError(s.name, err).Error()
+		return nil, s.a.clientError(s.name, err)
 	}
 	if r.WatchId == 0 {
 		s.nextID++
 	}
 	w := &clientWatch{id: id, inner: inner, prevKV: r.PrevKv, fragment: r.Fragment}
 	s.byID[id], s.byInner[inner] = w, w
-	return w, ""
+	return w, nil
 }
 
 // openLocked ensures that core's stream belongs to the current caller. It identifies the caller

@@ -6,10 +6,15 @@ import (
 	"crypto/rand"
 	"fmt"
 	"testing"
+	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
 
+	"holdfast.dev/holdfast/internal/security/policy"
+	"holdfast.dev/holdfast/internal/store/core"
 	"holdfast.dev/holdfast/internal/store/mvcc"
 	"holdfast.dev/holdfast/internal/store/state"
 	"holdfast.dev/holdfast/internal/store/storage"
@@ -56,6 +61,20 @@ func TestProgressBesideACreation(t *testing.T) {
 	must(t, s.deliver(stream, progress(), s.nextInner)) // progress was requested again
 	if len(out.sent) != 2 || out.sent[1].id != noWatchID {
 		t.Errorf("the client asked for progress and is not told: %d responses", len(out.sent))
+	}
+}
+
+// TestUnavailableMemberEndsTheWatchStream checks that the watch is not canceled, which clients
+// treat as final.
+func TestUnavailableMemberEndsTheWatchStream(t *testing.T) {
+	m := startMember(t, memberOptions{core: func(o *core.Options) { o.StaleTrust = time.Minute }})
+	who := policy.NewHolder("app", policy.Certificate{Issuer: "aa", Serial: "1"}, policy.RoleClient, true)
+	m.who.Store(&who)
+	stream, err := pb.NewWatchClient(m.client().ActiveConnection()).Watch(t.Context())
+	must(t, err)
+	must(t, stream.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: &pb.WatchCreateRequest{Key: []byte("k")}}}))
+	if resp, err := stream.Recv(); status.Code(err) != codes.Unavailable {
+		t.Errorf("got %v, %v; want the code Unavailable", resp, err)
 	}
 }
 

@@ -11,7 +11,9 @@ import (
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/store/access"
 	"holdfast.dev/holdfast/internal/store/catalog"
+	"holdfast.dev/holdfast/internal/store/mvcc"
 	"holdfast.dev/holdfast/internal/store/state"
+	"holdfast.dev/holdfast/internal/store/storage"
 	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
@@ -149,23 +151,47 @@ func TestStaleReadWithUnknownTokenDoesNotAwaitLeader(t *testing.T) {
 	must(t, err)
 }
 
-func TestNoStaleReadBeforeTheLogIsReplayed(t *testing.T) {
+func TestUnappliedEntriesBlockRevocableClients(t *testing.T) {
 	t.Parallel()
-	m := start(t, nil)
-	who := m.tokenWith("reader", prefixRule(policy.Key, "", policy.AllowRead))
-	m.loop.status.Committed = m.loop.Backlog().Applied + 1
-	m.Attach(m.loop, m.loop)
-	if _, err := m.Identify(m.ctx, who, true); !errors.Is(err, ErrNoLeader) {
-		t.Errorf("during the replay: got %v, want ErrNoLeader", err)
+	for name, c := range map[string]struct {
+		begin, end func(*member)
+		want       error
+	}{
+		"replay": {
+			begin: func(m *member) {
+				m.loop.status.Committed = m.loop.Backlog().Applied + 1
+				m.Attach(m.loop, m.loop)
+			},
+			end:  func(m *member) { m.tokenWith("next") },
+			want: ErrNoLeader,
+		},
+		"corrupt state": {
+			begin: func(m *member) { m.loop.set(func() { m.loop.status.Stalled = true }); m.pass(time.Second) },
+			end:   func(m *member) { m.loop.set(func() { m.loop.status.Stalled = false }); m.pass(time.Second) },
+			want:  errStateCorrupt,
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			m := start(t, nil)
+			reader := m.tokenWith("reader", prefixRule(policy.Key, "", policy.AllowRead))
+			remote := policy.NewHolder("ann", policy.Certificate{Issuer: "aa", Serial: "1"}, policy.RoleAdmin, false)
+			local := policy.NewHolder("root", policy.Certificate{}, policy.RoleAdmin, false)
+			read := func(who policy.Principal) error {
+				_, err := m.Range(m.ctx, who, RangeRequest{Space: mvcc.SpaceEtcd, Query: mvcc.Query{Span: storage.Span{Start: []byte("k")}}, Serializable: true})
+				return err
+			}
+			c.begin(m)
+			_, err := m.Identify(m.ctx, reader, true)
+			want(t, err, c.want)
+			want(t, read(m.anon), c.want)
+			want(t, read(remote), c.want)
+			must(t, errors.Join(read(local), read(m.system), m.control(remote, policy.StatusRead, "")))
+			c.end(m)
+			_, err = m.Identify(m.ctx, reader, true)
+			must(t, errors.Join(err, read(m.anon), read(remote)))
+		})
 	}
-	if _, err := m.Range(m.ctx, m.anon, RangeRequest{Serializable: true}); !errors.Is(err, ErrNoLeader) {
-		t.Errorf("a range during the replay: got %v, want ErrNoLeader", err)
-	}
-	_, err := m.Identify(m.ctx, m.system, true)
-	must(t, err)
-	m.tokenWith("next")
-	_, err = m.Identify(m.ctx, who, true)
-	must(t, err)
 }
 
 func TestDeletingAnAbsentTokenKeepsASnapshotFromRestoringIt(t *testing.T) {
@@ -176,6 +202,21 @@ func TestDeletingAnAbsentTokenKeepsASnapshotFromRestoringIt(t *testing.T) {
 	m.changeAccess(access.Import, token)
 	if m.accessView().TokenBySecret(token.SecretID) != nil {
 		t.Error("the deleted token has returned")
+	}
+}
+
+func TestSnapshotRestoresNoAbsentTokenAfterAnOverflow(t *testing.T) {
+	t.Parallel()
+	m := start(t, nil)
+	kept, absent := &access.Token{AccessorID: "kept", SecretID: "1"}, &access.Token{AccessorID: "absent", SecretID: "2"}
+	m.changeAccess(access.Create, kept)
+	m.changeAccess(access.Import, &access.Revocation{AccessorID: "overflow", Until: m.time.Now().Add(time.Hour).UnixMilli()})
+	revoked, err := m.Copies.RestoreConsul(m.ctx, m.system, &state.ConsulRestore{ACLs: &access.Change{Ops: []access.Op{
+		{Verb: access.Clear}, {Verb: access.Import, Object: kept}, {Verb: access.Import, Object: absent},
+	}}})
+	must(t, err)
+	if v := m.accessView(); revoked != 1 || v.TokenBySecret("1") == nil || v.TokenBySecret("2") != nil {
+		t.Errorf("%d tokens were reported as deleted, and the store has %v", revoked, access.All[*access.Token](v))
 	}
 }
 

@@ -42,13 +42,21 @@ func (b *base) TrustIsStale() bool {
 
 var errReplaying = ErrNoLeader.WithHint("this member is still replaying its log; try again, or try another member")
 
-// CheckTrust rejects clients that authenticate with a certificate while trust is stale. It rejects
-// all clients except admins while the log is replayed, because the state then lacks revocations that
-// this member has enforced before. Writes do not need this check, because Apply checks for
-// revocations.
+// CheckTrust rejects clients while this member may lack a revocation that applies to them. Writes do
+// not need this check, because Apply checks for revocations.
+//
+// A member that is replaying its log, or cannot apply it, has revocations that its state lacks. It
+// serves only other members and local admins. Stale trust means only that there may be such
+// revocations, so admins with a certificate are served too.
 func (b *base) CheckTrust(who policy.Principal) error {
+	if _, remote := who.Certificate(); who.Kind() == policy.Member || who.IsAdmin() && !remote {
+		return nil
+	}
+	if err := b.checkState(); err != nil {
+		return err
+	}
 	switch {
-	case !who.IsAdmin() && who.Kind() != policy.Member && b.replog.Backlog().Applied < b.trust.stored:
+	case b.replog.Backlog().Applied < b.trust.stored:
 		return errReplaying
 	case b.TrustIsStale() && who.NeedsCurrentRevocations():
 		return errStaleTrust

@@ -37,7 +37,7 @@ import (
 //
 // The member keeps running during the repair as long as entries can be applied to the corrupt
 // state. Otherwise the applier stalls: entries are still written to the log and count toward the
-// quorum, but the member serves no linearizable reads or writes.
+// quorum, but the member serves no reads or writes.
 
 // methodState asks a member for its complete state, at or after the index in the payload. The call
 // returns once the state is installed.
@@ -144,7 +144,7 @@ func (r *Replica) stall(err error) bool {
 	if !errors.Is(err, storage.ErrCorrupt) || r.repair.lastStall.Swap(at) == at || !r.Repair(err, true) {
 		return false
 	}
-	r.logger.Warn("cannot apply entries to the corrupt state; this member will not serve linearizable reads or writes until the state is replaced", "entry", at)
+	r.logger.Warn("cannot apply entries to the corrupt state; this member will not serve reads or writes until the state is replaced", "entry", at)
 	r.repair.stalled.Store(true)
 	return true
 }

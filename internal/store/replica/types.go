@@ -196,7 +196,7 @@ type Status struct {
 	AckedTerm     uint64
 	RepairSince   time.Time // when the repair of a corrupt state began; zero if no repair is in progress
 	RepairWaits   string    // why no peer has sent a new state yet; empty during the first request
-	Stalled       bool      // entries cannot be applied, so no linearizable reads or writes are served
+	Stalled       bool      // entries cannot be applied, so clients are not served
 	Disk          DiskStatus
 	Peers         []PeerStatus
 	Counters      Counters
