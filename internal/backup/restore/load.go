@@ -162,8 +162,9 @@ func (s *Source) Load(ctx context.Context, e *storage.Engine) (*Loaded, error) {
 	return l, nil
 }
 
-// Verify reads and verifies the files that Load would read, without storing
-// anything. The result describes later files only in Unreadable. rows receives the rows of the full backup and the later writes.
+// Verify reads and verifies the files that Load would read, without storing anything. The result
+// describes later files only in Unreadable. rows receives the rows of the full backup and the later
+// writes.
 func (s *Source) Verify(ctx context.Context, rows *mvcc.Picker) (*Loaded, error) {
 	l, err := s.loadBase(ctx, func(r io.Reader) (state.SnapshotInfo, error) {
 		rows.Reset() // an unusable file may have been read first

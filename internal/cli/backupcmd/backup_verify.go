@@ -27,8 +27,8 @@ file is signed by the cluster, and that no file is missing or corrupt. No files
 are written.
 
 For scheduled backups, the command reads the latest full backup before the point
-in time and all backups that follow, because a restore carries over their
-revocations. To find earlier gaps, use "holdfast backup list".`,
+in time, and the later backups from which a restore carries over revocations.
+To find earlier gaps, use "holdfast backup list".`,
 		Example: `  holdfast backup verify s3://backups/production --code-file code
   holdfast backup verify /mnt/backups --at "yesterday 14:00" --code-file code`,
 		RunE: func(cmd *cobra.Command, args []string) error {

@@ -184,8 +184,8 @@ func printRestored(w io.Writer, c *config.Config, r *rebuild.Restored) {
 	printDifferences(w, c, r)
 }
 
-const uncertainWarning = `WARNING: the backups of a successor or another history differ as follows, and the differences were NOT carried over.
-That history may just never have had the restored user, password or key. Repeat only the changes that an admin has really made there:`
+const uncertainWarning = `WARNING: these differences in the backups of a successor or another history were NOT carried over, so the restored access remains valid.
+The backups do not show whether an admin made each change, or whether that history never had the access. Repeat the changes that an admin has made:`
 
 const agentTLSWarning = `
 WARNING: the cluster had migrated to TLS, and backups do not contain the agents' keys (docs/cluster/consul-tls.md):
