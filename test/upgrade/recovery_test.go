@@ -8,6 +8,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -61,14 +62,29 @@ func restore(t *testing.T, s *Server, w Way, r *Record, from string, flags ...st
 	check(t, s.Open(w, r))
 }
 
-// compareRestored is like compare for a cluster that may have lost writes, and has therefore
+// compareRestored is like compare for a cluster that may have lost writes, and must therefore have
 // advanced its auth revision.
 func compareRestored(t *testing.T, s *Server, r *Record) {
 	t.Helper()
 	for i, q := range r.Questions {
+		if before := authRevision(q.Answer); before > 0 {
+			have, err := s.once(q)
+			check(t, err)
+			if after := authRevision(have.Answer); after <= before {
+				t.Errorf("the auth revision is %d, want more than %d", after, before)
+			}
+		}
 		r.Questions[i].Answer = lasting(q.Answer, []string{"authRevision"})
 	}
 	compare(t, s, r)
+}
+
+// authRevision returns the auth revision in a response, or 0 if it has none.
+func authRevision(answer any) uint64 {
+	fields, _ := answer.(map[string]any)
+	text, _ := fields["authRevision"].(string)
+	revision, _ := strconv.ParseUint(text, 10, 64)
+	return revision
 }
 
 // TestGoldenBackup restores the manual backup of each mode.
