@@ -74,8 +74,6 @@ func (c *call) putBindingRule() (any, error) {
 	return bindingRuleOf(rule), nil
 }
 
-func (c *call) deleteBindingRule() (any, error) { return c.remove(access.KindBindingRule) }
-
 // checkBindingRule evaluates r with a sample value for each claim that its auth method maps.
 func (c *call) checkBindingRule(r *access.BindingRule) error {
 	stored := access.Get[*access.AuthMethod](c.view, r.AuthMethod)

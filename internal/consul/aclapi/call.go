@@ -10,6 +10,7 @@ import (
 	"io"
 	"net/http"
 	"net/url"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -183,15 +184,16 @@ func (c *call) respond(v any) (Response, error) {
 	return Response{Status: http.StatusOK, Header: c.header, Body: b.Bytes()}, nil
 }
 
-// apply commits one operation, and sets c.view to its result. It returns the stored object, if any.
-func (c *call) apply(op access.Op) (access.Object, error) {
-	result, err := c.core.Access.Change(c.ctx, c.who, access.Change{Datacenter: c.o.Datacenter, Ops: []access.Op{op}})
+// apply commits operations on one kind of object, and sets c.view to their result. It returns the
+// object that the first operation has stored, if any.
+func (c *call) apply(ops ...access.Op) (access.Object, error) {
+	result, err := c.core.Access.Change(c.ctx, c.who, access.Change{Datacenter: c.o.Datacenter, Ops: ops})
 	switch {
 	case err == nil:
 		c.view = result.View
 		return result.Objects[0], nil
 	case errors.Is(err, access.ErrNotFound):
-		return nil, missing(op.Object.Kind())
+		return nil, missing(ops[0].Object.Kind())
 	case errors.Is(err, access.ErrChanged):
 		return nil, refuse(http.StatusConflict, "%s", fault.From(err).Hint)
 	case errors.Is(err, access.ErrInvalid), errors.Is(err, access.ErrExists):
@@ -244,13 +246,30 @@ func find[T storedObject](c *call) (o T, err error) {
 	return o, missing(o.Kind())
 }
 
-// remove deletes the object that the path names, if it exists.
-func (c *call) remove(kind access.Kind) (any, error) {
+// remove deletes the object that the path names, in any letter case. As in Consul, it succeeds if
+// there is no such object, but not if the ID is malformed.
+func remove[T storedObject](c *call) (any, error) {
+	var none T
+	kind, keys := none.Kind(), []string{c.name}
 	if c.name == "" {
 		return nil, badRequest("Missing %s ID or name", kind)
 	}
+	if access.Get[T](c.view, c.name) == none {
+		if kind != access.KindAuthMethod && !uuidSyntax.MatchString(c.name) {
+			return nil, invalid("Invalid %s ID: not a valid UUID", kind)
+		}
+		// The deletion of an absent token is recorded, and a snapshot may have it in lower case.
+		keys = append(keys, strings.ToLower(c.name))
+		for _, o := range access.Select(c.view, func(o T) bool { return strings.EqualFold(o.Key(), c.name) }) {
+			keys = append(keys, o.Key())
+		}
+	}
+	var ops []access.Op
+	for _, key := range slices.Compact(slices.Sorted(slices.Values(keys))) {
+		ops = append(ops, access.Op{Verb: access.Delete, Object: access.Named(kind, key)})
+	}
 	before := c.view
-	_, err := c.apply(access.Op{Verb: access.Delete, Object: access.Named(kind, c.name)})
+	_, err := c.apply(ops...)
 	switch {
 	case err != nil:
 	case kind == access.KindToken:

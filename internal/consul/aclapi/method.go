@@ -97,8 +97,6 @@ func unsupportedType(name string) error {
 	return fmt.Errorf("the type %.32q is not supported; Holdfast supports only the type jwt, which also accepts Kubernetes service account tokens", name)
 }
 
-func (c *call) deleteMethod() (any, error) { return c.remove(access.KindAuthMethod) }
-
 // jwtMethod is the parsed Config of an auth method. It is immutable.
 type jwtMethod struct {
 	trust         *idtoken.Trust

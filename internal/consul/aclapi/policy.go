@@ -62,8 +62,6 @@ func (c *call) putPolicy() (any, error) {
 	return policyOf(p), nil
 }
 
-func (c *call) deletePolicy() (any, error) { return c.remove(access.KindPolicy) }
-
 func (c *call) roleOf(r *access.Role) consultypes.Role {
 	return consultypes.Role{ID: r.ID, Name: r.Name, Description: r.Description, Grants: c.grantsOf(r.Policies, nil, r.Identities), Version: versionOf(r)}
 }
@@ -111,8 +109,6 @@ func (c *call) putRole() (any, error) {
 	}
 	return c.roleOf(role), nil
 }
-
-func (c *call) deleteRole() (any, error) { return c.remove(access.KindRole) }
 
 // variableSchema is the JSON schema of the variables of a template that has the variable Name.
 const variableSchema = `{

@@ -24,6 +24,7 @@ import (
 	"holdfast.dev/holdfast/internal/security/authn"
 	"holdfast.dev/holdfast/internal/security/idtoken"
 	"holdfast.dev/holdfast/internal/security/policy"
+	"holdfast.dev/holdfast/internal/store/access"
 	"holdfast.dev/holdfast/internal/store/core"
 	"holdfast.dev/holdfast/internal/store/state"
 )
@@ -91,12 +92,12 @@ func routes() []route {
 		{"policies", by{get: reading((*call).listPolicies)}},
 		{"policy", by{put: writing((*call).putPolicy)}},
 		{"policy/name/*", by{get: reading((*call).getPolicyByName)}},
-		{"policy/*", by{get: reading(showing(policyOf)), put: writing((*call).putPolicy), del: writing((*call).deletePolicy)}},
+		{"policy/*", by{get: reading(showing(policyOf)), put: writing((*call).putPolicy), del: writing(remove[*access.Policy])}},
 
 		{"roles", by{get: reading((*call).listRoles)}},
 		{"role", by{put: writing((*call).putRole)}},
 		{"role/name/*", by{get: reading((*call).getRoleByName)}},
-		{"role/*", by{get: reading((*call).getRole), put: writing((*call).putRole), del: writing((*call).deleteRole)}},
+		{"role/*", by{get: reading((*call).getRole), put: writing((*call).putRole), del: writing(remove[*access.Role])}},
 
 		{"templated-policies", by{get: reading((*call).listTemplates)}},
 		{"templated-policy/name/*", by{get: reading((*call).getTemplate)}},
@@ -104,11 +105,11 @@ func routes() []route {
 
 		{"auth-methods", by{get: reading((*call).listMethods)}},
 		{"auth-method", by{put: writing((*call).putMethod)}},
-		{"auth-method/*", by{get: reading(showing(methodOf)), put: writing((*call).putMethod), del: writing((*call).deleteMethod)}},
+		{"auth-method/*", by{get: reading(showing(methodOf)), put: writing((*call).putMethod), del: writing(remove[*access.AuthMethod])}},
 
 		{"binding-rules", by{get: reading((*call).listBindingRules)}},
 		{"binding-rule", by{put: writing((*call).putBindingRule)}},
-		{"binding-rule/*", by{get: reading(showing(bindingRuleOf)), put: writing((*call).putBindingRule), del: writing((*call).deleteBindingRule)}},
+		{"binding-rule/*", by{get: reading(showing(bindingRuleOf)), put: writing((*call).putBindingRule), del: writing(remove[*access.BindingRule])}},
 	}
 }
 

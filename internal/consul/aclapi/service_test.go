@@ -123,10 +123,26 @@ func TestObjectsRoundTrip(t *testing.T) {
 		paths = append(paths, path)
 	}
 	for _, path := range slices.Backward(paths) {
-		l.expect(200, "true", root, "DELETE "+path, "")
+		kind, id, _ := strings.Cut(path, "/")
+		if kind != "auth-method" {
+			for _, malformed := range []string{id[:8], id + "/", id + "%20", "overflow"} {
+				l.expect(500, "not a valid UUID", root, "DELETE "+kind+"/"+malformed, "")
+			}
+		}
+		l.expect(200, "true", root, "DELETE "+kind+"/"+strings.ToUpper(id), "")
 		l.expect(404, "ACL not found", root, "GET "+path, "")
 		l.expect(200, "true", root, "DELETE "+path, "")
 	}
+}
+
+func TestTokenWithUpperCaseAccessorIsDeletedInLowerCase(t *testing.T) {
+	t.Parallel()
+	l := newLab(t)
+	token := l.put("token", `{"AccessorID":"ABCDEFAB-1111-4111-8111-ABCDEFABCDEF","Policies":[{"Name":"global-management"}]}`)
+	request := "DELETE token/" + strings.ToLower(token.AccessorID)
+	l.expect(500, "authorization token is not permitted", token.SecretID, request, "")
+	l.expect(200, "true", root, request, "")
+	l.expect(403, "ACL not found", token.SecretID, "GET token/self", "")
 }
 
 func TestLinksAndFilters(t *testing.T) {

@@ -274,16 +274,17 @@ func (c *call) cloneToken() (any, error) {
 }
 
 func (c *call) deleteToken() (any, error) {
-	switch c.name {
-	case access.AnonymousID:
+	switch {
+	case c.name == access.AnonymousID:
 		return nil, invalid("Delete operation not permitted on the anonymous token")
-	case c.caller.Who.Token():
+	case strings.EqualFold(c.name, c.caller.Who.Token()):
 		return nil, invalid("Deletion of the request's authorization token is not permitted")
 	}
-	if c.name != "" && c.view.TokenBySecret(c.name) != nil { // the change would write the secret to the audit log
+	// The change would write a secret to the audit log.
+	if c.name != "" && (c.view.TokenBySecret(c.name) != nil || c.view.TokenBySecret(strings.ToLower(c.name)) != nil) {
 		return nil, badRequest("the path contains a token's SecretID; use its AccessorID")
 	}
-	return c.remove(access.KindToken)
+	return remove[*access.Token](c)
 }
 
 func (c *call) logout() (any, error) {

@@ -7,6 +7,7 @@ import (
 	"math"
 	"net/http"
 	"slices"
+	"strings"
 	"time"
 
 	"holdfast.dev/holdfast/internal/api/consultypes"
@@ -191,7 +192,7 @@ func (c *call) sessionDestroy() error {
 	if err := c.needName("Missing session"); err != nil {
 		return err
 	}
-	out, err := c.discover(catalog.Op{Verb: catalog.SessionDestroy, Session: &catalog.Session{ID: c.name}})
+	out, err := c.discover(catalog.Op{Verb: catalog.SessionDestroy, Session: &catalog.Session{ID: strings.ToLower(c.name)}})
 	if err != nil {
 		return err
 	}

@@ -65,7 +65,7 @@ func TestSession(t *testing.T) {
 		{"PUT", "/v1/kv/lock?release=" + other, "l3", 200, "false"},
 		{"PUT", "/v1/kv/lock?release=" + id, "l4", 200, "true"},
 		{"PUT", "/v1/kv/lock?acquire=" + other, "l5", 200, "true"},
-		{"PUT", "/v1/session/destroy/" + other, "", 200, "true"},
+		{"PUT", "/v1/session/destroy/" + strings.ToUpper(other), "", 200, "true"},
 		{"PUT", "/v1/kv/lock?acquire=" + id, "l6", 200, "false"}, // lock-delay: 15 s unless it is said otherwise
 	})
 }
