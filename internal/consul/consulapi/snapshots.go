@@ -24,7 +24,7 @@ import (
 type Store interface {
 	CopyConsul(ctx context.Context, who policy.Principal, stale bool, read func(context.Context, *state.ConsulCopy) error) error
 	MayRestoreConsul(ctx context.Context, who policy.Principal) error
-	RestoreConsul(ctx context.Context, who policy.Principal, r *state.ConsulRestore) (revoked int, err error)
+	RestoreConsul(ctx context.Context, who policy.Principal, r *state.ConsulRestore) (state.OmittedTokens, error)
 }
 
 // errRestoring rejects a concurrent restore, because each restore holds its whole snapshot in
@@ -108,7 +108,7 @@ func (l *LocalSnapshots) restore(ctx context.Context, who policy.Principal, into
 		return nil, err
 	}
 	enforced := who.ACL() != policy.ACLOff
-	revoked, err := into.RestoreConsul(ctx, who, &state.ConsulRestore{Ops: s.Ops, ACLs: acls})
+	omitted, err := into.RestoreConsul(ctx, who, &state.ConsulRestore{Ops: s.Ops, ACLs: acls})
 	switch {
 	case acls != nil && !enforced && errors.Is(err, core.ErrAccessNeedsUpgrade):
 		s.Skipped["ACLs"] = len(s.ACLs)
@@ -119,8 +119,11 @@ func (l *LocalSnapshots) restore(ctx context.Context, who policy.Principal, into
 	case acls != nil && !enforced:
 		notes = append(notes, "the snapshot's ACLs were stored, but they are not enforced, because ACLs are not enabled on the server")
 	}
-	if revoked > 0 {
-		notes = append(notes, fmt.Sprintf("tokens that were not restored, because they have been deleted in this cluster: %d", revoked))
+	if omitted.Deleted > 0 {
+		notes = append(notes, fmt.Sprintf("tokens that were not restored, because they have been deleted in this cluster: %d", omitted.Deleted))
+	}
+	if omitted.Overflowed > 0 {
+		notes = append(notes, fmt.Sprintf("tokens that were not restored, because this cluster lacks them and has deleted more tokens than it can record: %d", omitted.Overflowed))
 	}
 	return notes, err
 }

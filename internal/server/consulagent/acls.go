@@ -231,7 +231,7 @@ func (s readyStore) MayRestoreConsul(ctx context.Context, who policy.Principal) 
 }
 
 // RestoreConsul implements consulapi.Store.
-func (s readyStore) RestoreConsul(ctx context.Context, who policy.Principal, r *state.ConsulRestore) (int, error) {
+func (s readyStore) RestoreConsul(ctx context.Context, who policy.Principal, r *state.ConsulRestore) (state.OmittedTokens, error) {
 	return s.Store.RestoreConsul(ctx, s.a.underPolicy(who), r)
 }
 

@@ -73,15 +73,14 @@ func (v *View) MissingRevocations(ch *Change, now int64) (record Change) {
 	return record
 }
 
-// OmitOverflowed removes from the imports in ch the tokens whose deletion an overflow record may
-// stand for, and returns their number. These are all tokens of the record's class that v lacks.
-func (v *View) OmitOverflowed(ch *Change) (omitted int) {
-	before := len(ch.Ops)
-	ch.Ops = slices.DeleteFunc(ch.Ops, func(op Op) bool {
+// WithoutOverflowed returns the imports in ch without the tokens whose deletion an overflow record
+// may stand for. These are all tokens of the record's class that v lacks.
+func (v *View) WithoutOverflowed(ch Change) *Change {
+	ch.Ops = slices.DeleteFunc(slices.Clone(ch.Ops), func(op Op) bool {
 		t, ok := op.Object.(*Token)
 		return ok && Get[*Revocation](v, retentionOf(t).overflow) != nil && !v.contains(t)
 	})
-	return before - len(ch.Ops)
+	return &ch
 }
 
 // contains reports whether t is a current token. A new token may reuse the accessor ID of a deleted

@@ -35,8 +35,8 @@ func (l *ledger) apply(ops ...Op) *Result {
 // restores reports whether a snapshot that contains token would restore it.
 func (l ledger) restores(token *Token) bool {
 	ch := Change{Ops: []Op{{Verb: Clear}, {Verb: Import, Object: token}}}
-	skipped := l.OmitOverflowed(&ch)
-	skipped += l.apply(ch.Ops...).Revoked
+	ops := l.WithoutOverflowed(ch).Ops
+	skipped := len(ch.Ops) - len(ops) + l.apply(ops...).Revoked
 	restored := l.TokenBySecret(token.SecretID) != nil
 	if restored == (skipped == 1) {
 		l.t.Errorf("%v: restored is %v, but %d tokens were reported as skipped", token, restored, skipped)

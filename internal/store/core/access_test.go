@@ -211,12 +211,12 @@ func TestSnapshotRestoresNoAbsentTokenAfterAnOverflow(t *testing.T) {
 	kept, absent := &access.Token{AccessorID: "kept", SecretID: "1"}, &access.Token{AccessorID: "absent", SecretID: "2"}
 	m.changeAccess(access.Create, kept)
 	m.changeAccess(access.Import, &access.Revocation{AccessorID: "overflow", Until: m.time.Now().Add(time.Hour).UnixMilli()})
-	revoked, err := m.Copies.RestoreConsul(m.ctx, m.system, &state.ConsulRestore{ACLs: &access.Change{Ops: []access.Op{
+	omitted, err := m.Copies.RestoreConsul(m.ctx, m.system, &state.ConsulRestore{ACLs: &access.Change{Ops: []access.Op{
 		{Verb: access.Clear}, {Verb: access.Import, Object: kept}, {Verb: access.Import, Object: absent},
 	}}})
 	must(t, err)
-	if v := m.accessView(); revoked != 1 || v.TokenBySecret("1") == nil || v.TokenBySecret("2") != nil {
-		t.Errorf("%d tokens were reported as deleted, and the store has %v", revoked, access.All[*access.Token](v))
+	if v := m.accessView(); omitted != (state.OmittedTokens{Overflowed: 1}) || v.TokenBySecret("1") == nil || v.TokenBySecret("2") != nil {
+		t.Errorf("the restore has omitted %+v, and the store has %v", omitted, access.All[*access.Token](v))
 	}
 }
 

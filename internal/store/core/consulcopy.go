@@ -92,35 +92,33 @@ func (c *Copies) MayRestoreConsul(ctx context.Context, who policy.Principal) err
 }
 
 // RestoreConsul atomically replaces all KV entries, the catalog and the sessions with the contents
-// of r, and the ACL objects if r has any. It returns the number of tokens that were not restored
-// because they have been deleted in this cluster. It may remove such tokens from r.
-func (c *Copies) RestoreConsul(ctx context.Context, who policy.Principal, r *state.ConsulRestore) (revoked int, err error) {
+// of r, and the ACL objects if r has any.
+func (c *Copies) RestoreConsul(ctx context.Context, who policy.Principal, r *state.ConsulRestore) (omitted state.OmittedTokens, err error) {
 	if err := c.MayRestoreConsul(ctx, who); err != nil {
-		return 0, err
+		return omitted, err
 	}
 	if err := cmp.Or(c.resolve(ctx, &who), checkSessions(r.Ops)); err != nil {
-		return 0, err
+		return omitted, err
 	}
 	subject := fmt.Sprintf("%d nodes, services, checks, sessions and KV entries", len(r.Ops))
 	if r.ACLs != nil {
 		if err := c.awaitLevel(ctx); err != nil {
-			return 0, err
+			return omitted, err
 		}
 		subject += ", and all ACL objects"
-		revoked = c.accessView().OmitOverflowed(r.ACLs)
 	}
 	if state.Size(r) > limits.FirstMaxRequest {
-		return 0, errRestoreLarge
+		return omitted, errRestoreLarge
 	}
 	if err := c.recordControl(who, r, subject); err != nil {
-		return 0, err
+		return omitted, err
 	}
 	out, err := call[*state.ConsulRestoreResult](c.base, ctx, who, r)
 	if err != nil {
-		return 0, err
+		return omitted, err
 	}
 	for _, f := range out.Failures {
-		return 0, errRestoreRefused.WithHint("snapshot entry %d: %s", f.Op+1, f.What)
+		return omitted, errRestoreRefused.WithHint("snapshot entry %d: %s", f.Op+1, f.What)
 	}
-	return revoked + out.Revoked, c.outlastProofs(ctx) // the restore may have ended sessions
+	return out.Omitted, c.outlastProofs(ctx) // the restore may have ended sessions
 }

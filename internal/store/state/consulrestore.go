@@ -27,7 +27,13 @@ type ConsulRestore struct {
 // ConsulRestoreResult is the result of a ConsulRestore.
 type ConsulRestoreResult struct {
 	catalog.Outcome
-	Revoked int // tokens that were not restored because they have been deleted in this cluster
+	Omitted OmittedTokens
+}
+
+// OmittedTokens counts the tokens of a Consul snapshot that were not restored.
+type OmittedTokens struct {
+	Deleted    int // this cluster has recorded their deletion
+	Overflowed int // this cluster lacks them, and has deleted more tokens than it can record
 }
 
 func (r *ConsulRestore) kind() requestKind {
@@ -104,9 +110,13 @@ func (*ConsulRestore) authorize(a authorizer, who policy.Principal) (*fault.Erro
 
 func (r *ConsulRestore) apply(a *application) (any, *fault.Error, error) {
 	var acls *access.Result
-	if r.ACLs != nil {
+	change := r.ACLs
+	if change != nil {
+		if a.cluster.level >= overflowLevel {
+			change = a.access.WithoutOverflowed(*change)
+		}
 		var f *fault.Error
-		if acls, f = a.access.Apply(r.ACLs, a.clock.time); f != nil {
+		if acls, f = a.access.Apply(change, a.clock.time); f != nil {
 			return nil, f, nil
 		}
 	}
@@ -117,7 +127,7 @@ func (r *ConsulRestore) apply(a *application) (any, *fault.Error, error) {
 	result := &ConsulRestoreResult{Outcome: outcome}
 	if acls != nil && len(outcome.Failures) == 0 {
 		a.storeAccess(acls)
-		result.Revoked = acls.Revoked
+		result.Omitted = OmittedTokens{Deleted: acls.Revoked, Overflowed: len(r.ACLs.Ops) - len(change.Ops)}
 	}
 	return result, nil, nil
 }

@@ -68,6 +68,8 @@ const (
 	LifetimeLevel uint32 = 11
 	// PasswordLevel allows the requests of policy.NewPasswordClient.
 	PasswordLevel uint32 = 11
+
+	overflowLevel uint32 = 11 // first level at which a ConsulRestore honors the overflow of revocations
 )
 
 const kindRaiseLevel requestKind = 11
