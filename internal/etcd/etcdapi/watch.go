@@ -87,7 +87,7 @@ func (a *API) watch(ss grpc.ServerStream) error {
 			}
 			return watchEnd(err)
 		case err := <-s.failed:
-			return watchEnd(err)
+			return watchEnd(resumable(ctx, err))
 		case <-a.leaderLost(ctx):
 			return rpctypes.ErrGRPCNoLeader
 		case <-ctx.Done():
@@ -99,6 +99,17 @@ func (a *API) watch(ss grpc.ServerStream) error {
 func watchEnd(err error) error {
 	if errors.Is(err, context.Canceled) {
 		return rpctypes.ErrGRPCWatchCanceled
+	}
+	return err
+}
+
+var errCannotAuthorize = status.Error(codes.Unavailable, "this member cannot authorize watches at present")
+
+// resumable replaces "no leader", after which etcd's client gives up all watches of the stream,
+// unless the client has asked for that error.
+func resumable(ctx context.Context, err error) error {
+	if errors.Is(grpcError(err), rpctypes.ErrGRPCNoLeader) && !requiresLeader(ctx) {
+		return errCannotAuthorize
 	}
 	return err
 }
@@ -167,7 +178,7 @@ func (s *watchSession) create(ctx context.Context, r *pb.WatchCreateRequest) err
 	w, err := s.startLocked(ctx, r, key, h.revision)
 	switch {
 	case status.Code(err) == codes.Unavailable:
-		return err
+		return resumable(ctx, err)
 	case err != nil:
 		return s.ss.SendMsg(&watchResponse{header: h, id: noWatchID, created: true, canceled: true, cancelReason: err.Error()})
 	}

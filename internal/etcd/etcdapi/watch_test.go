@@ -5,13 +5,13 @@ import (
 	"context"
 	"crypto/rand"
 	"fmt"
+	"sync/atomic"
 	"testing"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	clientv3 "go.etcd.io/etcd/client/v3"
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
 
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/store/core"
@@ -19,6 +19,7 @@ import (
 	"holdfast.dev/holdfast/internal/store/state"
 	"holdfast.dev/holdfast/internal/store/storage"
 	"holdfast.dev/holdfast/internal/store/watch"
+	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
 // written is a stream that keeps what is written to it.
@@ -64,17 +65,49 @@ func TestProgressBesideACreation(t *testing.T) {
 	}
 }
 
-// TestUnavailableMemberEndsTheWatchStream checks that the watch is not canceled, which clients
-// treat as final.
-func TestUnavailableMemberEndsTheWatchStream(t *testing.T) {
-	m := startMember(t, memberOptions{core: func(o *core.Options) { o.StaleTrust = time.Minute }})
-	who := policy.NewHolder("app", policy.Certificate{Issuer: "aa", Serial: "1"}, policy.RoleClient, true)
-	m.who.Store(&who)
-	stream, err := pb.NewWatchClient(m.client().ActiveConnection()).Watch(t.Context())
-	must(t, err)
-	must(t, stream.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: &pb.WatchCreateRequest{Key: []byte("k")}}}))
-	if resp, err := stream.Recv(); status.Code(err) != codes.Unavailable {
-		t.Errorf("got %v, %v; want the code Unavailable", resp, err)
+// TestWatchSurvivesAnUnavailableMember makes a member unavailable with stale trust, when a watch is
+// created or when it is reauthorized. etcd's client must resume the watch.
+func TestWatchSurvivesAnUnavailableMember(t *testing.T) {
+	for _, moment := range []string{"creation", "reauthorization"} {
+		t.Run(moment, func(t *testing.T) {
+			t.Parallel()
+			var skew, attempts atomic.Int64
+			who := policy.NewHolder("app", policy.Certificate{Issuer: "aa", Serial: "1"}, policy.RoleClient, true)
+			m := startMember(t, memberOptions{
+				core: func(o *core.Options) {
+					o.StaleTrust = time.Hour
+					o.Clock = func() time.Time { return time.Now().Add(time.Duration(skew.Load())) }
+				},
+				api: func(o *Options) {
+					o.Principal = func(context.Context) policy.Principal { attempts.Add(1); return who }
+				},
+			})
+			ctx, system := t.Context(), policy.NewSystem("test")
+			var events clientv3.WatchChan
+			created := make(chan struct{})
+			if moment == "reauthorization" {
+				must(t, m.core.ConfirmTrust(ctx))
+			}
+			client := m.client()
+			go func() {
+				defer close(created)
+				events = client.Watch(ctx, "k", clientv3.WithRev(1))
+			}()
+			if moment == "reauthorization" {
+				<-created
+				skew.Store(int64(2 * time.Hour))
+				must(t, m.core.Users.AuthChange(ctx, system, &state.AuthChange{Op: state.RoleAdd, Role: "r"}))
+			}
+			before := attempts.Load()
+			testkit.Until(t, "the client retries", func() bool { return attempts.Load() > before+3 })
+			must(t, m.core.ConfirmTrust(ctx))
+			_, err := client.Put(ctx, "k", "v")
+			must(t, err)
+			<-created
+			if got := <-events; len(got.Events) != 1 {
+				t.Errorf("got %+v (%v), want the put", got, got.Err())
+			}
+		})
 	}
 }
 

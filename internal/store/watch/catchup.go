@@ -3,6 +3,7 @@ package watch
 import (
 	"errors"
 
+	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/store/mvcc"
 )
 
@@ -70,7 +71,8 @@ func (s *Stream) cancelCompacted(w *watcher, compacted int64) *Message {
 }
 
 // recheck reauthorizes the stream's watches if permissions have changed. Nothing is delivered
-// between a permission change and this check.
+// between a permission change and this check. If the member cannot decide at present, recheck
+// returns the error and cancels nothing.
 func (s *Stream) recheck() error {
 	revision := s.hub.authEpoch.Load()
 	s.mu.Lock()
@@ -83,6 +85,9 @@ func (s *Stream) recheck() error {
 		err := s.hub.source.Authorize(s.who, w.span)
 		if err == nil {
 			continue
+		}
+		if fault.From(err).Kind == fault.Unavailable {
+			return err
 		}
 		s.removeLocked(w)
 		s.ready = append(s.ready, item{msg: &Message{ID: id, Kind: Canceled, Revision: s.hub.published.Load(), Reason: err}})
