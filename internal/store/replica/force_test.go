@@ -175,3 +175,42 @@ func TestForcedMemberDialsNoRemovedPeer(t *testing.T) {
 		}
 	})
 }
+
+// A forced member whose state is corrupt dials all peers that it knows, to get an intact state.
+func TestStalledForcedMemberStopsNoPeer(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 2)
+		c.put(c.leader(1, 2), "a")
+		c.converge(1, 2)
+		clone, original := c.nodes[1], c.nodes[2]
+		testkit.Check(t, errors.Join(clone.kill(), original.kill()))
+		c.opened = func(*Store) {
+			original.opts.Dial = func(context.Context, uint64, string) (net.Conn, error) { return nil, errors.New("unreachable") }
+		}
+		testkit.Check(t, c.restart(original, original.fs))
+
+		replay, dialed := make(chan struct{}), make(chan struct{}, 100)
+		defer close(replay)
+		clone.hook = func(string) { <-replay }
+		c.opened = func(s *Store) {
+			testkit.Check(t, s.Force([]Change{ledgerChange(Remove, Peer{ID: 2})}))
+			dial := clone.opts.Dial
+			clone.opts.Dial = func(ctx context.Context, to uint64, url string) (net.Conn, error) {
+				dialed <- struct{}{}
+				return dial(ctx, to, url)
+			}
+		}
+		testkit.Check(t, c.restart(clone, clone.fs))
+		clone.r.repair.stalled.Store(true)
+		for range 3 {
+			<-dialed
+		}
+		synctest.Wait()
+		select {
+		case err := <-original.ended:
+			original.cancel = nil
+			t.Errorf("the member of the original cluster has exited: %v", err)
+		default:
+		}
+	})
+}

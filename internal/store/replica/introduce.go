@@ -262,7 +262,8 @@ func (t *transport) dialHandshake(conn net.Conn, id uint64, kind byte) (policy.P
 	}
 	t.setLocated(id, peer.run)
 	if v := t.checkIntroduction(id, peer); v != verdictAccepted {
-		if version >= introducingVersion {
+		// A forced member may be a clone, so it tells its previous peers nothing unless they dial it.
+		if version >= introducingVersion && v != refusedRemoved {
 			_, _ = conn.Write(refusal(v)) // if this write fails, the peer is notified on the next connection
 		}
 		return none, introduction{}, fmt.Errorf("rejected member %x: %s", id, v)
