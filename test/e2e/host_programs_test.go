@@ -179,6 +179,7 @@ func followsCluster(t *testing.T, s *testCluster, programs ...hostProgram) {
 	})
 	allWork(t, "after the rotation", programs)
 
+	s.Admin.Must("access", "add", "leaver", "--etcd-rw", "/k/", "--out", s.Admin.Path("leaver"))
 	b := failOver(s, programs)
 	for _, p := range programs {
 		if p.revoke == nil {
@@ -191,6 +192,7 @@ func followsCluster(t *testing.T, s *testCluster, programs ...hostProgram) {
 		testkit.Until(t, p.name+" refuses a client that the successor has revoked", p.refuses)
 	}
 	s.Admin.Refused([]string{"ca", "revoke", "kms", "--name", "control-plane"}, "applies only to this cluster")
+	s.Admin.Refused([]string{"access", "remove", "leaver"}, "applies only to this cluster")
 	for _, m := range s.Members {
 		m.Kill()
 	}

@@ -57,7 +57,10 @@ func (s *Service) Remove(ctx context.Context, who policy.Principal, r admintypes
 		if err := s.revoke(ctx, who, i, r.From, out); err != nil || out.Next != "" {
 			return out, err
 		}
-		if err := s.delete(ctx, who, i, out); err != nil {
+		if err := s.delete(ctx, who, i, out); err != nil && s.o.Core.FailedOver() {
+			return nil, fault.From(err).WithHint("this cluster has failed over, so a revocation applies only to this cluster; " +
+				"repeat the command on the new cluster, whose address `holdfast status` shows")
+		} else if err != nil {
 			return nil, err
 		}
 	}
