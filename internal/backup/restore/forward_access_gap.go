@@ -42,7 +42,7 @@ func (l *Carryover) assumeAccess(ch *access.Change, now int64) error {
 		return nil // the cluster rejected the change
 	}
 	if len(ch.Ops) > 0 && ch.Ops[0].Verb == access.Clear {
-		s.apply(now, ch.Ops...)
+		s.apply(now, s.after.WithoutOverflowed(*ch).Ops...)
 		return nil
 	}
 	for _, op := range ch.Ops {

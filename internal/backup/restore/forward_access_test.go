@@ -3,6 +3,7 @@ package restore
 import (
 	"encoding/json"
 	"fmt"
+	"math"
 	"math/rand/v2"
 	"slices"
 	"strings"
@@ -147,24 +148,42 @@ func TestBootstrapStaysClosed(t *testing.T) {
 	}
 }
 
+// consulSnapshot returns the restore of a Consul snapshot that contains the given objects.
+func consulSnapshot(objects ...access.Object) *state.ConsulRestore {
+	r := &state.ConsulRestore{ACLs: &access.Change{Ops: []access.Op{{Verb: access.Clear}}}}
+	for _, o := range objects {
+		r.ACLs.Ops = append(r.ACLs.Ops, access.Op{Verb: access.Import, Object: o})
+	}
+	return r
+}
+
 func TestConsulSnapshotRemovesAccess(t *testing.T) {
 	t.Parallel()
-	snapshot := func(objects ...access.Object) *state.ConsulRestore {
-		r := &state.ConsulRestore{ACLs: &access.Change{Ops: []access.Op{{Verb: access.Clear}}}}
-		for _, o := range objects {
-			r.ACLs.Ops = append(r.ACLs.Ops, access.Op{Verb: access.Import, Object: o})
-		}
-		return r
-	}
 	all := aclPolicy("all", keyRule("", policy.AllowWrite))
 	f := newFormer(t)
 	f.access(access.Create, all, aclToken("absent", "all"), aclToken("present", "all"), aclToken("deleted", "all"))
 	f.mark()
 	// The deletion shares an entry with the snapshot, and must keep its place after it.
-	f.do(snapshot(all, aclToken("present", "all"), aclToken("deleted", "all")), accessRequest(access.Op{Verb: access.Delete, Object: aclToken("deleted")}))
+	f.do(consulSnapshot(all, aclToken("present", "all"), aclToken("deleted", "all")), accessRequest(access.Op{Verb: access.Delete, Object: aclToken("deleted")}))
 	for name, read := range readers() {
 		if v := f.restore(read, false).m.Access(); mayWrite(v, "absent", "x") || mayWrite(v, "deleted", "x") || !mayWrite(v, "present", "x") {
 			t.Errorf("%s: tokens %v", name, access.All[*access.Token](v))
+		}
+	}
+}
+
+func TestConsulSnapshotHonorsAnOverflow(t *testing.T) {
+	t.Parallel()
+	all := aclPolicy("all", keyRule("", policy.AllowWrite))
+	f := newFormer(t)
+	f.access(access.Create, all, aclToken("unrecorded", "all"))
+	f.mark()
+	f.do(consulSnapshot(all)) // removes the token without a record, like a deletion at the limit
+	f.access(access.Import, &access.Revocation{AccessorID: "overflow", Until: math.MaxInt64})
+	f.do(consulSnapshot(all, aclToken("unrecorded", "all")))
+	for name, read := range readers() {
+		if mayWrite(f.restore(read, false).m.Access(), "unrecorded", "x") {
+			t.Errorf("%s: the token has returned", name)
 		}
 	}
 }
