@@ -33,6 +33,7 @@ const ballastRows = 100
 // flip is one bit of a member's state that has flipped.
 type flip struct {
 	path    string
+	boots   int  // how often the member had started
 	noticed bool // the member has begun to replace the state since
 }
 
@@ -177,7 +178,7 @@ func (w *world) mayFlip(m *member) bool {
 }
 
 func (w *world) flip(s spot) {
-	f := &flip{path: s.path}
+	f := &flip{path: s.path, boots: s.m.boots}
 	w.log("a bit of the state of %s flips: %s", s.m.name(), plainPath(s.path))
 	w.stats.Flips++
 	if classOf(s.path) == opBlob {
@@ -361,8 +362,10 @@ func (w *world) readAll(m *member) {
 		return
 	}
 	if _, err := m.core.Checksums.Hashes(context.Background(), w.system, nil); err == nil {
-		w.stats.Harmless += len(m.hurt)
-		m.hurt = nil
+		before := len(m.hurt)
+		// Until the next start, the engine may read a corrupt block from its cache.
+		m.hurt = slices.DeleteFunc(m.hurt, func(f *flip) bool { return m.boots > f.boots || !m.disk.has(f) })
+		w.stats.Harmless += before - len(m.hurt)
 	}
 	w.touch(m)
 }
