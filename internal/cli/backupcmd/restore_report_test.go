@@ -57,7 +57,7 @@ func TestRestoreReport(t *testing.T) {
 		"00:03:00Z: files are missing\n    the state from that period was carried over from a later full backup",
 		"00:05:00Z: wrong code\n    WARNING: revocations",
 		"revocations after 2030-01-01T00:09:00Z are not in the backups",
-		"has really made there:\n  deleted roles: 1 (\"ops\")",
+		"that an admin has made:\n  deleted roles: 1 (\"ops\")",
 		`again: "far"`, "--keep 90d\n", "again: holdfast rotate backup\n", "start it",
 	} {
 		if !strings.Contains(text, want) {
