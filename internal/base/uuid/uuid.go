@@ -1,12 +1,18 @@
-// Package uuid generates the random identifiers of the Consul API, such as node IDs, session IDs and
-// ACL tokens. The caller supplies the source of randomness, which must be cryptographically secure
-// if the identifier is a secret. The package does not parse UUIDs.
+// Package uuid generates and checks the random identifiers of the Consul API, such as node IDs,
+// session IDs and ACL tokens. The caller supplies the source of randomness, which must be
+// cryptographically secure if the identifier is a secret.
 package uuid
 
 import (
 	"fmt"
 	"io"
+	"regexp"
 )
+
+var syntax = regexp.MustCompile(`^[0-9a-fA-F]{8}(-[0-9a-fA-F]{4}){3}-[0-9a-fA-F]{12}$`)
+
+// Valid reports whether s is the text of a UUID of any version, in any letter case.
+func Valid(s string) bool { return syntax.MatchString(s) }
 
 // New reads 16 bytes from random and returns them as the text of a version 4 UUID.
 func New(random io.Reader) (string, error) {

@@ -17,3 +17,16 @@ func TestNew(t *testing.T) {
 		t.Errorf("New with too few random bytes = %q, %v; want an error", got, err)
 	}
 }
+
+func TestValid(t *testing.T) {
+	t.Parallel()
+	const id = "0badc0de-0000-0000-0000-00000000000a"
+	for s, want := range map[string]bool{
+		id: true, strings.ToUpper(id): true,
+		"": false, id[:8]: false, id + "/": false, id + "\n": false, " " + id: false, "z" + id[1:]: false,
+	} {
+		if got := Valid(s); got != want {
+			t.Errorf("Valid(%q) = %t, want %t", s, got, want)
+		}
+	}
+}

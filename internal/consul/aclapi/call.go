@@ -235,12 +235,12 @@ func showing[T storedObject, J any](convert func(T) J) handler {
 	}
 }
 
-// find returns the object that the path names.
+// find returns the object that the path names, as written or in lower case.
 func find[T storedObject](c *call) (o T, err error) {
 	if c.name == "" {
 		return o, badRequest("Missing %s ID or name", o.Kind())
 	}
-	if found := access.Get[T](c.view, c.name); found != o {
+	if found := cmp.Or(access.Get[T](c.view, c.name), access.Get[T](c.view, strings.ToLower(c.name))); found != o {
 		return found, nil
 	}
 	return o, missing(o.Kind())
@@ -255,7 +255,7 @@ func remove[T storedObject](c *call) (any, error) {
 		return nil, badRequest("Missing %s ID or name", kind)
 	}
 	if access.Get[T](c.view, c.name) == none {
-		if kind != access.KindAuthMethod && !uuidSyntax.MatchString(c.name) {
+		if kind != access.KindAuthMethod && !uuid.Valid(c.name) {
 			return nil, invalid("Invalid %s ID: not a valid UUID", kind)
 		}
 		// The deletion of an absent token is recorded, and a snapshot may have it in lower case.

@@ -129,6 +129,7 @@ func TestObjectsRoundTrip(t *testing.T) {
 				l.expect(500, "not a valid UUID", root, "DELETE "+kind+"/"+malformed, "")
 			}
 		}
+		l.expect(200, id, root, "GET "+kind+"/"+strings.ToUpper(id), "")
 		l.expect(200, "true", root, "DELETE "+kind+"/"+strings.ToUpper(id), "")
 		l.expect(404, "ACL not found", root, "GET "+path, "")
 		l.expect(200, "true", root, "DELETE "+path, "")

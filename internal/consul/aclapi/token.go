@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"errors"
 	"net/http"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -24,8 +23,6 @@ const (
 	maxTokenTTL    = 100 * 365 * 24 * time.Hour           // keeps all times within the range of JSON
 	reservedPrefix = "00000000-0000-0000-0000-0000000000" // of the IDs of built-in objects
 )
-
-var uuidSyntax = regexp.MustCompile(`^[0-9a-fA-F]{8}(-[0-9a-fA-F]{4}){3}-[0-9a-fA-F]{12}$`)
 
 // tokenRequest adds the fields that occur only in requests.
 type tokenRequest struct {
@@ -202,7 +199,7 @@ func (s *Service) assignIDs(t *access.Token) (err error) {
 		switch {
 		case *id.value == "":
 			*id.value, err = uuid.New(s.o.Rand)
-		case !uuidSyntax.MatchString(*id.value):
+		case !uuid.Valid(*id.value):
 			err = invalid("Invalid Token: %s is not a valid UUID", id.field)
 		case strings.HasPrefix(*id.value, reservedPrefix):
 			err = invalid("Invalid Token: UUIDs with the prefix %q are reserved", reservedPrefix)

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"holdfast.dev/holdfast/internal/api/consultypes"
+	"holdfast.dev/holdfast/internal/base/uuid"
 	"holdfast.dev/holdfast/internal/consul/agent"
 )
 
@@ -215,7 +216,7 @@ func TestEvents(t *testing.T) {
 		var fired agent.Event
 		a := l.ok("PUT", "/v1/event/fire/"+name+"?node=.*&tag=", fmt.Sprint("pay", i))
 		a.into(t, &fired)
-		if fired.Name != name || string(fired.Payload) != fmt.Sprint("pay", i) || fired.NodeFilter != ".*" || fired.Version != 1 || !uuidForm.MatchString(fired.ID) {
+		if fired.Name != name || string(fired.Payload) != fmt.Sprint("pay", i) || fired.NodeFilter != ".*" || fired.Version != 1 || !uuid.Valid(fired.ID) {
 			t.Fatalf("%s", a.body)
 		}
 		woken := <-done

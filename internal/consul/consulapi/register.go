@@ -5,9 +5,9 @@ import (
 	"net/http"
 	"net/netip"
 	"reflect"
-	"regexp"
 	"strings"
 
+	"holdfast.dev/holdfast/internal/base/uuid"
 	"holdfast.dev/holdfast/internal/consul/agent"
 	"holdfast.dev/holdfast/internal/store/catalog"
 )
@@ -267,11 +267,9 @@ func (a *API) check(of string, b *checkBody) (*catalog.Check, error) {
 		Type: b.Type, Interval: b.Interval, Timeout: b.Timeout, ExposedPort: b.ExposedPort, Definition: def, ModifyIndex: b.ModifyIndex}, nil
 }
 
-var uuidForm = regexp.MustCompile(`^[0-9a-fA-F]{8}-[0-9a-fA-F]{4}-[0-9a-fA-F]{4}-[0-9a-fA-F]{4}-[0-9a-fA-F]{12}$`)
-
 // checkNodeID returns an error if an ID is not a UUID.
 func checkNodeID(id string) error {
-	if id != "" && !uuidForm.MatchString(id) {
+	if id != "" && !uuid.Valid(id) {
 		return invalidBody("Bad node ID: %q is not a UUID", id)
 	}
 	return nil

@@ -188,11 +188,23 @@ func (c *call) sessionCreate() error {
 	return c.ok(struct{ ID string }{s.ID})
 }
 
+// needSession checks that the path names a session, and converts the ID to lower case, in which
+// sessions are stored.
+func (c *call) needSession() error {
+	c.name = strings.ToLower(c.name)
+	return c.needName("Missing session")
+}
+
+// sessionDestroy succeeds if the session does not exist, as in Consul. A malformed ID is an error,
+// because the session that the caller meant would keep its locks.
 func (c *call) sessionDestroy() error {
-	if err := c.needName("Missing session"); err != nil {
+	if err := c.needSession(); err != nil {
 		return err
 	}
-	out, err := c.discover(catalog.Op{Verb: catalog.SessionDestroy, Session: &catalog.Session{ID: strings.ToLower(c.name)}})
+	if !uuid.Valid(c.name) {
+		return refuse(http.StatusInternalServerError, "Session lookup failed: %q is not a valid UUID", c.name)
+	}
+	out, err := c.discover(catalog.Op{Verb: catalog.SessionDestroy, Session: &catalog.Session{ID: c.name}})
 	if err != nil {
 		return err
 	}
@@ -203,7 +215,7 @@ func (c *call) sessionDestroy() error {
 }
 
 func (c *call) sessionRenew() error {
-	if err := c.needName("Missing session"); err != nil {
+	if err := c.needSession(); err != nil {
 		return err
 	}
 	s, err := c.api.o.Directory.RenewSession(c.r.Context(), c.who, c.name)
@@ -217,7 +229,7 @@ func (c *call) sessionRenew() error {
 }
 
 func (c *call) sessionInfo() error {
-	if err := c.needName("Missing session"); err != nil {
+	if err := c.needSession(); err != nil {
 		return err
 	}
 	return c.sessions(catalog.QuerySession)

@@ -2,12 +2,14 @@ package consulapi
 
 import (
 	"encoding/json"
+	"net/url"
 	"regexp"
 	"strings"
 	"testing"
 	"time"
 
 	"holdfast.dev/holdfast/internal/api/consultypes"
+	"holdfast.dev/holdfast/internal/base/uuid"
 )
 
 func TestSession(t *testing.T) {
@@ -23,7 +25,6 @@ func TestSession(t *testing.T) {
 		{"PUT", "/v1/session/create", `{"Checks":["nope"]}`, 500, "apply failed: Missing check 'nope' registration"},
 		{"PUT", "/v1/session/create", `{"Datacenter":"far"}`, 500, "No path to datacenter"},
 		{"PUT", "/v1/session/create", `{"Nope":1}`, 400, `Request decode failed: json: unknown field "Nope"`},
-		{"PUT", "/v1/session/destroy/notauuid", "", 200, "true"},
 		{"PUT", "/v1/session/destroy/" + absent, "", 200, "true"},
 		{"PUT", "/v1/session/destroy/", "", 400, "Missing session"},
 		{"PUT", "/v1/session/renew/" + absent, "", 404, "Session id '" + absent + "' not found"},
@@ -36,15 +37,20 @@ func TestSession(t *testing.T) {
 		t.Helper()
 		var made struct{ ID string }
 		l.ok("PUT", "/v1/session/create", body).into(t, &made)
-		if !uuidForm.MatchString(made.ID) {
+		if !uuid.Valid(made.ID) {
 			t.Fatalf("ID %q", made.ID)
 		}
 		return made.ID
 	}
 	id := created(`{"LockDelay":"2s","Name":"lk","TTL":"10s"}`)
 	want := `[{"ID":"` + id + `","Name":"lk","Node":"dev1","LockDelay":2000000000,"Behavior":"release","TTL":"10s","NodeChecks":["serfHealth"],"ServiceChecks":null,"CreateIndex":0,"ModifyIndex":0}]`
-	sameJSON(t, l.get("/v1/session/info/"+id).body, want)
-	sameJSON(t, l.ok("PUT", "/v1/session/renew/"+id, "").body, want)
+	for _, malformed := range []string{id[:8], id + "/", id + " ", "z" + id[1:]} {
+		l.run([]exchange{{"PUT", "/v1/session/destroy/" + url.PathEscape(malformed), "", 500, `Session lookup failed: "` + malformed + `" is not a valid UUID`}})
+	}
+	for _, spelling := range []string{id, strings.ToUpper(id)} {
+		sameJSON(t, l.get("/v1/session/info/"+spelling).body, want)
+		sameJSON(t, l.ok("PUT", "/v1/session/renew/"+spelling, "").body, want)
+	}
 	sameJSON(t, l.get("/v1/session/list").body, want)
 	sameJSON(t, l.get("/v1/session/node/dev1").body, want)
 	if order := regexp.MustCompile(`"ID".*"Name".*"Node".*"LockDelay".*"Behavior".*"TTL".*"NodeChecks".*"ServiceChecks".*"CreateIndex".*"ModifyIndex"`); !order.MatchString(l.get("/v1/session/list").body) {

@@ -38,17 +38,18 @@ func TestLockList(t *testing.T) {
 	t.Parallel()
 	l := start(t, nil)
 	l.must(catalog.Op{Verb: catalog.NodeSet, Node: &catalog.Node{Name: "n", Address: "1"}})
-	for _, id := range []string{"s", "s2", "ended"} {
+	const ended = "11111111-2222-3333-4444-555555555555"
+	for _, id := range []string{"s", "s2", ended} {
 		l.must(catalog.Op{Verb: catalog.SessionCreate, Session: &catalog.Session{ID: id, Node: "n"}})
 	}
-	for key, id := range map[string]string{"a": "s2", "b/Leader": "s", "c%FF": "s", "released": "s", "deleted": "s", "tree/x": "s", "z": "ended"} {
+	for key, id := range map[string]string{"a": "s2", "b/Leader": "s", "c%FF": "s", "released": "s", "deleted": "s", "tree/x": "s", "z": ended} {
 		l.ok("PUT", "/v1/kv/"+key+"?acquire="+id, "secret")
 	}
 	l.ok("PUT", "/v1/kv/plain", "")
 	l.ok("PUT", "/v1/kv/released?release=s", "")
 	l.ok("DELETE", "/v1/kv/deleted", "")
 	l.ok("DELETE", "/v1/kv/tree?recurse", "")
-	l.ok("PUT", "/v1/session/destroy/ended", "")
+	l.ok("PUT", "/v1/session/destroy/"+ended, "")
 	const a, b, c = `{"Key":"a","Session":"s2"}`, `{"Key":"b/Leader","Session":"s"}`, `{"Key":"c\ufffd","RawKey":"Y/8=","Session":"s"}`
 	for query, want := range map[string]string{
 		"":                        `{"Locks":[` + a + `,` + b + `,` + c + `],"More":false,"Total":3}`,

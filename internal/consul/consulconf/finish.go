@@ -17,6 +17,7 @@ import (
 	"holdfast.dev/holdfast/internal/base/config"
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/base/layout"
+	"holdfast.dev/holdfast/internal/base/uuid"
 )
 
 // Errors that are returned with a hint.
@@ -135,7 +136,6 @@ func (r *reader) telemetry(s *settings, c *config.Config, _ Options) error {
 func (r *reader) names(s *settings, c *config.Config, _ Options) error {
 	word := regexp.MustCompile(`^[a-zA-Z0-9_-]+$`)
 	host := regexp.MustCompile(`^[A-Za-z0-9_-]+(\.[A-Za-z0-9_-]+)*$`)
-	id := regexp.MustCompile(`^[0-9a-fA-F]{8}-([0-9a-fA-F]{4}-){3}[0-9a-fA-F]{12}$`)
 	a := c.Consul
 	a.Datacenter = strings.ToLower(s.datacenter)
 	switch {
@@ -145,7 +145,7 @@ func (r *reader) names(s *settings, c *config.Config, _ Options) error {
 		return ErrNoDataDir.WithHint("set data_dir in a configuration file, or pass -data-dir PATH")
 	case !word.MatchString(a.Datacenter):
 		return fmt.Errorf("datacenter can only contain lowercase alphanumeric, - or _ characters: %q", s.datacenter)
-	case s.nodeID != "" && !id.MatchString(s.nodeID):
+	case s.nodeID != "" && !uuid.Valid(s.nodeID):
 		return fmt.Errorf("node_id %q is not a valid UUID", s.nodeID)
 	case strings.TrimSpace(c.Name) == "":
 		return errors.New("node_name cannot be empty")

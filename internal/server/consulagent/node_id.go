@@ -10,6 +10,7 @@ import (
 
 	"holdfast.dev/holdfast/internal/base/layout"
 	"holdfast.dev/holdfast/internal/base/userfile"
+	"holdfast.dev/holdfast/internal/base/uuid"
 	"holdfast.dev/holdfast/internal/server/discovery"
 )
 
@@ -53,7 +54,7 @@ func (a *Agent) writtenNodeID() (string, error) {
 		return "", err
 	}
 	id := strings.ToLower(strings.TrimSpace(string(data)))
-	if id != "" && !uuidPattern.MatchString(id) {
+	if id != "" && !uuid.Valid(id) {
 		return "", fmt.Errorf("%s does not contain a UUID: correct the file, or remove it to keep this node's ID", a.data.Path(layout.PlainNodeID))
 	}
 	return id, nil

@@ -17,6 +17,7 @@ import (
 
 	"holdfast.dev/holdfast/internal/base/layout"
 	"holdfast.dev/holdfast/internal/base/userfile"
+	"holdfast.dev/holdfast/internal/base/uuid"
 )
 
 // This file handles the unencrypted files that Consul operators expect in a data directory.
@@ -45,8 +46,6 @@ servers had are lost.
 
 For details, see docs/cluster/consul-recovery.md.
 `
-
-var uuidPattern = regexp.MustCompile(`^[0-9a-f]{8}-([0-9a-f]{4}-){3}[0-9a-f]{12}$`)
 
 // writePlainFiles writes the node-id file and, on a server, the raft directory. The file and the
 // directory exist only for operators: the node ID is stored in an encrypted file, and the Raft log
@@ -142,7 +141,7 @@ func parsePeers(data []byte) (listed []listedServer, err error) {
 }
 
 func (l *listedServer) normalize(withID bool) error {
-	if l.ID = strings.ToLower(strings.TrimSpace(l.ID)); withID && !uuidPattern.MatchString(l.ID) {
+	if l.ID = strings.ToLower(strings.TrimSpace(l.ID)); withID && !uuid.Valid(l.ID) {
 		return fmt.Errorf("id %q is not a node ID: use the contents of that server's node-id file", l.ID)
 	}
 	if at, err := netip.ParseAddrPort(l.Address); err == nil && at.Port() != 0 && !at.Addr().IsUnspecified() {
