@@ -27,6 +27,10 @@ const shortestFreeze = 3 * time.Second
 // longestOutage is the guaranteed recovery time in seconds, which is two election timeouts.
 const longestOutage = 2
 
+// longestIsolation is the guaranteed recovery time in seconds after the leader is cut off. The
+// guarantee covers the maximum, so it allows for a second election.
+const longestIsolation = 5
+
 // outages are recovery times in seconds, in ascending order.
 type outages []float64
 

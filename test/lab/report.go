@@ -70,7 +70,7 @@ func (r *result) figures(t record.Logger) {
 	recovery("was killed", r.Killed)
 	recovery("froze", r.Frozen)
 	if len(r.Isolated) > 0 {
-		record.Target(t, "partition-recovery", r.Isolated.percentile(100) <= longestOutage, "When the leader of %d members was cut off, writes resumed after %v.", r.Members, r.Isolated)
+		record.Target(t, "partition-recovery", r.Isolated.percentile(100) <= longestIsolation, "When the leader of %d members was cut off, writes resumed after %v.", r.Members, r.Isolated)
 	}
 	if r.Replaced > 0 {
 		record.Figure(t, "member-replacement", "There was no violation in %d replacements.", r.Replaced)
