@@ -133,9 +133,11 @@ func (w *world) checkSchedule(written bound, now instant) {
 		}
 		// The code in force has to be enough for the newest state.
 		source := fmt.Sprintf("backups --cluster %s --code-file %s", w.history.ref, w.codeInForce())
-		w.must("on desk backup verify -o json %s >said", source)
+		verify := "on desk backup verify -o json " + source
+		w.must("%s >said", verify)
 		verified := written
 		if !w.released() { // its incremental backups do not record a revision
+			w.awaitRevision(verify)
 			verified = w.saidRevision()
 		}
 		w.tryRestore(source, func(restored bound) {
@@ -240,6 +242,12 @@ func (w *world) expectUnusedRevision() {
 		failf("a write to the restored cluster returned revision %d and %v, but an earlier restore has used revision %d", revision, err, w.trialRevision)
 	}
 	w.trialRevision = revision
+}
+
+// awaitRevision repeats a `backup verify` that has succeeded until the file "said" names a revision.
+// The newest incremental backup has none if it ends just before the leader's state.
+func (w *world) awaitRevision(verify string) {
+	w.eventually("eval 'said_revision || { %s >said && said_revision; }'", verify)
 }
 
 // saidRevision returns the revision that `restore` or `backup verify` wrote to the file "said".
