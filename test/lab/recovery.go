@@ -114,7 +114,11 @@ func (r *recoveries) abandon(at int64) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.since != 0 {
-		if took := time.Duration(at - r.since).Seconds(); took > longestOutage {
+		limit := float64(longestOutage)
+		if r.how == isolated {
+			limit = longestIsolation
+		}
+		if took := time.Duration(at - r.since).Seconds(); took > limit {
 			r.took[r.how] = append(r.took[r.how], took)
 		}
 		r.since = 0

@@ -16,3 +16,14 @@ func TestLaterFaultDoesNotHideLongOutage(t *testing.T) {
 		}
 	}
 }
+
+func TestInterruptedIsolationCountsOnlyAsMiss(t *testing.T) {
+	t.Parallel()
+	for after, want := range map[time.Duration]outages{3 * time.Second: nil, 6 * time.Second: {6}} {
+		r := recoveries{since: 1, how: isolated, done: make(chan struct{})}
+		r.abandon(1 + int64(after))
+		if got := r.result(isolated); !slices.Equal(got, want) {
+			t.Errorf("with a fault after %v, the outages are %v, want %v", after, got, want)
+		}
+	}
+}
