@@ -226,7 +226,6 @@ func (w *world) expectAny(histories []*history, at bound) {
 // while the restored member serves.
 func (w *world) tryRestore(source string, check func(restored bound)) {
 	w.must("wipe trial")
-	w.trial.disconnect() // the previous trial may have had another root
 	w.must("on trial restore %s $(identity trial) >said", source)
 	restored := w.saidRevision()
 	w.start(w.trial, "server $(flags trial)")

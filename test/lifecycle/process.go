@@ -43,6 +43,7 @@ func (w *world) spawn(h *host, arguments, line string) {
 	if err := h.archiveLog(); err != nil {
 		failf("%v", err)
 	}
+	h.disconnect() // the previous process may have had another root
 	h.arguments, h.Process = arguments, testkit.Spawn(w.t, w.command(context.Background(), line))
 }
 
