@@ -1,10 +1,19 @@
 package blobstore
 
 import (
+	"bytes"
 	"crypto/x509"
+	"encoding/json"
+	"io"
+	"net"
+	"net/http"
+	"net/url"
 	"reflect"
+	"slices"
 	"strings"
 	"testing"
+
+	"github.com/minio/minio-go/v7/pkg/credentials"
 
 	"holdfast.dev/holdfast/internal/testutil/fuzztest"
 )
@@ -68,6 +77,45 @@ func FuzzAWSFile(f *testing.F) {
 		windows, windowsErr := parseAWSFile(strings.ReplaceAll(text, "\n", "\r\n"))
 		if (err == nil) != (windowsErr == nil) || !reflect.DeepEqual(unix, windows) {
 			t.Errorf("%v, %v; with CRLF %v, %v", unix, err, windows, windowsErr)
+		}
+	})
+}
+
+// fixedResponse answers every request with the same body, without a network.
+type fixedResponse struct {
+	body      []byte
+	requested *url.URL
+}
+
+func (f *fixedResponse) RoundTrip(r *http.Request) (*http.Response, error) {
+	f.requested = r.URL
+	return &http.Response{StatusCode: http.StatusOK, Body: io.NopCloser(bytes.NewReader(f.body))}, nil
+}
+
+// FuzzContainerCredentials checks that a token travels in plain text only to this host or its agent.
+func FuzzContainerCredentials(f *testing.F) {
+	const issued = `{"AccessKeyId":"id","SecretAccessKey":"s","Token":"t","Expiration":"2030-01-01T00:00:00Z"}`
+	for _, endpoint := range []string{"https://other.test/", "http://[::1]:1/", "http://localhost@other.test/", "http://127.0.0.1.other.test/", "%"} {
+		f.Add(endpoint, []byte(issued))
+	}
+	for _, body := range []string{issued[:30], `{"Expiration":1}`, "null", ""} {
+		f.Add("http://localhost:1/", []byte(body))
+	}
+	f.Fuzz(func(t *testing.T, endpoint string, body []byte) {
+		fuzztest.Limit(t, len(endpoint)+len(body))
+		fetch, err := finder{getenv: env(containerURL, endpoint, containerToken, "token")}.container()
+		if fetch == nil || err != nil {
+			return
+		}
+		agent := &fixedResponse{body: body}
+		_, err = fetch(&credentials.CredContext{Client: &http.Client{Transport: agent}})
+		if err == nil && json.NewDecoder(bytes.NewReader(body)).Decode(new(map[string]json.RawMessage)) != nil {
+			t.Errorf("the response %q is accepted, want an error", body)
+		}
+		if u := agent.requested; u != nil && u.Scheme != "https" {
+			if host := u.Hostname(); host != "localhost" && !net.ParseIP(host).IsLoopback() && !slices.Contains(containerHosts, host) {
+				t.Errorf("%q sends the token to %s", endpoint, u)
+			}
 		}
 	})
 }

@@ -73,7 +73,6 @@ var unfuzzed = map[string]string{
 	"(*internal/cli/cmdutil.duration).Set":                   commandLine,
 	"internal/pki/acme.resealExternal":                       ownRow,
 	"internal/pki/authority.IssuersIn":                       ownRow,
-	"internal/backup/blobstore.readAWSFile":                  handsOn,
 	"(internal/cli/cmdutil.pathValue).Set":                   commandLine,
 	"(*internal/server/rebuild.Restored).describe":           ownRow,
 	"(*internal/pki/carryover.Merger).set":                   ownRow,
@@ -140,6 +139,10 @@ var unfuzzed = map[string]string{
 	"(internal/pki/authority.Mover).Add":                       ownRow + "; imported certificates go through importBatch.record, which has a target",
 	"(*internal/backup.Service).readPlan":                      "passes file names to backupfile.ParseName and headers to backupfile.ReadInfo, which have a target",
 	"internal/backup/backupplan.Read":                          "passes file names to backupfile.ParseName and headers to backupfile.ReadInfo, which have a target",
+	"internal/backup/backupplan.ReadNames":                     "passes file names to backupfile.ParseName, which has a target",
+	"(*internal/pki/authority.Inventory).scanRows":             "selects rows without decoding them",
+	"(*internal/store/core.base).scanEntry":                    "passes a log entry to state.DecodeBatch, which has a target",
+	"internal/store/mvcc.cutField":                             "decodes what the same batch has packed in memory",
 	"internal/backup/backupplan.ReadHeader":                    handsOn,
 	"internal/security/authn.readCAs":                          handsOn,
 }
