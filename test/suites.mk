@@ -125,7 +125,8 @@ test-upgrade: build ## Upgrade and downgrade clusters ROUNDS times (default 10)
 	cd test && HOLDFAST_UPGRADE=$${ROUNDS:-10} $(SUITE) -timeout 60m ./upgrade
 
 # Builds etcd 3.5 to 3.7 from their Go modules into RELEASES. Requires etcd and etcdctl 3.4 in ETCD34
-# (default /usr/bin), PostgreSQL, and Patroni 4.0.6 or later. ONLY=InPlace/3.5.16 selects tests.
+# (default /usr/bin), PostgreSQL, python3-etcd, and Patroni 4.0.6 or later. ONLY=InPlace/3.5.16
+# selects tests.
 RELEASES ?= bin/etcd-releases
 test-migration: $(if $(HOLDFAST_BIN),,build) ## Migrate from five etcd releases and roll back
 	GO=$(GO) test/compat/etcd-releases/build $(RELEASES)

@@ -48,6 +48,7 @@ var requirements = []requirement{
 	{name: "prometheus", debian: "prometheus"},
 	{name: "python3-consul", probe: "/usr/bin/python3 -c 'import consul'", debian: "python3-consul"},
 	{name: "scp", debian: "openssh-client"},
+	{name: "python3-etcd", probe: "/usr/bin/python3 -c 'import etcd'", debian: "python3-etcd"},
 	{name: "python3-etcd3", probe: "/usr/bin/python3 -c 'import etcd3'", debian: "python3-etcd3"},
 	{name: "qemu-aarch64-static", debian: "qemu-user-static"},
 	{name: "swtpm", debian: "swtpm"},

@@ -64,7 +64,7 @@ var suites = []suite{
 	{name: "vault", minutes: 5, needs: "vault"},
 	{name: "keys", minutes: 60, short: "STEPS=50", needs: "swtpm"},
 	{name: "upgrade", minutes: 15, short: "ROUNDS=1"},
-	{name: "migration", minutes: 10, needs: "etcd-3.4 patroni-4 postgresql"},
+	{name: "migration", minutes: 10, needs: "etcd-3.4 patroni-4 postgresql python3-etcd"},
 
 	{name: "consul-servers", minutes: 5},
 	{name: "consul-clients", minutes: 5, needs: "patroni postgresql python3-consul tofu"},
