@@ -189,11 +189,11 @@ func (i *incident) measurable(ctx context.Context, members []*member) bool {
 	return i.main && len(members) == 1 && len(i.c.all()) > 1 && members[0] == i.c.leader(ctx) && i.c.well(ctx, members[0])
 }
 
-// well reports whether every member answers and knows of that leader.
+// well reports whether every member answers, knows of that leader and has no alarm.
 func (c *cluster) well(ctx context.Context, leader *member) bool {
 	for _, m := range c.all() {
 		s, err := c.status(ctx, m, 500*time.Millisecond)
-		if err != nil || leader == nil || s.Leader != leader.id || s.IsLearner {
+		if err != nil || leader == nil || s.Leader != leader.id || s.IsLearner || len(s.Errors) > 0 {
 			return false
 		}
 	}

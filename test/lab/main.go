@@ -274,7 +274,7 @@ func (o options) one(ctx context.Context, schedule []fault) (r result, err error
 	acks := make(chan ack, 4096)
 	lab.l = &load{c: c, tape: &tape{base: began, acks: acks, rec: &history.Recorder{}}, pause: o.pause, seed: o.seed, conns: map[[2]int]*clientv3.Client{}}
 	defer lab.l.close()
-	lab.rec = &recoveries{l: lab.l, acks: acks}
+	lab.rec = &recoveries{l: lab.l, acks: acks, say: lab.say}
 	lab.faults = &injector{lab: lab, c: c, l: lab.l, rec: lab.rec, say: lab.say, boxed: lab.result.Faults, claimed: map[*member]bool{}}
 	lab.watchers = lab.l.watchers()
 	tended.Go(func() { c.supervise(running) })

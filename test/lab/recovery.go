@@ -50,6 +50,7 @@ func (o outages) String() string {
 type recoveries struct {
 	l    *load
 	acks chan ack
+	say  func(format string, args ...any)
 
 	mu    sync.Mutex
 	since int64 // when the leader died; 0: nothing is measured
@@ -67,7 +68,9 @@ func (r *recoveries) listen(ctx context.Context) {
 		case a := <-r.acks:
 			r.mu.Lock()
 			if r.since != 0 && a.call >= r.since {
-				r.took[r.how] = append(r.took[r.how], time.Duration(a.back-r.since).Seconds())
+				took := time.Duration(a.back - r.since).Seconds()
+				r.say("writes resumed %.2f s after the leader failed", took)
+				r.took[r.how] = append(r.took[r.how], took)
 				r.since = 0
 				close(r.done)
 			}
