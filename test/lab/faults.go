@@ -189,11 +189,19 @@ func (i *incident) measurable(ctx context.Context, members []*member) bool {
 	return i.main && len(members) == 1 && len(i.c.all()) > 1 && members[0] == i.c.leader(ctx) && i.c.well(ctx, members[0])
 }
 
-// well reports whether every member answers, knows of that leader and has no alarm.
+// well reports whether every member knows of that leader, has no alarm and has caught up. A member
+// that is receiving a snapshot votes, but cannot acknowledge a write.
 func (c *cluster) well(ctx context.Context, leader *member) bool {
+	const limit = 500 * time.Millisecond
 	for _, m := range c.all() {
-		s, err := c.status(ctx, m, 500*time.Millisecond)
+		s, err := c.status(ctx, m, limit)
 		if err != nil || leader == nil || s.Leader != leader.id || s.IsLearner || len(s.Errors) > 0 {
+			return false
+		}
+		read, cancel := context.WithTimeout(ctx, limit)
+		err = c.ready(read, m, 0)
+		cancel()
+		if err != nil {
 			return false
 		}
 	}
