@@ -227,31 +227,14 @@ func (m *migration) expectLock() {
 	}
 }
 
-// leader returns the server that Consul has elected. With TLS, a follower of Consul 1.7.3 sometimes
-// fails to relay a snapshot, because the leader resets the connection.
-func (m *migration) leader() (leader *clustertest.Host) {
-	testkit.Eventually(m.t, "a server is the leader", func() error {
-		var address string
-		if err := m.hosts[0].Call(clustertest.ConsulHTTP, "GET /v1/status/leader", nil, &address); err != nil {
-			return err
-		}
-		for _, leader = range m.hosts[:3] {
-			if address == leader.Address(clustertest.Peer) {
-				return nil
-			}
-		}
-		return fmt.Errorf("the leader is %q", address)
-	})
-	return leader
-}
-
 // migrate follows the numbered steps of the guide.
 func (m *migration) migrate(again bool) {
 	start := m.documented("consul agent")
 	for _, h := range m.hosts {
 		m.run(h, m.documented("validate"))
 	}
-	m.run(m.leader(), m.documented("save consul.snap"))
+	// With TLS, a follower of Consul 1.7.3 sometimes fails to relay a snapshot.
+	m.run(m.Leader(), m.documented("save consul.snap"))
 	m.stop(m.hosts[:3])
 	m.stop(m.hosts[3:])
 	for i, h := range m.hosts {
