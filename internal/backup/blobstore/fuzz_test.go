@@ -5,8 +5,8 @@ import (
 	"crypto/x509"
 	"encoding/json"
 	"io"
-	"net"
 	"net/http"
+	"net/netip"
 	"net/url"
 	"reflect"
 	"slices"
@@ -101,6 +101,10 @@ func FuzzContainerCredentials(f *testing.F) {
 	for _, body := range []string{issued[:30], `{"Expiration":1}`, "null", ""} {
 		f.Add("http://localhost:1/", []byte(body))
 	}
+	var trusted []netip.Prefix // the loopback networks, and the agents of ECS and EKS
+	for _, network := range []string{"127.0.0.0/8", "::1/128", "169.254.170.2/32", "169.254.170.23/32", "fd00:ec2::23/128"} {
+		trusted = append(trusted, netip.MustParsePrefix(network))
+	}
 	f.Fuzz(func(t *testing.T, endpoint string, body []byte) {
 		fuzztest.Limit(t, len(endpoint)+len(body))
 		fetch, err := finder{getenv: env(containerURL, endpoint, containerToken, "token")}.container()
@@ -112,8 +116,9 @@ func FuzzContainerCredentials(f *testing.F) {
 		if err == nil && json.NewDecoder(bytes.NewReader(body)).Decode(new(map[string]json.RawMessage)) != nil {
 			t.Errorf("the response %q is accepted, want an error", body)
 		}
-		if u := agent.requested; u != nil && u.Scheme != "https" {
-			if host := u.Hostname(); host != "localhost" && !net.ParseIP(host).IsLoopback() && !slices.Contains(containerHosts, host) {
+		if u := agent.requested; u != nil && u.Scheme != "https" && u.Hostname() != "localhost" {
+			ip, _ := netip.ParseAddr(u.Hostname())
+			if !slices.ContainsFunc(trusted, func(p netip.Prefix) bool { return p.Contains(ip.Unmap()) }) {
 				t.Errorf("%q sends the token to %s", endpoint, u)
 			}
 		}
