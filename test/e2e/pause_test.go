@@ -15,9 +15,11 @@ import (
 	"holdfast.dev/holdfast/test/scorecard/record"
 )
 
-// TestTorturePausedLeaderServesNoStaleRead pauses the leader's process for longer than an election, while a counter grows and all members are read continuously. A read
-// that began after a write was acknowledged must return at least that write. That includes reads that waited in the paused leader's socket, and
-// reads that it gets before it knows that it no longer leads.
+// TestTorturePausedLeaderServesNoStaleRead pauses the leader while a client writes a key and others
+// read it from all members. A read must reflect every write that was acknowledged before it began.
+// That includes reads that the leader receives before it knows that it no longer leads.
+//
+// The test compares revisions, because a put that has timed out can be applied after the next put.
 func TestTorturePausedLeaderServesNoStaleRead(t *testing.T) {
 	if testing.Short() {
 		t.Skip("takes minutes on a busy machine; `make test-torture` runs it")
@@ -25,16 +27,17 @@ func TestTorturePausedLeaderServesNoStaleRead(t *testing.T) {
 	c := withClients(t, clustertest.Start(t, clustertest.Etcd, 3))
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
-	var acked, reads, answered atomic.Int64
+	var revision, acked, reads, answered, stale atomic.Int64
 	var work sync.WaitGroup
 	writer := c.dial()
 	work.Go(func() {
 		for n := int64(1); ctx.Err() == nil; n++ {
 			call, done := context.WithTimeout(ctx, time.Second)
-			_, err := writer.Put(call, "counter", strconv.FormatInt(n, 10))
+			resp, err := writer.Put(call, "counter", strconv.FormatInt(n, 10))
 			done()
 			if err == nil {
-				acked.Store(n)
+				revision.Store(resp.Header.Revision)
+				acked.Add(1)
 			}
 		}
 	})
@@ -43,7 +46,7 @@ func TestTorturePausedLeaderServesNoStaleRead(t *testing.T) {
 			cl := c.dial(i)
 			work.Go(func() {
 				for ctx.Err() == nil {
-					began := acked.Load()
+					want := revision.Load()
 					call, done := context.WithTimeout(ctx, time.Minute)
 					resp, err := cl.Get(call, "counter")
 					done()
@@ -52,12 +55,9 @@ func TestTorturePausedLeaderServesNoStaleRead(t *testing.T) {
 						continue
 					}
 					answered.Add(1)
-					var n int64
-					if len(resp.Kvs) == 1 {
-						n, err = strconv.ParseInt(string(resp.Kvs[0].Value), 10, 64)
-					}
-					if err != nil || n < began {
-						t.Errorf("a read of member %d returned %d; %d had been acknowledged before it began (%v)", i, n, began, err)
+					if want > 0 && (len(resp.Kvs) != 1 || resp.Kvs[0].ModRevision < want) {
+						stale.Add(1)
+						t.Errorf("a read of member %d returned %v; revision %d had been acknowledged before it began", i, resp.Kvs, want)
 						return
 					}
 				}
@@ -89,6 +89,6 @@ func TestTorturePausedLeaderServesNoStaleRead(t *testing.T) {
 		default:
 		}
 	}
-	record.Figure(t, "pause", "None of %s reads was stale in %d pauses of the leader, from %s to %s.", thousands(int(answered.Load())), len(pauses), rounded(shortest), rounded(longest))
+	record.Target(t, "pause", stale.Load() == 0, "%d of %s reads were stale in %d pauses of the leader, from %s to %s.", stale.Load(), thousands(int(answered.Load())), len(pauses), rounded(shortest), rounded(longest))
 	t.Logf("%d writes acknowledged, %d of %d reads answered", acked.Load(), answered.Load(), reads.Load())
 }
