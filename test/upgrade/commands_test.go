@@ -6,6 +6,7 @@ import (
 	"strings"
 	"testing"
 
+	"holdfast.dev/holdfast/internal/store/state"
 	"holdfast.dev/holdfast/internal/testutil/clustertest"
 	"holdfast.dev/holdfast/internal/testutil/testca"
 	"holdfast.dev/holdfast/internal/testutil/testkit"
@@ -128,13 +129,17 @@ func TestCommandsWorkAcrossReleases(t *testing.T) {
 		}
 		t.Run(release.commit[:7], func(t *testing.T) {
 			t.Parallel()
-			exchangeCommands(t, clustertest.Release(t, release.commit), clustertest.Binary(t))
+			exchangeCommands(t, release)
 		})
 	}
 }
 
-func exchangeCommands(t *testing.T, released, today string) {
-	for name, binary := range map[string]struct{ cli, server string }{"released-cli": {released, today}, "released-server": {today, released}} {
+func exchangeCommands(t *testing.T, release release) {
+	released, today := clustertest.Release(t, release.commit), clustertest.Binary(t)
+	for name, binary := range map[string]struct {
+		cli, server string
+		level       uint32 // the server's highest feature level
+	}{"released-cli": {released, today, state.MaxLevel}, "released-server": {today, released, uint32(release.level)}} {
 		for mode, script := range map[clustertest.Mode]string{
 			clustertest.Server: commandsOfAllModes + commandsOfClientPort + commandsOfServer,
 			clustertest.Etcd:   commandsOfAllModes + commandsOfClientPort + commandsOfEtcd,
@@ -154,6 +159,11 @@ func exchangeCommands(t *testing.T, released, today string) {
 					c.Admin.Env = []string{"HOLDFAST_ENDPOINTS=" + c.Admin.URL(clustertest.ConsulHTTP)}
 				}
 				c.Start()
+				// A new cluster raises its feature level just after it starts, and reports no upgrade meanwhile.
+				testkit.Until(t, "the highest feature level is active", func() bool {
+					v, err := c.Admin.View()
+					return err == nil && v.Level == binary.level
+				})
 				c.Admin.Binary = binary.cli
 				runCommands(t, c, c.Admin, strings.NewReplacer("$SOCKET", socket, "$DIR", testkit.TempDir(t)).Replace(script))
 			})
