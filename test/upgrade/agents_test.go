@@ -46,7 +46,7 @@ func TestRollingAgents(t *testing.T) {
 
 	t.Log("a key that travels by gossip must not reach a removed agent")
 	admin.Must("access", "remove", "lost")
-	p.refused("still take part: lost")
+	p.refused("still take part: lost", "rotate", "gossip")
 	status, body, err := admin.Request(clustertest.ConsulHTTP, "POST /v1/operator/keyring", `{"Key":"X4SYOinf2pTAcAHRhpj7dA=="}`)
 	if check(t, err); status == http.StatusOK || !strings.Contains(body, "lost") {
 		t.Errorf("installing a key: got %d %s, want a refusal that names the agent lost", status, body)
@@ -65,7 +65,7 @@ func TestRollingAgents(t *testing.T) {
 	t.Log("the only older agent has been removed, and another agent is off")
 	admin.Must("access", "remove", "stolen")
 	admin.Must("access", "add", "stolen", "--role", "agent", "--out", admin.Path("replacement"))
-	p.refused("still take part: stolen")
+	p.refused("still take part: stolen", "rotate", "gossip")
 	p.restartAgent("db", p.today)
 	p.enroll("newcomer", p.today)
 	p.expect("web", "db", "stolen", "newcomer")
@@ -88,7 +88,7 @@ func TestRollingAgents(t *testing.T) {
 	t.Log("an older agent that joins later does not bring the keys back into gossip")
 	p.enroll("late", p.former)
 	p.expect("web", "db", "newcomer", "late")
-	p.refused("late (it does not fetch the keyring")
+	p.refused("late (it does not fetch the keyring", "rotate", "gossip")
 	p.restartAgent("late", p.today)
 	p.expect("web", "db", "newcomer", "late")
 	if r := p.rotate(false, 7); len(r.Enrolled) > 0 {
@@ -182,16 +182,10 @@ func (p *pool) expect(agents ...string) {
 	}
 }
 
-// rotateOn returns the command that makes m rotate the gossip key. If an agent misses a query, the
-// command retries, and without --endpoints a member of the other release could answer.
-func rotateOn(m *clustertest.Host) []string {
-	return []string{"rotate", "gossip", "--endpoints", m.URL(clustertest.Client)}
-}
-
 func (p *pool) rotate(byGossip bool, agents int) (r admintypes.GossipRotation) {
 	p.t.Helper()
 	before := p.key()
-	check(p.t, runJSON(p.Members[0], &r, rotateOn(p.Members[0])...))
+	check(p.t, runJSON(p.Members[0], &r, "rotate", "gossip")) // Admin may retry on an older member
 	if !r.Checked || r.ByGossip != byGossip || r.Agents != agents || r.Former > 0 || p.key() == before {
 		p.t.Fatalf("want a new key on %d agents, by gossip: %t; got %+v", agents, byGossip, r)
 	}
@@ -204,15 +198,15 @@ func (p *pool) rotateOnOlderMember(m *clustertest.Host) {
 	p.t.Helper()
 	m.Binary = p.today
 	defer func() { m.Binary = p.former }()
-	if out, err := m.Run(rotateOn(m)...); err != nil || !strings.Contains(out, "revoked hosts may have received the key") {
+	if out, err := m.Run("rotate", "gossip"); err != nil || !strings.Contains(out, "revoked hosts may have received the key") {
 		p.t.Fatalf("want a warning, got %q and %v", out, err)
 	}
 }
 
-func (p *pool) refused(want string) {
+func (p *pool) refused(want string, args ...string) {
 	p.t.Helper()
 	before := p.key()
-	if _, err := p.Members[0].Run(rotateOn(p.Members[0])...); err == nil || !strings.Contains(err.Error(), want) || p.key() != before {
+	if _, err := p.Members[0].Run(args...); err == nil || !strings.Contains(err.Error(), want) || p.key() != before {
 		p.t.Fatalf("want the same key and an error with %q, got %v", want, err)
 	}
 }

@@ -283,6 +283,9 @@ func (c *Client) tryAll(ctx context.Context, q clientRequest) error {
 // isFinal reports whether err is an error that every member would return. Errors from a learner, an
 // overloaded member or a faulty member are not final.
 func isFinal(err error) bool {
+	if errors.Is(err, admintypes.ErrGossipIncomplete) {
+		return true // a member of an earlier release would rotate without checking who receives the key
+	}
 	var refusal *fault.Error
 	if !errors.As(err, &refusal) || errors.Is(refusal, fault.ErrLearner) || errors.Is(refusal, fault.ErrTooManyRequests) {
 		return false

@@ -86,7 +86,8 @@ func TestFinishWaitsForMembers(t *testing.T) {
 	}
 }
 
-func TestRotateGossipOutlastsStoppedAgent(t *testing.T) {
+// A member of an earlier release would rotate the key without the check that has refused it.
+func TestRotateGossipRetriesOnSameMember(t *testing.T) {
 	t.Parallel()
 	var asked atomic.Int32
 	member := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
@@ -98,10 +99,15 @@ func TestRotateGossipOutlastsStoppedAgent(t *testing.T) {
 		fmt.Fprintf(w, `{"kind":%d,"error":%q}`, fault.Unavailable, admintypes.ErrGossipIncomplete.Reason)
 	}))
 	defer member.Close()
+	earlier := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		t.Error("the refused rotation was sent to another member")
+		io.WriteString(w, `{"agents":1}`)
+	}))
+	defer earlier.Close()
 	var out strings.Builder
 	root := cmdutil.NewRoot(NewRotate())
 	root.SetOut(&out)
-	root.SetArgs([]string{"rotate", "gossip", "--endpoints", member.URL})
+	root.SetArgs([]string{"rotate", "gossip", "--endpoints", member.URL + "," + earlier.URL})
 	if code := cmdutil.Execute(t.Context(), root, &out); code != 0 {
 		t.Errorf("exit code %d: %s", code, out.String())
 	}
