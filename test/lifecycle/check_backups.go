@@ -250,6 +250,20 @@ func (w *world) awaitRevision(verify string) {
 	w.eventually("eval 'said_revision || { %s >said && said_revision; }'", verify)
 }
 
+// claimedRevision returns the revision that the file "said" names. If `backup verify` has named only
+// a time, it returns the revision that had been acknowledged by then.
+func (w *world) claimedRevision() int64 {
+	var said struct {
+		Revision int64
+		Time     time.Time
+	}
+	if w.ask("cat said").decode(&said) && said.Revision == 0 {
+		_, revision := w.history.ackedBefore(said.Time)
+		return revision
+	}
+	return w.saidRevision().revision
+}
+
 // saidRevision returns the revision that `restore` or `backup verify` wrote to the file "said".
 func (w *world) saidRevision() bound {
 	text := strings.TrimSpace(w.ask("said_revision").stdout)

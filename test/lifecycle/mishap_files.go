@@ -23,17 +23,13 @@ func (w *world) newIncremental() (file string, before, after bound) {
 // everything, and the earlier revision can still be restored.
 func (w *world) checkDamaged(before, after bound) {
 	source := w.allCodes()
-	verify := "on desk backup verify -o json " + source
-	for _, line := range []string{verify, "on trial restore " + source + " $(identity trial)"} {
+	for _, line := range []string{"on desk backup verify -o json " + source, "on trial restore " + source + " $(identity trial)"} {
 		w.must("wipe trial")
 		r := w.may("%s >said", line)
 		w.record("[ $? != 0 ] || must test $(said_revision) -ge %s", after.ref)
 		if r.ok() {
-			if line == verify {
-				w.awaitRevision(verify)
-			}
-			if reached := w.saidRevision(); reached.revision < after.revision {
-				failf("`%s` succeeds with revision %d, although the files reach %d", line, reached.revision, after.revision)
+			if reached := w.claimedRevision(); reached < after.revision {
+				failf("`%s` succeeds with revision %d, although the files reach %d", line, reached, after.revision)
 			}
 		}
 	}
