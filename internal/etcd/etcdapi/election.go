@@ -100,18 +100,27 @@ func (q queue) join(ctx context.Context, key, value []byte, lease int64, also ..
 	return res, had.CreateRevision, had, nil
 }
 
-// awaitTurn waits until every key of the queue that was created before rev is deleted.
-func (q queue) awaitTurn(ctx context.Context, rev int64) error {
+// awaitTurn waits until every key of the queue that was created before rev is deleted. It returns a
+// revision at which key was first in the queue, or the error lost if key has been deleted meanwhile.
+func (q queue) awaitTurn(ctx context.Context, key []byte, rev int64, lost error) (int64, error) {
 	before := mvcc.Query{Span: q.span(), Target: mvcc.SortByCreate, Order: mvcc.SortDescend, Limit: 1, MaxCreateRevision: rev - 1}
 	for {
 		page, err := q.read(ctx, before)
-		if err != nil || len(page.KVs) == 0 {
-			return err
+		if err != nil {
+			return 0, err
+		}
+		if len(page.KVs) == 0 {
+			break
 		}
 		if err := q.awaitDelete(ctx, page.KVs[0].Key, page.Revision+1); err != nil {
-			return err
+			return 0, err
 		}
 	}
+	page, err := q.read(ctx, mvcc.Query{Span: storage.KeySpan(key)})
+	if err == nil && (len(page.KVs) == 0 || page.KVs[0].CreateRevision != rev) {
+		err = lost
+	}
+	return page.Revision, err
 }
 
 func (q queue) awaitDelete(ctx context.Context, key []byte, from int64) error {
@@ -178,7 +187,7 @@ func (s electionServer) Campaign(ctx context.Context, r *lockpb.CampaignRequest)
 		_, err = q.proclaim(ctx, leader, r.Value)
 	}
 	if err == nil {
-		err = q.awaitTurn(ctx, rev)
+		_, err = q.awaitTurn(ctx, key, rev, errNotLeader())
 	}
 	if err != nil {
 		if _, left := q.leave(ctx, key, rev); left != nil {

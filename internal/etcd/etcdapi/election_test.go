@@ -111,6 +111,61 @@ func TestElectionAndLock(t *testing.T) {
 	}
 }
 
+func TestWaiterThatLostItsPlaceDoesNotWin(t *testing.T) {
+	m := startMember(t, memberOptions{})
+	c, conn := m.client(), dial(t, m.addr)
+	services := []struct {
+		name, want string
+		acquire    func(ctx context.Context, name []byte, lease int64) error
+	}{
+		{"election", "election: not leader", func(ctx context.Context, name []byte, lease int64) error {
+			_, err := lockpb.NewElectionClient(conn).Campaign(ctx, &lockpb.CampaignRequest{Name: name, Lease: lease})
+			return err
+		}},
+		{"lock", "mutex: session is expired", func(ctx context.Context, name []byte, lease int64) error {
+			_, err := lockpb.NewLockClient(conn).Lock(ctx, &lockpb.LockRequest{Name: name, Lease: lease})
+			return err
+		}},
+	}
+	for _, s := range services {
+		for _, loss := range []string{"revoked", "requeued"} {
+			name := s.name + "-" + loss
+			t.Run(name, func(t *testing.T) {
+				ctx := short(t)
+				put := func(key string) {
+					_, err := c.Put(ctx, key, "")
+					must(t, err)
+				}
+				remove := func(key string) {
+					_, err := c.Delete(ctx, key)
+					must(t, err)
+				}
+				lease, err := c.Grant(ctx, 60)
+				must(t, err)
+				key := fmt.Sprintf("%s/%x", name, int64(lease.ID))
+				put(name + "/holder")
+				result := make(chan error, 1)
+				go func() { result <- s.acquire(ctx, []byte(name), int64(lease.ID)) }()
+				if e := <-c.Watch(ctx, key, clientv3.WithRev(1)); len(e.Events) == 0 {
+					t.Fatalf("the waiter has not joined: %v", e.Err())
+				}
+				put(name + "/successor")
+				if loss == "revoked" {
+					_, err = c.Revoke(ctx, lease.ID)
+					must(t, err)
+				} else {
+					remove(key)
+					put(key)
+				}
+				remove(name + "/holder")
+				if err := <-result; err == nil || !strings.Contains(err.Error(), s.want) {
+					t.Errorf("got %v, want %q", err, s.want)
+				}
+			})
+		}
+	}
+}
+
 // TestElectionAndLockAsJSON uses every route and field of the two services, because they are generated from our own .proto files.
 func TestElectionAndLockAsJSON(t *testing.T) {
 	m := startMember(t, memberOptions{})

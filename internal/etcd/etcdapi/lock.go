@@ -7,9 +7,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"holdfast.dev/holdfast/internal/etcd/etcdapi/lockpb"
-	"holdfast.dev/holdfast/internal/store/mvcc"
 	"holdfast.dev/holdfast/internal/store/state"
-	"holdfast.dev/holdfast/internal/store/storage"
 )
 
 // lockServer implements etcd's Lock service. As in an election, the first key in the queue holds
@@ -36,20 +34,14 @@ func (s lockServer) Lock(ctx context.Context, r *lockpb.LockRequest) (*lockpb.Lo
 	if owner := res.Results[1].Range.KVs; len(owner) == 0 || owner[0].CreateRevision == rev {
 		return &lockpb.LockResponse{Header: s.headerAt(res.Revision).proto(), Key: key}, nil
 	}
-	var page mvcc.Page
-	if err = q.awaitTurn(ctx, rev); err == nil {
-		page, err = q.read(ctx, mvcc.Query{Span: storage.KeySpan(key)})
-	}
+	acquired, err := q.awaitTurn(ctx, key, rev, status.Error(codes.Unknown, "mutex: session is expired"))
 	if err != nil {
 		if _, left := q.leave(ctx, key, rev); left != nil {
 			s.log.Warn("failed to delete the key of a canceled lock request; it will be deleted when its lease expires", "error", left)
 		}
 		return nil, err
 	}
-	if len(page.KVs) == 0 {
-		return nil, status.Error(codes.Unknown, "mutex: session is expired")
-	}
-	return &lockpb.LockResponse{Header: s.headerAt(page.Revision).proto(), Key: key}, nil
+	return &lockpb.LockResponse{Header: s.headerAt(acquired).proto(), Key: key}, nil
 }
 
 func (s lockServer) Unlock(ctx context.Context, r *lockpb.UnlockRequest) (*lockpb.UnlockResponse, error) {
