@@ -142,6 +142,9 @@ func (s *Status) Verdict() (summary, detail string) {
 	return fmt.Sprintf("%d problems found", len(s.Needs)), s.Quorum.Text
 }
 
+// RepeatLostChanges is the remedy for a recovery that may have lost the newest writes.
+const RepeatLostChanges = "repeat the revocations and rotations that may be among the lost writes, and check the active recovery code with `holdfast backup recovery show`"
+
 // StatusNeed describes a problem or recommendation, together with its remedy.
 type StatusNeed struct {
 	Reason string `json:"reason,omitempty"` // stable identifier; empty for recommendations

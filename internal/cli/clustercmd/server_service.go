@@ -102,8 +102,8 @@ func (p *Service) force(cmd *cobra.Command) error {
 	if err != nil {
 		return cmdutil.WithHint(fmt.Errorf("the service was started with --force-new-cluster, but did not become ready as the only member: %v", err), "check the service with `holdfast status` and `journalctl -u holdfast`")
 	}
-	_, err = fmt.Fprintf(cmd.OutOrStdout(), "%s is running the only member of cluster %s, at revision %d\nwrites that existed only on the other members are lost\n%s",
-		service.Name, alone.Cluster, alone.Revision, AddMembersHint)
+	_, err = fmt.Fprintf(cmd.OutOrStdout(), "%s is running the only member of cluster %s, at revision %d\nwrites that existed only on the other members are lost\n%s\n%s",
+		service.Name, alone.Cluster, alone.Revision, admintypes.RepeatLostChanges, AddMembersHint)
 	return err
 }
 

@@ -227,7 +227,7 @@ func awaitQuorum(hosts []report) step {
 		return s
 	}
 	s.hint += fmt.Sprintf(". If a majority has lost its data permanently, set cluster.force.survivor to %s and cluster.force.generation to %s, "+
-		"and start all other members with empty data directories. Writes that only they had are lost. If both values are set, see `holdfast status` on %[1]s", best.Name, best.Generation)
+		"and start all other members with empty data directories. Writes that only they had are lost, including revocations and rotations. If both values are set, see `holdfast status` on %[1]s", best.Name, best.Generation)
 	return s
 }
 

@@ -184,7 +184,8 @@ func (m *Monitor) checkRemoved(ctx context.Context, a *assessment) {
 	a.failed(needRemovedHost, "determine which members are kept out", cmp.Or(err, other))
 	if valid, _ := m.Authority.Joining.ValidSecrets(ctx); valid > 1 { // HasJoinSecret has reported unreadable rows
 		a.advise(fmt.Sprintf("%d join secrets are valid, because a secret was installed without completing its rotation", valid),
-			"pass the newest secret to `holdfast rotate join-secret --confirm - < FILE`, which revokes the others")
+			"pass the newest secret to `holdfast rotate join-secret --confirm - < FILE`, which revokes the others. "+
+				"If that is refused because a removed member had the secret, run `holdfast rotate join-secret --out FILE`")
 	}
 	for _, admin := range spared {
 		a.problem(needRemovedHost, fmt.Sprintf("admin certificate %s on the host of removed member %s has not been revoked, because no other admin certificate is valid", admin.Serial, admin.Member),

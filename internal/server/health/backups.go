@@ -154,8 +154,8 @@ func backupAdvice(p *backuptypes.Progress) (advice []admintypes.StatusNeed) {
 	}
 	if p != nil && p.Abandoned != nil {
 		advice = append(advice, admintypes.StatusNeed{
-			What:   fmt.Sprintf("backup history %s contains writes that this cluster does not have, because the cluster was started from an older copy of its data", p.Abandoned),
-			Remedy: fmt.Sprintf("to recover those writes before the retention period expires, run: holdfast restore FROM --history %s --data-dir DIR", p.Abandoned),
+			What:   fmt.Sprintf("backup history %s contains writes that this cluster does not have, because the cluster was started from an older copy of its data or forced from a lagging member", p.Abandoned),
+			Remedy: fmt.Sprintf("%s. To recover those writes before the retention period expires, run: holdfast restore FROM --history %s --data-dir DIR", admintypes.RepeatLostChanges, p.Abandoned),
 		})
 	}
 	return advice

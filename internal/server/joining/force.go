@@ -165,7 +165,7 @@ func (s *ForcedStart) continueAlone(known *knownMembers) error {
 		removed = append(removed, describe(m))
 	}
 	slices.Sort(removed)
-	args := []any{"removed", strings.Join(removed, ", "), "last-entry", known.last}
+	args := []any{"removed", strings.Join(removed, ", "), "last-entry", known.last, "hint", admintypes.RepeatLostChanges}
 	if !known.written.IsZero() {
 		args = append(args, "written", known.written.UTC().Format(time.RFC3339))
 	}

@@ -49,6 +49,9 @@ func TestForceOnce(t *testing.T) {
 				if !strings.Contains(line, "writes that only the other members had are lost") {
 					continue
 				}
+				if !strings.Contains(line, "repeat the revocations") {
+					t.Errorf("it does not warn that revocations may be lost: %s", line)
+				}
 				for _, m := range others {
 					if !strings.Contains(line, m.Config.Name+" (") {
 						t.Errorf("it does not say that it has removed %s: %s", m.Config.Name, line)
