@@ -199,7 +199,7 @@ func (w *world) checkStatus() {
 		return
 	}
 	for _, need := range w.status(w.admin()).Needs {
-		w.followHints(w.admin(), need.Remedy)
+		w.followRemedy(w.admin(), need)
 		if strings.Contains(need.Remedy, "`holdfast rotate ca --finish`") {
 			w.endPreviousRoot()
 		}

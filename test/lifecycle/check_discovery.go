@@ -125,10 +125,15 @@ func (w *world) reconnectAgents(restore result) {
 		if restore.ok() && !strings.Contains(restore.text(), "`holdfast consul enroll NAME -out DIR`") {
 			failf("the restore does not say what the agents need; %s", restore)
 		}
-		dir := w.newFile("identity")
-		w.eventually("on %s consul enroll %s -out %s", w.admin(), h, dir)
-		w.must("cp %s/* %s/identity", dir, h)
+		w.enrollAgain(h)
 	}
+}
+
+// enrollAgain replaces the identity of a running agent.
+func (w *world) enrollAgain(agent *host) {
+	dir := w.newFile("identity")
+	w.eventually("on %s consul enroll %s -out %s", w.admin(), agent, dir)
+	w.must("cp %s/* %s/identity", dir, agent)
 }
 
 // dropAgents ends the agents of a cluster that has no successor.

@@ -3,6 +3,7 @@ package lifecycle
 import (
 	"regexp"
 	"slices"
+	"strconv"
 	"strings"
 )
 
@@ -54,8 +55,19 @@ func (w *world) followHints(h *host, text string) {
 func (w *world) followStatus(h *host) {
 	s := w.status(h)
 	for _, need := range slices.Concat(s.Needs, s.Advice) {
-		w.followHints(h, need.Remedy)
+		w.followRemedy(h, need)
 	}
+}
+
+// followRemedy is like followHints, but meets one condition: a certificate that an agent has renewed
+// in a drill is replaced before it is revoked.
+func (w *world) followRemedy(h *host, need statusNeed) {
+	for _, agent := range w.discovery.agents {
+		if strings.Contains(need.Remedy, "issue a replacement first") && strings.Contains(need.What, strconv.Quote(agent.name)) {
+			w.enrollAgain(agent)
+		}
+	}
+	w.followHints(h, need.Remedy)
 }
 
 // allHintsFollowed does all that `holdfast status` suggests, on every host that has a member.
