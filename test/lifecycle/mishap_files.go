@@ -97,9 +97,11 @@ func (w *world) copyPutBack() {
 	w.must("rm -r %s/data", h)
 	w.must("mv %s/copy %[1]s/data", h)
 
-	// The member overtakes the lost history before it sees the destination or a standby again.
-	w.must("mv disk/backups disk/away")
-	w.must("touch disk/backups")
+	// The member overtakes the lost history before it sees the destination or a standby again. The
+	// link changes atomically: if the destination were ever missing, the member would begin an empty
+	// one, and take the files that appear afterward for those of a clone.
+	w.must("touch blocked")
+	w.must("ln -sfn blocked backups")
 	w.serve(h, "")
 	w.adopt(lost, atLeast(kept), h)
 	w.await(fmt.Sprintf("eval '(($(newest %d) >= %s + 10))'", w.history.number, end.ref), func() error {
@@ -108,8 +110,7 @@ func (w *world) copyPutBack() {
 		}
 		return nil
 	})
-	w.must("rm disk/backups")
-	w.must("mv disk/away disk/backups")
+	w.must("ln -sfn disk/backups backups")
 	for _, standby := range w.standbys {
 		w.start(standby, standby.arguments)
 		w.diverges(standby)
