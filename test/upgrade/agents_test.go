@@ -198,8 +198,8 @@ func (p *pool) rotateOnOlderMember(m *clustertest.Host) {
 	p.t.Helper()
 	m.Binary = p.today
 	defer func() { m.Binary = p.former }()
-	if out, err := m.Run("rotate", "gossip"); err != nil || !strings.Contains(out, "revoked hosts may have received the key") {
-		p.t.Fatalf("want a warning, got %q and %v", out, err)
+	if out, err := m.Run("rotate", "gossip"); err == nil || !strings.Contains(err.Error(), "revoked hosts may have received the key") {
+		p.t.Fatalf("want an error about revoked hosts, got %q and %v", out, err)
 	}
 }
 

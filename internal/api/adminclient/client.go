@@ -280,8 +280,8 @@ func (c *Client) tryAll(ctx context.Context, q clientRequest) error {
 	return failed
 }
 
-// isFinal reports whether err is an error that every member would return. Errors from a learner, an
-// overloaded member or a faulty member are not final.
+// isFinal reports whether a request that failed with err must not be sent to another member. Errors
+// from a learner, an overloaded member or a faulty member are not final.
 func isFinal(err error) bool {
 	if errors.Is(err, admintypes.ErrGossipIncomplete) {
 		return true // a member of an earlier release would rotate without checking who receives the key

@@ -503,15 +503,18 @@ func describeGossip(r admintypes.GossipRotation) []string {
 	if r.ByGossip {
 		lines = append(lines, "the key traveled by gossip, which any holder of the previous key can read (agents fetch it once all members and agents are upgraded)")
 	}
-	if !r.Checked {
-		lines = append(lines, "warning: revoked hosts may have received the key, because the member that answered runs an earlier release "+
-			"(to exclude them, run `holdfast rotate gossip` with only an upgraded member in --endpoints)")
-	}
 	return lines
 }
 
-// gossipExposure returns an error if a rotation has not excluded every revoked host.
+// errGossipUnchecked is the result of a rotation on a member that does not check for revoked hosts.
+var errGossipUnchecked = fault.New(fault.Unsupported, "the gossip key was rotated, but revoked hosts may have received the key").
+	WithHint("the member that responded runs an earlier release, which does not check for revoked hosts. Run `holdfast rotate gossip` with only an upgraded member in --endpoints")
+
+// gossipExposure returns an error unless a rotation is known to have excluded every revoked host.
 func gossipExposure(r admintypes.GossipRotation) error {
+	if !r.Checked {
+		return errGossipUnchecked
+	}
 	if len(r.Exposed) == 0 {
 		return nil
 	}

@@ -92,7 +92,7 @@ func TestRotateGossipRetriesOnSameMember(t *testing.T) {
 	var asked atomic.Int32
 	member := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		if asked.Add(1) > 2 {
-			io.WriteString(w, `{"agents":1}`)
+			io.WriteString(w, `{"agents":1,"checked":true}`)
 			return
 		}
 		w.WriteHeader(http.StatusServiceUnavailable)
@@ -113,7 +113,7 @@ func TestRotateGossipRetriesOnSameMember(t *testing.T) {
 	}
 }
 
-func TestRotateGossipReportsUncheckedRecipients(t *testing.T) {
+func TestRotateGossipFailsIfRecipientsWereNotChecked(t *testing.T) {
 	t.Parallel()
 	const earlier, current = `{"agents":1}`, `{"agents":1,"checked":true}`
 	for _, c := range []struct{ output, text string }{
@@ -129,8 +129,8 @@ func TestRotateGossipReportsUncheckedRecipients(t *testing.T) {
 			root.SetOut(&out)
 			root.SetArgs([]string{"rotate", "gossip", "--endpoints", member.URL, "--output", c.output})
 			code := cmdutil.Execute(t.Context(), root, &out)
-			if want := answer == earlier; code != 0 || strings.Contains(out.String(), c.text) != want {
-				t.Errorf("answer %s: want %q in the output: %t; got exit code %d: %s", answer, c.text, want, code, out.String())
+			if want := answer == earlier; (code != 0) != want || strings.Contains(out.String(), c.text) != want {
+				t.Errorf("answer %s: want a failure with %q: %t; got exit code %d: %s", answer, c.text, want, code, out.String())
 			}
 		}
 	}
