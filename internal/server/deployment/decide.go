@@ -288,10 +288,16 @@ func decideStranded(v view, peers []report) step {
 			hint:   fmt.Sprintf("open the peer port between the hosts. If `holdfast status` there no longer lists member %016x, stop this member, move its data directory away, and start it again", v.Member),
 		}
 	}
-	if v.force.Survivor == v.Name && v.force.Generation == v.Generation {
+	s := awaitQuorum(all)
+	switch survivor := v.force.Survivor; {
+	case survivor == v.Name && v.force.Generation == v.Generation:
 		return decideForce(v, peers)
+	case survivor == v.Name:
+		s.reason += fmt.Sprintf("; cluster.force has no effect, because it names the generation %q", v.force.Generation)
+	case survivor != "" && !slices.ContainsFunc(peers, func(p report) bool { return p.Name == survivor }):
+		s.reason += fmt.Sprintf("; cluster.force has no effect, because %q is not a listed member", survivor)
 	}
-	return awaitQuorum(all)
+	return s
 }
 
 // spentForce returns the next value of record.Forced for the member name. Like --force-new-cluster,

@@ -85,6 +85,22 @@ func TestForceNeedsEveryCondition(t *testing.T) {
 	}
 }
 
+func TestMistypedForceIsReported(t *testing.T) {
+	t.Parallel()
+	for force, want := range map[config.ClusterForce]string{
+		{}:                                "",
+		{Survivor: "b", Generation: "g1"}: "",
+		{Survivor: "a", Generation: "g2"}: `it names the generation "g2"`,
+		{Survivor: "x", Generation: "g1"}: `"x" is not a listed member`,
+	} {
+		v := view{report: report{Name: "a", Stage: stageServing, Cluster: 1, Generation: "g1"}, voters: []uint64{1, 2}, stranded: true, force: force}
+		got := decideMember(v, []report{{Name: "b"}})
+		if _, why, _ := strings.Cut(got.reason, "cluster.force has no effect, because "); got.action != actWait || why != want {
+			t.Errorf("%+v: got %+v, want the reason %q", force, got, want)
+		}
+	}
+}
+
 func TestStrandedMemberSuggestsForceOnlyForLostQuorum(t *testing.T) {
 	t.Parallel()
 	for _, test := range []struct {
