@@ -292,6 +292,14 @@ groups:
           summary: "A copy of the cluster or of a member is running beside the original"
           description: "Run `holdfast status` for the affected members and the recommended action."
           runbook: docs/cluster/copies.md#cloned-hosts-and-clusters
+      - alert: HoldfastWritesLost
+        expr: max by (job) (holdfast_needs{reason="writes-lost"}) > 0
+        labels:
+          severity: critical
+        annotations:
+          summary: "The cluster has lost writes that its backups contain, which may include revocations"
+          description: "Run `holdfast status` for the affected members and the recommended action."
+          runbook: docs/cluster/disaster-recovery.md#lost-writes
       - alert: HoldfastBackupFails
         expr: max by (job) (holdfast_needs{reason="backup-fails"}) > 0
         labels:

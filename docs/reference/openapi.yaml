@@ -2740,7 +2740,7 @@ components:
       type: object
       required: [state, covered]
       properties:
-        abandoned: {type: string, description: Abandoned is a history at the destination with writes that the cluster does not have.}
+        abandoned: {type: string, description: Abandoned is a history at the destination with writes that the cluster does not have. It is omitted once an admin has superseded it.}
         archived: {type: string, format: date-time, description: Archived is the time of the newest file within the retention period that cannot be read because of its storage class.}
         base: {type: string, description: 'Base is the full backup that the chain starts with, and Index the newest entry in the chain.'}
         broken: {type: string, format: date-time, description: Broken is the time at which a break in the backup chain was detected. The field is reset when a new chain has been created.}
@@ -2804,7 +2804,7 @@ components:
         memberCredentials: {type: boolean, description: 'MemberCredentials deletes the stored access key, so that each member uses its own.'}
         recipients: {type: array, description: Recipients replaces the stored list unless it is nil., items: {type: string}}
         shortenFrom: {type: integer, format: int64, description: ShortenFrom is the retention period that may be shortened despite KeepExisting.}
-        supersede: {type: boolean, description: Supersede starts a new history that ends the competition with all current rivals.}
+        supersede: {type: boolean, description: 'Supersede ends the competition with all current rivals, and accepts lost writes.'}
         to: {type: string}
     backup.ScheduleRequest:
       type: object
@@ -2828,7 +2828,7 @@ components:
         recovery: {$ref: '#/components/schemas/backup.RecoveryStatus'}
         s3: {$ref: '#/components/schemas/backup.S3Summary'}
         schedule: {$ref: '#/components/schemas/backup.ScheduleView'}
-        superseding: {type: boolean, description: see ScheduleChange.Supersede; false if nothing competes.}
+        superseding: {type: boolean, description: see ScheduleChange.Supersede; false if there is nothing to supersede.}
     backup.ScheduleView:
       type: object
       required: [to, every, log, keep, by, created]

@@ -28,6 +28,7 @@ type chain struct {
 	retryAt, nextLog time.Time
 	checks           checks
 	rivals           rivals
+	lastFiles        map[backupfile.Name]error // the results of checkFile for earlier histories
 
 	full       *fullBackup // full backup in progress, or nil
 	nextFull   time.Time   // earliest start of the next full backup

@@ -268,20 +268,23 @@ func (s *Service) confirmAll(ctx context.Context, plan *backupplan.Plan, began t
 	s.surveyRivals(plan, began)
 	c.rivals.listed = true
 	k.all, k.allCost, k.failed, k.suspect = began, listingCost(plan, backupfile.Name{}), false, false
+	abandoned, err := s.findAbandoned(ctx, cluster) // a large full backup must not delay this report
+	if err != nil {
+		return err
+	}
+	s.updateProgress(func(p *backuptypes.Progress) { p.Abandoned = abandoned })
 	if c.base.Index == 0 {
 		return nil
 	}
-	gap, abandoned := c.losses(cluster)
-	archived := cluster.NewestArchived(began, c.schedule.Keep, c.schedule.Every)
-	s.updateProgress(func(p *backuptypes.Progress) { p.Gap, p.Abandoned, p.Archived = gap, abandoned, archived })
+	gap, archived := c.newestGap(cluster), cluster.NewestArchived(began, c.schedule.Keep, c.schedule.Every)
+	s.updateProgress(func(p *backuptypes.Progress) { p.Gap, p.Archived = gap, archived })
 	return nil
 }
 
-// losses returns the newest gap before the chain, and the newest history that the cluster abandoned
-// by reverting to an older copy of its data. The chain must be intact.
-func (c *chain) losses(cluster *backupplan.Cluster) (gap *backuptypes.Gap, abandoned *backuptypes.History) {
-	for i, h := range cluster.Histories {
-		if cluster.Contested(h) != nil { // retention leaves a gap there, and the next history may be a clone's
+// newestGap returns the newest gap before the chain, which must be intact.
+func (c *chain) newestGap(cluster *backupplan.Cluster) (gap *backuptypes.Gap) {
+	for _, h := range cluster.Histories {
+		if cluster.Contested(h) != nil { // retention leaves a gap there
 			continue
 		}
 		for _, g := range h.Gaps() {
@@ -289,16 +292,6 @@ func (c *chain) losses(cluster *backupplan.Cluster) (gap *backuptypes.Gap, aband
 				gap = &g
 			}
 		}
-		// An older release appends to history 0 whenever it is the leader, even after other
-		// histories have started.
-		later := cluster.Histories[i+1:]
-		for h.ID == 0 && len(later) > 1 && later[0].Files[0].Time.Before(h.Last().Time) {
-			later = later[1:]
-		}
-		if len(later) > 0 && h.Last().Index > later[0].Files[0].Index {
-			id := h.ID
-			abandoned = &id
-		}
 	}
-	return gap, abandoned
+	return gap
 }

@@ -8,8 +8,6 @@ import (
 
 	"holdfast.dev/holdfast/internal/api/backuptypes"
 	"holdfast.dev/holdfast/internal/backup/backupfile"
-	"holdfast.dev/holdfast/internal/backup/backupplan"
-	"holdfast.dev/holdfast/internal/backup/blobstore"
 	"holdfast.dev/holdfast/internal/store/state"
 )
 
@@ -190,26 +188,10 @@ func TestOlderCopyOfTheData(t *testing.T) {
 				if len(c.Histories) != 2 || c.Histories[0].Last().Index != lost.Index || len(c.Histories[0].Gaps())+len(c.Newest().Gaps()) != 0 {
 					t.Errorf("histories: %+v", c.Histories)
 				}
-				if p := again.Progress(); writes == 1 && (p.Abandoned == nil || *p.Abandoned != c.Histories[0].ID) {
-					t.Errorf("the abandoned history is not reported: %+v", p)
+				if got := again.abandoned(); got == nil || *got != c.Histories[0].ID {
+					t.Errorf("abandoned history: got %v, want %s", got, c.Histories[0].ID)
 				}
 			})
-		}
-	}
-}
-
-// TestEarlierReleaseLedInBetween checks an upgrade during which the leader changed back and forth.
-// The earlier release continues its own files, past the beginning of the next history.
-func TestEarlierReleaseLedInBetween(t *testing.T) {
-	t.Parallel()
-	for newest, want := range map[uint64]bool{40: false, 25: true} {
-		var list []blobstore.Object
-		for i, n := range []backupfile.Name{{Index: 10}, {Index: 20, History: 1}, {Index: 30}, {Index: newest, History: 2}, {Index: 50, History: 2}} {
-			n.Kind, n.Cluster, n.Time = backupfile.KindState, 1, time.Unix(int64(i), 0)
-			list = append(list, blobstore.Object{Name: n.String(), Bytes: 1})
-		}
-		if _, abandoned := (&chain{history: 2}).losses(backupplan.New(list).Cluster(1)); (abandoned != nil) != want {
-			t.Errorf("the newest history begins at %d: abandoned %v", newest, abandoned)
 		}
 	}
 }

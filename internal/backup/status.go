@@ -74,5 +74,6 @@ func (s *Service) Status(ctx context.Context, who policy.Principal) (*backuptype
 	} else {
 		out.Progress = s.o.Reported()
 	}
+	out.Progress = withoutAcceptedLoss(out.Progress, schedule.Supersedes)
 	return out, nil
 }

@@ -8,6 +8,8 @@ import (
 	"strings"
 	"time"
 
+	"holdfast.dev/holdfast/internal/api/admintypes"
+	"holdfast.dev/holdfast/internal/store/state"
 	"holdfast.dev/holdfast/internal/testutil/clustertest"
 )
 
@@ -33,6 +35,26 @@ func statusLine(h *host) string {
 
 func (w *world) status(h *host) clusterStatus {
 	return readJSON[clusterStatus](&w.shell, "%s", statusLine(h))
+}
+
+// awaitProblem waits until a member's status reports a problem with the reason, or no longer does.
+func (w *world) awaitProblem(h *host, reason string, reported bool) {
+	filter := fmt.Sprintf(`any(.needs[]; .reason == "%s") == %v`, reason, reported)
+	awaitJSON(&w.shell, statusLine(h), filter, func(s clusterStatus) bool {
+		return reported == slices.ContainsFunc(s.Needs, func(n statusNeed) bool { return n.Reason == reason })
+	})
+}
+
+// acceptLostWrites requires that the status reports the backed-up writes that a member has lost, and
+// then follows the remedy that keeps the cluster.
+func (w *world) acceptLostWrites(h *host) {
+	if !w.backups.scheduled || h.released || w.status(h).FeatureLevel < int(state.HistoryLevel) {
+		return
+	}
+	w.awaitProblem(h, admintypes.ReasonWritesLost, true)
+	w.refused("the backups have writes that the cluster lost", "on %s status --check", h)
+	w.eventually("on %s backup schedule --supersede", h)
+	w.awaitProblem(h, admintypes.ReasonWritesLost, false)
 }
 
 // check tests the invariants. When it returns, the backups and the standbys have all that the step

@@ -2,7 +2,6 @@ package lifecycle
 
 import (
 	"fmt"
-	"slices"
 	"strings"
 	"syscall"
 
@@ -20,10 +19,7 @@ func (w *world) cloneOf(h *host) (*host, string) {
 
 // awaitCopyReported waits until a member's status reports a running copy, or no longer does.
 func (w *world) awaitCopyReported(h *host, reported bool) {
-	filter := fmt.Sprintf(`any(.needs[]; .reason == "%s") == %v`, admintypes.ReasonCopy, reported)
-	awaitJSON(&w.shell, statusLine(h), filter, func(s clusterStatus) bool {
-		return reported == slices.ContainsFunc(s.Needs, func(n statusNeed) bool { return n.Reason == admintypes.ReasonCopy })
-	})
+	w.awaitProblem(h, admintypes.ReasonCopy, reported)
 }
 
 // hostCloned starts a copy of a listed member at another address. If the member has peers, the copy

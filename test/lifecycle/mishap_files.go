@@ -111,6 +111,7 @@ func (w *world) copyPutBack() {
 		return nil
 	})
 	w.must("ln -sfn disk/backups backups")
+	w.acceptLostWrites(h)
 	for _, standby := range w.standbys {
 		w.start(standby, standby.arguments)
 		w.diverges(standby)

@@ -18,7 +18,7 @@ var planted = []struct {
 	trigger   string // a pattern for the plans that are tried first
 	violation string // a pattern for the failure, so that no other fault counts
 }{
-	{faultinject.SpliceHistories, `copy-put-back`, `differs from the model|matches no history|has writes that the cluster lost`},
+	{faultinject.SpliceHistories, `copy-put-back`, `differs from the model|matches no history|has writes that the cluster lost|writes-lost`},
 	{faultinject.IgnoreGap, `file-missing`, `although the files reach`},
 	{faultinject.CommitUnwrittenCode, `rotate-backup\(destination-full`, `the operator has never seen`},
 	{faultinject.ReviveFormer, `take-over`, `both accept writes`},

@@ -124,6 +124,9 @@ func (w *world) force() {
 		for _, h := range w.standbys {
 			w.awaitStandby(h, since)
 		}
+		if w.backups.scheduled {
+			w.awaitCovered(since)
+		}
 	}
 	if len(all) > 1 {
 		w.quorumLosses++
@@ -139,6 +142,9 @@ func (w *world) force() {
 	w.adopt(w.history, atLeast(kept), survivor)
 	w.awaitMembers()
 	w.awaitWrites(1)
+	if lagging {
+		w.acceptLostWrites(survivor)
+	}
 	for _, h := range w.standbys {
 		if w.diverges(h) || lagging {
 			w.reseed(h, "the standby has writes that the cluster lost")

@@ -143,7 +143,7 @@ func (s *Status) Verdict() (summary, detail string) {
 }
 
 // RepeatLostChanges is the remedy for a recovery that may have lost the newest writes.
-const RepeatLostChanges = "repeat the revocations and rotations that may be among the lost writes, and check the active recovery code with `holdfast backup recovery show`"
+const RepeatLostChanges = "repeat the revocations and rotations that may be among the lost writes, including a rotation of the backup recovery code"
 
 // StatusNeed describes a problem or recommendation, together with its remedy.
 type StatusNeed struct {
@@ -235,6 +235,9 @@ type Relative struct {
 
 // ReasonCopy is the reason of a problem with a running copy of the cluster or of one of its members.
 const ReasonCopy = "copy-running"
+
+// ReasonWritesLost is the reason of a problem with backups that contain writes that the cluster lacks.
+const ReasonWritesLost = "writes-lost"
 
 // ErrClientAgent is the response of a Consul client agent to a status request.
 var ErrClientAgent = fault.New(fault.Unavailable, "this is a Consul client agent, which has no cluster status").

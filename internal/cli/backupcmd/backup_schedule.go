@@ -74,7 +74,7 @@ client to schedule backups. Use a client certificate, --user, or a Unix socket
 	cmdutil.DurationVar(f, &o.keep, "keep", backup.DefaultKeep, "retention period for point-in-time recovery")
 	f.StringArrayVar(&o.recipients, "recipient", nil, "additional age public key to encrypt backups for (repeatable); replaces the stored recipients, and \"none\" clears the list")
 	f.BoolVar(&o.memberCredentials, "member-credentials", false, "use the S3 credentials in the environment of each member")
-	f.BoolVar(&o.supersede, "supersede", false, "declare this cluster production after a copy of it has written competing backups")
+	f.BoolVar(&o.supersede, "supersede", false, "declare this cluster production despite competing backups or lost writes")
 	cmdutil.AddOutputFlag(cmd, &o.output)
 	return cmd
 }
@@ -200,7 +200,7 @@ func (o *scheduleFlags) print(cmd *cobra.Command, r *backuptypes.ScheduleResult)
 		changes = append(changes, "credentials replaced")
 	}
 	if r.Superseding {
-		changes = append(changes, "a new history supersedes the competing histories once its full backup is complete")
+		changes = append(changes, "this cluster's history supersedes the other histories once it has a full backup")
 	}
 	if o.output == "json" {
 		return cmdutil.PrintJSON(w, struct {

@@ -52,6 +52,7 @@ func (m *Monitor) checkBackups(ctx context.Context, a *assessment) {
 		a.Needs = append(a.Needs, backupNeeds(b, a.now)...)
 		a.Advice = append(a.Advice, backupAdvice(b.Progress)...)
 		a.assessRivals(b)
+		a.assessLostWrites(b.Progress)
 		if old, ok := m.Core.Outdated(0); ok {
 			a.problem(needBackupRelease, old.Name+" runs an earlier release that does not take backups, so scheduled backups stop while it is the leader",
 				"upgrade that member to this release ("+member.Version+")")
@@ -137,8 +138,21 @@ func (a *assessment) assessRivals(b *backuptypes.Status) {
 	}
 }
 
-// backupAdvice reports gaps, archived files and abandoned histories in earlier backups. These
-// conditions do not put current writes at risk.
+// assessLostWrites reports backups with writes that the cluster has lost. Revoked credentials may
+// work again, so this is a problem until an admin has dealt with it.
+func (a *assessment) assessLostWrites(p *backuptypes.Progress) {
+	if p == nil || p.Abandoned == nil {
+		return
+	}
+	a.problem(admintypes.ReasonWritesLost,
+		fmt.Sprintf("backup history %s contains writes that this cluster does not have, because the cluster was started from an older copy of its data or forced from a lagging member; "+
+			"access that those writes revoked works again", p.Abandoned),
+		fmt.Sprintf("to recover those writes and lose the later ones, run `holdfast restore FROM --history %s --data-dir DIR`. "+
+			"To keep this cluster, %s. Then run `holdfast backup schedule --supersede`", p.Abandoned, admintypes.RepeatLostChanges))
+}
+
+// backupAdvice reports gaps and archived files in earlier backups. These conditions do not put
+// current writes at risk.
 func backupAdvice(p *backuptypes.Progress) (advice []admintypes.StatusNeed) {
 	if p != nil && p.Gap != nil {
 		advice = append(advice, admintypes.StatusNeed{
@@ -150,12 +164,6 @@ func backupAdvice(p *backuptypes.Progress) (advice []admintypes.StatusNeed) {
 		advice = append(advice, admintypes.StatusNeed{
 			What:   fmt.Sprintf("backup files until %s are in an archive storage class, so part of the retention period cannot be restored at once, and expired files may be kept", p.Archived.Format(time.RFC3339)),
 			Remedy: "run `holdfast backup list` to see what can be restored, and change the bucket's lifecycle rule to archive files only after --keep plus --every",
-		})
-	}
-	if p != nil && p.Abandoned != nil {
-		advice = append(advice, admintypes.StatusNeed{
-			What:   fmt.Sprintf("backup history %s contains writes that this cluster does not have, because the cluster was started from an older copy of its data or forced from a lagging member", p.Abandoned),
-			Remedy: fmt.Sprintf("%s. To recover those writes before the retention period expires, run: holdfast restore FROM --history %s --data-dir DIR", admintypes.RepeatLostChanges, p.Abandoned),
 		})
 	}
 	return advice

@@ -51,7 +51,7 @@ const (
 func needReasons() []string {
 	return []string{
 		needReach, needQuorum, needLeader, needMember, needLink, needBehind, needOtherCluster, needNoSpace, needCorrupt, needState, needFiles, needDisk, needDescriptors, needCertificate, needAuthority, needIssued, needGrant, needApply, needRemovedHost, needUnrecorded, needNameCollision, needKMSKey, needACLs, needCommand,
-		needReadOnly, needStandby, needAgentSilent, needAgentBehind, needFormer, needBackup, needBackupMissing, needBackupRelease, needBackupConfig, needBackupCode, needCopy, needAuditLate, needAuditMissed,
+		needReadOnly, needStandby, needAgentSilent, needAgentBehind, needFormer, needBackup, needBackupMissing, needBackupRelease, needBackupConfig, needBackupCode, needCopy, admintypes.ReasonWritesLost, needAuditLate, needAuditMissed,
 		admintypes.SealProviderUnavailable, admintypes.SealSourceMismatch, admintypes.SealKeyEphemeral, admintypes.SealProviderCircular, admintypes.SealRecoveryMissing,
 		admintypes.SealChangePending, admintypes.SealReencryptionBlocked,
 		deployment.ReasonConfig, deployment.ReasonSecret, deployment.ReasonWaiting, deployment.ReasonUnlisted,
