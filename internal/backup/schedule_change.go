@@ -30,7 +30,7 @@ func (s *Service) ChangeSchedule(ctx context.Context, who policy.Principal, c ba
 			}
 		}
 		if c.Supersede {
-			if d.supersedes, err = s.toSupersede(ctx, who); err != nil {
+			if d.supersedes, err = s.newestRival(ctx, who); err != nil {
 				return d, err
 			}
 		}
@@ -64,9 +64,9 @@ func (s *Service) ChangeSchedule(ctx context.Context, who policy.Principal, c ba
 var errRivalsUnknown = fault.New(fault.Unavailable, "the leader has not checked the backup destination yet").
 	WithHint("nothing was changed. Try again once `holdfast backup status` shows a full backup")
 
-// toSupersede returns the newest of the competing and abandoned histories that the leader reports,
-// or 0 if there are none.
-func (s *Service) toSupersede(ctx context.Context, who policy.Principal) (newest backuptypes.History, err error) {
+// newestRival returns the newest history of the competition that the leader reports, or 0 if there
+// is no competition.
+func (s *Service) newestRival(ctx context.Context, who policy.Principal) (newest backuptypes.History, err error) {
 	status, err := s.Status(ctx, who)
 	if err != nil {
 		return 0, err
@@ -75,9 +75,6 @@ func (s *Service) toSupersede(ctx context.Context, who policy.Principal) (newest
 	base, ok := backupfile.ParseName(p.Base)
 	if !ok {
 		return 0, errRivalsUnknown
-	}
-	if p.Abandoned != nil {
-		newest = max(*p.Abandoned, 1) // history 0 is an earlier release's
 	}
 	for _, r := range p.Rivals {
 		if newest = max(newest, base.History); r.Cluster == status.Cluster {

@@ -74,6 +74,5 @@ func (s *Service) Status(ctx context.Context, who policy.Principal) (*backuptype
 	} else {
 		out.Progress = s.o.Reported()
 	}
-	out.Progress = withoutAcceptedLoss(out.Progress, schedule.Supersedes)
 	return out, nil
 }

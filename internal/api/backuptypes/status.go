@@ -45,8 +45,7 @@ type Progress struct {
 	// Archived is the time of the newest file within the retention period that cannot be read
 	// because of its storage class.
 	Archived time.Time `json:"archived,omitzero"`
-	// Abandoned is a history at the destination with writes that the cluster does not have. It is
-	// omitted once an admin has superseded it.
+	// Abandoned is a history at the destination with writes that the cluster does not have.
 	Abandoned *History `json:"abandoned,omitempty"`
 	// Rivals are the histories that a copy or a relative of the cluster writes beside its own.
 	Rivals []Rival `json:"rivals,omitempty"`

@@ -476,14 +476,14 @@ To print the key, run "holdfast consul keygen -cluster". For a cluster that runs
 			if t.output == "json" {
 				return errors.Join(cmdutil.PrintJSON(w, answer), gossipExposure(answer))
 			}
-			if err := gossipExposure(answer); err != nil {
-				return err
+			if len(answer.Exposed) > 0 {
+				return gossipExposure(answer)
 			}
 			fmt.Fprintln(w, strings.Join(describeGossip(answer), "\n"))
 			if answer.Former > 0 {
 				fmt.Fprintf(w, "the previous key is kept for these unreachable agents: %s\nwhen they return or are no longer needed, run: holdfast rotate gossip --finish\n", strings.Join(answer.Away, ", "))
 			}
-			return nil
+			return gossipExposure(answer)
 		},
 	}
 	cmd.Flags().BoolVar(&finish, "finish", false, "complete the last rotation, even if agents are behind")
@@ -507,7 +507,7 @@ func describeGossip(r admintypes.GossipRotation) []string {
 }
 
 // errGossipUnchecked is the result of a rotation on a member that does not check for revoked hosts.
-var errGossipUnchecked = fault.New(fault.Unsupported, "the gossip key was rotated, but revoked hosts may have received the key").
+var errGossipUnchecked = fault.New(fault.Unsupported, "the gossip keyring was changed, but revoked hosts may have received the key").
 	WithHint("the member that responded runs an earlier release, which does not check for revoked hosts. Run `holdfast rotate gossip` with only an upgraded member in --endpoints")
 
 // gossipExposure returns an error unless a rotation is known to have excluded every revoked host.
