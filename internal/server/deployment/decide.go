@@ -294,8 +294,8 @@ func decideStranded(v view, peers []report) step {
 		return decideForce(v, peers)
 	case survivor == v.Name:
 		s.reason += fmt.Sprintf("; cluster.force has no effect, because it names the generation %q", v.force.Generation)
-	case survivor != "" && !slices.ContainsFunc(peers, func(p report) bool { return p.Name == survivor }):
-		s.reason += fmt.Sprintf("; cluster.force has no effect, because %q is not a listed member", survivor)
+	case survivor != "" && !slices.ContainsFunc(peers, func(p report) bool { return p.Name == survivor && !p.vacant() }):
+		s.reason += fmt.Sprintf("; cluster.force has no effect, because %q is not a listed member with data", survivor)
 	}
 	return s
 }

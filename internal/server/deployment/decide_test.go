@@ -91,10 +91,11 @@ func TestMistypedForceIsReported(t *testing.T) {
 		{}:                                "",
 		{Survivor: "b", Generation: "g1"}: "",
 		{Survivor: "a", Generation: "g2"}: `it names the generation "g2"`,
-		{Survivor: "x", Generation: "g1"}: `"x" is not a listed member`,
+		{Survivor: "x", Generation: "g1"}: `"x" is not a listed member with data`,
+		{Survivor: "c", Generation: "g1"}: `"c" is not a listed member with data`,
 	} {
 		v := view{report: report{Name: "a", Stage: stageServing, Cluster: 1, Generation: "g1"}, voters: []uint64{1, 2}, stranded: true, force: force}
-		got := decideMember(v, []report{{Name: "b"}})
+		got := decideMember(v, []report{{Name: "b"}, {Name: "c", Stage: stageEmpty}})
 		if _, why, _ := strings.Cut(got.reason, "cluster.force has no effect, because "); got.action != actWait || why != want {
 			t.Errorf("%+v: got %+v, want the reason %q", force, got, want)
 		}
