@@ -2666,6 +2666,7 @@ components:
       required: [problems, recovery]
       properties:
         cluster: {type: string}
+        lost: {type: array, description: 'Lost lists the histories with writes that the cluster lacks, until an admin accepts that loss.', items: {$ref: '#/components/schemas/backup.HistorySummary'}}
         problems: {type: array, nullable: true, description: Problems is empty if the cluster's recent writes can be restored., items: {type: string}}
         progress: {$ref: '#/components/schemas/backup.Progress'}
         recovery: {$ref: '#/components/schemas/backup.RecoveryStatus'}
@@ -2740,7 +2741,7 @@ components:
       type: object
       required: [state, covered]
       properties:
-        abandoned: {type: string, description: Abandoned is a history at the destination with writes that the cluster does not have. It is omitted once an admin has superseded it.}
+        abandoned: {type: string, description: Abandoned is a history at the destination with writes that the cluster does not have.}
         archived: {type: string, format: date-time, description: Archived is the time of the newest file within the retention period that cannot be read because of its storage class.}
         base: {type: string, description: 'Base is the full backup that the chain starts with, and Index the newest entry in the chain.'}
         broken: {type: string, format: date-time, description: Broken is the time at which a break in the backup chain was detected. The field is reset when a new chain has been created.}
@@ -2804,7 +2805,7 @@ components:
         memberCredentials: {type: boolean, description: 'MemberCredentials deletes the stored access key, so that each member uses its own.'}
         recipients: {type: array, description: Recipients replaces the stored list unless it is nil., items: {type: string}}
         shortenFrom: {type: integer, format: int64, description: ShortenFrom is the retention period that may be shortened despite KeepExisting.}
-        supersede: {type: boolean, description: 'Supersede ends the competition with all current rivals, and accepts lost writes.'}
+        supersede: {type: boolean, description: 'Supersede starts a new history that ends the competition with all current rivals, and accepts Status.Lost.'}
         to: {type: string}
     backup.ScheduleRequest:
       type: object
@@ -2819,8 +2820,10 @@ components:
       type: object
       required: [recovery]
       properties:
+        accepted: {type: array, description: Accepted lists the histories whose loss the change has accepted., items: {$ref: '#/components/schemas/backup.HistorySummary'}}
         cluster: {type: string}
         destination: {$ref: '#/components/schemas/backup.DestinationReport'}
+        lost: {type: array, description: 'Lost lists the histories with writes that the cluster lacks, until an admin accepts that loss.', items: {$ref: '#/components/schemas/backup.HistorySummary'}}
         newKeys: {type: boolean, description: 'the access key, its secret or its token changed.'}
         previous: {$ref: '#/components/schemas/backup.ScheduleView'}
         previousS3: {$ref: '#/components/schemas/backup.S3Summary'}
@@ -2828,7 +2831,7 @@ components:
         recovery: {$ref: '#/components/schemas/backup.RecoveryStatus'}
         s3: {$ref: '#/components/schemas/backup.S3Summary'}
         schedule: {$ref: '#/components/schemas/backup.ScheduleView'}
-        superseding: {type: boolean, description: see ScheduleChange.Supersede; false if there is nothing to supersede.}
+        superseding: {type: boolean, description: see ScheduleChange.Supersede; false if nothing competes.}
     backup.ScheduleView:
       type: object
       required: [to, every, log, keep, by, created]
@@ -2863,6 +2866,7 @@ components:
       required: [recovery]
       properties:
         cluster: {type: string}
+        lost: {type: array, description: 'Lost lists the histories with writes that the cluster lacks, until an admin accepts that loss.', items: {$ref: '#/components/schemas/backup.HistorySummary'}}
         progress: {$ref: '#/components/schemas/backup.Progress'}
         recovery: {$ref: '#/components/schemas/backup.RecoveryStatus'}
         schedule: {$ref: '#/components/schemas/backup.ScheduleView'}

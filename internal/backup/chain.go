@@ -28,7 +28,7 @@ type chain struct {
 	retryAt, nextLog time.Time
 	checks           checks
 	rivals           rivals
-	lastFiles        map[backupfile.Name]error // the results of checkFile for earlier histories
+	compared         map[backupfile.Name]comparison // see Service.compare
 
 	full       *fullBackup // full backup in progress, or nil
 	nextFull   time.Time   // earliest start of the next full backup
@@ -121,7 +121,7 @@ func (s *Service) prepare(ctx context.Context, schedule *Schedule, term uint64) 
 		return nil
 	}
 	s.cancelFull()
-	*c = chain{schedule: schedule, term: term, keys: keys, store: store, rivals: newRivals()}
+	*c = chain{schedule: schedule, term: term, keys: keys, store: store, rivals: newRivals(), compared: map[backupfile.Name]comparison{}}
 	s.updateProgress(func(p *backuptypes.Progress) { *p = backuptypes.Progress{Failed: p.Failed, Since: p.Since} })
 	return nil
 }

@@ -268,11 +268,10 @@ func (s *Service) confirmAll(ctx context.Context, plan *backupplan.Plan, began t
 	s.surveyRivals(plan, began)
 	c.rivals.listed = true
 	k.all, k.allCost, k.failed, k.suspect = began, listingCost(plan, backupfile.Name{}), false, false
-	abandoned, err := s.findAbandoned(ctx, cluster) // a large full backup must not delay this report
-	if err != nil {
+	if err := s.reportLosses(ctx, cluster); err != nil { // a large full backup must not delay this report
+		k.all = time.Time{} // repeat the listing soon
 		return err
 	}
-	s.updateProgress(func(p *backuptypes.Progress) { p.Abandoned = abandoned })
 	if c.base.Index == 0 {
 		return nil
 	}

@@ -1,6 +1,8 @@
 package backup
 
 import (
+	"errors"
+	"slices"
 	"testing"
 	"time"
 
@@ -11,12 +13,24 @@ import (
 	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
-// abandoned returns the abandoned history that the status reports.
+// abandoned returns the oldest history whose loss the status reports.
 func (l *leader) abandoned() *backuptypes.History {
 	l.t.Helper()
 	s, err := l.Status(l.t.Context(), l.o.System)
 	testkit.Check(l.t, err)
-	return s.Progress.Abandoned
+	if len(s.Lost) == 0 {
+		return nil
+	}
+	return &s.Lost[0].History
+}
+
+// acceptLoss follows the remedy that keeps the cluster.
+func acceptLoss(l *leader) {
+	l.t.Helper()
+	r, err := l.ChangeSchedule(l.t.Context(), l.o.System, backuptypes.ScheduleChange{Supersede: true})
+	if err != nil || len(r.Accepted) == 0 || len(r.Lost) > 0 {
+		l.t.Fatalf("accepting the loss: %+v, %v", r, err)
+	}
 }
 
 // rollBack loses one backed-up write. It returns the cluster, which has overtaken the lost log, and
@@ -30,7 +44,7 @@ func rollBack(l *leader) (*leader, backuptypes.History) {
 	return again, l.chain.history
 }
 
-func TestLostWritesAreReportedUntilSuperseded(t *testing.T) {
+func TestLostWritesAreReportedUntilAccepted(t *testing.T) {
 	t.Parallel()
 	l := scheduledLeader(t)
 	for range 2 { // an admin who has accepted one loss has not accepted the next
@@ -42,7 +56,7 @@ func TestLostWritesAreReportedUntilSuperseded(t *testing.T) {
 		if got := l.abandoned(); got == nil || *got != lost {
 			t.Fatalf("after an election: got the abandoned history %v, want %s", got, lost)
 		}
-		supersede(l)
+		acceptLoss(l)
 		l.restart()
 		l.writeCovered()
 		if got := l.abandoned(); got != nil || l.chain.history != current {
@@ -51,19 +65,85 @@ func TestLostWritesAreReportedUntilSuperseded(t *testing.T) {
 	}
 }
 
-func TestSupersededHistoryIsNotAbandoned(t *testing.T) {
+func TestSecondRollbackDoesNotHideTheFirst(t *testing.T) {
 	t.Parallel()
-	zero, later := backuptypes.History(0), backuptypes.History(7)
-	for _, test := range []struct {
-		abandoned  *backuptypes.History
-		supersedes backuptypes.History
-		reported   bool
-	}{{&zero, 0, true}, {&zero, 1, false}, {&later, 6, true}, {&later, 7, false}} {
-		p := &backuptypes.Progress{Abandoned: test.abandoned}
-		if got := withoutAcceptedLoss(p, test.supersedes); (got.Abandoned != nil) != test.reported || p.Abandoned == nil {
-			t.Errorf("history %s, superseded up to %s: got %v, want a report: %t", test.abandoned, test.supersedes, got.Abandoned, test.reported)
+	l := scheduledLeader(t)
+	putBack := l.copyData()
+	var want, got []backuptypes.History
+	for i := range 2 {
+		l.writeCovered()
+		want = append(want, l.chain.history)
+		l = putBack()
+		l.append(i + 1)
+		l.until("a new history", l.covered)
+	}
+	s, err := l.Status(t.Context(), l.o.System)
+	testkit.Check(t, err)
+	for _, h := range s.Lost {
+		got = append(got, h.History)
+	}
+	if !slices.Equal(got, want) {
+		t.Errorf("got the lost histories %v, want %v", got, want)
+	}
+}
+
+func TestLostWritesAreReportedWhileHistoriesCompete(t *testing.T) {
+	t.Parallel()
+	s, production := newSite(t, false)
+	copied := production.copyData()
+	production.writeCovered()
+	clone := s.start(copied)
+	s.run(10*time.Second, clone, production)
+	s.stop(clone)
+	s.run(2 * rivalSilence)
+	l, lost := rollBack(production)
+	if got := l.abandoned(); got == nil || *got != lost || len(l.Progress().Rivals) == 0 {
+		t.Errorf("got the abandoned history %v and the rivals %+v, want %s and a rival", got, l.Progress().Rivals, lost)
+	}
+}
+
+func TestLostWritesAreReportedDespiteCorruptLastFile(t *testing.T) {
+	t.Parallel()
+	l := scheduledLeader(t)
+	putBack := l.copyData()
+	l.writeCovered()
+	l.store.add(map[string][]byte{l.writeCovered(): []byte("corrupt")})
+	again := putBack()
+	again.append(10)
+	again.until("a new history", again.covered)
+	if got := again.abandoned(); got == nil || *got != l.chain.history {
+		t.Errorf("got the abandoned history %v, want %s", got, l.chain.history)
+	}
+}
+
+func TestLostWritesAreReportedBeforeTheFullBackup(t *testing.T) {
+	t.Parallel()
+	l := scheduledLeader(t)
+	putBack := l.copyData()
+	l.writeCovered()
+	again := putBack()
+	again.RunDue(t.Context())
+	if got, base := again.abandoned(), again.Progress().Base; got == nil || base != "" {
+		t.Fatalf("got the abandoned history %v and the full backup %q, want only the history", got, base)
+	}
+}
+
+func TestLostWritesOutlastTheFilesAndTheSchedule(t *testing.T) {
+	t.Parallel()
+	l, lost := rollBack(scheduledLeader(t))
+	l.store.clear()
+	l.writeCovered()
+	testkit.Check(t, l.removeSchedule(t.Context(), l.o.System))
+	keep := int64(7200)
+	for name, change := range map[string]backuptypes.ScheduleChange{"a dry run": {Supersede: true, DryRun: true}, "a new setting": {Supersede: true, Keep: &keep}} {
+		if _, err := l.ChangeSchedule(t.Context(), l.o.System, change); !errors.Is(err, errNoSchedule) {
+			t.Errorf("%s without a schedule: got %v, want %v", name, err, errNoSchedule)
 		}
 	}
+	if got := l.abandoned(); got == nil || *got != lost {
+		t.Fatalf("got the abandoned history %v, want %s", got, lost)
+	}
+	acceptLoss(l)
 }
 
 // TestEarlierReleaseLedInBetween checks an upgrade during which the leader changed back and forth.

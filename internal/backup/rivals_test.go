@@ -148,6 +148,9 @@ func testCloneBesideProduction(t *testing.T, bucket bool, age string, idle bool)
 	if _, err := s.plainRestore(); err == nil || running(production) != 0 || len(production.Progress().Rivals) == 0 {
 		t.Fatalf("after the clone has stopped: %v, %+v", err, production.Progress().Rivals)
 	}
+	if h := production.abandoned(); h != nil {
+		t.Errorf("production takes the clone's writes in history %s for its own lost writes", h)
+	}
 	supersede(production)
 	s.run(time.Minute)
 	s.wantOwnBackups(production)

@@ -50,6 +50,15 @@ func (s *Service) ChangeSchedule(ctx context.Context, who policy.Principal, c ba
 		}
 		return d, err
 	})
+	if c.Supersede && !c.DryRun && (err == nil || errors.Is(err, errNoSchedule) && !changesSettings(c)) {
+		switch lost, acceptErr := s.acceptLosses(ctx); {
+		case acceptErr != nil:
+			err = acceptErr
+		case len(lost) > 0: // a loss outlasts the schedule
+			result, err = cmp.Or(result, new(backuptypes.ScheduleResult)), nil
+			result.Accepted = lost
+		}
+	}
 	if err != nil {
 		return nil, err
 	}
@@ -61,7 +70,12 @@ func (s *Service) ChangeSchedule(ctx context.Context, who policy.Principal, c ba
 	return result, nil
 }
 
-var errRivalsUnknown = fault.New(fault.Unavailable, "the leader has not checked the backup destination yet").
+// changesSettings reports whether c changes a setting other than the destination.
+func changesSettings(c backuptypes.ScheduleChange) bool {
+	return c.Every != nil || c.Log != nil || c.Keep != nil || c.Recipients != nil || c.MemberCredentials
+}
+
+var errRivalsUnknown = fault.New(fault.Unavailable, "the leader has not confirmed a full backup at the destination yet").
 	WithHint("nothing was changed. Try again once `holdfast backup status` shows a full backup")
 
 // newestRival returns the newest history of the competition that the leader reports, or 0 if there

@@ -95,6 +95,7 @@ const (
 const (
 	scheduleRow     = "backup/schedule"
 	newestRow       = "backup/newest"
+	lostRow         = "backup/lost"
 	plainSignerRow  = "backup/signer"        // used if the cluster cannot store secrets
 	sealedSignerRow = "secret/backup/signer" // used if the cluster can store secrets
 

@@ -63,6 +63,11 @@ func (s *Service) Status(ctx context.Context, who policy.Principal) (*backuptype
 		return nil, err
 	}
 	out := &backuptypes.Status{Cluster: fmt.Sprintf("%016x", s.o.Cluster), Recovery: recovery}
+	var lost losses
+	if _, err := s.readJSON(ctx, lostRow, true, &lost); err != nil {
+		return out, err
+	}
+	out.Lost = lost.Pending
 	schedule, err := s.scheduled(ctx)
 	if err != nil || schedule == nil {
 		return out, err

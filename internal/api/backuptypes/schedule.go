@@ -97,7 +97,7 @@ type ScheduleChange struct {
 	KeepExisting bool `json:"keepExisting,omitempty"`
 	// ShortenFrom is the retention period that may be shortened despite KeepExisting.
 	ShortenFrom int64 `json:"shortenFrom,omitempty"`
-	// Supersede starts a new history that ends the competition with all current rivals.
+	// Supersede starts a new history that ends the competition with all current rivals, and accepts Status.Lost.
 	Supersede bool `json:"supersede,omitempty"`
 	// DryRun tests the schedule and its destination, and stores nothing.
 	DryRun bool `json:"dryRun,omitempty"`
@@ -113,6 +113,8 @@ type ScheduleResult struct {
 	S3          S3Summary     `json:"s3,omitzero"`
 	Superseding bool          `json:"superseding,omitempty"` // see ScheduleChange.Supersede; false if nothing competes
 	NewKeys     bool          `json:"newKeys,omitempty"`     // the access key, its secret or its token changed
+	// Accepted lists the histories whose loss the change has accepted.
+	Accepted []HistorySummary `json:"accepted,omitempty"`
 	// Destination is nil if the change specified neither a destination nor credentials.
 	Destination *DestinationReport `json:"destination,omitempty"`
 }

@@ -95,6 +95,8 @@ type Status struct {
 	Recovery RecoveryStatus `json:"recovery"`
 	Schedule *ScheduleView  `json:"schedule,omitempty"`
 	Progress *Progress      `json:"progress,omitempty"` // set only if there is a schedule and a leader
+	// Lost lists the histories with writes that the cluster lacks, until an admin accepts that loss.
+	Lost []HistorySummary `json:"lost,omitempty"`
 }
 
 // SealedRootKey is the copy of the root CA key that backups include. Only the recovery code decrypts it.

@@ -106,6 +106,12 @@ func (c *Cluster) Contested(h *History) []*History {
 	return c.within(func(k contest) bool { return k.has(h.ID) })
 }
 
+// Disowned reports whether a leader has found a copy's writes in h, or an admin has ended a
+// competition of h.
+func (c *Cluster) Disowned(h *History) bool {
+	return slices.ContainsFunc(c.contests, func(k contest) bool { return k.mark.Other == h.ID || k.has(h.ID) && k.end != openEnd })
+}
+
 // Related returns the other clusters that have a common ancestor or a common deployment with c.
 func (p *Plan) Related(c *Cluster) []*Cluster {
 	shares := func(a, b []string) bool {

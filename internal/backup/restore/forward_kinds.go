@@ -32,6 +32,7 @@ var rowKinds = withPKI([]rowKind{
 	{prefix: "secret/encryption/"}, {prefix: "encryption/"}, // reverted together with the data
 	{prefix: backup.DeploymentRow},                                         // the leader updates it from its configuration
 	{prefix: "gossip-address/"}, {prefix: "succession"}, {prefix: "drill"}, // describe the original cluster
+	{prefix: "backup/lost"}, // describes the restored history, which lacks the same writes
 
 	// The first entry of the new cluster deletes these rows. The report lists the last schedule and
 	// all standbys.

@@ -200,7 +200,10 @@ func (o *scheduleFlags) print(cmd *cobra.Command, r *backuptypes.ScheduleResult)
 		changes = append(changes, "credentials replaced")
 	}
 	if r.Superseding {
-		changes = append(changes, "this cluster's history supersedes the other histories once it has a full backup")
+		changes = append(changes, "a new history supersedes the competing histories once its full backup is complete")
+	}
+	if len(r.Accepted) > 0 {
+		changes = append(changes, "accepted the loss of the writes in "+backuptypes.Describe(r.Accepted))
 	}
 	if o.output == "json" {
 		return cmdutil.PrintJSON(w, struct {
@@ -209,6 +212,8 @@ func (o *scheduleFlags) print(cmd *cobra.Command, r *backuptypes.ScheduleResult)
 		}{r, append([]string{}, changes...)})
 	}
 	switch {
+	case r.Previous == nil && len(r.Accepted) > 0:
+		fmt.Fprintln(w, changes[len(changes)-1])
 	case r.Previous == nil:
 	case r.Schedule == nil:
 		fmt.Fprintf(w, "removed the backup schedule; its backups remain. To resume it:\n  %s\n", r.Previous.Command())

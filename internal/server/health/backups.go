@@ -37,6 +37,7 @@ func (m *Monitor) checkBackups(ctx context.Context, a *assessment) {
 		return
 	}
 	a.Backups = b
+	a.assessLostWrites(b.Lost)
 	switch id := b.Recovery.Pending; id {
 	case "":
 	case b.Recovery.Code:
@@ -52,7 +53,6 @@ func (m *Monitor) checkBackups(ctx context.Context, a *assessment) {
 		a.Needs = append(a.Needs, backupNeeds(b, a.now)...)
 		a.Advice = append(a.Advice, backupAdvice(b.Progress)...)
 		a.assessRivals(b)
-		a.assessLostWrites(b.Progress)
 		if old, ok := m.Core.Outdated(0); ok {
 			a.problem(needBackupRelease, old.Name+" runs an earlier release that does not take backups, so scheduled backups stop while it is the leader",
 				"upgrade that member to this release ("+member.Version+")")
@@ -140,15 +140,19 @@ func (a *assessment) assessRivals(b *backuptypes.Status) {
 
 // assessLostWrites reports backups with writes that the cluster has lost. Revoked credentials may
 // work again, so this is a problem until an admin has dealt with it.
-func (a *assessment) assessLostWrites(p *backuptypes.Progress) {
-	if p == nil || p.Abandoned == nil {
+func (a *assessment) assessLostWrites(lost []backuptypes.HistorySummary) {
+	if len(lost) == 0 {
 		return
 	}
+	from := "--cluster CLUSTER --history HISTORY"
+	if len(lost) == 1 {
+		from = fmt.Sprintf("--cluster %s --history %s", lost[0].Cluster, lost[0].History)
+	}
 	a.problem(admintypes.ReasonWritesLost,
-		fmt.Sprintf("backup history %s contains writes that this cluster does not have, because the cluster was started from an older copy of its data or forced from a lagging member; "+
-			"access that those writes revoked works again", p.Abandoned),
-		fmt.Sprintf("to recover those writes and lose the later ones, run `holdfast restore FROM --history %s --data-dir DIR`. "+
-			"To keep this cluster, %s. Then run `holdfast backup schedule --supersede`", p.Abandoned, admintypes.RepeatLostChanges))
+		"revoked access may work again, because this cluster lacks writes that are in these backups: "+backuptypes.Describe(lost)+
+			". The cluster was forced from a lagging member or started from an older copy of its data, or a clone has written those backups",
+		"to recover those writes before their backups expire, stop this cluster and run `holdfast restore FROM "+from+" --data-dir DIR`, which keeps later revocations but no later data. "+
+			"To keep this cluster, "+admintypes.RepeatLostChanges+". Then run `holdfast backup schedule --supersede`")
 }
 
 // backupAdvice reports gaps and archived files in earlier backups. These conditions do not put

@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/api/backuptypes"
 )
 
@@ -33,6 +34,22 @@ func TestBackupNeeds(t *testing.T) {
 			if !strings.Contains(needs[i].What, want) {
 				t.Errorf("%s: %q, want %q", name, needs[i].What, want)
 			}
+		}
+	}
+}
+
+func TestLostWritesAreAProblem(t *testing.T) {
+	t.Parallel()
+	first, second := backuptypes.HistorySummary{Cluster: "c1", History: 1}, backuptypes.HistorySummary{Cluster: "c1", History: 2}
+	for want, lost := range map[string][]backuptypes.HistorySummary{
+		"--cluster c1 --history " + first.History.String(): {first},
+		"--cluster CLUSTER --history HISTORY":              {first, second},
+	} {
+		a := assessment{Status: &admintypes.Status{}}
+		a.assessLostWrites(nil)
+		a.assessLostWrites(lost)
+		if len(a.Needs) != 1 || !strings.Contains(a.Needs[0].What, lost[len(lost)-1].String()) || !strings.Contains(a.Needs[0].Remedy, want) {
+			t.Errorf("got %+v, want one problem that names %v and recommends %q", a.Needs, lost, want)
 		}
 	}
 }
