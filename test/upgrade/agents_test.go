@@ -42,7 +42,7 @@ func TestRollingAgents(t *testing.T) {
 	p.restartAgent("web", p.today)
 	p.expect("web", "db", "lost", "stolen")
 	p.rotate(true, 7)
-	p.rotateOnOlderMember(p.Members[1])
+	p.rotateOnOlderMember(p.Members[1], "")
 
 	t.Log("a key that travels by gossip must not reach a removed agent")
 	admin.Must("access", "remove", "lost")
@@ -51,6 +51,7 @@ func TestRollingAgents(t *testing.T) {
 	if check(t, err); status == http.StatusOK || !strings.Contains(body, "lost") {
 		t.Errorf("installing a key: got %d %s, want a refusal that names the agent lost", status, body)
 	}
+	p.rotateOnOlderMember(p.Members[1], "lost")
 	_ = p.agents["lost"].Stop()
 
 	t.Log("older agents at the new feature level")
@@ -193,13 +194,14 @@ func (p *pool) rotate(byGossip bool, agents int) (r admintypes.GossipRotation) {
 }
 
 // rotateOnOlderMember sends the command of this release to a member that does not check for revoked
-// hosts.
-func (p *pool) rotateOnOlderMember(m *clustertest.Host) {
+// hosts. The command must fail if there is such a host.
+func (p *pool) rotateOnOlderMember(m *clustertest.Host, revoked string) {
 	p.t.Helper()
 	m.Binary = p.today
 	defer func() { m.Binary = p.former }()
-	if out, err := m.Run("rotate", "gossip"); err == nil || !strings.Contains(err.Error(), "revoked hosts may have received the key") {
-		p.t.Fatalf("want an error about revoked hosts, got %q and %v", out, err)
+	out, err := m.Run("rotate", "gossip")
+	if !strings.Contains(out, "revoked hosts may have received the key") || (err != nil) != (revoked != "") || err != nil && !strings.Contains(out, revoked+`" was revoked`) {
+		p.t.Fatalf("want a warning, and a failure only for the revoked host %q; got %q and %v", revoked, out, err)
 	}
 }
 

@@ -472,18 +472,22 @@ To print the key, run "holdfast consul keygen -cluster". For a cluster that runs
 			if err := rotateGossip(cmd.Context(), &t.Target, finish, &answer); err != nil {
 				return err
 			}
+			var unchecked error
+			if !answer.Checked {
+				unchecked = checkNoRevokedHosts(cmd, &t.Target)
+			}
 			w := cmd.OutOrStdout()
 			if t.output == "json" {
-				return errors.Join(cmdutil.PrintJSON(w, answer), gossipExposure(answer))
+				return errors.Join(cmdutil.PrintJSON(w, answer), gossipExposure(answer), unchecked)
 			}
-			if len(answer.Exposed) > 0 {
-				return gossipExposure(answer)
+			if err := gossipExposure(answer); err != nil {
+				return err
 			}
 			fmt.Fprintln(w, strings.Join(describeGossip(answer), "\n"))
 			if answer.Former > 0 {
 				fmt.Fprintf(w, "the previous key is kept for these unreachable agents: %s\nwhen they return or are no longer needed, run: holdfast rotate gossip --finish\n", strings.Join(answer.Away, ", "))
 			}
-			return gossipExposure(answer)
+			return unchecked
 		},
 	}
 	cmd.Flags().BoolVar(&finish, "finish", false, "complete the last rotation, even if agents are behind")
@@ -503,23 +507,44 @@ func describeGossip(r admintypes.GossipRotation) []string {
 	if r.ByGossip {
 		lines = append(lines, "the key traveled by gossip, which any holder of the previous key can read (agents fetch it once all members and agents are upgraded)")
 	}
+	if !r.Checked {
+		lines = append(lines, "warning: revoked hosts may have received the key, because the member that answered runs an earlier release "+
+			"(to exclude them, run `holdfast rotate gossip` with only an upgraded member in --endpoints)")
+	}
 	return lines
 }
 
-// errGossipUnchecked is the result of a rotation on a member that does not check for revoked hosts.
-var errGossipUnchecked = fault.New(fault.Unsupported, "the gossip keyring was changed, but revoked hosts may have received the key").
-	WithHint("the member that responded runs an earlier release, which does not check for revoked hosts. Run `holdfast rotate gossip` with only an upgraded member in --endpoints")
-
-// gossipExposure returns an error unless a rotation is known to have excluded every revoked host.
+// gossipExposure returns an error if a rotation has not excluded every revoked host.
 func gossipExposure(r admintypes.GossipRotation) error {
-	if !r.Checked {
-		return errGossipUnchecked
-	}
 	if len(r.Exposed) == 0 {
 		return nil
 	}
 	return fault.New(fault.Invalid, "a revoked host may know the current gossip key").
 		WithHint("the key is older than the revocation of %q; run `holdfast rotate gossip`", r.Exposed)
+}
+
+// checkNoRevokedHosts returns an error if a member or an agent has been revoked, or if that is
+// unknown. A member of an earlier release sends a new gossip key to such hosts too.
+func checkNoRevokedHosts(cmd *cobra.Command, t *cmdutil.Target) error {
+	all, err := api.ListCAs.Call(cmd.Context(), t, api.None{})
+	for _, ca := range all.Authorities {
+		if role, _, _ := strings.Cut(ca.Name, "."); err != nil || role != "agent" && role != "member" {
+			continue
+		}
+		err = eachIssued(cmd, t, ca.Name, api.IssuedSearch{}, func(page []pkitypes.IssuedInfo) error {
+			for _, c := range page {
+				if c.RevokedAt != nil && c.Reason != "superseded" {
+					return fmt.Errorf("%q was revoked", c.Subject)
+				}
+			}
+			return nil
+		})
+	}
+	if err != nil {
+		return cmdutil.WithHint(fmt.Errorf("the gossip keyring was changed, but revoked hosts are not known to be excluded: %v", err),
+			"run `holdfast rotate gossip` with only an upgraded member in --endpoints")
+	}
+	return nil
 }
 
 // rotateGossip rotates the gossip key or, if finish is true, removes the previous keys. If an agent

@@ -316,13 +316,13 @@ func (p *rotationPlan) gossip(ctx context.Context) (outcome, text string, err er
 	if err == nil {
 		err = gossipExposure(g)
 	}
-	if errors.Is(err, errGossipUnchecked) { // a failure would be reported as "not rotated"
-		return outcomeManual, err.Error() + " (" + cmdutil.HintOf(err) + ")", nil
-	}
 	text = strings.Join(describeGossip(g), "; ") + "; to exclude a removed member, run `holdfast rotate gossip` again after the rotation of the cluster CA has finished"
 	outcome = outcomeReplaced
 	if g.Former > 0 {
 		outcome, text = outcomeStarted, text+"; the previous key is kept for "+strings.Join(g.Away, ", ")+" until you run `holdfast rotate gossip --finish`"
+	}
+	if !g.Checked {
+		outcome = outcomeManual
 	}
 	return outcome, text, err
 }

@@ -92,7 +92,7 @@ func TestRotateGossipRetriesOnSameMember(t *testing.T) {
 	var asked atomic.Int32
 	member := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		if asked.Add(1) > 2 {
-			io.WriteString(w, `{"agents":1,"checked":true}`)
+			io.WriteString(w, `{"agents":1}`)
 			return
 		}
 		w.WriteHeader(http.StatusServiceUnavailable)
@@ -113,7 +113,7 @@ func TestRotateGossipRetriesOnSameMember(t *testing.T) {
 	}
 }
 
-func TestRotateGossipFailsIfRecipientsWereNotChecked(t *testing.T) {
+func TestRotateGossipReportsUncheckedRecipients(t *testing.T) {
 	t.Parallel()
 	const earlier, current = `{"agents":1}`, `{"agents":1,"checked":true}`
 	for _, c := range []struct{ output, text string }{
@@ -129,8 +129,42 @@ func TestRotateGossipFailsIfRecipientsWereNotChecked(t *testing.T) {
 			root.SetOut(&out)
 			root.SetArgs([]string{"rotate", "gossip", "--endpoints", member.URL, "--output", c.output})
 			code := cmdutil.Execute(t.Context(), root, &out)
-			if want := answer == earlier; (code != 0) != want || strings.Contains(out.String(), c.text) != want {
-				t.Errorf("answer %s: want a failure with %q: %t; got exit code %d: %s", answer, c.text, want, code, out.String())
+			if want := answer == earlier; code != 0 || strings.Contains(out.String(), c.text) != want {
+				t.Errorf("answer %s: want %q in the output: %t; got exit code %d: %s", answer, c.text, want, code, out.String())
+			}
+		}
+	}
+}
+
+func TestUncheckedGossipRotationFailsIfAHostWasRevoked(t *testing.T) {
+	t.Parallel()
+	const revoked = `{"certificates":[{"subject":"web","revokedAt":"2027-01-01T00:00:00Z","reason":%q}]}`
+	for _, c := range []struct {
+		ca, certificates string
+		fails            bool
+	}{
+		{"agent", `{"certificates":[{"subject":"web"}]}`, false},
+		{"agent", fmt.Sprintf(revoked, "superseded"), false},
+		{"client", fmt.Sprintf(revoked, "keyCompromise"), false},
+		{"agent", fmt.Sprintf(revoked, "keyCompromise"), true},
+		{"member.1", fmt.Sprintf(revoked, ""), true},
+		{"agent", "unreadable", true},
+	} {
+		member := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			if strings.HasSuffix(r.URL.Path, "/certs") {
+				io.WriteString(w, c.certificates)
+				return
+			}
+			fmt.Fprintf(w, `{"agents":1,"authorities":[{"name":%q}]}`, c.ca)
+		}))
+		t.Cleanup(member.Close)
+		for _, output := range []string{"text", "json"} {
+			var out strings.Builder
+			root := cmdutil.NewRoot(NewRotate())
+			root.SetOut(&out)
+			root.SetArgs([]string{"rotate", "gossip", "--endpoints", member.URL, "--output", output})
+			if code := cmdutil.Execute(t.Context(), root, &out); (code != 0) != c.fails {
+				t.Errorf("%+v: got exit code %d: %s", c, code, out.String())
 			}
 		}
 	}
