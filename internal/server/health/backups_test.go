@@ -49,7 +49,11 @@ func TestLostWritesAreAProblem(t *testing.T) {
 		a.assessLostWrites(nil)
 		a.assessLostWrites(lost)
 		if len(a.Needs) != 1 || !strings.Contains(a.Needs[0].What, lost[len(lost)-1].String()) || !strings.Contains(a.Needs[0].Remedy, want) {
-			t.Errorf("got %+v, want one problem that names %v and recommends %q", a.Needs, lost, want)
+			t.Fatalf("got %+v, want one problem that names %v and recommends %q", a.Needs, lost, want)
+		}
+		// A restore carries over nothing from a competing history.
+		if remedy := a.Needs[0].Remedy; !strings.Contains(remedy, "repeat this cluster's later revocations") {
+			t.Errorf("the remedy relies on the restore to keep revocations: %s", remedy)
 		}
 	}
 }
