@@ -164,11 +164,8 @@ func (s *Service) unexplained(plan *backupplan.Plan) bool {
 // diverges reports whether one of the files is known to hold entries that this cluster lacks.
 func (s *Service) diverges(ctx context.Context, files []*backupplan.File) (bool, error) {
 	for _, f := range files {
-		switch err := s.checkFile(ctx, f); {
-		case errors.Is(err, ErrDiverged):
-			return true, nil
-		case err != nil && !errors.Is(err, ErrHistoryUnknown):
-			return false, err
+		if result, err := s.compare(ctx, f); err != nil || result == notInLog {
+			return err == nil, err
 		}
 		s.chain.rivals.verified[f.Name] = true
 	}
