@@ -51,13 +51,8 @@ func (s *Service) ChangeSchedule(ctx context.Context, who policy.Principal, c ba
 		return d, err
 	})
 	if c.Supersede && !c.DryRun && (err == nil || errors.Is(err, errNoSchedule) && !changesSettings(c)) {
-		switch lost, acceptErr := s.acceptLosses(ctx); {
-		case acceptErr != nil:
-			err = acceptErr
-		case len(lost) > 0: // a loss outlasts the schedule
-			result, err = cmp.Or(result, new(backuptypes.ScheduleResult)), nil
-			result.Accepted = lost
-		}
+		result = cmp.Or(result, new(backuptypes.ScheduleResult)) // a loss outlasts the schedule
+		result.Accepted, err = s.acceptLosses(ctx)
 	}
 	if err != nil {
 		return nil, err

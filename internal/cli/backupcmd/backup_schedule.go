@@ -214,6 +214,8 @@ func (o *scheduleFlags) print(cmd *cobra.Command, r *backuptypes.ScheduleResult)
 	switch {
 	case r.Previous == nil && len(r.Accepted) > 0:
 		fmt.Fprintln(w, changes[len(changes)-1])
+	case r.Previous == nil && r.Schedule == nil && o.supersede:
+		fmt.Fprintln(w, "no lost writes are reported; nothing was changed")
 	case r.Previous == nil:
 	case r.Schedule == nil:
 		fmt.Fprintf(w, "removed the backup schedule; its backups remain. To resume it:\n  %s\n", r.Previous.Command())
