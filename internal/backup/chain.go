@@ -131,6 +131,7 @@ func (s *Service) prepare(ctx context.Context, schedule *Schedule, term uint64) 
 func (s *Service) step(ctx, stepCtx context.Context, now time.Time) error {
 	c := &s.chain
 	s.finishFull(stepCtx, now)
+	_ = s.recordLosses(stepCtx) // reportLosses has logged the first failure
 	due := !waiting(now, c.nextLog, c.schedule.Log)
 	if err := s.check(ctx, stepCtx, now, due); err != nil {
 		return err

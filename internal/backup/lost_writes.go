@@ -24,6 +24,11 @@ type losses struct {
 	Accepted []backuptypes.HistorySummary `json:"accepted,omitempty"`
 }
 
+// unlisted returns the histories of found that are neither pending nor accepted.
+func (l *losses) unlisted(found []backuptypes.HistorySummary) []backuptypes.HistorySummary {
+	return slices.DeleteFunc(slices.Clone(found), listedIn(slices.Concat(l.Pending, l.Accepted)))
+}
+
 var errLossesChanged = fault.New(fault.Conflict, "the list of lost writes was changed concurrently").
 	WithHint("run `holdfast status`, and repeat the command if it still reports lost writes")
 
@@ -67,20 +72,29 @@ func (s *Service) reportLosses(ctx context.Context, cluster *backupplan.Cluster)
 			found, newest = append(found, summary), &summary.History
 		}
 	}
-	s.updateProgress(func(p *backuptypes.Progress) { p.Abandoned = newest })
+	s.updateProgress(func(p *backuptypes.Progress) { p.Abandoned, p.Unrecorded = newest, found })
+	if err := s.recordLosses(ctx); err != nil && ctx.Err() == nil { // the backups must continue
+		s.o.Log.Error("cannot record that the backups contain writes that this cluster lacks; retrying", "backups", backuptypes.Describe(found), "error", err)
+	}
+	return nil
+}
+
+// recordLosses moves the losses that the leader has found from its progress to the row.
+func (s *Service) recordLosses(ctx context.Context) error {
+	found := s.Progress().Unrecorded
 	if len(found) == 0 {
 		return nil
 	}
 	err := s.changeLosses(ctx, true, func(l *losses) bool {
-		added := slices.DeleteFunc(slices.Clone(found), listedIn(slices.Concat(l.Pending, l.Accepted)))
+		added := l.unlisted(found)
 		l.Pending = append(l.Pending, added...)
 		l.Accepted = slices.DeleteFunc(l.Accepted, func(h backuptypes.HistorySummary) bool { return !listedIn(found)(h) })
 		return len(added) > 0
 	})
-	if err != nil && ctx.Err() == nil { // the backups must continue
-		s.o.Log.Error("cannot record that the backups contain writes that this cluster lacks; retrying at the next listing", "backups", backuptypes.Describe(found), "error", err)
+	if err == nil {
+		s.updateProgress(func(p *backuptypes.Progress) { p.Unrecorded = nil })
 	}
-	return nil
+	return err
 }
 
 // listedIn returns a function that reports whether list contains a history.

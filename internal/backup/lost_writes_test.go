@@ -128,6 +128,46 @@ func TestLostWritesAreReportedBeforeTheFullBackup(t *testing.T) {
 	}
 }
 
+func TestLostWritesAreReportedUntilTheyCanBeStored(t *testing.T) {
+	t.Parallel()
+	first := scheduledLeader(t)
+	putBack := first.copyData()
+	first.writeCovered()
+	l := putBack()
+	testkit.Check(t, l.space.Write(t.Context(), []byte(lostRow), []byte("not JSON"))) // the leader cannot change the row
+	l.until("a new history", l.covered)
+	testkit.Check(t, l.space.Write(t.Context(), []byte(lostRow), []byte("{}")))
+	expectLoss := func(when string) {
+		t.Helper()
+		if got := l.abandoned(); got == nil || *got != first.chain.history {
+			t.Errorf("%s: got the abandoned history %v, want %s", when, got, first.chain.history)
+		}
+	}
+	expectLoss("on the leader")
+
+	l.chain.checks.allCost = listPage // the next listing of the whole destination is an hour away
+	l.writeCovered()
+	testkit.Check(t, l.removeSchedule(t.Context(), l.o.System))
+	expectLoss("without the leader's progress")
+}
+
+func TestFollowerReportsUnrecordedLossesOnce(t *testing.T) {
+	t.Parallel()
+	l := scheduledLeader(t)
+	found := []backuptypes.HistorySummary{{History: 1}, {History: 2}, {History: 3}}
+	testkit.Check(t, l.changeLosses(t.Context(), false, func(row *losses) bool {
+		row.Accepted, row.Pending = found[:1], found[1:2]
+		return true
+	}))
+	l.log.Depose()
+	l.o.Reported = func() *backuptypes.Progress { return &backuptypes.Progress{Unrecorded: found} }
+	s, err := l.Status(t.Context(), l.o.System)
+	testkit.Check(t, err)
+	if got, want := backuptypes.Describe(s.Lost), backuptypes.Describe(found[1:]); got != want {
+		t.Errorf("got the lost histories %s, want %s", got, want)
+	}
+}
+
 func TestLostWritesOutlastTheFilesAndTheSchedule(t *testing.T) {
 	t.Parallel()
 	l, lost := rollBack(scheduledLeader(t))
@@ -144,6 +184,9 @@ func TestLostWritesOutlastTheFilesAndTheSchedule(t *testing.T) {
 		t.Fatalf("got the abandoned history %v, want %s", got, lost)
 	}
 	acceptLoss(l)
+	if r, err := l.ChangeSchedule(t.Context(), l.o.System, backuptypes.ScheduleChange{Supersede: true}); err != nil || len(r.Accepted) > 0 {
+		t.Errorf("accepting the loss again: got %+v, %v, want no change", r, err)
+	}
 }
 
 // TestEarlierReleaseLedInBetween checks an upgrade during which the leader changed back and forth.

@@ -79,5 +79,8 @@ func (s *Service) Status(ctx context.Context, who policy.Principal) (*backuptype
 	} else {
 		out.Progress = s.o.Reported()
 	}
+	if out.Progress != nil {
+		out.Lost = append(out.Lost, lost.unlisted(out.Progress.Unrecorded)...)
+	}
 	return out, nil
 }

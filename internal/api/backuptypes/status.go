@@ -47,6 +47,8 @@ type Progress struct {
 	Archived time.Time `json:"archived,omitzero"`
 	// Abandoned is a history at the destination with writes that the cluster does not have.
 	Abandoned *History `json:"abandoned,omitempty"`
+	// Unrecorded are such histories that the leader has not stored yet. Status.Lost includes them.
+	Unrecorded []HistorySummary `json:"unrecorded,omitempty"`
 	// Rivals are the histories that a copy or a relative of the cluster writes beside its own.
 	Rivals []Rival `json:"rivals,omitempty"`
 	// Foreign are the newest histories of other deployments at the destination.
