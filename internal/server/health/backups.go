@@ -130,7 +130,8 @@ func (a *assessment) assessRivals(b *backuptypes.Status) {
 			"find out which cluster is production. Stop the other cluster, or give it its own backup destination. Then "+supersede)
 	case len(p.Rivals) > 0:
 		a.advise("a restore must choose between this cluster's backups and those of a copy that has stopped writing: "+backuptypes.Describe(p.Rivals),
-			"to make one history the default again and let the others expire, "+supersede)
+			"if this cluster was rolled back or forced, those backups may contain its lost writes, so "+admintypes.RepeatLostChanges+
+				". To make one history the default again and let the others expire, "+supersede)
 	}
 	if len(p.Foreign) > 0 {
 		a.advise("the backup destination also holds the backups of another deployment, whose data this cluster does not have: "+backuptypes.Describe(p.Foreign),
