@@ -50,10 +50,12 @@ func (s *Service) changeLosses(ctx context.Context, local bool, change func(*los
 	return err
 }
 
-// acceptLosses accepts the pending losses and returns them.
-func (s *Service) acceptLosses(ctx context.Context) (accepted []backuptypes.HistorySummary, err error) {
+// acceptLosses accepts the pending losses and the reported losses that are not stored yet. It returns
+// both.
+func (s *Service) acceptLosses(ctx context.Context, reported []backuptypes.HistorySummary) (accepted []backuptypes.HistorySummary, err error) {
 	err = s.changeLosses(ctx, false, func(l *losses) bool {
-		accepted, l.Pending, l.Accepted = l.Pending, nil, append(l.Accepted, l.Pending...)
+		accepted = append(l.Pending, l.unlisted(reported)...)
+		l.Pending, l.Accepted = nil, append(l.Accepted, accepted...)
 		return len(accepted) > 0
 	})
 	return accepted, err

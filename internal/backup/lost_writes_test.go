@@ -3,6 +3,7 @@ package backup
 import (
 	"errors"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -10,6 +11,7 @@ import (
 	"holdfast.dev/holdfast/internal/backup/backupfile"
 	"holdfast.dev/holdfast/internal/backup/backupplan"
 	"holdfast.dev/holdfast/internal/backup/blobstore"
+	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
@@ -128,8 +130,8 @@ func TestLostWritesAreReportedBeforeTheFullBackup(t *testing.T) {
 	}
 }
 
-func TestLostWritesAreReportedUntilTheyCanBeStored(t *testing.T) {
-	t.Parallel()
+// unrecordedLoss returns a cluster whose leader has failed to store a loss, and the lost history.
+func unrecordedLoss(t *testing.T) (*leader, backuptypes.History) {
 	first := scheduledLeader(t)
 	putBack := first.copyData()
 	first.writeCovered()
@@ -137,10 +139,16 @@ func TestLostWritesAreReportedUntilTheyCanBeStored(t *testing.T) {
 	testkit.Check(t, l.space.Write(t.Context(), []byte(lostRow), []byte("not JSON"))) // the leader cannot change the row
 	l.until("a new history", l.covered)
 	testkit.Check(t, l.space.Write(t.Context(), []byte(lostRow), []byte("{}")))
+	return l, first.chain.history
+}
+
+func TestUnrecordedLossIsReportedAndStoredLater(t *testing.T) {
+	t.Parallel()
+	l, lost := unrecordedLoss(t)
 	expectLoss := func(when string) {
 		t.Helper()
-		if got := l.abandoned(); got == nil || *got != first.chain.history {
-			t.Errorf("%s: got the abandoned history %v, want %s", when, got, first.chain.history)
+		if got := l.abandoned(); got == nil || *got != lost {
+			t.Errorf("%s: got the abandoned history %v, want %s", when, got, lost)
 		}
 	}
 	expectLoss("on the leader")
@@ -149,6 +157,25 @@ func TestLostWritesAreReportedUntilTheyCanBeStored(t *testing.T) {
 	l.writeCovered()
 	testkit.Check(t, l.removeSchedule(t.Context(), l.o.System))
 	expectLoss("without the leader's progress")
+}
+
+func TestUnrecordedLossCanBeAccepted(t *testing.T) {
+	t.Parallel()
+	l, _ := unrecordedLoss(t)
+	acceptLoss(l)
+	l.writeCovered()
+	if got := l.abandoned(); got != nil {
+		t.Errorf("got the abandoned history %s, want none", got)
+	}
+}
+
+func TestSupersedeWithFirstScheduleNamesTheMissingStep(t *testing.T) {
+	t.Parallel()
+	l := newLeader(t)
+	_, err := l.ChangeSchedule(t.Context(), l.o.System, backuptypes.ScheduleChange{To: "place", Supersede: true})
+	if !errors.Is(err, errRivalsUnknown) || !strings.Contains(fault.From(err).Hint, "without --supersede") {
+		t.Errorf("got %v, want the hint to create the schedule first", err)
+	}
 }
 
 func TestFollowerReportsUnrecordedLossesOnce(t *testing.T) {

@@ -20,6 +20,7 @@ import (
 
 // ChangeSchedule applies c to the stored schedule.
 func (s *Service) ChangeSchedule(ctx context.Context, who policy.Principal, c backuptypes.ScheduleChange) (*backuptypes.ScheduleResult, error) {
+	var lost []backuptypes.HistorySummary // the change resets the leader's progress, which may list them
 	result, err := s.putSchedule(ctx, who, c.To, c.OverSocket, c.DryRun, func(have stored) (d draft, err error) {
 		if d.view, err = ApplyChange(c, have.view); err != nil {
 			return d, err
@@ -30,7 +31,12 @@ func (s *Service) ChangeSchedule(ctx context.Context, who policy.Principal, c ba
 			}
 		}
 		if c.Supersede {
-			if d.supersedes, err = s.newestRival(ctx, who); err != nil {
+			status, err := s.Status(ctx, who)
+			if err != nil {
+				return d, err
+			}
+			lost = status.Lost
+			if d.supersedes, err = newestRival(status); err != nil {
 				return d, err
 			}
 		}
@@ -52,7 +58,7 @@ func (s *Service) ChangeSchedule(ctx context.Context, who policy.Principal, c ba
 	})
 	if c.Supersede && !c.DryRun && (err == nil || errors.Is(err, errNoSchedule) && !changesSettings(c)) {
 		result = cmp.Or(result, new(backuptypes.ScheduleResult)) // a loss outlasts the schedule
-		result.Accepted, err = s.acceptLosses(ctx)
+		result.Accepted, err = s.acceptLosses(ctx, lost)
 	}
 	if err != nil {
 		return nil, err
@@ -75,10 +81,9 @@ var errRivalsUnknown = fault.New(fault.Unavailable, "the leader has not confirme
 
 // newestRival returns the newest history of the competition that the leader reports, or 0 if there
 // is no competition.
-func (s *Service) newestRival(ctx context.Context, who policy.Principal) (newest backuptypes.History, err error) {
-	status, err := s.Status(ctx, who)
-	if err != nil {
-		return 0, err
+func newestRival(status *backuptypes.Status) (newest backuptypes.History, err error) {
+	if status.Schedule == nil {
+		return 0, errRivalsUnknown.WithHint("nothing was changed. Create the schedule without --supersede, and repeat this command once `holdfast backup status` shows a full backup")
 	}
 	p := cmp.Or(status.Progress, new(backuptypes.Progress))
 	base, ok := backupfile.ParseName(p.Base)

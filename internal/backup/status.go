@@ -63,24 +63,23 @@ func (s *Service) Status(ctx context.Context, who policy.Principal) (*backuptype
 		return nil, err
 	}
 	out := &backuptypes.Status{Cluster: fmt.Sprintf("%016x", s.o.Cluster), Recovery: recovery}
-	var lost losses
-	if _, err := s.readJSON(ctx, lostRow, true, &lost); err != nil {
-		return out, err
-	}
-	out.Lost = lost.Pending
 	schedule, err := s.scheduled(ctx)
-	if err != nil || schedule == nil {
+	if err != nil {
 		return out, err
 	}
-	out.Schedule = schedule.view()
-	if s.o.Replica.Status().Self {
-		p := s.progressOf(schedule)
-		out.Progress = &p
-	} else {
-		out.Progress = s.o.Reported()
+	if schedule != nil {
+		out.Schedule = schedule.view()
+		if s.o.Replica.Status().Self {
+			out.Progress = new(s.progressOf(schedule))
+		} else {
+			out.Progress = s.o.Reported()
+		}
 	}
-	if out.Progress != nil {
+	// The row is read last, because the leader moves each loss from its progress to the row.
+	var lost losses
+	_, err = s.readJSON(ctx, lostRow, true, &lost)
+	if out.Lost = lost.Pending; out.Progress != nil {
 		out.Lost = append(out.Lost, lost.unlisted(out.Progress.Unrecorded)...)
 	}
-	return out, nil
+	return out, err
 }
