@@ -15,3 +15,14 @@ func TestDrillHintNamesDataDirectory(t *testing.T) {
 		t.Errorf("want %s, got %q and %v", want, out.String(), err)
 	}
 }
+
+func TestFailoverThatLosesWritesMentionsRevocations(t *testing.T) {
+	t.Parallel()
+	for _, taken := range []admintypes.TakenOver{{}, {Diverged: true}, {Complete: true}} {
+		var out strings.Builder
+		err := printTakenOver(&out, &taken, "data", true)
+		if got := strings.Contains(out.String(), "repeat the revocations"); err != nil || got == taken.Complete {
+			t.Errorf("%+v: got %v and the output:\n%s", taken, err, &out)
+		}
+	}
+}
