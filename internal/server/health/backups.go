@@ -152,7 +152,7 @@ func (a *assessment) assessLostWrites(lost []backuptypes.HistorySummary) {
 	a.problem(admintypes.ReasonWritesLost,
 		"revoked access may work again, because this cluster lacks writes that are in these backups: "+backuptypes.Describe(lost)+
 			". The cluster was forced from a lagging member or started from an older copy of its data, or a clone has written those backups",
-		"to recover those writes before their backups expire, stop this cluster and run `holdfast restore FROM "+from+" --data-dir DIR`, which discards this cluster's later data. "+
+		"to recover those writes before their backups expire, stop this cluster and run `holdfast restore FROM "+from+" --data-dir DIR` (docs/cluster/restore.md), which discards this cluster's later data. "+
 			"Then repeat this cluster's later revocations, because the restore omits those in a competing history or in no backup. "+
 			"To keep this cluster, "+admintypes.RepeatLostChanges+". Then run `holdfast backup schedule --supersede`")
 }
