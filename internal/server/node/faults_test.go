@@ -73,7 +73,9 @@ func TestFailedSync(t *testing.T) {
 			key, err := os.ReadFile(dir + ".kek")
 			testkit.Check(t, err)
 			testkit.Check(t, os.WriteFile(m.Config.DataDir+".kek", key, 0o400))
+			// If the applier hangs in the storage engine, the previous listeners stay open until the process exits.
 			m.Config.Listen.Client = config.MustURLs("http://" + inprocess.Address(t))
+			m.Config.Listen.Peer = config.MustURLs("http://" + inprocess.Address(t))
 			m.Config.Advertise.Client = m.Config.Listen.Client
 			m.Start()
 			cl = inprocess.Dial(t, m)
