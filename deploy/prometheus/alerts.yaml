@@ -297,7 +297,7 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: "The cluster has lost writes that its backups contain, which may include revocations"
+          summary: "The cluster lacks writes of its backups or of a previous cluster, which may include revocations"
           description: "Run `holdfast status` for the affected members and the recommended action."
           runbook: docs/cluster/disaster-recovery.md#lost-writes
       - alert: HoldfastBackupFails

@@ -2755,7 +2755,7 @@ components:
         rivals: {type: array, description: Rivals are the histories that a copy or a relative of the cluster writes beside its own., items: {$ref: '#/components/schemas/backup.Rival'}}
         since: {type: string, format: date-time, description: time of the first consecutive failure.}
         state: {type: string, format: date-time, description: time of the newest full backup.}
-        unrecorded: {type: array, description: Unrecorded are such histories that the leader has not stored yet. Status.Lost includes them., items: {$ref: '#/components/schemas/backup.HistorySummary'}}
+        unrecorded: {type: array, description: Unrecorded lists the histories with lost writes that the leader has found but not yet stored., items: {$ref: '#/components/schemas/backup.HistorySummary'}}
     backup.Range:
       type: object
       required: [from, until, fromIndex, untilIndex, fullBackups, incrementalBackups]

@@ -57,6 +57,10 @@ func (w *world) takeOverLost() {
 	for _, m := range lost {
 		awaitJSON(&w.shell, statusLine(m), ".readOnly != null", func(s struct{ ReadOnly any }) bool { return s.ReadOnly != nil })
 	}
+	if !h.released {
+		w.refused("revocations may be among the lost writes", "on %s status --check", h)
+		w.must("on %s standby forget former", h)
+	}
 	w.followHints(h, r.text())
 	w.settleFailover()
 }

@@ -236,7 +236,8 @@ type Relative struct {
 // ReasonCopy is the reason of a problem with a running copy of the cluster or of one of its members.
 const ReasonCopy = "copy-running"
 
-// ReasonWritesLost is the reason of a problem with backups that contain writes that the cluster lacks.
+// ReasonWritesLost is the reason of a problem with writes that the cluster lacks, and that its
+// backups or the cluster on the other side of a failover may contain.
 const ReasonWritesLost = "writes-lost"
 
 // ErrClientAgent is the response of a Consul client agent to a status request.

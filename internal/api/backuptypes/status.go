@@ -47,7 +47,7 @@ type Progress struct {
 	Archived time.Time `json:"archived,omitzero"`
 	// Abandoned is a history at the destination with writes that the cluster does not have.
 	Abandoned *History `json:"abandoned,omitempty"`
-	// Unrecorded are such histories that the leader has not stored yet. Status.Lost includes them.
+	// Unrecorded lists the histories with lost writes that the leader has found but not yet stored.
 	Unrecorded []HistorySummary `json:"unrecorded,omitempty"`
 	// Rivals are the histories that a copy or a relative of the cluster writes beside its own.
 	Rivals []Rival `json:"rivals,omitempty"`

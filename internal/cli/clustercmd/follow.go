@@ -182,7 +182,8 @@ the standby's certificate is no longer needed, revoke it with
 "holdfast cert revoke".
 
 After a failover, run "holdfast standby forget former" on the new cluster to
-mark the previous cluster as permanently decommissioned.`,
+mark the previous cluster as permanently decommissioned, and to accept the loss
+of its last writes. First repeat the revocations that may be among those writes.`,
 		Example: "  holdfast standby forget site-b",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			members, err := t.Client()

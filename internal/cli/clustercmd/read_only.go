@@ -84,6 +84,6 @@ func warnOfSuccessor(w io.Writer, successor string, force bool) {
 	if force {
 		next = "Both clusters may accept writes"
 	}
-	fmt.Fprintf(w, "warning: if the failover to %s completed, this cluster lacks that cluster's writes. %s. "+
+	fmt.Fprintf(w, "warning: if the failover to %s completed, this cluster lacks that cluster's writes, so repeat its revocations here. %s. "+
 		"To make a promoted host a standby again, run `holdfast standby abandon` there\n", cmdutil.Printable(successor), next)
 }

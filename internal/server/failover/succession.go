@@ -37,6 +37,7 @@ type successionRow struct {
 	Cluster   uint64          `json:"cluster"`             // owner of the row; a restored cluster ignores it
 	Ancestors []uint64        `json:"ancestors,omitempty"` // oldest first
 	Formers   []RemoteCluster `json:"formers,omitempty"`   // clusters that may still accept writes
+	Lost      []RemoteCluster `json:"lost,omitempty"`      // stopped formers, until an admin accepts the loss of their writes
 	Successor *RemoteCluster  `json:"successor,omitempty"` // as last seen running; Since identifies the failover
 	Abandoned []uint64        `json:"abandoned,omitempty"` // successors that may no longer take over, oldest first
 	Undone    []string        `json:"undone,omitempty"`    // the IDs of their unplanned failovers, oldest first
@@ -98,8 +99,19 @@ func (r *successionRow) find(cluster uint64) int {
 	return slices.IndexFunc(r.Formers, func(f RemoteCluster) bool { return f.Cluster == cluster })
 }
 
-func (r *successionRow) drop(cluster uint64) {
-	r.Formers = slices.DeleteFunc(r.Formers, func(f RemoteCluster) bool { return f.Cluster == cluster })
+func (r *successionRow) drop(cluster uint64) { r.Formers = without(r.Formers, cluster) }
+
+func without(list []RemoteCluster, cluster uint64) []RemoteCluster {
+	return slices.DeleteFunc(list, func(f RemoteCluster) bool { return f.Cluster == cluster })
+}
+
+// stopped records that a cluster in Formers no longer accepts writes. Its last writes may include
+// revocations, so it stays listed unless an admin has given them up by abandoning that cluster.
+func (r *successionRow) stopped(cluster uint64) {
+	if i := r.find(cluster); i >= 0 && !slices.Contains(r.Abandoned, cluster) {
+		r.Lost = append(without(r.Lost, cluster), r.Formers[i])
+	}
+	r.drop(cluster)
 }
 
 // update applies change to the row, and writes the row only if it has changed.
@@ -172,7 +184,7 @@ func (c Succession) fence(ctx context.Context, row *successionRow, f RemoteClust
 		return nil
 	}
 	if c.absorbed(ctx, &f) {
-		return c.update(ctx, func(r *successionRow) { r.drop(f.Cluster) })
+		return c.update(ctx, func(r *successionRow) { r.stopped(f.Cluster) })
 	}
 	at := c.withCredentials(f)
 	if f.Dismissed {
@@ -189,12 +201,12 @@ func (c Succession) fence(ctx context.Context, row *successionRow, f RemoteClust
 			return err
 		}
 		if by := ParseSuccessor(s.ReadOnly.Successor).Cluster; f.Dismissed || by == row.Cluster || slices.Contains(row.Ancestors, by) {
-			return c.update(ctx, func(r *successionRow) { r.drop(f.Cluster) })
+			return c.update(ctx, func(r *successionRow) { r.stopped(f.Cluster) })
 		}
 		f.Rival = s.ReadOnly.Successor
 		c.Log.Error("another cluster has also taken over from the previous cluster; clients may write to both clusters", "other", f.Rival)
 	case err == nil:
-		err := c.update(ctx, func(r *successionRow) { r.drop(f.Cluster) })
+		err := c.update(ctx, func(r *successionRow) { r.stopped(f.Cluster) })
 		c.Log.Warn("the previous cluster came back and is now read-only; writes that it accepted since the failover are not in this cluster",
 			"cluster", admintypes.HexID(f.Cluster), "since", f.Since.UTC().Format(time.RFC3339))
 		return err
@@ -397,7 +409,10 @@ func (c Succession) dismiss(ctx context.Context, name string) error {
 	})
 }
 
-// Assess adds to s the cluster's predecessors and any clusters that may still accept writes.
+const forgetRemedy = admintypes.RepeatLostChanges + ". Then run `holdfast standby forget former` against this cluster"
+
+// Assess adds to s the cluster's predecessors, and any clusters that may still accept writes or have
+// writes that this cluster lacks.
 func (c Succession) Assess(ctx context.Context, s *admintypes.Status) error {
 	row, _, err := c.load(ctx, true)
 	if err != nil {
@@ -415,37 +430,46 @@ func (c Succession) Assess(ctx context.Context, s *admintypes.Status) error {
 		switch {
 		case f.Rival != "":
 			need.What = "two clusters have taken over from the same cluster: this cluster and the cluster at " + f.Rival + ". Clients may write to both, and writes are not replicated between them"
-			need.Remedy = "choose one cluster and stop the other. Then run `holdfast standby forget former` on the remaining cluster"
+			need.Remedy = "choose one cluster and stop the other. On the remaining cluster, " + admintypes.RepeatLostChanges + ". Then run `holdfast standby forget former` there"
 		case strings.Contains(f.Refusal, errAbandoned.Reason):
 			need.What = errAbandoned.Reason + ", and the previous cluster (" + at + ") is in use"
 			need.Remedy = "stop the members of this cluster, and point its clients at the previous cluster"
 		case f.Refusal != "":
 			need.What = "the previous cluster is running, refuses to become read-only, and may accept writes: " + f.Refusal
-			need.Remedy = "stop that cluster or run `holdfast read-only on` against it. Then run `holdfast standby forget former` against this cluster"
+			need.Remedy = "stop that cluster or run `holdfast read-only on` against it, and " + forgetRemedy
 		case f.Dismissed:
 			s.Advice = append(s.Advice, admintypes.StatusNeed{
 				What:   fmt.Sprintf("cluster %s (%s) previously took over from this cluster and will be made read-only if it returns", admintypes.HexID(f.Cluster), at),
-				Remedy: "if it is permanently gone, run `holdfast standby forget former`",
+				Remedy: "if it is permanently gone, " + forgetRemedy,
 			})
 			continue
 		default:
 			need.What = "the previous cluster (" + at + ") has been unreachable since the failover; if it comes back, clients could still write to it"
-			need.Remedy = "this cluster will make the previous cluster read-only as soon as it responds. If the previous cluster is permanently gone, run `holdfast standby forget former`. " +
-				"If the failover was a drill or a mistake, stop this member and run `holdfast standby abandon`"
+			need.Remedy = "this cluster will make the previous cluster read-only as soon as it responds. If the previous cluster is permanently gone, " + forgetRemedy +
+				". If the failover was a drill or a mistake, stop this member and run `holdfast standby abandon`"
 		}
 		s.Needs = append(s.Needs, need)
+	}
+	// The reason is not ReasonFormer, which would keep another cluster from fencing this one.
+	for _, f := range row.Lost {
+		what := fmt.Sprintf("revoked access may work again, because this cluster lacks any writes that cluster %s (%s) accepted", admintypes.HexID(f.Cluster), strings.Join(f.Addresses(), ","))
+		if !f.Covered.IsZero() {
+			what += " after " + f.Covered.UTC().Format(time.RFC3339)
+		}
+		s.Needs = append(s.Needs, admintypes.StatusNeed{Reason: admintypes.ReasonWritesLost, What: what, Remedy: forgetRemedy})
 	}
 	return nil
 }
 
-// Forget records that the previous clusters will never come back. The method first makes a final
-// attempt to make the previous clusters read-only, in case a cluster has just become reachable.
+// Forget records that the previous clusters will never come back, and accepts the loss of their last
+// writes. The method first makes a final attempt to make the previous clusters read-only, in case a
+// cluster has just become reachable.
 func (c Succession) Forget(ctx context.Context) error {
 	row, _, err := c.load(ctx, false)
 	if err != nil {
 		return err
 	}
-	if len(row.Formers) == 0 {
+	if len(row.Formers)+len(row.Lost) == 0 {
 		return admintypes.ErrNoFormer
 	}
 	var addresses []string
@@ -459,7 +483,7 @@ func (c Succession) Forget(ctx context.Context) error {
 			return err
 		}
 	}
-	return c.update(ctx, func(r *successionRow) { r.Formers = nil })
+	return c.update(ctx, func(r *successionRow) { r.Formers, r.Lost = nil, nil })
 }
 
 // Describe adds the cluster's predecessors and its successor to t.

@@ -347,12 +347,12 @@ func TestFailbackAfterLoss(t *testing.T) {
 	b.stop() // it has stored the cluster's members by now
 	must(t, b.follow(false))
 	a.stop()
-	b.mustTakeOver(true)
+	lost := b.mustTakeOver(true)
 	a.from = a.admin().At(b.endpoint())
 	must(t, a.follow(true))
 	a.catchUp(b)
 	a.mustTakeOver(false)
-	testkit.Until(t, "host a has no problem", func() bool { return len(a.cluster().Needs) == 0 })
+	a.acceptLoss(lost.Former)
 }
 
 func TestFollowRefusesMember(t *testing.T) {
@@ -422,7 +422,9 @@ func TestDivergedStandbyKeepsItsCopy(t *testing.T) {
 func TestDivergedStandbyTakesOver(t *testing.T) {
 	t.Parallel()
 	a, b, _ := diverge(t)
-	if taken := b.mustTakeOver(true); !taken.Diverged || a.writable() {
+	taken := b.mustTakeOver(true)
+	if !taken.Diverged || a.writable() {
 		t.Errorf("%+v; the former cluster is writable: %v", taken, a.writable())
 	}
+	b.acceptLoss(taken.Former)
 }

@@ -1,0 +1,69 @@
+package standby
+
+import (
+	"slices"
+	"strings"
+	"testing"
+
+	"holdfast.dev/holdfast/internal/api/admintypes"
+	"holdfast.dev/holdfast/internal/testutil/testkit"
+)
+
+// reportsLoss reports whether the status names the lost writes of a cluster.
+func (h *host) reportsLoss(cluster string) bool {
+	return slices.ContainsFunc(h.cluster().Needs, func(n admintypes.StatusNeed) bool {
+		return n.Reason == admintypes.ReasonWritesLost && strings.Contains(n.What, cluster) && strings.Contains(n.Remedy, "repeat the revocations")
+	})
+}
+
+// acceptLoss waits until the status names the lost writes of a cluster, and follows the hint.
+func (h *host) acceptLoss(cluster string) {
+	h.t.Helper()
+	testkit.Until(h.t, "the status reports the lost writes", func() bool { return h.reportsLoss(cluster) })
+	must(h.t, h.admin().Client(h.Env).ForgetStandby(h.t.Context(), "former"))
+	testkit.Until(h.t, "the status has no problem", func() bool { return len(h.cluster().Needs) == 0 })
+}
+
+func TestLossOutlastsReturnOfPreviousCluster(t *testing.T) {
+	testkit.Slow(t)
+	t.Parallel()
+	a := newHost(t, "a").serve()
+	b := standbyOf(a, "b")
+	a.stop()
+	lost := b.mustTakeOver(true)
+	a.serve()
+	testkit.Until(t, "host b reports the lost writes", func() bool {
+		if len(b.cluster().Needs) == 0 {
+			t.Fatal("the status has no problem, although no admin has accepted the loss")
+		}
+		return b.reportsLoss(lost.Former)
+	})
+
+	b.stop()
+	must(t, b.follow(false))
+	if !b.reportsLoss(lost.Former) {
+		t.Errorf("after a restart: got %+v, want the lost writes", b.cluster().Needs)
+	}
+	c := standbyOf(b, "c")
+	c.mustTakeOver(false)
+	c.acceptLoss(lost.Former)
+}
+
+func TestDismissedSuccessorThatReturnsIsLoss(t *testing.T) {
+	testkit.Slow(t)
+	t.Parallel()
+	a := newHost(t, "a").serve()
+	b := standbyOf(a, "b")
+	taken := b.mustTakeOver(false)
+	if b.reportsLoss(taken.Former) {
+		t.Error("a planned failover reports lost writes")
+	}
+	b.stop()
+	must(t, a.setReadOnly(admintypes.ReadOnlyChange{}))
+	must(t, b.follow(false))
+	testkit.Until(t, "host a reports the lost writes", func() bool { return a.reportsLoss(taken.Cluster) })
+
+	b.stop()
+	must(t, a.setReadOnly(admintypes.ReadOnlyChange{Withdraw: " (cluster " + taken.Cluster + ")", Abandon: true}))
+	testkit.Until(t, "abandoning the failover accepts the loss", func() bool { return !a.reportsLoss(taken.Cluster) })
+}
