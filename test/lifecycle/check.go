@@ -221,6 +221,9 @@ func (w *world) checkStatus() {
 		return
 	}
 	for _, need := range w.status(w.admin()).Needs {
+		if need.Reason == admintypes.ReasonWritesLost && strings.Contains(need.Remedy, "forget former") { // takeOverLost accepts its own loss
+			failf("the status reports the lost writes of a failover that lost none: %s", need.What)
+		}
 		w.followRemedy(w.admin(), need)
 		if strings.Contains(need.Remedy, "`holdfast rotate ca --finish`") {
 			w.endPreviousRoot()

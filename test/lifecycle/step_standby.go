@@ -3,6 +3,8 @@ package lifecycle
 import (
 	"fmt"
 	"slices"
+
+	"holdfast.dev/holdfast/internal/api/admintypes"
 )
 
 // formerCluster is the cluster that the current one took over from. It keeps running, read-only.
@@ -58,6 +60,7 @@ func (w *world) takeOverLost() {
 		awaitJSON(&w.shell, statusLine(m), ".readOnly != null", func(s struct{ ReadOnly any }) bool { return s.ReadOnly != nil })
 	}
 	if !h.released {
+		w.awaitProblem(h, admintypes.ReasonWritesLost, true)
 		w.refused("revocations may be among the lost writes", "on %s status --check", h)
 		w.must("on %s standby forget former", h)
 	}

@@ -182,8 +182,9 @@ the standby's certificate is no longer needed, revoke it with
 "holdfast cert revoke".
 
 After a failover, run "holdfast standby forget former" on the new cluster to
-mark the previous cluster as permanently decommissioned, and to accept the loss
-of its last writes. First repeat the revocations that may be among those writes.`,
+accept the loss of the previous cluster's last writes. First repeat the
+revocations that may be among those writes, and wait until the previous cluster
+is read-only or permanently gone: the new cluster stops making it read-only.`,
 		Example: "  holdfast standby forget site-b",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			members, err := t.Client()

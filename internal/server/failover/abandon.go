@@ -71,7 +71,7 @@ func (c Succession) recordAbandoned(ctx context.Context, name, failover string) 
 		if r.Abandoned = remember(r.Abandoned, f.Cluster); failover != "" {
 			r.Undone = remember(r.Undone, failover)
 		}
-		r.Lost = without(r.Lost, f.Cluster)
+		r.acceptLoss(f.Cluster)
 		if r.drop(f.Cluster); len(f.Endpoints) > 0 {
 			r.Formers = append(r.Formers, *f)
 		}

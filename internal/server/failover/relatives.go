@@ -120,7 +120,10 @@ func (c Succession) findWritable(ctx context.Context, row *successionRow, r rela
 	if state, err := c.Core.ReadOnly(ctx, member.Self, 0); err != nil || state != nil { // read second, since a failover changes this cluster first
 		return ""
 	}
-	if !slices.ContainsFunc(s.Needs, func(n admintypes.StatusNeed) bool { return strings.Contains(n.What, own) }) {
+	informed := func(n admintypes.StatusNeed) bool {
+		return n.Reason != admintypes.ReasonWritesLost && strings.Contains(n.What, own)
+	}
+	if !slices.ContainsFunc(s.Needs, informed) {
 		_, err := api.WatchRelative.Call(ctx, at.At(address).Client(c.Env), admintypes.Relative{Name: ownName(c.Config, c.ClusterID())})
 		if err != nil && !errors.Is(err, admintypes.ErrNoRoute) {
 			c.Log.Warn("failed to inform a related cluster that this cluster accepts writes too", "cluster", s.Cluster, "error", err)

@@ -37,12 +37,12 @@ type successionRow struct {
 	Cluster   uint64          `json:"cluster"`             // owner of the row; a restored cluster ignores it
 	Ancestors []uint64        `json:"ancestors,omitempty"` // oldest first
 	Formers   []RemoteCluster `json:"formers,omitempty"`   // clusters that may still accept writes
-	Lost      []RemoteCluster `json:"lost,omitempty"`      // stopped formers, until an admin accepts the loss of their writes
 	Successor *RemoteCluster  `json:"successor,omitempty"` // as last seen running; Since identifies the failover
 	Abandoned []uint64        `json:"abandoned,omitempty"` // successors that may no longer take over, oldest first
 	Undone    []string        `json:"undone,omitempty"`    // the IDs of their unplanned failovers, oldest first
 	Dismissed []uint64        `json:"dismissed,omitempty"` // successors that `read-only off` gave up, oldest first
 	Relatives []relative      `json:"relatives,omitempty"` // oldest first
+	Lost      []lostCluster   `json:"-"`                   // stored at lostKey
 }
 
 // Succession prevents the clusters on both sides of a failover from accepting writes at the same
@@ -57,15 +57,18 @@ type Succession struct {
 func (c Succession) rows() caspace.Space { return caspace.Space{Core: c.Core, System: member.Self} }
 
 // load returns the row, merged with the files that a failover left in the data directory. The
-// method also returns the stored row, which is zero if there is none.
-func (c Succession) load(ctx context.Context, serializable bool) (row successionRow, stored mvcc.KV, err error) {
-	kv, err := c.rows().Get(ctx, []byte(successionKey), serializable)
-	if kv != nil {
-		stored = *kv
-		err = json.Unmarshal(stored.Value, &row)
-	}
-	if err != nil {
-		return row, stored, err
+// method also returns what is stored at the row's keys.
+func (c Succession) load(ctx context.Context, serializable bool) (row successionRow, stored map[string]mvcc.KV, err error) {
+	stored = map[string]mvcc.KV{}
+	for _, part := range row.parts() {
+		kv, err := c.rows().Get(ctx, []byte(part.key), serializable)
+		if kv != nil {
+			stored[part.key] = *kv
+			err = json.Unmarshal(kv.Value, part.value)
+		}
+		if err != nil {
+			return row, stored, err
+		}
 	}
 	if own := c.ClusterID(); row.Cluster != own {
 		var l member.Lineage
@@ -73,7 +76,7 @@ func (c Succession) load(ctx context.Context, serializable bool) (row succession
 			return row, stored, err
 		}
 		if row.Cluster != l.Former {
-			row = successionRow{}
+			row = successionRow{Lost: row.Lost}
 		}
 		if l.Former != 0 {
 			row.Ancestors = append(row.Ancestors, l.Former)
@@ -90,28 +93,26 @@ func (c Succession) load(ctx context.Context, serializable bool) (row succession
 	exists, err := c.Data.LoadJSON(layout.Former, &f)
 	if exists && row.find(f.Cluster) < 0 {
 		row.Formers = append(row.Formers, f)
+		row.lose(f)
 	}
 	return row, stored, err
 }
+
+// rowPart is a part of a successionRow that is stored at its own key.
+type rowPart struct {
+	key   string
+	value any // a pointer into the row
+}
+
+func (r *successionRow) parts() []rowPart { return []rowPart{{successionKey, r}, {lostKey, &r.Lost}} }
 
 // find returns the index of a cluster in Formers, or -1.
 func (r *successionRow) find(cluster uint64) int {
 	return slices.IndexFunc(r.Formers, func(f RemoteCluster) bool { return f.Cluster == cluster })
 }
 
-func (r *successionRow) drop(cluster uint64) { r.Formers = without(r.Formers, cluster) }
-
-func without(list []RemoteCluster, cluster uint64) []RemoteCluster {
-	return slices.DeleteFunc(list, func(f RemoteCluster) bool { return f.Cluster == cluster })
-}
-
-// stopped records that a cluster in Formers no longer accepts writes. Its last writes may include
-// revocations, so it stays listed unless an admin has given them up by abandoning that cluster.
-func (r *successionRow) stopped(cluster uint64) {
-	if i := r.find(cluster); i >= 0 && !slices.Contains(r.Abandoned, cluster) {
-		r.Lost = append(without(r.Lost, cluster), r.Formers[i])
-	}
-	r.drop(cluster)
+func (r *successionRow) drop(cluster uint64) {
+	r.Formers = slices.DeleteFunc(r.Formers, func(f RemoteCluster) bool { return f.Cluster == cluster })
 }
 
 // update applies change to the row, and writes the row only if it has changed.
@@ -122,13 +123,21 @@ func (c Succession) update(ctx context.Context, change func(*successionRow)) err
 			return err
 		}
 		change(&row)
-		value, err := json.Marshal(row)
-		if err != nil {
-			return err
+		var unchanged []state.Compare
+		var puts []state.Op
+		for _, part := range row.parts() {
+			value, err := json.Marshal(part.value)
+			if err != nil {
+				return err
+			}
+			old, exists := stored[part.key]
+			unchanged = append(unchanged, caspace.Unchanged([]byte(part.key), old.ModRevision))
+			if !bytes.Equal(value, old.Value) && (exists || string(value) != "null") {
+				puts = append(puts, state.Op{Put: caspace.Put([]byte(part.key), value)})
+			}
 		}
-		key := []byte(successionKey)
-		if !bytes.Equal(value, stored.Value) {
-			ok, err := c.rows().Txn(ctx, []state.Compare{caspace.Unchanged(key, stored.ModRevision)}, state.Op{Put: caspace.Put(key, value)})
+		if len(puts) > 0 {
+			ok, err := c.rows().Txn(ctx, unchanged, puts...)
 			if err != nil {
 				return err
 			}
@@ -409,8 +418,6 @@ func (c Succession) dismiss(ctx context.Context, name string) error {
 	})
 }
 
-const forgetRemedy = admintypes.RepeatLostChanges + ". Then run `holdfast standby forget former` against this cluster"
-
 // Assess adds to s the cluster's predecessors, and any clusters that may still accept writes or have
 // writes that this cluster lacks.
 func (c Succession) Assess(ctx context.Context, s *admintypes.Status) error {
@@ -450,14 +457,7 @@ func (c Succession) Assess(ctx context.Context, s *admintypes.Status) error {
 		}
 		s.Needs = append(s.Needs, need)
 	}
-	// The reason is not ReasonFormer, which would keep another cluster from fencing this one.
-	for _, f := range row.Lost {
-		what := fmt.Sprintf("revoked access may work again, because this cluster lacks any writes that cluster %s (%s) accepted", admintypes.HexID(f.Cluster), strings.Join(f.Addresses(), ","))
-		if !f.Covered.IsZero() {
-			what += " after " + f.Covered.UTC().Format(time.RFC3339)
-		}
-		s.Needs = append(s.Needs, admintypes.StatusNeed{Reason: admintypes.ReasonWritesLost, What: what, Remedy: forgetRemedy})
-	}
+	row.assessLosses(s)
 	return nil
 }
 

@@ -6,6 +6,9 @@ import (
 	"testing"
 
 	"holdfast.dev/holdfast/internal/api/admintypes"
+	"holdfast.dev/holdfast/internal/server/member"
+	"holdfast.dev/holdfast/internal/store/caspace"
+	"holdfast.dev/holdfast/internal/store/state"
 	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
@@ -46,7 +49,47 @@ func TestLossOutlastsReturnOfPreviousCluster(t *testing.T) {
 	}
 	c := standbyOf(b, "c")
 	c.mustTakeOver(false)
+	if b.reportsLoss(lost.Former) {
+		t.Error("host b reports a loss that only its successor can deal with")
+	}
 	c.acceptLoss(lost.Former)
+}
+
+// An earlier release rewrites the row without the fields that it does not know, and a restore
+// discards the row.
+func TestLossOutlastsSuccessionRow(t *testing.T) {
+	t.Parallel()
+	a := newHost(t, "a").serve()
+	b := standbyOf(a, "b")
+	a.stop()
+	lost := b.mustTakeOver(true)
+	b.awaitStandbyEnd()
+	rows, key := caspace.Space{Core: b.Node.Core, System: member.Self}, []byte("succession")
+	testkit.Until(t, "the loss is reported without the row", func() bool {
+		_, err := rows.Txn(t.Context(), nil, state.Op{Put: caspace.Put(key, []byte("{}"))})
+		must(t, err)
+		return b.reportsLoss(lost.Former)
+	})
+	b.acceptLoss(lost.Former)
+}
+
+func TestHintForLossNamesWritableCluster(t *testing.T) {
+	testkit.Slow(t)
+	t.Parallel()
+	a := newHost(t, "a").serve()
+	b := standbyOf(a, "b")
+	a.stop()
+	first := b.mustTakeOver(true)
+	a.serve()
+	testkit.Until(t, "host b reports the lost writes", func() bool { return b.reportsLoss(first.Former) })
+	c := standbyOf(b, "c")
+	b.stop()
+	c.mustTakeOver(true)
+	needs := c.cluster().Needs
+	i := slices.IndexFunc(needs, func(n admintypes.StatusNeed) bool { return n.Reason == admintypes.ReasonWritesLost })
+	if i < 0 || !strings.Contains(needs[i].Remedy, "only once") || !strings.Contains(needs[i].Remedy, first.Cluster) {
+		t.Errorf("got %+v, want a remedy that waits for cluster %s", needs, first.Cluster)
+	}
 }
 
 func TestDismissedSuccessorThatReturnsIsLoss(t *testing.T) {
