@@ -113,6 +113,14 @@ func (w *world) crashLeader() {
 func (w *world) force() {
 	all, kept := w.members, w.acknowledged()
 	survivor := all[0]
+	tokens := func() int {
+		return strings.Count(w.must("on %s credential list --kind join-token", survivor).stdout, "join-token/")
+	}
+	var before int
+	if !survivor.released {
+		w.eventually("on %s token create", survivor)
+		before = tokens()
+	}
 	w.read(survivor) // it has applied all up to kept
 	w.stop(survivor)
 	lagging := len(all) > 2
@@ -142,6 +150,12 @@ func (w *world) force() {
 	w.adopt(w.history, atLeast(kept), survivor)
 	w.awaitMembers()
 	w.awaitWrites(1)
+	if !survivor.released && len(all) > 1 {
+		w.must("on %s status | grep 'recent forced recovery'", survivor)
+		if after := tokens(); after >= before { // the tokens of the released version remain
+			failf("%d join tokens are valid after the forced recovery, and %d were before it", after, before)
+		}
+	}
 	if lagging {
 		w.acceptLostWrites(survivor)
 	}

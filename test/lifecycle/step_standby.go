@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"holdfast.dev/holdfast/internal/api/admintypes"
+	"holdfast.dev/holdfast/internal/store/state"
 )
 
 // formerCluster is the cluster that the current one took over from. It keeps running, read-only.
@@ -62,10 +63,23 @@ func (w *world) takeOverLost() {
 	if !h.released {
 		w.awaitProblem(h, admintypes.ReasonWritesLost, true)
 		w.refused("revocations may be among the lost writes", "on %s status --check", h)
+		w.removeLostAdmin(lost[0], h)
 		w.must("on %s standby forget former", h)
 	}
 	w.followHints(h, r.text())
 	w.settleFailover()
+}
+
+// removeLostAdmin requires that the cluster on h can remove an admin that only the cluster on other
+// has added.
+func (w *world) removeLostAdmin(other, h *host) {
+	if w.status(h).FeatureLevel < int(state.RemovedHolderLevel) {
+		return
+	}
+	name := w.newFile("lost-admin")
+	w.eventually("on %s ca issue admin --name %s --out %[2]s", other, name)
+	w.must("on %s access remove %s --unrecorded", h, name)
+	w.refused("the admin was removed", "on %s status $(credentials %s)", h, name)
 }
 
 // promote runs `follow take-over` on a standby.

@@ -12,7 +12,7 @@ import (
 func (c *Client) ForgetStandby(ctx context.Context, name string) error {
 	_, err := api.ForgetStandby.Call(ctx, c, admintypes.ForgetRequest{Standby: name})
 	if errors.Is(err, admintypes.ErrNoFormer) { // a definitive result, even though Call went on to try the other members
-		return admintypes.ErrNoFormer.WithHint("no action is needed unless `holdfast status` names this command")
+		return admintypes.ErrNoFormer.WithHint("no action is needed on this cluster. After a failover, run the command against the cluster that took over")
 	}
 	return err
 }

@@ -297,6 +297,10 @@ func TestRowsMoveForward(t *testing.T) {
 			later: rows{"grant/g", `{"client":true,"revoked":"then"}`, "removed-name/shop", "{}", "withdrawn/subjects.shop/00", "{}"},
 			want:  rows{"grant/g", `{"client":true,"revoked":"then"}`, "removed-name/shop", "{}", "withdrawn/subjects.shop/00", "{}"}, skipped: rows{"grant/g", "-", "removed-name/shop", "-", "withdrawn/subjects.shop/00", "-"},
 		},
+		"name that was removed again": {
+			before: rows{"removed-name/shop", `{"at":"first"}`}, later: rows{"removed-name/shop", `{"at":"second"}`},
+			want: rows{"removed-name/shop", `{"at":"second"}`}, skipped: rows{"removed-name/shop", `{"at":"first"}`},
+		},
 		"narrowed grant": {
 			before:  rows{"grant/g", `{"expires":"2031-01-01T00:00:00Z","limits":1,"oidc":1}`},
 			later:   rows{"grant/g", `{"expires":"2030-01-01T00:00:00Z","limits":2,"oidc":2,"updated":1,"uses":3}`},

@@ -120,6 +120,7 @@ command counts those with the identity's name, and prints how to revoke them.`,
 		},
 	}
 	addKindFlag(cmd, &r.Kind)
+	cmd.Flags().BoolVar(&r.Unrecorded, "unrecorded", false, "remove the name even if a recovery has lost its records")
 	addCommonFlags(cmd, &t)
 	return cmd
 }
@@ -184,7 +185,11 @@ func (r *removal) print(cmd *cobra.Command) error {
 	if r.User {
 		fmt.Fprintf(&b, "deleted the etcd user %s\n", cell(r.Name))
 	}
-	fmt.Fprintf(&b, "removed %s (%s)\n", cell(r.Name), r.Kind)
+	if r.Unrecorded {
+		fmt.Fprintf(&b, "removed %s: members refuse the certificates that have been issued to this name\n", cell(r.Name))
+	} else {
+		fmt.Fprintf(&b, "removed %s (%s)\n", cell(r.Name), r.Kind)
+	}
 	if len(r.Certificates) > 0 {
 		fmt.Fprintf(&b, "\ncertificates of named CAs with the name %s remain valid or renewable:\n", cell(r.Name))
 	}

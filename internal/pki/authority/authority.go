@@ -63,6 +63,8 @@ type Options struct {
 
 	// AgreedTime returns a time that the clocks of most voters have reached, as its first result.
 	AgreedTime func() (reached, notPassed time.Time, ok bool)
+	// Epoch returns the number of times that the cluster was forced from a single member.
+	Epoch func() uint64
 	// Refused writes a rejected request on the public port to the audit log.
 	Refused func(PublicRefusal)
 	// Credentials describes the kinds of credentials that other packages store.
@@ -135,7 +137,6 @@ func New(o Options) *Authority {
 	a.signers = &signers{base: b, own: a.ClusterIssuers, opened: map[string]cachedKey{}}
 	a.records = &records{base: b}
 	a.Usage = &Usage{base: b, pending: map[string]time.Time{}}
-	a.Unrecorded = &Unrecorded{base: b, own: a.ClusterIssuers, records: a.records, presented: map[policy.Certificate]*x509.Certificate{}}
 	b.byHolder = &holderIndex{base: b, limit: maxHeldRows, lock: make(chan struct{}, 1)}
 	a.Inventory = &Inventory{base: b, own: a.ClusterIssuers, directory: a.Directory, records: a.records, uses: a.Usage}
 	a.Listing = &Listing{base: b, directory: a.Directory, records: a.records, inventory: a.Inventory, uses: a.Usage, step: indexStep, lock: make(chan struct{}, 1)}
@@ -151,6 +152,7 @@ func New(o Options) *Authority {
 		base: b, own: a.ClusterIssuers, directory: a.Directory, signers: a.signers, records: a.records, grants: a.Grants, signing: a.Signing,
 	}
 	a.Revoker = &Revoker{base: b, own: a.ClusterIssuers, directory: a.Directory, records: a.records, crls: a.CRLs, grants: a.Grants}
+	a.Unrecorded = &Unrecorded{base: b, own: a.ClusterIssuers, records: a.records, revoker: a.Revoker, presented: map[policy.Certificate]*x509.Certificate{}}
 	a.Removals = &Removals{base: b, own: a.ClusterIssuers, directory: a.Directory, records: a.records, revoker: a.Revoker, inventory: a.Inventory}
 	a.MemberCertificates = &MemberCertificates{base: b, own: a.ClusterIssuers, records: a.records}
 	a.Joining = &Joining{base: b, own: a.ClusterIssuers, members: a.MemberCertificates}

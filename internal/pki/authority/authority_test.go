@@ -220,6 +220,21 @@ func TestRevokeUnrecorded(t *testing.T) {
 	}
 }
 
+func TestForcedRecoveryExpiresJoinTokens(t *testing.T) {
+	t.Parallel()
+	h := newHouse(t)
+	var epoch uint64
+	h.o.Epoch = func() uint64 { return epoch }
+	before, err := h.Joining.CreateToken(t.Context(), h.admin, time.Hour)
+	h.check(err)
+	epoch++
+	h.wantError("a token from before the recovery", h.admit(t.Context(), before.Text()), pkitypes.ErrBadToken)
+	h.wantCredentials(pkitypes.CredentialQuery{Kind: kindJoinToken})
+	after, err := h.Joining.CreateToken(t.Context(), h.admin, time.Hour)
+	h.check(err)
+	h.check(h.admit(t.Context(), after.Text()))
+}
+
 func TestTokenAdmitsOneKey(t *testing.T) {
 	t.Parallel()
 	h := newHouse(t)

@@ -32,10 +32,15 @@ var (
 	errDeclaredRevoked = fault.New(fault.Conflict, "the grant with this name was revoked").WithHint("declare a grant with another name")
 )
 
-// NoteRemovedName records that an identity is being removed. The record is never deleted, and has no
-// effect while a subject with the name exists.
+// removedName is the row of a name whose identity was removed.
+type removedName struct {
+	At time.Time `json:"at,omitzero"` // of the last removal; zero in the rows of earlier releases
+}
+
+// NoteRemovedName records that an identity is being removed. The record is never deleted. It does not
+// affect a subject that is added again, or certificates that are issued later.
 func (a *Authority) NoteRemovedName(ctx context.Context, name string) error {
-	return a.space.Write(ctx, []byte(removedNamePrefix+name), []byte("{}"))
+	return a.space.Store(ctx, []byte(removedNamePrefix+name), removedName{At: a.o.Now().UTC()})
 }
 
 // CheckNeverRemoved returns an error if NoteRemovedName has recorded the name.

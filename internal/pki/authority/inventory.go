@@ -247,7 +247,7 @@ func (in *Inventory) readJoinToken(_ context.Context, id string, value []byte) (
 		return nil, nil
 	}
 	var r tokenRecord
-	if err := caspace.Decode(&mvcc.KV{Key: []byte(tokenPrefix + id), Value: value}, &r); err != nil || in.o.Now().After(r.Expires) {
+	if err := caspace.Decode(&mvcc.KV{Key: []byte(tokenPrefix + id), Value: value}, &r); err != nil || in.tokenExpired(&r) {
 		return nil, err
 	}
 	return &pkitypes.Credential{

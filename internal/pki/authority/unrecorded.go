@@ -3,6 +3,7 @@ package authority
 import (
 	"context"
 	"crypto/x509"
+	"encoding/json"
 	"fmt"
 	"maps"
 	"slices"
@@ -12,6 +13,7 @@ import (
 	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/store/caspace"
+	"holdfast.dev/holdfast/internal/store/core"
 	"holdfast.dev/holdfast/internal/store/mvcc"
 	"holdfast.dev/holdfast/internal/store/state"
 )
@@ -29,11 +31,12 @@ func unrecordedKey(c policy.Certificate) []byte { return []byte(unrecordedPrefix
 // Unrecorded finds the certificates that clients present although this cluster has no record of
 // issuing them. Either a restore lost the record, or a restored copy of the cluster issued the
 // certificate. The cluster cannot tell these cases apart, so it accepts such a certificate and adds
-// a record, through which admins list and revoke it like any other.
+// a record, through which admins list and revoke it like any other. See also HolderRemoved.
 type Unrecorded struct {
 	*base
 	own     *ClusterIssuers
 	records *records
+	revoker *Revoker
 
 	mu        sync.Mutex
 	presented map[policy.Certificate]*x509.Certificate
@@ -64,7 +67,8 @@ func (u *Unrecorded) Record(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		if role := roles[name.Issuer]; kv == nil && role != "" {
+		role := roles[name.Issuer]
+		if kv == nil && role != "" {
 			if failed == nil {
 				failed = u.record(ctx, role, name, leaf)
 			}
@@ -72,11 +76,44 @@ func (u *Unrecorded) Record(ctx context.Context) error {
 				continue
 			}
 		}
+		// The holder may have been removed between the handshake and the record.
+		removed, err := HolderRemoved(u.o.Core, name, leaf)
+		if err == nil && removed && role != "" {
+			_, err = u.revoker.Revoke(ctx, u.o.System, RevokeRequest{Authority: role, Certificate: leaf, Reason: RemovalReason, Force: true})
+		}
+		if err != nil {
+			return err
+		}
 		u.mu.Lock()
 		delete(u.presented, name)
 		u.mu.Unlock()
 	}
 	return failed
+}
+
+// HolderRemoved reports whether a certificate without a record of its issuance is older than the
+// removal of an identity with its name. The removal could not revoke that certificate, so members
+// must refuse it. HolderRemoved reads this member's local state.
+func HolderRemoved(c *core.Core, name policy.Certificate, leaf *x509.Certificate) (bool, error) {
+	value, err := c.AuthorityRow([]byte(removedNamePrefix + leaf.Subject.CommonName))
+	if err != nil || value == nil {
+		return false, err
+	}
+	var removed removedName
+	if err := json.Unmarshal(value, &removed); err != nil || leaf.NotBefore.Add(certs.Backdate).After(removed.At) {
+		return false, err
+	}
+	if value, err = c.AuthorityRow(issuedKey(name.Issuer, name.Serial)); err != nil || value == nil {
+		return err == nil, err
+	}
+	var record issuedRecord
+	err = json.Unmarshal(value, &record)
+	return record.via() == viaUnrecorded, err
+}
+
+// CheckEnforced returns an error unless every member applies HolderRemoved.
+func (u *Unrecorded) CheckEnforced(ctx context.Context) error {
+	return u.requireLevel(ctx, state.RemovedHolderLevel)
 }
 
 // acceptedIssuers maps the key digests of the built-in issuers that members accept from clients to

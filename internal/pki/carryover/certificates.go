@@ -128,6 +128,15 @@ func (c *Merger) withdrawal(r Change) error {
 	return nil
 }
 
+// removedName carries over the last removal of a name, whose time decides which unrecorded
+// certificates members refuse.
+func (c *Merger) removedName(r Change) error {
+	if r.After != nil && !bytes.Equal(r.After, c.Value(r.Key)) && c.Revoke("removed-name", "removed names", r.name(1)) {
+		c.rows[r.Key] = r.After
+	}
+	return nil
+}
+
 // acmeAccount carries over the deactivation, revocation or deletion of an account, and any key
 // rollover, so that the previous key stays invalid.
 func (c *Merger) acmeAccount(r Change) error {

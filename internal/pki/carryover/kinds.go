@@ -32,7 +32,7 @@ func Kinds() []Kind {
 		{Prefix: "join-secret/", Merge: (*Merger).joinSecret},
 		{Prefix: "kept-out/", Merge: (*Merger).deniedMembers, Tracked: true},
 		{Prefix: "grant/", Merge: (*Merger).grant},
-		{Prefix: "removed-name/", Merge: (*Merger).withdrawal},
+		{Prefix: "removed-name/", Merge: (*Merger).removedName},
 		{Prefix: "withdrawn/", Merge: (*Merger).withdrawal},
 		{Prefix: "acme/account/", Merge: (*Merger).acmeAccount, Tracked: true},
 		{Prefix: "acme/key/", Merge: (*Merger).acmeKey, Tracked: true},

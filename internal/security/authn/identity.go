@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"holdfast.dev/holdfast/internal/security/certs"
+	"holdfast.dev/holdfast/internal/security/policy"
 )
 
 // Identity is the current TLS state of one side: its certificates, trusted CAs and CRLs. Modified
@@ -305,6 +306,9 @@ func (i *Identity) revoked(p *verifiedPeer) error {
 	}
 	for k, name := range p.names { // revoking an intermediate also invalidates the certificates that it signed
 		yes, err := i.env.Revoked(name)
+		if k == 0 && !yes && err == nil && i.env.Withdrawn != nil && p.role != policy.RoleNone && p.role != policy.RoleMember {
+			yes, err = i.env.Withdrawn(name, p.chain[0])
+		}
 		switch {
 		case err != nil:
 			return &refusal{err: fmt.Errorf("tls: failed to check revocation status: %w", err), reason: "the revocation status is currently unavailable", cert: p.chain[k]}

@@ -54,6 +54,10 @@ func (a *assessment) assessCopies() {
 			c.Active, c.Duplicate = c.Active || copies[key].Active, c.Duplicate || copies[key].Duplicate
 			copies[key] = c
 		}
+		if r.Forced {
+			a.advise("a recent forced recovery lost any writes that only the removed members had, so revoked access may work again",
+				"unless you have already done so, "+admintypes.RepeatLostChanges)
+		}
 		if len(r.LeftBehind) > 0 {
 			a.problem(needCopy, fmt.Sprintf("a forced recovery removed members that still run, and may accept writes as a second cluster: %q", r.LeftBehind),
 				"choose one cluster, and stop the members of the other. Writes are not replicated between them, so keep the stopped members' data until you have compared both")

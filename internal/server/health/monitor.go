@@ -96,6 +96,7 @@ func (m *Monitor) report() *memberReport {
 		r.Advice = append(r.Advice, admintypes.StatusNeed{What: a.Text, Remedy: a.Hint})
 	}
 	r.KMSRefusals, r.Copies, r.LeftBehind = m.KMSKeys.Refusals(), m.reportCopies(), m.LeftBehind.Running()
+	r.Forced = m.LeftBehind.RecentlyForced()
 	if status.Leader != 0 {
 		r.Leader = admintypes.HexID(status.Leader)
 	}

@@ -77,6 +77,7 @@ type memberReport struct {
 	RootKey      *bool                          `json:"rootKey,omitempty"`      // it has the root key; set only while the issuers need it
 	Copies       []copyReport                   `json:"copies,omitempty"`       // processes that it has rejected as copies of members
 	LeftBehind   []string                       `json:"leftBehind,omitempty"`   // see joining.LeftBehind.Running
+	Forced       bool                           `json:"forced,omitempty"`       // see joining.LeftBehind.RecentlyForced
 	FewFiles     bool                           `json:"fewFiles,omitempty"`     // it rejects clients for lack of file descriptors
 }
 

@@ -19,6 +19,8 @@ const (
 	leftBehindEvery = 5 * time.Second
 	// leftBehindFor is how long a member is watched after its removal, or after it last ran.
 	leftBehindFor = 30 * 24 * time.Hour
+	// recentFor is how long a forced recovery counts as recent.
+	recentFor = 7 * 24 * time.Hour
 )
 
 // removedMember is an element of the file layout.LeftBehind.
@@ -52,6 +54,14 @@ type LeftBehind struct {
 	Dialer func() peerapi.Dialer
 
 	running atomic.Pointer[[]string]
+	forced  atomic.Pointer[time.Time]
+}
+
+// RecentlyForced reports whether this member was recently forced to continue without others. It
+// forgets that at its first restart after new members have taken over all of their addresses.
+func (l *LeftBehind) RecentlyForced() bool {
+	at := l.forced.Load()
+	return at != nil && l.Env.Now().Sub(*at) < recentFor
 }
 
 // Running describes the removed members that keep running.
@@ -66,6 +76,9 @@ func (l *LeftBehind) Running() []string {
 func (l *LeftBehind) Run() {
 	var list []removedMember
 	_, err := l.Disk.Data.LoadJSON(layout.LeftBehind, &list)
+	if len(list) > 0 {
+		l.forced.Store(new(list[len(list)-1].Seen))
+	}
 	var before map[removedMember]bool
 	for ctx := l.Life.Ctx; err == nil && len(list) > 0 && l.Life.AwaitReady(); {
 		found, _ := membership.Survey(list, func(m removedMember) (bool, error) {

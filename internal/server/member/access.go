@@ -5,6 +5,7 @@ import (
 	"net"
 	"slices"
 
+	"holdfast.dev/holdfast/internal/pki/authority"
 	"holdfast.dev/holdfast/internal/security/authn"
 	"holdfast.dev/holdfast/internal/security/policy"
 )
@@ -13,7 +14,7 @@ import (
 func (m *Member) AuthnEnv() authn.Env {
 	return authn.Env{
 		Now: m.Env.Now, Rand: m.Env.Rand, Log: m.Env.Log, Registry: m.Registry, Resolver: net.DefaultResolver, Revoked: m.revoked,
-		Removed: m.dismissed, Accepted: m.accepted,
+		Withdrawn: m.withdrawn, Removed: m.dismissed, Accepted: m.accepted,
 	}
 }
 
@@ -35,6 +36,13 @@ func (m *Member) revoked(cert policy.Certificate) (bool, error) {
 		return false, nil // not serving yet, so only outbound connections get here
 	}
 	return m.Core.Revoked(cert)
+}
+
+func (m *Member) withdrawn(cert policy.Certificate, leaf *x509.Certificate) (bool, error) {
+	if m.Core == nil {
+		return false, nil
+	}
+	return authority.HolderRemoved(m.Core, cert, leaf)
 }
 
 // CloseRevoked closes the connections that use the given revoked certificates. If certs is nil, the

@@ -30,7 +30,7 @@ func (n *Node) authorityOptions() authority.Options {
 		Core: n.Core, System: member.Self, Cluster: n.ClusterID(), Member: n.MemberID(), Now: n.Env.Now, Rand: n.Env.Rand, Log: n.Log,
 		Endpoints: func() []string { return member.PublicEndpoints(n.Config) }, AllEndpoints: n.Health.AllPublicEndpoints,
 		Tokens: idtoken.NewVerifier(n.AuthnEnv()), Refused: func(r authority.PublicRefusal) { n.Core.RecordRefused(member.PublicRefusal(r)) },
-		Secrets: noSecrets{}, Secret: func() []byte { return nil },
+		Secrets: noSecrets{}, Secret: func() []byte { return nil }, Epoch: func() uint64 { return n.Last().Epoch },
 	}
 }
 

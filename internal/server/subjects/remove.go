@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 	"strings"
 
@@ -16,6 +17,9 @@ import (
 	"holdfast.dev/holdfast/internal/store/access"
 	"holdfast.dev/holdfast/internal/store/state"
 )
+
+// maxCommonName is the size of the longest common name: 64 characters in UTF-8.
+const maxCommonName = 256
 
 var (
 	errSelf = fault.New(fault.Conflict, "an identity cannot remove itself").
@@ -73,17 +77,39 @@ func (s *Service) removeRemains(ctx context.Context, who policy.Principal, r adm
 	otherKind := slices.ContainsFunc(all, func(i *admintypes.Identity) bool { return i.Name == r.Name })
 	if s.o.Mode == config.ModeServer && (r.From != "" || !otherKind) {
 		out.Kind = cmp.Or(r.Kind, kindClient)
+		if r.Unrecorded {
+			if err := s.removeUnrecorded(ctx, who, r.Name); err != nil {
+				return nil, err
+			}
+			out.Unrecorded = true
+		}
 		if err := s.revokeJoinTokens(ctx, who, out); err != nil {
 			return nil, err
 		}
 		if err := s.revokeGrants(ctx, who, r.From, out); err != nil {
 			return nil, err
 		}
-		if r.From != "" || out.Next != "" || len(out.Revoked)+len(out.Grants)+len(out.JoinTokens) > 0 {
+		if r.Unrecorded || r.From != "" || out.Next != "" || len(out.Revoked)+len(out.Grants)+len(out.JoinTokens) > 0 {
 			return out, nil
 		}
+		return nil, errUnknown.WithHint("check the name %q with `holdfast access list`. If a recovery has lost the records of its certificates, add --unrecorded", r.Name)
 	}
 	return nil, unknown(r.Name)
+}
+
+// removeUnrecorded makes members refuse the certificates with a name of which the cluster has no
+// record.
+func (s *Service) removeUnrecorded(ctx context.Context, who policy.Principal, name string) error {
+	if name == "" || len(name) > maxCommonName {
+		return errInvalid.WithHint("the name must have 1 to %d bytes", maxCommonName)
+	}
+	if err := s.o.Authority.Unrecorded.CheckEnforced(ctx); err != nil {
+		return err
+	}
+	if err := s.o.Core.RecordControl(who, "certificate revoke", fmt.Sprintf("unrecorded certificates of %q", name)); err != nil {
+		return err
+	}
+	return s.o.Authority.NoteRemovedName(ctx, name)
 }
 
 // checkRemovable returns an error if removing i would lock out the admins, or could not succeed.
@@ -108,10 +134,8 @@ func (s *Service) revoke(ctx context.Context, who policy.Principal, i *admintype
 	if i.Kind == admintypes.KindUser {
 		return nil
 	}
-	if access.ValidSubjectName(i.Name) {
-		if err := s.o.Authority.NoteRemovedName(ctx, i.Name); err != nil {
-			return err
-		}
+	if err := s.o.Authority.NoteRemovedName(ctx, i.Name); err != nil {
+		return err
 	}
 	if i.Managed { // the subject may be added again with fewer permissions
 		if err := s.o.Authority.GuardChange(ctx, "subjects."+i.Name, nil, i.Gains(admintypes.Permissions{})); err != nil {

@@ -6,7 +6,9 @@ import (
 	"sync/atomic"
 
 	"holdfast.dev/holdfast/internal/security/policy"
+	"holdfast.dev/holdfast/internal/store/mvcc"
 	"holdfast.dev/holdfast/internal/store/state"
+	"holdfast.dev/holdfast/internal/store/storage"
 )
 
 // generation is a reference-counted state machine. Installing a snapshot starts a new generation,
@@ -70,6 +72,18 @@ func (c *currentMachine) Revoked(cert policy.Certificate) (bool, error) {
 	g := c.acquire()
 	defer g.release()
 	return g.machine.Revoked(cert)
+}
+
+// AuthorityRow returns the value of a row of SpaceCA in this member's applied state, or nil. Like
+// Revoked, it is meant for handshakes, which must succeed on a member that refuses reads.
+func (c *currentMachine) AuthorityRow(key []byte) ([]byte, error) {
+	g := c.acquire()
+	defer g.release()
+	page, err := g.machine.Space(mvcc.SpaceCA).Read(g.machine.Engine(), mvcc.Query{Span: storage.KeySpan(key), Limit: 1, NoCount: true})
+	if err != nil || len(page.KVs) == 0 {
+		return nil, err
+	}
+	return page.KVs[0].Value, nil
 }
 
 func (c *currentMachine) memberList() []state.Member {
