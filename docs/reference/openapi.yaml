@@ -1864,7 +1864,7 @@ components:
         from: {type: string, description: AccessRemoved.Next of the previous response.}
         kind: {type: string, description: required if several identities have the name.}
         name: {type: string}
-        unrecorded: {type: boolean, description: Unrecorded accepts a name of which the cluster has no record.}
+        unrecorded: {type: boolean, description: 'Unrecorded accepts an identity of which the cluster has no record. Without Kind, it covers the unrecorded certificates of every kind.'}
     admin.AccessRemoved:
       type: object
       required: [name, kind, revoked]
@@ -1880,7 +1880,7 @@ components:
         roles: {type: array, description: the built-in roles that the identity had., items: {type: string}}
         standbys: {type: array, description: the standbys that no longer follow the cluster., items: {type: string}}
         unenforced: {type: boolean, description: Unenforced is set under `holdfast etcd` while user authentication is disabled.}
-        unrecorded: {type: boolean, description: Unrecorded is true if the cluster had no record of the name. The removal covers every kind.}
+        unrecorded: {type: boolean, description: Unrecorded is true if the cluster had no record of the identity.}
     admin.AccessSelf:
       type: object
       required: [mode, name, kind]

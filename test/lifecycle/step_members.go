@@ -113,14 +113,7 @@ func (w *world) crashLeader() {
 func (w *world) force() {
 	all, kept := w.members, w.acknowledged()
 	survivor := all[0]
-	tokens := func() int {
-		return strings.Count(w.must("on %s credential list --kind join-token", survivor).stdout, "join-token/")
-	}
-	var before int
-	if !survivor.released {
-		w.eventually("on %s token create", survivor)
-		before = tokens()
-	}
+	w.eventually("on %s token create", survivor)
 	w.read(survivor) // it has applied all up to kept
 	w.stop(survivor)
 	lagging := len(all) > 2
@@ -152,8 +145,8 @@ func (w *world) force() {
 	w.awaitWrites(1)
 	if !survivor.released && len(all) > 1 {
 		w.must("on %s status | grep 'recent forced recovery'", survivor)
-		if after := tokens(); after >= before { // the tokens of the released version remain
-			failf("%d join tokens are valid after the forced recovery, and %d were before it", after, before)
+		if r := w.must("on %s credential list --kind join-token", survivor); strings.Contains(r.stdout, "join-token/") {
+			failf("a join token is valid after the forced recovery; %s", r)
 		}
 	}
 	if lagging {

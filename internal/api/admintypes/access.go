@@ -241,13 +241,14 @@ type AccessRemove struct {
 	Name string `json:"name"`
 	Kind string `json:"kind,omitempty"` // required if several identities have the name
 	From string `json:"from,omitempty"` // AccessRemoved.Next of the previous response
-	// Unrecorded accepts a name of which the cluster has no record.
+	// Unrecorded accepts an identity of which the cluster has no record. Without Kind, it covers the
+	// unrecorded certificates of every kind.
 	Unrecorded bool `json:"unrecorded,omitempty"`
 }
 
 // AccessRemoved is the response to AccessRemove.
 type AccessRemoved struct {
-	// Unrecorded is true if the cluster had no record of the name. The removal covers every kind.
+	// Unrecorded is true if the cluster had no record of the identity.
 	Unrecorded bool `json:"unrecorded,omitempty"`
 
 	Name         string             `json:"name"`

@@ -147,6 +147,10 @@ func (e *EST) EnrolHolder(ctx context.Context, name string, presented *x509.Cert
 	if revoked, err := e.row(ctx, state.RevokedKey(holder)); err != nil || revoked != nil {
 		return nil, cmp.Or[error](err, refused)
 	}
+	row := func(key []byte) ([]byte, error) { return e.row(ctx, key) }
+	if removed, err := HolderRemoved(row, ClientCA, holder, presented); err != nil || removed {
+		return nil, cmp.Or[error](err, refused)
+	}
 	g, err := e.grants.grantOfName(ctx, presented.Subject.CommonName, name)
 	if err != nil {
 		return nil, err

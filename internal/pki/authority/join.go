@@ -35,14 +35,14 @@ type tokenRecord struct {
 	// Silent lists the members that were unreachable when the token was created. It is nil for
 	// tokens created by earlier releases, which did not check.
 	Silent []string `json:"silent"`
-	// Epoch is Options.Epoch at the creation of a join token. It is nil for earlier releases.
-	Epoch *uint64 `json:"epoch,omitempty"`
+	// Epoch is Options.Epoch at the creation of a join token. Earlier releases omit it.
+	Epoch uint64 `json:"epoch,omitempty"`
 }
 
 // tokenExpired reports whether a join token is past its lifetime or predates a forced recovery, which
 // may have lost the token's use or revocation.
 func (b *base) tokenExpired(r *tokenRecord) bool {
-	return b.o.Now().After(r.Expires) || r.Epoch != nil && b.o.Epoch != nil && *r.Epoch < b.o.Epoch()
+	return b.o.Now().After(r.Expires) || b.o.Epoch != nil && r.Epoch < b.o.Epoch()
 }
 
 // Joining manages join tokens and join secrets, and admits the members that hold them.
@@ -71,7 +71,7 @@ func (j *Joining) CreateToken(ctx context.Context, who policy.Principal, life ti
 	hash := token.Hash()
 	record := tokenRecord{Hash: hash[:], Expires: j.o.Now().Add(life), By: who.String(), Parent: ParentOf(who), Created: j.now(), Silent: j.unreachableMembers()}
 	if j.o.Epoch != nil {
-		record.Epoch = new(j.o.Epoch())
+		record.Epoch = j.o.Epoch()
 	}
 	if err := j.o.Core.RecordControl(who, actionToken, token.String()); err != nil {
 		return certs.Token{}, err

@@ -4,6 +4,7 @@ import (
 	"context"
 	"crypto/x509"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -13,7 +14,6 @@ import (
 	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/store/caspace"
-	"holdfast.dev/holdfast/internal/store/core"
 	"holdfast.dev/holdfast/internal/store/mvcc"
 	"holdfast.dev/holdfast/internal/store/state"
 )
@@ -77,8 +77,8 @@ func (u *Unrecorded) Record(ctx context.Context) error {
 			}
 		}
 		// The holder may have been removed between the handshake and the record.
-		removed, err := HolderRemoved(u.o.Core, name, leaf)
-		if err == nil && removed && role != "" {
+		removed, err := HolderRemoved(u.o.Core.AuthorityRow, role, name, leaf)
+		if err == nil && removed {
 			_, err = u.revoker.Revoke(ctx, u.o.System, RevokeRequest{Authority: role, Certificate: leaf, Reason: RemovalReason, Force: true})
 		}
 		if err != nil {
@@ -92,18 +92,21 @@ func (u *Unrecorded) Record(ctx context.Context) error {
 }
 
 // HolderRemoved reports whether a certificate without a record of its issuance is older than the
-// removal of an identity with its name. The removal could not revoke that certificate, so members
-// must refuse it. HolderRemoved reads this member's local state.
-func HolderRemoved(c *core.Core, name policy.Certificate, leaf *x509.Certificate) (bool, error) {
-	value, err := c.AuthorityRow([]byte(removedNamePrefix + leaf.Subject.CommonName))
+// removal of the identity with its name and role. The removal could not revoke that certificate, so it
+// must be refused. row reads a row of SpaceCA.
+//
+// Only NotBefore tells the age, and issuers backdate it by different periods. HolderRemoved assumes the
+// shortest, so it may include a certificate that was issued up to an hour after the removal.
+func HolderRemoved(row func(key []byte) ([]byte, error), role string, name policy.Certificate, leaf *x509.Certificate) (bool, error) {
+	value, err := row([]byte(removedNamePrefix + leaf.Subject.CommonName))
 	if err != nil || value == nil {
 		return false, err
 	}
 	var removed removedName
-	if err := json.Unmarshal(value, &removed); err != nil || leaf.NotBefore.Add(certs.Backdate).After(removed.At) {
+	if err := json.Unmarshal(value, &removed); err != nil || leaf.NotBefore.Add(certs.Backdate).After(removed[role]) {
 		return false, err
 	}
-	if value, err = c.AuthorityRow(issuedKey(name.Issuer, name.Serial)); err != nil || value == nil {
+	if value, err = row(issuedKey(name.Issuer, name.Serial)); err != nil || value == nil {
 		return err == nil, err
 	}
 	var record issuedRecord
@@ -113,7 +116,11 @@ func HolderRemoved(c *core.Core, name policy.Certificate, leaf *x509.Certificate
 
 // CheckEnforced returns an error unless every member applies HolderRemoved.
 func (u *Unrecorded) CheckEnforced(ctx context.Context) error {
-	return u.requireLevel(ctx, state.RemovedHolderLevel)
+	err := u.requireLevel(ctx, state.RemovedHolderLevel)
+	if errors.Is(err, state.ErrFeatureLevel) {
+		return state.ErrFeatureLevel.WithHint("the name's certificates remain valid. Finish the upgrade (see: holdfast upgrade status), or revoke each with `holdfast cert revoke CA --cert FILE`")
+	}
+	return err
 }
 
 // acceptedIssuers maps the key digests of the built-in issuers that members accept from clients to

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"encoding/json"
 	"fmt"
+	"maps"
 	"slices"
 	"strconv"
 	"strings"
@@ -128,13 +129,25 @@ func (c *Merger) withdrawal(r Change) error {
 	return nil
 }
 
-// removedName carries over the last removal of a name, whose time decides which unrecorded
-// certificates members refuse.
+// removedName carries over the last removal of a name for each role. Its time decides which
+// unrecorded certificates members refuse.
 func (c *Merger) removedName(r Change) error {
-	if r.After != nil && !bytes.Equal(r.After, c.Value(r.Key)) && c.Revoke("removed-name", "removed names", r.name(1)) {
-		c.rows[r.Key] = r.After
+	have, after, err := Versions[map[string]time.Time](c, r)
+	if err != nil || r.After == nil {
+		return err
 	}
-	return nil
+	merged := map[string]time.Time{}
+	maps.Copy(merged, have)
+	for role, at := range after {
+		if at.After(merged[role]) {
+			merged[role] = at
+		}
+	}
+	if c.Value(r.Key) != nil && maps.EqualFunc(merged, have, time.Time.Equal) || !c.Revoke("removed-name", "removed names", r.name(1)) {
+		return nil
+	}
+	c.rows[r.Key], err = json.Marshal(merged)
+	return err
 }
 
 // acmeAccount carries over the deactivation, revocation or deletion of an account, and any key

@@ -198,7 +198,7 @@ type Env struct {
 	// Withdrawn, if not nil, is like Revoked for a certificate that the cluster CA has issued to a
 	// client. It reports whether the holder's access was removed without a revocation of the
 	// certificate.
-	Withdrawn func(policy.Certificate, *x509.Certificate) (bool, error)
+	Withdrawn func(policy.Role, policy.Certificate, *x509.Certificate) (bool, error)
 	// Removed reports whether a member has been removed from the cluster. The certificates of a
 	// removed member are revoked. The member's peer connection is nevertheless accepted without a
 	// principal (see Live.Removed), so that the member can be notified of its removal. If nil,

@@ -307,7 +307,7 @@ func (i *Identity) revoked(p *verifiedPeer) error {
 	for k, name := range p.names { // revoking an intermediate also invalidates the certificates that it signed
 		yes, err := i.env.Revoked(name)
 		if k == 0 && !yes && err == nil && i.env.Withdrawn != nil && p.role != policy.RoleNone && p.role != policy.RoleMember {
-			yes, err = i.env.Withdrawn(name, p.chain[0])
+			yes, err = i.env.Withdrawn(p.role, name, p.chain[0])
 		}
 		switch {
 		case err != nil:

@@ -318,7 +318,7 @@ func adviseToken(err error) error {
 	if !errors.Is(err, pkitypes.ErrBadToken) || fault.From(err).Hint != "" {
 		return err
 	}
-	return pkitypes.ErrBadToken.WithHint("join tokens are single-use and expire: create a new token with `holdfast token create` on a running member, and restart with the new token")
+	return pkitypes.ErrBadToken.WithHint("join tokens are single-use and expire, also in a recovery: create a new token with `holdfast token create` on a running member, and restart with the new token")
 }
 
 // JoinTimeout is how long a member keeps trying to join a cluster.

@@ -25,10 +25,11 @@ type lostCluster struct {
 	Covered   time.Time `json:"covered,omitzero"` // see RemoteCluster.Covered
 }
 
-// lose adds f to Lost.
+// lose adds f to Lost, unless an earlier loss of its writes is listed.
 func (r *successionRow) lose(f RemoteCluster) {
-	r.acceptLoss(f.Cluster)
-	r.Lost = append(r.Lost, lostCluster{f.Cluster, f.Addresses(), f.Covered})
+	if !slices.ContainsFunc(r.Lost, func(l lostCluster) bool { return l.Cluster == f.Cluster }) {
+		r.Lost = append(r.Lost, lostCluster{f.Cluster, f.Addresses(), f.Covered})
+	}
 }
 
 func (r *successionRow) acceptLoss(cluster uint64) {

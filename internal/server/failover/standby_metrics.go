@@ -2,6 +2,7 @@ package failover
 
 import (
 	"context"
+	"crypto/x509"
 	"errors"
 	"net/http"
 	"slices"
@@ -30,7 +31,7 @@ func (s *Standby) ServeMetrics(ctx context.Context, h http.Handler) (err error) 
 		if issued, err = s.serverIdentity(nil); err != nil {
 			return err
 		}
-		own := authn.Env{Now: env.Now, Rand: env.Rand, Log: env.Log, Registry: registry, Revoked: s.revoked}
+		own := authn.Env{Now: env.Now, Rand: env.Rand, Log: env.Log, Registry: registry, Revoked: s.revoked, Withdrawn: s.withdrawn}
 		identity, err = authn.New(authn.Config{Side: authn.MetricsSide, Issued: issued, MinVersion: c.TLS.MinVersion, MaxVersion: c.TLS.MaxVersion}, own)
 		if err != nil {
 			return err
@@ -90,6 +91,15 @@ func (s *Standby) revoked(cert policy.Certificate) (bool, error) {
 		return false, ErrNoCopy
 	}
 	return s.machine.Revoked(cert)
+}
+
+func (s *Standby) withdrawn(role policy.Role, cert policy.Certificate, leaf *x509.Certificate) (bool, error) {
+	s.machineMu.RLock()
+	defer s.machineMu.RUnlock()
+	if s.machine == nil {
+		return false, ErrNoCopy
+	}
+	return authority.HolderRemoved(caspace.ValuesOf(s.machine), authority.Roles()[role], cert, leaf)
 }
 
 // serverIdentity issues a server certificate from the CA in the copy, as a failover does.

@@ -38,11 +38,11 @@ func (m *Member) revoked(cert policy.Certificate) (bool, error) {
 	return m.Core.Revoked(cert)
 }
 
-func (m *Member) withdrawn(cert policy.Certificate, leaf *x509.Certificate) (bool, error) {
+func (m *Member) withdrawn(role policy.Role, cert policy.Certificate, leaf *x509.Certificate) (bool, error) {
 	if m.Core == nil {
 		return false, nil
 	}
-	return authority.HolderRemoved(m.Core, cert, leaf)
+	return authority.HolderRemoved(m.Core.AuthorityRow, authority.Roles()[role], cert, leaf)
 }
 
 // CloseRevoked closes the connections that use the given revoked certificates. If certs is nil, the

@@ -44,6 +44,12 @@ func (s *Service) Remove(ctx context.Context, who policy.Principal, r admintypes
 		}
 		out.Unenforced = s.o.Mode == config.ModeEtcd && !now.users.Enabled()
 		i, err := find(all, r.Name, out.Kind)
+		if err == nil && i != nil {
+			err = checkRemovable(who, i, all, now)
+		}
+		if err == nil && r.Unrecorded && try == 0 && r.From == "" {
+			err = s.removeUnrecorded(ctx, who, r)
+		}
 		switch {
 		case err != nil:
 			return nil, err
@@ -51,9 +57,6 @@ func (s *Service) Remove(ctx context.Context, who policy.Principal, r admintypes
 			return out, nil
 		case i == nil:
 			return s.removeRemains(ctx, who, r, all, out)
-		}
-		if err := checkRemovable(who, i, all, now); err != nil {
-			return nil, err
 		}
 		if out.Kind = i.Kind; try == 0 {
 			out.Roles = i.Roles
@@ -75,41 +78,48 @@ func (s *Service) Remove(ctx context.Context, who policy.Principal, r admintypes
 // grants, or the certificates from named CAs that an interrupted removal has left.
 func (s *Service) removeRemains(ctx context.Context, who policy.Principal, r admintypes.AccessRemove, all []*admintypes.Identity, out *admintypes.AccessRemoved) (*admintypes.AccessRemoved, error) {
 	otherKind := slices.ContainsFunc(all, func(i *admintypes.Identity) bool { return i.Name == r.Name })
+	if out.Unrecorded = r.Unrecorded; otherKind && r.Unrecorded && r.From == "" {
+		return out, nil // the grants belong to the other identity
+	}
 	if s.o.Mode == config.ModeServer && (r.From != "" || !otherKind) {
 		out.Kind = cmp.Or(r.Kind, kindClient)
-		if r.Unrecorded {
-			if err := s.removeUnrecorded(ctx, who, r.Name); err != nil {
-				return nil, err
-			}
-			out.Unrecorded = true
-		}
 		if err := s.revokeJoinTokens(ctx, who, out); err != nil {
 			return nil, err
 		}
 		if err := s.revokeGrants(ctx, who, r.From, out); err != nil {
 			return nil, err
 		}
+		if r.Unrecorded && out.Next == "" {
+			out.Kind = r.Kind
+		}
 		if r.Unrecorded || r.From != "" || out.Next != "" || len(out.Revoked)+len(out.Grants)+len(out.JoinTokens) > 0 {
 			return out, nil
 		}
+	}
+	if s.o.Mode == config.ModeServer {
 		return nil, errUnknown.WithHint("check the name %q with `holdfast access list`. If a recovery has lost the records of its certificates, add --unrecorded", r.Name)
 	}
 	return nil, unknown(r.Name)
 }
 
-// removeUnrecorded makes members refuse the certificates with a name of which the cluster has no
-// record.
-func (s *Service) removeUnrecorded(ctx context.Context, who policy.Principal, name string) error {
-	if name == "" || len(name) > maxCommonName {
+// removeUnrecorded makes members refuse the unrecorded certificates that r selects.
+func (s *Service) removeUnrecorded(ctx context.Context, who policy.Principal, r admintypes.AccessRemove) error {
+	kinds := []string{kindAdmin, kindClient, kindAgent, kindKMS}
+	switch {
+	case s.o.Mode != config.ModeServer || r.Kind == admintypes.KindUser:
+		return errInvalid.WithHint("--unrecorded applies only to the certificates of `holdfast server`")
+	case r.Name == "" || len(r.Name) > maxCommonName:
 		return errInvalid.WithHint("the name must have 1 to %d bytes", maxCommonName)
+	case r.Kind != "":
+		kinds = []string{r.Kind}
 	}
 	if err := s.o.Authority.Unrecorded.CheckEnforced(ctx); err != nil {
 		return err
 	}
-	if err := s.o.Core.RecordControl(who, "certificate revoke", fmt.Sprintf("unrecorded certificates of %q", name)); err != nil {
+	if err := s.o.Core.RecordControl(who, "certificate revoke", fmt.Sprintf("unrecorded certificates of %q (%s)", r.Name, strings.Join(kinds, ", "))); err != nil {
 		return err
 	}
-	return s.o.Authority.NoteRemovedName(ctx, name)
+	return s.o.Authority.NoteRemovedName(ctx, r.Name, kinds...)
 }
 
 // checkRemovable returns an error if removing i would lock out the admins, or could not succeed.
@@ -134,7 +144,7 @@ func (s *Service) revoke(ctx context.Context, who policy.Principal, i *admintype
 	if i.Kind == admintypes.KindUser {
 		return nil
 	}
-	if err := s.o.Authority.NoteRemovedName(ctx, i.Name); err != nil {
+	if err := s.o.Authority.NoteRemovedName(ctx, i.Name, i.Kind); err != nil {
 		return err
 	}
 	if i.Managed { // the subject may be added again with fewer permissions
