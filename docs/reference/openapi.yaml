@@ -1880,7 +1880,7 @@ components:
         roles: {type: array, description: the built-in roles that the identity had., items: {type: string}}
         standbys: {type: array, description: the standbys that no longer follow the cluster., items: {type: string}}
         unenforced: {type: boolean, description: Unenforced is set under `holdfast etcd` while user authentication is disabled.}
-        unrecorded: {type: boolean, description: Unrecorded is true if the cluster had no record of the identity.}
+        unrecorded: {type: boolean, description: 'Unrecorded is true if no identity was removed, only unrecorded certificates.'}
     admin.AccessSelf:
       type: object
       required: [mode, name, kind]
@@ -3468,6 +3468,7 @@ components:
         reason: {type: string}
         serial: {type: string}
         subject: {type: string}
+        unlinked: {type: boolean, description: 'Unlinked is true if the requested certificate is unrecorded, so that its predecessors and renewals may remain valid.'}
     pki.RevokedPage:
       type: object
       required: [revoked]

@@ -70,16 +70,21 @@ func (w *world) takeOverLost() {
 	w.settleFailover()
 }
 
-// removeLostAdmin requires that the cluster on h can remove an admin that only the cluster on other
-// has added.
+// removeLostAdmin requires that the cluster on h can revoke an admin certificate that only the cluster on
+// other has issued.
 func (w *world) removeLostAdmin(other, h *host) {
-	if w.status(h).FeatureLevel < int(state.RemovedHolderLevel) {
+	if w.status(h).FeatureLevel < int(state.CutoffLevel) {
 		return
 	}
 	name := w.newFile("lost-admin")
 	w.eventually("on %s ca issue admin --name %s --out %[2]s", other, name)
-	w.must("on %s access remove %s --unrecorded", h, name)
-	w.refused("the admin was removed", "on %s status $(credentials %s)", h, name)
+	if w.step%2 == 0 {
+		w.must("on %s access remove %s --unrecorded", h, name)
+	} else {
+		w.must("on %s ca issue admin --name %s --out %[2]s-recorded", h, name)
+		w.must("on %s ca revoke admin --cert %s-recorded/cert.pem", h, name)
+	}
+	w.refused("the admin was revoked", "on %s status $(credentials %s)", h, name)
 }
 
 // promote runs `follow take-over` on a standby.

@@ -248,7 +248,7 @@ type AccessRemove struct {
 
 // AccessRemoved is the response to AccessRemove.
 type AccessRemoved struct {
-	// Unrecorded is true if the cluster had no record of the identity.
+	// Unrecorded is true if no identity was removed, only unrecorded certificates.
 	Unrecorded bool `json:"unrecorded,omitempty"`
 
 	Name         string             `json:"name"`

@@ -45,4 +45,7 @@ type Revoked struct {
 	// Expired is true for a certificate that had expired but was still renewable. An expired
 	// certificate is not added to a CRL.
 	Expired bool `json:"expired,omitempty"`
+	// Unlinked is true if the requested certificate is unrecorded, so that its predecessors and
+	// renewals may remain valid.
+	Unlinked bool `json:"unlinked,omitempty"`
 }

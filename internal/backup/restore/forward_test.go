@@ -297,11 +297,11 @@ func TestRowsMoveForward(t *testing.T) {
 			later: rows{"grant/g", `{"client":true,"revoked":"then"}`, "removed-name/shop", "{}", "withdrawn/subjects.shop/00", "{}"},
 			want:  rows{"grant/g", `{"client":true,"revoked":"then"}`, "removed-name/shop", "{}", "withdrawn/subjects.shop/00", "{}"}, skipped: rows{"grant/g", "-", "removed-name/shop", "-", "withdrawn/subjects.shop/00", "-"},
 		},
-		"name that was removed again": {
-			before:  rows{"removed-name/shop", `{"admin":"2026-01-02T00:00:00Z","client":"2026-01-02T00:00:00Z"}`},
-			later:   rows{"removed-name/shop", `{"admin":"2026-01-01T00:00:00Z","client":"2026-01-03T00:00:00Z"}`},
-			want:    rows{"removed-name/shop", `{"admin":"2026-01-02T00:00:00Z","client":"2026-01-03T00:00:00Z"}`},
-			skipped: rows{"removed-name/shop", `{"admin":"2026-01-02T00:00:00Z","client":"2026-01-02T00:00:00Z"}`},
+		"cutoffs": {
+			before:  rows{"cutoff/admin/shop", `"2026-01-02T00:00:00Z"`, "cutoff/client/shop", `"2026-01-02T00:00:00Z"`},
+			later:   rows{"cutoff/admin/shop", `"2026-01-01T00:00:00Z"`, "cutoff/client/shop", `"2026-01-03T00:00:00Z"`},
+			want:    rows{"cutoff/admin/shop", `"2026-01-02T00:00:00Z"`, "cutoff/client/shop", `"2026-01-03T00:00:00Z"`},
+			skipped: rows{"cutoff/client/shop", `"2026-01-02T00:00:00Z"`},
 		},
 		"narrowed grant": {
 			before:  rows{"grant/g", `{"expires":"2031-01-01T00:00:00Z","limits":1,"oidc":1}`},

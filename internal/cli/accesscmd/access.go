@@ -186,7 +186,7 @@ func (r *removal) print(cmd *cobra.Command) error {
 		fmt.Fprintf(&b, "deleted the etcd user %s\n", cell(r.Name))
 	}
 	if r.Unrecorded {
-		fmt.Fprintf(&b, "the cluster has no record of %s, so check the spelling; members refuse its unrecorded certificates\n", cell(r.Name))
+		fmt.Fprintf(&b, "members refuse the unrecorded certificates of %s; no identity was removed, so check the spelling\n", cell(r.Name))
 	} else {
 		fmt.Fprintf(&b, "removed %s (%s)\n", cell(r.Name), r.Kind)
 	}

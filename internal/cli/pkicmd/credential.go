@@ -312,6 +312,9 @@ func printRevoked(w io.Writer, list []pkitypes.Revoked) {
 		default:
 			fmt.Fprintf(w, "revoked %s %s (%s)\n", r.Serial, cell(r.Subject), r.Reason)
 		}
+		if r.Unlinked {
+			fmt.Fprintln(w, "this certificate is unrecorded, so its predecessors and renewals may remain valid; to revoke them, run `holdfast cert revoke CA --name NAME`")
+		}
 	}
 }
 

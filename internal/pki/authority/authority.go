@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
+	"maps"
 	"time"
 
 	"holdfast.dev/holdfast/internal/api/pkitypes"
@@ -179,11 +180,11 @@ func New(o Options) *Authority {
 }
 
 // Roles returns the roles that have a built-in issuer, with the names used in rows and messages.
-func Roles() map[policy.Role]string {
-	return map[policy.Role]string{
-		policy.RoleMember: "member", policy.RoleAdmin: "admin", policy.RoleClient: "client", policy.RoleAgent: "agent",
-		policy.RoleKMS: "kms",
-	}
+func Roles() map[policy.Role]string { return maps.Clone(roleNames) }
+
+var roleNames = map[policy.Role]string{
+	policy.RoleMember: "member", policy.RoleAdmin: "admin", policy.RoleClient: "client", policy.RoleAgent: "agent",
+	policy.RoleKMS: "kms",
 }
 
 // Bootstrap holds the certificates and keys of a cluster CA before they are stored.

@@ -32,28 +32,10 @@ var (
 	errDeclaredRevoked = fault.New(fault.Conflict, "the grant with this name was revoked").WithHint("declare a grant with another name")
 )
 
-// removedName is the row of a name whose identities were removed. It maps the name of each role to the
-// time of the last removal. The rows of earlier releases are empty.
-type removedName map[string]time.Time
-
-// NoteRemovedName records that the identities with a name and the given roles are being removed. The
-// record is never deleted, and does not affect a subject that is added again.
-func (a *Authority) NoteRemovedName(ctx context.Context, name string, roles ...string) error {
-	for key := []byte(removedNamePrefix + name); ; {
-		row := removedName{}
-		revision, err := a.space.Load(ctx, key, false, &row)
-		if err != nil {
-			return err
-		}
-		for _, role := range roles {
-			if now := a.o.Now().UTC(); now.After(row[role]) {
-				row[role] = now
-			}
-		}
-		if done, err := a.update(ctx, a.o.System, key, revision, row); err != nil || done {
-			return err
-		}
-	}
+// NoteRemovedName records that an identity is being removed. The record is never deleted, and has no
+// effect while a subject with the name exists.
+func (a *Authority) NoteRemovedName(ctx context.Context, name string) error {
+	return a.space.Write(ctx, []byte(removedNamePrefix+name), []byte("{}"))
 }
 
 // CheckNeverRemoved returns an error if NoteRemovedName has recorded the name.

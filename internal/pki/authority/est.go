@@ -148,7 +148,7 @@ func (e *EST) EnrolHolder(ctx context.Context, name string, presented *x509.Cert
 		return nil, cmp.Or[error](err, refused)
 	}
 	row := func(key []byte) ([]byte, error) { return e.row(ctx, key) }
-	if removed, err := HolderRemoved(row, ClientCA, holder, presented); err != nil || removed {
+	if cut, err := CutOff(row, policy.RoleClient, holder, presented); err != nil || cut {
 		return nil, cmp.Or[error](err, refused)
 	}
 	g, err := e.grants.grantOfName(ctx, presented.Subject.CommonName, name)

@@ -33,8 +33,12 @@ type RevokeRequest struct {
 	CommonName  string // all unexpired, unrevoked certificates with this name
 	Reason      string // RFC 5280 reason name, such as keyCompromise; default: unspecified
 	Force       bool   // revoke even the last admin certificate, or certificates needed for quorum
+	// Unrecorded selects only the unrecorded certificates with CommonName, which may be unknown. See
+	// CutOff.
+	Unrecorded bool
 
-	grant *grantRecord // the requester's grant; nil for an admin
+	grant        *grantRecord // the requester's grant; nil for an admin
+	recordedOnly bool         // the unrecorded certificates with the same name stay valid
 	// resume, if not nil, holds the serial number at which the search for CommonName begins, so that
 	// a transaction does not read again what all previous transactions have revoked.
 	resume *string
@@ -164,6 +168,7 @@ type revocationPlan struct {
 	more       bool // further certificates match the request
 	conditions []state.Compare
 	puts       []*state.Put // the rows that end renewal chains
+	cutoff     *state.Put   // nil if the name needs no later cutoff
 }
 
 // plan selects the certificates of one issuer that r revokes, and their renewal chains.
@@ -177,7 +182,14 @@ func (rv *Revoker) plan(ctx context.Context, n *CA, r RevokeRequest, reason int)
 			return nil, err
 		}
 	}
-	p.targets, p.conditions, p.puts, err = rv.records.revokeChains(ctx, n, issuer, p.targets, reason)
+	if name, ok := cutoffName(n, r, reason, p.targets); ok {
+		if err := rv.planCutoff(ctx, n.role, name, p); err != nil {
+			return nil, err
+		}
+	}
+	var conditions []state.Compare
+	p.targets, conditions, p.puts, err = rv.records.revokeChains(ctx, n, issuer, p.targets, reason)
+	p.conditions = append(p.conditions, conditions...)
 	return p, err
 }
 
@@ -188,6 +200,9 @@ func (rv *Revoker) revokeAll(ctx context.Context, who policy.Principal, n *CA, r
 		done, again, err := rv.revokeSome(ctx, who, n, r, reason)
 		if err != nil {
 			return all, err
+		}
+		if len(all) > 0 { // the first transaction has reported the requested certificate
+			done = slices.DeleteFunc(done, func(v pkitypes.Revoked) bool { return v.Already })
 		}
 		if all = append(all, done...); !again {
 			rv.crls.tryRenewCRL(ctx, n)
@@ -249,6 +264,7 @@ func (rv *Revoker) revokeSome(ctx context.Context, who policy.Principal, n *CA, 
 			continue
 		}
 		out := pkitypes.Revoked{Serial: v.serial, Subject: v.record.DN, At: now, Reason: certs.Reasons()[reason]}
+		out.Unlinked = v.record.via() == viaUnrecorded && r.CommonName == "" && v.serial == targets[0].serial && reason != reasonSuperseded
 		if v.existing != nil {
 			out.At, out.Reason, out.Already = v.existing.At, certs.Reasons()[v.existing.Reason], true
 			done = append(done, out)
@@ -264,6 +280,12 @@ func (rv *Revoker) revokeSome(ctx context.Context, who policy.Principal, n *CA, 
 			return nil, false, err
 		}
 		puts, done = append(puts, row), append(done, out)
+	}
+	if len(puts) == 0 {
+		clear(changed) // no CRL becomes stale
+	}
+	if p.cutoff != nil {
+		puts = append(puts, p.cutoff)
 	}
 	if len(puts) == 0 {
 		return done, false, nil
@@ -295,6 +317,9 @@ func (rv *Revoker) findTargets(ctx context.Context, n *CA, issuer string, r Revo
 		return nil, false, pkitypes.ErrBadRequest.WithHint("specify exactly one of a serial number, a certificate and a common name")
 	}
 	if r.CommonName != "" {
+		if r.Unrecorded {
+			return nil, false, nil
+		}
 		return rv.findTargetsByName(ctx, n, issuer, r.CommonName, cmp.Or(r.resume, new(string)))
 	}
 	serial := ""
@@ -323,7 +348,7 @@ func (rv *Revoker) findTargets(ctx context.Context, n *CA, issuer string, r Revo
 	case data == nil && r.Certificate != nil && !r.Certificate.IsCA:
 		// The CA signed the certificate, but the cluster was restored from a backup taken before it
 		// was recorded.
-		v.record = issuedRecord{Profile: viaUnrecorded, DN: printable(r.Certificate.Subject.String()), DER: r.Certificate.Raw}
+		v.record = issuedRecord{Profile: viaUnrecorded, Via: viaUnrecorded, DN: printable(r.Certificate.Subject.String()), DER: r.Certificate.Raw}
 	case data == nil:
 		return nil, false, rv.otherIssuer(ctx, n, serial)
 	default:

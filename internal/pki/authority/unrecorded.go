@@ -3,8 +3,6 @@ package authority
 import (
 	"context"
 	"crypto/x509"
-	"encoding/json"
-	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -31,7 +29,7 @@ func unrecordedKey(c policy.Certificate) []byte { return []byte(unrecordedPrefix
 // Unrecorded finds the certificates that clients present although this cluster has no record of
 // issuing them. Either a restore lost the record, or a restored copy of the cluster issued the
 // certificate. The cluster cannot tell these cases apart, so it accepts such a certificate and adds
-// a record, through which admins list and revoke it like any other. See also HolderRemoved.
+// a record, through which admins list and revoke it like any other. See also CutOff.
 type Unrecorded struct {
 	*base
 	own     *ClusterIssuers
@@ -60,7 +58,7 @@ func (u *Unrecorded) Record(ctx context.Context) error {
 	if len(noted) == 0 || u.own.ready() != nil {
 		return nil
 	}
-	roles := u.acceptedIssuers()
+	roles := u.own.acceptedIssuers()
 	var failed error
 	for name, leaf := range noted {
 		kv, err := u.space.Get(ctx, issuedKey(name.Issuer, name.Serial), true)
@@ -68,18 +66,18 @@ func (u *Unrecorded) Record(ctx context.Context) error {
 			return err
 		}
 		role := roles[name.Issuer]
-		if kv == nil && role != "" {
+		if kv == nil && role != policy.RoleNone {
 			if failed == nil {
-				failed = u.record(ctx, role, name, leaf)
+				failed = u.record(ctx, roleNames[role], name, leaf)
 			}
 			if failed != nil {
 				continue
 			}
 		}
-		// The holder may have been removed between the handshake and the record.
-		removed, err := HolderRemoved(u.o.Core.AuthorityRow, role, name, leaf)
-		if err == nil && removed {
-			_, err = u.revoker.Revoke(ctx, u.o.System, RevokeRequest{Authority: role, Certificate: leaf, Reason: RemovalReason, Force: true})
+		// The name may have been revoked between the handshake and the record.
+		refused, err := CutOff(u.o.Core.AuthorityRow, role, name, leaf)
+		if err == nil && refused {
+			_, err = u.revoker.Revoke(ctx, u.o.System, RevokeRequest{Authority: roleNames[role], Certificate: leaf, Reason: RemovalReason, Force: true})
 		}
 		if err != nil {
 			return err
@@ -91,46 +89,14 @@ func (u *Unrecorded) Record(ctx context.Context) error {
 	return failed
 }
 
-// HolderRemoved reports whether a certificate without a record of its issuance is older than the
-// removal of the identity with its name and role. The removal could not revoke that certificate, so it
-// must be refused. row reads a row of SpaceCA.
-//
-// Only NotBefore tells the age, and issuers backdate it by different periods. HolderRemoved assumes the
-// shortest, so it may include a certificate that was issued up to an hour after the removal.
-func HolderRemoved(row func(key []byte) ([]byte, error), role string, name policy.Certificate, leaf *x509.Certificate) (bool, error) {
-	value, err := row([]byte(removedNamePrefix + leaf.Subject.CommonName))
-	if err != nil || value == nil {
-		return false, err
-	}
-	var removed removedName
-	if err := json.Unmarshal(value, &removed); err != nil || leaf.NotBefore.Add(certs.Backdate).After(removed[role]) {
-		return false, err
-	}
-	if value, err = row(issuedKey(name.Issuer, name.Serial)); err != nil || value == nil {
-		return err == nil, err
-	}
-	var record issuedRecord
-	err = json.Unmarshal(value, &record)
-	return record.via() == viaUnrecorded, err
-}
-
-// CheckEnforced returns an error unless every member applies HolderRemoved.
-func (u *Unrecorded) CheckEnforced(ctx context.Context) error {
-	err := u.requireLevel(ctx, state.RemovedHolderLevel)
-	if errors.Is(err, state.ErrFeatureLevel) {
-		return state.ErrFeatureLevel.WithHint("the name's certificates remain valid. Finish the upgrade (see: holdfast upgrade status), or revoke each with `holdfast cert revoke CA --cert FILE`")
-	}
-	return err
-}
-
 // acceptedIssuers maps the key digests of the built-in issuers that members accept from clients to
-// the names of their roles.
-func (u *Unrecorded) acceptedIssuers() map[string]string {
-	roles, trusted := map[string]string{}, u.own.Trusted()
+// their roles.
+func (is *ClusterIssuers) acceptedIssuers() map[string]policy.Role {
+	roles, trusted := map[string]policy.Role{}, is.Trusted()
 	for _, g := range trusted.generations() {
 		for role, issuer := range g.Issuers {
 			if role != policy.RoleMember {
-				roles[certs.KeyDigest(issuer)] = Roles()[role]
+				roles[certs.KeyDigest(issuer)] = role
 			}
 		}
 	}
@@ -147,7 +113,7 @@ func (u *Unrecorded) record(ctx context.Context, role string, name policy.Certif
 		By: "(unrecorded)", Via: viaUnrecorded, Renewable: new(false), DER: leaf.Raw,
 	}
 	// The condition fails if this member had merely not applied the record yet.
-	done, err := u.update(ctx, u.o.System, issuedKey(name.Issuer, name.Serial), 0, record, caspace.Put(unrecordedKey(name), nil))
+	done, err := u.update(ctx, u.o.System, issuedKey(name.Issuer, name.Serial), 0, record, caspace.Put(unrecordedKey(name), nil), caspace.Put(presentedKey(role, record.Subject), nil))
 	if err != nil || !done {
 		return err
 	}
@@ -158,18 +124,15 @@ func (u *Unrecorded) record(ctx context.Context, role string, name policy.Certif
 // Accepted returns up to limit of the certificates that Record has found and that members still
 // accept. It reads this member's local state.
 func (u *Unrecorded) Accepted(ctx context.Context, limit int) (list []pkitypes.Credential, err error) {
-	roles := u.acceptedIssuers()
+	roles := u.own.acceptedIssuers()
 	for _, issuer := range slices.Sorted(maps.Keys(roles)) {
 		err := u.space.Scan(ctx, caspace.Prefix(unrecordedPrefix+issuer), true, func(kv *mvcc.KV) error {
 			name := parseName(string(kv.Key[len(unrecordedPrefix):]))
-			r, err := u.records.issued(ctx, name, true)
-			if err != nil || r.via() != viaUnrecorded || u.o.Now().After(r.NotAfter) {
+			r, err := u.records.validUnrecorded(ctx, name)
+			if r == nil {
 				return err
 			}
-			if revoked, err := u.space.Get(ctx, state.RevokedKey(name), true); err != nil || revoked != nil {
-				return err
-			}
-			role := roles[issuer]
+			role := roleNames[roles[issuer]]
 			list = append(list, pkitypes.Credential{ID: kindCertificate + "/" + role + "/" + name.Serial, Kind: role, Subject: r.Subject})
 			if len(list) == limit {
 				return caspace.ErrStop
@@ -181,4 +144,17 @@ func (u *Unrecorded) Accepted(ctx context.Context, limit int) (list []pkitypes.C
 		}
 	}
 	return list, nil
+}
+
+// validUnrecorded returns the record of c if c is unrecorded, unexpired and unrevoked, and otherwise
+// nil. It reads this member's local state.
+func (rs *records) validUnrecorded(ctx context.Context, c policy.Certificate) (*issuedRecord, error) {
+	if revoked, err := rs.space.Get(ctx, state.RevokedKey(c), true); err != nil || revoked != nil {
+		return nil, err
+	}
+	r, err := rs.issued(ctx, c, true)
+	if err != nil || r.via() != viaUnrecorded || rs.o.Now().After(r.NotAfter) {
+		return nil, err
+	}
+	return r, nil
 }

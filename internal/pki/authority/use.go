@@ -16,7 +16,7 @@ func builtinRowPrefixes() []string {
 	return []string{
 		"root/", "secret/issuer/", "secret/root/", "secret/gossip", "gossip-address/", "pin/", "crl/", "crl-floor/", "changed/", "journal/", heldByPrefix, requestPrefix, tokenPrefix,
 		"encryption/", "secret/encryption/", rotationKey, adoptedPrefix, "secret/backup/signer", "backup/signer", "backup/newest", "backup/root-key",
-		"backup/recovery-withdrawn", "backup/recovery-pending", usedPrefix, stalePrefix, lastApplyKey, renewalChainPrefix, hostPrefix, sparedKey, keySlotPrefix, certlog.Rows, certlog.KeyRow, joinSecretPrefix, deniedMemberPrefix, removalReviewKey, removedNamePrefix, withdrawnPrefix,
+		"backup/recovery-withdrawn", "backup/recovery-pending", usedPrefix, stalePrefix, lastApplyKey, renewalChainPrefix, hostPrefix, sparedKey, keySlotPrefix, certlog.Rows, certlog.KeyRow, joinSecretPrefix, deniedMemberPrefix, removalReviewKey, removedNamePrefix, cutoffPrefix, withdrawnPrefix,
 	}
 }
 

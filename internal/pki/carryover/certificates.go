@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"encoding/json"
 	"fmt"
-	"maps"
 	"slices"
 	"strconv"
 	"strings"
@@ -129,24 +128,13 @@ func (c *Merger) withdrawal(r Change) error {
 	return nil
 }
 
-// removedName carries over the last removal of a name for each role. Its time decides which
-// unrecorded certificates members refuse.
-func (c *Merger) removedName(r Change) error {
-	have, after, err := Versions[map[string]time.Time](c, r)
-	if err != nil || r.After == nil {
-		return err
+// cutoff carries over the last revocation of a name, whose time decides which unrecorded certificates
+// members refuse.
+func (c *Merger) cutoff(r Change) error {
+	have, after, err := Versions[time.Time](c, r)
+	if err == nil && after.After(have) && c.Revoke("cutoff", "names whose unrecorded certificates are refused", r.name(1)) {
+		c.rows[r.Key] = r.After
 	}
-	merged := map[string]time.Time{}
-	maps.Copy(merged, have)
-	for role, at := range after {
-		if at.After(merged[role]) {
-			merged[role] = at
-		}
-	}
-	if c.Value(r.Key) != nil && maps.EqualFunc(merged, have, time.Time.Equal) || !c.Revoke("removed-name", "removed names", r.name(1)) {
-		return nil
-	}
-	c.rows[r.Key], err = json.Marshal(merged)
 	return err
 }
 

@@ -28,11 +28,12 @@ func Kinds() []Kind {
 		// Revocations and the consumption of credentials are carried over.
 		{Prefix: "revoked/", Merge: (*Merger).revocation},
 		{Prefix: "compromised/", Merge: (*Merger).compromisedKey},
+		{Prefix: "cutoff/", Merge: (*Merger).cutoff},
 		{Prefix: "line/", Merge: (*Merger).renewals},
 		{Prefix: "join-secret/", Merge: (*Merger).joinSecret},
 		{Prefix: "kept-out/", Merge: (*Merger).deniedMembers, Tracked: true},
 		{Prefix: "grant/", Merge: (*Merger).grant},
-		{Prefix: "removed-name/", Merge: (*Merger).removedName},
+		{Prefix: "removed-name/", Merge: (*Merger).withdrawal},
 		{Prefix: "withdrawn/", Merge: (*Merger).withdrawal},
 		{Prefix: "acme/account/", Merge: (*Merger).acmeAccount, Tracked: true},
 		{Prefix: "acme/key/", Merge: (*Merger).acmeKey, Tracked: true},

@@ -99,7 +99,7 @@ func (s *Standby) withdrawn(role policy.Role, cert policy.Certificate, leaf *x50
 	if s.machine == nil {
 		return false, ErrNoCopy
 	}
-	return authority.HolderRemoved(caspace.ValuesOf(s.machine), authority.Roles()[role], cert, leaf)
+	return authority.CutOff(caspace.ValuesOf(s.machine), role, cert, leaf)
 }
 
 // serverIdentity issues a server certificate from the CA in the copy, as a failover does.

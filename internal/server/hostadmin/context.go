@@ -237,6 +237,15 @@ func (h *Host) adminValid(ctx context.Context, certificates []*x509.Certificate,
 	if !bytes.Equal(roots, h.roots()) {
 		return false
 	}
-	revoked, err := h.Core.Revoked(certs.Name(certificates[0], admin))
-	return err == nil && !revoked
+	refused, err := h.refused(certificates)
+	return err == nil && !refused
+}
+
+// refused reports whether members refuse the admin certificate in chain because of a revocation.
+func (h *Host) refused(chain []*x509.Certificate) (bool, error) {
+	name := certs.Name(chain[0], chain[1])
+	if revoked, err := h.Core.Revoked(name); err != nil || revoked {
+		return revoked, err
+	}
+	return authority.CutOff(h.Core.AuthorityRow, policy.RoleAdmin, name, chain[0])
 }

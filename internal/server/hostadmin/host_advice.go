@@ -13,7 +13,6 @@ import (
 	"holdfast.dev/holdfast/internal/base/contexts"
 	"holdfast.dev/holdfast/internal/base/layout"
 	"holdfast.dev/holdfast/internal/base/shell"
-	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/security/seal"
 	"holdfast.dev/holdfast/internal/server/member"
@@ -115,7 +114,7 @@ func (h *Host) isRevoked(chain []*x509.Certificate) bool {
 	if chain == nil {
 		return false
 	}
-	revoked, err := h.Core.Revoked(certs.Name(chain[0], chain[1]))
+	revoked, err := h.refused(chain)
 	return err == nil && revoked
 }
 

@@ -42,7 +42,7 @@ func (m *Member) withdrawn(role policy.Role, cert policy.Certificate, leaf *x509
 	if m.Core == nil {
 		return false, nil
 	}
-	return authority.HolderRemoved(m.Core.AuthorityRow, authority.Roles()[role], cert, leaf)
+	return authority.CutOff(m.Core.AuthorityRow, role, cert, leaf)
 }
 
 // CloseRevoked closes the connections that use the given revoked certificates. If certs is nil, the

@@ -44,11 +44,14 @@ func (s *Service) Remove(ctx context.Context, who policy.Principal, r admintypes
 		}
 		out.Unenforced = s.o.Mode == config.ModeEtcd && !now.users.Enabled()
 		i, err := find(all, r.Name, out.Kind)
+		if err == nil && i != nil && r.Unrecorded && isHostAdmin(i) {
+			i = nil // the members' own certificates stay valid
+		}
 		if err == nil && i != nil {
 			err = checkRemovable(who, i, all, now)
 		}
 		if err == nil && r.Unrecorded && try == 0 && r.From == "" {
-			err = s.removeUnrecorded(ctx, who, r)
+			err = s.revokeUnrecorded(ctx, who, r, out)
 		}
 		switch {
 		case err != nil:
@@ -91,8 +94,9 @@ func (s *Service) removeRemains(ctx context.Context, who policy.Principal, r adm
 		}
 		if r.Unrecorded && out.Next == "" {
 			out.Kind = r.Kind
+			return out, s.o.Authority.NoteRemovedName(ctx, r.Name)
 		}
-		if r.Unrecorded || r.From != "" || out.Next != "" || len(out.Revoked)+len(out.Grants)+len(out.JoinTokens) > 0 {
+		if r.From != "" || out.Next != "" || len(out.Revoked)+len(out.Grants)+len(out.JoinTokens) > 0 {
 			return out, nil
 		}
 	}
@@ -102,8 +106,8 @@ func (s *Service) removeRemains(ctx context.Context, who policy.Principal, r adm
 	return nil, unknown(r.Name)
 }
 
-// removeUnrecorded makes members refuse the unrecorded certificates that r selects.
-func (s *Service) removeUnrecorded(ctx context.Context, who policy.Principal, r admintypes.AccessRemove) error {
+// revokeUnrecorded revokes the unrecorded certificates that r selects.
+func (s *Service) revokeUnrecorded(ctx context.Context, who policy.Principal, r admintypes.AccessRemove, out *admintypes.AccessRemoved) error {
 	kinds := []string{kindAdmin, kindClient, kindAgent, kindKMS}
 	switch {
 	case s.o.Mode != config.ModeServer || r.Kind == admintypes.KindUser:
@@ -113,13 +117,25 @@ func (s *Service) removeUnrecorded(ctx context.Context, who policy.Principal, r 
 	case r.Kind != "":
 		kinds = []string{r.Kind}
 	}
-	if err := s.o.Authority.Unrecorded.CheckEnforced(ctx); err != nil {
+	if err := s.o.Authority.Revoker.CheckCutoffs(ctx); err != nil {
 		return err
 	}
 	if err := s.o.Core.RecordControl(who, "certificate revoke", fmt.Sprintf("unrecorded certificates of %q (%s)", r.Name, strings.Join(kinds, ", "))); err != nil {
 		return err
 	}
-	return s.o.Authority.NoteRemovedName(ctx, r.Name, kinds...)
+	for _, kind := range kinds {
+		revoked, err := s.o.Authority.Revoker.Revoke(ctx, who, authority.RevokeRequest{Authority: kind, CommonName: r.Name, Reason: authority.RemovalReason, Unrecorded: true})
+		if err != nil && !errors.Is(err, pkitypes.ErrNoSuchCertificate) { // the role may have no issuer yet
+			return err
+		}
+		out.Revoked = append(out.Revoked, revoked...)
+	}
+	return nil
+}
+
+// isHostAdmin reports whether members issue the certificates of i for their own hosts.
+func isHostAdmin(i *admintypes.Identity) bool {
+	return i.Kind == kindAdmin && slices.ContainsFunc(i.Credentials, func(c pkitypes.Credential) bool { return c.Via == "host" })
 }
 
 // checkRemovable returns an error if removing i would lock out the admins, or could not succeed.
@@ -128,7 +144,7 @@ func checkRemovable(who policy.Principal, i *admintypes.Identity, all []*adminty
 	switch {
 	case i.Kind == kindAdmin && !slices.ContainsFunc(all, otherAdmin):
 		return pkitypes.ErrLastAdmin.WithHint("add another admin first: holdfast access add NAME --role admin")
-	case i.Kind == kindAdmin && slices.ContainsFunc(i.Credentials, func(c pkitypes.Credential) bool { return c.Via == "host" }):
+	case isHostAdmin(i):
 		return errHostAdmin
 	case i.User != nil && i.Name == state.RootName && now.users.Enabled():
 		return errRootUser
@@ -144,7 +160,7 @@ func (s *Service) revoke(ctx context.Context, who policy.Principal, i *admintype
 	if i.Kind == admintypes.KindUser {
 		return nil
 	}
-	if err := s.o.Authority.NoteRemovedName(ctx, i.Name, i.Kind); err != nil {
+	if err := s.o.Authority.NoteRemovedName(ctx, i.Name); err != nil {
 		return err
 	}
 	if i.Managed { // the subject may be added again with fewer permissions
@@ -152,7 +168,11 @@ func (s *Service) revoke(ctx context.Context, who policy.Principal, i *admintype
 			return err
 		}
 	}
-	revoked, err := s.o.Authority.Revoker.Revoke(ctx, who, authority.RevokeRequest{Authority: i.Kind, CommonName: i.Name, Reason: authority.RemovalReason})
+	request := authority.RevokeRequest{Authority: i.Kind, CommonName: i.Name, Reason: authority.RemovalReason}
+	revoked, err := s.o.Authority.Revoker.Revoke(ctx, who, request)
+	if request.Unrecorded = errors.Is(err, pkitypes.ErrNoSuchCertificate); request.Unrecorded {
+		revoked, err = s.o.Authority.Revoker.Revoke(ctx, who, request)
+	}
 	if err != nil && !errors.Is(err, pkitypes.ErrNoSuchCertificate) {
 		return err
 	}

@@ -68,9 +68,9 @@ const (
 	LifetimeLevel uint32 = 11
 	// PasswordLevel allows the requests of policy.NewPasswordClient.
 	PasswordLevel uint32 = 11
-	// RemovedHolderLevel is the first level at which every member refuses the unrecorded certificates
-	// of a removed identity.
-	RemovedHolderLevel uint32 = 11
+	// CutoffLevel is the first level at which every member refuses the unrecorded certificates of a
+	// revoked name.
+	CutoffLevel uint32 = 11
 
 	overflowLevel uint32 = 11 // first level at which a ConsulRestore honors the overflow of revocations
 )

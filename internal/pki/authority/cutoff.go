@@ -1,0 +1,105 @@
+package authority
+
+import (
+	"context"
+	"crypto/x509"
+	"encoding/json"
+	"errors"
+	"slices"
+	"time"
+
+	"holdfast.dev/holdfast/internal/security/certs"
+	"holdfast.dev/holdfast/internal/security/policy"
+	"holdfast.dev/holdfast/internal/store/caspace"
+	"holdfast.dev/holdfast/internal/store/mvcc"
+	"holdfast.dev/holdfast/internal/store/state"
+)
+
+// A revocation cannot find a renewal whose record a recovery has lost. It therefore also covers every
+// earlier unrecorded certificate with the same role and common name. It revokes those that clients have
+// presented, and stores its time as the name's cutoff, with which members refuse the others.
+
+const cutoffPrefix = "cutoff/"
+
+func cutoffKey(role, name string) []byte { return []byte(cutoffPrefix + role + "/" + name) }
+
+// presentedKey returns the key of a row that each new record of an unrecorded certificate writes. A
+// concurrent revocation of the name then either repeats its plan, or commits before the record.
+func presentedKey(role, name string) []byte { return changedKey(role + "/" + name) }
+
+// CutOff reports whether a certificate of a role has no record of its issuance, and predates the cutoff
+// of its name. row reads a row of SpaceCA.
+//
+// Only NotBefore tells the age, and issuers backdate it by different periods. CutOff assumes the
+// shortest, so it may include a certificate that was issued up to an hour after the cutoff.
+func CutOff(row func(key []byte) ([]byte, error), role policy.Role, name policy.Certificate, leaf *x509.Certificate) (bool, error) {
+	value, err := row(cutoffKey(roleNames[role], leaf.Subject.CommonName))
+	if err != nil || value == nil {
+		return false, err
+	}
+	var cutoff time.Time
+	if err := json.Unmarshal(value, &cutoff); err != nil || leaf.NotBefore.Add(certs.Backdate).After(cutoff) {
+		return false, err
+	}
+	if value, err = row(issuedKey(name.Issuer, name.Serial)); err != nil || value == nil {
+		return err == nil, err
+	}
+	var record issuedRecord
+	err = json.Unmarshal(value, &record)
+	return record.via() == viaUnrecorded, err
+}
+
+// CheckCutoffs returns an error unless every member applies CutOff.
+func (rv *Revoker) CheckCutoffs(ctx context.Context) error {
+	err := rv.requireLevel(ctx, state.CutoffLevel)
+	if errors.Is(err, state.ErrFeatureLevel) {
+		return state.ErrFeatureLevel.WithHint("the name's certificates remain valid. Finish the upgrade (see: holdfast upgrade status), or revoke each with `holdfast cert revoke CA --cert FILE`")
+	}
+	return err
+}
+
+// cutoffName returns the name whose unrecorded certificates r covers, if any. Revoking one unrecorded
+// certificate covers no others, so that an admin can replace those of a shared name one at a time.
+func cutoffName(n *CA, r RevokeRequest, reason int, targets []revocationTarget) (name string, ok bool) {
+	switch {
+	case n.role == policy.RoleNone || n.role == policy.RoleMember || r.recordedOnly:
+		return "", false
+	case r.CommonName != "":
+		return r.CommonName, true
+	}
+	return targets[0].record.Subject, reason != reasonSuperseded && targets[0].record.via() != viaUnrecorded
+}
+
+// planCutoff adds the cutoff of a name to p, and the name's presented certificates to its targets.
+func (rv *Revoker) planCutoff(ctx context.Context, role policy.Role, name string, p *revocationPlan) error {
+	key, guard := cutoffKey(roleNames[role], name), presentedKey(roleNames[role], name)
+	presented, err := rv.space.Get(ctx, guard, false) // also brings the local state up to date
+	if err != nil {
+		return err
+	}
+	p.conditions = append(p.conditions, caspace.Unchanged(guard, caspace.Revision(presented)))
+	var last time.Time
+	if _, err = rv.space.Load(ctx, key, true, &last); err == nil && rv.now().After(last) {
+		p.cutoff, err = putJSON(key, rv.now())
+	}
+	if err != nil {
+		return err
+	}
+	roles, limit := rv.own.acceptedIssuers(), len(p.targets)+maxRevocationsPerTxn
+	return rv.space.Scan(ctx, caspace.Prefix(unrecordedPrefix), true, func(kv *mvcc.KV) error {
+		c := parseName(string(kv.Key[len(unrecordedPrefix):]))
+		if roles[c.Issuer] != role {
+			return nil
+		}
+		r, err := rv.records.validUnrecorded(ctx, c)
+		if r == nil || r.Subject != name || slices.ContainsFunc(p.targets, func(v revocationTarget) bool { return v.serial == c.Serial }) {
+			return err
+		}
+		if len(p.targets) == limit {
+			p.more = true
+			return caspace.ErrStop
+		}
+		p.targets = append(p.targets, revocationTarget{serial: c.Serial, record: *r, issuer: c.Issuer})
+		return nil
+	})
+}
