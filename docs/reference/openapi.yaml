@@ -3465,6 +3465,7 @@ components:
         already: {type: boolean, description: the certificate was already revoked.}
         at: {type: string, format: date-time}
         expired: {type: boolean, description: Expired is true for a certificate that had expired but was still renewable. An expired certificate is not added to a CRL.}
+        presumed: {type: boolean, description: 'Presumed is true for an unrecorded certificate that has the name of the requested certificate, and may therefore be its renewal.'}
         reason: {type: string}
         serial: {type: string}
         subject: {type: string}

@@ -48,4 +48,7 @@ type Revoked struct {
 	// Unlinked is true if the requested certificate is unrecorded, so that its predecessors and
 	// renewals may remain valid.
 	Unlinked bool `json:"unlinked,omitempty"`
+	// Presumed is true for an unrecorded certificate that has the name of the requested certificate,
+	// and may therefore be its renewal.
+	Presumed bool `json:"presumed,omitempty"`
 }

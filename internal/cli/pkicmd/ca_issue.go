@@ -338,9 +338,9 @@ func newCARevoke() *cobra.Command {
 		Long: `Revoke certificates of a CA by serial number, by file or by common name. When
 the command returns, the revocation is committed: requests that use the
 certificate are rejected, all members close connections that use the
-certificate, and the certificate revocation list (CRL) is reissued. Revoking an
-already revoked certificate has no effect. --force is required if the revocation
-would remove the last admin or would break quorum.
+certificate, and the certificate revocation list (CRL) is reissued. A revoked
+certificate keeps its first date and reason. --force is required if the
+revocation would remove the last admin or would break quorum.
 
 Valid reasons are unspecified, keyCompromise, CACompromise, affiliationChanged,
 superseded, cessationOfOperation, privilegeWithdrawn and AACompromise.

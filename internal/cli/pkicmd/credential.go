@@ -307,13 +307,15 @@ func printRevoked(w io.Writer, list []pkitypes.Revoked) {
 		switch {
 		case r.Expired:
 			fmt.Fprintf(w, "blocked the renewal of %s %s, which has expired (%s)\n", r.Serial, cell(r.Subject), r.Reason)
+		case r.Presumed:
+			fmt.Fprintf(w, "revoked %s %s (%s), which is unrecorded and may be a renewal; if it belongs to another holder, issue a replacement\n", r.Serial, cell(r.Subject), r.Reason)
 		case r.Already:
 			fmt.Fprintf(w, "revoked %s %s (%s, already revoked at %s UTC)\n", r.Serial, cell(r.Subject), r.Reason, r.At.UTC().Format(time.DateTime))
 		default:
 			fmt.Fprintf(w, "revoked %s %s (%s)\n", r.Serial, cell(r.Subject), r.Reason)
 		}
 		if r.Unlinked {
-			fmt.Fprintln(w, "this certificate is unrecorded, so its predecessors and renewals may remain valid; to revoke them, run `holdfast cert revoke CA --name NAME`")
+			fmt.Fprintln(w, "this certificate is unrecorded, so its predecessors and renewals may remain valid; if its holder must lose all access, run `holdfast access remove NAME --unrecorded`")
 		}
 	}
 }

@@ -58,11 +58,14 @@ func (rv *Revoker) CheckCutoffs(ctx context.Context) error {
 	return err
 }
 
+// hasCutoffs reports whether members accept the certificates of n from clients.
+func (n *CA) hasCutoffs() bool { return n.role != policy.RoleNone && n.role != policy.RoleMember }
+
 // cutoffName returns the name whose unrecorded certificates r covers, if any. Revoking one unrecorded
 // certificate covers no others, so that an admin can replace those of a shared name one at a time.
 func cutoffName(n *CA, r RevokeRequest, reason int, targets []revocationTarget) (name string, ok bool) {
 	switch {
-	case n.role == policy.RoleNone || n.role == policy.RoleMember || r.recordedOnly:
+	case !n.hasCutoffs() || r.NoCutoff:
 		return "", false
 	case r.CommonName != "":
 		return r.CommonName, true
@@ -99,7 +102,7 @@ func (rv *Revoker) planCutoff(ctx context.Context, role policy.Role, name string
 			p.more = true
 			return caspace.ErrStop
 		}
-		p.targets = append(p.targets, revocationTarget{serial: c.Serial, record: *r, issuer: c.Issuer})
+		p.targets = append(p.targets, revocationTarget{serial: c.Serial, record: *r, issuer: c.Issuer, presumed: true})
 		return nil
 	})
 }

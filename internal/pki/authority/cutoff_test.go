@@ -74,6 +74,10 @@ func TestRevocationCoversUnrecordedCertificates(t *testing.T) {
 			func(c certificates) []held { return []held{c.recorded} }, false,
 		},
 		{
+			"routine revocation", func(c certificates) RevokeRequest { return RevokeRequest{Serial: serial(c.recorded), NoCutoff: true} },
+			func(c certificates) []held { return []held{c.recorded} }, false,
+		},
+		{
 			"unrecorded certificate", func(c certificates) RevokeRequest { return RevokeRequest{Serial: serial(c.presented)} },
 			func(c certificates) []held { return []held{c.presented} }, false,
 		},
@@ -114,6 +118,26 @@ func TestRepeatedRevocationMovesCutoff(t *testing.T) {
 	if h.revoke("client", recorded, ""); !h.cutOff(lost) {
 		t.Error("the repeated revocation does not cover a certificate that followed the first")
 	}
+}
+
+func TestCompromiseBlocksOtherKeysOnlyByName(t *testing.T) {
+	t.Parallel()
+	h := newHouse(t)
+	recorded, presented := held{Certificate: h.client("ann").Chain[0]}, h.lostClient("ann")
+	h.present(presented)
+	if done := h.revoke("client", recorded, "keyCompromise"); len(done) != 2 || done[0].Presumed || !done[1].Presumed {
+		t.Errorf("the revocation reports %+v", done)
+	}
+	h.wantRevoked("client", recorded, presented)
+	h.wantError("the requested certificate", h.records.refuseCompromised(t.Context(), recorded.Certificate), pkitypes.ErrKeyCompromised)
+	h.check(h.records.refuseCompromised(t.Context(), presented.Certificate))
+	for _, want := range []int{1, 0} {
+		done, err := h.Revoker.Revoke(t.Context(), h.admin, RevokeRequest{Authority: "client", CommonName: "ann", Reason: "keyCompromise"})
+		if err != nil || len(done) != want {
+			t.Errorf("got %+v and error %v, want %d certificates", done, err, want)
+		}
+	}
+	h.wantError("a revoked certificate with the name", h.records.refuseCompromised(t.Context(), presented.Certificate), pkitypes.ErrKeyCompromised)
 }
 
 func TestRevocationCoversManyPresentedCertificates(t *testing.T) {

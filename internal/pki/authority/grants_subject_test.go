@@ -121,7 +121,7 @@ func TestExpiredCertificatesOfPodsNeedNoWork(t *testing.T) {
 		t.Errorf("status reports %d certificates (%v), want none", count, err)
 	}
 	n := h.ClusterIssuers.roleCA(ClientCA)
-	if list, _, err := h.Revoker.findTargetsByName(ctx, n, certs.KeyDigest(n.Certificate()), "web", new(string)); err != nil || len(list) != 0 {
+	if list, _, err := h.Revoker.findTargetsByName(ctx, n, certs.KeyDigest(n.Certificate()), "web", 0, new(string)); err != nil || len(list) != 0 {
 		t.Errorf("a revocation by name selects %d certificates (%v), want none", len(list), err)
 	}
 	startPods()

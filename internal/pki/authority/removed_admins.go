@@ -65,9 +65,6 @@ func (rm *Removals) OfRemovedHost(ctx context.Context, c policy.Certificate) boo
 // revokeRemovedAdmins revokes the admin certificates on the hosts of removed members, including
 // their renewals. Members of a cluster from which this cluster was restored or failed over do not
 // count as removed, because a failback needs their certificates.
-//
-// It sets no cutoff: all hosts share one name, and a successor needs its hosts' certificates, which are
-// unrecorded here, to make this cluster read-only.
 func (rm *Removals) revokeRemovedAdmins(ctx context.Context) error {
 	ids, now := rm.o.Core.RemovedMembers(), rm.o.Now()
 	row, before, err := rm.spared(ctx)
@@ -90,7 +87,7 @@ func (rm *Removals) revokeRemovedAdmins(ctx context.Context) error {
 	for _, a := range ending {
 		if !others {
 			spared = append(spared, a.SparedAdmin)
-		} else if _, err := rm.revoker.revokeAll(ctx, rm.o.System, a.issuer, RevokeRequest{Serial: a.Serial, Force: true, recordedOnly: true}, reasonCeased); err != nil {
+		} else if _, err := rm.revoker.revokeAll(ctx, rm.o.System, a.issuer, RevokeRequest{Serial: a.Serial, Force: true, NoCutoff: true}, reasonCeased); err != nil {
 			return err
 		}
 	}

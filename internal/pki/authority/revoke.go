@@ -36,9 +36,12 @@ type RevokeRequest struct {
 	// Unrecorded selects only the unrecorded certificates with CommonName, which may be unknown. See
 	// CutOff.
 	Unrecorded bool
+	// NoCutoff leaves the other unrecorded certificates with the same name valid. Routine revocations of
+	// hosts' certificates need it: all hosts share one name, and a successor uses its hosts'
+	// certificates, which are unrecorded here, to make this cluster read-only.
+	NoCutoff bool
 
-	grant        *grantRecord // the requester's grant; nil for an admin
-	recordedOnly bool         // the unrecorded certificates with the same name stay valid
+	grant *grantRecord // the requester's grant; nil for an admin
 	// resume, if not nil, holds the serial number at which the search for CommonName begins, so that
 	// a transaction does not read again what all previous transactions have revoked.
 	resume *string
@@ -79,6 +82,7 @@ type revocationTarget struct {
 	existing *revokedRecord // set if the certificate is already revoked
 	issuer   string         // empty means the issuer named in the request
 	expired  bool           // already expired, so only its renewal must be prevented
+	presumed bool           // only its name suggests that it is a renewal, so its key is not blocked
 }
 
 // lastOfChain reports whether v expires last among the targets in its renewal chain.
@@ -110,7 +114,7 @@ type Revoker struct {
 
 // Revoke revokes certificates. When Revoke returns, the revocation is committed and subsequent
 // requests with the revoked certificates are rejected. Each member closes the affected connections
-// when it applies the log entry. Revoking a certificate twice has no effect.
+// when it applies the log entry. A revoked certificate keeps its first date and reason.
 func (rv *Revoker) Revoke(ctx context.Context, who policy.Principal, r RevokeRequest) ([]pkitypes.Revoked, error) {
 	if err := rv.own.ready(); err != nil {
 		return nil, err
@@ -174,7 +178,7 @@ type revocationPlan struct {
 // plan selects the certificates of one issuer that r revokes, and their renewal chains.
 func (rv *Revoker) plan(ctx context.Context, n *CA, r RevokeRequest, reason int) (p *revocationPlan, err error) {
 	p, issuer := new(revocationPlan), certs.KeyDigest(n.Certificate())
-	if p.targets, p.more, err = rv.findTargets(ctx, n, issuer, r); err != nil {
+	if p.targets, p.more, err = rv.findTargets(ctx, n, issuer, r, reason); err != nil {
 		return nil, err
 	}
 	if reason != reasonSuperseded {
@@ -201,7 +205,7 @@ func (rv *Revoker) revokeAll(ctx context.Context, who policy.Principal, n *CA, r
 		if err != nil {
 			return all, err
 		}
-		if len(all) > 0 { // the first transaction has reported the requested certificate
+		if len(all) > 0 && r.CommonName == "" { // the first transaction has reported the requested certificate
 			done = slices.DeleteFunc(done, func(v pkitypes.Revoked) bool { return v.Already })
 		}
 		if all = append(all, done...); !again {
@@ -238,7 +242,9 @@ func (rv *Revoker) revokeSome(ctx context.Context, who policy.Principal, n *CA, 
 	if reason == reasonCompromised {
 		var certificates [][]byte
 		for _, v := range targets {
-			certificates = append(certificates, v.record.DER)
+			if !v.presumed {
+				certificates = append(certificates, v.record.DER)
+			}
 		}
 		rows, err := rv.records.compromisedKeyRows(ctx, certificates...)
 		if err != nil {
@@ -263,8 +269,8 @@ func (rv *Revoker) revokeSome(ctx context.Context, who policy.Principal, n *CA, 
 			}
 			continue
 		}
-		out := pkitypes.Revoked{Serial: v.serial, Subject: v.record.DN, At: now, Reason: certs.Reasons()[reason]}
-		out.Unlinked = v.record.via() == viaUnrecorded && r.CommonName == "" && v.serial == targets[0].serial && reason != reasonSuperseded
+		out := pkitypes.Revoked{Serial: v.serial, Subject: v.record.DN, At: now, Reason: certs.Reasons()[reason], Presumed: v.presumed && r.CommonName == ""}
+		out.Unlinked = n.hasCutoffs() && v.record.via() == viaUnrecorded && r.CommonName == "" && v.serial == targets[0].serial && reason != reasonSuperseded
 		if v.existing != nil {
 			out.At, out.Reason, out.Already = v.existing.At, certs.Reasons()[v.existing.Reason], true
 			done = append(done, out)
@@ -306,7 +312,7 @@ func (rv *Revoker) revokeSome(ctx context.Context, who policy.Principal, n *CA, 
 }
 
 // findTargets finds the certificates that r selects.
-func (rv *Revoker) findTargets(ctx context.Context, n *CA, issuer string, r RevokeRequest) (list []revocationTarget, more bool, err error) {
+func (rv *Revoker) findTargets(ctx context.Context, n *CA, issuer string, r RevokeRequest, reason int) (list []revocationTarget, more bool, err error) {
 	given := 0
 	for _, is := range []bool{r.Serial != "", r.Certificate != nil, r.CommonName != ""} {
 		if is {
@@ -320,7 +326,7 @@ func (rv *Revoker) findTargets(ctx context.Context, n *CA, issuer string, r Revo
 		if r.Unrecorded {
 			return nil, false, nil
 		}
-		return rv.findTargetsByName(ctx, n, issuer, r.CommonName, cmp.Or(r.resume, new(string)))
+		return rv.findTargetsByName(ctx, n, issuer, r.CommonName, reason, cmp.Or(r.resume, new(string)))
 	}
 	serial := ""
 	if r.Certificate != nil {
@@ -391,7 +397,7 @@ func (rv *Revoker) otherIssuer(ctx context.Context, n *CA, serial string) error 
 			return err
 		}
 	}
-	return pkitypes.ErrNoSuchCertificate.WithHint("see: holdfast cert list %s", n.Name)
+	return pkitypes.ErrNoSuchCertificate.WithHint("see: holdfast cert list %s. If a recovery has lost its record, revoke it with --cert FILE", n.Name)
 }
 
 func parseRevocation(kv *mvcc.KV) (*revokedRecord, error) {
@@ -400,8 +406,9 @@ func parseRevocation(kv *mvcc.KV) (*revokedRecord, error) {
 }
 
 // findTargetsByName finds the unrevoked certificates with the given common name that are unexpired
-// or still renewable. It moves resume to the first result.
-func (rv *Revoker) findTargetsByName(ctx context.Context, n *CA, issuer, name string, resume *string) (list []revocationTarget, more bool, err error) {
+// or still renewable. For a compromise, it includes revoked certificates whose keys are not blocked
+// yet. It moves resume to the first result.
+func (rv *Revoker) findTargetsByName(ctx context.Context, n *CA, issuer, name string, reason int, resume *string) (list []revocationTarget, more bool, err error) {
 	known := false
 	err = rv.records.eachNamed(ctx, issuer, name, *resume, func(serial string, r *issuedRecord) (bool, error) {
 		known = true
@@ -417,19 +424,27 @@ func (rv *Revoker) findTargetsByName(ctx context.Context, n *CA, issuer, name st
 			}
 		}
 		old, err := rv.records.revocation(ctx, issuer, serial)
-		if err != nil || old != nil {
+		var blocks []*state.Put
+		if err == nil && old != nil && reason == reasonCompromised {
+			blocks, err = rv.records.compromisedKeyRows(ctx, r.DER)
+		}
+		if err != nil || old != nil && blocks == nil {
 			return true, err
 		}
 		if len(list) == maxRevocationsPerTxn {
 			more = true
 			return false, nil
 		}
-		list = append(list, revocationTarget{serial: serial, record: *r, expired: over})
+		list = append(list, revocationTarget{serial: serial, record: *r, existing: old, expired: over && old == nil})
 		*resume = list[0].serial
 		return true, nil
 	})
 	if err == nil && !known {
-		err = pkitypes.ErrNoSuchCertificate.WithHint("%s has not issued a certificate with the common name %q; see: holdfast cert list %s", n.Name, name, n.Name)
+		lost := "revoke it with --cert FILE"
+		if n.hasCutoffs() {
+			lost = "run `holdfast access remove NAME --unrecorded`"
+		}
+		err = pkitypes.ErrNoSuchCertificate.WithHint("%s has not issued a certificate with the common name %q; see: holdfast cert list %s. If a recovery has lost its record, %s", n.Name, name, n.Name, lost)
 	}
 	return list, more, err
 }

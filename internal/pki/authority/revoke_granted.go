@@ -85,7 +85,7 @@ func (rv *Revoker) RevokeGranted(ctx context.Context, who policy.Principal, id, 
 	for _, g := range generations {
 		issuers[certs.KeyDigest(g.Certificate())] = g
 	}
-	unexpired := 0
+	unexpired, cutOff := 0, map[string]bool{} // a name needs only one cutoff
 	for i := range page.KVs {
 		if unexpired == grantedPage {
 			page.More = true
@@ -111,7 +111,7 @@ func (rv *Revoker) RevokeGranted(ctx context.Context, who policy.Principal, id, 
 		unexpired++
 		for again := true; again; {
 			var done []pkitypes.Revoked
-			if done, again, err = rv.revokeSome(ctx, who, g, RevokeRequest{Serial: serial}, why); err != nil {
+			if done, again, err = rv.revokeSome(ctx, who, g, RevokeRequest{Serial: serial, NoCutoff: cutOff[record.Subject]}, why); err != nil {
 				return nil, err
 			}
 			for _, r := range done {
@@ -120,6 +120,7 @@ func (rv *Revoker) RevokeGranted(ctx context.Context, who policy.Principal, id, 
 				}
 			}
 		}
+		cutOff[record.Subject] = true
 	}
 	for _, g := range generations {
 		rv.crls.tryRenewCRL(ctx, g)

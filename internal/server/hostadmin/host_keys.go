@@ -260,7 +260,7 @@ func (h *Host) revokeKeys(ctx context.Context, who policy.Principal, keys []host
 		if chain := ReadChain(k.CertFile); chain != nil {
 			var revoked []pkitypes.Revoked
 			revoked, err = h.Authority.Revoker.Revoke(ctx, who, authority.RevokeRequest{
-				Authority: authority.Roles()[policy.RoleAdmin], Certificate: chain[0], Reason: "cessationOfOperation",
+				Authority: authority.Roles()[policy.RoleAdmin], Certificate: chain[0], Reason: "cessationOfOperation", NoCutoff: true,
 			})
 			for _, r := range revoked {
 				if !r.Already {

@@ -51,6 +51,9 @@ func (s *Service) Remove(ctx context.Context, who policy.Principal, r admintypes
 			err = checkRemovable(who, i, all, now)
 		}
 		if err == nil && r.Unrecorded && try == 0 && r.From == "" {
+			err = s.checkUnrecorded(ctx, who, r)
+		}
+		if err == nil && (r.Unrecorded || i != nil && i.Kind != admintypes.KindUser) && try == 0 && r.From == "" {
 			err = s.revokeUnrecorded(ctx, who, r, out)
 		}
 		switch {
@@ -106,22 +109,26 @@ func (s *Service) removeRemains(ctx context.Context, who policy.Principal, r adm
 	return nil, unknown(r.Name)
 }
 
-// revokeUnrecorded revokes the unrecorded certificates that r selects.
-func (s *Service) revokeUnrecorded(ctx context.Context, who policy.Principal, r admintypes.AccessRemove, out *admintypes.AccessRemoved) error {
-	kinds := []string{kindAdmin, kindClient, kindAgent, kindKMS}
+// checkUnrecorded returns an error unless all members can apply r.Unrecorded, and audits the request.
+func (s *Service) checkUnrecorded(ctx context.Context, who policy.Principal, r admintypes.AccessRemove) error {
 	switch {
 	case s.o.Mode != config.ModeServer || r.Kind == admintypes.KindUser:
 		return errInvalid.WithHint("--unrecorded applies only to the certificates of `holdfast server`")
 	case r.Name == "" || len(r.Name) > maxCommonName:
 		return errInvalid.WithHint("the name must have 1 to %d bytes", maxCommonName)
-	case r.Kind != "":
-		kinds = []string{r.Kind}
 	}
 	if err := s.o.Authority.Revoker.CheckCutoffs(ctx); err != nil {
 		return err
 	}
-	if err := s.o.Core.RecordControl(who, "certificate revoke", fmt.Sprintf("unrecorded certificates of %q (%s)", r.Name, strings.Join(kinds, ", "))); err != nil {
-		return err
+	return s.o.Core.RecordControl(who, "certificate revoke", fmt.Sprintf("unrecorded certificates of %q (%s)", r.Name, cmp.Or(r.Kind, "all kinds")))
+}
+
+// revokeUnrecorded revokes the unrecorded certificates with the name in r. They may be of another kind
+// than the name's identity.
+func (s *Service) revokeUnrecorded(ctx context.Context, who policy.Principal, r admintypes.AccessRemove, out *admintypes.AccessRemoved) error {
+	kinds := []string{kindClient, kindAgent, kindKMS, kindAdmin} // the last may include the caller's certificate
+	if r.Kind != "" {
+		kinds = []string{r.Kind}
 	}
 	for _, kind := range kinds {
 		revoked, err := s.o.Authority.Revoker.Revoke(ctx, who, authority.RevokeRequest{Authority: kind, CommonName: r.Name, Reason: authority.RemovalReason, Unrecorded: true})
@@ -168,11 +175,7 @@ func (s *Service) revoke(ctx context.Context, who policy.Principal, i *admintype
 			return err
 		}
 	}
-	request := authority.RevokeRequest{Authority: i.Kind, CommonName: i.Name, Reason: authority.RemovalReason}
-	revoked, err := s.o.Authority.Revoker.Revoke(ctx, who, request)
-	if request.Unrecorded = errors.Is(err, pkitypes.ErrNoSuchCertificate); request.Unrecorded {
-		revoked, err = s.o.Authority.Revoker.Revoke(ctx, who, request)
-	}
+	revoked, err := s.o.Authority.Revoker.Revoke(ctx, who, authority.RevokeRequest{Authority: i.Kind, CommonName: i.Name, Reason: authority.RemovalReason})
 	if err != nil && !errors.Is(err, pkitypes.ErrNoSuchCertificate) {
 		return err
 	}
