@@ -185,9 +185,12 @@ func (r *removal) print(cmd *cobra.Command) error {
 	if r.User {
 		fmt.Fprintf(&b, "deleted the etcd user %s\n", cell(r.Name))
 	}
-	if r.Unrecorded {
+	switch {
+	case r.Unrecorded && r.Name == "admin": // the name of all hosts' admin certificates
+		b.WriteString("members refuse the unrecorded certificates of admin; its recorded certificates remain valid, so revoke any that the holder has (see: holdfast cert list admin)\n")
+	case r.Unrecorded:
 		fmt.Fprintf(&b, "members refuse the unrecorded certificates of %s; no identity was removed, so check the spelling\n", cell(r.Name))
-	} else {
+	default:
 		fmt.Fprintf(&b, "removed %s (%s)\n", cell(r.Name), r.Kind)
 	}
 	if len(r.Certificates) > 0 {

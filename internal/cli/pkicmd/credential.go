@@ -315,7 +315,7 @@ func printRevoked(w io.Writer, list []pkitypes.Revoked) {
 			fmt.Fprintf(w, "revoked %s %s (%s)\n", r.Serial, cell(r.Subject), r.Reason)
 		}
 		if r.Unlinked {
-			fmt.Fprintln(w, "this certificate is unrecorded, so its predecessors and renewals may remain valid; if its holder must lose all access, run `holdfast access remove NAME --unrecorded`")
+			fmt.Fprintln(w, "this certificate is unrecorded, so its predecessors and renewals may remain valid; if its holder must lose all access, start with `holdfast access remove NAME --unrecorded`")
 		}
 	}
 }

@@ -80,14 +80,15 @@ func (rv *Revoker) planCutoff(ctx context.Context, role policy.Role, name string
 	if err != nil {
 		return err
 	}
-	p.conditions = append(p.conditions, caspace.Unchanged(guard, caspace.Revision(presented)))
 	var last time.Time
-	if _, err = rv.space.Load(ctx, key, true, &last); err == nil && rv.now().After(last) {
-		p.cutoff, err = putJSON(key, rv.now())
+	revision, err := rv.space.Load(ctx, key, true, &last)
+	if now := rv.now(); err == nil && now.After(last) {
+		p.cutoff, err = putJSON(key, now)
 	}
 	if err != nil {
 		return err
 	}
+	p.conditions = append(p.conditions, caspace.Unchanged(guard, caspace.Revision(presented)), caspace.Unchanged(key, revision))
 	roles, limit := rv.own.acceptedIssuers(), len(p.targets)+maxRevocationsPerTxn
 	return rv.space.Scan(ctx, caspace.Prefix(unrecordedPrefix), true, func(kv *mvcc.KV) error {
 		c := parseName(string(kv.Key[len(unrecordedPrefix):]))

@@ -1,6 +1,7 @@
 package authority
 
 import (
+	"crypto/x509"
 	"testing"
 	"time"
 
@@ -138,6 +139,80 @@ func TestCompromiseBlocksOtherKeysOnlyByName(t *testing.T) {
 		}
 	}
 	h.wantError("a revoked certificate with the name", h.records.refuseCompromised(t.Context(), presented.Certificate), pkitypes.ErrKeyCompromised)
+}
+
+func TestCompromiseByNameBlocksKeysOfExpiredCertificates(t *testing.T) {
+	t.Parallel()
+	for _, test := range []struct {
+		name    string
+		revoked bool
+		after   func(notAfter time.Time) time.Time
+	}{
+		{"renewable", false, func(end time.Time) time.Time { return end.Add(time.Minute) }},
+		{"revoked", true, func(end time.Time) time.Time { return end.Add(time.Minute) }},
+		{"too old to renew", false, func(end time.Time) time.Time { return end.AddDate(2, 0, 0) }},
+	} {
+		t.Run(test.name, func(t *testing.T) {
+			t.Parallel()
+			h := newHouse(t)
+			var all []*x509.Certificate
+			for range maxRevocationsPerTxn + 2 {
+				all = append(all, h.client("ann").Chain[0])
+			}
+			other := h.client("bob").Chain[0]
+			h.now = test.after(other.NotAfter)
+			r := RevokeRequest{Authority: "client", CommonName: "ann"}
+			if test.revoked {
+				_, err := h.Revoker.Revoke(t.Context(), h.admin, r)
+				h.check(err)
+			}
+			r.Reason = "keyCompromise"
+			_, err := h.Revoker.Revoke(t.Context(), h.admin, r)
+			h.check(err)
+			for _, c := range all {
+				h.wantError("a key of the name", h.records.refuseCompromised(t.Context(), c), pkitypes.ErrKeyCompromised)
+			}
+			h.check(h.records.refuseCompromised(t.Context(), other))
+		})
+	}
+}
+
+func TestRevocationByNameAfterManyExpiredCertificates(t *testing.T) {
+	t.Parallel()
+	for _, reason := range []string{"", "superseded", "keyCompromise"} {
+		t.Run(reason, func(t *testing.T) {
+			t.Parallel()
+			h := newHouse(t)
+			for range 2 * maxRevocationsPerTxn {
+				h.client("ann")
+			}
+			h.now = h.client("ann").Chain[0].NotAfter.Add(time.Minute)
+			var valid []held
+			for range 20 {
+				valid = append(valid, held{Certificate: h.client("ann").Chain[0]})
+			}
+			_, err := h.Revoker.Revoke(t.Context(), h.admin, RevokeRequest{Authority: "client", CommonName: "ann", Reason: reason})
+			h.check(err)
+			for _, c := range valid {
+				name := h.nameOf("client", c)
+				if r, err := h.records.revocation(t.Context(), name.Issuer, name.Serial); r == nil || err != nil {
+					t.Errorf("certificate %s is not revoked: error %v", name.Serial, err)
+				}
+			}
+		})
+	}
+}
+
+func TestConcurrentRevocationCannotMoveCutoffBack(t *testing.T) {
+	t.Parallel()
+	h := newHouse(t)
+	var p revocationPlan
+	h.check(h.Revoker.planCutoff(t.Context(), policy.RoleClient, "ann", &p))
+	h.now = h.now.Add(2 * time.Hour)
+	h.revokeUnrecorded("client", "ann")
+	if done, err := h.commit(t.Context(), h.admin, p.conditions, p.cutoff); done || err != nil {
+		t.Errorf("a plan with an earlier cutoff: committed %v, error %v", done, err)
+	}
 }
 
 func TestRevocationCoversManyPresentedCertificates(t *testing.T) {

@@ -83,6 +83,7 @@ type revocationTarget struct {
 	issuer   string         // empty means the issuer named in the request
 	expired  bool           // already expired, so only its renewal must be prevented
 	presumed bool           // only its name suggests that it is a renewal, so its key is not blocked
+	keyOnly  bool           // expired and not renewable, so only its key must be blocked
 }
 
 // lastOfChain reports whether v expires last among the targets in its renewal chain.
@@ -169,7 +170,8 @@ func (rv *Revoker) resolve(ctx context.Context, r RevokeRequest) (generations []
 // revocationPlan is what one transaction revokes.
 type revocationPlan struct {
 	targets    []revocationTarget
-	more       bool // further certificates match the request
+	keys       []revocationTarget // expired certificates whose keys are blocked
+	more       bool               // further certificates match the request
 	conditions []state.Compare
 	puts       []*state.Put // the rows that end renewal chains
 	cutoff     *state.Put   // nil if the name needs no later cutoff
@@ -178,8 +180,16 @@ type revocationPlan struct {
 // plan selects the certificates of one issuer that r revokes, and their renewal chains.
 func (rv *Revoker) plan(ctx context.Context, n *CA, r RevokeRequest, reason int) (p *revocationPlan, err error) {
 	p, issuer := new(revocationPlan), certs.KeyDigest(n.Certificate())
-	if p.targets, p.more, err = rv.findTargets(ctx, n, issuer, r, reason); err != nil {
+	var found []revocationTarget
+	if found, p.more, err = rv.findTargets(ctx, n, issuer, r, reason); err != nil {
 		return nil, err
+	}
+	for _, v := range found {
+		if v.keyOnly {
+			p.keys = append(p.keys, v)
+		} else {
+			p.targets = append(p.targets, v)
+		}
 	}
 	if reason != reasonSuperseded {
 		if p.targets, err = rv.addUnlinked(ctx, n, r, p.targets); err != nil {
@@ -246,6 +256,12 @@ func (rv *Revoker) revokeSome(ctx context.Context, who policy.Principal, n *CA, 
 				certificates = append(certificates, v.record.DER)
 			}
 		}
+		for _, v := range p.keys {
+			if err := rv.o.Core.RecordControl(who, actionRevoke, fmt.Sprintf("key of the expired certificate %s/%s of %s", issuer, v.serial, v.record.DN)); err != nil {
+				return nil, false, err
+			}
+			certificates = append(certificates, v.record.DER)
+		}
 		rows, err := rv.records.compromisedKeyRows(ctx, certificates...)
 		if err != nil {
 			return nil, false, err
@@ -264,7 +280,7 @@ func (rv *Revoker) revokeSome(ctx context.Context, who policy.Principal, n *CA, 
 				return nil, false, err
 			}
 			renewed := v.record.renewable(n) || v.record.Profile == profileSwarmNode
-			if renewed && reason != reasonSuperseded && v.lastOfChain(issuer, targets) {
+			if renewed && v.lastOfChain(issuer, targets) {
 				done = append(done, pkitypes.Revoked{Serial: v.serial, Subject: v.record.DN, At: now, Reason: certs.Reasons()[reason], Expired: true})
 			}
 			continue
@@ -294,7 +310,7 @@ func (rv *Revoker) revokeSome(ctx context.Context, who policy.Principal, n *CA, 
 		puts = append(puts, p.cutoff)
 	}
 	if len(puts) == 0 {
-		return done, false, nil
+		return done, p.more, nil
 	}
 	for from, serials := range changed {
 		condition, rows, err := rv.crls.noteChange(ctx, from, journalRecord{Serials: serials, At: now, Reason: reason})
@@ -406,36 +422,21 @@ func parseRevocation(kv *mvcc.KV) (*revokedRecord, error) {
 }
 
 // findTargetsByName finds the unrevoked certificates with the given common name that are unexpired
-// or still renewable. For a compromise, it includes revoked certificates whose keys are not blocked
+// or still renewable. For a compromise, it includes all other certificates whose keys are not blocked
 // yet. It moves resume to the first result.
 func (rv *Revoker) findTargetsByName(ctx context.Context, n *CA, issuer, name string, reason int, resume *string) (list []revocationTarget, more bool, err error) {
 	known := false
 	err = rv.records.eachNamed(ctx, issuer, name, *resume, func(serial string, r *issuedRecord) (bool, error) {
 		known = true
-		over := rv.o.Now().After(r.NotAfter)
-		if over {
-			ofPod := n.role == policy.RoleClient && r.via() == viaOIDC // numerous, and never renewable
-			if ofPod || !n.allowsRenewal() || rv.o.Now().After(n.Policy.RenewableUntil(r.NotAfter)) {
-				return true, nil
-			}
-			l, err := rv.records.chain(ctx, renewalChainOf(policy.Certificate{Issuer: issuer, Serial: serial}, r), false)
-			if err != nil || l.Ended {
-				return true, err
-			}
-		}
-		old, err := rv.records.revocation(ctx, issuer, serial)
-		var blocks []*state.Put
-		if err == nil && old != nil && reason == reasonCompromised {
-			blocks, err = rv.records.compromisedKeyRows(ctx, r.DER)
-		}
-		if err != nil || old != nil && blocks == nil {
+		v, selected, err := rv.targetByName(ctx, n, policy.Certificate{Issuer: issuer, Serial: serial}, r, reason)
+		if err != nil || !selected {
 			return true, err
 		}
 		if len(list) == maxRevocationsPerTxn {
 			more = true
 			return false, nil
 		}
-		list = append(list, revocationTarget{serial: serial, record: *r, existing: old, expired: over && old == nil})
+		list = append(list, v)
 		*resume = list[0].serial
 		return true, nil
 	})
@@ -447,6 +448,35 @@ func (rv *Revoker) findTargetsByName(ctx context.Context, n *CA, issuer, name st
 		err = pkitypes.ErrNoSuchCertificate.WithHint("%s has not issued a certificate with the common name %q; see: holdfast cert list %s. If a recovery has lost its record, %s", n.Name, name, n.Name, lost)
 	}
 	return list, more, err
+}
+
+// targetByName reports whether a revocation of its name must still change anything for a certificate.
+func (rv *Revoker) targetByName(ctx context.Context, n *CA, c policy.Certificate, r *issuedRecord, reason int) (v revocationTarget, selected bool, err error) {
+	v = revocationTarget{serial: c.Serial, record: *r, expired: rv.o.Now().After(r.NotAfter)}
+	if v.expired {
+		ofPod := n.role == policy.RoleClient && r.via() == viaOIDC // numerous, and never renewable
+		v.keyOnly = ofPod || !n.allowsRenewal() || rv.o.Now().After(n.Policy.RenewableUntil(r.NotAfter))
+	}
+	if v.expired && !v.keyOnly {
+		l, err := rv.records.chain(ctx, renewalChainOf(c, r), false)
+		if err != nil {
+			return v, false, err
+		}
+		v.keyOnly = l.Ended
+	}
+	if !v.keyOnly {
+		v.existing, err = rv.records.revocation(ctx, c.Issuer, c.Serial)
+		// A superseded certificate's chain does not end, so only its revocation prevents its renewal.
+		v.expired = v.expired && v.existing == nil && reason != reasonSuperseded
+		if err != nil || v.existing == nil {
+			return v, err == nil, err
+		}
+	}
+	if reason != reasonCompromised {
+		return v, false, nil
+	}
+	blocks, err := rv.records.compromisedKeyRows(ctx, r.DER)
+	return v, blocks != nil, err
 }
 
 // validityCheck reports whether a certificate will still be valid after the requested revocation.
