@@ -1,6 +1,7 @@
 package accesscmd
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"maps"
@@ -186,7 +187,7 @@ func (r *removal) print(cmd *cobra.Command) error {
 		fmt.Fprintf(&b, "deleted the etcd user %s\n", cell(r.Name))
 	}
 	switch {
-	case r.Unrecorded && r.Name == "admin": // the name of all hosts' admin certificates
+	case r.Unrecorded && r.Name == "admin" && cmp.Or(r.Kind, "admin") == "admin": // the name of all hosts' admin certificates
 		b.WriteString("members refuse the unrecorded certificates of admin; its recorded certificates remain valid, so revoke any that the holder has (see: holdfast cert list admin)\n")
 	case r.Unrecorded:
 		fmt.Fprintf(&b, "members refuse the unrecorded certificates of %s; no identity was removed, so check the spelling\n", cell(r.Name))

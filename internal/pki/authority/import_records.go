@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"crypto/x509"
-	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -78,6 +77,15 @@ func (b *importBatch) put(rows ...*state.Put) {
 	}
 }
 
+// load decodes a row of the batch, or else the stored row, into v. If neither exists, v is unchanged.
+func (b *importBatch) load(ctx context.Context, key []byte, v any) error {
+	if row := b.rows[string(key)]; row != nil {
+		return caspace.Decode(&mvcc.KV{Key: row.Key, Value: row.Value}, v)
+	}
+	_, err := b.space.Load(ctx, key, true, v)
+	return err
+}
+
 // create adds a row to the batch unless the row already exists.
 func (b *importBatch) create(ctx context.Context, key []byte, v any) (bool, error) {
 	existing, err := b.space.Get(ctx, key, true)
@@ -116,16 +124,15 @@ func (b *importBatch) add(ctx context.Context, p *pkitypes.PortableRecord) error
 
 func (b *importBatch) addRevocation(ctx context.Context, c policy.Certificate, p *pkitypes.PortableRecord) error {
 	fresh, err := b.revoke(ctx, c, revokedRecord{At: p.RevokedAt, Reason: p.Reason, By: p.RevokedBy})
-	if err != nil || !fresh || p.Reason == reasonSuperseded {
+	if err != nil || p.Reason == reasonSuperseded || !fresh && p.Reason != reasonCompromised {
 		return err
 	}
-	r, err := b.records.issued(ctx, c, true)
-	if err == nil {
-		b.targets = append(b.targets, revocationTarget{serial: c.Serial, record: *r})
-	} else if !errors.Is(err, pkitypes.ErrNoSuchCertificate) {
+	var r *issuedRecord
+	if err := b.load(ctx, issuedKey(c.Issuer, c.Serial), &r); err != nil || r == nil {
 		return err
 	}
-	return nil
+	b.targets = append(b.targets, revocationTarget{serial: c.Serial, record: *r})
+	return b.addCompromised(ctx, c, p, r.DER)
 }
 
 func (b *importBatch) revoke(ctx context.Context, c policy.Certificate, r revokedRecord) (bool, error) {
@@ -159,15 +166,21 @@ func (b *importBatch) addIssued(ctx context.Context, c policy.Certificate, p *pk
 		return err
 	}
 	b.put(reminder[:min(1, len(reminder))]...) // omit the latestRecord row, because records arrive in any order
+	if r.Grant != "" {                         // a restore may have kept the grant, but lost the certificate
+		grant, err := b.space.Get(ctx, grantKey(r.Grant), true)
+		if err != nil {
+			return err
+		}
+		if grant != nil {
+			b.put(caspace.Put(grantedKey(r.Grant, c), nil))
+		}
+	}
 	if r.RenewalChain == "" || b.o.Now().After(r.NotAfter) {
 		return nil
 	}
-	l := b.chains[r.RenewalChain]
-	if l == nil {
-		if l, err = b.records.chain(ctx, r.RenewalChain, true); err != nil {
-			return err
-		}
-		b.chains[r.RenewalChain], b.conditions = l, append(b.conditions, caspace.Unchanged(renewalChainKey(r.RenewalChain), l.revision))
+	l, err := b.chain(ctx, r.RenewalChain)
+	if err != nil {
+		return err
 	}
 	if l.Ended { // this cluster revoked the chain before it knew of this certificate
 		_, err := b.revoke(ctx, c, revokedRecord{At: b.o.Now()})
@@ -179,25 +192,39 @@ func (b *importBatch) addIssued(ctx context.Context, c policy.Certificate, p *pk
 	return err
 }
 
+// chain returns the batch's copy of a renewal chain.
+func (b *importBatch) chain(ctx context.Context, name string) (*renewalChainRecord, error) {
+	if l := b.chains[name]; l != nil {
+		return l, nil
+	}
+	l, err := b.records.chain(ctx, name, true)
+	if err != nil {
+		return nil, err
+	}
+	b.chains[name], b.conditions = l, append(b.conditions, caspace.Unchanged(renewalChainKey(name), l.revision))
+	if l.revision != 0 {
+		return l, nil
+	}
+	// The revocation of a certificate that had no known renewal has written no chain.
+	var revoked *revokedRecord
+	first := state.RevokedKey(parseName(name))
+	if err = b.load(ctx, first, &revoked); revoked == nil {
+		b.conditions = append(b.conditions, caspace.Absent(first))
+	}
+	l.Ended = revoked != nil && revoked.Reason != reasonSuperseded
+	return l, err
+}
+
 // addCompromised marks the key of a certificate as compromised if the certificate is revoked with
 // the reason keyCompromise. In an export, the revocation is in an earlier record.
 func (b *importBatch) addCompromised(ctx context.Context, c policy.Certificate, p *pkitypes.PortableRecord, der []byte) error {
-	reason := p.Reason
+	r := revokedRecord{Reason: p.Reason}
 	if p.RevokedAt.IsZero() {
-		kv, err := b.space.Get(ctx, state.RevokedKey(c), true)
-		if row := b.rows[string(state.RevokedKey(c))]; row != nil {
-			kv = &mvcc.KV{Key: row.Key, Value: row.Value}
-		}
-		if err != nil || kv == nil {
+		if err := b.load(ctx, state.RevokedKey(c), &r); err != nil {
 			return err
 		}
-		r, err := parseRevocation(kv)
-		if err != nil {
-			return err
-		}
-		reason = r.Reason
 	}
-	if reason != reasonCompromised {
+	if r.Reason != reasonCompromised {
 		return nil
 	}
 	rows, err := b.records.compromisedKeyRows(ctx, der)
@@ -252,6 +279,21 @@ func (b *importBatch) revokeChains(ctx context.Context) error {
 	}
 	b.conditions = append(b.conditions, conditions...)
 	b.put(rows...)
+	for _, v := range b.targets { // the stored chains lack the renewals in this batch
+		l := b.chains[renewalChainOf(policy.Certificate{Issuer: b.issuer, Serial: v.serial}, &v.record)]
+		if l == nil {
+			continue
+		}
+		for _, c := range l.Live {
+			all = append(all, revocationTarget{serial: c.Serial, issuer: c.Issuer})
+		}
+		row, err := putJSON(renewalChainKey(l.name), renewalChainRecord{Ended: true})
+		if err != nil {
+			return err
+		}
+		b.put(row)
+		l.Live = nil
+	}
 	for _, v := range all[len(b.targets):] {
 		if _, err := b.revoke(ctx, policy.Certificate{Issuer: v.issuer, Serial: v.serial}, revokedRecord{At: b.o.Now()}); err != nil {
 			return err

@@ -17,6 +17,9 @@ import (
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/policy"
+	"holdfast.dev/holdfast/internal/store/mvcc"
+	"holdfast.dev/holdfast/internal/store/state"
+	"holdfast.dev/holdfast/internal/store/storage"
 	"holdfast.dev/holdfast/internal/testutil/fuzztest"
 )
 
@@ -179,6 +182,78 @@ func TestCopyRevivesNothing(t *testing.T) {
 	if _, serials := last.revoked(n); n.Ended == nil || len(serials) != 3 {
 		t.Errorf("ended at %v, revoked %v", n.Ended, serials)
 	}
+}
+
+func TestImportRevokesRenewalsOfRevokedCertificate(t *testing.T) {
+	t.Parallel()
+	for _, order := range []string{"revoked here", "CRL first", "CRL last", "superseded"} {
+		t.Run(order, func(t *testing.T) {
+			t.Parallel()
+			from, h := newHouse(t), newHouse(t)
+			from.create("web")
+			first := from.issue("web", "client", "a", 0)
+			h.now = from.now
+			p, known := from.export("web")
+			second := from.renew(first)
+			_, records := from.export("web")
+			crl := []pkitypes.PortableRecord{{Serial: first.SerialNumber.Text(16), RevokedAt: h.now}}
+			want := []held{first, second}
+			switch order {
+			case "revoked here":
+				h.moveIn("web", p, known)
+				h.revoke("web", first, "")
+			case "superseded":
+				h.moveIn("web", p, known)
+				h.revoke("web", first, "superseded")
+				want = want[:1]
+			case "CRL first":
+				records = append(crl, records...)
+			case "CRL last":
+				records = append(records, crl...)
+			}
+			h.moveIn("web", p, records)
+			h.wantRevoked("web", want...)
+		})
+	}
+}
+
+func TestImportedCRLBlocksCompromisedKey(t *testing.T) {
+	t.Parallel()
+	for _, sameBatch := range []bool{false, true} {
+		from, h := newHouse(t), newHouse(t)
+		from.create("web")
+		leaked, other := from.sign("web", "a.example"), from.sign("web", "b.example")
+		p, records := from.export("web")
+		if !sameBatch {
+			h.moveIn("web", p, records)
+			records = nil
+		}
+		h.moveIn("web", p, append(records,
+			pkitypes.PortableRecord{Serial: leaked.SerialNumber.Text(16), RevokedAt: h.now, Reason: reasonCompromised},
+			pkitypes.PortableRecord{Serial: other.SerialNumber.Text(16), RevokedAt: h.now}))
+		h.wantError("the compromised key", h.records.refuseCompromised(t.Context(), leaked), pkitypes.ErrKeyCompromised)
+		h.check(h.records.refuseCompromised(t.Context(), other))
+	}
+}
+
+func TestImportedCertificateIsRevokedWithItsGrant(t *testing.T) {
+	t.Parallel()
+	h := newHouse(t)
+	h.create("web")
+	g, _ := h.grantTo(GrantRequest{Authority: "web", To: "ci", Limits: certs.Limits{Hosts: []string{"*.example"}, Profiles: []string{"server"}}})
+	c := h.obtain("a.example", h.withGrant(g))
+	p, records := h.export("web")
+	name := h.nameOf("web", c)
+	for _, key := range [][]byte{issuedKey(name.Issuer, name.Serial), grantedKey(g.ID, name)} { // as a restore would
+		_, err := h.o.Core.Delete(t.Context(), h.o.System, &state.Delete{Space: mvcc.SpaceCA, Span: storage.KeySpan(key)})
+		h.check(err)
+	}
+	h.moveIn("web", p, records)
+	_, err := h.Grants.RevokeGrant(t.Context(), h.admin, g.ID)
+	h.check(err)
+	_, err = h.Revoker.RevokeGranted(t.Context(), h.admin, g.ID, "", "")
+	h.check(err)
+	h.wantRevoked("web", c)
 }
 
 // FuzzImportedRecord: a record is refused with a reason, or has nothing in it that would break a list.

@@ -212,6 +212,24 @@ func TestRenewalGrace(t *testing.T) {
 	}
 }
 
+func TestLongerGracePeriodDoesNotReviveRevokedName(t *testing.T) {
+	t.Parallel()
+	h := newHouse(t)
+	p := certs.DefaultPolicy()
+	p.RenewGrace = new(certs.Duration)
+	_, err := h.Lifecycle.Create(t.Context(), h.admin, CreateRequest{Name: "vpn", Mode: pkitypes.ModeSelfSigned, Policy: &p})
+	h.check(err)
+	ann, bob := h.issue("vpn", "client", "ann", 0), h.issue("vpn", "client", "bob", 0)
+	h.now = ann.NotAfter.Add(time.Hour)
+	_, err = h.Revoker.Revoke(t.Context(), h.admin, RevokeRequest{Authority: "vpn", CommonName: "ann"})
+	h.check(err)
+	p.RenewGrace = nil
+	_, err = h.Lifecycle.ChangePolicy(t.Context(), h.admin, "vpn", p, 0)
+	h.check(err)
+	h.renew(bob)
+	h.refuses("the revoked name", h.renewal(ann, ann.key), pkitypes.ErrRenewRevoked)
+}
+
 // TestRenewalKeeps: the new certificate says what the old one said, for as long, and both are valid.
 func TestRenewalKeeps(t *testing.T) {
 	t.Parallel()

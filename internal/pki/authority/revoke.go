@@ -455,7 +455,9 @@ func (rv *Revoker) targetByName(ctx context.Context, n *CA, c policy.Certificate
 	v = revocationTarget{serial: c.Serial, record: *r, expired: rv.o.Now().After(r.NotAfter)}
 	if v.expired {
 		ofPod := n.role == policy.RoleClient && r.via() == viaOIDC // numerous, and never renewable
-		v.keyOnly = ofPod || !n.allowsRenewal() || rv.o.Now().After(n.Policy.RenewableUntil(r.NotAfter))
+		// An admin can extend the grace period of a named CA, which must not revive a revoked name.
+		mayRevive := !n.builtin() && r.renewable(n) && reason != reasonSuperseded
+		v.keyOnly = ofPod || !n.allowsRenewal() || !mayRevive && rv.o.Now().After(n.Policy.RenewableUntil(r.NotAfter))
 	}
 	if v.expired && !v.keyOnly {
 		l, err := rv.records.chain(ctx, renewalChainOf(c, r), false)
