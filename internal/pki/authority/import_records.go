@@ -46,9 +46,6 @@ func (m Mover) Add(ctx context.Context, who policy.Principal, name, id string, f
 				return nil, nil, err
 			}
 		}
-		if err := b.revokeChains(ctx); err != nil {
-			return nil, nil, err
-		}
 		if r.Done += int64(len(records)); r.Revoked > revoked {
 			err = m.o.Core.RecordControl(who, actionImport, fmt.Sprintf("%s: %d new revocations among the records up to %d", name, r.Revoked-revoked, r.Done))
 		}
@@ -68,7 +65,6 @@ type importBatch struct {
 	conditions []state.Compare
 	rows       map[string]*state.Put // indexed by key, because a transaction cannot write a key twice
 	chains     map[string]*renewalChainRecord
-	targets    []revocationTarget // known certificates that this batch revokes; this cluster may have renewed them
 }
 
 func (b *importBatch) put(rows ...*state.Put) {
@@ -131,8 +127,44 @@ func (b *importBatch) addRevocation(ctx context.Context, c policy.Certificate, p
 	if err := b.load(ctx, issuedKey(c.Issuer, c.Serial), &r); err != nil || r == nil {
 		return err
 	}
-	b.targets = append(b.targets, revocationTarget{serial: c.Serial, record: *r})
-	return b.addCompromised(ctx, c, p, r.DER)
+	return b.applyRevocation(ctx, c, r, p.Reason)
+}
+
+// applyRevocation does what a regular revocation does beyond the certificate c itself: it revokes the
+// renewal chain, which this cluster may have continued, and blocks compromised keys.
+func (b *importBatch) applyRevocation(ctx context.Context, c policy.Certificate, r *issuedRecord, reason int) error {
+	l, err := b.chain(ctx, renewalChainOf(c, r))
+	if err != nil {
+		return err
+	}
+	certificates := [][]byte{r.DER}
+	if l.revision != 0 || len(l.Live) > 0 || r.RenewalChain != "" { // otherwise, the revocation row is sufficient
+		for _, other := range l.certificates() {
+			var record *issuedRecord
+			if err := b.load(ctx, issuedKey(other.Issuer, other.Serial), &record); err != nil {
+				return err
+			}
+			if record == nil || b.o.Now().After(record.NotAfter) {
+				continue
+			}
+			if fresh, err := b.revoke(ctx, other, revokedRecord{At: b.o.Now(), Reason: reason}); err != nil {
+				return err
+			} else if fresh {
+				certificates = append(certificates, record.DER)
+			}
+		}
+		row, err := putJSON(renewalChainKey(l.name), renewalChainRecord{Ended: true})
+		if err != nil {
+			return err
+		}
+		b.put(row)
+	}
+	if l.Ended, l.Live = true, nil; reason != reasonCompromised {
+		return nil
+	}
+	rows, err := b.records.compromisedKeyRows(ctx, certificates...)
+	b.put(rows...)
+	return err
 }
 
 func (b *importBatch) revoke(ctx context.Context, c policy.Certificate, r revokedRecord) (bool, error) {
@@ -154,37 +186,62 @@ func (b *importBatch) addIssued(ctx context.Context, c policy.Certificate, p *pk
 	if err != nil {
 		return err
 	}
-	if err := b.addCompromised(ctx, c, p, r.DER); err != nil {
+	if err := b.addToGrant(ctx, c, r.Grant); err != nil {
 		return err
 	}
-	if fresh, err := b.create(ctx, issuedKey(c.Issuer, c.Serial), r); err != nil || !fresh {
-		return err
-	}
-	b.count.Issued++
-	reminder, err := reminderRows(b.name, c, r)
+	fresh, err := b.create(ctx, issuedKey(c.Issuer, c.Serial), r)
 	if err != nil {
 		return err
 	}
-	b.put(reminder[:min(1, len(reminder))]...) // omit the latestRecord row, because records arrive in any order
-	if r.Grant != "" {                         // a restore may have kept the grant, but lost the certificate
-		grant, err := b.space.Get(ctx, grantKey(r.Grant), true)
+	if fresh {
+		b.count.Issued++
+		reminder, err := reminderRows(b.name, c, r)
 		if err != nil {
 			return err
 		}
-		if grant != nil {
-			b.put(caspace.Put(grantedKey(r.Grant, c), nil))
-		}
+		b.put(reminder[:min(1, len(reminder))]...) // omit the latestRecord row, because records arrive in any order
 	}
-	if r.RenewalChain == "" || b.o.Now().After(r.NotAfter) {
+	var revoked *revokedRecord // by this cluster, or by this or an earlier record
+	if err := b.load(ctx, state.RevokedKey(c), &revoked); err != nil {
+		return err
+	}
+	if p.Reason == reasonCompromised {
+		revoked.Reason = p.Reason
+	}
+	if revoked != nil && revoked.Reason != reasonSuperseded {
+		return b.applyRevocation(ctx, c, r, revoked.Reason)
+	}
+	if !fresh || b.o.Now().After(r.NotAfter) {
 		return nil
 	}
-	l, err := b.chain(ctx, r.RenewalChain)
+	return b.addToChain(ctx, c, r)
+}
+
+// addToGrant indexes a certificate under its grant, which a restore may have kept without the
+// certificate.
+func (b *importBatch) addToGrant(ctx context.Context, c policy.Certificate, id string) error {
+	if id == "" {
+		return nil
+	}
+	grant, err := b.space.Get(ctx, grantKey(id), true)
+	if grant != nil {
+		b.put(caspace.Put(grantedKey(id, c), nil))
+	}
+	return err
+}
+
+// addToChain adds a valid certificate to its renewal chain.
+func (b *importBatch) addToChain(ctx context.Context, c policy.Certificate, r *issuedRecord) error {
+	l, err := b.chain(ctx, renewalChainOf(c, r))
 	if err != nil {
 		return err
 	}
 	if l.Ended { // this cluster revoked the chain before it knew of this certificate
 		_, err := b.revoke(ctx, c, revokedRecord{At: b.o.Now()})
 		return err
+	}
+	if r.RenewalChain == "" {
+		return nil
 	}
 	l.Live = append(l.Live, liveCertificate{c.Issuer, c.Serial, r.NotAfter})
 	row, err := putJSON(renewalChainKey(r.RenewalChain), l)
@@ -213,23 +270,6 @@ func (b *importBatch) chain(ctx context.Context, name string) (*renewalChainReco
 	}
 	l.Ended = revoked != nil && revoked.Reason != reasonSuperseded
 	return l, err
-}
-
-// addCompromised marks the key of a certificate as compromised if the certificate is revoked with
-// the reason keyCompromise. In an export, the revocation is in an earlier record.
-func (b *importBatch) addCompromised(ctx context.Context, c policy.Certificate, p *pkitypes.PortableRecord, der []byte) error {
-	r := revokedRecord{Reason: p.Reason}
-	if p.RevokedAt.IsZero() {
-		if err := b.load(ctx, state.RevokedKey(c), &r); err != nil {
-			return err
-		}
-	}
-	if r.Reason != reasonCompromised {
-		return nil
-	}
-	rows, err := b.records.compromisedKeyRows(ctx, der)
-	b.put(rows...)
-	return err
 }
 
 // record returns the row for an imported certificate. Values in the certificate take precedence
@@ -268,36 +308,4 @@ func printable(s string) string {
 	}
 	s = strconv.Quote(s)
 	return s[1 : len(s)-1]
-}
-
-// revokeChains revokes this cluster's renewals of the certificates that the batch revokes, as a
-// regular revocation would.
-func (b *importBatch) revokeChains(ctx context.Context) error {
-	all, conditions, rows, err := b.records.revokeChains(ctx, &CA{certify: true}, b.issuer, b.targets, 0)
-	if err != nil {
-		return err
-	}
-	b.conditions = append(b.conditions, conditions...)
-	b.put(rows...)
-	for _, v := range b.targets { // the stored chains lack the renewals in this batch
-		l := b.chains[renewalChainOf(policy.Certificate{Issuer: b.issuer, Serial: v.serial}, &v.record)]
-		if l == nil {
-			continue
-		}
-		for _, c := range l.Live {
-			all = append(all, revocationTarget{serial: c.Serial, issuer: c.Issuer})
-		}
-		row, err := putJSON(renewalChainKey(l.name), renewalChainRecord{Ended: true})
-		if err != nil {
-			return err
-		}
-		b.put(row)
-		l.Live = nil
-	}
-	for _, v := range all[len(b.targets):] {
-		if _, err := b.revoke(ctx, policy.Certificate{Issuer: v.issuer, Serial: v.serial}, revokedRecord{At: b.o.Now()}); err != nil {
-			return err
-		}
-	}
-	return nil
 }

@@ -6,6 +6,7 @@ import (
 	"crypto/x509"
 	"encoding/json"
 	"errors"
+	"fmt"
 	"io"
 	"math/big"
 	"slices"
@@ -184,36 +185,53 @@ func TestCopyRevivesNothing(t *testing.T) {
 	}
 }
 
-func TestImportRevokesRenewalsOfRevokedCertificate(t *testing.T) {
+// TestImportRevokesWholeChain revokes each certificate of a chain, of which the importing cluster knows
+// at most the first, and imports the records in several orders.
+func TestImportRevokesWholeChain(t *testing.T) {
 	t.Parallel()
-	for _, order := range []string{"revoked here", "CRL first", "CRL last", "superseded"} {
-		t.Run(order, func(t *testing.T) {
-			t.Parallel()
-			from, h := newHouse(t), newHouse(t)
-			from.create("web")
-			first := from.issue("web", "client", "a", 0)
-			h.now = from.now
-			p, known := from.export("web")
-			second := from.renew(first)
-			_, records := from.export("web")
-			crl := []pkitypes.PortableRecord{{Serial: first.SerialNumber.Text(16), RevokedAt: h.now}}
-			want := []held{first, second}
-			switch order {
-			case "revoked here":
-				h.moveIn("web", p, known)
-				h.revoke("web", first, "")
-			case "superseded":
-				h.moveIn("web", p, known)
-				h.revoke("web", first, "superseded")
-				want = want[:1]
-			case "CRL first":
-				records = append(crl, records...)
-			case "CRL last":
-				records = append(records, crl...)
+	from := newHouse(t)
+	from.create("web")
+	chain := []held{from.issue("web", "client", "a", 0)}
+	p, known := from.export("web")
+	for range 2 {
+		chain = append(chain, from.renew(chain[len(chain)-1]))
+	}
+	_, exported := from.export("web")
+	reversed := slices.Clone(exported)
+	slices.Reverse(reversed)
+	for _, how := range []string{"revoked here", "superseded here", "CRL first", "CRL last"} {
+		for i, c := range chain {
+			for variant := range 8 {
+				t.Run(fmt.Sprintf("%s/%d/%d", how, i, variant), func(t *testing.T) {
+					t.Parallel()
+					h, records, want := newHouse(t), exported, chain
+					h.now = from.now
+					if variant&1 != 0 {
+						records = reversed
+					}
+					if h.moveIn("web", p, nil); variant&2 != 0 {
+						h.moveIn("web", p, known)
+					}
+					crl := []pkitypes.PortableRecord{{Serial: c.SerialNumber.Text(16), RevokedAt: h.now}}
+					switch r := (RevokeRequest{Authority: "web", Certificate: c.Certificate}); how {
+					case "CRL first":
+						records = slices.Concat(crl, records)
+					case "CRL last":
+						records = slices.Concat(records, crl)
+					case "superseded here":
+						r.Reason, want = "superseded", []held{c}
+						fallthrough
+					default:
+						_, err := h.Revoker.Revoke(t.Context(), h.admin, r)
+						h.check(err)
+					}
+					for batch := range slices.Chunk(records, max(1, len(records)*(variant&4))) {
+						h.moveIn("web", p, batch)
+					}
+					h.wantRevoked("web", want...)
+				})
 			}
-			h.moveIn("web", p, records)
-			h.wantRevoked("web", want...)
-		})
+		}
 	}
 }
 
@@ -222,16 +240,22 @@ func TestImportedCRLBlocksCompromisedKey(t *testing.T) {
 	for _, sameBatch := range []bool{false, true} {
 		from, h := newHouse(t), newHouse(t)
 		from.create("web")
-		leaked, other := from.sign("web", "a.example"), from.sign("web", "b.example")
+		leaked, other := from.issue("web", "client", "a", 0), from.sign("web", "b.example")
+		h.now = from.now
 		p, records := from.export("web")
+		blocked := []*x509.Certificate{leaked.Certificate}
 		if !sameBatch {
 			h.moveIn("web", p, records)
-			records = nil
+			renewed, err := h.Renewals.Renew(t.Context(), h.renewal(leaked, h.key()))
+			h.check(err)
+			records, blocked = nil, append(blocked, renewed.Chain[0])
 		}
 		h.moveIn("web", p, append(records,
 			pkitypes.PortableRecord{Serial: leaked.SerialNumber.Text(16), RevokedAt: h.now, Reason: reasonCompromised},
 			pkitypes.PortableRecord{Serial: other.SerialNumber.Text(16), RevokedAt: h.now}))
-		h.wantError("the compromised key", h.records.refuseCompromised(t.Context(), leaked), pkitypes.ErrKeyCompromised)
+		for _, c := range blocked {
+			h.wantError("a key of the chain", h.records.refuseCompromised(t.Context(), c), pkitypes.ErrKeyCompromised)
+		}
 		h.check(h.records.refuseCompromised(t.Context(), other))
 	}
 }

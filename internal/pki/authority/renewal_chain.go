@@ -88,6 +88,15 @@ func (rs *records) isRevoked(ctx context.Context, c policy.Certificate, chain st
 	return err == nil && l.Ended, err
 }
 
+// certificates returns the first certificate of the chain and its live renewals.
+func (l *renewalChainRecord) certificates() []policy.Certificate {
+	all := []policy.Certificate{parseName(l.name)}
+	for _, c := range l.Live {
+		all = append(all, policy.Certificate{Issuer: c.Issuer, Serial: c.Serial})
+	}
+	return all
+}
+
 // dropExpired removes expired certificates from the chain.
 func (l *renewalChainRecord) dropExpired(now time.Time) {
 	l.Live = slices.DeleteFunc(l.Live, func(c liveCertificate) bool { return now.After(c.NotAfter) })
@@ -142,11 +151,7 @@ func (rs *records) revokeChains(ctx context.Context, n *CA, issuer string, targe
 // addChainCertificates appends the unexpired, unrevoked certificates of a renewal chain to the
 // targets.
 func (rs *records) addChainCertificates(ctx context.Context, l *renewalChainRecord, targets []revocationTarget) ([]revocationTarget, error) {
-	all := []policy.Certificate{parseName(l.name)}
-	for _, c := range l.Live {
-		all = append(all, policy.Certificate{Issuer: c.Issuer, Serial: c.Serial})
-	}
-	for _, c := range all { // after a rotation, some of them were issued by the CA's previous key
+	for _, c := range l.certificates() { // after a rotation, some of them were issued by the CA's previous key
 		if slices.ContainsFunc(targets, func(v revocationTarget) bool { return v.serial == c.Serial }) {
 			continue
 		}

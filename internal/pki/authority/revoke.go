@@ -83,7 +83,6 @@ type revocationTarget struct {
 	issuer   string         // empty means the issuer named in the request
 	expired  bool           // already expired, so only its renewal must be prevented
 	presumed bool           // only its name suggests that it is a renewal, so its key is not blocked
-	keyOnly  bool           // expired and not renewable, so only its key must be blocked
 }
 
 // lastOfChain reports whether v expires last among the targets in its renewal chain.
@@ -145,10 +144,15 @@ func (rv *Revoker) Revoke(ctx context.Context, who policy.Principal, r RevokeReq
 			none = err
 		}
 	}
-	if found {
-		none = nil
+	if !found {
+		return all, none
 	}
-	return all, none
+	for _, g := range generations {
+		if err == nil && !r.Unrecorded {
+			err = rv.blockExpired(ctx, who, g, r.CommonName, reason)
+		}
+	}
+	return all, err
 }
 
 // resolve returns the generations of the CA that r names, and the code of its reason.
@@ -170,8 +174,7 @@ func (rv *Revoker) resolve(ctx context.Context, r RevokeRequest) (generations []
 // revocationPlan is what one transaction revokes.
 type revocationPlan struct {
 	targets    []revocationTarget
-	keys       []revocationTarget // expired certificates whose keys are blocked
-	more       bool               // further certificates match the request
+	more       bool // further certificates match the request
 	conditions []state.Compare
 	puts       []*state.Put // the rows that end renewal chains
 	cutoff     *state.Put   // nil if the name needs no later cutoff
@@ -180,16 +183,8 @@ type revocationPlan struct {
 // plan selects the certificates of one issuer that r revokes, and their renewal chains.
 func (rv *Revoker) plan(ctx context.Context, n *CA, r RevokeRequest, reason int) (p *revocationPlan, err error) {
 	p, issuer := new(revocationPlan), certs.KeyDigest(n.Certificate())
-	var found []revocationTarget
-	if found, p.more, err = rv.findTargets(ctx, n, issuer, r, reason); err != nil {
+	if p.targets, p.more, err = rv.findTargets(ctx, n, issuer, r, reason); err != nil {
 		return nil, err
-	}
-	for _, v := range found {
-		if v.keyOnly {
-			p.keys = append(p.keys, v)
-		} else {
-			p.targets = append(p.targets, v)
-		}
 	}
 	if reason != reasonSuperseded {
 		if p.targets, err = rv.addUnlinked(ctx, n, r, p.targets); err != nil {
@@ -255,12 +250,6 @@ func (rv *Revoker) revokeSome(ctx context.Context, who policy.Principal, n *CA, 
 			if !v.presumed {
 				certificates = append(certificates, v.record.DER)
 			}
-		}
-		for _, v := range p.keys {
-			if err := rv.o.Core.RecordControl(who, actionRevoke, fmt.Sprintf("key of the expired certificate %s/%s of %s", issuer, v.serial, v.record.DN)); err != nil {
-				return nil, false, err
-			}
-			certificates = append(certificates, v.record.DER)
 		}
 		rows, err := rv.records.compromisedKeyRows(ctx, certificates...)
 		if err != nil {
@@ -422,21 +411,38 @@ func parseRevocation(kv *mvcc.KV) (*revokedRecord, error) {
 }
 
 // findTargetsByName finds the unrevoked certificates with the given common name that are unexpired
-// or still renewable. For a compromise, it includes all other certificates whose keys are not blocked
+// or still renewable. For a compromise, it includes revoked certificates whose keys are not blocked
 // yet. It moves resume to the first result.
 func (rv *Revoker) findTargetsByName(ctx context.Context, n *CA, issuer, name string, reason int, resume *string) (list []revocationTarget, more bool, err error) {
 	known := false
 	err = rv.records.eachNamed(ctx, issuer, name, *resume, func(serial string, r *issuedRecord) (bool, error) {
 		known = true
-		v, selected, err := rv.targetByName(ctx, n, policy.Certificate{Issuer: issuer, Serial: serial}, r, reason)
-		if err != nil || !selected {
+		over := rv.o.Now().After(r.NotAfter)
+		if over {
+			ofPod := n.role == policy.RoleClient && r.via() == viaOIDC // numerous, and never renewable
+			if ofPod || !n.allowsRenewal() || rv.o.Now().After(n.Policy.RenewableUntil(r.NotAfter)) {
+				return true, nil
+			}
+			l, err := rv.records.chain(ctx, renewalChainOf(policy.Certificate{Issuer: issuer, Serial: serial}, r), false)
+			if err != nil || l.Ended {
+				return true, err
+			}
+		}
+		old, err := rv.records.revocation(ctx, issuer, serial)
+		var blocks []*state.Put
+		if err == nil && old != nil && reason == reasonCompromised {
+			blocks, err = rv.records.compromisedKeyRows(ctx, r.DER)
+		}
+		if err != nil || old != nil && blocks == nil {
 			return true, err
 		}
 		if len(list) == maxRevocationsPerTxn {
 			more = true
 			return false, nil
 		}
-		list = append(list, v)
+		// A superseded certificate's chain does not end, so only its revocation prevents its renewal.
+		expired := over && old == nil && reason != reasonSuperseded
+		list = append(list, revocationTarget{serial: serial, record: *r, existing: old, expired: expired})
 		*resume = list[0].serial
 		return true, nil
 	})
@@ -448,37 +454,6 @@ func (rv *Revoker) findTargetsByName(ctx context.Context, n *CA, issuer, name st
 		err = pkitypes.ErrNoSuchCertificate.WithHint("%s has not issued a certificate with the common name %q; see: holdfast cert list %s. If a recovery has lost its record, %s", n.Name, name, n.Name, lost)
 	}
 	return list, more, err
-}
-
-// targetByName reports whether a revocation of its name must still change anything for a certificate.
-func (rv *Revoker) targetByName(ctx context.Context, n *CA, c policy.Certificate, r *issuedRecord, reason int) (v revocationTarget, selected bool, err error) {
-	v = revocationTarget{serial: c.Serial, record: *r, expired: rv.o.Now().After(r.NotAfter)}
-	if v.expired {
-		ofPod := n.role == policy.RoleClient && r.via() == viaOIDC // numerous, and never renewable
-		// An admin can extend the grace period of a named CA, which must not revive a revoked name.
-		mayRevive := !n.builtin() && r.renewable(n) && reason != reasonSuperseded
-		v.keyOnly = ofPod || !n.allowsRenewal() || !mayRevive && rv.o.Now().After(n.Policy.RenewableUntil(r.NotAfter))
-	}
-	if v.expired && !v.keyOnly {
-		l, err := rv.records.chain(ctx, renewalChainOf(c, r), false)
-		if err != nil {
-			return v, false, err
-		}
-		v.keyOnly = l.Ended
-	}
-	if !v.keyOnly {
-		v.existing, err = rv.records.revocation(ctx, c.Issuer, c.Serial)
-		// A superseded certificate's chain does not end, so only its revocation prevents its renewal.
-		v.expired = v.expired && v.existing == nil && reason != reasonSuperseded
-		if err != nil || v.existing == nil {
-			return v, err == nil, err
-		}
-	}
-	if reason != reasonCompromised {
-		return v, false, nil
-	}
-	blocks, err := rv.records.compromisedKeyRows(ctx, r.DER)
-	return v, blocks != nil, err
 }
 
 // validityCheck reports whether a certificate will still be valid after the requested revocation.
