@@ -206,6 +206,10 @@ holdfast ca crl vpn --out vpn.crl
 openssl verify -crl_check -CAfile pki/ca.crt -CRLfile vpn.crl pki/issued/vpn.crt
 fails 'certificate revoked' openssl verify -crl_check -CAfile pki/ca.crt -CRLfile vpn.crl ann.crt
 
+mkdir second; (cd second; $easy init-pki; $easy build-ca nopass; $easy build-client-full bob nopass; cp pki/reqs/bob.req ..; EASYRSA_CERT_RENEW=9999 $easy renew bob nopass)
+holdfast ca import second second; holdfast cert revoke second --name bob --reason keyCompromise
+fails compromised holdfast ca sign second --profile client --csr bob.req --out bob.pem
+
 keytool -genkeypair -keystore java.p12 -storepass:file word -keyalg EC -dname CN=Java -ext bc:c -validity 400
 holdfast ca import java java.p12 --password-file word
 holdfast cert issue java --profile client --name a --out a; holdfast rotate ca java; holdfast cert renew a

@@ -55,6 +55,8 @@ type PortableRecord struct {
 	Line       string    `json:"line,omitempty"`
 	Grant      string    `json:"grant,omitempty"`
 	Renewable  bool      `json:"renewable,omitempty"`
+	// Compromised is true if the key is blocked, although the certificate is not revoked as keyCompromise.
+	Compromised bool `json:"compromised,omitempty"`
 
 	RevokedAt time.Time `json:"revokedAt,omitzero"`
 	Reason    int       `json:"reason,omitempty"`

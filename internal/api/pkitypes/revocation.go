@@ -51,4 +51,7 @@ type Revoked struct {
 	// Presumed is true for an unrecorded certificate that has the name of the requested certificate,
 	// and may therefore be its renewal.
 	Presumed bool `json:"presumed,omitempty"`
+	// KeyUnknown is true if a compromised key could not be blocked, because its record lacks the
+	// certificate.
+	KeyUnknown bool `json:"keyUnknown,omitempty"`
 }

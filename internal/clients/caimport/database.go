@@ -127,7 +127,7 @@ func (s *Source) eachIndexed(l layout, each func(pkitypes.PortableRecord) error)
 			moved = append(moved, dir)
 		}
 	}
-	sum := sha256.New()
+	named, sum := s.namedCertificates(filepath.Dir(l.index)), sha256.New()
 	err = scanIndex(l.index, io.TeeReader(f, sum), func(e entry) error {
 		if e.onHold {
 			s.found.onHold.add(e.file)
@@ -141,6 +141,9 @@ func (s *Source) eachIndexed(l layout, each func(pkitypes.PortableRecord) error)
 		}
 		for i := 0; i < len(moved) && errors.Is(err, os.ErrNotExist); i++ {
 			certificates, err = loadCertificates(filepath.Join(moved[i], e.file+".crt"))
+		}
+		if der := named[e.Serial]; der != nil && errors.Is(err, os.ErrNotExist) {
+			certificates, err = x509.ParseCertificates(der)
 		}
 		switch {
 		case errors.Is(err, os.ErrNotExist):
@@ -157,6 +160,29 @@ func (s *Source) eachIndexed(l layout, each func(pkitypes.PortableRecord) error)
 		return each(e.PortableRecord)
 	})
 	return sum.Sum(nil), err
+}
+
+// namedCertificates returns, by serial number, the certificates whose file names do not tell that
+// number: the files that the user specified, and those that easy-rsa has moved aside in dir. It skips
+// unreadable files, whose index entries are then reported as having no file.
+func (s *Source) namedCertificates(dir string) map[string][]byte {
+	names := slices.Clone(s.o.Issued)
+	for _, aside := range []string{"renewed/issued", "expired"} {
+		entries, _ := os.ReadDir(filepath.Join(dir, aside))
+		for _, e := range entries {
+			names = append(names, filepath.Join(dir, aside, e.Name()))
+		}
+	}
+	found := map[string][]byte{}
+	for _, name := range names {
+		certificates, _ := loadCertificates(name)
+		for _, c := range certificates {
+			if bytes.Equal(c.RawIssuer, s.Certificate.RawSubject) && !c.Equal(s.Certificate) {
+				found[c.SerialNumber.Text(16)] = c.Raw
+			}
+		}
+	}
+	return found
 }
 
 // eachIndividual calls each for every certificate that the user specified individually.

@@ -2,6 +2,7 @@ package authority
 
 import (
 	"context"
+	"crypto/x509"
 	"encoding/json"
 	"io"
 	"strings"
@@ -11,6 +12,7 @@ import (
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/store/caspace"
 	"holdfast.dev/holdfast/internal/store/mvcc"
+	"holdfast.dev/holdfast/internal/store/state"
 )
 
 const actionExport = "authority export"
@@ -57,8 +59,25 @@ func (m Mover) Export(ctx context.Context, who policy.Principal, name string, be
 		if r.DER == nil {
 			out.DN, out.CommonName, out.NotAfter = r.DN, r.Subject, r.NotAfter
 		}
+		if out.Compromised, err = m.blockedWithoutReason(ctx, policy.Certificate{Issuer: issuer, Serial: serial}, r); err != nil {
+			return false, err
+		}
 		return true, enc.Encode(out)
 	})
+}
+
+// blockedWithoutReason reports whether the key of c is blocked, but c has no revocation that says so.
+func (m Mover) blockedWithoutReason(ctx context.Context, c policy.Certificate, r *issuedRecord) (bool, error) {
+	leaf, err := x509.ParseCertificate(r.DER)
+	if err != nil { // old and imported records may not contain the certificate
+		return false, nil
+	}
+	if kv, err := m.space.Get(ctx, compromisedKey(leaf), true); err != nil || kv == nil {
+		return false, err
+	}
+	var revoked revokedRecord
+	_, err = m.space.Load(ctx, state.RevokedKey(c), true, &revoked)
+	return revoked.Reason != reasonCompromised, err
 }
 
 func (m Mover) portable(ctx context.Context, n *CA) (*pkitypes.Portable, error) {

@@ -137,9 +137,10 @@ func (b *importBatch) applyRevocation(ctx context.Context, c policy.Certificate,
 	if err != nil {
 		return err
 	}
-	certificates := [][]byte{r.DER}
-	if l.revision != 0 || len(l.Live) > 0 || r.RenewalChain != "" { // otherwise, the revocation row is sufficient
-		for _, other := range l.certificates() {
+	certificates, others := [][]byte{r.DER}, l.certificates()
+	l.end(reason)
+	if l.revision != 0 || len(others) > 1 || r.RenewalChain != "" { // otherwise, the revocation row is sufficient
+		for _, other := range others {
 			var record *issuedRecord
 			if err := b.load(ctx, issuedKey(other.Issuer, other.Serial), &record); err != nil {
 				return err
@@ -153,15 +154,19 @@ func (b *importBatch) applyRevocation(ctx context.Context, c policy.Certificate,
 				certificates = append(certificates, record.DER)
 			}
 		}
-		row, err := putJSON(renewalChainKey(l.name), renewalChainRecord{Ended: true})
+		row, err := putJSON(renewalChainKey(l.name), l)
 		if err != nil {
 			return err
 		}
 		b.put(row)
 	}
-	if l.Ended, l.Live = true, nil; reason != reasonCompromised {
+	if reason != reasonCompromised {
 		return nil
 	}
+	return b.blockKeys(ctx, certificates...)
+}
+
+func (b *importBatch) blockKeys(ctx context.Context, certificates ...[]byte) error {
 	rows, err := b.records.compromisedKeyRows(ctx, certificates...)
 	b.put(rows...)
 	return err
@@ -201,6 +206,11 @@ func (b *importBatch) addIssued(ctx context.Context, c policy.Certificate, p *pk
 		}
 		b.put(reminder[:min(1, len(reminder))]...) // omit the latestRecord row, because records arrive in any order
 	}
+	if p.Compromised {
+		if err := b.blockKeys(ctx, r.DER); err != nil {
+			return err
+		}
+	}
 	var revoked *revokedRecord // by this cluster, or by this or an earlier record
 	if err := b.load(ctx, state.RevokedKey(c), &revoked); err != nil {
 		return err
@@ -237,7 +247,13 @@ func (b *importBatch) addToChain(ctx context.Context, c policy.Certificate, r *i
 		return err
 	}
 	if l.Ended { // this cluster revoked the chain before it knew of this certificate
-		_, err := b.revoke(ctx, c, revokedRecord{At: b.o.Now()})
+		revoked := revokedRecord{At: b.o.Now()}
+		if l.Compromised {
+			revoked.Reason, err = reasonCompromised, b.blockKeys(ctx, r.DER)
+		}
+		if err == nil {
+			_, err = b.revoke(ctx, c, revoked)
+		}
 		return err
 	}
 	if r.RenewalChain == "" {
@@ -268,7 +284,9 @@ func (b *importBatch) chain(ctx context.Context, name string) (*renewalChainReco
 	if err = b.load(ctx, first, &revoked); revoked == nil {
 		b.conditions = append(b.conditions, caspace.Absent(first))
 	}
-	l.Ended = revoked != nil && revoked.Reason != reasonSuperseded
+	if revoked != nil && revoked.Reason != reasonSuperseded {
+		l.end(revoked.Reason)
+	}
 	return l, err
 }
 

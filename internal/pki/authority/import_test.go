@@ -260,6 +260,65 @@ func TestImportedCRLBlocksCompromisedKey(t *testing.T) {
 	}
 }
 
+func TestExportKeepsBlockedKeys(t *testing.T) {
+	t.Parallel()
+	from, h := newHouse(t), newHouse(t)
+	from.create("web")
+	expired := from.issue("web", "client", "a", 0)
+	from.now = expired.NotAfter.Add(time.Hour)
+	superseded, other := from.issue("web", "client", "a", 0), from.issue("web", "client", "b", 0)
+	from.revoke("web", superseded, "superseded")
+	_, err := from.Revoker.Revoke(t.Context(), from.admin, RevokeRequest{Authority: "web", CommonName: "a", Reason: "keyCompromise"})
+	from.check(err)
+	h.now = from.now
+	p, records := from.export("web")
+	h.moveIn("web", p, records)
+	for _, c := range []held{expired, superseded} {
+		h.wantError("a blocked key", h.records.refuseCompromised(t.Context(), c.Certificate), pkitypes.ErrKeyCompromised)
+	}
+	h.check(h.records.refuseCompromised(t.Context(), other.Certificate))
+}
+
+func TestImportBlocksKeyOfRenewalInCompromisedChain(t *testing.T) {
+	t.Parallel()
+	for known := range 2 {
+		from, h := newHouse(t), newHouse(t)
+		from.create("web")
+		leaked := from.issue("web", "client", "a", 0)
+		for range known {
+			leaked = from.renew(leaked)
+		}
+		h.now = from.now
+		p, records := from.export("web")
+		h.moveIn("web", p, records)
+		h.revoke("web", leaked, "keyCompromise")
+		renewed, err := from.Renewals.Renew(t.Context(), from.renewal(leaked, from.key()))
+		from.check(err)
+		_, records = from.export("web")
+		h.moveIn("web", p, records)
+		h.wantError("the renewal's key", h.records.refuseCompromised(t.Context(), renewed.Chain[0]), pkitypes.ErrKeyCompromised)
+	}
+}
+
+func TestCompromiseOfRecordWithoutCertificate(t *testing.T) {
+	t.Parallel()
+	from, h := newHouse(t), newHouse(t)
+	from.create("web")
+	leaked := from.sign("web", "a.example")
+	p, _ := from.export("web")
+	serial := leaked.SerialNumber.Text(16)
+	h.moveIn("web", p, []pkitypes.PortableRecord{{Serial: serial, NotAfter: leaked.NotAfter}})
+	for _, r := range []RevokeRequest{{Serial: serial}, {Certificate: leaked}} {
+		r.Authority, r.Reason = "web", "keyCompromise"
+		done, err := h.Revoker.Revoke(t.Context(), h.admin, r)
+		h.check(err)
+		blocked := h.records.refuseCompromised(t.Context(), leaked) != nil
+		if want := r.Certificate != nil; blocked != want || len(done) != 1 || done[0].KeyUnknown == want {
+			t.Errorf("with the certificate: %v; the key is blocked: %v; the revocation reports %+v", want, blocked, done)
+		}
+	}
+}
+
 func TestImportedCertificateIsRevokedWithItsGrant(t *testing.T) {
 	t.Parallel()
 	h := newHouse(t)

@@ -21,9 +21,17 @@ import (
 type renewalChainRecord struct {
 	Ended bool              `json:"ended,omitempty"` // no certificate in the chain can be renewed
 	Live  []liveCertificate `json:"live,omitempty"`  // renewals that were valid when the row was last written
+	// Compromised is true if the chain ended with the reason keyCompromise. An import then blocks the keys
+	// of renewals that another cluster has issued.
+	Compromised bool `json:"compromised,omitempty"`
 
 	name     string
 	revision int64
+}
+
+// end marks the chain as revoked for the given reason.
+func (l *renewalChainRecord) end(reason int) {
+	l.Ended, l.Live, l.Compromised = true, nil, l.Compromised || reason == reasonCompromised
 }
 
 type liveCertificate struct {
@@ -139,7 +147,8 @@ func (rs *records) revokeChains(ctx context.Context, n *CA, issuer string, targe
 		if all, err = rs.addChainCertificates(ctx, l, all); err != nil {
 			return nil, nil, nil, err
 		}
-		row, err := putJSON(renewalChainKey(name), renewalChainRecord{Ended: true})
+		l.end(reason)
+		row, err := putJSON(renewalChainKey(name), l)
 		if err != nil {
 			return nil, nil, nil, err
 		}

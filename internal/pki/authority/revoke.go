@@ -264,17 +264,19 @@ func (rv *Revoker) revokeSome(ctx context.Context, who policy.Principal, n *CA, 
 		by = r.grant.To
 	}
 	for _, v := range targets {
+		keyUnknown := reason == reasonCompromised && v.record.DER == nil
 		if v.expired {
 			if err := rv.o.Core.RecordControl(who, actionRevoke, fmt.Sprintf("renewal of the ended certificate %s/%s of %s, %s", issuer, v.serial, v.record.DN, certs.Reasons()[reason])); err != nil {
 				return nil, false, err
 			}
 			renewed := v.record.renewable(n) || v.record.Profile == profileSwarmNode
 			if renewed && v.lastOfChain(issuer, targets) {
-				done = append(done, pkitypes.Revoked{Serial: v.serial, Subject: v.record.DN, At: now, Reason: certs.Reasons()[reason], Expired: true})
+				done = append(done, pkitypes.Revoked{Serial: v.serial, Subject: v.record.DN, At: now, Reason: certs.Reasons()[reason], Expired: true, KeyUnknown: keyUnknown})
 			}
 			continue
 		}
 		out := pkitypes.Revoked{Serial: v.serial, Subject: v.record.DN, At: now, Reason: certs.Reasons()[reason], Presumed: v.presumed && r.CommonName == ""}
+		out.KeyUnknown = keyUnknown
 		out.Unlinked = n.hasCutoffs() && v.record.via() == viaUnrecorded && r.CommonName == "" && v.serial == targets[0].serial && reason != reasonSuperseded
 		if v.existing != nil {
 			out.At, out.Reason, out.Already = v.existing.At, certs.Reasons()[v.existing.Reason], true
@@ -365,6 +367,9 @@ func (rv *Revoker) findTargets(ctx context.Context, n *CA, issuer string, r Revo
 	default:
 		if err := json.Unmarshal(data, &v.record); err != nil {
 			return nil, false, fmt.Errorf("failed to decode the record of certificate %s: %w", serial, err)
+		}
+		if v.record.DER == nil && r.Certificate != nil { // an old or imported record; the key may have to be blocked
+			v.record.DER = r.Certificate.Raw
 		}
 	}
 	v.existing, err = rv.records.revocation(ctx, issuer, serial)

@@ -75,7 +75,8 @@ func (rv *Revoker) planExpired(ctx context.Context, n *CA, name string, reason i
 		if err != nil || l.Ended {
 			return true, err
 		}
-		row, err := putJSON(renewalChainKey(l.name), renewalChainRecord{Ended: true})
+		l.end(reason)
+		row, err := putJSON(renewalChainKey(l.name), l)
 		if err == nil {
 			add(row, l.revision)
 		}
