@@ -142,8 +142,8 @@ func (s *Source) eachIndexed(l layout, each func(pkitypes.PortableRecord) error)
 		for i := 0; i < len(moved) && errors.Is(err, os.ErrNotExist); i++ {
 			certificates, err = loadCertificates(filepath.Join(moved[i], e.file+".crt"))
 		}
-		if der := named[e.Serial]; der != nil && errors.Is(err, os.ErrNotExist) {
-			certificates, err = x509.ParseCertificates(der)
+		if c := named[e.Serial]; c != nil && errors.Is(err, os.ErrNotExist) {
+			certificates, err = []*x509.Certificate{c}, nil
 		}
 		switch {
 		case errors.Is(err, os.ErrNotExist):
@@ -165,7 +165,7 @@ func (s *Source) eachIndexed(l layout, each func(pkitypes.PortableRecord) error)
 // namedCertificates returns, by serial number, the certificates whose file names do not tell that
 // number: the files that the user specified, and those that easy-rsa has moved aside in dir. It skips
 // unreadable files, whose index entries are then reported as having no file.
-func (s *Source) namedCertificates(dir string) map[string][]byte {
+func (s *Source) namedCertificates(dir string) map[string]*x509.Certificate {
 	names := slices.Clone(s.o.Issued)
 	for _, aside := range []string{"renewed/issued", "expired"} {
 		entries, _ := os.ReadDir(filepath.Join(dir, aside))
@@ -173,12 +173,12 @@ func (s *Source) namedCertificates(dir string) map[string][]byte {
 			names = append(names, filepath.Join(dir, aside, e.Name()))
 		}
 	}
-	found := map[string][]byte{}
+	found := map[string]*x509.Certificate{}
 	for _, name := range names {
 		certificates, _ := loadCertificates(name)
 		for _, c := range certificates {
 			if bytes.Equal(c.RawIssuer, s.Certificate.RawSubject) && !c.Equal(s.Certificate) {
-				found[c.SerialNumber.Text(16)] = c.Raw
+				found[c.SerialNumber.Text(16)] = c
 			}
 		}
 	}
