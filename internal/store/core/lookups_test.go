@@ -58,12 +58,17 @@ func (m *member) mustLook(q catalog.Query) Answer {
 func (m *member) blocked(ctx context.Context, who policy.Principal, r LookupRequest) func() (Answer, error) {
 	m.t.Helper()
 	var found Answer
-	before := m.Counters().Waiters
+	deadlines := func() int { // a lookup adds its deadline after its subscription
+		m.Lookups.mu.Lock()
+		defer m.Lookups.mu.Unlock()
+		return len(m.Lookups.deadlines.timers)
+	}
+	before := deadlines()
 	wait := later(m.t, func() (err error) {
 		found, err = m.Lookups.Lookup(ctx, who, r)
 		return err
 	})
-	testkit.Until(m.t, "the lookup waits", func() bool { return m.Counters().Waiters == before+1 })
+	testkit.Until(m.t, "the lookup waits", func() bool { return deadlines() == before+1 })
 	return func() (Answer, error) {
 		m.t.Helper()
 		err := wait()
