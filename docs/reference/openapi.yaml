@@ -3409,7 +3409,7 @@ components:
       properties:
         by: {type: string}
         commonName: {type: string, description: used only if DER is empty.}
-        compromised: {type: boolean, description: 'Compromised is true if the key is blocked, although the certificate is not revoked as keyCompromise.'}
+        compromisedKey: {type: string, description: hexadecimal SHA-256 digest of the SubjectPublicKeyInfo.}
         der: {type: string, format: byte}
         dn: {type: string, description: used only if DER is empty.}
         grant: {type: string}

@@ -42,9 +42,11 @@ const (
 	MaxCRLNumber = 1 << 62
 )
 
-// PortableRecord records that a CA has issued a serial number, revoked it, or both.
+// PortableRecord records that a CA has issued a serial number, revoked it, or both. A record with
+// CompromisedKey has no other field.
 type PortableRecord struct {
-	Serial string `json:"serial"` // hexadecimal
+	Serial         string `json:"serial,omitempty"`         // hexadecimal
+	CompromisedKey string `json:"compromisedKey,omitempty"` // hexadecimal SHA-256 digest of the SubjectPublicKeyInfo
 
 	DER        []byte    `json:"der,omitempty"`
 	DN         string    `json:"dn,omitempty"`         // used only if DER is empty
@@ -55,8 +57,6 @@ type PortableRecord struct {
 	Line       string    `json:"line,omitempty"`
 	Grant      string    `json:"grant,omitempty"`
 	Renewable  bool      `json:"renewable,omitempty"`
-	// Compromised is true if the key is blocked, although the certificate is not revoked as keyCompromise.
-	Compromised bool `json:"compromised,omitempty"`
 
 	RevokedAt time.Time `json:"revokedAt,omitzero"`
 	Reason    int       `json:"reason,omitempty"`

@@ -288,6 +288,10 @@ func TestRowsMoveForward(t *testing.T) {
 			before: rows{"line/ISSUER/1", renewed}, later: rows{"line/ISSUER/1", `{"ended":true}`},
 			want: rows{"line/ISSUER/1", `{"ended":true}`}, skipped: rows{"line/ISSUER/1", renewed},
 		},
+		"compromise of ended renewals": {
+			before: rows{"line/ISSUER/1", `{"ended":true}`}, later: rows{"line/ISSUER/1", `{"ended":true,"compromised":true}`},
+			want: rows{"line/ISSUER/1", `{"ended":true,"compromised":true}`}, skipped: rows{"line/ISSUER/1", `{"ended":true}`},
+		},
 		"later renewal": {later: rows{"line/ISSUER/1", renewed}, want: rows{"line/ISSUER/1", renewed}},
 		"grant": {
 			before: rows{"grant/g", `{"uses":2}`}, later: rows{"grant/g", `{"uses":2,"used":1,"revoked":"then","revokedBy":"ann"}`},

@@ -249,9 +249,13 @@ func (s *Source) eachKept(each func(pkitypes.PortableRecord) error) error {
 // survey counts the records and adds notes about its findings.
 func (s *Source) survey(ctx context.Context) error {
 	s.Records = s.Listed
+	compromised := 0
 	err := s.eachKept(func(r pkitypes.PortableRecord) error {
 		if s.Records++; s.Records > pkitypes.MaxImport {
 			return fmt.Errorf("the import has more than %d records; omit the records of expired certificates", pkitypes.MaxImport)
+		}
+		if r.CompromisedKey != "" {
+			compromised++
 		}
 		if r.DER != nil || !r.NotAfter.IsZero() {
 			s.Issued++
@@ -265,6 +269,9 @@ func (s *Source) survey(ctx context.Context) error {
 	})
 	if err != nil {
 		return err
+	}
+	if compromised > 0 {
+		s.note("keys that were revoked as compromised: %d. After the import, no CA of the cluster certifies these keys", compromised)
 	}
 	return s.report()
 }

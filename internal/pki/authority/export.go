@@ -2,7 +2,6 @@ package authority
 
 import (
 	"context"
-	"crypto/x509"
 	"encoding/json"
 	"io"
 	"strings"
@@ -12,15 +11,14 @@ import (
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/store/caspace"
 	"holdfast.dev/holdfast/internal/store/mvcc"
-	"holdfast.dev/holdfast/internal/store/state"
 )
 
 const actionExport = "authority export"
 
-// Export writes a named CA as JSON lines: a Portable, then the revocations, then the certificates.
-// The output includes everything that was committed before the call. The output contains the
-// private key, so the writer that begin returns must encrypt the data. begin is not called if the
-// request is rejected.
+// Export writes a named CA as JSON lines: a Portable, the compromised keys, the revocations and the
+// certificates. The output includes everything that was committed before the call. The output
+// contains the private key, so the writer that begin returns must encrypt the data. begin is not
+// called if the request is rejected.
 func (m Mover) Export(ctx context.Context, who policy.Principal, name string, begin func() (io.Writer, error)) error {
 	if err := m.o.Core.Require(who, policy.CATransfer, actionExport); err != nil {
 		return err
@@ -45,8 +43,14 @@ func (m Mover) Export(ctx context.Context, who policy.Principal, name string, be
 	if err := enc.Encode(p); err != nil {
 		return err
 	}
-	// Write the revocations first, so that an import into an active CA never makes a revoked
-	// certificate briefly valid.
+	// The certificates come last, so that an import into an active CA never makes one briefly valid
+	// or renewable. A CA refuses every compromised key, whichever CA certified it.
+	err = m.space.Scan(ctx, caspace.Prefix(compromisedPrefix), false, func(kv *mvcc.KV) error {
+		return enc.Encode(pkitypes.PortableRecord{CompromisedKey: strings.TrimPrefix(string(kv.Key), compromisedPrefix)})
+	})
+	if err != nil {
+		return err
+	}
 	span := revokedSpan(issuer, "")
 	err = m.space.Scan(ctx, span, false, caspace.JSON(func(kv *mvcc.KV, r revokedRecord) error {
 		return enc.Encode(pkitypes.PortableRecord{Serial: strings.TrimPrefix(string(kv.Key), string(span.Start)), RevokedAt: r.At, Reason: r.Reason, RevokedBy: r.By})
@@ -59,25 +63,8 @@ func (m Mover) Export(ctx context.Context, who policy.Principal, name string, be
 		if r.DER == nil {
 			out.DN, out.CommonName, out.NotAfter = r.DN, r.Subject, r.NotAfter
 		}
-		if out.Compromised, err = m.blockedWithoutReason(ctx, policy.Certificate{Issuer: issuer, Serial: serial}, r); err != nil {
-			return false, err
-		}
 		return true, enc.Encode(out)
 	})
-}
-
-// blockedWithoutReason reports whether the key of c is blocked, but c has no revocation that says so.
-func (m Mover) blockedWithoutReason(ctx context.Context, c policy.Certificate, r *issuedRecord) (bool, error) {
-	leaf, err := x509.ParseCertificate(r.DER)
-	if err != nil { // old and imported records may not contain the certificate
-		return false, nil
-	}
-	if kv, err := m.space.Get(ctx, compromisedKey(leaf), true); err != nil || kv == nil {
-		return false, err
-	}
-	var revoked revokedRecord
-	_, err = m.space.Load(ctx, state.RevokedKey(c), true, &revoked)
-	return revoked.Reason != reasonCompromised, err
 }
 
 func (m Mover) portable(ctx context.Context, n *CA) (*pkitypes.Portable, error) {

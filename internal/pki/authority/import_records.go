@@ -3,6 +3,7 @@ package authority
 import (
 	"cmp"
 	"context"
+	"crypto/sha256"
 	"crypto/x509"
 	"fmt"
 	"maps"
@@ -49,6 +50,9 @@ func (m Mover) Add(ctx context.Context, who policy.Principal, name, id string, f
 		if r.Done += int64(len(records)); r.Revoked > revoked {
 			err = m.o.Core.RecordControl(who, actionImport, fmt.Sprintf("%s: %d new revocations among the records up to %d", name, r.Revoked-revoked, r.Done))
 		}
+		if err == nil && b.compromised > 0 {
+			err = m.o.Core.RecordControl(who, actionImport, fmt.Sprintf("%s: %d new compromised keys among the records up to %d", name, b.compromised, r.Done))
+		}
 		return b.conditions, slices.Collect(maps.Values(b.rows)), err
 	})
 }
@@ -61,6 +65,7 @@ type importBatch struct {
 	name, issuer string
 	own          *x509.Certificate
 	count        *pkitypes.Import
+	compromised  int // the number of listed compromised keys that were new to the cluster
 
 	conditions []state.Compare
 	rows       map[string]*state.Put // indexed by key, because a transaction cannot write a key twice
@@ -98,6 +103,9 @@ func (b *importBatch) create(ctx context.Context, key []byte, v any) (bool, erro
 }
 
 func (b *importBatch) add(ctx context.Context, p *pkitypes.PortableRecord) error {
+	if p.CompromisedKey != "" {
+		return b.addCompromisedKey(ctx, p)
+	}
 	serial, err := cleanSerial(p.Serial)
 	if err != nil {
 		return err
@@ -118,9 +126,24 @@ func (b *importBatch) add(ctx context.Context, p *pkitypes.PortableRecord) error
 	return b.addIssued(ctx, c, p)
 }
 
+func (b *importBatch) addCompromisedKey(ctx context.Context, p *pkitypes.PortableRecord) error {
+	digest := p.CompromisedKey
+	if len(digest) != 2*sha256.Size || strings.Trim(digest, "0123456789abcdef") != "" || p.Serial != "" {
+		return pkitypes.ErrBadRequest.WithHint("the record of a compromised key must contain only its SHA-256 digest, in lowercase hexadecimal")
+	}
+	key := []byte(compromisedPrefix + digest)
+	existing, err := b.space.Get(ctx, key, true)
+	if err == nil && existing == nil {
+		b.put(caspace.Put(key, nil))
+		b.compromised++
+	}
+	return err
+}
+
 func (b *importBatch) addRevocation(ctx context.Context, c policy.Certificate, p *pkitypes.PortableRecord) error {
-	fresh, err := b.revoke(ctx, c, revokedRecord{At: p.RevokedAt, Reason: p.Reason, By: p.RevokedBy})
-	if err != nil || p.Reason == reasonSuperseded || !fresh && p.Reason != reasonCompromised {
+	// If c is already revoked here, the imported reason may still have more consequences.
+	_, err := b.revoke(ctx, c, revokedRecord{At: p.RevokedAt, Reason: p.Reason, By: p.RevokedBy})
+	if err != nil || p.Reason == reasonSuperseded {
 		return err
 	}
 	var r *issuedRecord
@@ -138,8 +161,9 @@ func (b *importBatch) applyRevocation(ctx context.Context, c policy.Certificate,
 		return err
 	}
 	certificates, others := [][]byte{r.DER}, l.certificates()
-	l.end(reason)
-	if l.revision != 0 || len(others) > 1 || r.RenewalChain != "" { // otherwise, the revocation row is sufficient
+	// If there were no renewals, a revocation row with this reason is sufficient.
+	if l.revision != 0 || r.RenewalChain != "" || !l.hasEnded(reason) {
+		l.end(reason)
 		for _, other := range others {
 			var record *issuedRecord
 			if err := b.load(ctx, issuedKey(other.Issuer, other.Serial), &record); err != nil {
@@ -205,11 +229,6 @@ func (b *importBatch) addIssued(ctx context.Context, c policy.Certificate, p *pk
 			return err
 		}
 		b.put(reminder[:min(1, len(reminder))]...) // omit the latestRecord row, because records arrive in any order
-	}
-	if p.Compromised {
-		if err := b.blockKeys(ctx, r.DER); err != nil {
-			return err
-		}
 	}
 	var revoked *revokedRecord // by this cluster, or by this or an earlier record
 	if err := b.load(ctx, state.RevokedKey(c), &revoked); err != nil {

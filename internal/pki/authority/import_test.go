@@ -96,6 +96,8 @@ func TestMovesRefused(t *testing.T) {
 	for what, r := range map[string]pkitypes.PortableRecord{
 		"foreign": {Serial: foreign.SerialNumber.Text(16), DER: foreign.Raw}, "another serial": {Serial: "1", DER: own.Raw}, "empty": {Serial: "1"},
 		"a path": {Serial: "../1", RevokedAt: h.now}, "removeFromCRL": {Serial: "1", RevokedAt: h.now, Reason: 8},
+		"a short digest": {CompromisedKey: "ab"}, "a path as a digest": {CompromisedKey: "../" + certs.KeyDigest(own)[3:]},
+		"a key and a revocation": {CompromisedKey: certs.KeyDigest(own), Serial: "1", RevokedAt: h.now},
 	} {
 		refused(what, pkitypes.ErrBadRequest)(m.Add(ctx, h.admin, "web", i.ID, 0, []pkitypes.PortableRecord{r}))
 	}
@@ -262,7 +264,7 @@ func TestImportedCRLBlocksCompromisedKey(t *testing.T) {
 
 func TestExportKeepsBlockedKeys(t *testing.T) {
 	t.Parallel()
-	from, h := newHouse(t), newHouse(t)
+	from, h, last := newHouse(t), newHouse(t), newHouse(t)
 	from.create("web")
 	expired := from.issue("web", "client", "a", 0)
 	from.now = expired.NotAfter.Add(time.Hour)
@@ -270,33 +272,75 @@ func TestExportKeepsBlockedKeys(t *testing.T) {
 	from.revoke("web", superseded, "superseded")
 	_, err := from.Revoker.Revoke(t.Context(), from.admin, RevokeRequest{Authority: "web", CommonName: "a", Reason: "keyCompromise"})
 	from.check(err)
-	h.now = from.now
+	from.create("vpn")
+	foreign, bare, unrecorded := from.issue("vpn", "client", "c", 0), from.issue("web", "client", "d", 0), from.issue("web", "client", "e", 0)
+	from.revoke("vpn", foreign, "keyCompromise")
+	h.now, last.now = from.now, from.now
 	p, records := from.export("web")
+	records = slices.DeleteFunc(records, func(r pkitypes.PortableRecord) bool { return bytes.Equal(r.DER, unrecorded.Raw) })
+	r := &records[slices.IndexFunc(records, func(r pkitypes.PortableRecord) bool { return bytes.Equal(r.DER, bare.Raw) })]
+	r.DER, r.NotAfter = nil, bare.NotAfter
 	h.moveIn("web", p, records)
-	for _, c := range []held{expired, superseded} {
-		h.wantError("a blocked key", h.records.refuseCompromised(t.Context(), c.Certificate), pkitypes.ErrKeyCompromised)
+	for _, c := range []held{bare, unrecorded} {
+		_, err := h.Revoker.Revoke(t.Context(), h.admin, RevokeRequest{Authority: "web", Certificate: c.Certificate, Reason: "keyCompromise"})
+		h.check(err)
 	}
-	h.check(h.records.refuseCompromised(t.Context(), other.Certificate))
+	p, records = h.export("web")
+	last.moveIn("web", p, records)
+	for _, c := range []held{expired, superseded, foreign, bare, unrecorded} {
+		last.wantError(c.Subject.CommonName, last.records.refuseCompromised(t.Context(), c.Certificate), pkitypes.ErrKeyCompromised)
+	}
+	last.check(last.records.refuseCompromised(t.Context(), other.Certificate))
 }
 
-func TestImportBlocksKeyOfRenewalInCompromisedChain(t *testing.T) {
+// TestStrongestReasonDecides revokes a certificate twice, each time with a command or an imported
+// CRL. Its renewal has a new key, and is imported before or after the revocations.
+func TestStrongestReasonDecides(t *testing.T) {
 	t.Parallel()
-	for known := range 2 {
-		from, h := newHouse(t), newHouse(t)
-		from.create("web")
-		leaked := from.issue("web", "client", "a", 0)
-		for range known {
-			leaked = from.renew(leaked)
-		}
-		h.now = from.now
-		p, records := from.export("web")
-		h.moveIn("web", p, records)
-		h.revoke("web", leaked, "keyCompromise")
-		renewed, err := from.Renewals.Renew(t.Context(), from.renewal(leaked, from.key()))
+	from := newHouse(t)
+	from.create("web")
+	chain, exports := []held{from.issue("web", "client", "a", 0)}, [][]pkitypes.PortableRecord{}
+	p, records := from.export("web")
+	for range 2 {
+		old, key := chain[len(chain)-1], from.key()
+		renewed, err := from.Renewals.Renew(t.Context(), from.renewal(old, key))
 		from.check(err)
+		old.Certificate, old.key = renewed.Chain[0], key
+		chain, exports = append(chain, old), append(exports, records)
 		_, records = from.export("web")
-		h.moveIn("web", p, records)
-		h.wantError("the renewal's key", h.records.refuseCompromised(t.Context(), renewed.Chain[0]), pkitypes.ErrKeyCompromised)
+	}
+	exports = append(exports, records)
+	reasons := []int{reasonSuperseded, 0, reasonCompromised}
+	for variant := range 3 * 3 * 16 {
+		both := []int{reasons[variant/16%3], reasons[variant/16/3]}
+		at, known := variant&1, variant>>1&1 // the revoked certificate; 1 if its renewal is imported first
+		if known == 1 && both[0] == 0 && both[1] == reasonCompromised {
+			continue // an ended chain no longer lists its renewals, so only --name finds their keys
+		}
+		t.Run(fmt.Sprintf("%v/%d", both, variant%16), func(t *testing.T) {
+			t.Parallel()
+			h, leaked, renewal := newHouse(t), chain[at], chain[at+1]
+			h.now = from.now
+			h.moveIn("web", p, exports[at+known])
+			for i, reason := range both {
+				if variant>>(2+i)&1 == 0 {
+					h.revoke("web", leaked, certs.Reasons()[reason])
+				} else {
+					h.moveIn("web", p, []pkitypes.PortableRecord{{Serial: leaked.SerialNumber.Text(16), RevokedAt: h.now, Reason: reason}})
+				}
+			}
+			h.moveIn("web", p, exports[at+1])
+			if both[0] == reasonSuperseded && both[1] == reasonSuperseded {
+				h.wantRevoked("web", leaked)
+			} else {
+				h.wantRevoked("web", chain[:at+2]...)
+			}
+			for _, c := range []held{leaked, renewal} {
+				if err := h.records.refuseCompromised(t.Context(), c.Certificate); (err != nil) != slices.Contains(both, reasonCompromised) {
+					t.Errorf("the key of %x: %v", c.SerialNumber, err)
+				}
+			}
+		})
 	}
 }
 

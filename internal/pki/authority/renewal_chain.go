@@ -21,8 +21,8 @@ import (
 type renewalChainRecord struct {
 	Ended bool              `json:"ended,omitempty"` // no certificate in the chain can be renewed
 	Live  []liveCertificate `json:"live,omitempty"`  // renewals that were valid when the row was last written
-	// Compromised is true if the chain ended with the reason keyCompromise. An import then blocks the keys
-	// of renewals that another cluster has issued.
+	// Compromised is true if the chain was revoked with the reason keyCompromise. An import then blocks
+	// the keys of renewals that another cluster has issued.
 	Compromised bool `json:"compromised,omitempty"`
 
 	name     string
@@ -32,6 +32,11 @@ type renewalChainRecord struct {
 // end marks the chain as revoked for the given reason.
 func (l *renewalChainRecord) end(reason int) {
 	l.Ended, l.Live, l.Compromised = true, nil, l.Compromised || reason == reasonCompromised
+}
+
+// hasEnded reports whether end(reason) would change nothing.
+func (l *renewalChainRecord) hasEnded(reason int) bool {
+	return l.Ended && (l.Compromised || reason != reasonCompromised)
 }
 
 type liveCertificate struct {
@@ -141,7 +146,8 @@ func (rs *records) revokeChains(ctx context.Context, n *CA, issuer string, targe
 			return nil, nil, nil, err
 		}
 		conditions = append(conditions, caspace.Unchanged(renewalChainKey(name), l.revision))
-		if l.Ended || l.revision == 0 && !v.expired { // if there were no renewals, the revocation row is sufficient
+		// If there were no renewals, a revocation row with this reason is sufficient.
+		if l.hasEnded(reason) || l.revision == 0 && !v.expired && (v.existing == nil || v.existing.Reason == reason) {
 			continue
 		}
 		if all, err = rs.addChainCertificates(ctx, l, all); err != nil {

@@ -72,7 +72,7 @@ func (rv *Revoker) planExpired(ctx context.Context, n *CA, name string, reason i
 			return true, nil
 		}
 		l, err := rv.records.chain(ctx, renewalChainOf(policy.Certificate{Issuer: issuer, Serial: serial}, r), true)
-		if err != nil || l.Ended {
+		if err != nil || l.hasEnded(reason) {
 			return true, err
 		}
 		l.end(reason)

@@ -44,11 +44,12 @@ func (c *Merger) renewals(r Change) error {
 		NotAfter time.Time `json:"notAfter"`
 	}
 	have, after, err := Versions[struct {
-		Ended bool   `json:"ended,omitempty"`
-		Live  []live `json:"live,omitempty"`
+		Ended       bool   `json:"ended,omitempty"`
+		Compromised bool   `json:"compromised,omitempty"`
+		Live        []live `json:"live,omitempty"`
 	}](c, r)
 	switch {
-	case err != nil || have.Ended:
+	case err != nil || have.Ended && (have.Compromised || !after.Compromised):
 		return err
 	case after.Ended:
 		_, serial, _ := strings.Cut(r.name(1), "/")
