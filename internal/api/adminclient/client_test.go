@@ -57,6 +57,7 @@ func newTestMembers(t *testing.T) *testMembers {
 	m.start("busy", refuse(fault.ErrTooManyRequests))
 	m.start("denies", refuse(errPermissionDenied))
 	m.start("has it", refuse(pkitypes.ErrAuthorityExists))
+	m.start("is older", refuse(pkitypes.ErrBadRequest.WithHint(`invalid request body: json: unknown field "new"`)))
 	m.start("no member", say("<html>"))
 	m.start("elsewhere", say(`{"code":"elsewhere","name":"elsewhere"}`))
 	m.start("redirects", http.RedirectHandler(m.urls["elsewhere"], http.StatusTemporaryRedirect).ServeHTTP)
@@ -146,6 +147,15 @@ func TestClientTriesInTurn(t *testing.T) {
 		if asked := m.were(); !errors.Is(err, want) || err.Error() != want.Error() || !slices.Equal(asked, []string{first}) {
 			t.Errorf("%s: asked %q, %v", first, asked, err)
 		}
+	}
+}
+
+func TestUnknownFieldAdvisesUpgrade(t *testing.T) {
+	m := newTestMembers(t)
+	_, err := api.BackupCode.Create.Call(t.Context(), m.client("is older"), api.None{})
+	var refusal *fault.Error
+	if !errors.Is(err, pkitypes.ErrBadRequest) || !errors.As(err, &refusal) || !strings.Contains(refusal.Hint, `support "new"; upgrade`) {
+		t.Errorf("got %#v", err)
 	}
 }
 

@@ -88,10 +88,16 @@ func advise(path string, err error) error {
 	return fault.Advise(err, errNoAnswer.WithHint("%s", hint))
 }
 
-// adviseRefused adds a hint to a permission error that explains which credentials are required.
+// adviseRefused explains which credentials a refused request requires, or that it needs a newer member.
 func adviseRefused(err error) error {
 	var refusal *fault.Error
-	if errors.As(err, &refusal) && refusal.Hint == "" && (refusal.Kind == fault.Denied || errors.Is(refusal, fault.ErrUserEmpty)) {
+	if !errors.As(err, &refusal) {
+		return err
+	}
+	if field, ok := strings.CutPrefix(refusal.Hint, "invalid request body: json: unknown field "); ok {
+		return refusal.WithHint("the member runs an earlier release that does not support %s; upgrade the cluster before you run the command again", field)
+	}
+	if refusal.Hint == "" && (refusal.Kind == fault.Denied || errors.Is(refusal, fault.ErrUserEmpty)) {
 		return refusal.WithHint("this operation requires an admin certificate: run the command as the user who started a member, or use a certificate from `holdfast cert issue admin --name NAME`; " +
 			"under `holdfast etcd` with authentication enabled, log in as a user with the root role: --user NAME:PASSWORD, if the command supports it")
 	}
