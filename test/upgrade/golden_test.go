@@ -198,10 +198,9 @@ func writeMore(t *testing.T, s *Server, w Way, r *Record) {
 	finishUpgrade(t, s, w, r)
 	for _, authority := range []string{"self", "inner", "swarm"} { // their keys open
 		profile := map[string]string{"self": "server", "inner": "client", "swarm": "server"}[authority]
-		var signed struct{ Certificate string }
-		if err := s.Call(clustertest.Client, "POST /holdfast/v1/ca/authorities/"+authority+"/sign", map[string]any{"profile": profile, "csr": request(t), "hosts": []string{"after.example.com"}}, &signed); err != nil {
+		if certificate, err := sign(t, s, authority, profile, testca.NewKey(t)); err != nil {
 			t.Errorf("%s: %v", authority, err)
-		} else if !strings.Contains(signed.Certificate, "BEGIN CERTIFICATE") {
+		} else if !strings.Contains(certificate, "BEGIN CERTIFICATE") {
 			t.Errorf("the response of the CA %s contains no certificate", authority)
 		}
 	}
@@ -224,10 +223,13 @@ func finishUpgrade(t *testing.T, s *Server, w Way, r *Record) {
 	}
 }
 
-// request is a signing request for a fresh key.
-func request(t *testing.T) string {
+// sign asks a CA to certify key.
+func sign(t *testing.T, s *Server, authority, profile string, key any) (certificate string, err error) {
 	t.Helper()
-	der, err := x509.CreateCertificateRequest(rand.Reader, &x509.CertificateRequest{Subject: pkix.Name{CommonName: "after"}}, testca.NewKey(t))
+	der, err := x509.CreateCertificateRequest(rand.Reader, &x509.CertificateRequest{Subject: pkix.Name{CommonName: "after"}}, key)
 	check(t, err)
-	return string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE REQUEST", Bytes: der}))
+	csr := string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE REQUEST", Bytes: der}))
+	var signed struct{ Certificate string }
+	err = s.Call(clustertest.Client, "POST /holdfast/v1/ca/authorities/"+authority+"/sign", map[string]any{"profile": profile, "csr": csr, "hosts": []string{"after.example.com"}}, &signed)
+	return signed.Certificate, err
 }

@@ -216,6 +216,11 @@ func TestGoldenExport(t *testing.T) {
 		})})
 		s.Must("ca", "issue", "self", "--profile", "server", "--name", "new", "--host", "new.example.com", "--out", "new")
 		verify(t, s, s.Path("new", "cert.pem"), s.Path("new", "key.pem"), old.Path("good", "ca.pem"), "new.example.com")
+		bad, err := tls.LoadX509KeyPair(old.Path("bad", "cert.pem"), old.Path("bad", "key.pem"))
+		check(t, err)
+		if _, err := sign(t, s, "self", "server", bad.PrivateKey); err == nil || !strings.Contains(err.Error(), "revoked as compromised") {
+			t.Errorf("certifying the compromised key: %v", err)
+		}
 	})
 }
 
