@@ -3466,6 +3466,7 @@ components:
         already: {type: boolean, description: the certificate was already revoked.}
         at: {type: string, format: date-time}
         expired: {type: boolean, description: Expired is true for a certificate that had expired but was still renewable. An expired certificate is not added to a CRL.}
+        keyBlocked: {type: boolean, description: KeyBlocked is true if the key is blocked although the certificate keeps an earlier reason.}
         keyUnknown: {type: boolean, description: 'KeyUnknown is true if a compromised key could not be blocked, because its record lacks the certificate.'}
         presumed: {type: boolean, description: 'Presumed is true for an unrecorded certificate that has the name of the requested certificate, and may therefore be its renewal.'}
         reason: {type: string}

@@ -54,4 +54,6 @@ type Revoked struct {
 	// KeyUnknown is true if a compromised key could not be blocked, because its record lacks the
 	// certificate.
 	KeyUnknown bool `json:"keyUnknown,omitempty"`
+	// KeyBlocked is true if the key is blocked although the certificate keeps an earlier reason.
+	KeyBlocked bool `json:"keyBlocked,omitempty"`
 }

@@ -314,8 +314,11 @@ func printRevoked(w io.Writer, list []pkitypes.Revoked) {
 		default:
 			fmt.Fprintf(w, "revoked %s %s (%s)\n", r.Serial, cell(r.Subject), r.Reason)
 		}
+		if r.KeyBlocked {
+			fmt.Fprintln(w, "its key is now blocked, but the CRL keeps the first reason")
+		}
 		if r.KeyUnknown {
-			fmt.Fprintln(w, "its key is not blocked, because the record lacks the certificate; run `holdfast cert revoke CA --cert FILE --reason keyCompromise`")
+			fmt.Fprintln(w, "the record lacks the certificate, so this command did not block its key; to block the key, run `holdfast cert revoke CA --cert FILE --reason keyCompromise`")
 		}
 		if r.Unlinked {
 			fmt.Fprintln(w, "this certificate is unrecorded, so its predecessors and renewals may remain valid; if its holder must lose all access, start with `holdfast access remove NAME --unrecorded`")

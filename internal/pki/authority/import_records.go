@@ -7,6 +7,7 @@ import (
 	"crypto/x509"
 	"fmt"
 	"maps"
+	"reflect"
 	"slices"
 	"strconv"
 	"strings"
@@ -128,7 +129,7 @@ func (b *importBatch) add(ctx context.Context, p *pkitypes.PortableRecord) error
 
 func (b *importBatch) addCompromisedKey(ctx context.Context, p *pkitypes.PortableRecord) error {
 	digest := p.CompromisedKey
-	if len(digest) != 2*sha256.Size || strings.Trim(digest, "0123456789abcdef") != "" || p.Serial != "" {
+	if len(digest) != 2*sha256.Size || strings.Trim(digest, "0123456789abcdef") != "" || !reflect.DeepEqual(*p, pkitypes.PortableRecord{CompromisedKey: digest}) {
 		return pkitypes.ErrBadRequest.WithHint("the record of a compromised key must contain only its SHA-256 digest, in lowercase hexadecimal")
 	}
 	key := []byte(compromisedPrefix + digest)
@@ -172,11 +173,10 @@ func (b *importBatch) applyRevocation(ctx context.Context, c policy.Certificate,
 			if record == nil || b.o.Now().After(record.NotAfter) {
 				continue
 			}
-			if fresh, err := b.revoke(ctx, other, revokedRecord{At: b.o.Now(), Reason: reason}); err != nil {
+			if _, err := b.revoke(ctx, other, revokedRecord{At: b.o.Now(), Reason: reason}); err != nil {
 				return err
-			} else if fresh {
-				certificates = append(certificates, record.DER)
 			}
+			certificates = append(certificates, record.DER)
 		}
 		row, err := putJSON(renewalChainKey(l.name), l)
 		if err != nil {
@@ -237,13 +237,15 @@ func (b *importBatch) addIssued(ctx context.Context, c policy.Certificate, p *pk
 	if p.Reason == reasonCompromised {
 		revoked.Reason = p.Reason
 	}
-	if revoked != nil && revoked.Reason != reasonSuperseded {
-		return b.applyRevocation(ctx, c, r, revoked.Reason)
+	if fresh && !b.o.Now().After(r.NotAfter) {
+		if err := b.addToChain(ctx, c, r); err != nil {
+			return err
+		}
 	}
-	if !fresh || b.o.Now().After(r.NotAfter) {
+	if revoked == nil || revoked.Reason == reasonSuperseded {
 		return nil
 	}
-	return b.addToChain(ctx, c, r)
+	return b.applyRevocation(ctx, c, r, revoked.Reason)
 }
 
 // addToGrant indexes a certificate under its grant, which a restore may have kept without the
@@ -259,7 +261,7 @@ func (b *importBatch) addToGrant(ctx context.Context, c policy.Certificate, id s
 	return err
 }
 
-// addToChain adds a valid certificate to its renewal chain.
+// addToChain adds an unexpired certificate to its renewal chain.
 func (b *importBatch) addToChain(ctx context.Context, c policy.Certificate, r *issuedRecord) error {
 	l, err := b.chain(ctx, renewalChainOf(c, r))
 	if err != nil {
@@ -273,10 +275,9 @@ func (b *importBatch) addToChain(ctx context.Context, c policy.Certificate, r *i
 		if err == nil {
 			_, err = b.revoke(ctx, c, revoked)
 		}
-		return err
 	}
-	if r.RenewalChain == "" {
-		return nil
+	if err != nil || r.RenewalChain == "" {
+		return err
 	}
 	l.Live = append(l.Live, liveCertificate{c.Issuer, c.Serial, r.NotAfter})
 	row, err := putJSON(renewalChainKey(r.RenewalChain), l)
@@ -294,18 +295,16 @@ func (b *importBatch) chain(ctx context.Context, name string) (*renewalChainReco
 		return nil, err
 	}
 	b.chains[name], b.conditions = l, append(b.conditions, caspace.Unchanged(renewalChainKey(name), l.revision))
-	if l.revision != 0 {
+	if l.revision != 0 && !l.Ended {
 		return l, nil
 	}
-	// The revocation of a certificate that had no known renewal has written no chain.
+	// The revocation of a certificate that had no known renewal has not recorded its reason in the chain.
 	var revoked *revokedRecord
 	first := state.RevokedKey(parseName(name))
 	if err = b.load(ctx, first, &revoked); revoked == nil {
 		b.conditions = append(b.conditions, caspace.Absent(first))
 	}
-	if revoked != nil && revoked.Reason != reasonSuperseded {
-		l.end(revoked.Reason)
-	}
+	l.endWith(revoked)
 	return l, err
 }
 

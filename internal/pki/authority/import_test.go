@@ -97,7 +97,8 @@ func TestMovesRefused(t *testing.T) {
 		"foreign": {Serial: foreign.SerialNumber.Text(16), DER: foreign.Raw}, "another serial": {Serial: "1", DER: own.Raw}, "empty": {Serial: "1"},
 		"a path": {Serial: "../1", RevokedAt: h.now}, "removeFromCRL": {Serial: "1", RevokedAt: h.now, Reason: 8},
 		"a short digest": {CompromisedKey: "ab"}, "a path as a digest": {CompromisedKey: "../" + certs.KeyDigest(own)[3:]},
-		"a key and a revocation": {CompromisedKey: certs.KeyDigest(own), Serial: "1", RevokedAt: h.now},
+		"a key and a revocation":  {CompromisedKey: certs.KeyDigest(own), Serial: "1", RevokedAt: h.now},
+		"a key and a certificate": {CompromisedKey: certs.KeyDigest(own), DER: own.Raw},
 	} {
 		refused(what, pkitypes.ErrBadRequest)(m.Add(ctx, h.admin, "web", i.ID, 0, []pkitypes.PortableRecord{r}))
 	}
@@ -293,8 +294,8 @@ func TestExportKeepsBlockedKeys(t *testing.T) {
 	last.check(last.records.refuseCompromised(t.Context(), other.Certificate))
 }
 
-// TestStrongestReasonDecides revokes a certificate twice, each time with a command or an imported
-// CRL. Its renewal has a new key, and is imported before or after the revocations.
+// TestStrongestReasonDecides revokes a certificate twice, each time by serial number, by name or
+// with an imported CRL. Its renewal has a new key, and is imported before or after the revocations.
 func TestStrongestReasonDecides(t *testing.T) {
 	t.Parallel()
 	from := newHouse(t)
@@ -310,26 +311,40 @@ func TestStrongestReasonDecides(t *testing.T) {
 		_, records = from.export("web")
 	}
 	exports = append(exports, records)
-	reasons := []int{reasonSuperseded, 0, reasonCompromised}
-	for variant := range 3 * 3 * 16 {
-		both := []int{reasons[variant/16%3], reasons[variant/16/3]}
+	type revocation struct {
+		by     string
+		reason int
+	}
+	kinds := []revocation{
+		{"serial", reasonSuperseded}, {"serial", 0}, {"serial", reasonCompromised},
+		{"crl", reasonSuperseded}, {"crl", 0}, {"crl", reasonCompromised},
+		{"name", 0}, {"name", reasonCompromised},
+	}
+	for variant := range 8 * len(kinds) * len(kinds) {
+		steps := []revocation{kinds[variant/8%len(kinds)], kinds[variant/8/len(kinds)]}
+		both := []int{steps[0].reason, steps[1].reason}
 		at, known := variant&1, variant>>1&1 // the revoked certificate; 1 if its renewal is imported first
-		if known == 1 && both[0] == 0 && both[1] == reasonCompromised {
-			continue // an ended chain no longer lists its renewals, so only --name finds their keys
-		}
-		t.Run(fmt.Sprintf("%v/%d", both, variant%16), func(t *testing.T) {
+		t.Run(fmt.Sprintf("%v/%d", steps, variant%8), func(t *testing.T) {
 			t.Parallel()
 			h, leaked, renewal := newHouse(t), chain[at], chain[at+1]
 			h.now = from.now
 			h.moveIn("web", p, exports[at+known])
-			for i, reason := range both {
-				if variant>>(2+i)&1 == 0 {
-					h.revoke("web", leaked, certs.Reasons()[reason])
-				} else {
-					h.moveIn("web", p, []pkitypes.PortableRecord{{Serial: leaked.SerialNumber.Text(16), RevokedAt: h.now, Reason: reason}})
+			for _, step := range steps {
+				switch step.by {
+				case "serial":
+					h.revoke("web", leaked, certs.Reasons()[step.reason])
+				case "crl":
+					h.moveIn("web", p, []pkitypes.PortableRecord{{Serial: leaked.SerialNumber.Text(16), RevokedAt: h.now, Reason: step.reason}})
+				case "name":
+					_, err := h.Revoker.Revoke(t.Context(), h.admin, RevokeRequest{Authority: "web", CommonName: "a", Reason: certs.Reasons()[step.reason]})
+					h.check(err)
 				}
 			}
-			h.moveIn("web", p, exports[at+1])
+			last := slices.Clone(exports[at+1])
+			if variant&4 != 0 {
+				slices.Reverse(last)
+			}
+			h.moveIn("web", p, last)
 			if both[0] == reasonSuperseded && both[1] == reasonSuperseded {
 				h.wantRevoked("web", leaked)
 			} else {
@@ -342,6 +357,27 @@ func TestStrongestReasonDecides(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestCompromiseBlocksKeysOfRevokedPredecessors(t *testing.T) {
+	t.Parallel()
+	from, h := newHouse(t), newHouse(t)
+	from.create("web")
+	first := from.issue("web", "client", "a", 0)
+	renewed, err := from.Renewals.Renew(t.Context(), from.renewal(first, from.key()))
+	from.check(err)
+	from.revoke("web", first, "superseded")
+	p, records := from.export("web")
+	serial := renewed.Chain[0].SerialNumber.Text(16)
+	done, err := from.Revoker.Revoke(t.Context(), from.admin, RevokeRequest{Authority: "web", Serial: serial, Reason: "keyCompromise"})
+	from.check(err)
+	if len(done) != 2 || done[0].Already || done[1].Reason != "superseded" || !done[1].KeyBlocked {
+		t.Errorf("revoked %+v", done)
+	}
+	h.now = from.now
+	h.moveIn("web", p, append(records, pkitypes.PortableRecord{Serial: serial, RevokedAt: h.now, Reason: reasonCompromised}))
+	from.wantError("revoked", from.records.refuseCompromised(t.Context(), first.Certificate), pkitypes.ErrKeyCompromised)
+	h.wantError("imported", h.records.refuseCompromised(t.Context(), first.Certificate), pkitypes.ErrKeyCompromised)
 }
 
 func TestCompromiseOfRecordWithoutCertificate(t *testing.T) {

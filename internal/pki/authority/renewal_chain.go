@@ -29,9 +29,17 @@ type renewalChainRecord struct {
 	revision int64
 }
 
-// end marks the chain as revoked for the given reason.
+// end marks the chain as revoked for the given reason. The renewals stay listed, so that a later
+// keyCompromise can block their keys.
 func (l *renewalChainRecord) end(reason int) {
-	l.Ended, l.Live, l.Compromised = true, nil, l.Compromised || reason == reasonCompromised
+	l.Ended, l.Compromised = true, l.Compromised || reason == reasonCompromised
+}
+
+// endWith ends the chain if r, the revocation of one of its certificates, implies that. r may be nil.
+func (l *renewalChainRecord) endWith(r *revokedRecord) {
+	if r != nil && r.Reason != reasonSuperseded {
+		l.end(r.Reason)
+	}
 }
 
 // hasEnded reports whether end(reason) would change nothing.
@@ -146,11 +154,16 @@ func (rs *records) revokeChains(ctx context.Context, n *CA, issuer string, targe
 			return nil, nil, nil, err
 		}
 		conditions = append(conditions, caspace.Unchanged(renewalChainKey(name), l.revision))
-		// If there were no renewals, a revocation row with this reason is sufficient.
-		if l.hasEnded(reason) || l.revision == 0 && !v.expired && (v.existing == nil || v.existing.Reason == reason) {
+		if l.revision == 0 { // if there were no renewals, a revocation row is sufficient
+			if v.existing == nil && !v.expired {
+				continue
+			}
+			l.endWith(v.existing)
+		}
+		if l.hasEnded(reason) {
 			continue
 		}
-		if all, err = rs.addChainCertificates(ctx, l, all); err != nil {
+		if all, err = rs.addChainCertificates(ctx, l, all, reason); err != nil {
 			return nil, nil, nil, err
 		}
 		l.end(reason)
@@ -164,8 +177,8 @@ func (rs *records) revokeChains(ctx context.Context, n *CA, issuer string, targe
 }
 
 // addChainCertificates appends the unexpired, unrevoked certificates of a renewal chain to the
-// targets.
-func (rs *records) addChainCertificates(ctx context.Context, l *renewalChainRecord, targets []revocationTarget) ([]revocationTarget, error) {
+// targets. For a compromise, it includes the revoked certificates, whose keys must be blocked too.
+func (rs *records) addChainCertificates(ctx context.Context, l *renewalChainRecord, targets []revocationTarget, reason int) ([]revocationTarget, error) {
 	for _, c := range l.certificates() { // after a rotation, some of them were issued by the CA's previous key
 		if slices.ContainsFunc(targets, func(v revocationTarget) bool { return v.serial == c.Serial }) {
 			continue
@@ -181,8 +194,8 @@ func (rs *records) addChainCertificates(ctx context.Context, l *renewalChainReco
 		if err != nil {
 			return nil, err
 		}
-		if old == nil && !rs.o.Now().After(r.NotAfter) {
-			targets = append(targets, revocationTarget{serial: c.Serial, record: *r, issuer: c.Issuer})
+		if old == nil && !rs.o.Now().After(r.NotAfter) || old != nil && reason == reasonCompromised {
+			targets = append(targets, revocationTarget{serial: c.Serial, record: *r, issuer: c.Issuer, existing: old})
 		}
 	}
 	return targets, nil

@@ -280,6 +280,7 @@ func (rv *Revoker) revokeSome(ctx context.Context, who policy.Principal, n *CA, 
 		out.Unlinked = n.hasCutoffs() && v.record.via() == viaUnrecorded && r.CommonName == "" && v.serial == targets[0].serial && reason != reasonSuperseded
 		if v.existing != nil {
 			out.At, out.Reason, out.Already = v.existing.At, certs.Reasons()[v.existing.Reason], true
+			out.KeyBlocked = reason == reasonCompromised && v.existing.Reason != reason && !keyUnknown && !v.presumed
 			done = append(done, out)
 			continue
 		}

@@ -15,10 +15,10 @@ import (
 // expiredRowsPerTxn limits the number of rows that one transaction of blockExpired writes.
 const expiredRowsPerTxn = 500
 
-// blockExpired completes the revocation of a name for the expired certificates of one issuer. After a
-// compromise, it blocks their keys. In a named CA, it ends their renewal chains, which a longer grace
-// period would otherwise revive. An old name can have thousands of them, so the caller first revokes
-// the certificates that can still be used.
+// blockExpired completes the revocation of a name for the expired and superseded certificates of one
+// issuer. After a compromise, it blocks their keys. In a named CA, it ends their renewal chains, which
+// a longer grace period or an import would otherwise continue. An old name can have thousands of
+// them, so the caller first revokes the certificates that can still be used.
 func (rv *Revoker) blockExpired(ctx context.Context, who policy.Principal, n *CA, name string, reason int) error {
 	for range 10 {
 		rows, revisions, err := rv.planExpired(ctx, n, name, reason)
@@ -57,7 +57,11 @@ func (rv *Revoker) planExpired(ctx context.Context, n *CA, name string, reason i
 	}
 	err = rv.records.eachNamed(ctx, issuer, name, "", func(serial string, r *issuedRecord) (bool, error) {
 		if !rv.o.Now().After(r.NotAfter) {
-			return true, nil
+			var old revokedRecord
+			_, err := rv.space.Load(ctx, state.RevokedKey(policy.Certificate{Issuer: issuer, Serial: serial}), true, &old)
+			if err != nil || old.Reason != reasonSuperseded || reason == reasonSuperseded {
+				return true, err
+			}
 		}
 		if reason == reasonCompromised {
 			keys, err := rv.records.compromisedKeyRows(ctx, r.DER)
