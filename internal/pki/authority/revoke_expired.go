@@ -25,7 +25,7 @@ func (rv *Revoker) blockExpired(ctx context.Context, who policy.Principal, n *CA
 		if err != nil || len(rows) == 0 {
 			return err
 		}
-		event := fmt.Sprintf("expired certificates of %q from %s, %s", name, n.Name, certs.Reasons()[reason])
+		event := fmt.Sprintf("expired or superseded certificates of %q from %s, %s", name, n.Name, certs.Reasons()[reason])
 		if err := rv.o.Core.RecordControl(who, actionRevoke, event); err != nil {
 			return err
 		}
