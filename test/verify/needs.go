@@ -43,7 +43,7 @@ var requirements = []requirement{
 	{name: "openssl", debian: "openssl"},
 	{name: "patroni", debian: "patroni"},
 	{name: "patroni-4", probe: "patroni --version | grep -v 'patroni [0-3]\\.'", advice: "Put Patroni 4.0.6 or later in PATH. Debian 13 has it."},
-	{name: "pki", debian: "strongswan-pki"},
+	{name: "pki", probe: "pki --gen --type ecdsa", debian: "libstrongswan-standard-plugins strongswan-pki"},
 	{name: "postgresql", probe: "ls /usr/lib/postgresql/*/bin/postgres", debian: "postgresql"},
 	{name: "prometheus", debian: "prometheus"},
 	{name: "python3-consul", probe: "/usr/bin/python3 -c 'import consul'", debian: "python3-consul"},
