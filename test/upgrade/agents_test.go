@@ -19,6 +19,7 @@ type pool struct {
 	*rolling
 	agents     map[string]*clustertest.Host
 	agentHosts *clustertest.Cluster // lays out agents that join by gossip and are not enrolled
+	removed    string               // an agent that keeps gossiping, but whose service the leader may withdraw
 }
 
 // TestRollingAgents upgrades three members and their agents from the last release whose gossip keys
@@ -29,7 +30,7 @@ func TestRollingAgents(t *testing.T) {
 	}
 	t.Parallel()
 	r := startRolling(t, preview3, clustertest.Server, clustertest.Listen(clustertest.Gossip))
-	p := &pool{r, map[string]*clustertest.Host{}, clustertest.New(t, clustertest.Consul, 0)}
+	p := &pool{r, map[string]*clustertest.Host{}, clustertest.New(t, clustertest.Consul, 0), ""}
 	p.agentHosts.CA = nil
 	admin := p.Members[0]
 	for _, name := range []string{"web", "db", "lost", "stolen"} {
@@ -65,6 +66,7 @@ func TestRollingAgents(t *testing.T) {
 
 	t.Log("the only older agent has been removed, and another agent is off")
 	admin.Must("access", "remove", "stolen")
+	p.removed = "stolen"
 	admin.Must("access", "add", "stolen", "--role", "agent", "--out", admin.Path("replacement"))
 	p.refused("still take part: stolen", "rotate", "gossip")
 	p.restartAgent("db", p.today)
@@ -172,6 +174,9 @@ func (p *pool) expect(agents ...string) {
 	}
 	web := p.agents["web"]
 	for _, name := range agents {
+		if name == p.removed {
+			continue
+		}
 		web.Eventually(name+" is healthy", func() error {
 			var instances []any
 			err := web.Call(clustertest.ConsulHTTP, "GET /v1/health/service/"+name+"?passing", nil, &instances)
