@@ -22,7 +22,7 @@ func TestLearner(t *testing.T) {
 	t.Parallel()
 	m := startMember(t, memberOptions{})
 	m.log.learner.Store(true)
-	m.core.Tick(time.Now())
+	m.log.tick(time.Now())
 	conn, err := grpc.NewClient(m.addr, grpc.WithTransportCredentials(insecure.NewCredentials()))
 	must(t, err)
 	defer conn.Close()

@@ -182,12 +182,19 @@ type instantLog struct {
 	leader   atomic.Bool
 	noLeader atomic.Pointer[time.Time]
 	behind   atomic.Pointer[func()] // applied during the next ReadIndex: until then this member is behind
+	ticking  sync.Mutex             // Core.Tick must not run concurrently
 }
 
 func newInstantLog(c *core.Core) *instantLog {
 	l := &instantLog{core: c, wake: make(chan struct{}, 1), done: make(chan struct{}), since: time.Now()}
 	l.leader.Store(true)
 	return l
+}
+
+func (l *instantLog) tick(now time.Time) {
+	l.ticking.Lock()
+	defer l.ticking.Unlock()
+	l.core.Tick(now)
 }
 
 // start runs the applier and the clock.
@@ -200,7 +207,7 @@ func (l *instantLog) start() {
 			case <-l.wake:
 				l.drain()
 			case now := <-tick.C:
-				l.core.Tick(now)
+				l.tick(now)
 				l.drain()
 			case <-l.done:
 				return
