@@ -91,7 +91,7 @@ func TestSoakLeaksNoResources(t *testing.T) {
 	restored := s.checkRestore()
 	t.Logf("%v with the faults %v: %d operations answered; %d acknowledged writes read back; %d trends judged; %.3f cores for members and clients",
 		took.Round(time.Second), faults, s.answered.Load(), checked, len(trends), cores)
-	verdict := "Resource usage did not grow."
+	verdict := "Resource usage stayed within its limits."
 	if len(trends) == 0 {
 		verdict = "The run was too short to judge resource usage."
 	} else if slices.ContainsFunc(trends, trend.grew) {
