@@ -192,6 +192,7 @@ func (f *abandonFlags) print(w io.Writer, a *standby.Abandoned, next string) err
 		fmt.Fprintf(w, "the abandoned cluster had several members (%s). On the other hosts, move the data directories away before a member can restart\n", cmdutil.Printable(strings.Join(a.Members, ",")))
 	}
 	fmt.Fprintln(w, "certificates that the abandoned cluster issued remain valid; enroll the hosts and Consul agents that were added there again")
+	fmt.Fprintln(w, "however, if you rotated its CA or issuers, the certificates that it issued afterwards may be refused; enroll the agents that renewed there again")
 	fmt.Fprintln(w, "ACCESS THAT WAS REMOVED ON THE ABANDONED CLUSTER WORKS AGAIN: repeat every `access remove`, revocation and key rotation on the previous cluster")
 	fmt.Fprintf(w, "to see those changes: holdfast debug audit --data-dir %s\n", shell.Quote(a.SetAside))
 	fmt.Fprintf(w, "the abandoned data is in %s\nto read writes that exist only there: holdfast standby salvage --data-dir %s --listen-client https://127.0.0.1:PORT\n", a.SetAside, shell.Quote(a.SetAside))
