@@ -262,6 +262,7 @@ func TestTracing(t *testing.T) {
 		{Tracing{Endpoint: "http://collector.example:4317"}, "plaintext to another host"},
 		{Tracing{Endpoint: "collector.example:4317"}, "expected https://HOST:PORT"},
 		{Tracing{Endpoint: "https://collector.example"}, "expected https://HOST:PORT"},
+		{Tracing{Endpoint: "https://collector.example]:4317"}, "expected https://HOST:PORT"},
 		{Tracing{Endpoint: "https://collector.example:4318/v1/traces"}, "expected https://HOST:PORT"},
 		{Tracing{Endpoint: "http://127.0.0.1:4317", SamplingRate: AllRequests + 1}, "must not exceed"},
 		{Tracing{Endpoint: "http://127.0.0.1:4317", CAFile: "ca.pem"}, "requires an https tracing.endpoint"},

@@ -71,7 +71,7 @@ func FuzzListedMember(f *testing.F) {
 
 // FuzzCollector: an accepted address of a collector can be dialed.
 func FuzzCollector(f *testing.F) {
-	for _, s := range []string{"https://collector:4317", "http://[::1]:4317/", "http://1.2.3.4:4317", "https://:1", "unix://x"} {
+	for _, s := range []string{"https://collector:4317", "http://[::1]:4317/", "http://1.2.3.4:4317", "https://:1", "https://a]:1", "unix://x"} {
 		f.Add(s)
 	}
 	f.Fuzz(func(t *testing.T, text string) {

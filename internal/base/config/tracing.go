@@ -35,6 +35,9 @@ const AllRequests = 1_000_000
 // use TLS.
 func ParseCollector(endpoint string) (address string, secured bool, err error) {
 	u, err := url.Parse(endpoint)
+	if err == nil {
+		_, _, err = net.SplitHostPort(u.Host) // url.Parse accepts a stray bracket
+	}
 	if err != nil || u.Scheme != "http" && u.Scheme != "https" || u.Port() == "" || u.Hostname() == "" || u.User != nil || u.RawQuery != "" || u.Path != "" && u.Path != "/" {
 		return "", false, errors.New("tracing.endpoint: expected https://HOST:PORT, the collector's address for OTLP over gRPC (usually port 4317)")
 	}
