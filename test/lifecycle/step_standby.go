@@ -40,9 +40,23 @@ func (w *world) switchOver(successors []*host) {
 	w.read(successors[0])
 	w.unrecorded(w.checkOneWriter)
 	w.pauseWrites()
+	w.unrecorded(w.checkBackupOfReplacedCluster)
 	w.succeed(successors, atLeast(w.acknowledged()))
 	w.followHints(w.admin(), r.text())
 	w.settleFailover()
+}
+
+// checkBackupOfReplacedCluster requires that a restore does not take the time of such a backup for
+// the time up to which it knows all revocations.
+func (w *world) checkBackupOfReplacedCluster() {
+	if w.released() {
+		return
+	}
+	file := w.newFile("replaced") + ".backup"
+	w.eventually("on %s backup create --endpoints $(url %[1]s) $W/%s", w.admin(), file)
+	w.must("wipe trial")
+	w.must("on trial restore %s %s $(identity trial) >said", file, w.codeFlags())
+	w.must("grep -q 'revocations after the last failover' said")
 }
 
 // takeOverLost crashes the cluster, fails over, and lets the crashed cluster come back.

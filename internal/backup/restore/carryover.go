@@ -20,6 +20,7 @@ import (
 // is later than those. Periods that cannot be read are added to l.Unreadable.
 func (s *Source) readLater(ctx context.Context, l *Loaded, after state.Position) error {
 	l.Carryover.reached(after)
+	l.coverage[0].from = s.cluster.Histories[0].Files[0].Time // not only since the restored full backup
 	keys := s.o.Keys
 	keys.Successors = true // `holdfast rotate backup` may have rotated the signing key since
 	manual, unusable, err := s.plan.Manual(ctx, s.store)
@@ -71,7 +72,7 @@ func (s *Source) reportUnread(l *Loaded, read []uint64, manual []backupplan.Manu
 			others[f.Header.Cluster] = true
 		case f.Header.Cluster != 0, !f.Modified.After(l.Known):
 		case blobstore.Withheld(f.Problem) && f.LooksLikeBackup():
-			l.addUnreadable(f.Modified, fmt.Errorf("%q: %w", f.Name, f.Problem))
+			l.addUnreadable(l.Known, f.Modified, fmt.Errorf("%q: %w", f.Name, f.Problem))
 		default:
 			s.o.Note(fmt.Sprintf("if %q is a later backup of this cluster, its keys and revocations are NOT carried over: %s", f.Name, backupplan.Reason(f.Problem)))
 		}
@@ -94,11 +95,10 @@ func (s *Source) reportUnread(l *Loaded, read []uint64, manual []backupplan.Manu
 	}
 }
 
-// addUnreadable records that the backups between the newest file read and until are unreadable.
-func (l *Loaded) addUnreadable(until time.Time, cause error) {
-	from := l.Known
+// addUnreadable records that the backups between from and until are unreadable.
+func (l *Loaded) addUnreadable(from, until time.Time, cause error) {
 	if from.After(until) { // another cluster has later files
-		from = slices.MinFunc([]time.Time{l.Moment(), until}, time.Time.Compare)
+		from = earliest(l.Moment(), until)
 	}
 	l.Unreadable = append(l.Unreadable, Interval{From: from, Until: until, Cause: cause})
 }
@@ -107,7 +107,7 @@ func (l *Loaded) addUnreadable(until time.Time, cause error) {
 func (s *Source) readNewest(ctx context.Context, l *Loaded, manual []backupplan.ManualFile, keys backupfile.Keys) error {
 	skip := func(f backupplan.ManualFile, cause error) {
 		if f.Header.Time.After(l.Moment()) {
-			l.addUnreadable(f.Header.Time, fmt.Errorf("%q: %w", f.Name, cause))
+			l.addUnreadable(l.Known, f.Header.Time, fmt.Errorf("%q: %w", f.Name, cause))
 		} else { // the restored cluster has outlived this relative, whose recovery code may be discarded
 			s.o.Note(fmt.Sprintf("the keys and revocations in %q are NOT carried over: %s", f.Name, backupplan.Reason(cause)))
 		}
@@ -130,7 +130,7 @@ func (s *Source) readNewest(ctx context.Context, l *Loaded, manual []backupplan.
 			return fmt.Errorf("%q: %w", f.Name, fileErr)
 		}
 		if fileErr == nil {
-			l.Known = latest(l.Known, f.Header.Time)
+			l.record(f.Header)
 			l.Carryover.reached(positionOf(f.Header))
 			break
 		}
@@ -138,8 +138,6 @@ func (s *Source) readNewest(ctx context.Context, l *Loaded, manual []backupplan.
 	}
 	return nil
 }
-
-func latest(times ...time.Time) time.Time { return slices.MaxFunc(times, time.Time.Compare) }
 
 // addState passes a later full backup to l.Carryover.
 func (l *Loaded) addState(r *backupfile.Reader) error {
@@ -159,6 +157,7 @@ type laterWalk struct {
 
 	at         uint64             // the newest entry that was read
 	until      time.Time          // of the newest file of this cluster that was read
+	begins     time.Time          // of a gap that precedes every file of this cluster that was read
 	full       []*backupplan.File // full backups that the walk has not reached yet
 	first      int                // index of this history's first interval in l.Unreadable
 	fresh      bool               // no file of this history has been read yet
@@ -167,6 +166,7 @@ type laterWalk struct {
 }
 
 func (w *laterWalk) run(ctx context.Context, h *backupplan.History) error {
+	w.begins = earliest(w.l.Known, h.Files[0].Time)
 	var logs []*backupplan.File
 	for _, f := range h.Files {
 		switch {
@@ -222,7 +222,8 @@ func (w *laterWalk) add(in increment) error {
 
 func (w *laterWalk) reached(i backupfile.Info) {
 	w.at, w.fresh, w.cause = max(w.at, i.Index), false, nil
-	w.until, w.l.Known = latest(w.until, i.Time), latest(w.l.Known, i.Time)
+	w.until = latest(w.until, i.Time)
+	w.l.record(i)
 	if i.Index == w.at {
 		w.l.Carryover.reached(positionOf(i))
 	}
@@ -294,8 +295,8 @@ func mainCause(first, next error) error {
 	return first
 }
 
-// skipped records that the entries between the newest file read and until are missing.
+// skipped records that the entries between this cluster's newest file read and until are missing.
 func (w *laterWalk) skipped(until time.Time) {
-	w.l.addUnreadable(until, w.cause)
+	w.l.addUnreadable(cmp.Or(w.until, w.begins), until, w.cause)
 	w.incomplete = true
 }

@@ -26,6 +26,9 @@ type Loaded struct {
 	Revision int64     // etcd revision
 	Time     time.Time // time of the newest entry
 	Known    time.Time // time of the newest file read, including files after the restore point
+	// RevocationsUntil is the time after which revocations and keys may be missing. It is zero if
+	// the cluster has failed over and no successor was read. Only Load sets it.
+	RevocationsUntil time.Time
 	// Carryover is the forward-only state collected from the files after the restore point. Unreadable
 	// lists the periods for which those files could not be read.
 	Carryover  *Carryover
@@ -43,6 +46,7 @@ type Loaded struct {
 	Skipped []error
 
 	keys     *seal.Boxes // built from Secrets.Cluster by the first call to Keys
+	coverage []coverage  // the restored cluster first
 	lastCode string      // ID of the recovery code that was last added to Decrypt
 }
 
@@ -159,6 +163,7 @@ func (s *Source) Load(ctx context.Context, e *storage.Engine) (*Loaded, error) {
 	if err = errors.Join(err, l.Carryover.finish(), m.Close()); err != nil {
 		return nil, err
 	}
+	l.RevocationsUntil = revocationsUntil(l.coverage)
 	return l, nil
 }
 
@@ -215,7 +220,8 @@ func (s *Source) loadBase(ctx context.Context, read func(io.Reader) (state.Snaps
 		if err == nil && (info.Cluster != r.Info.Cluster || info.Index != r.Info.Index) {
 			err = backupfile.ErrCorrupt.WithHint("the header does not match the content")
 		}
-		l = &Loaded{Info: r.Info, Secrets: r.Secrets, Revision: r.Info.Revision, Known: r.Info.Time, Decrypt: r.Decrypt, Files: 1}
+		l = &Loaded{Info: r.Info, Secrets: r.Secrets, Revision: r.Info.Revision, Decrypt: r.Decrypt, Files: 1}
+		l.record(r.Info)
 		if code := s.o.Keys.Code; code != nil {
 			l.Codes = append([]seal.Secret{*code}, s.o.Keys.MoreCodes...)
 		}

@@ -57,9 +57,7 @@ func (p *player) playFile(in increment) error {
 	}
 	p.at = positionOf(in.info)
 	p.l.Files++
-	if in.info.Time.After(p.l.Known) {
-		p.l.Known = in.info.Time
-	}
+	p.l.record(in.info)
 	switch revision := in.info.Revision; {
 	case p.m != nil:
 		p.l.Revision = p.revision()

@@ -84,7 +84,7 @@ type unreadableInterval struct {
 func newRestoreReport(c *config.Config, r *rebuild.Restored) restoreReport {
 	out := restoreReport{
 		Cluster: admintypes.HexID(r.Cluster), FormerCluster: admintypes.HexID(r.Info.Cluster), Time: r.Moment().UTC(), Revision: r.Revision, DataDir: c.DataDir,
-		Carried: r.Carried, FromCRLs: r.FromCRLs, KnownUntil: r.Known.UTC(), Unreadable: []unreadableInterval{},
+		Carried: r.Carried, FromCRLs: r.FromCRLs, KnownUntil: r.RevocationsUntil.UTC(), Unreadable: []unreadableInterval{},
 		RootKey: r.RootKey, Expired: r.Expired, Drill: r.Drill, WasReadOnly: r.WasReadOnly, Standbys: append([]string{}, r.Standbys...), Schedule: r.ScheduleCommand,
 	}
 	for _, i := range r.Unreadable {
@@ -250,7 +250,7 @@ func printUnreadable(w io.Writer, c *config.Config, r *rebuild.Restored) {
 // over.
 func printUnknownPeriods(w io.Writer, c *config.Config, r *rebuild.Restored) {
 	printUnreadable(w, c, r)
-	switch known := timeOr(r.Known, "that moment"); c.Mode {
+	switch known := timeOr(r.RevocationsUntil, "the last failover"); c.Mode {
 	case config.ModeServer:
 		fmt.Fprintf(w, "\nrevocations after %s are not in the backups that were read, so revoke those credentials again\n", known)
 		fmt.Fprintln(w, "keys created after that time are also missing")

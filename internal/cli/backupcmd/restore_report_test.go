@@ -25,7 +25,7 @@ func TestRestoreReport(t *testing.T) {
 	t.Parallel()
 	at := func(minute int) time.Time { return time.Date(2030, 1, 1, 0, minute, 0, 0, time.UTC) }
 	r := &rebuild.Restored{
-		Loaded: &restore.Loaded{Time: at(1), Revision: 7, Known: at(9), Unreadable: []restore.Interval{
+		Loaded: &restore.Loaded{Time: at(1), Revision: 7, RevocationsUntil: at(9), Unreadable: []restore.Interval{
 			{From: at(2), Until: at(3), Covered: true}, {From: at(4), Until: at(5), Cause: errors.New("wrong code")},
 		}},
 		Carried: &restore.Carried{
@@ -79,11 +79,15 @@ func TestRestoreReport(t *testing.T) {
 
 func TestEveryModeReportsWhereTheBackupsEnd(t *testing.T) {
 	t.Parallel()
-	r := &rebuild.Restored{Loaded: &restore.Loaded{Known: time.Date(2030, 1, 1, 0, 0, 0, 0, time.UTC)}}
+	r := &rebuild.Restored{Loaded: &restore.Loaded{RevocationsUntil: time.Date(2030, 1, 1, 0, 0, 0, 0, time.UTC)}}
 	for _, mode := range []config.Mode{config.ModeServer, config.ModeEtcd, config.ModeConsul} {
 		var out strings.Builder
 		if printUnknownPeriods(&out, &config.Config{Mode: mode}, r); !strings.Contains(out.String(), "after 2030-01-01T00:00:00Z") {
 			t.Errorf("mode %v: got %q, want the end of the backups", mode, out.String())
+		}
+		replaced := &rebuild.Restored{Loaded: &restore.Loaded{Known: r.RevocationsUntil}}
+		if printUnknownPeriods(&out, &config.Config{Mode: mode}, replaced); !strings.Contains(out.String(), "after the last failover") {
+			t.Errorf("mode %v without a successor: got %q, want the failover", mode, out.String())
 		}
 	}
 }

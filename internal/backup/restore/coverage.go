@@ -1,0 +1,45 @@
+package restore
+
+import (
+	"slices"
+	"time"
+
+	"holdfast.dev/holdfast/internal/backup/backupfile"
+)
+
+// coverage is the period that the backups of one cluster cover.
+type coverage struct {
+	cluster     uint64
+	from, until time.Time
+	replaced    bool // the newest file was written after a failover to another cluster
+}
+
+// record extends the coverage of a cluster to a file that was read. The files of a cluster must be
+// recorded consecutively.
+func (l *Loaded) record(i backupfile.Info) {
+	l.Known = latest(l.Known, i.Time)
+	if n := len(l.coverage); n == 0 || l.coverage[n-1].cluster != i.Cluster {
+		l.coverage = append(l.coverage, coverage{cluster: i.Cluster, from: i.Time})
+	}
+	if c := &l.coverage[len(l.coverage)-1]; !i.Time.Before(c.until) {
+		c.until, c.replaced = i.Time, i.Replaced
+	}
+}
+
+// revocationsUntil returns the value of Loaded.RevocationsUntil. A replaced cluster keeps writing
+// backups, but admins revoke access on its successor. If writable clusters ran at the same time,
+// any of them may have been in use, so the earliest end applies.
+func revocationsUntil(clusters []coverage) (until time.Time) {
+	writable := slices.DeleteFunc(slices.Clone(clusters), func(c coverage) bool { return c.replaced })
+	for _, c := range writable {
+		continued := slices.ContainsFunc(writable, func(next coverage) bool { return next.from.After(c.until) })
+		if !continued && (until.IsZero() || c.until.Before(until)) {
+			until = c.until
+		}
+	}
+	return until
+}
+
+func latest(times ...time.Time) time.Time { return slices.MaxFunc(times, time.Time.Compare) }
+
+func earliest(times ...time.Time) time.Time { return slices.MinFunc(times, time.Time.Compare) }
