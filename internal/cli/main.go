@@ -10,8 +10,6 @@ import (
 	"strings"
 	"syscall"
 
-	"go.etcd.io/etcd/etcdctl/v3/ctlv3"
-
 	"holdfast.dev/holdfast/internal/cli/clustercmd"
 	"holdfast.dev/holdfast/internal/cli/cmdutil"
 	"holdfast.dev/holdfast/internal/cli/consulcmd"
@@ -37,9 +35,7 @@ func Main(builtFrom string) int {
 	}
 	switch strings.TrimSuffix(filepath.Base(os.Args[0]), ".exe") {
 	case "etcdctl":
-		cmdutil.KeepFromChildren(os.Getenv("ETCDCTL_CERT"), os.Getenv("ETCDCTL_KEY"))
-		ctlv3.MustStart() // exits the process if it fails
-		return 0
+		return clustercmd.RunEtcdctl()
 	case "etcd":
 		setPrivateUmask()
 		return clustercmd.RunEtcd(os.Args[1:], revision)
