@@ -40,7 +40,7 @@ type issuedRecord struct {
 	DER          []byte         `json:"der,omitempty"`
 }
 
-var errNoRecord = pkitypes.ErrNoSuchCertificate.WithHint("the certificate has no record, because the cluster was restored from a backup that predates the certificate; ask an admin for a new certificate")
+var errNoRecord = pkitypes.ErrNoSuchCertificate.WithHint("the certificate has no record, for example because the cluster was restored from a backup or a failover was abandoned; ask an admin for a new certificate")
 
 // issued reads the record of a certificate.
 func (rs *records) issued(ctx context.Context, c policy.Certificate, serializable bool) (r *issuedRecord, err error) {

@@ -20,7 +20,7 @@ import (
 // the whole chain.
 type renewalChainRecord struct {
 	Ended bool              `json:"ended,omitempty"` // no certificate in the chain can be renewed
-	Live  []liveCertificate `json:"live,omitempty"`  // renewals that were valid when the row was last written
+	Live  []liveCertificate `json:"live,omitempty"`  // renewals, even if revoked; a renewal removes expired entries
 	// Compromised is true if the chain was revoked with the reason keyCompromise. An import then blocks
 	// the keys of renewals that another cluster has issued.
 	Compromised bool `json:"compromised,omitempty"`
