@@ -54,7 +54,7 @@ func (s *Source) readLater(ctx context.Context, l *Loaded, after state.Position)
 			until = w.until
 		}
 		later := slices.DeleteFunc(slices.Clone(manual), func(f backupplan.ManualFile) bool { return f.Header.Cluster != id || !f.Header.Time.After(until) })
-		if err := s.readNewest(ctx, l, later, keys); err != nil {
+		if err := s.readNewest(ctx, l, later, keys, cmp.Or(until, l.Known)); err != nil {
 			return err
 		}
 	}
@@ -103,11 +103,12 @@ func (l *Loaded) addUnreadable(from, until time.Time, cause error) {
 	l.Unreadable = append(l.Unreadable, Interval{From: from, Until: until, Cause: cause})
 }
 
-// readNewest reads the last of the manual backups that is readable.
-func (s *Source) readNewest(ctx context.Context, l *Loaded, manual []backupplan.ManualFile, keys backupfile.Keys) error {
+// readNewest reads the last of the manual backups that is readable. Their cluster's other backups
+// end at from.
+func (s *Source) readNewest(ctx context.Context, l *Loaded, manual []backupplan.ManualFile, keys backupfile.Keys, from time.Time) error {
 	skip := func(f backupplan.ManualFile, cause error) {
 		if f.Header.Time.After(l.Moment()) {
-			l.addUnreadable(l.Known, f.Header.Time, fmt.Errorf("%q: %w", f.Name, cause))
+			l.addUnreadable(from, f.Header.Time, fmt.Errorf("%q: %w", f.Name, cause))
 		} else { // the restored cluster has outlived this relative, whose recovery code may be discarded
 			s.o.Note(fmt.Sprintf("the keys and revocations in %q are NOT carried over: %s", f.Name, backupplan.Reason(cause)))
 		}

@@ -11,7 +11,8 @@ import (
 type coverage struct {
 	cluster     uint64
 	from, until time.Time
-	replaced    bool // the newest file was written after a failover to another cluster
+	revision    int64 // of the first file that was read
+	replaced    bool  // the newest file was written after a failover to another cluster
 }
 
 // record extends the coverage of a cluster to a file that was read. The files of a cluster must be
@@ -19,7 +20,7 @@ type coverage struct {
 func (l *Loaded) record(i backupfile.Info) {
 	l.Known = latest(l.Known, i.Time)
 	if n := len(l.coverage); n == 0 || l.coverage[n-1].cluster != i.Cluster {
-		l.coverage = append(l.coverage, coverage{cluster: i.Cluster, from: i.Time})
+		l.coverage = append(l.coverage, coverage{cluster: i.Cluster, from: i.Time, revision: i.Revision})
 	}
 	if c := &l.coverage[len(l.coverage)-1]; !i.Time.Before(c.until) {
 		c.until, c.replaced = i.Time, i.Replaced
@@ -30,10 +31,16 @@ func (l *Loaded) record(i backupfile.Info) {
 // backups, but admins revoke access on its successor. If writable clusters ran at the same time,
 // any of them may have been in use, so the earliest end applies.
 func revocationsUntil(clusters []coverage) (until time.Time) {
-	writable := slices.DeleteFunc(slices.Clone(clusters), func(c coverage) bool { return c.replaced })
-	for _, c := range writable {
-		continued := slices.ContainsFunc(writable, func(next coverage) bool { return next.from.After(c.until) })
-		if !continued && (until.IsZero() || c.until.Before(until)) {
+	for _, c := range clusters {
+		// Retention can make a predecessor appear to begin later, but its revisions are lower.
+		continues := func(next coverage) bool {
+			return !next.replaced && next.revision >= c.revision && (c.replaced || next.from.After(c.until))
+		}
+		switch {
+		case slices.ContainsFunc(clusters, continues):
+		case c.replaced:
+			return time.Time{}
+		case until.IsZero() || c.until.Before(until):
 			until = c.until
 		}
 	}

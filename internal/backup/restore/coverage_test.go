@@ -100,3 +100,31 @@ func TestPreviousClusterDoesNotShortenGapOfSuccessor(t *testing.T) {
 		t.Errorf("got the unreadable intervals %+v, want one that contains %v", u, lost.time)
 	}
 }
+
+func TestPreviousClusterDoesNotShortenGapBeforeManualBackup(t *testing.T) {
+	t.Parallel()
+	s := newScheduled(t)
+	s.write("a")
+	next := s.successor()
+	next.write("b")
+	end := next.now()
+	s.replace()
+	flipBit(t, next.manual("c").file)
+	if u := s.restores(Options{Cluster: s.cluster}, "a").Unreadable; len(u) != 1 || u[0].From.After(end) {
+		t.Errorf("got the unreadable intervals %+v, want one from %v", u, end)
+	}
+}
+
+// After a failover with --lost, the previous cluster can return and stay writable.
+func TestPredecessorDoesNotContinueItsSuccessor(t *testing.T) {
+	t.Parallel()
+	successor := coverage{from: time.Unix(1, 0), until: time.Unix(2, 0), revision: 1 << 40}
+	previous := coverage{from: time.Unix(3, 0), until: time.Unix(4, 0), revision: 20}
+	if got := revocationsUntil([]coverage{successor, previous}); !got.Equal(successor.until) {
+		t.Errorf("revocations are known until %v, want %v", got, successor.until)
+	}
+	successor.replaced = true
+	if got := revocationsUntil([]coverage{previous, successor}); !got.IsZero() {
+		t.Errorf("after a second failover, revocations are known until %v, want no time", got)
+	}
+}
