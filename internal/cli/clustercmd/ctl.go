@@ -211,7 +211,7 @@ func withoutTarget(env []string, warnings io.Writer) []string {
 // commandWords returns the arguments of an etcdctl command line that are neither global flags nor
 // their values. The command's name comes first.
 func commandWords(args []string) (words []string) {
-	switches := []string{"--debug", "--hex", "--insecure-transport", "--insecure-discovery", "--insecure-skip-tls-verify", "--help", "-h"}
+	switches := []string{"--cluster", "--debug", "--hex", "--insecure-transport", "--insecure-discovery", "--insecure-skip-tls-verify", "--help", "-h"}
 	for i := 0; i < len(args) && args[i] != "--"; i++ {
 		switch a := args[i]; {
 		case !strings.HasPrefix(a, "-"):

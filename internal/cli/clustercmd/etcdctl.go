@@ -3,6 +3,8 @@ package clustercmd
 import (
 	"fmt"
 	"os"
+	"slices"
+	"strings"
 
 	"github.com/spf13/cobra"
 	"go.etcd.io/etcd/etcdctl/v3/ctlv3"
@@ -20,7 +22,10 @@ func RunEtcdctl() int {
 	ctlv3.MustStart() // exits the process if it fails
 	args := os.Args[1:]
 	words := commandWords(args)
-	if ran || len(words) < 2 || words[1] == "help" || !needsServer(args) || hasFlag(args, "help") {
+	asksForHelp := func(a string) bool {
+		return a == "help" || strings.HasPrefix(a, "-h") || strings.HasPrefix(a, "--help")
+	}
+	if ran || len(words) < 2 || slices.ContainsFunc(args, asksForHelp) {
 		return 0
 	}
 	err := fmt.Errorf("unknown command %q for %q", words[1], "etcdctl "+words[0])
