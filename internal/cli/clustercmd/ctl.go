@@ -1,6 +1,7 @@
 package clustercmd
 
 import (
+	"cmp"
 	"context"
 	"crypto/x509"
 	"errors"
@@ -87,10 +88,7 @@ down.`,
 // etcdctlArgs replaces --client-cert and --client-key with etcdctl's names for these flags.
 func etcdctlArgs(args []string) []string {
 	args = slices.Clone(args)
-	for i, arg := range args {
-		if arg == "--" {
-			break
-		}
+	for i, arg := range beforeDashes(args) {
 		if name, _, _ := strings.Cut(arg, "="); name == "--client-cert" || name == "--client-key" {
 			args[i] = "--" + strings.TrimPrefix(arg, "--client-")
 		}
@@ -98,12 +96,27 @@ func etcdctlArgs(args []string) []string {
 	return args
 }
 
+// beforeDashes returns the arguments that precede any "--". Only they can be flags or commands.
+func beforeDashes(args []string) []string {
+	if end := slices.Index(args, "--"); end >= 0 {
+		return args[:end]
+	}
+	return args
+}
+
+// hasHelpFlag reports whether args turn on etcdctl's help flag.
+func hasHelpFlag(args []string) (help bool) {
+	for _, arg := range beforeDashes(args) {
+		if name, value, _ := strings.Cut(arg, "="); name == "--help" || name == "-h" {
+			help, _ = strconv.ParseBool(cmp.Or(value, "true"))
+		}
+	}
+	return help
+}
+
 // hasFlag reports whether args contain the named flag before any "--".
 func hasFlag(args []string, name string) bool {
-	if end := slices.Index(args, "--"); end >= 0 {
-		args = args[:end]
-	}
-	_, ok := etcdctlSetting(name, args, nil)
+	_, ok := etcdctlSetting(name, beforeDashes(args), nil)
 	return ok
 }
 
@@ -233,9 +246,7 @@ func isCommand(args []string, name ...string) bool {
 
 // usesSRV reports whether etcdctl will look up its endpoints in DNS.
 func usesSRV(args, env []string) bool {
-	if end := slices.Index(args, "--"); end >= 0 {
-		args = args[:end]
-	}
+	args = beforeDashes(args)
 	domain, _ := etcdctlSetting("discovery-srv", args, env)
 	return domain != "" || slices.ContainsFunc(args, func(a string) bool { return strings.HasPrefix(a, "-d") })
 }
@@ -372,6 +383,5 @@ const probeTimeout = 2 * time.Second
 // needsServer reports whether an etcdctl command line connects to a server at all.
 func needsServer(args []string) bool {
 	words := commandWords(args)
-	return len(words) > 0 && !slices.Contains([]string{"help", "version", "completion", "options"}, words[0]) &&
-		!slices.Contains(args, "--help") && !slices.Contains(args, "-h")
+	return len(words) > 0 && !slices.Contains([]string{"help", "version", "completion", "options"}, words[0]) && !hasHelpFlag(args)
 }

@@ -1,10 +1,9 @@
 package clustercmd
 
 import (
+	"errors"
 	"fmt"
 	"os"
-	"slices"
-	"strings"
 
 	"github.com/spf13/cobra"
 	"go.etcd.io/etcd/etcdctl/v3/ctlv3"
@@ -21,17 +20,28 @@ func RunEtcdctl() int {
 	cobra.OnInitialize(func() { ran = true })
 	ctlv3.MustStart() // exits the process if it fails
 	args := os.Args[1:]
-	words := commandWords(args)
-	asksForHelp := func(a string) bool {
-		return a == "help" || strings.HasPrefix(a, "-h") || strings.HasPrefix(a, "--help")
-	}
-	if ran || len(words) < 2 || slices.ContainsFunc(args, asksForHelp) {
+	if ran || hasHelpFlag(args) {
 		return 0
 	}
-	err := fmt.Errorf("unknown command %q for %q", words[1], "etcdctl "+words[0])
-	if isCommand(args, "snapshot", "status") || isCommand(args, "snapshot", "restore") {
-		err = cmdutil.WithHint(err, "run the command with etcdutl instead of etcdctl")
+	if err := ignoredArguments(args); err != nil {
+		cmdutil.PrintError(os.Stderr, err)
+		return 1
 	}
-	cmdutil.PrintError(os.Stderr, err)
-	return 1
+	return 0
+}
+
+// ignoredArguments explains why etcdctl has run no command. It returns nil if args only ask for a
+// list of commands.
+func ignoredArguments(args []string) error {
+	switch words := commandWords(args); {
+	case len(words) > 1 && words[1] != "help":
+		err := fmt.Errorf("unknown command %q for %q", words[1], "etcdctl "+words[0])
+		if isCommand(args, "snapshot", "status") || isCommand(args, "snapshot", "restore") {
+			return cmdutil.WithHint(err, "run the command with etcdutl instead of etcdctl")
+		}
+		return err
+	case len(args) > len(beforeDashes(args))+1:
+		return cmdutil.WithHint(errors.New("no command was run"), `put the command's name before "--"`)
+	}
+	return nil
 }
