@@ -119,8 +119,7 @@ func (p *Plan) Related(c *Cluster) []*Cluster {
 	}
 	signers, founder := c.signers(), c.NewestHeader().Founder
 	return slices.DeleteFunc(slices.Clone(p.Clusters), func(other *Cluster) bool {
-		theirs := other.signers()
-		return other == c || !signers.inherit(theirs) && !theirs.inherit(signers) && !shares(c.Deployments(), other.Deployments()) &&
+		return other == c || !signers.related(other.signers()) && !shares(c.Deployments(), other.Deployments()) &&
 			(founder == 0 || founder != other.NewestHeader().Founder)
 	})
 }

@@ -64,6 +64,26 @@ func (p *Plan) ManualSuccessors(c *Cluster, files []ManualFile) (ids []uint64) {
 	return ids
 }
 
+// AheadOf returns the IDs of the relatives of c that have higher revisions and were not abandoned.
+// Unlike times and the order of signing keys, revisions still identify a possible successor after
+// retention has removed the files from which it was created.
+func (p *Plan) AheadOf(c *Cluster, manual []ManualFile) (ids []uint64) {
+	signers, revision := c.signers(), c.firstRevision()
+	for _, other := range p.Clusters {
+		if other.firstRevision() > revision && signers.related(other.signers()) && p.AbandonedBy(other) == nil {
+			ids = append(ids, other.ID)
+		}
+	}
+	for _, f := range manual {
+		i := &f.Header
+		if i.Cluster != c.ID && !slices.Contains(ids, i.Cluster) && i.Revision > revision &&
+			signers.related(signingKeys{i}) && p.abandonedAfter(i.Cluster, i.Time) == nil {
+			ids = append(ids, i.Cluster)
+		}
+	}
+	return ids
+}
+
 // descendants returns the clusters that were created from c and were not abandoned, oldest first.
 func (p *Plan) descendants(c *Cluster) []*Cluster {
 	// A predecessor can also appear to begin later after retention has removed its oldest files.

@@ -146,3 +146,32 @@ func TestAbandonedClusterIsNoManualSuccessor(t *testing.T) {
 		t.Errorf("got the successors %v, want only cluster 4", got)
 	}
 }
+
+func TestOnlyPossibleSuccessorsAreAhead(t *testing.T) {
+	t.Parallel()
+	own := backupfile.Info{Cluster: 1, Revision: 5, Abandoned: []string{"0000000000000003"}}
+	for name, c := range map[string]struct {
+		other backupfile.Info
+		ahead bool
+	}{
+		"successor":                       {backupfile.Info{Cluster: 2, Revision: 9}, true},
+		"predecessor":                     {backupfile.Info{Cluster: 2, Revision: 4}, false},
+		"predecessor of planned failover": {backupfile.Info{Cluster: 2, Revision: 5}, false},
+		"abandoned":                       {backupfile.Info{Cluster: 3, Revision: 9}, false},
+		"unrelated":                       {backupfile.Info{Cluster: 2, Revision: 9, Signer: []byte("other")}, false},
+	} {
+		var list []blobstore.Object
+		for i, cluster := range []uint64{c.other.Cluster, 1} {
+			n := backupfile.Name{Kind: backupfile.KindState, Cluster: cluster, Index: 1, Time: at(i), History: 1}
+			list = append(list, blobstore.Object{Name: n.String(), Bytes: 1})
+		}
+		both, alone := New(list), New(list[1:])
+		both.Cluster(c.other.Cluster).Newest().Last().Header = &c.other
+		both.Cluster(1).Newest().Last().Header, alone.Cluster(1).Newest().Last().Header = &own, &own
+		scheduled := both.AheadOf(both.Cluster(1), nil) != nil
+		manual := alone.AheadOf(alone.Cluster(1), []ManualFile{{Header: c.other}}) != nil
+		if scheduled != c.ahead || manual != c.ahead {
+			t.Errorf("%s: ahead with a scheduled backup %v, with a manual backup %v; want %v", name, scheduled, manual, c.ahead)
+		}
+	}
+}

@@ -150,11 +150,16 @@ func (p *Plan) After(c *Cluster, h *History) []*History {
 	return later
 }
 
-// mayHaveReplaced reports whether earlier may have failed over to c. It ignores when the clusters
-// begin, because a replaced cluster keeps its schedule, and retention moves its beginning forward.
+// mayHaveReplaced reports whether earlier may have failed over to c. It ignores which cluster
+// begins first, because earlier keeps its schedule, and retention moves its beginning forward.
+//
+// If earlier has stayed writable, c counts only while their backups overlap. Otherwise, the last
+// changes of a test cluster would override those of earlier in every future restore.
 func (c *Cluster) mayHaveReplaced(earlier *Cluster) bool {
-	return earlier.NewestHeader().Replaced && !c.NewestHeader().Replaced &&
-		c.firstRevision() >= earlier.firstRevision() && c.signers().inherit(earlier.signers())
+	ahead := c.firstRevision() - earlier.firstRevision()
+	replaced := ahead >= 0 && earlier.NewestHeader().Replaced && !c.NewestHeader().Replaced
+	concurrent := ahead > 0 && c.lastSeen.After(earlier.begins())
+	return (replaced || concurrent) && c.signers().inherit(earlier.signers())
 }
 
 // laterRelatives returns the clusters that begin after c and have inherited its signing key,
@@ -204,6 +209,11 @@ type signingKeys []*backupfile.Info
 // inherit reports whether one of the keys is among the earlier keys, or has replaced one of them.
 func (keys signingKeys) inherit(earlier signingKeys) bool {
 	return slices.ContainsFunc(keys, func(i *backupfile.Info) bool { return slices.ContainsFunc(earlier, i.InheritsSigner) })
+}
+
+// related reports whether either list inherits from the other.
+func (keys signingKeys) related(other signingKeys) bool {
+	return keys.inherit(other) || other.inherit(keys)
 }
 
 func (c *Cluster) signers() (keys signingKeys) {

@@ -37,13 +37,11 @@ func (s *Source) readLater(ctx context.Context, l *Loaded, after state.Position)
 	}
 	clusters = append(slices.Compact(clusters), s.plan.ManualSuccessors(s.cluster, manual)...)
 	for _, id := range clusters {
-		until := l.Known // of this cluster's files, because clusters can run at the same time
 		if id != s.cluster.ID {
-			until = time.Time{}
 			s.o.Note(fmt.Sprintf("also reading the backups of cluster %016x, which was created from this cluster or from its predecessor, to carry over later keys and revocations", id))
 		}
 		for ; len(histories) > 0 && histories[0].Last().Cluster == id; histories = histories[1:] {
-			w := laterWalk{s: s, l: l, keys: keys, at: after.Index, until: until, first: len(l.Unreadable)}
+			w := laterWalk{s: s, l: l, keys: keys, cluster: id, at: after.Index, first: len(l.Unreadable)}
 			if histories[0] != s.history {
 				l.Carryover.nextHistory()
 				w.at, w.fresh = 0, true
@@ -51,8 +49,8 @@ func (s *Source) readLater(ctx context.Context, l *Loaded, after state.Position)
 			if err := w.run(ctx, histories[0]); err != nil {
 				return err
 			}
-			until = w.until
 		}
+		until := l.coveredUntil(id) // not l.Known, because clusters can run at the same time
 		later := slices.DeleteFunc(slices.Clone(manual), func(f backupplan.ManualFile) bool { return f.Header.Cluster != id || !f.Header.Time.After(until) })
 		if err := s.readNewest(ctx, l, later, keys, cmp.Or(until, l.Known)); err != nil {
 			return err
@@ -63,7 +61,8 @@ func (s *Source) readLater(ctx context.Context, l *Loaded, after state.Position)
 }
 
 // reportUnread names the later files that belong to none of the given clusters. Their headers can
-// be unreadable or too many key rotations ahead, so these files may contain revocations too.
+// be unreadable or too many key rotations ahead, so these files may contain revocations too. It
+// also names the possible successors that the restored cluster has outlived.
 func (s *Source) reportUnread(l *Loaded, read []uint64, manual []backupplan.ManualFile) {
 	others := map[uint64]bool{}
 	for _, f := range manual {
@@ -92,6 +91,12 @@ func (s *Source) reportUnread(l *Loaded, read []uint64, manual []backupplan.Manu
 	if len(others) > 0 {
 		s.o.Note(fmt.Sprintf("the later backups of the clusters %016x were not read, because their headers do not show that they continue this cluster. "+
 			"If they do, repeat their revocations", slices.Sorted(maps.Keys(others))))
+	}
+	for _, id := range s.plan.AheadOf(s.cluster, manual) {
+		if !others[id] && !slices.Contains(read, id) {
+			s.o.Note(fmt.Sprintf("the keys and revocations of cluster %016x are NOT carried over, because it diverged before the oldest backup of this cluster. "+
+				"If clients have used it, repeat its revocations", id))
+		}
 	}
 }
 
@@ -152,12 +157,12 @@ func (l *Loaded) addState(r *backupfile.Reader) error {
 // laterWalk reads the files of one history after the restore point. Incremental backups are
 // preferred. A full backup is read only if some log entries are unreadable.
 type laterWalk struct {
-	s    *Source
-	l    *Loaded
-	keys backupfile.Keys
+	s       *Source
+	l       *Loaded
+	keys    backupfile.Keys
+	cluster uint64
 
 	at         uint64             // the newest entry that was read
-	until      time.Time          // of the newest file of this cluster that was read
 	begins     time.Time          // of a gap that precedes every file of this cluster that was read
 	full       []*backupplan.File // full backups that the walk has not reached yet
 	first      int                // index of this history's first interval in l.Unreadable
@@ -223,7 +228,6 @@ func (w *laterWalk) add(in increment) error {
 
 func (w *laterWalk) reached(i backupfile.Info) {
 	w.at, w.fresh, w.cause = max(w.at, i.Index), false, nil
-	w.until = latest(w.until, i.Time)
 	w.l.record(i)
 	if i.Index == w.at {
 		w.l.Carryover.reached(positionOf(i))
@@ -298,6 +302,6 @@ func mainCause(first, next error) error {
 
 // skipped records that the entries between this cluster's newest file read and until are missing.
 func (w *laterWalk) skipped(until time.Time) {
-	w.l.addUnreadable(cmp.Or(w.until, w.begins), until, w.cause)
+	w.l.addUnreadable(cmp.Or(w.l.coveredUntil(w.cluster), w.begins), until, w.cause)
 	w.incomplete = true
 }

@@ -42,9 +42,10 @@ func TestLaterFilesMayHaveRotatedSigner(t *testing.T) {
 // The entry may have been a revocation, so the operator must learn that it was skipped.
 func TestUndecodableLaterEntryIsReported(t *testing.T) {
 	t.Parallel()
-	l := &Loaded{Known: time.Unix(100, 0)}
+	l := &Loaded{}
+	l.record(backupfile.Info{Time: time.Unix(100, 0)})
 	l.Carryover = newCarryover(memoryEngine(t), l)
-	w := laterWalk{l: l, until: l.Known}
+	w := laterWalk{l: l}
 	info := backupfile.Info{Index: 1, Time: time.Unix(200, 0)}
 	check(t, w.add(increment{info: info, entries: []backupfile.Entry{{Index: 1, Term: 1, Data: []byte("not a batch")}}}))
 	if u := l.Unreadable; len(u) != 1 || u[0].From.Unix() != 100 || u[0].Until.Unix() != 200 {

@@ -27,6 +27,15 @@ func (l *Loaded) record(i backupfile.Info) {
 	}
 }
 
+// coveredUntil returns the time of the newest file that was read from the cluster that is being
+// read, or zero if there is no such file yet.
+func (l *Loaded) coveredUntil(cluster uint64) time.Time {
+	if c := l.coverage[len(l.coverage)-1]; c.cluster == cluster {
+		return c.until
+	}
+	return time.Time{}
+}
+
 // revocationsUntil returns the value of Loaded.RevocationsUntil. A replaced cluster keeps writing
 // backups, but admins revoke access on its successor. If writable clusters ran at the same time,
 // any of them may have been in use, so the earliest end applies.

@@ -12,6 +12,8 @@ import (
 	"holdfast.dev/holdfast/internal/backup"
 	"holdfast.dev/holdfast/internal/backup/backupfile"
 	"holdfast.dev/holdfast/internal/security/seal"
+	"holdfast.dev/holdfast/internal/store/mvcc"
+	"holdfast.dev/holdfast/internal/store/state"
 )
 
 // successor returns a cluster that continues s, and has written no backup yet.
@@ -150,5 +152,58 @@ func TestOutlivedRelativeDoesNotNeedPreviousCode(t *testing.T) {
 	l := s.restores(Options{Keys: backupfile.Keys{Code: &s.codes[1]}, Note: func(text string) { notes += text }}, "a b")
 	if len(l.Unreadable) > 0 || !strings.Contains(notes, `"test"`) {
 		t.Errorf("got the unreadable intervals %+v and the notes %q, want only a note", l.Unreadable, notes)
+	}
+}
+
+// After `standby promote --lost`, the previous cluster can return and stay writable until retention
+// has removed all of its files from before the failover.
+func TestSuccessorIsReadOrNamedAfterRetention(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct{ manual, running, rotated, read bool }{
+		"running":                      {running: true, read: true},
+		"exited":                       {},
+		"recent manual backup":         {manual: true, running: true, read: true},
+		"old manual backup":            {manual: true},
+		"previous cluster has rotated": {running: true, rotated: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			s := newScheduled(t)
+			s.write("a")
+			next := s.successor()
+			for range 10 { // the failover raises the revision
+				_, err := next.core.Put(t.Context(), testSystem(), &state.Put{Space: mvcc.SpaceEtcd, Key: []byte("x")})
+				check(t, err)
+			}
+			backUp := next.write
+			if c.manual {
+				backUp = next.manual
+			}
+			backUp("first")
+			if c.rotated {
+				code, err := s.service.Rotate(t.Context(), testSystem())
+				check(t, err)
+				s.codes = []seal.Secret{seal.NewSecret([]byte(code))}
+			}
+			s.cover()
+			expired, err := filepath.Glob(filepath.Join(s.dir, fmt.Sprintf("*%016x*.age", s.cluster)))
+			check(t, err)
+			s.nextDay()
+			for _, file := range expired {
+				check(t, os.RemoveAll(file))
+			}
+			if c.running {
+				backUp("second")
+			}
+			last, notes := s.write("b"), ""
+			note := func(text string) { notes += text }
+			l := s.restores(Options{Cluster: s.cluster, Note: note}, "a b")
+			if read := l.RevocationsUntil.Before(last.time); read != c.read || len(l.Unreadable) > 0 {
+				t.Errorf("the successor was read: %v, want %v; unreadable intervals: %+v", read, c.read, l.Unreadable)
+			}
+			if named := strings.Contains(notes, fmt.Sprintf("%016x are NOT carried over", next.cluster)); named == c.read {
+				t.Errorf("got the notes %q", notes)
+			}
+		})
 	}
 }
