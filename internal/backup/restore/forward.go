@@ -60,6 +60,9 @@ type Carryover struct {
 	unexplained parts          // see checkpoint
 	checkpoints []checkpoint   // the restored state first; set by nextHistory
 
+	inUseUntil int64 // the latest time of a checkpoint that was not replaced
+	concurrent bool  // the changes since known may precede inUseUntil
+
 	found   []changes // oldest first
 	assumed changes   // unconfirmed changes since the current gap began
 	failed  error     // error from nextHistory, returned by finish
@@ -67,11 +70,13 @@ type Carryover struct {
 
 // changes holds the changes made in one part of a history.
 type changes struct {
-	certain bool // the changes are known to have taken effect
-	rows    []carryover.Change
-	users   []state.AuthChange // changes that remove access
-	access  accessStep
-	agents  []agentRow
+	certain    bool     // the changes are known to have taken effect
+	concurrent bool     // see carryover.Merger.Concurrent
+	base       *control // the last known state before the changes, or nil
+	rows       []carryover.Change
+	users      []state.AuthChange // changes that remove access
+	access     accessStep
+	agents     []agentRow
 }
 
 // newCarryover returns the collector for the state described by l, which is being restored into e. The
@@ -143,6 +148,12 @@ func (l *Carryover) replay(e backupfile.Entry, batch state.Batch, calls []state.
 			return false, err
 		}
 		l.shadow, l.copied = m, m.Space(mvcc.SpaceCA).Revision()
+	}
+	if l.concurrent && batch.Time > l.inUseUntil {
+		if err := l.compare(l.shadow); err != nil {
+			return false, err
+		}
+		l.concurrent = false
 	}
 	next := state.Entry{Index: l.shadow.Applied() + 1, Term: e.Term, Conf: e.Conf}
 	if len(calls) > 0 {
@@ -228,6 +239,9 @@ func (l *Carryover) nextHistory() {
 	l.keepAssumed()
 	add := func(c *control) {
 		l.checkpoints = append(l.checkpoints, checkpoint{c, c.digests(), l.end, l.unexplained})
+		if !c.replaced {
+			l.inUseUntil = max(l.inUseUntil, c.time)
+		}
 	}
 	if !l.other {
 		if restored, err := l.readRestored(); err != nil {
@@ -332,8 +346,15 @@ func (l *Carryover) compare(m *state.Machine) error {
 	if found.agents, err = readAgentRows(m, l.other); err != nil {
 		return err
 	}
-	l.found, l.known = append(l.found, found), after
+	l.keep(found)
+	l.known = after
 	return nil
+}
+
+// keep records confirmed changes of the current history.
+func (l *Carryover) keep(found changes) {
+	found.concurrent = l.concurrent
+	l.found = append(l.found, found)
 }
 
 // assume records the changes that calls would make if they succeeded. now is the time of their
@@ -345,6 +366,7 @@ func (l *Carryover) assume(calls []state.Call, now int64) error {
 		}
 	}
 	found := &l.assumed
+	found.base, found.concurrent = l.known, found.concurrent || len(calls) > 0 && now < l.inUseUntil
 	for _, c := range calls {
 		var ops []state.Op
 		var acls *access.Change

@@ -26,6 +26,7 @@ type accessStep struct {
 	// incomplete is set if after was derived from requests whose results are unknown, and some of
 	// them could not be evaluated.
 	incomplete bool
+	guessed    bool // before is the restored state, because the history's own state is unknown
 }
 
 // accessPlan collects the operations that carry one accessStep over.
@@ -105,7 +106,10 @@ func planKind[T interface {
 		case replaced(before, after, have):
 			p.delete(have)
 		case !sameContents(before, after) && !sameContents(have, after) && !onlyGained(have, after):
-			p.take(after, "changed")
+			kind, text := objectTopic(have.Kind(), "changed")
+			if !p.c.Conflicts(!p.guessed && sameContents(before, have), kind, text, displayName(after)) {
+				p.take(after, "changed")
+			}
 		}
 	}
 }
@@ -170,6 +174,12 @@ func (p *accessPlan) take(o access.Object, how string) {
 
 // revokeObject is like Revoke for an object that was "deleted", "changed" or "added".
 func (c *carry) revokeObject(kind access.Kind, how, object string) bool {
+	name, text := objectTopic(kind, how)
+	return c.Revoke(name, text, object)
+}
+
+// objectTopic returns the kind and the text under which the report lists a change to an object.
+func objectTopic(kind access.Kind, how string) (name, text string) {
 	name, plural := "acl-"+strings.ReplaceAll(kind.String(), " ", "-"), "ACL "+kind.String()+"s"
 	switch kind {
 	case access.KindSubject:
@@ -181,13 +191,13 @@ func (c *carry) revokeObject(kind access.Kind, how, object string) bool {
 	}
 	switch {
 	case how == "changed":
-		return c.Revoke(name+"-changed", "later versions of "+plural, object)
+		return name + "-changed", "later versions of " + plural
 	case how == "added":
-		return c.Revoke(name+"-added", "new "+plural+" that restored ACL objects depend on", object)
+		return name + "-added", "new " + plural + " that restored ACL objects depend on"
 	case kind == access.KindToken:
-		return c.Revoke(name, "deleted or expired "+plural, object)
+		return name, "deleted or expired " + plural
 	}
-	return c.Revoke(name, "deleted "+plural, object)
+	return name, "deleted " + plural
 }
 
 // displayName returns the name of a policy or role, and the key of any other object.
@@ -293,13 +303,13 @@ func mayBind(pattern, name string) bool {
 
 // need adds the later object id, which from refers to, if the restored state lacks it. If neither
 // object changed in this step, id belongs to another history and may have been deleted in the
-// restored history, so it is not added.
+// restored history, so it is not added. A concurrent change to id may precede that deletion.
 func (p *accessPlan) need(from access.Object, id objectID) {
 	o := lookUp(p.after, id)
 	if _, decided := p.planned[id]; decided || o == nil || p.remains(id) {
 		return
 	}
-	if before := lookUp(p.before, id); before == nil || !sameContents(before, o) || from != nil && p.planned[idOf(from)] {
+	if before := lookUp(p.before, id); before == nil || !p.c.Concurrent && !sameContents(before, o) || from != nil && p.planned[idOf(from)] {
 		p.take(o, "added")
 	}
 }

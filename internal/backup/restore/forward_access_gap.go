@@ -36,7 +36,7 @@ func (l *Carryover) assumeAccess(ch *access.Change, now int64) error {
 				return err
 			}
 		}
-		s.before, s.after = known.access, known.access
+		s.before, s.after, s.guessed = known.access, known.access, l.known == nil
 	}
 	if ch.Validate() != nil {
 		return nil // the cluster rejected the change

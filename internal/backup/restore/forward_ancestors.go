@@ -84,13 +84,14 @@ func (l *Carryover) inherit(m *state.Machine) (err error) {
 	if l.known, err = readControl(m); err != nil {
 		return err
 	}
-	l.unexplained = parts{true, true, true}
+	l.unexplained, l.concurrent = parts{true, true, true}, l.known.time < l.inUseUntil
 	if len(l.checkpoints) == 0 || l.known.time < l.checkpoints[0].time {
 		return nil // the restored cluster has continued without the changes of m
 	}
 	if last := l.lastOf(l.known.cluster); last != nil {
 		if continues, err := m.Contains(last.position); continues || err != nil {
-			l.found, l.unexplained = append(l.found, last.changesUntil(l.known)), last.unexplained
+			l.keep(last.changesUntil(l.known))
+			l.unexplained = last.unexplained
 			return err
 		}
 	}
@@ -110,7 +111,7 @@ func (l *Carryover) inherit(m *state.Machine) (err error) {
 	}
 	found := before.changesUntil(l.known)
 	found.rows = slices.DeleteFunc(found.rows, func(r carryover.Change) bool { return kindOf(r.Key).local })
-	l.found = append(l.found, found)
+	l.keep(found)
 	return nil
 }
 
@@ -144,7 +145,7 @@ func (l *Carryover) reportUncertain(c *carry) error {
 				c.planAccess(found.access)
 			}
 			if last.unexplained.users {
-				return c.removeAccess(found.users)
+				return c.removeAccess(found)
 			}
 			return nil
 		}); err != nil {

@@ -65,11 +65,11 @@ func (l *Carryover) CarryOver(m *state.Machine, who policy.Principal, skipRevoca
 	var agents []agentRow
 	for _, found := range l.found {
 		agents = append(agents, found.agents...)
-		c.batch, c.Certain, c.nextCode = found.rows, found.certain, false
+		c.batch, c.Certain, c.Concurrent, c.nextCode = found.rows, found.certain, found.concurrent, false
 		for _, row := range found.rows {
 			c.Note(row, kindOf(row.Key).merge(c, row))
 		}
-		if err := c.removeAccess(found.users); err != nil {
+		if err := c.removeAccess(found); err != nil {
 			return nil, err
 		}
 		if err := c.carryAccess(found.access); err != nil {

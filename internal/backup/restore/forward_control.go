@@ -16,15 +16,17 @@ import (
 
 // control is the part of a state whose changes and deletions are found by comparison.
 type control struct {
-	cluster uint64
-	time    int64
-	rows    map[string][]byte // of the tracked kinds
-	users   *state.AuthView
-	access  *access.View
+	cluster  uint64
+	time     int64
+	replaced bool              // the cluster is read-only after a failover
+	rows     map[string][]byte // of the tracked kinds
+	users    *state.AuthView
+	access   *access.View
 }
 
 func readControl(m *state.Machine) (*control, error) {
 	c := &control{cluster: m.ClusterID(), time: m.Time(), rows: map[string][]byte{}, users: m.Auth(), access: m.Access()}
+	c.replaced = m.ReadOnly() != nil && m.ReadOnly().Successor != ""
 	for _, kind := range rowKinds {
 		if !kind.tracked {
 			continue
@@ -47,9 +49,18 @@ func (c *control) row(key string) []byte {
 	return c.rows[key]
 }
 
+// password returns the password hash of a user, or nil. c may be nil.
+func (c *control) password(name string) []byte {
+	if c == nil {
+		return nil
+	}
+	u, _ := c.users.User(name)
+	return u.PasswordHash()
+}
+
 // changesUntil returns the changes that lead from c to after. They include the unchanged rows.
 func (c *control) changesUntil(after *control) changes {
-	found := changes{certain: true, users: accessRemoved(c.users, after.users), access: accessStep{before: c.access, after: after.access}}
+	found := changes{certain: true, base: c, users: accessRemoved(c.users, after.users), access: accessStep{before: c.access, after: after.access}}
 	all := maps.Clone(c.rows)
 	maps.Copy(all, after.rows)
 	for _, key := range slices.Sorted(maps.Keys(all)) {

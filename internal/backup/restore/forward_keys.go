@@ -31,10 +31,13 @@ func (c *carry) gossipKey(r carryover.Change) error {
 		return nil
 	}
 	after, err := c.open(r.Key, r.After)
-	for _, sealed := range [][]byte{r.Before, c.Value(r.Key)} {
-		if key, _ := c.open(r.Key, sealed); err == nil && bytes.Equal(key, after) {
-			return nil // same key, only re-encrypted
-		}
+	before, _ := c.open(r.Key, r.Before)
+	have, _ := c.open(r.Key, c.Value(r.Key))
+	if err == nil && (bytes.Equal(before, after) || bytes.Equal(have, after)) {
+		return nil // same key, only re-encrypted
+	}
+	if c.Conflicts(bytes.Equal(before, have), "gossip-key", "gossip keys", "gossip") {
+		return nil
 	}
 	if err != nil || !c.Certain {
 		remedy := "holdfast rotate gossip"

@@ -63,10 +63,14 @@ func accessRemoved(before, after *state.AuthView) []state.AuthChange {
 	return out
 }
 
-// removeAccess applies the changes in list that remove access from the restored users and roles.
-func (c *carry) removeAccess(list []state.AuthChange) error {
-	for _, change := range list {
+// removeAccess applies the changes that remove access from the restored users and roles.
+func (c *carry) removeAccess(found changes) error {
+	restored := &control{users: c.m.Auth()}
+	for _, change := range found.users {
 		kind, text, name, ok := c.removes(&change)
+		if ok && change.Op == state.UserChangePassword {
+			ok = !c.Conflicts(bytes.Equal(found.base.password(name), restored.password(name)), kind, text, name)
+		}
 		if !ok || !c.Revoke(kind, text, name) {
 			continue
 		}

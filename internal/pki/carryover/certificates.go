@@ -159,9 +159,10 @@ func (c *Merger) acmeAccount(r Change) error {
 		return err
 	}
 	changed := fields{}
-	if !bytes.Equal(after.Key, before.Key) && !bytes.Equal(after.Key, have.Key) {
+	const kind, text = "acme-account-key", "ACME account key changes"
+	if !bytes.Equal(after.Key, before.Key) && !bytes.Equal(after.Key, have.Key) && !c.Conflicts(bytes.Equal(before.Key, have.Key), kind, text, r.name(2)) {
 		changed["key"] = after.Key
-		c.Keep("acme-account-key", "ACME account key changes", r.name(2))
+		c.Keep(kind, text, r.name(2))
 	}
 	const valid = `"valid"`
 	if string(after.Status) != valid && string(have.Status) == valid && c.Revoke(ended.kind, ended.text, r.name(2)) {
@@ -206,10 +207,12 @@ func (c *Merger) swarmMove(r Change) error {
 // swarmNode carries over the newest certificate of a swarm node; the node is rejected if that
 // certificate is revoked. An unconfirmed change never replaces a revoked certificate.
 func (c *Merger) swarmNode(r Change) error {
-	if r.After == nil || !r.Changed() {
+	have := c.Value(r.Key)
+	if r.After == nil || !r.Changed() || bytes.Equal(r.After, have) ||
+		c.Conflicts(have == nil || bytes.Equal(r.Before, have), "swarm-node", "new certificates of swarm nodes", r.name(1)) {
 		return nil
 	}
-	if have := c.Value(r.Key); have == nil || c.Certain || c.Value("revoked/"+string(have)) == nil {
+	if have == nil || c.Certain || c.Value("revoked/"+string(have)) == nil {
 		c.rows[r.Key] = r.After
 	}
 	return nil

@@ -1,6 +1,9 @@
 package carryover
 
-import "encoding/json"
+import (
+	"bytes"
+	"encoding/json"
+)
 
 // joinSecret carries over the revocation of a join secret. It also keeps the record of a later
 // secret, which the hosts still have, so that the next rotation revokes it.
@@ -25,8 +28,11 @@ func (c *Merger) deniedMembers(r Change) error {
 			c.rows[r.Key] = r.After
 		}
 	case c.Certain && c.Value(r.Key) != nil:
-		c.rows[r.Key] = nil
-		c.Keep("readmitted-member", "readmissions of members", r.name(1))
+		const kind, text = "readmitted-member", "readmissions of members"
+		if !c.Conflicts(bytes.Equal(r.Before, c.Value(r.Key)), kind, text, r.name(1)) {
+			c.rows[r.Key] = nil
+			c.Keep(kind, text, r.name(1))
+		}
 	}
 	return nil
 }

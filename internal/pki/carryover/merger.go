@@ -33,6 +33,7 @@ type Change struct {
 type Merger struct {
 	SkipRevocations bool
 	Certain         bool // the changes that are being merged are known to have taken effect
+	Concurrent      bool // they are from another history, and may be older than the restored values
 
 	m             *state.Machine
 	keys          *seal.Boxes       // nil if the cluster has no secrets

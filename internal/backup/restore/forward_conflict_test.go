@@ -1,0 +1,132 @@
+package restore
+
+import (
+	"bytes"
+	"slices"
+	"testing"
+
+	"holdfast.dev/holdfast/internal/security/policy"
+	"holdfast.dev/holdfast/internal/store/access"
+	"holdfast.dev/holdfast/internal/store/state"
+)
+
+// replaceable is a value that a later change replaces.
+type replaceable struct {
+	set func(f *former, version string)
+	has func(o outcome, version string) bool
+}
+
+// replaceables returns the values by their entry in the report.
+func replaceables() map[string]replaceable {
+	row := func(key, prefix, suffix string) replaceable {
+		return replaceable{func(f *former, v string) { f.put(key, prefix+v+suffix) }, func(o outcome, v string) bool {
+			c, err := readControl(o.m)
+			check(o.f.t, err)
+			return string(c.row(key)) == prefix+v+suffix
+		}}
+	}
+	return map[string]replaceable{
+		"password ann": {
+			func(f *former, v string) { f.do(setPassword("ann", v)) },
+			func(o outcome, v string) bool { return o.password("ann") == v },
+		},
+		"acl-policy-changed p": {
+			func(f *former, v string) { f.access(access.Update, aclPolicy("p", keyRule(v, policy.AllowWrite))) },
+			func(o outcome, v string) bool { return mayWrite(o.m.Access(), "t", v) },
+		},
+		"acme-account-key web/a": row("acme/account/web/a", `{"key":"`, `"}`),
+		"gossip-key gossip":      row("gossip-keyring", "", ""),
+		"swarm-node web/n":       row("swarm-node/web/n", "", ""),
+	}
+}
+
+// diverged returns two writable clusters. The second cluster has its first full backup.
+func diverged(t *testing.T) (f, other *former) {
+	f = newFormer(t)
+	f.do(addUser("ann"), addUser("eve"))
+	f.access(access.Create, aclPolicy("p"), aclToken("t", "p"))
+	f.put("kept-out/m", `"first"`)
+	for _, r := range replaceables() {
+		r.set(f, "first")
+	}
+	other = f.converted(2, true)
+	other.mark()
+	return f, other
+}
+
+// restoreBeside restores the current state of f, and then reads the backups of other.
+func (f *former) restoreBeside(other *former, read reader) outcome {
+	f.mark()
+	return f.restore(func(_ *former, l *Carryover) {
+		l.nextHistory()
+		check(f.t, l.addState(bytes.NewReader(other.moment)))
+		read(other, l)
+	}, false)
+}
+
+func TestConcurrentChangeDoesNotReplaceNewerValue(t *testing.T) {
+	t.Parallel()
+	for name, read := range readers() {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			f, other := diverged(t)
+			for _, r := range replaceables() {
+				r.set(other, "stale")
+				r.set(f, "newest")
+			}
+			other.put("kept-out/m", "-")
+			other.do(&state.AuthChange{Op: state.UserDelete, User: "eve"})
+			f.put("kept-out/m", `"again"`)
+			got := f.restoreBeside(busy(other), read)
+			for entry, r := range replaceables() {
+				if kept, named := r.has(got, "newest"), slices.Contains(got.uncertain(), entry); !kept || !named {
+					t.Errorf("%s: the newest value is kept: %t, and the conflict is named: %t", entry, kept, named)
+				}
+			}
+			if got.want("kept-out/m", `"again"`); got.password("eve") != "" {
+				t.Error("the deletion of a user was not carried over")
+			}
+		})
+	}
+}
+
+func TestConcurrentChangeDoesNotRestoreDeletedPolicy(t *testing.T) {
+	t.Parallel()
+	f, other := diverged(t)
+	r := replaceables()["acl-policy-changed p"]
+	r.set(other, "stale")
+	f.access(access.Delete, aclPolicy("p"))
+	if got := f.restoreBeside(other, readLog); access.Get[*access.Policy](got.m.Access(), aclPolicy("p").Key()) != nil {
+		t.Error("the deleted policy exists again")
+	}
+}
+
+func TestChangeWithoutConflictIsCarriedOver(t *testing.T) {
+	t.Parallel()
+	for name, run := range map[string]func(f, other *former, r replaceable){
+		"only the other cluster has changed the value": func(f, other *former, r replaceable) {
+			r.set(other, "newest")
+			f.put("used/x", "")
+		},
+		"the restored cluster had exited": func(f, other *former, r replaceable) {
+			r.set(f, "stale")
+			r.set(other, "newest")
+		},
+		"the restored cluster was replaced": func(f, other *former, r replaceable) {
+			r.set(f, "stale")
+			r.set(other, "newest")
+			f.do(&state.SetReadOnly{On: true, Successor: "https://next"})
+		},
+	} {
+		for entry, r := range replaceables() {
+			t.Run(name+"/"+entry, func(t *testing.T) {
+				t.Parallel()
+				f, other := diverged(t)
+				run(f, other, r)
+				if got := f.restoreBeside(other, readLog); !r.has(got, "newest") || len(got.Uncertain) > 0 {
+					t.Errorf("the change is carried over: %t, and the uncertain changes are %q", r.has(got, "newest"), got.uncertain())
+				}
+			})
+		}
+	}
+}
