@@ -116,7 +116,7 @@ func hasHelpFlag(args []string) (help bool) {
 
 // hasFlag reports whether args contain the named flag before any "--".
 func hasFlag(args []string, name string) bool {
-	_, ok := etcdctlSetting(name, beforeDashes(args), nil)
+	_, ok := etcdctlSetting(name, args, nil)
 	return ok
 }
 
@@ -253,7 +253,7 @@ func usesSRV(args, env []string) bool {
 
 // memberToRemove returns the ID in the etcdctl command line `member remove ID`.
 func memberToRemove(args []string) (id string, ok bool) {
-	at := slices.Index(args, "member")
+	at := slices.Index(beforeDashes(args), "member")
 	if at < 0 || at+2 >= len(args) || args[at+1] != "remove" {
 		return "", false
 	}
@@ -315,7 +315,7 @@ func needsAllMembers(args []string) bool {
 
 // etcdctlSetting returns the value of an etcdctl flag or of the corresponding environment variable.
 func etcdctlSetting(flag string, args, env []string) (value string, ok bool) {
-	for i, a := range args {
+	for i, a := range beforeDashes(args) {
 		if v, is := strings.CutPrefix(a, "--"+flag+"="); is {
 			value, ok = v, true
 		} else if a == "--"+flag {
@@ -383,5 +383,6 @@ const probeTimeout = 2 * time.Second
 // needsServer reports whether an etcdctl command line connects to a server at all.
 func needsServer(args []string) bool {
 	words := commandWords(args)
-	return len(words) > 0 && !slices.Contains([]string{"help", "version", "completion", "options"}, words[0]) && !hasHelpFlag(args)
+	return len(words) > 0 && !slices.Contains([]string{"help", "version", "completion", "options"}, words[0]) &&
+		!hasHelpFlag(args) && !movedToEtcdutl(args)
 }

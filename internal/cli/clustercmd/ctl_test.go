@@ -19,7 +19,7 @@ import (
 func TestGiven(t *testing.T) {
 	t.Parallel()
 	env := []string{"ETCDCTL_ENDPOINTS=v:1", "ETCDCTL_INSECURE_SKIP_TLS_VERIFY=true", "HOME=/"}
-	for args, want := range map[string]string{"get a": "v:1", "--endpoints f:1 get a": "f:1", "get a --endpoints=f:2": "f:2"} {
+	for args, want := range map[string]string{"get a": "v:1", "--endpoints f:1 get a": "f:1", "get a --endpoints=f:2": "f:2", "lock a -- etcdctl --endpoints=f:3": "v:1"} {
 		if got, ok := etcdctlSetting("endpoints", strings.Fields(args), env); !ok || got != want {
 			t.Errorf("%s: %q %t, want %q", args, got, ok, want)
 		}
