@@ -64,24 +64,26 @@ func (p *Plan) ManualSuccessors(c *Cluster, files []ManualFile) (ids []uint64) {
 	return ids
 }
 
-// AheadOf returns the IDs of the relatives of c that have higher revisions and were not abandoned.
-// Unlike times and the order of signing keys, revisions still identify a possible successor after
-// retention has removed the files from which it was created.
-func (p *Plan) AheadOf(c *Cluster, manual []ManualFile) (ids []uint64) {
-	signers, revision := c.signers(), c.firstRevision()
+// AheadOf returns the IDs of the clusters whose revisions allow them to be successors of c, and that
+// were not abandoned. The value is true if the signing keys relate a cluster to c. After rotations
+// and retention, the keys of a successor may no longer do so.
+func (p *Plan) AheadOf(c *Cluster, manual []ManualFile) map[uint64]bool {
+	ahead, signers, lowest, own := map[uint64]bool{}, c.signers(), c.firstRevision(), c.NewestHeader()
+	if !own.Replaced { // only a planned failover keeps the revision
+		lowest++
+	}
 	for _, other := range p.Clusters {
-		if other.firstRevision() > revision && signers.related(other.signers()) && p.AbandonedBy(other) == nil {
-			ids = append(ids, other.ID)
+		if other != c && other.firstRevision() >= lowest && other.NewestHeader().Founder == own.Founder && p.AbandonedBy(other) == nil {
+			ahead[other.ID] = signers.related(other.signers())
 		}
 	}
 	for _, f := range manual {
 		i := &f.Header
-		if i.Cluster != c.ID && !slices.Contains(ids, i.Cluster) && i.Revision > revision &&
-			signers.related(signingKeys{i}) && p.abandonedAfter(i.Cluster, i.Time) == nil {
-			ids = append(ids, i.Cluster)
+		if i.Cluster != c.ID && i.Revision >= lowest && i.Founder == own.Founder && p.abandonedAfter(i.Cluster, i.Time) == nil {
+			ahead[i.Cluster] = ahead[i.Cluster] || signers.related(signingKeys{i})
 		}
 	}
-	return ids
+	return ahead
 }
 
 // descendants returns the clusters that were created from c and were not abandoned, oldest first.

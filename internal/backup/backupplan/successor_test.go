@@ -147,6 +147,29 @@ func TestAbandonedClusterIsNoManualSuccessor(t *testing.T) {
 	}
 }
 
+// Cluster 1 was lost, and its successor has failed over to cluster 3. All clusters keep running, so
+// retention lets their backups begin in any order.
+func TestSuccessorsAreReadInOrder(t *testing.T) {
+	t.Parallel()
+	headers := map[uint64]*backupfile.Info{1: {Revision: 5}, 2: {Revision: 90, Replaced: true}, 3: {Revision: 90}}
+	for _, order := range [][]uint64{{1, 2, 3}, {1, 3, 2}, {2, 1, 3}, {2, 3, 1}, {3, 1, 2}, {3, 2, 1}} {
+		var list []blobstore.Object
+		for i, cluster := range append(order, order...) {
+			n := backupfile.Name{Kind: backupfile.KindState, Cluster: cluster, Index: uint64(i + 1), Time: at(i), History: 1}
+			list = append(list, blobstore.Object{Name: n.String(), Bytes: 1})
+		}
+		p := New(list)
+		for _, c := range p.Clusters {
+			for _, f := range c.Newest().Files {
+				f.Header = headers[c.ID]
+			}
+		}
+		if got := p.After(p.Cluster(1), p.Cluster(1).Newest()); len(got) != 2 || got[0].Last().Cluster != 2 {
+			t.Errorf("backups begin in the order %v: got %v, want the clusters 2 and 3", order, got)
+		}
+	}
+}
+
 func TestOnlyPossibleSuccessorsAreAhead(t *testing.T) {
 	t.Parallel()
 	own := backupfile.Info{Cluster: 1, Revision: 5, Abandoned: []string{"0000000000000003"}}
@@ -158,7 +181,8 @@ func TestOnlyPossibleSuccessorsAreAhead(t *testing.T) {
 		"predecessor":                     {backupfile.Info{Cluster: 2, Revision: 4}, false},
 		"predecessor of planned failover": {backupfile.Info{Cluster: 2, Revision: 5}, false},
 		"abandoned":                       {backupfile.Info{Cluster: 3, Revision: 9}, false},
-		"unrelated":                       {backupfile.Info{Cluster: 2, Revision: 9, Signer: []byte("other")}, false},
+		"both have rotated":               {backupfile.Info{Cluster: 2, Revision: 9, Signer: []byte("other")}, true},
+		"another founder":                 {backupfile.Info{Cluster: 2, Revision: 9, Founder: 2}, false},
 	} {
 		var list []blobstore.Object
 		for i, cluster := range []uint64{c.other.Cluster, 1} {
@@ -168,8 +192,8 @@ func TestOnlyPossibleSuccessorsAreAhead(t *testing.T) {
 		both, alone := New(list), New(list[1:])
 		both.Cluster(c.other.Cluster).Newest().Last().Header = &c.other
 		both.Cluster(1).Newest().Last().Header, alone.Cluster(1).Newest().Last().Header = &own, &own
-		scheduled := both.AheadOf(both.Cluster(1), nil) != nil
-		manual := alone.AheadOf(alone.Cluster(1), []ManualFile{{Header: c.other}}) != nil
+		scheduled := len(both.AheadOf(both.Cluster(1), nil)) > 0
+		manual := len(alone.AheadOf(alone.Cluster(1), []ManualFile{{Header: c.other}})) > 0
 		if scheduled != c.ahead || manual != c.ahead {
 			t.Errorf("%s: ahead with a scheduled backup %v, with a manual backup %v; want %v", name, scheduled, manual, c.ahead)
 		}

@@ -1,6 +1,7 @@
 package backupplan
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -142,7 +143,9 @@ func (p *Plan) After(c *Cluster, h *History) []*History {
 	later := slices.DeleteFunc(slices.Clone(c.Histories[slices.Index(c.Histories, h)+1:]), func(h *History) bool { return slices.Contains(contested, h) })
 	relatives := p.laterRelatives(c)
 	overtaken := slices.DeleteFunc(slices.Clone(p.Clusters), func(next *Cluster) bool { return slices.Contains(relatives, next) || !next.mayHaveReplaced(c) })
-	for _, next := range append(overtaken, relatives...) {
+	relatives = append(overtaken, relatives...)
+	slices.SortStableFunc(relatives, compareGenerations)
+	for _, next := range relatives {
 		if p.AbandonedBy(next) == nil {
 			later = append(later, next.Histories...)
 		}
@@ -150,16 +153,26 @@ func (p *Plan) After(c *Cluster, h *History) []*History {
 	return later
 }
 
+// compareGenerations orders a cluster before its successor, regardless of retention. A restore or an
+// unplanned failover raises the revision. A planned failover leaves the previous cluster replaced.
+func compareGenerations(a, b *Cluster) int {
+	inUse := func(c *Cluster) int {
+		if c.NewestHeader().Replaced {
+			return 0
+		}
+		return 1
+	}
+	return cmp.Or(cmp.Compare(a.firstRevision(), b.firstRevision()), inUse(a)-inUse(b))
+}
+
 // mayHaveReplaced reports whether earlier may have failed over to c. It ignores which cluster
 // begins first, because earlier keeps its schedule, and retention moves its beginning forward.
 //
-// If earlier has stayed writable, c counts only while their backups overlap. Otherwise, the last
-// changes of a test cluster would override those of earlier in every future restore.
+// If earlier has stayed writable, c counts only while their backups overlap. Otherwise, every future
+// restore would repeat the deletions of a test cluster, and would need its recovery code.
 func (c *Cluster) mayHaveReplaced(earlier *Cluster) bool {
-	ahead := c.firstRevision() - earlier.firstRevision()
-	replaced := ahead >= 0 && earlier.NewestHeader().Replaced && !c.NewestHeader().Replaced
-	concurrent := ahead > 0 && c.lastSeen.After(earlier.begins())
-	return (replaced || concurrent) && c.signers().inherit(earlier.signers())
+	replaced := earlier.NewestHeader().Replaced && !c.NewestHeader().Replaced
+	return compareGenerations(earlier, c) < 0 && (replaced || c.lastSeen.After(earlier.begins())) && c.signers().inherit(earlier.signers())
 }
 
 // laterRelatives returns the clusters that begin after c and have inherited its signing key,

@@ -38,7 +38,7 @@ func (s *Source) readLater(ctx context.Context, l *Loaded, after state.Position)
 	clusters = append(slices.Compact(clusters), s.plan.ManualSuccessors(s.cluster, manual)...)
 	for _, id := range clusters {
 		if id != s.cluster.ID {
-			s.o.Note(fmt.Sprintf("also reading the backups of cluster %016x, which was created from this cluster or from its predecessor, to carry over later keys and revocations", id))
+			s.o.Note(fmt.Sprintf("also reading the backups of cluster %016x, which is related to this cluster, but only to carry over keys and revocations", id))
 		}
 		for ; len(histories) > 0 && histories[0].Last().Cluster == id; histories = histories[1:] {
 			w := laterWalk{s: s, l: l, keys: keys, cluster: id, at: after.Index, first: len(l.Unreadable)}
@@ -52,7 +52,7 @@ func (s *Source) readLater(ctx context.Context, l *Loaded, after state.Position)
 		}
 		until := l.coveredUntil(id) // not l.Known, because clusters can run at the same time
 		later := slices.DeleteFunc(slices.Clone(manual), func(f backupplan.ManualFile) bool { return f.Header.Cluster != id || !f.Header.Time.After(until) })
-		if err := s.readNewest(ctx, l, later, keys, cmp.Or(until, l.Known)); err != nil {
+		if err := s.readNewest(ctx, l, later, keys, until); err != nil {
 			return err
 		}
 	}
@@ -62,7 +62,7 @@ func (s *Source) readLater(ctx context.Context, l *Loaded, after state.Position)
 
 // reportUnread names the later files that belong to none of the given clusters. Their headers can
 // be unreadable or too many key rotations ahead, so these files may contain revocations too. It
-// also names the possible successors that the restored cluster has outlived.
+// also names the possible successors and the concurrent relatives whose backups end earlier.
 func (s *Source) reportUnread(l *Loaded, read []uint64, manual []backupplan.ManualFile) {
 	others := map[uint64]bool{}
 	for _, f := range manual {
@@ -87,29 +87,33 @@ func (s *Source) reportUnread(l *Loaded, read []uint64, manual []backupplan.Manu
 			others[c.ID] = true
 		}
 	}
-	maps.DeleteFunc(others, func(id uint64, _ bool) bool { return slices.Contains(read, id) })
-	if len(others) > 0 {
-		s.o.Note(fmt.Sprintf("the later backups of the clusters %016x were not read, because their headers do not show that they continue this cluster. "+
-			"If they do, repeat their revocations", slices.Sorted(maps.Keys(others))))
+	for _, c := range s.plan.Beside(s.cluster) {
+		others[c.ID] = true
 	}
-	for _, id := range s.plan.AheadOf(s.cluster, manual) {
-		if !others[id] && !slices.Contains(read, id) {
-			s.o.Note(fmt.Sprintf("the keys and revocations of cluster %016x are NOT carried over, because it diverged before the oldest backup of this cluster. "+
-				"If clients have used it, repeat its revocations", id))
+	for id, related := range s.plan.AheadOf(s.cluster, manual) {
+		others[id] = true
+		// The coverage of a replaced cluster already shows whether its last successor was read.
+		if related && !slices.Contains(read, id) && !l.coverage[0].replaced {
+			l.lacksSuccessor = true
 		}
+	}
+	maps.DeleteFunc(others, func(id uint64, _ bool) bool { return slices.Contains(read, id) })
+	if l.Unread = slices.Sorted(maps.Keys(others)); len(l.Unread) > 0 {
+		s.o.Note(fmt.Sprintf("the backups of the clusters %016x were not read, because their headers do not show that they continue the restored state. "+
+			"If they have served this cluster's clients after a failover or restore, repeat their revocations", l.Unread))
 	}
 }
 
 // addUnreadable records that the backups between from and until are unreadable.
 func (l *Loaded) addUnreadable(from, until time.Time, cause error) {
-	if from.After(until) { // another cluster has later files
+	if from.After(until) { // another history has later files
 		from = earliest(l.Moment(), until)
 	}
 	l.Unreadable = append(l.Unreadable, Interval{From: from, Until: until, Cause: cause})
 }
 
 // readNewest reads the last of the manual backups that is readable. Their cluster's other backups
-// end at from.
+// end at from, which is zero if none was read.
 func (s *Source) readNewest(ctx context.Context, l *Loaded, manual []backupplan.ManualFile, keys backupfile.Keys, from time.Time) error {
 	skip := func(f backupplan.ManualFile, cause error) {
 		if f.Header.Time.After(l.Moment()) {
@@ -163,7 +167,6 @@ type laterWalk struct {
 	cluster uint64
 
 	at         uint64             // the newest entry that was read
-	begins     time.Time          // of a gap that precedes every file of this cluster that was read
 	full       []*backupplan.File // full backups that the walk has not reached yet
 	first      int                // index of this history's first interval in l.Unreadable
 	fresh      bool               // no file of this history has been read yet
@@ -172,7 +175,6 @@ type laterWalk struct {
 }
 
 func (w *laterWalk) run(ctx context.Context, h *backupplan.History) error {
-	w.begins = earliest(w.l.Known, h.Files[0].Time)
 	var logs []*backupplan.File
 	for _, f := range h.Files {
 		switch {
@@ -301,7 +303,8 @@ func mainCause(first, next error) error {
 }
 
 // skipped records that the entries between this cluster's newest file read and until are missing.
+// If no file was read, the gap begins when the cluster was created, which retention can hide.
 func (w *laterWalk) skipped(until time.Time) {
-	w.l.addUnreadable(cmp.Or(w.l.coveredUntil(w.cluster), w.begins), until, w.cause)
+	w.l.addUnreadable(w.l.coveredUntil(w.cluster), until, w.cause)
 	w.incomplete = true
 }

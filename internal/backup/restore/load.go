@@ -27,12 +27,13 @@ type Loaded struct {
 	Time     time.Time // time of the newest entry
 	Known    time.Time // time of the newest file read, including files after the restore point
 	// RevocationsUntil is the time after which revocations and keys may be missing. It is zero if
-	// the cluster has failed over and no successor was read. Only Load sets it.
+	// the cluster has failed over and its successor was not read. Only Load sets it.
 	RevocationsUntil time.Time
 	// Carryover is the forward-only state collected from the files after the restore point. Unreadable
 	// lists the periods for which those files could not be read.
 	Carryover  *Carryover
 	Unreadable []Interval
+	Unread     []uint64 // clusters whose backups were not read, but may contain revocations
 	// Encryption is the active encryption configuration (a state.EncryptionRow), or nil if there is
 	// none.
 	Encryption []byte
@@ -48,6 +49,8 @@ type Loaded struct {
 	keys     *seal.Boxes // built from Secrets.Cluster by the first call to Keys
 	coverage []coverage  // the restored cluster first
 	lastCode string      // ID of the recovery code that was last added to Decrypt
+
+	lacksSuccessor bool // one of the clusters in Unread was probably created from the restored cluster
 }
 
 // Keys returns the keys that decrypt the cluster's replicated secrets, or nil if the cluster has
@@ -163,7 +166,9 @@ func (s *Source) Load(ctx context.Context, e *storage.Engine) (*Loaded, error) {
 	if err = errors.Join(err, l.Carryover.finish(), m.Close()); err != nil {
 		return nil, err
 	}
-	l.RevocationsUntil = revocationsUntil(l.coverage)
+	if !l.lacksSuccessor {
+		l.RevocationsUntil = revocationsUntil(l.coverage)
+	}
 	return l, nil
 }
 

@@ -64,7 +64,7 @@ func TestSuccessorIsReadOrNamed(t *testing.T) {
 					t.Errorf("before any file is opened: got the notes %q", got)
 				}
 				l = s.restores(Options{Cluster: s.cluster, Keys: backupfile.Keys{Code: &s.codes[0]}}, "a")
-				if needsCode := len(l.Unreadable) == 1 && backupfile.NeedsOtherKey(l.Unreadable[0].Cause); needsCode != (linked && rotations > 0) {
+				if needsCode := len(l.Unreadable) == 1 && l.Unreadable[0].From.IsZero() && backupfile.NeedsOtherKey(l.Unreadable[0].Cause); needsCode != (linked && rotations > 0) {
 					t.Errorf("with the first code: got the unreadable intervals %+v", l.Unreadable)
 				}
 			})
@@ -198,11 +198,11 @@ func TestSuccessorIsReadOrNamedAfterRetention(t *testing.T) {
 			last, notes := s.write("b"), ""
 			note := func(text string) { notes += text }
 			l := s.restores(Options{Cluster: s.cluster, Note: note}, "a b")
-			if read := l.RevocationsUntil.Before(last.time); read != c.read || len(l.Unreadable) > 0 {
-				t.Errorf("the successor was read: %v, want %v; unreadable intervals: %+v", read, c.read, l.Unreadable)
+			if until := l.RevocationsUntil; until.IsZero() == c.read || !until.Before(last.time) || len(l.Unreadable) > 0 {
+				t.Errorf("revocations are known until %v; unreadable intervals: %+v", until, l.Unreadable)
 			}
-			if named := strings.Contains(notes, fmt.Sprintf("%016x are NOT carried over", next.cluster)); named == c.read {
-				t.Errorf("got the notes %q", notes)
+			if named := strings.Contains(notes, fmt.Sprintf("%016x] were not read", next.cluster)); named == c.read || named != (len(l.Unread) == 1) {
+				t.Errorf("got the notes %q and the unread clusters %x", notes, l.Unread)
 			}
 		})
 	}

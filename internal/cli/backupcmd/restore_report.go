@@ -64,6 +64,7 @@ type restoreReport struct {
 	FromCRLs     int                  `json:"revokedFromCRLs"`
 	KnownUntil   time.Time            `json:"knownUntil"`
 	Unreadable   []unreadableInterval `json:"unreadable"`
+	Unread       []string             `json:"unreadClusters,omitempty"`
 	RecoveryCode string               `json:"recoveryCode,omitempty"` // ID of the code, not the code itself
 	RootKey      bool                 `json:"rootKey"`
 	rebuild.Expired
@@ -89,6 +90,9 @@ func newRestoreReport(c *config.Config, r *rebuild.Restored) restoreReport {
 	}
 	for _, i := range r.Unreadable {
 		out.Unreadable = append(out.Unreadable, unreadableInterval{i.From.UTC(), i.Until.UTC(), i.Reason(), i.Covered})
+	}
+	for _, id := range r.Unread {
+		out.Unread = append(out.Unread, admintypes.HexID(id))
 	}
 	if r.Refusal != nil {
 		out.Refusal = backupplan.Reason(r.Refusal)
@@ -184,7 +188,7 @@ func printRestored(w io.Writer, c *config.Config, r *rebuild.Restored) {
 	printDifferences(w, c, r)
 }
 
-const uncertainWarning = `WARNING: these differences in the backups of a successor or another history were NOT carried over, so the restored access remains valid.
+const uncertainWarning = `WARNING: these differences in the backups of a successor or another history were NOT carried over, so the restored access remains valid, except revoked certificates.
 The backups do not show whether an admin made each change, or whether that history never had the access. Repeat the changes that an admin has made:`
 
 const agentTLSWarning = `
