@@ -36,6 +36,7 @@ func (s *Source) readLater(ctx context.Context, l *Loaded, after state.Position)
 		clusters = append(clusters, h.Last().Cluster)
 	}
 	clusters = append(slices.Compact(clusters), s.plan.ManualSuccessors(s.cluster, manual)...)
+	ahead := s.plan.AheadOf(s.cluster, manual) // before reading marks files as unusable
 	for _, id := range clusters {
 		if id != s.cluster.ID {
 			s.o.Note(fmt.Sprintf("also reading the backups of cluster %016x, which is related to this cluster, but only to carry over keys and revocations", id))
@@ -56,14 +57,14 @@ func (s *Source) readLater(ctx context.Context, l *Loaded, after state.Position)
 			return err
 		}
 	}
-	s.reportUnread(l, clusters, manual)
+	s.reportUnread(l, clusters, ahead, manual)
 	return nil
 }
 
 // reportUnread names the later files that belong to none of the given clusters. Their headers can
 // be unreadable or too many key rotations ahead, so these files may contain revocations too. It
 // also names the possible successors and the concurrent relatives whose backups end earlier.
-func (s *Source) reportUnread(l *Loaded, read []uint64, manual []backupplan.ManualFile) {
+func (s *Source) reportUnread(l *Loaded, read []uint64, ahead map[uint64]bool, manual []backupplan.ManualFile) {
 	others := map[uint64]bool{}
 	for _, f := range manual {
 		switch {
@@ -79,9 +80,10 @@ func (s *Source) reportUnread(l *Loaded, read []uint64, manual []backupplan.Manu
 	for _, c := range s.plan.Clusters {
 		// Only the header of a full backup shows whether a cluster continues the restored cluster.
 		identified := slices.ContainsFunc(c.Histories, func(h *backupplan.History) bool { return len(h.Full()) > 0 })
+		later := c.Newest().Until().After(l.Moment())
 		switch f := c.Newest().Withheld((*backupplan.File).Full); {
-		case !c.Newest().Until().After(l.Moment()):
-		case f != nil && !identified:
+		case identified && !later:
+		case f != nil && !identified && later:
 			l.Unreadable = append(l.Unreadable, Interval{From: l.Moment(), Until: c.Newest().Until(), Cause: fileError(f, "")})
 		case s.plan.AbandonedBy(c) == nil:
 			others[c.ID] = true
@@ -90,10 +92,11 @@ func (s *Source) reportUnread(l *Loaded, read []uint64, manual []backupplan.Manu
 	for _, c := range s.plan.Beside(s.cluster) {
 		others[c.ID] = true
 	}
-	for id, related := range s.plan.AheadOf(s.cluster, manual) {
+	for id, related := range ahead {
 		others[id] = true
+		opened := slices.ContainsFunc(l.coverage, func(c coverage) bool { return c.cluster == id })
 		// The coverage of a replaced cluster already shows whether its last successor was read.
-		if related && !slices.Contains(read, id) && !l.coverage[0].replaced {
+		if related && !opened && !l.coverage[0].replaced {
 			l.lacksSuccessor = true
 		}
 	}

@@ -50,7 +50,7 @@ type Loaded struct {
 	coverage []coverage  // the restored cluster first
 	lastCode string      // ID of the recovery code that was last added to Decrypt
 
-	lacksSuccessor bool // one of the clusters in Unread was probably created from the restored cluster
+	lacksSuccessor bool // no file of a probable successor was read
 }
 
 // Keys returns the keys that decrypt the cluster's replicated secrets, or nil if the cluster has

@@ -67,6 +67,9 @@ func TestSuccessorIsReadOrNamed(t *testing.T) {
 				if needsCode := len(l.Unreadable) == 1 && l.Unreadable[0].From.IsZero() && backupfile.NeedsOtherKey(l.Unreadable[0].Cause); needsCode != (linked && rotations > 0) {
 					t.Errorf("with the first code: got the unreadable intervals %+v", l.Unreadable)
 				}
+				if len(l.Unreadable) > 0 && !l.RevocationsUntil.IsZero() {
+					t.Errorf("with the first code: revocations are known until %v, want no time", l.RevocationsUntil)
+				}
 			})
 		}
 	}
@@ -80,10 +83,13 @@ func TestSuccessorWithoutFullBackupIsNamed(t *testing.T) {
 	full := next.nextDay()
 	next.write("b")
 	check(t, os.Remove(full))
-	var notes string
-	s.restores(Options{Cluster: s.cluster, Note: func(text string) { notes += text }}, "a")
-	if !strings.Contains(notes, fmt.Sprintf("%016x", next.cluster)) {
-		t.Errorf("got the notes %q, want the successor's ID", notes)
+	for range 2 { // the second time, the restored cluster has the later files
+		var notes string
+		s.restores(Options{Cluster: s.cluster, Note: func(text string) { notes += text }}, "a")
+		if !strings.Contains(notes, fmt.Sprintf("%016x", next.cluster)) {
+			t.Errorf("got the notes %q, want the successor's ID", notes)
+		}
+		s.write("a")
 	}
 }
 

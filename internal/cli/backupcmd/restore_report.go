@@ -189,7 +189,7 @@ func printRestored(w io.Writer, c *config.Config, r *rebuild.Restored) {
 }
 
 const uncertainWarning = `WARNING: these differences in the backups of a successor or another history were NOT carried over, so the restored access remains valid, except revoked certificates.
-The backups do not show whether an admin made each change, or whether that history never had the access. Repeat the changes that an admin has made:`
+The backups do not show whether an admin made each change, whether that history never had the access, or which of two concurrent changes is newer. Repeat the changes that an admin has made:`
 
 const agentTLSWarning = `
 WARNING: the cluster had migrated to TLS, and backups do not contain the agents' keys (docs/cluster/consul-tls.md):
