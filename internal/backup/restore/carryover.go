@@ -64,7 +64,7 @@ func (s *Source) readLater(ctx context.Context, l *Loaded, after state.Position)
 // reportUnread names the later files that belong to none of the given clusters. Their headers can
 // be unreadable or too many key rotations ahead, so these files may contain revocations too. It
 // also names the possible successors and the concurrent relatives whose backups end earlier.
-func (s *Source) reportUnread(l *Loaded, read []uint64, ahead map[uint64]bool, manual []backupplan.ManualFile) {
+func (s *Source) reportUnread(l *Loaded, tried []uint64, ahead map[uint64]bool, manual []backupplan.ManualFile) {
 	others := map[uint64]bool{}
 	for _, f := range manual {
 		switch {
@@ -94,16 +94,16 @@ func (s *Source) reportUnread(l *Loaded, read []uint64, ahead map[uint64]bool, m
 	}
 	for id, related := range ahead {
 		others[id] = true
-		opened := slices.ContainsFunc(l.coverage, func(c coverage) bool { return c.cluster == id })
 		// The coverage of a replaced cluster already shows whether its last successor was read.
-		if related && !opened && !l.coverage[0].replaced {
+		if related && !l.opened(id) && !l.coverage[0].replaced {
 			l.lacksSuccessor = true
 		}
 	}
-	maps.DeleteFunc(others, func(id uint64, _ bool) bool { return slices.Contains(read, id) })
-	if l.Unread = slices.Sorted(maps.Keys(others)); len(l.Unread) > 0 {
+	l.Unread = slices.DeleteFunc(slices.Sorted(maps.Keys(others)), l.opened)
+	// The report has another cause for each cluster that the restore has tried to read.
+	if untried := slices.DeleteFunc(slices.Clone(l.Unread), func(id uint64) bool { return slices.Contains(tried, id) }); len(untried) > 0 {
 		s.o.Note(fmt.Sprintf("the backups of the clusters %016x were not read, because their headers do not show that they continue the restored state. "+
-			"If they have served this cluster's clients after a failover or restore, repeat their revocations", l.Unread))
+			"If they have served this cluster's clients after a failover or restore, repeat their revocations", untried))
 	}
 }
 

@@ -36,6 +36,18 @@ func (l *Loaded) coveredUntil(cluster uint64) time.Time {
 	return time.Time{}
 }
 
+// opened reports whether a file of a cluster was read.
+func (l *Loaded) opened(cluster uint64) bool {
+	return slices.ContainsFunc(l.coverage, func(c coverage) bool { return c.cluster == cluster })
+}
+
+// outlived reports whether the backups of a relative of the restored cluster end before those of a
+// writable cluster.
+func (l *Loaded) outlived(cluster uint64) bool {
+	i := slices.IndexFunc(l.coverage, func(c coverage) bool { return c.cluster == cluster })
+	return i > 0 && slices.ContainsFunc(l.coverage, func(c coverage) bool { return !c.replaced && c.until.After(l.coverage[i].until) })
+}
+
 // revocationsUntil returns the value of Loaded.RevocationsUntil. A replaced cluster keeps writing
 // backups, but admins revoke access on its successor. If writable clusters ran at the same time,
 // any of them may have been in use, so the earliest end applies.

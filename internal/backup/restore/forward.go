@@ -60,7 +60,7 @@ type Carryover struct {
 	unexplained parts          // see checkpoint
 	checkpoints []checkpoint   // the restored state first; set by nextHistory
 
-	inUseUntil int64 // the latest time of a checkpoint that was not replaced
+	inUseUntil int64 // the latest time at which the cluster of a checkpoint was in use
 	concurrent bool  // the changes since known may precede inUseUntil
 
 	found   []changes // oldest first
@@ -239,9 +239,7 @@ func (l *Carryover) nextHistory() {
 	l.keepAssumed()
 	add := func(c *control) {
 		l.checkpoints = append(l.checkpoints, checkpoint{c, c.digests(), l.end, l.unexplained})
-		if !c.replaced {
-			l.inUseUntil = max(l.inUseUntil, c.time)
-		}
+		l.inUseUntil = max(l.inUseUntil, c.inUseUntil)
 	}
 	if !l.other {
 		if restored, err := l.readRestored(); err != nil {

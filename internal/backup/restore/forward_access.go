@@ -256,6 +256,9 @@ func (p *accessPlan) remains(id objectID) bool {
 // addDependencies plans to add the later objects without which a remaining token, or the token of a
 // future login, could lack a rule that denies access. The order follows the direction of the links.
 func (p *accessPlan) addDependencies() {
+	if p.c.Concurrent {
+		p.keepDeleted()
+	}
 	var patterns []*access.BindingRule
 	for _, r := range access.All[*access.BindingRule](p.after) {
 		if p.remains(objectID{access.KindAuthMethod, r.AuthMethod}) {
@@ -292,6 +295,25 @@ func (p *accessPlan) addDependencies() {
 	}
 }
 
+// keepDeleted excludes the deleted roles and policies to which restored objects still link. These
+// objects would otherwise regain their permissions.
+func (p *accessPlan) keepDeleted() {
+	exclude := func(kind access.Kind, links []access.Link) {
+		for _, l := range links {
+			if id := (objectID{kind, l.ID}); lookUp(p.now, id) == nil {
+				p.planned[id] = false
+			}
+		}
+	}
+	for _, t := range access.All[*access.Token](p.now) {
+		exclude(access.KindRole, t.Roles)
+		exclude(access.KindPolicy, t.Policies)
+	}
+	for _, r := range access.All[*access.Role](p.now) {
+		exclude(access.KindPolicy, r.Policies)
+	}
+}
+
 // mayBind reports whether the BindName of a binding rule can evaluate to name.
 func mayBind(pattern, name string) bool {
 	fixed, _, hasVariable := strings.Cut(pattern, "${")
@@ -303,14 +325,20 @@ func mayBind(pattern, name string) bool {
 
 // need adds the later object id, which from refers to, if the restored state lacks it. If neither
 // object changed in this step, id belongs to another history and may have been deleted in the
-// restored history, so it is not added. A concurrent change to id may precede that deletion.
+// restored history, so it is not added. A concurrent change may precede that deletion, so only a
+// change to from adds id, and the report names the possible deletion.
 func (p *accessPlan) need(from access.Object, id objectID) {
 	o := lookUp(p.after, id)
 	if _, decided := p.planned[id]; decided || o == nil || p.remains(id) {
 		return
 	}
-	if before := lookUp(p.before, id); before == nil || !p.c.Concurrent && !sameContents(before, o) || from != nil && p.planned[idOf(from)] {
+	before := lookUp(p.before, id)
+	if before == nil || !p.c.Concurrent && !sameContents(before, o) || from != nil && p.planned[idOf(from)] {
 		p.take(o, "added")
+		if before != nil && p.c.Concurrent {
+			kind, text := objectTopic(o.Kind(), "deleted")
+			p.c.Doubt(kind, text, displayName(o))
+		}
 	}
 }
 

@@ -55,12 +55,7 @@ func (l *Carryover) CarryOver(m *state.Machine, who policy.Principal, skipRevoca
 	if faultinject.RollBackKeys.Planted() {
 		l.found, l.checkpoints = nil, nil
 	}
-	for _, found := range slices.Backward(l.found) {
-		if found.certain {
-			c.CarryIssuers(found.rows)
-			break
-		}
-	}
+	c.CarryIssuers(l.rowsInUse())
 	restored := m.Access()
 	var agents []agentRow
 	for _, found := range l.found {
@@ -97,6 +92,17 @@ func (l *Carryover) CarryOver(m *state.Machine, who policy.Principal, skipRevoca
 	report := c.report
 	report.Kept, report.Skipped, report.Uncertain, report.Undone = c.Report()
 	return &report, nil
+}
+
+// rowsInUse returns the rows of the last known state that clients may have used, or nil. The last
+// cluster that was read can be an old test cluster, whose issuers no client knows.
+func (l *Carryover) rowsInUse() []carryover.Change {
+	for _, found := range slices.Backward(l.found) {
+		if found.certain && !l.loaded.outlived(found.base.cluster) {
+			return found.rows
+		}
+	}
+	return nil
 }
 
 // entryBytes limits the size of the entries that Commit applies.

@@ -2,9 +2,12 @@ package restore
 
 import (
 	"bytes"
+	"fmt"
 	"slices"
 	"testing"
+	"time"
 
+	"holdfast.dev/holdfast/internal/pki/carryover"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/store/access"
 	"holdfast.dev/holdfast/internal/store/state"
@@ -90,14 +93,80 @@ func TestConcurrentChangeDoesNotReplaceNewerValue(t *testing.T) {
 	}
 }
 
-func TestConcurrentChangeDoesNotRestoreDeletedPolicy(t *testing.T) {
+func TestChangeConflictsUntilRestoredClusterIsReplaced(t *testing.T) {
 	t.Parallel()
 	f, other := diverged(t)
-	r := replaceables()["acl-policy-changed p"]
-	r.set(other, "stale")
+	for _, r := range replaceables() {
+		r.set(other, "stale")
+		r.set(f, "newest")
+	}
+	f.do(&state.SetReadOnly{On: true, Successor: "https://next"})
+	got := f.restoreBeside(other, readLog)
+	for entry, r := range replaceables() {
+		if kept, named := r.has(got, "newest"), slices.Contains(got.uncertain(), entry); !kept || !named {
+			t.Errorf("%s: the newest value is kept: %t, and the conflict is named: %t", entry, kept, named)
+		}
+	}
+}
+
+func TestConcurrentChangeDoesNotRestoreDeletedPolicy(t *testing.T) {
+	t.Parallel()
+	for name, changed := range map[string]access.Object{
+		"the policy":                  aclPolicy("p", keyRule("stale", policy.AllowWrite)),
+		"a token that links to it":    aclToken("t", "p", "q"),
+		"a token that gains the link": aclToken("u", "p"),
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			f := newFormer(t)
+			f.access(access.Create, aclPolicy("p"), aclPolicy("q"), aclToken("t", "p"), aclToken("u"))
+			other := f.converted(2, true)
+			other.mark()
+			other.access(access.Update, changed)
+			f.access(access.Delete, aclPolicy("p"))
+			if got := f.restoreBeside(other, readLog); access.Get[*access.Policy](got.m.Access(), aclPolicy("p").Key()) != nil {
+				t.Error("the deleted policy exists again")
+			}
+		})
+	}
+}
+
+// Without a link, nothing shows that the restored cluster ever had the policy, which may deny access.
+func TestPolicyThatMayHaveBeenDeletedIsAddedAndNamed(t *testing.T) {
+	t.Parallel()
+	f := newFormer(t)
+	f.access(access.Create, aclPolicy("p", keyRule("k", policy.AllowWrite)), aclToken("t"))
+	other := f.converted(2, true)
+	other.mark()
+	other.access(access.Update, aclToken("t", "p"))
 	f.access(access.Delete, aclPolicy("p"))
-	if got := f.restoreBeside(other, readLog); access.Get[*access.Policy](got.m.Access(), aclPolicy("p").Key()) != nil {
-		t.Error("the deleted policy exists again")
+	if got := f.restoreBeside(other, readLog); !mayWrite(got.m.Access(), "t", "k") || !slices.Contains(got.uncertain(), "acl-policy p") {
+		t.Errorf("the token has the policy: %t, and the uncertain changes are %q", mayWrite(got.m.Access(), "t", "k"), got.uncertain())
+	}
+}
+
+func TestIssuersComeFromClusterInUse(t *testing.T) {
+	t.Parallel()
+	ends := func(cluster uint64, day int64, replaced bool) coverage {
+		return coverage{cluster: cluster, until: time.Unix(day*86400, 0), replaced: replaced}
+	}
+	for name, c := range map[string]struct {
+		read []coverage
+		want uint64
+	}{
+		"no relative":                       {[]coverage{ends(1, 1, false)}, 1},
+		"successor":                         {[]coverage{ends(1, 1, false), ends(2, 2, false)}, 2},
+		"previous cluster still backs up":   {[]coverage{ends(1, 3, true), ends(2, 2, false)}, 2},
+		"old test cluster":                  {[]coverage{ends(1, 2, false), ends(2, 1, false)}, 1},
+		"old test cluster after a failover": {[]coverage{ends(1, 4, true), ends(2, 3, false), ends(3, 1, false)}, 2},
+	} {
+		l := &Carryover{loaded: &Loaded{coverage: c.read}}
+		for _, read := range c.read {
+			l.keep(changes{certain: true, base: &control{cluster: read.cluster}, rows: []carryover.Change{{Key: fmt.Sprint(read.cluster)}}})
+		}
+		if got := l.rowsInUse(); len(got) != 1 || got[0].Key != fmt.Sprint(c.want) {
+			t.Errorf("%s: got the rows %v, want those of cluster %d", name, got, c.want)
+		}
 	}
 }
 
@@ -114,8 +183,9 @@ func TestChangeWithoutConflictIsCarriedOver(t *testing.T) {
 		},
 		"the restored cluster was replaced": func(f, other *former, r replaceable) {
 			r.set(f, "stale")
-			r.set(other, "newest")
 			f.do(&state.SetReadOnly{On: true, Successor: "https://next"})
+			r.set(other, "newest")
+			f.do(&state.SetReadOnly{On: true, Successor: "https://next"}) // its log continues
 		},
 	} {
 		for entry, r := range replaceables() {

@@ -16,17 +16,19 @@ import (
 
 // control is the part of a state whose changes and deletions are found by comparison.
 type control struct {
-	cluster  uint64
-	time     int64
-	replaced bool              // the cluster is read-only after a failover
-	rows     map[string][]byte // of the tracked kinds
-	users    *state.AuthView
-	access   *access.View
+	cluster    uint64
+	time       int64
+	inUseUntil int64             // time, or when a failover made the cluster read-only
+	rows       map[string][]byte // of the tracked kinds
+	users      *state.AuthView
+	access     *access.View
 }
 
 func readControl(m *state.Machine) (*control, error) {
-	c := &control{cluster: m.ClusterID(), time: m.Time(), rows: map[string][]byte{}, users: m.Auth(), access: m.Access()}
-	c.replaced = m.ReadOnly() != nil && m.ReadOnly().Successor != ""
+	c := &control{cluster: m.ClusterID(), time: m.Time(), inUseUntil: m.Time(), rows: map[string][]byte{}, users: m.Auth(), access: m.Access()}
+	if readOnly := m.ReadOnly(); readOnly != nil && readOnly.Successor != "" {
+		c.inUseUntil = readOnly.Since
+	}
 	for _, kind := range rowKinds {
 		if !kind.tracked {
 			continue

@@ -25,6 +25,14 @@ func (s *scheduled) successor() *scheduled {
 	return &next
 }
 
+// raiseRevision stands for the increase that a restore or an unplanned failover makes.
+func (s *scheduled) raiseRevision() {
+	for range 10 {
+		_, err := s.core.Put(s.t.Context(), testSystem(), &state.Put{Space: mvcc.SpaceEtcd, Key: []byte("x")})
+		check(s.t, err)
+	}
+}
+
 // manual lets an hour pass, and writes a manual backup to the destination.
 func (s *scheduled) manual(name string) written {
 	s.elapsed.Add(int64(time.Hour))
@@ -151,13 +159,18 @@ func TestOutlivedRelativeDoesNotNeedPreviousCode(t *testing.T) {
 	t.Parallel()
 	s := newScheduled(t)
 	s.write("a")
-	s.successor().manual("test")
+	next := s.successor()
+	next.raiseRevision()
+	next.manual("test")
 	s.newCode()
 	s.write("b")
 	var notes string
 	l := s.restores(Options{Keys: backupfile.Keys{Code: &s.codes[1]}, Note: func(text string) { notes += text }}, "a b")
 	if len(l.Unreadable) > 0 || !strings.Contains(notes, `"test"`) {
 		t.Errorf("got the unreadable intervals %+v and the notes %q, want only a note", l.Unreadable, notes)
+	}
+	if len(l.Unread) != 1 {
+		t.Errorf("got the unread clusters %x, want the test cluster", l.Unread)
 	}
 }
 
@@ -177,10 +190,7 @@ func TestSuccessorIsReadOrNamedAfterRetention(t *testing.T) {
 			s := newScheduled(t)
 			s.write("a")
 			next := s.successor()
-			for range 10 { // the failover raises the revision
-				_, err := next.core.Put(t.Context(), testSystem(), &state.Put{Space: mvcc.SpaceEtcd, Key: []byte("x")})
-				check(t, err)
-			}
+			next.raiseRevision()
 			backUp := next.write
 			if c.manual {
 				backUp = next.manual
