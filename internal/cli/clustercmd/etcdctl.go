@@ -45,7 +45,8 @@ func movedToEtcdutl(args []string) bool {
 // list of commands.
 func ignoredArguments(args []string) error {
 	switch words := commandWords(args); {
-	case len(words) > 1 && words[1] != "help":
+	case len(words) > 1 && words[1] == "help":
+	case len(words) > 1:
 		return fmt.Errorf("unknown command %q for %q", words[1], "etcdctl "+words[0])
 	case len(args) > len(words), slices.Contains(args, ""): // a flag may have taken the command as its value
 		return cmdutil.WithHint(errors.New("no command was run"), `specify a command before any "--", and check that each flag has its value`)
