@@ -31,8 +31,8 @@ func NewCtl() *cobra.Command {
 		Long: `Run any etcdctl command. Endpoints and certificates are read from the client
 context created by "holdfast server". Flags and ETCDCTL_* variables take
 precedence over the context. To use a different context, pass --context NAME as
-the first argument; it overrides variables that set both endpoints and
-certificates. To see the available contexts, run "holdfast context list".
+the first argument; it overrides variables that set a socket, or both endpoints
+and certificates. To see the available contexts, run "holdfast context list".
 
 The context's certificates are used only for servers in the context's cluster.
 For any other server, --endpoints HOST:PORT connects without TLS, as etcdctl
@@ -130,8 +130,9 @@ func CtlEnv(name string, args, env []string) ([]string, error) {
 // ctlEnv implements CtlEnv for the context of t. The result may refer to files that t keeps open.
 func ctlEnv(t *cmdutil.Target, args, env []string, warnings io.Writer) ([]string, error) {
 	name := t.Context
-	if name != "" {
-		env = withoutTarget(env, warnings)
+	c, err := cmdutil.CurrentContext(name)
+	if name != "" && err == nil {
+		env = withoutTarget(c, env, warnings)
 	}
 	endpoints, endpointsGiven := etcdctlSetting("endpoints", args, env)
 	certs := false
@@ -140,7 +141,6 @@ func ctlEnv(t *cmdutil.Target, args, env []string, warnings io.Writer) ([]string
 		certs = certs || is
 	}
 	ownIdentity := hasFlag(args, "client-cert") || hasFlag(args, "client-key")
-	c, err := cmdutil.CurrentContext(name)
 	if err != nil {
 		if name == "" && (endpointsGiven || certs || ownIdentity || !needsServer(args)) {
 			return env, nil
@@ -177,6 +177,7 @@ func ctlEnv(t *cmdutil.Target, args, env []string, warnings io.Writer) ([]string
 		socket, err := t.SocketEndpoint(context.Background(), c.Sockets())
 		local := contexts.Context{Endpoints: []string{socket}}
 		if err != nil || !isCommand(args, "snapshot", "save") || usesSRV(args, env) || newMemberProbe(args, nil).isCurrent(socket) {
+			warnOfLogin(args, env, warnings)
 			return append(env, "ETCDCTL_ENDPOINTS="+socket), err
 		}
 		if c, err = t.Borrow(c); err != nil { // only this host's member is accessible
@@ -190,6 +191,7 @@ func ctlEnv(t *cmdutil.Target, args, env []string, warnings io.Writer) ([]string
 		env = append(env, "ETCDCTL_CACERT="+c.CAFile)
 	}
 	if !certs && !ownIdentity && c.CertFile != "" {
+		warnOfLogin(args, env, warnings)
 		env = append(env, "ETCDCTL_CERT="+c.CertFile, "ETCDCTL_KEY="+c.KeyFile)
 	}
 	if endpointsGiven {
@@ -199,9 +201,18 @@ func ctlEnv(t *cmdutil.Target, args, env []string, warnings io.Writer) ([]string
 	return append(env, "ETCDCTL_ENDPOINTS="+strings.Join(chosen, ",")), err
 }
 
+// warnOfLogin warns that a user's roles do not limit a command that has the context's credentials.
+func warnOfLogin(args, env []string, warnings io.Writer) {
+	login, _ := etcdctlSetting("user", args, env)
+	if user, _, _ := strings.Cut(login, ":"); user != "" && user != "root" && needsServer(args) {
+		fmt.Fprintln(warnings, "warning: --user does not limit the admin credentials of a context; "+
+			"to act as that user, also pass a client certificate with --client-cert and --client-key")
+	}
+}
+
 // withoutTarget removes the variables that select a cluster from env, together with the credentials
 // for that cluster. Credentials that are set without a cluster remain, and apply to the context.
-func withoutTarget(env []string, warnings io.Writer) []string {
+func withoutTarget(c contexts.Context, env []string, warnings io.Writer) []string {
 	oneOf := func(names string) func(string) bool {
 		return func(variable string) bool {
 			name, _, _ := strings.Cut(variable, "=")
@@ -212,7 +223,10 @@ func withoutTarget(env []string, warnings io.Writer) []string {
 	if !slices.ContainsFunc(env, oneOf("ENDPOINTS DISCOVERY_SRV")) {
 		return env
 	}
-	if !slices.ContainsFunc(env, oneOf("CACERT CERT")) { // scripts select one member of the context like this
+	// An admin socket needs no certificate. The child of `holdfast ctl lock` inherits such an endpoint.
+	endpoints, _ := etcdctlSetting("endpoints", nil, env)
+	foreignSocket := contexts.IsSocket(endpoints) && !slices.Contains(c.Endpoints, endpoints)
+	if !foreignSocket && !slices.ContainsFunc(env, oneOf("CACERT CERT")) { // scripts select one member of the context like this
 		fmt.Fprintln(warnings, "warning: the ETCDCTL_* variables override the endpoints of --context")
 		return env
 	}

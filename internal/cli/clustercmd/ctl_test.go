@@ -11,6 +11,7 @@ import (
 
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/base/contexts"
+	"holdfast.dev/holdfast/internal/cli/cmdutil"
 	"holdfast.dev/holdfast/internal/testutil/testca"
 	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
@@ -47,6 +48,28 @@ func TestForeignEndpoint(t *testing.T) {
 		env, err := CtlEnv("", []string{"--endpoints=" + endpoint, "get", "a"}, nil)
 		if has := slices.ContainsFunc(env, func(e string) bool { return strings.HasPrefix(e, "ETCDCTL_CERT=") }); err != nil || has != certified {
 			t.Errorf("%s: %v %v, want certificates: %t", endpoint, env, err, certified)
+		}
+	}
+}
+
+func TestLoginWithAdminCredentialsCausesWarning(t *testing.T) {
+	home := t.TempDir()
+	t.Setenv("XDG_CONFIG_HOME", home)
+	saveContext(t, home, "https://127.0.0.1:1")
+	for _, c := range []struct {
+		args, env string
+		want      bool
+	}{
+		{"--user ann:secret get a", "", true},
+		{"get a", "ETCDCTL_USER=ann", true},
+		{"--user root:secret get a", "", false},
+		{"--user ann --client-cert c --client-key k get a", "", false},
+		{"lock a -- job --user ann", "", false},
+	} {
+		var warnings strings.Builder
+		_, err := ctlEnv(new(cmdutil.Target), strings.Fields(c.args), strings.Fields(c.env), &warnings)
+		if got := strings.Contains(warnings.String(), "--user does not limit"); err != nil || got != c.want {
+			t.Errorf("%s %s: got %q, %v; want a warning: %t", c.env, c.args, warnings.String(), err, c.want)
 		}
 	}
 }

@@ -22,6 +22,9 @@ func TestNamedContextOverridesVariablesOfAnotherCluster(t *testing.T) {
 			t.Errorf("%s: %q, %v; want %q", other, got, err, want)
 		}
 	}
+	if got, err := CtlEnv("aa", get, []string{"ETCDCTL_ENDPOINTS=unix://" + home + "/other.sock", "ETCDCTL_HEX=true"}); !slices.Equal(got, want) {
+		t.Errorf("with the admin socket of another cluster: %q, %v; want %q", got, err, want)
+	}
 	const member = "ETCDCTL_ENDPOINTS=http://127.0.0.1:2"
 	if got, err := CtlEnv("aa", get, []string{member}); !slices.Contains(got, member) {
 		t.Errorf("%q, %v; want endpoints without certificates to remain", got, err)
