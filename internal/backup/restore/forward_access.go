@@ -105,12 +105,31 @@ func planKind[T interface {
 		case before == none:
 		case replaced(before, after, have):
 			p.delete(have)
-		case !sameContents(before, after) && !sameContents(have, after) && !onlyGained(have, after):
-			kind, text := objectTopic(have.Kind(), "changed")
-			if !p.c.Conflicts(!p.guessed && sameContents(before, have), kind, text, displayName(after)) {
-				p.take(after, "changed")
-			}
+		case !sameContents(before, after) && !sameContents(have, after):
+			p.change(before, after, have)
 		}
+	}
+}
+
+// change plans the effect of a change from before to after on the restored version have.
+func (p *accessPlan) change(before, after, have access.Object) {
+	reverted := p.c.reverted[idOf(have)]
+	diverged := !sameContents(before, have) && (reverted == nil || !sameContents(before, reverted))
+	if onlyGained(have, after) {
+		if !diverged {
+			p.c.reverted[idOf(have)] = after
+		}
+		return
+	}
+	kind, text := objectTopic(have.Kind(), "changed")
+	if p.c.Conflicts(!p.guessed && !diverged, kind, text, displayName(after)) {
+		return
+	}
+	p.take(after, "changed")
+	delete(p.c.reverted, idOf(have))
+	if diverged && !p.c.SkipRevocations {
+		p.c.ReportUndone("acl-conflict", have.Key(), fmt.Sprintf("two histories have different versions of the %s %q; "+
+			"the version that was changed last applies, so check that it grants no permission that an admin had withdrawn", have.Kind(), displayName(have)))
 	}
 }
 

@@ -10,6 +10,7 @@ import (
 	"holdfast.dev/holdfast/internal/base/faultinject"
 	"holdfast.dev/holdfast/internal/pki/carryover"
 	"holdfast.dev/holdfast/internal/security/policy"
+	"holdfast.dev/holdfast/internal/store/access"
 	"holdfast.dev/holdfast/internal/store/state"
 )
 
@@ -34,8 +35,9 @@ type carry struct {
 	*carryover.Merger
 	m        *state.Machine
 	who      policy.Principal
-	batch    []carryover.Change // the changes that are being merged
-	nextCode bool               // the batch's recovery code was carried over
+	batch    []carryover.Change         // the changes that are being merged
+	nextCode bool                       // the batch's recovery code was carried over
+	reverted map[objectID]access.Object // the later versions of subjects that only gained permissions
 	report   Carried
 }
 
@@ -47,7 +49,7 @@ func (l *Carryover) CarryOver(m *state.Machine, who policy.Principal, skipRevoca
 	if err != nil {
 		return nil, err
 	}
-	c := &carry{m: m, who: who}
+	c := &carry{m: m, who: who, reverted: map[objectID]access.Object{}}
 	if c.Merger, err = carryover.New(m, keys); err != nil {
 		return nil, err
 	}

@@ -60,7 +60,13 @@ func diverged(t *testing.T) (f, other *former) {
 // restoreBeside restores the current state of f, and then reads the backups of other.
 func (f *former) restoreBeside(other *former, read reader) outcome {
 	f.mark()
+	return f.restoreThenRead(other, read)
+}
+
+// restoreThenRead restores the marked state of f, and then reads its log and the backups of other.
+func (f *former) restoreThenRead(other *former, read reader) outcome {
 	return f.restore(func(_ *former, l *Carryover) {
+		readLog(f, l)
 		l.nextHistory()
 		check(f.t, l.addState(bytes.NewReader(other.moment)))
 		read(other, l)
@@ -198,5 +204,49 @@ func TestChangeWithoutConflictIsCarriedOver(t *testing.T) {
 				}
 			})
 		}
+	}
+}
+
+// Each cluster withdraws another permission, and the restored cluster is idle afterwards.
+func TestOverwrittenWithdrawalIsNamed(t *testing.T) {
+	t.Parallel()
+	subject := func(prefixes ...string) *access.Subject {
+		s := &access.Subject{Name: "app"}
+		for _, prefix := range prefixes {
+			s.Rules = append(s.Rules, keyRule(prefix, policy.AllowWrite))
+		}
+		return s
+	}
+	for name, read := range readers() {
+		for _, afterRestorePoint := range []bool{false, true} {
+			f := newFormer(t)
+			f.access(access.Create, subject("a/", "b/"))
+			other := f.converted(2, true)
+			other.mark()
+			f.mark()
+			if f.access(access.Update, subject("a/")); !afterRestorePoint {
+				f.mark()
+			}
+			other.access(access.Update, subject("b/"))
+			got := f.restoreThenRead(other, read)
+			// A full backup does not show which change is newer, so the restored version can remain.
+			overwritten := access.Get[*access.Subject](got.m.Access(), "app").Rules[0] == keyRule("b/", policy.AllowWrite)
+			if (got.commands() == "acl-conflict") != overwritten || slices.Contains(got.uncertain(), "subject-changed app") == overwritten {
+				t.Errorf("%s, after the restore point: %t: overwritten is %t, but %v is undone and %q is uncertain",
+					name, afterRestorePoint, overwritten, got.Undone, got.uncertain())
+			}
+		}
+	}
+
+	f := newFormer(t)
+	f.access(access.Create, subject("a/"))
+	f.mark()
+	f.access(access.Update, subject("a/", "b/"))
+	other := f.converted(2, true)
+	other.mark()
+	other.access(access.Update, subject("b/"))
+	got := f.restoreThenRead(other, readLog)
+	if len(got.Undone) > 0 {
+		t.Errorf("got the undone changes %v for a successor that had every change", got.Undone)
 	}
 }
