@@ -155,6 +155,9 @@ func ctlEnv(t *cmdutil.Target, args, env []string, warnings io.Writer) ([]string
 	}
 	switch given := strings.Split(endpoints, ","); {
 	case c.Local() && !needsServer(args), endpointsGiven && isPlainSocket(c, given):
+		if slices.Contains(c.Sockets(), endpoints) {
+			warnOfLogin(args, env, warnings)
+		}
 		return env, nil
 	case endpointsGiven && c.Name == "": // without a context, only the member knows which servers belong to it
 		all, err := t.Borrow(c)
