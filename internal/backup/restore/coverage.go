@@ -41,11 +41,14 @@ func (l *Loaded) opened(cluster uint64) bool {
 	return slices.ContainsFunc(l.coverage, func(c coverage) bool { return c.cluster == cluster })
 }
 
-// outlived reports whether the backups of a relative of the restored cluster end before those of a
-// writable cluster.
+// idleMargin allows for an idle cluster, whose last file can be a daily full backup.
+const idleMargin = 48 * time.Hour
+
+// outlived reports whether the backups of a relative of the restored cluster end well before those
+// of a writable cluster.
 func (l *Loaded) outlived(cluster uint64) bool {
 	i := slices.IndexFunc(l.coverage, func(c coverage) bool { return c.cluster == cluster })
-	return i > 0 && slices.ContainsFunc(l.coverage, func(c coverage) bool { return !c.replaced && c.until.After(l.coverage[i].until) })
+	return i > 0 && slices.ContainsFunc(l.coverage, func(c coverage) bool { return !c.replaced && c.until.Sub(l.coverage[i].until) > idleMargin })
 }
 
 // revocationsUntil returns the value of Loaded.RevocationsUntil. A replaced cluster keeps writing

@@ -105,7 +105,7 @@ func planKind[T interface {
 		case before == none:
 		case replaced(before, after, have):
 			p.delete(have)
-		case !sameContents(before, after) && !sameContents(have, after):
+		case !sameContents(before, after):
 			p.change(before, after, have)
 		}
 	}
@@ -114,6 +114,10 @@ func planKind[T interface {
 // change plans the effect of a change from before to after on the restored version have.
 func (p *accessPlan) change(before, after, have access.Object) {
 	reverted := p.c.reverted[idOf(have)]
+	delete(p.c.reverted, idOf(have))
+	if sameContents(have, after) {
+		return
+	}
 	diverged := !sameContents(before, have) && (reverted == nil || !sameContents(before, reverted))
 	if onlyGained(have, after) {
 		if !diverged {
@@ -126,10 +130,9 @@ func (p *accessPlan) change(before, after, have access.Object) {
 		return
 	}
 	p.take(after, "changed")
-	delete(p.c.reverted, idOf(have))
 	if diverged && !p.c.SkipRevocations {
-		p.c.ReportUndone("acl-conflict", have.Key(), fmt.Sprintf("two histories have different versions of the %s %q; "+
-			"the version that was changed last applies, so check that it grants no permission that an admin had withdrawn", have.Kind(), displayName(have)))
+		p.c.ReportUndone("acl-conflict", have.Key(), fmt.Sprintf("two histories may have changed the %s %q separately; "+
+			"the last version applies, so check that it grants no permission that an admin had withdrawn", have.Kind(), displayName(have)))
 	}
 }
 
@@ -275,9 +278,7 @@ func (p *accessPlan) remains(id objectID) bool {
 // addDependencies plans to add the later objects without which a remaining token, or the token of a
 // future login, could lack a rule that denies access. The order follows the direction of the links.
 func (p *accessPlan) addDependencies() {
-	if p.c.Concurrent {
-		p.keepDeleted()
-	}
+	p.keepDeleted()
 	var patterns []*access.BindingRule
 	for _, r := range access.All[*access.BindingRule](p.after) {
 		if p.remains(objectID{access.KindAuthMethod, r.AuthMethod}) {
@@ -314,12 +315,12 @@ func (p *accessPlan) addDependencies() {
 	}
 }
 
-// keepDeleted excludes the deleted roles and policies to which restored objects still link. These
-// objects would otherwise regain their permissions.
+// keepDeleted excludes the roles and policies that only another history has kept, and to which
+// restored objects still link. These objects would otherwise regain their permissions.
 func (p *accessPlan) keepDeleted() {
 	exclude := func(kind access.Kind, links []access.Link) {
 		for _, l := range links {
-			if id := (objectID{kind, l.ID}); lookUp(p.now, id) == nil {
+			if id := (objectID{kind, l.ID}); lookUp(p.now, id) == nil && lookUp(p.before, id) != nil {
 				p.planned[id] = false
 			}
 		}

@@ -67,10 +67,15 @@ func (f *former) restoreBeside(other *former, read reader) outcome {
 func (f *former) restoreThenRead(other *former, read reader) outcome {
 	return f.restore(func(_ *former, l *Carryover) {
 		readLog(f, l)
-		l.nextHistory()
-		check(f.t, l.addState(bytes.NewReader(other.moment)))
-		read(other, l)
+		other.readAsOtherHistory(l, read)
 	}, false)
+}
+
+// readAsOtherHistory gives l the marked state of f and the files after it.
+func (f *former) readAsOtherHistory(l *Carryover, read reader) {
+	l.nextHistory()
+	check(f.t, l.addState(bytes.NewReader(f.moment)))
+	read(f, l)
 }
 
 func TestConcurrentChangeDoesNotReplaceNewerValue(t *testing.T) {
@@ -124,14 +129,18 @@ func TestConcurrentChangeDoesNotRestoreDeletedPolicy(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			f := newFormer(t)
-			f.access(access.Create, aclPolicy("p"), aclPolicy("q"), aclToken("t", "p"), aclToken("u"))
-			other := f.converted(2, true)
-			other.mark()
-			other.access(access.Update, changed)
-			f.access(access.Delete, aclPolicy("p"))
-			if got := f.restoreBeside(other, readLog); access.Get[*access.Policy](got.m.Access(), aclPolicy("p").Key()) != nil {
-				t.Error("the deleted policy exists again")
+			for _, idle := range []bool{false, true} {
+				f := newFormer(t)
+				f.access(access.Create, aclPolicy("p"), aclPolicy("q"), aclToken("t", "p"), aclToken("u"))
+				other := f.converted(2, true)
+				other.mark()
+				f.access(access.Delete, aclPolicy("p"))
+				if other.access(access.Update, changed); !idle {
+					busy(f)
+				}
+				if got := f.restoreBeside(other, readLog); access.Get[*access.Policy](got.m.Access(), aclPolicy("p").Key()) != nil {
+					t.Errorf("idle after the deletion: %t: the deleted policy exists again", idle)
+				}
 			}
 		})
 	}
@@ -160,11 +169,12 @@ func TestIssuersComeFromClusterInUse(t *testing.T) {
 		read []coverage
 		want uint64
 	}{
-		"no relative":                       {[]coverage{ends(1, 1, false)}, 1},
-		"successor":                         {[]coverage{ends(1, 1, false), ends(2, 2, false)}, 2},
-		"previous cluster still backs up":   {[]coverage{ends(1, 3, true), ends(2, 2, false)}, 2},
-		"old test cluster":                  {[]coverage{ends(1, 2, false), ends(2, 1, false)}, 1},
-		"old test cluster after a failover": {[]coverage{ends(1, 4, true), ends(2, 3, false), ends(3, 1, false)}, 2},
+		"no relative":                        {[]coverage{ends(1, 1, false)}, 1},
+		"successor":                          {[]coverage{ends(1, 1, false), ends(2, 2, false)}, 2},
+		"previous cluster still backs up":    {[]coverage{ends(1, 3, true), ends(2, 2, false)}, 2},
+		"previous cluster is still writable": {[]coverage{ends(1, 3, false), ends(2, 2, false)}, 2},
+		"old test cluster":                   {[]coverage{ends(1, 9, false), ends(2, 1, false)}, 1},
+		"old test cluster after a failover":  {[]coverage{ends(1, 9, true), ends(2, 8, false), ends(3, 1, false)}, 2},
 	} {
 		l := &Carryover{loaded: &Loaded{coverage: c.read}}
 		for _, read := range c.read {
@@ -207,27 +217,28 @@ func TestChangeWithoutConflictIsCarriedOver(t *testing.T) {
 	}
 }
 
+func appSubject(prefixes ...string) *access.Subject {
+	s := &access.Subject{Name: "app"}
+	for _, prefix := range prefixes {
+		s.Rules = append(s.Rules, keyRule(prefix, policy.AllowWrite))
+	}
+	return s
+}
+
 // Each cluster withdraws another permission, and the restored cluster is idle afterwards.
 func TestOverwrittenWithdrawalIsNamed(t *testing.T) {
 	t.Parallel()
-	subject := func(prefixes ...string) *access.Subject {
-		s := &access.Subject{Name: "app"}
-		for _, prefix := range prefixes {
-			s.Rules = append(s.Rules, keyRule(prefix, policy.AllowWrite))
-		}
-		return s
-	}
 	for name, read := range readers() {
 		for _, afterRestorePoint := range []bool{false, true} {
 			f := newFormer(t)
-			f.access(access.Create, subject("a/", "b/"))
+			f.access(access.Create, appSubject("a/", "b/"))
 			other := f.converted(2, true)
 			other.mark()
 			f.mark()
-			if f.access(access.Update, subject("a/")); !afterRestorePoint {
+			if f.access(access.Update, appSubject("a/")); !afterRestorePoint {
 				f.mark()
 			}
-			other.access(access.Update, subject("b/"))
+			other.access(access.Update, appSubject("b/"))
 			got := f.restoreThenRead(other, read)
 			// A full backup does not show which change is newer, so the restored version can remain.
 			overwritten := access.Get[*access.Subject](got.m.Access(), "app").Rules[0] == keyRule("b/", policy.AllowWrite)
@@ -239,14 +250,36 @@ func TestOverwrittenWithdrawalIsNamed(t *testing.T) {
 	}
 
 	f := newFormer(t)
-	f.access(access.Create, subject("a/"))
+	f.access(access.Create, appSubject("a/"))
 	f.mark()
-	f.access(access.Update, subject("a/", "b/"))
+	f.access(access.Update, appSubject("a/", "b/"))
 	other := f.converted(2, true)
 	other.mark()
-	other.access(access.Update, subject("b/"))
+	other.access(access.Update, appSubject("b/"))
 	got := f.restoreThenRead(other, readLog)
 	if len(got.Undone) > 0 {
 		t.Errorf("got the undone changes %v for a successor that had every change", got.Undone)
+	}
+}
+
+func TestCopyDoesNotReinstateWhatSuccessorWithdrew(t *testing.T) {
+	t.Parallel()
+	f := newFormer(t)
+	f.access(access.Create, appSubject("a/"))
+	f.mark()
+	f.access(access.Update, appSubject("a/", "b/"))
+	successor, test := f.converted(2, true), f.converted(3, true)
+	successor.mark()
+	test.mark()
+	test.access(access.Update, appSubject("b/"))
+	successor.access(access.Update, appSubject("a/"))
+	got := f.restore(func(f *former, l *Carryover) {
+		readLog(f, l)
+		for _, other := range []*former{successor, test} {
+			other.readAsOtherHistory(l, readLog)
+		}
+	}, false)
+	if app := access.Get[*access.Subject](got.m.Access(), "app"); !slices.Equal(app.Rules, appSubject("a/").Rules) || !slices.Contains(got.uncertain(), "subject-changed app") {
+		t.Errorf("got the rules %v and the uncertain changes %q, want the successor's rules and a conflict", app.Rules, got.uncertain())
 	}
 }
