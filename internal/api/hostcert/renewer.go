@@ -96,6 +96,7 @@ const (
 func (k *Renewer) Run(ctx context.Context, looked func()) {
 	defer looked()
 	for {
+		checked := k.env.Now() // before the check, during which the clock can step
 		rest := k.reconcile(ctx)
 		looked()
 		var err error
@@ -105,22 +106,22 @@ func (k *Renewer) Run(ctx context.Context, looked func()) {
 		if k.report(ctx, stepReload, err); err != nil {
 			rest = min(rest, reloadRetryDelay)
 		}
-		if !k.pause(ctx, rest, err == nil) {
+		if !k.pause(ctx, checked, rest, err == nil) {
 			return
 		}
 	}
 }
 
-// pause polls the cluster until the rest interval has elapsed or the cluster reports a change that
-// the files do not reflect. The loaded argument specifies whether the application has reloaded the
-// files. pause returns false if ctx is done.
-func (k *Renewer) pause(ctx context.Context, rest time.Duration, loaded bool) bool {
-	for end, began := time.Now().Add(rest), k.env.Now(); ; {
+// pause polls the cluster until the rest interval has elapsed, the clock is far from the time of the
+// last check, or the cluster reports a change that the files do not reflect. The loaded argument
+// specifies whether the application has reloaded the files. pause returns false if ctx is done.
+func (k *Renewer) pause(ctx context.Context, checked time.Time, rest time.Duration, loaded bool) bool {
+	for end := time.Now().Add(rest); ; {
 		// The cluster does not link a workload's certificates, and would list each as another host.
 		if loaded && k.o.Workload == nil && k.adopted != nil && k.lastLogged[stepWrite].text == "" {
 			k.tracker.checkIn(ctx, k.store, k.log)
 		}
-		if !wait.For(ctx, min(trackEvery, time.Until(end))) || !time.Now().Before(end) || wait.Elapsed(began, k.env.Now()) > maxCheckInterval {
+		if !wait.For(ctx, min(trackEvery, time.Until(end))) || !time.Now().Before(end) || wait.Elapsed(checked, k.env.Now()) > maxCheckInterval {
 			return ctx.Err() == nil
 		}
 		t, err := k.trust(ctx)

@@ -2,6 +2,7 @@ package hostcert
 
 import (
 	"bytes"
+	"context"
 	"encoding/pem"
 	"errors"
 	"log/slog"
@@ -15,6 +16,7 @@ import (
 	"holdfast.dev/holdfast/internal/security/pemfile"
 	"holdfast.dev/holdfast/internal/testutil/fuzztest"
 	"holdfast.dev/holdfast/internal/testutil/publicport"
+	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
 func check(t *testing.T, err error) {
@@ -66,6 +68,26 @@ func TestAgentRefused(t *testing.T) {
 	k.reconcile(t.Context())
 	if h, err = k.store.loadDated(); err != nil || h.Leaf().NotAfter.Sub(c.Now()) < 55*time.Minute {
 		t.Errorf("the new one was not renewed: %v\n%s", err, log)
+	}
+}
+
+func TestClockStepDuringCheckCausesAnotherCheck(t *testing.T) {
+	testkit.Slow(t)
+	t.Parallel()
+	c := publicport.Start(t)
+	k, log := newRenewer(c, c.Issue("web"))
+	ctx, cancel := context.WithTimeout(t.Context(), maxCheckInterval/2) // before the next regular check
+	defer cancel()
+	checks := 0
+	k.Run(ctx, func() {
+		if checks++; checks == 1 {
+			c.Advance(65 * 24 * time.Hour)
+		} else {
+			cancel()
+		}
+	})
+	if !strings.Contains(log.String(), "msg=renewed") {
+		t.Errorf("got the log %q, want a renewal", log)
 	}
 }
 
