@@ -27,6 +27,7 @@ type accessStep struct {
 	// them could not be evaluated.
 	incomplete bool
 	guessed    bool // before is the restored state, because the history's own state is unknown
+	inherited  bool // before is the state of an ancestor, and after is the history's first backup
 }
 
 // accessPlan collects the operations that carry one accessStep over.
@@ -130,9 +131,16 @@ func (p *accessPlan) change(before, after, have access.Object) {
 		return
 	}
 	p.take(after, "changed")
-	if diverged && !p.c.SkipRevocations {
-		p.c.ReportUndone("acl-conflict", have.Key(), fmt.Sprintf("two histories may have changed the %s %q separately; "+
-			"the last version applies, so check that it grants no permission that an admin had withdrawn", have.Kind(), displayName(have)))
+	if diverged {
+		p.reportConflict(have, "two histories may have changed the %s %q separately; "+
+			"the last version applies, so check that it grants no permission that an admin had withdrawn")
+	}
+}
+
+// reportConflict warns that histories disagree about o. format takes the kind and the name of o.
+func (p *accessPlan) reportConflict(o access.Object, format string) {
+	if !p.c.SkipRevocations {
+		p.c.ReportUndone("acl-conflict", o.Key(), fmt.Sprintf(format, o.Kind(), displayName(o)))
 	}
 }
 
@@ -273,93 +281,6 @@ func (p *accessPlan) remains(id objectID) bool {
 		return imported
 	}
 	return lookUp(p.now, id) != nil
-}
-
-// addDependencies plans to add the later objects without which a remaining token, or the token of a
-// future login, could lack a rule that denies access. The order follows the direction of the links.
-func (p *accessPlan) addDependencies() {
-	p.keepDeleted()
-	var patterns []*access.BindingRule
-	for _, r := range access.All[*access.BindingRule](p.after) {
-		if p.remains(objectID{access.KindAuthMethod, r.AuthMethod}) {
-			p.need(nil, idOf(r))
-		}
-		if p.remains(idOf(r)) {
-			patterns = append(patterns, r)
-		}
-	}
-	bound := func(o access.Object) {
-		for _, r := range patterns {
-			if r.BindType == o.Kind().String() && mayBind(r.BindName, displayName(o)) {
-				p.need(r, idOf(o))
-			}
-		}
-	}
-	linked := func(from access.Object, kind access.Kind, links []access.Link) {
-		if p.remains(idOf(from)) {
-			for _, l := range links {
-				p.need(from, objectID{kind, l.ID})
-			}
-		}
-	}
-	for _, t := range access.All[*access.Token](p.after) {
-		linked(t, access.KindRole, t.Roles)
-		linked(t, access.KindPolicy, t.Policies)
-	}
-	for _, r := range access.All[*access.Role](p.after) {
-		bound(r)
-		linked(r, access.KindPolicy, r.Policies)
-	}
-	for _, o := range access.All[*access.Policy](p.after) {
-		bound(o)
-	}
-}
-
-// keepDeleted excludes the roles and policies that only another history has kept, and to which
-// restored objects still link. These objects would otherwise regain their permissions.
-func (p *accessPlan) keepDeleted() {
-	exclude := func(kind access.Kind, links []access.Link) {
-		for _, l := range links {
-			if id := (objectID{kind, l.ID}); lookUp(p.now, id) == nil && lookUp(p.before, id) != nil {
-				p.planned[id] = false
-			}
-		}
-	}
-	for _, t := range access.All[*access.Token](p.now) {
-		exclude(access.KindRole, t.Roles)
-		exclude(access.KindPolicy, t.Policies)
-	}
-	for _, r := range access.All[*access.Role](p.now) {
-		exclude(access.KindPolicy, r.Policies)
-	}
-}
-
-// mayBind reports whether the BindName of a binding rule can evaluate to name.
-func mayBind(pattern, name string) bool {
-	fixed, _, hasVariable := strings.Cut(pattern, "${")
-	if hasVariable {
-		name = name[:min(len(name), len(fixed))]
-	}
-	return strings.EqualFold(fixed, name)
-}
-
-// need adds the later object id, which from refers to, if the restored state lacks it. If neither
-// object changed in this step, id belongs to another history and may have been deleted in the
-// restored history, so it is not added. A concurrent change may precede that deletion, so only a
-// change to from adds id, and the report names the possible deletion.
-func (p *accessPlan) need(from access.Object, id objectID) {
-	o := lookUp(p.after, id)
-	if _, decided := p.planned[id]; decided || o == nil || p.remains(id) {
-		return
-	}
-	before := lookUp(p.before, id)
-	if before == nil || !p.c.Concurrent && !sameContents(before, o) || from != nil && p.planned[idOf(from)] {
-		p.take(o, "added")
-		if before != nil && p.c.Concurrent {
-			kind, text := objectTopic(o.Kind(), "deleted")
-			p.c.Doubt(kind, text, displayName(o))
-		}
-	}
 }
 
 func accessRequest(ops ...access.Op) *state.AccessChange {

@@ -262,7 +262,11 @@ func TestRestoredTokensHaveTheirLaterPermissions(t *testing.T) {
 			f.randomAccessChange(rng)
 		}
 		for name, read := range map[string]reader{"log": readLog, "log after a gap": readAfterGap} {
-			v := f.restore(read, false).m.Access()
+			o := f.restore(read, false)
+			if strings.Contains(undoneKinds(o), "acl-conflict") {
+				t.Errorf("seed %d, %s: got the conflicts %v in a single history", seed, name, o.Undone)
+			}
+			v := o.m.Access()
 			for _, token := range access.All[*access.Token](v) {
 				if earlier.TokenBySecret(token.SecretID) == nil {
 					t.Errorf("seed %d, %s: the later %s was restored", seed, name, token)

@@ -84,6 +84,7 @@ func (l *Carryover) inherit(m *state.Machine) (err error) {
 	if l.known, err = readControl(m); err != nil {
 		return err
 	}
+	l.otherHistories++
 	l.unexplained, l.concurrent = parts{true, true, true}, l.known.time < l.inUseUntil
 	if len(l.checkpoints) == 0 || l.known.time < l.checkpoints[0].time {
 		return nil // the restored cluster has continued without the changes of m
@@ -110,6 +111,7 @@ func (l *Carryover) inherit(m *state.Machine) (err error) {
 		before.rows, l.unexplained.rows = c.rows, false
 	}
 	found := before.changesUntil(l.known)
+	found.access.inherited = true
 	found.rows = slices.DeleteFunc(found.rows, func(r carryover.Change) bool { return kindOf(r.Key).local })
 	l.keep(found)
 	return nil

@@ -39,6 +39,11 @@ type carry struct {
 	nextCode bool                       // the batch's recovery code was carried over
 	reverted map[objectID]access.Object // the later versions of subjects that only gained permissions
 	report   Carried
+
+	// created contains the policies, roles and binding rules that the backups show to be newer than
+	// the restored state, and that no history is known to have deleted.
+	created        map[objectID]bool
+	otherHistories int // see Carryover.otherHistories
 }
 
 // CarryOver writes the forward-only state into m, which is the restored state before it becomes a
@@ -49,7 +54,7 @@ func (l *Carryover) CarryOver(m *state.Machine, who policy.Principal, skipRevoca
 	if err != nil {
 		return nil, err
 	}
-	c := &carry{m: m, who: who, reverted: map[objectID]access.Object{}}
+	c := &carry{m: m, who: who, reverted: map[objectID]access.Object{}, created: map[objectID]bool{}, otherHistories: l.otherHistories}
 	if c.Merger, err = carryover.New(m, keys); err != nil {
 		return nil, err
 	}

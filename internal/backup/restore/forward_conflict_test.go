@@ -146,20 +146,6 @@ func TestConcurrentChangeDoesNotRestoreDeletedPolicy(t *testing.T) {
 	}
 }
 
-// Without a link, nothing shows that the restored cluster ever had the policy, which may deny access.
-func TestPolicyThatMayHaveBeenDeletedIsAddedAndNamed(t *testing.T) {
-	t.Parallel()
-	f := newFormer(t)
-	f.access(access.Create, aclPolicy("p", keyRule("k", policy.AllowWrite)), aclToken("t"))
-	other := f.converted(2, true)
-	other.mark()
-	other.access(access.Update, aclToken("t", "p"))
-	f.access(access.Delete, aclPolicy("p"))
-	if got := f.restoreBeside(other, readLog); !mayWrite(got.m.Access(), "t", "k") || !slices.Contains(got.uncertain(), "acl-policy p") {
-		t.Errorf("the token has the policy: %t, and the uncertain changes are %q", mayWrite(got.m.Access(), "t", "k"), got.uncertain())
-	}
-}
-
 func TestIssuersComeFromClusterInUse(t *testing.T) {
 	t.Parallel()
 	ends := func(cluster uint64, day int64, replaced bool) coverage {
