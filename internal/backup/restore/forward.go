@@ -60,8 +60,6 @@ type Carryover struct {
 	unexplained parts          // see checkpoint
 	checkpoints []checkpoint   // the restored state first; set by nextHistory
 
-	otherHistories int // the number of other histories of which a full backup was read
-
 	inUseUntil int64 // the latest time at which the cluster of a checkpoint was in use
 	concurrent bool  // the changes since known may precede inUseUntil
 

@@ -27,7 +27,7 @@ type accessStep struct {
 	// them could not be evaluated.
 	incomplete bool
 	guessed    bool // before is the restored state, because the history's own state is unknown
-	inherited  bool // before is the state of an ancestor, and after is the history's first backup
+	indirect   bool // before is an ancestor's state, and another history may lie between it and after
 }
 
 // accessPlan collects the operations that carry one accessStep over.
@@ -132,15 +132,19 @@ func (p *accessPlan) change(before, after, have access.Object) {
 	}
 	p.take(after, "changed")
 	if diverged {
-		p.reportConflict(have, "two histories may have changed the %s %q separately; "+
+		p.c.reportConflict(have, "two histories may have changed the %s separately; "+
 			"the last version applies, so check that it grants no permission that an admin had withdrawn")
 	}
 }
 
-// reportConflict warns that histories disagree about o. format takes the kind and the name of o.
-func (p *accessPlan) reportConflict(o access.Object, format string) {
-	if !p.c.SkipRevocations {
-		p.c.ReportUndone("acl-conflict", o.Key(), fmt.Sprintf(format, o.Kind(), displayName(o)))
+// reportConflict warns that histories disagree about o. format takes the description of o.
+func (c *carry) reportConflict(o access.Object, format string) {
+	what := fmt.Sprintf("%s %q", o.Kind(), displayName(o))
+	if displayName(o) != o.Key() { // histories can use one name for different objects
+		what += fmt.Sprintf(" (ID %q)", o.Key())
+	}
+	if !c.SkipRevocations {
+		c.ReportUndone("acl-conflict", o.Key(), fmt.Sprintf(format, what))
 	}
 }
 
@@ -301,7 +305,8 @@ func (p *accessPlan) requests() (out []*state.AccessChange) {
 		if p.nameIsTaken(o) {
 			name := displayName(o)
 			o = withUniqueName(o)
-			p.c.ReportUndone("acl-name", o.Key(), fmt.Sprintf("two histories have an ACL %s named %s; the later %[1]s is now named %[3]s", o.Kind(), name, displayName(o)))
+			p.c.ReportUndone("acl-name", o.Key(), fmt.Sprintf("two histories have an ACL %s named %s; the %[1]s with the ID %[3]q is now named %[4]s",
+				o.Kind(), name, o.Key(), displayName(o)))
 		}
 		out = append(out, accessRequest(access.Op{Verb: access.Import, Object: o}))
 	}

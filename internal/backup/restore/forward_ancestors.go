@@ -84,7 +84,6 @@ func (l *Carryover) inherit(m *state.Machine) (err error) {
 	if l.known, err = readControl(m); err != nil {
 		return err
 	}
-	l.otherHistories++
 	l.unexplained, l.concurrent = parts{true, true, true}, l.known.time < l.inUseUntil
 	if len(l.checkpoints) == 0 || l.known.time < l.checkpoints[0].time {
 		return nil // the restored cluster has continued without the changes of m
@@ -111,7 +110,8 @@ func (l *Carryover) inherit(m *state.Machine) (err error) {
 		before.rows, l.unexplained.rows = c.rows, false
 	}
 	found := before.changesUntil(l.known)
-	found.access.inherited = true
+	parent := l.origin(ancestors[max(0, len(ancestors)-1):], func(d digests) string { return d.Access })
+	found.access.indirect = parent == nil || parent.access != before.access || parent.cluster != l.checkpoints[len(l.checkpoints)-1].cluster
 	found.rows = slices.DeleteFunc(found.rows, func(r carryover.Change) bool { return kindOf(r.Key).local })
 	l.keep(found)
 	return nil

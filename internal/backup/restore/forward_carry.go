@@ -40,10 +40,9 @@ type carry struct {
 	reverted map[objectID]access.Object // the later versions of subjects that only gained permissions
 	report   Carried
 
-	// created contains the policies, roles and binding rules that the backups show to be newer than
-	// the restored state, and that no history is known to have deleted.
-	created        map[objectID]bool
-	otherHistories int // see Carryover.otherHistories
+	// isNew has an entry for each policy, role and binding rule that was added or created later. The
+	// entry is true if the backups show the creation, and every later state contains the object.
+	isNew map[objectID]bool
 }
 
 // CarryOver writes the forward-only state into m, which is the restored state before it becomes a
@@ -54,7 +53,7 @@ func (l *Carryover) CarryOver(m *state.Machine, who policy.Principal, skipRevoca
 	if err != nil {
 		return nil, err
 	}
-	c := &carry{m: m, who: who, reverted: map[objectID]access.Object{}, created: map[objectID]bool{}, otherHistories: l.otherHistories}
+	c := &carry{m: m, who: who, reverted: map[objectID]access.Object{}, isNew: map[objectID]bool{}}
 	if c.Merger, err = carryover.New(m, keys); err != nil {
 		return nil, err
 	}
@@ -84,6 +83,7 @@ func (l *Carryover) CarryOver(m *state.Machine, who policy.Principal, skipRevoca
 	if err := l.reportUncertain(c); err != nil {
 		return nil, err
 	}
+	c.reportAdded()
 	c.reportLostManagement(restored)
 	l.found, l.checkpoints = nil, nil
 	requests, err := c.Finish()

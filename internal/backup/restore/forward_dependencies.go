@@ -9,9 +9,7 @@ import (
 // addDependencies plans to add the later objects without which a remaining token, or the token of a
 // future login, could lack a rule that denies access. The order follows the direction of the links.
 func (p *accessPlan) addDependencies() {
-	trackCreation[*access.BindingRule](p)
-	trackCreation[*access.Role](p)
-	trackCreation[*access.Policy](p)
+	p.trackCreation()
 	p.keepDeleted()
 	var patterns []*access.BindingRule
 	for _, r := range access.All[*access.BindingRule](p.after) {
@@ -80,8 +78,7 @@ func mayBind(pattern, name string) bool {
 // need adds the later object id, which from refers to, if the restored state lacks it. If neither
 // object changed in this step, id belongs to another history and may have been deleted in the
 // restored history, so it is not added. A concurrent change may precede that deletion, so only a
-// change to from adds id. A deletion leaves no record, so the report names every added object that
-// is not known to be new.
+// change to from adds id.
 func (p *accessPlan) need(from access.Object, id objectID) {
 	o := lookUp(p.after, id)
 	if o == nil || p.remains(id) {
@@ -90,33 +87,51 @@ func (p *accessPlan) need(from access.Object, id objectID) {
 	fromChanged := from != nil && p.planned[idOf(from)]
 	if _, excluded := p.planned[id]; excluded {
 		if fromChanged {
-			p.reportConflict(o, "one history deleted the ACL %s %q, and another changed an object that depends on it; "+
+			p.c.reportConflict(o, "one history deleted the ACL %s, and another changed an object that depends on it; "+
 				"it stays deleted, so check that no token relies on it to deny access")
 		}
 		return
 	}
 	if before := lookUp(p.before, id); before == nil || !p.c.Concurrent && !sameContents(before, o) || fromChanged {
-		if p.take(o, "added"); !p.c.created[id] {
-			p.reportConflict(o, "the ACL %s %q comes from another history, because a restored object depends on it; "+
-				"delete it if an admin had deleted it")
+		p.take(o, "added")
+		if _, seen := p.c.isNew[id]; !seen {
+			p.c.isNew[id] = false
 		}
 	}
 }
 
-// trackCreation updates p.c.created for the objects of type T.
-func trackCreation[T access.Object](p *accessPlan) {
-	for _, o := range access.All[T](p.before) {
-		if lookUp(p.after, idOf(o)) == nil {
-			delete(p.c.created, idOf(o))
-		}
-	}
-	// With several other histories, an inherited object can come from one that has deleted it since.
-	if p.guessed || p.inherited && p.c.otherHistories > 1 {
+// trackCreation updates p.c.isNew.
+func (p *accessPlan) trackCreation() {
+	if p.guessed {
 		return
 	}
+	for id := range p.c.isNew {
+		if lookUp(p.after, id) == nil {
+			p.c.isNew[id] = false
+		}
+	}
+	if !p.indirect {
+		markNew[*access.BindingRule](p)
+		markNew[*access.Role](p)
+		markNew[*access.Policy](p)
+	}
+}
+
+func markNew[T access.Object](p *accessPlan) {
 	for _, o := range access.All[T](p.after) {
-		if lookUp(p.before, idOf(o)) == nil {
-			p.c.created[idOf(o)] = true
+		if _, seen := p.c.isNew[idOf(o)]; !seen && lookUp(p.before, idOf(o)) == nil {
+			p.c.isNew[idOf(o)] = true
+		}
+	}
+}
+
+// reportAdded names the added objects that are not known to be new. The deletion of such an object
+// leaves no record, so a history that lacks the object may have deleted it.
+func (c *carry) reportAdded() {
+	for id, isNew := range c.isNew {
+		if o := lookUp(c.m.Access(), id); o != nil && !isNew {
+			c.reportConflict(o, "the ACL %s is in force, but one history lacks it; "+
+				"if an admin had deleted it, delete it again by its ID, unless a token needs it to deny access")
 		}
 	}
 }

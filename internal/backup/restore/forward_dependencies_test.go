@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"slices"
+	"strings"
 	"testing"
 
 	"holdfast.dev/holdfast/internal/pki/carryover"
@@ -66,9 +67,10 @@ func TestPolicyFromHistoryWithoutFullBackupIsNamed(t *testing.T) {
 	}
 }
 
-func TestPolicyThatOnlyCopyOfSuccessorHasIsNamed(t *testing.T) {
+func TestPolicyThatSuccessorOrItsCopyDeletedIsNamed(t *testing.T) {
 	t.Parallel()
-	for _, copyFirst := range []bool{false, true} {
+	for variant := range 4 {
+		copyFirst, copyDeletes := variant&1 != 0, variant&2 != 0
 		f := newFormer(t)
 		f.access(access.Create, aclToken("t"))
 		f.mark()
@@ -76,8 +78,12 @@ func TestPolicyThatOnlyCopyOfSuccessorHasIsNamed(t *testing.T) {
 		successor.access(access.Create, aclPolicy("p", keyRule("k", policy.AllowWrite)))
 		successor.access(access.Update, aclToken("t", "p"))
 		test := successor.converted(3, true)
+		if copyDeletes {
+			test.access(access.Delete, aclPolicy("p"))
+		} else {
+			successor.access(access.Delete, aclPolicy("p"))
+		}
 		test.mark()
-		successor.access(access.Delete, aclPolicy("p"))
 		successor.mark()
 		others := []*former{successor, test}
 		if copyFirst {
@@ -89,8 +95,82 @@ func TestPolicyThatOnlyCopyOfSuccessorHasIsNamed(t *testing.T) {
 			}
 		}, false)
 		if mayWrite(got.m.Access(), "t", "k") && !got.conflicts("p") {
-			t.Errorf("the copy was read first: %t: the deleted policy applies without a warning", copyFirst)
+			t.Errorf("the copy was read first: %t, and deleted the policy: %t: the policy applies without a warning", copyFirst, copyDeletes)
 		}
+	}
+}
+
+func TestDeletionThatNoLogShowsIsNamed(t *testing.T) {
+	t.Parallel()
+	p := aclPolicy("p", keyRule("k", policy.AllowWrite))
+	for name, history := range map[string]func(f *former) (restored, other *former){
+		"the deletion leads back to the state of an older ancestor": func(first *former) (f, other *former) {
+			f = first.converted(2, true)
+			f.access(access.Create, p)
+			other = f.converted(3, true)
+			f.access(access.Delete, p)
+			f.mark()
+			other.do(addUser("later"))
+			other.mark()
+			other.access(access.Update, aclToken("t", "p"))
+			return f, other
+		},
+		"the successor was a lagging standby": func(f *former) (_, other *former) {
+			f.access(access.Create, p)
+			f.access(access.Update, aclToken("t", "p"))
+			other = f.converted(2, true)
+			f.access(access.Create, aclToken("lost"))
+			other.access(access.Delete, p)
+			other.mark()
+			return f, other
+		},
+		"the successor was restored from the same state": func(f *former) (_, other *former) {
+			f.access(access.Create, p)
+			f.access(access.Update, aclToken("t", "p"))
+			other = f.restoredAs(2)
+			other.access(access.Delete, p)
+			other.mark()
+			return f, other
+		},
+	} {
+		f := newFormer(t)
+		f.access(access.Create, aclToken("t"))
+		f.mark()
+		f, other := history(f)
+		if got := f.restoreThenRead(other, readLog); !mayWrite(got.m.Access(), "t", "k") || !got.conflicts("p") {
+			t.Errorf("%s: the token has the policy: %t, and the warnings are %v", name, mayWrite(got.m.Access(), "t", "k"), got.Undone)
+		}
+	}
+}
+
+func TestConflictIdentifiesPolicyWhoseNameWasReused(t *testing.T) {
+	t.Parallel()
+	f := newFormer(t)
+	f.access(access.Create, &access.Policy{ID: "old", Name: "same"}, aclToken("t"))
+	other := f.converted(2, true)
+	other.mark()
+	f.access(access.Delete, aclPolicy("old"))
+	f.access(access.Create, &access.Policy{ID: "new", Name: "same"})
+	other.access(access.Update, aclToken("t", "old"))
+	got := f.restoreBeside(other, readLog)
+	want := fmt.Sprintf(`policy %q (ID "old")`, access.Get[*access.Policy](got.m.Access(), "old").Name)
+	if len(got.Undone) == 0 || !strings.Contains(got.Undone[0].Text, want) || got.m.Access().PolicyByName("same").ID != "new" {
+		t.Errorf("got the warnings %v, want a warning about the %s", got.Undone, want)
+	}
+}
+
+func TestPolicyThatBothClustersDeletedIsNoConflict(t *testing.T) {
+	t.Parallel()
+	f := newFormer(t)
+	f.access(access.Create, aclPolicy("p"), aclToken("t"))
+	other := f.converted(2, true)
+	other.mark()
+	f.access(access.Delete, aclPolicy("p"))
+	other.access(access.Update, aclToken("t", "p"))
+	busy(f)
+	other.access(access.Delete, aclPolicy("p"))
+	if got := f.restoreBeside(other, readLog); got.m.Access().PolicyByName("p") != nil || got.conflicts("p") {
+		t.Errorf("the policy is %v, and the warnings are %v", got.m.Access().PolicyByName("p"), got.Undone)
 	}
 }
 
@@ -126,7 +206,16 @@ func TestPolicyThatWasCreatedLaterIsNoConflict(t *testing.T) {
 		successor.mark()
 		create(successor, "successor")
 		successor.access(access.Update, aclToken("t", "p"))
-		if got := f.restoreThenRead(successor, readLog); !mayWrite(got.m.Access(), "t", "k") || len(got.Undone)+len(got.Uncertain) > 0 {
+		got := f.restore(func(_ *former, l *Carryover) {
+			readLog(f, l)
+			successor.readAsOtherHistory(l, readLog)
+			l.nextHistory()
+			readFullBackup(successor, l) // a manual backup
+			next := successor.converted(3, true)
+			next.mark()
+			next.readAsOtherHistory(l, readLog)
+		}, false)
+		if !mayWrite(got.m.Access(), "t", "k") || len(got.Undone)+len(got.Uncertain) > 0 {
 			t.Errorf("%s: the token has the policy: %t, and the warnings are %v and %q", creator, mayWrite(got.m.Access(), "t", "k"), got.Undone, got.uncertain())
 		}
 	}

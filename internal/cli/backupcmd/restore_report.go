@@ -168,15 +168,8 @@ func printRestored(w io.Writer, c *config.Config, r *rebuild.Restored) {
 		}
 		return
 	}
-	if len(r.Carried.Undone) > 0 {
-		fmt.Fprintln(w, "\nWARNING: the restore has undone these later changes (docs/cluster/restore.md):")
-	}
-	for _, u := range r.Carried.Undone {
-		fmt.Fprintf(w, "  - %s\n", u.Text)
-		for _, command := range u.Commands {
-			fmt.Fprintf(w, "      %s\n", command)
-		}
-	}
+	printUndone(w, "the restore has undone these later changes (docs/cluster/restore.md)", r.Carried.Undone, false)
+	printUndone(w, "the backups of related clusters conflict (docs/reference/restore.md)", r.Carried.Undone, true)
 	if r.Carried.AgentTLS {
 		start := "this server starts in plaintext, because the migration had not finished: set encrypt to the previous gossip key, and"
 		if r.Carried.AgentTLSRequired {
@@ -186,6 +179,20 @@ func printRestored(w io.Writer, c *config.Config, r *rebuild.Restored) {
 	}
 	printUnknownPeriods(w, c, r)
 	printDifferences(w, c, r)
+}
+
+// printUndone prints either the conflicts in a list or its other entries.
+func printUndone(w io.Writer, warning string, list []carryover.Undone, conflicts bool) {
+	list = slices.DeleteFunc(slices.Clone(list), func(u carryover.Undone) bool { return u.IsConflict() != conflicts })
+	if len(list) > 0 {
+		fmt.Fprintf(w, "\nWARNING: %s:\n", warning)
+	}
+	for _, u := range list {
+		fmt.Fprintf(w, "  - %s\n", u.Text)
+		for _, command := range u.Commands {
+			fmt.Fprintf(w, "      %s\n", command)
+		}
+	}
 }
 
 const uncertainWarning = `WARNING: these differences in the backups of a successor or another history were NOT carried over, so the restored access remains valid, except revoked certificates.

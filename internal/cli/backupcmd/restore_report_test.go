@@ -31,7 +31,7 @@ func TestRestoreReport(t *testing.T) {
 		Carried: &restore.Carried{
 			Kept:      []carryover.Tally{{Kind: "user", Text: "deleted users", Count: 9, Names: []string{"a\nb", "c", "d", "e", "f", "g"}}},
 			Uncertain: []carryover.Tally{{Kind: "role", Text: "deleted roles", Count: 1, Names: []string{"ops"}}},
-			Undone:    []carryover.Undone{{Text: "it was rotated", Commands: []string{"holdfast rotate ca"}}},
+			Undone:    []carryover.Undone{{Kind: "acl-conflict", Text: "it is in force"}, {Text: "it was rotated", Commands: []string{"holdfast rotate ca"}}},
 		},
 		Recovery: &backup.Recovery{}, Standbys: []string{"far"}, ScheduleCommand: "holdfast backup schedule /b --keep 90d",
 	}
@@ -53,7 +53,8 @@ func TestRestoreReport(t *testing.T) {
 	for _, want := range []string{
 		"as of 2030-01-01T00:01:00Z, revision 7\n",
 		`deleted users: 9 ("a\nb", "c", "d", "e", "f", …)`,
-		"it was rotated\n      holdfast rotate ca\n",
+		"later changes (docs/cluster/restore.md):\n  - it was rotated\n      holdfast rotate ca\n",
+		"conflict (docs/reference/restore.md):\n  - it is in force\n",
 		"00:03:00Z: files are missing\n    the state from that period was carried over from a later full backup",
 		"00:05:00Z: wrong code\n    WARNING: revocations",
 		"revocations after 2030-01-01T00:09:00Z are not in the backups",

@@ -23,6 +23,9 @@ type Undone struct {
 	Commands []string `json:"commands,omitempty"`
 }
 
+// IsConflict reports whether u describes how the restore resolved a conflict between histories.
+func (u Undone) IsConflict() bool { return u.Kind == "acl-conflict" || u.Kind == "acl-name" }
+
 // MaxNames limits the names in a report.
 const MaxNames = 100
 

@@ -196,6 +196,10 @@ func RestoreInto(ctx context.Context, d *member.Disk, c config.Cluster, intent I
 	}
 	log.Warn("restored "+r.origin().Subject, "hint", "after the first new backup, delete the file with the recovery code, repeat later revocations, and set up standbys again (docs/cluster/restore.md)")
 	for _, u := range r.Carried.Undone {
+		if u.IsConflict() {
+			log.Warn("the backups of related clusters conflict", "change", u.Text)
+			continue
+		}
 		log.Warn("the restore has undone a later change", "change", u.Text, "hint", strings.Join(u.Commands, "; "))
 	}
 	for _, t := range r.Carried.Uncertain {
