@@ -61,11 +61,7 @@ func (l *Carryover) CarryOver(m *state.Machine, who policy.Principal, skipRevoca
 	if faultinject.RollBackKeys.Planted() {
 		l.found, l.checkpoints = nil, nil
 	}
-	for _, rows := range l.rowsInUse() {
-		if c.CarryIssuers(rows) {
-			break
-		}
-	}
+	c.CarryIssuers(l.rowsInUse())
 	restored := m.Access()
 	var agents []agentRow
 	for _, found := range l.found {
@@ -105,16 +101,15 @@ func (l *Carryover) CarryOver(m *state.Machine, who policy.Principal, skipRevoca
 	return &report, nil
 }
 
-// rowsInUse returns the last known rows of each cluster that clients may have used, starting with
-// the last cluster that was read. It omits old test clusters, whose issuers no client knows.
-func (l *Carryover) rowsInUse() (states [][]carryover.Change) {
-	seen := map[uint64]bool{}
+// rowsInUse returns the rows of the last known state that clients may have used, or nil. The last
+// cluster that was read can be an old test cluster, whose issuers no client knows.
+func (l *Carryover) rowsInUse() []carryover.Change {
 	for _, found := range slices.Backward(l.found) {
-		if found.certain && !seen[found.base.cluster] && !l.loaded.outlived(found.base.cluster) {
-			states, seen[found.base.cluster] = append(states, found.rows), true
+		if found.certain && !l.loaded.outlived(found.base.cluster) {
+			return found.rows
 		}
 	}
-	return states
+	return nil
 }
 
 // entryBytes limits the size of the entries that Commit applies.

@@ -153,25 +153,21 @@ func TestIssuersComeFromClusterInUse(t *testing.T) {
 	}
 	for name, c := range map[string]struct {
 		read []coverage
-		want string
+		want uint64
 	}{
-		"no relative":                        {[]coverage{ends(1, 1, false)}, "1"},
-		"successor":                          {[]coverage{ends(1, 1, false), ends(2, 2, false)}, "21"},
-		"previous cluster still backs up":    {[]coverage{ends(1, 3, true), ends(2, 2, false)}, "21"},
-		"previous cluster is still writable": {[]coverage{ends(1, 3, false), ends(2, 2, false)}, "21"},
-		"old test cluster":                   {[]coverage{ends(1, 9, false), ends(2, 1, false)}, "1"},
-		"old test cluster after a failover":  {[]coverage{ends(1, 9, true), ends(2, 8, false), ends(3, 1, false)}, "21"},
+		"no relative":                        {[]coverage{ends(1, 1, false)}, 1},
+		"successor":                          {[]coverage{ends(1, 1, false), ends(2, 2, false)}, 2},
+		"previous cluster still backs up":    {[]coverage{ends(1, 3, true), ends(2, 2, false)}, 2},
+		"previous cluster is still writable": {[]coverage{ends(1, 3, false), ends(2, 2, false)}, 2},
+		"old test cluster":                   {[]coverage{ends(1, 9, false), ends(2, 1, false)}, 1},
+		"old test cluster after a failover":  {[]coverage{ends(1, 9, true), ends(2, 8, false), ends(3, 1, false)}, 2},
 	} {
 		l := &Carryover{loaded: &Loaded{coverage: c.read}}
 		for _, read := range c.read {
 			l.keep(changes{certain: true, base: &control{cluster: read.cluster}, rows: []carryover.Change{{Key: fmt.Sprint(read.cluster)}}})
 		}
-		got := ""
-		for _, rows := range l.rowsInUse() {
-			got += rows[0].Key
-		}
-		if got != c.want {
-			t.Errorf("%s: got the rows of the clusters %s, want %s", name, got, c.want)
+		if got := l.rowsInUse(); len(got) != 1 || got[0].Key != fmt.Sprint(c.want) {
+			t.Errorf("%s: got the rows %v, want those of cluster %d", name, got, c.want)
 		}
 	}
 }

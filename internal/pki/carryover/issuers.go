@@ -21,8 +21,7 @@ func isIssuerRow(key string) bool {
 // from the new issuers.
 //
 // later must contain every tracked row of one later state. Call CarryIssuers before merging any change.
-// It reports whether it has carried issuers over.
-func (c *Merger) CarryIssuers(later []Change) bool {
+func (c *Merger) CarryIssuers(later []Change) {
 	rows := map[string][]byte{}
 	root := c.Value("root/root")
 	for _, r := range later {
@@ -30,13 +29,13 @@ func (c *Merger) CarryIssuers(later []Change) bool {
 			continue
 		}
 		if strings.HasPrefix(r.Key, "root/root") && r.After != nil && !bytes.Equal(r.After, root) {
-			return false
+			return
 		}
 		rows[r.Key] = r.After
 	}
 	have, after, err := Versions[rotation](c, Change{Key: clusterRotationKey, After: rows[clusterRotationKey]})
 	if err != nil || c.keys == nil || have.NewRoot && have.Phase != "" || after.step() <= have.step() {
-		return false
+		return
 	}
 	_, err = authority.BootstrapFromRows(func(key []byte) ([]byte, error) {
 		if value, ok := rows[string(key)]; ok {
@@ -45,7 +44,7 @@ func (c *Merger) CarryIssuers(later []Change) bool {
 		return c.Value(string(key)), nil
 	}, c.keys)
 	if err != nil { // clusterCARotation reports the rotation as undone
-		return false
+		return
 	}
 	for key, value := range rows {
 		c.rows[key] = value
@@ -54,7 +53,6 @@ func (c *Merger) CarryIssuers(later []Change) bool {
 		}
 	}
 	c.Keep("issuers", "rotations of the cluster's issuers under the same root", "the cluster CA")
-	return true
 }
 
 // withIssuers is the merge function of the rows that only CarryIssuers changes.

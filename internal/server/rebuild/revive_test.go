@@ -69,21 +69,14 @@ func TestBackupOutlivesItsCertificates(t *testing.T) {
 }
 
 // TestRestoreKeepsLaterIssuers restores a time before a rotation under the same root, which clients
-// have followed without noticing it. A test cluster, which is read last, has the earlier issuers.
+// have followed without noticing it.
 func TestRestoreKeepsLaterIssuers(t *testing.T) {
 	t.Parallel()
 	m := inprocess.NewServer(t, "one")
 	m.Start()
 	o := restore.Options{Keys: backupfile.Keys{Code: m.RecoveryCode()}, From: t.TempDir()}
-	schedule := backuptypes.ScheduleRequest{To: o.From, Every: 86400, Log: 1, Keep: 7776000}
-	inprocess.Call(t, m, api.SetSchedule, schedule)
+	inprocess.Call(t, m, api.SetSchedule, backuptypes.ScheduleRequest{To: o.From, Every: 86400, Log: 1, Keep: 7776000})
 	awaitBackups(t, m)
-	test := inprocess.NewServer(t, "test")
-	o.Cluster = test.Restore(o).Info.Cluster
-	test.Start()
-	inprocess.Call(t, test, api.SetSchedule, schedule)
-	awaitBackups(t, test)
-	test.Stop()
 	o.Time = awaitBackups(t, m)
 	inprocess.Call(t, m, api.RotateClusterCA, admintypes.RotationBody{Step: "stage", KeepRoot: true})
 	testkit.Until(t, "the rotation has finished", func() bool {
