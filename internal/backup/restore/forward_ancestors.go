@@ -111,7 +111,8 @@ func (l *Carryover) inherit(m *state.Machine) (err error) {
 	}
 	found := before.changesUntil(l.known)
 	parent := l.origin(ancestors[max(0, len(ancestors)-1):], func(d digests) string { return d.Access })
-	found.access.indirect = parent == nil || parent.access != before.access || parent.cluster != l.checkpoints[len(l.checkpoints)-1].cluster
+	previous := l.checkpoints[len(l.checkpoints)-1]
+	found.access.indirect = l.concurrent || parent == nil || parent.access != before.access || parent.cluster != previous.cluster
 	found.rows = slices.DeleteFunc(found.rows, func(r carryover.Change) bool { return kindOf(r.Key).local })
 	l.keep(found)
 	return nil

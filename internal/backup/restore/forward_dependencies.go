@@ -102,15 +102,12 @@ func (p *accessPlan) need(from access.Object, id objectID) {
 
 // trackCreation updates p.c.isNew.
 func (p *accessPlan) trackCreation() {
-	if p.guessed {
-		return
-	}
 	for id := range p.c.isNew {
 		if lookUp(p.after, id) == nil {
 			p.c.isNew[id] = false
 		}
 	}
-	if !p.indirect {
+	if !p.guessed && !p.indirect {
 		markNew[*access.BindingRule](p)
 		markNew[*access.Role](p)
 		markNew[*access.Policy](p)

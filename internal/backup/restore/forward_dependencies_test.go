@@ -143,6 +143,44 @@ func TestDeletionThatNoLogShowsIsNamed(t *testing.T) {
 	}
 }
 
+func TestDeletionInHistoryWithoutFullBackupIsNamed(t *testing.T) {
+	t.Parallel()
+	f := newFormer(t)
+	f.access(access.Create, aclToken("t"))
+	f.mark()
+	f.access(access.Create, aclPolicy("p"))
+	f.access(access.Update, aclToken("t", "p"))
+	successor := f.converted(2, true)
+	successor.mark()
+	successor.access(access.Delete, aclPolicy("p"))
+	got := f.restore(func(_ *former, l *Carryover) { readLog(f, l); l.nextHistory(); readLog(successor, l) }, false)
+	if !got.conflicts("p") {
+		t.Errorf("got the warnings %v, want a warning about the policy", got.Undone)
+	}
+}
+
+// A restore reads a cluster that has only manual backups after that cluster's successor.
+func TestBindingRuleFromManualBackupIsNamed(t *testing.T) {
+	t.Parallel()
+	f := newFormer(t)
+	f.access(access.Create, &access.AuthMethod{Name: "jwt"})
+	f.mark()
+	rule := &access.BindingRule{ID: "rule", AuthMethod: "jwt", BindType: "role", BindName: "admin"}
+	middle := f.restoredAs(2)
+	middle.access(access.Create, rule)
+	middle.mark()
+	last := middle.restoredAs(3)
+	last.access(access.Delete, rule)
+	last.mark()
+	got := f.restore(func(_ *former, l *Carryover) {
+		last.readAsOtherHistory(l, readLog)
+		middle.readAsOtherHistory(l, readLog)
+	}, false)
+	if lookUp(got.m.Access(), idOf(rule)) != nil && !got.conflicts("rule") {
+		t.Error("the deleted binding rule exists again without a warning")
+	}
+}
+
 func TestConflictIdentifiesPolicyWhoseNameWasReused(t *testing.T) {
 	t.Parallel()
 	f := newFormer(t)
