@@ -48,6 +48,15 @@ context() { # HOST FIELD
 	awk -v field="$2:" '$1 == "current:" { current = $2 } $2 == "name:" { name = $3 }
 		name == current && $1 == field { print $2 }' "$W/$1/.config/holdfast/client.yaml"
 }
+copy_admin() { # HOST DIRECTORY
+	local cert
+	cert=$(context "$1" cert-file) && mkdir -p "$2" &&
+		cp "$cert" "$(context "$1" key-file)" "$(context "$1" ca-file)" "${cert%/*}/renew.yaml" "$2"
+}
+renew_at() { # HOST FROM-DIRECTORY TO-DIRECTORY
+	rm -rf "$3" && cp -r "$2" "$3" && sed -Ei "s|127.0.0.1:[0-9]+|$(listens "$1" public | cut -d/ -f3)|" "$3/renew.yaml" &&
+		on desk cert renew "$3"
+}
 admin_curl() { # HOST [CURL-ARGUMENT...]
 	curl -sS --fail-with-body -m 30 --cacert "$(context "$1" ca-file)" --cert "$(context "$1" cert-file)" \
 		--key "$(context "$1" key-file)" -H 'Content-Type: application/json' "${@:2}"

@@ -62,6 +62,7 @@ func (w *world) spareAt(i int) *host {
 func (w *world) remove() {
 	h := w.spare()
 	id := w.bind("member", w.status(h).Member, statusLine(h)+" | jq -r .member")
+	renewal := w.renewInRestoredCopy(h)
 	// A cluster refuses to shrink until its members have been connected for some seconds.
 	w.perform(command{
 		host: w.admin(), arguments: "ctl --endpoints $(url $HOST) member remove " + id,
@@ -73,6 +74,24 @@ func (w *world) remove() {
 	}
 	w.awaitExit(h)
 	w.awaitMembers()
+	if renewal != "" {
+		status := fmt.Sprintf("on desk status --endpoints $(url %s) $(credentials %s", w.admin(), renewal)
+		w.eventually("eval '! %s-original)'", status)
+		w.refused("the member whose host had the certificate was removed", "%s)", status)
+	}
+}
+
+// renewInRestoredCopy renews the admin certificate of h so that the cluster has no record of the renewal.
+// It returns the directory of the renewal, or "" if the cluster could not end such a certificate.
+func (w *world) renewInRestoredCopy(h *host) (dir string) {
+	if w.released() || w.status(h).FeatureLevel < int(state.CutoffLevel) {
+		return ""
+	}
+	dir = w.newFile("renewal")
+	w.eventually("copy_admin %s %s-original", h, dir)
+	w.eventually("on %s backup create $W/%s.backup", w.admin(), dir)
+	w.tryRestore(dir+".backup "+w.codeFlags(), func(bound) { w.eventually("renew_at trial %s-original %[1]s", dir) })
+	return dir
 }
 
 // replace loses the disk of a member, and lets its host join again under the same name.

@@ -125,14 +125,14 @@ func (h *house) recordAsBefore(authority string, c held) {
 func (h *house) hostAdmin(member uint64) held {
 	h.t.Helper()
 	key := h.key()
-	chain, err := h.MemberCertificates.issueTo(h.t.Context(), h.o.System, member, certs.Request{Profile: certs.AdminProfile, CommonName: "admin", Key: key.Public()})
+	chain, err := h.MemberCertificates.issueTo(h.t.Context(), h.o.System, member, hostAdminRequest(member, key.Public()))
 	h.check(err)
 	return held{chain[0], key}
 }
 
 func (h *house) reissue(old held) (held, error) {
 	key := h.key()
-	chain, err := h.MemberCertificates.Reissue(h.t.Context(), h.nameOf("admin", old), certs.Request{Profile: certs.AdminProfile, CommonName: "admin", Key: key.Public()})
+	chain, err := h.MemberCertificates.IssueHostAdmin(h.t.Context(), h.nameOf("admin", old), key.Public())
 	if err != nil {
 		return held{}, err
 	}

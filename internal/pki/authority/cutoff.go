@@ -18,35 +18,55 @@ import (
 // A revocation cannot find a renewal whose record a recovery has lost. It therefore also covers every
 // earlier unrecorded certificate with the same role and common name. It revokes those that clients have
 // presented, and stores its time as the name's cutoff, with which members refuse the others.
+//
+// The admin certificates of hosts share a name, so each host also has a cutoff of its own. Earlier
+// releases did not put the host in the subject, and their certificates share the cutoff of the host "".
 
 const cutoffPrefix = "cutoff/"
 
+// neverAgain is the cutoff of a removed member's host. A restored copy of the cluster does not know of
+// the removal, and continues to renew the host's certificate.
+var neverAgain = time.Date(9999, 1, 1, 0, 0, 0, 0, time.UTC)
+
 func cutoffKey(role, name string) []byte { return []byte(cutoffPrefix + role + "/" + name) }
+
+func hostCutoffKey(host string) []byte { return cutoffKey("host", host) }
 
 // presentedKey returns the key of a row that each new record of an unrecorded certificate writes. A
 // concurrent revocation of the name then either repeats its plan, or commits before the record.
 func presentedKey(role, name string) []byte { return changedKey(role + "/" + name) }
 
 // CutOff reports whether a certificate of a role has no record of its issuance, and predates the cutoff
-// of its name. row reads a row of SpaceCA.
+// of its name or host. row reads a row of SpaceCA.
 //
 // Only NotBefore tells the age, and issuers backdate it by different periods. CutOff assumes the
 // shortest, so it may include a certificate that was issued up to an hour after the cutoff.
 func CutOff(row func(key []byte) ([]byte, error), role policy.Role, name policy.Certificate, leaf *x509.Certificate) (bool, error) {
-	value, err := row(cutoffKey(roleNames[role], leaf.Subject.CommonName))
+	early, err := predates(row, cutoffKey(roleNames[role], leaf.Subject.CommonName), leaf)
+	if err == nil && !early && role == policy.RoleAdmin && leaf.Subject.CommonName == hostAdminName {
+		early, err = predates(row, hostCutoffKey(leaf.Subject.SerialNumber), leaf)
+	}
+	if err != nil || !early {
+		return false, err
+	}
+	value, err := row(issuedKey(name.Issuer, name.Serial))
 	if err != nil || value == nil {
-		return false, err
-	}
-	var cutoff time.Time
-	if err := json.Unmarshal(value, &cutoff); err != nil || leaf.NotBefore.Add(certs.Backdate).After(cutoff) {
-		return false, err
-	}
-	if value, err = row(issuedKey(name.Issuer, name.Serial)); err != nil || value == nil {
 		return err == nil, err
 	}
 	var record issuedRecord
 	err = json.Unmarshal(value, &record)
 	return record.via() == viaUnrecorded, err
+}
+
+// predates reports whether leaf may have been issued before the cutoff at key.
+func predates(row func(key []byte) ([]byte, error), key []byte, leaf *x509.Certificate) (bool, error) {
+	value, err := row(key)
+	if err != nil || value == nil {
+		return false, err
+	}
+	var cutoff time.Time
+	err = json.Unmarshal(value, &cutoff)
+	return !leaf.NotBefore.Add(certs.Backdate).After(cutoff), err
 }
 
 // CheckCutoffs returns an error unless every member applies CutOff.
@@ -65,30 +85,59 @@ func (n *CA) hasCutoffs() bool { return n.role != policy.RoleNone && n.role != p
 // certificate covers no others, so that an admin can replace those of a shared name one at a time.
 func cutoffName(n *CA, r RevokeRequest, reason int, targets []revocationTarget) (name string, ok bool) {
 	switch {
-	case !n.hasCutoffs() || r.NoCutoff:
+	case !n.hasCutoffs() || r.noCutoff:
 		return "", false
+	case r.Host != "":
+		return hostAdminName, true
 	case r.CommonName != "":
 		return r.CommonName, true
 	}
 	return targets[0].record.Subject, reason != reasonSuperseded && targets[0].record.via() != viaUnrecorded
 }
 
-// planCutoff adds the cutoff of a name to p, and the name's presented certificates to its targets.
-func (rv *Revoker) planCutoff(ctx context.Context, role policy.Role, name string, p *revocationPlan) error {
-	key, guard := cutoffKey(roleNames[role], name), presentedKey(roleNames[role], name)
+// advanceCutoff adds to p the row that moves the cutoff at key to the given time, unless it is later.
+func (rv *Revoker) advanceCutoff(ctx context.Context, key []byte, to time.Time, p *revocationPlan) error {
+	var last time.Time
+	revision, err := rv.space.Load(ctx, key, true, &last)
+	if err != nil {
+		return err
+	}
+	p.conditions = append(p.conditions, caspace.Unchanged(key, revision))
+	if !to.After(last) {
+		return nil
+	}
+	row, err := putJSON(key, to)
+	p.cutoffs = append(p.cutoffs, row)
+	return err
+}
+
+// mayBeOfHost reports whether r may be a certificate of the given member's host.
+func (r *issuedRecord) mayBeOfHost(host string) bool {
+	leaf, err := x509.ParseCertificate(r.DER)
+	return err != nil || leaf.Subject.SerialNumber == host || leaf.Subject.SerialNumber == ""
+}
+
+// planCutoff adds the cutoff of a name to p, and the name's presented certificates to its targets. If
+// host is not empty, both are limited to that host.
+func (rv *Revoker) planCutoff(ctx context.Context, role policy.Role, name, host string, p *revocationPlan) error {
+	guard := presentedKey(roleNames[role], name)
 	presented, err := rv.space.Get(ctx, guard, false) // also brings the local state up to date
 	if err != nil {
 		return err
 	}
-	var last time.Time
-	revision, err := rv.space.Load(ctx, key, true, &last)
-	if now := rv.now(); err == nil && now.After(last) {
-		p.cutoff, err = putJSON(key, now)
+	p.conditions = append(p.conditions, caspace.Unchanged(guard, caspace.Revision(presented)))
+	if now := rv.now(); host == "" {
+		err = rv.advanceCutoff(ctx, cutoffKey(roleNames[role], name), now, p)
+	} else {
+		own := now
+		if rv.wasRemoved(host) {
+			own = neverAgain
+		}
+		err = errors.Join(rv.advanceCutoff(ctx, hostCutoffKey(host), own, p), rv.advanceCutoff(ctx, hostCutoffKey(""), now, p))
 	}
 	if err != nil {
 		return err
 	}
-	p.conditions = append(p.conditions, caspace.Unchanged(guard, caspace.Revision(presented)), caspace.Unchanged(key, revision))
 	roles, limit := rv.own.acceptedIssuers(), len(p.targets)+maxRevocationsPerTxn
 	return rv.space.Scan(ctx, caspace.Prefix(unrecordedPrefix), true, func(kv *mvcc.KV) error {
 		c := parseName(string(kv.Key[len(unrecordedPrefix):]))
@@ -96,7 +145,7 @@ func (rv *Revoker) planCutoff(ctx context.Context, role policy.Role, name string
 			return nil
 		}
 		r, err := rv.records.validUnrecorded(ctx, c)
-		if r == nil || r.Subject != name || slices.ContainsFunc(p.targets, func(v revocationTarget) bool { return v.serial == c.Serial }) {
+		if r == nil || r.Subject != name || host != "" && !r.mayBeOfHost(host) || slices.ContainsFunc(p.targets, func(v revocationTarget) bool { return v.serial == c.Serial }) {
 			return err
 		}
 		if len(p.targets) == limit {

@@ -18,9 +18,17 @@ func (h *house) lostClient(name string) held {
 	h.t.Helper()
 	c := held{Certificate: h.client(name).Chain[0]}
 	cert := h.nameOf("client", c)
-	_, err := h.o.Core.Delete(h.t.Context(), h.o.System, &state.Delete{Space: mvcc.SpaceCA, Span: storage.KeySpan(issuedKey(cert.Issuer, cert.Serial))})
-	h.check(err)
+	h.lose(issuedKey(cert.Issuer, cert.Serial))
 	return c
+}
+
+// lose deletes rows, as a recovery does.
+func (h *house) lose(keys ...[]byte) {
+	h.t.Helper()
+	for _, key := range keys {
+		_, err := h.o.Core.Delete(h.t.Context(), h.o.System, &state.Delete{Space: mvcc.SpaceCA, Span: storage.KeySpan(key)})
+		h.check(err)
+	}
 }
 
 // cutOff reports whether a handshake would refuse a client certificate because of a cutoff.
@@ -72,10 +80,6 @@ func TestRevocationCoversUnrecordedCertificates(t *testing.T) {
 			"superseded certificate", func(c certificates) RevokeRequest {
 				return RevokeRequest{Serial: serial(c.recorded), Reason: "superseded"}
 			},
-			func(c certificates) []held { return []held{c.recorded} }, false,
-		},
-		{
-			"routine revocation", func(c certificates) RevokeRequest { return RevokeRequest{Serial: serial(c.recorded), NoCutoff: true} },
 			func(c certificates) []held { return []held{c.recorded} }, false,
 		},
 		{
@@ -207,10 +211,10 @@ func TestConcurrentRevocationCannotMoveCutoffBack(t *testing.T) {
 	t.Parallel()
 	h := newHouse(t)
 	var p revocationPlan
-	h.check(h.Revoker.planCutoff(t.Context(), policy.RoleClient, "ann", &p))
+	h.check(h.Revoker.planCutoff(t.Context(), policy.RoleClient, "ann", "", &p))
 	h.now = h.now.Add(2 * time.Hour)
 	h.revokeUnrecorded("client", "ann")
-	if done, err := h.commit(t.Context(), h.admin, p.conditions, p.cutoff); done || err != nil {
+	if done, err := h.commit(t.Context(), h.admin, p.conditions, p.cutoffs...); done || err != nil {
 		t.Errorf("a plan with an earlier cutoff: committed %v, error %v", done, err)
 	}
 }
@@ -243,9 +247,9 @@ func TestRecordDuringRevocationCausesConflict(t *testing.T) {
 	h := newHouse(t)
 	lost := h.lostClient("ann")
 	var p revocationPlan
-	h.check(h.Revoker.planCutoff(t.Context(), policy.RoleClient, "ann", &p))
+	h.check(h.Revoker.planCutoff(t.Context(), policy.RoleClient, "ann", "", &p))
 	h.present(lost)
-	if done, err := h.commit(t.Context(), h.admin, p.conditions, p.cutoff); done || err != nil {
+	if done, err := h.commit(t.Context(), h.admin, p.conditions, p.cutoffs...); done || err != nil {
 		t.Errorf("a plan that lacks the presented certificate: committed %v, error %v", done, err)
 	}
 }

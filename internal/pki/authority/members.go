@@ -3,6 +3,7 @@ package authority
 import (
 	"cmp"
 	"context"
+	"crypto"
 	"crypto/sha256"
 	"crypto/x509"
 	"errors"
@@ -55,11 +56,16 @@ func (mc *MemberCertificates) Issue(ctx context.Context, by policy.Principal, r 
 	return mc.issueTo(ctx, by, mc.o.Member, r)
 }
 
-// Reissue is like Issue for the admin certificate on this member's host. If this member issued the
-// previous certificate and it is not revoked, the new certificate is recorded as its renewal.
-func (mc *MemberCertificates) Reissue(ctx context.Context, previous policy.Certificate, r certs.Request) ([]*x509.Certificate, error) {
-	_, role := profileName(r.Profile)
-	return mc.issueBy(ctx, mc.own.current().issuers[role], mc.o.System, mc.o.Member, r, func(i *issuance) error {
+// hostAdminRequest describes the admin certificate on a member's host. Its subject contains the
+// member's ID, which identifies the host of a renewal that has no record.
+func hostAdminRequest(member uint64, key crypto.PublicKey) certs.Request {
+	return certs.Request{Profile: certs.AdminProfile, CommonName: hostAdminName, Device: memberName(member), Key: key}
+}
+
+// IssueHostAdmin is like Issue for the admin certificate on this member's host. If this member issued
+// the previous certificate and it is not revoked, the new certificate is recorded as its renewal.
+func (mc *MemberCertificates) IssueHostAdmin(ctx context.Context, previous policy.Certificate, key crypto.PublicKey) ([]*x509.Certificate, error) {
+	return mc.issueBy(ctx, mc.own.current().issuers[policy.RoleAdmin], mc.o.System, mc.o.Member, hostAdminRequest(mc.o.Member, key), func(i *issuance) error {
 		record, err := mc.records.issued(ctx, previous, false)
 		if err == nil && record.By == mc.o.System.String() && mc.chainStartedHere(ctx, previous, record) {
 			err = mc.records.recordRenewal(ctx, i, previous, record)

@@ -59,7 +59,23 @@ func (rm *Removals) spared(ctx context.Context) (kv *mvcc.KV, list []SparedAdmin
 // OfRemovedHost reports whether c is a certificate that a removed member wrote to its host.
 func (rm *Removals) OfRemovedHost(ctx context.Context, c policy.Certificate) bool {
 	r, err := rm.records.issued(ctx, c, true)
-	return err == nil && slices.ContainsFunc(rm.o.Core.RemovedMembers(), func(id uint64) bool { return memberName(id) == r.Member })
+	return err == nil && rm.wasRemoved(r.Member)
+}
+
+// wasRemoved reports whether this cluster has removed the member with the given hexadecimal ID.
+func (b *base) wasRemoved(member string) bool {
+	return slices.ContainsFunc(b.o.Core.RemovedMembers(), func(id uint64) bool { return memberName(id) == member })
+}
+
+// cutOffHost ends the unrecorded admin certificates of a removed member's host. They can outlive all
+// of the host's recorded certificates.
+func (rm *Removals) cutOffHost(ctx context.Context, member uint64) error {
+	admin := rm.own.roleCA(Roles()[policy.RoleAdmin])
+	if admin == nil || !rm.o.Core.Removed(member) { // a failback needs the hosts of the previous cluster
+		return nil
+	}
+	_, err := rm.revoker.revokeAll(ctx, rm.o.System, admin, RevokeRequest{CommonName: hostAdminName, Unrecorded: true, Host: memberName(member), Force: true}, reasonCeased)
+	return err
 }
 
 // revokeRemovedAdmins revokes the admin certificates on the hosts of removed members, including
@@ -87,7 +103,7 @@ func (rm *Removals) revokeRemovedAdmins(ctx context.Context) error {
 	for _, a := range ending {
 		if !others {
 			spared = append(spared, a.SparedAdmin)
-		} else if _, err := rm.revoker.revokeAll(ctx, rm.o.System, a.issuer, RevokeRequest{Serial: a.Serial, Force: true, NoCutoff: true}, reasonCeased); err != nil {
+		} else if _, err := rm.revoker.revokeAll(ctx, rm.o.System, a.issuer, RevokeRequest{Serial: a.Serial, Host: a.Member, Force: true}, reasonCeased); err != nil {
 			return err
 		}
 	}

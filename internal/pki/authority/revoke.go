@@ -36,12 +36,13 @@ type RevokeRequest struct {
 	// Unrecorded selects only the unrecorded certificates with CommonName, which may be unknown. See
 	// CutOff.
 	Unrecorded bool
-	// NoCutoff leaves the other unrecorded certificates with the same name valid. Routine revocations of
-	// hosts' certificates need it: all hosts share one name, and a successor uses its hosts'
-	// certificates, which are unrecorded here, to make this cluster read-only.
-	NoCutoff bool
+	// Host is the hexadecimal ID of a member. It leaves valid the unrecorded admin certificates of other
+	// members' hosts. All hosts share one name, and a successor uses its hosts' certificates, which are
+	// unrecorded here, to make this cluster read-only.
+	Host string
 
-	grant *grantRecord // the requester's grant; nil for an admin
+	noCutoff bool         // the caller has already ended the unrecorded certificates of the name
+	grant    *grantRecord // the requester's grant; nil for an admin
 	// resume, if not nil, holds the serial number at which the search for CommonName begins, so that
 	// a transaction does not read again what all previous transactions have revoked.
 	resume *string
@@ -177,7 +178,7 @@ type revocationPlan struct {
 	more       bool // further certificates match the request
 	conditions []state.Compare
 	puts       []*state.Put // the rows that end renewal chains
-	cutoff     *state.Put   // nil if the name needs no later cutoff
+	cutoffs    []*state.Put // the rows whose times advance
 }
 
 // plan selects the certificates of one issuer that r revokes, and their renewal chains.
@@ -192,7 +193,7 @@ func (rv *Revoker) plan(ctx context.Context, n *CA, r RevokeRequest, reason int)
 		}
 	}
 	if name, ok := cutoffName(n, r, reason, p.targets); ok {
-		if err := rv.planCutoff(ctx, n.role, name, p); err != nil {
+		if err := rv.planCutoff(ctx, n.role, name, r.Host, p); err != nil {
 			return nil, err
 		}
 	}
@@ -298,10 +299,7 @@ func (rv *Revoker) revokeSome(ctx context.Context, who policy.Principal, n *CA, 
 	if len(puts) == 0 {
 		clear(changed) // no CRL becomes stale
 	}
-	if p.cutoff != nil {
-		puts = append(puts, p.cutoff)
-	}
-	if len(puts) == 0 {
+	if puts = append(puts, p.cutoffs...); len(puts) == 0 {
 		return done, p.more, nil
 	}
 	for from, serials := range changed {
@@ -315,7 +313,9 @@ func (rv *Revoker) revokeSome(ctx context.Context, who policy.Principal, n *CA, 
 	if err != nil || !ok {
 		return nil, !ok, err
 	}
-	rv.o.Log.Info("revoked certificates", "authority", n.Name, "count", len(done), "reason", certs.Reasons()[reason], "by", by)
+	if len(done) > 0 {
+		rv.o.Log.Info("revoked certificates", "authority", n.Name, "count", len(done), "reason", certs.Reasons()[reason], "by", by)
+	}
 	return done, p.more, nil
 }
 

@@ -111,7 +111,7 @@ func (rv *Revoker) RevokeGranted(ctx context.Context, who policy.Principal, id, 
 		unexpired++
 		for again := true; again; {
 			var done []pkitypes.Revoked
-			if done, again, err = rv.revokeSome(ctx, who, g, RevokeRequest{Serial: serial, NoCutoff: cutOff[record.Subject]}, why); err != nil {
+			if done, again, err = rv.revokeSome(ctx, who, g, RevokeRequest{Serial: serial, noCutoff: cutOff[record.Subject]}, why); err != nil {
 				return nil, err
 			}
 			for _, r := range done {

@@ -199,9 +199,9 @@ func (rm *Removals) revokeRemoved(ctx context.Context) error {
 		if !ok || slices.ContainsFunc(members, func(m state.Member) bool { return m.ID == member }) {
 			continue
 		}
-		// The revocation must not wait for the note. The row remains until both have succeeded.
+		// The revocation must not wait for the other steps. The row remains until all have succeeded.
 		var forget []state.Op
-		if err = rm.noteRemoval(ctx, kv, member); err == nil {
+		if err = errors.Join(rm.cutOffHost(ctx, member), rm.noteRemoval(ctx, kv, member)); err == nil {
 			forget = append(forget, caspace.Delete(kv.Key))
 		}
 		if err := errors.Join(err, rm.revokeRemovedOne(ctx, c, member, forget)); err != nil {

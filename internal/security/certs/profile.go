@@ -54,6 +54,7 @@ func (p Profile) shape() (role policy.Role, usages []x509.ExtKeyUsage, hosts boo
 type Request struct {
 	Profile    Profile
 	CommonName string
+	Device     string   // the serialNumber attribute of the subject, which renewals keep; optional
 	Hosts      []string // host names and IP addresses; allowed only for server profiles
 	Cluster    uint64   // with Member, identifies the member for PeerProfile
 	Member     uint64
@@ -80,7 +81,7 @@ func Issue(src Source, by Authority, r Request) (*x509.Certificate, error) {
 		return nil, fmt.Errorf("the certificate has no lifetime: %w", ErrAuthority)
 	}
 	t := &x509.Certificate{
-		Subject:     pkix.Name{CommonName: r.CommonName},
+		Subject:     pkix.Name{CommonName: r.CommonName, SerialNumber: r.Device},
 		NotAfter:    src.Now.Add(r.Life),
 		KeyUsage:    x509.KeyUsageDigitalSignature,
 		ExtKeyUsage: usages,

@@ -168,7 +168,7 @@ func (h *Host) issueAdmin(ctx context.Context, chainToReplace []*x509.Certificat
 	if chainToReplace != nil {
 		previous = certs.Name(chainToReplace[0], chainToReplace[1])
 	}
-	chain, err := h.Authority.MemberCertificates.Reissue(ctx, previous, certs.Request{Profile: certs.AdminProfile, CommonName: "admin", Key: key.Public()})
+	chain, err := h.Authority.MemberCertificates.IssueHostAdmin(ctx, previous, key.Public())
 	if err != nil {
 		return authn.Pair{}, err
 	}

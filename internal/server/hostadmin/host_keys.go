@@ -1,6 +1,7 @@
 package hostadmin
 
 import (
+	"cmp"
 	"context"
 	"crypto/x509"
 	"errors"
@@ -260,7 +261,8 @@ func (h *Host) revokeKeys(ctx context.Context, who policy.Principal, keys []host
 		if chain := ReadChain(k.CertFile); chain != nil {
 			var revoked []pkitypes.Revoked
 			revoked, err = h.Authority.Revoker.Revoke(ctx, who, authority.RevokeRequest{
-				Authority: authority.Roles()[policy.RoleAdmin], Certificate: chain[0], Reason: "cessationOfOperation", NoCutoff: true,
+				Authority: authority.Roles()[policy.RoleAdmin], Certificate: chain[0], Reason: "cessationOfOperation",
+				Host: cmp.Or(chain[0].Subject.SerialNumber, admintypes.HexID(h.MemberID())),
 			})
 			for _, r := range revoked {
 				if !r.Already {
