@@ -354,7 +354,7 @@ func (p *accessPlan) revocations() (out []*state.AccessChange) {
 		if have := access.Get[*access.Revocation](p.now, r.AccessorID); have != nil && have.Until >= r.Until {
 			continue
 		}
-		if p.c.Revoke("acl-revocation", "deleted ACL tokens that a Consul snapshot cannot bring back", r.AccessorID) {
+		if r.OfExpired() || p.c.Revoke("acl-revocation", "deleted ACL tokens that a Consul snapshot cannot bring back", r.AccessorID) {
 			ops = append(ops, access.Op{Verb: access.Import, Object: r})
 		}
 	}

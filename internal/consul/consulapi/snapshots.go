@@ -24,7 +24,7 @@ import (
 type Store interface {
 	CopyConsul(ctx context.Context, who policy.Principal, stale bool, read func(context.Context, *state.ConsulCopy) error) error
 	MayRestoreConsul(ctx context.Context, who policy.Principal) error
-	RestoreConsul(ctx context.Context, who policy.Principal, r *state.ConsulRestore) (state.OmittedTokens, error)
+	RestoreConsul(ctx context.Context, who policy.Principal, r *state.ConsulRestore, taken time.Time) (state.OmittedTokens, error)
 }
 
 // errRestoring rejects a concurrent restore, because each restore holds its whole snapshot in
@@ -108,11 +108,11 @@ func (l *LocalSnapshots) restore(ctx context.Context, who policy.Principal, into
 		return nil, err
 	}
 	enforced := who.ACL() != policy.ACLOff
-	omitted, err := into.RestoreConsul(ctx, who, &state.ConsulRestore{Ops: s.Ops, ACLs: acls})
+	omitted, err := into.RestoreConsul(ctx, who, &state.ConsulRestore{Ops: s.Ops, ACLs: acls}, s.Meta.Time())
 	switch {
 	case acls != nil && !enforced && errors.Is(err, core.ErrAccessNeedsUpgrade):
 		s.Skipped["ACLs"] = len(s.ACLs)
-		_, err = into.RestoreConsul(ctx, who, &state.ConsulRestore{Ops: s.Ops})
+		_, err = into.RestoreConsul(ctx, who, &state.ConsulRestore{Ops: s.Ops}, s.Meta.Time())
 		return []string{"ACLs can be restored only after the upgrade of the cluster has finished"}, err
 	case acls == nil && enforced:
 		notes = append(notes, "the snapshot has no ACL objects, so the cluster's tokens, policies and roles were kept")
@@ -124,6 +124,9 @@ func (l *LocalSnapshots) restore(ctx context.Context, who policy.Principal, into
 	}
 	if omitted.Overflowed > 0 {
 		notes = append(notes, fmt.Sprintf("tokens that were not restored, because this cluster lacks them and has deleted more tokens than it can record: %d", omitted.Overflowed))
+	}
+	if omitted.Forgotten > 0 {
+		notes = append(notes, fmt.Sprintf("tokens that were not restored, because this cluster lacks them and the snapshot is older than its records of deleted tokens: %d", omitted.Forgotten))
 	}
 	return notes, err
 }

@@ -43,6 +43,17 @@ type Meta struct {
 	Size    int64 // size of the state file in bytes
 }
 
+// Time returns the time at which the snapshot was taken, or the zero time if its ID does not have the
+// form TERM-INDEX-MILLISECONDS.
+func (m Meta) Time() time.Time {
+	var term, index uint64
+	var at int64
+	if _, err := fmt.Sscanf(m.ID, "%d-%d-%d", &term, &index, &at); err != nil {
+		return time.Time{}
+	}
+	return time.UnixMilli(at)
+}
+
 // meta extends Meta with the fields that only Consul's Raft implementation needs.
 type meta struct {
 	Meta

@@ -231,8 +231,8 @@ func (s readyStore) MayRestoreConsul(ctx context.Context, who policy.Principal) 
 }
 
 // RestoreConsul implements consulapi.Store.
-func (s readyStore) RestoreConsul(ctx context.Context, who policy.Principal, r *state.ConsulRestore) (state.OmittedTokens, error) {
-	return s.Store.RestoreConsul(ctx, s.a.underPolicy(who), r)
+func (s readyStore) RestoreConsul(ctx context.Context, who policy.Principal, r *state.ConsulRestore, taken time.Time) (state.OmittedTokens, error) {
+	return s.Store.RestoreConsul(ctx, s.a.underPolicy(who), r, taken)
 }
 
 // identifyOn resolves the token of who on this server's member.

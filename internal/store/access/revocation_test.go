@@ -2,6 +2,7 @@ package access
 
 import (
 	"fmt"
+	"math/rand/v2"
 	"strconv"
 	"testing"
 )
@@ -11,7 +12,8 @@ type ledger struct {
 	*View
 	t     *testing.T
 	now   int64
-	added int // the number of changes that MissingRevocations has returned
+	taken int64 // the time of the snapshot that restores uses
+	added int   // the number of changes that MissingRevocations has returned
 }
 
 func (l *ledger) apply(ops ...Op) *Result {
@@ -35,7 +37,7 @@ func (l *ledger) apply(ops ...Op) *Result {
 // restores reports whether a snapshot that contains token would restore it.
 func (l ledger) restores(token *Token) bool {
 	ch := Change{Ops: []Op{{Verb: Clear}, {Verb: Import, Object: token}}}
-	ops := l.WithoutOverflowed(ch).Ops
+	ops := l.WithoutOverflowed(*l.WithoutForgotten(ch, l.taken, l.now)).Ops
 	skipped := len(ch.Ops) - len(ops) + l.apply(ops...).Revoked
 	restored := l.TokenBySecret(token.SecretID) != nil
 	if restored == (skipped == 1) {
@@ -53,7 +55,7 @@ func TestDeletionsSurviveASnapshotAtEveryLimit(t *testing.T) {
 	kept := &Token{AccessorID: "kept", SecretID: "kept-secret"}
 	foreign := &Token{AccessorID: "foreign", SecretID: "foreign-secret"}
 
-	base := ledger{View: Empty(), t: t, now: 1000}
+	base := ledger{View: Empty(), t: t, now: 1000, taken: 1000}
 	base.apply(Op{Verb: Import, Object: method}, create(static), create(login), create(kept))
 	for _, records := range []int{0, loginRetention.limit - 1, loginRetention.limit, tokenRetention.limit - 1, tokenRetention.limit} {
 		var fill []Op
@@ -110,5 +112,64 @@ func TestOverflowRecordOutlastsTheLatestDeletion(t *testing.T) {
 	l.now += day + 1
 	if l.apply(Op{Verb: Expire}); Get[*Revocation](l.View, loginRetention.overflow) != nil {
 		t.Error("the overflow record has not expired")
+	}
+}
+
+// expire does what the leader does on a tick.
+func (l *ledger) expire() {
+	for l.ExpiryDue(l.now) {
+		l.apply(l.Expiry(l.now)...)
+	}
+}
+
+// TestNoSnapshotUndoesADeletion generates histories of up to several years.
+func TestNoSnapshotUndoesADeletion(t *testing.T) {
+	t.Parallel()
+	const start = 20_000 * day
+	steps := []int64{1, hour, day, loginRetention.period - 1, loginRetention.period, 100 * day, tokenRetention.period}
+	for seed := range uint64(200) {
+		random := rand.New(rand.NewPCG(seed, 0))
+		l := ledger{View: Empty(), t: t, now: start}
+		kept := &Token{AccessorID: "kept", SecretID: "kept"}
+		l.apply(Op{Verb: Import, Object: &AuthMethod{Name: "jwt", Type: "jwt"}}, create(kept))
+		deleted := map[*Token]int64{}
+		for i := range 12 {
+			token := &Token{AccessorID: strconv.Itoa(i), SecretID: strconv.Itoa(i), AuthMethod: []string{"", "jwt"}[random.IntN(2)]}
+			l.apply(create(token), remove(KindToken, token.AccessorID))
+			deleted[token] = l.now
+			l.now += steps[random.IntN(len(steps))]
+			if random.IntN(4) > 0 { // otherwise, the restore precedes the tick
+				l.expire()
+			}
+			for token, at := range deleted {
+				if l.taken = at; l.restores(token) || !l.restores(kept) {
+					t.Fatalf("seed %d: a snapshot of %d ms ago restores the deleted token %s, or omits a current token", seed, l.now-at, token.AccessorID)
+				}
+			}
+			l.taken = l.now - 5*day
+			if !l.restores(&Token{AccessorID: "foreign", SecretID: "foreign", AuthMethod: token.AuthMethod}) {
+				t.Fatalf("seed %d: a recent snapshot of another cluster loses a token", seed)
+			}
+		}
+	}
+}
+
+func TestOldSnapshotIsCompleteUntilARecordExpires(t *testing.T) {
+	t.Parallel()
+	l := ledger{View: Empty(), t: t, now: 20_000 * day, taken: 10_000 * day}
+	foreign := &Token{AccessorID: "foreign", SecretID: "foreign"}
+	l.apply(create(&Token{AccessorID: "brief", SecretID: "1", Expires: l.now + 1}), create(&Token{AccessorID: "deleted", SecretID: "2"}), remove(KindToken, "deleted"))
+	l.now += tokenRetention.period - day
+	if l.expire(); !l.restores(foreign) {
+		t.Error("a cluster that knows all its deletions omits a token")
+	}
+	l.now += day - 1
+	if len(l.WithoutForgotten(Change{Ops: []Op{{Verb: Import, Object: foreign}}}, l.taken, l.now).Ops) > 0 {
+		t.Error("the restore relies on a record that can expire before the restore is applied")
+	}
+	l.now++
+	l.expire()
+	if ops := l.Expiry(l.now + day/2); len(ops) != 1 || l.Len(KindRevocation) != 1 {
+		t.Errorf("the store has %d records, and the next expiry is %v", l.Len(KindRevocation), ops)
 	}
 }

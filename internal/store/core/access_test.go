@@ -213,10 +213,45 @@ func TestSnapshotRestoresNoAbsentTokenAfterAnOverflow(t *testing.T) {
 	m.changeAccess(access.Import, &access.Revocation{AccessorID: "overflow", Until: m.time.Now().Add(time.Hour).UnixMilli()})
 	omitted, err := m.Copies.RestoreConsul(m.ctx, m.system, &state.ConsulRestore{ACLs: &access.Change{Ops: []access.Op{
 		{Verb: access.Clear}, {Verb: access.Import, Object: kept}, {Verb: access.Import, Object: absent},
-	}}})
+	}}}, m.time.Now())
 	must(t, err)
 	if v := m.accessView(); omitted != (state.OmittedTokens{Overflowed: 1}) || v.TokenBySecret("1") == nil || v.TokenBySecret("2") != nil {
 		t.Errorf("the restore has omitted %+v, and the store has %v", omitted, access.All[*access.Token](v))
+	}
+}
+
+func TestSnapshotRestoresNoTokenWhoseRevocationHasExpired(t *testing.T) {
+	t.Parallel()
+	const year = 365 * 24 * time.Hour
+	for name, pass := range map[string]func(*member){
+		"a year passes": func(m *member) { m.pass(year) },
+		"the clock jumps and returns": func(m *member) {
+			m.changeAccess(access.Create, &access.Token{AccessorID: "brief", SecretID: "3", Expires: m.time.Now().Add(time.Minute).UnixMilli()})
+			m.time.mu.Lock()
+			m.time.now = m.time.now.Add(2 * year)
+			m.time.mu.Unlock()
+			m.changeAccess(access.Create, &access.Policy{ID: "p", Name: "p"})
+			m.pass(time.Minute - 2*year)
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			m := start(t, nil)
+			kept, deleted := &access.Token{AccessorID: "kept", SecretID: "1"}, &access.Token{AccessorID: "deleted", SecretID: "2"}
+			m.changeAccess(access.Create, kept)
+			m.changeAccess(access.Create, deleted)
+			taken := m.time.Now()
+			m.changeAccess(access.Delete, deleted)
+			pass(m)
+			testkit.Until(t, "the revocation has expired", func() bool { return access.Get[*access.Revocation](m.accessView(), "deleted") == nil })
+			omitted, err := m.Copies.RestoreConsul(m.ctx, m.system, &state.ConsulRestore{ACLs: &access.Change{Ops: []access.Op{
+				{Verb: access.Clear}, {Verb: access.Import, Object: kept}, {Verb: access.Import, Object: deleted},
+			}}}, taken)
+			must(t, err)
+			if v := m.accessView(); omitted != (state.OmittedTokens{Forgotten: 1}) || v.TokenBySecret("1") == nil || v.TokenBySecret("2") != nil {
+				t.Errorf("the restore has omitted %+v, and the store has %v", omitted, access.All[*access.Token](v))
+			}
+		})
 	}
 }
 

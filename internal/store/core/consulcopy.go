@@ -92,8 +92,8 @@ func (c *Copies) MayRestoreConsul(ctx context.Context, who policy.Principal) err
 }
 
 // RestoreConsul atomically replaces all KV entries, the catalog and the sessions with the contents
-// of r, and the ACL objects if r has any.
-func (c *Copies) RestoreConsul(ctx context.Context, who policy.Principal, r *state.ConsulRestore) (omitted state.OmittedTokens, err error) {
+// of r, and the ACL objects if r has any. taken is the time of the snapshot, or zero if it is unknown.
+func (c *Copies) RestoreConsul(ctx context.Context, who policy.Principal, r *state.ConsulRestore, taken time.Time) (omitted state.OmittedTokens, err error) {
 	if err := c.MayRestoreConsul(ctx, who); err != nil {
 		return omitted, err
 	}
@@ -101,11 +101,15 @@ func (c *Copies) RestoreConsul(ctx context.Context, who policy.Principal, r *sta
 		return omitted, err
 	}
 	subject := fmt.Sprintf("%d nodes, services, checks, sessions and KV entries", len(r.Ops))
+	forgotten := 0
 	if r.ACLs != nil {
 		if err := c.awaitLevel(ctx); err != nil {
 			return omitted, err
 		}
 		subject += ", and all ACL objects"
+		all := r.ACLs
+		r = &state.ConsulRestore{Ops: r.Ops, ACLs: c.accessView().WithoutForgotten(*all, taken.UnixMilli(), entryTime(c.base, c.clock()))}
+		forgotten = len(all.Ops) - len(r.ACLs.Ops)
 	}
 	if state.Size(r) > limits.FirstMaxRequest {
 		return omitted, errRestoreLarge
@@ -120,5 +124,7 @@ func (c *Copies) RestoreConsul(ctx context.Context, who policy.Principal, r *sta
 	for _, f := range out.Failures {
 		return omitted, errRestoreRefused.WithHint("snapshot entry %d: %s", f.Op+1, f.What)
 	}
-	return out.Omitted, c.outlastProofs(ctx) // the restore may have ended sessions
+	omitted = out.Omitted
+	omitted.Forgotten = forgotten
+	return omitted, c.outlastProofs(ctx) // the restore may have ended sessions
 }

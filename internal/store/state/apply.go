@@ -201,6 +201,7 @@ func (a *application) commit() error {
 	if a.refusals != *m.refusals.Load() {
 		m.refusals.Store(&a.refusals)
 	}
+	m.time.Store(a.clock.time)
 	m.applied.Store(a.clock.Index)
 	return a.finishSkip()
 }

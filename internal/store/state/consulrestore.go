@@ -34,6 +34,7 @@ type ConsulRestoreResult struct {
 type OmittedTokens struct {
 	Deleted    int // this cluster has recorded their deletion
 	Overflowed int // this cluster lacks them, and has deleted more tokens than it can record
+	Forgotten  int // this cluster lacks them, and the snapshot is older than its records of deletions
 }
 
 func (r *ConsulRestore) kind() requestKind {

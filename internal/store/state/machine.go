@@ -87,6 +87,7 @@ type Machine struct {
 	workers  mvcc.Workers
 
 	applied atomic.Uint64
+	time    atomic.Int64
 	cluster atomic.Pointer[clusterView]
 	auth    atomic.Pointer[AuthView]
 	access  atomic.Pointer[access.View]
@@ -206,6 +207,7 @@ func (m *Machine) load() error {
 	}
 	m.encryption.Store(encryption)
 	m.clock = clock
+	m.time.Store(clock.time)
 	m.applied.Store(clock.Index)
 	m.cluster.Store(view)
 	m.auth.Store(auth)
@@ -249,9 +251,8 @@ func (m *Machine) Engine() *storage.Engine { return m.engine }
 // Applied returns the index of the last applied entry.
 func (m *Machine) Applied() uint64 { return m.applied.Load() }
 
-// Time returns the time of the last applied entry in Unix milliseconds. It must not be called
-// concurrently with Apply.
-func (m *Machine) Time() int64 { return m.clock.time }
+// Time returns the time of the last applied entry in Unix milliseconds.
+func (m *Machine) Time() int64 { return m.time.Load() }
 
 // ClusterID returns the cluster's ID.
 func (m *Machine) ClusterID() uint64 { return m.cluster.Load().cluster }
