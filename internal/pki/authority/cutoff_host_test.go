@@ -1,6 +1,8 @@
 package authority
 
 import (
+	"crypto/rand"
+	"crypto/x509"
 	"testing"
 	"time"
 
@@ -123,4 +125,16 @@ func TestHostCutoffOfCurrentMemberAllowsLaterCertificates(t *testing.T) {
 	h.wantAdminsCutOff(true, map[string]held{"the renewal": renewal})
 	h.now = h.now.Add(2 * time.Hour)
 	h.wantAdminsCutOff(false, map[string]held{"the other certificate": encrypted, "a later renewal": h.elsewhere(encrypted), "a successor's host": successor})
+}
+
+func TestStandbyRenewalKeepsHost(t *testing.T) {
+	t.Parallel()
+	h := newHouse(t)
+	c := h.hostAdmin(h.o.Member)
+	csr, err := x509.CreateCertificateRequest(rand.Reader, &x509.CertificateRequest{RawSubject: c.RawSubject}, c.key)
+	h.check(err)
+	s, err := h.Signing.Sign(t.Context(), h.as("admin", policy.RoleAdmin, c), SignRequest{Authority: "admin", CSR: csr})
+	if h.check(err); s.Chain[0].Subject.SerialNumber != memberName(h.o.Member) {
+		t.Errorf("the renewal has the subject %v", s.Chain[0].Subject)
+	}
 }

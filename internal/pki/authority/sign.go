@@ -165,6 +165,9 @@ func (s *Signing) signOnce(ctx context.Context, who policy.Principal, r SignRequ
 		limits, holder = &r.workload.limits, fmt.Sprintf("%s and the OIDC token of %q", holder, r.workload.subject)
 	}
 	order := certs.Order{Form: form, Request: csr, Subject: r.Subject, Hosts: r.Hosts, Life: r.Life, CRLURLs: n.CRLURLs, IssuerURLs: n.IssuerURLs, OCSPURLs: n.OCSPURLs, Limits: limits}
+	if n.role == policy.RoleAdmin && r.Subject == nil && csr.Subject.CommonName == hostAdminName {
+		order.Device = csr.Subject.SerialNumber // a standby renews its host's certificate; see hostAdminRequest
+	}
 	if r.Existing != nil {
 		out, err := s.existing(ctx, n, order, r.Existing)
 		return out, false, err

@@ -32,7 +32,7 @@ type Order struct {
 
 	IssuerURLs, OCSPURLs []string // URLs of the CA certificate and of the OCSP responder
 
-	serial string // for renewals, the subject's serialNumber to preserve
+	Device string // for renewals, the subject's serialNumber to preserve
 }
 
 // Certificate is the result of Certify.
@@ -149,7 +149,7 @@ func (p *Policy) orderedSubject(issuer *x509.Certificate, o Order, out *Certific
 	if hosts == nil {
 		hosts = o.Request.DNSNames
 	}
-	serial := o.serial
+	serial := o.Device
 	if o.Limits != nil {
 		if serial, err = o.Limits.serialNumber(requested); err != nil {
 			return nil, err

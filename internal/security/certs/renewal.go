@@ -102,7 +102,7 @@ func (p *Policy) Renewal(old *x509.Certificate, csr *x509.CertificateRequest, fo
 	}
 	order := Order{Form: form, Request: request, Life: life, CRLURLs: crlURLs}
 	if serials := has.Get(fieldSerial); len(serials) > 0 {
-		order.serial = serials[0]
+		order.Device = serials[0]
 	}
 	return order, nil
 }
