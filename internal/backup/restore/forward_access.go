@@ -354,7 +354,7 @@ func (p *accessPlan) revocations() (out []*state.AccessChange) {
 		if have := access.Get[*access.Revocation](p.now, r.AccessorID); have != nil && have.Until >= r.Until {
 			continue
 		}
-		if r.OfExpired() || p.c.Revoke("acl-revocation", "deleted ACL tokens that a Consul snapshot cannot bring back", r.AccessorID) {
+		if r.OfFirstDeletion() || p.c.Revoke("acl-revocation", "deleted ACL tokens that a Consul snapshot cannot bring back", r.AccessorID) {
 			ops = append(ops, access.Op{Verb: access.Import, Object: r})
 		}
 	}
@@ -403,19 +403,10 @@ func (c *carry) reportAccessUnsupported(after *access.View) {
 // access store at the restore point.
 func (c *carry) reportLostManagement(restored *access.View) {
 	now := c.m.Access()
-	if now.BootstrapIndex() == 0 || hasManager(now) || restored.BootstrapIndex() != 0 && !hasManager(restored) {
+	if now.BootstrapIndex() == 0 || now.HasManager() || restored.BootstrapIndex() != 0 && !restored.HasManager() {
 		return
 	}
 	c.ReportUndone("acl-management", "", fmt.Sprintf("no restored token can manage ACLs, because tokens that were created after the restore point are lost; "+
 		"unless the servers configure an initial management token, write %d to the file acl-bootstrap-reset in the leader's data directory, and bootstrap again",
 		now.BootstrapIndex()), bootstrapCommand)
-}
-
-// hasManager reports whether some token may write ACLs.
-func hasManager(v *access.View) bool {
-	return slices.ContainsFunc(access.All[*access.Token](v), func(t *access.Token) bool {
-		return slices.ContainsFunc(v.OfToken(t.AccessorID).Rules.All(), func(r policy.Rule) bool {
-			return r.Space == policy.ACL && r.Access == policy.AllowWrite
-		})
-	})
 }

@@ -291,3 +291,12 @@ func again(t *testing.T, ops []catalog.Op) {
 		t.Fatalf("written and read again it is\n%q\nwas\n%q", got, want)
 	}
 }
+
+func TestTimeOfSnapshot(t *testing.T) {
+	t.Parallel()
+	for id, want := range map[string]time.Time{"2-19-1700000000123": time.UnixMilli(1700000000123), "backup": {}, "2-19": {}, "": {}} {
+		if got := (Meta{ID: id}).Time(); !got.Equal(want) {
+			t.Errorf("ID %q: got %v, want %v", id, got, want)
+		}
+	}
+}

@@ -2,10 +2,7 @@ package access
 
 import "slices"
 
-const (
-	hour = 60 * 60 * 1000
-	day  = 24 * hour
-)
+const day = 24 * 60 * 60 * 1000
 
 // retention says how the deletions of one class of tokens are recorded. The limit and the period
 // affect the result of a change, so they must be the same on all members.
@@ -51,7 +48,8 @@ func (e *editor) revoke(t *Token) {
 // earlier releases must get the same result from it.
 //
 // A token that did not exist gets a record, because one snapshot may have removed the token and
-// another may contain it. A store that has reached a limit gets the overflow record of that limit.
+// another may contain it. A store that has reached a limit gets the overflow record of that limit. The
+// first deletion also gets the record firstDeletion.
 func (v *View) MissingRevocations(ch *Change, now int64) (record Change) {
 	add := func(key string, until int64) {
 		record.Ops = append(record.Ops, Op{Verb: Import, Object: &Revocation{AccessorID: key, Until: until}})
@@ -73,6 +71,9 @@ func (v *View) MissingRevocations(ch *Change, now int64) (record Change) {
 			add(keep.overflow, now+keep.period+day) // the extra day avoids a write for every deletion
 		}
 	}
+	if deletes && Get[*Revocation](v, firstDeletion) == nil {
+		add(firstDeletion, endOfTime-now)
+	}
 	return record
 }
 
@@ -89,52 +90,6 @@ func (v *View) withoutAbsent(ch Change, omit func(retention) bool) *Change {
 		return ok && omit(retentionOf(t)) && !v.contains(t)
 	})
 	return &ch
-}
-
-// The record with the key expiredKey stands for all records that have expired. A record has only one
-// time, so its Until is expiredPeriod after the time up to which records may have expired.
-const (
-	expiredKey    = "expired"
-	expiredPeriod = 100 * 365 * day
-)
-
-// OfExpired reports whether r stands for the records that have expired.
-func (r *Revocation) OfExpired() bool { return r.AccessorID == expiredKey }
-
-// expiredUntil returns a time that follows the end of every record that has expired or is about to, or
-// 0 if there is none. stored is false if the record expiredKey has an earlier time.
-func (v *View) expiredUntil(now int64) (until int64, stored bool) {
-	if r := Get[*Revocation](v, expiredKey); r != nil {
-		until = r.Until - expiredPeriod
-	}
-	soon := now + hour // the entry that follows has a later time than now
-	if until < soon {
-		for found := range v.objects[KindRevocation].each {
-			if expiry(found.Object) <= soon {
-				return now + day, false // the extra time avoids a write for every expiry
-			}
-		}
-	}
-	return until, true
-}
-
-// Expiry returns the operations that remove expired objects. now must not precede the time of the last
-// entry. Expire cannot write the record expiredKey, because earlier releases must get the same result
-// from it.
-func (v *View) Expiry(now int64) []Op {
-	ops := []Op{{Verb: Expire}}
-	if until, stored := v.expiredUntil(now); !stored {
-		ops = append(ops, Op{Verb: Import, Object: &Revocation{AccessorID: expiredKey, Until: until + expiredPeriod}})
-	}
-	return ops
-}
-
-// WithoutForgotten returns the imports in ch, which come from a snapshot that was taken at the given
-// time, without the tokens that may have been deleted since then under a record that has expired.
-// These are all tokens that v lacks, if the snapshot is older than the period of their class.
-func (v *View) WithoutForgotten(ch Change, taken, now int64) *Change {
-	until, _ := v.expiredUntil(now)
-	return v.withoutAbsent(ch, func(keep retention) bool { return until > 0 && taken <= until-keep.period })
 }
 
 // contains reports whether t is a current token. A new token may reuse the accessor ID of a deleted

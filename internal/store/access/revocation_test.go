@@ -56,7 +56,7 @@ func TestDeletionsSurviveASnapshotAtEveryLimit(t *testing.T) {
 	foreign := &Token{AccessorID: "foreign", SecretID: "foreign-secret"}
 
 	base := ledger{View: Empty(), t: t, now: 1000, taken: 1000}
-	base.apply(Op{Verb: Import, Object: method}, create(static), create(login), create(kept))
+	base.apply(Op{Verb: Import, Object: method}, create(static), create(login), create(kept), remove(KindToken, "first"))
 	for _, records := range []int{0, loginRetention.limit - 1, loginRetention.limit, tokenRetention.limit - 1, tokenRetention.limit} {
 		var fill []Op
 		for i := base.Len(KindRevocation); i < records; i++ {
@@ -118,7 +118,7 @@ func TestOverflowRecordOutlastsTheLatestDeletion(t *testing.T) {
 // expire does what the leader does on a tick.
 func (l *ledger) expire() {
 	for l.ExpiryDue(l.now) {
-		l.apply(l.Expiry(l.now)...)
+		l.apply(Op{Verb: Expire})
 	}
 }
 
@@ -126,7 +126,7 @@ func (l *ledger) expire() {
 func TestNoSnapshotUndoesADeletion(t *testing.T) {
 	t.Parallel()
 	const start = 20_000 * day
-	steps := []int64{1, hour, day, loginRetention.period - 1, loginRetention.period, 100 * day, tokenRetention.period}
+	steps := []int64{1, expiryMargin, day, loginRetention.period - 1, loginRetention.period, 100 * day, tokenRetention.period}
 	for seed := range uint64(200) {
 		random := rand.New(rand.NewPCG(seed, 0))
 		l := ledger{View: Empty(), t: t, now: start}
@@ -146,7 +146,7 @@ func TestNoSnapshotUndoesADeletion(t *testing.T) {
 					t.Fatalf("seed %d: a snapshot of %d ms ago restores the deleted token %s, or omits a current token", seed, l.now-at, token.AccessorID)
 				}
 			}
-			l.taken = l.now - 5*day
+			l.taken = l.now - 6*day
 			if !l.restores(&Token{AccessorID: "foreign", SecretID: "foreign", AuthMethod: token.AuthMethod}) {
 				t.Fatalf("seed %d: a recent snapshot of another cluster loses a token", seed)
 			}
@@ -154,22 +154,38 @@ func TestNoSnapshotUndoesADeletion(t *testing.T) {
 	}
 }
 
-func TestOldSnapshotIsCompleteUntilARecordExpires(t *testing.T) {
+func TestOldSnapshotIsCompleteUntilARecordCanExpire(t *testing.T) {
 	t.Parallel()
 	l := ledger{View: Empty(), t: t, now: 20_000 * day, taken: 10_000 * day}
-	foreign := &Token{AccessorID: "foreign", SecretID: "foreign"}
-	l.apply(create(&Token{AccessorID: "brief", SecretID: "1", Expires: l.now + 1}), create(&Token{AccessorID: "deleted", SecretID: "2"}), remove(KindToken, "deleted"))
-	l.now += tokenRetention.period - day
-	if l.expire(); !l.restores(foreign) {
-		t.Error("a cluster that knows all its deletions omits a token")
+	static, login := &Token{AccessorID: "static", SecretID: "1"}, &Token{AccessorID: "login", SecretID: "2", AuthMethod: "jwt"}
+	want := func(when string, wantStatic, wantLogin bool) {
+		t.Helper()
+		if l.expire(); l.restores(static) != wantStatic || l.restores(login) != wantLogin {
+			t.Errorf("%s: the static token must be restored: %v; the login token: %v", when, wantStatic, wantLogin)
+		}
 	}
-	l.now += day - 1
-	if len(l.WithoutForgotten(Change{Ops: []Op{{Verb: Import, Object: foreign}}}, l.taken, l.now).Ops) > 0 {
-		t.Error("the restore relies on a record that can expire before the restore is applied")
+	l.apply(create(&Token{AccessorID: "brief", SecretID: "3", Expires: l.now + 1}))
+	l.now += 2 * tokenRetention.period
+	want("without a deletion", true, true)
+	l.apply(create(&Token{AccessorID: "deleted", SecretID: "4", Expires: l.now + 1}), remove(KindToken, "deleted"))
+	l.now += loginRetention.period - day
+	want("after a token's own expiry", true, true)
+	l.now += day - 1 // a record can expire before the restore is applied
+	want("after a week", true, false)
+	l.now += tokenRetention.period - loginRetention.period
+	want("after a year", false, false)
+}
+
+func TestDeletionsOfAnEarlierReleaseMayHaveAnyAge(t *testing.T) {
+	t.Parallel()
+	l := ledger{View: Empty(), t: t, now: 20_000 * day, taken: 10_000 * day}
+	if ops := l.AssumeEarlierDeletions(); ops != nil {
+		t.Errorf("a store without tokens needs %v", ops)
 	}
-	l.now++
-	l.expire()
-	if ops := l.Expiry(l.now + day/2); len(ops) != 1 || l.Len(KindRevocation) != 1 {
-		t.Errorf("the store has %d records, and the next expiry is %v", l.Len(KindRevocation), ops)
+	l.apply(Op{Verb: Import, Object: &Token{AccessorID: "root", SecretID: "1"}}, remove(KindToken, "other"))
+	l.apply(l.AssumeEarlierDeletions()...)
+	l.apply(remove(KindToken, "another"))
+	if l.restores(&Token{AccessorID: "deleted", SecretID: "2"}) || l.AssumeEarlierDeletions() != nil {
+		t.Error("an old snapshot restores an absent token, or the record is written again")
 	}
 }

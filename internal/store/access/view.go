@@ -281,3 +281,12 @@ func from(rules, more []policy.Rule, source string) []policy.Rule {
 	}
 	return rules
 }
+
+// HasManager reports whether some token may write ACLs.
+func (v *View) HasManager() bool {
+	return slices.ContainsFunc(All[*Token](v), func(t *Token) bool {
+		return slices.ContainsFunc(v.OfToken(t.AccessorID).Rules.All(), func(r policy.Rule) bool {
+			return r.Space == policy.ACL && r.Access == policy.AllowWrite
+		})
+	})
+}

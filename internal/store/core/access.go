@@ -298,18 +298,16 @@ func (a *Access) tick(now time.Time, leads bool) {
 		}
 		ch.Ops = append(ch.Ops, access.Op{Verb: access.Touch, Object: access.Named(kind, accessor)})
 	}
-	if v := a.accessView(); leads && v.ExpiryDue(now.UnixMilli()) {
-		ch.Ops = append(ch.Ops, v.Expiry(entryTime(a.base, now))...)
+	g := a.acquire()
+	v, upgrading := g.machine.Access(), g.machine.FeatureLevel() < state.RevocationLevel
+	g.release()
+	if leads && v.ExpiryDue(now.UnixMilli()) {
+		ch.Ops = append(ch.Ops, access.Op{Verb: access.Expire})
+	}
+	if leads && upgrading {
+		ch.Ops = append(ch.Ops, v.AssumeEarlierDeletions()...)
 	}
 	if len(ch.Ops) > 0 {
 		a.proposeInternal(&state.AccessChange{Change: ch}, func(state.Result) {}) // a later tick repeats the work
 	}
-}
-
-// entryTime returns the time, in Unix milliseconds, at which b would apply an entry that is proposed now.
-// That time does not follow a clock that is set back.
-func entryTime(b *base, now time.Time) int64 {
-	g := b.acquire()
-	defer g.release()
-	return max(now.UnixMilli(), g.machine.Time())
 }

@@ -215,7 +215,7 @@ func TestSnapshotRestoresNoAbsentTokenAfterAnOverflow(t *testing.T) {
 		{Verb: access.Clear}, {Verb: access.Import, Object: kept}, {Verb: access.Import, Object: absent},
 	}}}, m.time.Now())
 	must(t, err)
-	if v := m.accessView(); omitted != (state.OmittedTokens{Overflowed: 1}) || v.TokenBySecret("1") == nil || v.TokenBySecret("2") != nil {
+	if v := m.accessView(); omitted != (state.OmittedTokens{Overflowed: 1, LockedOut: true}) || v.TokenBySecret("1") == nil || v.TokenBySecret("2") != nil {
 		t.Errorf("the restore has omitted %+v, and the store has %v", omitted, access.All[*access.Token](v))
 	}
 }
@@ -237,7 +237,8 @@ func TestSnapshotRestoresNoTokenWhoseRevocationHasExpired(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			m := start(t, nil)
-			kept, deleted := &access.Token{AccessorID: "kept", SecretID: "1"}, &access.Token{AccessorID: "deleted", SecretID: "2"}
+			kept := &access.Token{AccessorID: "kept", SecretID: "1", Policies: []access.Link{{ID: access.ManagementPolicyID}}}
+			deleted := &access.Token{AccessorID: "deleted", SecretID: "2"}
 			m.changeAccess(access.Create, kept)
 			m.changeAccess(access.Create, deleted)
 			taken := m.time.Now()
@@ -334,6 +335,22 @@ func TestACLsBeforeTheUpgrade(t *testing.T) {
 	_, err = u.Discover(u.ctx, u.presenting("root"), []catalog.Op{kvSet("k", "")})
 	if must(t, err); u.accessView().Revision() != revision || u.accessView().BootstrapIndex() == 0 {
 		t.Error("the management token must be created once, and end the bootstrap")
+	}
+}
+
+func TestUpgradeAssumesEarlierDeletions(t *testing.T) {
+	t.Parallel()
+	u := startUpgrading(t)
+	must(t, u.Publish(u.ctx, "a", nil))
+	u.other(state.AccessLevel)
+	must(t, u.Access.EnableACLs(u.ctx, u.system, "dc1", &access.Token{AccessorID: "m", SecretID: "root"}))
+	u.pass(time.Second)
+	testkit.Until(t, "the leader has dated the first deletion", func() bool { return u.accessView().AssumeEarlierDeletions() == nil })
+	omitted, err := u.Copies.RestoreConsul(u.ctx, u.system, &state.ConsulRestore{ACLs: &access.Change{Ops: []access.Op{
+		{Verb: access.Import, Object: &access.Token{AccessorID: "deleted", SecretID: "2"}},
+	}}}, u.time.Now().AddDate(-1, 0, 0))
+	if must(t, err); omitted.Forgotten != 1 {
+		t.Errorf("the restore has omitted %+v", omitted)
 	}
 }
 

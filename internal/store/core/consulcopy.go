@@ -9,6 +9,7 @@ import (
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/base/limits"
 	"holdfast.dev/holdfast/internal/security/policy"
+	"holdfast.dev/holdfast/internal/store/access"
 	"holdfast.dev/holdfast/internal/store/state"
 )
 
@@ -108,7 +109,7 @@ func (c *Copies) RestoreConsul(ctx context.Context, who policy.Principal, r *sta
 		}
 		subject += ", and all ACL objects"
 		all := r.ACLs
-		r = &state.ConsulRestore{Ops: r.Ops, ACLs: c.accessView().WithoutForgotten(*all, taken.UnixMilli(), entryTime(c.base, c.clock()))}
+		r = &state.ConsulRestore{Ops: r.Ops, ACLs: c.withoutForgotten(all, taken)}
 		forgotten = len(all.Ops) - len(r.ACLs.Ops)
 	}
 	if state.Size(r) > limits.FirstMaxRequest {
@@ -126,5 +127,14 @@ func (c *Copies) RestoreConsul(ctx context.Context, who policy.Principal, r *sta
 	}
 	omitted = out.Omitted
 	omitted.Forgotten = forgotten
+	omitted.LockedOut = omitted != state.OmittedTokens{} && !c.accessView().HasManager()
 	return omitted, c.outlastProofs(ctx) // the restore may have ended sessions
+}
+
+// withoutForgotten returns the ACL objects of a snapshot without the tokens whose revocation may have
+// expired. Revocations expire by the time of the entries, which does not follow a clock that is set back.
+func (c *Copies) withoutForgotten(ch *access.Change, taken time.Time) *access.Change {
+	g := c.acquire()
+	defer g.release()
+	return g.machine.Access().WithoutForgotten(*ch, taken.UnixMilli(), max(c.clock().UnixMilli(), g.machine.Time()))
 }

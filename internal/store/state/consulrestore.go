@@ -35,6 +35,8 @@ type OmittedTokens struct {
 	Deleted    int // this cluster has recorded their deletion
 	Overflowed int // this cluster lacks them, and has deleted more tokens than it can record
 	Forgotten  int // this cluster lacks them, and the snapshot is older than its records of deletions
+	// LockedOut is true if tokens were omitted, and no token can manage ACLs.
+	LockedOut bool
 }
 
 func (r *ConsulRestore) kind() requestKind {
@@ -113,7 +115,7 @@ func (r *ConsulRestore) apply(a *application) (any, *fault.Error, error) {
 	var acls *access.Result
 	change := r.ACLs
 	if change != nil {
-		if a.cluster.level >= overflowLevel {
+		if a.cluster.level >= RevocationLevel {
 			change = a.access.WithoutOverflowed(*change)
 		}
 		var f *fault.Error

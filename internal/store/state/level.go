@@ -71,8 +71,9 @@ const (
 	// CutoffLevel is the first level at which every member refuses the unrecorded certificates of a
 	// revoked name.
 	CutoffLevel uint32 = 11
-
-	overflowLevel uint32 = 11 // first level at which a ConsulRestore honors the overflow of revocations
+	// RevocationLevel is the first level at which every member records the first deletion of a token,
+	// and a ConsulRestore honors the overflow of revocations.
+	RevocationLevel uint32 = 11
 )
 
 const kindRaiseLevel requestKind = 11
