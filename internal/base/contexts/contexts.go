@@ -306,11 +306,23 @@ func Remove(dir, name string) (Context, error) {
 }
 
 // Replace removes the context of a cluster that no longer exists. If the removed context was
-// current, the context of the successor cluster becomes current.
+// current, the context of the successor cluster becomes current. The successor may still accept the
+// context's certificate, so Replace keeps it for ReplacedCertificates.
 func Replace(dir, gone, successor string) error {
 	f, err := Load(dir)
-	if err != nil || !slices.ContainsFunc(f.Contexts, func(c Context) bool { return c.Name == gone }) {
+	i := slices.IndexFunc(f.Contexts, func(c Context) bool { return c.Name == gone })
+	if err != nil || i < 0 {
 		return err
+	}
+	own, file := filepath.Join(dir, "holdfast"), f.Contexts[i].CertFile
+	if filepath.Dir(filepath.Dir(file)) == filepath.Join(own, "contexts", gone) { // Save has written it
+		cert, err := userfile.ReadConfig(file)
+		if err == nil {
+			err = atomicfile.Write(filepath.Join(own, "replaced-"+gone+".pem"), cert, 0o600)
+		}
+		if err != nil && !errors.Is(err, fs.ErrNotExist) {
+			return err
+		}
 	}
 	if f.Current == gone {
 		if _, err := Use(dir, successor); err != nil {
@@ -319,6 +331,16 @@ func Replace(dir, gone, successor string) error {
 	}
 	_, err = Remove(dir, gone)
 	return err
+}
+
+// ReplacedCertificates returns the files with the certificates of the contexts that Replace has removed.
+func ReplacedCertificates(dir string) []string {
+	own := filepath.Join(dir, "holdfast")
+	names, _ := fs.Glob(os.DirFS(own), "replaced-*.pem") // the pattern is valid
+	for i, name := range names {
+		names[i] = filepath.Join(own, name)
+	}
+	return names
 }
 
 func (f File) write(dir string) error {

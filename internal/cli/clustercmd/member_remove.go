@@ -152,6 +152,9 @@ func removalText(s *admintypes.Status, m admintypes.StatusMember, remaining int)
 		name = fmt.Sprintf("%s (%s)", cmdutil.Printable(m.Name), m.ID)
 	}
 	text := fmt.Sprintf("removed member %s from cluster %s; members left: %d\n", name, s.Cluster, remaining)
+	if s.ReadOnly != nil && s.ReadOnly.Successor != "" {
+		text += "this cluster has failed over, and its successor still accepts the host's admin certificate; find and revoke it there: holdfast cert list admin\n"
+	}
 	if s.JoinSecret {
 		return text + readmitText(m) +
 			"if you no longer trust its host, run `holdfast rotate join-secret --out FILE` and then `holdfast rotate --all`\n"

@@ -62,6 +62,12 @@ func hostAdminRequest(member uint64, key crypto.PublicKey) certs.Request {
 	return certs.Request{Profile: certs.AdminProfile, CommonName: hostAdminName, Device: memberName(member), Key: key}
 }
 
+// LacksHost reports whether leaf is a host's admin certificate from an earlier release. A related
+// cluster refuses such a certificate after any removal, and then cannot be made read-only with it.
+func LacksHost(leaf *x509.Certificate) bool {
+	return leaf.Subject.CommonName == hostAdminName && leaf.Subject.SerialNumber == ""
+}
+
 // IssueHostAdmin is like Issue for the admin certificate on this member's host. If this member issued
 // the previous certificate and it is not revoked, the new certificate is recorded as its renewal.
 func (mc *MemberCertificates) IssueHostAdmin(ctx context.Context, previous policy.Certificate, key crypto.PublicKey) ([]*x509.Certificate, error) {

@@ -230,6 +230,9 @@ func (h *Host) adminValid(ctx context.Context, certificates []*x509.Certificate,
 	if certificates == nil || h.Authority.Removals.OfRemovedHost(ctx, certs.Name(certificates[0], certificates[1])) { // a removed member shared this host
 		return false
 	}
+	if authority.LacksHost(certificates[0]) {
+		return false
+	}
 	admin := h.Authority.ClusterIssuers.Issuers()[policy.RoleAdmin]
 	if admin == nil || !admin.Equal(certificates[1]) || !h.Env.Now().Before(authn.RenewAt(certificates[0])) || h.Premature(certificates[0]) {
 		return false

@@ -234,8 +234,14 @@ func (h *Host) RemoveKeys(_ context.Context, who policy.Principal) (*admintypes.
 		return nil, err
 	}
 	doomed, err := h.revokeKeys(ctx, who, h.hostKeys(), result)
+	if err == nil {
+		err = h.revokeReplaced(ctx, who, dir, result)
+	}
 	if err != nil {
 		return nil, err
+	}
+	if len(result.Revoked) > 0 && h.Core.FailedOver() {
+		result.Notes = append(result.Notes, "this cluster has failed over, and its successor still accepts these certificates; revoke them there with `holdfast cert revoke admin SERIAL`")
 	}
 	have, _ := file.Get(result.Cluster) // an admin may have removed the context
 	if have.KeyFile != "" && !slices.ContainsFunc(doomed, func(k hostKey) bool { return k.KeyFile == have.KeyFile }) {
@@ -253,23 +259,43 @@ func (h *Host) RemoveKeys(_ context.Context, who policy.Principal) (*admintypes.
 	return result, nil
 }
 
+// revokeFile revokes the host's admin certificate in file, and its renewals.
+func (h *Host) revokeFile(ctx context.Context, who policy.Principal, file string, result *admintypes.KeyRemoval) error {
+	chain := ReadChain(file)
+	if chain == nil {
+		return pkitypes.ErrNoSuchCertificate
+	}
+	revoked, err := h.Authority.Revoker.Revoke(ctx, who, authority.RevokeRequest{
+		Authority: authority.Roles()[policy.RoleAdmin], Certificate: chain[0], Reason: "cessationOfOperation",
+		Host: cmp.Or(chain[0].Subject.SerialNumber, admintypes.HexID(h.MemberID())),
+	})
+	for _, r := range revoked {
+		if !r.Already {
+			result.Revoked = append(result.Revoked, r.Serial)
+		}
+	}
+	return err
+}
+
+// revokeReplaced revokes the certificates that this host had in previous clusters. Their keys are no
+// longer on the disk, but an earlier copy of the disk contains them.
+func (h *Host) revokeReplaced(ctx context.Context, who policy.Principal, dir string, result *admintypes.KeyRemoval) error {
+	for _, file := range contexts.ReplacedCertificates(dir) {
+		if err := h.revokeFile(ctx, who, file, result); err != nil && !errors.Is(err, pkitypes.ErrNoSuchCertificate) {
+			return err
+		}
+		if err := os.Remove(file); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
 // revokeKeys revokes the certificates of keys, including their renewals, and returns the keys that
 // can be deleted. It keeps the key of another cluster's context, which that cluster may still need.
 func (h *Host) revokeKeys(ctx context.Context, who policy.Principal, keys []hostKey, result *admintypes.KeyRemoval) (doomed []hostKey, err error) {
 	for _, k := range keys {
-		err := error(pkitypes.ErrNoSuchCertificate)
-		if chain := ReadChain(k.CertFile); chain != nil {
-			var revoked []pkitypes.Revoked
-			revoked, err = h.Authority.Revoker.Revoke(ctx, who, authority.RevokeRequest{
-				Authority: authority.Roles()[policy.RoleAdmin], Certificate: chain[0], Reason: "cessationOfOperation",
-				Host: cmp.Or(chain[0].Subject.SerialNumber, admintypes.HexID(h.MemberID())),
-			})
-			for _, r := range revoked {
-				if !r.Already {
-					result.Revoked = append(result.Revoked, r.Serial)
-				}
-			}
-		}
+		err := h.revokeFile(ctx, who, k.CertFile, result)
 		foreign := errors.Is(err, pkitypes.ErrNoSuchCertificate)
 		switch {
 		case err != nil && !foreign:

@@ -16,6 +16,7 @@ import (
 	"holdfast.dev/holdfast/internal/base/contexts"
 	"holdfast.dev/holdfast/internal/server/datadir"
 	"holdfast.dev/holdfast/internal/server/failover"
+	"holdfast.dev/holdfast/internal/server/hostadmin"
 	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
@@ -114,4 +115,27 @@ func TestFailoverNeedsTheKEK(t *testing.T) {
 		t.Error("the cluster is read-only")
 	}
 	b.catchUp(a)
+}
+
+// The key of the host's first member is deleted during the failback, but a copy of the disk has it.
+func TestRemoveKeyAfterFailback(t *testing.T) {
+	t.Parallel()
+	a := newHost(t, "a").serve()
+	first := hostadmin.ReadChain(a.admin().CertFile)[0].SerialNumber.Text(16)
+	b := standbyOf(a, "b")
+	b.mustTakeOver(false)
+	testkit.Until(t, "host a is read-only", func() bool { return !a.writable() })
+	a.stop()
+	a.from = b.from.At(b.endpoint())
+	must(t, a.follow(true))
+	a.catchUp(b)
+	a.mustTakeOver(false)
+	testkit.Until(t, "the first context is replaced", func() bool { return len(contexts.Keys(a.Env.UserConfigDir)) == 1 })
+
+	local := (&failover.RemoteCluster{Endpoints: []string{contexts.SocketScheme + a.cluster().AdminSocket}}).Client(a.Env)
+	removal, err := api.RemoveHostKeys.Call(t.Context(), local, api.None{})
+	must(t, err)
+	if !slices.Contains(removal.Revoked, first) || len(contexts.ReplacedCertificates(a.Env.UserConfigDir)) > 0 {
+		t.Errorf("the removal %+v does not end the certificate %s", removal, first)
+	}
 }
