@@ -126,10 +126,10 @@ func (l *LocalSnapshots) restore(ctx context.Context, who policy.Principal, into
 		notes = append(notes, fmt.Sprintf("tokens that were not restored, because this cluster lacks them and has deleted more tokens than it can record: %d", omitted.Overflowed))
 	}
 	if omitted.Forgotten > 0 {
-		notes = append(notes, fmt.Sprintf("tokens that were not restored, because this cluster lacks them and the snapshot may be older than its records of deleted tokens: %d; a cluster that has never deleted a token restores them", omitted.Forgotten))
+		notes = append(notes, fmt.Sprintf("tokens that were not restored, because this cluster lacks them and the snapshot may be older than its records of deleted tokens: %d; a new cluster restores them", omitted.Forgotten))
 	}
 	if omitted.LockedOut {
-		notes = append(notes, "no token can manage ACLs; run `consul acl bootstrap`, write the reset index from its error to the file acl-bootstrap-reset in a server's data directory, and bootstrap again")
+		notes = append(notes, "no token can manage ACLs; on a server, run `holdfast consul acl bootstrap -reset -data-dir DIR`")
 	}
 	return notes, err
 }

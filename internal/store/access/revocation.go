@@ -43,25 +43,23 @@ func (e *editor) revoke(t *Token) {
 	e.store(r, nil)
 }
 
+func deletesTokens(op Op) bool {
+	return (op.Verb == Delete || op.Verb == Logout) && (op.Object.Kind() == KindToken || op.Object.Kind() == KindAuthMethod)
+}
+
 // MissingRevocations returns the change that completes the record of the deletions in ch, so that no
 // Consul snapshot can undo them. v is the result of ch. Delete cannot write these records, because
 // earlier releases must get the same result from it.
 //
 // A token that did not exist gets a record, because one snapshot may have removed the token and
-// another may contain it. A store that has reached a limit gets the overflow record of that limit. The
-// first deletion also gets the record firstDeletion.
+// another may contain it. A store that has reached a limit gets the overflow record of that limit.
 func (v *View) MissingRevocations(ch *Change, now int64) (record Change) {
 	add := func(key string, until int64) {
 		record.Ops = append(record.Ops, Op{Verb: Import, Object: &Revocation{AccessorID: key, Until: until}})
 	}
-	count, deletes := v.Len(KindRevocation), false
+	count, deletes := v.Len(KindRevocation), slices.ContainsFunc(ch.Ops, deletesTokens)
 	for _, op := range ch.Ops {
-		if op.Verb != Delete && op.Verb != Logout {
-			continue
-		}
-		kind := op.Object.Kind()
-		deletes = deletes || kind == KindToken || kind == KindAuthMethod
-		if op.Verb == Delete && kind == KindToken && count < tokenRetention.limit && Get[*Revocation](v, op.Object.Key()) == nil {
+		if op.Verb == Delete && op.Object.Kind() == KindToken && count < tokenRetention.limit && Get[*Revocation](v, op.Object.Key()) == nil {
 			add(op.Object.Key(), now+tokenRetention.period)
 			count++
 		}
@@ -70,9 +68,6 @@ func (v *View) MissingRevocations(ch *Change, now int64) (record Change) {
 		if r := Get[*Revocation](v, keep.overflow); deletes && count >= keep.limit && (r == nil || r.Until < now+keep.period) {
 			add(keep.overflow, now+keep.period+day) // the extra day avoids a write for every deletion
 		}
-	}
-	if deletes && Get[*Revocation](v, firstDeletion) == nil {
-		add(firstDeletion, endOfTime-now)
 	}
 	return record
 }

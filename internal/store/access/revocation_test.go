@@ -19,6 +19,9 @@ type ledger struct {
 func (l *ledger) apply(ops ...Op) *Result {
 	l.t.Helper()
 	ch := &Change{Ops: ops}
+	if first := l.FirstDeletion(ch, l.now); first != nil {
+		l.apply(first...)
+	}
 	r, f := l.Apply(ch, l.now)
 	if f != nil {
 		l.t.Fatalf("%v: %s", f, f.Hint)
@@ -178,14 +181,27 @@ func TestOldSnapshotIsCompleteUntilARecordCanExpire(t *testing.T) {
 
 func TestDeletionsOfAnEarlierReleaseMayHaveAnyAge(t *testing.T) {
 	t.Parallel()
-	l := ledger{View: Empty(), t: t, now: 20_000 * day, taken: 10_000 * day}
-	if ops := l.AssumeEarlierDeletions(); ops != nil {
-		t.Errorf("a store without tokens needs %v", ops)
-	}
-	l.apply(Op{Verb: Import, Object: &Token{AccessorID: "root", SecretID: "1"}}, remove(KindToken, "other"))
-	l.apply(l.AssumeEarlierDeletions()...)
-	l.apply(remove(KindToken, "another"))
-	if l.restores(&Token{AccessorID: "deleted", SecretID: "2"}) || l.AssumeEarlierDeletions() != nil {
-		t.Error("an old snapshot restores an absent token, or the record is written again")
+	root, earlier := Op{Verb: Import, Object: &Token{AccessorID: "root", SecretID: "1"}}, Op{Verb: Import, Object: &Revocation{AccessorID: "a", Until: 20_001 * day}}
+	for name, c := range map[string]struct {
+		ops             []Op
+		upgrading, want bool
+	}{
+		"upgrade without tokens":        {nil, true, true},
+		"new cluster":                   {[]Op{root, remove(KindToken, "b")}, false, true},
+		"upgrade":                       {[]Op{root}, true, false},
+		"deletion during the upgrade":   {[]Op{root, remove(KindToken, "b")}, true, false},
+		"finished upgrade":              {[]Op{root, earlier}, false, false},
+		"deletion before the next tick": {[]Op{root, earlier, remove(KindToken, "b")}, false, false},
+	} {
+		l := ledger{View: Empty(), t: t, now: 20_000 * day, taken: 10_000 * day}
+		for _, op := range c.ops {
+			l.apply(op)
+		}
+		if l.apply(l.AssumeEarlierDeletions(c.upgrading)...); l.AssumeEarlierDeletions(c.upgrading) != nil {
+			t.Errorf("%s: the record is written again", name)
+		}
+		if got := l.restores(&Token{AccessorID: "absent", SecretID: "2"}); got != c.want {
+			t.Errorf("%s: an old snapshot restores an absent token: got %v, want %v", name, got, c.want)
+		}
 	}
 }

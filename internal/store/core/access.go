@@ -151,6 +151,9 @@ func (a *Access) Change(ctx context.Context, who policy.Principal, ch access.Cha
 			return nil, err
 		}
 	}
+	if err := a.recordFirstDeletion(ctx, &ch); err != nil {
+		return nil, err
+	}
 	result, err := call[*access.Result](a.base, ctx, who, r)
 	if err == nil && logout {
 		a.RecordUse(who, "acl logout", describeChange(&ch))
@@ -161,6 +164,19 @@ func (a *Access) Change(ctx context.Context, who policy.Principal, ch access.Cha
 		}
 	}
 	return result, err
+}
+
+// recordFirstDeletion records the time if ch is the first deletion of a token. The record comes first,
+// because the caller can disconnect once ch is proposed.
+func (a *Access) recordFirstDeletion(ctx context.Context, ch *access.Change) error {
+	if a.accessView().FirstDeletion(ch, 0) == nil {
+		return nil
+	}
+	err := a.checkRead(ctx, false) // this member may not have applied an earlier record yet
+	if ops := a.accessView().FirstDeletion(ch, a.clock().UnixMilli()); err == nil && ops != nil {
+		_, err = call[*access.Result](a.base, ctx, a.system, &state.AccessChange{Change: access.Change{Ops: ops}})
+	}
+	return err
 }
 
 // precheck evaluates a change against this member's state. Any caller may request a bootstrap or a
@@ -304,8 +320,8 @@ func (a *Access) tick(now time.Time, leads bool) {
 	if leads && v.ExpiryDue(now.UnixMilli()) {
 		ch.Ops = append(ch.Ops, access.Op{Verb: access.Expire})
 	}
-	if leads && upgrading {
-		ch.Ops = append(ch.Ops, v.AssumeEarlierDeletions()...)
+	if leads {
+		ch.Ops = append(ch.Ops, v.AssumeEarlierDeletions(upgrading)...)
 	}
 	if len(ch.Ops) > 0 {
 		a.proposeInternal(&state.AccessChange{Change: ch}, func(state.Result) {}) // a later tick repeats the work

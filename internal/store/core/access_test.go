@@ -243,6 +243,9 @@ func TestSnapshotRestoresNoTokenWhoseRevocationHasExpired(t *testing.T) {
 			m.changeAccess(access.Create, deleted)
 			taken := m.time.Now()
 			m.changeAccess(access.Delete, deleted)
+			if v := m.accessView(); access.Get[*access.Revocation](v, "first-deletion").CreateIndex >= access.Get[*access.Revocation](v, "deleted").CreateIndex {
+				t.Error("a caller that disconnects can delete a token without the record of the first deletion")
+			}
 			pass(m)
 			testkit.Until(t, "the revocation has expired", func() bool { return access.Get[*access.Revocation](m.accessView(), "deleted") == nil })
 			omitted, err := m.Copies.RestoreConsul(m.ctx, m.system, &state.ConsulRestore{ACLs: &access.Change{Ops: []access.Op{
@@ -345,7 +348,7 @@ func TestUpgradeAssumesEarlierDeletions(t *testing.T) {
 	u.other(state.AccessLevel)
 	must(t, u.Access.EnableACLs(u.ctx, u.system, "dc1", &access.Token{AccessorID: "m", SecretID: "root"}))
 	u.pass(time.Second)
-	testkit.Until(t, "the leader has dated the first deletion", func() bool { return u.accessView().AssumeEarlierDeletions() == nil })
+	testkit.Until(t, "the leader has dated the first deletion", func() bool { return u.accessView().AssumeEarlierDeletions(true) == nil })
 	omitted, err := u.Copies.RestoreConsul(u.ctx, u.system, &state.ConsulRestore{ACLs: &access.Change{Ops: []access.Op{
 		{Verb: access.Import, Object: &access.Token{AccessorID: "deleted", SecretID: "2"}},
 	}}}, u.time.Now().AddDate(-1, 0, 0))
