@@ -14,6 +14,7 @@ import (
 	"time"
 
 	metrics "github.com/hashicorp/go-metrics"
+	"github.com/hashicorp/memberlist"
 	"github.com/hashicorp/serf/serf"
 
 	"holdfast.dev/holdfast/internal/api/consultypes"
@@ -48,6 +49,7 @@ type gossip struct {
 	conflictLogged sync.Once
 	twin           atomic.Bool // gossip has shown this agent's name and ID at another address
 	ids            nodeIDs
+	leaving        atomic.Bool // see leaveFilter
 
 	poolChanged chan struct{} // wakes reconnect; capacity 1
 	stranded    atomic.Bool   // see strand
@@ -113,7 +115,7 @@ func newGossip(a *Agent, o GossipOptions) (*gossip, error) {
 		return nil, fmt.Errorf("failed to start gossip on %s: %w", net.JoinHostPort(o.Bind, strconv.Itoa(o.Port)), err)
 	}
 	// memberlist does not use the delegate again until it has received a message or joined a pool.
-	m.Delegate = queryFilter{m.Delegate, g.stage}
+	m.Delegate = leaveFilter{queryFilter{m.Delegate, g.stage}, &g.leaving}
 	transport.open.Store(true)
 	return g, nil
 }
@@ -379,7 +381,22 @@ func (g *gossip) leave() error {
 		g.a.o.Log.Warn("leaving without an announcement, because another agent may have the same node name")
 		return nil
 	}
+	g.leaving.Store(true)
 	return g.serf.Leave()
+}
+
+// leaveFilter withholds serf's state once the agent is leaving. That state shows the announcement of the
+// leave as a join. A member that received it first would ignore the announcement, and report a failure.
+type leaveFilter struct {
+	memberlist.Delegate
+	leaving *atomic.Bool
+}
+
+func (f leaveFilter) LocalState(join bool) []byte {
+	if state := f.Delegate.LocalState(join); !f.leaving.Load() { // the leave may have begun meanwhile
+		return state
+	}
+	return nil
 }
 
 func toMember(m serf.Member) consultypes.Member {

@@ -292,6 +292,31 @@ func TestNoFailureOfABurstIsDropped(t *testing.T) {
 }
 
 // TestRejoinAfterLeave: an agent that has left finds the others again only if it was told to look for them.
+func TestExchangeDuringLeaveIsNoFailure(t *testing.T) {
+	t.Parallel()
+	d, k := openDirectory(t), key(t, 16)
+	begin := func(name string) *Agent {
+		o := gossiping(t, d, name, k)
+		o.Gossip.quick = false // the exchange must overtake the announcement, and no later exchange may repair it
+		a := build(t, o)
+		start(t, a)
+		return a
+	}
+	a, b := begin("node-01"), begin("node-02")
+	joined(t, b, a)
+	left := make(chan error, 1)
+	go func() { left <- b.Leave(t.Context()) }()
+	testkit.Until(t, "the leave has begun", func() bool { return statusOf(b, "node-02") != MemberAlive })
+	_, err := b.gossip.serf.Memberlist().Join([]string{a.gossipAddress()}) // as GreetServers does
+	if err := errors.Join(err, <-left); err != nil {
+		t.Fatal(err)
+	}
+	testkit.Until(t, "the agent is gone", func() bool { return statusOf(a, "node-02") >= MemberLeft })
+	if status := statusOf(a, "node-02"); status != MemberLeft {
+		t.Errorf("the agent has the status %v", status)
+	}
+}
+
 func TestRejoinAfterLeave(t *testing.T) {
 	t.Parallel()
 	d := openDirectory(t)
