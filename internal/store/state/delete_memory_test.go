@@ -1,3 +1,7 @@
+// The race detector allocates too, and makes sync.Pool drop buffers at random.
+
+//go:build !race
+
 package state
 
 import (
