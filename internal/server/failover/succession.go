@@ -177,6 +177,12 @@ func (c Succession) Run() {
 	}
 }
 
+// Fencing reports whether a previous cluster has yet to be made read-only, by this member's local state.
+func (c Succession) Fencing(ctx context.Context) bool {
+	row, _, err := c.load(ctx, true)
+	return err == nil && len(row.Formers) > 0
+}
+
 // withCredentials returns f with the admin certificate of this member's host. The member renews
 // that certificate. Related clusters accept the certificate because they have the same issuers.
 func (c Succession) withCredentials(f RemoteCluster) *RemoteCluster {

@@ -230,7 +230,7 @@ func (h *Host) adminValid(ctx context.Context, certificates []*x509.Certificate,
 	if certificates == nil || h.Authority.Removals.OfRemovedHost(ctx, certs.Name(certificates[0], certificates[1])) { // a removed member shared this host
 		return false
 	}
-	if authority.LacksHost(certificates[0]) {
+	if authority.LacksHost(certificates[0]) && h.Fencing(ctx) {
 		return false
 	}
 	admin := h.Authority.ClusterIssuers.Issuers()[policy.RoleAdmin]

@@ -154,6 +154,7 @@ type Host struct {
 	Data            *datadir.Dir
 	Authority       *authority.Authority
 	Premature       func(*x509.Certificate) bool // see membercert.Renewal.Premature
+	Fencing         func(context.Context) bool   // see failover.Succession.Fencing
 	ClientEndpoints func(context.Context) ([]string, error)
 	Left            func() uint64 // see member.Disk.Left
 	Socket          string        // path of the admin socket, or "" if there is none; set before the member runs

@@ -77,6 +77,7 @@ func (n *Node) openAuthority(context.Context) error {
 	n.Core.Membership.BeforeRemoval = n.Authority.Joining.DenyMember
 	n.pki.Authority, n.secret.Authority, n.secret.Core = n.Authority, n.Authority, n.Core
 	n.host = &hostadmin.Host{Runtime: n.Runtime(), Core: n.Core, Data: n.Data, Authority: n.Authority, ClientEndpoints: n.ClientEndpoints, Left: n.Left}
+	n.host.Fencing = n.Succession.Fencing
 	n.everySecond(n.host.FollowMembers)
 	n.Renewal = &membercert.Renewal{Runtime: n.Runtime(), Data: n.Data, Registry: n.Registry, Authority: n.Authority, Certificates: n.pki, KeepContext: n.host.KeepContext, AgreedTime: n.Health.AgreedTime}
 	n.host.Premature = n.Renewal.Premature

@@ -3,6 +3,10 @@
 package standby
 
 import (
+	"crypto"
+	"crypto/tls"
+	"crypto/x509"
+	"crypto/x509/pkix"
 	"errors"
 	"os"
 	"path/filepath"
@@ -138,4 +142,25 @@ func TestRemoveKeyAfterFailback(t *testing.T) {
 	if !slices.Contains(removal.Revoked, first) || len(contexts.ReplacedCertificates(a.Env.UserConfigDir)) > 0 {
 		t.Errorf("the removal %+v does not end the certificate %s", removal, first)
 	}
+}
+
+// A removal in the previous cluster ends unrecorded admin certificates that do not name their host.
+func TestSuccessorReplacesCertificateOfEarlierRelease(t *testing.T) {
+	t.Parallel()
+	a := newHost(t, "a").serve()
+	b := standbyOf(a, "b")
+	a.stop()
+	b.mustTakeOver(true)
+	own := b.admin()
+	pair, err := tls.LoadX509KeyPair(own.CertFile, own.KeyFile)
+	must(t, err)
+	answer, err := signAdmin(t.Context(), b.Env, own.Client(b.Env), &x509.CertificateRequest{Subject: pkix.Name{CommonName: "admin"}}, pair.PrivateKey.(crypto.Signer))
+	must(t, err)
+	b.stop()
+	must(t, os.WriteFile(own.CertFile, []byte(answer.Certificate), 0o600))
+	b.serve()
+	testkit.Until(t, "the certificate names its host", func() bool {
+		chain := hostadmin.ReadChain(b.admin().CertFile)
+		return chain != nil && chain[0].Subject.SerialNumber != ""
+	})
 }
