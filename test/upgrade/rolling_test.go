@@ -251,7 +251,9 @@ func (r *rolling) finish() {
 	m.Binary = r.former
 	m.Launch()
 	_ = m.Wait() // the log shows why it exited
-	if !strings.Contains(m.Log.String(), "higher feature level than this build knows") {
+	// Once the state has a history digest, a release without digests rejects it before it reads the level.
+	digest := r.release.level < int(state.HistoryLevel) && strings.Contains(m.Log.String(), "malformed row in table i")
+	if !digest && !strings.Contains(m.Log.String(), "higher feature level than this build knows") {
 		r.t.Errorf("the previous release exited without naming the feature level:\n%s", m.Log.Tail())
 	}
 	for _, m := range r.Members {
