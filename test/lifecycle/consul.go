@@ -220,19 +220,20 @@ func (w *world) checkPeers() {
 
 const gossipAlive = 1
 
-// awaitGossip waits until an agent sees that all of some hosts are alive, or that none is.
+// awaitGossip waits until an agent sees that all of some hosts are alive, or that none is. The port
+// distinguishes a replacement from its crashed namesake, which still appears alive for some seconds.
 func (w *world) awaitGossip(on *host, alive bool, hosts ...*host) {
 	type member struct {
-		Name   string
-		Status int
+		Name         string
+		Port, Status int
 	}
 	var filters []string
 	for _, h := range hosts {
-		filters = append(filters, fmt.Sprintf(`any(.[]; .Name == "%s" and .Status == %d) == %t`, h.agent.node, gossipAlive, alive))
+		filters = append(filters, fmt.Sprintf(`any(.[]; .Name == "%s" and .Port == %d and .Status == %d) == %t`, h.agent.node, h.agent.gossip, gossipAlive, alive))
 	}
 	awaitJSON(&w.shell, fmt.Sprintf("v1 %s agent/members", on), strings.Join(filters, " and "), func(members []member) bool {
 		return !slices.ContainsFunc(hosts, func(h *host) bool {
-			return slices.Contains(members, member{h.agent.node, gossipAlive}) != alive
+			return slices.Contains(members, member{h.agent.node, h.agent.gossip, gossipAlive}) != alive
 		})
 	})
 }
