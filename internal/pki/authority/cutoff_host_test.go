@@ -45,14 +45,6 @@ func (h *house) successorAdmin() held {
 	return c
 }
 
-func (h *house) presentAdmin(list ...held) {
-	h.t.Helper()
-	for _, c := range list {
-		h.Unrecorded.Note(h.nameOf("admin", c), c.Certificate)
-	}
-	h.check(h.Unrecorded.Record(h.t.Context()))
-}
-
 func (h *house) wantAdminsCutOff(want bool, list map[string]held) {
 	h.t.Helper()
 	for what, c := range list {
@@ -70,13 +62,13 @@ func TestRemovalEndsUnrecordedCertificatesOfHost(t *testing.T) {
 			h := newHouse(t)
 			own := h.hostAdmin(h.o.Member)
 			kept := map[string]held{"another host's renewal": h.elsewhere(own), "a successor's host": h.successorAdmin(), "a recorded certificate": h.releasedHostAdmin(h.o.Member)}
-			h.presentAdmin(kept["a successor's host"])
+			h.present("admin", kept["a successor's host"])
 			var recorded, presented, unseen held
 			h.removeMember(func(id uint64) {
 				h.peer(id)
 				recorded = issue(h, id)
 				presented, unseen = h.elsewhere(recorded), h.elsewhere(recorded)
-				h.presentAdmin(presented)
+				h.present("admin", presented)
 			})
 			h.wantRevoked("admin", recorded, presented)
 			h.wantAdminsCutOff(true, map[string]held{"the renewal": unseen})

@@ -39,11 +39,11 @@ func (h *house) cutOff(c held) bool {
 	return cut
 }
 
-// present makes the cluster add records for unrecorded client certificates.
-func (h *house) present(list ...held) {
+// present makes the cluster add records for unrecorded certificates of a role.
+func (h *house) present(role string, list ...held) {
 	h.t.Helper()
 	for _, c := range list {
-		h.Unrecorded.Note(h.nameOf("client", c), c.Certificate)
+		h.Unrecorded.Note(h.nameOf(role, c), c.Certificate)
 	}
 	h.check(h.Unrecorded.Record(h.t.Context()))
 }
@@ -92,7 +92,7 @@ func TestRevocationCoversUnrecordedCertificates(t *testing.T) {
 			h := newHouse(t)
 			c := certificates{held{Certificate: h.client("ann").Chain[0]}, h.lostClient("ann"), h.lostClient("ann")}
 			lost, other := h.lostClient("ann"), h.lostClient("bob")
-			h.present(c.presented, c.sibling, other)
+			h.present("client", c.presented, c.sibling, other)
 			h.revokeUnrecorded("admin", "bob")
 			r := test.request(c)
 			r.Authority = "client"
@@ -129,7 +129,7 @@ func TestCompromiseBlocksOtherKeysOnlyByName(t *testing.T) {
 	t.Parallel()
 	h := newHouse(t)
 	recorded, presented := held{Certificate: h.client("ann").Chain[0]}, h.lostClient("ann")
-	h.present(presented)
+	h.present("client", presented)
 	if done := h.revoke("client", recorded, "keyCompromise"); len(done) != 2 || done[0].Presumed || !done[1].Presumed {
 		t.Errorf("the revocation reports %+v", done)
 	}
@@ -226,7 +226,7 @@ func TestRevocationCoversManyPresentedCertificates(t *testing.T) {
 	for range maxRevocationsPerTxn + 2 {
 		all = append(all, h.lostClient("ann"))
 	}
-	h.present(all...)
+	h.present("client", all...)
 	if done := h.revoke("client", all[0], ""); len(done) != len(all) {
 		t.Errorf("the revocation reports %d certificates, want %d", len(done), len(all))
 	}
@@ -238,7 +238,7 @@ func TestRevocationBetweenHandshakeAndRecord(t *testing.T) {
 	h := newHouse(t)
 	revoked, other := h.lostClient("ann"), h.lostClient("bob")
 	h.revokeUnrecorded("client", "ann")
-	h.present(revoked, other)
+	h.present("client", revoked, other)
 	h.wantRevoked("client", revoked)
 }
 
@@ -248,7 +248,7 @@ func TestRecordDuringRevocationCausesConflict(t *testing.T) {
 	lost := h.lostClient("ann")
 	var p revocationPlan
 	h.check(h.Revoker.planCutoff(t.Context(), policy.RoleClient, "ann", "", &p))
-	h.present(lost)
+	h.present("client", lost)
 	if done, err := h.commit(t.Context(), h.admin, p.conditions, p.cutoffs...); done || err != nil {
 		t.Errorf("a plan that lacks the presented certificate: committed %v, error %v", done, err)
 	}
