@@ -7,7 +7,7 @@
 //     while the budget has capacity.
 //   - Reservations are granted in the order in which the responses began. Only a few responses are
 //     built concurrently, and they take priority over responses that have not started, so that they
-//     can finish.
+//     can finish. If waiting callers give up, responses start in the order of [turns.Order].
 //   - A response that is larger than the whole budget is built alone: the oldest response may
 //     exceed the budget once all finished responses have been read. Peak usage is therefore the
 //     budget plus one response.
@@ -27,6 +27,8 @@ import (
 	"slices"
 	"sync"
 	"time"
+
+	"holdfast.dev/holdfast/internal/base/turns"
 )
 
 // Default values for Options.
@@ -41,7 +43,7 @@ type Options struct {
 	Bytes       int64
 	Pace        int64
 	PaceWindow  time.Duration
-	MaxBuilding int                                    // responses built concurrently; defaults to the number of processors, at least 2
+	MaxBuilding int                                    // responses built concurrently; defaults to the most concurrent turns
 	Now         func() time.Time                       // defaults to time.Now
 	After       func(d time.Duration) <-chan time.Time // defaults to time.After
 }
@@ -57,6 +59,8 @@ type Budget struct {
 	building    []*Answer
 	unread      map[*Answer]bool
 	waiting     []*waiter // sorted in grant order
+	order       turns.Order
+	begun       uint // responses that have started after a wait
 	lastCheck   time.Time
 	lastGC      time.Time // time of the last forced garbage collection, or when the first waiter arrived
 	disconnects uint64
@@ -114,7 +118,7 @@ type Answer struct {
 // New returns an empty budget.
 func New(o Options) *Budget {
 	o.Bytes, o.Pace = cmp.Or(o.Bytes, DefaultBytes), cmp.Or(o.Pace, DefaultPace)
-	o.PaceWindow, o.MaxBuilding = cmp.Or(o.PaceWindow, DefaultPaceWindow), cmp.Or(o.MaxBuilding, max(runtime.GOMAXPROCS(0), 2))
+	o.PaceWindow, o.MaxBuilding = cmp.Or(o.PaceWindow, DefaultPaceWindow), cmp.Or(o.MaxBuilding, turns.MostTurns(runtime.GOMAXPROCS(0)))
 	if o.Now == nil {
 		o.Now = time.Now
 	}
@@ -161,11 +165,21 @@ func (a *Answer) TryGrow(bytes int64) bool {
 	return len(a.b.waiting) == 0 && a.b.takeLocked(a, bytes)
 }
 
-// Grow reserves bytes, waiting until they are available or ctx is done.
+// Grow reserves bytes, waiting until they are available or ctx is done. If the work of ctx has a turn,
+// the turn pauses during the wait. After an error, the caller must still call End.
 func (a *Answer) Grow(ctx context.Context, bytes int64) error {
 	if a.TryGrow(bytes) {
 		return nil
 	}
+	work := turns.From(ctx)
+	paused := work.Pause()
+	if err := a.await(ctx, bytes); err != nil || !paused {
+		return err
+	}
+	return work.Take(ctx)
+}
+
+func (a *Answer) await(ctx context.Context, bytes int64) error {
 	b := a.b
 	w := &waiter{Answer: a, bytes: bytes, granted: make(chan struct{})}
 	b.mu.Lock()
@@ -182,15 +196,19 @@ func (a *Answer) Grow(ctx context.Context, bytes int64) error {
 	b.waited++
 	b.grantLocked()
 	b.mu.Unlock()
-	for {
+	for since := time.Now(); ; {
 		select {
 		case <-w.granted:
+			if turns.Late(ctx, since) {
+				b.gaveUp()
+			}
 			return nil
 		case <-ctx.Done():
 			b.mu.Lock()
 			defer b.mu.Unlock()
 			if i := slices.Index(b.waiting, w); i >= 0 {
 				b.waiting = slices.Delete(b.waiting, i, i+1)
+				b.order.GaveUp(b.o.Now())
 				b.grantLocked()
 				return ctx.Err()
 			}
@@ -199,6 +217,12 @@ func (a *Answer) Grow(ctx context.Context, bytes int64) error {
 			b.enforcePace()
 		}
 	}
+}
+
+func (b *Budget) gaveUp() {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.order.GaveUp(b.o.Now())
 }
 
 // takeLocked reserves bytes for a if the rules allow it now.
@@ -229,8 +253,15 @@ func (b *Budget) takeLocked(a *Answer, bytes int64) bool {
 func (b *Budget) grantLocked() {
 	for len(b.waiting) > 0 {
 		w := b.waiting[0]
+		begins := w.begins
+		if begins && b.order.NewestFirst(b.o.Now(), b.begun) {
+			w = b.waiting[len(b.waiting)-1]
+		}
 		if !b.takeLocked(w.Answer, w.bytes) {
 			return
+		}
+		if begins {
+			b.begun++
 		}
 		close(w.granted)
 		b.waiting = slices.DeleteFunc(b.waiting, func(x *waiter) bool { return x == w }) // takeLocked may have changed its position

@@ -37,6 +37,9 @@ func (b *Budget) Handler(reader func(context.Context) Reader, h http.Handler) ht
 		q := &request{ResponseWriter: w, b: b, ctx: r.Context(), read: reader}
 		defer func() {
 			if share := q.shared(); share != nil {
+				if r.Context().Err() != nil {
+					b.gaveUp()
+				}
 				share.End()
 			}
 		}()

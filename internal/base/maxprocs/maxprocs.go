@@ -33,12 +33,23 @@ func (j *Jobs) Add(n int32) {
 	}
 }
 
+// Processors returns the number of jobs that can run at a time and still leave a processor for
+// requests. It must be called before KeepSpare.
+func Processors() int {
+	if fixed() {
+		return max(runtime.GOMAXPROCS(0)-1, 1)
+	}
+	return runtime.GOMAXPROCS(0)
+}
+
+func fixed() bool { return os.Getenv("GOMAXPROCS") != "" }
+
 // KeepSpare keeps GOMAXPROCS above the number of jobs until stop is called, unless the environment
 // sets GOMAXPROCS.
 func (j *Jobs) KeepSpare() (stop func()) {
 	ctx, cancel := context.WithCancel(context.Background())
 	var running sync.WaitGroup
-	if os.Getenv("GOMAXPROCS") == "" {
+	if !fixed() {
 		running.Go(func() { j.run(ctx) })
 	}
 	return func() {

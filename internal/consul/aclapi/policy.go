@@ -18,8 +18,12 @@ func policyOf(p *access.Policy) consultypes.Policy {
 }
 
 func (c *call) listPolicies() (any, error) {
+	all, err := listed[*access.Policy](c)
+	if err != nil {
+		return nil, err
+	}
 	list := []consultypes.PolicyEntry{}
-	for _, p := range access.All[*access.Policy](c.view) {
+	for _, p := range all {
 		list = append(list, policyOf(p).PolicyEntry)
 	}
 	return list, nil
@@ -67,8 +71,12 @@ func (c *call) roleOf(r *access.Role) consultypes.Role {
 }
 
 func (c *call) listRoles() (any, error) {
+	all, err := listed[*access.Role](c)
+	if err != nil {
+		return nil, err
+	}
 	list := []consultypes.Role{}
-	for _, r := range access.All[*access.Role](c.view) {
+	for _, r := range all {
 		if c.linksTo(access.KindPolicy, r.Policies, c.query.Get("policy")) {
 			list = append(list, c.roleOf(r))
 		}

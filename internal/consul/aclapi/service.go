@@ -21,6 +21,7 @@ import (
 	"time"
 
 	"holdfast.dev/holdfast/internal/api/pkitypes"
+	"holdfast.dev/holdfast/internal/base/turns"
 	"holdfast.dev/holdfast/internal/security/authn"
 	"holdfast.dev/holdfast/internal/security/idtoken"
 	"holdfast.dev/holdfast/internal/security/policy"
@@ -214,4 +215,13 @@ func invalid(format string, args ...any) error {
 // caller.
 func missing(kind fmt.Stringer) error {
 	return refuse(http.StatusNotFound, "Requested %s does not exist: ACL not found", kind)
+}
+
+// listed returns all objects of type T. If there are many, the call first waits for its turn.
+func listed[T access.Object](c *call) ([]T, error) {
+	var zero T
+	if err := turns.From(c.ctx).Expect(c.ctx, turns.Row*int64(c.view.Len(zero.Kind()))); err != nil {
+		return nil, err
+	}
+	return access.All[T](c.view), nil
 }

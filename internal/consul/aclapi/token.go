@@ -121,8 +121,12 @@ func (c *call) listTokens() (any, error) {
 	isService := func(i access.Identity) bool {
 		return i.Name == service && (i.Kind == access.ServiceIdentity || i.Template == "builtin/service")
 	}
+	all, err := listed[*access.Token](c)
+	if err != nil {
+		return nil, err
+	}
 	list, now := []consultypes.Token{}, c.o.Now().UnixMilli()
-	for _, t := range access.All[*access.Token](c.view) {
+	for _, t := range all {
 		switch {
 		case t.ExpiredAt(now), method != "" && t.AuthMethod != method, service != "" && !slices.ContainsFunc(t.Identities, isService):
 		case c.linksTo(access.KindPolicy, t.Policies, policyID) && c.linksTo(access.KindRole, t.Roles, roleID):

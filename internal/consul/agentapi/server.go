@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/base/turns"
 	"holdfast.dev/holdfast/internal/base/wire"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/store/catalog"
@@ -50,6 +51,8 @@ type ServerOptions struct {
 	// Principal returns the principal of an accepted connection. If Principal is nil, every
 	// connection is treated as policy.Nobody.
 	Principal func(net.Conn) policy.Principal
+	// Caller, if not nil, returns the caller that the expensive work of a connection counts toward.
+	Caller func(net.Conn) turns.Caller
 	// Contact, if not nil, is called for each authenticated call with the principal of its connection,
 	// the agent's IP address and the agent's ClientOptions.Trusts. Contact must not block.
 	Contact func(who policy.Principal, address, trusts string)
@@ -108,12 +111,13 @@ func NewServer(o ServerOptions) *Server {
 
 type callerKey struct{}
 
-// caller describes the origin of a call. A connection's context holds a caller in which only who
-// and stopping are set, and callerOf completes it for each call.
+// caller describes the origin of a call. A connection's context holds a caller in which only who,
+// turns and stopping are set, and callerOf completes it for each call.
 type caller struct {
 	who      policy.Principal // subject to ACLs if they are enabled
 	conn     policy.Principal // of the connection, for calls that need no token
 	details  bool             // see queryDetails
+	turns    turns.Caller
 	stopping context.Context
 
 	// The page of a KV listing that the request asks for; see headerPage.
@@ -143,6 +147,9 @@ func (s *Server) Serve(ctx context.Context, l net.Listener) error {
 		from := caller{stopping: stopping}
 		if p, ok := c.(plainConn); ok && s.o.Principal != nil {
 			from.who = s.o.Principal(p.Conn)
+		}
+		if p, ok := c.(plainConn); ok && s.o.Caller != nil {
+			from.turns = s.o.Caller(p.Conn)
 		}
 		return context.WithValue(core.WithRemote(ctx, c.RemoteAddr().String()), callerKey{}, from)
 	}
@@ -203,8 +210,8 @@ type call func(ctx context.Context, from caller, body []byte) ([]byte, error)
 func (s *Server) handler() http.Handler {
 	mux := http.NewServeMux()
 	for path, c := range map[string]call{
-		pathDiscover: s.discover, pathRenew: s.renew, pathServers: s.servers, pathJoin: s.join, pathLookup: s.lookup, pathOperate: s.operate,
-		pathIdentify: s.identify, pathACL: s.acl, pathApprove: s.approve,
+		pathDiscover: s.discover, pathRenew: s.renew, pathServers: s.servers, pathJoin: s.join, pathLookup: inTurns(s.lookup), pathOperate: s.operate,
+		pathIdentify: s.identify, pathACL: inTurns(s.acl), pathApprove: s.approve,
 	} {
 		mux.HandleFunc("POST "+path, func(w http.ResponseWriter, r *http.Request) { s.serve(w, r, c) })
 	}
@@ -291,16 +298,30 @@ func (s *Server) slots(stale bool) chan struct{} {
 	return s.active
 }
 
-// work calls f while holding one of the tokens.
+// work calls f while holding one of the tokens. If f has to wait for a turn, it returns the token
+// first, so that waiting lists do not crowd out renewals and writes.
 func (s *Server) work(ctx context.Context, tokens chan struct{}, f func(context.Context) error) error {
 	release, err := s.begin(tokens, "are running")
 	if err != nil {
 		return err
 	}
+	release = sync.OnceFunc(release)
 	defer release()
 	ctx, cancel := context.WithTimeout(ctx, callTime)
 	defer cancel()
+	if work := turns.From(ctx); work != nil {
+		work.OnWait = release
+	}
 	return f(ctx)
+}
+
+// inTurns makes the expensive parts of a call take turns.
+func inTurns(c call) call {
+	return func(ctx context.Context, from caller, body []byte) ([]byte, error) {
+		work := turns.Begin(from.turns)
+		defer work.End()
+		return c(turns.With(ctx, work), from, body)
+	}
 }
 
 func (s *Server) readRequest(w http.ResponseWriter, r *http.Request) ([]byte, error) {

@@ -53,7 +53,8 @@ func (c *call) acl() error {
 		}
 		defer release()
 	}
-	response, err := c.api.o.ACLs.ServeACL(c.r.Context(), c.who, r)
+	response, err := c.api.o.ACLs.ServeACL(c.working(), c.who, r)
+	c.work.End()
 	if errors.Is(err, agentapi.ErrACLsDisabled) {
 		return errACLsDisabled
 	}

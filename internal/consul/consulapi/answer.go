@@ -40,6 +40,7 @@ func (c *call) encoded(status int, data []byte) error {
 	}
 	c.setHeader("Content-Type", "application/json")
 	c.setHeader("Content-Length", strconv.Itoa(len(data)))
+	c.work.End()
 	c.w.WriteHeader(status)
 	_, err := c.w.Write(data)
 	return ignoreWriteError(err)

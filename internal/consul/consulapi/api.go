@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"holdfast.dev/holdfast/internal/base/config"
+	"holdfast.dev/holdfast/internal/base/turns"
 	"holdfast.dev/holdfast/internal/consul/agent"
 	"holdfast.dev/holdfast/internal/consul/agentapi"
 	"holdfast.dev/holdfast/internal/consul/agenttoken"
@@ -33,6 +34,8 @@ type Options struct {
 	Agent     *agent.Agent
 	// Principal returns the caller's principal, as authenticated by the listener.
 	Principal func(ctx context.Context) policy.Principal
+	// Caller, if not nil, returns the caller that the expensive work of a request counts toward.
+	Caller func(ctx context.Context) turns.Caller
 	// Admit, if not nil, can reject a caller before the endpoint runs, including endpoints that
 	// never query the directory.
 	Admit func(policy.Principal) error

@@ -2,6 +2,7 @@ package consulapi
 
 import (
 	"bytes"
+	"context"
 	"errors"
 	"io"
 	"net/http"
@@ -11,6 +12,7 @@ import (
 	"time"
 
 	"holdfast.dev/holdfast/internal/api/consultypes"
+	"holdfast.dev/holdfast/internal/base/turns"
 	"holdfast.dev/holdfast/internal/consul/agenttoken"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/store/catalog"
@@ -34,6 +36,7 @@ type call struct {
 	shared   bool             // the servers' policy applies even if this agent has no ACLs; see shared
 	hid      bool             // a list of this agent was filtered
 	read     queryOptions     // set by parseReading
+	work     *turns.Work      // set by working
 
 	values  [8]string // storage for the values of setHeader
 	headers int       // number of values in use
@@ -309,11 +312,35 @@ func (c *call) lookup(q catalog.Query) (core.Answer, error) {
 		defer release()
 		req.MinIndex, req.Wait = c.read.index, c.api.jittered(c.read.wait)
 	}
-	found, err := c.api.o.Directory.Lookup(c.r.Context(), c.who, req)
+	found, err := c.ask(req)
 	if err == nil && c.read.maxStale > 0 && found.LastContact > c.read.maxStale {
 		c.read.stale, req.Serializable = false, false
 		req.MinIndex, req.Wait = 0, 0
-		found, err = c.api.o.Directory.Lookup(c.r.Context(), c.who, req)
+		found, err = c.ask(req)
 	}
 	return found, err
+}
+
+// ask passes a request to the directory. If the answer is large, the call has a turn afterward, so that
+// it filters and encodes the answer in that turn.
+func (c *call) ask(req core.LookupRequest) (core.Answer, error) {
+	if req.Query.Kind == catalog.QueryPair {
+		return c.api.o.Directory.Lookup(c.r.Context(), c.who, req)
+	}
+	ctx := c.working()
+	found, err := c.api.o.Directory.Lookup(ctx, c.who, req)
+	if err == nil {
+		err = c.work.Expect(ctx, found.Bytes()) // on a client agent, the answer has come from a server
+	}
+	return found, err
+}
+
+// working returns a context with the call's work, for a request to the directory. That request may go
+// to another host, so the work has no turn.
+func (c *call) working() context.Context {
+	if c.work == nil && c.api.o.Caller != nil {
+		c.work = turns.Begin(c.api.o.Caller(c.r.Context()))
+	}
+	c.work.Pause()
+	return turns.With(c.r.Context(), c.work)
 }

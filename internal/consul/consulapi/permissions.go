@@ -70,6 +70,7 @@ func (c *call) identify(ctx context.Context, serializable bool) error {
 		c.caller = recoveryCaller(who, o.Node)
 		return nil
 	}
+	c.work.Pause()
 	caller, err := o.Directory.Identify(ctx, o.Tokens.PresentLocally(who, who.Secret()), serializable)
 	if err == nil {
 		c.caller = caller

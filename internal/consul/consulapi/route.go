@@ -119,9 +119,15 @@ func (a *API) serve(w http.ResponseWriter, r *http.Request) {
 	}
 	err = c.open()
 	if err == nil {
-		err = do(c)
+		err = c.run(do)
 	}
 	if err != nil {
 		c.fail(err)
 	}
+}
+
+// run calls a handler, and ends any turn that it has not ended before it wrote its response.
+func (c *call) run(do handler) error {
+	defer func() { c.work.End() }()
+	return do(c)
 }

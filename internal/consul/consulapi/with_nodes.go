@@ -41,7 +41,7 @@ func (c *call) lookupWithNodes(q catalog.Query) (core.Answer, map[string]*catalo
 
 func (c *call) readWithNodes(q catalog.Query) (resultWithNodes, error) {
 	now := func(q catalog.Query) (core.Answer, error) {
-		return c.api.o.Directory.Lookup(c.r.Context(), c.who, core.LookupRequest{Query: q, Serializable: c.read.stale})
+		return c.ask(core.LookupRequest{Query: q, Serializable: c.read.stale})
 	}
 	found, err := now(q)
 	for tries := 0; err == nil; tries++ {
@@ -80,6 +80,7 @@ func (c *call) waitForEither(q catalog.Query, from [2]uint64) error {
 		return err
 	}
 	defer release()
+	c.work.End()
 	ctx, cancel := context.WithCancel(c.r.Context())
 	defer cancel()
 	wait := c.api.jittered(c.read.wait)

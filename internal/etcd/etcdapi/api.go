@@ -16,6 +16,7 @@ import (
 
 	"holdfast.dev/holdfast/internal/base/budget"
 	"holdfast.dev/holdfast/internal/base/limits"
+	"holdfast.dev/holdfast/internal/base/turns"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/store/core"
 	"holdfast.dev/holdfast/internal/store/mvcc"
@@ -76,6 +77,8 @@ type Options struct {
 	// Budget limits the memory used by large responses. If it is nil, the API creates its own
 	// budget.
 	Budget *budget.Budget
+	// Turns is the queue that Core uses for expensive work. The API only reports its metrics.
+	Turns *turns.Queue
 	// Reader returns the connection of a call. The connection is closed if its client stops reading
 	// a large response while other calls are waiting for memory. If Reader is nil, such connections
 	// stay open.

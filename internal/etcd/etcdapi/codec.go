@@ -42,6 +42,11 @@ func (c codec) Marshal(v any) (out mem.BufferSlice, err error) {
 		out = marshalWatch(m)
 	case *largeResponse:
 		out = m.take()
+	case *reservedResponse:
+		if err := m.large.add(m.watchResponse); err != nil {
+			return nil, m.large.abort(err)
+		}
+		out = m.large.take()
 	case *pageResponse:
 		out = marshalWire(m)
 		m.kvs = nil

@@ -158,6 +158,8 @@ type pipe struct {
 	down  chan any      // server to client
 	done  chan struct{} // closed after the handler has returned and err is set
 	err   error
+
+	written func() // if not nil, releases the memory of the last message; used only by the gateway
 }
 
 // clientEnd is the gateway's end of a pipe.
@@ -190,8 +192,19 @@ func (c clientEnd) SendMsg(m any) error {
 }
 
 func (c clientEnd) RecvMsg(m any) error {
+	if c.written != nil { // the gateway asks for a message when it has written the previous message
+		c.written()
+		c.written = nil
+	}
 	select {
 	case from := <-c.down:
+		if r, ok := from.(*reservedResponse); ok {
+			stop := context.AfterFunc(c.ctx, r.large.share.End)
+			c.written = func() {
+				stop()
+				r.large.drop()
+			}
+		}
 		return transcode(from, m)
 	case <-c.done:
 		return c.ended(m)

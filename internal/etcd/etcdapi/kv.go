@@ -8,6 +8,8 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
+	"holdfast.dev/holdfast/internal/base/turns"
+	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/store/core"
 	"holdfast.dev/holdfast/internal/store/mvcc"
 	"holdfast.dev/holdfast/internal/store/state"
@@ -60,7 +62,23 @@ func (a *API) rangeKV(ctx context.Context, c *rangeCall) (wireMessage, error) {
 	if err != nil {
 		return nil, err
 	}
-	return a.wholeRange(ctx, who, core.RangeRequest{Space: mvcc.SpaceEtcd, Query: c.query(), Serializable: c.serializable})
+	req := core.RangeRequest{Space: mvcc.SpaceEtcd, Query: c.query(), Serializable: c.serializable}
+	if !req.Query.Span.SingleKey() {
+		var work *turns.Work
+		ctx, work = a.working(ctx, who)
+		defer work.End()
+	}
+	return a.wholeRange(ctx, who, req)
+}
+
+// working returns a context in which all reads of a call, and the encoding of their results, share one
+// turn. The caller must end the returned work, which is nil if ctx already has a work.
+func (a *API) working(ctx context.Context, who policy.Principal) (context.Context, *turns.Work) {
+	if turns.From(ctx) != nil {
+		return ctx, nil
+	}
+	work := a.core.Callers.BeginWork(ctx, who)
+	return turns.With(ctx, work), work
 }
 
 // rangeStream sends a range in chunks. Only the last chunk carries the header and the count and
@@ -79,7 +97,10 @@ func (a *API) rangeStream(ss grpc.ServerStream) error {
 		return err
 	}
 	req := core.RangeRequest{Space: mvcc.SpaceEtcd, Query: c.query(), Serializable: c.serializable}
+	ctx, work := a.working(ctx, who)
+	defer work.End()
 	send := func(page mvcc.Page, last bool) error {
+		work.Yield()
 		m := &rangeStreamResponse{rangeResponse{noHeader: !last, kvs: page.KVs}}
 		if last {
 			m.header, m.more, m.count = a.headerAt(page.Revision), page.More, page.Count
@@ -95,6 +116,7 @@ func (a *API) rangeStream(ss grpc.ServerStream) error {
 		if err != nil {
 			return err
 		}
+		work.End()
 		return ss.SendMsg(m)
 	}
 	return a.core.RangeStream(ctx, who, req, int64(min(a.o.MaxRequestBytes, DefaultMaxRequestBytes)), send)
@@ -167,6 +189,11 @@ func (a *API) txn(ctx context.Context, c *txnCall) (wireMessage, error) {
 		return nil, err
 	}
 	t, serializable := c.txnRequest.txn()
+	if t.ReadOnly() {
+		var work *turns.Work
+		ctx, work = a.working(ctx, who)
+		defer work.End()
+	}
 	l, err := a.reserveTxn(ctx, who, t)
 	if err != nil {
 		return nil, err

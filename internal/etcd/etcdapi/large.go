@@ -30,7 +30,7 @@ type largeResponse struct {
 }
 
 func (a *API) newLarge(ctx context.Context) *largeResponse {
-	share := budget.OfRequest(ctx) // non-nil if the call came through the gateway
+	share := budget.OfRequest(ctx) // non-nil if the call came through the gateway, except for a watch
 	if share == nil {
 		var reader budget.Reader
 		if a.o.Reader != nil {
@@ -169,6 +169,16 @@ func (l *largeResponse) add(m wireMessage) error {
 			return err
 		}
 		return l.addRange(&m.rangeResponse)
+	case *watchResponse:
+		if err := l.raw(m.headSize(), m.appendHead); err != nil {
+			return err
+		}
+		for _, part := range m.events {
+			if err := l.raw(len(part), func(b []byte) []byte { return append(b, part...) }); err != nil {
+				return err
+			}
+		}
+		return nil
 	case *deleteResponse:
 		head := deleteResponse{header: m.header, deleted: m.deleted}
 		if err := l.raw(head.wireSize(), head.appendWire); err != nil {

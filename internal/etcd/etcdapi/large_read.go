@@ -254,6 +254,8 @@ func (a *API) reserveTxn(ctx context.Context, who policy.Principal, t *state.Txn
 	if spans == 0 && len(queries) <= maxUnmeasuredKeys {
 		return nil, nil
 	}
+	ctx, work := a.working(ctx, who)
+	defer work.End()
 	bytes, err := a.measure(ctx, who, core.RangeRequest{Space: t.Space, Serializable: true}, queries)
 	if err != nil {
 		return nil, nil // ignore the error; the transaction will report the correct one

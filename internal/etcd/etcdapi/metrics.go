@@ -139,6 +139,7 @@ func (m *metrics) Collect(out chan<- prometheus.Metric) {
 	e.counter("holdfast_request_panics_total", "Total number of requests that caused a panic.", m.panics.Load())
 	e.counter("holdfast_web_grpc_requests_total", "Total number of gRPC calls served through net/http because the client also offers http/1.1.", m.slowGRPC.Load())
 	m.collectBudget(e)
+	m.collectTurns(e)
 	e.gauge("etcd_server_version", "Which version is running. 1 for 'server_version' label with current version.", 1, "server_version", ServerVersion)
 	e.gauge("etcd_server_go_version", "Which Go version server is running with. 1 for 'server_go_version' label with current version.",
 		1, "server_go_version", runtime.Version())
@@ -167,6 +168,14 @@ func (m *metrics) collectBudget(e emitter) {
 	e.gauge("holdfast_answers_waiting", "Number of large responses waiting for memory.", float64(s.Waiting))
 	e.counter("holdfast_answers_waited_total", "Total number of times that a large response had to wait for memory.", s.Waited)
 	e.counter("holdfast_answers_cut_total", "Total number of clients disconnected for not reading a response while other responses were waiting for memory.", s.Cut)
+}
+
+func (m *metrics) collectTurns(e emitter) {
+	s := m.a.o.Turns.Stats()
+	e.gauge("holdfast_turns_running", "Number of expensive requests that are running.", float64(s.Running))
+	e.gauge("holdfast_turns_waiting", "Number of expensive requests waiting for their turn.", float64(s.Waiting))
+	e.counter("holdfast_turns_total", "Total number of turns that expensive requests have had.", s.Turns)
+	e.counter("holdfast_turns_abandoned_total", "Total number of expensive requests whose callers gave up before the answer.", s.Abandoned)
 }
 
 // collectCore sends the member's status metrics. It does not check permissions.

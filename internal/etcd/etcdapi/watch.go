@@ -258,8 +258,10 @@ func (s *watchSession) openLocked(ctx context.Context) error {
 	}
 	stream := s.a.core.NewWatchStream(who, mvcc.SpaceEtcd)
 	s.stream, s.who = stream, who
+	memory := &watchMemory{a: s.a, ctx: ctx}
+	stream.Limit(s.a.core.Callers.BeginWork(ctx, who), memory)
 	s.a.receive(s.name, func() error {
-		err := s.events(ctx, stream)
+		err := s.events(ctx, stream, memory)
 		s.fail(stream, err)
 		return err
 	})
@@ -299,7 +301,8 @@ func (s *watchSession) progress() {
 }
 
 // events writes the messages of stream to the client until stream is closed or ctx is done.
-func (s *watchSession) events(ctx context.Context, stream *watch.Stream) (err error) {
+func (s *watchSession) events(ctx context.Context, stream *watch.Stream, memory *watchMemory) (err error) {
+	defer memory.Release()
 	defer func() {
 		if p := recover(); p != nil {
 			err = s.a.panicked(s.name, p)
@@ -311,9 +314,9 @@ func (s *watchSession) events(ctx context.Context, stream *watch.Stream) (err er
 		s.mu.Unlock()
 		m, err := stream.Recv(ctx)
 		if err == nil {
-			err = s.deliver(stream, m, created)
+			err = s.deliver(stream, m, created, memory)
 		}
-		if err != nil {
+		if memory.Release(); err != nil {
 			return err
 		}
 	}
@@ -324,7 +327,7 @@ func (s *watchSession) events(ctx context.Context, stream *watch.Stream) (err er
 // were created later. However, the client would apply the message to all watches and would miss
 // events of the new watches after reconnecting. If watches were created in the meantime, deliver
 // therefore drops the progress message and requests progress again.
-func (s *watchSession) deliver(stream *watch.Stream, m *watch.Message, created int64) error {
+func (s *watchSession) deliver(stream *watch.Stream, m *watch.Message, created int64, memory *watchMemory) error {
 	// Encode before locking for the write, because encoding may read a previous version from disk.
 	s.mu.Lock()
 	w := s.byInner[m.ID]
@@ -360,7 +363,7 @@ func (s *watchSession) deliver(stream *watch.Stream, m *watch.Message, created i
 	if w != nil && w.fragment {
 		return sendFragments(s.ss, resp, limits.Message(s.a.o.MaxRequestBytes))
 	}
-	return s.ss.SendMsg(resp)
+	return memory.send(s.ss, resp)
 }
 
 // A message with more than joinedEvents events is encoded directly into parts of joinedBytes, which

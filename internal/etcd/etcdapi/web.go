@@ -19,6 +19,7 @@ import (
 	gw "go.etcd.io/etcd/api/v3/etcdserverpb/gw"
 	"go.etcd.io/etcd/api/v3/version"
 
+	"holdfast.dev/holdfast/internal/base/turns"
 	"holdfast.dev/holdfast/internal/etcd/etcdapi/lockpb"
 )
 
@@ -218,4 +219,30 @@ func (a *API) gateway() (http.Handler, error) {
 		}
 	}
 	return a.websockets(a.limitBody(mux)), nil
+}
+
+// inTurns lets the turn of a range or a transaction last until its JSON has been encoded, which costs
+// far more than the read.
+func (a *API) inTurns(h http.Handler) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		switch r.URL.Path {
+		case "/v3/kv/range", "/v3/kv/txn":
+			ctx, work := a.working(r.Context(), a.o.Principal(r.Context()))
+			defer work.End()
+			w, r = turnWriter{w, work}, r.WithContext(ctx)
+		}
+		h.ServeHTTP(w, r)
+	})
+}
+
+// turnWriter ends a work before the response goes to the network.
+type turnWriter struct {
+	http.ResponseWriter
+	work *turns.Work
+}
+
+// Write implements http.ResponseWriter.
+func (w turnWriter) Write(b []byte) (int, error) {
+	w.work.End()
+	return w.ResponseWriter.Write(b)
 }

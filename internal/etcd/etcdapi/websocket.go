@@ -142,7 +142,7 @@ func (a *API) bodyLimit() int64 { return 2 * int64(limits.Message(a.o.MaxRequest
 
 // limitBody limits the size of a request's body or, for streams, of each message.
 func (a *API) limitBody(h http.Handler) http.Handler {
-	limit, whole := a.bodyLimit(), a.o.Budget.Handler(a.o.Reader, h)
+	limit, whole := a.bodyLimit(), a.o.Budget.Handler(a.o.Reader, a.inTurns(h))
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if strings.HasPrefix(r.URL.Path, "/v3/watch") || strings.HasPrefix(r.URL.Path, "/v3/lease/keepalive") {
 			ctx, cancel := context.WithCancel(r.Context())

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"holdfast.dev/holdfast/internal/base/turns"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/store/caspace"
 	"holdfast.dev/holdfast/internal/store/mvcc"
@@ -62,6 +63,7 @@ func (x *holderIndex) find(ctx context.Context, prefix, from, holder string) ([]
 	if err != nil {
 		return nil, err
 	}
+	ctx = turns.With(ctx, nil) // the lock admits one caller, who must not wait for a turn
 	select {
 	case x.lock <- struct{}{}:
 		defer func() { <-x.lock }()

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"holdfast.dev/holdfast/internal/api/pkitypes"
+	"holdfast.dev/holdfast/internal/base/turns"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/store/caspace"
 )
@@ -46,6 +47,7 @@ func (l *Listing) withIndex(ctx context.Context, use func(*expiryIndex)) (*pkity
 	if err != nil {
 		return nil, err
 	}
+	ctx = turns.With(ctx, nil) // the lock admits one caller, who must not wait for a turn
 	select {
 	case l.lock <- struct{}{}:
 		defer func() { <-l.lock }()

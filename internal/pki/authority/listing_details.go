@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"holdfast.dev/holdfast/internal/api/pkitypes"
+	"holdfast.dev/holdfast/internal/base/turns"
 	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/store/state"
@@ -70,7 +71,13 @@ func (rs *records) listed(ctx context.Context, n *CA, c policy.Certificate, r *i
 	return out, err
 }
 
+// describeCost is the cost of reading and parsing one certificate, for package turns.
+const describeCost = 8 * turns.Row
+
 func (l *Listing) describeAll(ctx context.Context, issuers issuerSet, found []match) ([]pkitypes.ListedCertificate, error) {
+	if err := turns.From(ctx).Expect(ctx, describeCost*int64(len(found))); err != nil {
+		return nil, err
+	}
 	list := make([]pkitypes.ListedCertificate, len(found))
 	for i, m := range found {
 		r, err := l.records.issued(ctx, m.name, true)

@@ -2,7 +2,11 @@ package authn
 
 import (
 	"net"
+	"slices"
 	"sync"
+	"time"
+
+	"holdfast.dev/holdfast/internal/base/turns"
 )
 
 // admission limits the number of concurrent handshakes, in total and per address. Additional
@@ -15,7 +19,9 @@ type admission struct {
 	active  int
 	perAddr map[string]int // active and waiting
 	running map[string]int // active
-	waiting []*conn
+	waiting []*conn        // oldest first
+	order   turns.Order
+	served  uint // connections that have started after a wait
 }
 
 const (
@@ -36,7 +42,7 @@ const (
 
 // enter decides whether c starts its handshake now, waits, or is closed.
 func (a *admission) enter(c *conn) verdict {
-	addr := addressOf(c)
+	addr := c.host
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	limit := a.maxPerAddress
@@ -60,23 +66,35 @@ func (a *admission) enter(c *conn) verdict {
 // leave releases the slot of c, whose handshake has finished, and returns the next connection to
 // start, if any.
 func (a *admission) leave(c *conn) *conn {
-	addr := addressOf(c)
+	addr := c.host
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	a.active--
 	dec(a.running, addr)
 	dec(a.perAddr, addr)
-	for i, w := range a.waiting {
-		from := addressOf(w)
+	waiting := slices.All(a.waiting)
+	if a.order.NewestFirst(time.Now(), a.served) {
+		waiting = slices.Backward(a.waiting)
+	}
+	for i, w := range waiting {
+		from := w.host
 		if from != "" && a.running[from] >= a.maxPerAddress {
 			continue
 		}
 		a.waiting = append(a.waiting[:i], a.waiting[i+1:]...)
+		a.served++
 		a.active++
 		a.running[from]++
 		return w
 	}
 	return nil
+}
+
+// gaveUp records that a client has left while it waited.
+func (a *admission) gaveUp() {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.order.GaveUp(time.Now())
 }
 
 // drain removes and returns all waiting connections.
@@ -86,7 +104,7 @@ func (a *admission) drain() []*conn {
 	all := a.waiting
 	a.waiting = nil
 	for _, c := range all {
-		dec(a.perAddr, addressOf(c))
+		dec(a.perAddr, c.host)
 	}
 	return all
 }

@@ -6,6 +6,8 @@ import (
 	"errors"
 	"net"
 	"sync/atomic"
+
+	"holdfast.dev/holdfast/internal/base/turns"
 )
 
 // conn wraps the socket of every accepted or dialed connection. A single goroutine owns the conn
@@ -16,6 +18,10 @@ type conn struct {
 	registry *Registry
 	closed   atomic.Bool
 	onClose  func() // if not nil, called once on Close
+
+	host      string         // see addressOf
+	queue     *turns.Queue   // nil if the connection's work never waits
+	handshake *handshakeWork // set while the TLS handshake takes turns
 
 	head   []byte // bytes read by sniff and not yet returned by Read
 	budget int    // bytes that the handshake may still read; negative means unlimited
@@ -51,13 +57,25 @@ func (c *conn) Read(b []byte) (int, error) {
 	if c.budget == 0 {
 		return 0, errHandshakeTooLong
 	}
-	n, err := c.Conn.Read(b[:min(len(b), c.budget)])
+	b = b[:min(len(b), c.budget)]
+	var n int
+	var err error
+	if h := c.handshake; h != nil {
+		n, err = h.read(c.Conn, b)
+	} else {
+		n, err = c.Conn.Read(b)
+	}
 	c.budget -= n
 	return n, err
 }
 
 // Write writes to the socket, or buffers b while TLS records are being coalesced.
-func (c *conn) Write(b []byte) (int, error) { return c.out.write(c.Conn, b) }
+func (c *conn) Write(b []byte) (int, error) {
+	if h := c.handshake; h != nil {
+		h.work.Pause()
+	}
+	return c.out.write(c.Conn, b)
+}
 
 // Close closes the socket and removes the connection from the registry.
 func (c *conn) Close() error {

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"holdfast.dev/holdfast/internal/base/fdlimit"
+	"holdfast.dev/holdfast/internal/base/turns"
 	"holdfast.dev/holdfast/internal/base/wait"
 	"holdfast.dev/holdfast/internal/security/policy"
 )
@@ -60,9 +61,12 @@ type GateOptions struct {
 	// only to the public side. The gate does not verify the certificate or derive a principal from
 	// it; see UnverifiedCertFromContext. If nil, no certificate is requested.
 	RequestCert func(context.Context) bool
-	Registry    *Registry
-	Log         *slog.Logger
-	Now         func() time.Time
+	// Turns, if not nil, is the queue for handshakes and for the expensive work of the connections. An
+	// admin socket ignores it.
+	Turns    *turns.Queue
+	Registry *Registry
+	Log      *slog.Logger
+	Now      func() time.Time
 
 	// Refused, if not nil, is called for every rejected handshake, with or without a certificate,
 	// so that the rejection can be audited. Unauthenticated clients can trigger any number of
@@ -148,6 +152,9 @@ func NewGate(socket net.Listener, o GateOptions) (*Gate, error) {
 		o.MaxConnections = defaultPublicConnections
 	}
 	o.MaxPasswordClients = cmp.Or(o.MaxPasswordClients, 4096)
+	if o.Local != nil {
+		o.Turns = nil
+	}
 	if o.descriptors == nil {
 		o.descriptors = fdlimit.Current
 	}
@@ -253,7 +260,7 @@ func (g *Gate) Serve() error {
 		}
 		failures = 0
 		g.counts.accepted.Add(1)
-		c := &conn{Conn: raw, registry: g.options.Registry, budget: handshakeBytes}
+		c := &conn{Conn: raw, registry: g.options.Registry, budget: handshakeBytes, host: addressOf(raw), queue: g.options.Turns}
 		if g.rejectIfFull(c) {
 			continue
 		}
@@ -356,6 +363,9 @@ func (g *Gate) admitOne(c *conn) {
 	}
 	if err != nil {
 		if g.ctx.Err() == nil {
+			if errors.Is(err, errHungUp) {
+				g.admit.gaveUp()
+			}
 			g.counts.rejected.Add(1)
 			g.refused.add(c, err)
 		}
@@ -439,7 +449,7 @@ func (g *Gate) acceptTLS(ctx context.Context, c *conn) (*route, net.Conn, error)
 		}
 		return config, nil
 	}))
-	if err := secured.HandshakeContext(ctx); err != nil {
+	if err := g.handshake(ctx, c, secured); err != nil {
 		if ctx.Err() != nil && g.ctx.Err() == nil {
 			err = fmt.Errorf("the handshake took longer than %s: %w", handshakeTimeout, err)
 		}

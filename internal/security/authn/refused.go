@@ -31,6 +31,10 @@ func (r *refusalLog) add(c *conn, err error) {
 		r.log.Debug("connection closed before the client sent anything", "side", r.side.String(), "remote-addr", c.RemoteAddr().String())
 		return
 	}
+	if errors.Is(err, errHungUp) {
+		r.log.Debug("connection closed before its handshake began", "side", r.side.String(), "remote-addr", c.RemoteAddr().String())
+		return
+	}
 	if errors.Is(err, errServerStopped) {
 		r.log.Debug("connection closed because its server has stopped", "side", r.side.String(), "remote-addr", c.RemoteAddr().String())
 		return

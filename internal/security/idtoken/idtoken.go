@@ -19,7 +19,6 @@ import (
 	"errors"
 	"maps"
 	"net/url"
-	"runtime"
 	"slices"
 	"strings"
 	"sync"
@@ -107,8 +106,7 @@ func Peek(token string) (issuer, subject string, err error) {
 
 // Verifier verifies tokens and caches the keys of their issuers. It is safe for concurrent use.
 type Verifier struct {
-	env      authn.Env
-	checking chan struct{} // limits the concurrent signature checks of VerifyTrusted
+	env authn.Env
 
 	mu      sync.Mutex
 	issuers map[keySource]*remoteKeys
@@ -116,7 +114,7 @@ type Verifier struct {
 
 // NewVerifier returns a Verifier. env must provide a clock.
 func NewVerifier(env authn.Env) *Verifier {
-	return &Verifier{env: env, checking: make(chan struct{}, max(1, runtime.GOMAXPROCS(0)/2)), issuers: map[keySource]*remoteKeys{}}
+	return &Verifier{env: env, issuers: map[keySource]*remoteKeys{}}
 }
 
 // Verify returns a token's claims if the issuer signed the token and all conditions are met.

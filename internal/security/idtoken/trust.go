@@ -15,6 +15,7 @@ import (
 	"github.com/go-jose/go-jose/v4"
 	"github.com/go-jose/go-jose/v4/jwt"
 
+	"holdfast.dev/holdfast/internal/base/turns"
 	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/pemfile"
 )
@@ -132,8 +133,8 @@ func (v *Verifier) CheckDiscovery(ctx context.Context, t *Trust) (err error) {
 }
 
 // VerifyTrusted returns the claims of a token that t accepts. It returns ErrToken for any other
-// token, or ErrKeys if the keys are unavailable. Signature checks use at most half of the
-// processors, because any client can request them.
+// token, or ErrKeys if the keys are unavailable. Signature checks take turns as the work of ctx,
+// because any client can request them.
 func (v *Verifier) VerifyTrusted(ctx context.Context, t *Trust, token string) (Claims, error) {
 	if _, _, err := Peek(token); err != nil {
 		return nil, err
@@ -173,13 +174,12 @@ func (v *Verifier) signedPayload(ctx context.Context, t *Trust, token string) (p
 		if keys == tried {
 			break
 		}
-		select {
-		case v.checking <- struct{}{}:
-		case <-ctx.Done():
-			return nil, ctx.Err()
+		work := turns.From(ctx)
+		if err := work.Take(ctx); err != nil {
+			return nil, err
 		}
 		payload, err = keys.VerifySignature(ctx, token)
-		<-v.checking
+		work.Yield()
 		if tried = keys; err == nil {
 			return payload, nil
 		}

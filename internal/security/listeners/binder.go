@@ -8,6 +8,7 @@ import (
 	"net/http"
 	"time"
 
+	"holdfast.dev/holdfast/internal/base/turns"
 	"holdfast.dev/holdfast/internal/security/authn"
 )
 
@@ -17,6 +18,7 @@ type Binder struct {
 	Log      *slog.Logger
 	Now      func() time.Time
 	Refused  func(authn.Refusal) // called for every rejected handshake
+	Turns    *turns.Queue        // the queue for expensive work; nil means that nothing waits
 	Sockets  *net.ListenConfig   // nil means the default configuration
 }
 
@@ -40,7 +42,7 @@ func (b Binder) Bind(ctx context.Context, urls []string, o authn.GateOptions) (g
 			return gates, err
 		}
 		so := o
-		so.Registry, so.Log, so.Now, so.Refused = b.Registry, b.Log, b.Now, b.Refused
+		so.Registry, so.Log, so.Now, so.Refused, so.Turns = b.Registry, b.Log, b.Now, b.Refused, b.Turns
 		if so.Plain = s.Plain; !s.TLS {
 			so.TLS = nil
 		}

@@ -33,12 +33,12 @@ func serveAccess(m *mux) {
 	serve(m, api.CheckAccess, func(c *call, b admintypes.AccessCheck) (admintypes.AccessDecision, error) {
 		return deref(c.Subjects.Check(c.ctx, c.who, b))
 	})
-	serve(m, api.ListCredentials, func(c *call, q pkitypes.CredentialQuery) (pkitypes.CredentialPage, error) {
+	serve(m, api.ListCredentials, inTurns(func(c *call, q pkitypes.CredentialQuery) (pkitypes.CredentialPage, error) {
 		if m.mode == api.Server {
 			return deref(c.Authority.Inventory.Credentials(c.ctx, q))
 		}
 		return deref(c.Backups.Credentials(c.ctx, c.who, q))
-	})
+	}))
 	serve(m, api.RevokeCredential, func(c *call, b admintypes.RevokeCredentialBody) (pkitypes.RevokedPage, error) {
 		if m.mode == api.Server {
 			return deref(c.revokeCredential(b))

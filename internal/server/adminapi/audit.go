@@ -12,12 +12,14 @@ import (
 	"holdfast.dev/holdfast/internal/api"
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/base/turns"
 	"holdfast.dev/holdfast/internal/security/audit"
+	"holdfast.dev/holdfast/internal/security/authn"
 )
 
 func serveAudit(m *mux) {
 	serve(m, api.ReadAudit, (*call).readAudit)
-	serve(m, api.SearchAudit, new(auditSearch).search)
+	serve(m, api.SearchAudit, inTurns(new(auditSearch).search))
 	serve(m, api.AuditKey, func(c *call, _ api.None) (admintypes.AuditReport, error) {
 		return describeRecord(c.Record), nil
 	})
@@ -47,6 +49,7 @@ func (c *call) readAudit(q admintypes.AuditQuery) (api.Raw, error) {
 	s := auditStream{
 		q: q, record: c.Record, permit: func() error { return c.Core.Permit(c.who, c.action) },
 		out: bufio.NewWriterSize(out, 64<<10), flush: out.control.Flush, newest: c.Record.Last(),
+		work: turns.Begin(authn.CallerFromContext(c.ctx)),
 	}
 	if q.Last > 0 {
 		s.q.From = max(q.From, s.newest-min(q.Last, s.newest)+1)
@@ -70,6 +73,7 @@ type auditStream struct {
 	out    *bufio.Writer
 	flush  func() error
 	newest uint64 // sequence number of the latest event when the request arrived
+	work   *turns.Work
 	sent   time.Time
 	report admintypes.AuditReport
 }
@@ -96,9 +100,9 @@ func (s *auditStream) send(ctx context.Context) error {
 	}
 	for ctx.Err() == nil {
 		grown := s.record.Grown()
-		list, err := x.Next()
+		lines, err := s.next(ctx, x)
 		if err == nil {
-			err = s.take(list)
+			err = s.write(lines)
 		}
 		switch {
 		case errors.Is(err, io.EOF) && s.q.Follow && !s.record.Closed():
@@ -143,7 +147,18 @@ func (s *auditStream) keepAlive() error {
 	return s.flush()
 }
 
-func (s *auditStream) take(list []audit.Event) error {
+// next returns the lines for the next events of x. Only events that precede the request take turns.
+func (s *auditStream) next(ctx context.Context, x *audit.Reader) (lines []byte, _ error) {
+	if x.Report().Last < s.newest {
+		defer s.work.Yield()
+		if err := s.work.Take(ctx); err != nil {
+			return nil, err
+		}
+	}
+	list, err := x.Next()
+	if err != nil {
+		return nil, err
+	}
 	for _, e := range list {
 		if s.report.Begin.IsZero() {
 			s.report.Begin = e.Time
@@ -154,11 +169,16 @@ func (s *auditStream) take(list []audit.Event) error {
 		}
 		line, err := s.record.Line(e, s.q.Signed)
 		if err != nil {
-			return err
+			return nil, err
 		}
-		if _, err := s.out.Write(append(line, '\n')); err != nil {
-			return err
-		}
+		lines = append(append(lines, line...), '\n')
+	}
+	return lines, nil
+}
+
+func (s *auditStream) write(lines []byte) error {
+	if _, err := s.out.Write(lines); err != nil {
+		return err
 	}
 	if time.Since(s.sent) > auditKeepaliveInterval {
 		return s.keepAlive()

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"holdfast.dev/holdfast/internal/api/admintypes"
+	"holdfast.dev/holdfast/internal/base/turns"
 	"holdfast.dev/holdfast/internal/security/audit"
 	"holdfast.dev/holdfast/internal/security/policy"
 )
@@ -36,6 +37,9 @@ func (s *auditSearch) search(c *call, q admintypes.AuditSearch) (audit.Found, er
 		err = s.once(c.who, time.Now(), func() error { return c.Core.Administer(c.who, c.action, c.action.String(), "search") })
 	}
 	if err != nil {
+		return audit.Found{}, err
+	}
+	if err := turns.From(c.ctx).Take(c.ctx); err != nil {
 		return audit.Found{}, err
 	}
 	return c.Record.Search(c.ctx, audit.Query(q), auditSearchBudget)

@@ -23,10 +23,10 @@ func serveCertificates(m *mux) {
 	serve(m, api.TryRevoke, func(c *call, b admintypes.TryRevokeBody) (pkitypes.RevocationPreview, error) {
 		return deref(c.Authority.Revoker.Preview(c.ctx, c.who, pkitypes.CertificateName{Authority: c.name, Serial: b.Serial}, b.Reason))
 	})
-	serve(m, api.ListIssued, func(c *call, q api.IssuedQuery) (pkitypes.IssuedPage, error) {
+	serve(m, api.ListIssued, inTurns(func(c *call, q api.IssuedQuery) (pkitypes.IssuedPage, error) {
 		return deref(c.Authority.Describer.Index(c.ctx, c.name, q.From, q.PEM, authority.Search{}))
-	})
-	serve(m, api.SearchIssued, func(c *call, q api.IssuedSearch) (pkitypes.IssuedPage, error) {
+	}))
+	serve(m, api.SearchIssued, inTurns(func(c *call, q api.IssuedSearch) (pkitypes.IssuedPage, error) {
 		s := authority.Search{Name: q.Name, By: q.By}
 		if q.Within != "" {
 			var d certs.Duration
@@ -36,17 +36,17 @@ func serveCertificates(m *mux) {
 			s.Before = c.Now().Add(time.Duration(d))
 		}
 		return deref(c.Authority.Describer.Index(c.ctx, c.name, q.From, q.PEM, s))
-	})
+	}))
 	serve(m, api.ShowCertificate, func(c *call, _ api.None) (pkitypes.CertificateDetails, error) {
 		return deref(c.Authority.Listing.Details(c.ctx, pkitypes.CertificateName{Authority: c.name, Serial: c.id}))
 	})
-	serve(m, api.ListCertificates, func(c *call, q pkitypes.CertificateQuery) (pkitypes.CertificatePage, error) {
+	serve(m, api.ListCertificates, inTurns(func(c *call, q pkitypes.CertificateQuery) (pkitypes.CertificatePage, error) {
 		q.Window = cmp.Or(q.Window, pkitypes.WindowValid)
 		return deref(c.Authority.Listing.Page(c.ctx, q))
-	})
-	serve(m, api.FindCertificates, func(c *call, b admintypes.FindCertificatesBody) (pkitypes.CertificatePage, error) {
+	}))
+	serve(m, api.FindCertificates, inTurns(func(c *call, b admintypes.FindCertificatesBody) (pkitypes.CertificatePage, error) {
 		return deref(c.Authority.Listing.Find(c.ctx, b.Certificates))
-	})
+	}))
 	serve(m, api.ListConnections, (*call).connections)
 }
 

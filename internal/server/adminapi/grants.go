@@ -14,9 +14,9 @@ import (
 
 func serveGrants(m *mux) {
 	serve(m, api.CreateGrant, (*call).createGrant)
-	serve(m, api.ListGrants, func(c *call, q api.GrantQuery) (pkitypes.GrantPage, error) {
+	serve(m, api.ListGrants, inTurns(func(c *call, q api.GrantQuery) (pkitypes.GrantPage, error) {
 		return deref(c.Authority.Grants.Grants(c.ctx, q.Authority, q.From))
-	})
+	}))
 	serve(m, api.RevokeGrant, func(c *call, _ api.Empty) (pkitypes.Grant, error) {
 		return deref(c.Authority.Grants.RevokeGrant(c.ctx, c.who, c.id))
 	})

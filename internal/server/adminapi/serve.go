@@ -13,6 +13,8 @@ import (
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/base/turns"
+	"holdfast.dev/holdfast/internal/security/authn"
 	"holdfast.dev/holdfast/internal/security/policy"
 )
 
@@ -81,6 +83,16 @@ func serve[Req, Resp any](m *mux, route api.Route[Req, Resp], handle func(*call,
 		}
 		return writeJSON(c.w, http.StatusOK, &resp)
 	})
+}
+
+// inTurns makes the large reads of a listing take turns. The handler must not write to the network.
+func inTurns[Req, Resp any](handle func(*call, Req) (Resp, error)) func(*call, Req) (Resp, error) {
+	return func(c *call, req Req) (Resp, error) {
+		work := turns.Begin(authn.CallerFromContext(c.ctx))
+		defer work.End()
+		c.ctx = turns.With(c.ctx, work)
+		return handle(c, req)
+	}
 }
 
 // handle registers f, identifies its callers and reports its errors.

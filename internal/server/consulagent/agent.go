@@ -200,7 +200,7 @@ func consulTLS(side authn.Side, block string, t config.ConsulTLS) authn.Config {
 }
 
 func (a *Agent) binder() listeners.Binder {
-	return listeners.Binder{Registry: a.registry, Log: a.log, Now: a.env.Now, Refused: func(r authn.Refusal) {
+	return listeners.Binder{Registry: a.registry, Log: a.log, Now: a.env.Now, Turns: a.env.Turns, Refused: func(r authn.Refusal) {
 		if n := a.member.Load(); n != nil {
 			n.NoteRefusal(r)
 		}
@@ -235,7 +235,7 @@ func (a *Agent) openRPC(ctx context.Context) (err error) {
 	a.snapshots = consulapi.NewLocalSnapshots(a.snapshotStore, a.config.Consul.Datacenter, a.log)
 	a.keyring = a.newKeyring()
 	a.serving = agentapi.NewServer(agentapi.ServerOptions{
-		Directory: server{serverDirectory{a}, a.metrics, &a.blocking, true}, Principal: discovery.PrincipalOf,
+		Directory: server{serverDirectory{a}, a.metrics, &a.blocking, true}, Principal: discovery.PrincipalOf, Caller: authn.CallerOf,
 		Join: a.admit, ServerStatus: a.serveServerStatus, Snapshots: a.snapshots, Operator: serverOperator{a}, Keyring: a.keyring,
 		ACL: a.acl.tokens.Mode, ACLs: serverDirectory{a}, Identify: serverDirectory{a}.Identify, Approve: a.approveOwn, Log: a.log,
 	})

@@ -6,14 +6,12 @@ import (
 	"holdfast.dev/holdfast/internal/base/budget"
 	"holdfast.dev/holdfast/internal/consul/consulapi"
 	"holdfast.dev/holdfast/internal/security/policy"
-	"holdfast.dev/holdfast/internal/store/catalog"
 	"holdfast.dev/holdfast/internal/store/core"
 )
 
 const (
 	largeResult = 1 << 20 // minimum size in bytes of a large result
 	jsonFactor  = 5       // memory needed to encode a result as JSON, as a multiple of its size
-	entryBytes  = 512     // average size of a catalog entry
 )
 
 // bounded is a directory that reserves memory from the budget for large results until the HTTP
@@ -24,7 +22,7 @@ type bounded struct{ consulapi.Directory }
 // and repeats the query afterwards, so that waiting requests hold no memory.
 func (d bounded) Lookup(ctx context.Context, who policy.Principal, r core.LookupRequest) (core.Answer, error) {
 	found, err := d.Directory.Lookup(ctx, who, r)
-	n := resultBytes(&found.Answer)
+	n := found.Bytes()
 	if err != nil || n < largeResult {
 		return found, err
 	}
@@ -42,16 +40,4 @@ func (d bounded) Lookup(ctx context.Context, who policy.Principal, r core.Lookup
 	}
 	r.MinIndex, r.Wait = 0, 0
 	return d.Directory.Lookup(ctx, who, r)
-}
-
-// resultBytes estimates the memory used by a result.
-func resultBytes(a *catalog.Answer) int64 {
-	n := entryBytes * int64(len(a.Nodes)+len(a.Services)+len(a.Instances)+len(a.Checks)+len(a.Sessions)+len(a.Names))
-	for i := range a.Pairs {
-		n += int64(len(a.Pairs[i].Key)+len(a.Pairs[i].Value)) + entryBytes/4
-	}
-	for _, k := range a.Keys {
-		n += int64(len(k)) + 16
-	}
-	return n
 }

@@ -121,7 +121,7 @@ func Open(ctx context.Context, o Options) (f *Server, err error) {
 	api := o.API
 	answers := cmp.Or(o.Answers, budget.New(budget.Options{}))
 	api.Directory, api.Agent, api.Principal, api.Rand, api.Log = bounded{o.Directory}, f.agent, authn.PrincipalFromContext, o.Rand, o.Log
-	api.Tokens = o.Tokens
+	api.Tokens, api.Caller = o.Tokens, authn.CallerFromContext
 	api.Node, api.NodeID, api.Datacenter, api.Server = o.Node.Name, o.Node.ID, o.Node.Datacenter, o.Server
 	f.api = answers.Handler(listeners.ReaderOf, consulapi.New(api).Handler())
 	handler := o.Console.mount(withAdmin(f.api, o.Admin), withRules(f.api, o.Rules))

@@ -17,6 +17,7 @@ import (
 	"holdfast.dev/holdfast/internal/base/contexts"
 	"holdfast.dev/holdfast/internal/base/faultinject"
 	"holdfast.dev/holdfast/internal/base/maxprocs"
+	"holdfast.dev/holdfast/internal/base/turns"
 	"holdfast.dev/holdfast/internal/base/userfile"
 	"holdfast.dev/holdfast/internal/security/authn"
 	"holdfast.dev/holdfast/internal/server/bootstrap"
@@ -49,8 +50,10 @@ type Env struct {
 	Started func(*Lifetime, *replica.Replica)
 	// TPM is the device of the host's TPM 2.0, or empty if there is none.
 	TPM string
-	// Jobs counts the background jobs of the storage engine.
+	// Jobs counts the background jobs of the storage engine, and the turns.
 	Jobs *maxprocs.Jobs
+	// Turns is the queue for the expensive work of clients.
+	Turns *turns.Queue
 	// ServerCommand is true if `holdfast server` has started the member, and not `holdfast standby run`.
 	ServerCommand bool
 	// SegmentBytes is the size of a Raft log segment, or 0 for the default. Only tests set it.
@@ -59,8 +62,11 @@ type Env struct {
 
 // System returns the Env backed by the operating system.
 func System(log *slog.Logger) Env {
-	dir := datadir.System(log)
-	return Env{FS: dir.FS, Log: log, Now: now, Rand: rand.Reader, UserConfigDir: dir.UserConfigDir, Mounts: dir.Mounts, TPM: dir.TPM, Jobs: maxprocs.NewJobs(), ServiceSocket: serviceSocket()}
+	dir, jobs := datadir.System(log), maxprocs.NewJobs()
+	return Env{
+		FS: dir.FS, Log: log, Now: now, Rand: rand.Reader, UserConfigDir: dir.UserConfigDir, Mounts: dir.Mounts, TPM: dir.TPM,
+		Jobs: jobs, Turns: turns.NewQueue(maxprocs.Processors(), jobs), ServiceSocket: serviceSocket(),
+	}
 }
 
 // DataDir returns the environment for package datadir.

@@ -31,7 +31,7 @@ func (m *Member) Creator() *bootstrap.Creator {
 // Binder returns the Binder that opens the member's sockets. It records refused handshakes if the
 // audit log is open.
 func (m *Member) Binder() listeners.Binder {
-	b := listeners.Binder{Registry: m.Registry, Log: m.Log, Now: m.Env.Now, Sockets: ListenConfig(m.Config)}
+	b := listeners.Binder{Registry: m.Registry, Log: m.Log, Now: m.Env.Now, Turns: m.Env.Turns, Sockets: ListenConfig(m.Config)}
 	if m.Record != nil {
 		b.Refused = m.NoteRefusal
 	}

@@ -90,7 +90,7 @@ func (d *Agent) Pending() bool {
 // role.
 func (d *Agent) ServeAgents(rpc net.Listener) {
 	s := agentapi.NewServer(agentapi.ServerOptions{
-		Directory: d.Core.Directory(), Principal: discovery.PrincipalOf, Identify: d.Core.Identify, Approve: approver(d.Core),
+		Directory: d.Core.Directory(), Principal: discovery.PrincipalOf, Caller: authn.CallerOf, Identify: d.Core.Identify, Approve: approver(d.Core),
 		Contact: d.Authority.AgentContacts.Note, Keyring: d.Keys, Log: d.Log,
 	})
 	d.Life.WatchGate(listeners.IgnoreClosed(s.Serve(d.Life.Ctx, rpc)))

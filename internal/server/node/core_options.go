@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"holdfast.dev/holdfast/internal/base/memlimit"
+	"holdfast.dev/holdfast/internal/security/authn"
 	"holdfast.dev/holdfast/internal/server/bootstrap"
 	"holdfast.dev/holdfast/internal/server/member"
 	"holdfast.dev/holdfast/internal/store/core"
@@ -38,7 +39,7 @@ func (n *Node) coreOptions(m *state.Machine) (core.Options, error) {
 		ProgressInterval: c.Watch.ProgressInterval, CheckpointInterval: checkpointInterval, CorruptInterval: c.Checks.CorruptCheckInterval,
 		Compaction: core.AutoCompaction{Period: period, Revisions: revisions},
 		SweepRows:  int(min(c.Compaction.BatchLimit, math.MaxInt32)), SweepPause: c.Compaction.SleepInterval,
-		OnRevoked: n.CloseRevoked, DelayRefusals: true,
+		OnRevoked: n.CloseRevoked, DelayRefusals: true, Caller: authn.CallerFromContext,
 	}
 	if c.Consul != nil {
 		o.Autopilot = &c.Consul.Autopilot

@@ -81,7 +81,6 @@ func (n *Node) openCore(context.Context) error {
 		return err
 	}
 	n.background(n.runClock, n.housekeep)
-	o.Connection = func(ctx context.Context) any { return authn.ReaderFromContext(ctx) }
 	if n.Core, err = core.New(o); err != nil {
 		return err
 	}

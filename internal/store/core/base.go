@@ -9,6 +9,7 @@ import (
 
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/base/limits"
+	"holdfast.dev/holdfast/internal/base/turns"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/store/mvcc"
 	"holdfast.dev/holdfast/internal/store/state"
@@ -40,7 +41,8 @@ type counters struct {
 // does not depend on any part.
 //
 //   - acquire returns the current state, and read runs a function on it with the caller's
-//     permissions. Call checkRead first if the result must be linearizable.
+//     permissions. Call checkRead first if the result must be linearizable. scan does the same for
+//     a function that may need a turn.
 //   - propose proposes a client request and waits for its result. proposeInternal and
 //     proposeAsLeader propose internally generated requests.
 //   - control checks a permission that does not concern keys. recordControl and commitAudit write
@@ -58,7 +60,7 @@ type base struct {
 	backlog        backlog
 	lag            applyLag
 	proposals      proposals
-	connection     func(context.Context) any // see Options.Connection
+	Callers        Callers
 	trust          trust
 	usage          tokenUsage
 	delay          refusalDelay
@@ -72,7 +74,7 @@ func newBase(env *common, o *Options) *base {
 	b.readRounds.consensus = log
 	b.confirmations.consensus, b.confirmations.confirmOnly = log, true
 	b.backlog.turn, b.backlog.hazards = make(chan struct{}, 1), newHazards()
-	b.connection = o.Connection
+	b.Callers = o.Caller
 	b.trust.limit = o.StaleTrust
 	b.delay.enabled = o.DelayRefusals
 	b.current.Store(newGeneration(o.Machine))
@@ -124,6 +126,7 @@ func (b *base) proposeOnce(ctx context.Context, who policy.Principal, r state.Re
 	if err := b.checkRunning(ctx); err != nil {
 		return nil, err
 	}
+	turns.From(ctx).Yield()
 	sent, err := b.checkProposal(ctx, who, r)
 	if err != nil {
 		return nil, err

@@ -10,6 +10,7 @@ import (
 
 	"holdfast.dev/holdfast/internal/base/autopilot"
 	"holdfast.dev/holdfast/internal/base/limits"
+	"holdfast.dev/holdfast/internal/base/turns"
 	"holdfast.dev/holdfast/internal/security/audit"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/store/mvcc"
@@ -140,9 +141,10 @@ type Options struct {
 	// OnMembers is called when the member list changes. It runs on the applier and must not block.
 	OnMembers func(members []state.Member)
 
-	// Connection returns a comparable value that identifies the connection of a request. Writes
-	// are queued by connection. If it is nil or returns nil, the address from WithRemote is used.
-	Connection func(context.Context) any
+	// Caller returns the caller of a request, for the queues of expensive work and of writes. If it
+	// is nil or returns no connection, reads never wait, and writes are queued by the address from
+	// WithRemote.
+	Caller func(context.Context) turns.Caller
 }
 
 // AutoCompaction configures automatic compaction as in etcd. A nonzero Revisions specifies the

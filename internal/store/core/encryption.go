@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/base/turns"
 	"holdfast.dev/holdfast/internal/store/k8sencrypt"
 	"holdfast.dev/holdfast/internal/store/mvcc"
 	"holdfast.dev/holdfast/internal/store/state"
@@ -146,17 +147,17 @@ func decryptPage(e *state.Encryption, page *mvcc.Page) error {
 
 // readDecrypted reads a page of SpaceEtcd and decrypts it if an encryption configuration has ever
 // been declared.
-func readDecrypted(m *state.Machine, space *mvcc.Space, q mvcc.Query) (mvcc.Page, error) {
+func readDecrypted(m *state.Machine, from storage.Reader, space *mvcc.Space, q mvcc.Query) (mvcc.Page, error) {
 	for {
 		before := m.Encryption()
-		page, err := readOnce(m, space, q)
+		page, err := readOnce(m, from, space, q)
 		if err == nil || m.Encryption() == before {
 			return page, err
 		}
 	}
 }
 
-func readOnce(m *state.Machine, space *mvcc.Space, q mvcc.Query) (mvcc.Page, error) {
+func readOnce(m *state.Machine, from storage.Reader, space *mvcc.Space, q mvcc.Query) (mvcc.Page, error) {
 	byValue := q.Target == mvcc.SortByValue && !q.CountOnly
 	requested := q
 	if byValue {
@@ -170,13 +171,13 @@ func readOnce(m *state.Machine, space *mvcc.Space, q mvcc.Query) (mvcc.Page, err
 			q.Limit++
 		}
 	}
-	page, err := space.Read(m.Engine(), q)
+	page, err := space.Read(from, q)
 	if err != nil {
 		return page, err
 	}
 	e := m.Encryption() // load the configuration after the read so that it covers every value in the page
 	if e == nil {
-		return space.Read(m.Engine(), requested)
+		return space.Read(from, requested)
 	}
 	if err := decryptPage(e, &page); err != nil {
 		return mvcc.Page{}, err
@@ -281,16 +282,16 @@ func checkReadTxn(e *state.Encryption, t *state.Txn) error {
 }
 
 // readTxnDecrypted runs a read-only transaction and decrypts the values.
-func readTxnDecrypted(m *state.Machine, t *state.Txn) (*state.TxnResult, error) {
+func readTxnDecrypted(m *state.Machine, t *state.Txn, work *turns.Work) (*state.TxnResult, error) {
 	if t.Space != mvcc.SpaceEtcd {
-		return m.ReadTxn(t)
+		return m.ReadTxn(t, work)
 	}
 	if e := m.Encryption(); e != nil {
 		if err := checkReadTxn(e, t); err != nil {
 			return nil, err
 		}
 	}
-	res, err := m.ReadTxn(t)
+	res, err := m.ReadTxn(t, work)
 	if err != nil {
 		return nil, err
 	}

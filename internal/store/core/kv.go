@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 
+	"holdfast.dev/holdfast/internal/base/turns"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/store/mvcc"
 	"holdfast.dev/holdfast/internal/store/state"
@@ -37,28 +38,25 @@ func (c *Core) Range(ctx context.Context, who policy.Principal, r RangeRequest) 
 	if err := c.checkRead(ctx, r.Serializable); err != nil {
 		return mvcc.Page{}, err
 	}
-	// This loop is base.read inlined, so that a single-key read does not allocate here.
-	for attempt := 1; ; attempt++ {
-		g := c.acquire()
-		before := g.machine.ReadPermissions()
-		page, err := readPage(g.machine, who, &r)
-		authChanged := g.machine.ReadPermissions() != before
-		g.release()
-		if authChanged || err != nil {
-			var again bool
-			if who, again, err = c.shouldRetryRead(who, authChanged, attempt, err); again {
-				continue
-			}
-		}
-		if err != nil {
-			c.refusedSlowly(ctx, who, "range", err)
-			return mvcc.Page{}, err
-		}
-		if !r.Continues {
-			c.noteRead(who, r.Space, r.Query.Span)
-		}
-		return page, nil
+	var page mvcc.Page
+	read := func(m *state.Machine, who policy.Principal, work *turns.Work) (err error) {
+		page, err = readPage(m, storage.Metered(m.Engine(), work), who, &r)
+		return err
 	}
+	var err error
+	if r.Query.Span.SingleKey() { // a single key never waits
+		err = c.readStale(who, func(m *state.Machine, who policy.Principal) error { return read(m, who, nil) })
+	} else {
+		err = scan(c.base, ctx, who, read)
+	}
+	if err != nil {
+		c.refusedSlowly(ctx, who, "range", err)
+		return mvcc.Page{}, err
+	}
+	if !r.Continues {
+		c.noteRead(who, r.Space, r.Query.Span)
+	}
+	return page, nil
 }
 
 // Chunkable reports whether the range can be read in chunks, each starting after the last key of
@@ -69,7 +67,7 @@ func (r *RangeRequest) Chunkable() bool {
 		q.MinModRevision == 0 && q.MaxModRevision == 0 && q.MinCreateRevision == 0 && q.MaxCreateRevision == 0
 }
 
-func readPage(m *state.Machine, who policy.Principal, r *RangeRequest) (mvcc.Page, error) {
+func readPage(m *state.Machine, from storage.Reader, who policy.Principal, r *RangeRequest) (mvcc.Page, error) {
 	if err := m.AuthorizeRead(who, r.Space, r.Query.Span); err != nil {
 		return mvcc.Page{}, err
 	}
@@ -81,11 +79,11 @@ func readPage(m *state.Machine, who policy.Principal, r *RangeRequest) (mvcc.Pag
 		return mvcc.Page{}, state.ErrUnknownSpace
 	}
 	if r.Space == mvcc.SpaceEtcd && m.Encryption() != nil {
-		return readDecrypted(m, space, r.Query)
+		return readDecrypted(m, from, space, r.Query)
 	}
-	page, err := space.Read(m.Engine(), r.Query)
+	page, err := space.Read(from, r.Query)
 	if r.Space == mvcc.SpaceEtcd && m.Encryption() != nil { // a configuration was declared during the read
-		return readDecrypted(m, space, r.Query)
+		return readDecrypted(m, from, space, r.Query)
 	}
 	return page, err
 }
@@ -96,7 +94,7 @@ func (c *Core) readTxn(ctx context.Context, who policy.Principal, t *state.Txn, 
 		return nil, err
 	}
 	var res *state.TxnResult
-	err := c.read(who, func(m *state.Machine, who policy.Principal) (err error) {
+	err := scan(c.base, ctx, who, func(m *state.Machine, who policy.Principal, work *turns.Work) (err error) {
 		if err := m.Authorize(who, t); err != nil {
 			return err
 		}
@@ -106,7 +104,7 @@ func (c *Core) readTxn(ctx context.Context, who policy.Principal, t *state.Txn, 
 		if err := state.Validate(t); err != nil {
 			return err
 		}
-		res, err = readTxnDecrypted(m, t)
+		res, err = readTxnDecrypted(m, t, work)
 		return err
 	})
 	if err != nil {
@@ -125,7 +123,7 @@ const firstChunk = 10
 // RangeStream reads a range in chunks of about chunkBytes. All chunks are read at the revision
 // specified in the query, which defaults to the latest revision. More and Count are set only in the
 // last chunk and describe the whole range. If the query has Borrow set, a page is valid only until
-// send returns.
+// send returns. If ctx has a work, send must end its turn before it waits.
 func (c *Core) RangeStream(ctx context.Context, who policy.Principal, r RangeRequest, chunkBytes int64, send func(page mvcc.Page, last bool) error) error {
 	q := r.Query
 	if !r.Chunkable() {

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/base/turns"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/store/state"
 )
@@ -86,15 +87,14 @@ func (l *Logins) checkPassword(ctx context.Context, from loginSource, view *stat
 	if !p.allowed(from, name, l.clock()) {
 		return state.User{}, nil, fault.ErrTooManyRequests
 	}
-	t, err := p.enter(ctx, from)
-	if err != nil {
+	work := turns.Begin(l.Callers.of(ctx))
+	if err := p.enter(ctx, work, from); err != nil {
 		return state.User{}, nil, err
 	}
 	var wasted time.Duration
-	defer func() { p.leave(t, wasted) }()
+	defer func() { p.leave(work, wasted) }()
 	// Concurrent password guesses can all pass the first throttling check. Each failure is
-	// therefore recorded before its slot is released, and the next holder of the slot repeats the
-	// check.
+	// therefore recorded before its turn ends, and the next login repeats the check.
 	if !p.allowed(from, name, l.clock()) {
 		return state.User{}, nil, fault.ErrTooManyRequests
 	}
@@ -104,9 +104,9 @@ func (l *Logins) checkPassword(ctx context.Context, from loginSource, view *stat
 		hash = user.PasswordHash()
 	}
 	start := l.clock()
-	good, paused := p.verify(from, hash, password)
+	good := p.matches(hash, password)
 	if !good {
-		wasted = l.clock().Sub(start) - paused - paused/restFactor // the pauses count toward the rest
+		wasted = l.clock().Sub(start)
 	}
 	now := l.authView()
 	if now != view && (!good || !samePassword(now, name, hash)) {

@@ -1,15 +1,17 @@
 package core
 
 import (
+	"holdfast.dev/holdfast/internal/base/turns"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/store/catalog"
 	"holdfast.dev/holdfast/internal/store/mvcc"
 	"holdfast.dev/holdfast/internal/store/state"
+	"holdfast.dev/holdfast/internal/store/storage"
 )
 
 // readListing reads the page of a KV listing that who may see. It chooses the revision before it loads
 // the permissions, so the answer is never newer than the permissions.
-func readListing(m *state.Machine, who policy.Principal, r *LookupRequest) (s datedAnswer, err error) {
+func readListing(m *state.Machine, who policy.Principal, work *turns.Work, r *LookupRequest) (s datedAnswer, err error) {
 	kv, snapshot := m.Space(mvcc.SpaceConsulKV), m.Engine().NewSnapshot()
 	defer func() {
 		if cerr := snapshot.Close(); err == nil {
@@ -25,7 +27,7 @@ func readListing(m *state.Machine, who policy.Principal, r *LookupRequest) (s da
 	}
 	caller := Caller{Who: who, View: m.PolicyView()}
 	all := caller.seesAll(r.Query)
-	s.Answer, err = catalog.LookPage(snapshot, kv, at.Revision, r.Query, func(key string) bool { return all || caller.MayRead(policy.Key, key) })
+	s.Answer, err = catalog.LookPage(storage.Metered(snapshot, work), kv, at.Revision, r.Query, func(key string) bool { return all || caller.MayRead(policy.Key, key) })
 	if !all {
 		// This depends only on the rules. If it depended on the keys that the page skipped, a
 		// caller could find their names by varying the start of the page.

@@ -8,10 +8,12 @@ import (
 	"sync/atomic"
 	"time"
 
+	"holdfast.dev/holdfast/internal/base/turns"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/store/catalog"
 	"holdfast.dev/holdfast/internal/store/mvcc"
 	"holdfast.dev/holdfast/internal/store/state"
+	"holdfast.dev/holdfast/internal/store/storage"
 )
 
 // maxWait is the maximum time that a lookup blocks: Consul's limit of ten minutes plus its maximum
@@ -72,7 +74,7 @@ type Lookups struct {
 func newLookups(b *base, h *hubs) *Lookups {
 	return &Lookups{
 		base: b, hubs: h, changed: make(chan struct{}),
-		flights: flights{inFlight: map[catalog.Query]*flight{}},
+		flights: flights{byQuery: map[catalog.Query]*flight{}},
 		cache:   answerCache{limit: cmp.Or(b.limits.CatalogBytes, defaultCatalogBytes), following: make(chan struct{}, 1)},
 	}
 }
@@ -98,10 +100,10 @@ func (l *Lookups) lookup(ctx context.Context, who *policy.Principal, r *LookupRe
 	if err := l.resolveRead(ctx, who, r.Serializable); err != nil {
 		return Answer{}, err
 	}
-	if r.MinIndex > 0 && r.Wait > 0 {
+	if r.blocks() {
 		return l.await(ctx, *who, r)
 	}
-	seen, err := l.readAuthorized(*who, r, nil)
+	seen, err := l.readAuthorized(ctx, *who, r)
 	if err != nil {
 		return Answer{}, err
 	}
@@ -143,6 +145,8 @@ func (s *datedAnswer) sameServices(index uint64) bool {
 	return 0 < s.servicesIndex && s.servicesIndex <= index && index <= s.Index
 }
 
+func (r *LookupRequest) blocks() bool { return r.MinIndex > 0 && r.Wait > 0 }
+
 func (r *LookupRequest) namesOnly() bool {
 	return r.Part.Names && r.Query.Kind == catalog.QueryServiceNames
 }
@@ -164,47 +168,65 @@ func (r *LookupRequest) authorize(m *state.Machine, who policy.Principal) error 
 	return m.AuthorizeLookup(who, r.Query)
 }
 
-// readAuthorized reads the part of the answer that who may see. If shared is not nil, callers with
-// the same query at the same revision share one read, and each caller filters its own copy.
-func (l *Lookups) readAuthorized(who policy.Principal, r *LookupRequest, shared *flights) (s datedAnswer, err error) {
-	err = l.read(who, func(m *state.Machine, who policy.Principal) error {
-		if r.Query.Paged() {
-			s, err = readListing(m, who, r)
-			return err
-		}
-		before := m.Access()
-		if err := r.authorize(m, who); err != nil {
-			return err
-		}
-		q, caller := r.Query, Caller{Who: who, View: m.PolicyView()}
-		all := q.Kind == catalog.QueryPair || caller.seesAll(q) // authorize has decided on the only key
-		if !all {
-			q.Separator = "" // rules apply to whole keys
-		}
-		switch {
-		case q.Kind.SpansNodes():
-			s, err = l.cache.get(m, q)
-			s.Answer = r.Part.Of(q.Kind, s.Answer)
-		case shared != nil:
-			s, err = shared.do(m, q)
-		default:
-			s, err = readAnswer(m, q)
-		}
-		if err == nil && m.Access() != before { // the answer may be newer than the permissions
-			err, caller.View, all = r.authorize(m, who), m.PolicyView(), false
-		}
-		if s.shared && !(all && r.Shared) {
-			s = s.clone()
-		}
-		if err == nil && !all {
-			caller.filter(r.Query, &s)
-		}
-		if r.Part.Address.IsValid() { // the caller must not learn which addresses hidden nodes have
-			s.hidden, s.filtered = policy.NoSpace, false
-		}
+// readAuthorized reads the part of the answer that who may see. Callers with the same query can share
+// one read, and each caller filters its own copy.
+func (l *Lookups) readAuthorized(ctx context.Context, who policy.Principal, r *LookupRequest) (s datedAnswer, err error) {
+	id, _ := querySpace(r.Query)
+	needed := l.current.Load().machine.Space(id).Revision() // a wait for a turn does not outdate the answer
+	read := func(m *state.Machine, who policy.Principal, work *turns.Work) (err error) {
+		s, err = l.readFiltered(m, who, work, r, needed)
 		return err
-	})
+	}
+	if r.Query.Kind == catalog.QueryPair { // a single key never waits
+		err = l.read(who, func(m *state.Machine, who policy.Principal) error { return read(m, who, nil) })
+	} else {
+		err = scan(l.base, ctx, who, read)
+	}
 	return s, err
+}
+
+// readFiltered is one attempt of readAuthorized. The answer is at least as new as the revision needed.
+func (l *Lookups) readFiltered(m *state.Machine, who policy.Principal, work *turns.Work, r *LookupRequest, needed int64) (s datedAnswer, err error) {
+	if r.Query.Paged() {
+		return readListing(m, who, work, r)
+	}
+	before := m.Access()
+	if err := r.authorize(m, who); err != nil {
+		return s, err
+	}
+	q, caller := r.Query, Caller{Who: who, View: m.PolicyView()}
+	all := q.Kind == catalog.QueryPair || caller.seesAll(q) // authorize has decided on the only key
+	if !all {
+		q.Separator = "" // rules apply to whole keys
+	}
+	switch _, exact := querySpace(q); {
+	case q.Kind.SpansNodes():
+		s, err = l.cache.get(m, work, q)
+		s.Answer = r.Part.Of(q.Kind, s.Answer)
+	case !exact || r.blocks():
+		s, err = l.flights.do(m, work, q, needed)
+	default:
+		s, err = readAnswer(m, work, q)
+	}
+	if err == nil && m.Access() != before { // the answer may be newer than the permissions
+		err, caller.View, all = r.authorize(m, who), m.PolicyView(), false
+	}
+	if bytes := s.Bytes(); err == nil && bytes > turns.Small { // copying and encoding cost as much as reading
+		err = work.Spend(int(bytes))
+	}
+	if err != nil {
+		return datedAnswer{}, err
+	}
+	if s.shared && !(all && r.Shared) {
+		s = s.clone()
+	}
+	if !all {
+		caller.filter(r.Query, &s)
+	}
+	if r.Part.Address.IsValid() { // the caller must not learn which addresses hidden nodes have
+		s.hidden, s.filtered = policy.NoSpace, false
+	}
+	return s, nil
 }
 
 // querySpace returns the space that an answer depends on and reports whether the answer depends on
@@ -221,16 +243,16 @@ func querySpace(q catalog.Query) (space mvcc.SpaceID, exact bool) {
 	return mvcc.SpaceCatalog, true
 }
 
-func readAnswer(m *state.Machine, q catalog.Query) (s datedAnswer, err error) {
+func readAnswer(m *state.Machine, work *turns.Work, q catalog.Query) (s datedAnswer, err error) {
 	id, exact := querySpace(q)
 	s.exact = exact
 	kv, cat := m.Space(mvcc.SpaceConsulKV), m.Space(mvcc.SpaceCatalog)
 	// The catalog is read at a fixed revision, so a snapshot is needed only if that revision is
 	// compacted during the read.
-	s.Answer, err = catalog.Read(m.Engine(), kv, cat, q)
+	s.Answer, err = catalog.Read(storage.Metered(m.Engine(), work), kv, cat, q)
 	if errors.Is(err, mvcc.ErrCompacted) {
 		snapshot := m.Engine().NewSnapshot()
-		s.Answer, err = catalog.Read(snapshot, kv, cat, q)
+		s.Answer, err = catalog.Read(storage.Metered(snapshot, work), kv, cat, q)
 		if cerr := snapshot.Close(); err == nil {
 			err = cerr
 		}
@@ -288,7 +310,7 @@ func (l *Lookups) await(ctx context.Context, who policy.Principal, r *LookupRequ
 			return Answer{}, err
 		}
 		if over := !l.clock().Before(w.deadline.at); over || !unchanged || r.namesOnly() { // the cache must hold the names to tell what changes
-			s, err := l.readAuthorized(who, r, &l.flights)
+			s, err := l.readAuthorized(ctx, who, r)
 			if err != nil {
 				return Answer{}, err
 			}
@@ -296,6 +318,7 @@ func (l *Lookups) await(ctx context.Context, who policy.Principal, r *LookupRequ
 				return l.answerOf(s, r), nil
 			}
 		}
+		turns.From(ctx).End()
 		for woken := false; !woken && installs == l.installs.Load(); {
 			select {
 			case <-w.changes.Woken():

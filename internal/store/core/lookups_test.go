@@ -209,19 +209,19 @@ func TestOldReadsAreNotShared(t *testing.T) {
 	g := m.acquire()
 	defer g.release()
 	begun := g.machine.Space(mvcc.SpaceConsulKV).Revision()
-	old := &flight{revision: begun, done: make(chan struct{}), answer: datedAnswer{Answer: catalog.Answer{Index: 99}}}
+	old := &flight{machine: g.machine, ok: true, revision: begun, done: make(chan struct{}), answer: datedAnswer{Answer: catalog.Answer{Index: 99}}}
 	f := &m.Lookups.flights
-	f.inFlight[pair1("a")] = old
+	f.byQuery[pair1("a")] = old
 	close(old.done)
-	if s, err := f.do(g.machine, pair1("a")); err != nil || s.Index != 99 {
+	if s, err := f.do(g.machine, nil, pair1("a"), begun); err != nil || s.Index != 99 {
 		t.Fatalf("one that began at the present revision is shared: %+v %v", s, err)
 	}
 	index := m.discover(kvSet("a", "2"))
-	s, err := f.do(g.machine, pair1("a"))
+	s, err := f.do(g.machine, nil, pair1("a"), int64(index))
 	if err != nil || s.Index != index || string(s.Pairs[0].Value) != "2" {
 		t.Fatalf("%+v %v", s, err)
 	}
-	if len(f.inFlight) != 0 {
+	if len(f.byQuery) != 0 {
 		t.Fatal("it is over")
 	}
 }
@@ -511,7 +511,7 @@ func TestFanOut(t *testing.T) {
 			t.Fatal("some were not woken")
 		}
 	}
-	if m.Counters().Waiters != 0 || m.Lookups.count.Load() != 0 || len(m.Lookups.deadlines.timers) != 0 || len(m.Lookups.flights.inFlight) != 0 {
+	if m.Counters().Waiters != 0 || m.Lookups.count.Load() != 0 || len(m.Lookups.deadlines.timers) != 0 || len(m.Lookups.flights.byQuery) != 0 {
 		t.Fatal("something is left")
 	}
 }

@@ -11,6 +11,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
+	"holdfast.dev/holdfast/internal/base/turns"
 	"holdfast.dev/holdfast/internal/security/audit"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/store/mvcc"
@@ -271,6 +272,7 @@ func (n *noise) Read(b []byte) (int, error) {
 // member is a core over a machine in memory and its loopback.
 type member struct {
 	*Core
+	queue *turns.Queue
 	t     testing.TB
 	loop  *loopback
 	time  *clock
@@ -330,6 +332,8 @@ func startFounded(t testing.TB, id uint64, f founding, change func(*Options)) *m
 			return newEngine(t), nil
 		},
 	}
+	m.queue = turns.NewQueue(2, nil)
+	o.Caller = func(context.Context) turns.Caller { return turns.Caller{Queue: m.queue} }
 	if change != nil {
 		change(&o)
 	}

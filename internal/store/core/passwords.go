@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"runtime"
 	"strings"
 	"sync"
 	"time"
@@ -14,6 +13,7 @@ import (
 	"golang.org/x/crypto/bcrypt"
 
 	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/base/turns"
 	"holdfast.dev/holdfast/internal/base/wait"
 )
 
@@ -28,15 +28,16 @@ const (
 	maxTrackedFailures = 30_000 // entries in passwords.failures
 )
 
-// passwords hashes and verifies passwords. bcrypt is deliberately slow, so hashes take turns in a
-// queue; see passwords_queue.go.
+// passwords hashes and verifies passwords. bcrypt is deliberately slow, so hashes take turns; see
+// passwords_queue.go.
 type passwords struct {
 	cost  int
 	dummy []byte // hash used for unknown users, so that the response takes equally long
 
 	mu       sync.Mutex
 	failures map[failureKey]failure
-	hashQueue
+	waiting  map[loginSource]int // logins that wait for a turn
+	waiters  int                 // sum of waiting
 }
 
 // failureKey identifies a client, one of its connections, or its attempts for one user. Failures are
@@ -47,9 +48,8 @@ type failureKey struct {
 }
 
 type failure struct {
-	count     int
-	last      time.Time
-	recovered bool // the client has logged in since its last failure
+	count int
+	last  time.Time
 }
 
 // newPasswords returns an error if cost is outside bcrypt's range. A cost of 0 selects bcrypt's
@@ -61,19 +61,18 @@ func newPasswords(cost int) (*passwords, error) {
 	if cost < bcrypt.MinCost || cost > bcrypt.MaxCost {
 		return nil, errors.New("core: bcrypt cost is out of range")
 	}
-	p := &passwords{cost: cost, failures: map[failureKey]failure{}}
-	p.slots, p.lanes = max(1, runtime.GOMAXPROCS(0)/2), map[failureKey]*lane{}
+	p := &passwords{cost: cost, failures: map[failureKey]failure{}, waiting: map[loginSource]int{}}
 	// A well-formed hash is sufficient. Computing a real hash would slow down every start.
 	p.dummy = fmt.Appendf(nil, "$2a$%02d$%s", cost, strings.Repeat(".", 53))
 	return p, nil
 }
 
-func (p *passwords) hash(ctx context.Context, password string) ([]byte, error) {
-	t, err := p.enter(ctx, loginSource{client: "password changes"})
-	if err != nil {
+// hash computes the hash of a new password as work, and ends that work.
+func (p *passwords) hash(ctx context.Context, work *turns.Work, password string) ([]byte, error) {
+	defer work.End()
+	if err := work.Take(ctx); err != nil {
 		return nil, err
 	}
-	defer p.leave(t, 0)
 	hash, err := bcrypt.GenerateFromPassword([]byte(password), p.cost)
 	if errors.Is(err, bcrypt.ErrPasswordTooLong) {
 		return nil, errPasswordTooLong
@@ -82,7 +81,7 @@ func (p *passwords) hash(ctx context.Context, password string) ([]byte, error) {
 }
 
 // matches compares a password with its hash. A nil hash takes the same time and never matches. The
-// caller must hold a slot.
+// caller must have a turn.
 func (p *passwords) matches(hash []byte, password string) bool {
 	return bcrypt.CompareHashAndPassword(p.orDummy(hash), []byte(password)) == nil && len(hash) > 0
 }
@@ -123,10 +122,6 @@ func (p *passwords) note(from loginSource, name string, good bool, now time.Time
 	if good {
 		delete(p.failures, user)
 		delete(p.failures, first)
-		if f, ok := p.failures[from.clientKey()]; ok {
-			f.recovered = true
-			p.failures[from.clientKey()] = f
-		}
 		return
 	}
 	if p.failures[from.connectionKey()].count == 0 {

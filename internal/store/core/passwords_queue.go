@@ -1,25 +1,27 @@
 package core
 
 import (
-	"cmp"
 	"context"
 	"crypto/sha256"
-	"slices"
 	"time"
 
 	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/base/turns"
 	"holdfast.dev/holdfast/internal/security/audit"
 	"holdfast.dev/holdfast/internal/security/policy"
 )
 
-// Password hashes run in a fixed number of slots. A free slot goes to the client with the fewest
-// recent failures, and clients with equally many take turns. The connections of one client are
-// served in the same way. A client with freeFailures or more failures is a suspect. A slot in which
-// a suspect has failed is closed to suspects for restFactor times the duration of the hash, so
-// suspects cannot waste more than a fifth of the slots' time.
+// Password hashes take turns with other expensive work. Their callers are not authenticated, so all
+// logins together count as only three clients: those of clients without recent failures, those of
+// suspects, which have freeFailures or more, and the rest. Suspects share half of the slots. After a
+// wrong password, their slot rests for restFactor times the duration of the hash.
 const (
 	restFactor     = 4
 	waitersPerSlot = 1024 // each waiter holds the memory of a request
+
+	cleanLogins   = "\x00logins"
+	failedLogins  = "\x00logins after failures"
+	suspectLogins = "\x00logins of suspects"
 )
 
 type remoteKey struct{}
@@ -54,152 +56,67 @@ func (s loginSource) userKeys(name string) (all, first failureKey) {
 	return failureKey{client: s.client, user: user}, failureKey{client: s.client, connection: "new", user: user}
 }
 
-// hashQueue is the part of passwords that assigns slots. It is protected by passwords.mu.
-type hashQueue struct {
-	slots    int
-	busy     int // slots in use
-	suspects int // slots that suspects are using or that are closed to suspects
-
-	waiting []*hashTurn          // oldest first
-	lanes   map[failureKey]*lane // the clients and connections that have waiters
-	served  uint64               // number of waiters that have received a slot
-}
-
-// lane is the place of a client or connection in the queue.
-type lane struct {
-	key      failureKey
-	waiters  int
-	failures int    // result of failuresLocked; valid only in dispatchLocked
-	since    uint64 // value of hashQueue.served when the lane was created or last served
-}
-
-// hashTurn is a caller that waits for a slot or holds a slot.
-type hashTurn struct {
-	lanes   [2]*lane   // client and connection
-	ready   chan error // capacity 1; receives nil when the caller holds a slot
-	suspect bool
-}
-
-// enter waits for a slot. The caller must pass the result to leave.
-func (p *passwords) enter(ctx context.Context, from loginSource) (*hashTurn, error) {
-	t := &hashTurn{ready: make(chan error, 1)}
-	p.mu.Lock()
-	for i, key := range [...]failureKey{from.clientKey(), from.connectionKey()} {
-		if p.lanes[key] == nil {
-			p.lanes[key] = &lane{key: key, since: p.served}
+// enter waits until a login has a turn as work. The caller must then call leave.
+func (p *passwords) enter(ctx context.Context, work *turns.Work, from loginSource) error {
+	if !p.admit(from, work.Caller.Queue.Slots()) {
+		return fault.ErrTooManyRequests
+	}
+	defer p.endWait(from)
+	// Concurrent guesses all join the queue before the first of them fails.
+	for placed := p.place(work.Caller.Queue, from); work.Caller != placed; placed = p.place(placed.Queue, from) {
+		work.Yield()
+		work.Caller = placed
+		if err := work.Take(ctx); err != nil {
+			return err
 		}
-		t.lanes[i] = p.lanes[key]
-		t.lanes[i].waiters++
 	}
-	p.waiting = append(p.waiting, t)
-	// While a slot is free, all other waiters are suspects that may not use it.
-	if p.busy < p.slots && p.mayStartLocked(t) {
-		p.startLocked(len(p.waiting) - 1)
-	} else if len(p.waiting) > waitersPerSlot*p.slots {
-		p.shedLocked()
-	}
-	p.mu.Unlock()
-	select {
-	case err := <-t.ready:
-		return t, err
-	case <-ctx.Done():
-	}
-	p.mu.Lock()
-	i := slices.Index(p.waiting, t)
-	if i >= 0 {
-		p.removeLocked(i)
-	}
-	p.mu.Unlock()
-	if i < 0 && <-t.ready == nil {
-		p.leave(t, 0)
-	}
-	return nil, ctx.Err()
+	return nil
 }
 
-// leave frees the slot of t. wasted is the time that was spent on a wrong password.
-func (p *passwords) leave(t *hashTurn, wasted time.Duration) {
+// leave ends the turn of a login. wasted is the time that was spent on a wrong password.
+func (p *passwords) leave(work *turns.Work, wasted time.Duration) {
+	if work.Caller.Client != suspectLogins {
+		wasted = 0
+	}
+	work.Rest(restFactor * wasted)
+}
+
+// place returns the place of a login in q. The connections of a client that have failed share a place,
+// so that they do not delay the client's other connections.
+func (p *passwords) place(q *turns.Queue, from loginSource) turns.Caller {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.busy--
-	switch {
-	case t.suspect && wasted > 0:
-		time.AfterFunc(restFactor*wasted, func() {
-			p.mu.Lock()
-			defer p.mu.Unlock()
-			p.suspects--
-			p.dispatchLocked()
-		})
-	case t.suspect:
-		p.suspects--
+	c := turns.Caller{Queue: q, Client: cleanLogins, Host: from.client, Connection: from.connectionKey()}
+	if p.failures[from.connectionKey()].count > 0 {
+		c.Connection = from.clientKey()
 	}
-	p.dispatchLocked()
+	switch failures := p.failures[from.clientKey()].count; {
+	case failures >= freeFailures:
+		c.Client, c.Limit = suspectLogins, max(q.Slots()/2, 1)
+	case failures > 0:
+		c.Client = failedLogins
+	}
+	return c
 }
 
-// failuresLocked returns the recent failures of a lane, up to freeFailures.
-func (p *passwords) failuresLocked(l *lane) int { return min(p.failures[l.key].count, freeFailures) }
-
-func (p *passwords) mayStartLocked(t *hashTurn) bool {
-	return p.suspects < p.slots || p.failuresLocked(t.lanes[0]) < freeFailures
+// admit counts a login as waiting. While too many logins wait, it admits only one for each connection,
+// so a flood displaces only its own requests.
+func (p *passwords) admit(from loginSource, slots int) bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.waiters >= waitersPerSlot*max(slots, 1) && p.waiting[from] > 0 {
+		return false
+	}
+	p.waiters++
+	p.waiting[from]++
+	return true
 }
 
-// dispatchLocked assigns the free slots.
-func (p *passwords) dispatchLocked() {
-	for p.busy < p.slots && len(p.waiting) > 0 {
-		for _, l := range p.lanes {
-			l.failures = p.failuresLocked(l)
-		}
-		next := 0
-		for i, t := range p.waiting {
-			if p.precedesLocked(t, p.waiting[next]) {
-				next = i
-			}
-		}
-		if !p.mayStartLocked(p.waiting[next]) {
-			return
-		}
-		p.startLocked(next)
+func (p *passwords) endWait(from loginSource) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.waiters--
+	if p.waiting[from]--; p.waiting[from] == 0 {
+		delete(p.waiting, from)
 	}
-}
-
-func (p *passwords) precedesLocked(a, b *hashTurn) bool {
-	for i, l := range a.lanes {
-		if other := b.lanes[i]; l != other {
-			return cmp.Or(cmp.Compare(l.failures, other.failures), cmp.Compare(l.since, other.since)) < 0
-		}
-	}
-	return false
-}
-
-func (p *passwords) startLocked(i int) {
-	t := p.removeLocked(i)
-	p.busy, p.served = p.busy+1, p.served+1
-	t.lanes[0].since, t.lanes[1].since = p.served, p.served
-	if t.suspect = p.failuresLocked(t.lanes[0]) >= freeFailures; t.suspect {
-		p.suspects++
-	}
-	t.ready <- nil
-}
-
-// shedLocked rejects one waiter of a full queue: the newest waiter of the busiest connection of the
-// busiest client. A flood therefore displaces only its own requests.
-func (p *passwords) shedLocked() {
-	victim := 0
-	for i, t := range p.waiting {
-		v := p.waiting[victim]
-		if cmp.Or(cmp.Compare(t.lanes[0].waiters, v.lanes[0].waiters), cmp.Compare(t.lanes[1].waiters, v.lanes[1].waiters)) >= 0 {
-			victim = i
-		}
-	}
-	p.removeLocked(victim).ready <- fault.ErrTooManyRequests
-}
-
-func (p *passwords) removeLocked(i int) *hashTurn {
-	t := p.waiting[i]
-	p.waiting = slices.Delete(p.waiting, i, i+1)
-	for _, l := range t.lanes {
-		if l.waiters--; l.waiters == 0 {
-			delete(p.lanes, l.key)
-		}
-	}
-	return t
 }

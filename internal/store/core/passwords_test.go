@@ -12,76 +12,90 @@ import (
 	"time"
 
 	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/base/turns"
 	"holdfast.dev/holdfast/internal/security/audit"
 	"holdfast.dev/holdfast/internal/store/storage"
 )
 
-// oneSlot returns passwords with a single slot, in which the client "flood" is a suspect.
-func oneSlot(t *testing.T) *passwords {
+// withSuspect returns passwords in which the client "flood" is a suspect.
+func withSuspect(t *testing.T) *passwords {
 	p, err := newPasswords(0)
 	must(t, err)
-	p.slots = 1
 	for i := range freeFailures {
 		p.note(loginSource{"flood", "1"}, fmt.Sprint(i), false, time.Now())
 	}
 	return p
 }
 
-func TestLoginsTakeTurns(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		p := oneSlot(t)
-		first, err := p.enter(t.Context(), loginSource{})
-		must(t, err)
-		var order []string
-		for _, from := range []loginSource{{"flood", "1"}, {"flood", "1"}, {"flood", "2"}, {"busy", "1"}, {"busy", "1"}, {"busy", "1"}, {"good", "1"}} {
-			go func() {
-				turn, err := p.enter(t.Context(), from)
-				if err != nil {
-					t.Error(err)
-					return
-				}
-				order = append(order, from.client+from.remote)
-				p.leave(turn, 0)
-			}()
-			synctest.Wait()
-		}
-		p.leave(first, 0)
-		synctest.Wait()
-		if got := strings.Join(order, " "); got != "busy1 good1 busy1 busy1 flood2 flood1 flood1" || len(p.lanes) != 0 {
-			t.Errorf("served %s, and %d lanes remain", got, len(p.lanes))
-		}
-	})
+// enterQueue waits until a login has a turn in q.
+func enterQueue(ctx context.Context, p *passwords, q *turns.Queue, from loginSource) (*turns.Work, error) {
+	work := turns.Begin(turns.Caller{Queue: q})
+	return work, p.enter(ctx, work, from)
 }
 
+func TestCleanLoginsDoNotWaitBehindFailedLogins(t *testing.T) {
+	t.Parallel()
+	for _, clean := range []loginSource{{"good", "1"}, {"flood", "new"}} {
+		synctest.Test(t, func(t *testing.T) {
+			p, q := withSuspect(t), turns.NewQueue(1, nil)
+			var failed []loginSource
+			for i := range 20 {
+				failed = append(failed, loginSource{"flood", fmt.Sprint(i)}, loginSource{fmt.Sprint("guesser", i), "1"})
+			}
+			for _, from := range failed {
+				p.note(from, "root", false, time.Now())
+			}
+			first, err := enterQueue(t.Context(), p, q, failed[0])
+			must(t, err)
+			var order []loginSource
+			for _, from := range append(failed, clean) {
+				go func() {
+					work, err := enterQueue(t.Context(), p, q, from)
+					if order = append(order, from); err != nil {
+						t.Error(err)
+					}
+					p.leave(work, 0)
+				}()
+				synctest.Wait()
+			}
+			p.leave(first, 0)
+			synctest.Wait()
+			if i := slices.Index(order, clean); i < 0 || i > 3 || len(order) != len(failed)+1 || len(p.waiting) != 0 {
+				t.Errorf("%v is login %d of %d, and %d wait; want it among the first four of all", clean, i+1, len(order), len(p.waiting))
+			}
+		})
+	}
+}
+
+// The guesses all join the queue before the client has become a suspect.
 func TestSuspectsUseAFifthOfASlot(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		const hashTime = 100 * time.Millisecond
-		p := oneSlot(t)
-		ctx, cancel := context.WithTimeout(t.Context(), 100*hashTime-1)
+		const hashTime = 50 * time.Millisecond
+		p, q, from := withSuspect(t), turns.NewQueue(1, nil), loginSource{"guesser", "1"}
+		ctx, cancel := context.WithTimeout(t.Context(), (freeFailures+100)*hashTime-1)
 		defer cancel()
 		var hashes atomic.Int64
 		for range 200 {
 			go func() {
-				if turn, err := p.enter(ctx, loginSource{"flood", "1"}); err == nil {
+				if work, err := enterQueue(ctx, p, q, from); err == nil {
 					hashes.Add(1)
 					<-time.After(hashTime)
-					p.leave(turn, hashTime)
+					p.note(from, "root", false, time.Now())
+					p.leave(work, hashTime)
 				}
 			}()
 		}
-		<-time.After(2 * hashTime)
+		<-time.After((freeFailures + 2) * hashTime)
 		start := time.Now()
-		turn, err := p.enter(ctx, loginSource{"good", "1"})
-		if must(t, err); time.Since(start) != 0 || hashes.Load() != 1 {
-			t.Errorf("a good login waited for %v and %d hashes", time.Since(start), hashes.Load())
+		work, err := enterQueue(ctx, p, q, loginSource{"good", "1"})
+		if must(t, err); time.Since(start) != 0 || hashes.Load() != freeFailures+1 {
+			t.Errorf("a good login waited for %v and %d hashes, want no wait and %d hashes", time.Since(start), hashes.Load(), freeFailures+1)
 		}
-		p.leave(turn, 0)
+		p.leave(work, 0)
 		<-time.After(200 * hashTime)
-		synctest.Wait()
-		if hashes.Load() != 20 || p.busy != 0 || p.suspects != 0 || len(p.lanes) != 0 {
-			t.Errorf("%d hashes; afterwards %d busy slots, %d suspects and %d lanes", hashes.Load(), p.busy, p.suspects, len(p.lanes))
+		if s := q.Stats(); hashes.Load() != freeFailures+20 || s.Running+s.Waiting != 0 {
+			t.Errorf("%d hashes, and afterward %+v; want %d and an empty queue", hashes.Load(), s, freeFailures+20)
 		}
 	})
 }
@@ -90,14 +104,14 @@ func TestSuspectsUseAFifthOfASlot(t *testing.T) {
 func TestLoginsThatWaitAreBounded(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		p := oneSlot(t)
-		first, err := p.enter(t.Context(), loginSource{})
+		p, q := withSuspect(t), turns.NewQueue(1, nil)
+		first, err := enterQueue(t.Context(), p, q, loginSource{})
 		must(t, err)
 		ctx, giveUp := context.WithCancel(t.Context())
 		var shed atomic.Int64
 		for range waitersPerSlot + 10 {
 			go func() {
-				if _, err := p.enter(ctx, loginSource{"flood", "1"}); errors.Is(err, fault.ErrTooManyRequests) {
+				if _, err := enterQueue(ctx, p, q, loginSource{"flood", "1"}); errors.Is(err, fault.ErrTooManyRequests) {
 					shed.Add(1)
 				}
 			}()
@@ -106,16 +120,14 @@ func TestLoginsThatWaitAreBounded(t *testing.T) {
 		good := make(chan error)
 		for _, from := range []loginSource{{"good", "1"}, {"flood", "2"}} {
 			go func() {
-				turn, err := p.enter(t.Context(), from)
-				if err == nil {
-					p.leave(turn, 0)
-				}
+				work, err := enterQueue(t.Context(), p, q, from)
+				p.leave(work, 0)
 				good <- err
 			}()
 		}
 		synctest.Wait()
-		if shed.Load() != 12 || len(p.waiting) != waitersPerSlot {
-			t.Errorf("%d logins were rejected, and %d wait", shed.Load(), len(p.waiting))
+		if waiting := q.Stats().Waiting; shed.Load() != 10 || waiting != waitersPerSlot+2 {
+			t.Errorf("%d logins were rejected and %d wait, want 10 and %d", shed.Load(), waiting, waitersPerSlot+2)
 		}
 		giveUp()
 		synctest.Wait()
@@ -151,7 +163,7 @@ func TestGuessesDoNotLockTheUserOut(t *testing.T) {
 
 func TestRetriesDoNotLockOutTheSameHost(t *testing.T) {
 	t.Parallel()
-	p, now := oneSlot(t), time.Now()
+	p, now := withSuspect(t), time.Now()
 	for range 3 { // twenty connections retry in every backoff period
 		for i := range 20 {
 			if from := (loginSource{"host", fmt.Sprint(i)}); p.allowed(from, "root", now) {
@@ -167,7 +179,7 @@ func TestRetriesDoNotLockOutTheSameHost(t *testing.T) {
 
 func TestFullFailureTableKeepsThrottling(t *testing.T) {
 	t.Parallel()
-	p, from, now := oneSlot(t), loginSource{"guesser", "1"}, time.Now()
+	p, from, now := withSuspect(t), loginSource{"guesser", "1"}, time.Now()
 	for round := range 2 {
 		for i := range maxTrackedFailures {
 			p.note(from, fmt.Sprint(round, " ", i), false, now)

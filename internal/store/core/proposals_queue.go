@@ -29,10 +29,8 @@ type internalFlow struct{}
 
 // flowOf returns the key of a request's flow. Callers without a connection share one flow.
 func (b *base) flowOf(ctx context.Context) any {
-	if b.connection != nil {
-		if conn := b.connection(ctx); conn != nil {
-			return conn
-		}
+	if conn := b.Callers.of(ctx).Connection; conn != nil {
+		return conn
 	}
 	return ctx.Value(remoteKey{})
 }

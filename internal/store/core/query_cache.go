@@ -5,9 +5,11 @@ import (
 	"slices"
 	"sync"
 
+	"holdfast.dev/holdfast/internal/base/turns"
 	"holdfast.dev/holdfast/internal/store/catalog"
 	"holdfast.dev/holdfast/internal/store/mvcc"
 	"holdfast.dev/holdfast/internal/store/state"
+	"holdfast.dev/holdfast/internal/store/storage"
 )
 
 // Limits of the answer cache.
@@ -63,16 +65,16 @@ type cachedAnswer struct {
 }
 
 // get returns the answer to a query that spans nodes.
-func (k *answerCache) get(m *state.Machine, q catalog.Query) (datedAnswer, error) {
+func (k *answerCache) get(m *state.Machine, work *turns.Work, q catalog.Query) (datedAnswer, error) {
 	e, a, needed, err := k.find(m, q)
 	if err == nil && a.view.Revision < needed {
 		cold := a.view.Revision == 0
-		if a, err = k.advance(m, q, e, needed); err == nil && cold && k.countMiss(m, len(a.view.Instances)) {
+		if a, err = k.advance(m, work, q, e, needed); err == nil && cold && k.countMiss(m, len(a.view.Instances)) {
 			err = k.preload(m, a.view.Revision)
 		}
 	}
 	if errors.Is(err, mvcc.ErrCompacted) { // a compaction has overtaken the read
-		return readAnswer(m, q)
+		return readAnswer(m, work, q)
 	} else if err != nil {
 		return datedAnswer{}, err
 	}
@@ -200,7 +202,7 @@ func changeBytes(changes ...*catalog.Change) (bytes int64) {
 }
 
 // advance returns an answer of e that is at least as new as needed. It delays no other query.
-func (k *answerCache) advance(m *state.Machine, q catalog.Query, e *cacheEntry, needed int64) (*cachedAnswer, error) {
+func (k *answerCache) advance(m *state.Machine, work *turns.Work, q catalog.Query, e *cacheEntry, needed int64) (*cachedAnswer, error) {
 	e.reading <- struct{}{}
 	defer func() { <-e.reading }()
 	k.mu.Lock()
@@ -209,7 +211,10 @@ func (k *answerCache) advance(m *state.Machine, q catalog.Query, e *cacheEntry, 
 	if old.view.Revision >= needed {
 		return old, nil
 	}
-	view, err := old.view.Advance(m.Engine(), m.Space(mvcc.SpaceCatalog), q, revision, changes)
+	if old.view.Revision > 0 {
+		work = nil // all callers share the cost of the changes, and an abandoned read would drop the entry
+	}
+	view, err := old.view.Advance(storage.Metered(m.Engine(), work), m.Space(mvcc.SpaceCatalog), q, revision, changes)
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	if err != nil {

@@ -48,7 +48,7 @@ func TestKeptAnswers(t *testing.T) {
 		q := instancesOf(one("web", "db", "WEB"))
 		got := m.mustLook(q)
 		g := m.acquire()
-		want, err := readAnswer(g.machine, q)
+		want, err := readAnswer(g.machine, nil, q)
 		g.release()
 		must(t, err)
 		reused++

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/base/turns"
 	"holdfast.dev/holdfast/internal/base/wait"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/store/state"
@@ -59,6 +60,7 @@ func (d *refusalDelay) count(ctx context.Context, key denial, prompt int) {
 	}
 	d.mu.Unlock()
 	if held {
+		turns.From(ctx).Yield()
 		wait.For(ctx, rest)
 	}
 }

@@ -6,6 +6,7 @@ import (
 	"sync"
 	"time"
 
+	"holdfast.dev/holdfast/internal/base/turns"
 	"holdfast.dev/holdfast/internal/store/replica"
 )
 
@@ -94,6 +95,7 @@ func (r *readRounds) linearize(ctx context.Context) error {
 	if err := r.checkState(); err != nil {
 		return err
 	}
+	turns.From(ctx).Pause()
 	r.mu.Lock()
 	if !r.running {
 		r.running = true

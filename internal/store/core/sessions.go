@@ -248,7 +248,7 @@ func (s *Sessions) renewOnce(who policy.Principal, id string, term uint64) (cata
 func (s *Sessions) row(id string) (catalog.Session, bool, error) {
 	g := s.acquire()
 	defer g.release()
-	found, err := readAnswer(g.machine, catalog.Query{Kind: catalog.QuerySession, Name: id})
+	found, err := readAnswer(g.machine, nil, catalog.Query{Kind: catalog.QuerySession, Name: id})
 	if err != nil || len(found.Sessions) == 0 {
 		return catalog.Session{}, false, err
 	}

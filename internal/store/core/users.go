@@ -55,7 +55,7 @@ func (u *Users) withPassword(ctx context.Context, who policy.Principal, change *
 	if err := u.control(who, policy.AuthAdmin, ""); err != nil {
 		return err
 	}
-	hash, err := u.passwords.hash(ctx, password)
+	hash, err := u.passwords.hash(ctx, u.Callers.BeginWork(ctx, who), password)
 	if err != nil {
 		return err
 	}

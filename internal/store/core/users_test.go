@@ -20,6 +20,7 @@ import (
 	"golang.org/x/crypto/bcrypt"
 
 	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/base/turns"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/store/mvcc"
 	"holdfast.dev/holdfast/internal/store/state"
@@ -318,7 +319,7 @@ func TestGuessesAtOnceAreSlowedDown(t *testing.T) {
 			want(t, err, fault.ErrTooManyRequests)
 		}
 	}
-	if most := freeFailures - 1 + m.Users.passwords.slots; tried > most {
+	if most := freeFailures - 1 + turns.MostTurns(m.queue.Slots()); tried > most {
 		t.Fatalf("%d guesses were tried, want %d at most", tried, most)
 	}
 }

@@ -1,14 +1,10 @@
 package core
 
 import (
-	"maps"
-	"slices"
-	"sync"
 	"time"
 
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/store/catalog"
-	"holdfast.dev/holdfast/internal/store/state"
 	"holdfast.dev/holdfast/internal/store/storage"
 	"holdfast.dev/holdfast/internal/store/watch"
 )
@@ -81,58 +77,10 @@ func (l *Lookups) recheck() {
 
 // tick wakes the lookups whose deadline has passed.
 func (l *Lookups) tick(now time.Time) {
+	l.flights.expire()
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for t := l.deadlines.due(now); t != nil; t = l.deadlines.due(now) {
 		t.value.changes.Wake()
 	}
-}
-
-// flights lets identical lookups that are woken by the same change share one read. As many as 3,000
-// callers may be waiting for an answer that is expensive to read.
-type flights struct {
-	mu       sync.Mutex
-	inFlight map[catalog.Query]*flight // reads in progress
-}
-
-// flight is a read in progress. Its answer is at least as new as revision.
-type flight struct {
-	revision int64
-	done     chan struct{}
-	answer   datedAnswer
-	err      error
-}
-
-// do reads the answer to q from m, or waits for a read of the same query that is already in
-// progress.
-func (f *flights) do(m *state.Machine, q catalog.Query) (datedAnswer, error) {
-	id, _ := querySpace(q)
-	space := m.Space(id)
-	f.mu.Lock()
-	revision := space.Revision()
-	if under := f.inFlight[q]; under != nil && under.revision >= revision {
-		f.mu.Unlock()
-		<-under.done // a read in progress blocks only on storage
-		return under.answer.clone(), under.err
-	}
-	own := &flight{revision: revision, done: make(chan struct{})}
-	f.inFlight[q] = own
-	f.mu.Unlock()
-	own.answer, own.err = readAnswer(m, q)
-	f.mu.Lock()
-	if f.inFlight[q] == own {
-		delete(f.inFlight, q)
-	}
-	f.mu.Unlock()
-	close(own.done)
-	return own.answer.clone(), own.err
-}
-
-// clone copies the slices and the map of an answer, so that each caller may reorder and truncate
-// its own copy.
-func (s datedAnswer) clone() datedAnswer {
-	s.Pairs, s.Keys, s.Nodes, s.Services = slices.Clone(s.Pairs), slices.Clone(s.Keys), slices.Clone(s.Nodes), slices.Clone(s.Services)
-	s.Instances, s.Checks, s.Sessions = slices.Clone(s.Instances), slices.Clone(s.Checks), slices.Clone(s.Sessions)
-	s.Names = maps.Clone(s.Names)
-	return s
 }

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"slices"
 
+	"holdfast.dev/holdfast/internal/base/turns"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/store/mvcc"
 	"holdfast.dev/holdfast/internal/store/state"
@@ -36,41 +37,55 @@ type watchedSpace struct {
 }
 
 // Events implements watch.Source.
-func (s watchedSpace) Events(span storage.Span, from, to int64, maxRevs, maxBytes int) ([]mvcc.RevisionEvents, int64, error) {
+func (s watchedSpace) Events(work *turns.Work, span storage.Span, from, to int64, maxRevs, maxBytes int) ([]mvcc.RevisionEvents, int64, error) {
 	g := s.acquire()
 	defer g.release()
-	return g.machine.Space(s.id).Events(g.machine.Engine(), span, from, to, maxRevs, maxBytes)
+	if s.stopped.Load() { // the stream may have waited for its turn until after Release
+		return nil, 0, watch.ErrClosed
+	}
+	return g.machine.Space(s.id).Events(storage.Metered(g.machine.Engine(), work), span, from, to, maxRevs, maxBytes)
 }
 
-// KeyAt implements watch.Source.
-func (s watchedSpace) KeyAt(key []byte, revision int64) (mvcc.KV, bool, error) {
+// CompactRevision implements watch.Source.
+func (s watchedSpace) CompactRevision() int64 {
+	return s.current.Load().machine.Space(s.id).CompactRevision()
+}
+
+// Versions implements watch.Source.
+func (s watchedSpace) Versions(work *turns.Work) (watch.Versions, error) {
 	g := s.acquire()
-	defer g.release()
-	kv, ok, err := g.machine.Space(s.id).KeyAt(g.machine.Engine(), key, revision)
-	if s.id == mvcc.SpaceEtcd {
-		return decryptKV(g.machine, kv, ok, err)
+	if s.stopped.Load() {
+		g.release()
+		return nil, watch.ErrClosed
+	}
+	v, err := g.machine.Space(s.id).Versions(storage.Metered(g.machine.Engine(), work))
+	if err != nil {
+		g.release()
+		return nil, err
+	}
+	return decryptedVersions{v, g, s.id}, nil
+}
+
+// decryptedVersions implements watch.Versions. It holds its generation until it is closed.
+type decryptedVersions struct {
+	versions *mvcc.Versions
+	g        *generation
+	id       mvcc.SpaceID
+}
+
+// Previous implements watch.Versions.
+func (v decryptedVersions) Previous(e *mvcc.Event) (mvcc.KV, bool, error) {
+	kv, ok, err := v.versions.Previous(e)
+	if v.id == mvcc.SpaceEtcd {
+		return decryptKV(v.g.machine, kv, ok, err)
 	}
 	return kv, ok, err
 }
 
-// KeyBefore implements watch.Source.
-func (s watchedSpace) KeyBefore(key []byte, revision int64) (mvcc.KV, bool, error) {
-	if revision <= 1 {
-		return mvcc.KV{}, false, nil
-	}
-	g := s.acquire()
-	defer g.release()
-	page, err := g.machine.Space(s.id).Read(g.machine.Engine(), mvcc.Query{Span: storage.KeySpan(key), Revision: revision - 1, Limit: 1, NoCount: true})
-	if errors.Is(err, mvcc.ErrCompacted) || err == nil && len(page.KVs) == 0 {
-		return mvcc.KV{}, false, nil
-	}
-	if err != nil {
-		return mvcc.KV{}, false, err
-	}
-	if s.id == mvcc.SpaceEtcd {
-		return decryptKV(g.machine, page.KVs[0], true, nil)
-	}
-	return page.KVs[0], true, nil
+// Close implements watch.Versions.
+func (v decryptedVersions) Close() error {
+	defer v.g.release()
+	return v.versions.Close()
 }
 
 // Decrypter implements watch.Source.

@@ -1,30 +1,27 @@
 package mvcc
 
 import (
+	"bytes"
 	"cmp"
+	"container/heap"
 	"math"
 
 	"holdfast.dev/holdfast/internal/store/storage"
 )
 
-// maxEventRows limits the number of log rows that one Events call reads after its first revision,
-// so that the call returns promptly even if the keys in the span rarely change.
-const maxEventRows = 20_000
-
-// After skipping quietRows log rows for other keys, Events searches the versions of the span for
-// the next change, provided that the span has at most quietKeys keys. This optimization matters
-// after an outage, when thousands of clients resume watches on a few keys each. Without the search,
-// each watch would scan the entire log since its last revision.
+// Events reads the log, which lists the changes of all keys. After it has skipped quietRows rows of
+// other keys, it searches the versions of the span for its changes instead. A search gives up after
+// as many keys as rows were skipped, and that number then doubles. The cost of a call is therefore
+// within a constant factor of the cheaper of the two ways, and clients that resume their watches do
+// not pay for what other keys have done.
 const (
-	quietRows = 256
-	quietKeys = 256
+	quietRows = 32
 	seekRows  = 16 // cost of one seek, measured in log rows
 )
 
 // Events returns the events for the keys in span at revisions from <= rev <= to. It returns whole
 // revisions and omits revisions that have no matching events. It stops after maxRevs revisions with
-// events, after the revision at which keys and values reach maxBytes (unlimited if <= 0), or after
-// maxEventRows rows.
+// events, or after the revision at which keys and values reach maxBytes (unlimited if <= 0).
 //
 // The result next is the first revision that was not read; call Events again while next <= to. If
 // from is below the compact revision, Events returns ErrCompacted and sets next to the compact
@@ -68,6 +65,28 @@ type catchUp struct {
 	bytes  int
 	arena  arena
 	seek   []byte
+
+	searched bool       // changed is complete
+	changed  changeHeap // the keys of the span that have further changes
+}
+
+// keyChange is the next change of a key.
+type keyChange struct {
+	key []byte
+	rev int64
+}
+
+// changeHeap orders changes by revision.
+type changeHeap []keyChange
+
+func (h changeHeap) Len() int           { return len(h) }
+func (h changeHeap) Less(i, j int) bool { return h[i].rev < h[j].rev }
+func (h changeHeap) Swap(i, j int)      { h[i], h[j] = h[j], h[i] }
+func (h *changeHeap) Push(x any)        { *h = append(*h, x.(keyChange)) }
+
+func (h *changeHeap) Pop() any {
+	*h = (*h)[:len(*h)-1]
+	return nil
 }
 
 func (c *catchUp) run(from, to int64) ([]RevisionEvents, int64, error) {
@@ -75,80 +94,98 @@ func (c *catchUp) run(from, to int64) ([]RevisionEvents, int64, error) {
 		return nil, from, nil
 	}
 	c.seek = appendStampKey(c.seek[:0], c.s.id, tableLog, from, 0)
-	last, rows, quiet, quietLimit := from-1, 0, 0, quietRows
+	last, quiet, skipped, searchAt := from-1, 0, 0, quietRows
 	for ok := c.log.SeekGE(c.seek); ok && inTable(c.log.Key(), c.s.id, tableLog); {
 		var row logRow
-		if err := row.decode(c.log.Key(), c.log.Value()); err != nil {
+		if err := cmp.Or(row.decode(c.log.Key(), c.log.Value()), c.log.Spend(1, 0)); err != nil {
 			return nil, 0, err
 		}
 		if row.rev != last {
 			if row.rev > to {
 				break
 			}
-			if len(c.events) >= c.maxRevs || c.bytes >= c.maxBytes || rows >= maxEventRows {
+			if len(c.events) >= c.maxRevs || c.bytes >= c.maxBytes {
 				return c.events, row.rev, nil
-			}
-			if quiet >= quietLimit {
-				next, cost, err := c.nextChange(row.rev)
-				if err != nil || next > to {
-					return c.events, to + 1, err
-				}
-				rows, quiet = rows+cost, 0
-				switch {
-				case next == 0:
-					next, quietLimit = row.rev, math.MaxInt
-				case next-row.rev < int64(max(quietRows, cost)): // scanning the log would have been cheaper
-					quietLimit *= 2
-				default:
-					quietLimit = quietRows
-				}
-				ok = c.log.SeekGE(appendStampKey(c.seek[:0], c.s.id, tableLog, next, 0))
-				continue
 			}
 			last = row.rev
 		}
-		rows, quiet = rows+1, quiet+1
+		if quiet >= quietRows && !c.searched && skipped >= searchAt {
+			if err := c.search(row.rev, skipped); err != nil {
+				return nil, 0, err
+			}
+			searchAt = 2 * skipped
+		}
+		if quiet >= quietRows && c.searched {
+			next, err := c.nextChange(row.rev)
+			if err != nil || next > to {
+				return c.events, to + 1, err
+			}
+			if quiet = 0; next > row.rev {
+				ok = c.log.SeekGE(appendStampKey(c.seek[:0], c.s.id, tableLog, next, 0))
+				continue
+			}
+		}
 		if c.span.Contains(row.key) {
 			if err := c.add(&row); err != nil {
 				return nil, 0, err
 			}
 			quiet = 0
+		} else {
+			quiet, skipped = quiet+1, skipped+1
 		}
 		ok = c.log.Next()
 	}
 	return c.events, to + 1, c.log.Err()
 }
 
-// nextChange returns the first revision at or after from that changes a key in the span, or
-// math.MaxInt64 if there is none. Because from is above the compact revision, all such versions
-// still exist. It returns 0 if the span has too many keys. The cost is measured in log rows.
-func (c *catchUp) nextChange(from int64) (next int64, cost int, err error) {
+// search finds the keys of the span that have changed at or after from, unless that would cost more
+// than the given number of log rows. Because from is above the compact revision, all such versions
+// still exist.
+func (c *catchUp) search(from int64, rows int) error {
 	it := c.values
 	walk := scanner{id: c.s.id, it: it}
 	walk.start(c.span)
 	defer it.SetBounds(storage.Span{})
 	defer walk.stop()
-	next = math.MaxInt64
-	for ok, keys := it.First(), 0; ok; keys++ {
-		if keys == quietKeys {
-			return 0, cost, nil
+	c.changed = c.changed[:0]
+	for ok := it.First(); ok; ok = it.NextPrefix() {
+		if err := it.Spend(1, 0); err != nil {
+			return err
 		}
-		cost++
-		row := it.Key()
-		if newest, _ := versionStamp(row); newest < from {
-			ok = it.NextPrefix()
-			continue
+		if newest, _ := versionStamp(it.Key()); newest >= from {
+			c.changed = append(c.changed, keyChange{key: userKey(nil, it.Key())}) // nextChange finds the revision
+			rows -= seekRows
 		}
-		cost += 2 * seekRows
-		key := userKey(nil, row)
-		if !it.SeekLT(appendNewestKey(c.seek[:0], c.s.id, key, from-1)) { // versions sort newest first, so this finds the oldest version at or after from
-			break
+		if rows--; rows < 0 {
+			return nil
 		}
-		rev, _ := versionStamp(it.Key())
-		next = min(next, rev)
-		ok = it.SeekGE(appendPrefix(c.seek[:0], c.s.id, append(key, 0)))
 	}
-	return next, cost, it.Err()
+	c.searched = true
+	return it.Err()
+}
+
+// nextChange returns the first revision at or after from that changes a key in the span, or
+// math.MaxInt64 if there is none. It requires a complete search.
+func (c *catchUp) nextChange(from int64) (int64, error) {
+	for it := c.values; len(c.changed) > 0; {
+		first := &c.changed[0]
+		if first.rev >= from {
+			return first.rev, nil
+		}
+		// Versions sort newest first, so this finds the oldest version at or after from.
+		c.seek = appendNewestKey(c.seek[:0], c.s.id, first.key, from-1)
+		found := it.SeekLT(c.seek) && bytes.HasPrefix(it.Key(), c.seek[:Split(c.seek)])
+		if err := cmp.Or(it.Err(), it.Spend(1, 0)); err != nil {
+			return 0, err
+		}
+		if found {
+			first.rev, _ = versionStamp(it.Key())
+			heap.Fix(&c.changed, 0)
+		} else {
+			heap.Pop(&c.changed)
+		}
+	}
+	return math.MaxInt64, nil
 }
 
 func (c *catchUp) add(row *logRow) error {
@@ -174,44 +211,5 @@ func (c *catchUp) add(row *logRow) error {
 	last := &c.events[len(c.events)-1]
 	last.Events = append(last.Events, e)
 	c.bytes += len(e.KV.Key) + len(e.KV.Value)
-	return nil
-}
-
-// KeyAt returns the version of key that was written at modRevision. It returns false if there is no
-// such version, if that change was a deletion, or if the version had already been replaced at the
-// compact revision. A replaced version is not readable at any revision, even if Sweep has not
-// removed it yet.
-func (s *Space) KeyAt(r storage.Reader, key []byte, modRevision int64) (KV, bool, error) {
-	published := s.Revision()
-	it, err := r.NewIter(storage.Span{})
-	if err != nil {
-		return KV{}, false, err
-	}
-	kv, ok, err := s.keyAt(it, key, modRevision, published)
-	err = cmp.Or(err, it.Close())
-	return kv, ok && err == nil, err
-}
-
-func (s *Space) keyAt(it *storage.Iterator, key []byte, modRevision, published int64) (KV, bool, error) {
-	m, err := readMeta(it, s.id)
-	if err != nil || modRevision > published {
-		return KV{}, false, err
-	}
-	seek := appendNewestKey(nil, s.id, key, modRevision)
-	var rec record
-	if err := lookup(it, &rec, seek, true); err != nil || !rec.live || rec.mod != modRevision {
-		return KV{}, false, err
-	}
-	rec.value = append([]byte{}, rec.value...)
-	if modRevision < m.compacted {
-		// An older version is readable only if it is the latest version at the compact revision.
-		var newest record
-		if err := lookup(it, &newest, appendNewestKey(seek[:0], s.id, key, m.compacted), false); err != nil {
-			return KV{}, false, err
-		}
-		if newest.mod != rec.mod || newest.sub != rec.sub {
-			return KV{}, false, nil
-		}
-	}
-	return rec.kv(key), true, nil
+	return c.values.Spend(0, len(e.KV.Value))
 }

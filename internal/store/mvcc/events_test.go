@@ -9,12 +9,13 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
+	"holdfast.dev/holdfast/internal/base/turns"
 	"holdfast.dev/holdfast/internal/store/storage"
 	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
 // TestEventsOfQuietKeys: between the changes of a span lie stretches of other keys, long and short. Events finds what a filter over all
-// events finds, and for few keys it does not read those stretches.
+// events finds.
 func TestEventsOfQuietKeys(t *testing.T) {
 	testkit.Slow(t)
 	t.Parallel()
@@ -26,10 +27,10 @@ func TestEventsOfQuietKeys(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	for x.s.Revision() < 2*maxEventRows {
+	for x.s.Revision() < 40_000 {
 		var lines strings.Builder
-		for range r.IntN(8 * quietRows) {
-			fmt.Fprintf(&lines, "put other%d 1\n--\n", r.IntN(2*quietKeys))
+		for range r.IntN(64 * quietRows) {
+			fmt.Fprintf(&lines, "put other%d 1\n--\n", r.IntN(512))
 		}
 		for range 1 + r.IntN(3) {
 			fmt.Fprintf(&lines, []string{"put %s 1\n", "put %s 2\n", "delete %s\n"}[r.IntN(3)], []string{"a", "aa", "b", "z"}[r.IntN(4)])
@@ -42,9 +43,9 @@ func TestEventsOfQuietKeys(t *testing.T) {
 	if more, err := x.s.Sweep(x.e, 2*compacted); more || err != nil {
 		t.Fatal(more, err)
 	}
-	read := func(span storage.Span, from, to int64) (all []Event, calls int) {
-		for ; from <= to; calls++ {
-			revs, next, err := x.s.Events(x.e, span, from, to, 0, 0)
+	read := func(span storage.Span, from, to int64) (all []Event) {
+		for from <= to {
+			revs, next, err := x.s.Events(x.e, span, from, to, r.IntN(50), 0)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -53,10 +54,10 @@ func TestEventsOfQuietKeys(t *testing.T) {
 			}
 			from = next
 		}
-		return all, calls
+		return all
 	}
 	now := x.s.Revision()
-	all, _ := read(storage.Span{}, compacted, now)
+	all := read(storage.Span{}, compacted, now)
 	for _, s := range [][2]string{{"a", "a\x00"}, {"a", "c"}, {"never", "never\x00"}, {"other7", "other7\x00"}, {"other1", "other2"}, {"other", "p"}, {"y", ""}} {
 		span := storage.Span{Start: []byte(s[0])}
 		if s[1] != "" {
@@ -71,12 +72,44 @@ func TestEventsOfQuietKeys(t *testing.T) {
 			want := slices.DeleteFunc(slices.Clone(all), func(e Event) bool {
 				return !span.Contains(e.KV.Key) || e.KV.ModRevision < from || e.KV.ModRevision > to
 			})
-			got, calls := read(span, from, to)
+			got := read(span, from, to)
 			if !slices.EqualFunc(got, want, func(a, b Event) bool { return a.Type == b.Type && a.KV.ModRevision == b.KV.ModRevision }) {
 				t.Errorf("%q from %d to %d: %d events, want %d", s, from, to, len(got), len(want))
 			}
-			if calls > 1 && !strings.HasPrefix(s[0], "other") {
-				t.Errorf("%q from %d to %d: %d calls", s, from, to, calls)
+		}
+	}
+}
+
+// TestEventsCostWhatTheSpanMissed counts the rows that a watch reads while other keys have changed in many revisions, or in one.
+func TestEventsCostWhatTheSpanMissed(t *testing.T) {
+	t.Parallel()
+	const others, changes = 20_000, 10
+	for _, keys := range []int{1, 500} {
+		for name, end := range map[string]string{"many revisions": "--\n", "one revision": ""} {
+			x := openInstance(t, vfs.NewMem(), indexLimits{maxLeaf, maxFanout})
+			defer x.close(t)
+			var setup, missed strings.Builder
+			for i := range keys {
+				fmt.Fprintf(&setup, "put config%d 1\n", i)
+			}
+			for i := range others {
+				if fmt.Fprintf(&missed, "put other%d 1\n%s", i, end); i%(others/changes) == 0 {
+					fmt.Fprintf(&missed, "--\nput config%d 2\n--\n", i%keys)
+				}
+			}
+			_, err := x.transcribe(setup.String())
+			from := x.s.Revision() + 1
+			if _, failed := x.transcribe(missed.String()); err != nil || failed != nil {
+				t.Fatal(err, failed)
+			}
+			var revs []RevisionEvents
+			work := turns.Begin(turns.Caller{})
+			err = work.Do(t.Context(), func() (err error) {
+				revs, _, err = x.s.Events(storage.Metered(x.e, work), storage.PrefixSpan([]byte("config")), from, x.s.Revision(), 0, 0)
+				return err
+			})
+			if rows, most := work.Spent()/turns.Row, 6*keys+4*changes*quietRows; err != nil || len(revs) != changes || rows > most {
+				t.Errorf("%d keys, %s: read %d rows for %d revisions (%v), want at most %d rows for %d", keys, name, rows, len(revs), err, most, changes)
 			}
 		}
 	}

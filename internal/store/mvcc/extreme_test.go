@@ -118,7 +118,7 @@ func TestExtremeReads(t *testing.T) {
 		}
 		errs := []error{err}
 		note := func(err error) { errs = append(errs, err) }
-		_, _, err = x.s.KeyAt(x.e, []byte("a"), q.From)
+		_, _, err = x.keyAt([]byte("a"), q.From)
 		note(err)
 		_, _, _, err = x.s.Hash(x.e, q.From)
 		note(err)

@@ -2,6 +2,7 @@ package mvcc
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/binary"
 
 	"holdfast.dev/holdfast/internal/store/storage"
@@ -216,7 +217,7 @@ func (x *indexReader) countAt(span storage.Span, m *meta, rev int64) (int64, err
 	first := true
 	for ok := x.it.SeekGE(x.buf); ok && inTable(x.it.Key(), x.id, tableKeyEvents); ok = x.it.Next() {
 		var b keyEventRow
-		if err := b.decode(x.it.Value()); err != nil {
+		if err := cmp.Or(b.decode(x.it.Value()), x.it.Spend(1, 0)); err != nil {
 			return 0, err
 		}
 		if first && m.ordinal-b.ordinal > keyEventsPerKey*(now+keyEventsSlack) {

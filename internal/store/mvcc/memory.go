@@ -29,6 +29,11 @@ func (c *collector) reuse() *pageMemory {
 	return m
 }
 
+// retain records in m what c has used, also after a failure.
+func (c *collector) retain(m *pageMemory) {
+	m.kvs, m.filled, m.used = c.kvs[:0], c.filled, int(c.bytes)
+}
+
 // Release returns the memory of a page that was read with Query.Borrow to the pool. Its keys and
 // values, and any copies of the page, must not be used afterward. Calling Release is optional.
 func (p *Page) Release() {

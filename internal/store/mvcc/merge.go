@@ -82,7 +82,12 @@ func (m *merger) nextMerged() bool {
 }
 
 // loadValue reads the value of the current version if it has not been read yet.
-func (m *merger) loadValue() error { return m.rec.loadValue(m.scan.it) }
+func (m *merger) loadValue() error {
+	if err := m.rec.loadValue(m.scan.it); err != nil {
+		return err
+	}
+	return m.scan.it.Spend(0, len(m.rec.value))
+}
 
 // take returns the scanner's version.
 func (m *merger) take() bool {

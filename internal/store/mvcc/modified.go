@@ -44,6 +44,9 @@ func (s *Space) lastModified(it *storage.Iterator, span storage.Span, published 
 	sc.start(span)
 	newest := int64(0)
 	for ok := it.First(); ok; {
+		if err := it.Spend(1, 0); err != nil {
+			return 0, err
+		}
 		row := it.Key()
 		if mod, _ := versionStamp(row); mod > current {
 			ok = it.Next() // an older version of this key, or the latest version of the next key

@@ -12,7 +12,7 @@ import (
 // owns the returned keys and values, except that a single-key query returns the query's own key
 // slice.
 func (s *Space) Read(r storage.Reader, q Query) (Page, error) {
-	if _, live := r.(*storage.Engine); live && q.Span.SingleKey() {
+	if q.Span.SingleKey() && storage.IsLatest(r) {
 		return s.readNewest(r, &q)
 	}
 	return s.readState(r, q)
@@ -75,7 +75,10 @@ func readRevision(want, current, compacted int64) (int64, error) {
 // readKey finds the version of key that is visible at rev. The value aliases the iterator's memory.
 func (s *Space) readKey(it *storage.Iterator, key []byte, rev int64, rec *record, withValue bool) error {
 	it.Scratch = appendNewestKey(it.Scratch[:0], s.id, key, rev)
-	return lookup(it, rec, it.Scratch, withValue)
+	if err := lookup(it, rec, it.Scratch, withValue); err != nil {
+		return err
+	}
+	return it.Spend(1, len(rec.value))
 }
 
 // single fills in the page for a single-key query, copying the value.
@@ -138,6 +141,9 @@ func (s *Space) readState(r storage.Reader, q Query) (Page, error) {
 	}
 	p := s.readers.Get().(*pageReader)
 	page, err := p.read(s, it, &q, published)
+	if err != nil {
+		page.Release()
+	}
 	p.release()
 	s.readers.Put(p)
 	if cerr := it.Close(); err == nil {
@@ -213,6 +219,7 @@ func collect(page *Page, m *merger, q *Query, count func() (int64, error)) error
 	c := collector{q: q, sorts: sorts, compare: comparison(q.Target, order)}
 	if q.Borrow {
 		page.memory = c.reuse()
+		defer c.retain(page.memory)
 	}
 	seen, walked := int64(0), true
 	for m.next() {
@@ -229,7 +236,7 @@ func collect(page *Page, m *merger, q *Query, count func() (int64, error)) error
 				}
 			}
 			c.add(m.key, &m.rec)
-			if all && sorts && q.Limit > 0 {
+			if all && q.Limit > 0 {
 				c.trim()
 			}
 		}
@@ -260,6 +267,7 @@ type collector struct {
 	compare   func(a, b *KV) int
 	kvs       []KV
 	bytes     int64
+	filled    int  // the most elements that kvs has had
 	truncated bool // the limit truncated the results
 	arena     arena
 }
@@ -293,6 +301,7 @@ func (c *collector) add(key []byte, rec *record) {
 	}
 	c.bytes += int64(len(key) + len(kv.Value))
 	c.kvs = append(c.kvs, kv)
+	c.filled = max(c.filled, len(c.kvs))
 }
 
 // trim drops versions that can no longer be in the result, so that a small limit over many keys
@@ -312,7 +321,6 @@ func (c *collector) sort() {
 }
 
 func (c *collector) finish(page *Page) {
-	filled := len(c.kvs)
 	if c.sorts {
 		c.sort()
 	}
@@ -331,9 +339,6 @@ func (c *collector) finish(page *Page) {
 		}
 	}
 	page.KVs, page.More = c.kvs, c.truncated
-	if m := page.memory; m != nil {
-		m.kvs, m.filled, m.used = c.kvs[:0], filled, int(c.bytes)
-	}
 }
 
 func comparison(target SortTarget, order SortOrder) func(a, b *KV) int {

@@ -47,6 +47,15 @@ type instance struct {
 	w  *Writer
 }
 
+func (x *instance) keyAt(key []byte, modRevision int64) (KV, bool, error) {
+	v, err := x.s.Versions(x.e)
+	if err != nil {
+		return KV{}, false, err
+	}
+	defer v.Close()
+	return v.At(key, modRevision)
+}
+
 func openInstance(t *testing.T, fs *vfs.MemFS, limits indexLimits) *instance {
 	t.Helper()
 	e, err := storage.Open(storage.Options{
@@ -519,7 +528,7 @@ func (c *trial) compareState() {
 	}
 	kv, ok := m.keyAt(string(key), mod)
 	c.both(fmt.Sprintf("key at %q %d", key, mod), fmt.Sprint(ok, ok && true)+showIf(kv, ok), func(x *instance) string {
-		kv, ok, err := x.s.KeyAt(x.e, key, mod)
+		kv, ok, err := x.keyAt(key, mod)
 		if err != nil {
 			return err.Error()
 		}

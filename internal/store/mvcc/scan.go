@@ -55,6 +55,9 @@ func (sc *scanner) next() bool {
 		ok = sc.it.First()
 	}
 	for steps := 0; ok; {
+		if sc.err = sc.it.Spend(1, 0); sc.err != nil {
+			return false
+		}
 		row := sc.it.Key()
 		prefix := Split(row)
 		if mod, _ := suffixStamp(row[prefix:]); mod > sc.rev {

@@ -134,7 +134,7 @@ func (x *instance) command(t *testing.T, d *datadriven.TestData) (string, error)
 		}
 		return showEvents(events) + fmt.Sprint("next ", next), nil
 	case "key-at":
-		kv, ok, err := x.s.KeyAt(x.e, []byte(w.bare[0]), w.bareNumber(1))
+		kv, ok, err := x.keyAt([]byte(w.bare[0]), w.bareNumber(1))
 		if err != nil || !ok {
 			return "none", err
 		}

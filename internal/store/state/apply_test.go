@@ -230,7 +230,7 @@ func TestCompareManyKeys(t *testing.T) {
 			if got := b.must(x).(*TxnResult).Succeeded; got != want {
 				t.Errorf("key %d is %s: all are v: %v", odd, value, got)
 			}
-			if got, err := b.machine.ReadTxn(x); err != nil || got.Succeeded != want {
+			if got, err := b.machine.ReadTxn(x, nil); err != nil || got.Succeeded != want {
 				t.Errorf("key %d is %s, read only: all are v: %v %v", odd, value, got, err)
 			}
 		}

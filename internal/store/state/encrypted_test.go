@@ -213,7 +213,7 @@ func TestValueComparisonsOfEncryptedKeys(t *testing.T) {
 			t.Errorf("%s: %+v", value, r)
 		}
 		got, err := b.machine.ReadTxn(&Txn{Space: mvcc.SpaceEtcd, Compare: []Compare{
-			{Span: storage.KeySpan([]byte(s1)), Target: CompareValue, Value: []byte(value)}}})
+			{Span: storage.KeySpan([]byte(s1)), Target: CompareValue, Value: []byte(value)}}}, nil)
 		if err != nil || got.Succeeded != want {
 			t.Errorf("reading, %s: %+v %v", value, got, err)
 		}

@@ -67,7 +67,7 @@ func TestExtremeRequests(t *testing.T) {
 				_ = b.machine.Authorize(principal(who), call.Request)
 			}
 			if t, ok := call.Request.(*Txn); ok && valid && t.ReadOnly() {
-				_, _ = b.machine.ReadTxn(t)
+				_, _ = b.machine.ReadTxn(t, nil)
 			}
 			data, err := EncodeBatch(Proposal{Member: 1, Boot: 2, Seq: b.seq + 1}, []Call{{policy.NewSystem("x"), call.Request}})
 			if err == nil {

@@ -226,7 +226,7 @@ func checkReaders(t *rapid.T, b *bench, naive *model) {
 		*ops = slices.DeleteFunc(*ops, func(op Op) bool { return op.Range == nil })
 	}
 	value, err := naive.txn(x)
-	got, gotErr := b.machine.ReadTxn(x)
+	got, gotErr := b.machine.ReadTxn(x, nil)
 	want := Result{Value: value, Err: err}
 	if err := same(Result{Value: got, Err: gotErr}, want); err != nil {
 		t.Fatalf("read transaction: %v", err)

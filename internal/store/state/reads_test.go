@@ -40,11 +40,11 @@ func TestNestedRanges(t *testing.T) {
 	for i := range wide.Success {
 		wide.Success[i] = Op{Range: &mvcc.Query{Span: storage.Span{Start: []byte("a")}}}
 	}
-	if _, err := b.machine.ReadTxn(wide); !errors.Is(err, ErrReadTooMuch) {
+	if _, err := b.machine.ReadTxn(wide, nil); !errors.Is(err, ErrReadTooMuch) {
 		t.Errorf("a transaction that only reads: %v", err)
 	}
 	wide.Success = wide.Success[:100]
-	if r, err := b.machine.ReadTxn(wide); err != nil || len(r.Results) != 100 || len(r.Results[99].Range.KVs) != 1 {
+	if r, err := b.machine.ReadTxn(wide, nil); err != nil || len(r.Results) != 100 || len(r.Results[99].Range.KVs) != 1 {
 		t.Errorf("what has room is refused: %v", err)
 	}
 	if r := b.do(policy.NewSystem("x"), nested("k", 100)); r.Err != nil || len(r.Value.(*TxnResult).Results[99].Txn.Results[0].Range.KVs) != 1 {

@@ -3,13 +3,14 @@ package state
 import (
 	"fmt"
 
+	"holdfast.dev/holdfast/internal/base/turns"
 	"holdfast.dev/holdfast/internal/store/mvcc"
 	"holdfast.dev/holdfast/internal/store/storage"
 )
 
 // ReadTxn runs a read-only Txn against a consistent snapshot, without using the log. The caller
-// must check permissions with Authorize.
-func (m *Machine) ReadTxn(t *Txn) (*TxnResult, error) {
+// must check permissions with Authorize. The reads count toward work, which may be nil.
+func (m *Machine) ReadTxn(t *Txn, work *turns.Work) (*TxnResult, error) {
 	if f := t.validate(); f != nil {
 		return nil, f
 	}
@@ -17,7 +18,7 @@ func (m *Machine) ReadTxn(t *Txn) (*TxnResult, error) {
 		return nil, ErrMalformed
 	}
 	snapshot := m.engine.NewSnapshot()
-	result, err := readTxn(snapshot, t, m.encryption.Load())
+	result, err := readTxn(storage.Metered(snapshot, work), t, m.encryption.Load())
 	if cerr := snapshot.Close(); err == nil && cerr != nil {
 		err = cerr
 	}

@@ -84,7 +84,7 @@ func TestReadersBesideApply(t *testing.T) {
 				if err := b.machine.Authorize(stranger, parse("txn then(put a 1 lease=1; range a)").request()); err == nil {
 					t.Error("a stranger may write")
 				}
-				result, err := b.machine.ReadTxn(parse("txn then(range a.. ; range a..)").request().(*Txn))
+				result, err := b.machine.ReadTxn(parse("txn then(range a.. ; range a..)").request().(*Txn), nil)
 				if err != nil || result.Revision < last || result.Results[0].Range.Count != result.Results[1].Range.Count {
 					t.Errorf("%+v, %v", result, err)
 					return

@@ -50,7 +50,7 @@ func runTranscript(b *bench, d *datadriven.TestData) string {
 	case "read-txn":
 		words := parse(d.Input)
 		words.expect("txn")
-		result, err := b.machine.ReadTxn(words.txn())
+		result, err := b.machine.ReadTxn(words.txn(), nil)
 		if err != nil {
 			return fmt.Sprintf("error: %v\n", err)
 		}

@@ -5,6 +5,8 @@ import (
 	"sync"
 
 	"github.com/cockroachdb/pebble/v2"
+
+	"holdfast.dev/holdfast/internal/base/turns"
 )
 
 // Reader reads from a state of the engine. It is implemented by Engine, which reads the latest
@@ -18,6 +20,37 @@ type Reader interface {
 	NewIter(s Span) (*Iterator, error)
 }
 
+// Metered returns a reader whose iterators report to w what their users Spend. w may be nil.
+func Metered(r Reader, w *turns.Work) Reader {
+	if w == nil {
+		return r
+	}
+	return &metered{r, w}
+}
+
+type metered struct {
+	Reader
+	work *turns.Work
+}
+
+// NewIter implements Reader.
+func (m *metered) NewIter(s Span) (*Iterator, error) {
+	it, err := m.Reader.NewIter(s)
+	if err == nil {
+		it.work = m.work
+	}
+	return it, err
+}
+
+// IsLatest reports whether r reads the latest state on each call.
+func IsLatest(r Reader) bool {
+	if m, ok := r.(*metered); ok {
+		r = m.Reader
+	}
+	_, ok := r.(*Engine)
+	return ok
+}
+
 // Iterator iterates over the keys of a Span in order. It is not safe for concurrent use. The
 // results of Key and Value are valid until the next move. Each move reports whether the iterator is
 // positioned at a key; if it is not, check Err.
@@ -28,6 +61,7 @@ type Iterator struct {
 	pooled  bool // may be returned to the engine's pool
 	bounded bool
 	err     error
+	work    *turns.Work // nil unless the reader is metered
 
 	valueBytes uint64 // bytes returned by Value since BeginWalk
 
@@ -105,6 +139,10 @@ func (it *Iterator) Value() []byte {
 	return v
 }
 
+// Spend counts rows and bytes of values as the cost of a metered read. A loop whose length grows with
+// the data must call it, and must return its error.
+func (it *Iterator) Spend(rows, bytes int) error { return it.work.Spend(rows*turns.Row + bytes) }
+
 // Err returns the first error encountered.
 func (it *Iterator) Err() error {
 	if it.err != nil {
@@ -115,6 +153,7 @@ func (it *Iterator) Err() error {
 
 // Close releases the iterator and returns any error that it encountered.
 func (it *Iterator) Close() error {
+	it.work = nil
 	if it.pooled && it.err == nil && iteratorOf(it).Error() == nil && it.e.pool.put(it) {
 		return nil
 	}

@@ -1,63 +1,198 @@
 package watch
 
 import (
+	"context"
 	"errors"
+	"sort"
 
 	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/base/turns"
 	"holdfast.dev/holdfast/internal/store/mvcc"
 )
 
+// A watch catches up in small steps, because each stream holds a step until its client has read it.
+// A step is larger only if a single revision is. Above largeStep, it needs a reservation.
+const (
+	stepRevisions = 1000
+	stepBytes     = 32 << 10
+	largeStep     = 128 << 10
+)
+
+// Memory limits the memory of the large revisions that lagging watches hold. A reservation is for the
+// next message that Recv returns, and replaces any earlier reservation.
+type Memory interface {
+	// TryReserve reserves memory for events of the given size if that is possible without waiting.
+	TryReserve(bytes int64) bool
+	// Reserve waits for the memory. TryReserve then succeeds for the same size.
+	Reserve(ctx context.Context, bytes int64) error
+	// Release ends a reservation that no message has used.
+	Release()
+}
+
+// Limit makes the stream's watches take turns as work while they catch up, and reserve large
+// revisions from memory, which may be nil. It must be called before Recv.
+func (s *Stream) Limit(work *turns.Work, memory Memory) { s.work, s.memory = work, memory }
+
+func (s *Stream) releaseMemory() {
+	if s.memory != nil {
+		s.memory.Release()
+	}
+}
+
+// step is a part of what a watch has missed.
+type step struct {
+	events    []*Event
+	bytes     int64
+	next      int64 // the first revision that the step does not cover, or the compact revision
+	published int64 // the hub's revision before the step was read
+}
+
 // catchUp reads some of the revisions that w has missed into the backlog. A message is returned
-// only if w is canceled.
-func (s *Stream) catchUp(w *watcher) (*Message, error) {
-	published := s.hub.published.Load()
-	s.mu.Lock()
-	from := w.next
-	s.mu.Unlock()
-	var events []*Event
-	next := from
-	if from <= published {
-		var err error
-		if events, next, err = s.hub.missed(w, from, published); errors.Is(err, mvcc.ErrCompacted) {
-			return s.cancelCompacted(w, next), nil
-		} else if err != nil {
-			return nil, err
-		}
+// only if w is canceled. If anything else happens on the stream while catchUp waits for a turn, it
+// returns without progress.
+func (s *Stream) catchUp(ctx context.Context, w *watcher) (*Message, error) {
+	step, err := s.readStep(ctx, w)
+	switch {
+	case errors.Is(err, turns.ErrInterrupted):
+		return nil, nil
+	case errors.Is(err, mvcc.ErrCompacted):
+		return s.cancelCompacted(w, step.next), nil
+	case err != nil:
+		return nil, err
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if w.canceled {
 		return nil, nil
 	}
-	w.next = next
-	if next > published && w.missed <= published {
-		w.lagging, w.from = false, next
+	w.next = step.next
+	if step.next > step.published && w.missed <= step.published {
+		w.lagging, w.from = false, step.next
 		s.lag.Remove(w.inLag)
 	}
-	if len(events) > 0 {
-		s.takeLocked(w, events, next-1)
+	if s.lag.Len() == 0 {
+		s.work.End()
+	}
+	if len(step.events) > 0 {
+		s.takeLocked(w, step.events, step.next-1)
 	}
 	return nil, nil
 }
 
-// missed returns the events for w starting at revision from. next has the same meaning as in
-// mvcc.Space.Events.
-func (h *Hub) missed(w *watcher, from, to int64) (events []*Event, next int64, err error) {
-	if events, next, ok := h.recent.read(w, from, to); ok {
-		if _, compacted, err := h.source.Events(w.span, from, from-1, 0, 0); err != nil { // an empty read that only checks for compaction, which the cache does not track
-			return nil, compacted, err
-		}
-		return events, next, nil
+// readStep returns the next step of w. It holds no events while it waits for a turn or for memory.
+func (s *Stream) readStep(ctx context.Context, w *watcher) (st step, err error) {
+	s.releaseMemory()
+	s.mu.Lock()
+	from := w.next
+	if len(s.ready) > 0 {
+		s.wake() // live events do not wait for the turn
 	}
-	revs, next, err := h.source.Events(w.span, from, to, catchUpRevisions, catchUpBytes)
-	for _, rev := range revs {
-		for _, e := range rev.Events {
+	s.mu.Unlock()
+	for interrupt := s.wakeup; ; interrupt = nil {
+		s.work.InterruptOn(interrupt)
+		err = s.work.Do(ctx, func() (err error) {
+			st, err = s.hub.missed(w, from, s.work)
+			return err
+		})
+		if errors.Is(err, turns.ErrInterrupted) {
+			return step{}, err
+		}
+		if err != nil || st.bytes <= largeStep || s.memory == nil || s.memory.TryReserve(st.bytes) {
+			s.work.Yield()
+			return st, err
+		}
+		s.work.Pause()
+		if st.events = nil; s.memory.Reserve(ctx, st.bytes) != nil {
+			return step{}, ctx.Err()
+		}
+	}
+}
+
+// missed returns the step of w that starts at revision from.
+func (h *Hub) missed(w *watcher, from int64, work *turns.Work) (step, error) {
+	st, cache, topic := step{next: from, published: h.published.Load()}, h.segments.Load(), w.topic()
+	if compacted := h.source.CompactRevision(); from < compacted { // the cache does not track compactions
+		return step{next: compacted}, mvcc.ErrCompacted
+	}
+	for full := false; !full && st.next <= st.published; {
+		seg := cache.find(topic, st.next)
+		if seg == nil || seg.from > st.next {
+			if len(st.events) > 0 {
+				break
+			}
+			to := st.published
+			if seg != nil {
+				to = min(to, seg.from-1)
+			}
+			var err error
+			if seg, err = h.readSegment(w, st.next, to, work); err != nil {
+				return step{next: seg.next}, err
+			}
+			cache.add(seg)
+			full = true // filters may drop all events, and a step must still end
+		}
+		full = st.take(w, seg) || full
+	}
+	return st, work.Spend(int(st.bytes))
+}
+
+// take adds whole revisions of seg to the step, and reports whether the step is full.
+func (st *step) take(w *watcher, seg *segment) (full bool) {
+	events := seg.events[sort.Search(len(seg.events), func(i int) bool { return seg.events[i].KV.ModRevision >= st.next }):]
+	for len(events) > 0 {
+		n, bytes := firstRevision(events, w.prev)
+		if st.bytes >= stepBytes || st.bytes > 0 && st.bytes+bytes > largeStep {
+			st.next = events[0].KV.ModRevision
+			return true
+		}
+		for _, e := range events[:n] {
 			if w.wants(e.Type) {
-				events = append(events, newEvent(e, h.source))
+				st.events = append(st.events, e)
 			}
 		}
+		events, st.bytes = events[n:], st.bytes+bytes
 	}
-	return events, next, err
+	st.next = seg.next
+	return st.bytes >= stepBytes
+}
+
+// firstRevision returns the number of leading events that have the same revision, and their size.
+func firstRevision(events []*Event, withPrev bool) (n int, bytes int64) {
+	for ; n < len(events) && events[n].KV.ModRevision == events[0].KV.ModRevision; n++ {
+		if bytes += events[n].size(); withPrev {
+			bytes += events[n].prevSize()
+		}
+	}
+	return n, bytes
+}
+
+// readSegment reads about one step of w from the space. After an error, only the field next of the
+// segment is set, as by mvcc.Space.Events.
+func (h *Hub) readSegment(w *watcher, from, to int64, work *turns.Work) (*segment, error) {
+	revs, next, err := h.source.Events(work, w.span, from, to, stepRevisions, stepBytes)
+	if err != nil {
+		return &segment{next: next}, err
+	}
+	seg := &segment{topic: w.topic(), from: from, next: next, bytes: segmentOverhead + int64(len(w.span.Start)+len(w.span.End))}
+	previous := previousLoader{source: h.source, work: work}
+	defer previous.close()
+	for _, rev := range revs {
+		if w.prev && len(seg.events) > 0 && seg.bytes >= stepBytes {
+			seg.next = rev.Revision
+			break
+		}
+		for i := range rev.Events {
+			e := newEvent(rev.Events[i], h.source)
+			if w.prev {
+				// If the version cannot be read, deliver tries again and reports the error.
+				if _, err := previous.load(e); err != nil && work.Spend(0) != nil {
+					return &segment{}, err
+				}
+			}
+			seg.events, seg.bytes = append(seg.events, e), seg.bytes+e.size()+e.prevSize()
+		}
+	}
+	return seg, nil
 }
 
 func (s *Stream) cancelCompacted(w *watcher, compacted int64) *Message {

@@ -27,7 +27,7 @@ func (s *Stream) deliver() (*Message, error) {
 	b := s.backlog
 	s.backlog = backlog{}
 	decrypter := s.hub.source.Decrypter()
-	n, err := b.nextMessageLen(decrypter)
+	n, err := b.nextMessageLen(s.hub.source, decrypter)
 	switch {
 	case err != nil && decrypter == nil:
 		return nil, err
@@ -52,10 +52,12 @@ func (s *Stream) deliver() (*Message, error) {
 // nextMessageLen returns the number of events that fit in the next message, and decrypts those
 // events if decrypter is not nil. Previous versions are read on demand, because the previous
 // versions for a whole queue may not fit in memory.
-func (b *backlog) nextMessageLen(decrypter func(*mvcc.KV) ([]byte, error)) (int, error) {
-	if decrypter == nil && b.events[0].KV.ModRevision == b.events[len(b.events)-1].KV.ModRevision {
+func (b *backlog) nextMessageLen(source Source, decrypter func(*mvcc.KV) ([]byte, error)) (int, error) {
+	if decrypter == nil && !b.w.prev && b.events[0].KV.ModRevision == b.events[len(b.events)-1].KV.ModRevision {
 		return len(b.events), nil
 	}
+	previous := previousLoader{source: source}
+	defer previous.close()
 	var size int64
 	complete := 0 // number of events that belong to complete revisions
 	for i, e := range b.events {
@@ -71,7 +73,7 @@ func (b *backlog) nextMessageLen(decrypter func(*mvcc.KV) ([]byte, error)) (int,
 			}
 		}
 		if b.w.prev {
-			prev, err := e.Prev()
+			prev, err := previous.load(e)
 			if err != nil {
 				return 0, err
 			}

@@ -65,8 +65,12 @@ func TestMessagesAreBounded(t *testing.T) {
 				}
 				served, events, joined = end, events+len(msg.Events), max(joined, int(end-first)+1)
 			}
-			if events != 61 || joined != 4 {
-				t.Errorf("%d events, at most %d revisions in a message; want 61 and 4", events, joined)
+			want := 4
+			if source == "history" {
+				want = 1 // each revision fills a step
+			}
+			if events != 61 || joined != want {
+				t.Errorf("%d events, at most %d revisions in a message; want 61 and %d", events, joined, want)
 			}
 			if msg, err := s.Recv(t.Context()); err != nil || msg.Kind != Progress || msg.Revision != last {
 				t.Errorf("after the events: %+v, %v", msg, err)

@@ -3,8 +3,8 @@
 //
 // The package finds the watches and subscriptions for each change, shares each event and its
 // encodings among all its watchers, and keeps a bounded queue per stream. It reads the events that
-// a slow or historical watch has missed from an in-memory cache of recent events, or from the
-// space.
+// a slow or historical watch has missed from the space, in small steps that watches of the same
+// keys share.
 //
 // Protocol translation belongs to the API packages, and storage to package mvcc. Package core
 // checks permissions and decrypts values through the hub's Source.
@@ -19,6 +19,7 @@
 //     resume after the revision of any message.
 //   - The applier never waits for a reader. A stream that is not read falls behind and catches up
 //     from the space later.
+//   - A watch that waits for its turn to catch up does not delay the live events of its stream.
 //   - After a permission change, a stream delivers nothing until its watches have been
 //     reauthorized.
 //   - This package starts no goroutines. The applier calls Dispatch, the clock loop calls Tick, and
@@ -26,7 +27,7 @@
 //
 // # Lock order
 //
-// Stream.mu is acquired before a hub's shard or spans lock. Hub.mu, recent.mu and Event.mu are leaf
-// locks, except that a version may be read from storage under Event.mu. The applier holds each lock
+// Stream.mu is acquired before a hub's shard or spans lock. Hub.mu, segments.mu and Event.mu are
+// leaf locks, except that a version may be read from storage under Event.mu. The applier holds each lock
 // only briefly.
 package watch

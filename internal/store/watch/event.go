@@ -3,6 +3,7 @@ package watch
 import (
 	"sync"
 
+	"holdfast.dev/holdfast/internal/base/turns"
 	"holdfast.dev/holdfast/internal/store/mvcc"
 )
 
@@ -26,30 +27,56 @@ type Event struct {
 // Prev returns the previous version of the key, or nil if that version does not exist or has been
 // compacted.
 func (e *Event) Prev() (*mvcc.KV, error) {
-	e.mu.Lock()
-	defer e.mu.Unlock()
-	return e.prevLocked()
+	l := previousLoader{source: e.source}
+	defer l.close()
+	return l.load(e)
 }
 
-func (e *Event) prevLocked() (*mvcc.KV, error) {
-	if e.prevLoaded || e.PrevRevision == 0 || e.source == nil {
+// prevSize returns the memory of the previous version, or 0 if it has not been read.
+func (e *Event) prevSize() int64 {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	if e.prev == nil {
+		return 0
+	}
+	return int64(len(e.prev.Key)+len(e.prev.Value)) + eventOverhead
+}
+
+// previousLoader reads the previous versions of events from one state of the space, which it opens
+// when it is first needed.
+type previousLoader struct {
+	source   Source
+	work     *turns.Work
+	versions Versions
+}
+
+func (l *previousLoader) load(e *Event) (*mvcc.KV, error) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	if e.prevLoaded || e.PrevRevision == 0 || l.source == nil {
 		return e.prev, nil
 	}
-	lookup, at := e.source.KeyAt, e.PrevRevision
-	if at == e.KV.ModRevision {
-		// The previous version was written in the same transaction and was never visible to
-		// clients. Return the version from before the transaction instead.
-		lookup = e.source.KeyBefore
+	if l.versions == nil {
+		versions, err := l.source.Versions(l.work)
+		if err != nil {
+			return nil, err
+		}
+		l.versions = versions
 	}
-	kv, ok, err := lookup(e.KV.Key, at)
+	kv, ok, err := l.versions.Previous(&e.Event)
 	if err != nil {
 		return nil, err
 	}
-	e.prevLoaded = true
-	if ok {
+	if e.prevLoaded = true; ok {
 		e.prev = &kv
 	}
 	return e.prev, nil
+}
+
+func (l *previousLoader) close() {
+	if l.versions != nil {
+		_ = l.versions.Close() // Previous has returned any error of the iterator
+	}
 }
 
 // Encoded returns the result of encode for the event, including the previous version if withPrev is
@@ -57,17 +84,17 @@ func (e *Event) prevLocked() (*mvcc.KV, error) {
 // watchers, so every caller must pass the same function. The caller must not modify the returned
 // bytes.
 func (e *Event) Encoded(withPrev bool, encode func(e *Event, prev *mvcc.KV) []byte) ([]byte, error) {
-	e.mu.Lock()
-	defer e.mu.Unlock()
 	form := 0
 	var prev *mvcc.KV
 	if withPrev {
 		form = 1
 		var err error
-		if prev, err = e.prevLocked(); err != nil {
+		if prev, err = e.Prev(); err != nil {
 			return nil, err
 		}
 	}
+	e.mu.Lock()
+	defer e.mu.Unlock()
 	if e.wire[form] == nil {
 		e.wire[form] = encode(e, prev)
 	}

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"holdfast.dev/holdfast/internal/base/faultinject"
+	"holdfast.dev/holdfast/internal/base/turns"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/store/mvcc"
 	"holdfast.dev/holdfast/internal/store/storage"
@@ -18,20 +19,24 @@ const keyShards = 32
 
 // Source reads a space and checks permissions on behalf of a hub. Package core implements it.
 type Source interface {
-	// Events reads events, as mvcc.Space.Events does. Values are not decrypted.
-	Events(span storage.Span, from, to int64, maxRevs, maxBytes int) (revs []mvcc.RevisionEvents, next int64, err error)
-	// KeyAt returns the decrypted version of key that was written at revision. It returns false if
-	// that version has been compacted.
-	KeyAt(key []byte, revision int64) (mvcc.KV, bool, error)
-	// KeyBefore returns the latest decrypted version of key that is older than revision. KeyBefore
-	// returns false if that version does not exist or has been compacted.
-	KeyBefore(key []byte, revision int64) (mvcc.KV, bool, error)
+	// Events reads events as part of work, as mvcc.Space.Events does. Values are not decrypted.
+	Events(work *turns.Work, span storage.Span, from, to int64, maxRevs, maxBytes int) (revs []mvcc.RevisionEvents, next int64, err error)
+	// CompactRevision returns the oldest revision that a watch can start at.
+	CompactRevision() int64
+	// Versions opens the current state of the space, for reads that are part of work.
+	Versions(work *turns.Work) (Versions, error)
 	// Decrypter returns a function that decrypts a stored value, or nil if values are stored in
 	// plaintext.
 	Decrypter() func(kv *mvcc.KV) ([]byte, error)
 	// Authorize returns an error unless the principal currently has permission to read the keys in
 	// span. Denials are recorded in the audit log.
 	Authorize(who policy.Principal, span storage.Span) error
+}
+
+// Versions is like mvcc.Versions, but returns decrypted values.
+type Versions interface {
+	Previous(e *mvcc.Event) (mvcc.KV, bool, error)
+	Close() error
 }
 
 // Options configures a Hub. All fields are required.
@@ -81,8 +86,8 @@ type Hub struct {
 	streams map[*Stream]struct{}
 	order   []*Stream // streams in order of creation
 
-	recent  recent
-	touched []*watcher // scratch buffer for Dispatch
+	segments atomic.Pointer[segments] // replaced with the space
+	touched  []*watcher               // scratch buffer for Dispatch
 }
 
 type keyShard struct {
@@ -98,6 +103,7 @@ func NewHub(source Source, revision int64, o Options) *Hub {
 		h.shards[i].keys = map[string][]*watcher{}
 		h.shards[i].notifiers = map[string]*notifiers{}
 	}
+	h.segments.Store(new(segments))
 	h.published.Store(revision)
 	h.dispatched.Store(revision)
 	return h
@@ -157,7 +163,6 @@ func (h *Hub) remove(w *watcher) {
 // applier and never waits for a reader.
 func (h *Hub) Dispatch(revs []mvcc.RevisionEvents, revision int64) {
 	h.published.Store(revision)
-	lagging := false
 	if h.watches.Load() > 0 || h.subscriptions.Load() > 0 {
 		for i := range revs {
 			if faultinject.DropEvent.Planted() && revs[i].Revision%32 == 0 {
@@ -166,12 +171,11 @@ func (h *Hub) Dispatch(revs []mvcc.RevisionEvents, revision int64) {
 			h.match(&revs[i])
 		}
 		for _, w := range h.touched {
-			lagging = w.stream.push(w) && !w.prev || lagging
+			w.stream.push(w)
 		}
 		clear(h.touched)
 		h.touched = h.touched[:0]
 	}
-	h.recent.add(revs, h.source, lagging)
 	h.dispatched.Store(revision)
 	if h.awaited.Load() && h.awaited.Swap(false) {
 		h.wakeAll()
@@ -269,7 +273,7 @@ func (h *Hub) Recheck() {
 // Reset is called by the applier after the space has been replaced, with the revision of the new
 // space. Watchers read any undelivered events from the new space.
 func (h *Hub) Reset(revision int64) {
-	h.recent.forget()
+	h.segments.Store(new(segments))
 	served := h.published.Swap(revision)
 	for _, s := range h.all() {
 		s.fallBehind(served, revision)
@@ -277,8 +281,9 @@ func (h *Hub) Reset(revision int64) {
 	h.dispatched.Store(revision)
 }
 
-// Tick sends progress notifications that are due.
+// Tick sends progress notifications that are due, and drops the events that no watch is reading.
 func (h *Hub) Tick(now time.Time) {
+	h.segments.Load().expire()
 	if h.watches.Load() == 0 {
 		return
 	}

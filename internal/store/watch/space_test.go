@@ -11,6 +11,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
+	"holdfast.dev/holdfast/internal/base/turns"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/store/mvcc"
 	"holdfast.dev/holdfast/internal/store/storage"
@@ -24,10 +25,11 @@ type space struct {
 	hub    *Hub
 	turn   sync.Mutex // the applier's
 
-	mu     sync.Mutex // guards the rest
-	now    time.Time
-	opener func(*mvcc.KV) ([]byte, error)
-	refuse func(storage.Span) error
+	mu            sync.Mutex // guards the rest
+	now           time.Time
+	opener        func(*mvcc.KV) ([]byte, error)
+	refuse        func(storage.Span) error
+	reads, opened int // calls of Events and of Versions
 }
 
 func start(t testing.TB, change func(*Options)) *space {
@@ -68,22 +70,32 @@ func (m *space) pass(d time.Duration) {
 }
 
 // Events implements Source.
-func (m *space) Events(span storage.Span, from, to int64, maxRevs, maxBytes int) ([]mvcc.RevisionEvents, int64, error) {
-	return m.rows.Events(m.engine, span, from, to, maxRevs, maxBytes)
+func (m *space) Events(work *turns.Work, span storage.Span, from, to int64, maxRevs, maxBytes int) ([]mvcc.RevisionEvents, int64, error) {
+	m.set(func() { m.reads++ })
+	return m.rows.Events(storage.Metered(m.engine, work), span, from, to, maxRevs, maxBytes)
 }
 
-// KeyAt implements Source.
-func (m *space) KeyAt(key []byte, revision int64) (mvcc.KV, bool, error) {
-	kv, ok, err := m.rows.KeyAt(m.engine, key, revision)
-	if opener := m.Decrypter(); opener != nil && ok && err == nil {
+// CompactRevision implements Source.
+func (m *space) CompactRevision() int64 { return m.rows.CompactRevision() }
+
+// Versions implements Source.
+func (m *space) Versions(work *turns.Work) (Versions, error) {
+	m.set(func() { m.opened++ })
+	v, err := m.rows.Versions(storage.Metered(m.engine, work))
+	return decrypting{v, m}, err
+}
+
+type decrypting struct {
+	*mvcc.Versions
+	m *space
+}
+
+func (d decrypting) Previous(e *mvcc.Event) (mvcc.KV, bool, error) {
+	kv, ok, err := d.Versions.Previous(e)
+	if opener := d.m.Decrypter(); opener != nil && ok && err == nil {
 		kv.Value, err = opener(&kv)
 	}
 	return kv, ok, err
-}
-
-// KeyBefore implements Source. No test here writes a key twice in one request: core's TestPrevOfAKeyWrittenTwice does.
-func (m *space) KeyBefore([]byte, int64) (mvcc.KV, bool, error) {
-	return mvcc.KV{}, false, errors.ErrUnsupported
 }
 
 // Decrypter implements Source.

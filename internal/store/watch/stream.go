@@ -8,16 +8,15 @@ import (
 	"time"
 
 	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/base/turns"
 	"holdfast.dev/holdfast/internal/base/wait"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/store/mvcc"
 	"holdfast.dev/holdfast/internal/store/storage"
 )
 
-const (
-	catchUpRevisions = 1000
-	catchUpBytes     = 1 << 20
-)
+// hugeEvents is the number of events that exceed the default Options.StreamBytes by their overhead alone.
+const hugeEvents = 4 << 20 / eventOverhead
 
 // Stream errors. The reasons match etcd's.
 var (
@@ -102,6 +101,8 @@ type Stream struct {
 
 	wakeup  chan struct{} // capacity 1
 	backlog backlog       // used only by Recv
+	work    *turns.Work   // used only by Recv; see Limit
+	memory  Memory
 
 	mu             sync.Mutex
 	watches        map[int64]*watcher
@@ -236,30 +237,29 @@ func pendingBytes(events []*Event) (n int64) {
 }
 
 // push moves the events that the applier has collected in w.batch to the queue. If the client is
-// reading too slowly, the events are dropped and later reread by Recv. push reports whether the
-// events were dropped.
-func (s *Stream) push(w *watcher) (dropped bool) {
+// reading too slowly, the events are dropped and later reread by Recv.
+func (s *Stream) push(w *watcher) {
 	events := w.batch
 	w.batch = nil
 	last := events[len(events)-1].KV.ModRevision
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if w.canceled {
-		return false
+		return
 	}
 	if w.lagging {
 		w.missed = last
-		return true
+		return
 	}
 	for len(events) > 0 && events[0].KV.ModRevision < w.from {
 		events = events[1:]
 	}
 	if len(events) == 0 {
-		return false
+		return
 	}
 	size := pendingBytes(events)
 	fits := s.buffered == 0 || s.buffered+size <= s.hub.opt.StreamBytes
-	if len(events) > recentEvents { // queued events are shared, but each lagging watch would read its own copy
+	if len(events) > hugeEvents { // the events are shared, and reading them again would take as much memory
 		fits = s.buffered <= s.hub.opt.StreamBytes
 	}
 	if !fits {
@@ -267,7 +267,7 @@ func (s *Stream) push(w *watcher) (dropped bool) {
 		w.inLag = s.lag.PushBack(w)
 		s.hub.slow.Add(1)
 		s.wake()
-		return true
+		return
 	}
 	s.buffered += size
 	if w.pending == nil {
@@ -280,7 +280,6 @@ func (s *Stream) push(w *watcher) (dropped bool) {
 		s.ready = append(s.ready, item{w: w})
 	}
 	s.wake()
-	return false
 }
 
 // fallBehind marks every watch as lagging. Each watch then reads the events in the range (served,
@@ -340,11 +339,12 @@ func (s *Stream) Recv(ctx context.Context) (*Message, error) {
 		s.laggingFirst = false
 		s.mu.Unlock()
 		if w != nil {
-			if m, err := s.catchUp(w); m != nil || err != nil {
+			if m, err := s.catchUp(ctx, w); m != nil || err != nil {
 				return m, err
 			}
 			continue
 		}
+		s.releaseMemory()
 		select {
 		case <-s.wakeup:
 		case <-ctx.Done():
