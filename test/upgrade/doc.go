@@ -11,6 +11,6 @@
 //	go run ./upgrade/golden -binary HOLDFAST -out upgrade/testdata/format-N
 //
 // from the directory test, and never changed: docs/formats/README.md says which release wrote which.
-// Development builds wrote format-3 (commit bb19ef0c), format-4 (f79fb6b6), format-5 (27c76e9c) and
-// member-list.tar.gz (2a8bb135).
+// Development builds wrote format-3 (commit bb19ef0c), format-4 (f79fb6b6), format-5 (27c76e9c),
+// format-6 (050f8c66) and member-list.tar.gz (2a8bb135).
 package upgrade

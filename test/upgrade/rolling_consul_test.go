@@ -8,14 +8,18 @@ import (
 	"holdfast.dev/holdfast/internal/testutil/clustertest"
 )
 
-// TestRollingConsulServers upgrades Consul servers from the last release, and downgrades a server
+// TestRollingConsulServers upgrades Consul servers from recent releases, and downgrades a server
 // after the last server was upgraded. A client agent of the release writes in each mixed state.
 func TestRollingConsulServers(t *testing.T) {
 	if testing.Short() {
 		t.Skip("`make test-upgrade` runs it")
 	}
 	t.Parallel()
-	r := startRolling(t, releases[len(releases)-1], clustertest.Consul)
+	eachRecentRelease(t, rollConsulServers)
+}
+
+func rollConsulServers(t *testing.T, release release) {
+	r := startRolling(t, release, clustertest.Consul)
 	agent := r.NewAgent("client")
 	agent.Binary = r.former
 	agent.Start()

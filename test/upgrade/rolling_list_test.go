@@ -19,7 +19,11 @@ func TestRollingListWithEnrolledAgents(t *testing.T) {
 		t.Skip("`make test-upgrade` runs it")
 	}
 	t.Parallel()
-	r := startList(t, releases[len(releases)-1])
+	eachRecentRelease(t, rollList)
+}
+
+func rollList(t *testing.T, release release) {
+	r := startList(t, release)
 	old, upgraded := r.NewAgent("old"), r.NewAgent("upgraded")
 	for _, a := range []*clustertest.Host{old, upgraded} {
 		a.Binary = r.former

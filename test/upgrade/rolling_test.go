@@ -30,9 +30,32 @@ var (
 	preview2   = release{"c21bc77a61c13d752eec8cfe0c00e47d107fe8e3", 6, true}
 	preview3   = release{"5cc28946a6901a3ff2fbda52213b55fd44706ed0", 9, true}
 	candidate1 = release{"755b44deff4280a448145d279238078734dd2cbe", 10, true}
+	candidate2 = release{"7679efd1624a2435a9b3cc4ab39046af3cd839a3", 11, true}
 
-	releases = []release{preview1, preview2, preview3, candidate1}
+	releases = []release{preview1, preview2, preview3, candidate1, candidate2}
 )
+
+// recentReleases returns the last release. If today's feature level is that release's, it adds the
+// last release with a lower level, so that a test also finishes an upgrade.
+func recentReleases() []release {
+	last := releases[len(releases)-1]
+	if last.level < int(state.MaxLevel) {
+		return []release{last}
+	}
+	first := slices.IndexFunc(releases, func(r release) bool { return r.level == last.level })
+	return []release{releases[first-1], last}
+}
+
+// eachRecentRelease runs test in parallel for each of recentReleases.
+func eachRecentRelease(t *testing.T, test func(*testing.T, release)) {
+	t.Helper()
+	for _, release := range recentReleases() {
+		t.Run(release.commit[:7], func(t *testing.T) {
+			t.Parallel()
+			test(t, release)
+		})
+	}
+}
 
 // rolling is a cluster of three under load, whose members change their version.
 type rolling struct {
@@ -66,8 +89,8 @@ func TestRollingUpgradeKeepsWrites(t *testing.T) {
 		}
 	})
 	for _, release := range releases {
-		if testing.Short() && release == preview3 {
-			continue // each release costs a build, and the releases before and after this one run
+		if testing.Short() && (release == preview3 || release == candidate1) {
+			continue // each release costs a build, and the releases before and after these run
 		}
 		for _, mode := range []clustertest.Mode{clustertest.Etcd, clustertest.Server} {
 			t.Run(release.commit[:7]+"/"+string(mode), func(t *testing.T) {
