@@ -103,7 +103,7 @@ test-robustness: ## Run etcd's robustness suite (15 to 30 minutes)
 	cd test/compat/robustness && $(GO) run . -runs $(or $(RUNS),3)
 
 test-robustness-mixed: ## Run its scenarios for three members, with one member of the last release
-	cd test/compat/robustness && $(GO) run . -mixed 755b44de -runs $(or $(RUNS),3)
+	cd test/compat/robustness && $(GO) run . -mixed 7679efd1 -runs $(or $(RUNS),3)
 
 test-robustness-quick: ## Run two scenarios of the robustness suite once
 	cd test/compat/robustness && $(GO) run . -quick
