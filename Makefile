@@ -111,14 +111,17 @@ screenshots: build test/console/node_modules ## Save every page of the console i
 
 # Both targets write their results to docs/reference/benchmarks.md. ROUNDS=N sets the number of
 # rounds. ROWS=put-16k,idle only prints these workloads, and with WRITE=1 publishes their rounds.
-# BASELINE=PATH prints a comparison with another holdfast binary.
+# A name may contain *. BASELINE=PATH prints a comparison with another holdfast binary, and
+# SERVERS=etcd-mtls,consul,baseline,holdfast selects the servers. CONFINE=1 runs the overload
+# workloads with one CPU and 512 MiB for each member, and PROFILE=DIR saves their CPU profiles.
 BENCH = cd test/bench && $(GO) run . -binary $(abspath $(BIN)) $(if $(ROUNDS),-rounds $(ROUNDS)) \
-	$(if $(ROWS),-rows $(ROWS)) $(if $(BASELINE),-baseline $(abspath $(BASELINE))) \
-	$(if $(if $(ROWS)$(BASELINE),$(WRITE),1),-write ../../docs/reference/benchmarks.md)
+	$(if $(ROWS),-rows '$(ROWS)') $(if $(BASELINE),-baseline $(abspath $(BASELINE))) \
+	$(if $(SERVERS),-servers $(SERVERS)) $(if $(CONFINE),-confine) $(if $(PROFILE),-profile $(abspath $(PROFILE))) \
+	$(if $(if $(ROWS)$(BASELINE)$(SERVERS)$(CONFINE)$(PROFILE),$(WRITE),1),-write ../../docs/reference/benchmarks.md)
 
 # Some workloads require Consul 1.7.3 or kube-apiserver on the PATH, or their absolute paths in
 # CONSUL_BIN and KUBE_APISERVER.
-bench: build ## Benchmark Holdfast against etcd and Consul (about 20 minutes)
+bench: build ## Benchmark Holdfast against etcd and Consul (about 35 minutes)
 	$(BENCH)
 
 # KEYS is the size of the largest store (default 10000000). The Kubernetes mix runs for 2.2 times

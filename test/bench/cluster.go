@@ -51,8 +51,22 @@ func (b *bench) layOut(t testkit.TB, server string, w workload) *clustertest.Clu
 			h.Flags = []string{"--quota-backend-bytes", quota}
 		}
 	})
-	if c.PeerCert = c.ServerCert; server == etcdPlain || mode == clustertest.Consul {
+	if c.PeerCert = c.ServerCert; server == etcdPlain || mode == clustertest.Consul && !w.overload {
 		c.CA, c.GossipKey = nil, ""
+	}
+	for _, h := range c.Members {
+		switch {
+		case !w.overload:
+		case mode == clustertest.Consul: // the whole fleet has one address
+			h.Config = object{"performance": object{"raft_multiplier": 1}, "limits": object{"http_max_conns_per_client": 100_000}}
+		case server == etcdMTLS:
+			h.Flags = append(h.Flags, "--listen-client-urls", h.URL(grpcPort), "--listen-client-http-urls", h.URL(clustertest.Client))
+		case b.profile != "":
+			h.Flags = append(h.Flags, "--enable-pprof")
+		}
+	}
+	if w.confined {
+		confine(t, c.Members)
 	}
 	return c
 }

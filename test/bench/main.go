@@ -28,8 +28,11 @@ import (
 // timeLimit after the start of the program.
 const timeLimit = 19*time.Minute + 40*time.Second
 
+// Without -rounds, the overload workloads have overloadRounds rounds.
+const overloadRounds = 3
+
 // workloadTimeout ends a standard workload that hangs.
-const workloadTimeout = 3 * time.Minute
+const workloadTimeout = 4 * time.Minute
 
 type options struct {
 	binary, etcd, dir, write, from string
@@ -37,7 +40,8 @@ type options struct {
 	rounds, keys                   int
 	scale                          float64
 	compactInterval                time.Duration
-	long, alone                    bool
+	profile, fleet                 string
+	long, alone, confine           bool
 }
 
 func main() {
@@ -49,13 +53,16 @@ func main() {
 	flag.StringVar(&o.from, "from", "", "read the samples from this JSON file instead of measuring")
 	flag.StringVar(&o.baseline, "baseline", "", "compare with this holdfast binary instead of etcd and Consul")
 	flag.StringVar(&o.servers, "servers", "", "measure only these servers, from "+strings.Join(serverNames, ", "))
-	flag.StringVar(&o.rows, "rows", "", "comma-separated names of the workloads to run (default: all)")
-	flag.IntVar(&o.rounds, "rounds", 0, "number of rounds, without a time limit (default 5, or 1 with -long)")
+	flag.StringVar(&o.rows, "rows", "", "comma-separated names of the workloads to run, which may contain * (default: all)")
+	flag.IntVar(&o.rounds, "rounds", 0, "number of rounds, without a time limit (default 5, 3 for overload, or 1 with -long)")
 	flag.Float64Var(&o.scale, "scale", 1, "multiply the length of every measurement by this factor")
 	flag.BoolVar(&o.long, "long", false, "run the long workloads instead of the standard workloads")
 	flag.IntVar(&o.keys, "keys", 10_000_000, "with -long, the number of keys in the largest store")
 	flag.DurationVar(&o.compactInterval, "compact-interval", 5*time.Minute, "with -long, the time between compactions in the Kubernetes mix")
 	flag.BoolVar(&o.alone, "alone", false, "with -rows, omit the earlier workloads that fill the store")
+	flag.BoolVar(&o.confine, "confine", false, "run only the overload workloads, with one CPU and 512 MiB for each member")
+	flag.StringVar(&o.profile, "profile", "", "save CPU profiles of Holdfast's leader under overload of the etcd API in this directory")
+	flag.StringVar(&o.fleet, "fleet", "", "send the load that this JSON describes (the benchmark starts itself with this flag)")
 	flag.Parse()
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
@@ -77,6 +84,9 @@ type bench struct {
 }
 
 func run(ctx context.Context, o options) (err error) {
+	if o.fleet != "" {
+		return runFleet(ctx, o.fleet)
+	}
 	b := &bench{options: o, restored: map[int]string{}, kept: map[[2]string]*cluster{}, results: results{Long: o.long}}
 	if o.long {
 		b.results.Keys, b.results.CompactInterval = o.keys, o.compactInterval
@@ -115,8 +125,10 @@ func (o *options) validate() error {
 		return errors.New("-binary is required")
 	case o.baseline == "" && strings.Contains(o.servers, baseline):
 		return errors.New("the server baseline requires -baseline")
-	case o.write != "" && (o.baseline != "" || o.alone || o.scale != 1):
-		return errors.New("-write cannot be combined with -baseline, -alone or -scale")
+	case o.write != "" && (o.baseline != "" || o.alone || o.scale != 1 || o.profile != ""):
+		return errors.New("-write cannot be combined with -baseline, -alone, -scale or -profile")
+	case o.confine && o.long:
+		return errors.New("-confine cannot be combined with -long")
 	case o.rounds < 0 || !(o.scale > 0) || o.keys < 1 || o.compactInterval <= 0:
 		return errors.New("-rounds, -scale, -keys and -compact-interval must be positive")
 	}
@@ -129,13 +141,14 @@ func (b *bench) measureAll(ctx context.Context) error {
 	if err := b.validate(); err != nil {
 		return err
 	}
-	groups, err := selectGroups(b.results.groups(), b.rows, b.alone)
+	groups := slices.DeleteFunc(b.results.groups(), func(g group) bool { return g[0].confined != b.confine })
+	groups, err := selectGroups(groups, b.rows, b.alone)
 	if err != nil {
 		return err
 	}
 	var scope testkit.Scope
 	defer scope.Close()
-	if err := scope.Try(func() { b.prepare(&scope) }); err != nil {
+	if err := scope.Try(func() { b.prepare(&scope, groups) }); err != nil {
 		return err
 	}
 	defer func() {
@@ -152,12 +165,16 @@ func (b *bench) measureAll(ctx context.Context) error {
 	groups = b.runnable(ctx, groups)
 	conditions, beside, servers := b.conditions(ctx), watchOthers(), strings.Split(b.servers, ",")
 	fmt.Fprintln(os.Stderr, "Saving the samples in", b.raw)
-	for _, slow := range []bool{false, true} {
+	for stage := range 3 {
+		staged := slices.DeleteFunc(slices.Clone(groups), func(g group) bool { return g[0].stage() != stage })
 		var took time.Duration // by the previous round
-		for round := 1; round <= b.rounds && !(slow && limited && round > 1 && time.Since(begin)+took > timeLimit); round++ {
+		for round := 1; round <= b.rounds && len(staged) > 0; round++ {
+			if w := staged[0][0]; limited && (w.slow && round > 1 && time.Since(begin)+took > timeLimit || w.overload && round > overloadRounds) {
+				break
+			}
 			start := time.Now()
 			info.Rounds = max(info.Rounds, round)
-			for _, g := range slices.DeleteFunc(slices.Clone(groups), func(g group) bool { return g[0].slow != slow }) {
+			for _, g := range staged {
 				for _, server := range servers {
 					b.turn(ctx, g, server, round)
 					info.Conditions = append(slices.Clip(conditions), [2]string{"rounds", strconv.Itoa(info.Rounds)},
@@ -199,7 +216,10 @@ func (b *bench) runnable(ctx context.Context, groups []group) []group {
 }
 
 // prepare creates the parent of the data directories, and finds or builds the programs.
-func (b *bench) prepare(t testkit.TB) {
+func (b *bench) prepare(t testkit.TB, groups []group) {
+	if b.confine {
+		newCgroups(t) // fails before anything is built
+	}
 	work, err := os.MkdirTemp(b.dir, "holdfast-bench-")
 	testkit.Check(t, err)
 	t.Cleanup(func() { testkit.Check(t, os.RemoveAll(work)) })
@@ -213,8 +233,10 @@ func (b *bench) prepare(t testkit.TB) {
 		b.baseline = clustertest.Link(t, b.baseline, "holdfast")
 	}
 	b.restoredPort = testkit.FreePort(t)
-	b.tool = clustertest.Build(t, "benchmark", "test/bench", "go.etcd.io/etcd/v3/tools/benchmark")
-	b.etcdutl = clustertest.EtcdProgram(t, "etcdutl")
+	if slices.ContainsFunc(groups, func(g group) bool { return !g[0].overload }) {
+		b.tool = clustertest.Build(t, "benchmark", "test/bench", "go.etcd.io/etcd/v3/tools/benchmark")
+		b.etcdutl = clustertest.EtcdProgram(t, "etcdutl")
+	}
 	b.raw = filepath.Join(clustertest.Root(t), "bin", b.results.target()+time.Now().Format("-20060102-150405.json"))
 }
 

@@ -53,8 +53,8 @@ type sample struct {
 	P50       float64 `json:"p50Ms,omitempty"`
 	P99       float64 `json:"p99Ms,omitempty"`
 	P999      float64 `json:"p999Ms,omitempty"`
-	// MiB is the resident size of the largest member: the peak under `holdfast bench`, and otherwise
-	// the value at the end.
+	// MiB is the resident size of the largest member: the peak under `holdfast bench` or a fleet, and
+	// otherwise the value at the end.
 	MiB      float64          `json:"memoryMiB,omitempty"`
 	Written  float64          `json:"writtenPerPayloadByte,omitempty"`
 	Failures map[string]int64 `json:"failures,omitempty"`
@@ -74,6 +74,16 @@ type sample struct {
 	FailedAtLeader  int     `json:"failedAtLeader,omitempty"`
 	FailedElsewhere int     `json:"failedElsewhere,omitempty"`
 	Trace           *trace  `json:"trace,omitempty"`
+
+	// These fields describe an overload workload, whose fleet ran for Seconds.
+	Answers     int     `json:"answers,omitempty"`
+	HashRate    float64 `json:"hashesPerCoreSecond,omitempty"`
+	CPUSeconds  float64 `json:"cpuSeconds,omitempty"`
+	Recovery    float64 `json:"secondsUntilHealthy,omitempty"`
+	FailedQuiet int     `json:"failedQuiet,omitempty"`
+	Elections   int     `json:"elections,omitempty"`
+	LostLeases  int     `json:"lostLeases,omitempty"`
+	Exited      int     `json:"exited,omitempty"`
 }
 
 // trace holds every request of the quiet client.

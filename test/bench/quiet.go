@@ -27,6 +27,9 @@ import (
 // The quiet client sends a put every quietInterval, whether or not earlier puts have returned.
 const quietInterval, quietTimeout = 10 * time.Millisecond, 8 * time.Second
 
+// quietFailure is the quiet client's key in sample.Failures.
+const quietFailure = "put of the quiet client"
+
 // leadIn is how long the quiet client runs before the leader receives its signal.
 const leadIn = 400 * time.Millisecond
 
@@ -45,6 +48,7 @@ func millis(d time.Duration) float64 { return float64(d.Microseconds()) / 1e3 }
 // quietClient is etcd's Go client with the endpoints of all members.
 type quietClient struct {
 	kv          pb.KVClient
+	send        func(ctx context.Context, n int) (member string, revision int64) // the nth request
 	begin       time.Time
 	requests    []*request
 	inFlight    sync.WaitGroup
@@ -54,6 +58,7 @@ type quietClient struct {
 // newQuietClient returns once a put has succeeded through every member.
 func newQuietClient(ctx context.Context, c *cluster, client *clientv3.Client) (*quietClient, error) {
 	q, reached := &quietClient{kv: pb.NewKVClient(client.ActiveConnection())}, map[string]bool{}
+	q.send = func(ctx context.Context, _ int) (string, int64) { return q.put(ctx) }
 	return q, testkit.Poll(ctx, 2*quietTimeout, func() error {
 		if member, revision := q.put(ctx); revision > 0 {
 			reached[member] = true
@@ -85,13 +90,14 @@ func (q *quietClient) sendUntil(ctx context.Context, end time.Duration) {
 		q.begin = time.Now()
 	}
 	for {
-		r := &request{due: time.Duration(len(q.requests)) * quietInterval}
+		n := len(q.requests)
+		r := &request{due: time.Duration(n) * quietInterval}
 		if !pause(ctx, min(r.due, end)-q.now()) || r.due >= end {
 			return
 		}
 		q.requests = append(q.requests, r)
 		q.inFlight.Go(func() {
-			r.member, r.revision = q.put(ctx)
+			r.member, r.revision = q.send(ctx, n)
 			if r.done = q.now(); !r.failed() {
 				q.lastSuccess.Store(int64(r.done))
 			}
@@ -171,7 +177,7 @@ func (q *quietClient) beside(ctx context.Context, length time.Duration) sample {
 	var latencies []time.Duration
 	for _, r := range q.requests {
 		if latencies = append(latencies, r.done-r.due); r.failed() {
-			s.Failures["put of the quiet client"]++
+			s.Failures[quietFailure]++
 		}
 	}
 	s.setLatencies(latencies)

@@ -27,6 +27,23 @@ func failedAtLeader(s sample) float64  { return float64(s.FailedAtLeader) }
 func failedElsewhere(s sample) float64 { return float64(s.FailedElsewhere) }
 func failedAnywhere(s sample) float64  { return failedAtLeader(s) + failedElsewhere(s) }
 func diskPerLogical(s sample) float64  { return ratio(s.DiskMiB, s.LogicalMiB) }
+func cpuSeconds(s sample) float64      { return s.CPUSeconds }
+func recovery(s sample) float64        { return s.Recovery }
+func failedQuiet(s sample) float64     { return float64(s.FailedQuiet) }
+func elections(s sample) float64       { return float64(s.Elections) }
+func lostLeases(s sample) float64      { return float64(s.LostLeases) }
+func exited(s sample) float64          { return float64(s.Exited) }
+func answers(s sample) float64         { return float64(s.Answers) }
+func answerRate(s sample) float64      { return quotient(answers(s), s.Seconds) }
+func hashShare(s sample) float64       { return quotient(answerRate(s), s.HashRate) }
+
+// quotient returns 0 for a sample without figures.
+func quotient(x, y float64) float64 {
+	if y == 0 {
+		return 0
+	}
+	return x / y
+}
 
 // row is a row of a table.
 type row struct {
@@ -37,22 +54,39 @@ type row struct {
 
 // target is a condition on Holdfast's figures. The zero value means that there is none.
 type target struct {
-	text string
-	met  func(ours, theirs rounds, m metric) bool
+	text     string
+	met      func(ours, theirs rounds, m metric) bool
+	absolute bool // whether it can be judged without a rival
 }
 
 func ratioAtMost(limit float64) target {
-	return target{decimals(limit), func(ours, theirs rounds, m metric) bool { return ratio(ours.median(m), theirs.median(m)) <= limit }}
+	return target{decimals(limit), func(ours, theirs rounds, m metric) bool { return ratio(ours.median(m), theirs.median(m)) <= limit }, false}
+}
+
+func ratioAtLeast(limit float64) target {
+	return target{"ratio of at least " + digits(limit), func(ours, theirs rounds, m metric) bool { return ours.median(m) >= limit*max(theirs.median(m), 1) }, false}
+}
+
+func atMost(limit float64) target {
+	return target{"at most " + digits(limit), func(ours, _ rounds, m metric) bool { return ours.median(m) <= limit }, true}
+}
+
+func atLeast(limit float64) target {
+	return target{"at least " + digits(limit), func(ours, _ rounds, m metric) bool { return ours.median(m) >= limit }, true}
+}
+
+func alwaysAtLeast(limit float64) target {
+	return target{digits(limit) + " in every round", func(ours, _ rounds, m metric) bool { return slices.Min(ours.values(m)) >= limit }, true}
 }
 
 func alwaysAtMost(limit float64) target {
-	return target{fmt.Sprintf("%g in every round", limit), func(ours, _ rounds, m metric) bool { return slices.Max(ours.values(m)) <= limit }}
+	return target{fmt.Sprintf("%g in every round", limit), func(ours, _ rounds, m metric) bool { return slices.Max(ours.values(m)) <= limit }, true}
 }
 
 func pausePlus(ms float64) target {
 	return target{fmt.Sprintf("pause + %g ms", ms), func(ours, _ rounds, m metric) bool {
 		return ours.median(func(s sample) float64 { return m(s) - s.Pause }) <= ms
-	}}
+	}, true}
 }
 
 // rounds holds the completed samples of one workload on one server.
@@ -127,7 +161,7 @@ func (r *results) roundsVerdict(w workload, row row) string {
 	switch {
 	case row.target.met == nil:
 		return ""
-	case len(ours) == 0 || len(theirs) == 0 && w.rival != "":
+	case len(ours) == 0 || len(theirs) == 0 && !row.target.absolute:
 		return notMeasured
 	case slices.ContainsFunc(ours, func(s sample) bool { return len(s.Failures) > 0 }):
 		return invalid
@@ -172,7 +206,9 @@ func (r *results) section() string {
 		r.table(&w, "The quiet client, while", "etcd, mTLS", groups[0])
 		r.image(&w, "Latency of each put of the quiet client while the leader is killed, for etcd and Holdfast")
 		r.heading(&w, "Costs")
-		r.table(&w, "Workload", "etcd or Consul, plain text", slices.Concat(groups[1:]...))
+		r.table(&w, "Workload", "etcd or Consul, plain text", slices.DeleteFunc(slices.Concat(groups[1:]...), func(w workload) bool { return w.overload }))
+		r.overloadTable(&w, "Overload", false)
+		r.overloadTable(&w, "Overload with one CPU and 512 MiB", true)
 	}
 	r.notes(&w)
 	r.timings(&w)
@@ -180,10 +216,33 @@ func (r *results) section() string {
 	fmt.Fprint(&w, "Workloads with the same cluster number run in this order on the same store.\n\n| Cluster | Name | Load |\n|---|---|---|\n")
 	for i, g := range r.groups() {
 		for _, load := range g {
-			line(&w, strconv.Itoa(i+1), "`"+load.name+"`", load.description)
+			if !load.confined {
+				line(&w, strconv.Itoa(i+1), "`"+load.name+"`", load.description)
+			}
 		}
 	}
 	return w.String()
+}
+
+// overloadTable shows the overload workloads that were measured, with their targets.
+func (r *results) overloadTable(w *strings.Builder, title string, confined bool) {
+	var rows strings.Builder
+	for _, load := range slices.Concat(overloadWorkloads(confined)...) {
+		ours, theirs, label := r.samples(load.name, holdfast), r.samples(load.name, load.rival), load.label
+		if len(ours) == 0 {
+			continue
+		}
+		for _, row := range load.rows {
+			m := row.metric
+			line(&rows, label+": "+row.label, theirs.spread(m), ours.spread(m), decimals(ratio(ours.median(m), theirs.median(m))), row.target.text, r.verdict(load, row))
+			label = "the same"
+		}
+	}
+	if rows.Len() > 0 {
+		r.heading(w, title)
+		header(w, "Workload", "etcd or Consul", "Holdfast", "Ratio", "Target", "Result")
+		w.WriteString(rows.String())
+	}
 }
 
 // image shows the chart, if its workloads were measured.
@@ -238,7 +297,7 @@ func (r *results) targets() string {
 	header(&w, "Workload", "Target", "Result")
 	for _, load := range r.workloads() {
 		for _, row := range load.rows {
-			if row.target.met != nil {
+			if row.target.met != nil && !load.overload { // overloadTable shows these targets
 				line(&w, load.label+": "+row.label, row.target.text, r.verdict(load, row))
 			}
 		}
@@ -320,12 +379,12 @@ func (r *results) details() string {
 	var w strings.Builder
 	header(&w, "Workload", "Compared with", "Theirs", "Holdfast", "Ratio", "Target", "Result")
 	for _, load := range r.workloads() {
-		rival := load.rival
-		if len(r.samples(load.name, baseline)) > 0 {
-			rival = baseline
+		rivals := slices.DeleteFunc([]string{load.rival, baseline}, func(server string) bool { return len(r.samples(load.name, server)) == 0 })
+		if len(rivals) == 0 {
+			rivals = []string{load.rival}
 		}
-		ours, theirs := r.samples(load.name, holdfast), r.samples(load.name, rival)
-		both, rows := slices.Concat(ours, theirs), load.rows
+		ours := r.samples(load.name, holdfast)
+		both, rows := slices.Concat(ours, r.samples(load.name, rivals[0])), load.rows
 		if len(both) == 0 {
 			continue
 		}
@@ -344,11 +403,13 @@ func (r *results) details() string {
 			add("p99 of "+series+", ms", func(s sample) float64 { return s.SeriesP99[series] })
 		}
 		for _, row := range rows {
-			if rival == baseline {
-				row.target = target{}
+			for _, rival := range rivals {
+				if rival == baseline && !row.target.absolute {
+					row.target = target{}
+				}
+				m, theirs := row.metric, r.samples(load.name, rival)
+				line(&w, load.name+": "+row.label, rival, theirs.spread(m), ours.spread(m), decimals(ratio(ours.median(m), theirs.median(m))), row.target.text, r.verdict(load, row))
 			}
-			m := row.metric
-			line(&w, load.name+": "+row.label, rival, theirs.spread(m), ours.spread(m), decimals(ratio(ours.median(m), theirs.median(m))), row.target.text, r.verdict(load, row))
 		}
 	}
 	r.notes(&w)

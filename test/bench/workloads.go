@@ -3,6 +3,7 @@ package main
 import (
 	"context"
 	"fmt"
+	"path"
 	"slices"
 	"strconv"
 	"strings"
@@ -33,10 +34,13 @@ type workload struct {
 	// seed, in the first workload of a group, writes data that takes too long to write in every
 	// round. The rounds of that group then share one store.
 	seed    func(*bench, context.Context, *cluster, workload) error
-	slow    bool           // whether its group runs last, within timeLimit
-	timings bool           // whether it records the slowest log sync and apply
-	members int            // 0 means 1
-	signal  syscall.Signal // for the leader
+	slow    bool // whether its group runs late, within timeLimit
+	timings bool // whether it records the slowest log sync and apply
+	// overload marks a workload with a fleet. Its command is the fleet's, and its total is the number
+	// of changes to other keys. If it is confined, each member has one CPU and 512 MiB.
+	overload, confined bool
+	members            int            // 0 means 1
+	signal             syscall.Signal // for the leader
 
 	command             string   // of `holdfast bench`
 	flags               []string // further flags for `holdfast bench`
@@ -54,6 +58,17 @@ type group []workload
 // runsOn reports whether the workload applies to a server.
 func (w workload) runsOn(server string) bool {
 	return server == holdfast || server == baseline || server == w.rival || server == floor && w.floor
+}
+
+// stage returns 0, 1 or 2. All rounds of a stage run before the next stage.
+func (w workload) stage() int {
+	switch {
+	case w.overload:
+		return 2
+	case w.slow:
+		return 1
+	}
+	return 0
 }
 
 // The workloads that other files refer to.
@@ -108,7 +123,7 @@ func consulQuery(name, label, description string, limit float64) workload {
 
 // standardWorkloads returns the workloads of `make bench`.
 func standardWorkloads() []group {
-	return []group{quietWorkloads(), {
+	return slices.Concat([]group{quietWorkloads(), {
 		put("put-256", 256, 64, 40_000, target{}),
 		put("put-4k", 4<<10, 64, 16_384, target{}),
 		put("put-16k", 16<<10, 64, 10_240, ratioAtMost(0.8)),
@@ -134,7 +149,63 @@ func standardWorkloads() []group {
 	}, {
 		consulQuery("dns-a", "Consul DNS A query", fmt.Sprintf("16 clients resolve a service with %d instances over UDP, for 0.5 s.", instances), 0.6),
 		consulQuery(kvGet, "Consul KV get", fmt.Sprintf("16 clients read among %d entries of 256 B over HTTP/1.1, for 0.5 s.", kvEntries), 0.5),
-	}}
+	}}, overloadWorkloads(false), overloadWorkloads(true))
+}
+
+// confinedSuffix keeps the samples of a confined workload apart from those without limits.
+const confinedSuffix = "-confined"
+
+// overloadWorkloads returns the workloads in which a fleet of ordinary clients overloads the leader.
+// Each has a new cluster in every round, so that its peak memory and its failures are its own.
+func overloadWorkloads(confined bool) (groups []group) {
+	const limit = 12 * time.Second
+	never := alwaysAtMost(0)
+	common := func(tail, cpu, peak, zero, health target, own ...row) []row {
+		return append([]row{{"quiet p99, ms", p99, tail}, {"failed quiet requests", failedQuiet, zero}, {"CPU, s", cpuSeconds, cpu},
+			{"peak memory, MiB", memory, peak}, {"elections", elections, zero}, {"lost leases or sessions", lostLeases, zero},
+			{"members that exited", exited, never}, {"seconds until healthy", recovery, health}}, own...)
+	}
+	guaranteed := func(cpu target, own ...row) []row {
+		return common(atMost(250), cpu, atMost(512), never, atMost(2), own...)
+	}
+	resumed := func(clients float64, cpu, took target) []row {
+		return guaranteed(cpu, row{"clients that caught up", answers, alwaysAtLeast(clients)}, row{"seconds to catch up", seconds, took})
+	}
+	for _, w := range []workload{
+		{name: "busy-idle", label: "2,000 watches resume on an idle prefix", rival: etcdMTLS,
+			description: "2,000 streams on 50 connections watch 500 keys. Each has missed one change, while other keys changed 60,000 times.",
+			command:     resumeIdle, clients: 2000, keys: 500, size: 64, total: 60_000, length: limit, rows: resumed(2000, ratioAtMost(1.5), target{})},
+		{name: "busy-backlog", label: "1,000 watches resume over 1 MB", rival: etcdMTLS,
+			description: "1,000 streams on 50 connections have each missed 1,000 changes of 1 KiB.",
+			command:     resumeBacklog, clients: 1000, keys: 1000, size: 1 << 10, length: limit, rows: resumed(1000, target{}, ratioAtMost(1))},
+		{name: "busy-lists", label: "2,000 callers retry lists", rival: etcdMTLS,
+			description: "2,000 callers on 50 connections list 3,000 values of 16 B for 5 s, and give up on each list after 1 s.",
+			command:     retryLists, clients: 2000, keys: 3000, size: 16, length: 5 * time.Second, rows: guaranteed(target{}, row{"answers", answers, ratioAtLeast(5)})},
+		{name: "busy-logins", label: "800 clients log in and retry", rival: etcdMTLS,
+			description: "800 clients of one user connect within 5 s. Each waits 5 s for its login, and retries within 2 s.",
+			command:     login, clients: 800, rows: guaranteed(target{}, row{"clients that logged in", answers, alwaysAtLeast(800)},
+				row{"logins per second", answerRate, target{}}, row{"logins / hashes of one core", hashShare, atLeast(loginShare)})},
+		{name: "busy-revoke", label: "60,000 leased keys end under a watch", rival: etcdMTLS,
+			description: "A client revokes three leases with 60,000 values of 64 B in all, under a watch with `prev_kv`.",
+			command:     revoke, clients: 1, keys: 60_000, size: 64, length: limit, rows: common(ratioAtMost(1), ratioAtMost(1), target{}, target{}, target{},
+				row{"watches that received every event", answers, alwaysAtLeast(1)}, row{"seconds until the last event", seconds, target{}})},
+		{name: "consul-busy-idle", label: "2,000 blocking queries resume on an idle prefix", rival: consul,
+			description: "2,000 clients read a tree of 500 entries. Each has missed one change, while other entries changed 60,000 times.",
+			command:     resumeIdle, clients: 2000, keys: 500, size: 64, total: 60_000, length: limit, rows: resumed(2000, target{}, target{})},
+		{name: "consul-busy-tree", label: "1,000 blocking queries return 1 MB", rival: consul,
+			description: "1,000 clients resume their queries of a changed tree, which has 1,000 entries of 1 KiB.",
+			command:     resumeBacklog, clients: 1000, keys: 1000, size: 1 << 10, length: limit, rows: resumed(1000, target{}, target{})},
+		{name: "consul-busy-lists", label: "2,000 callers retry Consul trees", rival: consul,
+			description: "2,000 callers read a tree of 3,000 entries of 16 B for 5 s, and give up on each request after 1 s.",
+			command:     retryLists, clients: 2000, keys: 3000, size: 16, length: 5 * time.Second, rows: guaranteed(target{}, row{"answers", answers, target{}})},
+	} {
+		w.measure, w.members, w.overload, w.confined = (*bench).measureOverload, 3, true, confined
+		if confined {
+			w.name, w.label = w.name+confinedSuffix, w.label+" (confined)"
+		}
+		groups = append(groups, group{w})
+	}
+	return groups
 }
 
 // longWorkloads returns the workloads of `make bench-long`.
@@ -180,6 +251,12 @@ func sizeWorkloads(largest int) []group {
 	}
 }
 
+// matches reports whether a name of -rows, which may contain wildcards, selects the workload.
+func (w workload) matches(pattern string) bool {
+	ok, _ := path.Match(pattern, strings.TrimSuffix(w.name, confinedSuffix)) // an invalid pattern selects nothing
+	return ok
+}
+
 // selectGroups returns the workloads with the comma-separated names, or all if names is empty.
 // Unless alone is set, it includes the workloads that fill the store for them.
 func selectGroups(all []group, names string, alone bool) (selected []group, err error) {
@@ -188,18 +265,18 @@ func selectGroups(all []group, names string, alone bool) (selected []group, err 
 	}
 	var known []string
 	for _, w := range slices.Concat(all...) {
-		known = append(known, w.name)
+		known = append(known, strings.TrimSuffix(w.name, confinedSuffix))
 	}
 	wanted := strings.Split(names, ",")
 	for _, name := range wanted {
-		if !slices.Contains(known, name) {
+		if !slices.ContainsFunc(slices.Concat(all...), func(w workload) bool { return w.matches(name) }) {
 			return nil, fmt.Errorf("-rows: unknown row %q; the rows are %s", name, strings.Join(known, ", "))
 		}
 	}
 	for _, g := range all {
 		var kept group
 		for _, w := range slices.Backward(g) {
-			if slices.Contains(wanted, w.name) || w.fills && len(kept) > 0 && !alone {
+			if slices.ContainsFunc(wanted, w.matches) || w.fills && len(kept) > 0 && !alone {
 				kept = slices.Insert(kept, 0, w)
 			}
 		}

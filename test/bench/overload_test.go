@@ -1,0 +1,83 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+)
+
+func TestOverloadVerdicts(t *testing.T) {
+	r := results{Samples: []sample{
+		{Workload: "busy-lists", Server: etcdMTLS, Answers: 100, Exited: 1},
+		{Workload: "busy-lists", Server: holdfast, Answers: 499, P99: 250, MiB: 513, Elections: 1},
+		{Workload: "busy-logins", Server: holdfast, Answers: 800, Seconds: 100, HashRate: 16},
+		{Workload: "busy-idle-confined", Server: holdfast, Answers: 1999, CPUSeconds: 1},
+	}}
+	section := r.section()
+	for _, want := range []string{
+		"retry lists: quiet p99, ms | 0 | 250 |  | at most 250 | met |",
+		"| 513 |  | at most 512 | **missed** |",
+		"elections | 0 | 1 |  | 0 in every round | **missed** |",
+		"exited | 1 | 0 |  | 0 in every round | met |",
+		"| 100 | 499 | 4.99 | ratio of at least 5 | **missed** |",
+		"| 800 |  | 800 in every round | met |",
+		"| 0.500 |  | at least 0.667 | **missed** |",
+		"### Overload with one CPU and 512 MiB",
+		"| 1,999 |  | 2,000 in every round | **missed** |",
+		"| 1.50 | not measured |",
+	} {
+		if !strings.Contains(section, want) {
+			t.Errorf("the page lacks %q", want)
+		}
+	}
+	if t.Failed() {
+		t.Log(section)
+	}
+}
+
+func TestWildcardsSelectConfinedWorkloads(t *testing.T) {
+	for rows, want := range map[string]int{"busy-idle": 1, "busy-*": 5, "*busy-*": 8} {
+		if groups, err := selectGroups(overloadWorkloads(true), rows, false); err != nil || len(groups) != want {
+			t.Errorf("%s selects %d workloads with the error %v, want %d", rows, len(groups), err, want)
+		}
+	}
+}
+
+func TestFleetEndsWhenDoneOrStalled(t *testing.T) {
+	after := func(d time.Duration) attempt {
+		return func(ctx context.Context) error {
+			pause(ctx, d)
+			return ctx.Err()
+		}
+	}
+	refused := func(context.Context) error { return errors.New("refused") }
+	for _, c := range []struct {
+		command string
+		clients []attempt
+		want    outcome
+	}{
+		{resumeIdle, []attempt{after(time.Second), after(2 * time.Second)}, outcome{2, 2}},
+		{resumeIdle, []attempt{after(time.Second), refused}, outcome{1, 60}},
+		{retryLists, []attempt{after(700 * time.Millisecond), after(2 * time.Second)}, outcome{85, 60}},
+		{login, append(slices.Repeat([]attempt{after(0)}, 20), after(6*time.Second)), outcome{20, 20}},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			if got := (fleet{Command: c.command, Length: time.Minute}).run(t.Context(), c.clients); got != c.want {
+				t.Errorf("%s: got %+v, want %+v", c.command, got, c.want)
+			}
+		})
+	}
+}
+
+func TestOwnCgroup(t *testing.T) {
+	if dir, err := ownCgroup("3:cpuset:/a\n2:cpu,cpuacct:/b\n0::/c\n", "cpu"); dir != "/sys/fs/cgroup/cpu/b" {
+		t.Errorf("got %q, %v, want /sys/fs/cgroup/cpu/b", dir, err)
+	}
+	if dir, err := ownCgroup("0::/c\n", "memory"); err == nil {
+		t.Errorf("got %q with only version 2, want an error", dir)
+	}
+}
