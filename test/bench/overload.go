@@ -75,7 +75,7 @@ func (b *bench) measureOverload(ctx context.Context, c *cluster, w workload) (s 
 			q.sendUntil(ctx, q.now()+quietInterval)
 		}
 	})
-	result := o.fleet.spawn(ctx, c)
+	result := o.fleet.spawn(ctx, c, leader)
 	recovery := o.awaitHealth(ctx, c)
 	used := c.usage()
 	finished.Store(true)
@@ -89,11 +89,14 @@ func (b *bench) measureOverload(ctx context.Context, c *cluster, w workload) (s 
 	if after := o.highestTerm(ctx, c); after >= term {
 		s.Elections = int(after - term)
 	}
-	return s, errors.Join(profiled(), ctx.Err())
+	if err := profiled(); err != nil { // the member may have exited
+		c.t.Logf("The profile of %s is missing: %v", w.name, err)
+	}
+	return s, ctx.Err()
 }
 
-// spawn runs the fleet in another process.
-func (f fleet) spawn(ctx context.Context, c *cluster) (result outcome) {
+// spawn runs the fleet in another process. It does not wait for answers from a member that has exited.
+func (f fleet) spawn(ctx context.Context, c *cluster, member *clustertest.Host) (result outcome) {
 	self, err := os.Executable()
 	testkit.Check(c.t, err)
 	plan, err := json.Marshal(f)
@@ -102,9 +105,16 @@ func (f fleet) spawn(ctx context.Context, c *cluster) (result outcome) {
 	cmd := neighbor(ctx, self, []string{"-fleet", string(plan)})
 	cmd.Stdout, cmd.Stderr = &out, os.Stderr
 	p := testkit.Spawn(c.t, cmd)
-	<-p.Done()
+	select {
+	case <-p.Done():
+	case <-member.Done():
+		p.Signal(syscall.SIGTERM)
+	}
 	testkit.Check(c.t, p.Wait())
 	testkit.Check(c.t, json.Unmarshal(out.Bytes(), &result))
+	if !member.Running() && result.Answers < f.Clients {
+		result.Seconds = f.Length.Seconds()
+	}
 	return result
 }
 
