@@ -45,7 +45,12 @@ type server interface {
 	found(ctx context.Context, c *cluster) error
 	// add lets a new member join; when it returns, the member votes.
 	add(ctx context.Context, c *cluster, m *member) error
+	// issue returns a new client certificate with all permissions.
+	issue(ctx context.Context, c *cluster, name string) (identity, error)
 }
+
+// identity names the files of a client certificate.
+type identity struct{ CA, Cert, Key string }
 
 // cluster is the members, their network, and what is known of them.
 type cluster struct {

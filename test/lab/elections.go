@@ -1,11 +1,13 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io"
 	"math/rand/v2"
+	"strings"
 	"time"
 
 	"holdfast.dev/holdfast/internal/testutil/testkit"
@@ -73,6 +75,65 @@ func (lab *laboratory) countElections(ctx context.Context, kind string, inject f
 		lab.result.Elections[kind] += int(after - before)
 	}
 	return err
+}
+
+// causesElections reports whether a fault can depose a leader. The other faults leave the members'
+// processes, disks, links and monotonic clocks alone.
+func causesElections(kind string) bool {
+	return !strings.HasPrefix(kind, "clock-") && kind != "compact" && kind != "cut-answers" && kind != "large-delete"
+}
+
+// noFault is the cause of the elections that are violations.
+const noFault = "no fault"
+
+// termLedger attributes terms to faults. A fault's window lasts from its start until the next call
+// of advance, so faults in quick succession share a window.
+type termLedger struct {
+	term   uint64   // 0 until the first call of advance
+	causes []string // the faults since then that can cause an election
+}
+
+// advance closes the window at the term of a settled cluster. It returns the number of terms that
+// began in the window, and their cause.
+func (l *termLedger) advance(term uint64) (elections int, cause string) {
+	if l.term != 0 && term > l.term {
+		elections, cause = int(term-l.term), cmp.Or(strings.Join(l.causes, "+"), noFault)
+	}
+	*l = termLedger{term: term}
+	return elections, cause
+}
+
+// judgesElections reports whether an election without a fault is a violation.
+func (lab *laboratory) judgesElections() bool { return lab.fleet != nil && lab.o.judgesLiveness() }
+
+// noteFault records the start of a fault.
+func (lab *laboratory) noteFault(kind string) {
+	lab.mu.Lock()
+	defer lab.mu.Unlock()
+	if causesElections(kind) {
+		lab.terms.causes = append(lab.terms.causes, kind)
+	}
+}
+
+// attributeElections waits until the cluster has settled, and accounts for the terms since its last call.
+func (lab *laboratory) attributeElections(ctx context.Context) error {
+	if !lab.judgesElections() {
+		return nil
+	}
+	term, err := lab.c.term(ctx)
+	if err != nil {
+		return err
+	}
+	lab.mu.Lock()
+	elections, cause := lab.terms.advance(term)
+	lab.mu.Unlock()
+	if elections > 0 {
+		lab.result.Elections[cause] += elections
+	}
+	if cause == noFault {
+		lab.wrong("election", fmt.Sprintf("the term rose from %d to %d without a fault that can cause an election", term-uint64(elections), term))
+	}
+	return nil
 }
 
 // compareElections prints the elections of two runs. It returns errFound if the current build has

@@ -92,6 +92,7 @@ func (j *injector) one(ctx context.Context, kind string, seed uint64, length tim
 	if delaysRenewals(kind, j.lab.o.members) {
 		defer j.interference.begin()()
 	}
+	j.lab.noteFault(kind)
 	began := time.Now()
 	err := do(ctx)
 	if !i.missed {

@@ -24,7 +24,7 @@ func TestClusterSurvivesShortSchedule(t *testing.T) {
 	if !clustertest.InNamespaces(t) {
 		return
 	}
-	o := options{server: "holdfast-etcd", binary: clustertest.Binary(t), members: 3, clients: 6, length: 30 * time.Second, round: 30 * time.Second, pause: 20 * time.Millisecond, seed: 1, out: t.TempDir()}
+	o := options{server: "holdfast-etcd", binary: clustertest.Binary(t), members: 3, clients: 6, fleet: 20, fleetConnections: 10, length: 30 * time.Second, round: 30 * time.Second, pause: 20 * time.Millisecond, seed: 1, out: t.TempDir()}
 	schedule := []fault{{At: 0, Kind: "kill-leader", For: 200 * time.Millisecond, Seed: 1}, {At: 2 * time.Second, Kind: "power-all", For: 100 * time.Millisecond, Seed: 2}, {At: 3 * time.Second, Kind: "cut-leader", For: 2 * time.Second, Seed: 3}}
 	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
 	defer cancel()
@@ -38,6 +38,9 @@ func TestClusterSurvivesShortSchedule(t *testing.T) {
 	}
 	if r.total() != len(schedule) || r.PowerCuts != 3 || r.Hashes != 1 || r.Operations["answered"] < 50 || r.Events < 20 || r.Judged["linearizable reads"] == 0 {
 		t.Errorf("got %+v, want 3 faults, 3 power cuts, 1 comparison, 50 responses, 20 events and a linearizable read", r)
+	}
+	if r.Judged["converged clients of the fleet"] != o.fleet || r.Fleet.Counts["resumed watches"] == 0 || len(r.Elections) == 0 {
+		t.Errorf("got the fleet %+v and the elections %v, want %d converged clients, a resumed watch and an election", r.Fleet, r.Elections, o.fleet)
 	}
 }
 

@@ -18,9 +18,10 @@ import (
 	"holdfast.dev/holdfast/test/history"
 )
 
-// ballast is the prefix of the keys that the faults in this file write. These keys are too many or
-// too large for the history, so the recorders omit them. Every transaction that changes ballast also
-// writes markerKey, and is recorded as that write, so that the history explains every revision.
+// ballast is the prefix of the fleet's keys, and of the keys that the faults in this file write.
+// They are too many or too large for the history, so the recorders omit them. Every transaction
+// that changes ballast also writes markerKey, and is recorded as that write, so that the history
+// explains every revision.
 const (
 	ballast   = "~/"
 	markerKey = "marker"
@@ -32,6 +33,18 @@ const (
 	outrunEntries = 3000            // three times the members' snapshot-count
 )
 
+// commitBallast sends ops once, in a transaction with a write of markerKey.
+func (c *client) commitBallast(ctx context.Context, slot int, conn *clientv3.Client, limit time.Duration, ops []clientv3.Op) (history.Response, history.Outcome) {
+	r := history.Request{Kind: history.Put, Key: markerKey, Value: c.l.unique()}
+	return c.record(ctx, slot, r, limit, func(ctx context.Context) (history.Response, error) {
+		txn, err := conn.Txn(ctx).Then(append([]clientv3.Op{clientv3.OpPut(r.Key, r.Value)}, ops...)...).Commit()
+		if err != nil {
+			return history.Response{}, err
+		}
+		return history.Response{Kind: history.Put, Revision: txn.Header.Revision}, nil
+	})
+}
+
 // writeBallast commits ops through a member. It repeats them if the outcome is unknown.
 func (i *incident) writeBallast(ctx context.Context, m *member, ops ...clientv3.Op) (revision int64, err error) {
 	c := i.l.client()
@@ -40,14 +53,7 @@ func (i *incident) writeBallast(ctx context.Context, m *member, ops ...clientv3.
 		return 0, err
 	}
 	err = testkit.PollSlowly(ctx, largeTimeout, func() error {
-		r := history.Request{Kind: history.Put, Key: markerKey, Value: i.l.unique()}
-		response, outcome := c.record(ctx, m.slot, r, time.Minute, func(ctx context.Context) (history.Response, error) {
-			txn, err := conn.Txn(ctx).Then(append([]clientv3.Op{clientv3.OpPut(r.Key, r.Value)}, ops...)...).Commit()
-			if err != nil {
-				return history.Response{}, err
-			}
-			return history.Response{Kind: history.Put, Revision: txn.Header.Revision}, nil
-		})
+		response, outcome := c.commitBallast(ctx, m.slot, conn, time.Minute, ops)
 		if revision = response.Revision; outcome != history.Answered {
 			return fmt.Errorf("a write through %s fails: %s", m.Name, c.why)
 		}

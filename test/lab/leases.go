@@ -40,7 +40,7 @@ func delaysRenewals(kind string, members int) bool {
 type interference struct {
 	mu     sync.Mutex
 	active int
-	ended  time.Time
+	until  time.Time // the end of the last fault's effects
 }
 
 // begin records the start of such a fault, and returns a function that records its end.
@@ -51,7 +51,16 @@ func (f *interference) begin() (end func()) {
 	return func() {
 		f.mu.Lock()
 		defer f.mu.Unlock()
-		f.active, f.ended = f.active-1, time.Now()
+		f.active, f.until = f.active-1, time.Now().Add(drainTime)
+	}
+}
+
+// drained records that the cluster has recovered, which may be before drainTime has passed.
+func (f *interference) drained() {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if now := time.Now(); now.Before(f.until) {
+		f.until = now
 	}
 }
 
@@ -59,7 +68,7 @@ func (f *interference) begin() (end func()) {
 func (f *interference) since(t time.Time) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	return f.active > 0 || f.ended.Add(drainTime).After(t)
+	return f.active > 0 || f.until.After(t)
 }
 
 // holder keeps one lease alive at a time. It has its own connections, so that no renewal waits

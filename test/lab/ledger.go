@@ -43,7 +43,19 @@ type result struct {
 	Killed    outages        `json:"recovery_seconds,omitempty"`
 	Frozen    outages        `json:"frozen_recovery_seconds,omitempty"`
 	Isolated  outages        `json:"isolated_recovery_seconds,omitempty"`
-	Elections map[string]int `json:"elections,omitempty"` // new terms by kind of fault, with -elections
+	Elections map[string]int `json:"elections,omitempty"` // new terms by the faults that caused them, with -elections or a fleet
+
+	Fleet *fleetResult `json:"fleet,omitempty"`
+}
+
+// fleetResult is what the fleet has done.
+type fleetResult struct {
+	Clients     int            `json:"clients"`
+	Connections int            `json:"connections"`
+	Reconnects  int            `json:"reconnects"`                 // of all clients at once
+	CatchUps    outages        `json:"catch_up_seconds,omitempty"` // after reconnecting without a fault
+	Counts      map[string]int `json:"counts"`
+	CPUSeconds  float64        `json:"cpu_seconds"`
 }
 
 // mostWords is how many violations are put in words; all are counted.

@@ -41,15 +41,19 @@ type options struct {
 	length, round, pause                                        time.Duration
 	seed                                                        uint64
 	keep, clean, list, each                                     bool
+	fleet, fleetConnections                                     int
 	deleteKeys, snapshotMB                                      int
 }
 
 func main() {
+	exitAfterFleet()
 	var o options
 	flag.StringVar(&o.servers, "server", "holdfast", "what to run, one after the other under the same schedule: holdfast (`holdfast server`), holdfast-etcd (`holdfast etcd` with TLS), etcd (the real one), release (`holdfast server` of the last release), mixed (members of both versions)")
 	flag.StringVar(&o.binary, "binary", "", "the holdfast binary (default: a laboratory build of this checkout)")
 	flag.IntVar(&o.members, "members", 3, "members: 1, 3 or 5")
 	flag.IntVar(&o.clients, "clients", 12, "clients, beside watchers and what asks Consul's API")
+	flag.IntVar(&o.fleet, "fleet", 2000, "clients that list and watch one prefix, and reconnect after every fault; the default is 0 with -elections, a release or etcd")
+	flag.IntVar(&o.fleetConnections, "fleet-connections", 500, "most connections that the clients of the fleet share")
 	flag.IntVar(&o.elections, "elections", 0, "compare the elections of preview 3 and this checkout in so many cycles of link faults; replaces -server, -for, -faults and -schedule")
 	flag.DurationVar(&o.pause, "pause", 15*time.Millisecond, "pause of a client between two requests")
 	flag.DurationVar(&o.length, "for", 10*time.Minute, "how long")
@@ -67,6 +71,11 @@ func main() {
 	flag.BoolVar(&o.clean, "clean", false, "remove namespaces, interfaces and mounts of laboratories that were killed, and end")
 	flag.BoolVar(&o.list, "list", false, "list the kinds of faults, and end")
 	flag.Parse()
+	given := false
+	flag.Visit(func(f *flag.Flag) { given = given || f.Name == "fleet" })
+	if !given && !o.hasFleetByDefault() {
+		o.fleet = 0
+	}
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
 	code := 0
@@ -78,6 +87,13 @@ func main() {
 		code = 2
 	}
 	os.Exit(code)
+}
+
+// hasFleetByDefault reports whether all servers of the run promise to withstand a fleet.
+func (o options) hasFleetByDefault() bool {
+	return o.elections == 0 && !slices.ContainsFunc(strings.Split(o.servers, ","), func(name string) bool {
+		return !options{server: strings.TrimSpace(name)}.judgesLiveness()
+	})
 }
 
 // errFound means that a run was completed and has found violations.
@@ -110,6 +126,12 @@ func top(ctx context.Context, o options) error {
 	}
 	if o.deleteKeys < 1 || o.snapshotMB < 1 {
 		return errors.New("-delete-keys and -snapshot-mb must be positive")
+	}
+	if o.fleet < 0 || o.fleetConnections < 1 {
+		return errors.New("-fleet must not be negative, and -fleet-connections must be positive")
+	}
+	if o.fleet > 0 && o.elections > 0 {
+		return errors.New("-elections runs without a fleet; omit -fleet")
 	}
 	if o.each {
 		o.length = 24 * time.Hour // the schedule ends the run
@@ -279,7 +301,16 @@ func (o options) one(ctx context.Context, schedule []fault) (r result, err error
 	lab.watchers = lab.l.watchers()
 	tended.Go(func() { c.supervise(running) })
 	tended.Go(func() { lab.rec.listen(running) })
+	if o.fleet > 0 {
+		if err := lab.startFleet(ctx); err != nil {
+			return lab.result, fmt.Errorf("starting the fleet: %w", err)
+		}
+		lab.result.Fleet = &fleetResult{Clients: o.fleet, Connections: min(o.fleet, o.fleetConnections), Counts: map[string]int{}}
+	}
 	err = lab.run(ctx)
+	if lab.fleet != nil {
+		lab.result.Fleet.CPUSeconds = lab.stopFleet().Seconds()
+	}
 	for _, f := range schedule {
 		if o.each && lab.result.Faults[f.Kind] == 0 {
 			lab.result.Undecided = append(lab.result.Undecided, "the fault "+f.Kind+" did not take place")
@@ -299,6 +330,7 @@ func (lab *laboratory) fell(m *member, exit error, excused bool) {
 	defer lab.mu.Unlock()
 	if excused {
 		lab.result.Excused++
+		lab.terms.causes = append(lab.terms.causes, "exit")
 		lab.say("%s ended by itself, as it may: %v", m.Name, exit)
 		return
 	}

@@ -48,6 +48,9 @@ func newNetwork(slots int) (*network, error) {
 		{"addr", "add", n.subnet + "254/24", "dev", n.bridge()},
 		{"link", "set", n.bridge(), "up"},
 	}
+	for _, address := range n.fleetAddresses() {
+		steps = append(steps, []string{"addr", "add", address + "/24", "dev", n.bridge()})
+	}
 	for i := range slots {
 		inside, outside := fmt.Sprintf("hfe%s-%d", n.tag, i), n.port(i)
 		steps = append(steps,
@@ -86,6 +89,18 @@ func (n *network) address(i int) string {
 	}
 	return fmt.Sprintf("%s%d", n.subnet, i+1)
 }
+
+// fleetAddresses returns further addresses of this host. Members limit the handshakes of each
+// address, so the fleet must not share the address of the measuring clients.
+func (n *network) fleetAddresses() (addresses []string) {
+	for i := range 16 {
+		addresses = append(addresses, fmt.Sprint(n.subnet, 224+i))
+	}
+	return addresses
+}
+
+// clientRange contains all addresses of this host.
+func (n *network) clientRange() string { return n.subnet + "224/27" }
 
 // chooseSubnet takes a network of the range for benchmarks that no interface of this host is in.
 func (n *network) chooseSubnet() error {
@@ -209,7 +224,7 @@ func (n *network) filter(i int) error {
 		case d.To == i:
 			rules = append(rules, "-A INPUT -s "+n.address(d.From)+" -j DROP")
 		case d.To == host && d.From == i:
-			rules = append(rules, "-A OUTPUT -d "+n.address(host)+" -j DROP")
+			rules = append(rules, "-A OUTPUT -d "+n.clientRange()+" -j DROP")
 		}
 	}
 	for _, d := range n.refused {

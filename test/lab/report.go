@@ -24,11 +24,8 @@ func (r *result) print(w io.Writer) {
 		fmt.Fprintf(w, " %s %d", kind, r.Faults[kind])
 	}
 	fmt.Fprintf(w, "\n  operations     %d answered, %d refused, %d with unknown outcome; %d events told by watches of all keys\n", r.Operations["answered"], r.Operations["refused"], r.Operations["unknown"], r.Events)
-	fmt.Fprintf(w, "  judged        ")
-	for _, name := range slices.Sorted(maps.Keys(r.Judged)) {
-		fmt.Fprintf(w, " %s %d;", name, r.Judged[name])
-	}
-	fmt.Fprintf(w, "\n  power cuts     %d, which took bytes of %d files and names of %d directories that were not synced\n", r.PowerCuts, r.LostFiles, r.LostNames)
+	printCounts(w, "judged", r.Judged)
+	fmt.Fprintf(w, "  power cuts     %d, which took bytes of %d files and names of %d directories that were not synced\n", r.PowerCuts, r.LostFiles, r.LostNames)
 	fmt.Fprintf(w, "  members equal  at the end of %d rounds; %d ended by themselves, %d after faults that may do that\n", r.Hashes, len(r.Fell), r.Excused)
 	fmt.Fprintf(w, "  VIOLATIONS     %d: lost %d, doubled %d, not linearizable %d, watches %d, other %d; undecided %d\n", r.Violations, r.Lost, r.Doubled, r.NonLinearizable, r.WatchGaps, r.Other, len(r.Undecided))
 	for _, text := range append(append(slices.Clone(r.Words), r.Undecided...), r.Fell...) {
@@ -36,6 +33,21 @@ func (r *result) print(w io.Writer) {
 	}
 	fmt.Fprintf(w, "  resets         %d connections\n", r.Resets)
 	fmt.Fprintf(w, "  recovery       killed leader: %v; frozen leader: %v\n", r.Killed, r.Frozen)
+	if f := r.Fleet; f != nil {
+		fmt.Fprintf(w, "  fleet          %d clients on %d connections, %.0f s of CPU time; reconnected %d times; caught up without a fault: %v\n", f.Clients, f.Connections, f.CPUSeconds, f.Reconnects, f.CatchUps)
+		printCounts(w, "", f.Counts)
+	}
+	if len(r.Elections) > 0 {
+		printCounts(w, "elections", r.Elections)
+	}
+}
+
+func printCounts(w io.Writer, title string, counts map[string]int) {
+	fmt.Fprintf(w, "  %-14s", title)
+	for _, name := range slices.Sorted(maps.Keys(counts)) {
+		fmt.Fprintf(w, " %s %d;", name, counts[name])
+	}
+	fmt.Fprintln(w)
 }
 
 // sideBySide compares the servers of a run.

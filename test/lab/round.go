@@ -27,9 +27,11 @@ type laboratory struct {
 	rec      *recoveries
 	watchers []*watcher
 	faults   *injector
+	fleet    *fleetProcess // nil without a fleet
+	terms    termLedger
 	schedule []fault
 	result   result
-	mu       sync.Mutex // of result, while things run
+	mu       sync.Mutex // of result and terms, while things run
 
 	restWatchers func()
 	before       int // violations before this round
@@ -190,6 +192,9 @@ func (lab *laboratory) load(ctx context.Context) (stop func()) {
 		lab.probeMembers(clients, &working)
 		lab.holdLeases(clients, &working)
 	}
+	if lab.fleet != nil {
+		lab.changeRarely(clients, &working)
+	}
 	for _, w := range lab.watchers {
 		followed.Go(func() { w.follow(watching) })
 	}
@@ -200,15 +205,19 @@ func (lab *laboratory) load(ctx context.Context) (stop func()) {
 // disturb does the faults of one round, from the schedule's next on.
 func (lab *laboratory) disturb(ctx context.Context, next int, over time.Time) (int, error) {
 	var errs error
-	wait(ctx, time.Second)
+	if lab.fleet != nil {
+		errs = lab.afterFault(ctx, aftermath) // the clients start, or reconnect between the rounds
+	} else {
+		wait(ctx, time.Second)
+	}
 	for end := time.Now().Add(lab.o.round); ctx.Err() == nil && next < len(lab.schedule) && time.Now().Before(end) && time.Now().Before(over); next++ {
 		f := lab.schedule[next]
 		errs = errors.Join(errs, lab.countElections(ctx, f.Kind, func() error {
-			err := lab.faults.run(ctx, f)
+			var pause time.Duration
 			if next+1 < len(lab.schedule) {
-				wait(ctx, max(0, lab.schedule[next+1].At-f.At-f.For))
+				pause = max(0, lab.schedule[next+1].At-f.At-f.For)
 			}
-			return err
+			return errors.Join(lab.faults.run(ctx, f), lab.afterFault(ctx, pause))
 		}))
 	}
 	return next, errs
@@ -230,9 +239,12 @@ func (lab *laboratory) end(ctx context.Context) (history.History, error) {
 	return t.rec.Finish(t.now()), err
 }
 
-// awaitRecovery waits until every member answers, and a new write has reached every watcher.
+// awaitRecovery waits until every member answers, and a new write has reached the fleet and every watcher.
 func (lab *laboratory) awaitRecovery(ctx context.Context) error {
 	if err := lab.awaitHealed(ctx); err != nil {
+		return err
+	}
+	if err := lab.convergeFleet(ctx); err != nil {
 		return err
 	}
 	var final int64

@@ -110,6 +110,16 @@ func loadIdentity(dir string) (*tls.Config, error) {
 	return testca.LoadTLS(filepath.Join(dir, "ca.pem"), filepath.Join(dir, "cert.pem"), filepath.Join(dir, "key.pem"))
 }
 
+// issue uses the client context of the first member's host, so it must precede all faults.
+func (h native) issue(ctx context.Context, c *cluster, name string) (identity, error) {
+	first, dir := c.all()[0], filepath.Join(c.dir, name)
+	err := testkit.PollSlowly(ctx, time.Minute, func() error {
+		_, err := first.Run("ca", "issue", "admin", "--name", name, "--out", dir, "--endpoints", first.URL(clustertest.Client))
+		return err
+	})
+	return identity{filepath.Join(dir, "ca.pem"), filepath.Join(dir, "cert.pem"), filepath.Join(dir, "key.pem")}, err
+}
+
 // add gives a member a token; it joins as a learner and becomes a voter by itself.
 func (h native) add(ctx context.Context, c *cluster, m *member) error {
 	token, err := h.run(ctx, c, "token", "create")
@@ -154,20 +164,22 @@ type foreign struct{ binary string }
 
 func (f *foreign) binaryFor([]*member) string { return f.binary }
 
+// longValidity allows for clock faults and long runs.
+func longValidity(cert *x509.Certificate) {
+	cert.NotBefore, cert.NotAfter = time.Now().Add(-24*time.Hour), time.Now().Add(48*time.Hour)
+}
+
 func (f *foreign) layOut(t testkit.TB, n *network, configure func(*clustertest.Host)) *clustertest.Cluster {
 	c := clustertest.New(t, clustertest.Etcd, 0, configure, func(m *clustertest.Host) {
 		m.Flags = []string{"--snapshot-count", "1000", "--snapshot-catchup-entries", "300", "--initial-cluster-token", "laboratory"}
 	})
-	validity := func(cert *x509.Certificate) { // allows for clock faults and long runs
-		cert.NotBefore, cert.NotAfter = time.Now().Add(-24*time.Hour), time.Now().Add(48*time.Hour)
-	}
-	c.CA = testca.New(t, "laboratory", validity)
-	c.ServerCert = c.CA.Issue("server", validity, func(cert *x509.Certificate) {
+	c.CA = testca.New(t, "laboratory", longValidity)
+	c.ServerCert = c.CA.Issue("server", longValidity, func(cert *x509.Certificate) {
 		for slot := range n.slots {
 			cert.IPAddresses = append(cert.IPAddresses, net.ParseIP(n.address(slot)))
 		}
 	})
-	c.PeerCert, c.ClientCert = c.ServerCert, c.CA.Issue("client", validity)
+	c.PeerCert, c.ClientCert = c.ServerCert, c.CA.Issue("client", longValidity)
 	return c
 }
 
@@ -185,6 +197,14 @@ func (f *foreign) found(ctx context.Context, c *cluster) error {
 		}
 	}
 	return nil
+}
+
+func (f *foreign) issue(_ context.Context, c *cluster, name string) (id identity, err error) {
+	err = c.scope.Try(func() {
+		cert := c.hosts.CA.Issue(name, longValidity)
+		id = identity{c.hosts.CA.CertFile(), cert.CertFile(), cert.KeyFile()}
+	})
+	return id, err
 }
 
 func (f *foreign) add(ctx context.Context, c *cluster, m *member) error {

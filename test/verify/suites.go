@@ -106,7 +106,7 @@ var suites = []suite{
 	{name: "scorecard-corruption", minutes: 90, short: "SCORECARD=short"},
 	{name: "soak", minutes: 125, short: "FOR=5m", needs: "root"},
 
-	{name: "lab", minutes: 12, short: "LAB='-for 5m'", needs: "root fuse ip iptables", alone: true, summary: labSummary},
+	{name: "lab", minutes: 12, short: "LAB='-for 7m'", needs: "root fuse ip iptables", alone: true, summary: labSummary},
 	{name: "lab-mixed", minutes: 12, short: "LAB='-for 2m'", needs: "root fuse ip iptables", alone: true, summary: labSummary},
 	{name: "lab-long", target: "test-lab " + longFaults, minutes: 10, needs: "root fuse ip iptables", alone: true, summary: labSummary},
 	{name: "lab-long-mixed", target: "test-lab-mixed " + longFaults, minutes: 10, needs: "root fuse ip iptables", alone: true, summary: labSummary},
