@@ -21,7 +21,7 @@ var consulMode = &mode{
 	name: "consul", steps: consulSteps, prelude: habitsPrelude + "TOKEN=" + managementToken + "\n" + consulPrelude,
 	mishaps:    append(slices.Clone(habitMishaps), listed(mishap{name: replacementsFirst}, 3), listed(mishap{name: formerServersMeet}, 3)),
 	starts:     []situation{{members: 3}, {members: 3, released: true}},
-	roundSeeds: 84, lateSeeds: []uint64{71}, planLength: 10, spared: endsLegacy,
+	roundSeeds: 92, lateSeeds: []uint64{71, 85}, planLength: 10, spared: endsLegacy,
 	begin: (*world).beginConsul, check: (*world).checkConsul, halfway: (*world).checkKept,
 }
 
@@ -63,6 +63,7 @@ var consulSteps = []*step{
 		possible: func(s situation) bool { return modern(s) && !s.tls },
 		effect:   func(s *situation) { s.tls = true },
 	},
+	{name: "fleet", run: (*world).fleet, possible: modern, late: 2},
 }
 
 // agent is the configuration of a Consul server.

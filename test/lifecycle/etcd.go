@@ -25,7 +25,7 @@ var etcdMode = &mode{
 		{members: 1}, {members: 3}, {members: 1, etcd: true}, {members: 3, etcd: true},
 		{members: 1, released: true}, {members: 3, released: true},
 	},
-	roundSeeds: 54, planLength: 10, spared: endsLegacy,
+	roundSeeds: 60, lateSeeds: []uint64{55}, planLength: 10, spared: endsLegacy,
 	begin: (*world).beginEtcd, check: (*world).checkEtcd, halfway: (*world).checkKept,
 }
 
@@ -82,6 +82,7 @@ var etcdSteps = []*step{
 		possible: func(s situation) bool { return s.imported },
 		effect:   func(s *situation) { s.imported = false },
 	},
+	{name: "fleet", run: (*world).fleet, possible: modern, late: 1},
 }
 
 func onEtcd(s situation) bool { return s.etcd }

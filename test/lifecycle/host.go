@@ -101,7 +101,18 @@ func (h *host) disconnect() {
 }
 
 // call sends one request to a JSON API.
-func (h *host) call(method, path string, request, answer any) (err error) {
+func (h *host) call(method, path string, request, answer any) error {
+	return h.stream(method, path, request, func(r io.Reader) error {
+		body, err := io.ReadAll(r)
+		if err != nil {
+			return err
+		}
+		return json.Unmarshal(body, answer)
+	})
+}
+
+// stream is like call, but lets read consume the response as it arrives.
+func (h *host) stream(method, path string, request any, read func(io.Reader) error) (err error) {
 	defer func() {
 		if err != nil {
 			h.disconnect()
@@ -130,13 +141,13 @@ func (h *host) call(method, path string, request, answer any) (err error) {
 		return err
 	}
 	defer response.Body.Close()
+	if response.StatusCode == http.StatusOK {
+		return read(response.Body)
+	}
 	if body, err = io.ReadAll(response.Body); err != nil {
 		return err
 	}
-	if response.StatusCode != http.StatusOK {
-		return errors.New(string(body))
-	}
-	return json.Unmarshal(body, answer)
+	return errors.New(string(body))
 }
 
 // valueOf returns the value of a key, which is the key's name. For every tenth key, the name is
@@ -162,17 +173,18 @@ func (h *host) put(key string) (int64, error) {
 	return answer.Header.Revision, err
 }
 
+// etcdEntry is a key in etcd's JSON API.
+type etcdEntry struct {
+	Key, Value []byte
+	Revision   int64 `json:"mod_revision,string"`
+}
+
 // read returns the writer's keys, by a linearizable read.
 func (h *host) read() (data, error) {
 	if h.agent != nil {
 		return h.readConsul()
 	}
-	var answer struct {
-		Kvs []struct {
-			Key, Value []byte
-			Revision   int64 `json:"mod_revision,string"`
-		}
-	}
+	var answer struct{ Kvs []etcdEntry }
 	span := map[string][]byte{"key": []byte("data/"), "range_end": []byte("data0")}
 	if err := h.call(http.MethodPost, "/v3/kv/range", span, &answer); err != nil {
 		return nil, err

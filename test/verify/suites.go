@@ -94,7 +94,7 @@ var suites = []suite{
 	// A round takes about three hours, so it is divided where its groups of late steps begin.
 	{name: "lifecycle", target: "test-lifecycle SEEDS=64", minutes: 60, short: "MINUTES=3", needs: lifecycleNeeds, summary: seedsSummary},
 	{name: "lifecycle-keys", target: "test-lifecycle FIRST=65 SEEDS=60", minutes: 60, short: "MINUTES=3", needs: lifecycleNeeds, summary: seedsSummary},
-	{name: "lifecycle-clones", target: "test-lifecycle FIRST=125", minutes: 60, short: "MINUTES=3", needs: lifecycleNeeds, summary: seedsSummary},
+	{name: "lifecycle-clones", target: "test-lifecycle FIRST=125", minutes: 70, short: "MINUTES=3", needs: lifecycleNeeds, summary: seedsSummary},
 	{name: "lifecycle-etcd", target: "test-lifecycle MODE=etcd", minutes: 20, short: "MINUTES=2", needs: "curl", summary: seedsSummary},
 	{name: "lifecycle-consul", target: "test-lifecycle MODE=consul", minutes: 20, short: "MINUTES=2", needs: "curl", summary: seedsSummary},
 	{name: "lifecycle-planted", minutes: 20, needs: "root curl"},
