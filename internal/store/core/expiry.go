@@ -1,6 +1,7 @@
 package core
 
 import (
+	"math"
 	"sync"
 	"time"
 )
@@ -16,9 +17,8 @@ const (
 const (
 	maxExpiriesInFlight = 2 // full proposals in the largest window
 
-	fastExpiry   = 10 * time.Millisecond  // round trips up to this use the smallest window
-	slowExpiry   = 400 * time.Millisecond // round trips from this on use the largest window
-	urgentExpiry = 10 * time.Second       // lateness after which the window is always the largest
+	minExpiryRoundTrip = 2500 * time.Microsecond // shorter round trips do not shrink the window further
+	halfWindowAt       = 100 * time.Millisecond  // the round trip that uses half of the largest window
 )
 
 // lifetime holds the TTL of a lease or session as read from the state.
@@ -225,14 +225,16 @@ func (c *expiryClock[K, V]) findLocked(id K, row func(id K) (lifetime[K], error)
 }
 
 // windowLocked returns the number of IDs that may be in flight, if a proposal holds up to limit
-// IDs. The window grows with the round trip, so that load or a slow network cannot starve expiry.
-// It grows more slowly than a larger proposal lengthens the round trip.
-func (c *expiryClock[K, V]) windowLocked(now time.Time, limit int) int {
-	took := min(max(c.took, fastExpiry), slowExpiry)
-	if next := c.schedule.timers; len(next) > 0 && now.Sub(next[0].at) >= urgentExpiry {
-		took = slowExpiry
-	}
-	return int(time.Duration(maxExpiriesInFlight*limit) * took / slowExpiry)
+// IDs. The window grows with the round trip, so that load or a slow network cannot starve expiry:
+// one largest window expires in the time of halfWindowAt plus a round trip. For leases, that is
+// between 5,000 and 10,000 per second while a round trip takes at most 100 ms.
+//
+// The rate falls as the round trip grows. If the expiries themselves delay the log, the window
+// therefore settles at the rate that the members can apply. A backlog does not widen the window,
+// because that would delay requests without removing anything sooner.
+func (c *expiryClock[K, V]) windowLocked(limit int) int {
+	took := max(c.took, minExpiryRoundTrip)
+	return int(math.Ceil(float64(maxExpiriesInFlight*limit) * float64(took) / float64(took+halfWindowAt)))
 }
 
 // expired returns up to limit expired IDs whose expiry is not yet being proposed, as far as the
@@ -244,7 +246,7 @@ func (c *expiryClock[K, V]) expired(now time.Time, limit int) (ids []K, term uin
 	if !c.leads || now.Before(c.retry) {
 		return nil, 0
 	}
-	for room := min(limit, c.windowLocked(now, limit)-c.inFlight); len(ids) < room; {
+	for room := min(limit, c.windowLocked(limit)-c.inFlight); len(ids) < room; {
 		t := c.schedule.due(c.cutoffLocked(now))
 		if t == nil {
 			break

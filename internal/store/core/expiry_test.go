@@ -42,7 +42,7 @@ func whole[K comparable](id K, life time.Duration) lifetime[K] { return lifetime
 // wantExpired checks that exactly these ids have expired, and returns the term in which to propose their end.
 func wantExpired[K cmp.Ordered, V any](t *testing.T, c *expiryClock[K, V], now time.Time, limit int, want ...K) uint64 {
 	t.Helper()
-	c.took = slowExpiry // use the largest window
+	c.took = time.Hour // use the largest window
 	ids, term := c.expired(now, limit)
 	if !slices.Equal(ids, want) {
 		t.Fatalf("%v have ended, want %v", ids, want)
@@ -267,9 +267,9 @@ func TestExpiryWindowIsSmallUnlessExpiryWouldStarve(t *testing.T) {
 		want       int
 	}{
 		{"responsive", time.Millisecond, time.Second, smallWindow},
-		{"loaded", 100 * time.Millisecond, time.Second, 250},
-		{"overloaded", time.Second, time.Second, 1000},
-		{"late", time.Millisecond, urgentExpiry, 1000},
+		{"loaded", 100 * time.Millisecond, time.Second, 500},
+		{"overloaded", 900 * time.Millisecond, time.Second, 900},
+		{"late", time.Millisecond, time.Hour, smallWindow},
 	} {
 		var c expiryClock[int, struct{}]
 		c.follow(true, 1, epoch)
@@ -285,6 +285,51 @@ func TestExpiryWindowIsSmallUnlessExpiryWouldStarve(t *testing.T) {
 		}
 		if got != test.want {
 			t.Errorf("%s: %d leases are in flight, want %d", test.name, got, test.want)
+		}
+	}
+}
+
+// The model applies proposals in order. A round trip is the time of the network and the disk, plus
+// the time to apply the proposal and those before it.
+func TestMassExpiryIsFastAndKeepsRoundTripsShort(t *testing.T) {
+	t.Parallel()
+	const leases, minRate, maxRoundTrip = 100_000, 5000, 100 * time.Millisecond
+	for _, test := range []struct {
+		name             string
+		commit, perLease time.Duration
+	}{
+		{"fast members", time.Millisecond, 20 * time.Microsecond},
+		{"slow members", 5 * time.Millisecond, 150 * time.Microsecond},
+		{"slow network", 70 * time.Millisecond, 20 * time.Microsecond},
+	} {
+		var c expiryClock[int, struct{}]
+		c.follow(true, 1, epoch)
+		for id := range leases {
+			c.start(whole(id, time.Second), epoch)
+		}
+		type proposal struct {
+			ids               []int
+			proposed, applied time.Time
+		}
+		var log []proposal
+		var last time.Time // when the last proposal is applied
+		var slowest time.Duration
+		for now := after(1); ; {
+			if ids, _ := c.expired(now, leasesPerRevoke); len(ids) > 0 {
+				last = now.Add(max(test.commit, last.Sub(now)) + time.Duration(len(ids))*test.perLease)
+				log, slowest = append(log, proposal{ids, now, last}), max(slowest, last.Sub(now))
+				continue
+			}
+			if len(log) == 0 {
+				break
+			}
+			now = log[0].applied
+			c.decided(log[0].ids, 1, log[0].proposed, now, false)
+			log = log[1:]
+		}
+		if rate := leases / last.Sub(after(1)).Seconds(); len(c.schedule.timers) > 0 || rate < minRate || slowest > maxRoundTrip {
+			t.Errorf("%s: %.0f leases expire per second with round trips of up to %v, and %d remain; want at least %d, at most %v, and none",
+				test.name, rate, slowest, len(c.schedule.timers), minRate, maxRoundTrip)
 		}
 	}
 }
