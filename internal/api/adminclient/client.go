@@ -197,6 +197,7 @@ type clientRequest struct {
 	long   bool                       // allow crlTimeout for the response once connected
 	decode func(answer []byte) error  // decodes the response; on error, the next member is tried
 	copy   func(body io.Reader) error // if set, replaces limit and decode; its error is final
+	final  func(error) bool           // if set, replaces isFinal in tryStaggered
 
 	// If one of these is set, it replaces all other fields.
 	send    func(member *http.Client, base string, header http.Header) error

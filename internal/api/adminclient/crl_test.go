@@ -3,13 +3,18 @@ package adminclient
 import (
 	"bytes"
 	"errors"
+	"io"
 	"net/http"
 	"net/http/httptest"
 	"strings"
 	"testing"
+	"testing/iotest"
+	"testing/synctest"
+	"time"
 
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/api/pkitypes"
+	"holdfast.dev/holdfast/internal/base/wait"
 )
 
 // TestLister: the members are asked in turn, one without a leader does not count, and a list is sent again only if it is another one.
@@ -65,5 +70,64 @@ func TestLister(t *testing.T) {
 	l.web = good.Client()
 	if _, _, err := l.List(t.Context(), "docker", known); !errors.Is(err, errNotCurrent) {
 		t.Error(err)
+	}
+}
+
+// crlMembers responds to CRL requests without a network. The host name selects the behavior.
+type crlMembers struct{ asked chan string }
+
+func (m crlMembers) RoundTrip(r *http.Request) (*http.Response, error) {
+	m.asked <- r.URL.Host
+	w := httptest.NewRecorder()
+	w.Header().Set(admintypes.HeaderCurrent, "true")
+	switch r.URL.Host {
+	case "silent":
+		wait.For(r.Context(), crlDialTimeout)
+	case "lagging":
+		writeFault(w, pkitypes.ErrNoSuchAuthority)
+	}
+	w.WriteString(r.URL.Host)
+	response := w.Result()
+	response.Request = r
+	switch r.URL.Host {
+	case "large":
+		response.Body = io.NopCloser(notifyingReader{response.Body, func() { wait.For(r.Context(), time.Second) }})
+	case "broken":
+		response.Body = io.NopCloser(iotest.ErrReader(io.ErrUnexpectedEOF))
+	}
+	return response, nil
+}
+
+func TestCRLClientMovesToMemberThatResponds(t *testing.T) {
+	t.Parallel()
+	for _, test := range []struct {
+		first, served, asked string // served and asked cover two calls
+		took                 time.Duration
+	}{
+		{"silent", "good good", "silent good good", 250 * time.Millisecond},
+		{"lagging", "good good", "lagging good good", 0},
+		{"broken", "good", "broken good", 0},
+		{"large", "large large", "large large", 4 * time.Second},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			env, members := testEnv(), crlMembers{make(chan string, 10)}
+			env.Rand = bytes.NewReader([]byte{0})
+			l := NewCRLClient(env, pkitypes.Origin{Authority: "docker", Members: []string{test.first, "good"}})
+			l.web = &http.Client{Transport: members}
+			var served, asked []string
+			began := time.Now()
+			for range 2 {
+				if der, _, err := l.List(t.Context(), "docker", CRLVersion{}); err == nil {
+					served = append(served, string(der))
+				}
+			}
+			took := time.Since(began)
+			for len(members.asked) > 0 {
+				asked = append(asked, <-members.asked)
+			}
+			if strings.Join(served, " ") != test.served || strings.Join(asked, " ") != test.asked || took != test.took {
+				t.Errorf("%s: asked %v and was served by %v in %v, want [%s], [%s] and %v", test.first, asked, served, took, test.asked, test.served, test.took)
+			}
+		})
 	}
 }

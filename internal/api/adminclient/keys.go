@@ -115,6 +115,10 @@ func (c *Client) tryStaggered(ctx context.Context, q clientRequest) error {
 	}
 	n, first := len(c.o.Endpoints), int(c.first.Load())
 	results := make(chan result, n)
+	final := isFinal
+	if q.final != nil {
+		final = q.final
+	}
 	var failed endpointErrors
 	for i := 0; len(failed) < n; i++ {
 		if i < n {
@@ -134,7 +138,7 @@ func (c *Client) tryStaggered(ctx context.Context, q clientRequest) error {
 			if r.err == nil {
 				c.first.Store(uint32(r.at))
 			}
-			if r.err == nil || isFinal(r.err) {
+			if r.err == nil || final(r.err) {
 				return r.err
 			}
 			failed = append(failed, attempt{c.o.Endpoints[r.at], r.err})

@@ -69,3 +69,30 @@ func TestFollowDeltas(t *testing.T) {
 		wants(t, f, d.leaf(5), nil)
 	})
 }
+
+func TestRevocationDoesNotWaitForDownloadOfFullCRL(t *testing.T) {
+	testkit.ParallelWithFakeClock(t)
+	synctest.Test(t, func(t *testing.T) {
+		d := newIssuing(t, "docker")
+		m := &members{
+			trust: pkitypes.Trust{CA: string(certs.EncodeCertificates(d.Cert)), Lists: []string{"docker"}, Deltas: []string{"docker"}},
+			lists: map[string][]byte{"docker": d.list(1), "docker.delta": d.delta(2, 1)},
+		}
+		f, _ := follow(t, m)
+		run(t, f)
+		synctest.Wait()
+		m.set(func() {
+			m.slow, m.lists = "docker", map[string][]byte{"docker": d.list(3, 7), "docker.delta": d.delta(4, 3)}
+		})
+		wait.For(t.Context(), time.Second) // the new base has started the download
+		m.set(func() { m.lists["docker.delta"] = d.delta(5, 3, 8) })
+		wait.For(t.Context(), pollEvery)
+		synctest.Wait()
+		wants(t, f, d.leaf(8), ErrRevoked)
+
+		wait.For(t.Context(), slowDownload+2*Limit)
+		wants(t, f, d.leaf(7), ErrRevoked)
+		wants(t, f, d.leaf(8), ErrRevoked)
+		wants(t, f, d.leaf(9), nil)
+	})
+}

@@ -34,13 +34,18 @@ const (
 	// Limit is the default time for which a response from the cluster remains valid.
 	Limit = 30 * time.Second
 
-	pollEvery  = 400 * time.Millisecond // CRL polling interval; most responses are "not modified"
-	trustEvery = time.Minute            // refresh interval for a CA's names and certificates
-	firstRetry = 50 * time.Millisecond  // short, so that one failed request cannot delay a revocation beyond a second
-	retryDelay = time.Second            // longest retry delay
+	// A revocation must take effect within a second. The polling interval uses a quarter of it, and
+	// the Source waits for a silent member for another quarter. The rest is left for committing the
+	// revocation, and for signing and sending the CRL. Most responses are "not modified".
+	pollEvery = 250 * time.Millisecond
+
+	trustEvery = time.Minute           // refresh interval for a CA's names and certificates
+	firstRetry = 50 * time.Millisecond // short, so that one failed request cannot delay a revocation beyond a second
+	retryDelay = time.Second           // longest retry delay
 )
 
-// Source fetches the CRLs of one CA. It is implemented by *adminclient.Lister.
+// Source fetches the CRLs of one CA. It must be safe for concurrent use, and is implemented by
+// *adminclient.CRLClient.
 type Source interface {
 	Trust(ctx context.Context) (pkitypes.Trust, error)
 	List(ctx context.Context, name string, known adminclient.CRLVersion) (der []byte, now adminclient.CRLVersion, err error)
@@ -266,26 +271,40 @@ func (f *Follower) update(ctx context.Context, l *caState, name string, deltas b
 		}
 		return err
 	}
-	der, version, err := l.source.List(ctx, name+pkitypes.DeltaSuffix, now.delta)
-	if err != nil {
-		return err
-	}
-	if der != nil {
-		delta, err := parseCRL(der, certificates)
+	var delta *list // the newest that this call has applied
+	var complete bool
+	version := now.delta
+	pollDelta := func(ctx context.Context) error {
+		der, served, err := l.source.List(ctx, name+pkitypes.DeltaSuffix, version)
+		if err != nil || der == nil {
+			return err
+		}
+		parsed, err := parseCRL(der, certificates)
 		if err != nil {
 			return err
 		}
-		if delta.base == nil {
+		if parsed.base == nil {
 			return errKind
 		}
-		complete, err := f.applyDelta(delta) // apply immediately, because fetching the full CRL may take seconds
-		if err != nil {
-			return err
+		if complete, err = f.applyDelta(parsed); err == nil {
+			delta, version = parsed, served
 		}
+		return err
+	}
+	if err := pollDelta(ctx); err != nil {
+		return err
+	}
+	if delta != nil {
 		// CRL numbers alone do not prove that the base matches, because a restored cluster reuses
 		// them.
 		if !complete || now.signer != certs.KeyDigest(delta.cert) || now.base != delta.base.String() {
-			if err := f.updateFull(ctx, l, name, &now, certificates); err != nil {
+			// Fetching the full CRL may take seconds, and revocations must not wait for it.
+			polling, cancel := context.WithCancel(ctx)
+			stop := wait.Meanwhile(polling, pollEvery, func() { pollDelta(polling) }) // the next update reports a lasting error
+			err := f.updateFull(ctx, l, name, &now, certificates)
+			cancel()
+			stop()
+			if err != nil {
 				return err
 			}
 			if complete, err = f.applyDelta(delta); !complete || now.signer != certs.KeyDigest(delta.cert) {

@@ -61,6 +61,7 @@ type members struct {
 	sent  int
 
 	retired string // the name of a CRL whose key has been retired
+	slow    string // the name of a CRL whose download takes slowDownload
 }
 
 func (m *members) set(f func()) { m.mu.Lock(); f(); m.mu.Unlock() }
@@ -71,7 +72,13 @@ func (m *members) Trust(context.Context) (pkitypes.Trust, error) {
 	return m.trust, m.down
 }
 
-func (m *members) List(_ context.Context, name string, known adminclient.CRLVersion) ([]byte, adminclient.CRLVersion, error) {
+const slowDownload = 10 * time.Second
+
+func (m *members) List(ctx context.Context, name string, known adminclient.CRLVersion) ([]byte, adminclient.CRLVersion, error) {
+	var slow bool
+	if m.set(func() { slow = name == m.slow }); slow {
+		wait.For(ctx, slowDownload)
+	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if name == m.retired {
@@ -137,10 +144,11 @@ func TestFollow(t *testing.T) {
 			t.Error(err)
 		}
 
-		// A revocation is known within half a second, and told.
+		// A revocation is known within a quarter of a second, and told.
 		told := changes()
 		m.set(func() { m.lists["docker"] = docker.list(6, 7, 8) })
-		wait.For(t.Context(), 500*time.Millisecond)
+		wait.For(t.Context(), 250*time.Millisecond)
+		synctest.Wait()
 		wants(t, f, docker.leaf(8), ErrRevoked)
 		if changes() != told+1 {
 			t.Errorf("%d changes were told", changes()-told)
@@ -177,6 +185,7 @@ func TestRetiredKeyIsDroppedAtNextPoll(t *testing.T) {
 		wants(t, f, previous.leaf(8), nil)
 		m.set(func() { m.retired = "docker.0" }) // the trust bundle may come from a member that lags
 		wait.For(t.Context(), pollEvery)
+		synctest.Wait()
 		wants(t, f, previous.leaf(8), ErrUnknownIssuer)
 		wants(t, f, current.leaf(8), nil)
 	})
