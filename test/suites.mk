@@ -168,10 +168,14 @@ test-oracle-consul: ## Check Consul against the same model of ACLs
 
 ##@ Certificate and key tests
 
-# Revokes 200 connections 20 times. Then imports a CRL of REVOKED entries (default a million), revokes
-# 1,000 connections 50 times, and writes while the CRL is signed. Requires openssl.
+# Revokes 200 connections 20 times. Then imports a CRL of REVOKED entries (default a million), and
+# revokes 1,000 connections 50 times. Requires openssl.
 test-revocation: build ## Measure how fast a revocation closes connections
 	cd test && HOLDFAST_REVOCATION=1 HOLDFAST_REVOKED=$(or $(REVOKED),1000000) $(SUITE) -timeout 90m -run '^TestRevocation' ./e2e
+
+# Imports a CRL of REVOKED entries (default a million). Requires openssl.
+test-large-crl: build ## Measure puts, and revocations at the proxy, while a large CRL is signed
+	cd test && HOLDFAST_REVOKED=$(or $(REVOKED),1000000) $(SUITE) -timeout 90m -run '^TestLargeCRL' ./e2e
 
 # Builds step and go-discover from their Go modules. Requires root, certbot, lego, caddy, strongSwan's
 # pki, node, pwsh and jq.
@@ -289,7 +293,7 @@ test-bootstrap: build ## Bootstrap and recover listed members under random fault
 test-lifecycle-planted: ## Check that test-lifecycle finds each of six reverted fixes
 	cd test && LIFECYCLE_PLANTED=1 $(SUITE) -parallel 6 -timeout 0 -run 'TestPlanted$$' ./lifecycle
 
-# These three targets run the scenarios of docs/reference/reliability.md that have their own test.
+# These six targets run the scenarios of docs/reference/reliability.md that have their own test.
 # SCORECARD=short selects small samples.
 CORRUPTION := ^Test(BitFlips|Repairs|Exchanges)
 
@@ -303,8 +307,17 @@ test-scorecard-corruption: build ## Run the scenarios with corrupt files (over a
 	cd test && SCORECARD=$(or $(SCORECARD),full) $(SUITE) -timeout 600m -run '$(CORRUPTION)' ./scorecard
 
 # Requires root and FUSE. The full setting requires 20 GB of memory and 15 GB of disk space.
-test-scorecard-load: build ## Run the load and recovery scenarios of the scorecard (over an hour)
+test-scorecard-load: build ## Run the load and recovery scenarios of the scorecard (20 minutes)
 	cd test && SCORECARD=$(or $(SCORECARD),full) $(SUITE) -timeout 300m -run '^TestScorecard' ./e2e
+
+test-lease-expiry: build ## Let a million leases expire at once, and kill the leader (15 minutes)
+	cd test && SCORECARD=$(or $(SCORECARD),full) $(SUITE) -timeout 70m -run '^TestLeaseExpiry' ./e2e
+
+test-login-flood: build ## Measure puts beside 10,000 failed logins per second
+	cd test && SCORECARD=$(or $(SCORECARD),full) $(SUITE) -run '^TestLoginFlood' ./e2e
+
+test-connection-floods: build ## Measure reads and memory during six kinds of connection flood
+	cd test && SCORECARD=$(or $(SCORECARD),full) $(SUITE) -run '^TestConnectionFloods' ./e2e
 
 # Runs three members with backups, and a fault or a rotation every 20 s. FOR sets the duration. Writes
 # samples, profiles and logs to bin/soak. Requires root.
@@ -334,9 +347,13 @@ test-kubernetes-load: build ## Compare Holdfast and etcd under a large Kubernete
 test-scale: build ## Measure a million keys and the cost of service discovery
 	cd test && HOLDFAST_SCALE=1 $(SUITE) -timeout 60m -run '^TestScale' ./e2e
 
-# Also compacts as many versions under load. The default requires 10 GB of disk space.
+# The default requires 10 GB of disk space.
 test-growth: build ## Measure resource usage up to KEYS keys (default 10 million)
 	cd test && HOLDFAST_GROWTH=$(or $(KEYS),10000000) $(SUITE) -timeout 120m -run '^TestGrowth' ./e2e
+
+# The default requires 5 GB of disk space.
+test-large-compaction: build ## Measure puts while VERSIONS versions are compacted (default 10 million)
+	cd test && HOLDFAST_VERSIONS=$(or $(VERSIONS),10000000) $(SUITE) -timeout 60m -run '^TestLargeCompaction' ./e2e
 
 # Signs and stores CERTIFICATES certificates (default 8000), on one member and on three.
 # Prints the CPU time per certificate as a multiple of a bare CSR check and x509.CreateCertificate.
@@ -394,5 +411,5 @@ $(ALIASES): %: test-%
 package-test: test-package
 test-house: test-all-apis
 test-revocation-million: test-revocation
-test-scorecard: test-scorecard-storage test-scorecard-corruption test-scorecard-load
+test-scorecard: test-scorecard-storage test-scorecard-corruption test-scorecard-load test-lease-expiry test-login-flood test-connection-floods
 test-quick: test

@@ -6,6 +6,7 @@ package e2e
 import (
 	"context"
 	"crypto/tls"
+	"log"
 	"os"
 	"os/exec"
 	"strings"
@@ -22,6 +23,12 @@ import (
 )
 
 func TestMain(m *testing.M) {
+	if options := os.Getenv(quietVariable); options != "" {
+		if err := runQuietClient(options); err != nil {
+			log.Fatal(err)
+		}
+		return
+	}
 	os.Setenv("PATH", os.Getenv("PATH")+":/usr/sbin:/sbin") // for dockerd and nginx
 	m.Run()
 }

@@ -1,11 +1,9 @@
 package e2e
 
 import (
-	"context"
 	"fmt"
 	"math/rand/v2"
 	"os"
-	"slices"
 	"strconv"
 	"strings"
 	"testing"
@@ -141,26 +139,28 @@ func awaitIdle(t *testing.T, p *testkit.Process) {
 // peakMemory returns the most that a process has had resident, in bytes.
 func peakMemory(t *testing.T, p *testkit.Process) int64 { return statusBytes(t, p, "VmHWM") }
 
-// TestGrowthCompactionLetsPutsContinue checks that puts go on at a steady rate while all but a hundredth of the versions are compacted and removed.
-func TestGrowthCompactionLetsPutsContinue(t *testing.T) {
-	versions := growthKeys(t)
+// TestLargeCompactionLetsPutsContinue checks that puts go on at a steady rate while all but a hundredth of the versions are compacted and removed.
+func TestLargeCompactionLetsPutsContinue(t *testing.T) {
+	versions, err := strconv.Atoi(os.Getenv("HOLDFAST_VERSIONS"))
+	if err != nil {
+		t.Skip("a measurement; `make test-large-compaction` runs it")
+	}
 	c := withClients(t, clustertest.Start(t, clustertest.Etcd, 1, clustertest.Flags("--quota-backend-bytes", strconv.Itoa(32<<30))))
 	c.fill(versions, versions/100)
 	awaitIdle(t, c.Members[0].Process)
-	cl := c.dial()
-	put := func(ctx context.Context) error { _, err := cl.Put(ctx, "steady", randomValue()); return err }
-	t.Logf("puts before: %v", steadily(t, 10*time.Millisecond, put, func() { wait(t.Context(), 10*time.Second) }))
+	cl, quiet := c.dial(), c.startQuietClient(quietOptions{})
+	t.Logf("puts before: %v", quiet.measureFor(10*time.Second))
 
-	now, err := cl.Get(t.Context(), "steady")
+	now, err := cl.Get(t.Context(), "any")
 	check(t, err)
 	disk, logged, began := diskUsage(t, c.Members[0].DataDir), len(c.Members[0].Log.String()), time.Now()
-	meanwhile := steadily(t, 10*time.Millisecond, put, func() {
-		_, err = c.dial().Compact(t.Context(), now.Header.Revision, clientv3.WithCompactPhysical())
+	meanwhile := quiet.measure(func() {
+		_, err = cl.Compact(t.Context(), now.Header.Revision, clientv3.WithCompactPhysical())
 	})
 	check(t, err)
-	p99 := meanwhile[len(meanwhile)*99/100]
-	record.Target(t, "large-compaction", p99 <= 500*time.Millisecond && slices.Max(meanwhile) <= 2*time.Second, "Compacting %s revisions took %.0f s. Meanwhile, %s puts took %s (p99; maximum %s).",
-		thousands(versions), time.Since(began).Seconds(), thousands(len(meanwhile)), rounded(p99), rounded(slices.Max(meanwhile)))
+	record.Target(t, "large-compaction", meanwhile.p99() <= 100*time.Millisecond && meanwhile.slowest() <= 500*time.Millisecond && meanwhile.Failed == 0,
+		"Compacting %s revisions took %.0f s. Meanwhile, %s puts took %s (p99; maximum %s).%s",
+		thousands(versions), time.Since(began).Seconds(), thousands(len(meanwhile.Latencies)), rounded(meanwhile.p99()), rounded(meanwhile.slowest()), meanwhile.failures())
 	t.Logf("%d versions are compacted in %v; puts meanwhile: %v", versions, time.Since(began).Round(time.Second), meanwhile)
 	for line := range strings.Lines(c.Members[0].Log.String()[logged:]) { // stalls, and slow syncs and applies
 		t.Log(strings.TrimSpace(line))

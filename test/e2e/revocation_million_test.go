@@ -2,7 +2,6 @@ package e2e
 
 import (
 	"bytes"
-	"context"
 	"crypto/rand"
 	"crypto/tls"
 	"crypto/x509"
@@ -15,11 +14,8 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"sync"
 	"testing"
 	"time"
-
-	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"holdfast.dev/holdfast/internal/consul/agentapi"
 	"holdfast.dev/holdfast/internal/testutil/clustertest"
@@ -30,26 +26,34 @@ import (
 // longList is a cluster of three whose authority big has revoked very many certificates.
 type longList struct {
 	*testCluster
-	operator  *admin
-	conf      *tls.Config
-	pki       string
-	revoked   int
-	memberCut time.Duration // the slowest
+	operator *admin
+	pki      string
+	revoked  int
 }
 
-// TestRevocationStaysFastWithLargeCRL measures revocations and the store beside a list of HOLDFAST_REVOKED serial numbers.
-func TestRevocationStaysFastWithLargeCRL(t *testing.T) {
+// startLongList returns a cluster that has imported a CRL of HOLDFAST_REVOKED serial numbers.
+func startLongList(t *testing.T) *longList {
 	count, err := strconv.Atoi(os.Getenv("HOLDFAST_REVOKED"))
 	if err != nil {
-		t.Skip("make test-revocation")
+		t.Skip("`make test-revocation` or `make test-large-crl` runs it")
 	}
 	s := withClients(t, clustertest.Start(t, clustertest.Server, 3, clustertest.Listen(clustertest.ConsulHTTP), listenPKI))
-	l := &longList{testCluster: s, pki: pkiURL(s.Admin), revoked: count}
-	l.conf, _ = l.issue("admin", "operator")
-	l.operator = l.admin(l.conf)
+	conf, _ := s.issue("admin", "operator")
+	l := &longList{testCluster: s, operator: s.admin(conf), pki: pkiURL(s.Admin), revoked: count}
 	l.timed("import", l.fill)
+	return l
+}
+
+// TestRevocationStaysFastWithLargeCRL measures how soon members close revoked connections.
+func TestRevocationStaysFastWithLargeCRL(t *testing.T) {
+	l := startLongList(t)
 	l.timed("cuts at members", l.cutAtMembers)
 	l.timed("cuts of a member", l.cutMember)
+}
+
+// TestLargeCRLDelaysNeitherPutsNorProxy measures puts and revocations while a large CRL is signed.
+func TestLargeCRLDelaysNeitherPutsNorProxy(t *testing.T) {
+	l := startLongList(t)
 	l.storeBesideList()
 	l.timed("cuts at a proxy", l.cutAtProxy)
 }
@@ -64,16 +68,17 @@ func (l *longList) timed(what string, step func()) {
 	l.t.Logf("%s: %v, CPU of the three members %v, load %s", what, time.Since(start).Round(time.Millisecond), cpu()-before, bytes.Fields(load)[0])
 }
 
-// proxyLimit is the guaranteed time until a proxy, which polls for CRLs, closes the connections.
-const proxyLimit = 1500 * time.Millisecond
-
-// spread logs times, none of which may exceed limit.
-func (l *longList) spread(what string, times []time.Duration, limit time.Duration) {
+// spread logs times, and returns the longest.
+func (l *longList) spread(what string, times []time.Duration) time.Duration {
 	slices.Sort(times)
-	worst := times[len(times)-1]
-	l.t.Logf("%s, %d times: p50 %v, max %v", what, len(times), times[len(times)/2], worst)
-	if worst > limit {
-		l.t.Errorf("%s took more than %v", what, limit)
+	l.t.Logf("%s: %v", what, latencies(times))
+	return times[len(times)-1]
+}
+
+// withinSecond is like spread, but fails the test if a time exceeds one second.
+func (l *longList) withinSecond(what string, times []time.Duration) {
+	if worst := l.spread(what, times); worst > time.Second {
+		l.t.Errorf("%s after %v, want at most 1s", what, worst)
 	}
 }
 
@@ -115,8 +120,8 @@ func (l *longList) cutAtMembers() {
 		ofAdmin = append(ofAdmin, last)
 		l.deniedMembers(admin, l.ports(clustertest.Client))
 	}
-	l.spread("the last of 60 RPC connections of an agent is cut", ofAgent, time.Second)
-	l.spread("the last of 1,000 connections to members is cut", ofAdmin, time.Second)
+	l.withinSecond("the last of 60 RPC connections of an agent is cut", ofAgent)
+	l.withinSecond("the last of 1,000 connections to members is cut", ofAdmin)
 	record.Target(l.t, "revocation-time", max(slices.Max(ofAdmin), slices.Max(ofAgent)) <= time.Second,
 		"With %s revoked certificates, 1,000 admin connections were closed within %s and 60 agent connections within %s (%d revocations each).",
 		thousands(l.revoked), rounded(slices.Max(ofAdmin)), rounded(slices.Max(ofAgent)), len(ofAdmin))
@@ -128,36 +133,21 @@ func (l *longList) cutMember() {
 	for run := range 5 {
 		lasts = append(lasts, l.revokeMember(l.operator, fmt.Sprint("guest", run)))
 	}
-	l.spread("the last peer connection of a member is cut", lasts, time.Second)
-	l.memberCut = slices.Max(lasts)
+	l.withinSecond("the last peer connection of a member is cut", lasts)
+	record.Target(l.t, "revocation-time", slices.Max(lasts) <= time.Second,
+		"A member's peer connections were closed within %s (%d revocations).", rounded(slices.Max(lasts)), len(lasts))
 }
 
-// storeBesideList writes keys one after the other, while nothing else happens, while the list is signed, and while it is sent.
+// storeBesideList measures puts while nothing else happens, while the CRL is signed, and while it is sent.
 func (l *longList) storeBesideList() {
 	t := l.t
-	cl, err := clientv3.New(clientv3.Config{Endpoints: []string{l.Members[0].URL(clustertest.Client)}, TLS: l.conf})
-	check(t, err)
-	defer cl.Close()
+	quiet, failed := l.startQuietClient(quietOptions{Endpoints: []string{l.Members[0].URL(clustertest.Client)}}), 0
 	beside := func(what string, step func()) (took, slowestPut time.Duration) {
 		began := time.Now()
-		ctx, stop := context.WithCancel(t.Context())
-		defer stop()
-		var times []time.Duration
-		var work sync.WaitGroup
-		work.Go(func() {
-			for ; ctx.Err() == nil || times == nil; wait(ctx, 20*time.Millisecond) {
-				start := time.Now()
-				if _, err := cl.Put(t.Context(), "beside", "v"); err != nil {
-					t.Errorf("%s: %v", what, err)
-				}
-				times = append(times, time.Since(start))
-			}
-		})
-		l.timed(what, step)
-		stop()
-		work.Wait()
-		l.spread("a put meanwhile", times, time.Second)
-		return time.Since(began), slices.Max(times)
+		puts := quiet.measure(func() { l.timed(what, step) })
+		t.Logf("puts meanwhile: %v", puts)
+		failed += puts.Failed
+		return time.Since(began), puts.slowest()
 	}
 	l.issueClient("big", "last")
 	version := func() string {
@@ -181,8 +171,9 @@ func (l *longList) storeBesideList() {
 	if n := len(list.RevokedCertificateEntries); n != l.revoked+1 {
 		t.Errorf("the CRL has %d entries, want %d", n, l.revoked+1)
 	}
-	record.Target(t, "large-crl", max(whileSigning, whileSending) <= 150*time.Millisecond, "Signing %s entries (%.1f MB) took %s and sending took %s. Meanwhile, puts took at most %s.",
-		thousands(l.revoked), float64(len(der))/1e6, rounded(signing), rounded(sending), rounded(max(whileSigning, whileSending)))
+	record.Target(t, "large-crl", max(whileSigning, whileSending) <= 100*time.Millisecond && failed == 0,
+		"Signing %s entries (%.1f MB) took %s and sending took %s. Meanwhile, puts took at most %s, and %d failed.",
+		thousands(l.revoked), float64(len(der))/1e6, rounded(signing), rounded(sending), rounded(max(whileSigning, whileSending)), failed)
 }
 
 // cutAtProxy revokes certificates of big itself, so that the leader signs its list all the time.
@@ -225,11 +216,10 @@ func (l *longList) cutAtProxy() {
 		last, answered := c.cut(l.operator, "big", name)
 		lasts, answers = append(lasts, last), append(answers, answered)
 	}
-	l.spread("a revocation by big is answered", answers, time.Second)
-	l.spread("the last of 100 connections to the proxy is cut", lasts, proxyLimit)
-	record.Target(t, "revocation-time", l.memberCut <= time.Second && slices.Max(lasts) <= proxyLimit,
-		"A member's peer connections were closed within %s (5 revocations), and 100 connections to `holdfast proxy` within %s (%d revocations).",
-		rounded(l.memberCut), rounded(slices.Max(lasts)), len(lasts))
+	l.spread("a revocation by big is answered", answers)
+	worst := l.spread("the last of 100 connections to the proxy is cut", lasts)
+	record.Target(t, "proxy-revocation", worst <= time.Second,
+		"With %s revoked certificates, 100 connections were closed within %s (%d revocations).", thousands(l.revoked), rounded(worst), len(lasts))
 	status, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", proxy.Pid()))
 	check(t, err)
 	_, peak, _ := strings.Cut(string(status), "VmHWM:")

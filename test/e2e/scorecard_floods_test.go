@@ -8,7 +8,6 @@ import (
 	"io"
 	"net"
 	"os"
-	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -24,8 +23,8 @@ import (
 	"holdfast.dev/holdfast/test/scorecard/record"
 )
 
-// floodLatency is the p99 latency that a flood may cause for other clients.
-const floodLatency = 8 * time.Second
+// floodLatency is the p99 latency that a flood may cause for established clients.
+const floodLatency = 500 * time.Millisecond
 
 // flood is one way to overload a server: n clients do it at the same time until ctx ends.
 type flood struct {
@@ -158,11 +157,11 @@ func floods() []flood {
 	}
 }
 
-// TestScorecardConnectionFloodsUseBoundedMemory covers scenario 20 of the scorecard: clients that open connections or streams and then send nothing must not use unlimited memory or descriptors, or block
+// TestConnectionFloodsUseBoundedMemory: clients that open connections or streams and then send nothing must not use unlimited memory or descriptors, or block
 // other clients.
-func TestScorecardConnectionFloodsUseBoundedMemory(t *testing.T) {
+func TestConnectionFloodsUseBoundedMemory(t *testing.T) {
 	if testing.Short() && !record.Full() {
-		t.Skip("`make test-scorecard-load` runs it")
+		t.Skip("`make test-connection-floods` runs it")
 	}
 	var limit syscall.Rlimit
 	check(t, syscall.Getrlimit(syscall.RLIMIT_NOFILE, &limit))
@@ -191,32 +190,12 @@ type floodResults struct {
 func runFlood(t *testing.T, f flood, total *floodResults) {
 	s := withClients(t, clustertest.Start(t, clustertest.Server, 1))
 	conf, _ := s.issue("client", "flood")
-	admin := s.dial() // a member would delay the refusals of a client without permissions
+	admin := s.startQuietClient(quietOptions{Read: true}) // a member would delay the refusals of a client without permissions
 	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Minute)
 	defer cancel()
-	ask := func() (time.Duration, error) {
-		begin := time.Now()
-		asked, done := context.WithTimeout(ctx, 15*time.Second)
-		defer done()
-		_, err := admin.Get(asked, "x")
-		return time.Since(begin), err
-	}
 	measure := func(d time.Duration) (p99 time.Duration, failed int) {
-		var all []time.Duration
-		for end := time.Now().Add(d); time.Now().Before(end); {
-			took, err := ask()
-			if err != nil {
-				failed++
-			}
-			all = append(all, took)
-			<-time.After(2 * time.Millisecond)
-		}
-		slices.Sort(all)
-		return all[len(all)*99/100], failed
-	}
-	for range 50 { // warm
-		_, err := ask()
-		check(t, err)
+		m := admin.measureFor(d)
+		return m.p99(), m.Failed
 	}
 	quiet, _ := measure(record.Pick(time.Second, 5*time.Second))
 	base, descriptors := anonymous(t, s.Members[0].Process), openFiles(t, s.Members[0].Process)

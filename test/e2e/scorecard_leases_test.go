@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"os"
-	"slices"
 	"strconv"
 	"sync/atomic"
 	"testing"
@@ -16,14 +15,14 @@ import (
 	"holdfast.dev/holdfast/test/scorecard/record"
 )
 
-// TestScorecardLeasesNeverExpireEarly lets many leases with one key each expire in the same second. It
+// TestLeaseExpiryIsFastButNeverEarly lets many leases with one key each expire in the same second. It
 // kills the leader only when half of them are gone, because a new leader restarts their different
 // TTLs, which spreads the remaining expiries.
-func TestScorecardLeasesNeverExpireEarly(t *testing.T) {
+func TestLeaseExpiryIsFastButNeverEarly(t *testing.T) {
 	if testing.Short() && !record.Full() {
-		t.Skip("`make test-scorecard-load` runs it")
+		t.Skip("`make test-lease-expiry` runs it")
 	}
-	const grantRate, expiryRate = 2000, 2500 // leases per second on two slow cores
+	const grantRate, expiryRate = 2000, 5000 // leases per second on two slow cores
 	const quiet = 5 * time.Second
 	leases := record.Pick(2000, 1_000_000)
 	if n, err := strconv.Atoi(os.Getenv("HOLDFAST_LEASES")); err == nil {
@@ -75,20 +74,10 @@ func TestScorecardLeasesNeverExpireEarly(t *testing.T) {
 		t.Fatal("the leases did not expire")
 		return time.Time{}
 	}
-	putsUntil := func(done func(keys int64) bool) (p99 time.Duration, at time.Time) {
-		var all []time.Duration // of single puts, without the time that they waited for their turn
-		steadily(t, 5*time.Millisecond, func(ctx context.Context) error {
-			began := time.Now()
-			_, err := clients[0].Put(ctx, "foreground", "x")
-			all = append(all, time.Since(began))
-			return err
-		}, func() { at = awaitKeys(done) })
-		slices.Sort(all)
-		return all[len(all)*99/100], at
-	}
-	leader := c.Leader()
-	before, _ := putsUntil(func(int64) bool { return time.Now().After(end) })
-	during, half := putsUntil(func(keys int64) bool { return keys <= granted.Load()/2 })
+	puts, leader := c.startQuietClient(quietOptions{}), c.Leader()
+	before := puts.measure(func() { awaitKeys(func(int64) bool { return time.Now().After(end) }) })
+	var half time.Time
+	during := puts.measure(func() { half = awaitKeys(func(keys int64) bool { return keys <= granted.Load()/2 }) })
 	leader.Kill()
 	restarted := time.Now()
 	leader.Launch()
@@ -100,12 +89,14 @@ func TestScorecardLeasesNeverExpireEarly(t *testing.T) {
 	}
 
 	count := thousands(int(granted.Load()))
-	if int(granted.Load()) < leases {
-		count += " (the stated size is untested)"
+	if int(granted.Load()) < leases { // the run can still miss the guarantees, but must not meet them
+		t.Errorf("only %s of %s leases were granted in time", count, thousands(leases))
 	}
-	limit := time.Duration(30+granted.Load()/2/expiryRate) * time.Second
+	// The lower bound applies only to small samples. It covers the rounding of TTLs and the election.
+	limit := max(time.Duration(granted.Load()/2)*time.Second/expiryRate, 5*time.Second)
 	record.Target(t, "lease-expiry", max(half.Sub(end), rest-longestTTL) <= limit,
-		"None of %s leases expired early. Half were removed within %s. The leader was then killed, which restarts TTLs of up to %s, as in etcd. The rest took %s.",
-		count, rounded(half.Sub(end)), rounded(longestTTL), rounded(rest))
-	record.Target(t, "lease-expiry-latency", during <= 1500*time.Millisecond, "With %s leases, the p99 latency went from %s to %s.", count, rounded(before), rounded(during))
+		"None of %s leases expired early. Half were removed within %s, which is %s per second. The leader was then killed, which restarts TTLs of up to %s, as in etcd. The rest took %s.",
+		count, rounded(half.Sub(end)), thousands(int(float64(granted.Load()/2)/half.Sub(end).Seconds())), rounded(longestTTL), rounded(rest))
+	record.Target(t, "lease-expiry-latency", during.p99() <= 250*time.Millisecond && during.Failed == 0,
+		"With %s leases, the p99 latency went from %s to %s.%s", count, rounded(before.p99()), rounded(during.p99()), during.failures())
 }

@@ -3,7 +3,6 @@ package e2e
 import (
 	"context"
 	"fmt"
-	"slices"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -11,7 +10,6 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
-	clientv3 "go.etcd.io/etcd/client/v3"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/credentials"
@@ -21,11 +19,11 @@ import (
 	"holdfast.dev/holdfast/test/scorecard/record"
 )
 
-// TestScorecardLoginFloodFailsNoPut covers scenario 19 of the scorecard: a flood of wrong passwords must not keep a client that has a token from working, nor use unlimited memory. Attempts for
+// TestLoginFloodFailsNoPut: a flood of wrong passwords must not keep a client that has a token from working, nor use unlimited memory. Attempts for
 // one name are soon refused without a hash. Those for ever new names all want one.
-func TestScorecardLoginFloodFailsNoPut(t *testing.T) {
+func TestLoginFloodFailsNoPut(t *testing.T) {
 	if testing.Short() && !record.Full() {
-		t.Skip("`make test-scorecard-load` runs it")
+		t.Skip("`make test-login-flood` runs it")
 	}
 	t.Run("one-name", func(t *testing.T) { floodLogins(t, "one name", func(int) string { return "root" }) })
 	t.Run("new-names", func(t *testing.T) {
@@ -40,20 +38,18 @@ func floodLogins(t *testing.T, what string, name func(n int) string) {
 	good := c.withPassword(ctx)
 	member := c.Members[0].Process
 	var peak int64
-	measure := func(d time.Duration) (p50, p99 time.Duration) {
-		var all []time.Duration
-		for end := time.Now().Add(d); len(all) == 0 || time.Now().Before(end); wait(ctx, 2*time.Millisecond) {
-			began := time.Now()
-			if _, err := good.Put(ctx, "k", "v"); err != nil {
-				t.Fatalf("a put of the good client: %v", err)
+	measure := func(d time.Duration) measurement {
+		m := good.measure(func() {
+			for end := time.Now().Add(d); time.Now().Before(end); wait(ctx, 10*time.Millisecond) {
+				peak = max(peak, anonymous(t, member))
 			}
-			all = append(all, time.Since(began))
-			peak = max(peak, anonymous(t, member))
+		})
+		if m.Failed > 0 {
+			t.Errorf("%d puts of the good client failed", m.Failed)
 		}
-		slices.Sort(all)
-		return all[len(all)/2].Round(10 * time.Microsecond), all[len(all)*99/100].Round(10 * time.Microsecond)
+		return m
 	}
-	quiet50, quiet99 := measure(record.Pick(500*time.Millisecond, 3*time.Second))
+	quiet := measure(record.Pick(500*time.Millisecond, 3*time.Second))
 	base, audit, used := peak, diskUsage(t, c.Members[0].DataDir+"/audit"), spent(t, member)
 
 	bad := &badLogins{t: t, name: name}
@@ -69,7 +65,7 @@ func floodLogins(t *testing.T, what string, name func(n int) string) {
 	defer stop()
 	began := time.Now()
 	work.Go(func() { bad.send(flooding, record.Pick(500, 10_000)) })
-	loud50, loud99 := measure(record.Pick(2*time.Second, 10*time.Second))
+	loud := measure(record.Pick(2*time.Second, 10*time.Second))
 	stop()
 	seconds := time.Since(began).Seconds()
 	cores := (spent(t, member) - used).Seconds() / seconds
@@ -83,14 +79,15 @@ func floodLogins(t *testing.T, what string, name func(n int) string) {
 		t.Errorf("memory grew by %d MB from %d MB, want at most 512 MB", (peak-base)>>20, base>>20)
 	}
 	rate := float64(bad.sent) / seconds
-	t.Logf("%.0f bad logins a second for %s, %.0f s: %d hashed, %d refused without a hash, %d given up after %v; a good client's puts p50 %v, p99 %v (before: %v, %v), none failed; "+
+	t.Logf("%.0f bad logins a second for %s, %.0f s: %d hashed, %d refused without a hash, %d given up after %v; a good client's puts: %v (before: %v); "+
 		"memory %d MB above %d MB, %.2f cores, %.1f MB of audit record; load of the machine %s",
-		rate, what, seconds, bad.hashed.Load(), bad.refused.Load(), bad.givenUp.Load(), loginPatience, loud50, loud99, quiet50, quiet99, (peak-base)>>20, base>>20, cores, float64(audit)/1e6, machineLoad())
-	record.Target(t, "login-flood", loud99 <= 500*time.Millisecond && (rate >= 9900 || !record.Full()), "At %s logins per second for %s, the p99 latency of puts went from %s to %s.", thousands(int(rate)), what, rounded(quiet99), rounded(loud99))
+		rate, what, seconds, bad.hashed.Load(), bad.refused.Load(), bad.givenUp.Load(), loginPatience, loud, quiet, (peak-base)>>20, base>>20, cores, float64(audit)/1e6, machineLoad())
+	record.Target(t, "login-flood", loud.p99() <= 50*time.Millisecond && loud.Failed == 0 && (rate >= 9900 || !record.Full()),
+		"At %s logins per second for %s, the p99 latency of puts went from %s to %s.%s", thousands(int(rate)), what, rounded(quiet.p99()), rounded(loud.p99()), loud.failures())
 }
 
 // withPassword turns authentication on, and returns a client that has logged in as the user good.
-func (c *testCluster) withPassword(ctx context.Context) *clientv3.Client {
+func (c *testCluster) withPassword(ctx context.Context) *quietClient {
 	c.t.Helper()
 	cl := c.dial()
 	_, err := cl.RoleAdd(ctx, "root")
@@ -103,9 +100,7 @@ func (c *testCluster) withPassword(ctx context.Context) *clientv3.Client {
 	}
 	_, err = cl.AuthEnable(ctx)
 	check(c.t, err)
-	conf := c.config(c.Endpoints())
-	conf.Username, conf.Password, conf.DialTimeout = "good", "right", time.Minute
-	return c.connect(conf)
+	return c.startQuietClient(quietOptions{User: "good", Password: "right"})
 }
 
 // loginPatience is how long a bad login waits for its answer.
