@@ -355,6 +355,10 @@ test-growth: build ## Measure resource usage up to KEYS keys (default 10 million
 test-large-compaction: build ## Measure puts while VERSIONS versions are compacted (default 10 million)
 	cd test && HOLDFAST_VERSIONS=$(or $(VERSIONS),10000000) $(SUITE) -timeout 60m -run '^TestLargeCompaction' ./e2e
 
+# Runs the workloads of `make bench` that the guarantee about overload covers, on Holdfast alone.
+test-overload: build ## Check the guarantee about overload by a fleet of clients
+	$(MAKE) --assume-old=build bench ROUNDS=3 SERVERS=holdfast ROWS='busy-idle,busy-backlog,busy-lists,busy-logins,consul-busy-*'
+
 # Signs and stores CERTIFICATES certificates (default 8000), on one member and on three.
 # Prints the CPU time per certificate as a multiple of a bare CSR check and x509.CreateCertificate.
 test-signing: build ## Measure certificates and OCSP responses per second

@@ -114,6 +114,7 @@ var suites = []suite{
 	{name: "robustness", minutes: 30, short: "RUNS=1", alone: true, summary: `^scenarios passed: .*`, rest: "need LazyFS and did not run"},
 	{name: "robustness-mixed", minutes: 15, short: "RUNS=1", alone: true, summary: `^scenarios passed: .*`},
 	{name: "scorecard-load", minutes: 30, short: "SCORECARD=short", needs: "root fuse", alone: true},
+	{name: "overload", minutes: 10, alone: true, summary: `^overload workloads judged: 7$`},
 	{name: "lease-expiry", minutes: 15, short: "SCORECARD=short", alone: true},
 	{name: "login-flood", minutes: 1, short: "SCORECARD=short", alone: true},
 	{name: "connection-floods", minutes: 5, short: "SCORECARD=short", alone: true},
