@@ -115,6 +115,9 @@ type Answer struct {
 	disconnected bool // the client was disconnected
 }
 
+// Share returns the size of the budget for a process with the given memory limit, which may be 0.
+func Share(limit int64) int64 { return min(cmp.Or(limit/4, DefaultBytes), DefaultBytes) }
+
 // New returns an empty budget.
 func New(o Options) *Budget {
 	o.Bytes, o.Pace = cmp.Or(o.Bytes, DefaultBytes), cmp.Or(o.Pace, DefaultPace)
@@ -173,6 +176,7 @@ func (a *Answer) Grow(ctx context.Context, bytes int64) error {
 	}
 	work := turns.From(ctx)
 	paused := work.Pause()
+	work.Waiting()
 	if err := a.await(ctx, bytes); err != nil || !paused {
 		return err
 	}

@@ -2,13 +2,27 @@ package budget
 
 import (
 	"runtime"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
 )
 
-// PieceBytes is the size of pooled memory pieces. Responses should allocate pieces of this size.
-const PieceBytes = 1 << 20
+// A response of more than SmallBytes needs a reservation. It should allocate pieces of PieceBytes, or
+// one piece of PieceSize.
+const (
+	SmallBytes = 128 << 10
+	PieceBytes = 1 << 20
+)
+
+// PieceSize returns the smallest size of pooled pieces that holds n bytes, or else PieceBytes.
+func PieceSize(n int) int {
+	size := 2 * SmallBytes
+	for size < min(n, PieceBytes) {
+		size *= 2
+	}
+	return size
+}
 
 // Piece is a chunk of a response's memory, allocated outside the Go heap. A heap allocation would
 // let the heap grow by twice the chunk's size before the next garbage collection. The process would
@@ -83,7 +97,7 @@ func (a *Answer) abandonLocked() {
 // system costs as much as filling it.
 type regionPool struct {
 	mu      sync.Mutex
-	regions [][]byte // each of size PieceBytes
+	regions [][]byte // each of a PieceSize
 	timer   *time.Timer
 }
 
@@ -94,12 +108,12 @@ const (
 
 func (s *regionPool) take(n int) []byte {
 	s.mu.Lock()
-	if last := len(s.regions) - 1; n == PieceBytes && last >= 0 {
-		region := s.regions[last]
-		s.regions[last] = nil
-		s.regions = s.regions[:last]
-		s.mu.Unlock()
-		return region
+	for i, region := range slices.Backward(s.regions) {
+		if len(region) == n {
+			s.regions = slices.Delete(s.regions, i, i+1)
+			s.mu.Unlock()
+			return region
+		}
 	}
 	s.mu.Unlock()
 	return mapped(n)
@@ -108,9 +122,13 @@ func (s *regionPool) take(n int) []byte {
 func (s *regionPool) put(region []byte) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if len(region) != PieceBytes || len(s.regions) == sparePieces {
+	if len(region) != PieceSize(len(region)) {
 		unmap(region)
 		return
+	}
+	if len(s.regions) == sparePieces { // the oldest region may have a size that is no longer needed
+		unmap(s.regions[0])
+		s.regions = slices.Delete(s.regions, 0, 1)
 	}
 	s.regions = append(s.regions, region)
 	if s.timer == nil {

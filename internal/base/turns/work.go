@@ -151,9 +151,7 @@ func (w *Work) Take(ctx context.Context) error {
 	if err := ctx.Err(); err != nil || w.held || w.join(true) {
 		return err
 	}
-	if w.OnWait != nil {
-		w.OnWait()
-	}
+	w.Waiting()
 	q, since := w.Caller.Queue, time.Now()
 	select {
 	case <-w.started:
@@ -172,6 +170,13 @@ func (w *Work) Take(ctx context.Context) error {
 	}
 	w.begin()
 	return nil
+}
+
+// Waiting calls OnWait. It precedes each wait for a turn or for memory.
+func (w *Work) Waiting() {
+	if w != nil && w.OnWait != nil {
+		w.OnWait()
+	}
 }
 
 // join reports whether w gets a turn at once. Otherwise w waits in the queue if stay is set.

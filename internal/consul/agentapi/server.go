@@ -11,6 +11,7 @@ import (
 	"sync"
 	"time"
 
+	"holdfast.dev/holdfast/internal/base/budget"
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/base/turns"
 	"holdfast.dev/holdfast/internal/base/wire"
@@ -53,6 +54,8 @@ type ServerOptions struct {
 	Principal func(net.Conn) policy.Principal
 	// Caller, if not nil, returns the caller that the expensive work of a connection counts toward.
 	Caller func(net.Conn) turns.Caller
+	// Answers, if not nil, limits the memory of large responses.
+	Answers *budget.Budget
 	// Contact, if not nil, is called for each authenticated call with the principal of its connection,
 	// the agent's IP address and the agent's ClientOptions.Trusts. Contact must not block.
 	Contact func(who policy.Principal, address, trusts string)
@@ -136,6 +139,9 @@ func (s *Server) Serve(ctx context.Context, l net.Listener) error {
 	defer abandon()
 	var calls sync.RWMutex // read-locked by every call
 	handler := s.handler()
+	if s.o.Answers != nil {
+		handler = s.o.Answers.Handler(readerOf, handler)
+	}
 	hs := s.httpServer()
 	hs.Handler = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		calls.RLock()
@@ -315,6 +321,13 @@ func (s *Server) work(ctx context.Context, tokens chan struct{}, f func(context.
 	return f(ctx)
 }
 
+// readerOf returns the connection of a call, or nil.
+func readerOf(ctx context.Context) budget.Reader {
+	from, _ := ctx.Value(callerKey{}).(caller)
+	r, _ := from.turns.Connection.(budget.Reader)
+	return r
+}
+
 // inTurns makes the expensive parts of a call take turns.
 func inTurns(c call) call {
 	return func(ctx context.Context, from caller, body []byte) ([]byte, error) {
@@ -404,7 +417,7 @@ func (s *Server) lookup(ctx context.Context, from caller, body []byte) (result [
 	q.Query.Limit, q.Query.From = from.limit, from.firstKey
 	q.Part, q.Shared = from.part, true
 	look := func(ctx context.Context) error {
-		found, err := s.o.Directory.Lookup(ctx, from.who, q)
+		found, err := LookupWithinBudget(ctx, q, 2, func(q core.LookupRequest) (core.Answer, error) { return s.o.Directory.Lookup(ctx, from.who, q) })
 		if !from.details {
 			found.Filtered, found.Hidden = false, policy.NoSpace
 		}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"strings"
 
+	"holdfast.dev/holdfast/internal/base/budget"
 	"holdfast.dev/holdfast/internal/store/catalog"
 	"holdfast.dev/holdfast/internal/store/core"
 )
@@ -81,6 +82,9 @@ func (c *call) waitForEither(q catalog.Query, from [2]uint64) error {
 	}
 	defer release()
 	c.work.End()
+	if share := budget.OfRequest(c.r.Context()); share != nil { // the first result is not kept
+		share.End()
+	}
 	ctx, cancel := context.WithCancel(c.r.Context())
 	defer cancel()
 	wait := c.api.jittered(c.read.wait)

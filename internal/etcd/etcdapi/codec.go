@@ -43,7 +43,7 @@ func (c codec) Marshal(v any) (out mem.BufferSlice, err error) {
 	case *largeResponse:
 		out = m.take()
 	case *reservedResponse:
-		if err := m.large.add(m.watchResponse); err != nil {
+		if err := m.large.add(m.wireMessage); err != nil {
 			return nil, m.large.abort(err)
 		}
 		out = m.large.take()

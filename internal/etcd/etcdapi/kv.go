@@ -8,6 +8,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
+	"holdfast.dev/holdfast/internal/base/budget"
 	"holdfast.dev/holdfast/internal/base/turns"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/store/core"
@@ -99,13 +100,22 @@ func (a *API) rangeStream(ss grpc.ServerStream) error {
 	req := core.RangeRequest{Space: mvcc.SpaceEtcd, Query: c.query(), Serializable: c.serializable}
 	ctx, work := a.working(ctx, who)
 	defer work.End()
+	chunkBytes, memory := int64(min(a.o.MaxRequestBytes, DefaultMaxRequestBytes)), &streamMemory{a: a, ctx: ctx}
+	defer memory.Release()
 	send := func(page mvcc.Page, last bool) error {
 		work.Yield()
 		m := &rangeStreamResponse{rangeResponse{noHeader: !last, kvs: page.KVs}}
 		if last {
 			m.header, m.more, m.count = a.headerAt(page.Revision), page.More, page.Count
 		}
-		return ss.SendMsg(m)
+		next := min(2*encodedSize(page.KVs), chunkBytes) // a chunk has at most twice the keys of the last
+		if err := memory.send(ss, m); err != nil || last || next <= budget.SmallBytes {
+			return err
+		}
+		if err := work.Take(ctx); err != nil { // the memory is not held while the chunk waits for its turn
+			return err
+		}
+		return memory.Reserve(ctx, next)
 	}
 	if req.Query.Target != mvcc.SortByKey {
 		// The request has a sort target but no sort order. etcd sorts each chunk separately,
@@ -119,7 +129,7 @@ func (a *API) rangeStream(ss grpc.ServerStream) error {
 		work.End()
 		return ss.SendMsg(m)
 	}
-	return a.core.RangeStream(ctx, who, req, int64(min(a.o.MaxRequestBytes, DefaultMaxRequestBytes)), send)
+	return a.core.RangeStream(ctx, who, req, chunkBytes, send)
 }
 
 // checkRequestSize returns an error if a request exceeds the maximum size of a Raft log entry.

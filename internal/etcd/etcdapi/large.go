@@ -1,6 +1,7 @@
 package etcdapi
 
 import (
+	"cmp"
 	"context"
 	"runtime"
 
@@ -14,7 +15,7 @@ import (
 // memory budget. Memory is reserved before use and released incrementally as the client reads the
 // response. Small responses do not use this code.
 
-// largeBytes is the threshold for a large response, and also the size of its pieces.
+// largeBytes is the size of the pieces in which a response is read and encoded.
 const largeBytes = budget.PieceBytes
 
 // largeResponse is a large response that is already encoded.
@@ -22,6 +23,7 @@ type largeResponse struct {
 	ctx     context.Context // the call's context, needed because encoding may wait for memory
 	share   *budget.Answer
 	credit  int64 // bytes reserved for future pieces
+	first   int   // if not 0, the size of the first piece
 	pieces  mem.BufferSlice
 	open    *[]byte // the piece that is being filled
 	piece   *budget.Piece
@@ -43,13 +45,22 @@ func (a *API) newLarge(ctx context.Context) *largeResponse {
 	return l
 }
 
+// expect prepares l for a response of the given size, and returns the memory that the data and its
+// encoding need.
+func (l *largeResponse) expect(bytes int64) int64 {
+	l.first = budget.PieceSize(int(min(bytes, largeBytes)))
+	l.credit = 2*bytes + int64(l.first)
+	return l.credit
+}
+
 // ensureCapacity returns a buffer with capacity for n more bytes.
 func (l *largeResponse) ensureCapacity(n int) (*[]byte, error) {
 	if l.open != nil && cap(*l.open)-len(*l.open) >= n {
 		return l.open, nil
 	}
 	l.finish()
-	size := max(n, largeBytes)
+	size := max(n, cmp.Or(l.first, largeBytes))
+	l.first = 0
 	if l.credit >= int64(size) {
 		l.credit -= int64(size)
 	} else if err := l.share.Grow(l.ctx, int64(size)); err != nil {

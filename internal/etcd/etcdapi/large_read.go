@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 
+	"holdfast.dev/holdfast/internal/base/budget"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/store/core"
 	"holdfast.dev/holdfast/internal/store/mvcc"
@@ -36,7 +37,7 @@ func (a *API) wholeRange(ctx context.Context, who policy.Principal, r core.Range
 		return nil, err
 	}
 	cut := pieces && page.More && (limit <= 0 || int64(len(page.KVs)) < limit)
-	if !cut && !largeValues(page.KVs, pieces) {
+	if size := encodedSize(page.KVs); !cut && (size <= budget.SmallBytes || r.Query.Span.SingleKey() && size < largeBytes) {
 		return &pageResponse{rangeResponse{header: a.headerAt(page.Revision), kvs: page.KVs, more: page.More, count: page.Count}, page}, nil
 	}
 	return a.largeRange(ctx, who, first, page)
@@ -52,17 +53,14 @@ type pageResponse struct {
 // measured first. Skipping the measurement benefits locks and elections, which read a single key.
 const maxUnmeasuredLimit = 64
 
-// largeValues reports whether kvs make up a large response. If bounded is set, reading stopped at
-// largeBytes, so only the last value can make the response large.
-func largeValues(kvs []mvcc.KV, bounded bool) bool {
-	if bounded && len(kvs) > 0 {
-		kvs = kvs[len(kvs)-1:]
-	}
-	sum := 0
+// encodedSize returns an upper bound of the size of a response with kvs.
+func encodedSize(kvs []mvcc.KV) int64 {
+	const header, fields = 128, 56
+	size := header + fields*len(kvs)
 	for i := range kvs {
-		sum += len(kvs[i].Value)
+		size += len(kvs[i].Key) + len(kvs[i].Value)
 	}
-	return sum >= largeBytes
+	return int64(size)
 }
 
 // largeRange reads r in pieces, all at the same revision, and encodes them into a single response.
@@ -71,15 +69,13 @@ func (a *API) largeRange(ctx context.Context, who policy.Principal, r core.Range
 	l := a.newLarge(ctx)
 	r.Continues, r.Serializable = true, true // the first read was already audited, and later reads on this member cannot be staler
 	for begun := 1; ; begun++ {
-		if l.share.TryGrow(largeBytes) {
-			l.credit = largeBytes
-		} else { // drop the page while waiting, and read it again afterwards
-			page = mvcc.Page{}
-			if err := l.share.Grow(ctx, largeBytes); err != nil {
+		l.first = budget.PieceSize(int(encodedSize(page.KVs)))
+		if l.credit = int64(l.first); !l.share.TryGrow(l.credit) { // drop the page while waiting, and read it again afterwards
+			page.Release()
+			if err := l.share.Grow(ctx, l.credit); err != nil {
 				l.drop()
 				return nil, err
 			}
-			l.credit = largeBytes
 			var err error
 			if page, err = a.core.Range(ctx, who, r); err != nil {
 				l.drop()
@@ -165,8 +161,8 @@ func (a *API) sorted(ctx context.Context, who policy.Principal, r core.RangeRequ
 	return a.encoded(l, respond(page))
 }
 
-// measure returns the number of bytes that the queries would currently read, but at least
-// largeBytes. Unless r is serializable, this member first catches up with all writes that preceded
+// measure returns the number of bytes that the queries would currently read. Unless r is
+// serializable, this member first catches up with all writes that preceded
 // the call.
 func (a *API) measure(ctx context.Context, who policy.Principal, r core.RangeRequest, queries []*mvcc.Query) (sum int64, err error) {
 	r.Continues = true // only the actual read that follows is audited
@@ -187,22 +183,22 @@ func (a *API) measure(ctx context.Context, who policy.Principal, r core.RangeReq
 			r.Query.Span.Start = append(append([]byte{}, page.KVs[len(page.KVs)-1].Key...), 0)
 			err = a.core.RangeStream(ctx, who, r, largeBytes, add)
 		}
+		page.Release()
 		if err != nil {
 			return 0, err
 		}
 	}
-	return max(sum, largeBytes), nil
+	return sum, nil
 }
 
 // reserve reserves memory for a response of the given size, covering both the data read and its
 // encoding. It returns nil for a small response.
 func (a *API) reserve(ctx context.Context, bytes int64) (*largeResponse, error) {
-	if bytes <= largeBytes {
+	if bytes <= budget.SmallBytes {
 		return nil, nil
 	}
 	l := a.newLarge(ctx)
-	l.credit = 2*bytes + largeBytes
-	if err := l.share.Grow(ctx, l.credit); err != nil {
+	if err := l.share.Grow(ctx, l.expect(bytes)); err != nil {
 		l.drop()
 		return nil, err
 	}

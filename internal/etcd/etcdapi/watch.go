@@ -258,7 +258,7 @@ func (s *watchSession) openLocked(ctx context.Context) error {
 	}
 	stream := s.a.core.NewWatchStream(who, mvcc.SpaceEtcd)
 	s.stream, s.who = stream, who
-	memory := &watchMemory{a: s.a, ctx: ctx}
+	memory := &streamMemory{a: s.a, ctx: ctx}
 	stream.Limit(s.a.core.Callers.BeginWork(ctx, who), memory)
 	s.a.receive(s.name, func() error {
 		err := s.events(ctx, stream, memory)
@@ -301,7 +301,7 @@ func (s *watchSession) progress() {
 }
 
 // events writes the messages of stream to the client until stream is closed or ctx is done.
-func (s *watchSession) events(ctx context.Context, stream *watch.Stream, memory *watchMemory) (err error) {
+func (s *watchSession) events(ctx context.Context, stream *watch.Stream, memory *streamMemory) (err error) {
 	defer memory.Release()
 	defer func() {
 		if p := recover(); p != nil {
@@ -327,7 +327,7 @@ func (s *watchSession) events(ctx context.Context, stream *watch.Stream, memory 
 // were created later. However, the client would apply the message to all watches and would miss
 // events of the new watches after reconnecting. If watches were created in the meantime, deliver
 // therefore drops the progress message and requests progress again.
-func (s *watchSession) deliver(stream *watch.Stream, m *watch.Message, created int64, memory *watchMemory) error {
+func (s *watchSession) deliver(stream *watch.Stream, m *watch.Message, created int64, memory *streamMemory) error {
 	// Encode before locking for the write, because encoding may read a previous version from disk.
 	s.mu.Lock()
 	w := s.byInner[m.ID]

@@ -55,11 +55,11 @@ func TestProgressBesideACreation(t *testing.T) {
 	stream.RequestProgress()
 	early, created := progress(), s.nextInner
 	must(t, s.create(t.Context(), &pb.WatchCreateRequest{Key: []byte("k"), StartRevision: 1}))
-	must(t, s.deliver(stream, early, created, new(watchMemory)))
+	must(t, s.deliver(stream, early, created, new(streamMemory)))
 	if len(out.sent) != 1 || !out.sent[0].created {
 		t.Fatalf("%d responses, want only that of the creation: the progress of before it speaks for the new watch", len(out.sent))
 	}
-	must(t, s.deliver(stream, progress(), s.nextInner, new(watchMemory))) // progress was requested again
+	must(t, s.deliver(stream, progress(), s.nextInner, new(streamMemory))) // progress was requested again
 	if len(out.sent) != 2 || out.sent[1].id != noWatchID {
 		t.Errorf("the client asked for progress and is not told: %d responses", len(out.sent))
 	}

@@ -235,7 +235,7 @@ func (a *Agent) openRPC(ctx context.Context) (err error) {
 	a.snapshots = consulapi.NewLocalSnapshots(a.snapshotStore, a.config.Consul.Datacenter, a.log)
 	a.keyring = a.newKeyring()
 	a.serving = agentapi.NewServer(agentapi.ServerOptions{
-		Directory: server{serverDirectory{a}, a.metrics, &a.blocking, true}, Principal: discovery.PrincipalOf, Caller: authn.CallerOf,
+		Directory: server{serverDirectory{a}, a.metrics, &a.blocking, true}, Principal: discovery.PrincipalOf, Caller: authn.CallerOf, Answers: a.env.Answers,
 		Join: a.admit, ServerStatus: a.serveServerStatus, Snapshots: a.snapshots, Operator: serverOperator{a}, Keyring: a.keyring,
 		ACL: a.acl.tokens.Mode, ACLs: serverDirectory{a}, Identify: serverDirectory{a}.Identify, Approve: a.approveOwn, Log: a.log,
 	})
@@ -325,7 +325,8 @@ func (a *Agent) openDiscovery(ctx context.Context) error {
 	meta := map[string]string{"consul-network-segment": "", "consul-version": discovery.ConsulVersion}
 	maps.Copy(meta, c.NodeMeta)
 	o := discovery.Options{
-		Data: a.data, Log: a.log, Now: a.env.Now, Rand: a.env.Rand, Directory: a.measured(), Who: a.system, Binder: a.binder(), Server: c.Server, Gossip: gossip,
+		Answers: a.env.Answers,
+		Data:    a.data, Log: a.log, Now: a.env.Now, Rand: a.env.Rand, Directory: a.measured(), Who: a.system, Binder: a.binder(), Server: c.Server, Gossip: gossip,
 		Node:      catalog.Node{ID: id, Name: a.config.Name, Address: c.Host, Datacenter: c.Datacenter, Meta: meta, TaggedAddresses: discovery.TaggedAddresses(c.Host, c.TaggedAddresses)},
 		FormerIDs: formers, Scripts: c.Scripts, LocalScripts: c.LocalScripts, Services: c.Services, Checks: c.Checks, UpdateInterval: c.UpdateInterval,
 		DNS: c.DNS, Failed: func(err error) { a.fail(err) }, Rules: c.Rules, Origins: c.BrowserURLs, Admin: a.adminHandler(),

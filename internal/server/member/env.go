@@ -14,9 +14,11 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
+	"holdfast.dev/holdfast/internal/base/budget"
 	"holdfast.dev/holdfast/internal/base/contexts"
 	"holdfast.dev/holdfast/internal/base/faultinject"
 	"holdfast.dev/holdfast/internal/base/maxprocs"
+	"holdfast.dev/holdfast/internal/base/memlimit"
 	"holdfast.dev/holdfast/internal/base/turns"
 	"holdfast.dev/holdfast/internal/base/userfile"
 	"holdfast.dev/holdfast/internal/security/authn"
@@ -54,6 +56,8 @@ type Env struct {
 	Jobs *maxprocs.Jobs
 	// Turns is the queue for the expensive work of clients.
 	Turns *turns.Queue
+	// Answers limits the memory of large responses in all APIs.
+	Answers *budget.Budget
 	// ServerCommand is true if `holdfast server` has started the member, and not `holdfast standby run`.
 	ServerCommand bool
 	// SegmentBytes is the size of a Raft log segment, or 0 for the default. Only tests set it.
@@ -66,6 +70,7 @@ func System(log *slog.Logger) Env {
 	return Env{
 		FS: dir.FS, Log: log, Now: now, Rand: rand.Reader, UserConfigDir: dir.UserConfigDir, Mounts: dir.Mounts, TPM: dir.TPM,
 		Jobs: jobs, Turns: turns.NewQueue(maxprocs.Processors(), jobs), ServiceSocket: serviceSocket(),
+		Answers: budget.New(budget.Options{Bytes: budget.Share(memlimit.Bytes())}),
 	}
 }
 

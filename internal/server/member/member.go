@@ -9,7 +9,6 @@ import (
 
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/backup"
-	"holdfast.dev/holdfast/internal/base/budget"
 	"holdfast.dev/holdfast/internal/base/config"
 	"holdfast.dev/holdfast/internal/pki/authority"
 	"holdfast.dev/holdfast/internal/security/audit"
@@ -53,7 +52,6 @@ type Member struct {
 	Life     *Lifetime
 	Registry *authn.Registry
 	Repairer *repair.Repairer // repairs a corrupt state
-	Answers  *budget.Budget   // memory limit for large responses, shared by all APIs
 
 	TLS       Identities
 	Tracer    *tracing.Tracer // nil if tracing is disabled
@@ -72,7 +70,7 @@ type Member struct {
 
 // New returns a member whose components are not open yet.
 func New(ctx context.Context, c *config.Config, env Env, r *authn.Registry) *Member {
-	m := &Member{Log: env.Log, Life: newLifetime(ctx, env.Log), Registry: r, Repairer: repair.NewRepairer(), Answers: budget.New(budget.Options{})}
+	m := &Member{Log: env.Log, Life: newLifetime(ctx, env.Log), Registry: r, Repairer: repair.NewRepairer()}
 	m.Disk = &Disk{Config: c, Env: env, Fail: m.Life.Fail, OnCorrupt: m.Repairer.Report}
 	return m
 }

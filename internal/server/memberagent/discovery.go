@@ -12,7 +12,6 @@ import (
 
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/api/consultypes"
-	"holdfast.dev/holdfast/internal/base/budget"
 	"holdfast.dev/holdfast/internal/base/wait"
 	"holdfast.dev/holdfast/internal/consul/agent"
 	"holdfast.dev/holdfast/internal/consul/agentapi"
@@ -53,7 +52,6 @@ type Agent struct {
 	Core      *core.Core
 	Data      *datadir.Dir
 	Authority *authority.Authority
-	Answers   *budget.Budget
 	Binder    listeners.Binder
 	TLS       *authn.Identity
 	Tracer    *tracing.Tracer // may be nil
@@ -90,7 +88,7 @@ func (d *Agent) Pending() bool {
 // role.
 func (d *Agent) ServeAgents(rpc net.Listener) {
 	s := agentapi.NewServer(agentapi.ServerOptions{
-		Directory: d.Core.Directory(), Principal: discovery.PrincipalOf, Caller: authn.CallerOf, Identify: d.Core.Identify, Approve: approver(d.Core),
+		Directory: d.Core.Directory(), Principal: discovery.PrincipalOf, Caller: authn.CallerOf, Answers: d.Env.Answers, Identify: d.Core.Identify, Approve: approver(d.Core),
 		Contact: d.Authority.AgentContacts.Note, Keyring: d.Keys, Log: d.Log,
 	})
 	d.Life.WatchGate(listeners.IgnoreClosed(s.Serve(d.Life.Ctx, rpc)))
@@ -190,7 +188,7 @@ func (d *Agent) startsWithoutLeader(ctx context.Context, serving <-chan struct{}
 func (d *Agent) open(ctx context.Context, id, host string, gossip *agent.GossipOptions) (*discovery.Server, error) {
 	c := d.Config
 	o := discovery.Options{
-		Data: d.Data, Log: d.Life.Log, Now: d.Env.Now, Rand: d.Env.Rand, Directory: d.Core.Directory(), Who: member.Self, Server: true, Gossip: gossip, Answers: d.Answers, UpdateInterval: 5 * time.Minute,
+		Data: d.Data, Log: d.Life.Log, Now: d.Env.Now, Rand: d.Env.Rand, Directory: d.Core.Directory(), Who: member.Self, Server: true, Gossip: gossip, Answers: d.Env.Answers, UpdateInterval: 5 * time.Minute,
 		Binder: d.Binder,
 		Node: catalog.Node{ID: id, Name: c.Name, Address: host, Datacenter: serverDatacenter, TaggedAddresses: discovery.TaggedAddresses(host, nil),
 			Meta: map[string]string{"consul-network-segment": "", "consul-version": discovery.ConsulVersion}},

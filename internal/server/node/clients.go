@@ -65,7 +65,7 @@ func (n *Node) bindClients(ctx context.Context, admin http.Handler) error {
 	c, f := n.Config, n.clients
 	f.Core, f.Binder = n.Core, n.Binder()
 	o := etcdapi.Options{
-		Core: n.Core, Principal: authn.PrincipalFromContext, Reader: listeners.ReaderOf, Budget: n.Answers, Turns: n.Env.Turns, Report: f.report, Logger: n.Log, Now: n.Env.Now, Opened: f.opened,
+		Core: n.Core, Principal: authn.PrincipalFromContext, Reader: listeners.ReaderOf, Budget: n.Env.Answers, Turns: n.Env.Turns, Report: f.report, Logger: n.Log, Now: n.Env.Now, Opened: f.opened,
 		NotServingOnDefrag: c.Gates.NotServingOnDefrag, SlowDisk: n.Health.SlowDisk,
 		MaxRequestBytes: int(c.Limits.MaxRequestBytes), MaxTxnOps: int(c.Limits.MaxTxnOps), MaxConcurrentStreams: c.Limits.MaxConcurrentStreams,
 		KeepaliveMinTime: c.Keepalive.MinTime, KeepaliveInterval: c.Keepalive.Interval, KeepaliveTimeout: c.Keepalive.Timeout,

@@ -56,7 +56,7 @@ func (n *Node) adminOptions() adminapi.Options {
 }
 
 func (n *Node) openAgent(secrets caspace.Secrets) {
-	n.agents = &memberagent.Agent{Runtime: n.Runtime(), Core: n.Core, Data: n.Data, Authority: n.Authority, Answers: n.Answers, Binder: n.Binder(), TLS: n.TLS.Discovery, Tracer: n.Tracer, Raft: n.Raft}
+	n.agents = &memberagent.Agent{Runtime: n.Runtime(), Core: n.Core, Data: n.Data, Authority: n.Authority, Binder: n.Binder(), TLS: n.TLS.Discovery, Tracer: n.Tracer, Raft: n.Raft}
 	n.agents.OpenKeys(secrets)
 }
 

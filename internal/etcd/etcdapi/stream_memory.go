@@ -6,20 +6,17 @@ import (
 	"google.golang.org/grpc"
 )
 
-// watchMemory implements watch.Memory with the budget for large responses. It is used only by the
-// goroutine that sends the events of a stream.
-type watchMemory struct {
+// streamMemory reserves memory for the next message of a stream, from the budget for large responses.
+// It implements watch.Memory, and is used only by the goroutine that sends the messages.
+type streamMemory struct {
 	a     *API
 	ctx   context.Context
 	large *largeResponse // the reservation for the next message, or nil
 }
 
-// watchCredit returns the memory for events of the given size and for their encoding.
-func watchCredit(bytes int64) int64 { return 2*bytes + largeBytes }
-
 // TryReserve implements watch.Memory.
-func (m *watchMemory) TryReserve(bytes int64) bool {
-	if m.large != nil && m.large.credit >= watchCredit(bytes) {
+func (m *streamMemory) TryReserve(bytes int64) bool {
+	if m.large != nil && m.large.credit >= 2*bytes {
 		return true
 	}
 	if l := m.begin(bytes); l.share.TryGrow(l.credit) {
@@ -31,7 +28,7 @@ func (m *watchMemory) TryReserve(bytes int64) bool {
 }
 
 // Reserve implements watch.Memory.
-func (m *watchMemory) Reserve(ctx context.Context, bytes int64) error {
+func (m *streamMemory) Reserve(ctx context.Context, bytes int64) error {
 	l := m.begin(bytes)
 	if err := l.share.Grow(ctx, l.credit); err != nil {
 		return err
@@ -42,22 +39,22 @@ func (m *watchMemory) Reserve(ctx context.Context, bytes int64) error {
 
 // begin starts a reservation. Its caller completes it before the message is encoded, because a client
 // that has stopped reading can block the message from then on.
-func (m *watchMemory) begin(bytes int64) *largeResponse {
+func (m *streamMemory) begin(bytes int64) *largeResponse {
 	m.Release()
 	m.large = m.a.newLarge(m.ctx)
-	m.large.credit = watchCredit(bytes)
+	m.large.expect(bytes)
 	return m.large
 }
 
 // reservedResponse is a response together with the memory for it. The codec encodes the response into
 // that memory, and the gateway holds the memory until it has written the response.
 type reservedResponse struct {
-	*watchResponse
+	wireMessage
 	large *largeResponse
 }
 
 // send sends a response, and passes on the reservation if there is one.
-func (m *watchMemory) send(ss grpc.ServerStream, resp *watchResponse) error {
+func (m *streamMemory) send(ss grpc.ServerStream, resp wireMessage) error {
 	l := m.large
 	if l == nil {
 		return ss.SendMsg(resp)
@@ -71,7 +68,7 @@ func (m *watchMemory) send(ss grpc.ServerStream, resp *watchResponse) error {
 }
 
 // Release implements watch.Memory.
-func (m *watchMemory) Release() {
+func (m *streamMemory) Release() {
 	if m.large != nil {
 		m.large.drop()
 		m.large = nil
