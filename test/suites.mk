@@ -23,8 +23,8 @@ test-simulate-quick: ## Run the tests of the simulation, and 20 more seeds
 test-lifecycle-quick: export HOLDFAST_BIN := $(abspath $(BIN))
 test-lifecycle-quick: build ## Run a few lifecycle sequences in each mode
 	$(MAKE) test-lifecycle FIRST=3 SEEDS=2
-	$(MAKE) test-lifecycle MODE=etcd PLAN='3: etcd: swap-lagging snapshot restore-member-dir remove-and-add'
-	$(MAKE) test-lifecycle MODE=consul PLAN='replace-dead leave-and-return peers-json'
+	$(MAKE) test-lifecycle MODE=etcd PLAN='3: etcd: swap-lagging snapshot restore-member-dir remove-and-add fleet'
+	$(MAKE) test-lifecycle MODE=consul PLAN='replace-dead leave-and-return peers-json fleet'
 
 test-tools: ## Test the tools, and the runners of other projects' suites
 	$(GOTEST) -tags laboratory ./internal/base/faultinject

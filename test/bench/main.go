@@ -99,7 +99,7 @@ func run(ctx context.Context, o options) (err error) {
 	if err != nil {
 		return err
 	}
-	fmt.Print(b.results.details())
+	fmt.Print(b.results.details(), b.results.guarantee())
 	if o.write != "" {
 		err = b.publish()
 	}

@@ -33,6 +33,7 @@
 //   - A request that may have reached a Raft log is proposed again only in a copy of its batch,
 //     which is applied once, or after the state machine has rejected the request.
 //   - A read is authorized against the auth revision that is current when the read finishes.
+//   - A read that waits for its turn holds no generation, and is authorized after the wait.
 //   - A blocked lookup is woken by every change to its result and by no other write. It does not
 //     hold a storage snapshot while it waits.
 //   - A renewal waits for the applier only if an unapplied entry may make it fail, or to confirm a
