@@ -34,6 +34,11 @@ func TestOverloadVerdicts(t *testing.T) {
 			t.Errorf("the page lacks %q", want)
 		}
 	}
+	for _, want := range []string{"figure overload: **Missed.**", "elections in `busy-lists`", "a p99 of 250 ms, 513 MiB", "judged: 2\n"} {
+		if got := r.guarantee(); !strings.Contains(got, want) {
+			t.Errorf("the guarantee is %q, want %q in it", got, want)
+		}
+	}
 	if t.Failed() {
 		t.Log(section)
 	}

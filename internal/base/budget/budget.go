@@ -8,6 +8,9 @@
 //   - Reservations are granted in the order in which the responses began. Only a few responses are
 //     built concurrently, and they take priority over responses that have not started, so that they
 //     can finish. If waiting callers give up, responses start in the order of [turns.Order].
+//   - A further quarter of the budget is for responses of medium size, so that they do not wait
+//     behind large responses or stalled clients. A client that holds other responses can fill only two
+//     thirds of that quarter, and such a connection only one third.
 //   - A response that is larger than the whole budget is built alone: the oldest response may
 //     exceed the budget once all finished responses have been read. Peak usage is therefore the
 //     budget plus one response.
@@ -56,6 +59,8 @@ type Budget struct {
 	mu          sync.Mutex
 	used        int64
 	last        uint64 // sequence number of the latest response
+	mediumUsed  int64
+	held        map[any]int64 // bytes by Answer.owners
 	building    []*Answer
 	unread      map[*Answer]bool
 	waiting     []*waiter // sorted in grant order
@@ -101,6 +106,7 @@ type Answer struct {
 	b      *Budget
 	number uint64
 	reader Reader // nil if the connection cannot be closed
+	owners []any  // the client and the connection, if they are known
 
 	// Guarded by b.mu.
 	pieces       map[*Piece]bool // the pieces counted in reserved
@@ -110,6 +116,8 @@ type Answer struct {
 	since        time.Time
 	mark         int64 // value of taken at the start of the window
 	allAt        int64 // value of all.taken at the start of the window
+	sized        bool  // see Sized
+	medium       bool  // the reservation counts toward Budget.mediumUsed
 	complete     bool
 	slow         bool // the client is too slow and is disconnected if it is still slow after a garbage collection
 	disconnected bool // the client was disconnected
@@ -128,7 +136,7 @@ func New(o Options) *Budget {
 	if o.After == nil {
 		o.After = time.After
 	}
-	return &Budget{o: o, unread: map[*Answer]bool{}}
+	return &Budget{o: o, unread: map[*Answer]bool{}, held: map[any]int64{}}
 }
 
 // Stats holds monitoring statistics.
@@ -142,7 +150,7 @@ type Stats struct {
 func (b *Budget) Stats() Stats {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	return Stats{Bytes: b.o.Bytes, Used: b.used, Waiting: len(b.waiting), Waited: b.waited, Cut: b.disconnects}
+	return Stats{Bytes: b.o.Bytes, Used: b.used + b.mediumUsed, Waiting: len(b.waiting), Waited: b.waited, Cut: b.disconnects}
 }
 
 // Begin returns a new Answer with no reservation. The caller must call End, unless it releases
@@ -151,7 +159,20 @@ func (b *Budget) Begin(reader Reader) *Answer {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.last++
-	return &Answer{b: b, number: b.last, reader: reader, all: new(reading)}
+	a := &Answer{b: b, number: b.last, reader: reader, all: new(reading)}
+	if r, ok := reader.(interface{ Caller() turns.Caller }); ok {
+		c := r.Caller()
+		a.owners = []any{cmp.Or(c.Client, c.Host), c.Connection}
+	}
+	return a
+}
+
+// Sized states that the response reserves its memory all at once. It then does not count toward
+// MaxBuilding, and may wait for a quorum while it holds memory.
+func (a *Answer) Sized() {
+	a.b.mu.Lock()
+	defer a.b.mu.Unlock()
+	a.sized = true
 }
 
 // Reserved returns the number of bytes that the response has reserved.
@@ -165,7 +186,7 @@ func (a *Answer) Reserved() int64 {
 func (a *Answer) TryGrow(bytes int64) bool {
 	a.b.mu.Lock()
 	defer a.b.mu.Unlock()
-	return len(a.b.waiting) == 0 && a.b.takeLocked(a, bytes)
+	return a.takeMediumLocked(bytes) || len(a.b.waiting) == 0 && a.b.takeLocked(a, bytes)
 }
 
 // Grow reserves bytes, waiting until they are available or ctx is done. If the work of ctx has a turn,
@@ -232,12 +253,12 @@ func (b *Budget) gaveUp() {
 // takeLocked reserves bytes for a if the rules allow it now.
 func (b *Budget) takeLocked(a *Answer, bytes int64) bool {
 	begins := !a.complete && !slices.Contains(b.building, a)
-	if begins && len(b.building) >= b.o.MaxBuilding {
+	if begins && !a.sized && b.growingLocked() >= b.o.MaxBuilding {
 		return false
 	}
 	if b.used+bytes > b.o.Bytes {
 		first := len(b.building) == 0 || !begins && b.building[0] == a
-		if len(b.unread) > 0 || !first {
+		if !first || b.largeUnreadLocked() {
 			return false
 		}
 	}
@@ -249,9 +270,33 @@ func (b *Budget) takeLocked(a *Answer, bytes int64) bool {
 		}
 		slices.SortStableFunc(b.waiting, (*waiter).compare)
 	}
-	a.reserved += bytes
-	b.used += bytes
+	if held := a.reserved; a.medium { // the response has outgrown its share
+		a.addLocked(-held)
+		a.medium, bytes = false, held+bytes
+	}
+	a.addLocked(bytes)
 	return true
+}
+
+// largeUnreadLocked reports whether a finished response holds memory outside the share for medium
+// responses.
+func (b *Budget) largeUnreadLocked() bool {
+	for a := range b.unread {
+		if !a.medium {
+			return true
+		}
+	}
+	return false
+}
+
+// growingLocked returns the number of responses that count toward MaxBuilding.
+func (b *Budget) growingLocked() (n int) {
+	for _, a := range b.building {
+		if !a.sized {
+			n++
+		}
+	}
+	return n
 }
 
 func (b *Budget) grantLocked() {
@@ -336,8 +381,7 @@ func (a *Answer) Release(bytes int64) {
 
 func (a *Answer) releaseLocked(bytes int64) {
 	b := a.b
-	a.reserved -= bytes
-	b.used -= bytes
+	a.addLocked(-bytes)
 	if a.reserved == 0 {
 		delete(b.unread, a)
 		b.stopBuildingLocked(a)

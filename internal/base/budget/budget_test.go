@@ -3,6 +3,7 @@ package budget
 import (
 	"context"
 	"errors"
+	"fmt"
 	"net/http"
 	"net/http/httptest"
 	"runtime"
@@ -12,6 +13,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"holdfast.dev/holdfast/internal/base/turns"
 	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
@@ -331,5 +333,108 @@ func TestRequestHasOneShare(t *testing.T) {
 	}
 	if s := b.Stats(); s.Used != 0 {
 		t.Errorf("%d bytes are held after all requests have ended", s.Used)
+	}
+}
+
+func TestWaitForMemoryHoldsNoTurnAndFavorsNewCallersUnderOverload(t *testing.T) {
+	for giveUp, want := range map[bool]string{false: "0123", true: "3210"} {
+		synctest.Test(t, func(t *testing.T) {
+			b, q, order := New(Options{Bytes: mb}), turns.NewQueue(1, nil), ""
+			first := b.Begin(nil)
+			first.TryGrow(mb)
+			first.Complete()
+			for i := range 4 {
+				go func() {
+					work, a := turns.Begin(turns.Caller{Queue: q}), b.Begin(nil)
+					defer work.End()
+					defer a.End()
+					if err := errors.Join(work.Take(t.Context()), a.Grow(turns.With(t.Context(), work), mb)); err != nil || q.Stats().Running != 1 {
+						t.Errorf("got %v and %+v after the wait, want a turn", err, q.Stats())
+					}
+					order += fmt.Sprint(i)
+				}()
+				if synctest.Wait(); q.Stats().Running != 0 {
+					t.Fatal("a response that waits for memory has a turn, want none")
+				}
+			}
+			ctx, cancel := context.WithTimeout(t.Context(), time.Millisecond)
+			defer cancel()
+			if giveUp && b.Begin(nil).Grow(ctx, mb) == nil {
+				t.Error("got memory from a full budget, want a timeout")
+			}
+			first.End()
+			if synctest.Wait(); order != want {
+				t.Errorf("served %s, want %s", order, want)
+			}
+		})
+	}
+}
+
+func TestBudgetIsAQuarterOfASmallMemoryLimit(t *testing.T) {
+	for limit, want := range map[int64]int64{0: DefaultBytes, 512 * mb: 128 * mb, 4096 * mb: DefaultBytes} {
+		if got := Share(limit); got != want {
+			t.Errorf("Share(%d) = %d, want %d", limit, got, want)
+		}
+	}
+}
+
+// namedConnection is a connection of a known client.
+type namedConnection struct {
+	connection
+	client string
+}
+
+func (c *namedConnection) Caller() turns.Caller { return turns.Caller{Client: c.client, Connection: c} }
+
+func TestMediumResponsesPassStalledClients(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b, hog := New(Options{Bytes: 24 * mb}), &namedConnection{client: "fleet"}
+		all := []*Answer{b.Begin(hog), b.Begin(hog)}
+		for _, a := range all { // the first exceeds the whole budget, and the second waits
+			go func() {
+				if a.Grow(t.Context(), 100*mb) == nil {
+					a.Complete()
+				}
+			}()
+			synctest.Wait()
+		}
+		for i, c := range []struct {
+			from *namedConnection
+			want bool
+		}{
+			{hog, true}, {hog, true}, {hog, false},
+			{&namedConnection{client: "fleet"}, true}, {&namedConnection{client: "fleet"}, true}, {&namedConnection{client: "fleet"}, false},
+			{&namedConnection{client: "second"}, true}, {&namedConnection{client: "third"}, true}, {&namedConnection{client: "fourth"}, false},
+		} {
+			a := b.Begin(c.from)
+			if a.Sized(); a.TryGrow(mb) != c.want {
+				t.Errorf("response %d, for %s, got memory: %t, want %t", i, c.from.client, !c.want, c.want)
+			}
+			a.Complete()
+			all = append(all, a)
+		}
+		all[0].End()
+		if synctest.Wait(); all[1].Reserved() == 0 {
+			t.Error("a large response waits for medium responses, want it to start")
+		}
+		for _, a := range all {
+			a.End()
+		}
+		if len(b.held) != 0 || b.used != 0 || b.mediumUsed != 0 {
+			t.Errorf("%+v and %d owners remain, want none", b.Stats(), len(b.held))
+		}
+	})
+}
+
+func TestSizedResponsesLeaveTheBuildingSlotsFree(t *testing.T) {
+	b := New(Options{MaxBuilding: 1})
+	for i := range 4 {
+		a := b.Begin(nil)
+		if i < 3 {
+			a.Sized()
+		}
+		if !a.TryGrow(10 * mb) {
+			t.Errorf("response %d has to wait, want it to start", i)
+		}
 	}
 }

@@ -13,8 +13,8 @@
 //     connection, host and client, and each of these limits leaves room for another caller.
 //   - Work that has paused goes first in three of four turns, because it holds memory.
 //   - The queue chooses a client, then one of its hosts, a connection, and a request. At each
-//     level, newcomers get three of four turns. The others share the rest by the time that they
-//     have used.
+//     level, newcomers get three of four turns. Regulars, which have had a turn recently, share
+//     the rest by the time that they have used.
 //   - Newcomers are served in the order of arrival, unless callers are giving up; see [Order].
 //
 // Queue.mu is a leaf lock.

@@ -3,6 +3,7 @@ package turns
 import (
 	"container/heap"
 	"container/list"
+	"slices"
 	"time"
 )
 
@@ -10,18 +11,21 @@ import (
 const minorEvery = 4
 
 // A flow is a node in the tree of clients, hosts, connections and requests. It exists while it has
-// work that waits or runs. Queue.mu guards all flows.
+// work that waits or runs, and for lingerTime after its last turn. Queue.mu guards all flows.
 type flow struct {
 	parent   *flow
 	key      any
 	children map[any]*flow
 	work     *Work // set only for a request
 
-	members int // the works below the flow
+	works   int // that wait or run below the flow
+	members int // works, and calls of retain
 	running int
 	limit   int           // of running
 	known   bool          // the flow has had a turn
 	used    time.Duration // time of its turns, counted from the parent's clock at the first turn
+	last    time.Duration // time of its last turn
+	ended   time.Time     // of a connection, the end of its last turn
 	place   *list.Element // in parent.newcomers
 	index   int           // in parent.regulars, or -1
 
@@ -42,13 +46,22 @@ func (f *flow) child(key any, limit int) *flow {
 		}
 		f.children[key] = c
 	}
+	c.works++
 	c.members++
 	return c
 }
 
-// leave removes the work of a request from the tree.
-func (f *flow) leave() {
+// retain keeps f in the tree until a further call of leave.
+func (f *flow) retain() {
 	for ; f.parent != nil; f = f.parent {
+		f.members++
+	}
+}
+
+// leave removes a work from f and its ancestors, or undoes retain if works is 0.
+func (f *flow) leave(works int) {
+	for ; f.parent != nil; f = f.parent {
+		f.works -= works
 		if f.members--; f.members == 0 {
 			delete(f.parent.children, f.key)
 		}
@@ -80,6 +93,7 @@ func (f *flow) update() {
 		case ready && f.index >= 0:
 			heap.Fix(&p.regulars, f.index)
 		case ready && f.known:
+			f.used = max(f.used, p.clock) // idle time earns no credit
 			heap.Push(&p.regulars, f)
 		case ready && f.place == nil:
 			f.place = p.newcomers.PushBack(f)
@@ -98,15 +112,37 @@ func (f *flow) choose(o *Order, now time.Time) *Work {
 			f = f.regulars[0]
 			continue
 		}
-		next := f.newcomers.Front()
-		if o.NewestFirst(now, f.newcomersServed) {
-			next = f.newcomers.Back()
-		}
-		f.newcomersServed++
-		f = next.Value.(*flow)
+		f = f.newcomer(o, now)
 	}
 	return f.work
 }
+
+// newcomer returns the newcomer whose turn it is. f must have a newcomer.
+func (f *flow) newcomer(o *Order, now time.Time) *flow {
+	next := f.newcomers.Front()
+	if o.NewestFirst(now, f.newcomersServed) {
+		next = f.newcomers.Back()
+	}
+	f.newcomersServed++
+	return next.Value.(*flow)
+}
+
+// light reports whether f has no turn and little work.
+func (f *flow) light() bool { return f.running == 0 && f.works <= f.limit }
+
+// lightChild returns a child that is ready, and is light or a newcomer. It returns nil if there is none.
+func (f *flow) lightChild(o *Order, now time.Time) *flow {
+	if f.newcomers.Len() > 0 {
+		return f.newcomer(o, now)
+	}
+	if i := slices.IndexFunc(f.regulars, (*flow).light); i >= 0 {
+		return f.regulars[i]
+	}
+	return nil
+}
+
+// client returns the client of a request.
+func (f *flow) client() *flow { return f.parent.parent.parent }
 
 // count adds turns that have begun or ended, and their time, to f and its ancestors.
 func (f *flow) count(turns int, used time.Duration) {
@@ -115,16 +151,18 @@ func (f *flow) count(turns int, used time.Duration) {
 			c.known, c.used = true, c.parent.clock
 		}
 		c.running += turns
-		c.used += used
+		if c.used += used; turns < 0 {
+			c.last = used
+		}
 	}
 	f.update()
 }
 
-// flowHeap orders flows by the time that they have used.
+// flowHeap orders flows by the time that they will have used after another turn like their last.
 type flowHeap []*flow
 
 func (h flowHeap) Len() int           { return len(h) }
-func (h flowHeap) Less(i, j int) bool { return h[i].used < h[j].used }
+func (h flowHeap) Less(i, j int) bool { return h[i].used+h[i].last < h[j].used+h[j].last }
 
 func (h flowHeap) Swap(i, j int) {
 	h[i], h[j] = h[j], h[i]

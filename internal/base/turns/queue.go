@@ -18,6 +18,9 @@ const (
 	// extraTurns is the number of turns by which long turns can exceed the slots: one each for
 	// another connection, another host and another client.
 	extraTurns = 3
+	// lingerTime is how long a caller stays a regular after its last turn. A caller that sends one
+	// request after another would otherwise always be a newcomer.
+	lingerTime = time.Second
 	// reportTime is how long turns stay counted as jobs, because a change of GOMAXPROCS stops the world.
 	reportTime = time.Second
 )
@@ -134,7 +137,7 @@ func (q *Queue) removeLocked(w *Work) {
 	}
 	w.state = idle
 	w.flow.update()
-	w.flow.leave()
+	w.flow.leave(1)
 }
 
 // release ends the turn of w, or takes w out of the queue. For the time of rest, the turn still counts
@@ -151,8 +154,14 @@ func (q *Queue) release(w *Work, ahead bool, rest time.Duration) {
 	}
 	now := time.Now()
 	if rest > 0 {
-		q.restLocked(w.flow.parent.parent.parent, rest)
+		q.restLocked(w.flow.client(), rest)
 	}
+	conn := w.flow.parent
+	if conn.ended.IsZero() {
+		conn.retain()
+		q.linger(conn, lingerTime)
+	}
+	conn.ended = now
 	i := slices.Index(q.running, w)
 	q.running = slices.Delete(q.running, i, i+1)
 	w.flow.count(-1, now.Sub(w.since))
@@ -160,15 +169,29 @@ func (q *Queue) release(w *Work, ahead bool, rest time.Duration) {
 	q.dispatchLocked(now)
 }
 
+// linger releases a connection once it has had no turn for lingerTime.
+func (q *Queue) linger(conn *flow, d time.Duration) {
+	time.AfterFunc(d, func() {
+		q.mu.Lock()
+		defer q.mu.Unlock()
+		if left := lingerTime - time.Since(conn.ended); left > 0 {
+			q.linger(conn, left)
+			return
+		}
+		conn.ended = time.Time{}
+		conn.leave(0)
+	})
+}
+
 func (q *Queue) restLocked(client *flow, rest time.Duration) {
-	client.members++
+	client.retain()
 	client.running++
 	time.AfterFunc(rest, func() {
 		q.mu.Lock()
 		defer q.mu.Unlock()
 		client.running--
 		client.update()
-		client.leave()
+		client.leave(0)
 		q.dispatchLocked(time.Now())
 	})
 }
@@ -193,19 +216,26 @@ func (q *Queue) dispatchLocked(now time.Time) {
 	}
 }
 
-// chooseLocked returns the work whose turn it is, or nil if all work that waits is at a limit.
+// chooseLocked returns the work whose turn it is, or nil if all work that waits is at a limit. The last
+// turn is kept for a light client.
 func (q *Queue) chooseLocked(now time.Time) *Work {
-	if q.choices++; q.choices%minorEvery != 0 || !q.root.ready() {
+	last := len(q.running) == q.root.limit-1
+	from := &q.root
+	if last {
+		from = q.root.lightChild(&q.order, now)
+	}
+	ready := from != nil && from.ready()
+	if q.choices++; q.choices%minorEvery != 0 || !ready {
 		for e := q.paused.Front(); e != nil; e = e.Next() {
-			if w := e.Value.(*Work); w.flow.belowLimits() {
+			if w := e.Value.(*Work); w.flow.belowLimits() && (!last || w.flow.client().light()) {
 				return w
 			}
 		}
 	}
-	if !q.root.ready() {
+	if !ready {
 		return nil
 	}
-	return q.root.choose(&q.order, now)
+	return from.choose(&q.order, now)
 }
 
 func (q *Queue) startLocked(w *Work, now time.Time) {

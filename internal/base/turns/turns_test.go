@@ -21,6 +21,8 @@ func inBubble(t *testing.T, slots int, f func(*testing.T, *Queue)) {
 		q := NewQueue(slots, nil)
 		f(t, q)
 		synctest.Wait()
+		wait.For(t.Context(), lingerTime)
+		synctest.Wait()
 		if s := q.Stats(); s.Running != 0 || s.Waiting != 0 || len(q.root.children) != 0 || q.paused.Len() != 0 || q.root.running != 0 {
 			t.Errorf("the queue ends with %+v and %d clients, want it empty", s, len(q.root.children))
 		}
@@ -158,6 +160,39 @@ func TestLightCallerDoesNotWaitBehindHeavyCaller(t *testing.T) {
 			}
 		}
 	}
+}
+
+func TestLightConnectionPassesBusyConnectionsOfItsOwnClient(t *testing.T) {
+	t.Parallel()
+	inBubble(t, 2, func(t *testing.T, q *Queue) {
+		const cost = 30 * time.Millisecond
+		defer flood(t, q, fleet(60, "a/h/#"), cost, time.Hour)()
+		wait.For(t.Context(), 2*time.Second)
+		for range 20 {
+			wait.For(t.Context(), 77*time.Millisecond)
+			start := time.Now()
+			if err := compute(t.Context(), begin(q, "a/h/light"), time.Millisecond); err != nil || time.Since(start) > 2*cost {
+				t.Fatalf("the light connection waited %v (%v), want at most two turns", time.Since(start), err)
+			}
+		}
+	})
+}
+
+func TestLightClientDoesNotWaitBehindSeveralHeavyClients(t *testing.T) {
+	t.Parallel()
+	inBubble(t, 2, func(t *testing.T, q *Queue) {
+		for _, heavy := range []string{"a/h/#", "b/h/#", "c/#/1"} {
+			defer flood(t, q, fleet(50, heavy), 3*time.Second, time.Hour)()
+		}
+		wait.For(t.Context(), 4*time.Second)
+		for range 5 {
+			wait.For(t.Context(), 777*time.Millisecond)
+			start := time.Now()
+			if err := compute(t.Context(), begin(q, "light/h/1"), 0); err != nil || time.Since(start) > longTurn {
+				t.Fatalf("the light client waited %v (%v), want at most %v", time.Since(start), err, longTurn)
+			}
+		}
+	})
 }
 
 func TestImpatientFleetGetsNearlyAllAnswers(t *testing.T) {

@@ -21,6 +21,7 @@ func LookupWithinBudget(ctx context.Context, r core.LookupRequest, factor int64,
 	if share == nil {
 		return found, nil
 	}
+	share.Sized()
 	more := factor*n - share.Reserved() // all lookups of a request share one response
 	if more <= 0 || share.TryGrow(more) {
 		return found, nil

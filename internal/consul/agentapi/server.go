@@ -317,6 +317,7 @@ func (s *Server) work(ctx context.Context, tokens chan struct{}, f func(context.
 	defer cancel()
 	if work := turns.From(ctx); work != nil {
 		work.OnWait = release
+		defer work.End() // before cancel, which would count as a caller that has gone
 	}
 	return f(ctx)
 }
@@ -444,6 +445,7 @@ func (s *Server) block(ctx context.Context, from caller, wait time.Duration, f f
 	ctx, cancel := context.WithTimeout(ctx, wait+callTime)
 	defer cancel()
 	defer context.AfterFunc(from.stopping, cancel)()
+	defer turns.From(ctx).End() // as in work
 	return f(ctx)
 }
 

@@ -6,6 +6,7 @@ import (
 	"net/http"
 
 	"holdfast.dev/holdfast/internal/api/consultypes"
+	"holdfast.dev/holdfast/internal/base/turns"
 	"holdfast.dev/holdfast/internal/store/catalog"
 )
 
@@ -228,6 +229,14 @@ func (c *call) txn() error {
 		answer.Errors = append(answer.Errors, txnError{f.Op, f.What})
 	}
 	if status == http.StatusOK {
+		pairs := 0
+		for i := range out.Results {
+			pairs += len(out.Results[i].Pairs)
+		}
+		ctx := c.working()
+		if err := c.work.Expect(ctx, turns.Row*int64(pairs)); err != nil { // a tree can have any size
+			return err
+		}
 		answer.Results = c.api.txnResults(out.Results)
 	}
 	if !reads {

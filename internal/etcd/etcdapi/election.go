@@ -133,7 +133,9 @@ func (q queue) awaitDelete(ctx context.Context, key []byte, from int64) error {
 func (q queue) follow(ctx context.Context, r watch.Request, each func(*watch.Event) (done bool, err error)) error {
 	stream := q.a.core.NewWatchStream(q.who, mvcc.SpaceEtcd)
 	defer stream.Close()
-	stream.Limit(q.a.core.Callers.BeginWork(ctx, q.who), nil)
+	work := q.a.core.Callers.BeginWork(ctx, q.who)
+	defer work.End()
+	stream.Limit(work, nil)
 	if _, err := stream.Watch(r); err != nil {
 		return err
 	}

@@ -100,22 +100,19 @@ func (a *API) rangeStream(ss grpc.ServerStream) error {
 	req := core.RangeRequest{Space: mvcc.SpaceEtcd, Query: c.query(), Serializable: c.serializable}
 	ctx, work := a.working(ctx, who)
 	defer work.End()
-	chunkBytes, memory := int64(min(a.o.MaxRequestBytes, DefaultMaxRequestBytes)), &streamMemory{a: a, ctx: ctx}
+	memory := &streamMemory{a: a, ctx: ctx}
 	defer memory.Release()
 	send := func(page mvcc.Page, last bool) error {
+		if size := encodedSize(page.KVs); size > budget.SmallBytes && !memory.Reserve(size, func() {}) {
+			work.Pause()
+			return core.ReadAgain(memory.await)
+		}
 		work.Yield()
 		m := &rangeStreamResponse{rangeResponse{noHeader: !last, kvs: page.KVs}}
 		if last {
 			m.header, m.more, m.count = a.headerAt(page.Revision), page.More, page.Count
 		}
-		next := min(2*encodedSize(page.KVs), chunkBytes) // a chunk has at most twice the keys of the last
-		if err := memory.send(ss, m); err != nil || last || next <= budget.SmallBytes {
-			return err
-		}
-		if err := work.Take(ctx); err != nil { // the memory is not held while the chunk waits for its turn
-			return err
-		}
-		return memory.Reserve(ctx, next)
+		return memory.send(ss, m)
 	}
 	if req.Query.Target != mvcc.SortByKey {
 		// The request has a sort target but no sort order. etcd sorts each chunk separately,
@@ -129,7 +126,7 @@ func (a *API) rangeStream(ss grpc.ServerStream) error {
 		work.End()
 		return ss.SendMsg(m)
 	}
-	return a.core.RangeStream(ctx, who, req, chunkBytes, send)
+	return a.core.RangeStream(ctx, who, req, int64(min(a.o.MaxRequestBytes, DefaultMaxRequestBytes)), send)
 }
 
 // checkRequestSize returns an error if a request exceeds the maximum size of a Raft log entry.

@@ -48,6 +48,7 @@ func (a *API) newLarge(ctx context.Context) *largeResponse {
 // expect prepares l for a response of the given size, and returns the memory that the data and its
 // encoding need.
 func (l *largeResponse) expect(bytes int64) int64 {
+	l.share.Sized()
 	l.first = budget.PieceSize(int(min(bytes, largeBytes)))
 	l.credit = 2*bytes + int64(l.first)
 	return l.credit

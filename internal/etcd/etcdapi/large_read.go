@@ -40,7 +40,7 @@ func (a *API) wholeRange(ctx context.Context, who policy.Principal, r core.Range
 	if size := encodedSize(page.KVs); !cut && (size <= budget.SmallBytes || r.Query.Span.SingleKey() && size < largeBytes) {
 		return &pageResponse{rangeResponse{header: a.headerAt(page.Revision), kvs: page.KVs, more: page.More, count: page.Count}, page}, nil
 	}
-	return a.largeRange(ctx, who, first, page)
+	return a.largeRange(ctx, who, first, page, cut)
 }
 
 // pageResponse is a response whose page is released when the codec has encoded it.
@@ -64,9 +64,12 @@ func encodedSize(kvs []mvcc.KV) int64 {
 }
 
 // largeRange reads r in pieces, all at the same revision, and encodes them into a single response.
-// page is the first piece.
-func (a *API) largeRange(ctx context.Context, who policy.Principal, r core.RangeRequest, page mvcc.Page) (wireMessage, error) {
+// page is the first piece, and cut reports whether more pieces follow.
+func (a *API) largeRange(ctx context.Context, who policy.Principal, r core.RangeRequest, page mvcc.Page, cut bool) (wireMessage, error) {
 	l := a.newLarge(ctx)
+	if !cut {
+		l.share.Sized()
+	}
 	r.Continues, r.Serializable = true, true // the first read was already audited, and later reads on this member cannot be staler
 	for begun := 1; ; begun++ {
 		l.first = budget.PieceSize(int(encodedSize(page.KVs)))

@@ -4,46 +4,61 @@ import (
 	"context"
 
 	"google.golang.org/grpc"
+
+	"holdfast.dev/holdfast/internal/base/turns"
+	"holdfast.dev/holdfast/internal/base/wait"
 )
 
 // streamMemory reserves memory for the next message of a stream, from the budget for large responses.
 // It implements watch.Memory, and is used only by the goroutine that sends the messages.
 type streamMemory struct {
-	a     *API
-	ctx   context.Context
-	large *largeResponse // the reservation for the next message, or nil
+	a       *API
+	ctx     context.Context
+	large   *largeResponse // the reservation for the next message, or nil
+	request *memoryRequest // nil unless a reservation has had to wait
 }
 
-// TryReserve implements watch.Memory.
-func (m *streamMemory) TryReserve(bytes int64) bool {
-	if m.large != nil && m.large.credit >= 2*bytes {
-		return true
-	}
-	if l := m.begin(bytes); l.share.TryGrow(l.credit) {
-		l.share.Complete()
+// memoryRequest waits for a reservation on its own goroutine.
+type memoryRequest struct {
+	large  *largeResponse
+	cancel context.CancelFunc
+	done   chan struct{}
+	err    error
+}
+
+// Reserve implements watch.Memory. A reservation is complete before its message is encoded, because
+// a client that has stopped reading can block the message from then on.
+func (m *streamMemory) Reserve(bytes int64, ready func()) bool {
+	m.dropUnused()
+	if r := m.request; r != nil && wait.Closed(r.done) && r.err == nil && r.large.credit >= 2*bytes {
+		r.cancel()
+		m.large, m.request = r.large, nil
 		return true
 	}
 	m.Release()
+	l := m.a.newLarge(m.ctx)
+	if l.share.TryGrow(l.expect(bytes)) {
+		l.share.Complete()
+		m.large = l
+		return true
+	}
+	ctx, cancel := context.WithCancel(turns.With(m.ctx, nil))
+	r := &memoryRequest{large: l, cancel: cancel, done: make(chan struct{})}
+	m.request = r
+	m.a.goroutines.Go(func() {
+		if r.err = l.share.Grow(ctx, l.credit); r.err == nil {
+			l.share.Complete()
+			defer ready()
+		}
+		close(r.done)
+	})
 	return false
 }
 
-// Reserve implements watch.Memory.
-func (m *streamMemory) Reserve(ctx context.Context, bytes int64) error {
-	l := m.begin(bytes)
-	if err := l.share.Grow(ctx, l.credit); err != nil {
-		return err
-	}
-	l.share.Complete()
-	return nil
-}
-
-// begin starts a reservation. Its caller completes it before the message is encoded, because a client
-// that has stopped reading can block the message from then on.
-func (m *streamMemory) begin(bytes int64) *largeResponse {
-	m.Release()
-	m.large = m.a.newLarge(m.ctx)
-	m.large.expect(bytes)
-	return m.large
+// await waits until Reserve can succeed, after it has failed.
+func (m *streamMemory) await() error {
+	<-m.request.done
+	return m.request.err
 }
 
 // reservedResponse is a response together with the memory for it. The codec encodes the response into
@@ -67,10 +82,21 @@ func (m *streamMemory) send(ss grpc.ServerStream, resp wireMessage) error {
 	return err
 }
 
-// Release implements watch.Memory.
-func (m *streamMemory) Release() {
+// dropUnused releases the reservation of a message that was not sent, or was sent in fragments.
+func (m *streamMemory) dropUnused() {
 	if m.large != nil {
 		m.large.drop()
 		m.large = nil
+	}
+}
+
+// Release implements watch.Memory.
+func (m *streamMemory) Release() {
+	m.dropUnused()
+	if r := m.request; r != nil {
+		r.cancel()
+		<-r.done
+		r.large.drop()
+		m.request = nil
 	}
 }

@@ -258,10 +258,8 @@ func (s *watchSession) openLocked(ctx context.Context) error {
 	}
 	stream := s.a.core.NewWatchStream(who, mvcc.SpaceEtcd)
 	s.stream, s.who = stream, who
-	memory := &streamMemory{a: s.a, ctx: ctx}
-	stream.Limit(s.a.core.Callers.BeginWork(ctx, who), memory)
 	s.a.receive(s.name, func() error {
-		err := s.events(ctx, stream, memory)
+		err := s.events(ctx, stream, who)
 		s.fail(stream, err)
 		return err
 	})
@@ -301,8 +299,11 @@ func (s *watchSession) progress() {
 }
 
 // events writes the messages of stream to the client until stream is closed or ctx is done.
-func (s *watchSession) events(ctx context.Context, stream *watch.Stream, memory *streamMemory) (err error) {
+func (s *watchSession) events(ctx context.Context, stream *watch.Stream, who policy.Principal) (err error) {
+	work, memory := s.a.core.Callers.BeginWork(ctx, who), &streamMemory{a: s.a, ctx: ctx}
+	defer work.End()
 	defer memory.Release()
+	stream.Limit(work, memory)
 	defer func() {
 		if p := recover(); p != nil {
 			err = s.a.panicked(s.name, p)
@@ -316,7 +317,7 @@ func (s *watchSession) events(ctx context.Context, stream *watch.Stream, memory 
 		if err == nil {
 			err = s.deliver(stream, m, created, memory)
 		}
-		if memory.Release(); err != nil {
+		if memory.dropUnused(); err != nil {
 			return err
 		}
 	}
@@ -366,18 +367,30 @@ func (s *watchSession) deliver(stream *watch.Stream, m *watch.Message, created i
 	return memory.send(s.ss, resp)
 }
 
-// A message with more than joinedEvents events is encoded directly into parts of joinedBytes, which
-// the transport does not copy. Shared encodings would double the memory for such a message.
+// A revision with more than joinedEvents events is encoded once for all watches, into parts of
+// joinedBytes, which the transport does not copy.
 const (
-	joinedEvents = 4096
+	joinedEvents = 256
 	joinedBytes  = 64 << 10
 )
 
-// encodeEvents returns the encoded events for w. An event with a large value consists of several
-// parts, so that the transport reads the value where it already is. A watch that accepts fragments
-// gets one part per event, because sendFragments splits a response between parts.
-func encodeEvents(events []*watch.Event, w *clientWatch) (out [][]byte, err error) {
-	join := len(events) > joinedEvents && !w.fragment
+// encodeEvents returns the encoded events for w.
+func encodeEvents(events []*watch.Event, w *clientWatch) ([][]byte, error) {
+	n := len(events)
+	if n <= joinedEvents || events[0].KV.ModRevision != events[n-1].KV.ModRevision {
+		return encodeParts(events, w, false)
+	}
+	type form struct {
+		prevKV, fragment bool
+		events           int
+	}
+	return watch.EncodedRun(events, form{w.prevKV, w.fragment, n}, func() ([][]byte, error) { return encodeParts(events, w, true) })
+}
+
+// encodeParts encodes events. An event with a large value consists of several parts, so that the
+// transport reads the value where it already is. A watch that accepts fragments gets only parts with
+// whole events, because sendFragments splits a response between parts.
+func encodeParts(events []*watch.Event, w *clientWatch, join bool) (out [][]byte, err error) {
 	if !join && len(events) > 0 {
 		out = make([][]byte, 0, len(events))
 	}

@@ -20,14 +20,19 @@ func CallerOf(c net.Conn) turns.Caller {
 	if !ok {
 		return turns.Caller{}
 	}
-	return turns.Caller{Queue: own.queue, Client: own.live.Principal.Name(), Host: own.host, Connection: own}
+	return own.Caller()
+}
+
+// Caller is like CallerOf. Package budget finds it in a Reader.
+func (c *conn) Caller() turns.Caller {
+	return turns.Caller{Queue: c.queue, Client: c.live.Principal.Name(), Host: c.host, Connection: c}
 }
 
 // CallerFromContext is like CallerOf for the connection of a request. It returns the zero Caller
 // outside the handlers that PrincipalFromContext supports.
 func CallerFromContext(ctx context.Context) turns.Caller {
 	if c, ok := ReaderFromContext(ctx).(*conn); ok {
-		return CallerOf(c)
+		return c.Caller()
 	}
 	return turns.Caller{}
 }

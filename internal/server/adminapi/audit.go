@@ -2,6 +2,7 @@ package adminapi
 
 import (
 	"bufio"
+	"cmp"
 	"context"
 	"encoding/hex"
 	"encoding/json"
@@ -101,9 +102,7 @@ func (s *auditStream) send(ctx context.Context) error {
 	for ctx.Err() == nil {
 		grown := s.record.Grown()
 		lines, err := s.next(ctx, x)
-		if err == nil {
-			err = s.write(lines)
-		}
+		err = cmp.Or(s.write(lines), err)
 		switch {
 		case errors.Is(err, io.EOF) && s.q.Follow && !s.record.Closed():
 			if err := s.wait(ctx, grown); err != nil {
@@ -147,17 +146,25 @@ func (s *auditStream) keepAlive() error {
 	return s.flush()
 }
 
-// next returns the lines for the next events of x. Only events that precede the request take turns.
-func (s *auditStream) next(ctx context.Context, x *audit.Reader) (lines []byte, _ error) {
-	if x.Report().Last < s.newest {
-		defer s.work.Yield()
-		if err := s.work.Take(ctx); err != nil {
-			return nil, err
-		}
+// next returns the lines for the next events of x. Events that precede the request are read in turns.
+func (s *auditStream) next(ctx context.Context, x *audit.Reader) (lines []byte, err error) {
+	first := x.Report()
+	if first.Last >= s.newest {
+		return s.appendNext(nil, x)
 	}
+	defer s.work.Yield()
+	err = s.work.Take(ctx)
+	for r := first; err == nil && r.Last < s.newest && (r.Events-first.Events)*turns.Row < turns.Small; r = x.Report() {
+		lines, err = s.appendNext(lines, x)
+	}
+	return lines, err
+}
+
+// appendNext appends the lines for one frame of x.
+func (s *auditStream) appendNext(lines []byte, x *audit.Reader) ([]byte, error) {
 	list, err := x.Next()
 	if err != nil {
-		return nil, err
+		return lines, err
 	}
 	for _, e := range list {
 		if s.report.Begin.IsZero() {
@@ -169,7 +176,7 @@ func (s *auditStream) next(ctx context.Context, x *audit.Reader) (lines []byte, 
 		}
 		line, err := s.record.Line(e, s.q.Signed)
 		if err != nil {
-			return nil, err
+			return lines, err
 		}
 		lines = append(append(lines, line...), '\n')
 	}

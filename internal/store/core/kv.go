@@ -1,8 +1,8 @@
 package core
 
 import (
-	"bytes"
 	"context"
+	"errors"
 
 	"holdfast.dev/holdfast/internal/base/turns"
 	"holdfast.dev/holdfast/internal/security/policy"
@@ -120,66 +120,59 @@ func (c *Core) readTxn(ctx context.Context, who policy.Principal, t *state.Txn, 
 // firstChunk is the number of keys in the first message of a range stream.
 const firstChunk = 10
 
+// ReadAgain can be returned by the send function of RangeStream instead of sending a chunk.
+// RangeStream then drops the chunk, calls the function to wait, and reads the chunk again.
+type ReadAgain func() error
+
+// Error implements error.
+func (ReadAgain) Error() string { return "core: read the chunk again" }
+
 // RangeStream reads a range in chunks of about chunkBytes. All chunks are read at the revision
 // specified in the query, which defaults to the latest revision. More and Count are set only in the
 // last chunk and describe the whole range. If the query has Borrow set, a page is valid only until
 // send returns. If ctx has a work, send must end its turn before it waits.
 func (c *Core) RangeStream(ctx context.Context, who policy.Principal, r RangeRequest, chunkBytes int64, send func(page mvcc.Page, last bool) error) error {
-	q := r.Query
 	if !r.Chunkable() {
 		return errRangeStreamOptions
 	}
-	if use := send; q.Borrow {
-		send = func(page mvcc.Page, last bool) error {
-			defer page.Release()
-			return use(page, last)
-		}
-	}
-	if q.CountOnly {
+	q := &r.Query
+	want, limit := q.Limit, int64(firstChunk) // want is the remainder of the caller's limit; 0 means no limit
+	q.MaxBytes = chunkBytes
+	var count, revision int64
+	for first := true; ; {
+		q.Limit = chunkLimit(limit, want)
 		page, err := c.Range(ctx, who, r)
 		if err != nil {
 			return err
 		}
-		return send(page, true)
-	}
-	want := q.Limit // remainder of the caller's limit; 0 means no limit
-	first := r
-	first.Query.Limit = chunkLimit(firstChunk, want)
-	first.Query.MaxBytes = chunkBytes
-	page, err := c.Range(ctx, who, first)
-	if err != nil {
-		return err
-	}
-	count, revision, limit := page.Count, page.Revision, int64(firstChunk)
-	pin := q.Revision
-	if pin <= 0 {
-		pin = revision
-	}
-	for {
-		got := int64(len(page.KVs))
-		if want > 0 {
-			want -= got
+		r.Serializable, r.Continues = true, true
+		if first {
+			count, revision = page.Count, page.Revision
 		}
-		if !page.More || got == 0 || q.Limit > 0 && want == 0 {
-			page.Count, page.Revision = count, revision
-			return send(page, true)
+		got, size := int64(len(page.KVs)), pageBytes(page)
+		last := !page.More || got == 0 || got == want
+		var rest storage.Span
+		if page.Revision = revision; last {
+			page.Count = count
+		} else {
+			page.Count, page.More, rest = 0, false, spanAfter(q.Span, page.KVs[got-1].Key)
 		}
-		next := append(bytes.Clone(page.KVs[got-1].Key), 0)
-		limit = adapt(limit, got, pageBytes(page), chunkBytes)
-		page.Count, page.More, page.Revision = 0, false, revision
-		if err := send(page, false); err != nil {
+		err = send(page, last)
+		page.Release()
+		if wait, ok := errors.AsType[ReadAgain](err); ok {
+			if err := wait(); err != nil {
+				return err
+			}
+			continue
+		}
+		if err != nil || last {
 			return err
 		}
-		rest := mvcc.Query{
-			Span: storage.Span{Start: next, End: q.Span.End}, Revision: pin, Limit: chunkLimit(limit, want),
-			MaxBytes: chunkBytes, KeysOnly: q.KeysOnly, NoCount: true, Borrow: q.Borrow,
+		if q.Revision <= 0 {
+			q.Revision = revision
 		}
-		if rest.Span.Empty() {
-			return send(mvcc.Page{Count: count, Revision: revision}, true)
-		}
-		if page, err = c.Range(ctx, who, RangeRequest{Space: r.Space, Query: rest, Serializable: true, Continues: true}); err != nil {
-			return err
-		}
+		first, q.Span, q.NoCount = false, rest, true
+		want, limit = max(want-got, 0), adapt(limit, got, size, chunkBytes)
 	}
 }
 

@@ -41,7 +41,7 @@ func (s *Space) Events(r storage.Reader, span storage.Span, from, to int64, maxR
 		next, err = m.compacted, ErrCompacted
 	}
 	if err == nil {
-		c := catchUp{s: s, log: log, values: values, span: span, maxRevs: maxRevs, maxBytes: maxBytes}
+		c := catchUp{s: s, log: log, values: values, span: span, compacted: m.compacted, maxRevs: maxRevs, maxBytes: maxBytes}
 		if maxRevs <= 0 {
 			c.maxRevs = math.MaxInt
 		}
@@ -58,6 +58,7 @@ type catchUp struct {
 	s           *Space
 	log, values *storage.Iterator
 	span        storage.Span
+	compacted   int64
 	maxRevs     int
 	maxBytes    int
 
@@ -109,7 +110,8 @@ func (c *catchUp) run(from, to int64) ([]RevisionEvents, int64, error) {
 			}
 			last = row.rev
 		}
-		if quiet >= quietRows && !c.searched && skipped >= searchAt {
+		// Only the log still has the deletions of the compact revision.
+		if quiet >= quietRows && !c.searched && skipped >= searchAt && row.rev > c.compacted {
 			if err := c.search(row.rev, skipped); err != nil {
 				return nil, 0, err
 			}

@@ -114,3 +114,26 @@ func TestEventsCostWhatTheSpanMissed(t *testing.T) {
 		}
 	}
 }
+
+// TestEventsAtTheCompactRevisionIncludeDeletions: the sweep has removed the tombstone, so a search of the versions would miss it.
+func TestEventsAtTheCompactRevisionIncludeDeletions(t *testing.T) {
+	t.Parallel()
+	for _, others := range []int{1, quietRows, 10 * quietRows} {
+		x := openInstance(t, vfs.NewMem(), indexLimits{maxLeaf, maxFanout})
+		defer x.close(t)
+		var lines strings.Builder
+		for i := range others {
+			fmt.Fprintf(&lines, "put other%d 1\n", i)
+		}
+		for _, batch := range []string{"put watched 1", lines.String() + "delete watched", "put later 1", "compact 3"} {
+			if _, err := x.transcribe(batch); err != nil {
+				t.Fatal(err)
+			}
+		}
+		_, swept := x.s.Sweep(x.e, 10_000)
+		revs, _, err := x.s.Events(x.e, storage.KeySpan([]byte("watched")), 3, 4, 0, 0)
+		if swept != nil || err != nil || len(revs) != 1 || revs[0].Events[0].Type != EventDelete {
+			t.Errorf("after %d other keys: got %+v (%v, %v), want the deletion", others, revs, swept, err)
+		}
+	}
+}

@@ -18,26 +18,18 @@ const (
 	largeStep     = 128 << 10
 )
 
-// Memory limits the memory of the large revisions that lagging watches hold. A reservation is for the
-// next message that Recv returns, and replaces any earlier reservation.
+// Memory limits the memory of the large revisions that lagging watches hold.
 type Memory interface {
-	// TryReserve reserves memory for events of the given size if that is possible without waiting.
-	TryReserve(bytes int64) bool
-	// Reserve waits for the memory. TryReserve then succeeds for the same size.
-	Reserve(ctx context.Context, bytes int64) error
-	// Release ends a reservation that no message has used.
+	// Reserve reserves memory for events of the given size, for the next message that Recv returns. It
+	// does not wait. If it returns false, it calls ready as soon as another call would succeed.
+	Reserve(bytes int64, ready func()) bool
+	// Release ends any reservation or request that no message has used.
 	Release()
 }
 
 // Limit makes the stream's watches take turns as work while they catch up, and reserve large
 // revisions from memory, which may be nil. It must be called before Recv.
 func (s *Stream) Limit(work *turns.Work, memory Memory) { s.work, s.memory = work, memory }
-
-func (s *Stream) releaseMemory() {
-	if s.memory != nil {
-		s.memory.Release()
-	}
-}
 
 // step is a part of what a watch has missed.
 type step struct {
@@ -48,8 +40,8 @@ type step struct {
 }
 
 // catchUp reads some of the revisions that w has missed into the backlog. A message is returned
-// only if w is canceled. If anything else happens on the stream while catchUp waits for a turn, it
-// returns without progress.
+// only if w is canceled. It returns without progress if the step needs memory, or if anything
+// else happens on the stream while it waits for a turn.
 func (s *Stream) catchUp(ctx context.Context, w *watcher) (*Message, error) {
 	step, err := s.readStep(ctx, w)
 	switch {
@@ -79,33 +71,37 @@ func (s *Stream) catchUp(ctx context.Context, w *watcher) (*Message, error) {
 	return nil, nil
 }
 
-// readStep returns the next step of w. It holds no events while it waits for a turn or for memory.
+// readStep returns the next step of w. It keeps no events if they have to wait for memory.
 func (s *Stream) readStep(ctx context.Context, w *watcher) (st step, err error) {
-	s.releaseMemory()
 	s.mu.Lock()
 	from := w.next
 	if len(s.ready) > 0 {
 		s.wake() // live events do not wait for the turn
 	}
 	s.mu.Unlock()
-	for interrupt := s.wakeup; ; interrupt = nil {
-		s.work.InterruptOn(interrupt)
-		err = s.work.Do(ctx, func() (err error) {
-			st, err = s.hub.missed(w, from, s.work)
-			return err
-		})
-		if errors.Is(err, turns.ErrInterrupted) {
-			return step{}, err
-		}
-		if err != nil || st.bytes <= largeStep || s.memory == nil || s.memory.TryReserve(st.bytes) {
-			s.work.Yield()
-			return st, err
-		}
-		s.work.Pause()
-		if st.events = nil; s.memory.Reserve(ctx, st.bytes) != nil {
-			return step{}, ctx.Err()
-		}
+	s.work.InterruptOn(s.wakeup)
+	err = s.work.Do(ctx, func() (err error) {
+		st, err = s.hub.missed(w, from, s.work)
+		return err
+	})
+	if errors.Is(err, turns.ErrInterrupted) {
+		return step{}, err
 	}
+	if err == nil && st.bytes > largeStep && s.memory != nil {
+		s.needsMemory.Store(true)
+		if !s.memory.Reserve(st.bytes, s.memoryReady) {
+			s.work.Pause()
+			return step{}, turns.ErrInterrupted
+		}
+		s.needsMemory.Store(false)
+	}
+	s.work.Yield()
+	return st, err
+}
+
+func (s *Stream) memoryReady() {
+	s.needsMemory.Store(false)
+	s.wake()
 }
 
 // missed returns the step of w that starts at revision from.

@@ -1,7 +1,6 @@
 package watch
 
 import (
-	"context"
 	"fmt"
 	"math/rand/v2"
 	"reflect"
@@ -181,39 +180,52 @@ func TestOnlyLargeCatchUpsWaitAndLiveEventsPassThem(t *testing.T) {
 	})
 }
 
-// scarceMemory grants a reservation only after a wait, and records what the stream asks for.
+// scarceMemory grants a reservation only when the test says so.
 type scarceMemory struct {
-	queue    *turns.Queue
-	reserved int64
-	waits    int
-	running  int // turns during the waits
+	granted bool
+	asked   chan func()
 }
 
-func (m *scarceMemory) TryReserve(bytes int64) bool { return m.reserved >= bytes }
-func (m *scarceMemory) Release()                    { m.reserved = 0 }
+func (m *scarceMemory) Release() {}
 
-func (m *scarceMemory) Reserve(_ context.Context, bytes int64) error {
-	m.reserved, m.waits, m.running = bytes, m.waits+1, m.running+m.queue.Stats().Running
-	return nil
+func (m *scarceMemory) Reserve(_ int64, ready func()) bool {
+	granted := m.granted
+	if m.granted = !granted; !granted {
+		m.asked <- ready
+	}
+	return granted
 }
 
-func TestLargeRevisionsWaitForMemoryWithoutATurn(t *testing.T) {
+func TestLargeRevisionsWaitForMemoryWithoutATurnOrLiveEvents(t *testing.T) {
 	t.Parallel()
-	m, memory := start(t, nil), &scarceMemory{queue: turns.NewQueue(1, nil)}
+	m, memory, queue := start(t, nil), &scarceMemory{asked: make(chan func(), 1)}, turns.NewQueue(1, nil)
 	first := m.fill(3, 10)
 	m.fill(2, largeStep)
 	m.fill(3, 10)
-	s := m.resume(Request{StartRevision: first}, turns.Begin(turns.Caller{Queue: memory.queue}), memory)
-	for _, events := range []int{3, 1, 1, 3} {
-		msg, err := s.Recv(t.Context())
-		must(t, err)
-		if bytes := pendingBytes(msg.Events); len(msg.Events) != events || (memory.reserved >= bytes) != (events == 1) {
-			t.Errorf("%d events with %d bytes have %d reserved, want %d events and a reservation only if they are large", len(msg.Events), bytes, memory.reserved, events)
+	s := m.resume(Request{StartRevision: first}, turns.Begin(turns.Caller{Queue: queue}), memory)
+	_, err := s.Watch(Request{Span: span("live", ""), ID: 7})
+	must(t, err)
+	receive := func(id int64, events int) func() error {
+		return later(t, func() error {
+			msg, err := s.Recv(t.Context())
+			if err == nil && (msg.ID != id || len(msg.Events) != events) {
+				err = fmt.Errorf("got %d events for watch %d, want %d for watch %d", len(msg.Events), msg.ID, events, id)
+			}
+			return err
+		})
+	}
+	must(t, receive(0, 3)())
+	for range 2 {
+		live := receive(7, 1)
+		ready := <-memory.asked
+		m.put("live", "v")
+		if must(t, live()); queue.Stats().Running != 0 {
+			t.Error("a watch that waits for memory has a turn, want none")
 		}
+		ready()
+		must(t, receive(0, 1)())
 	}
-	if memory.waits != 2 || memory.running != 0 {
-		t.Errorf("%d waits for memory with %d turns, want 2 without a turn", memory.waits, memory.running)
-	}
+	must(t, receive(0, 3)())
 }
 
 // TestLargeDeletionIsQueuedAndShared checks that a stream with queued events does not read its own

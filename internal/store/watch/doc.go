@@ -19,7 +19,7 @@
 //     resume after the revision of any message.
 //   - The applier never waits for a reader. A stream that is not read falls behind and catches up
 //     from the space later.
-//   - A watch that waits for its turn to catch up does not delay the live events of its stream.
+//   - A watch that waits for a turn or for memory does not delay the live events of its stream.
 //   - After a permission change, a stream delivers nothing until its watches have been
 //     reauthorized.
 //   - This package starts no goroutines. The applier calls Dispatch, the clock loop calls Tick, and

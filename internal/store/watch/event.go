@@ -1,6 +1,7 @@
 package watch
 
 import (
+	"slices"
 	"sync"
 
 	"holdfast.dev/holdfast/internal/base/turns"
@@ -22,6 +23,7 @@ type Event struct {
 	prevLoaded bool
 	prev       *mvcc.KV
 	wire       [2][]byte
+	runs       *runs // set in the first event of a large revision
 }
 
 // Prev returns the previous version of the key, or nil if that version does not exist or has been
@@ -99,6 +101,40 @@ func (e *Event) Encoded(withPrev bool, encode func(e *Event, prev *mvcc.KV) []by
 		e.wire[form] = encode(e, prev)
 	}
 	return e.wire[form], nil
+}
+
+// runs holds the encodings of sequences of events that begin with the same event.
+type runs struct {
+	mu     sync.Mutex // held while encoding, so that concurrent watchers share the work; acquired before Event.mu
+	byForm map[any]run
+}
+
+type run struct {
+	events []*Event
+	parts  [][]byte
+}
+
+// EncodedRun returns the result of encode for events, which must not be empty. Watchers that have the
+// same events and the same comparable form share one encoding, so a large revision costs its encoding
+// only once. The caller must not modify events or the result.
+func EncodedRun(events []*Event, form any, encode func() ([][]byte, error)) ([][]byte, error) {
+	first := events[0]
+	first.mu.Lock()
+	if first.runs == nil {
+		first.runs = &runs{byForm: map[any]run{}}
+	}
+	r := first.runs
+	first.mu.Unlock()
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if known := r.byForm[form]; slices.Equal(known.events, events) {
+		return known.parts, nil
+	}
+	parts, err := encode()
+	if err == nil {
+		r.byForm[form] = run{events, parts}
+	}
+	return parts, err
 }
 
 // newEvent returns an event that is not decrypted yet.

@@ -5,6 +5,7 @@ import (
 	"context"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"holdfast.dev/holdfast/internal/base/fault"
@@ -104,6 +105,8 @@ type Stream struct {
 	work    *turns.Work   // used only by Recv; see Limit
 	memory  Memory
 
+	needsMemory atomic.Bool // lagging watches wait until memory is ready
+
 	mu             sync.Mutex
 	watches        map[int64]*watcher
 	nextID         int64
@@ -187,7 +190,9 @@ func (s *Stream) Cancel(id int64) bool {
 	if w == nil {
 		return false
 	}
-	s.removeLocked(w)
+	if s.removeLocked(w); w.lagging {
+		s.wake() // Recv may be waiting for the watch's turn
+	}
 	return true
 }
 
@@ -337,6 +342,7 @@ func (s *Stream) Recv(ctx context.Context) (*Message, error) {
 			}
 		}
 		s.laggingFirst = false
+		lags := s.lag.Len() > 0
 		s.mu.Unlock()
 		if w != nil {
 			if m, err := s.catchUp(ctx, w); m != nil || err != nil {
@@ -344,7 +350,10 @@ func (s *Stream) Recv(ctx context.Context) (*Message, error) {
 			}
 			continue
 		}
-		s.releaseMemory()
+		if !lags && s.memory != nil {
+			s.memory.Release()
+			s.needsMemory.Store(false)
+		}
 		select {
 		case <-s.wakeup:
 		case <-ctx.Done():
@@ -357,7 +366,7 @@ func (s *Stream) Recv(ctx context.Context) (*Message, error) {
 // events, because those events are older and must be delivered first.
 func (s *Stream) laggingLocked() *watcher {
 	first := s.lag.Front()
-	if first == nil {
+	if first == nil || s.needsMemory.Load() {
 		return nil
 	}
 	s.lag.MoveToBack(first)
