@@ -51,7 +51,7 @@ func TestGossipStartsAfterQuorumReturns(t *testing.T) {
 	m := members[0]
 	members[1].Stop()
 	n := m.Node
-	withGossip := &memberagent.Agent{Runtime: n.Runtime(), Core: n.Core, Data: n.Data, Authority: n.Authority, Answers: n.Answers, Binder: n.Binder(), Raft: n.Raft, Keys: n.AgentForTest().Keys}
+	withGossip := &memberagent.Agent{Runtime: n.Runtime(), Core: n.Core, Data: n.Data, Authority: n.Authority, Binder: n.Binder(), Raft: n.Raft, Keys: n.AgentForTest().Keys}
 	withGossip.Config = new(*n.Config)
 	withGossip.Config.Listen.Gossip = inprocess.Address(t)
 	n.Life.Work.Go(func() { withGossip.Run(nil) })
