@@ -15,11 +15,11 @@ import (
 	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
-// occupy takes all turns of the member's only caller, until the returned function is called.
-func (m *member) occupy() (free func()) {
+// occupy takes all turns of a client's only connection, until the returned function is called.
+func (m *member) occupy(client string) (free func()) {
 	var all []*turns.Work
 	for range m.queue.Slots() {
-		all = append(all, turns.Begin(turns.Caller{Queue: m.queue}))
+		all = append(all, turns.Begin(turns.Caller{Queue: m.queue, Client: client}))
 		must(m.t, all[len(all)-1].Take(m.ctx))
 	}
 	return func() {
@@ -58,7 +58,7 @@ func TestReadIsAuthorizedAfterItsWait(t *testing.T) {
 		m.put(fmt.Sprint("a", i), strings.Repeat("v", 1000))
 	}
 	m.auth(map[string]storage.Span{"alice": span("a", "b")})
-	alice, root, free := m.login("alice", "pw-alice"), m.login("root", "secret"), m.occupy()
+	alice, root, free := m.login("alice", "pw-alice"), m.login("root", "secret"), m.occupy("alice")
 	request := RangeRequest{Space: mvcc.SpaceEtcd, Query: mvcc.Query{Span: span("a", "b")}}
 	result := m.queued(1, func() error {
 		_, err := m.Range(m.ctx, alice, request)
@@ -77,7 +77,7 @@ func TestWaitingReadsDelayNoShutdown(t *testing.T) {
 	t.Parallel()
 	m := start(t, nil)
 	m.largeTree()
-	free := m.occupy()
+	free := m.occupy("")
 	result := m.queued(1, func() error {
 		_, err := m.Lookups.Lookup(m.ctx, m.anon, LookupRequest{Query: catalog.Query{Kind: catalog.QueryPairs, Name: "tree/"}})
 		return err
@@ -96,7 +96,7 @@ func TestWaitingLookupsShareOneCurrentRead(t *testing.T) {
 	m.largeTree()
 	tree := catalog.Query{Kind: catalog.QueryPairs, Name: "tree/"}
 	m.mustLook(tree) // a read from before the next write must not be shared
-	index, free := m.discover(kvSet("tree/0", "new")), m.occupy()
+	index, free := m.discover(kvSet("tree/0", "new")), m.occupy("")
 	const callers = 20
 	values := make(chan *byte, callers)
 	results := m.queued(callers, func() error {
