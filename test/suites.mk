@@ -37,7 +37,7 @@ test-tools: ## Test the tools, and the runners of other projects' suites
 
 # Pebble is very slow under the race detector, so the tests with large values and of backups are left
 # to test-race.
-CONCURRENT := api/hostcert base/budget clients/certagent clients/proxy consul/agent consul/agentapi consul/gossipkeys \
+CONCURRENT := api/hostcert base/budget base/turns clients/certagent clients/proxy consul/agent consul/agentapi consul/gossipkeys \
 	etcd/etcdapi security/authn store/core store/replica store/watch
 test-race-quick: ## Run the short tests of the concurrent packages with the race detector
 	CGO_ENABLED=1 $(GOTEST) -race -short -parallel 3 -skip 'Large|PageEnds|KeptAnswers' $(CONCURRENT:%=./internal/%)
