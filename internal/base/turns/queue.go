@@ -21,8 +21,6 @@ const (
 	// lingerTime is how long a caller stays a regular after its last turn. A caller that sends one
 	// request after another would otherwise always be a newcomer.
 	lingerTime = time.Second
-	// reportTime is how long turns stay counted as jobs, because a change of GOMAXPROCS stops the world.
-	reportTime = time.Second
 )
 
 // MostTurns returns the highest number of concurrent turns of a queue with the given slots.
@@ -31,7 +29,6 @@ func MostTurns(slots int) int { return slots + extraTurns }
 // Queue assigns the turns of one member. It is safe for concurrent use.
 type Queue struct {
 	slots int
-	jobs  *maxprocs.Jobs
 
 	mu      sync.Mutex
 	root    flow
@@ -41,8 +38,7 @@ type Queue struct {
 	choices uint
 	recheck *time.Timer // fires when the oldest short turn becomes long
 	stats   Stats
-
-	reported, peak int // turns that jobs counts, and the most that have run in this reportTime
+	spare   spare
 }
 
 // Stats holds monitoring statistics.
@@ -51,10 +47,10 @@ type Stats struct {
 	Turns, Abandoned uint64 // totals since startup
 }
 
-// NewQueue returns a queue that runs the given number of turns at a time. It counts them in jobs,
-// which may be nil.
+// NewQueue returns a queue that runs the given number of turns at a time. While they occupy the
+// processors, it counts them in jobs, which may be nil.
 func NewQueue(slots int, jobs *maxprocs.Jobs) *Queue {
-	return &Queue{slots: slots, jobs: jobs, root: flow{limit: MostTurns(slots)}}
+	return &Queue{slots: slots, spare: spare{jobs: jobs}, root: flow{limit: MostTurns(slots)}}
 }
 
 // Slots returns the number of turns that run at a time, or 0 if q is nil.
@@ -248,12 +244,7 @@ func (q *Queue) startLocked(w *Work, now time.Time) {
 	w.flow.count(1, 0)
 	q.running = append(q.running, w)
 	wait.Signal(w.started)
-	if q.peak = max(q.peak, len(q.running)); q.peak > q.reported && q.jobs != nil {
-		if q.reported == 0 {
-			time.AfterFunc(reportTime, q.lowerReport)
-		}
-		q.reportLocked()
-	}
+	q.watchLocked()
 }
 
 func (q *Queue) recheckLocked(d time.Duration) {
@@ -266,19 +257,4 @@ func (q *Queue) recheckLocked(d time.Duration) {
 		defer q.mu.Unlock()
 		q.dispatchLocked(time.Now())
 	})
-}
-
-// reportLocked counts the turns as jobs, so that a processor remains for all other goroutines.
-func (q *Queue) reportLocked() {
-	q.jobs.Add(int32(q.peak - q.reported))
-	q.reported = q.peak
-}
-
-func (q *Queue) lowerReport() {
-	q.mu.Lock()
-	defer q.mu.Unlock()
-	q.reportLocked()
-	if q.peak = len(q.running); q.reported > 0 {
-		time.AfterFunc(reportTime, q.lowerReport)
-	}
 }

@@ -12,6 +12,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"holdfast.dev/holdfast/internal/base/maxprocs"
 	"holdfast.dev/holdfast/internal/base/wait"
 )
 
@@ -282,6 +283,31 @@ func TestPausedAndInterruptedWorkKeepsItsPlace(t *testing.T) {
 			start := time.Now()
 			if err := compute(t.Context(), w, 0); err != nil || time.Since(start) > 2*cost {
 				t.Errorf("%s work waited %v (%v), want at most two turns", name, time.Since(start), err)
+			}
+		})
+	}
+}
+
+func TestOnlyLongTurnsOrManyWaitersAskForASpareProcessor(t *testing.T) {
+	t.Parallel()
+	for _, c := range []struct {
+		callers int
+		cost    time.Duration
+		want    int
+	}{{16, time.Millisecond, 0}, {2, 70 * time.Millisecond, 2}, {2 * manyWaiters, time.Millisecond, 2}} {
+		inBubble(t, 2, func(t *testing.T, q *Queue) {
+			q.spare.jobs = maxprocs.NewJobs()
+			counted := func() int {
+				q.mu.Lock()
+				defer q.mu.Unlock()
+				return q.spare.counted
+			}
+			stop := flood(t, q, fleet(c.callers, "a/h/#"), c.cost, time.Hour)
+			wait.For(t.Context(), 2*time.Second)
+			during := counted()
+			stop()
+			if wait.For(t.Context(), time.Second); during != c.want || counted() != 0 {
+				t.Errorf("%+v: %d jobs under load and %d afterward, want %d and 0", c, during, counted(), c.want)
 			}
 		})
 	}

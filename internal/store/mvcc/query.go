@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"slices"
 
+	"holdfast.dev/holdfast/internal/base/turns"
 	"holdfast.dev/holdfast/internal/store/storage"
 )
 
@@ -195,6 +196,14 @@ func (p *pageReader) read(s *Space, it *storage.Iterator, q *Query, published in
 			page.Count, err = count()
 		}
 		return page, err
+	}
+	// The size of a list's next page is known, so a large page need not be begun to find out.
+	if q.Revision > 0 && q.Limit > turns.Small/turns.Row {
+		if n, ok := s.remaining.find(q.Span, rev); ok && n > turns.Small/turns.Row {
+			if err := it.Spend(int(min(n, q.Limit)), 0); err != nil {
+				return Page{}, err
+			}
+		}
 	}
 	p.merge = merger{scan: &p.scan}
 	p.scan.start(q.Span)
