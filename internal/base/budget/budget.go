@@ -8,9 +8,9 @@
 //   - Reservations are granted in the order in which the responses began. Only a few responses are
 //     built concurrently, and they take priority over responses that have not started, so that they
 //     can finish. If waiting callers give up, responses start in the order of [turns.Order].
-//   - A further quarter of the budget is for responses of medium size, so that they do not wait
-//     behind large responses or stalled clients. A client that holds other responses can fill only two
-//     thirds of that quarter, and such a connection only one third.
+//   - Responses of medium size have a share of their own, so that they do not wait behind large
+//     responses or stalled clients. A client that holds other responses can fill only two thirds of
+//     that share, and such a connection only one third.
 //   - A response that is larger than the whole budget is built alone: the oldest response may
 //     exceed the budget once all finished responses have been read. Peak usage is therefore the
 //     budget plus one response.
@@ -44,6 +44,7 @@ const (
 // Options configures a Budget. Zero fields select the defaults.
 type Options struct {
 	Bytes       int64
+	MediumBytes int64 // in addition to Bytes; defaults to none
 	Pace        int64
 	PaceWindow  time.Duration
 	MaxBuilding int                                    // responses built concurrently; defaults to the most concurrent turns
@@ -123,8 +124,11 @@ type Answer struct {
 	disconnected bool // the client was disconnected
 }
 
-// Share returns the size of the budget for a process with the given memory limit, which may be 0.
-func Share(limit int64) int64 { return min(cmp.Or(limit/4, DefaultBytes), DefaultBytes) }
+// ForLimit returns the options for a process with the given memory limit, which may be 0.
+func ForLimit(limit int64) Options {
+	total := min(cmp.Or(limit/4, DefaultBytes), DefaultBytes)
+	return Options{Bytes: total - total/4, MediumBytes: total / 4}
+}
 
 // New returns an empty budget.
 func New(o Options) *Budget {
@@ -150,7 +154,7 @@ type Stats struct {
 func (b *Budget) Stats() Stats {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	return Stats{Bytes: b.o.Bytes, Used: b.used + b.mediumUsed, Waiting: len(b.waiting), Waited: b.waited, Cut: b.disconnects}
+	return Stats{Bytes: b.o.Bytes + b.o.MediumBytes, Used: b.used + b.mediumUsed, Waiting: len(b.waiting), Waited: b.waited, Cut: b.disconnects}
 }
 
 // Begin returns a new Answer with no reservation. The caller must call End, unless it releases

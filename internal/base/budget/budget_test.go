@@ -372,8 +372,8 @@ func TestWaitForMemoryHoldsNoTurnAndFavorsNewCallersUnderOverload(t *testing.T) 
 
 func TestBudgetIsAQuarterOfASmallMemoryLimit(t *testing.T) {
 	for limit, want := range map[int64]int64{0: DefaultBytes, 512 * mb: 128 * mb, 4096 * mb: DefaultBytes} {
-		if got := Share(limit); got != want {
-			t.Errorf("Share(%d) = %d, want %d", limit, got, want)
+		if got := New(ForLimit(limit)).Stats().Bytes; got != want {
+			t.Errorf("a limit of %d gives a budget of %d, want %d", limit, got, want)
 		}
 	}
 }
@@ -388,7 +388,7 @@ func (c *namedConnection) Caller() turns.Caller { return turns.Caller{Client: c.
 
 func TestMediumResponsesPassStalledClients(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b, hog := New(Options{Bytes: 24 * mb}), &namedConnection{client: "fleet"}
+		b, hog := New(Options{Bytes: 24 * mb, MediumBytes: 6 * mb}), &namedConnection{client: "fleet"}
 		all := []*Answer{b.Begin(hog), b.Begin(hog)}
 		for _, a := range all { // the first exceeds the whole budget, and the second waits
 			go func() {

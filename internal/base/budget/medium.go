@@ -1,12 +1,12 @@
 package budget
 
-// mediumBytes is the largest reservation of a medium response. It suffices for one piece as JSON.
-const mediumBytes = 6 * PieceBytes
+// largestMedium is the largest reservation of a medium response. It suffices for one piece as JSON.
+const largestMedium = 6 * PieceBytes
 
 // takeMediumLocked reserves bytes from the share for medium responses, if a may use that share.
 func (a *Answer) takeMediumLocked(bytes int64) bool {
 	b, thirds := a.b, int64(3)
-	if !a.sized || a.reserved > 0 && !a.medium || a.reserved+bytes > mediumBytes {
+	if !a.sized || a.reserved > 0 && !a.medium || a.reserved+bytes > largestMedium {
 		return false
 	}
 	for _, owner := range a.owners {
@@ -14,7 +14,7 @@ func (a *Answer) takeMediumLocked(bytes int64) bool {
 			thirds--
 		}
 	}
-	if b.mediumUsed+bytes > b.o.Bytes/4*thirds/3 {
+	if b.mediumUsed+bytes > b.o.MediumBytes*thirds/3 {
 		return false
 	}
 	a.medium = true

@@ -189,7 +189,7 @@ func TestStalledStreamsHoldNoTurnAndShareTheBudget(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			answers := budget.New(budget.Options{Bytes: limit, PaceWindow: time.Second})
+			answers := budget.New(budget.Options{Bytes: limit, MediumBytes: limit / 4, PaceWindow: time.Second})
 			var current atomic.Pointer[knownConn]
 			current.Store(new(knownConn))
 			m, caller := startWithTurns(t, func(o *Options) {
@@ -202,7 +202,7 @@ func TestStalledStreamsHoldNoTurnAndShareTheBudget(t *testing.T) {
 				must(t, open(t.Context(), conn))
 			}
 			testkit.Eventually(t, "a full budget", func() error {
-				if s, q := answers.Stats(), caller.Queue.Stats(); s.Waiting == 0 || s.Used > limit+limit/4 || q.Running+q.Waiting > 0 {
+				if s, q := answers.Stats(), caller.Queue.Stats(); s.Waiting == 0 || s.Used > s.Bytes || q.Running+q.Waiting > 0 {
 					return fmt.Errorf("got %+v and %+v, want clients that wait for memory without a turn", s, q)
 				}
 				return nil

@@ -70,7 +70,7 @@ func System(log *slog.Logger) Env {
 	return Env{
 		FS: dir.FS, Log: log, Now: now, Rand: rand.Reader, UserConfigDir: dir.UserConfigDir, Mounts: dir.Mounts, TPM: dir.TPM,
 		Jobs: jobs, Turns: turns.NewQueue(maxprocs.Processors(), jobs), ServiceSocket: serviceSocket(),
-		Answers: budget.New(budget.Options{Bytes: budget.Share(memlimit.Bytes())}),
+		Answers: budget.New(budget.ForLimit(memlimit.Bytes())),
 	}
 }
 
