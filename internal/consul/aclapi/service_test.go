@@ -260,6 +260,8 @@ func TestBlockingQueries(t *testing.T) {
 	t.Parallel()
 	l := newLab(t)
 	reader := l.tokenWith("reader", `acl = "read"`)
+	// A cluster's first deletion of a token takes two revisions, and the first would end the query.
+	l.expect(200, "true", root, "DELETE token/"+l.put("token", "").AccessorID, "")
 	during := func(change func()) Response {
 		done, request := make(chan Response, 1), "GET roles?stale&index="+l.revision()
 		go func() { done <- l.send(reader.SecretID, request, "") }()

@@ -75,14 +75,22 @@ func expensiveCalls(t *testing.T, m *member) map[string]func(context.Context) er
 			return err
 		},
 		"watch": func(ctx context.Context) error {
+			// etcd's client keeps the stream open if it is canceled before the watch is confirmed.
 			ctx, cancel := context.WithCancel(ctx)
 			defer cancel()
-			for resp := range m.client().Watch(ctx, "k", clientv3.WithPrefix(), clientv3.WithRev(1)) {
-				if n := len(resp.Events); n > 0 && string(resp.Events[n-1].Kv.Key) == "k0299" {
+			stream, err := pb.NewWatchClient(conn).Watch(ctx)
+			if err == nil {
+				create := &pb.WatchCreateRequest{Key: key, RangeEnd: end, StartRevision: 1}
+				err = stream.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: create}})
+			}
+			for err == nil {
+				var resp *pb.WatchResponse
+				resp, err = stream.Recv()
+				if events := resp.GetEvents(); len(events) > 0 && string(events[len(events)-1].Kv.Key) == "k0299" {
 					return nil
 				}
 			}
-			return ctx.Err()
+			return err
 		},
 		"gateway": func(ctx context.Context) error {
 			r, _ := http.NewRequestWithContext(ctx, http.MethodPost, m.web.URL+"/v3/kv/range", strings.NewReader(`{"key":"aw==","range_end":"bA=="}`))
