@@ -5,8 +5,11 @@ import (
 	"net"
 	"runtime"
 	"runtime/metrics"
+	"sync"
 	"sync/atomic"
 	"time"
+
+	"golang.org/x/net/http2"
 )
 
 // yieldingConn wraps a gRPC connection so that its reader yields the processor after a number of
@@ -16,6 +19,8 @@ import (
 // A frame of a few bytes can start a goroutine. A reader that always finds more frames would start
 // thousands of goroutines before any of them runs, which consumes memory and starves other
 // connections. A client could trigger this starvation by rapidly opening and resetting streams.
+// Readers that mostly see resets therefore yield one at a time, and the others among them sleep.
+// They do not use the queue of expensive work, where they could delay a renewal for a whole scan.
 type yieldingConn struct {
 	net.Conn
 	queue *runQueue
@@ -25,12 +30,14 @@ type yieldingConn struct {
 	head      [frameHeader]byte
 	have      int // bytes filled in head
 	frames    int // frames read since the last yield
+	resets    int // those of frames that reset a stream
 	lastCheck int // value of frames when the run queue was last checked
 	small     bool
 }
 
 const (
 	frameHeader    = 9
+	resetShare     = 4       // a reader mostly sees resets if at least one of this many frames is a reset
 	framesPerTurn  = 256     // about 1 ms of pings; the scheduler would preempt the reader only after 10 ms
 	framesPerCheck = 32      // frames between checks of the run queue
 	smallFrame     = 256     // average frame size below which reads are capped, because each holds many frames
@@ -46,8 +53,7 @@ func newYieldingConn(c net.Conn) *yieldingConn {
 func (t *yieldingConn) Read(b []byte) (int, error) {
 	if t.frames-t.lastCheck >= framesPerCheck {
 		if t.lastCheck = t.frames; t.frames >= framesPerTurn || t.queue.long() {
-			t.frames, t.lastCheck = 0, 0
-			t.yield()
+			t.endTurn()
 		}
 	}
 	if t.small {
@@ -60,6 +66,15 @@ func (t *yieldingConn) Read(b []byte) (int, error) {
 	return n, err
 }
 
+func (t *yieldingConn) endTurn() {
+	if t.resets*resetShare >= t.frames {
+		t.queue.resetting.Lock()
+		defer t.queue.resetting.Unlock()
+	}
+	t.frames, t.resets, t.lastCheck = 0, 0, 0
+	t.yield()
+}
+
 // runQueue reports whether unusually many goroutines are waiting for a processor. Frequent yielding
 // with a short run queue would increase the latency of small requests by 10%, because fewer
 // responses would be batched.
@@ -67,6 +82,7 @@ type runQueue struct {
 	start     time.Time
 	lastCheck atomic.Int64 // nanoseconds after start
 	many      atomic.Bool
+	resetting sync.Mutex // held by a reader that mostly sees resets while it yields
 }
 
 const (
@@ -103,7 +119,9 @@ func (t *yieldingConn) count(b []byte) (frames int) {
 		b = b[n:]
 		if t.have == frameHeader {
 			t.have, t.left = 0, binary.BigEndian.Uint32(t.head[:4])>>8
-			frames++
+			if frames++; http2.FrameType(t.head[3]) == http2.FrameRSTStream {
+				t.resets++
+			}
 		}
 	}
 	return frames

@@ -152,6 +152,41 @@ func TestTurnsEnd(t *testing.T) {
 	}
 }
 
+func TestOnlyReadersOfResetsYieldOneAtATime(t *testing.T) {
+	t.Parallel()
+	for _, test := range []struct {
+		resetEvery uint32
+		exclusive  bool
+	}{{1, true}, {10, false}} {
+		var sent bytes.Buffer
+		sent.WriteString(http2Preface)
+		f := http2.NewFramer(&sent, nil)
+		for i := range uint32(2000) {
+			err := f.WriteHeaders(http2.HeadersFrameParam{StreamID: 2*i + 1, BlockFragment: make([]byte, 8), EndHeaders: true})
+			if err == nil && i%test.resetEvery == 0 {
+				err = f.WriteRSTStream(2*i+1, http2.ErrCodeCancel)
+			}
+			if err != nil {
+				t.Fatal(err)
+			}
+		}
+		c, yields := newYieldingConn(whole{from: bytes.NewReader(sent.Bytes())}), map[bool]int{}
+		c.queue, c.yield = newRunQueue(), func() {
+			free := c.queue.resetting.TryLock()
+			if yields[!free]++; free {
+				c.queue.resetting.Unlock()
+			}
+		}
+		if _, err := io.Copy(io.Discard, struct{ io.Reader }{c}); err != nil {
+			t.Fatal(err)
+		}
+		if yields[test.exclusive] == 0 || yields[!test.exclusive] > 0 {
+			t.Errorf("with a reset of one in %d streams, %d yields were exclusive and %d were not; want exclusive = %t for all",
+				test.resetEvery, yields[true], yields[false], test.exclusive)
+		}
+	}
+}
+
 // TestRunQueue: it is long while more goroutines wait for a processor than a few, and short again when they are gone.
 func TestRunQueue(t *testing.T) { // not in parallel: it is about the whole process
 	procs := runtime.GOMAXPROCS(0)
