@@ -173,22 +173,28 @@ func (p *packedDeletions) within(span storage.Span) iter.Seq2[position, *deletio
 	}
 }
 
-// detached returns the deletions that detach a key from a lease, in the order of table a.
-func (p *packedDeletions) detached() []position {
-	var found []position
+// detachment is a deletion that detaches a key from a lease.
+type detachment struct {
+	lease int64
+	at    position
+}
+
+// detached returns the detachments in the order of table a.
+func (p *packedDeletions) detached() []detachment {
+	var found []detachment
 	for at, d := range p.within(storage.Span{}) {
 		if d.lease != 0 && !d.adopted {
 			if found == nil {
-				found = make([]position, 0, p.n)
+				found = make([]detachment, 0, p.n)
 			}
-			found = append(found, at)
+			found = append(found, detachment{d.lease, at})
 		}
 	}
-	var x, y deletion
-	slices.SortFunc(found, func(a, b position) int {
-		p.decode(a, &x)
-		p.decode(b, &y)
-		return cmp.Or(cmp.Compare(x.lease, y.lease), bytes.Compare(x.key, y.key))
+	slices.SortFunc(found, func(a, b detachment) int {
+		if a.lease != b.lease {
+			return cmp.Compare(a.lease, b.lease)
+		}
+		return bytes.Compare(p.key(a.at), p.key(b.at))
 	})
 	return found
 }
@@ -198,10 +204,8 @@ func (p *packedDeletions) rows(id SpaceID) iter.Seq[storage.Row] {
 	detached := p.detached()
 	return func(yield func(storage.Row) bool) {
 		var k, v []byte
-		var leased deletion
-		for _, at := range detached {
-			p.decode(at, &leased)
-			if k = appendAttachedKey(k[:0], id, leased.lease, leased.key); !yield(storage.Row{Key: k, Delete: true}) {
+		for _, d := range detached {
+			if k = appendAttachedKey(k[:0], id, d.lease, p.key(d.at)); !yield(storage.Row{Key: k, Delete: true}) {
 				return
 			}
 		}
