@@ -276,7 +276,7 @@ func TestPausedAndInterruptedWorkKeepsItsPlace(t *testing.T) {
 		inBubble(t, 1, func(t *testing.T, q *Queue) {
 			const cost = 10 * time.Millisecond
 			defer flood(t, q, fleet(100, "a/h/#"), cost, time.Hour)()
-			wait.For(t.Context(), 2*time.Second)
+			wait.For(t.Context(), 2*time.Second+cost/2) // no turn ends at this time
 			w := begin(q, "a/h/x")
 			leave(t, w)
 			wait.For(t.Context(), 2*time.Second)

@@ -21,6 +21,7 @@ type streamMemory struct {
 // memoryRequest waits for a reservation on its own goroutine.
 type memoryRequest struct {
 	large  *largeResponse
+	bytes  int64 // the size of the message, which also determines its first piece
 	cancel context.CancelFunc
 	done   chan struct{}
 	err    error
@@ -30,7 +31,7 @@ type memoryRequest struct {
 // a client that has stopped reading can block the message from then on.
 func (m *streamMemory) Reserve(bytes int64, ready func()) bool {
 	m.dropUnused()
-	if r := m.request; r != nil && wait.Closed(r.done) && r.err == nil && r.large.credit >= 2*bytes {
+	if r := m.request; r != nil && wait.Closed(r.done) && r.err == nil && r.bytes >= bytes {
 		r.cancel()
 		m.large, m.request = r.large, nil
 		return true
@@ -43,7 +44,7 @@ func (m *streamMemory) Reserve(bytes int64, ready func()) bool {
 		return true
 	}
 	ctx, cancel := context.WithCancel(turns.With(m.ctx, nil))
-	r := &memoryRequest{large: l, cancel: cancel, done: make(chan struct{})}
+	r := &memoryRequest{large: l, bytes: bytes, cancel: cancel, done: make(chan struct{})}
 	m.request = r
 	m.a.goroutines.Go(func() {
 		if r.err = l.share.Grow(ctx, l.credit); r.err == nil {

@@ -146,8 +146,11 @@ func (c *Core) RangeStream(ctx context.Context, who policy.Principal, r RangeReq
 			return err
 		}
 		r.Serializable, r.Continues = true, true
-		if first {
-			count, revision = page.Count, page.Revision
+		if first { // a chunk that is read again must keep its size
+			first, count, revision, q.NoCount = false, page.Count, page.Revision, true
+			if q.Revision <= 0 {
+				q.Revision = revision
+			}
 		}
 		got, size := int64(len(page.KVs)), pageBytes(page)
 		last := !page.More || got == 0 || got == want
@@ -168,10 +171,7 @@ func (c *Core) RangeStream(ctx context.Context, who policy.Principal, r RangeReq
 		if err != nil || last {
 			return err
 		}
-		if q.Revision <= 0 {
-			q.Revision = revision
-		}
-		first, q.Span, q.NoCount = false, rest, true
+		q.Span = rest
 		want, limit = max(want-got, 0), adapt(limit, got, size, chunkBytes)
 	}
 }

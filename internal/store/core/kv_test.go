@@ -526,6 +526,23 @@ func TestLearner(t *testing.T) {
 	must(t, err)
 }
 
+func TestRangeStreamReadsAChunkAgainAtTheSameRevision(t *testing.T) {
+	t.Parallel()
+	m := start(t, nil)
+	m.put("k1", "v")
+	var pages []mvcc.Page
+	all := RangeRequest{Space: mvcc.SpaceEtcd, Query: mvcc.Query{Span: span("k", "l")}}
+	must(t, m.RangeStream(m.ctx, m.anon, all, 4000, func(page mvcc.Page, _ bool) error {
+		if pages = append(pages, page); len(pages) > 1 {
+			return nil
+		}
+		return ReadAgain(func() error { m.put("k2", "v"); return nil })
+	}))
+	if got := pages[1]; len(got.KVs) != 1 || got.Count != 1 || got.Revision != pages[0].Revision {
+		t.Errorf("got %+v, want one key at revision %d", got, pages[0].Revision)
+	}
+}
+
 func TestRangeStream(t *testing.T) {
 	t.Parallel()
 	m := start(t, nil)

@@ -87,16 +87,35 @@ func (s *Stream) readStep(ctx context.Context, w *watcher) (st step, err error) 
 	if errors.Is(err, turns.ErrInterrupted) {
 		return step{}, err
 	}
-	if err == nil && st.bytes > largeStep && s.memory != nil {
-		s.needsMemory.Store(true)
-		if !s.memory.Reserve(st.bytes, s.memoryReady) {
-			s.work.Pause()
-			return step{}, turns.ErrInterrupted
-		}
-		s.needsMemory.Store(false)
+	if err != nil || st.bytes <= largeStep || s.memory == nil {
+		s.releaseMemory()
+	} else if !s.reserve(w, st.bytes) {
+		s.work.Pause()
+		return step{}, turns.ErrInterrupted
 	}
 	s.work.Yield()
 	return st, err
+}
+
+// reserve reserves memory for a step of w. If it has to wait, w is the next watch to catch up, so that
+// no other watch takes or replaces its reservation.
+func (s *Stream) reserve(w *watcher, bytes int64) bool {
+	s.needsMemory.Store(true)
+	if !s.memory.Reserve(bytes, s.memoryReady) {
+		s.reserving = w
+		return false
+	}
+	s.reserving = nil
+	s.needsMemory.Store(false)
+	return true
+}
+
+func (s *Stream) releaseMemory() {
+	if s.memory != nil {
+		s.memory.Release()
+		s.reserving = nil
+		s.needsMemory.Store(false)
+	}
 }
 
 func (s *Stream) memoryReady() {

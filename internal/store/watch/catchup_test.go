@@ -228,6 +228,71 @@ func TestLargeRevisionsWaitForMemoryWithoutATurnOrLiveEvents(t *testing.T) {
 	must(t, receive(0, 3)())
 }
 
+// resumeTwo returns a stream whose watch 0 has missed a large revision and waits for memory, and whose
+// watch 7 has missed a revision of the given size. Calling grant provides the memory.
+func resumeTwo(t *testing.T, valueBytes int) (_ *Stream, ids <-chan int64, grant func()) {
+	m, memory := start(t, nil), &scarceMemory{asked: make(chan func(), 1)}
+	first := m.fill(1, largeStep)
+	m.put("other", strings.Repeat("v", valueBytes))
+	s := m.resume(Request{StartRevision: first}, nil, memory)
+	_, err := s.Watch(Request{Span: span("other", ""), ID: 7, StartRevision: first})
+	must(t, err)
+	received := make(chan int64, 2)
+	go func() {
+		for msg, err := s.Recv(t.Context()); err == nil; msg, err = s.Recv(t.Context()) {
+			received <- msg.ID
+		}
+	}()
+	return s, received, <-memory.asked
+}
+
+func TestMemoryGoesToTheWatchThatAskedForIt(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		_, ids, grant := resumeTwo(t, 2*largeStep)
+		grant()
+		if synctest.Wait(); <-ids != 0 {
+			t.Error("watch 7 used the reservation, want watch 0")
+		}
+	})
+}
+
+func TestCanceledWatchStopsWaitingForMemory(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		s, ids, _ := resumeTwo(t, 10)
+		s.Cancel(0)
+		if synctest.Wait(); len(ids) != 1 {
+			t.Errorf("got %d messages, want the small event of the other watch", len(ids))
+		}
+	})
+}
+
+func TestSmallCatchUpAfterACanceledOneDoesNotWait(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		m, caller := start(t, nil), turns.Caller{Queue: turns.NewQueue(1, nil)}
+		first, other := m.fill(1, turns.Small), turns.Begin(caller)
+		last := m.fill(1, 10)
+		must(t, other.Take(t.Context()))
+		defer other.End()
+		s := m.resume(Request{StartRevision: first}, turns.Begin(caller), nil)
+		received := make(chan *Message, 1)
+		go func() {
+			msg, _ := s.Recv(t.Context())
+			received <- msg
+		}()
+		synctest.Wait()
+		s.Cancel(0)
+		synctest.Wait()
+		_, err := s.Watch(Request{Span: span("k", "l"), StartRevision: last})
+		must(t, err)
+		if synctest.Wait(); len(received) != 1 {
+			t.Errorf("the watch waits with %+v, want its one small event", caller.Queue.Stats())
+		}
+	})
+}
+
 // TestLargeDeletionIsQueuedAndShared checks that a stream with queued events does not read its own
 // copy of a deletion that is larger than its queue, unless its queue is already over the limit.
 func TestLargeDeletionIsQueuedAndShared(t *testing.T) {

@@ -105,7 +105,8 @@ type Stream struct {
 	work    *turns.Work   // used only by Recv; see Limit
 	memory  Memory
 
-	needsMemory atomic.Bool // lagging watches wait until memory is ready
+	reserving   *watcher    // the watch that has asked for memory, or nil; used only by Recv
+	needsMemory atomic.Bool // lagging watches wait until that memory is ready
 
 	mu             sync.Mutex
 	watches        map[int64]*watcher
@@ -342,17 +343,22 @@ func (s *Stream) Recv(ctx context.Context) (*Message, error) {
 			}
 		}
 		s.laggingFirst = false
-		lags := s.lag.Len() > 0
+		lags, abandoned := s.lag.Len() > 0, s.reserving != nil && s.reserving.canceled
 		s.mu.Unlock()
+		if abandoned {
+			s.releaseMemory()
+			s.work.End()
+			continue
+		}
 		if w != nil {
 			if m, err := s.catchUp(ctx, w); m != nil || err != nil {
 				return m, err
 			}
 			continue
 		}
-		if !lags && s.memory != nil {
-			s.memory.Release()
-			s.needsMemory.Store(false)
+		if !lags {
+			s.releaseMemory()
+			s.work.End()
 		}
 		select {
 		case <-s.wakeup:
@@ -368,6 +374,9 @@ func (s *Stream) laggingLocked() *watcher {
 	first := s.lag.Front()
 	if first == nil || s.needsMemory.Load() {
 		return nil
+	}
+	if s.reserving != nil {
+		return s.reserving
 	}
 	s.lag.MoveToBack(first)
 	if w := first.Value.(*watcher); len(w.pending) == 0 {
