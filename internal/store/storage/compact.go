@@ -136,6 +136,8 @@ func (e *Engine) compactSpan(ctx context.Context, s Span) error {
 	if err := e.admitTable(); err != nil || s.Empty() { // Pebble may flush first
 		return err
 	}
+	e.scheduler.manual.Add(1)
+	defer e.scheduler.manual.Add(-1)
 	return e.await(ctx, func(ctx context.Context) error { return dbOf(e).Compact(ctx, s.Start, s.upper(), false) })
 }
 

@@ -324,6 +324,7 @@ func listener(e *Engine, jobs *maxprocs.Jobs) *pebble.EventListener {
 			stale()
 			e.space.ended(info.JobID)
 			e.blobs.changed()
+			e.scheduler.compacted(info)
 		},
 		BlobFileRewriteBegin: func(info pebble.BlobFileRewriteInfo) { e.blobs.input.Store(uint64(info.Input.DiskFileNum)) },
 		BlobFileRewriteEnd:   e.blobRewritten,

@@ -30,6 +30,11 @@ const (
 	burstFlushGap = 3 * time.Second
 	// A flush belongs to a burst if its input is more than burstRatio times as large as its tables.
 	burstRatio = 100
+
+	// busyFlushGap is the time after a flush during which the engine counts as busy; see resting.
+	busyFlushGap = 10 * time.Second
+	// tombstoneReason is Pebble's name for the compaction of a table that has many tombstones.
+	tombstoneReason = "tombstone-density"
 )
 
 // scheduler runs as many compactions as Pebble requests, and more while blob file rewrites are
@@ -49,8 +54,10 @@ type scheduler struct {
 	grown   atomic.Bool  // corruption was found, and tables may have been added since the last check
 	pause   atomic.Int64 // no compaction starts before this time, in Unix nanoseconds
 
-	// These times are in Unix nanoseconds; see inBurst.
-	lastApply, lastBlobFlush, lastBlobDelete atomic.Int64
+	manual atomic.Int32 // number of requested compactions that have not returned
+
+	// These times are in Unix nanoseconds; see inBurst and resting.
+	lastApply, lastFlush, lastBlobFlush, lastBlobDelete, restUntil atomic.Int64
 
 	healthy     context.Context // canceled with the cause when a compaction finds corruption
 	markCorrupt context.CancelCauseFunc
@@ -97,13 +104,34 @@ func (s *scheduler) applied(b *Batch) {
 // then adds only a few rows to the tables, but compacting these rows rewrites the whole base level
 // and frees no space. Compactions therefore wait until they are behind or the burst has ended.
 func (s *scheduler) inBurst() bool {
-	now := time.Now().UnixNano()
-	within := func(t *atomic.Int64, d time.Duration) bool { return time.Duration(now-t.Load()).Abs() < d }
 	return within(&s.lastApply, burstGap) && within(&s.lastBlobFlush, burstFlushGap) && !within(&s.lastBlobDelete, burstFlushGap)
+}
+
+func within(t *atomic.Int64, d time.Duration) bool {
+	return time.Duration(time.Now().UnixNano()-t.Load()).Abs() < d
+}
+
+// resting reports whether optional compactions wait. Pebble compacts each table that has many
+// tombstones down to the last level, so a stream of scattered deletions would rewrite the store
+// after every flush. A busy engine therefore pauses after each such compaction, unless it needs the
+// space. Pebble keeps its choice of a waiting compaction, which would also delay a requested one.
+func (s *scheduler) resting() bool {
+	if time.Now().UnixNano() >= s.restUntil.Load() || !within(&s.lastFlush, busyFlushGap) {
+		return false
+	}
+	return s.manual.Load() == 0 && !within(&s.lastBlobDelete, burstFlushGap) && !s.cramped()
+}
+
+// compacted records the end of a compaction.
+func (s *scheduler) compacted(info pebble.CompactionInfo) {
+	if info.Reason == tombstoneReason {
+		s.restUntil.Store(time.Now().Add(wasteCooldown * info.TotalDuration).UnixNano())
+	}
 }
 
 // flushed records that a flush has added tables.
 func (s *scheduler) flushed(info pebble.FlushInfo) {
+	s.lastFlush.Store(time.Now().UnixNano())
 	hasBlobs := func(t pebble.TableInfo) bool { return len(t.GetBlobReferenceFiles()) > 0 }
 	if slices.ContainsFunc(info.Output, hasBlobs) && burstRatio*tableBytes(info.Output) < int64(info.InputBytes) {
 		s.lastBlobFlush.Store(time.Now().UnixNano())
@@ -147,7 +175,7 @@ func (s *scheduler) Unregister() {
 
 // TrySchedule implements pebble.CompactionScheduler.
 func (s *scheduler) TrySchedule() (bool, pebble.CompactionGrantHandle) {
-	if !s.reserve(0) {
+	if s.resting() || !s.reserve(0) { // only grant can tell whether the compaction is optional
 		s.poke()
 		return false, nil
 	}
@@ -216,7 +244,9 @@ func (s *scheduler) grant() {
 		if !reserved {
 			return
 		}
-		if waits, _ := s.db.GetWaitingCompaction(); !waits || !s.db.Schedule(s) {
+		waits, next := s.db.GetWaitingCompaction()
+		rests := waits && next.Optional && slots == 0 && s.resting()
+		if s.waiting.Store(rests); !waits || rests || !s.db.Schedule(s) {
 			s.release()
 			return
 		}
