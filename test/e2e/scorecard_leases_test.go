@@ -75,6 +75,7 @@ func TestLeaseExpiryIsFastButNeverEarly(t *testing.T) {
 		return time.Time{}
 	}
 	puts, leader := c.startQuietClient(quietOptions{}), c.Leader()
+	awaitKeys(func(int64) bool { return time.Until(end) < quiet }) // the grants have left compactions
 	before := puts.measure(func() { awaitKeys(func(int64) bool { return time.Now().After(end) }) })
 	var half time.Time
 	during := puts.measure(func() { half = awaitKeys(func(keys int64) bool { return keys <= granted.Load()/2 }) })
