@@ -1,7 +1,9 @@
 package core
 
 import (
+	"cmp"
 	"math"
+	"slices"
 	"sync"
 	"time"
 )
@@ -9,6 +11,8 @@ import (
 const (
 	expiryPage       = 1024                   // rows loaded per page after an election
 	maxExpiryPages   = 16                     // pages loaded per tick
+	minExpiryGroup   = 2048                   // expired timers from which they are sorted by ID
+	maxExpiryGroup   = 16384                  // timers that are sorted together, while renewals wait
 	expiryRetryDelay = 500 * time.Millisecond // delay after a rejected proposal
 )
 
@@ -46,7 +50,7 @@ type expiryTimer[K comparable, V any] = timer[expiring[K, V]]
 // K is the ID type, and V is additional data stored with each timer. The zero value is ready for
 // use. Methods whose names end in Locked are for the types that embed the clock, and require mu to
 // be held.
-type expiryClock[K comparable, V any] struct {
+type expiryClock[K cmp.Ordered, V any] struct {
 	first   K                                         // smallest possible ID
 	grace   time.Duration                             // extra time for leases and sessions created before this member became the leader
 	onStart func(t *expiryTimer[K, V], now time.Time) // called when a timer starts or restarts; may be nil
@@ -61,6 +65,7 @@ type expiryClock[K comparable, V any] struct {
 	cursor   K // last ID read by load
 	timers   map[K]*expiryTimer[K, V]
 	schedule timeline[expiring[K, V]] // timers whose expiry is not being proposed
+	group    []*expiryTimer[K, V]     // the timers of schedule that expire next; see groupLocked
 	inFlight int                      // number of IDs whose proposal is in flight
 	took     time.Duration            // round trip of the last proposal
 	retry    time.Time                // earliest time of the next proposal
@@ -116,7 +121,7 @@ func (c *expiryClock[K, V]) reload() {
 }
 
 func (c *expiryClock[K, V]) clearLocked() {
-	c.loaded, c.cursor = false, c.first
+	c.loaded, c.cursor, c.group = false, c.first, nil
 	c.timers, c.schedule = map[K]*expiryTimer[K, V]{}, timeline[expiring[K, V]]{}
 }
 
@@ -246,8 +251,12 @@ func (c *expiryClock[K, V]) expired(now time.Time, limit int) (ids []K, term uin
 	if !c.leads || now.Before(c.retry) {
 		return nil, 0
 	}
-	for room := min(limit, c.windowLocked(limit)-c.inFlight); len(ids) < room; {
-		t := c.schedule.due(c.cutoffLocked(now))
+	room, cutoff := min(limit, c.windowLocked(limit)-c.inFlight), c.cutoffLocked(now)
+	if room > 0 && len(c.group) == 0 {
+		c.groupLocked(cutoff)
+	}
+	for len(ids) < room {
+		t := c.takeLocked(cutoff)
 		if t == nil {
 			break
 		}
@@ -255,6 +264,27 @@ func (c *expiryClock[K, V]) expired(now time.Time, limit int) (ids []K, term uin
 	}
 	c.inFlight += len(ids)
 	return ids, c.term
+}
+
+// groupLocked chooses the next timers of a large backlog, and sorts them by ID, because the rows of
+// neighboring IDs share the blocks of the store. Fewer timers expire in the order of their deadlines.
+func (c *expiryClock[K, V]) groupLocked(cutoff time.Time) {
+	if c.group = c.schedule.someDue(cutoff, maxExpiryGroup); len(c.group) < minExpiryGroup {
+		c.group = nil
+	}
+	slices.SortFunc(c.group, func(a, b *expiryTimer[K, V]) int { return cmp.Compare(a.value.id, b.value.id) })
+}
+
+// takeLocked removes an expired timer from the schedule and returns it, or returns nil.
+func (c *expiryClock[K, V]) takeLocked(cutoff time.Time) *expiryTimer[K, V] {
+	for len(c.group) > 0 {
+		t := c.group[0]
+		if c.group = c.group[1:]; t.pending() && !cutoff.Before(t.at) { // not revoked or renewed since
+			c.schedule.remove(t)
+			return t
+		}
+	}
+	return c.schedule.due(cutoff)
 }
 
 // decided records the result of a proposal for IDs returned by expired. If rejected is set, the

@@ -289,6 +289,33 @@ func TestExpiryWindowIsSmallUnlessExpiryWouldStarve(t *testing.T) {
 	}
 }
 
+func TestOnlyALargeBacklogExpiresInTheOrderOfIDs(t *testing.T) {
+	t.Parallel()
+	for _, n := range []int{minExpiryGroup - 1, maxExpiryGroup} {
+		var c expiryClock[int, struct{}]
+		c.follow(true, 1, epoch)
+		for id := range n {
+			c.start(whole(id, time.Second), epoch.Add(-time.Duration(id))) // a higher ID expires earlier
+		}
+		c.start(whole(-1, time.Hour), epoch)
+		var got []int
+		for ids := []int{0}; len(ids) > 0; got = append(got, ids...) {
+			ids, _ = c.expired(after(1), leasesPerRevoke)
+			c.decided(ids, 1, after(1), after(1), false)
+			if len(got) == 0 { // while they wait, one ID is granted again and another is renewed
+				c.start(whole(n/2, time.Hour), after(1))
+				c.renewLocked(c.timers[n/3], after(1))
+			}
+		}
+		if n < minExpiryGroup {
+			slices.Reverse(got)
+		}
+		if len(got) != n-2 || !slices.IsSorted(got) || got[0] != 0 || slices.Contains(got, n/2) || slices.Contains(got, n/3) {
+			t.Errorf("%d of %d IDs expired (in order: %t), want all except %d and %d", len(got), n, slices.IsSorted(got), n/3, n/2)
+		}
+	}
+}
+
 // The model applies proposals in order. A round trip is the time of the network and the disk, plus
 // the time to apply the proposal and those before it.
 func TestMassExpiryIsFastAndKeepsRoundTripsShort(t *testing.T) {

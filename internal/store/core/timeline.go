@@ -51,6 +51,22 @@ func (l *timeline[V]) due(now time.Time) *timer[V] {
 	return heap.Pop(&l.timers).(*timer[V])
 }
 
+// someDue returns up to limit timers that are due, without removing them. They are those nearest to the
+// top of the heap, and so include the earliest timer.
+func (l *timeline[V]) someDue(now time.Time, limit int) (due []*timer[V]) {
+	visit := func(pos int) {
+		if len(due) < limit && pos < len(l.timers) && !now.Before(l.timers[pos].at) {
+			due = append(due, l.timers[pos])
+		}
+	}
+	visit(0)
+	for i := 0; i < len(due); i++ {
+		visit(2*due[i].pos + 1)
+		visit(2*due[i].pos + 2)
+	}
+	return due
+}
+
 // timers is the heap of a timeline.
 type timers[V any] []*timer[V]
 
