@@ -181,6 +181,7 @@ type Core struct {
 
 	compactors []compactor
 	progress   progress
+	pacer      *pacer
 	hubs       *hubs
 	opt        Options
 }
@@ -268,6 +269,7 @@ func New(o Options) (*Core, error) {
 	c.Janitor = newJanitor(c.base, &o, c.Checksums.compareIfDue, c.Alarms.short.Load)
 	c.compactors = newCompactors(c.base, o.Compaction)
 	c.progress = progress{base: c.base}
+	c.pacer = &pacer{base: c.base, paced: []pacedClock{&c.Leases.lessor, &c.Sessions.expiry}}
 	c.Encryption = &Encryption{c.base}
 	c.Copies = &Copies{base: c.base, slots: make(chan struct{}, maxStoreCopies)}
 	c.Pins = &Pins{base: c.base}
@@ -290,6 +292,7 @@ func (c *Core) Attach(log Log, peers Peers) {
 	peers.Handle(methodPromote, c.Membership.servePromote)
 	peers.Handle(methodRemove, c.Membership.serveRemove)
 	peers.Handle(methodSurvey, c.Membership.serveSurvey)
+	peers.Handle(methodApplied, c.pacer.serveApplied)
 	peers.Handle(methodHash, c.Checksums.serveHash)
 	peers.Handle(methodPin, c.Pins.servePin)
 	peers.Handle(methodPage, c.Pins.servePage)

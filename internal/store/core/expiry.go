@@ -275,6 +275,22 @@ func (c *expiryClock[K, V]) groupLocked(cutoff time.Time) {
 	slices.SortFunc(c.group, func(a, b *expiryTimer[K, V]) int { return cmp.Compare(a.value.id, b.value.id) })
 }
 
+// hasBacklog implements pacedClock.
+func (c *expiryClock[K, V]) hasBacklog() bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return len(c.group) > 0
+}
+
+// postpone implements pacedClock. A clock without a large backlog continues.
+func (c *expiryClock[K, V]) postpone(until time.Time) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if len(c.group) > 0 && until.After(c.retry) {
+		c.retry = until
+	}
+}
+
 // takeLocked removes an expired timer from the schedule and returns it, or returns nil.
 func (c *expiryClock[K, V]) takeLocked(cutoff time.Time) *expiryTimer[K, V] {
 	for len(c.group) > 0 {

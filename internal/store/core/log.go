@@ -56,6 +56,7 @@ const (
 	methodRemove  = "core/remove"
 	methodSurvey  = "core/survey"
 	methodHash    = "core/hash"
+	methodApplied = "core/applied"
 
 	methodLeaseRenewals   = "core/lease-renewals"
 	methodLeaseReads      = "core/lease-reads"

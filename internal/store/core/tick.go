@@ -50,6 +50,7 @@ func (c *Core) Tick(now time.Time) {
 	if s.Self {
 		c.Leases.tick(now)
 		c.Sessions.tick(now)
+		c.pacer.tick(&s)
 		c.Levels.tick(now)
 		c.progress.tick(now, &s)
 	}
