@@ -68,6 +68,7 @@ type expiryClock[K cmp.Ordered, V any] struct {
 	group    []*expiryTimer[K, V]     // the timers of schedule that expire next; see groupLocked
 	inFlight int                      // number of IDs whose proposal is in flight
 	took     time.Duration            // round trip of the last proposal
+	paused   bool                     // nothing expires until the next tick; see pacer
 	retry    time.Time                // earliest time of the next proposal
 }
 
@@ -87,11 +88,11 @@ func (c *expiryClock[K, V]) follow(leads bool, term uint64, now time.Time) {
 	}
 }
 
-// limit implements leaderClock.
+// limit implements leaderClock. Each tick calls it, so it also ends a pause.
 func (c *expiryClock[K, V]) limit(horizon time.Time) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.horizon = horizon
+	c.horizon, c.paused = horizon, false
 }
 
 // cutoffLocked returns the time up to which timers have expired.
@@ -248,7 +249,7 @@ func (c *expiryClock[K, V]) windowLocked(limit int) int {
 func (c *expiryClock[K, V]) expired(now time.Time, limit int) (ids []K, term uint64) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if !c.leads || now.Before(c.retry) {
+	if !c.leads || c.paused || now.Before(c.retry) {
 		return nil, 0
 	}
 	room, cutoff := min(limit, c.windowLocked(limit)-c.inFlight), c.cutoffLocked(now)
@@ -282,13 +283,11 @@ func (c *expiryClock[K, V]) hasBacklog() bool {
 	return len(c.group) > 0
 }
 
-// postpone implements pacedClock. A clock without a large backlog continues.
-func (c *expiryClock[K, V]) postpone(until time.Time) {
+// pause implements pacedClock. A clock without a large backlog continues.
+func (c *expiryClock[K, V]) pause() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if len(c.group) > 0 && until.After(c.retry) {
-		c.retry = until
-	}
+	c.paused = len(c.group) > 0
 }
 
 // takeLocked removes an expired timer from the schedule and returns it, or returns nil.

@@ -14,7 +14,7 @@ import (
 
 const (
 	// maxFollowerLag is how much later than the leader a follower may apply an entry during a mass
-	// expiry. It is also the pause that a later follower causes.
+	// expiry.
 	maxFollowerLag = 40 * time.Millisecond
 	paceTimeout    = 250 * time.Millisecond // for one probe
 )
@@ -22,7 +22,7 @@ const (
 // pacedClock is an expiryClock, as the pacer sees it.
 type pacedClock interface {
 	hasBacklog() bool
-	postpone(until time.Time)
+	pause() // until the next tick
 }
 
 // pacer slows a mass expiry down while a follower is behind. The window of an expiryClock follows only
@@ -48,7 +48,7 @@ func (p *pacer) tick(s *replica.Status) {
 	}
 }
 
-// probe postpones expiry unless the peers apply the entry at index within maxFollowerLag. The network
+// probe pauses the expiry unless the peers apply the entry at index within maxFollowerLag. The network
 // does not count, because it delays the entry as much as the question.
 func (p *pacer) probe(peers []replica.PeerStatus, index uint64) {
 	ctx, cancel := context.WithTimeout(context.Background(), paceTimeout)
@@ -66,7 +66,7 @@ func (p *pacer) probe(peers []replica.PeerStatus, index uint64) {
 				return
 			}
 			for _, clock := range p.paced {
-				clock.postpone(p.clock().Add(maxFollowerLag))
+				clock.pause()
 			}
 		})
 	}

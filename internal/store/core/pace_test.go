@@ -42,14 +42,13 @@ func TestMassExpiryPausesOnlyForAFollowerThatIsBehind(t *testing.T) {
 				return len(ids) > 0
 			}
 			expires()
-			env := &common{clock: func() time.Time { return now }}
-			p := pacer{base: &base{common: env, consensus: &consensus{peers: &oneAnswer{answer: test.answer}}}, paced: []pacedClock{&c}}
+			p := pacer{base: &base{consensus: &consensus{peers: &oneAnswer{answer: test.answer}}}, paced: []pacedClock{&c}}
 			p.probe([]replica.PeerStatus{test.peer}, index)
 			if got := !expires(); got != test.pauses {
 				t.Errorf("%s: paused = %t, want %t", test.name, got, test.pauses)
 			}
-			if now = now.Add(maxFollowerLag); !expires() {
-				t.Errorf("%s: nothing expires after the pause, want the expiry to continue", test.name)
+			if c.limit(time.Time{}); !expires() { // however late the answer came
+				t.Errorf("%s: nothing expires at the next tick, want the expiry to continue", test.name)
 			}
 		})
 	}
