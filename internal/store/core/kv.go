@@ -139,9 +139,13 @@ func (c *Core) RangeStream(ctx context.Context, who policy.Principal, r RangeReq
 	want, limit := q.Limit, int64(firstChunk) // want is the remainder of the caller's limit; 0 means no limit
 	q.MaxBytes = chunkBytes
 	var count, revision int64
-	for first := true; ; {
+	for first, sent, original := true, false, *q; ; {
 		q.Limit = chunkLimit(limit, want)
 		page, err := c.Range(ctx, who, r)
+		if errors.Is(err, mvcc.ErrCompacted) && !first && !sent && original.Revision <= 0 {
+			first, *q = true, original // the first chunk has waited for too long
+			continue
+		}
 		if err != nil {
 			return err
 		}
@@ -171,7 +175,7 @@ func (c *Core) RangeStream(ctx context.Context, who policy.Principal, r RangeReq
 		if err != nil || last {
 			return err
 		}
-		q.Span = rest
+		q.Span, sent = rest, true
 		want, limit = max(want-got, 0), adapt(limit, got, size, chunkBytes)
 	}
 }

@@ -543,6 +543,27 @@ func TestRangeStreamReadsAChunkAgainAtTheSameRevision(t *testing.T) {
 	}
 }
 
+func TestRangeStreamStartsAgainIfItsFirstChunkIsCompacted(t *testing.T) {
+	t.Parallel()
+	m := start(t, nil)
+	m.put("k1", "v")
+	var pages []mvcc.Page
+	all := RangeRequest{Space: mvcc.SpaceEtcd, Query: mvcc.Query{Span: span("k", "l")}}
+	must(t, m.RangeStream(m.ctx, m.anon, all, 4000, func(page mvcc.Page, _ bool) error {
+		if pages = append(pages, page); len(pages) > 1 {
+			return nil
+		}
+		return ReadAgain(func() error {
+			m.put("k2", "v")
+			_, err := m.Janitor.Compact(m.ctx, m.anon, &state.Compact{Space: mvcc.SpaceEtcd, Revision: page.Revision + 1}, false)
+			return err
+		})
+	}))
+	if got := pages[1]; len(got.KVs) != 2 || got.Count != 2 || got.Revision != pages[0].Revision+1 {
+		t.Errorf("got %+v, want two keys at revision %d", got, pages[0].Revision+1)
+	}
+}
+
 func TestRangeStream(t *testing.T) {
 	t.Parallel()
 	m := start(t, nil)
