@@ -13,7 +13,7 @@ import (
 	"testing"
 	"time"
 
-	"holdfast.dev/holdfast/internal/api/admintypes"
+	"holdfast.dev/holdfast/internal/api/problem"
 	"holdfast.dev/holdfast/internal/testutil/clustertest"
 	"holdfast.dev/holdfast/internal/testutil/providertest"
 	"holdfast.dev/holdfast/internal/testutil/testkit"
@@ -152,9 +152,9 @@ func survivesOutages(t *testing.T, p testProvider) {
 	c := &provided{newLoaded(s), p}
 	c.move()
 	c.copyHost()
-	c.outage("down", c.down, admintypes.SealProviderUnavailable)
-	c.outage("slow", c.slow, admintypes.SealProviderUnavailable)
-	c.outage("wrong key", c.wrong, admintypes.SealSourceMismatch)
+	c.outage("down", c.down, problem.KeyProviderUnavailable.Reason)
+	c.outage("slow", c.slow, problem.KeyProviderUnavailable.Reason)
+	c.outage("wrong key", c.wrong, problem.KEKSourceMismatch.Reason)
 	if c.rotate != nil {
 		c.rotateThere()
 	}
@@ -294,7 +294,7 @@ func (c *provided) outage(name string, fault func(bool), reason string) {
 	c.awaitWrites(c.all()...)
 
 	p := c.relaunch(2)
-	if reason == admintypes.SealProviderUnavailable {
+	if reason == problem.KeyProviderUnavailable.Reason {
 		p.AwaitLog(waitingLine)
 	} else {
 		select {
@@ -312,7 +312,7 @@ func (c *provided) outage(name string, fault func(bool), reason string) {
 		t.Fatalf("%s: the member has started, or has changed its KEYRING", name)
 	}
 	fault(false)
-	if reason != admintypes.SealProviderUnavailable {
+	if reason != problem.KeyProviderUnavailable.Reason {
 		c.relaunch(2)
 	}
 	c.awaitServing(2)

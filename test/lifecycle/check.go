@@ -8,7 +8,7 @@ import (
 	"strings"
 	"time"
 
-	"holdfast.dev/holdfast/internal/api/admintypes"
+	"holdfast.dev/holdfast/internal/api/problem"
 	"holdfast.dev/holdfast/internal/store/state"
 	"holdfast.dev/holdfast/internal/testutil/clustertest"
 )
@@ -51,10 +51,10 @@ func (w *world) acceptLostWrites(h *host) {
 	if !w.backups.scheduled || h.released || w.status(h).FeatureLevel < int(state.HistoryLevel) {
 		return
 	}
-	w.awaitProblem(h, admintypes.ReasonWritesLost, true)
+	w.awaitProblem(h, problem.WritesLost.Reason, true)
 	w.refused("the backups have writes that the cluster lost", "on %s status --check", h)
 	w.eventually("on %s backup schedule --supersede", h)
-	w.awaitProblem(h, admintypes.ReasonWritesLost, false)
+	w.awaitProblem(h, problem.WritesLost.Reason, false)
 }
 
 // check tests the invariants. When it returns, the backups and the standbys have all that the step
@@ -221,7 +221,7 @@ func (w *world) checkStatus() {
 		return
 	}
 	for _, need := range w.status(w.admin()).Needs {
-		if need.Reason == admintypes.ReasonWritesLost && strings.Contains(need.Remedy, "forget former") { // takeOverLost accepts its own loss
+		if need.Reason == problem.WritesLost.Reason && strings.Contains(need.Remedy, "forget former") { // takeOverLost accepts its own loss
 			failf("the status reports the lost writes of a failover that lost none: %s", need.What)
 		}
 		w.followRemedy(w.admin(), need)

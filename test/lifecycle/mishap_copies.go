@@ -5,7 +5,7 @@ import (
 	"strings"
 	"syscall"
 
-	"holdfast.dev/holdfast/internal/api/admintypes"
+	"holdfast.dev/holdfast/internal/api/problem"
 )
 
 // cloneOf stops a member, and returns a new host with a copy of its disk and the arguments that
@@ -19,7 +19,7 @@ func (w *world) cloneOf(h *host) (*host, string) {
 
 // awaitCopyReported waits until a member's status reports a running copy, or no longer does.
 func (w *world) awaitCopyReported(h *host, reported bool) {
-	w.awaitProblem(h, admintypes.ReasonCopy, reported)
+	w.awaitProblem(h, problem.CopyRunning.Reason, reported)
 }
 
 // hostCloned starts a copy of a listed member at another address. If the member has peers, the copy

@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"holdfast.dev/holdfast/internal/api/admintypes"
+	"holdfast.dev/holdfast/internal/api/problem"
 	"holdfast.dev/holdfast/internal/store/state"
 )
 
@@ -121,9 +122,9 @@ func (w *world) providerOutage() {
 	w.moveHosts(slices.DeleteFunc(slices.Clone(w.members), func(h *host) bool { return !h.fileKEK }))
 	w.record("# The key provider stops.")
 	w.provider.stop()
-	filter := fmt.Sprintf(`any(.needs[]; .reason == "%s")`, admintypes.SealProviderUnavailable)
+	filter := fmt.Sprintf(`any(.needs[]; .reason == "%s")`, problem.KeyProviderUnavailable.Reason)
 	awaitJSON(&w.shell, statusLine(w.admin()), filter, func(s clusterStatus) bool {
-		return slices.ContainsFunc(s.Needs, func(n statusNeed) bool { return n.Reason == admintypes.SealProviderUnavailable })
+		return slices.ContainsFunc(s.Needs, func(n statusNeed) bool { return n.Reason == problem.KeyProviderUnavailable.Reason })
 	})
 	w.awaitWrites(3)
 	since := w.now()

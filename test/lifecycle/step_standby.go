@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"slices"
 
-	"holdfast.dev/holdfast/internal/api/admintypes"
+	"holdfast.dev/holdfast/internal/api/problem"
 	"holdfast.dev/holdfast/internal/store/state"
 )
 
@@ -75,7 +75,7 @@ func (w *world) takeOverLost() {
 		awaitJSON(&w.shell, statusLine(m), ".readOnly != null", func(s struct{ ReadOnly any }) bool { return s.ReadOnly != nil })
 	}
 	if !h.released {
-		w.awaitProblem(h, admintypes.ReasonWritesLost, true)
+		w.awaitProblem(h, problem.WritesLost.Reason, true)
 		w.refused("revocations may be among the lost writes", "on %s status --check", h)
 		w.removeLostAdmin(lost[0], h)
 		w.must("on %s standby forget former", h)

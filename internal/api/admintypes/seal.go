@@ -71,7 +71,7 @@ type SealState struct {
 	Reencryption *SealReencryption `json:"reencryption,omitempty"` // set until all previous generations are destroyed
 	Verification *SealVerification `json:"verification,omitempty"` // the latest verification by this process
 	Problems     []SealProblem     `json:"problems,omitempty"`
-	Warnings     []SealProblem     `json:"warnings,omitempty"` // about the settings of providers; without reasons
+	Warnings     []SealProblem     `json:"warnings,omitempty"` // about the settings of providers
 
 	// Unchanged is set in the response to a SealRotateKEK whose KEK was already in use.
 	Unchanged bool `json:"unchanged,omitempty"`
@@ -133,18 +133,7 @@ type SealFinding struct {
 	Error string `json:"error"`
 }
 
-// Reasons of a SealProblem. They are also reasons in `holdfast status`.
-const (
-	SealProviderUnavailable = "key-provider-unavailable" // a restart would wait for the provider
-	SealSourceMismatch      = "kek-source-mismatch"      // a restart would fail
-	SealProviderCircular    = "key-provider-circular"    // the cluster could not restart as a whole
-	SealKeyEphemeral        = "kek-ephemeral"            // the next container would not have the key
-	SealRecoveryMissing     = "recovery-code-missing"    // only a provider can open the keyring
-	SealChangePending       = "kek-change-pending"
-	SealReencryptionBlocked = "reencryption-blocked"
-)
-
-// SealProblem is a problem with the keys of a data directory.
+// SealProblem is a problem with the keys of a data directory. Its reason is also a reason of the status.
 type SealProblem struct {
 	Reason string `json:"reason"`
 	Text   string `json:"text"`

@@ -7,6 +7,7 @@ import (
 
 	"holdfast.dev/holdfast/internal/api/backuptypes"
 	"holdfast.dev/holdfast/internal/api/pkitypes"
+	"holdfast.dev/holdfast/internal/api/problem"
 	"holdfast.dev/holdfast/internal/base/fault"
 )
 
@@ -19,9 +20,6 @@ func (s *Status) NameOf(id string) string {
 	}
 	return id
 }
-
-// AdviceUnenrolled is the reason of the advice about Consul agents that are not enrolled.
-const AdviceUnenrolled = "agent-unenrolled"
 
 // StatusReadOnly describes a read-only cluster, which rejects client writes.
 type StatusReadOnly struct {
@@ -97,6 +95,7 @@ type Status struct {
 	ReadOnly     *StatusReadOnly     `json:"readOnly,omitempty"`
 	DrillOf      string              `json:"drillOf,omitempty"`      // the original cluster, after `restore --drill`
 	TookOverFrom []string            `json:"tookOverFrom,omitempty"` // cluster IDs, oldest first
+	Failover     *StatusFailover     `json:"failover,omitempty"`     // nil on Consul servers and in earlier releases
 	// ReplacedMemberOf is the cluster that this host was a member of before `standby run --replace`.
 	ReplacedMemberOf string                `json:"replacedMemberOf,omitempty"`
 	Standbys         []backuptypes.Standby `json:"standbys,omitempty"`
@@ -147,9 +146,33 @@ const RepeatLostChanges = "repeat the revocations and rotations that may be amon
 
 // StatusNeed describes a problem or recommendation, together with its remedy.
 type StatusNeed struct {
-	Reason string `json:"reason,omitempty"` // stable identifier; empty for recommendations
+	Reason string `json:"reason,omitempty"` // stable identifier; earlier releases omit it for recommendations
 	What   string `json:"what"`
-	Remedy string `json:"remedy"`
+	Remedy string `json:"remedy"`           // alternatives are separate lines
+	Manual string `json:"manual,omitempty"` // section of the manual with causes and alternatives
+}
+
+// Need describes an occurrence of p.
+func Need(p problem.Problem, what, remedy string) StatusNeed {
+	return StatusNeed{Reason: p.Reason, What: what, Remedy: remedy, Manual: p.Manual}
+}
+
+// Report adds an occurrence of p to the problems or the advice, according to its severity.
+func (s *Status) Report(p problem.Problem, what, remedy string) {
+	list := &s.Needs
+	if p.Severity == problem.Advice {
+		list = &s.Advice
+	}
+	*list = append(*list, Need(p, what, remedy))
+}
+
+// StatusFailover has the facts on which a cluster on the other side of a failover bases decisions.
+type StatusFailover struct {
+	// Fencing means that the cluster still tries to make a previous cluster read-only, or cannot tell.
+	// It is false if that cluster has answered that the failover was abandoned.
+	Fencing bool `json:"fencing"`
+	// Writable has the IDs of the related clusters that a problem names as writable.
+	Writable []string `json:"writable,omitempty"`
 }
 
 // StatusQuorum describes how many more member failures the cluster tolerates. Voters is 0 in
@@ -218,27 +241,17 @@ func RestartBlocker(keys SealState) *StatusNeed {
 		return nil
 	}
 	for _, p := range keys.Problems {
-		if p.Reason == SealProviderUnavailable || p.Reason == SealSourceMismatch {
-			return &StatusNeed{Reason: p.Reason, What: p.Text, Remedy: p.Hint}
+		if p.Reason == problem.KeyProviderUnavailable.Reason || p.Reason == problem.KEKSourceMismatch.Reason {
+			return new(Need(problem.Of(p.Reason, problem.Warning), p.Text, p.Hint))
 		}
 	}
 	return nil
 }
 
-// ReasonFormer is the reason of a problem with the cluster on the other side of a failover.
-const ReasonFormer = "former-cluster"
-
 // Relative names a cluster on the other side of a failover, in the form "URL,URL (cluster ID)".
 type Relative struct {
 	Name string `json:"name"`
 }
-
-// ReasonCopy is the reason of a problem with a running copy of the cluster or of one of its members.
-const ReasonCopy = "copy-running"
-
-// ReasonWritesLost is the reason of a problem with writes that the cluster lacks, and that its
-// backups or the cluster on the other side of a failover may contain.
-const ReasonWritesLost = "writes-lost"
 
 // ErrClientAgent is the response of a Consul client agent to a status request.
 var ErrClientAgent = fault.New(fault.Unavailable, "this is a Consul client agent, which has no cluster status").

@@ -107,11 +107,24 @@ func printProblems(w io.Writer, s *admintypes.Status) error {
 	}
 	fmt.Fprintln(w, "problems:")
 	for _, n := range s.Needs {
-		if _, err := fmt.Fprintf(w, "  ! %s\n    %s\n", n.What, n.Remedy); err != nil {
+		if n.Manual != "" {
+			n.Remedy += "\nmore about " + n.Reason + ": " + n.Manual
+		}
+		if err := printNeed(w, "  ! ", n); err != nil {
 			return err
 		}
 	}
 	return nil
+}
+
+// printNeed prints a problem or a recommendation, with the lines of its remedy indented.
+func printNeed(w io.Writer, label string, n admintypes.StatusNeed) error {
+	text := label + cmdutil.Printable(n.What) + "\n"
+	for line := range strings.SplitSeq(n.Remedy, "\n") {
+		text += "    " + cmdutil.Printable(line) + "\n"
+	}
+	_, err := io.WriteString(w, text)
+	return err
 }
 
 // printStatus prints s as text.
@@ -120,7 +133,9 @@ func printStatus(w io.Writer, s *admintypes.Status, now time.Time) error {
 		return err
 	}
 	for _, a := range s.Advice {
-		fmt.Fprintf(w, "recommendation: %s\n    %s\n", a.What, a.Remedy)
+		if err := printNeed(w, "recommendation: ", a); err != nil {
+			return err
+		}
 	}
 	fmt.Fprintln(w)
 	tw := cmdutil.NewTable(w)

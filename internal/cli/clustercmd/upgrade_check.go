@@ -13,6 +13,7 @@ import (
 	"holdfast.dev/holdfast/internal/api"
 	"holdfast.dev/holdfast/internal/api/adminclient"
 	"holdfast.dev/holdfast/internal/api/admintypes"
+	"holdfast.dev/holdfast/internal/api/problem"
 	"holdfast.dev/holdfast/internal/cli/cmdutil"
 )
 
@@ -115,7 +116,7 @@ func checkSafeRestart(s *admintypes.Status) error {
 		return cmdutil.WithHint(fmt.Errorf("member %s must not be restarted: %s", cmdutil.Printable(s.Name), cmdutil.Printable(b.What)), cmdutil.Printable(b.Remedy))
 	}
 	for _, n := range s.Needs { // a new image replaces the containers of all members
-		if n.Reason == admintypes.SealKeyEphemeral {
+		if n.Reason == problem.KEKEphemeral.Reason {
 			return cmdutil.WithHint(fmt.Errorf("an upgrade could lose a key: %s", cmdutil.Printable(n.What)), cmdutil.Printable(n.Remedy))
 		}
 	}
@@ -129,7 +130,7 @@ func checkImpairedQuorum(s *admintypes.Status) error {
 	needed := slices.ContainsFunc(s.Members, func(m admintypes.StatusMember) bool {
 		return !m.Learner && (!m.Answers || m.Behind != (m.ID == s.Member))
 	})
-	cut := slices.ContainsFunc(s.Needs, func(n admintypes.StatusNeed) bool { return n.Reason == "members-disconnected" })
+	cut := slices.ContainsFunc(s.Needs, func(n admintypes.StatusNeed) bool { return n.Reason == problem.MembersDisconnected.Reason })
 	if !needed && !cut {
 		return nil
 	}

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"holdfast.dev/holdfast/internal/api/admintypes"
+	"holdfast.dev/holdfast/internal/api/problem"
 )
 
 func TestSpare(t *testing.T) {
@@ -92,10 +93,10 @@ func TestRestartNeedsOneWorkingKey(t *testing.T) {
 		reason string
 		ok     bool
 	}{
-		"a wrong key":              {[]admintypes.SealSlot{{}}, admintypes.SealSourceMismatch, false},
-		"a provider that hangs":    {[]admintypes.SealSlot{{InUse: true, Unavailable: true}}, admintypes.SealProviderUnavailable, false},
-		"one of two providers":     {[]admintypes.SealSlot{{Unavailable: true}, {InUse: true}}, admintypes.SealProviderUnavailable, true},
-		"an unrelated key problem": {nil, admintypes.SealReencryptionBlocked, true},
+		"a wrong key":              {[]admintypes.SealSlot{{}}, problem.KEKSourceMismatch.Reason, false},
+		"a provider that hangs":    {[]admintypes.SealSlot{{InUse: true, Unavailable: true}}, problem.KeyProviderUnavailable.Reason, false},
+		"one of two providers":     {[]admintypes.SealSlot{{Unavailable: true}, {InUse: true}}, problem.KeyProviderUnavailable.Reason, true},
+		"an unrelated key problem": {nil, problem.ReencryptionBlocked.Reason, true},
 	} {
 		keys := admintypes.SealState{Slots: c.slots, Problems: []admintypes.SealProblem{{Reason: c.reason}}}
 		if err := checkSafeRestart(&admintypes.Status{Learner: true, RestartBlocker: admintypes.RestartBlocker(keys)}); (err == nil) != c.ok {

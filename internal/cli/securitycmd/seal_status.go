@@ -10,6 +10,7 @@ import (
 
 	"holdfast.dev/holdfast/internal/api"
 	"holdfast.dev/holdfast/internal/api/admintypes"
+	"holdfast.dev/holdfast/internal/api/problem"
 	"holdfast.dev/holdfast/internal/base/config"
 	"holdfast.dev/holdfast/internal/base/userfile"
 	"holdfast.dev/holdfast/internal/cli/cmdutil"
@@ -126,7 +127,7 @@ func printSealState(w io.Writer, s admintypes.SealState) {
 		printField(w, "verification", fmt.Sprintf("started %s, %s read, %s", cmdutil.FormatTime(v.Started), userfile.RoundedSize(v.Bytes), result))
 	}
 	for _, p := range s.Problems {
-		if p.Reason != admintypes.SealChangePending || s.Pending == nil {
+		if p.Reason != problem.KEKChangePending.Reason || s.Pending == nil {
 			printField(w, "problem", p.Text)
 			printField(w, "next", p.Hint)
 		}

@@ -14,6 +14,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"holdfast.dev/holdfast/internal/api/admintypes"
+	"holdfast.dev/holdfast/internal/api/problem"
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/cli/cmdutil"
 )
@@ -101,14 +102,14 @@ func TestVerifyResults(t *testing.T) {
 	good, locked := generations(nil, 1), generations(nil, 1)
 	locked.Slots[0].InUse = false
 	partly := good
-	partly.Problems = []admintypes.SealProblem{{Reason: admintypes.SealProviderUnavailable}}
+	partly.Problems = []admintypes.SealProblem{{Reason: problem.KeyProviderUnavailable.Reason}}
 	with := func(v admintypes.SealVerification) admintypes.SealState {
 		return admintypes.SealState{Slots: good.Slots, Verification: &v}
 	}
 	running, finished := with(admintypes.SealVerification{Running: true}), with(admintypes.SealVerification{})
 	partly.Verification, locked.Verification = finished.Verification, finished.Verification
 	unreadable := locked
-	unreadable.Problems, unreadable.Verification = []admintypes.SealProblem{{Reason: admintypes.SealSourceMismatch}}, running.Verification
+	unreadable.Problems, unreadable.Verification = []admintypes.SealProblem{{Reason: problem.KEKSourceMismatch.Reason}}, running.Verification
 	for name, c := range map[string]struct {
 		answers []any
 		want    string

@@ -11,6 +11,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"holdfast.dev/holdfast/internal/api/admintypes"
+	"holdfast.dev/holdfast/internal/api/problem"
 	"holdfast.dev/holdfast/internal/base/userfile"
 	"holdfast.dev/holdfast/internal/cli/clustercmd"
 	"holdfast.dev/holdfast/internal/cli/cmdutil"
@@ -108,7 +109,7 @@ func sourceOpens(s *admintypes.SealState) bool {
 
 // isSourceProblem reports whether p concerns one of the KEKs in the configured source.
 func isSourceProblem(p admintypes.SealProblem) bool {
-	return p.Reason == admintypes.SealSourceMismatch || p.Reason == admintypes.SealProviderUnavailable || p.Reason == admintypes.SealProviderCircular
+	return p.Reason == problem.KEKSourceMismatch.Reason || p.Reason == problem.KeyProviderUnavailable.Reason || p.Reason == problem.KeyProviderCircular.Reason
 }
 
 // verifyFiles runs a verification to its end. A verification does not survive a restart of the

@@ -38,7 +38,7 @@ func New() web.Section {
 			{Title: "Backups", Path: "backups", Icon: "backup"},
 		},
 		Files: files,
-		Funcs: template.FuncMap{"remedy": remedyOf, "moment": backupplan.Moment, "interval": interval, "every": every},
+		Funcs: template.FuncMap{"choices": choices, "remedy": remedyOf, "moment": backupplan.Moment, "interval": interval, "every": every},
 		Routes: map[string]web.Handler{
 			"GET /overview":         s.overview,
 			"GET /overview/badge":   s.badge,
@@ -53,6 +53,8 @@ func New() web.Section {
 		},
 	}
 }
+
+func choices(remedy string) []string { return strings.Split(remedy, "\n") }
 
 // phrase is a part of a remedy.
 type phrase struct {

@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"holdfast.dev/holdfast/internal/api/admintypes"
+	"holdfast.dev/holdfast/internal/api/problem"
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/security/keyfile"
 	"holdfast.dev/holdfast/internal/security/keyprovider"
@@ -51,7 +52,7 @@ func (k *Keys) Problems() []admintypes.SealProblem { return k.problemsOf(k.lates
 
 // unsettled reports whether the source has a problem or a change is unfinished.
 func (k *Keys) unsettled() bool {
-	return slices.ContainsFunc(k.Problems(), func(p admintypes.SealProblem) bool { return p.Reason != admintypes.SealRecoveryMissing })
+	return slices.ContainsFunc(k.Problems(), func(p admintypes.SealProblem) bool { return p.Reason != problem.RecoveryCodeMissing.Reason })
 }
 
 func (k *Keys) problemsOf(test sourceTest) (problems []admintypes.SealProblem) {
@@ -61,32 +62,32 @@ func (k *Keys) problemsOf(test sourceTest) (problems []admintypes.SealProblem) {
 	problems = test.problems(k.d.key)
 	problems = append(problems, k.d.placementProblems(test.source)...)
 	if circular != nil {
-		problems = append(problems, admintypes.SealProblem{Reason: admintypes.SealProviderCircular, Text: circular.Error(), Hint: fault.From(circular).Hint})
+		problems = append(problems, admintypes.SealProblem{Reason: problem.KeyProviderCircular.Reason, Text: circular.Error(), Hint: fault.From(circular).Hint})
 	}
 	if slot, ok := k.pending(); ok {
 		problems = append(problems, admintypes.SealProblem{
-			Reason: admintypes.SealChangePending, Hint: k.nextStep(slot),
+			Reason: problem.KEKChangePending.Reason, Hint: k.nextStep(slot),
 			Text: fmt.Sprintf("the change to the key encryption key (KEK) %s is not complete, so the previous KEK still opens the data directory", slot.KEKID),
 		})
 	}
 	for _, i := range k.plan(test, "").wrap {
 		problems = append(problems, admintypes.SealProblem{
-			Reason: admintypes.SealChangePending,
+			Reason: problem.KEKChangePending.Reason,
 			Text:   fmt.Sprintf("the current key of %s has no slot yet, so that provider still depends on the key that wrapped slot %d", test.results[i].kek.ID(), test.results[i].Slot),
 			Hint:   "keep that key enabled. A running member writes the slot automatically, and logs the reason if it cannot",
 		})
 	}
 	if blocked != "" {
 		problems = append(problems, admintypes.SealProblem{
-			Reason: admintypes.SealReencryptionBlocked, Text: "re-encryption is blocked, so the previous data keys cannot be destroyed: " + blocked,
+			Reason: problem.ReencryptionBlocked.Reason, Text: "re-encryption is blocked, so the previous data keys cannot be destroyed: " + blocked,
 			Hint: "a running member retries automatically, and removes files that a crash left unfinished when it starts. Check the free disk space, and find corrupt files with `holdfast seal verify`",
 		})
 	}
 	if !slices.ContainsFunc(k.d.ring.Slots(), func(s seal.Slot) bool { return !isProvided(s) }) {
 		problems = append(problems, admintypes.SealProblem{
-			Reason: admintypes.SealRecoveryMissing,
-			Text:   "only a key provider can open the data directory, and there is no recovery code; the data is lost if the provider loses its key or cannot start without this cluster",
-			Hint:   "run `holdfast seal recovery create`, and store the code away from the host. A standby, etcd member or Consul agent requires --endpoints unix://ADMIN-SOCKET, or --data-dir DIR while it is stopped",
+			Reason: problem.RecoveryCodeMissing.Reason,
+			Text:   "there is no recovery code, so the data is lost if the key provider loses its key or depends on this cluster",
+			Hint:   "run `holdfast seal recovery create`, and store the code away from the host. Except under `holdfast server`, add --endpoints unix://ADMIN-SOCKET, or --data-dir DIR while stopped",
 		})
 	}
 	return problems
@@ -96,7 +97,7 @@ func (k *Keys) problemsOf(test sourceTest) (problems []admintypes.SealProblem) {
 func (s *source) warnings() (warnings []admintypes.SealProblem) {
 	for _, p := range s.providers() {
 		for _, w := range keyprovider.Warnings(p) {
-			warnings = append(warnings, admintypes.SealProblem{Text: w.Text, Hint: w.Hint})
+			warnings = append(warnings, admintypes.SealProblem{Reason: problem.KeyProviderSettings.Reason, Text: w.Text, Hint: w.Hint})
 		}
 	}
 	return warnings
@@ -113,7 +114,7 @@ func (k *Keys) logWarnings(s *source) {
 	k.warned = warnings
 }
 
-// Advice returns recommendations about the keys on this host. Their reasons are empty.
+// Advice returns recommendations about the keys on this host.
 func (k *Keys) Advice() (advice []admintypes.SealProblem) {
 	s := k.latestTest().source
 	advice = s.warnings()
@@ -122,21 +123,24 @@ func (k *Keys) Advice() (advice []admintypes.SealProblem) {
 	}
 	if tpm := k.d.env.TPM; tpm != "" && s.has("file", "credential") {
 		advice = append(advice, admintypes.SealProblem{
-			Text: "the host has a TPM, which could keep the key encryption key (KEK) off its disks",
-			Hint: "create a recovery code, and run `holdfast rotate kek --to tpm:" + tpm + " --recovery-file CODE` (with the package, add --service)",
+			Reason: problem.TPMUnused.Reason,
+			Text:   "the host has a TPM, which could keep the key encryption key (KEK) off its disks",
+			Hint:   "create a recovery code, and run `holdfast rotate kek --to tpm:" + tpm + " --recovery-file CODE` (with the package, add --service)",
 		})
 	}
 	if previous := k.d.key.file().Previous(); k.d.key.provider == "file" && len(previous) > 0 && !k.unsettled() {
 		advice = append(advice, admintypes.SealProblem{
-			Text: "a previous key encryption key (KEK) or its location is still in " + strings.Join(previous, ", ") + ", and opens copies of the data directory from before its rotation",
-			Hint: "delete " + k.d.key.at + keyfile.PreviousSuffix + "*, unless another member shares the key file or you still need such a copy",
+			Reason: problem.PreviousKEK.Reason,
+			Text:   "a previous key encryption key (KEK) or its location is still in " + strings.Join(previous, ", ") + ", and opens copies of the data directory from before its rotation",
+			Hint:   "delete " + k.d.key.at + keyfile.PreviousSuffix + "*, unless another member shares the key file or you still need such a copy",
 		})
 	}
 	if s.external() {
 		for _, path := range k.d.setAsideWithLocalKey() {
 			advice = append(advice, admintypes.SealProblem{
-				Text: "the set-aside directory " + path + " is still encrypted with a key that was on this host, so a stolen disk may reveal its data and CA keys",
-				Hint: "delete that directory when you no longer need it",
+				Reason: problem.PreviousKEK.Reason,
+				Text:   "the set-aside directory " + path + " is still encrypted with a key that was on this host, so a stolen disk may reveal its data and CA keys",
+				Hint:   "delete that directory when you no longer need it",
 			})
 		}
 	}

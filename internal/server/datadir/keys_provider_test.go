@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"holdfast.dev/holdfast/internal/api/admintypes"
+	"holdfast.dev/holdfast/internal/api/problem"
 	"holdfast.dev/holdfast/internal/security/seal"
 	"holdfast.dev/holdfast/internal/testutil/providertest"
 )
@@ -65,7 +66,7 @@ func TestBorrowedSlotIsNotOverwritten(t *testing.T) {
 	cloud.Set("b", providertest.DecryptOnly)
 	k.config.Seal.KEK = b
 	k.restart(true)
-	k.wantProblem(admintypes.SealChangePending)
+	k.wantProblem(problem.KEKChangePending.Reason)
 	k.do(request{Op: admintypes.SealRotateData})
 	cloud.Set("b", providertest.Enabled)
 	k.wantProblem("")
@@ -94,7 +95,7 @@ func TestOutageDoesNotCompleteAChange(t *testing.T) {
 func TestProviderWithoutRecoveryCodeIsAProblem(t *testing.T) {
 	t.Parallel()
 	k := newListed(t, providertest.StartKMS(t).Location())
-	if p := k.Keys().Problems(); len(p) != 1 || p[0].Reason != admintypes.SealRecoveryMissing {
+	if p := k.Keys().Problems(); len(p) != 1 || p[0].Reason != problem.RecoveryCodeMissing.Reason {
 		t.Fatalf("problems %+v", p)
 	}
 	code, _, err := seal.NewRecoveryCode()

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"holdfast.dev/holdfast/internal/api/admintypes"
+	"holdfast.dev/holdfast/internal/api/problem"
 	"holdfast.dev/holdfast/internal/security/keyprovider"
 )
 
@@ -69,9 +70,9 @@ func (k *Keys) stateWithout(p keyprovider.Provider) admintypes.SealState {
 	for i, slot := range s.Slots {
 		s.Slots[i].Unavailable = slot.Unavailable || slot.Key == p.ID()
 	}
-	if !slices.ContainsFunc(s.Problems, func(p admintypes.SealProblem) bool { return p.Reason == admintypes.SealProviderUnavailable }) {
+	if !slices.ContainsFunc(s.Problems, func(p admintypes.SealProblem) bool { return p.Reason == problem.KeyProviderUnavailable.Reason }) {
 		s.Problems = slices.Insert(s.Problems, 0, admintypes.SealProblem{
-			Reason: admintypes.SealProviderUnavailable,
+			Reason: problem.KeyProviderUnavailable.Reason,
 			Text:   fmt.Sprintf("%s did not answer within %v, so the test of the configured source is not complete", p, k.patience),
 			Hint:   "check the provider before you restart the member; `holdfast seal verify` waits for the result of the test",
 		})

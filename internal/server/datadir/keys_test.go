@@ -14,6 +14,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"holdfast.dev/holdfast/internal/api/admintypes"
+	"holdfast.dev/holdfast/internal/api/problem"
 	"holdfast.dev/holdfast/internal/base/config"
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/base/layout"
@@ -131,7 +132,7 @@ func (k *keyed) wantProblem(reason string) {
 	k.t.Helper()
 	var got []string
 	for _, p := range k.do(request{Op: admintypes.SealStatus}).Problems {
-		if p.Reason != admintypes.SealRecoveryMissing { // see TestProviderWithoutRecoveryCodeIsAProblem
+		if p.Reason != problem.RecoveryCodeMissing.Reason { // see TestProviderWithoutRecoveryCodeIsAProblem
 			got = append(got, p.Reason)
 		}
 	}
@@ -186,7 +187,7 @@ func TestPreviousSlotWaitsForSource(t *testing.T) {
 	k.refuses(request{Op: admintypes.SealRotateKEK, Key: newKeyText()}, errPending)
 	k.do(request{Op: admintypes.SealRotateData})
 	k.restart(true)
-	k.wantProblem(admintypes.SealChangePending)
+	k.wantProblem(problem.KEKChangePending.Reason)
 
 	// A command that opens the directory with the new key proves nothing about the member's source.
 	check(t, k.Close())
@@ -194,7 +195,7 @@ func TestPreviousSlotWaitsForSource(t *testing.T) {
 	check(t, err)
 	writeKey(t, k.key+"-data", next)
 	k.restart(false)
-	k.wantProblem(admintypes.SealChangePending)
+	k.wantProblem(problem.KEKChangePending.Reason)
 	k.refuses(request{Op: admintypes.SealRemoveSlot, Slot: 0}, errSlotInUse)
 
 	k.restart(true)
@@ -244,7 +245,7 @@ func TestSharedKeyFile(t *testing.T) {
 	b.do(request{Op: admintypes.SealAddSlot, Key: newKeyText()})
 	a.do(request{Op: admintypes.SealRotateKEK})
 	b.restart(true)
-	b.wantProblem(admintypes.SealSourceMismatch)
+	b.wantProblem(problem.KEKSourceMismatch.Reason)
 	b.do(request{Op: admintypes.SealRotateKEK})
 	if x, y := a.settled(), b.settled(); len(y.Slots) != 2 || x.Slots[0].Key != y.Slots[1].Key || len(y.Problems) != 0 {
 		t.Errorf("states %+v and %+v", x, y)
@@ -260,7 +261,7 @@ func TestLostKey(t *testing.T) {
 	k := newKeyed(t, nil)
 	code, err := k.AddRecovery()
 	check(t, errors.Join(err, os.Remove(k.key)))
-	k.wantProblem(admintypes.SealSourceMismatch)
+	k.wantProblem(problem.KEKSourceMismatch.Reason)
 	k.refuses(request{Op: admintypes.SealRotateData}, fs.ErrNotExist)
 	k.refuses(request{Op: admintypes.SealRotateKEK}, fs.ErrNotExist) // its volume may only be unmounted
 	k.refuses(request{Op: admintypes.SealRotateKEK, To: "file:" + k.key + "-volume/key"}, ErrKeyLocation)
@@ -279,7 +280,7 @@ func TestRotationRepairsKeyring(t *testing.T) {
 	t.Parallel()
 	k := newKeyed(t, nil)
 	check(t, os.WriteFile(k.Path(layout.Keyring), []byte("overwritten"), 0o600))
-	k.wantProblem(admintypes.SealSourceMismatch)
+	k.wantProblem(problem.KEKSourceMismatch.Reason)
 	k.do(request{Op: admintypes.SealRotateData})
 	if s := k.settled(); len(s.Problems) != 0 || !k.opensWith("file:"+k.key) {
 		t.Errorf("state %+v", s)
@@ -308,10 +309,10 @@ func TestMoveToProvider(t *testing.T) {
 	plugin.Disable(first, true)
 	k.wantProblem("")
 	plugin.WrongKey(true)
-	k.wantProblem(admintypes.SealSourceMismatch)
+	k.wantProblem(problem.KEKSourceMismatch.Reason)
 	plugin.WrongKey(false)
 	plugin.Stop()
-	k.wantProblem(admintypes.SealProviderUnavailable)
+	k.wantProblem(problem.KeyProviderUnavailable.Reason)
 	k.refuses(request{Op: admintypes.SealRotateData}, seal.ErrUnavailable)
 	check(t, k.Store(layout.Joining, nil))
 	if k.opensWith("file:" + k.key) {
@@ -366,7 +367,7 @@ func TestListOfLocations(t *testing.T) {
 	})
 	first.Stop()
 	k.restart(true)
-	k.wantProblem(admintypes.SealProviderUnavailable)
+	k.wantProblem(problem.KeyProviderUnavailable.Reason)
 	k.do(request{Op: admintypes.SealRotateData})
 	k.settled()
 	first.Start()
@@ -404,7 +405,7 @@ func TestVerifyReportsCorruptFile(t *testing.T) {
 	}
 	k.do(request{Op: admintypes.SealRotateData})
 	testkit.Until(t, "re-encryption is blocked", func() bool { return len(k.Keys().Problems()) == 1 })
-	k.wantProblem(admintypes.SealReencryptionBlocked)
+	k.wantProblem(problem.ReencryptionBlocked.Reason)
 }
 
 func TestSourceWithBothKeysStaysPending(t *testing.T) {
@@ -415,7 +416,7 @@ func TestSourceWithBothKeysStaysPending(t *testing.T) {
 	check(t, os.Rename(k.key+"-data", k.key+"-old"))
 	writeKey(t, k.key+"-data", "file:"+k.key+"-old\n"+next)
 	k.do(request{Op: admintypes.SealRotateData})
-	k.wantProblem(admintypes.SealChangePending)
+	k.wantProblem(problem.KEKChangePending.Reason)
 	writeKey(t, k.key+"-data", next)
 	k.wantProblem("")
 	if k.settled(); k.opensWith("file:" + k.key + "-old") {

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"holdfast.dev/holdfast/internal/api/admintypes"
+	"holdfast.dev/holdfast/internal/api/problem"
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/security/keyprovider"
 	"holdfast.dev/holdfast/internal/security/seal"
@@ -106,14 +107,14 @@ func (t sourceTest) failure() error {
 
 func (t sourceTest) problems(key Key) (problems []admintypes.SealProblem) {
 	add := func(at Key, err error) {
-		p := admintypes.SealProblem{Reason: admintypes.SealSourceMismatch, Text: fmt.Sprintf("%s does not open the keyring: %v", at, err), Hint: fault.From(err).Hint}
+		p := admintypes.SealProblem{Reason: problem.KEKSourceMismatch.Reason, Text: fmt.Sprintf("%s does not open the keyring: %v", at, err), Hint: fault.From(err).Hint}
 		effect := "; the member keeps running, but could not restart"
 		if keyprovider.Is(at.provider) && errors.Is(err, seal.ErrWrongKEK) { // err names the provider
 			p.Text = "the key provider does not open the keyring: " + err.Error()
 		}
 		switch {
 		case errors.Is(err, seal.ErrUnavailable):
-			p.Reason, p.Text = admintypes.SealProviderUnavailable, err.Error()
+			p.Reason, p.Text = problem.KeyProviderUnavailable.Reason, err.Error()
 			p.Hint = cmp.Or(p.Hint, "restore the provider before you restart the member")
 			effect = "; the member keeps running, but would wait for the provider at its next start"
 		case fault.From(err).Kind == fault.Corrupt:

@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"holdfast.dev/holdfast/internal/api/admintypes"
+	"holdfast.dev/holdfast/internal/api/problem"
 	"holdfast.dev/holdfast/internal/base/fault"
 )
 
@@ -125,7 +126,7 @@ func (d *Dir) placementProblems(s *source) []admintypes.SealProblem {
 		hint = append(hint, "If every new container receives the same file, mount the file read-only")
 	}
 	return []admintypes.SealProblem{{
-		Reason: admintypes.SealKeyEphemeral, Hint: strings.Join(hint, ". "),
+		Reason: problem.KEKEphemeral.Reason, Hint: strings.Join(hint, ". "),
 		Text: fmt.Sprintf("the key encryption key (KEK) file %s is in %s, so %s can become unreadable when the container is replaced", key.at, p.Ephemeral, d.dir),
 	}}
 }

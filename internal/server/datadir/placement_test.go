@@ -12,6 +12,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"holdfast.dev/holdfast/internal/api/admintypes"
+	"holdfast.dev/holdfast/internal/api/problem"
 	"holdfast.dev/holdfast/internal/base/config"
 )
 
@@ -70,7 +71,7 @@ func TestEphemeralKeyIsRefusedOrReported(t *testing.T) {
 			}
 			defer d.Close()
 			problems := d.Keys().Problems()
-			if slices.ContainsFunc(problems, func(p admintypes.SealProblem) bool { return p.Reason == admintypes.SealKeyEphemeral }) != test.reported {
+			if slices.ContainsFunc(problems, func(p admintypes.SealProblem) bool { return p.Reason == problem.KEKEphemeral.Reason }) != test.reported {
 				t.Errorf("got the problems %+v", problems)
 			}
 		})

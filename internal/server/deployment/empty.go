@@ -15,6 +15,7 @@ import (
 	"holdfast.dev/holdfast/internal/api"
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/api/pkitypes"
+	"holdfast.dev/holdfast/internal/api/problem"
 	"holdfast.dev/holdfast/internal/base/config"
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/security/authn"
@@ -286,7 +287,7 @@ func (w *waiter) serveAdmins(ctx context.Context) error {
 		}
 		json.NewEncoder(out).Encode(admintypes.Status{
 			Mode: string(config.ModeServer), Name: s.empty.Name, Version: member.Version, Waiting: true, CutOff: true,
-			Members: []admintypes.StatusMember{}, Needs: []admintypes.StatusNeed{why.problem(ReasonWaiting)},
+			Members: []admintypes.StatusMember{}, Needs: []admintypes.StatusNeed{admintypes.Need(problem.MemberWaiting, why.reason, why.hint)},
 		})
 	})
 	return nil

@@ -7,16 +7,8 @@ import (
 	"slices"
 
 	"holdfast.dev/holdfast/internal/api/admintypes"
+	"holdfast.dev/holdfast/internal/api/problem"
 	"holdfast.dev/holdfast/internal/store/state"
-)
-
-// The reasons of the problems that concern the member list.
-const (
-	ReasonConfig   = "cluster-config"
-	ReasonSecret   = "join-secret"
-	ReasonWaiting  = "member-waiting"
-	ReasonUnlisted = "member-unlisted"
-	ReasonOther    = "other-cluster"
 )
 
 // hintFormingRevoked is the remedy for a cluster that was restored with a revoked join secret. It
@@ -52,10 +44,6 @@ func (h *Host) checkSettings() step {
 	return step{}
 }
 
-func (s step) problem(reason string) admintypes.StatusNeed {
-	return admintypes.StatusNeed{Reason: reason, What: s.reason, Remedy: s.hint}
-}
-
 // Assess adds the generation and the problems of the list to status. summaries has an entry for
 // each member that has sent a health report, by ID.
 func (h *Host) Assess(ctx context.Context, status *admintypes.Status, members []state.Member, summaries map[string]*Summary) {
@@ -74,25 +62,23 @@ func (h *Host) Assess(ctx context.Context, status *admintypes.Status, members []
 }
 
 func (s snapshot) problems(status *admintypes.Status, summaries map[string]*Summary, removed []uint64, revoked func(id string) bool) (needs []admintypes.StatusNeed) {
-	add := func(reason, what, remedy string) {
-		needs = append(needs, step{reason: what, hint: remedy}.problem(reason))
-	}
+	add := func(p problem.Problem, what, remedy string) { needs = append(needs, admintypes.Need(p, what, remedy)) }
 	if s.waits.reason != "" {
-		needs = append(needs, s.waits.problem(ReasonWaiting))
+		add(problem.MemberWaiting, s.waits.reason, s.waits.hint)
 	}
 	for _, m := range status.Members {
 		name := status.NameOf(m.ID)
 		own, reported := summaries[m.ID]
 		switch {
 		case reported && own == nil:
-			add(ReasonConfig, name+" runs without cluster.members", "list its host, and restart it with the same configuration file as the other members")
+			add(problem.ClusterConfig, name+" runs without cluster.members", "list its host, and restart it with the same configuration file as the other members")
 		case !s.lists(m.Name, m.PeerURLs):
-			add(ReasonUnlisted, name+" is a member, but is not in cluster.members", "add it to the list. If it is no longer needed, run `holdfast member remove "+m.ID+"`")
+			add(problem.MemberUnlisted, name+" is a member, but is not in cluster.members", "add it to the list. If it is no longer needed, run `holdfast member remove "+m.ID+"`")
 		case own == nil:
 		case own.Problem != "":
-			add(ReasonConfig, name+": "+own.Problem, own.Hint)
+			add(problem.ClusterConfig, name+": "+own.Problem, own.Hint)
 		case own.List != s.list:
-			add(ReasonConfig, "cluster.members differs between "+status.Name+" and "+name, hintSameFile)
+			add(problem.ClusterConfig, "cluster.members differs between "+status.Name+" and "+name, hintSameFile)
 		}
 		switch {
 		case own == nil || own.Secret == "":
@@ -101,9 +87,9 @@ func (s snapshot) problems(status *admintypes.Status, summaries map[string]*Summ
 			if s.record.Stage == stageForming && admintypes.HexID(s.record.Cluster) == status.Cluster {
 				remedy = hintFormingRevoked
 			}
-			add(ReasonSecret, "the join secret "+own.Secret+" of "+name+" is revoked, so that host cannot admit or replace a member", remedy)
+			add(problem.JoinSecret, "the join secret "+own.Secret+" of "+name+" is revoked, so that host cannot admit or replace a member", remedy)
 		case s.secret.ID() != "" && own.Secret != s.secret.ID() && !revoked(s.secret.ID()):
-			add(ReasonSecret, fmt.Sprintf("the join secret differs between %s (%s) and %s (%s)", status.Name, s.secret.ID(), name, own.Secret), "copy the same join secret to every host")
+			add(problem.JoinSecret, fmt.Sprintf("the join secret differs between %s (%s) and %s (%s)", status.Name, s.secret.ID(), name, own.Secret), "copy the same join secret to every host")
 		}
 	}
 	for _, e := range s.entries {
@@ -114,13 +100,13 @@ func (s snapshot) problems(status *admintypes.Status, summaries map[string]*Summ
 		switch {
 		case slices.ContainsFunc(status.Members, func(m admintypes.StatusMember) bool { return m.Name == e.Name && m.Answers }):
 		case p.Cluster != 0 && admintypes.HexID(p.Cluster) != status.Cluster:
-			add(ReasonOther, fmt.Sprintf("%s at %s belongs to another cluster, %016x", e.Name, e.Address(), p.Cluster), "if the address is wrong, or outdated as after a failover, correct cluster.members. Otherwise, "+hintTwo)
+			add(problem.OtherCluster, fmt.Sprintf("%s at %s belongs to another cluster, %016x", e.Name, e.Address(), p.Cluster), "if the address is wrong, or outdated as after a failover, correct cluster.members\notherwise, "+hintTwo)
 		case slices.Contains(removed, p.Member): // after a CA rotation, it cannot learn that from its peers
-			add(ReasonWaiting, fmt.Sprintf("%s still runs with the data of the removed member %016x", e.Name, p.Member), "if this persists, stop it, move its data directory away, and start it again")
+			add(problem.MemberWaiting, fmt.Sprintf("%s still runs with the data of the removed member %016x", e.Name, p.Member), "if this persists, stop it, move its data directory away, and start it again")
 		case p.vacant() && p.Waits != "" && p.Waits == s.waits.reason: // the remedy has been given above
-			add(ReasonWaiting, e.Name+" is running with an empty data directory", "it joins automatically once the cluster has a quorum")
+			add(problem.MemberWaiting, e.Name+" is running with an empty data directory", "it joins automatically once the cluster has a quorum")
 		case p.vacant() || p.silence == errUnproved.Reason || !slices.ContainsFunc(status.Members, func(m admintypes.StatusMember) bool { return m.Name == e.Name }):
-			add(ReasonWaiting, e.Name+" is listed, but has not joined: "+cmp.Or(p.silence, p.Waits, "it has not become a member yet"), cmp.Or(p.Hint, hintStart))
+			add(problem.MemberWaiting, e.Name+" is listed, but has not joined: "+cmp.Or(p.silence, p.Waits, "it has not become a member yet"), cmp.Or(p.Hint, hintStart))
 		}
 	}
 	return needs

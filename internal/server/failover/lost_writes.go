@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"holdfast.dev/holdfast/internal/api/admintypes"
+	"holdfast.dev/holdfast/internal/api/problem"
 )
 
 // The cluster on the other side of an unplanned failover may have acknowledged revocations that this
@@ -46,7 +47,7 @@ func (r *successionRow) stopped(cluster uint64) {
 }
 
 // assessLosses adds the losses to s, unless a successor has inherited them. Their reason is not
-// ReasonFormer, which would keep another cluster from fencing this cluster.
+// that of problem.FormerCluster, which would keep an earlier release from fencing this cluster.
 func (r *successionRow) assessLosses(s *admintypes.Status) {
 	if s.ReadOnly != nil && s.ReadOnly.Successor != "" {
 		return
@@ -57,7 +58,7 @@ func (r *successionRow) assessLosses(s *admintypes.Status) {
 		for _, f := range r.Formers {
 			ids = append(ids, admintypes.HexID(f.Cluster))
 		}
-		remedy += ", but only once these clusters are read-only or permanently gone, because this cluster then stops making them read-only: " + strings.Join(ids, ", ")
+		remedy += ", but only once these clusters are read-only or permanently gone: " + strings.Join(ids, ", ")
 	}
 	for _, l := range r.Lost {
 		if i := r.find(l.Cluster); i >= 0 && !r.Formers[i].Dismissed {
@@ -67,6 +68,6 @@ func (r *successionRow) assessLosses(s *admintypes.Status) {
 		if !l.Covered.IsZero() {
 			what += " after " + l.Covered.UTC().Format(time.RFC3339)
 		}
-		s.Needs = append(s.Needs, admintypes.StatusNeed{Reason: admintypes.ReasonWritesLost, What: what, Remedy: remedy})
+		s.Report(problem.WritesLost, what, remedy)
 	}
 }

@@ -10,6 +10,7 @@ import (
 
 	"holdfast.dev/holdfast/internal/api"
 	"holdfast.dev/holdfast/internal/api/admintypes"
+	"holdfast.dev/holdfast/internal/api/problem"
 	"holdfast.dev/holdfast/internal/base/config"
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/base/wait"
@@ -120,10 +121,7 @@ func (c Succession) findWritable(ctx context.Context, row *successionRow, r rela
 	if state, err := c.Core.ReadOnly(ctx, member.Self, 0); err != nil || state != nil { // read second, since a failover changes this cluster first
 		return ""
 	}
-	informed := func(n admintypes.StatusNeed) bool {
-		return n.Reason != admintypes.ReasonWritesLost && strings.Contains(n.What, own)
-	}
-	if !slices.ContainsFunc(s.Needs, informed) {
+	if !slices.Contains(factsOf(s).Writable, own) {
 		_, err := api.WatchRelative.Call(ctx, at.At(address).Client(c.Env), admintypes.Relative{Name: ownName(c.Config, c.ClusterID())})
 		if err != nil && !errors.Is(err, admintypes.ErrNoRoute) {
 			c.Log.Warn("failed to inform a related cluster that this cluster accepts writes too", "cluster", s.Cluster, "error", err)
@@ -138,13 +136,11 @@ func (r *successionRow) assessRelatives(s *admintypes.Status) {
 	for _, x := range r.Relatives {
 		if x.Writable != "" && s.ReadOnly == nil && !slices.Contains(names, x.Writable) {
 			names = append(names, x.Writable)
+			s.Failover.Writable = append(s.Failover.Writable, admintypes.HexID(ParseSuccessor(x.Writable).Cluster))
 		}
 	}
 	if names != nil {
-		s.Needs = append(s.Needs, admintypes.StatusNeed{
-			Reason: admintypes.ReasonCopy,
-			What:   "this cluster and the related cluster at " + strings.Join(names, " and ") + " both accept writes, which are not replicated between them",
-			Remedy: "choose one cluster, and point all clients at it. Stop the other cluster, or run `holdfast read-only on` against it",
-		})
+		s.Report(problem.CopyRunning, "this cluster and the related cluster at "+strings.Join(names, " and ")+" both accept writes, which are not replicated between them",
+			"choose one cluster, and point all clients at it. Stop the other cluster, or run `holdfast read-only on` against it")
 	}
 }

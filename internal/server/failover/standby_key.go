@@ -9,6 +9,7 @@ import (
 	"slices"
 
 	"holdfast.dev/holdfast/internal/api/admintypes"
+	"holdfast.dev/holdfast/internal/api/problem"
 	"holdfast.dev/holdfast/internal/base/contexts"
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/base/shell"
@@ -77,7 +78,7 @@ func (s *Standby) KeepKey() error {
 func (s *Standby) AdminKeys() (advice []admintypes.StatusNeed) {
 	n := s.noted()
 	add := func(file, remedy string) {
-		advice = append(advice, admintypes.StatusNeed{What: "an admin key is stored unencrypted in " + file + hostadmin.CopyAdministers, Remedy: remedy})
+		advice = append(advice, admintypes.Need(problem.AdminKeyUnencrypted, "an admin key is stored unencrypted in "+file+hostadmin.CopyAdministers, remedy))
 	}
 	if own := n.From.KeyFile; n.Key != "" && hostadmin.FileExists(own) && s.accepts(n.From.CertFile) {
 		add(own, "unless other programs use the file, run `rm "+shell.Quote(own)+"`; the standby keeps an encrypted copy")

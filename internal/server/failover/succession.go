@@ -5,9 +5,7 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
-	"fmt"
 	"slices"
-	"strings"
 	"time"
 
 	"holdfast.dev/holdfast/internal/api/admintypes"
@@ -264,10 +262,7 @@ func (c Succession) dismissalDue(ctx context.Context, row *successionRow, f *Rem
 	case unanswered != nil:
 		return fault.From(unanswered).Kind == fault.Denied, nil // fence records the refusal
 	}
-	undecided := func(n admintypes.StatusNeed) bool {
-		return n.Reason == admintypes.ReasonFormer && !strings.Contains(n.What, errAbandoned.Reason)
-	}
-	return !slices.ContainsFunc(s.Needs, undecided), nil
+	return !factsOf(s).Fencing, nil
 }
 
 // dismissedAt returns the time of a successor's dismissal, or the zero time.
@@ -325,7 +320,7 @@ func (c Succession) watchSuccessor(ctx context.Context, row *successionRow) erro
 
 var errSuccessorAnswers = fault.New(fault.Conflict, "the cluster that took over is still running")
 
-const forceAdvice = "To allow two writable clusters, run `holdfast read-only off --force`"
+const forceAdvice = "to allow two writable clusters, run `holdfast read-only off --force`"
 
 // WithdrawWait limits a withdrawal in both the standby and the cluster. The standby may begin another
 // failover afterwards, and a standby of an earlier release does not say which failover it withdraws.
@@ -406,14 +401,14 @@ func (c Succession) dismiss(ctx context.Context, name string) error {
 	s, address, err := c.locateSuccessor(ctx, f)
 	switch {
 	case s != nil:
-		return errSuccessorAnswers.WithHint("cluster %s has taken over and is running at %s, so clients could write to both clusters. "+
-			"To fail back, stop this member and run `holdfast standby run --replace` on its host. "+
-			"To end a drill, stop that cluster and run `holdfast standby abandon` on the host that was promoted. %s", s.Cluster, address, forceAdvice)
+		return errSuccessorAnswers.WithHint("cluster %s has taken over and is running at %s, so clients could write to both clusters\n"+
+			"to fail back, stop this member and run `holdfast standby run --replace` on its host\n"+
+			"to end a drill, stop that cluster and run `holdfast standby abandon` on the host that was promoted\n%s", s.Cluster, address, forceAdvice)
 	case ctx.Err() != nil:
 		return ctx.Err()
 	case fault.From(err).Kind == fault.Denied:
 		return errSuccessorAnswers.WithHint("a server is running at the successor's address but no longer shares this cluster's certificates (%v). "+
-			"Stop that server first. %s", err, forceAdvice)
+			"Stop that server first\n%s", err, forceAdvice)
 	case f.Cluster == 0:
 		return nil
 	}
@@ -422,49 +417,6 @@ func (c Succession) dismiss(ctx context.Context, name string) error {
 		r.drop(f.Cluster)
 		r.Formers, r.Successor, r.Dismissed = append(r.Formers, *f), nil, remember(r.Dismissed, f.Cluster)
 	})
-}
-
-// Assess adds to s the cluster's predecessors, and any clusters that may still accept writes or have
-// writes that this cluster lacks.
-func (c Succession) Assess(ctx context.Context, s *admintypes.Status) error {
-	row, _, err := c.load(ctx, true)
-	if err != nil {
-		return err
-	}
-	if left := c.Left(); left != 0 {
-		s.ReplacedMemberOf = admintypes.HexID(left)
-	}
-	for _, id := range row.Ancestors {
-		s.TookOverFrom = append(s.TookOverFrom, admintypes.HexID(id))
-	}
-	row.assessRelatives(s)
-	for _, f := range row.Formers {
-		need, at := admintypes.StatusNeed{Reason: admintypes.ReasonFormer}, strings.Join(f.Addresses(), ",")
-		switch {
-		case f.Rival != "":
-			need.What = "two clusters have taken over from the same cluster: this cluster and the cluster at " + f.Rival + ". Clients may write to both, and writes are not replicated between them"
-			need.Remedy = "choose one cluster and stop the other. On the remaining cluster, " + admintypes.RepeatLostChanges + ". Then run `holdfast standby forget former` there"
-		case strings.Contains(f.Refusal, errAbandoned.Reason):
-			need.What = errAbandoned.Reason + ", and the previous cluster (" + at + ") is in use"
-			need.Remedy = "stop the members of this cluster, and point its clients at the previous cluster"
-		case f.Refusal != "":
-			need.What = "the previous cluster is running, refuses to become read-only, and may accept writes: " + f.Refusal
-			need.Remedy = "stop that cluster or run `holdfast read-only on` against it, and " + forgetRemedy
-		case f.Dismissed:
-			s.Advice = append(s.Advice, admintypes.StatusNeed{
-				What:   fmt.Sprintf("cluster %s (%s) previously took over from this cluster and will be made read-only if it returns", admintypes.HexID(f.Cluster), at),
-				Remedy: "if it is permanently gone, " + forgetRemedy,
-			})
-			continue
-		default:
-			need.What = "the previous cluster (" + at + ") has been unreachable since the failover; if it comes back, clients could still write to it"
-			need.Remedy = "this cluster will make the previous cluster read-only as soon as it responds. If the previous cluster is permanently gone, " + forgetRemedy +
-				". If the failover was a drill or a mistake, stop this member and run `holdfast standby abandon`"
-		}
-		s.Needs = append(s.Needs, need)
-	}
-	row.assessLosses(s)
-	return nil
 }
 
 // Forget records that the previous clusters will never come back, and accepts the loss of their last

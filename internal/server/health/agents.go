@@ -9,6 +9,7 @@ import (
 
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/api/pkitypes"
+	"holdfast.dev/holdfast/internal/api/problem"
 	"holdfast.dev/holdfast/internal/consul/gossipkeys"
 	"holdfast.dev/holdfast/internal/server/memberagent"
 	"holdfast.dev/holdfast/internal/store/state"
@@ -18,9 +19,9 @@ import (
 const agentCatchUp = 20 * time.Second
 
 const (
-	revokeAgentAdvice = "If a host is gone, run `holdfast cert revoke agent --name NAME`"
-	enrollAgainAdvice = "check that each agent runs and can reach the members' public, peer and gossip ports. If the cluster was restored or has new addresses, " +
-		"run `holdfast consul enroll NAME -out DIR` and copy the files into the agent's -identity directory"
+	revokeAgentAdvice = "\nif a host is gone, run `holdfast cert revoke agent --name NAME`"
+	enrollAgainAdvice = "check that each agent runs and can reach the members' public, peer and gossip ports\n" +
+		"if the cluster was restored or has new addresses, run `holdfast consul enroll NAME -out DIR` and copy the files into the agent's -identity directory"
 	gossipRemedy = "restart the members with --listen-gossip ADDRESS:8301"
 )
 
@@ -33,11 +34,11 @@ func (m *Monitor) checkAgents(ctx context.Context, a *assessment, agent *membera
 		return
 	}
 	r, err := m.Authority.ClusterRotation.Agents(ctx)
-	if a.failed(needAgentSilent, "read the Consul agents", err) {
+	if a.failed(problem.AgentSilent, "read the Consul agents", err) {
 		return
 	}
 	if a.FeatureLevel >= state.AgentLevel { // earlier releases do not record the agents that call them
-		a.Needs = append(a.Needs, agentNeeds(needAgentSilent, "have lost contact with the cluster", r.Lost)...)
+		a.Needs = append(a.Needs, agentNeeds(problem.AgentSilent, "have lost contact with the cluster", r.Lost)...)
 	}
 	if a.now.Sub(r.Since) < agentCatchUp {
 		r.Behind = slices.DeleteFunc(r.Behind, func(a pkitypes.Agent) bool { return a.Enrolled })
@@ -46,18 +47,18 @@ func (m *Monitor) checkAgents(ctx context.Context, a *assessment, agent *membera
 	if r.Phase == pkitypes.Staged {
 		behind = "delay the rotation of the cluster CA, because they are not known to trust the new CA"
 	}
-	a.Needs = append(a.Needs, agentNeeds(needAgentBehind, behind, r.Behind)...)
+	a.Needs = append(a.Needs, agentNeeds(problem.AgentBehind, behind, r.Behind)...)
 	a.Advice = append(a.Advice, unenrolledAdvice(r.Unenrolled)...)
 	a.Advice = append(a.Advice, gossipExposure(ctx, agent.Keys)...)
 	if r.InContact == 0 {
 		return
 	}
-	if names, err := agent.Keys.Behind(ctx); !a.failed(needAgentBehind, "determine which Consul agents have the current gossip keyring", err) && len(names) > 0 {
-		a.problem(needAgentBehind, fmt.Sprintf("Consul agents have not confirmed the current gossip keyring (%d): %q", len(names), names[:min(len(names), 20)]),
-			"check each agent's log, and that the agent can write to its data directory. "+revokeAgentAdvice)
+	if names, err := agent.Keys.Behind(ctx); !a.failed(problem.AgentBehind, "determine which Consul agents have the current gossip keyring", err) && len(names) > 0 {
+		a.Report(problem.AgentBehind, fmt.Sprintf("Consul agents have not confirmed the current gossip keyring (%d): %q", len(names), names[:min(len(names), 20)]),
+			"check each agent's log, and that the agent can write to its data directory"+revokeAgentAdvice)
 	}
-	if d, err := agent.Describe(ctx); !a.failed(needAgentSilent, "read the gossip addresses", err) && len(d.Gossip) == 0 {
-		a.problem(needAgentSilent, "no member takes part in gossip, so the failure of a Consul agent's host is not detected", gossipRemedy)
+	if d, err := agent.Describe(ctx); !a.failed(problem.AgentSilent, "read the gossip addresses", err) && len(d.Gossip) == 0 {
+		a.Report(problem.AgentSilent, "no member takes part in gossip, so the failure of a Consul agent's host is not detected", gossipRemedy)
 	}
 }
 
@@ -65,10 +66,10 @@ func (m *Monitor) checkAgents(ctx context.Context, a *assessment, agent *membera
 func gossipExposure(ctx context.Context, gossip *gossipkeys.Service) []admintypes.StatusNeed {
 	ctx, cancel := context.WithTimeout(ctx, time.Second) // status must also respond without a quorum
 	defer cancel()
-	advice := admintypes.StatusNeed{Remedy: "run `holdfast rotate gossip`"}
+	advice := admintypes.Need(problem.GossipKeyExposed, "", "run `holdfast rotate gossip`")
 	switch e, err := gossip.Exposure(ctx); {
 	case err != nil:
-		advice = admintypes.StatusNeed{What: fmt.Sprintf("cannot determine whether a revoked host knows the gossip key: %v", err), Remedy: checkLog}
+		advice.What, advice.Remedy = fmt.Sprintf("cannot determine whether a revoked host knows the gossip key: %v", err), checkLog
 	case e.Member != "":
 		advice.What = fmt.Sprintf("a removed member (%s) may know the gossip key", e.Member)
 		if e.CAFirst {
@@ -83,13 +84,13 @@ func gossipExposure(ctx context.Context, gossip *gossipkeys.Service) []admintype
 }
 
 // agentNeeds describes a problem separately for enrolled and other agents, whose remedies differ.
-func agentNeeds(reason, problem string, agents []pkitypes.Agent) (needs []admintypes.StatusNeed) {
+func agentNeeds(p problem.Problem, what string, agents []pkitypes.Agent) (needs []admintypes.StatusNeed) {
 	for _, group := range []struct {
 		enrolled     bool
 		kind, remedy string
 	}{{true, "", enrollAgainAdvice}, {false, "are not enrolled and ", pkitypes.EnrollAdvice}} {
 		if some := slices.DeleteFunc(slices.Clone(agents), func(a pkitypes.Agent) bool { return a.Enrolled != group.enrolled }); len(some) > 0 {
-			needs = append(needs, admintypes.StatusNeed{Reason: reason, What: "these Consul agents " + group.kind + problem + ": " + agentNames(some), Remedy: group.remedy + ". " + revokeAgentAdvice})
+			needs = append(needs, admintypes.Need(p, "these Consul agents "+group.kind+what+": "+agentNames(some), group.remedy+revokeAgentAdvice))
 		}
 	}
 	return needs
@@ -99,24 +100,22 @@ func unenrolledAdvice(agents []pkitypes.Agent) []admintypes.StatusNeed {
 	if len(agents) == 0 {
 		return nil
 	}
-	return []admintypes.StatusNeed{{
-		Reason: admintypes.AdviceUnenrolled, Remedy: pkitypes.EnrollAdvice,
-		What: "Consul agents that are not enrolled accept changes to their node without a token, and follow neither a failover nor a CA rotation (" + agentNames(agents) + ")",
-	}}
+	what := "Consul agents that are not enrolled accept changes to their node without a token, and follow neither a failover nor a CA rotation (" + agentNames(agents) + ")"
+	return []admintypes.StatusNeed{admintypes.Need(problem.AgentUnenrolled, what, pkitypes.EnrollAdvice)}
 }
 
 // AgentSteps returns what the Consul agents need after a failover to this member.
 func (m *Monitor) AgentSteps(ctx context.Context) []admintypes.StatusNeed {
 	r, err := m.Authority.ClusterRotation.Agents(ctx)
 	if err != nil {
-		return []admintypes.StatusNeed{{What: fmt.Sprintf("cannot read the Consul agents (%v)", err), Remedy: "run `holdfast status`"}}
+		return []admintypes.StatusNeed{admintypes.Need(problem.AgentsSwitch, fmt.Sprintf("cannot read the Consul agents (%v)", err), "run `holdfast status`")}
 	}
 	steps := unenrolledAdvice(r.Unenrolled)
 	if slices.ContainsFunc(r.Lost, func(a pkitypes.Agent) bool { return a.Enrolled }) {
-		steps = append(steps, admintypes.StatusNeed{What: "enrolled Consul agents switch to this cluster if they can reach it", Remedy: "`holdfast status` names the agents that have not switched"})
+		steps = append(steps, admintypes.Need(problem.AgentsSwitch, "enrolled Consul agents switch to this cluster if they can reach it", "`holdfast status` names the agents that have not switched"))
 	}
 	if len(r.Lost)+r.InContact > 0 && m.Config.Listen.Gossip == "" {
-		steps = append(steps, admintypes.StatusNeed{What: "this member takes no part in gossip, which Consul agents need", Remedy: gossipRemedy})
+		steps = append(steps, admintypes.Need(problem.AgentsSwitch, "this member takes no part in gossip, which Consul agents need", gossipRemedy))
 	}
 	return steps
 }
@@ -134,6 +133,6 @@ func (m *Monitor) checkACLs(_ context.Context, a *assessment) {
 		}
 	}
 	if len(differing) > 0 {
-		a.problem(needACLs, fmt.Sprintf("the cluster's ACL policy is %q, but %s", record.Policy, strings.Join(differing, ", and ")), ACLMismatchRemedy)
+		a.Report(problem.ACLMismatch, fmt.Sprintf("the cluster's ACL policy is %q, but %s", record.Policy, strings.Join(differing, ", and ")), ACLMismatchRemedy)
 	}
 }

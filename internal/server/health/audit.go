@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"holdfast.dev/holdfast/internal/api/admintypes"
+	"holdfast.dev/holdfast/internal/api/problem"
 )
 
 const (
@@ -49,19 +50,15 @@ func auditNeeds(name string, r *auditReport) (needs []admintypes.StatusNeed) {
 		return nil
 	}
 	if r.Late > 0 {
-		needs = append(needs, admintypes.StatusNeed{
-			Reason: needAuditLate,
-			What: fmt.Sprintf("%s cannot export its audit log: %d events are pending, the oldest for %s. The audit log is at %d%% of its size limit, beyond which the oldest events are deleted unsent",
+		needs = append(needs, admintypes.Need(problem.AuditLate,
+			fmt.Sprintf("%s cannot export its audit log: %d events are pending, the oldest for %s. The audit log is at %d%% of its size limit, beyond which the oldest events are deleted unsent",
 				name, r.Pending, time.Duration(r.Late)*time.Second, r.Full),
-			Remedy: "check the --audit-to targets; that member's log and `holdfast status` on that member show which target is failing and why",
-		})
+			"check the --audit-to targets; `holdfast status` on that member shows which target fails and why"))
 	}
 	if r.Missed > 0 {
-		needs = append(needs, admintypes.StatusNeed{
-			Reason: needAuditMissed,
-			What:   fmt.Sprintf("%d audit events on %s were deleted before they could be sent", r.Missed, name),
-			Remedy: "the events are lost unless a backup of the member's data directory contains them; this problem is reported for one day",
-		})
+		needs = append(needs, admintypes.Need(problem.AuditMissed,
+			fmt.Sprintf("%d audit events on %s were deleted before they could be sent", r.Missed, name),
+			"the events are lost unless a backup of the member's data directory contains them; this problem is reported for one day"))
 	}
 	return needs
 }

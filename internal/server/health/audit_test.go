@@ -4,6 +4,8 @@ import (
 	"encoding/json"
 	"strings"
 	"testing"
+
+	"holdfast.dev/holdfast/internal/api/problem"
 )
 
 func TestAuditNeeds(t *testing.T) {
@@ -20,7 +22,7 @@ func TestAuditNeeds(t *testing.T) {
 		t.Fatal(err)
 	}
 	got := auditNeeds("a", r.Audit)
-	if len(got) != 2 || got[0].Reason != needAuditLate || got[1].Reason != needAuditMissed ||
+	if len(got) != 2 || got[0].Reason != problem.AuditLate.Reason || got[1].Reason != problem.AuditMissed.Reason ||
 		!strings.Contains(got[0].What, "12 events are pending, the oldest for 1m30s. The audit log is at 71% of its size limit") || !strings.HasPrefix(got[1].What, "3 audit events") {
 		t.Errorf("%+v", got)
 	}

@@ -12,6 +12,7 @@ import (
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/api/backuptypes"
 	"holdfast.dev/holdfast/internal/api/pkitypes"
+	"holdfast.dev/holdfast/internal/api/problem"
 	"holdfast.dev/holdfast/internal/pki/authority"
 	"holdfast.dev/holdfast/internal/pki/kmskeys"
 )
@@ -25,14 +26,14 @@ const year = 365 * 24 * time.Hour
 // checkAuthorities lists the CAs that expire soon.
 func (m *Monitor) checkAuthorities(ctx context.Context, a *assessment) {
 	list, err := m.Authority.Directory.AllApplied(ctx)
-	if a.failed(needAuthority, "read the CAs", err) {
+	if a.failed(problem.CAExpires, "read the CAs", err) {
 		return
 	}
 	if m.Authority.ClusterRotation.WaitsForApply() {
 		a.adviseApply("the cluster's new root", "holdfast rotate ca")
 	}
 	exposed, err := m.Authority.Removals.Knew(ctx)
-	a.failed(needAuthority, "determine which keys removed members had", err)
+	a.failed(problem.CAExpires, "determine which keys removed members had", err)
 	for _, ca := range list {
 		if ca.WaitsForApply() {
 			a.adviseApply("the new key of CA "+ca.Name, "holdfast rotate ca "+ca.Name)
@@ -49,21 +50,21 @@ func (m *Monitor) checkAuthorities(ctx context.Context, a *assessment) {
 		switch status := strings.TrimSpace("holdfast rotate status " + rotationName(ca)); {
 		case !ok:
 		case ca.Replaced():
-			a.advise("CA "+ca.Name+" is the previous key of a running rotation, and expires on "+ca.Certificate().NotAfter.UTC().Format(time.DateOnly),
+			a.Report(problem.RotationPending, "CA "+ca.Name+" is the previous key of a running rotation, and expires on "+ca.Certificate().NotAfter.UTC().Format(time.DateOnly),
 				"renew the certificates that `"+status+" --holders` lists")
 		case phase != pkitypes.Staged:
 			a.Needs = append(a.Needs, need)
 		case handsOverInTime(ca.Certificate(), a.now):
-			a.advise(need.What+", but its rotation is staged", "the new key signs before that date; `"+status+"` shows what the rotation waits for")
+			a.Report(problem.RotationPending, need.What+", but its rotation is staged", "the new key signs before that date; `"+status+"` shows what the rotation waits for")
 		default:
-			a.problem(needAuthority, need.What+", and its staged rotation has not continued",
+			a.Report(problem.CAExpires, need.What+", and its staged rotation has not continued",
 				"run `"+status+"` to see what it waits for, or continue with `"+strings.Replace(status, "status", "ca", 1)+" --apply`")
 		}
 	}
 }
 
 func (a *assessment) adviseApply(what, command string) {
-	a.advise(what+" is staged, and waits for --apply, because other programs hold certificates",
+	a.Report(problem.RotationPending, what+" is staged, and waits for --apply, because other programs hold certificates",
 		"give every host the new ca.pem, restart the programs that read it only at startup, and run `"+command+" --apply`")
 }
 
@@ -77,12 +78,12 @@ func (a *assessment) checkCopies(ca *authority.CA) {
 	if a.now.After(end) {
 		what = strings.Replace(what, "are valid only until", "expired on", 1)
 	}
-	remedy := fmt.Sprintf("replace the copies with the output of `holdfast ca show %s --output ca`; certificate agents do that at their next renewal. "+
-		"Then restart the programs that read the file only at startup, and run `holdfast ca confirm %[1]s`", ca.Name)
+	remedy := fmt.Sprintf("replace the copies with the output of `holdfast ca show %s --output ca`, "+
+		"restart the programs that read the file only at startup, and run `holdfast ca confirm %[1]s`", ca.Name)
 	if end.Sub(a.now) < authorityWarning {
-		a.problem(needAuthority, what, remedy)
+		a.Report(problem.CAExpires, what, remedy)
 	} else {
-		a.advise(what, remedy)
+		a.Report(problem.CACopiesExpire, what, remedy)
 	}
 }
 
@@ -96,7 +97,7 @@ func (a *assessment) checkStart(ca *authority.CA) {
 	if ca.Mode == pkitypes.ModeExternal {
 		remedy = "check the clocks of the members and of the parent CA"
 	}
-	a.problem(needAuthority, fmt.Sprintf("CA %s is not valid before %s", ca.Name, c.NotBefore.UTC().Format("2006-01-02 15:04 UTC")), remedy)
+	a.Report(problem.CAExpires, fmt.Sprintf("CA %s is not valid before %s", ca.Name, c.NotBefore.UTC().Format("2006-01-02 15:04 UTC")), remedy)
 }
 
 // rotationName returns the argument of the rotate commands for a CA.
@@ -131,9 +132,9 @@ func (m *Monitor) checkRootKey(_ context.Context, a *assessment) {
 		remedy = "the current backup recovery code does not open the root key either, so create a new root with `holdfast rotate ca`. Clients need the new ca.pem"
 	}
 	if issuer.NotAfter.Sub(a.now) < year {
-		a.problem(needAuthority, what, remedy)
+		a.Report(problem.CAExpires, what, remedy)
 	} else {
-		a.advise(what, remedy)
+		a.Report(problem.RootKeyMissing, what, remedy)
 	}
 }
 
@@ -154,7 +155,7 @@ func expiringAuthority(a *authority.CA, now time.Time, warning time.Duration) (a
 	if now.After(c.NotAfter) {
 		verb = "expired"
 	}
-	need := admintypes.StatusNeed{Reason: needAuthority, What: fmt.Sprintf("CA %s %s on %s, and its certificates are not valid after that date", a.Name, verb, c.NotAfter.UTC().Format("2006-01-02"))}
+	need := admintypes.Need(problem.CAExpires, fmt.Sprintf("CA %s %s on %s, and its certificates are not valid after that date", a.Name, verb, c.NotAfter.UTC().Format("2006-01-02")), "")
 	switch a.Mode {
 	case pkitypes.ModeRoot:
 		need.Remedy = "rotate the CA with `holdfast rotate ca services`, then rotate each internal CA, because internal CAs expire with this CA"
@@ -166,7 +167,7 @@ func expiringAuthority(a *authority.CA, now time.Time, warning time.Duration) (a
 	case pkitypes.ModeExternal:
 		need.Remedy = "have the parent CA sign its CSR again, then run `holdfast ca accept`"
 	case pkitypes.ModeInternal, pkitypes.ModeSelfSigned:
-		need.Remedy = fmt.Sprintf("rotate it with `holdfast rotate ca %s`. Alternatively, create a new CA with `holdfast ca create`, configure clients to trust both CAs, and reissue the certificates from the new CA", rotationName(a))
+		need.Remedy = fmt.Sprintf("rotate it with `holdfast rotate ca %s`\nalternatively, reissue the certificates from a new CA (`holdfast ca create`), and let clients trust both CAs meanwhile", rotationName(a))
 	}
 	if cut {
 		need.Remedy = "it expires with its services root, so first run `holdfast rotate ca services`, unless you have done that. Then " + need.Remedy
@@ -178,25 +179,25 @@ func expiringAuthority(a *authority.CA, now time.Time, warning time.Duration) (a
 func (m *Monitor) checkRemoved(ctx context.Context, a *assessment) {
 	spared, err := m.Authority.Removals.SparedAdmins(ctx)
 	e, other := m.Authority.Removals.ExposedKeys(ctx)
-	a.failed(needRemovedHost, "determine which keys removed members had", cmp.Or(err, other))
+	a.failed(problem.RemovedHostAccess, "determine which keys removed members had", cmp.Or(err, other))
 	a.JoinSecret, err = m.Authority.HasJoinSecret(ctx)
 	a.DeniedMembers, other = m.Authority.Joining.DeniedMembers(ctx)
-	a.failed(needRemovedHost, "determine which members are kept out", cmp.Or(err, other))
+	a.failed(problem.RemovedHostAccess, "determine which members are kept out", cmp.Or(err, other))
 	if valid, _ := m.Authority.Joining.ValidSecrets(ctx); valid > 1 { // HasJoinSecret has reported unreadable rows
-		a.advise(fmt.Sprintf("%d join secrets are valid, because a secret was installed without completing its rotation", valid),
-			"pass the newest secret to `holdfast rotate join-secret --confirm - < FILE`, which revokes the others. "+
-				"If that is refused because a removed member had the secret, run `holdfast rotate join-secret --out FILE`")
+		a.Report(problem.JoinSecretUnconfirmed, fmt.Sprintf("%d join secrets are valid, because a secret was installed without completing its rotation", valid),
+			"pass the newest secret to `holdfast rotate join-secret --confirm - < FILE`, which revokes the others\n"+
+				"if that is refused because a removed member had the secret, run `holdfast rotate join-secret --out FILE`")
 	}
 	for _, admin := range spared {
-		a.problem(needRemovedHost, fmt.Sprintf("admin certificate %s on the host of removed member %s has not been revoked, because no other admin certificate is valid", admin.Serial, admin.Member),
+		a.Report(problem.RemovedHostAccess, fmt.Sprintf("admin certificate %s on the host of removed member %s has not been revoked, because no other admin certificate is valid", admin.Serial, admin.Member),
 			"issue another admin certificate with `holdfast cert issue admin --name NAME --out DIR`; the old certificate is then revoked automatically")
 	}
 	if e == nil {
 		return
 	}
 	if e.Public {
-		a.problem(needRemovedHost, fmt.Sprintf("ACME, EST and cfssl clients still trust the previous root, so the host of removed member %s can impersonate the public port", e.Member),
-			"run `holdfast rotate ca --finish` once these clients have the current root, and then remove the previous root from the clients; `holdfast rotate status` lists the clients")
+		a.Report(problem.RemovedHostAccess, fmt.Sprintf("ACME, EST and cfssl clients still trust the previous root, so the host of removed member %s can impersonate the public port", e.Member),
+			"once the clients in `holdfast rotate status` have the current root, run `holdfast rotate ca --finish`, and remove the previous root from them")
 	}
 	if !m.Core.FailedOver() { // hosts and agents follow the successor, so the keys must be rotated there
 		a.Advice = append(a.Advice, rotationAdvice(e))
@@ -211,18 +212,17 @@ func rotationAdvice(e *pkitypes.ExposedKeys) admintypes.StatusNeed {
 	if len(e.What) > most {
 		what += fmt.Sprintf(" and %d more", len(e.What)-most)
 	}
-	advice := admintypes.StatusNeed{
-		What:   fmt.Sprintf("the member %s was removed on %s and had access to keys that are still valid: %s", e.Member, e.At.Format(time.DateOnly), what),
-		Remedy: "run `holdfast rotate --all` unless you are sure that the removed member's disk and memory cannot be compromised; `holdfast rotate status` shows the progress",
-	}
+	advice := admintypes.Need(problem.KeysExposed,
+		fmt.Sprintf("the member %s was removed on %s and had access to keys that are still valid: %s", e.Member, e.At.Format(time.DateOnly), what),
+		"run `holdfast rotate --all` unless you are sure that the removed member's disk and memory cannot be compromised")
 	switch {
 	case e.JoinSecret && len(e.What) == 1:
 		advice.Remedy = "run `holdfast rotate join-secret --out FILE`, and copy the file to every host"
 	case e.JoinSecret:
-		advice.Remedy += ". Run `holdfast rotate join-secret --out FILE` first, and copy the file to every host"
+		advice.Remedy += "\nrun `holdfast rotate join-secret --out FILE` first, and copy the file to every host"
 	}
 	if len(e.Credentials) > 0 {
-		advice.Remedy += ". Also replace these credentials and revoke them with `holdfast credential revoke ID`: " + strings.Join(e.Credentials[:min(len(e.Credentials), most)], ", ")
+		advice.Remedy += "\nalso replace these credentials and revoke them with `holdfast credential revoke ID`: " + strings.Join(e.Credentials[:min(len(e.Credentials), most)], ", ")
 	}
 	return advice
 }
@@ -234,14 +234,14 @@ const maxExpiringIssued = 10
 // been renewed.
 func (m *Monitor) checkIssued(ctx context.Context, a *assessment) {
 	list, count, err := m.Authority.Expirations.ExpiringSoon(ctx, maxExpiringIssued)
-	if a.failed(needIssued, "read the issued certificates", err) {
+	if a.failed(problem.IssuedExpires, "read the issued certificates", err) {
 		return
 	}
 	for _, e := range list {
 		a.Needs = append(a.Needs, expiringCertificate(e, a.now))
 	}
 	if more := count - int64(len(list)); more > 0 {
-		a.problem(needIssued, fmt.Sprintf("%d more issued certificates expire soon or have expired, and have not been renewed", more),
+		a.Report(problem.IssuedExpires, fmt.Sprintf("%d more issued certificates expire soon or have expired, and have not been renewed", more),
 			"list them with `holdfast cert list --expiring 30d`")
 	}
 }
@@ -249,10 +249,10 @@ func (m *Monitor) checkIssued(ctx context.Context, a *assessment) {
 // checkStaleClients lists up to maxExpiringIssued programs that have kept an expired certificate.
 func (m *Monitor) checkStaleClients(ctx context.Context, a *assessment) {
 	list, err := m.Authority.StaleClients.List(ctx, maxExpiringIssued)
-	a.failed(needIssued, "read the clients with expired certificates", err)
+	a.failed(problem.IssuedExpires, "read the clients with expired certificates", err)
 	for _, c := range list {
-		a.problem(needIssued, fmt.Sprintf("client %q used its certificate until it expired at %s, and has not connected with a renewed certificate since", c.Name, c.NotAfter.Format(time.RFC3339)),
-			"restart the program, and let `holdfast cert agent DIR --reload COMMAND` restart it after each renewal. If the program was stopped, this problem ends 24 hours after the expiry")
+		a.Report(problem.IssuedExpires, fmt.Sprintf("client %q used its certificate until it expired at %s, and has not connected with a renewed certificate since", c.Name, c.NotAfter.Format(time.RFC3339)),
+			"restart the program, and let `holdfast cert agent DIR --reload COMMAND` restart it after each renewal\nif the program was stopped, this problem ends 24 hours after the expiry")
 	}
 }
 
@@ -275,19 +275,17 @@ func expiringCertificate(e pkitypes.ExpiringCertificate, now time.Time) admintyp
 	if e.Over {
 		action = "that CA no longer issues certificates: request a certificate from another CA"
 	}
-	return admintypes.StatusNeed{
-		Reason: needIssued,
-		What: fmt.Sprintf("certificate %s%s from CA %s %s on %s and has not been renewed; it was requested by %s", e.Subject, names, e.Authority, verb,
+	return admintypes.Need(problem.IssuedExpires,
+		fmt.Sprintf("certificate %s%s from CA %s %s on %s and has not been renewed; it was requested by %s", e.Subject, names, e.Authority, verb,
 			e.NotAfter.UTC().Format("2006-01-02"), e.By),
-		Remedy: fmt.Sprintf("%s. If the certificate is no longer needed, run `holdfast cert revoke %s %s --reason cessationOfOperation`", action, e.Authority, e.Serial),
-	}
+		fmt.Sprintf("%s\nif the certificate is no longer needed, run `holdfast cert revoke %s %s --reason cessationOfOperation`", action, e.Authority, e.Serial))
 }
 
 // checkGrants lists up to maxExpiringIssued declared grants, and as many others, that are in use and
 // expire soon. A grant without a name may be meant to expire, so it is only advice.
 func (m *Monitor) checkGrants(ctx context.Context, a *assessment) {
 	list, err := m.Authority.Expirations.ExpiringGrants(ctx)
-	if a.failed(needGrant, "read the grants", err) {
+	if a.failed(problem.GrantExpires, "read the grants", err) {
 		return
 	}
 	var needs, advice []admintypes.StatusNeed
@@ -298,10 +296,10 @@ func (m *Monitor) checkGrants(ctx context.Context, a *assessment) {
 		}
 		what := fmt.Sprintf("grant %s, with which %q requests certificates from CA %s, %s at %s", cmp.Or(g.Name, g.ID), g.To, g.Authority, verb, g.Expires.UTC().Format(time.RFC3339))
 		if g.Name != "" {
-			needs = append(needs, admintypes.StatusNeed{Reason: needGrant, What: what,
-				Remedy: "in the file that declares the grant, set a later `expires` or a longer `ttl`, or `absent: true` if it is no longer needed. Then run `holdfast apply -f FILE`"})
+			needs = append(needs, admintypes.Need(problem.GrantExpires, what,
+				"in the file that declares the grant, set a later `expires` or a longer `ttl`, or `absent: true` if it is no longer needed. Then run `holdfast apply -f FILE`"))
 		} else if g.Active(a.now) {
-			advice = append(advice, admintypes.StatusNeed{What: what, Remedy: "to extend it, apply its entry from `holdfast apply --export` with a later `expires`"})
+			advice = append(advice, admintypes.Need(problem.UndeclaredGrantExpires, what, "to extend it, apply its entry from `holdfast apply --export` with a later `expires`"))
 		}
 	}
 	a.Needs = append(a.Needs, needs[:min(len(needs), maxExpiringIssued)]...)
@@ -311,10 +309,10 @@ func (m *Monitor) checkGrants(ctx context.Context, a *assessment) {
 // checkApply reports a file that `holdfast apply` could not apply. Its removals may be missing too.
 func (m *Monitor) checkApply(ctx context.Context, a *assessment) {
 	failed, err := m.Authority.FailedApplies(ctx)
-	a.failed(needApply, "read the outcome of the last apply", err)
+	a.failed(problem.ApplyFailed, "read the outcome of the last apply", err)
 	for _, last := range failed {
-		a.problem(needApply, fmt.Sprintf("since %s, the cluster does not match %s, so access that the file removes may still work: %s", last.Since.Format(time.RFC3339), last.File, last.Problem),
-			"correct the file, or the value `apply` of the Helm chart, and apply it again. If the file is no longer used, run `echo {} | holdfast apply -f -`")
+		a.Report(problem.ApplyFailed, fmt.Sprintf("since %s, the cluster does not match %s, so access that the file removes may still work: %s", last.Since.Format(time.RFC3339), last.File, last.Problem),
+			"correct the file, or the value `apply` of the Helm chart, and apply it again\nif the file is no longer used, run `echo {} | holdfast apply -f -`")
 	}
 }
 
@@ -325,15 +323,15 @@ const maxUnrecorded = 10
 // has no record of issuing.
 func (m *Monitor) checkUnrecorded(ctx context.Context, a *assessment) {
 	list, err := m.Authority.Unrecorded.Accepted(ctx, maxUnrecorded+1)
-	if a.failed(needUnrecorded, "read the unrecorded certificates", err) {
+	if a.failed(problem.Unrecorded, "read the unrecorded certificates", err) {
 		return
 	}
 	for _, c := range list[:min(len(list), maxUnrecorded)] {
-		a.problem(needUnrecorded, fmt.Sprintf("the %s certificate of %q was used, but this cluster has no record of issuing it; a promoted standby or a restored copy issued it, or a recovery lost its record", c.Kind, c.Subject),
+		a.Report(problem.Unrecorded, fmt.Sprintf("the %s certificate of %q was used, but this cluster has no record of issuing it", c.Kind, c.Subject),
 			"if its holder should have access, issue a replacement first. Then run `holdfast credential revoke "+c.ID+"`")
 	}
 	if len(list) > maxUnrecorded {
-		a.problem(needUnrecorded, "more unrecorded certificates were used", "list them with `holdfast credential list --by '(unrecorded)'`")
+		a.Report(problem.Unrecorded, "more unrecorded certificates were used", "list them with `holdfast credential list --by '(unrecorded)'`")
 	}
 }
 
@@ -344,15 +342,15 @@ const maxCollisions = 10
 // user. Such a certificate predates that identity, or was issued by an earlier release.
 func (m *Monitor) checkNames(ctx context.Context, a *assessment) {
 	list, err := m.Authority.Inventory.Collisions(ctx)
-	if a.failed(needNameCollision, "check the common names of certificates", err) {
+	if a.failed(problem.NameCollision, "check the common names of certificates", err) {
 		return
 	}
 	for _, c := range list[:min(len(list), maxCollisions)] {
-		a.problem(needNameCollision, fmt.Sprintf("name collision: %q holds a client certificate from CA %s with the common name %q, which belongs to another subject or user", c.By, c.Authority, c.Subject),
+		a.Report(problem.NameCollision, fmt.Sprintf("name collision: %q holds a client certificate from CA %s with the common name %q, which belongs to another subject or user", c.By, c.Authority, c.Subject),
 			"if its holder should have access, issue a replacement first. Then run `holdfast credential revoke "+c.ID+"`")
 	}
 	if len(list) > maxCollisions {
-		a.problem(needNameCollision, "more client certificates have the name of another subject or user", "resolve the listed collisions to see the others")
+		a.Report(problem.NameCollision, "more client certificates have the name of another subject or user", "resolve the listed collisions to see the others")
 	}
 }
 
@@ -364,11 +362,11 @@ func (m *Monitor) checkKMSKeys(ctx context.Context, a *assessment) {
 		all = append(all, r.KMSRefusals...)
 	}
 	refusals, err := m.KMSKeys.Unresolved(ctx, all)
-	if a.failed(needKMSKey, "read the disabled KMS keys", err) {
+	if a.failed(problem.KMSKeyDisabled, "read the disabled KMS keys", err) {
 		return
 	}
 	for _, r := range refusals {
-		a.problem(needKMSKey, fmt.Sprintf("a client needs the disabled KMS key %s; refused decryptions: %d, most recently at %s", r.KeyID, r.Count, r.Last.UTC().Format(time.RFC3339)),
+		a.Report(problem.KMSKeyDisabled, fmt.Sprintf("a client needs the disabled KMS key %s; refused decryptions: %d, most recently at %s", r.KeyID, r.Count, r.Last.UTC().Format(time.RFC3339)),
 			fmt.Sprintf("if the client should be able to read its data, run `holdfast kms enable %s`; `holdfast audit show` identifies the client", r.KeyID))
 	}
 }

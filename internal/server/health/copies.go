@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"holdfast.dev/holdfast/internal/api/admintypes"
+	"holdfast.dev/holdfast/internal/api/problem"
 )
 
 const (
@@ -55,26 +56,26 @@ func (a *assessment) assessCopies() {
 			copies[key] = c
 		}
 		if r.Forced {
-			a.advise("a recent forced recovery lost any writes that only the removed members had, so revoked access may work again",
+			a.Report(problem.ForcedRecovery, "a recent forced recovery lost any writes that only the removed members had, so revoked access may work again",
 				"unless you have already done so, "+admintypes.RepeatLostChanges)
 		}
 		if len(r.LeftBehind) > 0 {
-			a.problem(needCopy, fmt.Sprintf("a forced recovery removed members that still run, and may accept writes as a second cluster: %q", r.LeftBehind),
+			a.Report(problem.CopyRunning, fmt.Sprintf("a forced recovery removed members that still run, and may accept writes as a second cluster: %q", r.LeftBehind),
 				"choose one cluster, and stop the members of the other. Writes are not replicated between them, so keep the stopped members' data until you have compared both")
 		}
 	}
 	for _, key := range slices.SortedFunc(maps.Keys(copies), func(a, b [2]string) int { return strings.Compare(a[0]+a[1], b[0]+b[1]) }) {
 		c, name := copies[key], a.NameOf(key[0])
 		what := fmt.Sprintf("a second process with a copy of the data directory of %s has connected from %s, and was rejected", name, c.Host)
-		remedy := "if that host is a clone, stop Holdfast there. If the member is meant to move there, first stop its other process"
+		remedy := "if that host is a clone, stop Holdfast there\nif the member is meant to move there, first stop its other process"
 		if !c.Duplicate {
 			what = fmt.Sprintf("a process has connected as %s from %s, and was rejected because the listed address of that member does not lead to it", name, c.Host)
-			remedy = "if that host is a clone, stop Holdfast there. If the member has moved, write its entry as NAME=NEW-HOST on every host. Otherwise, check that the other members reach its peer port"
+			remedy = "if that host is a clone, stop Holdfast there\nif the member has moved, write its entry as NAME=NEW-HOST on every host\notherwise, check that the other members reach its peer port"
 		}
 		if c.Active {
-			a.problem(needCopy, what, remedy)
+			a.Report(problem.CopyRunning, what, remedy)
 		} else {
-			a.advise(what, remedy)
+			a.Report(problem.CopyStopped, what, remedy)
 		}
 	}
 }

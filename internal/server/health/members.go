@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"holdfast.dev/holdfast/internal/api/admintypes"
+	"holdfast.dev/holdfast/internal/api/problem"
 	"holdfast.dev/holdfast/internal/base/config"
 	"holdfast.dev/holdfast/internal/base/diskspace"
 	"holdfast.dev/holdfast/internal/store/state"
@@ -44,7 +45,7 @@ func (a *assessment) assessMembers() {
 		if r := a.reports[m.ID]; r != nil {
 			a.assessReport(m.ID, r)
 		} else if a.invalid[m.ID] {
-			a.problem(needMember, a.NameOf(m.ID)+" sent an invalid report, so its health is unknown", "run `holdfast status` against that member, and "+checkLog)
+			a.Report(problem.MemberSilent, a.NameOf(m.ID)+" sent an invalid report, so its health is unknown", "run `holdfast status` against that member, and "+checkLog)
 		}
 	}
 }
@@ -75,7 +76,7 @@ func recoveryAdvice(s *admintypes.Status, reports map[string]*memberReport) []ad
 	if s.Mode != string(config.ModeServer) {
 		remedy = "stop a member, run `holdfast seal recovery create --data-dir DIR` and store the code in a safe place"
 	}
-	return []admintypes.StatusNeed{{What: what, Remedy: remedy}}
+	return []admintypes.StatusNeed{admintypes.Need(problem.NoRecoveryCode, what, remedy)}
 }
 
 // lastHeard returns the last time that any member heard from the member with the given ID.
@@ -151,10 +152,10 @@ func cutOff(s *admintypes.Status) bool {
 func (a *assessment) assessAlarms() {
 	for _, alarm := range a.own.Alarms {
 		id := admintypes.HexID(alarm.Member)
-		x, reason := admintypes.StatusAlarm{Member: id}, needCorrupt
+		x, p := admintypes.StatusAlarm{Member: id}, problem.DataDiffers
 		switch alarm.Kind {
 		case state.AlarmNoSpace:
-			x.Alarm, reason = "NOSPACE", needNoSpace
+			x.Alarm, p = "NOSPACE", problem.NoSpace
 			x.Cause, x.Remedy = a.noSpace(id)
 		case state.AlarmCorrupt:
 			x.Alarm = "CORRUPT"
@@ -164,7 +165,7 @@ func (a *assessment) assessAlarms() {
 			x.Alarm, x.Cause, x.Remedy = fmt.Sprint(alarm.Kind), "this release does not recognize the alarm", "upgrade this member"
 		}
 		a.AlarmDetails = append(a.AlarmDetails, x)
-		a.problem(reason, "alarm "+x.Alarm+": "+x.Cause, x.Remedy)
+		a.Report(p, "alarm "+x.Alarm+": "+x.Cause, x.Remedy)
 	}
 }
 
@@ -196,14 +197,14 @@ func (a *assessment) assessQuorum() {
 				urls = append(urls, m.ClientURLs...)
 			}
 		}
-		a.problem(needReach, fmt.Sprintf("%s cannot reach any other member: either this member is isolated or all other members are down. This status may be out of date; %s", a.NameOf(a.Member), a.Quorum.Text),
-			"query another member (--endpoints "+cmp.Or(strings.Join(urls, ","), "URL")+"). If a member responds, restore this member's network. If none responds, start them. "+a.remedies.lostQuorum)
+		a.Report(problem.CutOff, fmt.Sprintf("%s cannot reach any other member: either this member is isolated or all other members are down. This status may be out of date; %s", a.NameOf(a.Member), a.Quorum.Text),
+			"query another member (--endpoints "+cmp.Or(strings.Join(urls, ","), "URL")+")\nif a member responds, restore this member's network\nif none responds, start them\n"+a.remedies.lostQuorum)
 	case a.Quorum.CanLose < 0 && a.Quorum.Answer >= a.Quorum.Needed:
-		a.problem(needQuorum, a.Quorum.Text, "restore the connections listed below")
+		a.Report(problem.NoQuorum, a.Quorum.Text, "restore the connections listed below")
 	case a.Quorum.CanLose < 0:
-		a.problem(needQuorum, a.Quorum.Text, "start the members listed below. "+a.remedies.lostQuorum)
+		a.Report(problem.NoQuorum, a.Quorum.Text, "start the members listed below\n"+a.remedies.lostQuorum)
 	case a.Leader == "" && a.leaderless > leaderlessAfter:
-		a.problem(needLeader, fmt.Sprintf("there has been no leader for %s, although %s", a.leaderless.Round(time.Second), answering(a.Quorum)),
+		a.Report(problem.NoLeader, fmt.Sprintf("there has been no leader for %s, although %s", a.leaderless.Round(time.Second), answering(a.Quorum)),
 			"some members cannot reach each other: compare their logs, and check the peer addresses below")
 	}
 }
@@ -213,33 +214,33 @@ func (a *assessment) assessReport(id string, r *memberReport) {
 	name := a.NameOf(id)
 	switch {
 	case r.Repair != nil && r.Repair.Waits:
-		a.problem(needState, fmt.Sprintf("the state of %s is corrupt, and it has been waiting for an intact copy from another member for %s", name, time.Duration(r.Repair.Since)*time.Second),
+		a.Report(problem.StateCorrupt, fmt.Sprintf("the state of %s is corrupt, and it has been waiting for an intact copy from another member for %s", name, time.Duration(r.Repair.Since)*time.Second),
 			"check that member's log for the cause, start the other members, and upgrade any members that run an earlier release; the repair then continues automatically")
 	case r.Repair != nil: // no action needed
 	case r.Damage > 0:
-		a.problem(needFiles, fmt.Sprintf("corrupt files on %s: %d", name, r.Damage), "check that member's log for the file names, and replace the member before it needs those files")
+		a.Report(problem.FilesCorrupt, fmt.Sprintf("corrupt files on %s: %d", name, r.Damage), "check that member's log for the file names, and replace the member before it needs those files")
 	}
 	if r.FewFiles {
-		a.problem(needDescriptors, name+" rejects new clients, because it is close to its limit on open files", "raise that member's limit (LimitNOFILE, or ulimit -n) and restart it, or stop clients that leak connections")
+		a.Report(problem.OpenFiles, name+" rejects new clients, because it is close to its limit on open files", "raise that member's limit (LimitNOFILE, or ulimit -n) and restart it, or stop clients that leak connections")
 	}
 	a.Needs = append(a.Needs, diskNeeds(name, r.Disk)...)
 	a.Needs = append(a.Needs, auditNeeds(name, r.Audit)...)
 	for _, p := range r.credentialProblems(a.now) {
-		a.problem(p.Reason, name+": "+p.What, a.sealRemedy(id, p.Remedy))
+		a.Report(problem.Of(p.Reason, problem.Warning), name+": "+p.What, a.sealRemedy(id, p.Remedy))
 	}
 	for _, x := range r.Advice {
-		a.advise(name+": "+x.What, "on its host, "+a.sealRemedy(a.Member, x.Remedy))
+		a.Report(problem.Of(x.Reason, problem.Advice), name+": "+x.What, "on its host, "+a.sealRemedy(a.Member, x.Remedy))
 	}
 }
 
 // credentialProblems lists the problems with the keys and certificates of a member or a standby.
 func (r *memberReport) credentialProblems(now time.Time) (problems []admintypes.StatusNeed) {
 	for _, p := range r.Keys {
-		problems = append(problems, admintypes.StatusNeed{Reason: p.Reason, What: p.Text, Remedy: p.Hint})
+		problems = append(problems, admintypes.Need(problem.Of(p.Reason, problem.Warning), p.Text, p.Hint))
 	}
 	for _, c := range r.Certificates {
 		if what, remedy := expiring(c, now); what != "" {
-			problems = append(problems, admintypes.StatusNeed{Reason: needCertificate, What: what, Remedy: remedy})
+			problems = append(problems, admintypes.Need(problem.CertificateExpires, what, remedy))
 		}
 	}
 	return problems
@@ -250,9 +251,9 @@ func (a *assessment) sealRemedy(id, remedy string) string {
 	switch {
 	case !strings.Contains(remedy, "holdfast seal"):
 	case a.Mode == string(config.ModeServer) && id != a.Member:
-		remedy += ". Add --member " + id + " to each seal command"
+		remedy += "\nadd --member " + id + " to each seal command"
 	case a.Mode == string(config.ModeConsul) && !strings.Contains(remedy, "ADMIN-SOCKET"):
-		remedy += ". Each seal command requires --endpoints unix://ADMIN-SOCKET, or --data-dir DIR while the agent is stopped"
+		remedy += "\neach seal command requires --endpoints unix://ADMIN-SOCKET, or --data-dir DIR while the agent is stopped"
 	}
 	return remedy
 }
@@ -266,17 +267,17 @@ func (a *assessment) assessUnreachable() {
 		name := a.NameOf(m.ID)
 		if witness := a.witness(m.ID); witness != "" {
 			own := a.Members[max(slices.IndexFunc(a.Members, func(x admintypes.StatusMember) bool { return x.ID == a.Member }), 0)]
-			a.toleranceProblem(needMember, m.Learner, fmt.Sprintf("%s is unreachable from %s, but it is running: %s receives its messages", name, a.NameOf(a.Member), a.NameOf(witness)), connectRemedy(own, m))
+			a.toleranceProblem(problem.MemberSilent, m.Learner, fmt.Sprintf("%s is unreachable from %s, but it is running: %s receives its messages", name, a.NameOf(a.Member), a.NameOf(witness)), connectRemedy(own, m))
 			continue
 		}
 		what := name + " is unreachable"
-		remedy := "restart it, or restore its network if it is running. If it is permanently lost, " + fill(a.remedies.replace, m)
+		remedy := "restart it, or restore its network if it is running\nif it is permanently lost, " + fill(a.remedies.replace, m)
 		if m.Name == "" {
 			remedy = "start it, or remove it with " + fill(a.remedies.remove, m)
 		}
 		successor, replaced := state.Successor(m.PeerURLs)
 		if replaced {
-			remedy = "no action is needed if it is lost: it will be removed once its replacement has caught up. If it is only stopped, start it now to keep both members"
+			remedy = "no action is needed if it is lost: it will be removed once its replacement has caught up\nif it is only stopped, start it now to keep both members"
 		}
 		if a.Quorum.CanLose < 0 {
 			remedy = "start it, or restore its network if it is running"
@@ -292,7 +293,7 @@ func (a *assessment) assessUnreachable() {
 		if replaced {
 			what += ", and " + a.NameOf(admintypes.HexID(successor)) + " is replacing it"
 		}
-		a.toleranceProblem(needMember, m.Learner, what, remedy)
+		a.toleranceProblem(problem.MemberSilent, m.Learner, what, remedy)
 	}
 }
 

@@ -9,6 +9,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"holdfast.dev/holdfast/internal/api/admintypes"
+	"holdfast.dev/holdfast/internal/api/problem"
 	"holdfast.dev/holdfast/internal/security/audit"
 	"holdfast.dev/holdfast/internal/server/datadir"
 	"holdfast.dev/holdfast/internal/server/tracing"
@@ -220,7 +221,7 @@ func (m timedMachine) Apply(entries []replica.Entry) ([]replica.Decision, error)
 func collectKeys(w MetricWriter, keys *datadir.Keys) {
 	s := keys.State()
 	up := !slices.ContainsFunc(s.Problems, func(p admintypes.SealProblem) bool {
-		return p.Reason == admintypes.SealProviderUnavailable || p.Reason == admintypes.SealSourceMismatch
+		return p.Reason == problem.KeyProviderUnavailable.Reason || p.Reason == problem.KEKSourceMismatch.Reason
 	})
 	var stale int64
 	if s.Reencryption != nil {

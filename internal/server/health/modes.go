@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"holdfast.dev/holdfast/internal/api/admintypes"
+	"holdfast.dev/holdfast/internal/api/problem"
 	"holdfast.dev/holdfast/internal/base/config"
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/server/deployment"
@@ -44,7 +45,7 @@ func ctlRemedies(remove, replace string) remedies {
 	return remedies{
 		replace: replace, remove: remove, shrink: compactRemedy, disarm: "run `holdfast ctl alarm disarm`",
 		differs:    "compare the members with `holdfast debug hashes`. Then run " + remove + ", move its data directory away, join it as a new member, and run `holdfast ctl alarm disarm`",
-		lostQuorum: "If a majority of the members is permanently lost, see \"Force a new cluster\" in docs/cluster/disaster-recovery.md (--force-new-cluster)",
+		lostQuorum: "if a majority of the members is permanently lost, see \"Force a new cluster\" in docs/cluster/disaster-recovery.md (--force-new-cluster)",
 	}
 }
 
@@ -53,7 +54,7 @@ func ServerMode(host *hostadmin.Host, agent *memberagent.Agent, listed *deployme
 	fixes := ctlRemedies("`holdfast member remove {id}`", "replace it: run `holdfast token create`, then run `holdfast server --join-file FILE --name {name}` on the new host")
 	if listed.Summary() != nil {
 		fixes.replace = "start a host at its listed address with the same configuration and an empty data directory"
-		fixes.lostQuorum = "If a majority of the members is permanently lost, see \"Recover from a lost quorum\" in docs/cluster/member-list.md (cluster.force)"
+		fixes.lostQuorum = "if a majority of the members is permanently lost, see \"Recover from a lost quorum\" in docs/cluster/member-list.md (cluster.force)"
 	}
 	return Mode{
 		report: func(m *Monitor, r *memberReport) {
@@ -112,12 +113,12 @@ func ConsulMode(otherCluster func() *fault.Error) Mode {
 			remove:  "`holdfast consul operator raft remove-peer -address {address}`",
 			differs: "stop that server, move its data directory away, and start it again",
 			shrink:  "delete unneeded KV entries", disarm: "wait for the member to clear the alarm",
-			lostQuorum: "If a majority of the members is permanently lost, see \"Outage recovery\" in docs/cluster/consul-recovery.md",
+			lostQuorum: "if a majority of the members is permanently lost, see \"Outage recovery\" in docs/cluster/consul-recovery.md",
 		},
 		checks: []check{(*Monitor).checkACLs, (*Monitor).checkBackups, func(_ *Monitor, _ context.Context, a *assessment) {
 			a.Quota = 0 // it applies only to etcd keys
 			if err := otherCluster(); err != nil {
-				a.problem(needFormer, err.Reason, err.Hint)
+				a.Report(problem.FormerCluster, err.Reason, err.Hint)
 			}
 		}},
 	}

@@ -93,7 +93,7 @@ func (m *Monitor) report() *memberReport {
 	r.FewFiles = m.Registry.ShortOfDescriptors(r.Time)
 	r.Keys = m.Data.Keys().Problems()
 	for _, a := range m.Data.Keys().Advice() {
-		r.Advice = append(r.Advice, admintypes.StatusNeed{What: a.Text, Remedy: a.Hint})
+		r.Advice = append(r.Advice, admintypes.StatusNeed{Reason: a.Reason, What: a.Text, Remedy: a.Hint})
 	}
 	r.KMSRefusals, r.Copies, r.LeftBehind = m.KMSKeys.Refusals(), m.reportCopies(), m.LeftBehind.Running()
 	r.Forced = m.LeftBehind.RecentlyForced()

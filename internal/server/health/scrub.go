@@ -62,8 +62,8 @@ func (m *Monitor) scrubOnce() {
 	m.Log.Debug("the scrub finished", "damaged", len(found))
 }
 
-const scrubHint = "the member will exit when it needs the corrupt data. Before that happens, remove it from its cluster, move the data directory away and join it as a new member. " +
-	"If this member is the only member, add a second member first, or copy the data with a client"
+const scrubHint = "the member will exit when it needs the corrupt data, so replace the member before that happens. " +
+	"If it is the only member, add a second member first (docs/cluster/disk-failures.md#corrupt-files)"
 
 // corruptFiles tracks the corrupt files in the data directory.
 type corruptFiles struct {

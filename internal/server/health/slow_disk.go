@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"holdfast.dev/holdfast/internal/api/admintypes"
+	"holdfast.dev/holdfast/internal/api/problem"
 	"holdfast.dev/holdfast/internal/store/replica"
 )
 
@@ -88,9 +89,7 @@ func diskNeeds(name string, d *diskReport) []admintypes.StatusNeed {
 	if d == nil || !d.Unready {
 		return nil
 	}
-	return []admintypes.StatusNeed{{
-		Reason: needDisk,
-		What:   fmt.Sprintf("the disk of %s is slow: log syncs take %s, while a majority of the members is faster", name, d.sync().Round(time.Millisecond)),
-		Remedy: "stop other workloads on that disk, or move the member to a faster disk. Until then, send clients to the other members",
-	}}
+	return []admintypes.StatusNeed{admintypes.Need(problem.DiskSlow,
+		fmt.Sprintf("the disk of %s is slow: log syncs take %s, while a majority of the members is faster", name, d.sync().Round(time.Millisecond)),
+		"stop other workloads on that disk, or move the member to a faster disk. Until then, send clients to the other members")}
 }

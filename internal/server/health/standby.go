@@ -8,6 +8,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"holdfast.dev/holdfast/internal/api/admintypes"
+	"holdfast.dev/holdfast/internal/api/problem"
 )
 
 // AssessStandby adds to s the problems that a member with the same keys and certificate would have.
@@ -18,8 +19,8 @@ func AssessStandby(s admintypes.StandbyStatus, keys []admintypes.SealProblem, ce
 		r.Certificates = []admintypes.StatusCertificate{{Side: "client", Use: "admin", NotBefore: cert.NotBefore, NotAfter: cert.NotAfter, RenewsItself: true}}
 	}
 	for _, p := range r.credentialProblems(now) {
-		if p.Reason == admintypes.SealRecoveryMissing { // the cluster still has the data
-			s.Advice = append(s.Advice, admintypes.StatusNeed{What: p.What, Remedy: p.Remedy})
+		if p.Reason == problem.RecoveryCodeMissing.Reason { // the cluster still has the data
+			s.Advice = append(s.Advice, admintypes.Need(problem.NoRecoveryCode, p.What, p.Remedy))
 		} else if !strings.Contains(strings.Join(s.Problems, "\n"), p.What) {
 			s.Problems = append(s.Problems, strings.TrimSuffix(p.What+"; "+p.Remedy, "; "))
 		}

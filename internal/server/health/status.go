@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"holdfast.dev/holdfast/internal/api/admintypes"
+	"holdfast.dev/holdfast/internal/api/problem"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/server/adminapi"
 	"holdfast.dev/holdfast/internal/server/member"
@@ -28,18 +29,10 @@ type assessment struct {
 	warned     bool          // a problem says that no further failure is tolerated
 }
 
-func (a *assessment) problem(reason, what, remedy string) {
-	a.Needs = append(a.Needs, admintypes.StatusNeed{Reason: reason, What: what, Remedy: remedy})
-}
-
-func (a *assessment) advise(what, remedy string) {
-	a.Advice = append(a.Advice, admintypes.StatusNeed{What: what, Remedy: remedy})
-}
-
 // failed reports whether err prevented a check, and records that as a problem.
-func (a *assessment) failed(reason, action string, err error) bool {
+func (a *assessment) failed(p problem.Problem, action string, err error) bool {
 	if err != nil {
-		a.problem(reason, fmt.Sprintf("cannot %s: %v", action, err), checkLog)
+		a.Report(p, fmt.Sprintf("cannot %s: %v", action, err), checkLog)
 	}
 	return err != nil
 }
@@ -102,14 +95,14 @@ func (m *Monitor) assess(ctx context.Context, cs core.Status) (*admintypes.Statu
 	a.assessMembers()
 	a.assessCopies()
 	if m.Core.TrustIsStale() { // the missing leader is already listed as a problem
-		a.advise("member "+s.Name+" is serving only admins and health checks, because no leader has confirmed its revocations within --stale-trust",
+		a.Report(problem.StaleTrust, "member "+s.Name+" is serving only admins and health checks, because no leader has confirmed its revocations within --stale-trust",
 			"reconnect this member to a majority of the members, or restart the member without --stale-trust")
 	}
 	for _, check := range m.Mode.checks {
 		check(m, ctx, a)
 	}
 	if s.Refused > m.RefusedBeforeStart {
-		a.problem(needCommand, fmt.Sprintf("%d commands were rejected since %s started because they trigger a bug in this release; the latest is in log entry %s", s.Refused-m.RefusedBeforeStart, s.NameOf(s.Member), s.RefusedEntry),
+		a.Report(problem.CommandRefused, fmt.Sprintf("%d commands were rejected since %s started because they trigger a bug in this release; the latest is in log entry %s", s.Refused-m.RefusedBeforeStart, s.NameOf(s.Member), s.RefusedEntry),
 			"only those commands were lost. Report the bug with the entry that `holdfast debug raft-log` shows, and install a newer release")
 	}
 	return s, nil

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"holdfast.dev/holdfast/internal/api/admintypes"
+	"holdfast.dev/holdfast/internal/api/problem"
 )
 
 // This file derives the failure tolerance, and the problems that reduce it, from the conditions of
@@ -132,7 +133,7 @@ func (a *assessment) assessLinks() {
 			if a.cannotReach(to, from) {
 				what = "%s and %s have been unable to reach each other for %s"
 			}
-			a.toleranceProblem(needLink, x.Learner || y.Learner, fmt.Sprintf(what, a.NameOf(from), a.NameOf(to), a.conditionOf(from).Unreachable[to]), connectRemedy(x, y))
+			a.toleranceProblem(problem.MembersDisconnected, x.Learner || y.Learner, fmt.Sprintf(what, a.NameOf(from), a.NameOf(to), a.conditionOf(from).Unreachable[to]), connectRemedy(x, y))
 		}
 	}
 }
@@ -194,16 +195,16 @@ func (a *assessment) assessImpaired() {
 			if !a.stalled {
 				remedy += ". Meanwhile, send clients to the other members"
 			}
-			a.toleranceProblem(needBehind, m.Learner, a.NameOf(m.ID)+" "+what, remedy)
+			a.toleranceProblem(problem.MemberBehind, m.Learner, a.NameOf(m.ID)+" "+what, remedy)
 		}
 	}
 }
 
 // toleranceProblem records a problem with members. The first problem that concerns voters also says
 // if no failure is tolerated.
-func (a *assessment) toleranceProblem(reason string, learner bool, what, remedy string) {
+func (a *assessment) toleranceProblem(p problem.Problem, learner bool, what, remedy string) {
 	if !a.warned && !learner && a.Quorum.CanLose == 0 {
 		what, a.warned = what+"; "+a.Quorum.Text, true
 	}
-	a.problem(reason, what, remedy)
+	a.Report(p, what, remedy)
 }

@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"holdfast.dev/holdfast/internal/api/admintypes"
+	"holdfast.dev/holdfast/internal/api/problem"
 	"holdfast.dev/holdfast/internal/base/config"
 	"holdfast.dev/holdfast/internal/base/contexts"
 	"holdfast.dev/holdfast/internal/base/layout"
@@ -25,10 +26,9 @@ const CopyAdministers = ", so a copy of this disk can administer the cluster"
 func (h *Host) Advice() []admintypes.StatusNeed {
 	advice := h.KeyAdvice()
 	if secrets := secretFiles(h.Config); len(secrets) > 0 && h.kekIsRemote() {
-		advice = append(advice, admintypes.StatusNeed{
-			What:   "the key provider does not protect these credentials, which a copy of this disk may contain: " + strings.Join(secrets, ", "),
-			Remedy: "keep these files in memory or in encrypted systemd credentials, or replace them when a disk is lost (see docs/security/local-administration.md)",
-		})
+		advice = append(advice, admintypes.Need(problem.CredentialsUnencrypted,
+			"the key provider does not protect these credentials, which a copy of this disk may contain: "+strings.Join(secrets, ", "),
+			"keep these files in memory or in encrypted systemd credentials, or replace them when a disk is lost (see docs/security/local-administration.md)"))
 	}
 	return advice
 }
@@ -42,30 +42,28 @@ func (h *Host) KeyAdvice() (advice []admintypes.StatusNeed) {
 		}
 	}
 	if len(files) > 0 {
-		advice = append(advice, admintypes.StatusNeed{
-			What:   "an admin key is stored unencrypted in " + commonDir(files) + CopyAdministers,
-			Remedy: h.keyRemedy(),
-		})
+		advice = append(advice, admintypes.Need(problem.AdminKeyUnencrypted,
+			"an admin key is stored unencrypted in "+commonDir(files)+CopyAdministers,
+			h.keyRemedy()))
 	}
 	// Earlier releases left the key of a packaged standby next to the data directory.
 	parent := filepath.Dir(h.Data.Root())
 	left, _ := fs.Glob(os.DirFS(parent), "standby-2*Z*/key.pem") // the pattern is valid
 	for _, name := range left {
 		if dir := filepath.Join(parent, filepath.Dir(name)); h.accepts(filepath.Join(dir, "cert.pem")) {
-			advice = append(advice, admintypes.StatusNeed{
-				What:   "the admin key of a former standby is stored unencrypted in " + dir + CopyAdministers,
-				Remedy: "delete that directory. Unless another standby uses the same certificate, first revoke it with `holdfast cert revoke admin --cert FILE`",
-			})
+			advice = append(advice, admintypes.Need(problem.AdminKeyUnencrypted,
+				"the admin key of a former standby is stored unencrypted in "+dir+CopyAdministers,
+				"delete that directory. Unless another standby uses the same certificate, first revoke it with `holdfast cert revoke admin --cert FILE`"))
 		}
 	}
 	var l member.Lineage
-	if _, err := h.Data.LoadJSON(layout.Lineage, &l); err == nil && FileExists(l.KeyFile) && !slices.Contains(files, l.KeyFile) && h.accepts(l.CertFile) &&
-		!strings.HasPrefix(l.KeyFile, filepath.Join(parent, "standby-2")) { // reported above
-		advice = append(advice, admintypes.StatusNeed{
-			What: "the admin key of this host's former standby is stored unencrypted in " + l.KeyFile + CopyAdministers,
-			Remedy: "run `rm " + shell.Quote(l.KeyFile) + "`. Unless this host will be a standby again or another host uses the same certificate, also run " +
-				"`holdfast cert revoke admin --cert " + shell.Quote(l.CertFile) + "`",
-		})
+	_, err := h.Data.LoadJSON(layout.Lineage, &l)
+	reported := slices.Contains(files, l.KeyFile) || strings.HasPrefix(l.KeyFile, filepath.Join(parent, "standby-2"))
+	if err == nil && !reported && FileExists(l.KeyFile) && h.accepts(l.CertFile) {
+		advice = append(advice, admintypes.Need(problem.AdminKeyUnencrypted,
+			"the admin key of this host's former standby is stored unencrypted in "+l.KeyFile+CopyAdministers,
+			"run `rm "+shell.Quote(l.KeyFile)+"`. Unless this host will be a standby again or another host uses the same certificate, also run "+
+				"`holdfast cert revoke admin --cert "+shell.Quote(l.CertFile)+"`"))
 	}
 	return advice
 }

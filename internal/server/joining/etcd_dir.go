@@ -12,6 +12,7 @@ import (
 	"sync/atomic"
 
 	"holdfast.dev/holdfast/internal/api/admintypes"
+	"holdfast.dev/holdfast/internal/api/problem"
 	"holdfast.dev/holdfast/internal/base/config"
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/base/layout"
@@ -369,18 +370,16 @@ func retiredEtcdFiles(paths []string) admintypes.StatusNeed {
 	for i, path := range paths {
 		words[i] = shell.Quote(path)
 	}
-	return admintypes.StatusNeed{
-		What:   "etcd's files were imported and renamed, but still contain its data in plaintext",
-		Remedy: "when you no longer need to roll back to etcd, run `rm -rf " + strings.Join(words, " ") + "`",
-	}
+	return admintypes.Need(problem.EtcdFilesPlaintext,
+		"etcd's files were imported and renamed, but still contain its data in plaintext",
+		"when you no longer need to roll back to etcd, run `rm -rf "+strings.Join(words, " ")+"`")
 }
 
 func ignoredEtcdFiles(path string) admintypes.StatusNeed {
-	return admintypes.StatusNeed{
-		What: "the data directory contains etcd's member/ directory, whose data is not being served",
-		Remedy: "move " + path + " out of the data directory. To serve its data instead, stop all members and move everything else out of the data directory " +
-			"(docs/guides/migrating-from-etcd.md)",
-	}
+	return admintypes.Need(problem.EtcdFilesIgnored,
+		"the data directory contains etcd's member/ directory, whose data is not being served",
+		"move "+path+" out of the data directory. To serve its data instead, stop all members and move everything else out of the data directory "+
+			"(docs/guides/migrating-from-etcd.md)")
 }
 
 // WarnIfAlone logs a warning if the cluster has a single member although --initial-cluster lists

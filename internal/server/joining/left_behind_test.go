@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"holdfast.dev/holdfast/internal/api/admintypes"
+	"holdfast.dev/holdfast/internal/api/problem"
 	"holdfast.dev/holdfast/internal/server/member"
 	"holdfast.dev/holdfast/internal/testutil/clustertest/inprocess"
 	"holdfast.dev/holdfast/internal/testutil/testkit"
@@ -34,7 +35,7 @@ func TestMembersThatWereBothForcedReportEachOther(t *testing.T) {
 			members[0].Start()
 			reports := func(m *inprocess.Member) bool {
 				s, err := m.Node.Status(t.Context(), member.Self)
-				return err == nil && slices.ContainsFunc(s.Needs, func(n admintypes.StatusNeed) bool { return n.Reason == admintypes.ReasonCopy })
+				return err == nil && slices.ContainsFunc(s.Needs, func(n admintypes.StatusNeed) bool { return n.Reason == problem.CopyRunning.Reason })
 			}
 			testkit.Until(t, "both report it", func() bool { return reports(members[0]) && reports(members[1]) })
 			members[1].Stop()

@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"holdfast.dev/holdfast/internal/api/admintypes"
+	"holdfast.dev/holdfast/internal/api/problem"
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/server/failover"
 )
@@ -50,7 +51,7 @@ func (f *Follower) dryRun(ctx context.Context, t admintypes.TakeOver) (*admintyp
 		d.Covered = s.Covered
 	}
 	if cluster != nil {
-		d.Advice = slices.DeleteFunc(cluster.Advice, func(a admintypes.StatusNeed) bool { return a.Reason != admintypes.AdviceUnenrolled })
+		d.Advice = slices.DeleteFunc(cluster.Advice, func(a admintypes.StatusNeed) bool { return a.Reason != problem.AgentUnenrolled.Reason })
 	}
 	return d, nil
 }

@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"holdfast.dev/holdfast/internal/api/admintypes"
+	"holdfast.dev/holdfast/internal/api/problem"
 	"holdfast.dev/holdfast/internal/server/member"
 	"holdfast.dev/holdfast/internal/store/caspace"
 	"holdfast.dev/holdfast/internal/store/state"
@@ -15,7 +16,7 @@ import (
 // reportsLoss reports whether the status names the lost writes of a cluster.
 func (h *host) reportsLoss(cluster string) bool {
 	return slices.ContainsFunc(h.cluster().Needs, func(n admintypes.StatusNeed) bool {
-		return n.Reason == admintypes.ReasonWritesLost && strings.Contains(n.What, cluster) && strings.Contains(n.Remedy, "repeat the revocations")
+		return n.Reason == problem.WritesLost.Reason && strings.Contains(n.What, cluster) && strings.Contains(n.Remedy, "repeat the revocations")
 	})
 }
 
@@ -86,7 +87,7 @@ func TestHintForLossNamesWritableCluster(t *testing.T) {
 	b.stop()
 	c.mustTakeOver(true)
 	needs := c.cluster().Needs
-	i := slices.IndexFunc(needs, func(n admintypes.StatusNeed) bool { return n.Reason == admintypes.ReasonWritesLost })
+	i := slices.IndexFunc(needs, func(n admintypes.StatusNeed) bool { return n.Reason == problem.WritesLost.Reason })
 	if i < 0 || !strings.Contains(needs[i].Remedy, "only once") || !strings.Contains(needs[i].Remedy, first.Cluster) {
 		t.Errorf("got %+v, want a remedy that waits for cluster %s", needs, first.Cluster)
 	}

@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"holdfast.dev/holdfast/internal/api/admintypes"
+	"holdfast.dev/holdfast/internal/api/problem"
 	"holdfast.dev/holdfast/internal/server/member"
 	"holdfast.dev/holdfast/internal/store/caspace"
 	"holdfast.dev/holdfast/internal/testutil/testkit"
@@ -15,7 +16,7 @@ func awaitReported(t *testing.T, want bool, hosts ...*host) {
 	t.Helper()
 	for _, h := range hosts {
 		testkit.Until(t, h.Config.Name+" reports exactly the writable relatives", func() bool {
-			return want == slices.ContainsFunc(h.cluster().Needs, func(n admintypes.StatusNeed) bool { return n.Reason == admintypes.ReasonCopy })
+			return want == slices.ContainsFunc(h.cluster().Needs, func(n admintypes.StatusNeed) bool { return n.Reason == problem.CopyRunning.Reason })
 		})
 	}
 }
@@ -61,7 +62,7 @@ func TestTwoSuccessorsReportEachOther(t *testing.T) {
 	for _, h := range []*host{b, c} {
 		testkit.Until(t, h.Config.Name+" reports the other successor", func() bool {
 			return slices.ContainsFunc(h.cluster().Needs, func(n admintypes.StatusNeed) bool {
-				return n.Reason == admintypes.ReasonCopy || strings.Contains(n.What, "two clusters have taken over")
+				return n.Reason == problem.CopyRunning.Reason || strings.Contains(n.What, "two clusters have taken over")
 			})
 		})
 	}
