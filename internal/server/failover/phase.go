@@ -59,24 +59,17 @@ func phaseOf(f files) Phase {
 	return Promoted
 }
 
-// An Event is a command, or something that a host learns from a cluster.
+// An Event is a step of a failover that only some phases allow.
 type Event string
 
 const (
-	Copy        Event = "copy"
-	Request     Event = "request"  // the standby makes the cluster read-only
 	Withdraw    Event = "withdraw" // the cluster accepts writes again
-	Diverge     Event = "diverge"
 	Promote     Event = "promote"
 	PromoteLost Event = "promote lost"
 	Start       Event = "start" // the first start of the promoted member
 	RollBack    Event = "roll back"
-	Settle      Event = "settle"
-	Supersede   Event = "supersede"
 	Abandon     Event = "abandon"
 	Salvage     Event = "salvage"
-	Replace     Event = "replace" // the data is set aside for a new standby
-	Join        Event = "join"    // the copy is set aside to join a failback
 )
 
 // An Effect is one step of a transition. A crash can occur between any two steps.
@@ -104,12 +97,8 @@ func next(p Phase, e Event) (Phase, []Effect) {
 	in := func(phases ...Phase) bool { return slices.Contains(phases, p) }
 	standby, convert := in(Following, Fencing, Diverged), []Effect{ConvertState, RecordOrigin, RemoveFollowing, RemoveNotes}
 	switch {
-	case e == Copy && in(Copying), e == Withdraw && in(Fencing):
+	case e == Withdraw && in(Fencing):
 		return Following, nil
-	case e == Request && in(Following):
-		return Fencing, nil
-	case e == Diverge && in(Following, Fencing):
-		return Diverged, nil
 	case e == Promote && standby:
 		return Promoted, append([]Effect{StoreLineage, RemoveFormer}, convert...)
 	case e == PromoteLost && standby:
@@ -120,10 +109,6 @@ func next(p Phase, e Event) (Phase, []Effect) {
 		return Promoted, []Effect{ConfirmReadOnly, StartMember, ConfirmReadOnly}
 	case e == RollBack && (standby || in(Converting, Promoted)): // a restart must not find a member
 		return Copying, []Effect{SetAside, MakeWritable}
-	case e == Settle && in(Promoted):
-		return Settled, nil
-	case e == Supersede && in(Primary, Promoted, Settled):
-		return Superseded, nil
 	case e == Abandon && in(Promoted, Settled):
 		return Abandoned, nil
 	case e == Salvage && standby:
@@ -132,10 +117,6 @@ func next(p Phase, e Event) (Phase, []Effect) {
 		return Abandoned, append([]Effect{MarkAbandoned}, convert...)
 	case e == Salvage && in(Salvaged, Abandoned): // neither member affects another cluster
 		return p, nil
-	case e == Replace && !in(Converting):
-		return Copying, nil
-	case e == Join && standby:
-		return Primary, nil
 	}
 	return "", nil
 }

@@ -29,7 +29,7 @@ var examples = map[Phase]files{
 }
 
 var (
-	events        = []Event{Copy, Request, Withdraw, Diverge, Promote, PromoteLost, Start, RollBack, Settle, Supersede, Abandon, Salvage, Replace, Join}
+	events        = []Event{Withdraw, Promote, PromoteLost, Start, RollBack, Abandon, Salvage}
 	standbyPhases = []Phase{Following, Fencing, Diverged}
 	memberPhases  = []Phase{Primary, Promoted, Settled, Superseded, Abandoned, Salvaged}
 )
@@ -59,20 +59,16 @@ func TestTransitions(t *testing.T) {
 		salvage  = transition{Salvaged, []Effect{RemoveFormer, ConvertState, RecordOrigin, RemoveFollowing, RemoveNotes}}
 		start    = transition{Promoted, []Effect{ConfirmReadOnly, StartMember, ConfirmReadOnly}}
 		rollBack = transition{Copying, []Effect{SetAside, MakeWritable}}
-		replace  = transition{to: Copying}
 	)
 	table := map[Phase]map[Event]transition{
-		Copying:    {Copy: {to: Following}, Replace: replace},
-		Following:  {Request: {to: Fencing}, Diverge: {to: Diverged}, Promote: promote, PromoteLost: lost, RollBack: rollBack, Salvage: salvage, Replace: replace, Join: {to: Primary}},
-		Fencing:    {Withdraw: {to: Following}, Diverge: {to: Diverged}, Promote: promote, PromoteLost: lost, RollBack: rollBack, Salvage: salvage, Replace: replace, Join: {to: Primary}},
-		Diverged:   {Promote: promote, PromoteLost: lost, RollBack: rollBack, Salvage: salvage, Replace: replace, Join: {to: Primary}},
+		Following:  {Promote: promote, PromoteLost: lost, RollBack: rollBack, Salvage: salvage},
+		Fencing:    {Withdraw: {to: Following}, Promote: promote, PromoteLost: lost, RollBack: rollBack, Salvage: salvage},
+		Diverged:   {Promote: promote, PromoteLost: lost, RollBack: rollBack, Salvage: salvage},
 		Converting: {Promote: resume, PromoteLost: resume, RollBack: rollBack, Salvage: {Abandoned, []Effect{MarkAbandoned, ConvertState, RecordOrigin, RemoveFollowing, RemoveNotes}}},
-		Promoted:   {Start: start, RollBack: rollBack, Settle: {to: Settled}, Supersede: {to: Superseded}, Abandon: {to: Abandoned}, Replace: replace},
-		Settled:    {Supersede: {to: Superseded}, Abandon: {to: Abandoned}, Replace: replace},
-		Primary:    {Supersede: {to: Superseded}, Replace: replace},
-		Superseded: {Replace: replace},
-		Abandoned:  {Salvage: {to: Abandoned}, Replace: replace},
-		Salvaged:   {Salvage: {to: Salvaged}, Replace: replace},
+		Promoted:   {Start: start, RollBack: rollBack, Abandon: {to: Abandoned}},
+		Settled:    {Abandon: {to: Abandoned}},
+		Abandoned:  {Salvage: {to: Abandoned}},
+		Salvaged:   {Salvage: {to: Salvaged}},
 	}
 	for p := range examples {
 		for _, e := range events {
