@@ -27,17 +27,18 @@ import (
 	kms "k8s.io/kms/apis/v2"
 
 	"holdfast.dev/holdfast/internal/testutil/clustertest"
+	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
 // authorityLoads are those that speak to the authorities and to the key management.
 type authorityLoads struct {
 	h       *allAPIs
-	issued  *ledger // common name -> PEM of the certificate
-	revoked *ledger // serial -> ""
-	nodes   *ledger // of the swarm: common name -> PEM
-	founded *ledger // name -> its certificate, PEM
-	sealed  *ledger // plaintext -> key id and ciphertext
-	cluster string  // id of the swarm
+	issued  *testkit.Ledger // common name -> PEM of the certificate
+	revoked *testkit.Ledger // serial -> ""
+	nodes   *testkit.Ledger // of the swarm: common name -> PEM
+	founded *testkit.Ledger // name -> its certificate, PEM
+	sealed  *testkit.Ledger // plaintext -> key id and ciphertext
+	cluster string          // id of the swarm
 	swarm   []*http.Client
 	plugin  kms.KeyManagementServiceClient
 	rotated atomic.Int64
@@ -50,7 +51,7 @@ type authorityLoads struct {
 
 func newAuthorityLoads(h *allAPIs) *authorityLoads {
 	t := h.t
-	a := &authorityLoads{h: h, issued: newLedger(), revoked: newLedger(), nodes: newLedger(), founded: newLedger(), sealed: newLedger()}
+	a := &authorityLoads{h: h, issued: new(testkit.Ledger), revoked: new(testkit.Ledger), nodes: new(testkit.Ledger), founded: new(testkit.Ledger), sealed: new(testkit.Ledger)}
 	h.Must("ca", "init", "corp", "--mode", "self-signed", "--subject", "/O=Example/CN=Corp", "--profiles", "etcd-client")
 	h.Must("ca", "init", "inner")
 	h.Must("ca", "init", "outer", "--mode", "external", "--csr-out", filepath.Join(h.given, "outer.csr"))
@@ -103,7 +104,7 @@ func (a *authorityLoads) found(ctx context.Context, n int) error {
 	name := fmt.Sprintf("f-%d", n) // names of authorities are in logs and URLs
 	var answer struct{ Chain string }
 	err := a.h.onAdmin(ctx, n%clusterSize, http.MethodPost, "ca/authorities", map[string]string{"name": name, "mode": "self-signed", "subject": "/O=org-" + a.h.mark + "/CN=f-" + a.h.mark}, &answer)
-	return a.founded.wrote(name, firstBlock(answer.Chain), err)
+	return a.founded.Wrote(name, firstBlock(answer.Chain), err)
 }
 
 // verifyFounded also has some of them sign: their keys open.
@@ -166,7 +167,7 @@ func (a *authorityLoads) issue(ctx context.Context, n int) error {
 		return a.h.onAdmin(ctx, member, http.MethodPost, "ca/authorities/corp/sign", body, &answer)
 	})
 	if err != nil {
-		return a.issued.wrote(name, "", err)
+		return a.issued.Wrote(name, "", err)
 	}
 	leaf := parseLeaf(a.h.t, answer.Certificate)
 	if leaf.SerialNumber.Text(16) != answer.Serial || leaf.Subject.CommonName != name || fmt.Sprint(leaf.Subject.OrganizationalUnit) != "[ou-"+a.h.mark+"]" {
@@ -175,7 +176,7 @@ func (a *authorityLoads) issue(ctx context.Context, n int) error {
 	a.mu.Lock()
 	a.serials = append(a.serials, answer.Serial)
 	a.mu.Unlock()
-	return a.issued.wrote(name, firstBlock(answer.Certificate), nil)
+	return a.issued.Wrote(name, firstBlock(answer.Certificate), nil)
 }
 
 func parseLeaf(t testing.TB, text string) *x509.Certificate {
@@ -211,7 +212,7 @@ func (a *authorityLoads) revoke(ctx context.Context, n int) error {
 	a.serials = a.serials[3:]
 	a.mu.Unlock()
 	err := a.h.onAdmin(ctx, n%clusterSize, http.MethodPost, "ca/authorities/corp/revoke", map[string]string{"serial": serial, "reason": "superseded"}, nil)
-	return a.revoked.wrote(serial, "superseded", err)
+	return a.revoked.Wrote(serial, "superseded", err)
 }
 
 // enrol has a node of the swarm certified as the manager that leads does.
@@ -234,7 +235,7 @@ func (a *authorityLoads) enrol(ctx context.Context, n int) error {
 		a.h.t.Errorf("CFSSL refuses: %v", answer.Errors)
 		err = errors.New("refused")
 	}
-	return a.nodes.wrote(node, firstBlock(answer.Result.Certificate), err)
+	return a.nodes.Wrote(node, firstBlock(answer.Result.Certificate), err)
 }
 
 // seal encrypts through the plugin, decrypts an earlier one, and now and then has the key rotated.
@@ -255,9 +256,9 @@ func (a *authorityLoads) seal(ctx context.Context, n int) error {
 	plain := fmt.Sprintf("plain-%s-%d", a.h.mark, n)
 	answer, err := a.plugin.Encrypt(ctx, &kms.EncryptRequest{Plaintext: []byte(plain), Uid: "u"})
 	if err != nil {
-		return a.sealed.wrote(plain, "", err)
+		return a.sealed.Wrote(plain, "", err)
 	}
-	a.sealed.wrote(plain, answer.KeyId+" "+string(answer.Ciphertext), nil)
+	a.sealed.Wrote(plain, answer.KeyId+" "+string(answer.Ciphertext), nil)
 	back, err := a.plugin.Decrypt(ctx, &kms.DecryptRequest{Ciphertext: answer.Ciphertext, KeyId: answer.KeyId, Uid: "u"})
 	if err == nil && string(back.Plaintext) != plain {
 		a.h.t.Errorf("%q was encrypted, %q decrypted", plain, back.Plaintext)
@@ -312,17 +313,16 @@ func (a *authorityLoads) certificates(t testing.TB, ctx context.Context, who int
 	return have
 }
 
-// matches compares, where what has no answer may be any certificate.
-func matches(t testing.TB, what string, l *ledger, have map[string]string) {
+// matches is like checkLedger, but accepts any certificate for a request that got no answer.
+func matches(t testing.TB, what string, l *testkit.Ledger, have map[string]string) {
 	t.Helper()
-	l.mu.Lock()
-	for name := range l.maybe {
-		if text, ok := have[name]; ok {
-			l.maybe[name] = text
+	l = l.Clone()
+	for name, text := range have {
+		if l.MaybeCreated(name) {
+			l.Put(name, text)
 		}
 	}
-	l.mu.Unlock()
-	l.compare(t, what, have)
+	checkLedger(t, what, l, have)
 }
 
 func (a *authorityLoads) verifyIssued(t testing.TB, ctx context.Context, who int) {
@@ -347,7 +347,7 @@ func (a *authorityLoads) verifyRevoked(t testing.TB, ctx context.Context, who in
 			have[c.Serial] = c.Reason
 		}
 	}
-	a.revoked.compare(t, fmt.Sprintf("ca revoke, member %d", who), have)
+	checkLedger(t, fmt.Sprintf("ca revoke, member %d", who), a.revoked, have)
 	var list []byte
 	_, err := ask(ctx, a.h.web[who], http.MethodGet, a.h.Members[who].URL(clustertest.Client)+"/holdfast/v1/ca/authorities/corp/crl", nil, &list)
 	check(t, err)
@@ -366,7 +366,7 @@ func (a *authorityLoads) verifyRevoked(t testing.TB, ctx context.Context, who in
 
 func (a *authorityLoads) verifySealed(t testing.TB, ctx context.Context, who int) {
 	looked := 0
-	for plain, text := range a.sealed.all() {
+	for plain, text := range a.sealed.Certain() {
 		id, ciphertext, _ := strings.Cut(text, " ")
 		var answer struct{ Plaintext []byte }
 		err := a.h.onAdmin(ctx, who, http.MethodPost, "kms/decrypt", map[string]any{"keyID": id, "ciphertext": []byte(ciphertext)}, &answer)

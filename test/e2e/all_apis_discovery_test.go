@@ -19,17 +19,17 @@ import (
 // discoveryLoads are those that speak Consul.
 type discoveryLoads struct {
 	h         *allAPIs
-	pairs     *ledger
-	sessions  *ledger
-	locks     *ledger            // key -> session that holds it
-	nodes     map[string]*ledger // node -> service -> what was said of it
-	holder    string             // session of locks
-	contender [2]string          // sessions that want the same lock
-	inside    atomic.Int32       // who says that it holds it
-	counted   atomic.Int64       // acknowledged increments under that lock
-	beating   string             // session with a TTL that is renewed
-	lost      atomic.Bool        // it ended all the same
-	silent    string             // session with a TTL that nobody renews
+	pairs     *testkit.Ledger
+	sessions  *testkit.Ledger
+	locks     *testkit.Ledger            // key -> session that holds it
+	nodes     map[string]*testkit.Ledger // node -> service -> what was said of it
+	holder    string                     // session of locks
+	contender [2]string                  // sessions that want the same lock
+	inside    atomic.Int32               // who says that it holds it
+	counted   atomic.Int64               // acknowledged increments under that lock
+	beating   string                     // session with a TTL that is renewed
+	lost      atomic.Bool                // it ended all the same
+	silent    string                     // session with a TTL that nobody renews
 	services  *task
 }
 
@@ -37,9 +37,9 @@ type discoveryLoads struct {
 const outside = "outside"
 
 func newDiscoveryLoads(h *allAPIs) *discoveryLoads {
-	d := &discoveryLoads{h: h, pairs: newLedger(), sessions: newLedger(), locks: newLedger(), nodes: map[string]*ledger{}}
+	d := &discoveryLoads{h: h, pairs: new(testkit.Ledger), sessions: new(testkit.Ledger), locks: new(testkit.Ledger), nodes: map[string]*testkit.Ledger{}}
 	for _, node := range []string{outside, "m0", "m1", "m2", "web1"} {
-		d.nodes[node] = newLedger()
+		d.nodes[node] = new(testkit.Ledger)
 	}
 	t := h.t
 	ctx, cancel := context.WithTimeout(t.Context(), 90*time.Second)
@@ -107,10 +107,10 @@ func (d *discoveryLoads) pair(ctx context.Context, n int) error {
 	key := func(n int) string { return fmt.Sprintf("kv/%s/%08d", d.h.mark, n) }
 	if n%4 == 3 {
 		_, err := d.h.onConsul(ctx, n%clusterSize, http.MethodDelete, "/v1/kv/"+key(n-1), nil, nil)
-		return d.pairs.removed(key(n-1), err)
+		return d.pairs.Deleted(key(n-1), err)
 	}
 	value := fmt.Sprintf("c-%s-%d", d.h.mark, n)
-	return d.pairs.wrote(key(n), value, d.put(ctx, n%clusterSize, "/v1/kv/"+key(n)+"?cas=0&flags="+strconv.Itoa(n), value))
+	return d.pairs.Wrote(key(n), value, d.put(ctx, n%clusterSize, "/v1/kv/"+key(n)+"?cas=0&flags="+strconv.Itoa(n), value))
 }
 
 // lock acquires keys; every third is released in the next step.
@@ -118,9 +118,9 @@ func (d *discoveryLoads) lock(ctx context.Context, n int) error {
 	key := func(n int) string { return fmt.Sprintf("lock/%s/%08d", d.h.mark, n) }
 	if n%3 == 2 {
 		_, err := d.h.onConsul(ctx, n%clusterSize, http.MethodPut, "/v1/kv/"+key(n-1)+"?release="+d.holder, "", nil)
-		return d.locks.removed(key(n-1), err)
+		return d.locks.Deleted(key(n-1), err)
 	}
-	return d.locks.wrote(key(n), d.holder, d.put(ctx, n%clusterSize, "/v1/kv/"+key(n)+"?acquire="+d.holder, "h-"+d.h.mark))
+	return d.locks.Wrote(key(n), d.holder, d.put(ctx, n%clusterSize, "/v1/kv/"+key(n)+"?acquire="+d.holder, "h-"+d.h.mark))
 }
 
 // kvEntry is a pair as Consul's API shows it.
@@ -209,24 +209,22 @@ func (d *discoveryLoads) count(ctx context.Context, member int, key string) (don
 func (d *discoveryLoads) session(ctx context.Context, n int) error {
 	last := ""
 	if n%3 == 2 {
-		d.sessions.mu.Lock()
-		for id, name := range d.sessions.there {
+		for id, name := range d.sessions.Certain() {
 			if name == fmt.Sprintf("s%d-%s", n-1, d.h.mark) {
 				last = id
 			}
 		}
-		d.sessions.mu.Unlock()
 	}
 	if last != "" {
 		_, err := d.h.onConsul(ctx, n%clusterSize, http.MethodPut, "/v1/session/destroy/"+last, nil, nil)
-		return d.sessions.removed(last, err)
+		return d.sessions.Deleted(last, err)
 	}
 	name := fmt.Sprintf("s%d", n)
 	id, err := d.createSession(ctx, n%clusterSize, name, "")
 	if err != nil {
 		id = "unknown " + name // its id was in the answer
 	}
-	return d.sessions.wrote(id, name+"-"+d.h.mark, err)
+	return d.sessions.Wrote(id, name+"-"+d.h.mark, err)
 }
 
 // renew renews a session of 10 s through all kills.
@@ -277,13 +275,13 @@ func (d *discoveryLoads) service(ctx context.Context, n int) error {
 		member := k % clusterSize
 		if remove {
 			_, err := d.h.onConsul(ctx, member, http.MethodPut, "/v1/catalog/deregister", map[string]any{"Node": outside, "ServiceID": old}, nil)
-			return d.nodes[outside].removed(old, err)
+			return d.nodes[outside].Deleted(old, err)
 		}
 		def["Service"] = def["Name"]
 		delete(def, "Name")
 		check := map[string]any{"CheckID": "check-" + id, "Name": "check-" + d.h.mark, "Status": "passing", "Output": "output-" + d.h.mark, "ServiceID": id}
 		_, err := d.h.onConsul(ctx, member, http.MethodPut, "/v1/catalog/register", map[string]any{"Node": outside, "Address": "192.0.2.1", "Service": def, "Check": check}, nil)
-		return d.nodes[outside].wrote(id, said, err)
+		return d.nodes[outside].Wrote(id, said, err)
 	}
 	node, call := "web1", func(path string, body any) error {
 		_, err := ask(ctx, d.h.local, http.MethodPut, fmt.Sprintf("http://127.0.0.1:%d%s", d.h.app.Port(clustertest.ConsulHTTP), path), body, nil)
@@ -297,10 +295,10 @@ func (d *discoveryLoads) service(ctx context.Context, n int) error {
 		}
 	}
 	if remove {
-		return d.nodes[node].removed(old, call("/v1/agent/service/deregister/"+old, nil))
+		return d.nodes[node].Deleted(old, call("/v1/agent/service/deregister/"+old, nil))
 	}
 	def["Check"] = map[string]any{"CheckID": "check-" + id, "Name": "check-" + d.h.mark, "TTL": "24h", "Status": "passing"}
-	if err := d.nodes[node].wrote(id, said, call("/v1/agent/service/register", def)); err != nil {
+	if err := d.nodes[node].Wrote(id, said, call("/v1/agent/service/register", def)); err != nil {
 		return err
 	}
 	return call("/v1/agent/check/pass/check-"+id+"?note=output-"+d.h.mark, nil)
@@ -333,7 +331,7 @@ func (d *discoveryLoads) verifyPairs(t testing.TB, ctx context.Context, who int)
 			t.Errorf("%s was written more than once, or its flags are wrong: %+v", key, e)
 		}
 	}
-	d.pairs.compare(t, fmt.Sprintf("consul kv, member %d", who), have)
+	checkLedger(t, fmt.Sprintf("consul kv, member %d", who), d.pairs, have)
 }
 
 func (d *discoveryLoads) verifyLocks(t testing.TB, ctx context.Context, who int) {
@@ -346,7 +344,7 @@ func (d *discoveryLoads) verifyLocks(t testing.TB, ctx context.Context, who int)
 			t.Errorf("%s was locked %d times", key, e.LockIndex)
 		}
 	}
-	d.locks.compare(t, fmt.Sprintf("consul lock, member %d", who), have)
+	checkLedger(t, fmt.Sprintf("consul lock, member %d", who), d.locks, have)
 	if left := d.list(t, ctx, who, "silent/"); len(left) != 0 {
 		testkit.Until(t, "the lock of the session that is not renewed expires", func() bool { // a new leader restarts its TTL
 			entry, err := d.get(ctx, who, "silent/"+d.h.mark)
@@ -372,12 +370,9 @@ func (d *discoveryLoads) verifySessions(t testing.TB, ctx context.Context, who i
 	have := map[string]string{}
 	for _, s := range all {
 		name := strings.TrimSuffix(s.Name, "-"+d.h.mark)
-		d.sessions.mu.Lock()
-		_, lost := d.sessions.maybe["unknown "+name]
-		d.sessions.mu.Unlock()
 		switch {
 		case own[s.ID]:
-		case lost:
+		case d.sessions.MaybeCreated("unknown " + name):
 			if _, twice := have["unknown "+name]; twice {
 				t.Errorf("session %s was made twice", s.Name)
 			}
@@ -386,7 +381,7 @@ func (d *discoveryLoads) verifySessions(t testing.TB, ctx context.Context, who i
 			have[s.ID] = s.Name
 		}
 	}
-	d.sessions.compare(t, fmt.Sprintf("sessions, member %d", who), have)
+	checkLedger(t, fmt.Sprintf("sessions, member %d", who), d.sessions, have)
 	if d.lost.Load() {
 		t.Error("the session that was renewed has ended")
 	}
@@ -410,7 +405,7 @@ func (d *discoveryLoads) verifyServices(t testing.TB, ctx context.Context, who i
 				have[s.ID] = fmt.Sprintf("%s %s %s %d", s.Service, strings.Join(s.Tags, ","), s.Meta["meta"], s.Port)
 			}
 		}
-		ledger.compare(t, fmt.Sprintf("services of %s, member %d", node, who), have)
+		checkLedger(t, fmt.Sprintf("services of %s, member %d", node, who), ledger, have)
 		var checks []struct{ CheckID, Output, Status, ServiceID string }
 		_, err = d.h.onConsul(ctx, who, http.MethodGet, "/v1/health/node/"+node, nil, &checks)
 		check(t, err)
@@ -421,7 +416,7 @@ func (d *discoveryLoads) verifyServices(t testing.TB, ctx context.Context, who i
 				t.Errorf("check %s of %s outlives its service on member %d", c.CheckID, node, who)
 			}
 		}
-		for id := range ledger.all() {
+		for id := range ledger.Certain() {
 			if !with[id] {
 				t.Errorf("service %s of %s has lost its check on member %d", id, node, who)
 			}

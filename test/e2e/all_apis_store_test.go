@@ -15,17 +15,18 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"holdfast.dev/holdfast/internal/testutil/clustertest"
+	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
 // storeLoads are those that speak etcd.
 type storeLoads struct {
 	h       *allAPIs
 	cl      *clientv3.Client
-	puts    *ledger
-	txns    *ledger
-	leases  *ledger // lease id -> key that hangs on it
-	users   *ledger
-	secrets *ledger
+	puts    *testkit.Ledger
+	txns    *testkit.Ledger
+	leases  *testkit.Ledger // lease id -> key that hangs on it
+	users   *testkit.Ledger
+	secrets *testkit.Ledger
 	current atomic.Int64 // number of the encryption key that everything is stored with
 	kept    clientv3.LeaseID
 	filled  int
@@ -37,7 +38,7 @@ type storeLoads struct {
 }
 
 func newStoreLoads(h *allAPIs) *storeLoads {
-	s := &storeLoads{h: h, cl: h.dial(), puts: newLedger(), txns: newLedger(), leases: newLedger(), users: newLedger(), secrets: newLedger(), seen: map[string]int{}}
+	s := &storeLoads{h: h, cl: h.dial(), puts: new(testkit.Ledger), txns: new(testkit.Ledger), leases: new(testkit.Ledger), users: new(testkit.Ledger), secrets: new(testkit.Ledger), seen: map[string]int{}}
 	ctx, cancel := context.WithTimeout(h.t.Context(), 30*time.Second)
 	defer cancel()
 	for _, name := range []string{"root", "reader-" + h.mark} {
@@ -74,7 +75,7 @@ func (s *storeLoads) loads() []*task {
 func (s *storeLoads) put(ctx context.Context, n int) error {
 	key, value := fmt.Sprintf("put/%s/%08d", s.h.mark, n), fmt.Sprintf("v-%s-%d", s.h.mark, n)
 	_, err := s.cl.Put(ctx, key, value)
-	return s.puts.wrote(key, value, err)
+	return s.puts.Wrote(key, value, err)
 }
 
 func (s *storeLoads) txn(ctx context.Context, n int) error {
@@ -84,7 +85,7 @@ func (s *storeLoads) txn(ctx context.Context, n int) error {
 	if err == nil && !resp.Succeeded {
 		s.h.t.Errorf("key %s exists before its only write", key)
 	}
-	return s.txns.wrote(key, value, err)
+	return s.txns.Wrote(key, value, err)
 }
 
 // lease grants a lease with a key; every third is revoked in the next step.
@@ -92,11 +93,11 @@ func (s *storeLoads) lease(ctx context.Context, n int) error {
 	id := func(n int) int64 { return int64(n + 1000) }
 	if n%3 == 2 {
 		_, err := s.cl.Revoke(ctx, clientv3.LeaseID(id(n-1))) // the client asks again when an answer is lost: "not found" says nothing
-		return s.leases.removed(strconv.FormatInt(id(n-1), 10), err)
+		return s.leases.Deleted(strconv.FormatInt(id(n-1), 10), err)
 	}
 	key := fmt.Sprintf("lease/%s/%08d", s.h.mark, n)
 	_, err := s.grant(ctx, id(n), key)
-	return s.leases.wrote(strconv.FormatInt(id(n), 10), key, err)
+	return s.leases.Wrote(strconv.FormatInt(id(n), 10), key, err)
 }
 
 // grant grants a lease of a chosen id, which the client library does not offer, over the JSON gateway.
@@ -114,16 +115,16 @@ func (s *storeLoads) user(ctx context.Context, n int) error {
 	name := func(n int) string { return fmt.Sprintf("u-%s-%d", s.h.mark, n) }
 	if n%3 == 2 {
 		_, err := s.cl.UserDelete(ctx, name(n-1))
-		return s.users.removed(name(n-1), err)
+		return s.users.Deleted(name(n-1), err)
 	}
 	_, err := s.cl.UserAddWithOptions(ctx, name(n), "", &clientv3.UserAddOptions{NoPassword: true})
-	return s.users.wrote(name(n), "", err)
+	return s.users.Wrote(name(n), "", err)
 }
 
 func (s *storeLoads) secret(ctx context.Context, n int) error {
 	key, value := fmt.Sprintf("/registry/secrets/%s/%08d", s.h.mark, n), fmt.Sprintf("s-%s-%d", s.h.mark, n)
 	_, err := s.cl.Put(ctx, key, value)
-	return s.secrets.wrote(key, value, err)
+	return s.secrets.Wrote(key, value, err)
 }
 
 // fill adds values that are there to be encrypted anew.
@@ -137,7 +138,7 @@ func (s *storeLoads) fill() {
 			for i := range 500 {
 				key, value := fmt.Sprintf("/registry/secrets/%s/fill/%d/%d/%d", s.h.mark, s.filled, w, i), fmt.Sprintf("f-%s-%d-%d", s.h.mark, w, i)
 				_, err := s.cl.Put(ctx, key, value)
-				if s.secrets.wrote(key, value, err) != nil {
+				if s.secrets.Wrote(key, value, err) != nil {
 					s.h.t.Error(err)
 					return
 				}
@@ -205,12 +206,12 @@ func (s *storeLoads) keys(t testing.TB, ctx context.Context, who int, prefix str
 }
 
 func (s *storeLoads) verifyPuts(t testing.TB, ctx context.Context, who int) {
-	s.puts.compare(t, fmt.Sprintf("etcd put, member %d", who), s.keys(t, ctx, who, "put/"))
+	checkLedger(t, fmt.Sprintf("etcd put, member %d", who), s.puts, s.keys(t, ctx, who, "put/"))
 }
 
 func (s *storeLoads) verifyTxns(t testing.TB, ctx context.Context, who int) {
 	have := s.keys(t, ctx, who, "txn/")
-	s.txns.compare(t, fmt.Sprintf("etcd txn, member %d", who), have)
+	checkLedger(t, fmt.Sprintf("etcd txn, member %d", who), s.txns, have)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for key, times := range s.seen {
@@ -255,7 +256,7 @@ func (s *storeLoads) verifyLeases(t testing.TB, ctx context.Context, who int) {
 	for key := range attached {
 		t.Errorf("%s outlives its lease on member %d", key, who)
 	}
-	s.leases.compare(t, fmt.Sprintf("etcd lease, member %d", who), have)
+	checkLedger(t, fmt.Sprintf("etcd lease, member %d", who), s.leases, have)
 	if ttl, err := cl.TimeToLive(ctx, s.kept); s.ended.Load() || err != nil || ttl.TTL <= 0 {
 		t.Errorf("the lease that was kept alive is gone: %v %+v", err, ttl)
 	}
@@ -274,7 +275,7 @@ func (s *storeLoads) verifyUsers(t testing.TB, ctx context.Context, who int) {
 			have[u] = ""
 		}
 	}
-	s.users.compare(t, fmt.Sprintf("etcd users, member %d", who), have)
+	checkLedger(t, fmt.Sprintf("etcd users, member %d", who), s.users, have)
 	role, err := cl.UserGet(ctx, "reader-"+s.h.mark)
 	if err != nil || len(role.Roles) != 1 || role.Roles[0] != "role-"+s.h.mark {
 		t.Errorf("the user's roles on member %d: %v %v", who, role, err)
@@ -285,11 +286,11 @@ func (s *storeLoads) verifyUsers(t testing.TB, ctx context.Context, who int) {
 }
 
 func (s *storeLoads) verifySecrets(t testing.TB, ctx context.Context, who int) {
-	s.secrets.compare(t, fmt.Sprintf("encrypted values, member %d", who), s.keys(t, ctx, who, "/registry/"))
+	checkLedger(t, fmt.Sprintf("encrypted values, member %d", who), s.secrets, s.keys(t, ctx, who, "/registry/"))
 	// Stored is something else, under the newest key.
 	prefix := fmt.Sprintf("k8s:enc:aesgcm:v1:key%d:", s.current.Load())
 	looked := 0
-	for key, value := range s.secrets.all() {
+	for key, value := range s.secrets.Certain() {
 		if looked++; looked > 50 {
 			break
 		}
@@ -304,8 +305,8 @@ func (s *storeLoads) verifySecrets(t testing.TB, ctx context.Context, who int) {
 
 // emptied notes that an etcd client has deleted everything.
 func (s *storeLoads) emptied(revision int64) {
-	for _, l := range []*ledger{s.puts, s.txns, s.secrets} {
-		l.empty()
+	for _, l := range []*testkit.Ledger{s.puts, s.txns, s.secrets} {
+		l.Clear()
 	}
 	s.mu.Lock()
 	clear(s.seen)

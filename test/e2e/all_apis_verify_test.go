@@ -68,7 +68,7 @@ func (h *allAPIs) settle(ctx context.Context) {
 	watch.Go(func() { h.store.follow(follow) })
 	testkit.Until(h.t, "the watch has seen every acknowledged transaction", func() bool {
 		missing := 0
-		keys := h.store.txns.all()
+		keys := h.store.txns.Certain()
 		h.store.mu.Lock()
 		for key := range keys {
 			if h.store.seen[key] == 0 {

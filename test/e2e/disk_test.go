@@ -130,7 +130,7 @@ func TestSmallVolumeFillsWithoutLosingWrites(t *testing.T) {
 			if err != nil {
 				t.Errorf("the scrub reports corruption: %v\n%s", err, out)
 			}
-			t.Logf("alive when full: %v; %d writes acknowledged", lives, l.acked.Load())
+			t.Logf("alive when full: %v; %d writes acknowledged", lives, l.ledger.Acknowledged())
 		})
 	}
 }

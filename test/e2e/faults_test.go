@@ -35,29 +35,29 @@ type load struct {
 	size   int
 	cancel context.CancelFunc
 	done   sync.WaitGroup
-	acked  atomic.Int64
-	keys   [][]string // per writer, acknowledged
+	ledger testkit.Ledger
 	last   atomic.Pointer[error]
 }
 
 func startLoad(c *testCluster, prefix string, writers, size int) *load {
 	ctx, cancel := context.WithCancel(context.Background())
-	l := &load{c: c, prefix: prefix, size: size, cancel: cancel, keys: make([][]string, writers)}
+	l := &load{c: c, prefix: prefix, size: size, cancel: cancel}
 	for w := range writers {
 		cl := c.dial()
 		l.done.Go(func() {
 			for i := 0; ctx.Err() == nil; i++ {
 				key := fmt.Sprintf("%s/%d/%07d", prefix, w, i)
 				call, done := context.WithTimeout(ctx, 5*time.Second)
-				_, err := cl.Put(call, key, l.value(key))
+				value := l.value(key)
+				acknowledge := l.ledger.Put(key, value)
+				_, err := cl.Put(call, key, value)
 				done()
 				if err != nil {
 					l.last.Store(&err)
 					wait(ctx, 20*time.Millisecond)
 					continue
 				}
-				l.keys[w] = append(l.keys[w], key)
-				l.acked.Add(1)
+				acknowledge()
 			}
 		})
 	}
@@ -80,9 +80,9 @@ func (l *load) value(key string) string {
 // more waits until n further writes have been acknowledged.
 func (l *load) more(n int64) {
 	l.c.t.Helper()
-	target := l.acked.Load() + n
+	target := l.ledger.Acknowledged() + n
 	testkit.Eventually(l.c.t, "more writes are acknowledged", func() error {
-		got := l.acked.Load()
+		got := l.ledger.Acknowledged()
 		if got >= target {
 			return nil
 		}
@@ -102,6 +102,12 @@ func (l *load) stop(members ...int) {
 
 func (l *load) verify(member int) {
 	l.c.t.Helper()
+	checkLedger(l.c.t, fmt.Sprintf("member %d", member), &l.ledger, l.read(member))
+}
+
+// read returns the keys of the load that a member has.
+func (l *load) read(member int) map[string]string {
+	l.c.t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
 	cl := l.c.dial(member)
@@ -114,19 +120,16 @@ func (l *load) verify(member int) {
 			from = string(kv.Key) + "\x00"
 		}
 		if !resp.More {
-			break
+			return got
 		}
 	}
-	lost := 0
-	for _, keys := range l.keys {
-		for _, k := range keys {
-			if got[k] != l.value(k) {
-				lost++
-			}
-		}
-	}
-	if lost > 0 {
-		l.c.t.Errorf("member %d lacks %d of %d acknowledged writes", member, lost, l.acked.Load())
+}
+
+// checkLedger fails the test unless the writes in the ledger explain have.
+func checkLedger(t testing.TB, what string, l *testkit.Ledger, have map[string]string) {
+	t.Helper()
+	if err := l.Compare(have); err != nil {
+		t.Errorf("%s: %v", what, err)
 	}
 }
 
@@ -194,7 +197,7 @@ func TestTortureKillsAroundSnapshotsLoseNoWrite(t *testing.T) {
 		installed += strings.Count(m.Log.String(), "installed a snapshot")
 	}
 	c.sameHashes()
-	t.Logf("killed: %v; %d snapshots installed, %d writes acknowledged", killed, installed, l.acked.Load())
+	t.Logf("killed: %v; %d snapshots installed, %d writes acknowledged", killed, installed, l.ledger.Acknowledged())
 }
 
 // TestTortureKillsDuringStartupLoseNoWrite kills a member again and again before it is ready, and once it has just begun to serve.
@@ -253,7 +256,7 @@ func TestTortureKillsDuringCompactionLoseNoWrite(t *testing.T) {
 	}
 	l.more(50)
 	l.stop(0)
-	t.Logf("%d compactions, %d writes acknowledged", compactions, l.acked.Load())
+	t.Logf("%d compactions, %d writes acknowledged", compactions, l.ledger.Acknowledged())
 }
 
 // wait paces a load or times a fault. It returns false if ctx ends before d has passed.

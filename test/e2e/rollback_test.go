@@ -9,8 +9,6 @@ import (
 	"testing"
 	"time"
 
-	clientv3 "go.etcd.io/etcd/client/v3"
-
 	"holdfast.dev/holdfast/internal/testutil/clustertest"
 )
 
@@ -69,7 +67,7 @@ func TestOlderFilesAreDetectedAtStartup(t *testing.T) {
 		c.Members[0].Launch()
 		p := c.Members[0].Process
 		if logsWithin(p, clustertest.ReadyLine, startLimit) {
-			lost := !c.holds(first) || !c.holds(second)
+			lost := first.ledger.Compare(first.read(0)) != nil || second.ledger.Compare(second.read(0)) != nil
 			switch {
 			case name == "CURRENT" && !lost: // everything else is newer, and knows it
 			case name == "all but KEYRING" && lost: // to one member alone an old directory looks like an old moment: docs/formats/raft-log.md
@@ -98,25 +96,6 @@ func TestOlderFilesAreDetectedAtStartup(t *testing.T) {
 	c.Members[0].Start()
 	first.verify(0)
 	second.verify(0)
-}
-
-// holds reports whether member 0 has every acknowledged key.
-func (c *testCluster) holds(l *load) bool {
-	c.t.Helper()
-	resp, err := c.dial(0).Get(c.t.Context(), l.prefix+"/", clientv3.WithPrefix())
-	check(c.t, err)
-	got := map[string]string{}
-	for _, kv := range resp.Kvs {
-		got[string(kv.Key)] = string(kv.Value)
-	}
-	for _, keys := range l.keys {
-		for _, k := range keys {
-			if got[k] != l.value(k) {
-				return false
-			}
-		}
-	}
-	return true
 }
 
 // TestMemberWithOlderDirectoryExits starts one member of three with an older copy of its whole directory. The member learns from the leader that it lacks

@@ -79,7 +79,7 @@ func TestScorecardSlowDiskMovesLeadership(t *testing.T) {
 	}
 	t.Logf("the leader's syncs take 1 to 2 s, %d times: another member leads after p50 %v, max %v; %d times the leader handed over because of its disk; "+
 		"a put at another member then takes %v at most; %d writes, none lost; load of the machine %s",
-		len(times), times[len(times)/2], slowest, handedOver, slowestPut, l.acked.Load(), machineLoad())
+		len(times), times[len(times)/2], slowest, handedOver, slowestPut, l.ledger.Acknowledged(), machineLoad())
 	record.Target(t, "slow-disk", slowest <= 5*time.Second, "In %s, leadership moved after %s (p50; maximum %s). Puts on healthy members then took at most %s.",
 		record.Count(len(times), "trial"), rounded(times[len(times)/2]), rounded(slowest), rounded(slowestPut))
 }

@@ -114,7 +114,7 @@ func (l *soakLoads) verify() (checked int) {
 					return w.compare(ctx, member, b)
 				})
 			}
-			w.checked += len(b.ledger.all())
+			w.checked += len(b.ledger.Certain())
 		}
 		checked += w.checked
 	}
@@ -144,12 +144,12 @@ type rollingWriter struct {
 type writeBatch struct {
 	prefix string
 	began  time.Time
-	ledger *ledger
+	ledger *testkit.Ledger
 }
 
 func (w *rollingWriter) step(ctx context.Context, member, n int) error {
 	if n%batchBursts == 0 {
-		w.batches = append(w.batches, writeBatch{fmt.Sprintf("%s/%09d/", w.name, n), time.Now(), newLedger()})
+		w.batches = append(w.batches, writeBatch{fmt.Sprintf("%s/%09d/", w.name, n), time.Now(), new(testkit.Ledger)})
 	}
 	newest, oldest := w.batches[len(w.batches)-1], w.batches[0]
 	switch {
@@ -162,7 +162,7 @@ func (w *rollingWriter) step(ctx context.Context, member, n int) error {
 		if err := w.compare(ctx, member, oldest); err != nil {
 			return err
 		}
-		w.checked += len(oldest.ledger.all())
+		w.checked += len(oldest.ledger.Certain())
 		w.batches, w.read = w.batches[1:], append(w.read, oldest.prefix)
 	}
 	return w.s.inBursts(w.burst, func(ctx context.Context, member, n int) error {
@@ -171,14 +171,14 @@ func (w *rollingWriter) step(ctx context.Context, member, n int) error {
 		if err == nil {
 			w.s.written.Add(int64(len(value)))
 		}
-		return newest.ledger.wrote(key, value, err)
+		return newest.ledger.Wrote(key, value, err)
 	})(ctx, member, n)
 }
 
 func (w *rollingWriter) compare(ctx context.Context, member int, b writeBatch) error {
 	have, err := w.list(ctx, member, b.prefix)
 	if err == nil {
-		b.ledger.compare(w.s.t, fmt.Sprintf("member %d", member), have)
+		checkLedger(w.s.t, fmt.Sprintf("member %d", member), b.ledger, have)
 	}
 	return err
 }

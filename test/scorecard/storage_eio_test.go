@@ -279,8 +279,8 @@ func (m *testMember) oneStrike(base *vfs.MemFS, l *ledger, s *strike, y *tally) 
 	got, _, err := readAll(cl)
 	if err != nil {
 		t.Errorf("%s: no read afterwards: %v", s, err)
-	} else if wrong := l.settle(got); len(wrong) > 0 {
-		t.Errorf("%s: %d keys are wrong afterwards: %v", s, len(wrong), wrong[:min(3, len(wrong))])
+	} else if err := l.Settle(got); err != nil {
+		t.Errorf("%s: afterwards: %v", s, err)
 	}
 	m.release()
 }
@@ -394,7 +394,7 @@ func TestIOErrorsOfOne(t *testing.T) {
 					m.disk = nil
 				}
 			}
-			acked += l.acked.Load()
+			acked += l.Acknowledged()
 			c, l = newCluster(t, 3, newRand(s, uint64(round))), newLedger()
 			check(t, c.startAll())
 		}
@@ -448,5 +448,5 @@ func TestIOErrorsOfOne(t *testing.T) {
 	}
 	y.log(t)
 	t.Logf("%d exits, %d of them within a second", y.ended, y.within)
-	record.Figure(t, "io-error", "In %d errors on one of three members, none of %d writes was lost, and the other members accepted writes within %.1f s.", rounds, acked+l.acked.Load(), worst.Seconds())
+	record.Figure(t, "io-error", "In %d errors on one of three members, none of %d writes was lost, and the other members accepted writes within %.1f s.", rounds, acked+l.Acknowledged(), worst.Seconds())
 }

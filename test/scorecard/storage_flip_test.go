@@ -220,7 +220,7 @@ func live(t *testing.T, m *testMember, seed uint64, kek seal.KEK) []*original {
 		cl, err := dial(m)
 		check(t, err)
 		check(t, lifetime(cl, l.writer(seed)))
-		_, err = cl.UserAdd(t.Context(), fmt.Sprintf("user%d", len(l.keys)), "secret")
+		_, err = cl.UserAdd(t.Context(), fmt.Sprintf("user%d", len(l.Keys())), "secret")
 		check(t, err)
 		cl.Close()
 		check(t, m.stop())
@@ -454,8 +454,8 @@ func (m *testMember) servesWrong(t *testing.T, p flipper) bool {
 		}
 		return true
 	}
-	if wrong := p.o.known.copy().settle(got); len(wrong) > 0 {
-		t.Errorf("%s: %d keys are wrong: %v", where, len(wrong), wrong[:min(3, len(wrong))])
+	if err := p.o.known.Compare(got); err != nil {
+		t.Errorf("%s: %v", where, err)
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
 	defer cancel()

@@ -120,7 +120,7 @@ func (c *cluster) lag(victim *testMember, l *ledger) error {
 		return err
 	}
 	defer cl.Close()
-	target := l.acked.Load() + 260
+	target := l.Acknowledged() + 260
 	stop := l.load(cl, 4, c.rng.Uint64()) // few at once: entries, not bytes, make the log go
 	defer stop()
 	return l.awaitAcked(c.t.Context(), target, 5*time.Minute) // the machine may be busy

@@ -4,7 +4,6 @@ import (
 	"context"
 	"encoding/hex"
 	"fmt"
-	"maps"
 	"math/rand/v2"
 	"slices"
 	"sync"
@@ -16,52 +15,14 @@ import (
 	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
-// ledger has the expected content of the store: for each key the last acknowledged value, and other possible values if an answer was lost. Only one writer writes a key, and it
-// stops after a lost answer.
+// ledger has the expected content of the store, and creates the writers that change it. Each key has
+// one writer, which abandons the key after a lost answer.
 type ledger struct {
-	mu     sync.Mutex
-	frozen bool // an acknowledgement that comes now is of a world that no longer exists
-	keys   map[string]*entry
-	acked  atomic.Int64
-	doubt  int64
-	next   int
+	*testkit.Ledger
+	writers atomic.Int64
 }
 
-// entry is one key. "" stands for a key that does not exist.
-type entry struct {
-	acked string
-	maybe []string
-}
-
-func newLedger() *ledger { return &ledger{keys: map[string]*entry{}} }
-
-func (l *ledger) freeze(on bool) {
-	l.mu.Lock()
-	l.frozen = on
-	l.mu.Unlock()
-}
-
-// begin says that value is about to be written to key.
-func (l *ledger) begin(key, value string) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	e := l.keys[key]
-	if e == nil {
-		e = &entry{}
-		l.keys[key] = e
-	}
-	e.maybe = append(e.maybe, value)
-}
-
-// end says that the write of value to key was acknowledged.
-func (l *ledger) end(key, value string) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if !l.frozen {
-		l.keys[key].acked, l.keys[key].maybe = value, nil
-		l.acked.Add(1)
-	}
-}
+func newLedger() *ledger { return &ledger{Ledger: new(testkit.Ledger)} }
 
 // writer writes until ctx ends or an answer is missed (then on with other keys).
 type writer struct {
@@ -75,10 +36,8 @@ type writer struct {
 
 // writer returns a writer with keys of its own.
 func (l *ledger) writer(seed uint64) *writer {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	l.next++
-	return &writer{l: l, name: fmt.Sprintf("w%05d", l.next), rng: rand.New(rand.NewPCG(seed, uint64(l.next)))}
+	n := l.writers.Add(1)
+	return &writer{l: l, name: fmt.Sprintf("w%05d", n), rng: rand.New(rand.NewPCG(seed, uint64(n)))}
 }
 
 // bytesOf is n random bytes as text: it does not compress to less than half.
@@ -108,20 +67,22 @@ func (w *writer) one(ctx context.Context, cl *clientv3.Client) bool {
 		value = bytesOf(w.rng, size)
 	}
 	w.large = max(w.large-1, 0)
-	w.l.begin(key, value)
 	call, done := context.WithTimeout(ctx, 30*time.Second)
 	defer done()
+	var acknowledge func()
 	var err error
 	if value == "" {
+		acknowledge = w.l.Delete(key)
 		_, err = cl.Delete(call, key)
 	} else {
+		acknowledge = w.l.Put(key, value)
 		_, err = cl.Put(call, key, value)
 	}
 	if err != nil {
 		w.live = slices.DeleteFunc(w.live, func(k string) bool { return k == key })
 		return false
 	}
-	w.l.end(key, value)
+	acknowledge()
 	return true
 }
 
@@ -140,7 +101,7 @@ func (w *writer) run(ctx context.Context, cl *clientv3.Client) {
 // awaitAcked waits until the number of acknowledged writes has reached target.
 func (l *ledger) awaitAcked(ctx context.Context, target int64, limit time.Duration) error {
 	return testkit.Poll(ctx, limit, func() error {
-		if got := l.acked.Load(); got < target {
+		if got := l.Acknowledged(); got < target {
 			return fmt.Errorf("got %d acknowledged writes, want %d", got, target)
 		}
 		return nil
@@ -173,51 +134,20 @@ func readAll(cl *clientv3.Client, opts ...clientv3.OpOption) (map[string]string,
 	return got, resp.Header.Revision, nil
 }
 
-// settle compares what a store holds with the ledger and takes over what turned out to be. It returns what is wrong: an
-// acknowledged write that is not there, or bytes that nobody wrote.
-func (l *ledger) settle(got map[string]string) (wrong []string) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	for key, e := range l.keys {
-		now := got[key]
-		switch {
-		case now == e.acked:
-		case slices.Contains(e.maybe, now):
-			e.acked = now
-			l.doubt++
-		default:
-			wrong = append(wrong, fmt.Sprintf("%s holds %.20q (%d bytes), acknowledged %.20q (%d bytes), %d in doubt", key, now, len(now), e.acked, len(e.acked), len(e.maybe)))
-		}
-		e.maybe = nil
-	}
-	for key := range got {
-		if l.keys[key] == nil {
-			wrong = append(wrong, key+" was never written")
-		}
-	}
-	maps.DeleteFunc(l.keys, func(_ string, e *entry) bool { return e.acked == "" })
-	return wrong
-}
-
 // trim deletes most keys of the store, so that long runs stay small.
 func (l *ledger) trim(cl *clientv3.Client, keep int) error {
-	l.mu.Lock()
-	keys := slices.Sorted(maps.Keys(l.keys))
-	l.mu.Unlock()
+	keys := l.Keys()
 	if len(keys) <= keep {
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), 20*time.Second)
 	defer cancel()
-	for _, k := range keys {
-		l.begin(k, "")
-	}
 	resp, err := cl.Delete(ctx, "", clientv3.WithPrefix())
+	for _, k := range keys {
+		l.Deleted(k, err)
+	}
 	if err != nil {
 		return err
-	}
-	for _, k := range keys {
-		l.end(k, "")
 	}
 	_, err = cl.Compact(ctx, resp.Header.Revision)
 	return err
@@ -225,12 +155,7 @@ func (l *ledger) trim(cl *clientv3.Client, keep int) error {
 
 // copy returns a ledger of its own with what is known now: for a copy of the disk that goes its own way.
 func (l *ledger) copy() *ledger {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	c := newLedger()
-	c.next = l.next
-	for k, e := range l.keys {
-		c.keys[k] = &entry{acked: e.acked, maybe: slices.Clone(e.maybe)}
-	}
+	c := &ledger{Ledger: l.Clone()}
+	c.writers.Store(l.writers.Load())
 	return c
 }

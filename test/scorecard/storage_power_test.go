@@ -26,7 +26,7 @@ func (c *cluster) cutPower(members []*testMember, l *ledger, keep int, dead bool
 	}
 	<-time.After(3 * time.Millisecond)
 	if !dead {
-		l.freeze(true)
+		l.Freeze(true)
 	}
 	next := make([]*disk, len(members))
 	for i, m := range members {
@@ -119,7 +119,7 @@ func (c *cluster) powerRound(l *ledger, round int) {
 	cl, err := dial(c.members...)
 	check(t, err)
 	defer cl.Close()
-	l.freeze(false)
+	l.Freeze(false)
 	if round%7 == 0 {
 		check(t, l.trim(cl, 300))
 	}
@@ -146,8 +146,8 @@ func (c *cluster) verify(l *ledger, round int) {
 		if err != nil {
 			t.Fatalf("round %d: %s cannot be read: %v\n%s", round, m.config.Name, err, c.logs())
 		}
-		if wrong := l.settle(got); len(wrong) > 0 {
-			t.Fatalf("round %d: %s: %d keys are wrong: %v; of %d, rev %d\n%s", round, m.config.Name, len(wrong), wrong[:min(3, len(wrong))], len(l.keys), rev, c.logs())
+		if err := l.Settle(got); err != nil {
+			t.Fatalf("round %d: %s at revision %d: %v\n%s", round, m.config.Name, rev, err, c.logs())
 		}
 		if i == 0 {
 			at = rev
@@ -179,7 +179,7 @@ func TestPowerLoss(t *testing.T) {
 			done += some
 			check(t, c.startAll())
 			c.verify(l, done)
-			acked += l.acked.Load()
+			acked += l.Acknowledged()
 			for _, m := range c.members {
 				m.drop()
 				m.disk = nil
@@ -206,7 +206,7 @@ func TestPowerLossOfSome(t *testing.T) {
 					m.disk = nil
 				}
 			}
-			acked += l.acked.Load()
+			acked += l.Acknowledged()
 			c, l = newCluster(t, 3, newRand(s, uint64(round))), newLedger()
 			check(t, c.startAll())
 		}
@@ -243,13 +243,13 @@ func TestPowerLossOfSome(t *testing.T) {
 		c.verify(l, round)
 		step()
 	}
-	record.Figure(t, "power-loss", "None of %d writes was lost in %d power failures of one or two of three members.", acked+l.acked.Load(), rounds)
+	record.Figure(t, "power-loss", "None of %d writes was lost in %d power failures of one or two of three members.", acked+l.Acknowledged(), rounds)
 }
 
 // goesOn waits for further acknowledged writes.
 func (c *cluster) goesOn(l *ledger, round int) {
 	c.t.Helper()
-	if err := l.awaitAcked(c.t.Context(), l.acked.Load()+5, testkit.Patience); err != nil {
+	if err := l.awaitAcked(c.t.Context(), l.Acknowledged()+5, testkit.Patience); err != nil {
 		c.t.Fatalf("round %d: the other members accept no writes: %v", round, err)
 	}
 }

@@ -122,11 +122,11 @@ func (c *cluster) fillTables(l *ledger, rng *rand.Rand) error {
 	defer cl.Close()
 	for i := range 800 {
 		key, value := fmt.Sprintf("large/%05d", i), bytesOf(rng, storage.MaxInlineValue*2/5)
-		l.begin(key, value)
+		acknowledge := l.Put(key, value)
 		if _, err := cl.Put(c.t.Context(), key, value); err != nil {
 			return err
 		}
-		l.end(key, value)
+		acknowledge()
 	}
 	return nil
 }
@@ -257,8 +257,8 @@ func (m *testMember) readsRight(t *testing.T, l *ledger) {
 		got, _, err = readAll(cl)
 		return err
 	})
-	if wrong := l.settle(got); len(wrong) > 0 {
-		t.Fatalf("%s serves %d keys wrong: %v", m.config.Name, len(wrong), wrong[:min(3, len(wrong))])
+	if err := l.Settle(got); err != nil {
+		t.Fatalf("%s: %v", m.config.Name, err)
 	}
 	_, _, err = readAll(cl, clientv3.WithRev(0), clientv3.WithSerializable())
 	check(t, err)

@@ -122,8 +122,8 @@ func (m *testMember) oneFull(base *vfs.MemFS, l *ledger, f *full, y *spaceTally,
 	got, _, err := readAll(cl)
 	if err != nil {
 		t.Errorf("full at operation %d: no read afterwards: %v", f.n, err)
-	} else if wrong := l.settle(got); len(wrong) > 0 {
-		t.Errorf("full at operation %d: %d keys are wrong afterwards: %v", f.n, len(wrong), wrong[:min(3, len(wrong))])
+	} else if err := l.Settle(got); err != nil {
+		t.Errorf("full at operation %d: afterwards: %v", f.n, err)
 	}
 	if err := m.stop(); err != nil {
 		t.Errorf("full at operation %d: the end afterwards: %s", f.n, text(err))
@@ -248,9 +248,7 @@ func TestReserve(t *testing.T) {
 			start := time.Now()
 			check(t, testkit.Poll(t.Context(), 20*time.Second, func() error {
 				_, err := cl.Put(t.Context(), "probe", "x")
-				l.begin("probe", "x")
-				if err == nil {
-					l.end("probe", "x")
+				if l.Wrote("probe", "x", err) == nil {
 					return fmt.Errorf("round %d: a write succeeded, want a refusal because the disk is nearly full", round)
 				}
 				if !strings.Contains(err.Error(), "database space exceeded") {
@@ -292,12 +290,8 @@ func awaitPuts(ctx context.Context, cl *clientv3.Client, l *ledger, freed time.T
 
 // putsAgain reports whether a put is taken: a delete would be while the disk is full.
 func putsAgain(ctx context.Context, cl *clientv3.Client, l *ledger) bool {
-	l.begin("probe", "y")
-	if _, err := cl.Put(ctx, "probe", "y"); err != nil {
-		return false
-	}
-	l.end("probe", "y")
-	return true
+	_, err := cl.Put(ctx, "probe", "y")
+	return l.Wrote("probe", "y", err) == nil
 }
 
 // whileFull does what has to work while writes are refused.
@@ -313,11 +307,11 @@ func whileFull(cl *clientv3.Client, l *ledger) error {
 		if n++; n > 5 || key == "probe" {
 			continue
 		}
-		l.begin(key, "")
+		acknowledge := l.Delete(key)
 		if _, err := cl.Delete(ctx, key); err != nil {
 			return err
 		}
-		l.end(key, "")
+		acknowledge()
 	}
 	if _, err := cl.Compact(ctx, rev, clientv3.WithCompactPhysical()); err != nil {
 		return err

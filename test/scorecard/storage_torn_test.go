@@ -181,8 +181,8 @@ func (m *testMember) boots(mem *vfs.MemFS, l *ledger) string {
 	if err != nil {
 		return "it cannot be read: " + text(err)
 	}
-	if wrong := l.copy().settle(got); len(wrong) > 0 {
-		return fmt.Sprintf("%d keys are wrong: %v", len(wrong), wrong[:min(3, len(wrong))])
+	if err := l.Compare(got); err != nil {
+		return err.Error()
 	}
 	return ""
 }
