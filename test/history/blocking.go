@@ -142,7 +142,8 @@ func (c *consulJudge) missed() {
 			if x.Call >= o.Return {
 				return
 			}
-			if x.Key != o.Key && (o.Kind != ConsulList || !strings.HasPrefix(x.Key, o.Key)) || x.Return+allowance >= o.Return {
+			watched := x.Key == o.Key || o.Kind == ConsulList && strings.HasPrefix(x.Key, o.Key)
+			if !watched || c.o.running(o.Member, x.Return, o.Return) <= allowance {
 				continue
 			}
 			rule := "change told late"

@@ -11,15 +11,28 @@ import (
 
 // Options configure how strict the checks are. The zero value is the default: late expiries are no violation, and clocks do not drift.
 type Options struct {
-	Timeout             time.Duration // for porcupine, in all; 0 is one minute. What is not decided by then is reported as undecided
-	ClockTolerance      time.Duration // by how much the observer's clock and the cluster's may disagree over the life of a lease
-	ExpiryAllowance     time.Duration // how long after its TTL a lease may live on; 0: not judged
-	RevocationAllowance time.Duration // how long after its acknowledgement a revocation may still be taking hold
-	WakeAllowance       time.Duration // how long after a write was acknowledged a blocking query of Consul may go on waiting; 0 is one second
-	AutoCompaction      bool          // the cluster compacts by itself, so that a previous value may be missing although nobody asked for a compaction
-	SettledAt           int64         // from this time on the cluster was well and nothing was asked for, long enough for every open watch to be told everything; 0: not judged
-	Locks               []string      // prefixes of the keys of locks, one for each lock (etcd's concurrency.Mutex: the name with a slash)
-	MaxViolations       int           // of one rule in the report; 0 is 10. All are counted
+	Timeout             time.Duration   // for porcupine, in all; 0 is one minute. What is not decided by then is reported as undecided
+	ClockTolerance      time.Duration   // by how much the observer's clock and the cluster's may disagree over the life of a lease
+	ExpiryAllowance     time.Duration   // how long after its TTL a lease may live on; 0: not judged
+	RevocationAllowance time.Duration   // how long after its acknowledgement a revocation may still be taking hold
+	WakeAllowance       time.Duration   // how long after a write was acknowledged a blocking query of Consul may go on waiting; 0 is one second
+	Pauses              map[int][]Pause // by member; the time of a pause does not count towards WakeAllowance
+	AutoCompaction      bool            // the cluster compacts by itself, so that a previous value may be missing although nobody asked for a compaction
+	SettledAt           int64           // from this time on the cluster was well and nothing was asked for, long enough for every open watch to be told everything; 0: not judged
+	Locks               []string        // prefixes of the keys of locks, one for each lock (etcd's concurrency.Mutex: the name with a slash)
+	MaxViolations       int             // of one rule in the report; 0 is 10. All are counted
+}
+
+// Pause is a time in which a member's process did not run. The pauses of a member do not overlap.
+type Pause struct{ From, To int64 }
+
+// running returns how long a member was not paused between two times.
+func (o Options) running(member int, from, to int64) int64 {
+	total := to - from
+	for _, p := range o.Pauses[member] {
+		total -= max(0, min(to, p.To)-max(from, p.From))
+	}
+	return total
 }
 
 // Violation is one observation that is impossible with a correct cluster.

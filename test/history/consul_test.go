@@ -257,3 +257,30 @@ func TestWrongConsul(t *testing.T) {
 		})
 	}
 }
+
+func TestOnlyPausesOfItsMemberExcuseALateQuery(t *testing.T) {
+	t.Parallel()
+	h := History{Consul: []ConsulOperation{
+		asked(0, ConsulPut, 995, 1000, func(o *ConsulOperation) { o.Member, o.Value = 1, "new" }),
+		asked(1, ConsulGet, 50, 5000, func(o *ConsulOperation) {
+			o.Member, o.Index, o.ReplyIndex = 2, 5, 6
+			o.Pairs = []Pair{{Key: "a", Value: "new", Create: 6, Modify: 6}}
+		}),
+	}}
+	for name, c := range map[string]struct {
+		pauses map[int][]Pause
+		late   bool
+	}{
+		"two pauses":       {map[int][]Pause{2: {{500 * ms, 3000 * ms}, {3000 * ms, 4500 * ms}}}, false},
+		"another member":   {map[int][]Pause{1: {{500 * ms, 4500 * ms}}}, true},
+		"before the write": {map[int][]Pause{2: {{0, 3500 * ms}}}, true},
+		"after the answer": {map[int][]Pause{2: {{4000 * ms, 9000 * ms}}}, true},
+	} {
+		r := Check(h, Options{Pauses: c.pauses})
+		if c.late {
+			t.Run(name, func(t *testing.T) { expect(t, r, "consul: change told late", false) })
+		} else if !r.OK() {
+			t.Errorf("%s: want no violation, got:\n%s", name, r)
+		}
+	}
+}

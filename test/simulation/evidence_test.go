@@ -98,7 +98,7 @@ func (w *world) misleadAll(rng *rand.Rand) {
 		case 0:
 			w.cutOff(leader, length(rng, 0, 2*w.plan.Election))
 		case 1:
-			leader.paused = w.now() + length(rng, 0, w.plan.Election)
+			leader.pauseFor(length(rng, 0, w.plan.Election))
 		}
 	})
 }
@@ -221,7 +221,7 @@ func (d *deposal) elect(done func(bool)) {
 	w.cutOff(d.leader, deposalTTL+w.plan.Election)
 	w.refuse(d.leader, w.others(d.leader)...)
 	if d.rng.IntN(3) == 0 {
-		d.leader.paused = w.now() + length(d.rng, 0, 300*time.Millisecond)
+		d.leader.pauseFor(length(d.rng, 0, 300*time.Millisecond))
 	}
 	ask := func(r history.Request) { w.guest(d.follower, d.rng).ask(r, func(history.Response, history.Outcome) {}) }
 	w.after(3*w.plan.NetDelay, func() { ask(history.Request{Kind: history.LeaseRevoke, Lease: d.revoked}) })

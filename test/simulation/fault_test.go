@@ -46,7 +46,7 @@ func faultKinds() []struct {
 		}},
 		{"pause", 5, func(w *world, rng *rand.Rand) {
 			if m := w.victim(rng); m != nil {
-				m.paused = w.now() + length(rng, 100*time.Millisecond, 30*time.Second)
+				m.pauseFor(length(rng, 100*time.Millisecond, 30*time.Second))
 				w.log("%s stands still until %v", m.name(), m.paused)
 			}
 		}},
@@ -215,7 +215,7 @@ func (w *world) loseBatches(rng *rand.Rand) {
 	for _, x := range ways {
 		w.net.block(w, x[0], x[1], 1)
 	}
-	former.paused = w.now() + pause
+	former.pauseFor(pause)
 	w.log("%s stands still until %v, and its successor is not heard", former.name(), former.paused)
 	w.successor = func(m *member) {
 		w.log("nobody but %s hears %s", former.name(), m.name())

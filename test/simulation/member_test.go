@@ -28,6 +28,7 @@ import (
 	"holdfast.dev/holdfast/internal/store/replica"
 	"holdfast.dev/holdfast/internal/store/state"
 	"holdfast.dev/holdfast/internal/store/storage"
+	"holdfast.dev/holdfast/test/history"
 )
 
 const (
@@ -88,6 +89,7 @@ type member struct {
 	busy      [numWork]bool
 	stalled   time.Duration // the disk stands still until then
 	paused    time.Duration // the process stands still until then
+	pauses    []history.Pause
 	published *operation
 }
 
@@ -115,6 +117,22 @@ func (f *fatal) get() error {
 func (m *member) up() bool { return m.stepper != nil }
 
 func (m *member) name() string { return "m" + strconv.Itoa(m.number) }
+
+// pauseFor stops the process for d from now, in place of any current pause.
+func (m *member) pauseFor(d time.Duration) {
+	m.resume()
+	now := m.w.now()
+	m.paused = now + d
+	m.pauses = append(m.pauses, history.Pause{From: int64(now), To: int64(m.paused)})
+}
+
+// resume ends the current pause, if there is one.
+func (m *member) resume() {
+	if now := m.w.now(); m.paused > now {
+		m.pauses[len(m.pauses)-1].To = int64(now)
+	}
+	m.paused = 0
+}
 
 func (m *member) url() string {
 	if m.peerURL != "" {
@@ -342,7 +360,8 @@ func (m *member) start() (err error) {
 		return errors.Join(err, m.core.Release().Close(), e.Close(), store.Close())
 	}
 	m.core.Attach(stepper.Replica(), stepper.Replica())
-	m.stepper, m.busy, m.said, m.ending, m.leads, m.stalled, m.paused = stepper, [numWork]bool{}, false, false, 0, 0, 0
+	m.stepper, m.busy, m.said, m.ending, m.leads, m.stalled = stepper, [numWork]bool{}, false, false, 0, 0
+	m.resume()
 	ctx, cancel := context.WithCancel(context.Background())
 	m.cancel = cancel
 	housekeep := m.core.Janitor.Housekeep       // stop may take core away before the goroutine runs

@@ -24,7 +24,8 @@ func (w *world) recover() {
 	w.over = true
 	w.net.heal(w)
 	for _, m := range w.members {
-		m.stalled, m.paused, m.skew = 0, 0, 0
+		m.stalled, m.skew = 0, 0
+		m.resume()
 		m.disk.set(nil)
 		m.disk.setLimit(-1)
 		m.kek.away, m.kek.mask = false, 0x5a

@@ -67,8 +67,12 @@ func simulate(t *testing.T, p plan, traceTo, verbose io.Writer) (r result) {
 	}
 	r.hash, r.stats, r.lines = w.trace.hash(), w.stats, w.trace.lines
 	r.violations = append(w.violations, r.violations...)
+	pauses := map[int][]history.Pause{}
+	for _, m := range w.members {
+		pauses[m.number] = m.pauses
+	}
 	report := history.Check(w.history, history.Options{
-		SettledAt: int64(w.settledAt), Locks: []string{"k/"}, WakeAllowance: wakeTime,
+		SettledAt: int64(w.settledAt), Locks: []string{"k/"}, WakeAllowance: wakeTime, Pauses: pauses,
 	})
 	for _, v := range report.Violations {
 		r.violations = append(r.violations, v.Judge+": "+v.Rule+": "+v.Words)
@@ -210,5 +214,5 @@ func (s stats) String() string {
 }
 
 // wakeTime is how long a blocking query may wait on after a change was acknowledged: its member may be cut off until it notices
-// that it has no leader, and stand still for 30 s on top.
+// that it has no leader. The time in which that member is paused does not count.
 const wakeTime = 30 * time.Second
