@@ -3,6 +3,7 @@ package core
 import (
 	"context"
 	"encoding/binary"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -38,13 +39,11 @@ type pacer struct {
 
 // tick starts a probe if a clock has a large backlog.
 func (p *pacer) tick(s *replica.Status) {
-	for _, clock := range p.paced {
-		if clock.hasBacklog() && p.probing.CompareAndSwap(false, true) {
-			go func(peers []replica.PeerStatus, index uint64) {
-				defer p.probing.Store(false)
-				p.probe(peers, index)
-			}(s.Peers, p.replog.Backlog().Applied)
-		}
+	if slices.ContainsFunc(p.paced, pacedClock.hasBacklog) && p.probing.CompareAndSwap(false, true) {
+		go func(peers []replica.PeerStatus, index uint64) {
+			defer p.probing.Store(false)
+			p.probe(peers, index)
+		}(s.Peers, p.replog.Backlog().Applied)
 	}
 }
 
