@@ -140,9 +140,11 @@ func (f *former) kmsKey(id string, number int) *state.Txn {
 }
 
 func (f *former) fullBackup() []byte {
-	var b bytes.Buffer
-	_, err := f.m.WriteSnapshot(&b)
+	s, err := f.m.NewSnapshot()
 	check(f.t, err)
+	var b bytes.Buffer
+	check(f.t, s.Write(&b))
+	check(f.t, s.Close())
 	return b.Bytes()
 }
 

@@ -94,17 +94,6 @@ func (s *Snapshot) Info() SnapshotInfo { return s.info }
 // Close releases the snapshot.
 func (s *Snapshot) Close() error { return s.rows.Close() }
 
-// WriteSnapshot writes the current state to w. WriteSnapshot is used only in tests, including the
-// tests of package restore.
-func (m *Machine) WriteSnapshot(w io.Writer) (SnapshotInfo, error) {
-	s, err := m.NewSnapshot()
-	if err != nil {
-		return SnapshotInfo{}, err
-	}
-	err = s.Write(w)
-	return s.info, errors.Join(err, s.Close())
-}
-
 // append appends the first frame of a stream.
 func (i SnapshotInfo) append(b []byte) []byte {
 	b = binary.BigEndian.AppendUint64(b, i.Cluster)
