@@ -66,7 +66,11 @@ func newAuthority() certs.Authority {
 
 func listOf(a certs.Authority, number int64) []byte {
 	src := testSource()
-	return must(certs.SignCRL(src, a, big.NewInt(number), src.Now.Add(time.Hour), []certs.Revocation{{Serial: big.NewInt(255), At: src.Now, Reason: 4}}))
+	list := &x509.RevocationList{
+		Number: big.NewInt(number), ThisUpdate: src.Now, NextUpdate: src.Now.Add(time.Hour),
+		RevokedCertificateEntries: []x509.RevocationListEntry{{SerialNumber: big.NewInt(255), RevocationTime: src.Now, ReasonCode: 4}},
+	}
+	return must(x509.CreateRevocationList(src.Rand, list, a.Certificate, a.Signer))
 }
 
 // directory writes an authority, with some files changed; an empty one is left out.

@@ -30,7 +30,10 @@ func TestListOfIssuerSpeltAnotherWay(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		der, err := certs.SignCRL(src, certs.Authority{Certificate: &again, Signer: key}, big.NewInt(1), src.Now.Add(time.Hour), []certs.Revocation{{Serial: big.NewInt(5), At: src.Now}})
+		der, err := x509.CreateRevocationList(src.Rand, &x509.RevocationList{
+			Number: big.NewInt(1), ThisUpdate: src.Now, NextUpdate: src.Now.Add(time.Hour),
+			RevokedCertificateEntries: []x509.RevocationListEntry{{SerialNumber: big.NewInt(5), RevocationTime: src.Now}},
+		}, &again, key)
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -43,8 +43,10 @@ func FuzzParseRevocations(f *testing.F) {
 	if err != nil {
 		f.Fatal(err)
 	}
-	der, err := certs.SignCRL(certs.Source{Now: time.Unix(2e9, 0), Rand: rand.Reader}, certs.Authority{Certificate: root, Signer: key}, big.NewInt(1), time.Unix(2e9+60, 0),
-		[]certs.Revocation{{Serial: big.NewInt(5), At: time.Unix(2e9, 0), Reason: 1}})
+	der, err := x509.CreateRevocationList(rand.Reader, &x509.RevocationList{
+		Number: big.NewInt(1), ThisUpdate: time.Unix(2e9, 0), NextUpdate: time.Unix(2e9+60, 0),
+		RevokedCertificateEntries: []x509.RevocationListEntry{{SerialNumber: big.NewInt(5), RevocationTime: time.Unix(2e9, 0), ReasonCode: 1}},
+	}, root, key)
 	if err != nil {
 		f.Fatal(err)
 	}

@@ -165,11 +165,12 @@ func (a *authority) leaf(name string, edit func(*x509.Certificate), chain ...*x5
 // crl lists certs, as DER. Its date follows its number.
 func (a *authority) crl(number int64, next time.Time, certificates ...tls.Certificate) []byte {
 	a.t.Helper()
-	var lines []certs.Revocation
+	this := time.Now().Add(-48*time.Hour + time.Duration(number)*time.Minute)
+	list := &x509.RevocationList{Number: big.NewInt(number), ThisUpdate: this, NextUpdate: next}
 	for _, c := range certificates {
-		lines = append(lines, certs.Revocation{Serial: c.Leaf.SerialNumber, At: time.Now()})
+		list.RevokedCertificateEntries = append(list.RevokedCertificateEntries, x509.RevocationListEntry{SerialNumber: c.Leaf.SerialNumber, RevocationTime: this})
 	}
-	der, err := certs.SignCRL(certs.Source{Now: time.Now().Add(-48*time.Hour + time.Duration(number)*time.Minute), Rand: rand.Reader}, certs.Authority{Certificate: a.Cert, Signer: a.Key}, big.NewInt(number), next, lines)
+	der, err := x509.CreateRevocationList(rand.Reader, list, a.Cert, a.Key)
 	if err != nil {
 		a.t.Fatal(err)
 	}
