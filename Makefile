@@ -38,7 +38,7 @@ docs: ## Rewrite the generated documentation pages
 	$(GOTEST) -count=1 -run '^Test(Commands|Configuration)Page$$' ./internal/cli -rewrite
 	$(GOTEST) -count=1 -run '^TestFlagsPage$$' ./internal/etcd/etcdflags -rewrite
 	$(GOTEST) -count=1 -run '^TestSchema' ./internal/cli/applycmd -rewrite
-	$(GOTEST) -count=1 -run '^TestPage$$' ./internal/consul/consulconf ./internal/clients/doctor ./internal/base/layout ./internal/api/problem ./internal/server/failover -rewrite
+	$(GOTEST) -count=1 -run '^TestPage$$' ./internal/consul/consulconf ./internal/clients/doctor ./internal/base/layout ./internal/api/problem ./internal/store/caspace ./internal/server/failover -rewrite
 	cd test && $(GOTEST) -count=1 -run 'Page$$' ./httpapi -rewrite
 	cd test && $(GOTEST) -count=1 -run '^TestCopies' ./chart -rewrite
 	$(GO) -C test build -o ../bin/verify ./verify && bin/verify -page

@@ -8,6 +8,7 @@ import (
 	"holdfast.dev/holdfast/internal/api/backuptypes"
 	"holdfast.dev/holdfast/internal/backup/backupfile"
 	"holdfast.dev/holdfast/internal/backup/blobstore"
+	"holdfast.dev/holdfast/internal/store/caspace"
 	"holdfast.dev/holdfast/internal/store/state"
 )
 
@@ -177,7 +178,7 @@ func (s *Service) environment(ctx context.Context) (func(string) string, error) 
 	if s.o.Secrets == nil {
 		return s.o.Getenv, nil
 	}
-	kv, err := s.space.Get(ctx, []byte(credentialsRow), true)
+	kv, err := s.space.Get(ctx, []byte(caspace.BackupCredentialsRow), true)
 	if err != nil || kv == nil {
 		return s.o.Getenv, err
 	}

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"holdfast.dev/holdfast/internal/security/seal"
+	"holdfast.dev/holdfast/internal/store/caspace"
 	"holdfast.dev/holdfast/internal/store/mvcc"
 )
 
@@ -109,7 +110,7 @@ func TestCredentialsOfAnotherPlace(t *testing.T) {
 func TestLateRecovery(t *testing.T) {
 	t.Parallel()
 	l := newLeader(t)
-	former, err := l.space.Get(t.Context(), []byte(RecoveryRow), false)
+	former, err := l.space.Get(t.Context(), []byte(caspace.RecoveryRow), false)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -20,11 +20,8 @@ import (
 	"holdfast.dev/holdfast/internal/store/state"
 )
 
-// DeploymentRow holds a deployment. It exists only in clusters that have had
-// cluster.backup.public-key in their configuration.
-const DeploymentRow = "backup/deployment"
-
-// deployment records what the section cluster.backup has done to the cluster.
+// deployment records what the section cluster.backup has done to the cluster. Its row exists only
+// in clusters that have had cluster.backup.public-key in their configuration.
 type deployment struct {
 	Cluster uint64   `json:"cluster,string"`           // the cluster that IDs and Scheduled describe
 	IDs     []string `json:"ids"`                      // see backupfile.Info.Deployments
@@ -54,11 +51,11 @@ func (s *Service) Seed(ctx context.Context, key *backupfile.PublicKey, secret ce
 	}
 	for {
 		var d deployment
-		revision, err := s.space.Load(ctx, []byte(DeploymentRow), true, &d)
+		revision, err := s.space.Load(ctx, []byte(caspace.DeploymentRow), true, &d)
 		if err != nil {
 			return err
 		}
-		rows, conditions := map[string][]byte{}, []state.Compare{caspace.Unchanged([]byte(DeploymentRow), revision)}
+		rows, conditions := map[string][]byte{}, []state.Compare{caspace.Unchanged([]byte(caspace.DeploymentRow), revision)}
 		switch {
 		case !slices.Contains(d.IDs, key.Code):
 			d.IDs = append(d.IDs[max(0, len(d.IDs)+1-maxDeployments):], key.Code)
@@ -74,7 +71,7 @@ func (s *Service) Seed(ctx context.Context, key *backupfile.PublicKey, secret ce
 			return nil
 		}
 		if err == nil {
-			rows[DeploymentRow], err = json.Marshal(d)
+			rows[caspace.DeploymentRow], err = json.Marshal(d)
 		}
 		if err == nil {
 			_, err = s.putIf(ctx, conditions, rows)
@@ -88,7 +85,7 @@ func (s *Service) Seed(ctx context.Context, key *backupfile.PublicKey, secret ce
 // seedCode adds the rows that activate the recovery code of key, and the conditions for writing
 // them. A cluster that has a code or a schedule keeps its keys.
 func (s *Service) seedCode(ctx context.Context, d *deployment, key *backupfile.PublicKey, secret certs.JoinSecret, rows map[string][]byte, conditions []state.Compare) ([]state.Compare, error) {
-	previous, err1 := s.space.Get(ctx, []byte(sealedSignerRow), false)
+	previous, err1 := s.space.Get(ctx, []byte(caspace.SealedSignerRow), false)
 	code, err2 := s.recoveryCodeID(ctx)
 	schedule, err3 := s.scheduled(ctx)
 	if err := cmp.Or(err1, err2, err3); err != nil || code == key.Code {
@@ -114,11 +111,11 @@ func (s *Service) seedCode(ctx context.Context, d *deployment, key *backupfile.P
 	}
 	d.Founder, d.Secret = s.o.Cluster, secret.ID()
 	d.Signer, _ = next.Public().(ed25519.PublicKey)
-	rows[RecoveryRow], err = json.Marshal(Recovery{Recovery: key.Recovery, Created: s.o.Now().UTC().Truncate(time.Second), By: s.o.System.String()})
+	rows[caspace.RecoveryRow], err = json.Marshal(Recovery{Recovery: key.Recovery, Created: s.o.Now().UTC().Truncate(time.Second), By: s.o.System.String()})
 	if err != nil {
 		return nil, err
 	}
-	conditions = append(conditions, caspace.Absent([]byte(RecoveryRow)), caspace.Unchanged([]byte(sealedSignerRow), caspace.Revision(previous)))
+	conditions = append(conditions, caspace.Absent([]byte(caspace.RecoveryRow)), caspace.Unchanged([]byte(caspace.SealedSignerRow), caspace.Revision(previous)))
 	return conditions, s.o.Core.RecordControl(s.o.System, actionRecovery, key.Code+" from cluster.backup.public-key")
 }
 
@@ -149,7 +146,7 @@ func (s *Service) seedSchedule(ctx context.Context, d deployment, to string) err
 // or "".
 func (s *Service) SigningSecret(ctx context.Context) (string, error) {
 	var d deployment
-	if _, err := s.readJSON(ctx, DeploymentRow, false, &d); err != nil || d.Secret == "" {
+	if _, err := s.readJSON(ctx, caspace.DeploymentRow, false, &d); err != nil || d.Secret == "" {
 		return "", err
 	}
 	signer, err := s.signer(ctx, true)
@@ -162,7 +159,7 @@ func (s *Service) SigningSecret(ctx context.Context) (string, error) {
 // Seeded reports whether Seed has made this cluster part of a deployment.
 func (s *Service) Seeded(ctx context.Context) (bool, error) {
 	var d deployment
-	_, err := s.readJSON(ctx, DeploymentRow, true, &d)
+	_, err := s.readJSON(ctx, caspace.DeploymentRow, true, &d)
 	return d.Cluster == s.o.Cluster, err
 }
 
@@ -170,7 +167,7 @@ func (s *Service) Seeded(ctx context.Context) (bool, error) {
 // restored cluster of the deployment of key.
 func (s *Service) SeedsAnew(ctx context.Context, key *backupfile.PublicKey) (bool, error) {
 	var d deployment
-	_, err1 := s.readJSON(ctx, DeploymentRow, true, &d)
+	_, err1 := s.readJSON(ctx, caspace.DeploymentRow, true, &d)
 	schedule, err2 := s.scheduled(ctx)
 	drill, err3 := s.DrillOf(ctx)
 	return !slices.Contains(d.IDs, key.Code) && d.Previous == nil && schedule == nil && drill == "" && !s.o.Core.FailedOver(), cmp.Or(err1, err2, err3)
@@ -180,7 +177,7 @@ func (s *Service) SeedsAnew(ctx context.Context, key *backupfile.PublicKey) (boo
 // no admin has created a code since.
 func (s *Service) KeptCode(ctx context.Context) (bool, error) {
 	var d deployment
-	if _, err := s.readJSON(ctx, DeploymentRow, true, &d); err != nil || d.Kept == nil {
+	if _, err := s.readJSON(ctx, caspace.DeploymentRow, true, &d); err != nil || d.Kept == nil {
 		return false, err
 	}
 	code, err := s.recoveryCodeID(ctx)
@@ -188,20 +185,20 @@ func (s *Service) KeptCode(ctx context.Context) (bool, error) {
 }
 
 // RememberSchedule returns the request that lets Seed recreate a schedule after a restore. The
-// arguments are the values of DeploymentRow, which may be nil, and of the schedule's row.
+// arguments are the values of caspace.DeploymentRow, which may be nil, and of the schedule's row.
 func RememberSchedule(row, schedule []byte) (state.Request, error) {
 	var d deployment
 	if row != nil {
 		if err := json.Unmarshal(row, &d); err != nil {
-			return nil, fmt.Errorf("cannot decode row %s: %w", DeploymentRow, err)
+			return nil, fmt.Errorf("cannot decode row %s: %w", caspace.DeploymentRow, err)
 		}
 	}
 	d.Previous = new(Schedule)
 	if err := json.Unmarshal(schedule, d.Previous); err != nil {
-		return nil, fmt.Errorf("cannot decode row %s: %w", scheduleRow, err)
+		return nil, fmt.Errorf("cannot decode row %s: %w", caspace.ScheduleRow, err)
 	}
 	row, err := json.Marshal(d)
-	return caspace.Put([]byte(DeploymentRow), row), err
+	return caspace.Put([]byte(caspace.DeploymentRow), row), err
 }
 
 // CheckConfigured returns an error unless to is a valid value of cluster.backup.to.

@@ -12,6 +12,7 @@ import (
 	"holdfast.dev/holdfast/internal/backup/backupfile"
 	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/seal"
+	"holdfast.dev/holdfast/internal/store/caspace"
 	"holdfast.dev/holdfast/internal/testutil/fuzztest/onemember"
 	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
@@ -103,7 +104,7 @@ func TestDrillIsNotSeeded(t *testing.T) {
 	t.Parallel()
 	seed, _ := seeder(t)
 	l := emptyLeader(t)
-	testkit.Check(t, l.space.Write(t.Context(), []byte(DrillRow), []byte("1")))
+	testkit.Check(t, l.space.Write(t.Context(), []byte(caspace.DrillRow), []byte("1")))
 	if s := seed(l); s.Recovery.Code != "" || s.Schedule != nil {
 		t.Errorf("got %+v, want no code and no schedule", s)
 	}

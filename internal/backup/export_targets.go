@@ -14,6 +14,7 @@ import (
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/base/shell"
 	"holdfast.dev/holdfast/internal/security/policy"
+	"holdfast.dev/holdfast/internal/store/caspace"
 )
 
 // This file describes everything that receives backups as credentials.
@@ -51,7 +52,7 @@ func recipientID(recipient string) string {
 // standbys. The result includes every acknowledged change. ExportTargets checks no permission.
 func (s *Service) ExportTargets(ctx context.Context) (list []pkitypes.Credential, err error) {
 	var schedule Schedule
-	scheduled, err := s.readJSON(ctx, scheduleRow, false, &schedule)
+	scheduled, err := s.readJSON(ctx, caspace.ScheduleRow, false, &schedule)
 	if err != nil {
 		return nil, err
 	}
@@ -65,7 +66,7 @@ func (s *Service) ExportTargets(ctx context.Context) (list []pkitypes.Credential
 			"choose another destination with `holdfast backup schedule TO`"))
 	}
 	var code Recovery
-	if exists, err := s.readJSON(ctx, RecoveryRow, true, &code); err != nil {
+	if exists, err := s.readJSON(ctx, caspace.RecoveryRow, true, &code); err != nil {
 		return nil, err
 	} else if exists {
 		list = append(list, pkitypes.Addition{By: code.By, Created: code.Created}.ExportTarget(pkitypes.KindBackupCode, "current", code.Code,

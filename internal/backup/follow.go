@@ -199,10 +199,8 @@ func (f *follower) send(ctx context.Context, entries []replica.Entry) error {
 
 // StandbySpan returns the span of the standby rows in SpaceCA.
 func StandbySpan() storage.Span {
-	return caspace.Prefix(standbyPrefix)
+	return caspace.Prefix(caspace.StandbyRows)
 }
-
-const standbyPrefix = "standby/"
 
 // maxPublic is the maximum number of public addresses recorded for a standby.
 const maxPublic = 8
@@ -215,13 +213,13 @@ func (f *follower) recordSeen(ctx context.Context, now time.Time) {
 	}
 	f.lastRecorded = now
 	row := backuptypes.Standby{Name: f.r.Standby, Since: now.UTC().Truncate(time.Second)}
-	_, err := f.s.readJSON(ctx, standbyPrefix+f.r.Standby, true, &row)
+	_, err := f.s.readJSON(ctx, caspace.StandbyRows+f.r.Standby, true, &row)
 	if err == nil {
 		row.By, row.Seen, row.Public = f.by.String(), now.UTC().Truncate(time.Second), f.r.Public[:min(len(f.r.Public), maxPublic)]
 		if c, ok := f.by.Certificate(); ok {
 			row.Certificate = c.Issuer + "/" + c.Serial
 		}
-		err = f.s.space.Store(ctx, []byte(standbyPrefix+f.r.Standby), row)
+		err = f.s.space.Store(ctx, []byte(caspace.StandbyRows+f.r.Standby), row)
 	}
 	if err != nil && ctx.Err() == nil {
 		f.s.o.Log.Warn("cannot record the standby's last-seen time", "standby", f.r.Standby, "error", err)
@@ -243,7 +241,7 @@ func (s *Service) ForgetStandby(ctx context.Context, who policy.Principal, name 
 	if err := s.allow(who, policy.Follow, "forget standby", fmt.Sprintf("%q", name)); err != nil {
 		return err
 	}
-	res, err := s.o.Core.Delete(ctx, s.o.System, &state.Delete{Space: mvcc.SpaceCA, Span: storage.KeySpan([]byte(standbyPrefix + name))})
+	res, err := s.o.Core.Delete(ctx, s.o.System, &state.Delete{Space: mvcc.SpaceCA, Span: storage.KeySpan([]byte(caspace.StandbyRows + name))})
 	if err != nil || res.Deleted > 0 {
 		return err
 	}

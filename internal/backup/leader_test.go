@@ -16,6 +16,7 @@ import (
 	"holdfast.dev/holdfast/internal/backup/backupplan"
 	"holdfast.dev/holdfast/internal/backup/blobstore"
 	"holdfast.dev/holdfast/internal/security/policy"
+	"holdfast.dev/holdfast/internal/store/caspace"
 	"holdfast.dev/holdfast/internal/store/replica"
 	"holdfast.dev/holdfast/internal/testutil/fuzztest/onemember"
 )
@@ -81,7 +82,7 @@ func (l *leader) copyData() func() *leader {
 func (l *leader) append(n int) {
 	l.t.Helper()
 	for range n {
-		if err := l.space.Write(l.t.Context(), []byte("test"), []byte("value")); err != nil {
+		if err := l.space.Write(l.t.Context(), []byte(caspace.UsedRows+"test"), []byte("value")); err != nil {
 			l.t.Fatal(err)
 		}
 	}

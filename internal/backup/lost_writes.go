@@ -35,7 +35,7 @@ var errLossesChanged = fault.New(fault.Conflict, "the list of lost writes was ch
 // changeLosses stores the row if change reports that it has modified the row.
 func (s *Service) changeLosses(ctx context.Context, local bool, change func(*losses) bool) error {
 	var l losses
-	revision, err := s.space.Load(ctx, []byte(lostRow), local, &l)
+	revision, err := s.space.Load(ctx, []byte(caspace.LostWritesRow), local, &l)
 	if err != nil || !change(&l) {
 		return err
 	}
@@ -43,7 +43,7 @@ func (s *Service) changeLosses(ctx context.Context, local bool, change func(*los
 	if err != nil {
 		return err
 	}
-	done, err := s.putIf(ctx, []state.Compare{caspace.Unchanged([]byte(lostRow), revision)}, map[string][]byte{lostRow: row})
+	done, err := s.putIf(ctx, []state.Compare{caspace.Unchanged([]byte(caspace.LostWritesRow), revision)}, map[string][]byte{caspace.LostWritesRow: row})
 	if err == nil && !done {
 		return errLossesChanged
 	}

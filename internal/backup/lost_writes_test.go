@@ -12,6 +12,7 @@ import (
 	"holdfast.dev/holdfast/internal/backup/backupplan"
 	"holdfast.dev/holdfast/internal/backup/blobstore"
 	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/store/caspace"
 	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
@@ -136,9 +137,9 @@ func unrecordedLoss(t *testing.T) (*leader, backuptypes.History) {
 	putBack := first.copyData()
 	first.writeCovered()
 	l := putBack()
-	testkit.Check(t, l.space.Write(t.Context(), []byte(lostRow), []byte("not JSON"))) // the leader cannot change the row
+	testkit.Check(t, l.space.Write(t.Context(), []byte(caspace.LostWritesRow), []byte("not JSON"))) // the leader cannot change the row
 	l.until("a new history", l.covered)
-	testkit.Check(t, l.space.Write(t.Context(), []byte(lostRow), []byte("{}")))
+	testkit.Check(t, l.space.Write(t.Context(), []byte(caspace.LostWritesRow), []byte("{}")))
 	return l, first.chain.history
 }
 

@@ -8,6 +8,7 @@ import (
 	"holdfast.dev/holdfast/internal/backup/backupfile"
 	"holdfast.dev/holdfast/internal/backup/backupplan"
 	"holdfast.dev/holdfast/internal/backup/blobstore"
+	"holdfast.dev/holdfast/internal/store/caspace"
 )
 
 // A destination that has lost all its files is indistinguishable from a new destination. The
@@ -26,13 +27,13 @@ type newestFullRecord struct {
 func (s *Service) recordFull(ctx context.Context, name string, bytes int64) {
 	row := newestFullRecord{Schedule: s.chain.schedule.revision}
 	var have newestFullRecord
-	ok, err := s.readJSON(ctx, newestRow, true, &have)
+	ok, err := s.readJSON(ctx, caspace.NewestBackupRow, true, &have)
 	if ok && have.Schedule == row.Schedule {
 		row.Missing = have.Missing
 	}
 	row.State, row.Bytes = name, bytes
 	if err == nil {
-		err = s.space.Store(ctx, []byte(newestRow), row)
+		err = s.space.Store(ctx, []byte(caspace.NewestBackupRow), row)
 	}
 	if err != nil && ctx.Err() == nil {
 		s.o.Log.Warn("cannot record the name of the full backup; its removal would not be reported", "name", name, "error", err)
@@ -42,7 +43,7 @@ func (s *Service) recordFull(ctx context.Context, name string, bytes int64) {
 // newestFull returns the recorded name and size of the newest full backup.
 func (s *Service) newestFull(ctx context.Context) (blobstore.Object, error) {
 	var row newestFullRecord
-	_, err := s.readJSON(ctx, newestRow, true, &row)
+	_, err := s.readJSON(ctx, caspace.NewestBackupRow, true, &row)
 	return blobstore.Object{Name: row.State, Bytes: row.Bytes}, err
 }
 
@@ -60,7 +61,7 @@ func (s *Service) readPlan(ctx context.Context, store blobstore.Store, after str
 // zero time if there is none. cluster is nil if the destination has no files from this cluster.
 func (s *Service) findMissing(ctx context.Context, cluster *backupplan.Cluster) (time.Time, error) {
 	var have newestFullRecord
-	ok, err := s.readJSON(ctx, newestRow, true, &have)
+	ok, err := s.readJSON(ctx, caspace.NewestBackupRow, true, &have)
 	if err != nil || !ok {
 		return time.Time{}, err
 	}
@@ -89,7 +90,7 @@ func (s *Service) findMissing(ctx context.Context, cluster *backupplan.Cluster) 
 		now.State, now.Bytes, now.Missing = "", 0, now.State
 	}
 	if now != have {
-		if err := s.space.Store(ctx, []byte(newestRow), now); err != nil {
+		if err := s.space.Store(ctx, []byte(caspace.NewestBackupRow), now); err != nil {
 			return time.Time{}, err
 		}
 	}

@@ -30,15 +30,9 @@ type Recovery struct {
 // recoveryCodeID returns the ID of the cluster's recovery code, or "" if there is none.
 func (s *Service) recoveryCodeID(ctx context.Context) (string, error) {
 	var have Recovery
-	_, err := s.readJSON(ctx, RecoveryRow, true, &have)
+	_, err := s.readJSON(ctx, caspace.RecoveryRow, true, &have)
 	return have.Code, err
 }
-
-// withdrawnRow is written whenever a CodeChange is withdrawn. Only its revision matters.
-const withdrawnRow = "backup/recovery-withdrawn"
-
-// pendingRow is a pendingCode.
-const pendingRow = "backup/recovery-pending"
 
 // pendingCode records a recovery code that an admin may or may not have stored. The code is active only
 // if it replaces itself. The activation of another code makes the record obsolete.
@@ -62,13 +56,13 @@ func (s *Service) SetPendingCode(ctx context.Context, who policy.Principal, id s
 	if err != nil {
 		return err
 	}
-	return s.space.Write(ctx, []byte(pendingRow), value)
+	return s.space.Write(ctx, []byte(caspace.PendingCodeRow), value)
 }
 
 // confirmActive deletes the pendingCode of the active code, which a client has presented.
 func (s *Service) confirmActive(ctx context.Context, id string) error {
 	var pending pendingCode
-	row := []byte(pendingRow)
+	row := []byte(caspace.PendingCodeRow)
 	revision, err := s.space.Load(ctx, row, true, &pending)
 	if err == nil && pending == (pendingCode{ID: id, Replaces: id}) {
 		_, err = s.space.Txn(ctx, []state.Compare{caspace.Unchanged(row, revision)}, caspace.Delete(row))
@@ -99,10 +93,10 @@ func (r codeRows) ticket() string {
 
 // codeRows reads the rows linearizably.
 func (s *Service) codeRows(ctx context.Context) (r codeRows, err error) {
-	if r.withdrawn, err = s.space.Get(ctx, []byte(withdrawnRow), false); err != nil {
+	if r.withdrawn, err = s.space.Get(ctx, []byte(caspace.WithdrawnCodeRow), false); err != nil {
 		return r, err
 	}
-	if r.recovery, err = s.space.Get(ctx, []byte(RecoveryRow), true); err != nil || r.recovery == nil {
+	if r.recovery, err = s.space.Get(ctx, []byte(caspace.RecoveryRow), true); err != nil || r.recovery == nil {
 		return r, err
 	}
 	var have Recovery
@@ -173,7 +167,7 @@ func (c CodeChange) Withdraw(ctx context.Context, who policy.Principal, _ string
 	if err := c.Service.allow(who, policy.BackupManage, "backup recovery code withdraw", ""); err != nil {
 		return nil, err
 	}
-	if err := c.Service.space.Write(ctx, []byte(withdrawnRow), []byte("{}")); err != nil {
+	if err := c.Service.space.Write(ctx, []byte(caspace.WithdrawnCodeRow), []byte("{}")); err != nil {
 		return nil, err
 	}
 	rows, err := c.Service.codeRows(ctx)
@@ -217,11 +211,11 @@ func (c CodeChange) replace(ctx context.Context, who policy.Principal, before co
 	if err := recovery.Generate(ctx, public, code); err != nil {
 		return err
 	}
-	if rows[RecoveryRow], err = json.Marshal(recovery); err != nil {
+	if rows[caspace.RecoveryRow], err = json.Marshal(recovery); err != nil {
 		return err
 	}
 	if c.Unconfirmed && s.checkLevel(ctx, rotationLevel) == nil { // the confirmation needs this level
-		if rows[pendingRow], err = json.Marshal(pendingCode{ID: recovery.Code, Replaces: recovery.Code}); err != nil {
+		if rows[caspace.PendingCodeRow], err = json.Marshal(pendingCode{ID: recovery.Code, Replaces: recovery.Code}); err != nil {
 			return err
 		}
 	}
@@ -229,7 +223,7 @@ func (c CodeChange) replace(ctx context.Context, who policy.Principal, before co
 	if err != nil {
 		return err
 	}
-	done, err := s.putIf(ctx, append(conditions, caspace.Unchanged([]byte(RecoveryRow), caspace.Revision(before.recovery)), caspace.Unchanged([]byte(withdrawnRow), caspace.Revision(before.withdrawn))), rows)
+	done, err := s.putIf(ctx, append(conditions, caspace.Unchanged([]byte(caspace.RecoveryRow), caspace.Revision(before.recovery)), caspace.Unchanged([]byte(caspace.WithdrawnCodeRow), caspace.Revision(before.withdrawn))), rows)
 	if err != nil {
 		return err
 	}
@@ -242,11 +236,11 @@ func (c CodeChange) replace(ctx context.Context, who policy.Principal, before co
 }
 
 // RootOpener returns a function that uses the recovery code to decrypt the key of the cluster's
-// root CA. row is the value of RecoveryRow.
+// root CA. row is the value of caspace.RecoveryRow.
 func RootOpener(row []byte, code seal.Secret) (func(sealed []byte) ([]byte, error), error) {
 	var r Recovery
 	if err := json.Unmarshal(row, &r); err != nil {
-		return nil, fmt.Errorf("cannot decode row %s: %w", RecoveryRow, err)
+		return nil, fmt.Errorf("cannot decode row %s: %w", caspace.RecoveryRow, err)
 	}
 	return r.Opener(code)
 }

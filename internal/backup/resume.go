@@ -13,6 +13,7 @@ import (
 	"holdfast.dev/holdfast/internal/backup/backupfile"
 	"holdfast.dev/holdfast/internal/backup/backupplan"
 	"holdfast.dev/holdfast/internal/base/wait"
+	"holdfast.dev/holdfast/internal/store/caspace"
 	"holdfast.dev/holdfast/internal/store/state"
 )
 
@@ -32,7 +33,7 @@ func (s *Service) resume(ctx context.Context, plan *backupplan.Plan, mixed bool,
 	if err != nil {
 		return err
 	}
-	deployed, err := s.readJSON(ctx, DeploymentRow, true, new(deployment))
+	deployed, err := s.readJSON(ctx, caspace.DeploymentRow, true, new(deployment))
 	if err != nil {
 		return err
 	}

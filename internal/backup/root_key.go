@@ -31,10 +31,10 @@ func (s *Service) awaitRootKey(ctx context.Context, code string) {
 		have, next := rootKey{}, rootKey{Code: code} // there may be no staged root
 		err := s.KeepRootKey(ctx)
 		if err == nil {
-			_, err = s.readJSON(ctx, RootKeyRow, true, &have)
+			_, err = s.readJSON(ctx, caspace.BackupRootKeyRow, true, &have)
 		}
 		if err == nil {
-			_, err = s.readJSON(ctx, NextRootKeyRow, true, &next)
+			_, err = s.readJSON(ctx, caspace.BackupNextRootKeyRow, true, &next)
 		}
 		if err != nil || have.Code == code && next.Code == code {
 			return // on error, the member that holds the key retries later
@@ -46,15 +46,15 @@ func (s *Service) awaitRootKey(ctx context.Context, code string) {
 type rootKey struct {
 	Code   string `json:"code"`
 	Sealed []byte `json:"sealed"`
-	// Recovery is the value that RecoveryRow had before the code was replaced. If no member has the key,
-	// nothing encrypts it for the new code, and the previous code is the only way to open it.
+	// Recovery is the value that caspace.RecoveryRow had before the code was replaced. If no member
+	// has the key, nothing encrypts it for the new code, and only the previous code opens it.
 	Recovery json.RawMessage `json:"recovery,omitempty"`
 }
 
 // keepOpenable adds a write to rows after which the root key still opens with the recovery code in
 // previous, and returns the conditions of that write.
 func (s *Service) keepOpenable(ctx context.Context, previous *mvcc.KV, rows map[string][]byte) ([]state.Compare, error) {
-	kv, err := s.space.Get(ctx, []byte(RootKeyRow), true)
+	kv, err := s.space.Get(ctx, []byte(caspace.BackupRootKeyRow), true)
 	if err != nil || kv == nil || previous == nil {
 		return nil, err
 	}
@@ -64,22 +64,19 @@ func (s *Service) keepOpenable(ctx context.Context, previous *mvcc.KV, rows map[
 		return nil, err
 	}
 	key.Recovery = previous.Value
-	rows[RootKeyRow], err = json.Marshal(key)
+	rows[caspace.BackupRootKeyRow], err = json.Marshal(key)
 	return []state.Compare{caspace.Unchanged(kv.Key, kv.ModRevision)}, err
 }
-
-// rotationRow is owned by package authority. It changes whenever a root CA changes.
-const rotationRow = "rotation/ca"
 
 // KeepRootKey stores an encrypted copy of the root CA key in the replicated state, so that every
 // backup includes the key even though only one member holds it. The key of a staged root is stored
 // in the same way. KeepRootKey is called periodically and writes only when the recovery code has
 // changed.
 func (s *Service) KeepRootKey(ctx context.Context) error {
-	if err := s.keepKey(ctx, RootKeyRow, s.o.RootKey); err != nil {
+	if err := s.keepKey(ctx, caspace.BackupRootKeyRow, s.o.RootKey); err != nil {
 		return err
 	}
-	return s.keepKey(ctx, NextRootKeyRow, s.o.NextRootKey)
+	return s.keepKey(ctx, caspace.BackupNextRootKeyRow, s.o.NextRootKey)
 }
 
 func (s *Service) keepKey(ctx context.Context, row string, key func() ([]byte, bool, error)) error {
@@ -91,7 +88,7 @@ func (s *Service) keepKey(ctx context.Context, row string, key func() ([]byte, b
 	if _, err := s.readJSON(ctx, row, true, &have); err != nil || have.Code == code {
 		return err
 	}
-	rotation, err := s.space.Get(ctx, []byte(rotationRow), true)
+	rotation, err := s.space.Get(ctx, []byte(caspace.ClusterRotationRow), true) // changes with every root
 	if err != nil {
 		return err
 	}
@@ -103,27 +100,27 @@ func (s *Service) keepKey(ctx context.Context, row string, key func() ([]byte, b
 	if err != nil || value == nil {
 		return err
 	}
-	done, err := s.putIf(ctx, []state.Compare{caspace.Unchanged([]byte(rotationRow), caspace.Revision(rotation))}, map[string][]byte{row: value})
+	done, err := s.putIf(ctx, []state.Compare{caspace.Unchanged([]byte(caspace.ClusterRotationRow), caspace.Revision(rotation))}, map[string][]byte{row: value})
 	if done {
 		s.o.Log.Info("backups now include the key of the cluster's root CA", "code", code, "row", row)
 	}
 	return err
 }
 
-// SealNextRootKey returns the value of NextRootKeyRow for the given key, or nil if backups cannot
-// include the key yet.
+// SealNextRootKey returns the value of caspace.BackupNextRootKeyRow for the given key, or nil if
+// backups cannot include the key yet.
 func (s *Service) SealNextRootKey(ctx context.Context, pem []byte) ([]byte, error) {
-	return s.sealRootKey(ctx, NextRootKeyRow, pem)
+	return s.sealRootKey(ctx, caspace.BackupNextRootKeyRow, pem)
 }
 
 func (s *Service) sealRootKey(ctx context.Context, row string, pem []byte) ([]byte, error) {
-	if row == NextRootKeyRow { // an older release would leave this row stale when the root changes
+	if row == caspace.BackupNextRootKeyRow { // an older release would leave this row stale when the root changes
 		if status, err := s.o.Core.Status(ctx, s.o.System); err != nil || status.FeatureLevel < rotationLevel {
 			return nil, err
 		}
 	}
 	var recovery Recovery
-	if ok, err := s.readJSON(ctx, RecoveryRow, true, &recovery); err != nil || !ok {
+	if ok, err := s.readJSON(ctx, caspace.RecoveryRow, true, &recovery); err != nil || !ok {
 		return nil, err
 	}
 	sealed, err := recovery.Encrypt(pem)
@@ -138,7 +135,7 @@ func (s *Service) sealRootKey(ctx context.Context, row string, pem []byte) ([]by
 func OpenRootKey(row []byte, decrypt func([]byte) ([]byte, error), codes ...seal.Secret) ([]byte, error) {
 	var r rootKey
 	if err := json.Unmarshal(row, &r); err != nil {
-		return nil, fmt.Errorf("cannot decode row %s: %w", RootKeyRow, err)
+		return nil, fmt.Errorf("cannot decode row %s: %w", caspace.BackupRootKeyRow, err)
 	}
 	for _, code := range codes {
 		if previous, err := RootOpener(r.Recovery, code); err == nil {
@@ -158,8 +155,8 @@ func (s *Service) SealedRootKey(ctx context.Context, who policy.Principal) (out 
 	}
 	var recovery Recovery
 	var key rootKey
-	_, err1 := s.readJSON(ctx, RecoveryRow, false, &recovery)
-	ok, err2 := s.readJSON(ctx, RootKeyRow, false, &key)
+	_, err1 := s.readJSON(ctx, caspace.RecoveryRow, false, &recovery)
+	ok, err2 := s.readJSON(ctx, caspace.BackupRootKeyRow, false, &key)
 	if err := cmp.Or(err1, err2); err != nil {
 		return out, err
 	}

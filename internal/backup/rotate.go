@@ -12,8 +12,7 @@ import (
 )
 
 const (
-	successionRow = "backup/succession" // a backupfile.Succession
-	actionRotate  = "backup key replace"
+	actionRotate = "backup key replace"
 
 	// rotationLevel is the lowest feature level at which members and standbys support rotation of
 	// the signing key.
@@ -48,18 +47,18 @@ func (s *Service) nextSigner(ctx context.Context, signer ed25519.PrivateKey, row
 func (s *Service) signerRows(ctx context.Context, signer, next ed25519.PrivateKey, rows map[string][]byte) (err error) {
 	if signer != nil {
 		var succession backupfile.Succession
-		if _, err := s.readJSON(ctx, successionRow, true, &succession); err != nil {
+		if _, err := s.readJSON(ctx, caspace.SignerSuccessionRow, true, &succession); err != nil {
 			return err
 		}
 		public, _ := next.Public().(ed25519.PublicKey)
-		if rows[successionRow], err = json.Marshal(succession.Add(signer, public)); err != nil {
+		if rows[caspace.SignerSuccessionRow], err = json.Marshal(succession.Add(signer, public)); err != nil {
 			return err
 		}
 	}
 	if s.o.Secrets == nil {
-		rows[plainSignerRow] = next.Seed()
+		rows[caspace.PlainSignerRow] = next.Seed()
 	} else {
-		rows[sealedSignerRow], err = s.o.Secrets.Seal(signerPurpose, sealedSignerRow, next.Seed())
+		rows[caspace.SealedSignerRow], err = s.o.Secrets.Seal(signerPurpose, caspace.SealedSignerRow, next.Seed())
 	}
 	return err
 }
@@ -68,7 +67,7 @@ func (s *Service) signerRows(ctx context.Context, signer, next ed25519.PrivateKe
 // own signing key, so readKeys retries if the code changes while it reads.
 func (s *Service) readKeys(ctx context.Context, local bool, o *backupfile.Options) error {
 	for {
-		kv, err := s.space.Get(ctx, []byte(RecoveryRow), local)
+		kv, err := s.space.Get(ctx, []byte(caspace.RecoveryRow), local)
 		if err != nil {
 			return err
 		}
@@ -84,10 +83,10 @@ func (s *Service) readKeys(ctx context.Context, local bool, o *backupfile.Option
 		if o.Signer, err = s.signer(ctx, local); err != nil {
 			return err
 		}
-		if _, err := s.readJSON(ctx, successionRow, true, &o.Info.Succession); err != nil {
+		if _, err := s.readJSON(ctx, caspace.SignerSuccessionRow, true, &o.Info.Succession); err != nil {
 			return err
 		}
-		if again, err := s.space.Get(ctx, []byte(RecoveryRow), true); err != nil || caspace.Revision(again) == caspace.Revision(kv) {
+		if again, err := s.space.Get(ctx, []byte(caspace.RecoveryRow), true); err != nil || caspace.Revision(again) == caspace.Revision(kv) {
 			return err
 		}
 	}

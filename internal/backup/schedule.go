@@ -47,7 +47,6 @@ const (
 const (
 	minEvery, minLog = time.Minute, time.Second
 
-	credentialsRow     = "secret/backup/credentials"
 	credentialsPurpose = "backup credentials"
 )
 
@@ -176,15 +175,15 @@ func (s *Service) putSchedule(ctx context.Context, who policy.Principal, to stri
 
 // readSchedule reads the schedule and its settings linearizably.
 func (s *Service) readSchedule(ctx context.Context) (have stored, err error) {
-	schedule, err := s.space.Get(ctx, []byte(scheduleRow), false)
+	schedule, err := s.space.Get(ctx, []byte(caspace.ScheduleRow), false)
 	if err != nil {
 		return have, err
 	}
-	sealed, err := s.space.Get(ctx, []byte(credentialsRow), false)
+	sealed, err := s.space.Get(ctx, []byte(caspace.BackupCredentialsRow), false)
 	if err != nil {
 		return have, err
 	}
-	have.unchanged = []state.Compare{caspace.Unchanged([]byte(scheduleRow), caspace.Revision(schedule)), caspace.Unchanged([]byte(credentialsRow), caspace.Revision(sealed))}
+	have.unchanged = []state.Compare{caspace.Unchanged([]byte(caspace.ScheduleRow), caspace.Revision(schedule)), caspace.Unchanged([]byte(caspace.BackupCredentialsRow), caspace.Revision(sealed))}
 	if schedule == nil {
 		return have, nil
 	}
@@ -202,7 +201,7 @@ func (s *Service) openSettings(row *mvcc.KV) (settings blobstore.Settings, err e
 	if row == nil || s.o.Secrets == nil {
 		return nil, nil
 	}
-	plain, err := s.o.Secrets.Open(credentialsPurpose, credentialsRow, row.Value)
+	plain, err := s.o.Secrets.Open(credentialsPurpose, caspace.BackupCredentialsRow, row.Value)
 	if err == nil {
 		err = json.Unmarshal(plain, &settings)
 	}
@@ -226,19 +225,19 @@ func (s *Service) writeSchedule(ctx context.Context, who policy.Principal, have 
 	if err != nil {
 		return false, err
 	}
-	settings := caspace.Delete([]byte(credentialsRow))
+	settings := caspace.Delete([]byte(caspace.BackupCredentialsRow))
 	if len(want.settings) > 0 {
 		plain, err := json.Marshal(want.settings)
 		if err != nil {
 			return false, err
 		}
-		sealed, err := s.o.Secrets.Seal(credentialsPurpose, credentialsRow, plain)
+		sealed, err := s.o.Secrets.Seal(credentialsPurpose, caspace.BackupCredentialsRow, plain)
 		if err != nil {
 			return false, err
 		}
-		settings = state.Op{Put: caspace.Put([]byte(credentialsRow), sealed)}
+		settings = state.Op{Put: caspace.Put([]byte(caspace.BackupCredentialsRow), sealed)}
 	}
-	ops := []state.Op{{Put: caspace.Put([]byte(scheduleRow), row)}, settings}
+	ops := []state.Op{{Put: caspace.Put([]byte(caspace.ScheduleRow), row)}, settings}
 	return s.space.Txn(ctx, have.unchanged, ops...)
 }
 
@@ -259,7 +258,7 @@ func (s *Service) removeSchedule(ctx context.Context, who policy.Principal) erro
 // its newest full backup. A restore deletes these rows, because the restored cluster may be a test
 // that runs alongside the original cluster and must not write to its destination.
 func ScheduleRows() [][]byte {
-	return [][]byte{[]byte(scheduleRow), []byte(credentialsRow), []byte(newestRow)}
+	return [][]byte{[]byte(caspace.ScheduleRow), []byte(caspace.BackupCredentialsRow), []byte(caspace.NewestBackupRow)}
 }
 
 // ScheduledTo returns the destination of the schedule stored in row.
@@ -281,13 +280,13 @@ func ScheduleCommand(row []byte) (string, error) {
 
 // scheduled returns the current schedule, or nil if there is none.
 func (s *Service) scheduled(ctx context.Context) (*Schedule, error) {
-	kv, err := s.space.Get(ctx, []byte(scheduleRow), true)
+	kv, err := s.space.Get(ctx, []byte(caspace.ScheduleRow), true)
 	if err != nil || kv == nil {
 		return nil, err
 	}
 	out := Schedule{revision: kv.ModRevision}
 	if err := json.Unmarshal(kv.Value, &out); err != nil {
-		return nil, fmt.Errorf("cannot decode row %s: %w", scheduleRow, err)
+		return nil, fmt.Errorf("cannot decode row %s: %w", caspace.ScheduleRow, err)
 	}
 	return &out, nil
 }

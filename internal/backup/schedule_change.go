@@ -15,6 +15,7 @@ import (
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/policy"
+	"holdfast.dev/holdfast/internal/store/caspace"
 	"holdfast.dev/holdfast/internal/store/state"
 )
 
@@ -105,7 +106,7 @@ var errShortened = fault.New(fault.Conflict, "a shorter retention period deletes
 func (s *Service) retain(ctx context.Context, c backuptypes.ScheduleChange, have *backuptypes.ScheduleView, keep int64) (int64, error) {
 	if have == nil {
 		var d deployment
-		if _, err := s.space.Load(ctx, []byte(DeploymentRow), false, &d); err != nil || d.Previous == nil {
+		if _, err := s.space.Load(ctx, []byte(caspace.DeploymentRow), false, &d); err != nil || d.Previous == nil {
 			return keep, err
 		}
 		have = d.Previous.view()

@@ -13,6 +13,7 @@ import (
 	"holdfast.dev/holdfast/internal/backup/backupfile"
 	"holdfast.dev/holdfast/internal/backup/blobstore"
 	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/store/caspace"
 	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
@@ -48,7 +49,7 @@ func TestChangeOnlyWhatIsGiven(t *testing.T) {
 		{backuptypes.ScheduleChange{To: "/b c", Recipients: []string{}}, "'/b c' --every 2d --log-every 1m --keep 90d"},
 	} {
 		l.change(step.change)
-		row, err := l.space.Get(t.Context(), []byte(scheduleRow), false)
+		row, err := l.space.Get(t.Context(), []byte(caspace.ScheduleRow), false)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -156,7 +157,7 @@ func TestDeclaredScheduleKeepsTheRetentionPeriod(t *testing.T) {
 	l, ctx := emptyLeader(t), t.Context()
 	to, long := seed(l).Schedule.To, 3*DefaultKeep
 	testkit.Check(t, l.removeSchedule(ctx, l.o.System))
-	testkit.Check(t, l.space.Store(ctx, []byte(DeploymentRow), deployment{Previous: &Schedule{Keep: long}})) // as after a restore
+	testkit.Check(t, l.space.Store(ctx, []byte(caspace.DeploymentRow), deployment{Previous: &Schedule{Keep: long}})) // as after a restore
 	short := new(seconds(DefaultKeep))
 	for i, step := range []struct {
 		change backuptypes.ScheduleChange

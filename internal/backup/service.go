@@ -84,23 +84,7 @@ func New(o Options) *Service {
 	return s
 }
 
-// Keys in SpaceCA.
-const (
-	RootKeyRow     = "backup/root-key"      // key of the cluster's root CA; see OpenRootKey
-	NextRootKeyRow = "backup/root-key-next" // key of the next root while it is staged
-	RecoveryRow    = "backup/recovery"      // a Recovery
-)
-
-// Rows that are private to this package.
-const (
-	scheduleRow     = "backup/schedule"
-	newestRow       = "backup/newest"
-	lostRow         = "backup/lost"
-	plainSignerRow  = "backup/signer"        // used if the cluster cannot store secrets
-	sealedSignerRow = "secret/backup/signer" // used if the cluster can store secrets
-
-	signerPurpose = "backup signer"
-)
+const signerPurpose = "backup signer"
 
 const (
 	actionCreate   = "backup"
@@ -145,9 +129,9 @@ func (s *Service) putIf(ctx context.Context, conditions []state.Compare, rows ma
 
 // signer returns the key that signs the cluster's backups, generating it on first use.
 func (s *Service) signer(ctx context.Context, local bool) (ed25519.PrivateKey, error) {
-	name := plainSignerRow
+	name := caspace.PlainSignerRow
 	if s.o.Secrets != nil {
-		name = sealedSignerRow
+		name = caspace.SealedSignerRow
 	}
 	for {
 		kv, err := s.space.Get(ctx, []byte(name), local)
@@ -287,7 +271,7 @@ func (s *Service) fileOptions(ctx context.Context, r Request) (backupfile.Option
 		return o, err
 	}
 	var d deployment
-	if _, err := s.readJSON(ctx, DeploymentRow, true, &d); err != nil {
+	if _, err := s.readJSON(ctx, caspace.DeploymentRow, true, &d); err != nil {
 		return o, err
 	}
 	o.Info.Deployments, o.Info.Founder = d.IDs, d.Founder

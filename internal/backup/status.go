@@ -8,6 +8,7 @@ import (
 	"holdfast.dev/holdfast/internal/api/backuptypes"
 	"holdfast.dev/holdfast/internal/backup/backupfile"
 	"holdfast.dev/holdfast/internal/security/policy"
+	"holdfast.dev/holdfast/internal/store/caspace"
 )
 
 // Recovery returns the status of the recovery code.
@@ -22,10 +23,10 @@ func (s *Service) recoveryStatus(ctx context.Context) (backuptypes.RecoveryStatu
 	var out backuptypes.RecoveryStatus
 	var have Recovery
 	var pending pendingCode
-	if _, err := s.readJSON(ctx, pendingRow, true, &pending); err != nil {
+	if _, err := s.readJSON(ctx, caspace.PendingCodeRow, true, &pending); err != nil {
 		return out, err
 	}
-	ok, err := s.readJSON(ctx, RecoveryRow, true, &have)
+	ok, err := s.readJSON(ctx, caspace.RecoveryRow, true, &have)
 	if pending.Replaces == have.Code {
 		out.Pending = pending.ID
 	}
@@ -34,7 +35,7 @@ func (s *Service) recoveryStatus(ctx context.Context) (backuptypes.RecoveryStatu
 	}
 	out.Code, out.Created, out.By = have.Code, have.Created, have.By
 	var root rootKey
-	if _, err := s.readJSON(ctx, RootKeyRow, true, &root); err != nil {
+	if _, err := s.readJSON(ctx, caspace.BackupRootKeyRow, true, &root); err != nil {
 		return out, err
 	}
 	if out.RootKey = backuptypes.RootKeyKept; s.o.Secrets == nil {
@@ -77,7 +78,7 @@ func (s *Service) Status(ctx context.Context, who policy.Principal) (*backuptype
 	}
 	// The row is read last, because the leader moves each loss from its progress to the row.
 	var lost losses
-	_, err = s.readJSON(ctx, lostRow, true, &lost)
+	_, err = s.readJSON(ctx, caspace.LostWritesRow, true, &lost)
 	if out.Lost = lost.Pending; out.Progress != nil {
 		out.Lost = append(out.Lost, lost.unlisted(out.Progress.Unrecorded)...)
 	}

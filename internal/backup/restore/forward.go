@@ -40,7 +40,7 @@ func (i Interval) Reason() string {
 // The log contains requests, not their results. Carryover therefore replays the log on an in-memory
 // copy of the control state (the shadow), and compares the outcome with the restored state. A later
 // full backup replaces the shadow. Between a gap and the next full backup, transaction conditions
-// cannot be evaluated, so every write is recorded as an unconfirmed change. rowKinds defines how
+// cannot be evaluated, so every write is recorded as an unconfirmed change. kindOf defines how
 // each change is handled.
 //
 // A verification has a nil Carryover, which ignores calls to addEntry, reached and nextHistory.

@@ -19,7 +19,7 @@ import (
 
 // ancestorsRow lists the states from which a cluster and its predecessors were created. Earlier
 // releases ignore the row, because it has the prefix of the failover history.
-const ancestorsRow = "succession/ancestors"
+var ancestorsRow = caspace.SuccessionRow + "/ancestors"
 
 // maxAncestors limits the size of ancestorsRow.
 const maxAncestors = 32

@@ -11,6 +11,7 @@ import (
 	"holdfast.dev/holdfast/internal/pki/carryover"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/store/access"
+	"holdfast.dev/holdfast/internal/store/caspace"
 	"holdfast.dev/holdfast/internal/store/state"
 )
 
@@ -153,7 +154,7 @@ func (c *carry) schedule(r carryover.Change) error {
 }
 
 func (c *carry) standby(r carryover.Change) error {
-	if name := strings.TrimPrefix(r.Key, "standby/"); r.After != nil && !slices.Contains(c.report.Standbys, name) {
+	if name := strings.TrimPrefix(r.Key, caspace.StandbyRows); r.After != nil && !slices.Contains(c.report.Standbys, name) {
 		c.report.Standbys = append(c.report.Standbys, name)
 	}
 	return nil

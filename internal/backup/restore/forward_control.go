@@ -29,11 +29,11 @@ func readControl(m *state.Machine) (*control, error) {
 	if readOnly := m.ReadOnly(); readOnly != nil && readOnly.Successor != "" {
 		c.inUseUntil = readOnly.Since
 	}
-	for _, kind := range rowKinds {
-		if !kind.tracked {
+	for _, row := range caspace.Rows() {
+		if !row.Is(caspace.Tracked) {
 			continue
 		}
-		if err := caspace.ScanState(m, caspace.Prefix(kind.prefix), func(kv *mvcc.KV) error {
+		if err := caspace.ScanState(m, caspace.Prefix(row.Prefix), func(kv *mvcc.KV) error {
 			c.rows[string(kv.Key)] = cloneNonNil(kv.Value)
 			return nil
 		}); err != nil {

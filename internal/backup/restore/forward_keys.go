@@ -7,14 +7,7 @@ import (
 	"holdfast.dev/holdfast/internal/backup"
 	"holdfast.dev/holdfast/internal/consul/gossipkeys"
 	"holdfast.dev/holdfast/internal/pki/carryover"
-)
-
-// The rows that `rotate backup` writes in one transaction.
-const (
-	recoveryRow     = backup.RecoveryRow
-	openSignerRow   = "backup/signer"
-	sealedSignerRow = "secret/backup/signer"
-	successionRow   = "backup/succession"
+	"holdfast.dev/holdfast/internal/store/caspace"
 )
 
 // open returns the plaintext of a row that holds a key.
@@ -69,7 +62,7 @@ func (c *carry) recoveryCode(r carryover.Change) error {
 	}
 	usable := c.Certain
 	for _, row := range c.batch {
-		if usable && row.Key == sealedSignerRow && row.After != nil {
+		if usable && row.Key == caspace.SealedSignerRow && row.After != nil {
 			_, err := c.open(row.Key, row.After)
 			usable = err == nil
 		}
@@ -80,7 +73,7 @@ func (c *carry) recoveryCode(r carryover.Change) error {
 	}
 	c.Retract("recovery-code", "")
 	c.Put(r.Key, r.After)
-	c.Put(successionRow, nil)
+	c.Put(caspace.SignerSuccessionRow, nil)
 	c.nextCode = true
 	c.Keep("recovery-code", "recovery codes, with their backup keys", after.Code)
 	return nil

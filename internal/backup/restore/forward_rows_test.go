@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"holdfast.dev/holdfast/internal/pki/carryover"
+	"holdfast.dev/holdfast/internal/store/caspace"
 )
 
 // treatment describes what a restore does with a row, by the name of its merge function.
@@ -16,10 +17,8 @@ func treatment(key string) string {
 		return "reverted"
 	}
 	var merge any = kind.merge
-	for _, k := range carryover.Kinds() {
-		if k.Prefix == kind.prefix {
-			merge = k.Merge
-		}
+	if row, _ := caspace.Find(key); carryover.RuleFor(row.Prefix) != nil {
+		merge = carryover.RuleFor(row.Prefix)
 	}
 	name := runtime.FuncForPC(reflect.ValueOf(merge).Pointer()).Name()
 	name = name[strings.LastIndex(name, ".")+1:]

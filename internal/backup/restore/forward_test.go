@@ -444,23 +444,23 @@ func TestBackupAndGossipKeys(t *testing.T) {
 	code := func(id string) string { return fmt.Sprintf(`{"code":%q,"created":"2030-01-01T00:00:00Z"}`, id) }
 	f := newFormer(t)
 	old, next := f.sealed("gossip key", "gossip", "old"), f.sealed("gossip key", "gossip", "next")
-	f.put(recoveryRow, code("old"), openSignerRow, "old", "secret/gossip", old)
+	f.put(caspace.RecoveryRow, code("old"), caspace.PlainSignerRow, "old", "secret/gossip", old)
 	f.mark()
 	f.put("secret/gossip", f.sealed("gossip key", "gossip", "old"))
 	if got := f.restore(readLog, false); len(got.Kept) > 0 {
 		t.Errorf("a key that was only encrypted again counts as %v", got.Kept)
 	}
 	rotate := func(id string) *state.Txn {
-		return f.unchanged(recoveryRow, f.txn(recoveryRow, code(id), openSignerRow, id, successionRow, id, "secret/gossip", next))
+		return f.unchanged(caspace.RecoveryRow, f.txn(caspace.RecoveryRow, code(id), caspace.PlainSignerRow, id, caspace.SignerSuccessionRow, id, "secret/gossip", next))
 	}
 	f.do(rotate("printed"), rotate("never printed"))
 	for how, read := range readers() {
 		got := f.restore(read, true)
 		if how != "log after a gap" {
-			got.want(recoveryRow, code("printed"), openSignerRow, "printed", successionRow, "printed", "secret/gossip", next)
+			got.want(caspace.RecoveryRow, code("printed"), caspace.PlainSignerRow, "printed", caspace.SignerSuccessionRow, "printed", "secret/gossip", next)
 			continue
 		}
-		got.want(recoveryRow, code("old"), openSignerRow, "old", successionRow, "-", "secret/gossip", old)
+		got.want(caspace.RecoveryRow, code("old"), caspace.PlainSignerRow, "old", caspace.SignerSuccessionRow, "-", "secret/gossip", old)
 		if got.commands() != "holdfast rotate gossip; holdfast rotate backup" {
 			t.Errorf("the report has %q", got.commands())
 		}

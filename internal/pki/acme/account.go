@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"holdfast.dev/holdfast/internal/pki/authority"
+	"holdfast.dev/holdfast/internal/store/caspace"
 )
 
 // Status values of accounts, orders, authorizations and challenges.
@@ -73,12 +74,12 @@ func checkContacts(list []string) error {
 // key rollover, in which case its stale index row is overwritten.
 func (s *Server) accountOf(c *call, k *key) (row, *account, error) {
 	var id string
-	r, err := s.read(c.ctx, keyRows+c.name+"/"+k.thumbprint(), &id)
+	r, err := s.read(c.ctx, caspace.ACMEKeyRows+c.name+"/"+k.thumbprint(), &id)
 	if err != nil || r.revision == 0 {
 		return r, nil, err
 	}
 	a := &account{id: id}
-	if _, err := s.read(c.ctx, accountRows+c.name+"/"+id, a); err != nil || string(a.Key) != k.text {
+	if _, err := s.read(c.ctx, caspace.ACMEAccountRows+c.name+"/"+id, a); err != nil || string(a.Key) != k.text {
 		return r, nil, err
 	}
 	return r, a, nil
@@ -117,7 +118,7 @@ func (s *Server) newAccount(c *call, _ string) error {
 	if err != nil {
 		return err
 	}
-	changes := []change{{byKey, id}, {row{key: accountRows + c.name + "/" + id}, a}}
+	changes := []change{{byKey, id}, {row{key: caspace.ACMEAccountRows + c.name + "/" + id}, a}}
 	switch {
 	case req.External != nil:
 		used, err := s.bind(c, req.External, a, id)
@@ -153,7 +154,7 @@ func (s *Server) bind(c *call, text json.RawMessage, a *account, id string) (cha
 	}
 	authority.NoteCredential(c.ctx, "ACME external account key "+m.header.KID, false)
 	var e external
-	r, err := s.read(c.ctx, externalRows+c.name+"/"+m.header.KID, &e)
+	r, err := s.read(c.ctx, caspace.ACMEExternalRows+c.name+"/"+m.header.KID, &e)
 	if err != nil {
 		return change{}, err
 	}

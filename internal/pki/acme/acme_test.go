@@ -33,6 +33,7 @@ import (
 	"holdfast.dev/holdfast/internal/security/authn"
 	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/policy"
+	"holdfast.dev/holdfast/internal/store/caspace"
 	"holdfast.dev/holdfast/internal/testutil/fuzztest/onemember"
 )
 
@@ -624,19 +625,19 @@ func TestClean(t *testing.T) {
 		return n
 	}
 	check(t, h.members[0].Clean(t.Context()))
-	if count(orderRows) != 1 || count(nonceRows) != 3 {
-		t.Errorf("%d orders, %d nonces", count(orderRows), count(nonceRows))
+	if count(caspace.ACMEOrderRows) != 1 || count(caspace.ACMENonceRows) != 3 {
+		t.Errorf("%d orders, %d nonces", count(caspace.ACMEOrderRows), count(caspace.ACMENonceRows))
 	}
 	h.ahead.Store(int64(orderTTL + time.Minute))
 	check(t, h.members[0].Clean(t.Context()))
-	if count(orderRows) != 0 || count(nonceRows) != 0 || count(accountRows) != 1 {
-		t.Errorf("a day later: %d orders, %d nonces, %d accounts", count(orderRows), count(nonceRows), count(accountRows))
+	if count(caspace.ACMEOrderRows) != 0 || count(caspace.ACMENonceRows) != 0 || count(caspace.ACMEAccountRows) != 1 {
+		t.Errorf("a day later: %d orders, %d nonces, %d accounts", count(caspace.ACMEOrderRows), count(caspace.ACMENonceRows), count(caspace.ACMEAccountRows))
 	}
 	idle := newSender(h)
 	h.ahead.Store(int64(idleAccountTTL + 2*orderTTL))
 	check(t, h.members[0].Clean(t.Context()))
-	if count(accountRows) != 1 || count(keyRows) != 1 {
-		t.Errorf("a month later: %d accounts, %d keys; only the one that has ordered stays", count(accountRows), count(keyRows))
+	if count(caspace.ACMEAccountRows) != 1 || count(caspace.ACMEKeyRows) != 1 {
+		t.Errorf("a month later: %d accounts, %d keys; only the one that has ordered stays", count(caspace.ACMEAccountRows), count(caspace.ACMEKeyRows))
 	}
 	if _, kind := idle.post(0, "new-order", idle.sign("new-order", `{}`, nil)); kind != "accountDoesNotExist" {
 		t.Errorf("the idle account: %q", kind)

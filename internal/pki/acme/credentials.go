@@ -33,8 +33,8 @@ var (
 // CredentialRows describes the rows that store accounts and external account keys.
 func CredentialRows() []authority.CredentialRows {
 	return []authority.CredentialRows{
-		{Prefix: accountRows, Kinds: []string{kindAccount}, Read: readAccount},
-		{Prefix: externalRows, Kinds: []string{kindKey}, Shared: true, Read: readExternal},
+		{Prefix: caspace.ACMEAccountRows, Kinds: []string{kindAccount}, Read: readAccount},
+		{Prefix: caspace.ACMEExternalRows, Kinds: []string{kindKey}, Shared: true, Read: readExternal},
 	}
 }
 
@@ -86,7 +86,7 @@ func (s *Server) RevokeKey(ctx context.Context, who policy.Principal, name, id s
 		return err
 	}
 	var e external
-	return s.updateRow(ctx, externalRows+name+"/"+id, &e, errNoKey, func() error {
+	return s.updateRow(ctx, caspace.ACMEExternalRows+name+"/"+id, &e, errNoKey, func() error {
 		if e.Account != "" && e.Account != statusRevoked {
 			return errKeyUsed.WithHint("revoke the account instead: holdfast credential revoke %s/%s/%s", kindAccount, name, e.Account)
 		}
@@ -103,7 +103,7 @@ func (s *Server) RevokeAccount(ctx context.Context, who policy.Principal, name, 
 		return err
 	}
 	var a account
-	return s.updateRow(ctx, accountRows+name+"/"+id, &a, errNoAccount, func() error {
+	return s.updateRow(ctx, caspace.ACMEAccountRows+name+"/"+id, &a, errNoAccount, func() error {
 		a.Status = statusRevoked
 		return nil
 	})
@@ -122,15 +122,15 @@ func (s *Server) RevokeOrdered(ctx context.Context, who policy.Principal, name, 
 	if err := s.RevokeAccount(ctx, who, name, id); err != nil { // first prevent new orders
 		return nil, err
 	}
-	rest := caspace.Prefix(issuedRows)
-	rest.Start = []byte(issuedRows + max(from, timeKey(s.o.Now())))
+	rest := caspace.Prefix(caspace.ACMEIssuedRows)
+	rest.Start = []byte(caspace.ACMEIssuedRows + max(from, timeKey(s.o.Now())))
 	page, err := s.space.Range(ctx, mvcc.Query{Span: rest, Limit: searchedPage, NoCount: true}, false)
 	if err != nil {
 		return nil, err
 	}
 	out := &pkitypes.RevokedPage{Revoked: []pkitypes.Revoked{}}
 	for _, kv := range page.KVs {
-		key := string(kv.Key[len(issuedRows):])
+		key := string(kv.Key[len(caspace.ACMEIssuedRows):])
 		if len(out.Revoked) >= revokedPage {
 			return out, nil
 		}
@@ -161,12 +161,12 @@ func (s *Server) RevokeOrdered(ctx context.Context, who policy.Principal, name, 
 // Clients returns a summary of the clients of each CA that has ACME enabled, based on this member's
 // local state.
 func (s *Server) Clients(ctx context.Context) (clients []string, err error) {
-	err = s.space.Scan(ctx, caspace.Prefix(settingsRows), true, caspace.JSON(func(kv *mvcc.KV, settings pkitypes.ACMESettings) error {
+	err = s.space.Scan(ctx, caspace.Prefix(caspace.ACMESettingsRows), true, caspace.JSON(func(kv *mvcc.KV, settings pkitypes.ACMESettings) error {
 		if !settings.On {
 			return nil
 		}
-		name := string(kv.Key[len(settingsRows):])
-		accounts, err := s.count(ctx, accountRows+name+"/")
+		name := string(kv.Key[len(caspace.ACMESettingsRows):])
+		accounts, err := s.count(ctx, caspace.ACMEAccountRows+name+"/")
 		clients = append(clients, fmt.Sprintf("ACME clients of %s (accounts: %d)", name, accounts))
 		return err
 	}))

@@ -17,6 +17,7 @@ import (
 	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/pki/authority"
 	"holdfast.dev/holdfast/internal/security/certs"
+	"holdfast.dev/holdfast/internal/store/caspace"
 )
 
 // issuedRecord records which account ordered a certificate.
@@ -26,7 +27,7 @@ type issuedRecord struct {
 }
 
 func issuedKey(cert *x509.Certificate, n *authority.CA) string {
-	return issuedRows + timeKey(cert.NotAfter) + "/" + certs.KeyDigest(n.Certificate()) + "/" + cert.SerialNumber.Text(16)
+	return caspace.ACMEIssuedRows + timeKey(cert.NotAfter) + "/" + certs.KeyDigest(n.Certificate()) + "/" + cert.SerialNumber.Text(16)
 }
 
 func badCSR(detail string) error { return refusal(http.StatusBadRequest, "badCSR", detail) }

@@ -79,7 +79,7 @@ type dormantCount struct {
 // hasRoom reports whether a CA may have another account. Dormant accounts are kept, because deleting
 // a revoked account would let its key register again. They are counted at most once an hour.
 func (s *Server) hasRoom(ctx context.Context, ca string) (bool, error) {
-	prefix, now := accountRows+ca+"/", s.o.Now()
+	prefix, now := caspace.ACMEAccountRows+ca+"/", s.o.Now()
 	all, err := s.count(ctx, prefix)
 	if err != nil || all < maxAccounts {
 		return err == nil, err
@@ -106,7 +106,7 @@ func (s *Server) hasRoom(ctx context.Context, ca string) (bool, error) {
 // deleteIdleAccounts deletes accounts that are older than idleAccountTTL and have never created an
 // order. A revoked account stays, so that its key cannot register again.
 func (s *Server) deleteIdleAccounts(ctx context.Context) error {
-	return s.space.Scan(ctx, caspace.Prefix(accountRows), true, caspace.JSON(func(kv *mvcc.KV, a account) error {
+	return s.space.Scan(ctx, caspace.Prefix(caspace.ACMEAccountRows), true, caspace.JSON(func(kv *mvcc.KV, a account) error {
 		if a.Day != "" || a.Status == statusRevoked || s.o.Now().Sub(a.Created) < idleAccountTTL {
 			return nil
 		}
@@ -114,9 +114,9 @@ func (s *Server) deleteIdleAccounts(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		name := string(kv.Key[len(accountRows) : len(kv.Key)-len("/")-32])
+		name := string(kv.Key[len(caspace.ACMEAccountRows) : len(kv.Key)-len("/")-32])
 		_, err = s.space.Txn(ctx, []state.Compare{caspace.Unchanged(kv.Key, kv.ModRevision)},
-			caspace.Delete(kv.Key), caspace.Delete([]byte(keyRows+name+"/"+k.thumbprint())))
+			caspace.Delete(kv.Key), caspace.Delete([]byte(caspace.ACMEKeyRows+name+"/"+k.thumbprint())))
 		return err
 	}))
 }

@@ -5,6 +5,8 @@ import (
 	"slices"
 	"testing"
 	"time"
+
+	"holdfast.dev/holdfast/internal/store/caspace"
 )
 
 func TestOnlyActiveAccountsCountTowardLimit(t *testing.T) {
@@ -14,7 +16,7 @@ func TestOnlyActiveAccountsCountTowardLimit(t *testing.T) {
 	var rows []change
 	for i := range maxAccounts {
 		a := &account{Status: statusRevoked, Created: h.now(), Day: h.now().UTC().Format(time.DateOnly)}
-		rows = append(rows, change{row{key: fmt.Sprintf("%sweb/%032x", accountRows, i)}, a})
+		rows = append(rows, change{row{key: fmt.Sprintf("%sweb/%032x", caspace.ACMEAccountRows, i)}, a})
 	}
 	for some := range slices.Chunk(rows, 100) {
 		check(t, s.write(t.Context(), some...))
@@ -31,7 +33,7 @@ func TestOnlyActiveAccountsCountTowardLimit(t *testing.T) {
 func TestRevokedAccountWithoutOrdersIsKept(t *testing.T) {
 	t.Parallel()
 	h := newHouse(t)
-	s, key := h.members[0], fmt.Sprintf("%sweb/%032x", accountRows, 1)
+	s, key := h.members[0], fmt.Sprintf("%sweb/%032x", caspace.ACMEAccountRows, 1)
 	check(t, s.write(t.Context(), change{row{key: key}, &account{Status: statusRevoked, Created: h.now()}}))
 	h.ahead.Store(int64(2 * idleAccountTTL))
 	check(t, s.deleteIdleAccounts(t.Context()))

@@ -13,6 +13,7 @@ import (
 
 	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/security/certs"
+	"holdfast.dev/holdfast/internal/store/caspace"
 )
 
 const (
@@ -175,7 +176,7 @@ func (s *Server) newOrder(c *call, _ string) error {
 	if c.account.Day != day {
 		c.account.Day, c.account.Orders = day, 0
 	}
-	live, err := s.count(c.ctx, orderRows)
+	live, err := s.count(c.ctx, caspace.ACMEOrderRows)
 	if err != nil {
 		return err
 	}
@@ -187,7 +188,7 @@ func (s *Server) newOrder(c *call, _ string) error {
 		return err
 	}
 	o.id = timeKey(o.Expires) + "-" + random
-	o.row = row{key: orderRows + o.id}
+	o.row = row{key: caspace.ACMEOrderRows + o.id}
 	// Concurrent orders from one account conflict on the account's row. On a conflict, the request
 	// rereads the count and retries.
 	for range 20 {
@@ -303,7 +304,7 @@ func (s *Server) findOrder(c *call, id string) (*order, error) {
 		return nil, missing
 	}
 	o := new(order)
-	r, err := s.read(c.ctx, orderRows+id, o)
+	r, err := s.read(c.ctx, caspace.ACMEOrderRows+id, o)
 	if err != nil {
 		return nil, err
 	}

@@ -4,11 +4,12 @@ import (
 	"encoding/json"
 
 	"holdfast.dev/holdfast/internal/pki/authority"
+	"holdfast.dev/holdfast/internal/store/caspace"
 )
 
 // SealedRows lists the rows that contain a secret encrypted with the cluster secret.
 func SealedRows() []authority.SealedRows {
-	return []authority.SealedRows{{Prefix: externalRows, Purpose: externalPurpose, Change: resealExternal}}
+	return []authority.SealedRows{{Prefix: caspace.ACMEExternalRows, Purpose: externalPurpose, Change: resealExternal}}
 }
 
 func resealExternal(row []byte, reseal func([]byte) ([]byte, error)) ([]byte, error) {

@@ -228,7 +228,7 @@ func (s *Server) openNonce(text string) (row, error) {
 		return row{}, badNonce("the nonce has expired")
 	}
 	sum := sha256.Sum256(nonce)
-	return row{key: nonceRows + timeKey(made) + "/" + hex.EncodeToString(sum[:16])}, nil
+	return row{key: caspace.ACMENonceRows + timeKey(made) + "/" + hex.EncodeToString(sum[:16])}, nil
 }
 
 // authenticate parses the request's JWS, verifies its signature and consumes its nonce. A
@@ -315,7 +315,7 @@ func (s *Server) findAccount(c *call, kid string) error {
 	}
 	authority.NoteCredential(c.ctx, authority.ACMEAccount+id, false)
 	a := new(account)
-	if c.row, err = s.read(c.ctx, accountRows+c.name+"/"+id, a); err != nil {
+	if c.row, err = s.read(c.ctx, caspace.ACMEAccountRows+c.name+"/"+id, a); err != nil {
 		return err
 	}
 	if c.row.revision == 0 {

@@ -13,6 +13,7 @@ import (
 	"holdfast.dev/holdfast/internal/pki/authority"
 	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/policy"
+	"holdfast.dev/holdfast/internal/store/caspace"
 	"holdfast.dev/holdfast/internal/store/state"
 )
 
@@ -36,7 +37,7 @@ type external struct {
 
 func (s *Server) settings(ctx context.Context, name string) (*pkitypes.ACMESettings, row, error) {
 	out := new(pkitypes.ACMESettings)
-	r, err := s.read(ctx, settingsRows+name, out)
+	r, err := s.read(ctx, caspace.ACMESettingsRows+name, out)
 	return out, r, err
 }
 
@@ -116,7 +117,7 @@ func (s *Server) NewExternalKey(ctx context.Context, who policy.Principal, name 
 	if _, err := io.ReadFull(s.o.Env.Rand, secret); err != nil {
 		return nil, err
 	}
-	r := row{key: externalRows + name + "/" + id}
+	r := row{key: caspace.ACMEExternalRows + name + "/" + id}
 	sealed, err := s.o.Secrets.Seal(externalPurpose, r.key, secret)
 	if err != nil {
 		return nil, err

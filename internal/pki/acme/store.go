@@ -13,18 +13,7 @@ import (
 	"holdfast.dev/holdfast/internal/store/storage"
 )
 
-// Key prefixes of the JSON rows in SpaceCA. TIME is Unix time as 10 hexadecimal digits, so expired
-// rows form a contiguous span.
-const (
-	settingsRows = "acme/settings/" // AUTHORITY
-	externalRows = "acme/external/" // AUTHORITY/ID: external account keys
-	accountRows  = "acme/account/"  // AUTHORITY/ID
-	keyRows      = "acme/key/"      // AUTHORITY/THUMBPRINT: maps a key to its account
-	orderRows    = "acme/order/"    // TIME-RANDOM: orders, by expiry
-	nonceRows    = "acme/nonce/"    // TIME/HASH: used nonces, by issue time
-	issuedRows   = "acme/issued/"   // TIME/ISSUER/SERIAL: ordering account, by certificate expiry
-)
-
+// timeKey returns Unix time as 10 hexadecimal digits, so that expired rows form a contiguous span.
 func timeKey(t time.Time) string { return fmt.Sprintf("%010x", max(t.Unix(), 0)) }
 
 // row is the key and revision of a row as it was read, for use in a later conditional write.
@@ -93,7 +82,7 @@ func (s *Server) Clean(ctx context.Context) error {
 		return nil
 	}
 	s.lastClean.Store(now.Unix())
-	for prefix, until := range map[string]time.Time{orderRows: now, issuedRows: now, nonceRows: now.Add(-nonceTTL - nonceAhead)} {
+	for prefix, until := range map[string]time.Time{caspace.ACMEOrderRows: now, caspace.ACMEIssuedRows: now, caspace.ACMENonceRows: now.Add(-nonceTTL - nonceAhead)} {
 		if err := s.remove(ctx, storage.Span{Start: []byte(prefix), End: []byte(prefix + timeKey(until))}); err != nil {
 			return err
 		}

@@ -21,12 +21,13 @@ import (
 // write per hour.
 
 const (
-	contactPrefix = usedPrefix + "agent/"
 	// contactSilence is how long a member keeps a row without a call. Agents call every five seconds.
 	contactSilence = 20 * time.Second
 	// contactReview is the interval at which a member compares the rows with the calls.
 	contactReview = 5 * time.Second
 )
+
+var contactPrefix = caspace.UsedRows + "agent/"
 
 // contactRecord is the row of an agent.
 type contactRecord struct {

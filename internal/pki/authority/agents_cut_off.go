@@ -117,7 +117,7 @@ func (c *AgentContacts) scanCertificates(ctx context.Context, current *CA, l *la
 			if l.names[name] = nil; !l.accepted[issuer] || l.from.After(r.NotAfter) {
 				return nil
 			}
-			cert := parseName(strings.TrimPrefix(string(kv.Key), issuedPrefix))
+			cert := parseName(strings.TrimPrefix(string(kv.Key), caspace.IssuedRows))
 			revoked, err := c.records.isRevoked(ctx, cert, renewalChainOf(cert, &issuedRecord{RenewalChain: r.Line}))
 			if err != nil || revoked {
 				return err

@@ -235,12 +235,10 @@ func (s Bootstrap) Issuer(role policy.Role) certs.Authority {
 	return certs.Authority{}
 }
 
-func rootKey(name string) []byte   { return []byte("root/" + name) }
+func rootKey(name string) []byte   { return []byte(caspace.RootRows + name) }
 func secretKey(name string) []byte { return []byte("secret/" + name) }
-func pinKey(member uint64) []byte  { return fmt.Appendf(nil, "pin/%016x", member) }
-func tokenKey(id uint64) []byte    { return fmt.Appendf(nil, tokenPrefix+"%016x", id) }
-
-const tokenPrefix = "token/"
+func pinKey(member uint64) []byte  { return fmt.Appendf(nil, "%s%016x", caspace.PinRows, member) }
+func tokenKey(id uint64) []byte    { return fmt.Appendf(nil, "%s%016x", caspace.TokenRows, id) }
 
 // Maintain performs the periodic work of the CA. The leader calls it every second. It renews small
 // CRLs that are due, revokes the certificates of removed members, and deletes obsolete rows,

@@ -104,7 +104,7 @@ func putJSON(key []byte, v any) (*state.Put, error) {
 // does not exist. A serializable read uses this member's local state.
 func (b *base) SecretRow(ctx context.Context, serializable bool) (*SecretRow, int64, error) {
 	var r *SecretRow
-	revision, err := b.space.Load(ctx, []byte(secretRowName), serializable, &r)
+	revision, err := b.space.Load(ctx, []byte(caspace.SecretRotationRow), serializable, &r)
 	return r, revision, err
 }
 

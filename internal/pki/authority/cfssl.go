@@ -16,10 +16,9 @@ import (
 // cfssl authenticates requests with an HMAC, so the cluster must store the key of a cfssl grant,
 // whereas a hash is enough for a token. The keys are stored under the token prefix, so a restored
 // cluster does not accept them.
-const (
-	authKeyPrefix  = tokenPrefix + "cfssl/"
-	authKeyPurpose = "cfssl auth key"
-)
+var authKeyPrefix = caspace.TokenRows + "cfssl/"
+
+const authKeyPurpose = "cfssl auth key"
 
 // maxAuthKeys limits the work that an unauthenticated request can cause. A cfssl request does not
 // identify its key, so all keys must be tried.

@@ -17,14 +17,11 @@ import (
 // This file prevents every CA from certifying a key again after it was revoked with the reason
 // keyCompromise.
 
-const (
-	compromisedPrefix = "compromised/"
-	// reasonCompromised is keyCompromise in RFC 5280.
-	reasonCompromised = 1
-)
+// reasonCompromised is keyCompromise in RFC 5280.
+const reasonCompromised = 1
 
 func compromisedKey(cert *x509.Certificate) []byte {
-	return []byte(compromisedPrefix + certs.KeyDigest(cert))
+	return []byte(caspace.CompromisedRows + certs.KeyDigest(cert))
 }
 
 // refuseCompromised returns an error if the key of cert is compromised. The check uses this
@@ -72,7 +69,7 @@ func (rv *Revoker) backfillCompromised(ctx context.Context) error {
 	if rv.backfill.done || rv.requireLevel(ctx, credentialLevel) != nil {
 		return nil // a member running an earlier release may still revoke certificates
 	}
-	const prefix = "revoked/"
+	prefix := caspace.RevokedRows
 	span := caspace.Prefix(prefix)
 	if rv.backfill.next != nil {
 		span.Start = rv.backfill.next

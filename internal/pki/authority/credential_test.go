@@ -551,7 +551,7 @@ func TestRemovedAdminOfRetiredIssuer(t *testing.T) {
 	old := h.hostAdmin(h.o.Member + 1)
 	h.replaceAll()
 	h.hostAdmin(h.o.Member)
-	h.putRow([]byte(sparedKey), []SparedAdmin{{Member: memberName(h.o.Member + 1)}}) // as after a restore
+	h.putRow([]byte(caspace.SparedAdminsRow), []SparedAdmin{{Member: memberName(h.o.Member + 1)}}) // as after a restore
 	h.follow()
 	h.refuses("after the rotation", h.renewal(old, old.key), pkitypes.ErrRenewRevoked)
 }

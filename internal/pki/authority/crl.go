@@ -200,7 +200,7 @@ const (
 	keyedLevel = state.SecretLevel
 )
 
-func crlKey(issuer string) []byte { return []byte("crl/" + issuer) }
+func crlKey(issuer string) []byte { return []byte(caspace.CRLRows + issuer) }
 
 // readRecord returns the row of the current CRL, or nil if there is none.
 func (rl *CRLs) readRecord(ctx context.Context, issuer string, serializable bool) (r *crlRecord, revision int64, err error) {

@@ -22,13 +22,11 @@ import (
 // The admin certificates of hosts share a name, so each host also has a cutoff of its own. Earlier
 // releases did not put the host in the subject, and their certificates share the cutoff of the host "".
 
-const cutoffPrefix = "cutoff/"
-
 // neverAgain is the cutoff of a removed member's host. A restored copy of the cluster does not know of
 // the removal, and continues to renew the host's certificate.
 var neverAgain = time.Date(9999, 1, 1, 0, 0, 0, 0, time.UTC)
 
-func cutoffKey(role, name string) []byte { return []byte(cutoffPrefix + role + "/" + name) }
+func cutoffKey(role, name string) []byte { return []byte(caspace.CutoffRows + role + "/" + name) }
 
 func hostCutoffKey(host string) []byte { return cutoffKey("host", host) }
 
@@ -139,8 +137,8 @@ func (rv *Revoker) planCutoff(ctx context.Context, role policy.Role, name, host 
 		return err
 	}
 	roles, limit := rv.own.acceptedIssuers(), len(p.targets)+maxRevocationsPerTxn
-	return rv.space.Scan(ctx, caspace.Prefix(unrecordedPrefix), true, func(kv *mvcc.KV) error {
-		c := parseName(string(kv.Key[len(unrecordedPrefix):]))
+	return rv.space.Scan(ctx, caspace.Prefix(caspace.UnrecordedRows), true, func(kv *mvcc.KV) error {
+		c := parseName(string(kv.Key[len(caspace.UnrecordedRows):]))
 		if roles[c.Issuer] != role {
 			return nil
 		}

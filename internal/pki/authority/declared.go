@@ -22,8 +22,6 @@ import (
 // This file has what `holdfast apply` needs from the members: grants with names, and a record of the
 // identities that were removed.
 
-const removedNamePrefix = "removed-name/"
-
 // RemovalReason is the reason that CRLs give for the certificates of a removed identity.
 const RemovalReason = "privilegeWithdrawn"
 
@@ -35,12 +33,12 @@ var (
 // NoteRemovedName records that an identity is being removed. The record is never deleted, and has no
 // effect while a subject with the name exists.
 func (a *Authority) NoteRemovedName(ctx context.Context, name string) error {
-	return a.space.Write(ctx, []byte(removedNamePrefix+name), []byte("{}"))
+	return a.space.Write(ctx, []byte(caspace.RemovedNameRows+name), []byte("{}"))
 }
 
 // CheckNeverRemoved returns an error if NoteRemovedName has recorded the name.
 func (b *base) CheckNeverRemoved(ctx context.Context, name string) error {
-	row, err := b.row(ctx, []byte(removedNamePrefix+name))
+	row, err := b.row(ctx, []byte(caspace.RemovedNameRows+name))
 	if row != nil {
 		return errNameRemoved.WithHint("to add it again, run `holdfast access add %s` with its permissions", name)
 	}
@@ -50,7 +48,7 @@ func (b *base) CheckNeverRemoved(ctx context.Context, name string) error {
 // RemovedNames returns the names that NoteRemovedName has recorded. Earlier releases record no
 // names, so it adds those of the certificates that were revoked with RemovalReason.
 func (a *Authority) RemovedNames(ctx context.Context) ([]string, error) {
-	names, err1 := a.namesUnder(ctx, removedNamePrefix)
+	names, err1 := a.namesUnder(ctx, caspace.RemovedNameRows)
 	current, err2 := a.Directory.all(ctx, true)
 	retired, err3 := a.Directory.retiredIssuers(ctx, "")
 	reason, err4 := certs.ParseReason(RemovalReason)
@@ -164,8 +162,8 @@ func (en *Expirations) ExpiringGrants(ctx context.Context) (list []pkitypes.Gran
 	}
 	// The indexes avoid reading the request tokens, of which there can be one for each device.
 	err = errors.Join(
-		en.space.Scan(ctx, caspace.Prefix(granteePrefix), true, func(kv *mvcc.KV) error { return visit(string(kv.Value)) }),
-		en.space.Scan(ctx, caspace.Prefix(oidcPrefix), true, func(kv *mvcc.KV) error { return visit(path.Base(string(kv.Key))) }),
+		en.space.Scan(ctx, caspace.Prefix(caspace.GranteeRows), true, func(kv *mvcc.KV) error { return visit(string(kv.Value)) }),
+		en.space.Scan(ctx, caspace.Prefix(caspace.OIDCRows), true, func(kv *mvcc.KV) error { return visit(path.Base(string(kv.Key))) }),
 	)
 	slices.SortStableFunc(list, func(a, b pkitypes.Grant) int { return a.Expires.Compare(b.Expires) })
 	return list, err

@@ -44,7 +44,7 @@ func (rl *CRLs) deltas(n *CA) deltas {
 	return deltas{rl.base, rl, n, certs.KeyDigest(n.Certificate())}
 }
 
-func deltaKey(issuer string) []byte { return []byte("delta/" + issuer) }
+func deltaKey(issuer string) []byte { return []byte(caspace.DeltaRows + issuer) }
 
 // crlRef identifies a full CRL.
 type crlRef struct {
@@ -57,7 +57,7 @@ type crlRef struct {
 // of the changedKey row. If the journal row is missing, that version was written by an earlier
 // release, a restore or an import.
 func journalKey(issuer string, version int64) []byte {
-	return fmt.Appendf(nil, "journal/%s/%016x", issuer, version)
+	return fmt.Appendf(nil, "%s%s/%016x", caspace.JournalRows, issuer, version)
 }
 
 type journalRecord struct {

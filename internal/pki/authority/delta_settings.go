@@ -8,17 +8,18 @@ import (
 	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/security/policy"
+	"holdfast.dev/holdfast/internal/store/caspace"
 )
 
 const actionDelta = "authority delta lists"
 
 // deltaDirectoriesKey returns the key of the row that lists the URL directories in which the delta
 // CRLs of a CA are served. The row applies to all keys of the CA.
-func deltaDirectoriesKey(n *CA) []byte { return []byte("delta-at/" + n.baseName()) }
+func deltaDirectoriesKey(n *CA) []byte { return []byte(caspace.DeltaURLRows + n.baseName()) }
 
 // deltaSavedDirectoriesKey returns the key of the row that saves the URL directories while delta
 // CRLs are disabled.
-func deltaSavedDirectoriesKey(n *CA) []byte { return []byte("delta-kept/" + n.baseName()) }
+func deltaSavedDirectoriesKey(n *CA) []byte { return []byte(caspace.SavedDeltaURLRows + n.baseName()) }
 
 // addresses returns the delta CRL URLs that the issuer's full CRL must contain.
 func (d deltas) addresses(ctx context.Context) (urls []string, err error) {

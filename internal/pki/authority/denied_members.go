@@ -17,14 +17,12 @@ import (
 // A removed member still has the join secret and may still be listed, so it would join again at
 // once. This file records the names that the join secret does not admit.
 
-const deniedMemberPrefix = "kept-out/"
-
-func deniedMemberKey(name string) []byte { return []byte(deniedMemberPrefix + name) }
+func deniedMemberKey(name string) []byte { return []byte(caspace.DeniedMemberRows + name) }
 
 // HasJoinSecret reports whether the cluster has ever had a join secret. It reads this member's
 // local state.
 func (b *base) HasJoinSecret(ctx context.Context) (bool, error) {
-	page, err := b.space.Range(ctx, mvcc.Query{Span: caspace.Prefix(joinSecretPrefix), Limit: 1, NoCount: true}, true)
+	page, err := b.space.Range(ctx, mvcc.Query{Span: caspace.Prefix(caspace.JoinSecretRows), Limit: 1, NoCount: true}, true)
 	return len(page.KVs) > 0, err
 }
 
@@ -119,7 +117,7 @@ func successorOf(members []state.Member, id uint64) (state.Member, bool) {
 // DeniedMembers lists the members that an admin has removed and not readmitted. It reads this member's
 // local state.
 func (j *Joining) DeniedMembers(ctx context.Context) (list []pkitypes.DeniedMember, err error) {
-	err = j.space.Scan(ctx, caspace.Prefix(deniedMemberPrefix), true, caspace.JSON(func(_ *mvcc.KV, k pkitypes.DeniedMember) error {
+	err = j.space.Scan(ctx, caspace.Prefix(caspace.DeniedMemberRows), true, caspace.JSON(func(_ *mvcc.KV, k pkitypes.DeniedMember) error {
 		list = append(list, k)
 		return nil
 	}))

@@ -16,8 +16,6 @@ import (
 // deniedMemberLevel is the feature level from which every member calls DenyMember.
 const deniedMemberLevel = state.AgentLevel
 
-const removalReviewKey = "removals-reviewed"
-
 // removalReview is the row that records the progress of reviewRemovals.
 type removalReview struct {
 	Members  []string `json:"members,omitempty"`
@@ -33,7 +31,7 @@ func (j *Joining) reviewRemovals(ctx context.Context, automatic ...string) error
 	}
 	for {
 		var r removalReview
-		revision, err := j.space.Load(ctx, []byte(removalReviewKey), true, &r)
+		revision, err := j.space.Load(ctx, []byte(caspace.RemovalReviewRow), true, &r)
 		if err != nil || r.Complete {
 			return err
 		}
@@ -52,7 +50,7 @@ func (j *Joining) reviewRemovals(ctx context.Context, automatic ...string) error
 			return err
 		}
 		r.Members = slices.Concat(r.Members, pending, automatic)
-		if done, err := j.update(ctx, j.o.System, []byte(removalReviewKey), revision, r, rows...); err != nil || done {
+		if done, err := j.update(ctx, j.o.System, []byte(caspace.RemovalReviewRow), revision, r, rows...); err != nil || done {
 			return err
 		}
 	}

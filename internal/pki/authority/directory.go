@@ -99,7 +99,7 @@ func (d *Directory) all(ctx context.Context, serializable bool) ([]*CA, error) {
 		return nil, err
 	}
 	list = append(list, roots...)
-	err = d.space.Scan(ctx, caspace.Prefix(authorityPrefix), serializable, func(kv *mvcc.KV) error {
+	err = d.space.Scan(ctx, caspace.Prefix(caspace.AuthorityRows), serializable, func(kv *mvcc.KV) error {
 		n, err := parseCA(kv)
 		if err == nil && !n.keyless {
 			list = append(list, n)
@@ -140,7 +140,7 @@ func (d *Directory) servicesRoots(ctx context.Context, serializable bool) (list 
 		if err != nil {
 			return err
 		}
-		n := rootCA(strings.TrimPrefix(string(kv.Key), "root/"), cert)
+		n := rootCA(strings.TrimPrefix(string(kv.Key), caspace.RootRows), cert)
 		n.former = n.Name != servicesName
 		list = append(list, n)
 		return nil

@@ -4,7 +4,6 @@ import (
 	"fmt"
 
 	"holdfast.dev/holdfast/internal/api/pkitypes"
-	"holdfast.dev/holdfast/internal/pki/certlog"
 	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/store/caspace"
 	"holdfast.dev/holdfast/internal/store/mvcc"
@@ -21,12 +20,14 @@ import (
 func ReplaceKeys(rows func(storage.Span) ([]mvcc.KV, error), secrets caspace.Secrets, src certs.Source) ([]state.Request, error) {
 	var out []state.Request
 	for _, prefix := range []string{
-		"root/", "secret/issuer/", "secret/root/", "secret/authority/", authorityPrefix, "secret/" + gossipPlace, certlog.Rows, certlog.KeyRow,
-		rotationKey, "rotation/services", removalKey, sparedKey, adoptedPrefix, "pin/", heldByPrefix, hostPrefix, requestPrefix, "ending/", "swarm/", "import/",
+		caspace.RootRows, caspace.IssuerKeyRows, caspace.RootKeyRows, caspace.AuthorityKeyRows, caspace.AuthorityRows,
+		caspace.SealedGossipKeyRow, caspace.LogRows, caspace.LogKeyRow, caspace.ClusterRotationRow, caspace.ServicesRotationRow,
+		caspace.RemovalRow, caspace.SparedAdminsRow, caspace.AdoptedRows, caspace.PinRows, caspace.HeldByRows, caspace.HostRows,
+		caspace.RequestRows, caspace.ReminderRows, caspace.SwarmRows, caspace.ImportRows,
 	} {
 		out = append(out, &state.Delete{Space: mvcc.SpaceCA, Span: caspace.Prefix(prefix)})
 	}
-	named, err := rows(caspace.Prefix(authorityPrefix))
+	named, err := rows(caspace.Prefix(caspace.AuthorityRows))
 	if err != nil {
 		return nil, err
 	}
@@ -61,7 +62,7 @@ func ReplaceKeys(rows func(storage.Span) ([]mvcc.KV, error), secrets caspace.Sec
 // standIn checks the key of n, and returns the rows of a CA with the same name, subject and policy,
 // but with another key and without the URLs of the original cluster.
 func (s *signers) standIn(n *CA, rows func(storage.Span) ([]mvcc.KV, error), src certs.Source) ([]state.Request, error) {
-	place, own := authorityPrefix+n.Name, n.Certificate()
+	place, own := caspace.AuthorityRows+n.Name, n.Certificate()
 	stored, err := rows(storage.KeySpan(secretKey(place)))
 	if err != nil {
 		return nil, err

@@ -18,7 +18,6 @@ import (
 
 const (
 	actionEST = "est settings"
-	estPrefix = "est/"
 	// maxESTLookup is the number of EST-enabled CAs to look for when a request does not name a CA.
 	maxESTLookup = 2
 )
@@ -43,7 +42,7 @@ func (e *EST) EST(ctx context.Context, name string) (pkitypes.ESTSettings, error
 	if !validName(name) {
 		return s, nil
 	}
-	_, err := e.space.Load(ctx, []byte(estPrefix+name), false, &s)
+	_, err := e.space.Load(ctx, []byte(caspace.ESTSettingsRows+name), false, &s)
 	return s, err
 }
 
@@ -58,7 +57,7 @@ func (e *EST) ChangeEST(ctx context.Context, who policy.Principal, name string, 
 		return err
 	}
 	var stored pkitypes.ESTSettings
-	key := []byte(estPrefix + name)
+	key := []byte(caspace.ESTSettingsRows + name)
 	revision, err := e.space.Load(ctx, key, false, &stored)
 	if err != nil {
 		return err
@@ -110,9 +109,9 @@ func (e *EST) ServesEST(ctx context.Context) bool {
 // enabledCAs returns the names of the CAs that serve EST. If most is not 0, it limits the number of
 // results.
 func (e *EST) enabledCAs(ctx context.Context, most int) (names []string, err error) {
-	err = e.space.Scan(ctx, caspace.Prefix(estPrefix), true, caspace.JSON(func(kv *mvcc.KV, s pkitypes.ESTSettings) error {
+	err = e.space.Scan(ctx, caspace.Prefix(caspace.ESTSettingsRows), true, caspace.JSON(func(kv *mvcc.KV, s pkitypes.ESTSettings) error {
 		if s.On {
-			names = append(names, strings.TrimPrefix(string(kv.Key), estPrefix))
+			names = append(names, strings.TrimPrefix(string(kv.Key), caspace.ESTSettingsRows))
 		}
 		if most > 0 && len(names) == most {
 			return caspace.ErrStop

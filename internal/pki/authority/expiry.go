@@ -23,8 +23,6 @@ import (
 // warnings should begin. The leader deletes the reminders that need no action.
 
 const (
-	reminderPrefix = "ending/"
-	latestPrefix   = "latest/"
 	// minReminderLifetime is the minimum lifetime for which a reminder is written. Certificates
 	// with shorter lifetimes are used for a single job or renewed automatically.
 	minReminderLifetime = 7 * 24 * time.Hour
@@ -66,11 +64,11 @@ func warnFrom(r *issuedRecord) time.Time {
 }
 
 func reminderKey(c policy.Certificate, from time.Time) []byte {
-	return fmt.Appendf(nil, reminderPrefix+"%012x/%s/%s", from.Unix(), c.Issuer, c.Serial)
+	return fmt.Appendf(nil, "%s%012x/%s/%s", caspace.ReminderRows, from.Unix(), c.Issuer, c.Serial)
 }
 
 func latestKey(issuer string, r *issuedRecord) []byte {
-	return digestKey(latestPrefix+issuer+"/", append([]string{r.Profile, r.DN}, r.Hosts...)...)
+	return digestKey(caspace.LatestRows+issuer+"/", append([]string{r.Profile, r.DN}, r.Hosts...)...)
 }
 
 // reminderRows returns the rows that trigger an expiry warning for a new certificate.
@@ -120,7 +118,7 @@ func ChainReminders(value func(key []byte) ([]byte, error), certificate string) 
 
 // dueReminderSpan returns the span of the reminders that are due at the given time.
 func dueReminderSpan(now time.Time) storage.Span {
-	return storage.Span{Start: []byte(reminderPrefix), End: fmt.Appendf(nil, reminderPrefix+"%012x", max(now.Unix(), 0))}
+	return storage.Span{Start: []byte(caspace.ReminderRows), End: fmt.Appendf(nil, "%s%012x", caspace.ReminderRows, max(now.Unix(), 0))}
 }
 
 // Expirations reports certificates that expire soon and need an admin's attention.

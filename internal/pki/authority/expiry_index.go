@@ -125,8 +125,8 @@ type expiryIndex struct {
 }
 
 func newExpiryIndex(ctx context.Context, b *base) (*expiryIndex, error) {
-	issued := caspace.Prefix("issued/")
-	revoked := caspace.Prefix("revoked/")
+	issued := caspace.Prefix(caspace.IssuedRows)
+	revoked := caspace.Prefix(caspace.RevokedRows)
 	page, err := b.space.Range(ctx, mvcc.Query{Span: issued, CountOnly: true}, true)
 	if err != nil {
 		return nil, err

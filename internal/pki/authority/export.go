@@ -45,8 +45,8 @@ func (m Mover) Export(ctx context.Context, who policy.Principal, name string, be
 	}
 	// The certificates come last, so that an import into an active CA never makes one briefly valid
 	// or renewable. A CA refuses every compromised key, whichever CA certified it.
-	err = m.space.Scan(ctx, caspace.Prefix(compromisedPrefix), false, func(kv *mvcc.KV) error {
-		return enc.Encode(pkitypes.PortableRecord{CompromisedKey: strings.TrimPrefix(string(kv.Key), compromisedPrefix)})
+	err = m.space.Scan(ctx, caspace.Prefix(caspace.CompromisedRows), false, func(kv *mvcc.KV) error {
+		return enc.Encode(pkitypes.PortableRecord{CompromisedKey: strings.TrimPrefix(string(kv.Key), caspace.CompromisedRows)})
 	})
 	if err != nil {
 		return err

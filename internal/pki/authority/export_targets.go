@@ -12,15 +12,11 @@ import (
 	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/policy"
+	"holdfast.dev/holdfast/internal/store/caspace"
 	"holdfast.dev/holdfast/internal/store/state"
 )
 
 // This file records who has exported a CA or added a key slot to a member.
-
-const (
-	exportedPrefix = "exported/"
-	keySlotPrefix  = "key-slot/"
-)
 
 func textDigest(text string) string {
 	sum := sha256.Sum256([]byte(text))
@@ -34,7 +30,7 @@ func (b *base) recordAddition(ctx context.Context, who policy.Principal, key str
 // recordExport records that who has a copy of the key of n. A full store must not prevent an admin
 // from moving a CA out of it, so such an export appears only in the audit log.
 func (b *base) recordExport(ctx context.Context, who policy.Principal, n *CA) error {
-	err := b.recordAddition(ctx, who, exportedPrefix+certs.KeyDigest(n.Certificate())+"/"+textDigest(who.String()))
+	err := b.recordAddition(ctx, who, caspace.ExportedRows+certs.KeyDigest(n.Certificate())+"/"+textDigest(who.String()))
 	if errors.Is(err, state.ErrNoSpace) {
 		b.o.Log.Warn("cannot record the export of a CA as a credential", "name", n.Name, "error", err)
 		return nil
@@ -58,11 +54,11 @@ func exportRows(n *CA) CredentialRows {
 		c.Authority, c.Expires = n.Name, n.Certificate().NotAfter
 		return &c, nil
 	}
-	return CredentialRows{Prefix: exportedPrefix + issuer + "/", Kinds: []string{pkitypes.KindCAExport}, Read: read}
+	return CredentialRows{Prefix: caspace.ExportedRows + issuer + "/", Kinds: []string{pkitypes.KindCAExport}, Read: read}
 }
 
 func keySlotKey(member uint64, key string) string {
-	return keySlotPrefix + memberName(member) + "/" + textDigest(key)
+	return caspace.KeySlotRows + memberName(member) + "/" + textDigest(key)
 }
 
 // RecordKeySlot records that who has added a slot for the key with the given ID to the keyring of a

@@ -13,6 +13,7 @@ import (
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/policy"
+	"holdfast.dev/holdfast/internal/store/caspace"
 	"holdfast.dev/holdfast/internal/store/mvcc"
 	"holdfast.dev/holdfast/internal/store/state"
 	"holdfast.dev/holdfast/internal/store/storage"
@@ -21,9 +22,9 @@ import (
 
 // FuzzRows: rows of the authority's space.
 func FuzzRows(f *testing.F) {
-	f.Add([]byte(authorityPrefix+"web"), []byte(`{"mode":"root","chain":["AA=="],"policy":{}}`))
-	f.Add([]byte(issuedPrefix+"aa/01"), []byte(`{"subject":"x","by":"holdfast"}`))
-	f.Add([]byte(heldByPrefix+"0000000000000abc/aa/01"), []byte(`{"reason":1}`))
+	f.Add([]byte(caspace.AuthorityRows+"web"), []byte(`{"mode":"root","chain":["AA=="],"policy":{}}`))
+	f.Add([]byte(caspace.IssuedRows+"aa/01"), []byte(`{"subject":"x","by":"holdfast"}`))
+	f.Add([]byte(caspace.HeldByRows+"0000000000000abc/aa/01"), []byte(`{"reason":1}`))
 	f.Fuzz(func(t *testing.T, key, value []byte) {
 		fuzztest.Bounded(t, len(key)+len(value), func() {
 			kv := &mvcc.KV{Key: key, Value: value}
@@ -33,7 +34,7 @@ func FuzzRows(f *testing.F) {
 			if r, err := parseRevocation(kv); err == nil && r == nil {
 				t.Error("neither a revocation nor an error")
 			}
-			if use, err := DescribeUse(kv, "holdfast"); err == nil && use == "" && bytes.HasPrefix(key, []byte(authorityPrefix)) {
+			if use, err := DescribeUse(kv, "holdfast"); err == nil && use == "" && bytes.HasPrefix(key, []byte(caspace.AuthorityRows)) {
 				t.Error("an authority counts as nothing")
 			}
 			if c, member, ok := parseHeldBy(key); ok {
@@ -109,7 +110,7 @@ func FuzzCredentialRows(f *testing.F) {
 					t.Errorf("%+v", c)
 				}
 			}
-			if c, err := readJoinSecret(t.Context(), id, value); c != nil && (err != nil || c.ID != joinSecretPrefix+id) {
+			if c, err := readJoinSecret(t.Context(), id, value); c != nil && (err != nil || c.ID != caspace.JoinSecretRows+id) {
 				t.Errorf("join secret %q: got %+v and %v", id, c, err)
 			}
 			if rows, err := h.records.compromisedKeyRows(t.Context(), value, value); err != nil || len(rows) > 1 {

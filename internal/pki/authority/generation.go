@@ -138,9 +138,9 @@ func (is *ClusterIssuers) load(ctx context.Context) (l *loaded, err error) {
 func (is *ClusterIssuers) loadOnce(ctx context.Context) (*loaded, error) {
 	l := &loaded{}
 	var err error
-	l.revision, err = is.space.Load(ctx, []byte(rotationKey), false, &l.rotation) // read first, so that Refresh notices any later change
+	l.revision, err = is.space.Load(ctx, []byte(caspace.ClusterRotationRow), false, &l.rotation) // read first, so that Refresh notices any later change
 	if err != nil {
-		return nil, fmt.Errorf("read row %s: %w", rotationKey, err)
+		return nil, fmt.Errorf("read row %s: %w", caspace.ClusterRotationRow, err)
 	}
 	rows, err := is.rootRows(ctx)
 	if err != nil {
@@ -189,9 +189,9 @@ func (is *ClusterIssuers) loadOnce(ctx context.Context) (*loaded, error) {
 
 func (is *ClusterIssuers) rootRows(ctx context.Context) (rootRows, error) {
 	rows := rootRows{}
-	err := is.space.Scan(ctx, caspace.Prefix("root/"), false, func(kv *mvcc.KV) error {
+	err := is.space.Scan(ctx, caspace.Prefix(caspace.RootRows), false, func(kv *mvcc.KV) error {
 		cert, err := certificateOf(kv)
-		rows[strings.TrimPrefix(string(kv.Key), "root/")] = cert
+		rows[strings.TrimPrefix(string(kv.Key), caspace.RootRows)] = cert
 		return err
 	})
 	return rows, err
@@ -246,7 +246,7 @@ func (is *ClusterIssuers) issuersOf(ctx context.Context, rows rootRows, suffix s
 
 // Refresh reloads the cluster CA if its rows have changed in this member's local state.
 func (is *ClusterIssuers) Refresh(ctx context.Context) (changed bool, err error) {
-	kv, err := is.space.Get(ctx, []byte(rotationKey), true)
+	kv, err := is.space.Get(ctx, []byte(caspace.ClusterRotationRow), true)
 	if err != nil {
 		return false, err
 	}
@@ -282,7 +282,7 @@ func (is *ClusterIssuers) appliedCertificate(ctx context.Context, name string) (
 
 // certificateOf parses the certificate in a row under root/.
 func certificateOf(kv *mvcc.KV) (*x509.Certificate, error) {
-	return certificateIn(func([]byte) ([]byte, error) { return kv.Value, nil }, strings.TrimPrefix(string(kv.Key), "root/"))
+	return certificateIn(func([]byte) ([]byte, error) { return kv.Value, nil }, strings.TrimPrefix(string(kv.Key), caspace.RootRows))
 }
 
 // current returns the most recently loaded snapshot. Load replaces the whole snapshot, so its maps

@@ -87,26 +87,21 @@ type grantRecord struct {
 
 // These prefixes hold the grants by ID, the IDs of client grants by CA and common name, and the
 // certificates issued under each grant.
-const (
-	grantPrefix   = "grant/"
-	granteePrefix = "grantee/"
-	grantedPrefix = "granted/"
-	maxGrantLife  = 10 * 365 * 24 * time.Hour
-)
+const maxGrantLife = 10 * 365 * 24 * time.Hour
 
-func grantKey(id string) []byte { return []byte(grantPrefix + id) }
+func grantKey(id string) []byte { return []byte(caspace.GrantRows + id) }
 
 // grantTokenKey returns the key of the tokenRecord that holds the hash of a request token. Request
 // tokens share a prefix with join tokens, so a cluster restored from a backup accepts neither kind.
-func grantTokenKey(id string) []byte { return []byte(tokenPrefix + "request/" + id) }
+func grantTokenKey(id string) []byte { return []byte(caspace.TokenRows + caspace.RequestRows + id) }
 
 func granteeKey(authority, name string) []byte {
 	sum := sha256.Sum256([]byte(name))
-	return []byte(granteePrefix + authority + "/" + hex.EncodeToString(sum[:]))
+	return []byte(caspace.GranteeRows + authority + "/" + hex.EncodeToString(sum[:]))
 }
 
 func grantedKey(id string, c policy.Certificate) []byte {
-	return []byte(grantedPrefix + id + "/" + c.Issuer + "/" + c.Serial)
+	return []byte(caspace.GrantedRows + id + "/" + c.Issuer + "/" + c.Serial)
 }
 
 // checkActive returns an error if g has expired or been revoked.
@@ -267,7 +262,7 @@ func (gs *Grants) findGrant(ctx context.Context, id string) (*grantRecord, error
 
 // HeldBy returns the grants to a name whose ID is at least from, including revoked and expired grants.
 func (gs *Grants) HeldBy(ctx context.Context, name, from string) (list []pkitypes.Grant, err error) {
-	err = gs.byHolder.scan(ctx, grantPrefix, from, name, func(kv *mvcc.KV) error {
+	err = gs.byHolder.scan(ctx, caspace.GrantRows, from, name, func(kv *mvcc.KV) error {
 		g, err := parseGrant(kv)
 		if err == nil && g.To == name {
 			list = append(list, g.Grant)

@@ -21,12 +21,9 @@ import (
 // An OIDC grant has no secret. The grant can be used by any workload that has a matching token
 // signed by the grant's issuer.
 
-const (
-	oidcPrefix = "oidc/"
-	// maxOIDCGrants limits the work per request, because each request reads all OIDC grants of the
-	// CA.
-	maxOIDCGrants = 200
-)
+// maxOIDCGrants limits the work per request, because each request reads all OIDC grants of the
+// CA.
+const maxOIDCGrants = 200
 
 var errNoOIDCGrant = fault.New(fault.Denied, "no grant of this CA accepts the OIDC token")
 
@@ -86,7 +83,7 @@ var beforePath = regexp.MustCompile(`^[^{]*://(\{[^}]*\}|[^/{])*`)
 // oidcGrants returns the usable OIDC grants of a CA, and the index rows of the grants that are no
 // longer usable.
 func (gs *Grants) oidcGrants(ctx context.Context, authority string) (list []*pkitypes.Grant, over []*mvcc.KV, err error) {
-	prefix := oidcPrefix + authority + "/"
+	prefix := caspace.OIDCRows + authority + "/"
 	err = gs.space.Scan(ctx, caspace.Prefix(prefix), false, func(index *mvcc.KV) error {
 		r, err := gs.appliedGrant(ctx, string(index.Key[len(prefix):]))
 		if err != nil || r == nil {
@@ -126,7 +123,7 @@ func (gs *Grants) indexOIDC(ctx context.Context, g *pkitypes.Grant) (*state.Put,
 		}
 		return nil, fault.New(fault.Conflict, "the CA has too many OIDC grants").WithHint("the limit is %d per CA; %s", maxOIDCGrants, remedy)
 	}
-	return caspace.Put([]byte(oidcPrefix+g.Authority+"/"+g.ID), nil), gs.remove(ctx, over)
+	return caspace.Put([]byte(caspace.OIDCRows+g.Authority+"/"+g.ID), nil), gs.remove(ctx, over)
 }
 
 // RequestAsWorkload issues a certificate to the holder of an OIDC token. It uses the first grant of

@@ -4,14 +4,15 @@ import (
 	"context"
 
 	"holdfast.dev/holdfast/internal/api/pkitypes"
+	"holdfast.dev/holdfast/internal/store/caspace"
 	"holdfast.dev/holdfast/internal/store/storage"
 )
 
 // JoinTokenSpans returns the parts of TokenSpan that hold no secret of a grant.
 func JoinTokenSpans() []storage.Span {
 	return []storage.Span{
-		{Start: []byte(tokenPrefix), End: []byte(authKeyPrefix)},
-		{Start: []byte(tokenPrefix + "cfssl0"), End: grantTokenKey("")}, // IDs are hexadecimal
+		{Start: []byte(caspace.TokenRows), End: []byte(authKeyPrefix)},
+		{Start: []byte(caspace.TokenRows + "cfssl0"), End: grantTokenKey("")}, // IDs are hexadecimal
 	}
 }
 

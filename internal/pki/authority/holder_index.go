@@ -59,7 +59,7 @@ func (x *holderIndex) scan(ctx context.Context, prefix, from, holder string, eac
 
 // find returns the keys for scan without their prefix, or errIndexStale if the index cannot tell.
 func (x *holderIndex) find(ctx context.Context, prefix, from, holder string) ([]string, error) {
-	current, err := x.space.Range(ctx, caspace.Key([]byte(rotationKey)), false) // any key yields the revision
+	current, err := x.space.Range(ctx, caspace.Key([]byte(caspace.ClusterRotationRow)), false) // any key yields the revision
 	if err != nil {
 		return nil, err
 	}
@@ -129,7 +129,7 @@ func (x *holderIndex) open(ctx context.Context, prefix string) (*heldRows, error
 
 // holderOfRow returns the Credential.Subject of a grant or a certificate.
 func holderOfRow(kv *mvcc.KV) (string, error) {
-	if strings.HasPrefix(string(kv.Key), grantPrefix) {
+	if strings.HasPrefix(string(kv.Key), caspace.GrantRows) {
 		var g grantRecord
 		err := caspace.Decode(kv, &g)
 		return g.To, err

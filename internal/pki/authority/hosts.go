@@ -17,11 +17,8 @@ import (
 // Programs on hosts report which CA certificates they trust, so that the rotation status can list
 // the hosts that are out of date.
 
-const (
-	hostPrefix = "host/"
-	// hostReportTTL is how long a host remains listed after its last report.
-	hostReportTTL = 30 * 24 * time.Hour
-)
+// hostReportTTL is how long a host remains listed after its last report.
+const hostReportTTL = 30 * 24 * time.Hour
 
 // hostRecord is the row that holds the latest report for a renewal chain.
 type hostRecord struct {
@@ -65,7 +62,7 @@ func (h *Hosts) CheckIn(ctx context.Context, c pkitypes.CheckIn, address string)
 	if h.requireLevel(ctx, credentialLevel) != nil {
 		return nil // the host will report again later
 	}
-	return h.storeReport(ctx, []byte(hostPrefix+chain), hostRecord{
+	return h.storeReport(ctx, []byte(caspace.HostRows+chain), hostRecord{
 		Host:   pkitypes.Host{Authority: issuer.baseName(), Subject: record.DN, Serial: name.Serial, Address: address, Seen: h.now()},
 		Issuer: name.Issuer, Trusted: c.Trusted,
 	})
@@ -96,7 +93,7 @@ func (h *Hosts) AddHosts(ctx context.Context, name string, r *pkitypes.Rotation)
 		role   bool
 	}
 	known := map[string]*wanted{}
-	return h.space.Scan(ctx, caspace.Prefix(hostPrefix), true, func(kv *mvcc.KV) error {
+	return h.space.Scan(ctx, caspace.Prefix(caspace.HostRows), true, func(kv *mvcc.KV) error {
 		var host hostRecord
 		if err := caspace.Decode(kv, &host); err != nil || !own && host.Authority != name || h.o.Now().Sub(host.Seen) > hostReportTTL {
 			return err
@@ -126,7 +123,7 @@ func (h *Hosts) AddHosts(ctx context.Context, name string, r *pkitypes.Rotation)
 		default:
 			return nil
 		}
-		over, err := h.records.isRevoked(ctx, policy.Certificate{Issuer: host.Issuer, Serial: host.Serial}, string(kv.Key[len(hostPrefix):]))
+		over, err := h.records.isRevoked(ctx, policy.Certificate{Issuer: host.Issuer, Serial: host.Serial}, string(kv.Key[len(caspace.HostRows):]))
 		if err != nil || over {
 			return err
 		}

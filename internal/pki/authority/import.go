@@ -68,7 +68,7 @@ const (
 
 var errImport = fault.New(fault.Conflict, "the import cannot continue")
 
-func importKey(name string) []byte { return []byte("import/" + name) }
+func importKey(name string) []byte { return []byte(caspace.ImportRows + name) }
 
 // CheckPortable returns an error unless p is valid for import under the given name. It performs
 // only the checks that do not depend on a cluster.
@@ -135,7 +135,7 @@ func (m Mover) Begin(ctx context.Context, who policy.Principal, name string, p *
 // the name nor the key is in use. Records and CRLs are stored by key, so two CAs must never share a
 // key.
 func (m Mover) findExisting(ctx context.Context, name string, own *x509.Certificate) (same *CA, err error) {
-	err = m.space.Scan(ctx, caspace.Prefix("root/"), false, func(kv *mvcc.KV) error {
+	err = m.space.Scan(ctx, caspace.Prefix(caspace.RootRows), false, func(kv *mvcc.KV) error {
 		if bytes.Contains(kv.Value, own.RawSubjectPublicKeyInfo) {
 			return pkitypes.ErrBadRequest.WithHint("the key belongs to a built-in CA of this cluster")
 		}
@@ -145,7 +145,7 @@ func (m Mover) findExisting(ctx context.Context, name string, own *x509.Certific
 		return nil, err
 	}
 	var taken error
-	err = m.space.Scan(ctx, caspace.Prefix(authorityPrefix), false, func(kv *mvcc.KV) error {
+	err = m.space.Scan(ctx, caspace.Prefix(caspace.AuthorityRows), false, func(kv *mvcc.KV) error {
 		n, err := parseCA(kv)
 		if err != nil {
 			return err

@@ -132,7 +132,7 @@ func (b *importBatch) addCompromisedKey(ctx context.Context, p *pkitypes.Portabl
 	if len(digest) != 2*sha256.Size || strings.Trim(digest, "0123456789abcdef") != "" || !reflect.DeepEqual(*p, pkitypes.PortableRecord{CompromisedKey: digest}) {
 		return pkitypes.ErrBadRequest.WithHint("the record of a compromised key must contain only its SHA-256 digest, in lowercase hexadecimal")
 	}
-	key := []byte(compromisedPrefix + digest)
+	key := []byte(caspace.CompromisedRows + digest)
 	existing, err := b.space.Get(ctx, key, true)
 	if err == nil && existing == nil {
 		b.put(caspace.Put(key, nil))

@@ -139,9 +139,9 @@ func (in *Inventory) scanRows(ctx context.Context, rows CredentialRows, span sto
 // sources returns the row ranges that can contain matches for q, in key order.
 func (in *Inventory) sources(ctx context.Context, q pkitypes.CredentialQuery) ([]CredentialRows, error) {
 	all := append(slices.Clone(in.o.Credentials),
-		CredentialRows{Prefix: grantPrefix, Kinds: []string{kindRequestToken, kindClientGrant, kindCFSSLKey, kindOIDCGrant}, Shared: true, Read: in.readGrant, indexed: true},
-		CredentialRows{Prefix: tokenPrefix, Kinds: []string{kindJoinToken}, Read: in.readJoinToken},
-		CredentialRows{Prefix: joinSecretPrefix, Kinds: []string{pkitypes.KindJoinSecret}, Shared: true, Read: readJoinSecret},
+		CredentialRows{Prefix: caspace.GrantRows, Kinds: []string{kindRequestToken, kindClientGrant, kindCFSSLKey, kindOIDCGrant}, Shared: true, Read: in.readGrant, indexed: true},
+		CredentialRows{Prefix: caspace.TokenRows, Kinds: []string{kindJoinToken}, Read: in.readJoinToken},
+		CredentialRows{Prefix: caspace.JoinSecretRows, Kinds: []string{pkitypes.KindJoinSecret}, Shared: true, Read: readJoinSecret},
 	)
 	current, err := in.directory.all(ctx, true)
 	if err != nil {
@@ -247,7 +247,7 @@ func (in *Inventory) readJoinToken(_ context.Context, id string, value []byte) (
 		return nil, nil
 	}
 	var r tokenRecord
-	if err := caspace.Decode(&mvcc.KV{Key: []byte(tokenPrefix + id), Value: value}, &r); err != nil || in.tokenExpired(&r) {
+	if err := caspace.Decode(&mvcc.KV{Key: []byte(caspace.TokenRows + id), Value: value}, &r); err != nil || in.tokenExpired(&r) {
 		return nil, err
 	}
 	return &pkitypes.Credential{

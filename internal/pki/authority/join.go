@@ -275,7 +275,7 @@ func (j *Joining) orphan(ctx context.Context, r pkitypes.JoinRequest, members []
 	if i < 0 {
 		return state.Member{}, false, nil
 	}
-	err := j.space.Scan(ctx, caspace.Prefix(tokenPrefix), false, caspace.JSON(func(_ *mvcc.KV, other tokenRecord) error {
+	err := j.space.Scan(ctx, caspace.Prefix(caspace.TokenRows), false, caspace.JSON(func(_ *mvcc.KV, other tokenRecord) error {
 		if other.Member == memberName(members[i].ID) {
 			return pkitypes.ErrBadToken.WithHint("member %s already has these peer URLs; it was added with another token and has never started. Remove that member first (`holdfast member remove %s`), or join with that token", other.Member, other.Member)
 		}

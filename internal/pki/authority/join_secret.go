@@ -16,7 +16,6 @@ import (
 )
 
 const (
-	joinSecretPrefix   = "join-secret/"
 	actionSecretUse    = "join secret use"
 	actionSecretRevoke = "join secret revoke"
 )
@@ -34,7 +33,7 @@ type joinSecretRecord struct {
 	Revoked time.Time `json:"revoked,omitzero"`
 }
 
-func joinSecretKey(id string) []byte { return []byte(joinSecretPrefix + id) }
+func joinSecretKey(id string) []byte { return []byte(caspace.JoinSecretRows + id) }
 
 func isSecretID(id string) bool { return len(id) == 16 && strings.Trim(id, "0123456789abcdef") == "" }
 
@@ -84,7 +83,7 @@ func (j *Joining) SecretRevoked(ctx context.Context, id string) (bool, error) {
 
 // ValidSecrets counts the join secrets that are not revoked. It reads this member's local state.
 func (j *Joining) ValidSecrets(ctx context.Context) (n int, err error) {
-	err = j.space.Scan(ctx, caspace.Prefix(joinSecretPrefix), true, caspace.JSON(func(_ *mvcc.KV, r joinSecretRecord) error {
+	err = j.space.Scan(ctx, caspace.Prefix(caspace.JoinSecretRows), true, caspace.JSON(func(_ *mvcc.KV, r joinSecretRecord) error {
 		if r.Revoked.IsZero() {
 			n++
 		}
@@ -151,21 +150,21 @@ func (j *Joining) rotateOnce(ctx context.Context, who policy.Principal, id strin
 		return result, false, err
 	}
 	var removed removal
-	if _, err := j.space.Load(ctx, []byte(removalKey), true, &removed); err != nil {
+	if _, err := j.space.Load(ctx, []byte(caspace.RemovalRow), true, &removed); err != nil {
 		return result, false, err
 	}
 	result = pkitypes.JoinSecretRotation{ID: id, Revoked: []string{}}
 	conditions := []state.Compare{caspace.Unchanged(joinSecretKey(id), revision)}
 	var puts []*state.Put
 	var newest mvcc.KV
-	err = j.space.Scan(ctx, caspace.Prefix(joinSecretPrefix), true, caspace.JSON(func(kv *mvcc.KV, r joinSecretRecord) error {
+	err = j.space.Scan(ctx, caspace.Prefix(caspace.JoinSecretRows), true, caspace.JSON(func(kv *mvcc.KV, r joinSecretRecord) error {
 		if !r.Revoked.IsZero() {
 			return nil
 		}
 		if kv.CreateRevision > newest.CreateRevision {
 			newest = *kv
 		}
-		other := string(kv.Key[len(joinSecretPrefix):])
+		other := string(kv.Key[len(caspace.JoinSecretRows):])
 		if other == id {
 			return nil
 		}
@@ -182,7 +181,7 @@ func (j *Joining) rotateOnce(ctx context.Context, who policy.Principal, id strin
 		return result, false, err
 	case revision == 0:
 		own.Created = j.now()
-	case !bytes.Equal(newest.Key, joinSecretKey(id)), slices.Contains(removed.Keys, joinSecretPrefix+id), len(puts) == 0 && !own.Rotated:
+	case !bytes.Equal(newest.Key, joinSecretKey(id)), slices.Contains(removed.Keys, caspace.JoinSecretRows+id), len(puts) == 0 && !own.Rotated:
 		return result, false, pkitypes.ErrSecretNotNew
 	case len(puts) == 0:
 		return result, true, nil
@@ -206,6 +205,6 @@ func readJoinSecret(_ context.Context, id string, value []byte) (*pkitypes.Crede
 		return nil, err
 	}
 	return &pkitypes.Credential{
-		ID: joinSecretPrefix + id, Kind: pkitypes.KindJoinSecret, Created: r.Created, By: r.By, Parent: r.Parent, LastUsed: r.Used, Shared: true,
+		ID: caspace.JoinSecretRows + id, Kind: pkitypes.KindJoinSecret, Created: r.Created, By: r.By, Parent: r.Parent, LastUsed: r.Used, Shared: true,
 	}, nil
 }

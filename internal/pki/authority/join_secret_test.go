@@ -9,6 +9,7 @@ import (
 	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/security/policy"
+	"holdfast.dev/holdfast/internal/store/caspace"
 	"holdfast.dev/holdfast/internal/store/state"
 )
 
@@ -141,7 +142,7 @@ func TestNoRevokedJoinSecretSignsBackups(t *testing.T) {
 func TestRemovalThroughEarlierReleaseKeepsOut(t *testing.T) {
 	h, ctx := newListedCluster(t), t.Context()
 	b := h.wantAdmission(firstSecret, h.listed("b", "127.0.0.2"), nil)
-	h.check(h.Joining.space.Write(ctx, []byte(removalReviewKey), []byte("{}"))) // as below keptOutLevel
+	h.check(h.Joining.space.Write(ctx, []byte(caspace.RemovalReviewRow), []byte("{}"))) // as below keptOutLevel
 	h.o.Core.Membership.BeforeRemoval = nil
 	_, err := h.o.Core.Membership.MemberRemove(ctx, h.admin, b.Member)
 	h.check(errors.Join(err, h.Removals.revokeRemoved(ctx)))

@@ -11,14 +11,11 @@ import (
 	"holdfast.dev/holdfast/internal/store/mvcc"
 )
 
-const (
-	// These rows exist while the last run of `holdfast apply`, without and with --watch, has left a
-	// difference. A watcher applies its own file at every start, which says nothing about other files.
-	lastApplyKey = "last-apply"
-	lastWatchKey = lastApplyKey + "/watch"
+const maxApplyText = 1000
 
-	maxApplyText = 1000
-)
+// lastWatchKey is like caspace.LastApplyRow for `holdfast apply --watch`. A watcher applies its own
+// file at every start, which says nothing about other files.
+var lastWatchKey = caspace.LastApplyRow + "/watch"
 
 // FailedApply is a run of `holdfast apply` after which the cluster did not match the file.
 type FailedApply struct {
@@ -36,7 +33,7 @@ func (a *Authority) RecordApply(ctx context.Context, who policy.Principal, o adm
 			*text = strings.ToValidUTF8((*text)[:maxApplyText], "") + "…"
 		}
 	}
-	key := lastApplyKey
+	key := caspace.LastApplyRow
 	if o.Watch {
 		key = lastWatchKey
 	}
@@ -59,7 +56,7 @@ func (a *Authority) RecordApply(ctx context.Context, who policy.Principal, o adm
 
 // FailedApplies returns the last runs that have failed. It reads this member's local state.
 func (a *Authority) FailedApplies(ctx context.Context) (failed []FailedApply, err error) {
-	err = a.space.Scan(ctx, caspace.Prefix(lastApplyKey), true, caspace.JSON(func(_ *mvcc.KV, last FailedApply) error {
+	err = a.space.Scan(ctx, caspace.Prefix(caspace.LastApplyRow), true, caspace.JSON(func(_ *mvcc.KV, last FailedApply) error {
 		failed = append(failed, last)
 		return nil
 	}))

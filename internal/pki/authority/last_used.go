@@ -13,7 +13,6 @@ import (
 )
 
 const (
-	usedPrefix = "used/"
 	// usedPrecision is the minimum interval between updates of a credential's stored last-use time.
 	usedPrecision = 10 * time.Minute
 	// maxPending limits the number of uses waiting for Flush. When the limit is reached, further
@@ -60,7 +59,7 @@ func (u *Usage) Flush(ctx context.Context) error {
 			return err
 		}
 		if at.Sub(stored) >= usedPrecision {
-			rows = append(rows, caspace.Put([]byte(usedPrefix+row), at.AppendFormat(nil, time.RFC3339)))
+			rows = append(rows, caspace.Put([]byte(caspace.UsedRows+row), at.AppendFormat(nil, time.RFC3339)))
 		}
 	}
 	for some := range slices.Chunk(rows, scanPage) {
@@ -75,7 +74,7 @@ func (u *Usage) Flush(ctx context.Context) error {
 }
 
 func (u *Usage) storedUse(ctx context.Context, row string) (time.Time, error) {
-	kv, err := u.space.Get(ctx, []byte(usedPrefix+row), true)
+	kv, err := u.space.Get(ctx, []byte(caspace.UsedRows+row), true)
 	if err != nil || kv == nil {
 		return time.Time{}, err
 	}

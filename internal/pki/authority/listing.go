@@ -43,7 +43,7 @@ type Listing struct {
 // withIndex calls use with an index that includes every acknowledged write. If one step is not
 // enough to update the index, withIndex returns the progress instead.
 func (l *Listing) withIndex(ctx context.Context, use func(*expiryIndex)) (*pkitypes.Indexing, error) {
-	current, err := l.space.Range(ctx, caspace.Key([]byte(rotationKey)), false) // any key yields the revision
+	current, err := l.space.Range(ctx, caspace.Key([]byte(caspace.ClusterRotationRow)), false) // any key yields the revision
 	if err != nil {
 		return nil, err
 	}

@@ -107,14 +107,13 @@ type authorityRecord struct {
 }
 
 const (
-	authorityPrefix     = "authority/"
 	authorityKeyPurpose = "authority key"
 	servicesName        = "services"
 	rootName            = "root"
 	defaultCRLLife      = 7 * 24 * time.Hour
 )
 
-func authorityKey(name string) []byte { return []byte(authorityPrefix + name) }
+func authorityKey(name string) []byte { return []byte(caspace.AuthorityRows + name) }
 
 // validName reports whether name is valid for a new CA. The name is used in row keys, URL paths and
 // file names.
@@ -126,7 +125,7 @@ func validName(name string) bool {
 }
 
 func parseCA(kv *mvcc.KV) (*CA, error) {
-	name := strings.TrimPrefix(string(kv.Key), authorityPrefix)
+	name := strings.TrimPrefix(string(kv.Key), caspace.AuthorityRows)
 	var r authorityRecord
 	if err := caspace.Decode(kv, &r); err != nil {
 		return nil, err

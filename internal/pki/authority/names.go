@@ -162,10 +162,10 @@ func (in *Inventory) Collisions(ctx context.Context) (list []pkitypes.Credential
 		}
 	}
 	if inputs := [3]uint64{uint64(revision), names.subjects.SubjectChanges(), names.users.Revision()}; search.next == nil && inputs != search.inputs {
-		search.inputs, search.next = inputs, []byte(issuedPrefix)
+		search.inputs, search.next = inputs, []byte(caspace.IssuedRows)
 	}
 	if search.next != nil {
-		span, seen := caspace.Prefix(issuedPrefix), 0
+		span, seen := caspace.Prefix(caspace.IssuedRows), 0
 		span.Start = search.next
 		var next []byte
 		err := in.space.Scan(ctx, span, true, func(kv *mvcc.KV) error {

@@ -19,7 +19,7 @@ import (
 
 // subjectsChangedKey is the row that is written after every change that can reduce the permissions
 // of a subject, and before that change is acknowledged.
-const subjectsChangedKey = "changed/subjects"
+var subjectsChangedKey = caspace.ChangedRows + "subjects"
 
 // delegation is a permission that a subject needs for as long as its request runs.
 type delegation struct {

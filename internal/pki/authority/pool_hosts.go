@@ -62,7 +62,7 @@ func (rm *Removals) poolCertificate(ctx context.Context, kv *mvcc.KV, role polic
 	if c.Name = r.Subject; r.RenewalChain == "" && role == policy.RoleAgent {
 		c.Enrolled = kv.CreateRevision
 	}
-	name := parseName(strings.TrimPrefix(string(kv.Key), issuedPrefix))
+	name := parseName(strings.TrimPrefix(string(kv.Key), caspace.IssuedRows))
 	var contact contactRecord
 	if _, err := rm.space.Load(ctx, []byte(contactPrefix+c.Name), true, &contact); err != nil {
 		return c, err

@@ -15,7 +15,6 @@ import (
 // This file revokes the admin certificates that removed members wrote to their hosts.
 
 const (
-	sparedKey = "rotation/spared"
 	// sparedCheckInterval is the interval at which spared admin certificates are checked again.
 	sparedCheckInterval = 5 * time.Second
 	// reasonCeased is cessationOfOperation in RFC 5280.
@@ -50,7 +49,7 @@ func (rm *Removals) SparedAdmins(ctx context.Context) ([]SparedAdmin, error) {
 }
 
 func (rm *Removals) spared(ctx context.Context) (kv *mvcc.KV, list []SparedAdmin, err error) {
-	if kv, err = rm.space.Get(ctx, []byte(sparedKey), true); err == nil && kv != nil {
+	if kv, err = rm.space.Get(ctx, []byte(caspace.SparedAdminsRow), true); err == nil && kv != nil {
 		err = caspace.Decode(kv, &list)
 	}
 	return kv, list, err
@@ -112,7 +111,7 @@ func (rm *Removals) revokeRemovedAdmins(ctx context.Context) error {
 	case spared == nil:
 		err = rm.remove(ctx, []*mvcc.KV{row})
 	default:
-		_, err = rm.commitJSON(ctx, rm.o.System, []byte(sparedKey), spared)
+		_, err = rm.commitJSON(ctx, rm.o.System, []byte(caspace.SparedAdminsRow), spared)
 	}
 	if err == nil {
 		rm.admins = adminCheck{at: now, removed: len(ids), spared: spared != nil}

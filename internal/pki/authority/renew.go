@@ -297,5 +297,5 @@ func (r *issuedRecord) renewable(n *CA) bool {
 
 // renewalKey returns the key of the row that lets a retried renewal return the same certificate.
 func renewalKey(current policy.Certificate, csr *x509.CertificateRequest) []byte {
-	return digestKey(requestPrefix, actionRenew, current.Issuer, current.Serial, string(csr.Raw))
+	return digestKey(caspace.RequestRows, actionRenew, current.Issuer, current.Serial, string(csr.Raw))
 }

@@ -53,9 +53,7 @@ type liveCertificate struct {
 	NotAfter time.Time `json:"notAfter"`
 }
 
-const renewalChainPrefix = "line/"
-
-func renewalChainKey(name string) []byte { return []byte(renewalChainPrefix + name) }
+func renewalChainKey(name string) []byte { return []byte(caspace.RenewalChainRows + name) }
 
 // renewalChainOf returns the name of a certificate's renewal chain, which is the ISSUER/SERIAL of the first
 // certificate in the chain.

@@ -18,7 +18,7 @@ import (
 // certificates. Only issuers whose names begin with prefix are read.
 func (d *Directory) retiredIssuers(ctx context.Context, prefix string) ([]*CA, error) {
 	all := slices.DeleteFunc(slices.Clone(d.own.current().retired), func(n *CA) bool { return !strings.HasPrefix(n.Name, prefix) })
-	err := d.space.Scan(ctx, caspace.Prefix(authorityPrefix+prefix), true, func(kv *mvcc.KV) error {
+	err := d.space.Scan(ctx, caspace.Prefix(caspace.AuthorityRows+prefix), true, func(kv *mvcc.KV) error {
 		n, err := parseCA(kv)
 		if err == nil && n.keyless {
 			all = append(all, n)

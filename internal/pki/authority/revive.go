@@ -35,7 +35,7 @@ func (r Revival) Describe() string {
 
 // RevivalRows returns the rows that PlanRevival and ExpiredCAs read.
 func RevivalRows() []storage.Span {
-	return []storage.Span{caspace.Prefix("root/"), caspace.Prefix(authorityPrefix)}
+	return []storage.Span{caspace.Prefix(caspace.RootRows), caspace.Prefix(caspace.AuthorityRows)}
 }
 
 // ExpiredCAs returns the names of the services root and of the enabled named CAs of an offline state
@@ -52,7 +52,7 @@ func ExpiredCAs(rows func(storage.Span) ([]mvcc.KV, error), now time.Time) (name
 			names = append(names, servicesName)
 		}
 	}
-	named, err := rows(caspace.Prefix(authorityPrefix))
+	named, err := rows(caspace.Prefix(caspace.AuthorityRows))
 	for i := range named {
 		if n, err := parseCA(&named[i]); err != nil {
 			return nil, err
@@ -123,7 +123,7 @@ func Revive(row func(key []byte) ([]byte, error), secrets caspace.Secrets, src c
 // retireRows returns the writes that end any rotation, and retire the generation old in favor of next.
 func retireRows(row func(key []byte) ([]byte, error), old, next Bootstrap, src certs.Source) ([]state.Op, error) {
 	var r rotation
-	value, err := row([]byte(rotationKey))
+	value, err := row([]byte(caspace.ClusterRotationRow))
 	if err == nil && value != nil {
 		err = json.Unmarshal(value, &r)
 	}
@@ -134,16 +134,16 @@ func retireRows(row func(key []byte) ([]byte, error), old, next Bootstrap, src c
 	if err != nil {
 		return nil, err
 	}
-	finished, err := putJSON([]byte(rotationKey), rotation{Generation: r.Generation + 1, Since: src.Now.UTC(), By: "restore"})
+	finished, err := putJSON([]byte(caspace.ClusterRotationRow), rotation{Generation: r.Generation + 1, Since: src.Now.UTC(), By: "restore"})
 	if err != nil {
 		return nil, err
 	}
 	kept := numbered(r.Generation)
 	ops := []state.Op{
 		{Put: finished}, {Put: caspace.Put(rootKey(linkName+kept), link.Raw)}, {Put: caspace.Put(rootKey(rootName+kept), old.Root.Raw)},
-		caspace.Delete(rootKey(rootName + nextSuffix)), caspace.Delete([]byte(backupNextRootRow)),
-		{Delete: &state.Delete{Space: mvcc.SpaceCA, Span: caspace.Prefix("secret/issuer/")}},
-		{Delete: &state.Delete{Space: mvcc.SpaceCA, Span: caspace.Prefix(adoptedPrefix)}},
+		caspace.Delete(rootKey(rootName + nextSuffix)), caspace.Delete([]byte(caspace.BackupNextRootKeyRow)),
+		{Delete: &state.Delete{Space: mvcc.SpaceCA, Span: caspace.Prefix(caspace.IssuerKeyRows)}},
+		{Delete: &state.Delete{Space: mvcc.SpaceCA, Span: caspace.Prefix(caspace.AdoptedRows)}},
 	}
 	for _, i := range old.Issuers {
 		name := Roles()[i.Role]
@@ -154,7 +154,7 @@ func retireRows(row func(key []byte) ([]byte, error), old, next Bootstrap, src c
 	}
 	var sealed []byte // for a new root, the member that has the key writes the row again
 	if next.RootKey == nil {
-		sealed, err = row([]byte(backupNextRootRow))
+		sealed, err = row([]byte(caspace.BackupNextRootKeyRow))
 	}
-	return append(ops, putOrDelete(backupRootRow, sealed)), err
+	return append(ops, putOrDelete(caspace.BackupRootKeyRow, sealed)), err
 }

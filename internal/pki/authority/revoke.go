@@ -58,21 +58,19 @@ type revokedRecord struct {
 // changedKey returns the key of a row that every revocation by an issuer writes. A CRL that is
 // older than this row is stale. The row also makes concurrent revocations conflict, so that each
 // revocation sees the result of the previous one.
-func changedKey(issuer string) []byte { return []byte("changed/" + issuer) }
-
-const heldByPrefix = "of/"
+func changedKey(issuer string) []byte { return []byte(caspace.ChangedRows + issuer) }
 
 // heldByKey returns the key of a row that assigns a certificate to a member. When the member is
 // removed, its certificates are revoked.
 func heldByKey(member uint64, c policy.Certificate) []byte {
-	return fmt.Appendf(nil, heldByPrefix+"%016x/%s/%s", member, c.Issuer, c.Serial)
+	return fmt.Appendf(nil, "%s%016x/%s/%s", caspace.HeldByRows, member, c.Issuer, c.Serial)
 }
 
 // revokedSpan returns the span of an issuer's revocations, starting at the serial number from.
 func revokedSpan(issuer, from string) storage.Span {
 	return storage.Span{
 		Start: state.RevokedKey(policy.Certificate{Issuer: issuer, Serial: from}),
-		End:   append(state.RevokedKey(policy.Certificate{Issuer: issuer})[:len("revoked/")+len(issuer)], '0'),
+		End:   append(state.RevokedKey(policy.Certificate{Issuer: issuer})[:len(caspace.RevokedRows)+len(issuer)], '0'),
 	}
 }
 
@@ -559,11 +557,11 @@ func (rv *Revoker) hasPeer(ctx context.Context, member uint64, issuers []string,
 }
 
 func heldBySpan(member uint64) storage.Span {
-	return storage.Span{Start: fmt.Appendf(nil, heldByPrefix+"%016x/", member), End: fmt.Appendf(nil, heldByPrefix+"%016x0", member)}
+	return storage.Span{Start: fmt.Appendf(nil, "%s%016x/", caspace.HeldByRows, member), End: fmt.Appendf(nil, "%s%016x0", caspace.HeldByRows, member)}
 }
 
 func parseHeldBy(key []byte) (c policy.Certificate, member uint64, ok bool) {
-	parts := strings.Split(strings.TrimPrefix(string(key), heldByPrefix), "/")
+	parts := strings.Split(strings.TrimPrefix(string(key), caspace.HeldByRows), "/")
 	if len(parts) != 3 {
 		return c, 0, false
 	}

@@ -11,6 +11,7 @@ import (
 	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/policy"
+	"holdfast.dev/holdfast/internal/store/caspace"
 	"holdfast.dev/holdfast/internal/store/mvcc"
 	"holdfast.dev/holdfast/internal/store/storage"
 )
@@ -72,8 +73,8 @@ func (rv *Revoker) RevokeGranted(ctx context.Context, who policy.Principal, id, 
 	if err != nil {
 		return nil, err
 	}
-	prefix := grantedPrefix + id + "/"
-	page, err := rv.space.Range(ctx, mvcc.Query{Span: storage.Span{Start: []byte(prefix + from), End: []byte(grantedPrefix + id + "0")}, Limit: grantedScan, NoCount: true}, false)
+	prefix := caspace.GrantedRows + id + "/"
+	page, err := rv.space.Range(ctx, mvcc.Query{Span: storage.Span{Start: []byte(prefix + from), End: []byte(caspace.GrantedRows + id + "0")}, Limit: grantedScan, NoCount: true}, false)
 	if err != nil {
 		return nil, err
 	}

@@ -19,9 +19,7 @@ import (
 )
 
 const (
-	rotationKey   = "rotation/ca"
-	adoptedPrefix = "adopted/"
-	linkName      = "link"
+	linkName = "link"
 
 	actionReplace = "authority replace"
 )
@@ -219,7 +217,7 @@ func openIssuer(secrets caspace.Secrets, name string, wrapped []byte) (crypto.Si
 
 // step commits one step of the rotation. It fails if another step was committed since l was read.
 func (ro *ClusterRotation) step(ctx context.Context, l *loaded, r rotation, ops []state.Op) (*pkitypes.Rotation, error) {
-	if err := ro.writeRotation(ctx, rotationKey, r, l.revision, ops); err != nil {
+	if err := ro.writeRotation(ctx, caspace.ClusterRotationRow, r, l.revision, ops); err != nil {
 		return nil, err
 	}
 	ro.o.Log.Info("advanced the rotation of the cluster CA", "phase", cmp.Or(r.Phase, "over"), "generation", r.Generation, "by", r.By)
@@ -277,11 +275,11 @@ func (ro *ClusterRotation) apply(ctx context.Context) (*pkitypes.Rotation, error
 	}
 	r.Generation, r.Phase, r.Since = r.Generation+1, pkitypes.Applied, ro.o.Now().UTC()
 	if r.NewRoot {
-		key, err := ro.row(ctx, []byte(backupNextRootRow))
+		key, err := ro.row(ctx, []byte(caspace.BackupNextRootKeyRow))
 		if err != nil {
 			return nil, err
 		}
-		ops = append(ops, putOrDelete(backupRootRow, key), caspace.Delete([]byte(backupNextRootRow))) // if the row is missing, the member that has the key writes it later
+		ops = append(ops, putOrDelete(caspace.BackupRootKeyRow, key), caspace.Delete([]byte(caspace.BackupNextRootKeyRow))) // if the row is missing, the member that has the key writes it later
 	}
 	if r.Holders, r.Until, err = ro.records.countValid(ctx, l.issuers); err != nil {
 		return nil, err
@@ -328,7 +326,7 @@ func (ro *ClusterRotation) finish(ctx context.Context, public bool) (*pkitypes.R
 			ops = append(ops, caspace.Delete(secretKey("issuer/"+name)))
 		}
 	}
-	ops = append(ops, state.Op{Delete: &state.Delete{Space: mvcc.SpaceCA, Span: caspace.Prefix(adoptedPrefix)}}) // includes the rows of removed members
+	ops = append(ops, state.Op{Delete: &state.Delete{Space: mvcc.SpaceCA, Span: caspace.Prefix(caspace.AdoptedRows)}}) // includes the rows of removed members
 	return ro.step(ctx, l, r, ops)
 }
 
@@ -344,7 +342,7 @@ func (ro *ClusterRotation) Cancel(ctx context.Context, who policy.Principal) (*p
 	if l.rotation.Phase != pkitypes.Staged {
 		return nil, pkitypes.ErrNotRotating.WithHint("a rotation can be cancelled only while the new CA is staged; see: holdfast rotate status")
 	}
-	ops := []state.Op{caspace.Delete(rootKey(rootName + nextSuffix)), caspace.Delete([]byte(backupNextRootRow))}
+	ops := []state.Op{caspace.Delete(rootKey(rootName + nextSuffix)), caspace.Delete([]byte(caspace.BackupNextRootKeyRow))}
 	for _, name := range Roles() {
 		ops = append(ops, caspace.Delete(rootKey(name+nextSuffix)), caspace.Delete(secretKey("issuer/"+name+nextSuffix)))
 	}
@@ -384,7 +382,7 @@ func (r *rotation) describe() *pkitypes.Rotation {
 
 func (ro *ClusterRotation) phase(ctx context.Context, serializable bool) (*rotation, error) {
 	r := &rotation{}
-	_, err := ro.space.Load(ctx, []byte(rotationKey), serializable, r)
+	_, err := ro.space.Load(ctx, []byte(caspace.ClusterRotationRow), serializable, r)
 	return r, err
 }
 
@@ -396,8 +394,8 @@ func (ro *ClusterRotation) laggingMembers(ctx context.Context, r *rotation) (wai
 		return nil, nil, err
 	}
 	adopted := map[string]bool{}
-	err = ro.space.Scan(ctx, caspace.Prefix(adoptedPrefix), true, func(kv *mvcc.KV) error {
-		adopted[string(kv.Key[len(adoptedPrefix):])] = string(kv.Value) == r.mark()
+	err = ro.space.Scan(ctx, caspace.Prefix(caspace.AdoptedRows), true, func(kv *mvcc.KV) error {
+		adopted[string(kv.Key[len(caspace.AdoptedRows):])] = string(kv.Value) == r.mark()
 		return nil
 	})
 	off := ro.o.Core.Membership.Disconnected()
@@ -417,7 +415,7 @@ func (ro *ClusterRotation) laggingMembers(ctx context.Context, r *rotation) (wai
 // the current generation.
 func (ro *ClusterRotation) Adopted(ctx context.Context) error {
 	r := ro.own.current().rotation
-	key := []byte(adoptedPrefix + memberName(ro.o.Member))
+	key := []byte(caspace.AdoptedRows + memberName(ro.o.Member))
 	kv, err := ro.space.Get(ctx, key, true)
 	if err != nil || r.Generation == 0 && r.Phase == pkitypes.Idle || kv != nil && string(kv.Value) == r.mark() {
 		return err

@@ -17,8 +17,6 @@ import (
 	"holdfast.dev/holdfast/internal/store/state"
 )
 
-const removalKey = "rotation/removed"
-
 // removal is the row that describes the most recently removed member. The row lists the keys that
 // were in use at the time of removal, so detecting a later rotation does not depend on clocks.
 type removal struct {
@@ -99,11 +97,11 @@ func (rm *Removals) keysInUse(ctx context.Context) ([]keyInUse, error) {
 			add(n.Certificate(), "the "+n.baseName()+" CA")
 		}
 	}
-	signer, err := rm.space.Get(ctx, []byte(backupSignerRow), true)
+	signer, err := rm.space.Get(ctx, []byte(caspace.SealedSignerRow), true)
 	if err != nil || signer == nil {
 		return keys, err
 	}
-	succession, err := rm.space.Get(ctx, []byte(backupSuccessionRow), true)
+	succession, err := rm.space.Get(ctx, []byte(caspace.SignerSuccessionRow), true)
 	return append(keys, keyInUse{"backup/" + strconv.FormatInt(caspace.Revision(succession), 10), "the backup signing key"}), err
 }
 
@@ -119,14 +117,14 @@ func (rm *Removals) noteRemoval(ctx context.Context, held *mvcc.KV, member uint6
 	for _, k := range keys {
 		r.Keys = append(r.Keys, k.id)
 	}
-	_, err = rm.commitJSON(ctx, rm.o.System, []byte(removalKey), r, caspace.Unchanged(held.Key, held.ModRevision))
+	_, err = rm.commitJSON(ctx, rm.o.System, []byte(caspace.RemovalRow), r, caspace.Unchanged(held.Key, held.ModRevision))
 	return err
 }
 
 // lastRemoval returns the most recent removal, or the zero value, and those of its keys that are
 // still in use.
 func (rm *Removals) lastRemoval(ctx context.Context) (r removal, keys []keyInUse, err error) {
-	if revision, err := rm.space.Load(ctx, []byte(removalKey), true, &r); err != nil || revision == 0 {
+	if revision, err := rm.space.Load(ctx, []byte(caspace.RemovalRow), true, &r); err != nil || revision == 0 {
 		return removal{}, nil, err
 	}
 	keys, err = rm.keysInUse(ctx)
@@ -146,7 +144,7 @@ func (r *removal) keySet() map[string]bool {
 // key of a named CA. It reads this member's local state.
 func (rm *Removals) Knew(ctx context.Context) (func(*CA) bool, error) {
 	var r removal
-	_, err := rm.space.Load(ctx, []byte(removalKey), true, &r)
+	_, err := rm.space.Load(ctx, []byte(caspace.RemovalRow), true, &r)
 	known := r.keySet()
 	return func(n *CA) bool { return n.Certificate() != nil && known[certs.KeyDigest(n.Certificate())[:16]] }, err
 }
@@ -182,7 +180,7 @@ func (rm *Removals) LastRemoved(ctx context.Context) (member string, knowsCA boo
 // revokeRemoved revokes the certificates of removed members. Maintain repeats it until it succeeds.
 func (rm *Removals) revokeRemoved(ctx context.Context) error {
 	var rows []*mvcc.KV
-	err := rm.space.Scan(ctx, caspace.Prefix(heldByPrefix), true, func(kv *mvcc.KV) error {
+	err := rm.space.Scan(ctx, caspace.Prefix(caspace.HeldByRows), true, func(kv *mvcc.KV) error {
 		rows = append(rows, kv)
 		return nil
 	})

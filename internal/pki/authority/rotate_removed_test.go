@@ -8,6 +8,7 @@ import (
 	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/policy"
+	"holdfast.dev/holdfast/internal/store/caspace"
 	"holdfast.dev/holdfast/internal/store/state"
 )
 
@@ -49,14 +50,14 @@ func TestRemovalIsNotedAfterFailure(t *testing.T) {
 	h, ctx := newHouse(t), t.Context()
 	rm, cert := h.Removals, policy.Certificate{Issuer: "aa", Serial: "02"}
 	h.check(rm.space.Write(ctx, heldByKey(h.o.Member+1, cert), nil))
-	h.check(rm.space.Write(ctx, []byte(secretRowName), []byte("not JSON")))
+	h.check(rm.space.Write(ctx, []byte(caspace.SecretRotationRow), []byte("not JSON")))
 	if rm.revokeRemoved(ctx) == nil {
 		t.Fatal("revokeRemoved did not report the failure")
 	}
 	if row, err := rm.row(ctx, state.RevokedKey(cert)); row == nil {
 		t.Errorf("the failure delayed the revocation: %v", err)
 	}
-	h.check(rm.space.Write(ctx, []byte(secretRowName), []byte("{}")))
+	h.check(rm.space.Write(ctx, []byte(caspace.SecretRotationRow), []byte("{}")))
 	h.check(rm.revokeRemoved(ctx))
 	if e, err := rm.ExposedKeys(ctx); e == nil {
 		t.Errorf("no keys are reported as exposed after the second attempt: %v", err)

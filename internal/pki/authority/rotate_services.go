@@ -22,8 +22,6 @@ type servicesRotation struct {
 	crls      *CRLs
 }
 
-const servicesRotationKey = "rotation/services"
-
 func (n *CA) issuedBy(root *CA) bool {
 	return n.Mode == pkitypes.ModeInternal && len(n.Chain) > 1 && n.Chain[1].Equal(root.Certificate())
 }
@@ -41,7 +39,7 @@ func (s *servicesRotation) below(all []*CA, roots ...*CA) []*CA {
 
 // read returns the rotation state, its revision and all CAs.
 func (s *servicesRotation) read(ctx context.Context) (r rotation, revision int64, all []*CA, err error) {
-	revision, err = s.space.Load(ctx, []byte(servicesRotationKey), false, &r)
+	revision, err = s.space.Load(ctx, []byte(caspace.ServicesRotationRow), false, &r)
 	if err == nil {
 		all, err = s.directory.all(ctx, true)
 	}
@@ -104,7 +102,7 @@ func (s *servicesRotation) replace(ctx context.Context, who policy.Principal) er
 		ops = append(ops, state.Op{Put: caspace.Put(rootKey(name), root.Certificate.Raw)}, state.Op{Put: secret})
 	}
 	r = rotation{Generation: r.Generation + 1, Phase: pkitypes.Applied, Since: s.o.Now().UTC(), By: who.String(), NewRoot: true}
-	if err := s.writeRotation(ctx, servicesRotationKey, r, revision, ops); err != nil {
+	if err := s.writeRotation(ctx, caspace.ServicesRotationRow, r, revision, ops); err != nil {
 		return err
 	}
 	s.o.Log.Info("rotated the services root", "generation", r.Generation, "by", r.By)
@@ -137,5 +135,5 @@ func (s *servicesRotation) retire(ctx context.Context, force bool) error {
 	if over {
 		r = rotation{Generation: r.Generation, Since: s.o.Now().UTC(), By: r.By}
 	}
-	return s.writeRotation(ctx, servicesRotationKey, r, revision, ops)
+	return s.writeRotation(ctx, caspace.ServicesRotationRow, r, revision, ops)
 }

@@ -105,11 +105,11 @@ func RevocationsFromCRLs(text []byte, rows func(storage.Span) ([]mvcc.KV, error)
 
 // IssuersIn returns the certificates of all CAs in a state.
 func IssuersIn(rows func(storage.Span) ([]mvcc.KV, error)) (out []*x509.Certificate, err error) {
-	own, err := rows(caspace.Prefix("root/"))
+	own, err := rows(caspace.Prefix(caspace.RootRows))
 	if err != nil {
 		return nil, err
 	}
-	named, err := rows(caspace.Prefix(authorityPrefix))
+	named, err := rows(caspace.Prefix(caspace.AuthorityRows))
 	if err != nil {
 		return nil, err
 	}
@@ -154,13 +154,13 @@ func InvalidateCRLs(revoked []*state.Put) (out []*state.Put) {
 // crlNumberGap is the number of CRL numbers that a restored cluster skips.
 const crlNumberGap = 1_000_000
 
-func crlFloorKey(issuer string) []byte { return []byte("crl-floor/" + issuer) }
+func crlFloorKey(issuer string) []byte { return []byte(caspace.CRLFloorRows + issuer) }
 
 // SkipCRLNumbers returns the rows that make a restored cluster use higher CRL numbers than the
 // original cluster has used since the backup. Higher numbers are required because clients keep the
 // CRL with the highest number.
 func SkipCRLNumbers(rows func(storage.Span) ([]mvcc.KV, error)) (out []*state.Put, err error) {
-	lists, err := rows(storage.Span{Start: crlKey(""), End: []byte("crl0")})
+	lists, err := rows(caspace.Prefix(caspace.CRLRows))
 	if err != nil {
 		return nil, err
 	}
@@ -188,4 +188,4 @@ func SkipCRLNumbers(rows func(storage.Span) ([]mvcc.KV, error)) (out []*state.Pu
 }
 
 // TokenSpan returns the span of SpaceCA in which join tokens are stored.
-func TokenSpan() storage.Span { return caspace.Prefix(tokenPrefix) }
+func TokenSpan() storage.Span { return caspace.Prefix(caspace.TokenRows) }

@@ -28,22 +28,21 @@ type SealedRows struct {
 // OwnSealedRows lists the encrypted rows of the CA and of the KMS keys.
 func OwnSealedRows() []SealedRows {
 	return []SealedRows{
-		{Prefix: "secret/issuer/", Purpose: issuerKeyPurpose, Short: true},
-		{Prefix: "secret/authority/", Purpose: authorityKeyPurpose, Short: true},
-		{Prefix: "secret/root/", Purpose: authorityKeyPurpose, Short: true},
-		{Prefix: "secret/" + gossipPlace, Purpose: gossipPurpose, Short: true},
-		{Prefix: kmskeys.KeyPrefix, Purpose: kmskeys.KeyPurpose},
-		{Prefix: certlog.KeyRow, Purpose: certlog.KeyPurpose},
+		{Prefix: caspace.IssuerKeyRows, Purpose: issuerKeyPurpose, Short: true},
+		{Prefix: caspace.AuthorityKeyRows, Purpose: authorityKeyPurpose, Short: true},
+		{Prefix: caspace.RootKeyRows, Purpose: authorityKeyPurpose, Short: true},
+		{Prefix: caspace.SealedGossipKeyRow, Purpose: gossipPurpose, Short: true},
+		{Prefix: caspace.KMSKeyRows, Purpose: kmskeys.KeyPurpose},
+		{Prefix: caspace.LogKeyRow, Purpose: certlog.KeyPurpose},
 		{Prefix: authKeyPrefix, Purpose: authKeyPurpose, Change: resealAuthKey},
 	}
 }
 
 const (
-	secretRows    = "secret/"
-	secretRowName = "rotation/secret"
+	secretRows = "secret/"
 
 	// Package gossipkeys writes this secret.
-	gossipPurpose, gossipPlace = "gossip key", "gossip"
+	gossipPurpose = "gossip key"
 )
 
 // SecretRow describes the current cluster secret. The row exists only after the first rotation of
@@ -67,7 +66,7 @@ func (s *SharedSecrets) PutSecretRow(ctx context.Context, revision int64, r Secr
 	if err := s.removals.revokeRemoved(ctx); err != nil { // see ClusterRotation.begin
 		return err
 	}
-	return committed(s.update(ctx, s.o.System, []byte(secretRowName), revision, r))
+	return committed(s.update(ctx, s.o.System, []byte(caspace.SecretRotationRow), revision, r))
 }
 
 // Resealer re-encrypts secrets. *seal.Boxes implements it.

@@ -108,17 +108,15 @@ type repeatRecord struct {
 	At     time.Time `json:"at"`
 }
 
-const (
-	requestPrefix = "request/"
-	requestEnd    = "request0"
-	issuedPrefix  = "issued/"
-)
+const requestEnd = "request0"
 
-func issuedKey(issuer, serial string) []byte { return []byte(issuedPrefix + issuer + "/" + serial) }
+func issuedKey(issuer, serial string) []byte {
+	return []byte(caspace.IssuedRows + issuer + "/" + serial)
+}
 
 // issuedSpan returns the span of an issuer's certificates, starting at the serial number from.
 func issuedSpan(issuer, from string) storage.Span {
-	return storage.Span{Start: issuedKey(issuer, from), End: []byte(issuedPrefix + issuer + "0")}
+	return storage.Span{Start: issuedKey(issuer, from), End: []byte(caspace.IssuedRows + issuer + "0")}
 }
 
 func (s *Signing) sign(ctx context.Context, who policy.Principal, r SignRequest) (*Signed, error) {
@@ -252,7 +250,7 @@ func requestKey(issuer string, r SignRequest, csr *x509.CertificateRequest) []by
 	if r.workload != nil {
 		parts = append(parts, r.workload.subject)
 	}
-	return digestKey(requestPrefix, parts...)
+	return digestKey(caspace.RequestRows, parts...)
 }
 
 // digestKey returns a key that consists of prefix and a digest of the parts.
@@ -313,13 +311,13 @@ func (s *Signing) pruneRequests(ctx context.Context) error {
 	if round.next == "" && now.Sub(round.at).Abs() < RepeatWindow/2 {
 		return nil
 	}
-	span := storage.Span{Start: []byte(requestPrefix + round.next), End: []byte(requestEnd)}
+	span := storage.Span{Start: []byte(caspace.RequestRows + round.next), End: []byte(requestEnd)}
 	*round = pruneState{at: now}
 	var old []*mvcc.KV
 	seen := 0
 	err := s.space.Scan(ctx, span, true, caspace.JSON(func(kv *mvcc.KV, r repeatRecord) error {
 		if seen++; seen > prunePage {
-			round.next = string(kv.Key[len(requestPrefix):])
+			round.next = string(kv.Key[len(caspace.RequestRows):])
 			return caspace.ErrStop
 		}
 		if now.Sub(r.At) > RepeatWindow {

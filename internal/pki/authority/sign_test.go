@@ -19,7 +19,7 @@ func TestForgetRequests(t *testing.T) {
 	ask := func(n int) {
 		var rows []*state.Put
 		for i := range n {
-			row, err := putJSON(fmt.Appendf(nil, requestPrefix+"%08x", i), repeatRecord{At: h.now})
+			row, err := putJSON(fmt.Appendf(nil, caspace.RequestRows+"%08x", i), repeatRecord{At: h.now})
 			h.check(err)
 			rows = append(rows, row)
 		}
@@ -30,7 +30,7 @@ func TestForgetRequests(t *testing.T) {
 	}
 	left := func(want int) (rows []*mvcc.KV) {
 		t.Helper()
-		h.check(h.space.Scan(ctx, caspace.Prefix(requestPrefix), true, func(kv *mvcc.KV) error {
+		h.check(h.space.Scan(ctx, caspace.Prefix(caspace.RequestRows), true, func(kv *mvcc.KV) error {
 			rows = append(rows, kv)
 			return nil
 		}))

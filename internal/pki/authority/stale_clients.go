@@ -15,7 +15,6 @@ import (
 )
 
 const (
-	stalePrefix = "stale/"
 	// staleReview is the interval of Review, and the time that a client has to connect again.
 	staleReview = 5 * time.Second
 	// staleDelay gives the other members time to delete the row of a client that has moved to them.
@@ -96,7 +95,7 @@ func (s *StaleClients) Review(ctx context.Context) error {
 		errs = append(errs, s.store(ctx, name, use))
 	}
 	var over []*mvcc.KV
-	err := s.space.Scan(ctx, caspace.Prefix(stalePrefix), true, caspace.JSON(func(kv *mvcc.KV, c StaleClient) error {
+	err := s.space.Scan(ctx, caspace.Prefix(caspace.StaleClientRows), true, caspace.JSON(func(kv *mvcc.KV, c StaleClient) error {
 		s.mu.Lock()
 		defer s.mu.Unlock()
 		if use := s.seen[c.Name]; use != nil && use.notAfter.After(c.NotAfter) || now.Sub(c.NotAfter).Abs() > staleReported {
@@ -129,7 +128,7 @@ func (s *StaleClients) store(ctx context.Context, name string, use clientUse) er
 	if err != nil || (r.Renewable == nil || !*r.Renewable) && (r.via() != viaOIDC || !use.cut) { // a job may end shortly before its certificate
 		return err
 	}
-	_, err = s.commitJSON(ctx, s.o.System, digestKey(stalePrefix, name), StaleClient{name, use.cert.Issuer, use.cert.Serial, use.notAfter.UTC(), s.now()})
+	_, err = s.commitJSON(ctx, s.o.System, digestKey(caspace.StaleClientRows, name), StaleClient{name, use.cert.Issuer, use.cert.Serial, use.notAfter.UTC(), s.now()})
 	return err
 }
 
@@ -137,7 +136,7 @@ func (s *StaleClients) store(ctx context.Context, name string, use clientUse) er
 // local state.
 func (s *StaleClients) List(ctx context.Context, limit int) (list []StaleClient, err error) {
 	now := s.o.Now()
-	err = s.space.Scan(ctx, caspace.Prefix(stalePrefix), true, caspace.JSON(func(_ *mvcc.KV, c StaleClient) error {
+	err = s.space.Scan(ctx, caspace.Prefix(caspace.StaleClientRows), true, caspace.JSON(func(_ *mvcc.KV, c StaleClient) error {
 		if now.Sub(c.Noted) < staleDelay || now.Sub(c.NotAfter) > staleReported {
 			return nil
 		}

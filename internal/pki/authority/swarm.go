@@ -14,7 +14,6 @@ import (
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/store/caspace"
 	"holdfast.dev/holdfast/internal/store/mvcc"
-	"holdfast.dev/holdfast/internal/store/storage"
 )
 
 // A Docker swarm can use a named CA as its external CA. The leading manager requests the node
@@ -51,12 +50,14 @@ type swarmRecord struct {
 	By    string    `json:"by"`
 }
 
-func swarmKey(authority, swarm string) []byte { return []byte("swarm/" + authority + "/" + swarm) }
+func swarmKey(authority, swarm string) []byte {
+	return []byte(caspace.SwarmRows + authority + "/" + swarm)
+}
 
 // swarmNodeKey returns the key of the row that holds the ISSUER/SERIAL of a node's newest
 // certificate.
 func swarmNodeKey(authority, node string) []byte {
-	return []byte("swarm-node/" + authority + "/" + node)
+	return []byte(caspace.SwarmNodeRows + authority + "/" + node)
 }
 
 // IsSwarmID reports whether s has the form of Docker Swarm's random IDs, which are 25 base-36
@@ -313,7 +314,7 @@ func (sw *Swarms) SwarmIssuers(ctx context.Context, name string) (n *CA, roots [
 	if n, err = sw.directory.lookup(ctx, name, true); err != nil {
 		return nil, nil, err
 	}
-	err = sw.space.Scan(ctx, storage.Span{Start: swarmKey(name, ""), End: []byte("swarm/" + name + "0")}, true, func(kv *mvcc.KV) error {
+	err = sw.space.Scan(ctx, caspace.Prefix(string(swarmKey(name, ""))), true, func(kv *mvcc.KV) error {
 		var r swarmRecord
 		if err := caspace.Decode(kv, &r); err != nil || !sw.o.Now().Before(r.Until) {
 			return err

@@ -17,14 +17,13 @@ import (
 )
 
 const (
-	unrecordedPrefix = "unrecorded/"
-	actionDiscover   = "certificate discover"
+	actionDiscover = "certificate discover"
 	// maxPresented limits the number of certificates that wait for Record. A certificate beyond
 	// the limit is checked at its next use.
 	maxPresented = 10_000
 )
 
-func unrecordedKey(c policy.Certificate) []byte { return []byte(unrecordedPrefix + nameText(c)) }
+func unrecordedKey(c policy.Certificate) []byte { return []byte(caspace.UnrecordedRows + nameText(c)) }
 
 // Unrecorded finds the certificates that clients present although this cluster has no record of
 // issuing them. Either a restore lost the record, or a restored copy of the cluster issued the
@@ -126,8 +125,8 @@ func (u *Unrecorded) record(ctx context.Context, role string, name policy.Certif
 func (u *Unrecorded) Accepted(ctx context.Context, limit int) (list []pkitypes.Credential, err error) {
 	roles := u.own.acceptedIssuers()
 	for _, issuer := range slices.Sorted(maps.Keys(roles)) {
-		err := u.space.Scan(ctx, caspace.Prefix(unrecordedPrefix+issuer), true, func(kv *mvcc.KV) error {
-			name := parseName(string(kv.Key[len(unrecordedPrefix):]))
+		err := u.space.Scan(ctx, caspace.Prefix(caspace.UnrecordedRows+issuer), true, func(kv *mvcc.KV) error {
+			name := parseName(string(kv.Key[len(caspace.UnrecordedRows):]))
 			r, err := u.records.validUnrecorded(ctx, name)
 			if r == nil {
 				return err

@@ -23,8 +23,6 @@ import (
 // restores one of them. The records are written before the change and never deleted, so neither an
 // interruption nor an outdated file can lose one.
 
-const withdrawnPrefix = "withdrawn/"
-
 // Issuing is what disabling a CA withdraws from the entry cas.NAME.
 const Issuing = "issuing"
 
@@ -46,7 +44,7 @@ func WithdrawalID(entry, what string) string {
 
 // Withdrawals returns the IDs of everything that has been withdrawn by hand.
 func (a *Authority) Withdrawals(ctx context.Context) ([]string, error) {
-	return a.namesUnder(ctx, withdrawnPrefix)
+	return a.namesUnder(ctx, caspace.WithdrawnRows)
 }
 
 func (b *base) namesUnder(ctx context.Context, prefix string) (names []string, err error) {
@@ -61,7 +59,7 @@ func (b *base) namesUnder(ctx context.Context, prefix string) (names []string, e
 // something withdrawn, and records what any other change takes.
 func (b *base) GuardChange(ctx context.Context, entry string, gives, takes []string) error {
 	if isDeclared(ctx) {
-		digests, err := b.namesUnder(ctx, withdrawnPrefix+entry+"/")
+		digests, err := b.namesUnder(ctx, caspace.WithdrawnRows+entry+"/")
 		for _, what := range gives {
 			if slices.Contains(digests, path.Base(WithdrawalID(entry, what))) {
 				return errWithdrawn.WithHint("remove %s from the file, or restore it by hand", what)
@@ -72,7 +70,7 @@ func (b *base) GuardChange(ctx context.Context, entry string, gives, takes []str
 	for some := range slices.Chunk(takes, maxRevocationsPerTxn) {
 		var ops []state.Op
 		for _, what := range some {
-			ops = append(ops, state.Op{Put: caspace.Put([]byte(withdrawnPrefix+WithdrawalID(entry, what)), []byte("{}"))})
+			ops = append(ops, state.Op{Put: caspace.Put([]byte(caspace.WithdrawnRows+WithdrawalID(entry, what)), []byte("{}"))})
 		}
 		if _, err := b.space.Txn(ctx, nil, ops...); err != nil {
 			return err

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"holdfast.dev/holdfast/internal/api/pkitypes"
+	"holdfast.dev/holdfast/internal/store/caspace"
 )
 
 // rotation is the progress of a CA rotation.
@@ -135,7 +136,7 @@ func (c *Merger) namedCA(r Change) error {
 func (c *Merger) enrollmentSettings(r Change) error {
 	protocol, _, _ := strings.Cut(r.Key, "/")
 	name := r.Key[strings.LastIndex(r.Key, "/")+1:]
-	if r.After != nil && r.Changed() && !bytes.Equal(r.After, c.Value(r.Key)) && c.Value("authority/"+name) != nil {
+	if r.After != nil && r.Changed() && !bytes.Equal(r.After, c.Value(r.Key)) && c.Value(caspace.AuthorityRows+name) != nil {
 		text := fmt.Sprintf("the %s settings of the CA %q were changed after the restore point and have been reverted", strings.ToUpper(protocol), name)
 		c.ReportUndone(protocol+"-settings", name, text, "holdfast ca "+protocol+" "+name)
 	}

@@ -8,6 +8,8 @@ import (
 	"strconv"
 	"strings"
 	"time"
+
+	"holdfast.dev/holdfast/internal/store/caspace"
 )
 
 // revocation carries over a revocation, even if the restored state does not contain the certificate
@@ -180,7 +182,7 @@ func (c *Merger) acmeKey(r Change) error {
 	if err := Decode(r.After, &id); err != nil || r.After == nil || !r.Changed() {
 		return err
 	}
-	if name, _, _ := strings.Cut(r.name(2), "/"); c.Value("acme/account/"+name+"/"+id) != nil {
+	if name, _, _ := strings.Cut(r.name(2), "/"); c.Value(caspace.ACMEAccountRows+name+"/"+id) != nil {
 		c.rows[r.Key] = r.After
 	}
 	return nil
@@ -212,7 +214,7 @@ func (c *Merger) swarmNode(r Change) error {
 		c.Conflicts(have == nil || bytes.Equal(r.Before, have), "swarm-node", "new certificates of swarm nodes", r.name(1)) {
 		return nil
 	}
-	if have == nil || c.Certain || c.Value("revoked/"+string(have)) == nil {
+	if have == nil || c.Certain || c.Value(caspace.RevokedRows+string(have)) == nil {
 		c.rows[r.Key] = r.After
 	}
 	return nil
@@ -247,7 +249,7 @@ func (c *Merger) latestCertificate(r Change) error {
 
 // crlNumber raises the lower bound of an issuer's CRL numbers.
 func (c *Merger) crlNumber(r Change) error {
-	r.Key = "crl-floor/" + r.name(1)
+	r.Key = caspace.CRLFloorRows + r.name(1)
 	have, after, err := Versions[struct{ Number int64 }](c, r)
 	if err == nil && after.Number > have.Number {
 		c.rows[r.Key] = fmt.Appendf(nil, `{"number":%d}`, after.Number)

@@ -7,13 +7,12 @@ import (
 
 	"holdfast.dev/holdfast/internal/pki/authority"
 	"holdfast.dev/holdfast/internal/security/certs"
+	"holdfast.dev/holdfast/internal/store/caspace"
 )
-
-const clusterRotationKey = "rotation/ca"
 
 // isIssuerRow reports whether a rotation of the cluster CA under the same root changes a row.
 func isIssuerRow(key string) bool {
-	return key == clusterRotationKey || strings.HasPrefix(key, "secret/issuer/") || strings.HasPrefix(key, "root/") && !strings.HasPrefix(key, "root/services")
+	return key == caspace.ClusterRotationRow || strings.HasPrefix(key, caspace.IssuerKeyRows) || strings.HasPrefix(key, caspace.RootRows) && !strings.HasPrefix(key, caspace.RootRows+"services")
 }
 
 // CarryIssuers carries over later issuers of the cluster CA if the root has stayed the same. No client
@@ -23,17 +22,17 @@ func isIssuerRow(key string) bool {
 // later must contain every tracked row of one later state. Call CarryIssuers before merging any change.
 func (c *Merger) CarryIssuers(later []Change) {
 	rows := map[string][]byte{}
-	root := c.Value("root/root")
+	root := c.Value(caspace.RootRows + "root")
 	for _, r := range later {
 		if !isIssuerRow(r.Key) || bytes.Equal(r.After, c.Value(r.Key)) {
 			continue
 		}
-		if strings.HasPrefix(r.Key, "root/root") && r.After != nil && !bytes.Equal(r.After, root) {
+		if strings.HasPrefix(r.Key, caspace.RootRows+"root") && r.After != nil && !bytes.Equal(r.After, root) {
 			return
 		}
 		rows[r.Key] = r.After
 	}
-	have, after, err := Versions[rotation](c, Change{Key: clusterRotationKey, After: rows[clusterRotationKey]})
+	have, after, err := Versions[rotation](c, Change{Key: caspace.ClusterRotationRow, After: rows[caspace.ClusterRotationRow]})
 	if err != nil || c.keys == nil || have.NewRoot && have.Phase != "" || after.step() <= have.step() {
 		return
 	}

@@ -39,14 +39,14 @@ func (c *Merger) disabledKMSKey(r Change) error {
 // reportNeededKMSKeys reports the keys that stay disabled although restored objects use them. Such
 // a key was already disabled at the restore point.
 func (c *Merger) reportNeededKMSKeys() error {
-	rows, err := caspace.RowsOf(c.m)(caspace.Prefix(kmskeys.DisabledPrefix))
+	rows, err := caspace.RowsOf(c.m)(caspace.Prefix(caspace.DisabledKMSKeyRows))
 	if err != nil {
 		return err
 	}
 	counts := map[string]int64{}
 	for _, kv := range rows {
 		if key := string(kv.Key); c.Value(key) != nil {
-			counts[key[len(kmskeys.DisabledPrefix):]] = 0
+			counts[key[len(caspace.DisabledKMSKeyRows):]] = 0
 		}
 	}
 	var from []byte
@@ -117,7 +117,7 @@ func (c *Merger) chooseKMSKey(r Change) error {
 		ID     string
 		Number int
 	}](c, r)
-	if err == nil && after.Number > have.Number && c.Value("secret/kms/"+after.ID) != nil {
+	if err == nil && after.Number > have.Number && c.Value(caspace.KMSKeyRows+after.ID) != nil {
 		c.rows[r.Key] = r.After
 	}
 	return err

@@ -1,7 +1,7 @@
 // Package carryover decides which changes to CAs, certificates and keys survive a restore.
 //
-// Kinds lists the rows of the pki group. A Merger combines their later versions with the restored
-// state, and reports the outcome. The backup group uses no other package of the pki group.
+// A Merger combines later versions of the pki group's rows with the restored state, according to
+// their rules, and reports the outcome. The backup group uses no other package of the pki group.
 package carryover
 
 import (
@@ -26,7 +26,7 @@ import (
 // Change is a change to one row of SpaceCA. A nil value means that the row does not exist.
 type Change struct {
 	Key           string
-	Before, After []byte // Before is set for tracked kinds only
+	Before, After []byte // Before is set only for rows that are caspace.Tracked
 }
 
 // Merger merges later changes into the rows of a restored state.
@@ -86,7 +86,7 @@ func (c *Merger) Finish() ([]state.Request, error) {
 			continue
 		}
 		put := &state.Put{Space: mvcc.SpaceCA, Key: []byte(key), Value: c.rows[key]}
-		if requests = append(requests, put); strings.HasPrefix(key, "revoked/") {
+		if requests = append(requests, put); strings.HasPrefix(key, caspace.RevokedRows) {
 			revoked = append(revoked, put)
 		}
 	}

@@ -75,7 +75,7 @@ func (l *Log) storeProgress(ctx context.Context) error {
 	if err != nil || h.Gap != nil || through <= h.Through {
 		return err
 	}
-	_, _, err = l.rows.Core.AuthorityHistory(ctx, l.rows.System, caspace.Prefix(recordPrefix), h.Through+1, h.Through+1, 1)
+	_, _, err = l.rows.Core.AuthorityHistory(ctx, l.rows.System, caspace.Prefix(caspace.IssuedRows), h.Through+1, h.Through+1, 1)
 	if !errors.Is(err, mvcc.ErrCompacted) {
 		return err
 	}
@@ -123,7 +123,7 @@ func (l *Log) begin(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	sealed, err := l.secrets.Seal(KeyPurpose, KeyRow, key.Seed())
+	sealed, err := l.secrets.Seal(KeyPurpose, caspace.LogKeyRow, key.Seed())
 	if err != nil {
 		return err
 	}
@@ -131,7 +131,7 @@ func (l *Log) begin(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	return l.rows.commit(ctx, head{Checkpoint: empty}, state.Op{Put: caspace.Put([]byte(KeyRow), sealed)})
+	return l.rows.commit(ctx, head{Checkpoint: empty}, state.Op{Put: caspace.Put([]byte(caspace.LogKeyRow), sealed)})
 }
 
 // step appends the next records, without going past the revision goal.
@@ -183,13 +183,13 @@ func (l *Log) sign(ctx context.Context, t *tree, size int64, previous string) (s
 	if root, err = tlog.TreeHash(size, t.hashes(ctx)); err != nil {
 		return "", err
 	}
-	kv, err := l.rows.Get(ctx, []byte(KeyRow), true)
+	kv, err := l.rows.Get(ctx, []byte(caspace.LogKeyRow), true)
 	if err != nil {
 		return "", err
 	}
 	var seed []byte
 	if kv != nil {
-		if seed, err = l.secrets.Open(KeyPurpose, KeyRow, kv.Value); err != nil {
+		if seed, err = l.secrets.Open(KeyPurpose, caspace.LogKeyRow, kv.Value); err != nil {
 			return "", fmt.Errorf("cannot decrypt the key of the certificate log: %w", err)
 		}
 	}

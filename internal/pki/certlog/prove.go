@@ -79,7 +79,7 @@ func (l *Log) Find(ctx context.Context, size int64, serial string, der []byte) (
 	}
 	// Records are keyed by the issuer's key, which the certificate does not contain. There are few
 	// issuers, so try each issuer.
-	for rest := caspace.Prefix(recordPrefix); ; {
+	for rest := caspace.Prefix(caspace.IssuedRows); ; {
 		next, err := l.rows.first(ctx, mvcc.Query{Span: rest, KeysOnly: true})
 		if err != nil {
 			return pkitypes.LogEntry{}, err
@@ -88,8 +88,8 @@ func (l *Log) Find(ctx context.Context, size int64, serial string, der []byte) (
 			return pkitypes.LogEntry{}, ErrNotLogged.WithHint("the certificate was not issued by this cluster, was issued after the backup from which the cluster was restored, or is recorded only by serial number (holdfast ca log list)")
 		}
 		issuer, _, _ := strings.Cut(nameOf(next), "/")
-		rest.Start = []byte(recordPrefix + issuer + "0")
-		record, err := l.rows.Get(ctx, []byte(recordPrefix+issuer+"/"+serial), true)
+		rest.Start = []byte(caspace.IssuedRows + issuer + "0")
+		record, err := l.rows.Get(ctx, []byte(caspace.IssuedRows+issuer+"/"+serial), true)
 		if err != nil {
 			return pkitypes.LogEntry{}, err
 		}
@@ -113,7 +113,7 @@ func (t *tree) entry(ctx context.Context, size, index int64) (pkitypes.LogEntry,
 	if err != nil {
 		return pkitypes.LogEntry{}, err
 	}
-	key := storage.KeySpan([]byte(recordPrefix + name))
+	key := storage.KeySpan([]byte(caspace.IssuedRows + name))
 	record, err := t.rows.first(ctx, mvcc.Query{Span: key, Revision: revision})
 	if errors.Is(err, mvcc.ErrCompacted) { // records are immutable; the proof of a modified record will fail
 		record, err = t.rows.first(ctx, mvcc.Query{Span: key})

@@ -27,7 +27,7 @@ func (r rows) next(ctx context.Context, h *head, goal int64) (records []mvcc.KV,
 	if h.Gap != nil {
 		return r.nextInGap(ctx, h)
 	}
-	changes, next, err := r.Core.AuthorityHistory(ctx, r.System, caspace.Prefix(recordPrefix), h.Through+1, goal, stepBytes)
+	changes, next, err := r.Core.AuthorityHistory(ctx, r.System, caspace.Prefix(caspace.IssuedRows), h.Through+1, goal, stepBytes)
 	if errors.Is(err, mvcc.ErrCompacted) {
 		h.Gap = &gap{Until: next}
 		return r.nextInGap(ctx, h)
@@ -50,7 +50,7 @@ func (r rows) next(ctx context.Context, h *head, goal int64) (records []mvcc.KV,
 // nextInGap returns the next records of a gap scan, as if they had all been written at the end of
 // the gap.
 func (r rows) nextInGap(ctx context.Context, h *head) (records []mvcc.KV, err error) {
-	span := storage.Span{Start: []byte(recordPrefix + h.Gap.From), End: []byte(recordEnd)}
+	span := storage.Span{Start: []byte(caspace.IssuedRows + h.Gap.From), End: caspace.Prefix(caspace.IssuedRows).End}
 	page, err := r.Range(ctx, mvcc.Query{Span: span, Limit: gapPage + 1, KeysOnly: true, NoCount: true}, true)
 	if err != nil {
 		return nil, err

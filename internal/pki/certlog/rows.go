@@ -13,19 +13,11 @@ import (
 )
 
 // The log's rows in SpaceCA.
-const (
-	Rows       = "log/"       // prefix of all rows except KeyRow
-	KeyRow     = "secret/log" // signing key, encrypted and bound to this row and KeyPurpose
-	KeyPurpose = "certificate log key"
+const KeyPurpose = "certificate log key"
 
-	headRow = Rows + "head"
+var headRow = caspace.LogRows + "head"
 
-	// Certificate records, which package authority writes as issued/ISSUER/SERIAL.
-	recordPrefix = "issued/"
-	recordEnd    = "issued0"
-)
-
-func nameOf(record *mvcc.KV) string { return string(record.Key[len(recordPrefix):]) }
+func nameOf(record *mvcc.KV) string { return string(record.Key[len(caspace.IssuedRows):]) }
 
 // leafOf returns the tree leaf for a record. An unreadable record is treated as a record without a
 // certificate, so that it cannot block the log permanently.

@@ -7,14 +7,16 @@ import (
 
 	"golang.org/x/mod/sumdb/tlog"
 
+	"holdfast.dev/holdfast/internal/store/caspace"
 	"holdfast.dev/holdfast/internal/store/mvcc"
 	"holdfast.dev/holdfast/internal/store/storage"
 )
 
-const (
-	batchPrefix = Rows + "batch/"
-	batchEnd    = Rows + "batch0"
-	batchSize   = 64 // a proof reads a few dozen whole batches
+const batchSize = 64 // a proof reads a few dozen whole batches
+
+var (
+	batchPrefix = caspace.LogRows + "batch/"
+	batchEnd    = caspace.LogRows + "batch0"
 )
 
 // batch is a row that stores consecutive entries.

@@ -20,12 +20,6 @@ import (
 	"holdfast.dev/holdfast/internal/store/storage"
 )
 
-// Prefixes of the rows that describe previous keys. Each prefix is followed by a key ID.
-const (
-	PreviousPrefix = "kms/previous/" // the last value of currentRow that named the key
-	DisabledPrefix = "kms/disabled/" // a pkitypes.KeyDisabled
-)
-
 // disableLevel is the first feature level with these rows. Members that do not support this level
 // would continue to decrypt with a disabled key.
 const disableLevel = state.AccessLevel
@@ -65,7 +59,7 @@ func (s *Keys) inventory(ctx context.Context) (pkitypes.KeyList, error) {
 	if err != nil {
 		return list, err
 	}
-	keys, err := s.rowsBelow(ctx, KeyPrefix, true)
+	keys, err := s.rowsBelow(ctx, caspace.KMSKeyRows, true)
 	if err != nil {
 		return list, err
 	}
@@ -75,15 +69,15 @@ func (s *Keys) inventory(ctx context.Context) (pkitypes.KeyList, error) {
 		}
 	}
 	var current currentKey
-	decode(currentRow, &current)
+	decode(caspace.CurrentKMSKeyRow, &current)
 	for id, kv := range keys {
 		if kv.CreateRevision > rows["current"].ModRevision && numberOf(id) > current.Number {
 			continue // created between the two reads
 		}
 		k := pkitypes.KeyInfo{KeyID: id, Number: numberOf(id), State: pkitypes.KeyEnabled}
 		var previous currentKey
-		decode(PreviousPrefix+id, &previous)
-		decode(DisabledPrefix+id, &k.Disabled)
+		decode(caspace.PreviousKMSKeyRows+id, &previous)
+		decode(caspace.DisabledKMSKeyRows+id, &k.Disabled)
 		switch k.Created = previous.Created; {
 		case id == current.ID:
 			k.State, k.Created = pkitypes.KeyCurrent, current.Created
@@ -184,7 +178,7 @@ func (s *Keys) Disable(ctx context.Context, who policy.Principal, r pkitypes.Dis
 	if err := s.o.Core.RecordControl(who, actionDisable, subject); err != nil {
 		return pkitypes.KeyChange{}, err
 	}
-	err = s.space.Store(ctx, []byte(DisabledPrefix+change.KeyID), change.Disabled)
+	err = s.space.Store(ctx, []byte(caspace.DisabledKMSKeyRows+change.KeyID), change.Disabled)
 	change.Changed = true
 	return change, err
 }
@@ -206,7 +200,7 @@ func (s *Keys) Enable(ctx context.Context, who policy.Principal, r pkitypes.Enab
 	if err := s.o.Core.RecordControl(who, actionEnable, k.KeyID); err != nil {
 		return pkitypes.KeyEnabling{}, err
 	}
-	_, err = s.o.Core.Delete(ctx, s.o.System, &state.Delete{Space: mvcc.SpaceCA, Span: storage.KeySpan([]byte(DisabledPrefix + k.KeyID))})
+	_, err = s.o.Core.Delete(ctx, s.o.System, &state.Delete{Space: mvcc.SpaceCA, Span: storage.KeySpan([]byte(caspace.DisabledKMSKeyRows + k.KeyID))})
 	return answer, err
 }
 
@@ -219,9 +213,9 @@ const quorumWait = time.Second
 func (s *Keys) checkEnabled(ctx context.Context, who policy.Principal, id string) error {
 	quorum, cancel := context.WithTimeout(ctx, quorumWait)
 	defer cancel()
-	kv, err := s.space.Get(quorum, []byte(DisabledPrefix+id), false)
+	kv, err := s.space.Get(quorum, []byte(caspace.DisabledKMSKeyRows+id), false)
 	if err != nil {
-		kv, err = s.space.Get(ctx, []byte(DisabledPrefix+id), true)
+		kv, err = s.space.Get(ctx, []byte(caspace.DisabledKMSKeyRows+id), true)
 	}
 	if err != nil || kv == nil {
 		return err
@@ -275,7 +269,7 @@ func (s *Keys) Unresolved(ctx context.Context, all []Refusal) ([]Refusal, error)
 	if len(all) == 0 {
 		return nil, nil
 	}
-	disabled, err := s.rowsBelow(ctx, DisabledPrefix, true)
+	disabled, err := s.rowsBelow(ctx, caspace.DisabledKMSKeyRows, true)
 	if err != nil {
 		return nil, err
 	}

@@ -14,6 +14,7 @@ import (
 	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/security/policy"
+	"holdfast.dev/holdfast/internal/store/caspace"
 	"holdfast.dev/holdfast/internal/store/mvcc"
 	"holdfast.dev/holdfast/internal/store/replica"
 	"holdfast.dev/holdfast/internal/store/state"
@@ -152,7 +153,7 @@ func TestLaggingMember(t *testing.T) {
 	t.Parallel()
 	r := newRotated(t)
 	r.catchUp = func() {
-		_, err := r.o.Core.Put(t.Context(), r.who, &state.Put{Space: mvcc.SpaceCA, Key: []byte(DisabledPrefix + r.old.KeyID), Value: []byte("{}")})
+		_, err := r.o.Core.Put(t.Context(), r.who, &state.Put{Space: mvcc.SpaceCA, Key: []byte(caspace.DisabledKMSKeyRows + r.old.KeyID), Value: []byte("{}")})
 		if err != nil {
 			t.Error(err)
 		}

@@ -64,17 +64,11 @@ var (
 	errRevoked    = fault.New(fault.Denied, "certificate is revoked")
 )
 
-// KeyPrefix is the prefix of the key rows, and KeyPurpose is the purpose that Secrets encrypts them
-// with. A rotation of the cluster secret uses both to re-encrypt the rows.
-const (
-	KeyPurpose = "kms key"
-	KeyPrefix  = "secret/kms/"
-)
+// KeyPurpose is the purpose with which Secrets encrypts the key rows. A rotation of the cluster
+// secret uses it to re-encrypt them.
+const KeyPurpose = "kms key"
 
-const (
-	currentRow  = "kms/current"
-	rotateTries = 5
-)
+const rotateTries = 5
 
 // Action names in the audit log.
 const (
@@ -95,7 +89,7 @@ type currentKey struct {
 	Created time.Time `json:"created"`
 }
 
-func keyRow(id string) []byte { return []byte(KeyPrefix + id) }
+func keyRow(id string) []byte { return []byte(caspace.KMSKeyRows + id) }
 
 // mayUse returns an error unless who is an admin or has the kms role. A revoked certificate is
 // rejected.
@@ -138,7 +132,7 @@ func (s *Keys) mayManage(who policy.Principal, action string) error {
 // if there is none.
 func (s *Keys) current(ctx context.Context) (currentKey, *mvcc.KV, error) {
 	for {
-		kv, err := s.space.Get(ctx, []byte(currentRow), false)
+		kv, err := s.space.Get(ctx, []byte(caspace.CurrentKMSKeyRow), false)
 		if err != nil {
 			return currentKey{}, nil, err
 		}
@@ -172,17 +166,17 @@ func (s *Keys) replace(ctx context.Context, previous currentKey, row *mvcc.KV) (
 	if err != nil {
 		return false, err
 	}
-	same := caspace.Unchanged([]byte(currentRow), caspace.Revision(row))
+	same := caspace.Unchanged([]byte(caspace.CurrentKMSKeyRow), caspace.Revision(row))
 	ops := []state.Op{
 		{Put: caspace.Put(keyRow(next.ID), sealed)},
-		{Put: caspace.Put([]byte(currentRow), value)},
+		{Put: caspace.Put([]byte(caspace.CurrentKMSKeyRow), value)},
 	}
 	if row != nil {
 		switch supported, err := s.supportsDisabling(ctx); {
 		case err != nil:
 			return false, err
 		case supported:
-			ops = append(ops, state.Op{Put: caspace.Put([]byte(PreviousPrefix+previous.ID), row.Value)})
+			ops = append(ops, state.Op{Put: caspace.Put([]byte(caspace.PreviousKMSKeyRows+previous.ID), row.Value)})
 		}
 	}
 	return s.space.Txn(ctx, []state.Compare{same, caspace.Absent(keyRow(next.ID))}, ops...)

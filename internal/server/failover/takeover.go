@@ -216,7 +216,7 @@ func (s *Standby) rootOpener(code *seal.Secret) (func([]byte) ([]byte, error), e
 	if s.machine == nil {
 		return nil, ErrNoCopy
 	}
-	row, err := caspace.ValuesOf(s.machine)([]byte(backup.RecoveryRow))
+	row, err := caspace.ValuesOf(s.machine)([]byte(caspace.RecoveryRow))
 	if err != nil {
 		return nil, err
 	}

@@ -13,11 +13,11 @@ import (
 	"holdfast.dev/holdfast/internal/base/config"
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/pki/authority"
-	"holdfast.dev/holdfast/internal/pki/kmskeys"
 	"holdfast.dev/holdfast/internal/security/keyprovider"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/server/datadir"
 	"holdfast.dev/holdfast/internal/server/member"
+	"holdfast.dev/holdfast/internal/store/caspace"
 	"holdfast.dev/holdfast/internal/store/core"
 	"holdfast.dev/holdfast/internal/store/mvcc"
 	"holdfast.dev/holdfast/internal/store/replica"
@@ -75,7 +75,7 @@ func (m Keys) serves(ctx context.Context, needs keyprovider.Dependencies) (strin
 		}
 	}
 	for _, id := range needs.Clusters { // a restore or a failover keeps the key IDs of the previous cluster
-		prefix := fmt.Sprintf("%sholdfast-%016x-", kmskeys.KeyPrefix, id)
+		prefix := fmt.Sprintf("%sholdfast-%016x-", caspace.KMSKeyRows, id)
 		span := storage.Span{Start: []byte(prefix), End: []byte(prefix + "\xff")}
 		if found, err := m.hasKey(ctx, mvcc.SpaceCA, span, ""); err != nil {
 			return "", err

@@ -40,7 +40,7 @@ func (b *Builder) isolate(m *state.Machine, r *Restored) error {
 // markDrill makes the data directory agree with the restored state. The backup may come from a
 // drill, and an interrupted drill may have left the file behind.
 func (b *Builder) markDrill(m *state.Machine) error {
-	of, err := caspace.ValuesOf(m)([]byte(backup.DrillRow))
+	of, err := caspace.ValuesOf(m)([]byte(caspace.DrillRow))
 	if err != nil {
 		return err
 	}

@@ -215,7 +215,7 @@ func (b *Builder) carryOver(e *storage.Engine, r *Restored, o *RestoreOptions) (
 // lacks, and the current recovery code. For listed members, it also keeps a copy of the schedule.
 func (r *Restored) describe(m *state.Machine, listed bool) error {
 	schedule, err1 := caspace.ValuesOf(m)(backup.ScheduleRows()[0])
-	recovery, err2 := caspace.ValuesOf(m)([]byte(backup.RecoveryRow))
+	recovery, err2 := caspace.ValuesOf(m)([]byte(caspace.RecoveryRow))
 	standbys, err3 := caspace.RowsOf(m)(backup.StandbySpan())
 	if err := errors.Join(err1, err2, err3); err != nil {
 		return err
@@ -228,7 +228,7 @@ func (r *Restored) describe(m *state.Machine, listed bool) error {
 	r.Standbys = slices.Compact(r.Standbys)
 	if recovery != nil {
 		if err := json.Unmarshal(recovery, &r.Recovery); err != nil {
-			return fmt.Errorf("decoding row %s: %w", backup.RecoveryRow, err)
+			return fmt.Errorf("decoding row %s: %w", caspace.RecoveryRow, err)
 		}
 	}
 	row := r.Carried.Schedule
@@ -240,7 +240,7 @@ func (r *Restored) describe(m *state.Machine, listed bool) error {
 	}
 	r.BackedUpTo, err1 = backup.ScheduledTo(row)
 	r.ScheduleCommand, err2 = backup.ScheduleCommand(row)
-	deployment, err3 := caspace.ValuesOf(m)([]byte(backup.DeploymentRow))
+	deployment, err3 := caspace.ValuesOf(m)([]byte(caspace.DeploymentRow))
 	if err := errors.Join(err1, err2, err3); err != nil || deployment == nil && !listed {
 		return err
 	}
@@ -344,7 +344,7 @@ func (b *Builder) createIdentity(m *state.Machine, f *bootstrap.Member, r *Resto
 	if err := b.Creator.Certify(own, f, r.Secrets.Cluster); err != nil {
 		return err
 	}
-	for name, file := range map[string]string{backup.RootKeyRow: layout.RootKey, backup.NextRootKeyRow: layout.NextRootKey} {
+	for name, file := range map[string]string{caspace.BackupRootKeyRow: layout.RootKey, caspace.BackupNextRootKeyRow: layout.NextRootKey} {
 		sealed, err := row([]byte(name))
 		if err != nil {
 			return err
@@ -360,7 +360,7 @@ func (b *Builder) createIdentity(m *state.Machine, f *bootstrap.Member, r *Resto
 		if err := b.Data.Store(file, key); err != nil {
 			return err
 		}
-		r.RootKey = r.RootKey || name == backup.RootKeyRow
+		r.RootKey = r.RootKey || name == caspace.BackupRootKeyRow
 	}
 	return nil
 }

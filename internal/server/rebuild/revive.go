@@ -45,7 +45,7 @@ func planRevival(l *restore.Loaded, rows func(storage.Span) ([]mvcc.KV, error), 
 		return e, nil, err
 	}
 	row := caspace.ValuesIn(rows)
-	sealed, err := row([]byte(backup.RootKeyRow))
+	sealed, err := row([]byte(caspace.BackupRootKeyRow))
 	if err != nil {
 		return e, nil, err
 	}
@@ -60,7 +60,7 @@ func planRevival(l *restore.Loaded, rows func(storage.Span) ([]mvcc.KV, error), 
 // Verify is like from.Verify, but also fails if a restore with the given options would refuse the
 // later backups, and says what that restore would do with expired CAs.
 func Verify(ctx context.Context, from *restore.Source, o RestoreOptions, now time.Time) (*restore.Loaded, Expired, error) {
-	picked := mvcc.NewPicker(mvcc.SpaceCA, append(authority.RevivalRows(), storage.KeySpan([]byte(backup.RootKeyRow))))
+	picked := mvcc.NewPicker(mvcc.SpaceCA, append(authority.RevivalRows(), storage.KeySpan([]byte(caspace.BackupRootKeyRow))))
 	l, err := from.Verify(ctx, picked)
 	if err == nil {
 		err = o.checkLater(l.Unreadable)

@@ -1,4 +1,5 @@
-// Package caspace reads and writes the rows of the keyspace "ca" on behalf of the cluster.
+// Package caspace declares the rows of the keyspace "ca", and reads and writes them on behalf of the
+// cluster. A Space refuses to write a row that rows.go does not declare.
 //
 // The package checks no permissions and knows no row format. A read is linearizable unless its
 // argument local is true, in which case it uses the state that this member has applied.
@@ -101,7 +102,11 @@ func JSON[T any](each func(*mvcc.KV, T) error) func(*mvcc.KV) error {
 
 // Write writes one row unconditionally.
 func (s Space) Write(ctx context.Context, key, value []byte) error {
-	_, err := s.Core.Put(ctx, s.System, Put(key, value))
+	put := Put(key, value)
+	if err := checkDeclared(state.Op{Put: put}); err != nil {
+		return err
+	}
+	_, err := s.Core.Put(ctx, s.System, put)
 	return err
 }
 
@@ -116,6 +121,9 @@ func (s Space) Store(ctx context.Context, key []byte, v any) error {
 
 // Txn applies ops atomically if all conditions hold, and reports whether they held.
 func (s Space) Txn(ctx context.Context, conditions []state.Compare, ops ...state.Op) (bool, error) {
+	if err := checkDeclared(ops...); err != nil {
+		return false, err
+	}
 	res, err := s.Core.Txn(ctx, s.System, &state.Txn{Space: mvcc.SpaceCA, Compare: conditions, Success: ops}, false)
 	return err == nil && res.Succeeded, err
 }

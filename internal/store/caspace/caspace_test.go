@@ -22,7 +22,7 @@ func start(t *testing.T) caspace.Space {
 
 func TestTxnRejectsStaleRevision(t *testing.T) {
 	t.Parallel()
-	s, key := start(t), []byte("a/row")
+	s, key := start(t), []byte(caspace.HostRows+"row")
 	for want := range 3 { // the row is absent in the first round
 		var got int
 		revision, err := s.Load(t.Context(), key, false, &got)
@@ -42,9 +42,9 @@ func TestScanVisitsPrefixUntilStopped(t *testing.T) {
 	t.Parallel()
 	const rows = 1001 // more than two pages
 	s := start(t)
-	ops := []state.Op{{Put: caspace.Put([]byte("a"), nil)}, {Put: caspace.Put([]byte("a0"), nil)}}
+	ops := []state.Op{{Put: caspace.Put([]byte(caspace.LogRows), nil)}, {Put: caspace.Put([]byte(caspace.LogRows+"a0"), nil)}}
 	for i := range rows {
-		ops = append(ops, state.Op{Put: caspace.Put(fmt.Appendf(nil, "a/%04d", i), fmt.Append(nil, i))})
+		ops = append(ops, state.Op{Put: caspace.Put(fmt.Appendf(nil, "%sa/%04d", caspace.LogRows, i), fmt.Append(nil, i))})
 	}
 	for some := range slices.Chunk(ops, 100) {
 		if _, err := s.Txn(t.Context(), nil, some...); err != nil {
@@ -56,7 +56,7 @@ func TestScanVisitsPrefixUntilStopped(t *testing.T) {
 		visited      int
 	}{{nil, nil, rows}, {caspace.ErrStop, nil, 1}, {io.EOF, io.EOF, 1}} {
 		visited := 0
-		err := s.Scan(t.Context(), caspace.Prefix("a/"), false, caspace.JSON(func(_ *mvcc.KV, i int) error {
+		err := s.Scan(t.Context(), caspace.Prefix(caspace.LogRows+"a/"), false, caspace.JSON(func(_ *mvcc.KV, i int) error {
 			if i != visited {
 				t.Fatalf("got row %d, want row %d", i, visited)
 			}
