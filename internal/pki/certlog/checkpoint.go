@@ -108,8 +108,8 @@ func continues(h pkitypes.LogHead, kept Checkpoint) (Checkpoint, error) {
 		return Checkpoint{}, err
 	}
 	if kept.Size > 0 && tlog.CheckTree(h.Consistency, now.Size, now.Root, kept.Size, kept.Root) != nil {
-		return Checkpoint{}, ErrRewritten.WithHint("the log has %d entries, which do not begin with the %d entries of the checkpoint. If the cluster was restored from an older backup, it has "+
-			"lost the records of certificates that are still valid; otherwise its state has been tampered with. Keep the file as evidence, and run holdfast ca log checkpoint to get a new checkpoint", now.Size, kept.Size)
+		return Checkpoint{}, ErrRewritten.WithHint("the log's %d entries do not begin with the checkpoint's %d, so the cluster was restored or tampered with. "+
+			"Keep the file as evidence, and run: holdfast ca log checkpoint. See docs/certificates/certificate-log.md#after-a-restore", now.Size, kept.Size)
 	}
 	return now, nil
 }

@@ -169,8 +169,8 @@ func (s *Keys) Disable(ctx context.Context, who policy.Principal, r pkitypes.Dis
 	subject := change.KeyID
 	if change.Objects > 0 {
 		if !r.Force {
-			return pkitypes.KeyChange{}, errInUse.WithHint("objects that use the key: %d. When the API servers use the current key, rewrite each encrypted resource, for example with "+
-				"`kubectl get secrets --all-namespaces -o json | kubectl replace -f -`. To disable the key although this makes the objects unreadable, add --force", change.Objects)
+			return pkitypes.KeyChange{}, errInUse.WithHint("objects that use the key: %d; --force would make them unreadable. Once the API servers use the current key, rewrite each encrypted resource, as in: "+
+				"kubectl get secrets --all-namespaces -o json | kubectl replace -f -", change.Objects)
 		}
 		subject += fmt.Sprintf(", forced with %d stored objects", change.Objects)
 	}
