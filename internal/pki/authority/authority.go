@@ -13,6 +13,7 @@ import (
 
 	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/pki/certindex"
 	"holdfast.dev/holdfast/internal/pki/certlog"
 	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/idtoken"
@@ -138,9 +139,10 @@ func New(o Options) *Authority {
 	a.signers = &signers{base: b, own: a.ClusterIssuers, opened: map[string]cachedKey{}}
 	a.records = &records{base: b}
 	a.Usage = &Usage{base: b, pending: map[string]time.Time{}}
-	b.byHolder = &holderIndex{base: b, limit: maxHeldRows, lock: make(chan struct{}, 1)}
+	b.byHolder = certindex.NewHolders(b.space, maxHeldRows, holderOfRow)
 	a.Inventory = &Inventory{base: b, own: a.ClusterIssuers, directory: a.Directory, records: a.records, uses: a.Usage}
-	a.Listing = &Listing{base: b, directory: a.Directory, records: a.records, inventory: a.Inventory, uses: a.Usage, step: indexStep, lock: make(chan struct{}, 1)}
+	a.Listing = &Listing{base: b, directory: a.Directory, records: a.records, inventory: a.Inventory, uses: a.Usage}
+	a.Listing.index = certindex.NewExpiry(certindex.ExpiryOptions{Space: b.space, Decode: a.records.indexed, Step: indexStep, MaxLive: maxLive})
 	a.CRLs = &CRLs{base: b, own: a.ClusterIssuers, directory: a.Directory, signers: a.signers}
 	a.Responder = &Responder{base: b, directory: a.Directory, signers: a.signers}
 	a.Lifecycle = &Lifecycle{

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"holdfast.dev/holdfast/internal/api/pkitypes"
+	"holdfast.dev/holdfast/internal/pki/certindex"
 	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/store/caspace"
@@ -21,7 +22,7 @@ type base struct {
 	o     Options
 	space caspace.Space
 
-	byHolder *holderIndex
+	byHolder *certindex.Holders
 }
 
 // row returns the value of a row, or nil if the row does not exist. The read is linearizable.

@@ -5,7 +5,8 @@
 // certificates according to profiles and policies, revokes them, signs certificate revocation lists
 // (CRLs), and admits new members that present a join token.
 //
-// The types and errors that clients see are in api/pkitypes, and the KMS keys are in pki/kmskeys.
+// The types and errors that clients see are in api/pkitypes, the KMS keys are in pki/kmskeys, and the
+// indexes of the records are in pki/certindex. Package caspace declares the rows.
 // Package certs encodes and signs certificates, and package adminapi serves HTTP. Packages core and
 // authn close the connections of revoked certificates. Package node stores the cluster secret and
 // provides it as [Secrets].
@@ -60,6 +61,9 @@
 //	Hosts               hosts.go              check-ins from hosts            records, Renewals,
 //	                                                                          Describer, Usage
 //	AgentContacts       agent_contacts.go     calls from Consul agents        records
+//	StaleClients        stale_clients.go      clients that do not renew       records
+//	Extensions          extend.go             extension of CA certificates    signers, Hosts,
+//	                                                                          Removals, Swarms
 //	Mover               import.go             import and export               signers, records,
 //	                                                                          CRLs, Lifecycle
 //
@@ -88,6 +92,6 @@
 // ClusterIssuers.mu, signers.mu, Usage.mu and Signing.issuingCache are leaf locks, and none of them
 // is held during a call to package core. ClusterRotation.staging is acquired before them and is
 // held while a generation is staged. CRLs.cache is held while the rows of a small CRL are read, and
-// no other lock of this package is acquired under it. Listing.lock is held during reads of the
-// local state, and no other lock of this package is acquired under it either.
+// no other lock of this package is acquired under it. The locks of package certindex are held
+// during reads of the local state, and no lock of this package is acquired under them either.
 package authority

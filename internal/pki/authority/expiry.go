@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"holdfast.dev/holdfast/internal/api/pkitypes"
+	"holdfast.dev/holdfast/internal/pki/certindex"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/store/caspace"
 	"holdfast.dev/holdfast/internal/store/mvcc"
@@ -28,10 +29,6 @@ const (
 	minReminderLifetime = 7 * 24 * time.Hour
 	// remindAfterExpiry is how long a certificate is still reported after it has expired.
 	remindAfterExpiry = 7 * 24 * time.Hour
-	// renewalSlack is how much earlier than its predecessor a renewal may expire and still count. A
-	// CA cannot backdate a certificate beyond its own creation, which can shorten the renewal of that
-	// certificate by up to an hour. The members' clocks also differ.
-	renewalSlack = 2 * time.Hour
 	// reminderDelay gives the leader time to check a reminder before it is reported.
 	reminderDelay         = time.Minute
 	reminderPage          = 200
@@ -207,7 +204,7 @@ func (en *Expirations) needsAttention(ctx context.Context, kv *mvcc.KV) (bool, e
 }
 
 // renewed reports whether the chain of c contains a later certificate that is not revoked and does
-// not expire more than renewalSlack before c. An earlier certificate does not count, because the
+// not expire more than certindex.RenewalSlack before c. An earlier certificate does not count, because the
 // holder has replaced it.
 func (en *Expirations) renewed(ctx context.Context, c policy.Certificate, notAfter time.Time, chain *renewalChainRecord) (bool, error) {
 	own, err := en.records.sequence(ctx, c)
@@ -215,7 +212,7 @@ func (en *Expirations) renewed(ctx context.Context, c policy.Certificate, notAft
 		return false, err
 	}
 	for _, live := range slices.Backward(chain.Live) {
-		if notAfter.Sub(live.NotAfter) > renewalSlack {
+		if notAfter.Sub(live.NotAfter) > certindex.RenewalSlack {
 			continue
 		}
 		other := policy.Certificate{Issuer: live.Issuer, Serial: live.Serial}
@@ -223,7 +220,7 @@ func (en *Expirations) renewed(ctx context.Context, c policy.Certificate, notAft
 		if err != nil {
 			return false, err
 		}
-		if its.compare(own) <= 0 {
+		if its.Compare(own) <= 0 {
 			continue
 		}
 		if revoked, err := en.space.Get(ctx, state.RevokedKey(other), true); err != nil || revoked == nil {

@@ -93,7 +93,7 @@ func grantKey(id string) []byte { return []byte(caspace.GrantRows + id) }
 
 // grantTokenKey returns the key of the tokenRecord that holds the hash of a request token. Request
 // tokens share a prefix with join tokens, so a cluster restored from a backup accepts neither kind.
-func grantTokenKey(id string) []byte { return []byte(caspace.TokenRows + caspace.RequestRows + id) }
+func grantTokenKey(id string) []byte { return []byte(caspace.TokenRows + "request/" + id) }
 
 func granteeKey(authority, name string) []byte {
 	sum := sha256.Sum256([]byte(name))
@@ -262,7 +262,7 @@ func (gs *Grants) findGrant(ctx context.Context, id string) (*grantRecord, error
 
 // HeldBy returns the grants to a name whose ID is at least from, including revoked and expired grants.
 func (gs *Grants) HeldBy(ctx context.Context, name, from string) (list []pkitypes.Grant, err error) {
-	err = gs.byHolder.scan(ctx, caspace.GrantRows, from, name, func(kv *mvcc.KV) error {
+	err = gs.byHolder.Scan(ctx, caspace.GrantRows, from, name, func(kv *mvcc.KV) error {
 		g, err := parseGrant(kv)
 		if err == nil && g.To == name {
 			list = append(list, g.Grant)

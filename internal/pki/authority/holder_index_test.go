@@ -5,6 +5,7 @@ import (
 	"slices"
 	"testing"
 
+	"holdfast.dev/holdfast/internal/pki/certindex"
 	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/store/mvcc"
 	"holdfast.dev/holdfast/internal/store/state"
@@ -17,7 +18,7 @@ func TestHolderIndexReadsOnlyOneName(t *testing.T) {
 	expect := func(when string, want ...string) {
 		t.Helper()
 		var got []string
-		h.check(h.byHolder.scan(t.Context(), prefix, "", "ann", func(kv *mvcc.KV) error {
+		h.check(h.byHolder.Scan(t.Context(), prefix, "", "ann", func(kv *mvcc.KV) error {
 			holder, err := holderOfRow(kv)
 			got = append(got, holder)
 			return err
@@ -39,7 +40,8 @@ func TestHolderIndexReadsOnlyOneName(t *testing.T) {
 	expect("compacted", "ann", "ann", "ann", "bob")
 	expect("rebuilt", "ann", "ann", "ann")
 
-	h.byHolder.limit = 4
+	h.byHolder = certindex.NewHolders(h.space, 4, holderOfRow)
+	expect("full", "ann", "ann", "ann")
 	h.issue("web", "client", "ann", 0)
 	expect("outgrown", "ann", "ann", "ann", "ann", "bob")
 	expect("too large", "ann", "ann", "ann", "ann", "bob")
@@ -56,7 +58,7 @@ func TestSearchByNameResumesAndWrapsAround(t *testing.T) {
 	}
 	slices.Sort(serials)
 	for _, limit := range []int{0, maxHeldRows} {
-		h.byHolder.limit = limit
+		h.byHolder = certindex.NewHolders(h.space, limit, holderOfRow)
 		var got []string
 		h.check(h.records.eachNamed(t.Context(), certs.KeyDigest(n.Certificate()), "ann", serials[7], func(serial string, _ *issuedRecord) (bool, error) {
 			got = append(got, serial)

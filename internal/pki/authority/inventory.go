@@ -122,7 +122,7 @@ func (in *Inventory) CredentialsOf(ctx context.Context, subject string, q pkityp
 // scanRows calls f with each of the rows in span, except that it may omit other subjects.
 func (in *Inventory) scanRows(ctx context.Context, rows CredentialRows, span storage.Span, subject string, local bool, f func(*mvcc.KV) error) error {
 	if rows.indexed && subject != "" {
-		return in.byHolder.scan(ctx, rows.Prefix, string(span.Start[len(rows.Prefix):]), subject, f)
+		return in.byHolder.Scan(ctx, rows.Prefix, string(span.Start[len(rows.Prefix):]), subject, f)
 	}
 	if rows.Names == nil {
 		return in.space.Scan(ctx, span, local, f)

@@ -1,23 +1,18 @@
 package authority
 
 import (
-	"crypto/rand"
 	"errors"
 	"fmt"
-	"maps"
-	mathrand "math/rand/v2"
-	"runtime"
 	"slices"
-	"strings"
 	"testing"
 	"time"
 
 	"holdfast.dev/holdfast/internal/api/pkitypes"
+	"holdfast.dev/holdfast/internal/pki/certindex"
 	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/store/mvcc"
 	"holdfast.dev/holdfast/internal/store/state"
-	"holdfast.dev/holdfast/internal/testutil/fuzztest"
 )
 
 func (c held) serial() string { return c.SerialNumber.Text(16) }
@@ -56,7 +51,12 @@ func TestListing(t *testing.T) {
 	t.Parallel()
 	const day = 24 * time.Hour
 	h := newHouse(t)
-	h.Listing.step = 3
+	decoded := 0
+	decode := func(c policy.Certificate, kv *mvcc.KV) (certindex.Certificate, error) {
+		decoded++
+		return h.records.indexed(c, kv)
+	}
+	h.Listing.index = certindex.NewExpiry(certindex.ExpiryOptions{Space: h.space, Decode: decode, Step: 3, MaxLive: maxLive})
 	h.create("web")
 	h.create("vpn")
 	h.listing(pkitypes.CertificateQuery{Window: pkitypes.WindowAll})
@@ -97,17 +97,16 @@ func TestListing(t *testing.T) {
 			}
 		}
 	}
-	followed := h.Listing.index
-	if check("following"); h.Listing.index != followed {
-		t.Error("the index was rebuilt although the history was available")
+	if check("following"); decoded != 9 {
+		t.Errorf("decoded %d records while the history was available, want each of the 9 once", decoded)
 	}
 	h.check(errors.Join(h.SubjectsChanged(t.Context()), h.SubjectsChanged(t.Context())))
 	_, err := h.o.Core.Janitor.Compact(t.Context(), h.o.System, &state.Compact{Space: mvcc.SpaceCA, Revision: h.o.Core.Header(mvcc.SpaceCA).Revision}, true)
 	h.check(err)
-	if check("compacted"); h.Listing.index == followed {
-		t.Error("the index was kept although its history was compacted")
+	if check("compacted"); decoded != 18 {
+		t.Errorf("decoded %d records after the history was compacted, want each of the 9 twice", decoded)
 	}
-	h.Listing.dropIndex()
+	h.Listing.index.Drop()
 	page, err := h.Listing.Page(t.Context(), pkitypes.CertificateQuery{Window: "all", Limit: 1})
 	if h.check(err); page.Indexing == nil || *page.Indexing != (pkitypes.Indexing{Done: 3, Total: 9}) {
 		t.Errorf("the first step: %+v", page.Indexing)
@@ -238,7 +237,7 @@ func (h *house) expectUnrenewed(serials []string) {
 		for _, c := range page.Certificates {
 			got[index] = append(got[index], c.Serial)
 		}
-		h.Listing.dropIndex()
+		h.Listing.index.Drop()
 	}
 	slices.Sort(serials)
 	for _, source := range []string{"status", "current index", "new index"} {
@@ -253,14 +252,14 @@ func (h *house) expectUnrenewed(serials []string) {
 func TestSequence(t *testing.T) {
 	t.Parallel()
 	at := time.Unix(1e9, 0)
-	line := []sequence{
+	line := []certindex.Sequence{
 		sequenceOf(&mvcc.KV{CreateRevision: 9}, &issuedRecord{NotBefore: at.Add(time.Minute)}),
 		sequenceOf(&mvcc.KV{CreateRevision: 8}, &issuedRecord{RenewalChain: "a/1", NotBefore: at}),
 		sequenceOf(&mvcc.KV{CreateRevision: 2}, &issuedRecord{RenewalChain: "a/1", NotBefore: at.Add(time.Hour)}),
 		sequenceOf(&mvcc.KV{CreateRevision: 3}, &issuedRecord{RenewalChain: "a/1", NotBefore: at.Add(time.Hour)}),
 	}
 	for i, s := range line[1:] {
-		if line[i].compare(s) >= 0 {
+		if line[i].Compare(s) >= 0 {
 			t.Errorf("certificate %d does not precede certificate %d", i, i+1)
 		}
 	}
@@ -312,83 +311,4 @@ func TestPreview(t *testing.T) {
 	if h.check(err); !p.LastAdmin || !p.Permitted || p.Hint == "" {
 		t.Errorf("the last admin: %+v", p)
 	}
-}
-
-// TestExpiryOrder compares orders of several blocks with a sorted slice.
-func TestExpiryOrder(t *testing.T) {
-	t.Parallel()
-	random, issuer := mathrand.New(mathrand.NewPCG(1, 2)), &issuerIndex{}
-	orders, in := []*expiryOrder{{}, {}, {}}, map[*indexEntry]*expiryOrder{}
-	for range 8 * maxBlock {
-		e := &indexEntry{issuer: issuer, serial: rand.Text(), notAfter: random.Int64N(1000)}
-		in[e] = orders[random.IntN(2)]
-		in[e].insert(e)
-	}
-	for e, o := range in {
-		if e.notAfter > 200 && e.notAfter < 600 {
-			o.remove(e)
-			delete(in, e)
-		}
-	}
-	for range 50 {
-		from := position{notAfter: random.Int64N(1100) - 50}
-		to := position{notAfter: from.notAfter + random.Int64N(1100)}
-		want := slices.SortedFunc(maps.Keys(in), func(a, b *indexEntry) int { return a.position().compare(b.position()) })
-		want = slices.DeleteFunc(want, func(e *indexEntry) bool { return e.notAfter < from.notAfter || e.notAfter >= to.notAfter })
-		up, down := slices.Collect(mergeOrders(orders, from, to, 1)), slices.Collect(mergeOrders(orders, from, to, -1))
-		slices.Reverse(down)
-		if n := orders[0].count(from, to) + orders[1].count(from, to) + orders[2].count(from, to); n != len(want) || !slices.Equal(up, want) || !slices.Equal(down, want) {
-			t.Fatalf("%v to %v: counted %d, ascending %d, descending %d, want %d", from, to, n, len(up), len(down), len(want))
-		}
-	}
-}
-
-// BenchmarkIndexMemory reports the live heap of an index per certificate. Each host has a
-// certificate and its renewal.
-func BenchmarkIndexMemory(b *testing.B) {
-	const n = 100_000
-	heap := func() float64 {
-		var m runtime.MemStats
-		runtime.GC()
-		runtime.ReadMemStats(&m)
-		return float64(m.HeapAlloc)
-	}
-	h := newHouse(b)
-	for b.Loop() {
-		before := heap()
-		x, err := newExpiryIndex(b.Context(), h.Listing.base)
-		h.check(err)
-		var previous policy.Certificate
-		for i := range n {
-			c, name := policy.Certificate{Issuer: strings.Repeat("a", 64), Serial: fmt.Sprintf("%032x", i)}, fmt.Sprintf("host-%06d.example.com", i/2)
-			r := issuedRecord{Profile: "server", Subject: name, DN: "/CN=" + name, Hosts: []string{name}, NotBefore: h.now, NotAfter: h.now.Add(time.Duration(i) * time.Minute)}
-			if i%2 == 1 {
-				r.RenewalChain = nameText(previous)
-			}
-			row, err := putJSON(issuedKey(c.Issuer, c.Serial), r)
-			h.check(err)
-			h.check(x.rows[0].addRow(&mvcc.KV{Key: row.Key, Value: row.Value, CreateRevision: int64(i)}))
-			previous = c
-		}
-		_, err = x.advance(b.Context(), 0, n)
-		h.check(err)
-		b.ReportMetric((heap()-before)/n, "B/certificate")
-		runtime.KeepAlive(x)
-	}
-}
-
-// FuzzCursor checks that no cursor widens a window.
-func FuzzCursor(f *testing.F) {
-	for _, seed := range []string{"", "1.2.3", "-9223372036854775808..", "9223372036854775807.ff.aa", "x.y"} {
-		f.Add(seed)
-	}
-	f.Fuzz(func(t *testing.T, cursor string) {
-		fuzztest.Limit(t, len(cursor))
-		for _, name := range pkitypes.Windows() {
-			whole := windowOf(name, time.Unix(1e9, 0))
-			if w := whole; w.resume(cursor) == nil && (w.from.compare(whole.from) < 0 || w.to.compare(whole.to) > 0) {
-				t.Errorf("%q widens %s", cursor, name)
-			}
-		}
-	})
 }

@@ -1,6 +1,7 @@
 package authority
 
 import (
+	"cmp"
 	"context"
 	"strings"
 	"time"
@@ -76,11 +77,11 @@ func (rs *records) eachNamed(ctx context.Context, issuer, name, from string, eac
 		}
 		return err
 	})
-	if err := rs.byHolder.scan(ctx, prefix, from, name, visit); err != nil || !on || from == "" {
+	if err := rs.byHolder.Scan(ctx, prefix, from, name, visit); err != nil || !on || from == "" {
 		return err
 	}
 	wrapped = true
-	return rs.byHolder.scan(ctx, prefix, "", name, visit)
+	return rs.byHolder.Scan(ctx, prefix, "", name, visit)
 }
 
 // revocation returns the revocation record of a certificate, or nil if it is not revoked.
@@ -117,3 +118,20 @@ func (rs *records) countValid(ctx context.Context, issuers map[policy.Role]certs
 	}
 	return count, until, nil
 }
+
+// holderOfRow returns the Credential.Subject of a grant or a certificate.
+func holderOfRow(kv *mvcc.KV) (string, error) {
+	if strings.HasPrefix(string(kv.Key), caspace.GrantRows) {
+		var g grantRecord
+		err := caspace.Decode(kv, &g)
+		return g.To, err
+	}
+	var r issuedRecord
+	err := caspace.Decode(kv, &r)
+	return r.holder(), err
+}
+
+func (r *issuedRecord) holder() string { return cmp.Or(r.Subject, strings.Join(r.Hosts, ",")) }
+
+// maxHeldRows bounds the memory of the holder index. Further ranges of rows are scanned.
+const maxHeldRows = 200_000

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"holdfast.dev/holdfast/internal/api/pkitypes"
+	"holdfast.dev/holdfast/internal/pki/certindex"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/store/caspace"
 	"holdfast.dev/holdfast/internal/store/mvcc"
@@ -61,28 +62,20 @@ func renewalChainOf(c policy.Certificate, r *issuedRecord) string {
 	return cmp.Or(r.RenewalChain, nameText(c))
 }
 
-// A sequence orders the certificates of a renewal chain. The revision only breaks ties, because an
-// import and a restore write records in any order.
-type sequence struct{ issued, revision int64 }
-
 // sequenceOf returns the sequence of r, whose row is kv.
-func sequenceOf(kv *mvcc.KV, r *issuedRecord) sequence {
+func sequenceOf(kv *mvcc.KV, r *issuedRecord) certindex.Sequence {
 	if r.RenewalChain == "" { // the first certificate may be backdated by less than its renewals
-		return sequence{}
+		return certindex.Sequence{}
 	}
-	return sequence{r.NotBefore.Unix(), kv.CreateRevision}
-}
-
-func (s sequence) compare(other sequence) int {
-	return cmp.Or(cmp.Compare(s.issued, other.issued), cmp.Compare(s.revision, other.revision))
+	return certindex.Sequence{Issued: r.NotBefore.Unix(), Revision: kv.CreateRevision}
 }
 
 // sequence is like sequenceOf, but reads the row from this member's local state. A certificate
 // without a record counts as the first.
-func (rs *records) sequence(ctx context.Context, c policy.Certificate) (sequence, error) {
+func (rs *records) sequence(ctx context.Context, c policy.Certificate) (certindex.Sequence, error) {
 	kv, err := rs.space.Get(ctx, issuedKey(c.Issuer, c.Serial), true)
 	if err != nil || kv == nil {
-		return sequence{}, err
+		return certindex.Sequence{}, err
 	}
 	var r issuedRecord
 	err = caspace.Decode(kv, &r)

@@ -79,7 +79,7 @@ func mayImport(from, to string) bool {
 	if fromGroup == "backup" && toGroup == "pki" {
 		return to == "pki/carryover"
 	}
-	if (from == "pki/certlog" || from == "pki/kmskeys") && toGroup == "pki" {
+	if slices.Contains([]string{"pki/certindex", "pki/certlog", "pki/kmskeys"}, from) && toGroup == "pki" {
 		return false // they need only store/caspace
 	}
 	return fromGroup == toGroup || toLayer > fromLayer && toGroup != "testutil"
@@ -98,6 +98,7 @@ func TestLayerRule(t *testing.T) {
 		{"backup/restore", "pki/authority", false},
 		{"backup/restore", "pki/carryover", true},
 		{"pki/kmskeys", "pki/certlog", false},
+		{"pki/certindex", "pki/authority", false},
 		{"clients/kmsapi", "store/core", false},
 		{"clients/kmsapi", "clients/doctor", false},
 		{"console/overview", "server/health", false},

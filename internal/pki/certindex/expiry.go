@@ -1,41 +1,54 @@
-package authority
+package certindex
 
 import (
 	"cmp"
 	"context"
-	"encoding/json"
-	"errors"
 	"hash/maphash"
 	"slices"
 	"strings"
+	"time"
 
 	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/store/caspace"
 	"holdfast.dev/holdfast/internal/store/mvcc"
-	"holdfast.dev/holdfast/internal/store/storage"
 )
 
-// The rows of certificates are ordered by serial number, and reminders exist for only some
-// certificates. This file derives the order of expiry in memory, so that issuing writes no more rows.
-
 const (
-	// indexStep is the number of rows after which a request stops building the index.
-	indexStep = 10_000
 	// maxIndexed bounds the memory of the index.
 	maxIndexed = 2_000_000
 	// maxSearchText is the length above which the names of a certificate are not kept in memory.
 	maxSearchText = 256
-	// historyBytes bounds one read of the history of SpaceCA.
-	historyBytes = 1 << 20
 )
 
-var (
-	errIndexStale = errors.New("the certificate index cannot be updated")
-	errIndexFull  = fault.New(fault.Exhausted, "there are too many certificates to sort by expiry").
-			WithHint("list the certificates with `holdfast cert list`")
-)
+var errIndexFull = fault.New(fault.Exhausted, "there are too many certificates to sort by expiry").
+	WithHint("list the certificates with `holdfast cert list`")
+
+// RenewalSlack is how much earlier than its predecessor a renewal may expire and still count. A CA
+// cannot backdate a certificate beyond its own creation, which can shorten the renewal of that
+// certificate by up to an hour. The members' clocks also differ.
+const RenewalSlack = 2 * time.Hour
+
+// Certificate is what the expiry index needs from the record of a certificate.
+type Certificate struct {
+	DN, CommonName     string
+	Hosts              []string
+	NotAfter, WarnFrom time.Time
+	Chain              string // ISSUER/SERIAL of the first certificate, if this one is a renewal
+	Sequence           Sequence
+	Names              []byte // equal for certificates that can replace each other
+	Automatic          bool   // the cluster renews the certificate
+}
+
+// A Sequence orders the certificates of a renewal chain, and is zero for the first. The revision only
+// breaks ties, because an import and a restore write records in any order.
+type Sequence struct{ Issued, Revision int64 }
+
+// Compare returns a negative number if s precedes other, and a positive number if it follows.
+func (s Sequence) Compare(other Sequence) int {
+	return cmp.Or(cmp.Compare(s.Issued, other.Issued), cmp.Compare(s.Revision, other.Revision))
+}
 
 // A class is the state of an indexed certificate that does not depend on the time.
 type class uint8
@@ -63,9 +76,9 @@ type indexEntry struct {
 	text     string // see searchText; empty if it is longer than maxSearchText
 	notAfter int64
 	warning  int64 // length of the warning period in seconds
-	sequence sequence
+	sequence Sequence
 	chain    *indexedChain // nil if the certificate is alone in its chain
-	names    uint64        // hash of latestKey and the holding member
+	names    uint64        // hash of Certificate.Names
 	sibling  *indexEntry   // the next certificate with the same value of names
 
 	class              class
@@ -85,34 +98,25 @@ type issuerIndex struct {
 	orders  [classes]expiryOrder
 }
 
-// indexedChain is a renewal chain. Unlike a renewalChainRecord, it includes expired certificates.
+// indexedChain is a renewal chain. Unlike the row of a chain, it includes expired certificates.
 type indexedChain struct{ entries []*indexEntry } // oldest first
 
-// renewed applies the rule of Expirations.renewed to e.
+// renewed applies the rule of authority.Expirations.renewed to e.
 func (e *indexEntry) renewed() bool {
 	if e.chain == nil {
 		return false
 	}
 	for _, later := range slices.Backward(e.chain.entries) {
-		if later == e || !later.revoked && e.notAfter-later.notAfter <= int64(renewalSlack.Seconds()) {
+		if later == e || !later.revoked && e.notAfter-later.notAfter <= int64(RenewalSlack.Seconds()) {
 			return later != e
 		}
 	}
 	return false
 }
 
-// followedRows is the progress of the index in one range of rows, which it first scans and then
-// follows in the history. A row may be seen in both.
-type followedRows struct {
-	span     storage.Span
-	resume   []byte // the next key to scan; nil after the scan
-	revision int64  // the history has been read up to this revision
-	add      func(policy.Certificate, *mvcc.KV) error
-}
-
 // expiryIndex orders the certificates of all issuers by expiry. It is not safe for concurrent use.
 type expiryIndex struct {
-	*base
+	o           ExpiryOptions
 	rows        [2]followedRows
 	done, total int64 // certificates read, and stored at the start
 	seed        maphash.Seed
@@ -124,10 +128,10 @@ type expiryIndex struct {
 	changed    map[uint64]bool                      // values of names whose certificates may be in the wrong class
 }
 
-func newExpiryIndex(ctx context.Context, b *base) (*expiryIndex, error) {
+func newExpiryIndex(ctx context.Context, o ExpiryOptions) (*expiryIndex, error) {
 	issued := caspace.Prefix(caspace.IssuedRows)
 	revoked := caspace.Prefix(caspace.RevokedRows)
-	page, err := b.space.Range(ctx, mvcc.Query{Span: issued, CountOnly: true}, true)
+	page, err := o.Space.Range(ctx, mvcc.Query{Span: issued, CountOnly: true}, true)
 	if err != nil {
 		return nil, err
 	}
@@ -135,7 +139,7 @@ func newExpiryIndex(ctx context.Context, b *base) (*expiryIndex, error) {
 		return nil, errIndexFull
 	}
 	x := &expiryIndex{
-		base: b, total: page.Count, seed: maphash.MakeSeed(), issuers: map[string]*issuerIndex{}, chains: map[policy.Certificate]*indexedChain{},
+		o: o, total: page.Count, seed: maphash.MakeSeed(), issuers: map[string]*issuerIndex{}, chains: map[policy.Certificate]*indexedChain{},
 		siblings: map[uint64]*indexEntry{}, unrecorded: map[policy.Certificate]bool{}, changed: map[uint64]bool{},
 	}
 	x.rows = [...]followedRows{{issued, issued.Start, page.Revision, x.addIssued}, {revoked, revoked.Start, page.Revision, x.addRevoked}}
@@ -150,7 +154,7 @@ func (x *expiryIndex) advance(ctx context.Context, revision int64, budget int) (
 			if budget <= 0 {
 				return false, nil
 			}
-			n, err := f.step(ctx, x.base, revision, min(budget, scanPage))
+			n, err := f.step(ctx, x.o.Space, revision, min(budget, scanPage))
 			if err != nil {
 				return false, err
 			}
@@ -169,63 +173,9 @@ func (x *expiryIndex) advance(ctx context.Context, revision int64, budget int) (
 	return true, nil
 }
 
-func (f *followedRows) behind(revision int64) bool { return f.resume != nil || f.revision < revision }
-
-// step reads the next rows or changes up to revision, and returns their cost in rows.
-func (f *followedRows) step(ctx context.Context, b *base, revision int64, limit int) (n int, err error) {
-	if f.resume != nil {
-		n, err = f.scanRows(ctx, b, limit)
-	} else {
-		n, err = f.followRows(ctx, b, revision)
-	}
-	return n, cmp.Or(err, ctx.Err())
-}
-
-// scanRows reads the next page of f, and returns the number of rows.
-func (f *followedRows) scanRows(ctx context.Context, b *base, limit int) (int, error) {
-	page, err := b.space.Range(ctx, mvcc.Query{Span: storage.Span{Start: f.resume, End: f.span.End}, Limit: int64(limit), NoCount: true}, true)
-	if err != nil {
-		return 0, err
-	}
-	for i := range page.KVs {
-		if err := f.addRow(&page.KVs[i]); err != nil {
-			return 0, err
-		}
-	}
-	if f.resume = nil; page.More && len(page.KVs) > 0 {
-		f.resume = append(slices.Clone(page.KVs[len(page.KVs)-1].Key), 0)
-	}
-	return len(page.KVs), nil
-}
-
-// followRows reads the next changes of f up to revision, and returns their cost in rows.
-func (f *followedRows) followRows(ctx context.Context, b *base, revision int64) (n int, err error) {
-	changes, next, err := b.o.Core.AuthorityHistory(ctx, b.o.System, f.span, f.revision+1, revision, historyBytes)
-	if errors.Is(err, mvcc.ErrCompacted) {
-		return 0, errIndexStale
-	}
-	if err != nil {
-		return 0, err
-	}
-	for _, change := range changes {
-		for i := range change.Events {
-			if change.Events[i].Type != mvcc.EventPut {
-				return 0, errIndexStale
-			}
-			if err := f.addRow(&change.Events[i].KV); err != nil {
-				return 0, err
-			}
-			n++
-		}
-	}
-	if f.revision = next - 1; f.revision < revision {
-		n = max(n, scanPage) // the read skipped many other rows
-	}
-	return n, nil
-}
-
-func (f *followedRows) addRow(kv *mvcc.KV) error {
-	return f.add(parseName(string(kv.Key[len(f.span.Start):])), kv)
+func parseName(text string) policy.Certificate {
+	issuer, serial, _ := strings.Cut(text, "/")
+	return policy.Certificate{Issuer: issuer, Serial: serial}
 }
 
 func (x *expiryIndex) find(c policy.Certificate) *indexEntry {
@@ -235,37 +185,34 @@ func (x *expiryIndex) find(c policy.Certificate) *indexEntry {
 	return nil
 }
 
-func (x *expiryIndex) addIssued(c policy.Certificate, kv *mvcc.KV) error {
+func (x *expiryIndex) addIssued(kv *mvcc.KV) error {
+	c := parseName(string(kv.Key[len(caspace.IssuedRows):]))
 	if x.find(c) != nil {
 		return nil // a record never changes
 	}
 	if x.done >= maxIndexed {
 		return errIndexFull
 	}
-	var row struct {
-		issuedRecord
-		DER json.RawMessage `json:"der"` // not needed, so not decoded
-	}
-	if err := caspace.Decode(kv, &row); err != nil {
+	r, err := x.o.Decode(c, kv)
+	if err != nil {
 		return err
 	}
-	r := &row.issuedRecord
 	if x.issuers[c.Issuer] == nil {
 		x.issuers[c.Issuer] = &issuerIndex{digest: c.Issuer, entries: map[string]*indexEntry{}}
 	}
 	e := &indexEntry{
-		issuer: x.issuers[c.Issuer], serial: strings.Clone(c.Serial), notAfter: r.NotAfter.Unix(), warning: r.NotAfter.Unix() - warnFrom(r).Unix(),
-		sequence: sequenceOf(kv, r), names: maphash.Bytes(x.seed, append(latestKey(c.Issuer, r), r.Member...)),
-		revoked: x.unrecorded[c], automatic: r.Member != "" || r.By == x.o.System.String(),
+		issuer: x.issuers[c.Issuer], serial: strings.Clone(c.Serial), notAfter: r.NotAfter.Unix(), warning: r.NotAfter.Unix() - r.WarnFrom.Unix(),
+		sequence: r.Sequence, names: maphash.Bytes(x.seed, r.Names),
+		revoked: x.unrecorded[c], automatic: r.Automatic,
 	}
-	if text := searchText(r.DN, r.Subject, r.Hosts); len(text) <= maxSearchText {
+	if text := searchText(r.DN, r.CommonName, r.Hosts); len(text) <= maxSearchText {
 		e.text = text
 	}
 	delete(x.unrecorded, c)
 	e.issuer.entries[e.serial] = e
 	e.sibling, x.siblings[e.names] = x.siblings[e.names], e
 	x.done++
-	x.addToChain(e, r.RenewalChain)
+	x.addToChain(e, r.Chain)
 	x.changed[e.names] = true
 	return nil
 }
@@ -300,7 +247,7 @@ func (x *expiryIndex) addToChain(e *indexEntry, name string) {
 		}
 	}
 	at, _ := slices.BinarySearchFunc(l.entries, e, func(a, b *indexEntry) int {
-		return cmp.Or(a.sequence.compare(b.sequence), a.position().compare(b.position()))
+		return cmp.Or(a.sequence.Compare(b.sequence), a.position().compare(b.position()))
 	})
 	e.chain, l.entries = l, slices.Insert(l.entries, at, e)
 	x.predecessorsChanged(l.entries[:at])
@@ -313,14 +260,15 @@ func (x *expiryIndex) predecessorsChanged(earlier []*indexEntry) {
 		x.changed[earlier[0].names] = true
 	}
 	var latest int64
-	for _, e := range slices.Backward(earlier[max(0, len(earlier)-maxLive):]) {
+	for _, e := range slices.Backward(earlier[max(0, len(earlier)-x.o.MaxLive):]) {
 		if !e.revoked && e.notAfter > latest {
 			x.changed[e.names], latest = true, e.notAfter
 		}
 	}
 }
 
-func (x *expiryIndex) addRevoked(c policy.Certificate, _ *mvcc.KV) error {
+func (x *expiryIndex) addRevoked(kv *mvcc.KV) error {
+	c := parseName(string(kv.Key[len(caspace.RevokedRows):]))
 	e := x.find(c)
 	if e == nil {
 		x.unrecorded[c] = true
@@ -336,11 +284,11 @@ func (x *expiryIndex) addRevoked(c policy.Certificate, _ *mvcc.KV) error {
 // Two are needed because a certificate does not replace its own renewals. Either may be nil.
 type replacements [2]*indexEntry
 
-// replacements applies the rule of Expirations.replaced to all certificates with the given names.
+// replacements applies the rule of authority.Expirations.replaced to all certificates with the given names.
 func (x *expiryIndex) replacements(names uint64) (r replacements) {
 	for e := x.siblings[names]; e != nil; e = e.sibling {
 		switch {
-		case e.sequence != sequence{}, e.revoked && !e.renewed():
+		case e.sequence != Sequence{}, e.revoked && !e.renewed():
 		case r[0] == nil || e.notAfter > r[0].notAfter:
 			r = replacements{e, r[0]}
 		case r[1] == nil || e.notAfter > r[1].notAfter:
