@@ -18,7 +18,6 @@ import (
 	"holdfast.dev/holdfast/internal/store/caspace"
 	"holdfast.dev/holdfast/internal/store/mvcc"
 	"holdfast.dev/holdfast/internal/store/state"
-	"holdfast.dev/holdfast/internal/store/storage"
 )
 
 const (
@@ -409,7 +408,7 @@ func (gs *Grants) inherit(ctx context.Context, i *issuance, form certs.Form) err
 // grants of all CAs.
 func (gs *Grants) Grants(ctx context.Context, authority, from string) (*pkitypes.GrantPage, error) {
 	out, seen := &pkitypes.GrantPage{Grants: []pkitypes.Grant{}}, 0
-	err := gs.space.Scan(ctx, storage.Span{Start: grantKey(from), End: []byte("grant0")}, false, func(kv *mvcc.KV) error {
+	err := gs.space.Scan(ctx, caspace.PrefixFrom(caspace.GrantRows, from), false, func(kv *mvcc.KV) error {
 		r, err := parseGrant(kv)
 		if err != nil {
 			return err

@@ -68,10 +68,7 @@ func heldByKey(member uint64, c policy.Certificate) []byte {
 
 // revokedSpan returns the span of an issuer's revocations, starting at the serial number from.
 func revokedSpan(issuer, from string) storage.Span {
-	return storage.Span{
-		Start: state.RevokedKey(policy.Certificate{Issuer: issuer, Serial: from}),
-		End:   append(state.RevokedKey(policy.Certificate{Issuer: issuer})[:len(caspace.RevokedRows)+len(issuer)], '0'),
-	}
+	return caspace.PrefixFrom(caspace.RevokedRows+issuer+"/", from)
 }
 
 // revocationTarget is a certificate to be revoked.
@@ -557,7 +554,7 @@ func (rv *Revoker) hasPeer(ctx context.Context, member uint64, issuers []string,
 }
 
 func heldBySpan(member uint64) storage.Span {
-	return storage.Span{Start: fmt.Appendf(nil, "%s%016x/", caspace.HeldByRows, member), End: fmt.Appendf(nil, "%s%016x0", caspace.HeldByRows, member)}
+	return caspace.Prefix(fmt.Sprintf("%s%016x/", caspace.HeldByRows, member))
 }
 
 func parseHeldBy(key []byte) (c policy.Certificate, member uint64, ok bool) {

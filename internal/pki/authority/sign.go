@@ -108,15 +108,13 @@ type repeatRecord struct {
 	At     time.Time `json:"at"`
 }
 
-const requestEnd = "request0"
-
 func issuedKey(issuer, serial string) []byte {
 	return []byte(caspace.IssuedRows + issuer + "/" + serial)
 }
 
 // issuedSpan returns the span of an issuer's certificates, starting at the serial number from.
 func issuedSpan(issuer, from string) storage.Span {
-	return storage.Span{Start: issuedKey(issuer, from), End: []byte(caspace.IssuedRows + issuer + "0")}
+	return caspace.PrefixFrom(caspace.IssuedRows+issuer+"/", from)
 }
 
 func (s *Signing) sign(ctx context.Context, who policy.Principal, r SignRequest) (*Signed, error) {
@@ -311,7 +309,7 @@ func (s *Signing) pruneRequests(ctx context.Context) error {
 	if round.next == "" && now.Sub(round.at).Abs() < RepeatWindow/2 {
 		return nil
 	}
-	span := storage.Span{Start: []byte(caspace.RequestRows + round.next), End: []byte(requestEnd)}
+	span := caspace.PrefixFrom(caspace.RequestRows, round.next)
 	*round = pruneState{at: now}
 	var old []*mvcc.KV
 	seen := 0

@@ -39,9 +39,7 @@ type heldRows struct {
 func (x *Holders) Scan(ctx context.Context, prefix, from, holder string, each func(*mvcc.KV) error) error {
 	names, err := x.find(ctx, prefix, from, holder)
 	if errors.Is(err, errIndexStale) {
-		span := caspace.Prefix(prefix)
-		span.Start = []byte(prefix + from)
-		return x.space.Scan(ctx, span, false, each)
+		return x.space.Scan(ctx, caspace.PrefixFrom(prefix, from), false, each)
 	}
 	for i := 0; i < len(names) && err == nil; i++ {
 		var kv *mvcc.KV

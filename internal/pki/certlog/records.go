@@ -8,7 +8,6 @@ import (
 
 	"holdfast.dev/holdfast/internal/store/caspace"
 	"holdfast.dev/holdfast/internal/store/mvcc"
-	"holdfast.dev/holdfast/internal/store/storage"
 )
 
 // gap tracks a scan for records whose revision history has been compacted, for example after a
@@ -50,7 +49,7 @@ func (r rows) next(ctx context.Context, h *head, goal int64) (records []mvcc.KV,
 // nextInGap returns the next records of a gap scan, as if they had all been written at the end of
 // the gap.
 func (r rows) nextInGap(ctx context.Context, h *head) (records []mvcc.KV, err error) {
-	span := storage.Span{Start: []byte(caspace.IssuedRows + h.Gap.From), End: caspace.Prefix(caspace.IssuedRows).End}
+	span := caspace.PrefixFrom(caspace.IssuedRows, h.Gap.From)
 	page, err := r.Range(ctx, mvcc.Query{Span: span, Limit: gapPage + 1, KeysOnly: true, NoCount: true}, true)
 	if err != nil {
 		return nil, err

@@ -12,7 +12,7 @@ import (
 	"holdfast.dev/holdfast/internal/store/state"
 )
 
-// The log's rows in SpaceCA.
+// KeyPurpose is the purpose with which the signing key in caspace.LogKeyRow is encrypted.
 const KeyPurpose = "certificate log key"
 
 var headRow = caspace.LogRows + "head"

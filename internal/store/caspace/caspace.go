@@ -140,6 +140,11 @@ func Prefix(prefix string) storage.Span {
 	return storage.Span{Start: []byte(prefix), End: end}
 }
 
+// PrefixFrom is like Prefix, but the span begins at the key prefix+from.
+func PrefixFrom(prefix, from string) storage.Span {
+	return storage.Span{Start: []byte(prefix + from), End: Prefix(prefix).End}
+}
+
 // Decode decodes a JSON row into v.
 func Decode(kv *mvcc.KV, v any) error {
 	if err := json.Unmarshal(kv.Value, v); err != nil {
