@@ -3,6 +3,7 @@ package authority
 import (
 	"bytes"
 	"crypto/rand"
+	"crypto/x509"
 	"errors"
 	"math/big"
 	"slices"
@@ -68,7 +69,10 @@ func FuzzListedRows(f *testing.F) {
 		f.Fatal(err)
 	}
 	issuer := own.Issuer(policy.RoleClient)
-	list, err := certs.SignCRL(src, issuer, big.NewInt(1), src.Now.Add(time.Hour), []certs.Revocation{{Serial: big.NewInt(257), At: src.Now}})
+	list, err := x509.CreateRevocationList(src.Rand, &x509.RevocationList{
+		Number: big.NewInt(1), ThisUpdate: src.Now, NextUpdate: src.Now.Add(time.Hour),
+		RevokedCertificateEntries: []x509.RevocationListEntry{{SerialNumber: big.NewInt(257), RevocationTime: src.Now}},
+	}, issuer.Certificate, issuer.Signer)
 	if err != nil {
 		f.Fatal(err)
 	}

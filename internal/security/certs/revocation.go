@@ -1,7 +1,6 @@
 package certs
 
 import (
-	"bytes"
 	"crypto"
 	"crypto/ecdsa"
 	"crypto/rsa"
@@ -206,22 +205,6 @@ func (l *List) writeBody(w io.Writer, entryBytes int64, lines Entries) error {
 	}
 	_, err = w.Write(b.foot)
 	return err
-}
-
-// SignCRL returns a DER-encoded CRL signed by the given CA. number must increase with each CRL from
-// the same issuer. SignCRL is used only by tests, including tests in other packages.
-func SignCRL(src Source, by Authority, number *big.Int, next time.Time, revoked []Revocation) ([]byte, error) {
-	l := List{Issuer: by.Certificate, Number: number, This: src.Now, Next: next, Capped: true, Anonymous: by.Certificate != nil && len(by.Certificate.SubjectKeyId) == 0}
-	lines := EntriesOf(revoked)
-	s, err := l.Sign(src.Rand, by.Signer, lines)
-	if err != nil {
-		return nil, err
-	}
-	var b bytes.Buffer
-	if err := l.Write(&b, s, lines); err != nil {
-		return nil, err
-	}
-	return b.Bytes(), nil
 }
 
 // appendEntry appends the encoding of one entry. It avoids allocating intermediate elements,

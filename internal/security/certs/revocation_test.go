@@ -1,6 +1,7 @@
 package certs
 
 import (
+	"bytes"
 	"crypto/x509"
 	"math/big"
 	"testing"
@@ -22,4 +23,19 @@ func TestCapped(t *testing.T) {
 	if e := list.RevokedCertificateEntries; !e[0].RevocationTime.Equal(before) || !e[1].RevocationTime.Equal(list.ThisUpdate) || e[1].ReasonCode != 1 {
 		t.Errorf("%+v", e)
 	}
+}
+
+// SignCRL returns a DER-encoded CRL signed by the given CA.
+func SignCRL(src Source, by Authority, number *big.Int, next time.Time, revoked []Revocation) ([]byte, error) {
+	l := List{Issuer: by.Certificate, Number: number, This: src.Now, Next: next, Capped: true, Anonymous: by.Certificate != nil && len(by.Certificate.SubjectKeyId) == 0}
+	lines := EntriesOf(revoked)
+	s, err := l.Sign(src.Rand, by.Signer, lines)
+	if err != nil {
+		return nil, err
+	}
+	var b bytes.Buffer
+	if err := l.Write(&b, s, lines); err != nil {
+		return nil, err
+	}
+	return b.Bytes(), nil
 }
