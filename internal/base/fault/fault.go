@@ -60,7 +60,7 @@ func Kinds() []Kind {
 type Error struct {
 	Kind   Kind
 	Reason string // stable text that contains no user input
-	Hint   string // how to resolve the error; may be empty
+	Hint   string // how to resolve the error; may be empty. Further lines begin with two spaces.
 }
 
 // New returns a fault with the given kind and reason.

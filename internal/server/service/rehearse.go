@@ -45,13 +45,8 @@ func (u *Unit) Rehearse(ctx context.Context, flag string) (err error) {
 		Hint: "check that the unit's credentials and environment files exist; for the cause, run: journalctl -u " + rehearsalName,
 	}
 	text, _ := userfile.ReadFile(output, userfile.MaxConfig) // the general reason remains
-	for line := range strings.Lines(string(text)) {
-		switch kind, text, _ := strings.Cut(strings.TrimSpace(line), ": "); kind {
-		case "error":
-			f.Reason, f.Hint = text, ""
-		case "hint":
-			f.Hint = text
-		}
+	if reason, hint := readFailure(string(text)); reason != "" {
+		f.Reason, f.Hint = reason, hint
 	}
 	return f
 }

@@ -47,7 +47,7 @@ func newSystemd(t *testing.T) *systemd {
 func (s *systemd) exec(_ context.Context, program string, args ...string) ([]byte, error) {
 	switch call := strings.Join(args, " "); {
 	case program == "journalctl":
-		return []byte("Starting\nerror: port in use\nhint: free it\nFailed\n"), nil
+		return []byte("Starting\nerror: port in use\nhint: free it\n  - or choose another: 2381\nFailed\n"), nil
 	case program == "systemd-creds":
 		return []byte(call), nil
 	case args[0] == "show":
@@ -148,7 +148,7 @@ func TestFailedStartRestoresPreviousData(t *testing.T) {
 	s.onStart = func() error { return errors.New("exit status 1") }
 	u := s.open()
 	previous, err := s.commit(t.Context(), u, "new")
-	if err == nil || previous != "" || !strings.Contains(err.Error(), "port in use") || fault.From(err).Hint != "free it" {
+	if err == nil || previous != "" || !strings.Contains(err.Error(), "port in use") || fault.From(err).Hint != "free it\n  - or choose another: 2381" {
 		t.Fatalf("got %q, %v", previous, err)
 	}
 	s.wantCalls("stop", "start", "stop", "start --no-block")

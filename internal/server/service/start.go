@@ -1,13 +1,14 @@
 package service
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io/fs"
 	"os"
 	"path/filepath"
-	"strings"
+	"regexp"
 	"time"
 
 	"holdfast.dev/holdfast/internal/base/fault"
@@ -94,15 +95,21 @@ func (u *Unit) startFailure(ctx context.Context, since time.Time) error {
 	if err != nil {
 		return f
 	}
-	for line := range strings.Lines(string(log)) {
-		switch kind, text, _ := strings.Cut(strings.TrimSpace(line), ": "); kind {
-		case "error":
-			f.Reason = Name + " did not start: " + text
-		case "hint":
-			f.Hint = text
-		}
+	reason, hint := readFailure(string(log))
+	if reason != "" {
+		f.Reason += ": " + reason
 	}
+	f.Hint = cmp.Or(hint, f.Hint)
 	return f
+}
+
+// readFailure returns the last error and hint in a member's output, with their indented lines.
+func readFailure(output string) (reason, hint string) {
+	last := map[string]string{}
+	for _, m := range regexp.MustCompile(`(?m)^(error|hint): (.*(?:\n  .*)*)`).FindAllStringSubmatch(output, -1) {
+		last[m[1]] = m[2]
+	}
+	return last["error"], last["hint"]
 }
 
 // override returns the path of the drop-in for Once. Its name sorts after an admin's drop-ins.
