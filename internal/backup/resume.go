@@ -128,8 +128,8 @@ func (s *Service) ownHistory(ctx context.Context, cluster *backupplan.Cluster) (
 	}
 	switch err := s.checkFile(ctx, h.Last()); {
 	case errors.Is(err, ErrDiverged):
-		s.o.Log.Warn("the backups at the destination contain writes that this cluster does not have, because it runs from an older copy of its data or a copy of it has written them; "+
-			"starting a new history with a full backup", "to", c.schedule.To, "previous-history", h.ID.String(), "hint", "both histories can be restored; to see them, run: holdfast backup list")
+		s.o.Log.Warn("the backups at the destination contain writes that this cluster does not have; starting a new history with a full backup", "to", c.schedule.To, "previous-history", h.ID.String(),
+			"hint", "this cluster runs from an older copy of its data, or a copy wrote them. Both histories can be restored; to see them, run: holdfast backup list")
 		return nil, nil
 	case errors.Is(err, ErrHistoryUnknown):
 		return nil, nil

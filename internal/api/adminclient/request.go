@@ -44,7 +44,9 @@ func Request(ctx context.Context, env authn.Env, token certs.Token, b admintypes
 	}
 	var none endpointErrors
 	if errors.As(err, &none) {
-		err = fault.Advise(err, errNoAnswer.WithHint("check that a member is running and that this host can reach the public ports listed in the token. After a failover, add --origin with the new cluster's renew.yaml. If the cluster's root was rotated after the token was created (holdfast rotate ca), ask an admin for a new token"))
+		err = fault.Advise(err, errNoAnswer.WithHint("check that a member is running and that this host can reach the public ports listed in the token"+
+			"\n  - after a failover, add --origin with the new cluster's renew.yaml"+
+			"\n  - if the cluster's root was rotated after the token was created, ask an admin for a new token"))
 	}
 	return &answer, err
 }

@@ -98,8 +98,8 @@ func adviseRefused(err error) error {
 		return refusal.WithHint("the member runs an earlier release that does not support %s; upgrade the cluster before you run the command again", field)
 	}
 	if refusal.Hint == "" && (refusal.Kind == fault.Denied || errors.Is(refusal, fault.ErrUserEmpty)) {
-		return refusal.WithHint("this operation requires an admin certificate: run the command as the user who started a member, or use a certificate from `holdfast cert issue admin --name NAME`; " +
-			"under `holdfast etcd` with authentication enabled, log in as a user with the root role: --user NAME:PASSWORD, if the command supports it")
+		return refusal.WithHint("this operation requires an admin certificate: run the command as the user who started a member, or use one from `holdfast cert issue admin --name NAME`. " +
+			"Under `holdfast etcd` with authentication, pass --user NAME:PASSWORD with the root role, if the command supports it")
 	}
 	return err
 }
@@ -155,8 +155,8 @@ func (a attempt) hint() string {
 	case errors.Is(a.why, errRedirect), strings.Contains(text, "Not Found"):
 		return "check that this is the client port of a Holdfast member (2379 by default). If the member runs an earlier release that lacks this command, use another member or upgrade it"
 	case errors.As(a.why, new(x509.UnknownAuthorityError)):
-		return "the server is a member of another cluster, whose CA this command does not trust. Run `holdfast context list` to see the clusters that you have " +
-			"certificates for, and select one with --context NAME. For any other cluster, specify its CA and a client certificate (see --help)"
+		return "the server is a member of another cluster, whose CA this command does not trust. Find that cluster with `holdfast context list` " +
+			"and pass --context NAME, or specify its CA and a client certificate (see --help)"
 	case errors.As(a.why, new(x509.CertificateInvalidError)):
 		return "if the server's certificate is valid, check for clock skew between the two hosts. " +
 			"If the cluster's own CA has expired, run `holdfast status --endpoints unix://SOCKET` on a member's host for the command that renews it (docs/security/local-administration.md)"

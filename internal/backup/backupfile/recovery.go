@@ -70,7 +70,7 @@ func (r *Recovery) open(code seal.Secret) (recoveryKeys, error) {
 		return v, fault.New(fault.Invalid, err.Error())
 	}
 	if kek.ID() != r.Code {
-		return v, ErrWrongCode.WithHint("the backup is encrypted for recovery code %s, but the given code is %s. Use the matching code. Each cluster has its own recovery code, and backups taken before a rotation require the previous code. A restore needs the later codes too, so pass one --code-file for each code", r.Code, kek.ID())
+		return v, ErrWrongCode.WithHint("the backup is encrypted for recovery code %s, but the given code is %s. Each cluster has its own code, and a rotation changes it. Use the matching code; a restore also needs the later codes, with one --code-file for each code", r.Code, kek.ID())
 	}
 	plain, err := kek.Unwrap(context.Background(), r.Wrapped, recoveryKeysAAD(r.Recipient))
 	if err != nil {

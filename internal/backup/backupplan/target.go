@@ -56,14 +56,14 @@ func (p *Plan) Select(t Target, now time.Time) (*Cluster, *History, error) {
 	case t.Cluster == 0 && len(inUse) == 1:
 		c = inUse[0]
 	case t.Cluster == 0:
-		return nil, nil, errSeveralClusters.WithHint("choose one with --cluster: %s", p.describe())
+		return nil, nil, errSeveralClusters.WithHint("choose one with --cluster:%s", p.describe())
 	case c == nil:
-		return nil, nil, ErrNothing.WithHint("the destination contains backups of these clusters: %s", p.describe())
+		return nil, nil, ErrNothing.WithHint("the destination contains backups of these clusters:%s", p.describe())
 	}
 	if t.History != nil {
 		h := c.History(*t.History)
 		if h == nil {
-			return nil, nil, ErrNothing.WithHint("cluster %016x has these histories: %s", c.ID, describe(c.Histories))
+			return nil, nil, ErrNothing.WithHint("cluster %016x has these histories: %s", c.ID, describe(c.Histories, "; "))
 		}
 		return c, h, nil
 	}
@@ -73,10 +73,10 @@ func (p *Plan) Select(t Target, now time.Time) (*Cluster, *History, error) {
 		if len(contested) == 1 {
 			doubt = "the other copy has no files here, and the remaining history may belong to a clone"
 		}
-		return nil, nil, errCompeting.WithHint("%s. Choose one with --history: %s", doubt, describe(contested))
+		return nil, nil, errCompeting.WithHint("%s. Choose one with --history:%s", doubt, choice+describe(contested, choice))
 	}
 	if len(matching) > 1 {
-		return nil, nil, errSeveralHistories.WithHint("the cluster was started from an older copy of its data. Choose one with --history: %s", describe(matching))
+		return nil, nil, errSeveralHistories.WithHint("the cluster was started from an older copy of its data. Choose one with --history:%s", choice+describe(matching, choice))
 	}
 	return c, matching[0], nil
 }
@@ -240,12 +240,15 @@ func (c *Cluster) signers() (keys signingKeys) {
 	return slices.CompactFunc(keys, func(a, b *backupfile.Info) bool { return a.Signer.Equal(b.Signer) && a.Founder == b.Founder })
 }
 
+// choice begins a line of a hint that offers a cluster or a history.
+const choice = "\n  - "
+
 func (p *Plan) describe() string {
 	var list []string
 	for _, c := range p.Clusters {
 		text := fmt.Sprintf("%016x until %s%s (history %s)", c.ID, Moment(c.Newest().Until()), c.Newest().Summary().By(), c.Newest().ID)
 		if contested := c.Contested(c.Newest()); contested != nil {
-			text = fmt.Sprintf("%016x with competing histories (%s)", c.ID, describe(contested))
+			text = fmt.Sprintf("%016x with competing histories (%s)", c.ID, describe(contested, "; "))
 		}
 		if p.AbandonedBy(c) != nil {
 			text += " (abandoned)"
@@ -257,15 +260,15 @@ func (p *Plan) describe() string {
 		}
 		list = append(list, text)
 	}
-	return strings.Join(list, "; ")
+	return choice + strings.Join(list, choice)
 }
 
-func describe(histories []*History) string {
+func describe(histories []*History, separator string) string {
 	var list []string
 	for _, h := range histories {
 		list = append(list, fmt.Sprintf("%s from %s until %s%s", h.ID, Moment(h.Files[0].Time), Moment(h.Until()), h.Summary().By()))
 	}
-	return strings.Join(list, "; ")
+	return strings.Join(list, separator)
 }
 
 // Moment formats the time of a file. It keeps the milliseconds, so that restoring at the printed

@@ -97,17 +97,17 @@ func (s *Source) gapAfter(span backupplan.Span) error {
 	if f := s.withheldAfter(span); f != nil {
 		return fileError(f, ". "+GiveUpWithheld)
 	}
-	choices := fmt.Sprintf(". The backups are contiguous until %s, but later files extend to %s. ", backupplan.Moment(span.Until), backupplan.Moment(h.Until()))
+	choices := fmt.Sprintf(". The backups are contiguous until %s, but later files extend to %s", backupplan.Moment(span.Until), backupplan.Moment(h.Until()))
 	next := h.Files[slices.IndexFunc(h.Files, func(f *backupplan.File) bool { return f.Index > span.End.Index })]
 	if backupfile.NeedsOtherKey(next.Problem) {
-		choices += "Only if that code is lost, "
+		choices += "\n  - only if that code is lost, "
 	} else {
-		choices += "Either restore the original files, or "
+		choices += "\n  - restore the original files\n  - or "
 	}
 	choices += "add --stop-at-gap to recover the state before the gap (without the revocations in files that cannot be read or decrypted)"
 	if spans := h.Spans(); spans[len(spans)-1].End.Index > span.End.Index && !backupfile.NeedsOtherKey(next.Problem) {
 		later := spans[slices.IndexFunc(spans, func(x backupplan.Span) bool { return x.End.Index > span.End.Index })]
-		choices += fmt.Sprintf(", or restore the first state after it with --at %s", backupplan.Moment(later.Full[0].Time))
+		choices += fmt.Sprintf("\n  - or restore the first state after it with --at %s", backupplan.Moment(later.Full[0].Time))
 	}
 	if next.Problem != nil && (next.Full() || next.From <= span.End.Index) {
 		return fileError(next, choices)

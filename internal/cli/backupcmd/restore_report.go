@@ -196,10 +196,10 @@ func printUndone(w io.Writer, warning string, list []carryover.Undone, conflicts
 }
 
 const uncertainWarning = `WARNING: these differences in the backups of a successor or another history were NOT carried over, so the restored access remains valid, except revoked certificates.
-The backups do not show whether an admin made each change, whether that history never had the access, or which of two concurrent changes is newer. Repeat the changes that an admin has made:`
+The backups do not prove that they were intended (docs/reference/restore.md#successors-and-other-histories). Repeat the changes that an admin has made:`
 
 const agentTLSWarning = `
-WARNING: the cluster had migrated to TLS, and backups do not contain the agents' keys (docs/cluster/consul-tls.md):
+WARNING: the cluster had migrated to TLS, and backups do not contain the agents' keys (docs/cluster/consul-tls.md#restore-a-migrated-cluster):
   - %s approve the server's new key
       holdfast consul tls host list
       holdfast consul tls host approve NODE FINGERPRINT

@@ -170,8 +170,8 @@ func printTakenOver(w io.Writer, t *admintypes.TakenOver, dataDir string, runnin
 	case t.Complete:
 		fmt.Fprintln(w, "nothing was lost; the previous cluster is read-only. Stop it soon, because clients that know both addresses will use both clusters")
 	case t.Diverged:
-		fmt.Fprintln(w, "the previous cluster has a different history: writes that it acknowledged after the clusters diverged are missing here. "+
-			"The previous cluster will be made read-only as soon as it is reachable, and the missing writes can then be read from it\n"+
+		fmt.Fprintln(w, "the previous cluster has a different history: writes that it acknowledged after the clusters diverged are missing here\n"+
+			"it will be made read-only as soon as it is reachable, and you can then read those writes from it\n"+
 			"repeat the revocations that were made since the clusters diverged")
 	default:
 		fmt.Fprintf(w, "writes that the previous cluster acknowledged since %s may be lost. If it returns, it will be made read-only\n"+

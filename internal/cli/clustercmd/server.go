@@ -407,9 +407,8 @@ func awaitShutdown(n *node.Node, log *slog.Logger) error {
 	}
 	err := n.Wait()
 	if errors.Is(err, node.ErrRemoved) {
-		log.Warn("the member has been permanently removed from the cluster; to rejoin, move its data directory aside and join as a new member",
-			"hint", "an admin removed this member, or another host replaced it while it was unreachable (see \"Bring back a replaced member\" in docs/cluster/membership.md). "+
-				"Keep the old data directory: if the cluster was recovered without this member (--force-new-cluster), the directory may contain recent writes that the cluster has lost")
+		log.Warn("the member has been permanently removed from the cluster", "hint", "an admin removed it, or another host replaced it. To rejoin, move its data directory aside and join as a new member. "+
+			"Keep that directory, because it may contain writes that a forced recovery has lost (docs/cluster/membership.md#bring-back-a-replaced-member)")
 		return nil
 	}
 	return err

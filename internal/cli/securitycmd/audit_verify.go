@@ -221,7 +221,7 @@ func verifyLines(cmd *cobra.Command, t *cmdutil.Target, keyFile string, files []
 		return fault.New(fault.NotFound, "the files contain no audit events").WithHint("export events with the server's --audit-to flag, or with `holdfast audit show --output json`")
 	}
 	if bad > 0 {
-		return errVerificationFailed.WithHint("see \"Verify the audit log\" in docs/security/audit-log.md for the meaning of each message")
+		return errVerificationFailed.WithHint("see docs/security/audit-log.md#verify-the-audit-log for the meaning of each message")
 	}
 	return nil
 }

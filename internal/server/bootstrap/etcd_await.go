@@ -186,7 +186,7 @@ func (cr *Creator) alone(ctx context.Context, own peerapi.Offer) (*peerapi.Origi
 		}
 	}
 	if d := membership.Decide(membership.Disk{Member: true}, membership.Config{Force: true}, answers); d.Action != membership.Force {
-		return nil, ErrOthersAnswer.WithHint("the running member is %s. If all members have their data, start them without the flag. If the majority is permanently lost, first stop all other members", d.Peer)
+		return nil, ErrOthersAnswer.WithHint("the running member is %s\n  - if all members have their data, start them without the flag\n  - if the majority is permanently lost, first stop all other members", d.Peer)
 	}
 	cr.Env.Log.Warn("forced a new cluster with only this member; writes that only the other etcd members had are lost", "applied-index", own.Applied, "revision", own.Revision)
 	return origin, ctx.Err()

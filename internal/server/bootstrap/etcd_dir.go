@@ -65,9 +65,8 @@ var (
 )
 
 func refuseEtcd(url string) error {
-	return errRunningEtcd.WithHint("etcd is running at %s. Stop etcd on all members, then start `holdfast etcd` on all of them with the same flags. "+
-		"Alternatively, copy the running cluster, with a short pause, using `holdfast import etcd --from CLIENT-URL --data-dir NEW`. "+
-		"If you have added this member to etcd, undo that with `etcdctl member remove`. See docs/guides/migrating-from-etcd.md", url)
+	return errRunningEtcd.WithHint("etcd is running at %s. If you have added this member to etcd, undo that with `etcdctl member remove`. "+
+		"Stop etcd on all members, then start `holdfast etcd` on all of them with the same flags. To import the running cluster instead, see docs/reference/migration.md#import-a-running-etcd", url)
 }
 
 // Decide returns the action to take at startup, or an error if the member must not start.

@@ -21,12 +21,13 @@ import (
 // ErrSecondCluster is returned for a restored member if the other hosts have continued without it.
 var ErrSecondCluster = fault.New(fault.Conflict, "starting from this snapshot would create a second cluster")
 
-const joinRestoredHint = "To join that cluster, run `etcdctl member add NAME --peer-urls=URL` there for this member, move everything out of this data directory, " +
-	"and start with the --initial-cluster and --initial-cluster-state that the command prints. Add one member at a time"
+const joinRestoredChoice = "\n  - to join that cluster, one member at a time, run `etcdctl member add NAME --peer-urls=URL` there, move everything out of this data directory, " +
+	"and start with the flags that the command prints"
 
 // refuseSecond returns the error for a member that is not part of the cluster at url.
 func refuseSecond(url string) error {
-	return ErrSecondCluster.WithHint("the member at %s is starting or running a cluster without this member. %s. Alternatively, repeat the restore. %s", url, joinRestoredHint, restoreAllHint)
+	return ErrSecondCluster.WithHint("the member at %s is starting or running a cluster without this member. Nothing was changed%s"+
+		"\n  - to repeat the restore on all members, see docs/cluster/etcd-runbooks.md#several-members", url, joinRestoredChoice)
 }
 
 // excludes reports whether s is a running cluster in which no member has started at this member's
@@ -58,7 +59,7 @@ func (cr *Creator) CheckSplitBrain(ctx context.Context, own *peerapi.Origin, url
 		}
 		if len(s.Members) > 1 || cmp.Or(s.Origin.Time.Compare(own.Time), cmp.Compare(s.Cluster, own.Cluster)) < 0 {
 			return ErrSecondCluster.WithHint("the member at %s runs a cluster that was restored separately, and lacks the writes that this member has accepted. "+
-				"Keep a copy of this data directory. %s", url, joinRestoredHint)
+				"Keep a copy of this data directory%s", url, joinRestoredChoice)
 		}
 	}
 	return nil

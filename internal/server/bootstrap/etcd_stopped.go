@@ -58,7 +58,7 @@ func (r *round) agreeStopped() (out outcome, err error) {
 			}
 		case !awaited(m):
 		case !r.sameCluster(s.Offer) || s.Offer.Member != m.ID:
-			return out, errDifferent.WithHint("%s %s. Give each member its own data directory from the same cluster, or restore a snapshot instead. %s", named(m), difference(&r.own, s.Offer), restoreAllHint)
+			return out, errDifferent.WithHint("%s %s. Give each member its own data directory from the same cluster, or restore a snapshot on all members (docs/cluster/etcd-runbooks.md#several-members). Nothing was changed", named(m), difference(&r.own, s.Offer))
 		default:
 			offers = append(offers, s.Offer)
 		}

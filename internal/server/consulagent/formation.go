@@ -112,7 +112,7 @@ func waitFor(format string, args ...any) decision {
 }
 
 const hintSeen = "this server waits for that cluster and will not bootstrap a new cluster. Start the cluster's servers, or list one of them in retry_join. " +
-	"If all of the cluster's data is lost, stop these servers, move their data directories away, restart them and restore a snapshot"
+	"If all of its data is lost, see docs/reference/consul-servers.md#bootstrapping"
 
 // decideFormation returns the next step, given the responses of the other servers and the known
 // servers that have not responded.
@@ -182,7 +182,7 @@ func explainWait(d membership.Decision, servers int, sized []serverStatus) decis
 		return waitFor("the server %s has already seen a cluster: %s", d.Peer, hintSeen)
 	case membership.Silent:
 		return waitFor("the server %s is unreachable and may hold a cluster's data. Start it, and check its port and certificate. If it is permanently gone, "+
-			"run `holdfast consul force-leave` with the server's name. If the server is no longer in gossip, stop the waiting servers and move their data directories away", d.Peer)
+			"run `holdfast consul force-leave NAME`. If it is no longer in gossip, see docs/reference/consul-servers.md#bootstrapping", d.Peer)
 	case membership.TooFew:
 		return waitFor("%d of %d servers see each other", servers, sized[0].Expect)
 	case membership.SizesDiffer:

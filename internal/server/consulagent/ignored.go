@@ -19,8 +19,7 @@ func (a *Agent) logIgnoredSettings() {
 	c := a.config.Consul
 	if !c.Server && !a.data.Fresh() {
 		a.log.Warn("the data directory contains a server's state, which is not served because this agent is not configured as a server", "data-dir", a.data.Root(), "hint",
-			"the cluster still counts this server as a voter. To run the server again, set the server option. To convert the server to a client agent permanently, start it as a server once more, "+
-				"run `holdfast consul leave`, move the data directory away and start without the server option")
+			"the cluster still counts this server as a voter. Set the server option and restart, or see docs/reference/consul-servers.md#conversion-to-a-client-agent")
 	}
 	n := a.member.Load()
 	if n == nil || c.Expect == 0 {

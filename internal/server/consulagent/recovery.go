@@ -143,8 +143,9 @@ func (a *Agent) recover(ctx context.Context, m joining.Survivor) (alone bool, er
 	if a.recovery.listed == nil {
 		others, failed := a.surveySurvivors(ctx, own, m.Members)
 		if d := decideForce(runningMembers(own, m.Members, others), failed); d.Action != membership.Force {
-			return false, errOthersAnswer.WithHint("the running server is %s. If a majority of the servers remains, or another server was already forced, start this server without the flag. "+
-				"If the majority is permanently lost, first stop all other servers, or list the surviving servers in raft/peers.json", d.Peer)
+			return false, errOthersAnswer.WithHint("the running server is %s"+
+				"\n  - if a majority of the servers remains, or another server was already forced, start this server without the flag"+
+				"\n  - if the majority is permanently lost, first stop all other servers, or list the surviving servers in raft/peers.json", d.Peer)
 		}
 		return true, context.Cause(ctx)
 	}

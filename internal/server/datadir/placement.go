@@ -69,17 +69,16 @@ func (k Key) locationHint() string {
 	var advice string
 	switch p, _ := k.placement(); { // the general advice also applies if the mounts are unknown
 	case p.Pod:
-		advice = "In Kubernetes, run `kubectl create secret generic holdfast-kek --from-literal=kek=$(openssl rand -base64 32)` once, " +
-			"add `- {name: SEAL_KEK, valueFrom: {secretKeyRef: {name: holdfast-kek, key: kek}}}` to the container's env, and add `- --seal-kek=env:SEAL_KEK` to its arguments. "
+		advice = "\n  - in Kubernetes, run `kubectl create secret generic holdfast-kek --from-literal=kek=$(openssl rand -base64 32)` once, " +
+			"add `- {name: SEAL_KEK, valueFrom: {secretKeyRef: {name: holdfast-kek, key: kek}}}` to the container's env, and add `- --seal-kek=env:SEAL_KEK` to its arguments"
 	case p.Container && !k.configured && k.env.UserConfigDir != "" && !Within(k.dir, k.env.UserConfigDir):
-		advice = fmt.Sprintf("With Docker or Podman, add `-v holdfast-keys:%s`. With Compose, add `- holdfast-keys:%[1]s` to the service's volumes, "+
-			"and `holdfast-keys:` to the top-level volumes. ", k.env.UserConfigDir)
+		advice = fmt.Sprintf("\n  - with Docker or Podman, add `-v holdfast-keys:%s`"+
+			"\n  - with Compose, add `- holdfast-keys:%[1]s` to the service's volumes, and `holdfast-keys:` to the top-level volumes", k.env.UserConfigDir)
 	}
-	return fmt.Sprintf("choose a location for the KEK. %s"+
-		"To keep it with this host's other secrets, in a persistent directory that this user can write to, use --seal-kek file:/PATH/%s.kek. "+
-		"If the data directory is the only persistent storage, use --seal-kek file:%s (any copy of the directory then includes the key). "+
-		"The flag also accepts credential:NAME (systemd), passphrase-file:PATH, env:VARIABLE and key providers. "+
-		"If etcd has a --config-file, set seal-kek in that file instead", advice, filepath.Base(k.dir), filepath.Join(k.dir, insideName))
+	return fmt.Sprintf("choose a location for the KEK (docs/security/encryption-at-rest.md#choose-the-kek-location):%s"+
+		"\n  - in a persistent directory that this user can write to, use --seal-kek file:/PATH/%s.kek"+
+		"\n  - if the data directory is the only persistent storage, use --seal-kek file:%s (any copy of the directory then includes the key)"+
+		"\n  If etcd has a --config-file, set seal-kek in that file instead", advice, filepath.Base(k.dir), filepath.Join(k.dir, insideName))
 }
 
 // warnEphemeralData warns about a new data directory that is outside the container's volumes, as
@@ -108,7 +107,7 @@ func (d *Dir) knownPlacement(k Key) Placement {
 	return p
 }
 
-const rescueSteps = `"Rescue a key from a container" in docs/cluster/upgrades.md`
+const rescueSteps = "docs/cluster/upgrades.md#rescue-a-key-from-a-container"
 
 // placementProblems reports a source that the next container could not read: the key file itself
 // would be gone, or every key that it lists.

@@ -180,7 +180,7 @@ func decideEmpty(self report, peers []report) step {
 	}
 	return step{
 		reason: "no cluster responds, and " + cmp.Or(d.Peer, self.Name) + " may only join a cluster, because it has set data aside or has a join token",
-		hint:   "start the members that have data. If all data is lost, delete the file RESERVED in the data directory of that host, and start it without a join token",
+		hint:   "start the members that have data. If all data is lost, delete the file RESERVED in that host's data directory, and start it without a join token",
 	}
 }
 
@@ -226,8 +226,8 @@ func awaitQuorum(hosts []report) step {
 		s.hint += ". If no other member has data, stop " + best.Name + ", which has not received any, move its data directory away, and start it again"
 		return s
 	}
-	s.hint += fmt.Sprintf(". If a majority has lost its data permanently, set cluster.force.survivor to %s and cluster.force.generation to %s, "+
-		"and start all other members with empty data directories. Writes that only they had are lost, including revocations and rotations. If both values are set, see `holdfast status` on %[1]s", best.Name, best.Generation)
+	s.hint += fmt.Sprintf(". If a majority has lost its data permanently, give up its last writes and revocations: "+
+		"set cluster.force.survivor to %s and cluster.force.generation to %s (docs/cluster/member-list.md#recover-from-a-lost-quorum)", best.Name, best.Generation)
 	return s
 }
 

@@ -389,7 +389,6 @@ func (e *EtcdDir) WarnIfAlone(s replica.State) {
 	peers, _ := config.ParseInitialCluster(b.InitialCluster) // empty when discovery is used
 	if len(peers) > 1 && len(s.Members) == 1 && s.Applied > 0 && !b.ForceNewCluster {
 		e.Env.Log.Warn("this member is running as a single-member cluster, without the other members listed in --initial-cluster", "initial-cluster", b.InitialCluster,
-			"hint", "the flag only applies to an empty data directory. If the other members should belong to this cluster, add each with `etcdctl member add` and start it "+
-				"with an empty data directory; otherwise remove those members from the flag")
+			"hint", "the flag only applies to an empty data directory. If the others belong to this cluster, add each with `etcdctl member add` and start it empty; otherwise remove them from the flag")
 	}
 }

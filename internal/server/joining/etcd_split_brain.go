@@ -32,5 +32,5 @@ func (e *EtcdDir) checkRecordedSplitBrain(data string) error {
 	if e.Config.Bootstrap.ForceNewCluster {
 		return e.Data.Remove(layout.SplitBrain)
 	}
-	return bootstrap.ErrSecondCluster.WithHint("an earlier start found that %s. To use this member's data instead, stop the other cluster permanently and start once with --force-new-cluster", r.Hint)
+	return bootstrap.ErrSecondCluster.WithHint("an earlier start found that %s\n  - to use this member's data instead, stop the other cluster permanently and start once with --force-new-cluster", r.Hint)
 }

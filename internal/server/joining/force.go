@@ -55,7 +55,7 @@ func disarmForce(d *member.Disk, refusal error) error {
 		return errors.Join(refusal, err)
 	}
 	f := fault.From(refusal)
-	return f.WithHint("%s. The flag is now ignored until the member has been started once without it; that start needs no quorum", f.Hint)
+	return f.WithHint("%s\n  The flag is now ignored until the member has been started once without it; that start needs no quorum", f.Hint)
 }
 
 var errForceRemoved = fault.New(fault.Conflict, "--force-new-cluster is refused: this member was removed from its cluster").
@@ -131,8 +131,10 @@ func (s *ForcedStart) decide(ctx context.Context, known *knownMembers, flag bool
 	}
 	d := membership.Decide(membership.Disk{Member: true}, membership.Config{Force: flag}, s.survey(ctx, known.present))
 	if d.Action == membership.Refuse {
-		return false, bootstrap.ErrOthersAnswer.WithHint("the running member is %s. While a majority of the members remains, there is no need to force a new cluster: remove the lost members and add new members. "+
-			"If the majority is permanently lost, first stop all other members. If the other members have continued without this member, move %s away and join as a new member", d.Peer, s.Disk.Data.Root())
+		return false, bootstrap.ErrOthersAnswer.WithHint("the running member is %s"+
+			"\n  - if a majority of the members remains, do not force a new cluster: remove the lost members and add new members"+
+			"\n  - if the majority is permanently lost, first stop all other members"+
+			"\n  - if the other members have continued without this member, move %s away and join as a new member", d.Peer, s.Disk.Data.Root())
 	}
 	return d.Action == membership.Force, context.Cause(ctx) // an interrupted survey proves nothing
 }

@@ -94,9 +94,8 @@ func (s *Startup) logWaiting(serving bool, err error) {
 	if f := fault.From(err); f.Hint != "" {
 		args = append(args, "hint", f.Hint)
 	} else if peers := s.Replica.Status().Peers; len(peers) > 0 && !slices.ContainsFunc(peers, func(p replica.PeerStatus) bool { return !p.ActiveSince.IsZero() }) {
-		args = append(args, "hint", "this member is not connected to any peer: start the other members. If they are running, run `holdfast status` on one of them to check that this member "+
-			"is still listed. If it was removed, move its data directory away and join as a new member. If all members have new addresses, "+
-			"write them in cluster.members, or specify the address of a peer with --peers NAME=URL (--initial-cluster under `holdfast etcd`)")
+		args = append(args, "hint", "this member is not connected to any peer: start the other members. If `holdfast status` there no longer lists this member, "+
+			"move its data directory away and join as a new member. If all members have new addresses, update cluster.members or pass --peers NAME=URL (docs/cluster/membership.md#change-a-members-address)")
 	}
 	s.Log.Warn(text, args...)
 }

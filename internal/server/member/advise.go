@@ -36,40 +36,31 @@ func AdviseOverlaid(data *datadir.Dir, err error) error {
 	if data == nil || fault.From(err).Kind != fault.Corrupt || errors.Is(err, datadir.ErrDamaged) || !data.Overlaid() {
 		return err
 	}
-	return fault.Advise(err, replica.ErrRolledBack.WithHint("the file timestamps show that an older copy was put back over newer files in %s, so two states are mixed; the copy itself may be intact. "+
-		"Move everything except the key encryption key (KEK) out of that directory, restore the copy into it, and restart. Writes made after the copy was taken are lost. "+
-		"If the other members have a quorum, remove this member and add it again instead. If nothing was copied, the data is corrupt: see docs/cluster/disk-failures.md", data.Root()))
+	return fault.Advise(err, replica.ErrRolledBack.WithHint("the file timestamps show that an older copy was put back over newer files in %s. If the other members have a quorum, replace this member. "+
+		"Otherwise, later writes are lost: move everything except the key encryption key (KEK) out of that directory and restore the copy (docs/cluster/disk-failures.md#older-copies)", data.Root()))
 }
 
 // Advise adds a hint to err if the other members reject this data directory, either because the
 // member previously used a different directory or because another process is running on a copy.
 func (d *Disk) Advise(err error) error {
 	if errors.Is(err, replica.ErrDuplicateMember) {
-		hint := "either %s or the directory of that process is a copy, and only the directory that was in use most recently has all of the member's data. " +
-			"`holdfast status` on another member names the rejected host. Stop the process that runs on the copy; its host can join as a new member with an empty directory"
-		if d.Config.Mode != config.ModeConsul {
-			hint += ". To turn the copy into a separate cluster, start it once with --force-new-cluster on a host that cannot reach the original cluster"
-		}
-		return fault.Advise(err, replica.ErrDuplicateMember.WithHint(hint, d.Data.Root()))
+		return fault.Advise(err, replica.ErrDuplicateMember.WithHint("either %s or the directory of that process is a copy; only the directory that was in use last has all of the member's data. "+
+			"Run `holdfast status` on another member to see the rejected host, and stop the process on the copy (docs/cluster/copies.md#a-copy-of-a-member)", d.Data.Root()))
 	}
 	if !errors.Is(err, replica.ErrOtherDirectory) || d.Store == nil {
 		return err
 	}
-	member := admintypes.HexID(d.MemberID())
-	hint := "the cluster still lists member %s, but %s is not the data directory that it used before. Entries that the member acknowledged are missing, so it must not vote. "
-	switch d.Config.Mode {
-	case config.ModeServer:
+	hint := "member %[1]s must not vote, because %[2]s lacks entries that the member has acknowledged. "
+	switch peer := d.Config.TLS.Peer; {
+	case d.Config.Mode == config.ModeServer:
 		hint += "Move the directory away and join again: run `holdfast token create` on a running member, then start this member with --join-file"
-		return fault.Advise(err, replica.ErrOtherDirectory.WithHint(hint, member, d.Data.Root()))
-	case config.ModeConsul:
-		return fault.Advise(err, replica.ErrOtherDirectory.WithHint("move the data directory %s away and restart; this server then joins as a new member", d.Data.Root()))
-	case config.ModeEtcd:
-		if t := d.Config.TLS.Peer; t.Given() && t.TrustedCAFile != "" {
-			hint += "Move the directory away and restart; the other members readmit this member because its certificate proves its identity"
-			return fault.Advise(err, replica.ErrOtherDirectory.WithHint(hint, member, d.Data.Root()))
-		}
-		hint += "Remove it with `etcdctl member remove %s`, add it again with `etcdctl member add " +
+	case d.Config.Mode == config.ModeConsul:
+		hint = "move the data directory %[2]s away and restart; this server then joins as a new member"
+	case peer.Given() && peer.TrustedCAFile != "":
+		hint += "Move the directory away and restart; the other members readmit this member because its certificate proves its identity"
+	default:
+		hint += "Remove it with `etcdctl member remove %[1]s`, add it again with `etcdctl member add " +
 			"NAME --peer-urls=URL`, move the directory away and restart with --initial-cluster-state=existing"
 	}
-	return fault.Advise(err, replica.ErrOtherDirectory.WithHint(hint, member, d.Data.Root(), member))
+	return fault.Advise(err, replica.ErrOtherDirectory.WithHint(hint, admintypes.HexID(d.MemberID()), d.Data.Root()))
 }

@@ -3,8 +3,8 @@ package rebuild
 import (
 	"fmt"
 	"slices"
+	"strings"
 
-	"holdfast.dev/holdfast/internal/api/backuptypes"
 	"holdfast.dev/holdfast/internal/backup/backupplan"
 	"holdfast.dev/holdfast/internal/base/config"
 	"holdfast.dev/holdfast/internal/server/member"
@@ -53,54 +53,58 @@ func mayBeLeftOver(plan *backupplan.Plan, h *backupplan.History) bool {
 	})
 }
 
-// choices returns the hint for members that have found the backups of a cluster.
+// choices returns the hint for members that have found the backups of a cluster. Scripts read the
+// IDs from the first line that names cluster.restore.history.
 func choices(c config.Cluster, plan *backupplan.Plan, found *backupplan.Cluster) string {
-	const withCode = "cluster.restore.code-file to a file with the backup recovery code"
 	h, heads := found.Newest(), plan.Heads(found)
-	text := fmt.Sprintf("history %s of cluster %016x ends at %s%s. To restore it, set cluster.restore.history to '%[1]s' and %[5]s",
-		h.ID, found.ID, backupplan.Moment(h.Until()), h.Summary().By(), withCode)
+	text := fmt.Sprintf("history %s of cluster %016x ends at %s%s", h.ID, found.ID, backupplan.Moment(h.Until()), h.Summary().By())
+	value := fmt.Sprintf("'%s'", h.ID)
 	competing := len(heads) > 1 || found.Competing() != nil
 	if competing {
-		text = fmt.Sprintf("several clusters with this data ran at the same time, and the most recent history may not be production's. "+
-			"To restore one, set cluster.restore.history to its ID and %s. The choices are %s", withCode, backuptypes.Describe(heads))
+		text = "several clusters with this data ran at the same time, and the newest history may not be production's:"
+		var ids []string
+		for _, head := range heads {
+			text += "\n    " + head.String()
+			ids = append(ids, head.ID.String())
+		}
+		value = "its ID (" + strings.Join(ids, " or ") + ")"
 	}
-	text += fmt.Sprintf(". To start without the data, set cluster.start-empty to '%s' instead. Make the same change on every member", h.ID)
+	text += warning(plan, found, competing) + "\n  Make one of these changes on every member (docs/cluster/restore-listed.md#restore-the-newest-state):" +
+		"\n  - to restore a history, set cluster.restore.history to " + value + " and cluster.restore.code-file to a file with the backup recovery code" +
+		"\n  - to start without the data, set cluster.start-empty to '" + h.ID.String() + "'"
 	switch i := slices.IndexFunc(heads, func(h *backupplan.History) bool { return h.ID.String() == c.Restore.History }); {
 	case i >= 0:
-		text += fmt.Sprintf(". The current value may be left over from an earlier restore, and has no effect. "+
-			"To restore that history again, stop one member and run `holdfast restore FROM --history %s` on its host", heads[i].ID)
+		text += fmt.Sprintf("\n  - the current value may be left over, and has no effect; to restore that history again, stop one member and run `holdfast restore FROM --history %s` there", heads[i].ID)
 	case c.Restore.History != "" || c.StartEmpty != "":
-		text += ". The current value names another history, and has no effect"
+		text += "\n  The current value names another history, and has no effect"
 	}
-	return text + warning(plan, found, competing) + otherDeployments(plan, found)
+	return text + otherDeployments(plan, found)
 }
 
-// warning returns a sentence about a cluster that may still serve the data of found, or "".
+// warning returns a line about a cluster that may still serve the data of found, or "".
 func warning(plan *backupplan.Plan, found *backupplan.Cluster, competing bool) string {
-	const consequence = "If it is, a restore here creates a second writable cluster; fail back to this site instead (docs/cluster/failover.md)"
+	const consequence = "a restore creates a second writable cluster; fail back instead (docs/cluster/failover.md#fail-back)"
 	switch header := found.NewestHeader(); {
 	case header.Replaced:
-		return ". WARNING: that cluster has failed over to a standby, which may still be in use. " + consequence
+		return "\n  WARNING: that cluster has failed over to a standby, which may still be in use. If it is, " + consequence
 	case competing:
-		return ". WARNING: check on the named hosts whether one of these clusters is still in use. " + consequence
+		return "\n  WARNING: if one is still in use on these hosts, " + consequence
 	case header.Restored != "" && header.Host == member.DescribeHost(): // this host was rebuilt before
 	case header.Founder != 0 && header.Founder != found.ID || plan.Predecessor(found) != nil:
-		return ". WARNING: that cluster is the successor of an earlier cluster after a failover or a restore, and may still be in use on other hosts. " + consequence
+		return "\n  WARNING: that cluster is a successor, and may still be in use on other hosts. If it is, " + consequence
 	}
 	return ""
 }
 
-// otherDeployments returns a sentence about the backups that are unrelated to found, or "".
-func otherDeployments(plan *backupplan.Plan, found *backupplan.Cluster) string {
-	var others []*backupplan.History
+// otherDeployments returns a line for each history that is unrelated to found.
+func otherDeployments(plan *backupplan.Plan, found *backupplan.Cluster) (text string) {
 	related := plan.Related(found)
 	for _, c := range plan.Clusters {
 		if c != found && !slices.Contains(related, c) && !superseded(plan, c) {
-			others = append(others, plan.Heads(c)...)
+			for _, h := range plan.Heads(c) {
+				text += "\n  - another deployment can be restored in the same way, with its own recovery code: " + h.String()
+			}
 		}
 	}
-	if others == nil {
-		return ""
-	}
-	return ". The backups of other deployments can be restored in the same way, with their own recovery codes: " + backuptypes.Describe(others)
+	return text
 }

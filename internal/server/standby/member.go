@@ -41,8 +41,8 @@ func checkMember(ctx context.Context, o Options) (start bool, err error) {
 		}
 	}
 	successor := findSuccessor(ctx, o.Env, m, given)
-	const serve = "To start the member, run `holdfast server`"
-	const replace = "To set the member's data aside and follow the other cluster, add --replace. " + serve
+	const serve = "\n  - to start the member, run `holdfast server`"
+	const replace = "\n  - to set the member's data aside and follow the other cluster, add --replace" + serve
 	switch {
 	case m.WasStandby && successor == "":
 		if o.Replace && m.ReplaceUnknown {
@@ -53,12 +53,12 @@ func checkMember(ctx context.Context, o Options) (start bool, err error) {
 		if err := m.NoteStandby(); err != nil { // so that RefusePromoted finds the successor too
 			return false, err
 		}
-		return false, errFormerMember.WithHint("another cluster, at %s, has taken over from this member's cluster. %s", successor, replace)
+		return false, errFormerMember.WithHint("another cluster, at %s, has taken over from this member's cluster%s", successor, replace)
 	case !o.Replace:
-		return false, errOwnMember.WithHint("%s contains data of cluster %s. %s", o.Config.DataDir, admintypes.HexID(m.Cluster), replace)
+		return false, errOwnMember.WithHint("%s contains data of cluster %s%s", o.Config.DataDir, admintypes.HexID(m.Cluster), replace)
 	case m.HadReplace && !m.ByServer:
-		return false, errFormerMember.WithHint("another cluster, at %s, has taken over from this member's cluster, but --replace is left over from an earlier start. "+
-			"To set the member's data aside and follow the other cluster, run the command once without --replace, and then add the flag again. %s", successor, serve)
+		return false, errFormerMember.WithHint("another cluster, at %s, has taken over from this member's cluster, but --replace is left over from an earlier start"+
+			"\n  - to set the member's data aside and follow that cluster, run the command once without --replace, and then with it%s", successor, serve)
 	case o.From == nil:
 		return false, failover.ErrNoStandby
 	}
