@@ -203,7 +203,9 @@ func (h *Host) announce(why step) {
 	if h.changed = h.Env.Now(); why.reason == "" {
 		return
 	}
-	h.Log.Warn(why.reason, "hint", why.hint)
+	for line := range strings.SplitSeq(why.hint, "\n") { // the log would escape the line breaks
+		h.Log.Warn(why.reason, "hint", strings.TrimSpace(line))
+	}
 	if h.Env.Waiting != nil && !wait.Closed(h.Life.Ready) {
 		h.Env.Waiting(why.reason)
 	}

@@ -87,7 +87,7 @@ func refuseRival(ctx context.Context, c config.Cluster, deployment, dataDir stri
 	c.Restore = config.ClusterRestore{} // this cluster has not been restored
 	switch _, err := inspect(ctx, c, deployment, dataDir); {
 	case errors.Is(err, errHasBackups):
-		return errRival.WithHint("%s. For a restore, also stop all members and move their data directories aside. With cluster.start-empty, this cluster keeps its own data", fault.From(err).Hint)
+		return errRival.WithHint("%s\n  For a restore, also stop all members and move their data directories aside. With cluster.start-empty, this cluster keeps its own data", fault.From(err).Hint)
 	case errors.Is(err, errMaybeBackups), errors.Is(err, errNoHistory): // no backup names the deployment
 		return nil
 	default:
