@@ -11,6 +11,7 @@ import (
 
 	"holdfast.dev/holdfast/internal/consul/gossipkeys"
 	"holdfast.dev/holdfast/internal/pki/carryover"
+	"holdfast.dev/holdfast/internal/store/caspace"
 	"holdfast.dev/holdfast/internal/store/mvcc"
 	"holdfast.dev/holdfast/internal/store/state"
 	"holdfast.dev/holdfast/internal/store/storage"
@@ -170,7 +171,7 @@ func (c *carry) reportKnownGossipKey(rows []agentRow) {
 			hosts[name] = gossipkeys.Host{Revoked: hosts[name].Revoked.Latest(gossipkeys.Moment{Time: h.RevokedAt})}
 		}
 	}
-	if names, err := hosts.Knowing(c.Value(gossipkeys.PlainRow)); err == nil && len(names) > 0 {
+	if names, err := hosts.Knowing(c.Value(caspace.PlainGossipKeyRow)); err == nil && len(names) > 0 {
 		c.ReportUndone("gossip-key", "", fmt.Sprintf("the restored gossip key must be rotated, because revoked agents know it (%d): %q", len(names), names[:min(len(names), carryover.MaxNames)]), "holdfast consul keyring")
 	}
 }

@@ -5,14 +5,13 @@ import (
 	"time"
 
 	"holdfast.dev/holdfast/internal/backup"
-	"holdfast.dev/holdfast/internal/consul/gossipkeys"
 	"holdfast.dev/holdfast/internal/pki/carryover"
 	"holdfast.dev/holdfast/internal/store/caspace"
 )
 
 // open returns the plaintext of a row that holds a key.
 func (c *carry) open(key string, value []byte) ([]byte, error) {
-	if key == gossipkeys.PlainRow {
+	if key == caspace.PlainGossipKeyRow {
 		return value, nil
 	}
 	return c.Open(key, backup.SealedRows()[key], value)
@@ -34,7 +33,7 @@ func (c *carry) gossipKey(r carryover.Change) error {
 	}
 	if err != nil || !c.Certain {
 		remedy := "holdfast rotate gossip"
-		if r.Key == gossipkeys.PlainRow {
+		if r.Key == caspace.PlainGossipKeyRow {
 			remedy = "holdfast consul keyring"
 		}
 		c.ReportUndone("gossip-key", "", "the gossip key was rotated after the restore point, and the previous key is in use again", remedy)

@@ -50,7 +50,7 @@ func (s *Service) excluded(ctx context.Context) (string, error) {
 	return member, err
 }
 
-// Knowing returns the hosts that were revoked after a key in row, a value of PlainRow, was added.
+// Knowing returns the hosts that were revoked after a key in row, a value of caspace.PlainGossipKeyRow, was added.
 func (hs Hosts) Knowing(row []byte) ([]string, error) {
 	r, err := decodeRing(row)
 	return hs.knowing(r.Keys...), err

@@ -21,13 +21,7 @@ import (
 	"holdfast.dev/holdfast/internal/store/storage"
 )
 
-// The rows of SpaceCA that hold the keyring.
-const (
-	SealedRow = "secret/gossip"  // under `holdfast server`
-	PlainRow  = "gossip-keyring" // in Consul mode, which has no cluster secret
-
-	sealPurpose, sealPlace = "gossip key", "gossip"
-)
+const sealPurpose, sealPlace = "gossip key", "gossip"
 
 // Coverage tells which agents have certificates from the cluster.
 type Coverage uint8
@@ -102,9 +96,9 @@ func (n *snapshot) version() string {
 
 func (s *Service) row() []byte {
 	if s.o.Secrets != nil {
-		return []byte(SealedRow)
+		return []byte(caspace.SealedGossipKeyRow)
 	}
-	return []byte(PlainRow)
+	return []byte(caspace.PlainGossipKeyRow)
 }
 
 func (s *Service) load(ctx context.Context, serializable bool) (*snapshot, error) {

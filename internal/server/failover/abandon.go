@@ -133,7 +133,7 @@ func (s *Standby) CheckAccepted() error {
 	if s.machine == nil {
 		return ErrNoCopy
 	}
-	value, err := caspace.ValuesOf(s.machine)([]byte(successionKey))
+	value, err := caspace.ValuesOf(s.machine)([]byte(caspace.SuccessionRow))
 	if err != nil || value == nil {
 		return err
 	}

@@ -8,14 +8,15 @@ import (
 
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/api/problem"
+	"holdfast.dev/holdfast/internal/store/caspace"
 )
 
 // The cluster on the other side of an unplanned failover may have acknowledged revocations that this
 // cluster lacks. Making that cluster read-only does not change this, so the status reports the loss
 // until an admin accepts it.
 
-// lostKey is separate from successionKey, whose row a restore discards and earlier releases rewrite.
-const lostKey = "succession/lost"
+// lostKey is separate from the successionRow, which a restore discards and earlier releases rewrite.
+var lostKey = caspace.SuccessionRow + "/lost"
 
 const forgetRemedy = admintypes.RepeatLostChanges + ". Then run `holdfast standby forget former` against this cluster"
 

@@ -24,10 +24,7 @@ import (
 	"holdfast.dev/holdfast/internal/store/state"
 )
 
-const (
-	successionKey   = "succession" // key of the successionRow in SpaceCA
-	successionPause = 5 * time.Second
-)
+const successionPause = 5 * time.Second
 
 // successionRow records a cluster's predecessors and its successor. The row is replicated, so it
 // outlives the member that performed the failover. A later failover inherits the row.
@@ -102,7 +99,9 @@ type rowPart struct {
 	value any // a pointer into the row
 }
 
-func (r *successionRow) parts() []rowPart { return []rowPart{{successionKey, r}, {lostKey, &r.Lost}} }
+func (r *successionRow) parts() []rowPart {
+	return []rowPart{{caspace.SuccessionRow, r}, {lostKey, &r.Lost}}
+}
 
 // find returns the index of a cluster in Formers, or -1.
 func (r *successionRow) find(cluster uint64) int {
@@ -402,13 +401,13 @@ func (c Succession) dismiss(ctx context.Context, name string) error {
 	switch {
 	case s != nil:
 		return errSuccessorAnswers.WithHint("cluster %s has taken over and is running at %s, so clients could write to both clusters\n"+
-			"to fail back, stop this member and run `holdfast standby run --replace` on its host\n"+
-			"to end a drill, stop that cluster and run `holdfast standby abandon` on the host that was promoted\n%s", s.Cluster, address, forceAdvice)
+			"  - to fail back, stop this member and run `holdfast standby run --replace` on its host\n"+
+			"  - to end a drill, stop that cluster and run `holdfast standby abandon` on the host that was promoted\n  - %s", s.Cluster, address, forceAdvice)
 	case ctx.Err() != nil:
 		return ctx.Err()
 	case fault.From(err).Kind == fault.Denied:
 		return errSuccessorAnswers.WithHint("a server is running at the successor's address but no longer shares this cluster's certificates (%v). "+
-			"Stop that server first\n%s", err, forceAdvice)
+			"Stop that server first\n  - %s", err, forceAdvice)
 	case f.Cluster == 0:
 		return nil
 	}

@@ -45,7 +45,7 @@ func ctlRemedies(remove, replace string) remedies {
 	return remedies{
 		replace: replace, remove: remove, shrink: compactRemedy, disarm: "run `holdfast ctl alarm disarm`",
 		differs:    "compare the members with `holdfast debug hashes`. Then run " + remove + ", move its data directory away, join it as a new member, and run `holdfast ctl alarm disarm`",
-		lostQuorum: "if a majority of the members is permanently lost, see \"Force a new cluster\" in docs/cluster/disaster-recovery.md (--force-new-cluster)",
+		lostQuorum: "if a majority of the members is permanently lost, see docs/cluster/disaster-recovery.md#force-a-new-cluster (--force-new-cluster)",
 	}
 }
 
@@ -54,7 +54,7 @@ func ServerMode(host *hostadmin.Host, agent *memberagent.Agent, listed *deployme
 	fixes := ctlRemedies("`holdfast member remove {id}`", "replace it: run `holdfast token create`, then run `holdfast server --join-file FILE --name {name}` on the new host")
 	if listed.Summary() != nil {
 		fixes.replace = "start a host at its listed address with the same configuration and an empty data directory"
-		fixes.lostQuorum = "if a majority of the members is permanently lost, see \"Recover from a lost quorum\" in docs/cluster/member-list.md (cluster.force)"
+		fixes.lostQuorum = "if a majority of the members is permanently lost, see docs/cluster/member-list.md#recover-from-a-lost-quorum (cluster.force)"
 	}
 	return Mode{
 		report: func(m *Monitor, r *memberReport) {
@@ -113,7 +113,7 @@ func ConsulMode(otherCluster func() *fault.Error) Mode {
 			remove:  "`holdfast consul operator raft remove-peer -address {address}`",
 			differs: "stop that server, move its data directory away, and start it again",
 			shrink:  "delete unneeded KV entries", disarm: "wait for the member to clear the alarm",
-			lostQuorum: "if a majority of the members is permanently lost, see \"Outage recovery\" in docs/cluster/consul-recovery.md",
+			lostQuorum: "if a majority of the members is permanently lost, see docs/cluster/consul-recovery.md#outage-recovery",
 		},
 		checks: []check{(*Monitor).checkACLs, (*Monitor).checkBackups, func(_ *Monitor, _ context.Context, a *assessment) {
 			a.Quota = 0 // it applies only to etcd keys

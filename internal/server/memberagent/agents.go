@@ -14,9 +14,9 @@ import (
 	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/server/member"
+	"holdfast.dev/holdfast/internal/store/caspace"
 	"holdfast.dev/holdfast/internal/store/core"
 	"holdfast.dev/holdfast/internal/store/mvcc"
-	"holdfast.dev/holdfast/internal/store/storage"
 )
 
 // This file tells enrolled Consul agents where the members are, and records which agents call them.
@@ -28,7 +28,7 @@ func (d *Agent) Describe(ctx context.Context) (*pkitypes.Discovery, error) {
 		return nil, err
 	}
 	page, err := d.Core.Range(ctx, member.Self, core.RangeRequest{
-		Space: mvcc.SpaceCA, Serializable: true, Query: mvcc.Query{Span: storage.Span{Start: []byte(gossipRows), End: []byte(gossipRowsEnd)}, NoCount: true},
+		Space: mvcc.SpaceCA, Serializable: true, Query: mvcc.Query{Span: caspace.Prefix(caspace.GossipAddressRows), NoCount: true},
 	})
 	if err != nil {
 		return nil, err
@@ -46,7 +46,7 @@ func (d *Agent) Describe(ctx context.Context) (*pkitypes.Discovery, error) {
 	for _, s := range servers {
 		if s.Voter && s.Address != "" {
 			out.Servers = append(out.Servers, pkitypes.DiscoveryServer{ID: s.ID, RPC: s.Address})
-			if at := gossip[gossipRows+admintypes.HexID(s.ID)]; at != "" {
+			if at := gossip[caspace.GossipAddressRows+admintypes.HexID(s.ID)]; at != "" {
 				out.Gossip = append(out.Gossip, at)
 			}
 		}

@@ -31,7 +31,6 @@ import (
 	"holdfast.dev/holdfast/internal/store/mvcc"
 	"holdfast.dev/holdfast/internal/store/replica"
 	"holdfast.dev/holdfast/internal/store/state"
-	"holdfast.dev/holdfast/internal/store/storage"
 )
 
 // Under `holdfast server`, service discovery offers the interfaces of a Consul agent but uses
@@ -41,8 +40,6 @@ import (
 const (
 	serverDatacenter = "dc1"
 	serverDomain     = "consul"
-	gossipRows       = "gossip-address/" // key prefix in SpaceCA, followed by the member ID
-	gossipRowsEnd    = "gossip-address0"
 	gossipEvery      = 5 * time.Second
 )
 
@@ -251,7 +248,7 @@ func (d *Agent) announce(ctx context.Context, address string) ([]byte, error) {
 	for range wait.NowAndEvery(ctx, gossipEvery) {
 		key, err := d.Keys.PrimaryKey(ctx)
 		if err == nil {
-			_, err = d.Core.Put(ctx, member.Self, &state.Put{Space: mvcc.SpaceCA, Key: []byte(gossipRows + admintypes.HexID(d.MemberID())), Value: []byte(address)})
+			_, err = d.Core.Put(ctx, member.Self, &state.Put{Space: mvcc.SpaceCA, Key: []byte(caspace.GossipAddressRows + admintypes.HexID(d.MemberID())), Value: []byte(address)})
 		}
 		if err == nil || ctx.Err() != nil {
 			return key, err
@@ -267,7 +264,7 @@ func (d *Agent) joinGossip(f *discovery.Server) error {
 	ctx, cancel := context.WithTimeout(d.Life.Ctx, gossipEvery)
 	defer cancel()
 	page, err := d.Core.Range(ctx, member.Self, core.RangeRequest{
-		Space: mvcc.SpaceCA, Query: mvcc.Query{Span: storage.Span{Start: []byte(gossipRows), End: []byte(gossipRowsEnd)}, NoCount: true},
+		Space: mvcc.SpaceCA, Query: mvcc.Query{Span: caspace.Prefix(caspace.GossipAddressRows), NoCount: true},
 	})
 	if err != nil {
 		return err
@@ -283,7 +280,7 @@ func (d *Agent) joinGossip(f *discovery.Server) error {
 		known := slices.ContainsFunc(seen, func(m consultypes.Member) bool {
 			return m.Status == agent.MemberAlive && net.JoinHostPort(m.Addr, strconv.Itoa(int(m.Port))) == at
 		})
-		current := slices.ContainsFunc(members, func(m state.Member) bool { return gossipRows+admintypes.HexID(m.ID) == string(kv.Key) })
+		current := slices.ContainsFunc(members, func(m state.Member) bool { return caspace.GossipAddressRows+admintypes.HexID(m.ID) == string(kv.Key) })
 		if known || !current {
 			continue
 		}

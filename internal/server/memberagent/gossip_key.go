@@ -9,6 +9,7 @@ import (
 	"holdfast.dev/holdfast/internal/consul/gossipkeys"
 	"holdfast.dev/holdfast/internal/pki/authority"
 	"holdfast.dev/holdfast/internal/security/policy"
+	"holdfast.dev/holdfast/internal/store/caspace"
 	"holdfast.dev/holdfast/internal/store/mvcc"
 	"holdfast.dev/holdfast/internal/store/state"
 	"holdfast.dev/holdfast/internal/store/storage"
@@ -43,7 +44,7 @@ func (d *Agent) explainNoGossip(ctx context.Context) error {
 		return err
 	}
 	for _, m := range members {
-		rows, err := d.Core.Membership.InternalRows(ctx, mvcc.SpaceCA, storage.KeySpan([]byte(gossipRows+admintypes.HexID(m.ID))), true)
+		rows, err := d.Core.Membership.InternalRows(ctx, mvcc.SpaceCA, storage.KeySpan([]byte(caspace.GossipAddressRows+admintypes.HexID(m.ID))), true)
 		if err != nil {
 			return err
 		}

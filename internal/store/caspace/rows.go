@@ -78,14 +78,14 @@ var (
 
 // Members. A restored cluster treats all members of the original cluster as removed.
 var (
-	PinRows          = declare("pin/", Revert|Incidental, "Holds the hash of each member's public key.")
-	KeySlotRows      = declare("key-slot/", Revert|Incidental, "Records who added each key slot of a member.")
-	JoinSecretRows   = declare("join-secret/", Merge|Incidental, "Describes the join secrets.")
-	DeniedMemberRows = declare("kept-out/", Merge|Tracked|Incidental, "Describes the removed members that may not join again.")
-	RemovalReviewRow = declare("removals-reviewed", Revert|Incidental, "Lists the removed members that need no `kept-out/` row.")
-	RemovalRow       = declare("rotation/removed", Revert, "Describes the most recently removed member, and the keys that it knew.")
-	SparedAdminsRow  = declare("rotation/spared", Revert|Incidental, "Lists the admin certificates that were left valid on the hosts of removed members.")
-	_                = declare("gossip-address/", Revert|Incidental, "Holds the gossip address of each member.")
+	PinRows           = declare("pin/", Revert|Incidental, "Holds the hash of each member's public key.")
+	KeySlotRows       = declare("key-slot/", Revert|Incidental, "Records who added each key slot of a member.")
+	JoinSecretRows    = declare("join-secret/", Merge|Incidental, "Describes the join secrets.")
+	DeniedMemberRows  = declare("kept-out/", Merge|Tracked|Incidental, "Describes the removed members that may not join again.")
+	RemovalReviewRow  = declare("removals-reviewed", Revert|Incidental, "Lists the removed members that need no `kept-out/` row.")
+	RemovalRow        = declare("rotation/removed", Revert, "Describes the most recently removed member, and the keys that it knew.")
+	SparedAdminsRow   = declare("rotation/spared", Revert|Incidental, "Lists the admin certificates that were left valid on the hosts of removed members.")
+	GossipAddressRows = declare("gossip-address/", Revert|Incidental, "Holds the gossip address of each member.")
 )
 
 // Keys are carried over, because data outside the cluster depends on them or the previous keys may
