@@ -2321,7 +2321,7 @@ components:
         reencryption: {$ref: '#/components/schemas/admin.SealReencryption'}
         unchanged: {type: boolean, description: Unchanged is set in the response to a SealRotateKEK whose KEK was already in use.}
         verification: {$ref: '#/components/schemas/admin.SealVerification'}
-        warnings: {type: array, description: about the settings of providers; without reasons., items: {$ref: '#/components/schemas/admin.SealProblem'}}
+        warnings: {type: array, description: about the settings of providers., items: {$ref: '#/components/schemas/admin.SealProblem'}}
     admin.SealVerification:
       type: object
       required: [started, running, bytes, findings]
@@ -2416,6 +2416,7 @@ components:
         damagedFiles: {type: integer, format: int64, description: corrupt files found by the scrub and not yet replaced.}
         drillOf: {type: string, description: 'the original cluster, after `restore --drill`.'}
         encryption: {$ref: '#/components/schemas/admin.StatusEncryption'}
+        failover: {$ref: '#/components/schemas/admin.StatusFailover'}
         featureLevel: {type: integer, format: uint32, minimum: 0}
         generation: {type: string, description: 'Generation identifies the cluster and its current members, for cluster.force. Only a member with cluster.members reports it.'}
         joinSecret: {type: boolean, description: whether the cluster has ever had a join secret.}
@@ -2483,6 +2484,12 @@ components:
         members: {type: integer, format: int64, description: number of members that declare a configuration.}
         prefix: {type: string, description: key prefix to which the configuration applies.}
         same: {type: integer, format: int64, description: number of members that declare the active configuration.}
+    admin.StatusFailover:
+      type: object
+      required: [fencing]
+      properties:
+        fencing: {type: boolean, description: 'Fencing means that the cluster still tries to make a previous cluster read-only, or cannot tell. It is false if that cluster has answered that the failover was abandoned.'}
+        writable: {type: array, description: Writable has the IDs of the related clusters that a problem names as writable., items: {type: string}}
     admin.StatusMember:
       type: object
       required: [id, name, peerURLs, clientURLs, learner, leader, answers]
@@ -2505,8 +2512,9 @@ components:
       type: object
       required: [what, remedy]
       properties:
-        reason: {type: string, description: stable identifier; empty for recommendations.}
-        remedy: {type: string}
+        manual: {type: string, description: section of the manual with causes and alternatives.}
+        reason: {type: string, description: stable identifier; earlier releases omit it for recommendations.}
+        remedy: {type: string, description: alternatives are separate lines.}
         what: {type: string}
     admin.StatusQuorum:
       type: object
