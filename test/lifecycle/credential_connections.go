@@ -1,6 +1,7 @@
 package lifecycle
 
 import (
+	"bufio"
 	"context"
 	"crypto/tls"
 	"errors"
@@ -53,31 +54,52 @@ func anyServer() *tls.Config {
 }
 
 // connect opens one connection, which is never opened again.
-func (r *request) connect(h *host, cert *tls.Certificate) (*http.ClientConn, error) {
-	address, config, protocols := strings.TrimPrefix(h.url, "https://"), anyServer(), new(http.Protocols)
+func (r *request) connect(h *host, cert *tls.Certificate) (connection, error) {
+	address, config := strings.TrimPrefix(h.url, "https://"), anyServer()
 	config.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return cert, nil }
 	if r.consul {
 		address = h.consul
 	}
-	if protocols.SetHTTP1(!r.agent); r.agent {
-		address, config.NextProtos = h.peer, []string{"holdfast-agent/1"}
-		protocols.SetUnencryptedHTTP2(true)
-	}
-	// net/http does not know the agents' protocol, so it must not see the TLS connection.
-	transport := &http.Transport{Protocols: protocols, DialContext: func(ctx context.Context, network, address string) (net.Conn, error) {
-		conn, err := (&tls.Dialer{Config: config}).DialContext(ctx, network, address)
-		if err != nil {
-			return nil, err
-		}
-		return struct{ net.Conn }{conn}, nil
-	}}
 	ctx, cancel := context.WithTimeout(context.Background(), requestLimit)
 	defer cancel()
+	if r.agent {
+		address, config.NextProtos = h.peer, []string{"holdfast-agent/1"}
+	}
+	conn, err := (&tls.Dialer{Config: config}).DialContext(ctx, "tcp", address)
+	if err != nil || !r.agent {
+		return http1Connection{conn, bufio.NewReader(conn)}, err
+	}
+	// net/http does not know the agents' protocol, so it must not see the TLS connection.
+	transport := &http.Transport{Protocols: new(http.Protocols), DialContext: func(context.Context, string, string) (net.Conn, error) {
+		return struct{ net.Conn }{conn}, nil
+	}}
+	transport.Protocols.SetUnencryptedHTTP2(true)
 	return transport.NewClientConn(ctx, "http", address)
 }
 
+// A connection carries requests until the member or the test closes it.
+type connection interface {
+	http.RoundTripper
+	io.Closer
+}
+
+// http1Connection replaces http.ClientConn for HTTP/1, which closes its connection if its writing
+// goroutine is delayed by 50 ms. That would look like a revocation.
+type http1Connection struct {
+	net.Conn
+	responses *bufio.Reader
+}
+
+func (c http1Connection) RoundTrip(r *http.Request) (*http.Response, error) {
+	defer context.AfterFunc(r.Context(), func() { c.Close() })()
+	if err := r.Write(c); err != nil {
+		return nil, err
+	}
+	return http.ReadResponse(c.responses, r)
+}
+
 // begin sends the request, and returns the answer with its body unread.
-func (r *request) begin(ctx context.Context, conn *http.ClientConn) (*http.Response, error) {
+func (r *request) begin(ctx context.Context, conn connection) (*http.Response, error) {
 	message, err := http.NewRequestWithContext(ctx, r.method, "http://127.0.0.1"+r.path, strings.NewReader(r.body))
 	if err != nil {
 		return nil, err
@@ -93,7 +115,7 @@ func (r *request) begin(ctx context.Context, conn *http.ClientConn) (*http.Respo
 }
 
 // send returns the body of a successful answer.
-func (r *request) send(conn *http.ClientConn) ([]byte, error) {
+func (r *request) send(conn connection) ([]byte, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), requestLimit)
 	defer cancel()
 	body, err := readAnswer(r.begin(ctx, conn))
@@ -135,7 +157,7 @@ func readAnswer(response *http.Response, err error) ([]byte, error) {
 // openConnection connects with a credential's newest certificate. closed sends another request on
 // that connection, so no idle timeout can close it.
 func (w *world) openConnection(c *credential, h *host) (closed func() bool, stop func()) {
-	var conn *http.ClientConn
+	var conn connection
 	err := w.attempt(c, func() (err error) {
 		if conn, err = c.kind.request.connect(h, c.newest()); err != nil {
 			return err
@@ -162,7 +184,7 @@ func (w *world) openStream(c *credential, h *host) (closed func() bool, stop fun
 	}
 	r := *c.kind.stream
 	r.path = strings.NewReplacer("$NAME", c.name, "$RECIPIENT", identity.Recipient().String()).Replace(r.path)
-	var conn *http.ClientConn
+	var conn connection
 	var response *http.Response
 	err = w.attempt(c, func() (err error) {
 		if conn, err = r.connect(h, c.newest()); err != nil {

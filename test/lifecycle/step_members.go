@@ -55,6 +55,12 @@ func (w *world) spareAt(i int) *host {
 	h := w.members[i]
 	w.members = slices.Delete(slices.Clone(w.members), i, i+1)
 	w.resumeWrites()
+	for _, standby := range w.standbys {
+		if standby.released { // it knows only the members that its command line names
+			w.stop(standby)
+			w.startStandby(standby)
+		}
+	}
 	return h
 }
 

@@ -18,8 +18,12 @@ type formerCluster struct {
 func (w *world) follow() {
 	h := w.newHost(w.released())
 	w.perform(command{host: w.admin(), arguments: fmt.Sprintf("ca issue admin --name %s --out %[1]s/admin", h)})
-	w.start(h, fmt.Sprintf("follow --endpoints %s $(credentials %s/admin) $(flags %[2]s)", w.endpoints(), h))
+	w.startStandby(h)
 	w.standbys = append(w.standbys, h)
+}
+
+func (w *world) startStandby(h *host) {
+	w.start(h, fmt.Sprintf("follow --endpoints %s $(credentials %s/admin) $(flags %[2]s)", w.endpoints(), h))
 }
 
 // endpoints returns the client URLs of the cluster.
