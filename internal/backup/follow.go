@@ -197,11 +197,6 @@ func (f *follower) send(ctx context.Context, entries []replica.Entry) error {
 	return f.flush()
 }
 
-// StandbySpan returns the span of the standby rows in SpaceCA.
-func StandbySpan() storage.Span {
-	return caspace.Prefix(caspace.StandbyRows)
-}
-
 // maxPublic is the maximum number of public addresses recorded for a standby.
 const maxPublic = 8
 
@@ -229,7 +224,7 @@ func (f *follower) recordSeen(ctx context.Context, now time.Time) {
 // Standbys lists the standbys that follow the cluster or have followed it in the past.
 func (s *Service) Standbys(ctx context.Context) ([]backuptypes.Standby, error) {
 	list := []backuptypes.Standby{}
-	err := s.space.Scan(ctx, StandbySpan(), true, caspace.JSON(func(_ *mvcc.KV, standby backuptypes.Standby) error {
+	err := s.space.Scan(ctx, caspace.Prefix(caspace.StandbyRows), true, caspace.JSON(func(_ *mvcc.KV, standby backuptypes.Standby) error {
 		list = append(list, standby)
 		return nil
 	}))

@@ -240,7 +240,7 @@ var errNoQuorum = fault.New(fault.Unavailable, "there is no quorum: this member 
 	WithHint("start the other members (see `holdfast status`). If those members are lost, pass --local to back up this member's data")
 
 // errFollowQuorum is errNoQuorum with a hint for the operator of a standby.
-var errFollowQuorum = errNoQuorum.WithHint("start the other members (see `holdfast status`). If those members are permanently lost, fail over to the standby with `holdfast standby promote --lost`")
+var errFollowQuorum = errNoQuorum.WithHint("start the other members (see `holdfast status`). If those members are permanently lost, fail over to the standby with `holdfast standby promote --lost --code-file FILE`")
 
 // quorumWait must be shorter than the CLI's 10-second timeout for a member's response.
 const quorumWait = 5 * time.Second

@@ -1,6 +1,7 @@
 package problem
 
 import (
+	"cmp"
 	"flag"
 	"fmt"
 	"os"
@@ -69,7 +70,7 @@ func TestManualHasEverySection(t *testing.T) {
 	punctuation := regexp.MustCompile(`[^\w -]`)
 	for _, p := range All() {
 		page, anchor, _ := strings.Cut(p.Manual, "#")
-		found := anchor == ""
+		found := anchor == "" && p.Severity == Advice // a runbook needs an anchor
 		for line := range strings.Lines(read(t, "../../../"+page)) {
 			title := punctuation.ReplaceAllString(strings.ToLower(line), "")
 			found = found || line[0] == '#' && strings.ReplaceAll(strings.TrimSpace(title), " ", "-") == anchor
@@ -80,12 +81,21 @@ func TestManualHasEverySection(t *testing.T) {
 	}
 }
 
+// procedures has the released runbooks that name a procedure, to which the problem's section leads.
+var procedures = map[string]string{
+	"no-quorum":      "docs/cluster/disaster-recovery.md#force-a-new-cluster",
+	"member-silent":  "docs/cluster/membership.md#replace-a-dead-member",
+	"read-only":      "docs/cluster/failover.md#fail-over",
+	"former-cluster": "docs/cluster/failover.md#fail-over",
+}
+
 func TestAlertsMatchProblems(t *testing.T) {
 	t.Parallel()
 	count := map[string]int{}
 	for _, a := range alertsOf(read(t, rulesFile)) {
 		count[a.Reason]++
-		if want := Of(a.Reason, "undeclared"); a.Problem != want || want.Severity == Advice {
+		want := Of(a.Reason, "undeclared")
+		if want.Manual = cmp.Or(procedures[a.Reason], want.Manual); a.Problem != want || want.Severity == Advice {
 			t.Errorf("%s has\n%+v, want a problem that fails the check and matches its declaration\n%+v", a.name, a.Problem, want)
 		}
 	}

@@ -2,10 +2,10 @@ package problem
 
 // Members and their storage.
 var (
-	NoQuorum            = declare("no-quorum", Critical, "cluster/disaster-recovery.md#force-a-new-cluster", "Writes are failing because the cluster has lost quorum")
+	NoQuorum            = declare("no-quorum", Critical, "cluster/alerts.md#no-quorum", "Writes are failing because the cluster has lost quorum")
 	NoLeader            = declare("no-leader", Critical, "cluster/alerts.md#no-leader", "Writes are failing because the cluster has had no leader for 10 seconds")
 	CutOff              = declare("cut-off", Warning, "cluster/alerts.md#isolated-member", "A member cannot reach any other member")
-	MemberSilent        = declare("member-silent", Warning, "cluster/membership.md#replace-a-dead-member", "A member is not responding")
+	MemberSilent        = declare("member-silent", Warning, "cluster/alerts.md#unreachable-member", "A member is not responding")
 	MembersDisconnected = declare("members-disconnected", Warning, "cluster/alerts.md#disconnected-members", "Two running members cannot reach each other")
 	MemberBehind        = declare("member-behind", Warning, "cluster/alerts.md#a-member-is-behind", "A running member cannot serve current data")
 	OtherCluster        = declare("other-cluster", Critical, "cluster/alerts.md#another-cluster-contacts-this-member", "A member's address belongs to another cluster")
@@ -64,9 +64,9 @@ var (
 
 // Backups, failovers and copies.
 var (
-	ReadOnly                 = declare("read-only", Warning, "cluster/failover.md#fail-over", "The cluster is read-only")
+	ReadOnly                 = declare("read-only", Warning, "cluster/alerts.md#read-only-cluster", "The cluster is read-only")
 	StandbyMissing           = declare("standby-missing", Warning, "cluster/failover.md#monitor-a-standby", "A standby has stopped replicating")
-	FormerCluster            = declare("former-cluster", Critical, "cluster/failover.md#fail-over", "Clients may still be writing to the previous cluster after a failover")
+	FormerCluster            = declare("former-cluster", Critical, "cluster/alerts.md#previous-cluster", "Clients may still be writing to the previous cluster after a failover")
 	CopyRunning              = declare("copy-running", Critical, "cluster/copies.md#cloned-hosts-and-clusters", "A copy of the cluster or of a member is running beside the original")
 	WritesLost               = declare("writes-lost", Critical, "cluster/disaster-recovery.md#lost-writes", "The cluster lacks writes of its backups or of a previous cluster, which may include revocations")
 	BackupFails              = declare("backup-fails", Critical, "cluster/backup.md#monitor-backups", "Scheduled backups are failing, so new writes are not backed up")

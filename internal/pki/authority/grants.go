@@ -84,8 +84,6 @@ type grantRecord struct {
 	revision  int64
 }
 
-// These prefixes hold the grants by ID, the IDs of client grants by CA and common name, and the
-// certificates issued under each grant.
 const maxGrantLife = 10 * 365 * 24 * time.Hour
 
 func grantKey(id string) []byte { return []byte(caspace.GrantRows + id) }

@@ -8,7 +8,7 @@ import (
 	"holdfast.dev/holdfast/internal/store/storage"
 )
 
-// JoinTokenSpans returns the parts of TokenSpan that hold no secret of a grant.
+// JoinTokenSpans returns the parts of caspace.TokenRows that hold no secret of a grant.
 func JoinTokenSpans() []storage.Span {
 	return []storage.Span{
 		{Start: []byte(caspace.TokenRows), End: []byte(authKeyPrefix)},

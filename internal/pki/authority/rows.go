@@ -186,6 +186,3 @@ func SkipCRLNumbers(rows func(storage.Span) ([]mvcc.KV, error)) (out []*state.Pu
 	}
 	return out, nil
 }
-
-// TokenSpan returns the span of SpaceCA in which join tokens are stored.
-func TokenSpan() storage.Span { return caspace.Prefix(caspace.TokenRows) }

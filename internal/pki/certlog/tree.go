@@ -14,10 +14,7 @@ import (
 
 const batchSize = 64 // a proof reads a few dozen whole batches
 
-var (
-	batchPrefix = caspace.LogRows + "batch/"
-	batchEnd    = caspace.LogRows + "batch0"
-)
+var batchPrefix = caspace.LogRows + "batch/"
 
 // batch is a row that stores consecutive entries.
 type batch struct {
@@ -61,7 +58,7 @@ func (t *tree) batchOf(ctx context.Context, entry int64) (*batch, error) {
 			}
 		}
 	}
-	kv, err := t.rows.first(ctx, mvcc.Query{Span: storage.Span{Start: batchKey(entry), End: []byte(batchEnd)}})
+	kv, err := t.rows.first(ctx, mvcc.Query{Span: storage.Span{Start: batchKey(entry), End: caspace.Prefix(batchPrefix).End}})
 	if err != nil {
 		return nil, err
 	}

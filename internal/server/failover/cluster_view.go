@@ -5,11 +5,11 @@ import (
 	"errors"
 	"reflect"
 
-	"holdfast.dev/holdfast/internal/backup"
 	"holdfast.dev/holdfast/internal/base/config"
 	"holdfast.dev/holdfast/internal/base/layout"
 	"holdfast.dev/holdfast/internal/server/datadir"
 	"holdfast.dev/holdfast/internal/server/member"
+	"holdfast.dev/holdfast/internal/store/caspace"
 	"holdfast.dev/holdfast/internal/store/mvcc"
 )
 
@@ -38,7 +38,7 @@ func (c Succession) KeepClusterView() {
 		members, err := c.Members(ctx)
 		status, serr := c.Core.Status(ctx, member.Self)
 		row, _, rerr := c.load(ctx, true)
-		standbys, berr := c.rows().Range(ctx, mvcc.Query{Span: backup.StandbySpan(), NoCount: true}, true)
+		standbys, berr := c.rows().Range(ctx, mvcc.Query{Span: caspace.Prefix(caspace.StandbyRows), NoCount: true}, true)
 		if errors.Join(err, serr, rerr, berr) != nil {
 			return
 		}

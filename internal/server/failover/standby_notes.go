@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"fmt"
 
-	"holdfast.dev/holdfast/internal/backup"
 	"holdfast.dev/holdfast/internal/base/config"
 	"holdfast.dev/holdfast/internal/base/layout"
 	"holdfast.dev/holdfast/internal/pki/authority"
@@ -140,7 +139,7 @@ func (s *Standby) Fingerprint() (string, error) {
 	for _, i := range issuers {
 		text = fmt.Append(text, i.SerialNumber, " ")
 	}
-	standbys, rowsErr := caspace.RowsOf(s.machine)(backup.StandbySpan())
+	standbys, rowsErr := caspace.RowsOf(s.machine)(caspace.Prefix(caspace.StandbyRows))
 	for _, kv := range standbys {
 		text = append(text, kv.Key...)
 	}

@@ -219,7 +219,7 @@ func rotationAdvice(e *pkitypes.ExposedKeys) admintypes.StatusNeed {
 	case e.JoinSecret && len(e.What) == 1:
 		advice.Remedy = "run `holdfast rotate join-secret --out FILE`, and copy the file to every host"
 	case e.JoinSecret:
-		advice.Remedy += "\nrun `holdfast rotate join-secret --out FILE` first, and copy the file to every host"
+		advice.Remedy = "first run `holdfast rotate join-secret --out FILE`, and copy the file to every host\nthen " + advice.Remedy
 	}
 	if len(e.Credentials) > 0 {
 		advice.Remedy += "\nalso replace these credentials and revoke them with `holdfast credential revoke ID`: " + strings.Join(e.Credentials[:min(len(e.Credentials), most)], ", ")

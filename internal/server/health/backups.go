@@ -52,7 +52,7 @@ func (m *Monitor) checkBackups(ctx context.Context, a *assessment) {
 	switch {
 	case b.Schedule != nil:
 		a.Needs = append(a.Needs, backupNeeds(b, a.now)...)
-		a.Advice = append(a.Advice, backupAdvice(b.Progress)...)
+		a.assessEarlierBackups(b.Progress)
 		a.assessRivals(b)
 		if old, ok := m.Core.Outdated(0); ok {
 			a.Report(problem.BackupEarlierRelease, old.Name+" runs an earlier release that does not take backups, so scheduled backups stop while it is the leader",
@@ -108,7 +108,7 @@ func (a *assessment) assessDestination(c config.ClusterBackup, seeded bool) {
 	case b.Schedule != nil && !same(b.Schedule.To) && !same(b.Schedule.Resolved):
 		to := cmp.Or(b.Schedule.Resolved, b.Schedule.To)
 		a.Report(problem.BackupDestinationDiffers, "backups go to "+to+", which is not cluster.backup.to, so the members would not find them after losing all disks",
-			"set cluster.backup.to to "+to+" on every member")
+			"if that destination is intended, set cluster.backup.to to "+to+" on every member\notherwise, "+schedule)
 	}
 	working := b.Schedule != nil && b.Progress != nil && b.Progress.Failed == "" && len(backupNeeds(b, a.now)) == 0
 	if working && b.Recovery.Code != "" {
@@ -151,23 +151,20 @@ func (a *assessment) assessLostWrites(lost []backuptypes.HistorySummary) {
 	}
 	a.Report(problem.WritesLost, "revoked access may work again, because this cluster lacks writes that are in these backups: "+backuptypes.Describe(lost),
 		"to keep this cluster, "+admintypes.RepeatLostChanges+". Then run `holdfast backup schedule --supersede`\n"+
-			"to recover those writes and discard this cluster's later data, stop it, run `holdfast restore FROM "+from+" --data-dir DIR`, and repeat this cluster's later revocations")
+			"to recover those writes before their backups expire, and discard this cluster's later data, stop it, run `holdfast restore FROM "+from+" --data-dir DIR`, and repeat this cluster's later revocations")
 }
 
-// backupAdvice reports gaps and archived files in earlier backups. These conditions do not put
+// assessEarlierBackups reports gaps and archived files in earlier backups. These conditions do not put
 // current writes at risk.
-func backupAdvice(p *backuptypes.Progress) (advice []admintypes.StatusNeed) {
+func (a *assessment) assessEarlierBackups(p *backuptypes.Progress) {
 	if p != nil && p.Gap != nil {
-		advice = append(advice, admintypes.Need(problem.BackupGap,
-			fmt.Sprintf("the backups have a gap: no point in time from %s until %s can be restored", p.Gap.From.Format(time.RFC3339), p.Gap.Until.Format(time.RFC3339)),
-			"run `holdfast backup list` to see what can be restored"))
+		a.Report(problem.BackupGap, fmt.Sprintf("the backups have a gap: no point in time from %s until %s can be restored", p.Gap.From.Format(time.RFC3339), p.Gap.Until.Format(time.RFC3339)),
+			"run `holdfast backup list` to see what can be restored")
 	}
 	if p != nil && !p.Archived.IsZero() {
-		advice = append(advice, admintypes.Need(problem.BackupArchived,
-			fmt.Sprintf("backup files until %s are in an archive storage class, so they cannot be restored at once, and may be kept after they expire", p.Archived.Format(time.RFC3339)),
-			"change the bucket's lifecycle rule to archive files only after --keep plus --every"))
+		a.Report(problem.BackupArchived, fmt.Sprintf("backup files until %s are in an archive storage class, so they cannot be restored at once, and may be kept after they expire", p.Archived.Format(time.RFC3339)),
+			"change the bucket's lifecycle rule to archive files only after --keep plus --every")
 	}
-	return advice
 }
 
 // backupNeeds reports scheduled backups that are late, failing or missing.

@@ -223,7 +223,10 @@ func (a *assessment) assessReport(id string, r *memberReport) {
 	if r.FewFiles {
 		a.Report(problem.OpenFiles, name+" rejects new clients, because it is close to its limit on open files", "raise that member's limit (LimitNOFILE, or ulimit -n) and restart it, or stop clients that leak connections")
 	}
-	a.Needs = append(a.Needs, diskNeeds(name, r.Disk)...)
+	if r.Disk != nil && r.Disk.Unready {
+		a.Report(problem.DiskSlow, fmt.Sprintf("the disk of %s is slow: log syncs take %s, while a majority of the members is faster", name, r.Disk.sync().Round(time.Millisecond)),
+			"stop other workloads on that disk, or move the member to a faster disk. Until then, send clients to the other members")
+	}
 	a.Needs = append(a.Needs, auditNeeds(name, r.Audit)...)
 	for _, p := range r.credentialProblems(a.now) {
 		a.Report(problem.Of(p.Reason, problem.Warning), name+": "+p.What, a.sealRemedy(id, p.Remedy))

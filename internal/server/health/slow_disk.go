@@ -1,13 +1,10 @@
 package health
 
 import (
-	"fmt"
 	"slices"
 	"sync/atomic"
 	"time"
 
-	"holdfast.dev/holdfast/internal/api/admintypes"
-	"holdfast.dev/holdfast/internal/api/problem"
 	"holdfast.dev/holdfast/internal/store/replica"
 )
 
@@ -83,13 +80,3 @@ func (c *diskComparison) report(s replica.Status) *diskReport {
 
 // SlowDisk reports whether this member must fail its readiness check because of its disk.
 func (m *Monitor) SlowDisk() bool { return m.disks.unready(m.Replica.Status()) }
-
-// diskNeeds returns the problem of a member that is unready because of its disk.
-func diskNeeds(name string, d *diskReport) []admintypes.StatusNeed {
-	if d == nil || !d.Unready {
-		return nil
-	}
-	return []admintypes.StatusNeed{admintypes.Need(problem.DiskSlow,
-		fmt.Sprintf("the disk of %s is slow: log syncs take %s, while a majority of the members is faster", name, d.sync().Round(time.Millisecond)),
-		"stop other workloads on that disk, or move the member to a faster disk. Until then, send clients to the other members")}
-}

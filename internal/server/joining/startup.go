@@ -95,7 +95,7 @@ func (s *Startup) logWaiting(serving bool, err error) {
 		args = append(args, "hint", f.Hint)
 	} else if peers := s.Replica.Status().Peers; len(peers) > 0 && !slices.ContainsFunc(peers, func(p replica.PeerStatus) bool { return !p.ActiveSince.IsZero() }) {
 		args = append(args, "hint", "this member is not connected to any peer: start the other members. If `holdfast status` there no longer lists this member, "+
-			"move its data directory away and join as a new member. If all members have new addresses, update cluster.members or pass --peers NAME=URL (docs/cluster/membership.md#change-a-members-address)")
+			"move its data directory away and join as a new member. If all members have new addresses, update cluster.members or --initial-cluster, or pass --peers NAME=URL (docs/cluster/membership.md#change-a-members-address)")
 	}
 	s.Log.Warn(text, args...)
 }

@@ -36,8 +36,8 @@ func AdviseOverlaid(data *datadir.Dir, err error) error {
 	if data == nil || fault.From(err).Kind != fault.Corrupt || errors.Is(err, datadir.ErrDamaged) || !data.Overlaid() {
 		return err
 	}
-	return fault.Advise(err, replica.ErrRolledBack.WithHint("the file timestamps show that an older copy was put back over newer files in %s. If the other members have a quorum, replace this member. "+
-		"Otherwise, later writes are lost: move everything except the key encryption key (KEK) out of that directory and restore the copy (docs/cluster/disk-failures.md#older-copies)", data.Root()))
+	return fault.Advise(err, replica.ErrRolledBack.WithHint("the file timestamps show that an older copy was put back over newer files in %s\n  - if the other members have a quorum, replace this member\n"+
+		"  - if their quorum is permanently lost, move everything except the key encryption key (KEK) out of that directory and restore the copy, which loses later writes\n  - if nothing was copied, the data is corrupt (docs/reference/membership.md#older-copies)", data.Root()))
 }
 
 // Advise adds a hint to err if the other members reject this data directory, either because the

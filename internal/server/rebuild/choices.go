@@ -70,8 +70,8 @@ func choices(c config.Cluster, plan *backupplan.Plan, found *backupplan.Cluster)
 		value = "its ID (" + strings.Join(ids, " or ") + ")"
 	}
 	text += warning(plan, found, competing) + "\n  Make one of these changes on every member (docs/cluster/restore-listed.md#restore-the-newest-state):" +
-		"\n  - to restore a history, set cluster.restore.history to " + value + " and cluster.restore.code-file to a file with the backup recovery code" +
-		"\n  - to start without the data, set cluster.start-empty to '" + h.ID.String() + "'"
+		"\n  - to start without the data, set cluster.start-empty to '" + h.ID.String() + "'" +
+		"\n  - to restore a history whose cluster no longer runs, set cluster.restore.history to " + value + " and cluster.restore.code-file to a file with the backup recovery code"
 	switch i := slices.IndexFunc(heads, func(h *backupplan.History) bool { return h.ID.String() == c.Restore.History }); {
 	case i >= 0:
 		text += fmt.Sprintf("\n  - the current value may be left over, and has no effect; to restore that history again, stop one member and run `holdfast restore FROM --history %s` there", heads[i].ID)

@@ -254,7 +254,7 @@ func adviseManual(err error, at string) error {
 	if f := fault.From(err); at != "" {
 		return fault.Advise(err, f.WithHint("cluster.restore.at is %s. Choose a time that `holdfast backup list FROM` shows for the history, or remove the value to restore the newest state", at))
 	} else if strings.Contains(f.Hint, " --") {
-		return fault.Advise(err, f.WithHint("%s. To use these flags, stop this member and run `holdfast restore` on its host", f.Hint))
+		return fault.Advise(err, f.WithHint("%s\n  To use these flags, stop this member and run `holdfast restore` on its host", f.Hint))
 	}
 	return err
 }

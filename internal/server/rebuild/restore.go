@@ -214,15 +214,15 @@ func (b *Builder) carryOver(e *storage.Engine, r *Restored, o *RestoreOptions) (
 // describe records the previous cluster's standbys and backup schedule, which the new cluster
 // lacks, and the current recovery code. For listed members, it also keeps a copy of the schedule.
 func (r *Restored) describe(m *state.Machine, listed bool) error {
-	schedule, err1 := caspace.ValuesOf(m)(backup.ScheduleRows()[0])
+	schedule, err1 := caspace.ValuesOf(m)([]byte(caspace.ScheduleRow))
 	recovery, err2 := caspace.ValuesOf(m)([]byte(caspace.RecoveryRow))
-	standbys, err3 := caspace.RowsOf(m)(backup.StandbySpan())
+	standbys, err3 := caspace.RowsOf(m)(caspace.Prefix(caspace.StandbyRows))
 	if err := errors.Join(err1, err2, err3); err != nil {
 		return err
 	}
 	r.Standbys = slices.Clone(r.Carried.Standbys)
 	for _, kv := range standbys {
-		r.Standbys = append(r.Standbys, string(kv.Key[len(backup.StandbySpan().Start):]))
+		r.Standbys = append(r.Standbys, string(kv.Key[len(caspace.StandbyRows):]))
 	}
 	slices.Sort(r.Standbys)
 	r.Standbys = slices.Compact(r.Standbys)
@@ -256,9 +256,9 @@ func (r *Restored) describe(m *state.Machine, listed bool) error {
 // cluster's ancestor, deletes the backup schedule, except in a failover, and replaces an expired
 // cluster CA.
 func (b *Builder) firstEntry(m *state.Machine, r *Restored, how Conversion) error {
-	gone := []storage.Span{authority.TokenSpan(), backup.StandbySpan()}
+	gone := []storage.Span{caspace.Prefix(caspace.TokenRows), caspace.Prefix(caspace.StandbyRows)}
 	if how.Complete {
-		gone = append(authority.JoinTokenSpans(), backup.StandbySpan())
+		gone = append(authority.JoinTokenSpans(), caspace.Prefix(caspace.StandbyRows))
 	}
 	if !how.Successor {
 		for _, key := range backup.ScheduleRows() {
@@ -266,7 +266,7 @@ func (b *Builder) firstEntry(m *state.Machine, r *Restored, how Conversion) erro
 		}
 	}
 	// A promoted standby stops renewing its certificate, which is no reason for a warning.
-	err := caspace.ScanState(m, backup.StandbySpan(), caspace.JSON(func(_ *mvcc.KV, s backuptypes.Standby) error {
+	err := caspace.ScanState(m, caspace.Prefix(caspace.StandbyRows), caspace.JSON(func(_ *mvcc.KV, s backuptypes.Standby) error {
 		reminders, err := authority.ChainReminders(caspace.ValuesOf(m), s.Certificate)
 		gone = append(gone, reminders...)
 		return err

@@ -22,9 +22,10 @@ import (
 )
 
 // rejoinHint tells the operator how to recover a member whose data directory cannot be trusted.
-const rejoinHint = "this member may have lost acknowledged votes or entries and must not restart with this data: " +
-	"remove it from the cluster, move the data directory away and join as a new member; " +
-	"for a single-member cluster, restore a backup with `holdfast restore`"
+const rejoinHint = "this member may have lost acknowledged votes or entries and must not restart with this data\n" +
+	"  - with cluster.members, only move the data directory away and start again\n" +
+	"  - otherwise, remove the member, move the data directory away and join as a new member\n" +
+	"  - for a single-member cluster, restore a backup with `holdfast restore`"
 
 // marker is the content of the CURRENT file, which records the valid state directory and the start
 // of the log.
