@@ -117,7 +117,11 @@ func (w *world) rotateSecret() {
 // rotateGossip excludes a removed agent.
 func (w *world) rotateGossip() {
 	w.removeAgent()
-	w.changes(func() { w.administer("rotate gossip") }, fmt.Sprintf("on %s consul keygen -cluster", w.admin()))
+	rotate := func() { w.administer("rotate gossip") }
+	if w.released() { // it fails until gossip has noticed that a removed member is gone
+		rotate = func() { w.eventually("on %s rotate gossip", w.admin()) }
+	}
+	w.changes(rotate, fmt.Sprintf("on %s consul keygen -cluster", w.admin()))
 	w.checkRemovedAgent()
 }
 

@@ -198,6 +198,7 @@ func (w *world) failBack() {
 	for _, h := range hosts {
 		w.awaitStandby(h, since)
 	}
+	w.awaitTrackers()
 	w.standbys = slices.DeleteFunc(w.standbys, func(h *host) bool { return slices.Contains(hosts[1:], h) })
 	w.switchOver(hosts)
 }
