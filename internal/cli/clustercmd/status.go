@@ -110,21 +110,20 @@ func printProblems(w io.Writer, s *admintypes.Status) error {
 		if n.Manual != "" {
 			n.Remedy += "\nmore about " + n.Reason + ": " + n.Manual
 		}
-		if err := printNeed(w, "  ! ", n); err != nil {
+		if _, err := fmt.Fprint(w, "  ! ", formatNeed(n)); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// printNeed prints a problem or a recommendation, with the lines of its remedy indented.
-func printNeed(w io.Writer, label string, n admintypes.StatusNeed) error {
-	text := label + cmdutil.Printable(n.What) + "\n"
+// formatNeed returns a problem or a recommendation, with the lines of its remedy indented.
+func formatNeed(n admintypes.StatusNeed) string {
+	text := cmdutil.Printable(n.What) + "\n"
 	for line := range strings.SplitSeq(n.Remedy, "\n") {
 		text += "    " + cmdutil.Printable(line) + "\n"
 	}
-	_, err := io.WriteString(w, text)
-	return err
+	return text
 }
 
 // printStatus prints s as text.
@@ -133,9 +132,7 @@ func printStatus(w io.Writer, s *admintypes.Status, now time.Time) error {
 		return err
 	}
 	for _, a := range s.Advice {
-		if err := printNeed(w, "recommendation: ", a); err != nil {
-			return err
-		}
+		fmt.Fprint(w, "recommendation: ", formatNeed(a))
 	}
 	fmt.Fprintln(w)
 	tw := cmdutil.NewTable(w)
