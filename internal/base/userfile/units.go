@@ -98,6 +98,23 @@ func RoundedSize(n int64) string {
 	return fmt.Sprintf("%.1f %s", v, units[0])
 }
 
+// BinarySize is like RoundedSize with a binary unit, such as "1.5 MiB", as `holdfast status` uses. A
+// negative size is formatted as "none".
+func BinarySize(n int64) string {
+	if n < 0 {
+		return "none"
+	}
+	const unit = 1024
+	if n < unit {
+		return fmt.Sprintf("%d B", n)
+	}
+	value, i := float64(n), -1
+	for value >= unit && i < 4 {
+		value, i = value/unit, i+1
+	}
+	return fmt.Sprintf("%.1f %ciB", value, "KMGTP"[i])
+}
+
 // formatSize formats a size in the largest binary unit that divides it evenly.
 func formatSize(n int64) string {
 	unit := "bytes"

@@ -15,6 +15,7 @@ import (
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/base/config"
 	"holdfast.dev/holdfast/internal/base/contexts"
+	"holdfast.dev/holdfast/internal/base/userfile"
 	"holdfast.dev/holdfast/internal/cli/cmdutil"
 	"holdfast.dev/holdfast/internal/server/hostadmin"
 )
@@ -153,13 +154,13 @@ func printStatus(w io.Writer, s *admintypes.Status, now time.Time) error {
 	line("member", "%s %s, %s", s.Member, s.Name, role)
 	if s.Mode == string(config.ModeConsul) { // the revision and the quota describe etcd keys
 		line("raft", "term %d, index %d, applied %d", s.Term, s.RaftIndex, s.AppliedIndex)
-		line("size", "%s on disk", formatBytes(s.Size))
+		line("size", "%s on disk", userfile.BinarySize(s.Size))
 	} else {
 		line("revision", "%d (term %d, index %d, applied %d)", s.Revision, s.Term, s.RaftIndex, s.AppliedIndex)
-		line("size", "%s in use, %s on disk, quota %s", formatBytes(s.SizeInUse), formatBytes(s.Size), formatBytes(s.Quota))
+		line("size", "%s in use, %s on disk, quota %s", userfile.BinarySize(s.SizeInUse), userfile.BinarySize(s.Size), userfile.BinarySize(s.Quota))
 	}
 	if s.Mode == string(config.ModeServer) && s.CASize > 0 {
-		line("", "%s of certificate records, outside the quota", formatBytes(s.CASize))
+		line("", "%s of certificate records, outside the quota", userfile.BinarySize(s.CASize))
 	}
 	line("connections", "%d", s.Connections)
 	line("encryption", "key %s, generation %d, unlocked by %s", s.Sealing.Fingerprint, s.Sealing.Generation, s.Sealing.Key)
@@ -263,20 +264,4 @@ func printCertificates(tw *cmdutil.Table, s *admintypes.Status, now time.Time) {
 		}
 		tw.Printf("  %s\t%s\t%s\tuntil %s\t%s\t%s\n", c.Side, c.Use, c.Subject, c.NotAfter.UTC().Format("2006-01-02 15:04"), state, renews)
 	}
-}
-
-// formatBytes formats a size in binary units. A negative size is formatted as "none".
-func formatBytes(n int64) string {
-	if n < 0 {
-		return "none"
-	}
-	const unit = 1024
-	if n < unit {
-		return fmt.Sprintf("%d B", n)
-	}
-	value, i := float64(n), -1
-	for value >= unit && i < 4 {
-		value, i = value/unit, i+1
-	}
-	return fmt.Sprintf("%.1f %ciB", value, "KMGTP"[i])
 }

@@ -35,6 +35,9 @@ const (
 	FinishUpgrade        // raise the feature level without waiting for the automatic raise
 	MakeReadOnly         // turn read-only mode on or off
 	AuditRead            // read a member's audit log
+	UsageRead            // read the names and the usage of callers
+	DebugRead            // read a member's metrics, configuration and profiles
+	QuotaManage          // set or remove the quota of a prefix
 
 	CARead           // read CAs, certificates, grants, credentials and connections
 	CAManage         // create and configure named CAs, and their profiles and grants
@@ -103,6 +106,9 @@ var actions = [numActions]struct {
 	FinishUpgrade: {"upgrade finish", ClassRoot},
 	MakeReadOnly:  {"read-only", ClassRoot},
 	AuditRead:     {"audit read", ClassRoot},
+	UsageRead:     {"usage read", ClassRoot},
+	DebugRead:     {"debug read", ClassRoot},
+	QuotaManage:   {"quota manage", ClassRoot},
 
 	CARead:           {"ca read", ClassAdmin},
 	CAManage:         {"ca manage", ClassAdmin},
@@ -142,7 +148,7 @@ func (a Action) EquivalentToAdmin() bool {
 // no token may perform a.
 func (a Action) UnderACLs() (Verb, Space) {
 	switch a {
-	case MemberList, StatusRead, AlarmList:
+	case MemberList, StatusRead, AlarmList, UsageRead:
 		return Read, Operator
 	case MemberAdd, MemberRemove, MemberUpdate, MemberPromote, MoveLeader:
 		return Write, Operator

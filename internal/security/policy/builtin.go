@@ -6,7 +6,8 @@ import (
 )
 
 // BuiltinRole is a fixed set of permissions. The values are stored and must never
-// change. Apply depends on what each role permits, so changing a role requires a feature level.
+// change. Apply depends on what each role permits, so a change that concerns a log command requires a
+// feature level.
 type BuiltinRole uint8
 
 // Built-in roles. The zero value is no role.
@@ -31,8 +32,8 @@ var builtinRoles = [numRoles]struct {
 	summary string
 }{
 	AdminRole:      {"admin", RoleAdmin, nil, "has all permissions"},
-	OperatorRole:   {"operator", RoleClient, []Action{CARead, AccessRead}, "reads the status, members, certificates and permissions, but no keys or values"},
-	AuditorRole:    {"auditor", RoleClient, []Action{CARead, AccessRead, AuditRead}, "reads the audit log and everything that an operator reads"},
+	OperatorRole:   {"operator", RoleClient, []Action{CARead, AccessRead, UsageRead}, "reads the status, members, usage, certificates and permissions, but no keys or values"},
+	AuditorRole:    {"auditor", RoleClient, []Action{CARead, AccessRead, UsageRead, AuditRead}, "reads the audit log and everything that an operator reads"},
 	BackupRole:     {"backup", RoleClient, []Action{BackupTake}, "takes backups for the configured recipients, and cannot choose other recipients"},
 	CAOperatorRole: {"ca-operator", RoleClient, []Action{CARead, CAManage, CAIssue, CARevoke}, "manages named CAs and their certificates, and cannot use the cluster's issuers"},
 	KMSRole:        {"kms", RoleKMS, []Action{KMSUse}, "encrypts and decrypts data with the cluster's KMS keys"},

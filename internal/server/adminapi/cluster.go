@@ -100,19 +100,12 @@ func DescribeUpgrade(u core.Upgrade) *admintypes.UpgradeInfo {
 	return i
 }
 
-// spaceNames returns the names that requests and responses use for the key spaces.
-func spaceNames() map[mvcc.SpaceID]string {
-	return map[mvcc.SpaceID]string{
-		mvcc.SpaceEtcd: "etcd", mvcc.SpaceConsulKV: "consul-kv", mvcc.SpaceCatalog: "catalog", mvcc.SpaceCA: "ca", mvcc.SpaceSystem: "system",
-	}
-}
-
 // hashes returns this member's checksums at the revisions given in the query, such as
 // ?catalog=7.
 func (c *call) hashes(query url.Values) (admintypes.HashesAnswer, error) {
-	names := spaceNames()
 	at := map[mvcc.SpaceID]int64{}
-	for id, name := range names {
+	for _, id := range mvcc.Spaces() {
+		name := id.Name()
 		text := query.Get(name)
 		if text == "" {
 			continue
@@ -131,7 +124,7 @@ func (c *call) hashes(query url.Values) (admintypes.HashesAnswer, error) {
 	answer := admintypes.HashesAnswer{Member: fmt.Sprintf("%x", h.Header.Member), Applied: h.Applied, All: hex.EncodeToString(h.All[:])}
 	for i, s := range h.Spaces {
 		answer.Spaces = append(answer.Spaces, admintypes.SpaceHash{
-			Space: names[mvcc.Spaces()[i]], Revision: s.Header.Revision, CompactRevision: s.CompactRevision, HashRevision: s.HashRevision, Hash: fmt.Sprintf("%08x", s.Hash),
+			Space: mvcc.Spaces()[i].Name(), Revision: s.Header.Revision, CompactRevision: s.CompactRevision, HashRevision: s.HashRevision, Hash: fmt.Sprintf("%08x", s.Hash),
 		})
 	}
 	return answer, err

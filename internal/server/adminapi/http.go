@@ -114,6 +114,7 @@ func serveAdmin(m *mux, codes *keyringCodes) *mux {
 	for _, register := range []func(*mux){
 		serveCluster, serveAccess, serveAudit, serveBackups, serveStandbys, serveKeys, serveKMS, serveEncryption,
 		serveCAs, serveEnrollment, serveRotations, serveMigrations, serveCertificates, serveGrants, serveLog,
+		servePrefixes,
 	} {
 		register(m)
 	}

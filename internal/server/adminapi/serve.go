@@ -40,6 +40,7 @@ func newMux(mode api.Mode, o *Options) *mux {
 type call struct {
 	*Options
 	ctx      context.Context
+	mode     api.Mode
 	who      policy.Principal
 	action   policy.Action // the action that the route needs in this mode
 	name, id string        // the wildcards of the path
@@ -104,7 +105,7 @@ func (m *mux) handle(s *api.Spec, f func(*call) error) {
 		who, err := m.identify(r)
 		if err == nil {
 			err = f(&call{
-				ctx: r.Context(), who: who, action: s.Permission.Action(m.mode), name: r.PathValue("name"), id: r.PathValue("id"),
+				ctx: r.Context(), mode: m.mode, who: who, action: s.Permission.Action(m.mode), name: r.PathValue("name"), id: r.PathValue("id"),
 				w: w, r: r, answered: s.Response == reflect.TypeFor[api.Raw](),
 			})
 		}

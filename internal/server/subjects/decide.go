@@ -2,6 +2,7 @@ package subjects
 
 import (
 	"fmt"
+	"slices"
 
 	"holdfast.dev/holdfast/internal/base/config"
 	"holdfast.dev/holdfast/internal/security/policy"
@@ -52,7 +53,8 @@ func (s *Service) required(a policy.Action) policy.Action {
 // callerOf returns who as the API that serves a sees it. The admin API of `holdfast server` ignores
 // etcd's users.
 func (s *Service) callerOf(who policy.Principal, a policy.Action) policy.Principal {
-	if s.o.Mode == config.ModeServer && (a == policy.AuditRead || a == policy.FinishUpgrade || a == policy.MakeReadOnly) {
+	adminAPI := []policy.Action{policy.AuditRead, policy.FinishUpgrade, policy.MakeReadOnly, policy.UsageRead, policy.DebugRead, policy.QuotaManage}
+	if s.o.Mode == config.ModeServer && slices.Contains(adminAPI, a) {
 		return who.WithUser("", 0, false)
 	}
 	return who

@@ -165,3 +165,32 @@ func (a *Alarms) tickDisk(now time.Time) {
 		a.full, a.clearing = false, false
 	}
 }
+
+// checkQuota rejects a request that would grow SpaceEtcd beyond the quota. checkQuota also raises
+// the NOSPACE alarm so that all members enforce the quota.
+func (b *base) checkQuota(ctx context.Context, r state.Request, cost int64) error {
+	if state.SpaceOf(r) != mvcc.SpaceEtcd || b.limits.QuotaBytes < 0 {
+		return nil
+	}
+	var size int64
+	err := b.confirmRefusal(ctx, func() error {
+		g := b.acquire()
+		defer g.release()
+		if size = g.machine.Space(mvcc.SpaceEtcd).Bytes(); g.machine.HasAlarm(state.AlarmNoSpace) {
+			return state.ErrNoSpace
+		}
+		return nil
+	})
+	if err != nil {
+		return err
+	}
+	if size+cost <= b.limits.QuotaBytes {
+		return nil
+	}
+	b.log.Warn("the storage quota is exceeded", "bytes", size, "quota", b.limits.QuotaBytes)
+	alarm := &state.AlarmChange{Alarm: state.Alarm{Member: b.member, Kind: state.AlarmNoSpace}, Raise: true}
+	if _, err := b.propose(ctx, b.system, alarm); err != nil {
+		b.log.Warn("failed to raise the NOSPACE alarm", "error", err)
+	}
+	return state.ErrNoSpace
+}

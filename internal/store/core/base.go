@@ -11,7 +11,6 @@ import (
 	"holdfast.dev/holdfast/internal/base/limits"
 	"holdfast.dev/holdfast/internal/base/turns"
 	"holdfast.dev/holdfast/internal/security/policy"
-	"holdfast.dev/holdfast/internal/store/mvcc"
 	"holdfast.dev/holdfast/internal/store/state"
 )
 
@@ -240,35 +239,6 @@ func (b *base) recordControl(who policy.Principal, r state.Request, subject stri
 		return err
 	}
 	return b.commitAudit(who, state.Name(r), subject)
-}
-
-// checkQuota rejects a request that would grow SpaceEtcd beyond the quota. checkQuota also raises
-// the NOSPACE alarm so that all members enforce the quota.
-func (b *base) checkQuota(ctx context.Context, r state.Request, cost int64) error {
-	if state.SpaceOf(r) != mvcc.SpaceEtcd || b.limits.QuotaBytes < 0 {
-		return nil
-	}
-	var size int64
-	err := b.confirmRefusal(ctx, func() error {
-		g := b.acquire()
-		defer g.release()
-		if size = g.machine.Space(mvcc.SpaceEtcd).Bytes(); g.machine.HasAlarm(state.AlarmNoSpace) {
-			return state.ErrNoSpace
-		}
-		return nil
-	})
-	if err != nil {
-		return err
-	}
-	if size+cost <= b.limits.QuotaBytes {
-		return nil
-	}
-	b.log.Warn("the storage quota is exceeded", "bytes", size, "quota", b.limits.QuotaBytes)
-	alarm := &state.AlarmChange{Alarm: state.Alarm{Member: b.member, Kind: state.AlarmNoSpace}, Raise: true}
-	if _, err := b.propose(ctx, b.system, alarm); err != nil {
-		b.log.Warn("failed to raise the NOSPACE alarm", "error", err)
-	}
-	return state.ErrNoSpace
 }
 
 // expireProposals fails the requests that have timed out.

@@ -178,6 +178,7 @@ type Core struct {
 	Encryption *Encryption
 	Copies     *Copies
 	Pins       *Pins
+	Prefixes   *Prefixes
 
 	compactors []compactor
 	progress   progress
@@ -273,6 +274,7 @@ func New(o Options) (*Core, error) {
 	c.Encryption = &Encryption{c.base}
 	c.Copies = &Copies{base: c.base, slots: make(chan struct{}, maxStoreCopies)}
 	c.Pins = &Pins{base: c.base}
+	c.Prefixes = &Prefixes{c.base}
 	return c, nil
 }
 

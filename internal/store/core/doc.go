@@ -18,8 +18,8 @@
 //
 // [Core] is divided into parts. Each part is an exported type and a named field of Core: [Leases],
 // [Sessions], [Users], [Logins], [Access], [Membership], [AgentTLS], [Levels], [Lookups],
-// [Alarms], [Janitor], [Checksums], [Encryption], [Copies] and [Pins]. The parts are not embedded,
-// so callers name the part that they use, as in c.Leases.LeaseGrant. Core drives the parts with the
+// [Alarms], [Janitor], [Checksums], [Encryption], [Copies], [Pins] and [Prefixes]. The parts are not
+// embedded, so callers name the part that they use, as in c.Leases.LeaseGrant. Core drives the parts with the
 // current time (Tick) and the effects of applied entries (Apply), and implements the operations
 // that involve several parts.
 //

@@ -505,6 +505,20 @@ func (c *trial) compareState() {
 	c.both("state", fmt.Sprint(m.rev, m.compacted, m.size(), len(m.live(storage.Span{}, m.rev))), func(x *instance) string {
 		return fmt.Sprint(x.s.Revision(), x.s.CompactRevision(), x.s.Bytes(), x.s.Keys())
 	})
+	rows := 1 + c.r.IntN(20)
+	c.both("usage", fmt.Sprint(m.size(), len(m.live(storage.Span{}, m.rev)), true, nil), func(x *instance) string {
+		var scan UsageScan
+		var all, latest, keys int64
+		var err error
+		for more := true; more && err == nil; {
+			more, err = scan.Step(x.s, x.e, rows, func(_ []byte, size int64, current bool) {
+				if all += size; current {
+					latest, keys = latest+size, keys+1
+				}
+			})
+		}
+		return fmt.Sprint(all, keys, latest == x.s.LiveBytes(), err)
+	})
 	for range 4 {
 		q := c.query()
 		snapshot := c.r.IntN(2) == 0

@@ -23,6 +23,11 @@ func Spaces() []SpaceID {
 	return []SpaceID{SpaceEtcd, SpaceConsulKV, SpaceCatalog, SpaceCA, SpaceSystem}
 }
 
+// Name returns the name of a space in the admin API and in metrics.
+func (id SpaceID) Name() string {
+	return [...]string{SpaceEtcd: "etcd", SpaceConsulKV: "consul-kv", SpaceCatalog: "catalog", SpaceCA: "ca", SpaceSystem: "system"}[id]
+}
+
 // KV is one version of a key.
 type KV struct {
 	Key            []byte

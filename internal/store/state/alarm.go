@@ -122,3 +122,21 @@ func compareAlarms(x, y Alarm) int {
 	}
 	return cmp.Compare(x.Member, y.Member)
 }
+
+// checkAlarms rejects requests that must not run while a NOSPACE or CORRUPT alarm is raised.
+// SpaceCA and SpaceSystem are exempt, because a revocation must succeed even in a corrupt cluster.
+func (a *application) checkAlarms(r Request) *fault.Error {
+	noSpace, corrupt := a.alarmed[AlarmNoSpace], a.alarmed[AlarmCorrupt]
+	if !noSpace && !corrupt {
+		return nil
+	}
+	switch space := r.space(); {
+	case space == mvcc.SpaceCA || space == mvcc.SpaceSystem:
+		return nil
+	case corrupt && space != 0:
+		return ErrCorrupt
+	case noSpace && r.cost() > 0:
+		return ErrNoSpace
+	}
+	return nil
+}

@@ -28,6 +28,23 @@ func (m *Machine) AuthorizeRead(who policy.Principal, space mvcc.SpaceID, span s
 	return asError(a.keys(&who, space, span, policy.Read), nil)
 }
 
+// AuthorizePrefix returns a fault unless who may read every key with a prefix in SpaceEtcd or
+// SpaceConsulKV.
+func (m *Machine) AuthorizePrefix(who policy.Principal, space mvcc.SpaceID, prefix string) error {
+	if space == mvcc.SpaceConsulKV {
+		return m.AuthorizeResource(who, policy.Read, policy.Resource{Space: policy.Key, Name: prefix, Prefix: true})
+	}
+	return m.AuthorizeRead(who, space, PrefixSpan(prefix))
+}
+
+// PrefixSpan returns the keys with a prefix, as etcd's clients and permissions describe them.
+func PrefixSpan(prefix string) storage.Span {
+	if prefix == "" {
+		return storage.Span{Start: []byte{0}}
+	}
+	return storage.PrefixSpan([]byte(prefix))
+}
+
 // AuthorizeControl returns a fault unless who may perform an action that does not concern keys.
 func (m *Machine) AuthorizeControl(who policy.Principal, action policy.Action) error {
 	return m.AuthorizeSubject(who, action, "")

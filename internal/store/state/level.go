@@ -13,7 +13,7 @@ import (
 // Feature levels. A command is rejected while the cluster's level is below the command's level.
 const (
 	FirstLevel uint32 = 1
-	MaxLevel   uint32 = 11 // the highest level that this build supports
+	MaxLevel   uint32 = 12 // the highest level that this build supports
 
 	// StaticLevel is the initial feature level of a cluster created with --initial-cluster. Each
 	// initial member creates the initial state independently. StaticLevel must never change,
@@ -74,6 +74,8 @@ const (
 	// RevocationLevel is the first level at which every member records the first deletion of a token,
 	// and a ConsulRestore honors the overflow of revocations.
 	RevocationLevel uint32 = 11
+	// QuotaLevel is the first level at which every member enforces the quotas of prefixes.
+	QuotaLevel uint32 = 12
 )
 
 const kindRaiseLevel requestKind = 11
