@@ -30,7 +30,7 @@ func commandGroups(revision string) []commandGroup {
 			clustercmd.NewStatus(), clustercmd.NewCtl(), toolcmd.NewUI(), pkicmd.NewCert(), accesscmd.NewAccess(), backupcmd.NewBackup(), clustercmd.NewContext(),
 		}},
 		{"Cluster", []*cobra.Command{
-			clustercmd.NewServer(), clustercmd.NewInit(), applycmd.NewApply(), clustercmd.NewMember(), token, clustercmd.NewJoin(), clustercmd.NewUpgrade(),
+			clustercmd.NewServer(), clustercmd.NewInit(), applycmd.NewApply(), clustercmd.NewQuota(), clustercmd.NewMember(), token, clustercmd.NewJoin(), clustercmd.NewUpgrade(),
 		}},
 		{"Recovery", []*cobra.Command{backupcmd.NewRestore(), clustercmd.NewStandby(), clustercmd.NewReadOnly()}},
 		{"Security", []*cobra.Command{pkicmd.NewCA(), pkicmd.NewCredential(), rotate, securitycmd.NewSeal(), securitycmd.NewAudit(), toolcmd.NewDoctor()}},

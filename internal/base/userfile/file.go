@@ -64,7 +64,7 @@ func ReadFile(name string, limit int64) ([]byte, error) {
 // used in errors.
 func Read(r io.Reader, name string, limit int64) ([]byte, error) {
 	tooLarge := func() error {
-		return fmt.Errorf("%s is %w: the limit is %s; check that the path is correct", name, ErrTooLarge, formatSize(limit))
+		return fmt.Errorf("%s is %w: the limit is %s; check that the path is correct", name, ErrTooLarge, ExactSize(limit))
 	}
 	chunk := int64(4 << 10)
 	if f, ok := r.(fs.File); ok {

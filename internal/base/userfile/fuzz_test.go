@@ -65,7 +65,7 @@ func FuzzInput(f *testing.F) {
 				}
 			}
 			if n, err := ParseSize(string(data)); err == nil {
-				if back, err := ParseSize(strings.TrimSuffix(formatSize(n), "ytes")); err != nil || back != n {
+				if back, err := ParseSize(strings.TrimSuffix(ExactSize(n), "ytes")); err != nil || back != n {
 					t.Errorf("size %d comes back as %d, %v", n, back, err)
 				}
 			}

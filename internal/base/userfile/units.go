@@ -115,8 +115,8 @@ func BinarySize(n int64) string {
 	return fmt.Sprintf("%.1f %ciB", value, "KMGTP"[i])
 }
 
-// formatSize formats a size in the largest binary unit that divides it evenly.
-func formatSize(n int64) string {
+// ExactSize formats a size in the largest binary unit that divides it evenly.
+func ExactSize(n int64) string {
 	unit := "bytes"
 	for _, next := range []string{"KiB", "MiB", "GiB"} {
 		if n == 0 || n%1024 != 0 {

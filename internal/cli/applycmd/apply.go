@@ -22,8 +22,8 @@ import (
 	"holdfast.dev/holdfast/internal/cli/cmdutil"
 )
 
-const help = `Make the CAs, subjects, grants and backup schedule of a cluster match a YAML
-file, such as this one:
+const help = `Make the CAs, subjects, grants, quotas and backup schedule of a cluster match a
+YAML file, such as this one:
 
   cas:
     web:

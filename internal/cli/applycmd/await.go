@@ -21,6 +21,8 @@ import (
 // neededLevel ensures that every member records what an admin withdraws by hand.
 const neededLevel = storestate.AgentLevel
 
+const quotaLevel = storestate.QuotaLevel
+
 // checkLevel refuses the named operations below neededLevel.
 func (s *state) checkLevel(operations string) error {
 	if s.level >= neededLevel {
@@ -74,6 +76,8 @@ func pendingSetup(ctx context.Context, c api.Caller, f *file) (string, error) {
 		return "", err
 	case s.level < neededLevel:
 		return fmt.Sprintf("up to %s for feature level %d", setupWait, neededLevel), nil
+	case s.level < quotaLevel && len(f.Quotas.Etcd)+len(f.Quotas.ConsulKV) > 0:
+		return fmt.Sprintf("up to %s for feature level %d", setupWait, quotaLevel), nil
 	case f.Backup == nil || s.backups.Schedule != nil:
 		return "", nil
 	}

@@ -26,6 +26,7 @@ type file struct {
 	CAs      map[string]caEntry      `yaml:"cas,omitempty"`
 	Subjects map[string]subjectEntry `yaml:"subjects,omitempty"`
 	Grants   map[string]grantEntry   `yaml:"grants,omitempty"`
+	Quotas   quotaEntries            `yaml:"quotas,omitempty"`
 	Backup   *backupEntry            `yaml:"backup,omitempty"`
 
 	name string     // for messages

@@ -93,6 +93,7 @@ func newPlan(f *file, s *state, warnings io.Writer) (*plan, error) {
 			errs = append(errs, p.planGrant(name, e))
 		}
 	}
+	errs = append(errs, p.planQuotas())
 	if f.Backup != nil {
 		errs = append(errs, p.planBackup(*f.Backup))
 	}

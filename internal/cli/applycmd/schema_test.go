@@ -31,6 +31,8 @@ func schemaOf(t reflect.Type, keys map[string]bool) object {
 		return object{"type": []string{"string", "integer"}, "minimum": 0, "maximum": 0}
 	case *duration:
 		return object{"type": "string", "pattern": "^([0-9.]+(ms|s|m|h|d))+$"}
+	case *size:
+		return object{"type": []string{"string", "integer"}}
 	case encoding.TextUnmarshaler:
 		return object{"type": "string"}
 	case *certs.Policy:

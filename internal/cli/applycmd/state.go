@@ -24,6 +24,7 @@ type state struct {
 	grants  map[string]pkitypes.Grant // by ID; includes revoked and expired grants
 	access  admintypes.AccessList
 	backups backuptypes.Status
+	quotas  admintypes.QuotaList
 }
 
 type caState struct {
@@ -75,7 +76,11 @@ func readState(ctx context.Context, c api.Caller) (*state, error) {
 	if err != nil {
 		return nil, err
 	}
-	s.level = upgrade.FeatureLevel
+	if s.level = upgrade.FeatureLevel; s.level >= quotaLevel {
+		if s.quotas, err = api.ListQuotas.Call(ctx, c, api.None{}); err != nil {
+			return nil, err
+		}
+	}
 	s.backups, err = api.BackupStatus.Call(ctx, c, api.None{})
 	return s, err
 }
@@ -83,7 +88,7 @@ func readState(ctx context.Context, c api.Caller) (*state, error) {
 // export returns the file that declares s. It omits whatever gives no access anymore, so that the
 // file does not revive it in another cluster.
 func (s *state) export() *file {
-	f := &file{CAs: map[string]caEntry{}, Subjects: map[string]subjectEntry{}, Grants: map[string]grantEntry{}}
+	f := &file{CAs: map[string]caEntry{}, Subjects: map[string]subjectEntry{}, Grants: map[string]grantEntry{}, Quotas: exportQuotas(s.quotas.Quotas)}
 	for name, ca := range s.cas {
 		if ca.named() && ca.Ended == nil {
 			f.CAs[name] = exportCA(&ca)
@@ -135,6 +140,10 @@ func (s *state) undeclared(f *file) []item {
 			text += ", with a secret"
 		}
 		note(!declared[id] && g.HasUsesLeft(s.now) && !g.Invalidated && s.cas[g.Authority].Issues, "grants."+cmp.Or(g.Name, id), text)
+	}
+	for _, q := range s.quotas.Quotas {
+		_, ok := f.Quotas.of(q.Keyspace)[q.Prefix]
+		note(!ok, "quotas."+q.Keyspace+"."+q.Prefix)
 	}
 	if v := s.backups.Schedule; v != nil {
 		note(f.Backup == nil, "backup")

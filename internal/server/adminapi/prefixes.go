@@ -14,6 +14,8 @@ const defaultChildren, maxChildren = 20, 1000
 
 func servePrefixes(m *mux) {
 	serve(m, api.MeasurePrefix, (*call).measurePrefix)
+	serve(m, api.ListQuotas, (*call).listQuotas)
+	serve(m, api.SetQuota, (*call).setQuota)
 }
 
 // keyspace returns the space with the given name, which may be empty for the mode's default.
@@ -48,4 +50,26 @@ func (c *call) measurePrefix(q admintypes.PrefixQuery) (r admintypes.PrefixRepor
 
 func describeUsage(u core.PrefixUsage) admintypes.PrefixUsage {
 	return admintypes.PrefixUsage{Prefix: u.Prefix, Keys: u.Keys, Bytes: u.Bytes, HistoryBytes: u.History}
+}
+
+func (c *call) listQuotas(api.None) (admintypes.QuotaList, error) {
+	quotas, hidden, err := c.Core.Prefixes.Quotas(c.ctx, c.who)
+	list := admintypes.QuotaList{Quotas: []admintypes.Quota{}, Hidden: hidden, Compacts: c.Core.Prefixes.Compacts(mvcc.SpaceEtcd)}
+	for _, q := range quotas {
+		list.Quotas = append(list.Quotas, admintypes.Quota{Keyspace: q.Space.Name(), Prefix: q.Prefix, Limit: q.Limit, Used: q.Used, Measuring: q.Measuring, Refused: q.Refused})
+	}
+	return list, err
+}
+
+func (c *call) setQuota(change admintypes.QuotaChange) (done admintypes.QuotaChanged, err error) {
+	space, err := c.keyspace(change.Keyspace)
+	if err != nil {
+		return done, err
+	}
+	change.Keyspace = space.Name()
+	if err := change.Check(); err != nil {
+		return done, err
+	}
+	previous, err := c.Core.Prefixes.SetQuota(c.ctx, c.who, core.Quota{Space: space, Prefix: change.Prefix, Limit: change.Limit})
+	return admintypes.QuotaChanged{Keyspace: space.Name(), Previous: previous, Compacts: c.Core.Prefixes.Compacts(space)}, err
 }

@@ -48,7 +48,7 @@ var routeCallers = map[string]string{
 	"GET audit": "auditor", "GET audit/key": "auditor", "GET audit/search": "auditor",
 	"GET backup": "backup",
 
-	"GET usage/prefix": "program",
+	"GET usage/prefix": "program", "GET quotas": allSubjects,
 
 	"GET kms/status": "kms", "POST kms/encrypt": "kms", "POST kms/decrypt": "kms", "POST kms/certificate": "kms",
 

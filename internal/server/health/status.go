@@ -98,6 +98,7 @@ func (m *Monitor) assess(ctx context.Context, cs core.Status) (*admintypes.Statu
 		a.Report(problem.StaleTrust, "member "+s.Name+" is serving only admins and health checks, because no leader has confirmed its revocations within --stale-trust",
 			"reconnect this member to a majority of the members, or restart the member without --stale-trust")
 	}
+	m.checkQuotas(a)
 	for _, check := range m.Mode.checks {
 		check(m, ctx, a)
 	}

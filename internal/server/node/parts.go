@@ -80,7 +80,7 @@ func (n *Node) openCore(context.Context) error {
 	if err != nil {
 		return err
 	}
-	n.background(n.runClock, n.housekeep)
+	n.background(n.runClock, n.housekeep, func() { n.Core.Prefixes.Measure(n.Life.Ctx) })
 	if n.Core, err = core.New(o); err != nil {
 		return err
 	}

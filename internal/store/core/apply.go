@@ -2,6 +2,7 @@ package core
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"io"
 	"slices"
@@ -54,6 +55,9 @@ func (c *Core) apply(entries []replica.Entry) ([]replica.Decision, error) {
 		converted[i] = state.Entry(e)
 	}
 	out, err := machine.Apply(converted)
+	if err == nil {
+		err = c.meters.applied(machine, out)
+	}
 	if err != nil {
 		return nil, fmt.Errorf("core: apply: %w", err)
 	}
@@ -329,6 +333,7 @@ func (s *staged) Install() error {
 	for _, space := range mvcc.Spaces() {
 		c.hubs[space].Reset(s.machine.Space(space).Revision())
 	}
+	err := c.meters.load(s.machine, nil)
 	c.Logins.reload(s.machine)
 	for _, clock := range c.clocks {
 		clock.reload()
@@ -345,7 +350,7 @@ func (s *staged) Install() error {
 	c.Pins.expire(time.Time{}) // release pinned states so that the old generation can drain
 	previous.retire()
 	<-previous.drained
-	return closeMachine(previous.machine)
+	return errors.Join(closeMachine(previous.machine), err)
 }
 
 // Discard implements replica.Staged.

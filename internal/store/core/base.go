@@ -58,6 +58,7 @@ type base struct {
 	proof          leaderProof
 	backlog        backlog
 	lag            applyLag
+	meters         meters
 	proposals      proposals
 	Callers        Callers
 	trust          trust
@@ -202,6 +203,9 @@ func (b *base) checkProposal(ctx context.Context, who policy.Principal, r state.
 		return nil, ErrTooLarge
 	}
 	if cost := state.Cost(r); cost > 0 {
+		if err := checkPrefixQuotas(b, ctx, r); err != nil { // first, so that a refused write raises no alarm
+			return nil, err
+		}
 		return r, b.checkQuota(ctx, r, cost)
 	}
 	return r, nil

@@ -274,7 +274,11 @@ func New(o Options) (*Core, error) {
 	c.Encryption = &Encryption{c.base}
 	c.Copies = &Copies{base: c.base, slots: make(chan struct{}, maxStoreCopies)}
 	c.Pins = &Pins{base: c.base}
-	c.Prefixes = &Prefixes{c.base}
+	c.Prefixes = &Prefixes{c.base, o.Compaction}
+	c.meters.wake, c.meters.progress = make(chan struct{}, 1), make(chan struct{})
+	if err := c.meters.load(o.Machine, nil); err != nil {
+		return nil, err
+	}
 	return c, nil
 }
 

@@ -46,7 +46,7 @@
 // # Lock order
 //
 // proposals.mu, readRounds.mu, expiryClock.mu, Lookups.mu, flights.mu, tokenStore.mu, passwords.mu,
-// pilot.mu, forwarder.mu and leadership.mu are leaf locks, except that storage may be read while
+// pilot.mu, forwarder.mu, meters.mu and leadership.mu are leaf locks, except that storage may be read while
 // they are held (for example, a page of leases or sessions under expiryClock.mu). The locks of
 // package watch are acquired before them, because a stream checks permissions under its own lock.
 // The applier holds each lock only briefly, and no lock is held during a call to Log or Peers. The

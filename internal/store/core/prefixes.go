@@ -18,7 +18,10 @@ const usageStep = 8192
 
 // Prefixes is the part of Core that measures and limits the prefixes of SpaceEtcd and SpaceConsulKV;
 // callers reach it as Core.Prefixes.
-type Prefixes struct{ *base }
+type Prefixes struct {
+	*base
+	compaction AutoCompaction
+}
 
 // PrefixUsage is the logical size of the keys with a prefix.
 type PrefixUsage struct {
