@@ -1,6 +1,7 @@
 package core
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"strings"
@@ -23,8 +24,17 @@ const (
 // auditTrail writes to the audit log.
 type auditTrail struct {
 	*common
-	audit    Recorder
-	prefixes [][]byte // reads and writes of SpaceEtcd keys with these prefixes are audited
+	audit Recorder
+	data  dataAudit
+}
+
+func newAuditTrail(env *common, o *Options) *auditTrail {
+	a := &auditTrail{common: env, audit: o.Audit}
+	a.data = dataAudit{trail: a, boot: o.Boot}
+	for _, prefix := range o.AuditPrefixes {
+		a.data.spans = append(a.data.spans, storage.PrefixSpan(prefix))
+	}
+	return a
 }
 
 // maxAuditNameBytes is the maximum length in bytes of a key or user name in an audit event. Keys
@@ -36,6 +46,9 @@ const maxAuditNameBytes = 4 << 10
 // maxRefusedUserBytes replaces maxAuditNameBytes for the user name of a failed login. All failed
 // logins share one budget in the audit log, which a few long names would otherwise use up.
 const maxRefusedUserBytes = 256
+
+// maxDenialBytes limits the subject of a denial, because denials share a budget as well.
+const maxDenialBytes = 320
 
 func truncateName(name string) string { return truncateTo(name, maxAuditNameBytes) }
 
@@ -67,11 +80,11 @@ func (a *auditTrail) refused(who policy.Principal, action string, err error) {
 		return
 	}
 	a.stats.refusals.Add(1)
-	subject := ""
+	subject := f.AuditNote()
 	if who.Token() != "" {
-		subject = f.Hint // names the missing permission
+		subject = cmp.Or(f.Hint, subject) // Consul's text names the missing permission and the key
 	}
-	e := a.event(who, action, subject, f.Reason)
+	e := a.event(who, action, truncateTo(subject, maxDenialBytes), f.Reason)
 	e.Source = sourceOf(&e)
 	a.audit.Note(e)
 }
@@ -173,62 +186,9 @@ func (a *auditTrail) noteConf(conf state.AppliedConf) {
 	a.audit.Note(e)
 }
 
-// noteData records a write to keys that match Options.AuditPrefixes. No other command writes client
-// keys (see TestKeysOfClients in package state).
-func (a *auditTrail) noteData(who policy.Principal, r state.Request) {
-	if len(a.prefixes) == 0 {
-		return
-	}
-	switch r := r.(type) {
-	case *state.Put:
-		a.noteSpan(who, "put", r.Space, storage.KeySpan(r.Key))
-	case *state.Delete:
-		a.noteSpan(who, "delete", r.Space, r.Span)
-	case *state.Txn:
-		a.noteOps(who, r)
-	}
-}
-
-func (a *auditTrail) noteOps(who policy.Principal, t *state.Txn) {
-	for _, ops := range [...][]state.Op{t.Success, t.Failure} {
-		for i := range ops {
-			switch op := &ops[i]; {
-			case op.Range != nil:
-				a.noteSpan(who, "txn range", t.Space, op.Range.Span)
-			case op.Put != nil:
-				a.noteSpan(who, "txn put", t.Space, storage.KeySpan(op.Put.Key))
-			case op.Delete != nil:
-				a.noteSpan(who, "txn delete", t.Space, op.Delete.Span)
-			case op.Txn != nil:
-				nested := *op.Txn
-				nested.Space = t.Space
-				a.noteOps(who, &nested)
-			}
-		}
-	}
-}
-
-// noteRead records a read of keys that match Options.AuditPrefixes.
+// noteRead records a read of keys that match Options.AuditPrefixes, if the read has no single revision.
 func (a *auditTrail) noteRead(who policy.Principal, space mvcc.SpaceID, span storage.Span) {
-	if len(a.prefixes) > 0 {
-		a.noteSpan(who, "range", space, span)
-	}
-}
-
-func (a *auditTrail) noteSpan(who policy.Principal, action string, space mvcc.SpaceID, span storage.Span) {
-	if space != mvcc.SpaceEtcd {
-		return
-	}
-	for _, prefix := range a.prefixes {
-		if span.Overlaps(storage.PrefixSpan(prefix)) {
-			subject := fmt.Sprintf("%q", span.Start)
-			if !span.SingleKey() {
-				subject += fmt.Sprintf(" to %q", span.End)
-			}
-			a.audit.Note(a.event(who, action, subject, outcomeDone))
-			return
-		}
-	}
+	a.data.noteRange(who, space, span, 0)
 }
 
 func alarmName(k state.AlarmKind) string {

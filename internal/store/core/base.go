@@ -70,7 +70,7 @@ type base struct {
 func newBase(env *common, o *Options) *base {
 	log := &consensus{common: env}
 	log.leadership.setup()
-	b := &base{common: env, consensus: log, auditTrail: &auditTrail{common: env, audit: o.Audit, prefixes: o.AuditPrefixes}}
+	b := &base{common: env, consensus: log, auditTrail: newAuditTrail(env, o)}
 	b.readRounds.consensus = log
 	b.confirmations.consensus, b.confirmations.confirmOnly = log, true
 	b.backlog.turn, b.backlog.hazards = make(chan struct{}, 1), newHazards()
@@ -108,7 +108,6 @@ func (b *base) propose(ctx context.Context, who policy.Principal, r state.Reques
 		who = b.refresh(who)
 		value, err := b.proposeOnce(ctx, who, r)
 		if err == nil {
-			b.noteData(who, r)
 			return value, nil
 		}
 		if errors.Is(err, state.ErrAuthOldRevision) && attempt < maxAttempts && b.refresh(who) != who {

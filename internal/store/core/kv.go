@@ -54,7 +54,7 @@ func (c *Core) Range(ctx context.Context, who policy.Principal, r RangeRequest) 
 		return mvcc.Page{}, err
 	}
 	if !r.Continues {
-		c.noteRead(who, r.Space, r.Query.Span)
+		c.data.noteRange(who, r.Space, r.Query.Span, revisionRead(&r.Query, page.Revision))
 	}
 	return page, nil
 }
@@ -111,8 +111,8 @@ func (c *Core) readTxn(ctx context.Context, who policy.Principal, t *state.Txn, 
 		c.refusedSlowly(ctx, who, "txn", err)
 		return nil, err
 	}
-	for i := range t.Compare {
-		c.noteRead(who, t.Space, t.Compare[i].Span)
+	if c.data.enabled() && t.Space == mvcc.SpaceEtcd {
+		c.data.noteTxn(who, t, res, res.Revision, nil)
 	}
 	return res, nil
 }

@@ -124,10 +124,22 @@ func (l *Leases) LeaseRenew(ctx context.Context, who policy.Principal, id int64)
 		}
 	}
 	if err != nil {
-		l.refused(who, policy.LeaseRenew.String(), err)
+		l.refusedByLeader(who, policy.LeaseRenew.String(), err, func(m *state.Machine) error { return m.AuthorizeLeaseRenewal(who, id) })
 		return 0, err
 	}
 	return ttl, nil
+}
+
+// refusedByLeader is like refused, for a request that may have been forwarded. The leader's answer does
+// not name the denied key, so this member finds the key by repeating the check.
+func (l *Leases) refusedByLeader(who policy.Principal, action string, err error, check func(*state.Machine) error) {
+	if errors.Is(err, state.ErrPermissionDenied) && fault.From(err).AuditNote() == "" {
+		local := l.readStale(who, func(m *state.Machine, _ policy.Principal) error { return check(m) })
+		if errors.Is(local, state.ErrPermissionDenied) {
+			err = local
+		}
+	}
+	l.refused(who, action, err)
 }
 
 // renewLocal renews a lease if this member is the leader, and otherwise returns ErrNotLeader.
@@ -249,7 +261,7 @@ func (l *Leases) LeaseInfo(ctx context.Context, who policy.Principal, id int64, 
 	}
 	answer, err := l.reads.onLeader(ctx, methodLease, encodeLeaseCall(op, id, who), !keys, func() ([]byte, error) { return l.infoHere(ctx, who, id, keys) })
 	if err != nil {
-		l.refused(who, "lease info", err)
+		l.refusedByLeader(who, "lease info", err, func(m *state.Machine) error { return m.AuthorizeLeaseKeys(who, id) })
 		return LeaseInfo{}, err
 	}
 	return decodeLeaseInfo(id, answer)

@@ -90,6 +90,7 @@ func (l *Lookups) Lookup(ctx context.Context, who policy.Principal, r LookupRequ
 		l.refusedSlowly(ctx, who, "lookup", err)
 		return Answer{}, err
 	}
+	l.data.noteLookup(who, &r.Query, found.Index)
 	return found, nil
 }
 

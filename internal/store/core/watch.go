@@ -23,6 +23,10 @@ type hubs [mvcc.SpaceSystem + 1]*watch.Hub
 func newHubs(l *Logins, m *state.Machine, o watch.Options) *hubs {
 	var h hubs
 	for _, id := range mvcc.Spaces() {
+		o.OnWatch = nil
+		if id == mvcc.SpaceEtcd && l.data.enabled() {
+			o.OnWatch = l.data.noteWatch
+		}
 		h[id] = watch.NewHub(watchedSpace{l, id}, m.Space(id).Revision(), o)
 	}
 	return &h

@@ -204,7 +204,7 @@ func (a authorizer) eachAttached(who policy.Principal, lease int64, verb policy.
 		return asError(denied, nil)
 	})
 	if denied != nil {
-		return denied, nil
+		return withoutHintedKey(denied), nil
 	}
 	return nil, err
 }

@@ -27,7 +27,11 @@ func (m *Machine) CatalogRow(key []byte) (mvcc.KV, bool, error) {
 // authorize checks that every operation is allowed.
 func (r *ConsulTxn) authorize(a authorizer, who policy.Principal) (*fault.Error, error) {
 	for i := range r.Ops {
-		if f, err := a.consulOp(&who, r.Ops, i); f != nil || err != nil {
+		f, err := a.consulOp(&who, r.Ops, i)
+		if op := &r.Ops[i]; op.Pair != nil {
+			f = withConsulKey(f, verbOf(op), op.Pair.Key)
+		}
+		if f != nil || err != nil {
 			return f, err
 		}
 	}
@@ -98,12 +102,9 @@ func (a *authorizer) consulOp(who *policy.Principal, ops []catalog.Op, i int) (*
 // keys and services. Such a caller has all permissions, none, or those of an agent certificate,
 // which depend on the node that the operation changes.
 func (a *authorizer) withoutRules(who *policy.Principal, op *catalog.Op) (*fault.Error, error) {
-	verb, r := policy.Read, policy.Resource{Space: policy.Node}
+	verb, r := verbOf(op), policy.Resource{Space: policy.Node}
 	if op.Pair != nil {
 		r.Space = policy.Key
-	}
-	if op.Verb.Writes() {
-		verb = policy.Write
 	}
 	d := policy.Decide(&a.view, who, verb, &r)
 	if d.Basis == policy.OtherNode {
@@ -116,6 +117,13 @@ func (a *authorizer) withoutRules(who *policy.Principal, op *catalog.Op) (*fault
 		}
 	}
 	return a.check(who, verb, &r), nil
+}
+
+func verbOf(op *catalog.Op) policy.Verb {
+	if op.Verb.Writes() {
+		return policy.Write
+	}
+	return policy.Read
 }
 
 // AuthorizeLookup returns a fault unless who may run the query q, including as a blocking query.
@@ -131,7 +139,11 @@ func (m *Machine) AuthorizeLookup(who policy.Principal, q catalog.Query) error {
 	case q.Kind < catalog.QueryPair || q.Kind > catalog.QuerySessions:
 		return ErrMalformed
 	}
-	return asError(a.check(&who, verb, &r), nil)
+	f := a.check(&who, verb, &r)
+	if q.Kind == catalog.QueryPairs || q.Kind == catalog.QueryKeys {
+		f = withConsulKey(f, policy.Read, q.Name)
+	}
+	return asError(f, nil)
 }
 
 // AuthorizeResource returns a fault unless who may apply verb to r.

@@ -1,9 +1,12 @@
 package state
 
 import (
+	"strconv"
+
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/store/access"
+	"holdfast.dev/holdfast/internal/store/storage"
 )
 
 // Permission errors for Consul's spaces.
@@ -17,8 +20,55 @@ var (
 	ErrTokenNotFound = fault.New(fault.Unauthenticated, "ACL not found")
 )
 
-// Denial returns the error for a request that policy.Decide has denied with the decision d.
+// Denial returns the error for a request that policy.Decide has denied with the decision d. If r
+// has a key or a name, the audit note of the error contains it.
 func Denial(v *policy.View, who *policy.Principal, verb policy.Verb, r *policy.Resource, d policy.Decision) *fault.Error {
+	f := denialReason(v, who, verb, r, d)
+	switch {
+	case r.Space == policy.EtcdKey && (r.OneKey || storage.Span(r.Span).SingleKey()):
+		return withMissing(f, verb, r.Space, quoteDenied(r.Span.Start))
+	case r.Space == policy.EtcdKey:
+		return withMissing(f, verb, r.Space, quoteDenied(r.Span.Start)+" to "+quoteDenied(r.Span.End))
+	case r.Space.HasNames() && (r.Name != "" || r.Prefix):
+		return withMissing(f, verb, r.Space, quoteDenied(r.Name))
+	}
+	return f
+}
+
+// withMissing returns f with an audit note that names the missing permission.
+func withMissing(f *fault.Error, verb policy.Verb, space policy.Space, quoted string) *fault.Error {
+	return f.WithAuditNote("lacks permission '" + space.String() + ":" + verb.String() + "' on " + quoted)
+}
+
+// withConsulKey names a key in a denial that did not depend on the key. f may be nil.
+func withConsulKey(f *fault.Error, verb policy.Verb, key string) *fault.Error {
+	if f == nil || f.AuditNote() != "" {
+		return f
+	}
+	return withMissing(f, verb, policy.Key, quoteDenied(key))
+}
+
+// maxDeniedBytes is the number of bytes of a key that an audit note includes.
+const maxDeniedBytes = 128
+
+// quoteDenied returns ASCII, so that the result does not depend on the Unicode tables of a build.
+func quoteDenied[T string | []byte](key T) string {
+	if len(key) > maxDeniedBytes {
+		return strconv.QuoteToASCII(string(key[:maxDeniedBytes])) + "..."
+	}
+	return strconv.QuoteToASCII(string(key))
+}
+
+// withoutHintedKey removes the key from the hint of a denial, and keeps it in the audit note. The
+// keys of a lease may belong to another application.
+func withoutHintedKey(f *fault.Error) *fault.Error {
+	if f.Hint == "" {
+		return f
+	}
+	return f.WithHint("the caller lacks a permission on a key that is attached to the lease").WithAuditNote(f.AuditNote())
+}
+
+func denialReason(v *policy.View, who *policy.Principal, verb policy.Verb, r *policy.Resource, d policy.Decision) *fault.Error {
 	switch d.Basis {
 	case policy.NoUser:
 		return fault.ErrUserEmpty
