@@ -13,8 +13,8 @@ import (
 // Audit configures which key accesses are written to the audit log and where the log is forwarded.
 // Denied requests, logins and administrative operations are always logged.
 type Audit struct {
-	// Prefixes lists the key prefixes for which reads and writes are written to the audit log.
-	// Values are never logged. Default: none.
+	// Prefixes lists the prefixes of etcd keys and Consul KV entries whose reads, writes and watches
+	// are recorded in the audit log. Values are never logged. Default: none.
 	Prefixes []string `yaml:"prefixes"`
 	// To lists the destinations to which audit events are forwarded: syslog:,
 	// syslog+tls://HOST:PORT, syslog+tcp://HOST:PORT, syslog+udp://HOST:PORT, file:///PATH or

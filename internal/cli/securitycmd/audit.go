@@ -278,6 +278,9 @@ func printEvent(w io.Writer, e auditEvent) error {
 	case who == "":
 		who = "-"
 	}
+	if e.Token != "" && !strings.Contains(e.Subject, e.Token) {
+		who += " with token " + cmdutil.Printable(e.Token)
+	}
 	text := fmt.Sprintf("%s  %s/%d  %s  %s", e.Time.Local().Format("2006-01-02 15:04:05.000"), cmdutil.Printable(e.Name), e.Seq, who, cmdutil.Printable(e.Action))
 	if e.Subject != "" {
 		text += "  " + admintypes.ShortenIssuers(cmdutil.Printable(e.Subject))

@@ -157,6 +157,10 @@ func ownFlags() []flagSpec {
 			r.settings.forceNewCluster, err = strconv.ParseBool(v)
 			return err
 		}},
+		{name: "audit-prefix", what: "Holdfast only, for servers: record reads and writes of the KV entries with this prefix in the audit log, without their values; may be repeated", set: func(r *reader, v string) error {
+			r.settings.auditPrefixes = append(r.settings.auditPrefixes, v)
+			return nil
+		}},
 		{name: "audit-to", what: "Holdfast only, for servers: stream the audit log to syslog:, syslog+tls://HOST:PORT, file:///PATH or https://HOST/PATH; may be repeated", set: func(r *reader, v string) error {
 			r.settings.auditTo = append(r.settings.auditTo, v)
 			return nil

@@ -90,7 +90,7 @@ type settings struct {
 	allowPlaintext, dev                    bool
 	identity                               string
 	sealKEK, skipEntry, adminSocket        string
-	auditTo                                []string
+	auditTo, auditPrefixes                 []string
 	ui                                     struct {
 		enabled, previousEnabled *bool  // ui_config.enabled and ui
 		path, previousPath       string // ui_config.content_path and ui_content_path
