@@ -61,6 +61,8 @@ type Error struct {
 	Kind   Kind
 	Reason string // stable text that contains no user input
 	Hint   string // how to resolve the error; may be empty. Further lines begin with two spaces.
+
+	auditNote string
 }
 
 // New returns a fault with the given kind and reason.
@@ -70,6 +72,15 @@ func New(kind Kind, reason string) *Error { return &Error{Kind: kind, Reason: re
 func (e *Error) WithHint(format string, args ...any) *Error {
 	return &Error{Kind: e.Kind, Reason: e.Reason, Hint: fmt.Sprintf(format, args...)}
 }
+
+// WithAuditNote returns a copy of e with a text for the audit log. The text may name keys that the
+// caller must not learn, so it is never printed, logged or sent to another process.
+func (e *Error) WithAuditNote(note string) *Error {
+	return &Error{Kind: e.Kind, Reason: e.Reason, Hint: e.Hint, auditNote: note}
+}
+
+// AuditNote returns the text of WithAuditNote.
+func (e *Error) AuditNote() string { return e.auditNote }
 
 // Error returns the reason.
 func (e *Error) Error() string { return e.Reason }

@@ -51,6 +51,9 @@ func (r *reader) finish(o Options) (*Result, error) {
 	if len(s.auditTo) > 0 && !s.server {
 		return nil, errors.New("-audit-to requires server mode: only servers have an audit log")
 	}
+	if c.Audit.Prefixes = s.auditPrefixes; len(s.auditPrefixes) > 0 && !s.server {
+		return nil, errors.New("-audit-prefix requires server mode: servers record the requests that client agents forward")
+	}
 	if _, err := c.Audit.Targets(); err != nil {
 		return nil, err
 	}

@@ -184,6 +184,10 @@ type Outcome struct {
 	Index    uint64   // index of the batch's latest change; 0 if the batch changed nothing
 	Results  []Result // one per Op, in order; empty if there are Failures
 	Failures []Failure
+
+	// KVBefore and KVAfter are the revisions of the KV store around the batch. Package state sets them
+	// for the audit log, and they are not encoded.
+	KVBefore, KVAfter int64
 }
 
 // Kind is the type of a Query. The comment on each constant lists the Query fields that the query

@@ -73,6 +73,7 @@ func (c *Core) apply(entries []replica.Entry) ([]replica.Decision, error) {
 		decisions = append(decisions, replica.Decision{Index: conf.Index, Err: conf.Err})
 	}
 	c.proposals.measure(converted, out.Batches, out.Time, c.clock(), len(c.lastStatus.Load().Peers))
+	c.data.noteApplied(converted, out)
 	c.proposals.applied(out.Batches)
 	return decisions, nil
 }

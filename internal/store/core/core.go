@@ -129,7 +129,7 @@ type Options struct {
 	// FreeDisk returns the number of free bytes on the disk that holds the data directory. If
 	// FreeDisk is nil, no alarm is raised for a full disk.
 	FreeDisk      func() (int64, error)
-	AuditPrefixes [][]byte // reads and writes of SpaceEtcd keys with these prefixes are audited
+	AuditPrefixes [][]byte // reads and writes of etcd and Consul KV keys with these prefixes are audited
 
 	// Tracer, if not nil, receives the events of traced requests.
 	Tracer Tracer

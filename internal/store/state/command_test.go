@@ -142,7 +142,7 @@ func checkExample(t *testing.T, e example) {
 }
 
 // TestKeysOfClients: Put, Delete and Txn alone write keys that a client names. Core encrypts the values of no other command
-// (encryptRequest), and enters the keys of no other into the audit record (noteData).
+// (encryptRequest), and enters the keys of no other into the audit log (dataAudit.noteCall).
 func TestKeysOfClients(t *testing.T) {
 	b := encryptedBench(t)
 	b.must(&RaiseLevel{Level: MaxLevel})

@@ -96,6 +96,7 @@ func (r *ConsulTxn) apply(a *application) (any, *fault.Error, error) {
 	if f := a.checkConsulTxn(r); f != nil {
 		return nil, f, nil
 	}
+	before := a.writer(mvcc.SpaceConsulKV).Revision()
 	outcome, err := catalog.Apply(a.writer(mvcc.SpaceConsulKV), a.writer(mvcc.SpaceCatalog),
 		catalog.Batch{Ops: r.Ops, Time: a.clock.time, Level: a.cluster.level}, a.who.Kind() == policy.System)
 	if err != nil {
@@ -106,6 +107,7 @@ func (r *ConsulTxn) apply(a *application) (any, *fault.Error, error) {
 			a.changed([]byte(p.Key))
 		}
 	}
+	outcome.KVBefore, outcome.KVAfter = before, a.writer(mvcc.SpaceConsulKV).Revision()
 	a.read += outcome.Size()
 	return &outcome, nil, nil
 }

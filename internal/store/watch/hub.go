@@ -39,13 +39,15 @@ type Versions interface {
 	Close() error
 }
 
-// Options configures a Hub. All fields are required.
+// Options configures a Hub. All fields except OnWatch are required.
 type Options struct {
 	StreamBytes      int64         // maximum size of the events queued per stream
 	ProgressInterval time.Duration // interval between progress notifications
 	Clock            func() time.Time
 	Random           func() (uint64, error)
 	Logger           *slog.Logger
+	// OnWatch is called with the first revision of each new watch, while its stream is locked.
+	OnWatch func(who policy.Principal, span storage.Span, from int64)
 }
 
 // progressDelay returns the interval between progress notifications with up to 10% jitter, so that

@@ -1,6 +1,7 @@
 package watch
 
 import (
+	"cmp"
 	"container/list"
 	"context"
 	"slices"
@@ -178,6 +179,9 @@ func (s *Stream) Watch(r Request) (int64, error) {
 	}
 	if w.notify && s.nextProgress.IsZero() {
 		s.nextProgress = s.hub.opt.Clock().Add(s.hub.opt.progressDelay())
+	}
+	if onWatch := s.hub.opt.OnWatch; onWatch != nil {
+		onWatch(s.who, r.Span, cmp.Or(r.StartRevision, w.from))
 	}
 	return id, nil
 }
