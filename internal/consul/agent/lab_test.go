@@ -35,9 +35,10 @@ type directory struct {
 	kv, cat *mvcc.Space
 	changed chan struct{}
 
-	down   bool
-	refuse func(op *catalog.Op) string // words of a refusal; empty: none
-	writes [][]catalog.Op              // that changed something
+	down     bool
+	diskFull bool
+	refuse   func(op *catalog.Op) string // words of a refusal; empty: none
+	writes   [][]catalog.Op              // that changed something
 }
 
 func openDirectory(t *testing.T) *directory {
@@ -82,7 +83,10 @@ func (d *directory) Discover(ctx context.Context, who policy.Principal, ops []ca
 	kv.Begin()
 	cat.Begin()
 	before := cat.Revision()
-	outcome, err := catalog.Apply(kv, cat, catalog.Batch{Ops: ops, Time: time.Now().UnixMilli(), Level: state.MaxLevel}, false)
+	outcome, err := catalog.Apply(kv, cat, catalog.Batch{Ops: ops, Time: time.Now().UnixMilli(), Level: state.MaxLevel, DiskFull: d.diskFull}, false)
+	if errors.Is(err, catalog.ErrDiskFull) {
+		return outcome, state.ErrNoSpace
+	}
 	if err != nil {
 		return outcome, err
 	}

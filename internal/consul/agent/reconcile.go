@@ -127,10 +127,10 @@ func (r *reconciler) reconcileAll(ctx context.Context) error {
 		return err
 	}
 	members := withoutPreviousSpellings(r.g.serf.Members())
-	if err := r.members(ctx, members, servers); err != nil {
+	if err = r.members(ctx, members, servers); err != nil && !lacksSpace(err) {
 		return err
 	}
-	return r.reap(ctx, members, servers)
+	return cmp.Or(r.reap(ctx, members, servers), err)
 }
 
 // servers returns the names of the nodes that are voters or are about to become voters.
@@ -147,12 +147,13 @@ func (r *reconciler) servers(ctx context.Context) (map[string]bool, error) {
 }
 
 // members proposes the catalog changes for the given members. If the catalog rejects one member,
-// the remaining members are still written.
+// or the cluster lacks the space for it, the remaining members are still written.
 func (r *reconciler) members(ctx context.Context, members []serf.Member, servers map[string]bool) error {
 	type change struct {
 		name string
 		ops  []catalog.Op
 	}
+	var noSpace error
 	for batch := range slices.Chunk(members, reconcileBatch) {
 		var changes []change
 		var all []catalog.Op
@@ -173,15 +174,20 @@ func (r *reconciler) members(ctx context.Context, members []serf.Member, servers
 			continue
 		}
 		outcome, err := r.g.a.o.Directory.Discover(ctx, r.g.a.o.Who, all)
-		if err != nil {
+		switch {
+		case lacksSpace(err):
+			noSpace = err
+			changes = slices.DeleteFunc(changes, func(c change) bool { return slices.ContainsFunc(c.ops, registers) })
+		case err != nil:
 			return err
-		}
-		if len(outcome.Failures) == 0 {
+		case len(outcome.Failures) == 0:
 			continue
 		}
 		for _, c := range changes {
 			outcome, err := r.g.a.o.Directory.Discover(ctx, r.g.a.o.Who, c.ops)
-			if err != nil {
+			if lacksSpace(err) {
+				noSpace = err
+			} else if err != nil {
 				return err
 			}
 			for _, f := range outcome.Failures {
@@ -189,7 +195,11 @@ func (r *reconciler) members(ctx context.Context, members []serf.Member, servers
 			}
 		}
 	}
-	return nil
+	return noSpace
+}
+
+func registers(op catalog.Op) bool {
+	return op.Verb == catalog.NodeSet || op.Verb == catalog.ServiceSet
 }
 
 // withoutPreviousSpellings removes the members that are gone and whose node belongs to a live member.

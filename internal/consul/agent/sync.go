@@ -15,6 +15,7 @@ import (
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/store/catalog"
 	"holdfast.dev/holdfast/internal/store/core"
+	"holdfast.dev/holdfast/internal/store/state"
 )
 
 const (
@@ -35,7 +36,8 @@ type unit struct {
 	as      credential
 	// fallback is tried if as is denied. It lets a service leave the catalog with its own token, and
 	// a TTL check keep its status current after the service has switched to a new token.
-	fallback credential
+	fallback  credential
+	keepsNode bool // the proposal leaves the node in the catalog as it is
 }
 
 // syncLoop runs the anti-entropy loop. It writes changes immediately, runs a full sync
@@ -246,10 +248,11 @@ func (a *Agent) write(ctx context.Context, units []unit, node bool) error {
 		batch := units[:n]
 		units = units[n:]
 		err := a.propose(ctx, batch)
-		if refused, ok := err.(*rejectedError); ok && !refused.node && (len(batch) > 1 || refused.denied && batch[0].fallback.token) {
+		refused, ok := err.(*rejectedError)
+		if ofUnit := ok && !refused.node && !lacksSpace(err); ofUnit && (len(batch) > 1 || refused.denied && batch[0].fallback.token) {
 			err = a.writeEach(ctx, batch, refused.denied)
 		} else {
-			a.noteResult(batch, err)
+			err = a.conclude(ctx, batch, err)
 		}
 		if !continues(err) {
 			return err
@@ -281,13 +284,35 @@ func (a *Agent) writeEach(ctx context.Context, batch []unit, denied bool) error 
 				err, n = nil, 1 // the units that follow have not been written
 			}
 		}
-		a.noteResult(batch[:n], err)
-		if !continues(err) {
+		if err = a.conclude(ctx, batch[:n], err); !continues(err) {
 			return err
 		}
 		first, batch = cmp.Or(first, err), batch[n:]
 	}
 	return first
+}
+
+func lacksSpace(err error) bool { return errors.Is(err, state.ErrNoSpace) }
+
+// conclude records err as the result of proposing batch, and returns it. If the cluster lacks space,
+// conclude first proposes each check and each removal alone. The catalog accepts changes of health
+// even then, but not together with a new or changed registration.
+func (a *Agent) conclude(ctx context.Context, batch []unit, err error) error {
+	if !lacksSpace(err) {
+		a.noteResult(batch, err)
+		return err
+	}
+	for _, u := range batch {
+		result := err
+		if u.op.Verb != catalog.ServiceSet {
+			u.keepsNode = true
+			result = a.propose(ctx, []unit{u})
+		}
+		if a.noteResult([]unit{u}, result); !continues(result) {
+			return result
+		}
+	}
+	return err
 }
 
 // rejectedError is the error returned when the catalog rejects a batch.
@@ -318,7 +343,8 @@ func (a *Agent) propose(ctx context.Context, batch []unit) error {
 	}
 	ops := make([]catalog.Op, 0, len(batch)+1)
 	if !as.token || batch[0].op.Verb.Grows() || removesAccessCheck(batch[0].op) {
-		ops = append(ops, catalog.Op{Verb: catalog.NodeSet, Node: &node, SkipNodeUpdate: (as.token || len(batch) > 0 && a.hasTwin()) && !a.nodeRejected})
+		keep := len(batch) > 0 && (as.token || batch[0].keepsNode || a.hasTwin())
+		ops = append(ops, catalog.Op{Verb: catalog.NodeSet, Node: &node, SkipNodeUpdate: keep && !a.nodeRejected})
 	}
 	skipped := len(ops)
 	for _, u := range batch {
@@ -329,6 +355,9 @@ func (a *Agent) propose(ctx context.Context, batch []unit) error {
 		if err = a.changeID(ctx); err == nil {
 			outcome, err = a.o.Directory.Discover(ctx, a.principal(as), ops)
 		}
+	}
+	if lacksSpace(err) {
+		return &rejectedError{cause: err}
 	}
 	if err != nil && len(batch) > 0 {
 		return a.denied(err, batch[0].what, as)

@@ -14,6 +14,8 @@ type Batch struct {
 	Ops   []Op
 	Time  int64  // time of the log entry in Unix milliseconds, used to expire lock-delays
 	Level uint32 // the cluster's feature level
+	// DiskFull restricts the batch to deletions and changes of health. See doWithoutSpace.
+	DiskFull bool
 }
 
 // levelConsulRules is the first feature level at which lock-delays are capped at one minute, and at
@@ -26,7 +28,7 @@ const levelLiveNodes = 11
 
 // Apply applies a batch through the writers of SpaceConsulKV and SpaceCatalog. Each operation sees
 // the changes made by the preceding operations. system indicates that the caller is the System
-// principal. The returned error is set only for storage failures.
+// principal. The returned error is either ErrDiskFull or a storage failure.
 //
 // If any operation fails, none is applied, and Outcome.Failures lists every failed operation. A
 // failed operation has no effect on later operations. If the batch exceeds its row limit, the
@@ -37,7 +39,7 @@ const levelLiveNodes = 11
 // Outcome.Index is the new revision of the KV store or, if no KV entry changed, of the catalog.
 func Apply(kv, cat *mvcc.Writer, b Batch, system bool) (Outcome, error) {
 	a := newApplication(kv, cat, b.Time, system)
-	a.level = b.Level
+	a.level, a.diskFull = b.Level, b.DiskFull
 	return a.run(b.Ops)
 }
 
@@ -52,8 +54,15 @@ func newApplication(kv, cat *mvcc.Writer, time int64, system bool) *application 
 func (a *application) run(ops []Op) (Outcome, error) {
 	var out Outcome
 	results := make([]Result, len(ops))
+	do := a.do
+	if a.diskFull {
+		do = a.doWithoutSpace
+	}
 	for i := range ops {
-		f, err := a.do(&ops[i], &results[i])
+		f, err := do(&ops[i], &results[i])
+		if err == ErrDiskFull && len(out.Failures) > 0 { // more space would not help
+			return out, nil
+		}
 		if err == errTooManyRows { // the operation may be partly staged, so later operations cannot be evaluated
 			out.Failures = append(out.Failures, Failure{Op: i, Kind: Refused, What: tooLarge})
 			return out, nil
@@ -100,6 +109,7 @@ type application struct {
 	time         int64
 	level        uint32
 	system       bool
+	diskFull     bool
 	topics       map[string]liveness // topics touched by the batch, by key
 	changedNodes map[string]bool     // folded names of nodes whose changes affect service queries; true if the node's row changed
 	bytes        int                 // remaining size budget for results

@@ -1,6 +1,7 @@
 package core
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -24,7 +25,7 @@ type Alarms struct {
 	quotaAt     time.Time // earliest time to propose another quota alarm
 	diskCheckAt time.Time // time of the next disk check
 	reclaimAt   time.Time // earliest time to request another defragmentation
-	full        bool      // this process raised NOSPACE for a full disk and will clear it
+	full        bool      // this process has inherited NOSPACE, or raised it without a cause, and will clear it
 	clearing    bool      // clearing was proposed; full stays set in case the proposal is lost
 	failed      bool      // the last disk check failed
 
@@ -65,25 +66,36 @@ func (a *Alarms) ChangeAlarm(ctx context.Context, who policy.Principal, r state.
 	return res.Alarms, nil
 }
 
-// tickQuota raises NOSPACE when the applied data exceeds the quota.
+// noSpace returns the request that raises a member's NOSPACE alarm. The request has the cause if the
+// feature level allows it.
+func noSpace(m *state.Machine, member uint64, cause state.AlarmCause) *state.AlarmChange {
+	if m.FeatureLevel() < state.AlarmCauseLevel {
+		cause = 0
+	}
+	return &state.AlarmChange{Alarm: state.Alarm{Member: member, Kind: state.AlarmNoSpace}, Raise: true, Cause: cause}
+}
+
+// tickQuota raises NOSPACE when the applied data exceeds the quota. It also adds that cause to this
+// member's alarm for a full disk, so that the alarm outlasts the lack of disk space.
 func (a *Alarms) tickQuota(now time.Time) {
 	g := a.acquire()
 	defer g.release()
 	m := g.machine
-	if a.limits.QuotaBytes < 0 || m.Space(mvcc.SpaceEtcd).Bytes() <= a.limits.QuotaBytes || m.HasAlarm(state.AlarmNoSpace) {
+	if a.limits.QuotaBytes < 0 || m.Space(mvcc.SpaceEtcd).Bytes() <= a.limits.QuotaBytes {
 		return
 	}
-	if now.Before(a.quotaAt) || m.Applied() == 0 {
+	raised := m.HasAlarm(state.AlarmNoSpace) && m.AlarmCauses()[a.member] != state.CauseDisk
+	if raised || now.Before(a.quotaAt) || m.Applied() == 0 {
 		return
 	}
 	a.quotaAt = now.Add(a.timeout)
-	a.proposeInternal(&state.AlarmChange{Alarm: state.Alarm{Member: a.member, Kind: state.AlarmNoSpace}, Raise: true}, a.logFailure("the NOSPACE alarm for an exceeded quota"))
+	a.proposeInternal(noSpace(m, a.member, state.CauseQuota), a.logFailure("the NOSPACE alarm for an exceeded quota"))
 }
 
 // inherit takes ownership of a NOSPACE alarm that this member raised before it restarted. inherit
-// is called once all proposals from before the restart have been applied. The alarm is treated as a
-// full-disk alarm so that a member that stopped with a full disk eventually clears the alarm. The
-// alarm remains active while the quota is exceeded.
+// is called once all proposals from before the restart have been applied. Whatever its cause, the
+// alarm is cleared as soon as the disk has space and the data fits into the quota, which the restart
+// may have raised.
 func (a *Alarms) inherit() {
 	g := a.acquire()
 	defer g.release()
@@ -111,8 +123,9 @@ func (a *Alarms) reclaimDue(now time.Time) bool {
 }
 
 // tickDisk raises NOSPACE while the disk still has space for a compaction, its output tables and
-// the Raft log. tickDisk clears the alarm when the free space reaches diskspace.ClearLevel, unless
-// the quota is exceeded.
+// the Raft log. When the free space reaches diskspace.ClearLevel, tickDisk removes that cause, which
+// clears the alarm unless it has another cause. The alarm is never cleared while the quota is
+// exceeded.
 func (a *Alarms) tickDisk(now time.Time) {
 	if a.cleared.Swap(false) {
 		a.full, a.clearing = false, false
@@ -141,29 +154,41 @@ func (a *Alarms) tickDisk(now time.Time) {
 	g := a.acquire()
 	defer g.release()
 	alarm := state.Alarm{Member: a.member, Kind: state.AlarmNoSpace}
-	raised := slices.Contains(g.machine.Alarms(), alarm)
+	raise, causes := noSpace(g.machine, a.member, state.CauseDisk), g.machine.AlarmCauses()[a.member]
+	raised, recorded := causes != 0, causes&cmp.Or(raise.Cause, state.CauseUnknown) != 0
 	within := a.limits.QuotaBytes < 0 || g.machine.Space(mvcc.SpaceEtcd).Bytes() <= a.limits.QuotaBytes
 	a.short.Store(!enough && g.machine.HasAlarm(state.AlarmNoSpace))
-	if !raised && free-diskMargin < a.limits.ReserveBytes {
+	if !recorded && free-diskMargin < a.limits.ReserveBytes {
 		a.diskCheckAt = now
 	}
 	switch {
-	case free < a.limits.ReserveBytes && !raised && g.machine.Applied() > 0:
+	case free < a.limits.ReserveBytes && !recorded && g.machine.Applied() > 0:
 		a.log.Warn("the disk is nearly full; writes are rejected until space is freed", "free", free, "reserve", a.limits.ReserveBytes)
 		a.short.Store(true)
-		a.full, a.clearing, a.diskCheckAt = true, false, now.Add(a.timeout)
-		a.proposeInternal(&state.AlarmChange{Alarm: alarm, Raise: true}, a.logFailure("the NOSPACE alarm for a full disk"))
+		a.full, a.clearing, a.diskCheckAt = raise.Cause == 0 || a.full && raised, false, now.Add(a.timeout)
+		a.proposeInternal(raise, a.logFailure("the NOSPACE alarm for a full disk"))
 	case a.full && raised && within && enough:
-		a.log.Info("disk space has been freed; writes are accepted again", "free", free)
+		a.log.Info(freedMessage(state.CauseDisk), "free", free)
 		a.clearing, a.diskCheckAt = true, now.Add(a.timeout)
 		logFailure := a.logFailure("clearing the NOSPACE alarm")
 		a.proposeInternal(&state.AlarmChange{Alarm: alarm}, func(r state.Result) {
 			a.cleared.Store(r.Err == nil)
 			logFailure(r)
 		})
+	case causes&state.CauseDisk != 0 && enough && (within || causes != state.CauseDisk): // or else tickQuota comes first
+		a.log.Info(freedMessage(causes), "free", free)
+		a.diskCheckAt = now.Add(a.timeout)
+		a.proposeInternal(&state.AlarmChange{Alarm: alarm, Cause: state.CauseDisk}, a.logFailure("clearing the NOSPACE alarm"))
 	case a.clearing && !raised: // the alarm was cleared, but the response was lost
 		a.full, a.clearing = false, false
 	}
+}
+
+func freedMessage(causes state.AlarmCause) string {
+	if causes != state.CauseDisk {
+		return "disk space has been freed, but the NOSPACE alarm has another cause"
+	}
+	return "disk space has been freed; writes are accepted again"
 }
 
 // checkQuota rejects a request that would grow SpaceEtcd beyond the quota. checkQuota also raises
@@ -188,7 +213,9 @@ func (b *base) checkQuota(ctx context.Context, r state.Request, cost int64) erro
 		return nil
 	}
 	b.log.Warn("the storage quota is exceeded", "bytes", size, "quota", b.limits.QuotaBytes)
-	alarm := &state.AlarmChange{Alarm: state.Alarm{Member: b.member, Kind: state.AlarmNoSpace}, Raise: true}
+	g := b.acquire()
+	alarm := noSpace(g.machine, b.member, state.CauseQuota)
+	g.release()
 	if _, err := b.propose(ctx, b.system, alarm); err != nil {
 		b.log.Warn("failed to raise the NOSPACE alarm", "error", err)
 	}

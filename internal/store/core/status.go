@@ -28,7 +28,10 @@ func (c *Core) Status(ctx context.Context, who policy.Principal) (Status, error)
 		Header: Header{Cluster: m.ClusterID(), Member: c.member, Term: raft.Term, Revision: space.Revision()},
 		Leader: raft.Leader, RaftIndex: max(raft.Committed, m.Applied()), AppliedIndex: m.Applied(), Learner: raft.Learner,
 		DBSizeInUse: space.BytesInUse(), Quota: max(c.limits.QuotaBytes, 0), FeatureLevel: m.FeatureLevel(), Alarms: m.Alarms(),
-		CASize: m.Space(mvcc.SpaceCA).Bytes(), Refusals: m.Refusals(), ReadOnly: m.ReadOnly(),
+		CASize: m.Space(mvcc.SpaceCA).Bytes(), Refusals: m.Refusals(), ReadOnly: m.ReadOnly(), AlarmCauses: m.AlarmCauses(),
+	}
+	for _, id := range mvcc.Spaces() {
+		s.SpaceSizes[id] = m.Space(id).BytesInUse()
 	}
 	var err error
 	if s.Upgrade, err = c.Levels.planned(m); err != nil {

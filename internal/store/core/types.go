@@ -36,14 +36,16 @@ type Status struct {
 	RaftIndex    uint64
 	AppliedIndex uint64
 	Learner      bool
-	DBSize       int64 // bytes on disk
-	DBSizeInUse  int64 // logical bytes of SpaceEtcd
-	CASize       int64 // logical bytes of SpaceCA
+	DBSize       int64                       // bytes on disk
+	DBSizeInUse  int64                       // logical bytes of SpaceEtcd
+	CASize       int64                       // logical bytes of SpaceCA
+	SpaceSizes   [mvcc.SpaceSystem + 1]int64 // logical bytes of each space
 	Quota        int64
 	FeatureLevel uint32
 	Upgrade      Upgrade
 	Alarms       []state.Alarm
-	Errors       []string // in etcd's format
+	AlarmCauses  map[uint64]state.AlarmCause // of the NOSPACE alarms, by member
+	Errors       []string                    // in etcd's format
 	Refusals     state.Refusals
 	ReadOnly     *state.ReadOnly // nil if the cluster accepts writes
 }

@@ -35,6 +35,7 @@ func examples() []example {
 		{&LeaseCheckpoint{Remaining: map[int64]int64{7: 30}}, "07010e3c"},
 		{&AuthChange{Op: UserAdd, User: "u", Hash: []byte("h")}, "0803000175000168"},
 		{&AlarmChange{Alarm: Alarm{Member: 2, Kind: AlarmNoSpace}}, "0900010000000000000002"},
+		{&AlarmChange{Alarm: Alarm{Member: 2, Kind: AlarmNoSpace}, Cause: CauseDisk}, "090201000000000000000202"},
 		{&MemberPublish{ID: 2, Name: "n", ClientURLs: []string{"https://c"}, FeatureLevel: 3}, "0a000000000000000203016e010968747470733a2f2f63"},
 		{&RaiseLevel{Level: 3}, "0b03"},
 		{&ConsulTxn{Ops: []catalog.Op{{Verb: catalog.KVSet, Pair: &catalog.Pair{Key: "k", Value: []byte("v")}}}}, "0c0b0101016b01760000000000"},

@@ -1,6 +1,8 @@
 package state
 
 import (
+	"errors"
+
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/base/faultinject"
 	"holdfast.dev/holdfast/internal/base/wire"
@@ -97,8 +99,11 @@ func (r *ConsulTxn) apply(a *application) (any, *fault.Error, error) {
 		return nil, f, nil
 	}
 	before := a.writer(mvcc.SpaceConsulKV).Revision()
-	outcome, err := catalog.Apply(a.writer(mvcc.SpaceConsulKV), a.writer(mvcc.SpaceCatalog),
-		catalog.Batch{Ops: r.Ops, Time: a.clock.time, Level: a.cluster.level}, a.who.Kind() == policy.System)
+	batch := catalog.Batch{Ops: r.Ops, Time: a.clock.time, Level: a.cluster.level, DiskFull: a.cluster.diskMayBeFull()}
+	outcome, err := catalog.Apply(a.writer(mvcc.SpaceConsulKV), a.writer(mvcc.SpaceCatalog), batch, a.who.Kind() == policy.System)
+	if errors.Is(err, catalog.ErrDiskFull) {
+		return nil, ErrNoSpace, nil
+	}
 	if err != nil {
 		return nil, nil, err
 	}

@@ -75,7 +75,8 @@ type clusterView struct {
 	removed []uint64    // sorted
 	alarms  []Alarm     // sorted by kind and then by member
 
-	readOnly *ReadOnly // nil if the cluster accepts writes
+	causes   map[uint64]AlarmCause // of each NOSPACE alarm, by member
+	readOnly *ReadOnly             // nil if the cluster accepts writes
 }
 
 // Machine is the state machine of one member.

@@ -23,7 +23,7 @@ const (
 	tableAuth    = 'u' // single row: whether authentication is enabled, auth revision
 	tableMember  = 'M' // ID -> member
 	tableRemoved = 'R' // ID -> empty
-	tableAlarm   = 'A' // kind, member -> empty
+	tableAlarm   = 'A' // kind, member -> causes, or empty
 	tableUser    = 'U' // name -> user
 	tableRole    = 'O' // name -> role
 	tableAccess  = 'X' // kind, key -> subject or ACL object; see package access
@@ -249,7 +249,7 @@ func loadCluster(r storage.Reader) (*clusterView, appliedRow, error) {
 	if err != nil {
 		return nil, appliedRow{}, err
 	}
-	view := &clusterView{cluster: row.cluster, level: row.level, secure: row.secure}
+	view := &clusterView{cluster: row.cluster, level: row.level, secure: row.secure, causes: map[uint64]AlarmCause{}}
 	if view.readOnly, err = loadReadOnly(r, clock.Index); err != nil {
 		return nil, appliedRow{}, err
 	}
@@ -272,12 +272,7 @@ func loadCluster(r storage.Reader) (*clusterView, appliedRow, error) {
 	if err != nil {
 		return nil, appliedRow{}, err
 	}
-	err = readRows(r, tableAlarm, func(rest, _ []byte) error {
-		d := decoder{Reader: wire.Reader{B: rest}}
-		view.alarms = append(view.alarms, Alarm{Kind: AlarmKind(d.Byte()), Member: d.Fixed64()})
-		return d.rowErr(tableAlarm)
-	})
-	return view, clock, err
+	return view, clock, readRows(r, tableAlarm, view.loadAlarm)
 }
 
 // knownSpace reports whether this build recognizes the first byte of a storage key.
