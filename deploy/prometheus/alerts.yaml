@@ -72,6 +72,15 @@ groups:
           summary: "Writes are rejected because a member has exceeded its quota or its disk is full"
           description: "Run `holdfast status` for the affected members and the recommended action."
           runbook: docs/cluster/disk-failures.md#full-disks
+      - alert: HoldfastDiskFills
+        expr: max by (job) (holdfast_needs{reason="disk-fills"}) > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The free space on a member's disk is close to the reserve"
+          description: "Run `holdfast status` for the affected members and the recommended action."
+          runbook: docs/cluster/disk-failures.md#full-disks
       - alert: HoldfastDataDiffers
         expr: max by (job) (holdfast_needs{reason="data-differs"}) > 0
         labels:

@@ -80,7 +80,8 @@ type Status struct {
 	Size         int64               `json:"sizeBytes"`
 	SizeInUse    int64               `json:"sizeInUseBytes"`
 	Quota        int64               `json:"quotaBytes"`
-	CASize       int64               `json:"caSizeBytes"` // logical size of the certificate records, which the quota does not count
+	CASize       int64               `json:"caSizeBytes"`         // logical size of the certificate records, which the quota does not count
+	Keyspaces    []StatusKeyspace    `json:"keyspaces,omitempty"` // nil in earlier releases
 	Members      []StatusMember      `json:"members"`
 	Alarms       []string            `json:"alarms"`
 	Sealing      Sealing             `json:"sealing"`
@@ -183,6 +184,12 @@ type StatusQuorum struct {
 	Needed  int    `json:"needed"`
 	CanLose int    `json:"canLose"` // voter failures tolerated before writes stop; -1 without a quorum
 	Text    string `json:"text"`
+}
+
+// StatusKeyspace is the size of one keyspace. The quota counts only the keyspace etcd.
+type StatusKeyspace struct {
+	Name      string `json:"name"`           // etcd, consul-kv, catalog, ca or system
+	SizeInUse int64  `json:"sizeInUseBytes"` // logical size, including the history
 }
 
 // StatusAlarm is an alarm with its cause and its remedy.

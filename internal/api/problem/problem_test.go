@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"flag"
 	"fmt"
+	"maps"
 	"os"
 	"regexp"
 	"strings"
@@ -89,9 +90,16 @@ var procedures = map[string]string{
 	"former-cluster": "docs/cluster/failover.md#fail-over",
 }
 
+// ownRules has the problems whose released alerts evaluate other metrics than holdfast_needs. A
+// second rule would fire for the same condition.
+var ownRules = map[string]string{"store-fills": "HoldfastStoreFills"}
+
 func TestAlertsMatchProblems(t *testing.T) {
 	t.Parallel()
 	count := map[string]int{}
+	for reason, name := range ownRules {
+		count[reason] = strings.Count(read(t, rulesFile), "- alert: "+name+"\n")
+	}
 	for _, a := range alertsOf(read(t, rulesFile)) {
 		count[a.Reason]++
 		want := Of(a.Reason, "undeclared")
@@ -110,7 +118,7 @@ func TestAlertsMatchProblems(t *testing.T) {
 // by reason.
 func withRules(rules string) (string, map[string]string) {
 	const before = "      - alert: HoldfastAgentsCutOff"
-	names := map[string]string{}
+	names := maps.Clone(ownRules)
 	for _, a := range alertsOf(rules) {
 		names[a.Reason] = a.name
 	}

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 	"time"
 
@@ -13,6 +14,7 @@ import (
 
 	"holdfast.dev/holdfast/internal/api/adminclient"
 	"holdfast.dev/holdfast/internal/api/admintypes"
+	"holdfast.dev/holdfast/internal/api/problem"
 	"holdfast.dev/holdfast/internal/base/config"
 	"holdfast.dev/holdfast/internal/base/contexts"
 	"holdfast.dev/holdfast/internal/base/userfile"
@@ -25,6 +27,7 @@ func NewStatus() *cobra.Command {
 	var t cmdutil.Target
 	var output string
 	var check bool
+	var ignore []string
 	cmd := &cobra.Command{
 		Use:   "status",
 		Short: "Show the health of the cluster and any problems",
@@ -42,26 +45,34 @@ is reachable, the command tries the other endpoints.
 
 Use --check for monitoring and scripts. With --check, the command prints only
 problems, and exits with status 1 if a problem is found or no member responds.
---output json prints the full status with stable field names.`,
+A problem whose reason is passed to --ignore is still shown, but does not fail
+the check. --output json prints the full status with stable field names.`,
 		Args: cobra.NoArgs,
 		Example: `  holdfast status
 
   # For monitoring: print only problems, and exit with 1 if there are any.
-  holdfast status --check`,
+  holdfast status --check
+
+  # Between the restarts of two members: a lack of space is no reason to wait.
+  holdfast status --check --ignore store-fills,disk-fills`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
+			if err := checkIgnored(ignore, check); err != nil {
+				return err
+			}
 			s, err := readStatus(cmd.Context(), &t)
 			if err != nil {
 				return err
 			}
+			counted, ignored := withoutProblems(s, ignore)
 			switch {
 			case output == "json":
 				err = cmdutil.PrintJSON(cmd.OutOrStdout(), s)
 			case check || s.Waiting:
-				err = printProblems(cmd.OutOrStdout(), &s)
+				err = printCheck(cmd.OutOrStdout(), &counted, ignored)
 			default:
 				err = printStatus(cmd.OutOrStdout(), &s, time.Now())
 			}
-			if err == nil && (s.Waiting || check && !s.Healthy()) {
+			if err == nil && (s.Waiting || check && !counted.Healthy()) {
 				return cmdutil.ExitCode(1)
 			}
 			return err
@@ -71,7 +82,72 @@ problems, and exits with status 1 if a problem is found or no member responds.
 	t.AddUserFlag(cmd)
 	cmdutil.AddOutputFlag(cmd, &output)
 	cmd.Flags().BoolVar(&check, "check", false, "print only problems, and exit with status 1 if a problem is found")
+	cmd.Flags().StringSliceVar(&ignore, "ignore", nil, "with --check, do not fail for problems with this `reason` (repeatable or comma-separated)")
 	return cmd
+}
+
+// checkIgnored validates the values of --ignore.
+func checkIgnored(reasons []string, check bool) error {
+	if len(reasons) > 0 && !check {
+		return cmdutil.UsageError(errors.New("--ignore requires --check"))
+	}
+	for _, reason := range reasons {
+		if problem.Of(reason, "").Severity != "" {
+			continue
+		}
+		hint := "docs/reference/problems.md lists the reasons"
+		if similar := similarReasons(reason); len(similar) > 0 {
+			hint = "did you mean " + strings.Join(similar, " or ") + "? " + hint
+		}
+		return cmdutil.WithHint(cmdutil.UsageError(fmt.Errorf("--ignore: no problem has the reason %q", reason)), hint)
+	}
+	return nil
+}
+
+// similarReasons returns up to three reasons whose words match the most letters of text.
+func similarReasons(text string) (similar []string) {
+	best := 4 // shorter matches are accidental
+	for _, p := range problem.All() {
+		letters := 0
+		for word := range strings.SplitSeq(p.Reason, "-") {
+			if strings.Contains(strings.ToLower(text), word) {
+				letters += len(word)
+			}
+		}
+		if letters > best {
+			best, similar = letters, nil
+		}
+		if letters == best {
+			similar = append(similar, p.Reason)
+		}
+	}
+	return similar[:min(len(similar), 3)]
+}
+
+// withoutProblems returns s without the problems that have one of the reasons, and those problems.
+func withoutProblems(s admintypes.Status, reasons []string) (rest admintypes.Status, removed []admintypes.StatusNeed) {
+	rest = s
+	rest.Needs = nil
+	for _, n := range s.Needs {
+		if slices.Contains(reasons, n.Reason) {
+			removed = append(removed, n)
+		} else {
+			rest.Needs = append(rest.Needs, n)
+		}
+	}
+	return rest, removed
+}
+
+// printCheck prints the ignored problems, followed by the problems of s.
+func printCheck(w io.Writer, s *admintypes.Status, ignored []admintypes.StatusNeed) error {
+	for _, n := range ignored {
+		fmt.Fprintf(w, "ignored (%s): %s\n", n.Reason, cmdutil.Printable(n.What))
+	}
+	if len(ignored) > 0 && s.Healthy() {
+		_, err := fmt.Fprintf(w, "no other problems found; %s\n", s.Quorum.Text)
+		return err
+	}
+	return printProblems(w, s)
 }
 
 // readStatus returns the status of the target. If the default target fails, it looks for a listed
@@ -152,16 +228,7 @@ func printStatus(w io.Writer, s *admintypes.Status, now time.Time) error {
 		role = "no leader known"
 	}
 	line("member", "%s %s, %s", s.Member, s.Name, role)
-	if s.Mode == string(config.ModeConsul) { // the revision and the quota describe etcd keys
-		line("raft", "term %d, index %d, applied %d", s.Term, s.RaftIndex, s.AppliedIndex)
-		line("size", "%s on disk", userfile.BinarySize(s.Size))
-	} else {
-		line("revision", "%d (term %d, index %d, applied %d)", s.Revision, s.Term, s.RaftIndex, s.AppliedIndex)
-		line("size", "%s in use, %s on disk, quota %s", userfile.BinarySize(s.SizeInUse), userfile.BinarySize(s.Size), userfile.BinarySize(s.Quota))
-	}
-	if s.Mode == string(config.ModeServer) && s.CASize > 0 {
-		line("", "%s of certificate records, outside the quota", userfile.BinarySize(s.CASize))
-	}
+	printSizes(tw, s)
 	line("connections", "%d", s.Connections)
 	line("encryption", "key %s, generation %d, unlocked by %s", s.Sealing.Fingerprint, s.Sealing.Generation, s.Sealing.Key)
 	line("", "%s", s.Sealing.Protects)
@@ -226,6 +293,33 @@ func printStatus(w io.Writer, s *admintypes.Status, now time.Time) error {
 		fmt.Fprintf(w, "  ! %s\n", weak)
 	}
 	return nil
+}
+
+// printSizes prints the position in the log and the size of the data.
+func printSizes(tw *cmdutil.Table, s *admintypes.Status) {
+	line := tw.Field
+	if s.Mode == string(config.ModeConsul) { // the revision and the quota describe etcd keys
+		line("raft", "term %d, index %d, applied %d", s.Term, s.RaftIndex, s.AppliedIndex)
+		line("size", "%s on disk", userfile.BinarySize(s.Size))
+	} else {
+		line("revision", "%d (term %d, index %d, applied %d)", s.Revision, s.Term, s.RaftIndex, s.AppliedIndex)
+		line("size", "%s in use, %s on disk, quota %s", userfile.BinarySize(s.SizeInUse), userfile.BinarySize(s.Size), userfile.BinarySize(s.Quota))
+	}
+	if s.Mode == string(config.ModeServer) && s.CASize > 0 {
+		line("", "%s of certificate records, outside the quota", userfile.BinarySize(s.CASize))
+	}
+	var sizes []string
+	for _, k := range s.Keyspaces {
+		if k.SizeInUse > 0 {
+			sizes = append(sizes, cmdutil.Printable(k.Name)+" "+userfile.BinarySize(k.SizeInUse))
+		}
+	}
+	switch {
+	case len(sizes) > 0 && s.Quota > 0:
+		line("keyspaces", "%s; the quota counts only etcd", strings.Join(sizes, ", "))
+	case len(sizes) > 0:
+		line("keyspaces", "%s", strings.Join(sizes, ", "))
+	}
 }
 
 // reachability describes whether m is reachable.

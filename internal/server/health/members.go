@@ -10,7 +10,6 @@ import (
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/api/problem"
 	"holdfast.dev/holdfast/internal/base/config"
-	"holdfast.dev/holdfast/internal/base/diskspace"
 	"holdfast.dev/holdfast/internal/store/state"
 )
 
@@ -41,6 +40,7 @@ func (a *assessment) assessMembers() {
 		a.assessImpaired()
 	}
 	a.assessAlarms()
+	a.assessSpace()
 	for _, m := range a.Members {
 		if r := a.reports[m.ID]; r != nil {
 			a.assessReport(m.ID, r)
@@ -156,7 +156,7 @@ func (a *assessment) assessAlarms() {
 		switch alarm.Kind {
 		case state.AlarmNoSpace:
 			x.Alarm, p = "NOSPACE", problem.NoSpace
-			x.Cause, x.Remedy = a.noSpace(id)
+			x.Cause, x.Remedy = a.noSpace(id, a.own.AlarmCauses[alarm.Member])
 		case state.AlarmCorrupt:
 			x.Alarm = "CORRUPT"
 			x.Cause = "the data on " + a.NameOf(id) + " differs from the data on the other members"
@@ -167,25 +167,6 @@ func (a *assessment) assessAlarms() {
 		a.AlarmDetails = append(a.AlarmDetails, x)
 		a.Report(p, "alarm "+x.Alarm+": "+x.Cause, x.Remedy)
 	}
-}
-
-const quotaRemedy = compactRemedy + ", or raise the quota on every member (--quota-backend-bytes, " +
-	"or limits.quota-bytes for `holdfast server`). Then run `holdfast ctl alarm disarm`"
-
-func (a *assessment) noSpace(id string) (cause, remedy string) {
-	name, r := a.NameOf(id), a.reports[id]
-	switch {
-	case a.Quota > 0 && a.SizeInUse > a.Quota:
-		return fmt.Sprintf("the store uses %d bytes, and its quota is %d", a.SizeInUse, a.Quota), quotaRemedy
-	case r != nil && r.FreeDisk >= 0 && r.Reserve >= 0 && r.FreeDisk < diskspace.ClearLevel(r.Reserve, r.TotalDisk):
-		return fmt.Sprintf("the disk of %s has %d bytes free, and the reserve is %d", name, r.FreeDisk, r.Reserve),
-			fmt.Sprintf("free up space on that disk, enlarge it, or %s; the alarm clears automatically when %d bytes are free", a.remedies.shrink, diskspace.ClearLevel(r.Reserve, r.TotalDisk))
-	case a.Quota > 0 && a.SizeInUse+a.largest > a.Quota:
-		return fmt.Sprintf("the store uses %d bytes, and a request would have exceeded its quota of %d", a.SizeInUse, a.Quota), quotaRemedy
-	case r == nil:
-		return name + " ran out of quota or disk space and is now unreachable", "check that member and free up space, then " + a.remedies.disarm
-	}
-	return name + " ran out of quota or disk space, but has enough space now", a.remedies.disarm
 }
 
 func (a *assessment) assessQuorum() {

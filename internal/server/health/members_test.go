@@ -89,14 +89,14 @@ func TestNeeds(t *testing.T) {
 			"the cluster tolerates one more failure", []string{"no leader for 1m0s|3 of 3"}},
 		"an election": {func(s *assessment, _ map[string]*memberReport) { s.Leader = "" }, nil, now.Add(-time.Second), "the cluster tolerates one more failure", nil},
 		"quota": {func(s *assessment, _ map[string]*memberReport) { s.Quota, s.SizeInUse = 100, 101 }, []state.Alarm{{Member: 1, Kind: state.AlarmNoSpace}}, time.Time{},
-			"one more", []string{"NOSPACE|uses 101 bytes, and its quota is 100|compact|alarm disarm"}},
+			"one more", []string{"NOSPACE|uses 101 B, and its quota is 100 B|top --by prefix|--ignore no-space,store-fills|compact|alarm disarm"}},
 		"quota, almost": {func(s *assessment, _ map[string]*memberReport) { s.Quota, s.SizeInUse, s.largest = 100, 90, 20 }, []state.Alarm{{Member: 1, Kind: state.AlarmNoSpace}}, time.Time{},
-			"one more", []string{"NOSPACE|uses 90 bytes|would have exceeded its quota of 100|compact|alarm disarm"}},
+			"one more", []string{"NOSPACE|uses 90 B|would have exceeded its quota of 100|compact|alarm disarm"}},
 		"quota, room again": {func(s *assessment, _ map[string]*memberReport) { s.Quota, s.SizeInUse, s.largest = 100, 50, 20 }, []state.Alarm{{Member: 1, Kind: state.AlarmNoSpace}}, time.Time{},
 			"one more", []string{"NOSPACE|alarm disarm"}},
 		"full disk": {func(_ *assessment, r map[string]*memberReport) {
 			r["0000000000000001"] = &memberReport{FreeDisk: 5, Reserve: 10}
-		}, []state.Alarm{{Member: 1, Kind: state.AlarmNoSpace}}, time.Time{}, "one more", []string{"NOSPACE|has 5 bytes free|clears automatically"}},
+		}, []state.Alarm{{Member: 1, Kind: state.AlarmNoSpace}}, time.Time{}, "one more", []string{"NOSPACE|has 5 B free|clears automatically"}},
 		"corrupt": {func(*assessment, map[string]*memberReport) {}, []state.Alarm{{Member: 2, Kind: state.AlarmCorrupt}}, time.Time{},
 			"one more", []string{"CORRUPT|differs|member remove 0000000000000002"}},
 		"invalid report": {func(s *assessment, r map[string]*memberReport) {

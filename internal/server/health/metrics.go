@@ -103,8 +103,13 @@ func (m *Monitor) collectStore(w MetricWriter) {
 	w.counter("holdfast_state_repairs_total", "The total number of times that a corrupt state was replaced since the member started.", r.Counters.Repairs)
 	w.counter("holdfast_slow_disk_operations_total", "The total number of storage engine disk operations that took longer than a second.", uint64(engine.SlowOperations))
 	collectEngine(w, engine)
-	_, records := m.Core.Storage(mvcc.SpaceCA)
-	w.Gauge("holdfast_ca_size_bytes", "The logical size of the certificate records and the other data of the CAs.", float64(records.Bytes))
+	for _, id := range mvcc.Spaces() {
+		_, space := m.Core.Storage(id)
+		w.Gauge("holdfast_keyspace_size_bytes", "The logical size of a keyspace, including its history. The quota counts only the keyspace etcd.", float64(space.Bytes), "keyspace", id.Name())
+		if id == mvcc.SpaceCA {
+			w.Gauge("holdfast_ca_size_bytes", "The logical size of the certificate records and the other data of the CAs.", float64(space.Bytes))
+		}
+	}
 	w.Gauge("etcd_debugging_mvcc_keys_total", "The current number of keys in the store.", float64(s.Keys))
 	w.Gauge("etcd_debugging_mvcc_compact_revision", "The revision of the last compaction.", float64(s.Compacted))
 	w.counter("etcd_mvcc_put_total", "The total number of puts applied by this member, including puts in transactions.", s.Puts)

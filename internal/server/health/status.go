@@ -11,6 +11,7 @@ import (
 	"holdfast.dev/holdfast/internal/server/adminapi"
 	"holdfast.dev/holdfast/internal/server/member"
 	"holdfast.dev/holdfast/internal/store/core"
+	"holdfast.dev/holdfast/internal/store/mvcc"
 	"holdfast.dev/holdfast/internal/store/state"
 )
 
@@ -61,6 +62,9 @@ func (m *Monitor) assess(ctx context.Context, cs core.Status) (*admintypes.Statu
 		RaftIndex: cs.RaftIndex, AppliedIndex: cs.AppliedIndex, FeatureLevel: cs.FeatureLevel, Learner: cs.Learner,
 		Size: cs.DBSize, SizeInUse: cs.DBSizeInUse, Quota: cs.Quota, CASize: cs.CASize,
 		Members: []admintypes.StatusMember{}, Alarms: []string{}, Weakenings: m.InsecureSettings(), Damage: m.corruptFiles.count(),
+	}
+	for _, id := range mvcc.Spaces() {
+		s.Keyspaces = append(s.Keyspaces, admintypes.StatusKeyspace{Name: id.Name(), SizeInUse: cs.SpaceSizes[id]})
 	}
 	if cs.Leader != 0 {
 		s.Leader = admintypes.HexID(cs.Leader)
