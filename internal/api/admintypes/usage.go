@@ -32,6 +32,12 @@ type PrefixUsage struct {
 	HistoryBytes int64  `json:"historyBytes"` // earlier versions and deletions, until a compaction
 }
 
+// UsageQuery selects callers. The zero value selects all callers.
+type UsageQuery struct {
+	Lease   int64  `query:"lease"`   // selects the caller that holds the lease with this decimal ID
+	Session string `query:"session"` // selects the caller that holds the Consul session with this ID
+}
+
 // Usage is the sum of the members' counters for each caller.
 type Usage struct {
 	Time    time.Time     `json:"time"`
