@@ -161,6 +161,9 @@ func (q *Queue) release(w *Work, ahead bool, rest time.Duration) {
 	i := slices.Index(q.running, w)
 	q.running = slices.Delete(q.running, i, i+1)
 	w.flow.count(-1, now.Sub(w.since))
+	if w.Meter != nil {
+		w.Meter.Worked(now.Sub(w.since))
+	}
 	q.removeLocked(w)
 	q.dispatchLocked(now)
 }

@@ -19,9 +19,13 @@ type Caller struct {
 	Queue      *Queue // if nil, the work never waits
 	Client     string // the name under which all hosts of an application share one place
 	Host       string
-	Connection any // comparable
-	Limit      int // if not 0, the most concurrent turns of Client
+	Connection any   // comparable
+	Limit      int   // if not 0, the most concurrent turns of Client
+	Meter      Meter // the initial value of Work.Meter
 }
+
+// A Meter counts the time of turns. Its method is called with the queue locked, and must not block.
+type Meter interface{ Worked(time.Duration) }
 
 // The states of a Work in its queue.
 type state uint8
@@ -41,6 +45,8 @@ type Work struct {
 	Caller Caller
 	// OnWait, if not nil, is called before each wait.
 	OnWait func()
+	// Meter, if not nil, receives the duration of each turn.
+	Meter Meter
 
 	ctx     context.Context // of the latest Do or Take
 	spent   int
@@ -68,7 +74,7 @@ var ErrInterrupted = errors.New("the wait for a turn was interrupted")
 var errStopped = errors.New("the read must wait for its turn, or its caller has gone")
 
 // Begin returns the work of a new request. The caller must call End.
-func Begin(c Caller) *Work { return &Work{Caller: c, checkAt: Small} }
+func Begin(c Caller) *Work { return &Work{Caller: c, Meter: c.Meter, checkAt: Small} }
 
 type workKey struct{}
 

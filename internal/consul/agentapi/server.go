@@ -16,6 +16,7 @@ import (
 	"holdfast.dev/holdfast/internal/base/turns"
 	"holdfast.dev/holdfast/internal/base/wire"
 	"holdfast.dev/holdfast/internal/security/policy"
+	"holdfast.dev/holdfast/internal/security/usage"
 	"holdfast.dev/holdfast/internal/store/catalog"
 	"holdfast.dev/holdfast/internal/store/core"
 )
@@ -82,6 +83,8 @@ type ServerOptions struct {
 	// Approve decides what agents may do to other agents. If Approve is nil, nothing is approved.
 	Approve Approver
 	Log     *slog.Logger
+	// WarnAfter is the threshold for logging slow calls; see usage.Exchange.LogIfSlow.
+	WarnAfter time.Duration
 
 	MaxActive   int // concurrent calls that may wait for a leader, and as many others; defaults to 1,024
 	MaxBlocking int // blocking queries across all connections; defaults to 16,384
@@ -241,10 +244,18 @@ func (r refusal) Unwrap() error { return r.err }
 
 // serve performs the steps that are common to all calls.
 func (s *Server) serve(w http.ResponseWriter, r *http.Request, c call) {
-	from := s.callerOf(r)
+	from, counted := s.callerOf(r), new(usage.Exchange)
+	w, r = counted.Wrap(w, r, usage.ConnOf(from.turns.Connection))
+	result, err := s.run(w, r, from, c)
+	s.answer(w, result, err)
+	counted.End(r.URL.Path == pathDiscover, err != nil && r.Context().Err() == nil)
+	counted.LogIfSlow(s.o.Log, s.o.WarnAfter, r.URL.Path)
+}
+
+// run admits a call and returns its result.
+func (s *Server) run(w http.ResponseWriter, r *http.Request, from caller, c call) ([]byte, error) {
 	if from.who.Kind() == policy.Nobody {
-		s.answer(w, nil, refusal{ErrUnauthenticated})
-		return
+		return nil, refusal{ErrUnauthenticated}
 	}
 	s.noteContact(r, from.conn)
 	body, err := s.admit(w, r)
@@ -252,8 +263,7 @@ func (s *Server) serve(w http.ResponseWriter, r *http.Request, c call) {
 		err = refusal{ErrStopping}
 	}
 	if err != nil {
-		s.answer(w, nil, err)
-		return
+		return nil, err
 	}
 	if from.who.ACL() != policy.ACLDeny { // the server may have learned the policy while the body arrived
 		from = s.callerOf(r)
@@ -269,7 +279,7 @@ func (s *Server) serve(w http.ResponseWriter, r *http.Request, c call) {
 	case err == nil && len(result) >= maxAnswer:
 		result, err = nil, ErrTooLarge.WithHint("responses are limited to %d MiB; query a longer prefix", maxAnswer>>20)
 	}
-	s.answer(w, result, err)
+	return result, err
 }
 
 // admit reads the request body, unless too many calls are running.
@@ -333,6 +343,7 @@ func readerOf(ctx context.Context) budget.Reader {
 func inTurns(c call) call {
 	return func(ctx context.Context, from caller, body []byte) ([]byte, error) {
 		work := turns.Begin(from.turns)
+		work.Meter = usage.From(ctx)
 		defer work.End()
 		return c(turns.With(ctx, work), from, body)
 	}
@@ -442,6 +453,8 @@ func (s *Server) block(ctx context.Context, from caller, wait time.Duration, f f
 		return err
 	}
 	defer release()
+	usage.From(ctx).Watch(1)
+	defer usage.From(ctx).Watch(-1)
 	ctx, cancel := context.WithTimeout(ctx, wait+callTime)
 	defer cancel()
 	defer context.AfterFunc(from.stopping, cancel)()

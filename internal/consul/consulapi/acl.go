@@ -47,7 +47,7 @@ func (c *call) acl() error {
 		return err
 	}
 	if r.Blocks() {
-		release, err := c.api.waiters.enter(c.client(), c.api.o.MaxWaiting, c.api.o.MaxWaitingAll)
+		release, err := c.beginWait()
 		if err != nil {
 			return err
 		}

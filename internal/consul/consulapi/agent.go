@@ -271,7 +271,7 @@ func (c *call) agentService() error {
 	known := c.query.Get("hash")
 	ctx := c.r.Context()
 	if known != "" {
-		release, err := c.api.waiters.enter(c.client(), c.api.o.MaxWaiting, c.api.o.MaxWaitingAll)
+		release, err := c.beginWait()
 		if err != nil {
 			return err
 		}

@@ -90,6 +90,9 @@ type Options struct {
 	// is nil, the process keeps running.
 	Left func()
 
+	// WarnAfter is the threshold for logging slow requests; see usage.Exchange.LogIfSlow.
+	WarnAfter time.Duration
+
 	// MaxWaiting limits the concurrent blocking queries per client, and MaxWaitingAll limits the
 	// total across all clients. The defaults are 8192 and 65536.
 	MaxWaiting    int

@@ -15,6 +15,7 @@ import (
 	"holdfast.dev/holdfast/internal/base/turns"
 	"holdfast.dev/holdfast/internal/consul/agenttoken"
 	"holdfast.dev/holdfast/internal/security/policy"
+	"holdfast.dev/holdfast/internal/security/usage"
 	"holdfast.dev/holdfast/internal/store/catalog"
 	"holdfast.dev/holdfast/internal/store/core"
 )
@@ -37,6 +38,8 @@ type call struct {
 	hid      bool             // a list of this agent was filtered
 	read     queryOptions     // set by parseReading
 	work     *turns.Work      // set by working
+	failed   bool             // the handler has returned an error to a client that is still connected
+	counted  usage.Exchange
 
 	values  [8]string // storage for the values of setHeader
 	headers int       // number of values in use
@@ -305,7 +308,7 @@ func (c *call) discover(ops ...catalog.Op) (catalog.Outcome, error) {
 func (c *call) lookup(q catalog.Query) (core.Answer, error) {
 	req := core.LookupRequest{Query: q, Serializable: c.read.stale, Shared: c.read.shared, Part: c.read.part}
 	if c.read.index > 0 {
-		release, err := c.api.waiters.enter(c.client(), c.api.o.MaxWaiting, c.api.o.MaxWaitingAll)
+		release, err := c.beginWait()
 		if err != nil {
 			return core.Answer{}, err
 		}

@@ -46,7 +46,7 @@ func (c *call) eventList() error {
 	}
 	events, index, changed := c.visibleEvents()
 	if c.read.index > 0 && index == c.read.index {
-		release, err := c.api.waiters.enter(c.client(), c.api.o.MaxWaiting, c.api.o.MaxWaitingAll)
+		release, err := c.beginWait()
 		if err != nil {
 			return err
 		}

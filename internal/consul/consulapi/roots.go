@@ -100,7 +100,7 @@ func (c *call) newerRoots() (Roots, error) {
 	if err != nil || c.read.index == 0 || have.Index > c.read.index {
 		return have, err
 	}
-	release, err := c.api.waiters.enter(c.client(), c.api.o.MaxWaiting, c.api.o.MaxWaitingAll)
+	release, err := c.beginWait()
 	if err != nil {
 		return have, err
 	}

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"holdfast.dev/holdfast/internal/security/policy"
+	"holdfast.dev/holdfast/internal/security/usage"
 )
 
 // handler handles one request. If it returns an error, serve writes the error response.
@@ -68,7 +69,14 @@ func cleaned(at string) string {
 }
 
 func (a *API) serve(w http.ResponseWriter, r *http.Request) {
-	c, h := &call{api: a, w: w, r: r}, w.Header()
+	c, h := &call{api: a}, w.Header()
+	var conn *usage.Conn
+	if a.o.Caller != nil {
+		conn = usage.ConnOf(a.o.Caller(r.Context()).Connection)
+	}
+	w, r = c.counted.Wrap(w, r, conn)
+	c.w, c.r = w, r
+	defer c.count()
 	c.setHeader("X-Content-Type-Options", "nosniff")
 	if a.o.Tokens.Mode() == policy.ACLDeny {
 		c.setHeader("X-Consul-Default-Acl-Policy", "deny")
@@ -122,8 +130,17 @@ func (a *API) serve(w http.ResponseWriter, r *http.Request) {
 		err = c.run(do)
 	}
 	if err != nil {
+		c.failed = r.Context().Err() == nil
 		c.fail(err)
 	}
+}
+
+// count counts a finished request, and logs it if it was slow. The status code alone does not show
+// an error, because a missing key or an unhealthy service also has a code above 400.
+func (c *call) count() {
+	unrouted := c.endpoint == "" && c.counted.Status() >= http.StatusBadRequest
+	c.counted.End(c.r.Method != http.MethodGet, c.failed || unrouted)
+	c.counted.LogIfSlow(c.api.o.Log, c.api.o.WarnAfter, c.endpoint)
 }
 
 // run calls a handler, and ends any turn that it has not ended before it wrote its response.

@@ -36,6 +36,19 @@ func (w *waiters) enter(client string, each, all int) (release func(), err error
 	}, nil
 }
 
+// beginWait registers the call as a blocking query, until release is called.
+func (c *call) beginWait() (release func(), err error) {
+	leave, err := c.api.waiters.enter(c.client(), c.api.o.MaxWaiting, c.api.o.MaxWaitingAll)
+	if err != nil {
+		return nil, err
+	}
+	c.counted.Watch(1)
+	return func() {
+		c.counted.Watch(-1)
+		leave()
+	}, nil
+}
+
 // client returns the key for the per-client limit, which is the client certificate or, without one,
 // the client address.
 func (c *call) client() string {

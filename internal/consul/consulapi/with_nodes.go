@@ -76,7 +76,7 @@ func (c *call) readWithNodes(q catalog.Query) (resultWithNodes, error) {
 // waitForEither waits until the result of q or the node list is newer than its index in from, or
 // until the request's wait time has passed.
 func (c *call) waitForEither(q catalog.Query, from [2]uint64) error {
-	release, err := c.api.waiters.enter(c.client(), c.api.o.MaxWaiting, c.api.o.MaxWaitingAll)
+	release, err := c.beginWait()
 	if err != nil {
 		return err
 	}

@@ -213,8 +213,11 @@ func (m message) release() { requestPool.Put(m.buffer) }
 // The call types are the requests with hand-written decoders, in the form that handlers receive.
 // Each value holds the decoded request, a copy of the request bytes and the wire size.
 type (
-	rangeCall struct{ rangeRequest }
-	putCall   struct {
+	rangeCall struct {
+		rangeRequest
+		size int
+	}
+	putCall struct {
 		putRequest
 		message message
 		size    int
@@ -227,10 +230,42 @@ type (
 		txnRequest
 		message message
 		size    int
+		writes  bool // set by the handler
 	}
 )
 
+// sizeOf returns the encoded size of a request or a response, or 0 for nil.
+func sizeOf(v any) int {
+	switch m := v.(type) {
+	case *rangeCall:
+		return m.size
+	case *putCall:
+		return m.size
+	case *deleteCall:
+		return m.size
+	case *txnCall:
+		return m.size
+	case wireMessage:
+		return m.wireSize()
+	}
+	return proto.Size(protoMessage(v))
+}
+
+// writtenBy returns the size of a request that changes keys, and 0 for other requests.
+func writtenBy(req any) int {
+	switch c := req.(type) {
+	case *putCall, *deleteCall:
+		return sizeOf(c)
+	case *txnCall:
+		if c.writes {
+			return c.size
+		}
+	}
+	return 0
+}
+
 func (c *rangeCall) decode(b []byte) error {
+	c.size = len(b)
 	if !c.rangeRequest.readWire(b) {
 		var p pb.RangeRequest
 		if err := proto.Unmarshal(b, &p); err != nil {

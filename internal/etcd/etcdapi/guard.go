@@ -22,6 +22,7 @@ import (
 	"holdfast.dev/holdfast/internal/base/faultinject"
 	"holdfast.dev/holdfast/internal/base/wait"
 	"holdfast.dev/holdfast/internal/security/policy"
+	"holdfast.dev/holdfast/internal/security/usage"
 )
 
 // This file handles what all calls have in common: metadata, the caller's identity, counters,
@@ -43,7 +44,21 @@ func (a *API) identify(ctx context.Context) (policy.Principal, error) {
 	if !ok {
 		token, _ = firstValue(ctx, rpctypes.TokenFieldNameSwagger)
 	}
-	return a.core.Logins.Identify(a.o.Principal(ctx), strings.TrimPrefix(token, "Bearer "))
+	who, err := a.core.Logins.Identify(a.o.Principal(ctx), strings.TrimPrefix(token, "Bearer "))
+	if err == nil {
+		usage.From(ctx).IdentifyUser(who)
+	}
+	return who, err
+}
+
+// begin returns counted as the context of a call.
+func (a *API) begin(ctx context.Context, counted *usage.Request) context.Context {
+	var conn *usage.Conn
+	if a.o.Reader != nil {
+		conn = usage.ConnOf(a.o.Reader(ctx))
+	}
+	counted.Begin(ctx, conn)
+	return counted
 }
 
 // remote returns the address of a call's client, or "" if it is unknown.
@@ -134,8 +149,8 @@ func (a *API) checkLearnerMethod(method string) error {
 	return fault.ErrLearner
 }
 
-// serve runs one unary call.
-func (a *API) serve(ctx context.Context, m *method, req any, h grpc.UnaryHandler) (resp any, err error) {
+// serve runs one unary call. counted must be a zero value.
+func (a *API) serve(ctx context.Context, counted *usage.Request, m *method, req any, h grpc.UnaryHandler) (resp any, err error) {
 	if err := a.waitOpen(ctx); err != nil {
 		return nil, grpcError(err)
 	}
@@ -146,6 +161,8 @@ func (a *API) serve(ctx context.Context, m *method, req any, h grpc.UnaryHandler
 	if a.o.Tracer != nil {
 		ctx, end = a.trace(ctx, m)
 	}
+	ctx = a.begin(ctx, counted)
+	sent := 0
 	defer func() {
 		if p := recover(); p != nil {
 			err = a.panicked(m.name, p)
@@ -158,7 +175,11 @@ func (a *API) serve(ctx context.Context, m *method, req any, h grpc.UnaryHandler
 		if end != nil {
 			end(err)
 		}
-		a.finish(ctx, m, start, err)
+		counted.Finish(sent, writtenBy(req), err != nil)
+		if took := a.finish(m, start, err); a.o.WarnAfter >= 0 && took > a.o.WarnAfter {
+			counted.LogSlow(a.log, start, took, sizeOf(req), sent,
+				slog.String("remote", a.remote(ctx)), slog.String("response type", m.name), slog.String("code", status.Code(err).String()))
+		}
 	}()
 	if err = a.checkLearnerMethod(m.name); err != nil {
 		return nil, err
@@ -166,7 +187,10 @@ func (a *API) serve(ctx context.Context, m *method, req any, h grpc.UnaryHandler
 	if err = a.admit(ctx, false); err != nil {
 		return nil, err
 	}
-	return h(ctx, req)
+	if resp, err = h(ctx, req); err == nil {
+		sent = sizeOf(resp)
+	}
+	return resp, err
 }
 
 // trace starts the span of a call. It is a separate function so that untraced calls do not allocate
@@ -197,23 +221,15 @@ func (a *API) panicked(name string, p any) error {
 	return fault.New(fault.Internal, "panic")
 }
 
-// finish counts a finished call and logs it if it was slow. It does not log user data.
-func (a *API) finish(ctx context.Context, m *method, start time.Time, err error) {
+// finish records a finished call in the metrics, and returns its duration.
+func (a *API) finish(m *method, start time.Time, err error) time.Duration {
 	code := status.Code(err)
 	m.handled[min(int(code), len(m.handled)-1)].Add(1)
 	took := a.o.Now().Sub(start)
 	if m.latency != nil {
 		m.latency.Observe(took.Seconds())
 	}
-	if a.o.WarnAfter < 0 || took <= a.o.WarnAfter || m.kind != "unary" {
-		return
-	}
-	remote := ""
-	if p, ok := peer.FromContext(ctx); ok && p.Addr != nil {
-		remote = p.Addr.String()
-	}
-	a.log.LogAttrs(ctx, slog.LevelWarn, "request stats", slog.Time("start time", start), slog.Duration("time spent", took),
-		slog.String("remote", remote), slog.String("response type", m.name), slog.String("code", code.String()))
+	return took
 }
 
 // interceptUnary is the interceptor for unary calls with generated handlers.
@@ -222,7 +238,7 @@ func (a *API) interceptUnary(ctx context.Context, req any, info *grpc.UnaryServe
 	if m == nil {
 		return nil, status.Error(codes.Unimplemented, "unknown method")
 	}
-	return a.serve(ctx, m, req, h)
+	return a.serve(ctx, new(usage.Request), m, req, h)
 }
 
 // interceptStream is the interceptor for all streaming calls.
@@ -236,6 +252,8 @@ func (a *API) interceptStream(srv any, ss grpc.ServerStream, info *grpc.StreamSe
 	}
 	start := a.o.Now()
 	m.started.Add(1)
+	counted := new(usage.Request)
+	a.begin(ss.Context(), counted)
 	defer func() {
 		if p := recover(); p != nil {
 			err = a.panicked(m.name, p)
@@ -243,7 +261,8 @@ func (a *API) interceptStream(srv any, ss grpc.ServerStream, info *grpc.StreamSe
 		if err != nil {
 			err = a.clientError(m.name, err)
 		}
-		a.finish(ss.Context(), m, start, err)
+		counted.Finish(0, 0, err != nil && counted.Err() == nil) // clients end their streams by canceling them
+		a.finish(m, start, err)
 	}()
 	if err := a.checkLearnerMethod(m.name); err != nil {
 		return err
@@ -251,16 +270,20 @@ func (a *API) interceptStream(srv any, ss grpc.ServerStream, info *grpc.StreamSe
 	if err := a.admit(ss.Context(), true); err != nil {
 		return err
 	}
-	return h(srv, countedStream{ServerStream: ss, m: m})
+	return h(srv, countedStream{ServerStream: ss, m: m, counted: counted})
 }
 
 // countedStream counts the messages of a stream.
 type countedStream struct {
 	grpc.ServerStream
-	m *method
+	m       *method
+	counted *usage.Request
 }
 
+func (s countedStream) Context() context.Context { return s.counted }
+
 func (s countedStream) SendMsg(m any) error {
+	s.counted.Add(usage.BytesRead, sizeOf(m)) // sending releases the buffers of m
 	err := s.ServerStream.SendMsg(m)
 	if err == nil {
 		s.m.sent.Add(1)

@@ -12,6 +12,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
+	"holdfast.dev/holdfast/internal/security/usage"
 	"holdfast.dev/holdfast/internal/store/mvcc"
 )
 
@@ -172,6 +173,7 @@ func (k *keepAlive) renew(ctx context.Context, id int64) (*pb.LeaseKeepAliveResp
 	if err != nil {
 		return nil, err
 	}
+	usage.From(ctx).Add(usage.Requests, 1)
 	// Create the header before the renewal, because the lease may no longer exist at a later
 	// revision.
 	h := k.header()
@@ -181,6 +183,9 @@ func (k *keepAlive) renew(ctx context.Context, id int64) (*pb.LeaseKeepAliveResp
 	}
 	if err != nil {
 		return nil, k.leaderless(err)
+	}
+	if ttl > 0 {
+		k.core.Holders.NoteLease(ctx, id)
 	}
 	return &pb.LeaseKeepAliveResponse{Header: h.proto(), ID: id, TTL: ttl}, nil
 }

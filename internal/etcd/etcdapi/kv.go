@@ -11,6 +11,7 @@ import (
 	"holdfast.dev/holdfast/internal/base/budget"
 	"holdfast.dev/holdfast/internal/base/turns"
 	"holdfast.dev/holdfast/internal/security/policy"
+	"holdfast.dev/holdfast/internal/security/usage"
 	"holdfast.dev/holdfast/internal/store/core"
 	"holdfast.dev/holdfast/internal/store/mvcc"
 	"holdfast.dev/holdfast/internal/store/state"
@@ -46,11 +47,14 @@ func unary[T, R any](a *API, service, name string, fn func(*API, context.Context
 	return grpc.MethodDesc{
 		MethodName: name,
 		Handler: func(_ any, ctx context.Context, decode func(any) error, _ grpc.UnaryServerInterceptor) (any, error) {
-			req := new(T)
-			if err := decode(req); err != nil {
+			var call struct { // one allocation for both
+				req     T
+				counted usage.Request
+			}
+			if err := decode(&call.req); err != nil {
 				return nil, err
 			}
-			return a.serve(ctx, a.methods[full], req, h)
+			return a.serve(ctx, &call.counted, a.methods[full], &call.req, h)
 		},
 	}
 }
@@ -75,7 +79,8 @@ func (a *API) rangeKV(ctx context.Context, c *rangeCall) (wireMessage, error) {
 // working returns a context in which all reads of a call, and the encoding of their results, share one
 // turn. The caller must end the returned work, which is nil if ctx already has a work.
 func (a *API) working(ctx context.Context, who policy.Principal) (context.Context, *turns.Work) {
-	if turns.From(ctx) != nil {
+	if work := turns.From(ctx); work != nil {
+		work.Meter = usage.From(ctx) // the gateway begins its work before the call
 		return ctx, nil
 	}
 	work := a.core.Callers.BeginWork(ctx, who)
@@ -196,7 +201,7 @@ func (a *API) txn(ctx context.Context, c *txnCall) (wireMessage, error) {
 		return nil, err
 	}
 	t, serializable := c.txnRequest.txn()
-	if t.ReadOnly() {
+	if c.writes = !t.ReadOnly(); !c.writes {
 		var work *turns.Work
 		ctx, work = a.working(ctx, who)
 		defer work.End()
@@ -209,7 +214,7 @@ func (a *API) txn(ctx context.Context, c *txnCall) (wireMessage, error) {
 	if err != nil {
 		return nil, l.abort(err)
 	}
-	if !t.ReadOnly() {
+	if c.writes {
 		defer c.message.release()
 	}
 	return a.encoded(l, newTxnResponse(a.headerAt(res.Revision), res))

@@ -14,6 +14,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/credentials/insecure"
+	"google.golang.org/grpc/peer"
 	"google.golang.org/grpc/status"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -222,12 +223,11 @@ func (s *stalled) Closed() bool { return s.closed.Load() }
 // slow client gets an error after which clients retry.
 func TestSlowReaderIsCut(t *testing.T) {
 	slow := &stalled{ended: make(chan struct{})}
-	var calls atomic.Int64
 	b := budget.New(budget.Options{Bytes: 4 << 20, PaceWindow: 200 * time.Millisecond})
 	m := startMember(t, memberOptions{api: func(o *Options) {
 		o.Budget = b
-		o.Reader = func(context.Context) budget.Reader {
-			if calls.Add(1) == 1 {
+		o.Reader = func(ctx context.Context) budget.Reader {
+			if from, _ := peer.FromContext(ctx); slow.stop.Load() && from.Addr.String() == slow.LocalAddr().String() {
 				return slow
 			}
 			return nil

@@ -25,6 +25,7 @@ func (s leaseServer) LeaseGrant(ctx context.Context, r *pb.LeaseGrantRequest) (*
 	if err != nil {
 		return nil, err
 	}
+	s.core.Holders.NoteLease(ctx, id)
 	return &pb.LeaseGrantResponse{Header: s.header().proto(), ID: id, TTL: ttl}, nil
 }
 

@@ -15,6 +15,7 @@ import (
 
 	"holdfast.dev/holdfast/internal/base/limits"
 	"holdfast.dev/holdfast/internal/security/policy"
+	"holdfast.dev/holdfast/internal/security/usage"
 	"holdfast.dev/holdfast/internal/store/mvcc"
 	"holdfast.dev/holdfast/internal/store/watch"
 )
@@ -60,7 +61,8 @@ type watchSession struct {
 	byInner   map[int64]*clientWatch
 	nextID    int64
 	nextInner int64
-	failed    chan error // receives the error that terminated core's stream; capacity 1
+	failed    chan error     // receives the error that terminated core's stream; capacity 1
+	counted   *usage.Request // nil after close, which other goroutines of the session can outlive
 }
 
 // clientWatch is one watch of a session.
@@ -74,7 +76,7 @@ func (a *API) watch(ss grpc.ServerStream) error {
 	defer cancel()
 	s := &watchSession{
 		a: a, ss: ss, name: "/" + watchService + "/Watch", byID: map[int64]*clientWatch{}, byInner: map[int64]*clientWatch{},
-		failed: make(chan error, 1),
+		failed: make(chan error, 1), counted: usage.From(ctx),
 	}
 	defer s.close()
 	requests := a.receive(s.name, func() error { return s.requests(ctx) })
@@ -117,6 +119,8 @@ func resumable(ctx context.Context, err error) error {
 func (s *watchSession) close() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	s.counted.Watch(-len(s.byID))
+	s.counted = nil
 	if s.stream != nil {
 		s.stream.Close()
 	}
@@ -176,6 +180,7 @@ func (s *watchSession) create(ctx context.Context, r *pb.WatchCreateRequest) err
 	defer s.mu.Unlock()
 	h := s.a.header()
 	w, err := s.startLocked(ctx, r, key, h.revision)
+	s.counted.Finish(0, 0, err != nil)
 	switch {
 	case status.Code(err) == codes.Unavailable:
 		return resumable(ctx, err)
@@ -236,6 +241,7 @@ func (s *watchSession) startLocked(ctx context.Context, r *pb.WatchCreateRequest
 	}
 	w := &clientWatch{id: id, inner: inner, prevKV: r.PrevKv, fragment: r.Fragment}
 	s.byID[id], s.byInner[inner] = w, w
+	s.counted.Watch(1)
 	return w, nil
 }
 
@@ -286,6 +292,7 @@ func (s *watchSession) cancel(id int64) error {
 }
 
 func (s *watchSession) forgetLocked(w *clientWatch) {
+	s.counted.Watch(-1)
 	delete(s.byID, w.id)
 	delete(s.byInner, w.inner)
 }

@@ -1,12 +1,15 @@
 package authn
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"errors"
 	"net"
 
 	"holdfast.dev/holdfast/internal/base/turns"
+	"holdfast.dev/holdfast/internal/security/policy"
+	"holdfast.dev/holdfast/internal/security/usage"
 )
 
 // handshakes is the client that all handshakes count as, because their callers are not authenticated.
@@ -32,9 +35,30 @@ func (c *conn) Caller() turns.Caller {
 // outside the handlers that PrincipalFromContext supports.
 func CallerFromContext(ctx context.Context) turns.Caller {
 	if c, ok := ReaderFromContext(ctx).(*conn); ok {
-		return c.Caller()
+		caller := c.Caller()
+		caller.Meter = usage.From(ctx)
+		return caller
 	}
 	return turns.Caller{}
+}
+
+// Usage is for usage.ConnOf.
+func (c *conn) Usage() *usage.Conn { return c.usage }
+
+// caller returns the name under which an incoming connection is counted.
+func (l *Live) caller() usage.Caller {
+	who := l.Principal
+	switch name := cmp.Or(who.Name(), l.Subject.CommonName); {
+	case who.Kind() != policy.Holder || name == "":
+	case who.MayBeSubject() || who.IsAdmin():
+		return usage.Caller{Kind: usage.Subject, Name: name}
+	default:
+		return usage.Caller{Kind: usage.Certificate, Name: name}
+	}
+	if tcp, ok := l.Remote.(*net.TCPAddr); ok {
+		return usage.Caller{Kind: usage.Address, Name: tcp.IP.String()}
+	}
+	return usage.Caller{Kind: usage.Address, Name: "unix"}
 }
 
 // handshakeWork lets a handshake compute only during a turn, and wait for the network only outside it.

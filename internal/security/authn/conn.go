@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 
 	"holdfast.dev/holdfast/internal/base/turns"
+	"holdfast.dev/holdfast/internal/security/usage"
 )
 
 // conn wraps the socket of every accepted or dialed connection. A single goroutine owns the conn
@@ -28,6 +29,7 @@ type conn struct {
 	out    records
 
 	live           Live
+	usage          *usage.Conn         // nil unless the connection has come from a client
 	chain          []*x509.Certificate // verified chain from leaf to anchor; nil without a certificate
 	identity       *Identity           // the identity that verified chain
 	unverifiedCert *x509.Certificate   // unverified certificate of a public-side client, which has proved possession of the key

@@ -78,3 +78,35 @@ func TestShortageAdmitsAdminsAndIgnoresStrangers(t *testing.T) {
 		}
 	}
 }
+
+func TestShortageRefusesTheCallerWithTheMostConnectionsFirst(t *testing.T) {
+	r := NewRegistry()
+	g := &Gate{options: GateOptions{Side: ClientSide, Registry: r, Now: func() time.Time { return time.Time{} }, descriptors: lowLimit}}
+	connect := func(name string, fd uintptr) *conn {
+		c := &conn{Conn: numberedConn{fd: fd}, live: Live{Side: ClientSide, Principal: policy.NewHolder(name, policy.Certificate{}, policy.RoleClient, false)}}
+		r.add(c)
+		return c
+	}
+	for name, n := range map[string]int{"leaker": 340, "second-leaker": 200, "busy": 100} {
+		for range n {
+			connect(name, 10)
+		}
+	}
+	for _, test := range []struct {
+		name     string
+		fd       uintptr
+		admitted bool
+	}{
+		{"leaker", 639, true}, {"leaker", 640, false}, {"second-leaker", 640, false},
+		{"busy", 703, true}, {"new", 703, true}, {"new", 704, false},
+	} {
+		c := connect(test.name, test.fd)
+		if err := g.checkClientShare(c, nil); (err == nil) != test.admitted {
+			t.Errorf("got %v, want %+v", err, test)
+		}
+		r.remove(c)
+	}
+	if c, n := r.MostConnections(); c.String() != "subject leaker" || n != 340 {
+		t.Errorf("%v has the most connections (%d), want subject leaker (340)", c, n)
+	}
+}

@@ -12,6 +12,7 @@ import (
 
 	"holdfast.dev/holdfast/internal/base/wait"
 	"holdfast.dev/holdfast/internal/security/policy"
+	"holdfast.dev/holdfast/internal/security/usage"
 )
 
 // Registry tracks every live connection accepted by a gate or opened by Identity.Dial, indexed by
@@ -22,6 +23,9 @@ type Registry struct {
 	byCert map[policy.Certificate]map[*conn]struct{}
 	expiry time.Time     // lower bound on the expiry of client certificates; zero if there are none
 	sooner chan struct{} // signaled when expiry moves to an earlier time
+
+	usage    *usage.Table
+	byCaller map[usage.Caller]int // connections of clients, as their handshakes identify them; guarded by mu
 
 	passwordClients atomic.Int64              // number of connections whose principal is a password client
 	shortage        atomic.Pointer[time.Time] // see ShortOfDescriptors
@@ -43,8 +47,14 @@ type Live struct {
 
 // NewRegistry returns an empty registry.
 func NewRegistry() *Registry {
-	return &Registry{conns: map[*conn]struct{}{}, byCert: map[policy.Certificate]map[*conn]struct{}{}, sooner: make(chan struct{}, 1)}
+	return &Registry{
+		conns: map[*conn]struct{}{}, byCert: map[policy.Certificate]map[*conn]struct{}{}, sooner: make(chan struct{}, 1),
+		usage: usage.NewTable(), byCaller: map[usage.Caller]int{},
+	}
 }
+
+// Usage returns the counters of the callers on the registry's connections.
+func (r *Registry) Usage() *usage.Table { return r.usage }
 
 // Cut closes every live connection whose peer presented cert as a leaf or an intermediate. It
 // returns the number of connections closed.
@@ -161,6 +171,10 @@ func (r *Registry) add(c *conn) {
 		r.passwordClients.Add(1)
 	}
 	r.noteExpiryLocked(c)
+	if !c.live.Outbound && c.live.Principal.Kind() != policy.Member {
+		c.usage = r.usage.Connect(c.live.caller())
+		r.countLocked(c, 1)
+	}
 	for _, cert := range c.live.Certificates {
 		m := r.byCert[cert]
 		if m == nil {
@@ -179,6 +193,10 @@ func (r *Registry) remove(c *conn) {
 	}
 	if delete(r.conns, c); c.live.Principal.IsPasswordClient() {
 		r.passwordClients.Add(-1)
+	}
+	if c.usage != nil {
+		c.usage.Close()
+		r.countLocked(c, -1)
 	}
 	for _, cert := range c.live.Certificates {
 		delete(r.byCert[cert], c)

@@ -15,6 +15,7 @@ import (
 	"holdfast.dev/holdfast/internal/pki/est"
 	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/policy"
+	"holdfast.dev/holdfast/internal/security/usage"
 )
 
 // PublicHandler serves the routes of api.Public, ACME, EST and the cfssl API for grant holders.
@@ -86,6 +87,10 @@ func servePublic(m *mux) {
 		if err != nil {
 			c.Log.Warn("refused to renew a certificate", "remote-addr", c.r.RemoteAddr, "certificate", serialOf(b.Certificate), "error", err)
 			c.Authority.AuditPublicRefusal(c.ctx, "certificate renew", c.r.RemoteAddr, err)
+		} else { // only now has the name been verified
+			counted := usage.From(c.ctx)
+			counted.Identify(usage.Caller{Kind: usage.Certificate, Name: signed.Chain[0].Subject.CommonName})
+			counted.Add(usage.Renewals, 1)
 		}
 		return c.signAnswer(signed, err)
 	})

@@ -16,6 +16,7 @@ import (
 	"holdfast.dev/holdfast/internal/base/turns"
 	"holdfast.dev/holdfast/internal/security/authn"
 	"holdfast.dev/holdfast/internal/security/policy"
+	"holdfast.dev/holdfast/internal/security/usage"
 )
 
 // mux serves the routes of one mode.
@@ -34,6 +35,13 @@ func newMux(mode api.Mode, o *Options) *mux {
 		identify: func(r *http.Request) (policy.Principal, error) { return o.Principal(r.Context()), nil },
 		member:   func(*api.Spec) (*Options, error) { return o, nil },
 	}
+}
+
+// ServeHTTP serves a request, and counts it for its caller.
+func (m *mux) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	var counted usage.Exchange
+	defer func() { counted.End(r.Method != http.MethodGet, counted.Status() >= http.StatusBadRequest) }()
+	m.ServeMux.ServeHTTP(counted.Wrap(w, r, usage.ConnOf(authn.ReaderFromContext(r.Context()))))
 }
 
 // call is one request, with the member that serves it.
@@ -103,6 +111,9 @@ func (m *mux) handle(s *api.Spec, f func(*call) error) {
 			w.Header().Set("Cache-Control", "no-store")
 		}
 		who, err := m.identify(r)
+		if who.ViaToken() {
+			usage.From(r.Context()).IdentifyUser(who)
+		}
 		if err == nil {
 			err = f(&call{
 				ctx: r.Context(), mode: m.mode, who: who, action: s.Permission.Action(m.mode), name: r.PathValue("name"), id: r.PathValue("id"),
