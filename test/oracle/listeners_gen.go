@@ -157,7 +157,7 @@ func (g *gen) administration() httpCase {
 		return httpCase{Port: "client", Method: "GET", Path: path, may: may}
 	}
 	users := roles("admin", "kms")
-	switch g.IntN(22) {
+	switch g.IntN(24) {
 	case 0:
 		return post("tokens", `{"ttl":60}`, admins)
 	case 1:
@@ -201,6 +201,13 @@ func (g *gen) administration() httpCase {
 		return get("/holdfast/v1/"+pick(g, []string{"connections", "cluster-secret", "ca/log/head?size=0", "ca/log/entries?size=0&from=0"}), admins)
 	case 20:
 		return get("/holdfast/v1/ca/authorities/web/"+pick(g, []string{"export", "est", "spiffe", "swarm-root"}), admins)
+	case 21:
+		return get("/holdfast/v1/usage"+pick(g, []string{"", "?lease=1", "?session=6f1c0d3e-0000-4000-8000-000000000000"}), admins)
+	case 22:
+		if g.in(2) { // a client without a subject may read all etcd keys while authentication is off
+			return get("/holdfast/v1/usage/prefix?prefix="+pick(g, []string{"", "a/"}), roles("admin", "client"))
+		}
+		return get("/holdfast/v1/usage/prefix?keyspace=consul-kv&prefix="+pick(g, []string{"", "a/", "secret"}), admins)
 	}
 	return get("/holdfast/v1/"+pick(g, []string{"status", "hashes", "gossip-key", "encryption/status", "ca/authorities", "ca/authorities/web", "ca/authorities/web/certs", "ca/authorities/web/crl"}), admins)
 }

@@ -34,7 +34,7 @@ type PrefixUsage struct {
 
 // UsageQuery selects callers. The zero value selects all callers.
 type UsageQuery struct {
-	Lease   int64  `query:"lease"`   // selects the caller that holds the lease with this decimal ID
+	Lease   uint64 `query:"lease"`   // selects the caller that holds the lease with this decimal ID
 	Session string `query:"session"` // selects the caller that holds the Consul session with this ID
 }
 
@@ -66,10 +66,27 @@ type CallerUsage struct {
 	BytesRead    uint64  `json:"bytesRead"`    // sent to the caller
 	BytesWritten uint64  `json:"bytesWritten"` // received in the caller's writes
 	WorkSeconds  float64 `json:"workSeconds"`  // time in turns for expensive work
+	Renewals     uint64  `json:"renewals"`     // of certificates
+	CheckUpdates uint64  `json:"checkUpdates"` // writes of health checks to the catalog
 
 	// The following fields are current values.
 	Connections int64 `json:"connections"`
 	Watches     int64 `json:"watches"` // including blocking queries
 	Leases      int64 `json:"leases"`
 	Sessions    int64 `json:"sessions"`
+}
+
+// Add adds the counters of v to u.
+func (u *CallerUsage) Add(v CallerUsage) {
+	u.Requests += v.Requests
+	u.Errors += v.Errors
+	u.BytesRead += v.BytesRead
+	u.BytesWritten += v.BytesWritten
+	u.WorkSeconds += v.WorkSeconds
+	u.Renewals += v.Renewals
+	u.CheckUpdates += v.CheckUpdates
+	u.Connections += v.Connections
+	u.Watches += v.Watches
+	u.Leases += v.Leases
+	u.Sessions += v.Sessions
 }
