@@ -204,10 +204,8 @@ func (g *gen) administration() httpCase {
 	case 21:
 		return get("/holdfast/v1/usage"+pick(g, []string{"", "?lease=1", "?session=6f1c0d3e-0000-4000-8000-000000000000"}), admins)
 	case 22:
-		if g.in(2) { // a client without a subject may read all etcd keys while authentication is off
-			return get("/holdfast/v1/usage/prefix?prefix="+pick(g, []string{"", "a/"}), roles("admin", "client"))
-		}
-		return get("/holdfast/v1/usage/prefix?keyspace=consul-kv&prefix="+pick(g, []string{"", "a/", "secret"}), admins)
+		keyspace, prefix := pick(g, []string{"etcd", "consul-kv"}), pick(g, []string{"", "a/", "secret"})
+		return get("/holdfast/v1/usage/prefix?keyspace="+keyspace+"&prefix="+prefix, admins)
 	}
 	return get("/holdfast/v1/"+pick(g, []string{"status", "hashes", "gossip-key", "encryption/status", "ca/authorities", "ca/authorities/web", "ca/authorities/web/certs", "ca/authorities/web/crl"}), admins)
 }
