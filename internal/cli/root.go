@@ -27,7 +27,7 @@ func commandGroups(revision string) []commandGroup {
 	rotate.AddCommand(securitycmd.NewRotateDataKeys(), securitycmd.NewRotateKEK(), securitycmd.NewRotateKMS())
 	return []commandGroup{
 		{"Daily work", []*cobra.Command{
-			clustercmd.NewStatus(), clustercmd.NewCtl(), toolcmd.NewUI(), pkicmd.NewCert(), accesscmd.NewAccess(), backupcmd.NewBackup(), clustercmd.NewContext(),
+			clustercmd.NewStatus(), clustercmd.NewTop(), clustercmd.NewCtl(), toolcmd.NewUI(), pkicmd.NewCert(), accesscmd.NewAccess(), backupcmd.NewBackup(), clustercmd.NewContext(),
 		}},
 		{"Cluster", []*cobra.Command{
 			clustercmd.NewServer(), clustercmd.NewInit(), applycmd.NewApply(), clustercmd.NewQuota(), clustercmd.NewMember(), token, clustercmd.NewJoin(), clustercmd.NewUpgrade(),

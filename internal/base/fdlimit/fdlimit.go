@@ -18,6 +18,10 @@ const unlimited Limit = math.MaxInt32
 
 func (l Limit) share() int { return min(int(l)/16, 500) }
 
+// Many returns the number of connections from which a caller may be refused before other callers.
+// As many descriptors below Clients are kept for those other callers.
+func (l Limit) Many() int { return l.share() }
+
 // Clients returns the lowest descriptor that an ordinary client must not keep.
 func (l Limit) Clients() int { return int(l) - 5*l.share() }
 

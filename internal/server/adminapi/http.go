@@ -62,6 +62,9 @@ type Options struct {
 	SecretReplaced func(ctx context.Context) (admintypes.SecretRotation, error)
 	// Connected queries all members for their open connections.
 	Connected func(ctx context.Context) (*admintypes.Connected, error)
+	// Usage sums the counters of all members, and Holder lists only the callers that a query selects.
+	Usage  func(ctx context.Context) (admintypes.Usage, error)
+	Holder func(context.Context, admintypes.UsageQuery) (admintypes.Usage, error)
 	// Status checks the caller's permission and describes this member.
 	Status func(ctx context.Context, who policy.Principal) (*admintypes.Status, error)
 }
@@ -114,7 +117,7 @@ func serveAdmin(m *mux, codes *keyringCodes) *mux {
 	for _, register := range []func(*mux){
 		serveCluster, serveAccess, serveAudit, serveBackups, serveStandbys, serveKeys, serveKMS, serveEncryption,
 		serveCAs, serveEnrollment, serveRotations, serveMigrations, serveCertificates, serveGrants, serveLog,
-		servePrefixes,
+		servePrefixes, serveUsage,
 	} {
 		register(m)
 	}

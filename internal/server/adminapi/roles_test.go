@@ -46,7 +46,7 @@ var routeCallers = map[string]string{
 
 	"GET access": accessUsers, "POST access/check": accessUsers,
 	"GET audit": "auditor", "GET audit/key": "auditor", "GET audit/search": "auditor",
-	"GET backup": "backup",
+	"GET backup": "backup", "GET usage": "operator auditor",
 
 	"GET usage/prefix": "program", "GET quotas": allSubjects,
 
@@ -88,6 +88,7 @@ func newRoleFixture(t *testing.T) *roleFixture {
 	o.ACME = acme.New(acme.Options{Authority: o.Authority, Core: c, System: system, Secrets: plainSecrets{}, Log: o.Log, Env: authn.Env{Now: o.Now, Rand: strings.NewReader(strings.Repeat("r", 1<<16)), Log: o.Log}})
 	o.Subjects = subjects.New(subjects.Options{Mode: config.ModeServer, Core: c, Authority: o.Authority, Backups: o.Backups})
 	o.Connected = func(context.Context) (*admintypes.Connected, error) { return &admintypes.Connected{}, nil }
+	o.Usage = func(context.Context) (admintypes.Usage, error) { return admintypes.Usage{}, nil }
 	o.SecretReplaced = func(context.Context) (admintypes.SecretRotation, error) { return admintypes.SecretRotation{}, nil }
 	o.ReplaceSecret = func(ctx context.Context, _ policy.Principal) (admintypes.SecretRotation, error) {
 		return o.SecretReplaced(ctx)

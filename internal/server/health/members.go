@@ -202,7 +202,7 @@ func (a *assessment) assessReport(id string, r *memberReport) {
 		a.Report(problem.FilesCorrupt, fmt.Sprintf("corrupt files on %s: %d", name, r.Damage), "check that member's log for the file names, and replace the member before it needs those files")
 	}
 	if r.FewFiles {
-		a.Report(problem.OpenFiles, name+" rejects new clients, because it is close to its limit on open files", "raise that member's limit (LimitNOFILE, or ulimit -n) and restart it, or stop clients that leak connections")
+		a.Report(problem.OpenFiles, openFilesText(name), openFilesRemedy)
 	}
 	if r.Disk != nil && r.Disk.Unready {
 		a.Report(problem.DiskSlow, fmt.Sprintf("the disk of %s is slow: log syncs take %s, while a majority of the members is faster", name, r.Disk.sync().Round(time.Millisecond)),

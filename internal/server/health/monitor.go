@@ -77,6 +77,7 @@ func (m *Monitor) Attach(r *replica.Replica) {
 	m.Replica = r
 	m.Replica.Handle(MethodReport, m.serve)
 	m.Replica.Handle(methodConnections, m.serveConnections)
+	m.Replica.Handle(methodUsage, m.serveUsage)
 }
 
 // report returns this member's report.
@@ -90,7 +91,7 @@ func (m *Monitor) report() *memberReport {
 	r.Time = m.Env.Now().UTC()
 	m.Mode.report(m, r)
 	r.Disk, r.Condition = m.disks.report(status), m.condition(status)
-	r.FewFiles = m.Registry.ShortOfDescriptors(r.Time)
+	r.FewFiles, r.MostConnections = m.Registry.ShortOfDescriptors(r.Time), m.mostConnections(r.Time)
 	r.Keys = m.Data.Keys().Problems()
 	for _, a := range m.Data.Keys().Advice() {
 		r.Advice = append(r.Advice, admintypes.StatusNeed{Reason: a.Reason, What: a.Text, Remedy: a.Hint})

@@ -79,6 +79,8 @@ type memberReport struct {
 	LeftBehind   []string                       `json:"leftBehind,omitempty"`   // see joining.LeftBehind.Running
 	Forced       bool                           `json:"forced,omitempty"`       // see joining.LeftBehind.RecentlyForced
 	FewFiles     bool                           `json:"fewFiles,omitempty"`     // it rejects clients for lack of file descriptors
+
+	MostConnections string `json:"mostConnections,omitempty"` // names a caller; see nameCallers
 }
 
 // contact holds what this member has learned about a peer outside the Raft log.

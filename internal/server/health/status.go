@@ -47,7 +47,11 @@ func (m *Monitor) Status(ctx context.Context, who policy.Principal) (*admintypes
 		return nil, err
 	}
 	m.askAll(ctx)
-	return m.assess(ctx, cs)
+	s, err := m.assess(ctx, cs)
+	if err == nil {
+		m.nameCallers(s, who)
+	}
+	return s, err
 }
 
 // assess builds the member's status from the reports that it already has.

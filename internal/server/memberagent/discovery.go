@@ -1,6 +1,7 @@
 package memberagent
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -86,7 +87,7 @@ func (d *Agent) Pending() bool {
 func (d *Agent) ServeAgents(rpc net.Listener) {
 	s := agentapi.NewServer(agentapi.ServerOptions{
 		Directory: d.Core.Directory(), Principal: discovery.PrincipalOf, Caller: authn.CallerOf, Answers: d.Env.Answers, Identify: d.Core.Identify, Approve: approver(d.Core),
-		Contact: d.Authority.AgentContacts.Note, Keyring: d.Keys, Log: d.Log,
+		Contact: d.Authority.AgentContacts.Note, Keyring: d.Keys, Log: d.Log, WarnAfter: cmp.Or(d.Config.Checks.WarnUnary, time.Nanosecond),
 	})
 	d.Life.WatchGate(listeners.IgnoreClosed(s.Serve(d.Life.Ctx, rpc)))
 }
@@ -194,6 +195,7 @@ func (d *Agent) open(ctx context.Context, id, host string, gossip *agent.GossipO
 		API: consulapi.Options{Version: discovery.ConsulVersion, DefaultPolicy: "deny", Roots: d.roots, Admit: d.Core.CheckTrust, Refused: d.Core.RecordRefusal, Approve: approver(d.Core),
 			Snapshots: consulapi.NewLocalSnapshots(func() (consulapi.Store, error) { return d.Core.Copies, nil }, serverDatacenter, d.Life.Log)},
 	}
+	o.API.WarnAfter = cmp.Or(d.Config.Checks.WarnUnary, time.Nanosecond)
 	o.Binder.Sockets = nil // the socket options apply only to etcd's ports
 	if gossip != nil {
 		o.API.Keyring = d.Keys.OperateKeyring

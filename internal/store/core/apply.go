@@ -83,6 +83,7 @@ func (c *Core) apply(entries []replica.Entry) ([]replica.Decision, error) {
 func (c *Core) applyEffects(machine *state.Machine, logTime int64, e *state.Effects) {
 	c.Leases.applyEffects(e.Leases)
 	c.Sessions.applyEffects(e.Sessions)
+	c.Holders.applyEffects(e)
 	c.Logins.applyEffects(logTime, e, machine)
 	if usersChanged(e) || e.AccessNarrowed {
 		c.permissionsChanged()

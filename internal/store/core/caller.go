@@ -122,6 +122,7 @@ func (b *base) resolve(ctx context.Context, who *policy.Principal) error {
 		b.usage.note(token.Accessor)
 	}
 	*who = who.WithToken(token.Accessor)
+	noteToken(ctx, token.Accessor)
 	return nil
 }
 

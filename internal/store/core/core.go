@@ -177,6 +177,7 @@ type Core struct {
 	Checksums  *Checksums
 	Encryption *Encryption
 	Copies     *Copies
+	Holders    *Holders
 	Pins       *Pins
 	Prefixes   *Prefixes
 
@@ -249,6 +250,7 @@ func New(o Options) (*Core, error) {
 	}
 	c.Leases = newLeases(c.base, o.CheckpointInterval)
 	c.Sessions = newSessions(c.base)
+	c.Holders = &Holders{c: c}
 	passwords, err := newPasswords(o.BcryptCost)
 	if err != nil {
 		return nil, err

@@ -15,7 +15,11 @@ func (c *Core) Directory() Directory { return Directory{c} }
 
 // Discover calls [Core.Discover].
 func (d Directory) Discover(ctx context.Context, who policy.Principal, ops []catalog.Op) (catalog.Outcome, error) {
-	return d.c.Discover(ctx, who, ops)
+	out, err := d.c.Discover(ctx, who, ops)
+	if err == nil && len(out.Failures) == 0 {
+		d.c.Holders.noteOps(ctx, ops)
+	}
+	return out, err
 }
 
 // Lookup calls [Lookups.Lookup].
@@ -25,7 +29,11 @@ func (d Directory) Lookup(ctx context.Context, who policy.Principal, r LookupReq
 
 // RenewSession calls [Sessions.RenewSession].
 func (d Directory) RenewSession(ctx context.Context, who policy.Principal, id string) (catalog.Session, error) {
-	return d.c.Sessions.RenewSession(ctx, who, id)
+	s, err := d.c.Sessions.RenewSession(ctx, who, id)
+	if err == nil {
+		d.c.Holders.noteSession(ctx, s.ID)
+	}
+	return s, err
 }
 
 // Identify calls [Core.Identify].

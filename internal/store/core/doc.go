@@ -18,7 +18,7 @@
 //
 // [Core] is divided into parts. Each part is an exported type and a named field of Core: [Leases],
 // [Sessions], [Users], [Logins], [Access], [Membership], [AgentTLS], [Levels], [Lookups],
-// [Alarms], [Janitor], [Checksums], [Encryption], [Copies], [Pins] and [Prefixes]. The parts are not
+// [Alarms], [Janitor], [Checksums], [Encryption], [Copies], [Holders], [Pins] and [Prefixes]. The parts are not
 // embedded, so callers name the part that they use, as in c.Leases.LeaseGrant. Core drives the parts with the
 // current time (Tick) and the effects of applied entries (Apply), and implements the operations
 // that involve several parts.
@@ -26,6 +26,7 @@
 // Each part holds its own state and embeds base, which reads the state machine, proposes to the
 // Raft log, checks permissions and writes the audit log. base does not depend on any part. The
 // parts do not depend on each other, except that the watch hubs use Logins to identify a watcher,
+// Holders asks Leases and Sessions whether an ID exists,
 // Lookups waits on the hubs, and Access shares the limit of blocking reads with Lookups.
 //
 // # Invariants
