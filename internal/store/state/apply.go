@@ -37,6 +37,8 @@ type application struct {
 	recheck bool   // a row of SpaceCA was written since revoked was filled
 	puts    []PutResult
 
+	lastMark int64 // the row in tableLastMark; 0 until it has been read
+
 	encryption        *Encryption       // configuration at this log position; outdated if encryptionChanged is set
 	encryptionChanged bool              // the configuration's rows or the members have changed
 	encryptionOwned   bool              // encryption was loaded by this Apply and is not published yet
@@ -264,6 +266,9 @@ func (a *application) writer(id mvcc.SpaceID) *mvcc.Writer {
 func (a *application) entry(e *Entry) error {
 	batch, err := DecodeBatch(e.Data)
 	if err != nil {
+		return err
+	}
+	if err := a.markTime(batch.Time); err != nil {
 		return err
 	}
 	a.clock.time = max(a.clock.time, batch.Time)

@@ -36,6 +36,10 @@ func NewCluster(e *storage.Engine, cluster uint64, member Member, advance func(r
 	if advance == nil {
 		return e.Apply(b)
 	}
+	b.DeleteRange(tableSpan(tableMark)) // their revisions are about to be compacted
+	if view.level >= MarkLevel {
+		setLastMark(b, afterRestore)
+	}
 	// A JWT is valid if it has the current auth revision or a later one. Without a jump, the tokens
 	// from the lost period would outlast even later password changes.
 	auth, err := loadAuth(e)
