@@ -1,0 +1,87 @@
+package admintypes
+
+import (
+	"time"
+
+	"holdfast.dev/holdfast/internal/base/fault"
+)
+
+// ErrUndoEncrypted means that the encryption configuration lacks the key of a value in an UndoPage.
+var ErrUndoEncrypted = fault.New(fault.Conflict, "a value cannot be decrypted")
+
+// Limits of an UndoWrite.
+const (
+	MaxUndoChanges = 512
+	MaxUndoBytes   = 5 << 20 // of keys and values
+)
+
+// UndoScope selects the keys of a request. The caller must be allowed to read all of them.
+type UndoScope struct {
+	Keyspace string `json:"keyspace,omitempty"` // etcd or consul-kv; the default is etcd, except on Consul servers
+	Prefix   []byte `json:"prefix,omitempty"`
+}
+
+// UndoTarget is a point in time, given as a time or as a revision of the keyspace.
+type UndoTarget struct {
+	UndoScope
+	Time     time.Time `json:"time,omitzero"`
+	Revision int64     `json:"revision,omitempty"`
+}
+
+// UndoPoint locates an UndoTarget in the history of a keyspace.
+type UndoPoint struct {
+	Cluster  string `json:"cluster"`
+	Keyspace string `json:"keyspace"`
+	Other    string `json:"other,omitempty"` // the cluster's other keyspace, if it has two
+
+	Revision int64     `json:"revision"`      // 0 if the history does not reach back to the target
+	Time     time.Time `json:"time,omitzero"` // when the keyspace had Revision; never later than the target
+	Current  int64     `json:"current"`       // the latest revision
+}
+
+// UndoRead selects a page of keys.
+type UndoRead struct {
+	UndoScope
+	After    []byte `json:"after,omitempty"` // the last key of the previous page
+	Revision int64  `json:"revision"`        // 0 selects the latest revision
+}
+
+// UndoPage has keys in ascending order.
+type UndoPage struct {
+	Keys []UndoKey `json:"keys"`
+	More bool      `json:"more"`
+}
+
+// UndoKey is one version of an etcd key or of a Consul KV entry.
+type UndoKey struct {
+	Key      []byte `json:"key"`
+	Value    []byte `json:"value,omitempty"`
+	Flags    uint64 `json:"flags,omitempty,string"` // only in Consul KV
+	Modified int64  `json:"modified"`               // the revision of this version
+	Leased   bool   `json:"leased,omitempty"`       // the version has a lease or a session
+}
+
+// UndoWrite is a list of independent changes to keys with a prefix.
+type UndoWrite struct {
+	UndoScope
+	Since   int64        `json:"since"` // a key that was written or deleted after this revision is skipped
+	Changes []UndoChange `json:"changes"`
+}
+
+// UndoChange writes or deletes a key, if the key's revision is still Modified.
+type UndoChange struct {
+	Key      []byte `json:"key"`
+	Value    []byte `json:"value,omitempty"`
+	Flags    uint64 `json:"flags,omitempty,string"`
+	Delete   bool   `json:"delete,omitempty"`
+	Modified int64  `json:"modified"` // 0 if the key must not exist
+}
+
+// UndoResult counts the outcomes of changes.
+type UndoResult struct {
+	Restored  int64 `json:"restored"`  // keys that did not exist
+	Reverted  int64 `json:"reverted"`  // keys that were overwritten
+	Deleted   int64 `json:"deleted"`   // keys that were deleted
+	Conflicts int64 `json:"conflicts"` // keys that were skipped because of another write
+	TooLarge  int64 `json:"tooLarge"`  // keys that were skipped because they exceed a size limit
+}
