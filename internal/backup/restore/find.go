@@ -28,6 +28,9 @@ type Options struct {
 	MinRevision int64                // fail if the restored revision is lower than this
 	// StopAtGap allows restoring the newest state before a gap, even though later files exist.
 	StopAtGap bool
+	// Otherwise, if set, replaces the advice of `holdfast restore` for a target that the backups do not
+	// reach.
+	Otherwise string
 
 	Getenv func(string) string
 	Now    func() time.Time // defaults to time.Now
@@ -135,6 +138,9 @@ func single(ctx context.Context, o Options) (*Source, error) {
 	}
 	return &Source{o: o, single: f}, nil
 }
+
+// UseKeys replaces Options.Keys, which Find does not need.
+func (s *Source) UseKeys(keys backupfile.Keys) { s.o.Keys = keys }
 
 // Mode returns the command that created the cluster. The result is not authenticated, but Load
 // fails if it was tampered with.

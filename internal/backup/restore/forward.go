@@ -87,7 +87,11 @@ func newCarryover(e *storage.Engine, l *Loaded) *Carryover {
 }
 
 // applied records that the entry at index has been fully applied to the restored state.
-func (l *Carryover) applied(index uint64) { l.last = index }
+func (l *Carryover) applied(index uint64) {
+	if l != nil {
+		l.last = index
+	}
+}
 
 // reached records the position of the newest file that was read from the current history.
 func (l *Carryover) reached(p state.Position) {

@@ -133,8 +133,8 @@ func (l *Loaded) Moment() time.Time {
 	return l.Time
 }
 
-// Load builds the restored state in e, which must be empty.
-func (s *Source) Load(ctx context.Context, e *storage.Engine) (*Loaded, error) {
+// openBase reads the full backup into e, and opens its state.
+func (s *Source) openBase(ctx context.Context, e *storage.Engine) (*Loaded, *state.Machine, error) {
 	l, err := s.loadBase(ctx, func(r io.Reader) (state.SnapshotInfo, error) {
 		if err := clearEngine(e); err != nil { // remove the remains of an attempt with a corrupt full backup
 			return state.SnapshotInfo{}, err
@@ -142,13 +142,32 @@ func (s *Source) Load(ctx context.Context, e *storage.Engine) (*Loaded, error) {
 		return state.ReadSnapshot(r, e)
 	})
 	if err != nil {
-		return nil, err
+		return nil, nil, err
 	}
 	o, err := l.Options()
 	if err != nil {
-		return nil, err
+		return nil, nil, err
 	}
 	m, err := state.Open(e, o)
+	return l, m, err
+}
+
+// Open builds the state at the target in e, which must be empty. Unlike Load, it reads no later files,
+// so the state lacks later revocations and must never become a cluster. The caller must close the machine.
+func (s *Source) Open(ctx context.Context, e *storage.Engine) (*state.Machine, error) {
+	l, m, err := s.openBase(ctx, e)
+	if err != nil {
+		return nil, err
+	}
+	if err := s.replay(ctx, newPlayer(&s.o, l, m)); err != nil {
+		return nil, errors.Join(err, m.Close())
+	}
+	return m, nil
+}
+
+// Load builds the restored state in e, which must be empty.
+func (s *Source) Load(ctx context.Context, e *storage.Engine) (*Loaded, error) {
+	l, m, err := s.openBase(ctx, e)
 	if err != nil {
 		return nil, err
 	}

@@ -99,6 +99,9 @@ func (s *Source) gapAfter(span backupplan.Span) error {
 	}
 	choices := fmt.Sprintf(". The backups are contiguous until %s, but later files extend to %s", backupplan.Moment(span.Until), backupplan.Moment(h.Until()))
 	next := h.Files[slices.IndexFunc(h.Files, func(f *backupplan.File) bool { return f.Index > span.End.Index })]
+	if s.o.Otherwise != "" {
+		return gapError(span, next, choices+"; "+s.o.Otherwise)
+	}
 	if backupfile.NeedsOtherKey(next.Problem) {
 		choices += "\n  - only if that code is lost, "
 	} else {
@@ -109,6 +112,11 @@ func (s *Source) gapAfter(span backupplan.Span) error {
 		later := spans[slices.IndexFunc(spans, func(x backupplan.Span) bool { return x.End.Index > span.End.Index })]
 		choices += fmt.Sprintf("\n  - or restore the first state after it with --at %s", backupplan.Moment(later.Full[0].Time))
 	}
+	return gapError(span, next, choices)
+}
+
+// gapError names the reason why the file next does not continue span.
+func gapError(span backupplan.Span, next *backupplan.File, choices string) error {
 	if next.Problem != nil && (next.Full() || next.From <= span.End.Index) {
 		return fileError(next, choices)
 	}
@@ -145,6 +153,8 @@ func (s *Source) checkReached(p *player) error {
 			backupplan.Moment(span.Until), backupplan.Moment(s.history.Until())))
 	case !reached && t.Revision != 0:
 		return ErrNothing.WithHint("the backups end at revision %d", l.Revision)
+	case !reached && s.o.Otherwise != "":
+		return ErrNothing.WithHint("the backups end at %s; %s", backupplan.Moment(span.Until), s.o.Otherwise)
 	case !reached:
 		return ErrNothing.WithHint("the backups end at %s. An idle cluster writes no backup files, so this may be the latest state; to restore that state, %s",
 			backupplan.Moment(span.Until), s.latestStateHint())

@@ -1,0 +1,334 @@
+package backupcmd
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+
+	"holdfast.dev/holdfast/internal/api"
+	"holdfast.dev/holdfast/internal/api/admintypes"
+	"holdfast.dev/holdfast/internal/backup/backupplan"
+	"holdfast.dev/holdfast/internal/backup/undo"
+	"holdfast.dev/holdfast/internal/base/limits"
+	"holdfast.dev/holdfast/internal/base/shell"
+	"holdfast.dev/holdfast/internal/cli/cmdutil"
+	"holdfast.dev/holdfast/internal/store/mvcc"
+)
+
+const undoHelp = `Bring back the etcd keys or Consul KV entries with a prefix, as they were at an
+earlier time or revision. The cluster keeps running, and watchers see ordinary
+events. You need permission to read and write the prefix.
+
+The command shows how many keys have been deleted, changed and created since,
+and writes only after a confirmation or with --yes. By default, it only brings
+back deleted keys. It skips keys that had or have a lease or a session, and
+keys that are written while it runs.
+
+The keys come from the cluster's history. If the history does not reach back far
+enough, they come from the scheduled backups. That requires the backup recovery
+code, and room for an encrypted copy of the store in $TMPDIR.`
+
+// maxUndoPage is the size limit of a page, which has at least one value in base64.
+const maxUndoPage = 2 * limits.MaxRequest
+
+// undoCommand holds the flags of `holdfast undo`, and what the command has found.
+type undoCommand struct {
+	KeyFlags
+	selection
+	job                undo.Job
+	at, keyspace, from string
+	yes                bool
+
+	cmd     *cobra.Command
+	members api.Caller
+	target  backupplan.Target
+	point   admintypes.UndoPoint
+	report  undoReport
+}
+
+// undoReport is the result of `holdfast undo`.
+type undoReport struct {
+	Keyspace string                 `json:"keyspace"`
+	Source   string                 `json:"source"` // history or backups
+	Revision int64                  `json:"revision"`
+	Time     time.Time              `json:"time,omitzero"` // omitted if --at is a revision
+	Found    undo.Differences       `json:"found"`
+	Planned  int64                  `json:"planned"`           // keys that the flags select for writing
+	Written  *admintypes.UndoResult `json:"written,omitempty"` // omitted if nothing was attempted
+	Finish   string                 `json:"finish,omitempty"`  // the command that does the remaining work
+}
+
+// NewUndo returns the command `holdfast undo`.
+func NewUndo() *cobra.Command {
+	var u undoCommand
+	var t cmdutil.Target
+	cmd := &cobra.Command{
+		Use: "undo", Short: "Bring back the keys of a prefix from an earlier time", Args: cobra.NoArgs, Long: undoHelp,
+		Example: `  holdfast undo --prefix /shop/ --at "10m ago"
+
+  # Also revert changed keys, and delete the keys that were created since:
+  holdfast undo --prefix /shop/ --at 4711 --revert-changed --delete-created
+
+  holdfast undo --keyspace consul-kv --prefix shop/ --at "yesterday 14:00" \
+      --code-file code`,
+		RunE: func(cmd *cobra.Command, _ []string) (err error) {
+			u.cmd = cmd
+			if err := u.checkFlags(); err != nil {
+				return err
+			}
+			if u.members, err = t.Client(); err != nil {
+				return err
+			}
+			if err = u.run(cmd.Context()); err != nil && cmd.Context().Err() != nil && u.report.Written == nil {
+				return errors.New("interrupted: nothing was changed")
+			}
+			return err
+		},
+	}
+	f := cmd.Flags()
+	f.StringArrayVar(&u.job.Prefixes, "prefix", nil, `prefix of the keys, or "" for all keys (required; repeatable)`)
+	f.StringVar(&u.at, "at", "", `point in time to return to: a revision, or a time such as "10m ago", "2026-12-22 14:00" (local) or 2026-12-22T14:00:00Z (required)`)
+	cmdutil.AddKeyspaceFlag(cmd, &u.keyspace)
+	f.BoolVar(&u.job.RevertChanged, "revert-changed", false, "also give changed keys their earlier values")
+	f.BoolVar(&u.job.DeleteCreated, "delete-created", false, "also delete the keys that were created since")
+	f.Int64Var(&u.job.Since, "keep-after", 0, "skip the keys that were written after this `revision` (default: the revision at the start of the command)")
+	f.BoolVar(&u.yes, "yes", false, "write without asking for confirmation")
+	f.StringVar(&u.from, "from", "", "directory or s3://BUCKET/PREFIX of the backups, if they are needed (default: the destination of the schedule)")
+	f.StringVar(&u.history, "history", "", "ID of the backup history to use, as shown by \"holdfast backup list\" (default: the history that contains the point in time)")
+	u.KeyFlags.AddFlags(cmd)
+	cmdutil.AddResultFlag(cmd)
+	t.AddFlags(cmd)
+	t.AddUserFlag(cmd)
+	f.Lookup("user").Usage = strings.Replace(f.Lookup("user").Usage, " with the root role", "", 1)
+	return cmd
+}
+
+func (u *undoCommand) checkFlags() (err error) {
+	switch {
+	case len(u.job.Prefixes) == 0:
+		return cmdutil.UsageError(errors.New(`--prefix is missing: specify a prefix such as /shop/, or "" for all keys`))
+	case u.at == "":
+		return cmdutil.UsageError(errors.New(`--at is missing: specify a time before the damage, such as "10m ago", or a revision`))
+	case u.job.Since < 0:
+		return cmdutil.UsageError(errors.New("--keep-after must be a revision"))
+	}
+	if u.target, err = backupplan.ParsePointInTime(u.at, cmdutil.Now()); err != nil {
+		return cmdutil.UsageError(fmt.Errorf("--at %q: %w", u.at, err))
+	}
+	_, u.target.History, err = u.parse()
+	return err
+}
+
+func (u *undoCommand) run(ctx context.Context) error {
+	if err := u.locate(ctx); err != nil {
+		return err
+	}
+	switch found, err := u.previewHistory(ctx); {
+	case err != nil:
+		return err
+	case found:
+		return u.finish(ctx)
+	}
+	return u.withBackups(ctx, func() error {
+		if err := u.locate(ctx); err != nil { // the previous revision may have been compacted by now
+			return err
+		}
+		if err := u.preview(ctx); err != nil {
+			return err
+		}
+		return u.finish(ctx)
+	})
+}
+
+// locate finds the target in the history, and the revision that counts as the present.
+func (u *undoCommand) locate(ctx context.Context) (err error) {
+	scope := admintypes.UndoScope{Keyspace: u.keyspace, Prefix: []byte(u.job.Prefixes[0])}
+	u.point, err = api.LocateUndo.Call(ctx, u.members, admintypes.UndoTarget{UndoScope: scope, Time: u.target.Time, Revision: u.target.Revision})
+	if errors.Is(err, admintypes.ErrNoRoute) {
+		return cmdutil.WithHint(errors.New("the member runs an earlier release, which cannot undo"), "upgrade it, or select an upgraded member with --endpoints")
+	}
+	u.report.Keyspace = u.point.Keyspace
+	return err
+}
+
+// keysAt returns the cluster's keys at a revision.
+func (u *undoCommand) keysAt(revision int64) undo.Source {
+	return func(ctx context.Context, prefix, after []byte) (admintypes.UndoPage, error) {
+		scope := admintypes.UndoScope{Keyspace: u.point.Keyspace, Prefix: prefix}
+		return api.ReadUndo.UpTo(maxUndoPage).Call(ctx, u.members, admintypes.UndoRead{UndoScope: scope, After: after, Revision: revision})
+	}
+}
+
+// previewHistory reports whether the history has the target, and previews the undo if it has.
+func (u *undoCommand) previewHistory(ctx context.Context) (found bool, err error) {
+	if u.point.Revision == 0 {
+		return false, nil
+	}
+	u.report.Source, u.report.Revision, u.report.Time = "history", u.point.Revision, u.point.Time
+	u.job.Then = u.keysAt(u.point.Revision)
+	switch err = u.preview(ctx); {
+	case errors.Is(err, mvcc.ErrCompacted):
+		return false, nil
+	case errors.Is(err, admintypes.ErrUndoEncrypted): // the backups have the encryption keys of that time
+		fmt.Fprintln(u.cmd.ErrOrStderr(), "warning:", cmdutil.Printable(backupplan.Reason(err)))
+		return false, nil
+	}
+	return true, err
+}
+
+// preview compares job.Then with the present.
+func (u *undoCommand) preview(ctx context.Context) (err error) {
+	if !u.cmd.Flags().Changed("keep-after") || u.job.Since > u.point.Current {
+		u.job.Since = u.point.Current
+	}
+	u.job.Now = u.keysAt(u.point.Current)
+	defer u.showProgress("compared").End()
+	u.report.Found, u.report.Planned, err = u.job.Preview(ctx)
+	return err
+}
+
+func (u *undoCommand) showProgress(verb string) *cmdutil.Progress {
+	p := cmdutil.NewProgress(u.cmd.ErrOrStderr(), verb)
+	p.Unit, u.job.Progress = "keys", p.Add
+	return p
+}
+
+// finish prints the preview, and writes the keys if the user agrees.
+func (u *undoCommand) finish(ctx context.Context) error {
+	w, r := cmdutil.Notes(u.cmd), &u.report
+	u.printPreview(w)
+	switch {
+	case r.Planned == 0:
+		fmt.Fprintln(w, "There is nothing to write."+u.emptyAdvice())
+		return cmdutil.PrintIfJSON(u.cmd, r)
+	case u.yes:
+	case !cmdutil.OnTerminal(u.cmd):
+		r.Finish = u.finishCommand()
+		fmt.Fprintf(w, "Nothing was changed, because there is no terminal to confirm on. To write, run:\n  %s\n", r.Finish)
+		return cmdutil.PrintIfJSON(u.cmd, r)
+	default:
+		if err := cmdutil.Confirm(u.cmd, "Write "+countKeys(r.Planned)+"?"); err != nil {
+			return err
+		}
+	}
+	u.job.Write = func(ctx context.Context, changes admintypes.UndoWrite) (admintypes.UndoResult, error) {
+		changes.Keyspace = r.Keyspace
+		return api.WriteUndo.Call(ctx, u.members, changes)
+	}
+	p := u.showProgress("processed")
+	done, err := u.job.Apply(ctx)
+	p.End()
+	r.Written = &done
+	return errors.Join(u.printWritten(w, err), cmdutil.PrintIfJSON(u.cmd, r))
+}
+
+func (u *undoCommand) printPreview(w io.Writer) {
+	r, when := &u.report, ""
+	if !r.Time.IsZero() {
+		when = ", as of " + r.Time.UTC().Format("2006-01-02 15:04:05.999 MST")
+	}
+	fmt.Fprintf(w, "Keyspace %s at revision %d%s, from the %s. Since then:\n", r.Keyspace, r.Revision, when, r.Source)
+	changed, created := "kept; to revert, add --revert-changed", "kept; to delete, add --delete-created"
+	if u.job.RevertChanged {
+		changed = "to be reverted"
+	}
+	if u.job.DeleteCreated {
+		created = "to be deleted"
+	}
+	line := func(n int64, what, action string) {
+		if n > 0 {
+			what += ": " + action
+		}
+		fmt.Fprintf(w, "  %s %s\n", countKeys(n), what)
+	}
+	line(r.Found.Deleted, "deleted", "to be brought back")
+	line(r.Found.Changed, "changed", changed)
+	line(r.Found.Created, "created", created)
+	if r.Found.Leased > 0 {
+		line(r.Found.Leased, "with a lease or a session, then or now", "skipped")
+	}
+	if r.Found.Newer > 0 {
+		line(r.Found.Newer, fmt.Sprint("written after revision ", u.job.Since), "skipped")
+	}
+}
+
+// emptyAdvice helps with a prefix that has no keys at either time.
+func (u *undoCommand) emptyAdvice() string {
+	switch {
+	case u.report.Found != (undo.Differences{}):
+		return ""
+	case u.keyspace == "" && u.point.Other != "":
+		return " No etcd key has that prefix, then or now. For Consul KV, add --keyspace " + u.point.Other + "."
+	case u.point.Keyspace == admintypes.KeyspaceConsulKV && strings.HasPrefix(u.job.Prefixes[0], "/"):
+		return " No key has that prefix, then or now. The keys of Consul KV usually have no leading slash."
+	}
+	return " No key has that prefix, then or now."
+}
+
+// printWritten reports the writes, which err may have ended, and returns the error of the command.
+func (u *undoCommand) printWritten(w io.Writer, err error) error {
+	done, verb := u.report.Written, "Brought back"
+	if err != nil {
+		verb = "Incomplete: brought back at least"
+	}
+	fmt.Fprintf(w, "%s %s, reverted %d and deleted %d.\n", verb, countKeys(done.Restored), done.Reverted, done.Deleted)
+	if done.Conflicts > 0 {
+		fmt.Fprintf(w, "Skipped %s that another write has changed meanwhile.\n", countKeys(done.Conflicts))
+	}
+	if err == nil && done.TooLarge == 0 {
+		return nil
+	}
+	u.report.Finish = u.finishCommand()
+	fmt.Fprintf(w, "To finish, run:\n  %s\n", u.report.Finish)
+	switch {
+	case err == nil:
+		return cmdutil.WithHint(fmt.Errorf("%s could not be written: the size exceeds a limit", countKeys(done.TooLarge)),
+			"if limits.max-request-bytes was lowered, raise it again. Read a value above 5 MiB from a drill, with `holdfast restore --drill`")
+	case u.cmd.Context().Err() != nil:
+		return errors.New("interrupted: the undo is incomplete")
+	}
+	return err
+}
+
+// finishCommand returns the command that writes what the preview has shown, whenever it runs. It has no
+// password.
+func (u *undoCommand) finishCommand() string {
+	at := strconv.FormatInt(u.report.Revision, 10)
+	if u.report.Keyspace == admintypes.KeyspaceConsulKV && !u.report.Time.IsZero() { // backups know only etcd's revisions
+		at = u.report.Time.UTC().Format(time.RFC3339Nano)
+	}
+	words := []string{"holdfast", "undo", "--at", at, "--keep-after", strconv.FormatInt(u.job.Since, 10)}
+	u.cmd.Flags().Visit(func(f *pflag.Flag) {
+		values := []string{f.Value.String()}
+		if list, ok := f.Value.(pflag.SliceValue); ok {
+			values = list.GetSlice()
+		}
+		for _, value := range values {
+			switch {
+			case f.Name == "at", f.Name == "keep-after", f.Name == "yes", cmdutil.AliasedFlag(f) != "":
+			case f.Name == "user":
+				name, _, _ := strings.Cut(value, ":")
+				words = append(words, "--user", name)
+			case f.Value.Type() != "bool":
+				words = append(words, "--"+f.Name, value)
+			case value == "true":
+				words = append(words, "--"+f.Name)
+			}
+		}
+	})
+	return shell.Join(append(words, "--yes")...)
+}
+
+func countKeys(n int64) string {
+	if n == 1 {
+		return "1 key"
+	}
+	return fmt.Sprint(n, " keys")
+}

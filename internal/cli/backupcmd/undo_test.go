@@ -1,0 +1,60 @@
+package backupcmd
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"holdfast.dev/holdfast/internal/api/admintypes"
+)
+
+func TestScratchEngineWritesNeitherPlaintextNorItsKey(t *testing.T) {
+	t.Parallel()
+	dir := t.TempDir()
+	e, err := openScratchEngine(dir, os.Stderr)
+	if err != nil {
+		t.Fatal(err)
+	}
+	const secret = "Zq8vXk2LmT0pWc7R"
+	b := e.NewBatch()
+	b.Set([]byte("\x00"+secret), []byte(secret))
+	if err := errors.Join(e.Apply(b), b.Close(), e.Flush(), e.Close()); err != nil {
+		t.Fatal(err)
+	}
+	err = filepath.WalkDir(dir, func(path string, d fs.DirEntry, err error) error {
+		if err != nil || d.IsDir() {
+			return err
+		}
+		content, err := os.ReadFile(path)
+		if bytes.Contains(content, []byte(secret)) || strings.Contains(path, "KEYRING") {
+			t.Errorf("%s has plaintext or a key, want only encrypted data", path)
+		}
+		return err
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+func TestInterruptedUndoPrintsTheCommandThatFinishes(t *testing.T) {
+	t.Parallel()
+	u := undoCommand{cmd: NewUndo(), report: undoReport{Revision: 7, Written: &admintypes.UndoResult{Restored: 2}}}
+	u.job.Since = 9
+	ctx, interrupt := context.WithCancel(t.Context())
+	interrupt()
+	u.cmd.SetContext(ctx)
+	if err := u.cmd.ParseFlags([]string{"--at", "10m ago", "--prefix", "a b,c", "--prefix", "", "--revert-changed", "--user", "root:secret", "--cert", "c.pem"}); err != nil {
+		t.Fatal(err)
+	}
+	var out strings.Builder
+	err := u.printWritten(&out, ctx.Err())
+	want := "holdfast undo --at 7 --keep-after 9 --client-cert c.pem --prefix 'a b,c' --prefix '' --revert-changed --user root --yes\n"
+	if err == nil || !strings.HasSuffix(out.String(), want) {
+		t.Errorf("got %q and the error %v, want an error and the command %q", out.String(), err, want)
+	}
+}
