@@ -30,7 +30,7 @@ func TestUndoNeedsThePermissionsOfItsKeys(t *testing.T) {
 	t.Parallel()
 	m := start(t, nil)
 	token := m.tokenWith("t", prefixRule(policy.Key, "a/", policy.AllowWrite), prefixRule(policy.Key, "r/", policy.AllowRead),
-		prefixRule(policy.Key, "h/", policy.AllowWrite), prefixRule(policy.Key, "h/hidden", policy.Deny))
+		prefixRule(policy.Key, "l/", policy.AllowList), prefixRule(policy.Key, "h/", policy.AllowWrite), prefixRule(policy.Key, "h/hidden", policy.Deny))
 	m.auth(map[string]storage.Span{"alice": span("a/", "a0")})
 	alice, denied := m.login("alice", "pw-alice"), error(state.ErrPermissionDenied)
 	for _, c := range []struct {
@@ -44,7 +44,8 @@ func TestUndoNeedsThePermissionsOfItsKeys(t *testing.T) {
 		{alice, mvcc.SpaceEtcd, "", denied, denied},
 		{alice, mvcc.SpaceCA, "a/", denied, denied},
 		{token, mvcc.SpaceConsulKV, "a/", nil, nil},
-		{token, mvcc.SpaceConsulKV, "r/", nil, denied},
+		{token, mvcc.SpaceConsulKV, "l/", nil, denied},
+		{token, mvcc.SpaceConsulKV, "r/", denied, denied},
 		{token, mvcc.SpaceConsulKV, "h/", denied, denied},
 		{token, mvcc.SpaceConsulKV, "", denied, denied},
 		{policy.Principal{}, mvcc.SpaceConsulKV, "a/", denied, denied},
