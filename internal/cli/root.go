@@ -32,7 +32,7 @@ func commandGroups(revision string) []commandGroup {
 		{"Cluster", []*cobra.Command{
 			clustercmd.NewServer(), clustercmd.NewInit(), applycmd.NewApply(), clustercmd.NewQuota(), clustercmd.NewMember(), token, clustercmd.NewJoin(), clustercmd.NewUpgrade(),
 		}},
-		{"Recovery", []*cobra.Command{backupcmd.NewRestore(), clustercmd.NewStandby(), clustercmd.NewReadOnly()}},
+		{"Recovery", []*cobra.Command{backupcmd.NewUndo(), backupcmd.NewRestore(), clustercmd.NewStandby(), clustercmd.NewReadOnly()}},
 		{"Security", []*cobra.Command{pkicmd.NewCA(), pkicmd.NewCredential(), rotate, securitycmd.NewSeal(), securitycmd.NewAudit(), toolcmd.NewDoctor()}},
 		{"Other software", []*cobra.Command{
 			clustercmd.NewEtcd(revision), consulcmd.NewConsul(revision), backupcmd.NewImport(), securitycmd.NewKMS(),

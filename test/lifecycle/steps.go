@@ -37,7 +37,7 @@ type step struct {
 var serverMode = &mode{
 	name: "server", steps: serverSteps, mishaps: serverMishaps,
 	starts:     []situation{{members: 1}, {members: 1, released: true}},
-	roundSeeds: 212, lateSeeds: []uint64{65, 77, 125, 181}, planLength: 16,
+	roundSeeds: 208, lateSeeds: []uint64{65, 77, 125, 181, 189}, planLength: 16,
 	spared: func(s situation, _ *step) bool { return s.released },
 	begin:  (*world).bootstrap, check: (*world).check, adopted: (*world).noteCluster, halfway: (*world).checkHalfway,
 }
@@ -140,7 +140,8 @@ var serverSteps = []*step{
 	},
 
 	{name: "fleet", run: (*world).fleet, local: true, onlyStarts: true, possible: modern, late: 4},
-	{name: "quota", run: (*world).quota, possible: modern, late: 4},
+	{name: "quota", run: (*world).quota, possible: modern, late: 5},
+	{name: "undo", run: (*world).undo, possible: modern, late: 5},
 }
 
 func scheduled(s situation) bool { return s.schedule }

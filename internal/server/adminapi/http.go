@@ -117,7 +117,7 @@ func serveAdmin(m *mux, codes *keyringCodes) *mux {
 	for _, register := range []func(*mux){
 		serveCluster, serveAccess, serveAudit, serveBackups, serveStandbys, serveKeys, serveKMS, serveEncryption,
 		serveCAs, serveEnrollment, serveRotations, serveMigrations, serveCertificates, serveGrants, serveLog,
-		servePrefixes, serveUsage,
+		servePrefixes, serveUsage, serveUndo,
 	} {
 		register(m)
 	}

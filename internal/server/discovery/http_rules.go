@@ -6,6 +6,8 @@ import (
 	"slices"
 	"strings"
 
+	"holdfast.dev/holdfast/internal/api"
+	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/base/config"
 )
 
@@ -41,6 +43,8 @@ func isBlocked(prefixes []string, at string) bool {
 		return isBlocked(prefixes, "/v1/catalog/services") || isBlocked(prefixes, "/v1/health/state/any")
 	case at == "/v1/holdfast/locks":
 		return isBlocked(prefixes, "/v1/kv/")
+	case strings.HasPrefix(at, admintypes.AdminPrefix+"undo/"), at == api.MeasurePrefix.Path: // the path has no key, so any blocked key counts
+		return isBlocked(prefixes, "/v1/kv/") || slices.ContainsFunc(prefixes, func(prefix string) bool { return strings.HasPrefix(prefix, "/v1/kv/") })
 	}
 	return false
 }

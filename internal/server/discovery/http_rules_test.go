@@ -28,6 +28,7 @@ func TestHTTPRules(t *testing.T) {
 		{"PUT", "/v1/kv/a", "[fe80::1%eth0]:1", 403},
 		{"PUT", "/v1/kv/a", "@", 200}, // a unix socket
 		{"GET", "/v1/kv/vault%2Fkey", "127.0.0.1:1", 403},
+		{"POST", "/holdfast/v1/undo/read", "127.0.0.1:1", 403},
 		{"GET", "/v1/event/list", "127.0.0.1:1", 403},
 		{"PUT", "/v1/event/fire/x", "127.0.0.1:1", 403},
 	} {

@@ -198,7 +198,11 @@ func (b *base) checkProposal(ctx context.Context, who policy.Principal, r state.
 	if _, isRestore := r.(*state.ConsulRestore); isRestore {
 		largest = limits.FirstMaxRequest
 	}
-	if size := int64(state.Size(r)); size > largest || size > limits.FirstMaxRequest && !b.allAcceptLargeRequests() {
+	size := int64(state.Size(r))
+	if size > largest {
+		largest += guardAllowance(ctx)
+	}
+	if size > largest || size > limits.FirstMaxRequest && !b.allAcceptLargeRequests() {
 		return nil, ErrTooLarge
 	}
 	if cost := state.Cost(r); cost > 0 {

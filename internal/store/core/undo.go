@@ -46,7 +46,7 @@ func (u Undo) read(ctx context.Context, who policy.Principal, space mvcc.SpaceID
 	err := u.c.resolveRead(ctx, &who, false)
 	if err == nil {
 		err = scan(u.c.base, ctx, who, func(m *state.Machine, who policy.Principal, work *turns.Work) error {
-			if err := authorizeUndo(m, who, space, string(prefix)); err != nil {
+			if err := m.AuthorizePrefix(who, space, string(prefix)); err != nil {
 				return err
 			}
 			return f(m, storage.Metered(m.Engine(), work))
@@ -56,15 +56,6 @@ func (u Undo) read(ctx context.Context, who policy.Principal, space mvcc.SpaceID
 		u.c.refusedSlowly(ctx, who, "undo", err)
 	}
 	return err
-}
-
-// authorizeUndo also requires a token to have the list permission, as enable_key_list_policy may. The
-// write permission, which an undo needs anyway, includes the list permission.
-func authorizeUndo(m *state.Machine, who policy.Principal, space mvcc.SpaceID, prefix string) error {
-	if err := m.AuthorizePrefix(who, space, prefix); err != nil || space != mvcc.SpaceConsulKV || who.ACL() == policy.ACLOff {
-		return err
-	}
-	return m.AuthorizeResource(who, policy.List, policy.Resource{Space: policy.Key, Name: prefix})
 }
 
 // Locate finds a time or a revision in the history of a space.

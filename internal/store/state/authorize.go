@@ -29,12 +29,16 @@ func (m *Machine) AuthorizeRead(who policy.Principal, space mvcc.SpaceID, span s
 }
 
 // AuthorizePrefix returns a fault unless who may read every key with a prefix in SpaceEtcd or
-// SpaceConsulKV.
+// SpaceConsulKV. A token also needs the list permission, which enable_key_list_policy may require.
 func (m *Machine) AuthorizePrefix(who policy.Principal, space mvcc.SpaceID, prefix string) error {
-	if space == mvcc.SpaceConsulKV {
-		return m.AuthorizeResource(who, policy.Read, policy.Resource{Space: policy.Key, Name: prefix, Prefix: true})
+	if space != mvcc.SpaceConsulKV {
+		return m.AuthorizeRead(who, space, PrefixSpan(prefix))
 	}
-	return m.AuthorizeRead(who, space, PrefixSpan(prefix))
+	err := m.AuthorizeResource(who, policy.Read, policy.Resource{Space: policy.Key, Name: prefix, Prefix: true})
+	if err != nil || who.ACL() == policy.ACLOff {
+		return err
+	}
+	return m.AuthorizeResource(who, policy.List, policy.Resource{Space: policy.Key, Name: prefix})
 }
 
 // PrefixSpan returns the keys with a prefix, as etcd's clients and permissions describe them.
