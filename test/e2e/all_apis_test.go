@@ -26,7 +26,7 @@ import (
 
 // TestAllAPIsSurviveKillsAndLeakNoSecret uses all interfaces of one cluster of three members at the same time, and kills members while each of them is in use. Then it checks
 // that no acknowledged write is lost or doubled, that the members are equal in every space, that deletes and compactions of etcd clients affect
-// only etcd's space, that a member that was away catches up, and that no data is readable on a disk or in a log. HOLDFAST_ROUNDS is the number of
+// only etcd's space, that a member that was away catches up, and that no data is readable on a disk, in a log or in a support bundle. HOLDFAST_ROUNDS is the number of
 // rounds. In each round a member is killed once for every interface.
 func TestAllAPIsSurviveKillsAndLeakNoSecret(t *testing.T) {
 	rounds := 1
@@ -50,6 +50,7 @@ func TestAllAPIsSurviveKillsAndLeakNoSecret(t *testing.T) {
 			h.progress(l, 3, "after all were killed at once")
 		}
 	}
+	h.collectBundle()
 	h.rest()
 	h.verify("after the kills")
 	h.away()
@@ -97,6 +98,7 @@ type allAPIs struct {
 	authority *authorityLoads
 	wire      *wire             // what passes between clients, members and the agent; nil: this process may not look
 	secrets   map[string][]byte // what must be nowhere, by name
+	bundle    map[string][]byte // the files of a support bundle that was collected under load
 	keys      []string          // of the encryption configuration, oldest first
 }
 
@@ -122,7 +124,8 @@ func startAllAPIs(t *testing.T) *allAPIs {
 	h.wire = listenOnWire(t, captured...)
 	h.newKey()
 	conf := filepath.Join(h.given, "server.yaml")
-	check(t, os.WriteFile(conf, []byte("raft: {snapshot-count: 1000, snapshot-catchup-entries: 300}\n"), 0o600))
+	settings := "raft: {snapshot-count: 1000, snapshot-catchup-entries: 300}\naudit: {prefixes: [audited/" + h.mark + "/]}\n"
+	check(t, os.WriteFile(conf, []byte(settings), 0o600))
 	for i, m := range h.Members {
 		m.Env = h.app.Env
 		m.Flags = append(m.Flags, "--config", conf, "--log-level", "debug", "--listen-cfssl", "swarm="+m.URL(cfsslPort), "--encryption-provider-config", h.encryption(i))

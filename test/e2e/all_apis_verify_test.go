@@ -261,7 +261,21 @@ func (h *allAPIs) wireControl() {
 	}
 }
 
-// canary looks for everything that was written, in each form, in every file of members, agent and plugin, and in every log.
+// collectBundle collects a support bundle while requests with the marker in their keys are in progress.
+func (h *allAPIs) collectBundle() {
+	h.t.Helper()
+	file := filepath.Join(h.given, "bundle.tar.gz")
+	testkit.Eventually(h.t, "a support bundle has all files of all members", func() error {
+		check(h.t, os.RemoveAll(file))
+		if out, err := h.Run("debug", "bundle", "--cpu-profile", "2s", "--out", file); err != nil || strings.Contains(out, "Missing") {
+			return fmt.Errorf("got %q (%v), want a complete bundle", out, err)
+		}
+		return nil
+	})
+	h.bundle = unpackBundle(h.t, file)
+}
+
+// canary looks for everything that was written, in each form, in every file of members, agent and plugin, in every log and in the support bundle.
 func (h *allAPIs) canary() {
 	t := h.t
 	t.Helper()
@@ -303,6 +317,12 @@ func (h *allAPIs) canary() {
 	for _, p := range h.all {
 		size += int64(len(p.Log.String()))
 		search("the log of "+strings.Join(p.Cmd.Args[1:4], " "), []byte(p.Log.String()), keyForms())
+	}
+	for name, data := range h.bundle {
+		more := keyForms()
+		more["the prefix of the encryption configuration"] = []byte(`"/registry`)
+		files, size = files+1, size+int64(len(data))
+		search(name+" of the support bundle", data, more)
 	}
 	packets, dropped := 0, 0
 	if h.wire != nil {

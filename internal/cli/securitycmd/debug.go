@@ -19,16 +19,17 @@ import (
 // NewDebug returns the command `holdfast debug`.
 func NewDebug() *cobra.Command {
 	cmd := &cobra.Command{
-		Use: "debug", Short: "Inspect a data directory, or compare the data of members",
-		Long: `Inspect the data directory of a stopped member, or the stored data of running
-members.
+		Use: "debug", Short: "Collect a support bundle, or inspect the data of members",
+		Long: `Collect a support bundle, or inspect the data directory of a stopped member or
+the stored data of running members.
 
 Output from a data directory is decrypted, and must be treated as sensitive.
 Secrets that have an additional layer of encryption remain encrypted.`,
-		Example: `  holdfast debug scrub --data-dir holdfast.data
+		Example: `  holdfast debug bundle
+  holdfast debug scrub --data-dir holdfast.data
   holdfast debug hashes`,
 	}
-	cmd.AddCommand(newDebugLog(), newDebugRows(), newDebugAudit(), newDebugScrub(), newDebugHashes())
+	cmd.AddCommand(newDebugBundle(), newDebugLog(), newDebugRows(), newDebugAudit(), newDebugScrub(), newDebugHashes())
 	return cmd
 }
 
