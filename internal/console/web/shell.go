@@ -33,6 +33,7 @@ func newShell(o Options) shellData {
 var icons = map[string]string{
 	"overview":    "M1.5 8.5h3l2-5.5 3 10 2-4.5h3",
 	"backup":      "M2.5 8a5.5 5.5 0 1 0 1.7-4L2.5 5.6M2.5 2.6v3h3M8 5.2V8l2 1.3",
+	"usage":       "M3 13.5V8.5M8 13.5v-11M13 13.5V6",
 	"store":       "M2.5 4c0-2.7 11-2.7 11 0s-11 2.7-11 0v8c0 2.7 11 2.7 11 0V4M2.5 8c0 2.7 11 2.7 11 0",
 	"list":        "M2.5 3.5h2M2.5 8h2M2.5 12.5h2M7 3.5h6.5M7 8h6.5M7 12.5h6.5",
 	"service":     "M8 1.8l5.5 3.1v6.2L8 14.2l-5.5-3.1V4.9zM2.7 5L8 8l5.3-3M8 8v6",
