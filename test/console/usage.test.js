@@ -46,7 +46,7 @@ describe("holdfast server", () => {
     tab = await openUI(host);
     for (const key of ["/shop/cart/1", "/shop/cart/1", "/shop/order"]) await put(host, key, 4096);
     await put(host, `/${hostile}/key`, 1);
-    await host.consul("PUT", "/v1/kv/config/color", "blue");
+    await host.consul("PUT", "kv/config/color", "blue");
   });
 
   test("the chart and the table follow a column", () => chartShows(tab, () => put(host, "/load", 1)));
@@ -122,7 +122,7 @@ test("holdfast etcd, with a hostile user name", async () => {
 test("a Consul server", async () => {
   const host = await startAgent();
   const tab = await openUI(host);
-  await chartShows(tab, () => host.consul("PUT", "/v1/kv/config/color", "blue"));
+  await chartShows(tab, () => host.consul("PUT", "kv/config/color", "blue"));
   await tab.click("By prefix");
   await tab.shows("config/");
 });

@@ -50,7 +50,7 @@ func TestBundleNamesNoKeyAndNeedsNoQuorum(t *testing.T) {
 	for _, mode := range []clustertest.Mode{clustertest.Server, clustertest.Etcd, clustertest.Consul} {
 		t.Run(string(mode), func(t *testing.T) {
 			mark := "canary" + rand32(7)
-			c := clustertest.Start(t, mode, 3, func(h *clustertest.Host) {
+			c := clustertest.New(t, mode, 3, func(h *clustertest.Host) {
 				switch mode {
 				case clustertest.Etcd:
 					h.Flags = append(h.Flags, "--initial-cluster-token", mark)
@@ -58,6 +58,10 @@ func TestBundleNamesNoKeyAndNeedsNoQuorum(t *testing.T) {
 					h.Config["node_meta"] = map[string]string{"secret": mark}
 				}
 			})
+			if mode == clustertest.Etcd {
+				c.CA = nil // covers peers without TLS
+			}
+			c.Start()
 			c.Put(mark+"/key", mark)
 			first, port := c.Members[0], clustertest.Client
 			if mode == clustertest.Consul {
@@ -89,6 +93,9 @@ func TestBundleNamesNoKeyAndNeedsNoQuorum(t *testing.T) {
 				return out
 			}
 			collect("all", 3)
+			if log := first.Must("audit", "show", "--endpoints", first.URL(port)); !strings.Contains(log, "debug bundle") {
+				t.Errorf("the audit log is %q, want an event for the bundle", log)
+			}
 			first.Refused(command("all", "0"), "will not be overwritten")
 			if info, err := os.Stat(c.Path("all")); err != nil || info.Mode().Perm() != 0o600 || info.Size() == 0 {
 				t.Errorf("the bundle is %v (%v), want its content and mode 0600", info, err)
