@@ -160,7 +160,11 @@ func dispatch(args []string, commands []consulCommand) (status int) {
 		cmdutil.PrintError(std.err, err)
 		return 1
 	}
-	fmt.Fprintf(std.err, "error: %q is not a supported command\nhint: run holdfast consul -help to list the supported commands\n", args[0])
+	hint := "run holdfast consul -help to list the supported commands"
+	if args[0] == "debug" {
+		hint = "run holdfast debug bundle --endpoints URL, with the HTTP address of a server"
+	}
+	fmt.Fprintf(std.err, "error: %q is not a supported command\nhint: %s\n", args[0], hint)
 	return 127
 }
 

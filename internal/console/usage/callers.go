@@ -41,6 +41,8 @@ func columns() []column {
 		{"read", "Read", "Bytes read per second", true, formatSize, func(c counters) float64 { return float64(c.BytesRead) }},
 		{"written", "Written", "Bytes written per second", true, formatSize, func(c counters) float64 { return float64(c.BytesWritten) }},
 		{"work", "Work", "Expensive work per second", true, formatSeconds, func(c counters) float64 { return c.WorkSeconds }},
+		{"renewals", "Renewals", "Certificate renewals per second", true, formatCount, func(c counters) float64 { return float64(c.Renewals) }},
+		{"checks", "Checks", "Health check updates per second", true, formatCount, func(c counters) float64 { return float64(c.CheckUpdates) }},
 		{"connections", "Connections", "Connections", false, formatCount, func(c counters) float64 { return float64(c.Connections) }},
 		{"watches", "Watches", "Watches and blocking queries", false, formatCount, func(c counters) float64 { return float64(c.Watches) }},
 		{"leases", "Leases", "Leases", false, formatCount, func(c counters) float64 { return float64(c.Leases) }},

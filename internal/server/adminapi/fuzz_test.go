@@ -52,6 +52,9 @@ func fuzzAPI(f testing.TB, now func() time.Time) (a *API, csr string) {
 			return admintypes.ReadOnlyAnswer{Index: 1}, nil
 		},
 		Status: func(context.Context, policy.Principal) (*admintypes.Status, error) { return nil, nil },
+		Diagnostics: func(context.Context, admintypes.DiagnosticsRequest) (admintypes.Diagnostics, error) {
+			return admintypes.Diagnostics{}, nil
+		},
 	})
 	src := certs.Source{Now: now(), Rand: rand.Reader}
 	first, err := authority.NewBootstrap(src, onemember.Cluster)

@@ -65,6 +65,8 @@ type Options struct {
 	// Usage sums the counters of all members, and Holder lists only the callers that a query selects.
 	Usage  func(ctx context.Context) (admintypes.Usage, error)
 	Holder func(context.Context, admintypes.UsageQuery) (admintypes.Usage, error)
+	// Diagnostics collects the files of all members for a support bundle.
+	Diagnostics func(context.Context, admintypes.DiagnosticsRequest) (admintypes.Diagnostics, error)
 	// Status checks the caller's permission and describes this member.
 	Status func(ctx context.Context, who policy.Principal) (*admintypes.Status, error)
 }
@@ -117,7 +119,7 @@ func serveAdmin(m *mux, codes *keyringCodes) *mux {
 	for _, register := range []func(*mux){
 		serveCluster, serveAccess, serveAudit, serveBackups, serveStandbys, serveKeys, serveKMS, serveEncryption,
 		serveCAs, serveEnrollment, serveRotations, serveMigrations, serveCertificates, serveGrants, serveLog,
-		servePrefixes, serveUsage, serveUndo,
+		servePrefixes, serveUsage, serveUndo, serveDiagnostics,
 	} {
 		register(m)
 	}

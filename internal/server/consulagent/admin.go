@@ -76,7 +76,7 @@ func (a *Agent) adminOptions(route *api.Spec) (*adminapi.Options, error) {
 		return nil, errNoState
 	}
 	return &adminapi.Options{
-		Core: n.Core, Backups: n.Backups, Record: n.Record, Log: a.log, Usage: n.Health.Usage, Holder: n.Health.Holder,
+		Core: n.Core, Backups: n.Backups, Record: n.Record, Log: a.log, Usage: n.Health.Usage, Holder: n.Health.Holder, Diagnostics: n.Diagnostics.Collect,
 		Status: func(ctx context.Context, who policy.Principal) (*admintypes.Status, error) {
 			s, err := n.Status(ctx, who)
 			if err != nil && fault.From(err).Kind == fault.Denied {

@@ -139,7 +139,7 @@ func (e *Encryption) Declare(ctx context.Context, c *core.Core, id uint64, box *
 		e.log.Warn("withdrew this member's encryption configuration because the member was started without one")
 	} else {
 		from := cmp.Or(e.file, "none: carried over from before the restore or --force-new-cluster")
-		e.log.Info("declared the encryption configuration; it now applies to every member", "file", from, "prefix", e.prefix)
+		e.log.Info("declared the encryption configuration; it now applies to every member", "file", from)
 	}
 	return nil
 }

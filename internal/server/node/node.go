@@ -17,6 +17,7 @@ import (
 	"holdfast.dev/holdfast/internal/server/adminapi"
 	"holdfast.dev/holdfast/internal/server/auditexport"
 	"holdfast.dev/holdfast/internal/server/deployment"
+	"holdfast.dev/holdfast/internal/server/diagnostics"
 	"holdfast.dev/holdfast/internal/server/failover"
 	"holdfast.dev/holdfast/internal/server/health"
 	"holdfast.dev/holdfast/internal/server/hostadmin"
@@ -45,6 +46,8 @@ type Node struct {
 	Succession failover.Succession
 	recovery   joining.ForcedStart
 	listed     *deployment.Host
+
+	Diagnostics diagnostics.Collector
 
 	// Only some modes have these components.
 	agent      AgentResources

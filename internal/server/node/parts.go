@@ -136,6 +136,7 @@ func (n *Node) openReplica(context.Context) error {
 		n.Replica.Handle(tracing.Method, n.Tracer.Serve)
 	}
 	h.Attach(n.Replica)
+	n.attachDiagnostics()
 	n.listed.Replica, n.keys = n.Replica, memberkeys.Keys{Runtime: n.Runtime(), Core: n.Core, Data: n.Data, Store: n.Store, Replica: n.Replica, Authority: n.Authority}
 	n.Core.Attach(n.Replica, n.Replica)
 	n.background(n.Health.Run, h.LeftBehind.Run, func() { n.Health.Scrub(n.metrics) }, func() {

@@ -47,7 +47,7 @@ func (n *Node) adminOptions() adminapi.Options {
 	s, transfer := n.Succession, &joining.Transfer{Runtime: n.Runtime(), Disk: n.Disk, Core: n.Core, Authority: n.Authority, Creator: n.Creator()}
 	return adminapi.Options{
 		Backups: n.Backups, Record: n.Record, Connected: n.Health.Connections, Usage: n.Health.Usage, Holder: n.Health.Holder,
-		Authority: n.Authority, Core: n.Core, Member: n.MemberID(), Now: n.Env.Now, Log: n.Log,
+		Authority: n.Authority, Core: n.Core, Member: n.MemberID(), Now: n.Env.Now, Log: n.Log, Diagnostics: n.Diagnostics.Collect,
 		Principal: authn.PrincipalFromContext, Keys: n.kmsKeys, Status: n.Status, Keyring: n.Data,
 		Subjects:        subjects.New(subjects.Options{Mode: n.Config.Mode, Core: n.Core, Authority: n.Authority, Backups: n.Backups, Consul: member.ConsulEndpoint(n.Config), AdminGroups: n.Health.AdminGroups}),
 		RotateGossipKey: n.agents.RotateGossipKey, GossipKey: n.agents.Keys.PrimaryKey,

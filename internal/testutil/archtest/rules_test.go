@@ -27,6 +27,7 @@ var selectors = []selectorRule{
 	{"holdfast.dev/holdfast/internal/security/policy", []string{"NewAnonymous", "NewPasswordClient", "NewHolder", "NewMember"}, []string{"internal/security/authn", "internal/server/subjects"}, false, "only authn creates principals for callers; subjects passes its principals only to policy.Decide"},
 	{"holdfast.dev/holdfast/internal/security/policy", []string{"NewSystem"}, []string{"internal/store/core", "internal/server/node", "internal/server/member", "internal/server/consulagent"}, false, "only background tasks of a member or an agent act as the system"},
 	{"holdfast.dev/holdfast/internal/server/member", []string{"Self"}, memberParts, false, "only the parts of a member act as that member"},
+	{"runtime/pprof", []string{"Do", "Labels", "WithLabels"}, nil, false, "labels appear in the profiles of a support bundle, which must contain no user data"},
 	{"encoding/pem", []string{"Decode"}, nil, false, "it skips unreadable blocks: internal/security/pemfile accounts for every block"},
 	{"", []string{"AppendCertsFromPEM"}, nil, false, "it skips unreadable blocks: internal/security/pemfile accounts for every block"},
 	{"crypto/tls", []string{"X509KeyPair", "LoadX509KeyPair"}, []string{"internal/security/pemfile"}, false, "they skip unreadable blocks: pemfile.KeyPair does not"},
