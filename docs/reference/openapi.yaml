@@ -1081,6 +1081,21 @@ paths:
       security: [{}, {token: []}]
       summary: Revokes a join token, a join secret, a Consul token, a backup recipient, an ACME account or an ACME key.
       tags: [Access and audit]
+  /holdfast/v1/diagnostics:
+    post:
+      description: 'Listeners: server (`debug read`), etcd (the role `root`), Consul (`acl:write`).'
+      operationId: CollectDiagnostics
+      requestBody:
+        content: {application/json: {schema: {$ref: '#/components/schemas/admin.DiagnosticsRequest'}}}
+        required: true
+      responses:
+        "200":
+          content: {application/json: {schema: {$ref: '#/components/schemas/admin.Diagnostics'}}}
+          description: The request succeeded.
+        default: {$ref: '#/components/responses/Error'}
+      security: [{}, {token: []}]
+      summary: Collects the status, metrics, configuration and profiles of every member that this member can reach. It needs no quorum.
+      tags: [Cluster]
   /holdfast/v1/encryption/audit:
     post:
       description: 'Listeners: server (`encryption manage`).'
@@ -1385,6 +1400,32 @@ paths:
         default: {$ref: '#/components/responses/Error'}
       summary: Identifies the current KMS key.
       tags: [Keys]
+  /holdfast/v1/quotas:
+    get:
+      description: 'Listeners: server (`status`), etcd (any user), Consul (`operator:read`). A quota is listed only if the caller may read its prefix.'
+      operationId: ListQuotas
+      responses:
+        "200":
+          content: {application/json: {schema: {$ref: '#/components/schemas/admin.QuotaList'}}}
+          description: The request succeeded.
+        default: {$ref: '#/components/responses/Error'}
+      security: [{}, {token: []}]
+      summary: Lists the quotas of prefixes, and their use on this member.
+      tags: [Cluster]
+    post:
+      description: 'Listeners: server (`quota manage`), etcd (the role `root`), Consul (`acl:write`).'
+      operationId: SetQuota
+      requestBody:
+        content: {application/json: {schema: {$ref: '#/components/schemas/admin.QuotaChange'}}}
+        required: true
+      responses:
+        "200":
+          content: {application/json: {schema: {$ref: '#/components/schemas/admin.QuotaChanged'}}}
+          description: The request succeeded.
+        default: {$ref: '#/components/responses/Error'}
+      security: [{}, {token: []}]
+      summary: Sets or removes the quota of a prefix.
+      tags: [Cluster]
   /holdfast/v1/read-only:
     post:
       description: 'Listeners: server (`read-only`), etcd (the role `root`).'
@@ -1553,6 +1594,51 @@ paths:
         default: {$ref: '#/components/responses/Error'}
       summary: Returns the trust bundle for the issuer of the caller's certificate.
       tags: [Certificates]
+  /holdfast/v1/undo/locate:
+    post:
+      description: 'Listeners: server, etcd, Consul. The caller must be allowed to read all keys with the prefix.'
+      operationId: LocateUndo
+      requestBody:
+        content: {application/json: {schema: {$ref: '#/components/schemas/admin.UndoTarget'}}}
+        required: true
+      responses:
+        "200":
+          content: {application/json: {schema: {$ref: '#/components/schemas/admin.UndoPoint'}}}
+          description: The request succeeded.
+        default: {$ref: '#/components/responses/Error'}
+      security: [{}, {token: []}]
+      summary: Finds a time or a revision in the history of a keyspace.
+      tags: [Cluster]
+  /holdfast/v1/undo/read:
+    post:
+      description: 'Listeners: server, etcd, Consul. The caller must be allowed to read all keys with the prefix.'
+      operationId: ReadUndo
+      requestBody:
+        content: {application/json: {schema: {$ref: '#/components/schemas/admin.UndoRead'}}}
+        required: true
+      responses:
+        "200":
+          content: {application/json: {schema: {$ref: '#/components/schemas/admin.UndoPage'}}}
+          description: The request succeeded.
+        default: {$ref: '#/components/responses/Error'}
+      security: [{}, {token: []}]
+      summary: Returns a page of the keys with a prefix at a revision.
+      tags: [Cluster]
+  /holdfast/v1/undo/write:
+    post:
+      description: 'Listeners: server, etcd, Consul. The caller must be allowed to read all keys with the prefix, and to write the keys that it changes.'
+      operationId: WriteUndo
+      requestBody:
+        content: {application/json: {schema: {$ref: '#/components/schemas/admin.UndoWrite'}}}
+        required: true
+      responses:
+        "200":
+          content: {application/json: {schema: {$ref: '#/components/schemas/admin.UndoResult'}}}
+          description: The request succeeded.
+        default: {$ref: '#/components/responses/Error'}
+      security: [{}, {token: []}]
+      summary: Writes or deletes each of the keys that no other write has changed.
+      tags: [Cluster]
   /holdfast/v1/upgrade:
     get:
       description: 'Listeners: server (`status`), etcd (any user), Consul (`operator:read`).'
@@ -1576,6 +1662,37 @@ paths:
         default: {$ref: '#/components/responses/Error'}
       security: [{}, {token: []}]
       summary: Raises the feature level immediately.
+      tags: [Cluster]
+  /holdfast/v1/usage:
+    get:
+      description: 'Listeners: server (`usage read`), etcd (the role `root`), Consul (`operator:read`).'
+      operationId: ShowUsage
+      parameters:
+        - {name: lease, in: query, schema: {type: integer, format: uint64, minimum: 0}, description: selects the caller that holds the lease with this decimal ID.}
+        - {name: session, in: query, schema: {type: string}, description: selects the caller that holds the Consul session with this ID.}
+      responses:
+        "200":
+          content: {application/json: {schema: {$ref: '#/components/schemas/admin.Usage'}}}
+          description: The request succeeded.
+        default: {$ref: '#/components/responses/Error'}
+      security: [{}, {token: []}]
+      summary: Returns the sum of the members' counters for each caller. It needs no quorum.
+      tags: [Cluster]
+  /holdfast/v1/usage/prefix:
+    get:
+      description: 'Listeners: server, etcd, Consul. The caller must be allowed to read all keys with the prefix.'
+      operationId: MeasurePrefix
+      parameters:
+        - {name: keyspace, in: query, schema: {type: string}, description: 'etcd or consul-kv; the default is etcd, except on Consul servers.'}
+        - {name: prefix, in: query, schema: {type: string}}
+        - {name: limit, in: query, schema: {type: integer, format: int64}, description: 'the most children to list; the default is 20, and the maximum 1,000.'}
+      responses:
+        "200":
+          content: {application/json: {schema: {$ref: '#/components/schemas/admin.PrefixReport'}}}
+          description: The request succeeded.
+        default: {$ref: '#/components/responses/Error'}
+      security: [{}, {token: []}]
+      summary: Scans a prefix on this member, and returns its size and its largest children.
       tags: [Cluster]
   /livez:
     get:
@@ -1930,6 +2047,23 @@ components:
         member: {type: string}
         name: {type: string}
         newest: {type: integer, format: uint64, minimum: 0}
+    admin.CallerUsage:
+      type: object
+      required: [kind, name, requests, errors, bytesRead, bytesWritten, workSeconds, renewals, checkUpdates, connections, watches, leases, sessions]
+      properties:
+        bytesRead: {type: integer, format: uint64, minimum: 0, description: sent to the caller.}
+        bytesWritten: {type: integer, format: uint64, minimum: 0, description: received in the caller's writes.}
+        checkUpdates: {type: integer, format: uint64, minimum: 0, description: writes of health checks to the catalog.}
+        connections: {type: integer, format: int64, description: The following fields are current values.}
+        errors: {type: integer, format: uint64, minimum: 0}
+        kind: {type: string, description: 'Kind is subject, user, certificate, token or address. It is other for the sum of the callers that exceed the limit of a member''s table.'}
+        leases: {type: integer, format: int64}
+        name: {type: string, description: a token appears as its accessor ID.}
+        renewals: {type: integer, format: uint64, minimum: 0, description: of certificates.}
+        requests: {type: integer, format: uint64, minimum: 0, description: The following fields are totals.}
+        sessions: {type: integer, format: int64}
+        watches: {type: integer, format: int64, description: including blocking queries.}
+        workSeconds: {type: number, format: double, description: time in turns for expensive work.}
     admin.ClusterAnswer:
       type: object
       required: [cluster]
@@ -1984,6 +2118,23 @@ components:
         ocspURLs: {type: array, items: {type: string}}
         policy: {$ref: '#/components/schemas/certs.Policy'}
         subject: {type: string, description: /C=DE/O=Example/CN=name.}
+    admin.DiagnosticFile:
+      type: object
+      required: [name]
+      properties:
+        data: {type: string, format: byte}
+        error: {type: string}
+        name: {type: string}
+    admin.Diagnostics:
+      type: object
+      required: [member, members]
+      properties:
+        member: {type: string, description: ID of the member that asked the others.}
+        members: {type: array, nullable: true, items: {$ref: '#/components/schemas/admin.MemberDiagnostics'}}
+    admin.DiagnosticsRequest:
+      type: object
+      properties:
+        cpuProfileMillis: {type: integer, format: int64, description: 'at most 60,000; 0 omits the CPU profile.'}
     admin.DryRun:
       type: object
       required: [dryRun, former, revision, complete, codeChecked]
@@ -2138,6 +2289,14 @@ components:
         notes: {type: array, description: 'Notes name the keys that were kept, or that were deleted but could not be revoked.', items: {type: string}}
         revoked: {type: array, nullable: true, description: serial numbers of the certificates that this request revoked., items: {type: string}}
         socket: {type: string}
+    admin.MemberDiagnostics:
+      type: object
+      required: [id, name]
+      properties:
+        error: {type: string, description: why there are no files.}
+        files: {type: array, items: {$ref: '#/components/schemas/admin.DiagnosticFile'}}
+        id: {type: string}
+        name: {type: string}
     admin.NonceAnswer:
       type: object
       required: [nonce]
@@ -2159,6 +2318,22 @@ components:
         from: {type: string, description: 'for a dry run, the serial number at which the page starts.'}
         policy: {$ref: '#/components/schemas/certs.Policy'}
         revision: {type: integer, format: int64, description: revision of the Info that the policy is based on; 0 skips the check.}
+    admin.PrefixReport:
+      type: object
+      required: [keyspace, total, children, other]
+      properties:
+        children: {type: array, nullable: true, description: 'Children are keys, and prefixes that end with the next slash, with the largest first.', items: {$ref: '#/components/schemas/admin.PrefixUsage'}}
+        keyspace: {type: string}
+        other: {$ref: '#/components/schemas/admin.PrefixUsage'}
+        total: {$ref: '#/components/schemas/admin.PrefixUsage'}
+    admin.PrefixUsage:
+      type: object
+      required: [prefix, keys, bytes, historyBytes]
+      properties:
+        bytes: {type: integer, format: int64, description: the latest versions.}
+        historyBytes: {type: integer, format: int64, description: 'earlier versions and deletions, until a compaction.'}
+        keys: {type: integer, format: int64}
+        prefix: {type: string}
     admin.Problem:
       type: object
       required: [kind, error]
@@ -2166,6 +2341,36 @@ components:
         error: {type: string}
         hint: {type: string}
         kind: {type: integer, format: uint8, minimum: 0}
+    admin.Quota:
+      type: object
+      required: [keyspace, prefix, limitBytes, usedBytes, refusedWrites]
+      properties:
+        keyspace: {type: string}
+        limitBytes: {type: integer, format: int64}
+        measuring: {type: boolean, description: a scan has yet to correct usedBytes.}
+        prefix: {type: string}
+        refusedWrites: {type: integer, format: int64, description: 'by this member, since its start.'}
+        usedBytes: {type: integer, format: int64, description: including history.}
+    admin.QuotaChange:
+      type: object
+      properties:
+        keyspace: {type: string, description: 'etcd or consul-kv; the default is etcd, except on Consul servers.'}
+        limitBytes: {type: integer, format: int64, description: 0 removes the quota.}
+        prefix: {type: string}
+    admin.QuotaChanged:
+      type: object
+      required: [keyspace, previousLimitBytes, automaticCompaction]
+      properties:
+        automaticCompaction: {type: boolean, description: Compacts is false if only a client's compaction frees the history of the keyspace.}
+        keyspace: {type: string}
+        previousLimitBytes: {type: integer, format: int64, description: 0 if the prefix had no quota.}
+    admin.QuotaList:
+      type: object
+      required: [quotas, hidden, automaticCompaction]
+      properties:
+        automaticCompaction: {type: boolean, description: whether the member compacts etcd keys automatically.}
+        hidden: {type: integer, format: int64, description: the number of other quotas.}
+        quotas: {type: array, nullable: true, items: {$ref: '#/components/schemas/admin.Quota'}}
     admin.ReadOnlyAnswer:
       type: object
       required: [index]
@@ -2421,6 +2626,7 @@ components:
         generation: {type: string, description: 'Generation identifies the cluster and its current members, for cluster.force. Only a member with cluster.members reports it.'}
         joinSecret: {type: boolean, description: whether the cluster has ever had a join secret.}
         keptOut: {type: array, description: removed members that the join secret does not admit., items: {$ref: '#/components/schemas/pki.KeptOut'}}
+        keyspaces: {type: array, description: nil in earlier releases., items: {$ref: '#/components/schemas/admin.StatusKeyspace'}}
         leader: {type: string}
         learner: {type: boolean}
         member: {type: string}
@@ -2490,6 +2696,12 @@ components:
       properties:
         fencing: {type: boolean, description: 'Fencing means that the cluster still tries to make a previous cluster read-only, or cannot tell. It is false if that cluster has answered that the failover was abandoned.'}
         writable: {type: array, description: Writable has the IDs of the related clusters that a problem names as writable., items: {type: string}}
+    admin.StatusKeyspace:
+      type: object
+      required: [name, sizeInUseBytes]
+      properties:
+        name: {type: string, description: 'etcd, consul-kv, catalog, ca or system.'}
+        sizeInUseBytes: {type: integer, format: int64, description: 'logical size, including the history.'}
     admin.StatusMember:
       type: object
       required: [id, name, peerURLs, clientURLs, learner, leader, answers]
@@ -2610,6 +2822,69 @@ components:
       properties:
         reason: {type: string}
         serial: {type: string}
+    admin.UndoChange:
+      type: object
+      properties:
+        delete: {type: boolean}
+        flags: {type: string, pattern: '^-?[0-9]+$'}
+        key: {type: string, format: byte, nullable: true}
+        modified: {type: integer, format: int64, description: 0 if the key must not exist.}
+        value: {type: string, format: byte}
+    admin.UndoKey:
+      type: object
+      required: [key, modified]
+      properties:
+        flags: {type: string, pattern: '^-?[0-9]+$', description: only in Consul KV.}
+        key: {type: string, format: byte, nullable: true}
+        leased: {type: boolean, description: the version has a lease or a session.}
+        modified: {type: integer, format: int64, description: the revision of this version.}
+        value: {type: string, format: byte}
+    admin.UndoPage:
+      type: object
+      required: [keys, more]
+      properties:
+        keys: {type: array, nullable: true, items: {$ref: '#/components/schemas/admin.UndoKey'}}
+        more: {type: boolean}
+    admin.UndoPoint:
+      type: object
+      required: [cluster, keyspace, revision, current]
+      properties:
+        cluster: {type: string}
+        current: {type: integer, format: int64, description: the latest revision.}
+        keyspace: {type: string}
+        other: {type: string, description: 'the cluster''s other keyspace, if it has two.'}
+        revision: {type: integer, format: int64, description: 0 if the history does not reach back to the target.}
+        time: {type: string, format: date-time, description: when the keyspace had Revision; never later than the target.}
+    admin.UndoRead:
+      type: object
+      properties:
+        after: {type: string, format: byte, description: the last key of the previous page.}
+        keyspace: {type: string, description: 'etcd or consul-kv; the default is etcd, except on Consul servers.'}
+        prefix: {type: string, format: byte}
+        revision: {type: integer, format: int64, description: 0 selects the latest revision.}
+    admin.UndoResult:
+      type: object
+      required: [restored, reverted, deleted, conflicts, tooLarge]
+      properties:
+        conflicts: {type: integer, format: int64, description: keys that were skipped because of another write.}
+        deleted: {type: integer, format: int64, description: keys that were deleted.}
+        restored: {type: integer, format: int64, description: keys that did not exist.}
+        reverted: {type: integer, format: int64, description: keys that were overwritten.}
+        tooLarge: {type: integer, format: int64, description: keys that were skipped because they exceed a size limit.}
+    admin.UndoTarget:
+      type: object
+      properties:
+        keyspace: {type: string, description: 'etcd or consul-kv; the default is etcd, except on Consul servers.'}
+        prefix: {type: string, format: byte}
+        revision: {type: integer, format: int64}
+        time: {type: string, format: date-time}
+    admin.UndoWrite:
+      type: object
+      properties:
+        changes: {type: array, nullable: true, items: {$ref: '#/components/schemas/admin.UndoChange'}}
+        keyspace: {type: string, description: 'etcd or consul-kv; the default is etcd, except on Consul servers.'}
+        prefix: {type: string, format: byte}
+        since: {type: integer, format: int64, description: a key that was written or deleted after this revision is skipped.}
     admin.UpgradeInfo:
       type: object
       properties:
@@ -2623,6 +2898,21 @@ components:
       properties:
         featureLevel: {type: integer, format: uint32, minimum: 0}
         upgrade: {$ref: '#/components/schemas/admin.UpgradeInfo'}
+    admin.Usage:
+      type: object
+      required: [time, members, callers]
+      properties:
+        callers: {type: array, nullable: true, items: {$ref: '#/components/schemas/admin.CallerUsage'}}
+        members: {type: array, nullable: true, items: {$ref: '#/components/schemas/admin.UsageMember'}}
+        time: {type: string, format: date-time}
+    admin.UsageMember:
+      type: object
+      required: [id, name]
+      properties:
+        error: {type: string}
+        id: {type: string}
+        name: {type: string}
+        since: {type: string, format: date-time}
     api.CAList:
       type: object
       required: [authorities]
