@@ -150,7 +150,7 @@ paths:
         - {name: actor, in: query, schema: {type: string}, description: 'the principal, the user or the accessor ID.'}
         - {name: action, in: query, schema: {type: string}, description: a prefix of the action.}
         - {name: outcome, in: query, schema: {type: string}, description: 'Asked, Done or Refused.'}
-        - {name: text, in: query, schema: {type: string}, description: 'occurs in any field, in any case.'}
+        - {name: text, in: query, schema: {type: string}, description: 'occurs in any field, in any case, or is a key in the subject''s range.'}
         - {name: since, in: query, schema: {type: string, format: date-time}, description: inclusive.}
         - {name: until, in: query, schema: {type: string, format: date-time}, description: exclusive.}
         - {name: after, in: query, schema: {type: integer, format: uint64, minimum: 0}}

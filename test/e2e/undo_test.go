@@ -158,6 +158,7 @@ resources: [{resources: [secrets], providers: [{aesgcm: {keys: [{name: %s, secre
 	fromBackups := func() {
 		t.Helper()
 		c.Admin.Refused(undo, "the recovery code is missing")
+		wantPhrases(t, c.Must(append(undo[:len(undo)-1:len(undo)-1], "--code-file", c.Path("code"))...), "Nothing was changed", " --history ")
 		cmd := c.Admin.Command(append(undo, "--code-file", c.Path("code"))...)
 		cmd.Env = append(cmd.Env, "TMPDIR="+c.Path("tmp"))
 		out, err := testkit.Output(cmd)

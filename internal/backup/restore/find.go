@@ -139,6 +139,14 @@ func single(ctx context.Context, o Options) (*Source, error) {
 	return &Source{o: o, single: f}, nil
 }
 
+// History returns the ID of the selected history, or nil for a single file.
+func (s *Source) History() *backuptypes.History {
+	if s.history == nil {
+		return nil
+	}
+	return &s.history.ID
+}
+
 // UseKeys replaces Options.Keys, which Find does not need.
 func (s *Source) UseKeys(keys backupfile.Keys) { s.o.Keys = keys }
 

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -20,6 +21,7 @@ import (
 	"holdfast.dev/holdfast/internal/base/shell"
 	"holdfast.dev/holdfast/internal/cli/cmdutil"
 	"holdfast.dev/holdfast/internal/store/mvcc"
+	"holdfast.dev/holdfast/internal/store/state"
 )
 
 const undoHelp = `Bring back the etcd keys or Consul KV entries with a prefix, as they were at an
@@ -130,6 +132,10 @@ func (u *undoCommand) run(ctx context.Context) error {
 	if err := u.locate(ctx); err != nil {
 		return err
 	}
+	first := u.point
+	if !u.cmd.Flags().Changed("keep-after") || u.job.Since > first.Current {
+		u.job.Since = first.Current
+	}
 	switch found, err := u.previewHistory(ctx); {
 	case err != nil:
 		return err
@@ -139,6 +145,9 @@ func (u *undoCommand) run(ctx context.Context) error {
 	return u.withBackups(ctx, func() error {
 		if err := u.locate(ctx); err != nil { // the previous revision may have been compacted by now
 			return err
+		}
+		if u.point.Cluster != first.Cluster || u.point.Current < first.Current {
+			return cmdutil.WithHint(errors.New("the cluster was replaced while the backups were read"), "run the command again")
 		}
 		if err := u.preview(ctx); err != nil {
 			return err
@@ -168,7 +177,7 @@ func (u *undoCommand) keysAt(revision int64) undo.Source {
 
 // previewHistory reports whether the history has the target, and previews the undo if it has.
 func (u *undoCommand) previewHistory(ctx context.Context) (found bool, err error) {
-	if u.point.Revision == 0 {
+	if u.point.Revision == 0 || u.target.History != nil {
 		return false, nil
 	}
 	u.report.Source, u.report.Revision, u.report.Time = "history", u.point.Revision, u.point.Time
@@ -185,9 +194,6 @@ func (u *undoCommand) previewHistory(ctx context.Context) (found bool, err error
 
 // preview compares job.Then with the present.
 func (u *undoCommand) preview(ctx context.Context) (err error) {
-	if !u.cmd.Flags().Changed("keep-after") || u.job.Since > u.point.Current {
-		u.job.Since = u.point.Current
-	}
 	u.job.Now = u.keysAt(u.point.Current)
 	defer u.showProgress("compared").End()
 	u.report.Found, u.report.Planned, err = u.job.Preview(ctx)
@@ -293,6 +299,9 @@ func (u *undoCommand) printWritten(w io.Writer, err error) error {
 			"if limits.max-request-bytes was lowered, raise it again. Read a value above 5 MiB from a drill, with `holdfast restore --drill`")
 	case u.cmd.Context().Err() != nil:
 		return errors.New("interrupted: the undo is incomplete")
+	case strings.Contains(err.Error(), state.ErrNoSpace.Reason) && u.report.Source == "history":
+		return cmdutil.WithHint(errors.New(state.ErrNoSpace.Reason),
+			"raise the limit that `holdfast quota list` or `holdfast status` shows. Do not compact, because a compaction deletes the history that this undo needs")
 	}
 	return err
 }
@@ -305,6 +314,9 @@ func (u *undoCommand) finishCommand() string {
 		at = u.report.Time.UTC().Format(time.RFC3339Nano)
 	}
 	words := []string{"holdfast", "undo", "--at", at, "--keep-after", strconv.FormatInt(u.job.Since, 10)}
+	if h := u.target.History; h != nil { // a forced recovery reuses revisions
+		words = append(words, "--history", h.String())
+	}
 	u.cmd.Flags().Visit(func(f *pflag.Flag) {
 		values := []string{f.Value.String()}
 		if list, ok := f.Value.(pflag.SliceValue); ok {
@@ -312,7 +324,7 @@ func (u *undoCommand) finishCommand() string {
 		}
 		for _, value := range values {
 			switch {
-			case f.Name == "at", f.Name == "keep-after", f.Name == "yes", cmdutil.AliasedFlag(f) != "":
+			case slices.Contains([]string{"at", "keep-after", "history", "yes"}, f.Name), cmdutil.AliasedFlag(f) != "":
 			case f.Name == "user":
 				name, _, _ := strings.Cut(value, ":")
 				words = append(words, "--user", name)

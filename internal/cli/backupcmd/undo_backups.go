@@ -86,11 +86,14 @@ func (u *undoCommand) findBackups(ctx context.Context, p *cmdutil.Progress) (_ *
 	if o.From, err = u.destination(ctx); err != nil {
 		return nil, err
 	}
-	p.Note(fmt.Sprintf("The history does not have %s; reading the backups in %s.", describePointInTime(u.target, cmdutil.Now()), cmdutil.Printable(o.From)))
+	if o.History == nil {
+		p.Note(fmt.Sprintf("The history does not have %s; reading the backups in %s.", describePointInTime(u.target, cmdutil.Now()), cmdutil.Printable(o.From)))
+	}
 	from, err := restore.Find(ctx, o)
 	if err != nil {
 		return nil, err
 	}
+	u.target.History = from.History()
 	keys, err := u.Keys(u.cmd, false) // ask only if the backups may have the target
 	from.UseKeys(keys)
 	return from, err

@@ -12,6 +12,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"holdfast.dev/holdfast/internal/api"
+	"holdfast.dev/holdfast/internal/api/adminclient"
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/base/userfile"
 	"holdfast.dev/holdfast/internal/base/uuid"
@@ -172,10 +173,10 @@ func (t *top) sortColumn() column {
 // sample returns the counters of all callers, or of the holder of the selected lease or session.
 func (t *top) sample(cmd *cobra.Command) (u admintypes.Usage, err error) {
 	if t.lease == "" {
-		return api.ShowUsage.Call(cmd.Context(), &t.target, admintypes.UsageQuery{Session: t.session})
+		return api.ShowUsage.UpTo(adminclient.MaxResponse).Call(cmd.Context(), &t.target, admintypes.UsageQuery{Session: t.session})
 	}
 	for _, id := range leaseIDs(t.lease) {
-		if u, err = api.ShowUsage.Call(cmd.Context(), &t.target, admintypes.UsageQuery{Lease: id}); err != nil || len(u.Callers) > 0 {
+		if u, err = api.ShowUsage.UpTo(adminclient.MaxResponse).Call(cmd.Context(), &t.target, admintypes.UsageQuery{Lease: id}); err != nil || len(u.Callers) > 0 {
 			break
 		}
 	}

@@ -139,7 +139,7 @@ The exit code is 1 if a member does not respond.`,
 	cmd.Flags().StringVar(&filter.Actor, "actor", "", "show only events of this name, etcd user or accessor ID")
 	cmd.Flags().StringVar(&filter.Action, "action", "", "show only actions that begin with this text")
 	cmd.Flags().StringVar(&filter.Outcome, "outcome", "", "show only events with this outcome: asked, done or refused")
-	cmd.Flags().StringVar(&filter.Text, "search", "", "show only events that contain this text, ignoring case")
+	cmd.Flags().StringVar(&filter.Text, "search", "", "show only events that contain this text, ignoring case, or whose range of keys contains it")
 	cmd.Flags().BoolVarP(&follow, "follow", "f", false, "stream new events; without --since, the last 10 events are printed first")
 	cmdutil.AddOutputFlag(cmd, &output)
 	return cmd

@@ -16,6 +16,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"holdfast.dev/holdfast/internal/api"
+	"holdfast.dev/holdfast/internal/api/adminclient"
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/cli/cmdutil"
 )
@@ -146,7 +147,7 @@ func (b *bundle) collect(ctx context.Context, c api.Caller, cpu time.Duration) e
 		}
 	}
 	const usageFile = "usage.json"
-	usage, err := api.ShowUsage.Call(ctx, c, admintypes.UsageQuery{})
+	usage, err := api.ShowUsage.UpTo(adminclient.MaxResponse).Call(ctx, c, admintypes.UsageQuery{})
 	if err != nil {
 		b.Missing = append(b.Missing, missingPart{usageFile, err.Error()})
 		return nil

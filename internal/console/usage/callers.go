@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"holdfast.dev/holdfast/internal/api"
+	"holdfast.dev/holdfast/internal/api/adminclient"
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/base/userfile"
 	"holdfast.dev/holdfast/internal/console/web"
@@ -208,7 +209,7 @@ type callerRow struct {
 func (h *history) callers(r *web.Request) (web.View, error) {
 	ctx, cancel := r.Brief()
 	defer cancel()
-	u, err := api.ShowUsage.Call(ctx, r.Cluster, admintypes.UsageQuery{})
+	u, err := api.ShowUsage.UpTo(adminclient.MaxResponse).Call(ctx, r.Cluster, admintypes.UsageQuery{})
 	if err != nil {
 		return web.View{}, err
 	}

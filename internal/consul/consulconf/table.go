@@ -150,7 +150,7 @@ func agentKeys() []key {
 		{name: "disable_update_check", class: silent, what: "Holdfast never checks for updates"},
 		{name: "disable_anonymous_signature", class: silent, what: "Holdfast never checks for updates"},
 		{name: "experiments", class: ignored, what: "Consul's experimental features are not supported in this build"},
-		{name: "enable_debug", class: ignored, only: []any{false}, what: "the agent does not serve profiling endpoints"},
+		{name: "enable_debug", class: ignored, only: []any{false}, what: "the agent does not serve /debug/pprof; `holdfast debug bundle` collects profiles"},
 		{name: "auto_reload_config", class: ignored, only: []any{false}, what: "configuration files are reloaded by `holdfast consul reload` or SIGHUP; renewed certificates are picked up automatically"},
 		{name: "reap", class: silent, what: "the agent always reaps its child processes"},
 		{name: "reporting.*", class: silent, what: "Holdfast sends no reports"},

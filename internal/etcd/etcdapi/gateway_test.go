@@ -382,6 +382,13 @@ func TestWebGuards(t *testing.T) {
 	if code, _ := readBody(t, request("POST", "", "")); code != http.StatusMethodNotAllowed {
 		t.Errorf("POST of version: %d", code)
 	}
+	other := m.api.CheckHost([]string{"good.example"}, http.NotFoundHandler())
+	for host, want := range map[string]int{"evil.example": 421, "good.example:1": 404, "localhost": 404, "[::1]:1": 404} {
+		w := httptest.NewRecorder()
+		if other.ServeHTTP(w, httptest.NewRequest("GET", "http://"+host, nil)); w.Code != want {
+			t.Errorf("another handler answers the host %s with %d, want %d", host, w.Code, want)
+		}
+	}
 	for origin, want := range map[string]struct {
 		allowed string
 		code    int

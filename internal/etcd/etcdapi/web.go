@@ -79,13 +79,8 @@ func (h *webHandler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if rest, ok := strings.CutPrefix(r.URL.Path, "/v3beta/"); ok {
 		r.URL.Path = "/v3/" + rest
 	}
-	if r.TLS == nil {
-		// In a DNS rebinding attack the browser sends the attacker's host name (CVE-2018-5702).
-		if host := hostname(r.Host); !h.hosts["*"] && !h.hosts[host] {
-			h.a.log.Warn("rejecting HTTP request to prevent DNS rebinding attacks", "host", host)
-			http.Error(w, misdirected(host), http.StatusMisdirectedRequest)
-			return
-		}
+	if h.a.refuseHost(w, r, h.hosts) {
+		return
 	}
 	switch origin := r.Header.Get("Origin"); {
 	case h.cors["*"]:
@@ -103,6 +98,29 @@ func (h *webHandler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	h.mux.ServeHTTP(w, r)
+}
+
+// refuseHost refuses a request without TLS whose Host header is not in hosts. In a DNS rebinding attack
+// the browser sends the attacker's host name (CVE-2018-5702).
+func (a *API) refuseHost(w http.ResponseWriter, r *http.Request, hosts map[string]bool) bool {
+	host := hostname(r.Host)
+	if r.TLS != nil || hosts["*"] || hosts[host] {
+		return false
+	}
+	a.log.Warn("rejecting HTTP request to prevent DNS rebinding attacks", "host", host)
+	http.Error(w, misdirected(host), http.StatusMisdirectedRequest)
+	return true
+}
+
+// CheckHost applies a host whitelist to another handler of a client port. It also accepts IP addresses
+// and localhost, which an attacker cannot rebind.
+func (a *API) CheckHost(whitelist []string, next http.Handler) http.Handler {
+	hosts := setOf(append([]string{"localhost"}, whitelist...))
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if net.ParseIP(hostname(r.Host)) != nil || !a.refuseHost(w, r, hosts) {
+			next.ServeHTTP(w, r)
+		}
+	})
 }
 
 // serveGRPC serves a gRPC call through net/http, which is correct but slow.

@@ -5,7 +5,9 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"regexp"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 
@@ -24,7 +26,7 @@ type Filter struct {
 	Actor   string    `query:"actor"`   // the principal, the user or the accessor ID
 	Action  string    `query:"action"`  // a prefix of the action
 	Outcome string    `query:"outcome"` // Asked, Done or Refused
-	Text    string    `query:"text"`    // occurs in any field, in any case
+	Text    string    `query:"text"`    // occurs in any field, in any case, or is a key in the subject's range
 	Since   time.Time `query:"since"`   // inclusive
 	Until   time.Time `query:"until"`   // exclusive
 }
@@ -51,13 +53,29 @@ func (f Filter) Match(e Event) bool {
 		e.Time.Before(f.Since),
 		!f.Until.IsZero() && !e.Time.Before(f.Until):
 		return false
-	case f.Text == "":
+	case f.Text == "", rangeContains(e.Subject, f.Text):
 		return true
 	}
 	text := strings.ToLower(f.Text)
 	return slices.ContainsFunc([]string{e.Subject, e.Action, e.Who, e.User, e.Outcome, e.Token, e.Certificate}, func(field string) bool {
 		return strings.Contains(strings.ToLower(field), text)
 	})
+}
+
+// keyRange matches a subject that begins with a range of keys, or that summarizes many keys.
+var keyRange = regexp.MustCompile(`^(?:\d+ more keys from )?("(?:[^"\\]|\\.)*") (?:to|through) ("(?:[^"\\]|\\.)*")`)
+
+// rangeContains reports whether subject names a range of keys that contains key. A search for a prefix
+// therefore finds the deletion of a shorter prefix.
+func rangeContains(subject, key string) bool {
+	m := keyRange.FindStringSubmatch(subject)
+	if m == nil {
+		return false
+	}
+	start, errStart := strconv.Unquote(m[1])
+	end, errEnd := strconv.Unquote(m[2])
+	unbounded := end == "" || end == "\x00"
+	return errStart == nil && errEnd == nil && start <= key && (unbounded || key < end)
 }
 
 // Query is a request for the newest events that match a filter.

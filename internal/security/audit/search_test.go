@@ -91,6 +91,18 @@ func TestSearchAndMissingFiles(t *testing.T) {
 	}
 }
 
+func TestSearchFindsRangesThatContainAKey(t *testing.T) {
+	t.Parallel()
+	for subject, want := range map[string]bool{
+		`"/" to "0" at revision 7`: true, `"" to ""`: true, `"/a\"" to "/t"`: true, `2 more keys from "/a" through "/z"`: true,
+		`"/a" to "/b"`: false, `"/t" to ""`: false, `"/" at revision 7`: false,
+	} {
+		if got := (Filter{Text: "/shop/"}).Match(Event{Subject: subject}); got != want {
+			t.Errorf("a search for /shop/ in %s returns %v, want %v", subject, got, want)
+		}
+	}
+}
+
 func TestFilter(t *testing.T) {
 	t.Parallel()
 	at := time.Unix(100, 0)

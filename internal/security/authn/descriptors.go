@@ -34,7 +34,8 @@ func (g *Gate) checkClientShare(c *conn, to *route) error {
 		return nil
 	}
 	limit := o.descriptors()
-	if left := limit.Clients() - fdlimit.Number(c.Conn); left > limit.Many() || left > 0 && !o.Registry.isRefusedFirst(c, limit.Many()) {
+	left := limit.Clients() - fdlimit.Number(c.Conn)
+	if left > limit.Many() || left > 0 && (who.Role() == policy.RoleAdmin || !o.Registry.isRefusedFirst(c, limit.Many())) {
 		return nil
 	}
 	if who.Kind() != policy.Nobody && !who.IsPasswordClient() { // a stranger must not cause a problem in the status

@@ -43,7 +43,9 @@ func isBlocked(prefixes []string, at string) bool {
 		return isBlocked(prefixes, "/v1/catalog/services") || isBlocked(prefixes, "/v1/health/state/any")
 	case at == "/v1/holdfast/locks":
 		return isBlocked(prefixes, "/v1/kv/")
-	case strings.HasPrefix(at, admintypes.AdminPrefix+"undo/"), at == api.MeasurePrefix.Path: // the path has no key, so any blocked key counts
+	case at == api.CollectDiagnostics.Path:
+		return isBlocked(prefixes, "/v1/agent/self") || isBlocked(prefixes, "/v1/agent/metrics")
+	case strings.HasPrefix(at, admintypes.AdminPrefix+"undo/"), at == api.MeasurePrefix.Path, at == api.ListQuotas.Path: // the path has no key, so any blocked key counts
 		return isBlocked(prefixes, "/v1/kv/") || slices.ContainsFunc(prefixes, func(prefix string) bool { return strings.HasPrefix(prefix, "/v1/kv/") })
 	}
 	return false

@@ -12,7 +12,7 @@ import (
 func TestHTTPRules(t *testing.T) {
 	t.Parallel()
 	h := withRules(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {}), config.HTTPRules{
-		Headers: map[string]string{"Access-Control-Allow-Origin": "*"}, Blocked: []string{"/v1/event", "/v1/kv/vault/"},
+		Headers: map[string]string{"Access-Control-Allow-Origin": "*"}, Blocked: []string{"/v1/event", "/v1/kv/vault/", "/v1/agent/self"},
 		WritesFrom: []netip.Prefix{netip.MustParsePrefix("127.0.0.0/8"), netip.MustParsePrefix("fd00::/8")},
 	})
 	for _, c := range []struct {
@@ -29,6 +29,8 @@ func TestHTTPRules(t *testing.T) {
 		{"PUT", "/v1/kv/a", "@", 200}, // a unix socket
 		{"GET", "/v1/kv/vault%2Fkey", "127.0.0.1:1", 403},
 		{"POST", "/holdfast/v1/undo/read", "127.0.0.1:1", 403},
+		{"GET", "/holdfast/v1/quotas", "127.0.0.1:1", 403},
+		{"POST", "/holdfast/v1/diagnostics", "127.0.0.1:1", 403},
 		{"GET", "/v1/event/list", "127.0.0.1:1", 403},
 		{"PUT", "/v1/event/fire/x", "127.0.0.1:1", 403},
 	} {

@@ -132,7 +132,7 @@ func (f *clientSide) webHandler(api *etcdapi.API, own http.Handler) (http.Handle
 		return nil, err
 	}
 	// Prevent web pages from making requests with the browser's client certificate.
-	admin := http.NewCrossOriginProtection().Handler(own)
+	admin := api.CheckHost(orAll(c.Web.HostWhitelist), http.NewCrossOriginProtection().Handler(own))
 	return f.waitUntilReady(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		switch {
 		case !f.admitsPasswordClient(r):

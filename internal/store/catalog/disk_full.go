@@ -14,7 +14,7 @@ var ErrDiskFull = errors.New("the batch needs disk space")
 // Limits on what a batch with DiskFull writes. They must be the same on all members.
 const (
 	maxTextWithoutSpace  = 1 << 10 // longer outputs and notes are truncated
-	maxCheckWithoutSpace = 4 << 10 // size of a new check after the truncation
+	maxCheckWithoutSpace = 4 << 10 // size of a new or recovering check after the truncation
 )
 
 // doWithoutSpace is like do, but returns ErrDiskFull for an operation that adds data, unless the
@@ -67,7 +67,7 @@ func (a *application) healthChange(c Check) (Check, bool, error) {
 	cur.ModifyIndex = c.ModifyIndex // for CheckCAS
 	if c.Status != cur.Status {
 		cur.Status, cur.Output = c.Status, truncate(c.Output)
-		return cur, true, nil
+		return cur, c.Status == Critical || len(checkRow(cur)) <= maxCheckWithoutSpace, nil
 	}
 	// A new output alone is dropped, so that it does not hold back the other checks of the batch.
 	c.Node, c.Output, c.ServiceID, c.ServiceName, c.ServiceTags = cur.Node, cur.Output, cur.ServiceID, cur.ServiceName, cur.ServiceTags

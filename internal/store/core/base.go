@@ -205,10 +205,10 @@ func (b *base) checkProposal(ctx context.Context, who policy.Principal, r state.
 	if size > largest || size > limits.FirstMaxRequest && !b.allAcceptLargeRequests() {
 		return nil, ErrTooLarge
 	}
+	if err := checkPrefixQuotas(b, ctx, r); err != nil { // first, so that a refused write raises no alarm
+		return nil, err
+	}
 	if cost := state.Cost(r); cost > 0 {
-		if err := checkPrefixQuotas(b, ctx, r); err != nil { // first, so that a refused write raises no alarm
-			return nil, err
-		}
 		return r, b.checkQuota(ctx, r, cost)
 	}
 	return r, nil

@@ -14,6 +14,7 @@ import (
 	"holdfast.dev/holdfast/internal/store/catalog"
 	"holdfast.dev/holdfast/internal/store/mvcc"
 	"holdfast.dev/holdfast/internal/store/state"
+	"holdfast.dev/holdfast/internal/store/storage"
 )
 
 // Only the limits of quotas are replicated. Each member measures the prefixes for itself, and checks a
@@ -118,8 +119,10 @@ func sizeOfEvents(revisions []mvcc.RevisionEvents, prefix []byte) (size int64) {
 }
 
 // growth returns the most that r can add below a prefix, without deletions and the releases of locks.
-func (x *meter) growth(r state.Request) (size int64) {
+func (x *meter) growth(b *base, r state.Request) (size int64) {
 	switch r := r.(type) {
+	case *state.Encrypted:
+		return x.growth(b, r.Request)
 	case *state.Put:
 		if r.Space == x.space {
 			return x.growthOfPut(r)
@@ -130,12 +133,27 @@ func (x *meter) growth(r state.Request) (size int64) {
 		}
 	case *state.ConsulTxn:
 		for i := range r.Ops {
-			if op := &r.Ops[i]; x.space == mvcc.SpaceConsulKV && op.Pair != nil && op.Verb.Grows() {
+			if op := &r.Ops[i]; x.space == mvcc.SpaceConsulKV && op.Pair != nil && (op.Verb.Grows() || enlargesOnRelease(b, op)) {
 				size += x.growthOfPair(op.Pair)
 			}
 		}
 	}
 	return size
+}
+
+// freeRelease is the size up to which the value in the release of a lock never counts as a write.
+const freeRelease = 1 << 10
+
+// enlargesOnRelease reports whether op releases a lock and also stores a large value that is longer than
+// the current value.
+func enlargesOnRelease(b *base, op *catalog.Op) bool {
+	if op.Verb != catalog.KVUnlock || len(op.Pair.Value) <= freeRelease {
+		return false
+	}
+	g := b.acquire()
+	defer g.release()
+	page, err := g.machine.Space(mvcc.SpaceConsulKV).Read(g.machine.Engine(), mvcc.Query{Span: storage.KeySpan([]byte(op.Pair.Key)), NoCount: true})
+	return err != nil || len(page.KVs) == 0 || len(page.KVs[0].Value) < len(op.Pair.Value)
 }
 
 func (x *meter) growthOfPut(p *state.Put) int64 {
@@ -165,9 +183,9 @@ func (x *meter) growthOfTxn(t *state.Txn) (largest int64) {
 }
 
 // exceeded returns a meter whose limit r would exceed, and reports whether r grows any metered prefix.
-func (s *meters) exceeded(r state.Request) (full *meter, metered bool) {
+func (s *meters) exceeded(b *base, r state.Request) (full *meter, metered bool) {
 	for _, x := range s.all() {
-		if size := x.growth(r); size > 0 {
+		if size := x.growth(b, r); size > 0 {
 			if metered = true; x.used.Load()+size > x.limit.Load() {
 				return x, true
 			}
@@ -179,14 +197,14 @@ func (s *meters) exceeded(r state.Request) (full *meter, metered bool) {
 // checkPrefixQuotas rejects a request that would exceed the quota of a prefix. A member first catches up
 // if it is about to refuse the request, or if its meters may lack many committed writes.
 func checkPrefixQuotas(b *base, ctx context.Context, r state.Request) error {
-	full, metered := b.meters.exceeded(r)
+	full, metered := b.meters.exceeded(b, r)
 	if full == nil && (!metered || !b.lag.behind.Load()) {
 		return nil
 	}
 	if err := b.linearize(ctx); err != nil {
 		return err
 	}
-	if full, _ = b.meters.exceeded(r); full == nil {
+	if full, _ = b.meters.exceeded(b, r); full == nil {
 		return nil
 	}
 	full.refused.Add(1)

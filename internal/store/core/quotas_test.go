@@ -95,6 +95,28 @@ func TestQuotaAllowsTheReleaseOfAConsulLock(t *testing.T) {
 		want(t, err, expected)
 	}
 	m.discover(catalog.Op{Verb: catalog.KVDeleteTree, Pair: &catalog.Pair{Key: "a/"}})
+
+	lock = &catalog.Pair{Key: "b/lock", Session: id, Value: make([]byte, 2*freeRelease)}
+	m.discover(catalog.Op{Verb: catalog.KVLock, Pair: lock})
+	m.limit(mvcc.SpaceConsulKV, "b/", 1)
+	larger := &catalog.Pair{Key: lock.Key, Session: id, Value: make([]byte, 3*freeRelease)}
+	_, err := m.Discover(m.ctx, m.anon, []catalog.Op{{Verb: catalog.KVUnlock, Pair: larger}})
+	want(t, err, state.ErrNoSpace)
+	m.discover(catalog.Op{Verb: catalog.KVUnlock, Pair: lock})
+}
+
+func TestQuotaAppliesToEncryptedWrites(t *testing.T) {
+	t.Parallel()
+	m := startEncrypting(t, nil)
+	m.declare("gcm:key1", "identity")
+	for _, key := range []string{sec1, "plain"} {
+		m.limit(mvcc.SpaceEtcd, key, 1000)
+		must(t, m.tryPut(key, 500))
+		want(t, m.tryPut(key, 500), state.ErrNoSpace)
+		put := &state.Put{Key: []byte(key), Value: make([]byte, 500)}
+		_, err := m.Txn(m.ctx, m.anon, &state.Txn{Space: mvcc.SpaceEtcd, Success: []state.Op{{Put: put}}}, false)
+		want(t, err, state.ErrNoSpace)
+	}
 }
 
 func TestMetersAgreeWithAScan(t *testing.T) {
