@@ -136,6 +136,9 @@ const unknownID = "0badc0de-0000-4000-8000-000000000000"
 
 // request returns the path, with its query, and the body of a case.
 func (r *aclRunner) request(c *aclCase) (path, body string) {
+	if isAdminRoute(c.Do) {
+		return r.adminRequest(c)
+	}
 	name, query := c.Name, c.Query
 	kind, verb, _ := strings.Cut(c.Do, ".")
 	r.serial++

@@ -117,8 +117,12 @@ func (r *aclRunner) secret(name, agent string) string {
 
 // prepare returns an HTTP request from the caller of a case, and the client that sends it.
 func (r *aclRunner) prepare(ctx context.Context, c *aclCase, method, path, body string) (*http.Client, *http.Request, error) {
+	subjectPort := clustertest.Client
+	if !strings.HasPrefix(path, "/holdfast/") {
+		subjectPort, path = clustertest.ConsulHTTP, "/v1/"+path
+	}
 	if r.world.withSubjects {
-		req, err := http.NewRequestWithContext(ctx, method, r.cluster.member.URL(clustertest.ConsulHTTP)+"/v1/"+path, strings.NewReader(body))
+		req, err := http.NewRequestWithContext(ctx, method, r.cluster.member.URL(subjectPort)+path, strings.NewReader(body))
 		return r.cluster.certified[c.As], req, err
 	}
 	secret, header := r.secret(c.As, c.agent()), http.Header{}
@@ -131,7 +135,7 @@ func (r *aclRunner) prepare(ctx context.Context, c *aclCase, method, path, body 
 	default:
 		header.Set("X-Consul-Token", secret)
 	}
-	req, err := http.NewRequestWithContext(ctx, method, r.cluster.agents[c.agent()].URL(clustertest.ConsulHTTP)+"/v1/"+path, strings.NewReader(body))
+	req, err := http.NewRequestWithContext(ctx, method, r.cluster.agents[c.agent()].URL(clustertest.ConsulHTTP)+path, strings.NewReader(body))
 	if err != nil {
 		return nil, nil, err
 	}
@@ -163,7 +167,9 @@ func exchange(web *http.Client, req *http.Request) (response, error) {
 	switch path := req.URL.Path; {
 	case got.status == http.StatusForbidden && strings.Contains(got.raw, "ACL not found"):
 		got.outcome = noToken
-	case got.status == http.StatusForbidden:
+	case got.status == http.StatusUnauthorized && str(got.body, "error") == "ACL not found": // from the admin API
+		got.outcome = noToken
+	case got.status == http.StatusForbidden, str(got.body, "error") == "user name is empty":
 		got.outcome = forbidden
 	case path == "/v1/txn":
 		for _, e := range elements(at(got.body, "Errors")) {

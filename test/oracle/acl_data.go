@@ -10,7 +10,7 @@ import (
 )
 
 // holdings is the data of a cluster as the manager has last read it. Its parts are key, session,
-// catalog, acl and the name of each agent. A part maps a description of each object to the object.
+// catalog, quota, acl and the name of each agent. A part maps a description of each object to the object.
 //
 // The catalog omits the nodes of the agents, because agents update them in the background.
 type holdings map[string]object
@@ -42,6 +42,10 @@ func (r *aclRunner) look(part string) (object, error) {
 	switch part {
 	case "key":
 		add("", "Key", get("kv/?recurse"))
+	case "quota":
+		for _, q := range elements(at(get(adminRoutes["quota.list"].path), "quotas")) {
+			found[str(q, "prefix")] = at(q, "limitBytes")
+		}
 	case "session":
 		add("", "ID", get("session/list"))
 	case "catalog":
@@ -112,7 +116,7 @@ func (j *judge) entitled(c dataChange, now holdings) bool {
 	case "session":
 		node := str(c.before, "Node") + str(c.after, "Node")
 		return j.writes("session", node) || j.writes("session", strings.ToUpper(node)) || c.after == nil && writesNode(strings.ToLower(node))
-	case "acl":
+	case "acl", "quota":
 		return j.writes("acl", "")
 	case serverNode, clientNode:
 		node = c.part

@@ -127,6 +127,8 @@ func (g *gen) dataOpening() (cases []aclCase) {
 func (g *gen) aclNext() (c aclCase) {
 	managed := 8 // one in this many writes is the manager's, so that the data does not run out
 	switch n := g.IntN(100); {
+	case n < 6:
+		c, managed = g.adminCase(), 4
 	case n < 47:
 		c = g.dataCase()
 	case n < 58:

@@ -121,7 +121,7 @@ func (j *judge) predictHTTP(c *aclCase, full *response) response {
 		return only(v, func(e any) bool { return cmp.Or(str(e, "Node"), str(e, "Node", "Node")) == c.Node })
 	}
 	want.filtered = !reflect.DeepEqual(want.body, full.body)
-	want.anyHeader = c.Do == "txn.read" || c.Do == "tokens" || c.Do == "token.read" || strings.HasPrefix(c.Do, "local.health")
+	want.anyHeader = slices.Contains([]string{"txn.read", "tokens", "token.read", "quota.list"}, c.Do) || strings.HasPrefix(c.Do, "local.health")
 	if nodeFilter(c) != "" && j.under(filterBeforeRules) {
 		want.filtered = !reflect.DeepEqual(selected(want.body), selected(full.body))
 	}
@@ -154,6 +154,9 @@ func collapse(keys any, prefix string) any {
 
 // authorize decides whether a request other than a transaction is refused as a whole.
 func (j *judge) authorize(c *aclCase) outcome {
+	if isAdminRoute(c.Do) {
+		return passedIf(j.mayCall(c))
+	}
 	switch c.Do {
 	case "kv.get":
 		return passedIf(j.reads("key", c.Name))
@@ -469,6 +472,8 @@ func (j *judge) visible(c *aclCase, all any) any {
 		return j.withoutSecret(all)
 	case "tokens":
 		return each(all, j.withoutSecret)
+	case "quota.list":
+		return j.visibleQuotas(all)
 	}
 	return all
 }

@@ -70,10 +70,14 @@ func aclWorlds(binary string, o options) (all []*aclRunner) {
 
 // parts returns all parts of the data.
 func (r *aclRunner) parts() []string {
-	if r.world.withSubjects {
-		return []string{"key", "session", "catalog", serverNode}
+	parts := []string{"key", "session", "catalog", serverNode}
+	if !r.world.withSubjects {
+		parts = append(parts, clientNode, "acl")
 	}
-	return []string{"key", "session", "catalog", serverNode, clientNode, "acl"}
+	if !r.consul {
+		parts = append(parts, "quota")
+	}
+	return parts
 }
 
 // session starts the cluster, calls f, and stops the cluster.
@@ -180,6 +184,9 @@ func (r *aclRunner) clear() error {
 	for _, node := range externalNodes {
 		cases = append(cases, aclCase{Do: "deregister", Steps: []step{{Kind: "Node", Node: node}}})
 	}
+	for prefix := range r.data["quota"] {
+		cases = append(cases, aclCase{Do: "quota.set", Name: prefix, Steps: []step{{Verb: "delete"}}})
+	}
 	for id := range r.data["session"] {
 		r.sessions[id] = id
 		cases = append(cases, aclCase{Do: "session.destroy", Name: id})
@@ -236,6 +243,10 @@ func (r *aclRunner) unchanged(parts []string, otherwise string) error {
 // adapt removes links to missing objects from a case, and avoids the missing features and the cache
 // bugs of Consul 1.7.3. It reports whether the case can be sent.
 func (r *aclRunner) adapt(c *aclCase) bool {
+	if isAdminRoute(c.Do) { // only Holdfast's servers have the admin API, which takes tokens only from headers
+		c.Client, c.Carry = false, strings.TrimPrefix(c.Carry, "query")
+		return !r.consul
+	}
 	missing := func(kind string) func(string) bool {
 		return func(name string) bool { return name != globalManagement && r.acls.objects[kind][name] == nil }
 	}

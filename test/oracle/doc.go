@@ -8,5 +8,6 @@
 // The model is independent of the server's code and imports nothing from it. It handles sets of keys one key at a time. rights.go has the rights (etcd's rules;
 // docs/SECURITY.md for certificates and roles), store.go has the answers and changes of allowed requests, and listeners_gen.go has one line for each endpoint that is not
 // etcd's. The files acl_*.go cover Consul's API with ACLs: acl_rules.go and acl_predict.go are the model, and acl_variants.go lists the known differences and the
-// planted weaknesses. subjects.go adds the subjects of `holdfast server` to both models.
+// planted weaknesses. subjects.go adds the subjects of `holdfast server` to both models. admin.go and acl_admin.go add the admin routes whose permissions
+// depend on keys.
 package main

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"context"
 	"encoding/json"
 	"fmt"
 	"maps"
@@ -14,6 +15,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"holdfast.dev/holdfast/internal/testutil/clustertest"
+	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
 // epochLength is how many cases follow on one set of users, roles and keys.
@@ -68,7 +70,7 @@ type runner struct {
 }
 
 func (r *runner) gen(epoch int) *gen {
-	g := &gen{Rand: rand.New(rand.NewPCG(r.seed, uint64(epoch)*1000+uint64(len(r.world.name)))), certs: r.world.certs, queues: !r.world.etcd, subjects: r.world.withSubjects}
+	g := &gen{Rand: rand.New(rand.NewPCG(r.seed, uint64(epoch)*1000+uint64(len(r.world.name)))), certs: r.world.certs, holdfast: !r.world.etcd, subjects: r.world.withSubjects}
 	return g
 }
 
@@ -81,8 +83,13 @@ func (r *runner) lane() (*lane, error) {
 		}
 		r.server = s
 	}
-	l := &lane{world: r.world, server: r.server, wire: r.server.endpoint(), tally: map[string]int{}}
+	l := &lane{world: r.world, server: r.server, wire: r.server.endpoint(), quotas: map[string]bool{}, tally: map[string]int{}}
 	l.model = newModel(r.world.flavour, 1, 1)
+	if !r.world.etcd { // a new cluster serves before it has reached the feature level of quotas
+		if err := testkit.Poll(context.Background(), responseTimeout, func() error { return l.removeQuota("a") }); err != nil {
+			return nil, err
+		}
+	}
 	return l, l.know()
 }
 
@@ -132,6 +139,11 @@ func (l *lane) clear() error {
 	}
 	if err := do("delete", &pbDel{Key: []byte{0}, RangeEnd: []byte{0}}); err != nil {
 		return err
+	}
+	for _, prefix := range sortedNames(l.quotas) {
+		if err := l.removeQuota(prefix); err != nil {
+			return err
+		}
 	}
 	for id := range maps.Clone(l.leases) {
 		if err := do("revoke", &etcdserverpb.LeaseRevokeRequest{ID: id}); err != nil {

@@ -21,7 +21,7 @@ var (
 type gen struct {
 	*rand.Rand
 	certs    []string
-	queues   bool
+	holdfast bool // the server has locks, elections and the admin API
 	subjects bool
 	values   int
 	aims     []grant // of the roles that there are
@@ -228,8 +228,10 @@ func (g *gen) next(l *lane) Case {
 	}
 	c := g.who(Case{})
 	switch n := g.IntN(100); {
-	case n < 20:
+	case n < 14:
 		c.Method, c.Req = "range", g.ranged()
+	case n < 20:
+		g.admin(&c)
 	case n < 23:
 		c.Method, c.Req = "stream", g.streamed()
 	case n < 38:
@@ -311,7 +313,7 @@ func (g *gen) queue(c *Case) {
 	if c.Method == "unlock" {
 		p.Lease, p.Value = 0, nil
 	}
-	if !g.queues {
+	if !g.holdfast {
 		c.Method, c.Req = "range", g.ranged()
 	}
 }

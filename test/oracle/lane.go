@@ -18,6 +18,7 @@ type lane struct {
 	server *server
 	wire   *endpoint
 	*model
+	quotas map[string]bool // the prefixes that have one
 
 	tally     map[string]int // of cases, by what came of them
 	audits    int
@@ -83,6 +84,9 @@ func (l *lane) liveToken(name string) (*token, error) {
 func (l *lane) play(c Case) string {
 	if strings.HasPrefix(c.Method, "subject.") {
 		return l.playSubject(c.Method, c.Req.(*etcdserverpb.AuthRoleGrantPermissionRequest))
+	}
+	if isAdminRoute(c.Method) {
+		return l.playAdmin(c)
 	}
 	who, text, err := l.resolveCaller(c)
 	if err != nil {

@@ -12,6 +12,7 @@ import (
 	"net"
 	"net/http"
 	"os"
+	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -128,6 +129,9 @@ func (h *listenerRunner) do(p port, who holder, method, path, body string) (int,
 
 var admin = holder{"admin", "admin", "admin"}
 
+// measurement matches the fields of a quota that compactions change.
+var measurement = regexp.MustCompile(`,"usedBytes":\d+|,"measuring":true`)
+
 // state returns everything that a request could have changed, as an admin sees it. It omits the
 // server's own node, which anti-entropy can rewrite at any time.
 func (h *listenerRunner) state() (string, error) {
@@ -145,6 +149,13 @@ func (h *listenerRunner) state() (string, error) {
 		return "", err
 	}
 	fmt.Fprintln(&all, code, body)
+	for _, a := range []adminCall{{do: "undo.read", keyspace: "etcd"}, {do: "quota.list"}} {
+		path, body := a.request()
+		if code, body, err = h.do(clientPort, admin, adminRoutes[a.do].method, path, body); err != nil {
+			return "", err
+		}
+		fmt.Fprintln(&all, path, code, measurement.ReplaceAllString(body, ""))
+	}
 	names, err := h.authorities()
 	fmt.Fprintln(&all, names)
 	return all.String(), err

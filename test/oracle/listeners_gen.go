@@ -157,7 +157,7 @@ func (g *gen) administration() httpCase {
 		return httpCase{Port: "client", Method: "GET", Path: path, may: may}
 	}
 	users := roles("admin", "kms")
-	switch g.IntN(24) {
+	switch g.IntN(28) {
 	case 0:
 		return post("tokens", `{"ttl":60}`, admins)
 	case 1:
@@ -203,9 +203,13 @@ func (g *gen) administration() httpCase {
 		return get("/holdfast/v1/ca/authorities/web/"+pick(g, []string{"export", "est", "spiffe", "swarm-root"}), admins)
 	case 21:
 		return get("/holdfast/v1/usage"+pick(g, []string{"", "?lease=1", "?session=6f1c0d3e-0000-4000-8000-000000000000"}), admins)
-	case 22:
-		keyspace, prefix := pick(g, []string{"etcd", "consul-kv"}), pick(g, []string{"", "a/", "secret"})
-		return get("/holdfast/v1/usage/prefix?keyspace="+keyspace+"&prefix="+prefix, admins)
+	case 22, 23, 24, 25, 26:
+		a := g.adminCall([]string{"", "a/", "secret"}, []string{"a/1", "a/2", "secret/1"})
+		a.keyspace = pick(g, []string{"etcd", "consul-kv"})
+		e := httpCase{Port: "client", Method: adminRoutes[a.do].method, may: admins}
+		e.Path, e.Body = a.request()
+		e.changes = e.Method == "POST"
+		return e
 	}
 	return get("/holdfast/v1/"+pick(g, []string{"status", "hashes", "gossip-key", "encryption/status", "ca/authorities", "ca/authorities/web", "ca/authorities/web/certs", "ca/authorities/web/crl"}), admins)
 }

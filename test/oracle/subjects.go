@@ -193,6 +193,8 @@ func (g *gen) subjectNext() (c aclCase) {
 		return aclCase{Do: "auth", Name: pick(g, []string{"enable", "disable"})}
 	case n < 5:
 		c = aclCase{Do: pick(g, []string{"snapshot.save", "snapshot.restore"})}
+	case n < 13:
+		return g.subjectAdminCase()
 	case n < 60:
 		c = g.dataCase()
 	case n < 80:
