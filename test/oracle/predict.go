@@ -175,7 +175,7 @@ func (m *model) transact(c caller, t *pbTxn) answer {
 		return refuse(refusal)
 	}
 	way := m.decide(t)
-	if refusal = m.possible(t, way); refusal != granted {
+	if refusal = m.possible(t, way, map[string]bool{}); refusal != granted {
 		return refuse(refusal)
 	}
 	w := m.begin()

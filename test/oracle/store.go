@@ -280,16 +280,25 @@ func (s *store) decide(t *pbTxn) *path {
 }
 
 // possible returns the refusal of what a transaction would do on its path.
-func (s *store) possible(t *pbTxn, p *path) string {
+// deleted collects the keys that earlier operations delete, which have no value or lease to keep.
+func (s *store) possible(t *pbTxn, p *path, deleted map[string]bool) string {
 	for _, op := range p.ops(t) {
 		refusal := granted
 		switch {
 		case op.GetRequestRange() != nil:
 			refusal = s.readable(op.GetRequestRange().Revision)
 		case op.GetRequestPut() != nil:
-			refusal = s.puttable(op.GetRequestPut())
+			r := op.GetRequestPut()
+			if refusal = s.puttable(r); refusal == granted && deleted[string(r.Key)] && (r.IgnoreValue || r.IgnoreLease) {
+				refusal = keyNotFound
+			}
+		case op.GetRequestDeleteRange() != nil:
+			r := op.GetRequestDeleteRange()
+			for k := range s.now {
+				deleted[k] = deleted[k] || within(k, string(r.Key), string(r.RangeEnd))
+			}
 		case op.GetRequestTxn() != nil:
-			refusal = s.possible(op.GetRequestTxn(), p.below[op])
+			refusal = s.possible(op.GetRequestTxn(), p.below[op], deleted)
 		}
 		if refusal != granted {
 			return refusal
