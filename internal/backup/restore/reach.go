@@ -45,6 +45,8 @@ func (s *Source) noBase() error {
 	other := ""
 	if len(s.cluster.Histories) > 1 {
 		other = ". Run `holdfast backup list FROM` to see the other histories of this cluster, and pass --history to select one"
+	} else if len(s.plan.Clusters) > 1 {
+		other = ". For a time before a restore or a failover, pass a --history that `holdfast backup list FROM` shows"
 	}
 	for _, f := range slices.Backward(h.Files) {
 		if f.Full() && f.Problem != nil && (t.Time.IsZero() || !f.Time.After(t.Time)) {

@@ -103,7 +103,7 @@ func NewUndo() *cobra.Command {
 	f.Int64Var(&u.job.Since, "keep-after", 0, "skip the keys that were written after this `revision` (default: the revision at the start of the command)")
 	f.BoolVar(&u.yes, "yes", false, "write without asking for confirmation")
 	f.StringVar(&u.from, "from", "", "directory or s3://BUCKET/PREFIX of the backups, if they are needed (default: the destination of the schedule)")
-	f.StringVar(&u.history, "history", "", "ID of the backup history to use, as shown by \"holdfast backup list\" (default: the history that contains the point in time)")
+	f.StringVar(&u.history, "history", "", "ID of a backup history from \"holdfast backup list\", also from before a restore or failover (default: the history that contains the point in time)")
 	u.KeyFlags.AddFlags(cmd)
 	cmdutil.AddResultFlag(cmd)
 	t.AddFlags(cmd)
@@ -220,7 +220,7 @@ func (u *undoCommand) finish(ctx context.Context) error {
 		fmt.Fprintf(w, "Nothing was changed, because there is no terminal to confirm on. To write, run:\n  %s\n", r.Finish)
 		return cmdutil.PrintIfJSON(u.cmd, r)
 	default:
-		if err := cmdutil.Confirm(u.cmd, "Write "+countKeys(r.Planned)+"?"); err != nil {
+		if err := cmdutil.Confirm(u.cmd, fmt.Sprintf("Change %s below %s?", countKeys(r.Planned), cmdutil.Printable(shell.Join(u.job.Prefixes...)))); err != nil {
 			return err
 		}
 	}
@@ -300,8 +300,9 @@ func (u *undoCommand) printWritten(w io.Writer, err error) error {
 	case u.cmd.Context().Err() != nil:
 		return errors.New("interrupted: the undo is incomplete")
 	case strings.Contains(err.Error(), state.ErrNoSpace.Reason) && u.report.Source == "history":
-		return cmdutil.WithHint(errors.New(state.ErrNoSpace.Reason),
-			"raise the limit that `holdfast quota list` or `holdfast status` shows. Do not compact, because a compaction deletes the history that this undo needs")
+		fmt.Fprintln(w, "Raise the quota first. Do not compact, because a compaction deletes the history that this undo needs.")
+	case errors.Is(err, mvcc.ErrCompacted):
+		return cmdutil.WithHint(err, "the history was compacted meanwhile, so that command reads the backups")
 	}
 	return err
 }

@@ -80,8 +80,10 @@ func (u *undoCommand) findBackups(ctx context.Context, p *cmdutil.Progress) (_ *
 		Getenv: os.Getenv, Stdin: u.cmd.InOrStdin(), History: u.target.History, Time: u.target.Time, Revision: u.target.Revision,
 		Progress: p.Add, Files: p.Files, Note: p.Note, Otherwise: "pass a time to --at that `holdfast backup list` shows as restorable",
 	}
-	if o.Cluster, err = strconv.ParseUint(u.point.Cluster, 16, 64); err != nil {
-		return nil, fmt.Errorf("the member has sent an invalid cluster ID: %w", err)
+	if o.History == nil { // a history may belong to the cluster before a restore or a failover
+		if o.Cluster, err = strconv.ParseUint(u.point.Cluster, 16, 64); err != nil {
+			return nil, fmt.Errorf("the member has sent an invalid cluster ID: %w", err)
+		}
 	}
 	if o.From, err = u.destination(ctx); err != nil {
 		return nil, err

@@ -74,6 +74,11 @@ func changeQuota(cmd *cobra.Command, c api.Caller, change admintypes.QuotaChange
 		return err
 	}
 	name := fmt.Sprintf("the %s prefix %q", done.Keyspace, change.Prefix)
+	if change.Limit > 0 && done.Keyspace == admintypes.KeyspaceEtcd {
+		if s, err := api.Status.Call(cmd.Context(), c, api.None{}); err == nil && s.Quota > 0 && change.Limit >= s.Quota {
+			fmt.Fprintf(cmd.ErrOrStderr(), "warning: the whole store is limited to %s, so this quota protects no other application\n", userfile.BinarySize(s.Quota))
+		}
+	}
 	switch {
 	case change.Limit == 0 && done.Previous == 0:
 		return cmdutil.PrintResult(cmd, done, "%s has no quota; `holdfast quota list` shows the quotas\n", name)
@@ -87,6 +92,8 @@ func changeQuota(cmd *cobra.Command, c api.Caller, change admintypes.QuotaChange
 	if i := slices.IndexFunc(list.Quotas, func(q admintypes.Quota) bool { return q.Keyspace == done.Keyspace && q.Prefix == change.Prefix }); i >= 0 {
 		switch q := list.Quotas[i]; {
 		case q.Measuring:
+		case q.Used == 0:
+			fmt.Fprintf(cmd.ErrOrStderr(), "warning: no %s key has that prefix yet; a prefix is literal text, and --keyspace selects the keyspace\n", done.Keyspace)
 		case q.Used >= q.Limit:
 			text += "; it uses " + userfile.BinarySize(q.Used) + ", so its writes now fail"
 		default:

@@ -22,6 +22,8 @@ import (
 
 // top holds the flags of `holdfast top`.
 type top struct {
+	found uint64 // the reading of --lease that has a holder
+
 	target           cmdutil.Target
 	by, sort         string
 	limit            int
@@ -176,6 +178,7 @@ func (t *top) sample(cmd *cobra.Command) (u admintypes.Usage, err error) {
 		return api.ShowUsage.UpTo(adminclient.MaxResponse).Call(cmd.Context(), &t.target, admintypes.UsageQuery{Session: t.session})
 	}
 	for _, id := range leaseIDs(t.lease) {
+		t.found = id
 		if u, err = api.ShowUsage.UpTo(adminclient.MaxResponse).Call(cmd.Context(), &t.target, admintypes.UsageQuery{Lease: id}); err != nil || len(u.Callers) > 0 {
 			break
 		}
@@ -244,6 +247,9 @@ func (t *top) showCallers(cmd *cobra.Command) error {
 	value := t.sortColumn().value
 	slices.SortStableFunc(u.Callers, func(a, b callerUsage) int { return cmp.Compare(value(b), value(a)) })
 	all := len(u.Callers)
+	if all > 0 && held == "" && value(u.Callers[0]) == 0 {
+		fmt.Fprintf(cmd.ErrOrStderr(), "warning: the column %s is zero for all callers, so the order means nothing\n", t.sortColumn().name)
+	}
 	if !cmdutil.WantsJSON(cmd) || cmd.Flags().Changed("limit") {
 		u.Callers = u.Callers[:min(all, t.limit)]
 	}
@@ -294,9 +300,12 @@ func (t *top) printPeriod(w *cmdutil.Table, u admintypes.Usage) {
 		}
 	}
 	w.Printf("\nThe totals count since %s.\n", strings.Join(starts, ", "))
+	if name := t.sortColumn().name; name == "leases" || name == "sessions" {
+		w.Printf("Older %s count only after their next renewal.\n", name)
+	}
 	switch {
 	case t.lease != "":
-		w.Printf("To release its locks, stop that client and let the lease expire.\n")
+		w.Printf("To release its locks, stop that client, or run: holdfast ctl lease revoke %x\n", t.found)
 	case t.session != "":
 		w.Printf("To release its locks, stop that client and destroy the session.\n")
 	default:

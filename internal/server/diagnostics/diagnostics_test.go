@@ -18,6 +18,7 @@ import (
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/store/state"
+	"holdfast.dev/holdfast/internal/testutil/fuzztest"
 )
 
 const planted = "planted"
@@ -170,6 +171,7 @@ func FuzzPeerMessages(f *testing.F) {
 	f.Add([]byte(`{"cpuProfileMillis":1}`))
 	f.Add([]byte(`[{"name":"a","data":"YQ=="}]`))
 	f.Fuzz(func(t *testing.T, message []byte) {
+		fuzztest.Limit(t, len(message))
 		c := newCollector()
 		c.busy.Lock() // no input starts a profile
 		if _, err := c.Serve(t.Context(), policy.Principal{}, message); err == nil {

@@ -126,7 +126,9 @@ func (b *base) proposeOnce(ctx context.Context, who policy.Principal, r state.Re
 		return nil, err
 	}
 	turns.From(ctx).Yield()
-	sent, err := b.checkProposal(ctx, who, r)
+	var held reservation
+	defer func() { held.release() }()
+	sent, err := b.checkProposal(ctx, who, r, &held)
 	if err != nil {
 		return nil, err
 	}
@@ -170,8 +172,8 @@ func (b *base) proposeOnce(ctx context.Context, who policy.Principal, r state.Re
 
 // checkProposal keeps requests that the state machine would reject out of the Raft log.
 // Permissions, validity and cost are checked in that order. The values in the returned request are
-// already encrypted, because the cost depends on the stored size.
-func (b *base) checkProposal(ctx context.Context, who policy.Principal, r state.Request) (state.Request, error) {
+// already encrypted, because the cost depends on the stored size. The caller releases held, also after an error.
+func (b *base) checkProposal(ctx context.Context, who policy.Principal, r state.Request, held *reservation) (state.Request, error) {
 	if b.Learner() && who.Kind() != policy.System {
 		return nil, fault.ErrLearner
 	}
@@ -205,7 +207,7 @@ func (b *base) checkProposal(ctx context.Context, who policy.Principal, r state.
 	if size > largest || size > limits.FirstMaxRequest && !b.allAcceptLargeRequests() {
 		return nil, ErrTooLarge
 	}
-	if err := checkPrefixQuotas(b, ctx, r); err != nil { // first, so that a refused write raises no alarm
+	if *held, err = checkPrefixQuotas(b, ctx, r); err != nil { // first, so that a refused write raises no alarm
 		return nil, err
 	}
 	if cost := state.Cost(r); cost > 0 {

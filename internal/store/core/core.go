@@ -250,7 +250,7 @@ func New(o Options) (*Core, error) {
 	}
 	c.Leases = newLeases(c.base, o.CheckpointInterval)
 	c.Sessions = newSessions(c.base)
-	c.Holders = &Holders{c: c}
+	c.Holders = &Holders{base: c.base, lease: c.Leases.row, session: c.Sessions.row}
 	passwords, err := newPasswords(o.BcryptCost)
 	if err != nil {
 		return nil, err

@@ -247,8 +247,9 @@ func (e *Encryption) submitRewrite(ctx context.Context, who policy.Principal, kv
 		Compare: []state.Compare{{Span: storage.KeySpan(kv.Key), Target: state.CompareMod, Number: kv.ModRevision}},
 		Success: []state.Op{{Put: &state.Put{Space: mvcc.SpaceEtcd, Key: kv.Key, Value: kv.Value, IgnoreLease: true}}},
 	}
-	sent, err := e.checkProposal(ctx, who, r)
-	if err != nil {
+	var held reservation
+	sent, err := e.checkProposal(ctx, who, r, &held)
+	if held.release(); err != nil {
 		return nil, err
 	}
 	return e.proposals.submit(e.flowOf(ctx), state.Call{Who: who, Request: sent}, e.clock(), e.timeout, internalProposal{})

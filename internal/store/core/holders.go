@@ -10,6 +10,7 @@ import (
 	"holdfast.dev/holdfast/internal/security/usage"
 	"holdfast.dev/holdfast/internal/store/access"
 	"holdfast.dev/holdfast/internal/store/catalog"
+	"holdfast.dev/holdfast/internal/store/mvcc"
 	"holdfast.dev/holdfast/internal/store/state"
 )
 
@@ -23,10 +24,12 @@ const (
 // Holders is the part of Core that remembers which caller has created or last renewed each lease and
 // session through this member; callers reach it as Core.Holders. It checks no permissions.
 type Holders struct {
-	c        *Core
+	*base
+	lease    func(id int64) (mvcc.Lease, bool, error)
+	session  func(id string) (catalog.Session, bool, error)
 	leases   holds[int64]
 	sessions holds[string]
-	verified atomic.Int64 // the value of Core.installs at the last check of all holds
+	verified atomic.Int64 // the value of installs at the last check of all holds
 }
 
 // Hold says who has created or last renewed a lease or a session, and when.
@@ -37,11 +40,11 @@ type Hold struct {
 
 // NoteLease records that the caller of ctx has granted or renewed a lease.
 func (h *Holders) NoteLease(ctx context.Context, id int64) {
-	h.leases.note(id, Hold{usage.From(ctx).Caller(), h.c.clock()}, h.hasLease)
+	h.leases.note(id, Hold{usage.From(ctx).Caller(), h.clock()}, h.hasLease)
 }
 
 func (h *Holders) noteSession(ctx context.Context, id string) {
-	h.sessions.note(id, Hold{usage.From(ctx).Caller(), h.c.clock()}, h.hasSession)
+	h.sessions.note(id, Hold{usage.From(ctx).Caller(), h.clock()}, h.hasSession)
 }
 
 // noteOps records the sessions and the updates of checks in a successful transaction.
@@ -66,7 +69,7 @@ func noteToken(ctx context.Context, accessor string) {
 
 // All returns the holders of the leases and sessions that still exist.
 func (h *Holders) All() (leases map[int64]Hold, sessions map[string]Hold) {
-	if n := int64(h.c.installs.Load()); h.verified.Swap(n) != n { // a snapshot ends them without effects
+	if n := int64(h.installs.Load()); h.verified.Swap(n) != n { // a snapshot ends them without effects
 		h.leases.verify(h.hasLease)
 		h.sessions.verify(h.hasSession)
 	}
@@ -74,12 +77,12 @@ func (h *Holders) All() (leases map[int64]Hold, sessions map[string]Hold) {
 }
 
 func (h *Holders) hasLease(id int64) bool {
-	_, ok, _ := h.c.Leases.row(id) // an unreadable row only loses its holder
+	_, ok, _ := h.lease(id) // an unreadable row only loses its holder
 	return ok
 }
 
 func (h *Holders) hasSession(id string) bool {
-	_, ok, _ := h.c.Sessions.row(id) // as in hasLease
+	_, ok, _ := h.session(id) // as in hasLease
 	return ok
 }
 

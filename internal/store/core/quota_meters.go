@@ -30,6 +30,7 @@ type meter struct {
 	prefix  []byte
 	limit   atomic.Int64
 	used    atomic.Int64 // too low during the first scan, and too high from a compaction until the next scan
+	pending atomic.Int64 // growth of the writes that this member has accepted, and that are in flight
 	refused atomic.Int64
 
 	// meters.mu guards these fields.
@@ -182,33 +183,65 @@ func (x *meter) growthOfTxn(t *state.Txn) (largest int64) {
 	return largest
 }
 
-// exceeded returns a meter whose limit r would exceed, and reports whether r grows any metered prefix.
-func (s *meters) exceeded(b *base, r state.Request) (full *meter, metered bool) {
-	for _, x := range s.all() {
-		if size := x.growth(b, r); size > 0 {
-			if metered = true; x.used.Load()+size > x.limit.Load() {
-				return x, true
-			}
+// reserve adds size to the pending growth, unless that would exceed the limit.
+func (x *meter) reserve(size int64) bool {
+	for {
+		pending := x.pending.Load()
+		if x.used.Load()+pending+size > x.limit.Load() {
+			return false
+		}
+		if x.pending.CompareAndSwap(pending, pending+size) {
+			return true
 		}
 	}
-	return nil, metered
+}
+
+// reservation holds the room of a write in flight below each prefix that the write grows.
+type reservation []room
+
+type room struct {
+	*meter
+	size int64
+}
+
+func (held reservation) release() {
+	for _, r := range held {
+		r.pending.Add(-r.size)
+	}
+}
+
+// reserve reserves room for r, or returns a meter whose limit r would exceed.
+func (s *meters) reserve(b *base, r state.Request) (held reservation, full *meter) {
+	for _, x := range s.all() {
+		size := x.growth(b, r)
+		if size == 0 {
+			continue
+		}
+		if !x.reserve(size) {
+			held.release()
+			return nil, x
+		}
+		held = append(held, room{x, size})
+	}
+	return held, nil
 }
 
 // checkPrefixQuotas rejects a request that would exceed the quota of a prefix. A member first catches up
 // if it is about to refuse the request, or if its meters may lack many committed writes.
-func checkPrefixQuotas(b *base, ctx context.Context, r state.Request) error {
-	full, metered := b.meters.exceeded(b, r)
-	if full == nil && (!metered || !b.lag.behind.Load()) {
-		return nil
+func checkPrefixQuotas(b *base, ctx context.Context, r state.Request) (reservation, error) {
+	held, full := b.meters.reserve(b, r)
+	if full == nil && (held == nil || !b.lag.behind.Load()) {
+		return held, nil
 	}
+	held.release()
 	if err := b.linearize(ctx); err != nil {
-		return err
+		return nil, err
 	}
-	if full, _ = b.meters.exceeded(b, r); full == nil {
-		return nil
+	if held, full = b.meters.reserve(b, r); full == nil {
+		return held, nil
 	}
 	full.refused.Add(1)
-	return errPrefixQuota
+	return nil, errPrefixQuota
 }
 
 // due reports whether x needs a scan. The caller holds s.mu.

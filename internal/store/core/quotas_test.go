@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"strings"
+	"sync"
 	"testing"
 
 	"holdfast.dev/holdfast/internal/security/policy"
@@ -103,6 +104,20 @@ func TestQuotaAllowsTheReleaseOfAConsulLock(t *testing.T) {
 	_, err := m.Discover(m.ctx, m.anon, []catalog.Op{{Verb: catalog.KVUnlock, Pair: larger}})
 	want(t, err, state.ErrNoSpace)
 	m.discover(catalog.Op{Verb: catalog.KVUnlock, Pair: lock})
+}
+
+func TestConcurrentWritesThroughOneMemberStayWithinAQuota(t *testing.T) {
+	t.Parallel()
+	m := start(t, nil)
+	m.limit(mvcc.SpaceEtcd, "a/", 10_000)
+	var writing sync.WaitGroup
+	for i := range 100 {
+		writing.Go(func() { _ = m.tryPut(fmt.Sprint("a/", i), 1000) })
+	}
+	writing.Wait()
+	if x := m.meters.all()[0]; x.used.Load() < 1000 || x.used.Load() > 10_000 || x.pending.Load() != 0 {
+		t.Errorf("%d bytes are used and %d pending, want 1,000 to 10,000 and none", x.used.Load(), x.pending.Load())
+	}
 }
 
 func TestQuotaAppliesToEncryptedWrites(t *testing.T) {

@@ -221,11 +221,24 @@ func (u Undo) commitEtcd(ctx context.Context, who policy.Principal, changes []ad
 	if put := t.Success[0].Put; len(changes) == 1 && put != nil {
 		ctx = context.WithValue(ctx, guardKey{}, int64(state.Size(t)-state.Size(put)))
 	}
+	if err := u.checkRoom(state.Cost(t)); err != nil {
+		return err
+	}
 	result, err := u.c.Txn(ctx, who, t, false)
 	if err == nil && !result.Succeeded {
 		return errUndoConflict
 	}
 	return err
+}
+
+// checkRoom keeps an undo from filling the store, which would stop the writes of all applications.
+func (u Undo) checkRoom(cost int64) error {
+	g := u.c.acquire()
+	defer g.release()
+	if quota := u.c.limits.QuotaBytes; quota >= 0 && cost > 0 && g.machine.Space(mvcc.SpaceEtcd).Bytes()+cost > quota-quota/20 {
+		return state.ErrNoSpace.WithHint("an undo leaves 5%% of the store's quota to other applications; raise limits.quota-bytes")
+	}
+	return nil
 }
 
 type guardKey struct{}

@@ -108,6 +108,14 @@ func TestUndoWritesEveryValueThatFitsInAPut(t *testing.T) {
 	}
 }
 
+func TestUndoDoesNotFillTheStore(t *testing.T) {
+	t.Parallel()
+	m := start(t, func(o *Options) { o.Limits.QuotaBytes = 100_000 })
+	_, err := UndoOf(m.Core).Write(m.ctx, m.anon, mvcc.SpaceEtcd, admintypes.UndoWrite{Changes: []admintypes.UndoChange{{Key: []byte("a"), Value: make([]byte, 200_000)}}})
+	want(t, err, state.ErrNoSpace)
+	must(t, m.tryPut("neighbor", 1000))
+}
+
 func TestUndoLocatesNeitherTheFutureNorCompactedHistory(t *testing.T) {
 	t.Parallel()
 	m := start(t, nil)
