@@ -40,7 +40,7 @@ func TestReleasedRowsKeepTheirTreatment(t *testing.T) {
 		"withRecoveryCode tracked": {"backup/signer", "secret/backup/signer", "backup/succession"},
 		"reverted": {
 			"backup/root-key", "secret/encryption/", "encryption/", "backup/deployment",
-			"gossip-address/", "succession", "drill", "backup/lost", "backup/newest",
+			"gossip-address/", "member-node/", "succession", "drill", "backup/lost", "backup/newest",
 			"secret/backup/credentials", "secret/root/", "secret/authority/", "log/", "secret/log",
 			"grantee/", "oidc/", "used/", "host/", "stale/", "last-apply", "rotation/spared",
 			"delta-at/", "delta-kept/", "import/", "changed/", "journal/", "request/", "acme/order/",

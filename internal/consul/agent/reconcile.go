@@ -232,6 +232,9 @@ func (r *reconciler) ops(ctx context.Context, m serf.Member, server bool) ([]cat
 	if err != nil {
 		return nil, err
 	}
+	if m.Status != serf.StatusAlive && server && FromContact(checks.Checks) {
+		return nil, nil
+	}
 	existing := len(found.Nodes) > 0
 	switch m.Status {
 	case serf.StatusAlive:
@@ -333,12 +336,17 @@ func consulService(m serf.Member, server bool, existing []catalog.Service) []cat
 // health returns the operations that set a node's serfHealth check, or nil if the catalog is
 // already up to date.
 func health(node, status, output string, existing []catalog.Check) []catalog.Op {
+	return setHealth(catalog.Check{Node: node, Status: status, Output: output}, existing)
+}
+
+func setHealth(want catalog.Check, existing []catalog.Check) []catalog.Op {
+	want.ID, want.Name = SerfHealth, serfHealthName
 	for _, c := range existing {
-		if c.ID == SerfHealth && c.Status == status && c.Output == output {
+		if c.ID == SerfHealth && c.Status == want.Status && c.Output == want.Output && c.Notes == want.Notes {
 			return nil
 		}
 	}
-	return []catalog.Op{{Verb: catalog.CheckSet, Check: &catalog.Check{Node: node, ID: SerfHealth, Name: serfHealthName, Status: status, Output: output}}}
+	return []catalog.Op{{Verb: catalog.CheckSet, Check: &want}}
 }
 
 // reap handles nodes that were once gossip members but are now missing, for example because they
@@ -370,6 +378,9 @@ func (r *reconciler) reap(ctx context.Context, members []serf.Member, servers ma
 		}
 		if !slices.ContainsFunc(checks.Checks, func(c catalog.Check) bool { return c.ID == SerfHealth && c.ServiceID == "" }) {
 			continue // registered manually, so not managed by gossip
+		}
+		if servers[n.Name] && FromContact(checks.Checks) {
+			continue
 		}
 		seen[n.Name] = true
 		since, ok := r.strays[n.Name]

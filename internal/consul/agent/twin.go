@@ -33,7 +33,7 @@ func (a *Agent) checkAddress(nodes []catalog.Node, checks []catalog.Check) error
 		return nil
 	}
 	// A critical node may only be paused. It is taken at once only if no leader would move it.
-	held := slices.ContainsFunc(checks, func(c catalog.Check) bool {
+	held := FromGossip(checks) && slices.ContainsFunc(checks, func(c catalog.Check) bool {
 		return c.ID == SerfHealth && (c.Status != Critical || !slices.ContainsFunc(a.gossip.serf.Members(), isEarlierServer))
 	})
 	if n := nodes[0]; held && strings.EqualFold(n.ID, a.o.Node.ID) && n.Address != a.o.Node.Address {

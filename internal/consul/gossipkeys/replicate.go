@@ -125,7 +125,7 @@ func (s *Service) unseen(ctx context.Context, n *snapshot, c *census) (names []s
 		if err != nil {
 			return nil, err
 		}
-		if slices.ContainsFunc(checks.Checks, func(c catalog.Check) bool { return c.ID == agent.SerfHealth }) {
+		if agent.FromGossip(checks.Checks) {
 			names = append(names, node.Name)
 		}
 	}

@@ -57,6 +57,7 @@ type Agent struct {
 
 	Keys   *gossipkeys.Service // set by OpenKeys
 	opened atomic.Pointer[discovery.Server]
+	nodes  nodeKeeper
 }
 
 // OpenKeys creates Keys, whose gossip keys are encrypted with secrets.

@@ -95,6 +95,7 @@ func (n *Node) openAuthority(context.Context) error {
 	n.everySecond(n.Renewal.RecordUnknown)
 	n.everySecond(n.Renewal.ReviewStaleClients)
 	n.everySecond(n.agents.RecordAgents)
+	n.everySecond(n.agents.KeepNodes)
 	return nil
 }
 

@@ -86,6 +86,7 @@ var (
 	RemovalRow        = declare("rotation/removed", Revert, "Describes the most recently removed member, and the keys that it knew.")
 	SparedAdminsRow   = declare("rotation/spared", Revert|Incidental, "Lists the admin certificates that were left valid on the hosts of removed members.")
 	GossipAddressRows = declare("gossip-address/", Revert|Incidental, "Holds the gossip address of each member.")
+	MemberNodeRows    = declare("member-node/", Revert|Incidental, "Identifies the Consul node of each member, with the JSON fields `id`, `name` and `gossip`.")
 )
 
 // Keys are carried over, because data outside the cluster depends on them or the previous keys may

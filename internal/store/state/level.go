@@ -76,6 +76,9 @@ const (
 	RevocationLevel uint32 = 11
 	// QuotaLevel is the first level at which every member enforces the quotas of prefixes.
 	QuotaLevel uint32 = 12
+	// MemberHealthLevel is the first level at which no leader mistakes a member without gossip for a
+	// node that has disappeared from gossip.
+	MemberHealthLevel uint32 = 12
 )
 
 const kindRaiseLevel requestKind = 11

@@ -13,6 +13,7 @@ const (
 
 // unfuzzed are decoders without a fuzz target, each with its reason.
 var unfuzzed = map[string]string{
+	"(*internal/server/memberagent.Agent).readNodes":         ownRow,
 	"(*internal/cli/applycmd.size).UnmarshalText":            "it only passes the text to userfile.ParseSize, which has a target",
 	"(*internal/server/health.Monitor).usageOf":              ownAnswer,
 	"(*internal/store/core.Encryption).scanStored":           "its bytes are only the first key of a page, and k8sencrypt decodes the stored values",
