@@ -134,7 +134,7 @@ func TestOnlySettingsThatNeedARestartChangeThePods(t *testing.T) {
 }
 
 func TestMembersAcceptTheConfiguration(t *testing.T) {
-	objects := render(t, "replicas=5,config.limits.quota-bytes=8589934592,config.seal.kek=kms:/run/kms.sock,config.advertise.names={db.example.com}")
+	objects := render(t, "replicas=5,config.limits.quota-bytes=8589934592,config.seal.kek=kms:/run/kms.sock,config.advertise.names={db.example.com},config.datacenter=nyc2,config.domain=sd.example")
 	file := filepath.Join(t.TempDir(), "holdfast.yaml")
 	testkit.Check(t, os.WriteFile(file, []byte(objects["ConfigMap/holdfast"].Data["holdfast.yaml"]), 0o600))
 	c := config.Server()
@@ -146,6 +146,9 @@ func TestMembersAcceptTheConfiguration(t *testing.T) {
 	}
 	if n := c.Advertise.Names; !slices.Contains(n, "db.example.com") || !slices.Contains(n, "holdfast.store.svc") {
 		t.Errorf("names = %q, want the configured name and the Service", n)
+	}
+	if want := (config.Site{Datacenter: "nyc2", Domain: "sd.example"}); c.Site() != want {
+		t.Errorf("the names are %v, want %v", c.Site(), want)
 	}
 	if c.Seal.KEK != "kms:/run/kms.sock" || c.Auth.AdminKey != config.AdminKeyNone {
 		t.Errorf("kek = %q and admin-key = %q, want the provider and none", c.Seal.KEK, c.Auth.AdminKey)
@@ -178,6 +181,7 @@ func TestInvalidValuesAreRefused(t *testing.T) {
 		{"cluster.restore.at=yesterday", "yesterday"},
 		{"replicaCount=3", "replicaCount"},
 		{"config.data-dir=/tmp", "data-dir"},
+		{"config.datacenter=new.york", "datacenter"},
 		{"config.seal.kek=", "kek"},
 		{"apply.subjects.a.etcd-wr={/a}", "etcd-wr"},
 		{"cluster.backup.to=/backups", "requires cluster.backup.public-key"},

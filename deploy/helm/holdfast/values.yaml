@@ -45,6 +45,9 @@ apply: {}
 # The other sections of the configuration file (docs/reference/configuration.md). The Services and
 # the NetworkPolicy follow the ports in listen.
 config:
+  # These names of Consul's API and DNS are fixed when the cluster is created.
+  # datacenter: dc1
+  # domain: consul
   seal:
     kek: file:/etc/holdfast/keys/kek
   compaction:

@@ -69,6 +69,8 @@ type Status struct {
 	Name         string              `json:"name"`
 	Version      string              `json:"version"`
 	Cluster      string              `json:"cluster"`
+	Datacenter   string              `json:"datacenter,omitempty"` // only under `holdfast server`
+	Domain       string              `json:"domain,omitempty"`     // likewise
 	Member       string              `json:"member"`
 	Leader       string              `json:"leader,omitempty"`
 	Term         uint64              `json:"term"`

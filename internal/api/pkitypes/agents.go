@@ -12,6 +12,10 @@ type Discovery struct {
 	Issuers string            `json:"issuers"` // the member issuers that the cluster trusts, in PEM
 	Servers []DiscoveryServer `json:"servers"`
 	Gossip  []string          `json:"gossip"` // IP:PORT of the servers that take part in gossip
+
+	// Earlier releases send no names, and their clusters have the default names.
+	Datacenter string `json:"datacenter,omitempty"`
+	Domain     string `json:"domain,omitempty"`
 }
 
 // DiscoveryServer is a voting member as a Consul agent sees it.

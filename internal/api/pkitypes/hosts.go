@@ -53,6 +53,10 @@ type Origin struct {
 	Cluster   string   `json:"cluster,omitempty" yaml:"cluster,omitempty"`   // the ID of the members' cluster
 	Standbys  []string `json:"standbys,omitempty" yaml:"standbys,omitempty"` // HOST:PORT of public ports that open on failover
 	Former    []string `json:"former,omitempty" yaml:"former,omitempty"`     // the value of Members before the last failover, which an admin can undo
+
+	// `holdfast consul enroll` records the cluster's names for the first start of the agent.
+	Datacenter string `json:"datacenter,omitempty" yaml:"datacenter,omitempty"`
+	Domain     string `json:"domain,omitempty" yaml:"domain,omitempty"`
 }
 
 // Text returns the content of renew.yaml.

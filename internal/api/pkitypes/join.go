@@ -8,6 +8,10 @@ type JoinRequest struct {
 	Hosts    []string `json:"hosts"`   // names and addresses for its certificate
 	PeerCSR  []byte   `json:"peerCSR"` // DER
 	ServeCSR []byte   `json:"serveCSR"`
+
+	// The member is refused if it specifies a name that the cluster does not have.
+	Datacenter string `json:"datacenter,omitempty"`
+	Domain     string `json:"domain,omitempty"`
 }
 
 // JoinResponse is the response to a JoinRequest.

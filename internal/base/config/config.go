@@ -47,6 +47,15 @@ type Config struct {
 	// holdfast.data (server), NAME.etcd (etcd), in the working directory.
 	DataDir string `yaml:"data-dir"`
 
+	// Datacenter is the name of the cluster in Consul's API and in DNS. It is fixed when the cluster
+	// is created, and a member with another value does not start. Default: HOLDFAST_DATACENTER,
+	// otherwise the cluster's name, which is dc1 in a new cluster.
+	Datacenter string `yaml:"datacenter,omitempty"`
+
+	// Domain is the DNS domain of the service catalog. It is fixed like datacenter. Default:
+	// HOLDFAST_DOMAIN, otherwise the cluster's domain, which is consul in a new cluster.
+	Domain string `yaml:"domain,omitempty"`
+
 	// Listen configures the addresses on which the member listens.
 	Listen Listen `yaml:"listen"`
 

@@ -16,6 +16,9 @@ type Consul struct {
 	Datacenter string
 	// Domain is the DNS domain of the cluster. Default: consul.
 	Domain string
+	// DatacenterSet and DomainSet report whether the configuration specifies these names. If it does
+	// not, an enrolled agent uses the names of its cluster.
+	DatacenterSet, DomainSet bool
 	// AltDomain is an optional additional DNS domain.
 	AltDomain string
 	// NodeID is a UUID. If it is empty, a random ID is generated and stored on the first start.

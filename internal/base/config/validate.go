@@ -125,6 +125,9 @@ func (c *Config) unadvertised() (warnings []string) {
 }
 
 func (c *Config) validateServer() error {
+	if err := c.Site().Validate(); err != nil {
+		return err
+	}
 	if _, _, err := c.Seal.Source(); err != nil && c.Seal.KEK != "" {
 		return err
 	}

@@ -33,7 +33,7 @@ func NewImport() *cobra.Command {
 }
 
 // firstMember holds the flags that describe the member that an import creates.
-type firstMember struct{ as, dataDir, name, host, kek, peerURLs string }
+type firstMember struct{ as, dataDir, name, host, kek, peerURLs, datacenter, domain string }
 
 func (t *firstMember) flags(cmd *cobra.Command) {
 	f := cmd.Flags()
@@ -42,6 +42,8 @@ func (t *firstMember) flags(cmd *cobra.Command) {
 	f.StringVar(&t.name, "name", "", "name of the new member")
 	f.StringVar(&t.host, "advertise-host", "", "hostname or IP address to advertise to other hosts; requires --as server (default: the host's first address)")
 	f.StringVar(&t.peerURLs, "peer-urls", "", "peer URLs to advertise, as in --initial-advertise-peer-urls; requires --as etcd")
+	f.StringVar(&t.datacenter, "datacenter", "", "name of the cluster in Consul's API and in DNS, which cannot be changed later; requires --as server (default dc1)")
+	f.StringVar(&t.domain, "domain", "", "DNS domain of the service catalog, which cannot be changed later; requires --as server (default consul)")
 	f.StringVar(&t.kek, "seal-kek", "", "location of the key encryption key (KEK), as for \"holdfast server --seal-kek\"")
 }
 
@@ -54,9 +56,19 @@ func (t *firstMember) config() (*config.Config, error) {
 		return nil, cmdutil.UsageError(errors.New("--peer-urls requires --as etcd; with --as server, use --advertise-host"))
 	case mode == config.ModeEtcd && t.host != "":
 		return nil, cmdutil.UsageError(errors.New("--advertise-host requires --as server; with --as etcd, use --peer-urls"))
+	case mode == config.ModeEtcd && t.datacenter+t.domain != "":
+		return nil, cmdutil.UsageError(errors.New("--datacenter and --domain require --as server"))
 	}
 	m := restoredMember{dataDir: t.dataDir, name: t.name, host: t.host, kek: t.kek, peerURLs: t.peerURLs}
-	return m.config(mode, nil)
+	c, err := m.config(mode, nil)
+	if err != nil {
+		return nil, err
+	}
+	c.Datacenter, c.Domain = t.datacenter, t.domain
+	if err := c.Site().Validate(); err != nil {
+		return nil, cmdutil.UsageError(fmt.Errorf("--%w", err))
+	}
+	return c, nil
 }
 
 func newImportEtcd() *cobra.Command {

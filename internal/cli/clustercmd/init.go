@@ -40,6 +40,7 @@ type initFlags struct {
 	hosts   []string
 	dir, to string
 	helm    bool
+	named   config.Config // only Datacenter and Domain are set
 }
 
 // initResult is the output of `holdfast init --output json`.
@@ -72,6 +73,8 @@ func NewInit() *cobra.Command {
 	f.StringSliceVar(&o.hosts, "hosts", nil, "all members, each as HOST, NAME=HOST or NAME=HOST:PORT, separated by commas")
 	f.StringVar(&o.dir, "out", "", "directory for the files; it is created if necessary")
 	f.StringVar(&o.to, "backup-to", "", "backup destination: s3://BUCKET/PREFIX, or a directory that all members share")
+	f.StringVar(&o.named.Datacenter, "datacenter", "", "name of the cluster in Consul's API and in DNS, which cannot be changed later (default dc1)")
+	f.StringVar(&o.named.Domain, "domain", "", "DNS domain of the service catalog, which cannot be changed later (default consul)")
 	f.BoolVar(&o.helm, "helm", false, "write values and secrets for the Helm chart, which lists the members itself")
 	cmdutil.AddResultFlag(cmd)
 	cmdutil.PrintableTree(cmd, "out")
@@ -79,6 +82,9 @@ func NewInit() *cobra.Command {
 }
 
 func (o *initFlags) validate(cmd *cobra.Command) error {
+	if err := o.named.Site().Validate(); err != nil {
+		return fmt.Errorf("--%w", err)
+	}
 	switch _, err := (config.Cluster{Members: o.hosts}).Entries(); {
 	case o.helm == (len(o.hosts) > 0):
 		return errors.New("specify either --hosts with all members, or --helm")
@@ -191,10 +197,15 @@ func writeNew(name, text string, mode fs.FileMode, ready func() error) error {
 // confirm succeeds if the existing files are valid and agree with the flags.
 func (o *initFlags) confirm(cmd *cobra.Command) error {
 	name := o.files()[0]
-	have, err := o.existing(name)
+	c, err := o.existing(name)
 	if err != nil {
 		return err
 	}
+	if c.Site().Or(config.DefaultSite()) != o.named.Site().Or(config.DefaultSite()) {
+		return cmdutil.WithHint(fmt.Errorf("%s already exists with another datacenter or domain, and was not changed", name),
+			"if its cluster has never started, edit the file. Otherwise, choose another --out for a new cluster")
+	}
+	have := c.Cluster
 	listed, _ := have.Entries()
 	wanted, _ := config.Cluster{Members: o.hosts}.Entries()
 	if !slices.Equal(listed, wanted) || have.Backup.To != o.to || have.Backup.PublicKey == "" {
@@ -213,16 +224,18 @@ func (o *initFlags) confirm(cmd *cobra.Command) error {
 }
 
 // existing returns the settings in the file of an earlier run.
-func (o *initFlags) existing(name string) (config.Cluster, error) {
+func (o *initFlags) existing(name string) (*config.Config, error) {
 	if !o.helm {
 		c := config.Server()
-		err := c.ReadFile(name)
-		return c.Cluster, err
+		return c, c.ReadFile(name)
 	}
-	var values struct{ Cluster config.Cluster }
+	var values struct {
+		Cluster config.Cluster
+		Config  config.Site
+	}
 	data, err := userfile.ReadConfig(name)
 	if err != nil {
-		return config.Cluster{}, err
+		return nil, err
 	}
 	docs, err := userfile.YAML(data)
 	for _, doc := range docs {
@@ -231,5 +244,5 @@ func (o *initFlags) existing(name string) (config.Cluster, error) {
 	if err != nil {
 		err = fmt.Errorf("%s: %w", name, err)
 	}
-	return values.Cluster, err
+	return &config.Config{Cluster: values.Cluster, Datacenter: values.Config.Datacenter, Domain: values.Config.Domain}, err
 }

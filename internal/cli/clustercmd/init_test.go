@@ -66,10 +66,27 @@ func TestInitShowsCodeOnceAndOverwritesNothing(t *testing.T) {
 	}
 }
 
+func TestInitWritesDatacenterAndDomain(t *testing.T) {
+	t.Parallel()
+	for _, form := range []string{"--hosts=a", "--helm"} {
+		o := initFlags{dir: t.TempDir(), helm: form == "--helm"}
+		testkit.Check(t, runInit(io.Discard, o.dir, form, "--datacenter=NO", "--domain=sd.example."))
+		c, err := o.existing(o.files()[0])
+		testkit.Check(t, err)
+		if c.Datacenter != "no" || c.Domain != "sd.example" {
+			t.Errorf("%s: the file has %q and %q, want no and sd.example", form, c.Datacenter, c.Domain)
+		}
+		testkit.Check(t, runInit(io.Discard, o.dir, form, "--datacenter=no", "--domain=sd.example"))
+		if err := runInit(io.Discard, o.dir, form); err == nil || !strings.Contains(err.Error(), "another datacenter") {
+			t.Errorf("%s: a run without the names returned %v, want a refusal", form, err)
+		}
+	}
+}
+
 func TestInitRejectsBadFlagsBeforeWriting(t *testing.T) {
 	t.Parallel()
 	for _, args := range []string{
-		"", "--helm --hosts=a", "--hosts=a,a", "--hosts=a,,b", "--hosts=https://a", "--helm --backup-to=", "--helm --backup-to=relative",
+		"", "--helm --hosts=a", "--hosts=a,a", "--hosts=a,,b", "--hosts=https://a", "--helm --backup-to=", "--helm --backup-to=relative", "--helm --datacenter=new.york", "--helm --domain=.",
 		"--helm --backup-to=s3://u:hunter2@b", "--helm --backup-to=s3://b?secret=hunter2", "--helm --backup-to=s3://b?endpoint=http://u:hunter2@127.0.0.1",
 	} {
 		dir := filepath.Join(t.TempDir(), "new")

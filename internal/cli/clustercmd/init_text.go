@@ -35,7 +35,7 @@ Without the package, run this command on every host instead:
 const initConfig = `# The configuration of every member. This file contains no secret.
 # To list all keys with their defaults, run: holdfast server --print-config
 
-compaction:
+%scompaction:
   retention: 1h # how long previous versions of keys are kept
 
 auth:
@@ -52,7 +52,7 @@ cluster:
 
 const initValues = `# Values for Holdfast's Helm chart. This file contains no secret.
 
-cluster:
+%scluster:
 ` + initBackup
 
 const initBackup = `  backup:
@@ -69,7 +69,7 @@ func (o *initFlags) configuration(publicKey string) string {
 		to = "to: " + strconv.Quote(o.to)
 	}
 	if o.helm {
-		return fmt.Sprintf(initValues, to, publicKey)
+		return fmt.Sprintf(initValues, o.siteLines("config:\n", "  "), to, publicKey)
 	}
 	var members []string
 	for _, text := range o.hosts {
@@ -82,7 +82,16 @@ func (o *initFlags) configuration(publicKey string) string {
 			noProbe = "# " // members on one host cannot share the port
 		}
 	}
-	return fmt.Sprintf(initConfig, noProbe, strings.Join(members, ", "), to, publicKey)
+	return fmt.Sprintf(initConfig, o.siteLines("", ""), noProbe, strings.Join(members, ", "), to, publicKey)
+}
+
+// siteLines returns the keys for the datacenter and the domain, or "" if neither was specified.
+func (o *initFlags) siteLines(section, indent string) string {
+	if o.named.Site() == (config.Site{}) {
+		return ""
+	}
+	site := o.named.Site().Or(config.DefaultSite())
+	return fmt.Sprintf("# These names are fixed when the cluster is created.\n%s%sdatacenter: %q\n%sdomain: %q\n\n", section, indent, site.Datacenter, indent, site.Domain)
 }
 
 // printSteps prints what to do with the new files.

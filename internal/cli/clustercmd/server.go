@@ -1,6 +1,7 @@
 package clustercmd
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -133,6 +134,8 @@ func (f *serverFlags) define(fl *pflag.FlagSet, c *config.Config) {
 	fl.StringVar(&c.Name, "name", c.Name, "name of this member (default: the host name)")
 	fl.Lookup("name").DefValue = "" // the help becomes a man page, so it must not depend on the host
 	fl.StringVar(&c.DataDir, "data-dir", c.DataDir, "path to the data directory")
+	fl.StringVar(&c.Datacenter, "datacenter", "", "name of the cluster in Consul's API and in DNS; fixed when the cluster is created (default: HOLDFAST_DATACENTER, the cluster's name, or dc1)")
+	fl.StringVar(&c.Domain, "domain", "", "DNS domain of the service catalog; fixed when the cluster is created (default: HOLDFAST_DOMAIN, the cluster's domain, or consul)")
 	fl.StringVar(&c.Join, "join", "", "join token for an existing cluster (prefer --join-file or HOLDFAST_JOIN, because arguments are visible to other users)")
 	fl.StringVar(&c.JoinFile, "join-file", "", "file containing the join token; not needed after the member has joined")
 	fl.StringVar(&c.Bootstrap.InitialCluster, "peers", "", "peer URLs of the other members (NAME=https://HOST:2380,...); required only if all members have moved to new addresses at the same time")
@@ -265,6 +268,7 @@ func (f *serverFlags) loadWithEnv(cmd *cobra.Command, flags *config.Config) (*co
 	if err := cmdutil.ExpandConfig(cmd, c); err != nil {
 		return nil, cmdutil.UsageError(err)
 	}
+	c.Datacenter, c.Domain = cmp.Or(c.Datacenter, os.Getenv("HOLDFAST_DATACENTER")), cmp.Or(c.Domain, os.Getenv("HOLDFAST_DOMAIN"))
 	variable, isSet := os.LookupEnv("HOLDFAST_JOIN")
 	if c.Join == "" && c.JoinFile == "" {
 		c.Join = variable
@@ -288,6 +292,8 @@ func (f *serverFlags) load(cmd *cobra.Command, flags *config.Config) (*config.Co
 	}
 	set("name", &c.Name, flags.Name)
 	set("data-dir", &c.DataDir, flags.DataDir)
+	set("datacenter", &c.Datacenter, flags.Datacenter)
+	set("domain", &c.Domain, flags.Domain)
 	set("join", &c.Join, flags.Join)
 	set("join-file", &c.JoinFile, flags.JoinFile)
 	set("peers", &c.Bootstrap.InitialCluster, flags.Bootstrap.InitialCluster)

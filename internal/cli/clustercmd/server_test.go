@@ -17,7 +17,7 @@ import (
 // TestServerFlags: each flag of `holdfast server` reaches the configuration.
 func TestServerFlags(t *testing.T) {
 	values := map[string]string{
-		"name": "x", "data-dir": "x", "join": "x", "join-file": "x", "peers": "a=https://127.0.0.1:1", "advertise-host": "x",
+		"name": "x", "datacenter": "x", "domain": "x", "data-dir": "x", "join": "x", "join-file": "x", "peers": "a=https://127.0.0.1:1", "advertise-host": "x",
 		"listen-client": "https://127.0.0.1:1", "listen-peer": "https://127.0.0.1:1", "listen-public": "https://127.0.0.1:1",
 		"listen-metrics": "http://127.0.0.1:1", "listen-consul": "https://127.0.0.1:1", "listen-probe": "http://127.0.0.1:2381", "listen-pki": "http://127.0.0.1:1", "listen-dns": "127.0.0.1:1", "listen-gossip": "127.0.0.1:1",
 		"listen-cfssl": "a=https://127.0.0.1:1", "seal-kek": "file:/x", "encryption-provider-config": "x", "encryption-etcd-prefix": "x",

@@ -215,6 +215,9 @@ func printStatus(w io.Writer, s *admintypes.Status, now time.Time) error {
 	tw := cmdutil.NewTable(w)
 	line := tw.Field
 	line("cluster", "%s (holdfast %s, feature level %d)", s.Cluster, s.Mode, s.FeatureLevel)
+	if site := (config.Site{Datacenter: s.Datacenter, Domain: s.Domain}); site.Match(config.DefaultSite()) != nil {
+		line("datacenter", "%s (DNS domain %s)", s.Datacenter, s.Domain)
+	}
 	if s.Generation != "" {
 		line("generation", "%s", s.Generation)
 	}

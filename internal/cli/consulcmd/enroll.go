@@ -108,7 +108,7 @@ func (e *enrolling) run(ctx context.Context) error {
 	if issuer.Renew == nil {
 		return cmdutil.WithHint(errors.New("no member has a public port, through which agents follow the cluster"), "restart the members with --listen-public")
 	}
-	if err := e.checkCluster(ctx); err != nil {
+	if err := e.checkCluster(ctx, issuer.Renew); err != nil {
 		return err
 	}
 	store := hostcert.In(e.Directory)
@@ -122,7 +122,8 @@ func (e *enrolling) run(ctx context.Context) error {
 }
 
 // checkCluster returns an error if an agent with this name could not work in the cluster.
-func (e *enrolling) checkCluster(ctx context.Context) error {
+// Otherwise, it adds the cluster's datacenter and DNS domain to origin.
+func (e *enrolling) checkCluster(ctx context.Context, origin *pkitypes.Origin) error {
 	status, err := api.Status.Call(ctx, &e.target, api.None{})
 	if err != nil {
 		return err
@@ -144,6 +145,7 @@ func (e *enrolling) checkCluster(ctx context.Context) error {
 	case len(trust.Discovery.Gossip) == 0:
 		return cmdutil.WithHint(errors.New("no member takes part in gossip, which Consul agents need"), "restart the members with --listen-gossip ADDRESS:8301")
 	}
+	origin.Datacenter, origin.Domain = trust.Discovery.Datacenter, trust.Discovery.Domain
 	return nil
 }
 

@@ -85,6 +85,7 @@ func (l *LocalSnapshots) RestoreSnapshot(ctx context.Context, who policy.Princip
 	if err := file.Close(); err != nil {
 		return "", err
 	}
+	previous := moveNodes(s.Ops, l.datacenter)
 	notes, err := l.restore(ctx, who, into, s)
 	if err != nil {
 		return "", err
@@ -98,7 +99,23 @@ func (l *LocalSnapshots) RestoreSnapshot(ctx context.Context, who policy.Princip
 	for _, note := range notes {
 		l.log.Warn("the ACLs need attention after the restore of a Consul snapshot", "reason", note)
 	}
+	if previous != "" {
+		l.log.Warn("the restored Consul snapshot is from another datacenter", "snapshot", previous, "datacenter", l.datacenter)
+		notes = append(notes, fmt.Sprintf("the snapshot is from the datacenter %[1]q, but this cluster is %[2]q: DNS names with that datacenter no longer resolve, "+
+			"requests for it fail, and ACLs that are limited to it do not apply; to keep the name, restore into a new cluster with that datacenter", previous, l.datacenter))
+	}
 	return strings.Join(append([]string{skipped}, notes...), "\n"), nil
+}
+
+// moveNodes puts the nodes in ops into datacenter. It returns the other datacenter that they were
+// in, or "" if there is none.
+func moveNodes(ops []catalog.Op, datacenter string) (previous string) {
+	for _, op := range ops {
+		if n := op.Node; n != nil && n.Datacenter != "" && !strings.EqualFold(n.Datacenter, datacenter) {
+			previous, n.Datacenter = n.Datacenter, datacenter
+		}
+	}
+	return previous
 }
 
 // restore replaces the Consul state with s, and returns what the caller must know about the ACLs.

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"path/filepath"
-	"strings"
 
 	"holdfast.dev/holdfast/internal/base/config"
 	"holdfast.dev/holdfast/internal/base/fault"
@@ -16,7 +15,7 @@ import (
 var errNoIdentity = fault.New(fault.Invalid, "-identity does not name an identity directory")
 
 // identity applies -identity. The certificate determines the node name, and the cluster supplies
-// the servers, their CAs and the gossip key.
+// the datacenter, the DNS domain, the servers, their CAs and the gossip key.
 func (r *reader) identity(s *settings, c *config.Config, o Options) error {
 	switch {
 	case s.identity == "":
@@ -25,8 +24,6 @@ func (r *reader) identity(s *settings, c *config.Config, o Options) error {
 		return errors.New("-identity is for client agents: the members of `holdfast server` are the servers")
 	case cmp.Or(s.acl.down[:]...) == "allow":
 		return errors.New(`acl.down_policy "allow" cannot be used with -identity: during an outage, every caller would have the agent's permissions`)
-	case !strings.EqualFold(s.datacenter, "dc1"):
-		return fmt.Errorf("datacenter %q cannot be used with -identity: the datacenter of `holdfast server` is dc1", s.datacenter)
 	}
 	dir, _, err := userfile.Path(s.identity)
 	if err != nil {
@@ -42,6 +39,7 @@ func (r *reader) identity(s *settings, c *config.Config, o Options) error {
 		return fmt.Errorf("-identity: %s: %w", file, err)
 	}
 	c.Name, c.Consul.Identity = chain[0].Subject.CommonName, dir
+	c.Consul.DatacenterSet, c.Consul.DomainSet = r.written["datacenter"], r.written["domain"]
 	if s.nodeName != "" && s.nodeName != c.Name {
 		return fmt.Errorf("node_name is %q, but -identity is for the node %q", s.nodeName, c.Name)
 	}

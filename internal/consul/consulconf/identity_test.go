@@ -20,11 +20,18 @@ func TestIdentity(t *testing.T) {
 		return Parse(append([]string{"-identity", dir, "-data-dir", dir, "-bind", "192.0.2.1"}, args...), o)
 	}
 	for flag, want := range map[string]string{
-		"-server": "for client agents", "-dev": "for client agents", "-node=web2": `for the node "web1"`, "-datacenter=dc2": "is dc1",
+		"-server": "for client agents", "-dev": "for client agents", "-node=web2": `for the node "web1"`,
 		"-identity=" + t.TempDir(): "identity directory", "-client=0.0.0.0": "unencrypted", `-hcl=acl { down_policy = "allow" }`: "during an outage",
 	} {
 		if _, err := with(flag); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s: got %v, want %q", flag, err, want)
+		}
+	}
+	for flag, want := range map[string][2]bool{"-node=web1": {}, "-datacenter=dc1": {true, false}, `-hcl=domain = "consul"`: {false, true}} {
+		r, err := with("-insecure-allow-plaintext", flag)
+		testkit.Check(t, err)
+		if got := [2]bool{r.Config.Consul.DatacenterSet, r.Config.Consul.DomainSet}; got != want {
+			t.Errorf("%s: DatacenterSet and DomainSet are %v, want %v", flag, got, want)
 		}
 	}
 	r, err := with("-insecure-allow-plaintext", "-retry-join=192.0.2.2", "-encrypt=AAAAAAAAAAAAAAAAAAAAAA==", `-hcl=tls { internal_rpc { ca_file = "members.pem" } }`)

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"holdfast.dev/holdfast/internal/api/pkitypes"
+	"holdfast.dev/holdfast/internal/base/config"
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/pki/certindex"
 	"holdfast.dev/holdfast/internal/pki/certlog"
@@ -87,6 +88,8 @@ type Options struct {
 	Locate func(context.Context, *pkitypes.Trust) error
 	// Discovery returns what Consul agents need to reach the members.
 	Discovery func(context.Context) (*pkitypes.Discovery, error)
+	// Site returns the cluster's datacenter and DNS domain. If it is nil, they are the defaults.
+	Site func(context.Context) (config.Site, error)
 }
 
 // Authority is one member's instance of the cluster's certificate authority. Its exported fields

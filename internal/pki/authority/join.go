@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"holdfast.dev/holdfast/internal/api/pkitypes"
+	"holdfast.dev/holdfast/internal/base/config"
 	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/store/caspace"
@@ -122,7 +123,7 @@ func (j *Joining) Admit(ctx context.Context, r pkitypes.JoinRequest) (*pkitypes.
 		return nil, err
 	}
 	sum := sha256.Sum256(peer.RawSubjectPublicKeyInfo)
-	record, err := j.claim(ctx, token, sum)
+	record, err := j.claim(ctx, token, sum, j.checkSite(ctx, r))
 	if err != nil {
 		return nil, err
 	}
@@ -157,8 +158,20 @@ func checkJoin(r pkitypes.JoinRequest) error {
 	return nil
 }
 
-// claim binds the token to a key, unless it is already bound to that key.
-func (j *Joining) claim(ctx context.Context, token certs.Token, key [sha256.Size]byte) (*tokenRecord, error) {
+// checkSite returns an error if the joining member expects another datacenter or DNS domain.
+func (j *Joining) checkSite(ctx context.Context, r pkitypes.JoinRequest) (err error) {
+	site := config.DefaultSite()
+	if j.o.Site != nil {
+		if site, err = j.o.Site(ctx); err != nil {
+			return err
+		}
+	}
+	return config.Site{Datacenter: r.Datacenter, Domain: r.Domain}.Match(site)
+}
+
+// claim binds the token to a key, unless it is already bound to that key. If refusal is not nil, the
+// token stays unused, and only the holder of a valid token learns of the refusal.
+func (j *Joining) claim(ctx context.Context, token certs.Token, key [sha256.Size]byte, refusal error) (*tokenRecord, error) {
 	for {
 		kv, err := j.space.Get(ctx, tokenKey(token.ID), false)
 		if err != nil {
@@ -174,6 +187,9 @@ func (j *Joining) claim(ctx context.Context, token certs.Token, key [sha256.Size
 		genuine := token.Matches([sha256.Size]byte(record.Hash))
 		if NoteCredential(ctx, token.String(), genuine); !genuine || j.tokenExpired(&record) {
 			return nil, pkitypes.ErrBadToken
+		}
+		if refusal != nil {
+			return nil, refusal
 		}
 		if record.Key != nil {
 			if !bytes.Equal(record.Key, key[:]) {

@@ -36,6 +36,9 @@ func (j *Joining) AdmitListed(ctx context.Context, secretID string, r pkitypes.J
 	if _, _, err := j.checkListed(ctx, secretID, r); err != nil {
 		return nil, err
 	}
+	if err := j.checkSite(ctx, r); err != nil {
+		return nil, err
+	}
 	key := sha256.Sum256(peer.RawSubjectPublicKeyInfo)
 	member, members, err := j.place(ctx, r, key[:])
 	if err != nil && fault.From(err).Kind == fault.Conflict { // a concurrent request may have added it

@@ -9,10 +9,12 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
+	"strings"
 	"time"
 
 	"holdfast.dev/holdfast/internal/api/adminclient"
 	"holdfast.dev/holdfast/internal/api/pkitypes"
+	"holdfast.dev/holdfast/internal/base/config"
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/base/layout"
 	"holdfast.dev/holdfast/internal/base/wait"
@@ -24,6 +26,9 @@ import (
 	"holdfast.dev/holdfast/internal/server/membership"
 	"holdfast.dev/holdfast/internal/store/state"
 )
+
+// siteLevel is the lowest feature level of a cluster with its own datacenter or DNS domain.
+const siteLevel uint32 = 12
 
 var errNoToken = fault.New(fault.Invalid, "joining the cluster: there is no join token")
 
@@ -199,6 +204,8 @@ func (cr *Creator) askWith(ctx context.Context, token certs.Token, keys joiningF
 
 func (cr *Creator) requestFor(keys joiningFile) (r pkitypes.JoinRequest, err error) {
 	r = pkitypes.JoinRequest{Name: cr.Config.Name, PeerURLs: cr.Config.Advertise.Peer.Strings(), Hosts: Hosts(cr.Config)}
+	site := cr.Config.Site()
+	r.Datacenter, r.Domain = site.Datacenter, site.Domain
 	if r.PeerCSR, err = cr.signingRequest(keys.PeerKey); err == nil {
 		r.ServeCSR, err = cr.signingRequest(keys.ServeKey)
 	}
@@ -216,6 +223,9 @@ func (cr *Creator) JoinRequest() (pkitypes.JoinRequest, error) {
 
 // Admitted creates the member from a cluster's response to JoinRequest.
 func (cr *Creator) Admitted(answer *pkitypes.JoinResponse) (*Member, error) {
+	if err := cr.Config.Site().Match(config.DefaultSite()); err != nil && answer.Level < siteLevel {
+		return nil, err // a member that runs an earlier release has ignored the names
+	}
 	keys, err := cr.joiningKeys()
 	if err != nil {
 		return nil, err
@@ -264,6 +274,15 @@ func (cr *Creator) join(ctx context.Context, token certs.Token, r pkitypes.JoinR
 	if err != nil {
 		return nil, err
 	}
+	answer, err := adminclient.Join(ctx, cr.Env, token, r)
+	if !errors.Is(err, pkitypes.ErrBadRequest) || !strings.Contains(fault.From(err).Hint, "unknown field") {
+		return answer, err
+	}
+	// The member runs a release that does not know the names, so its cluster has the defaults.
+	if err := cr.Config.Site().Match(config.DefaultSite()); err != nil {
+		return nil, err
+	}
+	r.Datacenter, r.Domain = "", ""
 	return adminclient.Join(ctx, cr.Env, token, r)
 }
 

@@ -79,6 +79,7 @@ type Agent struct {
 	client     *agentapi.Client
 	snapshots  consulapi.Snapshots              // forwards to a server on a client agent
 	discovery  atomic.Pointer[discovery.Server] // set before anything runs
+	servedSite config.Site                      // the names with which discovery was opened; only followView reads it
 	member     atomic.Pointer[node.Node]        // nil while this server is not in a cluster, including after a removal
 	local      atomic.Bool                      // the local member serves queries; until then, other servers do
 
@@ -322,12 +323,14 @@ func (a *Agent) openDiscovery(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	site := a.site()
+	a.servedSite, gossip.Tags["dc"] = site, site.Datacenter
 	meta := map[string]string{"consul-network-segment": "", "consul-version": discovery.ConsulVersion}
 	maps.Copy(meta, c.NodeMeta)
 	o := discovery.Options{
 		Answers: a.env.Answers,
 		Data:    a.data, Log: a.log, Now: a.env.Now, Rand: a.env.Rand, Directory: a.measured(), Who: a.system, Binder: a.binder(), Server: c.Server, Gossip: gossip,
-		Node:      catalog.Node{ID: id, Name: a.config.Name, Address: c.Host, Datacenter: c.Datacenter, Meta: meta, TaggedAddresses: discovery.TaggedAddresses(c.Host, c.TaggedAddresses)},
+		Node:      catalog.Node{ID: id, Name: a.config.Name, Address: c.Host, Datacenter: site.Datacenter, Meta: meta, TaggedAddresses: discovery.TaggedAddresses(c.Host, c.TaggedAddresses)},
 		FormerIDs: formers, Scripts: c.Scripts, LocalScripts: c.LocalScripts, Services: c.Services, Checks: c.Checks, UpdateInterval: c.UpdateInterval,
 		DNS: c.DNS, Failed: func(err error) { a.fail(err) }, Rules: c.Rules, Origins: c.BrowserURLs, Admin: a.adminHandler(),
 		DNSOptions: a.measureDNS(dnsSettings(c)),
@@ -338,12 +341,15 @@ func (a *Agent) openDiscovery(ctx context.Context) error {
 		},
 	}
 	o.API.Operator, o.API.Stats, o.API.Telemetry = agentOperator{a}, a.addStats, c.Telemetry
-	o.API.Approve = a.approve
+	o.API.Approve, o.DNSOptions.Domain = a.approve, site.Domain
 	o.Tokens, o.API.ACLs, o.API.Refused = a.acl.tokens, agentDirectory{a}, a.recordRefusal
 	o.API.AgentTLS = a.operateTLS
 	o.API.Keyring = a.operateKeyring
 	if c.Console != "" && a.hooks.Console != nil {
-		o.Console = discovery.Console{Path: c.Console, New: func(api http.Handler) http.Handler { return a.hooks.Console(a.config, api) }}
+		shown := *a.config
+		shown.Consul = new(*c)
+		shown.Consul.Datacenter = site.Datacenter
+		o.Console = discovery.Console{Path: c.Console, New: func(api http.Handler) http.Handler { return a.hooks.Console(&shown, api) }}
 	}
 	if a.hooks.Reread != nil {
 		o.API.Reload = a.Reload
@@ -388,7 +394,7 @@ func (a *Agent) gossip() (*agent.GossipOptions, error) {
 	g := &agent.GossipOptions{
 		Bind: bind, Port: c.GossipPort, Advertise: c.Host, RetryJoin: a.others(c.Retry), RetryInterval: c.RetryInterval, Rejoin: c.Rejoin,
 		Plaintext: !c.GossipSealed,
-		Tags:      map[string]string{"role": "node", "dc": c.Datacenter, "id": c.NodeID, "vsn": "2", "vsn_min": "2", "vsn_max": "3", "build": discovery.ConsulVersion + ":holdfast", "segment": ""},
+		Tags:      map[string]string{"role": "node", "id": c.NodeID, "vsn": "2", "vsn_min": "2", "vsn_max": "3", "build": discovery.ConsulVersion + ":holdfast", "segment": ""},
 	}
 	if c.Server && c.ACL.Enabled {
 		g.Tags[aclTag] = "1"
@@ -484,7 +490,7 @@ func (a *Agent) awaitLeader() {
 	for range wait.NowAndEvery(a.ctx, leaderPeriod) {
 		servers, err := agentDirectory{a}.Servers(a.ctx, a.system)
 		if err == nil && slices.ContainsFunc(servers, isLeader) {
-			a.log.Info("Consul agent running!", "node", a.config.Name, "node-id", a.config.Consul.NodeID, "datacenter", a.config.Consul.Datacenter, "server", a.config.Consul.Server,
+			a.log.Info("Consul agent running!", "node", a.config.Name, "node-id", a.config.Consul.NodeID, "datacenter", a.site().Datacenter, "server", a.config.Consul.Server,
 				"http", a.config.Consul.HTTP, "https", a.config.Consul.HTTPS, "dns", a.config.Consul.DNS)
 			close(a.ready)
 			return
@@ -649,10 +655,10 @@ func (a *Agent) insecureSettings() []string {
 // debug returns the parts of the configuration that agent/self shows. The method contains no
 // secrets.
 func (a *Agent) debug() map[string]any {
-	c := a.config.Consul
+	c, site := a.config.Consul, a.site()
 	return map[string]any{
-		"AdvertiseAddrLAN": c.Host, "BindAddr": c.Bind, "Bootstrap": c.Bootstrap, "BootstrapExpect": c.Expect, "Datacenter": c.Datacenter, "DataDir": a.data.Root(),
-		"DNSDomain": c.Domain + ".", "DNSAddrs": c.DNS, "HTTPAddrs": c.HTTP, "HTTPSAddrs": c.HTTPS, "EnableRemoteScriptChecks": c.Scripts, "EnableLocalScriptChecks": c.LocalScripts,
+		"AdvertiseAddrLAN": c.Host, "BindAddr": c.Bind, "Bootstrap": c.Bootstrap, "BootstrapExpect": c.Expect, "Datacenter": site.Datacenter, "DataDir": a.data.Root(),
+		"DNSDomain": site.Domain + ".", "DNSAddrs": c.DNS, "HTTPAddrs": c.HTTP, "HTTPSAddrs": c.HTTPS, "EnableRemoteScriptChecks": c.Scripts, "EnableLocalScriptChecks": c.LocalScripts,
 		"LeaveOnTerm": c.LeaveOnTerm, "SkipLeaveOnInt": !c.LeaveOnInt, "NodeID": c.NodeID, "NodeName": a.config.Name, "ServerMode": c.Server, "SerfPortLAN": c.GossipPort, "ServerPort": c.RPCPort,
 		"SerfAdvertiseAddrLAN": "tcp://" + net.JoinHostPort(c.Host, strconv.Itoa(c.GossipPort)),
 		"EncryptedGossip":      a.discovery.Load().Agent().Encrypted(), "EncryptedRPC": a.requiresTLS(), "Weakenings": a.insecureSettings(),

@@ -2,6 +2,7 @@ package consulagent
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -17,6 +18,7 @@ import (
 	"holdfast.dev/holdfast/internal/api/adminclient"
 	"holdfast.dev/holdfast/internal/api/hostcert"
 	"holdfast.dev/holdfast/internal/api/pkitypes"
+	"holdfast.dev/holdfast/internal/base/config"
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/base/layout"
 	"holdfast.dev/holdfast/internal/base/wait"
@@ -80,6 +82,10 @@ func (a *Agent) openEnrollment(context.Context) error {
 	if json.Unmarshal(e.stored, view) != nil || view.Cluster != origin.Cluster {
 		view = &clusterView{Cluster: origin.Cluster}
 	}
+	view.Datacenter, view.Domain = cmp.Or(view.Datacenter, origin.Datacenter), cmp.Or(view.Domain, origin.Domain)
+	if err := a.checkDatacenter(view); err != nil {
+		return err
+	}
 	issued, err := e.identity(view, a.config.Name)
 	if err != nil {
 		return fmt.Errorf("-identity: %w", err)
@@ -87,6 +93,29 @@ func (a *Agent) openEnrollment(context.Context) error {
 	e.view.Store(view)
 	a.rpc, err = authn.New(authn.Config{Side: authn.PeerSide, Issued: issued, DialsOnly: true}, a.authnEnv())
 	return err
+}
+
+// checkDatacenter returns an error if the configuration names another datacenter than view.
+func (a *Agent) checkDatacenter(view *clusterView) error {
+	if c := a.config.Consul; c.DatacenterSet && view.Datacenter != "" {
+		return config.Site{Datacenter: c.Datacenter}.Match(config.Site{Datacenter: view.Datacenter})
+	}
+	return nil
+}
+
+// site returns the agent's datacenter and DNS domain. An enrolled agent has the names of its
+// cluster, but may serve a domain of its own, as in Consul.
+func (a *Agent) site() config.Site {
+	c := a.config.Consul
+	own := config.Site{Datacenter: c.Datacenter, Domain: c.Domain}
+	if a.enrollment == nil {
+		return own
+	}
+	view := a.enrollment.view.Load()
+	if own.Datacenter = cmp.Or(view.Datacenter, own.Datacenter); !c.DomainSet {
+		own.Domain = cmp.Or(view.Domain, own.Domain)
+	}
+	return own
 }
 
 // identity reads the certificate of the node, and completes view. Without issuers in view, the
@@ -149,6 +178,12 @@ func (a *Agent) learn(t *pkitypes.Trust) error {
 	previous := e.view.Load()
 	if t.Stale && len(previous.Servers) > 0 {
 		return nil
+	}
+	defaults := config.DefaultSite() // an earlier release sends no names
+	view.Datacenter, view.Domain = cmp.Or(view.Datacenter, defaults.Datacenter), cmp.Or(view.Domain, defaults.Domain)
+	if err := a.checkDatacenter(view); err != nil {
+		a.fail(err)
+		return err
 	}
 	issued, err := e.identity(view, a.config.Name)
 	if err != nil {

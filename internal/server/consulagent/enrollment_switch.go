@@ -22,8 +22,8 @@ func (a *Agent) followView() {
 	retry := wait.Backoff{First: 250 * time.Millisecond, Limit: measurePeriod}
 	for failures := 0; ; {
 		view, rest := a.enrollment.view.Load(), measurePeriod
-		if a.discovery.Load().Agent().Self().Tags[clusterTag] != view.Cluster {
-			a.log.Info("switching to another cluster", "cluster", view.Cluster)
+		if a.discovery.Load().Agent().Self().Tags[clusterTag] != view.Cluster || a.servedSite != a.site() {
+			a.log.Info("switching to another cluster", "cluster", view.Cluster, "datacenter", a.site().Datacenter)
 			if err := a.reopenDiscovery(); err != nil {
 				a.fail(fmt.Errorf("switching to cluster %s: %w", view.Cluster, err))
 				return

@@ -144,7 +144,7 @@ func (a *Agent) measureMember(s replica.Status) {
 			clients++
 		}
 	}
-	dc := a.config.Consul.Datacenter
+	dc := a.site().Datacenter
 	a.metrics.Gauge(float64(servers), "members.servers", "datacenter", dc)
 	a.metrics.Gauge(float64(clients), "members.clients", "datacenter", dc)
 }

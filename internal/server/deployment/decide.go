@@ -34,6 +34,7 @@ type report struct {
 	Attempt uint64 `json:"attempt,omitempty,string"` // the cluster ID that it has committed to
 	Intent  string `json:"intent,omitempty"`         // set while its backup destination permits a bootstrap
 	Key     []byte `json:"key,omitempty"`            // SHA-256 of the peer key that it joins with
+	Site    string `json:"site,omitempty"`           // DATACENTER.DOMAIN, unless both are the defaults
 	Waits   string `json:"waits,omitempty"`
 	Hint    string `json:"hint,omitempty"`
 
@@ -188,6 +189,9 @@ func decideEmpty(self report, peers []report) step {
 func agree(self report, peers []report) step {
 	if names := namesOf(peers, func(p report) bool { return p.List != self.List }); names != "" {
 		return step{reason: "cluster.members is different on " + names, hint: hintSameFile}
+	}
+	if names := namesOf(peers, func(p report) bool { return p.Site != self.Site }); names != "" {
+		return step{reason: "the datacenter or the domain is different on " + names, hint: "restart the members with the same values, which cannot be changed after the bootstrap"}
 	}
 	if self.Intent == "" {
 		return step{action: actCheck}

@@ -20,6 +20,7 @@ func TestBootstrapNeedsEveryHost(t *testing.T) {
 		"waiting for c":                     func(_, _, c *report) { c.Stage = "of a later release" },
 		"cluster.members is different on c": func(_, _, c *report) { c.List = "other" },
 		"cluster.restore is different on b": func(_, b, _ *report) { b.Intent = "restore" },
+		"the domain is different on c":      func(_, _, c *report) { c.Site = "nyc2.consul" },
 		"waiting for b to begin":            func(_, b, _ *report) { b.Intent = "" },
 		"waiting for c to begin":            func(_, _, c *report) { c.Attempt++ },
 		"a may only join":                   func(a, _, _ *report) { a.Stage = stageReserved },

@@ -167,6 +167,9 @@ func (w *waiter) report() report {
 	if w.Config.Joins() || w.Disk.Data.RefuseReserved("") != nil {
 		self.Stage = stageReserved
 	}
+	if site := w.Config.Site().Or(config.DefaultSite()); site != config.DefaultSite() {
+		self.Site = site.Datacenter + "." + site.Domain
+	}
 	if s.record.List == s.list {
 		self.Attempt = s.record.Attempt
 	}

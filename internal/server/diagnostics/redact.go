@@ -17,7 +17,7 @@ const hidden = "(set, not shown)"
 // they are numbers, durations or switches, so a new setting reveals nothing until it is listed here.
 // A setting that the configuration file lacks has the name of its Go field.
 const shownSettings = `
-	Mode name data-dir join-file SkipEntry
+	Mode name data-dir datacenter domain join-file SkipEntry
 	listen.client listen.http listen.metrics listen.peer listen.public listen.consul listen.dns listen.gossip
 	listen.pki listen.probe listen.admin-socket listen.admin-group
 	advertise.host advertise.names advertise.client advertise.peer

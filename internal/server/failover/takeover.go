@@ -43,6 +43,9 @@ func (s *Standby) CheckStart(ctx context.Context) error {
 	if err := s.checkPorts(ctx); err != nil {
 		return member.Advise(err)
 	}
+	if err := s.checkSite(); err != nil {
+		return err
+	}
 	if b := admintypes.RestartBlocker(s.Keys().State()); b != nil { // the member opens the keyring again
 		return fault.New(fault.Conflict, b.What).WithHint("%s", b.Remedy)
 	}
@@ -70,6 +73,16 @@ func (s *Standby) CheckStart(ctx context.Context) error {
 		return fmt.Errorf("cannot issue the member's certificate: %w", err)
 	}
 	return nil
+}
+
+// checkSite verifies that the configuration agrees with the datacenter and the domain of the copy.
+func (s *Standby) checkSite() error {
+	s.machineMu.RLock()
+	defer s.machineMu.RUnlock()
+	if s.machine == nil {
+		return nil
+	}
+	return s.CheckSite(s.machine)
 }
 
 // size returns the number of bytes in the copy that count against the quota.

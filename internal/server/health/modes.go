@@ -12,6 +12,7 @@ import (
 	"holdfast.dev/holdfast/internal/server/deployment"
 	"holdfast.dev/holdfast/internal/server/hostadmin"
 	"holdfast.dev/holdfast/internal/server/joining"
+	"holdfast.dev/holdfast/internal/server/member"
 	"holdfast.dev/holdfast/internal/server/memberagent"
 )
 
@@ -66,6 +67,11 @@ func ServerMode(host *hostadmin.Host, agent *memberagent.Agent, listed *deployme
 		remedies: fixes,
 		checks: []check{
 			func(_ *Monitor, _ context.Context, a *assessment) { a.AdminSocket = host.Socket },
+			func(m *Monitor, ctx context.Context, a *assessment) {
+				if site, err := member.SiteOf(ctx, m.Core); err == nil && a.AppliedIndex > 0 { // other checks report an unreadable state
+					a.Datacenter, a.Domain = site.Datacenter, site.Domain
+				}
+			},
 			func(_ *Monitor, ctx context.Context, a *assessment) {
 				summaries := map[string]*deployment.Summary{}
 				for id, r := range a.reports {

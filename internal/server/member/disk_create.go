@@ -19,7 +19,7 @@ func (d *Disk) buildState(dir string, f *bootstrap.Member) error {
 	return d.FillState(dir, func(e *storage.Engine) error {
 		err := state.Bootstrap(e, f.Cluster, f.Members, f.Level, f.Secure)
 		if err == nil && len(f.Voters) > 0 {
-			err = ApplyEmpty(e)
+			err = d.ApplyFirst(e, f.Member)
 		}
 		return err
 	})
@@ -44,16 +44,6 @@ func (d *Disk) FillState(dir string, fill func(*storage.Engine) error) error {
 	}
 	err = e.Load(func() error { return fill(e) })
 	return errors.Join(err, e.Close())
-}
-
-// ApplyEmpty applies the empty entry at the start of a new log.
-func ApplyEmpty(e *storage.Engine) error {
-	m, err := state.Open(e, state.Options{})
-	if err != nil {
-		return err
-	}
-	_, err = m.Apply([]state.Entry{{Index: 1, Term: 1}})
-	return errors.Join(err, m.Close())
 }
 
 // RecordOrigin creates the audit log with e as its first event. Without an audit log, the member

@@ -32,6 +32,9 @@ func (d *Disk) openState(o state.Options) (*state.Machine, error) {
 		}
 		return nil, errors.Join(d.errOtherMode(made), machine.Close(), engine.Close())
 	}
+	if err := d.CheckSite(machine); err != nil {
+		return nil, errors.Join(err, machine.Close(), engine.Close())
+	}
 	if err := d.skipEntry(machine); err != nil {
 		return nil, errors.Join(err, machine.Close(), engine.Close())
 	}

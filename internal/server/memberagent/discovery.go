@@ -38,11 +38,7 @@ import (
 // certificates instead of ACLs. The gossip key is a secret stored in the cluster, and each member
 // publishes its gossip address in a row.
 
-const (
-	serverDatacenter = "dc1"
-	serverDomain     = "consul"
-	gossipEvery      = 5 * time.Second
-)
+const gossipEvery = 5 * time.Second
 
 // Agent serves discovery on a member of `holdfast server`.
 type Agent struct {
@@ -86,7 +82,7 @@ func (d *Agent) Pending() bool {
 // role.
 func (d *Agent) ServeAgents(rpc net.Listener) {
 	s := agentapi.NewServer(agentapi.ServerOptions{
-		Directory: d.Core.Directory(), Principal: discovery.PrincipalOf, Caller: authn.CallerOf, Answers: d.Env.Answers, Identify: d.Core.Identify, Approve: approver(d.Core),
+		Directory: oneDatacenter{d.Core.Directory(), d.Core}, Principal: discovery.PrincipalOf, Caller: authn.CallerOf, Answers: d.Env.Answers, Identify: d.Core.Identify, Approve: approver(d.Core),
 		Contact: d.Authority.AgentContacts.Note, Keyring: d.Keys, Log: d.Log, WarnAfter: cmp.Or(d.Config.Checks.WarnUnary, time.Nanosecond),
 	})
 	d.Life.WatchGate(listeners.IgnoreClosed(s.Serve(d.Life.Ctx, rpc)))
@@ -184,20 +180,25 @@ func (d *Agent) startsWithoutLeader(ctx context.Context, serving <-chan struct{}
 }
 
 func (d *Agent) open(ctx context.Context, id, host string, gossip *agent.GossipOptions) (*discovery.Server, error) {
+	site, err := member.SiteOf(ctx, d.Core)
+	if err != nil {
+		return nil, err
+	}
 	c := d.Config
 	o := discovery.Options{
 		Data: d.Data, Log: d.Life.Log, Now: d.Env.Now, Rand: d.Env.Rand, Directory: d.Core.Directory(), Who: member.Self, Server: true, Gossip: gossip, Answers: d.Env.Answers, UpdateInterval: 5 * time.Minute,
 		Binder: d.Binder,
-		Node: catalog.Node{ID: id, Name: c.Name, Address: host, Datacenter: serverDatacenter, TaggedAddresses: discovery.TaggedAddresses(host, nil),
+		Node: catalog.Node{ID: id, Name: c.Name, Address: host, Datacenter: site.Datacenter, TaggedAddresses: discovery.TaggedAddresses(host, nil),
 			Meta: map[string]string{"consul-network-segment": "", "consul-version": discovery.ConsulVersion}},
 		Leader: d.IsLeader, Members: d.MemberNames, CutOff: d.cutOffNodes,
-		Failed: d.Life.Fail, DNSOptions: dnsapi.Options{Domain: serverDomain, MaxStale: dnsapi.AnyAge, SOA: dnsapi.DefaultSOA()},
+		Failed: d.Life.Fail, DNSOptions: dnsapi.Options{Domain: site.Domain, MaxStale: dnsapi.AnyAge, SOA: dnsapi.DefaultSOA()},
 		API: consulapi.Options{Version: discovery.ConsulVersion, DefaultPolicy: "deny", Roots: d.roots, Admit: d.Core.CheckTrust, Refused: d.Core.RecordRefusal, Approve: approver(d.Core),
-			Snapshots: consulapi.NewLocalSnapshots(func() (consulapi.Store, error) { return d.Core.Copies, nil }, serverDatacenter, d.Life.Log)},
+			Snapshots: consulapi.NewLocalSnapshots(func() (consulapi.Store, error) { return d.Core.Copies, nil }, site.Datacenter, d.Life.Log)},
 	}
 	o.API.WarnAfter = cmp.Or(d.Config.Checks.WarnUnary, time.Nanosecond)
 	o.Binder.Sockets = nil // the socket options apply only to etcd's ports
 	if gossip != nil {
+		gossip.Tags["dc"] = site.Datacenter
 		o.API.Keyring = d.Keys.OperateKeyring
 	}
 	if d.Tracer != nil {
@@ -238,7 +239,7 @@ func (d *Agent) gossip(ctx context.Context, id, host string) (*agent.GossipOptio
 	return &agent.GossipOptions{
 		Bind: bind, Port: int(port), Advertise: host, Key: key,
 		Tags: map[string]string{
-			"role": "consul", "dc": serverDatacenter, "id": id, "port": d.Config.Advertise.Peer[0].Port(), "raft_vsn": "3", "cluster": admintypes.HexID(d.ClusterID()),
+			"role": "consul", "id": id, "port": d.Config.Advertise.Peer[0].Port(), "raft_vsn": "3", "cluster": admintypes.HexID(d.ClusterID()),
 			"vsn": "2", "vsn_min": "2", "vsn_max": "3", "build": discovery.ConsulVersion + ":holdfast", "segment": "",
 		},
 	}, nil

@@ -7,6 +7,7 @@ import (
 	"holdfast.dev/holdfast/internal/api"
 	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/backup"
+	"holdfast.dev/holdfast/internal/base/config"
 	"holdfast.dev/holdfast/internal/pki/acme"
 	"holdfast.dev/holdfast/internal/pki/authority"
 	"holdfast.dev/holdfast/internal/pki/kmskeys"
@@ -70,7 +71,8 @@ func (n *Node) openAuthority(context.Context) error {
 	o.RootKey, o.KeepRootKey, o.BackUpRootKey = n.pki.RootKey, n.pki.KeepRootKey, n.Backups.SealNextRootKey
 	o.Standbys, o.Locate, o.ExportTargets = n.Health.StandbyEndpoints, n.Health.Locate, n.Health.ExportTargets
 	o.Credentials = append(acme.CredentialRows(), subjects.TokenCredentials(n.Core, member.Self))
-	o.Discovery = func(ctx context.Context) (*pkitypes.Discovery, error) { return n.agents.Describe(ctx) }
+	o.Discovery = func(ctx context.Context) (*pkitypes.Discovery, error) { return n.agents.DescribeWithSite(ctx) }
+	o.Site = func(ctx context.Context) (config.Site, error) { return member.SiteOf(ctx, n.Core) }
 	o.ACMEClients = func(ctx context.Context) ([]string, error) { return n.Renewal.ACME.Clients(ctx) }
 	o.SigningSecret, o.AgreedTime = n.Backups.SigningSecret, n.Health.AgreedTime
 	n.Authority = authority.New(o)

@@ -35,7 +35,7 @@ func Import(ctx context.Context, c *config.Config, env member.Env, source string
 		if err := fill(e); err != nil {
 			return err
 		}
-		return member.ApplyEmpty(e)
+		return b.ApplyFirst(e, f.Member)
 	}); err != nil {
 		return 0, err
 	}

@@ -85,6 +85,7 @@ var (
 	RemovalReviewRow  = declare("removals-reviewed", Revert|Incidental, "Lists the removed members that need no `kept-out/` row.")
 	RemovalRow        = declare("rotation/removed", Revert, "Describes the most recently removed member, and the keys that it knew.")
 	SparedAdminsRow   = declare("rotation/spared", Revert|Incidental, "Lists the admin certificates that were left valid on the hosts of removed members.")
+	SiteRow           = declare("site", Revert|Incidental, "Holds the `datacenter` and the DNS `domain`, unless they are `dc1` and `consul`. It is written only by a cluster's first entry.")
 	GossipAddressRows = declare("gossip-address/", Revert|Incidental, "Holds the gossip address of each member.")
 )
 
