@@ -114,7 +114,7 @@ test-robustness-quick: ## Run two scenarios of the robustness suite once
 # test-suites-quick runs the remaining tests, which -short does not affect. FLIPS is the number of
 # corrupted positions (default 60 on one member, and 12 in a cluster).
 test-e2e: build ## Compare and exchange data with etcd, corrupt files, lose all disks, and run the demo
-	cd test && $(if $(FLIPS),HOLDFAST_FLIPS=$(FLIPS)) $(SUITE) -parallel 2 -run '^Test(Etcd|Corruption|Demo|InitCluster)' ./e2e
+	cd test && $(if $(FLIPS),HOLDFAST_FLIPS=$(FLIPS)) $(SUITE) -parallel 2 -run '^Test(Etcd|Corruption|Demo|InitCluster|Datacenter)' ./e2e
 
 # Some commands require root, and are skipped otherwise.
 test-guides: build ## Run the commands in the tutorials and check their output

@@ -116,12 +116,12 @@ func TestDatacenterCannotBeChanged(t *testing.T) {
 	awaitNYC2(t, joiner, first.Name)
 
 	agent := c.NewAgent("web1")
-	agent.Refused(append(agent.Args(), "-datacenter", "dc1"), `created with the datacenter "nyc2"`)
+	agent.Refused(append(agent.Args(), "-datacenter", "dc1"), "cannot be changed", "nyc2")
 
 	// An identity from `cert issue` lacks the names, so the agent learns them from a member.
 	check(t, os.RemoveAll(agent.Path("identity")))
 	c.Must("cert", "issue", "agent", "--name", agent.Name, "--out", agent.Path("identity"))
-	agent.Refused(append(agent.Args(), "-datacenter", "dc1"), `created with the datacenter "nyc2"`)
+	agent.Refused(append(agent.Args(), "-datacenter", "dc1"), "cannot be changed", "nyc2")
 	agent.Start()
 	awaitOwnDatacenter(t, agent, first)
 }
@@ -143,7 +143,7 @@ func TestDatacenterOfListedMembersMustAgree(t *testing.T) {
 	awaitNYC2(t, other, founder.Name)
 }
 
-func TestSnapshotFromAnotherDatacenterSaysWhatStopsResolving(t *testing.T) {
+func TestDatacenterChangeIsReportedBySnapshotRestore(t *testing.T) {
 	t.Parallel()
 	from := clustertest.Start(t, clustertest.Server, 1, clustertest.Listen(clustertest.ConsulHTTP, clustertest.DNS), clustertest.Flags(nyc2...))
 	awaitNYC2(t, from.Admin, from.Admin.Name)
