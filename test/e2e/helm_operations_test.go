@@ -1,6 +1,7 @@
 package e2e
 
 import (
+	"bytes"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -66,7 +67,7 @@ func (n helmNode) rejectApply(l *helmLoad) {
 	n.refuses(read, "")
 }
 
-// resolveService registers a service, and resolves it, through the ports that the Service lists.
+// resolveService registers services, resolves them and takes a lock, through the ports that the Services list.
 func (n helmNode) resolveService(l *helmLoad) {
 	n.write("listen.yaml", n.documented("helm-operations.md", "listen"))
 	n.must(helmUpgrade + "-f listen.yaml --set apply.cas.web.mode=self-signed; kubectl rollout status statefulset/holdfast")
@@ -82,16 +83,36 @@ func (n helmNode) resolveService(l *helmLoad) {
 	n.match(`cd registrar; curl -sS --cacert ca.pem --cert cert.pem --key key.pem -X PUT https://`+address("consul")+`/v1/catalog/register \
 		-d '{"Node": "outside", "Address": "192.0.2.7", "Service": {"Service": "shop", "Port": 80}}'`, "^true$")
 	n.match("curl -sSf http://"+address("pki")+"/crl/web.crl | openssl crl -inform der -noout -nextupdate", "^nextUpdate")
-	for network, port := range map[string]string{"udp": address("dns-udp"), "tcp": address("dns")} {
+	awaitAddresses := func(network, port, want string) {
 		resolver := net.Resolver{PreferGo: true, Dial: func(ctx context.Context, _, _ string) (net.Conn, error) { return n.dialName(ctx, network, port) }}
 		n.eventually(func() error {
 			ips, err := resolver.LookupIP(n.t.Context(), "ip4", "shop.service.consul.")
-			if err != nil || fmt.Sprint(ips) != "[192.0.2.7]" {
-				return fmt.Errorf("over %s, the service has the addresses %v: %v", network, ips, err)
+			if slices.SortFunc(ips, func(a, b net.IP) int { return bytes.Compare(a, b) }); err != nil || fmt.Sprint(ips) != want {
+				return fmt.Errorf("over %s, the service has the addresses %v, want %s: %v", network, ips, want, err)
 			}
 			return nil
 		})
 	}
+	awaitAddresses("udp", address("dns-udp"), "[192.0.2.7]")
+	awaitAddresses("tcp", address("dns"), "[192.0.2.7]")
+
+	// A registration and a session belong to the pod that has received them.
+	put := func(pod int, path string) string {
+		ip := n.must(fmt.Sprintf("kubectl get pod holdfast-%d -o jsonpath={.status.podIP}", pod))
+		return fmt.Sprintf("cd registrar; curl -sS --cacert ca.pem --cert cert.pem --key key.pem --connect-to ::%s: -X PUT 'https://%s/v1/%s'", ip, address("consul"), path)
+	}
+	takeLock := func(pod int) {
+		session := n.match(put(pod, "session/create"), `"ID": ?"([^"]+)"`)
+		n.match(put(pod, "kv/lock?acquire="+session), "^true$")
+	}
+	takeLock(1)
+	n.must(put(1, "agent/service/register") + ` -f -d '{"Name": "shop", "Address": "192.0.2.8"}'`)
+	awaitAddresses("udp", address("dns-udp"), "[192.0.2.7 192.0.2.8]")
+	n.must("kubectl cordon node1; kubectl delete pod holdfast-1")
+	awaitAddresses("udp", address("dns-udp"), "[192.0.2.7]")
+	takeLock(0)
+	n.must("kubectl uncordon node1")
+	n.settle(3)
 }
 
 // scrape gives a real Prometheus the settings of the PodMonitor, as the Prometheus Operator would.

@@ -1,6 +1,7 @@
 package lifecycle
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"net"
@@ -66,6 +67,35 @@ func (w *world) checkDiscovery() {
 	for _, h := range d.agents {
 		w.awaitAlive(h)
 	}
+	w.checkNodes()
+}
+
+// checkNodes requires that the cluster and its agents keep their datacenter, that every member's node
+// is healthy, and that the node of no other host is.
+func (w *world) checkNodes() {
+	datacenter := cmp.Or(w.datacenter, "dc1")
+	name := "web.service." + datacenter + ".consul."
+	w.awaitQuickly(fmt.Sprintf("resolves %d %s", w.discovery.dns, name), func() error { return resolve(w.discovery.dns, name) })
+	if w.status(w.admin()).FeatureLevel < int(state.MemberHealthLevel) {
+		return
+	}
+	var want []string
+	for _, h := range w.members {
+		want = append(want, h.name)
+	}
+	slices.Sort(want)
+	type check struct{ Node, CheckID string }
+	filter := fmt.Sprintf(`map(select(.CheckID == "serfHealth" and (.Node | startswith("agent") | not)).Node) | sort | join(" ") == "%s"`, strings.Join(want, " "))
+	awaitJSON(&w.shell, fmt.Sprintf("member_v1 %s health/state/passing", w.admin()), filter, func(all []check) bool {
+		var got []string
+		for _, c := range all {
+			if c.CheckID == "serfHealth" && !strings.HasPrefix(c.Node, "agent") {
+				got = append(got, c.Node)
+			}
+		}
+		slices.Sort(got)
+		return slices.Equal(got, want)
+	})
 }
 
 // useConsulToken reads the catalog through an agent. Only the current cluster has agents, so a token

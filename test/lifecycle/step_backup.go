@@ -132,7 +132,7 @@ func (w *world) importSnapshot() {
 	w.serve(h, "")
 	w.adopt(w.history, atLeast(before), h)
 	w.followHints(h, r.text())
-	w.ledger, w.backups = ledger{}, backups{}
+	w.ledger, w.backups, w.datacenter = ledger{}, backups{}, ""
 	w.dropAgents()
 	w.furnish()
 }

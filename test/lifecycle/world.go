@@ -45,15 +45,16 @@ type world struct {
 
 	trialRevision int64 // of the last write to a trial restore
 
-	history   *history   // of the cluster that clients use
-	histories []*history // all, oldest first
-	ledger    ledger
-	backups   backups
-	issuer    *oidcIssuer // nil until a step needs it
-	provider  keyProvider // of the step move-to-provider
-	console   console
-	discovery discovery
-	listed    bool // the operator keeps a member list
+	history    *history   // of the cluster that clients use
+	histories  []*history // all, oldest first
+	ledger     ledger
+	backups    backups
+	issuer     *oidcIssuer // nil until a step needs it
+	provider   keyProvider // of the step move-to-provider
+	console    console
+	discovery  discovery
+	datacenter string // empty for the default
+	listed     bool   // the operator keeps a member list
 
 	// Only the etcd and Consul modes use the rest.
 	probes   int       // writes so far that asked which cluster a host serves
@@ -149,7 +150,12 @@ func (w *world) bootstrap(s situation) {
 	w.must("ln -s disk/backups backups")
 	w.desk, w.trial = w.namedHost("desk", false), w.namedHost("trial", false)
 	first := w.newHost(s.released)
-	w.serve(first, "")
+	if s.released {
+		w.serve(first, "")
+	} else {
+		w.datacenter = "nyc2"
+		w.serve(first, "--datacenter nyc2")
+	}
 	w.adopt(new(history), span{}, first)
 	w.furnish()
 	w.checkDiscovery()
