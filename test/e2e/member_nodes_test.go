@@ -77,6 +77,18 @@ func TestMembersWithoutGossipHaveHealth(t *testing.T) {
 	awaitShop(restarted, "", others...)
 }
 
+func TestMemberThatDiesAfterItsFirstRegistrationFails(t *testing.T) {
+	t.Parallel()
+	c := clustertest.Start(t, clustertest.Server, 3, clustertest.Listen(clustertest.ConsulHTTP))
+	last := c.AddMember()
+	last.Eventually("the registration succeeds", func() error {
+		return last.Call(clustertest.ConsulHTTP, "PUT /v1/agent/service/register", map[string]any{"Name": "shop"}, nil)
+	})
+	awaitShop(c.Members[0], "", last)
+	last.Kill()
+	awaitShop(c.Members[0], "?passing")
+}
+
 func TestGossipAndRaftContactShareTheMembers(t *testing.T) {
 	t.Parallel()
 	c := clustertest.New(t, clustertest.Server, 3, clustertest.Listen(clustertest.ConsulHTTP))

@@ -156,6 +156,7 @@ func (d *Agent) start(ctx context.Context, serving <-chan struct{}) (*discovery.
 	if !d.Life.AwaitReady() {
 		return nil, errors.Join(ctx.Err(), closeEarly())
 	}
+	d.publishFirst(ctx, id)
 	gossip, err := d.gossip(ctx, id, host)
 	if err := errors.Join(err, closeEarly()); err != nil {
 		return nil, err

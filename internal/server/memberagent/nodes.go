@@ -30,6 +30,7 @@ const (
 	failAfter = 20 * time.Second
 	// recheckEvery is how often the leader compares an unchanged contact with the catalog.
 	recheckEvery = 10 * time.Second
+	nodesTimeout = 10 * time.Second
 )
 
 // memberNode is the value of a row in caspace.MemberNodeRows.
@@ -75,7 +76,7 @@ type nodeKeeper struct {
 // KeepNodes publishes this member's node. On the leader, it also updates the nodes of all members.
 // One goroutine must call it periodically.
 func (d *Agent) KeepNodes(ctx context.Context) {
-	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
+	ctx, cancel := context.WithTimeout(ctx, nodesTimeout)
 	defer cancel()
 	s, k := d.Raft(), &d.nodes
 	if now := d.Env.Now(); !s.Self || now.Sub(k.since).Abs() >= recheckEvery {
@@ -84,7 +85,12 @@ func (d *Agent) KeepNodes(ctx context.Context) {
 	if s.Leader == 0 || d.Core.FailedOver() {
 		return
 	}
-	err := d.publishNode(ctx)
+	var err error
+	if f := d.opened.Load(); f != nil {
+		err = d.publishNode(ctx, d.ownNode(f.Agent().Node().ID))
+	} else if !d.Pending() {
+		err = d.publishNode(ctx, memberNode{})
+	}
 	if s.Self {
 		err = errors.Join(err, d.updateNodes(ctx, &s))
 	}
@@ -108,16 +114,23 @@ func (d *Agent) readNodes(ctx context.Context) (nodes map[string]memberNode, lev
 	return nodes, rows.Level, err
 }
 
-// publishNode updates this member's row. It first deregisters a node that the member no longer has,
-// because it was renamed or no longer serves discovery.
-func (d *Agent) publishNode(ctx context.Context) error {
-	var own memberNode
-	s := d.opened.Load()
-	if s != nil {
-		own = memberNode{s.Agent().Node().ID, s.Agent().Node().Name, d.Config.Listen.Gossip != ""}
-	} else if d.Pending() {
-		return nil
+func (d *Agent) ownNode(id string) memberNode {
+	return memberNode{id, d.Config.Name, d.Config.Listen.Gossip != ""}
+}
+
+// publishFirst publishes the member's node before the member accepts registrations, which would otherwise
+// stay healthy if the member failed at once. After an error, KeepNodes tries again.
+func (d *Agent) publishFirst(ctx context.Context, id string) {
+	ctx, cancel := context.WithTimeout(ctx, nodesTimeout)
+	defer cancel()
+	if err := d.publishNode(ctx, d.ownNode(id)); err != nil {
+		d.Log.Debug("failed to publish this member's node; retrying", "error", err)
 	}
+}
+
+// publishNode updates this member's row, or deletes it if own is zero. It first deregisters a node that the
+// member no longer has, because it was renamed or no longer serves discovery.
+func (d *Agent) publishNode(ctx context.Context, own memberNode) error {
 	self := admintypes.HexID(d.MemberID())
 	nodes, _, err := d.readNodes(ctx)
 	previous, published := nodes[self]
@@ -125,16 +138,13 @@ func (d *Agent) publishNode(ctx context.Context) error {
 		return err
 	}
 	if published && !previous.is(own) {
-		if err := d.deregister(ctx, self, nodes); err != nil || s == nil {
+		if err := d.deregister(ctx, self, nodes); err != nil || own == (memberNode{}) {
 			return err
 		}
 	}
 	value, err := json.Marshal(own)
 	if err == nil {
 		_, err = d.Core.Put(ctx, member.Self, &state.Put{Space: mvcc.SpaceCA, Key: []byte(caspace.MemberNodeRows + self), Value: value})
-	}
-	if published {
-		s.Agent().Resync()
 	}
 	return err
 }
