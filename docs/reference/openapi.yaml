@@ -2619,6 +2619,8 @@ components:
         connections: {type: integer, format: int64}
         cutOff: {type: boolean, description: 'this member cannot reach any peer, so its status may be stale.'}
         damagedFiles: {type: integer, format: int64, description: corrupt files found by the scrub and not yet replaced.}
+        datacenter: {type: string, description: only under `holdfast server`.}
+        domain: {type: string, description: likewise.}
         drillOf: {type: string, description: 'the original cluster, after `restore --drill`.'}
         encryption: {$ref: '#/components/schemas/admin.StatusEncryption'}
         failover: {$ref: '#/components/schemas/admin.StatusFailover'}
@@ -3362,6 +3364,8 @@ components:
       type: object
       required: [issuers, servers, gossip]
       properties:
+        datacenter: {type: string, description: 'Earlier releases send no names, and their clusters have the default names.'}
+        domain: {type: string}
         gossip: {type: array, nullable: true, description: 'IP:PORT of the servers that take part in gossip.', items: {type: string}}
         issuers: {type: string, description: 'the member issuers that the cluster trusts, in PEM.'}
         servers: {type: array, nullable: true, items: {$ref: '#/components/schemas/pki.DiscoveryServer'}}
@@ -3541,6 +3545,8 @@ components:
     pki.JoinRequest:
       type: object
       properties:
+        datacenter: {type: string, description: The member is refused if it specifies a name that the cluster does not have.}
+        domain: {type: string}
         hosts: {type: array, nullable: true, description: names and addresses for its certificate., items: {type: string}}
         name: {type: string}
         peerCSR: {type: string, format: byte, nullable: true, description: DER.}
@@ -3677,6 +3683,8 @@ components:
       properties:
         authority: {type: string}
         cluster: {type: string, description: the ID of the members' cluster.}
+        datacenter: {type: string, description: '`holdfast consul enroll` records the cluster''s names for the first start of the agent.'}
+        domain: {type: string}
         former: {type: array, description: 'the value of Members before the last failover, which an admin can undo.', items: {type: string}}
         members: {type: array, nullable: true, description: 'HOST:PORT of public ports.', items: {type: string}}
         roots: {type: array, nullable: true, description: hexadecimal SHA-256 digests of the roots of the members' certificates., items: {type: string}}
