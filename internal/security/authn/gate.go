@@ -423,10 +423,12 @@ func (g *Gate) acceptTLS(ctx context.Context, c *conn) (*route, net.Conn, error)
 	var offered []string
 	var p *verifiedPeer
 	var enrolled *enrolledHandshake
+	var lacksTLS13 bool
 	id := g.options.TLS
 	m := id.fresh()
 	secured := tls.Server(c, helloConfig(id.env.Now, func(hello *tls.ClientHelloInfo) (*tls.Config, error) {
 		c.serverName, offered = hello.ServerName, hello.SupportedProtos
+		lacksTLS13 = !slices.Contains(hello.SupportedVersions, tls.VersionTLS13)
 		c.asMember = slices.Equal(offered, []string{PeerProtocol})
 		if enrolled = g.enrolledHello(hello, EnrollProtocol, NodeProtocol); enrolled != nil {
 			return enrolled.config(m.server), nil
@@ -452,6 +454,9 @@ func (g *Gate) acceptTLS(ctx context.Context, c *conn) (*route, net.Conn, error)
 	if err := g.handshake(ctx, c, secured); err != nil {
 		if ctx.Err() != nil && g.ctx.Err() == nil {
 			err = fmt.Errorf("the handshake took longer than %s: %w", handshakeTimeout, err)
+		}
+		if lacksTLS13 && id.settings.min == tls.VersionTLS13 {
+			err = &refusal{err: err, reason: "the client does not support TLS 1.3; to accept TLS 1.2, lower " + id.config.minVersionSetting()}
 		}
 		return nil, nil, err
 	}

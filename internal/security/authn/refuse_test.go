@@ -90,6 +90,18 @@ func TestRefusals(t *testing.T) {
 	})
 }
 
+func TestRefusedVersionNamesItsSetting(t *testing.T) {
+	l := newLab(t)
+	a := makeAuthority(t, "CA")
+	c := l.mutual(a)
+	c.MinVersion = "TLS1.3"
+	s := l.stand(GateOptions{TLS: l.identity(c)})
+	if got := s.get(t, tls12(clientTLS(a.Cert, nil, a.leaf("alice", nil))), false); got.err == nil {
+		t.Fatal("a TLS 1.2 client was served, want a refusal")
+	}
+	l.log.await(t, "unsupported versions", "lower --tls-min-version")
+}
+
 func tls12(c *tls.Config) *tls.Config { c.MaxVersion = tls.VersionTLS12; return c }
 
 // TestHandshakeBytes: a chain too long to be honest is cut off before it is parsed.

@@ -144,6 +144,17 @@ func (c *Config) protocol() (settings, error) {
 	return s, nil
 }
 
+// minVersionSetting returns the name of the setting behind MinVersion, for use in messages.
+func (c *Config) minVersionSetting() string {
+	switch {
+	case c.Issued != nil:
+		return "tls.min-version"
+	case c.Flag != nil:
+		return c.Flag("tls-min-version")
+	}
+	return "--tls-min-version" // etcd has one flag for both sides
+}
+
 func tlsVersion(name string) (uint16, error) {
 	switch name {
 	case "":

@@ -184,7 +184,7 @@ func consulTLS(side authn.Side, block string, t config.ConsulTLS) authn.Config {
 		Side: side, CertFile: t.CertFile, KeyFile: t.KeyFile, SkipClientSANVerify: true, RefuseWeak: true,
 		MinVersion: t.MinVersion, CipherSuites: t.CipherSuites,
 		Flag: func(name string) string {
-			keys := map[string]string{"trusted-ca-file": "ca_file", "cert-file": "cert_file and key_file", "client-cert-auth": "verify_incoming"}
+			keys := map[string]string{"trusted-ca-file": "ca_file", "cert-file": "cert_file and key_file", "client-cert-auth": "verify_incoming", "tls-min-version": "tls_min_version"}
 			if k := keys[name]; k != "" {
 				return block + "." + k
 			}
