@@ -15,6 +15,58 @@ import (
 	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
+func TestProxyAcceptsOnlyModernTLS(t *testing.T) {
+	t.Parallel()
+	s := withClients(t, clustertest.Start(t, clustertest.Server, 1))
+	s.Must("ca", "create", "db", "--mode", "self-signed")
+	s.Must("cert", "issue", "db", "--profile", "server", "--name", "db", "--host", "127.0.0.1", "--out", s.Path("db"))
+	s.Must("cert", "issue", "db", "--profile", "client", "--name", "ann", "--out", s.Path("ann"))
+	pair, err := tls.LoadX509KeyPair(s.Path("ann", "cert.pem"), s.Path("ann", "key.pem"))
+	check(t, err)
+	bundle, err := os.ReadFile(s.Path("db", "ca.pem"))
+	check(t, err)
+	roots := x509.NewCertPool()
+	roots.AppendCertsFromPEM(bundle)
+	address := func() string { return fmt.Sprintf("127.0.0.1:%d", testkit.FreePort(t)) }
+	usual, strict, backend := address(), address(), "unix://"+s.Path("absent.sock")
+	s.Admin.Spawn("proxy", s.Path("db"), "--listen", usual, "--to", backend).AwaitLog("msg=serving")
+	strictProxy := s.Admin.Spawn("proxy", s.Path("db"), "--listen", strict, "--to", backend, "--tls-min-version", "TLS1.3")
+	strictProxy.AwaitLog("msg=serving")
+
+	ann, sessions := []tls.Certificate{pair}, tls.NewLRUClientSessionCache(1)
+	for _, c := range []struct {
+		name, address string
+		version       uint16
+		suites        []uint16
+		certificates  []tls.Certificate
+		accepted      bool
+	}{
+		{"TLS 1.1", usual, tls.VersionTLS11, nil, ann, false},
+		{"a CBC suite", usual, tls.VersionTLS12, []uint16{tls.TLS_ECDHE_ECDSA_WITH_AES_128_CBC_SHA}, ann, false},
+		{"no certificate", usual, tls.VersionTLS12, nil, nil, false},
+		{"TLS 1.2 below the minimum", strict, tls.VersionTLS12, nil, ann, false},
+		{"TLS 1.3 at the minimum", strict, tls.VersionTLS13, nil, ann, true},
+		{"TLS 1.2", usual, tls.VersionTLS12, nil, ann, true},
+		{"TLS 1.2 again", usual, tls.VersionTLS12, nil, ann, true},
+	} {
+		conn, err := tls.Dial("tcp", c.address, &tls.Config{
+			RootCAs: roots, Certificates: c.certificates, MinVersion: c.version, MaxVersion: c.version, CipherSuites: c.suites, ClientSessionCache: sessions,
+		})
+		if (err == nil) != c.accepted {
+			t.Errorf("%s: the handshake returned %v, want accepted = %v", c.name, err, c.accepted)
+		}
+		if err != nil {
+			continue
+		}
+		if conn.ConnectionState().DidResume {
+			t.Errorf("%s: the session was resumed, want a full handshake", c.name)
+		}
+		conn.Close()
+	}
+	strictProxy.AwaitLog("lower --tls-min-version")
+	s.Admin.Spawn("proxy", s.Path("ann"), "--listen", address(), "--to", backend).AwaitLog("it is not a server certificate")
+}
+
 // TestProxyClosesRevokedConnections: `holdfast proxy` in front of a program that repeats what it is told. Streams end when their certificate is revoked, also while the
 // authority is replaced, and when the only member that answers has lost the others.
 func TestProxyClosesRevokedConnections(t *testing.T) {
@@ -46,6 +98,7 @@ func TestProxyClosesRevokedConnections(t *testing.T) {
 	issue := func(name string) {
 		s.Must("ca", "issue", "db", "--profile", "client", "--name", name, "--out", s.Path(name))
 	}
+	version := uint16(tls.VersionTLS13)
 	// say opens a connection and has something repeated. The connection ends with the returned channel.
 	say := func(name string) (ended chan time.Time, err error) {
 		pair, err := tls.LoadX509KeyPair(s.Path(name, "cert.pem"), s.Path(name, "key.pem"))
@@ -54,7 +107,7 @@ func TestProxyClosesRevokedConnections(t *testing.T) {
 		check(t, err)
 		roots := x509.NewCertPool()
 		roots.AppendCertsFromPEM(bundle)
-		c, err := tls.Dial("tcp", listen, &tls.Config{Certificates: []tls.Certificate{pair}, RootCAs: roots, MinVersion: tls.VersionTLS13, NextProtos: []string{"lines"}})
+		c, err := tls.Dial("tcp", listen, &tls.Config{Certificates: []tls.Certificate{pair}, RootCAs: roots, MaxVersion: version, NextProtos: []string{"lines"}})
 		if err != nil {
 			return nil, err
 		}
@@ -93,6 +146,9 @@ func TestProxyClosesRevokedConnections(t *testing.T) {
 	stays, err := say("ann")
 	check(t, err)
 	revoke("bob")
+	version = tls.VersionTLS12
+	revoke("carl")
+	version = tls.VersionTLS13
 
 	// The authority is replaced. Clients of both keys are let in, and revocations of both count.
 	s.Must("rotate", "ca", "db")

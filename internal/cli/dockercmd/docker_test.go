@@ -36,3 +36,12 @@ func TestProxyAddresses(t *testing.T) {
 		}
 	}
 }
+
+func TestProxyRejectsUnknownTLSVersions(t *testing.T) {
+	t.Parallel()
+	for _, version := range []string{"", "TLS1.1", "1.2"} {
+		if _, err := (&proxyFlags{minVersion: version}).cipherSuites(); err == nil {
+			t.Errorf("--tls-min-version %q is accepted, want an error", version)
+		}
+	}
+}

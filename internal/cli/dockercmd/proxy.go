@@ -2,11 +2,13 @@ package dockercmd
 
 import (
 	"context"
+	"crypto/x509"
 	"errors"
 	"fmt"
 	"net"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -15,12 +17,15 @@ import (
 	"github.com/spf13/cobra"
 
 	"holdfast.dev/holdfast/internal/api/hostcert"
+	"holdfast.dev/holdfast/internal/base/userfile"
 	"holdfast.dev/holdfast/internal/base/wait"
 	"holdfast.dev/holdfast/internal/cli/cmdutil"
 	"holdfast.dev/holdfast/internal/clients/crlwatch"
 	"holdfast.dev/holdfast/internal/clients/dockerauthz"
 	"holdfast.dev/holdfast/internal/clients/proxy"
 	"holdfast.dev/holdfast/internal/security/authn"
+	"holdfast.dev/holdfast/internal/security/certs"
+	"holdfast.dev/holdfast/internal/security/pemfile"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/server/logs"
 )
@@ -29,6 +34,7 @@ import (
 type proxyFlags struct {
 	followFlags
 	listen, to string
+	minVersion string
 	clients    []string
 	names      []string
 }
@@ -46,10 +52,11 @@ host. DIR contains the proxy's certificate, as written by
 When a certificate is revoked, the proxy closes all connections that use the
 certificate within one second, including streams. Connections are also closed
 when the client certificate expires. If the cluster is unreachable for longer
-than --grace, the proxy rejects new clients and closes existing connections.
-HTTP/1.1 clients receive an error response with the reason. The proxy loads
-renewed certificates without a restart; run "holdfast cert agent DIR" to renew
-the certificates automatically.
+than --grace, the proxy rejects new clients and closes existing connections,
+and tells HTTP/1.1 clients why. A client with a revoked certificate sees only a
+TLS alert, and the proxy logs the reason. The proxy loads renewed certificates
+without a restart; run "holdfast cert agent DIR" to renew the certificates
+automatically.
 
 The service behind the proxy cannot identify clients, so restrict access to the
 service's socket. With --rules, the proxy parses Docker API requests and
@@ -67,8 +74,25 @@ authorizes each request.
 	s.StringVar(&f.to, "to", "", "address of the backend behind the proxy: unix:///PATH, or a loopback HOST:PORT")
 	s.StringArrayVar(&f.clients, "clients", nil, "`directory` containing the ca.pem and renew.yaml of an additional client CA to trust (repeatable)")
 	s.StringArrayVar(&f.names, "name", nil, "client common name to accept (repeatable; default: all)")
+	s.StringVar(&f.minVersion, "tls-min-version", "TLS1.2", "minimum TLS `version` of clients: TLS1.2 or TLS1.3")
 	f.flags(cmd)
 	return cmd
+}
+
+// cipherSuites returns the TLS 1.2 cipher suites that --tls-min-version allows. Like all suites of
+// TLS 1.3, they have forward secrecy and authenticated encryption.
+func (f *proxyFlags) cipherSuites() ([]string, error) {
+	switch f.minVersion {
+	case "TLS1.2":
+		return []string{
+			"TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256", "TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256",
+			"TLS_ECDHE_ECDSA_WITH_AES_256_GCM_SHA384", "TLS_ECDHE_RSA_WITH_AES_256_GCM_SHA384",
+			"TLS_ECDHE_ECDSA_WITH_CHACHA20_POLY1305_SHA256", "TLS_ECDHE_RSA_WITH_CHACHA20_POLY1305_SHA256",
+		}, nil
+	case "TLS1.3":
+		return nil, nil
+	}
+	return nil, cmdutil.UsageError(fmt.Errorf("--tls-min-version %q: expected TLS1.2 or TLS1.3", f.minVersion))
 }
 
 // service returns the network and address that --to specifies.
@@ -91,6 +115,10 @@ func runProxy(cmd *cobra.Command, f *proxyFlags, dir string) error {
 	if _, _, err := net.SplitHostPort(f.listen); err != nil {
 		return cmdutil.UsageError(fmt.Errorf("--listen %q: expected HOST:PORT", f.listen))
 	}
+	suites, err := f.cipherSuites()
+	if err != nil {
+		return err
+	}
 	if err := f.check(); err != nil {
 		return err
 	}
@@ -111,9 +139,13 @@ func runProxy(cmd *cobra.Command, f *proxyFlags, dir string) error {
 		return err
 	}
 	o.Check = follower.Check
-	identity, err := f.identity(dir, o, follower)
+	identity, err := f.identity(dir, suites, o, follower)
 	if err != nil {
 		return err
+	}
+	if file := hostcert.In(dir).Cert; lacksServerAuth(file) {
+		log.Warn("clients will reject the proxy's certificate, because it is not a server certificate", "file", file,
+			"hint", "issue a certificate with the profile docker-engine or server (holdfast cert issue)")
 	}
 	l, err := new(net.ListenConfig).Listen(cmd.Context(), "tcp", f.listen)
 	if err != nil {
@@ -143,8 +175,15 @@ func runProxy(cmd *cobra.Command, f *proxyFlags, dir string) error {
 	return err
 }
 
+// lacksServerAuth reports whether file has a certificate whose usages exclude TLS servers.
+func lacksServerAuth(file string) bool {
+	text, _ := userfile.ReadFile(file, pemfile.MaxSize) // identity reports an unreadable file
+	chain, err := certs.ParseCertificates(text)
+	return err == nil && len(chain[0].ExtKeyUsage) > 0 && !slices.Contains(chain[0].ExtKeyUsage, x509.ExtKeyUsageServerAuth)
+}
+
 // identity returns the proxy's TLS identity, which reloads its files when they change.
-func (f *proxyFlags) identity(dir string, o proxy.Options, follower *crlwatch.Follower) (*authn.Identity, error) {
+func (f *proxyFlags) identity(dir string, suites []string, o proxy.Options, follower *crlwatch.Follower) (*authn.Identity, error) {
 	files := hostcert.In(dir)
 	var more []string
 	for _, other := range f.clients {
@@ -169,10 +208,13 @@ func (f *proxyFlags) identity(dir string, o proxy.Options, follower *crlwatch.Fo
 	}
 	return authn.New(authn.Config{
 		Side: authn.ClientSide, CertFile: files.Cert, KeyFile: files.Key, TrustedCAFile: files.CA, MoreCAFiles: more, ClientCertAuth: true, AllowedCNs: f.names,
+		MinVersion: f.minVersion, CipherSuites: suites,
 		Flag: func(name string) string {
 			switch name {
 			case "client-cert-allowed-cn":
 				return "--name"
+			case "tls-min-version":
+				return "--" + name
 			case "trusted-ca-file":
 				return hostcert.CAFile
 			case "cert-file":
