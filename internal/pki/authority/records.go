@@ -36,7 +36,7 @@ type issuedRecord struct {
 	Grant        string         `json:"grant,omitempty"`     // ID of the grant under which it was issued
 	Swarm        string         `json:"swarm,omitempty"`     // for the next root of a departing swarm, the swarm ID
 	Renewable    *bool          `json:"renewable,omitempty"` // nil if issued by an earlier release or to a member
-	Life         certs.Duration `json:"life,omitempty"`      // lifetime that its renewals get; 0 if issued by an earlier release
+	Life         certs.Duration `json:"life,omitempty"`      // lifetime that its renewals get, within the current limits; 0 if issued by an earlier release
 	Imported     bool           `json:"imported,omitempty"`  // issued outside this cluster
 	DER          []byte         `json:"der,omitempty"`
 }

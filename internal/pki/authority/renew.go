@@ -178,7 +178,9 @@ func (rn *Renewals) renewOnce(ctx context.Context, issuer *CA, old *x509.Certifi
 	}
 	i := newIssuance(made.Leaf, n.Certificate(), record.Profile, "", policy.Principal{})
 	i.record.Subject, i.record.DN, i.record.Hosts, i.record.Renewable = made.Subject.CommonName(), made.Subject.String(), made.Names, new(true)
-	i.record.Life = certs.Duration(life)
+	// The record keeps the original lifetime, so that a limit shortens renewals only while it applies.
+	original := cmp.Or(time.Duration(record.Life), old.NotAfter.Sub(certs.IssuedAt(old)))
+	i.record.Life = certs.Duration(max(life, original))
 	i.add([]state.Compare{caspace.Absent(compromisedKey(old))})
 	if err := rn.records.recordRenewal(ctx, i, current, record); err != nil {
 		return nil, false, err

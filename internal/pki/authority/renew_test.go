@@ -265,6 +265,27 @@ func TestRenewalKeeps(t *testing.T) {
 	}
 }
 
+func TestRenewalRegainsItsLifetimeAfterAShorterPolicy(t *testing.T) {
+	t.Parallel()
+	const day = 24 * time.Hour
+	h := newHouse(t)
+	h.living("web", 90*day)
+	c := h.issue("web", "server", "www.example.com", 200*day, "www.example.com")
+	for _, step := range []struct{ limit, want time.Duration }{
+		{7 * day, 7 * day}, {7 * day, 7 * day}, {30 * day, 30 * day}, {800 * day, 200 * day}, {800 * day, 200 * day},
+	} {
+		p := certs.DefaultPolicy()
+		p.Life, p.MaxLife = certs.Duration(step.limit), certs.Duration(step.limit)
+		_, err := h.Lifecycle.ChangePolicy(t.Context(), h.admin, "web", p, 0)
+		h.check(err)
+		h.now = h.now.Add(day)
+		c = h.renew(c)
+		if got := c.NotAfter.Sub(h.now); (got - step.want).Abs() > time.Minute {
+			t.Errorf("under a limit of %v, the renewal lasts %v, want %v", step.limit, got, step.want)
+		}
+	}
+}
+
 // TestRevocationEndsLine: whoever had a key can have renewed its certificate. So one revocation ends what was renewed from it and what it was
 // renewed from, and also a certificate that has ended.
 func TestRevocationEndsLine(t *testing.T) {
