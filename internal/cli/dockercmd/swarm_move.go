@@ -28,6 +28,8 @@ import (
 
 const cfsslSign = "/api/v1/cfssl/sign"
 
+var errOtherExternalCA = swarm.ErrRefused.WithHint("the swarm uses another external CA; migrate the swarm to its built-in CA first. If the external CA is in this cluster, run: holdfast swarm leave NAME")
+
 // mover migrates a swarm to or from a Holdfast CA. A mover connects to a swarm manager and to the
 // cluster, which authorizes the migration.
 type mover struct {
@@ -180,7 +182,11 @@ func (m *mover) moveIn(cmd *cobra.Command, urls []string) error {
 		if s.Rotating {
 			break // an earlier command started the migration
 		}
-		if err := m.explainRejection(ctx, m.manager.UseAuthority(ctx, s, root, urls), urls, root); err != nil {
+		err := m.manager.UseAuthority(ctx, s, root, urls)
+		if len(s.URLs) > 0 && swarm.RefusedAs(err, swarm.Unreachable) { // Docker reports the current CA as unreachable
+			err = errOtherExternalCA
+		}
+		if err := m.explainRejection(ctx, err, urls, root); err != nil {
 			return errors.Join(err, m.reportState(ctx, s, admintypes.SwarmBody{Way: pkitypes.SwarmStays}))
 		}
 	}
@@ -190,7 +196,8 @@ func (m *mover) moveIn(cmd *cobra.Command, urls []string) error {
 	if err := m.reportState(ctx, s, admintypes.SwarmBody{Way: pkitypes.SwarmStays}); err != nil {
 		return err
 	}
-	fmt.Fprintf(out, "swarm %s uses CA %s: %d nodes have certificates from it\n", s.ID, m.name, len(s.Nodes))
+	certified := slices.DeleteFunc(slices.Clone(s.Nodes), func(n swarm.Node) bool { return n.Issuer != key })
+	fmt.Fprintf(out, "swarm %s uses CA %s: %d nodes have certificates from it\n", s.ID, m.name, len(certified))
 	if !usesCA {
 		fmt.Fprintln(out, "its join tokens have changed; run: docker swarm join-token worker")
 	}
@@ -286,7 +293,7 @@ func migrationProgress(s *swarm.Swarm) string {
 func (m *mover) explainRejection(ctx context.Context, err error, urls []string, root string) error {
 	switch {
 	case swarm.RefusedAs(err, "from one external CA to a different"):
-		return swarm.ErrRefused.WithHint("the swarm uses another external CA; migrate the swarm to its built-in CA first. If the external CA is in this cluster, run: holdfast swarm leave NAME")
+		return errOtherExternalCA
 	case swarm.RefusedAs(err, swarm.NotCrossSigned):
 		return swarm.ErrRefused.WithHint("%s. Check the logs of the members that serve %s for the reason", fault.From(err).Hint, m.name)
 	case !swarm.RefusedAs(err, swarm.Unreachable):

@@ -233,7 +233,7 @@ func (sw *Swarms) checkAlone(ctx context.Context, n *CA, swarm string) error {
 		return other == ""
 	})
 	if err == nil && other != "" {
-		err = errSharedSwarm.WithHint("the managers of this swarm would be able to join the swarm %s as nodes; add --shared if that is acceptable", other)
+		err = errSharedSwarm.WithHint("the managers of this swarm would be able to join the swarm %s as nodes; add --shared if that is acceptable\n%s", other, goneSwarmHint(n))
 	}
 	return err
 }
@@ -249,9 +249,14 @@ func (sw *Swarms) checkNoSwarm(ctx context.Context, n *CA) error {
 		return len(swarms) < 10
 	})
 	if err == nil && len(swarms) > 0 {
-		err = errUsedBySwarm.WithHint("on a manager of the swarm %s, run `holdfast swarm leave %s`; then rotate the CA and run `holdfast swarm move %s` on the manager", strings.Join(swarms, ", "), n.Name, n.Name)
+		err = errUsedBySwarm.WithHint("on a manager of the swarm %s, run `holdfast swarm leave %s`; then rotate the CA and run `holdfast swarm move %s` on the manager\n%s", strings.Join(swarms, ", "), n.Name, n.Name, goneSwarmHint(n))
 	}
 	return err
+}
+
+// goneSwarmHint returns the remedy for a swarm that has valid certificates, but no manager.
+func goneSwarmHint(n *CA) string {
+	return fmt.Sprintf("if that swarm no longer exists, find its certificates with `holdfast cert list %s`, and revoke each with `holdfast cert revoke %[1]s SERIAL`", n.Name)
 }
 
 // settleSwarm withdraws a swarm's permission to migrate. If the swarm has left the CA, it also

@@ -156,8 +156,8 @@ func TestSwarmMovesAway(t *testing.T) {
 	away := pkitypes.SwarmStep{Authority: "swarm", Swarm: thisSwarm, Way: pkitypes.SwarmAway}
 	_, err = h.node(boss, "swarm", otherSwarm, strings.Repeat("2", 25))
 	h.check(err)
-	if err := h.move(away); !errors.Is(err, errSharedSwarm) {
-		t.Errorf("with another swarm beside it: %v", err)
+	if err := h.move(away); !errors.Is(err, errSharedSwarm) || !strings.Contains(fault.From(err).Hint, "cert revoke swarm") {
+		t.Errorf("with another swarm beside it: %v, want a refusal that names revocation", err)
 	}
 	away.Shared = true
 	h.check(h.move(away))
