@@ -181,6 +181,7 @@ func open(c *config.Config, env Env, offline bool) (*Dir, error) {
 	}
 	if !offline && !c.Bootstrap.Restore && !Confined(d.base) { // a command may run as another user
 		d.recordVolume()
+		d.recordKeyPath()
 	}
 	return d, nil
 }
@@ -236,7 +237,7 @@ func (d *Dir) openKeyring(c *config.Config) error {
 		return errNoDataToKeep.WithHint("there is no member in %s: set --data-dir to the directory of the member whose data you want to keep", d.dir)
 	}
 	if slices.Contains(names, layout.Keyring) {
-		err = d.adviseDiscarded(d.openRing(places))
+		err = d.adviseDiscarded(d.adviseMoved(d.openRing(places)))
 	} else {
 		err = d.makeRing(places, c)
 	}

@@ -265,6 +265,38 @@ func TestRenamedDirectory(t *testing.T) {
 	}
 }
 
+func TestMovedDirectoryNamesItsKeyFile(t *testing.T) {
+	t.Parallel()
+	c, moved := config.Etcd(), filepath.Join(t.TempDir(), "data")
+	c.DataDir = filepath.Join(t.TempDir(), "data")
+	k, err := opened(t, c, Env{})
+	if err = errors.Join(err, os.Rename(c.DataDir, moved)); err != nil {
+		t.Fatal(err)
+	}
+	c.DataDir = moved
+	lock := filepath.Join(moved, "LOCK")
+	expectHint := func(want string) {
+		t.Helper()
+		if _, err := opened(t, c, Env{}); !errors.Is(err, fs.ErrNotExist) || !strings.Contains(hintOf(err), want) {
+			t.Errorf("Open returned %v (%s), want a missing file and a hint with %s", err, hintOf(err), want)
+		}
+	}
+	if keyPath(lock) != "" { // not every file system has extended attributes
+		expectHint(k.at)
+		expectHint(k.at) // a failed start keeps the record
+	}
+	if err := os.Remove(lock); err != nil {
+		t.Fatal(err)
+	}
+	expectHint("PREVIOUS-DIRECTORY.kek")
+	if err := os.Rename(k.at, moved+".kek"); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := opened(t, c, Env{}); err != nil {
+		t.Errorf("Open returned %v, want success after the key file has followed", err)
+	}
+}
+
 // TestSealKEKIsNoSecretInMessages: whoever puts the key itself where its place belongs does not find it in the log.
 func TestSealKEKIsNoSecretInMessages(t *testing.T) {
 	t.Parallel()

@@ -1,0 +1,7 @@
+//go:build !linux
+
+package datadir
+
+func setKeyPath(_, _ string) {}
+
+func keyPath(string) string { return "" }
