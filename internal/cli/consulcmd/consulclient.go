@@ -214,7 +214,8 @@ func (c *consulClient) addHint(err error) error {
 	what := fmt.Errorf("querying the agent: %w", err)
 	switch {
 	case errors.Is(err, syscall.ECONNREFUSED):
-		return cmdutil.WithHint(what, "no agent is listening at this address: start an agent, or set another address with -http-addr or CONSUL_HTTP_ADDR")
+		return cmdutil.WithHint(what, "no agent is listening at this address: start an agent, or set another address with -http-addr or CONSUL_HTTP_ADDR\n"+
+			"to use a `holdfast server` cluster instead, add -context current")
 	case errors.Is(err, io.EOF) && strings.HasPrefix(c.Address, "http://"):
 		return cmdutil.WithHint(what, "the port appears to use TLS: try -http-addr https"+strings.TrimPrefix(c.Address, "http"))
 	case strings.Contains(err.Error(), "unknown authority"):

@@ -147,9 +147,13 @@ func describeStage(s agenttls.Stage) string {
 
 func behind(status agenttls.Status) (text string) {
 	for _, h := range status.Hosts {
-		if h.Behind {
-			text += fmt.Sprintf("Waiting for %s (%s): %s\n", h.Node, h.Status, h.Problem)
+		if !h.Behind {
+			continue
 		}
+		if h.Status != "alive" && !h.Server {
+			h.Problem += "; -skip-absent continues without this agent"
+		}
+		text += fmt.Sprintf("Waiting for %s (%s): %s\n", h.Node, h.Status, h.Problem)
 	}
 	return text
 }
