@@ -82,7 +82,7 @@ test("the list tells which certificates of this week need action", async () => {
   await tab.click("This week 2");
   const [first, second, ...rest] = await rows();
   assert.ok(first.includes(hostile) && first.includes("Not renewed"), first);
-  assert.match(second, /^moved.example.com Replaced in 4 days old/);
+  assert.match(second, /^moved.example.com in 4 days Replaced old/);
   assert.deepEqual(rest, []);
   assert.equal((await runCommand()).trim().split("\n").length, 1 + 2);
   await tab.check();
@@ -97,7 +97,7 @@ test("the list tells which certificates of this week need action", async () => {
 test("windows, the CA filter, pages and search", async () => {
   await visit("Certificates");
   await tab.click("Expired 1");
-  assert.match((await rows())[0], /^gone.example.com Expired, not renewed/);
+  assert.match((await rows())[0], /^gone.example.com .* ago Expired, not renewed/);
   await tab.click("Revoked 1");
   assert.match(await runCommand(), /^CA .*\nold .*lost.example.com.*\n$/);
   await tab.main.getByLabel("CA", { exact: true }).selectOption("old");

@@ -94,7 +94,7 @@ describe("one member", () => {
     const [summary, detail] = (await paste(host, await equivalent(tab))).split("\n")[0].split("; ");
     assert.equal(summary, "no problems found");
     assert.ok((await tab.main.locator("#verdict").innerText()).toLowerCase().includes(detail));
-    for (const text of ["No problems found", /m1\s+Leader\s+Reachable/, /0 entries\s+[\d.]+ [MGT]B free/, /Member m1\s+Automatic/, "Built-in CAs", "no backup schedule", "No standby follows"]) {
+    for (const text of ["No problems found", /m1\s+Leader\s+Reachable/, /0 entries\s+[\d.]+ [MGT]iB free/, /Member m1\s+Automatic/, "Built-in CAs", "no backup schedule", "No standby follows"]) {
       await tab.shows(text);
     }
     await tab.main.getByText(/^\d recommendations$/).click();

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"hash/crc32"
 	"net/url"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -170,13 +171,17 @@ func eventOf(m adminclient.AuditMember, e audit.Event) event {
 // Actor returns the most specific name of the event's principal.
 func (e event) Actor() string { return cmp.Or(e.User, e.Token, e.Who) }
 
+// issuedNumber matches the issuer and the serial number that precede the name of a new certificate.
+var issuedNumber = regexp.MustCompile(`^(\S+ certificate) [0-9a-f]+/[0-9a-f]+ of `)
+
 // Object returns the beginning of the event's subject, for a table cell.
 func (e event) Object() string {
 	const shown = 160
-	if text := []rune(admintypes.ShortenIssuers(e.Subject)); len(text) > shown {
+	subject := admintypes.ShortenIssuers(issuedNumber.ReplaceAllString(e.Subject, "$1 of "))
+	if text := []rune(subject); len(text) > shown {
 		return string(text[:shown]) + "…"
 	}
-	return admintypes.ShortenIssuers(e.Subject)
+	return subject
 }
 
 func showEvent(r *web.Request) (web.View, error) {

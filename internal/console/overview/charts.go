@@ -205,4 +205,4 @@ func formatSeconds(v float64) string {
 	return strconv.FormatFloat(math.Round(v*1e5)/100, 'f', -1, 64) + " ms"
 }
 
-func formatSize(v float64) string { return userfile.RoundedSize(int64(math.Round(v))) }
+func formatSize(v float64) string { return userfile.BinarySize(int64(math.Round(v))) }

@@ -36,6 +36,9 @@ func (s state) Icon() string { return [...]string{"info", "info", "ok", "info", 
 // Failing reports whether a query with ?passing omits an instance in this state.
 func (s state) Failing() bool { return s > passing }
 
+// Unchecked reports whether there are no checks.
+func (s state) Unchecked() bool { return s == unchecked }
+
 // param returns the value of the parameter that filters by the state.
 func (s state) param() string { return strings.ToLower(strings.ReplaceAll(s.String(), " ", "-")) }
 

@@ -8,12 +8,10 @@ import (
 	"context"
 	"embed"
 	"errors"
-	"html/template"
 	"strings"
 
 	"holdfast.dev/holdfast/internal/api"
 	"holdfast.dev/holdfast/internal/api/admintypes"
-	"holdfast.dev/holdfast/internal/base/userfile"
 	"holdfast.dev/holdfast/internal/console/web"
 )
 
@@ -27,7 +25,6 @@ func New() web.Section {
 	return web.Section{
 		Links: []web.Link{{Title: "Usage", Path: "usage", Icon: "usage"}},
 		Files: files,
-		Funcs: template.FuncMap{"binarySize": userfile.BinarySize},
 		Routes: map[string]web.Handler{
 			"GET /usage": func(r *web.Request) (web.View, error) {
 				return web.View{Template: "usage", Title: "Usage", Data: r.FormValue("sort")}, nil

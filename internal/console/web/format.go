@@ -17,7 +17,7 @@ import (
 func (s *Site) funcs() template.FuncMap {
 	return template.FuncMap{
 		"text": Text, "lines": Lines, "shorten": Shorten, "capital": Capital, "prose": prose, "icon": icon, "link": link, "dict": dict,
-		"size":       func(n any) string { return userfile.RoundedSize(integer(n)) },
+		"size":       func(n any) string { return userfile.BinarySize(integer(n)) },
 		"count":      func(n any) string { return Count(integer(n)) },
 		"plural":     func(n any, one, many string) string { return Plural(integer(n), one, many) },
 		"duration":   Duration,
