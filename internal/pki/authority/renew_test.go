@@ -280,7 +280,7 @@ func TestRenewalRegainsItsLifetimeAfterAShorterPolicy(t *testing.T) {
 		h.check(err)
 		h.now = h.now.Add(day)
 		c = h.renew(c)
-		if got := c.NotAfter.Sub(h.now); (got - step.want).Abs() > time.Minute {
+		if got := c.NotAfter.Sub(h.now); got > step.want || got < step.want-2*time.Hour { // the limit includes the backdating
 			t.Errorf("under a limit of %v, the renewal lasts %v, want %v", step.limit, got, step.want)
 		}
 	}
