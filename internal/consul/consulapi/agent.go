@@ -36,9 +36,34 @@ func (c *call) agentMetrics() error {
 	return nil
 }
 
-// agentSelf returns a description of this agent. The response exposes no configuration other than
-// Options.Telemetry and the result of Options.Debug.
+// agentSelf describes this agent. Programs that discover services ask it for the datacenter, so a
+// subject that may read only the node gets the two names that the catalog also shows. ACL tokens
+// need agent:read, as in Consul.
 func (c *call) agentSelf() error {
+	if err := c.identify(c.r.Context(), true); err != nil {
+		return err
+	}
+	o, onlyNames := &c.api.o, false
+	err := c.confirmed(func() error {
+		isSubject := c.caller.View.Subject(&c.caller.Who) != nil
+		onlyNames = isSubject && c.caller.MayRead(policy.Node, o.Node) && !c.caller.MayRead(policy.Agent, o.Node)
+		if onlyNames {
+			return nil
+		}
+		return c.check(policy.Read, policy.Agent, o.Node)
+	})
+	switch {
+	case err != nil:
+		return err
+	case onlyNames:
+		return c.ok(map[string]map[string]string{"Config": {"Datacenter": o.Datacenter, "NodeName": o.Node}})
+	}
+	return c.agentSettings()
+}
+
+// agentSettings returns the full description of this agent. The response exposes no configuration
+// other than Options.Telemetry and the result of Options.Debug.
+func (c *call) agentSettings() error {
 	a := c.api
 	// Nomad places jobs by the first three fields, and there is no service mesh. Netdata reads
 	// Prometheus metrics unless their retention is "0s".

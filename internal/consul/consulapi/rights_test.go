@@ -136,3 +136,24 @@ func TestSubjectAtTheAgent(t *testing.T) {
 		t.Errorf("%d refusals were recorded, and the subject sees %s", refused, a.body)
 	}
 }
+
+func TestAgentSelfShowsOnlyNamesToASubjectThatDiscovers(t *testing.T) {
+	t.Parallel()
+	who := policy.NewHolder("app", policy.Certificate{Issuer: "aa", Serial: "01"}, policy.RoleClient, false)
+	for space, want := range map[policy.Space]struct {
+		status int
+		text   string
+	}{
+		policy.Key:   {403, "lacks permission 'agent:read'"},
+		policy.Node:  {200, `{"Config":{"Datacenter":"dc1","NodeName":"dev1"}}`},
+		policy.Agent: {200, `"DebugConfig"`},
+	} {
+		l := start(t, func(o *Options) {
+			o.Principal = func(context.Context) policy.Principal { return who }
+			o.Directory = subjects{o.Directory, &policy.Grant{Rules: policy.NewRules([]policy.Rule{{Space: space, Prefix: true, Access: policy.AllowRead}})}}
+		})
+		if a := l.get("/v1/agent/self"); a.status != want.status || !strings.Contains(a.body, want.text) {
+			t.Errorf("with %s:read: got %d %s, want %+v", space, a.status, a.body, want)
+		}
+	}
+}

@@ -73,7 +73,7 @@ func (a *API) routes() {
 func (a *API) agentRoutes() {
 	const get, put = http.MethodGet, http.MethodPut
 
-	a.on(get, "/v1/agent/self", needs(policy.Read, policy.Agent, (*call).agentSelf))
+	a.on(get, "/v1/agent/self", (*call).agentSelf)
 	a.on(get, "/v1/agent/version", needsWithoutACLs(policy.Browse, policy.Node, (*call).agentVersion))
 	a.on(get, "/v1/agent/metrics", needs(policy.Read, policy.Agent, (*call).agentMetrics))
 	a.on(get, "/v1/agent/members", shared(needs(policy.Browse, policy.Node, (*call).agentMembers)))
