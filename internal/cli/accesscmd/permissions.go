@@ -19,14 +19,15 @@ import (
 // Shorthand describes permissions as the flags of `holdfast access add` and the file of `holdfast
 // apply` do.
 type Shorthand struct {
-	Roles     []string `yaml:"roles,omitempty,flow"`
-	EtcdRead  []string `yaml:"etcd-ro,omitempty,flow"`
-	EtcdWrite []string `yaml:"etcd-rw,omitempty,flow"`
-	KVRead    []string `yaml:"consul-kv-ro,omitempty,flow"`
-	KVWrite   []string `yaml:"consul-kv-rw,omitempty,flow"`
-	Services  []string `yaml:"services,omitempty,flow"`
-	Discover  bool     `yaml:"discover,omitempty"`
-	Sessions  bool     `yaml:"consul-sessions,omitempty"`
+	Roles      []string `yaml:"roles,omitempty,flow"`
+	EtcdRead   []string `yaml:"etcd-ro,omitempty,flow"`
+	EtcdWrite  []string `yaml:"etcd-rw,omitempty,flow"`
+	KVRead     []string `yaml:"consul-kv-ro,omitempty,flow"`
+	KVWrite    []string `yaml:"consul-kv-rw,omitempty,flow"`
+	Services   []string `yaml:"services,omitempty,flow"`
+	AnyService bool     `yaml:"any-service,omitempty"`
+	Discover   bool     `yaml:"discover,omitempty"`
+	Sessions   bool     `yaml:"consul-sessions,omitempty"`
 }
 
 func (p *Shorthand) define(f *pflag.FlagSet) {
@@ -35,7 +36,8 @@ func (p *Shorthand) define(f *pflag.FlagSet) {
 	f.StringArrayVar(&p.KVRead, "consul-kv-ro", nil, "read the Consul KV entries with this `prefix` (repeatable)")
 	f.StringArrayVar(&p.KVWrite, "consul-kv-rw", nil, "read and write the Consul KV entries with this `prefix` (repeatable)")
 	f.StringSliceVar(&p.Services, "service", nil, "register the service with this `name`; includes --discover (repeatable)")
-	f.BoolVar(&p.Discover, "discover", false, "read all services and nodes")
+	f.BoolVar(&p.AnyService, "any-service", false, "register any service except \"consul\", and read the agent's settings; includes --discover")
+	f.BoolVar(&p.Discover, "discover", false, "read all services and nodes, and the name of the datacenter")
 	f.BoolVar(&p.Sessions, "consul-sessions", false, "create, renew and destroy Consul sessions, and read the agent's settings; a lock also needs --consul-kv-rw")
 	f.StringSliceVar(&p.Roles, "role", nil, "built-in `role`; see \"holdfast access roles\" (repeatable)")
 }
@@ -73,10 +75,19 @@ func (p *Shorthand) Permissions(w io.Writer, lead string) (admintypes.Permission
 		}
 	}
 	for _, name := range p.Services {
-		if name == "" || strings.ContainsAny(name, "* ") || name[0] == '-' || !utf8.ValidString(name) {
+		if strings.Contains(name, "*") {
+			return out, cmdutil.UsageError(fmt.Errorf("%sservice %q: expected the name of one service; to permit all services, use %s", lead, name, anyServiceSetting(lead)))
+		}
+		if name == "" || strings.Contains(name, " ") || name[0] == '-' || !utf8.ValidString(name) {
 			return out, cmdutil.UsageError(fmt.Errorf("%sservice %q: expected the name of one service", lead, name))
 		}
 		add(policy.Service, name, false, policy.AllowWrite)
+	}
+	if p.AnyService {
+		add(policy.Service, "", true, policy.AllowWrite)
+		add(policy.Service, "consul", false, policy.AllowRead) // its instances are the members
+		add(policy.Node, "", true, policy.AllowRead)
+		add(policy.Agent, "", true, policy.AllowRead) // Nomad places jobs by the agent's version
 	}
 	if p.Discover || len(p.Services) > 0 {
 		add(policy.Service, "", true, policy.AllowRead)
@@ -87,6 +98,14 @@ func (p *Shorthand) Permissions(w io.Writer, lead string) (admintypes.Permission
 		add(policy.Agent, "", true, policy.AllowRead) // `consul lock` first reads /v1/agent/self
 	}
 	return out, nil
+}
+
+// anyServiceSetting spells AnyService as a flag, or as a key of the file.
+func anyServiceSetting(lead string) string {
+	if lead == "--" {
+		return "--any-service"
+	}
+	return "any-service: true"
 }
 
 // keepPermissions completes a request that has no permissions with those of the existing subject.

@@ -56,6 +56,7 @@ func exportSubject(have admintypes.Permissions) (e subjectEntry) {
 		}
 	}
 	e.Roles, e.Discover, e.Sessions = have.Roles, take(accesscmd.Shorthand{Discover: true}), take(accesscmd.Shorthand{Sessions: true})
+	e.AnyService = take(accesscmd.Shorthand{AnyService: true})
 	for _, r := range rest {
 		e.Rules = append(e.Rules, ruleEntry{r.Space, r.Name, r.Prefix, r.Access})
 	}
