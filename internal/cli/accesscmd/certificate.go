@@ -246,6 +246,7 @@ func (a *adder) advise() {
 	r, files, quote := &a.result, hostcert.In(a.dir), shell.Quote
 	connection := fmt.Sprintf("--endpoints %s --cacert %s --client-cert %s --client-key %s",
 		quote(strings.Join(r.Endpoints, ",")), quote(files.CA), quote(files.Cert), quote(files.Key))
+	loadsEnv := len(r.Rules) > 0 || r.Kind == policy.AdminRole.String()
 	switch {
 	case slices.Contains(r.Roles, policy.AgentRole.String()):
 		a.next = append(a.next, "configure the Consul agent of the node "+r.Name+" with cert.pem and key.pem, as docs/cluster/consul-agents.md describes")
@@ -256,10 +257,12 @@ func (a *adder) advise() {
 	case slices.Contains(r.Roles, policy.KubeAPIServerRole.String()):
 		a.next = append(a.next, fmt.Sprintf("start kube-apiserver with: --etcd-servers %s --etcd-cafile %s --etcd-certfile %s --etcd-keyfile %s",
 			quote(strings.Join(r.Endpoints, ",")), quote(files.CA), quote(files.Cert), quote(files.Key)))
+	case slices.Contains(r.Roles, policy.MaintainerRole.String()): // etcd's tools read the file env
+		loadsEnv = true
 	case len(r.Roles) > 0:
 		a.next = append(a.next, "run commands in this role: holdfast status "+connection)
 	}
-	if len(r.Rules) > 0 || r.Kind == policy.AdminRole.String() {
+	if loadsEnv {
 		a.next = append(a.next, a.loadEnvStep())
 	}
 	if r.Renewable {

@@ -173,9 +173,9 @@ func newRoles() *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "roles", Short: "List the built-in roles", Args: cobra.NoArgs,
 		Long: `List the roles that "holdfast access add --role" accepts. The roles operator,
-auditor, backup, ca-operator and kube-apiserver can be combined with each other
-and with rules for keys and services. Each of the other roles has its own
-issuer, and cannot be combined with other permissions.`,
+auditor, backup, ca-operator, kube-apiserver and maintainer can be combined with
+each other and with rules for keys and services. Each of the other roles has its
+own issuer, and cannot be combined with other permissions.`,
 		Example: "  holdfast access roles",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			var all []role

@@ -18,8 +18,9 @@ const (
 	HashSpace            // hash one key space (HashKV)
 	SnapshotRead         // read a snapshot of the entire etcd key space
 	MoveLeader           //
-	AlarmSet             // raise or clear an alarm
+	AlarmSet             // raise any alarm, or clear a CORRUPT alarm
 	AlarmList            //
+	DisarmNoSpace        // clear a NOSPACE alarm
 	CompactSpace         //
 	AuthAdmin            // change or list users and roles; enable or disable authentication
 	AuthStatus           //
@@ -91,6 +92,7 @@ var actions = [numActions]struct {
 	MoveLeader:    {"move leader", ClassRoot},
 	AlarmSet:      {"alarm change", ClassRoot},
 	AlarmList:     {"alarm list", ClassUser},
+	DisarmNoSpace: {"nospace disarm", ClassRoot},
 	CompactSpace:  {"compact", ClassRoot},
 	AuthAdmin:     {"auth change", ClassRoot},
 	AuthStatus:    {"auth status", ClassOpen},

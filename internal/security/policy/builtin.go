@@ -22,6 +22,7 @@ const (
 	AgentRole
 	StandbyRole
 	KubeAPIServerRole
+	MaintainerRole
 	numRoles
 )
 
@@ -41,6 +42,7 @@ var builtinRoles = [numRoles]struct {
 	StandbyRole:    {"standby", RoleAdmin, nil, "follows the cluster and holds all of its keys, which is equivalent to admin"},
 
 	KubeAPIServerRole: {"kube-apiserver", RoleClient, []Action{CompactSpace, LeaseCreate, LeaseRenew, LeaseRead}, "reads, writes and compacts all etcd keys"},
+	MaintainerRole:    {"maintainer", RoleClient, []Action{CompactSpace, Defragment, DisarmNoSpace, MoveLeader}, "compacts, defragments, disarms NOSPACE and moves the leader, but reads no keys"},
 }
 
 // BuiltinRoles returns all built-in roles.

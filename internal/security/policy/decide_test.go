@@ -270,6 +270,21 @@ func TestAdminActions(t *testing.T) {
 	}
 }
 
+func TestMaintainerHasOnlyItsActions(t *testing.T) {
+	v := View{Grants: grants{"cron": {Roles: []BuiltinRole{MaintainerRole}}}}
+	who := NewHolder("cron", testCert, RoleClient, false)
+	var got []string
+	eachRequest(func(verb Verb, r *Resource) {
+		if verb != Browse && r.Action.Class() != ClassOpen && Decide(&v, &who, verb, r).Allowed {
+			got = append(got, r.Action.String())
+		}
+	})
+	const want = "member list, defragment, move leader, alarm list, nospace disarm, compact, status"
+	if strings.Join(got, ", ") != want {
+		t.Errorf("a maintainer may perform %q, want %s", got, want)
+	}
+}
+
 func TestSecretIsNeverShown(t *testing.T) {
 	who := NewAnonymous().WithSecret("s3cr3t", ACLDeny).WithToken("accessor")
 	shown := fmt.Sprintf("%v %+v %#v %s", who, who, who, who.AppendBinary(nil))

@@ -121,7 +121,7 @@ func TestZeroPermitsNothing(t *testing.T) {
 func TestClasses(t *testing.T) {
 	want := map[Class]string{
 		ClassRoot: "member add, member remove, member update, member promote, defragment, hash, hash of a space, snapshot, " +
-			"move leader, alarm change, compact, auth change, downgrade, upgrade finish, read-only, audit read, usage read, debug read, quota manage",
+			"move leader, alarm change, nospace disarm, compact, auth change, downgrade, upgrade finish, read-only, audit read, usage read, debug read, quota manage",
 		ClassSelf: "user get, role get",
 		ClassUser: "member list, alarm list, status, lease grant, lease renew, lease read",
 		ClassOpen: "auth status, authenticate, health",

@@ -105,6 +105,9 @@ func (s *Service) addSubject(ctx context.Context, who policy.Principal, r admint
 		return nil, errInvalid.WithHint("a subject of `holdfast server` has a certificate instead of a password")
 	}
 	all, now, err := s.identities(ctx, who, r.Name)
+	if err == nil && slices.Contains(subject.Roles, policy.MaintainerRole) {
+		err = s.checkMaintainerLevel(ctx, who)
+	}
 	if err != nil {
 		return nil, err
 	}
@@ -166,6 +169,15 @@ func (s *Service) addSubject(ctx context.Context, who policy.Principal, r admint
 		out.Endpoints = append(out.Endpoints, m.ClientURLs...)
 	}
 	return out, err
+}
+
+// checkMaintainerLevel returns an error while a member could run a release without the role.
+func (s *Service) checkMaintainerLevel(ctx context.Context, who policy.Principal) error {
+	status, err := s.o.Core.Status(ctx, who)
+	if err == nil && status.FeatureLevel < state.MaintainerLevel {
+		return state.ErrFeatureLevel.WithHint("the role maintainer needs feature level %d; upgrade all members, and run `holdfast upgrade finish`", state.MaintainerLevel)
+	}
+	return err
 }
 
 // adopt records the credentials of existing, which may be nil, in out. It returns an error if there

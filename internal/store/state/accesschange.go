@@ -14,6 +14,9 @@ import (
 
 const kindAccessChange requestKind = 18
 
+// MaintainerLevel is the first level at which a subject can have policy.MaintainerRole.
+const MaintainerLevel uint32 = 12
+
 // AccessChange atomically changes subjects or Consul's ACL objects. Its result is an
 // *access.Result.
 type AccessChange struct {
@@ -26,15 +29,19 @@ func (*AccessChange) space() mvcc.SpaceID { return 0 } // revoking access must s
 func (*AccessChange) cost() int64         { return 0 }
 
 func (r *AccessChange) level() uint32 {
+	level := AccessLevel
 	for _, op := range r.Ops {
 		if op.Object != nil && op.Object.Kind() >= access.KindSubjectToken {
-			return AgentLevel
+			level = AgentLevel
 		}
-		if s, ok := op.Object.(*access.Subject); ok && slices.Contains(s.Roles, policy.KubeAPIServerRole) {
-			return AgentLevel // earlier releases reject the role
+		switch s, ok := op.Object.(*access.Subject); { // earlier releases reject these roles
+		case ok && slices.Contains(s.Roles, policy.MaintainerRole):
+			return MaintainerLevel
+		case ok && slices.Contains(s.Roles, policy.KubeAPIServerRole):
+			level = AgentLevel
 		}
 	}
-	return AccessLevel
+	return level
 }
 
 func (r *AccessChange) size() int { return 16 + len(access.AppendChange(nil, &r.Change)) }

@@ -209,10 +209,32 @@ func TestSubjectsAndLeases(t *testing.T) {
 	}
 }
 
-func TestKubeAPIServerRoleNeedsItsLevel(t *testing.T) {
-	for role, want := range map[policy.BuiltinRole]uint32{policy.AuditorRole: AccessLevel, policy.KubeAPIServerRole: AgentLevel} {
+func TestLaterRolesNeedTheirLevel(t *testing.T) {
+	for role, want := range map[policy.BuiltinRole]uint32{policy.AuditorRole: AccessLevel, policy.KubeAPIServerRole: AgentLevel, policy.MaintainerRole: MaintainerLevel} {
 		if got := accessChange(access.Update, &access.Subject{Name: "a", Roles: []policy.BuiltinRole{role}}).level(); got != want {
 			t.Errorf("the role %s needs level %d, want %d", role, got, want)
 		}
+	}
+}
+
+func TestMaintainerClearsOnlyNoSpace(t *testing.T) {
+	b, system := consulBench(t), policy.NewSystem("test")
+	create := accessChange(access.Create, &access.Subject{Name: "cron", Roles: []policy.BuiltinRole{policy.MaintainerRole}})
+	b.must(&RaiseLevel{Level: MaintainerLevel - 1})
+	refusedWith(t, b.do(system, create), ErrFeatureLevel)
+	b.must(&RaiseLevel{Level: MaintainerLevel})
+	b.must(create)
+	who := policy.NewHolder("cron", policy.Certificate{Issuer: "aa", Serial: "01"}, policy.RoleClient, false)
+	for _, kind := range []AlarmKind{AlarmNone, AlarmCorrupt, AlarmNoSpace} {
+		change := AlarmChange{Alarm: Alarm{Member: 1, Kind: kind}, Raise: true}
+		refusedWith(t, b.do(who, &change), ErrPermissionDenied)
+		b.must(&change)
+		err := b.do(who, &AlarmChange{Alarm: change.Alarm}).Err
+		if want := kind == AlarmNoSpace; (err == nil) != want {
+			t.Errorf("clearing the alarm kind %d returned %v, want success: %t", kind, err, want)
+		}
+	}
+	if got := b.machine.Alarms(); len(got) != 1 || got[0].Kind != AlarmCorrupt {
+		t.Errorf("the alarms are %v, want only CORRUPT", got)
 	}
 }

@@ -95,6 +95,9 @@ func (r *AlarmChange) authorize(a authorizer, who policy.Principal) (*fault.Erro
 	if r.Cause != 0 {
 		return systemOnly(&who), nil
 	}
+	if !r.Raise && r.Kind == AlarmNoSpace { // AlarmNone would also clear CORRUPT
+		return a.control(&who, policy.DisarmNoSpace), nil
+	}
 	return a.control(&who, policy.AlarmSet), nil
 }
 
