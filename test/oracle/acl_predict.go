@@ -413,7 +413,9 @@ func (j *judge) local(c *aclCase) outcome {
 		return passedIf(j.writes(owner(check(c.Name))) || j.under(anyCheckUpdates))
 	case "maintenance":
 		return passedIf(j.writes("node", agent))
-	case "self", "metrics":
+	case "self":
+		return passedIf(j.reads("agent", agent) || strings.HasPrefix(j.secret, "subject ") && j.reads("node", agent))
+	case "metrics":
 		return passedIf(j.reads("agent", agent))
 	}
 	return passedIf(j.writes("agent", agent) || j.reads("agent", agent) && j.under(agentReadWrites))

@@ -439,6 +439,9 @@ func (r *aclRunner) play(c aclCase) error {
 	}
 	r.reclassify(&c, &got)
 	j, err := r.compare(&c, secret, nil, &got)
+	if err == nil && r.world.withSubjects {
+		err = j.checkSelf(&c, &got)
+	}
 	if err != nil {
 		return err
 	}

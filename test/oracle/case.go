@@ -92,9 +92,10 @@ var kinds = map[string]kind{
 	"role.grant":   of[etcdserverpb.AuthRoleGrantPermissionRequest, etcdserverpb.AuthRoleGrantPermissionResponse]("etcdserverpb.Auth", "RoleGrantPermission", "auth/role/grant"),
 	"role.revoke":  of[etcdserverpb.AuthRoleRevokePermissionRequest, etcdserverpb.AuthRoleRevokePermissionResponse]("etcdserverpb.Auth", "RoleRevokePermission", "auth/role/revoke"),
 
-	// These two are not methods of etcd. They change a subject through the admin API.
-	"subject.add": of[etcdserverpb.AuthRoleGrantPermissionRequest, etcdserverpb.AuthRoleGrantPermissionResponse]("", "", ""),
-	"subject.set": of[etcdserverpb.AuthRoleGrantPermissionRequest, etcdserverpb.AuthRoleGrantPermissionResponse]("", "", ""),
+	// These three are not methods of etcd. They change a subject through the admin API.
+	"subject.add":      of[etcdserverpb.AuthRoleGrantPermissionRequest, etcdserverpb.AuthRoleGrantPermissionResponse]("", "", ""),
+	"subject.maintain": of[etcdserverpb.AuthRoleGrantPermissionRequest, etcdserverpb.AuthRoleGrantPermissionResponse]("", "", ""),
+	"subject.set":      of[etcdserverpb.AuthRoleGrantPermissionRequest, etcdserverpb.AuthRoleGrantPermissionResponse]("", "", ""),
 
 	"lock":     of[etcdserverpb.PutRequest, etcdserverpb.PutResponse]("v3lockpb.Lock", "Lock", "lock/lock"),
 	"unlock":   of[etcdserverpb.PutRequest, etcdserverpb.PutResponse]("v3lockpb.Lock", "Unlock", "lock/unlock"),

@@ -329,6 +329,9 @@ func (g *gen) control(c *Case) {
 		"alarm":   &etcdserverpb.AlarmRequest{Action: etcdserverpb.AlarmRequest_AlarmAction(g.IntN(3)), Alarm: etcdserverpb.AlarmType_NOSPACE},
 		"compact": &etcdserverpb.CompactionRequest{Revision: int64(-30 - g.IntN(20)), Physical: g.in(2)},
 	}
+	if g.subjects { // a maintainer may disarm only one type
+		choices["alarm"].(*etcdserverpb.AlarmRequest).Alarm = etcdserverpb.AlarmType(g.IntN(3))
+	}
 	c.Method = pick(g, sortedNames(choices))
 	c.Req = choices[c.Method]
 	if c.Method == "snapshot" || c.Method == "downgrade" {

@@ -185,7 +185,7 @@ func (m *model) transact(c caller, t *pbTxn) answer {
 }
 
 func (m *model) compact(c caller, r *etcdserverpb.CompactionRequest) answer {
-	refusal := m.control(c, forRoot)
+	refusal := m.control(c, forMaintainer)
 	switch {
 	case refusal != granted:
 	case r.Revision > m.store.revision:
@@ -278,6 +278,9 @@ func (m *model) manage(c caller, req proto.Message) answer {
 		if r.Action == etcdserverpb.AlarmRequest_GET {
 			need = forUser
 		}
+		if r.Action == etcdserverpb.AlarmRequest_DEACTIVATE && r.Alarm == etcdserverpb.AlarmType_NOSPACE {
+			need = forMaintainer
+		}
 		free = false
 		if r.Action == etcdserverpb.AlarmRequest_ACTIVATE && m.control(c, need) == granted {
 			return answer{skip: true}
@@ -286,8 +289,12 @@ func (m *model) manage(c caller, req proto.Message) answer {
 		free, ok = false, "etcdserver: member not found"
 	case *etcdserverpb.MemberAddRequest:
 		free, ok = false, "etcdserver: Peer URLs already exists"
-	case *etcdserverpb.HashRequest, *etcdserverpb.DefragmentRequest:
+	case *etcdserverpb.HashRequest:
 		free = false
+	case *etcdserverpb.DefragmentRequest:
+		need, free = forMaintainer, false
+	case *etcdserverpb.MoveLeaderRequest:
+		need = forMaintainer
 	}
 	if refusal := m.control(c, need); refusal != granted {
 		return refuse(refusal)

@@ -52,18 +52,19 @@ type token struct {
 // people is the user store.
 type people struct {
 	flavour
-	on       bool
-	revision uint64
-	users    map[string]*user
-	roles    map[string][]grant
-	tokens   map[string][]*token // of each user, oldest first
-	subjects map[string][]grant  // of holdfast server
-	lives    int
-	unsure   bool // the verdict is not one that the rules have
+	on          bool
+	revision    uint64
+	users       map[string]*user
+	roles       map[string][]grant
+	tokens      map[string][]*token // of each user, oldest first
+	subjects    map[string][]grant  // of holdfast server
+	maintainers map[string]bool     // the subjects that also have the role maintainer
+	lives       int
+	unsure      bool // the verdict is not one that the rules have
 }
 
 func newPeople(f flavour, revision uint64) *people {
-	return &people{flavour: f, revision: revision, users: map[string]*user{}, roles: map[string][]grant{}, tokens: map[string][]*token{}, subjects: map[string][]grant{}}
+	return &people{flavour: f, revision: revision, users: map[string]*user{}, roles: map[string][]grant{}, tokens: map[string][]*token{}, subjects: map[string][]grant{}, maintainers: map[string]bool{}}
 }
 
 // caller is the identity of a caller, from the connection and the metadata.
@@ -187,9 +188,10 @@ func (p *people) permits(u *user, write bool, k string) bool {
 type class int
 
 const (
-	forRoot class = iota // users with the role root
-	forUser              // every user
-	forAll               // everybody who may connect
+	forRoot       class = iota // users with the role root
+	forMaintainer              // like forRoot, and subjects with the role maintainer
+	forUser                    // every user
+	forAll                     // everybody who may connect
 )
 
 // control decides about what is not about keys. A subject may do what every user may.
@@ -198,7 +200,7 @@ func (p *people) control(c caller, need class) string {
 	switch {
 	case refusal == granted || p.subject(c) == nil:
 		return refusal
-	case need == forUser:
+	case need == forUser, need == forMaintainer && p.maintainers[c.cert]:
 		return granted
 	}
 	return denied

@@ -33,25 +33,26 @@ func (s *server) administer(path string, body object) error {
 	return err
 }
 
-// setSubject creates a subject or replaces its rules.
-func (s *server) setSubject(name string, exists bool, rules []rule) error {
+// setSubject creates a subject or replaces its rules and roles.
+func (s *server) setSubject(name string, exists bool, rules []rule, roles ...string) error {
 	var list []object
 	for _, r := range rules {
 		list = append(list, object{"space": r.Kind, "name": r.Label, "prefix": r.Prefix, "access": r.Access})
 	}
-	return s.administer("/holdfast/v1/access/add", object{"name": name, "rules": list, "adopt": true, "update": exists})
+	return s.administer("/holdfast/v1/access/add", object{"name": name, "rules": list, "roles": roles, "adopt": true, "update": exists})
 }
 
 var subjectNames = []string{"alice", "bob", "ghost"} // no etcd user is ever named ghost
 
-// subjectRule draws a case that gives a subject one more rule, or only that rule.
+// subjectRule draws a case that gives a subject one more rule, or only that rule. With
+// subject.maintain, the subject also gets the role maintainer, which subject.set withdraws.
 func (g *gen) subjectRule() Case {
 	p := &authpb.Permission{Key: []byte(pick(g, someKeys[1:len(someKeys)-1])), PermType: pick(g, []authpb.Permission_Type{authpb.Permission_READ, authpb.Permission_READWRITE, authpb.Permission_READWRITE})}
 	if !g.in(3) {
 		prefix := pick(g, [][2]string{{"a", "b"}, {"a/", "a0"}, {"b", "c"}, {"c", "d"}, {"a/q/", "a/q0"}})
 		p.Key, p.RangeEnd = []byte(prefix[0]), []byte(prefix[1])
 	}
-	method := pick(g, []string{"subject.add", "subject.add", "subject.set"})
+	method := pick(g, []string{"subject.add", "subject.maintain", "subject.set"})
 	return Case{Cert: "admin", Method: method, Req: &etcdserverpb.AuthRoleGrantPermissionRequest{Name: pick(g, subjectNames), Perm: p}}
 }
 
@@ -76,14 +77,21 @@ func covered(grants []grant, write bool, key, end string) bool {
 func (l *lane) playSubject(method string, r *etcdserverpb.AuthRoleGrantPermissionRequest) string {
 	previous := l.people.subjects[r.Name]
 	grants := []grant{{string(r.Perm.Key), string(r.Perm.RangeEnd), true, r.Perm.PermType == authpb.Permission_READWRITE}}
-	if method == "subject.add" {
+	if method != "subject.set" {
 		grants = append(grants, previous...)
 	}
 	var rules []rule
 	for _, g := range grants {
 		rules = append(rules, rule{"etcd", g.key, g.end != "", map[bool]string{false: "read", true: "write"}[g.write]})
 	}
-	if err := l.server.setSubject(r.Name, previous != nil, rules); err != nil {
+	if method != "subject.add" {
+		l.people.maintainers[r.Name] = method == "subject.maintain"
+	}
+	var roles []string
+	if l.people.maintainers[r.Name] {
+		roles = []string{"maintainer"}
+	}
+	if err := l.server.setSubject(r.Name, previous != nil, rules, roles...); err != nil {
 		return err.Error()
 	}
 	l.people.subjects[r.Name] = grants
@@ -173,7 +181,28 @@ func (r *aclRunner) playAdministration(c *aclCase) error {
 	return s.setSubject(c.Name, true, c.Rules)
 }
 
+// shorthands has the rules of --discover and of --any-service.
+var shorthands = [][]rule{
+	{{"service", "", true, "read"}, {"node", "", true, "read"}},
+	{{"service", "", true, "write"}, {"service", "consul", false, "read"}, {"node", "", true, "read"}, {"agent", "", true, "read"}},
+}
+
+// checkSelf checks that agent/self shows the agent's settings only with agent:read.
+func (j *judge) checkSelf(c *aclCase, got *response) error {
+	if c.Do != "self" || got.outcome != passed || j.reads("agent", c.agent()) {
+		return nil
+	}
+	want := object{"Config": object{"Datacenter": "dc1", "NodeName": c.agent()}}
+	if encode(got.body) != encode(want) {
+		return fmt.Errorf("without agent:read, agent/self shows %.300s, want %s", got.raw, encode(want))
+	}
+	return nil
+}
+
 func (g *gen) subjectRules(name string) aclCase {
+	if g.in(4) {
+		return aclCase{Do: "subject", Name: name, holding: holding{Rules: pick(g, shorthands)}}
+	}
 	return aclCase{Do: "subject", Name: name, holding: holding{Rules: g.rules([]string{"key", "key", "service", "service", "node", "session"})}}
 }
 
@@ -195,6 +224,8 @@ func (g *gen) subjectNext() (c aclCase) {
 		c = aclCase{Do: pick(g, []string{"snapshot.save", "snapshot.restore"})}
 	case n < 13:
 		return g.subjectAdminCase()
+	case n < 15:
+		c = aclCase{Do: "self"}
 	case n < 60:
 		c = g.dataCase()
 	case n < 80:
