@@ -35,8 +35,10 @@ type contactRecord struct {
 	Seen     time.Time `json:"seen"`
 	Holder   string    `json:"holder,omitempty"`  // CLUSTER/MEMBER that hears from the agent
 	Released time.Time `json:"released,omitzero"` // when Holder was cleared
-	Left     bool      `json:"left,omitempty"`    // the agent has announced that it stops
+	Left     bool      `json:"left,omitempty"`    // the agent has announced that it stops, or is dismissed
 	Isolated time.Time `json:"isolated,omitzero"` // since when Holder has not seen the agent in gossip
+	// Dismissed is the time of an admin's force-leave, until the agent shows that it still runs.
+	Dismissed time.Time `json:"dismissed,omitzero"`
 }
 
 // contactDetails is what a call shows about an agent.
@@ -95,7 +97,8 @@ func (c *AgentContacts) Record(ctx context.Context, look func() AgentSightings) 
 	var expired []*mvcc.KV
 	review := func(name string, row contactRecord, revision int64) error {
 		next := c.updated(row, calls[name], holders[row.Holder], now)
-		switch left, known := sightings.Left[name]; {
+		left, known := sightings.Left[name]
+		switch {
 		case known && !holders[next.Holder]:
 			next.Left = left
 		case next.Holder != c.holderName(c.o.Member):
@@ -104,18 +107,37 @@ func (c *AgentContacts) Record(ctx context.Context, look func() AgentSightings) 
 		default:
 			next.Isolated = cmp.Or(row.Isolated, now)
 		}
+		if !row.Dismissed.IsZero() {
+			// Gossip needs a moment to spread the force-leave.
+			gossips := known && !left && now.Sub(row.Dismissed) > contactReview
+			next.Left, next.Dismissed = true, row.Dismissed
+			if gossips || calls[name].Seen.After(row.Dismissed) {
+				next.Left, next.Dismissed = left, time.Time{}
+			}
+		}
 		if delete(calls, name); next == row {
 			return nil
 		}
 		p, err := putJSON([]byte(contactPrefix+name), next)
-		if err == nil {
-			ops = append(ops, state.Op{Txn: &state.Txn{Space: mvcc.SpaceCA, Compare: []state.Compare{caspace.Unchanged(p.Key, revision)}, Success: []state.Op{{Put: p}}}})
+		if err != nil {
+			return err
 		}
+		txn := &state.Txn{Space: mvcc.SpaceCA, Compare: []state.Compare{caspace.Unchanged(p.Key, revision)}, Success: []state.Op{{Put: p}}}
+		if row.Left && !next.Left {
+			err = c.restoreReminder(ctx, txn, parseName(next.Certificate))
+		}
+		ops = append(ops, state.Op{Txn: txn})
 		return err
 	}
 	err = c.each(ctx, func(name string, row contactRecord, kv *mvcc.KV) error {
 		if row.Holder == "" && now.Sub(row.Released) > hostReportTTL {
-			expired = append(expired, kv)
+			needed, err := c.excusesReminder(ctx, row)
+			if err != nil {
+				return err
+			}
+			if !needed {
+				expired = append(expired, kv)
+			}
 		}
 		return review(name, row, kv.ModRevision)
 	})

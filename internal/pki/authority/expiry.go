@@ -132,8 +132,8 @@ type Expirations struct {
 	}
 }
 
-// pruneReminders deletes the reminders of certificates that were renewed, superseded or revoked, or
-// that expired long ago. Each call examines one page.
+// pruneReminders deletes the reminders of certificates that were renewed, superseded or revoked,
+// that expired long ago, or whose agent has left. Each call examines one page.
 func (en *Expirations) pruneReminders(ctx context.Context) error {
 	now := en.o.Now()
 	span := dueReminderSpan(now)
@@ -190,6 +190,9 @@ func (en *Expirations) needsAttention(ctx context.Context, kv *mvcc.KV) (bool, e
 		return false, nil
 	}
 	if err != nil {
+		return false, err
+	}
+	if left, err := en.agentHasLeft(ctx, e.Authority, record); err != nil || left {
 		return false, err
 	}
 	chain, err := en.records.chain(ctx, renewalChainOf(c, record), true)

@@ -54,7 +54,8 @@ func (c *AgentContacts) report(ctx context.Context, r *rotation) (out AgentRepor
 		a := pkitypes.Agent{Name: name, Address: row.Address, Seen: row.Seen, Enrolled: row.Trusts != ""}
 		recent := row.Holder != "" || now.Sub(row.Released) < recentContact
 		a.Lost = !holders[row.Holder] && !row.Left && now.Sub(row.Released) > contactHandover
-		a.Behind = recent && !ready(row) && !(a.Enrolled && row.Left) // such an agent catches up when it starts
+		excused := a.Enrolled && row.Left || !row.Dismissed.IsZero() // it catches up when it starts, or is gone
+		a.Behind = recent && !ready(row) && !excused
 		unenrolled := recent && !a.Enrolled
 		if holders[row.Holder] {
 			out.InContact++

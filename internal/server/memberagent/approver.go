@@ -3,9 +3,13 @@ package memberagent
 import (
 	"context"
 	"errors"
+	"time"
 
 	"holdfast.dev/holdfast/internal/consul/agentapi"
+	"holdfast.dev/holdfast/internal/pki/authority"
 	"holdfast.dev/holdfast/internal/security/policy"
+	"holdfast.dev/holdfast/internal/server/member"
+	"holdfast.dev/holdfast/internal/store/caspace"
 	"holdfast.dev/holdfast/internal/store/core"
 	"holdfast.dev/holdfast/internal/store/state"
 )
@@ -17,6 +21,20 @@ func approver(c *core.Core) agentapi.Approver {
 		if errors.Is(err, state.ErrPermissionDenied) && a.Operation != agentapi.JoinPool { // no subject can have these permissions
 			return state.ErrPermissionDenied.WithHint("send the request to a member's Consul port, with an admin certificate")
 		}
+		if err == nil && a.Operation == agentapi.ForceLeave {
+			dismiss(ctx, c, a.Name)
+		}
 		return err
 	}
+}
+
+// dismissTimeout is shorter than the time for which an agent waits for an approval.
+const dismissTimeout = 2 * time.Second
+
+// dismiss records a force-leave, which must also proceed without a quorum. If the record is lost,
+// the status still reports the agent, and the admin can repeat the command.
+func dismiss(ctx context.Context, c *core.Core, node string) {
+	ctx, cancel := context.WithTimeout(ctx, dismissTimeout)
+	defer cancel()
+	_ = authority.DismissAgent(ctx, caspace.Space{Core: c, System: member.Self}, node, c.Now())
 }
