@@ -191,6 +191,13 @@ test-cert-manager: build ## Order certificates with cert-manager's ACME client a
 test-applications: build ## Run the Go and Python programs of docs/start/applications.md
 	cd test && HOLDFAST_APPLICATIONS=1 $(SUITE) -run '^TestApplicationPage' ./e2e
 
+# Builds consul-template and etcdctl. Requires root, and the programs that `make verify LIST=1
+# ONLY=recipes` names. ONLY='Vault|Nomad' selects recipes.
+test-recipes: build ## Run each program of docs/start/recipes.md through a failover and a renewal
+	GOBIN=$(CURDIR)/bin/recipes $(GO) -C test/compat/consul/template install tool
+	$(GO) -C test/compat/etcd build -o $(CURDIR)/bin/recipes/etcdctl go.etcd.io/etcd/etcdctl/v3
+	cd test && PATH=$(CURDIR)/bin/recipes:$$PATH HOLDFAST_RECIPES=1 $(SUITE) -parallel 3 -run '^TestRecipes$$/($(ONLY))' ./clients
+
 # Requires cfssl and curl (apt-get install golang-cfssl curl).
 test-cfssl: build ## Test the real cfssl as a client of a grant
 	cd test && HOLDFAST_CFSSL=1 $(SUITE) -run '^TestCFSSL' ./e2e

@@ -1,7 +1,6 @@
 package clients
 
 import (
-	"encoding/json"
 	"fmt"
 	"os"
 	"os/exec"
@@ -70,12 +69,6 @@ func aclSettings(tokens object) object {
 func (s *site) write(name, text string) string {
 	check(s.t, os.WriteFile(s.Path(name), []byte(text), 0o644))
 	return s.Path(name)
-}
-
-func (s *site) writeJSON(name string, value any) string {
-	text, err := json.Marshal(value)
-	check(s.t, err)
-	return s.write(name, string(text))
 }
 
 // token creates a policy, and returns the secret of a new token with that policy.

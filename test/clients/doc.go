@@ -5,5 +5,7 @@
 // `make test-consul-clients` runs the tests. HOLDFAST_BIN can also name a binary of Consul, to check
 // the tests themselves.
 //
+// `make test-recipes` runs the programs of docs/start/recipes.md against `holdfast server`.
+//
 // `make test-consul-migration` runs the commands of docs/guides/migrating-from-consul.md.
 package clients

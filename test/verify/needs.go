@@ -34,6 +34,7 @@ var requirements = []requirement{
 	{name: "easy-rsa", probe: "test -d /usr/share/easy-rsa", debian: "easy-rsa"},
 	{name: "etcd-3.4", probe: `"${ETCD34:-/usr/bin}/etcd" --version | grep 'Version: 3.4' && test -x "${ETCD34:-/usr/bin}/etcdctl"`, advice: "Put etcd and etcdctl 3.4 in /usr/bin or in the directory ETCD34. Debian 12 has them."},
 	{name: "gcc", debian: "gcc"},
+	{name: "haproxy", debian: "haproxy"},
 	{name: "ip", debian: "iproute2"},
 	{name: "jq", debian: "jq"},
 	{name: "keytool", debian: "default-jre-headless"},
@@ -53,6 +54,7 @@ var requirements = []requirement{
 	{name: "qemu-aarch64-static", debian: "qemu-user-static"},
 	{name: "swtpm", debian: "swtpm"},
 	{name: "tcpdump", debian: "tcpdump"},
+	{name: "vmagent", debian: "victoria-metrics"},
 	{name: "zstd", debian: "zstd"},
 	{name: "caddy", conda: "caddy"},
 	{name: "consul", probe: "consul version | grep 'Consul v1.7.3'", conda: "consul=1.7.3"},
@@ -63,8 +65,12 @@ var requirements = []requirement{
 	{name: "kubeadm", conda: "kubernetes-node"},
 	{name: "kubectl", conda: "kubernetes-client"},
 	{name: "kubelet", conda: "kubernetes-node"},
+	{name: "nomad", conda: "nomad=1.6.3"}, // an open-source release
 	{name: "pwsh", conda: "powershell"},
+	{name: "rabbitmq-server", conda: "rabbitmq-server"},
 	{name: "tofu", conda: "opentofu"},
+	{name: "traefik", conda: "traefik"},
+	{name: "weed", conda: "seaweedfs"},
 	{name: "aws-encryption-provider", advice: "Put Kubernetes' aws-encryption-provider in PATH."},
 	{name: "vault", conda: "vault=v1.1.3"}, // an open-source release
 }

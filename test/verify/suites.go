@@ -33,6 +33,7 @@ const (
 	engine         = "root dockerd ip openssl"
 	packageNeeds   = "root curl openssl pki swtpm vault"
 	lifecycleNeeds = "root curl swtpm vault"
+	recipePrograms = "coredns haproxy kube-apiserver nomad patroni postgresql prometheus python3-etcd rabbitmq-server tofu traefik vault vmagent weed"
 	longFaults     = "LAB='-each -faults cut-long,large,restart'"
 	packageSkips   = `^Fuzz\w+/|^TestWycheproof|^TestS3Traffic$` // see docs/development/verify.md
 	oracleSummary  = `^\d+ cases, seed .* differences`
@@ -53,6 +54,7 @@ var suites = []suite{
 	{name: "programs", minutes: 3, needs: "root caddy certbot jq lego node pki pwsh", summary: guidesSummary},
 	{name: "cert-manager", minutes: 3, needs: "root ip"},
 	{name: "applications", minutes: 2, needs: "python3-consul python3-etcd3"},
+	{name: "recipes", minutes: 8, needs: "root ip " + recipePrograms},
 	{name: "alerts", minutes: 3, needs: "prometheus"},
 	{name: "s3", minutes: 35},
 	{name: "moving-in", minutes: 2, needs: "age easy-rsa keytool openssl zstd"},

@@ -34,8 +34,9 @@ func InNamespaces(t *testing.T) bool {
 		limit = time.Until(end) - 10*time.Second
 	}
 	group := fmt.Sprintf("/holdfast-e2e-%d", os.Getpid())
+	// The shell remains process 1, because it reaps the orphans for whose exit a program may wait.
 	cmd := exec.Command("unshare", "--net", "--mount", "--pid", "--fork", "--kill-child", "--mount-proc", "--propagation", "private", "sh", "-c",
-		`mount -t tmpfs tmpfs /run && ip link set lo up && exec "$0" "$@"`, self, "-test.v", "-test.run", "^"+t.Name()+"$", "-test.timeout", limit.String())
+		`mount -t tmpfs tmpfs /run && ip link set lo up && "$0" "$@"; exit`, self, "-test.v", "-test.run", "^"+t.Name()+"$", "-test.timeout", limit.String())
 	cmd.Env = append(os.Environ(), CgroupVariable+"="+group, "HOLDFAST_BIN="+Binary(t), "TMPDIR="+testkit.TempDir(t))
 	out, err := cmd.CombinedOutput()
 	t.Logf("in namespaces:\n%s", out)

@@ -1,2 +1,2 @@
-// Package template pins consul-template, which `make test-consul-clients` builds and runs.
+// Package template pins consul-template, which the tests in test/clients run.
 package template
