@@ -196,7 +196,7 @@ test-applications: build ## Run the Go and Python programs of docs/start/applica
 test-recipes: build ## Run each program of docs/start/recipes.md through a failover and a renewal
 	GOBIN=$(CURDIR)/bin/recipes $(GO) -C test/compat/consul/template install tool
 	$(GO) -C test/compat/etcd build -o $(CURDIR)/bin/recipes/etcdctl go.etcd.io/etcd/etcdctl/v3
-	cd test && PATH=$(CURDIR)/bin/recipes:$$PATH HOLDFAST_RECIPES=1 $(SUITE) -parallel 3 -run '^TestRecipes$$/($(ONLY))' ./clients
+	cd test && PATH=$(CURDIR)/bin/recipes:$(CURDIR)/bin/conda/bin:$$PATH HOLDFAST_RECIPES=1 $(SUITE) -parallel 3 -run '^TestRecipes$$/($(ONLY))' ./clients
 
 # Requires cfssl and curl (apt-get install golang-cfssl curl).
 test-cfssl: build ## Test the real cfssl as a client of a grant

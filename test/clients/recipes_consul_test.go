@@ -185,6 +185,7 @@ func tryNomad(tr *trial) func(string) {
 		tr.giveToNobody(tr.Path(name))
 		tr.serve(func() *exec.Cmd {
 			cmd := tr.command("sh", "-c", fmt.Sprint("exec env ", strings.TrimSpace(tr.blocks[1]), " -data-dir ", tr.Path(name), " ", flags))
+			cmd.Env = append(cmd.Env, "TMPDIR="+tr.Path(name))
 			cmd.SysProcAttr.Credential = unprivileged() // as root, Nomad would change the host's control groups
 			return cmd
 		})

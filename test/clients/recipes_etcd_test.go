@@ -76,6 +76,7 @@ func tryCoreDNS(tr *trial) func(string) {
 }
 
 // tryRabbitMQ lets a new node join the first node, which must also keep its registration alive.
+// Erlang caches certificate files for two minutes, whereas the test revokes a certificate at once.
 func tryRabbitMQ(tr *trial) func(string) {
 	config := tr.write("rabbitmq.conf", tr.blocks[0]+"listeners.tcp = none\ndistribution.listener.interface = 127.0.0.1\n")
 	plugins := tr.write("enabled_plugins", "[rabbitmq_peer_discovery_etcd].\n")
@@ -85,7 +86,7 @@ func tryRabbitMQ(tr *trial) func(string) {
 			cmd := tr.command("rabbitmq-server")
 			cmd.Env = append(cmd.Env, "RABBITMQ_NODENAME="+name+"@localhost", fmt.Sprint("RABBITMQ_DIST_PORT=", port), "ERL_EPMD_ADDRESS=127.0.0.1",
 				"RABBITMQ_CONFIG_FILE="+config, "RABBITMQ_ENABLED_PLUGINS_FILE="+plugins, "RABBITMQ_MNESIA_BASE="+tr.Path(name),
-				"RABBITMQ_LOG_BASE="+tr.Path(name), "RABBITMQ_LOGS=-", "RABBITMQ_SERVER_ADDITIONAL_ERL_ARGS=+S 1 +sbwt none", "LANG=C.UTF-8")
+				"RABBITMQ_LOG_BASE="+tr.Path(name), "RABBITMQ_LOGS=-", "RABBITMQ_SERVER_ADDITIONAL_ERL_ARGS=+S 1 +sbwt none -ssl bypass_pem_cache true", "LANG=C.UTF-8")
 			return cmd
 		})
 		node.AwaitLog("Server startup complete")

@@ -1,7 +1,9 @@
 package clients
 
 import (
+	"cmp"
 	"crypto/tls"
+	"encoding/json"
 	"fmt"
 	"io"
 	"maps"
@@ -211,6 +213,11 @@ func (tr *trial) startBalancer(members []*clustertest.Host) {
 	config := haproxyDefaults + "listen members\n  bind " + balancerAddress + "\n  balance roundrobin\n"
 	for _, m := range members {
 		config += fmt.Sprintln("  server", m.Name, m.Address(clustertest.ConsulHTTP))
+		m.Eventually("the leader has seen the new node", func() error {
+			var checks json.RawMessage
+			err := m.Call(clustertest.ConsulHTTP, "GET /v1/health/node/"+m.Name, nil, &checks)
+			return cmp.Or(err, contains(string(checks), "serfHealth"))
+		})
 	}
 	testkit.Spawn(tr.t, tr.command("haproxy", "-f", tr.write("balancer.cfg", config))).Eventually("the load balancer listens", func() error {
 		conn, err := net.Dial("tcp", balancerAddress)

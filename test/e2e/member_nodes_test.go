@@ -3,6 +3,7 @@ package e2e
 import (
 	"fmt"
 	"slices"
+	"strings"
 	"testing"
 
 	"holdfast.dev/holdfast/internal/testutil/clustertest"
@@ -72,8 +73,16 @@ func TestMembersWithoutGossipHaveHealth(t *testing.T) {
 
 	dead.Start()
 	awaitShop(restarted, "?passing", c.Members...)
+	_, snapshot, err := restarted.Request(clustertest.ConsulHTTP, "GET /v1/snapshot", "")
+	check(t, err)
 	dead.Kill()
 	restarted.Retry("member", "remove", dead.Name)
+	awaitShop(restarted, "", others...)
+
+	// A snapshot does not bring back the services of the removed member for long.
+	if status, text, err := restarted.Request(clustertest.ConsulHTTP, "PUT /v1/snapshot", snapshot); err != nil || status != 200 {
+		t.Fatalf("restoring the snapshot: got %d %s, %v; want 200", status, text, err)
+	}
 	awaitShop(restarted, "", others...)
 }
 
@@ -114,4 +123,29 @@ func TestGossipAndRaftContactShareTheMembers(t *testing.T) {
 	third.Flags = nil
 	third.Start()
 	awaitShop(first, "", first, second)
+}
+
+func TestMemberDoesNotEvictAnAgentWithItsName(t *testing.T) {
+	t.Parallel()
+	c := clustertest.Start(t, clustertest.Server, 1, clustertest.Listen(clustertest.ConsulHTTP))
+	first := c.Members[0]
+	check(t, first.Stop())
+	clustertest.Listen(clustertest.Gossip)(first)
+	first.Start()
+	agent := c.NewAgent("web1")
+	agent.Start()
+	var session struct{ ID string }
+	first.Eventually("the agent's node has a session", func() error {
+		return first.Call(clustertest.ConsulHTTP, "PUT /v1/session/create", map[string]any{"Node": agent.Name}, &session)
+	})
+	namesake := c.NewMember()
+	namesake.Name = agent.Name
+	namesake.Flags = append(namesake.Flags, "--join", strings.TrimSpace(first.Must("token", "create")))
+	namesake.Start()
+
+	// The leader has examined the namesake by the time that it has examined a later member.
+	lockAndRegister(t, c.AddMember())
+	if !sessionExists(t, first, session.ID) {
+		t.Error("the agent's session has ended, want the agent to keep its node")
+	}
 }

@@ -65,7 +65,8 @@ var requirements = []requirement{
 	{name: "kubeadm", conda: "kubernetes-node"},
 	{name: "kubectl", conda: "kubernetes-client"},
 	{name: "kubelet", conda: "kubernetes-node"},
-	{name: "nomad", conda: "nomad=1.6.3"}, // an open-source release
+	{name: "nomad", conda: "nomad=1.6.3"},                                                              // an open-source release
+	{name: "prometheus-consul", probe: "test -x " + condaDir + "/bin/prometheus", conda: "prometheus"}, // Debian's build lacks Consul discovery
 	{name: "pwsh", conda: "powershell"},
 	{name: "rabbitmq-server", conda: "rabbitmq-server"},
 	{name: "tofu", conda: "opentofu"},

@@ -33,7 +33,7 @@ const (
 	engine         = "root dockerd ip openssl"
 	packageNeeds   = "root curl openssl pki swtpm vault"
 	lifecycleNeeds = "root curl swtpm vault"
-	recipePrograms = "coredns haproxy kube-apiserver nomad patroni postgresql prometheus python3-etcd rabbitmq-server tofu traefik vault vmagent weed"
+	recipePrograms = "coredns haproxy kube-apiserver nomad patroni postgresql prometheus-consul python3-etcd rabbitmq-server tofu traefik vault vmagent weed"
 	longFaults     = "LAB='-each -faults cut-long,large,restart'"
 	packageSkips   = `^Fuzz\w+/|^TestWycheproof|^TestS3Traffic$` // see docs/development/verify.md
 	oracleSummary  = `^\d+ cases, seed .* differences`

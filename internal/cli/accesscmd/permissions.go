@@ -36,7 +36,7 @@ func (p *Shorthand) define(f *pflag.FlagSet) {
 	f.StringArrayVar(&p.KVRead, "consul-kv-ro", nil, "read the Consul KV entries with this `prefix` (repeatable)")
 	f.StringArrayVar(&p.KVWrite, "consul-kv-rw", nil, "read and write the Consul KV entries with this `prefix` (repeatable)")
 	f.StringSliceVar(&p.Services, "service", nil, "register the service with this `name`; includes --discover (repeatable)")
-	f.BoolVar(&p.AnyService, "any-service", false, "register any service except \"consul\", and read the agent's settings; includes --discover")
+	f.BoolVar(&p.AnyService, "any-service", false, "register any service, and read the agent's settings; includes --discover")
 	f.BoolVar(&p.Discover, "discover", false, "read all services and nodes, and the name of the datacenter")
 	f.BoolVar(&p.Sessions, "consul-sessions", false, "create, renew and destroy Consul sessions, and read the agent's settings; a lock also needs --consul-kv-rw")
 	f.StringSliceVar(&p.Roles, "role", nil, "built-in `role`; see \"holdfast access roles\" (repeatable)")

@@ -12,6 +12,7 @@ import (
 
 	"holdfast.dev/holdfast/internal/api/consultypes"
 	"holdfast.dev/holdfast/internal/consul/agent"
+	"holdfast.dev/holdfast/internal/consul/agentapi"
 	"holdfast.dev/holdfast/internal/security/policy"
 )
 
@@ -206,6 +207,9 @@ func (c *call) agentForceLeave() error {
 	}
 	prune, err := c.flag("prune")
 	if err != nil {
+		return err
+	}
+	if err := c.approve(agentapi.ForceLeave, c.name); err != nil { // last, because the status then stops reporting the agent
 		return err
 	}
 	if err := c.api.o.Agent.ForceLeave(c.name, prune); err != nil {

@@ -11,6 +11,8 @@ import (
 	"holdfast.dev/holdfast/internal/api/consultypes"
 	"holdfast.dev/holdfast/internal/base/uuid"
 	"holdfast.dev/holdfast/internal/consul/agent"
+	"holdfast.dev/holdfast/internal/consul/agentapi"
+	"holdfast.dev/holdfast/internal/security/policy"
 )
 
 func TestAgentServices(t *testing.T) {
@@ -270,6 +272,22 @@ func TestGossipEndpoints(t *testing.T) {
 	case <-left:
 	case <-time.After(20 * time.Second):
 		t.Error("nobody was told that the agent has left")
+	}
+}
+
+// An approved force-leave ends the reports about an agent.
+func TestInvalidForceLeaveIsNotApproved(t *testing.T) {
+	t.Parallel()
+	l := start(t, func(o *Options) {
+		o.Approve = func(_ context.Context, _ policy.Principal, a agentapi.Approval) error {
+			t.Errorf("got %+v, want no request for approval", a)
+			return nil
+		}
+	})
+	for _, request := range []string{"", "web1?prune=banana", "web1?wan=1"} {
+		if a := l.do("PUT", "/v1/agent/force-leave/"+request, ""); a.status != 400 {
+			t.Errorf("%q: got %d %s, want 400", request, a.status, a.body)
+		}
 	}
 }
 

@@ -79,7 +79,7 @@ func (a *API) agentRoutes() {
 	a.on(get, "/v1/agent/members", shared(needs(policy.Browse, policy.Node, (*call).agentMembers)))
 	a.on(put, "/v1/agent/join/", joins((*call).agentJoin))
 	a.on(put, "/v1/agent/leave", needs(policy.Write, policy.Agent, (*call).agentLeave))
-	a.on(put, "/v1/agent/force-leave/", approved(agentapi.ForceLeave, (*call).agentForceLeave))
+	a.on(put, "/v1/agent/force-leave/", (*call).agentForceLeave)
 	a.on(put, reloadPath, needs(policy.Write, policy.Agent, (*call).agentReload))
 	a.on(put, "/v1/agent/maintenance", registers((*call).agentMaintenance))
 

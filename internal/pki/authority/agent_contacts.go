@@ -123,7 +123,7 @@ func (c *AgentContacts) Record(ctx context.Context, look func() AgentSightings) 
 			return err
 		}
 		txn := &state.Txn{Space: mvcc.SpaceCA, Compare: []state.Compare{caspace.Unchanged(p.Key, revision)}, Success: []state.Op{{Put: p}}}
-		if row.Left && !next.Left {
+		if (row.Left || revision == 0) && !next.Left {
 			err = c.restoreReminder(ctx, txn, parseName(next.Certificate))
 		}
 		ops = append(ops, state.Op{Txn: txn})

@@ -67,7 +67,7 @@ func TestCertificateOfAnAgentThatHasLeftIsNotReported(t *testing.T) {
 			h.check(err)
 			var got []string
 			for _, c := range list {
-				got = append(got, c.Authority+" "+strings.TrimPrefix(c.Subject, "CN="))
+				got = append(got, c.Authority+" "+strings.TrimPrefix(c.Subject, "/CN="))
 			}
 			if slices.Sort(got); !slices.Equal(got, want) {
 				t.Errorf("lifetime %s, %s: got %q, want %q", lifetime, when, got, want)

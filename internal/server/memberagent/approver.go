@@ -10,22 +10,20 @@ import (
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/server/member"
 	"holdfast.dev/holdfast/internal/store/caspace"
-	"holdfast.dev/holdfast/internal/store/core"
 	"holdfast.dev/holdfast/internal/store/state"
 )
 
-// approver decides with a member's state what Consul agents may do to other agents.
-func approver(c *core.Core) agentapi.Approver {
-	return func(ctx context.Context, who policy.Principal, a agentapi.Approval) error {
-		err := agentapi.Approve(ctx, c, who, a)
-		if errors.Is(err, state.ErrPermissionDenied) && a.Operation != agentapi.JoinPool { // no subject can have these permissions
-			return state.ErrPermissionDenied.WithHint("send the request to a member's Consul port, with an admin certificate")
-		}
-		if err == nil && a.Operation == agentapi.ForceLeave {
-			dismiss(ctx, c, a.Name)
-		}
-		return err
+// approve decides with this member's state what Consul agents may do to other agents.
+func (d *Agent) approve(ctx context.Context, who policy.Principal, a agentapi.Approval) error {
+	err := agentapi.Approve(ctx, d.Core, who, a)
+	if errors.Is(err, state.ErrPermissionDenied) && a.Operation != agentapi.JoinPool { // no subject can have these permissions
+		return state.ErrPermissionDenied.WithHint("send the request to a member's Consul port, with an admin certificate")
 	}
+	lacksGossip := a.Node == d.Config.Name && d.Config.Listen.Gossip == ""
+	if err == nil && a.Operation == agentapi.ForceLeave && !lacksGossip {
+		d.dismiss(ctx, a.Name)
+	}
+	return err
 }
 
 // dismissTimeout is shorter than the time for which an agent waits for an approval.
@@ -33,8 +31,8 @@ const dismissTimeout = 2 * time.Second
 
 // dismiss records a force-leave, which must also proceed without a quorum. If the record is lost,
 // the status still reports the agent, and the admin can repeat the command.
-func dismiss(ctx context.Context, c *core.Core, node string) {
+func (d *Agent) dismiss(ctx context.Context, node string) {
 	ctx, cancel := context.WithTimeout(ctx, dismissTimeout)
 	defer cancel()
-	_ = authority.DismissAgent(ctx, caspace.Space{Core: c, System: member.Self}, node, c.Now())
+	_ = authority.DismissAgent(ctx, caspace.Space{Core: d.Core, System: member.Self}, node, d.Env.Now())
 }

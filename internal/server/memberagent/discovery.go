@@ -83,7 +83,7 @@ func (d *Agent) Pending() bool {
 // role.
 func (d *Agent) ServeAgents(rpc net.Listener) {
 	s := agentapi.NewServer(agentapi.ServerOptions{
-		Directory: oneDatacenter{d.Core.Directory(), d.Core}, Principal: discovery.PrincipalOf, Caller: authn.CallerOf, Answers: d.Env.Answers, Identify: d.Core.Identify, Approve: approver(d.Core),
+		Directory: oneDatacenter{d.Core.Directory(), d.Core}, Principal: discovery.PrincipalOf, Caller: authn.CallerOf, Answers: d.Env.Answers, Identify: d.Core.Identify, Approve: d.approve,
 		Contact: d.Authority.AgentContacts.Note, Keyring: d.Keys, Log: d.Log, WarnAfter: cmp.Or(d.Config.Checks.WarnUnary, time.Nanosecond),
 	})
 	d.Life.WatchGate(listeners.IgnoreClosed(s.Serve(d.Life.Ctx, rpc)))
@@ -194,7 +194,7 @@ func (d *Agent) open(ctx context.Context, id, host string, gossip *agent.GossipO
 			Meta: map[string]string{"consul-network-segment": "", "consul-version": discovery.ConsulVersion}},
 		Leader: d.IsLeader, Members: d.MemberNames, CutOff: d.cutOffNodes,
 		Failed: d.Life.Fail, DNSOptions: dnsapi.Options{Domain: site.Domain, MaxStale: dnsapi.AnyAge, SOA: dnsapi.DefaultSOA()},
-		API: consulapi.Options{Version: discovery.ConsulVersion, DefaultPolicy: "deny", Roots: d.roots, Admit: d.Core.CheckTrust, Refused: d.Core.RecordRefusal, Approve: approver(d.Core),
+		API: consulapi.Options{Version: discovery.ConsulVersion, DefaultPolicy: "deny", Roots: d.roots, Admit: d.Core.CheckTrust, Refused: d.Core.RecordRefusal, Approve: d.approve,
 			Snapshots: consulapi.NewLocalSnapshots(func() (consulapi.Store, error) { return d.Core.Copies, nil }, site.Datacenter, d.Life.Log)},
 	}
 	o.API.WarnAfter = cmp.Or(d.Config.Checks.WarnUnary, time.Nanosecond)

@@ -68,9 +68,10 @@ func contactWith(id string, s *replica.Status) contact {
 
 // nodeKeeper holds the state of Agent.KeepNodes.
 type nodeKeeper struct {
-	agreed  map[string]contact // by member ID, the contact with which the catalog agreed
-	since   time.Time          // when agreed was last emptied
-	failure string             // the last error that was logged
+	agreed   map[string]contact // by member ID, the contact with which the catalog agreed
+	since    time.Time          // when agreed was last emptied
+	examined uint64             // the index of the catalog's nodes at which all belonged to a row, or needed none
+	failure  string             // the last error that was logged
 }
 
 // KeepNodes publishes this member's node. On the leader, it also updates the nodes of all members.
@@ -159,10 +160,11 @@ func (d *Agent) updateNodes(ctx context.Context, s *replica.Status) error {
 	if err != nil {
 		return err
 	}
+	var errs []error
 	if d.nodes.agreed == nil {
 		d.nodes.agreed = map[string]contact{}
+		errs = append(errs, d.deregisterUnpublished(ctx))
 	}
-	var errs []error
 	for id := range nodes {
 		switch c := contactWith(id, s); {
 		case !slices.ContainsFunc(members, func(m state.Member) bool { return admintypes.HexID(m.ID) == id }):
@@ -177,6 +179,37 @@ func (d *Agent) updateNodes(ctx context.Context, s *replica.Status) error {
 	return errors.Join(errs...)
 }
 
+// deregisterUnpublished deletes the nodes whose health came from Raft contact with a member that has
+// no row. A Consul snapshot brings back such nodes, and their checks would never change.
+func (d *Agent) deregisterUnpublished(ctx context.Context) error {
+	found, err := d.lookup(ctx, catalog.QueryNodes, "")
+	if err != nil || found.Index == d.nodes.examined {
+		return err
+	}
+	rows, _, err := d.readNodes(ctx) // after the nodes, because a row precedes its node's check
+	if err != nil {
+		return err
+	}
+	published := map[string]bool{}
+	for _, n := range rows {
+		published[strings.ToLower(n.Name)] = true
+	}
+	for _, node := range found.Nodes {
+		query := core.LookupRequest{Query: catalog.Query{Kind: catalog.QueryNodeChecks, Name: node.Name}, Serializable: true}
+		checks, err := d.Core.Directory().Lookup(ctx, member.Self, query)
+		if err != nil {
+			return err
+		}
+		if !published[strings.ToLower(node.Name)] && agent.FromContact(checks.Checks) {
+			if done, err := d.deleteNode(ctx, &node); !done {
+				return err
+			}
+		}
+	}
+	d.nodes.examined = found.Index
+	return nil
+}
+
 // updateHealth writes the serfHealth check of a member's node, unless gossip supplies it. It reports
 // whether the catalog has that node, and agrees.
 func (d *Agent) updateHealth(ctx context.Context, id string, nodes map[string]memberNode, alive bool) (agrees bool, err error) {
@@ -189,9 +222,10 @@ func (d *Agent) updateHealth(ctx context.Context, id string, nodes map[string]me
 	if err != nil {
 		return false, err
 	}
-	gossips := n.Gossip && d.Config.Listen.Gossip != ""
 	holder := memberNode{ID: found.Nodes[0].ID, Name: n.Name}
-	if gossips && !agent.FromContact(checks.Checks) || holder.ID != "" && hasNode(nodes, id, holder) {
+	mayGossip := n.Gossip || !n.is(holder) // an agent may hold the name
+	keptByGossip := mayGossip && d.Config.Listen.Gossip != "" && agent.FromGossip(checks.Checks)
+	if keptByGossip || holder.ID != "" && hasNode(nodes, id, holder) {
 		return true, nil
 	}
 	// A node with another ID, as from a Consul snapshot, fails. That frees its name for the member.
@@ -221,16 +255,22 @@ func (d *Agent) deregister(ctx context.Context, id string, nodes map[string]memb
 		return err
 	}
 	if len(found.Nodes) > 0 && strings.EqualFold(found.Nodes[0].ID, n.ID) && !hasNode(nodes, id, n) {
-		if done, err := d.write(ctx, []catalog.Op{{Verb: catalog.NodeDeleteCAS, Node: &found.Nodes[0]}}); !done {
+		if done, err := d.deleteNode(ctx, &found.Nodes[0]); !done {
 			return err
 		}
-		d.Log.Info("deregistered a node that no longer belongs to a member", "node", n.Name)
 	}
 	_, err = d.Core.Delete(ctx, member.Self, &state.Delete{Space: mvcc.SpaceCA, Span: storage.KeySpan([]byte(caspace.MemberNodeRows + id))})
 	if err == nil {
 		delete(nodes, id)
 	}
 	return err
+}
+
+func (d *Agent) deleteNode(ctx context.Context, node *catalog.Node) (done bool, err error) {
+	if done, err = d.write(ctx, []catalog.Op{{Verb: catalog.NodeDeleteCAS, Node: node}}); done {
+		d.Log.Info("deregistered a node that no longer belongs to a member", "node", node.Name)
+	}
+	return done, err
 }
 
 func (d *Agent) lookup(ctx context.Context, kind catalog.Kind, node string) (core.Answer, error) {

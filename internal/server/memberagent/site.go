@@ -46,7 +46,7 @@ func (o oneDatacenter) Discover(ctx context.Context, who policy.Principal, ops [
 		}
 		if op.Node.Datacenter != own {
 			// An agent logs only the reason of a failed sync, so the reason includes the remedy.
-			return catalog.Outcome{}, fault.New(fault.Invalid, "the agent is not in the cluster's datacenter, "+own+"; upgrade the agent to the members' release")
+			return catalog.Outcome{}, fault.New(fault.Invalid, "the agent is not in the cluster's datacenter, "+own+"; correct the agent's datacenter, or upgrade an enrolled agent")
 		}
 	}
 	return o.Directory.Discover(ctx, who, ops)

@@ -64,8 +64,12 @@ func (a *application) healthChange(c Check) (Check, bool, error) {
 	case ascii.Lower(c.ServiceID) != ascii.Lower(cur.ServiceID):
 		return c, false, nil
 	}
-	cur.ModifyIndex = c.ModifyIndex // for CheckCAS
-	if c.Status != cur.Status {
+	cur.ModifyIndex = c.ModifyIndex                                   // for CheckCAS
+	newSource := c.ID == SerfHealth && truncate(c.Notes) != cur.Notes // the notes tell gossip from Raft contact
+	if newSource {
+		cur.Notes = truncate(c.Notes)
+	}
+	if c.Status != cur.Status || newSource {
 		cur.Status, cur.Output = c.Status, truncate(c.Output)
 		return cur, c.Status == Critical || len(checkRow(cur)) <= maxCheckWithoutSpace, nil
 	}

@@ -3,7 +3,6 @@ package core
 import (
 	"context"
 	"fmt"
-	"time"
 
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/security/policy"
@@ -48,9 +47,6 @@ func (c *Core) Status(ctx context.Context, who policy.Principal) (Status, error)
 	}
 	return s, nil
 }
-
-// Now returns the time of this member's clock.
-func (c *Core) Now() time.Time { return c.clock() }
 
 // Examine calls f with this member's state machine. Examine is for internal use by the member and
 // does not check permissions. After Close, the state contains every acknowledged write and receives
