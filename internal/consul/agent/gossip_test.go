@@ -219,6 +219,22 @@ func TestARenamedAgentComesBack(t *testing.T) {
 	})
 }
 
+func TestPrunedAgentLeavesTheCatalog(t *testing.T) {
+	t.Parallel()
+	d, k := openDirectory(t), key(t, 16)
+	o := gossiping(t, d, "node-01", k)
+	leading(&o, always, "node-01")
+	a, b := build(t, o), build(t, gossiping(t, d, "node-02", k))
+	start(t, a)
+	stop := start(t, b)
+	joined(t, b, a)
+	testkit.Until(t, "it is in the catalog", func() bool { return len(d.look(catalog.QueryNode, "node-02").Nodes) == 1 })
+	stop()
+	testkit.Until(t, "its node has failed", func() bool { return failed(d.look(catalog.QueryNodeChecks, "node-02").Checks) })
+	testkit.Check(t, a.ForceLeave("node-02", true))
+	testkit.Until(t, "its node is gone", func() bool { return len(d.look(catalog.QueryNode, "node-02").Nodes) == 0 })
+}
+
 // TestNamesakeLeaves: the end of a second agent of one name takes nothing from the first.
 func TestNamesakeLeaves(t *testing.T) {
 	t.Parallel()

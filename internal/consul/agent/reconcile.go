@@ -112,9 +112,16 @@ func (r *reconciler) reconcileNamed(ctx context.Context, names []string) error {
 		return err
 	}
 	var members []serf.Member
+	listed := map[string]bool{}
 	for _, m := range withoutPreviousSpellings(r.g.serf.Members()) {
+		listed[ascii.Lower(m.Name)] = true
 		if _, named := slices.BinarySearch(names, m.Name); named {
 			members = append(members, m)
+		}
+	}
+	for _, name := range names {
+		if !listed[ascii.Lower(name)] { // it was pruned
+			members = append(members, serf.Member{Name: name, Status: serf.StatusNone})
 		}
 	}
 	return r.members(ctx, members, servers)
@@ -260,6 +267,12 @@ func (r *reconciler) ops(ctx context.Context, m serf.Member, server bool) ([]cat
 			return nil, nil
 		}
 		return health(m.Name, Critical, outputFailed, checks.Checks), nil
+	case serf.StatusNone:
+		// A pruned agent that still runs would register again, without a serfHealth check.
+		if !failed(checks.Checks) {
+			return nil, nil
+		}
+		fallthrough
 	case serf.StatusLeft:
 		if !existing {
 			return nil, nil
@@ -299,13 +312,17 @@ func (r *reconciler) mayReplace(member, node *catalog.Node, checks []catalog.Che
 	if !claimed {
 		since = now
 	}
-	if member.Address == node.Address || now.Sub(since) >= supersedeAfter ||
-		slices.ContainsFunc(checks, func(c catalog.Check) bool { return c.ID == SerfHealth && c.Status == Critical }) {
+	if member.Address == node.Address || now.Sub(since) >= supersedeAfter || failed(checks) {
 		return true
 	}
 	r.begin()
 	r.claims[member.Name], r.recheck = since, true
 	return false
+}
+
+// failed reports whether checks has a critical serfHealth check.
+func failed(checks []catalog.Check) bool {
+	return slices.ContainsFunc(checks, func(c catalog.Check) bool { return c.ID == SerfHealth && c.Status == Critical })
 }
 
 // consulService returns the operations for the service "consul", which every server has. Raft
