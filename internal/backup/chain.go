@@ -170,7 +170,8 @@ func (s *Service) destination(ctx context.Context, schedule *Schedule) (blobstor
 	if err != nil {
 		return nil, err
 	}
-	return s.open(schedule.To, getenv)
+	store, err := s.open(schedule.To, getenv)
+	return blobstore.Existing(store), err
 }
 
 // environment returns the getenv function used to look up the schedule's credentials.

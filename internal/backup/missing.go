@@ -83,7 +83,11 @@ func (s *Service) findMissing(ctx context.Context, cluster *backupplan.Cluster) 
 			now.State, now.Bytes = have.State, have.Bytes
 		}
 	}
-	if exists(now.Missing) {
+	if name, _ := backupfile.ParseName(now.Missing); exists(now.Missing) {
+		// A complete chain replaces the files that were written beneath the mount point meanwhile.
+		if !exists(now.State) && unbroken(cluster, name, cluster.History(name.History).Last().Index) {
+			now.State, now.Bytes = now.Missing, 0
+		}
 		now.Missing = ""
 	}
 	if now.State != "" && !exists(now.State) {

@@ -113,7 +113,7 @@ func IsURL(dest string) bool { return strings.Contains(dest, "://") }
 // is used to look up the standard AWS environment variables.
 func At(dest string, getenv func(string) string) (Store, error) {
 	if !IsURL(dest) {
-		return directory{dest, &calls{}}, nil
+		return directory{path: dest, calls: &calls{}}, nil
 	}
 	u, err := url.Parse(dest)
 	if err != nil || u.Scheme != "s3" || u.Host == "" {

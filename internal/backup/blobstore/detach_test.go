@@ -20,7 +20,7 @@ func TestPlaceThatHangs(t *testing.T) {
 	if err := syscall.Mkfifo(pipe, 0o600); err != nil {
 		t.Skip(err)
 	}
-	store := directory{dir, &calls{}}
+	store := directory{path: dir, calls: &calls{}}
 	gone := errors.New("nobody waits any more")
 	ctx, cancel := context.WithCancelCause(t.Context())
 	asked := make(chan error, 1)

@@ -14,11 +14,19 @@ import (
 	"holdfast.dev/holdfast/internal/base/faultinject"
 )
 
-// directory is a Store backed by a directory, which is created on the first write. The directory
-// may be on an unreachable file server, so every method returns when its context is done.
+// directory is a Store backed by a directory, which may be on an unreachable file server.
 type directory struct {
-	path  string
-	calls *calls
+	path     string
+	calls    *calls
+	existing bool // if false, a missing directory is empty, and the first write creates it
+}
+
+// Existing returns s, except that a missing directory is an error, because it may be unmounted.
+func Existing(s Store) Store {
+	if d, ok := s.(directory); ok {
+		return directory{d.path, d.calls, true}
+	}
+	return s
 }
 
 // Stat is like os.Stat, but returns early when ctx is done.
@@ -49,8 +57,10 @@ func (d directory) put(ctx context.Context, name string, content io.Reader) erro
 	if _, err := os.Lstat(path); err == nil { // fail early; publish makes the authoritative check
 		return ErrExists.WithHint("%s", path)
 	}
-	if err := os.MkdirAll(d.path, 0o700); err != nil {
-		return err
+	if !d.existing {
+		if err := os.MkdirAll(d.path, 0o700); err != nil {
+			return err
+		}
 	}
 	w := atomicfile.Writer{Suffix: partialSuffix, Strict: true, Publish: func(from, to string) error {
 		if err := context.Cause(ctx); err != nil {
@@ -98,9 +108,7 @@ func (d directory) listAfter(ctx context.Context, prefix, after string) ([]Objec
 func (d directory) list(ctx context.Context, want func(name string) bool) ([]Object, error) {
 	return call(ctx, d.calls, func() ([]Object, error) {
 		entries, err := os.ReadDir(d.path)
-		if errors.Is(err, fs.ErrNotExist) {
-			return nil, nil
-		} else if err != nil {
+		if err != nil && (d.existing || !errors.Is(err, fs.ErrNotExist)) {
 			return nil, err
 		}
 		var out []Object

@@ -62,7 +62,7 @@ func TestProbeNamesMissingPermission(t *testing.T) {
 
 func TestConfirm(t *testing.T) {
 	t.Parallel()
-	for _, store := range []Store{directory{t.TempDir(), &calls{}}, serve(t, &s3test.S3{})} {
+	for _, store := range []Store{directory{path: t.TempDir(), calls: &calls{}}, serve(t, &s3test.S3{})} {
 		mustPut(t, store, "file", "content")
 		for _, c := range []struct {
 			name, head string

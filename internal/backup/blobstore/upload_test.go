@@ -67,7 +67,7 @@ func (f atEnd) Read([]byte) (int, error) { f(); return 0, io.EOF }
 func TestPutNeverOverwrites(t *testing.T) {
 	t.Parallel()
 	for name, store := range map[string]Store{
-		"directory":             directory{t.TempDir(), &calls{}},
+		"directory":             directory{path: t.TempDir(), calls: &calls{}},
 		"S3":                    serve(t, &s3test.S3{}),
 		"ignores If-None-Match": serve(t, &s3test.S3{Condition: "ignore"}),
 		"rejects If-None-Match": serve(t, &s3test.S3{Condition: "reject"}),
@@ -90,7 +90,7 @@ func TestPutNeverOverwrites(t *testing.T) {
 func TestPutLosesRace(t *testing.T) {
 	t.Parallel()
 	for i, s := range []*s3test.S3{nil, {}, {Denied: []string{"GetObject"}}, {Condition: "ignore", Locked: "ObjectLockedByBucketPolicy"}} {
-		var store Store = directory{t.TempDir(), &calls{}}
+		var store Store = directory{path: t.TempDir(), calls: &calls{}}
 		if s != nil {
 			store = serve(t, s)
 		}
@@ -148,7 +148,7 @@ func TestOpenAndListAfter(t *testing.T) {
 	b := serve(t, s)
 	b.partBytes = partBytes
 	large := strings.Repeat("0123456789", 60_000)
-	for _, store := range []Store{directory{t.TempDir(), &calls{}}, b} {
+	for _, store := range []Store{directory{path: t.TempDir(), calls: &calls{}}, b} {
 		for _, name := range []string{"c", "a", "b"} {
 			mustPut(t, store, name, large)
 		}
