@@ -202,7 +202,9 @@ func printTakenOver(w io.Writer, t *admintypes.TakenOver, dataDir string, runnin
 	if IsServiceDir(dataDir, ServiceDefaults()) {
 		flags = "--service"
 	}
-	_, err := fmt.Fprintf(w, "to add more members: holdfast token create\nif this was a drill, stop the member and run `holdfast standby abandon %s`\n", flags)
+	// The failback that ends a drill also prints this, so state the effect instead of an occasion.
+	_, err := fmt.Fprintf(w, "to add more members: holdfast token create\n"+
+		"only to undo this promotion and return to cluster %s without the new writes, stop the member and run `holdfast standby abandon %s`\n", t.Former, flags)
 	return err
 }
 

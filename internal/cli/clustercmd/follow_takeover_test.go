@@ -7,12 +7,21 @@ import (
 	"holdfast.dev/holdfast/internal/api/admintypes"
 )
 
-func TestDrillHintNamesDataDirectory(t *testing.T) {
+func TestAbandonHintNamesDataDirectory(t *testing.T) {
 	t.Parallel()
 	var out strings.Builder
 	err := printTakenOver(&out, &admintypes.TakenOver{}, "my data", true)
 	if want := "`holdfast standby abandon --data-dir 'my data'`"; err != nil || !strings.Contains(out.String(), want) {
 		t.Errorf("want %s, got %q and %v", want, out.String(), err)
+	}
+}
+
+func TestAbandonHintIsSafeAfterFailback(t *testing.T) {
+	t.Parallel()
+	var out strings.Builder
+	err := printTakenOver(&out, &admintypes.TakenOver{Former: "b", Complete: true}, "data", true)
+	if want := "undo this promotion and return to cluster b"; err != nil || !strings.Contains(out.String(), want) || strings.Contains(out.String(), "drill") {
+		t.Errorf("want %q and no advice for drills, got %q and %v", want, out.String(), err)
 	}
 }
 
