@@ -60,6 +60,7 @@ type Options struct {
 	KMSKeys            *kmskeys.Keys
 	InsecureSettings   func() []string
 	RefusedBeforeStart uint64 // commands rejected because of a bug before this start
+	ForceIgnored       bool   // --force-new-cluster is set, but has no effect at this start
 }
 
 // NewMonitor returns a monitor whose Options the caller sets as the components open. Its methods can

@@ -80,6 +80,9 @@ func (m *Monitor) assess(ctx context.Context, cs core.Status) (*admintypes.Statu
 		Status: s, own: cs, members: members, reports: m.reports(), invalid: map[string]bool{},
 		remedies: m.Mode.remedies, now: m.Env.Now(), largest: 2 * int64(m.Config.Limits.MaxRequestBytes), // keys count twice
 	}
+	if m.ForceIgnored {
+		a.remedies.lostQuorum += "\nthis member ignores --force-new-cluster until it has been started once without the flag; that start needs no quorum"
+	}
 	if since, leaderless := m.Core.NoLeaderSince(); leaderless {
 		a.leaderless = a.now.Sub(since)
 	}

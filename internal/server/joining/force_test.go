@@ -6,6 +6,7 @@ import (
 	"strings"
 	"testing"
 
+	"holdfast.dev/holdfast/internal/server/member"
 	"holdfast.dev/holdfast/internal/server/node"
 	"holdfast.dev/holdfast/internal/testutil/clustertest/inprocess"
 	"holdfast.dev/holdfast/internal/testutil/testkit"
@@ -38,6 +39,10 @@ func TestForceOnce(t *testing.T) {
 			}
 			sole.Launch() // as a supervisor would
 			sole.AwaitLog("because it was refused at an earlier start")
+			testkit.Until(t, "the status says that the flag is ignored", func() bool {
+				s, err := sole.Node.Health.Status(t.Context(), member.Self)
+				return err == nil && strings.Contains(fmt.Sprint(s.Needs), "ignores --force-new-cluster")
+			})
 			sole.Stop()
 			if sole.Log.Contains("forced a new cluster") {
 				t.Fatal("a refused flag took effect at the next start")
@@ -45,6 +50,9 @@ func TestForceOnce(t *testing.T) {
 			rearmForce(sole)
 			sole.Start()
 			sole.AwaitLog("writes that only the other members had are lost")
+			if sole.Node.Health.ForceIgnored {
+				t.Error("the flag took effect, but the status would call it ignored")
+			}
 			for line := range strings.Lines(sole.Log.String()) {
 				if !strings.Contains(line, "writes that only the other members had are lost") {
 					continue

@@ -66,6 +66,7 @@ func (n *Node) openCore(context.Context) error {
 		return err
 	}
 	n.Stateless, n.Health.RefusedBeforeStart = stateless, machine.Refusals().Count
+	n.Health.ForceIgnored = n.Config.Bootstrap.ForceNewCluster && !n.Disk.Force
 	err = n.openAudit()
 	n.onClose(func() error {
 		if n.Core != nil {
