@@ -72,13 +72,14 @@ func newBucket(u *url.URL, getenv func(string) string) (Store, error) {
 	if err != nil {
 		return nil, err
 	}
-	region := cmp.Or(q.Get("region"), getenv(regionName), getenv(defaultRegion), p.region, "us-east-1")
+	ownRegion := cmp.Or(getenv(regionName), getenv(defaultRegion), p.region)
+	region := cmp.Or(q.Get("region"), ownRegion, "us-east-1")
 	endpoint := cmp.Or(endpointOf(q, getenv, p), "https://s3."+region+".amazonaws.com")
 	at, err := url.Parse(endpoint)
 	if err != nil || at.Host == "" || at.Scheme != "https" && at.Scheme != "http" || strings.Trim(at.Path, "/") != "" {
 		return nil, badDestination("the endpoint %q must have the form https://HOST:PORT", endpoint)
 	}
-	found, err := finder{getenv, region}.find(p)
+	found, err := finder{getenv, cmp.Or(ownRegion, region)}.find(p)
 	if err != nil {
 		return nil, err
 	}
@@ -92,6 +93,7 @@ func newBucket(u *url.URL, getenv func(string) string) (Store, error) {
 	if err != nil {
 		return nil, badDestination("%v", err)
 	}
+	client.SetS3EnableDualstack(strings.Contains(at.Host, "dualstack")) // many VPCs cannot reach that name
 	prefix := strings.Trim(u.Path, "/")
 	if prefix != "" {
 		prefix += "/"

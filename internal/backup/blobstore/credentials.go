@@ -5,9 +5,11 @@ import (
 	"crypto/sha256"
 	"fmt"
 	"maps"
+	"net/http"
 	"net/url"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/minio/minio-go/v7/pkg/credentials"
 
@@ -63,7 +65,8 @@ type Settings map[string]string
 
 // Credentials returns the S3 settings of an environment, for use on other hosts. A profile is used
 // only if an access key is found, because its region may not apply to a member's own credentials.
-// The credentials of a role are not returned, because other hosts could not renew them.
+// Credentials with an expiry, such as a role's, are not returned, because other hosts could not
+// renew them.
 func Credentials(getenv func(string) string) (Settings, error) {
 	getenv = trimmed(getenv)
 	p, err := readProfile(getenv)
@@ -73,19 +76,19 @@ func Credentials(getenv func(string) string) (Settings, error) {
 	f := finder{getenv: getenv}
 	found, err := f.environmentKeys()
 	if found == nil && err == nil && p.role.arn == "" {
-		found = f.profileKeys(p)
+		found, err = f.profileKeys(p)
 	}
 	var v credentials.Value
-	switch name := getenv("AWS_PROFILE"); {
-	case found != nil:
-		v, err = found(nil)
-	case err == nil && name != "" && !p.exists:
+	if name := getenv("AWS_PROFILE"); found != nil {
+		v, err = found.obtain(http.DefaultClient, time.Minute)
+	} else if err == nil && name != "" && !p.exists {
 		err = unknownProfile("AWS_PROFILE", name)
-	default:
-		p = profile{}
 	}
 	if err != nil {
 		return nil, err
+	}
+	if found == nil || !v.Expiration.IsZero() {
+		v, p = credentials.Value{}, profile{}
 	}
 	out := Settings{
 		keyID: v.AccessKeyID, secretKey: v.SecretAccessKey, sessionToken: v.SessionToken,

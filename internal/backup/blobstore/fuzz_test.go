@@ -12,6 +12,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/minio/minio-go/v7/pkg/credentials"
 
@@ -112,7 +113,7 @@ func FuzzContainerCredentials(f *testing.F) {
 			return
 		}
 		agent := &fixedResponse{body: body}
-		_, err = fetch(&credentials.CredContext{Client: &http.Client{Transport: agent}})
+		_, err = fetch.obtain(&http.Client{Transport: agent}, time.Minute)
 		if err == nil && json.NewDecoder(bytes.NewReader(body)).Decode(new(map[string]json.RawMessage)) != nil {
 			t.Errorf("the response %q is accepted, want an error", body)
 		}
@@ -121,6 +122,22 @@ func FuzzContainerCredentials(f *testing.F) {
 			if !slices.ContainsFunc(trusted, func(p netip.Prefix) bool { return p.Contains(ip.Unmap()) }) {
 				t.Errorf("%q sends the token to %s", endpoint, u)
 			}
+		}
+	})
+}
+
+// FuzzSTSResponse checks that a response of STS yields either a whole key or an error.
+func FuzzSTSResponse(f *testing.F) {
+	const issued = `<R><Result><Credentials><AccessKeyId>id</AccessKeyId><SecretAccessKey>s</SecretAccessKey></Credentials></Result><Metadata/></R>`
+	for _, body := range []string{issued, issued[:60], "<R/>", ""} {
+		f.Add([]byte(body))
+	}
+	f.Fuzz(func(t *testing.T, body []byte) {
+		fuzztest.Limit(t, len(body))
+		cc := &credentials.CredContext{Context: t.Context(), Client: &http.Client{Transport: &fixedResponse{body: body}}}
+		v, err := finder{}.assume(cc, "https://sts.test", role{}, nil, credentials.Value{})
+		if (err == nil) != (v.AccessKeyID != "" && v.SecretAccessKey != "") || err != nil && string(body) == issued {
+			t.Errorf("%q: got %+v and %v, want a whole key or an error", body, v, err)
 		}
 	})
 }

@@ -19,7 +19,10 @@ type profile struct {
 	exists                bool
 	region, caBundle      string
 	endpoint, stsEndpoint string
-	keys                  keys // from the credentials file only
+	keys                  keys
+	inCredentialsFile     bool // that file alone provides keys
+	singleSignOn          bool
+	command               string // credential_process
 	role                  role
 }
 
@@ -53,14 +56,21 @@ func readNamedProfile(getenv func(string) string, name string) (profile, error) 
 	if s := settings["services"]; s != "" && config["services "+s] == nil { // otherwise the profile's keys would be sent to Amazon S3
 		return profile{}, fmt.Errorf("the AWS profile %q refers to the services section %q, which is missing from the config file", name, s)
 	}
+	keysOf := func(s map[string]string) keys {
+		return keys{s["aws_access_key_id"], s["aws_secret_access_key"], s["aws_session_token"]}
+	}
 	p := profile{
 		name: name, exists: len(settings) > 0 || config["profile "+name] != nil || own != nil, region: settings["region"], caBundle: settings["ca_bundle"],
-		keys: keys{own["aws_access_key_id"], own["aws_secret_access_key"], own["aws_session_token"]},
+		keys: keysOf(settings), inCredentialsFile: keysOf(own).complete(),
+		singleSignOn: settings["sso_role_name"]+settings["sso_account_id"] != "", command: settings["credential_process"],
 		role: role{
 			arn: settings["role_arn"], session: settings["role_session_name"], externalID: settings["external_id"], seconds: settings["duration_seconds"],
 			sourceProfile: settings["source_profile"], credentialSource: settings["credential_source"], identityFile: settings["web_identity_token_file"],
 			mfa: settings["mfa_serial"] != "",
 		},
+	}
+	if p.inCredentialsFile { // a session token in the config file belongs to another key
+		p.keys = keysOf(own)
 	}
 	if !strings.EqualFold(settings["ignore_configured_endpoint_urls"], "true") {
 		p.endpoint = cmp.Or(config["services "+settings["services"]]["s3.endpoint_url"], settings["s3.endpoint_url"], settings["endpoint_url"])
@@ -137,10 +147,14 @@ func parseAWSFile(text string) (sections, error) {
 	return out, nil
 }
 
-// awsValue removes a trailing comment, spaces and quotes.
+// awsValue removes a trailing comment, spaces and enclosing quotes.
 func awsValue(text string) string {
 	for _, comment := range []string{" #", "\t#", " ;", "\t;"} {
 		text, _, _ = strings.Cut(text, comment)
 	}
-	return strings.Trim(strings.TrimSpace(text), `"'`)
+	text = strings.TrimSpace(text)
+	if inner := strings.Trim(text, `"'`); !strings.ContainsAny(inner, `"'`) {
+		return inner
+	}
+	return text // a command with quoted words
 }

@@ -3,10 +3,7 @@ package blobstore
 import (
 	"cmp"
 	"context"
-	"encoding/json"
-	"errors"
 	"fmt"
-	"io"
 	"net"
 	"net/http"
 	"net/url"
@@ -46,7 +43,7 @@ func (k keys) source(*credentials.CredContext) (credentials.Value, error) {
 // the instance metadata service.
 type finder struct {
 	getenv func(string) string
-	region string
+	region string // of STS
 }
 
 // find returns the first source that is configured. p is the selected profile.
@@ -64,7 +61,7 @@ func (f finder) find(p profile) (source, error) {
 		if f.getenv(roleARN) == "" {
 			return nil, errNoCredentials.WithHint("%s requires %s", identityFile, roleARN)
 		}
-		return f.webIdentity(p, file, f.getenv(roleARN)), nil
+		return f.webIdentity(p, role{arn: f.getenv(roleARN), session: f.getenv("AWS_ROLE_SESSION_NAME"), identityFile: file}), nil
 	}
 	if s, err := f.container(); s != nil || err != nil {
 		return s, err
@@ -88,45 +85,45 @@ func (f finder) environmentKeys() (source, error) {
 	return k.source, nil
 }
 
-// profileKeys returns the access key of a profile, or nil if it has none.
-func (f finder) profileKeys(p profile) source {
-	if p.keys.complete() {
+// profileKeys returns the source of a profile without regard to its role, or nil if it has none.
+func (f finder) profileKeys(p profile) (source, error) {
+	switch {
+	case p.keys.complete():
 		return func(cc *credentials.CredContext) (credentials.Value, error) {
 			// Keep the previous key while the file is being rewritten.
 			if now, err := readNamedProfile(f.getenv, p.name); err == nil && now.keys.complete() {
 				p = now
 			}
 			return p.keys.source(cc)
-		}
+		}, nil
+	case p.keys.id != "" || p.keys.secret != "":
+		return nil, errNoCredentials.WithHint("the AWS profile %q has only one of aws_access_key_id and aws_secret_access_key", p.name)
+	case p.singleSignOn:
+		return (&credentials.FileAWSCredentials{Profile: p.name}).RetrieveWithCredContext, nil
+	case p.command != "":
+		return p.process(), nil
 	}
-	if p.exists { // keys in the config file, single sign-on or a credential process
-		c := credentials.NewFileAWSCredentials(f.getenv("AWS_SHARED_CREDENTIALS_FILE"), p.name)
-		if v, err := c.GetWithContext(nil); err == nil && v.AccessKeyID != "" {
-			return c.GetWithContext
-		}
-	}
-	return nil
+	return nil, nil
 }
 
 // profile returns the source of a profile, or nil if it has none. chain has the names of the
 // profiles that lead to p through source_profile.
-func (f finder) profile(p profile, chain []string) (base source, err error) {
+func (f finder) profile(p profile, chain []string) (_ source, err error) {
+	var base source
 	r := p.role
 	switch {
-	case r.arn == "" || len(chain) > 0 && p.keys.complete():
-		return f.profileKeys(p), nil
+	case r.arn == "" || len(chain) > 0 && p.inCredentialsFile:
+		return f.profileKeys(p)
 	case r.mfa:
 		return nil, errNoCredentials.WithHint("the AWS profile %q has mfa_serial, but Holdfast cannot prompt for a code; export the role's temporary credentials instead", p.name)
 	case r.identityFile != "":
-		return f.webIdentity(p, r.identityFile, r.arn), nil
-	case r.credentialSource == "Environment":
-		base, err = f.environmentKeys()
+		return f.webIdentity(p, r), nil
 	case r.credentialSource == "EcsContainer":
 		base, err = f.container()
 	case r.credentialSource != "":
-		return nil, errNoCredentials.WithHint("the AWS profile %q has credential_source = %q. Holdfast never queries instance metadata; use Environment or EcsContainer", p.name, r.credentialSource)
+		return nil, errNoCredentials.WithHint("the AWS profile %q has credential_source = %q. Holdfast supports only EcsContainer, and never queries instance metadata; use source_profile instead", p.name, r.credentialSource)
 	case r.sourceProfile == "" || r.sourceProfile == p.name:
-		base = f.profileKeys(p)
+		base, err = f.profileKeys(p)
 	case slices.Contains(chain, r.sourceProfile):
 		return nil, errNoCredentials.WithHint("the source_profile of the AWS profile %q leads back to that profile", p.name)
 	default:
@@ -139,45 +136,32 @@ func (f finder) profile(p profile, chain []string) (base source, err error) {
 	if base == nil {
 		return nil, cmp.Or(err, error(errNoCredentials.WithHint("the AWS profile %q has role_arn, but its source_profile or credential_source provides no credentials", p.name)))
 	}
-	return f.assumeRole(p, base)
-}
-
-func (f finder) assumeRole(p profile, base source) (source, error) {
-	seconds, err := strconv.Atoi(cmp.Or(p.role.seconds, "3600"))
+	seconds, err := strconv.Atoi(cmp.Or(r.seconds, "3600"))
 	if err != nil {
 		return nil, errNoCredentials.WithHint("duration_seconds in the AWS profile %q must be a number", p.name)
+	}
+	form := url.Values{"Action": {"AssumeRole"}, "DurationSeconds": {strconv.Itoa(seconds)}}
+	if r.externalID != "" {
+		form.Set("ExternalId", r.externalID)
 	}
 	return func(cc *credentials.CredContext) (credentials.Value, error) {
 		v, err := base(cc)
 		if err != nil {
 			return v, err
 		}
-		sts := credentials.STSAssumeRole{STSEndpoint: f.sts(p), Options: credentials.STSAssumeRoleOptions{
-			AccessKey: v.AccessKeyID, SecretKey: v.SecretAccessKey, SessionToken: v.SessionToken, Location: f.region,
-			RoleARN: p.role.arn, RoleSessionName: cmp.Or(p.role.session, "holdfast"), ExternalID: p.role.externalID, DurationSeconds: seconds,
-		}}
-		v, err = sts.RetrieveWithCredContext(cc)
-		return v, roleError(p.role.arn, err)
+		return f.assume(cc, f.sts(p), r, form, v)
 	}, nil
 }
 
-// webIdentity reads the token for each request, because Kubernetes replaces the file.
-func (f finder) webIdentity(p profile, file, role string) source {
-	sts := credentials.STSWebIdentity{STSEndpoint: f.sts(p), RoleARN: role, GetWebIDTokenExpiry: func() (*credentials.WebIdentityToken, error) {
-		token, err := userfile.ReadSecret(file)
-		return &credentials.WebIdentityToken{Token: token}, err
-	}}
-	return func(cc *credentials.CredContext) (credentials.Value, error) {
-		v, err := sts.RetrieveWithCredContext(cc)
-		return v, roleError(role, err)
+// webIdentity reads the token for each renewal, because Kubernetes replaces the file.
+func (f finder) webIdentity(p profile, r role) source {
+	return func(cc *credentials.CredContext) (v credentials.Value, err error) {
+		token, err := userfile.ReadSecret(r.identityFile)
+		if err != nil {
+			return v, err
+		}
+		return f.assume(cc, f.sts(p), r, url.Values{"Action": {"AssumeRoleWithWebIdentity"}, "WebIdentityToken": {token}}, v)
 	}
-}
-
-func roleError(role string, err error) error {
-	if err != nil {
-		return fmt.Errorf("role %q: %w", role, err)
-	}
-	return nil
 }
 
 var amazonRegion = regexp.MustCompile(`^[a-z]{2}(-[a-z]+)+-[0-9]+$`)
@@ -214,48 +198,40 @@ func (f finder) container() (source, error) {
 		u.Hostname() != "localhost" && !net.ParseIP(u.Hostname()).IsLoopback() && !slices.Contains(containerHosts, u.Hostname())) {
 		return nil, errNoCredentials.WithHint("%s must use HTTPS, a loopback address, or the address of the ECS or EKS agent", containerURL)
 	}
+	// The S3 client's IAM provider is not used, because it can fall back to instance metadata.
 	return func(cc *credentials.CredContext) (v credentials.Value, err error) {
 		token := f.getenv(containerToken)
 		if file := f.getenv(containerTokenFile); file != "" {
-			token, err = userfile.ReadSecret(file)
+			if token, err = userfile.ReadSecret(file); err != nil {
+				return v, err
+			}
 		}
-		if err == nil {
-			v, err = fetchContainer(cc, endpoint, token)
+		r := &http.Request{Method: http.MethodGet, URL: u, Header: http.Header{}}
+		if token != "" {
+			r.Header.Set("Authorization", token)
 		}
+		body, err := fetch(cc, r, "")
 		if err != nil {
 			return v, fmt.Errorf("container credentials from %s: %w", u.Host, err)
 		}
-		return v, nil
+		return decodeIssued(body)
 	}, nil
 }
 
-// fetchContainer calls a container's credential endpoint. The IAM provider of the S3 client is not
-// used, because it prefers the variables of the process and can fall back to instance metadata.
-func fetchContainer(cc *credentials.CredContext, endpoint, token string) (v credentials.Value, err error) {
-	r, err := http.NewRequestWithContext(cmp.Or(cc.Context, context.Background()), http.MethodGet, endpoint, nil)
+// obtain calls s with a time limit.
+func (s source) obtain(client *http.Client, limit time.Duration) (credentials.Value, error) {
+	ctx, cancel := context.WithTimeout(context.Background(), limit)
+	defer cancel()
+	v, err := s(&credentials.CredContext{Client: client, Context: ctx})
 	if err != nil {
-		return v, err
+		return v, errNoRenewal.WithHint("%v", err)
 	}
-	if token != "" {
-		r.Header.Set("Authorization", token)
-	}
-	response, err := cc.Client.Do(r)
-	if err != nil {
-		return v, err
-	}
-	defer response.Body.Close()
-	if response.StatusCode != http.StatusOK {
-		return v, fmt.Errorf("status %d", response.StatusCode)
-	}
-	var issued struct {
-		AccessKeyID, SecretAccessKey, Token string
-		Expiration                          time.Time
-	}
-	err = json.NewDecoder(io.LimitReader(response.Body, userfile.MaxSecret)).Decode(&issued)
-	v, _ = keys{issued.AccessKeyID, issued.SecretAccessKey, issued.Token}.source(cc)
-	v.Expiration = issued.Expiration
-	return v, err
+	return v, nil
 }
+
+// renewalWait limits a renewal while the previous credentials are valid, because all requests to S3
+// wait for it.
+const renewalWait = 5 * time.Second
 
 // renewer caches the credentials of a source. The S3 client serializes the calls of its methods.
 type renewer struct {
@@ -273,16 +249,19 @@ func (r *renewer) IsExpired() bool {
 }
 
 // Retrieve implements credentials.Provider.
-func (r *renewer) Retrieve() (credentials.Value, error) { return r.RetrieveWithCredContext(nil) }
+func (r *renewer) Retrieve() (credentials.Value, error) {
+	return r.source.obtain(http.DefaultClient, time.Minute)
+}
 
 // RetrieveWithCredContext implements credentials.Provider. Temporary credentials are renewed after
 // half of their lifetime, and remain in use until they expire if the renewal fails. A source that
 // states no expiry is read again after a second, because another program may renew its file.
 func (r *renewer) RetrieveWithCredContext(cc *credentials.CredContext) (credentials.Value, error) {
-	v, err := r.source(cc)
-	if err == nil && v.AccessKeyID == "" {
-		err = errors.New("the response contains no access key")
+	limit := time.Minute
+	if r.now().Add(2 * renewalWait).Before(r.last.Expiration) {
+		limit = renewalWait
 	}
+	v, err := r.source.obtain(cc.Client, limit)
 	now := r.now().Round(0) // the monotonic clock stops while a virtual machine is suspended
 	switch {
 	case err == nil:
@@ -290,7 +269,7 @@ func (r *renewer) RetrieveWithCredContext(cc *credentials.CredContext) (credenti
 	case now.Before(r.last.Expiration):
 		r.read, r.next = now, now.Add(min(time.Minute, r.last.Expiration.Sub(now)/2))
 	default:
-		return v, errNoRenewal.WithHint("%v", err)
+		return v, err
 	}
 	return r.last, nil
 }

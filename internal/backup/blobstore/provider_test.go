@@ -27,6 +27,9 @@ func (issuer) RoundTrip(r *http.Request) (*http.Response, error) {
 	body := fmt.Sprintf(`{"AccessKeyId":"%s(%s)","SecretAccessKey":"s"}`, r.URL.Host, r.Header.Get("Authorization"))
 	if r.Method == http.MethodPost {
 		action, proof := r.FormValue("Action"), r.FormValue("WebIdentityToken")+r.FormValue("ExternalId")
+		if session := r.FormValue("RoleSessionName"); session != "holdfast" {
+			proof += "/" + session
+		}
 		if m := signingKey.FindStringSubmatch(r.Header.Get("Authorization")); m != nil {
 			proof += m[1]
 		}
@@ -46,9 +49,9 @@ func accessKey(getenv func(string) string, region string) string {
 	if err != nil {
 		return fault.From(err).Hint
 	}
-	v, err := s(&credentials.CredContext{Client: &http.Client{Transport: issuer{}}})
+	v, err := s.obtain(&http.Client{Transport: issuer{}}, time.Minute)
 	if err != nil {
-		return err.Error()
+		return fault.From(err).Hint
 	}
 	return v.AccessKeyID
 }
@@ -72,9 +75,22 @@ source_profile = first
 [profile web]
 role_arn = r
 web_identity_token_file = `+token+`
+role_session_name = weekly
 [profile task]
 role_arn = r
 credential_source = EcsContainer
+[profile variables]
+role_arn = r
+credential_source = Environment
+[profile half]
+aws_access_key_id = half
+[profile configured]
+aws_access_key_id = configured
+aws_secret_access_key = s
+credential_process = /nonexistent
+[profile user]
+aws_access_key_id = overridden
+aws_secret_access_key = s
 [profile instance]
 role_arn = r
 credential_source = Ec2InstanceMetadata
@@ -100,7 +116,14 @@ mfa_serial = m
 		{[]string{profile, "own"}, "r@sts.test(own)"},
 		{[]string{profile, "first"}, "r1@sts.test(x-user)"},
 		{[]string{profile, "second"}, "r2@sts.test(r1@sts.test(x-user))"},
-		{[]string{profile, "web"}, "r@sts.test(jwt)"},
+		{[]string{profile, "web"}, "r@sts.test(jwt/weekly)"},
+		{[]string{identityFile, token, roleARN, "pod", "AWS_ROLE_SESSION_NAME", "nightly"}, "pod@sts.test(jwt/nightly)"},
+		{[]string{profile, "configured"}, "configured"},
+		{[]string{profile, "user", keyID, "key", secretKey, "s"}, "key"},
+		{[]string{profile, "user", identityFile, token, roleARN, "pod"}, "user"},
+		{[]string{identityFile, token, roleARN, "pod", containerURL, agent}, "pod@sts.test(jwt)"},
+		{[]string{profile, "half", containerURL, agent}, "only one of"},
+		{[]string{profile, "variables"}, "supports only EcsContainer"},
 		{[]string{profile, "task", containerURL, agent}, "r@sts.test(127.0.0.1:1())"},
 		{[]string{identityFile, token, roleARN, "pod"}, "pod@sts.test(jwt)"},
 		{[]string{identityFile, token, roleARN, "pod", keyID, "key", secretKey, "s"}, "key"},
@@ -158,7 +181,11 @@ func TestRenewedCredentialsFileIsRead(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			creds = credentials.New(&renewer{source: finder{getenv: getenv}.profileKeys(p), now: func() time.Time { return now }})
+			s, err := finder{getenv: getenv}.find(p)
+			if err != nil {
+				t.Fatal(err)
+			}
+			creds = credentials.New(&renewer{source: s, now: func() time.Time { return now }})
 		}
 		now = now.Add(time.Second)
 		if v, err := creds.GetWithContext(nil); err != nil || v.AccessKeyID != step.want {
