@@ -206,15 +206,20 @@ func (s *Service) checkDraft(ctx context.Context, want draft) (*backuptypes.Dest
 		return nil, err
 	}
 	store, err := s.open(schedule.To, want.settings.Over(s.o.Getenv))
+	const limit = probeWait - time.Second // a slow probe must leave time for checkImpliedKeep
+	probing, stop := context.WithTimeoutCause(ctx, limit, blobstore.ErrNoAnswer)
+	defer stop()
 	var report *backuptypes.DestinationReport
 	if err == nil {
-		report, err = blobstore.Probe(ctx, store, probeName+"-"+rand.Text())
+		report, err = blobstore.Probe(probing, store, probeName+"-"+rand.Text())
 	}
 	switch {
 	case err == nil && want.keepImplied:
 		return report, s.checkImpliedKeep(ctx, store, max(schedule.Keep, duration(want.shortenFrom)))
-	case err != nil && errors.Is(context.Cause(ctx), blobstore.ErrNoAnswer):
-		return nil, blobstore.ErrNoAnswer.WithHint("no response within %s", probeWait)
+	case err != nil && errors.Is(context.Cause(probing), blobstore.ErrNoAnswer) && !errors.Is(err, blobstore.ErrRefused):
+		return nil, blobstore.ErrNoAnswer.WithHint("a test file was not written, read and listed within %s", limit)
+	case err != nil && !errors.As(err, new(*fault.Error)) && blobstore.IsURL(schedule.To):
+		return nil, errUnwritable.WithHint("%v. Check the endpoint and the state of the object store, and try again", err)
 	case err != nil && !errors.As(err, new(*fault.Error)):
 		return nil, errUnwritable.WithHint("%v. On every member, make the destination writable by the user that runs the member", err)
 	}

@@ -27,7 +27,7 @@ type Outcome string
 const (
 	Allowed Outcome = "allowed"
 	Refused Outcome = "refused"
-	Unknown Outcome = "unknown" // the attempt failed for another reason
+	Unknown Outcome = "unknown" // the attempt took too long, or failed for another reason
 )
 
 // DestinationReport describes the capabilities that Probe detected in addition to writing, reading and

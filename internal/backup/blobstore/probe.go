@@ -2,11 +2,13 @@ package blobstore
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"io"
 	"net/http"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/minio/minio-go/v7"
@@ -17,27 +19,60 @@ import (
 
 const probeContent = "Holdfast wrote this file to test a backup destination. It may be deleted.\n"
 
+// optionalWait limits the optional tests of a probe, and then the deletion of its file.
+const optionalWait = 30 * time.Second
+
+// findings holds the results of a probe's optional tests, which may outlast Probe.
+type findings struct {
+	sync.Mutex
+	delete backuptypes.Outcome
+	s3     backuptypes.BucketReport
+	err    error
+}
+
+func (f *findings) note(change func()) {
+	f.Lock()
+	defer f.Unlock()
+	change()
+}
+
 // Probe tests every operation that a backup schedule needs, using a new file with the given name.
-// It fails if the file cannot be written, read or listed. The file is left behind if it cannot be
-// deleted.
+// It fails if the file cannot be written, read or listed before ctx is done. Other tests that have
+// not finished by then are reported as unknown. They continue, so that the file is still deleted.
 func Probe(ctx context.Context, s Store, name string) (*backuptypes.DestinationReport, error) {
-	if err := s.Put(ctx, name, strings.NewReader(probeContent)); err != nil {
-		return nil, withPermissionHint(err, "s3:PutObject")
+	err := withPermissionHint(s.Put(ctx, name, strings.NewReader(probeContent)), "s3:PutObject")
+	if err != nil && ctx.Err() == nil { // an interrupted write may have created the file
+		return nil, err
+	} else if err == nil {
+		err = withPermissionHint(Confirm(ctx, s, name, []byte(probeContent), int64(len(probeContent))), "s3:GetObject")
 	}
-	r := &backuptypes.DestinationReport{Delete: backuptypes.Allowed}
-	err := withPermissionHint(Confirm(ctx, s, name, []byte(probeContent), int64(len(probeContent))), "s3:GetObject")
-	if b, ok := s.(*bucket); ok && err == nil {
-		r.S3, err = b.probe(ctx, name)
+	b, isBucket := s.(*bucket)
+	if err == nil && isBucket {
+		err = withPermissionHint(b.probeListing(ctx, b.prefix+name), "s3:ListBucket")
 	} else if err == nil {
 		_, err = ListAfter(ctx, s, name, "")
 	}
-	if removal := s.Remove(ctx, name); removal != nil && fault.From(removal).Kind == fault.Denied {
-		r.Delete = backuptypes.Refused
-	} else if err == nil {
-		err = removal
+	f := findings{delete: backuptypes.Unknown, s3: backuptypes.BucketReport{Overwrite: backuptypes.Unknown, AbortUploads: backuptypes.Unknown}, err: err}
+	waiting, finished := context.WithCancel(ctx)
+	go func() {
+		defer finished()
+		if err == nil && isBucket {
+			b.probe(context.WithoutCancel(ctx), name, &f)
+		}
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), optionalWait)
+		defer cancel()
+		removal := s.Remove(ctx, name)
+		f.note(func() { f.delete = outcomeOf(removal) })
+	}()
+	<-waiting.Done()
+	f.Lock()
+	defer f.Unlock()
+	if f.err != nil {
+		return nil, f.err
 	}
-	if err != nil {
-		return nil, err
+	r := &backuptypes.DestinationReport{Delete: f.delete}
+	if isBucket {
+		r.S3 = new(f.s3)
 	}
 	return r, nil
 }
@@ -50,38 +85,44 @@ func withPermissionHint(err error, permission string) error {
 	return err
 }
 
-func (b *bucket) probe(ctx context.Context, name string) (*backuptypes.BucketReport, error) {
+// probe runs the optional tests of a bucket.
+func (b *bucket) probe(ctx context.Context, name string, f *findings) {
+	ctx, cancel := context.WithTimeout(ctx, optionalWait)
+	defer cancel()
+	var tests sync.WaitGroup
+	defer tests.Wait()
 	key := b.prefix + name
-	if err := b.probeListing(ctx, key); err != nil {
-		return nil, withPermissionHint(err, "s3:ListBucket")
-	}
+	tests.Go(func() {
+		key := key + "-parts" // a retention lock may refuse an upload to an existing key
+		id, err := b.startUpload(ctx, key)
+		if err != nil {
+			f.note(func() { f.err = withPermissionHint(b.explain(err, name), "s3:PutObject for multipart uploads") })
+			return
+		}
+		_, err = b.client.ListMultipartUploads(ctx, b.name, key, "", "", "", 1)
+		err = cmp.Or(err, b.client.AbortMultipartUpload(ctx, b.name, key, id))
+		f.note(func() { f.s3.AbortUploads = outcomeOf(err) })
+	})
 	info, err := b.client.StatObject(ctx, b.name, key, minio.StatObjectOptions{})
 	if err != nil {
-		return nil, withPermissionHint(b.explain(err, name), "s3:GetObject")
+		return
 	}
-	r := &backuptypes.BucketReport{Versioning: info.VersionID != "" && info.VersionID != "null"}
-	if mode := info.Metadata.Get("X-Amz-Object-Lock-Mode"); minio.RetentionMode(mode).IsValid() {
-		r.ObjectLock = mode
-		r.LockedUntil, _ = time.Parse(time.RFC3339, info.Metadata.Get("X-Amz-Object-Lock-Retain-Until-Date")) // zero if the header is absent
-	} else {
-		r.ObjectLock, r.LockedUntil = b.defaultRetention(ctx, info.LastModified)
-	}
-
-	replace := func(o minio.PutObjectOptions) error { return b.putObject(ctx, key, []byte(probeContent), o) }
-	r.ConditionalWrites = minio.ToErrorResponse(replace(ifAbsent())).StatusCode == http.StatusPreconditionFailed
-	r.Overwrite = outcomeOf(replace(minio.PutObjectOptions{}))
-
-	key += "-parts" // a retention lock may refuse an upload to an existing key
-	id, err := b.startUpload(ctx, key)
-	if err != nil {
-		return nil, withPermissionHint(b.explain(err, name), "s3:PutObject for multipart uploads")
-	}
-	_, err = b.client.ListMultipartUploads(ctx, b.name, key, "", "", "", 1)
-	if aborting := b.client.AbortMultipartUpload(ctx, b.name, key, id); err == nil {
-		err = aborting
-	}
-	r.AbortUploads = outcomeOf(err)
-	return r, nil
+	f.note(func() { f.s3.Versioning = info.VersionID != "" && info.VersionID != "null" })
+	tests.Go(func() {
+		mode := info.Metadata.Get("X-Amz-Object-Lock-Mode")
+		until, _ := time.Parse(time.RFC3339, info.Metadata.Get("X-Amz-Object-Lock-Retain-Until-Date")) // zero if the header is absent
+		if !minio.RetentionMode(mode).IsValid() {
+			mode, until = b.defaultRetention(ctx, info.LastModified)
+		}
+		f.note(func() { f.s3.ObjectLock, f.s3.LockedUntil = mode, until })
+	})
+	// Concurrent writes of one key would conflict with each other.
+	err = b.putObject(ctx, key, []byte(probeContent), ifAbsent())
+	f.note(func() {
+		f.s3.ConditionalWrites = minio.ToErrorResponse(err).StatusCode == http.StatusPreconditionFailed
+	})
+	err = b.putObject(ctx, key, []byte(probeContent), minio.PutObjectOptions{})
+	f.note(func() { f.s3.Overwrite = outcomeOf(err) })
 }
 
 // defaultRetention returns the bucket's default retention mode and the time until which it locks a
@@ -111,7 +152,7 @@ func outcomeOf(err error) backuptypes.Outcome {
 	switch r := minio.ToErrorResponse(err); {
 	case err == nil:
 		return backuptypes.Allowed
-	case locked(r) || r.StatusCode == http.StatusForbidden:
+	case locked(r) || r.StatusCode == http.StatusForbidden || fault.From(err).Kind == fault.Denied:
 		return backuptypes.Refused
 	}
 	return backuptypes.Unknown

@@ -1,15 +1,20 @@
 package blobstore
 
 import (
+	"context"
 	"errors"
 	"net/http"
+	"net/http/httptest"
+	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"holdfast.dev/holdfast/internal/api/backuptypes"
 	"holdfast.dev/holdfast/internal/backup/blobstore/s3test"
 	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/base/wait"
 )
 
 func TestProbe(t *testing.T) {
@@ -46,6 +51,55 @@ func TestProbe(t *testing.T) {
 		if len(c.server.Uploads()) > 0 || c.delete == backuptypes.Allowed && len(c.server.Files()) > 0 {
 			t.Errorf("%s: left %q and %q", name, c.server.Files(), c.server.Uploads())
 		}
+	}
+}
+
+func TestProbeOfASlowStore(t *testing.T) {
+	t.Parallel()
+	const allowed, unknown = backuptypes.Allowed, backuptypes.Unknown
+	for write, want := range map[time.Duration][]backuptypes.Outcome{ // overwrite, abort, delete; nil for an error
+		1500 * time.Millisecond: {allowed, allowed, allowed},
+		2 * time.Second:         {allowed, allowed, unknown},
+		5 * time.Second:         {unknown, unknown, unknown},
+		8 * time.Second:         nil,
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			server := &s3test.S3{}
+			s, err := bucketVia("s3://backups?endpoint=https://s3.test", env(keyID, "id", secretKey, "s"), func(r *http.Request) (*http.Response, error) {
+				delay, w := write, httptest.NewRecorder()
+				if r.Method == http.MethodGet || r.Method == http.MethodHead {
+					delay = 200 * time.Millisecond
+				}
+				r = r.Clone(r.Context())
+				if r.Body == nil {
+					r.Body = http.NoBody
+				}
+				server.ServeHTTP(w, r)
+				if !wait.For(r.Context(), delay) {
+					return nil, r.Context().Err()
+				}
+				return w.Result(), nil
+			})
+			if err != nil {
+				t.Fatal(err)
+			}
+			const limit = 7 * time.Second
+			begun := time.Now()
+			ctx, cancel := context.WithTimeout(t.Context(), limit)
+			defer cancel()
+			var got []backuptypes.Outcome
+			r, err := Probe(ctx, s, "probe")
+			if err == nil {
+				got = []backuptypes.Outcome{r.S3.Overwrite, r.S3.AbortUploads, r.Delete}
+			}
+			if !slices.Equal(got, want) || time.Since(begun) > limit {
+				t.Errorf("%v for a write: got %q (%v) after %v, want %q within %v", write, got, err, time.Since(begun), want, limit)
+			}
+			wait.For(t.Context(), 2*optionalWait)
+			if left := append(server.Files(), server.Uploads()...); len(left) > 0 {
+				t.Errorf("%v for a write: %q remain, want nothing", write, left)
+			}
+		})
 	}
 }
 

@@ -269,10 +269,13 @@ func printProbe(w io.Writer, r *backuptypes.DestinationReport) {
 		}
 		return no
 	}
-	const unknown = "unknown: the attempt failed for another reason"
+	const unknown = "unknown: the attempt took too long, or failed for another reason"
 	fmt.Fprintln(w, "tested the destination with a file:")
 	line("write, read, list", "allowed")
-	line("delete", either(r.Delete == backuptypes.Allowed, "allowed", "refused: --keep cannot delete old backups until this is allowed, and the test file remains"))
+	line("delete", cmp.Or(map[backuptypes.Outcome]string{
+		backuptypes.Allowed: "allowed",
+		backuptypes.Refused: "refused: --keep cannot delete old backups until this is allowed, and the test file remains",
+	}[r.Delete], unknown))
 	b := r.S3
 	if b == nil {
 		return
