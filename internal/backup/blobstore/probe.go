@@ -62,7 +62,11 @@ func Probe(ctx context.Context, s Store, name string) (*backuptypes.DestinationR
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), optionalWait)
 		defer cancel()
 		removal := s.Remove(ctx, name)
-		f.note(func() { f.delete = outcomeOf(removal) })
+		f.note(func() {
+			if f.delete = outcomeOf(removal); f.delete == backuptypes.Unknown {
+				f.err = cmp.Or(f.err, removal)
+			}
+		})
 	}()
 	<-waiting.Done()
 	f.Lock()
