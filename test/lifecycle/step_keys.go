@@ -9,6 +9,7 @@ import (
 type rotation struct {
 	Generation int
 	Phase      string
+	NewRoot    bool
 	Waiting    []string
 }
 
@@ -144,6 +145,12 @@ func (w *world) rotateBackup() {
 
 // rotateAll begins all rotations, and leaves those of the CAs under way for the next steps.
 func (w *world) rotateAll() {
+	if r := w.rotation(""); r.Phase != "" && !r.NewRoot { // the command would fail, and ask for this
+		w.rotateCA()
+		for _, h := range w.standbys {
+			w.awaitStandby(h, w.now())
+		}
+	}
 	w.changes(func() { w.administer("rotate --all --code-out $CODE") },
 		fmt.Sprintf("code_id %s", w.admin()), fmt.Sprintf("secret_since %s", w.admin()), fmt.Sprintf("api %s kms/status", w.admin()))
 }

@@ -223,7 +223,7 @@ func (p *rotationPlan) planAuthority(ctx context.Context, what string, args ...s
 	r, err := fetchRotation(ctx, p.t, args, api.RotationQuery{})
 	p.planAgents(&r)
 	if p.planPinning(&r); err == nil && r.Phase != pkitypes.Idle {
-		err = pkitypes.ErrRotating
+		err = inProgress(&r, args)
 	}
 	if err == nil && len(args) > 0 {
 		r, err = fetchRotation(ctx, p.t, args, api.RotationQuery{Holders: true})
@@ -236,6 +236,23 @@ func (p *rotationPlan) planAuthority(ctx context.Context, what string, args ...s
 	default:
 		p.addStep(what, "would be staged: the new key is trusted immediately. If other programs hold certificates, it signs after you restart them with the new ca.pem and run --apply", p.stage(args...))
 	}
+}
+
+// errKeepsRoot is not ErrRotating, because the rotation in progress does not replace the exposed root.
+var errKeepsRoot = errors.New("the issuers are being renewed under the current root, so a new root cannot be staged yet")
+
+// inProgress returns the error for a CA whose rotation r prevents a new rotation. Only an admin
+// may finish r, because that rejects the holders that have not renewed.
+func inProgress(r *pkitypes.Rotation, args []string) error {
+	if len(args) > 0 || r.NewRoot {
+		return pkitypes.ErrRotating
+	}
+	apply := ""
+	if r.Phase == pkitypes.Staged {
+		apply = "run `holdfast rotate ca --apply`, and "
+	}
+	return cmdutil.WithHint(errKeepsRoot, apply+"renew the certificates in `holdfast rotate status --holders`. "+
+		"Then run `holdfast rotate ca --finish`, which rejects those that were not renewed, and `holdfast rotate ca`")
 }
 
 func swarmSteps(name string, swarms []string) string {
@@ -281,6 +298,11 @@ func (p *rotationPlan) planBackups(ctx context.Context) error {
 func (p *rotationPlan) stage(args ...string) func(context.Context) (string, string, error) {
 	return func(ctx context.Context) (string, string, error) {
 		r, err := stepRotation(ctx, p.t, args, admintypes.RotationBody{Step: "stage"})
+		if errors.Is(err, pkitypes.ErrRotating) && len(args) == 0 { // a renewal of the issuers may have begun since the plan
+			if r, err = fetchRotation(ctx, p.t, nil, api.RotationQuery{}); err == nil {
+				err = inProgress(&r, nil)
+			}
+		}
 		if r.WaitsForApply {
 			return outcomeStarted, fmt.Sprintf("started, and waits for you: %s; then run `%s --apply`", restartAdvice, strings.Join(append([]string{"holdfast rotate ca"}, args...), " ")), err
 		}

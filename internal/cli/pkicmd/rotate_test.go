@@ -1,6 +1,7 @@
 package pkicmd
 
 import (
+	"encoding/json"
 	"fmt"
 	"io"
 	"net/http"
@@ -178,6 +179,40 @@ func TestRotateAllLeavesUncheckedGossipKeyToAdmin(t *testing.T) {
 		p := rotationPlan{t: &cmdutil.Target{Endpoints: member.URL}}
 		if got, _, err := p.gossip(t.Context()); err != nil || got != want {
 			t.Errorf("answer %s: got %q and %v, want %q", answer, got, err, want)
+		}
+	}
+}
+
+func TestRotateAllFailsBehindNewIssuers(t *testing.T) {
+	t.Parallel()
+	for _, c := range []struct {
+		r             pkitypes.Rotation
+		outcome, text string
+	}{
+		{pkitypes.Rotation{Phase: pkitypes.Applied}, outcomeFailed, "holdfast rotate ca --finish"},
+		{pkitypes.Rotation{Phase: pkitypes.Staged}, outcomeFailed, "holdfast rotate ca --apply"},
+		{pkitypes.Rotation{Phase: pkitypes.Applied, NewRoot: true}, outcomeInProgress, "already"},
+	} {
+		member := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			if r.Method == http.MethodGet {
+				json.NewEncoder(w).Encode(c.r)
+				return
+			}
+			if body, _ := io.ReadAll(r.Body); !strings.Contains(string(body), `"stage"`) {
+				t.Errorf("got the step %s, want only a staging", body)
+			}
+			w.WriteHeader(http.StatusConflict)
+			fmt.Fprintf(w, `{"kind":%d,"error":%q}`, pkitypes.ErrRotating.Kind, pkitypes.ErrRotating.Reason)
+		}))
+		t.Cleanup(member.Close)
+		p := rotationPlan{t: &cmdutil.Target{Endpoints: member.URL}}
+		p.planAuthority(t.Context(), "planned")
+		late := rotationItem{What: "begun after the plan", do: p.stage()}
+		late.perform(t.Context())
+		for _, got := range append(p.items, late) {
+			if got.Outcome != c.outcome || !strings.Contains(got.Text, c.text) {
+				t.Errorf("%+v, %s: got %s (%s), want %s with %q", c.r, got.What, got.Outcome, got.Text, c.outcome, c.text)
+			}
 		}
 	}
 }
