@@ -49,6 +49,7 @@ var (
 	UndeclaredGrantExpires = declare("undeclared-grant-expires", Advice, "cluster/apply.md#renew-a-grant", "A grant without a name is in use and expires soon")
 	JoinSecretUnconfirmed  = declare("join-secret-unconfirmed", Advice, "security/join-secret.md", "Several join secrets are valid")
 	KeysExposed            = declare("keys-exposed", Advice, "security/credentials.md#remove-a-member", "A removed member had access to keys that are still valid")
+	PreviousHostAccess     = declare("previous-host-access", Advice, "security/credentials.md#hosts-of-a-previous-cluster", "Hosts from before a restore or a failover still have admin access")
 	AdminKeyUnencrypted    = declare("admin-key-unencrypted", Advice, "security/local-administration.md#remove-the-admin-key", "An admin key is stored unencrypted on a host")
 	CredentialsUnencrypted = declare("credentials-unencrypted", Advice, "security/local-administration.md#other-credentials-on-a-disk", "The key provider does not protect some credentials on a member's disk")
 )

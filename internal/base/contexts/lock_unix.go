@@ -34,3 +34,11 @@ func lock(dir string) (unlock func(), err error) {
 	}
 	return unlock, nil
 }
+
+// lockShared locks f until it is closed, if the file system allows that now.
+func lockShared(f *os.File) { _ = syscall.Flock(int(f.Fd()), syscall.LOCK_SH|syscall.LOCK_NB) }
+
+// unlocked reports whether f is known to have no other lock. It may lock f until f is closed.
+func unlocked(f *os.File) bool {
+	return syscall.Flock(int(f.Fd()), syscall.LOCK_EX|syscall.LOCK_NB) == nil
+}

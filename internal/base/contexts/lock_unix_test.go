@@ -3,6 +3,7 @@
 package contexts
 
 import (
+	"os"
 	"sync"
 	"testing"
 )
@@ -29,5 +30,25 @@ func TestConcurrentWritersKeepAllContexts(t *testing.T) {
 	writers.Wait()
 	if f, err := Load(dir); err != nil || len(f.Contexts) != 6 {
 		t.Errorf("%d contexts, %v; want 6", len(f.Contexts), err)
+	}
+}
+
+func TestClaimIsNotCopied(t *testing.T) {
+	t.Parallel()
+	dir, image := t.TempDir(), t.TempDir()
+	var c Claim
+	for range 2 {
+		if err := c.Hold(dir, "a"); err != nil || !Claimed(dir, "a") {
+			t.Fatalf("got no claim and error %v, want a claim", err)
+		}
+	}
+	if err := os.CopyFS(image, os.DirFS(dir)); err != nil {
+		t.Fatal(err)
+	}
+	if Claimed(image, "a") || Claimed(dir, "b") {
+		t.Error("the claim also covers a copy or another member")
+	}
+	if c.Release(); Claimed(dir, "a") {
+		t.Error("the claim remains after its release")
 	}
 }

@@ -83,6 +83,8 @@ type Options struct {
 	// Standbys returns the addresses (HOST:PORT) of the public ports that standbys open on
 	// failover. The result must depend only on rows of SpaceCA, because it is cached by revision.
 	Standbys func() ([]string, error)
+	// MayFailBack reports whether the hosts of a previous cluster may return in a failback.
+	MayFailBack func(context.Context) bool
 	// Locate fills in the fields of a Trust that tell hosts how to reach the cluster: Partial,
 	// Endpoints and Ancestors.
 	Locate func(context.Context, *pkitypes.Trust) error

@@ -295,19 +295,17 @@ func TestRevocationIncludesUnlinkedRenewals(t *testing.T) {
 	}
 }
 
-// TestSeparateLines: what an admin issues to others, and what another member has issued, is no renewal.
+// TestSeparateLines: what an admin issues to others is no renewal, and no host's certificate renews it.
 func TestSeparateLines(t *testing.T) {
 	t.Parallel()
 	h := newHouse(t)
-	ann, other := h.issue("admin", "", "ann", 0), h.hostAdmin(h.o.Member+1)
+	ann := h.issue("admin", "", "ann", 0)
 	_, err := h.Signing.Sign(t.Context(), h.as("admin", policy.RoleAdmin, ann), SignRequest{Authority: "admin", CSR: h.csr(h.key(), "ann")})
 	h.check(err)
-	for _, c := range []held{ann, other} {
-		_, err := h.reissue(c)
-		h.check(err)
-		h.revoke("admin", c, "")
-	}
-	h.wantRevoked("admin", ann, other)
+	_, err = h.reissue(ann)
+	h.check(err)
+	h.revoke("admin", ann, "")
+	h.wantRevoked("admin", ann)
 }
 
 // TestRenewalNeedsNewProof: the key of a certificate does not prove what ACME or a swarm has checked.
@@ -526,7 +524,6 @@ func TestLastAdminIsSpared(t *testing.T) {
 	h.removeMember(func(id uint64) { last, member = h.hostAdmin(id), id })
 	want := func(count int) {
 		t.Helper()
-		h.now = h.now.Add(sparedCheckInterval)
 		h.follow()
 		list, err := h.Removals.SparedAdmins(t.Context())
 		if err != nil || len(list) != count || count == 1 && list[0].Member != memberName(member) {

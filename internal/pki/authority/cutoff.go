@@ -93,6 +93,27 @@ func cutoffName(n *CA, r RevokeRequest, reason int, targets []revocationTarget) 
 	return targets[0].record.Subject, reason != reasonSuperseded && targets[0].record.via() != viaUnrecorded
 }
 
+// cutoffHost returns the member to whose host the cutoff of r is limited, if any. gone is true if that
+// member will never need a certificate again. The revocation of a previous member's certificate thus
+// has the effect of the member's removal.
+func (rv *Revoker) cutoffHost(ctx context.Context, n *CA, r RevokeRequest, targets []revocationTarget) (host string, gone bool, err error) {
+	if r.Host != "" || r.CommonName != "" || n.role != policy.RoleAdmin {
+		return r.Host, rv.wasRemoved(r.Host), nil
+	}
+	v := targets[0]
+	host = rv.hostOf(&v.record)
+	if own, err := rv.ownMembers(ctx); err != nil || host == "" || own[host] {
+		return "", false, err
+	}
+	chain, err := rv.records.chainRecords(ctx, renewalChainOf(policy.Certificate{Issuer: certs.KeyDigest(n.Certificate()), Serial: v.serial}, &v.record))
+	for _, record := range chain {
+		if record.Member != host { // the unrecorded renewals may name either member
+			return "", false, nil
+		}
+	}
+	return host, true, err
+}
+
 // advanceCutoff adds to p the row that moves the cutoff at key to the given time, unless it is later.
 func (rv *Revoker) advanceCutoff(ctx context.Context, key []byte, to time.Time, p *revocationPlan) error {
 	var last time.Time
@@ -116,8 +137,8 @@ func (r *issuedRecord) mayBeOfHost(host string) bool {
 }
 
 // planCutoff adds the cutoff of a name to p, and the name's presented certificates to its targets. If
-// host is not empty, both are limited to that host.
-func (rv *Revoker) planCutoff(ctx context.Context, role policy.Role, name, host string, p *revocationPlan) error {
+// host is not empty, both are limited to that host. See cutoffHost for gone.
+func (rv *Revoker) planCutoff(ctx context.Context, role policy.Role, name, host string, gone bool, p *revocationPlan) error {
 	guard := presentedKey(roleNames[role], name)
 	presented, err := rv.space.Get(ctx, guard, false) // also brings the local state up to date
 	if err != nil {
@@ -128,7 +149,7 @@ func (rv *Revoker) planCutoff(ctx context.Context, role policy.Role, name, host 
 		err = rv.advanceCutoff(ctx, cutoffKey(roleNames[role], name), now, p)
 	} else {
 		own := now
-		if rv.wasRemoved(host) {
+		if gone {
 			own = neverAgain
 		}
 		err = errors.Join(rv.advanceCutoff(ctx, hostCutoffKey(host), own, p), rv.advanceCutoff(ctx, hostCutoffKey(""), now, p))

@@ -211,7 +211,7 @@ func TestConcurrentRevocationCannotMoveCutoffBack(t *testing.T) {
 	t.Parallel()
 	h := newHouse(t)
 	var p revocationPlan
-	h.check(h.Revoker.planCutoff(t.Context(), policy.RoleClient, "ann", "", &p))
+	h.check(h.Revoker.planCutoff(t.Context(), policy.RoleClient, "ann", "", false, &p))
 	h.now = h.now.Add(2 * time.Hour)
 	h.revokeUnrecorded("client", "ann")
 	if done, err := h.commit(t.Context(), h.admin, p.conditions, p.cutoffs...); done || err != nil {
@@ -247,7 +247,7 @@ func TestRecordDuringRevocationCausesConflict(t *testing.T) {
 	h := newHouse(t)
 	lost := h.lostClient("ann")
 	var p revocationPlan
-	h.check(h.Revoker.planCutoff(t.Context(), policy.RoleClient, "ann", "", &p))
+	h.check(h.Revoker.planCutoff(t.Context(), policy.RoleClient, "ann", "", false, &p))
 	h.present("client", lost)
 	if done, err := h.commit(t.Context(), h.admin, p.conditions, p.cutoffs...); done || err != nil {
 		t.Errorf("a plan that lacks the presented certificate: committed %v, error %v", done, err)

@@ -68,12 +68,13 @@ func LacksHost(leaf *x509.Certificate) bool {
 	return leaf.Subject.CommonName == hostAdminName && leaf.Subject.SerialNumber == ""
 }
 
-// IssueHostAdmin is like Issue for the admin certificate on this member's host. If this member issued
-// the previous certificate and it is not revoked, the new certificate is recorded as its renewal.
+// IssueHostAdmin is like Issue for the admin certificate on this member's host. If a member issued the
+// previous certificate and it is not revoked, the new certificate is recorded as its renewal. The key of
+// another member has been on this host too, so the removal of either member then revokes both.
 func (mc *MemberCertificates) IssueHostAdmin(ctx context.Context, previous policy.Certificate, key crypto.PublicKey) ([]*x509.Certificate, error) {
 	return mc.issueBy(ctx, mc.own.current().issuers[policy.RoleAdmin], mc.o.System, mc.o.Member, hostAdminRequest(mc.o.Member, key), func(i *issuance) error {
 		record, err := mc.records.issued(ctx, previous, false)
-		if err == nil && record.By == mc.o.System.String() && mc.chainStartedHere(ctx, previous, record) {
+		if err == nil && mc.hostOf(record) != "" && !mc.records.ofRemovedHost(ctx, previous) {
 			err = mc.records.recordRenewal(ctx, i, previous, record)
 		}
 		if errors.Is(err, pkitypes.ErrNoSuchCertificate) || errors.Is(err, pkitypes.ErrRenewRevoked) || errors.Is(err, pkitypes.ErrRenewsTooOften) {
@@ -81,12 +82,6 @@ func (mc *MemberCertificates) IssueHostAdmin(ctx context.Context, previous polic
 		}
 		return err
 	})
-}
-
-// chainStartedHere reports whether this member issued the first certificate in a renewal chain.
-func (mc *MemberCertificates) chainStartedHere(ctx context.Context, c policy.Certificate, record *issuedRecord) bool {
-	first, err := mc.records.issued(ctx, parseName(renewalChainOf(c, record)), true)
-	return err == nil && first.Member == memberName(mc.o.Member)
 }
 
 // issueTo is like Issue for the member with the ID holder. If a KMS plugin requests its own

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"slices"
-	"time"
 
 	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/policy"
@@ -14,25 +13,14 @@ import (
 
 // This file revokes the admin certificates that removed members wrote to their hosts.
 
-const (
-	// sparedCheckInterval is the interval at which spared admin certificates are checked again.
-	sparedCheckInterval = 5 * time.Second
-	// reasonCeased is cessationOfOperation in RFC 5280.
-	reasonCeased = 5
-)
+// reasonCeased is cessationOfOperation in RFC 5280.
+const reasonCeased = 5
 
 // SparedAdmin is the admin certificate on the host of a removed member. The certificate is not
 // revoked, because no other admin certificate is valid.
 type SparedAdmin struct {
 	Member string `json:"member"`
 	Serial string `json:"serial"`
-}
-
-// adminCheck holds the result of the last run of revokeRemovedAdmins.
-type adminCheck struct {
-	at      time.Time
-	removed int // number of removed members
-	spared  bool
 }
 
 // hostAdmin is an admin certificate that a member wrote to its host.
@@ -55,10 +43,42 @@ func (rm *Removals) spared(ctx context.Context) (kv *mvcc.KV, list []SparedAdmin
 	return kv, list, err
 }
 
-// OfRemovedHost reports whether c is a certificate that a removed member wrote to its host.
-func (rm *Removals) OfRemovedHost(ctx context.Context, c policy.Certificate) bool {
+// hostOf returns the member that wrote the certificate of r, or a predecessor, to its host, or "".
+func (b *base) hostOf(r *issuedRecord) string {
+	if r.By != b.o.System.String() {
+		return ""
+	}
+	return r.Member
+}
+
+// HostOf returns the hexadecimal ID of the member that wrote the admin certificate c to its host, or
+// "". It reads this member's local state.
+func (rm *Removals) HostOf(ctx context.Context, c policy.Certificate) string {
 	r, err := rm.records.issued(ctx, c, true)
-	return err == nil && rm.wasRemoved(r.Member)
+	if err != nil {
+		return ""
+	}
+	return rm.hostOf(r)
+}
+
+// OfRemovedHost reports whether a removed member wrote c, or another certificate of its renewal chain,
+// to its host. It reads this member's local state.
+func (rm *Removals) OfRemovedHost(ctx context.Context, c policy.Certificate) bool {
+	return rm.records.ofRemovedHost(ctx, c)
+}
+
+func (rs *records) ofRemovedHost(ctx context.Context, c policy.Certificate) bool {
+	name, err := rs.chainName(ctx, c)
+	if err != nil || name == "" {
+		return false
+	}
+	found, _ := rs.chainRecords(ctx, name) // the member checks again within a minute
+	for _, r := range found {
+		if rs.wasRemoved(r.Member) {
+			return true
+		}
+	}
+	return false
 }
 
 // wasRemoved reports whether this cluster has removed the member with the given hexadecimal ID.
@@ -70,7 +90,7 @@ func (b *base) wasRemoved(member string) bool {
 // of the host's recorded certificates.
 func (rm *Removals) cutOffHost(ctx context.Context, member uint64) error {
 	admin := rm.own.roleCA(Roles()[policy.RoleAdmin])
-	if admin == nil || !rm.o.Core.Removed(member) { // a failback needs the hosts of the previous cluster
+	if admin == nil || !rm.o.Core.Removed(member) { // see previous_hosts.go
 		return nil
 	}
 	_, err := rm.revoker.revokeAll(ctx, rm.o.System, admin, RevokeRequest{CommonName: hostAdminName, Unrecorded: true, Host: memberName(member), Force: true}, reasonCeased)
@@ -78,13 +98,11 @@ func (rm *Removals) cutOffHost(ctx context.Context, member uint64) error {
 }
 
 // revokeRemovedAdmins revokes the admin certificates on the hosts of removed members, including
-// their renewals. Members of a cluster from which this cluster was restored or failed over do not
-// count as removed, because a failback needs their certificates.
+// their renewals. Previous members do not count as removed; see previous_hosts.go.
 func (rm *Removals) revokeRemovedAdmins(ctx context.Context) error {
-	ids, now := rm.o.Core.RemovedMembers(), rm.o.Now()
+	ids := rm.o.Core.RemovedMembers()
 	row, before, err := rm.spared(ctx)
-	last := rm.admins
-	if err != nil || len(ids) == last.removed && (row == nil || last.spared && now.Sub(last.at).Abs() < sparedCheckInterval) {
+	if err != nil || len(ids) == rm.handled && row == nil {
 		return err
 	}
 	removed := map[string]bool{}
@@ -114,12 +132,12 @@ func (rm *Removals) revokeRemovedAdmins(ctx context.Context) error {
 		_, err = rm.commitJSON(ctx, rm.o.System, []byte(caspace.SparedAdminsRow), spared)
 	}
 	if err == nil {
-		rm.admins = adminCheck{at: now, removed: len(ids), spared: spared != nil}
+		rm.handled = len(ids)
 	}
 	return err
 }
 
-// adminsOf returns one certificate for each admin renewal chain that started on the host of one of
+// adminsOf returns one certificate for each admin renewal chain that has been on the host of one of
 // the given members and still grants access. others is true if any other admin certificate is
 // valid.
 func (rm *Removals) adminsOf(ctx context.Context, members map[string]bool) (list []hostAdmin, others bool, err error) {
@@ -137,12 +155,12 @@ func (rm *Removals) adminsOf(ctx context.Context, members map[string]bool) (list
 		recorded bool
 	}
 	var all []usable
-	hostOf := map[string]string{} // maps a renewal chain to the member on whose host it started
+	hostOf := map[string]string{} // maps a renewal chain to the member on whose host it has been
 	for _, n := range issuers {
 		issuer := certs.KeyDigest(n.Certificate())
 		err = errors.Join(err, rm.records.eachIssued(ctx, issuer, func(serial string, r *issuedRecord) (bool, error) {
 			chain := renewalChainOf(policy.Certificate{Issuer: issuer, Serial: serial}, r)
-			if members[r.Member] && r.By == rm.o.System.String() {
+			if members[rm.hostOf(r)] {
 				hostOf[chain] = r.Member
 			}
 			if rm.o.Now().After(r.NotAfter) { // an expired admin certificate is never renewed

@@ -90,6 +90,36 @@ func (rs *records) chain(ctx context.Context, name string, serializable bool) (l
 	return l, err
 }
 
+// chainName returns the name of a certificate's renewal chain, or "" if the certificate has no record.
+// It reads this member's local state.
+func (rs *records) chainName(ctx context.Context, c policy.Certificate) (string, error) {
+	r, err := rs.issued(ctx, c, true)
+	if errors.Is(err, pkitypes.ErrNoSuchCertificate) {
+		return "", nil
+	} else if err != nil {
+		return "", err
+	}
+	return renewalChainOf(c, r), nil
+}
+
+// chainRecords returns the records of the first certificate and the live renewals in a renewal chain.
+// It reads this member's local state.
+func (rs *records) chainRecords(ctx context.Context, name string) (map[policy.Certificate]*issuedRecord, error) {
+	l, err := rs.chain(ctx, name, true)
+	if err != nil {
+		return nil, err
+	}
+	found := map[policy.Certificate]*issuedRecord{}
+	for _, c := range l.certificates() {
+		if r, err := rs.issued(ctx, c, true); err == nil {
+			found[c] = r
+		} else if !errors.Is(err, pkitypes.ErrNoSuchCertificate) {
+			return nil, err
+		}
+	}
+	return found, nil
+}
+
 // isRevoked reports whether a certificate or its renewal chain is revoked in this member's local
 // state.
 func (rs *records) isRevoked(ctx context.Context, c policy.Certificate, chain string) (bool, error) {

@@ -188,7 +188,11 @@ func (rv *Revoker) plan(ctx context.Context, n *CA, r RevokeRequest, reason int)
 		}
 	}
 	if name, ok := cutoffName(n, r, reason, p.targets); ok {
-		if err := rv.planCutoff(ctx, n.role, name, r.Host, p); err != nil {
+		host, gone, err := rv.cutoffHost(ctx, n, r, p.targets)
+		if err == nil {
+			err = rv.planCutoff(ctx, n.role, name, host, gone, p)
+		}
+		if err != nil {
 			return nil, err
 		}
 	}

@@ -122,6 +122,9 @@ func (ro *ClusterRotation) stage(ctx context.Context, who policy.Principal, crea
 	}
 	r := rotation{Generation: l.rotation.Generation, Phase: pkitypes.Staged, Since: ro.o.Now().UTC(), By: who.String(), NewRoot: !next.Root.Equal(l.trust.Signs.Root), Public: l.rotation.Public}
 	if r.NewRoot {
+		if err := ro.removals.revokePreviousAdmins(ctx, who); err != nil { // they could be renewed under the new root
+			return nil, err
+		}
 		if r.Holders, r.Until, err = ro.records.countValid(ctx, l.issuers); err != nil {
 			return nil, err
 		}

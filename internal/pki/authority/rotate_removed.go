@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"slices"
 	"strconv"
+	"sync/atomic"
 	"time"
 
 	"holdfast.dev/holdfast/internal/api/pkitypes"
@@ -46,7 +47,8 @@ type Removals struct {
 	revoker   *Revoker
 	inventory *Inventory
 
-	admins adminCheck // used only by Maintain
+	previous atomic.Pointer[[]string] // see previousChains
+	handled  int                      // the number of removed members at the last revokeRemovedAdmins; used only by Maintain
 }
 
 // keysInUse lists the secrets that every member can read. It uses this member's local state.

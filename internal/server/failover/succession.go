@@ -37,6 +37,7 @@ type successionRow struct {
 	Undone    []string        `json:"undone,omitempty"`    // the IDs of their unplanned failovers, oldest first
 	Dismissed []uint64        `json:"dismissed,omitempty"` // successors that `read-only off` gave up, oldest first
 	Relatives []relative      `json:"relatives,omitempty"` // oldest first
+	Gone      bool            `json:"gone,omitempty"`      // an admin has forgotten the last ancestor before it became read-only
 	Lost      []lostCluster   `json:"-"`                   // stored at lostKey
 }
 
@@ -76,7 +77,7 @@ func (c Succession) load(ctx context.Context, serializable bool) (row succession
 		if l.Former != 0 {
 			row.Ancestors = append(row.Ancestors, l.Former)
 		}
-		row.Cluster, row.Successor = own, nil
+		row.Cluster, row.Successor, row.Gone = own, nil, false
 		row.accept(own)
 		row.Relatives = slices.DeleteFunc(row.Relatives, func(r relative) bool { return r.Cluster == own })
 		for i := range row.Relatives {
@@ -178,6 +179,12 @@ func (c Succession) Run() {
 func (c Succession) Fencing(ctx context.Context) bool {
 	row, _, err := c.load(ctx, true)
 	return err == nil && len(row.Formers) > 0
+}
+
+// MayFailBack implements authority.Options.MayFailBack.
+func (c Succession) MayFailBack(ctx context.Context) bool {
+	row, _, err := c.load(ctx, true)
+	return err != nil || len(row.Ancestors) > 0 && !row.Gone
 }
 
 // withCredentials returns f with the admin certificate of this member's host. The member renews
@@ -440,7 +447,12 @@ func (c Succession) Forget(ctx context.Context) error {
 			return err
 		}
 	}
-	return c.update(ctx, func(r *successionRow) { r.Formers, r.Lost = nil, nil })
+	return c.update(ctx, func(r *successionRow) {
+		if n := len(r.Ancestors); n > 0 && r.find(r.Ancestors[n-1]) >= 0 { // otherwise it is read-only, and its hosts can return
+			r.Gone = true
+		}
+		r.Formers, r.Lost = nil, nil
+	})
 }
 
 // Describe adds the cluster's predecessors and its successor to t.

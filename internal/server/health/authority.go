@@ -192,6 +192,12 @@ func (m *Monitor) checkRemoved(ctx context.Context, a *assessment) {
 		a.Report(problem.RemovedHostAccess, fmt.Sprintf("admin certificate %s on the host of removed member %s has not been revoked, because no other admin certificate is valid", admin.Serial, admin.Member),
 			"issue another admin certificate with `holdfast cert issue admin --name NAME --out DIR`; the old certificate is then revoked automatically")
 	}
+	if !m.Core.FailedOver() { // the successor reports them
+		previous, err := m.Authority.Removals.PreviousAdmins(ctx)
+		if !a.failed(problem.RemovedHostAccess, "determine which hosts of previous members are admins", err) && len(previous) > 0 {
+			a.Advice = append(a.Advice, previousHostAdvice(previous))
+		}
+	}
 	if e == nil {
 		return
 	}
@@ -202,6 +208,23 @@ func (m *Monitor) checkRemoved(ctx context.Context, a *assessment) {
 	if !m.Core.FailedOver() { // hosts and agents follow the successor, so the keys must be rotated there
 		a.Advice = append(a.Advice, rotationAdvice(e))
 	}
+}
+
+// previousHostAdvice recommends ending the access of previous members' hosts. This is advice rather than
+// a problem, because only the operator knows whether those hosts are lost or will return.
+func previousHostAdvice(admins []authority.PreviousAdmin) admintypes.StatusNeed {
+	const most = 10
+	var names []string
+	for _, a := range admins[:min(len(admins), most)] {
+		names = append(names, fmt.Sprintf("%s (member %s)", a.Serial, a.Member))
+	}
+	list := strings.Join(names, ", ")
+	if len(admins) > most {
+		list += fmt.Sprintf(" and %d more", len(admins)-most)
+	}
+	return admintypes.Need(problem.PreviousHostAccess,
+		"the hosts of a previous cluster can administer this cluster with these admin certificates or their renewals: "+list,
+		"unless you still use such a certificate or need it for a failback, run `holdfast cert revoke admin SERIAL` for each")
 }
 
 // rotationAdvice recommends rotating keys after a member was removed. This is advice rather than a

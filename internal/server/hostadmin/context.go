@@ -127,7 +127,10 @@ func (h *Host) writeContext(ctx context.Context, dir string, have contexts.Conte
 		return err
 	}
 	want := contexts.Context{Name: name, Endpoints: endpoints}
-	if roots, err := member.ReadFile(have.CAFile); err == nil && h.adminValid(ctx, existing, roots) {
+	if err := h.claimDir(dir); err != nil {
+		return err
+	}
+	if roots, err := member.ReadFile(have.CAFile); err == nil && h.adminValid(ctx, existing, roots) && !h.copied(ctx, dir, existing) {
 		for _, e := range have.Endpoints {
 			if !slices.Contains(want.Endpoints, e) {
 				want.Endpoints = append(want.Endpoints, e)
@@ -156,6 +159,29 @@ func (h *Host) writeContext(ctx context.Context, dir string, have contexts.Conte
 	h.noContext = ""
 	h.logContext(dir, name, "with an admin certificate", "until", until)
 	return nil
+}
+
+// claimDir tells the other members on this host that this member shares dir, until the member stops.
+func (h *Host) claimDir(dir string) error {
+	if h.claim == nil {
+		h.claim = new(contexts.Claim)
+		context.AfterFunc(h.Life.Ctx, func() {
+			h.contextMu.Lock()
+			defer h.contextMu.Unlock()
+			h.claim.Release()
+		})
+	}
+	if err := h.Life.Ctx.Err(); err != nil {
+		return err
+	}
+	return h.claim.Hold(dir, admintypes.HexID(h.MemberID()))
+}
+
+// copied reports whether another member wrote chain and does not share dir, as after the copy of an
+// image. A member on this host that has stopped counts too, which costs only a certificate.
+func (h *Host) copied(ctx context.Context, dir string, chain []*x509.Certificate) bool {
+	writer := h.Authority.Removals.HostOf(ctx, certs.Name(chain[0], chain[1]))
+	return writer != "" && writer != admintypes.HexID(h.MemberID()) && !contexts.Claimed(dir, writer)
 }
 
 // issueAdmin creates a key and an admin certificate to replace the given chain, which may be nil.
@@ -227,7 +253,7 @@ func parseChain(data []byte) []*x509.Certificate {
 // adminValid reports whether the host's admin certificate and the roots that are stored with it are
 // still valid and not yet due for renewal.
 func (h *Host) adminValid(ctx context.Context, certificates []*x509.Certificate, roots []byte) bool {
-	if certificates == nil || h.Authority.Removals.OfRemovedHost(ctx, certs.Name(certificates[0], certificates[1])) { // a removed member shared this host
+	if certificates == nil || h.Authority.Removals.OfRemovedHost(ctx, certs.Name(certificates[0], certificates[1])) { // a removed member's host had the key too
 		return false
 	}
 	if authority.LacksHost(certificates[0]) && h.Fencing(ctx) {

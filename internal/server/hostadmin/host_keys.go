@@ -159,10 +159,11 @@ type Host struct {
 	Left            func() uint64 // see member.Disk.Left
 	Socket          string        // path of the admin socket, or "" if there is none; set before the member runs
 
-	contextMu sync.Mutex // held while the client context or the host's admin certificate changes
-	admin     authn.Pair // issued for a client context that could not be written yet
-	endpoints []string   // the members' client URLs at the last KeepContext
-	noContext string     // the last logged reason why there is no client context
+	contextMu sync.Mutex      // held while the client context or the host's admin certificate changes
+	admin     authn.Pair      // issued for a client context that could not be written yet
+	claim     *contexts.Claim // nil until the member keeps a context with a key
+	endpoints []string        // the members' client URLs at the last KeepContext
+	noContext string          // the last logged reason why there is no client context
 
 	mu       sync.Mutex
 	lastLoan string // the user and certificate of the latest audit event for Credential

@@ -74,7 +74,7 @@ func (n *Node) openAuthority(context.Context) error {
 	o.Discovery = func(ctx context.Context) (*pkitypes.Discovery, error) { return n.agents.DescribeWithSite(ctx) }
 	o.Site = func(ctx context.Context) (config.Site, error) { return member.SiteOf(ctx, n.Core) }
 	o.ACMEClients = func(ctx context.Context) ([]string, error) { return n.Renewal.ACME.Clients(ctx) }
-	o.SigningSecret, o.AgreedTime = n.Backups.SigningSecret, n.Health.AgreedTime
+	o.SigningSecret, o.AgreedTime, o.MayFailBack = n.Backups.SigningSecret, n.Health.AgreedTime, history.MayFailBack
 	n.Authority = authority.New(o)
 	n.Core.Membership.BeforeRemoval = n.Authority.Joining.DenyMember
 	n.pki.Authority, n.secret.Authority, n.secret.Core = n.Authority, n.Authority, n.Core
