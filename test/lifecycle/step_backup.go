@@ -1,6 +1,12 @@
 package lifecycle
 
-import "fmt"
+import (
+	"fmt"
+	"regexp"
+	"slices"
+
+	"holdfast.dev/holdfast/internal/api/problem"
+)
 
 // keepDays is the retention of the schedule. It differs from the default, so that a reset shows.
 const keepDays = 90
@@ -62,8 +68,10 @@ func (w *world) restore() {
 	const users = "on %s ctl --endpoints $(url %[1]s) user %s"
 	user := fmt.Sprint("leaver-", w.step)
 	w.must(users, w.admin(), "add --no-password "+user)
+	keys := w.copyHostKeys()
 	w.awaitCovered(w.now())
 	r := w.restoreOnNewHost(source, false, previous, atLeast(w.backups.covered))
+	w.endPreviousHosts(keys)
 	w.must(users, w.admin(), "delete "+user)
 	w.resumeBackups(r)
 	w.awaitCovered(w.now())
@@ -72,6 +80,48 @@ func (w *world) restore() {
 		w.must(users, w.trial, "list")
 		w.refused("the successor has deleted the user", users, w.trial, "get "+user)
 	})
+}
+
+// copyHostKeys returns directories with the admin keys of those members' hosts that have one.
+func (w *world) copyHostKeys() (dirs []string) {
+	for _, h := range w.members {
+		if dir := w.newFile("previous-" + h.name); w.may("copy_admin %s %s", h, dir).ok() {
+			dirs = append(dirs, dir)
+		}
+	}
+	return dirs
+}
+
+var previousSerial = regexp.MustCompile(`(\w+) \(member `)
+
+// endPreviousHosts renews the keys of the previous hosts, and follows the status until it no longer
+// names such a host. Then neither the keys nor their renewals may have access.
+func (w *world) endPreviousHosts(keys []string) {
+	h := w.admin()
+	for _, dir := range keys {
+		if renewed := dir + "-renewed"; w.may("renew_at %s %s %s", h, dir, renewed).ok() {
+			keys = append(keys, renewed)
+		}
+	}
+	for revoked := map[string]bool{}; ; {
+		advice := w.status(h).Advice
+		i := slices.IndexFunc(advice, func(n statusNeed) bool { return n.Reason == problem.PreviousHostAccess.Reason })
+		if i < 0 {
+			break
+		}
+		serial := previousSerial.FindStringSubmatch(advice[i].What)[1]
+		if revoked[serial] {
+			failf("the status still names the revoked certificate %s", serial)
+		}
+		revoked[serial] = true
+		ref := w.bind("serial", serial, statusLine(h)+` | grep -oE '\w+ \(member ' | head -1 | cut -d' ' -f1`)
+		w.must("on %s cert revoke admin %s", h, ref)
+	}
+	for _, dir := range keys {
+		const reason = "the status names no previous host"
+		w.refused(reason, "on desk credential list --endpoints $(url %s) $(credentials %s)", h, dir)
+		w.refused(reason, "renew_at %s %s %[2]s-late", h, dir)
+	}
 }
 
 // restoreAt loses all hosts, and restores the end of an earlier step by its revision or its time.

@@ -1,0 +1,262 @@
+package e2e
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+
+	"holdfast.dev/holdfast/internal/api/admintypes"
+	"holdfast.dev/holdfast/internal/api/problem"
+	"holdfast.dev/holdfast/internal/base/contexts"
+	"holdfast.dev/holdfast/internal/testutil/clustertest"
+	"holdfast.dev/holdfast/internal/testutil/testkit"
+)
+
+// hostKey is a copy of the directory with the admin key that a member has written to its host.
+type hostKey string
+
+func currentContext(t *testing.T, h *clustertest.Host) contexts.Context {
+	t.Helper()
+	file, err := contexts.Load(h.Path("home", ".config"))
+	check(t, err)
+	current, err := file.Get(file.Current)
+	check(t, err)
+	return current
+}
+
+func copyHostKey(t *testing.T, h *clustertest.Host) hostKey {
+	t.Helper()
+	h.Retry("status")
+	dir := t.TempDir()
+	check(t, os.CopyFS(dir, os.DirFS(filepath.Dir(currentContext(t, h).CertFile))))
+	check(t, os.Chmod(filepath.Join(dir, "key.pem"), 0o600))
+	return hostKey(dir)
+}
+
+// run sends a command with the key to the member on h.
+func (k hostKey) run(h *clustertest.Host, args ...string) error {
+	dir := string(k)
+	_, err := h.Run(append(args, "--endpoints", h.URL(clustertest.Client), "--cacert", filepath.Join(dir, "ca.pem"),
+		"--client-cert", filepath.Join(dir, "cert.pem"), "--client-key", filepath.Join(dir, "key.pem"))...)
+	return err
+}
+
+// access returns nil if the key, or its renewal, administers the member on h.
+func (k hostKey) access(h *clustertest.Host) error {
+	err := k.run(h, "credential", "list")
+	if err != nil {
+		if _, err = h.Run("cert", "renew", string(k)); err == nil {
+			err = k.run(h, "credential", "list")
+		}
+	}
+	return err
+}
+
+// previousSerials returns the serial numbers that the status on h attributes to previous hosts.
+func previousSerials(t *testing.T, h *clustertest.Host) (serials []string) {
+	t.Helper()
+	var s admintypes.Status
+	check(t, json.Unmarshal([]byte(h.Retry("status", "-o", "json")), &s))
+	for _, a := range s.Advice {
+		if a.Reason == problem.PreviousHostAccess.Reason {
+			for _, match := range regexp.MustCompile(`(\w+) \(member `).FindAllStringSubmatch(a.What, -1) {
+				serials = append(serials, match[1])
+			}
+		}
+	}
+	return serials
+}
+
+// wantPreviousHosts requires that the status on h names as many certificates as there are keys in
+// kept, and that exactly those keys have access.
+func wantPreviousHosts(t *testing.T, h *clustertest.Host, kept []hostKey, ended ...hostKey) {
+	t.Helper()
+	if got := previousSerials(t, h); len(got) != len(kept) {
+		t.Errorf("the status of %s names the certificates %v, want %d", h, got, len(kept))
+	}
+	for i, k := range kept {
+		if err := k.access(h); err != nil {
+			t.Errorf("key %d has lost its access to %s: %v", i, h, err)
+		}
+	}
+	for i, k := range ended {
+		if k.access(h) == nil {
+			t.Errorf("key %d still administers %s", i, h)
+		}
+	}
+}
+
+// rotateRoot replaces the root of a cluster in which only members hold certificates.
+func rotateRoot(t *testing.T, h *clustertest.Host, stage func(args ...string) error) {
+	t.Helper()
+	check(t, stage("rotate", "ca"))
+	h.Eventually("the rotation finishes", func() error {
+		out, err := h.Run("rotate", "status")
+		if err == nil && !strings.Contains(out, "have been rejected") {
+			h.Run("rotate", "ca", "--apply") // a standby holds a certificate; either step may be refused
+			h.Run("rotate", "ca", "--finish")
+			err = errors.New(out)
+		}
+		return err
+	})
+}
+
+func onHost(h *clustertest.Host) func(args ...string) error {
+	return func(args ...string) error {
+		_, err := h.Run(args...)
+		return err
+	}
+}
+
+// backupFile returns the arguments with which `restore` reads a new backup of the member on h.
+func backupFile(t *testing.T, h *clustertest.Host, code string) []string {
+	t.Helper()
+	file := filepath.Join(t.TempDir(), "one.backup")
+	h.Must("backup", file)
+	return []string{"restore", file, "--code-file", code}
+}
+
+func backupCode(t *testing.T, c *clustertest.Cluster) string {
+	t.Helper()
+	check(t, os.WriteFile(c.Path("code"), []byte(c.Must("backup", "recovery", "create")), 0o600))
+	return c.Path("code")
+}
+
+func restoreOn(t *testing.T, h *clustertest.Host, restore []string, flags ...string) {
+	t.Helper()
+	check(t, os.RemoveAll(h.DataDir))
+	h.Must(slices.Concat(restore, flags, []string{"--name", h.Name, "--data-dir", h.DataDir, "--advertise-host", h.IP})...)
+	h.Start()
+}
+
+func TestPreviousHostsEndAfterRestore(t *testing.T) {
+	t.Parallel()
+	c := clustertest.Start(t, clustertest.Server, 3)
+	m := c.Members[0]
+	operator, lost, rejoined := copyHostKey(t, m), copyHostKey(t, c.Members[1]), copyHostKey(t, c.Members[2])
+	code := backupCode(t, c)
+	restore := backupFile(t, m, code)
+	for _, h := range c.Members {
+		h.Kill()
+	}
+	restoreOn(t, m, restore)
+	again := c.Members[2]
+	check(t, os.RemoveAll(again.DataDir))
+	again.Flags = []string{"--join", strings.TrimSpace(m.Retry("token", "create"))}
+	again.Start()
+	m.Retry("member", "remove", again.Name)
+	wantPreviousHosts(t, m, []hostKey{operator, lost, rejoined})
+
+	rotateRoot(t, m, func(args ...string) error { return operator.run(m, args...) })
+	wantPreviousHosts(t, m, []hostKey{operator}, lost, rejoined)
+	serial := previousSerials(t, m)[0]
+	for range 2 {
+		m.Must("cert", "revoke", "admin", serial)
+		wantPreviousHosts(t, m, nil, operator)
+	}
+
+	second := copyHostKey(t, m)
+	restore = backupFile(t, m, code)
+	m.Kill()
+	restoreOn(t, m, restore)
+	wantPreviousHosts(t, m, []hostKey{second}, operator, lost, rejoined)
+}
+
+func TestRestoredCopyKeepsProductionsHosts(t *testing.T) {
+	t.Parallel()
+	c := clustertest.Start(t, clustertest.Server, 1)
+	production, copied, drill := c.Members[0], c.NewHost("copy"), c.NewHost("drill")
+	key, restore := copyHostKey(t, production), backupFile(t, production, backupCode(t, c))
+	restoreOn(t, drill, restore, "--drill")
+	wantPreviousHosts(t, drill, nil)
+	restoreOn(t, copied, restore)
+	copied.Must("cert", "revoke", "admin", previousSerials(t, copied)[0])
+	if key.run(copied, "credential", "list") == nil {
+		t.Error("the revoked key administers the copy")
+	}
+	check(t, key.run(production, "credential", "list"))
+	wantPreviousHosts(t, production, nil)
+}
+
+func TestNewRootKeepsPreviousHostsUntilClusterIsGone(t *testing.T) {
+	t.Parallel()
+	for name, lost := range map[string]bool{"planned": false, "lost": true} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			c := clustertest.Start(t, clustertest.Server, 1)
+			key, b := copyHostKey(t, c.Members[0]), c.NewStandby("standby")
+			b.Flags = []string{"--endpoints", c.Endpoints()[0]}
+			b.Start()
+			promote := []string{"standby", "promote", "--data-dir", b.DataDir}
+			if lost {
+				c.Members[0].Kill()
+				promote = append(promote, "--lost")
+			}
+			b.Must(promote...)
+			b.AwaitLog(clustertest.ReadyLine)
+			b.Retry("rotate", "ca")
+			wantPreviousHosts(t, b, []hostKey{key})
+			b.Must("rotate", "ca", "--cancel")
+
+			if _, err := b.Run("standby", "forget", "former"); (err == nil) != lost {
+				t.Fatalf("forgetting the previous cluster: got %v, want success: %t", err, lost)
+			}
+			wantPreviousHosts(t, b, []hostKey{key})
+			if b.Must("rotate", "ca"); !lost {
+				wantPreviousHosts(t, b, []hostKey{key})
+				b.Must("cert", "revoke", "admin", previousSerials(t, b)[0])
+			}
+			wantPreviousHosts(t, b, nil, key)
+		})
+	}
+}
+
+func TestRemovalEndsKeyOfImage(t *testing.T) {
+	t.Parallel()
+	c := clustertest.Start(t, clustertest.Server, 1)
+	m, clone := c.Members[0], c.NewMember()
+	image, own := copyHostKey(t, m), currentContext(t, m)
+	var files contexts.Credentials
+	for name, into := range map[string]*[]byte{own.CAFile: &files.CA, own.CertFile: &files.Cert, own.KeyFile: &files.Key} {
+		var err error
+		*into, err = os.ReadFile(name)
+		check(t, err)
+	}
+	check(t, contexts.Save(clone.Path("home", ".config"), own, files))
+	before := currentContext(t, clone).CertFile
+	c.Start()
+	if currentContext(t, clone).CertFile == before {
+		t.Fatal("the member has kept the certificate of another host")
+	}
+	replacement := copyHostKey(t, clone)
+	check(t, image.access(m))
+
+	m.Retry("member", "remove", clone.Name)
+	testkit.Eventually(t, "the keys on the removed host are revoked", func() error {
+		for i, k := range []hostKey{image, replacement} {
+			if k.run(m, "credential", "list") == nil {
+				return fmt.Errorf("key %d is an admin", i)
+			}
+		}
+		return nil
+	})
+	m.Must("credential", "list")
+}
+
+func TestMembersOnOneHostShareKey(t *testing.T) {
+	t.Parallel()
+	c := clustertest.Start(t, clustertest.Server, 1)
+	m, second := c.Members[0], c.NewMember()
+	second.Env = []string{"HOME=" + m.Path("home")}
+	before := currentContext(t, m).CertFile
+	c.Start()
+	if got := currentContext(t, m).CertFile; got != before {
+		t.Errorf("the context has the certificate %s, want %s", got, before)
+	}
+}
