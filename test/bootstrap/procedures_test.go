@@ -212,3 +212,28 @@ func TestRevokedSecretAdmitsNoHostEvenAfterRestore(t *testing.T) {
 		s.up()
 	})
 }
+
+func TestListedHostRejoinsAfterItsCertificateWasRevoked(t *testing.T) {
+	procedure(t, 3, func(s *site) {
+		a, late := s.Members[0], s.Members[2]
+		s.up()
+		s.Put("color", "blue")
+		late.Retry("status")
+		testkit.Check(t, os.WriteFile(s.Path("code"), []byte(s.Must("backup", "recovery", "create")), 0o600))
+		s.Must("backup", s.Path("backup"))
+		s.wipe(s.Members[:2]...)
+		late.Kill()
+		testkit.Check(t, os.RemoveAll(late.DataDir))
+
+		a.Must("restore", "backup", "--config", a.Path("holdfast.yaml"), "--code-file", "code", "--name", a.Name, "--data-dir", a.DataDir)
+		a.Start()
+		list := []string{"credential", "list", "--endpoints", a.URL(clustertest.Client)}
+		late.Retry(list...)
+		a.Retry("rotate", "ca")
+		if _, err := late.Run(list...); err == nil {
+			t.Error("the previous host is an admin after a new root was staged")
+		}
+		s.up()
+		late.Retry(list...)
+	})
+}

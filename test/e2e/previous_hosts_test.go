@@ -2,7 +2,6 @@ package e2e
 
 import (
 	"encoding/json"
-	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -92,28 +91,6 @@ func wantPreviousHosts(t *testing.T, h *clustertest.Host, kept []hostKey, ended 
 	}
 }
 
-// rotateRoot replaces the root of a cluster in which only members hold certificates.
-func rotateRoot(t *testing.T, h *clustertest.Host, stage func(args ...string) error) {
-	t.Helper()
-	check(t, stage("rotate", "ca"))
-	h.Eventually("the rotation finishes", func() error {
-		out, err := h.Run("rotate", "status")
-		if err == nil && !strings.Contains(out, "have been rejected") {
-			h.Run("rotate", "ca", "--apply") // a standby holds a certificate; either step may be refused
-			h.Run("rotate", "ca", "--finish")
-			err = errors.New(out)
-		}
-		return err
-	})
-}
-
-func onHost(h *clustertest.Host) func(args ...string) error {
-	return func(args ...string) error {
-		_, err := h.Run(args...)
-		return err
-	}
-}
-
 // backupFile returns the arguments with which `restore` reads a new backup of the member on h.
 func backupFile(t *testing.T, h *clustertest.Host, code string) []string {
 	t.Helper()
@@ -153,7 +130,8 @@ func TestPreviousHostsEndAfterRestore(t *testing.T) {
 	m.Retry("member", "remove", again.Name)
 	wantPreviousHosts(t, m, []hostKey{operator, lost, rejoined})
 
-	rotateRoot(t, m, func(args ...string) error { return operator.run(m, args...) })
+	check(t, operator.run(m, "rotate", "ca"))
+	testkit.Until(t, "the rotation finishes", func() bool { return strings.Contains(m.Retry("rotate", "status"), "have been rejected") })
 	wantPreviousHosts(t, m, []hostKey{operator}, lost, rejoined)
 	serial := previousSerials(t, m)[0]
 	for range 2 {
@@ -258,5 +236,23 @@ func TestMembersOnOneHostShareKey(t *testing.T) {
 	c.Start()
 	if got := currentContext(t, m).CertFile; got != before {
 		t.Errorf("the context has the certificate %s, want %s", got, before)
+	}
+}
+
+func TestRotateAllExplainsRenewalOfIssuers(t *testing.T) {
+	t.Parallel()
+	c := clustertest.Start(t, clustertest.Server, 1)
+	m := c.Members[0]
+	m.Must("cert", "issue", "admin", "--name", "ann", "--out", c.Path("ann"))
+	m.Must("rotate", "ca", "--issuers")
+	testkit.Until(t, "the new issuers sign", func() bool { return strings.HasPrefix(m.Retry("rotate", "status"), "applied") })
+	if out, err := m.Run("rotate", "--all"); err == nil || !strings.Contains(out, "holdfast rotate ca --finish") {
+		t.Fatalf("got %v, want a failure that names the next step:\n%s", err, out)
+	}
+	check(t, hostKey(c.Path("ann")).run(m, "credential", "list"))
+	m.Retry("rotate", "ca", "--finish")
+	before := m.Retry("ca", "show", "client", "--output", "ca")
+	if m.Retry("rotate", "ca"); m.Retry("ca", "show", "client", "--output", "ca") == before {
+		t.Error("the commands of the hint have staged no new root")
 	}
 }

@@ -28,6 +28,7 @@ var ownFiles = map[string]string{
 	"internal/server/rebuild/mounted.go":      "/proc",
 	"internal/clients/loadgen/process.go":     "/proc",
 	"internal/base/contexts/lock_unix.go":     "locks a directory",
+	"internal/base/contexts/claim.go":         "locks an empty file",
 	"internal/server/logs/rotate.go":          "compresses its own log",
 	"internal/backup/blobstore/directory.go":  "streams of backup files",
 	"internal/server/service/stage.go":        "directories, and its own copies of credentials",
