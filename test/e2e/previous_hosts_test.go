@@ -77,7 +77,7 @@ func previousSerials(t *testing.T, h *clustertest.Host) (serials []string) {
 func wantPreviousHosts(t *testing.T, h *clustertest.Host, kept []hostKey, ended ...hostKey) {
 	t.Helper()
 	if got := previousSerials(t, h); len(got) != len(kept) {
-		t.Errorf("the status of %s names the certificates %v, want %d", h, got, len(kept))
+		t.Fatalf("the status of %s names the certificates %v, want %d", h, got, len(kept))
 	}
 	for i, k := range kept {
 		if err := k.access(h); err != nil {
