@@ -130,8 +130,10 @@ func TestPreviousHostsEndAfterRestore(t *testing.T) {
 	m.Retry("member", "remove", again.Name)
 	wantPreviousHosts(t, m, []hostKey{operator, lost, rejoined})
 
+	m.Must("cert", "issue", "client", "--name", "app", "--out", c.Path("app")) // the rotation waits for --apply
 	check(t, operator.run(m, "rotate", "ca"))
-	testkit.Until(t, "the rotation finishes", func() bool { return strings.Contains(m.Retry("rotate", "status"), "have been rejected") })
+	m.Retry("rotate", "ca", "--apply")
+	m.Retry("rotate", "ca", "--finish")
 	wantPreviousHosts(t, m, []hostKey{operator}, lost, rejoined)
 	serial := previousSerials(t, m)[0]
 	for range 2 {
