@@ -60,7 +60,7 @@ func (d *Disk) CheckSite(m *state.Machine) error {
 	if d.Config.Site() == (config.Site{}) || m.Applied() == 0 {
 		return nil
 	}
-	site, err := decodeSite(caspace.RowsOf(m)(storage.KeySpan([]byte(caspace.SiteRow))))
+	site, err := siteIn(caspace.RowsOf(m)(storage.KeySpan([]byte(caspace.SiteRow))))
 	if err != nil {
 		return err
 	}
@@ -70,10 +70,10 @@ func (d *Disk) CheckSite(m *state.Machine) error {
 // SiteOf returns the names of a cluster of `holdfast server`. It needs no quorum.
 func SiteOf(ctx context.Context, c *core.Core) (config.Site, error) {
 	rows, err := c.Membership.InternalRows(ctx, mvcc.SpaceCA, storage.KeySpan([]byte(caspace.SiteRow)), true)
-	return decodeSite(rows.KVs, err)
+	return siteIn(rows.KVs, err)
 }
 
-func decodeSite(rows []mvcc.KV, err error) (config.Site, error) {
+func siteIn(rows []mvcc.KV, err error) (config.Site, error) {
 	site := config.DefaultSite()
 	if err == nil && len(rows) > 0 {
 		err = json.Unmarshal(rows[0].Value, &site)
