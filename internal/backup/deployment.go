@@ -36,16 +36,17 @@ type deployment struct {
 	Scheduled bool      `json:"scheduled,omitempty"` // the cluster has had a schedule
 	Previous  *Schedule `json:"previous,omitempty"`  // the schedule that a restore has deleted
 	// Restored is backupfile.Info.Restored for Cluster. It is nil until Seed has recorded it.
-	Restored *string `json:"restored,omitempty"`
+	Restored   *string `json:"restored,omitempty"`
+	RestoredAt string  `json:"restoredAt,omitempty"`
 }
 
 // maxDeployments limits the size of a header.
 const maxDeployments = 8
 
 // Seed gives the cluster the recovery code of key and a schedule for the destination to, which may
-// be empty. It does so once, and never replaces a code or a schedule. restored is the value of
-// cluster.restore.history. Seed has no effect in a drill or after a failover to another cluster.
-func (s *Service) Seed(ctx context.Context, key *backupfile.PublicKey, secret certs.JoinSecret, to, restored string) error {
+// be empty. It does so once, and never replaces a code or a schedule. restored and at are the request
+// in cluster.restore. Seed has no effect in a drill or after a failover to another cluster.
+func (s *Service) Seed(ctx context.Context, key *backupfile.PublicKey, secret certs.JoinSecret, to, restored, at string) error {
 	if of, err := s.DrillOf(ctx); err != nil || of != "" || s.o.Core.FailedOver() {
 		return err
 	}
@@ -61,9 +62,12 @@ func (s *Service) Seed(ctx context.Context, key *backupfile.PublicKey, secret ce
 			d.IDs = append(d.IDs[max(0, len(d.IDs)+1-maxDeployments):], key.Code)
 			conditions, err = s.seedCode(ctx, &d, key, secret, rows, conditions)
 		case d.Cluster != s.o.Cluster: // a restored copy may belong to another deployment
-			d.Cluster, d.IDs, d.Scheduled, d.Restored = s.o.Cluster, []string{key.Code}, false, &restored
-		case d.Restored == nil: // an earlier release created the cluster
-			d.Restored = &restored
+			d.Cluster, d.IDs, d.Scheduled = s.o.Cluster, []string{key.Code}, false
+			if restored != "" { // otherwise, the cluster still comes from its predecessor's request
+				d.Restored, d.RestoredAt = &restored, at
+			}
+		case d.Restored == nil: // an earlier release may have created the cluster
+			d.Restored, d.RestoredAt = &restored, at
 		case to != "" && !d.Scheduled:
 			err = s.seedSchedule(ctx, d, to)
 			d.Scheduled, d.Previous = true, nil
@@ -128,7 +132,7 @@ func (s *Service) seedSchedule(ctx context.Context, d deployment, to string) err
 	if err := cmp.Or(CheckConfigured(to), s.KeepRootKey(ctx)); err != nil { // the first backup must include the key
 		return err
 	}
-	_, err := s.putSchedule(ctx, s.o.System, to, false, false, func(have stored) (want draft, err error) {
+	_, err := s.putSchedule(ctx, s.o.System, to, true, false, func(have stored) (want draft, err error) {
 		if have.view != nil {
 			return want, errScheduleContended
 		}

@@ -10,6 +10,7 @@ import (
 
 	"holdfast.dev/holdfast/internal/api/backuptypes"
 	"holdfast.dev/holdfast/internal/backup/backupfile"
+	"holdfast.dev/holdfast/internal/backup/backupplan"
 	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/seal"
 	"holdfast.dev/holdfast/internal/store/caspace"
@@ -28,7 +29,7 @@ func seeder(t *testing.T) (seed func(*leader) *backuptypes.Status, code string) 
 	to := t.TempDir()
 	return func(l *leader) *backuptypes.Status {
 		t.Helper()
-		testkit.Check(t, l.Seed(t.Context(), key, secret, to, ""))
+		testkit.Check(t, l.Seed(t.Context(), key, secret, to, "", ""))
 		status, err := l.Status(t.Context(), l.o.System)
 		testkit.Check(t, err)
 		return status
@@ -51,8 +52,8 @@ func TestSeedNeverUndoesAnAdminsChange(t *testing.T) {
 	_, err := l.Rotate(t.Context(), l.o.System)
 	testkit.Check(t, err)
 	l.until("a backup", l.covered)
-	if c := l.cluster(); !slices.Equal(c.Deployments(), []string{code}) || c.Newest().ID>>32 != 8 {
-		t.Errorf("history %s names %q, want history 8 of %s", c.Newest().ID, c.Deployments(), code)
+	if c := l.relative(); !slices.Equal(c.Deployments, []string{code}) || c.Files.Newest().ID>>32 != 8 {
+		t.Errorf("history %s names %q, want history 8 of %s", c.Files.Newest().ID, c.Deployments, code)
 	}
 	testkit.Check(t, l.removeSchedule(t.Context(), l.o.System))
 	applied := l.log.Status().Applied
@@ -71,7 +72,7 @@ func TestAdoptionKeepsCodeAndSchedule(t *testing.T) {
 		t.Errorf("got %+v, want the previous code and schedule", s)
 	}
 	l.until("an incremental backup", l.covered)
-	if got := l.cluster().Deployments(); !slices.Contains(got, code) {
+	if got := l.relative().Deployments; !slices.Contains(got, code) {
 		t.Errorf("the backups name %q, want %s", got, code)
 	}
 	for _, want := range []bool{true, false} {
@@ -122,4 +123,8 @@ func TestJoinSecretSignsUntilSignerIsRotated(t *testing.T) {
 			t.Errorf("after a new code with Rotate=%v, SigningSecret = %q, %v", rotate, id, err)
 		}
 	}
+}
+
+func (l *leader) relative() *backupplan.Relative {
+	return backupplan.Relate(&backupplan.Plan{Clusters: []*backupplan.Cluster{l.cluster()}}, nil)[0]
 }

@@ -36,7 +36,7 @@ func (s *Service) startFull(ctx, stepCtx context.Context) {
 	// A new history may be a clone's. It deletes nothing before the original has had time to say so.
 	expire := len(c.rivals.summaries) == 0 || s.o.Now().Sub(c.begun).Abs() >= rivalSilence
 	begun := make(chan backupfile.Info, 1)
-	go func() {
+	s.background.Go(func() {
 		defer cancel()
 		started := s.o.Now()
 		info, err := s.writeTo(ctx, store, r, begun, &f.bytes)
@@ -49,7 +49,7 @@ func (s *Service) startFull(ctx, stepCtx context.Context) {
 		if err := s.cleanUp(ctx, store, schedule, r.history, started, expire); err != nil && ctx.Err() == nil {
 			s.o.Log.Warn("cannot remove expired backups", "to", schedule.To, "error", err)
 		}
-	}()
+	})
 	select {
 	case info, ok := <-begun:
 		if !ok {

@@ -34,11 +34,11 @@ func (s *Service) startListing(ctx context.Context, now time.Time, after string)
 	ctx, cancel := context.WithTimeoutCause(ctx, stuckAfter, blobstore.ErrNoAnswer)
 	l, store := &listing{all: after == "", began: now, base: c.base, index: c.at.Index, cancel: cancel, done: make(chan struct{})}, c.store
 	k.running = l
-	go func() {
+	s.background.Go(func() {
 		defer close(l.done)
 		defer cancel()
 		l.plan, l.err = s.readPlan(ctx, store, after)
-	}()
+	})
 }
 
 func (k *checks) cancelListing() {

@@ -2,6 +2,7 @@ package backup
 
 import (
 	"context"
+	"crypto/ed25519"
 	"encoding/json"
 	"errors"
 	"slices"
@@ -110,6 +111,13 @@ func listedIn(list []backuptypes.HistorySummary) func(backuptypes.HistorySummary
 func (s *Service) hasLost(ctx context.Context, cluster *backupplan.Cluster, i int) (bool, error) {
 	h := cluster.Histories[i]
 	if h.ID >= s.chain.history || cluster.Disowned(h) {
+		return false, nil
+	}
+	own, err := s.fileOptions(ctx, Request{Recipients: s.chain.schedule.Recipients})
+	if err != nil {
+		return false, err
+	}
+	if own.Info.Signer, _ = own.Signer.Public().(ed25519.PublicKey); h.Foreign(&own.Info) {
 		return false, nil
 	}
 	if cluster.Contested(h) != nil { // a history that does not begin in this cluster's log is a clone's

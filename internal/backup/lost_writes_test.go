@@ -68,6 +68,22 @@ func TestLostWritesAreReportedUntilAccepted(t *testing.T) {
 	}
 }
 
+// `holdfast etcd` derives the cluster ID from its flags.
+func TestRecreatedClusterHasLostNothing(t *testing.T) {
+	t.Parallel()
+	first := scheduledLeader(t)
+	first.writeCovered()
+	l := startLeader(t, nil, first.store, first.clock())
+	_, err := l.CreateRecovery(t.Context(), l.o.System)
+	testkit.Check(t, err)
+	_, err = l.ChangeSchedule(t.Context(), l.o.System, backuptypes.ScheduleChange{To: first.chain.schedule.To})
+	testkit.Check(t, err)
+	l.writeCovered()
+	if got := l.abandoned(); got != nil || l.chain.history == first.chain.history {
+		t.Errorf("got the abandoned history %v and the history %s, want none and a new history", got, l.chain.history)
+	}
+}
+
 func TestSecondRollbackDoesNotHideTheFirst(t *testing.T) {
 	t.Parallel()
 	l := scheduledLeader(t)

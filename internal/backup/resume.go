@@ -175,7 +175,7 @@ func positionOf(i backupfile.Info) state.Position {
 }
 
 // nextHistory returns an ID that sorts after newest and after all histories of a cluster, or of all
-// clusters if all is set. backupplan.Plan.Latest relies on the latter.
+// clusters if all is set. backupplan.Lineage.Latest relies on the latter.
 func nextHistory(plan *backupplan.Plan, cluster uint64, all bool, newest backuptypes.History) backuptypes.History {
 	for _, c := range plan.Clusters {
 		for _, h := range c.Histories {

@@ -51,6 +51,7 @@ type rivals struct {
 	competing []backuptypes.History // see backupplan.Cluster.Competing
 	greet     []uint64              // the clusters that may be running without knowing this history
 	foreign   []backuptypes.HistorySummary
+	undecided bool // see backupplan.Relative.Undecided
 
 	notes     map[backupfile.Note]time.Time // the known notes, and when each was first seen
 	heard     map[writer]time.Time          // when each rival last showed that it is running
@@ -104,19 +105,21 @@ func (s *Service) surveyRivals(plan *backupplan.Plan, began time.Time) {
 	if r.competes(h.ID) || len(own.Histories) > 1 && len(h.Full()) == 1 {
 		r.greet = append(r.greet, own.ID)
 	}
-	related := plan.Related(own)
-	for _, c := range related {
+	lineage := backupplan.Relate(plan, nil)
+	self := lineage.Of(own.ID)
+	for _, c := range self.Related {
 		r.greet = append(r.greet, c.ID)
 	}
-	s.surveyForeign(plan, own, related)
+	r.undecided = self.Undecided()
+	s.surveyForeign(lineage, self)
 }
 
 // surveyForeign records and logs the backups of other deployments.
-func (s *Service) surveyForeign(plan *backupplan.Plan, own *backupplan.Cluster, related []*backupplan.Cluster) {
+func (s *Service) surveyForeign(lineage backupplan.Lineage, own *backupplan.Relative) {
 	var foreign []backuptypes.HistorySummary
-	for _, c := range plan.Clusters {
-		if own.Deployments() != nil && c != own && !slices.Contains(related, c) && plan.Successor(c) == nil && len(foreign) < maxReported {
-			foreign = append(foreign, c.Newest().Summary())
+	for _, c := range lineage {
+		if own.Deployments != nil && c != own && !slices.Contains(own.Related, c) && c.Successor == nil && len(foreign) < maxReported {
+			foreign = append(foreign, c.Files.Newest().Summary())
 		}
 	}
 	if r := &s.chain.rivals; len(foreign) > len(r.foreign) {
@@ -374,5 +377,5 @@ func (s *Service) reportRivals(now time.Time) {
 		}
 		list = append(list, backuptypes.Rival{HistorySummary: summary, Running: i < len(running)})
 	}
-	s.updateProgress(func(p *backuptypes.Progress) { p.Rivals, p.Foreign = list, r.foreign })
+	s.updateProgress(func(p *backuptypes.Progress) { p.Rivals, p.Foreign, p.Undecided = list, r.foreign, r.undecided })
 }

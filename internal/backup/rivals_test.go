@@ -70,7 +70,7 @@ func (s *site) plan() *backupplan.Plan {
 
 // plainRestore returns the history that a restore without a choice uses, or the refusal.
 func (s *site) plainRestore() (backuptypes.History, error) {
-	_, h, err := s.plan().Select(backupplan.Target{}, s.running[0].clock())
+	_, h, err := backupplan.Relate(s.plan(), nil).Select(backupplan.Target{}, s.running[0].clock())
 	if err != nil {
 		return 0, err
 	}
@@ -157,7 +157,7 @@ func testCloneBesideProduction(t *testing.T, bucket bool, age string, idle bool)
 	if h, err := s.plainRestore(); h != production.chain.history || len(production.Progress().Rivals) != 0 || production.Progress().Abandoned != nil {
 		t.Fatalf("after the admin's choice: history %s, %v, %+v", h, err, production.Progress())
 	}
-	if _, _, err := s.plan().Select(backupplan.Target{Time: production.clock().Add(-4 * time.Minute)}, production.clock()); err == nil {
+	if _, _, err := backupplan.Relate(s.plan(), nil).Select(backupplan.Target{Time: production.clock().Add(-4 * time.Minute)}, production.clock()); err == nil {
 		t.Error("a time at which both ran needs no choice")
 	}
 }
@@ -356,12 +356,13 @@ func TestRelatedClustersReportEachOther(t *testing.T) {
 		s.run(rivalSilence)
 	}
 	plan := s.plan()
-	if heads := plan.Heads(plan.Cluster(successor.o.Cluster)); len(heads) != 2 || len(plan.Notes) != 2 {
+	lineage := backupplan.Relate(plan, nil)
+	if heads := lineage.Heads(lineage.Of(successor.o.Cluster)); len(heads) != 2 || len(plan.Notes) != 2 {
 		t.Errorf("the choices are %v, and the notes %v", heads, plan.Notes)
 	}
-	for _, c := range plan.Clusters {
-		if !plan.Competes(c.Newest()) {
-			t.Errorf("%s does not compete", c.Newest())
+	for _, c := range lineage {
+		if !c.Competes(c.Files.Newest()) {
+			t.Errorf("%s does not compete", c.Files.Newest())
 		}
 	}
 	_, err := former.o.Core.MakeReadOnly(t.Context(), former.o.System, 0, "")
@@ -372,17 +373,22 @@ func TestRelatedClustersReportEachOther(t *testing.T) {
 	}
 }
 
+// The status names a related cluster only while it runs, but an admin can supersede it later too.
 func TestSupersedingARelatedCluster(t *testing.T) {
 	t.Parallel()
-	s, production := newSite(t, false)
-	other := s.start(production.copyData())
-	other.o.Cluster++
-	s.run(time.Minute, production, other)
-	s.stop(other)
-	supersede(production)
-	s.run(10 * time.Second)
-	plan := s.plan()
-	if c := plan.Cluster(production.o.Cluster); len(plan.Heads(c)) != 1 || plan.Competes(c.Newest()) || plan.Successor(c) != nil || running(production) != 0 {
-		t.Errorf("the choices are %v, the successor is %v, and the rivals are %+v", plan.Heads(c), plan.Successor(c), production.Progress().Rivals)
+	for _, delay := range []time.Duration{0, 3 * rivalSilence} {
+		s, production := newSite(t, false)
+		other := s.start(production.copyData())
+		other.o.Cluster++
+		s.run(time.Minute, production, other)
+		s.stop(other)
+		s.run(delay)
+		supersede(production)
+		s.run(10 * time.Second)
+		lineage := backupplan.Relate(s.plan(), nil)
+		c := lineage.Of(production.o.Cluster)
+		if len(lineage.Heads(c)) != 1 || c.Undecided() || lineage.Of(other.o.Cluster).SupersededBy != c || running(production) != 0 {
+			t.Errorf("after %s: the choices are %v, and the rivals are %+v; want only production", delay, lineage.Heads(c), production.Progress().Rivals)
+		}
 	}
 }

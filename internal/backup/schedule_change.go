@@ -91,8 +91,11 @@ func newestRival(status *backuptypes.Status) (newest backuptypes.History, err er
 	if !ok {
 		return 0, errRivalsUnknown
 	}
+	if p.Undecided || len(p.Rivals) > 0 {
+		newest = base.History
+	}
 	for _, r := range p.Rivals {
-		if newest = max(newest, base.History); r.Cluster == status.Cluster {
+		if r.Cluster == status.Cluster {
 			newest = max(newest, r.History)
 		}
 	}

@@ -31,7 +31,7 @@ type Log interface {
 	Status() replica.Status
 }
 
-// Options configures a Service. All fields except Secrets are required.
+// Options configures a Service. All fields except Secrets and Open are required.
 type Options struct {
 	Core    *core.Core
 	Replica Log
@@ -47,6 +47,7 @@ type Options struct {
 	Now     func() time.Time
 	Getenv  func(string) string
 	Log     *slog.Logger
+	Open    func(destination string, getenv func(string) string) (blobstore.Store, error) // replaces blobstore.At
 	// AuthHint is the hint that tells an unauthenticated caller how to authenticate in order to set
 	// a schedule. It is used only if Secrets is nil.
 	AuthHint string
@@ -74,15 +75,22 @@ type Service struct {
 	lastRevision int64     // revision of the schedule that last describes
 	pendingSince time.Time // start of the pending request to the destination; zero if none
 
-	reader chan reader // empty while a request reads the destination
+	reader     chan reader // empty while a request reads the destination
+	background sync.WaitGroup
 }
 
 // New returns the backup service of a member.
 func New(o Options) *Service {
 	s := &Service{o: o, space: caspace.Space{Core: o.Core, System: o.System}, open: openDestination, reader: make(chan reader, 1)}
+	if o.Open != nil {
+		s.open = o.Open
+	}
 	s.reader <- reader{}
 	return s
 }
+
+// Wait waits for the work that RunDue has started in the background.
+func (s *Service) Wait() { s.background.Wait() }
 
 const signerPurpose = "backup signer"
 
@@ -275,8 +283,11 @@ func (s *Service) fileOptions(ctx context.Context, r Request) (backupfile.Option
 		return o, err
 	}
 	o.Info.Deployments, o.Info.Founder = d.IDs, d.Founder
-	if d.Restored != nil && d.Cluster == s.o.Cluster {
-		o.Info.Restored = *d.Restored
+	if d.Restored != nil {
+		o.Info.Restored, o.Info.RestoredAt = *d.Restored, d.RestoredAt
+	}
+	if _, err := s.readJSON(ctx, FailoverRow(s.o.Cluster), true, &o.Info.FailoverFrom); err != nil {
+		return o, err
 	}
 	if s.o.Secret != nil {
 		o.Secrets.Cluster = s.o.Secret()
@@ -285,6 +296,12 @@ func (s *Service) fileOptions(ctx context.Context, r Request) (backupfile.Option
 		o.Info.Abandoned, err = s.o.Abandoned(ctx)
 	}
 	return o, err
+}
+
+// FailoverRow returns the key of the row that has a cluster's backupfile.Info.FailoverFrom. Earlier
+// releases ignore the row, because it has the prefix of the failover history.
+func FailoverRow(cluster uint64) string {
+	return fmt.Sprintf("%s/from/%016x", caspace.SuccessionRow, cluster)
 }
 
 // recipients parses a list of age recipients.

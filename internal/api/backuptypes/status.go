@@ -45,6 +45,9 @@ type Progress struct {
 	// Archived is the time of the newest file within the retention period that cannot be read
 	// because of its storage class.
 	Archived time.Time `json:"archived,omitzero"`
+	// Undecided means that a related cluster, which may have stopped since, has run beside this cluster,
+	// and that no admin has chosen between them.
+	Undecided bool `json:"undecided,omitempty"`
 	// Abandoned is a history at the destination with writes that the cluster does not have.
 	Abandoned *History `json:"abandoned,omitempty"`
 	// Unrecorded lists the histories with lost writes that the leader has found but not yet stored.

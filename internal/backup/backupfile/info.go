@@ -49,6 +49,8 @@ type Info struct {
 
 	Replaced  bool     `json:"replaced,omitempty"`  // the cluster is read-only because another cluster has taken over
 	Abandoned []string `json:"abandoned,omitempty"` // hexadecimal IDs of the successors that were given up
+	// FailoverFrom is the cluster whose standby became this cluster, if any.
+	FailoverFrom uint64 `json:"failoverFrom,string,omitempty"`
 
 	// Deployments has the recovery code IDs of the values that cluster.backup.public-key has had.
 	Deployments []string `json:"deployments,omitempty"`
@@ -57,6 +59,8 @@ type Info struct {
 	Founder uint64 `json:"founder,string,omitempty"`
 	// Restored is the value that cluster.restore.history had when the cluster was created, if any.
 	Restored string `json:"restored,omitempty"`
+	// RestoredAt is likewise cluster.restore.at, as config.ClusterRestore.Moment returns it.
+	RestoredAt string `json:"restoredAt,omitempty"`
 	// Host names the machine that wrote the file. Releases without this field do not set Restored.
 	Host string `json:"host,omitempty"`
 

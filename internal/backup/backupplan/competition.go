@@ -30,15 +30,7 @@ func (p *Plan) AddNote(n backupfile.Note) {
 
 func (p *Plan) findContests() {
 	for _, c := range p.Clusters {
-		c.contests, c.since, c.lastSeen = nil, c.begins(), c.Newest().Until()
-		for _, n := range p.Notes {
-			if n.Cluster == c.ID && n.Time.After(c.lastSeen) { // an idle cluster writes only notes
-				c.lastSeen = n.Time
-			}
-			if n.Cluster == c.ID && n.Kind == backupfile.NoteSupersedes && n.Time.After(c.since) {
-				c.since = n.Time
-			}
-		}
+		c.contests = nil
 		notes := slices.DeleteFunc(slices.Clone(p.Notes), func(n backupfile.Note) bool { return n.Presence() || n.Cluster != c.ID })
 		for _, mark := range notes {
 			if mark.Kind != backupfile.NoteCompetes {
@@ -64,8 +56,8 @@ func (p *Plan) Obsolete(n backupfile.Note) bool {
 		return true
 	case n.Kind == backupfile.NoteCompetes:
 		return c.within(func(k contest) bool { return k.mark == n }) == nil
-	case n.Kind == backupfile.NoteSupersedes: // it must outlast the marks that it has ended
-		return c.Histories[0].ID >= n.History && !slices.ContainsFunc(c.contests, func(k contest) bool { return k.end <= n.History })
+	case n.Kind == backupfile.NoteSupersedes: // it must outlast the marks and the clusters that it has ended
+		return len(p.Clusters) == 1 && c.Histories[0].ID >= n.History && !slices.ContainsFunc(c.contests, func(k contest) bool { return k.end <= n.History })
 	}
 	return c.History(n.History) == nil
 }
@@ -110,53 +102,6 @@ func (c *Cluster) Contested(h *History) []*History {
 // competition of h.
 func (c *Cluster) Disowned(h *History) bool {
 	return slices.ContainsFunc(c.contests, func(k contest) bool { return k.mark.Other == h.ID || k.has(h.ID) && k.end != openEnd })
-}
-
-// Related returns the other clusters that have a common ancestor or a common deployment with c.
-func (p *Plan) Related(c *Cluster) []*Cluster {
-	shares := func(a, b []string) bool {
-		return slices.ContainsFunc(a, func(s string) bool { return slices.Contains(b, s) })
-	}
-	signers, founder := c.signers(), c.NewestHeader().Founder
-	return slices.DeleteFunc(slices.Clone(p.Clusters), func(other *Cluster) bool {
-		return other == c || !signers.related(other.signers()) && !shares(c.Deployments(), other.Deployments()) &&
-			(founder == 0 || founder != other.NewestHeader().Founder)
-	})
-}
-
-// Heads returns the histories that may hold the current data of c or of its relatives. These are
-// the newest history of c, the histories that compete with it, and likewise for each related
-// cluster that still accepted writes after c began or was chosen.
-func (p *Plan) Heads(c *Cluster) (heads []*History) {
-	related := p.Related(c)
-	for _, other := range p.Clusters {
-		if other != c && !(slices.Contains(related, other) && p.ranSince(other, c)) {
-			continue
-		}
-		if contested := other.Contested(other.Newest()); contested != nil {
-			heads = append(heads, contested...)
-		} else {
-			heads = append(heads, other.Newest())
-		}
-	}
-	return heads
-}
-
-// ranSince reports whether c may have accepted writes after other began or was chosen.
-func (p *Plan) ranSince(c, other *Cluster) bool {
-	return p.AbandonedBy(c) == nil && !c.NewestHeader().Replaced && c.lastSeen.After(other.since)
-}
-
-// Beside returns the related clusters that have accepted writes at the same time as c, unless an
-// admin has chosen between them since.
-func (p *Plan) Beside(c *Cluster) []*Cluster {
-	return slices.DeleteFunc(p.Related(c), func(other *Cluster) bool { return !p.ranSince(c, other) || !p.ranSince(other, c) })
-}
-
-// Competes reports whether h may be production's history, although another history is too.
-func (p *Plan) Competes(h *History) bool {
-	c := p.Cluster(h.Last().Cluster)
-	return slices.Contains(c.Competing(), h.ID) || h == c.Newest() && len(p.Beside(c)) > 0
 }
 
 // Limits for the unauthenticated text of a summary.

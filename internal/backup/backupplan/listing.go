@@ -21,11 +21,11 @@ func List(ctx context.Context, store blobstore.Store, destination string, now ti
 		return nil, err
 	}
 	l := &backuptypes.Listing{Destination: destination, Checked: now.UTC(), Clusters: []backuptypes.ListedCluster{}, Unusable: []backuptypes.UnusableFile{}}
-	for _, c := range p.Clusters {
+	for _, c := range Relate(p, nil) {
 		listed := backuptypes.ListedCluster{ID: fmt.Sprintf("%016x", c.ID)}
-		for _, h := range c.Histories {
+		for _, h := range c.Files.Histories {
 			history := listHistory(l, h)
-			history.Competing = p.Competes(h)
+			history.Competing = c.Competes(h)
 			listed.Histories = append(listed.Histories, history)
 		}
 		l.Clusters = append(l.Clusters, listed)
@@ -81,7 +81,9 @@ func (s Span) Ranges() (ranges []backuptypes.Range) {
 				r.From = full[taken].Time
 			}
 		}
-		r.Incremental, r.Until = n, endTime(r.UntilIndex, full[:taken], chain[:n])
+		if r.Incremental, r.Until = n, endTime(r.UntilIndex, full[:taken], chain[:n]); r.Until.Before(r.From) {
+			r.Until = r.From
+		}
 		ranges, full, chain = append(ranges, r), full[taken:], chain[n:]
 	}
 	return ranges

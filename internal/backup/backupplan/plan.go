@@ -18,7 +18,6 @@ import (
 	"slices"
 	"strings"
 	"sync"
-	"time"
 
 	"holdfast.dev/holdfast/internal/api/backuptypes"
 	"holdfast.dev/holdfast/internal/backup/backupfile"
@@ -39,8 +38,6 @@ type Cluster struct {
 	Histories []*History // oldest first; never empty
 
 	contests []contest
-	since    time.Time // when the cluster began, or when an admin last chose it
-	lastSeen time.Time // of its newest file or note
 }
 
 // File is a scheduled backup file.
@@ -84,9 +81,6 @@ func Read(ctx context.Context, store blobstore.Store, after string, written ...b
 	var read []*File
 	for depth := 1; ; depth *= 2 {
 		files := p.withoutHeader(depth)
-		if len(files) == 0 {
-			files = p.unreadForSuccessors()
-		}
 		if len(files) == 0 {
 			return p, inaccessible(read)
 		}

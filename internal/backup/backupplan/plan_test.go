@@ -109,7 +109,7 @@ func TestSelect(t *testing.T) {
 		{clones, Target{Time: at(15)}, 0, errSeveralHistories},
 		{"F10@0 10-20@9999 | F20@10", Target{}, 2, nil}, // a clock was ahead
 	} {
-		_, h, err := planOf(t, c.files).Select(c.target, at(60))
+		_, h, err := Relate(planOf(t, c.files), nil).Select(c.target, at(60))
 		if !errors.Is(err, c.err) || err == nil && h.ID != c.history {
 			t.Errorf("%s, %+v: %+v, %v; want history %d, %v", c.files, c.target, h, err, c.history, c.err)
 		}
@@ -162,19 +162,5 @@ func TestWeeksOfFiles(t *testing.T) {
 	h.sort()
 	if spans := h.Spans(); len(spans) != 1 || len(spans[0].Chain) != files {
 		t.Errorf("%d spans", len(spans))
-	}
-}
-
-// TestPredecessorAfterRetention covers a former cluster that kept running, so that retention has
-// removed all of its files from before the failover.
-func TestPredecessorAfterRetention(t *testing.T) {
-	t.Parallel()
-	former, successor := planOf(t, "F10@50").Clusters[0], planOf(t, "F20@5").Clusters[0]
-	p := &Plan{Clusters: []*Cluster{successor, former}}
-	for _, c := range p.Clusters {
-		c.Newest().Files[0].Header.Signer = []byte("shared")
-	}
-	if p.Predecessor(successor) != former || p.Predecessor(former) != nil {
-		t.Error("the cluster with the lower revision is not the predecessor")
 	}
 }

@@ -109,8 +109,16 @@ func oldestNeeded(files []*File, now time.Time, keep, every time.Duration) int {
 // NewestArchived returns the time of the newest archived file that has not expired, or the zero
 // time.
 func (c *Cluster) NewestArchived(now time.Time, keep, every time.Duration) time.Time {
-	if f := c.lastFile((*File).Archived); f != nil && !slices.Contains(c.Expired(c.Newest().ID, now, keep, every), f) {
-		return f.Time
+	var newest *File
+	for _, h := range c.Histories {
+		for _, f := range h.Files {
+			if f.Archived() {
+				newest = f
+			}
+		}
+	}
+	if newest != nil && !slices.Contains(c.Expired(c.Newest().ID, now, keep, every), newest) {
+		return newest.Time
 	}
 	return time.Time{}
 }

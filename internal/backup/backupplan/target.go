@@ -1,24 +1,24 @@
 package backupplan
 
 import (
-	"cmp"
 	"fmt"
 	"slices"
 	"strings"
 	"time"
 
 	"holdfast.dev/holdfast/internal/api/backuptypes"
-	"holdfast.dev/holdfast/internal/backup/backupfile"
 	"holdfast.dev/holdfast/internal/base/fault"
 )
 
-// Target selects the state to restore. The zero value selects the newest state of the only cluster
-// at a destination that was not abandoned.
+// Target selects the state to restore. The zero value selects the newest state of the cluster in
+// use, if the files show which cluster that is.
 type Target struct {
 	Cluster  uint64
 	History  *backuptypes.History
 	Time     time.Time
 	Revision int64 // etcd revision
+	// Rehearsal is set for a verification or a drill, for which a probable successor is good enough.
+	Rehearsal bool
 }
 
 // Latest reports whether t asks for the newest state instead of a point in time.
@@ -42,30 +42,71 @@ var (
 const clockSkew = time.Minute
 
 // Select returns the cluster and the history that contain the target. It returns an error if the
-// target is ambiguous. p must contain at least one cluster.
-func (p *Plan) Select(t Target, now time.Time) (*Cluster, *History, error) {
-	if t.Cluster == 0 && t.History != nil {
-		owners := slices.DeleteFunc(slices.Clone(p.Clusters), func(c *Cluster) bool { return c.History(*t.History) == nil })
-		if len(owners) == 1 { // the files of earlier releases have the same history ID in all clusters
-			t.Cluster = owners[0].ID
+// target is ambiguous. At least one cluster of l must have scheduled backups.
+func (l Lineage) Select(t Target, now time.Time) (*Relative, *History, error) {
+	l = filter(l, func(c *Relative) bool { return c.Files != nil })
+	r := l.Of(t.Cluster)
+	if t.Cluster == 0 {
+		r = l.choose(t, now)
+	}
+	switch {
+	case r == nil && t.Cluster == 0:
+		return nil, nil, errSeveralClusters.WithHint("choose one with --cluster:%s", l.describe())
+	case r == nil:
+		return nil, nil, ErrNothing.WithHint("the destination contains backups of these clusters:%s", l.describe())
+	}
+	h, err := r.Files.selectHistory(t, now)
+	return r, h, err
+}
+
+// choose returns the cluster that t means although it names none, or nil if only an admin can tell.
+func (l Lineage) choose(t Target, now time.Time) *Relative {
+	inUse := filter(l, func(c *Relative) bool {
+		// A choice that a fast clock has dated would also supersede later clusters.
+		superseded := c.SupersededBy != nil && c.SupersededBy.chosen.Before(now.Add(clockSkew))
+		return len(l) == 1 || c.AbandonedBy == nil && !superseded
+	})
+	if t.History != nil { // the files of earlier releases have the same history ID in all clusters
+		if owners := filter(l, func(c *Relative) bool { return c.Files.History(*t.History) != nil }); len(owners) == 1 {
+			return owners[0]
 		}
 	}
-	c := p.Cluster(t.Cluster)
-	inUse := slices.DeleteFunc(slices.Clone(p.Clusters), func(c *Cluster) bool { return len(p.Clusters) > 1 && p.AbandonedBy(c) != nil })
-	switch {
-	case t.Cluster == 0 && len(inUse) == 1:
-		c = inUse[0]
-	case t.Cluster == 0:
-		return nil, nil, errSeveralClusters.WithHint("choose one with --cluster:%s", p.describe())
-	case c == nil:
-		return nil, nil, ErrNothing.WithHint("the destination contains backups of these clusters:%s", p.describe())
+	if len(inUse) == 1 {
+		return inUse[0]
 	}
+	last := lastOf(inUse, func(c *Relative) bool { return c.Successor == nil })
+	if t.History != nil || last == nil || slices.ContainsFunc(inUse, func(c *Relative) bool { return c != last && c.Successor != last }) {
+		return nil
+	}
+	if covering := filter(inUse, func(c *Relative) bool { return c.Files.covers(t) }); len(covering) > 0 {
+		inUse, last = covering, slices.MaxFunc(covering, compareAge)
+	}
+	// A test cluster can look like a successor, unless the successor has recorded a failover.
+	for c, n := last, len(l); c != nil && n > 0; c, n = l.Of(c.Header.FailoverFrom), n-1 {
+		inUse = filter(inUse, func(o *Relative) bool { return o != c })
+	}
+	if len(last.Beside) > 0 || len(inUse) > 0 && !t.Rehearsal {
+		return nil
+	}
+	return last
+}
+
+// covers reports whether t is a point in time at which the cluster was in use.
+func (c *Cluster) covers(t Target) bool {
+	return !t.Latest() && slices.ContainsFunc(c.Histories, func(h *History) bool {
+		base, end := h.Base(t), h.Last().Header
+		endsEarlier := h.Until().Before(t.Time) || end != nil && end.Revision != 0 && end.Revision < t.Revision
+		return base != nil && !base.Header.Replaced && !endsEarlier
+	})
+}
+
+func (c *Cluster) selectHistory(t Target, now time.Time) (*History, error) {
 	if t.History != nil {
 		h := c.History(*t.History)
 		if h == nil {
-			return nil, nil, ErrNothing.WithHint("cluster %016x has these histories: %s", c.ID, describe(c.Histories, "; "))
+			return nil, ErrNothing.WithHint("cluster %016x has these histories: %s", c.ID, describe(c.Histories, "; "))
 		}
-		return c, h, nil
+		return h, nil
 	}
 	matching := c.matching(t, now)
 	if contested := c.Contested(matching[len(matching)-1]); contested != nil {
@@ -73,12 +114,12 @@ func (p *Plan) Select(t Target, now time.Time) (*Cluster, *History, error) {
 		if len(contested) == 1 {
 			doubt = "the other copy has no files here, and the remaining history may belong to a clone"
 		}
-		return nil, nil, errCompeting.WithHint("%s. Choose one with --history:%s", doubt, choice+describe(contested, choice))
+		return nil, errCompeting.WithHint("%s. Choose one with --history:%s", doubt, choice+describe(contested, choice))
 	}
 	if len(matching) > 1 {
-		return nil, nil, errSeveralHistories.WithHint("the cluster was started from an older copy of its data. Choose one with --history:%s", choice+describe(matching, choice))
+		return nil, errSeveralHistories.WithHint("the cluster was started from an older copy of its data. Choose one with --history:%s", choice+describe(matching, choice))
 	}
-	return c, matching[0], nil
+	return matching[0], nil
 }
 
 // matching returns the histories that the target may refer to: the last history that begins at or
@@ -125,138 +166,42 @@ func (h *History) mayDifferAt(revision int64, later *History) bool {
 }
 
 // Base returns the newest usable full backup that is not after the target, or nil if there is none.
+// If the clock was turned back, that backup must also precede the end of the range that lists the time.
 func (h *History) Base(t Target) *File {
+	limit := h.Last().Index
+	for _, s := range h.Spans() {
+		for _, r := range s.Ranges() {
+			if !t.Time.Before(r.From) && !t.Time.After(r.Until) {
+				limit = r.UntilIndex
+			}
+		}
+	}
 	for _, f := range slices.Backward(h.Full()) {
-		if t.Includes(f) {
+		if t.Includes(f) && f.Index <= limit {
 			return f
 		}
 	}
 	return nil
 }
 
-// After returns the histories that may contain changes made after h: the later histories of the
-// same cluster, followed by the histories of clusters that may have been created from it by a
-// restore or failover and were not abandoned. The histories that compete with h are left out,
-// because their changes were made to another copy of the cluster.
-func (p *Plan) After(c *Cluster, h *History) []*History {
-	contested := c.Contested(h)
-	later := slices.DeleteFunc(slices.Clone(c.Histories[slices.Index(c.Histories, h)+1:]), func(h *History) bool { return slices.Contains(contested, h) })
-	relatives := p.laterRelatives(c)
-	overtaken := slices.DeleteFunc(slices.Clone(p.Clusters), func(next *Cluster) bool { return slices.Contains(relatives, next) || !next.mayHaveReplaced(c) })
-	relatives = append(overtaken, relatives...)
-	slices.SortStableFunc(relatives, compareGenerations)
-	for _, next := range relatives {
-		if p.AbandonedBy(next) == nil {
-			later = append(later, next.Histories...)
-		}
-	}
-	return later
-}
-
-// compareGenerations orders a cluster before its successor, regardless of retention. A restore or an
-// unplanned failover raises the revision. A planned failover leaves the previous cluster replaced.
-func compareGenerations(a, b *Cluster) int {
-	inUse := func(c *Cluster) int {
-		if c.NewestHeader().Replaced {
-			return 0
-		}
-		return 1
-	}
-	return cmp.Or(cmp.Compare(a.firstRevision(), b.firstRevision()), inUse(a)-inUse(b))
-}
-
-// mayHaveReplaced reports whether earlier may have failed over to c. It ignores which cluster
-// begins first, because earlier keeps its schedule, and retention moves its beginning forward.
-//
-// If earlier has stayed writable, c counts only while their backups overlap. Otherwise, every future
-// restore would repeat the deletions of a test cluster, and would need its recovery code.
-func (c *Cluster) mayHaveReplaced(earlier *Cluster) bool {
-	replaced := earlier.NewestHeader().Replaced && !c.NewestHeader().Replaced
-	return compareGenerations(earlier, c) < 0 && (replaced || c.lastSeen.After(earlier.begins())) && c.signers().inherit(earlier.signers())
-}
-
-// laterRelatives returns the clusters that begin after c and have inherited its signing key,
-// either directly or through another such cluster.
-func (p *Plan) laterRelatives(c *Cluster) (later []*Cluster) {
-	signers := c.signers()
-	clusters := slices.SortedFunc(slices.Values(p.Clusters), func(a, b *Cluster) int { return a.begins().Compare(b.begins()) })
-	for _, next := range clusters[slices.Index(clusters, c)+1:] {
-		if own := next.signers(); own.inherit(signers) {
-			later, signers = append(later, next), append(signers, own...)
-		}
-	}
-	return later
-}
-
-// Predecessor returns a cluster from which c was created, or nil if there is none, c was abandoned,
-// or c itself has a Successor. It ignores the order in which the clusters begin, because retention
-// changes that order.
-func (p *Plan) Predecessor(c *Cluster) *Cluster {
-	if p.Successor(c) != nil || p.AbandonedBy(c) != nil {
-		return nil
-	}
-	signers := c.signers()
-	for _, candidate := range slices.Backward(p.Clusters) {
-		related := signers.inherit(candidate.signers())
-		if candidate != c && (slices.Contains(p.descendants(candidate), c) || related && candidate.firstRevision() < c.firstRevision()) {
-			return candidate
-		}
-	}
-	return nil
-}
-
-func (c *Cluster) firstRevision() int64 {
-	for _, h := range c.Histories {
-		if full := h.Full(); len(full) > 0 {
-			return full[0].Header.Revision
-		}
-	}
-	return 0
-}
-
-func (c *Cluster) begins() time.Time { return c.Histories[0].Files[0].Time }
-
-// signingKeys has one header for each signing key of a cluster.
-type signingKeys []*backupfile.Info
-
-// inherit reports whether one of the keys is among the earlier keys, or has replaced one of them.
-func (keys signingKeys) inherit(earlier signingKeys) bool {
-	return slices.ContainsFunc(keys, func(i *backupfile.Info) bool { return slices.ContainsFunc(earlier, i.InheritsSigner) })
-}
-
-// related reports whether either list inherits from the other.
-func (keys signingKeys) related(other signingKeys) bool {
-	return keys.inherit(other) || other.inherit(keys)
-}
-
-func (c *Cluster) signers() (keys signingKeys) {
-	for _, h := range c.Histories {
-		for _, f := range h.Full() {
-			if f.Header != nil {
-				keys = append(keys, f.Header)
-			}
-		}
-	}
-	return slices.CompactFunc(keys, func(a, b *backupfile.Info) bool { return a.Signer.Equal(b.Signer) && a.Founder == b.Founder })
-}
-
 // choice begins a line of a hint that offers a cluster or a history.
 const choice = "\n  - "
 
-func (p *Plan) describe() string {
+func (l Lineage) describe() string {
 	var list []string
-	for _, c := range p.Clusters {
-		text := fmt.Sprintf("%016x until %s%s (history %s)", c.ID, Moment(c.Newest().Until()), c.Newest().Summary().By(), c.Newest().ID)
-		if contested := c.Contested(c.Newest()); contested != nil {
+	for _, c := range l {
+		newest := c.Files.Newest()
+		text := fmt.Sprintf("%016x until %s%s (history %s)", c.ID, Moment(newest.Until()), newest.Summary().By(), newest.ID)
+		if contested := c.Files.Contested(newest); contested != nil {
 			text = fmt.Sprintf("%016x with competing histories (%s)", c.ID, describe(contested, "; "))
 		}
-		if p.AbandonedBy(c) != nil {
+		if c.AbandonedBy != nil {
 			text += " (abandoned)"
-		} else if next := p.Successor(c); next != nil {
+		} else if next := c.ReplacedBy(); next != nil {
 			text += fmt.Sprintf(" (continued by %016x)", next.ID)
 		}
-		if beside := p.Beside(c); len(beside) > 0 {
-			text += fmt.Sprintf(" (COMPETING: it was writable at the same time as %016x)", beside[0].ID)
+		if len(c.Beside) > 0 {
+			text += fmt.Sprintf(" (COMPETING: it was writable at the same time as %016x)", c.Beside[0].ID)
 		}
 		list = append(list, text)
 	}

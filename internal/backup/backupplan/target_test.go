@@ -9,37 +9,31 @@ import (
 	"holdfast.dev/holdfast/internal/backup/blobstore"
 )
 
-func TestSuccessor(t *testing.T) {
+func TestUnaidedChoice(t *testing.T) {
 	t.Parallel()
-	type full struct {
-		cluster  uint64
-		minute   int
-		revision int64
-		signer   string
-	}
+	a, b := info{Cluster: 1, Revision: 5}, info{Cluster: 2, Revision: 60}
+	promoted, replaced := info{Cluster: 2, Revision: 60, FailoverFrom: 1}, info{Cluster: 1, Revision: 5, Replaced: true}
 	for name, c := range map[string]struct {
-		files []full
-		want  map[uint64]uint64
+		files              []info
+		at                 Target
+		restore, rehearsal uint64 // 0 if the admin must choose
 	}{
-		"the former cluster still writes":  {[]full{{1, 0, 5, "k"}, {2, 1, 5, "k"}, {1, 2, 5, "k"}}, map[uint64]uint64{1: 2}},
-		"failover and failback":            {[]full{{3, 0, 5, "k"}, {2, 1, 6, "k"}, {1, 2, 7, "k"}}, map[uint64]uint64{3: 1, 2: 1}},
-		"unrelated clusters":               {[]full{{1, 0, 5, "k"}, {2, 1, 6, "other"}}, nil},
-		"the former's first files expired": {[]full{{2, 1, 9, "k"}, {1, 2, 5, "k"}}, nil},
+		"restore":                        {[]info{a, b}, Target{}, 0, 2},
+		"recorded failover":              {[]info{a, promoted, replaced}, Target{}, 2, 2},
+		"failover of an earlier release": {[]info{a, b, replaced}, Target{}, 0, 2},
+		"test cluster after a failover":  {[]info{a, promoted, {Cluster: 3, Revision: 70}}, Target{}, 0, 3},
+		"time of the first cluster":      {[]info{a, a, b, b}, Target{Time: at(1)}, 1, 1},
+		"time of the second cluster":     {[]info{a, a, b, b}, Target{Time: at(2)}, 2, 2},
+		"revision of the first cluster":  {[]info{a, b}, Target{Revision: 5}, 1, 1},
+		"time after a failover":          {[]info{a, replaced, b, b, replaced}, Target{Time: at(2)}, 2, 2},
+		"competing clusters":             {[]info{a, a, promoted, a}, Target{Time: at(0)}, 0, 0},
+		"unrelated clusters":             {[]info{a, a, {Cluster: 2, Revision: 60, Founder: 2}}, Target{Time: at(0)}, 0, 0},
 	} {
-		var list []blobstore.Object
-		headers := map[string]*backupfile.Info{}
-		for _, f := range c.files {
-			n := backupfile.Name{Kind: backupfile.KindState, Cluster: f.cluster, Index: 1, Time: at(f.minute), History: 1}
-			list = append(list, blobstore.Object{Name: n.String(), Bytes: 1})
-			headers[n.String()] = &backupfile.Info{Revision: f.revision, Signer: []byte(f.signer)}
-		}
-		p := New(list)
-		for _, f := range p.withoutHeader(1) {
-			f.Header = headers[f.String()]
-		}
-		for _, cluster := range p.Clusters {
-			if got := p.Successor(cluster); got != p.Cluster(c.want[cluster.ID]) {
-				t.Errorf("%s: the successor of %d is %+v, want %d", name, cluster.ID, got, c.want[cluster.ID])
+		for rehearsal, want := range map[bool]uint64{false: c.restore, true: c.rehearsal} {
+			c.at.Rehearsal = rehearsal
+			got, _, err := Relate(planWith(c.files...), nil).Select(c.at, at(9))
+			if want == 0 && !errors.Is(err, errSeveralClusters) || want != 0 && (err != nil || got.ID != want) {
+				t.Errorf("%s, rehearsal %t: got %+v, %v; want cluster %d", name, rehearsal, got, err, want)
 			}
 		}
 	}
@@ -56,13 +50,25 @@ func TestHistorySelectsItsCluster(t *testing.T) {
 	for _, f := range p.withoutHeader(1) {
 		f.Header = new(backupfile.Info)
 	}
-	if c, h, err := p.Select(Target{History: new(backuptypes.History(7))}, at(1)); err != nil || c.ID != 1 || h.ID != 7 {
+	if c, h, err := Relate(p, nil).Select(Target{History: new(backuptypes.History(7))}, at(1)); err != nil || c.ID != 1 || h.ID != 7 {
 		t.Errorf("history 7 selects %+v and %+v: %v", c, h, err)
 	}
-	if _, _, err := p.Select(Target{History: new(backuptypes.History(8))}, at(1)); !errors.Is(err, errSeveralClusters) {
+	if _, _, err := Relate(p, nil).Select(Target{History: new(backuptypes.History(8))}, at(1)); !errors.Is(err, errSeveralClusters) {
 		t.Errorf("a history of two clusters: %v", err)
 	}
-	if _, _, err := p.Select(Target{Cluster: 2, History: new(backuptypes.History(7))}, at(1)); !errors.Is(err, ErrNothing) {
+	if _, _, err := Relate(p, nil).Select(Target{Cluster: 2, History: new(backuptypes.History(7))}, at(1)); !errors.Is(err, ErrNothing) {
 		t.Errorf("a history of another cluster: %v", err)
+	}
+}
+
+func TestChoiceInTheFutureSelectsNothing(t *testing.T) {
+	t.Parallel()
+	p := planWith(info{Cluster: 1, Revision: 5}, info{Cluster: 2, Revision: 60})
+	p.AddNote(backupfile.Note{To: 1, Cluster: 1, Kind: backupfile.NoteSupersedes, Time: at(30)})
+	if c, _, err := Relate(p, nil).Select(Target{}, at(31)); err != nil || c.ID != 1 {
+		t.Errorf("after the choice: got %+v, %v; want cluster 1", c, err)
+	}
+	if c, _, err := Relate(p, nil).Select(Target{}, at(9)); !errors.Is(err, errSeveralClusters) {
+		t.Errorf("before the time of the choice: got %+v, %v; want the admin to choose", c, err)
 	}
 }

@@ -5,7 +5,6 @@ import (
 	"context"
 	"fmt"
 	"io"
-	"maps"
 	"slices"
 	"time"
 
@@ -20,56 +19,58 @@ import (
 // is later than those. Periods that cannot be read are added to l.Unreadable.
 func (s *Source) readLater(ctx context.Context, l *Loaded, after state.Position) error {
 	l.Carryover.reached(after)
-	l.coverage[0].from = s.cluster.Histories[0].Files[0].Time // not only since the restored full backup
 	keys := s.o.Keys
 	keys.Successors = true // `holdfast rotate backup` may have rotated the signing key since
-	manual, unusable, err := s.plan.Manual(ctx, s.store)
-	if err != nil {
-		return err
-	}
-	manual = append(manual, unusable...)
-	slices.SortStableFunc(manual, func(a, b backupplan.ManualFile) int { return a.Header.Time.Compare(b.Header.Time) })
-
-	histories := append([]*backupplan.History{s.history}, s.plan.After(s.cluster, s.history)...)
-	var clusters []uint64
-	for _, h := range histories {
-		clusters = append(clusters, h.Last().Cluster)
-	}
-	clusters = append(slices.Compact(clusters), s.plan.ManualSuccessors(s.cluster, manual)...)
-	ahead := s.plan.AheadOf(s.cluster, manual) // before reading marks files as unusable
-	for _, id := range clusters {
-		if id != s.cluster.ID {
-			s.o.Note(fmt.Sprintf("also reading the backups of cluster %016x, which is related to this cluster, but only to carry over keys and revocations", id))
+	for _, c := range slices.Concat([]*backupplan.Relative{s.cluster}, s.cluster.Later) {
+		first := len(l.Unreadable)
+		if c != s.cluster {
+			s.o.Note(fmt.Sprintf("also reading the backups of cluster %016x, which is related to this cluster, but only to carry over keys and revocations", c.ID))
 		}
-		for ; len(histories) > 0 && histories[0].Last().Cluster == id; histories = histories[1:] {
-			w := laterWalk{s: s, l: l, keys: keys, cluster: id, at: after.Index, first: len(l.Unreadable)}
-			if histories[0] != s.history {
+		for _, h := range s.laterHistories(c) {
+			w := laterWalk{s: s, l: l, keys: keys, cluster: c.ID, at: after.Index, first: len(l.Unreadable)}
+			if h != s.history {
 				l.Carryover.nextHistory()
 				w.at, w.fresh = 0, true
 			}
-			if err := w.run(ctx, histories[0]); err != nil {
+			if err := w.run(ctx, h); err != nil {
 				return err
 			}
 		}
-		until := l.coveredUntil(id) // not l.Known, because clusters can run at the same time
-		later := slices.DeleteFunc(slices.Clone(manual), func(f backupplan.ManualFile) bool { return f.Header.Cluster != id || !f.Header.Time.After(until) })
+		until := l.coveredUntil(c.ID) // not l.Known, because clusters can run at the same time
+		later := slices.DeleteFunc(slices.Clone(s.manual), func(f backupplan.ManualFile) bool { return f.Header.Cluster != c.ID || !f.Header.Time.After(until) })
 		if err := s.readNewest(ctx, l, later, keys, until); err != nil {
 			return err
 		}
+		superseded := c != s.cluster && c.SupersededBy != nil
+		for i := first; i < len(l.Unreadable); i++ {
+			l.Unreadable[i].Cluster, l.Unreadable[i].Superseded = c.ID, superseded
+		}
+		if last := &l.coverage[len(l.coverage)-1]; last.cluster == c.ID {
+			last.superseded = superseded
+		}
 	}
-	s.reportUnread(l, clusters, ahead, manual)
+	s.reportUnread(l)
 	return nil
 }
 
-// reportUnread names the later files that belong to none of the given clusters. Their headers can
-// be unreadable or too many key rotations ahead, so these files may contain revocations too. It
-// also names the possible successors and the concurrent relatives whose backups end earlier.
-func (s *Source) reportUnread(l *Loaded, tried []uint64, ahead map[uint64]bool, manual []backupplan.ManualFile) {
-	others := map[uint64]bool{}
-	for _, f := range manual {
+// laterHistories returns the histories of c that may contain changes after the restore point. The
+// histories that compete with the restored history were written by another copy of its cluster.
+func (s *Source) laterHistories(c *backupplan.Relative) []*backupplan.History {
+	if c.Files == nil {
+		return nil
+	}
+	all, contested := c.Files.Histories, s.cluster.Files.Contested(s.history)
+	return slices.DeleteFunc(slices.Clone(all[max(0, slices.Index(all, s.history)):]), func(h *backupplan.History) bool {
+		return h != s.history && slices.Contains(contested, h)
+	})
+}
+
+// reportUnread names the clusters that may have revocations, but of which no file was read. The
+// headers of a successor can be unreadable or too many key rotations ahead, so any unknown cluster
+// with later files counts.
+func (s *Source) reportUnread(l *Loaded) {
+	for _, f := range s.manual {
 		switch {
-		case f.Header.Time.After(l.Moment()):
-			others[f.Header.Cluster] = true
 		case f.Header.Cluster != 0, !f.Modified.After(l.Known):
 		case blobstore.Withheld(f.Problem) && f.LooksLikeBackup():
 			l.addUnreadable(l.Known, f.Modified, fmt.Errorf("%q: %w", f.Name, f.Problem))
@@ -77,31 +78,25 @@ func (s *Source) reportUnread(l *Loaded, tried []uint64, ahead map[uint64]bool, 
 			s.o.Note(fmt.Sprintf("if %q is a later backup of this cluster, its keys and revocations are NOT carried over: %s", f.Name, backupplan.Reason(f.Problem)))
 		}
 	}
-	for _, c := range s.plan.Clusters {
-		// Only the header of a full backup shows whether a cluster continues the restored cluster.
-		identified := slices.ContainsFunc(c.Histories, func(h *backupplan.History) bool { return len(h.Full()) > 0 })
-		later := c.Newest().Until().After(l.Moment())
-		switch f := c.Newest().Withheld((*backupplan.File).Full); {
-		case identified && !later:
-		case f != nil && !identified && later:
-			l.Unreadable = append(l.Unreadable, Interval{From: l.Moment(), Until: c.Newest().Until(), Cause: fileError(f, "")})
-		case s.plan.AbandonedBy(c) == nil:
-			others[c.ID] = true
+	var untried []uint64 // the report has another cause for each cluster that the restore has tried to read
+	for _, c := range s.lineage {
+		related, later := slices.Contains(s.cluster.Related, c), c.Seen.After(l.Moment())
+		if l.opened(c.ID) || c.AbandonedBy != nil || c.Identified() && !slices.Contains(s.cluster.Doubtful, c) && (related || !later) {
+			continue
 		}
-	}
-	for _, c := range s.plan.Beside(s.cluster) {
-		others[c.ID] = true
-	}
-	for id, related := range ahead {
-		others[id] = true
+		if !c.Identified() && later {
+			if f := c.Files.Newest().Withheld((*backupplan.File).Full); f != nil {
+				l.Unreadable = append(l.Unreadable, Interval{From: l.Moment(), Until: c.Seen, Cause: fileError(f, ""), Cluster: c.ID})
+				continue
+			}
+		}
+		if l.Unread = append(l.Unread, c.ID); !slices.Contains(s.cluster.Later, c) {
+			untried = append(untried, c.ID)
+		}
 		// The coverage of a replaced cluster already shows whether its last successor was read.
-		if related && !l.opened(id) && !l.coverage[0].replaced {
-			l.lacksSuccessor = true
-		}
+		l.lacksSuccessor = l.lacksSuccessor || related && s.cluster.Precedes(c) && c.SupersededBy == nil && !l.coverage[0].replaced
 	}
-	l.Unread = slices.DeleteFunc(slices.Sorted(maps.Keys(others)), l.opened)
-	// The report has another cause for each cluster that the restore has tried to read.
-	if untried := slices.DeleteFunc(slices.Clone(l.Unread), func(id uint64) bool { return slices.Contains(tried, id) }); len(untried) > 0 {
+	if slices.Sort(l.Unread); len(untried) > 0 {
 		s.o.Note(fmt.Sprintf("the backups of the clusters %016x were not read, because their headers do not show that they continue the restored state. "+
 			"If they have served this cluster's clients after a failover or restore, repeat their revocations", untried))
 	}

@@ -80,7 +80,7 @@ func TestResentLaterBatchIsIgnored(t *testing.T) {
 		entry.Index = f.index + 2 + uint64(i)
 		check(t, l.addEntry(entry))
 	}
-	if rows := l.assumed.rows; len(rows) != 2 || string(rows[1].After) != "second" {
+	if rows := l.assumed.Rows; len(rows) != 2 || string(rows[1].After) != "second" {
 		t.Errorf("assumed %+v, want each write once", rows)
 	}
 }

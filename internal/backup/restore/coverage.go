@@ -9,10 +9,10 @@ import (
 
 // coverage is the period that the backups of one cluster cover.
 type coverage struct {
-	cluster     uint64
-	from, until time.Time
-	revision    int64 // of the first file that was read
-	replaced    bool  // the newest file was written after a failover to another cluster
+	cluster    uint64
+	until      time.Time
+	replaced   bool // the newest file was written after a failover to another cluster
+	superseded bool // an admin has chosen another cluster
 }
 
 // record extends the coverage of a cluster to a file that was read. The files of a cluster must be
@@ -20,7 +20,7 @@ type coverage struct {
 func (l *Loaded) record(i backupfile.Info) {
 	l.Known = latest(l.Known, i.Time)
 	if n := len(l.coverage); n == 0 || l.coverage[n-1].cluster != i.Cluster {
-		l.coverage = append(l.coverage, coverage{cluster: i.Cluster, from: i.Time, revision: i.Revision})
+		l.coverage = append(l.coverage, coverage{cluster: i.Cluster})
 	}
 	if c := &l.coverage[len(l.coverage)-1]; !i.Time.Before(c.until) {
 		c.until, c.replaced = i.Time, i.Replaced
@@ -44,29 +44,29 @@ func (l *Loaded) opened(cluster uint64) bool {
 // idleMargin allows for an idle cluster, whose last file can be a daily full backup.
 const idleMargin = 48 * time.Hour
 
-// outlived reports whether the backups of a relative of the restored cluster end well before those
-// of a writable cluster.
+// outlived reports whether a relative of the restored cluster is superseded, or its backups end well
+// before those of a writable cluster.
 func (l *Loaded) outlived(cluster uint64) bool {
 	i := slices.IndexFunc(l.coverage, func(c coverage) bool { return c.cluster == cluster })
-	return i > 0 && slices.ContainsFunc(l.coverage, func(c coverage) bool { return !c.replaced && c.until.Sub(l.coverage[i].until) > idleMargin })
+	later := func(c coverage) bool { return !c.replaced && c.until.Sub(l.coverage[i].until) > idleMargin }
+	return i > 0 && (l.coverage[i].superseded || slices.ContainsFunc(l.coverage, later))
 }
 
-// revocationsUntil returns the value of Loaded.RevocationsUntil. A replaced cluster keeps writing
-// backups, but admins revoke access on its successor. If writable clusters ran at the same time,
-// any of them may have been in use, so the earliest end applies.
+// revocationsUntil returns the value of Loaded.RevocationsUntil for clusters that are sorted by age.
+// A replaced cluster keeps writing backups, but admins revoke access on its successor. Any other
+// cluster may have revoked access after its last backup, so the earliest end applies.
 func revocationsUntil(clusters []coverage) (until time.Time) {
+	awaitsSuccessor := false
 	for _, c := range clusters {
-		// Retention can make a predecessor appear to begin later, but its revisions are lower.
-		continues := func(next coverage) bool {
-			return !next.replaced && next.revision >= c.revision && (c.replaced || next.from.After(c.until))
+		if c.superseded {
+			continue
 		}
-		switch {
-		case slices.ContainsFunc(clusters, continues):
-		case c.replaced:
-			return time.Time{}
-		case until.IsZero() || c.until.Before(until):
+		if awaitsSuccessor = c.replaced; !c.replaced && (until.IsZero() || c.until.Before(until)) {
 			until = c.until
 		}
+	}
+	if awaitsSuccessor {
+		return time.Time{}
 	}
 	return until
 }

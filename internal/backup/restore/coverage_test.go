@@ -20,7 +20,7 @@ func TestRevocationsAreKnownUntilTheBackupsOfTheClusterInUseEnd(t *testing.T) {
 	// Each case returns the expected time. The first backup of the successor follows the write "a".
 	for name, run := range map[string]func(s, next *scheduled) time.Time{
 		"no failover":                 func(s, _ *scheduled) time.Time { s.nextDay(); return s.now() },
-		"previous cluster has exited": func(_, next *scheduled) time.Time { next.nextDay(); return next.now() },
+		"previous cluster has exited": func(s, next *scheduled) time.Time { defer next.nextDay(); return s.now() },
 		"replaced cluster exits first": func(s, next *scheduled) time.Time {
 			next.write("b")
 			s.replace()
@@ -112,19 +112,5 @@ func TestPreviousClusterDoesNotShortenGapBeforeManualBackup(t *testing.T) {
 	flipBit(t, next.manual("c").file)
 	if u := s.restores(Options{Cluster: s.cluster}, "a").Unreadable; len(u) != 1 || u[0].From.After(end) {
 		t.Errorf("got the unreadable intervals %+v, want one from %v", u, end)
-	}
-}
-
-// After a failover with --lost, the previous cluster can return and stay writable.
-func TestPredecessorDoesNotContinueItsSuccessor(t *testing.T) {
-	t.Parallel()
-	successor := coverage{from: time.Unix(1, 0), until: time.Unix(2, 0), revision: 1 << 40}
-	previous := coverage{from: time.Unix(3, 0), until: time.Unix(4, 0), revision: 20}
-	if got := revocationsUntil([]coverage{successor, previous}); !got.Equal(successor.until) {
-		t.Errorf("revocations are known until %v, want %v", got, successor.until)
-	}
-	successor.replaced = true
-	if got := revocationsUntil([]coverage{previous, successor}); !got.IsZero() {
-		t.Errorf("after a second failover, revocations are known until %v, want no time", got)
 	}
 }

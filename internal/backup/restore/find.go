@@ -4,8 +4,10 @@ import (
 	"bytes"
 	"context"
 	"errors"
+	"fmt"
 	"io"
 	"io/fs"
+	"slices"
 	"time"
 
 	"holdfast.dev/holdfast/internal/api/backuptypes"
@@ -19,13 +21,15 @@ import (
 type Options struct {
 	From  string // a file, a directory, s3://BUCKET/PREFIX, or - for Stdin
 	Stdin io.Reader
+	Store blobstore.Store // the destination From, if it is open already
 	Keys  backupfile.Keys
 
-	Cluster     uint64               // 0 selects the only cluster at the destination
+	Cluster     uint64               // 0 selects the cluster in use
 	History     *backuptypes.History // nil selects the history that contains the target
 	Time        time.Time            // target time; zero selects the newest state
 	Revision    int64                // target etcd revision; 0 if unset
 	MinRevision int64                // fail if the restored revision is lower than this
+	Rehearsal   bool                 // see backupplan.Target
 	// StopAtGap allows restoring the newest state before a gap, even though later files exist.
 	StopAtGap bool
 	// Otherwise, if set, replaces the advice of `holdfast restore` for a target that the backups do not
@@ -41,7 +45,7 @@ type Options struct {
 }
 
 func (o *Options) target() backupplan.Target {
-	return backupplan.Target{Cluster: o.Cluster, History: o.History, Time: o.Time, Revision: o.Revision}
+	return backupplan.Target{Cluster: o.Cluster, History: o.History, Time: o.Time, Revision: o.Revision, Rehearsal: o.Rehearsal}
 }
 
 // Source is the result of Find: either the files of a schedule or a single file.
@@ -49,8 +53,9 @@ type Source struct {
 	o     Options
 	store blobstore.Store
 
-	plan    *backupplan.Plan
-	cluster *backupplan.Cluster
+	manual  []backupplan.ManualFile // oldest first; some may be unusable
+	lineage backupplan.Lineage
+	cluster *backupplan.Relative
 	history *backupplan.History // nil when restoring a single file
 
 	single io.ReadCloser // set when restoring a single file
@@ -88,9 +93,11 @@ func Find(ctx context.Context, o Options) (*Source, error) {
 			return single(ctx, o)
 		}
 	}
-	store, err := blobstore.At(o.From, o.Getenv)
-	if err != nil {
-		return nil, err
+	store, err := o.Store, error(nil)
+	if store == nil {
+		if store, err = blobstore.At(o.From, o.Getenv); err != nil {
+			return nil, err
+		}
 	}
 	plan, err := backupplan.Read(ctx, blobstore.Persistent(store), "")
 	if err != nil {
@@ -102,13 +109,20 @@ func Find(ctx context.Context, o Options) (*Source, error) {
 		}
 		return nil, ErrNothing.WithHint("%s contains no scheduled backups. To restore a manual backup created by `holdfast backup create`, specify the file; to list manual backups, run `holdfast backup list FROM`", o.From)
 	}
-	s := &Source{o: o, store: store, plan: plan}
-	if s.cluster, s.history, err = plan.Select(o.target(), o.Now()); err != nil {
+	usable, unusable, err := plan.Manual(ctx, store)
+	if err != nil {
 		return nil, err
 	}
-	if err := s.noteNewer(ctx); err != nil {
+	s := &Source{o: o, store: store, manual: slices.Concat(usable, unusable)}
+	slices.SortStableFunc(s.manual, func(a, b backupplan.ManualFile) int { return a.Header.Time.Compare(b.Header.Time) })
+	s.lineage = backupplan.Relate(plan, s.manual)
+	if s.cluster, s.history, err = s.lineage.Select(o.target(), o.Now()); err != nil {
 		return nil, err
 	}
+	if o.Cluster == 0 && o.History == nil && len(plan.Clusters) > 1 {
+		o.Note(fmt.Sprintf("using cluster %016x, one of %d clusters at the destination; pass --cluster to select another", s.cluster.ID, len(plan.Clusters)))
+	}
+	s.noteNewer()
 	return s, s.checkPlan()
 }
 
@@ -145,6 +159,14 @@ func (s *Source) History() *backuptypes.History {
 		return nil
 	}
 	return &s.history.ID
+}
+
+// ReplacedBy returns the cluster that is in use instead of the selected cluster, or 0.
+func (s *Source) ReplacedBy() uint64 {
+	if s.cluster == nil || s.cluster.ReplacedBy() == nil {
+		return 0
+	}
+	return s.cluster.ReplacedBy().ID
 }
 
 // UseKeys replaces Options.Keys, which Find does not need.

@@ -22,8 +22,10 @@ import (
 // Interval is a period after the restore point whose backups could not be read.
 type Interval struct {
 	From, Until time.Time
-	Cause       error // why a file of this period is unreadable; nil if files are only missing
-	Covered     bool  // a later full backup was read that includes the changes of this period
+	Cause       error  // why a file of this period is unreadable; nil if files are only missing
+	Cluster     uint64 // 0 if it is unknown
+	Superseded  bool   // an admin has chosen another cluster, so a restore can do without these backups
+	Covered     bool   // a later full backup was read that includes the changes of this period
 }
 
 // Reason describes i.Cause.
@@ -35,7 +37,7 @@ func (i Interval) Reason() string {
 }
 
 // Carryover collects forward-only state, such as keys and revocations, from the backups after the
-// restore point.
+// restore point. This file only reads. explain and carry then decide what applies.
 //
 // The log contains requests, not their results. Carryover therefore replays the log on an in-memory
 // copy of the control state (the shadow), and compares the outcome with the restored state. A later
@@ -55,28 +57,34 @@ type Carryover struct {
 	seen   map[state.Proposal]bool // batches with control calls in the current history
 	copied int64                   // the revision of SpaceCA at which shadow was copied from restored, or 0
 
-	known       *control       // the last known state of the current history; nil until it is needed
-	end         state.Position // of the newest file that was read from the current history
-	unexplained parts          // see checkpoint
-	checkpoints []checkpoint   // the restored state first; set by nextHistory
+	history              // what is known about the current history
+	histories  []history // the earlier histories, the restored history first
+	inUseUntil int64     // the latest time at which one of them was in use
+	concurrent bool      // the changes since known may precede inUseUntil
 
-	inUseUntil int64 // the latest time at which the cluster of a checkpoint was in use
-	concurrent bool  // the changes since known may precede inUseUntil
+	assumed changes // unconfirmed changes since the current gap began
+	failed  error   // error from nextHistory, returned by finish
+}
 
-	found   []changes // oldest first
-	assumed changes   // unconfirmed changes since the current gap began
-	failed  error     // error from nextHistory, returned by finish
+// history is what the backups say about one history.
+type history struct {
+	first     *control   // the restored state, or the first full backup; nil if none was read
+	ancestors []ancestor // of first
+	continues bool       // first contains the end of the cluster's previous history
+	late      bool       // first is later than the last use of all earlier histories
+
+	early, steps []changes      // the changes before and after first
+	known        *control       // the last known state; nil until it is needed
+	end          state.Position // of the newest file that was read
 }
 
 // changes holds the changes made in one part of a history.
 type changes struct {
-	certain    bool     // the changes are known to have taken effect
-	concurrent bool     // see carryover.Merger.Concurrent
-	base       *control // the last known state before the changes, or nil
-	rows       []carryover.Change
-	users      []state.AuthChange // changes that remove access
-	access     accessStep
-	agents     []agentRow
+	carryover.Step
+	base   *control           // the last known state before the changes, or nil
+	users  []state.AuthChange // changes that remove access
+	access accessStep
+	agents []agentRow
 }
 
 // newCarryover returns the collector for the state described by l, which is being restored into e. The
@@ -221,7 +229,7 @@ func (l *Carryover) addState(r io.Reader) error {
 		l.keepAssumed()
 	}
 	if l.other && l.known == nil {
-		err = l.inherit(m)
+		err = l.startFrom(m)
 	} else {
 		err = l.startFromRestored()
 	}
@@ -241,22 +249,15 @@ func (l *Carryover) nextHistory() {
 	}
 	l.failed = errors.Join(l.failed, l.beginGap())
 	l.keepAssumed()
-	add := func(c *control) {
-		l.checkpoints = append(l.checkpoints, checkpoint{c, c.digests(), l.end, l.unexplained})
-		l.inUseUntil = max(l.inUseUntil, c.inUseUntil)
-	}
 	if !l.other {
-		if restored, err := l.readRestored(); err != nil {
-			l.failed = errors.Join(l.failed, err)
-		} else {
-			add(restored)
-		}
+		l.failed = errors.Join(l.failed, l.startFromRestored())
 	}
 	if l.known != nil {
-		add(l.known)
+		l.inUseUntil = max(l.inUseUntil, l.first.inUseUntil, l.known.inUseUntil)
 	}
 	clear(l.seen)
-	l.last, l.other, l.known = 0, true, nil
+	l.histories = append(l.histories, l.history)
+	l.last, l.other, l.history = 0, true, history{}
 }
 
 // finish releases the resources used for reading. No files can be added afterwards.
@@ -265,7 +266,11 @@ func (l *Carryover) finish() error {
 	return l.failed
 }
 
-func (l *Carryover) keepAssumed() { l.found, l.assumed = append(l.found, l.assumed), changes{} }
+func (l *Carryover) keepAssumed() {
+	if l.steps, l.assumed = append(l.steps, l.assumed), (changes{}); l.other && l.first == nil {
+		l.early, l.steps = append(l.early, l.steps...), nil
+	}
+}
 
 func (l *Carryover) openShadow(fill func(*storage.Engine) error) (*state.Machine, error) {
 	o, err := l.loaded.Options()
@@ -294,20 +299,34 @@ func closeShadow(m *state.Machine) error {
 }
 
 // startFromRestored uses the restored state as the baseline, unless a baseline is already set.
-func (l *Carryover) startFromRestored() (err error) {
-	if l.known == nil {
-		l.known, err = l.readRestored()
+func (l *Carryover) startFromRestored() error {
+	if l.known != nil {
+		return nil
 	}
-	return err
-}
-
-func (l *Carryover) readRestored() (*control, error) {
 	m, err := state.Open(l.restored, state.Options{})
 	if err != nil {
-		return nil, err
+		return err
 	}
-	c, err := readControl(m)
-	return c, errors.Join(err, m.Close())
+	return errors.Join(l.startFrom(m), m.Close())
+}
+
+// startFrom makes m the baseline of the current history.
+func (l *Carryover) startFrom(m *state.Machine) (err error) {
+	if l.first, err = readControl(m); err != nil {
+		return err
+	}
+	l.known, l.late = l.first, l.first.time >= l.inUseUntil
+	l.concurrent = !l.late
+	if l.ancestors, err = readAncestors(m); err != nil {
+		return err
+	}
+	for _, h := range slices.Backward(l.histories) {
+		if h.known != nil && h.known.cluster == l.first.cluster {
+			l.continues, err = m.Contains(h.end)
+			break
+		}
+	}
+	return err
 }
 
 // beginGap records the changes in the shadow and then discards the shadow.
@@ -337,38 +356,33 @@ func (l *Carryover) compare(m *state.Machine) error {
 		}
 		have, err := readRow(restored, l.restored, key)
 		if err == nil && (have == nil || !bytes.Equal(have, kv.Value)) {
-			found.rows = append(found.rows, carryover.Change{Key: key, After: cloneNonNil(kv.Value)})
+			found.Rows = append(found.Rows, carryover.Change{Key: key, After: cloneNonNil(kv.Value)})
 		}
 		return err
 	})
 	if err != nil {
 		return err
 	}
-	slices.SortFunc(found.rows, func(a, b carryover.Change) int { return strings.Compare(a.Key, b.Key) })
+	slices.SortFunc(found.Rows, func(a, b carryover.Change) int { return strings.Compare(a.Key, b.Key) })
 	if found.agents, err = readAgentRows(m, l.other); err != nil {
 		return err
 	}
-	l.keep(found)
-	l.known = after
+	found.Concurrent = l.concurrent
+	l.steps, l.known = append(l.steps, found), after
 	return nil
-}
-
-// keep records confirmed changes of the current history.
-func (l *Carryover) keep(found changes) {
-	found.concurrent = l.concurrent
-	l.found = append(l.found, found)
 }
 
 // assume records the changes that calls would make if they succeeded. now is the time of their
 // entry.
 func (l *Carryover) assume(calls []state.Call, now int64) error {
 	if !l.other {
-		if err := l.startFromRestored(); err != nil {
-			return err
-		}
+		l.failed = errors.Join(l.failed, l.startFromRestored())
+	}
+	if l.failed != nil {
+		return l.failed
 	}
 	found := &l.assumed
-	found.base, found.concurrent = l.known, found.concurrent || len(calls) > 0 && now < l.inUseUntil
+	found.base, found.Concurrent = l.known, found.Concurrent || len(calls) > 0 && now < l.inUseUntil
 	for _, c := range calls {
 		var ops []state.Op
 		var acls *access.Change
@@ -399,9 +413,7 @@ func (l *Carryover) assume(calls []state.Call, now int64) error {
 			l.assumeOp(found, op)
 		}
 		if acls != nil {
-			if err := l.assumeAccess(acls, now); err != nil {
-				return err
-			}
+			l.assumeAccess(acls, now)
 		}
 	}
 	return nil
@@ -412,12 +424,12 @@ func (l *Carryover) assumeOp(found *changes, op state.Op) {
 	case op.Put != nil:
 		key := string(op.Put.Key)
 		if kindOf(key).merge != nil {
-			found.rows = append(found.rows, carryover.Change{Key: key, Before: l.known.row(key), After: cloneNonNil(op.Put.Value)})
+			found.Rows = append(found.Rows, carryover.Change{Key: key, Before: l.known.row(key), After: cloneNonNil(op.Put.Value)})
 		}
 	case op.Delete != nil && op.Delete.Span.SingleKey(): // no tracked kind is deleted by range
 		key := string(op.Delete.Span.Start)
 		if kindOf(key).tracked {
-			found.rows = append(found.rows, carryover.Change{Key: key, Before: l.known.row(key)})
+			found.Rows = append(found.Rows, carryover.Change{Key: key, Before: l.known.row(key)})
 		}
 	}
 }

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 
+	"holdfast.dev/holdfast/internal/pki/carryover"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/store/access"
 	"holdfast.dev/holdfast/internal/store/state"
@@ -33,6 +34,7 @@ type accessStep struct {
 // accessPlan collects the operations that carry one accessStep over.
 type accessPlan struct {
 	accessStep
+	in  carryover.Step
 	c   *carry
 	now *access.View // the restored state, including the earlier steps
 
@@ -48,7 +50,8 @@ type objectID struct {
 func idOf(o access.Object) objectID { return objectID{o.Kind(), o.Key()} }
 
 // carryAccess applies one step to the restored subjects and ACL objects.
-func (c *carry) carryAccess(step accessStep) error {
+func (c *carry) carryAccess(found changes) error {
+	step := found.access
 	if step.after == nil {
 		return nil
 	}
@@ -56,7 +59,7 @@ func (c *carry) carryAccess(step accessStep) error {
 		c.reportAccessUnsupported(step.after)
 		return nil
 	}
-	p := c.planAccess(step)
+	p := c.planAccess(found)
 	p.addDependencies()
 	p.keepEnforcement()
 	if step.incomplete && !c.SkipRevocations {
@@ -77,8 +80,8 @@ func (c *carry) carryAccess(step accessStep) error {
 }
 
 // planAccess plans the deletions and changes of the restored objects.
-func (c *carry) planAccess(step accessStep) *accessPlan {
-	p := &accessPlan{accessStep: step, c: c, now: c.m.Access(), planned: map[objectID]bool{}}
+func (c *carry) planAccess(found changes) *accessPlan {
+	p := &accessPlan{accessStep: found.access, in: found.Step, c: c, now: c.m.Access(), planned: map[objectID]bool{}}
 	planKind[*access.Subject](p)
 	planKind[*access.SubjectToken](p)
 	planKind[*access.Token](p)
@@ -127,7 +130,7 @@ func (p *accessPlan) change(before, after, have access.Object) {
 		return
 	}
 	kind, text := objectTopic(have.Kind(), "changed")
-	if p.c.Conflicts(!p.guessed && !diverged, kind, text, displayName(after)) {
+	if p.c.Conflicts(p.in, !p.guessed && !diverged, kind, text, displayName(after)) {
 		return
 	}
 	p.take(after, "changed")

@@ -26,29 +26,25 @@ func controlCalls(b state.Batch) []state.Call {
 
 // assumeAccess evaluates a change that follows a gap on the last known access store. now is the
 // time of the entry.
-func (l *Carryover) assumeAccess(ch *access.Change, now int64) error {
+func (l *Carryover) assumeAccess(ch *access.Change, now int64) {
 	s := &l.assumed.access
 	if s.before == nil {
 		known := l.known
 		if known == nil { // no full backup of this history has been read
-			var err error
-			if known, err = l.readRestored(); err != nil {
-				return err
-			}
+			known = l.histories[0].first
 		}
 		s.before, s.after, s.guessed = known.access, known.access, l.known == nil
 	}
 	if ch.Validate() != nil {
-		return nil // the cluster rejected the change
+		return // the cluster rejected the change
 	}
 	if len(ch.Ops) > 0 && ch.Ops[0].Verb == access.Clear {
 		s.apply(now, s.after.WithoutOverflowed(*ch).Ops...)
-		return nil
+		return
 	}
 	for _, op := range ch.Ops {
 		s.assume(op, now)
 	}
-	return nil
 }
 
 // assume applies op as if its conditions held.

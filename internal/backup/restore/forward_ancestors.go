@@ -8,7 +8,6 @@ import (
 
 	"holdfast.dev/holdfast/internal/pki/carryover"
 	"holdfast.dev/holdfast/internal/store/caspace"
-	"holdfast.dev/holdfast/internal/store/mvcc"
 	"holdfast.dev/holdfast/internal/store/state"
 )
 
@@ -29,7 +28,13 @@ const maxAncestors = 32
 type ancestor struct {
 	From digests `json:"from"` // the state from which the next cluster was created
 	Last digests `json:"last"` // the last state of the same cluster whose changes were carried over
+	// Start is the first state of the next cluster, and Read has the sums of the last states of all
+	// histories whose changes it includes. Earlier releases omit both.
+	Start digests  `json:"start,omitzero"`
+	Read  []string `json:"read,omitempty"`
 }
+
+func (a ancestor) sums() []string { return append(slices.Clone(a.Read), a.Last.sum()) }
 
 func readAncestors(m *state.Machine) (ancestors []ancestor, err error) {
 	row, err := caspace.ValuesOf(m)([]byte(ancestorsRow))
@@ -39,113 +44,157 @@ func readAncestors(m *state.Machine) (ancestors []ancestor, err error) {
 	return ancestors, nil
 }
 
-// RecordAncestor returns the request by which a new cluster records that it was created from m.
-// Nothing must have been carried over into m yet. later is nil in a failover.
-func RecordAncestor(m *state.Machine, later *Carryover) (*state.Put, error) {
+// Descent is what a new cluster knows about the states from which it was created.
+type Descent struct{ ancestors []ancestor }
+
+// DescentFrom returns the descent of a cluster that is created from m. Nothing must have been carried
+// over into m yet. later is nil in a failover.
+func DescentFrom(m *state.Machine, later *Carryover) (*Descent, error) {
 	from, err1 := readControl(m)
 	ancestors, err2 := readAncestors(m)
 	if err := errors.Join(err1, err2); err != nil {
 		return nil, err
 	}
-	d := from.digests()
-	a := ancestor{From: d, Last: d}
-	if later != nil && len(later.checkpoints) > 0 {
-		a.Last = later.lastOf(from.cluster).digests
+	a := ancestor{From: from.digests(), Last: from.digests()}
+	if later != nil {
+		_, list := explain(later.histories)
+		a.Last = list.lastOf(from.cluster).digests
+		for _, c := range list[1:] {
+			a.Read = append(a.Read, c.digests.sum())
+		}
 	}
 	ancestors = append(ancestors, a)
-	value, err := json.Marshal(ancestors[max(0, len(ancestors)-maxAncestors):])
-	return &state.Put{Space: mvcc.SpaceCA, Key: []byte(ancestorsRow), Value: value}, err
+	return &Descent{ancestors[max(0, len(ancestors)-maxAncestors):]}, nil
+}
+
+// Record returns the request that stores d in m, the first state of the new cluster.
+func (d *Descent) Record(m *state.Machine) (*state.Put, error) {
+	start, err := readControl(m)
+	if err != nil {
+		return nil, err
+	}
+	d.ancestors[len(d.ancestors)-1].Start = start.digests()
+	value, err := json.Marshal(d.ancestors)
+	return caspace.Put([]byte(ancestorsRow), value), err
 }
 
 // checkpoint is the restored state, or the last known state of a history that was read.
 type checkpoint struct {
 	*control
 	digests     digests
-	position    state.Position // of the last file that was read from that history
-	unexplained parts          // the history may have changed these before its first backup
+	unexplained parts // the history may have changed these before its first backup
 }
+
+// checkpoints has the restored state first.
+type checkpoints []checkpoint
 
 // parts selects parts of a control state.
 type parts struct{ users, access, rows bool }
 
+// explain returns the changes that apply to the restored state, in order, and where each history
+// ends. It reads nothing.
+func explain(histories []history) (steps []changes, list checkpoints) {
+	list = checkpoints{{control: histories[0].first, digests: histories[0].first.digests()}}
+	included := map[string]bool{} // the sums of the states whose changes the restore includes
+	for _, a := range histories[0].ancestors {
+		for _, sum := range a.sums() {
+			included[sum] = true
+		}
+	}
+	for i, h := range histories {
+		var unexplained parts
+		if steps = append(steps, h.early...); h.first == nil {
+			continue
+		}
+		if i > 0 {
+			var inherited changes
+			inherited, unexplained = list.inherit(h)
+			inherited.Concurrent = !h.late
+			steps, unexplained = append(steps, inherited), h.changedSinceStart(unexplained, included)
+		}
+		steps, list = append(steps, h.steps...), append(list, checkpoint{h.known, h.known.digests(), unexplained})
+		included[h.known.digests().sum()] = true
+	}
+	return steps, list
+}
+
+// changedSinceStart removes the parts from unexplained that the history has not changed since a
+// restore created it, provided that all changes which that restore carried over are included. The
+// history then differs only because it was restored to another time.
+func (h *history) changedSinceStart(unexplained parts, included map[string]bool) parts {
+	if len(h.ancestors) == 0 {
+		return unexplained
+	}
+	a, now := h.ancestors[len(h.ancestors)-1], h.first.digests()
+	if slices.ContainsFunc(a.sums(), func(sum string) bool { return !included[sum] }) {
+		return unexplained
+	}
+	return parts{unexplained.users && a.Start.Users != now.Users, unexplained.access && a.Start.Access != now.Access, unexplained.rows && a.Start.Rows != now.Rows}
+}
+
 // lastOf returns the last checkpoint of a cluster, or nil.
-func (l *Carryover) lastOf(cluster uint64) *checkpoint {
-	for i, c := range slices.Backward(l.checkpoints) {
+func (list checkpoints) lastOf(cluster uint64) *checkpoint {
+	for i, c := range slices.Backward(list) {
 		if c.cluster == cluster {
-			return &l.checkpoints[i]
+			return &list[i]
 		}
 	}
 	return nil
 }
 
-// inherit makes m the baseline of the current history. It first records how m differs from the
-// checkpoints from which it descends.
-func (l *Carryover) inherit(m *state.Machine) (err error) {
-	if l.known, err = readControl(m); err != nil {
-		return err
+// inherit returns how the first state of h differs from the checkpoints from which it descends.
+func (list checkpoints) inherit(h history) (found changes, unexplained parts) {
+	unexplained = parts{true, true, true}
+	if h.first.time < list[0].time {
+		return found, unexplained // the restored cluster has continued without the changes of h
 	}
-	l.unexplained, l.concurrent = parts{true, true, true}, l.known.time < l.inUseUntil
-	if len(l.checkpoints) == 0 || l.known.time < l.checkpoints[0].time {
-		return nil // the restored cluster has continued without the changes of m
+	if last := list.lastOf(h.first.cluster); h.continues {
+		return last.changesUntil(h.first), last.unexplained
 	}
-	if last := l.lastOf(l.known.cluster); last != nil {
-		if continues, err := m.Contains(last.position); continues || err != nil {
-			l.keep(last.changesUntil(l.known))
-			l.unexplained = last.unexplained
-			return err
-		}
+	before := *h.first
+	if c := list.origin(h.ancestors, func(d digests) string { return d.Users }); c != nil {
+		before.users, unexplained.users = c.users, false
 	}
-	ancestors, err := readAncestors(m)
-	if err != nil {
-		return err
+	if c := list.origin(h.ancestors, func(d digests) string { return d.Access }); c != nil {
+		before.access, unexplained.access = c.access, false
 	}
-	before := *l.known
-	if c := l.origin(ancestors, func(d digests) string { return d.Users }); c != nil {
-		before.users, l.unexplained.users = c.users, false
+	if c := list.origin(h.ancestors, func(d digests) string { return d.Rows }); c != nil {
+		before.rows, unexplained.rows = c.rows, false
 	}
-	if c := l.origin(ancestors, func(d digests) string { return d.Access }); c != nil {
-		before.access, l.unexplained.access = c.access, false
-	}
-	if c := l.origin(ancestors, func(d digests) string { return d.Rows }); c != nil {
-		before.rows, l.unexplained.rows = c.rows, false
-	}
-	found := before.changesUntil(l.known)
-	parent := l.origin(ancestors[max(0, len(ancestors)-1):], func(d digests) string { return d.Access })
-	previous := l.checkpoints[len(l.checkpoints)-1]
-	found.access.indirect = l.concurrent || parent == nil || parent.access != before.access || parent.cluster != previous.cluster
-	found.rows = slices.DeleteFunc(found.rows, func(r carryover.Change) bool { return kindOf(r.Key).local })
-	l.keep(found)
-	return nil
+	found = before.changesUntil(h.first)
+	parent := list.origin(h.ancestors[max(0, len(h.ancestors)-1):], func(d digests) string { return d.Access })
+	found.access.indirect = !h.late || parent == nil || parent.access != before.access || parent.cluster != list[len(list)-1].cluster
+	found.Rows = slices.DeleteFunc(found.Rows, func(r carryover.Change) bool { return kindOf(r.Key).local })
+	return found, unexplained
 }
 
 // origin returns the newest checkpoint whose part an ancestor had, or nil. It skips a checkpoint
 // whose cluster has changed that part since, because those changes may be the newer ones.
-func (l *Carryover) origin(ancestors []ancestor, part func(digests) string) *checkpoint {
-	for i, c := range slices.Backward(l.checkpoints) {
-		from, last := part(c.digests), part(l.lastOf(c.cluster).digests)
+func (list checkpoints) origin(ancestors []ancestor, part func(digests) string) *checkpoint {
+	for i, c := range slices.Backward(list) {
+		from, last := part(c.digests), part(list.lastOf(c.cluster).digests)
 		if slices.ContainsFunc(ancestors, func(a ancestor) bool { return part(a.From) == from && part(a.Last) == last }) {
-			return &l.checkpoints[i]
+			return &list[i]
 		}
 	}
 	return nil
 }
 
 // reportUncertain reports the changes that other histories may have made to the restored state.
-func (l *Carryover) reportUncertain(c *carry) error {
-	for _, last := range l.checkpoints {
+func (c *carry) reportUncertain(list checkpoints) error {
+	for _, last := range list {
 		if last.unexplained == (parts{}) {
 			continue
 		}
-		found := l.checkpoints[0].changesUntil(last.control)
-		c.batch, c.Certain, c.nextCode = found.rows, true, false
+		found := list[0].changesUntil(last.control)
 		if err := c.ReportUncertain(func() error {
-			for _, r := range found.rows {
-				if kind := kindOf(r.Key); last.unexplained.rows && !kind.local && r.Changed() && !bytes.Equal(r.After, c.Value(r.Key)) {
-					c.Note(r, kind.merge(c, r))
+			for _, r := range found.Rows {
+				if last.unexplained.rows && !kindOf(r.Key).local && r.Changed() && !bytes.Equal(r.After, c.Value(r.Key)) {
+					c.merge(r, found.Step)
 				}
 			}
 			if last.unexplained.access {
-				c.planAccess(found.access)
+				c.planAccess(found)
 			}
 			if last.unexplained.users {
 				return c.removeAccess(found)

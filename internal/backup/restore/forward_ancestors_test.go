@@ -28,7 +28,9 @@ func (f *former) copied() *former {
 // converted returns a new cluster with the state of f. Earlier releases recorded no ancestor.
 func (f *former) converted(id uint64, recordAncestor bool) *former {
 	next := f.copied()
-	put, err := RecordAncestor(f.m, nil)
+	descent, err := DescentFrom(f.m, nil)
+	check(f.t, err)
+	put, err := descent.Record(f.m)
 	check(f.t, err)
 	check(f.t, state.NewCluster(next.m.Engine(), id, state.Member{ID: 1, PeerURLs: []string{"https://next"}}, nil))
 	if next.m = openMachine(f.t, next.m.Engine()); recordAncestor {
@@ -39,16 +41,18 @@ func (f *former) converted(id uint64, recordAncestor bool) *former {
 
 // restoredAs returns a new cluster with the marked state of f, and its later changes carried over.
 func (f *former) restoredAs(id uint64) *former {
-	var put *state.Put
+	var descent *Descent
 	next := *f
 	next.m = f.restore(func(f *former, l *Carryover) {
 		readLog(f, l)
 		check(f.t, l.finish())
 		var err error
-		put, err = RecordAncestor(openMachine(f.t, l.restored), l)
+		descent, err = DescentFrom(openMachine(f.t, l.restored), l)
 		check(f.t, err)
 	}, false).m
 	converted := next.converted(id, false)
+	put, err := descent.Record(converted.m)
+	check(f.t, err)
 	converted.do(put)
 	return converted
 }

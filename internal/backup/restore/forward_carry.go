@@ -36,8 +36,6 @@ type carry struct {
 	*carryover.Merger
 	m        *state.Machine
 	who      policy.Principal
-	batch    []carryover.Change         // the changes that are being merged
-	nextCode bool                       // the batch's recovery code was carried over
 	reverted map[objectID]access.Object // the later versions of subjects that only gained permissions
 	report   Carried
 
@@ -59,34 +57,33 @@ func (l *Carryover) CarryOver(m *state.Machine, who policy.Principal, skipRevoca
 		return nil, err
 	}
 	c.SkipRevocations = skipRevocations
-	if faultinject.RollBackKeys.Planted() {
-		l.found, l.checkpoints = nil, nil
+	steps, ends := explain(l.histories)
+	if l.histories = nil; faultinject.RollBackKeys.Planted() {
+		steps, ends = nil, nil
 	}
-	c.CarryIssuers(l.rowsInUse())
+	c.CarryIssuers(l.loaded.rowsInUse(steps))
 	restored := m.Access()
 	var agents []agentRow
-	for _, found := range l.found {
+	for _, found := range steps {
 		agents = append(agents, found.agents...)
-		c.batch, c.Certain, c.Concurrent, c.nextCode = found.rows, found.certain, found.concurrent, false
-		for _, row := range found.rows {
-			c.Note(row, kindOf(row.Key).merge(c, row))
+		for _, row := range found.Rows {
+			c.merge(row, found.Step)
 		}
 		if err := c.removeAccess(found); err != nil {
 			return nil, err
 		}
-		if err := c.carryAccess(found.access); err != nil {
+		if err := c.carryAccess(found); err != nil {
 			return nil, err
 		}
 	}
 	if err := c.carryAgents(agents); err != nil {
 		return nil, err
 	}
-	if err := l.reportUncertain(c); err != nil {
+	if err := c.reportUncertain(ends); err != nil {
 		return nil, err
 	}
 	c.reportAdded()
 	c.reportLostManagement(restored)
-	l.found, l.checkpoints = nil, nil
 	requests, err := c.Finish()
 	if err != nil {
 		return nil, err
@@ -104,13 +101,18 @@ func (l *Carryover) CarryOver(m *state.Machine, who policy.Principal, skipRevoca
 
 // rowsInUse returns the rows of the last known state that clients may have used, or nil. The last
 // cluster that was read can be an old test cluster, whose issuers no client knows.
-func (l *Carryover) rowsInUse() []carryover.Change {
-	for _, found := range slices.Backward(l.found) {
-		if found.certain && !l.loaded.outlived(found.base.cluster) {
-			return found.rows
+func (l *Loaded) rowsInUse(steps []changes) []carryover.Change {
+	for _, found := range slices.Backward(steps) {
+		if found.Certain && !l.outlived(found.base.cluster) {
+			return found.Rows
 		}
 	}
 	return nil
+}
+
+func (c *carry) merge(row carryover.Change, in carryover.Step) {
+	row.Step = in
+	c.Note(row, kindOf(row.Key).merge(c, row))
 }
 
 // entryBytes limits the size of the entries that Commit applies.

@@ -162,11 +162,12 @@ func TestIssuersComeFromClusterInUse(t *testing.T) {
 		"old test cluster":                   {[]coverage{ends(1, 9, false), ends(2, 1, false)}, 1},
 		"old test cluster after a failover":  {[]coverage{ends(1, 9, true), ends(2, 8, false), ends(3, 1, false)}, 2},
 	} {
-		l := &Carryover{loaded: &Loaded{coverage: c.read}}
+		var steps []changes
 		for _, read := range c.read {
-			l.keep(changes{certain: true, base: &control{cluster: read.cluster}, rows: []carryover.Change{{Key: fmt.Sprint(read.cluster)}}})
+			step := carryover.Step{Certain: true, Rows: []carryover.Change{{Key: fmt.Sprint(read.cluster)}}}
+			steps = append(steps, changes{Step: step, base: &control{cluster: read.cluster}})
 		}
-		if got := l.rowsInUse(); len(got) != 1 || got[0].Key != fmt.Sprint(c.want) {
+		if got := (&Loaded{coverage: c.read}).rowsInUse(steps); len(got) != 1 || got[0].Key != fmt.Sprint(c.want) {
 			t.Errorf("%s: got the rows %v, want those of cluster %d", name, got, c.want)
 		}
 	}

@@ -62,11 +62,11 @@ func (c *control) password(name string) []byte {
 
 // changesUntil returns the changes that lead from c to after. They include the unchanged rows.
 func (c *control) changesUntil(after *control) changes {
-	found := changes{certain: true, base: c, users: accessRemoved(c.users, after.users), access: accessStep{before: c.access, after: after.access}}
+	found := changes{Step: carryover.Step{Certain: true}, base: c, users: accessRemoved(c.users, after.users), access: accessStep{before: c.access, after: after.access}}
 	all := maps.Clone(c.rows)
 	maps.Copy(all, after.rows)
 	for _, key := range slices.Sorted(maps.Keys(all)) {
-		found.rows = append(found.rows, carryover.Change{Key: key, Before: c.rows[key], After: after.rows[key]})
+		found.Rows = append(found.Rows, carryover.Change{Key: key, Before: c.rows[key], After: after.rows[key]})
 	}
 	return found
 }
@@ -77,6 +77,11 @@ type digests struct {
 	Users  string `json:"users"`
 	Access string `json:"access"`
 	Rows   string `json:"rows"`
+}
+
+// sum abbreviates d.
+func (d digests) sum() string {
+	return fmt.Sprintf("%.8x", sha256.Sum256([]byte(d.Users+d.Access+d.Rows)))
 }
 
 func (c *control) digests() digests {

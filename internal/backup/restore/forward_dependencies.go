@@ -92,7 +92,7 @@ func (p *accessPlan) need(from access.Object, id objectID) {
 		}
 		return
 	}
-	if before := lookUp(p.before, id); before == nil || !p.c.Concurrent && !sameContents(before, o) || fromChanged {
+	if before := lookUp(p.before, id); before == nil || !p.in.Concurrent && !sameContents(before, o) || fromChanged {
 		p.take(o, "added")
 		if _, seen := p.c.isNew[id]; !seen {
 			p.c.isNew[id] = false

@@ -28,10 +28,10 @@ func (c *carry) gossipKey(r carryover.Change) error {
 	if err == nil && (bytes.Equal(before, after) || bytes.Equal(have, after)) {
 		return nil // same key, only re-encrypted
 	}
-	if c.Conflicts(bytes.Equal(before, have), "gossip-key", "gossip keys", "gossip") {
+	if c.Conflicts(r.Step, bytes.Equal(before, have), "gossip-key", "gossip keys", "gossip") {
 		return nil
 	}
-	if err != nil || !c.Certain {
+	if err != nil || !r.Certain {
 		remedy := "holdfast rotate gossip"
 		if r.Key == caspace.PlainGossipKeyRow {
 			remedy = "holdfast consul keyring"
@@ -59,8 +59,8 @@ func (c *carry) recoveryCode(r carryover.Change) error {
 	if err != nil || r.After == nil || after.Code == have.Code || !later {
 		return err
 	}
-	usable := c.Certain
-	for _, row := range c.batch {
+	usable := r.Certain
+	for _, row := range r.Rows {
 		if usable && row.Key == caspace.SealedSignerRow && row.After != nil {
 			_, err := c.open(row.Key, row.After)
 			usable = err == nil
@@ -73,16 +73,14 @@ func (c *carry) recoveryCode(r carryover.Change) error {
 	c.Retract("recovery-code", "")
 	c.Put(r.Key, r.After)
 	c.Put(caspace.SignerSuccessionRow, nil)
-	c.nextCode = true
+	for _, row := range r.Rows {
+		if row.Key == caspace.PlainSignerRow || row.Key == caspace.SealedSignerRow || row.Key == caspace.SignerSuccessionRow {
+			c.Put(row.Key, row.After)
+		}
+	}
 	c.Keep("recovery-code", "recovery codes, with their backup keys", after.Code)
 	return nil
 }
 
-// withRecoveryCode carries over a row if the recovery code that it belongs to was carried over. The
-// recovery code's row sorts first, so it has already been merged.
-func (c *carry) withRecoveryCode(r carryover.Change) error {
-	if c.nextCode {
-		c.Put(r.Key, r.After)
-	}
-	return nil
-}
+// withRecoveryCode is the merge function of the rows that only recoveryCode changes.
+func (*carry) withRecoveryCode(carryover.Change) error { return nil }

@@ -69,7 +69,7 @@ func (c *carry) removeAccess(found changes) error {
 	for _, change := range found.users {
 		kind, text, name, ok := c.removes(&change)
 		if ok && change.Op == state.UserChangePassword {
-			ok = !c.Conflicts(bytes.Equal(found.base.password(name), restored.password(name)), kind, text, name)
+			ok = !c.Conflicts(found.Step, bytes.Equal(found.base.password(name), restored.password(name)), kind, text, name)
 		}
 		if !ok || !c.Revoke(kind, text, name) {
 			continue

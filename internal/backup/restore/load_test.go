@@ -283,11 +283,9 @@ func TestWithheldLaterFileIsReported(t *testing.T) {
 			file := filepath.Base(withhold(s))
 			from, err := Find(t.Context(), Options{From: s.dir, Now: s.now, Cluster: s.cluster, Revision: a.revision, Keys: backupfile.Keys{Code: &s.codes[0]}})
 			check(t, err)
-			from.store = refusing{from.store, file}
-			from.plan, err = backupplan.Read(t.Context(), from.store, "")
+			from.o.Store = refusing{from.store, file}
+			from, err = Find(t.Context(), from.o)
 			check(t, err)
-			from.cluster = from.plan.Clusters[0]
-			from.history = from.cluster.Histories[0]
 			l, err := from.Load(t.Context(), memoryEngine(t))
 			check(t, err)
 			if !slices.ContainsFunc(l.Unreadable, func(i Interval) bool {

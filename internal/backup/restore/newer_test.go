@@ -71,7 +71,7 @@ func TestSuccessorIsNamed(t *testing.T) {
 		t.Errorf("for the successor: %s", got)
 	}
 	_, err := Find(t.Context(), Options{From: s.dir})
-	if hint := fault.From(err).Hint; !strings.Contains(hint, fmt.Sprintf("(continued by %016x)", s.cluster)) {
+	if hint := fault.From(err).Hint; !strings.Contains(hint, fmt.Sprintf("at the same time as %016x)", s.cluster)) {
 		t.Errorf("without --cluster: %v: %s", err, hint)
 	}
 }

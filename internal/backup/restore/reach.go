@@ -33,7 +33,7 @@ func (s *Source) checkPlan() error {
 	if span, _ := s.history.SpanAt(base.Index); t.Latest() && span.End.Index < s.history.Last().Index && !s.mayStopAfter(span) {
 		return s.gapAfter(span)
 	}
-	if n := len(s.cluster.Histories); n > 1 {
+	if n := len(s.cluster.Files.Histories); n > 1 {
 		s.o.Note(fmt.Sprintf("using history %s, one of this cluster's %d histories%s; run `holdfast backup list FROM` to list them, and pass --history to select another", s.history.ID, n, s.history.Summary().By()))
 	}
 	return nil
@@ -43,9 +43,9 @@ func (s *Source) checkPlan() error {
 func (s *Source) noBase() error {
 	h, t := s.history, s.o.target()
 	other := ""
-	if len(s.cluster.Histories) > 1 {
+	if len(s.cluster.Files.Histories) > 1 {
 		other = ". Run `holdfast backup list FROM` to see the other histories of this cluster, and pass --history to select one"
-	} else if len(s.plan.Clusters) > 1 {
+	} else if len(s.lineage) > 1 {
 		other = ". For a time before a restore or a failover, pass a --history that `holdfast backup list FROM` shows"
 	}
 	for _, f := range slices.Backward(h.Files) {
@@ -141,7 +141,7 @@ func (s *Source) checkReached(p *player) error {
 	case t.Revision != 0:
 		reached = l.Revision >= t.Revision
 	default:
-		reached = reached || !span.Until.Before(t.Time)
+		reached = reached || !latest(span.Until, l.Known).Before(t.Time) // they differ if the clock was turned back
 	}
 	gap := !reached && p.at.Index < s.history.Last().Index
 	switch {
@@ -185,7 +185,7 @@ func (s *Source) noteClockChange(p *player) {
 }
 
 func (s *Source) latestStateHint() string {
-	if s.history == s.cluster.Newest() && s.cluster.Contested(s.history) == nil {
+	if s.history == s.cluster.Files.Newest() && s.cluster.Files.Contested(s.history) == nil {
 		return "omit --at"
 	}
 	return "replace --at with --history " + s.history.ID.String()

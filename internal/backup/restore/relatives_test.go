@@ -129,7 +129,9 @@ func TestLaterFileWithoutHeaderIsNamed(t *testing.T) {
 		t.Errorf("a verification would print the notes %q, want the truncated file", notes)
 	}
 	notes = ""
-	from.store = refusing{from.store, "denied"}
+	from.o.Store = refusing{from.store, "denied"}
+	from, err = Find(t.Context(), from.o)
+	check(t, err)
 	l, err := from.Load(t.Context(), memoryEngine(t))
 	check(t, err)
 	if len(l.Unreadable) > 0 {

@@ -45,12 +45,15 @@ type ClusterBackup struct {
 
 // ClusterRestore lets the members bootstrap from a backup when all of them are empty.
 type ClusterRestore struct {
-	// History names the history to restore. It has no effect once the backup destination holds a
-	// later history. Default: none.
+	// History names the history to restore. Once it has been restored with the same value of at, it
+	// has no further effect. Default: none.
 	History string `yaml:"history,omitempty"`
 	// At is the time to restore, such as 2026-12-22T14:30:00Z. It must lie within that history.
 	// Default: the newest state.
 	At string `yaml:"at,omitempty"`
+	// Replaces permits restoring a history and a time that have been restored before. It names the
+	// latest history that came from that restore, as the members' logs show it. Default: none.
+	Replaces string `yaml:"replaces,omitempty"`
 	// CodeFile is the path of a file with the backup recovery code, or with several codes, one for each
 	// line. It is read only for a restore.
 	// A relative path is relative to the directory of the configuration file.
@@ -180,4 +183,12 @@ func (c *Config) ReadCluster() (Cluster, error) {
 	}
 	_, err := current.ExpandPaths()
 	return current.Cluster, cmp.Or(err, current.Cluster.Validate())
+}
+
+// Moment returns At in one spelling, or "newest" if it is empty or invalid.
+func (r ClusterRestore) Moment() string {
+	if t, err := r.Time(); err == nil && !t.IsZero() {
+		return t.UTC().Truncate(time.Millisecond).Format(time.RFC3339Nano)
+	}
+	return "newest"
 }

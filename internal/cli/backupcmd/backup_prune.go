@@ -77,9 +77,9 @@ func (p *pruneFlags) run(cmd *cobra.Command, destination string) error {
 	if len(plan.Clusters) == 0 {
 		return backupplan.ErrNothing.WithHint("%q contains no scheduled backups", destination)
 	}
-	cluster := plan.Cluster(id)
+	cluster, lineage := plan.Cluster(id), backupplan.Relate(plan, nil)
 	if cluster == nil || history != nil {
-		if _, _, err := plan.Select(backupplan.Target{Cluster: id, History: history}, time.Time{}); err != nil {
+		if _, _, err := lineage.Select(backupplan.Target{Cluster: id, History: history}, time.Time{}); err != nil {
 			return err
 		}
 	}
@@ -88,7 +88,7 @@ func (p *pruneFlags) run(cmd *cobra.Command, destination string) error {
 		histories = []*backupplan.History{cluster.History(*history)}
 	}
 	if !p.force {
-		if err := p.refuseNeeded(ctx, plan, cluster, histories); err != nil {
+		if err := p.refuseNeeded(ctx, plan, lineage.Of(id), histories); err != nil {
 			return err
 		}
 	}
@@ -119,11 +119,11 @@ func (p *pruneFlags) run(cmd *cobra.Command, destination string) error {
 
 // refuseNeeded returns an error if the histories to delete are the ones that a restore is most
 // likely to need.
-func (p *pruneFlags) refuseNeeded(ctx context.Context, plan *backupplan.Plan, cluster *backupplan.Cluster, toDelete []*backupplan.History) error {
+func (p *pruneFlags) refuseNeeded(ctx context.Context, plan *backupplan.Plan, c *backupplan.Relative, toDelete []*backupplan.History) error {
 	const hint = "nothing was deleted. If you are sure that the files are not needed, add --force"
-	newest := plan.Clusters[len(plan.Clusters)-1].Newest()
+	cluster, newest := c.Files, plan.Clusters[len(plan.Clusters)-1].Newest()
 	switch {
-	case slices.ContainsFunc(toDelete, plan.Competes):
+	case slices.ContainsFunc(toDelete, c.Competes):
 		return cmdutil.WithHint(errors.New("these backups compete with those of a cluster that ran at the same time, and may be production's"),
 			"nothing was deleted. Run `holdfast backup schedule --supersede` against production first, or add --force")
 	case slices.Contains(toDelete, newest):
@@ -135,10 +135,10 @@ func (p *pruneFlags) refuseNeeded(ctx context.Context, plan *backupplan.Plan, cl
 	case !slices.Contains(toDelete, cluster.Newest()):
 		return nil
 	}
-	if former := plan.Predecessor(cluster); former != nil {
+	if former := c.Predecessor; former != nil && c.ReplacedBy() == nil {
 		return cmdutil.WithHint(fmt.Errorf("the specified cluster is the successor of cluster %s after a failover or restore and may contain the newest data", admintypes.HexID(former.ID)), hint)
 	}
-	if plan.Successor(cluster) == nil && plan.AbandonedBy(cluster) == nil {
+	if c.ReplacedBy() == nil {
 		return cmdutil.WithHint(errors.New("no other cluster at the destination continues the specified cluster, so these may be its only backups"), hint)
 	}
 	// A test cluster also looks like a successor, so ask the current cluster if it is reachable.

@@ -37,7 +37,7 @@ func TestPruneRefusesNeededFiles(t *testing.T) {
 		"a former clock was ahead":          {[]blobstore.Object{file(full, 2, 1, 1, 9999), file(full, 2, 1, 2, 5)}, "the newest backups"},
 	} {
 		plan := backupplan.New(append(c.files, file(full, 1, 1, 10, 10)))
-		err := new(pruneFlags).refuseNeeded(t.Context(), plan, plan.Cluster(1), plan.Cluster(1).Histories[:1])
+		err := new(pruneFlags).refuseNeeded(t.Context(), plan, backupplan.Relate(plan, nil).Of(1), plan.Cluster(1).Histories[:1])
 		if (err == nil) != (c.refusal == "") || err != nil && !strings.Contains(err.Error(), c.refusal) {
 			t.Errorf("%s: %v", name, err)
 		}
@@ -56,7 +56,7 @@ func TestPruneRefusesClusterWithoutSuccessor(t *testing.T) {
 		c.Newest().Last().Header = &backupfile.Info{Signer: bytes.Repeat([]byte{byte(c.ID)}, ed25519.PublicKeySize)}
 	}
 	refusal := func() error {
-		return new(pruneFlags).refuseNeeded(t.Context(), plan, plan.Cluster(1), plan.Cluster(1).Histories)
+		return new(pruneFlags).refuseNeeded(t.Context(), plan, backupplan.Relate(plan, nil).Of(1), plan.Cluster(1).Histories)
 	}
 	if err := refusal(); err == nil || !strings.Contains(err.Error(), "its only backups") {
 		t.Errorf("got %v, want a refusal to delete the backups of an unrelated cluster", err)

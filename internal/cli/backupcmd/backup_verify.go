@@ -28,6 +28,7 @@ are written.
 
 For scheduled backups, the command reads the latest full backup before the point
 in time, and the later backups from which a restore carries over revocations.
+If clusters have followed each other at the destination, it checks the last one.
 To find earlier gaps, use "holdfast backup list".`,
 		Example: `  holdfast backup verify s3://backups/production --code-file code
   holdfast backup verify /mnt/backups --at "yesterday 14:00" --code-file code`,
@@ -37,6 +38,7 @@ To find earlier gaps, use "holdfast backup list".`,
 			if err != nil {
 				return err
 			}
+			options.Rehearsal = true
 			from, err := restore.Find(cmd.Context(), options)
 			if err != nil {
 				return err
@@ -49,7 +51,7 @@ To find earlier gaps, use "holdfast backup list".`,
 			if len(l.Skipped) > 0 && (errors.Is(l.Skipped[0], backupfile.ErrCorrupt) || !o.stopAtGap) {
 				return cmdutil.WithHint(fmt.Errorf("a full backup cannot be used: %v", l.Skipped[0]), "you can still restore from an earlier full backup. If the file is corrupt, move it out of the destination")
 			}
-			return printVerified(cmd, l, expired, options, output)
+			return printVerified(cmd, l, expired, options, from.ReplacedBy(), output)
 		},
 	}
 	o.flags(cmd)
@@ -57,10 +59,10 @@ To find earlier gaps, use "holdfast backup list".`,
 	return cmd
 }
 
-func printVerified(cmd *cobra.Command, l *restore.Loaded, expired rebuild.Expired, o restore.Options, output string) error {
+func printVerified(cmd *cobra.Command, l *restore.Loaded, expired rebuild.Expired, o restore.Options, replacedBy uint64, output string) error {
 	for _, i := range l.Unreadable {
 		if !i.Covered {
-			fmt.Fprintf(cmd.ErrOrStderr(), "warning: a restore would lack the revocations and keys from %s until %s: %s\n", timeOr(i.From, "an unknown time"), timeOr(i.Until, "an unknown time"), i.Reason())
+			fmt.Fprintf(cmd.ErrOrStderr(), "warning: a restore would lack the revocations and keys %s\n", describeInterval(i))
 		}
 	}
 	w := cmd.OutOrStdout()
@@ -71,22 +73,31 @@ func printVerified(cmd *cobra.Command, l *restore.Loaded, expired rebuild.Expire
 	case !o.Time.IsZero() && o.Time.Before(until):
 		until = o.Time
 	}
+	var supersededBy string
+	if replacedBy != 0 {
+		supersededBy = admintypes.HexID(replacedBy)
+	}
 	if output == "json" {
 		out := struct {
-			Cluster  string              `json:"cluster"`
-			History  backuptypes.History `json:"history,omitempty"`
-			Full     time.Time           `json:"fullBackup"`
-			Revision int64               `json:"revision,omitempty"` // omitted if only a restore can determine it
-			Time     time.Time           `json:"time,omitzero"`
-			Files    int                 `json:"files"`
+			Cluster      string              `json:"cluster"`
+			History      backuptypes.History `json:"history,omitempty"`
+			Full         time.Time           `json:"fullBackup"`
+			Revision     int64               `json:"revision,omitempty"` // omitted if only a restore can determine it
+			Time         time.Time           `json:"time,omitzero"`
+			Files        int                 `json:"files"`
+			SupersededBy string              `json:"supersededBy,omitempty"`
 			rebuild.Expired
-		}{admintypes.HexID(l.Info.Cluster), l.Info.History, l.Info.Time, l.Revision, until.UTC(), l.Files, expired}
+		}{admintypes.HexID(l.Info.Cluster), l.Info.History, l.Info.Time, l.Revision, until.UTC(), l.Files, supersededBy, expired}
 		if l.RevisionUnknown {
 			out.Revision = 0
 		}
 		return cmdutil.PrintJSON(w, out)
 	}
-	fmt.Fprintf(w, "good: cluster %016x, full backup of %s, revision %d", l.Info.Cluster, l.Info.Time.Format(time.RFC3339), l.Info.Revision)
+	verdict := "good"
+	if supersededBy != "" && o.Time.IsZero() && o.Revision == 0 {
+		verdict = "good, but superseded by cluster " + supersededBy
+	}
+	fmt.Fprintf(w, "%s: cluster %016x, full backup of %s, revision %d", verdict, l.Info.Cluster, l.Info.Time.Format(time.RFC3339), l.Info.Revision)
 	if until.After(l.Info.Time) {
 		fmt.Fprintf(w, ", and incremental backups up to %s", until.UTC().Format(time.RFC3339))
 	}

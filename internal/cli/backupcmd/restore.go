@@ -78,6 +78,7 @@ func NewRestore() *cobra.Command {
 		if err != nil {
 			return err
 		}
+		options.Rehearsal = how.drill
 		from, err := restore.Find(cmd.Context(), options)
 		if err != nil {
 			return err

@@ -76,10 +76,12 @@ type restoreReport struct {
 }
 
 type unreadableInterval struct {
-	From    time.Time `json:"from,omitzero"`
-	Until   time.Time `json:"until,omitzero"`
-	Reason  string    `json:"reason"`
-	Covered bool      `json:"covered"` // a later full backup covers the interval
+	From       time.Time `json:"from,omitzero"`
+	Until      time.Time `json:"until,omitzero"`
+	Reason     string    `json:"reason"`
+	Covered    bool      `json:"covered"` // a later full backup covers the interval
+	Cluster    string    `json:"cluster,omitempty"`
+	Superseded bool      `json:"superseded,omitempty"`
 }
 
 func newRestoreReport(c *config.Config, r *rebuild.Restored) restoreReport {
@@ -89,7 +91,11 @@ func newRestoreReport(c *config.Config, r *rebuild.Restored) restoreReport {
 		RootKey: r.RootKey, Expired: r.Expired, Drill: r.Drill, WasReadOnly: r.WasReadOnly, Standbys: append([]string{}, r.Standbys...), Schedule: r.ScheduleCommand,
 	}
 	for _, i := range r.Unreadable {
-		out.Unreadable = append(out.Unreadable, unreadableInterval{i.From.UTC(), i.Until.UTC(), i.Reason(), i.Covered})
+		interval := unreadableInterval{From: i.From.UTC(), Until: i.Until.UTC(), Reason: i.Reason(), Covered: i.Covered, Superseded: i.Superseded}
+		if i.Cluster != 0 {
+			interval.Cluster = admintypes.HexID(i.Cluster)
+		}
+		out.Unreadable = append(out.Unreadable, interval)
 	}
 	for _, id := range r.Unread {
 		out.Unread = append(out.Unread, admintypes.HexID(id))
@@ -237,6 +243,14 @@ func timeOr(t time.Time, otherwise string) string {
 	return t.UTC().Format(time.RFC3339)
 }
 
+func describeInterval(i restore.Interval) string {
+	text := fmt.Sprintf("from %s until %s", timeOr(i.From, "an unknown time"), timeOr(i.Until, "an unknown time"))
+	if i.Superseded {
+		text += ", of the superseded cluster " + admintypes.HexID(i.Cluster)
+	}
+	return text + ": " + i.Reason()
+}
+
 // printUnreadable prints the time ranges of the later backups that could not be read.
 func printUnreadable(w io.Writer, c *config.Config, r *rebuild.Restored) {
 	if len(r.Unreadable) > 0 {
@@ -247,12 +261,14 @@ func printUnreadable(w io.Writer, c *config.Config, r *rebuild.Restored) {
 		switch {
 		case i.Covered:
 			effect = "the state from that period was carried over from a later full backup"
+		case i.Superseded:
+			effect = "if an admin revoked access on that cluster, repeat it"
 		case c.Mode == config.ModeServer:
 			effect += "; any KMS key created in that period is missing, and data encrypted with it cannot be decrypted"
 		}
-		fmt.Fprintf(w, "  - from %s until %s: %s\n    %s\n", timeOr(i.From, "an unknown time"), timeOr(i.Until, "an unknown time"), i.Reason(), effect)
+		fmt.Fprintf(w, "  - %s\n    %s\n", describeInterval(i), effect)
 	}
-	if slices.ContainsFunc(r.Unreadable, func(i restore.Interval) bool { return !i.Covered && backupfile.NeedsOtherKey(i.Cause) }) {
+	if slices.ContainsFunc(r.Unreadable, func(i restore.Interval) bool { return !i.Covered && !i.Superseded && backupfile.NeedsOtherKey(i.Cause) }) {
 		fmt.Fprintln(w, "if you have the missing recovery code, do not start this member: move its data away, and restore again with one --code-file for each code")
 	}
 }
@@ -293,7 +309,7 @@ func printDifferences(w io.Writer, c *config.Config, r *rebuild.Restored) {
 		item("the cluster has no recovery code")
 	} else {
 		item("new backups will need the recovery code with the ID %s, created at %s", r.Recovery.Code, r.Recovery.Created.UTC().Format(time.RFC3339))
-		if slices.ContainsFunc(r.Unreadable, func(i restore.Interval) bool { return !i.Covered }) {
+		if slices.ContainsFunc(r.Unreadable, func(i restore.Interval) bool { return !i.Covered && !i.Superseded }) {
 			item("if that code was rotated during the period of the unreadable backups, rotate it again: holdfast rotate backup")
 		}
 	}

@@ -162,7 +162,7 @@ func (c *Merger) acmeAccount(r Change) error {
 	}
 	changed := fields{}
 	const kind, text = "acme-account-key", "ACME account key changes"
-	if !bytes.Equal(after.Key, before.Key) && !bytes.Equal(after.Key, have.Key) && !c.Conflicts(bytes.Equal(before.Key, have.Key), kind, text, r.name(2)) {
+	if !bytes.Equal(after.Key, before.Key) && !bytes.Equal(after.Key, have.Key) && !c.Conflicts(r.Step, bytes.Equal(before.Key, have.Key), kind, text, r.name(2)) {
 		changed["key"] = after.Key
 		c.Keep(kind, text, r.name(2))
 	}
@@ -211,10 +211,10 @@ func (c *Merger) swarmMove(r Change) error {
 func (c *Merger) swarmNode(r Change) error {
 	have := c.Value(r.Key)
 	if r.After == nil || !r.Changed() || bytes.Equal(r.After, have) ||
-		c.Conflicts(have == nil || bytes.Equal(r.Before, have), "swarm-node", "new certificates of swarm nodes", r.name(1)) {
+		c.Conflicts(r.Step, have == nil || bytes.Equal(r.Before, have), "swarm-node", "new certificates of swarm nodes", r.name(1)) {
 		return nil
 	}
-	if have == nil || c.Certain || c.Value(caspace.RevokedRows+string(have)) == nil {
+	if have == nil || r.Certain || c.Value(caspace.RevokedRows+string(have)) == nil {
 		c.rows[r.Key] = r.After
 	}
 	return nil

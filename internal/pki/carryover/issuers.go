@@ -61,7 +61,7 @@ func (*Merger) withIssuers(Change) error { return nil }
 // it as their ca.pem.
 func (c *Merger) carryExtension(r Change) error {
 	have, after, err := Versions[struct{ Chain [][]byte }](c, r)
-	if err != nil || len(have.Chain) == 0 || len(after.Chain) == 0 || !c.Certain {
+	if err != nil || len(have.Chain) == 0 || len(after.Chain) == 0 || !r.Certain {
 		return err
 	}
 	own, err := x509.ParseCertificate(have.Chain[0])

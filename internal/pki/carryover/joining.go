@@ -27,9 +27,9 @@ func (c *Merger) deniedMembers(r Change) error {
 		if c.Revoke("removed-member", "removals of members", r.name(1)) {
 			c.rows[r.Key] = r.After
 		}
-	case c.Certain && c.Value(r.Key) != nil:
+	case r.Certain && c.Value(r.Key) != nil:
 		const kind, text = "readmitted-member", "readmissions of members"
-		if !c.Conflicts(bytes.Equal(r.Before, c.Value(r.Key)), kind, text, r.name(1)) {
+		if !c.Conflicts(r.Step, bytes.Equal(r.Before, c.Value(r.Key)), kind, text, r.name(1)) {
 			c.rows[r.Key] = nil
 			c.Keep(kind, text, r.name(1))
 		}

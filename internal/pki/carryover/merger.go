@@ -27,13 +27,19 @@ import (
 type Change struct {
 	Key           string
 	Before, After []byte // Before is set only for rows that are caspace.Tracked
+	Step                 // that contains the change
+}
+
+// Step holds the changes that were made in one part of a history.
+type Step struct {
+	Rows       []Change
+	Certain    bool // the changes are known to have taken effect
+	Concurrent bool // they are from another history, and may be older than the restored values
 }
 
 // Merger merges later changes into the rows of a restored state.
 type Merger struct {
 	SkipRevocations bool
-	Certain         bool // the changes that are being merged are known to have taken effect
-	Concurrent      bool // they are from another history, and may be older than the restored values
 
 	m             *state.Machine
 	keys          *seal.Boxes       // nil if the cluster has no secrets

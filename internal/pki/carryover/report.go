@@ -66,7 +66,7 @@ func (c *Merger) Revoke(kind, text, name string) bool {
 // Revoke returns false during the call.
 func (c *Merger) ReportUncertain(merge func() error) error {
 	before := *c
-	c.trial, c.SkipRevocations, c.Concurrent = true, false, false
+	c.trial, c.SkipRevocations = true, false
 	c.rows, c.kept, c.undone = maps.Clone(c.rows), c.uncertain, map[[2]string]Undone{}
 	err := merge()
 	before.failed = c.failed
@@ -80,8 +80,8 @@ func (c *Merger) Doubt(kind, text, name string) { c.uncertain.add(topic{kind, te
 // Conflicts reports whether a change must not replace a restored value, and counts such a change as
 // uncertain. sameBase tells whether the change has replaced that value in its own history. If it has
 // not, and the histories are concurrent, the change could reinstate a credential.
-func (c *Merger) Conflicts(sameBase bool, kind, text, name string) bool {
-	if sameBase || !c.Concurrent {
+func (c *Merger) Conflicts(in Step, sameBase bool, kind, text, name string) bool {
+	if sameBase || !in.Concurrent {
 		return false
 	}
 	c.Doubt(kind, text, name)

@@ -11,6 +11,7 @@ import (
 	"strings"
 	"time"
 
+	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/api/backuptypes"
 	"holdfast.dev/holdfast/internal/backup"
 	"holdfast.dev/holdfast/internal/backup/backupfile"
@@ -91,8 +92,11 @@ func inspect(ctx context.Context, c config.Cluster, deployment, dataDir string) 
 	if err == nil {
 		plan, err = backupplan.Read(ctx, store, "")
 	}
-	if err == nil && plan.Latest(deployment) == nil {
-		manual, err = findManual(ctx, store, plan, deployment)
+	var lineage backupplan.Lineage
+	if err == nil {
+		if lineage = backupplan.Relate(plan, nil); lineage.Latest(deployment) == nil {
+			manual, err = findManual(ctx, store, plan, deployment)
+		}
 	}
 	if err != nil {
 		remedy := "Mount the directory on every member, or create it if this is the first installation"
@@ -101,7 +105,7 @@ func inspect(ctx context.Context, c config.Cluster, deployment, dataDir string) 
 		}
 		return Intent{}, errUnreadable.WithHint("%s. %s. To start empty without this check and without backups, remove cluster.backup.to", backupplan.Reason(err), remedy)
 	}
-	return choose(c, plan, deployment, manual)
+	return choose(c, lineage, deployment, manual)
 }
 
 // findManual returns the name of a manual backup that may belong to the deployment, or "".
@@ -119,40 +123,42 @@ func findManual(ctx context.Context, store blobstore.Store, plan *backupplan.Pla
 }
 
 // choose applies cluster.restore and cluster.start-empty to the backups at the destination.
-func choose(c config.Cluster, plan *backupplan.Plan, deployment, manual string) (Intent, error) {
-	latest := plan.Latest(deployment)
-	if h := chosen(c, plan, latest); h != nil {
-		return Intent{h.Last().Cluster, h.ID}, nil
-	}
-	if latest != nil {
-		switch {
-		case c.StartEmpty != latest.Newest().ID.String():
-			return Intent{}, errHasBackups.WithHint("%s", choices(c, plan, latest))
-		case cmp.Or(latest.NewestHeader().Code, deployment) != deployment:
-			return Intent{}, errCodeReplaced
-		}
+func choose(c config.Cluster, l backupplan.Lineage, deployment, manual string) (Intent, error) {
+	latest := l.Latest(deployment)
+	startsEmpty := latest != nil && c.StartEmpty == latest.Files.Newest().ID.String()
+	h, result := requested(c.Restore, l, latest)
+	switch {
+	case startsEmpty && cmp.Or(latest.Header.Code, deployment) != deployment:
+		return Intent{}, errCodeReplaced
+	case startsEmpty:
 		return Intent{}, nil
+	case h != nil && (result == nil || c.Restore.Replaces == result.ID.String()):
+		return Intent{h.Last().Cluster, h.ID}, nil
+	case latest != nil:
+		return Intent{}, errHasBackups.WithHint("%s", choices(c, l, latest, result))
 	}
 	// No backup names the deployment. Its cluster may have been lost before it adopted this file.
-	var doubtful *backupplan.Cluster
+	var doubtful *backupplan.Relative
 	acknowledged := false
-	for _, other := range plan.Clusters {
-		if other.Deployments() == nil && (doubtful == nil || !superseded(plan, other)) {
+	for _, other := range l {
+		if other.Deployments == nil && (doubtful == nil || !superseded(l, other)) {
 			doubtful = other
 		}
-		acknowledged = acknowledged || c.StartEmpty == other.Newest().ID.String()
+		acknowledged = acknowledged || c.StartEmpty == other.Files.Newest().ID.String()
 	}
 	acknowledged = acknowledged || doubtful == nil && manual != "" && c.StartEmpty == onlyManual
 	// A cluster that started empty with this value may be the cluster whose headers are unreadable.
-	for _, other := range plan.Clusters {
-		if other.NewestHeader().Cluster == 0 && other.Newest().ID.String() > c.StartEmpty {
+	for _, other := range l {
+		if other.Header.Cluster == 0 && other.Files.Newest().ID.String() > c.StartEmpty {
 			acknowledged, doubtful = false, other
 		}
 	}
 	switch {
 	case acknowledged && c.Restore.History == "":
 	case doubtful != nil:
-		return Intent{}, errMaybeBackups.WithHint("%s", choices(c, plan, doubtful))
+		return Intent{}, errMaybeBackups.WithHint("%s", choices(c, l, doubtful, result))
+	case result != nil:
+		return Intent{}, errNoHistory.WithHint("make one of these changes on every member:\n  - to restore the newest state, set cluster.restore.history to '%s'%s", result.ID, repeatHint(result))
 	case manual != "":
 		return Intent{}, errMaybeBackups.WithHint("to restore the manual backup %q, stop one member and run `holdfast restore` on its host. To start without its data, set cluster.start-empty to %q on every member", manual, onlyManual)
 	case c.Restore.History != "" || c.StartEmpty != "":
@@ -206,7 +212,7 @@ func RestoreInto(ctx context.Context, d *member.Disk, c config.Cluster, intent I
 		log.Warn("the backups of another history may have removed access that the restored cluster grants", "change", t.Text, "count", t.Count, "names", t.Names)
 	}
 	for _, i := range r.Unreadable {
-		log.Warn("the restore could not read later backups", "from", i.From, "until", i.Until, "reason", i.Reason())
+		log.Warn("the restore could not read later backups", "cluster", admintypes.HexID(i.Cluster), "from", i.From, "until", i.Until, "reason", i.Reason())
 	}
 	if err := d.KeepInfo(); err != nil {
 		return err

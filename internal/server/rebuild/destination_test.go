@@ -33,6 +33,7 @@ func TestCheckDestination(t *testing.T) {
 	const one, two = "00000100000000", "00000200000000"
 	for name, test := range map[string]struct {
 		clusters, restore, empty, to string
+		at, replaces                 string
 		newSecret                    bool
 		want                         string
 	}{
@@ -65,6 +66,13 @@ func TestCheckDestination(t *testing.T) {
 		"earlier one is chosen":        {clusters: "current current", restore: one, want: "restore history " + one},
 		"later one is chosen":          {clusters: "current current", restore: two, want: "restore history " + two},
 		"choice left in place":         {clusters: "current restored", restore: one, want: "may be left over"},
+		"the hint names the result":    {clusters: "current restored", restore: one, want: "replaces: '" + two + "'"},
+		"request is repeated":          {clusters: "current restored", restore: one, replaces: two, want: "restore history " + one},
+		"replaces is left in place":    {clusters: "current restored restored", restore: one, replaces: two, want: "replaces: '00000300000000'"},
+		"earlier release, any time":    {clusters: "current restored", restore: one, at: "2026-01-19T00:00:00Z", want: "may be left over"},
+		"another time":                 {clusters: "current timed", restore: one, at: "2026-01-19T00:00:01Z", want: "restore history " + one},
+		"newest state after a time":    {clusters: "current timed", restore: one, want: "restore history " + one},
+		"same time in another zone":    {clusters: "current timed", restore: one, at: "2026-01-19T01:00:00.000+01:00", want: "may be left over"},
 		"successor may run":            {clusters: "restored", want: "may still be in use on other hosts"},
 		"second init":                  {clusters: "foreign current", want: "its own recovery code: history " + one},
 		"restore after second init":    {clusters: "foreign current", restore: one, want: "restore history " + one},
@@ -81,7 +89,7 @@ func TestCheckDestination(t *testing.T) {
 			if test.newSecret {
 				secret = rotated
 			}
-			c := config.Cluster{Backup: config.ClusterBackup{PublicKey: text, To: filepath.Join(dir, test.to)}, StartEmpty: test.empty, Restore: config.ClusterRestore{History: test.restore}}
+			c := config.Cluster{Backup: config.ClusterBackup{PublicKey: text, To: filepath.Join(dir, test.to)}, StartEmpty: test.empty, Restore: config.ClusterRestore{History: test.restore, At: test.at, Replaces: test.replaces}}
 			intent, err := rebuild.CheckDestination(t.Context(), c, secret, "a", "")
 			got := intent.String()
 			if err != nil {
@@ -112,6 +120,8 @@ func writeBackup(t *testing.T, dir string, n int, kind string, r backupfile.Reco
 		i.Host = "db"
 	case "restored":
 		i.Host, i.Restored, i.Founder = "db", "00000100000000", 9
+	case "timed":
+		i.Host, i.Restored, i.RestoredAt = "db", "00000100000000", "2026-01-19T00:00:00Z"
 	case "released":
 		i.Deployments = nil
 	case "manual":
@@ -138,7 +148,7 @@ func TestRestoreCarriesNothingOverFromEmptyStart(t *testing.T) {
 	}
 	plan, err := backupplan.Read(t.Context(), store, "")
 	testkit.Check(t, err)
-	if c := plan.Clusters[0]; len(plan.After(c, c.Newest())) > 0 {
+	if len(backupplan.Relate(plan, nil)[0].Later) > 0 {
 		t.Error("an unrelated cluster counts as a successor")
 	}
 }

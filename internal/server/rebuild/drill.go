@@ -36,13 +36,3 @@ func (b *Builder) isolate(m *state.Machine, r *Restored) error {
 	}
 	return restore.Commit(m, member.Self, requests...)
 }
-
-// markDrill makes the data directory agree with the restored state. The backup may come from a
-// drill, and an interrupted drill may have left the file behind.
-func (b *Builder) markDrill(m *state.Machine) error {
-	of, err := caspace.ValuesOf(m)([]byte(caspace.DrillRow))
-	if err != nil {
-		return err
-	}
-	return b.Data.MarkDrill(of != nil)
-}

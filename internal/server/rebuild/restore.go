@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strconv"
 	"time"
 
 	"holdfast.dev/holdfast/internal/api/admintypes"
@@ -47,7 +48,8 @@ type Restored struct {
 	Drill           bool  // the new cluster has its own keys, and cannot affect the previous cluster
 	Refusal         error // in a drill, why a real restore would fail
 
-	ancestor *state.Put // see restore.RecordAncestor
+	descent  *restore.Descent
+	isolated bool // the state is that of a drill, or of a drill's backup
 }
 
 // RestoreOptions selects what a restore preserves.
@@ -66,7 +68,7 @@ func (o *RestoreOptions) checkLater(unreadable []restore.Interval) error {
 	var refusal error
 	for _, i := range unreadable {
 		switch {
-		case i.Covered:
+		case i.Covered, i.Superseded:
 		case blobstore.Withheld(i.Cause):
 			return fmt.Errorf("%w: %s", errLaterWithheld, i.Reason())
 		case refusal == nil && (o.needsLater || backupfile.NeedsOtherKey(i.Cause) && !o.WithoutLaterCodes):
@@ -106,13 +108,14 @@ func Restore(ctx context.Context, c *config.Config, env member.Env, from *restor
 func (b *Builder) restore(ctx context.Context, f *bootstrap.Member, from *restore.Source, o *RestoreOptions) (*Restored, error) {
 	r := &Restored{Cluster: f.Cluster, Member: f.Member}
 	err := b.CreateFilled(f, func(e *storage.Engine) (err error) {
-		if r.Loaded, err = from.Load(ctx, e); err != nil {
+		if err := b.load(ctx, e, from, r, o); err != nil {
 			return err
 		}
-		if r.Refusal = o.checkLater(r.Unreadable); r.Refusal != nil && !o.Drill {
-			return r.Refusal
+		if err := agenttls.PrepareRestored(b.Data, r.Carried.AgentTLSRequired); err != nil {
+			return err
 		}
-		if err := b.carryOver(e, r, o); err != nil {
+		// The backup may come from a drill, and an interrupted drill may have left the file behind.
+		if err := b.Data.MarkDrill(r.isolated); err != nil {
 			return err
 		}
 		return b.ConvertState(e, f, r, Conversion{Gap: true})
@@ -122,6 +125,17 @@ func (b *Builder) restore(ctx context.Context, f *bootstrap.Member, from *restor
 	}
 	b.Info.Token = r.Info.Token
 	return r, nil
+}
+
+// load builds the restored state in e, and carries the later changes over. It writes no files.
+func (b *Builder) load(ctx context.Context, e *storage.Engine, from *restore.Source, r *Restored, o *RestoreOptions) (err error) {
+	if r.Loaded, err = from.Load(ctx, e); err != nil {
+		return err
+	}
+	if r.Refusal = o.checkLater(r.Unreadable); r.Refusal != nil && !o.Drill {
+		return r.Refusal
+	}
+	return b.carryOver(e, r, o)
 }
 
 // origin returns the first audit event of the restored member.
@@ -181,7 +195,7 @@ func (b *Builder) carryOver(e *storage.Engine, r *Restored, o *RestoreOptions) (
 	}
 	defer func() { err = errors.Join(err, m.Close()) }()
 	r.WasReadOnly = m.ReadOnly() != nil
-	if r.ancestor, err = restore.RecordAncestor(m, r.Carryover); err != nil {
+	if r.descent, err = restore.DescentFrom(m, r.Carryover); err != nil {
 		return err
 	}
 	if r.Carried, err = r.Carryover.CarryOver(m, member.Self, o.SkipLaterRevocations); err != nil {
@@ -205,10 +219,9 @@ func (b *Builder) carryOver(e *storage.Engine, r *Restored, o *RestoreOptions) (
 	if err != nil {
 		return err
 	}
-	if err := agenttls.PrepareRestored(b.Data, r.Carried.AgentTLSRequired); err != nil {
-		return err
-	}
-	return b.markDrill(m)
+	of, err := caspace.ValuesOf(m)([]byte(caspace.DrillRow))
+	r.isolated = of != nil
+	return err
 }
 
 // describe records the previous cluster's standbys and backup schedule, which the new cluster
@@ -260,6 +273,7 @@ func (b *Builder) firstEntry(m *state.Machine, r *Restored, how Conversion) erro
 	if how.Complete {
 		gone = append(authority.JoinTokenSpans(), caspace.Prefix(caspace.StandbyRows))
 	}
+	gone = append(gone, storage.KeySpan([]byte(backup.FailoverRow(r.Info.Cluster))))
 	if !how.Successor {
 		for _, key := range backup.ScheduleRows() {
 			gone = append(gone, storage.KeySpan(key))
@@ -274,14 +288,22 @@ func (b *Builder) firstEntry(m *state.Machine, r *Restored, how Conversion) erro
 	if err != nil {
 		return err
 	}
-	if r.ancestor == nil { // a failover carries nothing over
-		if r.ancestor, err = restore.RecordAncestor(m, nil); err != nil {
+	if r.descent == nil { // a failover carries nothing over
+		if r.descent, err = restore.DescentFrom(m, nil); err != nil {
 			return err
 		}
 	}
-	calls := []state.Call{{Who: member.Self, Request: r.ancestor}}
+	descent, err := r.descent.Record(m)
+	if err != nil {
+		return err
+	}
+	calls := []state.Call{{Who: member.Self, Request: descent}}
 	for _, span := range gone {
 		calls = append(calls, state.Call{Who: member.Self, Request: &state.Delete{Space: mvcc.SpaceCA, Span: span}})
+	}
+	if how.Successor {
+		from := caspace.Put([]byte(backup.FailoverRow(r.Cluster)), strconv.AppendUint(nil, r.Info.Cluster, 10))
+		calls = append(calls, state.Call{Who: member.Self, Request: from})
 	}
 	floors, err := authority.SkipCRLNumbers(caspace.RowsOf(m))
 	if err != nil {

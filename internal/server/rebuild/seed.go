@@ -76,7 +76,7 @@ func (s *Seeder) seed(ctx context.Context, c config.Cluster) error {
 	if revoked, err := s.Authority.Joining.SecretRevoked(ctx, secret.ID()); err != nil || revoked {
 		secret = certs.JoinSecret{} // no signing key may be derived from it
 	}
-	return s.Backups.Seed(ctx, key, secret, c.Backup.To, c.Restore.History)
+	return s.Backups.Seed(ctx, key, secret, c.Backup.To, c.Restore.History, c.Restore.Moment())
 }
 
 var errRival = fault.New(fault.Conflict, "this cluster lacks the data of the deployment's backups")
