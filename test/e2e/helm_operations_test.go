@@ -188,6 +188,7 @@ func (n helmNode) rotateKeys(l *helmLoad) {
 	keys := n.awaitBackup(l)
 	at := time.Now().UTC().Format(time.RFC3339Nano)
 	n.must(inFirstPod + "ctl put /load/later value")
+	wrong := time.Now().UTC().Format(time.RFC3339Nano)
 	n.awaitBackup(l)
 	n.must("mv new-code code; " + inFirstPod + "rotate backup >>code") // the restore needs both codes
 	n.match(inFirstPod+"status -o json", "backup-code-pending")
@@ -196,9 +197,17 @@ func (n helmNode) rotateKeys(l *helmLoad) {
 	var list backuptypes.Listing
 	check(n.t, n.query("backup list", &list))
 	histories := list.Clusters[len(list.Clusters)-1].Histories
-	n.must("kubectl delete secret holdfast-recovery --ignore-not-found")
-	n.must(n.operations("restore at", "HISTORY", fmt.Sprint(histories[len(histories)-1].ID), "TIME", at))
-	n.settle(3)
+	restoreAt := func(moment string) {
+		n.must("kubectl delete secret holdfast-recovery --ignore-not-found")
+		n.must(n.operations("restore at", "HISTORY", fmt.Sprint(histories[len(histories)-1].ID), "TIME", moment))
+		n.settle(3)
+	}
+	restoreAt(wrong)
+	n.match(inFirstPod+"ctl get /load/later", "value")
+	l = n.startLoad()
+	l.stop()
+	n.awaitBackup(l) // the destination now has a later cluster
+	restoreAt(at)
 	if l = n.startLoad(); len(l.initial) != len(keys) || !slices.Equal(l.initial, keys) {
 		n.t.Fatalf("the restore has returned %d keys, want the %d keys of that time", len(l.initial), len(keys))
 	}

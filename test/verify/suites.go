@@ -91,6 +91,7 @@ var suites = []suite{
 
 	{name: "all-apis", minutes: 9, short: "ROUNDS=1", needs: "root", alone: true},
 	{name: "torture", minutes: 15, short: "TORTURE=short"},
+	{name: "restore-model", minutes: 2, short: "SEEDS=300"},
 	{name: "steps", minutes: 15, short: "STEPS=100"},
 	{name: "full-disk", minutes: 13, needs: "root"},
 	// A round takes about three hours, so it is divided where its groups of late steps begin.

@@ -6,6 +6,7 @@ import (
 	"sync"
 	"time"
 
+	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/store/core"
 	"holdfast.dev/holdfast/internal/store/replica"
 	"holdfast.dev/holdfast/internal/store/state"
@@ -65,6 +66,20 @@ func (l *Log) apply(e replica.Entry) ([]replica.Decision, error) {
 	}
 	l.mu.Unlock()
 	return l.core.Apply([]replica.Entry{e})
+}
+
+// Append commits requests as if another member had proposed them, and discards their results.
+func (l *Log) Append(who policy.Principal, requests ...state.Request) error {
+	var calls []state.Call
+	for _, r := range requests {
+		calls = append(calls, state.Call{Who: who, Request: r})
+	}
+	data, err := state.EncodeBatch(state.Proposal{Member: Member + 1, Boot: 1, Seq: l.Status().Applied + 1}, calls)
+	if err == nil {
+		state.StampBatch(data, l.clock().UnixMilli())
+		_, err = l.apply(replica.Entry{Data: data})
+	}
+	return err
 }
 
 // ReadIndex implements core's Log.
@@ -155,4 +170,11 @@ func (l *Log) Held() uint64 {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.held
+}
+
+// Entries returns the entries that the log retains.
+func (l *Log) Entries() []replica.Entry {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return slices.Clone(l.entries)
 }

@@ -10,6 +10,7 @@ import (
 	"crypto/rand"
 	"encoding/binary"
 	"log/slog"
+	"slices"
 	"testing"
 	"time"
 
@@ -35,7 +36,7 @@ func Now() time.Time { return time.Date(2030, 1, 2, 3, 4, 5, 0, time.UTC) }
 // Start returns the Core of a new single-member cluster. The Core is closed when the test finishes.
 func Start(t testing.TB) *core.Core {
 	t.Helper()
-	return start(t, &Log{clock: Now, term: 2}, 1)
+	return start(t, &Log{clock: Now, term: 2}, 1, bootstrap)
 }
 
 // StartAfter is like Start, but the member first applies entries, as if it had started from a copy
@@ -44,9 +45,7 @@ func Start(t testing.TB) *core.Core {
 func StartAfter(t testing.TB, entries []replica.Entry, clock func() time.Time) (*core.Core, *Log) {
 	t.Helper()
 	l := &Log{clock: clock, term: 1, keep: true}
-	var boot [8]byte
-	rand.Read(boot[:])
-	c := start(t, l, binary.BigEndian.Uint64(boot[:])|1)
+	c := start(t, l, randomBoot(), bootstrap)
 	for _, e := range entries {
 		l.term = e.Term
 		if _, err := l.apply(e); err != nil {
@@ -57,15 +56,42 @@ func StartAfter(t testing.TB, entries []replica.Entry, clock func() time.Time) (
 	return c, l
 }
 
-func start(t testing.TB, l *Log, boot uint64) *core.Core {
+// StartFrom is like StartAfter, for the state that fill writes into an empty engine. The only member
+// of that state must have the ID Member. entries are the last entries that the state has applied.
+func StartFrom(t testing.TB, fill func(*storage.Engine) error, entries []replica.Entry, clock func() time.Time) (*core.Core, *Log) {
+	t.Helper()
+	l := &Log{clock: clock, keep: true, entries: slices.Clone(entries)}
+	c := start(t, l, randomBoot(), fill)
+	if err := c.Examine(func(m *state.Machine) error {
+		head, err := m.Head()
+		l.index, l.term = head.Index, head.Term
+		return err
+	}); err != nil {
+		t.Fatal(err)
+	}
+	l.Elect()
+	return c, l
+}
+
+func randomBoot() uint64 {
+	var boot [8]byte
+	rand.Read(boot[:])
+	return binary.BigEndian.Uint64(boot[:]) | 1
+}
+
+func bootstrap(e *storage.Engine) error {
+	members := []state.Member{{ID: Member, Name: "m1", PeerURLs: []string{"https://127.0.0.1:2380"}, ClientURLs: []string{"https://127.0.0.1:2379"}}}
+	return state.Bootstrap(e, Cluster, members, state.MaxLevel, true)
+}
+
+func start(t testing.TB, l *Log, boot uint64, fill func(*storage.Engine) error) *core.Core {
 	t.Helper()
 	// A larger memtable would exceed the allocation limit of the fuzz input that happens to need it.
 	engine, err := storage.Open(storage.Options{FS: vfs.NewMem(), Dir: "state", Split: mvcc.Split, MemTableBytes: 1 << 20, Logger: slog.New(slog.DiscardHandler)})
 	if err != nil {
 		t.Fatal(err)
 	}
-	members := []state.Member{{ID: Member, Name: "m1", PeerURLs: []string{"https://127.0.0.1:2380"}, ClientURLs: []string{"https://127.0.0.1:2379"}}}
-	if err := state.Bootstrap(engine, Cluster, members, state.MaxLevel, true); err != nil {
+	if err := fill(engine); err != nil {
 		t.Fatal(err)
 	}
 	machine, err := state.Open(engine, state.Options{})
