@@ -3057,6 +3057,7 @@ components:
         rivals: {type: array, description: Rivals are the histories that a copy or a relative of the cluster writes beside its own., items: {$ref: '#/components/schemas/backup.Rival'}}
         since: {type: string, format: date-time, description: time of the first consecutive failure.}
         state: {type: string, format: date-time, description: time of the newest full backup.}
+        undecided: {type: boolean, description: 'Undecided means that a related cluster, which may have stopped since, has run beside this cluster, and that no admin has chosen between them.'}
         unrecorded: {type: array, description: Unrecorded lists the histories with lost writes that the leader has found but not yet stored., items: {$ref: '#/components/schemas/backup.HistorySummary'}}
     backup.Range:
       type: object
