@@ -194,9 +194,10 @@ func (l Lineage) Of(id uint64) *Relative {
 // ReplacedBy returns the cluster that is in use instead of c, or nil.
 func (c *Relative) ReplacedBy() *Relative { return cmp.Or(c.AbandonedBy, c.Successor, c.SupersededBy) }
 
-// Undecided reports whether an admin has yet to choose between c and a related cluster.
+// Undecided reports whether an admin has yet to choose between c, which is running, and a related
+// cluster.
 func (c *Relative) Undecided() bool {
-	return len(c.Beside) > 0 || slices.ContainsFunc(c.Descendants, func(o *Relative) bool { return o.Files != nil && o.SupersededBy == nil && c.ranSince(o) })
+	return len(c.Beside) > 0 || c.writable() && slices.ContainsFunc(c.Descendants, func(o *Relative) bool { return o.SupersededBy == nil })
 }
 
 // Competes reports whether h, a history of c, may be production's although another history is too.
