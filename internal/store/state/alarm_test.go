@@ -97,7 +97,7 @@ func TestFullDiskRecordsOnlyHealth(t *testing.T) {
 		"a changed service": {Verb: catalog.ServiceSet, Service: &catalog.Service{Node: "agent", ID: "web", Name: "web", Port: 1}},
 		"a critical check":  checkSet(catalog.Check{Node: "agent", ID: "new"}),
 		"a moved check":     checkSet(catalog.Check{Node: "agent", ID: catalog.SerfHealth, ServiceID: "web"}),
-		"a changed check":   checkSet(catalog.Check{Node: "agent", ID: catalog.SerfHealth, Status: catalog.Passing, Notes: "new"}),
+		"a changed check":   checkSet(catalog.Check{Node: "agent", ID: catalog.SerfHealth, Status: catalog.Passing, Name: "new"}),
 		"a large check":     checkSet(catalog.Check{Node: "agent", ID: "_node_maintenance", Name: long}),
 	} {
 		if r := b.do(system, &ConsulTxn{Ops: []catalog.Op{failure, op}}); !errors.Is(r.Err, ErrNoSpace) {
