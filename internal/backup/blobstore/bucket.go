@@ -20,6 +20,7 @@ import (
 	"github.com/minio/minio-go/v7"
 	"github.com/minio/minio-go/v7/pkg/credentials"
 	"github.com/minio/minio-go/v7/pkg/encrypt"
+	"github.com/minio/minio-go/v7/pkg/s3utils"
 
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/base/wait"
@@ -73,12 +74,13 @@ func newBucket(u *url.URL, getenv func(string) string) (Store, error) {
 		return nil, err
 	}
 	ownRegion := cmp.Or(getenv(regionName), getenv(defaultRegion), p.region)
-	region := cmp.Or(q.Get("region"), ownRegion, "us-east-1")
-	endpoint := cmp.Or(endpointOf(q, getenv, p), "https://s3."+region+".amazonaws.com")
+	region := cmp.Or(q.Get("region"), ownRegion)
+	endpoint := cmp.Or(endpointOf(q, getenv, p), "https://s3."+cmp.Or(region, "us-east-1")+".amazonaws.com")
 	at, err := url.Parse(endpoint)
 	if err != nil || at.Host == "" || at.Scheme != "https" && at.Scheme != "http" || strings.Trim(at.Path, "/") != "" {
 		return nil, badDestination("the endpoint %q must have the form https://HOST:PORT", endpoint)
 	}
+	region = cmp.Or(region, s3utils.GetRegionFromURL(*at), "us-east-1")
 	found, err := finder{getenv, cmp.Or(ownRegion, region)}.find(p)
 	if err != nil {
 		return nil, err

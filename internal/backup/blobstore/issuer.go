@@ -35,7 +35,7 @@ type issued struct {
 func (i *issued) value(decoding error) (credentials.Value, error) {
 	k := keys{i.AccessKeyID, i.SecretAccessKey, cmp.Or(i.SessionToken, i.Token)}
 	if decoding != nil || !k.complete() {
-		return credentials.Value{}, errors.New("the response is malformed or contains no access key")
+		return credentials.Value{}, errors.New("the response is malformed, contains no access key, or has an Expiration that is not in RFC 3339 format")
 	}
 	v, err := k.source(nil)
 	v.Expiration = i.Expiration
@@ -48,8 +48,9 @@ func decodeIssued(text []byte) (credentials.Value, error) {
 }
 
 var (
-	commandWord = regexp.MustCompile(`(?:"[^"]*"|'[^']*'|\\.|\S)+`)
-	quotedPart  = regexp.MustCompile(`"([^"]*)"|'([^']*)'|\\(.)`)
+	commandWord = regexp.MustCompile(`(?:"(?:\\.|[^"])*"|'[^']*'|\\.|\S)+`)
+	quotedPart  = regexp.MustCompile(`"((?:\\.|[^"])*)"|'([^']*)'|\\(.)`)
+	unescape    = strings.NewReplacer(`\"`, `"`, `\\`, `\`) // within double quotes
 )
 
 // process returns the source for a profile's credential_process. Like the AWS CLI, it uses no
@@ -57,7 +58,10 @@ var (
 func (p profile) process() source {
 	args := commandWord.FindAllString(p.command, -1)
 	for i := range args {
-		args[i] = quotedPart.ReplaceAllString(args[i], "$1$2$3")
+		args[i] = quotedPart.ReplaceAllStringFunc(args[i], func(part string) string {
+			m := quotedPart.FindStringSubmatch(part)
+			return unescape.Replace(m[1]) + m[2] + m[3]
+		})
 	}
 	if _, err := exec.LookPath(p.command); err == nil || args == nil { // awsValue unquotes a lone path
 		args = []string{p.command}
@@ -71,7 +75,8 @@ func (p profile) process() source {
 		cmd.WaitDelay = time.Second // the program's children may keep its output open
 		out, err := cmd.Output()
 		if exit, ok := errors.AsType[*exec.ExitError](err); ok {
-			err = fmt.Errorf("%w: %.200q", cmp.Or(cc.Context.Err(), err), strings.TrimSpace(string(exit.Stderr)))
+			text := strings.TrimSpace(string(exit.Stderr)) // a traceback ends with the cause
+			err = fmt.Errorf("%w: %q", cmp.Or(cc.Context.Err(), err), text[max(0, len(text)-300):])
 		} else if err == nil || errors.Is(err, exec.ErrWaitDelay) {
 			last, err = decodeIssued(out)
 		}
@@ -128,6 +133,8 @@ func fetch(cc *credentials.CredContext, r *http.Request, content string) (body [
 			}
 			if err = fmt.Errorf("status %d", response.StatusCode); xml.Unmarshal(body, &e) == nil || json.Unmarshal(body, &e) == nil {
 				err = fmt.Errorf("%w: %.500q", err, e.Code+": "+e.Message)
+			} else if r.Method == http.MethodGet && len(body) > 0 { // the EKS agent answers in plain text
+				err = fmt.Errorf("%w: %.200q", err, body)
 			}
 			if response.StatusCode < 500 && response.StatusCode != http.StatusTooManyRequests && !slices.Contains(transientCodes, e.Code) {
 				return nil, err

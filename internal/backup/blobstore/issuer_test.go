@@ -96,6 +96,7 @@ func TestTransientErrorsOfAnIssuerAreRetried(t *testing.T) {
 		{web, xmlError, "", 0, 1, 2},
 		{env(containerURL, "http://127.0.0.1:1/"), jsonError, "Busy", 429, 2, 3},
 		{env(containerURL, "http://127.0.0.1:1/"), jsonError, "NoRole", 400, 1, 1},
+		{env(containerURL, "http://127.0.0.1:1/"), "%s", "the token is empty", 400, 1, 1},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			s, err := finder{getenv: c.getenv}.find(profile{})
@@ -150,6 +151,7 @@ func TestRequestsGoToTheConfiguredHosts(t *testing.T) {
 		{"region=us-west-2", "eu-west-1", "sts.eu-west-1.amazonaws.com", "backups.s3.us-west-2.amazonaws.com"},
 		{"region=us-west-2", "", "sts.us-west-2.amazonaws.com", "backups.s3.us-west-2.amazonaws.com"},
 		{"endpoint=https://s3.eu-west-1.amazonaws.com", "eu-west-1", "sts.eu-west-1.amazonaws.com", "backups.s3.eu-west-1.amazonaws.com"},
+		{"endpoint=https://s3.eu-west-1.amazonaws.com", "", "sts.eu-west-1.amazonaws.com", "backups.s3.eu-west-1.amazonaws.com"},
 		{"endpoint=https://s3.dualstack.eu-west-1.amazonaws.com", "eu-west-1", "sts.eu-west-1.amazonaws.com", "backups.s3.dualstack.eu-west-1.amazonaws.com"},
 		{"endpoint=https://s3.test&region=chosen.test%23", "", "sts.amazonaws.com", "s3.test"},
 	} {
@@ -174,7 +176,7 @@ func TestRequestsGoToTheConfiguredHosts(t *testing.T) {
 
 func TestCredentialProcess(t *testing.T) {
 	t.Parallel()
-	const echo = "#!/bin/sh\nIFS=,\n" + `echo "{\"Version\": 1, \"AccessKeyId\": \"($*)\", \"SecretAccessKey\": \"s\"}"`
+	const echo = "#!/bin/sh\nIFS=,\n" + `printf '{"Version": 1, "AccessKeyId": "(%s)", "SecretAccessKey": "s"}' "$(echo "$*" | sed 's/"/\\"/g')"`
 	plain, spaced := writeFile(t, "key", echo), writeFile(t, "print key", echo)
 	for command, want := range map[string]string{
 		plain:                            "()",
@@ -183,6 +185,8 @@ func TestCredentialProcess(t *testing.T) {
 		`"` + spaced + `" --for="a b" c`: "(--for=a b,c)",
 		plain + ` 'a b' c\ d "e"`:        "(a b,c d,e)",
 		plain + " $HOME | $(true) *":     "($HOME,|,$(true),*)", // a shell would interpret these
+		plain + ` "a #b" 'c ;d' e#f # g`: "(a #b,c ;d,e#f)",
+		plain + ` "it\"s" x ; it's`:      `(it"s,x)`,
 		plain + "-missing":               "no such file",
 		writeFile(t, "fails", "#!/bin/sh\necho hunter2; echo the vault is locked >&2; exit 1"): `exit status 1: "the vault is locked"`,
 		writeFile(t, "garbled", "#!/bin/sh\necho '{\"Expiration\": \"hunter2\"}'"):             "malformed",

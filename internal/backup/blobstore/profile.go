@@ -7,6 +7,7 @@ import (
 	"io/fs"
 	"maps"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"syscall"
 
@@ -62,7 +63,7 @@ func readNamedProfile(getenv func(string) string, name string) (profile, error) 
 	p := profile{
 		name: name, exists: len(settings) > 0 || config["profile "+name] != nil || own != nil, region: settings["region"], caBundle: settings["ca_bundle"],
 		keys: keysOf(settings), inCredentialsFile: keysOf(own).complete(),
-		singleSignOn: settings["sso_role_name"]+settings["sso_account_id"] != "", command: settings["credential_process"],
+		singleSignOn: settings["sso_role_name"]+settings["sso_account_id"]+settings["sso_session"]+settings["sso_start_url"] != "", command: settings["credential_process"],
 		role: role{
 			arn: settings["role_arn"], session: settings["role_session_name"], externalID: settings["external_id"], seconds: settings["duration_seconds"],
 			sourceProfile: settings["source_profile"], credentialSource: settings["credential_source"], identityFile: settings["web_identity_token_file"],
@@ -147,12 +148,12 @@ func parseAWSFile(text string) (sections, error) {
 	return out, nil
 }
 
+// beforeComment matches up to the first # or ; that follows a space outside quotes.
+var beforeComment = regexp.MustCompile(`^(?:\s*(?:"(?:\\.|[^"])*"|'[^']*'|[^\s#;])|[#;])*`)
+
 // awsValue removes a trailing comment, spaces and enclosing quotes.
 func awsValue(text string) string {
-	for _, comment := range []string{" #", "\t#", " ;", "\t;"} {
-		text, _, _ = strings.Cut(text, comment)
-	}
-	text = strings.TrimSpace(text)
+	text = strings.TrimSpace(beforeComment.FindString(text))
 	if inner := strings.Trim(text, `"'`); !strings.ContainsAny(inner, `"'`) {
 		return inner
 	}
