@@ -193,6 +193,17 @@ func TestNewRootKeepsPreviousHostsUntilClusterIsGone(t *testing.T) {
 				b.Must("cert", "revoke", "admin", previousSerials(t, b)[0])
 			}
 			wantPreviousHosts(t, b, nil, key)
+
+			named := regexp.MustCompile(`(\w+) \(standby `)
+			status := b.Retry("status", "-o", "json")
+			standby := named.FindStringSubmatch(status)
+			if standby == nil {
+				t.Fatalf("the status does not name the certificate with which the standby followed:\n%s", status)
+			}
+			b.Must("cert", "revoke", "admin", standby[1])
+			if status := b.Retry("status", "-o", "json"); named.MatchString(status) {
+				t.Errorf("the status names a revoked certificate:\n%s", status)
+			}
 		})
 	}
 }

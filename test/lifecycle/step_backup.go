@@ -92,7 +92,7 @@ func (w *world) copyHostKeys() (dirs []string) {
 	return dirs
 }
 
-var previousSerial = regexp.MustCompile(`(\w+) \(member `)
+var previousSerial = regexp.MustCompile(`(\w+) \((?:member|standby) `)
 
 // endPreviousHosts renews the keys of the previous hosts, and follows the status until it no longer
 // names such a host. Then neither the keys nor their renewals may have access.
@@ -114,7 +114,7 @@ func (w *world) endPreviousHosts(keys []string) {
 			failf("the status still names the revoked certificate %s", serial)
 		}
 		revoked[serial] = true
-		ref := w.bind("serial", serial, statusLine(h)+` | grep -oE '\w+ \(member ' | head -1 | cut -d' ' -f1`)
+		ref := w.bind("serial", serial, statusLine(h)+` | grep -oE '\w+ \((member|standby) ' | head -1 | cut -d' ' -f1`)
 		w.must("on %s cert revoke admin %s", h, ref)
 	}
 	for _, dir := range keys {

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"maps"
 	"slices"
 	"time"
 
@@ -14,6 +13,7 @@ import (
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/store/caspace"
 	"holdfast.dev/holdfast/internal/store/mvcc"
+	"holdfast.dev/holdfast/internal/store/state"
 )
 
 // A previous member belonged to a cluster from which this cluster was restored or failed over. No
@@ -24,8 +24,9 @@ import (
 // PreviousAdmin is an admin certificate on the host of a previous member. It stands for its renewal
 // chain.
 type PreviousAdmin struct {
-	Member string
-	Serial string
+	Member  string // empty if the host was a standby
+	Standby string
+	Serial  string
 
 	issuer   *CA
 	chain    string
@@ -46,8 +47,8 @@ func (b *base) ownMembers(ctx context.Context) (map[string]bool, error) {
 	return own, err
 }
 
-// PreviousAdmins returns the certificates with which the hosts of previous members can administer
-// this cluster. It omits those of standbys, and reads this member's local state.
+// PreviousAdmins returns the certificates with which the hosts of previous members and standbys can
+// administer this cluster. It omits those of its own standbys, and reads this member's local state.
 //
 // The result includes the expired last certificate of a host if members accept its issuer, because the
 // previous cluster may have renewed it after the last record.
@@ -63,8 +64,8 @@ func (rm *Removals) PreviousAdmins(ctx context.Context) ([]PreviousAdmin, error)
 	var list []PreviousAdmin
 	seen := map[string]bool{}
 	for _, a := range all {
-		last, expired := !seen[a.Member], rm.o.Now().After(a.notAfter)
-		seen[a.Member] = true
+		last, expired := !seen[a.Member+"/"+a.Standby], rm.o.Now().After(a.notAfter)
+		seen[a.Member+"/"+a.Standby] = true
 		if skip[a.chain] || expired && (!last || a.issuer.keyless) {
 			continue
 		}
@@ -102,16 +103,28 @@ func (rm *Removals) previousCertificates(ctx context.Context) (all []PreviousAdm
 	if err != nil {
 		return nil, err
 	}
-	for _, name := range chains {
-		found, err := rm.records.chainRecords(ctx, name)
-		if err != nil {
-			return nil, err
-		}
+	add := func(chain, standby string, members []string) error {
+		found, err := rm.records.chainRecords(ctx, chain)
 		for c, r := range found {
-			if n := issuers[c.Issuer]; n != nil {
-				all = append(all, PreviousAdmin{r.Member, c.Serial, n, name, r.NotAfter})
+			if n := issuers[c.Issuer]; n != nil && (standby != "" || slices.Contains(members, r.Member)) {
+				all = append(all, PreviousAdmin{rm.hostOf(r), standby, c.Serial, n, chain, r.NotAfter})
 			}
 		}
+		return err
+	}
+	for chain, members := range chains {
+		if err := add(chain, "", members); err != nil {
+			return nil, err
+		}
+	}
+	if err := rm.space.Scan(ctx, caspace.Prefix(previousStandbyRows()), true, func(kv *mvcc.KV) error {
+		chain, err := rm.records.chainName(ctx, parseName(string(kv.Key[len(previousStandbyRows()):])))
+		if err != nil || chain == "" || chains[chain] != nil {
+			return err
+		}
+		return add(chain, string(kv.Value), nil)
+	}); err != nil {
+		return nil, err
 	}
 	slices.SortFunc(all, func(a, b PreviousAdmin) int {
 		return cmp.Or(cmp.Compare(a.Member, b.Member), b.notAfter.Compare(a.notAfter), cmp.Compare(a.Serial, b.Serial))
@@ -119,17 +132,28 @@ func (rm *Removals) previousCertificates(ctx context.Context) (all []PreviousAdm
 	return all, nil
 }
 
-// previousChains returns the renewal chains of previous members' hosts. Only a current member starts
-// such a chain, so the records are searched once.
-func (rm *Removals) previousChains(ctx context.Context, issuers map[string]*CA) ([]string, error) {
+// previousStandbyRows is the prefix of the rows that name the standbys of previous clusters by their
+// certificates. Earlier releases ignore them, because they have the prefix of the failover history.
+func previousStandbyRows() string { return caspace.SuccessionRow + "/standby/" }
+
+// RememberStandby returns the request by which a new cluster records a standby of its predecessor. A
+// standby's host is an admin, and it keeps that certificate when it becomes a member.
+func RememberStandby(s backuptypes.Standby) *state.Put {
+	return caspace.Put([]byte(previousStandbyRows()+s.Certificate), []byte(cmp.Or(s.Name, "unknown")))
+}
+
+// previousChains returns the previous members on whose hosts each renewal chain has been. Only a
+// current member starts such a chain, so the records are searched once.
+func (rm *Removals) previousChains(ctx context.Context, issuers map[string]*CA) (map[string][]string, error) {
 	if known := rm.previous.Load(); known != nil {
 		return *known, nil
 	}
-	hosts := map[string]string{} // maps a renewal chain to a member on whose host it has been
+	hosts := map[string][]string{}
 	for issuer := range issuers {
 		err := rm.space.Scan(ctx, issuedSpan(issuer, ""), true, caspace.JSON(func(kv *mvcc.KV, r issuedRecord) error {
-			if host := rm.hostOf(&r); host != "" {
-				hosts[renewalChainOf(parseName(string(kv.Key[len(caspace.IssuedRows):])), &r)] = host
+			chain := renewalChainOf(parseName(string(kv.Key[len(caspace.IssuedRows):])), &r)
+			if host := rm.hostOf(&r); host != "" && !slices.Contains(hosts[chain], host) {
+				hosts[chain] = append(hosts[chain], host)
 			}
 			return nil
 		}))
@@ -141,10 +165,13 @@ func (rm *Removals) previousChains(ctx context.Context, issuers map[string]*CA) 
 	if err != nil {
 		return nil, err
 	}
-	maps.DeleteFunc(hosts, func(_, member string) bool { return own[member] })
-	chains := slices.Collect(maps.Keys(hosts))
-	rm.previous.Store(&chains)
-	return chains, nil
+	for chain, members := range hosts {
+		if hosts[chain] = slices.DeleteFunc(members, func(m string) bool { return own[m] }); len(hosts[chain]) == 0 {
+			delete(hosts, chain)
+		}
+	}
+	rm.previous.Store(&hosts)
+	return hosts, nil
 }
 
 // standbyChains returns the renewal chains of the certificates with which standbys follow this cluster.
@@ -158,7 +185,7 @@ func (rm *Removals) standbyChains(ctx context.Context) (map[string]bool, error) 
 }
 
 // revokePreviousAdmins revokes the PreviousAdmins, unless a failback is possible. It keeps the
-// certificate of who, and the last admin certificate.
+// certificate of who, the last admin certificate, and those of standbys, which an admin has issued.
 func (rm *Removals) revokePreviousAdmins(ctx context.Context, who policy.Principal) error {
 	if rm.o.Core.FailedOver() || rm.o.MayFailBack != nil && rm.o.MayFailBack(ctx) {
 		return nil
@@ -173,7 +200,7 @@ func (rm *Removals) revokePreviousAdmins(ctx context.Context, who policy.Princip
 		return err
 	}
 	for _, a := range list {
-		if a.chain == own {
+		if a.chain == own || a.Standby != "" {
 			continue
 		}
 		if _, err := rm.revoker.revokeAll(ctx, rm.o.System, a.issuer, RevokeRequest{Serial: a.Serial}, reasonCeased); err != nil && !errors.Is(err, pkitypes.ErrLastAdmin) {

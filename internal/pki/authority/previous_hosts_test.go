@@ -170,3 +170,35 @@ func TestRemovalEndsCopiedCertificate(t *testing.T) {
 	h.wantRevoked("admin", copied, replacement)
 	h.renew(next)
 }
+
+func TestPreviousHostIsReportedAfterAMemberHasCopiedItsKey(t *testing.T) {
+	t.Parallel()
+	for range 8 { // the order of the serial numbers is random
+		h := newHouse(t)
+		h.issue("admin", "", "ann", 0)
+		previous := h.previousAdmin(1)
+		h.now = h.now.Add(time.Hour)
+		_, err := h.reissue(previous)
+		h.check(err)
+		h.wantPreviousAdmins(previous)
+		h.stageRoot(h.admin)
+		h.refuses("on the previous host", h.renewal(previous, previous.key), pkitypes.ErrRenewRevoked)
+	}
+}
+
+func TestPreviousStandbyIsReportedUntilItFollowsOrIsRevoked(t *testing.T) {
+	t.Parallel()
+	h := newHouse(t)
+	h.hostAdmin(h.o.Member)
+	c, row := h.issue("admin", "", "standby", 0), []byte(caspace.StandbyRows+"b")
+	standby := backuptypes.Standby{Name: "b", Certificate: nameText(h.nameOf("admin", c))}
+	put := RememberStandby(standby)
+	h.check(h.Removals.space.Write(t.Context(), put.Key, put.Value))
+	h.stageRoot(h.admin)
+	h.wantPreviousAdmins(c)
+	h.putRow(row, standby)
+	h.wantPreviousAdmins()
+	h.lose(row)
+	h.revoke("admin", c, "")
+	h.wantPreviousAdmins()
+}

@@ -47,8 +47,8 @@ type Removals struct {
 	revoker   *Revoker
 	inventory *Inventory
 
-	previous atomic.Pointer[[]string] // see previousChains
-	handled  int                      // the number of removed members at the last revokeRemovedAdmins; used only by Maintain
+	previous atomic.Pointer[map[string][]string] // see previousChains
+	handled  int                                 // the number of removed members at the last revokeRemovedAdmins; used only by Maintain
 }
 
 // keysInUse lists the secrets that every member can read. It uses this member's local state.

@@ -216,7 +216,11 @@ func previousHostAdvice(admins []authority.PreviousAdmin) admintypes.StatusNeed 
 	const most = 10
 	var names []string
 	for _, a := range admins[:min(len(admins), most)] {
-		names = append(names, fmt.Sprintf("%s (member %s)", a.Serial, a.Member))
+		holder := "member " + a.Member
+		if a.Standby != "" {
+			holder = fmt.Sprintf("standby %q", a.Standby)
+		}
+		names = append(names, fmt.Sprintf("%s (%s)", a.Serial, holder))
 	}
 	list := strings.Join(names, ", ")
 	if len(admins) > most {

@@ -279,10 +279,11 @@ func (b *Builder) firstEntry(m *state.Machine, r *Restored, how Conversion) erro
 			gone = append(gone, storage.KeySpan(key))
 		}
 	}
+	var calls []state.Call
 	// A promoted standby stops renewing its certificate, which is no reason for a warning.
 	err := caspace.ScanState(m, caspace.Prefix(caspace.StandbyRows), caspace.JSON(func(_ *mvcc.KV, s backuptypes.Standby) error {
 		reminders, err := authority.ChainReminders(caspace.ValuesOf(m), s.Certificate)
-		gone = append(gone, reminders...)
+		gone, calls = append(gone, reminders...), append(calls, state.Call{Who: member.Self, Request: authority.RememberStandby(s)})
 		return err
 	}))
 	if err != nil {
@@ -297,7 +298,7 @@ func (b *Builder) firstEntry(m *state.Machine, r *Restored, how Conversion) erro
 	if err != nil {
 		return err
 	}
-	calls := []state.Call{{Who: member.Self, Request: descent}}
+	calls = append(calls, state.Call{Who: member.Self, Request: descent})
 	for _, span := range gone {
 		calls = append(calls, state.Call{Who: member.Self, Request: &state.Delete{Space: mvcc.SpaceCA, Span: span}})
 	}
