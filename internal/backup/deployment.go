@@ -43,13 +43,22 @@ type deployment struct {
 // maxDeployments limits the size of a header.
 const maxDeployments = 8
 
+// leftOverAfter is how long a running cluster sees a new request in cluster.restore until it treats
+// the request like its own. An admin may edit the file shortly before emptying the members.
+const leftOverAfter = 10 * time.Minute
+
 // Seed gives the cluster the recovery code of key and a schedule for the destination to, which may
 // be empty. It does so once, and never replaces a code or a schedule. restored and at are the request
-// in cluster.restore. Seed has no effect in a drill or after a failover to another cluster.
+// in cluster.restore. Seed has no effect in a drill or after a failover to another cluster. It is
+// not safe for concurrent use.
 func (s *Service) Seed(ctx context.Context, key *backupfile.PublicKey, secret certs.JoinSecret, to, restored, at string) error {
 	if of, err := s.DrillOf(ctx); err != nil || of != "" || s.o.Core.FailedOver() {
 		return err
 	}
+	if s.request != restored+at {
+		s.request, s.requestSince = restored+at, s.o.Now()
+	}
+	leftOver := restored != "" && s.o.Now().Sub(s.requestSince).Abs() >= leftOverAfter
 	for {
 		var d deployment
 		revision, err := s.space.Load(ctx, []byte(caspace.DeploymentRow), true, &d)
@@ -66,7 +75,10 @@ func (s *Service) Seed(ctx context.Context, key *backupfile.PublicKey, secret ce
 			if restored != "" { // otherwise, the cluster still comes from its predecessor's request
 				d.Restored, d.RestoredAt = &restored, at
 			}
-		case d.Restored == nil: // an earlier release may have created the cluster
+		case d.Restored == nil, leftOver && (*d.Restored != restored || cmp.Or(d.RestoredAt, at) != at):
+			if d.Restored != nil {
+				s.o.Log.Warn("cluster.restore has no effect while members have data; a later restore of that request needs cluster.restore.replaces")
+			}
 			d.Restored, d.RestoredAt = &restored, at
 		case to != "" && !d.Scheduled:
 			err = s.seedSchedule(ctx, d, to)

@@ -232,6 +232,9 @@ func (s *Service) hear(notes []backupfile.Note, now time.Time) {
 			continue
 		}
 		r.notes[n] = now
+		superseded := func(o backupfile.Note) bool {
+			return o.Kind == backupfile.NoteSupersedes && o.Cluster == s.o.Cluster && o.Time.After(n.Time)
+		}
 		from := writer{n.Cluster, n.History}
 		switch {
 		case n.To != s.o.Cluster || from == writer{s.o.Cluster, c.history}:
@@ -242,7 +245,7 @@ func (s *Service) hear(notes []backupfile.Note, now time.Time) {
 				c.checks.all = time.Time{} // learn its hosts
 			}
 			r.heard[from] = now
-		case n.Kind == backupfile.NoteRunning && now.Sub(n.Time).Abs() < rivalSilence: // it answered the previous leader
+		case n.Kind == backupfile.NoteRunning && now.Sub(n.Time).Abs() < rivalSilence && !slices.ContainsFunc(notes, superseded): // it answered the previous leader
 			r.heard[from] = n.Time
 		}
 	}

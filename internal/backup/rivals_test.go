@@ -390,5 +390,10 @@ func TestSupersedingARelatedCluster(t *testing.T) {
 		if len(lineage.Heads(c)) != 1 || c.Undecided() || lineage.Of(other.o.Cluster).SupersededBy != c || running(production) != 0 {
 			t.Errorf("after %s: the choices are %v, and the rivals are %+v; want only production", delay, lineage.Heads(c), production.Progress().Rivals)
 		}
+		s.stop(production)
+		next := s.start(production.copyData())
+		if s.run(10 * time.Second); running(next) != 0 {
+			t.Errorf("after %s: the next leader reports the rivals %+v", delay, next.Progress().Rivals)
+		}
 	}
 }

@@ -77,6 +77,9 @@ type Service struct {
 
 	reader     chan reader // empty while a request reads the destination
 	background sync.WaitGroup
+
+	request      string // that Seed has seen in cluster.restore
+	requestSince time.Time
 }
 
 // New returns the backup service of a member.

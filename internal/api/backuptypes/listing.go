@@ -54,8 +54,9 @@ type Listing struct {
 
 // ListedCluster is the listing of a Cluster.
 type ListedCluster struct {
-	ID        string          `json:"id"`
-	Histories []ListedHistory `json:"histories"` // oldest first
+	ID           string          `json:"id"`
+	Histories    []ListedHistory `json:"histories"`              // oldest first
+	SupersededBy string          `json:"supersededBy,omitempty"` // the cluster that is in use instead
 }
 
 // ListedHistory is the listing of a History.

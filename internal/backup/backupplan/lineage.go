@@ -36,10 +36,11 @@ type Relative struct {
 	Doubtful     []*Relative // they may have revocations that this cluster lacks
 
 	keys     signingKeys
-	revision int64 // of its oldest full backup
+	heirOf   []*Relative // the clusters whose keys it has, or has replaced
+	revision int64       // of its oldest full backup
 	// Retention moves the beginning of its files, and that of its newest history, forward.
 	begins, newestBegins time.Time
-	chosen               time.Time // when an admin last chose it
+	chosen               backupfile.Note // the last choice of it by an admin
 }
 
 // Relate derives the lineage from the headers and the notes in p, and from the manual backups.
@@ -47,17 +48,18 @@ func Relate(p *Plan, manual []ManualFile) Lineage {
 	l := gather(p, manual)
 	for _, c := range l {
 		c.AbandonedBy = lastOf(l, func(o *Relative) bool { return o.hasAbandoned(c) })
+		c.heirOf = filter(l, func(o *Relative) bool { return o != c && c.keys.inherit(o.keys) })
 	}
 	byAge := slices.SortedStableFunc(slices.Values(l), compareAge)
 	for _, c := range l {
 		c.Related = filter(byAge, c.isRelated)
-		c.SupersededBy = lastOf(c.Related, func(o *Relative) bool { return o.chosen.After(c.Seen) })
+		c.SupersededBy = lastOf(c.Related, func(o *Relative) bool { return o.supersedes(c) })
 	}
 	for _, c := range byAge {
-		keys := slices.Clone(c.keys) // a descendant's keys may be linked only through other descendants
+		line := []*Relative{c} // a descendant's keys may be linked only through other descendants
 		for _, o := range byAge {
-			if c.Precedes(o) && o.keys.inherit(keys) {
-				if keys = append(keys, o.keys...); o.AbandonedBy == nil {
+			if c.Precedes(o) && slices.ContainsFunc(o.heirOf, func(from *Relative) bool { return slices.Contains(line, from) }) {
+				if line = append(line, o); o.AbandonedBy == nil {
 					c.Descendants, o.Predecessor = append(c.Descendants, o), c
 				}
 			}
@@ -101,8 +103,8 @@ func gather(p *Plan, manual []ManualFile) (l Lineage) {
 		if r != nil && n.Time.After(r.Seen) {
 			r.Seen = n.Time
 		}
-		if r != nil && n.Kind == backupfile.NoteSupersedes && n.Time.After(r.chosen) {
-			r.chosen = n.Time
+		if r != nil && n.Kind == backupfile.NoteSupersedes && n.Time.After(r.chosen.Time) {
+			r.chosen = n
 		}
 	}
 	return l
@@ -153,10 +155,16 @@ func (c *Relative) hasAbandoned(o *Relative) bool {
 	return c != o && !c.Seen.Before(o.newestBegins) && slices.Contains(c.Header.Abandoned, fmt.Sprintf("%016x", o.ID))
 }
 
+// supersedes reports whether an admin has chosen c after the last sign of o. In a deployment, the
+// numbers of the histories show a later cluster even if the clock was fast.
+func (c *Relative) supersedes(o *Relative) bool {
+	return c.chosen.Time.After(o.Seen) && (o.Deployments == nil || o.Header.History>>32 <= c.chosen.History>>32)
+}
+
 func (c *Relative) isRelated(o *Relative) bool {
 	sameFounder := c.Header.Founder != 0 && c.Header.Founder == o.Header.Founder
 	sameDeployment := slices.ContainsFunc(c.Deployments, func(id string) bool { return slices.Contains(o.Deployments, id) })
-	return o != c && (sameFounder || sameDeployment || c.keys.related(o.keys))
+	return o != c && (sameFounder || sameDeployment || slices.Contains(c.heirOf, o) || slices.Contains(o.heirOf, c))
 }
 
 // Identified reports whether the header of a full backup was read, which alone shows a cluster's
@@ -168,7 +176,7 @@ func (c *Relative) writable() bool { return c.AbandonedBy == nil && !c.Header.Re
 
 // ranSince reports whether c may have accepted writes after o began or was chosen.
 func (c *Relative) ranSince(o *Relative) bool {
-	return c.writable() && c.Seen.After(o.begins) && c.Seen.After(o.chosen)
+	return c.writable() && c.Seen.After(o.begins) && c.Seen.After(o.chosen.Time)
 }
 
 // overlaps reports whether o is a relative that may have accepted writes since the oldest backup of c.
@@ -278,10 +286,6 @@ func (keys signingKeys) inherit(earlier signingKeys) bool {
 	return slices.ContainsFunc(keys, func(i *backupfile.Info) bool { return slices.ContainsFunc(earlier, i.InheritsSigner) })
 }
 
-func (keys signingKeys) related(other signingKeys) bool {
-	return keys.inherit(other) || other.inherit(keys)
-}
-
 // Foreign reports whether the signing keys show that h is unrelated to the cluster that has the
 // header i. `holdfast etcd` gives a cluster that is created again the same ID.
 func (h *History) Foreign(i *backupfile.Info) bool {
@@ -289,5 +293,5 @@ func (h *History) Foreign(i *backupfile.Info) bool {
 	for _, f := range h.Full() {
 		keys = keys.with(f.Header)
 	}
-	return keys != nil && !keys.related(signingKeys{i})
+	return keys != nil && !keys.inherit(signingKeys{i}) && !signingKeys{i}.inherit(keys)
 }

@@ -23,6 +23,9 @@ func List(ctx context.Context, store blobstore.Store, destination string, now ti
 	l := &backuptypes.Listing{Destination: destination, Checked: now.UTC(), Clusters: []backuptypes.ListedCluster{}, Unusable: []backuptypes.UnusableFile{}}
 	for _, c := range Relate(p, nil) {
 		listed := backuptypes.ListedCluster{ID: fmt.Sprintf("%016x", c.ID)}
+		if by := c.ReplacedBy(); by != nil {
+			listed.SupersededBy = fmt.Sprintf("%016x", by.ID)
+		}
 		for _, h := range c.Files.Histories {
 			history := listHistory(l, h)
 			history.Competing = c.Competes(h)

@@ -63,7 +63,7 @@ func (l Lineage) Select(t Target, now time.Time) (*Relative, *History, error) {
 func (l Lineage) choose(t Target, now time.Time) *Relative {
 	inUse := filter(l, func(c *Relative) bool {
 		// A choice that a fast clock has dated would also supersede later clusters.
-		superseded := c.SupersededBy != nil && c.SupersededBy.chosen.Before(now.Add(clockSkew))
+		superseded := c.SupersededBy != nil && c.SupersededBy.chosen.Time.Before(now.Add(clockSkew))
 		return len(l) == 1 || c.AbandonedBy == nil && !superseded
 	})
 	if t.History != nil { // the files of earlier releases have the same history ID in all clusters
@@ -71,14 +71,14 @@ func (l Lineage) choose(t Target, now time.Time) *Relative {
 			return owners[0]
 		}
 	}
-	if len(inUse) == 1 {
-		return inUse[0]
-	}
-	last := lastOf(inUse, func(c *Relative) bool { return c.Successor == nil })
-	if t.History != nil || last == nil || slices.ContainsFunc(inUse, func(c *Relative) bool { return c != last && c.Successor != last }) {
+	last := lastOf(inUse, func(c *Relative) bool { return len(inUse) == 1 || t.History == nil && c.Successor == nil })
+	if last == nil || slices.ContainsFunc(inUse, func(c *Relative) bool { return c != last && c.Successor != last }) {
 		return nil
 	}
-	if covering := filter(inUse, func(c *Relative) bool { return c.Files.covers(t) }); len(covering) > 0 {
+	covers := func(c *Relative) bool {
+		return (c == last || c.Successor == last) && c.AbandonedBy == nil && c.Files.covers(t)
+	}
+	if covering := filter(l, covers); len(covering) > 0 {
 		inUse, last = covering, slices.MaxFunc(covering, compareAge)
 	}
 	// A test cluster can look like a successor, unless the successor has recorded a failover.
@@ -197,8 +197,10 @@ func (l Lineage) describe() string {
 		}
 		if c.AbandonedBy != nil {
 			text += " (abandoned)"
-		} else if next := c.ReplacedBy(); next != nil {
-			text += fmt.Sprintf(" (continued by %016x)", next.ID)
+		} else if c.Successor != nil {
+			text += fmt.Sprintf(" (continued by %016x)", c.Successor.ID)
+		} else if c.SupersededBy != nil {
+			text += fmt.Sprintf(" (superseded by %016x)", c.SupersededBy.ID)
 		}
 		if len(c.Beside) > 0 {
 			text += fmt.Sprintf(" (COMPETING: it was writable at the same time as %016x)", c.Beside[0].ID)

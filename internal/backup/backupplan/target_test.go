@@ -72,3 +72,21 @@ func TestChoiceInTheFutureSelectsNothing(t *testing.T) {
 		t.Errorf("before the time of the choice: got %+v, %v; want the admin to choose", c, err)
 	}
 }
+
+func TestChoiceKeepsTheTimesOfPredecessors(t *testing.T) {
+	t.Parallel()
+	p := planWith(info{Cluster: 1, Revision: 5}, info{Cluster: 2, Revision: 60})
+	p.AddNote(backupfile.Note{To: 2, Cluster: 2, Kind: backupfile.NoteSupersedes, Time: at(2)})
+	if c, _, err := Relate(p, nil).Select(Target{Time: at(0)}, at(9)); err != nil || c.ID != 1 {
+		t.Errorf("got %+v, %v; want cluster 1, which alone covers the time", c, err)
+	}
+}
+
+func TestChoiceDoesNotSupersedeLaterHistoryOfDeployment(t *testing.T) {
+	t.Parallel()
+	p := planWith(info{Cluster: 1, Revision: 5}, info{Cluster: 2, Revision: 60, History: 3 << 32, Deployments: []string{"d"}})
+	p.AddNote(backupfile.Note{To: 1, Cluster: 1, History: 2 << 32, Kind: backupfile.NoteSupersedes, Time: at(30)})
+	if by := Relate(p, nil).Of(2).SupersededBy; by != nil {
+		t.Errorf("cluster 2 is superseded by cluster %d, want the wrong time of the note to be ignored", by.ID)
+	}
+}

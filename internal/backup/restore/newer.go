@@ -30,8 +30,12 @@ func (s *Source) noteNewer() {
 		s.o.Note(fmt.Sprintf("a related cluster ran at the same time and has separate writes, which are NOT included: %s. To restore them, pass --cluster %016x", other.Files.Newest(), other.ID))
 	}
 	if next := c.ReplacedBy(); next != nil && c.AbandonedBy == nil {
-		s.o.Note(fmt.Sprintf("cluster %016x has continued this cluster after a failover or a restore. Its writes, up to %s, are NOT included; to restore them, pass --cluster %016[1]x",
-			next.ID, backupplan.Moment(next.Header.Time)) + s.otherCode(next.Header))
+		how := "has continued this cluster after a failover or a restore"
+		if c.Successor == nil {
+			how = "has superseded this cluster"
+		}
+		s.o.Note(fmt.Sprintf("cluster %016x %s. Its writes, up to %s, are NOT included; to restore them, pass --cluster %016[1]x",
+			next.ID, how, backupplan.Moment(next.Header.Time)) + s.otherCode(next.Header))
 	}
 	named := false
 	for _, f := range slices.Backward(s.manual) {

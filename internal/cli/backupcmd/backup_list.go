@@ -108,6 +108,9 @@ func printListing(out io.Writer, l *backuptypes.Listing) error {
 		} else if l.Current != "" {
 			which = " (a previous or unrelated cluster)"
 		}
+		if c.SupersededBy != "" {
+			which += ", superseded by " + cmdutil.Printable(c.SupersededBy)
+		}
 		w.Printf("\ncluster %s%s\n", c.ID, which)
 		for i, h := range c.Histories {
 			which = ""

@@ -23,17 +23,24 @@ func superseded(l backupplan.Lineage, c *backupplan.Relative) bool {
 // carried out before, it also returns the latest history that came from it. latest is the last
 // cluster of the deployment, or nil if it has none.
 func requested(r config.ClusterRestore, l backupplan.Lineage, latest *backupplan.Relative) (h, result *backupplan.History) {
+	at, _ := r.Time() // the configuration is valid
 	var source, last *backupplan.Relative
 	for _, c := range l {
 		for _, candidate := range c.Files.Histories {
 			// The files of earlier releases have the same history ID in all clusters.
-			if candidate.ID.String() == r.History && (source == nil || !superseded(l, c)) {
+			better := source == nil || candidate.Base(backupplan.Target{Time: at}) != nil && c.AbandonedBy == nil &&
+				(!superseded(l, c) || superseded(l, source) && source.Precedes(c))
+			if candidate.ID.String() == r.History && better {
 				source, h = c, candidate
 			}
 		}
 	}
-	if h == nil || h == source.Files.Newest() && (source == latest || latest == nil && !superseded(l, source)) {
-		return h, nil // no later cluster has backups
+	if h == nil {
+		return nil, nil
+	}
+	inUse := source == latest || latest == nil && !superseded(l, source)
+	if inUse && h == source.Files.Newest() && at.IsZero() {
+		return h, nil // the newest state is never left over
 	}
 	for _, c := range l {
 		if mayComeFrom(c, source, h, r) {
@@ -58,7 +65,7 @@ func mayComeFrom(c, source *backupplan.Relative, h *backupplan.History, r config
 
 // repeatHint returns the choice of repeating a request from which the history result came.
 func repeatHint(result *backupplan.History) string {
-	return fmt.Sprintf("\n  - the request in cluster.restore may be left over, and has no effect; to repeat it without the writes of history %s, add this line beside it:"+
+	return fmt.Sprintf("\n  - the request in cluster.restore may be left over, and has no effect; to repeat it without the writes of history %s, add or replace this line:"+
 		"\n      replaces: '%[1]s'", result.ID)
 }
 
@@ -85,7 +92,7 @@ func choices(c config.Cluster, l backupplan.Lineage, found *backupplan.Relative,
 	case result != nil:
 		text += repeatHint(result)
 	case c.Restore.History != "" || c.StartEmpty != "":
-		text += "\n  The current value names another history, and has no effect"
+		text += "\n  The current value names no matching history, and has no effect"
 	}
 	return text + otherDeployments(l, found)
 }

@@ -32,6 +32,7 @@ import (
 type Intent struct {
 	Cluster uint64
 	History backuptypes.History
+	At      time.Time // zero for the newest state
 }
 
 // Restores reports whether the cluster is created from a backup.
@@ -42,7 +43,11 @@ func (i Intent) String() string {
 	if !i.Restores() {
 		return "fresh"
 	}
-	return fmt.Sprintf("restore history %s of cluster %016x", i.History, i.Cluster)
+	text := fmt.Sprintf("restore history %s of cluster %016x", i.History, i.Cluster)
+	if !i.At.IsZero() {
+		text += " at " + backupplan.Moment(i.At)
+	}
+	return text
 }
 
 // The reasons for which empty members wait.
@@ -133,7 +138,8 @@ func choose(c config.Cluster, l backupplan.Lineage, deployment, manual string) (
 	case startsEmpty:
 		return Intent{}, nil
 	case h != nil && (result == nil || c.Restore.Replaces == result.ID.String()):
-		return Intent{h.Last().Cluster, h.ID}, nil
+		at, err := c.Restore.Time()
+		return Intent{h.Last().Cluster, h.ID, at}, err
 	case latest != nil:
 		return Intent{}, errHasBackups.WithHint("%s", choices(c, l, latest, result))
 	}
@@ -175,13 +181,9 @@ func RestoreInto(ctx context.Context, d *member.Disk, c config.Cluster, intent I
 	if err != nil {
 		return fault.New(fault.Invalid, "cannot read the backup recovery code").WithHint("%v. Store the code in %s on %s, readable by the member's user", err, c.Restore.CodeFile, d.Config.Name)
 	}
-	at, err := c.Restore.Time()
-	if err != nil {
-		return err
-	}
 	log := d.Env.Log
 	from, err := restore.Find(ctx, restore.Options{
-		From: c.Backup.To, Keys: backupfile.Keys{Code: &codes[0], MoreCodes: codes[1:]}, Cluster: intent.Cluster, History: &intent.History, Time: at,
+		From: c.Backup.To, Keys: backupfile.Keys{Code: &codes[0], MoreCodes: codes[1:]}, Cluster: intent.Cluster, History: &intent.History, Time: intent.At,
 		Getenv: os.Getenv, Now: d.Env.Now, Note: func(text string) { log.Info(text) },
 	})
 	if err != nil {
@@ -195,7 +197,7 @@ func RestoreInto(ctx context.Context, d *member.Disk, c config.Cluster, intent I
 	f.Cluster = cluster
 	var r *Restored
 	if err := d.Data.Attempt(func() (err error) {
-		r, err = b.restore(ctx, f, from, &RestoreOptions{needsLater: !at.IsZero()})
+		r, err = b.restore(ctx, f, from, &RestoreOptions{needsLater: !intent.At.IsZero()})
 		return err
 	}); err != nil {
 		return adviseManual(err, c.Restore.At)

@@ -70,7 +70,7 @@ func TestCheckDestination(t *testing.T) {
 		"request is repeated":          {clusters: "current restored", restore: one, replaces: two, want: "restore history " + one},
 		"replaces is left in place":    {clusters: "current restored restored", restore: one, replaces: two, want: "replaces: '00000300000000'"},
 		"earlier release, any time":    {clusters: "current restored", restore: one, at: "2026-01-19T00:00:00Z", want: "may be left over"},
-		"another time":                 {clusters: "current timed", restore: one, at: "2026-01-19T00:00:01Z", want: "restore history " + one},
+		"another time":                 {clusters: "current timed", restore: one, at: "2026-01-19T00:00:01Z", want: "of cluster 0000000000000001 at 2026-01-19T00:00:01.000Z"},
 		"newest state after a time":    {clusters: "current timed", restore: one, want: "restore history " + one},
 		"same time in another zone":    {clusters: "current timed", restore: one, at: "2026-01-19T01:00:00.000+01:00", want: "may be left over"},
 		"successor may run":            {clusters: "restored", want: "may still be in use on other hosts"},

@@ -93,7 +93,7 @@ func (f *family) restore(e *storage.Engine, p point, codes []seal.Secret) (r *Re
 		endings := slices.DeleteFunc(slices.Clone(f.endings), func(e ending) bool { return e.credential != c })
 		named := func(e ending) bool { return f.names(r, notes, e) || f.beyondKnowledge(p, e) }
 		own := func(e ending) bool {
-			return f.complete && e.direct && len(p.writers) == 1 && e.on == p.writers[0] && e.history == p.history
+			return f.complete && !f.wrongClock && e.direct && len(p.writers) == 1 && e.on == p.writers[0] && e.history == p.history
 		}
 		switch {
 		case len(endings) == 0 || !c.kind.works(m, c):
@@ -232,14 +232,18 @@ func (f *family) intent() (Intent, error) {
 	return choose(config.Cluster{Restore: f.request}, backupplan.Relate(f.plan(), nil), f.key.Code, "")
 }
 
+func (f *family) setRequest(p point) {
+	if f.request.History, f.request.At = p.history.String(), ""; !p.at.IsZero() {
+		f.request.At = backupplan.Moment(p.at)
+	}
+}
+
 // requestInFile chooses p in the configuration of listed members, and follows their hint.
 func (f *family) requestInFile(p point) {
 	if f.key == nil {
 		return
 	}
-	if f.request.History, f.request.At = p.history.String(), ""; !p.at.IsZero() {
-		f.request.At = backupplan.Moment(p.at)
-	}
+	f.setRequest(p)
 	intent, err := f.intent()
 	if err != nil {
 		if line := regexp.MustCompile(`replaces: '(\w+)'`).FindStringSubmatch(backupplan.Reason(err)); line != nil {
@@ -253,12 +257,13 @@ func (f *family) requestInFile(p point) {
 	f.tell("the file says %+v", f.request)
 }
 
-// checkRequestIsInert checks that a request which was left in place restores nothing again.
+// checkRequestIsInert checks that a request which was left in place restores no earlier state.
 func (f *family) checkRequestIsInert() {
 	if f.request.History == "" || !f.complete { // the files of the restored cluster may all be lost
 		return
 	}
-	if intent, err := f.intent(); err == nil {
+	newest := backupplan.Relate(f.plan(), nil).Latest(f.key.Code).Files.Newest().ID
+	if intent, err := f.intent(); err == nil && (intent.History != newest || f.request.At != "") {
 		f.fail("request is repeated: %+v gives %s; want the members to wait", f.request, intent)
 	}
 }

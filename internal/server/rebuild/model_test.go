@@ -113,7 +113,7 @@ func newFamily(t *testing.T, seed uint64) *family {
 	f := &family{Rand: rand.New(rand.NewPCG(seed, 1)), t: t, now: onemember.Now(), bucket: &bucket{files: map[string][]byte{}}, linear: true, complete: true}
 	f.events = []event{
 		{4, (*family).write}, {2, (*family).give}, {6, (*family).end}, {3, (*family).touch}, {1, (*family).rotate},
-		{2, (*family).passDays}, {3, (*family).disaster}, {1, (*family).failOver},
+		{2, (*family).passDays}, {3, (*family).disaster}, {1, (*family).failOver}, {1, (*family).editFile},
 	}
 	if seed%3 != 0 { // each of these seeds has some kinds of trouble, so that they occur together often
 		for _, e := range []event{
@@ -391,6 +391,20 @@ func (f *family) disaster(*instance) {
 		p := pick(f, points)
 		f.requestInFile(p)
 		f.restoreAs(p)
+	}
+}
+
+// editFile leaves a request in the file of running members.
+func (f *family) editFile(n *instance) {
+	points := f.points()
+	if f.key == nil || len(points) == 0 {
+		return
+	}
+	f.setRequest(pick(f, points))
+	f.tell("the file of %s says %+v", n, f.request)
+	for range 2 {
+		f.check(n.service.Seed(f.t.Context(), f.key, f.secret, bucketURL, f.request.History, f.request.Moment()))
+		f.now = f.now.Add(time.Hour)
 	}
 }
 
