@@ -3001,6 +3001,7 @@ components:
       properties:
         histories: {type: array, nullable: true, description: oldest first., items: {$ref: '#/components/schemas/backup.ListedHistory'}}
         id: {type: string}
+        supersededBy: {type: string, description: the cluster that is in use instead.}
     backup.ListedFile:
       type: object
       required: [file, cluster, time, index, revision, bytes, sizeChecked]
