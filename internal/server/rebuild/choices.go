@@ -57,7 +57,10 @@ func requested(r config.ClusterRestore, l backupplan.Lineage, latest *backupplan
 // the history h of source.
 func mayComeFrom(c, source *backupplan.Relative, h *backupplan.History, r config.ClusterRestore) bool {
 	if c.Header.Host != "" { // earlier releases do not record the time
-		return c.Header.Restored == r.History && cmp.Or(c.Header.RestoredAt, r.Moment()) == r.Moment()
+		records := func(f *backupplan.File) bool {
+			return f.Header != nil && f.Header.Restored == r.History && cmp.Or(f.Header.RestoredAt, r.Moment()) == r.Moment()
+		}
+		return slices.ContainsFunc(c.Files.Histories, func(own *backupplan.History) bool { return slices.ContainsFunc(own.Files, records) })
 	}
 	// The header is unreadable, or was written by a release that records no request.
 	return c != source && c.Files.Newest().ID >= h.ID && (c.Header.Founder != c.ID || slices.Contains(source.Related, c))
