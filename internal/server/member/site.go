@@ -76,7 +76,7 @@ func SiteOf(ctx context.Context, c *core.Core) (config.Site, error) {
 func siteIn(rows []mvcc.KV, err error) (config.Site, error) {
 	site := config.DefaultSite()
 	if err == nil && len(rows) > 0 {
-		err = json.Unmarshal(rows[0].Value, &site)
+		err = caspace.Decode(&rows[0], &site)
 	}
 	if err != nil {
 		return config.Site{}, fmt.Errorf("reading the cluster's datacenter: %w", err)
