@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/api/problem"
@@ -164,6 +165,18 @@ func TestRestoredCopyKeepsProductionsHosts(t *testing.T) {
 	wantPreviousHosts(t, production, nil)
 }
 
+// awaitRecordedStandby waits until the cluster of m has recorded a standby, and b has that record.
+func awaitRecordedStandby(t *testing.T, m, b *clustertest.Host) {
+	t.Helper()
+	testkit.Until(t, "the cluster has recorded the standby", func() bool { return strings.Contains(m.Retry("status", "-o", "json"), `"seen"`) })
+	recorded := time.Now()
+	testkit.Until(t, "the standby has its record", func() bool {
+		var s struct{ Covered time.Time }
+		out, _ := b.Run("standby", "status", "--data-dir", b.DataDir, "-o", "json") // the output shows the result
+		return json.Unmarshal([]byte(out), &s) == nil && s.Covered.After(recorded)
+	})
+}
+
 func TestNewRootKeepsPreviousHostsUntilClusterIsGone(t *testing.T) {
 	t.Parallel()
 	for name, lost := range map[string]bool{"planned": false, "lost": true} {
@@ -173,6 +186,7 @@ func TestNewRootKeepsPreviousHostsUntilClusterIsGone(t *testing.T) {
 			key, b := copyHostKey(t, c.Members[0]), c.NewStandby("standby")
 			b.Flags = []string{"--endpoints", c.Endpoints()[0]}
 			b.Start()
+			awaitRecordedStandby(t, c.Members[0], b)
 			promote := []string{"standby", "promote", "--data-dir", b.DataDir}
 			if lost {
 				c.Members[0].Kill()
