@@ -65,6 +65,15 @@ func (n helmNode) follow(mark string, replace ...string) string {
 	return n.must(n.documented("helm.md", mark, replace...))
 }
 
+// deletePods runs a script that ends in `kubectl delete`, and waits until the members' pods that it
+// has deleted are gone. kubectl's own wait can last forever if a StatefulSet replaces several of
+// the pods (kubernetes/kubernetes#135562).
+func (n helmNode) deletePods(script string) {
+	n.t.Helper()
+	n.must(strings.TrimSpace(script) + " --wait=false")
+	n.match("kubectl get pods -o jsonpath={..deletionTimestamp}"+memberPods, "^$")
+}
+
 // eventually is like testkit.Eventually, but allows for the replacement of several pods.
 func (n helmNode) eventually(probe func() error) {
 	n.t.Helper()

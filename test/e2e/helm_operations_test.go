@@ -180,7 +180,7 @@ func (n helmNode) rotateKeys(l *helmLoad) {
 	n.match(inFirstPod+"status -o json", "kek-source-mismatch")
 	n.must("kubectl patch secret holdfast --patch-file kek.json")
 	n.settle(3)
-	n.must("kubectl delete pods" + memberPods)
+	n.deletePods("kubectl delete pods" + memberPods)
 	l.finish()
 
 	l = n.startLoad()

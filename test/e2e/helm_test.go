@@ -109,7 +109,7 @@ func (n helmNode) deletePod(l *helmLoad) {
 }
 
 func (n helmNode) deleteAllPods(l *helmLoad) {
-	n.must("kubectl delete pods" + memberPods)
+	n.deletePods("kubectl delete pods" + memberPods)
 	l.finish()
 }
 
@@ -117,7 +117,7 @@ func (n helmNode) deleteAllPods(l *helmLoad) {
 // node is uncordoned. pods is a number or a brace expression of the shell.
 func (n helmNode) deleteVolumes(pods string) {
 	n.must("kubectl cordon node1")
-	n.follow("lost volume", "holdfast-0", "holdfast-"+pods)
+	n.deletePods(n.documented("helm.md", "lost volume", "holdfast-0", "holdfast-"+pods))
 }
 
 // replaceVolume expects exactly one member to be replaced, and finishes the load.
