@@ -275,6 +275,9 @@ test-lab: ## Inject random faults into real members (10 minutes, as root)
 test-lab-mixed: ## Run test-lab on a cluster that is mixed with the last release
 	cd test && $(GO) run ./lab -server mixed $(LAB)
 
+test-lab-sites: ## Run test-lab on seven members in three distant sites, and on etcd
+	cd test && $(GO) run ./lab -members 7 -sites 3 -server holdfast,etcd -faults site-,kill-,restart,transfer $(LAB)
+
 # Each of the CYCLES (default 1) takes about 80 s.
 test-lab-elections: ## Compare the elections under link faults with those of preview 3
 	cd test && $(GO) run ./lab -elections $(or $(CYCLES),1) -seed 1 $(LAB)

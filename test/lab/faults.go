@@ -82,6 +82,7 @@ func (j *injector) one(ctx context.Context, kind string, seed uint64, length tim
 		"cut-long-leader": i.cutLongLeader, "cut-long-followers": i.cutLongFollowers, "cut-long-one-way": i.cutLongOneWay, "cut-long-dial": i.cutLongDial,
 		"large-snapshot": i.largeSnapshot, "large-delete": i.largeDelete,
 		"power-one": i.powerOne, "power-leader": i.powerLeader, "power-majority": i.powerMajority, "power-all": i.powerAll,
+		"site-leader": i.loseLeaderSite, "site-other": i.loseOtherSite,
 		"disk-full": i.diskFull, "disk-slow": i.diskSlow, "disk-error": i.diskError,
 		"clock-step": i.clockStep, "clock-drift": i.clockDrift, "descriptors": i.noDescriptors,
 		"transfer": i.transfer, "replace": i.replace, "compact": i.compact,

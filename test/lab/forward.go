@@ -28,13 +28,14 @@ type forwarder struct {
 	devices []*os.File
 	work    sync.WaitGroup
 
-	mu     sync.Mutex
-	links  map[direction]link
-	closed bool
+	mu       sync.Mutex
+	links    map[direction]link
+	distance map[direction]time.Duration // a delay that no fault ends
+	closed   bool
 }
 
 func newForwarder(n *network) (*forwarder, error) {
-	f := &forwarder{n: n, links: map[direction]link{}}
+	f := &forwarder{n: n, links: map[direction]link{}, distance: map[direction]time.Duration{}}
 	for i := range n.slots {
 		var device *os.File
 		err := n.within(i, func() error {
@@ -89,8 +90,24 @@ func (f *forwarder) set(d direction, l link) error {
 	return f.n.detour(d, true)
 }
 
-// heal takes the straight way again; what is under way arrives.
-func (f *forwarder) heal(d direction) error { return f.n.detour(d, false) }
+// separate gives a direction a permanent delay.
+func (f *forwarder) separate(d direction, delay time.Duration) error {
+	f.mu.Lock()
+	f.distance[d] = delay
+	f.mu.Unlock()
+	return f.n.detour(d, true)
+}
+
+// heal ends what set has done. Packets that are under way still arrive.
+func (f *forwarder) heal(d direction) error {
+	f.mu.Lock()
+	distant := f.distance[d] > 0
+	if distant {
+		delete(f.links, d)
+	}
+	f.mu.Unlock()
+	return f.n.detour(d, distant)
+}
 
 // carry reads the packets that leave a slot until its device is closed.
 func (f *forwarder) carry(from int, device *os.File) {
@@ -111,6 +128,7 @@ func (f *forwarder) carry(from int, device *os.File) {
 		}
 		f.mu.Lock()
 		l := f.links[direction{from, to}]
+		l.Delay += f.distance[direction{from, to}]
 		f.mu.Unlock()
 		if rng.Float64() < l.Loss {
 			continue

@@ -94,7 +94,7 @@ func TestCorruptHistoryIsDetected(t *testing.T) {
 }
 
 func TestFiveMinutesIncludeEveryShortFault(t *testing.T) {
-	kinds, err := choose("", 3, true)
+	kinds, err := choose("", 3, 1, true)
 	check(t, err)
 	for seed := range uint64(100) {
 		schedule := plan(seed, kinds, 5*time.Minute)
@@ -108,7 +108,7 @@ func TestFiveMinutesIncludeEveryShortFault(t *testing.T) {
 
 // TestPlan: same seed, same schedule; a schedule that was written down reads as the same; kinds are chosen as asked.
 func TestPlan(t *testing.T) {
-	kinds, err := choose("", 3, true)
+	kinds, err := choose("", 3, 1, true)
 	check(t, err)
 	one, two := plan(5, kinds, 4*time.Hour), plan(5, kinds, 4*time.Hour)
 	if !reflect.DeepEqual(one, two) || len(one) < 300 || reflect.DeepEqual(one, plan(6, kinds, 4*time.Hour)) {
@@ -139,7 +139,7 @@ func TestPlan(t *testing.T) {
 		}
 	}
 	for list, want := range map[string][]string{"kill-l": {"kill-leader"}, "pause,-pause-one": {"pause-leader", "pause-majority"}, "clock": {"clock-step", "clock-drift"}, "cut-ring": nil} {
-		got, err := choose(list, 3, true)
+		got, err := choose(list, 3, 1, true)
 		check(t, err)
 		var names []string
 		for _, k := range got {
@@ -149,20 +149,20 @@ func TestPlan(t *testing.T) {
 			t.Errorf("-faults %s with three members: %v, want %v", list, names, want)
 		}
 	}
-	if _, err := choose("kil", 3, true); err != nil {
+	if _, err := choose("kil", 3, 1, true); err != nil {
 		t.Error(err)
 	}
-	if _, err := choose("earthquake", 3, true); err == nil {
+	if _, err := choose("earthquake", 3, 1, true); err == nil {
 		t.Error("a fault that does not exist is chosen")
 	}
-	if clocks, _ := choose("clock", 3, false); len(clocks) != 0 {
+	if clocks, _ := choose("clock", 3, 1, false); len(clocks) != 0 {
 		t.Error("the clock of a server that is not ours is stepped")
 	}
 	check(t, writeSchedule(io.Discard, one))
 }
 
 func TestEachKindIsPlannedOnce(t *testing.T) {
-	kinds, err := choose("cut-long,large", 3, true)
+	kinds, err := choose("cut-long,large", 3, 1, true)
 	check(t, err)
 	var got []string
 	for _, f := range planEach(1, kinds) {

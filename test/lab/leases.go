@@ -33,7 +33,7 @@ func delaysRenewals(kind string, members int) bool {
 	case "cut-answers", "cut-flapping":
 		return true
 	}
-	return !slices.ContainsFunc([]string{"cut-", "large-", "clock-", "transfer", "replace", "compact"}, func(prefix string) bool { return strings.HasPrefix(kind, prefix) })
+	return !slices.ContainsFunc([]string{"cut-", "site-", "large-", "clock-", "transfer", "replace", "compact"}, func(prefix string) bool { return strings.HasPrefix(kind, prefix) })
 }
 
 // interference records when faults may have delayed renewals.

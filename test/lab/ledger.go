@@ -43,6 +43,7 @@ type result struct {
 	Killed    outages        `json:"recovery_seconds,omitempty"`
 	Frozen    outages        `json:"frozen_recovery_seconds,omitempty"`
 	Isolated  outages        `json:"isolated_recovery_seconds,omitempty"`
+	Latency   []latency      `json:"latency,omitempty"`   // with -sites
 	Elections map[string]int `json:"elections,omitempty"` // new terms by the faults that caused them, with -elections or a fleet
 
 	Fleet *fleetResult `json:"fleet,omitempty"`

@@ -37,8 +37,8 @@ const (
 // options are what the command line says.
 type options struct {
 	server, servers, binary, out, json, schedule, faults, plant string
-	members, clients, elections                                 int
-	length, round, pause                                        time.Duration
+	members, sites, clients, elections                          int
+	length, round, pause, roundTrip                             time.Duration
 	seed                                                        uint64
 	keep, clean, list, each                                     bool
 	fleet, fleetConnections                                     int
@@ -50,7 +50,9 @@ func main() {
 	var o options
 	flag.StringVar(&o.servers, "server", "holdfast", "what to run, one after the other under the same schedule: holdfast (`holdfast server`), holdfast-etcd (`holdfast etcd` with TLS), etcd (the real one), release (`holdfast server` of the last release), mixed (members of both versions)")
 	flag.StringVar(&o.binary, "binary", "", "the holdfast binary (default: a laboratory build of this checkout)")
-	flag.IntVar(&o.members, "members", 3, "members: 1, 3 or 5")
+	flag.IntVar(&o.members, "members", 3, "members: 1, 3, 5 or 7")
+	flag.IntVar(&o.sites, "sites", 1, "sites over which the members are spread: 1, or from 3 to the number of members")
+	flag.DurationVar(&o.roundTrip, "round-trip", 80*time.Millisecond, "round-trip time between sites")
 	flag.IntVar(&o.clients, "clients", 12, "clients, beside watchers and what asks Consul's API")
 	flag.IntVar(&o.fleet, "fleet", 2000, "clients that list and watch one prefix, and reconnect after every fault; the default is 0 with -elections, a release or etcd")
 	flag.IntVar(&o.fleetConnections, "fleet-connections", 500, "most connections that the clients of the fleet share")
@@ -112,17 +114,20 @@ func top(ctx context.Context, o options) error {
 	if o.clean {
 		return clean()
 	}
-	if o.members != 1 && o.members != 3 && o.members != 5 {
-		return fmt.Errorf("-members %d: 1, 3 or 5", o.members)
+	if !slices.Contains([]int{1, 3, 5, 7}, o.members) {
+		return fmt.Errorf("-members %d: 1, 3, 5 or 7", o.members)
+	}
+	if o.sites != 1 && (o.sites < 3 || o.sites > o.members || o.roundTrip <= 0) {
+		return errors.New("-sites must be 1, or from 3 to the number of members, with a positive -round-trip")
 	}
 	if o.elections != 0 {
 		if o.elections < 0 || o.members == 1 {
-			return errors.New("-elections needs a positive number of cycles, and 3 or 5 members")
+			return errors.New("-elections needs a positive number of cycles, and at least 3 members")
 		}
 		o.servers, o.length = "release,holdfast", time.Duration(o.elections)*time.Hour // the schedule ends the run
 	}
 	if o.members == 1 && strings.Contains(o.servers, "mixed") {
-		return errors.New("-server mixed needs 3 or 5 members")
+		return errors.New("-server mixed needs at least 3 members")
 	}
 	if o.deleteKeys < 1 || o.snapshotMB < 1 {
 		return errors.New("-delete-keys and -snapshot-mb must be positive")
@@ -166,11 +171,14 @@ func top(ctx context.Context, o options) error {
 		if ctx.Err() != nil {
 			break
 		}
-		if o.server == "holdfast" && o.plant == "" && !r.bad() {
+		if o.server == "holdfast" && o.plant == "" && o.sites == 1 && !r.bad() {
 			r.figures(new(testkit.Scope))
 		}
 	}
 	sideBySide(os.Stdout, results)
+	if o.sites > 1 && ctx.Err() == nil {
+		siteFigures(new(testkit.Scope), results)
+	}
 	if o.json != "" {
 		data, err := json.MarshalIndent(results, "", "  ")
 		if err == nil {
@@ -224,7 +232,7 @@ func (o options) plan() ([]fault, error) {
 			return nil, fmt.Errorf("%s: %w", o.schedule, err)
 		}
 	} else {
-		kinds, err := choose(o.faults, o.members, !strings.Contains(","+o.servers, ",etcd"))
+		kinds, err := choose(o.faults, o.members, o.sites, !strings.Contains(","+o.servers, ",etcd"))
 		if err != nil {
 			return nil, err
 		}
@@ -268,6 +276,9 @@ func (o options) one(ctx context.Context, schedule []fault) (r result, err error
 		return result{}, err
 	}
 	defer func() { err = errors.Join(err, network.close()) }()
+	if err := o.separateSites(network); err != nil {
+		return result{}, err
+	}
 	c, err := newCluster(scope, dir, o.members, kind, network, o.plant)
 	defer func() { err = errors.Join(err, c.close()) }()
 	if err != nil {
@@ -289,6 +300,11 @@ func (o options) one(ctx context.Context, schedule []fault) (r result, err error
 		return lab.result, err
 	}
 	lab.say("the cluster has settled at feature level %d after %.1f s", view.Level, time.Since(began).Seconds())
+	if o.sites > 1 {
+		if err := lab.measureLatency(ctx); err != nil {
+			return lab.result, fmt.Errorf("measuring the latency: %w", err)
+		}
+	}
 	running, rest := context.WithCancel(ctx)
 	var tended sync.WaitGroup
 	defer tended.Wait()

@@ -33,6 +33,9 @@ func (r *result) print(w io.Writer) {
 	}
 	fmt.Fprintf(w, "  resets         %d connections\n", r.Resets)
 	fmt.Fprintf(w, "  recovery       killed leader: %v; frozen leader: %v\n", r.Killed, r.Frozen)
+	if r.Latency != nil {
+		r.printSites(w)
+	}
 	if f := r.Fleet; f != nil {
 		fmt.Fprintf(w, "  fleet          %d clients on %d connections, %.0f s of CPU time; reconnected %d times; caught up without a fault: %v\n", f.Clients, f.Connections, f.CPUSeconds, f.Reconnects, f.CatchUps)
 		printCounts(w, "", f.Counts)

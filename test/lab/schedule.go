@@ -70,6 +70,8 @@ func traits() []trait {
 		{"power-leader", "the same, the leader", 0, 4 * s, 5, 1, true},
 		{"power-majority", "the power of more than half goes at once", 0, 3 * s, 3, 3, false},
 		{"power-all", "the power of all members goes at once", 0, 2 * s, 6, 1, false},
+		{"site-leader", "with -sites, the leader's site is cut off, and returns from a power failure", 10 * s, 40 * s, 10, 3, false},
+		{"site-other", "the same, another site", 10 * s, 40 * s, 5, 3, false},
 		{"disk-full", "the disk of one member is full", 2 * s, 10 * s, 3, 1, false},
 		{"disk-slow", "each sync of one member takes 0.1 to 2 s longer", 3 * s, 10 * s, 3, 1, false},
 		{"disk-error", "a sync of one member fails (EIO)", 1 * s, 3 * s, 2, 1, false},
@@ -92,10 +94,10 @@ func isLong(kind string) bool {
 
 // choose returns the kinds that the comma-separated list allows and that make sense for so many members. A minus before a
 // name leaves it out; a name matches every kind that begins with it.
-func choose(list string, members int, holdfast bool) ([]trait, error) {
+func choose(list string, members, sites int, holdfast bool) ([]trait, error) {
 	var all []trait
 	for _, t := range traits() {
-		if members >= t.size && (holdfast || !strings.HasPrefix(t.kind, "clock-")) {
+		if members >= t.size && (holdfast || !strings.HasPrefix(t.kind, "clock-")) && (sites > 1 || !strings.HasPrefix(t.kind, "site-")) {
 			all = append(all, t)
 		}
 	}
