@@ -6,7 +6,6 @@ import (
 	"regexp"
 	"slices"
 	"strings"
-	"time"
 
 	"holdfast.dev/holdfast/test/scorecard/record"
 )
@@ -16,12 +15,11 @@ var (
 	// the scenario in a comment, and the suites that test it.
 	scenarioCells = regexp.MustCompile("(?m)<!-- ([a-z-]+) -->.*\\| (`.*`) \\|$")
 	suiteName     = regexp.MustCompile(`[a-z0-9-]+`)
-	suiteTable    = regexp.MustCompile(`(?m)^\| Suite \|.*\n(\|.*\n)*`)
+	coverageLine  = regexp.MustCompile(`(?m)^<!-- verify: coverage -->\n\n.*\n`)
 	// figureTable matches a comment with the names of a suite and of a table, the table's header, its
 	// rows and its caption.
-	figureTable  = regexp.MustCompile(`(?m)^(<!-- verify: ([a-z-]+) ([a-z-]+) -->\n\n\|.*\n\|.*\n)(?:\|.*\n)*\n.*\n`)
-	partialCount = regexp.MustCompile(`(\d+) of (\d+)`)
-	cellText     = strings.NewReplacer("|", `\|`, "<", "&lt;")
+	figureTable = regexp.MustCompile(`(?m)^(<!-- verify: ([a-z-]+) ([a-z-]+) -->\n\n\|.*\n\|.*\n)(?:\|.*\n)*\n.*\n`)
+	cellText    = strings.NewReplacer("|", `\|`, "<", "&lt;")
 )
 
 // render replaces the generated parts of a page.
@@ -34,43 +32,43 @@ func render(page string, all []suite, results map[string]runs) string {
 		m := figureTable.FindStringSubmatch(table)
 		return m[1] + tableRows(m[3], results[m[2]])
 	})
-	var table strings.Builder
-	table.WriteString("| Suite | Outcome | Commit | Duration | Details |\n|---|---|---|---:|---|\n")
+	return coverageLine.ReplaceAllLiteralString(page, "<!-- verify: coverage -->\n\n"+coverage(all, results)+"\n")
+}
+
+// coverage says what ran on the source that was tested last, and names the suites with open failures.
+func coverage(all []suite, results map[string]runs) string {
+	var newest result
 	for _, s := range all {
-		table.WriteString(suiteRows(s, results[s.name]))
-	}
-	return suiteTable.ReplaceAllLiteralString(page, table.String())
-}
-
-// suiteRows shows the current runs of a suite, its latest run and its open failures.
-func suiteRows(s suite, all runs) (rows string) {
-	needed := append(all.finished().current(), all.whole().latest())
-	shown := all.where(func(r result) bool { return needed.contains(r) || r.isOpen(suiteFailure) })
-	if len(shown) == 0 {
-		shown = runs{{}}
-	}
-	for _, r := range slices.Backward(shown) {
-		verdict, duration := r.verdict(), ""
-		if r.Outcome == failed {
-			verdict = strings.Replace(verdict, string(failed), "**failed**", 1) + "; " + r.fix(suiteFailure)
-		}
-		if r.Seconds > 0 {
-			duration = (time.Duration(r.Seconds) * time.Second).String()
-		}
-		rows += fmt.Sprintf("| `%s` | %s | %s | %s | %s |\n", s.name, verdict, r.Commit, duration, cellText.Replace(cmp.Or(r.Reason, s.explain(r.Summary))))
-	}
-	return rows
-}
-
-// explain adds to each partial count of a summary what became of the rest.
-func (s suite) explain(summary string) string {
-	parts := strings.Split(summary, "; ")
-	for i, part := range parts {
-		if m := partialCount.FindStringSubmatch(part); m != nil && m[1] != m[2] {
-			parts[i] += " (the others " + cmp.Or(s.rest, "did not run") + ")"
+		if r := results[s.name].whole().latest(); r.Started.After(newest.Started) {
+			newest = r
 		}
 	}
-	return strings.Join(parts, "; ")
+	if newest.Outcome == "" {
+		return "No suite has run."
+	}
+	full, shortened, bad := 0, 0, 0
+	var open []string
+	for _, s := range all {
+		own := results[s.name].finished().where(func(r result) bool { return r.Digest == newest.Digest })
+		switch {
+		case len(own) == 0:
+		case len(own.latest().problems()) > 0:
+			bad++
+		case slices.ContainsFunc(own, func(r result) bool { return !r.Shortened && len(r.problems()) == 0 }):
+			full++
+		default:
+			shortened++
+		}
+		if results[s.name].open() > 0 {
+			open = append(open, "`"+s.name+"`")
+		}
+	}
+	text := fmt.Sprintf("Of the %d suites, on the source of commit %s, %d passed at full size, %d passed in a shortened form, %d failed or missed a guarantee, and %d did not run.",
+		len(all), newest.Commit, full, shortened, bad, len(all)-full-shortened-bad)
+	if open != nil {
+		text += " These suites have a failure or a miss without a named fix: " + strings.Join(open, ", ") + "."
+	}
+	return text
 }
 
 func (r result) fix(problem string) string {
@@ -122,12 +120,18 @@ func evidenceLines(scenario, name string, all runs) (lines []string) {
 		lines = append(lines, fmt.Sprintf("Other misses without a named fix: %s.", strings.Join(earlier, ", ")))
 	}
 	for _, r := range all.failures() {
-		lines = append(lines, fmt.Sprintf("`%s` [failed](#suites) %s.", name, r.origin()))
+		lines = append(lines, fmt.Sprintf("`%s` failed %s; %s.", name, r.origin(), r.fix(suiteFailure)))
 	}
 	return lines
 }
 
+// runLine returns the figures of a run. It names the run unless that has met the guarantee at full size.
 func runLine(scenario string, r result) string {
+	figures := cmp.Or(strings.Join(r.Figures[scenario], " "), fmt.Sprintf("`%s` %s: %s.", r.Suite, r.Outcome, r.Summary))
+	figures = cellText.Replace(strings.ReplaceAll(figures, record.Missed+" ", ""))
+	if !r.Shortened && !r.misses(scenario) {
+		return figures
+	}
 	label := "Full size, " + r.origin()
 	if r.Shortened {
 		label = "Shortened, " + r.origin()
@@ -135,10 +139,7 @@ func runLine(scenario string, r result) string {
 	if r.misses(scenario) {
 		label += " (missed; " + r.fix(scenario) + ")"
 	}
-	if len(r.Figures[scenario]) == 0 {
-		return fmt.Sprintf("%s: `%s` %s.", label, r.Suite, r.Outcome)
-	}
-	return label + ": " + cellText.Replace(strings.ReplaceAll(strings.Join(r.Figures[scenario], " "), record.Missed+" ", ""))
+	return label + ": " + figures
 }
 
 // tableRows returns the rows of record.Row from the latest full-size run, or else from the latest

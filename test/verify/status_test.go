@@ -1,6 +1,7 @@
 package main
 
 import (
+	"fmt"
 	"os"
 	"path/filepath"
 	"slices"
@@ -99,11 +100,18 @@ func TestScenarioNeedsAFullSizeRunOfEachSuite(t *testing.T) {
 	}
 }
 
-func TestSuiteTableShowsOpenFailuresAndTheFullSizeRun(t *testing.T) {
-	got := suiteRows(suite{name: "lab"}, recordRuns("fail-fixed fail pass miss-short"))
-	want := "| `lab` | passed (shortened); missed crash | d |  |  |\n| `lab` | passed | c |  |  |\n| `lab` | **failed**; no fix is named | b |  |  |\n"
-	if got != want {
-		t.Errorf("got the rows\n%swant\n%s", got, want)
+func TestCoverageCountsOnlyTheLastSource(t *testing.T) {
+	var all []suite
+	results := map[string]runs{}
+	for i, words := range []string{"pass pass-short", "pass-short", "pass miss-short", "fail pass", "skip", "", "pass"} {
+		name := fmt.Sprint("s", i)
+		all, results[name] = append(all, suite{name: name}), recordRuns(words)
+	}
+	results["s6"][0].Digest = "earlier"
+	const want = "Of the 7 suites, on the source of commit b, 2 passed at full size, 1 passed in a shortened form, 1 failed or missed a guarantee, and 3 did not run. " +
+		"These suites have a failure or a miss without a named fix: `s2`, `s3`."
+	if got := coverage(all, results); got != want {
+		t.Errorf("got %q, want %q", got, want)
 	}
 }
 
@@ -112,13 +120,6 @@ func TestShortenedRunDoesNotReplaceATable(t *testing.T) {
 		if got := tableRows("crash", recordRuns(words)); !strings.Contains(got, want) {
 			t.Errorf("after %q, the table is %q, want %q in it", words, got, want)
 		}
-	}
-}
-
-func TestPartialCountSaysWhatBecameOfTheRest(t *testing.T) {
-	const summary, want = "7 of 22 passed; 12 of 12 passed", "7 of 22 passed (the others did not run); 12 of 12 passed"
-	if got := (suite{}).explain(summary); got != want {
-		t.Errorf("got %q, want %q", got, want)
 	}
 }
 

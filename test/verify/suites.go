@@ -22,8 +22,6 @@ type suite struct {
 	inapplicable string
 	// incomplete matches the text with which a program reports work that it has left out.
 	incomplete string
-	// rest says what became of the others if the summary counts "N of M". The default is "did not run".
-	rest string
 }
 
 // shortMinutes is the rough duration of a shortened suite.
@@ -72,7 +70,7 @@ var suites = []suite{
 	{name: "consul-clients", minutes: 5, needs: "patroni postgresql python3-consul tofu"},
 	{name: "consul-migration", minutes: 3, needs: "consul"},
 	{name: "tls-migration", minutes: 2, needs: "root tcpdump"},
-	{name: "conformance-consul", minutes: 8, summary: `\d+ of \d+ tests in scope pass`, rest: "are expected failures or skips"},
+	{name: "conformance-consul", minutes: 8, summary: `\d+ of \d+ tests in scope pass`},
 	{name: "conformance", minutes: 17, summary: `^\d+ passed, \d+ failed, \d+ skipped`},
 	{name: "conformance-e2e", minutes: 8, needs: "root curl ip", alone: true, summary: `^of \d+ tests .*`},
 	{name: "conformance-k8s", minutes: 3},
@@ -113,8 +111,9 @@ var suites = []suite{
 	{name: "lab-mixed", minutes: 12, short: "LAB='-for 2m'", needs: "root fuse ip iptables", alone: true, summary: labSummary},
 	{name: "lab-long", target: "test-lab " + longFaults, minutes: 10, needs: "root fuse ip iptables", alone: true, summary: labSummary},
 	{name: "lab-long-mixed", target: "test-lab-mixed " + longFaults, minutes: 10, needs: "root fuse ip iptables", alone: true, summary: labSummary},
+	{name: "lab-sites", minutes: 25, short: "LAB='-for 2m -server holdfast'", needs: "root fuse ip iptables", alone: true, summary: labSummary},
 	{name: "lab-elections", minutes: 2, needs: "root fuse ip iptables", alone: true, summary: `^elections in .*`},
-	{name: "robustness", minutes: 30, short: "RUNS=1", alone: true, summary: `^scenarios passed: .*`, rest: "need LazyFS and did not run"},
+	{name: "robustness", minutes: 30, short: "RUNS=1", alone: true, summary: `^scenarios passed: .*`},
 	{name: "robustness-mixed", minutes: 15, short: "RUNS=1", alone: true, summary: `^scenarios passed: .*`},
 	{name: "scorecard-load", minutes: 30, short: "SCORECARD=short", needs: "root fuse", alone: true},
 	{name: "overload", minutes: 10, alone: true, summary: `^overload workloads judged: 7$`},

@@ -51,7 +51,7 @@ func sampleRepository(t *testing.T, only string) options {
 	o := options{root: t.TempDir(), only: only, jobs: 1, out: io.Discard}
 	for name, text := range map[string]string{
 		"Makefile": sampleMakefile, ".gitignore": "bin\n", "bin/ran": "",
-		pageFile:  "| Crash | <!-- crash -->old | `good`, `bad`, `endless` |\n\n| Suite |\n",
+		pageFile:  "| Crash | <!-- crash -->old | `good`, `bad`, `endless` |\n",
 		benchFile: "<!-- verify: good crash -->\n\n| A | B |\n|-|-|\n| old |\n\nold\n\n<!-- verify: bad crash -->\n\n| A |\n|-|\n| old |\n\nold\n",
 	} {
 		testkit.Check(t, os.MkdirAll(filepath.Dir(filepath.Join(o.root, name)), 0o700))
@@ -88,7 +88,7 @@ func TestOnlyACompleteRunCountsAsPassed(t *testing.T) {
 			t.Errorf("%s: got the outcome %q and the error %v, want %q", c.name, got, failure, c.want)
 		}
 	}
-	if page, want := read(t, o.root, pageFile), `-->\*Not established.*: 3 \\\| 4 kills.<br>.bad. has no result.<br>.bad. \[failed.*<br>.endless. has no result`; !regexp.MustCompile(want).MatchString(page) {
+	if page, want := read(t, o.root, pageFile), `-->\*Not established.*<br>3 \\\| 4 kills.<br>.bad. has no result.<br>.bad. failed.*<br>.endless. has no result`; !regexp.MustCompile(want).MatchString(page) {
 		t.Errorf("the page does not match %q:\n%s", want, page)
 	}
 	if page := read(t, o.root, benchFile); !strings.Contains(page, "|-|-|\n| 3 | 4 kills. |\n") || !strings.Contains(page, "not been measured") || strings.Contains(page, "old") {
