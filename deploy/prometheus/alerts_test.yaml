@@ -59,7 +59,7 @@ tests:
             exp_annotations:
               summary: "A member's key would be lost with its container, which would make its data unreadable"
               description: "Run `holdfast status` for the affected members and the recommended action."
-              runbook: docs/cluster/upgrades.md#rescue-a-key-from-a-container
+              runbook: docs/reference/upgrades.md#rescue-a-key-from-a-container
   - name: key problems that pass, and key problems that stay
     interval: 30s
     input_series:

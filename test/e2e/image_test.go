@@ -88,7 +88,7 @@ func (h containerHost) replaceEachMode(r containerRuntime) {
 func (h containerHost) rescue(r containerRuntime, m imageMode) {
 	key := regexp.MustCompile(`/var/lib/holdfast/\S+\.kek`).FindString(h.must(r.log))
 	step := func(mark string) string {
-		return h.documented("upgrades.md", mark, "kubectl exec POD -- ", r.exec, "DATA", "/data", "KEY", key)
+		return h.documented("../reference/upgrades.md", mark, "kubectl exec POD -- ", r.exec, "DATA", "/data", "KEY", key)
 	}
 	h.refuses(step("rescue: prepare"), "/stop-here")
 	h.refuses(step("rescue: check"), "")

@@ -95,7 +95,7 @@ var (
 var (
 	KeyProviderUnavailable = declare("key-provider-unavailable", Warning, "security/member-keys.md#a-key-provider-is-unavailable", "A member's key provider is unavailable, so the member could not restart")
 	KEKSourceMismatch      = declare("kek-source-mismatch", Critical, "security/member-keys.md#the-source-does-not-open-the-keyring", "A member's configured key no longer opens its keyring, so the member could not restart")
-	KEKEphemeral           = declare("kek-ephemeral", Critical, "cluster/upgrades.md#rescue-a-key-from-a-container", "A member's key would be lost with its container, which would make its data unreadable")
+	KEKEphemeral           = declare("kek-ephemeral", Critical, "reference/upgrades.md#rescue-a-key-from-a-container", "A member's key would be lost with its container, which would make its data unreadable")
 	KeyProviderCircular    = declare("key-provider-circular", Critical, "security/key-providers.md#dependency-cycles", "A member's key provider depends on this cluster, so the cluster could not restart after a full outage")
 	RecoveryCodeMissing    = declare("recovery-code-missing", Warning, "security/encryption-at-rest.md#recovery-codes", "Only a key provider can open a member's data, and the member has no recovery code")
 	KEKChangePending       = declare("kek-change-pending", Warning, "security/member-keys.md#a-kek-change-is-pending", "A change of a member's key encryption key is unfinished, so the previous key still works")

@@ -107,7 +107,7 @@ func (d *Dir) knownPlacement(k Key) Placement {
 	return p
 }
 
-const rescueSteps = "docs/cluster/upgrades.md#rescue-a-key-from-a-container"
+const rescueSteps = "docs/reference/upgrades.md#rescue-a-key-from-a-container"
 
 // placementProblems reports a source that the next container could not read: the key file itself
 // would be gone, or every key that it lists.

@@ -394,7 +394,7 @@ groups:
         annotations:
           summary: "A member's key would be lost with its container, which would make its data unreadable"
           description: "Run `holdfast status` for the affected members and the recommended action."
-          runbook: docs/cluster/upgrades.md#rescue-a-key-from-a-container
+          runbook: docs/reference/upgrades.md#rescue-a-key-from-a-container
       - alert: HoldfastKeyProviderCircular
         expr: max by (job) (holdfast_needs{reason="key-provider-circular"}) > 0
         labels:
