@@ -13,7 +13,7 @@ import (
 // Each row of the table in the manual needs its own entry in credentialKinds, with a way to use it.
 func TestEveryCredentialKindIsUsed(t *testing.T) {
 	t.Parallel()
-	page, err := os.ReadFile(filepath.Join(clustertest.Root(t), "docs", "security", "credentials.md"))
+	page, err := os.ReadFile(filepath.Join(clustertest.Root(t), "docs", "reference", "credentials.md"))
 	if err != nil {
 		t.Fatal(err)
 	}

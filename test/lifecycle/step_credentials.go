@@ -11,7 +11,7 @@ import (
 	"strings"
 )
 
-// credential is a credential of a kind in docs/security/credentials.md, with what its holder has.
+// credential is a credential of a kind in docs/reference/credentials.md, with what its holder has.
 type credential struct {
 	kind    *credentialKind
 	name    string
@@ -26,7 +26,7 @@ type credential struct {
 	public  *http.Transport   // for the public port
 }
 
-// credentialKind is a row of the table in docs/security/credentials.md. In its commands, $NAME is
+// credentialKind is a row of the table in docs/reference/credentials.md. In its commands, $NAME is
 // a new name and directory, and $AT is a member.
 type credentialKind struct {
 	name    string
