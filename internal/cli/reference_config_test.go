@@ -73,7 +73,7 @@ func TestConfigurationPage(t *testing.T) {
 	p := &configPage{t: t, comments: fieldComments(t), flags: clustercmd.NewServer().Flags(), withKey: map[string]bool{}}
 	p.WriteString("`holdfast server --config FILE` reads these keys from a YAML file. Flags override the file, and an unknown key is an error. " +
 		"`holdfast server --print-config` prints the effective configuration. The key `log.level` is written as `log: {level: info}`. " +
-		"[Files and values](files-and-values.md) describes the syntax of sizes, durations and paths.\n\n" +
+		"[Files and values](files-and-values.md) describes the syntax of sizes, durations and paths. A key is empty unless a default is given.\n\n" +
 		"`holdfast etcd` takes [etcd's flags](../compat/etcd-flags.md) instead, and `holdfast consul agent` takes [Consul's keys](../compat/consul-config.md).\n\n## General\n\n")
 	defaults := config.Server()
 	defaults.Name = "" // the name of this host
@@ -116,8 +116,10 @@ func (p *configPage) section(prefix string, v reflect.Value) {
 			rest = ": " + comment
 		}
 		facts := p.facts(keys[f.Name], v.FieldByIndex(f.Index))
+		rest = forServer(rest)
 		if _, value, ok := strings.Cut(facts, "default `"); ok {
-			rest = strings.TrimSuffix(rest, " Default: "+strings.TrimSuffix(value, "`)")+".")
+			value = strings.Trim(value, "[]`)")
+			rest = strings.Replace(rest, " Default: "+value+".", "", 1)
 		}
 		fmt.Fprintf(p, "- **`%s`**%s%s\n", keys[f.Name], facts, markdown(withKeys(rest, keys)))
 	}
@@ -125,6 +127,14 @@ func (p *configPage) section(prefix string, v reflect.Value) {
 		fmt.Fprintf(p, "\n## %s\n\n", keys[f.Name])
 		p.section(keys[f.Name]+".", v.FieldByIndex(f.Index))
 	}
+}
+
+// otherModes matches the parts of a comment that distinguish `holdfast server` from `holdfast etcd`.
+var otherModes = regexp.MustCompile(` \(server\)(,| or at) [^(]* \(etcd\)| It applies only to .holdfast server.\.`)
+
+// forServer removes what the page's introduction already says, or says of another command.
+func forServer(comment string) string {
+	return strings.NewReplacer(" Default: none.", "", " Default: empty.", "").Replace(otherModes.ReplaceAllString(comment, ""))
 }
 
 // facts returns the flag and the default of a key in parentheses, as far as the key has them.

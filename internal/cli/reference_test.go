@@ -40,7 +40,8 @@ func TestCommandsPage(t *testing.T) {
 	t.Setenv("DOCKER_HOST", "") // it is the default of a flag
 	var b strings.Builder
 	b.WriteString("This page lists all commands and their flags. For a longer description and examples, run `holdfast COMMAND --help` or read the man page. ")
-	b.WriteString("The exit code is 0 for success, 1 for failure and 2 for wrong usage.\n\n")
+	b.WriteString("The exit code is 0 for success, 1 for failure and 2 for wrong usage. ")
+	b.WriteString("Unless its section says otherwise, a command accepts `-o text|json` and the [connection flags](#connection-flags).\n\n")
 	groups := commandGroups("")
 	root := cmdutil.NewRoot()
 	for _, g := range groups {
@@ -51,7 +52,7 @@ func TestCommandsPage(t *testing.T) {
 		}
 		fmt.Fprintf(&b, "- **%s:** %s\n", g.title, strings.Join(links, ", "))
 	}
-	b.WriteString("\n## Connection flags\n\nCommands whose synopsis has `[connection flags]` accept these flags:\n\n")
+	b.WriteString("\n## Connection flags\n\n")
 	shared := new(cobra.Command)
 	new(cmdutil.Target).AddFlags(shared)
 	shared.Flags().VisitAll(func(f *pflag.Flag) { b.WriteString(flagItem(f)) })
@@ -88,6 +89,33 @@ func commandLink(path string) string {
 	return fmt.Sprintf("[`%s`](#%s)", path, strings.ReplaceAll(path, " ", "-"))
 }
 
+// synopsis returns the text that follows the summary of a command: the usual flags that the command
+// lacks, and its usage line if that has more than its name.
+func synopsis(cmd *cobra.Command) (text string) {
+	usage := strings.TrimSuffix(cmd.UseLine(), " [flags]")
+	output, connects := cmd.Flags().Lookup("output"), cmd.Flags().Lookup("context") != nil
+	switch {
+	case cmd.DisableFlagParsing: // it takes the flags of another program
+		text = " It has its own flags."
+	case output == nil && !connects:
+		text = " It has no `-o` and no connection flags."
+	case output == nil:
+		text = " It has no `-o`."
+	case !connects:
+		text = " It has no connection flags."
+	}
+	if output != nil && output.Usage != "text or json" {
+		usage += " [-o " + strings.NewReplacer(", ", "|", " or ", "|").Replace(output.Usage) + "]"
+	}
+	if cmd.Flags().Lookup("user") != nil {
+		usage += " [--user USER]"
+	}
+	if usage != cmd.CommandPath() {
+		text += "\n\n`" + usage + "`"
+	}
+	return text
+}
+
 // commandSection returns the section of one command. listed maps the items of earlier sections to
 // their commands, so that a link replaces all but the shortest repetitions.
 func commandSection(cmd *cobra.Command, listed map[string]string) string {
@@ -103,17 +131,13 @@ func commandSection(cmd *cobra.Command, listed map[string]string) string {
 	if !cmd.Runnable() || isGroup(cmd) {
 		return text + "\n"
 	}
-	synopsis := strings.TrimSuffix(cmd.UseLine(), " [flags]")
 	var flags []*pflag.Flag
 	var keyed []string                // the flags that set a configuration key
 	repeated := map[string][]string{} // flag names by the command that lists them
 	words := map[string]int{}         // the length of their descriptions
 	cmd.Flags().VisitAll(func(f *pflag.Flag) {
 		switch {
-		case f.Name == "output":
-			synopsis += " [-o " + strings.NewReplacer(", ", "|", " or ", "|").Replace(f.Usage) + "]"
-		case f.Name == "user":
-			synopsis += " [--user USER]"
+		case f.Name == "output", f.Name == "user": // see synopsis
 		case path == "server" && !f.Hidden && !slices.Contains(strings.Fields(keylessFlags), f.Name):
 			keyed = append(keyed, "`--"+f.Name+"`")
 			listed[flagItem(f)] = path
@@ -124,9 +148,6 @@ func commandSection(cmd *cobra.Command, listed map[string]string) string {
 			words[first] += len(strings.Fields(f.Usage))
 		}
 	})
-	if cmd.Flags().Lookup("context") != nil {
-		synopsis += " [connection flags]"
-	}
 	var items, links string
 	for _, f := range flags {
 		item := flagItem(f)
@@ -143,7 +164,7 @@ func commandSection(cmd *cobra.Command, listed map[string]string) string {
 	if keyed != nil {
 		links += fmt.Sprintf("- %s: see [Configuration](configuration.md)\n", strings.Join(keyed, ", "))
 	}
-	text += fmt.Sprintf("\n\n`%s`\n", synopsis)
+	text += synopsis(cmd) + "\n"
 	if items+links != "" {
 		text += "\n" + items + links
 	}

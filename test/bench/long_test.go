@@ -27,14 +27,14 @@ func TestSlowestBucketIgnoresEarlierObservations(t *testing.T) {
 	}
 }
 
-func TestPageShowsTheTimingsOfEachRound(t *testing.T) {
+func TestDetailsShowTheTimingsOfEachRound(t *testing.T) {
 	r := results{Long: true, Samples: []sample{
 		{Workload: "kubernetes", Server: holdfast, P99: 10, P999: 20, SlowestSync: &bucket{8, 16}, SlowestApply: &bucket{4, 8}},
 		{Workload: "kubernetes", Server: holdfast, P99: 200, P999: 400, SlowestSync: &bucket{256, 512}, SlowestApply: &bucket{2, 4}},
 	}}
 	for _, want := range []string{"on Holdfast | 1 | 10 | 20 | 8 to 16 | 4 to 8 |", "on Holdfast | 2 | 200 | 400 | 256 to 512 | 2 to 4 |"} {
-		if !strings.Contains(r.section(), want) {
-			t.Errorf("the page lacks %q:\n%s", want, r.section())
+		if !strings.Contains(r.details(), want) {
+			t.Errorf("the details lack %q:\n%s", want, r.details())
 		}
 	}
 }

@@ -19,20 +19,26 @@ func TestOverloadVerdicts(t *testing.T) {
 	}}
 	section := r.section()
 	for _, want := range []string{
-		"retry lists: quiet p99, ms | 0 | 250 |  | at most 250 | met |",
-		"| 513 |  | at most 512 | **missed** |",
-		"elections | 0 | 1 |  | 0 in every round | **missed** |",
-		"exited | 1 | 0 |  | 0 in every round | met |",
-		"| 100 | 499 | 4.99 | ratio of at least 5 | **missed** |",
-		"| 800 |  | 800 in every round | met |",
-		"| 0.500 |  | at least 0.667 | **missed** |",
+		"| `busy-lists`: 2,000 callers retry lists | etcd | 0 | 0 | 0 | 0 |\n|  | Holdfast | 250 | 0 | 513 | 0 |",
+		"| quiet p99, ms | at most 250 | all | met |",
+		"| at most 512 | all | `busy-lists`: **missed**. Otherwise met |",
+		"| `busy-lists`: elections | 0 | 1 |  |",
+		"| elections | 0 in every round | all | `busy-lists`: **missed**. Otherwise met |",
+		"| `busy-lists`: members that exited | 1 | 0 |  |",
+		"| members that exited | 0 in every round | all | met |",
+		"| 100 | 499 | 4.99 |", "| ratio of at least 5 | `busy-lists` | `busy-lists`: **missed** |",
+		"| 800 |  |", "| 800 in every round | `busy-logins` | met |",
+		"| 0.500 |  |", "| at least 0.667 | `busy-logins` | `busy-logins`: **missed** |",
 		"### Overload with one CPU and 512 MiB",
-		"| 1,999 |  | 2,000 in every round | **missed** |",
-		"| 1.50 | not measured |",
+		"| 1,999 |  |", "| 2,000 in every round | `busy-idle` | `busy-idle-confined`: **missed** |",
+		"| 1.50 | `busy-idle` | `busy-idle-confined`: not measured |",
 	} {
 		if !strings.Contains(section, want) {
 			t.Errorf("the page lacks %q", want)
 		}
+	}
+	if strings.Contains(section, "`busy-logins`: elections") {
+		t.Error("the page lists a count that is 0 in every round, want it omitted")
 	}
 	for _, want := range []string{"figure overload: **Missed.**", "elections in `busy-lists`", "a p99 of 250 ms, 513 MiB", "judged: 2\n"} {
 		if got := r.guarantee(); !strings.Contains(got, want) {

@@ -207,11 +207,11 @@ func (r *results) section() string {
 		r.image(&w, "Latency of each put of the quiet client while the leader is killed, for etcd and Holdfast")
 		r.heading(&w, "Costs")
 		r.table(&w, "Workload", "etcd or Consul, plain text", slices.DeleteFunc(slices.Concat(groups[1:]...), func(w workload) bool { return w.overload }))
-		r.overloadTable(&w, "Overload", false)
-		r.overloadTable(&w, "Overload with one CPU and 512 MiB", true)
+		r.overloadTables(&w, "Overload", false)
+		r.overloadTables(&w, "Overload with one CPU and 512 MiB", true)
+		r.overloadTargets(&w)
 	}
 	r.notes(&w)
-	r.timings(&w)
 	r.heading(&w, "Workloads")
 	fmt.Fprint(&w, "Workloads with the same cluster number run in this order on the same store.\n\n| Cluster | Name | Load |\n|---|---|---|\n")
 	for i, g := range r.groups() {
@@ -222,27 +222,6 @@ func (r *results) section() string {
 		}
 	}
 	return w.String()
-}
-
-// overloadTable shows the overload workloads that were measured, with their targets.
-func (r *results) overloadTable(w *strings.Builder, title string, confined bool) {
-	var rows strings.Builder
-	for _, load := range slices.Concat(overloadWorkloads(confined)...) {
-		ours, theirs, label := r.samples(load.name, holdfast), r.samples(load.name, load.rival), load.label
-		if len(ours) == 0 {
-			continue
-		}
-		for _, row := range load.rows {
-			m := row.metric
-			line(&rows, label+": "+row.label, theirs.spread(m), ours.spread(m), decimals(ratio(ours.median(m), theirs.median(m))), row.target.text, r.verdict(load, row))
-			label = "the same"
-		}
-	}
-	if rows.Len() > 0 {
-		r.heading(w, title)
-		header(w, "Workload", "etcd or Consul", "Holdfast", "Ratio", "Target", "Result")
-		w.WriteString(rows.String())
-	}
 }
 
 // image shows the chart, if its workloads were measured.
@@ -297,7 +276,7 @@ func (r *results) targets() string {
 	header(&w, "Workload", "Target", "Result")
 	for _, load := range r.workloads() {
 		for _, row := range load.rows {
-			if row.target.met != nil && !load.overload { // overloadTable shows these targets
+			if row.target.met != nil && !load.overload { // overloadTargets shows these
 				line(&w, load.label+": "+row.label, row.target.text, r.verdict(load, row))
 			}
 		}
@@ -353,8 +332,10 @@ func (r *results) notes(w *strings.Builder) {
 		var measured, differences []string
 		for _, load := range r.workloads() {
 			n := len(own.samples(load.name, holdfast))
-			if n > 0 {
-				measured = append(measured, fmt.Sprintf("`%s` (%d of its %d rounds)", load.name, n, len(r.samples(load.name, holdfast))))
+			if total := len(r.samples(load.name, holdfast)); n > 0 && n == total && n == run.Rounds {
+				measured = append(measured, "`"+load.name+"`")
+			} else if n > 0 {
+				measured = append(measured, fmt.Sprintf("`%s` (%d of its %d rounds)", load.name, n, total))
 			}
 			if i == 0 && n > 0 && n < run.Rounds {
 				lines = append(lines, fmt.Sprintf("- `%s` has only %d of the %d rounds.\n", load.name, n, run.Rounds))

@@ -131,7 +131,7 @@ func (r *results) timings(w *strings.Builder) {
 		return
 	}
 	r.heading(w, "Slowest sync and apply")
-	w.WriteString("Each range is the highest bucket of the server's [histogram](../development/performance.md#tail-latency) that grew during the round.\n\n")
+	w.WriteString("Each range is the highest bucket of the server's histogram that grew during the round.\n\n")
 	header(w, "Workload", "Round", "p99, ms", "p99.9, ms", "Slowest log sync, ms", "Slowest apply, ms")
 	w.WriteString(rows.String())
 }

@@ -22,7 +22,22 @@ const routesHead = `# HTTP routes
 <!-- Generated from internal/api by: make docs -->
 
 This page lists every route with its listeners and the permission that each listener requires. [HTTP API](http-api.md) explains the listeners and sets up the examples, and [openapi.yaml](openapi.yaml) describes all fields, including those of the JSON responses. A lowercase variable in an example stands for a value of your own or from an earlier response.
+
+A listener without a permission or a condition admits every caller that it accepts.
 `
+
+// The page states these notes once, and not for each route.
+const (
+	anyCallerNote = "Every caller that the listener accepts is admitted."
+	builtInNote   = "Only admins can use the built-in CAs."
+)
+
+// sectionHeads has the sentences that apply to many routes of a section.
+var sectionHeads = map[string]string{
+	"Certificates":    "Below `authorities/{name}`, only admins can use the built-in CAs in a route that requires `ca manage`, `ca issue` or `ca revoke`.",
+	"Public port":     "Only the public port serves these routes.",
+	"Standby control": "Only the control socket serves these routes. Only root and the standby's user can open the socket.",
+}
 
 // listener describes a mode. Examples use the first listener that serves a route.
 type listener struct {
@@ -65,6 +80,25 @@ func (r *route) access() string {
 		}
 	}
 	return strings.TrimSpace("Listeners: " + strings.Join(served, ", ") + ". " + r.Permission.Note)
+}
+
+// ownAccess returns the part of access that neither the page nor the route's section states.
+func (r *route) ownAccess(t *testing.T) string {
+	text, note := r.access(), r.Permission.Note
+	changesCA := strings.Contains(r.Path, "/authorities/{name}/") && regexp.MustCompile("`ca (manage|issue|revoke)`").MatchString(text)
+	if changesCA != strings.Contains(note, builtInNote) {
+		t.Errorf("%s contradicts the page: %s", r.Pattern(), sectionHeads["Certificates"])
+	}
+	switch r.Modes {
+	case api.Public:
+		text = note
+	case api.Standby:
+		if !strings.HasSuffix(sectionHeads[r.section()], note) {
+			return note
+		}
+		return ""
+	}
+	return strings.TrimSpace(strings.NewReplacer(anyCallerNote, "", builtInNote, "").Replace(text))
 }
 
 func (r *route) section() string {
@@ -138,8 +172,11 @@ func (d *table) fields(s *schema) string {
 	return "`" + cmp.Or(strings.Join(slices.Sorted(maps.Keys(s.Properties)), "`, `"), "{}") + "`"
 }
 
-func (d *table) describe(r *route, example step) string {
-	text := fmt.Sprintf("\n### `%s`\n\n%s\n\n- %s\n", r.Pattern(), r.Summary, r.access())
+func (d *table) describe(t *testing.T, r *route, example step) string {
+	var items string
+	if access := r.ownAccess(t); access != "" {
+		items = "- " + access + "\n"
+	}
 	var query []string
 	for _, p := range d.parameters(r) {
 		if p.In == "query" {
@@ -147,13 +184,17 @@ func (d *table) describe(r *route, example step) string {
 		}
 	}
 	if query != nil {
-		text += "- Query: " + strings.Join(query, ", ") + "\n"
+		items += "- Query: " + strings.Join(query, ", ") + "\n"
 	}
 	if r.body != nil {
-		text += "- Body: " + d.fields(r.body) + "\n"
+		items += "- Body: " + d.fields(r.body) + "\n"
 	}
 	if r.response.Ref == "" && r.response.Type != "object" {
-		text += "- Response: `" + r.MediaType + "`\n"
+		items += "- Response: `" + r.MediaType + "`\n"
+	}
+	text := fmt.Sprintf("\n### `%s`\n\n%s\n", r.Pattern(), r.Summary)
+	if items != "" {
+		text += "\n" + items
 	}
 	if example.method == "" { // TestEveryRouteIsRecorded reports it
 		return text
@@ -165,12 +206,16 @@ func TestRoutesPage(t *testing.T) {
 	d, sections := newTable(), map[string]string{}
 	examples := d.examples(t)
 	for _, r := range d.routes {
-		sections[r.section()] += d.describe(r, examples[r])
+		sections[r.section()] += d.describe(t, r, examples[r])
 	}
 	var index, text string
 	for _, name := range slices.Sorted(maps.Keys(sections)) {
 		index += fmt.Sprintf("- [%s](#%s)\n", name, strings.ReplaceAll(strings.ToLower(name), " ", "-"))
-		text += "\n## " + name + "\n" + sections[name]
+		text += "\n## " + name + "\n"
+		if head := sectionHeads[name]; head != "" {
+			text += "\n" + head + "\n"
+		}
+		text += sections[name]
 	}
 	checkPage(t, "http-routes.md", routesHead+"\n"+index+text)
 }

@@ -11,6 +11,7 @@ import (
 	"os"
 	"path/filepath"
 	"reflect"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -396,6 +397,28 @@ func TestPage(t *testing.T) {
 	}
 }
 
+// sharedNotes removes the endings that several descriptions share, and returns a sentence for each
+// ending that names its keys.
+func sharedNotes(keys []key) (notes string) {
+	for _, n := range []struct{ ending, note string }{
+		{`[;.] [cC]an be changed by a reload$`, "A reload can change %s."},
+		{`\. This key sets only the initial value; use .consul operator autopilot set-config. to change the value later$`,
+			"%s set only the initial values. Use `consul operator autopilot set-config` to change them later."},
+	} {
+		ending := regexp.MustCompile(n.ending)
+		var names []string
+		for i, k := range keys {
+			if ending.MatchString(k.what) {
+				keys[i].what, names = ending.ReplaceAllString(k.what, ""), append(names, "`"+k.name+"`")
+			}
+		}
+		if names != nil {
+			notes += "\n" + fmt.Sprintf(n.note, strings.Join(names, ", ")) + "\n"
+		}
+	}
+	return notes
+}
+
 func keysPage() string {
 	var b strings.Builder
 	b.WriteString(`# Consul configuration keys
@@ -423,17 +446,25 @@ This page describes how ` + "`holdfast consul agent`" + ` handles each Consul co
 		{refused, "Keys that prevent startup", "Reason and accepted values"},
 	} {
 		fmt.Fprintf(&b, "\n## %s\n\n| Key | %s |\n|---|---|\n", s.title, s.column)
-		writeKeys(&b, slices.DeleteFunc(slices.Clone(keys), func(k key) bool { return k.class != s.class }))
+		own := slices.DeleteFunc(slices.Clone(keys), func(k key) bool { return k.class != s.class })
+		notes := sharedNotes(own)
+		writeKeys(&b, own)
+		b.WriteString(notes)
 	}
 	b.WriteString("\n## Service and check definitions\n\nThe values of `service`, `services`, `check` and `checks` use the same keys as registrations in the HTTP API. Both CamelCase and snake_case are accepted (`TaggedAddresses`, `tagged_addresses`).\n" +
 		"The agent refuses to start if a definition contains an unknown key or uses an unsupported feature (service mesh, Docker checks).\n" +
 		"As in Consul, the agent still starts if a service has the ID `consul` (the service is skipped), or two checks share an ID (the last definition is used). The agent logs a warning for each such definition.\n")
 	b.WriteString("\n## Flags\n\n`holdfast consul agent -help` describes all flags. The following flags set a key with a different name:\n\n| Flag | Key |\n|---|---|\n")
 	others := "\nThe following flags have no equivalent key:\n\n| Flag | Description |\n|---|---|\n"
+	added := "\nOnly Holdfast has these flags, which have no key either:\n\n| Flag | Description |\n|---|---|\n"
 	var same []string
 	for _, f := range describedFlags() {
 		if f.key == strings.ReplaceAll(f.name, "-", "_") {
 			same = append(same, "`-"+f.name+"`")
+			continue
+		}
+		if what, ok := strings.CutPrefix(f.what, "Holdfast only"); ok && f.key == "" {
+			added += fmt.Sprintf("| `-%s` | %s |\n", f.name, strings.TrimLeft(what, ",: "))
 			continue
 		}
 		if f.key == "" {
@@ -443,7 +474,7 @@ This page describes how ` + "`holdfast consul agent`" + ` handles each Consul co
 		fmt.Fprintf(&b, "| `-%s` | `%s` |\n", f.name, f.key)
 	}
 	fmt.Fprintf(&b, "\nThese flags set the key of the same name, with `_` for `-`: %s.\n", strings.Join(same, ", "))
-	b.WriteString(others)
+	b.WriteString(others + added)
 	return b.String()
 }
 

@@ -57,18 +57,6 @@ func TestFlagsPageIsWhole(t *testing.T) {
 	}
 }
 
-func className(c class) string {
-	switch c {
-	case honoured:
-		return "honoured"
-	case ignored:
-		return "ignored"
-	case action:
-		return "action"
-	}
-	return "NO CLASS"
-}
-
 // asInEtcd lists the flags whose help adds nothing to etcd's, so that the page only names them.
 const asInEtcd = `name heartbeat-interval election-timeout listen-peer-urls listen-client-urls
 	listen-client-http-urls max-txn-ops max-concurrent-streams grpc-keepalive-min-time
@@ -91,6 +79,7 @@ func flagsPage() string {
 	var b strings.Builder
 	b.WriteString(flagsHead)
 	p := newParser(Options{Stderr: &b})
+	var unused groups
 	for _, section := range sections() {
 		var same []string
 		rows := ""
@@ -102,8 +91,9 @@ func flagsPage() string {
 			if v, ok := p.bindings[s.name]; ok && v.String() != "" {
 				def = "`" + v.String() + "`"
 			}
+			name := strings.TrimSuffix("`--"+s.name+"` ("+def+")", " ()")
 			if s.class == honoured && slices.Contains(strings.Fields(asInEtcd), s.name) {
-				same = append(same, strings.TrimSuffix("`--"+s.name+"` ("+def+")", " ()"))
+				same = append(same, name)
 				continue
 			}
 			text := s.usage
@@ -113,16 +103,21 @@ func flagsPage() string {
 			case s.why != "":
 				text = strings.TrimPrefix(s.why, "--"+s.name+" has no effect: ")
 			}
-			rows += fmt.Sprintf("| `--%s` | %s | %s | %s |\n", s.name, className(s.class), cell(def), cell(text))
+			if s.class == ignored {
+				unused.add(name, text)
+			} else {
+				rows += fmt.Sprintf("| %s | %s |\n", cell(name), cell(text))
+			}
 		}
 		fmt.Fprintf(&b, "\n## %s\n", section)
 		if same != nil {
 			fmt.Fprintf(&b, "\nThese flags have etcd's meaning: %s.\n", strings.Join(same, ", "))
 		}
 		if rows != "" {
-			b.WriteString("\n| Flag | Class | Default | Description |\n|---|---|---|---|\n" + rows)
+			b.WriteString("\n| Flag | Description |\n|---|---|\n" + rows)
 		}
 	}
+	b.WriteString("\n## Ignored flags\n\nThese flags are accepted but have no effect. Setting one logs a warning with the reason shown.\n\n| Flag | Reason |\n|---|---|\n" + unused.rows())
 	b.WriteString("\n## Ignored legacy flags\n\nThese flags are obsolete, and etcd also ignores them. Each logs a warning.\n\n")
 	var names []string
 	for _, s := range table() {
@@ -146,10 +141,12 @@ func flagsPage() string {
 	}
 	b.WriteString(strings.Join(names, ", ") + "\n\n| Flag | Treated as |\n|---|---|\n" + others)
 	b.WriteString("\n## Removed flags\n\nUsing one of these flags makes the server exit with code 2 and the message shown, unless the flag is a boolean set to false. The corresponding environment variable or configuration file key only logs a warning. The exception is a `ca-file` setting without its replacement: a new member refuses to start, and an existing member reports an insecure setting.\n\n| Flag | Message |\n|---|---|\n")
+	var messages groups
 	gone := removed()
 	for _, name := range slices.Sorted(maps.Keys(gone)) {
-		fmt.Fprintf(&b, "| `--%s` | %s |\n", name, cell(gone[name]))
+		messages.add("`--"+name+"`", gone[name])
 	}
+	b.WriteString(messages.rows())
 	b.WriteString("\n## Feature gates\n\nAn unknown gate is an error, as in etcd. `AllAlpha` and `AllBeta` apply to the gates that are not set explicitly.\n\n| Gate | Stage | Default | Behaviour in Holdfast |\n|---|---|---|---|\n")
 	for _, g := range knownGates() {
 		note := g.note
@@ -161,6 +158,24 @@ func flagsPage() string {
 	return b.String()
 }
 
+// groups collects the rows of a table, in which flags with the same text share a row.
+type groups [][2]string
+
+func (g *groups) add(name, text string) {
+	if i := slices.IndexFunc(*g, func(row [2]string) bool { return row[1] == text }); i >= 0 {
+		(*g)[i][0] += ", " + name
+		return
+	}
+	*g = append(*g, [2]string{name, text})
+}
+
+func (g groups) rows() (text string) {
+	for _, row := range g {
+		text += fmt.Sprintf("| %s | %s |\n", cell(row[0]), cell(row[1]))
+	}
+	return text
+}
+
 // cell makes text fit into a table.
 func cell(text string) string {
 	return strings.ReplaceAll(strings.ReplaceAll(text, "|", `\|`), "\n", " ")
@@ -169,13 +184,7 @@ func cell(text string) string {
 const flagsHead = `# The flags of ` + "`holdfast etcd`" + `
 
 Every flag has a corresponding ` + "`ETCD_*`" + ` environment variable and configuration file key, as in etcd: ` + "`--data-dir`, `ETCD_DATA_DIR`, `data-dir`" + `. TLS and v3 discovery keys belong in the same sections of the file as in etcd.
-This page is generated from the tables in internal/etcd/etcdflags. Defaults are in parentheses, and ` + "`holdfast etcd --help`" + ` describes every flag.
-
-| Class | Meaning |
-|---|---|
-| honoured | The flag behaves as in etcd, except where the description says otherwise. |
-| ignored | The flag is accepted but has no effect. Setting it logs a warning with the reason shown. |
-| action | The flag takes effect while the command line is parsed. |
+This page is generated from the tables in internal/etcd/etcdflags. Defaults are in parentheses, and ` + "`holdfast etcd --help`" + ` describes every flag. Unless a flag is [ignored](#ignored-flags), it behaves as in etcd, except where its description says otherwise.
 
 Holdfast accepts any configuration that etcd accepts, and logs a warning for settings that have no effect. This includes:
 
