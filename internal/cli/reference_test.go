@@ -96,13 +96,13 @@ func synopsis(cmd *cobra.Command) (text string) {
 	output, connects := cmd.Flags().Lookup("output"), cmd.Flags().Lookup("context") != nil
 	switch {
 	case cmd.DisableFlagParsing: // it takes the flags of another program
-		text = " It has its own flags."
+		text = " The command has its own flags."
 	case output == nil && !connects:
-		text = " It has no `-o` and no connection flags."
+		text = " The command has no `-o` and no connection flags."
 	case output == nil:
-		text = " It has no `-o`."
+		text = " The command has no `-o`."
 	case !connects:
-		text = " It has no connection flags."
+		text = " The command has no connection flags."
 	}
 	if output != nil && output.Usage != "text or json" {
 		usage += " [-o " + strings.NewReplacer(", ", "|", " or ", "|").Replace(output.Usage) + "]"

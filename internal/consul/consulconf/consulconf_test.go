@@ -401,9 +401,9 @@ func TestPage(t *testing.T) {
 // ending that names its keys.
 func sharedNotes(keys []key) (notes string) {
 	for _, n := range []struct{ ending, note string }{
-		{`[;.] [cC]an be changed by a reload$`, "A reload can change %s."},
+		{`[;.] [cC]an be changed by a reload$`, "The keys that a reload can change include %s."},
 		{`\. This key sets only the initial value; use .consul operator autopilot set-config. to change the value later$`,
-			"%s set only the initial values. Use `consul operator autopilot set-config` to change them later."},
+			"The keys %s set only the initial values. Use `consul operator autopilot set-config` to change them later."},
 	} {
 		ending := regexp.MustCompile(n.ending)
 		var names []string
