@@ -75,7 +75,14 @@ func TestRunOfOneWorkloadKeepsTheOthers(t *testing.T) {
 	if got := r.samples("get", holdfast).spread(cpuTime); got != "7" {
 		t.Errorf("get = %q, want 7", got)
 	}
-	if want := "A later run measured `put-16k` (1 of its 1 rounds); Holdfast: commit b"; !strings.Contains(r.section(), want) {
+	if want := "A later run measured `put-16k`; Holdfast: commit b"; !strings.Contains(r.section(), want) {
+		t.Errorf("the page lacks %q:\n%s", want, r.section())
+	}
+}
+
+func TestRepeatNamesItsShareOfTheRounds(t *testing.T) {
+	r := merged(t, measured(1, "a", 50), measured(2, "a", 40))
+	if want := "A later run measured `put-16k` (1 of its 2 rounds)"; !strings.Contains(r.section(), want) {
 		t.Errorf("the page lacks %q:\n%s", want, r.section())
 	}
 }
