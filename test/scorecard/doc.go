@@ -1,10 +1,15 @@
-// Package scorecard has one test for each row of the reliability scorecard in docs/reference/reliability.md. Each records a figure.
+// Package scorecard tests the scenarios of docs/reference/reliability.md that need a simulated disk:
+// power loss, torn writes, I/O errors, bit flips, misplaced data, full disks and interrupted snapshot
+// installations. Whole members run in the test's process, on a file system in memory. The other
+// scenarios belong to the suites that the page names. Each test reports its figures through package
+// record.
 //
-// Job: break things under real members, and count. The files storage_*_test.go break disks: whole members of internal/server/node,
-// in this process, on a memory file system that crashes, fails, fills up and forgets. Not its job: power loss, partitions and
-// kills of real processes, which are other programs under test.
+// `go test` runs small samples, and `make test-scorecard` runs the full size. These environment
+// variables change a run:
 //
-// Each row has a short setting, which `go test` runs, and a full one, SCORECARD=full, which `make test-scorecard` runs;
-// SCORECARD_SEED repeats a run, SCORECARD_PART=0.1 asks for a tenth
-// of the full setting where that can be divided; the figures say how much was done.
+//   - SCORECARD=full selects the full size.
+//   - SCORECARD_PART=0.1 runs a tenth of each sample that can be divided.
+//   - SCORECARD_TIME limits the full-size repair tests, by default to ten minutes.
+//   - SCORECARD_SEED repeats the random choices of a run.
+//   - SCORECARD_DEBUG=1 adds debug messages to the members' logs.
 package scorecard
