@@ -45,8 +45,8 @@ func TestNoRoundIsLeftOut(t *testing.T) {
 		"a repeat adds rounds":         {[]results{measured(1, "a", 900), measured(2, "a", 40, 50)}, "50 (40 to 900)", "met by the median; **missed in 1 of 3 rounds**"},
 		"a run counts once":            {[]results{measured(1, "a", 90), measured(2, "a", 40), measured(2, "a", 40)}, "65 (40 to 90)", "met by the median; **missed in 1 of 2 rounds**"},
 		"other code replaces rounds":   {[]results{measured(1, "a", 50), measured(2, "b", 40)}, "40", met},
-		"other code keeps a miss":      {[]results{measured(1, "a", 900), measured(2, "b", 40), measured(3, "c", 30)}, "30", "met; **missed on a** with 900 against 100"},
-		"other code keeps a bad round": {[]results{measured(1, "a", 40, 50, 900), measured(2, "b", 40)}, "40", "met; **missed on a** with 50 (40 to 900) against 100"},
+		"other code keeps a miss":      {[]results{measured(1, "a", 900), measured(2, "b", 40), measured(3, "c", 30)}, "30", "met; " + unexplained},
+		"other code keeps a bad round": {[]results{measured(1, "a", 40, 50, 900), measured(2, "b", 40)}, "40", "met; " + unexplained},
 		"a present miss stands alone":  {[]results{measured(1, "a", 900), measured(2, "b", 800)}, "800", missed},
 		"an incomplete round counts":   {[]results{measured(1, "a", 40), measured(2, "b", 0)}, "40", "met by the median; **missed in 1 of 2 rounds**"},
 	} {
@@ -62,6 +62,9 @@ func TestNoRoundIsLeftOut(t *testing.T) {
 
 func TestNamedFixExplainsAMiss(t *testing.T) {
 	r := merged(t, measured(1, "a", 900), measured(2, "b", 40))
+	if got := r.Misses[0]; got.Commit != "a" || got.Figures != "900 against 100" {
+		t.Errorf("the recorded miss is %+v, want commit a with 900 against 100", got)
+	}
 	r.Misses[0].Fix = "0123abcd"
 	if want := "| 0.80 | met |"; !strings.Contains(r.targets(), want) {
 		t.Errorf("the targets lack %q:\n%s", want, r.targets())

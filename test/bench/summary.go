@@ -139,17 +139,17 @@ func ratio(ours, theirs float64) float64 {
 
 const met, missed, notMeasured, invalid = "met", "**missed**", "not measured", "**requests failed**"
 
-// verdict judges the current rounds. Unless they miss the target, it adds the misses of earlier code
-// for which no fix is named.
+const unexplained = "**an earlier miss is unexplained**"
+
+// verdict judges the current rounds. Unless they miss the target, it also says whether earlier code
+// has a miss for which no fix is named. The JSON file has the commit and the figures of that miss.
 func (r *results) verdict(w workload, row row) string {
 	verdict := r.roundsVerdict(w, row)
 	if verdict == "" || verdict == missed || verdict == invalid {
 		return verdict
 	}
-	for _, m := range r.Misses {
-		if m.Workload == w.name && m.Row == row.label && m.Fix == "" {
-			verdict += fmt.Sprintf("; **missed on %s** with %s", m.Commit, m.Figures)
-		}
+	if slices.ContainsFunc(r.Misses, func(m miss) bool { return m.Workload == w.name && m.Row == row.label && m.Fix == "" }) {
+		verdict += "; " + unexplained
 	}
 	return verdict
 }
