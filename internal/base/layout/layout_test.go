@@ -43,22 +43,37 @@ func TestDeclarations(t *testing.T) {
 		if path.Dir(f.Name) == Sealed && f.Restore == Keep {
 			t.Errorf("%s is declared as Keep, want Drop or Recreate, because a restore clears its directory", f.Name)
 		}
+		if path.Dir(f.Name) == Sealed && !f.Encrypted {
+			t.Errorf("%s is not declared as encrypted, want every small file to be", f.Name)
+		}
 		if f.Encrypted && (f.SetAside == Pin || f.SetAside == Stay) {
 			t.Errorf("%s is encrypted but stays behind, want it to be set aside with the data", f.Name)
 		}
 	}
 }
 
-// table returns the Markdown table of the files in dir.
+// table returns the Markdown table of the files in dir. The small files are all encrypted and mostly
+// shared, so their table omits these two columns and names only the exceptions.
 func table(dir string) string {
 	setAside := map[SetAside]string{Pin: "Pins", Stay: "Stays", Move: "Moves", Copy: "Copied", Share: "Shared"}
 	restore := map[Restore]string{Keep: "Kept", Drop: "Dropped", Recreate: "Written"}
 	encrypted := map[bool]string{false: "No", true: "Yes"}
 	text := "| Name | Encrypted | Set aside | Restore | Purpose |\n|---|---|---|---|---|\n"
+	if dir == Sealed {
+		text = "| Name | Restore | Purpose |\n|---|---|---|\n"
+	}
 	for _, f := range *declared {
-		if path.Dir(f.Name) == dir {
-			name := strings.NewReplacer("{", "", "}", "").Replace(f.Name)
+		if path.Dir(f.Name) != dir {
+			continue
+		}
+		name := strings.NewReplacer("{", "", "}", "").Replace(f.Name)
+		switch {
+		case dir != Sealed:
 			text += fmt.Sprintf("| `%s` | %s | %s | %s | %s |\n", name, encrypted[f.Encrypted], setAside[f.SetAside], restore[f.Restore], f.Purpose)
+		case f.SetAside != Share:
+			text += fmt.Sprintf("| `%s` | %s | %s When the data is set aside, its treatment is *%s*. |\n", name, restore[f.Restore], f.Purpose, setAside[f.SetAside])
+		default:
+			text += fmt.Sprintf("| `%s` | %s | %s |\n", name, restore[f.Restore], f.Purpose)
 		}
 	}
 	return text

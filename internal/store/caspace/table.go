@@ -12,7 +12,7 @@ import (
 type Row struct {
 	Prefix  string // must never change once it is released
 	Traits  Traits
-	Purpose string // a sentence for docs/formats/ca-keyspace.md
+	Purpose string // a sentence; the pages in docs/formats specify the value
 }
 
 // Traits define how a row is treated. Every row has either Revert or Merge.

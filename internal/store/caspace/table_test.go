@@ -14,7 +14,7 @@ import (
 	"holdfast.dev/holdfast/internal/store/state"
 )
 
-var rewrite = flag.Bool("rewrite", false, "write the table of docs/formats/ca-keyspace.md instead of comparing it")
+var rewrite = flag.Bool("rewrite", false, "write the lists of docs/formats/ca-keyspace.md instead of comparing it")
 
 func TestDeclarationsAreComplete(t *testing.T) {
 	t.Parallel()
@@ -70,22 +70,24 @@ func TestPage(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	var lines []string
+	var merged, reverted []string
 	for _, row := range caspace.Rows() {
-		restore := "Reverted"
-		if row.Is(caspace.Merge) {
-			restore = "Merged"
+		if prefix := "`" + row.Prefix + "`"; row.Is(caspace.Merge) {
+			merged = append(merged, prefix)
+		} else {
+			reverted = append(reverted, prefix)
 		}
-		lines = append(lines, fmt.Sprintf("| `%s` | %s | %s |\n", row.Prefix, restore, row.Purpose))
 	}
-	slices.Sort(lines)
+	slices.Sort(merged)
+	slices.Sort(reverted)
 	introduction, _, _ := strings.Cut(string(text), marker)
-	want := introduction + marker + "| Prefix | Restore | Purpose |\n|---|---|---|\n" + strings.Join(lines, "")
+	want := fmt.Sprintf("%s%s\n**Merged:** %s.\n\n**Reverted:** %s.\n", introduction, marker,
+		strings.Join(merged, ", "), strings.Join(reverted, ", "))
 	if *rewrite {
 		if err := os.WriteFile(page, []byte(want), 0o644); err != nil {
 			t.Fatal(err)
 		}
 	} else if string(text) != want {
-		t.Errorf("%s is out of date, want the table that `make docs` writes", page)
+		t.Errorf("%s is out of date, want the lists that `make docs` writes", page)
 	}
 }
