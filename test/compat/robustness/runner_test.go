@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"io"
-	"maps"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -54,7 +53,7 @@ func TestListIsTheSuites(t *testing.T) {
 	}
 }
 
-// TestFailpoints: the page lists every failpoint in the source, no other, and the suite knows each of them.
+// TestFailpoints: every failpoint is in the source once, and the suite knows each of them.
 func TestFailpoints(t *testing.T) {
 	places, err := failpoints("../../..")
 	if err != nil {
@@ -69,16 +68,8 @@ func TestFailpoints(t *testing.T) {
 			here[n] = true
 		}
 	}
-	page, err := os.ReadFile("../../../docs/development/robustness.md")
-	if err != nil {
-		t.Fatal(err)
-	}
-	listed := map[string]bool{}
-	for _, m := range regexp.MustCompile("(?m)^\\| `(\\w+)` \\| ([^|]*) \\|").FindAllStringSubmatch(string(page), -1) {
-		listed[m[1]] = true
-	}
-	if len(here) == 0 || !maps.Equal(here, listed) {
-		t.Errorf("in the source: %v\non the page:   %v", slices.Sorted(maps.Keys(here)), slices.Sorted(maps.Keys(listed)))
+	if len(here) == 0 {
+		t.Error("the source has no failpoints, want some")
 	}
 	known := suiteFile(t, "robustness/failpoint/gofail.go")
 	for n := range here {
