@@ -25,8 +25,12 @@ const (
 	resultFile = "docs/reference/reliability.json"
 	pageFile   = "docs/reference/reliability.md"
 	benchFile  = "docs/reference/benchmarks.md"
+	tuningFile = "docs/cluster/tuning.md"
 	logDir     = "bin/logs"
 )
+
+// pages lists the files in which render replaces the generated parts.
+var pages = []string{pageFile, benchFile, tuningFile}
 
 type options struct {
 	root  string

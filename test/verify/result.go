@@ -152,7 +152,7 @@ func update(root string, all []suite, added ...result) error {
 	if err := replaceFile(filepath.Join(root, resultFile), string(data)+"\n"); err != nil {
 		return err
 	}
-	for _, name := range []string{pageFile, benchFile} {
+	for _, name := range pages {
 		page, err := os.ReadFile(filepath.Join(root, name))
 		if err != nil {
 			return err

@@ -50,7 +50,7 @@ var sampleSuites = []suite{
 func sampleRepository(t *testing.T, only string) options {
 	o := options{root: t.TempDir(), only: only, jobs: 1, out: io.Discard}
 	for name, text := range map[string]string{
-		"Makefile": sampleMakefile, ".gitignore": "bin\n", "bin/ran": "",
+		"Makefile": sampleMakefile, ".gitignore": "bin\n", "bin/ran": "", tuningFile: "",
 		pageFile:  "| Crash | <!-- crash -->old | `good`, `bad`, `endless` |\n",
 		benchFile: "<!-- verify: good crash -->\n\n| A | B |\n|-|-|\n| old |\n\nold\n\n<!-- verify: bad crash -->\n\n| A |\n|-|\n| old |\n\nold\n",
 	} {
@@ -191,7 +191,7 @@ func TestPageMatchesTheResultFile(t *testing.T) {
 	testkit.Check(t, err)
 	testkit.Check(t, checkResults(root, suites))
 	page := read(t, root, pageFile)
-	for _, name := range []string{pageFile, benchFile} {
+	for _, name := range pages {
 		if text := read(t, root, name); render(text, suites, results) != text {
 			t.Errorf("%s differs from the result file; run `make docs`", name)
 		}
