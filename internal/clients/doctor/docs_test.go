@@ -37,7 +37,7 @@ func TestPage(t *testing.T) {
 func findingsTable() string {
 	var b strings.Builder
 	cell := func(text string) string { return strings.ReplaceAll(text, "|", `\|`) }
-	b.WriteString("With each finding, `doctor` also prints its risk, the fix, and what Holdfast does instead.\n\n")
+	b.WriteString("Except for the last four findings, `doctor` also prints the risk, the fix, and what Holdfast does instead.\n\n")
 	b.WriteString("| Name | Systems | Severity | Finding |\n|---|---|---|---|\n")
 	for _, r := range rules() {
 		fmt.Fprintf(&b, "| `%s` | %s | %s | %s |\n", r.name, r.systems, r.severity, cell(r.what))
