@@ -71,9 +71,9 @@ const keylessFlags = "config force-new-cluster or-standby peers print-config rep
 func TestConfigurationPage(t *testing.T) {
 	t.Parallel()
 	p := &configPage{t: t, comments: fieldComments(t), flags: clustercmd.NewServer().Flags(), withKey: map[string]bool{}}
-	p.WriteString("`holdfast server --config FILE` reads these keys from a YAML file. Flags override the file, and an unknown key is an error. " +
+	p.WriteString("`holdfast server --config FILE` reads these keys from a YAML file. The flags in parentheses override the file, and an unknown key is an error. " +
 		"`holdfast server --print-config` prints the effective configuration. The key `log.level` is written as `log: {level: info}`. " +
-		"[Files and values](files-and-values.md) describes the syntax of sizes, durations and paths. A key is empty unless a default is given.\n\n" +
+		"[Files and values](files-and-values.md) describes the syntax of sizes, durations and paths. A key is empty unless a default is given, and an empty listener is disabled.\n\n" +
 		"`holdfast etcd` takes [etcd's flags](../compat/etcd-flags.md) instead, and `holdfast consul agent` takes [Consul's keys](../compat/consul-config.md).\n\n## General\n\n")
 	defaults := config.Server()
 	defaults.Name = "" // the name of this host
@@ -119,7 +119,7 @@ func (p *configPage) section(prefix string, v reflect.Value) {
 		rest = forServer(rest)
 		if _, value, ok := strings.Cut(facts, "default `"); ok {
 			value = strings.Trim(value, "[]`)")
-			rest = strings.Replace(rest, " Default: "+value+".", "", 1)
+			rest = regexp.MustCompile(` Default: `+regexp.QuoteMeta(strings.TrimSuffix(value, "s"))+`s?\.`).ReplaceAllString(rest, "")
 		}
 		fmt.Fprintf(p, "- **`%s`**%s%s\n", keys[f.Name], facts, markdown(withKeys(rest, keys)))
 	}
@@ -134,7 +134,7 @@ var otherModes = regexp.MustCompile(` \(server\)(,| or at) [^(]* \(etcd\)| It ap
 
 // forServer removes what the page's introduction already says, or says of another command.
 func forServer(comment string) string {
-	return strings.NewReplacer(" Default: none.", "", " Default: empty.", "").Replace(otherModes.ReplaceAllString(comment, ""))
+	return strings.NewReplacer(" Default: none.", "", " Default: empty.", "", " Default: empty (disabled).", "").Replace(otherModes.ReplaceAllString(comment, ""))
 }
 
 // facts returns the flag and the default of a key in parentheses, as far as the key has them.
@@ -144,7 +144,7 @@ func (p *configPage) facts(key string, value reflect.Value) string {
 	for _, name := range []string{strings.ReplaceAll(key, ".", "-"), last} {
 		if p.flags.Lookup(name) != nil && !p.withKey[name] {
 			p.withKey[name] = true
-			facts = append(facts, "flag `--"+name+"`")
+			facts = append(facts, "`--"+name+"`")
 		}
 	}
 	if d, ok := value.Interface().(time.Duration); ok {

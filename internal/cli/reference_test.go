@@ -40,8 +40,7 @@ func TestCommandsPage(t *testing.T) {
 	t.Setenv("DOCKER_HOST", "") // it is the default of a flag
 	var b strings.Builder
 	b.WriteString("This page lists all commands and their flags. For a longer description and examples, run `holdfast COMMAND --help` or read the man page. ")
-	b.WriteString("The exit code is 0 for success, 1 for failure and 2 for wrong usage. ")
-	b.WriteString("Unless its section says otherwise, a command accepts `-o text|json` and the [connection flags](#connection-flags).\n\n")
+	b.WriteString("The exit code is 0 for success, 1 for failure and 2 for wrong usage.\n\n")
 	groups := commandGroups("")
 	root := cmdutil.NewRoot()
 	for _, g := range groups {
@@ -52,15 +51,19 @@ func TestCommandsPage(t *testing.T) {
 		}
 		fmt.Fprintf(&b, "- **%s:** %s\n", g.title, strings.Join(links, ", "))
 	}
-	b.WriteString("\n## Connection flags\n\n")
+	lacks := func(flag string) string {
+		return commandsWhere(root, func(cmd *cobra.Command) bool { return cmd.Flags().Lookup(flag) == nil })
+	}
+	b.WriteString("\n## Common flags\n\nIn these lists, `*` stands for all subcommands. `ctl`, `etcd` and `consul` have their own flags. The other commands accept `-o text|json`, except " + lacks("output") + ".\n\n")
+	b.WriteString("They accept the following connection flags, except " + lacks("context") + ".\n\n")
 	shared := new(cobra.Command)
 	new(cmdutil.Target).AddFlags(shared)
 	shared.Flags().VisitAll(func(f *pflag.Flag) { b.WriteString(flagItem(f)) })
 	b.WriteString("\n`--cert` and `--key` are synonyms of `--client-cert` and `--client-key`, unless a command lists them with another meaning. ")
-	b.WriteString("Commands whose synopsis has `[--user USER]` also accept this flag:\n\n")
+	b.WriteString("The following flag applies to " + commandsWhere(root, func(cmd *cobra.Command) bool { return cmd.Flags().Lookup("user") != nil }) + ".\n\n")
 	new(cmdutil.Target).AddUserFlag(shared)
 	b.WriteString(flagItem(shared.Flags().Lookup("user")))
-	listed := map[string]string{}
+	listed := map[string]*cobra.Command{}
 	for _, g := range groups {
 		fmt.Fprintf(&b, "\n## %s\n", g.title)
 		for _, top := range g.commands {
@@ -89,38 +92,78 @@ func commandLink(path string) string {
 	return fmt.Sprintf("[`%s`](#%s)", path, strings.ReplaceAll(path, " ", "-"))
 }
 
-// synopsis returns the text that follows the summary of a command: the usual flags that the command
-// lacks, and its usage line if that has more than its name.
-func synopsis(cmd *cobra.Command) (text string) {
-	usage := strings.TrimSuffix(cmd.UseLine(), " [flags]")
-	output, connects := cmd.Flags().Lookup("output"), cmd.Flags().Lookup("context") != nil
-	switch {
-	case cmd.DisableFlagParsing: // it takes the flags of another program
-		text = " The command has its own flags."
-	case output == nil && !connects:
-		text = " The command has no `-o` and no connection flags."
-	case output == nil:
-		text = " The command has no `-o`."
-	case !connects:
-		text = " The command has no connection flags."
+// commandsWhere lists the commands that parse flags and match. It abbreviates a group whose commands
+// all match.
+func commandsWhere(root *cobra.Command, match func(*cobra.Command) bool) string {
+	var visit func(cmd *cobra.Command) (names []string, all bool)
+	visit = func(cmd *cobra.Command) (names []string, all bool) {
+		all = true
+		if cmd != root && cmd.Runnable() && !isGroup(cmd) {
+			if all = !cmd.DisableFlagParsing && match(cmd); all {
+				names = append(names, "`"+pathOf(cmd)+"`")
+			}
+		}
+		for _, sub := range cmd.Commands() {
+			if !sub.Hidden {
+				found, every := visit(sub)
+				names, all = append(names, found...), all && every
+			}
+		}
+		if all && len(names) > 1 {
+			names = []string{"`" + pathOf(cmd) + " *`"}
+		}
+		return names, all
 	}
-	if output != nil && output.Usage != "text or json" {
+	names, _ := visit(root)
+	return strings.Join(names, ", ")
+}
+
+// synopsis returns the usage line of a command, if that has more than its name.
+func synopsis(cmd *cobra.Command) string {
+	usage := strings.TrimSuffix(cmd.UseLine(), " [flags]")
+	if output := cmd.Flags().Lookup("output"); output != nil && output.Usage != "text or json" {
 		usage += " [-o " + strings.NewReplacer(", ", "|", " or ", "|").Replace(output.Usage) + "]"
 	}
-	if cmd.Flags().Lookup("user") != nil {
-		usage += " [--user USER]"
+	if usage == cmd.CommandPath() {
+		return ""
 	}
-	if usage != cmd.CommandPath() {
-		text += "\n\n`" + usage + "`"
+	return "\n\n`" + usage + "`"
+}
+
+// ownFlags returns the flags that the section of a command describes.
+func ownFlags(cmd *cobra.Command) (flags []*pflag.Flag) {
+	cmd.Flags().VisitAll(func(f *pflag.Flag) {
+		if !f.Hidden && f.Name != "output" && f.Name != "user" && !cmdutil.IsConnectionFlag(f) {
+			flags = append(flags, f)
+		}
+	})
+	return flags
+}
+
+// sharedItem returns the list item for the flags that cmd shares with the earlier command first. It
+// names the flags that cmd lacks instead, if that is much shorter.
+func sharedItem(cmd, first *cobra.Command, shared []string) string {
+	var lacking []string
+	for _, f := range ownFlags(first) {
+		if !slices.Contains(ownFlags(cmd), cmd.Flags().Lookup(f.Name)) {
+			lacking = append(lacking, "`--"+f.Name+"`")
+		}
 	}
-	return text
+	link := commandLink(pathOf(first))
+	switch {
+	case len(lacking)+4 >= len(shared):
+		return fmt.Sprintf("- %s: as for %s\n", strings.Join(shared, ", "), link)
+	case lacking == nil:
+		return fmt.Sprintf("- The other flags of %s\n", link)
+	}
+	return fmt.Sprintf("- The other flags of %s, except %s\n", link, strings.Join(lacking, ", "))
 }
 
 // commandSection returns the section of one command. listed maps the items of earlier sections to
 // their commands, so that a link replaces all but the shortest repetitions.
-func commandSection(cmd *cobra.Command, listed map[string]string) string {
+func commandSection(cmd *cobra.Command, listed map[string]*cobra.Command) string {
 	path := pathOf(cmd)
-	if cmd.Hidden {
+	if cmd.Hidden || isGroup(cmd) && cmd.Parent().HasParent() { // its subcommands say the same
 		return ""
 	}
 	heading := "###"
@@ -132,33 +175,31 @@ func commandSection(cmd *cobra.Command, listed map[string]string) string {
 		return text + "\n"
 	}
 	var flags []*pflag.Flag
-	var keyed []string                // the flags that set a configuration key
-	repeated := map[string][]string{} // flag names by the command that lists them
-	words := map[string]int{}         // the length of their descriptions
-	cmd.Flags().VisitAll(func(f *pflag.Flag) {
-		switch {
-		case f.Name == "output", f.Name == "user": // see synopsis
-		case path == "server" && !f.Hidden && !slices.Contains(strings.Fields(keylessFlags), f.Name):
+	var keyed []string                        // the flags that set a configuration key
+	repeated := map[*cobra.Command][]string{} // flag names by the command that lists them
+	words := map[*cobra.Command]int{}         // the length of their descriptions
+	for _, f := range ownFlags(cmd) {
+		if path == "server" && !slices.Contains(strings.Fields(keylessFlags), f.Name) {
 			keyed = append(keyed, "`--"+f.Name+"`")
-			listed[flagItem(f)] = path
-		case !f.Hidden && !cmdutil.IsConnectionFlag(f):
-			flags = append(flags, f)
-			first := listed[flagItem(f)]
-			repeated[first] = append(repeated[first], "`--"+f.Name+"`")
-			words[first] += len(strings.Fields(f.Usage))
+			listed[flagItem(f)] = cmd
+			continue
 		}
-	})
+		flags = append(flags, f)
+		first := listed[flagItem(f)]
+		repeated[first] = append(repeated[first], "`--"+f.Name+"`")
+		words[first] += len(strings.Fields(f.Usage))
+	}
 	var items, links string
 	for _, f := range flags {
 		item := flagItem(f)
 		first := listed[item]
-		if names := repeated[first]; first == "" || words[first] < 10 {
+		if names := repeated[first]; first == nil || words[first] < 10 {
 			items += item
 		} else if names[0] == "`--"+f.Name+"`" {
-			links += fmt.Sprintf("- %s: as for %s\n", strings.Join(names, ", "), commandLink(first))
+			links += sharedItem(cmd, first, names)
 		}
-		if first == "" {
-			listed[item] = path
+		if first == nil {
+			listed[item] = cmd
 		}
 	}
 	if keyed != nil {

@@ -1,7 +1,6 @@
 package httpapi
 
 import (
-	"cmp"
 	"fmt"
 	"maps"
 	"os"
@@ -21,9 +20,9 @@ const routesHead = `# HTTP routes
 
 <!-- Generated from internal/api by: make docs -->
 
-This page lists every route with its listeners and the permission that each listener requires. [HTTP API](http-api.md) explains the listeners and sets up the examples, and [openapi.yaml](openapi.yaml) describes all fields, including those of the JSON responses. A lowercase variable in an example stands for a value of your own or from an earlier response.
+This page groups the routes by their listeners, with the permission that each listener requires. A listener without a permission or a condition admits every caller that it accepts.
 
-A listener without a permission or a condition admits every caller that it accepts.
+[HTTP API](http-api.md) explains the listeners and shows requests with curl, and [openapi.yaml](openapi.yaml) describes all parameters and fields. Each route that takes a body has an example of it, in which a word with a dollar sign stands for a value of your own or from an earlier response.
 `
 
 // The page states these notes once, and not for each route.
@@ -39,20 +38,20 @@ var sectionHeads = map[string]string{
 	"Standby control": "Only the control socket serves these routes. Only root and the standby's user can open the socket.",
 }
 
-// listener describes a mode. Examples use the first listener that serves a route.
+// listener describes a mode.
 type listener struct {
-	mode            api.Mode
-	name, url, curl string
+	mode      api.Mode
+	name, url string
 }
 
 var listeners = []listener{
-	{api.Server, "server", "https://localhost:2379", `-K admin.curl "$CLIENT`},
-	{api.Etcd, "etcd", "https://localhost:2379", `-K admin.curl "$CLIENT`},
-	{api.Consul, "Consul", "http://localhost:8500", `"http://localhost:8500`},
-	{api.HostSocket, "admin socket", "http://localhost", `--unix-socket "$SOCKET" "http://localhost`},
-	{api.SealSocket, "seal socket", "http://localhost", `--unix-socket "$SOCKET" "http://localhost`},
-	{api.Public, "public port", "https://localhost:2378", `--cacert api/ca.pem "$PUBLIC`},
-	{api.Standby, "control socket", "http://localhost", `--unix-socket standby.data/follow.sock "http://localhost`},
+	{api.Server, "server", "https://localhost:2379"},
+	{api.Etcd, "etcd", "https://localhost:2379"},
+	{api.Consul, "Consul", "http://localhost:8500"},
+	{api.HostSocket, "admin socket", "http://localhost"},
+	{api.SealSocket, "seal socket", "http://localhost"},
+	{api.Public, "public port", "https://localhost:2378"},
+	{api.Standby, "control socket", "http://localhost"},
 }
 
 func (r *route) listener() listener {
@@ -82,23 +81,22 @@ func (r *route) access() string {
 	return strings.TrimSpace("Listeners: " + strings.Join(served, ", ") + ". " + r.Permission.Note)
 }
 
-// ownAccess returns the part of access that neither the page nor the route's section states.
-func (r *route) ownAccess(t *testing.T) string {
-	text, note := r.access(), r.Permission.Note
-	changesCA := strings.Contains(r.Path, "/authorities/{name}/") && regexp.MustCompile("`ca (manage|issue|revoke)`").MatchString(text)
+// ownAccess splits access into the listeners and the note, without what the page or the route's
+// section states.
+func (r *route) ownAccess(t *testing.T) (served, note string) {
+	note = r.Permission.Note
+	served = strings.TrimSpace(strings.TrimSuffix(r.access(), note))
+	changesCA := strings.Contains(r.Path, "/authorities/{name}/") && regexp.MustCompile("`ca (manage|issue|revoke)`").MatchString(served)
 	if changesCA != strings.Contains(note, builtInNote) {
 		t.Errorf("%s contradicts the page: %s", r.Pattern(), sectionHeads["Certificates"])
 	}
-	switch r.Modes {
-	case api.Public:
-		text = note
-	case api.Standby:
-		if !strings.HasSuffix(sectionHeads[r.section()], note) {
-			return note
-		}
-		return ""
+	if r.Modes == api.Public || r.Modes == api.Standby {
+		served = ""
 	}
-	return strings.TrimSpace(strings.NewReplacer(anyCallerNote, "", builtInNote, "").Replace(text))
+	if strings.HasSuffix(sectionHeads[r.section()], note) {
+		note = ""
+	}
+	return served, strings.TrimSpace(strings.NewReplacer(anyCallerNote, "", builtInNote, "").Replace(note))
 }
 
 func (r *route) section() string {
@@ -149,34 +147,9 @@ func TestEveryRouteIsRecorded(t *testing.T) {
 	}
 }
 
-func (r *route) curl(s step) string {
-	command := "curl " + r.listener().curl + s.absolutePath() + `"`
-	switch {
-	case r.body != nil:
-		body := strings.ReplaceAll(s.body, `,"force":true`, "") // an example must not skip a safety check
-		if len(body) > 20 {
-			command += " \\\n "
-		}
-		return command + " -d '" + regexp.MustCompile(`\$\w+`).ReplaceAllString(body, `'"$0"'`) + "'"
-	case r.Method == "POST":
-		return command + " -X POST"
-	case r.MediaType == "application/octet-stream", r.MediaType == "application/pkix-crl":
-		return command + " -o response"
-	}
-	return command
-}
-
-// fields lists the top-level fields of an object.
-func (d *table) fields(s *schema) string {
-	s = cmp.Or(d.named[strings.TrimPrefix(s.Ref, refPrefix)], s)
-	return "`" + cmp.Or(strings.Join(slices.Sorted(maps.Keys(s.Properties)), "`, `"), "{}") + "`"
-}
-
-func (d *table) describe(t *testing.T, r *route, example step) string {
-	var items string
-	if access := r.ownAccess(t); access != "" {
-		items = "- " + access + "\n"
-	}
+// describe returns the list item for a route.
+func (d *table) describe(r *route, note string, example step) string {
+	text := strings.TrimSpace(fmt.Sprintf("- `%s` %s%s %s", r.Pattern(), strings.ToLower(r.Summary[:1]), r.Summary[1:], note))
 	var query []string
 	for _, p := range d.parameters(r) {
 		if p.In == "query" {
@@ -184,40 +157,43 @@ func (d *table) describe(t *testing.T, r *route, example step) string {
 		}
 	}
 	if query != nil {
-		items += "- Query: " + strings.Join(query, ", ") + "\n"
+		text += " Query: " + strings.Join(query, ", ") + "."
 	}
 	if r.body != nil {
-		items += "- Body: " + d.fields(r.body) + "\n"
+		// An example must not skip a safety check.
+		text += " Example: `" + strings.ReplaceAll(example.body, `,"force":true`, "") + "`."
 	}
 	if r.response.Ref == "" && r.response.Type != "object" {
-		items += "- Response: `" + r.MediaType + "`\n"
+		text += " Response: `" + r.MediaType + "`."
 	}
-	text := fmt.Sprintf("\n### `%s`\n\n%s\n", r.Pattern(), r.Summary)
-	if items != "" {
-		text += "\n" + items
-	}
-	if example.method == "" { // TestEveryRouteIsRecorded reports it
-		return text
-	}
-	return text + "\n```sh\n" + r.curl(example) + "\n```\n"
+	return text + "\n"
 }
 
 func TestRoutesPage(t *testing.T) {
-	d, sections := newTable(), map[string]string{}
+	d := newTable()
 	examples := d.examples(t)
+	sections := map[string]map[string]string{} // the list items by section and by listeners
 	for _, r := range d.routes {
-		sections[r.section()] += d.describe(t, r, examples[r])
+		if sections[r.section()] == nil {
+			sections[r.section()] = map[string]string{}
+		}
+		served, note := r.ownAccess(t)
+		sections[r.section()][served] += d.describe(r, note, examples[r])
 	}
-	var index, text string
+	text := routesHead
 	for _, name := range slices.Sorted(maps.Keys(sections)) {
-		index += fmt.Sprintf("- [%s](#%s)\n", name, strings.ReplaceAll(strings.ToLower(name), " ", "-"))
 		text += "\n## " + name + "\n"
 		if head := sectionHeads[name]; head != "" {
 			text += "\n" + head + "\n"
 		}
-		text += sections[name]
+		for _, served := range slices.Sorted(maps.Keys(sections[name])) {
+			if served != "" {
+				text += "\n**" + served + "**\n"
+			}
+			text += "\n" + sections[name][served]
+		}
 	}
-	checkPage(t, "http-routes.md", routesHead+"\n"+index+text)
+	checkPage(t, "http-routes.md", text)
 }
 
 // checkPage compares a file in docs/reference with its generated text, or writes it with -rewrite.

@@ -149,15 +149,19 @@ func TestPage(t *testing.T) {
 	page := "# Problem reference\n\n<!-- Generated from internal/api/problem by `make docs`. -->\n\n" +
 		"Each entry of `holdfast status` has one of these reasons. A reason links to its section of the manual.\n\n" +
 		"## Problems\n\nProblems fail `holdfast status --check`. The metric `holdfast_needs{reason}` counts them, " +
-		"and each has an [alert](../cluster/alerts.md).\n\n| Reason | Severity | Alert | Meaning |\n|---|---|---|---|\n"
+		"and each has an [alert](../cluster/alerts.md).\n"
+	rows := map[Severity]string{}
 	advice := "\n## Advice\n\nAdvice does not fail the check, and has no metric.\n\n| Reason | Meaning |\n|---|---|\n"
 	for _, p := range All() {
 		link := fmt.Sprintf("[`%s`](../%s)", p.Reason, strings.TrimPrefix(p.Manual, "docs/"))
 		if p.Severity == Advice {
 			advice += fmt.Sprintf("| %s | %s. |\n", link, p.Summary)
 		} else {
-			page += fmt.Sprintf("| %s | %s | %s | %s. |\n", link, p.Severity, alerts[p.Reason], p.Summary)
+			rows[p.Severity] += fmt.Sprintf("| %s | %s | %s. |\n", link, alerts[p.Reason], p.Summary)
 		}
+	}
+	for _, severity := range []Severity{Critical, Warning} {
+		page += fmt.Sprintf("\n### Severity `%s`\n\n| Reason | Alert | Meaning |\n|---|---|---|\n%s", severity, rows[severity])
 	}
 	if page += advice; *rewrite {
 		write(t, pageFile, page)

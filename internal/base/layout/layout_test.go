@@ -60,8 +60,9 @@ func table(dir string) string {
 	encrypted := map[bool]string{false: "No", true: "Yes"}
 	text := "| Name | Encrypted | Set aside | Restore | Purpose |\n|---|---|---|---|---|\n"
 	if dir == Sealed {
-		text = "| Name | Restore | Purpose |\n|---|---|---|\n"
+		text = ""
 	}
+	small := map[Restore]string{}
 	for _, f := range *declared {
 		if path.Dir(f.Name) != dir {
 			continue
@@ -71,9 +72,14 @@ func table(dir string) string {
 		case dir != Sealed:
 			text += fmt.Sprintf("| `%s` | %s | %s | %s | %s |\n", name, encrypted[f.Encrypted], setAside[f.SetAside], restore[f.Restore], f.Purpose)
 		case f.SetAside != Share:
-			text += fmt.Sprintf("| `%s` | %s | %s When the data is set aside, its treatment is *%s*. |\n", name, restore[f.Restore], f.Purpose, setAside[f.SetAside])
+			small[f.Restore] += fmt.Sprintf("| `%s` | %s When the data is set aside, its treatment is *%s*. |\n", name, f.Purpose, setAside[f.SetAside])
 		default:
-			text += fmt.Sprintf("| `%s` | %s | %s |\n", name, restore[f.Restore], f.Purpose)
+			small[f.Restore] += fmt.Sprintf("| `%s` | %s |\n", name, f.Purpose)
+		}
+	}
+	for _, r := range []Restore{Recreate, Keep, Drop} {
+		if small[r] != "" {
+			text += fmt.Sprintf("\n| %s by a restore | Purpose |\n|---|---|\n%s", restore[r], small[r])
 		}
 	}
 	return text

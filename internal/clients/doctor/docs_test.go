@@ -37,10 +37,17 @@ func TestPage(t *testing.T) {
 func findingsTable() string {
 	var b strings.Builder
 	cell := func(text string) string { return strings.ReplaceAll(text, "|", `\|`) }
-	b.WriteString("Except for the last four findings, `doctor` also prints the risk, the fix, and what Holdfast does instead.\n\n")
-	b.WriteString("| Name | Systems | Severity | Finding |\n|---|---|---|---|\n")
+	b.WriteString("Except for the findings of an incomplete audit, `doctor` also prints the risk, the fix, and what Holdfast does instead.\n")
+	var systems []string
+	rows := map[string]string{}
 	for _, r := range rules() {
-		fmt.Fprintf(&b, "| `%s` | %s | %s | %s |\n", r.name, r.systems, r.severity, cell(r.what))
+		if rows[r.systems] == "" {
+			systems = append(systems, r.systems)
+		}
+		rows[r.systems] += fmt.Sprintf("| `%s` | %s | %s |\n", r.name, r.severity, cell(r.what))
+	}
+	for _, name := range systems {
+		fmt.Fprintf(&b, "\n| Finding (%s) | Severity | Condition |\n|---|---|---|\n%s", name, rows[name])
 	}
 	return b.String()
 }

@@ -355,7 +355,7 @@ func writeKeys(b *strings.Builder, keys []key) {
 	var texts []string
 	names := map[string][]string{}
 	for _, k := range keys {
-		text := k.what
+		text := strings.ReplaceAll(k.what, " in this build", "")
 		if len(k.only) > 0 {
 			var vs []string
 			for _, o := range k.only {
@@ -419,13 +419,62 @@ func sharedNotes(keys []key) (notes string) {
 	return notes
 }
 
+// asInConsul lists the keys whose description adds nothing to Consul's, so that the page only names
+// them with their defaults.
+const asInConsul = `acl.tokens.config_file_service_registration acl.tokens.default acl.tokens.dns
+	addresses.dns addresses.https advertise_addr_ipv4 advertise_addr_ipv6
+	advertise_addr_wan advertise_addr_wan_ipv4 advertise_addr_wan_ipv6 alt_domain
+	auto_encrypt.ip_san autopilot.last_contact_threshold autopilot.max_trailing_logs
+	autopilot.min_quorum autopilot.server_stabilization_time bind_addr bootstrap check checks
+	client_addr datacenter dns_config.enable_additional_node_meta_txt dns_config.node_ttl
+	dns_config.only_passing dns_config.recursor_timeout
+	dns_config.soa.expire dns_config.soa.min_ttl dns_config.soa.refresh dns_config.soa.retry
+	dns_config.udp_answer_limit domain enable_agent_tls_for_checks enable_local_script_checks
+	enable_syslog http_config.allow_write_http_from http_config.block_endpoints
+	http_config.response_headers leave_on_terminate log_json node_meta node_name pid_file
+	ports.serf_lan ports.server recursors retry_interval serf_lan server
+	service services skip_leave_on_interrupt tagged_addresses telemetry.disable_hostname
+	telemetry.filter_default telemetry.metrics_prefix
+	tls.defaults.ca_file tls.https.ca_file tls.internal_rpc.ca_file tls.defaults.cert_file
+	tls.https.cert_file tls.internal_rpc.cert_file tls.defaults.key_file tls.https.key_file
+	tls.internal_rpc.key_file ui_config.content_path unix_sockets.group unix_sockets.mode
+	unix_sockets.user`
+
+// inSentences removes the keys that need no row, and returns the sentences that name them.
+func inSentences(keys []key) (rest []key, text string) {
+	defaults := regexp.MustCompile(`; default:? (.+)$`)
+	previous := regexp.MustCompile(`^(?:a previous name of|use) ([\w.]+)$`)
+	var same, old []string
+	for _, k := range keys {
+		name := "`" + k.name + "`"
+		switch current := previous.FindStringSubmatch(k.what); {
+		case current != nil:
+			old = append(old, name+" (`"+current[1]+"`)")
+		case slices.Contains(strings.Fields(asInConsul), k.name):
+			if m := defaults.FindStringSubmatch(k.what); m != nil {
+				name += " (" + m[1] + ")"
+			}
+			same = append(same, name)
+		default:
+			rest = append(rest, k)
+		}
+	}
+	if same != nil {
+		text += "\nThese keys have Consul's meaning, with the defaults in parentheses: " + strings.Join(same, ", ") + ".\n"
+	}
+	if old != nil {
+		text += "\nThese keys are previous names of the keys in parentheses: " + strings.Join(old, ", ") + ".\n"
+	}
+	return rest, text
+}
+
 func keysPage() string {
 	var b strings.Builder
 	b.WriteString(`# Consul configuration keys
 
-This page describes how ` + "`holdfast consul agent`" + ` handles each Consul configuration key and flag. If the configuration contains an unknown key, the agent reports the key and exits. This page is generated from the tables in internal/consul/consulconf.
+This page describes how ` + "`holdfast consul agent`" + ` handles each key and flag, and is generated from internal/consul/consulconf. An unknown key prevents startup.
 
-- The file extension determines whether a file is parsed as JSON or HCL: ` + "`.json`, `.hcl`" + `. Files and directories are merged in command-line order. Later values override earlier values, lists are concatenated, and maps are merged. Flags override files.
+- A file's extension, ` + "`.json` or `.hcl`" + `, determines its format. Files and directories are merged in command-line order. Later values override earlier values, lists are concatenated, and maps are merged. Flags override files.
 - If a key occurs twice in one file, the agent uses the last value and logs a warning. The agent refuses to start if a JSON file contains a duplicate ACL setting, unless ` + "`acl.enabled` is `false` in the merged configuration" + `.
 - Hidden files in a configuration directory are skipped with a warning. The agent refuses to start if an [ACL setting](../security/consul-acls.md) would be lost because it is only in a hidden file or in CONSUL_LOCAL_CONFIG, the environment variable used by Consul's container image.
 - Keys are case-insensitive. A block may be written as a one-element list.
@@ -445,15 +494,19 @@ This page describes how ` + "`holdfast consul agent`" + ` handles each Consul co
 		{conditional, "Keys that prevent startup if the configuration relies on them", "Condition"},
 		{refused, "Keys that prevent startup", "Reason and accepted values"},
 	} {
-		fmt.Fprintf(&b, "\n## %s\n\n| Key | %s |\n|---|---|\n", s.title, s.column)
 		own := slices.DeleteFunc(slices.Clone(keys), func(k key) bool { return k.class != s.class })
 		notes := sharedNotes(own)
-		writeKeys(&b, own)
+		own, sentences := inSentences(own)
+		fmt.Fprintf(&b, "\n## %s\n%s", s.title, sentences)
+		if own != nil {
+			fmt.Fprintf(&b, "\n| Key | %s |\n|---|---|\n", s.column)
+			writeKeys(&b, own)
+		}
 		b.WriteString(notes)
 	}
 	b.WriteString("\n## Service and check definitions\n\nThe values of `service`, `services`, `check` and `checks` use the same keys as registrations in the HTTP API. Both CamelCase and snake_case are accepted (`TaggedAddresses`, `tagged_addresses`).\n" +
 		"The agent refuses to start if a definition contains an unknown key or uses an unsupported feature (service mesh, Docker checks).\n" +
-		"As in Consul, the agent still starts if a service has the ID `consul` (the service is skipped), or two checks share an ID (the last definition is used). The agent logs a warning for each such definition.\n")
+		"As in Consul, the agent only warns if a service has the ID `consul` (the service is skipped), or two checks share an ID (the last definition is used).\n")
 	b.WriteString("\n## Flags\n\n`holdfast consul agent -help` describes all flags. The following flags set a key with a different name:\n\n| Flag | Key |\n|---|---|\n")
 	others := "\nThe following flags have no equivalent key:\n\n| Flag | Description |\n|---|---|\n"
 	added := "\nOnly Holdfast has these flags, which have no key either:\n\n| Flag | Description |\n|---|---|\n"

@@ -74,14 +74,33 @@ const asInEtcd = `name heartbeat-interval election-timeout listen-peer-urls list
 	distributed-tracing-service-name distributed-tracing-instance-id corrupt-check-time
 	watch-progress-notify-interval warning-apply-duration max-learners`
 
+// alsoForV2 lists the flags of v3 discovery that have etcd's meaning, and also apply to v2 discovery.
+const alsoForV2 = `discovery-request-timeout discovery-insecure-skip-tls-verify discovery-cert
+	discovery-key discovery-cacert discovery-user discovery-password`
+
+// keyOf maps flags to the keys whose description in docs/reference/configuration.md applies to them.
+var keyOf = map[string]string{
+	"snapshot-count":              "raft.snapshot-count",
+	"snapshot-catchup-entries":    "raft.snapshot-catchup-entries",
+	"quota-backend-bytes":         "limits.quota-bytes",
+	"disk-reserve-bytes":          "limits.reserve-bytes",
+	"max-request-bytes":           "limits.max-request-bytes",
+	"compaction-batch-limit":      "compaction.batch-limit",
+	"compaction-sleep-interval":   "compaction.sleep-interval",
+	"seal-scrub-bytes-per-second": "seal.scrub-bytes-per-second",
+	"audit-prefixes":              "audit.prefixes",
+	"audit-to":                    "audit.to",
+}
+
 // flagsPage is the page as the tables have it.
 func flagsPage() string {
 	var b strings.Builder
 	b.WriteString(flagsHead)
 	p := newParser(Options{Stderr: &b})
 	var unused groups
+	keyed := ""
 	for _, section := range sections() {
-		var same []string
+		var same, v2 []string
 		rows := ""
 		for _, s := range table() {
 			if s.section != section {
@@ -94,6 +113,14 @@ func flagsPage() string {
 			name := strings.TrimSuffix("`--"+s.name+"` ("+def+")", " ()")
 			if s.class == honoured && slices.Contains(strings.Fields(asInEtcd), s.name) {
 				same = append(same, name)
+				continue
+			}
+			if s.class == honoured && slices.Contains(strings.Fields(alsoForV2), s.name) {
+				v2 = append(v2, name)
+				continue
+			}
+			if key := keyOf[s.name]; key != "" {
+				keyed += fmt.Sprintf("| %s | `%s` |\n", name, key)
 				continue
 			}
 			text := s.usage
@@ -113,12 +140,17 @@ func flagsPage() string {
 		if same != nil {
 			fmt.Fprintf(&b, "\nThese flags have etcd's meaning: %s.\n", strings.Join(same, ", "))
 		}
+		if v2 != nil {
+			fmt.Fprintf(&b, "\nThese flags have etcd's meaning, and also apply to v2 discovery: %s.\n", strings.Join(v2, ", "))
+		}
 		if rows != "" {
 			b.WriteString("\n| Flag | Description |\n|---|---|\n" + rows)
 		}
 	}
-	b.WriteString("\n## Ignored flags\n\nThese flags are accepted but have no effect. Setting one logs a warning with the reason shown.\n\n| Flag | Reason |\n|---|---|\n" + unused.rows())
-	b.WriteString("\n## Ignored legacy flags\n\nThese flags are obsolete, and etcd also ignores them. Each logs a warning.\n\n")
+	b.WriteString("\n## Flags that set a key\n\nThese flags work like [configuration keys](../reference/configuration.md), with commas between the items of a list. " +
+		"An unset flag has the key's default, although it reports the value in parentheses.\n\n| Flag | Key |\n|---|---|\n" + keyed)
+	b.WriteString("\n## Ignored flags\n\nThese flags only log a warning.\n\n| Flag | Reason |\n|---|---|\n" + unused.rows())
+	b.WriteString("\n## Ignored legacy flags\n\nAs in etcd, these obsolete flags are ignored with a warning.\n\n")
 	var names []string
 	for _, s := range table() {
 		if s.section == legacy {
@@ -140,21 +172,25 @@ func flagsPage() string {
 		}
 	}
 	b.WriteString(strings.Join(names, ", ") + "\n\n| Flag | Treated as |\n|---|---|\n" + others)
-	b.WriteString("\n## Removed flags\n\nUsing one of these flags makes the server exit with code 2 and the message shown, unless the flag is a boolean set to false. The corresponding environment variable or configuration file key only logs a warning. The exception is a `ca-file` setting without its replacement: a new member refuses to start, and an existing member reports an insecure setting.\n\n| Flag | Message |\n|---|---|\n")
+	b.WriteString("\n## Removed flags\n\nWith one of these flags, the server exits with code 2, unless the flag is a boolean set to false. Its variable or file key only logs a warning. The exception is a `ca-file` setting without its replacement: a new member refuses to start, and an existing member reports an insecure setting.\n\n| Flag | Message |\n|---|---|\n")
 	var messages groups
 	gone := removed()
 	for _, name := range slices.Sorted(maps.Keys(gone)) {
 		messages.add("`--"+name+"`", gone[name])
 	}
 	b.WriteString(messages.rows())
-	b.WriteString("\n## Feature gates\n\nAn unknown gate is an error, as in etcd. `AllAlpha` and `AllBeta` apply to the gates that are not set explicitly.\n\n| Gate | Stage | Default | Behaviour in Holdfast |\n|---|---|---|---|\n")
+	var honouredGates []string
+	var reasons groups
 	for _, g := range knownGates() {
-		note := g.note
+		name := fmt.Sprintf("`%s` (%s, `%t`)", g.name, g.stage, g.def)
 		if g.set != nil {
-			note = "honoured"
+			honouredGates = append(honouredGates, name)
+		} else {
+			reasons.add(name, strings.TrimPrefix(g.note, "has no effect: "))
 		}
-		fmt.Fprintf(&b, "| `%s` | %s | %t | %s |\n", g.name, g.stage, g.def, cell(note))
 	}
+	b.WriteString("\n## Feature gates\n\nAn unknown gate is an error, as in etcd. `AllAlpha` and `AllBeta` apply to the gates that are not set explicitly. ")
+	b.WriteString("Only these gates have an effect: " + strings.Join(honouredGates, ", ") + ".\n\n| Gate without effect | Reason |\n|---|---|\n" + reasons.rows())
 	return b.String()
 }
 
