@@ -102,7 +102,7 @@ test-console: build test/console/node_modules ## Test the console in headless Ch
 	cd test/console && HOLDFAST_BIN=$(abspath $(BIN)) node --test --test-concurrency=4 --test-reporter=spec $(or $(ONLY),*).test.js
 
 # SCENE is demo (the default), empty, down or large. The demo scene also rewrites the README's
-# image. The large scene stores a million keys and 100,000 certificates, and also compares the
+# images. The large scene stores a million keys and 100,000 certificates, and also compares the
 # CPU time of pages with that on a small member.
 screenshots: build test/console/node_modules ## Save every page of the console in bin/screenshots
 	cd test/console && HOLDFAST_BIN=$(abspath $(BIN)) node screenshots.js $(or $(SCENE),demo) $(ONLY)

@@ -308,6 +308,13 @@ func (r *results) highlights() string {
 	add("Slowest put through a follower when the leader freezes", "leader-frozen", slowest, "ms")
 	add("p99 of a quiet client beside 2,000 writers", "neighbors-256", p99, "ms")
 	w.WriteString("\n")
+	header(&w, "p99 of a quiet client under overload", "Holdfast", "etcd or Consul")
+	for _, load := range r.workloads() {
+		if slices.Contains([]string{"busy-backlog", "busy-lists", "busy-logins", "busy-revoke", "consul-busy-lists"}, load.name) {
+			add(load.label, load.name, p99, "ms")
+		}
+	}
+	w.WriteString("\n")
 	header(&w, "One member", "Holdfast (mutual TLS, encrypted at rest)", "etcd (plaintext)")
 	add("CPU per put of 256 bytes", "put-256", cpuTime, "µs")
 	add("CPU per put of 512 KiB", "put-512k", cpuTime, "µs")

@@ -27,6 +27,12 @@ const names = readdirSync(path("scenes")).filter((name) => !only || name === `${
 /** @type {Section[]} */
 const sections = await Promise.all(names.map((name) => import(`./scenes/${name}`)));
 
+/**
+ * The pages of the demo scene that the README shows.
+ * @type {Record<string, string>}
+ */
+const published = { overview: "console.png", usage: "usage.png" };
+
 /** @type {Host | undefined} */
 let large;
 
@@ -71,7 +77,7 @@ try {
     console.log(`${file}.png: loaded in ${Math.round(performance.now() - began)} ms`);
     await tab.page.screenshot({ path: `${file}.png` });
     if (scene !== "demo") continue;
-    if (name === "overview") copyFileSync(`${file}.png`, path("../../docs/cluster/console.png"));
+    if (Object.hasOwn(published, name)) copyFileSync(`${file}.png`, path(`../../docs/cluster/${published[name]}`));
     await tab.page.emulateMedia({ colorScheme: "dark" });
     await tab.page.screenshot({ path: `${file}-dark.png` });
     await tab.page.emulateMedia({ colorScheme: "light" });
