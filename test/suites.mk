@@ -282,6 +282,14 @@ test-lab-sites: ## Run test-lab on seven members in three distant sites, and on 
 test-lab-elections: ## Compare the elections under link faults with those of preview 3
 	cd test && $(GO) run ./lab -elections $(or $(CYCLES),1) -seed 1 $(LAB)
 
+# Kills the emulator KILLS times (default 20) on each file system. ONLY=Clock selects one test, and
+# ROOTS=DIR keeps the guest's Debian root. Requires Debian on amd64, root, FUSE and qemu-system-x86.
+test-kernel: ## Cut the power and step the clock of a real kernel in an emulator
+	guest=$$(mktemp -d) && trap 'rm -rf --one-file-system $$guest' EXIT && \
+		$(GO) -C tools/package run . build -arch amd64 -dist $$guest/dist && \
+		unshare --mount test/kernel/image $$guest/dist/*.deb $$guest && cd test && \
+		HOLDFAST_GUEST=$$guest HOLDFAST_KILLS=$(or $(KILLS),20) $(SUITE) -exec 'unshare --mount' -parallel 3 -timeout 120m -run '^Test$(ONLY)' ./kernel
+
 # Each cluster runs for 30 virtual minutes. FIRST is the first seed (default 1), PROCS is the number
 # of processes (default 2), and MINUTES limits the run time. FLIPS=1 continuously flips bits in the
 # members' state.
