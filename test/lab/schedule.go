@@ -70,7 +70,7 @@ func traits() []trait {
 		{"power-leader", "the same, the leader", 0, 4 * s, 5, 1, true},
 		{"power-majority", "the power of more than half goes at once", 0, 3 * s, 3, 3, false},
 		{"power-all", "the power of all members goes at once", 0, 2 * s, 6, 1, false},
-		{"site-leader", "with -sites, the leader's site is cut off, and returns from a power failure", 10 * s, 40 * s, 10, 3, false},
+		{"site-leader", "with -sites, the leader's site is cut off, and restarts before it returns", 10 * s, 40 * s, 10, 3, false},
 		{"site-other", "the same, another site", 10 * s, 40 * s, 5, 3, false},
 		{"disk-full", "the disk of one member is full", 2 * s, 10 * s, 3, 1, false},
 		{"disk-slow", "each sync of one member takes 0.1 to 2 s longer", 3 * s, 10 * s, 3, 1, false},
