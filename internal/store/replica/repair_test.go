@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"math"
 	"net"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -323,5 +324,26 @@ func TestInstallationInterruptsOutgoingSnapshot(t *testing.T) {
 	defer sender.r.peers.mu.Unlock()
 	if err := sender.r.peers.sends.Err(); err != nil {
 		t.Errorf("the new state cannot be sent: %v", err)
+	}
+}
+
+// lostOrder records the first byte of each lost batch.
+type lostOrder struct {
+	Source
+	order []byte
+}
+
+func (s *lostOrder) Lost(data []byte, _ error) { s.order = append(s.order, data[0]) }
+
+func TestPendingBatchesAreReturnedOldestFirst(t *testing.T) {
+	const batches = 50
+	source := new(lostOrder)
+	r := &Replica{o: Options{Source: source}, pending: map[uint64]pendingBatch{}}
+	for ticket := range uint64(batches) {
+		r.pending[ticket] = pendingBatch{data: []byte{byte(ticket)}}
+	}
+	r.failWaiters()
+	if len(source.order) != batches || !slices.IsSorted(source.order) {
+		t.Errorf("the batches were returned in the order %v, want all %d in the order of their tickets", source.order, batches)
 	}
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/binary"
 	"errors"
+	"maps"
 	"slices"
 
 	pb "go.etcd.io/raft/v3/raftpb"
@@ -295,10 +296,11 @@ func (r *Replica) waitTick(ctx context.Context) error {
 	}
 }
 
-// failWaiters returns every batch with an unknown outcome to Source. Blocked callers need no
-// notification, because they detect when Run returns.
+// failWaiters returns every batch with an unknown outcome to Source, oldest first, because Source
+// resends them in this order after a repair. Blocked callers need no notification, because they
+// detect when Run returns.
 func (r *Replica) failWaiters() {
-	for ticket := range r.pending {
+	for _, ticket := range slices.Sorted(maps.Keys(r.pending)) {
 		b, _ := r.takePending(ticket)
 		r.lost(b.data, ErrLeaderChanged)
 	}
