@@ -35,6 +35,10 @@ type disk struct {
 	ops   [numClasses]int
 	bad   []flipped
 	seen  *coverage // shared with the copies of the disk
+
+	// failed is set when a trap has failed an operation on a table or blob file. The engine then
+	// deletes its output and reports the fatal error in either order, so the disk ignores deletions.
+	failed bool
 }
 
 // coverage counts events that a run is supposed to reach.
@@ -98,6 +102,10 @@ type inode struct {
 	dirty  map[int64][]byte // blocks written since, as they were
 	clean  map[int64][]byte // blocks that a failed sync did not write, as they are on the disk; none will, unless they are written again
 	mod    time.Time
+
+	// interrupted marks a file that was created in the instant in which its process died. A table and
+	// its blob file are written concurrently, so the size of such a file can depend on chance.
+	interrupted bool
 }
 
 // dirOp undoes one step: the names and what they stood for before it.
@@ -121,7 +129,7 @@ func (d *disk) cloneLocked() *disk {
 		if c := copied[n]; c != nil {
 			return c
 		}
-		c := &inode{dir: n.dir, synced: n.synced, mod: n.mod}
+		c := &inode{dir: n.dir, synced: n.synced, mod: n.mod, interrupted: n.interrupted || n.mod.Equal(time.Now())}
 		copied[n] = c
 		if !n.dir {
 			c.data = slices.Clone(n.data)
@@ -339,6 +347,9 @@ func classOf(name string) opClass {
 	return opMark
 }
 
+// isDataFile reports whether name is a table or a blob file.
+func isDataFile(name string) bool { return strings.HasSuffix(name, ".sst") || classOf(name) == opBlob }
+
 // standsStill reports whether the storage engine stands still, holding its locks, after it has told of an error of this file:
 // the process ends then, which is what happens here at once. internal/store/storage has the tests of the telling.
 func standsStill(name string) bool {
@@ -380,6 +391,7 @@ func (d *disk) beginLocked(op, name string, synced *inode) (after func() error, 
 		}
 		return func() error { d.taken = d.cloneLocked(); return nil }, nil
 	}
+	d.failed = d.failed || t.kind >= trapError && isDataFile(name)
 	switch t.kind {
 	case trapError:
 		return nil, &fs.PathError{Op: op, Path: name, Err: t.err}
@@ -535,6 +547,9 @@ func (d *disk) Remove(name string) error {
 	n := dir.children[base]
 	if n == nil {
 		return &fs.PathError{Op: "remove", Path: name, Err: fs.ErrNotExist}
+	}
+	if d.failed && d.taken == nil && isDataFile(name) {
+		return nil
 	}
 	if len(n.children) > 0 {
 		return &fs.PathError{Op: "remove", Path: name, Err: syscall.ENOTEMPTY}

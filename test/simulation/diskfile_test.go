@@ -206,6 +206,14 @@ func (d *disk) files() (names []string, sizes []int64) {
 	return names, sizes
 }
 
+// interrupted reports whether name is a table or blob file whose size can depend on chance.
+func (d *disk) interrupted(name string) bool {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	n, err := d.findLocked(name)
+	return err == nil && n.interrupted && isDataFile(name)
+}
+
 // rot flips one bit.
 func (d *disk) rot(name string, bit int64, f *flip) {
 	d.mu.Lock()

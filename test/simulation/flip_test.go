@@ -130,6 +130,9 @@ func (w *world) pickSpot(m *member, rng *rand.Rand, tables bool) (spot, bool) {
 	names, sizes := m.present().files()
 	var list []int
 	for i, name := range names {
+		if m.present().interrupted(name) {
+			continue
+		}
 		if strings.HasPrefix(name, m.state+"/") && sizes[i] > 0 && (strings.HasSuffix(name, ".sst") || w.plan.Sealed && (!tables || classOf(name) == opBlob)) {
 			list = append(list, i)
 		}
@@ -229,7 +232,7 @@ func (w *world) covered(spots []spot) bool {
 				return
 			}
 			e, err := storage.Open(storage.Options{
-				FS: seal.NewFS(d, ring, dataDir), Dir: s.m.state, Split: mvcc.Split, CacheBytes: 1 << 20, MemTableBytes: 1 << 20, Logger: w.logger(s.m),
+				FS: seal.NewFS(d, ring, dataDir), Dir: s.m.state, Split: mvcc.Split, CacheBytes: 1 << 20, MemTableBytes: 1 << 20, Simulated: true, Logger: w.logger(s.m),
 				OnFatal: func(error) { w.leaked.Store(true); runtime.Goexit() }, OnCorrupt: func(error) {},
 			})
 			if err != nil {

@@ -206,10 +206,24 @@ func (m *member) fs(ring *seal.Keyring) vfs.FS {
 	return m.disk
 }
 
+// memTableBytes is so large that the storage engine never flushes unless it is asked to. The point at
+// which a memtable fills is random, because the heights of its skip list nodes are.
+const memTableBytes = 256 << 20
+
+// cacheBytes returns the size of the block cache. Memtables take their memory from the cache, so
+// chance can decide whether a corrupt block is still cached. With continuous flips, the cache is
+// therefore smaller than any memtable, and holds no block.
+func (p *plan) cacheBytes() int64 {
+	if p.Flips {
+		return 64 << 10
+	}
+	return 1 << 20
+}
+
 func (m *member) engine(ring *seal.Keyring) func(dir string) (*storage.Engine, error) {
 	return func(dir string) (*storage.Engine, error) {
 		return storage.Open(storage.Options{
-			FS: m.fs(ring), Dir: dir, Split: mvcc.Split, CacheBytes: 1 << 20, MemTableBytes: 8 << 20,
+			FS: m.fs(ring), Dir: dir, Split: mvcc.Split, CacheBytes: m.w.plan.cacheBytes(), MemTableBytes: memTableBytes, Simulated: true,
 			Logger: m.w.logger(m), OnFatal: m.onFatal, OnCorrupt: m.onCorrupt(dir), MakeDurable: func(path string) error { return seal.Rewrite(m.disk, path) },
 		})
 	}
@@ -362,6 +376,7 @@ func (m *member) start() (err error) {
 	m.core.Attach(stepper.Replica(), stepper.Replica())
 	m.stepper, m.busy, m.said, m.ending, m.leads, m.stalled = stepper, [numWork]bool{}, false, false, 0, 0
 	m.resume()
+	synctest.Wait() // the engine deletes obsolete files and reads table statistics before the first sweep
 	ctx, cancel := context.WithCancel(context.Background())
 	m.cancel = cancel
 	housekeep := m.core.Janitor.Housekeep       // stop may take core away before the goroutine runs

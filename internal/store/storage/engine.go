@@ -132,6 +132,11 @@ type Options struct {
 	// OnFlushed, if set, is called after each flush or ingestion has become durable. It must not
 	// call the engine.
 	OnFlushed func()
+
+	// Simulated is for an engine in a testing/synctest bubble, whose files must not depend on chance.
+	// Each compaction then waits until all other goroutines are blocked, and Pebble does not sample
+	// reads to choose compactions.
+	Simulated bool
 }
 
 // Engine is an open storage directory. It is safe for concurrent use.
@@ -186,6 +191,7 @@ func open(o Options, compactions bool) (*Engine, error) {
 	h := &handles{cache: newBlockCache(cmp.Or(o.CacheBytes, DefaultCacheBytes), runtime.GOMAXPROCS(0))}
 	e := &Engine{log: o.Logger, fences: o.Fences, onFatal: o.OnFatal, onCorrupt: o.OnCorrupt, onFlushed: o.OnFlushed, handles: h}
 	e.scheduler, e.compacting = newScheduler(e.settle, e.rewritesOverdue, e.cramped), make(chan struct{}, 1)
+	e.scheduler.simulated = o.Simulated
 	if o.FS == nil {
 		o.FS = vfs.Default
 	}
@@ -274,6 +280,9 @@ func pebbleOptions(e *Engine, o Options) *pebble.Options {
 	po.Experimental.ValueSeparationPolicy = e.separationPolicy
 	po.Experimental.SpanPolicyFunc = e.spanPolicy
 	po.Experimental.DisableIngestAsFlushable = func() bool { return true } // needs a write-ahead log
+	if o.Simulated {
+		po.Experimental.ReadSamplingMultiplier = -1
+	}
 	profile := compression()
 	for i := range po.Levels {
 		po.Levels[i] = pebble.LevelOptions{

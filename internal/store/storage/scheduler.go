@@ -62,6 +62,8 @@ type scheduler struct {
 	healthy     context.Context // canceled with the cause when a compaction finds corruption
 	markCorrupt context.CancelCauseFunc
 
+	simulated bool // see Options.Simulated
+
 	mu      sync.Mutex // leaf lock
 	running int
 	closed  bool
@@ -175,7 +177,7 @@ func (s *scheduler) Unregister() {
 
 // TrySchedule implements pebble.CompactionScheduler.
 func (s *scheduler) TrySchedule() (bool, pebble.CompactionGrantHandle) {
-	if s.resting() || !s.reserve(0) { // only grant can tell whether the compaction is optional
+	if s.simulated || s.resting() || !s.reserve(0) { // only grant can tell whether the compaction is optional
 		s.poke()
 		return false, nil
 	}
@@ -229,8 +231,27 @@ func (s *scheduler) run() {
 	}
 }
 
+// awaitTurn reports whether the scheduler may look for a compaction. In a simulation, it first lets
+// the clock advance, which happens only when all other goroutines are blocked. A compaction would
+// otherwise race with batches, and the MANIFEST records the sequence number at its end.
+func (s *scheduler) awaitTurn() bool {
+	if !s.simulated {
+		return true
+	}
+	select {
+	case <-time.After(time.Nanosecond):
+	case <-s.stop:
+		return false
+	}
+	select {
+	case <-s.wake: // this turn serves all earlier signals, whenever they were sent
+	default:
+	}
+	return true
+}
+
 func (s *scheduler) grant() {
-	for {
+	for s.awaitTurn() {
 		s.mu.Lock()
 		spare := s.freeLocked(overdueSlots)
 		s.mu.Unlock()
