@@ -96,6 +96,7 @@ type inode struct {
 	dir      bool
 	children map[string]*inode
 	journal  []dirOp // since the last sync
+	deleted  []deletion
 
 	data   []byte
 	synced int64            // size at the last sync
@@ -112,6 +113,21 @@ type inode struct {
 type dirOp struct {
 	names  []string
 	before []*inode // nil: nothing
+}
+
+// deletion is the removal of an obsolete file of the storage engine, which a power failure can undo.
+// The engine deletes files while it syncs their directory. A deletion is therefore not part of the
+// journal, and becomes durable only with a sync at a later time.
+type deletion struct {
+	name string
+	n    *inode
+	at   time.Time
+}
+
+// deletedInBackground reports whether a goroutine of the storage engine deletes the file when it is obsolete.
+func deletedInBackground(name string) bool {
+	_, base := split(name)
+	return isDataFile(name) || classOf(name) == opState && (strings.HasSuffix(base, ".log") || strings.HasPrefix(base, "MANIFEST-") || strings.HasPrefix(base, "OPTIONS-"))
 }
 
 func newDisk() *disk {
@@ -147,6 +163,9 @@ func (d *disk) cloneLocked() *disk {
 			}
 			c.journal = append(c.journal, o)
 		}
+		for _, x := range n.deleted {
+			c.deleted = append(c.deleted, deletion{x.name, deep(x.n), x.at})
+		}
 		return c
 	}
 	out := newDisk()
@@ -179,12 +198,15 @@ func (d *disk) lose(seed uint64, percent int) {
 			return
 		}
 		seen[n] = true
-		h := fnv.New64a()
-		io.WriteString(h, name)
-		rng := rand.New(rand.NewPCG(seed, h.Sum64()))
+		rng := randOf(seed, name)
 		if !n.dir {
 			n.lose(rng, percent)
 			return
+		}
+		for _, x := range n.deleted {
+			if n.children[x.name] == nil && randOf(seed+1, name+"/"+x.name).IntN(100) >= percent {
+				n.children[x.name] = x.n
+			}
 		}
 		keep := len(n.journal)
 		if keep > 0 && rng.IntN(100) >= percent {
@@ -199,13 +221,20 @@ func (d *disk) lose(seed uint64, percent int) {
 				}
 			}
 		}
-		n.journal = nil
+		n.journal, n.deleted = nil, nil
 		for _, child := range slices.Sorted(maps.Keys(n.children)) {
 			walk(n.children[child], name+"/"+child)
 		}
 	}
 	walk(d.root, "")
 	d.used = d.count(d.root)
+}
+
+// randOf returns the random source that decides the fate of a file.
+func randOf(seed uint64, name string) *rand.Rand {
+	h := fnv.New64a()
+	io.WriteString(h, name)
+	return rand.New(rand.NewPCG(seed, h.Sum64()))
 }
 
 func (n *inode) lose(rng *rand.Rand, percent int) {
@@ -555,6 +584,11 @@ func (d *disk) Remove(name string) error {
 		return &fs.PathError{Op: "remove", Path: name, Err: syscall.ENOTEMPTY}
 	}
 	d.used -= int64(len(n.data))
+	if deletedInBackground(name) {
+		delete(dir.children, base)
+		dir.deleted = append(dir.deleted, deletion{base, n, time.Now()})
+		return nil
+	}
 	dir.put([]string{base}, []*inode{nil})
 	return nil
 }

@@ -134,6 +134,7 @@ func (h *handle) Sync() error {
 		return err
 	}
 	h.n.journal = nil
+	h.n.deleted = slices.DeleteFunc(h.n.deleted, func(x deletion) bool { return x.at.Before(time.Now()) })
 	h.n.synced = int64(len(h.n.data))
 	clear(h.n.dirty)
 	return after()

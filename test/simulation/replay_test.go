@@ -120,3 +120,47 @@ func TestInterruptedTableNeitherDisappearsNorFlips(t *testing.T) {
 		}
 	})
 }
+
+func TestPowerFailureIgnoresTheOrderOfDeletionAndSync(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const dir = dataDir + "/state-1"
+		const table = dir + "/000004.sst"
+		sync := func(d *disk, names ...string) (err error) {
+			for _, name := range names {
+				f, openErr := d.OpenDir(name)
+				if openErr != nil {
+					return openErr
+				}
+				err = errors.Join(err, f.Sync())
+			}
+			return err
+		}
+		for _, c := range []struct {
+			name     string
+			steps    func(*disk) error
+			restored bool
+		}{
+			{"sync first", func(d *disk) error { return errors.Join(sync(d, dir), d.Remove(table)) }, true},
+			{"deletion first", func(d *disk) error { return errors.Join(d.Remove(table), sync(d, dir)) }, true},
+			{"later sync", func(d *disk) error {
+				err := d.Remove(table)
+				<-time.After(time.Second)
+				return errors.Join(err, sync(d, dir))
+			}, false},
+		} {
+			d := newDisk()
+			err := d.MkdirAll(dir, 0o700)
+			if err == nil {
+				_, err = d.Create(table, "")
+			}
+			if err = errors.Join(err, sync(d, "/", dataDir, dir), c.steps(d)); err != nil {
+				t.Fatal(err)
+			}
+			d = d.copy()
+			d.lose(1, 0)
+			if _, err := d.Stat(table); (err == nil) != c.restored {
+				t.Errorf("%s: the table exists after a power failure: %v, want %v", c.name, err == nil, c.restored)
+			}
+		}
+	})
+}
