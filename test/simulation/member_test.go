@@ -484,6 +484,25 @@ func (x *watched) Apply(entries []replica.Entry) (decisions []replica.Decision, 
 	return decisions, nil
 }
 
+// Stage implements replica.Machine.
+func (x *watched) Stage(dir string, r io.Reader) (replica.Staged, error) {
+	s, err := x.Core.Stage(dir, r)
+	if err != nil {
+		return nil, err
+	}
+	return orderly{s}, nil
+}
+
+// orderly is a received state whose installation waits for the goroutines that the entries applied
+// just before it have woken.
+type orderly struct{ replica.Staged }
+
+// Install implements replica.Staged.
+func (s orderly) Install() error {
+	synctest.Wait()
+	return s.Staged.Install()
+}
+
 // lines writes log lines of members to where the trace is printed.
 type lines struct {
 	w *world
