@@ -35,6 +35,10 @@ type disk struct {
 	ops   [numClasses]int
 	bad   []flipped
 	seen  *coverage // shared with the copies of the disk
+
+	// failed is set when a trap has failed an operation on a table or blob file. The engine then
+	// deletes its output and reports the fatal error in either order, so the disk ignores deletions.
+	failed bool
 }
 
 // coverage counts events that a run is supposed to reach.
@@ -92,18 +96,38 @@ type inode struct {
 	dir      bool
 	children map[string]*inode
 	journal  []dirOp // since the last sync
+	deleted  []deletion
 
 	data   []byte
 	synced int64            // size at the last sync
 	dirty  map[int64][]byte // blocks written since, as they were
 	clean  map[int64][]byte // blocks that a failed sync did not write, as they are on the disk; none will, unless they are written again
 	mod    time.Time
+
+	// interrupted marks a file that was created in the instant in which its process died. A table and
+	// its blob file are written concurrently, so the size of such a file can depend on chance.
+	interrupted bool
 }
 
 // dirOp undoes one step: the names and what they stood for before it.
 type dirOp struct {
 	names  []string
 	before []*inode // nil: nothing
+}
+
+// deletion is the removal of an obsolete file of the storage engine, which a power failure can undo.
+// The engine deletes files while it syncs their directory. A deletion is therefore not part of the
+// journal, and becomes durable only with a sync at a later time.
+type deletion struct {
+	name string
+	n    *inode
+	at   time.Time
+}
+
+// deletedInBackground reports whether a goroutine of the storage engine deletes the file when it is obsolete.
+func deletedInBackground(name string) bool {
+	_, base := split(name)
+	return isDataFile(name) || classOf(name) == opState && (strings.HasSuffix(base, ".log") || strings.HasPrefix(base, "MANIFEST-") || strings.HasPrefix(base, "OPTIONS-"))
 }
 
 func newDisk() *disk {
@@ -121,7 +145,7 @@ func (d *disk) cloneLocked() *disk {
 		if c := copied[n]; c != nil {
 			return c
 		}
-		c := &inode{dir: n.dir, synced: n.synced, mod: n.mod}
+		c := &inode{dir: n.dir, synced: n.synced, mod: n.mod, interrupted: n.interrupted || n.mod.Equal(time.Now())}
 		copied[n] = c
 		if !n.dir {
 			c.data = slices.Clone(n.data)
@@ -138,6 +162,9 @@ func (d *disk) cloneLocked() *disk {
 				o.before = append(o.before, deep(b))
 			}
 			c.journal = append(c.journal, o)
+		}
+		for _, x := range n.deleted {
+			c.deleted = append(c.deleted, deletion{x.name, deep(x.n), x.at})
 		}
 		return c
 	}
@@ -171,12 +198,15 @@ func (d *disk) lose(seed uint64, percent int) {
 			return
 		}
 		seen[n] = true
-		h := fnv.New64a()
-		io.WriteString(h, name)
-		rng := rand.New(rand.NewPCG(seed, h.Sum64()))
+		rng := randOf(seed, name)
 		if !n.dir {
 			n.lose(rng, percent)
 			return
+		}
+		for _, x := range n.deleted {
+			if n.children[x.name] == nil && randOf(seed+1, name+"/"+x.name).IntN(100) >= percent {
+				n.children[x.name] = x.n
+			}
 		}
 		keep := len(n.journal)
 		if keep > 0 && rng.IntN(100) >= percent {
@@ -191,13 +221,20 @@ func (d *disk) lose(seed uint64, percent int) {
 				}
 			}
 		}
-		n.journal = nil
+		n.journal, n.deleted = nil, nil
 		for _, child := range slices.Sorted(maps.Keys(n.children)) {
 			walk(n.children[child], name+"/"+child)
 		}
 	}
 	walk(d.root, "")
 	d.used = d.count(d.root)
+}
+
+// randOf returns the random source that decides the fate of a file.
+func randOf(seed uint64, name string) *rand.Rand {
+	h := fnv.New64a()
+	io.WriteString(h, name)
+	return rand.New(rand.NewPCG(seed, h.Sum64()))
 }
 
 func (n *inode) lose(rng *rand.Rand, percent int) {
@@ -339,6 +376,9 @@ func classOf(name string) opClass {
 	return opMark
 }
 
+// isDataFile reports whether name is a table or a blob file.
+func isDataFile(name string) bool { return strings.HasSuffix(name, ".sst") || classOf(name) == opBlob }
+
 // standsStill reports whether the storage engine stands still, holding its locks, after it has told of an error of this file:
 // the process ends then, which is what happens here at once. internal/store/storage has the tests of the telling.
 func standsStill(name string) bool {
@@ -380,6 +420,7 @@ func (d *disk) beginLocked(op, name string, synced *inode) (after func() error, 
 		}
 		return func() error { d.taken = d.cloneLocked(); return nil }, nil
 	}
+	d.failed = d.failed || t.kind >= trapError && isDataFile(name)
 	switch t.kind {
 	case trapError:
 		return nil, &fs.PathError{Op: op, Path: name, Err: t.err}
@@ -536,10 +577,18 @@ func (d *disk) Remove(name string) error {
 	if n == nil {
 		return &fs.PathError{Op: "remove", Path: name, Err: fs.ErrNotExist}
 	}
+	if d.failed && d.taken == nil && isDataFile(name) {
+		return nil
+	}
 	if len(n.children) > 0 {
 		return &fs.PathError{Op: "remove", Path: name, Err: syscall.ENOTEMPTY}
 	}
 	d.used -= int64(len(n.data))
+	if deletedInBackground(name) {
+		delete(dir.children, base)
+		dir.deleted = append(dir.deleted, deletion{base, n, time.Now()})
+		return nil
+	}
 	dir.put([]string{base}, []*inode{nil})
 	return nil
 }

@@ -134,6 +134,7 @@ func (h *handle) Sync() error {
 		return err
 	}
 	h.n.journal = nil
+	h.n.deleted = slices.DeleteFunc(h.n.deleted, func(x deletion) bool { return x.at.Before(time.Now()) })
 	h.n.synced = int64(len(h.n.data))
 	clear(h.n.dirty)
 	return after()
@@ -204,6 +205,14 @@ func (d *disk) files() (names []string, sizes []int64) {
 	}
 	walk(d.root, "")
 	return names, sizes
+}
+
+// interrupted reports whether name is a table or blob file whose size can depend on chance.
+func (d *disk) interrupted(name string) bool {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	n, err := d.findLocked(name)
+	return err == nil && n.interrupted && isDataFile(name)
 }
 
 // rot flips one bit.
