@@ -278,7 +278,9 @@ func New(o Options) (*Core, error) {
 	c.Pins = &Pins{base: c.base}
 	c.Prefixes = &Prefixes{c.base, o.Compaction}
 	c.meters.wake, c.meters.progress = make(chan struct{}, 1), make(chan struct{})
-	if err := c.meters.load(o.Machine, nil); err != nil {
+	// The engine has reported a corrupt block, so the member either stops or installs another state,
+	// whose quotas it then loads.
+	if err := c.meters.load(o.Machine, nil); err != nil && !errors.Is(err, storage.ErrCorrupt) {
 		return nil, err
 	}
 	return c, nil

@@ -1,11 +1,15 @@
 package core
 
 import (
+	"errors"
 	"fmt"
 	"math/rand/v2"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/store/catalog"
@@ -160,5 +164,40 @@ func TestMetersAgreeWithAScan(t *testing.T) {
 				t.Fatalf("step %d: the meter has %+v, want the result of a scan, %+v (%v)", step, q, total, err)
 			}
 		}
+	}
+}
+
+// A member that failed here would exit at every start, instead of replacing its state.
+func TestCoreStartsIfTheQuotasAreCorrupt(t *testing.T) {
+	t.Parallel()
+	fs := vfs.NewMem()
+	var reported atomic.Bool
+	e, err := storage.Open(storage.Options{FS: fs, Dir: "state", Split: mvcc.Split, CacheBytes: 1, OnCorrupt: func(error) { reported.Store(true) }})
+	must(t, err)
+	must(t, state.Bootstrap(e, testCluster, []state.Member{{ID: testMember, PeerURLs: []string{"http://a:1"}}}, state.MaxLevel, true))
+	machine, err := state.Open(e, state.Options{})
+	must(t, err)
+	first := start(t, func(o *Options) {
+		must(t, closeMachine(o.Machine))
+		o.Machine = machine
+	})
+	first.limit(mvcc.SpaceEtcd, "/app/", 1000)
+	must(t, e.Flush())
+
+	names, err := fs.List("state")
+	must(t, err)
+	for _, name := range names {
+		if strings.HasSuffix(name, ".sst") {
+			f, err := fs.OpenReadWrite("state/"+name, vfs.WriteCategoryUnspecified)
+			must(t, err)
+			_, err = f.WriteAt([]byte("corrupt"), 0)
+			must(t, errors.Join(err, f.Close()))
+		}
+	}
+	second, err := New(first.opt)
+	must(t, err)
+	second.Close()
+	if !reported.Load() {
+		t.Error("the corruption was not reported, so no repair would begin")
 	}
 }
