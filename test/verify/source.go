@@ -28,8 +28,10 @@ func identify(root string) (s source, err error) {
 		err = errors.Join(err, failure)
 		return out
 	}
-	paths := []string{"--", ":!" + resultFile + "*", ":!" + pageFile + "*", ":!" + benchFile + "*", ":!" + tuningFile + "*",
-		":!docs/reference/*.svg", ":!test/bench/*.json", ":!docs/development/performance.md", ":!README.md"} // `make bench` writes these
+	paths := []string{"--", ":!docs/reference/*.svg", ":!test/bench/*.json", ":!docs/development/performance.md", ":!README.md"} // `make bench` writes these
+	for _, name := range append([]string{resultFile}, pages...) {
+		paths = append(paths, ":!"+name+"*")
+	}
 	s.Commit = strings.TrimSpace(git("rev-parse", "--short=8", "HEAD"))
 	// A fuzz target that fails writes its input to testdata. The input is source once it is tracked.
 	untracked := git(append([]string{"ls-files", "-z", "--others", "--exclude-standard", "--exclude=**/testdata/fuzz/"}, paths...)...)
