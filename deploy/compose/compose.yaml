@@ -1,9 +1,9 @@
 # Runs a secure Holdfast member in a container. Start it with: docker compose up -d
-# Load the image first: docker load -i holdfast-1.0.0-rc.2.dev-linux-amd64.oci.tar
+# Load the image first: docker load -i holdfast-1.0.0-rc.3-linux-amd64.oci.tar
 # Check the member with: docker compose exec holdfast holdfast status
 services:
   holdfast:
-    image: holdfast:${HOLDFAST_VERSION:-1.0.0-rc.2.dev}
+    image: holdfast:${HOLDFAST_VERSION:-1.0.0-rc.3}
     # ADVERTISE_HOST is the name or address that other hosts use to reach this host.
     hostname: ${MEMBER_NAME:-member1}
     command: server --advertise-host ${ADVERTISE_HOST:-127.0.0.1}

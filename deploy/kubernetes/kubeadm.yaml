@@ -5,8 +5,8 @@ apiVersion: kubeadm.k8s.io/v1beta4
 kind: ClusterConfiguration
 etcd:
   local:
-    imageRepository: localhost # the image is localhost/etcd:1.0.0-rc.2.dev
-    imageTag: "1.0.0-rc.2.dev"
+    imageRepository: localhost # the image is localhost/etcd:1.0.0-rc.3
+    imageTag: "1.0.0-rc.3"
     extraArgs:
       # The key encryption key (KEK) for the data directory. It is generated on first start. Keep a copy in a safe place.
       - name: seal-kek

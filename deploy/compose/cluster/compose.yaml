@@ -6,7 +6,7 @@
 name: holdfast-cluster
 
 x-container: &container
-  image: holdfast:${HOLDFAST_VERSION:-1.0.0-rc.2.dev}
+  image: holdfast:${HOLDFAST_VERSION:-1.0.0-rc.3}
   read_only: true
   cap_drop: [ALL]
   security_opt: ["no-new-privileges:true"]

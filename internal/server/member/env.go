@@ -184,7 +184,7 @@ func serviceSocket() string {
 func (e Env) RandomID() (uint64, error) { return bootstrap.RandomID(e.Rand) }
 
 // Version is the Holdfast version.
-const Version = "1.0.0-rc.2.dev"
+const Version = "1.0.0-rc.3"
 
 // ReadFile reads a file that the configuration names.
 func ReadFile(name string) ([]byte, error) { return userfile.ReadFile(name, userfile.MaxConfig) }
