@@ -266,7 +266,7 @@ test-steps: build ## Kill backup, restore, import, join and replacement midway
 
 # SEEDS (default 1000) families, beginning with SEED.
 test-restore-model: ## Check restores of generated families of clusters against a model
-	$(GOTEST) -count=1 -run '^TestModel$$' ./internal/server/rebuild -seeds $(or $(SEEDS),1000) -first-seed $(or $(SEED),0)
+	$(GOTEST) -count=1 -v -run '^TestModel$$' ./internal/server/rebuild -seeds $(or $(SEEDS),1000) -first-seed $(or $(SEED),0)
 
 # Checks the history that clients observed. LAB passes options, such as LAB="-for 1h -members 5".
 test-lab: ## Inject random faults into real members (10 minutes, as root)
