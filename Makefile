@@ -81,7 +81,7 @@ vet:
 lint: vet ## Run vet, gofmt and staticcheck in every module
 	@! gofmt -l .ci cmd internal test tools | grep -v /node_modules/ | sed "s/^/not gofmt'ed: /" | grep .
 	GOBIN=$(CURDIR)/bin $(GO) -C tools install honnef.co/go/tools/cmd/staticcheck
-	.ci/each-module $(CURDIR)/bin/staticcheck
+	GOGC=400 GOMEMLIMIT=4GiB .ci/each-module $(CURDIR)/bin/staticcheck
 
 vulncheck: build ## Check the binary against Go's vulnerability database
 	$(GO) run golang.org/x/vuln/cmd/govulncheck@v1.11.0 -mode binary $(BIN)
