@@ -89,8 +89,8 @@ func TestRollingUpgradeKeepsWrites(t *testing.T) {
 		}
 	})
 	for _, release := range releases {
-		if testing.Short() && (release == preview3 || release == candidate1) {
-			continue // each release costs a build, and the releases before and after these run
+		if testing.Short() && !slices.Contains(recentReleases(), release) {
+			continue // each release costs a build
 		}
 		for _, mode := range []clustertest.Mode{clustertest.Etcd, clustertest.Server} {
 			t.Run(release.commit[:7]+"/"+string(mode), func(t *testing.T) {
