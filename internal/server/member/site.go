@@ -55,9 +55,10 @@ func (d *Disk) firstEntry(first uint64) ([]byte, error) {
 }
 
 // CheckSite returns an error if the configuration contradicts the names in m. A state that has not
-// received its first snapshot contradicts nothing.
+// received its first snapshot contradicts nothing. CheckSite reads the names even if none is
+// configured, so that a corrupt row starts a repair instead of failing discovery.
 func (d *Disk) CheckSite(m *state.Machine) error {
-	if d.Config.Site() == (config.Site{}) || m.Applied() == 0 {
+	if !m.Secure() || m.Applied() == 0 {
 		return nil
 	}
 	site, err := siteIn(caspace.RowsOf(m)(storage.KeySpan([]byte(caspace.SiteRow))))
