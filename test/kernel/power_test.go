@@ -59,19 +59,16 @@ func (g *guest) failAfterInstallation() {
 func (g *guest) failDuringRotations(kills int) {
 	rotations := []string{"holdfast rotate data-keys", "holdfast rotate kek --service", "holdfast rotate secret", "holdfast rotate --all --keep-roots"}
 	modes := []powerfs.Mode{powerfs.Drop, powerfs.Tear, powerfs.Scatter}
-	// The kill can fall at any point of a command that takes as long as its previous run.
+	// The kill can fall at any point of a command that takes as long as its first run under load.
 	took := map[string]time.Duration{}
-	rotate := func(rotation string) {
-		began := time.Now()
-		g.must(rotation)
-		took[rotation] = time.Since(began)
-	}
 	for i := range kills {
 		rotation, mode := rotations[i%len(rotations)], modes[i%len(modes)]
 		stop := g.write(4)
 		g.awaitWrites(100)
 		if took[rotation] == 0 {
-			rotate(rotation)
+			began := time.Now()
+			g.must(rotation)
+			took[rotation] = time.Since(began)
 		}
 		delay := rand.N(took[rotation])
 		ended := make(chan error, 1)
@@ -91,7 +88,7 @@ func (g *guest) failDuringRotations(kills int) {
 		g.t.Logf("kill %d after %.1f s of %q, mode %s, unflushed writes: %t", i+1, delay.Seconds(), rotation, mode, unflushed)
 		g.restart("")
 		g.checkWrites()
-		rotate(rotation) // the manual's remedy for an interrupted rotation
+		g.must(rotation) // the manual's remedy for an interrupted rotation
 	}
 }
 
