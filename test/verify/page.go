@@ -35,7 +35,8 @@ func render(page string, all []suite, results map[string]runs) string {
 	return coverageLine.ReplaceAllLiteralString(page, "<!-- verify: coverage -->\n\n"+coverage(all, results)+"\n")
 }
 
-// coverage says what ran on the source that was tested last, and names the suites with open failures.
+// coverage says what ran on the source that was tested last, and names the suites whose problems
+// lack a named fix or a later run.
 func coverage(all []suite, results map[string]runs) string {
 	var newest result
 	for _, s := range all {
@@ -59,14 +60,14 @@ func coverage(all []suite, results map[string]runs) string {
 		default:
 			shortened++
 		}
-		if results[s.name].open() > 0 {
+		if results[s.name].open() > 0 || len(results[s.name].failures()) > 0 {
 			open = append(open, "`"+s.name+"`")
 		}
 	}
 	text := fmt.Sprintf("Of the %d suites, on the source of commit %s, %d passed at full size, %d passed in a shortened form, %d failed or missed a guarantee, and %d did not run.",
 		len(all), newest.Commit, full, shortened, bad, len(all)-full-shortened-bad)
 	if open != nil {
-		text += " These suites have a failure or a miss without a named fix: " + strings.Join(open, ", ") + "."
+		text += " These suites have a failure or a miss that is not resolved: " + strings.Join(open, ", ") + "."
 	}
 	return text
 }
@@ -111,7 +112,7 @@ func evidenceLines(scenario, name string, all runs) (lines []string) {
 	for _, r := range evidence {
 		switch {
 		case current.contains(r), r.isOpen(scenario) && !evidence.latest().isOpen(scenario):
-			lines = append(lines, runLine(scenario, r))
+			lines = append(lines, runLine(scenario, r, all))
 		case r.isOpen(scenario):
 			earlier = append(earlier, r.Commit)
 		}
@@ -125,11 +126,12 @@ func evidenceLines(scenario, name string, all runs) (lines []string) {
 	return lines
 }
 
-// runLine returns the figures of a run. It names the run unless that has met the guarantee at full size.
-func runLine(scenario string, r result) string {
+// runLine returns the figures of r. It names the run, unless r is the suite's latest full-size run
+// and has met the guarantee.
+func runLine(scenario string, r result, all runs) string {
 	figures := cmp.Or(strings.Join(r.Figures[scenario], " "), fmt.Sprintf("`%s` %s: %s.", r.Suite, r.Outcome, r.Summary))
 	figures = cellText.Replace(strings.ReplaceAll(figures, record.Missed+" ", ""))
-	if !r.Shortened && !r.misses(scenario) {
+	if !r.Shortened && !r.misses(scenario) && all.finished().current().contains(r) {
 		return figures
 	}
 	label := "Full size, " + r.origin()

@@ -88,6 +88,9 @@ func TestScenarioKeepsItsFullSizeRunIfALaterRunOmitsIt(t *testing.T) {
 	if crash, other := all.status("crash"), all.status("clock-faults"); crash != met || other != unestablished {
 		t.Errorf("got %q for the earlier scenario and %q for one that never ran, want %q and %q", crash, other, met, unestablished)
 	}
+	if got, want := scenarioResult("crash", []string{"lab"}, map[string]runs{"lab": all}), "Full size, on a: Figure a."; !strings.Contains(got, want) {
+		t.Errorf("got %q, want %q in it", got, want)
+	}
 }
 
 func TestScenarioNeedsAFullSizeRunOfEachSuite(t *testing.T) {
@@ -103,13 +106,13 @@ func TestScenarioNeedsAFullSizeRunOfEachSuite(t *testing.T) {
 func TestCoverageCountsOnlyTheLastSource(t *testing.T) {
 	var all []suite
 	results := map[string]runs{}
-	for i, words := range []string{"pass pass-short", "pass-short", "pass miss-short", "fail pass", "skip", "", "pass"} {
+	for i, words := range []string{"pass pass-short", "pass-short", "pass miss-short", "fail pass", "skip", "", "pass", "fail-fixed"} {
 		name := fmt.Sprint("s", i)
 		all, results[name] = append(all, suite{name: name}), recordRuns(words)
 	}
-	results["s6"][0].Digest = "earlier"
-	const want = "Of the 7 suites, on the source of commit b, 2 passed at full size, 1 passed in a shortened form, 1 failed or missed a guarantee, and 3 did not run. " +
-		"These suites have a failure or a miss without a named fix: `s2`, `s3`."
+	results["s6"][0].Digest, results["s7"][0].Digest = "earlier", "earlier"
+	const want = "Of the 8 suites, on the source of commit b, 2 passed at full size, 1 passed in a shortened form, 1 failed or missed a guarantee, and 4 did not run. " +
+		"These suites have a failure or a miss that is not resolved: `s2`, `s3`, `s7`."
 	if got := coverage(all, results); got != want {
 		t.Errorf("got %q, want %q", got, want)
 	}

@@ -112,7 +112,7 @@ var suites = []suite{
 	{name: "lab-mixed", minutes: 12, short: "LAB='-for 2m'", needs: "root fuse ip iptables", alone: true, summary: labSummary},
 	{name: "lab-long", target: "test-lab " + longFaults, minutes: 10, needs: "root fuse ip iptables", alone: true, summary: labSummary},
 	{name: "lab-long-mixed", target: "test-lab-mixed " + longFaults, minutes: 10, needs: "root fuse ip iptables", alone: true, summary: labSummary},
-	{name: "lab-sites", minutes: 25, short: "LAB='-for 2m -server holdfast'", needs: "root fuse ip iptables", alone: true, summary: labSummary},
+	{name: "lab-sites", minutes: 25, short: "LAB='-for 2m -server holdfast -fleet 0'", needs: "root fuse ip iptables", alone: true, summary: labSummary},
 	{name: "lab-elections", minutes: 2, needs: "root fuse ip iptables", alone: true, summary: `^elections in .*`},
 	{name: "robustness", minutes: 30, short: "RUNS=1", alone: true, summary: `^scenarios passed: .*`},
 	{name: "robustness-mixed", minutes: 15, short: "RUNS=1", alone: true, summary: `^scenarios passed: .*`},
