@@ -76,7 +76,7 @@ func (f *followFlags) flags(cmd *cobra.Command) {
 
 func (f *followFlags) check() error {
 	if f.grace < 2*time.Second {
-		return cmdutil.UsageError(errors.New("--grace must be at least 2s, because the cluster is polled twice a second"))
+		return cmdutil.UsageError(errors.New("--grace must be at least 2s, so that one slow poll does not reject clients"))
 	}
 	return nil
 }
@@ -184,7 +184,7 @@ plugin. The holdfast-docker-authz unit is therefore ordered before
 docker.service. If the plugin fails to start, remove the setting from
 daemon.json and restart dockerd.
 
-The plugin polls the cluster's public ports for signed CRLs twice per second.
+The plugin polls the cluster's public ports for signed CRLs four times a second.
 Polling does not require authentication. If the cluster is unreachable for
 longer than --grace, TLS clients are rejected. Requests on the engine's local
 socket are always allowed, and are logged.
