@@ -248,7 +248,8 @@ func FuzzCFSSL(f *testing.F) {
 	})
 }
 
-// FuzzKeys sends any requests of `holdfast kms` and of administrators over HTTP. An answer is JSON, and a refusal has a reason.
+// FuzzKeys sends any requests about KMS keys, encryption and undo over HTTP. An answer is JSON, and
+// a refusal has a reason.
 func FuzzKeys(f *testing.F) {
 	c, who := onemember.Start(f), policy.NewSystem("kms")
 	keys := kmskeys.New(kmskeys.Options{
@@ -264,6 +265,14 @@ func FuzzKeys(f *testing.F) {
 	}
 	f.Add(uint8(len(paths)-2), `{"key":"1"}`)
 	f.Add(uint8(len(paths)-1), `{"key":"1"}`)
+	for _, undo := range [][2]string{
+		{"locate", `{"prefix":"YQ==","time":"2020-01-01T00:00:00Z"}`},
+		{"read", `{"keyspace":"consul-kv","prefix":"YQ==","after":"YWI="}`},
+		{"write", `{"prefix":"YQ==","since":1,"changes":[{"key":"YWI=","value":"Yw=="}]}`},
+	} {
+		f.Add(uint8(len(paths)), undo[1])
+		paths = append(paths, admintypes.AdminPrefix+"undo/"+undo[0])
+	}
 	f.Fuzz(func(t *testing.T, path uint8, body string) {
 		fuzztest.Limit(t, len(body))
 		at := paths[int(path)%len(paths)]
