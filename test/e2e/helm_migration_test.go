@@ -38,7 +38,7 @@ func (n helmNode) upgradeRelease(l *helmLoad) {
 		n.t.Errorf("the upgrade has changed the objects or selectors from %s to %s", before, after)
 	}
 	n.refuses(helmUpgrade+"--set fullnameOverride=other", "cannot change after the installation")
-	n.must(inFirstPod + "upgrade finish")
+	n.await(inFirstPod+"upgrade finish", "is active")
 	l.finish()
 }
 

@@ -267,8 +267,7 @@ func (r *rolling) finish() {
 		}
 		return nil
 	})
-	out, err := m.Run(append([]string{"upgrade", "finish"}, r.endpoints(m)...)...)
-	check(r.t, err)
+	out := m.Retry(append([]string{"upgrade", "finish"}, r.endpoints(m)...)...) // until m is connected to the restarted members
 	r.t.Logf("%s%d writes were answered", out, r.count.Load())
 	_ = m.Stop()
 	m.Binary = r.former

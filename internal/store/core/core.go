@@ -261,7 +261,7 @@ func New(o Options) (*Core, error) {
 	}
 	c.Membership = &Membership{base: c.base, changeSem: make(chan struct{}, 1), clusterToken: o.ClusterToken, strict: !o.NoStrictReconfig, pilot: newPilot(o.Autopilot)}
 	c.AgentTLS = &AgentTLS{c.base}
-	c.Levels = &Levels{base: c.base, highest: o.KnownLevel, delay: o.LevelDelay}
+	c.Levels = &Levels{base: c.base, absent: c.Membership.Disconnected, highest: o.KnownLevel, delay: o.LevelDelay}
 	c.hubs = newHubs(c.Logins, o.Machine, watch.Options{
 		StreamBytes: c.limits.StreamBytes, ProgressInterval: o.ProgressInterval, Clock: c.clock, Random: c.random.number, Logger: c.log,
 	})

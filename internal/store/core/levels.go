@@ -43,20 +43,22 @@ type Upgrade struct {
 // higher level; callers reach it as Core.Levels.
 type Levels struct {
 	*base
-	highest uint32        // level that this member publishes
-	delay   time.Duration // how long a downgrade remains possible after an upgrade
-	nextAt  time.Time     // time of the next check; used only by tick
+	absent  func() []state.Member // returns the members that are not connected
+	highest uint32                // level that this member publishes
+	delay   time.Duration         // how long a downgrade remains possible after an upgrade
+	nextAt  time.Time             // time of the next check; used only by tick
 }
 
 // Errors returned by FinishUpgrade.
 var (
 	errNoUpgrade          = fault.New(fault.Conflict, "there is no upgrade to finish")
 	errMembersNotUpgraded = fault.New(fault.Conflict, "some members run an earlier version")
+	errMembersUnreachable = fault.New(fault.Conflict, "a member is unreachable, so its version is unknown")
 )
 
-// FinishUpgrade raises the feature level immediately if all members support a higher level, and
-// returns the new level. Afterwards, members cannot be downgraded to a version that does not
-// support that level.
+// FinishUpgrade raises the feature level immediately if all members are connected and support a
+// higher level, and returns the new level. Afterwards, members cannot be downgraded to a version
+// that does not support that level.
 func (l *Levels) FinishUpgrade(ctx context.Context, who policy.Principal) (uint32, error) {
 	if err := l.checkRead(ctx, false); err != nil {
 		return 0, err
@@ -76,6 +78,10 @@ func (l *Levels) FinishUpgrade(ctx context.Context, who policy.Principal) (uint3
 	case len(u.Waiting) > 0:
 		return 0, errMembersNotUpgraded.WithHint("member %s has not reported support for feature level %d; upgrade it to this version, or remove it",
 			strings.TrimSpace(fmt.Sprintf("%016x %s", u.Waiting[0].ID, u.Waiting[0].Name)), u.Level)
+	}
+	// A member that was stopped for a downgrade could not start again.
+	if absent := l.absent(); len(absent) > 0 {
+		return 0, errMembersUnreachable.WithHint("start member %016x %s with this version, or remove it if it is permanently lost", absent[0].ID, absent[0].Name)
 	}
 	if err := l.commitAudit(who, policy.FinishUpgrade.String(), fmt.Sprintf("level %d", u.Level)); err != nil {
 		return 0, err

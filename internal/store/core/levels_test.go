@@ -124,9 +124,12 @@ func TestFinishUpgrade(t *testing.T) {
 	if err == nil {
 		t.Fatal("nobody finished the upgrade")
 	}
+	_, err = u.Levels.FinishUpgrade(u.ctx, root)
+	want(t, err, errMembersUnreachable)
 	if got := u.status().FeatureLevel; got != state.StaticLevel {
 		t.Fatalf("raised to %d by a refusal", got)
 	}
+	u.connect(map[uint64]time.Duration{otherMember: 0})
 	level, err := u.Levels.FinishUpgrade(u.ctx, root)
 	must(t, err)
 	if level != state.MaxLevel || !u.audit.has("upgrade finish", "asked") {
@@ -149,6 +152,7 @@ func TestNoLargeRequestWhileMembersMayGoBack(t *testing.T) {
 		return err
 	}
 	want(t, put(), ErrTooLarge)
+	u.connect(map[uint64]time.Duration{otherMember: 0})
 	_, err := u.Levels.FinishUpgrade(u.ctx, u.system)
 	must(t, err)
 	must(t, put())
