@@ -112,7 +112,8 @@ func (u *undoCommand) destination(ctx context.Context) (string, error) {
 	}
 	if status.Schedule == nil {
 		return "", cmdutil.WithHint(fmt.Errorf("%w, and there is no backup schedule", errBeyondHistory),
-			"choose a later point in time, or pass the destination of an earlier schedule to --from")
+			"choose a later point in time, or pass the destination of an earlier schedule to --from. "+
+				"The history has no times from before feature level 12; for those, pass a revision to --at")
 	}
 	to := status.Schedule.To
 	if !blobstore.IsURL(to) {
