@@ -38,6 +38,15 @@ groups:
           summary: "A member is not responding"
           description: "Run `holdfast status` for the affected members and the recommended action."
           runbook: docs/cluster/membership.md#replace-a-dead-member
+      - alert: HoldfastClockSkew
+        expr: max by (job) (holdfast_needs{reason="clock-skew"}) > 0
+        for: 30s
+        labels:
+          severity: warning
+        annotations:
+          summary: "The members' clocks differ"
+          description: "Run `holdfast status` for the affected members and the recommended action."
+          runbook: docs/cluster/alerts.md#clock-skew
       - alert: HoldfastMembersDisconnected
         expr: max by (job) (holdfast_needs{reason="members-disconnected"}) > 0
         for: 30s

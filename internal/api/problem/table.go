@@ -8,6 +8,7 @@ var (
 	MemberSilent        = declare("member-silent", Warning, "cluster/alerts.md#unreachable-member", "A member is not responding")
 	MembersDisconnected = declare("members-disconnected", Warning, "cluster/alerts.md#disconnected-members", "Two running members cannot reach each other")
 	MemberBehind        = declare("member-behind", Warning, "cluster/alerts.md#a-member-is-behind", "A running member cannot serve current data")
+	ClockSkew           = declare("clock-skew", Warning, "cluster/alerts.md#clock-skew", "The members' clocks differ")
 	OtherCluster        = declare("other-cluster", Critical, "cluster/alerts.md#another-cluster-contacts-this-member", "A member's address belongs to another cluster")
 	NoSpace             = declare("no-space", Critical, "cluster/disk-failures.md#full-disks", "Writes are rejected because a member has exceeded its quota or its disk is full")
 	StoreFills          = declare("store-fills", Warning, "cluster/disk-failures.md#full-disks", "The store uses more than 80% of its quota")

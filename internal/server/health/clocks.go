@@ -1,9 +1,36 @@
 package health
 
 import (
+	"context"
+	"fmt"
 	"slices"
 	"time"
+
+	"holdfast.dev/holdfast/internal/api/admintypes"
+	"holdfast.dev/holdfast/internal/api/problem"
+	"holdfast.dev/holdfast/internal/security/certs"
 )
+
+// checkClocks reports clocks that differ by more than certificates are backdated.
+func (m *Monitor) checkClocks(_ context.Context, a *assessment) {
+	type clock struct {
+		member string
+		ahead  time.Duration
+	}
+	slow, fast := clock{member: a.Member}, clock{member: a.Member}
+	for _, p := range m.Replica.Status().Peers {
+		switch c := (clock{admintypes.HexID(p.ID), m.contacts.of(p.ID).ahead}); {
+		case c.ahead < slow.ahead:
+			slow = c
+		case c.ahead > fast.ahead:
+			fast = c
+		}
+	}
+	if skew := fast.ahead - slow.ahead; skew > certs.Backdate {
+		a.Report(problem.ClockSkew, fmt.Sprintf("the clock of %s is %s behind the clock of %s, so a member rejects newly issued certificates",
+			a.NameOf(slow.member), skew.Round(time.Minute), a.NameOf(fast.member)), "synchronize the clocks of all members, for example with NTP")
+	}
+}
 
 // AgreedTime returns two times that one wrong clock cannot change: the clocks of most voters have
 // reached the first, and the clocks of most voters have not passed the second. ok is false if too few

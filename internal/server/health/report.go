@@ -89,6 +89,7 @@ type contact struct {
 	answers bool          // it responded to the last request
 	invalid error         // why its last response could not be decoded
 	report  *memberReport // from its last response; nil if that was invalid or its release sends none
+	ahead   time.Duration // how far its clock was ahead of this member's in that response
 
 	asked    time.Time // when the last request began
 	failing  timer     // of the requests
@@ -107,7 +108,8 @@ type probe struct {
 	self   uint64         // this member's ID
 	status replica.Status // this member's status before the request
 	began  time.Time
-	newest uint64 // highest index that any member had applied
+	clock  time.Time // this member's clock when the request began
+	newest uint64    // highest index that any member had applied
 }
 
 // contacts holds the contact of each peer.
@@ -127,6 +129,9 @@ func (c *contacts) record(p probe, answer []byte, err error, now time.Time) cont
 	x := contact{probed: true, asked: p.began, link: p.peer.ActiveSince, answers: err == nil || fault.From(err).Kind == fault.Unsupported} // a release without reports
 	if err == nil {
 		x.report, x.invalid = decodeReport(answer)
+	}
+	if x.report != nil && !x.report.Time.IsZero() {
+		x.ahead = x.report.Time.Sub(p.clock)
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -208,7 +213,9 @@ func (m *Monitor) askAll(ctx context.Context) {
 	status := m.Replica.Status()
 	answers, newest := make([]*memberReport, len(status.Peers)), m.newestApplied(status)
 	for i, p := range status.Peers {
-		asking.Go(func() { answers[i] = m.ask(ctx, probe{p, m.MemberID(), status, time.Now(), newest}, question) })
+		asking.Go(func() {
+			answers[i] = m.ask(ctx, probe{p, m.MemberID(), status, time.Now(), m.Env.Now(), newest}, question)
+		})
 	}
 	asking.Wait()
 	if !errors.Is(ctx.Err(), context.Canceled) { // a canceled round says nothing about the peers
