@@ -55,6 +55,12 @@ func (c Succession) rows() caspace.Space { return caspace.Space{Core: c.Core, Sy
 // load returns the row, merged with the files that a failover left in the data directory. The
 // method also returns what is stored at the row's keys.
 func (c Succession) load(ctx context.Context, serializable bool) (row successionRow, stored map[string]mvcc.KV, err error) {
+	// The file comes first, because update removes it after it has written the row.
+	var f RemoteCluster
+	exists, err := c.Data.LoadJSON(layout.Former, &f)
+	if err != nil {
+		return row, nil, err
+	}
 	stored = map[string]mvcc.KV{}
 	for _, part := range row.parts() {
 		kv, err := c.rows().Get(ctx, []byte(part.key), serializable)
@@ -85,13 +91,11 @@ func (c Succession) load(ctx context.Context, serializable bool) (row succession
 		}
 		row.watch(&RemoteCluster{Cluster: l.Former, Endpoints: l.Endpoints})
 	}
-	var f RemoteCluster
-	exists, err := c.Data.LoadJSON(layout.Former, &f)
 	if exists && row.find(f.Cluster) < 0 {
 		row.Formers = append(row.Formers, f)
 		row.lose(f)
 	}
-	return row, stored, err
+	return row, stored, nil
 }
 
 // rowPart is a part of a successionRow that is stored at its own key.
