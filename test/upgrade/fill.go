@@ -8,6 +8,7 @@ import (
 	"net/http"
 	"os"
 	"strings"
+	"time"
 
 	"holdfast.dev/holdfast/internal/store/storage"
 	"holdfast.dev/holdfast/internal/testutil/clustertest"
@@ -116,6 +117,9 @@ func (g *golden) fillStore() error {
 		func() error { return g.put("large/replaced", largeValue("second"), 1002) },
 		func() error { return g.put("large/deleted", largeValue("deleted"), 0) },
 		v3("kv/deleterange", map[string]string{"key": b64("large/deleted")}),
+		func() error {
+			return g.fillQuota(clustertest.Client, "etcd", "key/", func() error { return g.put("key/late", "x", 0) })
+		},
 		v3("auth/user/add", map[string]string{"name": "root", "password": password}),
 		v3("auth/user/add", map[string]string{"name": "alice", "password": password + " of alice"}),
 		v3("auth/user/add", map[string]any{"name": "certificate", "options": map[string]bool{"no_password": true}}),
@@ -127,6 +131,20 @@ func (g *golden) fillStore() error {
 		v3("auth/user/grant", map[string]string{"user": "alice", "role": "reader"}),
 		v3("auth/enable", struct{}{}),
 	)
+}
+
+// fillQuota sets a quota on a prefix, and calls write in the next second, which leaves a time mark.
+// It asks for the quota, and for the revision before that write.
+func (g *golden) fillQuota(port clustertest.Port, keyspace, prefix string, write func() error) error {
+	quota := map[string]any{"keyspace": keyspace, "prefix": prefix, "limitBytes": 64 << 20}
+	if err := g.Call(port, "POST /holdfast/v1/quotas", quota, nil); err != nil {
+		return err
+	}
+	before := time.Now().UTC().Truncate(time.Second).Add(time.Second)
+	g.ask(port, http.MethodGet, "/holdfast/v1/quotas", nil)
+	g.ask(port, http.MethodPost, "/holdfast/v1/undo/locate", map[string]any{"keyspace": keyspace, "prefix": b64(prefix), "time": before})
+	<-time.After(time.Until(before.Add(time.Second)))
+	return write()
 }
 
 // putFirstLarge writes a large value that is replaced later, and notes its revision.
@@ -271,6 +289,11 @@ func fillConsul(g *golden) error {
 		put("policy", map[string]any{"Name": "readers", "Rules": `key_prefix "app/" { policy = "read" }`, "Datacenters": []string{"dc1"}}),
 		put("role", map[string]any{"Name": "readers", "Policies": readers, "ServiceIdentities": []any{map[string]string{"ServiceName": "web"}}}),
 		put("token", map[string]any{"AccessorID": accessor, "Description": "golden", "Policies": readers, "Roles": readers}),
+		func() error {
+			return g.fillQuota(clustertest.ConsulHTTP, "consul-kv", "app/", func() error {
+				return g.Call(clustertest.ConsulHTTP, "PUT /v1/kv/app/late", "x", nil)
+			})
+		},
 	); err != nil {
 		return err
 	}
@@ -333,6 +356,7 @@ func fillServer(g *golden) error {
 		cli("kms", "enroll", "control-plane", "--out", "kms"),
 		cli("access", "add", "web", "--etcd-rw", "/web/", "--consul-kv-ro", "app/", "--service", "web", "--consul-token", "--out", "web"),
 		cli("access", "add", "monitoring", "--role", "operator", "--out", "monitoring"),
+		cli("access", "add", "compactor", "--role", "maintainer", "--out", "compactor"),
 		cli("access", "add", "removed", "--etcd-ro", "/", "--out", "removed"),
 		cli("consul", "enroll", "agent1", "-out", "agent1"),
 		cli("access", "remove", "removed"),

@@ -30,16 +30,29 @@ func check(t testing.TB, err error) {
 	}
 }
 
+// formats returns the directories of the golden data that contain an archive. A short test omits the
+// data of a development build if a release has written the same format.
+func formats(t *testing.T, archive string) (dirs []string) {
+	t.Helper()
+	records, err := filepath.Glob(filepath.Join("testdata", "format-*", archive+".json"))
+	check(t, err)
+	for _, record := range records {
+		dir := filepath.Dir(record)
+		if !testing.Short() || !slices.Contains(records, filepath.Join(dir+"-released", archive+".json")) {
+			dirs = append(dirs, dir)
+		}
+	}
+	if len(dirs) == 0 {
+		t.Fatal("no golden data")
+	}
+	return dirs
+}
+
 // TestGolden opens the data directories of each released format version, compares all answers with those of that release, writes more data, and
 // opens them again.
 func TestGolden(t *testing.T) {
 	t.Parallel()
-	formats, err := filepath.Glob(filepath.Join("testdata", "format-*"))
-	check(t, err)
-	if len(formats) == 0 {
-		t.Fatal("no golden data")
-	}
-	for _, format := range formats {
+	for _, format := range formats(t, "server") {
 		for _, w := range Ways() {
 			t.Run(filepath.Base(format)+"/"+w.Name, func(t *testing.T) {
 				t.Parallel()

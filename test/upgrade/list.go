@@ -78,7 +78,7 @@ func grantID(name string) string {
 func (g *golden) initList() error {
 	// The state keeps this absolute path. It has to lead into every copy of the directory.
 	out := g.Must("init", "--out", filepath.Dir(listFile), "--hosts", g.Name+"="+g.Address(clustertest.Public),
-		"--backup-to", "/proc/self/cwd/"+scheduleDir, "--output", "json")
+		"--datacenter", "golden", "--backup-to", "/proc/self/cwd/"+scheduleDir, "--output", "json")
 	var result struct{ Code string }
 	if err := json.Unmarshal([]byte(out), &result); err != nil {
 		return err

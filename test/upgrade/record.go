@@ -243,6 +243,8 @@ func passing(path string) []string {
 		fields = append(fields, "ModifyIndex") // an agent of another version says so of its node
 	case "/holdfast/v1/access":
 		fields = append(fields, "lastUsed")
+	case "/holdfast/v1/quotas":
+		fields = append(fields, "usedBytes", "measuring") // an estimate, which each start measures again
 	case "/v3/lease/timetolive":
 		fields = append(fields, "TTL")
 	case "/v3/cluster/member/list":

@@ -79,7 +79,7 @@ func survivesRestore(q Question) bool {
 	return slices.ContainsFunc([]string{
 		"/v3/lease/", "/v3/auth/", "/v1/kv/", "/v1/session/", "/v1/catalog/service/db",
 		"/v1/health/node/outside", "/holdfast/v1/kms/decrypt", "/holdfast/v1/encryption/stored",
-		"/holdfast/v1/ca/authorities/self/", "/holdfast/v1/ca/authorities/inner/",
+		"/holdfast/v1/ca/authorities/self/", "/holdfast/v1/ca/authorities/inner/", "/holdfast/v1/quotas",
 	}, func(prefix string) bool { return strings.HasPrefix(q.Path, prefix) })
 }
 

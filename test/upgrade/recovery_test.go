@@ -25,13 +25,7 @@ func eachRecovery(t *testing.T, name string, test func(t *testing.T, format stri
 // eachFormat runs test in parallel for each format that has the given archive.
 func eachFormat(t *testing.T, archive, name string, test func(t *testing.T, format string)) {
 	t.Helper()
-	records, err := filepath.Glob(filepath.Join("testdata", "format-*", archive+".json"))
-	check(t, err)
-	if len(records) == 0 {
-		t.Fatal("no golden data")
-	}
-	for _, record := range records {
-		format := filepath.Dir(record)
+	for _, format := range formats(t, archive) {
 		t.Run(filepath.Join(filepath.Base(format), name), func(t *testing.T) {
 			t.Parallel()
 			test(t, format)

@@ -21,9 +21,7 @@ import (
 // member and with --data-dir. The member then has to give the recorded answers.
 func TestGoldenRotation(t *testing.T) {
 	t.Parallel()
-	formats, err := filepath.Glob(filepath.Join("testdata", "format-*"))
-	check(t, err)
-	for _, format := range formats {
+	for _, format := range formats(t, "server") {
 		for _, w := range Ways() {
 			for _, how := range []string{"running", "stopped"} {
 				name := filepath.Base(format) + "/" + w.Name + "/" + how
