@@ -280,11 +280,19 @@ func (r *aclRunner) adapt(c *aclCase) bool {
 // agree changes rules for services so that Consul never replaces one by another when it merges them:
 // all policies of an epoch agree about a label, and with global-management and service identities.
 func (r *aclRunner) agree(c *aclCase) {
-	if all := (rule{Kind: "service", Prefix: true}); slices.Contains(c.Policies, globalManagement) {
-		if r.serviceAccess[all] = cmp.Or(r.serviceAccess[all], "write"); r.serviceAccess[all] != "write" {
-			c.Policies = slices.DeleteFunc(c.Policies, func(name string) bool { return name == globalManagement })
-			r.variants[mergeCorrupts]++
-		}
+	// Both global-management and an identity imply a rule for all services.
+	conflicts := func(access string) bool {
+		all := rule{Kind: "service", Prefix: true}
+		r.serviceAccess[all] = cmp.Or(r.serviceAccess[all], access)
+		return r.serviceAccess[all] != access
+	}
+	if slices.Contains(c.Policies, globalManagement) && conflicts("write") {
+		c.Policies = slices.DeleteFunc(c.Policies, func(name string) bool { return name == globalManagement })
+		r.variants[mergeCorrupts]++
+	}
+	if len(c.Identities) > 0 && conflicts("read") {
+		c.Identities = nil
+		r.variants[mergeCorrupts]++
 	}
 	agreed := slices.Clone(c.Rules)
 	for i, given := range c.Rules {
