@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -85,6 +86,9 @@ func (s *Service) Follow(ctx context.Context, who policy.Principal, r FollowRequ
 		return err
 	}
 	s.o.Log.Info("standby connected", "standby", r.Standby, "after-entry", f.index)
+	// Hosts need the standby's addresses after a failover, which can follow the first entries. The
+	// standby does not count as seen yet, because a standby that cannot apply entries also reconnects.
+	f.record(ctx, time.Time{})
 	return f.run(ctx)
 }
 
@@ -207,12 +211,25 @@ func (f *follower) recordSeen(ctx context.Context, now time.Time) {
 		return
 	}
 	f.lastRecorded = now
-	row := backuptypes.Standby{Name: f.r.Standby, Since: now.UTC().Truncate(time.Second)}
-	_, err := f.s.readJSON(ctx, caspace.StandbyRows+f.r.Standby, true, &row)
+	f.record(ctx, now)
+}
+
+// record writes the standby's row. If seen is zero, it keeps the last-seen time, and writes the row
+// only if the standby or its addresses are new.
+func (f *follower) record(ctx context.Context, seen time.Time) {
+	now := f.s.o.Now().UTC().Truncate(time.Second)
+	row := backuptypes.Standby{Name: f.r.Standby, Since: now, Seen: now}
+	exists, err := f.s.readJSON(ctx, caspace.StandbyRows+f.r.Standby, true, &row)
 	if err == nil {
-		row.By, row.Seen, row.Public = f.by.String(), now.UTC().Truncate(time.Second), f.r.Public[:min(len(f.r.Public), maxPublic)]
+		known := row.Public
+		row.By, row.Public = f.by.String(), f.r.Public[:min(len(f.r.Public), maxPublic)]
 		if c, ok := f.by.Certificate(); ok {
 			row.Certificate = c.Issuer + "/" + c.Serial
+		}
+		if !seen.IsZero() {
+			row.Seen = seen.UTC().Truncate(time.Second)
+		} else if exists && slices.Equal(row.Public, known) {
+			return
 		}
 		err = f.s.space.Store(ctx, []byte(caspace.StandbyRows+f.r.Standby), row)
 	}
