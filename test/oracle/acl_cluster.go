@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"maps"
@@ -89,6 +90,13 @@ func (r *aclRunner) ready(h *clustertest.Host) error {
 		if err := h.Call(clustertest.ConsulHTTP, "GET /v1/acl/policies", nil, nil); err != nil {
 			return err
 		}
+	}
+	// A client agent of Consul 1.7.3 starts in legacy ACL mode, in which it does not find a token that
+	// has no policy, such as the anonymous token.
+	if got, err := r.send(&aclCase{Client: h.Name == clientNode}, http.MethodGet, "agent/services", ""); err != nil {
+		return err
+	} else if got.outcome == noToken {
+		return errors.New("the agent does not find the anonymous token")
 	}
 	_, checks, err := h.Request(clustertest.ConsulHTTP, "GET /v1/health/node/"+h.Name, "")
 	if err == nil && !strings.Contains(checks, "serfHealth") {
