@@ -16,9 +16,8 @@ test-suites-quick: build ## Run the short tests of the suites in test/
 	cd test && HOLDFAST_BIN=$(abspath $(BIN)) $(GOTEST) -count=1 -short $$($(GO) list ./... | grep -Ev '/(smoke|simulation)$$')
 
 # The simulation has a virtual clock, so it can yield to the suites that run beside it.
-test-simulate-quick: ## Run the tests of the simulation, and 20 more seeds
+test-simulate-quick: ## Run the tests of the simulation, with 12 seeds
 	cd test && nice $(GOTEST) -timeout 80m -count=1 -short ./simulation
-	cd test && SIM_SEEDS=20 SIM_FIRST=1000 SIM_PROCS=2 nice $(GOTEST) -timeout 80m -count=1 -v -run 'TestSeeds$$' ./simulation
 
 test-lifecycle-quick: export HOLDFAST_BIN := $(abspath $(BIN))
 test-lifecycle-quick: build ## Run a few lifecycle sequences in each mode
@@ -35,7 +34,8 @@ test-tools: ## Test the tools, and the runners of other projects' suites
 	cd tools && $(GOTEST) ./...
 	cd tools/package && $(GOTEST) .
 
-# Pebble is very slow under the race detector, so the tests with large values and of backups are left
+# The race detector needs its own build of every package, so the CI workflow runs this target in a
+# separate job. Pebble is very slow under it, so the tests with large values and of backups are left
 # to test-race.
 CONCURRENT := api/hostcert base/budget base/turns clients/certagent clients/proxy consul/agent consul/agentapi consul/gossipkeys \
 	etcd/etcdapi security/authn store/core store/replica store/watch

@@ -207,7 +207,7 @@ func TestEveryTargetBelongsToATier(t *testing.T) {
 	root := clustertest.Root(t)
 	rules := read(t, root, "test/suites.mk")
 	integration := regexp.MustCompile(`INTEGRATION := (.*\\\n)*.*`).FindString(read(t, root, "Makefile"))
-	known := append(strings.Fields(integration), "test-robustness-quick") // a subset of test-robustness
+	known := append(strings.Fields(integration), "test-race-quick", "test-robustness-quick") // subsets of suites
 	for _, s := range suites {
 		target := strings.Fields(s.command(false))[1]
 		if known = append(known, target); !strings.Contains(rules, "\n"+target+":") {
