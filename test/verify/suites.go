@@ -92,7 +92,7 @@ var suites = []suite{
 	{name: "restore-model", minutes: 2, short: "SEEDS=300"},
 	{name: "steps", minutes: 15, short: "STEPS=100"},
 	{name: "full-disk", minutes: 13, needs: "root"},
-	{name: "kernel", minutes: 33, short: "KILLS=4", needs: "root amd64 fuse debootstrap mkfs.ext4 qemu-system-x86_64"},
+	{name: "kernel", minutes: 33, short: "KILLS=4", needs: "root amd64 fuse debootstrap mkfs.ext4 qemu-system-x86_64", alone: true},
 	// A round takes about three hours, so it is divided where its groups of late steps begin.
 	{name: "lifecycle", target: "test-lifecycle SEEDS=64", minutes: 60, short: "MINUTES=3", needs: lifecycleNeeds, summary: seedsSummary},
 	{name: "lifecycle-keys", target: "test-lifecycle FIRST=65 SEEDS=60", minutes: 60, short: "MINUTES=3", needs: lifecycleNeeds, summary: seedsSummary},
