@@ -189,7 +189,7 @@ type Advertise struct {
 	// Host is the DNS name or IP address that clients and peers use to reach this host. It is added
 	// to the member's certificates at the next start. If it is given as a URL or HOST:PORT, only
 	// the host part is used. Default: the address of the first non-loopback interface, or
-	// 127.0.0.1.
+	// 127.0.0.1 until the host has such an address.
 	Host string `yaml:"host"`
 	// Names lists further DNS names and IP addresses for the member's certificates, such as those of
 	// a load balancer or a Kubernetes Service. They are added at the next start. Default: none.

@@ -382,6 +382,7 @@ func serve(ctx context.Context, c *config.Config, env member.Env) error {
 
 // AwaitMember waits until the member has stopped. Canceling ctx stops the member.
 func AwaitMember(ctx context.Context, n *node.Node, log *slog.Logger) error {
+	go n.RestartWithAddress()
 	ready := n.Ready()
 	for {
 		select {

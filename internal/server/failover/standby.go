@@ -35,6 +35,7 @@ import (
 // Check methods and the methods that access standbyNotes.
 type Standby struct {
 	*rebuild.Builder
+	given     *config.Config // Config before its addresses were derived
 	following following
 	loaded    *restore.Loaded // secrets that decrypt the state
 	engine    *storage.Engine // nil until there is a state
@@ -86,7 +87,7 @@ func OpenStandby(c *config.Config, env member.Env, from *RemoteCluster) (*Standb
 	if err != nil {
 		return nil, err
 	}
-	s := &Standby{Builder: rebuild.NewBuilder(&own, env, data), files: files{following: true}, broken: make(chan error, 1)}
+	s := &Standby{Builder: rebuild.NewBuilder(&own, env, data), given: c, files: files{following: true}, broken: make(chan error, 1)}
 	s.Fail = func(err error) {
 		env.Log.Error("the standby cannot continue", "error", err)
 		select {
@@ -220,7 +221,11 @@ func (s *Standby) keys() (backupfile.Keys, error) {
 
 // Name returns the name that identifies this standby as the successor of the followed cluster. The
 // standby must have a state.
-func (s *Standby) Name() string { return ownName(s.Config, s.ClusterID()) }
+func (s *Standby) Name() string {
+	c := *s.given
+	member.DeriveServer(&c) // the host may have received its address after the standby started
+	return ownName(&c, s.ClusterID())
+}
 
 // ReadOnly reports whether the cluster is read-only according to the copy, and returns its
 // successor.

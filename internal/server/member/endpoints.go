@@ -75,6 +75,16 @@ func DeriveServer(c *config.Config) {
 	deriveAddresses(c)
 }
 
+// LacksAddress reports whether DeriveServer would fall back to a loopback address, because c names no
+// host and this host has no other address.
+func LacksAddress(c *config.Config) bool {
+	if c.Mode != config.ModeServer || c.Advertise.Host != "" {
+		return false
+	}
+	_, ok := serverHost()
+	return !ok
+}
+
 func deriveAddresses(c *config.Config) {
 	if c.Advertise.Host == "" {
 		host, ok := serverHost()

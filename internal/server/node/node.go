@@ -46,6 +46,7 @@ type Node struct {
 	Succession failover.Succession
 	recovery   joining.ForcedStart
 	listed     *deployment.Host
+	offline    *config.Config // the caller's configuration, if the host had no address at the start
 
 	Diagnostics diagnostics.Collector
 
@@ -78,16 +79,36 @@ var ErrRemoved = replica.ErrRemoved
 // Start opens a member and runs it. Start returns once the member's listeners are open. The Ready
 // channel is closed when the member is ready to serve. Canceling ctx affects only the startup.
 func Start(ctx context.Context, c *config.Config, env member.Env) (*Node, error) {
-	if c.Cluster.Listed() {
-		c = new(*c) // package deployment derives the addresses again at every start
-	} else {
+	given, offline := c, !c.Cluster.Listed() && member.LacksAddress(c)
+	if c.Cluster.Listed() || offline {
+		c = new(*c) // the next start derives the addresses again
+	}
+	if !c.Cluster.Listed() { // otherwise package deployment derives them
 		member.DeriveServer(c)
 	}
 	n := newNode(member.New(ctx, c, env, authn.NewRegistry()))
+	if offline {
+		n.offline = given
+	}
 	if c.Mode == config.ModeEtcd {
 		return n.start(ctx, n.etcdParts())
 	}
 	return n.start(ctx, n.serverParts())
+}
+
+// RestartWithAddress stops the member with member.ErrStartAgain when its host gets its first address,
+// for example from a slow DHCP server. The member would otherwise stay in the member list at
+// 127.0.0.1. The method returns when the member stops, or at once if the host already had an address.
+func (n *Node) RestartWithAddress() {
+	if n.offline == nil {
+		return
+	}
+	n.Life.Every(member.ClockPeriod, func(context.Context) {
+		if !member.LacksAddress(n.offline) {
+			n.Log.Info("this host now has a network address; restarting the member to advertise it")
+			n.Life.Cancel(member.ErrStartAgain)
+		}
+	})
 }
 
 // StartInAgent starts a member that a Consul agent runs. Its clients connect through the agent.
