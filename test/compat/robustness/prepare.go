@@ -38,7 +38,11 @@ func step(ctx context.Context, dir, name string, args ...string) error {
 	return nil
 }
 
+// moduleDir returns the directory of a module in the module cache. `go list` does not download it.
 func moduleDir(ctx context.Context, module string) (string, error) {
+	if err := step(ctx, "", "go", "mod", "download", module); err != nil {
+		return "", err
+	}
 	out, err := exec.CommandContext(ctx, "go", "list", "-m", "-f", "{{.Dir}}", module).Output()
 	if err != nil {
 		return "", fmt.Errorf("finding %s: %w", module, err)
