@@ -2,7 +2,7 @@
 // list of scenarios.
 //
 // It builds a copy of this source tree with enabled failpoints. It also builds a copy of the suite that uses `holdfast debug raft-log` instead
-// of reading etcd's write-ahead log; everything else of the suite is unmodified. Each run of a scenario is a separate process. If a run has too
+// of reading etcd's write-ahead log; the suite's traffic and checks are unmodified. Each run of a scenario is a separate process. If a run has too
 // little traffic for the suite, it is repeated, because a busy machine is not a defect. docs/development/robustness.md says the rest.
 package main
 

@@ -212,6 +212,8 @@ var edits = []struct{ file, from, to string }{
 	{"robustness/report/wal.go", "func ReadWAL(", "func readEtcdWAL("},
 	// An entry of ours holds many requests.
 	{"robustness/report/wal.go", "\tfor _, e := range entries {\n\t\tif e.GetType() != raftpb.EntryNormal {", "\tfor _, e := range holdfastRequests(entries) {\n\t\tif e.GetType() != raftpb.EntryNormal {"},
+	// The members still run while the suite copies their data directories into its report.
+	{"robustness/report/report.go", "os.CopyFS(serverReportPath, os.DirFS(dataPath))", "copyDataDir(r.logger, serverReportPath, dataPath)"},
 }
 
 // buildSuite copies the suite's module, edits it, and builds its test binary.

@@ -10,8 +10,10 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"io/fs"
 	"os"
 	"os/exec"
+	"path/filepath"
 
 	"go.uber.org/zap"
 
@@ -79,4 +81,26 @@ func holdfastRequests(entries []*raftpb.Entry) []*raftpb.Entry {
 		}
 	}
 	return out
+}
+
+// copyDataDir copies the data directory of a running member. It skips the files that the member
+// renames or removes meanwhile, such as a preallocated log segment.
+func copyDataDir(lg *zap.Logger, to, from string) error {
+	return fs.WalkDir(os.DirFS(from), ".", func(name string, entry fs.DirEntry, err error) error {
+		if err == nil && entry.IsDir() {
+			return os.MkdirAll(filepath.Join(to, name), 0o700)
+		}
+		var data []byte
+		if err == nil {
+			data, err = os.ReadFile(filepath.Join(from, name))
+		}
+		if errors.Is(err, fs.ErrNotExist) && name != "." {
+			lg.Info("Skipped a file that no longer exists", zap.String("data-dir", from), zap.String("file", name))
+			return nil
+		}
+		if err != nil {
+			return err
+		}
+		return os.WriteFile(filepath.Join(to, name), data, 0o600)
+	})
 }
