@@ -88,7 +88,7 @@ vulncheck: build ## Check the binary against Go's vulnerability database
 
 ##@ Console
 
-# These targets require Node.js 20 and npm. The tests and the screenshots also require Chromium in
+# These targets require Node.js 26 and npm. The tests and the screenshots also require Chromium in
 # PATH (apt-get install chromium-headless-shell).
 test/console/node_modules: test/console/package-lock.json
 	cd test/console && npm ci --ignore-scripts --no-audit --no-fund

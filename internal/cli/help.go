@@ -111,7 +111,7 @@ func describeFlag(f *pflag.Flag) (name, usage string) {
 	// pflag separates the longest flag name in a set from its usage with three spaces, and this set
 	// contains only f.
 	name, usage, _ = strings.Cut(strings.TrimSpace(alone.FlagUsages()), "   ")
-	return name, strings.TrimSpace(usage)
+	return strings.TrimSuffix(name, "[=true|false]"), strings.TrimSpace(usage)
 }
 
 // hangingIndent returns label followed by text, which begins at column and wraps at helpWidth. If

@@ -17,11 +17,12 @@ import (
 	"testing"
 	"time"
 
-	"github.com/go-acme/lego/v4/certcrypto"
-	"github.com/go-acme/lego/v4/certificate"
-	"github.com/go-acme/lego/v4/challenge/dns01"
-	"github.com/go-acme/lego/v4/lego"
-	"github.com/go-acme/lego/v4/registration"
+	"github.com/go-acme/lego/v5/acme"
+	"github.com/go-acme/lego/v5/certcrypto"
+	"github.com/go-acme/lego/v5/certificate"
+	"github.com/go-acme/lego/v5/challenge/dns01"
+	"github.com/go-acme/lego/v5/lego"
+	"github.com/go-acme/lego/v5/registration"
 	"github.com/miekg/dns"
 
 	"holdfast.dev/holdfast/internal/security/certs"
@@ -32,8 +33,8 @@ import (
 // orderer is an account of lego, and its way to prove a name: it publishes a record on a DNS server of its own. Its requests go to one member, as
 // through a load balancer that knows which one is up.
 type orderer struct {
-	key     crypto.PrivateKey
-	account *registration.Resource
+	key     crypto.Signer
+	account *acme.ExtendedAccount
 
 	member     atomic.Int32
 	published  func(name string) // called once a record is there, before the member is told
@@ -42,12 +43,12 @@ type orderer struct {
 	nameserver string
 }
 
-func (o *orderer) GetEmail() string                        { return "" }
-func (o *orderer) GetRegistration() *registration.Resource { return o.account }
-func (o *orderer) GetPrivateKey() crypto.PrivateKey        { return o.key }
+func (o *orderer) GetEmail() string                       { return "" }
+func (o *orderer) GetRegistration() *acme.ExtendedAccount { return o.account }
+func (o *orderer) GetPrivateKey() crypto.Signer           { return o.key }
 
 // Present implements lego's challenge.Provider.
-func (o *orderer) Present(domain, _, keyAuth string) error {
+func (o *orderer) Present(_ context.Context, domain, _, keyAuth string) error {
 	sum := sha256.Sum256([]byte(keyAuth))
 	o.mu.Lock()
 	o.records["_acme-challenge."+domain+"."] = base64.RawURLEncoding.EncodeToString(sum[:])
@@ -57,7 +58,7 @@ func (o *orderer) Present(domain, _, keyAuth string) error {
 }
 
 // CleanUp implements it too.
-func (o *orderer) CleanUp(string, string, string) error { return nil }
+func (o *orderer) CleanUp(context.Context, string, string, string) error { return nil }
 
 // ServeDNS implements dns.Handler.
 func (o *orderer) ServeDNS(w dns.ResponseWriter, r *dns.Msg) {
@@ -70,6 +71,9 @@ func (o *orderer) ServeDNS(w dns.ResponseWriter, r *dns.Msg) {
 	}
 	w.WriteMsg(m) // the member asks again
 }
+
+// skipPropagationCheck keeps lego from looking for the record on authoritative name servers.
+var skipPropagationCheck = dns01.WrapPreCheck(func(context.Context, string, string, string, dns01.PreCheckFunc) (bool, error) { return true, nil })
 
 func newOrderer(t *testing.T) *orderer {
 	t.Helper()
@@ -84,6 +88,8 @@ func newOrderer(t *testing.T) *orderer {
 	go server.ActivateAndServe()
 	<-started
 	t.Cleanup(func() { server.Shutdown() })
+	// lego would otherwise ask the host's resolvers for CNAME records.
+	dns01.SetDefaultClient(dns01.NewClient(&dns01.Options{RecursiveNameservers: []string{o.nameserver}}))
 	return o
 }
 
@@ -101,7 +107,6 @@ func TestACMEOrderSurvivesLossOfLeader(t *testing.T) {
 	o.member.Store(int32(leader))
 	conf := lego.NewConfig(o)
 	conf.CADirURL = s.Members[0].URL(clustertest.Public) + "/acme/web/directory"
-	conf.Certificate.KeyType = certcrypto.EC256
 	conf.HTTPClient = &http.Client{Timeout: 30 * time.Second, Transport: &http.Transport{
 		TLSClientConfig: trust, DisableKeepAlives: true,
 		DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
@@ -110,8 +115,8 @@ func TestACMEOrderSurvivesLossOfLeader(t *testing.T) {
 	}}
 	client, err := lego.NewClient(conf)
 	check(t, err)
-	check(t, client.Challenge.SetDNS01Provider(o, dns01.AddRecursiveNameservers([]string{o.nameserver}), dns01.WrapPreCheck(func(string, string, string, dns01.PreCheckFunc) (bool, error) { return true, nil })))
-	o.account, err = client.Registration.Register(registration.RegisterOptions{TermsOfServiceAgreed: true})
+	check(t, client.Challenge.SetDNS01Provider(o, skipPropagationCheck))
+	o.account, err = client.Registration.Register(t.Context(), registration.RegisterOptions{TermsOfServiceAgreed: true})
 	check(t, err)
 
 	o.published = func(string) {
@@ -120,7 +125,7 @@ func TestACMEOrderSurvivesLossOfLeader(t *testing.T) {
 		o.member.Store(int32((leader + 1) % 3))
 		o.published = func(string) {}
 	}
-	got, err := client.Certificate.Obtain(certificate.ObtainRequest{Domains: []string{"a.example", "b.example"}, Bundle: true})
+	got, err := client.Certificate.Obtain(t.Context(), certificate.ObtainRequest{KeyType: certcrypto.EC256, Domains: []string{"a.example", "b.example"}, Bundle: true})
 	check(t, err)
 	chain, err := certs.ParseCertificates(got.Certificate)
 	check(t, err)
@@ -129,10 +134,10 @@ func TestACMEOrderSurvivesLossOfLeader(t *testing.T) {
 	}
 
 	o.member.Store(int32((leader + 2) % 3))
-	next, err := client.Certificate.RenewWithOptions(*got, &certificate.RenewOptions{Bundle: true})
+	next, err := client.Certificate.Renew(t.Context(), *got, &certificate.RenewOptions{Bundle: true})
 	check(t, err)
-	check(t, client.Certificate.Revoke(next.Certificate))
-	if err := client.Certificate.Revoke(next.Certificate); err == nil || !strings.Contains(err.Error(), "alreadyRevoked") {
+	check(t, client.Certificate.Revoke(t.Context(), next.Certificate))
+	if err := client.Certificate.Revoke(t.Context(), next.Certificate); err == nil || !strings.Contains(err.Error(), "alreadyRevoked") {
 		t.Errorf("revoking again: got %v, want alreadyRevoked", err)
 	}
 }

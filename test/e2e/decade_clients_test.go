@@ -14,11 +14,10 @@ import (
 	"strings"
 	"time"
 
-	"github.com/go-acme/lego/v4/certcrypto"
-	"github.com/go-acme/lego/v4/certificate"
-	"github.com/go-acme/lego/v4/challenge/dns01"
-	"github.com/go-acme/lego/v4/lego"
-	"github.com/go-acme/lego/v4/registration"
+	"github.com/go-acme/lego/v5/certcrypto"
+	"github.com/go-acme/lego/v5/certificate"
+	"github.com/go-acme/lego/v5/lego"
+	"github.com/go-acme/lego/v5/registration"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.uber.org/zap"
 
@@ -142,7 +141,6 @@ func (d *decade) addACMEClient() {
 	d.Must("ca", "acme", "web", "--on", "--resolver", o.nameserver, "--root-out", "acme-root.pem")
 	conf := lego.NewConfig(o)
 	conf.CADirURL = d.serving.URL(clustertest.Public) + "/acme/web/directory"
-	conf.Certificate.KeyType = certcrypto.EC256
 	conf.HTTPClient = &http.Client{Timeout: time.Minute, Transport: &http.Transport{
 		TLSClientConfig: d.trusting("acme-root.pem"), DisableKeepAlives: true,
 		DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
@@ -151,14 +149,13 @@ func (d *decade) addACMEClient() {
 	}}
 	client, err := lego.NewClient(conf)
 	check(d.t, err)
-	check(d.t, client.Challenge.SetDNS01Provider(o, dns01.AddRecursiveNameservers([]string{o.nameserver}),
-		dns01.WrapPreCheck(func(string, string, string, dns01.PreCheckFunc) (bool, error) { return true, nil })))
-	o.account, err = client.Registration.Register(registration.RegisterOptions{TermsOfServiceAgreed: true})
+	check(d.t, client.Challenge.SetDNS01Provider(o, skipPropagationCheck))
+	o.account, err = client.Registration.Register(d.t.Context(), registration.RegisterOptions{TermsOfServiceAgreed: true})
 	check(d.t, err)
 	var chain []*x509.Certificate
 	d.clients["the ACME client"] = func() error {
 		if chain == nil || chain[0].NotAfter.Sub(d.clock.Now()) < decadeStep+time.Hour {
-			got, err := client.Certificate.Obtain(certificate.ObtainRequest{Domains: []string{"acme.example.com"}, Bundle: true})
+			got, err := client.Certificate.Obtain(d.t.Context(), certificate.ObtainRequest{KeyType: certcrypto.EC256, Domains: []string{"acme.example.com"}, Bundle: true})
 			if err != nil {
 				return err
 			}

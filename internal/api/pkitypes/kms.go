@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"holdfast.dev/holdfast/internal/security/certs"
+	"holdfast.dev/holdfast/internal/security/pemfile"
 )
 
 // KeyStatus describes the current key.
@@ -44,7 +45,7 @@ type EnrolResponse struct {
 func (a *EnrolResponse) PEM() (chain, roots []byte, err error) {
 	var certificates []*x509.Certificate
 	for _, der := range slices.Concat(a.Chain, [][]byte{a.Root}, a.Others) {
-		cert, err := x509.ParseCertificate(der)
+		cert, err := pemfile.ParseCertificate(der)
 		if err != nil {
 			return nil, nil, err
 		}

@@ -87,7 +87,7 @@ func walkTokens(text []byte, t reflect.Type) (*jsonWalk, error) {
 
 func (w *jsonWalk) token() (json.Token, error) {
 	token, err := w.dec.Token()
-	if errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {
+	if errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) || err != nil && err.Error() == "unexpected end of JSON input" {
 		return nil, fmt.Errorf("line %d: the JSON is truncated; a closing quote or bracket is missing", lineAt(w.text, len(w.text)-1))
 	}
 	if err != nil {

@@ -251,3 +251,11 @@ func TestErrorNamesANoBreakSpace(t *testing.T) {
 		}
 	}
 }
+
+// Version 4 of the YAML library reads these items as mappings, and rejects the comment.
+func TestYAMLThatEarlierReleasesAccept(t *testing.T) {
+	var got struct{ List []string }
+	if err := DecodeYAML([]byte("list: [jobs:, fd00::]# comment\n"), &got); err != nil || strings.Join(got.List, " ") != "jobs: fd00::" {
+		t.Errorf("got %q, %v; want the items jobs: and fd00::", got.List, err)
+	}
+}

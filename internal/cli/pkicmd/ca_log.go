@@ -18,6 +18,7 @@ import (
 	"holdfast.dev/holdfast/internal/cli/cmdutil"
 	"holdfast.dev/holdfast/internal/pki/certlog"
 	"holdfast.dev/holdfast/internal/security/certs"
+	"holdfast.dev/holdfast/internal/security/pemfile"
 )
 
 func newCALog() *cobra.Command {
@@ -190,7 +191,7 @@ func describeEntry(e pkitypes.LogEntry) loggedCertificate {
 		l.Note = fmt.Sprintf("only the issuer's key and the serial number are recorded: %q", name)
 		return l
 	}
-	c, err := x509.ParseCertificate(e.Leaf)
+	c, err := pemfile.ParseCertificate(e.Leaf)
 	if err != nil {
 		l.Note = fmt.Sprintf("cannot parse the certificate: %q", err)
 		return l

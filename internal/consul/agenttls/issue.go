@@ -12,6 +12,7 @@ import (
 
 	"holdfast.dev/holdfast/internal/security/authn"
 	"holdfast.dev/holdfast/internal/security/certs"
+	"holdfast.dev/holdfast/internal/security/pemfile"
 )
 
 // certificateLife is the lifetime of an agent's certificate, which is renewed after half of it.
@@ -66,7 +67,7 @@ func sign(src certs.Source, template *x509.Certificate, key crypto.PublicKey, by
 	return parseCertificate(der)
 }
 
-func parseCertificate(der []byte) (*x509.Certificate, error) { return x509.ParseCertificate(der) }
+func parseCertificate(der []byte) (*x509.Certificate, error) { return pemfile.ParseCertificate(der) }
 
 // newIssuer returns the self-signed issuer of a server. Its subject is unique, because OpenSSL
 // tries only the first issuer with a given subject.

@@ -24,7 +24,7 @@ import (
 
 // Versions that this build reports. The server version is that of etcd's API module in go.mod.
 const (
-	ServerVersion  = "3.7.3"
+	ServerVersion  = "3.7.5"
 	ClusterVersion = "3.7.0"
 	StorageVersion = "3.7.0"
 )

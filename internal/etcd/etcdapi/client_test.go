@@ -614,7 +614,7 @@ func TestMaintenanceOfEmptyStore(t *testing.T) {
 	}
 	h, err := c.HashKV(ctx, m.addr, 0)
 	must(t, err)
-	if h.Hash != 1084519789 { // what etcd 3.7.3 answers
+	if h.Hash != 1084519789 { // what etcd 3.7.5 answers
 		t.Errorf("hashKV: %v", h)
 	}
 }
@@ -626,7 +626,7 @@ func TestMaintenance(t *testing.T) {
 	must(t, err)
 	st, err := c.Status(ctx, m.addr)
 	must(t, err)
-	if st.Version != "3.7.3" || st.StorageVersion != "3.7.0" || st.Leader != testMember || st.RaftTerm != 2 || st.RaftAppliedIndex == 0 ||
+	if st.Version != "3.7.5" || st.StorageVersion != "3.7.0" || st.Leader != testMember || st.RaftTerm != 2 || st.RaftAppliedIndex == 0 ||
 		st.DbSizeInUse == 0 || st.DbSizeQuota == 0 || st.IsLearner || len(st.Errors) != 0 || st.Header.Revision != 2 {
 		t.Errorf("status: %v", st)
 	}

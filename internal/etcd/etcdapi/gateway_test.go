@@ -83,7 +83,7 @@ func TestGateway(t *testing.T) {
 		t.Errorf("defragment: %d %s", code, body)
 	}
 	code, body = m.post("/v3/maintenance/status", `{}`)
-	for _, field := range []string{`"version":"3.7.3"`, `"dbSize"`, `"leader"`, `"raftIndex"`, `"raftTerm"`, `"raftAppliedIndex"`, `"dbSizeInUse"`, `"storageVersion":"3.7.0"`} {
+	for _, field := range []string{`"version":"3.7.5"`, `"dbSize"`, `"leader"`, `"raftIndex"`, `"raftTerm"`, `"raftAppliedIndex"`, `"dbSizeInUse"`, `"storageVersion":"3.7.0"`} {
 		if code != 200 || !strings.Contains(strings.ReplaceAll(body, " ", ""), field) {
 			t.Errorf("status: %d %s has no %s", code, body, field)
 		}
@@ -342,11 +342,14 @@ func TestGatewayPrincipal(t *testing.T) {
 	_, body := m.post("/v3/auth/authenticate", `{"name":"user","password":"userpw"}`)
 	var auth struct{ Token string }
 	must(t, json.Unmarshal([]byte(body), &auth))
-	for _, h := range []string{auth.Token, "Bearer " + auth.Token} {
-		if code, body := m.post("/v3/kv/range", fmt.Sprintf(`{"key":%q}`, b64("u/k")), "Authorization", h); code != 200 {
-			t.Errorf("with a token: %d %s", code, body)
+	for _, h := range [][]string{
+		{"Authorization", auth.Token}, {"Authorization", "Bearer " + auth.Token},
+		{"Grpc-Metadata-Token", auth.Token}, {"Grpc-Metadata-Authorization", auth.Token},
+	} {
+		if code, body := m.post("/v3/kv/range", fmt.Sprintf(`{"key":%q}`, b64("u/k")), h...); code != 200 {
+			t.Errorf("with a token in %s: %d %s", h[0], code, body)
 		}
-		if code, body := m.post("/v3/kv/range", fmt.Sprintf(`{"key":%q}`, b64("other")), "Authorization", h); code != 403 || !strings.Contains(body, "permission denied") {
+		if code, body := m.post("/v3/kv/range", fmt.Sprintf(`{"key":%q}`, b64("other")), h...); code != 403 || !strings.Contains(body, "permission denied") {
 			t.Errorf("another key: %d %s", code, body)
 		}
 	}
@@ -373,7 +376,7 @@ func TestWebGuards(t *testing.T) {
 		return resp
 	}
 	code, body := readBody(t, request("GET", "", ""))
-	if code != 200 || body != `{"etcdserver":"3.7.3","etcdcluster":"3.7.0","storage":"3.7.0"}` {
+	if code != 200 || body != `{"etcdserver":"3.7.5","etcdcluster":"3.7.0","storage":"3.7.0"}` {
 		t.Errorf("version: %d %s", code, body)
 	}
 	if code, body := readBody(t, request("GET", "evil.example", "")); code != http.StatusMisdirectedRequest || !strings.Contains(body, "CVE-2018-5702") {
@@ -445,7 +448,7 @@ func TestHealthPages(t *testing.T) {
 		t.Errorf("/health?serializable without leader: %d", code)
 	}
 	_, body := m.get("/metrics")
-	for _, want := range []string{"etcd_server_has_leader 0", `etcd_server_version{server_version="3.7.3"} 1`, `etcd_server_id{server_id="abc"} 1`,
+	for _, want := range []string{"etcd_server_has_leader 0", `etcd_server_version{server_version="3.7.5"} 1`, `etcd_server_id{server_id="abc"} 1`,
 		`grpc_server_handled_total{grpc_code="OK",grpc_method="Range",grpc_service="etcdserverpb.KV",grpc_type="unary"} 0`,
 		"etcd_server_health_success ", "go_goroutines ", "process_open_fds ", "promhttp_metric_handler_requests_in_flight 1",
 		`etcd_server_healthchecks_total{name="serializable_read",status="success",type="livez"} 6`} {

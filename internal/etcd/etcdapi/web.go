@@ -215,7 +215,8 @@ func (a *API) gateway() (http.Handler, error) {
 		}
 		return nil
 	})
-	mux := runtime.NewServeMux(trace, runtime.WithMarshalerOption(runtime.MIMEWildcard, &runtime.HTTPBodyMarshaler{
+	// As in etcd, a header such as Grpc-Metadata-Token becomes gRPC metadata.
+	mux := runtime.NewServeMux(trace, runtime.WithLegacyHeaderMatching(), runtime.WithMarshalerOption(runtime.MIMEWildcard, &runtime.HTTPBodyMarshaler{
 		Marshaler: streamErrorMarshaler{&runtime.JSONPb{
 			MarshalOptions:   protojson.MarshalOptions{UseProtoNames: true},
 			UnmarshalOptions: protojson.UnmarshalOptions{DiscardUnknown: true},

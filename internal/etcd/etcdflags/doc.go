@@ -1,7 +1,7 @@
 // Package etcdflags converts an etcd configuration (flags, ETCD_* environment variables or a
 // configuration file) to a config.Config.
 //
-// It supports all flags of etcd 3.7.3. A single table assigns each flag a class: honoured, or
+// It supports all flags of etcd 3.7.5. A single table assigns each flag a class: honoured, or
 // ignored with a message. Messages that clients, systemd units and test suites depend on use etcd's
 // wording. Package config validates the resulting configuration, and package node uses it.
 //

@@ -9,7 +9,7 @@ import (
 	"holdfast.dev/holdfast/internal/base/config"
 )
 
-// gate is one of etcd 3.7.3's feature gates.
+// gate is one of etcd 3.7.5's feature gates.
 type gate struct {
 	name  string
 	def   bool

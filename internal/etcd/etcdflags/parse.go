@@ -16,7 +16,7 @@ import (
 )
 
 // Version is the etcd release whose behaviour and flags Holdfast is compatible with.
-const Version = "3.7.3"
+const Version = "3.7.5"
 
 const envPrefix = "ETCD_"
 

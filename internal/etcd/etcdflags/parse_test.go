@@ -179,10 +179,10 @@ func TestGatesAreRead(t *testing.T) {
 	}
 }
 
-// TestEveryEtcdFlagIsKnown holds the names of etcd 3.7.3 apart from the table, so that a lost row shows.
+// TestEveryEtcdFlagIsKnown holds the names of etcd 3.7.5 apart from the table, so that a lost row shows.
 func TestEveryEtcdFlagIsKnown(t *testing.T) {
 	t.Parallel()
-	data, err := os.ReadFile("testdata/etcd-3.7.3-flags.txt")
+	data, err := os.ReadFile("testdata/etcd-3.7.5-flags.txt")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -196,7 +196,7 @@ func TestEveryEtcdFlagIsKnown(t *testing.T) {
 	}
 	for _, name := range names {
 		if !known[name] {
-			t.Errorf("etcd 3.7.3 has --%s; the table does not", name)
+			t.Errorf("etcd 3.7.5 has --%s; the table does not", name)
 		}
 	}
 }
@@ -286,7 +286,7 @@ func TestExits(t *testing.T) {
 		{[]string{"--enable-v2"}, 2, "", "the v2 API was removed"},
 		{[]string{"--feature-gates=Nope=true"}, 2, "", "unrecognized feature gate: Nope"},
 		{[]string{"--initial-cluster-state=maybe"}, 2, "", `invalid value "maybe"`},
-		{[]string{"--version"}, 0, "etcd Version: 3.7.3\n", ""},
+		{[]string{"--version"}, 0, "etcd Version: 3.7.5\n", ""},
 		{[]string{"--help"}, 0, "--initial-cluster-token 'etcd-cluster'", ""},
 	} {
 		c := &call{args: test.args}

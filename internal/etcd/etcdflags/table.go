@@ -67,7 +67,7 @@ func flagWords(words ...string) func() *unbound {
 	}
 }
 
-// table returns all flags of etcd 3.7.3 and the Holdfast-specific flags.
+// table returns all flags of etcd 3.7.5 and the Holdfast-specific flags.
 func table() []flagSpec {
 	return slices.Concat(memberFlags(), clusterFlags(), discoveryFlags(), securityFlags(), observeFlags(), featureFlags(), ownFlags(), legacyFlags())
 }

@@ -26,7 +26,7 @@ func (r *Result) logged(t *testing.T, err error) string {
 	return b.String()
 }
 
-// TestFlagsThatEtcdTakes: what etcd 3.7.3 starts with does not end the start here; what has no effect is said.
+// TestFlagsThatEtcdTakes: what etcd 3.7.5 starts with does not end the start here; what has no effect is said.
 func TestFlagsThatEtcdTakes(t *testing.T) {
 	t.Parallel()
 	for args, want := range map[string]string{
@@ -144,7 +144,7 @@ func TestDiscoverySettingsThatKeepTheMemberList(t *testing.T) {
 	}
 }
 
-// TestFilesThatEtcdTakes reads configuration files as people write them, with what etcd 3.7.3 makes of them.
+// TestFilesThatEtcdTakes reads configuration files as people write them, with what etcd 3.7.5 makes of them.
 func TestFilesThatEtcdTakes(t *testing.T) {
 	t.Parallel()
 	named := func(c *config.Config) bool { return c.Name == "n1" }

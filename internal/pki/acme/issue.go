@@ -17,6 +17,7 @@ import (
 	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/pki/authority"
 	"holdfast.dev/holdfast/internal/security/certs"
+	"holdfast.dev/holdfast/internal/security/pemfile"
 	"holdfast.dev/holdfast/internal/store/caspace"
 )
 
@@ -166,7 +167,7 @@ func (s *Server) revoke(c *call, _ string) error {
 	if err != nil {
 		return malformed("the certificate must be base64url-encoded DER")
 	}
-	cert, err := x509.ParseCertificate(der)
+	cert, err := pemfile.ParseCertificate(der)
 	if err != nil {
 		return malformed("invalid certificate: " + err.Error())
 	}

@@ -8,6 +8,7 @@ import (
 
 	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/security/certs"
+	"holdfast.dev/holdfast/internal/security/pemfile"
 	"holdfast.dev/holdfast/internal/store/state"
 )
 
@@ -27,7 +28,7 @@ func (n *CA) readAnchor(der []byte) error {
 	if der == nil || len(n.Chain) == 0 {
 		return nil
 	}
-	anchor, err := x509.ParseCertificate(der)
+	anchor, err := pemfile.ParseCertificate(der)
 	if err != nil {
 		return fmt.Errorf("failed to parse the trust anchor of CA %s: %w", n.Name, err)
 	}

@@ -11,6 +11,7 @@ import (
 
 	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/security/certs"
+	"holdfast.dev/holdfast/internal/security/pemfile"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/store/state"
 )
@@ -95,5 +96,5 @@ func (re *Responder) IssuedCertificate(ctx context.Context, n *CA, serial *big.I
 	if err != nil || r.DER == nil {
 		return nil, err
 	}
-	return x509.ParseCertificate(r.DER)
+	return pemfile.ParseCertificate(r.DER)
 }

@@ -9,6 +9,7 @@ import (
 
 	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/security/certs"
+	"holdfast.dev/holdfast/internal/security/pemfile"
 	"holdfast.dev/holdfast/internal/store/caspace"
 	"holdfast.dev/holdfast/internal/store/mvcc"
 	"holdfast.dev/holdfast/internal/store/state"
@@ -38,7 +39,7 @@ func (rs *records) refuseCompromised(ctx context.Context, cert *x509.Certificate
 // compromised. It skips keys that are already marked.
 func (rs *records) compromisedKeyRows(ctx context.Context, certs ...[]byte) (rows []*state.Put, err error) {
 	for _, der := range certs {
-		cert, err := x509.ParseCertificate(der)
+		cert, err := pemfile.ParseCertificate(der)
 		if err != nil { // old and imported records may not contain the certificate
 			continue
 		}

@@ -13,6 +13,7 @@ import (
 
 	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/security/certs"
+	"holdfast.dev/holdfast/internal/security/pemfile"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/store/caspace"
 )
@@ -240,7 +241,7 @@ func (l *Lifecycle) checkIssuedStayValid(ctx context.Context, n *CA, chain []*x5
 		if now.After(r.NotAfter) || r.DER == nil {
 			return true, nil
 		}
-		leaf, err := x509.ParseCertificate(r.DER)
+		leaf, err := pemfile.ParseCertificate(r.DER)
 		if err != nil {
 			return false, fmt.Errorf("failed to decode the record of certificate %s: %w", serial, err)
 		}

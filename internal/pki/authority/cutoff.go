@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"holdfast.dev/holdfast/internal/security/certs"
+	"holdfast.dev/holdfast/internal/security/pemfile"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/store/caspace"
 	"holdfast.dev/holdfast/internal/store/mvcc"
@@ -132,7 +133,7 @@ func (rv *Revoker) advanceCutoff(ctx context.Context, key []byte, to time.Time, 
 
 // mayBeOfHost reports whether r may be a certificate of the given member's host.
 func (r *issuedRecord) mayBeOfHost(host string) bool {
-	leaf, err := x509.ParseCertificate(r.DER)
+	leaf, err := pemfile.ParseCertificate(r.DER)
 	return err != nil || leaf.Subject.SerialNumber == host || leaf.Subject.SerialNumber == ""
 }
 

@@ -2,9 +2,9 @@ package authority
 
 import (
 	"context"
-	"crypto/x509"
 
 	"holdfast.dev/holdfast/internal/api/pkitypes"
+	"holdfast.dev/holdfast/internal/security/pemfile"
 )
 
 // Earlier releases could issue a client certificate for a common name that its grant does not
@@ -17,7 +17,7 @@ func (r *issuedRecord) exceeds(g *pkitypes.Grant, n *CA) bool {
 	if err != nil { // the CA's policy rejects the renewal first
 		return false
 	}
-	cert, err := x509.ParseCertificate(r.DER)
+	cert, err := pemfile.ParseCertificate(r.DER)
 	return err == nil && g.Limits.AllowRenewal(form, cert) != nil
 }
 

@@ -15,6 +15,7 @@ import (
 	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/security/certs"
+	"holdfast.dev/holdfast/internal/security/pemfile"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/store/caspace"
 	"holdfast.dev/holdfast/internal/store/mvcc"
@@ -263,7 +264,7 @@ func (m Mover) record(ctx context.Context, who policy.Principal, p *pkitypes.Por
 		r.Ended, r.Policy.Profiles = &disabledRecord{At: *p.Ended, By: who.String(), Profiles: p.Policy.Profiles}, nil
 	}
 	if p.Anchor != nil {
-		anchor, err := x509.ParseCertificate(p.Anchor)
+		anchor, err := pemfile.ParseCertificate(p.Anchor)
 		if err != nil || !certs.IsRoot(anchor) || !certs.AnchorMatches(anchor, chain[0]) {
 			return r, pkitypes.ErrBadRequest.WithHint("the trust anchor does not belong to this CA")
 		}

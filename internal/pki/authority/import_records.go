@@ -16,6 +16,7 @@ import (
 
 	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/security/certs"
+	"holdfast.dev/holdfast/internal/security/pemfile"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/store/caspace"
 	"holdfast.dev/holdfast/internal/store/mvcc"
@@ -37,7 +38,7 @@ func (m Mover) Add(ctx context.Context, who policy.Principal, name, id string, f
 		case from != r.Done || end > r.Records:
 			return nil, nil, errImport.WithHint("%d of %d records were received, but this batch has %d records at offset %d; run the import again", r.Done, r.Records, len(records), from)
 		}
-		own, err := x509.ParseCertificate(r.Certificate)
+		own, err := pemfile.ParseCertificate(r.Certificate)
 		if err != nil {
 			return nil, nil, fmt.Errorf("failed to decode the import record of %s: %w", name, err)
 		}
@@ -315,7 +316,7 @@ func (b *importBatch) record(c policy.Certificate, p *pkitypes.PortableRecord) (
 		Profile: p.Profile, DN: p.DN, Subject: p.CommonName, NotAfter: p.NotAfter, By: cmp.Or(p.By, b.by()), RenewalChain: p.Line, Grant: p.Grant, Renewable: new(bool), Imported: true, DER: p.DER,
 	}
 	if p.DER != nil {
-		leaf, err := x509.ParseCertificate(p.DER)
+		leaf, err := pemfile.ParseCertificate(p.DER)
 		if err != nil || len(p.DER) > maxCertificateBytes || leaf.SerialNumber.Text(16) != c.Serial || !certs.SignedBy(leaf, b.own) {
 			return nil, pkitypes.ErrBadRequest.WithHint("record %s does not contain a certificate issued by this CA with that serial number", c.Serial)
 		}

@@ -8,6 +8,7 @@ import (
 
 	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/security/certs"
+	"holdfast.dev/holdfast/internal/security/pemfile"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/store/caspace"
 	"holdfast.dev/holdfast/internal/store/mvcc"
@@ -143,7 +144,7 @@ func parseCA(kv *mvcc.KV) (*CA, error) {
 		n.Ended, n.Policy.Profiles = &r.Ended.At, r.Ended.Profiles
 	}
 	for _, der := range r.Chain {
-		c, err := x509.ParseCertificate(der)
+		c, err := pemfile.ParseCertificate(der)
 		if err != nil {
 			return nil, fmt.Errorf("failed to parse the certificate of CA %s: %w", name, err)
 		}

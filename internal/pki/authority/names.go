@@ -12,6 +12,7 @@ import (
 
 	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/security/certs"
+	"holdfast.dev/holdfast/internal/security/pemfile"
 	"holdfast.dev/holdfast/internal/store/access"
 	"holdfast.dev/holdfast/internal/store/caspace"
 	"holdfast.dev/holdfast/internal/store/mvcc"
@@ -192,7 +193,7 @@ func collidingCredential(ctx context.Context, sources []CredentialRows, names ta
 	if err := caspace.Decode(kv, &r); err != nil || !r.delegated() || r.DER == nil || !names.has(r.Subject) && strings.Count(r.DN, "/CN=") < 2 {
 		return nil, err
 	}
-	leaf, err := x509.ParseCertificate(r.DER)
+	leaf, err := pemfile.ParseCertificate(r.DER)
 	if err != nil {
 		return nil, fmt.Errorf("read row %s: %w", kv.Key, err)
 	}

@@ -2,7 +2,6 @@ package authority
 
 import (
 	"context"
-	"crypto/x509"
 	"fmt"
 	"slices"
 	"strings"
@@ -10,6 +9,7 @@ import (
 
 	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/security/certs"
+	"holdfast.dev/holdfast/internal/security/pemfile"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/store/caspace"
 	"holdfast.dev/holdfast/internal/store/mvcc"
@@ -195,7 +195,7 @@ func (l *Lifecycle) TryPolicy(ctx context.Context, name string, p certs.Policy, 
 // rejectionReason returns the reason why p would not allow a certificate to be issued again, or ""
 // if p allows it.
 func (l *Lifecycle) rejectionReason(n *CA, p *certs.Policy, r *issuedRecord) (string, error) {
-	leaf, err := x509.ParseCertificate(r.DER)
+	leaf, err := pemfile.ParseCertificate(r.DER)
 	if err != nil {
 		return "", err
 	}

@@ -12,6 +12,7 @@ import (
 
 	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/security/certs"
+	"holdfast.dev/holdfast/internal/security/pemfile"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/store/caspace"
 	"holdfast.dev/holdfast/internal/store/state"
@@ -90,7 +91,7 @@ func (rn *Renewals) verifyHolder(ctx context.Context, der, message, nonce, proof
 	if len(der) > maxCertificateBytes {
 		return nil, nil, pkitypes.ErrBadRequest.WithHint("the certificate is %d bytes long, but the limit is %d", len(der), maxCertificateBytes)
 	}
-	cert, parseErr := x509.ParseCertificate(der)
+	cert, parseErr := pemfile.ParseCertificate(der)
 	if parseErr == nil {
 		noteCertificate(ctx, cert, policy.Certificate{})
 	}

@@ -3,12 +3,12 @@ package authority
 import (
 	"bytes"
 	"context"
-	"crypto/x509"
 	"errors"
 	"slices"
 
 	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/security/certs"
+	"holdfast.dev/holdfast/internal/security/pemfile"
 	"holdfast.dev/holdfast/internal/security/policy"
 )
 
@@ -31,7 +31,7 @@ func sameHolder(a, b *issuedRecord, system string) bool {
 	case a.By == system && b.By == system:
 		return a.Member == b.Member
 	}
-	leaf, err := x509.ParseCertificate(a.DER) // a standby keeps its key
+	leaf, err := pemfile.ParseCertificate(a.DER) // a standby keeps its key
 	return err == nil && bytes.Contains(b.DER, leaf.RawSubjectPublicKeyInfo)
 }
 

@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"holdfast.dev/holdfast/internal/api/pkitypes"
+	"holdfast.dev/holdfast/internal/security/pemfile"
 	"holdfast.dev/holdfast/internal/store/caspace"
 	"holdfast.dev/holdfast/internal/store/mvcc"
 )
@@ -62,7 +63,7 @@ func (r *issuedRecord) checkPresented(presented *x509.Certificate, issuer *CA) e
 		return nil
 	}
 	if r.DER != nil {
-		recorded, err := x509.ParseCertificate(r.DER)
+		recorded, err := pemfile.ParseCertificate(r.DER)
 		if err != nil {
 			return fmt.Errorf("failed to decode the record of certificate %x: %w", presented.SerialNumber, err)
 		}

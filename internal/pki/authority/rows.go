@@ -53,7 +53,7 @@ func certificateIn(row func(key []byte) ([]byte, error), name string) (*x509.Cer
 	if err != nil {
 		return nil, err
 	}
-	cert, err := x509.ParseCertificate(der)
+	cert, err := pemfile.ParseCertificate(der)
 	if err != nil {
 		return nil, fmt.Errorf("failed to parse the stored certificate of %s: %w", name, err)
 	}
@@ -127,7 +127,7 @@ func IssuersIn(rows func(storage.Span) ([]mvcc.KV, error)) (out []*x509.Certific
 		}
 	}
 	for _, der := range ders {
-		c, err := x509.ParseCertificate(der)
+		c, err := pemfile.ParseCertificate(der)
 		if err != nil {
 			return nil, err
 		}

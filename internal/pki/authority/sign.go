@@ -14,6 +14,7 @@ import (
 
 	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/security/certs"
+	"holdfast.dev/holdfast/internal/security/pemfile"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/store/caspace"
 	"holdfast.dev/holdfast/internal/store/mvcc"
@@ -282,7 +283,7 @@ func (s *Signing) repeated(ctx context.Context, n *CA, known *mvcc.KV) (*Signed,
 	if revision, err := s.space.Load(ctx, issuedKey(issuer, r.Serial), false, &record); err != nil || revision == 0 {
 		return nil, err
 	}
-	leaf, err := x509.ParseCertificate(record.DER)
+	leaf, err := pemfile.ParseCertificate(record.DER)
 	if err != nil {
 		return nil, fmt.Errorf("failed to decode the record of certificate %s: %w", r.Serial, err)
 	}

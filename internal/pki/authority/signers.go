@@ -11,6 +11,7 @@ import (
 
 	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/security/certs"
+	"holdfast.dev/holdfast/internal/security/pemfile"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/store/caspace"
 	"holdfast.dev/holdfast/internal/store/state"
@@ -122,7 +123,7 @@ func (s *signers) servicesRoot(ctx context.Context, who policy.Principal) (certs
 			return certs.Authority{}, err
 		}
 		if der != nil {
-			cert, err := x509.ParseCertificate(der)
+			cert, err := pemfile.ParseCertificate(der)
 			if err != nil {
 				return certs.Authority{}, fmt.Errorf("failed to parse the stored services root: %w", err)
 			}

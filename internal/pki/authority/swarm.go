@@ -11,6 +11,7 @@ import (
 	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/security/certs"
+	"holdfast.dev/holdfast/internal/security/pemfile"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/store/caspace"
 	"holdfast.dev/holdfast/internal/store/mvcc"
@@ -210,7 +211,7 @@ func (sw *Swarms) eachSwarmCertificate(ctx context.Context, n *CA, each func(ser
 		if old, err := sw.records.revocation(ctx, issuer, serial); err != nil || old != nil {
 			return true, err
 		}
-		leaf, err := x509.ParseCertificate(r.DER)
+		leaf, err := pemfile.ParseCertificate(r.DER)
 		if err != nil {
 			return false, fmt.Errorf("failed to decode the record of certificate %s: %w", serial, err)
 		}
@@ -303,7 +304,7 @@ func (sw *Swarms) revokeSwarm(ctx context.Context, who policy.Principal, n *CA, 
 
 func (r *swarmRecord) certificates() (list []*x509.Certificate, err error) {
 	for _, der := range r.Roots {
-		c, err := x509.ParseCertificate(der)
+		c, err := pemfile.ParseCertificate(der)
 		if err != nil {
 			return nil, err
 		}

@@ -2,11 +2,11 @@ package carryover
 
 import (
 	"bytes"
-	"crypto/x509"
 	"strings"
 
 	"holdfast.dev/holdfast/internal/pki/authority"
 	"holdfast.dev/holdfast/internal/security/certs"
+	"holdfast.dev/holdfast/internal/security/pemfile"
 	"holdfast.dev/holdfast/internal/store/caspace"
 )
 
@@ -47,7 +47,7 @@ func (c *Merger) CarryIssuers(later []Change) {
 	}
 	for key, value := range rows {
 		c.rows[key] = value
-		if cert, err := x509.ParseCertificate(value); err == nil {
+		if cert, err := pemfile.ParseCertificate(value); err == nil {
 			c.issuers[certs.KeyDigest(cert)] = true
 		}
 	}
@@ -64,11 +64,11 @@ func (c *Merger) carryExtension(r Change) error {
 	if err != nil || len(have.Chain) == 0 || len(after.Chain) == 0 || !r.Certain {
 		return err
 	}
-	own, err := x509.ParseCertificate(have.Chain[0])
+	own, err := pemfile.ParseCertificate(have.Chain[0])
 	if err != nil {
 		return err
 	}
-	later, err := x509.ParseCertificate(after.Chain[0])
+	later, err := pemfile.ParseCertificate(after.Chain[0])
 	if err != nil || certs.KeyDigest(later) != certs.KeyDigest(own) || !later.NotAfter.After(own.NotAfter) {
 		return err
 	}

@@ -142,7 +142,7 @@ func poolOf(certs []*x509.Certificate) *x509.CertPool {
 // chainOf parses a pair's chain again, because tls.X509KeyPair keeps only the parsed leaf.
 func chainOf(pair tls.Certificate) (out []*x509.Certificate) {
 	for _, der := range pair.Certificate {
-		if c, err := x509.ParseCertificate(der); err == nil {
+		if c, err := pemfile.ParseCertificate(der); err == nil {
 			out = append(out, c)
 		}
 	}

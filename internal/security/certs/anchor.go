@@ -6,6 +6,8 @@ import (
 	"crypto/x509"
 	"crypto/x509/pkix"
 	"fmt"
+
+	"holdfast.dev/holdfast/internal/security/pemfile"
 )
 
 // NewAnchor creates a self-signed trust anchor for an intermediate CA, with the CA's name, key,
@@ -36,7 +38,7 @@ func newAnchor(src Source, own *x509.Certificate, key crypto.Signer, pathLen int
 	if err != nil {
 		return nil, fmt.Errorf("failed to sign the certificate: %w", err)
 	}
-	return x509.ParseCertificate(der)
+	return pemfile.ParseCertificate(der)
 }
 
 // AnchorMatches reports whether anchor corresponds to own, the CA's current certificate.

@@ -31,6 +31,7 @@ import (
 	"math/big"
 	"time"
 
+	"holdfast.dev/holdfast/internal/security/pemfile"
 	"holdfast.dev/holdfast/internal/security/policy"
 )
 
@@ -190,7 +191,7 @@ func sign(src Source, t, parent *x509.Certificate, pub crypto.PublicKey, by cryp
 	if err != nil {
 		return nil, fmt.Errorf("failed to sign the certificate: %w", err)
 	}
-	cert, err := x509.ParseCertificate(der)
+	cert, err := pemfile.ParseCertificate(der)
 	if err != nil {
 		return nil, fmt.Errorf("failed to parse the signed certificate: %w", err)
 	}

@@ -95,7 +95,10 @@ func ParseRequest(data []byte) (*x509.CertificateRequest, error) {
 	if err != nil && strings.Contains(err.Error(), "invalid ECDSA parameters") {
 		return nil, fmt.Errorf("%w: %w", weakKey("ECDSA with explicit curve parameters instead of a named curve"), ErrRequest)
 	}
-	if err != nil && strings.Contains(err.Error(), "x509: SAN ") { // crypto/x509 returns this only for non-ASCII names
+	if err != nil && strings.Contains(err.Error(), "IPv4-mapped") {
+		return nil, bad("%v: write the IPv4 address without ::ffff:", err)
+	}
+	if err != nil && strings.Contains(err.Error(), "x509: SAN ") { // the remaining SAN errors are for non-ASCII names
 		return nil, bad("%v: write non-ASCII host names in Punycode (the xn-- form)", err)
 	}
 	if err != nil {

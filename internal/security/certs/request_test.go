@@ -1,7 +1,13 @@
 package certs
 
 import (
+	"crypto"
+	"crypto/mldsa"
+	"crypto/rand"
+	"crypto/x509"
+	"crypto/x509/pkix"
 	"encoding/asn1"
+	"net"
 	"testing"
 )
 
@@ -34,6 +40,22 @@ OHz9tmuZwg==
 	refusal(t, "a curve that is not named", err, ErrWeakKey, "explicit curve parameters")
 	_, err = ParseRequest([]byte(umlaut))
 	refusal(t, "an umlaut in a host name", err, ErrRequest, "xn--")
+
+	parseNew := func(key crypto.Signer, extensions ...pkix.Extension) error {
+		der, err := x509.CreateCertificateRequest(rand.Reader, &x509.CertificateRequest{ExtraExtensions: extensions}, key)
+		if err != nil {
+			t.Fatal(err)
+		}
+		_, err = ParseRequest(der)
+		return err
+	}
+	mapped := pkix.Extension{Id: extensionID(17), Value: append([]byte{0x30, 18, 0x87, 16}, net.ParseIP("::ffff:10.0.0.1")...)}
+	refusal(t, "an IPv4-mapped address", parseNew(rsaKey(t, 2048), mapped), ErrRequest, "without ::ffff:")
+	postQuantum, err := mldsa.GenerateKey(mldsa.MLDSA44())
+	if err != nil {
+		t.Fatal(err)
+	}
+	refusal(t, "an ML-DSA key", parseNew(postQuantum), ErrWeakKey, "neither RSA")
 
 	var csr struct {
 		TBS, Algorithm, Signature asn1.RawValue

@@ -141,7 +141,7 @@ func Certificates(data []byte, ignore Kind) ([]*x509.Certificate, error) {
 	}
 	certs := make([]*x509.Certificate, len(blocks))
 	for i, b := range blocks {
-		certs[i], err = x509.ParseCertificate(b.Bytes)
+		certs[i], err = ParseCertificate(b.Bytes)
 		if err != nil && b.Line == 0 {
 			return nil, fmt.Errorf("the input is not a DER certificate: %w (to extract certificates from other formats, run openssl pkcs12 -nodes -in FILE or openssl pkcs7 -inform DER -print_certs -in FILE)", err)
 		}

@@ -28,7 +28,7 @@ func (b Block) PublicKey() (crypto.PublicKey, error) {
 	if key, err := x509.ParsePKCS1PublicKey(b.Bytes); err == nil {
 		return key, nil
 	}
-	if cert, err := x509.ParseCertificate(b.Bytes); err == nil {
+	if cert, err := ParseCertificate(b.Bytes); err == nil {
 		return cert.PublicKey, nil
 	}
 	return x509.ParsePKIXPublicKey(b.Bytes)

@@ -1,10 +1,9 @@
 package adminapi
 
 import (
-	"crypto/x509"
-
 	"holdfast.dev/holdfast/internal/api"
 	"holdfast.dev/holdfast/internal/api/pkitypes"
+	"holdfast.dev/holdfast/internal/security/pemfile"
 )
 
 func serveLog(m *mux) {
@@ -28,7 +27,7 @@ func serveLog(m *mux) {
 		if err != nil {
 			return pkitypes.LogEntry{}, err
 		}
-		cert, err := x509.ParseCertificate(b.Certificate)
+		cert, err := pemfile.ParseCertificate(b.Certificate)
 		if err != nil {
 			return pkitypes.LogEntry{}, pkitypes.ErrBadRequest.WithHint("invalid certificate: %v", err)
 		}

@@ -1,7 +1,6 @@
 package adminapi
 
 import (
-	"crypto/x509"
 	"io"
 	"net"
 	"net/http"
@@ -14,6 +13,7 @@ import (
 	"holdfast.dev/holdfast/internal/pki/authority"
 	"holdfast.dev/holdfast/internal/pki/est"
 	"holdfast.dev/holdfast/internal/security/certs"
+	"holdfast.dev/holdfast/internal/security/pemfile"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/security/usage"
 )
@@ -104,7 +104,7 @@ func servePublic(m *mux) {
 
 // serialOf returns the serial number of a client-supplied certificate, for logging.
 func serialOf(der []byte) string {
-	cert, err := x509.ParseCertificate(der)
+	cert, err := pemfile.ParseCertificate(der)
 	if err != nil {
 		return "unreadable"
 	}

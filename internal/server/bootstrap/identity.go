@@ -12,6 +12,7 @@ import (
 	"holdfast.dev/holdfast/internal/pki/authority"
 	"holdfast.dev/holdfast/internal/security/authn"
 	"holdfast.dev/holdfast/internal/security/certs"
+	"holdfast.dev/holdfast/internal/security/pemfile"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/server/datadir"
 )
@@ -49,12 +50,12 @@ type generationFile struct {
 }
 
 func (f *generationFile) open() (g authority.Generation, err error) {
-	if g.Root, err = x509.ParseCertificate(f.Root); err != nil {
+	if g.Root, err = pemfile.ParseCertificate(f.Root); err != nil {
 		return g, err
 	}
 	g.Issuers = map[policy.Role]*x509.Certificate{}
 	for role, name := range authority.Roles() {
-		if g.Issuers[role], err = x509.ParseCertificate(f.Issuers[name]); err != nil {
+		if g.Issuers[role], err = pemfile.ParseCertificate(f.Issuers[name]); err != nil {
 			return g, fmt.Errorf("%s issuer: %w", name, err)
 		}
 	}
@@ -77,7 +78,7 @@ type issuersFile struct {
 
 func parseAll(ders [][]byte) (out []*x509.Certificate, err error) {
 	for _, der := range ders {
-		c, err := x509.ParseCertificate(der)
+		c, err := pemfile.ParseCertificate(der)
 		if err != nil {
 			return nil, err
 		}

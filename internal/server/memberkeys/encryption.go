@@ -79,7 +79,7 @@ func (e *Encryption) use(row []byte) error {
 	if err := json.Unmarshal(row, &declared); err != nil {
 		return fmt.Errorf("parsing the stored encryption configuration: %w", err)
 	}
-	parsed, err := k8sencrypt.Parse(declared.Config)
+	parsed, err := k8sencrypt.ParseStored(declared.Config)
 	if err != nil {
 		return fmt.Errorf("parsing the stored encryption configuration: %w", err)
 	}

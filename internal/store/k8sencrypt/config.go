@@ -8,6 +8,8 @@ import (
 	"strings"
 
 	"go.yaml.in/yaml/v3"
+
+	"holdfast.dev/holdfast/internal/base/ascii"
 )
 
 // The accepted kinds and API versions. The legacy kind has the same content and is also accepted by
@@ -130,7 +132,7 @@ func invalidResourceReason(name string, r GroupResource) string {
 	switch {
 	case name == "":
 		return "the resource name must not be empty"
-	case strings.ToLower(name) != name:
+	case ascii.Lower(name) != name:
 		return "resource names must be lowercase"
 	case name == "*":
 		return `use "*." for all resources in the core group, or "*.*" for all resources`

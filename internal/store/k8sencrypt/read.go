@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"strings"
 	"unicode/utf8"
 
 	kjson "sigs.k8s.io/json"
@@ -18,6 +19,23 @@ import (
 // does. Files that are valid only in YAML 1.2 are accepted with a warning. Errors include the
 // location in the file and never include a secret.
 func Parse(data []byte) (*Config, error) {
+	c, err := ParseStored(data)
+	if err != nil {
+		return nil, err
+	}
+	for i, r := range c.file.Resources {
+		for j, name := range r.Resources {
+			if strings.ToLower(string(name)) != string(name) {
+				return nil, fmt.Errorf("invalid encryption configuration: resources[%d].resources[%d]: %q: resource names must be lowercase", i, j, name)
+			}
+		}
+	}
+	return c, nil
+}
+
+// ParseStored is like Parse, for a configuration from the log. It omits the check that depends on
+// Go's version of Unicode, because members of all releases must get the same result.
+func ParseStored(data []byte) (*Config, error) {
 	data, err := userfile.Text(data)
 	if err != nil {
 		return nil, fmt.Errorf("invalid encryption configuration: %w", err)

@@ -40,3 +40,14 @@ func TestNames(t *testing.T) {
 		}
 	}
 }
+
+// U+A7CB has no lowercase form in Go 1.26, so earlier releases could store it.
+func TestStoredResourceNameIgnoresUnicodeVersion(t *testing.T) {
+	file := []byte(strings.Replace(named("k"), "[secrets]", "[secrets\uA7CB]", 1))
+	if _, err := Parse(file); err == nil || !strings.Contains(err.Error(), "must be lowercase") {
+		t.Errorf("Parse: got %v, want an error that asks for lowercase", err)
+	}
+	if _, err := ParseStored(file); err != nil {
+		t.Errorf("ParseStored: %v", err)
+	}
+}

@@ -262,7 +262,7 @@ func (m *Machine) loadEncryption(read caReader, cluster *clusterView) (*Encrypti
 		e.Err = err
 		return e, nil
 	}
-	config, err := k8sencrypt.Parse(own.Config)
+	config, err := k8sencrypt.ParseStored(own.Config)
 	if err != nil {
 		e.Err = fmt.Errorf("configuration of member %x: %w", e.Member, err)
 		return e, nil

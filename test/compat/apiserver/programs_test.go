@@ -15,7 +15,7 @@ import (
 )
 
 // version is that of k8s.io/kubernetes in go.mod. A kube-apiserver that is built without it takes itself for a development build.
-const version = "1.37.2"
+const version = "1.37.3"
 
 // program returns the path of holdfast, or of a program of etcd or Kubernetes. A program of
 // Kubernetes takes minutes to build, so a variable such as KUBE_APISERVER and then PATH come first.

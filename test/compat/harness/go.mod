@@ -5,4 +5,4 @@
 // would be built with Holdfast's versions of gRPC, etcd's client and Serf instead of its own.
 module holdfast.dev/holdfast
 
-go 1.26.0
+go 1.27.0

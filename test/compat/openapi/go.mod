@@ -1,14 +1,14 @@
 module holdfast.dev/holdfast/test/compat/openapi
 
-go 1.26.0
+go 1.27.0
 
 replace holdfast.dev/holdfast => ../../..
 
 tool github.com/oapi-codegen/oapi-codegen/v2/cmd/oapi-codegen
 
 require (
-	github.com/getkin/kin-openapi v0.153.0
-	github.com/oapi-codegen/runtime v1.10.1
+	github.com/getkin/kin-openapi v0.154.0
+	github.com/oapi-codegen/runtime v1.11.1
 	holdfast.dev/holdfast v0.0.0-00010101000000-000000000000
 )
 
@@ -23,8 +23,8 @@ require (
 	github.com/theory/jsonpath v0.12.3 // indirect
 	go.yaml.in/yaml/v3 v3.0.6 // indirect
 	go.yaml.in/yaml/v4 v4.0.0 // indirect
-	golang.org/x/mod v0.43.0 // indirect
+	golang.org/x/mod v0.44.0 // indirect
 	golang.org/x/sync v0.25.0 // indirect
-	golang.org/x/text v0.44.0 // indirect
-	golang.org/x/tools v0.53.0 // indirect
+	golang.org/x/text v0.45.0 // indirect
+	golang.org/x/tools v0.54.0 // indirect
 )

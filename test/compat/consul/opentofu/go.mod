@@ -1,6 +1,6 @@
 module holdfast.dev/holdfast/test/compat/consul/opentofu
 
-go 1.26.0
+go 1.27.0
 
 replace github.com/hashicorp/hcl/v2 => github.com/opentofu/hcl/v2 v2.0.0-20240814143621-8048794c5c52
 

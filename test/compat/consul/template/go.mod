@@ -1,6 +1,6 @@
 module holdfast.dev/holdfast/test/compat/consul/template
 
-go 1.26.0
+go 1.27.0
 
 tool github.com/hashicorp/consul-template
 

@@ -1,6 +1,6 @@
 module holdfast.dev/holdfast/test/compat/etcd-releases/3.5.37
 
-go 1.26.0
+go 1.27.0
 
 tool (
 	go.etcd.io/etcd/etcdutl/v3
