@@ -6,7 +6,6 @@ import (
 	"time"
 
 	"holdfast.dev/holdfast/internal/api/admintypes"
-	"holdfast.dev/holdfast/internal/security/audit"
 )
 
 func TestAuditQuery(t *testing.T) {
@@ -35,7 +34,7 @@ func TestAuditQuery(t *testing.T) {
 func TestAuditSearch(t *testing.T) {
 	t.Parallel()
 	at := time.Date(2026, 1, 2, 3, 4, 5, 6, time.UTC)
-	q := admintypes.AuditSearch{After: 1, Before: 9, Limit: 3, Filter: audit.Filter{Actor: "a&b", Action: "user", Outcome: "refused", Text: "\xff", Since: at, Until: at}}
+	q := admintypes.AuditSearch{After: 1, Before: 9, Limit: 3, Actor: "a&b", Action: "user", Outcome: "refused", Text: "\xff", Since: at, Until: at}
 	v, _ := url.ParseQuery(encodeQuery(q))
 	if got, err := SearchAudit.ParseQuery(v); err != nil || got != q {
 		t.Errorf("%+v became %+v, %v", q, got, err)

@@ -269,8 +269,7 @@ func (c *Client) tryAll(ctx context.Context, q clientRequest) error {
 			c.first.Store(uint32(at))
 			return nil
 		}
-		var final finalError
-		if errors.As(err, &final) {
+		if final, ok := errors.AsType[finalError](err); ok {
 			return final
 		}
 		if isFinal(err) {
@@ -462,8 +461,7 @@ func copyFrom(ctx context.Context, member *http.Client, from string, header http
 // characters long.
 func send(member *http.Client, r *http.Request) (*http.Response, error) {
 	response, err := member.Do(r)
-	var failed *url.Error
-	if errors.As(err, &failed) {
+	if failed, ok := errors.AsType[*url.Error](err); ok {
 		failed.URL, _, _ = strings.Cut(failed.URL, "?")
 	}
 	return response, err

@@ -63,8 +63,7 @@ const keyStagger = 1200 * time.Millisecond
 // Send implements api.Caller.
 func (f *KeyClient) Send(ctx context.Context, q api.Request) error {
 	err := f.members.Load().call(ctx, newClientRequest(q))
-	var none endpointErrors
-	if errors.As(err, &none) {
+	if none, ok := errors.AsType[endpointErrors](err); ok {
 		return &unreachableError{none}
 	}
 	return adviseRefused(err)

@@ -108,8 +108,7 @@ func (r *Renewer) CheckIn(ctx context.Context, cert *x509.Certificate, key crypt
 
 // advise adds a hint to an error.
 func (r *Renewer) advise(err error) error {
-	var none endpointErrors
-	if !errors.As(err, &none) {
+	if _, ok := errors.AsType[endpointErrors](err); !ok {
 		return err
 	}
 	hint := "check that a member is running and that this host can reach its public port (2378 by default)"

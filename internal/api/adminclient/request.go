@@ -42,8 +42,7 @@ func Request(ctx context.Context, env authn.Env, token certs.Token, b admintypes
 		c.pins = token.PinsRoot
 		answer, err = api.RequestCertificate.Call(ctx, c, b)
 	}
-	var none endpointErrors
-	if errors.As(err, &none) {
+	if _, ok := errors.AsType[endpointErrors](err); ok {
 		err = fault.Advise(err, errNoAnswer.WithHint("check that a member is running and that this host can reach the public ports listed in the token"+
 			"\n  - after a failover, add --origin with the new cluster's renew.yaml"+
 			"\n  - if the cluster's root was rotated after the token was created, ask an admin for a new token"))

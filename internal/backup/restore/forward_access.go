@@ -291,7 +291,7 @@ func (p *accessPlan) remains(id objectID) bool {
 }
 
 func accessRequest(ops ...access.Op) *state.AccessChange {
-	return &state.AccessChange{Change: access.Change{Ops: ops}}
+	return &state.AccessChange{Ops: ops}
 }
 
 // requests returns the deletions and imports of the plan.

@@ -62,7 +62,7 @@ func (c *control) password(name string) []byte {
 
 // changesUntil returns the changes that lead from c to after. They include the unchanged rows.
 func (c *control) changesUntil(after *control) changes {
-	found := changes{Step: carryover.Step{Certain: true}, base: c, users: accessRemoved(c.users, after.users), access: accessStep{before: c.access, after: after.access}}
+	found := changes{Certain: true, base: c, users: accessRemoved(c.users, after.users), access: accessStep{before: c.access, after: after.access}}
 	all := maps.Clone(c.rows)
 	maps.Copy(all, after.rows)
 	for _, key := range slices.Sorted(maps.Keys(all)) {

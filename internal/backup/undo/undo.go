@@ -195,7 +195,7 @@ func (b *batch) flush(ctx context.Context) error {
 	if len(b.changes) == 0 {
 		return nil
 	}
-	r, err := b.job.Write(ctx, admintypes.UndoWrite{UndoScope: admintypes.UndoScope{Prefix: b.prefix}, Since: b.job.Since, Changes: b.changes})
+	r, err := b.job.Write(ctx, admintypes.UndoWrite{Prefix: b.prefix, Since: b.job.Since, Changes: b.changes})
 	if err != nil {
 		return err
 	}

@@ -65,7 +65,7 @@ func TestScheduleChangeOmitsUnknownProgress(t *testing.T) {
 		var out strings.Builder
 		cmd := &cobra.Command{}
 		cmd.SetOut(&out)
-		r := backuptypes.ScheduleResult{Previous: schedule, Status: backuptypes.Status{Schedule: schedule, Progress: progress}}
+		r := backuptypes.ScheduleResult{Previous: schedule, Schedule: schedule, Progress: progress}
 		if err := new(scheduleFlags).print(cmd, &r); err != nil || strings.Contains(out.String(), "latest full backup") != shown {
 			t.Errorf("%+v: %v\n%s", progress, err, &out)
 		}

@@ -66,7 +66,7 @@ func (u *undoCommand) withBackups(ctx context.Context, f func() error) (err erro
 	}
 	u.report.Source, u.report.Revision, u.report.Time = "backups", m.Space(space).Revision(), u.target.Time.UTC()
 	u.job.Then = func(_ context.Context, prefix, after []byte) (admintypes.UndoPage, error) {
-		return core.ReadUndoPage(m, e, space, admintypes.UndoRead{UndoScope: admintypes.UndoScope{Prefix: prefix}, After: after})
+		return core.ReadUndoPage(m, e, space, admintypes.UndoRead{Prefix: prefix, After: after})
 	}
 	return f()
 }

@@ -53,8 +53,7 @@ func RunEtcd(args []string, revision string) int {
 	result, err := etcdflags.Parse(args, etcdflags.Options{
 		Environ: os.Environ(), Stdout: stdout, Stderr: os.Stderr, ReadFile: userfile.ReadConfig, DefaultHost: member.DefaultHost, Build: revision,
 	})
-	var exit etcdflags.ExitError
-	if errors.As(err, &exit) {
+	if exit, ok := errors.AsType[etcdflags.ExitError](err); ok {
 		return stdout.Exit(exit.Code, os.Stderr)
 	}
 	streams := logs.Streams{Stdout: cmdutil.LogOutput(os.Stdout), Stderr: cmdutil.LogOutput(os.Stderr), Now: time.Now}
@@ -92,8 +91,7 @@ func RunEtcd(args []string, revision string) int {
 // logFatal logs the fatal error that makes the process exit, including its hint.
 func logFatal(ctx context.Context, log *slog.Logger, err error) {
 	attrs := []slog.Attr{slog.Any("error", err)}
-	var shadowed *etcdflags.ShadowedError
-	if errors.As(err, &shadowed) {
+	if shadowed, ok := errors.AsType[*etcdflags.ShadowedError](err); ok {
 		log.LogAttrs(ctx, logs.LevelFatal, err.Error(), slog.String("environment-variable", shadowed.Variable))
 		return
 	}

@@ -118,8 +118,7 @@ var etcdFlagConfigKeys = map[string]string{
 // serverFlagError converts a flag error to a usage error. If the unknown flag is an etcd flag, the
 // error names the corresponding configuration key.
 func serverFlagError(_ *cobra.Command, err error) error {
-	var unknown *pflag.NotExistError
-	if errors.As(err, &unknown) {
+	if unknown, ok := errors.AsType[*pflag.NotExistError](err); ok {
 		if section, key, ok := strings.Cut(etcdFlagConfigKeys[unknown.GetSpecifiedName()], "."); ok {
 			err = fmt.Errorf("%w: this is a flag of `holdfast etcd`; set `%s: {%s: VALUE}` in the --config file instead", err, section, key)
 		}

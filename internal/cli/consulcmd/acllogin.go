@@ -115,7 +115,7 @@ func aclMethodUpdate(args []string, std streams) error {
 	}
 	return updateACL(a, aclMethods, func(o *aclMethod) error {
 		if *noMerge {
-			*o = aclMethod{AuthMethod: consultypes.AuthMethod{Name: o.Name, Type: o.Type}}
+			*o = aclMethod{Name: o.Name, Type: o.Type}
 		}
 		return apply(o)
 	})

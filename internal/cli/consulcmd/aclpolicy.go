@@ -81,7 +81,7 @@ func aclPolicyUpdate(args []string, std streams) error {
 	}
 	return updateACL(a, aclPolicies, func(o *aclPolicy) error {
 		if *noMerge {
-			*o = aclPolicy{PolicyEntry: consultypes.PolicyEntry{ID: o.ID, Name: o.Name}}
+			*o = aclPolicy{ID: o.ID, Name: o.Name}
 		}
 		return apply(o)
 	})

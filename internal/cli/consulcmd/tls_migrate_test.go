@@ -17,7 +17,6 @@ import (
 	"testing"
 	"time"
 
-	"holdfast.dev/holdfast/internal/api/consulclient"
 	"holdfast.dev/holdfast/internal/base/wait"
 	"holdfast.dev/holdfast/internal/consul/agenttls"
 	"holdfast.dev/holdfast/internal/testutil/clustertest/inprocess"
@@ -283,7 +282,7 @@ func TestAutoEncrypt(t *testing.T) {
 	c1.works()
 
 	roots := writeTemp(t, "roots.pem", []byte(s1.activeRoot()))
-	web := &consulClient{Agent: consulclient.Agent{Address: fmt.Sprintf("https://127.0.0.1:%d", https), CAFile: roots, ServerName: "web.example.com", Token: root}}
+	web := &consulClient{Address: fmt.Sprintf("https://127.0.0.1:%d", https), CAFile: roots, ServerName: "web.example.com", Token: root}
 	if _, err := web.call("GET", "/v1/kv/works", nil, nil); err != nil {
 		t.Errorf("HTTPS with the issued certificate: %v", err)
 	}

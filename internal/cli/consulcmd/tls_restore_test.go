@@ -6,7 +6,6 @@ import (
 	"strings"
 	"testing"
 
-	"holdfast.dev/holdfast/internal/api/consulclient"
 	"holdfast.dev/holdfast/internal/backup/backupfile"
 	"holdfast.dev/holdfast/internal/backup/restore"
 	"holdfast.dev/holdfast/internal/security/seal"
@@ -27,7 +26,7 @@ func TestRestoredServerRequiresTLS(t *testing.T) {
 	s1.expectTLS("migrate", "-yes", "", false, "reached the stage complete")
 	s1.awaitReplicatedKeyring() // the restored server gets this key from the backup
 	gossip := s1.until("GET", "operator/keyring", "", `"Keys":\s*{\s*"([^"]+)"`)
-	admin := &consulClient{Agent: consulclient.Agent{Address: "http://" + s1.ConsulAddress()}}
+	admin := &consulClient{Address: "http://" + s1.ConsulAddress()}
 	recovery, err := callJSON[struct{ Code string }](admin, "POST", "/holdfast/v1/backup/recovery", nil, []byte("{}"))
 	check(err)
 	backup, err := admin.call("GET", "/holdfast/v1/backup", nil, nil)

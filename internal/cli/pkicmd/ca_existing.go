@@ -88,7 +88,7 @@ func confirm[Req, Resp any](ctx context.Context, t *cmdutil.Target, route api.Ro
 // admin may have restricted them.
 func initialACME(ctx context.Context, t *cmdutil.Target, name string, existed bool, roots *cmdutil.PendingFiles) (served pkitypes.ACMEAnswer, err error) {
 	if !existed {
-		served, err = api.SetACME.At(name).Call(ctx, t, admintypes.ACMEBody{ACMESettings: pkitypes.ACMESettings{On: true}})
+		served, err = api.SetACME.At(name).Call(ctx, t, admintypes.ACMEBody{On: true})
 	} else if served, err = api.ShowACME.At(name).Call(ctx, t, api.None{}); err == nil && !served.On {
 		err = pkitypes.ErrAuthorityExists.WithHint("ACME is off for the existing CA; to enable it, run: holdfast ca acme %s --on", name)
 	}

@@ -225,7 +225,7 @@ func (r *revocation) run(cmd *cobra.Command) (effect string, err error) {
 		_, r.Revoked, err = revokeGrant(ctx, t, rest, r.certificates, r.reason)
 		return effect, err
 	}
-	b := admintypes.RevokeCredentialBody{ID: r.ID, Certificates: r.certificates, RevokeGrantBody: admintypes.RevokeGrantBody{Reason: r.reason}}
+	b := admintypes.RevokeCredentialBody{ID: r.ID, Certificates: r.certificates, Reason: r.reason}
 	for more := true; more; more = b.From != "" {
 		page, err := api.RevokeCredential.Call(ctx, t, b)
 		if err != nil {

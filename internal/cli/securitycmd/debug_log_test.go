@@ -34,14 +34,14 @@ func TestLogShowsWhatIsRefused(t *testing.T) {
 		t.Fatal(err)
 	}
 	log := []replica.Logged{
-		{Entry: replica.Entry{Index: 1}, Missing: 4},
-		{Entry: replica.Entry{Index: 5, Data: put(1, 1, "a", "b")}},
-		{Entry: replica.Entry{Index: 6, Data: put(2, 1, "c")}},
-		{Entry: replica.Entry{Index: 7, Data: put(1, 1, "a", "b")}},
-		{Entry: replica.Entry{Index: 8, Conf: remove}},
-		{Entry: replica.Entry{Index: 9, Data: put(2, 2, "d")}},
-		{Entry: replica.Entry{Index: 10, Data: put(1, 3, "e")}},
-		{Entry: replica.Entry{Index: 11}},
+		{Index: 1, Missing: 4},
+		{Index: 5, Data: put(1, 1, "a", "b")},
+		{Index: 6, Data: put(2, 1, "c")},
+		{Index: 7, Data: put(1, 1, "a", "b")},
+		{Index: 8, Conf: remove},
+		{Index: 9, Data: put(2, 2, "d")},
+		{Index: 10, Data: put(1, 3, "e")},
+		{Index: 11},
 	}
 	for _, format := range []string{"json", "etcd-requests"} {
 		var out bytes.Buffer
@@ -90,7 +90,7 @@ func TestLogOmitsACLSecrets(t *testing.T) {
 	}
 	var out bytes.Buffer
 	p := &logPrinter{enc: json.NewEncoder(&out), seen: map[state.Proposal]bool{}}
-	e := replica.Logged{Entry: replica.Entry{Index: 1, Data: data}}
+	e := replica.Logged{Index: 1, Data: data}
 	if err := errors.Join(p.requests(e), p.entry(e)); err != nil {
 		t.Fatal(err)
 	}

@@ -137,7 +137,7 @@ func TestAllMembersNamesTheRest(t *testing.T) {
 		cmd := &cobra.Command{}
 		cmd.SetContext(t.Context())
 		cmd.SetErr(io.Discard)
-		r := &sealRotation{sealTarget: sealTarget{all: true}}
+		r := &sealRotation{all: true}
 		rings := []*keyring{scripted(t, "a", generations(nil, 2)), scripted(t, "b", admintypes.ErrSealSilent), scripted(t, "c", generations(nil, 2))}
 		results, err := r.runEach(cmd, rings, stop, func(ctx context.Context, k *keyring) (sealResult, error) {
 			return r.rotate(ctx, io.Discard, io.Discard, k)

@@ -94,7 +94,7 @@ type benchRun struct {
 
 // newBenchLoad returns the command for one workload.
 func newBenchLoad(b benchLoad) *cobra.Command {
-	r := &benchRun{Options: loadgen.Options{Load: b.load}}
+	r := &benchRun{Load: b.load}
 	cmd := &cobra.Command{
 		Use: b.use, Short: b.short, Long: b.long, Args: cobra.NoArgs,
 		Example: "  holdfast bench " + b.example,

@@ -73,8 +73,7 @@ func Listen(ctx context.Context, address string) (net.Listener, error) {
 
 // rootCause returns the underlying system error, which omits the socket's temporary name.
 func rootCause(err error) error {
-	var errno syscall.Errno
-	if errors.As(err, &errno) {
+	if errno, ok := errors.AsType[syscall.Errno](err); ok {
 		return errno
 	}
 	return err

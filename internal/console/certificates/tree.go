@@ -37,7 +37,7 @@ func tree(all []pkitypes.Info) []treeRow {
 		parent := parentOf(i, all, chains)
 		if parent == "" && i.Mode == pkitypes.ModeExternal && !i.Waiting {
 			if parent = "/" + i.Issuer; children[parent] == nil {
-				children[""] = append(children[""], treeRow{Info: pkitypes.Info{Name: parent, Subject: i.Issuer}, Outside: true})
+				children[""] = append(children[""], treeRow{Name: parent, Subject: i.Issuer, Outside: true})
 			}
 		}
 		children[parent] = append(children[parent], treeRow{Info: i})

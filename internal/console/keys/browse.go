@@ -35,7 +35,7 @@ type row struct {
 
 func rowOf(e entry) row {
 	return row{
-		child: child{Name: e.Key}, Label: e.Key, Loaded: true, Modified: e.Modified, Size: len(e.Value),
+		Name: e.Key, Label: e.Key, Loaded: true, Modified: e.Modified, Size: len(e.Value),
 		Held: e.Lease != 0 || e.Session != "", Preview: previewOf(e),
 	}
 }

@@ -73,7 +73,7 @@ func TestDownloadIsRefused(t *testing.T) {
 func TestHintNamesOnlyTheFolder(t *testing.T) {
 	t.Parallel()
 	for prefix, want := range map[string]string{"a/": "holdfast consul kv delete -recurse a/", "/": "", "/a/": "", "a//": "", "a/../": "", "a`b/": ""} {
-		k, r := folderRequest(batch{extent: extent{Next: "z"}}, prefix)
+		k, r := folderRequest(batch{Next: "z"}, prefix)
 		_, err := k.deleteFolder(r)
 		_, rest, _ := strings.Cut(web.ProblemOf(err).Hint, "`")
 		if got, _, _ := strings.Cut(rest, "`"); got != want {

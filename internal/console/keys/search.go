@@ -98,7 +98,7 @@ func (k *keyspace) searchStep(r *web.Request) (web.View, error) {
 		if p.Full = p.Found >= pageRows; p.Full {
 			return false
 		}
-		found := row{child: child{Name: e.Key}, Label: e.Key}
+		found := row{Name: e.Key, Label: e.Key}
 		if p.Values {
 			found = rowOf(e)
 			found.Preview.focus(e.Value, query)

@@ -122,7 +122,7 @@ func (r *reader) locksAt(ctx context.Context, keys ...string) (locks []heldLock,
 			return nil, err
 		}
 		if e.Session != "" {
-			locks = append(locks, heldLock{HeldLock: consultypes.HeldLock{Key: key, Session: e.Session}})
+			locks = append(locks, heldLock{Key: key, Session: e.Session})
 		}
 	}
 	return locks, nil

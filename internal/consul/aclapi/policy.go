@@ -10,7 +10,7 @@ import (
 )
 
 func policyOf(p *access.Policy) consultypes.Policy {
-	w := consultypes.Policy{PolicyEntry: consultypes.PolicyEntry{ID: p.ID, Name: p.Name, Description: p.Description, Version: versionOf(p)}, Rules: p.Source}
+	w := consultypes.Policy{ID: p.ID, Name: p.Name, Description: p.Description, Version: versionOf(p), Rules: p.Source}
 	if len(p.Datacenters) > 0 {
 		w.Datacenters = p.Datacenters
 	}

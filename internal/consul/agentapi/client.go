@@ -299,8 +299,7 @@ func retryable(err error, write bool) bool {
 
 // callerError converts the error of an attempt to the error that the caller sees.
 func callerError(ctx context.Context, err error) error {
-	var f *failure
-	if errors.As(err, &f) {
+	if f, ok := errors.AsType[*failure](err); ok {
 		err = f.err
 	}
 	if ctx.Err() != nil && !errors.Is(err, ErrUnknownOutcome) {
@@ -401,8 +400,7 @@ func (e *dialError) Unwrap() error { return e.err }
 
 // plain returns the text of an error without the prefix that net/http adds.
 func plain(err error) string {
-	var d *dialError
-	if errors.As(err, &d) {
+	if d, ok := errors.AsType[*dialError](err); ok {
 		return d.Error()
 	}
 	return "the connection was lost"

@@ -188,7 +188,7 @@ func TestDetails(t *testing.T) {
 	failures := []catalog.Failure{{Op: 0, Kind: catalog.Refused, What: "Permission denied"}}
 	address, _ := serve(t, listen(t), ServerOptions{Principal: open, Directory: &directory{
 		lookup: func(context.Context, core.LookupRequest) (core.Answer, error) {
-			return core.Answer{Answer: catalog.Answer{Index: 1}, KnownLeader: true, Filtered: true, Hidden: policy.Node}, nil
+			return core.Answer{Index: 1, KnownLeader: true, Filtered: true, Hidden: policy.Node}, nil
 		},
 		discover: func([]catalog.Op) (catalog.Outcome, error) {
 			return catalog.Outcome{Failures: failures}, state.ErrPermissionDenied

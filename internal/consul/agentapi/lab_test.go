@@ -47,7 +47,7 @@ func (d *directory) Lookup(ctx context.Context, who policy.Principal, r core.Loo
 	if d.lookup != nil {
 		return d.lookup(ctx, r)
 	}
-	return core.Answer{Answer: catalog.Answer{Index: 7, Keys: []string{r.Query.Name}}, KnownLeader: true}, nil
+	return core.Answer{Index: 7, Keys: []string{r.Query.Name}, KnownLeader: true}, nil
 }
 
 func (d *directory) RenewSession(_ context.Context, who policy.Principal, id string) (catalog.Session, error) {

@@ -14,7 +14,7 @@ import (
 func TestPageReachesTheServer(t *testing.T) {
 	t.Parallel()
 	d := &directory{lookup: func(_ context.Context, r core.LookupRequest) (core.Answer, error) {
-		return core.Answer{Answer: catalog.Answer{Index: uint64(r.Query.Limit), Keys: []string{r.Query.From}}}, nil
+		return core.Answer{Index: uint64(r.Query.Limit), Keys: []string{r.Query.From}}, nil
 	}}
 	address, _ := serve(t, listen(t), ServerOptions{Directory: d, Principal: open})
 	c, r := client(t, options(address)), question1()

@@ -15,7 +15,7 @@ import (
 func TestPartReachesTheServer(t *testing.T) {
 	t.Parallel()
 	d := &directory{lookup: func(_ context.Context, r core.LookupRequest) (core.Answer, error) {
-		return core.Answer{Answer: catalog.Answer{Keys: []string{fmt.Sprint(r.Part)}}}, nil
+		return core.Answer{Keys: []string{fmt.Sprint(r.Part)}}, nil
 	}}
 	address, _ := serve(t, listen(t), ServerOptions{Directory: d, Principal: open})
 	c, r := client(t, options(address)), question1()

@@ -40,7 +40,7 @@ func FuzzCalls(f *testing.F) {
 	f.Add(uint8(9), contentType, []byte("\x03GET\x00\x00"))
 	d := &directory{
 		lookup: func(context.Context, core.LookupRequest) (core.Answer, error) {
-			return core.Answer{Answer: catalog.Answer{Index: 1}}, nil
+			return core.Answer{Index: 1}, nil
 		},
 		discover: func([]catalog.Op) (catalog.Outcome, error) { return catalog.Outcome{}, nil },
 	}

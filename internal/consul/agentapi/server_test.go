@@ -19,7 +19,7 @@ import (
 func TestEveryCall(t *testing.T) {
 	var asked core.LookupRequest
 	var did []catalog.Op
-	found := core.Answer{Answer: catalog.Answer{Index: 9, Nodes: []catalog.Node{{Name: "n", Address: "10.0.0.1"}}}, KnownLeader: true, LastContact: 3 * time.Millisecond}
+	found := core.Answer{Index: 9, Nodes: []catalog.Node{{Name: "n", Address: "10.0.0.1"}}, KnownLeader: true, LastContact: 3 * time.Millisecond}
 	outcome := catalog.Outcome{Index: 11, Failures: []catalog.Failure{{Op: 0, Kind: catalog.Missing, What: "Missing node registration"}}}
 	d := &directory{
 		lookup:   func(_ context.Context, r core.LookupRequest) (core.Answer, error) { asked = r; return found, nil },
@@ -103,7 +103,7 @@ func newBlocking(n int) *blocking {
 		b.waiting.Done()
 		select {
 		case <-b.release:
-			return core.Answer{Answer: catalog.Answer{Index: r.MinIndex + 1}}, nil
+			return core.Answer{Index: r.MinIndex + 1}, nil
 		case <-ctx.Done():
 			b.cancelled.Done()
 			return core.Answer{}, ctx.Err()

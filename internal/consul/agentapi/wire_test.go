@@ -23,7 +23,7 @@ func TestGolden(t *testing.T) {
 		got        []byte
 	}{
 		{"lookup", "01ac02" + "8094ebdc03" + hex.EncodeToString(catalog.AppendQuery(nil, lookup.Query)), appendLookup(nil, lookup)},
-		{"found", "01" + "c0843d" + hex.EncodeToString(catalog.AppendAnswer(nil, &catalog.Answer{Index: 5})), appendFound(nil, &core.Answer{Answer: catalog.Answer{Index: 5}, KnownLeader: true, LastContact: time.Millisecond})},
+		{"found", "01" + "c0843d" + hex.EncodeToString(catalog.AppendAnswer(nil, &catalog.Answer{Index: 5})), appendFound(nil, &core.Answer{Index: 5, KnownLeader: true, LastContact: time.Millisecond})},
 		{"servers", "01" + "0000000000000007" + "0161" + "03783a31" + "01" + "00", appendServers(nil, []core.Server{{ID: 7, Name: "a", Address: "x:1", Leader: true}})},
 		{"join", "0161" + "0175" + "03783a31", appendJoin(nil, JoinRequest{Name: "a", NodeID: "u", Address: "x:1"})},
 		{"joined", "0000000000000001" + "0000000000000002" + "00000003" + "01" + "0000000000000002" + "0161" + "03783a31" + "01",
@@ -42,7 +42,7 @@ func TestGolden(t *testing.T) {
 // FuzzDecode: whatever comes over the wire is refused, or is exactly what its own encoding gives again.
 func FuzzDecode(f *testing.F) {
 	f.Add(appendLookup(nil, core.LookupRequest{Query: catalog.Query{Kind: catalog.QueryNode, Name: "n"}, MinIndex: 1, Wait: 1}))
-	f.Add(appendFound(nil, &core.Answer{Answer: catalog.Answer{Index: 1, Keys: []string{"a"}}}))
+	f.Add(appendFound(nil, &core.Answer{Index: 1, Keys: []string{"a"}}))
 	f.Add(appendServers(nil, []core.Server{{ID: 1, Name: "a"}}))
 	f.Add(appendJoin(nil, JoinRequest{Name: "a"}))
 	f.Add(appendJoinAnswer(nil, &JoinAnswer{Members: []JoinMember{{ID: 1}}}))

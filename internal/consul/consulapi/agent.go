@@ -175,8 +175,7 @@ func (c *call) agentJoin() error {
 // gossipFailed passes the text of a gossip error to the client, because it names what could not be
 // reached.
 func (c *call) gossipFailed(err error) error {
-	var own *agent.Error
-	if errors.As(err, &own) {
+	if _, ok := errors.AsType[*agent.Error](err); ok {
 		return err
 	}
 	return refuse(http.StatusInternalServerError, "%v", err)

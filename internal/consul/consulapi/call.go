@@ -237,8 +237,7 @@ func (c *call) body(limit int64) ([]byte, error) {
 			return nil, err
 		}
 	}
-	var over *http.MaxBytesError
-	if errors.As(err, &over) {
+	if _, ok := errors.AsType[*http.MaxBytesError](err); ok {
 		return nil, tooLarge("more than "+strconv.FormatInt(limit, 10), limit)
 	}
 	if err != nil {

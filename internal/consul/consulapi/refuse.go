@@ -32,13 +32,11 @@ func refuse(status int, format string, args ...any) error {
 // fail writes an error response. Consul clients retry after status 500, so temporary faults are
 // returned with status 500. Other faults are mapped to a status by kind.
 func (c *call) fail(err error) {
-	var r *httpError
-	if errors.As(err, &r) {
+	if r, ok := errors.AsType[*httpError](err); ok {
 		writeText(c.w, r.status, r.text)
 		return
 	}
-	var own *agent.Error
-	if errors.As(err, &own) {
+	if own, ok := errors.AsType[*agent.Error](err); ok {
 		text := own.Text
 		if own.Hint != "" && own.Kind != fault.Denied {
 			text += ": " + own.Hint

@@ -79,7 +79,7 @@ func Write(w io.Writer, s Source) error {
 	if err != nil {
 		return err
 	}
-	m := meta{Meta: Meta{Version: 1, ID: fmt.Sprintf("%d-%d-%d", s.Term, s.Index, s.Time.UnixMilli()), Index: s.Index, Term: s.Term, Size: size}}
+	m := meta{Version: 1, ID: fmt.Sprintf("%d-%d-%d", s.Term, s.Index, s.Time.UnixMilli()), Index: s.Index, Term: s.Term, Size: size}
 	about, err := json.Marshal(m)
 	if err != nil {
 		return err

@@ -169,5 +169,5 @@ func (s *Service) change(ctx context.Context, n *snapshot, hosts Hosts, cmd Comm
 	for _, name := range exposed {
 		warnings[name] = "it was revoked, but knows a key that is still installed; replace every key that is older than the revocation"
 	}
-	return Result{KeyringAnswer: agent.KeyringAnswer{Messages: warnings, NumNodes: len(c.alive)}}, nil
+	return Result{Messages: warnings, NumNodes: len(c.alive)}, nil
 }

@@ -226,8 +226,7 @@ func grpcError(err error) error {
 	if err == nil {
 		return nil
 	}
-	var f *fault.Error
-	if errors.As(err, &f) {
+	if f, ok := errors.AsType[*fault.Error](err); ok {
 		return faultError(f)
 	}
 	switch {

@@ -299,7 +299,7 @@ func (l *instantLog) loseLeader() {
 
 func (l *instantLog) Status() replica.Status {
 	index := l.index.Load()
-	s := replica.Status{Leadership: replica.Leadership{Term: 2}, Committed: index, Applied: index, Learner: l.learner.Load()}
+	s := replica.Status{Term: 2, Committed: index, Applied: index, Learner: l.learner.Load()}
 	if l.leader.Load() {
 		s.Leader, s.Self, s.LeaderSince = testMember, true, l.since
 		s.LeaderContact = time.Now() // a leader's log updates this at each tick

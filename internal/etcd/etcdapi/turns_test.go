@@ -230,7 +230,7 @@ func TestWatchesShareTheEncodingOfALargeRevision(t *testing.T) {
 	t.Parallel()
 	events := make([]*watch.Event, 3*joinedEvents)
 	for i := range events {
-		events[i] = &watch.Event{Event: mvcc.Event{KV: mvcc.KV{Key: fmt.Append(nil, i), Value: make([]byte, 300), ModRevision: 2}}}
+		events[i] = &watch.Event{KV: mvcc.KV{Key: fmt.Append(nil, i), Value: make([]byte, 300), ModRevision: 2}}
 	}
 	other := slices.Clone(events)
 	other[1] = events[2] // a watch of other keys can have the same first event, last event and length

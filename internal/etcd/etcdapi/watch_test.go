@@ -115,7 +115,7 @@ func TestWatchSurvivesAnUnavailableMember(t *testing.T) {
 func TestLargeEventsAreNotCopied(t *testing.T) {
 	t.Parallel()
 	value := make([]byte, spliceAt)
-	events := []*watch.Event{{Event: mvcc.Event{KV: mvcc.KV{Key: []byte("k"), Value: value, Lease: 1}}}}
+	events := []*watch.Event{{KV: mvcc.KV{Key: []byte("k"), Value: value, Lease: 1}}}
 	parts, err := encodeEvents(events, &clientWatch{prevKV: true})
 	must(t, err)
 	if out := marshalWatch(&watchResponse{events: parts}); len(out) != 3 || &out[1].ReadOnlyData()[0] != &value[0] {

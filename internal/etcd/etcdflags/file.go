@@ -90,8 +90,7 @@ func (p *parser) eachKey(n *yaml.Node, visit func(key string, value *yaml.Node) 
 			continue
 		}
 		if err := visit(name, e.Value); err != nil {
-			var placed *lineError
-			if errors.As(err, &placed) {
+			if _, ok := errors.AsType[*lineError](err); ok {
 				return err // already has a line number from a nested mapping
 			}
 			return &lineError{line: e.Key.Line, err: err}

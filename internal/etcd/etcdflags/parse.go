@@ -78,8 +78,7 @@ type parser struct {
 func Parse(args []string, o Options) (*Result, error) {
 	p := newParser(o)
 	err := p.run(args)
-	var exit ExitError
-	if errors.As(err, &exit) {
+	if _, ok := errors.AsType[ExitError](err); ok {
 		return nil, err
 	}
 	return &Result{Config: p.config, Messages: p.messages, Settings: p.settings()}, err

@@ -32,8 +32,7 @@ func malformed(detail string) *problem { return refusal(http.StatusBadRequest, "
 // problemOf converts any error to a problem. kind is the problem type to use for errors that
 // retrying cannot fix.
 func problemOf(err error, kind string) *problem {
-	var p *problem
-	if errors.As(err, &p) {
+	if p, ok := errors.AsType[*problem](err); ok {
 		return p
 	}
 	f := fault.From(err)

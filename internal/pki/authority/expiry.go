@@ -285,7 +285,7 @@ func (en *Expirations) ExpiringSoon(ctx context.Context, limit int64) (list []pk
 		if err != nil {
 			return nil, 0, err
 		}
-		list = append(list, pkitypes.ExpiringCertificate{Authority: e.Authority, Over: over, UngrantedName: ungranted, IssuedInfo: pkitypes.IssuedInfo{Serial: c.Serial, Subject: r.DN, Names: r.Hosts, Profile: r.Profile, NotBefore: r.NotBefore, NotAfter: e.NotAfter, By: r.By}})
+		list = append(list, pkitypes.ExpiringCertificate{Authority: e.Authority, Over: over, UngrantedName: ungranted, Serial: c.Serial, Subject: r.DN, Names: r.Hosts, Profile: r.Profile, NotBefore: r.NotBefore, NotAfter: e.NotAfter, By: r.By})
 	}
 	return list, page.Count, nil
 }

@@ -127,7 +127,7 @@ func (m Mover) Begin(ctx context.Context, who policy.Principal, name string, p *
 	if err := m.o.Core.RecordControl(who, actionImport, fmt.Sprintf("%s begins: %v, issuer %s, %d records", name, chain[0].Subject, certs.KeyDigest(chain[0]), records)); err != nil {
 		return nil, err
 	}
-	r := importRow{Import: pkitypes.Import{ID: hex.EncodeToString(id[:]), Since: m.o.Now().UTC(), By: who.String(), Records: records}, Certificate: chain[0].Raw}
+	r := importRow{ID: hex.EncodeToString(id[:]), Since: m.o.Now().UTC(), By: who.String(), Records: records, Certificate: chain[0].Raw}
 	_, err = m.commitJSON(ctx, who, importKey(name), r)
 	return &r.Import, err
 }

@@ -23,7 +23,7 @@ func FetchCheckpoint(ctx context.Context, c api.Caller, kept Checkpoint) (Checkp
 
 // FetchEntry returns the entry of a certificate, verified against a checkpoint.
 func FetchEntry(ctx context.Context, c api.Caller, in Checkpoint, cert *x509.Certificate) (pkitypes.LogEntry, error) {
-	e, err := api.FindLogEntry.Call(ctx, c, api.LogSearch{LogQuery: api.LogQuery{Size: in.Size}, Certificate: cert.Raw})
+	e, err := api.FindLogEntry.Call(ctx, c, api.LogSearch{Size: in.Size, Certificate: cert.Raw})
 	if err != nil {
 		return e, err
 	}
@@ -34,7 +34,7 @@ func FetchEntry(ctx context.Context, c api.Caller, in Checkpoint, cert *x509.Cer
 // FetchEntries verifies every entry of a checkpoint, starting at index from, and passes it to each.
 func FetchEntries(ctx context.Context, c api.Caller, in Checkpoint, from int64, each func(pkitypes.LogEntry) error) error {
 	for from < in.Size {
-		page, err := api.LogEntries.Call(ctx, c, api.LogPage{LogQuery: api.LogQuery{Size: in.Size}, From: from})
+		page, err := api.LogEntries.Call(ctx, c, api.LogPage{Size: in.Size, From: from})
 		if err != nil {
 			return err
 		}

@@ -79,7 +79,7 @@ func flood(l *refusalLimiter, now *time.Time, steps int, step time.Duration, nex
 
 func TestOneSourceWritesOneEventPerHour(t *testing.T) {
 	t.Parallel()
-	l, now := &refusalLimiter{RefusalStats: RefusalStats{Limit: DefaultRefusalBytes}}, time.Unix(1e9, 0)
+	l, now := &refusalLimiter{Limit: DefaultRefusalBytes}, time.Unix(1e9, 0)
 	const steps = 3 * 24 * 60
 	written := flood(l, &now, steps, time.Minute, func(i int) Event { return refusal(Unverified, "one", fmt.Sprint(i)) })
 	if len(written) > sourceBurst+10+3*24 || counted(t, written) != steps {
@@ -90,7 +90,7 @@ func TestOneSourceWritesOneEventPerHour(t *testing.T) {
 // TestLongFloodLeavesRoom checks a flood of 200 days in which every refusal has a new source.
 func TestLongFloodLeavesRoom(t *testing.T) {
 	t.Parallel()
-	l, now := &refusalLimiter{RefusalStats: RefusalStats{Limit: 16 << 20}}, time.Unix(1e9, 0)
+	l, now := &refusalLimiter{Limit: 16 << 20}, time.Unix(1e9, 0)
 	const steps = 200 * 24 * 2
 	name := strings.Repeat("n", 4096)
 	written := flood(l, &now, steps, 30*time.Minute, func(i int) Event { return refusal(CallerClass(i%2), fmt.Sprint(i), name) })
@@ -104,7 +104,7 @@ func TestLongFloodLeavesRoom(t *testing.T) {
 
 func TestSourcesAreBounded(t *testing.T) {
 	t.Parallel()
-	l, now := &refusalLimiter{RefusalStats: RefusalStats{Limit: DefaultRefusalBytes}}, time.Unix(1e9, 0)
+	l, now := &refusalLimiter{Limit: DefaultRefusalBytes}, time.Unix(1e9, 0)
 	for i := range 10 * maxSources {
 		e := refusal(Unverified, fmt.Sprint(i), strings.Repeat("n", 500))
 		l.admit(&e, now)

@@ -41,8 +41,8 @@ func TestSearchAgreesWithRead(t *testing.T) {
 	f, r, all := searchable(t)
 	for _, q := range []Query{
 		{}, {After: 150}, {After: 200}, {Before: 1}, {After: 41, Before: 43}, {Before: 1000},
-		{Filter: Filter{Actor: "u3"}}, {Filter: Filter{Text: "role 1"}, After: 12}, {Filter: Filter{Outcome: Refused}},
-		{Filter: Filter{Since: f.now.Add(30 * time.Second), Until: f.now.Add(120 * time.Second)}},
+		{Actor: "u3"}, {Text: "role 1", After: 12}, {Outcome: Refused},
+		{Since: f.now.Add(30 * time.Second), Until: f.now.Add(120 * time.Second)},
 	} {
 		want := slices.DeleteFunc(slices.Clone(all), func(e Event) bool {
 			return !q.Match(e) || e.Seq <= q.After || q.Before != 0 && e.Seq >= q.Before

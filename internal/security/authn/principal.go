@@ -118,10 +118,10 @@ func (gateCredentials) ServerHandshake(c net.Conn) (net.Conn, credentials.AuthIn
 		level = credentials.PrivacyAndIntegrity
 	}
 	return newYieldingConn(coalesceWrites(c, own)), AuthInfo{
-		CommonAuthInfo: credentials.CommonAuthInfo{SecurityLevel: level},
-		Principal:      own.live.Principal,
-		encrypted:      own.encrypted,
-		conn:           own,
+		SecurityLevel: level,
+		Principal:     own.live.Principal,
+		encrypted:     own.encrypted,
+		conn:          own,
 	}, nil
 }
 

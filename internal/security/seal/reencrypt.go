@@ -32,7 +32,7 @@ func (s Files) Reencrypt(ctx context.Context, pace Pace) (done bool, err error) 
 		return true, nil
 	}
 	s.Space = cmp.Or(s.Space, diskspace.New(s.FS, s.Ring.dir))
-	r := &reencrypter{Files: s, pacer: pacer{Pace: pace, ctx: ctx}, quiet: !s.Ring.writesBefore(active)}
+	r := &reencrypter{Files: s, Pace: pace, ctx: ctx, quiet: !s.Ring.writesBefore(active)}
 	outdated := func(f surveyed) bool { return f.head.generation < active }
 	files, _, failed := s.walk(s.Ring.dir)
 	partial := failed != nil

@@ -31,7 +31,7 @@ type Finding struct {
 // Each finding is passed to report and does not stop the scan. Scrub returns an error only if ctx is
 // done, a directory cannot be listed, or the process has reached its limit on open files.
 func Scrub(ctx context.Context, fs vfs.FS, ring *Keyring, dir string, pace Pace, report func(Finding)) error {
-	s := &scrubber{pacer: pacer{Pace: pace, ctx: ctx}, fs: fs, ring: ring, report: report}
+	s := &scrubber{Pace: pace, ctx: ctx, fs: fs, ring: ring, report: report}
 	return s.dir(dir)
 }
 
@@ -205,8 +205,7 @@ var errUnsealed = fault.New(fault.Corrupt, "the file is not encrypted")
 
 func (s *scrubber) addFinding(path string, err error) {
 	f := Finding{Path: path, Offset: -1, Kind: "unreadable", Err: err}
-	var d *corruptionError
-	if errors.As(err, &d) {
+	if d, ok := errors.AsType[*corruptionError](err); ok {
 		f.Offset = d.offset
 	}
 	switch {

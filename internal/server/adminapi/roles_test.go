@@ -120,7 +120,7 @@ func newRoleFixture(t *testing.T) *roleFixture {
 	for _, name := range strings.Fields(allSubjects + " kms agent stranger") {
 		role := map[string]policy.Role{"kms": policy.RoleKMS, "agent": policy.RoleAgent}[name]
 		f.callers[name] = policy.NewHolder(name, policy.Certificate{Issuer: "bb", Serial: "02"}, max(role, policy.RoleClient), false)
-		add := admintypes.AccessAdd{Name: name, Permissions: admintypes.Permissions{Roles: []string{name}}}
+		add := admintypes.AccessAdd{Name: name, Roles: []string{name}}
 		switch name {
 		case "stranger":
 			continue

@@ -175,8 +175,7 @@ func (s *httpSink) post(ctx context.Context, body []byte) error {
 		r.Header.Set("Authorization", "Bearer "+token)
 	}
 	answer, err := s.client.Do(r)
-	var failed *url.Error
-	if errors.As(err, &failed) {
+	if failed, ok := errors.AsType[*url.Error](err); ok {
 		return failed.Err // omit the URL, whose query may contain a secret
 	}
 	if err != nil {

@@ -93,7 +93,7 @@ func (cr *Creator) etcd(ctx context.Context) (*Member, error) {
 		return f, ctx.Err()
 	case d.Reason == membership.Expects:
 		s := statuses[d.Peer]
-		return &Member{Info: Info{Cluster: s.Cluster, Member: s.Members[indexAt(s.Members, urls)].ID}, Members: s.Members, Level: state.StaticLevel}, nil
+		return &Member{Cluster: s.Cluster, Member: s.Members[indexAt(s.Members, urls)].ID, Members: s.Members, Level: state.StaticLevel}, nil
 	case d.Action == membership.Join:
 		return cr.existing(ctx, peers, own)
 	default:

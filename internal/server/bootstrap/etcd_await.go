@@ -196,7 +196,7 @@ func (cr *Creator) alone(ctx context.Context, own peerapi.Offer) (*peerapi.Origi
 // the member loads its own database. If the member's data differs from the seed's data, Voters is
 // not set and the leader sends the member a snapshot.
 func Imported(origin *peerapi.Origin, own *peerapi.Offer) *Member {
-	f := &Member{Info: Info{Cluster: origin.Cluster, Member: own.Member}, Members: origin.Seed.Members, Level: state.StaticLevel}
+	f := &Member{Cluster: origin.Cluster, Member: own.Member, Members: origin.Seed.Members, Level: state.StaticLevel}
 	if ids := voters(f.Members); own.SameData(&origin.Seed) && slices.Contains(ids, own.Member) {
 		f.Voters = ids
 		if len(f.Members) == 1 || origin.Seed.LargeRows() { // a sole member needs no agreement

@@ -11,7 +11,7 @@ import (
 // TestUnusedMember: a server that lost its data during its first snapshot needs a new member.
 func TestUnusedMember(t *testing.T) {
 	t.Parallel()
-	peers := []replica.PeerStatus{{Peer: replica.Peer{ID: 1}}, {Peer: replica.Peer{ID: 2}, HeardAt: time.Unix(1, 0)}}
+	peers := []replica.PeerStatus{{ID: 1}, {ID: 2, HeardAt: time.Unix(1, 0)}}
 	for _, c := range []struct {
 		member state.Member
 		want   bool

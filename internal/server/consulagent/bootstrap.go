@@ -149,7 +149,7 @@ func (a *Agent) bootstrapAlone(ctx context.Context) error {
 
 // createPlanned creates this server's member according to a plan.
 func (a *Agent) createPlanned(ctx context.Context, p *plan) error {
-	f := &bootstrap.Member{Info: bootstrap.Info{Cluster: p.Cluster}, Level: p.Level, Members: p.members(a.peerURL)}
+	f := &bootstrap.Member{Cluster: p.Cluster, Level: p.Level, Members: p.members(a.peerURL)}
 	for i, m := range f.Members {
 		if !m.Learner {
 			f.Voters = append(f.Voters, m.ID)
@@ -175,7 +175,7 @@ func (a *Agent) requestJoin(ctx context.Context) error {
 	if err != nil {
 		return fmt.Errorf("joining the cluster: %w", err)
 	}
-	f := &bootstrap.Member{Info: bootstrap.Info{Cluster: answer.Cluster, Member: answer.Member}, Level: answer.Level}
+	f := &bootstrap.Member{Cluster: answer.Cluster, Member: answer.Member, Level: answer.Level}
 	for _, m := range answer.Members {
 		f.Members = append(f.Members, state.Member{ID: m.ID, Name: m.Name, PeerURLs: []string{a.peerURL(m.Address)}, Learner: m.Learner})
 	}

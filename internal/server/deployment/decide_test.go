@@ -77,7 +77,7 @@ func TestForceNeedsEveryCondition(t *testing.T) {
 		"a silent host":      func(_ *view, c *report) { c.Stage = "" },
 		"another member":     func(_ *view, c *report) { c.Stage, c.Cluster = stageServing, 1 },
 	} {
-		v := view{report: report{Name: "a", Stage: stageServing, Cluster: 1, Generation: "g1"}, voters: []uint64{1, 2, 3}, stranded: true, force: config.ClusterForce{Survivor: "a", Generation: "g1"}}
+		v := view{Name: "a", Stage: stageServing, Cluster: 1, Generation: "g1", voters: []uint64{1, 2, 3}, stranded: true, force: config.ClusterForce{Survivor: "a", Generation: "g1"}}
 		peers := []report{{Name: "b", Stage: stageReserved}, {Name: "c", Stage: stageEmpty}}
 		change(&v, &peers[1])
 		if got := decideMember(v, peers); (got.action == actForce) != (name == "") {
@@ -95,7 +95,7 @@ func TestMistypedForceIsReported(t *testing.T) {
 		{Survivor: "x", Generation: "g1"}: `"x" is not a listed member with data`,
 		{Survivor: "c", Generation: "g1"}: `"c" is not a listed member with data`,
 	} {
-		v := view{report: report{Name: "a", Stage: stageServing, Cluster: 1, Generation: "g1"}, voters: []uint64{1, 2}, stranded: true, force: force}
+		v := view{Name: "a", Stage: stageServing, Cluster: 1, Generation: "g1", voters: []uint64{1, 2}, stranded: true, force: force}
 		got := decideMember(v, []report{{Name: "b"}, {Name: "c", Stage: stageEmpty}})
 		if _, why, _ := strings.Cut(got.reason, "cluster.force has no effect, because "); got.action != actWait || why != want {
 			t.Errorf("%+v: got %+v, want the reason %q", force, got, want)
@@ -118,7 +118,7 @@ func TestStrandedMemberSuggestsForceOnlyForLostQuorum(t *testing.T) {
 		{report{Stage: stageServing, Cluster: 2, Leader: true}, 9, "different clusters", false},
 	} {
 		test.b.Name = "b"
-		v := view{report: report{Name: "a", Stage: stageServing, Cluster: 1, Index: test.index}, stranded: true}
+		v := view{Name: "a", Stage: stageServing, Cluster: 1, Index: test.index, stranded: true}
 		got := decideMember(v, []report{test.b, {Name: "c", silence: "timeout"}})
 		if got.action != actWait || !strings.Contains(got.reason+got.hint, test.want) || strings.Contains(got.hint, "cluster.force") != test.force {
 			t.Errorf("%+v: got %+v", test, got)

@@ -185,7 +185,7 @@ func FuzzExchange(f *testing.F) {
 		h := http.Header{}
 		if s.prove("response", h, data); s.decode("response", h, bytes.NewReader(data), &r) == nil {
 			decideEmpty(report{Name: "a", Stage: stageEmpty, Intent: "fresh"}, []report{r.Report})
-			decideMember(view{report: report{Name: "a", Cluster: 1}, stranded: true}, []report{r.Report})
+			decideMember(view{Name: "a", Cluster: 1, stranded: true}, []report{r.Report})
 		}
 	})
 }

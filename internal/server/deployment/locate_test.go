@@ -31,7 +31,7 @@ func TestLocate(t *testing.T) {
 	} {
 		entries, err := config.Cluster{Members: strings.Fields(test.list)}.Entries()
 		testkit.Check(t, err)
-		urls, ok := snapshot{settings: settings{entries: entries}, peers: test.peers}.locate(cluster, m)
+		urls, ok := snapshot{entries: entries, peers: test.peers}.locate(cluster, m)
 		if !ok {
 			urls = []string{"unlisted"}
 		}

@@ -127,7 +127,7 @@ func (h *Host) isDrill(ctx context.Context) bool {
 // view describes the member. The replica need not be open.
 func (h *Host) view(ctx context.Context, members []state.Member) view {
 	s := h.current()
-	v := view{report: report{Name: h.Config.Name, List: s.list, Stage: h.stage(), Cluster: h.ClusterID(), Member: h.MemberID()}, forced: s.record.Forced}
+	v := view{Name: h.Config.Name, List: s.list, Stage: h.stage(), Cluster: h.ClusterID(), Member: h.MemberID(), forced: s.record.Forced}
 	v.Run, v.PeerURLs = h.run, h.Config.Advertise.Peer.Strings()
 	if s.invalid == nil {
 		v.force = s.Force

@@ -103,7 +103,7 @@ func TestFilesContainNoPrefixAndNoTokenInAURL(t *testing.T) {
 	c.Metrics, c.Config.Seal.KEK = metrics, "transit:"+target
 	c.Status = func(context.Context) (*admintypes.Status, error) {
 		return &admintypes.Status{
-			Encryption: &admintypes.StatusEncryption{EncryptionStatus: admintypes.EncryptionStatus{Prefix: planted, Failure: planted}},
+			Encryption: &admintypes.StatusEncryption{Prefix: planted, Failure: planted},
 			Weakenings: []string{"encryption configuration: " + planted},
 			Audit:      []admintypes.AuditExport{{Target: target, Error: `Post "` + target + `": EOF`}},
 		}, nil

@@ -59,7 +59,7 @@ func TestPreviousClusterIsFoundWhileItMovesIntoTheRow(t *testing.T) {
 	testkit.Check(t, err)
 	defer data.Close()
 	testkit.Check(t, data.StoreJSON(layout.Former, RemoteCluster{Cluster: 7}))
-	c := Succession{Runtime: member.Runtime{View: oneCluster{}}, Core: onemember.Start(t), Data: data}
+	c := Succession{View: oneCluster{}, Core: onemember.Start(t), Data: data}
 
 	fs.do = func() { testkit.Check(t, c.update(t.Context(), func(*successionRow) {})) }
 	if fencing := c.Fencing(t.Context()); !fencing || fs.do != nil {

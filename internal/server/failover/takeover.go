@@ -193,7 +193,7 @@ func (s *Standby) convert(e Event, how rebuild.Conversion, former *RemoteCluster
 		MarkAbandoned: func() error { return s.Data.StoreJSON(layout.Abandoned, how.ReadOnlyFor) },
 		RemoveFormer:  func() error { return s.Data.Remove(layout.Former) },
 		ConvertState: func() error {
-			f := &bootstrap.Member{Info: bootstrap.Info{Cluster: r.Cluster, Member: r.Member}}
+			f := &bootstrap.Member{Cluster: r.Cluster, Member: r.Member}
 			return errors.Join(s.ConvertState(s.engine, f, r, how), s.engine.Flush())
 		},
 		RecordOrigin:    func() error { return s.recordOrigin(r, how) },

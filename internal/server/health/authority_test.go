@@ -43,7 +43,7 @@ func TestEndingAuthority(t *testing.T) {
 func TestEndingCertificate(t *testing.T) {
 	t.Parallel()
 	now := time.Date(2027, 1, 10, 0, 0, 0, 0, time.UTC)
-	e := pkitypes.ExpiringCertificate{Authority: "web", IssuedInfo: pkitypes.IssuedInfo{Serial: "1a", Subject: "/CN=db", Names: []string{"a", "b", "c", "d"}, By: "ann", NotAfter: now.Add(24 * time.Hour)}}
+	e := pkitypes.ExpiringCertificate{Authority: "web", Serial: "1a", Subject: "/CN=db", Names: []string{"a", "b", "c", "d"}, By: "ann", NotAfter: now.Add(24 * time.Hour)}
 	for after, want := range map[time.Duration]string{0: "expires on 2027-01-11", 48 * time.Hour: "expired on 2027-01-11"} {
 		need := expiringCertificate(e, now.Add(after))
 		for _, part := range []string{want, "/CN=db (a, b, c) from CA web", "requested by ann"} {

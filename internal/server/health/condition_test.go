@@ -46,7 +46,7 @@ func TestOwnCondition(t *testing.T) {
 	}
 }
 
-func peerWithID(id uint64) replica.PeerStatus { return replica.PeerStatus{Peer: replica.Peer{ID: id}} }
+func peerWithID(id uint64) replica.PeerStatus { return replica.PeerStatus{ID: id} }
 
 func TestConditionOfAnEarlierRelease(t *testing.T) {
 	t.Parallel()

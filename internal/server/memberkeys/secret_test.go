@@ -34,7 +34,7 @@ func TestReplaceClusterSecret(t *testing.T) {
 	for name, mode := range map[string]pkitypes.Mode{"web": pkitypes.ModeSelfSigned, "inner": pkitypes.ModeInternal} {
 		inprocess.Call(t, c, api.CreateCA, admintypes.CreateBody{Name: name, Mode: mode})
 	}
-	inprocess.Call(t, c, api.SetACME.At("web"), admintypes.ACMEBody{ACMESettings: pkitypes.ACMESettings{On: true, External: true}})
+	inprocess.Call(t, c, api.SetACME.At("web"), admintypes.ACMEBody{On: true, External: true})
 	inprocess.Call(t, c, api.CreateACMEKey.At("web"), api.None{})
 	inprocess.Call(t, one, api.RotateKMSKey, api.Empty{})
 	one.RecoveryCode()

@@ -134,7 +134,7 @@ func TestEST(t *testing.T) {
 	c.Refused(http.StatusBadRequest, "/client/est", pkitypes.ESTSettings{On: true}, "is a built-in CA")
 	c.Refused(http.StatusBadRequest, "/web/est", pkitypes.ESTSettings{On: true, Profile: "code"}, "no profile")
 	c.Refused(http.StatusNotFound, "/nobody/est", pkitypes.ESTSettings{On: true})
-	inprocess.Call(t, c, api.SetEST.At("web"), admintypes.ESTBody{ESTSettings: pkitypes.ESTSettings{On: true}})
+	inprocess.Call(t, c, api.SetEST.At("web"), admintypes.ESTBody{On: true})
 
 	stranger.refused(http.StatusUnauthorized, "web/simpleenroll", csr, "holdfast ca grant")
 	stranger.refused(http.StatusUnauthorized, "web/simplereenroll", csr, "holdfast ca grant")
@@ -231,7 +231,7 @@ func TestESTClients(t *testing.T) {
 	m.Start()
 	c, dir := m.CAs(), t.TempDir()
 	inprocess.Call(t, c, api.CreateCA, admintypes.CreateBody{Name: "web", Mode: pkitypes.ModeSelfSigned})
-	inprocess.Call(t, c, api.SetEST.At("web"), admintypes.ESTBody{ESTSettings: pkitypes.ESTSettings{On: true}})
+	inprocess.Call(t, c, api.SetEST.At("web"), admintypes.ESTBody{On: true})
 	at := m.Config.Listen.Public[0].String()
 	run := func(t *testing.T, line string) string {
 		t.Helper()

@@ -21,7 +21,7 @@ func TestImport(t *testing.T) {
 		return func(e *storage.Engine) error {
 			l, err := mvcc.NewLoader(e, mvcc.SpaceEtcd, 901)
 			testkit.Check(t, err)
-			testkit.Check(t, l.Add(mvcc.Version{KV: mvcc.KV{Key: []byte("k"), Value: []byte("v"), CreateRevision: 5, ModRevision: 901, Version: 7}}))
+			testkit.Check(t, l.Add(mvcc.Version{Key: []byte("k"), Value: []byte("v"), CreateRevision: 5, ModRevision: 901, Version: 7}))
 			return errors.Join(l.Close(), end)
 		}
 	}

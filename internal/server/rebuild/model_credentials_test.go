@@ -133,7 +133,7 @@ func userCredentials() []*credentialKind {
 func aclCredentials() []*credentialKind {
 	do := func(verb access.Verb, objects ...access.Object) (out requests) {
 		for _, o := range objects {
-			out = append(out, &state.AccessChange{Change: access.Change{Ops: []access.Op{{Verb: verb, Object: o}}}})
+			out = append(out, &state.AccessChange{Ops: []access.Op{{Verb: verb, Object: o}}})
 		}
 		return out
 	}

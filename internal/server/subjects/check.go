@@ -103,7 +103,7 @@ func (s *Service) askAsToken(ctx context.Context, who policy.Principal, r admint
 	if access.Get[*access.Token](caller.View.Grants.(*access.View), r.Name) == nil {
 		return nil, errNoToken // does not repeat the name, which may be a secret
 	}
-	return &question{snapshot: snapshot{view: caller.View}, who: policy.NewAnonymous().WithSecret("", who.ACL()).WithToken(r.Name)}, nil
+	return &question{view: caller.View, who: policy.NewAnonymous().WithSecret("", who.ACL()).WithToken(r.Name)}, nil
 }
 
 // parsePermission parses the verb and the resource of a check. The resource is an action, SPACE:NAME

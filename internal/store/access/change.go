@@ -100,7 +100,7 @@ func (v *View) Apply(ch *Change, now int64) (*Result, *fault.Error) {
 	for kind := range numKinds {
 		next.objects[kind].owned, next.aliases[kind].owned = [shards / 64]uint64{}, [shards / 64]uint64{}
 	}
-	e := &editor{Result: Result{View: &next}, before: v, now: now, revision: v.Revision() + 1, settings: *v.settings()}
+	e := &editor{View: &next, before: v, now: now, revision: v.Revision() + 1, settings: *v.settings()}
 	if ch.Datacenter != "" && ch.Datacenter != e.settings.datacenter {
 		e.settings.datacenter, e.changed = ch.Datacenter, true
 		e.rulesChanged()

@@ -207,7 +207,7 @@ func (v *View) OfSubject(name string) *policy.Grant {
 	if s.Issuer() != policy.RoleClient { // a client certificate with the same name is another subject
 		return nil
 	}
-	g := &cachedGrant{Grant: policy.Grant{Roles: s.Roles, Rules: policy.NewRules(from(nil, s.Rules, "subject "+s.Name))}}
+	g := &cachedGrant{Roles: s.Roles, Rules: policy.NewRules(from(nil, s.Rules, "subject "+s.Name))}
 	e.grant.Store(g)
 	return &g.Grant
 }
@@ -224,7 +224,7 @@ func (v *View) OfToken(accessor string) *policy.Grant {
 	g := e.grant.Load()
 	if g == nil || g.from != v.rules {
 		t := e.Object.(*Token)
-		g = &cachedGrant{Grant: policy.Grant{Rules: v.tokenRules(t), Expires: t.Expires}, from: v.rules}
+		g = &cachedGrant{Rules: v.tokenRules(t), Expires: t.Expires, from: v.rules}
 		e.grant.Store(g)
 	}
 	return &g.Grant

@@ -114,7 +114,7 @@ func (v *View) fill(s space, q Query, old *View, changes []*Change) error {
 	// The changes also list the nodes of other services, which a small service need not look at.
 	ofService := q.Kind == QueryInstances || q.Kind == QueryServiceChecks
 	if old.Revision == 0 || ofService && len(nodes) > instanceReads*(len(old.Instances)+len(old.Checks)) {
-		all := answerBuilder{space: s, Answer: Answer{Index: v.Index}}
+		all := answerBuilder{space: s, Index: v.Index}
 		err := all.answer(q)
 		all.detach()
 		v.Answer, v.ServicesIndex, v.Bytes = all.Answer, v.Index, all.memory()

@@ -174,7 +174,7 @@ func (a *Access) recordFirstDeletion(ctx context.Context, ch *access.Change) err
 	}
 	err := a.checkRead(ctx, false) // this member may not have applied an earlier record yet
 	if ops := a.accessView().FirstDeletion(ch, a.clock().UnixMilli()); err == nil && ops != nil {
-		_, err = call[*access.Result](a.base, ctx, a.system, &state.AccessChange{Change: access.Change{Ops: ops}})
+		_, err = call[*access.Result](a.base, ctx, a.system, &state.AccessChange{Ops: ops})
 	}
 	return err
 }

@@ -72,7 +72,7 @@ func noSpace(m *state.Machine, member uint64, cause state.AlarmCause) *state.Ala
 	if m.FeatureLevel() < state.AlarmCauseLevel {
 		cause = 0
 	}
-	return &state.AlarmChange{Alarm: state.Alarm{Member: member, Kind: state.AlarmNoSpace}, Raise: true, Cause: cause}
+	return &state.AlarmChange{Member: member, Kind: state.AlarmNoSpace, Raise: true, Cause: cause}
 }
 
 // tickQuota raises NOSPACE when the applied data exceeds the quota. It also adds that cause to this

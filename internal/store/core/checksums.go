@@ -143,7 +143,7 @@ func (s *Checksums) CompareHashes(ctx context.Context) error {
 	}
 	for _, id := range outliers(hashes, own.Hash, len(members)) {
 		s.log.Error("found a hash mismatch with a member", "member", fmt.Sprintf("%x", id), "revision", own.HashRevision)
-		alarm := &state.AlarmChange{Alarm: state.Alarm{Member: id, Kind: state.AlarmCorrupt}, Raise: true}
+		alarm := &state.AlarmChange{Member: id, Kind: state.AlarmCorrupt, Raise: true}
 		if _, err := s.propose(ctx, s.system, alarm); err != nil {
 			return err
 		}

@@ -150,7 +150,7 @@ func FuzzAnswersOfMembers(f *testing.F) {
 	m := startAs(f, testMember, members, nil)
 	leader := &oneAnswer{loopback: m.loop}
 	m.Attach(m.loop, leader)
-	m.loop.set(func() { m.loop.status = replica.Status{Leadership: replica.Leadership{Leader: 2, Term: 2}} })
+	m.loop.set(func() { m.loop.status = replica.Status{Leader: 2, Term: 2} })
 	m.Tick(m.time.Now())
 	m.put("a", "1")
 	f.Add([]byte{20})

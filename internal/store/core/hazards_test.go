@@ -135,7 +135,7 @@ func TestEveryCommandIsClassified(t *testing.T) {
 func TestRenewalOfLeaseThatOnlyFollowerHasGranted(t *testing.T) {
 	t.Parallel()
 	grant, revoke := &state.LeaseGrant{ID: 1, TTL: 9}, &state.LeaseRevoke{IDs: []int64{1}}
-	full := &state.AlarmChange{Alarm: state.Alarm{Member: 1, Kind: state.AlarmNoSpace}, Raise: true}
+	full := &state.AlarmChange{Member: 1, Kind: state.AlarmNoSpace, Raise: true}
 	for name, c := range map[string]struct {
 		backlogCase
 		onBoth     []state.Request // applied by both members

@@ -28,7 +28,7 @@ func (p *progress) tick(now time.Time, s *replica.Status) {
 	if g.machine.FeatureLevel() < state.ProgressLevel || now.Before(p.tryAt) {
 		return
 	}
-	self := replica.PeerStatus{Peer: replica.Peer{ID: p.member, Directory: s.Directory, Acked: s.Acked, AckedTerm: s.AckedTerm}}
+	self := replica.PeerStatus{ID: p.member, Directory: s.Directory, Acked: s.Acked, AckedTerm: s.AckedTerm}
 	update, due := &state.MemberProgress{}, !now.Before(p.dueAt)
 	for _, peer := range slices.Concat(s.Peers, []replica.PeerStatus{self}) {
 		known := g.machine.Progress(peer.ID)

@@ -12,7 +12,7 @@ import (
 func TestProgressIsTold(t *testing.T) {
 	m := startAs(t, 1, []state.Member{{ID: 1, PeerURLs: []string{"http://a:1"}}, {ID: 2, PeerURLs: []string{"http://b:1"}}, {ID: 3, PeerURLs: []string{"http://c:1"}}}, nil)
 	peer := func(id, directory, acked uint64) replica.PeerStatus {
-		return replica.PeerStatus{Peer: replica.Peer{ID: id, Directory: directory, Acked: acked, AckedTerm: 1}}
+		return replica.PeerStatus{ID: id, Directory: directory, Acked: acked, AckedTerm: 1}
 	}
 	status := func(acked uint64, peers ...replica.PeerStatus) {
 		m.loop.set(func() {

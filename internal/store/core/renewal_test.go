@@ -177,7 +177,7 @@ func TestSessionRenewalWithBacklog(t *testing.T) {
 func TestSessionRenewalWithUnappliedACLChange(t *testing.T) {
 	t.Parallel()
 	change := func(verb access.Verb, o access.Object) state.Request {
-		return &state.AccessChange{Change: access.Change{Ops: []access.Op{{Verb: verb, Object: o}}}}
+		return &state.AccessChange{Ops: []access.Op{{Verb: verb, Object: o}}}
 	}
 	for name, c := range map[string]backlogCase{
 		"other tokens":   {backlog: backlogOf(change(access.Touch, access.Named(access.KindToken, "t")), change(access.Delete, access.Named(access.KindToken, "other")))},

@@ -227,7 +227,7 @@ func (w *historyWalk) collectDeleted(sorter *storage.Sorter, span storage.Span) 
 	for ok := it.First(); ok && err == nil; ok = it.Next() {
 		var row logRow
 		if err = row.decode(it.Key(), it.Value()); err == nil && row.deleted && w.within(span, row.rev, row.sub) {
-			err = w.add(sorter, &Change{KV: KV{Key: row.key, ModRevision: row.rev}, Sub: row.sub, Deleted: true})
+			err = w.add(sorter, &Change{Key: row.key, ModRevision: row.rev, Sub: row.sub, Deleted: true})
 		}
 	}
 	return cmp.Or(err, it.Close())

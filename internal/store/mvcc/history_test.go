@@ -131,7 +131,7 @@ func TestHistoryNeedsNoDiskSpace(t *testing.T) {
 	testkit.Check(t, err)
 	var want, got []string
 	for i := range int64(300) {
-		v := Version{KV: KV{Key: fmt.Append(nil, i*7919%1000), Value: fmt.Append(nil, i), CreateRevision: i + 2, ModRevision: i + 2, Version: 1}}
+		v := Version{Key: fmt.Append(nil, i*7919%1000), Value: fmt.Append(nil, i), CreateRevision: i + 2, ModRevision: i + 2, Version: 1}
 		want = append(want, showKV(v.KV))
 		testkit.Check(t, l.Add(v))
 	}

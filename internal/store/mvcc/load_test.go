@@ -186,10 +186,10 @@ func (c *trial) compactNow() {
 func TestLoaderRefuses(t *testing.T) {
 	t.Parallel()
 	put := func(key string, create, mod, version int64, sub uint32) Version {
-		return Version{KV: KV{Key: []byte(key), CreateRevision: create, ModRevision: mod, Version: version}, Sub: sub}
+		return Version{Key: []byte(key), CreateRevision: create, ModRevision: mod, Version: version, Sub: sub}
 	}
 	gone := func(key string, mod int64, sub uint32) Version {
-		return Version{KV: KV{Key: []byte(key), ModRevision: mod}, Sub: sub, Deleted: true}
+		return Version{Key: []byte(key), ModRevision: mod, Sub: sub, Deleted: true}
 	}
 	for name, c := range map[string]struct {
 		compacted int64

@@ -210,9 +210,9 @@ func (d *dump) each(f func(Logged) error) error {
 	for i := range d.pieces {
 		p := &d.pieces[i]
 		if p.reader == nil {
-			l := Logged{Entry: Entry{Index: p.from}, Committed: p.to <= d.commit, Missing: p.to}
+			l := Logged{Index: p.from, Committed: p.to <= d.commit, Missing: p.to}
 			if p.to == 1 { // index 1 is the cluster bootstrap, which has no log entry
-				l = Logged{Entry: Entry{Index: 1, Term: 1}, Committed: true}
+				l = Logged{Index: 1, Term: 1, Committed: true}
 			}
 			if err := f(l); err != nil {
 				return err
@@ -224,7 +224,7 @@ func (d *dump) each(f func(Logged) error) error {
 			return err
 		}
 		for _, e := range entries {
-			l := Logged{Entry: Entry{Index: e.GetIndex(), Term: e.GetTerm(), Data: e.GetData()}, Committed: e.GetIndex() <= d.commit}
+			l := Logged{Index: e.GetIndex(), Term: e.GetTerm(), Data: e.GetData(), Committed: e.GetIndex() <= d.commit}
 			if e.GetType() == pb.EntryConfChangeV2 {
 				_, context, err := decodeConf(e)
 				if err != nil {

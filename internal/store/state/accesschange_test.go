@@ -226,7 +226,7 @@ func TestMaintainerClearsOnlyNoSpace(t *testing.T) {
 	b.must(create)
 	who := policy.NewHolder("cron", policy.Certificate{Issuer: "aa", Serial: "01"}, policy.RoleClient, false)
 	for _, kind := range []AlarmKind{AlarmNone, AlarmCorrupt, AlarmNoSpace} {
-		change := AlarmChange{Alarm: Alarm{Member: 1, Kind: kind}, Raise: true}
+		change := AlarmChange{Member: 1, Kind: kind, Raise: true}
 		refusedWith(t, b.do(who, &change), ErrPermissionDenied)
 		b.must(&change)
 		err := b.do(who, &AlarmChange{Alarm: change.Alarm}).Err

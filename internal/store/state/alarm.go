@@ -161,7 +161,7 @@ func (a *application) setCauses(alarm Alarm, causes AlarmCause) {
 
 // loadAlarm adds the alarm of a row to v.
 func (v *clusterView) loadAlarm(key, value []byte) error {
-	d := decoder{Reader: wire.Reader{B: key}}
+	d := decoder{B: key}
 	alarm, causes := Alarm{Kind: AlarmKind(d.Byte()), Member: d.Fixed64()}, CauseUnknown
 	if d.Done() && len(value) > 0 {
 		d = rowDecoder(value)

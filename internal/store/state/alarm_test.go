@@ -10,7 +10,7 @@ import (
 )
 
 func noSpaceChange(member uint64, raise bool, cause AlarmCause) *AlarmChange {
-	return &AlarmChange{Alarm: Alarm{Member: member, Kind: AlarmNoSpace}, Raise: raise, Cause: cause}
+	return &AlarmChange{Member: member, Kind: AlarmNoSpace, Raise: raise, Cause: cause}
 }
 
 func causesBench(t *testing.T) *bench {

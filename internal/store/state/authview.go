@@ -165,7 +165,7 @@ func (v *AuthView) Account(name string) *policy.Account {
 	if merged != nil && (u.root || v.current(u, merged)) { // the root role makes all others irrelevant
 		return &merged.Account
 	}
-	merged = &mergedPermissions{Account: policy.Account{Since: u.since, Roles: u.roles, Root: u.root}, from: make([]*role, len(u.roles))}
+	merged = &mergedPermissions{Since: u.since, Roles: u.roles, Root: u.root, from: make([]*role, len(u.roles))}
 	var read, write []policy.Span
 	for i, name := range u.roles {
 		r := v.role(name)

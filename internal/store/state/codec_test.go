@@ -55,7 +55,7 @@ func sampleCalls() []Call {
 		{alice, &AuthChange{Op: UserAdd, User: "u", Hash: []byte("h")}},
 		{alice, &AuthChange{Op: UserAdd, User: "u", NoPassword: true}},
 		{alice, &AuthChange{Op: RoleGrant, Role: "r", Permission: Permission{Span: some, Read: true, Write: true}}},
-		{alice, &AlarmChange{Raise: true, Alarm: Alarm{Member: 3, Kind: AlarmCorrupt}}},
+		{alice, &AlarmChange{Raise: true, Member: 3, Kind: AlarmCorrupt}},
 		{sys, &MemberPublish{ID: 1 << 63, Name: "n", ClientURLs: []string{"https://c:1", ""}, FeatureLevel: 4}},
 		{sys, &RaiseLevel{Level: 2}},
 	}

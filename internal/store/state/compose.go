@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"io"
 
-	"holdfast.dev/holdfast/internal/base/wire"
 	"holdfast.dev/holdfast/internal/store/mvcc"
 	"holdfast.dev/holdfast/internal/store/storage"
 )
@@ -66,7 +65,7 @@ func (i SnapshotInfo) Compose(w io.Writer, page func(after []byte) ([]byte, erro
 			}
 			return out.end()
 		}
-		in, d := new(streamReader), decoder{Reader: wire.Reader{B: rows}}
+		in, d := new(streamReader), decoder{B: rows}
 		for len(d.B) > 0 {
 			key, value, err := in.row(&d)
 			if err == nil && bytes.Compare(key, out.last) <= 0 {

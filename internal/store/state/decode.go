@@ -39,7 +39,7 @@ func DecodeBatch(data []byte) (Batch, error) {
 	if data[0] != batchVersion {
 		return Batch{}, fmt.Errorf("%w: unsupported batch version %d", ErrDecode, data[0])
 	}
-	d := decoder{Reader: wire.Reader{B: data[timeEnd:]}}
+	d := decoder{B: data[timeEnd:]}
 	batch := Batch{Time: int64(binary.BigEndian.Uint64(data[timeOffset:timeEnd])), Proposal: d.proposal()}
 	const smallestPrincipal, smallestCall = 8, 3
 	principals := d.Count(smallestPrincipal)

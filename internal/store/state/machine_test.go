@@ -354,7 +354,7 @@ func (p *parser) request() Request {
 	case "alarm":
 		kinds := map[string]AlarmKind{"any": AlarmNone, "nospace": AlarmNoSpace, "corrupt": AlarmCorrupt}
 		raise := p.next() == "raise"
-		return &AlarmChange{Raise: raise, Alarm: Alarm{Kind: kinds[p.next()], Member: uint64(number(p.next()))}}
+		return &AlarmChange{Raise: raise, Kind: kinds[p.next()], Member: uint64(number(p.next()))}
 	case "publish":
 		id := uint64(number(p.next()))
 		name := p.next()

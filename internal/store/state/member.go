@@ -69,7 +69,7 @@ func DecodeConf(data []byte) (ConfCommand, error) {
 		return ConfCommand{}, fmt.Errorf("%w: invalid membership change", ErrDecode)
 	}
 	c := ConfCommand{Strict: data[1] == 1}
-	d := decoder{Reader: wire.Reader{B: data[2:]}}
+	d := decoder{B: data[2:]}
 	c.Proposal = d.proposal()
 	c.Who = d.principal()
 	c.MaxLearners = d.Uvarint32()

@@ -4,7 +4,6 @@ import (
 	"encoding/binary"
 
 	"holdfast.dev/holdfast/internal/base/fault"
-	"holdfast.dev/holdfast/internal/base/wire"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/store/mvcc"
 	"holdfast.dev/holdfast/internal/store/storage"
@@ -90,7 +89,7 @@ func (d *decoder) progress() Progress {
 func progressKey(member uint64) []byte { return idKey(tableProgress, member) }
 
 func decodeProgress(rest, value []byte) (Progress, error) {
-	k := decoder{Reader: wire.Reader{B: rest}}
+	k := decoder{B: rest}
 	id := k.Fixed64()
 	if err := k.rowErr(tableProgress); err != nil {
 		return Progress{}, err

@@ -99,7 +99,7 @@ func drawRequest(t *rapid.T, revision int64) Request {
 	case 13:
 		return &LeaseRevoke{IDs: []int64{2, 1}, Expired: true}
 	case 14:
-		return &AlarmChange{Raise: rapid.IntRange(0, 3).Draw(t, "raise") == 0, Alarm: Alarm{Member: 1, Kind: AlarmNoSpace}}
+		return &AlarmChange{Raise: rapid.IntRange(0, 3).Draw(t, "raise") == 0, Member: 1, Kind: AlarmNoSpace}
 	default:
 		return drawTxn(t, 0)
 	}

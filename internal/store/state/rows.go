@@ -115,7 +115,7 @@ func (r clusterRow) encode() []byte {
 
 // rowDecoder returns a decoder for a row's value.
 func rowDecoder(value []byte) decoder {
-	d := decoder{Reader: wire.Reader{B: value}}
+	d := decoder{B: value}
 	if d.Byte() != rowVersion {
 		d.Fail()
 	}
@@ -265,7 +265,7 @@ func loadCluster(r storage.Reader) (*clusterView, appliedRow, error) {
 		return nil, appliedRow{}, err
 	}
 	err = readRows(r, tableRemoved, func(rest, _ []byte) error {
-		d := decoder{Reader: wire.Reader{B: rest}}
+		d := decoder{B: rest}
 		view.removed = append(view.removed, d.Fixed64())
 		return d.rowErr(tableRemoved)
 	})

@@ -109,7 +109,7 @@ func (i SnapshotInfo) append(b []byte) []byte {
 }
 
 func decodeInfo(b []byte) (SnapshotInfo, error) {
-	d := decoder{Reader: wire.Reader{B: b}}
+	d := decoder{B: b}
 	i := SnapshotInfo{Cluster: d.Fixed64(), Index: d.Uvarint(), Term: d.Uvarint(), Level: d.Uvarint32()}
 	for _, ids := range [...]*[]uint64{&i.Voters, &i.Learners} {
 		if n := d.Count(8); n > 0 {
@@ -280,7 +280,7 @@ func CheckSnapshot(r io.Reader, each func(key, value []byte) error) (SnapshotInf
 		if len(frame) == 0 {
 			return info, in.trailer()
 		}
-		d := decoder{Reader: wire.Reader{B: frame}}
+		d := decoder{B: frame}
 		for len(d.B) > 0 {
 			key, value, err := in.row(&d)
 			if err == nil {
@@ -345,7 +345,7 @@ func (l *loader) load(in *streamReader) error {
 }
 
 func (l *loader) rows(in *streamReader, frame []byte) error {
-	d := decoder{Reader: wire.Reader{B: frame}}
+	d := decoder{B: frame}
 	for len(d.B) > 0 {
 		key, value, err := in.row(&d)
 		if err != nil {

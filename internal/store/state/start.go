@@ -11,7 +11,7 @@ import (
 func StartAt(e *storage.Engine, index, term uint64) error {
 	b := e.NewBatch()
 	defer b.Close()
-	b.Set(appliedKey(), appliedRow{Position: Position{Index: index, Term: term}}.encode())
+	b.Set(appliedKey(), appliedRow{Index: index, Term: term}.encode())
 	if err := e.Apply(b); err != nil {
 		return fmt.Errorf("state: bootstrap: %w", err)
 	}

@@ -6,7 +6,6 @@ import (
 	"math/bits"
 	"slices"
 
-	"holdfast.dev/holdfast/internal/base/wire"
 	"holdfast.dev/holdfast/internal/store/storage"
 )
 
@@ -149,7 +148,7 @@ func (w *window) append(b []byte) []byte {
 }
 
 func decodeWindow(rest, value []byte) (*window, error) {
-	k := decoder{Reader: wire.Reader{B: rest}}
+	k := decoder{B: rest}
 	w := &window{member: k.Fixed64(), boot: k.Fixed64()}
 	if err := k.rowErr(tableWindow); err != nil {
 		return nil, err

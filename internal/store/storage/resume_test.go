@@ -49,7 +49,7 @@ func TestFlushResumesAfterItsSpaceWasTaken(t *testing.T) {
 	for _, suffix := range []string{".sst", ".blob"} {
 		t.Run(suffix, func(t *testing.T) {
 			t.Parallel()
-			v, flushed := &fillingVolume{smallVolume: smallVolume{FS: vfs.NewMem()}, suffix: suffix}, make(chan struct{}, 8)
+			v, flushed := &fillingVolume{FS: vfs.NewMem(), suffix: suffix}, make(chan struct{}, 8)
 			v.leave(1 << 30)
 			o := storage.Options{FS: v, Dir: "engine", Encrypt: func(fs vfs.FS) vfs.FS { return fs }, OnFlushed: func() { flushed <- struct{}{} }}
 			e, err := storage.Open(o)

@@ -36,7 +36,7 @@ type Vault struct {
 // StartVault starts, initializes and unseals the Vault that $VAULT names, or the vault on the PATH.
 func StartVault(t testkit.TB) *Vault {
 	t.Helper()
-	v := &Vault{external: external{t: t, path: program(t, "vault", "VAULT"), dir: testkit.TempDir(t)}}
+	v := &Vault{t: t, path: program(t, "vault", "VAULT"), dir: testkit.TempDir(t)}
 	v.Address, v.plain = fmt.Sprint("127.0.0.1:", testkit.FreePort(t)), fmt.Sprint("127.0.0.1:", testkit.FreePort(t))
 	v.TokenFile, v.CAFile = filepath.Join(v.dir, "token"), filepath.Join(v.dir, "ca.pem")
 	ca := testca.New(t, "vault CA")

@@ -118,7 +118,7 @@ func (l *Log) TransferLeader(context.Context, uint64) error { return nil }
 func (l *Log) Status() replica.Status {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return replica.Status{Leadership: replica.Leadership{Leader: Member, Self: !l.deposed, Term: l.term}, Committed: l.index, Applied: l.index}
+	return replica.Status{Leader: Member, Self: !l.deposed, Term: l.term, Committed: l.index, Applied: l.index}
 }
 
 // Elect makes the member the leader of the next term, which begins with an empty entry.
