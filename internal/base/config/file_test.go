@@ -33,12 +33,12 @@ func TestUnitsInTheFile(t *testing.T) {
 func TestValidateNamesThePlace(t *testing.T) {
 	t.Parallel()
 	for text, want := range map[string]string{
-		"name: a\nraft:\n  max-learners: 2\n  heartbeat: 1s\n":                        "server.yaml: line 4: raft.heartbeat: --election-timeout",
-		"name: &n 010.0.0.1\nadvertise: {host: *n}\n":                                 "server.yaml: line 2: advertise.host: the address 010.0.0.1 has leading zeros",
-		"listen:\n  client: http://127.0.0.1:1\n":                                     "server.yaml: line 2: listen.client: http://127.0.0.1:1 is plaintext",
-		"seal: {kek: /etc/key}":                                                       "line 1: seal.kek: invalid key encryption key (KEK) location: expected file:PATH",
-		"compaction: {retention: 9000000}":                                            "line 1: compaction.retention: auto-compaction-retention of 9000000 hours is too large",
-		"data-dir: ~":                                                                 "line 1: data-dir: ~ means no value",
+		"name: a\nraft:\n  max-learners: 2\n  heartbeat: 1s\n": "server.yaml: line 4: raft.heartbeat: --election-timeout",
+		"name: &n 010.0.0.1\nadvertise: {host: *n}\n":          "server.yaml: line 2: advertise.host: the address 010.0.0.1 has leading zeros",
+		"listen:\n  client: http://127.0.0.1:1\n":              "server.yaml: line 2: listen.client: http://127.0.0.1:1 is plaintext",
+		"seal: {kek: /etc/key}":                                "line 1: seal.kek: invalid key encryption key (KEK) location: expected file:PATH",
+		"compaction: {retention: 9000000}":                     "line 1: compaction.retention: auto-compaction-retention of 9000000 hours is too large",
+		"data-dir: ~":                                          "line 1: data-dir: ~ means no value",
 		"advertise: {host: db1.example.com}\nlisten: {peer: 'https://10.0.0.1:2380'}": "--advertise-host db1.example.com is not the advertised peer address",
 		"advertise: {host: 10.0.0.1}\nlisten: {peer: 'https://10.0.0.1:2380'}":        "[] <nil>",
 	} {
