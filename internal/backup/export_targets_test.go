@@ -27,7 +27,7 @@ func TestChangeDoesNotClaimEarlierExportTargets(t *testing.T) {
 func TestStandbyStreamEndsWithItsUser(t *testing.T) {
 	t.Parallel()
 	l, ctx := newLeader(t), t.Context()
-	key, err := age.GenerateX25519Identity()
+	key, err := age.GenerateHybridIdentity()
 	users, system := l.o.Core.Users, l.o.System
 	for _, name := range []string{"root", "dr"} {
 		err = errors.Join(err, users.UserAdd(ctx, system, name, "", true), users.AuthChange(ctx, system, &state.AuthChange{Op: state.UserGrantRole, User: name, Role: "root"}))

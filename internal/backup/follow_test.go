@@ -16,7 +16,7 @@ import (
 func TestAddressesOfStandbyAreRecordedBeforeItCanFailOver(t *testing.T) {
 	t.Parallel()
 	l := newLeader(t)
-	identity, err := age.GenerateX25519Identity()
+	identity, err := age.GenerateHybridIdentity()
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -26,7 +26,7 @@ func TestHoldOfStandbyOutlastsConnectionWhileBehind(t *testing.T) {
 	l := newLeader(t)
 	holds := &recordedHolds{Log: l.o.Replica}
 	l.o.Replica = holds
-	identity, err := age.GenerateX25519Identity()
+	identity, err := age.GenerateHybridIdentity()
 	if err != nil {
 		t.Fatal(err)
 	}

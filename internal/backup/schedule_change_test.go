@@ -34,7 +34,7 @@ func TestChangeOnlyWhatIsGiven(t *testing.T) {
 	if _, err := l.ChangeSchedule(t.Context(), l.o.System, backuptypes.ScheduleChange{Keep: days(1)}); !errors.Is(err, errNoSchedule) {
 		t.Errorf("without a schedule: %v", err)
 	}
-	key, err := age.GenerateX25519Identity()
+	key, err := age.GenerateHybridIdentity()
 	if err != nil {
 		t.Fatal(err)
 	}

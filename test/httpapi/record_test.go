@@ -191,6 +191,7 @@ func (r *recorder) runAll(golden string, callers ...caller) {
 // newRecorder makes the test parallel, and sets the variables that no response provides.
 func newRecorder(t *testing.T) *recorder {
 	t.Parallel()
+	//lint:ignore SA1019 admins still use such keys
 	recipient, err := age.GenerateX25519Identity()
 	testkit.Check(t, err)
 	foreign := testca.New(t, "foreign")

@@ -178,7 +178,7 @@ func (w *world) openConnection(c *credential, h *host) (closed func() bool, stop
 
 // openStream opens the stream of a credential with its newest certificate, and reads the stream.
 func (w *world) openStream(c *credential, h *host) (closed func() bool, stop func()) {
-	identity, err := age.GenerateX25519Identity()
+	identity, err := age.GenerateHybridIdentity()
 	if err != nil {
 		failf("%v", err)
 	}

@@ -153,6 +153,7 @@ func TestEveryChangeIsNoticed(t *testing.T) {
 func TestWhoOpensIt(t *testing.T) {
 	t.Parallel()
 	c, other := newCluster(t), newCluster(t)
+	//lint:ignore SA1019 admins still use such keys
 	offline, err := age.GenerateX25519Identity()
 	if err != nil {
 		t.Fatal(err)

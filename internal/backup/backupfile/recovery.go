@@ -91,6 +91,7 @@ func Recipient(text string) (age.Recipient, error) {
 	if r, err := age.ParseHybridRecipient(text); err == nil {
 		return r, nil
 	}
+	//lint:ignore SA1019 existing schedules name such keys
 	r, err := age.ParseX25519Recipient(text)
 	if err != nil {
 		return nil, fault.New(fault.Invalid, fmt.Sprintf("invalid recipient %q", text)).WithHint("pass the public key that `age-keygen` prints (age1…)")

@@ -27,7 +27,7 @@ func check(t *testing.T, err error) {
 // fileFor returns a file with the header that belongs to a name.
 func fileFor(t *testing.T, n backupfile.Name) []byte {
 	t.Helper()
-	identity, err := age.GenerateX25519Identity()
+	identity, err := age.GenerateHybridIdentity()
 	check(t, err)
 	var out bytes.Buffer
 	w, err := backupfile.NewWriter(&out, backupfile.Options{

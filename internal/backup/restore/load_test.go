@@ -344,7 +344,7 @@ func TestSeveralCodes(t *testing.T) {
 	if l := s.restores(Options{Keys: first, Time: a.time}, "a"); len(l.Unreadable) != 1 || !backupfile.NeedsOtherKey(l.Unreadable[0].Cause) || !strings.Contains(l.Unreadable[0].Reason(), "recovery code") {
 		t.Errorf("with the first code: %+v", l.Unreadable)
 	}
-	identity, err := age.GenerateX25519Identity()
+	identity, err := age.GenerateHybridIdentity()
 	check(t, err)
 	first.Identities = []age.Identity{identity}
 	if l := s.restores(Options{Keys: first, Time: a.time}, "a"); len(l.Unreadable) != 1 || !backupfile.NeedsOtherKey(l.Unreadable[0].Cause) {

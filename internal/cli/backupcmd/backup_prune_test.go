@@ -77,7 +77,7 @@ func TestPruneAfterFailover(t *testing.T) {
 // refusals to prune the successor and the previous cluster.
 func pruneAfterFailover(t *testing.T, replaced bool, successor, previous string) {
 	dir := t.TempDir()
-	key, err := age.GenerateX25519Identity()
+	key, err := age.GenerateHybridIdentity()
 	if err != nil {
 		t.Fatal(err)
 	}

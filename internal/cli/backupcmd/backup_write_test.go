@@ -24,6 +24,7 @@ import (
 // emptyBackup returns a copier of a backup without content.
 func emptyBackup(t *testing.T) copier {
 	t.Helper()
+	//lint:ignore SA1019 admins still use such keys
 	key, err := age.GenerateX25519Identity()
 	if err != nil {
 		t.Fatal(err)
