@@ -77,7 +77,7 @@ func TestDocumentedIssuerObtainsCertificates(t *testing.T) {
 	}
 	certificate.Spec.CommonName = certificate.Spec.DNSNames[0]
 	end := time.Now().Add(48 * time.Hour)
-	if leaf := obtain(x509.ExtKeyUsageClientAuth, acme.WithOrderProfile("client"), acme.WithOrderNotAfter(end)); leaf.NotAfter.Sub(end).Abs() > time.Hour {
+	if leaf := obtain(x509.ExtKeyUsageClientAuth, acme.WithOrderIssuanceProfile("client"), acme.WithOrderNotAfter(end)); leaf.NotAfter.Sub(end).Abs() > time.Hour {
 		t.Errorf("the certificate expires at %s, want %s", leaf.NotAfter, end)
 	}
 }
