@@ -31,6 +31,7 @@ var selectors = []selectorRule{
 	{"encoding/pem", []string{"Decode"}, nil, false, "it skips unreadable blocks: internal/security/pemfile accounts for every block"},
 	{"", []string{"AppendCertsFromPEM"}, nil, false, "it skips unreadable blocks: internal/security/pemfile accounts for every block"},
 	{"crypto/tls", []string{"X509KeyPair", "LoadX509KeyPair"}, []string{"internal/security/pemfile"}, false, "they skip unreadable blocks: pemfile.KeyPair does not"},
+	{"crypto/x509", []string{"ParseCertificate", "ParseCertificates"}, []string{"internal/security/pemfile"}, false, "what they accept depends on the Go version: use pemfile.ParseCertificate"},
 	{"time", []string{"Sleep"}, []string{"internal/store/storage"}, true, "wait for a condition instead; storage sleeps only to pace compactions"},
 	{"os", []string{"CreateTemp"}, []string{"internal/base/atomicfile", "internal/etcd/etcdimport"}, false, "replace files with base/atomicfile; etcdimport only needs scratch space"},
 	{"math/rand", []string{"*"}, nil, false, "math/rand/v2 with an injected source, or crypto/rand"},
