@@ -17,8 +17,8 @@ import (
 // source identifies what a suite has tested.
 type source struct {
 	Commit string `json:"commit"` // ends in "-dirty" if the working tree differs
-	// Digest covers the working tree, except the files that a run writes. A commit of the results
-	// therefore does not outdate them, and an uncommitted change does.
+	// Digest covers the working tree, except the files that a run writes and CI's script. A commit
+	// of the results therefore does not outdate them, and an uncommitted change does.
 	Digest string `json:"digest"`
 }
 
@@ -28,7 +28,10 @@ func identify(root string) (s source, err error) {
 		err = errors.Join(err, failure)
 		return out
 	}
-	paths := []string{"--", ":!docs/reference/*.svg", ":!test/bench/*.json", ":!docs/development/performance.md", ":!README.md"} // `make bench` writes these
+	paths := []string{"--",
+		":!docs/reference/*.svg", ":!test/bench/*.json", ":!docs/development/performance.md", ":!README.md", // `make bench` writes these
+		":!.ci/run", // no suite runs it
+	}
 	for _, name := range append([]string{resultFile}, pages...) {
 		paths = append(paths, ":!"+name+"*")
 	}
