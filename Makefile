@@ -64,9 +64,10 @@ test: build ## Run the package tests and a short test of each mode
 	cd test && HOLDFAST_BIN=$(abspath $(BIN)) $(GOTEST) -count=1 ./smoke
 
 # Some of these suites compute and others wait, so JOBS of them run at a time (default 3). The
-# longest come first. Requires curl, openssl, swtpm and what test-console requires.
-INTEGRATION := test-simulate-quick test-console test-suites-quick test-slow test-conformance-quick \
-	test-lifecycle-quick test-conformance-consul-quick test-tools
+# suites that wait run beside test-suites-quick, which is the longest, so that no core is idle at
+# the end. Requires curl, openssl, swtpm and what test-console requires.
+INTEGRATION := test-simulate-quick test-suites-quick test-conformance-quick test-lifecycle-quick \
+	test-slow test-conformance-consul-quick test-console test-tools
 test-integration: build ## Run the other tests of CI
 	$(MAKE) --no-print-directory --assume-old=build --keep-going --output-sync --jobs=$(or $(JOBS),3) $(INTEGRATION)
 

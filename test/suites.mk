@@ -19,6 +19,8 @@ test-suites-quick: build ## Run the short tests of the suites in test/
 test-simulate-quick: ## Run the tests of the simulation, with 12 seeds
 	cd test && nice $(GOTEST) -timeout 80m -count=1 -short ./simulation
 
+# Each release costs a build, and test-suites-quick already needs the last one.
+test-lifecycle-quick: export LIFECYCLE_RELEASE := 7679efd1
 test-lifecycle-quick: export HOLDFAST_BIN := $(abspath $(BIN))
 test-lifecycle-quick: build ## Run a few lifecycle sequences in each mode
 	$(MAKE) test-lifecycle FIRST=3 SEEDS=2

@@ -75,7 +75,7 @@ func settingsFor(t *testing.T, binary string, plans []plan) settings {
 	}
 	for _, p := range plans {
 		if p.start.released {
-			s.released = clustertest.Release(t, releasedCommit)
+			s.released = clustertest.Release(t, releasedCommit())
 		}
 		if p.mode == etcdMode {
 			for _, name := range []string{"etcd", "etcdctl", "etcdutl"} {

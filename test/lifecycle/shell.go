@@ -2,6 +2,7 @@ package lifecycle
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	_ "embed"
 	"encoding/json"
@@ -29,11 +30,12 @@ var prelude string
 var replay string
 
 const (
-	releasedCommit   = "c21bc77"                            // the step "upgrade" starts from it
-	releasedVariable = "HOLDFAST_RELEASE_" + releasedCommit // names a binary of that commit
-	etcdVariable     = "HOLDFAST_ETCD_PROGRAMS"             // names a directory with etcd, etcdctl and etcdutl
-	plantVariable    = "HOLDFAST_LAB_PLANT"                 // selects the bug of a laboratory build
+	etcdVariable  = "HOLDFAST_ETCD_PROGRAMS" // names a directory with etcd, etcdctl and etcdutl
+	plantVariable = "HOLDFAST_LAB_PLANT"     // selects the bug of a laboratory build
 )
+
+// releasedCommit returns the commit from which the step "upgrade" starts.
+func releasedCommit() string { return cmp.Or(os.Getenv("LIFECYCLE_RELEASE"), "c21bc77") }
 
 // environment returns the shell commands that give a seed its time zone, locale, umask and limit on
 // open files. The lengths of the lists have no common divisor, so 30 seeds cover all combinations.
@@ -237,7 +239,7 @@ func (s *shell) reproduction(title string, private bool) string {
 		b.WriteString(`[ "$PRIVATE" ] || PRIVATE=1 exec unshare --map-root-user --mount bash "$0"` + "\n")
 	}
 	fmt.Fprintf(&b, "TODAY=${HOLDFAST_BIN:-%q}\n", s.variables["TODAY"])
-	fmt.Fprintf(&b, "RELEASED=${%s:-%q}\n", releasedVariable, s.variables["RELEASED"])
+	fmt.Fprintf(&b, "RELEASED=${HOLDFAST_RELEASE_%.7s:-%q}\n", releasedCommit(), s.variables["RELEASED"])
 	if tools := s.variables["TOOLS"]; tools != "" {
 		fmt.Fprintf(&b, "TOOLS=${%s:-%q}\n", etcdVariable, tools)
 	}

@@ -137,7 +137,7 @@ func layOut(dir, binary string) error {
 func runSuite(ctx context.Context, dir string, s suite, o options, expected map[string]expectation, results map[string]string) error {
 	program := filepath.Join(dir, "bin", filepath.Base(s.module+s.name)+".test")
 	fmt.Println("building", s.pkg, "…")
-	build := exec.CommandContext(ctx, "go", "test", "-c", "-o", program, s.pkg)
+	build := exec.CommandContext(ctx, "go", "test", "-c", "-vet=off", "-o", program, s.pkg)
 	build.Dir = s.module
 	if out, err := build.CombinedOutput(); err != nil {
 		return fmt.Errorf("building %s: %w\n%s", s.pkg, err, out)

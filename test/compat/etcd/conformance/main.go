@@ -105,7 +105,7 @@ func layOut(ctx context.Context, dir string, o options) error {
 	builds := [][]string{
 		{"build", "-o", filepath.Join(bin, "etcdctl"), "go.etcd.io/etcd/etcdctl/v3"},
 		{"build", "-o", filepath.Join(bin, "etcdutl"), "go.etcd.io/etcd/etcdutl/v3"},
-		{"test", "-c", "-tags", "e2e", "-o", filepath.Join(tests, o.suite+".test"), suites + o.suite},
+		{"test", "-c", "-vet=off", "-tags", "e2e", "-o", filepath.Join(tests, o.suite+".test"), suites + o.suite},
 	}
 	if o.binary == "etcd" {
 		builds = append(builds, []string{"build", "-o", filepath.Join(bin, "etcd"), "go.etcd.io/etcd/server/v3"})
