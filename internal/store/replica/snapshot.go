@@ -65,6 +65,14 @@ func (h snapshotHead) conf() *pb.ConfState {
 	return conf
 }
 
+// message returns the header as raft's message, which contains no data.
+func (h snapshotHead) message(from, to uint64) *pb.Message {
+	return &pb.Message{
+		Type: pb.MsgSnap.Enum(), From: &from, To: &to, Term: &h.term,
+		Snapshot: &pb.Snapshot{Metadata: &pb.SnapshotMetadata{Index: &h.index, Term: &h.position.term, ConfState: h.conf()}},
+	}
+}
+
 // received is a state that has been received and is durable, but is not installed yet.
 type received struct {
 	staged Staged
@@ -404,6 +412,7 @@ func (r *Replica) receive(conn net.Conn, from uint64) error {
 	defer r.staging.leave()
 	repairs := r.repair.wanted.Load()
 	if s := r.Status(); !repairs && (head.index <= s.Committed || head.term < s.Term) {
+		r.box.put(event{do: func() { r.answerObsolete(head.message(from, r.peers.self)) }})
 		return errNotNeeded
 	}
 	if err := r.checkLogFollows(head); repairs && err != nil {
@@ -414,7 +423,7 @@ func (r *Replica) receive(conn net.Conn, from uint64) error {
 	}
 	r.logger.Info("receiving a snapshot", "peer", hex(from), "index", head.index)
 	rec := &received{number: r.store.state.Load() + 1, head: head, done: make(chan error, 1)}
-	decide := r.snapshotStep(rec, from)
+	decide := func() { r.staged = rec; r.stepSnapshot(head.message(from, r.peers.self)) }
 	if repairs {
 		decide = func() { r.replaceState(rec) }
 	}
@@ -494,14 +503,14 @@ func (r *Replica) stage(in io.Reader, dir string, rec *received) (err error) {
 	return seal.SyncDir(r.store.fs, r.store.dir)
 }
 
-// snapshotStep returns a function that presents a staged state to raft as a snapshot.
-func (r *Replica) snapshotStep(rec *received, from uint64) func() {
-	index, term := rec.head.index, rec.head.position.term
-	m := &pb.Message{
-		Type: pb.MsgSnap.Enum(), From: &from, To: &r.peers.self, Term: &rec.head.term,
-		Snapshot: &pb.Snapshot{Metadata: &pb.SnapshotMetadata{Index: &index, Term: &term, ConfState: rec.head.conf()}},
+// answerObsolete lets raft answer a snapshot that was refused before its transfer. Only that answer
+// tells a leader that has missed the result of an installation where this member's log ends.
+// Without it, the leader sends the same state forever if it needs this member for a quorum.
+func (r *Replica) answerObsolete(m *pb.Message) {
+	// Raft would request the installation of a later snapshot.
+	if m.GetSnapshot().GetMetadata().GetIndex() <= r.member.rn.BasicStatus().GetCommit() {
+		r.stepSnapshot(m)
 	}
-	return func() { r.staged = rec; r.stepStaged(m) }
 }
 
 // offer runs decide on the loop and waits until the staged state is installed or rejected.
@@ -517,7 +526,7 @@ func (r *Replica) offer(rec *received, decide func()) error {
 	}
 }
 
-func (r *Replica) stepStaged(m *pb.Message) {
+func (r *Replica) stepSnapshot(m *pb.Message) {
 	if err := r.member.Step(m); err != nil {
 		r.halt(err)
 	}

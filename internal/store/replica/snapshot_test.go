@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"net"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -93,6 +94,41 @@ func TestCrashAtEachStepOfASnapshot(t *testing.T) {
 	}
 	if stages["former"] == 0 || stages["received"] == 0 {
 		t.Errorf("not every stage was met: %v", stages)
+	}
+}
+
+// The leader must learn of an installed snapshot although all responses were lost. It cannot send a
+// newer snapshot instead while its state does not advance, as when the receiver completes the quorum.
+func TestLeaderLearnsOfSnapshotWhoseResponsesWereLost(t *testing.T) {
+	for name, restart := range map[string]bool{"broken connections": false, "restart": true} {
+		t.Run(name, func(t *testing.T) {
+			c := newCluster(t, 3)
+			c.leader(1, 2, 3)
+			lag := c.nodes[3]
+			testkit.Check(t, lag.kill())
+			lead := c.leader(1, 2)
+			for i := range 80 {
+				c.put(lead, fmt.Sprint(i, strings.Repeat("x", 8<<10)))
+			}
+			testkit.Until(t, "the log is truncated", func() bool { return lead.r.Status().First > 20 })
+
+			isolate := sync.OnceFunc(func() { c.net.isolate(3, 1, 2) })
+			lag.hook = func(step string) {
+				if step == "install" {
+					isolate()
+				}
+			}
+			testkit.Check(t, c.restart(lag, lag.fs))
+			testkit.Until(t, "a snapshot is installed", func() bool { return lag.r.Status().Counters.SnapshotsTaken > 0 })
+			if restart {
+				testkit.Check(t, c.restartClean(lag))
+			}
+			c.net.heal()
+			testkit.Until(t, "the leader knows that the receiver has its whole log", func() bool {
+				s := c.leader(1, 2, 3).r.Status()
+				return !slices.ContainsFunc(s.Peers, func(p PeerStatus) bool { return p.Match < s.Last })
+			})
+		})
 	}
 }
 
