@@ -507,8 +507,9 @@ func (r *Replica) stage(in io.Reader, dir string, rec *received) (err error) {
 // tells a leader that has missed the result of an installation where this member's log ends.
 // Without it, the leader sends the same state forever if it needs this member for a quorum.
 func (r *Replica) answerObsolete(m *pb.Message) {
-	// Raft would request the installation of a later snapshot.
-	if m.GetSnapshot().GetMetadata().GetIndex() <= r.member.rn.BasicStatus().GetCommit() {
+	// Raft would install a later snapshot, and would take the source of a repair for the leader.
+	s := r.member.rn.BasicStatus()
+	if !r.repair.paused && m.GetFrom() == s.Lead && m.GetSnapshot().GetMetadata().GetIndex() <= s.GetCommit() {
 		r.stepSnapshot(m)
 	}
 }
