@@ -63,13 +63,20 @@ test: build ## Run the package tests and a short test of each mode
 	$(GOTEST) -p 4 -short ./...
 	cd test && HOLDFAST_BIN=$(abspath $(BIN)) $(GOTEST) -count=1 ./smoke
 
-# Some of these suites compute and others wait, so JOBS of them run at a time (default 3). The
-# suites that wait run beside test-suites-quick, which is the longest, so that no core is idle at
-# the end. Requires curl, openssl, swtpm and what test-console requires.
-INTEGRATION := test-simulate-quick test-suites-quick test-conformance-quick test-lifecycle-quick \
-	test-slow test-conformance-consul-quick test-console test-tools
-test-integration: build ## Run the other tests of CI
-	$(MAKE) --no-print-directory --assume-old=build --keep-going --output-sync --jobs=$(or $(JOBS),3) $(INTEGRATION)
+# Some suites compute and others wait, so JOBS of them run at a time (default 3).
+PARALLEL = --no-print-directory --assume-old=build --keep-going --output-sync --jobs=$(or $(JOBS),3)
+
+# The longest suites come first, so that no core is idle at the end. Requires curl, openssl, swtpm
+# and what test-console requires.
+INTEGRATION := test-simulate-quick test-suites-quick test-golden-quick test-slow test-console test-tools
+test-integration: build ## Run the slow package tests, the console's tests and short suites
+	$(MAKE) $(PARALLEL) $(INTEGRATION)
+
+# These suites first build the last release or another project's tests, so the CI workflow runs them
+# in a separate job. Requires curl and the full git history.
+COMPATIBILITY := test-lifecycle-quick test-upgrade-quick test-conformance-quick test-conformance-consul-quick
+test-compatibility: build ## Test with the last release, and with the tests of etcd and Consul
+	$(MAKE) $(PARALLEL) $(COMPATIBILITY)
 
 # See docs/development/verify.md.
 verify: $(if $(filter 1,$(LIST)),,build) ## Run every other suite (hours); takes ONLY, MINUTES and LIST=1

@@ -1,5 +1,6 @@
-# The suites of `make test-integration` and `make verify`. Run these targets from the root of the
-# repository. test/verify/suites.go assigns each suite to a tier and lists the programs that it needs.
+# The suites of `make test-integration`, `make test-compatibility` and `make verify`. Run these
+# targets from the root of the repository. test/verify/suites.go assigns each suite to a tier and
+# lists the programs that it needs.
 
 CONFORM := cd test/compat/etcd && $(GO) run ./conformance -binary ../../../$(BIN)
 CONSUL  := cd test/compat/consul && $(GO) run ./conformance -binary ../../../$(BIN)
@@ -13,13 +14,19 @@ test-slow: ## Run the package tests that `make test` skips or shortens
 	tests=$$(.ci/slow-tests) && $(GOTEST) -count=1 $$tests
 
 test-suites-quick: build ## Run the short tests of the suites in test/
-	cd test && HOLDFAST_BIN=$(abspath $(BIN)) $(GOTEST) -count=1 -short $$($(GO) list ./... | grep -Ev '/(smoke|simulation)$$')
+	cd test && HOLDFAST_BIN=$(abspath $(BIN)) $(GOTEST) -count=1 -short $$($(GO) list ./... | grep -Ev '/(smoke|simulation|upgrade)$$')
+
+test-golden-quick: build ## Open the files that each release wrote
+	cd test && HOLDFAST_BIN=$(abspath $(BIN)) $(GOTEST) -count=1 -short -run '^TestGolden' ./upgrade
+
+test-upgrade-quick: build ## Upgrade, downgrade and fail over with the last release
+	cd test && HOLDFAST_BIN=$(abspath $(BIN)) $(GOTEST) -count=1 -short -skip '^TestGolden' ./upgrade
 
 # The simulation has a virtual clock, so it can yield to the suites that run beside it.
 test-simulate-quick: ## Run the tests of the simulation, with 12 seeds
 	cd test && nice $(GOTEST) -timeout 80m -count=1 -short ./simulation
 
-# Each release costs a build, and test-suites-quick already needs the last one.
+# Each release costs a build, and test-upgrade-quick already needs the last one.
 test-lifecycle-quick: export LIFECYCLE_RELEASE := 7679efd1
 test-lifecycle-quick: export HOLDFAST_BIN := $(abspath $(BIN))
 test-lifecycle-quick: build ## Run a few lifecycle sequences in each mode

@@ -19,7 +19,7 @@ jobs:
     steps:
       - uses: actions/checkout@v5
         with:
-          fetch-depth: 0 # The upgrade tests build released commits.
+          fetch-depth: 0 # The tests check the commits that the result file names.
           persist-credentials: false
       - uses: actions/setup-go@v6
         with:
@@ -31,6 +31,22 @@ jobs:
           node-version: 26
       # Root installs packages, and creates the namespaces of some tests.
       - run: sudo env "PATH=$PATH" "GOCACHE=$(go env GOCACHE)" "GOMODCACHE=$(go env GOMODCACHE)" CI=true .ci/run
+
+  compatibility:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 30
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          fetch-depth: 0 # The upgrade tests build released commits.
+          persist-credentials: false
+      - uses: actions/setup-go@v6
+        with:
+          go-version: "1.27"
+          check-latest: true
+          cache: false # The cache of the check job has the same key, but no build of a release.
+      # Root creates the namespaces of some tests.
+      - run: sudo env "PATH=$PATH" make test-compatibility
 
   race:
     runs-on: ubuntu-24.04
