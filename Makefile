@@ -66,17 +66,17 @@ test: build ## Run the package tests and a short test of each mode
 # Some suites compute and others wait, so JOBS of them run at a time (default 3).
 PARALLEL = --no-print-directory --assume-old=build --keep-going --output-sync --jobs=$(or $(JOBS),3)
 
-# The longest suites come first, so that no core is idle at the end. Requires curl, openssl, swtpm
+# The suites that wait start early, so that no core is idle at the end. Requires curl, openssl, swtpm
 # and what test-console requires.
-INTEGRATION := test-simulate-quick test-suites-quick test-golden-quick test-slow test-console test-tools
-test-integration: build ## Run the slow package tests, the console's tests and short suites
+INTEGRATION := test-simulate-quick test-suites-quick test-console test-golden-quick test-tools
+test-integration: build ## Run the console's tests and the short forms of most suites
 	$(MAKE) $(PARALLEL) $(INTEGRATION)
 
-# These suites first build the last release or another project's tests, so the CI workflow runs them
-# in a separate job. Requires curl and the full git history.
-COMPATIBILITY := test-lifecycle-quick test-upgrade-quick test-conformance-quick test-conformance-consul-quick
-test-compatibility: build ## Test with the last release, and with the tests of etcd and Consul
-	$(MAKE) $(PARALLEL) $(COMPATIBILITY)
+# These tests do not fit into the 25 minutes of .ci/run on two cores, so the CI workflow runs them in
+# a separate job. Requires curl, openssl, swtpm and the full git history.
+EXTENDED := test-lifecycle-quick test-upgrade-quick test-slow test-conformance-quick test-conformance-consul-quick
+test-extended: build ## Run the slow package tests, and the short compatibility suites
+	$(MAKE) $(PARALLEL) $(EXTENDED)
 
 # See docs/development/verify.md.
 verify: $(if $(filter 1,$(LIST)),,build) ## Run every other suite (hours); takes ONLY, MINUTES and LIST=1

@@ -1,4 +1,4 @@
-# The suites of `make test-integration`, `make test-compatibility` and `make verify`. Run these
+# The suites of `make test-integration`, `make test-extended` and `make verify`. Run these
 # targets from the root of the repository. test/verify/suites.go assigns each suite to a tier and
 # lists the programs that it needs.
 

@@ -32,7 +32,7 @@ jobs:
       # Root installs packages, and creates the namespaces of some tests.
       - run: sudo env "PATH=$PATH" "GOCACHE=$(go env GOCACHE)" "GOMODCACHE=$(go env GOMODCACHE)" CI=true .ci/run
 
-  compatibility:
+  extended:
     runs-on: ubuntu-24.04
     timeout-minutes: 30
     steps:
@@ -45,8 +45,9 @@ jobs:
           go-version: "1.27"
           check-latest: true
           cache: false # The cache of the check job has the same key, but no build of a release.
+      - run: sudo apt-get update && sudo apt-get install -y swtpm
       # Root creates the namespaces of some tests.
-      - run: sudo env "PATH=$PATH" make test-compatibility
+      - run: sudo env "PATH=$PATH" make test-extended
 
   race:
     runs-on: ubuntu-24.04

@@ -206,7 +206,7 @@ func TestPageMatchesTheResultFile(t *testing.T) {
 func TestEveryTargetBelongsToATier(t *testing.T) {
 	root := clustertest.Root(t)
 	rules := read(t, root, "test/suites.mk")
-	lists := regexp.MustCompile(`(INTEGRATION|COMPATIBILITY) := (.*\\\n)*.*`).FindAllString(read(t, root, "Makefile"), -1)
+	lists := regexp.MustCompile(`(INTEGRATION|EXTENDED) := (.*\\\n)*.*`).FindAllString(read(t, root, "Makefile"), -1)
 	known := append(strings.Fields(strings.Join(lists, " ")), "test-race-quick", "test-robustness-quick") // subsets of suites
 	for _, s := range suites {
 		target := strings.Fields(s.command(false))[1]
@@ -216,7 +216,7 @@ func TestEveryTargetBelongsToATier(t *testing.T) {
 	}
 	for _, m := range regexp.MustCompile(`(?m)^((?:test-|fuzz)\S*):.*\n\t`).FindAllStringSubmatch(rules, -1) {
 		if !slices.Contains(known, m[1]) {
-			t.Errorf("no tier runs %s; add it to suites.go, or to INTEGRATION or COMPATIBILITY in the Makefile", m[1])
+			t.Errorf("no tier runs %s; add it to suites.go, or to INTEGRATION or EXTENDED in the Makefile", m[1])
 		}
 	}
 }

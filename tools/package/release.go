@@ -23,7 +23,7 @@ func release(ctx context.Context, o options, version string, skipTests bool) err
 	if skipTests {
 		fmt.Fprintln(o.out, "TESTS SKIPPED, as SKIP_TESTS=1 says")
 	} else {
-		cmd := exec.CommandContext(ctx, "make", "lint", "test", "test-integration", "test-compatibility")
+		cmd := exec.CommandContext(ctx, "make", "lint", "test", "test-integration", "test-extended")
 		cmd.Dir, cmd.Stdout, cmd.Stderr = o.root, o.out, os.Stderr
 		if err := cmd.Run(); err != nil {
 			return fmt.Errorf("%s: %w: nothing was released", cmd, err)
