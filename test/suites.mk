@@ -22,9 +22,8 @@ test-golden-quick: build ## Open the files that each release wrote
 test-upgrade-quick: build ## Upgrade, downgrade and fail over with the last release
 	cd test && HOLDFAST_BIN=$(abspath $(BIN)) $(GOTEST) -count=1 -short -skip '^TestGolden' ./upgrade
 
-# The simulation has a virtual clock, so it can yield to the suites that run beside it.
 test-simulate-quick: ## Run the tests of the simulation, with 12 seeds
-	cd test && nice $(GOTEST) -timeout 80m -count=1 -short ./simulation
+	cd test && $(GOTEST) -timeout 80m -count=1 -short ./simulation
 
 # Each release costs a build, and test-upgrade-quick already needs the last one.
 test-lifecycle-quick: export LIFECYCLE_RELEASE := 7679efd1
