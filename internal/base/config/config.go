@@ -222,6 +222,9 @@ type Seal struct {
 	// EncryptionPrefix is the key prefix to which the EncryptionConfiguration applies. It must
 	// match kube-apiserver's --etcd-prefix. Default: /registry.
 	EncryptionPrefix string `yaml:"encryption-etcd-prefix"`
+	// KeepEtcdFiles keeps the plaintext files of etcd that the member has set aside at an import,
+	// instead of deleting them after seven days of healthy service.
+	KeepEtcdFiles bool `yaml:"-"`
 }
 
 // Raft configures consensus timing, log retention and membership rules.

@@ -13,7 +13,7 @@ import (
 // Feature levels. A command is rejected while the cluster's level is below the command's level.
 const (
 	FirstLevel uint32 = 1
-	MaxLevel   uint32 = 12 // the highest level that this build supports
+	MaxLevel   uint32 = 13 // the highest level that this build supports
 
 	// StaticLevel is the initial feature level of a cluster created with --initial-cluster. Each
 	// initial member creates the initial state independently. StaticLevel must never change,
