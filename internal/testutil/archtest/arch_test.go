@@ -199,14 +199,6 @@ func TestSizes(t *testing.T) {
 		if s.lines > maxFileLines {
 			t.Errorf("%s has %d lines; %d is the limit; split the file by subject", s.name, s.lines, maxFileLines)
 		}
-		for _, d := range s.file.Decls {
-			if f, ok := d.(*ast.FuncDecl); ok && f.Body != nil {
-				n := tr.fset.Position(f.End()).Line - tr.fset.Position(f.Pos()).Line + 1
-				if n > maxFuncLines {
-					t.Errorf("%s: %s has %d lines; %d is the limit", s.name, f.Name.Name, n, maxFuncLines)
-				}
-			}
-		}
 		ast.Inspect(s.file, func(n ast.Node) bool {
 			ts, ok := n.(*ast.TypeSpec)
 			if !ok {

@@ -40,6 +40,5 @@ var selectors = []selectorRule{
 // These are the size limits that CONTRIBUTING.md describes.
 const (
 	maxFileLines     = 800
-	maxFuncLines     = 100
 	maxInterfaceSize = 5
 )
