@@ -26,7 +26,7 @@ test-simulate-quick: ## Run the tests of the simulation, with 12 seeds
 	cd test && $(GOTEST) -timeout 80m -count=1 -short ./simulation
 
 # Each release costs a build, and test-upgrade-quick already needs the last one.
-test-lifecycle-quick: export LIFECYCLE_RELEASE := 7679efd1
+test-lifecycle-quick: export LIFECYCLE_RELEASE := 22739537
 test-lifecycle-quick: export HOLDFAST_BIN := $(abspath $(BIN))
 test-lifecycle-quick: build ## Run a few lifecycle sequences in each mode
 	$(MAKE) test-lifecycle FIRST=3 SEEDS=2
@@ -111,7 +111,7 @@ test-robustness: ## Run etcd's robustness suite (15 to 30 minutes)
 	cd test/compat/robustness && $(GO) run . -runs $(or $(RUNS),3)
 
 test-robustness-mixed: ## Run its scenarios for three members, with one member of the last release
-	cd test/compat/robustness && $(GO) run . -mixed 7679efd1 -runs $(or $(RUNS),3)
+	cd test/compat/robustness && $(GO) run . -mixed 22739537 -runs $(or $(RUNS),3)
 
 test-robustness-quick: ## Run two scenarios of the robustness suite once
 	cd test/compat/robustness && $(GO) run . -quick

@@ -28,7 +28,7 @@ import (
 )
 
 const (
-	release = "7679efd1" // the commit of the last release
+	release = "22739537" // the commit of the last release
 	// electionBaseline is the last release without early elections. -elections shows that they add
 	// no elections.
 	electionBaseline = "5cc28946"

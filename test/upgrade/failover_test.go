@@ -15,7 +15,7 @@ import (
 // another release, in both directions.
 func TestFailoverAcrossReleases(t *testing.T) {
 	t.Parallel()
-	former, today := clustertest.Release(t, candidate2.commit), clustertest.Binary(t)
+	former, today := clustertest.Release(t, candidate3.commit), clustertest.Binary(t)
 	for direction, binaries := range map[string][2]string{"to today": {former, today}, "to the release": {today, former}} {
 		for name, scenario := range map[string]func(t *testing.T, primary, standby *clustertest.Host){
 			"lost cluster is fenced":              lostClusterIsFenced,

@@ -31,8 +31,9 @@ var (
 	preview3   = release{"5cc28946a6901a3ff2fbda52213b55fd44706ed0", 9, true}
 	candidate1 = release{"755b44deff4280a448145d279238078734dd2cbe", 10, true}
 	candidate2 = release{"7679efd1624a2435a9b3cc4ab39046af3cd839a3", 11, true}
+	candidate3 = release{"2273953747c56115262a0378ef5ff8e033e8c45c", 12, true}
 
-	releases = []release{preview1, preview2, preview3, candidate1, candidate2}
+	releases = []release{preview1, preview2, preview3, candidate1, candidate2, candidate3}
 )
 
 // recentReleases returns the last release. If today's feature level is that release's, it adds the
