@@ -72,8 +72,7 @@ INTEGRATION := test-simulate-quick test-suites-quick test-console test-golden-qu
 test-integration: build ## Run the console's tests and the short forms of most suites
 	$(MAKE) $(PARALLEL) $(INTEGRATION)
 
-# These tests do not fit into the 25 minutes of .ci/run on two cores, so the CI workflow runs them in
-# a separate job. Requires curl, openssl, swtpm and the full git history.
+# Requires curl, openssl, swtpm and the full git history.
 EXTENDED := test-lifecycle-quick test-upgrade-quick test-slow test-conformance-quick test-conformance-consul-quick
 test-extended: build ## Run the slow package tests, and the short compatibility suites
 	$(MAKE) $(PARALLEL) $(EXTENDED)

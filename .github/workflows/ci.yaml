@@ -19,7 +19,7 @@ jobs:
     steps:
       - uses: actions/checkout@v5
         with:
-          fetch-depth: 0 # The tests check the commits that the result file names.
+          fetch-depth: 0 # The upgrade tests build released commits.
           persist-credentials: false
       - uses: actions/setup-go@v6
         with:
@@ -31,23 +31,6 @@ jobs:
           node-version: 26
       # Root installs packages, and creates the namespaces of some tests.
       - run: sudo env "PATH=$PATH" "GOCACHE=$(go env GOCACHE)" "GOMODCACHE=$(go env GOMODCACHE)" CI=true .ci/run
-
-  extended:
-    runs-on: ubuntu-24.04
-    timeout-minutes: 30
-    steps:
-      - uses: actions/checkout@v5
-        with:
-          fetch-depth: 0 # The upgrade tests build released commits.
-          persist-credentials: false
-      - uses: actions/setup-go@v6
-        with:
-          go-version: "1.27"
-          check-latest: true
-          cache: false # The cache of the check job has the same key, but no build of a release.
-      - run: sudo apt-get update && sudo apt-get install -y swtpm
-      # Root creates the namespaces of some tests.
-      - run: sudo env "PATH=$PATH" make test-extended
 
   race:
     runs-on: ubuntu-24.04
