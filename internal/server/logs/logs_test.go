@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"encoding/json"
 	"errors"
+	"fmt"
 	"log/slog"
 	"os"
 	"path/filepath"
@@ -12,6 +13,7 @@ import (
 	"time"
 
 	"holdfast.dev/holdfast/internal/base/config"
+	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
 func open(t *testing.T, c config.Log) (*Log, *bytes.Buffer) {
@@ -82,29 +84,51 @@ func TestLevelsAndFormats(t *testing.T) {
 	}
 }
 
-func TestRotation(t *testing.T) {
+func TestRotationDeletesOnlyItsOwnBackups(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
-	path := filepath.Join(dir, "x.log")
-	l, _ := open(t, config.Log{Level: "info", Format: "json", Outputs: []string{path}, Rotate: true, Rotation: `{"maxsize":1,"maxbackups":2,"compress":true}`})
-	line := strings.Repeat("x", 300<<10)
-	for range 16 {
-		l.Info(line)
+	expired := "etcd-2020-01-02T03-04-05.000.log"
+	foreign := []string{"etcd-events.log", "etcd-backup.log.gz", "etcd-events-2020-01-02T03-04-05.000.log"}
+	longAgo := time.Date(2020, 1, 2, 3, 4, 5, 0, time.UTC)
+	for _, name := range append(foreign, expired) {
+		path := filepath.Join(dir, name)
+		testkit.Check(t, os.WriteFile(path, []byte("a line\n"), 0o600))
+		testkit.Check(t, os.Chtimes(path, longAgo, longAgo))
 	}
-	names, err := filepath.Glob(filepath.Join(dir, "*"))
-	if err != nil {
-		t.Fatal(err)
+
+	path := filepath.Join(dir, "etcd.log")
+	l, _ := open(t, config.Log{Outputs: []string{path}, Rotate: true, Rotation: `{"maxsize":1,"maxage":7,"maxbackups":1,"compress":true}`})
+	for range 4 { // The fourth line exceeds 1 MiB.
+		l.Info(strings.Repeat("x", 300<<10))
 	}
-	gz := 0
-	for _, n := range names {
-		if strings.HasSuffix(n, ".gz") {
-			gz++
+
+	// Backups are compressed and deleted in the background.
+	testkit.Eventually(t, "one compressed backup remains", func() error {
+		backups, err := filepath.Glob(filepath.Join(dir, "etcd-2*"))
+		if len(backups) != 1 || filepath.Ext(backups[0]) != ".gz" {
+			return fmt.Errorf("the backups are %v", backups)
+		}
+		return err
+	})
+	for _, name := range foreign {
+		if _, err := os.Stat(filepath.Join(dir, name)); err != nil {
+			t.Errorf("the file of another program is gone: %v", err)
 		}
 	}
-	if len(names) != 3 || gz != 2 {
-		t.Errorf("files %v", names)
+	info, err := os.Stat(path)
+	testkit.Check(t, err)
+	if info.Size() > 1<<20 || info.Mode().Perm() != 0o600 {
+		t.Errorf("the log has %d bytes and mode %v, want at most 1 MiB and 0600", info.Size(), info.Mode())
 	}
-	if info, err := os.Stat(path); err != nil || info.Size() > 1<<20 || info.Mode().Perm() != 0o600 {
-		t.Errorf("%v %v", info, err)
+}
+
+func TestRotatedLogMustBeWritable(t *testing.T) {
+	t.Parallel()
+	file := filepath.Join(t.TempDir(), "file")
+	testkit.Check(t, os.WriteFile(file, nil, 0o600))
+
+	_, err := Open(config.Log{Outputs: []string{filepath.Join(file, "etcd.log")}, Rotate: true, Rotation: "{}"}, Streams{})
+	if err == nil {
+		t.Error("a log below a regular file was opened, want an error at the start")
 	}
 }

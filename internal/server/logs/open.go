@@ -7,10 +7,11 @@ import (
 	"io"
 	"log/slog"
 	"os"
-	"path/filepath"
 	"slices"
 	"strings"
 	"time"
+
+	"gopkg.in/natefinch/lumberjack.v2"
 
 	"holdfast.dev/holdfast/internal/base/config"
 )
@@ -145,7 +146,7 @@ func (l *Log) open(c config.Log, s Streams) ([]io.Writer, error) {
 		default:
 			var f io.WriteCloser
 			if c.Rotate {
-				f, err = openRotating(filepath.Clean(o), rotation, s.Now)
+				f, err = rotation.open(o)
 			} else {
 				f, err = os.OpenFile(o, os.O_APPEND|os.O_CREATE|os.O_WRONLY, 0o600)
 			}
@@ -182,6 +183,22 @@ type rotation struct {
 	MaxBackups int  `json:"maxbackups"`
 	LocalTime  bool `json:"localtime"`
 	Compress   bool `json:"compress"`
+}
+
+// open opens a log file that is rotated by r.
+func (r rotation) open(path string) (io.WriteCloser, error) {
+	file := &lumberjack.Logger{
+		Filename:   path,
+		MaxSize:    r.MaxSize,
+		MaxAge:     r.MaxAge,
+		MaxBackups: r.MaxBackups,
+		LocalTime:  r.LocalTime,
+		Compress:   r.Compress,
+	}
+
+	// The first write opens the file, and a path that cannot be written must stop the start.
+	_, err := file.Write(nil)
+	return file, err
 }
 
 func parseRotation(c config.Log) (rotation, error) {
