@@ -50,6 +50,10 @@ member. The member name defaults to the hostname and can be set with --name.`,
 			if ttl < time.Second {
 				return cmdutil.UsageError(fmt.Errorf("--ttl %s: must be at least 1s", ttl))
 			}
+			if err := cmdutil.MakePrivate(cmd.OutOrStdout()); err != nil {
+				return err
+			}
+
 			answer, err := api.CreateJoinToken.Call(cmd.Context(), &t, admintypes.TokenRequest{TTL: int64(ttl / time.Second)})
 			if err != nil {
 				return err

@@ -43,24 +43,33 @@ func DivertReport(cmd *cobra.Command) (stdout io.Writer) {
 
 // PrintableFile lets a path flag of cmd be Stdout. The file is printed after the command has succeeded,
 // so the flag must not name a key that a running cluster depends on.
-func PrintableFile(cmd *cobra.Command, flag string) { printAfterward(cmd, flag, false, new(string)) }
+func PrintableFile(cmd *cobra.Command, flag string) { printAfterward(cmd, flag, &Printer{}) }
+
+// PrintablePublicFile is like PrintableFile for a file without a secret, such as a certificate or a CRL.
+func PrintablePublicFile(cmd *cobra.Command, flag string) {
+	printAfterward(cmd, flag, &Printer{Public: true})
+}
 
 // PrintableTree is like PrintableFile for a directory, which is printed as a tar archive.
-func PrintableTree(cmd *cobra.Command, flag string) { printAfterward(cmd, flag, true, new(string)) }
+func PrintableTree(cmd *cobra.Command, flag string) {
+	printAfterward(cmd, flag, &Printer{Directory: true})
+}
 
 // PrintableDirectory is like PrintableTree for a directory without subdirectories. It adds the flag
 // --secret.
 func PrintableDirectory(cmd *cobra.Command, flag string) {
-	printAfterward(cmd, flag, true, cmd.Flags().String("secret", "", SecretUsage))
+	p := &Printer{Directory: true}
+	cmd.Flags().StringVar(&p.Secret, "secret", "", SecretUsage)
+	printAfterward(cmd, flag, p)
 }
 
 // SecretUsage describes the flag --secret.
 const SecretUsage = "print the files as a Kubernetes Secret with this `name`, instead of writing them"
 
-func printAfterward(cmd *cobra.Command, flag string, directory bool, secret *string) {
+func printAfterward(cmd *cobra.Command, flag string, p *Printer) {
 	AcceptStdout(cmd, flag)
 	run, f := cmd.RunE, cmd.Flags().Lookup(flag)
-	if directory {
+	if p.Directory {
 		f.Usage += " as a tar archive"
 	}
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
@@ -71,16 +80,18 @@ func printAfterward(cmd *cobra.Command, flag string, directory bool, secret *str
 			}
 		})
 		switch {
-		case directory && cmd.Flags().Changed("secret") && *secret == "":
+		case p.Directory && cmd.Flags().Changed("secret") && p.Secret == "":
 			return UsageError(errors.New("--secret must not be empty"))
 		case f.Value.String() == Stdout && other != "":
 			return UsageError(fmt.Errorf("only one of --%s and --%s can be -", other, flag))
-		case *secret != "" && f.Changed && f.Value.String() != Stdout:
+		case p.Secret != "" && f.Changed && f.Value.String() != Stdout:
 			return UsageError(fmt.Errorf("--secret prints the files; omit --%s", flag))
-		case *secret == "" && f.Value.String() != Stdout:
+		case p.Secret == "" && f.Value.String() != Stdout:
 			return run(cmd, args)
 		}
-		p := Printer{Out: cmd.OutOrStdout(), Report: cmd.ErrOrStderr(), Directory: directory, JSON: WantsJSON(cmd), Secret: *secret}
+
+		p.Out, p.Report = cmd.OutOrStdout(), cmd.ErrOrStderr()
+		p.JSON = WantsJSON(cmd)
 		return p.Run(cmd.Context(), func(path string, report io.Writer) error {
 			cmd.SetOut(report)
 			cmd.SetErr(report)
@@ -96,6 +107,7 @@ func printAfterward(cmd *cobra.Command, flag string, directory bool, secret *str
 type Printer struct {
 	Out, Report io.Writer
 	Directory   bool
+	Public      bool   // the file has no secret, so other users may read the output
 	JSON        bool   // the report is JSON
 	Secret      string // the name of a Kubernetes Secret for the directory; empty selects a tar archive
 }
@@ -111,6 +123,12 @@ func (p Printer) Run(ctx context.Context, write func(path string, report io.Writ
 	case IsNullDevice(p.Out), p.Directory && p.Secret == "" && isFile && IsTerminal(f):
 		return WithHint(errors.New("standard output cannot receive the files; nothing was changed"), "redirect it to a file or a pipe, and omit -t from `kubectl exec`")
 	}
+	if !p.Public { // This comes first, so that no key is issued in vain.
+		if err := MakePrivate(p.Out); err != nil {
+			return err
+		}
+	}
+
 	dir, err := os.MkdirTemp("/dev/shm", "holdfast") // keeps private keys off the disk
 	if err != nil {
 		if dir, err = os.MkdirTemp("", "holdfast"); err != nil {
@@ -127,7 +145,7 @@ func (p Printer) Run(ctx context.Context, write func(path string, report io.Writ
 	}
 	text, err := p.encode(path)
 	if err == nil {
-		err = WriteSecret(ctx, p.Out, string(text))
+		err = deliver(ctx, p.Out, string(text))
 	}
 	if err != nil {
 		return WithHint(fmt.Errorf("the command has succeeded, but its files could not be printed: %w", err), "discard its output, including any recovery code. Fix the output destination, and run the command again")

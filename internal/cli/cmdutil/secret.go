@@ -18,9 +18,40 @@ import (
 // ErrInterrupted is returned if a signal interrupts a command.
 var ErrInterrupted = errors.New("interrupted")
 
-// WriteSecret writes text, which contains a secret that is shown only once. WriteSecret returns an
-// error if a regular file cannot be synced, or if a pipe is closed before the text is read.
+// MakePrivate prepares w for a secret. The shell creates the file of a redirection with the user's
+// umask, which usually lets every user of the host read it.
+func MakePrivate(w io.Writer) error {
+	f, ok := OutputFile(w)
+	if !ok {
+		return nil
+	}
+	info, err := f.Stat()
+	if err != nil {
+		return err
+	}
+	const othersBits = 0o077
+	if !info.Mode().IsRegular() || info.Mode()&othersBits == 0 {
+		return nil
+	}
+
+	if err := f.Chmod(info.Mode() &^ othersBits); err != nil {
+		// For example, the command runs under sudo -u, and the file belongs to the calling user.
+		return fmt.Errorf("other users can read the output file, and it cannot be made private (%w); run `chmod 600` on it first", errors.Unwrap(err))
+	}
+	return nil
+}
+
+// WriteSecret makes w private, and delivers text to it.
 func WriteSecret(ctx context.Context, w io.Writer, text string) error {
+	if err := MakePrivate(w); err != nil {
+		return err
+	}
+	return deliver(ctx, w, text)
+}
+
+// deliver writes text that cannot be shown again. It returns an error if a regular file cannot be
+// synced, or if a pipe is closed before the text is read.
+func deliver(ctx context.Context, w io.Writer, text string) error {
 	if ctx.Err() != nil {
 		return ErrInterrupted
 	}

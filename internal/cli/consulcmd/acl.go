@@ -280,10 +280,16 @@ func render[T any](a *aclCall, data []byte, describe func(T, *page)) (string, er
 // printACL prints the result of render.
 func printACL[T any](a *aclCall, data []byte, describe func(T, *page)) error {
 	text, err := render(a, data, describe)
-	if err == nil {
-		fmt.Fprint(a.std.out, text)
+	if err != nil {
+		return err
 	}
-	return err
+	if strings.Contains(text, "SecretID") { // Both formats of a token have this label.
+		if err := cmdutil.MakePrivate(a.std.out); err != nil {
+			return err
+		}
+	}
+	fmt.Fprint(a.std.out, text)
+	return nil
 }
 
 // printNewToken prints a token that has just been created.

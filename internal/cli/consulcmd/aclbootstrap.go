@@ -53,6 +53,11 @@ func aclBootstrap(args []string, std streams) error {
 			return err
 		}
 	}
+
+	// A cluster can be bootstrapped only once, so the output must be ready for the token.
+	if err := cmdutil.MakePrivate(std.out); err != nil {
+		return err
+	}
 	a.client.anonymous = true // a token that has been lost or deleted must not prevent the bootstrap
 	data, err := a.client.call(http.MethodPut, "/v1/acl/bootstrap", nil, body)
 	if index := resetIndexIn(err); index != "" && *reset {

@@ -9,6 +9,7 @@ import (
 	"slices"
 
 	"holdfast.dev/holdfast/internal/api/consultypes"
+	"holdfast.dev/holdfast/internal/cli/cmdutil"
 )
 
 // consulKeyring lists, installs, activates or removes the gossip encryption keys of a running
@@ -51,6 +52,10 @@ func consulKeyring(args []string, std streams) error {
 		return change(http.MethodPut, "Changing primary gossip encryption key...", *use)
 	case *remove != "":
 		return change(http.MethodDelete, "Removing gossip encryption key...", *remove)
+	}
+
+	if err := cmdutil.MakePrivate(std.out); err != nil {
+		return err
 	}
 	fmt.Fprintln(std.out, "==> Gathering installed encryption keys...")
 	var rings []consultypes.GossipKeys

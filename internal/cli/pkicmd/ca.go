@@ -213,8 +213,8 @@ func newCAInit() *cobra.Command {
 	f.StringVar(&rootOut, "root-out", "", rootOutHelp)
 	p.flags(cmd)
 	t.flags(cmd)
-	cmdutil.PrintableFile(cmd, "csr-out")
-	cmdutil.PrintableFile(cmd, "root-out")
+	cmdutil.PrintablePublicFile(cmd, "csr-out")
+	cmdutil.PrintablePublicFile(cmd, "root-out")
 	return cmd
 }
 

@@ -99,7 +99,7 @@ remove a setting, use --external=false, --network none, --profile none or
 	fl.StringVar(&rootOut, "root-out", "", rootOutHelp)
 	fl.BoolVar(&key, "new-key", false, "create an external account binding key for a single account")
 	t.flags(cmd)
-	cmdutil.PrintableFile(cmd, "root-out")
+	cmdutil.PrintablePublicFile(cmd, "root-out")
 	return cmd
 }
 

@@ -116,7 +116,7 @@ as DER if its name ends in .crl or .der.`,
 	cmd.Flags().StringVar(&out, "out", "", "file to write the CRL to")
 	cmd.Flags().BoolVar(&delta, "delta", false, "print the delta CRL, which contains only recent revocations (see holdfast ca delta)")
 	t.flags(cmd, "pem", "der", "json")
-	cmdutil.PrintableFile(cmd, "out")
+	cmdutil.PrintablePublicFile(cmd, "out")
 	return cmd
 }
 

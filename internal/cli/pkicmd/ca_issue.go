@@ -317,7 +317,7 @@ same certificate. The profiles are:
 	f.StringVar(&file, "csr", "", "path to the CSR file, or - for standard input")
 	f.StringVar(&out, "out", "", "new file to write the certificate to (default: standard output)")
 	o.flags(cmd)
-	cmdutil.PrintableFile(cmd, "out")
+	cmdutil.PrintablePublicFile(cmd, "out")
 	return cmd
 }
 

@@ -119,7 +119,7 @@ automatically.`,
 	f.BoolVar(&replace, "replace", false, "overwrite existing files")
 	cmdutil.AddOutputFlag(cmd, &output)
 	cmdutil.PrintableFile(cmd, "out")
-	cmdutil.PrintableFile(cmd, "truststore")
+	cmdutil.PrintablePublicFile(cmd, "truststore")
 	return cmd
 }
 

@@ -87,6 +87,9 @@ encryption configuration is shown as ciphertext.`,
 				}
 				span = storage.Span{Start: prefix, End: ordered.PrefixEnd(prefix)}
 			}
+			if err := cmdutil.MakePrivate(cmd.OutOrStdout()); err != nil { // The rows are decrypted.
+				return err
+			}
 			return withState(&o, cmd, func(d *datadir.Dir) error {
 				return d.Rows(cmd.Context(), span, limit, func(key, value []byte) error {
 					if cmdutil.WantsJSON(cmd) {

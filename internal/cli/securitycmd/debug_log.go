@@ -81,6 +81,9 @@ Both formats have these fields:
 			if o.dataDir == "" {
 				return cmdutil.UsageError(errors.New("--data-dir is required"))
 			}
+			if err := cmdutil.MakePrivate(cmd.OutOrStdout()); err != nil { // The values are decrypted.
+				return err
+			}
 			out := bufio.NewWriter(cmd.OutOrStdout())
 			p := &logPrinter{enc: cmdutil.JSONLines(out), seen: map[state.Proposal]bool{}, removed: map[uint64]bool{}}
 			var print func(replica.Logged) error

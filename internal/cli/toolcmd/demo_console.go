@@ -81,6 +81,10 @@ func (d demoConsole) start(ctx context.Context) (stop func(), err error) {
 	if err != nil {
 		return stop, err
 	}
+	if err := cmdutil.MakePrivate(d.cmd.OutOrStdout()); err != nil { // It receives the link that signs in.
+		return stop, err
+	}
+
 	// With --context, a command that is pasted into another terminal cannot reach a real cluster.
 	ui, err := console.Listen(console.LocalOptions{
 		Address: netip.MustParseAddrPort("127.0.0.1:0"), Cluster: cluster, Writable: true, Name: "Demo cluster",

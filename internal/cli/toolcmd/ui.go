@@ -92,6 +92,9 @@ func (f *uiFlags) run(cmd *cobra.Command) error {
 	var page redirectPage
 	defer page.remove()
 	o.Cluster, o.Flags, o.SignedIn = cluster, acceptedFlags(cmd.Root(), connectionFlags(&shown)...), page.remove
+	if err := cmdutil.MakePrivate(cmd.OutOrStdout()); err != nil { // It receives the link that signs in.
+		return err
+	}
 	ui, err := console.Listen(o)
 	if errors.Is(err, syscall.EADDRINUSE) {
 		return cmdutil.WithHint(err, "choose another port, or omit --listen to use a free port")
