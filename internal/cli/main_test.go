@@ -64,7 +64,14 @@ func runScripts(t *testing.T, quick bool) {
 			}
 			return nil
 		},
-		Cmds: map[string]func(ts *testscript.TestScript, neg bool, args []string){"waitlog": waitLog, "completes": completes, "json": printsJSON, "capture": capture},
+		Cmds: map[string]func(ts *testscript.TestScript, neg bool, args []string){
+			"waitlog":   waitLog,
+			"completes": completes,
+			"json":      printsJSON,
+			"capture":   capture,
+			"changes":   changes,
+			"asks":      asks,
+		},
 		Condition: func(name string) (bool, error) {
 			if name != "bash-completion" {
 				return false, fmt.Errorf("unknown condition %s", name)

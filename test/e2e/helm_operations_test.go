@@ -190,7 +190,7 @@ func (n helmNode) rotateKeys(l *helmLoad) {
 	n.must(inFirstPod + "ctl put /load/later value")
 	wrong := time.Now().UTC().Format(time.RFC3339Nano)
 	n.awaitBackup(l)
-	n.must("mv new-code code; " + inFirstPod + "rotate backup >>code") // the restore needs both codes
+	n.must("mv new-code code; " + inFirstPod + "rotate backup --yes >>code") // the restore needs both codes
 	n.match(inFirstPod+"status -o json", "backup-code-pending")
 	n.must("tail -n 1 code | kubectl exec -i holdfast-0 -- holdfast rotate backup --confirm -")
 	n.awaitBackup(l)

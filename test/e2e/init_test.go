@@ -137,7 +137,7 @@ func TestInitClusterIsRestoredAfterRotation(t *testing.T) {
 	c.put("blue")
 	c.write("code", c.code)
 	c.Admin.Refused([]string{"rotate", "join-secret", "--out", "secret"}, "holdfast rotate backup")
-	c.Must("rotate", "backup", "--code-out", "next")
+	c.Must("rotate", "backup", "--yes", "--code-out", "next")
 	next, err := os.ReadFile(c.Path("next"))
 	check(t, err)
 	c.code = strings.TrimSpace(string(next))
@@ -166,7 +166,7 @@ func TestInitClusterKeepsRevocationsWhenRestoredBeforeRotation(t *testing.T) {
 	c.put("blue")
 	at, first := time.Now().UTC().Format(time.RFC3339Nano), c.code
 	c.put("green")
-	c.Must("rotate", "backup", "--code-out", "next")
+	c.Must("rotate", "backup", "--yes", "--code-out", "next")
 	next, err := os.ReadFile(c.Path("next"))
 	check(t, err)
 	c.code = strings.TrimSpace(string(next))

@@ -44,7 +44,7 @@ func TestRotationOfAllKeysFollowsItsPlan(t *testing.T) {
 	s.Must("rotate", "--all")
 	testkit.Until(t, "only backups are left", func() bool { return asks("are still valid: the backup signing key") })
 	s.Must("ca", "crl", "root")
-	s.Must("rotate", "backup", "--code-out", "code")
+	s.Must("rotate", "backup", "--yes", "--code-out", "code")
 	if asks("holdfast rotate --all") {
 		t.Error("status still asks for a rotation")
 	}
@@ -66,7 +66,7 @@ func TestRotationCompletesAfterKills(t *testing.T) {
 		s.Admin.Retry("ctl", "put", fmt.Sprint("round/", round), "written")
 		done := make(chan error, 1)
 		go func() {
-			_, err := s.Run("rotate", "--all", "--code-out", code)
+			_, err := s.Run("rotate", "--all", "--yes", "--code-out", code)
 			done <- err
 		}()
 		after, victims := rand.N(5*time.Second), [][]int{{0}, {1}, {2}, {0, 1, 2}}[round%4]
@@ -85,7 +85,7 @@ func TestRotationCompletesAfterKills(t *testing.T) {
 		}
 		s.awaitRotated("root")
 		if _, err := os.Stat(s.Path(code)); err != nil {
-			s.Admin.Retry("rotate", "backup", "--code-out", code)
+			s.Admin.Retry("rotate", "backup", "--yes", "--code-out", code)
 		}
 		testkit.Until(t, "all is sealed anew", func() bool {
 			return strings.Contains(s.Admin.Retry("rotate", "status"), "nothing in the current state")

@@ -52,7 +52,7 @@ func (s *soak) rotateIssuers() {
 
 func (s *soak) rotateBackupKeys() {
 	s.code = fmt.Sprint("code-", s.rotated)
-	s.Admin.Retry("rotate", "backup", "--code-out", s.code)
+	s.Admin.Retry("rotate", "backup", "--yes", "--code-out", s.code)
 }
 
 // checkRestore restores the scheduled backups on another host, and compares the keys of both

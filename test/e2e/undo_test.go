@@ -83,14 +83,16 @@ func TestUndoFromHistory(t *testing.T) {
 			c.Members[0].Kill()
 			c.Start()
 
-			wantPhrases(t, c.Must(undo...), "from the history", "1 key deleted", "1 key changed", "1 key created", "Nothing was changed")
+			c.Admin.Refused(undo, "from the history", "1 key deleted", "1 key changed", "1 key created", "nothing was changed")
 			wantKeys(t, c, map[string]string{"shop/deleted": ""})
 			c.Must(append(undo, "--yes")...)
 			wantKeys(t, c, map[string]string{"shop/deleted": "earlier", "shop/changed": "later", "shop/created": "later"})
 
 			// The printed command does what was shown, and spares a later write.
 			undo = append(undo, "--revert-changed", "--delete-created")
-			_, finish, _ := strings.Cut(c.Must(undo...), "\n  holdfast ")
+			preview, _ := c.Run(undo...)
+			_, finish, _ := strings.Cut(preview, "\n  holdfast ")
+			finish, _, _ = strings.Cut(finish, "\n")
 			c.Put("shop/newer", "later")
 			wantPhrases(t, c.Must(strings.Fields(finish)...), "1 key written after revision")
 			wantKeys(t, c, map[string]string{"shop/changed": "earlier", "shop/created": "", "shop/newer": "later", "other": ""})
@@ -158,7 +160,7 @@ resources: [{resources: [secrets], providers: [{aesgcm: {keys: [{name: %s, secre
 	fromBackups := func() {
 		t.Helper()
 		c.Admin.Refused(undo, "the recovery code is missing")
-		wantPhrases(t, c.Must(append(undo[:len(undo)-1:len(undo)-1], "--code-file", c.Path("code"))...), "Nothing was changed", " --history ")
+		c.Admin.Refused(append(undo[:len(undo)-1:len(undo)-1], "--code-file", c.Path("code")), "nothing was changed", " --history ")
 		cmd := c.Admin.Command(append(undo, "--code-file", c.Path("code"))...)
 		cmd.Env = append(cmd.Env, "TMPDIR="+c.Path("tmp"))
 		out, err := testkit.Output(cmd)

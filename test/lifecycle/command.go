@@ -12,7 +12,7 @@ type command struct {
 	program   string  // the shell function that runs it on a host; empty: on
 	arguments string  // $HOST stands for the host on which it runs, $CODE for a new file of a code
 	others    []*host // where it runs if it is run on every host; nil: the other members
-	secret    bool    // its standard output is a recovery code
+	secret    bool    // it replaces the recovery code, which it prints
 
 	// done is set for a command that may be refused for a while, and is repeated until done accepts
 	// its result.
@@ -26,7 +26,7 @@ func (w *world) line(c command, on *host) string {
 		line = strings.ReplaceAll(line, "$CODE", w.newFile("codes/"))
 	}
 	if c.secret {
-		line += " >" + w.newFile("codes/")
+		line += " --yes >" + w.newFile("codes/")
 	}
 	return line
 }

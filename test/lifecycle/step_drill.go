@@ -74,7 +74,7 @@ func (w *world) abandon(h *host, usual string) {
 		w.awaitExit(h)
 		w.must("logged %s 'holdfast standby abandon'", h)
 	}
-	w.perform(command{host: h, others: w.members, arguments: "follow abandon --data-dir $W/$HOST/data $(kek $HOST) --endpoints " + w.endpoints()})
+	w.perform(command{host: h, others: w.members, arguments: "follow abandon --yes --data-dir $W/$HOST/data $(kek $HOST) --endpoints " + w.endpoints()})
 	w.start(h, usual)
 	w.standbys = slices.Concat([]*host{h}, w.standbys)
 	w.resumeWrites()

@@ -151,7 +151,7 @@ func (w *world) rotateAll() {
 			w.awaitStandby(h, w.now())
 		}
 	}
-	w.changes(func() { w.administer("rotate --all --code-out $CODE") },
+	w.changes(func() { w.administer("rotate --all --yes --code-out $CODE") },
 		fmt.Sprintf("code_id %s", w.admin()), fmt.Sprintf("secret_since %s", w.admin()), fmt.Sprintf("api %s kms/status", w.admin()))
 }
 

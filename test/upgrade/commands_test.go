@@ -23,7 +23,7 @@ backup recovery create
 backup recovery show
 backup manual.backup
 backup status
-rotate backup --code-out new-code
+rotate backup --yes --code-out new-code
 audit show | backup
 audit keys
 audit verify
@@ -173,7 +173,7 @@ func exchangeCommands(t *testing.T, release release) {
 			t.Parallel()
 			c := clustertest.Start(t, clustertest.Server, 1, func(h *clustertest.Host) { h.Binary = binary.server })
 			c.Admin.Binary, c.Admin.Env = binary.cli, append(c.Admin.Env, "KUBERNETES_SERVICE_HOST=127.0.0.1")
-			runCommands(t, c, c.Admin, "backup recovery create\nrotate backup\nbackup manual.backup")
+			runCommands(t, c, c.Admin, "backup recovery create\nrotate backup --yes\nbackup manual.backup")
 		})
 		t.Run(name+"/standby", func(t *testing.T) {
 			t.Parallel()

@@ -102,11 +102,7 @@ func (p *pruneFlags) run(cmd *cobra.Command, destination string) error {
 	}
 	what := fmt.Sprintf("%d files (%s) of cluster %s, written from %s until %s",
 		len(files), userfile.RoundedSize(bytes), admintypes.HexID(id), cmdutil.FormatTime(files[0].Time), cmdutil.FormatTime(histories[len(histories)-1].Until()))
-	switch {
-	case p.yes:
-	case !cmdutil.OnTerminal(cmd):
-		return cmdutil.WithHint(errors.New("nothing was deleted"), "add --yes to delete "+what)
-	default:
+	if !p.yes {
 		if err := cmdutil.Confirm(cmd, "Delete "+what+"?"); err != nil {
 			return err
 		}

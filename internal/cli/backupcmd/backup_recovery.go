@@ -15,7 +15,7 @@ import (
 func newBackupRecovery() *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "recovery", Short: "Manage the cluster's backup recovery code",
-		Example: `  holdfast backup recovery create > code
+		Example: `  holdfast backup recovery create --if-missing >> code
   holdfast backup recovery show`,
 	}
 	var t, shown cmdutil.Target
@@ -26,14 +26,14 @@ func newBackupRecovery() *cobra.Command {
 store the code. Anyone who has both the code and a backup can read all of the
 cluster's data. Existing backups must still be decrypted with the previous code.
 
-The new code takes effect only after it has been printed successfully. On a
-terminal, the command asks for confirmation before it replaces a code. With
---if-missing, it changes nothing if the cluster has a code. In a script, append
-the output with >>, because > would erase the stored code on the second run.
+The new code takes effect only after it has been printed successfully. The
+command replaces a code only after a confirmation, or with --yes. With
+--if-missing, it changes nothing if the cluster has a code. Append the output to
+a file with >>, because > would erase the stored code on a second run.
 
 A member's data directory has a separate recovery code. To create a data
 directory recovery code, use "holdfast seal recovery create".`,
-		Example: `  holdfast backup recovery create > code
+		Example: `  holdfast backup recovery create
   holdfast backup recovery create --if-missing >> code`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			change := cmdutil.NewCodeChange(cmd, &t, api.BackupCode, yes)
@@ -43,13 +43,13 @@ directory recovery code, use "holdfast seal recovery create".`,
 			}
 			previous := change.Previous()
 			if ifMissing && previous != "" {
-				return printCodeKept(cmd, previous)
+				return printCodeKept(cmd, change)
 			}
 			if err := change.Apply(cmd.Context()); err != nil {
 				return err
 			}
 			if previous != "" {
-				fmt.Fprintf(cmd.ErrOrStderr(), "warning: replaced the recovery code %s, which decrypts only the backups that were taken while it was active; in scripts, use --if-missing\n", previous)
+				fmt.Fprintf(cmd.ErrOrStderr(), "replaced the recovery code %s; keep it for the backups that were taken while it was active\n", previous)
 			}
 			fmt.Fprintln(cmd.ErrOrStderr(), "the recovery code is now active and will not be shown again: write it down and store it separately from the backups\nyou can now take a backup with `holdfast backup create TO`, or schedule backups with `holdfast backup schedule TO`")
 			return nil
@@ -99,14 +99,11 @@ directory recovery code, use "holdfast seal recovery create".`,
 	return cmd
 }
 
-// printCodeKept reports that --if-missing has found the code with the given ID.
-func printCodeKept(cmd *cobra.Command, id string) error {
+// printCodeKept reports that --if-missing has found a code.
+func printCodeKept(cmd *cobra.Command, change *cmdutil.CodeChange) error {
+	id := change.Previous()
 	fmt.Fprintf(cmd.ErrOrStderr(), "the cluster already has the recovery code %s; nothing was changed\n", id)
-	if f, ok := cmdutil.OutputFile(cmd.OutOrStdout()); ok {
-		if info, err := f.Stat(); err == nil && info.Mode().IsRegular() && info.Size() == 0 {
-			fmt.Fprintln(cmd.ErrOrStderr(), "warning: the output file is empty. If > has erased your only copy of the code, create a new code without --if-missing and take a backup")
-		}
-	}
+	change.WarnErasedCode()
 	if !cmdutil.WantsJSON(cmd) {
 		return nil
 	}

@@ -101,7 +101,7 @@ func NewUndo() *cobra.Command {
 	f.BoolVar(&u.job.RevertChanged, "revert-changed", false, "also give changed keys their earlier values")
 	f.BoolVar(&u.job.DeleteCreated, "delete-created", false, "also delete the keys that were created since")
 	f.Int64Var(&u.job.Since, "keep-after", 0, "skip the keys that were written after this `revision` (default: the revision at the start of the command)")
-	f.BoolVar(&u.yes, "yes", false, "write without asking for confirmation")
+	f.BoolVar(&u.yes, "yes", false, "write without asking; required without a terminal")
 	f.StringVar(&u.from, "from", "", "directory or s3://BUCKET/PREFIX of the backups, if they are needed (default: the destination of the schedule)")
 	f.StringVar(&u.history, "history", "", "ID of a backup history from \"holdfast backup list\", also from before a restore or failover (default: the history that contains the point in time)")
 	u.KeyFlags.AddFlags(cmd)
@@ -210,20 +210,14 @@ func (u *undoCommand) showProgress(verb string) *cmdutil.Progress {
 func (u *undoCommand) finish(ctx context.Context) error {
 	w, r := cmdutil.Notes(u.cmd), &u.report
 	u.printPreview(w)
-	switch {
-	case r.Planned == 0:
+	if r.Planned == 0 {
 		fmt.Fprintln(w, "There is nothing to write."+u.emptyAdvice())
 		return cmdutil.PrintIfJSON(u.cmd, r)
-	case u.yes:
-	case !cmdutil.OnTerminal(u.cmd):
-		r.Finish = u.finishCommand()
-		fmt.Fprintf(w, "Nothing was changed, because there is no terminal to confirm on. To write, run:\n  %s\n", r.Finish)
-		return cmdutil.PrintIfJSON(u.cmd, r)
-	default:
-		if err := cmdutil.Confirm(u.cmd, fmt.Sprintf("Change %s below %s?", countKeys(r.Planned), cmdutil.Printable(shell.Join(u.job.Prefixes...)))); err != nil {
-			return err
-		}
 	}
+	if err := u.confirm(w); err != nil {
+		return err
+	}
+
 	u.job.Write = func(ctx context.Context, changes admintypes.UndoWrite) (admintypes.UndoResult, error) {
 		changes.Keyspace = r.Keyspace
 		return api.WriteUndo.Call(ctx, u.members, changes)
@@ -233,6 +227,24 @@ func (u *undoCommand) finish(ctx context.Context) error {
 	p.End()
 	r.Written = &done
 	return errors.Join(u.printWritten(w, err), cmdutil.PrintIfJSON(u.cmd, r))
+}
+
+// confirm returns nil if the user agrees to the preview. A script gets the preview as its result, with
+// the command that writes exactly those keys.
+func (u *undoCommand) confirm(w io.Writer) error {
+	if u.yes {
+		return nil
+	}
+
+	r := &u.report
+	err := cmdutil.Confirm(u.cmd, fmt.Sprintf("Change %s below %s?", countKeys(r.Planned), cmdutil.Printable(shell.Join(u.job.Prefixes...))))
+	if !errors.Is(err, cmdutil.ErrNoTerminal) {
+		return err
+	}
+
+	r.Finish = u.finishCommand()
+	fmt.Fprintf(w, "To write, run:\n  %s\n", r.Finish)
+	return errors.Join(cmdutil.ErrNoTerminal, cmdutil.PrintIfJSON(u.cmd, r))
 }
 
 func (u *undoCommand) printPreview(w io.Writer) {

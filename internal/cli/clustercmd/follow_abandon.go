@@ -65,7 +65,7 @@ By default, the standby uses its previous endpoints and certificate.`,
 	}
 	f.define(cmd)
 	cmd.Flags().BoolVar(&f.service, "service", false, "stop holdfast.service, abandon its failover and start it as a standby (requires root)")
-	cmd.Flags().BoolVar(&f.yes, "yes", false, "abandon the failover without prompting for confirmation")
+	cmd.Flags().BoolVar(&f.yes, "yes", false, "abandon the failover without asking; required without a terminal")
 	cmd.Flags().BoolVar(&f.force, "force", false, "abandon a cluster that has had a standby of its own")
 	f.target.AddFlags(cmd)
 	cmd.Flags().Lookup("endpoints").Usage = "comma-separated client URLs of the previous cluster (default: as before the failover)"
@@ -89,7 +89,7 @@ func (f *abandonFlags) withCertificate() (*failover.RemoteCluster, error) {
 	return from, err
 }
 
-// plan runs the checks, and asks for confirmation on a terminal.
+// plan runs the checks, and asks for confirmation.
 func (f *abandonFlags) plan(cmd *cobra.Command, o standby.Options) (*standby.Abandonment, error) {
 	a, err := standby.PlanAbandon(cmd.Context(), o)
 	if err == nil && a.HadStandby() && !f.force {

@@ -152,11 +152,12 @@ func (p *Service) confirmReplace(cmd *cobra.Command, replace bool) error {
 	if content == "" {
 		return nil
 	}
-	if !cmdutil.OnTerminal(cmd) {
-		return cmdutil.WithHint(fmt.Errorf("%s contains %s; nothing was changed", dir, content),
-			fmt.Sprintf("to stop the service and keep that directory as %s.replaced-TIME, repeat the command with --replace", dir))
+
+	err := cmdutil.Confirm(cmd, fmt.Sprintf("%s contains %s.\nStop the service and keep that directory as %[1]s.replaced-TIME?", dir, content))
+	if errors.Is(err, cmdutil.ErrNoTerminal) {
+		return cmdutil.WithHint(err, "to confirm, repeat the command with --replace") // These commands have no --yes.
 	}
-	return cmdutil.Confirm(cmd, fmt.Sprintf("%s contains %s.\nStop the service and keep that directory as %[1]s.replaced-TIME?", dir, content))
+	return err
 }
 
 // Replacement is a new data directory for the service.

@@ -47,35 +47,60 @@ func AskSecret(ctx context.Context, terminal *os.File, w io.Writer, prompt strin
 }
 
 // OnTerminal reports whether the command can prompt the user.
-func OnTerminal(cmd *cobra.Command) bool {
-	in, inOK := cmd.InOrStdin().(*os.File)
-	out, outOK := OutputFile(cmd.ErrOrStderr())
+func OnTerminal(cmd *cobra.Command) bool { return promptOf(cmd).OnTerminal() }
+
+// ErrDeclined is returned if a change is not confirmed.
+var ErrDeclined = errors.New("not confirmed: nothing was changed")
+
+// ErrNoTerminal is the ErrDeclined of a command that has no terminal to ask on.
+var ErrNoTerminal = fmt.Errorf("%w, because there is no terminal to ask on", ErrDeclined)
+
+// Confirm asks a question on the command's terminal; see Prompt.Confirm. A command that has been
+// given --yes does not call Confirm.
+func Confirm(cmd *cobra.Command, question string) error {
+	return promptOf(cmd).Confirm(cmd.Context(), question)
+}
+
+// Prompt is the one way in which commands ask for confirmation.
+type Prompt struct {
+	In  io.Reader
+	Out io.Writer
+}
+
+func promptOf(cmd *cobra.Command) Prompt {
+	return Prompt{In: cmd.InOrStdin(), Out: cmd.ErrOrStderr()}
+}
+
+// OnTerminal reports whether a user can both see a question and answer it.
+func (p Prompt) OnTerminal() bool {
+	in, inOK := p.In.(*os.File)
+	out, outOK := OutputFile(p.Out)
 	return inOK && outOK && IsTerminal(in) && IsTerminal(out)
 }
 
-// ErrDeclined is returned if the user answers a confirmation with no.
-var ErrDeclined = errors.New("not confirmed: nothing was changed")
-
-// Confirm asks a question on the terminal and returns an error unless the answer is yes. If no
-// terminal is available, Confirm returns nil without prompting.
-func Confirm(cmd *cobra.Command, question string) error {
-	if !OnTerminal(cmd) {
-		return nil
+// Confirm asks a question and returns nil only if the user answers yes. Without a terminal, it fails
+// and reads nothing, because a script's standard input is not an answer to this question.
+func (p Prompt) Confirm(ctx context.Context, question string) error {
+	if !p.OnTerminal() {
+		fmt.Fprintln(p.Out, question) // The script's log shows what --yes would agree to.
+		return WithHint(ErrNoTerminal, "to confirm, repeat the command with --yes")
 	}
-	fmt.Fprint(cmd.ErrOrStderr(), question+" [y/N] ")
+
+	fmt.Fprint(p.Out, question+" [y/N] ")
 	answer := make(chan string, 1)
-	go func() { // as in AskSecret, Ctrl-C does not interrupt the read
-		lines := bufio.NewScanner(cmd.InOrStdin())
+	go func() { // As in AskSecret, Ctrl-C does not interrupt the read.
+		lines := bufio.NewScanner(p.In)
 		lines.Scan()
 		answer <- strings.ToLower(strings.TrimSpace(lines.Text()))
 	}()
+
 	select {
 	case text := <-answer:
 		if text == "y" || text == "yes" {
 			return nil
 		}
-	case <-cmd.Context().Done():
-		fmt.Fprintln(cmd.ErrOrStderr())
+	case <-ctx.Done():
+		fmt.Fprintln(p.Out)
 	}
 	return ErrDeclined
 }

@@ -57,6 +57,7 @@ func TestConfirmReplacement(t *testing.T) {
 		defer terminal.Close()
 		m := &codeMember{inForce: "previous", applies: true}
 		c := m.change(io.Discard)
+		c.yes = false
 		c.cmd.SetIn(terminal)
 		c.cmd.SetErr(terminal)
 		c.cmd.SetContext(t.Context())

@@ -59,7 +59,7 @@ func NewCodeChange(cmd *cobra.Command, t *Target, routes api.CodeRoutes, yes boo
 
 // AddYesFlag adds --yes to a command that replaces the recovery code of backups.
 func AddYesFlag(cmd *cobra.Command, yes *bool) {
-	cmd.Flags().BoolVar(yes, "yes", false, "replace the recovery code without prompting for confirmation")
+	cmd.Flags().BoolVar(yes, "yes", false, "replace the recovery code without asking; required without a terminal")
 }
 
 // Run calls Prepare and then Apply.
@@ -87,19 +87,41 @@ func (c *CodeChange) Prepare(ctx context.Context) (err error) {
 	if replaces && c.IfMissing {
 		return nil
 	}
+
+	asks := replaces && !c.yes
 	if c.File == nil && IsNullDevice(c.out) {
-		if replaces && !c.yes {
+		if asks {
 			return WithHint(
-				errors.New("the new recovery code would be discarded, so the current code stays active"),
+				fmt.Errorf("%w, because the new recovery code would be discarded", ErrDeclined),
 				"redirect standard output to a file, or use --yes to replace the code anyway",
 			)
 		}
 		WarnDiscardedCode(c.cmd)
 	}
-	if !replaces || c.yes {
+	if !asks {
 		return nil
 	}
-	return Confirm(c.cmd, fmt.Sprintf("The recovery code %s will not decrypt future backups. Replace it?", c.before.InForce[0]))
+	if c.Pending {
+		return nil // The code replaces nothing until the admin passes it to --confirm.
+	}
+
+	err = Confirm(c.cmd, fmt.Sprintf("The recovery code %s will not decrypt future backups. Replace it?", c.Previous()))
+	if err != nil && c.File == nil {
+		c.WarnErasedCode()
+	}
+	return err
+}
+
+// WarnErasedCode is for a run that keeps the active code. It prints a warning if the shell may have
+// emptied the file in which an earlier run has stored that code.
+func (c *CodeChange) WarnErasedCode() {
+	f, ok := OutputFile(c.out)
+	if !ok {
+		return
+	}
+	if info, err := f.Stat(); err == nil && info.Mode().IsRegular() && info.Size() == 0 {
+		fmt.Fprintln(c.cmd.ErrOrStderr(), "warning: the output file is empty. If > has erased your only copy of the code, create a new code with `holdfast backup recovery create --yes` and take a backup")
+	}
 }
 
 // Previous returns the ID of the code that Prepare has found, or "".

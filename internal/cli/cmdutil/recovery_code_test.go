@@ -68,7 +68,7 @@ func (m *codeMember) change(out io.Writer) *CodeChange {
 	cmd := &cobra.Command{}
 	cmd.SetOut(out)
 	cmd.SetErr(io.Discard)
-	return &CodeChange{cmd: cmd, routes: api.BackupKeys, Caller: m, out: cmd.OutOrStdout()}
+	return &CodeChange{cmd: cmd, routes: api.BackupKeys, Caller: m, out: cmd.OutOrStdout(), yes: true}
 }
 
 func TestCodeChange(t *testing.T) {
@@ -83,13 +83,15 @@ func TestCodeChange(t *testing.T) {
 	for name, c := range map[string]struct {
 		member      codeMember
 		out         io.Writer
+		asks        bool // --yes is not given
 		interrupted bool
 		steps, want string
 	}{
 		"success":               {member: codeMember{applies: true}, steps: "prepare commit"},
 		"refused":               {member: codeMember{errs: map[string]error{"prepare": errors.New("denied")}}, steps: "prepare", want: "denied"},
 		"full disk":             {out: fullDisk{}, steps: "prepare", want: "could not be written"},
-		"null device":           {out: null, steps: "prepare", want: "would be discarded"},
+		"no terminal":           {asks: true, steps: "prepare", want: "no terminal"},
+		"null device":           {asks: true, out: null, steps: "prepare", want: "would be discarded"},
 		"success without proof": {steps: "prepare commit", want: "NOT active"},
 		"commit not sent":       {member: codeMember{errs: lost}, steps: "prepare commit", want: "NOT active"},
 		"commit lost":           {member: codeMember{connects: true, errs: lost}, steps: "prepare commit withdraw", want: "NOT active"},
@@ -106,7 +108,9 @@ func TestCodeChange(t *testing.T) {
 		if c.out == nil {
 			c.out = io.Discard
 		}
-		err := c.member.change(c.out).Run(ctx)
+		change := c.member.change(c.out)
+		change.yes = !c.asks
+		err := change.Run(ctx)
 		cancel()
 		if (err == nil) != (c.want == "") || err != nil && !strings.Contains(err.Error(), c.want) {
 			t.Errorf("%s: got %v, want %q", name, err, c.want)

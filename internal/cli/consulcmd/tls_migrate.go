@@ -1,7 +1,6 @@
 package consulcmd
 
 import (
-	"bufio"
 	"cmp"
 	"context"
 	"errors"
@@ -51,7 +50,7 @@ func (c *consulClient) agentTLS(cmd agenttls.Command) (agenttls.Status, error) {
 type migration struct {
 	client  *consulClient
 	std     streams
-	answers *bufio.Reader
+	prompt  cmdutil.Prompt
 	move    agenttls.Command
 	yes     bool
 	timeout time.Duration
@@ -62,7 +61,7 @@ func consulTLSMigrate(args []string, std streams) error {
 	if len(args) > 0 && args[0] == "status" {
 		return showTLS("tls migrate status", args[1:], std)
 	}
-	m := migration{std: std, answers: bufio.NewReader(std.in), move: agenttls.Command{Verb: agenttls.Move}, timeout: 5 * time.Minute}
+	m := migration{std: std, prompt: cmdutil.Prompt{In: std.in, Out: std.err}, move: agenttls.Command{Verb: agenttls.Move}, timeout: 5 * time.Minute}
 	name, usage, stages := "tls migrate", migrateUsage, []string{"require", "prefer", "accept"}
 	if m.move.Back = len(args) > 0 && args[0] == "back"; m.move.Back {
 		args, name, stages = args[1:], "tls migrate back", []string{"off", "accept", "prefer"}
@@ -77,7 +76,7 @@ func consulTLSMigrate(args []string, std streams) error {
 		return err
 	})
 	if !m.move.Back {
-		set.BoolVar(&m.yes, "yes", false, "approve the listed keys without asking")
+		set.BoolVar(&m.yes, "yes", false, "approve the listed keys without asking; required without a terminal")
 	}
 	if err := parse(set, args, std, usage, 0, 0); err != nil {
 		return err
@@ -88,7 +87,24 @@ func consulTLSMigrate(args []string, std streams) error {
 	if m.move.To == agenttls.Require {
 		m.move.To = agenttls.Complete
 	}
+	if err := m.checkApprover(); err != nil {
+		return err
+	}
 	return m.run()
+}
+
+// checkApprover refuses to begin a migration whose keys cannot be approved. The agents submit their
+// keys only in the first stage, so the question itself would come after a change.
+func (m *migration) checkApprover() error {
+	if m.move.Back || m.yes || m.prompt.OnTerminal() {
+		return nil
+	}
+
+	status, err := m.client.agentTLS(agenttls.Command{Verb: agenttls.Show})
+	if err != nil || status.Stage != agenttls.Off {
+		return err
+	}
+	return cmdutil.WithHint(cmdutil.ErrNoTerminal, "run the command on a terminal to compare the agents' keys, or add -yes to approve them all")
 }
 
 func (m *migration) run() error {
@@ -218,10 +234,7 @@ func (m *migration) confirm(status agenttls.Status, late bool) (approved bool, e
 	}
 	fmt.Fprintln(m.std.out, confirmWarning)
 	if !m.yes {
-		fmt.Fprintf(m.std.out, "Approve these %d keys? [y/N] ", len(list))
-		line, _ := m.answers.ReadString('\n') // the end of the input means no
-		if answer := strings.ToLower(strings.TrimSpace(line)); answer != "y" && answer != "yes" {
-			fmt.Fprintln(m.std.out)
+		if m.prompt.Confirm(context.Background(), fmt.Sprintf("Approve these %d keys?", len(list))) != nil {
 			return false, cmdutil.WithHint(errors.New("the keys were not approved"),
 				"exclude an unknown host with `holdfast consul tls host revoke NODE`, and repeat the command; -yes approves the list without asking")
 		}

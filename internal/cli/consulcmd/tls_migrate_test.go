@@ -19,6 +19,7 @@ import (
 
 	"holdfast.dev/holdfast/internal/base/wait"
 	"holdfast.dev/holdfast/internal/consul/agenttls"
+	"holdfast.dev/holdfast/internal/consul/consulapi"
 	"holdfast.dev/holdfast/internal/testutil/clustertest/inprocess"
 	"holdfast.dev/holdfast/internal/testutil/testca"
 	"holdfast.dev/holdfast/internal/testutil/testkit"
@@ -194,10 +195,15 @@ func TestMigrateUnderLoad(t *testing.T) {
 		}
 	}
 
-	hosts[3].expectTLS("migrate", "", "y\n", true, "not a voting server")
-	s1.expectTLS("migrate", "", "", true, "only as trustworthy(?s:.*)the keys were not approved")
+	hosts[3].expectTLS("migrate", "-yes", "", true, "not a voting server")
+	s1.expectTLS("migrate", "", "y\n", true, "no terminal")
+	s1.expectTLS("migrate status", "", "", false, `Stage: off`)
+
+	// An admin has begun on a terminal, and has left before the question.
+	s1.until("PUT", strings.TrimPrefix(consulapi.AgentTLSPath, "/v1/"), `{"Verb":"move","To":"enroll"}`, "enroll")
+	s1.expectTLS("migrate", "", "y\n", true, "only as trustworthy(?s:.*)the keys were not approved")
 	s1.expectTLS("migrate status", "", "", false, `Stage: enroll(?s:.*)waits for approval`)
-	t.Log(s1.expectTLS("migrate", "-to=prefer", "y\ny\ny\n", false, "5 live agents have reached the stage prefer"))
+	t.Log(s1.expectTLS("migrate", "-yes -to=prefer", "", false, "5 live agents have reached the stage prefer"))
 	hosts[3].until("GET", "agent/self", "", "the migration is at the stage prefer")
 	t.Log(hosts[1].expectTLS("migrate", "", "", false, "5 live agents have reached the stage complete"))
 	if capturing {
@@ -268,7 +274,7 @@ func TestAutoEncrypt(t *testing.T) {
 	s1.expectTLS("host revoke", "s1", "", true, "403")
 	s1.token = root
 	s1.works()
-	s1.expectTLS("migrate", "", "", true, "already use TLS")
+	s1.expectTLS("migrate", "-yes", "", true, "already use TLS")
 	tokenOf := func(name string) string {
 		return s1.until("PUT", "acl/token", fmt.Sprintf(`{"NodeIdentities":[{"NodeName":%q,"Datacenter":"dc1"}]}`, name), `"SecretID":\s*"([^"]+)"`)
 	}

@@ -24,11 +24,12 @@ A backup schedule takes a new full backup immediately, and standbys continue to
 replicate. If you decrypt backups with --identity, pass the new signer to
 --signed-by. To print the signer, run "holdfast backup recovery show".
 
-The keys are rotated only after the new code has been written successfully. On a
-terminal, the command asks for confirmation before it replaces a code.
+The keys are rotated only after the new code has been written successfully. The
+command replaces a code only after a confirmation, or with --yes.
 
-If --code-out - prints to a pipe or a terminal, as under "kubectl exec", the
-previous keys stay in force until you pass the saved code to --confirm.`,
+With --code-out -, as under "kubectl exec", the previous keys stay in force
+until you pass the saved code to --confirm. Only a confirmed change that is
+redirected to a file takes effect at once.`,
 		Example: `  holdfast rotate backup --code-out new-code
 
   kubectl exec holdfast-0 -- holdfast rotate backup --code-out - > new-code
@@ -46,7 +47,10 @@ previous keys stay in force until you pass the saved code to --confirm.`,
 				return err
 			}
 			if out == cmdutil.Stdout {
-				out, change.Pending = "", cmdutil.IsRelay(cmd.OutOrStdout())
+				out = ""
+				// A script without --yes cannot answer the question, so its --confirm is the answer.
+				cannotAnswer := !yes && !cmdutil.OnTerminal(cmd)
+				change.Pending = cannotAnswer || cmdutil.IsRelay(cmd.OutOrStdout())
 			}
 			file, err := cmdutil.CreateFile(out, 0o600)
 			if err != nil {
