@@ -340,7 +340,8 @@ the command returns, the revocation is committed: requests that use the
 certificate are rejected, all members close connections that use the
 certificate, and the certificate revocation list (CRL) is reissued. A revoked
 certificate keeps its first date and reason. --force is required if the
-revocation would remove the last admin or would break quorum.
+revocation would remove the last admin, or would leave too few reachable members
+for a quorum.
 
 Valid reasons are unspecified, keyCompromise, CACompromise, affiliationChanged,
 superseded, cessationOfOperation, privilegeWithdrawn and AACompromise.

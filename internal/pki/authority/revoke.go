@@ -461,8 +461,14 @@ func (rv *Revoker) findTargetsByName(ctx context.Context, n *CA, issuer, name st
 	return list, more, err
 }
 
-// validityCheck reports whether a certificate will still be valid after the requested revocation.
-type validityCheck func(issuer, serial string, r *issuedRecord) (bool, error)
+// isValid reports whether a certificate is recorded, and has neither expired nor been revoked.
+func (rv *Revoker) isValid(ctx context.Context, issuer, serial string, r *issuedRecord) (bool, error) {
+	if rv.o.Now().After(r.NotAfter) || r.via() == viaUnrecorded {
+		return false, nil
+	}
+	old, err := rv.records.revocation(ctx, issuer, serial)
+	return err == nil && old == nil, err
+}
 
 // checkEssential returns an error if the revocation would remove the last admin certificate or
 // break quorum.
@@ -474,13 +480,6 @@ func (rv *Revoker) checkEssential(ctx context.Context, n *CA, targets []revocati
 	if len(gone) == 0 || n.Mode != pkitypes.ModeRole {
 		return nil
 	}
-	good := func(issuer, serial string, r *issuedRecord) (bool, error) {
-		if gone[serial] || rv.o.Now().After(r.NotAfter) || r.via() == viaUnrecorded {
-			return false, nil
-		}
-		old, err := rv.records.revocation(ctx, issuer, serial)
-		return err == nil && old == nil, err
-	}
 	var issuers []string
 	own, err := rv.directory.generations(ctx, rv.own.roleCA(Roles()[n.role]))
 	if err != nil {
@@ -491,19 +490,22 @@ func (rv *Revoker) checkEssential(ctx context.Context, n *CA, targets []revocati
 	}
 	switch n.role {
 	case policy.RoleAdmin:
-		return rv.checkLastAdmin(ctx, issuers, good)
+		return rv.checkLastAdmin(ctx, issuers, gone)
 	case policy.RoleMember:
-		return rv.checkMajority(ctx, issuers, good)
+		return rv.checkMajority(ctx, issuers, gone)
 	}
 	return nil
 }
 
-func (rv *Revoker) checkLastAdmin(ctx context.Context, issuers []string, good validityCheck) error {
+func (rv *Revoker) checkLastAdmin(ctx context.Context, issuers []string, gone map[string]bool) error {
 	left := false
 	for _, issuer := range issuers {
 		err := rv.records.eachIssued(ctx, issuer, func(serial string, r *issuedRecord) (bool, error) {
+			if gone[serial] {
+				return true, nil
+			}
 			var err error
-			left, err = good(issuer, serial, r)
+			left, err = rv.isValid(ctx, issuer, serial, r)
 			return !left, err
 		})
 		if err != nil || left {
@@ -511,50 +513,6 @@ func (rv *Revoker) checkLastAdmin(ctx context.Context, issuers []string, good va
 		}
 	}
 	return pkitypes.ErrLastAdmin.WithHint("issue another admin certificate first (holdfast cert issue admin --name NAME), or use --force; each member issues a new admin certificate for its own host within a minute")
-}
-
-func (rv *Revoker) checkMajority(ctx context.Context, issuers []string, good validityCheck) error {
-	members, err := rv.o.Core.Membership.Members(ctx, rv.o.System, true)
-	if err != nil {
-		return err
-	}
-	voters, left := 0, 0
-	for _, m := range members {
-		if m.Learner {
-			continue
-		}
-		voters++
-		ok, err := rv.hasPeer(ctx, m.ID, issuers, good)
-		if err != nil {
-			return err
-		}
-		if ok {
-			left++
-		}
-	}
-	if left < voters/2+1 {
-		return pkitypes.ErrQuorum.WithHint("%d of %d voting members would still have a certificate, but %d are needed; use --force to revoke anyway, which may stop the cluster permanently", left, voters, voters/2+1)
-	}
-	return nil
-}
-
-// hasPeer reports whether a member has a valid peer certificate.
-func (rv *Revoker) hasPeer(ctx context.Context, member uint64, issuers []string, good validityCheck) (bool, error) {
-	found := false
-	err := rv.space.Scan(ctx, heldBySpan(member), false, func(kv *mvcc.KV) error {
-		c, _, ok := parseHeldBy(kv.Key)
-		if !ok || !slices.Contains(issuers, c.Issuer) || found {
-			return nil
-		}
-		var r issuedRecord
-		_, err := rv.space.Load(ctx, issuedKey(c.Issuer, c.Serial), false, &r)
-		if err != nil || r.Profile != profilePeer {
-			return err
-		}
-		found, err = good(c.Issuer, c.Serial, &r)
-		return err
-	})
-	return found, err
 }
 
 func heldBySpan(member uint64) storage.Span {
