@@ -10,11 +10,13 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"time"
 
 	"holdfast.dev/holdfast/internal/api"
 	"holdfast.dev/holdfast/internal/api/adminclient"
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/api/hostcert"
+	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/base/contexts"
 	"holdfast.dev/holdfast/internal/base/shell"
 	"holdfast.dev/holdfast/internal/base/userfile"
@@ -183,9 +185,41 @@ func (a *adder) issue() (keyPEM []byte, signed admintypes.SignAnswer, err error)
 	if keyPEM, err = certs.EncodeKey(key); err != nil {
 		return nil, signed, err
 	}
-	body := admintypes.SignBody{CSR: string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE REQUEST", Bytes: csr})), Life: certs.Duration(a.ttl)}
+	life, err := a.lifetime()
+	if err != nil {
+		return nil, signed, err
+	}
+	body := admintypes.SignBody{CSR: string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE REQUEST", Bytes: csr})), Life: certs.Duration(life)}
 	signed, err = api.Sign.At(a.result.Kind).Call(a.cmd.Context(), &a.target, body)
 	return keyPEM, signed, err
+}
+
+// lifetime returns the lifetime to request, or 0 for the issuer's default.
+func (a *adder) lifetime() (time.Duration, error) {
+	if a.ttl != 0 || a.result.Kind == policy.AdminRole.String() {
+		return a.ttl, nil
+	}
+	issuer, err := api.ShowCA.At(a.result.Kind).Call(a.cmd.Context(), &a.target, api.None{})
+	if err != nil {
+		return 0, err
+	}
+	return longestLifetime(&issuer, cmdutil.Now()), nil
+}
+
+// longestLifetime returns the longest lifetime that an issuer accepts. A short lifetime would protect
+// nothing, because revocation is immediate and the key renews its certificate even after expiry. The
+// result is 0 if it would not exceed the default, below which a certificate cannot be renewed.
+func longestLifetime(issuer *pkitypes.Info, now time.Time) time.Duration {
+	const day = 24 * time.Hour
+	life := time.Duration(issuer.Policy.MaxLife)
+	if issuer.NotAfter != nil {
+		left := issuer.NotAfter.Sub(now).Truncate(day) - day // The member's clock may be ahead.
+		life = min(life, left)
+	}
+	if life <= time.Duration(issuer.Policy.Life) {
+		return 0
+	}
+	return life
 }
 
 func (a *adder) certificateEnv() (environment, error) {
