@@ -70,10 +70,13 @@ type Credential struct {
 	Serial    string    `json:"serial,omitempty"`  // serial number of a standby's admin certificate
 	Shared    bool      `json:"shared,omitempty"`  // whether every member can read the credential's secret
 	Removal   string    `json:"removal,omitempty"` // how to remove an export target, as an instruction; empty for other kinds
+
+	// RenewalsOnly marks a grant that accepts no more requests, but whose certificates can be renewed.
+	RenewalsOnly bool `json:"renewalsOnly,omitempty"`
 }
 
-// CredentialQuery selects credentials. The zero value selects all credentials except the
-// certificates of named CAs.
+// CredentialQuery selects credentials. The zero value selects all credentials, but of the
+// certificates of named CAs only those that can obtain another certificate without a grant.
 type CredentialQuery struct {
 	Kind   string   `query:"kind"`
 	By     string   `query:"by"`          // the name of the creator

@@ -44,9 +44,13 @@ func newCredentialList() *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "list", Short: "List the credentials that currently grant access", Args: cobra.NoArgs,
 		Long: `List the credentials that currently grant access, with their creator and time of
-last use. An expired certificate is listed as long as it can be renewed.
-Certificates of named CAs are listed only with --kind certificate or --by. The
-time of last use can be up to 11 minutes out of date.
+last use, which can be up to 11 minutes out of date.
+
+The list has everything that can obtain or renew a certificate. An expired
+certificate is listed as long as it can be renewed. A grant stands for its
+certificates, and an expired or exhausted grant is listed with "renewals only"
+as long as they can be renewed. --kind certificate lists all valid or renewable
+certificates of named CAs.
 
 The kinds are:
 
@@ -121,7 +125,11 @@ func printCredentials(w io.Writer, list []pkitypes.Credential) error {
 		if c.Via == "host" && c.Member != "" {
 			by = "member " + c.Member
 		}
-		tw.Printf("%s\t%s\t%s\t%s\t%s\t%s\n", cell(c.ID), c.Kind, cell(c.Subject), cell(by), date(c.Expires), date(c.LastUsed))
+		expires := date(c.Expires)
+		if c.RenewalsOnly {
+			expires = "renewals only"
+		}
+		tw.Printf("%s\t%s\t%s\t%s\t%s\t%s\n", cell(c.ID), c.Kind, cell(c.Subject), cell(by), expires, date(c.LastUsed))
 	}
 	return tw.Flush()
 }
@@ -179,7 +187,7 @@ to also revoke the certificates.`,
 	f := cmd.Flags()
 	f.StringVar(&r.reason, "reason", "", "revocation reason in the CRL, such as keyCompromise (default: unspecified)")
 	f.BoolVar(&r.certificates, "certificates", false, "also revoke all certificates issued to the grant or ACME account")
-	f.BoolVar(&r.force, "force", false, "allow revoking the last admin certificate")
+	f.BoolVar(&r.force, "force", false, "revoke even the last admin certificate, or a certificate that the quorum needs")
 	r.t.flags(cmd)
 	r.t.AddUserFlag(cmd)
 	return cmd

@@ -12,7 +12,6 @@ import (
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/store/caspace"
 	"holdfast.dev/holdfast/internal/store/mvcc"
-	"holdfast.dev/holdfast/internal/store/state"
 	"holdfast.dev/holdfast/internal/store/storage"
 )
 
@@ -151,16 +150,16 @@ func (in *Inventory) sources(ctx context.Context, q pkitypes.CredentialQuery) ([
 		if !n.builtin() && n.Certificate() != nil {
 			all = append(all, exportRows(n))
 		}
-		notRequested := n.Mode != pkitypes.ModeRole && q.Kind == "" && q.By == "" && len(q.Admins) == 0
-		if q.Shared || notRequested || n.Name != n.baseName() || n.Mode == pkitypes.ModeRoot || n.role == policy.RoleMember || n.Certificate() == nil {
+		if q.Shared || n.Name != n.baseName() || n.Mode == pkitypes.ModeRoot || n.role == policy.RoleMember || n.Certificate() == nil {
 			continue
 		}
 		generations, err := in.directory.revocable(ctx, n)
 		if err != nil {
 			return nil, err
 		}
+		brief := n.Mode != pkitypes.ModeRole && q.Kind == "" && q.By == "" && len(q.Admins) == 0
 		for _, g := range generations {
-			all = append(all, in.certificates(n, g))
+			all = append(all, in.certificates(n, g, brief))
 		}
 	}
 	all = slices.DeleteFunc(all, func(r CredentialRows) bool {
@@ -170,8 +169,10 @@ func (in *Inventory) sources(ctx context.Context, q pkitypes.CredentialQuery) ([
 	return slices.CompactFunc(all, func(a, b CredentialRows) bool { return a.Prefix == b.Prefix }), nil
 }
 
-// certificates returns the row range of the certificates issued by one generation of n.
-func (in *Inventory) certificates(n, generation *CA) CredentialRows {
+// certificates returns the row range of the certificates issued by one generation of n. If brief is
+// true, the range has one credential for each holder that can obtain another certificate, except that a
+// grant stands for all of its certificates.
+func (in *Inventory) certificates(n, generation *CA, brief bool) CredentialRows {
 	issuer, kind := certs.KeyDigest(generation.Certificate()), kindCertificate
 	if n.Mode == pkitypes.ModeRole {
 		kind = n.Name
@@ -181,22 +182,27 @@ func (in *Inventory) certificates(n, generation *CA) CredentialRows {
 		if err := caspace.Decode(&mvcc.KV{Key: issuedKey(issuer, serial), Value: value}, r); err != nil {
 			return nil, err
 		}
+		if brief && r.Grant != "" {
+			return nil, nil
+		}
 		renewable, err := in.renews(ctx, n, r)
 		if err != nil {
 			return nil, err
 		}
-		if in.o.Now().After(r.NotAfter) || generation.keyless { // listed only if it is the certificate that its holder would renew
+
+		onlyIfRenewed := in.o.Now().After(r.NotAfter) || generation.keyless || brief && !r.ofSwarmManager()
+		if onlyIfRenewed {
 			if !renewable {
 				return nil, nil
 			}
-			chain, err := in.records.chain(ctx, renewalChainOf(name, r), true)
-			if err != nil || chain.Ended || len(chain.Live) > 0 && chain.Live[len(chain.Live)-1].Serial != serial {
+			if leads, err := in.leadsChain(ctx, name, r); err != nil || !leads {
 				return nil, err
 			}
 		}
-		if revoked, err := in.space.Get(ctx, state.RevokedKey(name), true); err != nil || revoked != nil {
+		if revoked, err := in.revoked(ctx, name); err != nil || revoked {
 			return nil, err
 		}
+
 		c := &pkitypes.Credential{
 			ID: kindCertificate + "/" + n.Name + "/" + serial, Kind: kind, Subject: r.holder(), Authority: n.Name, Via: r.via(),
 			Created: r.NotBefore, By: r.By, Parent: r.Parent, Expires: r.NotAfter, Renewable: renewable,
@@ -222,11 +228,23 @@ func (in *Inventory) renews(ctx context.Context, n *CA, r *issuedRecord) (bool, 
 
 func (in *Inventory) readGrant(ctx context.Context, id string, value []byte) (*pkitypes.Credential, error) {
 	g, err := parseGrant(&mvcc.KV{Key: grantKey(id), Value: value})
-	if err != nil || !g.HasUsesLeft(in.o.Now()) {
+	if err != nil {
 		return nil, err
 	}
+	gone, err := in.invalidated(ctx, &g.Grant)
+	if err != nil {
+		return nil, err
+	}
+	usable := g.HasUsesLeft(in.o.Now()) && !gone
+	if !usable {
+		if renews, err := in.stillRenews(ctx, &g.Grant); err != nil || !renews {
+			return nil, err
+		}
+	}
+
 	c := &pkitypes.Credential{
 		ID: "grant/" + id, Kind: kindRequestToken, Subject: g.To, Authority: g.Authority, Created: g.Created, By: g.By, Parent: g.Parent, Expires: g.Expires,
+		RenewalsOnly: !usable,
 	}
 	switch {
 	case g.Client:
@@ -234,10 +252,8 @@ func (in *Inventory) readGrant(ctx context.Context, id string, value []byte) (*p
 	case g.OIDC != nil:
 		c.Kind = kindOIDCGrant
 	case g.CFSSL:
-		c.Kind, c.Shared = kindCFSSLKey, true
-	}
-	if gone, err := in.invalidated(ctx, &g.Grant); err != nil || gone {
-		return nil, err
+		c.Kind = kindCFSSLKey
+		c.Shared = usable // A renewal does not use the key.
 	}
 	return c, nil
 }

@@ -245,6 +245,9 @@ func (s *Service) addCredentials(ctx context.Context, set identitySet, only stri
 }
 
 func (set identitySet) addCredential(c pkitypes.Credential) {
+	if c.RenewalsOnly {
+		return // A client with the holder's name gains nothing from such a grant.
+	}
 	var i *admintypes.Identity
 	switch c.Kind {
 	case "standby":
