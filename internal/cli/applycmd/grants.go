@@ -24,6 +24,7 @@ type grantEntry struct {
 	Client   bool       `yaml:"client,omitempty"`
 	OIDC     *oidcEntry `yaml:"oidc,omitempty"`
 	Hosts    []string   `yaml:"hosts,omitempty,flow"`
+	AllHosts bool       `yaml:"all-hosts,omitempty"`
 	Names    []string   `yaml:"names,omitempty,flow"`
 	Profiles []string   `yaml:"profiles,omitempty,flow"`
 	Subject  string     `yaml:"subject,omitempty"`
@@ -50,6 +51,9 @@ func exportGrant(g *pkitypes.Grant) grantEntry {
 	}
 	if l.Named {
 		e.Names = l.Names
+	}
+	if l.HostSource == certs.HostsFromNames {
+		e.Hosts = nil // The list is incomplete, and follows from the names.
 	}
 	if i := g.OIDC; i != nil {
 		e.OIDC = &oidcEntry{Issuer: i.URL, Audience: i.Audience, Claims: i.Claims, CA: i.CA, Keys: i.Keys}
@@ -97,11 +101,12 @@ func (p *plan) grantRequest(name string, e grantEntry) (r authority.GrantRequest
 		return r, at.key("uses").errorf("expected a positive number; delete the key to allow any number of certificates")
 	case p.file.Subjects[r.To].Absent:
 		return r, at.errorf("the holder of the grant is marked as absent; also mark the grant as absent")
-	}
-	for key, list := range sorted(map[string][]string{"hosts": e.Hosts, "profiles": e.Profiles}) {
-		if len(list) == 0 && at.key(key).value() != nil {
-			return r, at.key(key).errorf("the list is empty; add a value, or delete the key to allow all %s of the CA's policy", key)
-		}
+	case e.AllHosts && len(e.Hosts) > 0:
+		return r, at.errorf("specify hosts or all-hosts, not both")
+	case len(e.Hosts) == 0 && at.key("hosts").value() != nil:
+		return r, at.key("hosts").errorf("the list is empty; add a value, or delete the key to allow only the grant's own names")
+	case len(e.Profiles) == 0 && at.key("profiles").value() != nil:
+		return r, at.key("profiles").errorf("the list is empty; add a value, or delete the key to allow all profiles of the CA's policy")
 	}
 	if i := e.OIDC; i != nil {
 		r.OIDC = &idtoken.Issuer{URL: i.Issuer, Audience: i.Audience, Claims: i.Claims, CA: i.CA, Keys: strings.TrimSpace(i.Keys)}
@@ -140,6 +145,9 @@ func (p *plan) planGrant(name string, e grantEntry) error {
 	case exists && old.Active(p.now) && difference(exportGrant(&old), e) == nil:
 		// An exported grant can have limits that the current policy would not allow for a new grant.
 	default:
+		if e.AllHosts {
+			r.Limits.Hosts = ca.Policy.SANs
+		}
 		return at.wrap(p.putGrant(at, r, &ca))
 	}
 	return nil
@@ -160,10 +168,18 @@ func (p *plan) putGrant(at position, r authority.GrantRequest, ca *pkitypes.Info
 	if want.Limits, err = r.Limit(&ca.Policy, own); err != nil {
 		return err
 	}
+	limits := r.Limits
+	if len(ca.Policy.SANs) > 0 {
+		limits = r.StatedLimits()
+	}
 	action, before := create, any(nil)
 	if old, exists := p.grants[want.ID]; exists {
 		if err := r.CheckUpdate(&old); err != nil {
 			return err
+		}
+		if r.KeepHosts(&want.Limits, &old) {
+			limits = r.Limits
+			p.noteKeptHosts(at, &old)
 		}
 		action, before, want.Expires, want.Used = update, exportGrant(&old), r.Expiry(old.Created), old.Used
 	}
@@ -178,9 +194,16 @@ func (p *plan) putGrant(at position, r authority.GrantRequest, ca *pkitypes.Info
 		}
 		p.holders[holder] = r.Name
 	}
-	body := admintypes.GrantBody{Name: r.Name, To: r.To, Client: r.Client, OIDC: r.OIDC, Limits: r.Limits, Life: certs.Duration(r.Life), Expires: r.Expires, Uses: r.Uses}
+	body := admintypes.GrantBody{Name: r.Name, To: r.To, Client: r.Client, OIDC: r.OIDC, Limits: limits, Life: certs.Duration(r.Life), Expires: r.Expires, Uses: r.Uses}
 	p.add(at, action, changes, call(api.CreateGrant.At(r.Authority), body), append(caSteps(r.Authority), "subjects."+r.To)...)
 	body.DryRun = true
 	p.trials[at.entry()] = call(api.CreateGrant.At(r.Authority), body)
 	return nil
+}
+
+// noteKeptHosts tells the user that an entry without hosts does not describe the stored grant.
+func (p *plan) noteKeptHosts(at position, g *pkitypes.Grant) {
+	if len(g.Limits.Hosts) > 0 {
+		fmt.Fprintf(p.warnings, "note: %s: the grant keeps the hosts that an earlier release has stored (%s); to change them, list the hosts that its holder needs\n", at, strings.Join(g.Limits.Hosts, ", "))
+	}
 }

@@ -34,7 +34,7 @@ preserves the profile setting.`,
   holdfast ca est web --on
 
   # Create a token, which the client sends as its password.
-  holdfast ca grant web --to router-7 --uses 1 > token`,
+  holdfast ca grant web --to router-7 --host r7.example.com --uses 1 > token`,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if on && off {
 				return cmdutil.UsageError(errors.New("specify --on or --off, not both"))

@@ -14,6 +14,7 @@ import (
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/cli/cmdutil"
+	"holdfast.dev/holdfast/internal/pki/authority"
 	"holdfast.dev/holdfast/internal/security/certs"
 )
 
@@ -38,16 +39,18 @@ corresponding token claim. An OIDC grant of the built-in CA "client" gives one
 workload (--claim sub=...) the permissions of the subject --to, with
 certificates that last 24 hours by default.
 
-A grant is always limited by the CA's policy. The policy is evaluated on every
-request. By default, a grant allows the hosts, profiles and lifetimes that the
-policy allows when the grant is created. The common name must be the value of
---to or one of the certificate's hostnames, unless --name allows additional
-names. The common name of a client certificate is used as a username. To prevent
-impersonation, a client certificate can use a hostname as its common name only
-if --host explicitly lists the hostname's domain. All other subject fields are
-set by --subject and cannot be overridden. Fields that must match the CA's
-subject are filled in automatically. --subject '/serialNumber=FOC*' allows
-devices to request any serialNumber that matches the pattern.
+Without --host, a grant certifies only the value of --to, or the names in
+--name, as the common name and as hosts. --host allows other hosts, and
+--all-hosts allows every host that the CA's policy now allows. A host can also
+be the common name. The common name of a client certificate is used as a
+username, so it can be a hostname only if the grant lists the hostname's domain.
+
+A grant is always limited by the CA's policy, which is evaluated on every
+request. By default, a grant allows the profiles and lifetimes that the policy
+allows when the grant is created. All other subject fields are set by --subject
+and cannot be overridden. Fields that must match the CA's subject are filled in
+automatically. --subject '/serialNumber=FOC*' allows devices to request any
+serialNumber that matches the pattern.
 
 Certificate renewal does not require the token. Certificates can be renewed
 after the grant expires, but not after the grant is revoked. If --max-ttl is
@@ -58,6 +61,7 @@ func newCAGrant() *cobra.Command {
 	var t authorityTarget
 	var b admintypes.GrantBody
 	var life, maxLife string
+	var allHosts bool
 	var oidc oidcFlags
 	cmd := &cobra.Command{
 		Use: "grant CA --to WHO", Short: "Allow a host, job or team to request certificates", Args: cobra.ExactArgs(1),
@@ -69,7 +73,8 @@ func newCAGrant() *cobra.Command {
       --name a.ci.example.com --host a.ci.example.com --out a
 
   # Create a configuration for cfssl.
-  holdfast ca grant web --to ci --cfssl --profile server > cfssl.json
+  holdfast ca grant web --to ci --cfssl --profile server \
+      --host '*.ci.example.com' > cfssl.json
   holdfast ca show root --output public > root.pem
   cfssl gencert -config cfssl.json -tls-remote-ca root.pem csr.json |
       cfssljson -bare a
@@ -85,6 +90,9 @@ func newCAGrant() *cobra.Command {
 			if b.To == "" {
 				return cmdutil.UsageError(errors.New("--to WHO is required: specify a name for the holder, such as ci"))
 			}
+			if allHosts && len(b.Limits.Hosts) > 0 {
+				return cmdutil.UsageError(errors.New("specify --host or --all-hosts, not both"))
+			}
 			var err error
 			if b.Life, err = parseTTL("--ttl", life); err != nil {
 				return err
@@ -95,12 +103,17 @@ func newCAGrant() *cobra.Command {
 			if b.OIDC, err = oidc.read(); err != nil {
 				return err
 			}
-			g, err := api.CreateGrant.At(args[0]).Call(cmd.Context(), &t.Target, b)
-			if errors.Is(err, pkitypes.ErrGrantExists) {
-				b.Existing = true
-				if g, err = confirm(cmd.Context(), &t.Target, api.CreateGrant.At(args[0]), b, err); err == nil { // printGrant might revoke it
-					return cmdutil.PrintResult(cmd, g, "%s already has the grant %s until %s; nothing was changed\n", cell(g.To), g.ID, g.Expires.Local().Format(time.RFC1123))
+			if allHosts {
+				ca, err := api.ShowCA.At(args[0]).Call(cmd.Context(), &t.Target, api.None{})
+				if err != nil {
+					return err
 				}
+				b.Limits.Hosts = ca.Policy.SANs
+			}
+
+			g, existed, err := createGrant(cmd.Context(), &t.Target, args[0], b)
+			if existed { // printGrant might revoke it
+				return cmdutil.PrintResult(cmd, g, "%s already has the grant %s until %s; nothing was changed\n", cell(g.To), g.ID, g.Expires.Local().Format(time.RFC1123))
 			}
 			if err != nil {
 				return err
@@ -117,8 +130,9 @@ func newCAGrant() *cobra.Command {
 	f.BoolVar(&b.Client, "client", false, "authenticate the holder with a client certificate instead of a token; --to specifies the common name")
 	f.BoolVar(&b.CFSSL, "cfssl", false, "print a cfssl configuration with an auth key instead of a token")
 	f.StringSliceVar(&b.Limits.Profiles, "profile", nil, "allowed profiles, comma-separated or repeated (default: from the policy)")
-	f.StringSliceVar(&b.Limits.Hosts, "host", nil, "allowed hostname and IP address patterns, such as *.example.com or 10.0.0.0/8; policy syntax is also accepted (default: from the policy)")
-	f.StringSliceVar(&b.Limits.Names, "name", nil, "additional common names to allow besides the hostnames; * is a wildcard (default: the value of --to)")
+	f.StringSliceVar(&b.Limits.Hosts, "host", nil, "allowed hostname and IP address patterns, such as *.example.com or 10.0.0.0/8; policy syntax is also accepted (default: the names in --name, or the value of --to)")
+	f.BoolVar(&allHosts, "all-hosts", false, "allow every host that the CA's policy allows, so that the holder can pose as any of its servers")
+	f.StringSliceVar(&b.Limits.Names, "name", nil, "common names to allow besides the hosts; * is a wildcard (default: the value of --to)")
 	f.StringVar(&b.Limits.Subject, "subject", "", "subject fields to set in all issued certificates, excluding the common name, such as /O=Example/OU=ci")
 	f.StringVar(&maxLife, "max-ttl", "", "maximum lifetime of a certificate (default: from the policy)")
 	cmdutil.AddFlagAlias(f, "max-life", "max-ttl")
@@ -127,6 +141,25 @@ func newCAGrant() *cobra.Command {
 	oidc.flags(cmd)
 	t.flags(cmd)
 	return cmd
+}
+
+// createGrant creates a grant, or returns the client's grant if it exists with the same settings.
+func createGrant(ctx context.Context, t *cmdutil.Target, ca string, b admintypes.GrantBody) (g pkitypes.GrantAnswer, existed bool, err error) {
+	route := api.CreateGrant.At(ca)
+	request := authority.GrantRequest{Authority: ca, To: b.To, Limits: b.Limits}
+	b.Limits = request.StatedLimits()
+	g, conflict := route.Call(ctx, t, b)
+	if !errors.Is(conflict, pkitypes.ErrGrantExists) {
+		return g, false, conflict
+	}
+
+	b.Existing = true
+	g, err = confirm(ctx, t, route, b, conflict)
+	if errors.Is(err, pkitypes.ErrGrantExists) && len(request.Limits.Hosts) == 0 {
+		b.Limits = request.Limits // With an earlier release, the same command has stored other hosts.
+		g, err = confirm(ctx, t, route, b, conflict)
+	}
+	return g, err == nil, err
 }
 
 // printGrant prints the secret of a new grant. If printing fails, printGrant revokes the grant,
@@ -179,8 +212,12 @@ func describeGrant(g *pkitypes.Grant) string {
 		number = fmt.Sprintf("%d of %d certificates", g.Uses-g.Used, g.Uses)
 	}
 	l := &g.Limits
+	hosts := cmp.Or(strings.Join(l.Hosts, ", "), "none")
+	if l.HostSource == certs.HostsFromNames {
+		hosts = "only its own names"
+	}
 	text := fmt.Sprintf("%s from %s, valid for at most %s; profiles %s; hosts %s; common names %s", number, g.Authority, l.MaxLife, strings.Join(l.Profiles, ", "),
-		cmp.Or(strings.Join(l.Hosts, ", "), "none"), strings.Join(l.Names, ", "))
+		hosts, strings.Join(l.Names, ", "))
 	if l.Subject != "" {
 		text += "; subject " + l.Subject
 	}

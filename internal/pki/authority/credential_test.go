@@ -340,7 +340,7 @@ func TestEarlierRecordsStayRenewable(t *testing.T) {
 	t.Parallel()
 	h := newHouse(t)
 	h.create("web")
-	g, _ := h.grantTo(GrantRequest{Authority: "web", To: ACMEAccount + "lookalike"})
+	g, _ := h.grantTo(GrantRequest{Authority: "web", To: ACMEAccount + "lookalike", Limits: everyHost()})
 	for _, c := range []struct {
 		authority, via string
 		held
@@ -388,7 +388,7 @@ func TestRenewalWithinGrant(t *testing.T) {
 	t.Parallel()
 	h, ctx := newHouse(t), t.Context()
 	h.create("web")
-	g, _ := h.grantTo(GrantRequest{Authority: "web", To: "ci"})
+	g, _ := h.grantTo(GrantRequest{Authority: "web", To: "ci", Limits: everyHost()})
 	_, err := h.Signing.Request(ctx, policy.Principal{}, g, SignRequest{Profile: "client", CSR: h.request("ann")})
 	h.wantError("another user's name", err, certs.ErrLimits)
 
@@ -411,7 +411,7 @@ func TestCompromisedKeyIsNeverCertified(t *testing.T) {
 	h, ctx := newHouse(t), t.Context()
 	h.create("web")
 	h.create("other")
-	g, _ := h.grantTo(GrantRequest{Authority: "web", To: "ci"})
+	g, _ := h.grantTo(GrantRequest{Authority: "web", To: "ci", Limits: everyHost()})
 	bad, retired, good := h.issue("web", "client", "bad", 0), h.issue("web", "client", "retired", 0), h.issue("web", "client", "good", 0)
 	admin := func(r SignRequest) (*Signed, error) { return h.Signing.Sign(ctx, h.admin, r) }
 	twin, err := admin(SignRequest{Authority: "other", Profile: "client", CSR: h.csr(bad.key, "twin")})

@@ -108,6 +108,7 @@ func (gs *Grants) declare(ctx context.Context, who policy.Principal, r GrantRequ
 	if err == nil {
 		record.Created, record.Used, record.revision = old.Created, old.Used, old.revision
 		record.Updated = max(gs.o.Now().UnixMilli(), old.Updated+1)
+		r.KeepHosts(&record.Limits, &old.Grant)
 		err = r.CheckUpdate(&old.Grant)
 	} else if errors.Is(err, pkitypes.ErrNoSuchGrant) {
 		err = gs.checkHolder(ctx, r.To)

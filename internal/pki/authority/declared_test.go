@@ -9,7 +9,7 @@ import (
 )
 
 func declaredGrant(issuer tokenIssuer) GrantRequest {
-	return GrantRequest{Name: "pods", Authority: "web", To: "shop", OIDC: issuer.trust(), Life: 40 * 24 * time.Hour}
+	return GrantRequest{Name: "pods", Authority: "web", To: "shop", OIDC: issuer.trust(), Limits: everyHost(), Life: 40 * 24 * time.Hour}
 }
 
 func TestDeclaredGrantIsRefused(t *testing.T) {

@@ -89,6 +89,8 @@
 //
 // # Lock order
 //
+// Grants.wide is held only during reads of the local state.
+//
 // ClusterIssuers.mu, signers.mu, Usage.mu and Signing.issuingCache are leaf locks, and none of them
 // is held during a call to package core. ClusterRotation.staging is acquired before them and is
 // held while a generation is staged. CRLs.cache is held while the rows of a small CRL are read, and

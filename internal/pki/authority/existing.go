@@ -116,15 +116,22 @@ func sameJSON(a, b any) bool {
 	return errA == nil && errB == nil && bytes.Equal(x, y)
 }
 
-// existing returns the client's grant if it is usable and was created with the settings of want.
-func (gs *Grants) existing(ctx context.Context, want *pkitypes.Grant) (*pkitypes.Grant, error) {
+// existing returns the client's grant if it is usable and was created with the settings of want,
+// which is the grant that r would create.
+func (gs *Grants) existing(ctx context.Context, r GrantRequest, want *pkitypes.Grant) (*pkitypes.Grant, error) {
 	g, err := gs.grantOfName(ctx, want.To, want.Authority)
 	switch {
 	case err != nil:
 		return nil, err
 	case g == nil || !want.Client || !g.HasUsesLeft(gs.o.Now()):
 		return nil, pkitypes.ErrNoSuchGrant.WithHint("see: holdfast ca grants")
-	case !sameJSON(g.Limits, want.Limits) || g.Uses != want.Uses || g.Expires.Sub(g.Created) != want.Expires.Sub(want.Created):
+	}
+
+	r.KeepHosts(&want.Limits, g)
+	if g.Limits.HostSource == "" { // an earlier release has stored the grant
+		want.Limits.HostSource = ""
+	}
+	if !sameJSON(g.Limits, want.Limits) || g.Uses != want.Uses || g.Expires.Sub(g.Created) != want.Expires.Sub(want.Created) {
 		return nil, pkitypes.ErrGrantExists.WithHint("its settings differ; revoke the existing grant first: holdfast ca revoke-grant %s", g.ID)
 	}
 	return g, nil

@@ -41,7 +41,7 @@ func TestExistingCertificateMustServeTheRequest(t *testing.T) {
 		_, err := sign(SignRequest{Authority: "web", Profile: "server", CSR: h.csr(c.key, host, host), Life: life, Existing: c.Certificate})
 		return err
 	}
-	g, _ := h.grantTo(GrantRequest{Authority: "web", To: "ci"})
+	g, _ := h.grantTo(GrantRequest{Authority: "web", To: "ci", Limits: everyHost()})
 	daily := h.issue("web", "server", host, 24*time.Hour, host)
 	h.check(repeat(asAdmin, daily, 24*time.Hour))
 	h.wantError("a longer lifetime", repeat(asAdmin, daily, 26*time.Hour), pkitypes.ErrNotExisting)

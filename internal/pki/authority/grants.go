@@ -119,6 +119,8 @@ type Grants struct {
 	*base
 	own       *ClusterIssuers
 	directory *Directory
+
+	wide wideGrantSearch
 }
 
 // Grant creates a grant to request certificates from a CA. The returned token is empty for client
@@ -162,7 +164,7 @@ func (gs *Grants) Grant(ctx context.Context, who policy.Principal, r GrantReques
 		return nil, none, err
 	}
 	if r.Existing {
-		g, err := gs.existing(ctx, &record.Grant)
+		g, err := gs.existing(ctx, r, &record.Grant)
 		return g, none, err
 	}
 	if r.Name != "" {

@@ -54,6 +54,9 @@ func limitWorkloads(p *certs.Policy, r GrantRequest, own certs.DN) (certs.Limits
 		limits.Hosts[i] = strings.TrimSuffix(limits.Hosts[i], sample.Hosts[i]) + host
 	}
 	copy(limits.Names, r.Limits.Names)
+	if len(r.Limits.Hosts) == 0 && len(p.SANs) > 0 { // Limit has seen only the sample's names
+		limits.Hosts, limits.HostSource = certs.HostsOfNames(limits.Names)
+	}
 	return limits, nil
 }
 

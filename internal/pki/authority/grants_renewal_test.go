@@ -15,7 +15,7 @@ func TestUngrantedNameIsReported(t *testing.T) {
 	t.Parallel()
 	h, ctx := newHouse(t), t.Context()
 	h.create("web")
-	g, _ := h.grantTo(GrantRequest{Authority: "web", To: "ci"})
+	g := h.earlierGrant(GrantRequest{Authority: "web", To: "ci"})
 	for _, host := range []string{"ci", "db", "db.example"} { // as an earlier release has issued them
 		name := h.nameOf("web", h.issue("web", "client", host, 0, host))
 		r, err := h.records.issued(ctx, name, false)

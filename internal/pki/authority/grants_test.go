@@ -106,7 +106,7 @@ func TestGrantUses(t *testing.T) {
 	t.Parallel()
 	h := newHouse(t)
 	h.create("web")
-	g, token := h.grantTo(GrantRequest{Authority: "web", To: "ci", Uses: 5})
+	g, token := h.grantTo(GrantRequest{Authority: "web", To: "ci", Uses: 5, Limits: everyHost()})
 	csr := h.request("first.example")
 	for i := range 3 {
 		s, err := h.Signing.Request(t.Context(), policy.Principal{}, g, SignRequest{Profile: "server", CSR: csr})
@@ -155,7 +155,7 @@ func TestGrantRevoked(t *testing.T) {
 	h := newHouse(t)
 	web := h.create("web")
 	bystander := h.issue("web", "server", "z.example", 0, "z.example")
-	g, token := h.grantTo(GrantRequest{Authority: "web", To: "ci"})
+	g, token := h.grantTo(GrantRequest{Authority: "web", To: "ci", Limits: everyHost()})
 	var all []held
 	for i := range 3 {
 		host := fmt.Sprintf("h%d.example", i)
@@ -194,7 +194,7 @@ func TestGrantOverRotation(t *testing.T) {
 	t.Parallel()
 	h := newHouse(t)
 	h.create("web")
-	g, token := h.grantTo(GrantRequest{Authority: "web", To: "ci"})
+	g, token := h.grantTo(GrantRequest{Authority: "web", To: "ci", Limits: everyHost()})
 	before, err := h.ask(token, "web", "a.example")
 	h.check(err)
 	_, err = h.NamedRotation.Rotate(t.Context(), h.admin, pkitypes.RotationStep{Name: "web", To: pkitypes.Staged})

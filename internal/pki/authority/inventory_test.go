@@ -52,14 +52,14 @@ func TestInventory(t *testing.T) {
 	h.check(err)
 	issuer := newTokenIssuer(h)
 	var grants []*pkitypes.Grant
-	for _, r := range []GrantRequest{{To: "token"}, {To: "bob", Client: true}, {To: "cfssl", CFSSL: true}, {To: "pods", OIDC: issuer.trust()}, {To: "once", Uses: 1}} {
+	for _, r := range []GrantRequest{{To: "token"}, {To: "bob", Client: true}, {To: "cfssl", CFSSL: true}, {To: "pods", OIDC: issuer.trust()}, {To: "once", Uses: 1, Limits: everyHost()}} {
 		r.Authority = "web"
 		g, _ := h.grantTo(r)
 		grants = append(grants, g)
 	}
 	h.obtain("a.example", h.withGrant(grants[4]))
 	h.wantCredentials(pkitypes.CredentialQuery{},
-		"admin admin", "admin admin", "cfssl-key cfssl", "client bob", "client-grant bob", "join-token ", "oidc-grant pods", "request-token token")
+		"admin admin", "admin admin", "cfssl-key cfssl", "client bob", "client-grant bob", "join-token ", "oidc-grant pods", "request-token once", "request-token token")
 	h.wantCredentials(pkitypes.CredentialQuery{Kind: kindCertificate}, "certificate a.example")
 	h.wantCredentials(pkitypes.CredentialQuery{Shared: true}, "cfssl-key cfssl")
 	h.wantCredentials(pkitypes.CredentialQuery{By: "once"}, "certificate a.example")
@@ -75,9 +75,9 @@ func TestInventory(t *testing.T) {
 		_, err := h.Grants.RevokeGrant(ctx, h.admin, g.ID)
 		h.check(err)
 	}
-	h.wantCredentials(pkitypes.CredentialQuery{}, "admin admin", "admin admin", "join-token ", "request-token token")
+	h.wantCredentials(pkitypes.CredentialQuery{}, "admin admin", "admin admin", "join-token ", "request-token once", "request-token token")
 	h.now = h.now.Add(LeafLifetime + time.Hour)
-	h.wantCredentials(pkitypes.CredentialQuery{})
+	h.wantCredentials(pkitypes.CredentialQuery{}, "request-token once")
 }
 
 // TestInventoryOfExpiredCertificates: a certificate gives access for as long as it can be renewed.
@@ -85,7 +85,7 @@ func TestInventoryOfExpiredCertificates(t *testing.T) {
 	t.Parallel()
 	h := newHouse(t)
 	h.create("web")
-	g, _ := h.grantTo(GrantRequest{Authority: "web", To: "ci"})
+	g, _ := h.grantTo(GrantRequest{Authority: "web", To: "ci", Limits: everyHost()})
 	h.obtain("acme.example", h.withACME)
 	h.obtain("granted.example", h.withGrant(g))
 	last := h.renew(h.issue("web", "client", "renewed", 0))
@@ -149,7 +149,7 @@ func TestLastUse(t *testing.T) {
 	t.Parallel()
 	h := newHouse(t)
 	h.create("web")
-	_, token := h.grantTo(GrantRequest{Authority: "web", To: "ci"})
+	_, token := h.grantTo(GrantRequest{Authority: "web", To: "ci", Limits: everyHost()})
 	bob := h.issue("client", "", "bob", 0)
 	want := func(on *house, at time.Time) {
 		t.Helper()

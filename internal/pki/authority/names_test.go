@@ -18,7 +18,7 @@ func TestTakenNames(t *testing.T) {
 		return SignRequest{Authority: "web", Profile: profile, CSR: h.request(name)}
 	}
 	grant := func(to string, cfssl bool) requester {
-		g, _ := h.grantTo(GrantRequest{Authority: "web", To: to, CFSSL: cfssl, Limits: certs.Limits{Names: []string{"*"}}})
+		g, _ := h.grantTo(GrantRequest{Authority: "web", To: to, CFSSL: cfssl, Limits: certs.Limits{Names: []string{"*"}, Hosts: everyHost().Hosts}})
 		return func(profile, name string) (*Signed, error) {
 			return h.Signing.Request(ctx, policy.Principal{}, g, request(profile, name))
 		}

@@ -358,7 +358,7 @@ func TestNoCertificatesAfterFailover(t *testing.T) {
 	h.create("web")
 	h.check(h.EST.ChangeEST(t.Context(), h.admin, "web", pkitypes.ESTSettings{On: true}))
 	c := h.issue("web", "server", "a.example", 0, "a.example")
-	_, token := h.grantTo(GrantRequest{Authority: "web", To: "ci"})
+	_, token := h.grantTo(GrantRequest{Authority: "web", To: "ci", Limits: everyHost()})
 	requests := map[string]func(context.Context) error{
 		"renew": h.renewing(c), "grant": h.asking(token, h.request("b.example")),
 		"EST": func(ctx context.Context) error {

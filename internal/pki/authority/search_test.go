@@ -18,7 +18,7 @@ func TestSearch(t *testing.T) {
 	revoked := h.issue("web", "server", "d.example", 10*day, "a.example")
 	_, err := h.Revoker.Revoke(t.Context(), h.admin, RevokeRequest{Authority: "web", Certificate: revoked.Certificate})
 	h.check(err)
-	g, token := h.grantTo(GrantRequest{Authority: "web", To: "ci"})
+	g, token := h.grantTo(GrantRequest{Authority: "web", To: "ci", Limits: everyHost()})
 	granted, err := h.ask(token, "", "e.example")
 	h.check(err)
 	h.now = h.now.Add(2 * day)

@@ -2,6 +2,7 @@ package certs
 
 import (
 	"crypto/x509"
+	"fmt"
 	"net"
 	"net/netip"
 	"slices"
@@ -25,11 +26,14 @@ type Limits struct {
 	Subject  string   `json:"subject,omitempty"` // fixed subject fields, such as /O=Example/OU=ci; serialNumber is a pattern as in Names
 	// Named is true if an admin chose Names. Otherwise Names contains only the requester's name.
 	Named bool `json:"named,omitempty"`
+	// HostSource is "list" if Hosts is complete, and "names" if SANs that match Names are also allowed.
+	// The cluster sets it. It is empty if an earlier release has stored the limits.
+	HostSource HostSource `json:"host-source,omitempty"`
 }
 
-// Limit validates l and fills in its defaults for a CA whose subject is own. Unset hosts, profiles
-// and lifetime are copied from the current policy. If Names is empty, the requester's name is the
-// only allowed common name.
+// Limit validates l and fills in its defaults for a CA whose subject is own. Unset profiles and
+// lifetime are copied from the current policy. If Names is empty, the requester's name is the only
+// name. If Hosts is empty, the names are the only hosts.
 func (p *Policy) Limit(l Limits, requester string, own DN) (Limits, error) {
 	bad := func(format string, args ...any) (Limits, error) { return l, ErrBadPolicy.WithHint(format, args...) }
 	if l.Named = len(l.Names) > 0; !l.Named {
@@ -42,8 +46,9 @@ func (p *Policy) Limit(l Limits, requester string, own DN) (Limits, error) {
 			return bad("invalid host pattern: %v", err)
 		}
 	}
-	if len(l.Hosts) == 0 {
-		l.Hosts = p.SANs
+	l.HostSource = HostsListed
+	if len(l.Hosts) == 0 && len(p.SANs) > 0 {
+		l.Hosts, l.HostSource = HostsOfNames(l.Names)
 	}
 	for _, name := range l.Profiles {
 		if !slices.Contains(p.Profiles, name) {
@@ -166,9 +171,8 @@ func (l *Limits) allow(form Form, dn DN, names altNames) error {
 	if !slices.Contains(l.Profiles, form.Name) {
 		return ErrLimits.WithHint("the grant is for the profiles %s, not for %s", strings.Join(l.Profiles, ", "), form.Name)
 	}
-	only := Policy{SANs: l.Hosts, Wildcards: true}
-	if err := only.allow(names); err != nil {
-		return ErrLimits.WithHint("%s", strings.ReplaceAll(withoutRemedy(err), "this CA allows", "the grant allows"))
+	if err := l.allowHosts(names); err != nil {
+		return err
 	}
 	name := dn.CommonName()
 	switch {
@@ -183,13 +187,37 @@ func (l *Limits) allow(form Form, dn DN, names altNames) error {
 	return nil
 }
 
+// allowHosts returns an error unless the limits allow all alternative names.
+func (l *Limits) allowHosts(names altNames) error {
+	if l.HostSource == HostsFromNames {
+		names = l.beyondNames(names)
+	}
+	only := Policy{SANs: l.Hosts, Wildcards: true}
+	err := only.allow(names)
+	if err == nil {
+		return nil
+	}
+
+	hint := strings.ReplaceAll(withoutRemedy(err), "this CA allows", "the grant allows")
+	if l.HostSource == HostsFromNames {
+		hint = fmt.Sprintf("the grant is limited to the names %s, but the request has %s", strings.Join(l.Names, ", "), quoted(names.all()))
+	}
+	return ErrLimits.WithHint("%s; ask an admin for a grant with --host", hint)
+}
+
 // hostMayBeUser reports whether one of a certificate's alternative names may also be its common
 // name. Servers treat a client's common name as a user name, and any word is a valid host name. A
 // pattern that allows every host must therefore not implicitly allow every user name.
 func (l *Limits) hostMayBeUser(form Form, name string, names altNames) bool {
 	has := func(u x509.ExtKeyUsage) bool { return slices.Contains(form.usages, u) }
 	isDNS := slices.ContainsFunc(names.dns, func(host string) bool { return strings.EqualFold(name, host) })
-	if !isDNS || !has(x509.ExtKeyUsageClientAuth) && !has(x509.ExtKeyUsageAny) {
+	if !has(x509.ExtKeyUsageClientAuth) && !has(x509.ExtKeyUsageAny) {
+		return true
+	}
+	if l.HostSource == HostsFromNames || l.HostSource == HostsListed && l.listsOnlyNames() {
+		return false // Host names ignore case, but ann and Ann are different users.
+	}
+	if !isDNS {
 		return true
 	}
 	narrow := Policy{Wildcards: true, SANs: slices.DeleteFunc(slices.Clone(l.Hosts), func(p string) bool { return p == "dns:*" || p == "dns:**" })}

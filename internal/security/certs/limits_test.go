@@ -75,12 +75,12 @@ func TestLimitsRefuse(t *testing.T) {
 	}
 }
 
-// TestLimitDefaults: limits that name nothing are the policy as it was then, for the common name of the requester; impossible ones are refused.
+// TestLimitDefaults: limits that name nothing allow only the requester's name, with the policy's profiles and lifetime; impossible ones are refused.
 func TestLimitDefaults(t *testing.T) {
 	t.Parallel()
 	p, own := DefaultPolicy(), DN{{"stateOrProvinceName", "Bayern"}, {fieldCommon, "web"}}
 	l, err := p.Limit(Limits{}, "ci", own)
-	if err != nil || !slices.Equal(l.Names, []string{"ci"}) || !slices.Equal(l.Hosts, p.SANs) || !slices.Equal(l.Profiles, p.Profiles) || l.MaxLife != p.MaxLife {
+	if err != nil || !slices.Equal(l.Names, []string{"ci"}) || !slices.Equal(l.Hosts, []string{"dns:ci"}) || !slices.Equal(l.Profiles, p.Profiles) || l.MaxLife != p.MaxLife {
 		t.Errorf("%+v, %v", l, err)
 	}
 	strict := DefaultPolicy()

@@ -12,10 +12,14 @@ import (
 	"holdfast.dev/holdfast/internal/security/policy"
 )
 
-// granted certifies a request for the holder of a grant to ci, with the default policy.
+// granted certifies a request for the holder of a grant to ci, with the default policy. Unless l has
+// hosts, the grant has every host.
 func granted(t *testing.T, by Authority, l Limits, profile string, r x509.CertificateRequest) (*Certificate, error) {
 	t.Helper()
 	p := DefaultPolicy()
+	if l.Hosts == nil {
+		l.Hosts = p.SANs
+	}
 	l, err := p.Limit(l, "ci", nil)
 	if err != nil {
 		t.Fatal(err)

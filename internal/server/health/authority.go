@@ -296,8 +296,12 @@ func expiringCertificate(e pkitypes.ExpiringCertificate, now time.Time) admintyp
 		action = "check the ACME client on its host"
 	}
 	if e.UngrantedName != "" {
-		action = fmt.Sprintf("it cannot be renewed, because its grant does not allow its common name. If its holder may use that name, "+
-			"run `holdfast ca grant %s --to WHO --profile %s --name %q`, and request a new certificate with that grant", e.Authority, e.Profile, e.UngrantedName)
+		hosts := ""
+		if len(e.Names) > 0 {
+			hosts = " --host HOSTS"
+		}
+		action = fmt.Sprintf("it cannot be renewed, because its grant does not allow its names. If its holder may use them, "+
+			"run `holdfast ca grant %s --to WHO --profile %s --name %q%s`, and request a new certificate with that grant", e.Authority, e.Profile, e.UngrantedName, hosts)
 	}
 	if e.Over {
 		action = "that CA no longer issues certificates: request a certificate from another CA"

@@ -237,7 +237,7 @@ func TestESTClients(t *testing.T) {
 		t.Helper()
 		cmd := exec.CommandContext(t.Context(), "sh", "-ec", line)
 		cmd.Dir = dir
-		cmd.Env = append(os.Environ(), "no_proxy=*", "AT="+at, "TOKEN="+c.Grant("web", admintypes.GrantBody{To: "device"}).Token, "STRONGSWAN_CONF="+filepath.Join(dir, "strongswan.conf"))
+		cmd.Env = append(os.Environ(), "no_proxy=*", "AT="+at, "TOKEN="+c.Grant("web", admintypes.GrantBody{To: "device", Limits: certs.Limits{Hosts: []string{"**"}}}).Token, "STRONGSWAN_CONF="+filepath.Join(dir, "strongswan.conf"))
 		out, err := cmd.CombinedOutput()
 		if err != nil {
 			t.Fatalf("%s: %v\n%s", line, err, out)
