@@ -27,7 +27,8 @@ var (
 	Aside       = declare(File{Name: "replaced-{TIME}", Purpose: "Holds data that was set aside, with the encryption that it had."})
 	LostFound   = declare(File{Name: "lost+found", Purpose: "Belongs to the file system."})
 	Etcd        = declare(File{Name: "member", Purpose: "Holds etcd's data, which `holdfast etcd` imports."})
-	Imported    = declare(File{Name: "member.imported-{TIME}", Purpose: "Holds etcd's data after the import."})
+	Imported    = declare(File{Name: "member.imported-{TIME}", Purpose: "Holds etcd's data for seven days of healthy service after the import."})
+	Deleting    = declare(File{Name: "member.deleting-{TIME}", Purpose: "Holds the rest of etcd's data while it is being deleted."})
 	PlainNodeID = declare(File{Name: "node-id", Purpose: "Shows the UUID of a Consul agent. It takes precedence over `pki/node-id`."})
 	Raft        = declare(File{Name: "raft", Purpose: "Holds `peers.info` on a Consul server, and an operator's `peers.json`, which the server renames to `peers.json.applied` or `peers.json.refused`."})
 	ACLReset    = declare(File{Name: "acl-bootstrap-reset", Purpose: "Allows another ACL bootstrap on a Consul server. An operator writes the index into it that the refusal of a bootstrap reports."})
@@ -44,6 +45,7 @@ var (
 	LeftBehind    = sealed("left-behind", Drop, "Lists the members that a forced recovery removed, as JSON: `id`, `label`, `url` and `seen`.")
 	Encryption    = sealed("encryption", Recreate, "Has the [encryption configuration](encryption-configuration.md) that the member declares if it is started without one.")
 	EtcdImport    = sealed("etcd", Drop, "Has the state of an import from etcd: `origin`, `importing`, `tolerated`, `logDir`, `peers` and `rivals`.")
+	EtcdFiles     = sealed("etcd-files", Drop, "Tracks the deletion of etcd's renamed directories: `served` and `linked`.")
 	SplitBrain    = sealed("rival", Drop, "Records that `holdfast etcd` refused to run as a second cluster: `data` (the snapshot or cluster ID) and `hint`.")
 	_             = sealed("{SIDE}-auto-tls.pem", Drop, "Has the auto-TLS certificate and key of the side `client` or `peer`, in PEM.")
 

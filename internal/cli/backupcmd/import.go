@@ -13,6 +13,7 @@ import (
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/base/config"
 	"holdfast.dev/holdfast/internal/base/limits"
+	"holdfast.dev/holdfast/internal/base/shell"
 	"holdfast.dev/holdfast/internal/base/userfile"
 	"holdfast.dev/holdfast/internal/cli/cmdutil"
 	"holdfast.dev/holdfast/internal/etcd/etcdimport"
@@ -201,6 +202,11 @@ func printImported(w io.Writer, c *config.Config, cluster uint64, r *etcdimport.
 	if r.Bytes > limits.DefaultQuota/10*9 {
 		fmt.Fprintf(w, "the data size of %s is near or above the default quota of %s; start the member with a larger quota\n", userfile.RoundedSize(r.Bytes), userfile.RoundedSize(limits.DefaultQuota))
 	}
-	_, err := fmt.Fprintf(w, "\nstart it: holdfast %s --data-dir %s\n", c.Mode, c.DataDir)
+
+	flags := "--data-dir " + shell.Quote(c.DataDir)
+	if c.Seal.KEK != "" {
+		flags += " --seal-kek " + shell.Quote(c.Seal.KEK)
+	}
+	_, err := fmt.Fprintf(w, "\nstart it: holdfast %s %s\n", c.Mode, flags)
 	return err
 }

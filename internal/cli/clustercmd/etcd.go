@@ -72,7 +72,9 @@ func RunEtcd(args []string, revision string) int {
 	if err == nil {
 		log.LogAttrs(ctx, slog.LevelInfo, "starting an etcd server", append([]slog.Attr{
 			slog.String("etcd-version", etcdflags.Version), slog.String("holdfast-version", member.Version)}, result.Settings...)...)
-		err = serve(ctx, result.Config, member.System(log.Logger))
+		env := member.System(log.Logger)
+		env.FormerKEK = result.FormerKEK
+		err = serve(ctx, result.Config, env)
 	} else {
 		log.LogAttrs(ctx, slog.LevelWarn, "failed to verify flags", slog.Any("error", err))
 	}

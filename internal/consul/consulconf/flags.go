@@ -141,7 +141,7 @@ func ownFlags() []flagSpec {
 			r.settings.identity = v
 			return nil
 		}},
-		{name: "seal-kek", what: "Holdfast only: the location of the key encryption key (KEK) for the data directory (default: file:DATA_DIR.kek)", set: func(r *reader, v string) error {
+		{name: "seal-kek", what: "Holdfast only: the location of the key encryption key (KEK) for the data directory (default: file:DATA_DIR.kek; required on a server whose data directory is a mount point)", set: func(r *reader, v string) error {
 			r.settings.sealKEK = v
 			return nil
 		}},

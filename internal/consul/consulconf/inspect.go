@@ -54,8 +54,8 @@ func Inspect(args []string, o Options) (map[string]Setting, error) {
 			fragments = append(fragments, text)
 		case "dev":
 			f.key = "dev"
-		case "identity":
-			f.key = "-identity" // no file can set it
+		case "identity", "seal-kek":
+			f.key = "-" + name // no file can set it
 		}
 		if f.key == "" {
 			continue

@@ -15,8 +15,9 @@ import (
 )
 
 // fromFile resets all settings to their defaults and reads the configuration file, which replaces
-// flags and variables.
-func (p *parser) fromFile() error {
+// etcd's flags and variables.
+func (p *parser) fromFile(env map[string]string) error {
+	ownValues := p.ownValues(env)
 	file, running := p.file, p.messages[:1]
 	p.reset()
 	p.file, p.messages = file, running
@@ -28,7 +29,7 @@ func (p *parser) fromFile() error {
 		return fmt.Errorf("%s: %w", p.file, err)
 	}
 	p.note(slog.LevelInfo, "loaded server configuration, other configuration command line flags and environment variables will be ignored if provided", slog.String("path", p.file))
-	return nil
+	return p.setOwn(ownValues)
 }
 
 func (p *parser) readFile(data []byte) error {

@@ -17,7 +17,7 @@ const usageLine = `Usage:
     Show the help information about etcd.
 
   etcd --config-file
-    Path to the server configuration file. Note that if a configuration file is provided, other command line flags and environment variables will be ignored.
+    Path to the server configuration file. Note that if a configuration file is provided, other command line flags and environment variables will be ignored, except Holdfast's own.
     A duration without a unit is in nanoseconds, as in etcd. Values such as "10m" are also accepted.
 `
 

@@ -18,7 +18,7 @@ type Setting struct {
 // hyphens.
 type Settings struct {
 	Set  map[string]Setting
-	File string // path of the configuration file, if any, which overrides all arguments and variables
+	File string // path of the configuration file, if any, which overrides etcd's arguments and variables
 }
 
 // Inspect returns the settings of an invocation without validating them, so that callers can
@@ -41,10 +41,20 @@ func Inspect(args []string, o Options) (*Settings, error) {
 		if err != nil {
 			return s, err
 		}
+		given := s.Set
 		s.Set = map[string]Setting{}
 		p.inspected = s.Set
 		if err := p.readFile(data); err != nil {
 			return s, fmt.Errorf("%s: %w", s.File, err)
+		}
+		for name := range p.specs {
+			switch key := variable(name); {
+			case !p.isOwn(name):
+			case given[name].Value != "":
+				s.Set[name] = given[name]
+			case env[key] != "":
+				s.Set[name] = Setting{Value: env[key], Arg: -1, Variable: key}
+			}
 		}
 		return s, nil
 	}

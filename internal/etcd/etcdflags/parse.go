@@ -47,6 +47,9 @@ type Result struct {
 	Config   *config.Config
 	Messages []Message
 	Settings []slog.Attr // effective value of every flag, redacted for logging
+	// FormerKEK is set if a flag or variable beside the configuration file names the key encryption
+	// key. It is the file's value, possibly empty, which earlier releases used instead.
+	FormerKEK *string
 }
 
 // ExitError tells the caller to exit with Code. All output has already been printed.
@@ -67,6 +70,7 @@ type parser struct {
 	file     string
 	version  bool
 
+	formerKEK   *string            // see Result
 	removedKeys []string           // removed flags that have a value in the file
 	inspected   map[string]Setting // if not nil, keys of the file are collected here instead of being set
 }
@@ -81,7 +85,7 @@ func Parse(args []string, o Options) (*Result, error) {
 	if _, ok := errors.AsType[ExitError](err); ok {
 		return nil, err
 	}
-	return &Result{Config: p.config, Messages: p.messages, Settings: p.settings()}, err
+	return &Result{Config: p.config, Messages: p.messages, Settings: p.settings(), FormerKEK: p.formerKEK}, err
 }
 
 func newParser(o Options) *parser {
@@ -151,7 +155,7 @@ func (p *parser) run(args []string) error {
 	}
 	var err error
 	if p.file != "" {
-		err = p.fromFile()
+		err = p.fromFile(env)
 	} else {
 		p.set.Visit(func(f *flag.Flag) { p.explicit[f.Name] = true })
 		d := &p.config.Bootstrap.Discovery
@@ -165,12 +169,8 @@ func (p *parser) run(args []string) error {
 	p.noteRemovedCAs(env)
 	p.tolerate()
 	p.derive()
-	literal, err := p.config.ExpandPaths()
-	if err != nil {
-		return err
-	}
-	warnings, err := p.config.Validate()
-	for _, w := range append(literal, warnings...) {
+	warnings, err := p.validate()
+	for _, w := range warnings {
 		p.note(slog.LevelWarn, w)
 	}
 	return err

@@ -71,9 +71,10 @@ func positiveDuration() *unbound {
 
 func ownFlags() []flagSpec {
 	return []flagSpec{
-		{name: "config-file", section: own, class: action, usage: "Path to the server configuration file, in etcd's format. If set, all other flags and ETCD_* variables are ignored."},
+		{name: "config-file", section: own, class: action, usage: "Path to the server configuration file, in etcd's format. If set, etcd's other flags and ETCD_* variables are ignored, and Holdfast's own override the file."},
 		{name: "version", section: own, class: action, usage: "Print the version and exit."},
-		{name: "seal-kek", section: own, class: honoured, usage: "Location of the key encryption key (KEK) for the data directory: file:PATH, env:VARIABLE, passphrase-file:PATH, credential:NAME, recovery-file:PATH, kms:SOCKET, transit:URL or tpm:DEVICE (default: file:DATA-DIR.kek).", bind: func(c *cfg) binding { return text(&c.Seal.KEK) }},
+		{name: "seal-kek", section: own, class: honoured, usage: "Location of the key encryption key (KEK) for the data directory: file:PATH, env:VARIABLE, passphrase-file:PATH, credential:NAME, recovery-file:PATH, kms:SOCKET, transit:URL or tpm:DEVICE (default: file:DATA-DIR.kek; required if the data directory is a mount point).", bind: func(c *cfg) binding { return text(&c.Seal.KEK) }},
+		{name: "keep-etcd-files", section: own, class: honoured, usage: "Keep etcd's plaintext directories that were renamed at an import, instead of deleting them after seven days of healthy service.", bind: func(c *cfg) binding { return boolean(&c.Seal.KeepEtcdFiles) }},
 		{name: "admin-socket", section: own, class: honoured, usage: "Path of a Unix socket on which root and the member's user can run 'holdfast seal' while the member is running (default: off).", bind: func(c *cfg) binding { return text(&c.Listen.AdminSocket) }},
 		{name: "close-expired-connections", section: own, class: honoured, usage: "Close client connections when the client certificate expires. By contrast, etcd keeps connections open after the certificate expires.", bind: func(c *cfg) binding { return boolean(&c.TLS.CloseExpired) }},
 		{name: "skip-entry", section: own, class: honoured, usage: "Raft log entry to skip, as INDEX:HASH. To recover from an entry that crashes members, start every member once with this flag.", bind: func(c *cfg) binding { return text(&c.SkipEntry) }},

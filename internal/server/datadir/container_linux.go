@@ -5,48 +5,14 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+
+	"holdfast.dev/holdfast/internal/base/mounts"
 )
 
-// mount is one line of /proc/self/mountinfo.
-type mount struct {
-	device   string // major:minor
-	root     string // root of the mount within its file system
-	point    string // mount point
-	kind     string // file system type, such as ext4
-	readOnly bool
-}
+// mountTable classifies the mounts of a container.
+type mountTable mounts.Table
 
-// mountTable lists the mounts of this process. A later mount hides an earlier mount.
-type mountTable []mount
-
-// parseMounts parses the contents of /proc/self/mountinfo, skipping incomplete lines.
-func parseMounts(text string) (table mountTable) {
-	unescape := strings.NewReplacer(`\040`, " ", `\011`, "\t", `\012`, "\n", `\134`, `\`).Replace
-	for line := range strings.Lines(text) {
-		head, tail, ok := strings.Cut(line, " - ")
-		if f := strings.Split(head, " "); ok && len(f) >= 6 {
-			kind, _, _ := strings.Cut(tail, " ")
-			table = append(table, mount{device: f[2], root: unescape(f[3]), point: unescape(f[4]), kind: kind, readOnly: strings.HasPrefix(f[5], "ro")})
-		}
-	}
-	return table
-}
-
-// below reports whether the clean, absolute path is dir or inside it.
-func below(dir, path string) bool {
-	return path == dir || strings.HasPrefix(path, strings.TrimSuffix(dir, "/")+"/")
-}
-
-// of returns the mount that contains path. The method returns the zero mount if there is none, as
-// can happen in a chroot.
-func (t mountTable) of(path string) (found mount) {
-	for _, m := range t {
-		if below(m.point, path) && len(m.point) >= len(found.point) {
-			found = m
-		}
-	}
-	return found
-}
+func (t mountTable) of(path string) mounts.Mount { return mounts.Table(t).Of(path) }
 
 // containerEvidence is the evidence, other than its mounts, that this process runs in a container
 // with an ephemeral root file system. System containers (LXC, systemd-nspawn) have a persistent
@@ -70,17 +36,17 @@ func findContainerEvidence() containerEvidence {
 func (t mountTable) inContainer(s containerEvidence) bool {
 	root := t.of("/")
 	// A virtual machine built from a container image has the marker too, but it has its own disk.
-	ownDisk := root.root == "/" && (root.kind == "ext4" || root.kind == "xfs")
+	ownDisk := root.Root == "/" && (root.Kind == "ext4" || root.Kind == "xfs")
 	stored := slices.ContainsFunc([]string{"/vfs/dir/", "/btrfs/subvolumes/", "/io.containerd."}, func(dir string) bool {
-		return strings.Contains(root.root, dir)
+		return strings.Contains(root.Root, dir)
 	})
 	// An anonymous volume at the image's path reveals a container that has an init and no marker.
-	declared := anonymousRoot.MatchString(t.of(imageVolume).root)
+	declared := anonymousRoot.MatchString(t.of(imageVolume).Root)
 	return len(t) > 0 && (s.runtime || declared || t.hasKubeletMounts() || stored || (s.marker || s.pod) && !ownDisk)
 }
 
 func (t mountTable) hasKubeletMounts() bool {
-	return t.of("/dev/termination-log").point == "/dev/termination-log" || strings.HasSuffix(t.of("/etc/hosts").root, "/etc-hosts")
+	return t.of("/dev/termination-log").Point == "/dev/termination-log" || strings.HasSuffix(t.of("/etc/hosts").Root, "/etc-hosts")
 }
 
 // lifetime orders the kinds of storage in a container by how long their files last.
@@ -107,15 +73,15 @@ var anonymousRoot = regexp.MustCompile(`/[0-9a-f]{64}/(` +
 
 // lifetimeOf classifies a mount of a container. Device numbers are not enough to tell, because a
 // runtime can keep the root and all volumes on the same disk.
-func (t mountTable) lifetimeOf(m mount) lifetime {
+func (t mountTable) lifetimeOf(m mounts.Mount) lifetime {
 	switch root := t.of("/"); {
 	case m == root:
 		return containerRoot
-	case anonymousRoot.MatchString(m.root):
+	case anonymousRoot.MatchString(m.Root):
 		return anonymousVolume
-	case strings.Contains(m.root, "/kubernetes.io~empty-dir/"):
+	case strings.Contains(m.Root, "/kubernetes.io~empty-dir/"):
 		return emptyDir
-	case m.device == root.device && below(root.root, m.root): // such as systemd's ReadWritePaths
+	case m.Device == root.Device && mounts.Below(root.Root, m.Root): // such as systemd's ReadWritePaths
 		return containerRoot
 	}
 	return persistent
@@ -130,26 +96,26 @@ func (t mountTable) place(dataPath, keyPath string, s containerEvidence) Placeme
 		return Placement{}
 	}
 	data, key := t.of(dataPath), t.of(keyPath)
-	p := Placement{Container: true, Pod: s.pod || t.hasKubeletMounts(), ReadOnly: key.readOnly}
+	p := Placement{Container: true, Pod: s.pod || t.hasKubeletMounts(), ReadOnly: key.ReadOnly}
 	dataLasts, keyLasts := t.lifetimeOf(data), t.lifetimeOf(key)
-	if dataLasts <= anonymousVolume && t.of(imageVolume).point == imageVolume { // not in a development container
+	if dataLasts <= anonymousVolume && t.of(imageVolume).Point == imageVolume { // not in a development container
 		p.DataEphemeral = dataLasts.String()
 	}
-	if data.kind == "tmpfs" && data.root == "/" { // otherwise it is a directory of the host
+	if data.Kind == "tmpfs" && data.Root == "/" { // otherwise it is a directory of the host
 		if dataLasts = containerRoot; p.Pod {
 			dataLasts = emptyDir
 		}
 	}
-	if dataLasts < persistent && (dataLasts > containerRoot || p.Pod || t.of(imageVolume).point == imageVolume) {
+	if dataLasts < persistent && (dataLasts > containerRoot || p.Pod || t.of(imageVolume).Point == imageVolume) {
 		p.Discarded = dataLasts.String()
 	}
 	switch {
 	case data == key, dataLasts == containerRoot:
 	case keyLasts < dataLasts, keyLasts == anonymousVolume:
 		p.Ephemeral = keyLasts.String()
-	case p.Pod && key.point == imageVolume && (key.kind == "9p" || key.kind == "virtiofs"):
+	case p.Pod && key.Point == imageVolume && (key.Kind == "9p" || key.Kind == "virtiofs"):
 		p.Ephemeral = "the image's volume, whose origin the pod's sandbox hides" // gVisor, Kata
 	}
-	p.Volatile = dataLasts != containerRoot && (key.kind == "tmpfs" || key.kind == "ramfs") && key.device != data.device
+	p.Volatile = dataLasts != containerRoot && (key.Kind == "tmpfs" || key.Kind == "ramfs") && key.Device != data.Device
 	return p
 }

@@ -5,6 +5,8 @@ import (
 	"testing"
 
 	"holdfast.dev/holdfast/internal/testutil/fuzztest"
+
+	"holdfast.dev/holdfast/internal/base/mounts"
 )
 
 const (
@@ -39,7 +41,7 @@ func TestContainerLosesKeys(t *testing.T) {
 		"host on zfs":            {zfsRoot + dataDisk, containerEvidence{}, "/var/lib", false},
 		"machine from an image":  {diskRoot + dataDisk, containerEvidence{marker: true}, "/var/lib", false},
 	} {
-		if got := parseMounts(c.table).place("/var/lib/etcd", c.keys, c.signs).Ephemeral != ""; got != c.lost {
+		if got := mountTable(mounts.Parse(c.table)).place("/var/lib/etcd", c.keys, c.signs).Ephemeral != ""; got != c.lost {
 			t.Errorf("%s: lost is %v", name, got)
 		}
 	}
@@ -86,7 +88,7 @@ func TestVolumesOfRuntimes(t *testing.T) {
 				table += "2 1 " + f[0] + " " + f[1] + " " + point + " rw - " + f[2] + " none rw\n"
 			}
 		}
-		p := parseMounts(table).place("/data", imageVolume+"/.config/a.kek", containerEvidence{runtime: true, pod: c.pod})
+		p := mountTable(mounts.Parse(table)).place("/data", imageVolume+"/.config/a.kek", containerEvidence{runtime: true, pod: c.pod})
 		if lost := p.Ephemeral != "" || p.Volatile; lost != c.lost {
 			t.Errorf("%s: got %+v", name, p)
 		}
@@ -98,7 +100,7 @@ func FuzzMounts(f *testing.F) {
 	f.Add("1 0 - \n - \n")
 	f.Fuzz(func(t *testing.T, text string) {
 		fuzztest.Limit(t, len(text))
-		if parseMounts(text).place("/var/lib/etcd", "/var/lib/etcd", containerEvidence{runtime: true}).Ephemeral != "" {
+		if mountTable(mounts.Parse(text)).place("/var/lib/etcd", "/var/lib/etcd", containerEvidence{runtime: true}).Ephemeral != "" {
 			t.Error("a directory is lost while it remains")
 		}
 	})

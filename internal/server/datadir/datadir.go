@@ -69,6 +69,10 @@ type Env struct {
 	// ShowRecoveryCode displays a new recovery code on a terminal. If ShowRecoveryCode is nil, no
 	// code is created.
 	ShowRecoveryCode func(code string)
+	// FormerKEK is set if earlier releases ignored the configured location of the KEK. It is the
+	// location that they used instead, or empty for the default. A member that they created still
+	// opens with that key.
+	FormerKEK *string
 	// TPM is the device of the host's TPM 2.0, or empty if there is none.
 	TPM string
 	// Jobs counts the background jobs of the storage engine.
@@ -107,6 +111,9 @@ type Dir struct {
 	places     []Key    // where the next start looks for the KEK
 	placements sync.Map // see knownPlacement
 
+	dropIn  bool        // see replacesPlainMember
+	ignored *ignoredKey // nil unless the keyring was opened with Env.FormerKEK
+
 	renewed bool // see Renewed
 	offline bool // opened by a command, not by its member
 }
@@ -141,6 +148,7 @@ func open(c *config.Config, env Env, offline bool) (*Dir, error) {
 		defer context.AfterFunc(env.Starting, env.calls.stop)()
 	}
 	d := &Dir{env: env, base: env.FS, dir: dir, space: diskspace.New(env.FS, dir), offline: offline, cacheBytes: cacheBytes(c.Limits.CacheBytes, memlimit.Bytes())}
+	d.dropIn = replacesPlainMember(c)
 	if err := d.checkMounted(); err != nil && !c.Bootstrap.Restore { // a restore may follow the loss of the volume
 		return nil, err
 	}
@@ -150,6 +158,9 @@ func open(c *config.Config, env Env, offline bool) (*Dir, error) {
 		return nil, adviseAccess(fmt.Errorf("data directory: %w", err), dir)
 	}
 	if err := d.checkNames(c); err != nil {
+		return nil, adviseAccess(err, dir)
+	}
+	if err := d.requireKeyChoice(c); err != nil {
 		return nil, adviseAccess(err, dir)
 	}
 	if info, err := env.FS.Stat(dir); err == nil && info.Mode().Perm()&0o077 != 0 {
@@ -224,11 +235,6 @@ func (d *Dir) openKeyring(c *config.Config) error {
 	if err != nil {
 		return err
 	}
-	places, err := d.kekLocations(c)
-	if err != nil {
-		return err
-	}
-	d.places = places
 	member, err := replica.Exists(d.env.FS, d.dir)
 	if err != nil {
 		return err
@@ -236,12 +242,7 @@ func (d *Dir) openKeyring(c *config.Config) error {
 	if !member && c.Mode == config.ModeServer && c.Bootstrap.ForceNewCluster {
 		return errNoDataToKeep.WithHint("there is no member in %s: set --data-dir to the directory of the member whose data you want to keep", d.dir)
 	}
-	if slices.Contains(names, layout.Keyring) {
-		err = d.adviseDiscarded(d.adviseMoved(d.openRing(places)))
-	} else {
-		err = d.makeRing(places, c)
-	}
-	if err != nil {
+	if err := d.unlock(c, slices.Contains(names, layout.Keyring)); err != nil {
 		return err
 	}
 	for _, p := range d.placementProblems(d.keys.test.source) {
@@ -258,6 +259,25 @@ func (d *Dir) openKeyring(c *config.Config) error {
 		return d.Release()
 	}
 	return nil
+}
+
+// unlock opens the keyring if it exists, and otherwise creates it.
+func (d *Dir) unlock(c *config.Config, exists bool) (err error) {
+	d.places, err = d.kekLocations(c)
+	if !exists {
+		if err != nil {
+			return err
+		}
+		return d.makeRing(d.places, c)
+	}
+
+	if err == nil {
+		err = d.openRing(d.places)
+	}
+	if err == nil || d.openIgnoringKey(c) {
+		return nil
+	}
+	return d.adviseDiscarded(d.adviseMoved(err))
 }
 
 // AuditDir returns the directory of the audit log.

@@ -9,16 +9,23 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"time"
 
 	"holdfast.dev/holdfast/internal/base/config"
 	"holdfast.dev/holdfast/internal/base/fsync"
 	"holdfast.dev/holdfast/internal/base/layout"
-	"holdfast.dev/holdfast/internal/base/userfile"
 )
 
-const retiredSuffix = ".imported-"
+// A directory of etcd gets the first suffix at the import, and the second before its deletion.
+const (
+	retiredSuffix  = ".imported-"
+	deletingSuffix = ".deleting-"
+)
+
+// stampPattern matches what timeStamp and unusedPath append to those suffixes.
+var stampPattern = regexp.MustCompile(`^\d{8}T\d{6}Z(-\d+)?$`)
 
 // importsEtcd reports whether a start with this configuration imports etcd's files.
 func importsEtcd(c *config.Config) bool { return c.Mode == config.ModeEtcd && !c.Bootstrap.Restore }
@@ -121,25 +128,4 @@ func retire(path string, stay bool, now time.Time) error {
 		}
 	}
 	return fsync.Dir(path)
-}
-
-// RetiredEtcd lists the paths that RetireEtcd has renamed and that still exist. For a symbolic
-// link, the result also includes the target.
-func (d *Dir) RetiredEtcd(walDir string) (paths []string) {
-	places := []string{d.Path(layout.Etcd)}
-	if walDir != "" && !Within(places[0], walDir) {
-		places = append(places, walDir)
-	}
-	for _, place := range places {
-		for _, prefix := range []string{place + retiredSuffix, filepath.Join(place, layout.Imported)} {
-			found, _ := filepath.Glob(escapeGlob(prefix) + "*") // the pattern is well formed
-			for _, path := range found {
-				paths = append(paths, path)
-				if info, err := os.Lstat(path); err == nil && info.Mode()&fs.ModeSymlink != 0 {
-					paths = append(paths, userfile.WithoutLinks(path))
-				}
-			}
-		}
-	}
-	return paths
 }

@@ -121,6 +121,7 @@ func (k *Keys) Advice() (advice []admintypes.SealProblem) {
 	if _, pending := k.pending(); pending {
 		return advice
 	}
+	advice = append(advice, k.d.choiceAdvice(s)...)
 	if tpm := k.d.env.TPM; tpm != "" && s.has("file", "credential") {
 		advice = append(advice, admintypes.SealProblem{
 			Reason: problem.TPMUnused.Reason,

@@ -2,10 +2,10 @@ package datadir
 
 import (
 	"io/fs"
-	"os"
 	"path/filepath"
 	"syscall"
 
+	"holdfast.dev/holdfast/internal/base/mounts"
 	"holdfast.dev/holdfast/internal/base/userfile"
 )
 
@@ -27,13 +27,18 @@ func Mounts(data, key string) (Placement, error) {
 	if err != nil {
 		return Placement{}, err
 	}
-	p := readMounts().place(userfile.WithoutLinks(data), userfile.WithoutLinks(key), findContainerEvidence())
+
+	table := mounts.Read() // without /proc, only the devices and file system types are known
+	data, key = userfile.WithoutLinks(data), userfile.WithoutLinks(key)
+	p := mountTable(table).place(data, key, findContainerEvidence())
 	p.Apart = dataDev != keyDev
+	p.Denied = !canCreate(filepath.Dir(key))
 	if !p.Container {
 		p.Volatile = p.Apart && !inMemory(dataKind) && (inMemory(kind) || kind == magicOverlay)
 		if !inMemory(dataKind) {
-			p.Volume = mountPoint(userfile.WithoutLinks(data), dataDev)
+			p.Volume = mountPoint(data, dataDev)
 		}
+		p.Detached = table.Separates(data, key) || len(table) == 0 && p.Apart && p.Volume != ""
 	}
 	return p, nil
 }
@@ -49,9 +54,15 @@ func mountPoint(path string, dev uint64) string {
 	return ""
 }
 
-func readMounts() mountTable {
-	text, _ := os.ReadFile("/proc/self/mountinfo") // without /proc, only the file system types are known
-	return parseMounts(string(text))
+// canCreate reports whether this process may create a file in dir, or in its nearest existing
+// parent.
+func canCreate(dir string) bool {
+	const writeAndSearch = 0o3
+	err := syscall.Access(dir, writeAndSearch)
+	if parent := filepath.Dir(dir); err == syscall.ENOENT && parent != dir {
+		return canCreate(parent)
+	}
+	return err == nil
 }
 
 func inMemory(kind int64) bool { return kind == magicTmpfs || kind == magicRamfs }

@@ -54,7 +54,7 @@ func (d *Dir) checkNames(c *config.Config) error {
 	for _, name := range names {
 		switch f := layout.Lookup(name); {
 		case f.SetAside == layout.Stay, name == layout.Filling, name == layout.LostFound: // not part of a member
-		case slices.Contains(names, layout.Keyring) && (name == layout.Etcd || strings.HasPrefix(name, layout.Imported) || strings.HasPrefix(name, layout.Aside)):
+		case slices.Contains(names, layout.Keyring) && (name == layout.Etcd || strings.HasPrefix(name, layout.Imported) || strings.HasPrefix(name, layout.Deleting) || strings.HasPrefix(name, layout.Aside)):
 		case name == layout.Etcd && importsEtcd(c):
 		case consul && (name == layout.PlainNodeID || name == layout.Raft || name == layout.ACLReset):
 		case !f.Encrypted:

@@ -19,6 +19,10 @@ type Placement struct {
 	// Volume is the mount point of the data's file system. It is empty for the root file system, in
 	// memory, and in a container, whose runtime mounts all volumes before the start.
 	Volume string
+	// Detached reports that the data is on a volume, which may be a bind mount, and that the key is
+	// not. It is false in a container, where Ephemeral tells whether the key lasts.
+	Detached bool
+	Denied   bool // this process cannot create the key file
 	// Volatile reports that the key, unlike the data, is in memory or on an overlay. Hosts also use
 	// those file systems for keys that are supplied at every boot.
 	Volatile bool
@@ -77,8 +81,8 @@ func (k Key) locationHint() string {
 	}
 	return fmt.Sprintf("choose a location for the KEK (docs/security/encryption-at-rest.md#choose-the-kek-location):%s"+
 		"\n  - in a persistent directory that this user can write to, use --seal-kek file:/PATH/%s.kek"+
-		"\n  - if the data directory is the only persistent storage, use --seal-kek file:%s (any copy of the directory then includes the key)"+
-		"\n  If etcd has a --config-file, set seal-kek in that file instead", advice, filepath.Base(k.dir), filepath.Join(k.dir, insideName))
+		"\n  - if the data directory is the only persistent storage, use --seal-kek file:%s (any copy of the directory then includes the key)",
+		advice, filepath.Base(k.dir), filepath.Join(k.dir, insideName))
 }
 
 // warnEphemeralData warns about a new data directory that is outside the container's volumes, as

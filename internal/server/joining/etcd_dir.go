@@ -16,7 +16,6 @@ import (
 	"holdfast.dev/holdfast/internal/base/config"
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/base/layout"
-	"holdfast.dev/holdfast/internal/base/shell"
 	"holdfast.dev/holdfast/internal/base/wait"
 	"holdfast.dev/holdfast/internal/etcd/etcdimport"
 	"holdfast.dev/holdfast/internal/security/audit"
@@ -47,6 +46,9 @@ type EtcdDir struct {
 	Peer    *authn.Identity // nil without TLS
 	Creator *bootstrap.Creator
 	stored  atomic.Pointer[bootstrap.EtcdRecord] // the version on disk
+
+	retiredOnce sync.Once
+	retiredDirs *datadir.Retired // see retired
 }
 
 // open opens the member's log like Disk.Open, but first imports etcd's data or sets previous data
@@ -256,8 +258,9 @@ func (e *EtcdDir) importFiles(ctx context.Context, f *bootstrap.Findings) (err e
 	if err := e.Data.RetireEtcd(m.LogDir, e.Env.Now()); err != nil {
 		return err
 	}
-	need := retiredEtcdFiles(e.Data.RetiredEtcd(m.LogDir))
-	e.Env.Log.Warn(need.What, "hint", need.Remedy)
+	for _, need := range e.plaintextAdvice() {
+		e.Env.Log.Warn(need.What, "hint", need.Remedy)
+	}
 	record.Importing = ""
 	return e.keep(record)
 }
@@ -356,23 +359,11 @@ func (e *EtcdDir) NotePeers(s replica.State) {
 
 // Advice returns recommendations about etcd's files in the data directory.
 func (e *EtcdDir) Advice() (advice []admintypes.StatusNeed) {
-	if paths := e.Data.RetiredEtcd(e.stored.Load().LogDir); len(paths) > 0 {
-		advice = append(advice, retiredEtcdFiles(paths))
-	}
+	advice = e.plaintextAdvice()
 	if files, _ := e.Data.EtcdFiles(); files != nil { // read errors are reported at startup
 		advice = append(advice, ignoredEtcdFiles(files.Path))
 	}
 	return advice
-}
-
-func retiredEtcdFiles(paths []string) admintypes.StatusNeed {
-	words := make([]string, len(paths))
-	for i, path := range paths {
-		words[i] = shell.Quote(path)
-	}
-	return admintypes.Need(problem.EtcdFilesPlaintext,
-		"etcd's files were imported and renamed, but still contain its data in plaintext",
-		"when you no longer need to roll back to etcd, run `rm -rf "+strings.Join(words, " ")+"`")
 }
 
 func ignoredEtcdFiles(path string) admintypes.StatusNeed {

@@ -60,6 +60,8 @@ type Env struct {
 	Answers *budget.Budget
 	// ServerCommand is true if `holdfast server` has started the member, and not `holdfast standby run`.
 	ServerCommand bool
+	// FormerKEK is described in datadir.Env.
+	FormerKEK *string
 	// SegmentBytes is the size of a Raft log segment, or 0 for the default. Only tests set it.
 	SegmentBytes int64
 }
@@ -76,7 +78,10 @@ func System(log *slog.Logger) Env {
 
 // DataDir returns the environment for package datadir.
 func (e Env) DataDir() datadir.Env {
-	return datadir.Env{FS: e.FS, Log: e.Log, UserConfigDir: e.UserConfigDir, Mounts: e.Mounts, ShowRecoveryCode: e.ShowRecoveryCode, TPM: e.TPM, Jobs: e.Jobs, Starting: e.starting}
+	return datadir.Env{
+		FS: e.FS, Log: e.Log, UserConfigDir: e.UserConfigDir, Mounts: e.Mounts, ShowRecoveryCode: e.ShowRecoveryCode,
+		FormerKEK: e.FormerKEK, TPM: e.TPM, Jobs: e.Jobs, Starting: e.starting,
+	}
 }
 
 // Starting returns an Env in which ctx cancels the wait for a key provider's answer while a data

@@ -34,7 +34,7 @@ func (n *Node) openEtcdServices(context.Context) error {
 	n.Authority, n.Backups = authority.New(n.authorityOptions()), backup.New(n.backupOptions())
 	n.openAgent(noSecrets{})
 	n.kmsKeys, n.Health.Mode = kmskeys.New(n.kmsOptions()), health.EtcdMode(n.Config, n.etcd)
-	n.background(n.runBackups)
+	n.background(n.runBackups, func() { n.etcd.ExpireFiles(n.Health.Healthy) })
 	return nil
 }
 
