@@ -98,6 +98,10 @@ func (c consul) evaluate(x *audit, p *process) {
 	}
 	a.api()
 	a.files()
+
+	if a.on("server") && !a.has("-seal-kek") {
+		x.dataVolume(p, word{a.text("data_dir"), a.locationOf("data_dir")})
+	}
 }
 
 // switchKey matches the Boolean keys that affect findings.

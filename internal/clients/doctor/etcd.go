@@ -123,6 +123,11 @@ func (e etcd) evaluate(x *audit, p *process) {
 	m.checkPort("", "client", "client traffic is served", "SERVER", "listen-client-urls", "listen-client-http-urls")
 	m.checkPort("peer-", "peer", "peer traffic is served", "PEER", "listen-peer-urls")
 	m.files()
+
+	if _, chosen := m.get("seal-kek"); !chosen {
+		dir, _ := m.get("data-dir")
+		x.dataVolume(p, dir)
+	}
 }
 
 // proxy checks `etcd grpc-proxy`, which authenticates its clients' requests with its own
