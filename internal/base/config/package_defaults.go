@@ -56,15 +56,24 @@ func (c *Config) usePackageDefaults(root string) {
 // although it probably has data in another directory.
 var ErrBesideData = fault.New(fault.Conflict, "the configuration sets no data directory, so the member would start empty")
 
-// CheckDefaultDataDir returns ErrBesideData if the configuration of a packaged member has lost the
-// settings that locate its data, or if a listed member starts in another working directory. userDir is
-// the user's configuration directory, if any. The caller skips it if a flag sets the data directory.
-func (c *Config) CheckDefaultDataDir(userDir string) error {
+// CheckDataDir returns ErrBesideData if the configuration of a packaged member has lost the settings
+// that locate its data, or if a member would start empty because its working directory has changed.
+// userDir is the user's configuration directory, if any. byFlag means that a flag sets the data
+// directory.
+func (c *Config) CheckDataDir(userDir string, byFlag bool) error {
 	wd, _ := os.Getwd() // the member reports a missing working directory
-	if err := c.checkDefaultDataDir("/", wd); err != nil {
-		return err
+	if !byFlag {
+		if err := c.checkDefaultDataDir("/", wd); err != nil {
+			return err
+		}
+		if err := c.checkWorkingDir(userDir, wd); err != nil {
+			return err
+		}
 	}
-	return c.checkWorkingDir(userDir, wd)
+
+	// A member list names its cluster, and checkWorkingDir has looked for that member's data.
+	deliberate := byFlag || c.fileSetsDataDir() || c.Cluster.Listed()
+	return c.claimAddress(userDir, wd, deliberate)
 }
 
 func (c *Config) checkDefaultDataDir(root, wd string) error {

@@ -212,11 +212,9 @@ func (f *serverFlags) prepare(cmd *cobra.Command, c *config.Config) (*config.Con
 		}
 		return final, nil, err
 	}
-	if !cmd.Flags().Changed("data-dir") {
-		userDir, _ := contexts.UserDir() // empty if the user has none
-		if err := final.CheckDefaultDataDir(userDir); err != nil {
-			return nil, nil, err
-		}
+	userDir, _ := contexts.UserDir() // empty if the user has none
+	if err := final.CheckDataDir(userDir, cmd.Flags().Changed("data-dir")); err != nil {
+		return nil, nil, err
 	}
 	log, err := logs.Open(final.Log, logs.Streams{Stdout: cmdutil.LogOutput(cmd.OutOrStdout()), Stderr: cmdutil.LogOutput(cmd.ErrOrStderr()), Now: time.Now})
 	if err != nil {
