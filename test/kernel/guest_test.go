@@ -60,7 +60,7 @@ func install(t *testing.T, images, fs string) *guest {
 	g.cutPower(powerfs.Drop)
 
 	g.boot("file=" + g.diskFile)
-	t.Log(g.must("uname -sr; findmnt -n /; dpkg -i /holdfast.deb"))
+	t.Log(g.must("uname -sr; findmnt -n /; dpkg -i /holdfast.deb && systemctl enable --now holdfast"))
 	// The certificate is still valid when the guest's clock is a year ahead.
 	g.must("holdfast cert issue admin --name test --ttl 397d --out /run/test")
 	identity := testkit.TempDir(t)
