@@ -35,6 +35,7 @@ func TestScorecardSlowDiskMovesLeadership(t *testing.T) {
 		t.Cleanup(func() { check(t, disk.Close()) })
 		check(t, os.Chmod(c.Members[i].DataDir, 0o700))
 		disks = append(disks, disk)
+		c.Members[i].Flags = append(c.Members[i].Flags, "--seal-kek", "file:"+c.Members[i].DataDir+".kek")
 		c.Members[i].Launch()
 	}
 	var clients []*clientv3.Client
