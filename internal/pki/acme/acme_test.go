@@ -32,6 +32,7 @@ import (
 	"holdfast.dev/holdfast/internal/pki/authority"
 	"holdfast.dev/holdfast/internal/security/authn"
 	"holdfast.dev/holdfast/internal/security/certs"
+	"holdfast.dev/holdfast/internal/security/egress"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/store/caspace"
 	"holdfast.dev/holdfast/internal/testutil/fuzztest/onemember"
@@ -485,11 +486,11 @@ func TestNeverConnects(t *testing.T) {
 	var touched atomic.Int64
 	h.host.Config.Handler = http.HandlerFunc(func(http.ResponseWriter, *http.Request) { touched.Add(1) })
 	for _, m := range h.members {
-		m.dial.allowed = reachable
+		m.dial.allowed = egress.Reachable
 	}
 	_, path, _ := s.begin("127.0.0.1")
 	w, _ := s.post(0, path, s.sign(path, "{}", nil))
-	if !strings.Contains(w.Body.String(), errBlockedAddress.Error()) || touched.Load() != 0 {
+	if !strings.Contains(w.Body.String(), blockedAddress) || touched.Load() != 0 {
 		t.Errorf("%s, after %d requests to the member's own host", w.Body, touched.Load())
 	}
 	for _, m := range h.members {
@@ -497,17 +498,8 @@ func TestNeverConnects(t *testing.T) {
 	}
 	check(t, h.members[0].Change(t.Context(), h.admin, "web", pkitypes.ACMESettings{On: true, Networks: []netip.Prefix{netip.MustParsePrefix("10.0.0.0/8")}}))
 	_, path, _ = s.begin("127.0.0.1")
-	if w, _ := s.post(0, path, s.sign(path, "{}", nil)); !strings.Contains(w.Body.String(), errBlockedAddress.Error()) || touched.Load() != 0 {
+	if w, _ := s.post(0, path, s.sign(path, "{}", nil)); !strings.Contains(w.Body.String(), blockedAddress) || touched.Load() != 0 {
 		t.Errorf("%s, after %d requests outside the networks of the settings", w.Body, touched.Load())
-	}
-	for text, want := range map[string]bool{
-		"10.1.2.3": true, "192.168.1.1": true, "172.16.0.1": true, "198.51.100.7": true, "fd12:3456::1": true, "2001:db8::1": true,
-		"127.0.0.1": false, "127.8.8.8": false, "0.0.0.0": false, "0.1.2.3": false, "::": false, "::1": false, "169.254.169.254": false, "fe80::1": false, "224.0.0.1": false, "ff02::1": false,
-		"255.255.255.255": false, "100.100.100.200": false, "168.63.129.16": false, "fd00:ec2::254": false, "64:ff9b::7f00:1": false, "2002:7f00:1::": false, "::127.0.0.1": false,
-	} {
-		if got := reachable(netip.MustParseAddr(text).Unmap()); got != want {
-			t.Errorf("members connect to %s: %t", text, got)
-		}
 	}
 }
 

@@ -10,7 +10,7 @@
 // a nonce can be used only once in the whole cluster. A certificate contains only names that were
 // validated in the same order and that the CA's policy allows. To validate a challenge, a member
 // connects only to ports 80 and 443 of the ordered names, never to loopback or cloud metadata
-// addresses (see reachable), and never discloses the response. The data that unauthenticated
+// addresses (see egress), and never discloses the response. The data that unauthenticated
 // clients can store is bounded and expires automatically (see Clean).
 //
 // The package has no lock order. Its keys are under acme/ in SpaceCA; see store.go.

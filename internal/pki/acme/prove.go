@@ -14,11 +14,11 @@ import (
 	"net/netip"
 	"slices"
 	"strings"
-	"syscall"
 	"time"
 
 	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/security/authn"
+	"holdfast.dev/holdfast/internal/security/egress"
 )
 
 const (
@@ -61,21 +61,13 @@ func (s *Server) validate(c *call, p *authorization, kind string) (failed *probl
 
 // describeNetError describes a network error without including any data that the remote host sent.
 func describeNetError(err error) string {
-	var dns *net.DNSError
-	var op *net.OpError
 	switch {
-	case errors.Is(err, errBlockedAddress):
-		return errBlockedAddress.Error()
+	case errors.Is(err, egress.ErrBlocked):
+		return blockedAddress
 	case errors.Is(err, context.DeadlineExceeded):
 		return "no response within 10 seconds"
-	case errors.As(err, &dns) && dns.IsNotFound:
-		return "the name is unknown to the member's DNS server"
-	case errors.As(err, &dns):
-		return "the member's DNS server is not responding"
-	case errors.As(err, &op) && op.Op == "dial":
-		return "the host cannot be reached: " + op.Err.Error()
 	}
-	return "the host sent an invalid response"
+	return egress.Describe(err)
 }
 
 func validationFailure(kind, detail string) error { return refusal(http.StatusForbidden, kind, detail) }
@@ -99,53 +91,21 @@ func (d dialer) with(s *pkitypes.ACMESettings) dialer {
 	return d
 }
 
-var errBlockedAddress = errors.New("the name resolves to an address that is not allowed for validation")
+const blockedAddress = "the name resolves to an address that is not allowed for validation"
 
-// connect dials a host. The address is checked after name resolution, just before the socket
-// connects, which defeats DNS rebinding.
+// permits reports whether both the member and the CA's settings allow an address.
+func (d dialer) permits(to netip.Addr) bool {
+	listed := slices.ContainsFunc(d.networks, func(p netip.Prefix) bool { return p.Contains(to) })
+	return d.allowed(to) && (listed || len(d.networks) == 0)
+}
+
+// connect dials a host.
 func (d dialer) connect(ctx context.Context, host, port string) (net.Conn, error) {
-	n := net.Dialer{Resolver: d.resolver, ControlContext: func(_ context.Context, _, address string, _ syscall.RawConn) error {
-		at, err := netip.ParseAddrPort(address)
-		if err != nil {
-			return err
-		}
-		to := at.Addr().Unmap()
-		if !d.allowed(to) || len(d.networks) > 0 && !slices.ContainsFunc(d.networks, func(p netip.Prefix) bool { return p.Contains(to) }) {
-			return errBlockedAddress
-		}
-		return nil
-	}}
+	n := net.Dialer{Resolver: d.resolver, ControlContext: egress.Guard(d.permits)}
 	if _, err := netip.ParseAddr(host); err != nil {
 		host += "." // prevent the member's DNS search list from being applied
 	}
 	return n.DialContext(ctx, "tcp", net.JoinHostPort(host, port))
-}
-
-// reachable reports whether a member may connect to an address on behalf of an untrusted client.
-// Private networks are allowed, because a private CA serves hosts on such networks. Loopback and
-// cloud metadata addresses are blocked, because the services at these addresses trust any
-// connection from the member's host.
-func reachable(to netip.Addr) bool {
-	for _, p := range blockedNetworks() {
-		if p.Contains(to) {
-			return false
-		}
-	}
-	return to.IsGlobalUnicast()
-}
-
-// blockedNetworks returns the networks that are blocked in addition to all addresses that are not
-// global unicast (loopback, link-local including 169.254.169.254, and multicast).
-func blockedNetworks() []netip.Prefix {
-	var out []netip.Prefix
-	for _, text := range []string{
-		"0.0.0.0/8", "240.0.0.0/4", // this host; reserved
-		"100.100.100.200/32", "168.63.129.16/32", "192.0.0.192/32", "fd00:ec2::/32", "fd20:ce::254/128", // cloud metadata services
-		"64:ff9b::/96", "64:ff9b:1::/48", "2002::/16", "2001::/32", "::/96", // IPv6 ranges that embed an IPv4 address
-	} {
-		out = append(out, netip.MustParsePrefix(text))
-	}
-	return out
 }
 
 func (d dialer) validateHTTP(ctx context.Context, host, token, want string) error {

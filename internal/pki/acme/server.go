@@ -20,6 +20,7 @@ import (
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/pki/authority"
 	"holdfast.dev/holdfast/internal/security/authn"
+	"holdfast.dev/holdfast/internal/security/egress"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/store/caspace"
 	"holdfast.dev/holdfast/internal/store/core"
@@ -52,7 +53,7 @@ type Server struct {
 
 // New returns an ACME server.
 func New(o Options) *Server {
-	return &Server{o: o, space: caspace.Space{Core: o.Core, System: o.System}, validationSlots: make(chan struct{}, maxValidations), dial: dialer{env: o.Env, http: "80", https: "443", allowed: reachable}}
+	return &Server{o: o, space: caspace.Space{Core: o.Core, System: o.System}, validationSlots: make(chan struct{}, maxValidations), dial: dialer{env: o.Env, http: "80", https: "443", allowed: egress.Reachable}}
 }
 
 // Now returns the current time according to the member's clock.
