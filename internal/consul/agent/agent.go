@@ -51,7 +51,7 @@ type Agent struct {
 
 	randMu sync.Mutex // guards o.Rand
 
-	skipped index    // stored definitions that were skipped at startup; written only by New
+	skipped index    // stored definitions that were skipped at startup; only Registrants changes later, under mu
 	orphans []string // stored checks whose service does not exist; guarded by mu once New has returned
 
 	gossip *gossip // nil if gossip is disabled

@@ -95,4 +95,7 @@ type CheckDefinition struct {
 	OSService         string `json:",omitempty"`
 	Namespace         string `json:",omitempty"`
 	Partition         string `json:",omitempty"`
+
+	// registrant is stored in the index, because earlier releases refuse unknown keys here.
+	registrant registrant
 }

@@ -19,6 +19,8 @@
 //     critical only after a check has run and returned a critical status.
 //   - A script runs only if scripts are explicitly enabled for the source of its definition (API or
 //     configuration).
+//   - With Options.ConfineChecks, every connection of a check uses Agent.dialer, and only the output
+//     of an admin's check contains data that the target has sent.
 //   - When a gossip key is set, gossip neither sends nor accepts plaintext. The on-disk state files
 //     of serf and memberlist are not used. Members and keys are saved in Store, which encrypts them
 //     at rest.

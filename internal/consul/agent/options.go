@@ -5,6 +5,7 @@ import (
 	"io"
 	"log/slog"
 	"net"
+	"net/netip"
 	"time"
 
 	"holdfast.dev/holdfast/internal/api/consultypes"
@@ -60,6 +61,12 @@ type Options struct {
 
 	Scripts      bool // enable_script_checks: all definitions may run commands
 	LocalScripts bool // enable_local_script_checks: only the definitions in Services and Checks may run commands
+
+	// ConfineChecks protects the agent's host from the checks that callers other than admins
+	// register. Such a check connects only to addresses that egress.Reachable allows, and its output
+	// contains nothing that the target has sent.
+	ConfineChecks bool
+	reachable     func(netip.Addr) bool // for tests: replaces egress.Reachable when a check connects
 
 	// Secure performs the TLS handshake on a connection opened by a check. If Secure is nil, TLS
 	// checks are rejected.

@@ -24,6 +24,9 @@ type index struct {
 	// These maps hold ACL tokens by ID. GoneServices and GoneChecks are the deregistrations that may
 	// not have reached the catalog; an empty token stands for the agent's slots.
 	ServiceTokens, CheckTokens, GoneServices, GoneChecks map[string]string `json:",omitempty"`
+
+	// Registrants holds, by ID, who has registered each check. See Options.ConfineChecks.
+	Registrants map[string]registrant `json:",omitempty"`
 }
 
 func documentName(kind, id string) string {
@@ -74,26 +77,47 @@ func (a *Agent) persistService(s *service) error {
 }
 
 func (a *Agent) persistCheck(c *check) error {
-	old := a.mu.checks[c.def.ID]
+	id := c.def.ID
 	def := *c.def
 	def.Token = a.storedToken(def.Token)
-	if err := a.save(documentName(layout.AgentCheck, c.def.ID), def); err != nil {
+	saveDefinition := func() error { return a.save(documentName(layout.AgentCheck, id), def) }
+
+	old := a.mu.checks[id]
+	if old != nil && !old.local && old.def.Token == c.def.Token && old.def.registrant == def.registrant {
+		return saveDefinition()
+	}
+	saveEntry := func() error {
+		return a.saveIndex(func(i *index) {
+			i.Checks = append(i.Checks, id)
+			i.CheckTokens[id] = c.def.Token
+			i.Registrants[id] = def.registrant
+		})
+	}
+
+	// A crash between the two writes must not leave a subject's definition in an admin's entry.
+	first, second := saveDefinition, saveEntry
+	if def.registrant == bySubject {
+		if _, ok := a.skipped.Registrants[id]; ok { // adoptLocked may load this ID later
+			a.skipped.Registrants[id] = bySubject
+		}
+		first, second = saveEntry, saveDefinition
+	}
+	if err := first(); err != nil {
 		return err
 	}
-	if old != nil && !old.local && old.def.Token == c.def.Token {
-		return nil
-	}
-	return a.saveIndex(func(i *index) { i.Checks, i.CheckTokens[c.def.ID] = append(i.Checks, c.def.ID), c.def.Token })
+	return second()
 }
 
 // saveIndex builds the index, applies change to it and persists it.
 func (a *Agent) saveIndex(change func(*index)) error {
 	i := index{ServiceTokens: map[string]string{}, CheckTokens: map[string]string{}, GoneServices: secretsOf(a.mu.goneServices), GoneChecks: secretsOf(a.mu.goneChecks)}
+	i.Registrants = map[string]registrant{}
 	for _, id := range a.skipped.Services {
 		i.ServiceTokens[id] = a.skipped.ServiceTokens[id]
 	}
 	for _, id := range slices.Concat(a.skipped.Checks, a.orphans) {
 		i.CheckTokens[id] = a.skipped.CheckTokens[id]
+		i.Registrants[id] = a.skipped.Registrants[id]
 	}
 	for id, s := range a.mu.services {
 		if !s.local {
@@ -106,6 +130,7 @@ func (a *Agent) saveIndex(change func(*index)) error {
 			i.Configured = append(i.Configured, id)
 		} else if !gone {
 			i.Checks, i.CheckTokens[id] = append(i.Checks, id), c.def.Token
+			i.Registrants[id] = c.def.registrant
 		}
 	}
 	i.Services = append(i.Services, a.skipped.Services...)
@@ -118,6 +143,7 @@ func (a *Agent) saveIndex(change func(*index)) error {
 	for _, tokens := range []map[string]string{i.ServiceTokens, i.CheckTokens} {
 		maps.DeleteFunc(tokens, func(_, token string) bool { return token == "" })
 	}
+	maps.DeleteFunc(i.Registrants, func(_ string, by registrant) bool { return by == byUnknown })
 	return a.save(layout.AgentIndex, i)
 }
 
@@ -228,6 +254,7 @@ func (a *Agent) restoreAll() error {
 // remain stored.
 func (a *Agent) load(i index) error {
 	a.skipped.ServiceTokens, a.skipped.CheckTokens = i.ServiceTokens, i.CheckTokens
+	a.skipped.Registrants = i.Registrants
 	for _, id := range i.Services {
 		var def ServiceDefinition
 		ok, err := a.loadDocument(documentName(layout.AgentService, id), &def)
@@ -262,6 +289,7 @@ func (a *Agent) loadCheck(id string) error {
 		return err
 	}
 	def.Token = cmp.Or(def.Token, a.skipped.CheckTokens[id])
+	def.registrant = a.skipped.Registrants[id]
 	if def.kind() != "" {
 		if err := a.check(&def, false); err != nil {
 			a.o.Log.Warn("skipping persisted check", "check", id, "error", err)
@@ -276,6 +304,9 @@ func (a *Agent) loadCheck(id string) error {
 	c := a.newCheck(&def, false)
 	if c.stored.Status == "" {
 		c.c.Status = Critical // the initial status applies only at registration time
+	}
+	if a.confined(&def) && def.registrant == byUnknown && def.Interval > 0 {
+		c.c.Output = "" // An earlier release has stored the target's response.
 	}
 	a.mu.checks[id] = c
 	return nil

@@ -12,12 +12,14 @@ import (
 	"net/url"
 	"os/exec"
 	"strings"
+	"sync/atomic"
 	"syscall"
 	"time"
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials/insecure"
 	healthpb "google.golang.org/grpc/health/grpc_health_v1"
+	grpcstatus "google.golang.org/grpc/status"
 )
 
 const (
@@ -42,7 +44,7 @@ func (a *Agent) probe(def *CheckDefinition) probe {
 	case typeTCP:
 		p = func(ctx context.Context) (string, string) { return a.probeTCP(ctx, def) }
 	case typeUDP:
-		p = func(ctx context.Context) (string, string) { return probeUDP(ctx, def.UDP) }
+		p = func(ctx context.Context) (string, string) { return a.probeUDP(ctx, def) }
 	case typeGRPC:
 		p = func(ctx context.Context) (string, string) { return a.probeGRPC(ctx, def) }
 	default:
@@ -67,8 +69,7 @@ func outputLimit(asked int) int {
 // tlsDialer returns the dialer for TLS checks.
 func (a *Agent) tlsDialer(def *CheckDefinition, protocols ...string) func(ctx context.Context, network, address string) (net.Conn, error) {
 	return func(ctx context.Context, network, address string) (net.Conn, error) {
-		var d net.Dialer
-		c, err := d.DialContext(ctx, network, address)
+		c, err := a.dialer(def).DialContext(ctx, network, address)
 		if err != nil {
 			return nil, err
 		}
@@ -87,7 +88,7 @@ func (a *Agent) tlsDialer(def *CheckDefinition, protocols ...string) func(ctx co
 // probeHTTP requests a URL: 2xx is passing, 429 is warning, everything else is critical.
 func (a *Agent) probeHTTP(def *CheckDefinition) probe {
 	client := &http.Client{Transport: &http.Transport{
-		DisableKeepAlives: true, DialContext: (&net.Dialer{}).DialContext, DialTLSContext: a.tlsDialer(def, "http/1.1"),
+		DisableKeepAlives: true, DialContext: a.dialer(def).DialContext, DialTLSContext: a.tlsDialer(def, "http/1.1"),
 	}}
 	if def.DisableRedirects {
 		client.CheckRedirect = func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }
@@ -116,33 +117,43 @@ func (a *Agent) probeHTTP(def *CheckDefinition) probe {
 		}
 		answer, err := client.Do(r)
 		if err != nil {
-			return Critical, err.Error()
+			return Critical, a.failure(def, err)
 		}
 		defer func() { _ = answer.Body.Close() }() // the response has already been read
+
+		result := httpResult(answer.StatusCode)
+		if a.confined(def) { // The target also chooses the text of answer.Status.
+			return result, fmt.Sprintf("HTTP %s %s: %d %s", method, shown, answer.StatusCode, http.StatusText(answer.StatusCode))
+		}
+
 		body, err := io.ReadAll(io.LimitReader(answer.Body, int64(outputLimit(def.OutputMaxSize)+maxDrained)))
 		if err != nil {
 			body = fmt.Appendf(body, " (reading the body: %v)", err)
 		}
-		output := fmt.Sprintf("HTTP %s %s: %s Output: %s", method, shown, answer.Status, body)
-		switch {
-		case answer.StatusCode >= 200 && answer.StatusCode <= 299:
-			return Passing, output
-		case answer.StatusCode == http.StatusTooManyRequests:
-			return Warning, output
-		}
-		return Critical, output
+		return result, fmt.Sprintf("HTTP %s %s: %s Output: %s", method, shown, answer.Status, body)
 	}
+}
+
+// httpResult returns the status of a check for the status code of a response.
+func httpResult(code int) string {
+	switch {
+	case code >= 200 && code <= 299:
+		return Passing
+	case code == http.StatusTooManyRequests:
+		return Warning
+	}
+	return Critical
 }
 
 // probeTCP connects to the address, and performs a handshake if the check uses TLS.
 func (a *Agent) probeTCP(ctx context.Context, def *CheckDefinition) (string, string) {
-	dial, what := (&net.Dialer{}).DialContext, "TCP connect"
+	dial, what := a.dialer(def).DialContext, "TCP connect"
 	if def.TCPUseTLS {
 		dial, what = a.tlsDialer(def), "TCP+TLS connect"
 	}
 	c, err := dial(ctx, "tcp", def.TCP)
 	if err != nil {
-		return Critical, err.Error()
+		return Critical, a.failure(def, err)
 	}
 	_ = c.Close() // the connection succeeded
 	return Passing, fmt.Sprintf("%s %s: Success", what, def.TCP)
@@ -150,10 +161,10 @@ func (a *Agent) probeTCP(ctx context.Context, def *CheckDefinition) (string, str
 
 // probeUDP sends an empty datagram. UDP servers do not reply to an empty datagram, so the check is
 // critical only if the host reports that the port is closed.
-func probeUDP(ctx context.Context, address string) (string, string) {
-	c, err := (&net.Dialer{}).DialContext(ctx, "udp", address)
+func (a *Agent) probeUDP(ctx context.Context, def *CheckDefinition) (string, string) {
+	c, err := a.dialer(def).DialContext(ctx, "udp", def.UDP)
 	if err != nil {
-		return Critical, err.Error()
+		return Critical, a.failure(def, err)
 	}
 	stop := context.AfterFunc(ctx, func() { _ = c.SetReadDeadline(time.Unix(1, 0)) }) // unblocks the read
 	defer func() { stop(); _ = c.Close() }()
@@ -165,26 +176,42 @@ func probeUDP(ctx context.Context, address string) (string, string) {
 			return Critical, err.Error()
 		}
 	}
-	return Passing, fmt.Sprintf("UDP connect %s: Success", address)
+	return Passing, fmt.Sprintf("UDP connect %s: Success", def.UDP)
 }
 
 // probeGRPC calls the standard health service. The part of the address after a slash is the name of
 // the service.
 func (a *Agent) probeGRPC(ctx context.Context, def *CheckDefinition) (string, string) {
 	address, service, _ := strings.Cut(def.GRPC, "/")
-	dial := (&net.Dialer{}).DialContext
+	dial := a.dialer(def).DialContext
 	if def.GRPCUseTLS {
 		dial = a.tlsDialer(def, "h2")
 	}
+
+	// gRPC keeps only the text of a dialer's error, and calls the dialer on another goroutine.
+	var dialError atomic.Pointer[error]
+	connect := func(ctx context.Context, address string) (net.Conn, error) {
+		conn, err := dial(ctx, "tcp", address)
+		if err != nil {
+			dialError.Store(&err)
+		}
+		return conn, err
+	}
+
 	// The dialer performs the TLS handshake, so gRPC is given insecure credentials.
 	c, err := grpc.NewClient("passthrough:///"+address, grpc.WithTransportCredentials(insecure.NewCredentials()),
-		grpc.WithContextDialer(func(ctx context.Context, address string) (net.Conn, error) { return dial(ctx, "tcp", address) }),
-		grpc.WithUserAgent("Consul Health Check"), grpc.WithDisableServiceConfig())
+		grpc.WithContextDialer(connect), grpc.WithUserAgent("Consul Health Check"), grpc.WithDisableServiceConfig())
 	if err != nil {
 		return Critical, err.Error()
 	}
 	defer func() { _ = c.Close() }() // the response has already been read
 	answer, err := healthpb.NewHealthClient(c).Check(ctx, &healthpb.HealthCheckRequest{Service: service})
+	if err != nil && a.confined(def) {
+		if cause := dialError.Load(); cause != nil {
+			return Critical, a.failure(def, *cause)
+		}
+		return Critical, "gRPC error: " + grpcstatus.Code(err).String()
+	}
 	if err != nil {
 		return Critical, err.Error()
 	}

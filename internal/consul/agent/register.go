@@ -50,6 +50,9 @@ func (a *Agent) addService(by Requester, def ServiceDefinition, s *catalog.Servi
 		if err := a.permitCheckLocked(by, c.ID); err != nil {
 			return err
 		}
+		if err := a.confine(by, c); err != nil {
+			return err
+		}
 		if existing, ok := a.mu.checks[c.ID]; ok && existing.c.ServiceID != s.ID {
 			return invalid("Invalid check: the ID %q is already used by a check of another service or of the node", c.ID)
 		}
@@ -177,6 +180,9 @@ func (a *Agent) registerCheck(by Requester, def CheckDefinition, local bool) err
 		return &Error{Kind: fault.NotFound, Text: fmt.Sprintf("ServiceID %q does not exist", def.ServiceID), Hint: "register the service first"}
 	}
 	if err := cmp.Or(a.permitOwnerLocked(by, def.ServiceID), a.permitCheckLocked(by, def.ID)); err != nil {
+		return err
+	}
+	if err := a.confine(by, &def); err != nil {
 		return err
 	}
 	def.Token = cmp.Or(def.Token, by.Token())

@@ -20,6 +20,8 @@ type Requester interface {
 	MayWrite(space policy.Space, name string) error
 	// Unverified reports whether MayWrite allows everything only because no server has responded yet.
 	Unverified() bool
+	// IsAdmin reports whether the client is exempt from Options.ConfineChecks.
+	IsAdmin() bool
 }
 
 // configuration is the Requester of the definitions in configuration files.
@@ -28,6 +30,7 @@ type configuration struct{}
 func (configuration) Token() string                       { return "" }
 func (configuration) MayWrite(policy.Space, string) error { return nil }
 func (configuration) Unverified() bool                    { return false }
+func (configuration) IsAdmin() bool                       { return true }
 
 var errUnverified = &Error{
 	Kind: fault.Unavailable, Text: "no server is available to authorize the change",

@@ -18,6 +18,8 @@ func (webOnly) Token() string { return "" }
 
 func (webOnly) Unverified() bool { return false }
 
+func (webOnly) IsAdmin() bool { return false }
+
 func (webOnly) MayWrite(space policy.Space, name string) error {
 	if space != policy.Service || name != "web" {
 		return errNotWeb

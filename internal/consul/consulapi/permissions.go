@@ -141,6 +141,9 @@ func (c *call) MayWrite(space policy.Space, name string) error {
 // Unverified implements agent.Requester.
 func (c *call) Unverified() bool { return c.caller.Assumed }
 
+// IsAdmin implements agent.Requester.
+func (c *call) IsAdmin() bool { return c.caller.Who.IsAdmin() }
+
 // needs wraps an endpoint that requires one permission. In spaces that have names, the permission
 // applies to this agent's node. With policy.Browse, the endpoint must filter or check its result.
 func needs(verb policy.Verb, space policy.Space, do handler) handler {

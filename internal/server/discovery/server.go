@@ -53,6 +53,7 @@ type Options struct {
 	CutOff    func(ctx context.Context) (agent.CutOffNodes, error)
 
 	Scripts, LocalScripts bool
+	ConfineChecks         bool // see agent.Options
 	Services, Checks      []json.RawMessage
 	Outbound              authn.Outbound // client certificate and CAs for TLS health checks
 	UpdateInterval        time.Duration
@@ -114,6 +115,7 @@ func Open(ctx context.Context, o Options) (f *Server, err error) {
 		Node: o.Node, FormerIDs: o.FormerIDs, Directory: o.Directory, Who: o.Who, Tokens: o.Tokens, Identify: o.Directory.Identify, Store: o.Data, Log: o.Log, Now: o.Now, Rand: o.Rand,
 		Gossip: o.Gossip, Scripts: o.Scripts, LocalScripts: o.LocalScripts, Secure: f.secure, Services: services, Checks: checks,
 		UpdateInterval: o.UpdateInterval, Server: o.Server, IsLeader: o.Leader, RaftMembers: o.Members, CutOff: o.CutOff,
+		ConfineChecks: o.ConfineChecks,
 	})
 	if err != nil {
 		return f, err

@@ -189,7 +189,7 @@ func (d *Agent) open(ctx context.Context, id, host string, gossip *agent.GossipO
 	c := d.Config
 	o := discovery.Options{
 		Data: d.Data, Log: d.Life.Log, Now: d.Env.Now, Rand: d.Env.Rand, Directory: d.Core.Directory(), Who: member.Self, Server: true, Gossip: gossip, Answers: d.Env.Answers, UpdateInterval: 5 * time.Minute,
-		Binder: d.Binder,
+		Binder: d.Binder, ConfineChecks: true,
 		Node: catalog.Node{ID: id, Name: c.Name, Address: host, Datacenter: site.Datacenter, TaggedAddresses: discovery.TaggedAddresses(host, nil),
 			Meta: map[string]string{"consul-network-segment": "", "consul-version": discovery.ConsulVersion}},
 		Leader: d.IsLeader, Members: d.MemberNames, CutOff: d.cutOffNodes,
