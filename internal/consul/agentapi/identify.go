@@ -104,6 +104,9 @@ func (c *Client) identify(ctx context.Context, who policy.Principal, serializabl
 		switch {
 		case failed == nil:
 			id, err = decodeIdentity(body)
+			if err == nil && id.token.Grant != nil { // the encoding of a grant omits its kind
+				id.token.Grant.Subject = access.IsSubjectSecret(who.Secret())
+			}
 			c.choice.observed(address, conditionOf(err != nil || !id.leaderless))
 			if err == nil && id.leaderless {
 				outdated = cmp.Or(outdated, id)

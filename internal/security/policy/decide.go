@@ -10,6 +10,9 @@ type View struct {
 	// Now is the time in Unix milliseconds against which token expiry is checked. Apply uses the
 	// time of the log entry.
 	Now int64
+	// ExactSpelling makes subjects' rules for services case-sensitive, as in the log entries below
+	// feature level 13.
+	ExactSpelling bool
 }
 
 // Users gives access to etcd's users and roles.
@@ -39,6 +42,7 @@ type Grant struct {
 	Roles   []BuiltinRole
 	Rules   *Rules
 	Expires int64 // Unix milliseconds; 0 if the grant does not expire
+	Subject bool  // the grant belongs to a subject or to a subject's token, not to an ACL token
 }
 
 // OneToken implements Grants for an agent that has no replicated state and knows only the caller's
@@ -119,7 +123,8 @@ func Decide(v *View, who *Principal, verb Verb, r *Resource) Decision {
 		return d
 	}
 	// A subject may also be an etcd user, whose request can succeed at the current revision.
-	if own := g.subject(verb, r); own.Allowed || d.Basis != StaleRevision || v.Users.Account(who.user) == nil {
+	own := v.anySpelling(g, verb, r, g.subject(verb, r))
+	if own.Allowed || d.Basis != StaleRevision || v.Users.Account(who.user) == nil {
 		return own
 	}
 	return d
@@ -142,6 +147,15 @@ func (v *View) Subject(who *Principal) *Grant {
 		return nil
 	}
 	return v.Grants.OfSubject(who.name)
+}
+
+// ActsAsSubject reports whether who has presented the certificate or a token of a subject.
+func (v *View) ActsAsSubject(who *Principal) bool {
+	if who.acl == ACLOff || v.Grants == nil {
+		return v.Subject(who) != nil
+	}
+	g := v.Grants.OfToken(who.token)
+	return g != nil && g.Subject
 }
 
 // Unrestricted reports whether the etcd permissions of who cover every key, provided that who may
@@ -357,7 +371,7 @@ func (v *View) token(who *Principal, verb Verb, r *Resource) Decision {
 		verb, need.Space = r.Action.UnderACLs()
 		return g.token(who, verb, &need)
 	}
-	return g.token(who, verb, r)
+	return v.anySpelling(g, verb, r, g.token(who, verb, r))
 }
 
 func (g *Grant) token(who *Principal, verb Verb, r *Resource) Decision {

@@ -99,7 +99,7 @@ func (v *View) ofSubjectToken(e *entry) *policy.Grant {
 	g := e.grant.Load()
 	if g == nil || g.subject != s {
 		rules := slices.DeleteFunc(from(nil, s.Rules, "subject "+s.Name), func(r policy.Rule) bool { return !r.Space.IsConsul() })
-		g = &cachedGrant{Rules: policy.NewRules(rules), Expires: t.Expires, subject: s}
+		g = &cachedGrant{Rules: policy.NewRules(rules), Expires: t.Expires, Subject: true, subject: s}
 		e.grant.Store(g)
 	}
 	return &g.Grant

@@ -207,7 +207,7 @@ func (v *View) OfSubject(name string) *policy.Grant {
 	if s.Issuer() != policy.RoleClient { // a client certificate with the same name is another subject
 		return nil
 	}
-	g := &cachedGrant{Roles: s.Roles, Rules: policy.NewRules(from(nil, s.Rules, "subject "+s.Name))}
+	g := &cachedGrant{Roles: s.Roles, Rules: policy.NewRules(from(nil, s.Rules, "subject "+s.Name)), Subject: true}
 	e.grant.Store(g)
 	return &g.Grant
 }

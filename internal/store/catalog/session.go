@@ -28,7 +28,7 @@ func (a *application) sessionOp(op *Op, r *Result) (*Failure, error) {
 	case op.Verb == SessionExpire && !a.system:
 		return refused("only the leader's clock lets a session expire"), nil
 	}
-	return nil, a.endSession(s.ID)
+	return nil, a.endSession(s.ID, nil)
 }
 
 func (a *application) createSession(requested *Session, r *Result) (*Failure, error) {
@@ -115,8 +115,9 @@ func (a *application) checksPass(s *Session) (*Failure, error) {
 
 // endSession invalidates a session. Depending on the session's behavior, its locks are released or
 // the locked KV entries are deleted. The keys cannot be locked again until the lock-delay expires.
-// endSession does nothing if the session does not exist.
-func (a *application) endSession(id string) error {
+// endSession does nothing if the session does not exist. If mayFree is not nil, it must allow
+// every key that the session holds.
+func (a *application) endSession(id string, mayFree func(key string) bool) error {
 	key := rowKey(tableSession, id)
 	kv, ok, err := a.cat.get(key)
 	if err != nil || !ok {
@@ -133,7 +134,7 @@ func (a *application) endSession(id string) error {
 		}
 	}
 	a.sessionChanged(&s)
-	if err := a.freeLocks(&s); err != nil {
+	if err := a.freeLocks(&s, mayFree); err != nil {
 		return err
 	}
 	return a.dropExpiredDelays()
@@ -141,7 +142,7 @@ func (a *application) endSession(id string) error {
 
 // freeLocks frees the locks of a session, one page at a time. Locks do not count against the row
 // limit until they are removed, so that a session with any number of locks can be invalidated.
-func (a *application) freeLocks(s *Session) error {
+func (a *application) freeLocks(s *Session, mayFree func(key string) bool) error {
 	for span := rows(tableLock, s.ID); ; {
 		var locks [][]byte
 		err := a.cat.walk(span, true, func(kv *mvcc.KV) bool {
@@ -155,6 +156,9 @@ func (a *application) freeLocks(s *Session) error {
 			parts, err := keyParts(lock, 2)
 			if err != nil {
 				return err
+			}
+			if mayFree != nil && !mayFree(parts[1]) {
+				return ErrHeldKey
 			}
 			a.cat.remove(lock)
 			if err := a.freeLock(s, parts[1]); err != nil {
@@ -195,6 +199,11 @@ func (a *application) freeLock(s *Session, key string) error {
 // endSessionsOf invalidates the sessions whose IDs are the last key part of the matching index
 // rows.
 func (a *application) endSessionsOf(index byte, of ...string) error {
+	mayFree := a.mayFree
+	if index == tableCheckSess && of[1] != ascii.Lower(SerfHealth) {
+		mayFree = nil // See Batch.MayFree.
+	}
+
 	indexRows, err := a.cat.list(rows(index, of...))
 	if err != nil {
 		return err
@@ -204,7 +213,7 @@ func (a *application) endSessionsOf(index byte, of ...string) error {
 		if err != nil {
 			return err
 		}
-		if err := a.endSession(parts[len(of)]); err != nil {
+		if err := a.endSession(parts[len(of)], mayFree); err != nil {
 			return err
 		}
 	}

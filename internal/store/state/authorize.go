@@ -116,6 +116,7 @@ func asError(f *fault.Error, err error) error {
 // batch being built.
 type authzData interface {
 	catalog.RowReader
+	catalog.RowSeeker
 	eachLeaseKey(id int64, f func(key []byte) error) error // see mvcc.Space.EachLeaseKey
 }
 
@@ -127,13 +128,18 @@ func (m *Machine) eachLeaseKey(id int64, f func(key []byte) error) error {
 type authorizer struct {
 	view   policy.View
 	secure bool
+	level  uint32 // the cluster's feature level
 	facts  authzData
 }
 
-func (m *Machine) authorizer() authorizer { return authorizer{view: m.PolicyView(), facts: m} }
+func (m *Machine) authorizer() authorizer {
+	return authorizer{view: m.PolicyView(), level: m.FeatureLevel(), facts: m}
+}
 
 func (a *application) authorizer() authorizer {
-	return authorizer{view: policy.View{Users: a.auth, Grants: a.access, Now: a.clock.time}, secure: a.cluster.secure, facts: a}
+	level := a.cluster.level
+	view := policy.View{Users: a.auth, Grants: a.access, Now: a.clock.time, ExactSpelling: level < SubjectConsulLevel}
+	return authorizer{view: view, secure: a.cluster.secure, level: level, facts: a}
 }
 
 // request delegates to the authorize method of the request.

@@ -24,6 +24,23 @@ func (m *Machine) CatalogRow(key []byte) (mvcc.KV, bool, error) {
 	return page.KVs[0], true, nil
 }
 
+// FirstCatalogKey implements catalog.RowSeeker for the batch being built.
+func (a *application) FirstCatalogKey(span storage.Span) ([]byte, error) {
+	return firstKey(a.writer(mvcc.SpaceCatalog).Read(mvcc.Query{Span: span, Limit: 1, NoCount: true}))
+}
+
+// FirstCatalogKey implements catalog.RowSeeker for the published state.
+func (m *Machine) FirstCatalogKey(span storage.Span) ([]byte, error) {
+	return firstKey(m.spaces[mvcc.SpaceCatalog].Read(m.engine, mvcc.Query{Span: span, Limit: 1, NoCount: true}))
+}
+
+func firstKey(page mvcc.Page, err error) ([]byte, error) {
+	if err != nil || len(page.KVs) == 0 {
+		return nil, err
+	}
+	return page.KVs[0].Key, nil
+}
+
 // authorize checks that every operation is allowed.
 func (r *ConsulTxn) authorize(a authorizer, who policy.Principal) (*fault.Error, error) {
 	for i := range r.Ops {
@@ -95,7 +112,7 @@ func (a *authorizer) consulOp(who *policy.Principal, ops []catalog.Op, i int) (*
 			return f, nil
 		}
 	}
-	return nil, nil
+	return a.heldKeys(who, op)
 }
 
 // withoutRules authorizes an operation of a caller whose permissions do not depend on the names of
