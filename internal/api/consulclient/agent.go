@@ -20,7 +20,7 @@ import (
 // Agent is an HTTP connection to an agent. It is safe for concurrent use after Open.
 type Agent struct {
 	Address         string // HOST:PORT, or a URL with the scheme http, https or unix
-	TLS, SkipVerify bool   // TLS applies to an Address without a scheme
+	TLS, SkipVerify bool   // TLS applies to every Address except a Unix socket
 
 	CAFile, CertFile, KeyFile, ServerName string
 
@@ -36,6 +36,9 @@ type Agent struct {
 // that gets no response is passed through explain.
 func (a *Agent) Open(explain func(error) error) error {
 	a.Address = cmp.Or(a.Address, "127.0.0.1:8500")
+	if scheme, rest, ok := strings.Cut(a.Address, "://"); ok && a.TLS && strings.EqualFold(scheme, "http") {
+		a.Address = "https://" + rest // Like Consul's client, never fall back to plaintext.
+	}
 	transport := &http.Transport{DisableKeepAlives: true, DialContext: wait.Dial}
 	if path, ok := strings.CutPrefix(a.Address, "unix://"); ok {
 		transport.DialContext = func(ctx context.Context, _, _ string) (net.Conn, error) {
@@ -58,7 +61,7 @@ func (a *Agent) Open(explain func(error) error) error {
 		config.ServerName = a.ServerName
 		transport.TLSClientConfig = config
 	}
-	a.client, a.explain = &http.Client{Transport: transport}, explain
+	a.client, a.explain = &http.Client{Transport: transport, CheckRedirect: keepTLS}, explain
 	return nil
 }
 

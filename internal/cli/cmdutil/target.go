@@ -17,6 +17,7 @@ import (
 
 	"holdfast.dev/holdfast/internal/api"
 	"holdfast.dev/holdfast/internal/api/adminclient"
+	"holdfast.dev/holdfast/internal/api/consulclient"
 	"holdfast.dev/holdfast/internal/base/contexts"
 	"holdfast.dev/holdfast/internal/base/faultinject"
 	"holdfast.dev/holdfast/internal/base/userfile"
@@ -174,6 +175,11 @@ func (t *Target) ClientFor(c contexts.Context) (*adminclient.Client, error) {
 			return nil, err
 		}
 	}
+	if o.ConsulToken != "" {
+		if err := requireConsulTLS(c.Endpoints); err != nil {
+			return nil, err
+		}
+	}
 	return adminclient.New(o), nil
 }
 
@@ -204,6 +210,23 @@ func consulToken() (string, error) {
 		return userfile.ReadSecret(name)
 	}
 	return strings.TrimSpace(os.Getenv("CONSUL_HTTP_TOKEN")), nil
+}
+
+// requireConsulTLS refuses to send a Consul token to a plaintext endpoint against CONSUL_HTTP_SSL.
+func requireConsulTLS(endpoints []string) error {
+	for _, e := range endpoints {
+		if !strings.HasPrefix(strings.ToLower(e), "http://") {
+			continue
+		}
+		required, err := consulclient.RequiresTLS(os.Getenv("CONSUL_HTTP_SSL"))
+		if err != nil {
+			return err
+		}
+		if required {
+			return WithHint(errors.New("CONSUL_HTTP_SSL requires TLS for the token, but an endpoint uses http"), "pass an https URL in --endpoints")
+		}
+	}
+	return nil
 }
 
 // ClientOptions returns the client options for the members in c. A context without a key can reach

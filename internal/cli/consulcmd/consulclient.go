@@ -51,7 +51,7 @@ func clientFlags(name string) (*flag.FlagSet, *consulClient) {
 		Address: os.Getenv("CONSUL_HTTP_ADDR"), CAFile: os.Getenv("CONSUL_CACERT"), CertFile: os.Getenv("CONSUL_CLIENT_CERT"),
 		KeyFile: os.Getenv("CONSUL_CLIENT_KEY"), ServerName: os.Getenv("CONSUL_TLS_SERVER_NAME"),
 	}}
-	c.TLS, _ = strconv.ParseBool(os.Getenv("CONSUL_HTTP_SSL")) // an invalid value means false, as in Consul
+	// Only a valid Boolean turns the verification off.
 	if v, err := strconv.ParseBool(os.Getenv("CONSUL_HTTP_SSL_VERIFY")); err == nil {
 		c.SkipVerify = !v
 	}
@@ -103,13 +103,18 @@ func (c *consulClient) open() error {
 		c.opened = err == nil
 		return err
 	}
+
+	var err error
+	if c.TLS, err = consulclient.RequiresTLS(os.Getenv("CONSUL_HTTP_SSL")); err != nil {
+		return err
+	}
 	if err := c.findToken(); err != nil {
 		return err
 	}
 	if c.CAFile == "" && c.caPath != "" {
 		c.CAFile = filepath.Join(c.caPath, "*")
 	}
-	err := c.Open(c.addHint)
+	err = c.Open(c.addHint)
 	c.opened = err == nil
 	return err
 }
