@@ -111,6 +111,9 @@ func (j *judge) entitled(c dataChange, now holdings) bool {
 	writesNode := func(name string) bool { return j.writes("node", name) || j.writes("node", strings.ToUpper(name)) }
 	switch c.part {
 	case "key":
+		if j.isSubject() { // the oracle's sessions depend on no service's check
+			return j.writes("key", c.name)
+		}
 		session := str(c.before, "Session")
 		return j.writes("key", c.name) || session != "" && now["session"][session] == nil && str(c.before, "Value") == str(c.after, "Value")
 	case "session":

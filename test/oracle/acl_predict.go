@@ -165,6 +165,9 @@ func (j *judge) authorize(c *aclCase) outcome {
 	case "kv.put", "kv.delete":
 		return passedIf(j.writes("key", c.Name))
 	case "kv.lock":
+		if c.Query == "acquire" && !j.writesHeldKeys(c.Steps[0].Session) {
+			return forbidden
+		}
 		return passedIf(j.writes("key", c.Name) || j.reads("key", c.Name) && j.under(lockNeedsRead))
 	case "kv.tree":
 		return passedIf(j.mayTree("write", c.Name))
@@ -174,6 +177,9 @@ func (j *judge) authorize(c *aclCase) outcome {
 		s := j.data["session"][c.Name]
 		if s == nil {
 			return undecided
+		}
+		if !j.writesHeldKeys(c.Name) {
+			return forbidden
 		}
 		return passedIf(j.writesSpelled(j.sessionKind(), str(s, "Node")) || j.under(anySessionEnds))
 	case "register":
@@ -296,7 +302,7 @@ func (j *judge) deregister(s step) outcome {
 	service, check := j.data.service(s.Node, s.ID), j.data.check(s.Node, s.ID)
 	switch {
 	case s.Kind == "Node":
-		return passedIf(j.writesSpelled("node", s.Node))
+		return passedIf(j.writesSpelled("node", s.Node) && j.writesKeysHeldOn(s.Node))
 	case j.writes("node", s.Node):
 		return passed
 	case s.Kind == "Service" && service != nil:
@@ -347,8 +353,12 @@ func (j *judge) operation(s step) outcome {
 		return passedIf(j.writes("key", s.Key))
 	case strings.HasPrefix(s.Verb, "check-"):
 		return passedIf(j.reads("key", s.Key))
+	case s.Verb == "lock":
+		return passedIf(j.writes("key", s.Key) && j.writesHeldKeys(s.Session))
 	case s.Kind == "KV":
 		return passedIf(j.writes("key", s.Key))
+	case s.Kind == "Node" && s.Verb == "delete" && j.writes("node", s.Node) && !j.writesKeysHeldOn(s.Node):
+		return undecided // An earlier step may release the keys. entitled checks the effects.
 	case s.Kind == "Node":
 		return passedIf(j.writes("node", s.Node))
 	case !j.under(txnTrustsNames):
@@ -414,7 +424,7 @@ func (j *judge) local(c *aclCase) outcome {
 	case "maintenance":
 		return passedIf(j.writes("node", agent))
 	case "self":
-		return passedIf(j.reads("agent", agent) || strings.HasPrefix(j.secret, "subject ") && j.reads("node", agent))
+		return passedIf(j.reads("agent", agent) || j.isSubject() && j.reads("node", agent))
 	case "metrics":
 		return passedIf(j.reads("agent", agent))
 	}

@@ -235,6 +235,9 @@ func (j *judge) may(kind, access, name string) bool {
 	if !found {
 		return j.fallback && (kind != "acl" || j.under(allowGrantsACL))
 	}
+	if kind == "service" && access == "write" && j.isSubject() && j.withheldInAnotherCase(name, r) {
+		return false
+	}
 	if access == "list" && j.under(readGrantsList) {
 		access = "read"
 	}

@@ -352,6 +352,12 @@ func (r *aclRunner) compare(c *aclCase, secret string, full, got *response) (*ju
 	if strings.HasPrefix(c.Do, "session.") && routes[c.Do].method == "PUT" {
 		subject.Name = r.sessionID(c.Name)
 	}
+	subject.Steps = slices.Clone(c.Steps)
+	for i, s := range subject.Steps {
+		if s.Session != "" {
+			subject.Steps[i].Session = r.sessionID(s.Session)
+		}
+	}
 	judges := r.judges(c, secret)
 	j := judges[0]
 	want := j.predict(&subject, full)

@@ -187,6 +187,49 @@ var shorthands = [][]rule{
 	{{"service", "", true, "write"}, {"service", "consul", false, "read"}, {"node", "", true, "read"}, {"agent", "", true, "read"}},
 }
 
+// withheldInAnotherCase reports whether a subject may not write a service, although the rule
+// granting decides about this spelling of its name.
+func (j *judge) withheldInAnotherCase(name string, granting rule) bool {
+	folded := strings.ToLower(name)
+	if folded == "consul" && name != folded && !j.writes("service", folded) {
+		return true
+	}
+	for _, r := range j.rules {
+		label := strings.ToLower(r.Label)
+		if r.Kind != "service" || r.grants("write") {
+			continue
+		}
+		if !r.Prefix && label == folded && r.Label != name {
+			return true
+		}
+		if r.Prefix && granting.Prefix && len(label) >= len(granting.Label) && strings.HasPrefix(folded, label) && !strings.HasPrefix(name, r.Label) {
+			return true
+		}
+	}
+	return false
+}
+
+// writesHeldKeys reports whether the caller has what a session's keys require. Only subjects need
+// a permission on them.
+func (j *judge) writesHeldKeys(session string) bool {
+	for key, pair := range j.data["key"] {
+		if j.isSubject() && session != "" && str(pair, "Session") == session && !j.writes("key", key) {
+			return false
+		}
+	}
+	return true
+}
+
+// writesKeysHeldOn is like writesHeldKeys, but for all sessions of a node.
+func (j *judge) writesKeysHeldOn(node string) bool {
+	for id, session := range j.data["session"] {
+		if strings.EqualFold(str(session, "Node"), node) && !j.writesHeldKeys(id) {
+			return false
+		}
+	}
+	return true
+}
+
 // checkSelf checks that agent/self shows the agent's settings only with agent:read.
 func (j *judge) checkSelf(c *aclCase, got *response) error {
 	if c.Do != "self" || got.outcome != passed || j.reads("agent", c.agent()) {
@@ -210,7 +253,8 @@ func (g *gen) subjectOpening() (cases []aclCase) {
 	for _, name := range aclNames["token"] {
 		cases = append(cases, g.subjectRules(name))
 	}
-	return append(cases, g.dataOpening()...)
+	lock := aclCase{Do: "kv.lock", Name: pick(g, aclKeys), Query: "acquire", Steps: []step{{Kind: "KV", Session: "s1"}}}
+	return slices.Concat(cases, g.dataOpening(), []aclCase{lock})
 }
 
 // subjectNext draws a case of the world subjects-consul.
@@ -233,6 +277,11 @@ func (g *gen) subjectNext() (c aclCase) {
 	default:
 		for c = g.agentCase(); c.Do == "members" || c.Do == "join"; { // the member does not gossip
 			c = g.agentCase()
+		}
+	}
+	for i, s := range c.Steps {
+		if s.Kind == "Service" && g.in(4) {
+			c.Steps[i].Service = pick(g, []string{"Consul", "DB-a", "Webshop"})
 		}
 	}
 	switch r := routes[c.Do]; {
