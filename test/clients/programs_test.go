@@ -69,7 +69,7 @@ func runPython(s *site, token string) error {
 func applyOpenTofu(s *site, token string) error {
 	s.write("main.tf", `
 terraform {
-  backend "consul" { path = "tofu/web" }
+  backend "consul" { path = "tofu/web/state" }
 }
 resource "terraform_data" "example" { input = "applied in ${terraform.workspace}" }
 `)
@@ -80,7 +80,7 @@ resource "terraform_data" "example" { input = "applied in ${terraform.workspace}
 			return err
 		}
 	}
-	for key, want := range map[string]string{"tofu/web": "applied in default", "tofu/web-env:staging": "applied in staging"} {
+	for key, want := range map[string]string{"tofu/web/state": "applied in default", "tofu/web/state-env:staging": "applied in staging"} {
 		if state := s.value(key); !strings.Contains(state, want) {
 			return fmt.Errorf("%s lacks %q: %s", key, want, state)
 		}

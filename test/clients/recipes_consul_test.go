@@ -20,9 +20,9 @@ entryPoints: {web: {address: "127.0.0.1:8080"}}
 `))
 	return func(round string) {
 		web := tr.registerWeb(round, "traefik.enable=true", "traefik.http.routers.web.rule=Path(`/catalog`)")
-		tr.Put("traefik/http/services/keys/loadbalancer/servers/0/url", web.URL)
-		tr.Put("traefik/http/routers/keys/service", "keys")
-		tr.Put("traefik/http/routers/keys/rule", "Path(`/keys`)")
+		tr.Put("traefik/web/config/http/services/keys/loadbalancer/servers/0/url", web.URL)
+		tr.Put("traefik/web/config/http/routers/keys/service", "keys")
+		tr.Put("traefik/web/config/http/routers/keys/rule", "Path(`/keys`)")
 		tr.expect(round, "GET http://127.0.0.1:8080/keys", "")
 		tr.expect(round, "GET http://127.0.0.1:8080/catalog", "")
 	}
@@ -57,11 +57,11 @@ func (tr *trial) awaitScrape(round string) {
 
 // tryConsulTemplate renders a key and a service.
 func tryConsulTemplate(tr *trial) func(string) {
-	source := tr.write("template", `{{ key "config/round" }} {{ range service "web" }}http://{{ .Address }}:{{ .Port }}{{ end }}`)
+	source := tr.write("template", `{{ key "config/web/round" }} {{ range service "web" }}http://{{ .Address }}:{{ .Port }}{{ end }}`)
 	tr.run("consul-template", "-config", tr.write("config.hcl", tr.blocks[0]), "-template", source+":"+tr.Path("output"))
 	return func(round string) {
 		web := tr.registerWeb(round)
-		tr.must("PUT /v1/kv/config/round", round, nil)
+		tr.must("PUT /v1/kv/config/web/round", round, nil)
 		tr.eventually("the template is rendered", func() error {
 			text, _ := os.ReadFile(tr.Path("output")) // missing until the first rendering
 			return contains(string(text), round+" "+web.URL)
@@ -78,7 +78,7 @@ func tryOpenTofu(tr *trial) func(string) {
 			cmd.Env = append(cmd.Env, "TF_CLI_ARGS=-no-color", "TF_INPUT=0")
 			check(tr.t, outcome(testkit.Spawn(tr.t, cmd)))
 		}
-		check(tr.t, contains(tr.value("tofu/web-env:"+round), "applied in "+round))
+		check(tr.t, contains(tr.value("tofu/web/state-env:"+round), "applied in "+round))
 	}
 }
 
@@ -158,7 +158,7 @@ const nomadJob = `job "ROUND" {
         args    = ["-f", "/dev/null"]
       }
       template {
-        data        = "{{ key \"config/ROUND\" }}"
+        data        = "{{ key \"config/jobs/ROUND\" }}"
         destination = "local/config"
       }
       service {
@@ -194,7 +194,7 @@ func tryNomad(tr *trial) func(string) {
 	tr.awaitPassing("nomad?tag=rpc")
 	start("client", "-client -config "+tr.write("client.hcl", "ports { http = 5646 }"))
 	return func(round string) {
-		tr.must("PUT /v1/kv/config/"+round, round, nil)
+		tr.must("PUT /v1/kv/config/jobs/"+round, round, nil)
 		job := tr.write("job.hcl", strings.ReplaceAll(nomadJob, "ROUND", round))
 		check(tr.t, outcome(testkit.Spawn(tr.t, tr.command("nomad", "job", "run", "-detach", job))))
 		tr.awaitPassing(round + "?tag=job")

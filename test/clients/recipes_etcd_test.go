@@ -94,7 +94,7 @@ func tryRabbitMQ(tr *trial) func(string) {
 	}
 	first := start("first")
 	return func(round string) {
-		tr.awaitKeepAlive("/rabbitmq/discovery/rabbitmq/clusters/default/nodes/first@localhost")
+		tr.awaitKeepAlive("/rabbitmq/discovery/rabbitmq/clusters/demo/nodes/first@localhost")
 		start(round)
 		first.AwaitLog("rabbit on node " + round + "@localhost up")
 	}

@@ -109,6 +109,27 @@ func TestEveryRecipeHasARunner(t *testing.T) {
 	}
 }
 
+// A prefix matches bytes, so "tofu/web" would also cover the keys of a project named webshop.
+func TestNoRecipeReachesIntoAnotherPrefix(t *testing.T) {
+	t.Parallel()
+	flags := regexp.MustCompile(`--(etcd|consul-kv)-r[ow] (\S+)`)
+	owners := map[string]string{}
+	for name, r := range documentedRecipes(t) {
+		for _, flag := range flags.FindAllStringSubmatch(r.access, -1) {
+			prefix := flag[1] + " " + flag[2]
+			if !strings.HasSuffix(prefix, "/") && !strings.HasSuffix(prefix, ".") {
+				t.Errorf("%s has the prefix %s, want it to end with a separator", name, prefix)
+			}
+			for other, owner := range owners {
+				if strings.HasPrefix(prefix, other) || strings.HasPrefix(other, prefix) {
+					t.Errorf("the prefix %s of %s overlaps %s of %s", prefix, name, other, owner)
+				}
+			}
+			owners[prefix] = name
+		}
+	}
+}
+
 // TestRecipes is `make test-recipes`. Each recipe runs in a network namespace that has only a
 // loopback interface, so programs can use their default ports, and reach nothing else.
 func TestRecipes(t *testing.T) {
