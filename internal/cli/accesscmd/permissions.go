@@ -28,6 +28,13 @@ type Shorthand struct {
 	AnyService bool     `yaml:"any-service,omitempty"`
 	Discover   bool     `yaml:"discover,omitempty"`
 	Sessions   bool     `yaml:"consul-sessions,omitempty"`
+
+	// All keys are requested with a switch, because every string is a valid prefix, and the empty
+	// string is what an unset variable expands to.
+	EtcdReadAll  bool `yaml:"etcd-ro-all,omitempty"`
+	EtcdWriteAll bool `yaml:"etcd-rw-all,omitempty"`
+	KVReadAll    bool `yaml:"consul-kv-ro-all,omitempty"`
+	KVWriteAll   bool `yaml:"consul-kv-rw-all,omitempty"`
 }
 
 func (p *Shorthand) define(f *pflag.FlagSet) {
@@ -35,6 +42,10 @@ func (p *Shorthand) define(f *pflag.FlagSet) {
 	f.StringArrayVar(&p.EtcdWrite, "etcd-rw", nil, "read, watch and write the etcd keys with this `prefix` (repeatable)")
 	f.StringArrayVar(&p.KVRead, "consul-kv-ro", nil, "read the Consul KV entries with this `prefix` (repeatable)")
 	f.StringArrayVar(&p.KVWrite, "consul-kv-rw", nil, "read and write the Consul KV entries with this `prefix` (repeatable)")
+	f.BoolVar(&p.EtcdReadAll, "etcd-ro-all", false, "read and watch all etcd keys")
+	f.BoolVar(&p.EtcdWriteAll, "etcd-rw-all", false, "read, watch and write all etcd keys")
+	f.BoolVar(&p.KVReadAll, "consul-kv-ro-all", false, "read all Consul KV entries")
+	f.BoolVar(&p.KVWriteAll, "consul-kv-rw-all", false, "read and write all Consul KV entries")
 	f.StringSliceVar(&p.Services, "service", nil, "register the service with this `name`; includes --discover (repeatable)")
 	f.BoolVar(&p.AnyService, "any-service", false, "register any service, and read the agent's settings; includes --discover")
 	f.BoolVar(&p.Discover, "discover", false, "read all services and nodes, and the name of the datacenter")
@@ -49,23 +60,30 @@ func (p *Shorthand) Permissions(w io.Writer, lead string) (admintypes.Permission
 	add := func(space policy.Space, name string, prefix bool, access policy.Access) {
 		out.Rules = append(out.Rules, admintypes.Rule{Space: space.String(), Name: name, Prefix: prefix, Access: access.String()})
 	}
+
 	for _, f := range []struct {
 		name     string
 		prefixes []string
+		all      bool
 		space    policy.Space
 		access   policy.Access
 	}{
-		{"etcd-ro", p.EtcdRead, policy.EtcdKey, policy.AllowRead}, {"etcd-rw", p.EtcdWrite, policy.EtcdKey, policy.AllowWrite},
-		{"consul-kv-ro", p.KVRead, policy.Key, policy.AllowRead}, {"consul-kv-rw", p.KVWrite, policy.Key, policy.AllowWrite},
+		{"etcd-ro", p.EtcdRead, p.EtcdReadAll, policy.EtcdKey, policy.AllowRead},
+		{"etcd-rw", p.EtcdWrite, p.EtcdWriteAll, policy.EtcdKey, policy.AllowWrite},
+		{"consul-kv-ro", p.KVRead, p.KVReadAll, policy.Key, policy.AllowRead},
+		{"consul-kv-rw", p.KVWrite, p.KVWriteAll, policy.Key, policy.AllowWrite},
 	} {
+		if f.all {
+			add(f.space, "", true, f.access)
+		}
 		for _, prefix := range f.prefixes {
 			switch {
+			case strings.TrimSpace(prefix) == "":
+				return out, cmdutil.UsageError(fmt.Errorf("%s: the prefix is empty; to permit all keys, use %s", lead+f.name, switchSetting(lead, f.name+"-all")))
 			case !utf8.ValidString(prefix):
 				return out, cmdutil.UsageError(fmt.Errorf("%s: the prefix is not valid UTF-8", lead+f.name))
 			case strings.HasPrefix(prefix, "--"):
 				return out, cmdutil.UsageError(fmt.Errorf("%s needs a prefix, but is followed by %s", lead+f.name, prefix))
-			case prefix == "":
-				fmt.Fprintf(w, "warning: %s has an empty prefix, which matches all keys\n", lead+f.name)
 			case strings.HasSuffix(prefix, "*"):
 				fmt.Fprintf(w, "warning: %s %q: the * is part of the prefix, not a wildcard\n", lead+f.name, prefix)
 			case f.space == policy.Key && prefix[0] == '/':
@@ -74,9 +92,10 @@ func (p *Shorthand) Permissions(w io.Writer, lead string) (admintypes.Permission
 			add(f.space, prefix, true, f.access)
 		}
 	}
+
 	for _, name := range p.Services {
 		if strings.Contains(name, "*") {
-			return out, cmdutil.UsageError(fmt.Errorf("%sservice %q: expected the name of one service; to permit all services, use %s", lead, name, anyServiceSetting(lead)))
+			return out, cmdutil.UsageError(fmt.Errorf("%sservice %q: expected the name of one service; to permit all services, use %s", lead, name, switchSetting(lead, "any-service")))
 		}
 		if name == "" || strings.Contains(name, " ") || name[0] == '-' || !utf8.ValidString(name) {
 			return out, cmdutil.UsageError(fmt.Errorf("%sservice %q: expected the name of one service", lead, name))
@@ -100,12 +119,12 @@ func (p *Shorthand) Permissions(w io.Writer, lead string) (admintypes.Permission
 	return out, nil
 }
 
-// anyServiceSetting spells AnyService as a flag, or as a key of the file.
-func anyServiceSetting(lead string) string {
+// switchSetting spells a Boolean setting as a flag, or as a key of the file.
+func switchSetting(lead, name string) string {
 	if lead == "--" {
-		return "--any-service"
+		return "--" + name
 	}
-	return "any-service: true"
+	return name + ": true"
 }
 
 // keepPermissions completes a request that has no permissions with those of the existing subject.

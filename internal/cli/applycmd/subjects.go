@@ -24,9 +24,27 @@ type subjectEntry struct {
 
 type ruleEntry struct {
 	Space  string `yaml:"space"`
-	Name   string `yaml:"name"`
+	Name   string `yaml:"name,omitempty"`
 	Prefix bool   `yaml:"prefix,omitempty"`
+	All    bool   `yaml:"all,omitempty"` // all names of the space; the admin API has an empty prefix for that
 	Access string `yaml:"access"`
+}
+
+func exportRule(r admintypes.Rule) ruleEntry {
+	if r.Prefix && r.Name == "" {
+		return ruleEntry{Space: r.Space, All: true, Access: r.Access}
+	}
+	return ruleEntry{Space: r.Space, Name: r.Name, Prefix: r.Prefix, Access: r.Access}
+}
+
+func (e ruleEntry) rule() (admintypes.Rule, error) {
+	switch {
+	case e.All && e.Name != "":
+		return admintypes.Rule{}, errors.New("a rule has both name and all; delete one of them")
+	case e.Prefix && e.Name == "" && !e.All:
+		return admintypes.Rule{}, errors.New("the prefix of a rule is empty; to match all names, use all: true")
+	}
+	return admintypes.Rule{Space: e.Space, Name: e.Name, Prefix: e.Prefix || e.All, Access: e.Access}, nil
 }
 
 func exportSubject(have admintypes.Permissions) (e subjectEntry) {
@@ -57,8 +75,13 @@ func exportSubject(have admintypes.Permissions) (e subjectEntry) {
 	}
 	e.Roles, e.Discover, e.Sessions = have.Roles, take(accesscmd.Shorthand{Discover: true}), take(accesscmd.Shorthand{Sessions: true})
 	e.AnyService = take(accesscmd.Shorthand{AnyService: true})
+	e.EtcdReadAll = take(accesscmd.Shorthand{EtcdReadAll: true})
+	e.EtcdWriteAll = take(accesscmd.Shorthand{EtcdWriteAll: true})
+	e.KVReadAll = take(accesscmd.Shorthand{KVReadAll: true})
+	e.KVWriteAll = take(accesscmd.Shorthand{KVWriteAll: true})
+
 	for _, r := range rest {
-		e.Rules = append(e.Rules, ruleEntry{r.Space, r.Name, r.Prefix, r.Access})
+		e.Rules = append(e.Rules, exportRule(r))
 	}
 	return e
 }
@@ -132,8 +155,12 @@ func (p *plan) planSubject(name string, e subjectEntry) (err error) {
 	if r.Permissions, err = e.Permissions(p.warnings, at.String()+": "); err != nil {
 		return errors.New(err.Error()) // not a usage error
 	}
-	for _, rule := range e.Rules {
-		r.Rules = append(r.Rules, admintypes.Rule{Space: rule.Space, Name: rule.Name, Prefix: rule.Prefix, Access: rule.Access})
+	for _, entry := range e.Rules {
+		rule, err := entry.rule()
+		if err != nil {
+			return at.key("rules").wrap(err)
+		}
+		r.Rules = append(r.Rules, rule)
 	}
 	want, err := subjects.Preview(r)
 	if err != nil {
