@@ -19,6 +19,10 @@ var (
 		"Ends all access of an identity.", noSubjects)
 	RecordApply = post[admintypes.ApplyOutcome, Empty]("RecordApply", "access/applied", Server, inHandler(policy.AccessManage),
 		"Records the outcome of `holdfast apply` for the status.")
+	ListDeclarations = get[None, admintypes.Declarations]("ListDeclarations", "access/declarations", Server, need(policy.AccessRead),
+		"Lists the files of `holdfast apply` that have declared each subject and grant.")
+	SetDeclarations = post[admintypes.Declarations, Empty]("SetDeclarations", "access/declare", Server, inHandler(policy.AccessManage),
+		"Records the files of `holdfast apply` that have declared some subjects and grants.")
 	CheckAccess = post[admintypes.AccessCheck, admintypes.AccessDecision]("CheckAccess", "access/check", members, readAccess,
 		"Explains whether an identity has a permission.")
 	ListCredentials = get[pkitypes.CredentialQuery, pkitypes.CredentialPage]("ListCredentials", "credentials", members, readCAs.in(Etcd|Consul, policy.SnapshotRead),

@@ -40,8 +40,8 @@ grants:
 `
 
 type applyReport struct {
-	Changed                      bool
-	Changes, Skipped, Undeclared []struct{ Entry string }
+	Changed                               bool
+	Changes, Skipped, Missing, Undeclared []struct{ Entry string }
 }
 
 // applyText applies text, and expects an exit code.
@@ -163,14 +163,46 @@ func TestApplyKeepsWhatAnAdminWithdrew(t *testing.T) {
 		t.Errorf("an outdated plan got %d %s (%v), want a refusal", status, body, err)
 	}
 	h.Must("access", "add", "shop", "--update", "--etcd-rw", "/shop/")
-	applyText(t, h, "subjects: {shop: {etcd-rw: [/shop/, /new/]}}", 0)
+	applyText(t, h, "subjects: {shop: {etcd-rw: [/shop/, /new/]}}", 0, "--name", "shop")
 
 	// A removal by an earlier release leaves only such a revocation.
 	h.Must("ca", "issue", "client", "--name", "former", "--out", h.Path("former"))
 	h.Must("ca", "revoke", "client", "--name", "former", "--reason", "privilegeWithdrawn")
-	applyText(t, h, "subjects: {former: {discover: true}}", 3)
+	applyText(t, h, "subjects: {former: {discover: true}}", 3, "--name", "former")
 
-	if r := applyText(t, h, "subjects: {pods: {absent: true}}", 0); !r.Changed {
+	if r := applyText(t, h, "subjects: {pods: {absent: true}}", 0, "--name", "pods"); !r.Changed {
 		t.Error("an absent name has kept its grant")
+	}
+}
+
+func TestApplyFailsWhileADeletedEntryHasAccess(t *testing.T) {
+	t.Parallel()
+	h := clustertest.Start(t, clustertest.Server, 1).Admin
+	statusNames := func(entry string) bool {
+		out, _ := h.Run("status", "-o", "json")
+		return strings.Contains(out, entry+" is missing")
+	}
+	applyText(t, h, applyFile, 0)
+	h.Must("access", "add", "manual", "--etcd-ro-all", "--out", h.Path("manual"))
+
+	const truncated = "subjects: {shop: {etcd-rw: [/shop/], services: [shop], consul-sessions: true}}"
+	for _, flags := range [][]string{{"--check"}, nil, nil} {
+		if r := applyText(t, h, truncated, 3, flags...); r.Changed || len(r.Missing) != 3 {
+			t.Errorf("apply %s reports %+v, want no change, and a subject and two grants as missing", flags, r)
+		}
+	}
+	applyText(t, h, "{}", 0, "--name", "other")
+	testkit.Until(t, "status reports a grant, although another file has succeeded", func() bool {
+		return statusNames("grants.shop") || statusNames("grants.pods")
+	})
+
+	h.Must("ca", "revoke-grant", pkitypes.GrantID("pods"))
+	h.Must("apply", "--forget", "grants.shop")
+	testkit.Until(t, "status reports the subject", func() bool { return statusNames("subjects.monitor") })
+
+	h.Must("access", "remove", "monitor")
+	h.Retry("status", "--check")
+	if r := applyText(t, h, truncated, 0); len(r.Undeclared) != 3 {
+		t.Errorf("got %+v, want the CA, the subject manual and the grant shop as undeclared", r)
 	}
 }

@@ -21,6 +21,10 @@ const declaredFile = `{cas: {NAME: {mode: self-signed, policy: {life: 30d}, acme
 // apply applies a new file, and then ends some of its access with other commands.
 func (w *world) apply() {
 	w.reachLevel(state.AgentLevel)
+	for _, d := range w.ledger.declarations { // an earlier release did not record which file declared a grant
+		w.eventually("apply_rest %s -f %s.yaml", w.admin(), d.name)
+	}
+
 	name := w.newFile("declared")
 	w.must("echo '%s' >%s.yaml", strings.ReplaceAll(declaredFile, "NAME", name), name)
 	w.administer("apply -f %s.yaml", name)

@@ -42,9 +42,13 @@ is not declared. It never replaces or deletes a CA, and prints no secrets. It
 skips a revoked grant, a removed subject, a disabled CA, and an entry that would
 restore a permission or a CA setting that an admin withdrew by hand.
 
+If you delete a subject or a grant from the file, it keeps its access, and every
+run reports it as missing. Mark it as absent to remove it, or keep it with
+--forget.
+
 The exit code is 0 if the cluster matches the file, 1 after an error, and 3 if
---check finds a difference or an entry is skipped. After a rejected file or a
-skipped entry, "holdfast status" reports a problem until a later run succeeds.
+--check finds a difference, or an entry is skipped or missing. "holdfast status"
+also reports a rejected file, and skipped or missing entries.
 
 docs/reference/apply-file.md describes all keys.`
 
@@ -53,7 +57,8 @@ const exitDiffers = cmdutil.ExitCode(3)
 
 type options struct {
 	target               cmdutil.Target
-	file                 string
+	file, name           string
+	forget               []string
 	check, export, watch bool
 	wait                 time.Duration
 
@@ -68,7 +73,8 @@ func NewApply() *cobra.Command {
 		Long: help,
 		Example: `  holdfast apply -f apply.yaml --check
   holdfast apply -f apply.yaml
-  holdfast apply --export > current.yaml`,
+  holdfast apply --export > current.yaml
+  holdfast apply --forget subjects.contractor`,
 		RunE: func(cmd *cobra.Command, _ []string) error { return o.run(cmd) },
 	}
 	f := cmd.Flags()
@@ -76,6 +82,8 @@ func NewApply() *cobra.Command {
 	f.BoolVar(&o.check, "check", false, "print the difference, and change nothing")
 	f.BoolVar(&o.export, "export", false, "print the current state as a file")
 	f.BoolVar(&o.watch, "watch", false, "keep running: retry until the file is applied, and apply it again when it changes")
+	f.StringVar(&o.name, "name", "", "`name` under which the cluster records the file's entries, if you apply several files (default: the file's base name)")
+	f.StringArrayVar(&o.forget, "forget", nil, "keep this `entry`, such as subjects.NAME or grants.NAME, although it was deleted from its file (repeatable)")
 	cmdutil.DurationVar(f, &o.wait, "wait", defaultWait, "how long to wait for a cluster that is starting or unavailable")
 	o.target.AddFlags(cmd)
 	cmdutil.AddResultFlag(cmd)
@@ -84,8 +92,12 @@ func NewApply() *cobra.Command {
 
 func (o *options) run(cmd *cobra.Command) error {
 	switch {
-	case o.export && (o.file != "" || o.check || o.watch):
-		return cmdutil.UsageError(errors.New("--export cannot be combined with --file, --check or --watch"))
+	case len(o.forget) > 0 && (o.file != "" || o.name != "" || o.check || o.watch || o.export):
+		return cmdutil.UsageError(errors.New("--forget cannot be combined with --file, --name, --check, --watch or --export"))
+	case len(o.forget) > 0:
+		return o.forgetEntries(cmd)
+	case o.export && (o.file != "" || o.name != "" || o.check || o.watch):
+		return cmdutil.UsageError(errors.New("--export cannot be combined with --file, --name, --check or --watch"))
 	case o.export:
 		return o.printState(cmd)
 	case o.file == "":
@@ -124,6 +136,8 @@ func (o *options) record(ctx context.Context, outcome error) error {
 	switch {
 	case errors.Is(outcome, cmdutil.ErrUsage):
 		return nil
+	case errors.Is(outcome, exitDiffers) && len(o.skipped) == 0:
+		// The status finds missing entries in their own records, which another file's success keeps.
 	case errors.Is(outcome, exitDiffers):
 		report.Problem = "these entries were skipped: " + strings.Join(o.skipped, ", ")
 	case outcome != nil:
@@ -145,10 +159,11 @@ func (o *options) noteSkipped(r *report) {
 	}
 }
 
-// recheck returns exitDiffers unless it finds that no entry of f is skipped anymore.
+// recheck returns exitDiffers unless it finds that no entry of f is skipped or missing anymore.
 func (o *options) recheck(ctx context.Context, f *file) error {
-	if r, err := converge(ctx, &o.target, f, true, io.Discard); err == nil {
-		if o.noteSkipped(r); len(o.skipped) == 0 {
+	if r, err := converge(ctx, &o.target, f, o.source(), true, io.Discard); err == nil {
+		o.noteSkipped(r)
+		if len(r.Skipped) == 0 && len(r.Missing) == 0 {
 			return nil
 		}
 	}
@@ -159,7 +174,7 @@ func (o *options) apply(cmd *cobra.Command, f *file) error {
 	var r *report
 	err := await(cmd.Context(), &o.target, f, o.wait, cmd.ErrOrStderr())
 	if err == nil {
-		r, err = converge(cmd.Context(), &o.target, f, o.check, cmd.ErrOrStderr())
+		r, err = converge(cmd.Context(), &o.target, f, o.source(), o.check, cmd.ErrOrStderr())
 	}
 	if err != nil && cmd.Context().Err() != nil {
 		err = cmdutil.WithHint(errors.New("interrupted"), "run the command again to complete it")
@@ -171,11 +186,15 @@ func (o *options) apply(cmd *cobra.Command, f *file) error {
 	var text strings.Builder
 	printItems(&text, "", r.Changes)
 	printItems(&text, "skipped", r.Skipped)
+	printItems(&text, "missing", r.Missing)
 	printItems(&text, "undeclared", r.Undeclared)
 	switch {
 	case err != nil:
 	case o.check && r.Changed:
 		fmt.Fprintf(&text, "the cluster differs from %s; nothing was changed\n", f.name)
+		err = exitDiffers
+	case len(r.Missing) > 0:
+		fmt.Fprintf(&text, "the cluster differs from %s, because the missing entries still have access\n", f.name)
 		err = exitDiffers
 	case len(r.Skipped) > 0:
 		fmt.Fprintf(&text, "the cluster differs from %s in the skipped entries\n", f.name)

@@ -11,6 +11,7 @@ import (
 
 	"holdfast.dev/holdfast/internal/api"
 	"holdfast.dev/holdfast/internal/api/pkitypes"
+	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/cli/cmdutil"
 	"holdfast.dev/holdfast/internal/pki/authority"
 )
@@ -34,6 +35,7 @@ type report struct {
 	Changed    bool   `json:"changed"`
 	Changes    []item `json:"changes"`
 	Skipped    []item `json:"skipped"` // differences that only an admin can resolve
+	Missing    []item `json:"missing"` // what the file has declared earlier, and still gives access
 	Undeclared []item `json:"undeclared"`
 }
 
@@ -136,7 +138,7 @@ const maxAttempts = 3
 
 // converge makes the cluster match f or, if check is set, only reports the steps. The report is nil
 // if the run has failed before its first step.
-func converge(ctx context.Context, c api.Caller, f *file, check bool, warnings io.Writer) (*report, error) {
+func converge(ctx context.Context, c api.Caller, f *file, from source, check bool, warnings io.Writer) (*report, error) {
 	var r *report
 	failures := map[string][]error{} // one for each attempt, in case the step remains
 	for ; ; warnings = io.Discard {
@@ -153,16 +155,30 @@ func converge(ctx context.Context, c api.Caller, f *file, check bool, warnings i
 				return nil, err
 			}
 		}
+		if s.declarations == nil {
+			fmt.Fprintln(warnings, "note: the member runs an earlier release, so entries that were deleted from the file are listed only as undeclared")
+		}
+
+		missing, records := s.compareDeclarations(f, from)
 		r = cmp.Or(r, &report{Changes: []item{}})
-		r.Skipped, r.Undeclared = p.skipped, s.undeclared(f)
+		r.Skipped, r.Missing = p.skipped, missing
+		r.Undeclared = withoutEntries(s.undeclared(f), missing)
 		if check {
 			for _, t := range p.steps {
 				r.record(t.item)
 			}
 			return r, nil
 		}
+
+		// The records precede the steps, so that an interrupted run creates nothing without a record.
+		// Their failure must not delay a removal, and the next round writes them again.
+		unrecorded := writeDeclarations(ctx, c, records)
+		if unrecorded != nil && fault.From(unrecorded).Kind == fault.Denied { // a caller that is no admin cannot create subjects
+			fmt.Fprintln(warnings, "note: only an admin's run records which entries the file declares")
+			unrecorded = nil
+		}
 		if again, err := p.perform(ctx, c, r, failures); !again {
-			return r, err
+			return r, cmp.Or(err, unrecorded)
 		}
 	}
 }

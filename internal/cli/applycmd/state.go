@@ -25,6 +25,10 @@ type state struct {
 	access  admintypes.AccessList
 	backups backuptypes.Status
 	quotas  admintypes.QuotaList
+
+	// declarations has, by entry, the files that have declared it. It is nil if the member runs a
+	// release without these records.
+	declarations map[string][]admintypes.DeclaringFile
 }
 
 type caState struct {
@@ -70,6 +74,9 @@ func readState(ctx context.Context, c api.Caller) (*state, error) {
 		q.From = page.Next
 	}
 	if s.access, err = api.ListAccess.UpTo(userfile.MaxData).Call(ctx, c, api.AccessQuery{Removed: true}); err != nil {
+		return nil, err
+	}
+	if s.declarations, err = readDeclarations(ctx, c); err != nil {
 		return nil, err
 	}
 	upgrade, err := api.ShowUpgrade.Call(ctx, c, api.None{})

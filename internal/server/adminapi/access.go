@@ -30,6 +30,13 @@ func serveAccess(m *mux) {
 	serve(m, api.RecordApply, func(c *call, b admintypes.ApplyOutcome) (api.Empty, error) {
 		return api.Empty{}, c.Authority.RecordApply(c.ctx, c.who, b)
 	})
+	serve(m, api.ListDeclarations, func(c *call, _ api.None) (admintypes.Declarations, error) {
+		list, err := c.Authority.Declarations(c.ctx)
+		return admintypes.Declarations{Entries: list}, err
+	})
+	serve(m, api.SetDeclarations, func(c *call, b admintypes.Declarations) (api.Empty, error) {
+		return api.Empty{}, c.Authority.SetDeclarations(c.ctx, c.who, b)
+	})
 	serve(m, api.CheckAccess, func(c *call, b admintypes.AccessCheck) (admintypes.AccessDecision, error) {
 		return deref(c.Subjects.Check(c.ctx, c.who, b))
 	})

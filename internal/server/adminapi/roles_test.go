@@ -44,7 +44,7 @@ var routeCallers = map[string]string{
 	"GET status": allSubjects, "GET upgrade": allSubjects,
 	"GET backup/recovery": allSubjects, "GET backup/schedule": allSubjects, "GET backup/check": allSubjects, "GET backup/list": allSubjects,
 
-	"GET access": accessUsers, "POST access/check": accessUsers,
+	"GET access": accessUsers, "GET access/declarations": accessUsers, "POST access/check": accessUsers,
 	"GET audit": "auditor", "GET audit/key": "auditor", "GET audit/search": "auditor",
 	"GET backup": "backup", "GET usage": "operator auditor",
 

@@ -65,6 +65,7 @@ var (
 	OIDCRows         = declare("oidc/", Revert, "Marks the grants that trust an OIDC issuer.")
 	RemovedNameRows  = declare("removed-name/", Merge|Incidental, "Marks the names that `holdfast apply` skips.")
 	WithdrawnRows    = declare("withdrawn/", Merge|Incidental, "Marks the permissions and values that `holdfast apply` does not restore.")
+	DeclarationRows  = declare("declared/", Revert|Incidental, "Lists the files of `holdfast apply` that have declared each subject and grant.")
 	LastApplyRow     = declare("last-apply", Revert|Incidental, "Describes a `holdfast apply` that has failed or has skipped entries.")
 	ACMEAccountRows  = declare("acme/account/", Merge|Tracked, "Holds the ACME accounts.")
 	ACMEKeyRows      = declare("acme/key/", Merge|Tracked, "Indexes ACME accounts by key.")
