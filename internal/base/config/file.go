@@ -1,6 +1,7 @@
 package config
 
 import (
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -60,7 +61,16 @@ func (c *Config) ReadFile(path string) error {
 }
 
 // Read is like ReadFile, but takes the content of the file.
-func (c *Config) Read(data []byte) error { return userfile.DecodeYAML(data, c) }
+func (c *Config) Read(data []byte) error {
+	return userfile.DecodeYAMLChecked(data, c, func(key string, value *yaml.Node) error {
+		// An empty string would replace the default with the working directory, or with no name. Other
+		// keys accept it, because --print-config prints it.
+		if (key == "data-dir" || key == "name") && !userfile.IsNull(value) {
+			return errors.New("the value is empty; specify a value, or delete the key")
+		}
+		return nil
+	})
+}
 
 // warnings returns warnings about values that are valid YAML but probably unintended.
 func (f *file) warnings() (warnings []string) {

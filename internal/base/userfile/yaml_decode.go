@@ -24,13 +24,18 @@ var ErrUnknownKey = errors.New("is not known")
 //
 // A time.Duration is parsed by ParseDuration. An integer tagged unit:"bytes" is parsed by
 // ParseSize, and an integer tagged unit:"seconds" may also be written as a duration.
-func DecodeYAML(data []byte, v any) error {
-	return ExplainSpaces(decodeYAML(data, v), data, func(plain []byte) error {
-		return decodeYAML(plain, reflect.New(reflect.TypeOf(v).Elem()).Interface())
+func DecodeYAML(data []byte, v any) error { return DecodeYAMLChecked(data, v, nil) }
+
+// DecodeYAMLChecked is like DecodeYAML, but passes each value and list item that is null or blank to
+// empty, which can refuse it. The decoded v cannot distinguish such a value from a missing key. key is
+// the key of the value or of its list, and is empty in a map. An empty section is not passed.
+func DecodeYAMLChecked(data []byte, v any, empty func(key string, value *yaml.Node) error) error {
+	return ExplainSpaces(decoder{empty: empty}.decode(data, v), data, func(plain []byte) error {
+		return decoder{empty: empty}.decode(plain, reflect.New(reflect.TypeOf(v).Elem()).Interface())
 	})
 }
 
-func decodeYAML(data []byte, v any) error {
+func (d decoder) decode(data []byte, v any) error {
 	docs, err := parseYAML(data)
 	if err != nil || len(docs) == 0 {
 		return err
@@ -38,7 +43,6 @@ func decodeYAML(data []byte, v any) error {
 	if len(docs) > 1 {
 		return fmt.Errorf("line %d: more than one YAML document in the file; remove the --- and merge the documents", docs[1].Line)
 	}
-	var d decoder
 	n, err := d.prepare(docs[0], field{typ: reflect.TypeOf(v)}, "")
 	if err != nil {
 		return err
@@ -51,7 +55,18 @@ func decodeYAML(data []byte, v any) error {
 
 // decoder prepares a document for the YAML library.
 type decoder struct {
-	unknown error // error for the first unknown key
+	empty   func(key string, value *yaml.Node) error // optional
+	unknown error                                    // error for the first unknown key
+}
+
+func isBlank(n *yaml.Node) bool {
+	return IsNull(n) || n.Kind == yaml.ScalarNode && strings.TrimSpace(n.Value) == ""
+}
+
+// isSection reports whether a value of type t is written as a mapping.
+func isSection(t reflect.Type) bool {
+	_, isText := reflect.New(t).Interface().(encoding.TextUnmarshaler)
+	return !isText && (t.Kind() == reflect.Struct || t.Kind() == reflect.Map)
 }
 
 // prepare checks n against the field that it will be decoded into. It returns a copy with aliases
@@ -59,6 +74,11 @@ type decoder struct {
 func (d *decoder) prepare(n *yaml.Node, f field, path string) (*yaml.Node, error) {
 	n = target(n)
 	t, at := concrete(f.typ), Key{n.Line, path}
+	if d.empty != nil && isBlank(n) && !isSection(t) {
+		if err := d.empty(f.name, n); err != nil {
+			return nil, at.errorf("%w", err)
+		}
+	}
 	if IsNull(n) || t.Kind() == reflect.Interface {
 		return n, nil
 	}
@@ -90,7 +110,7 @@ func (d *decoder) prepare(n *yaml.Node, f field, path string) (*yaml.Node, error
 	case n.Kind == yaml.MappingNode && (kind == reflect.Struct || kind == reflect.Map):
 		return d.prepareMapping(n, t, path)
 	case n.Kind == yaml.SequenceNode && kind == reflect.Slice:
-		return d.prepareList(n, t, path)
+		return d.prepareList(n, field{name: f.name, typ: t.Elem()}, path)
 	case kind >= reflect.Int && kind <= reflect.Uint64:
 		number, err := prepareNumber(n, t, f.unit)
 		if err != nil {
@@ -109,11 +129,11 @@ func scalar(n *yaml.Node, tag, value string) *yaml.Node {
 	return &yaml.Node{Kind: yaml.ScalarNode, Tag: tag, Value: value, Line: n.Line}
 }
 
-func (d *decoder) prepareList(n *yaml.Node, t reflect.Type, path string) (*yaml.Node, error) {
+func (d *decoder) prepareList(n *yaml.Node, element field, path string) (*yaml.Node, error) {
 	out := &yaml.Node{Kind: yaml.SequenceNode, Line: n.Line}
 	for i, item := range n.Content {
 		path := fmt.Sprintf("%s[%d]", path, i)
-		item, err := d.prepare(item, field{typ: t.Elem()}, path)
+		item, err := d.prepare(item, element, path)
 		if err != nil {
 			return nil, err
 		}

@@ -90,6 +90,8 @@ func (p *plan) planCA(name string, e caEntry) (err error) {
 	switch {
 	case e.Absent:
 		return at.key("absent").errorf("apply never deletes a CA; delete the entry, and disable the CA with `holdfast ca disable %s`", shell.Quote(name))
+	case len(e.Fixed.Permit) == 0 && at.key("permit").value() != nil:
+		return at.key("permit").errorf("the list is empty; add a name, or delete the key to permit all names")
 	case exists && !ca.named():
 		return at.errorf("a built-in CA or a previous generation cannot be declared; choose another name")
 	case !exists && p.skipWithdrawn(at, []string{authority.Issuing}, "ca create "+name): // disabled, and then lost in a restore

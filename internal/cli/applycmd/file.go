@@ -68,13 +68,29 @@ func parse(name string, text []byte) (*file, error) {
 		err = errors.New("the file is empty; write {} to declare nothing")
 	}
 	if err == nil {
-		f.doc, err = docs[0], userfile.DecodeYAML(text, f)
+		f.doc, err = docs[0], userfile.DecodeYAMLChecked(text, f, refuseEmpty)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", name, err)
 	}
 	f.excerpts = excerptsOf(f.doc)
 	return f, nil
+}
+
+// refuseEmpty rejects a key or a list item without a value, which a template produces for an unset
+// variable. Treated as missing, it would often remove a restriction.
+func refuseEmpty(key string, value *yaml.Node) error {
+	switch key {
+	case "etcd-ro", "etcd-rw", "consul-kv-ro", "consul-kv-rw":
+		return fmt.Errorf("the prefix is empty; to permit all keys, use %s-all: true", key)
+	case "name":
+		// Earlier releases export an empty name for rules such as operator. ruleEntry.rule refuses it
+		// as a prefix.
+		if !userfile.IsNull(value) {
+			return nil
+		}
+	}
+	return errors.New("the value is empty; specify a value, or delete it")
 }
 
 func excerptsOf(doc *yaml.Node) map[[2]string]*yaml.Node {

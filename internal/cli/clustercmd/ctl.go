@@ -69,7 +69,7 @@ down.`,
 				}
 			}
 			if name == "" && len(args) < all {
-				cmdutil.WarnEmptyTarget(cmd, "context")
+				return cmdutil.UsageError(fmt.Errorf("--context: %w", cmdutil.ErrEmptyValue))
 			}
 			t := &cmdutil.Target{Context: name}
 			defer runtime.KeepAlive(t) // etcdctl inherits its files

@@ -52,7 +52,7 @@ func TestNoClusterIsSelectedSilently(t *testing.T) {
 		line, want string
 		code       int
 	}{
-		{"list --context= --endpoints=ftp://a", "--context is empty", 2},
+		{"list --context= --endpoints=ftp://a", "must not be empty", 2},
 		{"use aa", "HOLDFAST_ENDPOINTS is set and overrides", 0},
 		{"remove aa", "bb is now the current context", 0},
 	} {

@@ -69,15 +69,7 @@ func checkInput(cmd *cobra.Command, args []string) (err error) {
 	return err
 }
 
-// WarnEmptyTarget reports an empty --context or --endpoints, which is often an unset shell variable.
-func WarnEmptyTarget(cmd *cobra.Command, flag string) {
-	fmt.Fprintf(cmd.ErrOrStderr(), "warning: --%s is empty, so it does not select a cluster\n", flag)
-}
-
 func checkFlag(cmd *cobra.Command, f *pflag.Flag) error {
-	if IsConnectionFlag(f) && (f.Name == "context" || f.Name == "endpoints") && f.Value.String() == "" {
-		WarnEmptyTarget(cmd, f.Name)
-	}
 	given := []string{f.Value.String()}
 	list, isList := f.Value.(pflag.SliceValue)
 	if isList {

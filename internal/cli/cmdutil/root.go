@@ -20,6 +20,7 @@ func NewRoot(commands ...*cobra.Command) *cobra.Command {
 	root.AddCommand(commands...)
 	strictArgs(root)
 	checkPathFlags(root)
+	refuseEmptyFlags(root)
 	return root
 }
 
