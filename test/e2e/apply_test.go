@@ -202,7 +202,7 @@ func TestApplyFailsWhileADeletedEntryHasAccess(t *testing.T) {
 
 	h.Must("access", "remove", "monitor")
 	h.Retry("status", "--check")
-	if r := applyText(t, h, truncated, 0); len(r.Undeclared) != 3 {
-		t.Errorf("got %+v, want the CA, the subject manual and the grant shop as undeclared", r)
+	if r := applyText(t, h, truncated, 0); len(r.Undeclared) != 5 {
+		t.Errorf("got %+v, want the CA with its two sections, the subject manual and the grant shop as undeclared", r)
 	}
 }
