@@ -74,7 +74,7 @@ var (
 	FormerNodeIDs = sealed("node-id-former", Drop, "Has the previous UUIDs of a Consul agent whose `node_id` has changed, one per line.")
 	Formation     = sealed("formation", Drop, "Has a Consul server's `seen` and `plan` as in the [server status](agent-rpc.md#server-status), and `silent`, the known servers that have not responded.")
 	AgentCluster  = sealed("agent-cluster", Drop, "Has the last `cluster` and the fields of `discovery` from the public port, so that a restarted enrolled agent can use a cluster that has no leader.")
-	AgentIndex    = sealed("agent-index", Drop, "Lists the services and checks that survive a restart of the agent.")
+	AgentIndex    = sealed("agent-index", Drop, "Lists the services and checks that survive a restart of the agent. On a member, `Registrants` states for each check whether an `admin` or a `subject` registered it.")
 	AgentService  = sealed("agent-service-{HASH}", Drop, "Has the definition of a service. With ACLs, it includes the `Token`.")
 	AgentCheck    = sealed("agent-check-{HASH}", Drop, "Has the definition of a check. With ACLs, it includes the `Token`.")
 	CheckResult   = sealed("agent-ttl-{HASH}", Drop, "Has the last result of a check of any type.")

@@ -77,7 +77,7 @@ func newAdd() *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "add NAME", Short: "Create an identity with permissions and credentials", Args: cobra.ExactArgs(1),
 		Long: addHelp,
-		Example: `  holdfast access add web --etcd-rw /web/ --consul-kv-ro config/ \
+		Example: `  holdfast access add web --etcd-rw /web/ --consul-kv-ro config/web/ \
       --service web --out web
   holdfast access add monitoring --role operator --out monitoring
 
@@ -91,7 +91,7 @@ func newAdd() *cobra.Command {
 	f := cmd.Flags()
 	a.flags.define(f)
 	f.StringVar(&a.dir, "out", "", "`directory` for the credentials (default: NAME; with --update, no credentials are written)")
-	cmdutil.DurationVar(f, &a.ttl, "ttl", 0, "lifetime of the certificate, up to 397d; a certificate with less than the default of 30d cannot be renewed")
+	cmdutil.DurationVar(f, &a.ttl, "ttl", 0, "lifetime of the certificate, up to 397d; a certificate with less than 30d cannot be renewed (default: 397d, or 30d for the roles admin and standby)")
 	f.Lookup("ttl").DefValue = ""
 	cmdutil.AddFlagAlias(f, "valid-for", "ttl")
 	f.BoolVar(&a.request.Update, "update", false, "replace the permissions of an existing subject")

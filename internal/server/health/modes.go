@@ -79,7 +79,7 @@ func ServerMode(host *hostadmin.Host, agent *memberagent.Agent, listed *deployme
 				}
 				listed.Assess(ctx, a.Status, a.members, summaries)
 			},
-			withRoot((*Monitor).checkAuthorities), (*Monitor).checkIssued, (*Monitor).checkStaleClients, (*Monitor).checkGrants, withRoot((*Monitor).checkGrantHosts), (*Monitor).checkApply, (*Monitor).checkUnrecorded, withRoot((*Monitor).checkNames),
+			withRoot((*Monitor).checkAuthorities), (*Monitor).checkIssued, (*Monitor).checkStaleClients, (*Monitor).checkGrants, withRoot((*Monitor).checkGrantHosts), (*Monitor).checkApply, (*Monitor).checkMissingEntries, (*Monitor).checkUnrecorded, withRoot((*Monitor).checkNames),
 			(*Monitor).checkKMSKeys, withRoot((*Monitor).checkRemoved), (*Monitor).checkBackups,
 			withRoot(func(m *Monitor, ctx context.Context, a *assessment) { m.checkAgents(ctx, a, agent) }), // after checkBackups, which recognizes a drill
 			(*Monitor).checkRootKey, (*Monitor).checkStandbys, (*Monitor).checkForeignPeers, (*Monitor).checkClocks,

@@ -79,6 +79,9 @@ const (
 	// MemberHealthLevel is the first level at which no leader mistakes a member without gossip for a
 	// node that has disappeared from gossip.
 	MemberHealthLevel uint32 = 12
+	// SubjectConsulLevel is the first level at which a subject cannot evade a rule for a service by
+	// another spelling, or end a session that holds keys which it may not write.
+	SubjectConsulLevel uint32 = 13
 )
 
 const kindRaiseLevel requestKind = 11
