@@ -33,7 +33,7 @@ func (n helmNode) asHolder(dir, command string) string {
 }
 
 func (n helmNode) giveCertificates(l *helmLoad) {
-	n.must(n.operations("laptop"))
+	n.must(n.operations("laptop", "/shop/", "/load/"))
 	n.match(n.asHolder("alice", "ctl get --prefix /load/ --keys-only"), "/load/")
 	n.refuses(n.asHolder("alice", "ctl put /load/a b"), "permission denied")
 	l.finish() // the history does not record the pod's write
