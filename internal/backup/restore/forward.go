@@ -85,6 +85,9 @@ type changes struct {
 	users  []state.AuthChange // changes that remove access
 	access accessStep
 	agents []agentRow
+
+	after      *control      // the state after the changes, if they are certain
+	assumedCAs carryover.CAs // otherwise, the requested writes to the rows of CAs
 }
 
 // newCarryover returns the collector for the state described by l, which is being restored into e. The
@@ -423,11 +426,13 @@ func (l *Carryover) assumeOp(found *changes, op state.Op) {
 	switch {
 	case op.Put != nil:
 		key := string(op.Put.Key)
+		found.assumeCARow(key, cloneNonNil(op.Put.Value))
 		if kindOf(key).merge != nil {
 			found.Rows = append(found.Rows, carryover.Change{Key: key, Before: l.known.row(key), After: cloneNonNil(op.Put.Value)})
 		}
 	case op.Delete != nil && op.Delete.Span.SingleKey(): // no tracked kind is deleted by range
 		key := string(op.Delete.Span.Start)
+		found.assumeCARow(key, nil)
 		if kindOf(key).tracked {
 			found.Rows = append(found.Rows, carryover.Change{Key: key, Before: l.known.row(key)})
 		}

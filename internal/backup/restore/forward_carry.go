@@ -29,6 +29,8 @@ type Carried struct {
 
 	Schedule []byte   `json:"-"` // newest backup schedule row, if it changed after the restore point
 	Standbys []string `json:"-"` // standbys that followed the cluster after the restore point
+	// Refusal is carryover.ErrRetiredCA if the state trusts a retired CA. Only a drill may use that state.
+	Refusal error `json:"-"`
 }
 
 // carry merges later changes into a restored state.
@@ -62,6 +64,10 @@ func (l *Carryover) CarryOver(m *state.Machine, who policy.Principal, skipRevoca
 		steps, ends = nil, nil
 	}
 	c.CarryIssuers(l.loaded.rowsInUse(steps))
+	if len(ends) > 0 {
+		c.report.Refusal = c.CarryRotations(ends[0].cas, l.loaded.laterCAs(steps, ends))
+	}
+
 	restored := m.Access()
 	var agents []agentRow
 	for _, found := range steps {

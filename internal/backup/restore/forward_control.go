@@ -20,6 +20,7 @@ type control struct {
 	time       int64
 	inUseUntil int64             // time, or when a failover made the cluster read-only
 	rows       map[string][]byte // of the tracked kinds
+	cas        carryover.CAs     // not part of the digests
 	users      *state.AuthView
 	access     *access.View
 }
@@ -40,7 +41,10 @@ func readControl(m *state.Machine) (*control, error) {
 			return nil, err
 		}
 	}
-	return c, nil
+
+	var err error
+	c.cas, err = readCAs(m)
+	return c, err
 }
 
 // row returns the value of a tracked row, or nil. c may be nil.
@@ -62,7 +66,7 @@ func (c *control) password(name string) []byte {
 
 // changesUntil returns the changes that lead from c to after. They include the unchanged rows.
 func (c *control) changesUntil(after *control) changes {
-	found := changes{Certain: true, base: c, users: accessRemoved(c.users, after.users), access: accessStep{before: c.access, after: after.access}}
+	found := changes{Certain: true, base: c, after: after, users: accessRemoved(c.users, after.users), access: accessStep{before: c.access, after: after.access}}
 	all := maps.Clone(c.rows)
 	maps.Copy(all, after.rows)
 	for _, key := range slices.Sorted(maps.Keys(all)) {

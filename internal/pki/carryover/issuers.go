@@ -54,7 +54,7 @@ func (c *Merger) CarryIssuers(later []Change) {
 	c.Keep("issuers", "rotations of the cluster's issuers under the same root", "the cluster CA")
 }
 
-// withIssuers is the merge function of the rows that only CarryIssuers changes.
+// withIssuers is the merge function of the rows that only CarryIssuers and CarryRotations change.
 func (*Merger) withIssuers(Change) error { return nil }
 
 // carryExtension carries over a later certificate for the key of a named CA, because hosts already have

@@ -120,19 +120,7 @@ type fields map[string]json.RawMessage
 
 // set updates fields of an existing row. A nil value removes the field.
 func (c *Merger) set(key string, changed fields) error {
-	var row fields
-	if err := json.Unmarshal(c.Value(key), &row); err != nil {
-		return err
-	}
-	if row == nil {
-		return errors.New("the row is not a JSON object")
-	}
-	for name, value := range changed {
-		if row[name] = value; value == nil {
-			delete(row, name)
-		}
-	}
-	value, err := json.Marshal(row)
+	value, err := withFields(c.Value(key), changed)
 	if err == nil {
 		c.rows[key] = value
 	}
