@@ -141,6 +141,12 @@ func (s *Service) seedSchedule(ctx context.Context, d deployment, to string) err
 	if have, err := s.readSchedule(ctx); err != nil || have.view != nil {
 		return err
 	}
+	if d.Previous != nil {
+		suspension, err := s.Suspension(ctx)
+		if err != nil || suspension == nil { // an admin has removed the suspended schedule
+			return err
+		}
+	}
 	if err := cmp.Or(CheckConfigured(to), s.KeepRootKey(ctx)); err != nil { // the first backup must include the key
 		return err
 	}

@@ -14,6 +14,7 @@ import (
 	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/seal"
 	"holdfast.dev/holdfast/internal/store/caspace"
+	"holdfast.dev/holdfast/internal/store/state"
 	"holdfast.dev/holdfast/internal/testutil/fuzztest/onemember"
 	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
@@ -127,4 +128,26 @@ func TestJoinSecretSignsUntilSignerIsRotated(t *testing.T) {
 
 func (l *leader) relative() *backupplan.Relative {
 	return backupplan.Relate(&backupplan.Plan{Clusters: []*backupplan.Cluster{l.cluster()}}, nil)[0]
+}
+
+func TestSeedResumesOnlyASuspendedSchedule(t *testing.T) {
+	t.Parallel()
+	for _, removed := range []bool{false, true} {
+		seed, _ := seeder(t)
+		l := emptyLeader(t)
+		previous := []byte(`{"to":"/previous","every":3600000000000,"log":1000000000,"keep":7200000000000}`)
+		remember, err1 := RememberSchedule(nil, previous)
+		suspend, err2 := Suspension{}.Record(previous)
+		testkit.Check(t, errors.Join(err1, err2))
+		for _, row := range []*state.Put{remember.(*state.Put), suspend.(*state.Put)} {
+			testkit.Check(t, l.space.Write(t.Context(), row.Key, row.Value))
+		}
+		if removed {
+			testkit.Check(t, l.removeSchedule(t.Context(), l.o.System))
+		}
+
+		if s := seed(l); (s.Schedule == nil) != removed || s.Suspended != nil {
+			t.Errorf("removed by an admin: %t; got the schedule %+v, and the suspension %+v", removed, s.Schedule, s.Suspended)
+		}
+	}
 }

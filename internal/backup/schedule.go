@@ -80,10 +80,17 @@ func (s *Service) SetSchedule(ctx context.Context, who policy.Principal, r backu
 // errKeepReset is returned for a request that probably shortens the retention period by accident.
 var errKeepReset = fault.New(fault.Conflict, "the request would reset the retention period to its default, and older backups would be deleted")
 
+// errTemporaryKey is returned for a key that would end the backups when it expires.
+var errTemporaryKey = fault.New(fault.Invalid, "temporary S3 credentials cannot be stored with a backup schedule").
+	WithHint("give every member its own credentials, and use --member-credentials")
+
 func replacement(r backuptypes.ScheduleRequest, have stored) (draft, error) {
 	// The CLI of older releases sends the default when --keep is omitted.
 	if v := have.view; v != nil && v.To == r.To && r.Keep == seconds(DefaultKeep) && v.Keep > r.Keep {
 		return draft{}, errKeepReset.WithHint("add --keep %s. To shorten the period to exactly %s, use a holdfast binary of the same release as the members", backuptypes.DurationText(v.Keep), backuptypes.DurationText(r.Keep))
+	}
+	if blobstore.Settings(r.Credentials).Temporary() {
+		return draft{}, errTemporaryKey
 	}
 	view := backuptypes.ScheduleView{To: r.To, Every: r.Every, Log: r.Log, Keep: r.Keep, Recipients: r.Recipients}
 	return draft{view: view, settings: r.Credentials, probe: true}, nil
@@ -237,7 +244,7 @@ func (s *Service) writeSchedule(ctx context.Context, who policy.Principal, have 
 		}
 		settings = state.Op{Put: caspace.Put([]byte(caspace.BackupCredentialsRow), sealed)}
 	}
-	ops := []state.Op{{Put: caspace.Put([]byte(caspace.ScheduleRow), row)}, settings}
+	ops := []state.Op{{Put: caspace.Put([]byte(caspace.ScheduleRow), row)}, settings, caspace.Delete([]byte(SuspendedRow))}
 	return s.space.Txn(ctx, have.unchanged, ops...)
 }
 
@@ -254,11 +261,10 @@ func (s *Service) removeSchedule(ctx context.Context, who policy.Principal) erro
 	return err
 }
 
-// ScheduleRows returns the keys in SpaceCA that hold the schedule, its credentials and the name of
-// its newest full backup. A restore deletes these rows, because the restored cluster may be a test
-// that runs alongside the original cluster and must not write to its destination.
+// ScheduleRows returns the keys in SpaceCA that hold the schedule, its credentials, the name of its
+// newest full backup and a suspended schedule. A restore deletes these rows; see SuspendedRow.
 func ScheduleRows() [][]byte {
-	return [][]byte{[]byte(caspace.ScheduleRow), []byte(caspace.BackupCredentialsRow), []byte(caspace.NewestBackupRow)}
+	return [][]byte{[]byte(caspace.ScheduleRow), []byte(caspace.BackupCredentialsRow), []byte(caspace.NewestBackupRow), []byte(SuspendedRow)}
 }
 
 // ScheduledTo returns the destination of the schedule stored in row.

@@ -23,6 +23,13 @@ import (
 func (s *Service) ChangeSchedule(ctx context.Context, who policy.Principal, c backuptypes.ScheduleChange) (*backuptypes.ScheduleResult, error) {
 	var lost []backuptypes.HistorySummary // the change resets the leader's progress, which may list them
 	result, err := s.putSchedule(ctx, who, c.To, c.OverSocket, c.DryRun, func(have stored) (d draft, err error) {
+		if blobstore.Settings(c.Credentials).Temporary() {
+			return d, errTemporaryKey
+		}
+		if c.To != "" && have.settings.Temporary() { // an earlier release has stored that key
+			have.settings = have.settings.WithoutKeys()
+		}
+
 		if d.view, err = ApplyChange(c, have.view); err != nil {
 			return d, err
 		}
@@ -215,6 +222,9 @@ func (s *Service) checkDraft(ctx context.Context, want draft) (*backuptypes.Dest
 	var report *backuptypes.DestinationReport
 	if err == nil {
 		report, err = blobstore.Probe(probing, store, probeName+"-"+rand.Text())
+	}
+	if err == nil {
+		report.Unchecked, err = s.checkShared(probing, store, schedule.To)
 	}
 	switch {
 	case err == nil && want.keepImplied:

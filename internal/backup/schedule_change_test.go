@@ -177,3 +177,27 @@ func TestDeclaredScheduleKeepsTheRetentionPeriod(t *testing.T) {
 		}
 	}
 }
+
+func TestTemporaryKeyIsNeverStored(t *testing.T) {
+	t.Parallel()
+	l := newLeader(t)
+	const to = "s3://b/x?endpoint=https://one"
+	for _, key := range []blobstore.Settings{
+		{"AWS_ACCESS_KEY_ID": "id", "AWS_SECRET_ACCESS_KEY": "secret", "AWS_SESSION_TOKEN": "token"},
+		{"AWS_ACCESS_KEY_ID": "ASIAEXAMPLE", "AWS_SECRET_ACCESS_KEY": "secret"},
+	} {
+		_, changed := l.ChangeSchedule(t.Context(), l.o.System, backuptypes.ScheduleChange{To: to, Credentials: key})
+		_, set := l.SetSchedule(t.Context(), l.o.System, backuptypes.ScheduleRequest{To: to, Every: 3600, Log: 1, Keep: 7200, Credentials: key})
+		if !errors.Is(changed, errTemporaryKey) || !errors.Is(set, errTemporaryKey) {
+			t.Errorf("got %v and %v, want %v", changed, set, errTemporaryKey)
+		}
+	}
+
+	// Naming the destination drops a temporary key that an earlier release has stored.
+	l.change(backuptypes.ScheduleChange{To: to})
+	stored := []byte(`{"AWS_ACCESS_KEY_ID":"id","AWS_SECRET_ACCESS_KEY":"secret","AWS_SESSION_TOKEN":"token"}`)
+	testkit.Check(t, l.space.Write(t.Context(), []byte(caspace.BackupCredentialsRow), stored))
+	if r := l.change(backuptypes.ScheduleChange{To: to}); r.S3.Key != "" || !r.NewKeys {
+		t.Errorf("the schedule still has the key %q", r.S3.Key)
+	}
+}

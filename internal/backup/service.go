@@ -31,7 +31,7 @@ type Log interface {
 	Status() replica.Status
 }
 
-// Options configures a Service. All fields except Secrets and Open are required.
+// Options configures a Service. All fields except Secrets, Open and AskVoters are required.
 type Options struct {
 	Core    *core.Core
 	Replica Log
@@ -54,6 +54,8 @@ type Options struct {
 	// Reported returns the progress that the leader last reported to this member, or nil if it is
 	// unknown.
 	Reported func() *backuptypes.Progress
+	// AskVoters calls AnswerProbe on the other voters, and returns their results by name.
+	AskVoters func(context.Context, SharedProbe) (map[string]error, error)
 	// Abandoned returns the value of backupfile.Info.Abandoned. It is nil in modes without failover.
 	Abandoned func(context.Context) ([]string, error)
 	// RootKey returns the key of the cluster's root CA as PEM. ok is false on members that do not
@@ -74,6 +76,9 @@ type Service struct {
 	last         backuptypes.Progress
 	lastRevision int64     // revision of the schedule that last describes
 	pendingSince time.Time // start of the pending request to the destination; zero if none
+
+	watch            directoryWatch // accessed only from WatchDirectory
+	directoryProblem string         // guarded by mu
 
 	reader     chan reader // empty while a request reads the destination
 	background sync.WaitGroup

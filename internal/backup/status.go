@@ -75,6 +75,12 @@ func (s *Service) Status(ctx context.Context, who policy.Principal) (*backuptype
 		} else {
 			out.Progress = s.o.Reported()
 		}
+	} else {
+		suspension, err := s.Suspension(ctx)
+		if err != nil {
+			return out, err
+		}
+		out.Suspended = suspension.view()
 	}
 	// The row is read last, because the leader moves each loss from its progress to the row.
 	var lost losses

@@ -113,6 +113,7 @@ func (w *world) siteRebuilt() {
 	w.eventually("logged %s 'restore.history'", h)
 	w.must("write_site %s %s %s", h, history, w.codeInForce())
 	w.expect(h, w.history, atLeast(written))
+	w.eventually("on %s backup schedule $W/backups", h) // they do not resume beside a cluster that writes
 	w.checkBeside(h)
 	line := statusLine(h) + " | jq -r .cluster"
 	rebuilt := w.bind("cluster", w.status(h).Cluster, line)

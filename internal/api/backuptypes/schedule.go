@@ -34,6 +34,9 @@ const (
 // listing.
 type DestinationReport struct {
 	Delete Outcome `json:"delete"`
+	// Unchecked names the voters that could not confirm that they share a directory, because they are
+	// stopped or run an earlier release.
+	Unchecked []string `json:"unchecked,omitempty"`
 	// S3 is nil for a directory.
 	S3 *BucketReport `json:"s3,omitempty"`
 }
@@ -72,7 +75,7 @@ type ScheduleRequest struct {
 	Recipients []string `json:"recipients,omitempty"`
 	// Credentials holds environment variables. The variables are stored with the schedule if the
 	// cluster can store secrets. Otherwise, the variables must be set in the environment of each
-	// member.
+	// member. A temporary key is rejected.
 	Credentials map[string]string `json:"credentials,omitempty"`
 	// OverSocket is true if the request arrived over a Unix socket, where file permissions control
 	// access.

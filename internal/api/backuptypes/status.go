@@ -102,6 +102,14 @@ type Status struct {
 	Progress *Progress      `json:"progress,omitempty"` // set only if there is a schedule and a leader
 	// Lost lists the histories with writes that the cluster lacks, until an admin accepts that loss.
 	Lost []HistorySummary `json:"lost,omitempty"`
+	// Suspended is set from a restore until an admin sets or removes the schedule.
+	Suspended *Suspended `json:"suspended,omitempty"`
+}
+
+// Suspended describes the schedule that a restore has suspended.
+type Suspended struct {
+	Schedule ScheduleView `json:"schedule"` // the last schedule of the previous cluster
+	Since    time.Time    `json:"since"`    // the time of the restore
 }
 
 // SealedRootKey is the copy of the root CA key that backups include. Only the recovery code decrypts it.

@@ -43,7 +43,7 @@ func TestPrivateCA(t *testing.T) {
 		t.Error("an unknown authority is trusted")
 	}
 	env["AWS_CA_BUNDLE"] = file
-	carried, err := Credentials(func(name string) string { return env[name] })
+	carried, _, err := Credentials(func(name string) string { return env[name] })
 	if err = errors.Join(err, os.Remove(file), put(carried)); err != nil {
 		t.Error(err)
 	}

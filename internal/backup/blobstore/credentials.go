@@ -65,14 +65,15 @@ type Settings map[string]string
 
 // Credentials returns the S3 settings of an environment, for use on other hosts. A profile is used
 // only if an access key is found, because its region may not apply to a member's own credentials.
-// Credentials with an expiry, such as a role's, are not returned, because other hosts could not
-// renew them.
-func Credentials(getenv func(string) string) (Settings, error) {
+// A key that expires is not returned, because other hosts could not renew it. temporary reports
+// whether the environment has such a key.
+func Credentials(getenv func(string) string) (settings Settings, temporary bool, err error) {
 	getenv = trimmed(getenv)
 	p, err := readProfile(getenv)
 	if err != nil {
-		return nil, err
+		return nil, false, err
 	}
+
 	f := finder{getenv: getenv}
 	found, err := f.environmentKeys()
 	if found == nil && err == nil && p.role.arn == "" {
@@ -85,8 +86,10 @@ func Credentials(getenv func(string) string) (Settings, error) {
 		err = unknownProfile("AWS_PROFILE", name)
 	}
 	if err != nil {
-		return nil, err
+		return nil, false, err
 	}
+
+	temporary = !v.Expiration.IsZero() || found == nil && p.role.arn != ""
 	if found == nil || !v.Expiration.IsZero() {
 		v, p = credentials.Value{}, profile{}
 	}
@@ -97,19 +100,24 @@ func Credentials(getenv func(string) string) (Settings, error) {
 	if file := cmp.Or(getenv(caFile), p.caBundle); file != "" {
 		text, err := userfile.ReadFile(file, userfile.MaxConfig)
 		if err != nil {
-			return nil, fmt.Errorf("%s: %w", caFile, err)
+			return nil, false, fmt.Errorf("%s: %w", caFile, err)
 		}
 		out[caBundle] = string(userfile.TextOrBinary(text))
 	}
 	maps.DeleteFunc(out, func(_, value string) bool { return value == "" })
-	return out, nil
+	if out.Temporary() {
+		return out.WithoutKeys(), true, nil
+	}
+	return out, temporary, nil
 }
 
 // HasKeys reports whether s contains an access key.
 func (s Settings) HasKeys() bool { return s.has(keyGroup) }
 
-// Temporary reports whether the access key expires.
-func (s Settings) Temporary() bool { return s[sessionToken] != "" }
+// Temporary reports whether the access key expires. Amazon gives such keys the prefix ASIA.
+func (s Settings) Temporary() bool {
+	return s[sessionToken] != "" || strings.HasPrefix(s[keyID], "ASIA")
+}
 
 func (s Settings) has(group []string) bool {
 	return slices.ContainsFunc(group, func(name string) bool { return s[name] != "" })

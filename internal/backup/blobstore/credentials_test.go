@@ -74,7 +74,7 @@ func TestCredentials(t *testing.T) {
 			},
 			"services section": {
 				[]string{"AWS_PROFILE", "nested"},
-				Settings{keyID: "id", secretKey: "secret", sessionToken: "token", s3Endpoint: "https://s3.example"},
+				Settings{s3Endpoint: "https://s3.example"}, // its key has a session token
 			},
 			"variables override the profile": {
 				[]string{"AWS_PROFILE", "nested", keyID, "a", secretKey, "b", defaultRegion, "r", anyEndpoint, "https://e"},
@@ -84,14 +84,16 @@ func TestCredentials(t *testing.T) {
 				[]string{keyID, "a\n", secretKey, "b\r\n", regionName, "r\n", anyEndpoint, "https://e\n"},
 				Settings{keyID: "a", secretKey: "b", regionName: "r", s3Endpoint: "https://e"},
 			},
-			"default profile":  {[]string{keyID, "a", secretKey, "b"}, Settings{keyID: "a", secretKey: "b", regionName: "eu-west-1"}},
-			"no keys":          {[]string{"AWS_PROFILE", "keyless", "AWS_SHARED_CREDENTIALS_FILE", filepath.Join(home, "none")}, Settings{}},
-			"unknown profile":  {env: []string{"AWS_PROFILE", "wrok"}},
-			"unknown services": {env: []string{"AWS_PROFILE", "dangling", keyID, "a", secretKey, "b"}},
-			"half a key":       {env: []string{"AWS_PROFILE", "work", keyID, "a"}},
-			"missing bundle":   {env: []string{keyID, "a", secretKey, "b", caFile, filepath.Join(home, "none")}},
+			"session token":         {[]string{keyID, "a", secretKey, "b", sessionToken, "t"}, Settings{regionName: "eu-west-1"}},
+			"ID of a temporary key": {[]string{keyID, "ASIAEXAMPLE", secretKey, "b"}, Settings{regionName: "eu-west-1"}},
+			"default profile":       {[]string{keyID, "a", secretKey, "b"}, Settings{keyID: "a", secretKey: "b", regionName: "eu-west-1"}},
+			"no keys":               {[]string{"AWS_PROFILE", "keyless", "AWS_SHARED_CREDENTIALS_FILE", filepath.Join(home, "none")}, Settings{}},
+			"unknown profile":       {env: []string{"AWS_PROFILE", "wrok"}},
+			"unknown services":      {env: []string{"AWS_PROFILE", "dangling", keyID, "a", secretKey, "b"}},
+			"half a key":            {env: []string{"AWS_PROFILE", "work", keyID, "a"}},
+			"missing bundle":        {env: []string{keyID, "a", secretKey, "b", caFile, filepath.Join(home, "none")}},
 		} {
-			got, err := Credentials(env(append(c.env, "HOME", home)...))
+			got, _, err := Credentials(env(append(c.env, "HOME", home)...))
 			if (err != nil) != (c.want == nil) || !maps.Equal(got, c.want) {
 				t.Errorf("%s: %v, %v; want %v", name, got, err, c.want)
 			}
@@ -101,7 +103,7 @@ func TestCredentials(t *testing.T) {
 
 func TestMalformedProfileIsNotQuoted(t *testing.T) {
 	t.Parallel()
-	_, err := Credentials(env("HOME", awsHome(t, "", "[default]\naws_secret_access_key hunter2\n")))
+	_, _, err := Credentials(env("HOME", awsHome(t, "", "[default]\naws_secret_access_key hunter2\n")))
 	if err == nil || !strings.Contains(err.Error(), "credentials: line 2") || strings.Contains(err.Error(), "hunter2") {
 		t.Errorf("got %v", err)
 	}

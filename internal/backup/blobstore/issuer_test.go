@@ -203,7 +203,7 @@ func TestOnlyPermanentKeysOfAProcessAreKept(t *testing.T) {
 	for expiry, permanent := range map[string]bool{"": true, `,"SessionToken":"t","Expiration":"2100-01-01T00:00:00Z"`: false} {
 		program := writeFile(t, "key", "#!/bin/sh\n"+`echo '{"Version":1,"AccessKeyId":"id","SecretAccessKey":"s"`+expiry+`}'`)
 		getenv := env("HOME", awsHome(t, "[default]\ncredential_process = "+program, ""))
-		if got, err := Credentials(getenv); err != nil || got.HasKeys() != permanent {
+		if got, _, err := Credentials(getenv); err != nil || got.HasKeys() != permanent {
 			t.Errorf("with %q, a schedule would store %v (%v), want a key: %v", expiry, got, err, permanent)
 		}
 		s := profile{command: program}.process()
@@ -213,7 +213,7 @@ func TestOnlyPermanentKeysOfAProcessAreKept(t *testing.T) {
 		if _, err := s.obtain(nil, time.Minute); (err == nil) != permanent {
 			t.Errorf("with %q, a renewal without the program gives %v, want the previous key: %v", expiry, err, permanent)
 		}
-		if got, err := Credentials(getenv); !errors.Is(err, errNoRenewal) {
+		if got, _, err := Credentials(getenv); !errors.Is(err, errNoRenewal) {
 			t.Errorf("without the program, a schedule would store %v (%v), want %v", got, err, errNoRenewal)
 		}
 	}

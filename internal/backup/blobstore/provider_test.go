@@ -143,7 +143,7 @@ mfa_serial = m
 			t.Errorf("%q: got %q, want %q", c.env, got, c.want)
 		}
 	}
-	if got, err := Credentials(env("HOME", home, profile, "own")); err != nil || got.HasKeys() {
+	if got, _, err := Credentials(env("HOME", home, profile, "own")); err != nil || got.HasKeys() {
 		t.Errorf("a schedule would store %v (%v) for a role, want no key", got, err)
 	}
 }

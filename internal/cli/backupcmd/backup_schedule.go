@@ -30,6 +30,8 @@ type scheduleFlags struct {
 	memberCredentials bool
 	supersede         bool
 	output            string
+
+	temporaryKey bool // the environment has an S3 key that the schedule cannot store
 }
 
 func newBackupSchedule() *cobra.Command {
@@ -47,8 +49,9 @@ and prints the changes. The defaults apply only to a new schedule.
 
 For an S3 destination, the command reads the credentials, endpoint, region and
 CA bundle from its environment or AWS profile. These settings are encrypted and
-stored with the schedule. If the command finds no credentials, the stored
-credentials are kept. Stored credentials are never sent to a different endpoint.
+stored with the schedule. Temporary credentials are never stored. If the command
+finds no permanent key, the members keep the stored key, or use their own
+credentials. Stored credentials are never sent to a different endpoint.
 
 Members of "holdfast etcd" and "holdfast consul agent" require an authenticated
 client to schedule backups. Use a client certificate, --user, or a Unix socket
@@ -112,11 +115,11 @@ func (o *scheduleFlags) run(cmd *cobra.Command, t *cmdutil.Target, args []string
 	if errors.Is(err, admintypes.ErrNoRoute) && !o.supersede {
 		r, err = changeOnEarlierRelease(cmd.Context(), members, change)
 	}
+	if o.temporaryKey {
+		fmt.Fprintln(cmd.ErrOrStderr(), "the S3 credentials in this environment are temporary, so they are not stored; the members need a permanent key or their own credentials")
+	}
 	if err != nil {
 		return err
-	}
-	if blobstore.Settings(change.Credentials).Temporary() {
-		fmt.Fprintln(cmd.ErrOrStderr(), "CAUTION: these credentials are temporary (AWS_SESSION_TOKEN), and backups will fail when they expire. Use permanent credentials or --member-credentials")
 	}
 	return o.print(cmd, &r)
 }
@@ -145,7 +148,7 @@ func (o *scheduleFlags) change(cmd *cobra.Command, args []string) (c backuptypes
 	if !blobstore.IsURL(c.To) {
 		c.To, err = filepath.Abs(c.To)
 	} else if !o.memberCredentials {
-		c.Credentials, err = blobstore.Credentials(os.Getenv)
+		c.Credentials, o.temporaryKey, err = blobstore.Credentials(os.Getenv)
 	}
 	return c, err
 }
@@ -187,6 +190,9 @@ func (o *scheduleFlags) end(cmd *cobra.Command, t *cmdutil.Target) error {
 		return err
 	}
 	r := backuptypes.ScheduleResult{Previous: before.Schedule}
+	if before.Suspended != nil {
+		r.Previous = &before.Suspended.Schedule
+	}
 	if r.Status, err = api.SetSchedule.Call(cmd.Context(), members, backuptypes.ScheduleRequest{}); err != nil {
 		return err
 	}
@@ -276,6 +282,9 @@ func printProbe(w io.Writer, r *backuptypes.DestinationReport) {
 		backuptypes.Allowed: "allowed",
 		backuptypes.Refused: "refused: --keep cannot delete old backups until this is allowed, and the test file remains",
 	}[r.Delete], unknown))
+	if len(r.Unchecked) > 0 {
+		line("shared", "unknown for "+cmdutil.Printable(strings.Join(r.Unchecked, ", "))+": `holdfast status` checks each member once it runs this release")
+	}
 	b := r.S3
 	if b == nil {
 		return

@@ -84,6 +84,10 @@ func printBackups(out io.Writer, s *backuptypes.Status, output string) error {
 	} else {
 		w.Printf("recovery code\t%s, created %s by %s\n", s.Recovery.Code, s.Recovery.Created.Format(time.RFC3339), s.Recovery.By)
 	}
+	if s.Suspended != nil {
+		w.Printf("schedule\tSUSPENDED by a restore at %s: holdfast status\n", cmdutil.FormatTime(s.Suspended.Since))
+		return w.Flush()
+	}
 	if s.Schedule == nil {
 		w.Printf("schedule\tnone: holdfast backup schedule TO\n")
 		return w.Flush()

@@ -36,7 +36,7 @@ type restoreFlags struct {
 func (f *restoreFlags) define(cmd *cobra.Command) {
 	set := cmd.Flags()
 	set.StringArrayVar(&f.crls, "crl", nil, "file containing a CRL from the previous cluster that is newer than the backup (repeatable)")
-	set.BoolVar(&f.skip, "skip-later-revocations", false, "do not reapply revocations made after the restore point; KMS keys created after that point are always preserved")
+	set.BoolVar(&f.skip, "skip-later-revocations", false, "do not reapply revocations and CA rotations made after the restore point; KMS keys created after that point are always preserved")
 	set.BoolVar(&f.drill, "drill", false, "rehearse: restore the data with new CA keys, as a cluster that cannot affect the original cluster")
 	cmdutil.AddOutputFlag(cmd, &f.output)
 }
@@ -314,7 +314,7 @@ func printDifferences(w io.Writer, c *config.Config, r *rebuild.Restored) {
 		}
 	}
 	if c.Cluster.Backup.To != "" {
-		item("backups to cluster.backup.to resume when the member starts")
+		item("backups to cluster.backup.to resume when the member starts, unless another cluster writes there")
 		return
 	}
 	if r.ScheduleCommand == "" {
@@ -325,5 +325,5 @@ func printDifferences(w io.Writer, c *config.Config, r *rebuild.Restored) {
 	if c.Mode == config.ModeConsul {
 		command += " --endpoints unix://PATH (a socket in addresses.http)"
 	}
-	item("the cluster has no backup schedule, in case this restore is a test. To use the previous cluster's schedule: %s", command)
+	item("the cluster has no backup schedule, in case this restore is a test, and `holdfast status --check` fails until you set one or run `holdfast backup schedule none`. To use the previous cluster's schedule: %s", command)
 }

@@ -54,11 +54,16 @@ func (m *Monitor) checkBackups(ctx context.Context, a *assessment) {
 		a.Needs = append(a.Needs, backupNeeds(b, a.now)...)
 		a.assessEarlierBackups(b.Progress)
 		a.assessRivals(b)
+		a.assessDirectory(b)
 		if old, ok := m.Core.Outdated(0); ok {
 			a.Report(problem.BackupEarlierRelease, old.Name+" runs an earlier release that does not take backups, so scheduled backups stop while it is the leader",
 				"upgrade that member to this release ("+member.Version+")")
 		}
 	case configured: // reported as a problem
+	case b.Suspended != nil:
+		a.Report(problem.BackupSuspended, "this cluster was restored, and has taken no backups since "+b.Suspended.Since.Format(time.RFC3339),
+			"if it replaces the previous cluster, and that cluster has stopped, run `"+b.Suspended.Schedule.Command()+"`\n"+
+				"if it is a test or needs no backups, run `holdfast backup schedule none`")
 	case b.Recovery.Code == "":
 		a.Report(problem.NoBackupSchedule, "this cluster has no backups and no backup recovery code",
 			"run `holdfast backup recovery create` once, then run `holdfast backup schedule TO`")
@@ -100,6 +105,9 @@ func (a *assessment) assessDestination(c config.ClusterBackup, seeded bool) {
 	case b.Schedule == nil && c.To != "" && !seeded: // a schedule could begin a rival history
 		a.Report(problem.BackupDestinationDiffers, "cluster.backup.to is set, but this cluster has not begun its backups",
 			"they begin once most listed hosts are members, unless the destination is unreadable or holds an earlier cluster's backups. Resolve the other problems, and then see the leader's log")
+	case b.Suspended != nil && c.To != "":
+		a.Report(problem.BackupSuspended, "this cluster was restored, and its backups resume only if no other cluster has written to cluster.backup.to since",
+			"if this persists, stop the cluster that is not production. If this cluster is production, "+schedule)
 	case b.Schedule == nil && c.To != "":
 		a.Report(problem.BackupDestinationDiffers, "cluster.backup.to is set, but this cluster has no backup schedule", schedule+", or remove cluster.backup.to on every member")
 	case b.Schedule != nil && c.To == "":

@@ -7,6 +7,7 @@ import (
 
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/api/backuptypes"
+	"holdfast.dev/holdfast/internal/store/state"
 )
 
 // TestBackupNeeds: what status says of the backups of a schedule.
@@ -54,6 +55,30 @@ func TestLostWritesAreAProblem(t *testing.T) {
 		// A restore carries over nothing from a competing history.
 		if remedy := a.Needs[0].Remedy; !strings.Contains(remedy, "repeat this cluster's later revocations") {
 			t.Errorf("the remedy relies on the restore to keep revocations: %s", remedy)
+		}
+	}
+}
+
+func TestVoterWithoutTheBackupsIsAProblem(t *testing.T) {
+	t.Parallel()
+	working := backuptypes.Progress{Base: "file"}
+	for name, c := range map[string]struct {
+		progress backuptypes.Progress
+		learner  bool
+		problems int
+	}{
+		"voter":                      {progress: working, problems: 1},
+		"learner":                    {progress: working, learner: true},
+		"the leader is affected too": {progress: backuptypes.Progress{Base: "file", Failed: "not mounted"}},
+	} {
+		a := &assessment{
+			Status:  &admintypes.Status{},
+			members: []state.Member{{ID: 1, Name: "stopped"}, {ID: 2, Name: "late", Learner: c.learner}},
+			reports: map[string]*memberReport{admintypes.HexID(2): {BackupDirectory: "not there"}},
+		}
+		a.assessDirectory(&backuptypes.Status{Schedule: &backuptypes.ScheduleView{To: "/mnt/b"}, Progress: &c.progress})
+		if len(a.Needs) != c.problems {
+			t.Errorf("%s: got %+v, want %d problems", name, a.Needs, c.problems)
 		}
 	}
 }

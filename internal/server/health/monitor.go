@@ -79,6 +79,7 @@ func (m *Monitor) Attach(r *replica.Replica) {
 	m.Replica.Handle(MethodReport, m.serve)
 	m.Replica.Handle(methodConnections, m.serveConnections)
 	m.Replica.Handle(methodUsage, m.serveUsage)
+	m.Replica.Handle(methodDirectory, m.serveDirectory)
 }
 
 // report returns this member's report.
@@ -108,6 +109,8 @@ func (m *Monitor) report() *memberReport {
 	if status.Self {
 		p := m.Backups.Progress()
 		r.Backups = &p
+	} else {
+		r.BackupDirectory = m.Backups.DirectoryProblem()
 	}
 	for _, p := range status.Peers {
 		if urls := m.Addresses.Reported(p.ID); len(urls) > 0 && !slices.Contains(p.URLs, urls[0]) {

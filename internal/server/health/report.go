@@ -81,6 +81,7 @@ type memberReport struct {
 	FewFiles     bool                           `json:"fewFiles,omitempty"`     // it rejects clients for lack of file descriptors
 
 	MostConnections string `json:"mostConnections,omitempty"` // names a caller; see nameCallers
+	BackupDirectory string `json:"backupDirectory,omitempty"` // why it does not see the leader's backups
 }
 
 // contact holds what this member has learned about a peer outside the Raft log.

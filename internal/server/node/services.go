@@ -71,7 +71,8 @@ func (n *Node) backupOptions() backup.Options {
 	return backup.Options{
 		Core: n.Core, Replica: replicaLog{func() *replica.Replica { return n.Replica }}, System: member.Self, Cluster: n.ClusterID(), Mode: string(n.Config.Mode), Token: n.Info.Token,
 		Release: member.Version, DataDir: n.Config.DataDir, Host: member.DescribeHost(), Now: n.Env.Now, Getenv: os.Getenv, Log: n.Log, Reported: n.Health.BackupProgress,
-		AuthHint: "use a client certificate, or enable authentication (`holdfast ctl auth enable`) and pass --user",
+		AskVoters: n.Health.AskVoters,
+		AuthHint:  "use a client certificate, or enable authentication (`holdfast ctl auth enable`) and pass --user",
 	}
 }
 
@@ -85,6 +86,7 @@ func (n *Node) runBackups() {
 	seeder.Run(n.Life.Ctx)
 	n.Life.Every(member.SlowPeriod, func(ctx context.Context) {
 		seeder.Run(ctx)
+		n.Backups.WatchDirectory(ctx)
 		if n.Backups.RunDue(ctx); n.pki == nil {
 			return
 		}

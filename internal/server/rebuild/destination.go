@@ -21,6 +21,7 @@ import (
 	"holdfast.dev/holdfast/internal/base/config"
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/base/userfile"
+	"holdfast.dev/holdfast/internal/pki/carryover"
 	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/seal"
 	"holdfast.dev/holdfast/internal/server/bootstrap"
@@ -248,6 +249,9 @@ func readCodes(name string) (codes []seal.Secret, err error) {
 func adviseManual(err error, at string) error {
 	if errors.Is(err, errLaterWithheld) || blobstore.Withheld(err) {
 		return err
+	}
+	if f := fault.From(err); errors.Is(err, carryover.ErrRetiredCA) {
+		return fault.Advise(err, f.WithHint("%s\n  To use that flag, stop this member and run `holdfast restore` on its host", f.Hint))
 	}
 	if errors.Is(err, errLaterUnread) {
 		return fault.Advise(err, errLaterUnread.WithHint("after a rotation, %s. To restore anyway, stop this member and run `holdfast restore` on its host, with the same --history and --at, and with --stop-at-gap", allCodesHint))

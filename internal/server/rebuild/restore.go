@@ -49,7 +49,8 @@ type Restored struct {
 	Refusal         error // in a drill, why a real restore would fail
 
 	descent  *restore.Descent
-	isolated bool // the state is that of a drill, or of a drill's backup
+	schedule []byte // the row of the previous cluster's last schedule, or nil
+	isolated bool   // the state is that of a drill, or of a drill's backup
 }
 
 // RestoreOptions selects what a restore preserves.
@@ -201,6 +202,11 @@ func (b *Builder) carryOver(e *storage.Engine, r *Restored, o *RestoreOptions) (
 	if r.Carried, err = r.Carryover.CarryOver(m, member.Self, o.SkipLaterRevocations); err != nil {
 		return err
 	}
+	r.Refusal = cmp.Or(r.Refusal, r.Carried.Refusal)
+	if r.Refusal != nil && !o.Drill {
+		return r.Refusal
+	}
+
 	for _, text := range o.CRLs {
 		listed, err := authority.RevocationsFromCRLs(text, caspace.RowsOf(m))
 		if err != nil {
@@ -230,7 +236,8 @@ func (r *Restored) describe(m *state.Machine, listed bool) error {
 	schedule, err1 := caspace.ValuesOf(m)([]byte(caspace.ScheduleRow))
 	recovery, err2 := caspace.ValuesOf(m)([]byte(caspace.RecoveryRow))
 	standbys, err3 := caspace.RowsOf(m)(caspace.Prefix(caspace.StandbyRows))
-	if err := errors.Join(err1, err2, err3); err != nil {
+	suspended, err4 := caspace.ValuesOf(m)([]byte(backup.SuspendedRow))
+	if err := errors.Join(err1, err2, err3, err4); err != nil {
 		return err
 	}
 	r.Standbys = slices.Clone(r.Carried.Standbys)
@@ -249,8 +256,12 @@ func (r *Restored) describe(m *state.Machine, listed bool) error {
 		row = schedule
 	}
 	if row == nil {
+		row = suspended // the previous cluster was restored too
+	}
+	if row == nil {
 		return nil
 	}
+	r.schedule = row
 	r.BackedUpTo, err1 = backup.ScheduledTo(row)
 	r.ScheduleCommand, err2 = backup.ScheduleCommand(row)
 	deployment, err3 := caspace.ValuesOf(m)([]byte(caspace.DeploymentRow))
@@ -266,7 +277,7 @@ func (r *Restored) describe(m *state.Machine, listed bool) error {
 
 // firstEntry applies the first entry of the new cluster. The entry deletes the previous cluster's
 // join tokens and standby records, and advances the CRL numbers. The entry also records the
-// cluster's ancestor, deletes the backup schedule, except in a failover, and replaces an expired
+// cluster's ancestor, suspends the backup schedule, except in a failover, and replaces an expired
 // cluster CA.
 func (b *Builder) firstEntry(m *state.Machine, r *Restored, how Conversion) error {
 	gone := []storage.Span{caspace.Prefix(caspace.TokenRows), caspace.Prefix(caspace.StandbyRows)}
@@ -301,6 +312,14 @@ func (b *Builder) firstEntry(m *state.Machine, r *Restored, how Conversion) erro
 	calls = append(calls, state.Call{Who: member.Self, Request: descent})
 	for _, span := range gone {
 		calls = append(calls, state.Call{Who: member.Self, Request: &state.Delete{Space: mvcc.SpaceCA, Span: span}})
+	}
+	if r.schedule != nil {
+		suspension := backup.Suspension{Cluster: r.Info.Cluster, Since: b.Env.Now().UTC(), Known: r.Known.UTC()}
+		suspend, err := suspension.Record(r.schedule)
+		if err != nil {
+			return err
+		}
+		calls = append(calls, state.Call{Who: member.Self, Request: suspend})
 	}
 	if how.Successor {
 		from := caspace.Put([]byte(backup.FailoverRow(r.Cluster)), strconv.AppendUint(nil, r.Info.Cluster, 10))

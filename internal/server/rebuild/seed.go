@@ -1,13 +1,18 @@
 package rebuild
 
 import (
+	"cmp"
 	"context"
 	"errors"
+	"os"
 	"slices"
 	"time"
 
+	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/backup"
 	"holdfast.dev/holdfast/internal/backup/backupfile"
+	"holdfast.dev/holdfast/internal/backup/backupplan"
+	"holdfast.dev/holdfast/internal/backup/blobstore"
 	"holdfast.dev/holdfast/internal/base/config"
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/base/userfile"
@@ -24,6 +29,7 @@ type Seeder struct {
 	Authority *authority.Authority
 	DataDir   string
 	next      time.Time // earliest time of the next attempt
+	rival     bool      // another cluster has written to the destination since this cluster was restored
 }
 
 // A failed attempt may write an audit event and a probe file, so it is repeated less often.
@@ -76,7 +82,61 @@ func (s *Seeder) seed(ctx context.Context, c config.Cluster) error {
 	if revoked, err := s.Authority.Joining.SecretRevoked(ctx, secret.ID()); err != nil || revoked {
 		secret = certs.JoinSecret{} // no signing key may be derived from it
 	}
-	return s.Backups.Seed(ctx, key, secret, c.Backup.To, c.Restore.History, c.Restore.Moment())
+
+	to := c.Backup.To
+	inUse, listErr := s.destinationInUse(ctx, to, key.Code)
+	if inUse {
+		to = "" // the cluster still gets its recovery code
+	}
+	return cmp.Or(s.Backups.Seed(ctx, key, secret, to, c.Restore.History, c.Restore.Moment()), listErr)
+}
+
+// destinationInUse reports whether a restored cluster must not resume its backups yet, because another
+// cluster with its data may be writing to the destination.
+func (s *Seeder) destinationInUse(ctx context.Context, to, deployment string) (bool, error) {
+	suspended, err := s.Backups.Suspension(ctx)
+	if err != nil || suspended == nil || to == "" {
+		return err != nil, err
+	}
+	if s.rival {
+		return true, nil
+	}
+
+	ctx, cancel := context.WithTimeoutCause(ctx, checkWait, blobstore.ErrNoAnswer)
+	defer cancel()
+	store, err := backup.OpenConfigured(ctx, to, s.DataDir, os.Getenv)
+	if err != nil {
+		return true, err
+	}
+	plan, err := backupplan.Read(ctx, store, "")
+	if err != nil {
+		return true, err
+	}
+
+	rival, recent := otherWriter(backupplan.Relate(plan, nil), suspended, s.ClusterID(), deployment, s.Env.Now())
+	if rival != nil {
+		s.rival = true
+		s.Log.Error("the backups do not resume, because another cluster has written to the destination since the restore", "other", admintypes.HexID(rival.ID), "hint", "run `holdfast status`")
+	}
+	return rival != nil || recent, nil
+}
+
+// otherWriter returns a writable relative of the cluster own that has added a file since the restore.
+// If there is none, recent reports whether a relative's next file may still be due.
+func otherWriter(lineage backupplan.Lineage, restored *backup.Suspension, own uint64, deployment string, now time.Time) (rival *backupplan.Relative, recent bool) {
+	origin := lineage.Of(restored.Cluster)
+	quiet := min(2*restored.Log, time.Minute) + time.Second
+	for _, other := range lineage {
+		related := other == origin || slices.Contains(other.Related, origin) || slices.Contains(other.Deployments, deployment)
+		if !related || other.ID == own || other.Header.Replaced {
+			continue
+		}
+		if other.Seen.After(restored.Since) && other.Seen.After(restored.Known) { // its clock may be ahead
+			return other, false
+		}
+		recent = recent || now.Sub(other.Seen).Abs() < quiet
+	}
+	return nil, recent
 }
 
 var errRival = fault.New(fault.Conflict, "this cluster lacks the data of the deployment's backups")
