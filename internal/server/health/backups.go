@@ -61,7 +61,7 @@ func (m *Monitor) checkBackups(ctx context.Context, a *assessment) {
 		}
 	case configured: // reported as a problem
 	case b.Suspended != nil:
-		a.Report(problem.BackupSuspended, "this cluster was restored, and has taken no backups since "+b.Suspended.Since.Format(time.RFC3339),
+		a.Report(problem.BackupSuspended, "this cluster was restored, and has taken no scheduled backups since "+b.Suspended.Since.Format(time.RFC3339),
 			"if it replaces the previous cluster, and that cluster has stopped, run `"+b.Suspended.Schedule.Command()+"`\n"+
 				"if it is a test or needs no backups, run `holdfast backup schedule none`")
 	case b.Recovery.Code == "":
