@@ -77,6 +77,8 @@ var (
 	WritesLost               = declare("writes-lost", Critical, "cluster/disaster-recovery.md#lost-writes", "The cluster lacks writes of its backups or of a previous cluster, which may include revocations")
 	BackupFails              = declare("backup-fails", Critical, "cluster/backup.md#monitor-backups", "Scheduled backups are failing, so new writes are not backed up")
 	BackupMissing            = declare("backup-missing", Critical, "cluster/backup.md#monitor-backups", "Scheduled backup files are missing from the backup destination")
+	BackupSuspended          = declare("backup-suspended", Critical, "cluster/restore.md#resume-the-backups", "A restore has suspended the backups, and no admin has resumed or ended them")
+	BackupNotShared          = declare("backup-not-shared", Critical, "cluster/backup-destinations.md#directories", "A member does not see the backup directory that the leader writes to")
 	BackupEarlierRelease     = declare("backup-earlier-release", Warning, "cluster/upgrades.md#upgrade-without-downtime", "A member runs an older release that takes no backups while it is the leader")
 	BackupCodePending        = declare("backup-code-pending", Warning, "cluster/helm-operations.md#rotate-the-keys", "A printed backup recovery code has not been confirmed")
 	BackupDestinationDiffers = declare("backup-destination-differs", Warning, "cluster/restore-listed.md#change-the-destination", "The backup schedule does not match the members' configuration")

@@ -40,7 +40,7 @@ func (d duration) seconds() *int64 {
 func (p *plan) planBackup(e backupEntry) error {
 	at, have := p.file.at("backup"), p.backups.Schedule
 	if e.Absent {
-		if have != nil {
+		if have != nil || p.backups.Suspended != nil {
 			p.add(at, remove, []string{"the existing backups remain"}, call(api.SetSchedule, backuptypes.ScheduleRequest{}))
 		}
 		return nil

@@ -213,6 +213,11 @@ func (m *restoredMember) printStart(w io.Writer, c *config.Config) error {
 	if err := printKeyLocation(w, c); err != nil {
 		return err
 	}
+
+	kek := ""
+	if m.kek != "" {
+		kek = " --seal-kek " + shell.Quote(m.kek)
+	}
 	switch c.Mode {
 	case config.ModeServer:
 		if clustercmd.ServiceDefaults() != nil && m.file == "" {
@@ -226,9 +231,9 @@ func (m *restoredMember) printStart(w io.Writer, c *config.Config) error {
 		}
 		fmt.Fprintln(w)
 	case config.ModeConsul:
-		fmt.Fprintf(w, "\nstart it with its previous configuration: holdfast consul agent -server -data-dir %s …\n", shell.Quote(c.DataDir))
+		fmt.Fprintf(w, "\nstart it with its previous configuration: holdfast consul agent -server -data-dir %s%s …\n", shell.Quote(c.DataDir), kek)
 	case config.ModeEtcd:
-		fmt.Fprintf(w, "\nstart it with its previous flags: holdfast %s --name %s --data-dir %s …\n", c.Mode, shell.Quote(c.Name), shell.Quote(c.DataDir))
+		fmt.Fprintf(w, "\nstart it with its previous flags: holdfast %s --name %s --data-dir %s%s …\n", c.Mode, shell.Quote(c.Name), shell.Quote(c.DataDir), kek)
 	}
 	return nil
 }

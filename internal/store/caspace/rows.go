@@ -1,7 +1,7 @@
 package caspace
 
-// The cluster CA. A new root is not carried over, because its rotation involves hosts outside the
-// cluster.
+// The cluster CA. Whatever their traits, a restore takes all rows of a CA from a later state if a
+// rotation has retired its key; see carryover.Merger.CarryRotations.
 var (
 	RootRows            = declare("root/", Merge|Tracked|Incidental, "Holds the certificates of the roots and the built-in issuers.")
 	IssuerKeyRows       = declare("secret/issuer/", Merge|Tracked|Incidental, "Holds the keys of the built-in issuers.")
@@ -120,6 +120,6 @@ var (
 	LostWritesRow        = declare("backup/lost", Revert, "Describes writes that the backups contain and the cluster has lost.")
 	DeploymentRow        = declare("backup/deployment", Revert, "Identifies the deployment. The leader updates it from its configuration.")
 	StandbyRows          = declare("standby/", Merge|Tracked|Local, "Describes the standbys. A restored cluster deletes them.")
-	SuccessionRow        = declare("succession", Revert, "Holds the failover history, the ancestors, and the relatives with lost writes.")
+	SuccessionRow        = declare("succession", Revert, "Holds the failover history, the ancestors, the relatives with lost writes, and a suspended backup schedule.")
 	DrillRow             = declare("drill", Revert, "Identifies the original cluster of a drill.")
 )
