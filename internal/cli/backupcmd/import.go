@@ -160,7 +160,7 @@ func importFile(cmd *cobra.Command, c *config.Config, from, walDir string) error
 }
 
 func runImport(cmd *cobra.Command, c *config.Config, source string, load func(context.Context, *storage.Engine) (*etcdimport.Imported, error)) (r *etcdimport.Imported, cluster uint64, err error) {
-	log, err := logs.Open(config.Log{Level: "warn", Format: "text"}, logs.Streams{Stdout: cmd.ErrOrStderr(), Stderr: cmd.ErrOrStderr(), Now: time.Now})
+	log, err := logs.Open(config.Log{Level: "warn", Format: "text"}, logs.Streams{Stdout: cmd.ErrOrStderr(), Stderr: cmd.ErrOrStderr()})
 	if err != nil {
 		return nil, 0, err
 	}

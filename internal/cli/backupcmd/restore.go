@@ -7,7 +7,6 @@ import (
 	"io"
 	"log/slog"
 	"os"
-	"time"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
@@ -239,7 +238,7 @@ func (m *restoredMember) printStart(w io.Writer, c *config.Config) error {
 }
 
 func runRestore(cmd *cobra.Command, c *config.Config, from *restore.Source, how restoreFlags, p *cmdutil.Progress) (*rebuild.Restored, error) {
-	log, err := logs.Open(config.Log{Level: "warn", Format: "text"}, logs.Streams{Stdout: cmd.ErrOrStderr(), Stderr: cmd.ErrOrStderr(), Now: time.Now})
+	log, err := logs.Open(config.Log{Level: "warn", Format: "text"}, logs.Streams{Stdout: cmd.ErrOrStderr(), Stderr: cmd.ErrOrStderr()})
 	if err != nil {
 		return nil, err
 	}

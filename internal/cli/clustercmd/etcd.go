@@ -8,7 +8,6 @@ import (
 	"os"
 	"os/signal"
 	"syscall"
-	"time"
 
 	"github.com/spf13/cobra"
 
@@ -56,7 +55,7 @@ func RunEtcd(args []string, revision string) int {
 	if exit, ok := errors.AsType[etcdflags.ExitError](err); ok {
 		return stdout.Exit(exit.Code, os.Stderr)
 	}
-	streams := logs.Streams{Stdout: cmdutil.LogOutput(os.Stdout), Stderr: cmdutil.LogOutput(os.Stderr), Now: time.Now}
+	streams := logs.Streams{Stdout: cmdutil.LogOutput(os.Stdout), Stderr: cmdutil.LogOutput(os.Stderr)}
 	log, logErr := logs.Open(result.Config.Log, streams)
 	if logErr != nil {
 		// The configured log cannot be opened, so report the error in the default log.

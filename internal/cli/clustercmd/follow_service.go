@@ -59,7 +59,7 @@ func followService(cmd *cobra.Command, t *cmdutil.Target, replace bool) error {
 
 // quietEnv returns the environment for a standby that runs within a command, and logs only errors.
 func quietEnv(cmd *cobra.Command) (member.Env, error) {
-	log, err := logs.Open(config.Log{Level: "error", Format: "text"}, logs.Streams{Stdout: cmd.ErrOrStderr(), Stderr: cmd.ErrOrStderr(), Now: time.Now})
+	log, err := logs.Open(config.Log{Level: "error", Format: "text"}, logs.Streams{Stdout: cmd.ErrOrStderr(), Stderr: cmd.ErrOrStderr()})
 	if err != nil {
 		return member.Env{}, err
 	}

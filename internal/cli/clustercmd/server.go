@@ -196,7 +196,7 @@ func (f *serverFlags) prepare(cmd *cobra.Command, c *config.Config) (*config.Con
 	if f.printConfig {
 		trial := final.Log
 		trial.Outputs = []string{"stderr"} // validate the level and format without creating a file
-		if _, err := logs.Open(trial, logs.Streams{Stderr: io.Discard, Now: time.Now}); err != nil {
+		if _, err := logs.Open(trial, logs.Streams{Stderr: io.Discard}); err != nil {
 			return nil, nil, cmdutil.UsageError(err)
 		}
 		more, err := checkClusterFiles(final.Cluster)
@@ -216,7 +216,7 @@ func (f *serverFlags) prepare(cmd *cobra.Command, c *config.Config) (*config.Con
 	if err := final.CheckDataDir(userDir, cmd.Flags().Changed("data-dir")); err != nil {
 		return nil, nil, err
 	}
-	log, err := logs.Open(final.Log, logs.Streams{Stdout: cmdutil.LogOutput(cmd.OutOrStdout()), Stderr: cmdutil.LogOutput(cmd.ErrOrStderr()), Now: time.Now})
+	log, err := logs.Open(final.Log, logs.Streams{Stdout: cmdutil.LogOutput(cmd.OutOrStdout()), Stderr: cmdutil.LogOutput(cmd.ErrOrStderr())})
 	if err != nil {
 		return nil, nil, cmdutil.UsageError(err)
 	}

@@ -209,7 +209,7 @@ func runAgent(args []string, std streams, o consulconf.Options) error {
 		}
 		defer os.RemoveAll(result.Scratch)
 	}
-	log, err := logs.Open(result.Config.Log, logs.Streams{Stdout: cmdutil.LogOutput(std.out), Stderr: cmdutil.LogOutput(std.err), Now: time.Now})
+	log, err := logs.Open(result.Config.Log, logs.Streams{Stdout: cmdutil.LogOutput(std.out), Stderr: cmdutil.LogOutput(std.err)})
 	if err != nil {
 		return err
 	}

@@ -6,7 +6,6 @@ import (
 	"io"
 	"log/slog"
 	"os"
-	"time"
 
 	"github.com/spf13/cobra"
 
@@ -62,7 +61,7 @@ func (o *offlineFlags) openWith(open func(*config.Config, datadir.Env) (*datadir
 // tryModes calls use with the configuration that --made-by names. Without that flag, it tries both
 // default locations of the key encryption key (KEK), until use succeeds or reports a final error.
 func (o *offlineFlags) tryModes(stderr io.Writer, use func(*config.Config, datadir.Env) (final bool, err error)) error {
-	log, err := logs.Open(config.Log{Level: "warn", Format: "text"}, logs.Streams{Stdout: stderr, Stderr: stderr, Now: time.Now})
+	log, err := logs.Open(config.Log{Level: "warn", Format: "text"}, logs.Streams{Stdout: stderr, Stderr: stderr})
 	if err != nil {
 		return err
 	}

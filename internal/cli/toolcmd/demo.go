@@ -74,7 +74,7 @@ func runDemo(cmd *cobra.Command, once bool) (err error) {
 	if _, err := c.Validate(); err != nil {
 		return err
 	}
-	log, err := logs.Open(c.Log, logs.Streams{Stdout: out, Stderr: out, Now: time.Now})
+	log, err := logs.Open(c.Log, logs.Streams{Stdout: out, Stderr: out})
 	if err != nil {
 		return err
 	}

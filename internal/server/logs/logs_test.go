@@ -19,8 +19,7 @@ import (
 func open(t *testing.T, c config.Log) (*Log, *bytes.Buffer) {
 	t.Helper()
 	var out bytes.Buffer
-	now := time.Unix(1e9, 0)
-	l, err := Open(c, Streams{Stderr: &out, Stdout: &out, Now: func() time.Time { now = now.Add(time.Second); return now }})
+	l, err := Open(c, Streams{Stderr: &out, Stdout: &out})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -78,7 +77,7 @@ func TestLevelsAndFormats(t *testing.T) {
 		t.Errorf("%q", s)
 	}
 	for _, c := range []config.Log{{Level: "loud"}, {Format: "xml"}, {Outputs: []string{"default", "stderr"}}, {Rotate: true, Outputs: []string{"stderr"}, Rotation: "{}"}, {Rotate: true, Outputs: []string{"x"}, Rotation: "{"}, {Outputs: []string{"systemd/journal"}}} {
-		if _, err := Open(c, Streams{Stderr: out, Stdout: out, Now: time.Now}); err == nil {
+		if _, err := Open(c, Streams{Stderr: out, Stdout: out}); err == nil {
 			t.Errorf("%+v was accepted", c)
 		}
 	}

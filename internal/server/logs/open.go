@@ -9,7 +9,6 @@ import (
 	"os"
 	"slices"
 	"strings"
-	"time"
 
 	"gopkg.in/natefinch/lumberjack.v2"
 
@@ -57,10 +56,9 @@ func (l *Log) Close() error {
 // filters match the agent.
 const syslogTag = "consul"
 
-// Streams holds the standard streams and the clock of a process.
+// Streams holds the standard streams of a process.
 type Streams struct {
 	Stdout, Stderr io.Writer
-	Now            func() time.Time // for the names and ages of rotated files
 	// SyslogSocket is the unix socket of the syslog daemon. If SyslogSocket is empty, the system
 	// default is used.
 	SyslogSocket string

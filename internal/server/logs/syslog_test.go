@@ -24,7 +24,7 @@ func TestSyslog(t *testing.T) {
 	}
 	defer daemon.Close()
 	var out bytes.Buffer
-	l, err := Open(config.Log{Level: "info", Format: "text", Outputs: []string{"stdout"}, Syslog: "LOCAL3"}, Streams{Stdout: &out, Now: time.Now, SyslogSocket: socket})
+	l, err := Open(config.Log{Level: "info", Format: "text", Outputs: []string{"stdout"}, Syslog: "LOCAL3"}, Streams{Stdout: &out, SyslogSocket: socket})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -61,7 +61,7 @@ func TestSyslog(t *testing.T) {
 		t.Error("an unknown level is taken")
 	}
 	for facility, at := range map[string]string{"NOPE": socket, "LOCAL0": socket + ".none"} {
-		if l, err := Open(config.Log{Format: "text", Outputs: []string{"stdout"}, Syslog: facility}, Streams{Stdout: &out, Now: time.Now, SyslogSocket: at}); err == nil {
+		if l, err := Open(config.Log{Format: "text", Outputs: []string{"stdout"}, Syslog: facility}, Streams{Stdout: &out, SyslogSocket: at}); err == nil {
 			l.Close()
 			t.Errorf("%s at %s was opened", facility, at)
 		}
