@@ -82,7 +82,7 @@ func (b *bench) measureIdle(ctx context.Context, c *cluster, _ workload) (s samp
 
 // arguments returns the command line of `holdfast bench` for a workload.
 func (b *bench) arguments(c *cluster, w workload) []string {
-	args := []string{"bench", w.command, "--endpoints", strings.Join(c.Endpoints(), ","), "--output", "json", "--keep", "--seed", "1", "--timeout", "30s",
+	args := []string{"bench", w.command, "--endpoints", strings.Join(c.Endpoints(), ","), "--output", "json", "--keep", "--ignore-quota", "--seed", "1", "--timeout", "30s",
 		"--warmup", w.warmup.String(), "--keys", strconv.Itoa(w.keys), "--clients", strconv.Itoa(w.clients), "--conns", strconv.Itoa(connections(w.clients))}
 	if w.size > 0 {
 		args = append(args, "--value-size", strconv.Itoa(w.size))

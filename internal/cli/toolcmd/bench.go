@@ -15,6 +15,8 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
+	"holdfast.dev/holdfast/internal/api"
+	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/cli/cmdutil"
 	"holdfast.dev/holdfast/internal/clients/loadgen"
 	"holdfast.dev/holdfast/internal/security/authn"
@@ -55,8 +57,9 @@ benchmarks, CPU time per request is more meaningful than throughput.
 
 Each key consists of --prefix, the workload name, a slash and digits. The keys
 are deleted at the end unless --keep is set. Benchmark writes are persisted and
-count against the quota until they are compacted. On a production cluster,
-monitor the quota and the effect on other clients.`,
+count against quotas until they are compacted. A run therefore uses at most half
+of the room below 80% of the store's quota, and of its prefix's quota. It then
+stops early, and says so.`,
 		Example: `  # Run 64 clients for 10 seconds against the cluster of the current context.
   holdfast bench put
 
@@ -108,6 +111,7 @@ func newBenchLoad(b benchLoad) *cobra.Command {
 	cmdutil.DurationVar(f, &r.Timeout, "timeout", 5*time.Second, "timeout for each request")
 	f.StringVar(&r.Prefix, "prefix", "holdfast-bench/", "prefix for all keys that the benchmark uses")
 	f.BoolVar(&r.Keep, "keep", false, "do not delete the written keys")
+	f.BoolVar(&r.IgnoreQuota, "ignore-quota", false, "keep writing near a quota, which can stop the writes of all clients")
 	f.IntSliceVar(&r.ServerPIDs, "server-pid", nil, "PID of a local process whose CPU, memory and disk writes are reported; may be repeated (default: the processes that listen on loopback endpoints)")
 	f.Uint64Var(&r.Seed, "seed", 0, "seed for choosing keys and values (default: random)")
 	cmdutil.AddOutputFlag(cmd, &r.output)
@@ -142,6 +146,9 @@ func (r *benchRun) run(cmd *cobra.Command) error {
 	if err != nil {
 		return err
 	}
+	if report.Failed() && report.StoppedEarly != "" {
+		return fmt.Errorf("the benchmark stopped early without a valid result: %s", report.StoppedEarly)
+	}
 	if report.Failed() {
 		return errors.New("no request succeeded, or a response was incorrect: see the failures above")
 	}
@@ -162,6 +169,7 @@ func (r *benchRun) applyDefaults(f *pflag.FlagSet) error {
 		return err
 	}
 	r.Endpoints = c.Endpoints
+	r.PrefixQuotas = r.listQuotas
 	for _, e := range c.Endpoints {
 		if !strings.HasPrefix(e, "https://") {
 			continue
@@ -204,6 +212,22 @@ func (r *benchRun) applyDefaults(f *pflag.FlagSet) error {
 	return nil
 }
 
+// listQuotas returns the quotas of the prefixes of etcd keys. etcd has none.
+func (r *benchRun) listQuotas(ctx context.Context) ([]loadgen.Quota, error) {
+	list, err := api.ListQuotas.Call(ctx, &r.target, api.None{})
+	if errors.Is(err, admintypes.ErrNoRoute) {
+		return nil, nil
+	}
+
+	var quotas []loadgen.Quota
+	for _, q := range list.Quotas {
+		if q.Keyspace == admintypes.KeyspaceEtcd {
+			quotas = append(quotas, loadgen.Quota{Prefix: q.Prefix, Limit: q.Limit, Used: q.Used})
+		}
+	}
+	return quotas, err
+}
+
 // explainBench adds a hint to common errors.
 func explainBench(err error) error {
 	text := err.Error()
@@ -213,6 +237,7 @@ func explainBench(err error) error {
 		{"error reading server preface", "the port does not accept plaintext: if it uses TLS, specify it as https://HOST:PORT with --cacert, --client-cert and --client-key"},
 		{"certificate required", "the port requires a client certificate: use --client-cert and --client-key, or an admin's client context"},
 		{"certificate signed by unknown authority", "specify the servers' CA with --cacert"},
+		{loadgen.ErrNoRoom.Error(), loadgen.RoomHint},
 		{"database space exceeded", loadgen.QuotaHint},
 		{"permission denied", "use an admin certificate, which may read and write every key; a client certificate has only the permissions of its user"},
 	} {

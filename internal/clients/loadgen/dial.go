@@ -17,6 +17,7 @@ import (
 type dialer struct {
 	endpoints []string
 	tls       *tls.Config
+	room      *room // nil if writes are not limited
 }
 
 // options returns the address and dial options for the i-th connection.
@@ -51,6 +52,9 @@ func (d *dialer) connect(ctx context.Context, i int, prefix string) (*grpc.Clien
 	address, opts, _, err := d.options(i)
 	if err != nil {
 		return nil, err
+	}
+	if d.room != nil {
+		opts = append(opts, grpc.WithUnaryInterceptor(d.room.intercept))
 	}
 	cc, err := grpc.NewClient(address, opts...)
 	if err != nil {

@@ -44,6 +44,9 @@ type session struct {
 	// origin is the reference point for the timestamps embedded in values.
 	origin  time.Time
 	observe func(Progress)
+
+	room        *room
+	roomAtStart int64
 }
 
 // Progress is a snapshot of a run, reported once per second.
@@ -66,6 +69,8 @@ func Run(ctx context.Context, o Options, observe func(Progress)) (*Report, error
 		return nil, err
 	}
 	s := &session{Options: o, dial: dialer{endpoints: o.Endpoints, tls: o.TLS}, call: []grpc.CallOption{grpc.StaticMethod()}, origin: time.Now(), observe: observe}
+	s.room = new(room)
+	s.dial.room = s.room
 	l := s.load()
 	s.notify("connecting")
 	conns, err := s.dial.connectAll(ctx, &s.Options)
@@ -79,7 +84,16 @@ func Run(ctx context.Context, o Options, observe func(Progress)) (*Report, error
 	}
 	report := &Report{Load: o.Load, Description: s.describe(), Started: time.Now().UTC(), Endpoints: o.Endpoints, Clients: o.Clients, Conns: o.Conns, WarmUp: o.WarmUp.Seconds()}
 	m := s.meter(report)
+
+	report.Notes = append(report.Notes, s.measureRoom(ctx)...)
+	s.roomAtStart = s.room.left.Load()
+	following, stop := context.WithCancel(ctx)
+	var follower sync.WaitGroup
+	follower.Go(func() { s.followStore(following) })
 	err = s.measure(ctx, l, m, report)
+	stop()
+	follower.Wait()
+
 	end, cancel := context.WithTimeout(context.WithoutCancel(ctx), cleanupTimeout)
 	defer cancel()
 	s.notify("finishing")
@@ -121,6 +135,9 @@ func (s *session) measure(ctx context.Context, l load, m *meter, r *Report) erro
 	s.notify("preparing")
 	s.rec.set(newRecorder(l.kinds(), false)) // streams opened by prepare may record results immediately
 	done, err := l.prepare(ctx)
+	if errors.Is(err, ErrNoRoom) {
+		return fmt.Errorf("preparing: %w: %s", ErrNoRoom, s.room.tightest)
+	}
 	if err != nil {
 		return fmt.Errorf("preparing: %w", err)
 	}
@@ -134,6 +151,7 @@ func (s *session) measure(ctx context.Context, l load, m *meter, r *Report) erro
 		clients[i] = &client{index: i, do: do}
 	}
 	if s.WarmUp > 0 {
+		s.room.beginPhase(4) // Most of the room is for the measurement.
 		if _, _, err := s.phase(ctx, l, clients, budget{name: "warming up", length: s.WarmUp}); err != nil {
 			return fmt.Errorf("warming up: %w", err)
 		}
@@ -143,11 +161,15 @@ func (s *session) measure(ctx context.Context, l load, m *meter, r *Report) erro
 		m.pids, self.pids = nil, nil
 		r.Notes = append(r.Notes, err.Error())
 	}
+	s.room.beginPhase(1)
 	rec, how, err := s.phase(ctx, l, clients, budget{name: "measuring", length: s.Length, total: s.Total})
 	if err != nil {
 		return err
 	}
 	r.Seconds, r.Open, r.Interrupted = how.elapsed.Seconds(), how.open, how.interrupted
+	if s.room.ended.Load() {
+		r.StoppedEarly = "further writes would come too close to " + s.room.tightest
+	}
 	if r.Servers, err = m.stop(); err != nil {
 		r.Notes = append(r.Notes, "a server exited during the run: "+err.Error())
 	}
@@ -264,6 +286,9 @@ type phase struct {
 
 func (p *phase) now() time.Duration { return time.Since(p.begin) }
 
+// over reports whether the phase must start no further request before its end.
+func (p *phase) over(ctx context.Context) bool { return ctx.Err() != nil || p.s.room.ended.Load() }
+
 // client is a simulated client. In a closed loop it sends requests back to back. In an open loop it
 // takes the next scheduled request.
 type client struct {
@@ -336,13 +361,13 @@ func (p *phase) closedLoop(ctx context.Context, clients []*client) {
 	for _, c := range clients {
 		wg.Go(func() {
 			defer c.release()
-			for ctx.Err() == nil {
+			for !p.over(ctx) {
 				at := p.now()
 				if at >= p.end || p.total.Add(1) > p.maxRequests {
 					return
 				}
 				k, err := c.send(ctx, p, at)
-				if ctx.Err() != nil {
+				if ctx.Err() != nil || errors.Is(err, ErrNoRoom) {
 					return
 				}
 				p.rec.record(k, c.index, p.now()-at, err)

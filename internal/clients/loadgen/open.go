@@ -2,6 +2,7 @@ package loadgen
 
 import (
 	"context"
+	"errors"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -26,7 +27,7 @@ func (p *phase) openLoop(ctx context.Context, clients []*client) *Open {
 			defer c.release()
 			for at := range slots {
 				start := p.now()
-				if giveUp.Err() != nil {
+				if p.over(giveUp) {
 					continue // counted below as not started
 				}
 				started.Add(1)
@@ -35,7 +36,7 @@ func (p *phase) openLoop(ctx context.Context, clients []*client) *Open {
 					raise(&latest, int64(behind))
 				}
 				k, err := c.send(ctx, p, start)
-				if ctx.Err() != nil {
+				if ctx.Err() != nil || errors.Is(err, ErrNoRoom) {
 					continue
 				}
 				p.rec.record(k, c.index, p.now()-at, err)
@@ -46,7 +47,7 @@ func (p *phase) openLoop(ctx context.Context, clients []*client) *Open {
 	close(slots)
 	wg.Wait()
 	o := &Open{Rate: p.s.Rate, Due: came, Late: late.Load(), LatestMs: float64(latest.Load()) / 1e6}
-	if ctx.Err() == nil {
+	if !p.over(ctx) {
 		o.NotStarted = o.Due - started.Load()
 		for i := range o.NotStarted {
 			p.rec.record(0, int(i), p.s.Timeout, errNotStarted) // the request was queued for at least the timeout
@@ -86,7 +87,7 @@ func (p *phase) pace(ctx context.Context, n int64, slots chan<- time.Duration, g
 		if d := at - p.now(); d > 0 {
 			s.sleep(ctx, d)
 		}
-		if ctx.Err() != nil {
+		if p.over(ctx) {
 			return i
 		}
 		select {

@@ -1,6 +1,7 @@
 package loadgen
 
 import (
+	"context"
 	"crypto/tls"
 	"errors"
 	"fmt"
@@ -62,6 +63,10 @@ type Options struct {
 	ProgressInterval time.Duration // time between the progress requests of each watch (kubernetes)
 	Compact          bool          // compact the history of all keys in the store periodically (kubernetes)
 	CompactInterval  time.Duration // time between compactions
+
+	IgnoreQuota bool // write without regard to quotas
+	// PrefixQuotas, if set, returns the quotas of prefixes, which only Holdfast has.
+	PrefixQuotas func(context.Context) ([]Quota, error)
 
 	ServerPIDs []int  // local processes to report resource usage for; nil selects the processes that listen on loopback endpoints
 	Seed       uint64 // for random keys and values

@@ -19,6 +19,8 @@ type Report struct {
 	WarmUp      float64   `json:"warmUpSeconds"`
 	Seconds     float64   `json:"seconds"` // duration of the measurement, including the wait for pending events
 	Interrupted bool      `json:"interrupted,omitempty"`
+	// StoppedEarly says which quota ended the measurement before its duration or its total.
+	StoppedEarly string `json:"stoppedEarly,omitempty"`
 	// Prepared describes the data that was written before the warm-up.
 	Prepared string   `json:"prepared,omitempty"`
 	Series   []Series `json:"series"`
@@ -160,6 +162,9 @@ func (r *Report) Table(w io.Writer) error {
 	if r.Interrupted {
 		fmt.Fprintf(w, "INTERRUPTED: the results cover only part of the run\n\n")
 	}
+	if r.StoppedEarly != "" {
+		fmt.Fprintf(w, "STOPPED EARLY: %s\n  for a longer run, %s\n\n", r.StoppedEarly, RoomHint)
+	}
 	tw := tabwriter.NewWriter(w, 0, 4, 2, ' ', tabwriter.AlignRight)
 	fmt.Fprintln(tw, "latency in ms\tcount\tper second\tmin\tp50\tp90\tp99\tp99.9\tmax\tfailed\t")
 	for _, s := range r.Series {
@@ -197,7 +202,7 @@ const quotaExceeded = "database space exceeded"
 
 // QuotaHint explains how to recover after a benchmark has exhausted the storage quota.
 const QuotaHint = "the store is full and now rejects writes from all clients. Deleted keys use space until they are compacted. Run `holdfast ctl endpoint status -w fields` " +
-	"to get the revision, then run `holdfast ctl compaction REVISION` (on etcd, also `defrag`) and `holdfast ctl alarm disarm`"
+	"to get the revision, then run `holdfast ctl compaction REVISION` (on etcd, also `defrag`) and, if the alarm remains, `holdfast ctl alarm disarm`"
 
 func (r *Report) failures(w io.Writer) {
 	for _, s := range r.Series {
