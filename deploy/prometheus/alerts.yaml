@@ -479,7 +479,7 @@ groups:
           summary: "The cluster has no backup schedule"
           runbook: docs/cluster/alerts.md#no-backup-schedule
       - alert: HoldfastStoreFills
-        expr: 'etcd_mvcc_db_total_size_in_use_in_bytes / (etcd_server_quota_backend_bytes > 0) > 0.8'
+        expr: '(etcd_mvcc_db_total_size_in_use_in_bytes - holdfast_store_reclaimable_bytes or etcd_mvcc_db_total_size_in_use_in_bytes) / (etcd_server_quota_backend_bytes > 0) > 0.8'
         for: 10m
         labels:
           severity: warning

@@ -6,6 +6,9 @@ import "holdfast.dev/holdfast/internal/api/admintypes"
 var (
 	LocateUndo = post[admintypes.UndoTarget, admintypes.UndoPoint]("LocateUndo", "undo/locate", members, readPrefix,
 		"Finds a time or a revision in the history of a keyspace.")
+	HoldUndo = post[admintypes.UndoHold, admintypes.UndoHeld]("HoldUndo", "undo/hold", members,
+		open("The caller must be allowed to read all keys with the prefix. The hold takes effect only if it may also write them."),
+		"Keeps automatic compactions from discarding a revision for one minute.")
 	ReadUndo = post[admintypes.UndoRead, admintypes.UndoPage]("ReadUndo", "undo/read", members, readPrefix,
 		"Returns a page of the keys with a prefix at a revision.", carriesKeys, slow)
 	WriteUndo = post[admintypes.UndoWrite, admintypes.UndoResult]("WriteUndo", "undo/write", members,

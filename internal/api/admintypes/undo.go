@@ -39,6 +39,21 @@ type UndoPoint struct {
 	Current  int64     `json:"current"`       // the latest revision
 }
 
+// UndoHoldTTL is how long a hold lasts unless it is sent again.
+const UndoHoldTTL = time.Minute
+
+// UndoHold keeps automatic compactions from discarding a revision.
+type UndoHold struct {
+	UndoScope
+	ID       string `json:"id"`       // chosen at random by the client; replaces the hold with this ID
+	Revision int64  `json:"revision"` // 0 ends the hold
+}
+
+// UndoHeld is the result of an UndoHold.
+type UndoHeld struct {
+	Held bool `json:"held"` // false if the hold has ended, or the caller may not write the prefix
+}
+
 // UndoRead selects a page of keys.
 type UndoRead struct {
 	UndoScope

@@ -252,8 +252,9 @@ type Raft struct {
 // Limits configures storage quotas and request limits.
 type Limits struct {
 	// QuotaBytes is the storage quota in bytes. The NOSPACE alarm is raised when the logical size
-	// of the store, including uncompacted history, exceeds it. A value of 0 means 2 GiB, and a
-	// negative value disables the quota.
+	// of the store exceeds it, including the history that compaction.retention keeps. `holdfast
+	// server` clears the alarm when there is room again. A value of 0 means 2 GiB, and a negative
+	// value disables the quota.
 	QuotaBytes int64 `yaml:"quota-bytes" unit:"bytes"`
 	// ReserveBytes is the amount of free disk space, in bytes, below which the NOSPACE alarm is
 	// raised. The alarm is cleared when twice that amount is free, or earlier on a small volume. A
@@ -294,7 +295,9 @@ type Compaction struct {
 	Mode string `yaml:"mode"`
 	// Retention is the amount of key history to retain. In periodic mode, it is a duration or a
 	// number of hours. In revision mode, it is a number of revisions. A value of 0 disables
-	// automatic compaction. Default: 0.
+	// automatic compaction. If it is empty, `holdfast server` keeps as much history as fits, and
+	// compacts the oldest history when a write would exceed a quota. Default: empty (server), 0
+	// (etcd).
 	Retention string `yaml:"retention"`
 	// BatchLimit is the number of rows processed in each batch when compacted history is deleted.
 	// With 0, the batch size starts at 128 and grows with the write load, or is 1000 if
@@ -446,6 +449,9 @@ type Bootstrap struct {
 	Token string
 	// ForceNewCluster makes this member the only member of its cluster and keeps its data.
 	ForceNewCluster bool
+	// Salvage makes ForceNewCluster keep the revisions and the history, for a copy that an admin only
+	// reads.
+	Salvage bool
 	// WALDir is the location of etcd's write-ahead log, if it was outside the data directory. It is
 	// read only during an import.
 	WALDir string
@@ -499,6 +505,7 @@ func Server() *Config {
 	c.TLS.MinVersion = "TLS1.3"
 	c.Seal.EncryptionPrefix = "/registry"
 	c.Limits.MaxConcurrentStreams = 10_000
+	c.Compaction.Retention = ""
 	c.Web.CORS = nil
 	c.Tracing.ServiceName = "holdfast"
 	c.Log.Format = "text"
@@ -588,6 +595,10 @@ func (c *Config) YAML() ([]byte, error) {
 	}
 	return yaml.Marshal(&shown)
 }
+
+// CompactsOnDemand reports whether the member compacts the oldest history when a write would exceed a
+// quota.
+func (c *Config) CompactsOnDemand() bool { return c.Mode == ModeServer && c.Compaction.Retention == "" }
 
 // Joins reports whether an empty member must join an existing cluster instead of bootstrapping a
 // new cluster.

@@ -25,7 +25,8 @@ func NewQuota() *cobra.Command {
 their history. Above the limit, writes to that prefix fail with "database space
 exceeded". Deletions, reads and all other prefixes are not affected.
 
-Deleted and replaced values count until a compaction. A quota never compacts.`,
+Deleted and replaced values count until a compaction. Under "holdfast server"
+without compaction.retention, history older than an hour gives way to writes.`,
 		Example: `  holdfast quota set /registry/events/ 256MiB
   holdfast quota list`,
 	}

@@ -26,6 +26,13 @@ func serveUndo(m *mux) {
 		}
 		return explainDenial(point, err)
 	})
+	serve(m, api.HoldUndo, func(c *call, b admintypes.UndoHold) (admintypes.UndoHeld, error) {
+		space, err := c.keyspace(b.Keyspace)
+		if err != nil {
+			return admintypes.UndoHeld{}, err
+		}
+		return explainDenial(core.UndoOf(c.Core).Hold(c.ctx, c.who, space, b))
+	})
 	serve(m, api.ReadUndo, func(c *call, b admintypes.UndoRead) (admintypes.UndoPage, error) {
 		space, err := c.keyspace(b.Keyspace)
 		if err != nil {

@@ -110,6 +110,7 @@ func (m *Monitor) collectStore(w MetricWriter) {
 			w.Gauge("holdfast_ca_size_bytes", "The logical size of the certificate records and the other data of the CAs.", float64(space.Bytes))
 		}
 	}
+	w.Gauge("holdfast_store_reclaimable_bytes", "The logical size of the history that is compacted when a write would exceed the quota.", float64(m.Core.Alarms.Reclaimable()))
 	w.Gauge("etcd_debugging_mvcc_keys_total", "The current number of keys in the store.", float64(s.Keys))
 	w.Gauge("etcd_debugging_mvcc_compact_revision", "The revision of the last compaction.", float64(s.Compacted))
 	w.counter("etcd_mvcc_put_total", "The total number of puts applied by this member, including puts in transactions.", s.Puts)

@@ -66,6 +66,7 @@ var watched = []struct {
 	{`holdfast_storage_compaction_debt_bytes + holdfast_storage_l0_sublevels + holdfast_storage_write_stalls_total`, false},
 	{`holdfast_storage_blob_bytes + holdfast_storage_blob_garbage_bytes`, false},
 	{`holdfast_ca_size_bytes`, false},
+	{`holdfast_store_reclaimable_bytes`, false},
 	{`holdfast_keyspace_size_bytes{keyspace="consul-kv"}`, false},
 	{`process_resident_memory_bytes`, false},
 	{`rate(process_cpu_seconds_total[5m])`, false},

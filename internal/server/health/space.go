@@ -23,8 +23,12 @@ const findUsage = "run `holdfast top --by prefix` to see what uses the space"
 const fillReasons = "store-fills,disk-fills"
 
 // quotaRemedy returns the ways to get below the quota. The rolling restart ignores the given reasons.
-func quotaRemedy(ignore string) string {
-	return findUsage + "\neither " + compactRemedy +
+func (a *assessment) quotaRemedy(ignore string) string {
+	shrink := compactRemedy
+	if a.own.OnDemand {
+		shrink = "delete unneeded keys"
+	}
+	return findUsage + "\neither " + shrink +
 		"\nor raise limits.quota-bytes (--quota-backend-bytes), and restart one member at a time; wait for `holdfast status --check --ignore " + ignore + "` in between"
 }
 
@@ -33,8 +37,11 @@ func (a *assessment) diskRemedy() string {
 }
 
 func (a *assessment) storeFills() bool {
-	return a.Quota > 0 && float64(a.SizeInUse) > quotaWarning*float64(a.Quota)
+	return a.Quota > 0 && float64(a.firmSize()) > quotaWarning*float64(a.Quota)
 }
+
+// firmSize returns the size of the store without the history that gives way to writes.
+func (a *assessment) firmSize() int64 { return a.SizeInUse - a.own.Reclaimable }
 
 // lowDisk describes the disk of a member if it has too little space for a NOSPACE alarm to clear.
 // Otherwise, it returns the empty string. That level is lower on a small volume.
@@ -53,7 +60,7 @@ func (a *assessment) assessSpace() {
 	}
 	if a.storeFills() && !explained(a.storeUses()) {
 		a.Report(problem.StoreFills, fmt.Sprintf("%s, which is %.0f%% of its quota of %s; etcd writes stop at the quota",
-			a.storeUses(), math.Floor(100*float64(a.SizeInUse)/float64(a.Quota)), userfile.BinarySize(a.Quota)), quotaRemedy(fillReasons))
+			a.storeUses(), math.Floor(100*float64(a.firmSize())/float64(a.Quota)), userfile.BinarySize(a.Quota)), a.quotaRemedy(fillReasons))
 	}
 	for _, m := range a.Members {
 		if low := a.lowDisk(m.ID); low != "" && !explained(low) {
@@ -62,15 +69,27 @@ func (a *assessment) assessSpace() {
 	}
 }
 
-func (a *assessment) storeUses() string { return "the store uses " + userfile.BinarySize(a.SizeInUse) }
+func (a *assessment) storeUses() string {
+	text := "the store uses " + userfile.BinarySize(a.firmSize())
+	if a.own.Reclaimable > 0 {
+		text += " without its history"
+	}
+	return text
+}
 
 // noSpace explains the NOSPACE alarm of a member. If the alarm has no replicated cause, noSpace
 // infers the cause from the current sizes.
 func (a *assessment) noSpace(id string, causes state.AlarmCause) (cause, remedy string) {
 	name, r, low := a.NameOf(id), a.reports[id], a.lowDisk(id)
 	disk, quota := causes&state.CauseDisk != 0, causes == state.CauseQuota
-	exceeded := a.Quota > 0 && a.SizeInUse > a.Quota
-	shrinkOrRaise := quotaRemedy("no-space,"+fillReasons) + "\nthen " + a.remedies.disarm
+	exceeded := a.Quota > 0 && a.firmSize() > a.Quota
+	clears := a.own.ClearsQuota && causes&state.CauseUnknown == 0
+	afterward := "then " + a.remedies.disarm
+	if clears {
+		afterward = "the alarm clears automatically when there is room"
+	}
+	shrinkOrRaise := a.quotaRemedy("no-space,"+fillReasons) + "\n" + afterward
+
 	switch {
 	case low != "" && (disk || !quota && !exceeded):
 		outcome := "the alarm clears automatically"
@@ -84,8 +103,10 @@ func (a *assessment) noSpace(id string, causes state.AlarmCause) (cause, remedy 
 		return a.storeUses() + ", and its quota is " + userfile.BinarySize(a.Quota), shrinkOrRaise
 	case disk:
 		return name + " ran out of disk space, but has enough space now", a.remedies.disarm
-	case a.Quota > 0 && a.SizeInUse+a.largest > a.Quota:
+	case a.Quota > 0 && a.firmSize()+a.largest > a.Quota:
 		return a.storeUses() + ", and a request would have exceeded its quota of " + userfile.BinarySize(a.Quota), shrinkOrRaise
+	case quota && clears:
+		return "the store reached the quota of " + name + ", and has not shrunk enough since", shrinkOrRaise
 	case quota:
 		return "the store reached the quota of " + name + ", and now uses " + userfile.BinarySize(a.SizeInUse),
 			"if that is below the quota of every member, " + a.remedies.disarm + "\notherwise, " + findUsage

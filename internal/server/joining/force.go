@@ -20,6 +20,7 @@ import (
 	"holdfast.dev/holdfast/internal/server/membership"
 	"holdfast.dev/holdfast/internal/server/peerapi"
 	"holdfast.dev/holdfast/internal/store/core"
+	"holdfast.dev/holdfast/internal/store/mvcc"
 	"holdfast.dev/holdfast/internal/store/replica"
 	"holdfast.dev/holdfast/internal/store/state"
 )
@@ -81,7 +82,8 @@ type ForcedStart struct {
 
 // Run makes this member the only member of its cluster if --force-new-cluster or its Consul agent
 // requests a forced recovery. The member keeps its data, all other members are removed, and a
-// learner becomes a voter. Every entry in the log is treated as committed.
+// learner becomes a voter. Every entry in the log is treated as committed, and the revisions then
+// jump ahead.
 func (s *ForcedStart) Run(ctx context.Context) error {
 	data, flag := s.Disk.Data, s.Disk.Force
 	if !data.Fresh() && (flag || s.Recover != nil) {
@@ -102,6 +104,12 @@ func (s *ForcedStart) Run(ctx context.Context) error {
 	}
 	if !flag {
 		return nil
+	}
+	if data.Fresh() && s.Core.Header(mvcc.SpaceEtcd).Revision > 1 {
+		// The member was imported from etcd's files at this start, and is already alone.
+		if err := s.force(nil); err != nil {
+			return err
+		}
 	}
 	return data.Store(layout.Forced, []byte(forceApplied)) // safe to repeat after a crash: no member can have joined yet
 }
@@ -153,13 +161,16 @@ func (s *ForcedStart) continueAlone(known *knownMembers) error {
 		}
 	}
 	changes, err := s.soleChanges(learner, known.learner)
-	if err != nil || len(changes) == 0 {
+	if err != nil {
 		return err
+	}
+	if len(changes) == 0 {
+		return s.force(nil) // A sole member may run on an older copy of its directory.
 	}
 	if err := leaveBehind(s.Disk.Data, known.present, s.Env.Now()); err != nil {
 		return err
 	}
-	if err := s.Disk.Store.Force(changes); err != nil {
+	if err := s.force(changes); err != nil {
 		return err
 	}
 	var removed []string

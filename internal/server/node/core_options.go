@@ -4,6 +4,7 @@ import (
 	"math"
 	"time"
 
+	"holdfast.dev/holdfast/internal/base/config"
 	"holdfast.dev/holdfast/internal/base/memlimit"
 	"holdfast.dev/holdfast/internal/security/authn"
 	"holdfast.dev/holdfast/internal/server/bootstrap"
@@ -37,8 +38,9 @@ func (n *Node) coreOptions(m *state.Machine) (core.Options, error) {
 		ClusterToken: n.Info.Token, NoStrictReconfig: !c.Raft.StrictReconfig,
 		AuthToken: c.Auth.Token, ReadFile: member.ReadFile, TokenTTL: time.Duration(c.Auth.TokenTTL) * time.Second, BcryptCost: int(c.Auth.BcryptCost),
 		ProgressInterval: c.Watch.ProgressInterval, CheckpointInterval: checkpointInterval, CorruptInterval: c.Checks.CorruptCheckInterval,
-		Compaction: core.AutoCompaction{Period: period, Revisions: revisions},
-		SweepRows:  int(min(c.Compaction.BatchLimit, math.MaxInt32)), SweepPause: c.Compaction.SleepInterval,
+		Compaction:      core.AutoCompaction{Period: period, Revisions: revisions, OnDemand: c.CompactsOnDemand()},
+		ClearQuotaAlarm: c.Mode == config.ModeServer,
+		SweepRows:       int(min(c.Compaction.BatchLimit, math.MaxInt32)), SweepPause: c.Compaction.SleepInterval,
 		OnRevoked: n.CloseRevoked, DelayRefusals: true, Caller: authn.CallerFromContext,
 	}
 	if c.Consul != nil {

@@ -123,6 +123,7 @@ func salvageMember(o Options) error {
 		return errMember.WithHint("as the directory's owner, start it with `holdfast server` and the same flags")
 	case m.Phase() == failover.Abandoned:
 		o.Config.Bootstrap.ForceNewCluster = len(m.Members) > 0
+		o.Config.Bootstrap.Salvage = true
 	}
 	return nil
 }

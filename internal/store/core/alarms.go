@@ -3,6 +3,7 @@ package core
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"sync/atomic"
@@ -20,9 +21,11 @@ type Alarms struct {
 	*base
 	freeDisk func() (int64, error) // if nil, no alarm is raised for a full disk
 	diskSize func() int64          // may be nil
+	absent   func() []state.Member // returns the members that are not connected
 
 	// The following fields are used only by Tick.
 	quotaAt     time.Time // earliest time to propose another quota alarm
+	roomAt      time.Time // earliest time to propose clearing a quota alarm again
 	diskCheckAt time.Time // time of the next disk check
 	reclaimAt   time.Time // earliest time to request another defragmentation
 	full        bool      // this process has inherited NOSPACE, or raised it without a cause, and will clear it
@@ -81,7 +84,7 @@ func (a *Alarms) tickQuota(now time.Time) {
 	g := a.acquire()
 	defer g.release()
 	m := g.machine
-	if a.limits.QuotaBytes < 0 || m.Space(mvcc.SpaceEtcd).Bytes() <= a.limits.QuotaBytes {
+	if a.limits.QuotaBytes < 0 || a.quota.counted(m) <= a.limits.QuotaBytes {
 		return
 	}
 	raised := m.HasAlarm(state.AlarmNoSpace) && m.AlarmCauses()[a.member] != state.CauseDisk
@@ -90,6 +93,37 @@ func (a *Alarms) tickQuota(now time.Time) {
 	}
 	a.quotaAt = now.Add(a.timeout)
 	a.proposeInternal(noSpace(m, a.member, state.CauseQuota), a.logFailure("the NOSPACE alarm for an exceeded quota"))
+}
+
+// tickQuotaRoom removes the quota as a cause of NOSPACE once the store has room again. Quotas can differ
+// between members, so each member decides on its own alarm. The leader also decides for the members
+// that are absent, whose alarms would otherwise stop all writes until they return.
+func (a *Alarms) tickQuotaRoom(now time.Time, leads bool) {
+	if !a.quota.clears || now.Before(a.roomAt) {
+		return
+	}
+	g := a.acquire()
+	causes, size := g.machine.AlarmCauses(), a.quota.counted(g.machine)
+	g.release()
+	if len(causes) == 0 || a.limits.QuotaBytes >= 0 && size > a.limits.quotaClearLevel() {
+		return
+	}
+
+	members := []uint64{a.member}
+	if leads {
+		for _, m := range a.absent() {
+			members = append(members, m.ID)
+		}
+	}
+	for _, id := range members {
+		if causes[id]&state.CauseQuota == 0 {
+			continue
+		}
+		a.log.Info("the store is below its quota again", "bytes", size, "quota", a.limits.QuotaBytes)
+		a.roomAt = now.Add(time.Second)
+		change := &state.AlarmChange{Member: id, Kind: state.AlarmNoSpace, Cause: state.CauseQuota}
+		a.proposeInternal(change, a.logFailure("clearing the NOSPACE alarm"))
+	}
 }
 
 // inherit takes ownership of a NOSPACE alarm that this member raised before it restarted. inherit
@@ -156,7 +190,7 @@ func (a *Alarms) tickDisk(now time.Time) {
 	alarm := state.Alarm{Member: a.member, Kind: state.AlarmNoSpace}
 	raise, causes := noSpace(g.machine, a.member, state.CauseDisk), g.machine.AlarmCauses()[a.member]
 	raised, recorded := causes != 0, causes&cmp.Or(raise.Cause, state.CauseUnknown) != 0
-	within := a.limits.QuotaBytes < 0 || g.machine.Space(mvcc.SpaceEtcd).Bytes() <= a.limits.QuotaBytes
+	within := a.limits.QuotaBytes < 0 || a.quota.counted(g.machine) <= a.limits.QuotaBytes
 	a.short.Store(!enough && g.machine.HasAlarm(state.AlarmNoSpace))
 	if !recorded && free-diskMargin < a.limits.ReserveBytes {
 		a.diskCheckAt = now
@@ -191,8 +225,8 @@ func freedMessage(causes state.AlarmCause) string {
 	return "disk space has been freed; writes are accepted again"
 }
 
-// checkQuota rejects a request that would grow SpaceEtcd beyond the quota. checkQuota also raises
-// the NOSPACE alarm so that all members enforce the quota.
+// checkQuota rejects a request that would grow SpaceEtcd beyond the quota, unless history can give way.
+// checkQuota also raises the NOSPACE alarm so that all members enforce the quota.
 func (b *base) checkQuota(ctx context.Context, r state.Request, cost int64) error {
 	if state.SpaceOf(r) != mvcc.SpaceEtcd || b.limits.QuotaBytes < 0 {
 		return nil
@@ -212,10 +246,21 @@ func (b *base) checkQuota(ctx context.Context, r state.Request, cost int64) erro
 	if size+cost <= b.limits.QuotaBytes {
 		return nil
 	}
-	b.log.Warn("the storage quota is exceeded", "bytes", size, "quota", b.limits.QuotaBytes)
+	if b.quota.onDemand {
+		if err := makeStoreRoom(b, ctx, cost); !errors.Is(err, errKeysFillStore) {
+			return err
+		}
+	}
+
 	g := b.acquire()
+	size = b.quota.counted(g.machine)
 	alarm := noSpace(g.machine, b.member, state.CauseQuota)
 	g.release()
+	if b.quota.clears && size <= b.limits.quotaClearLevel() {
+		return state.ErrNoSpace // The alarm would only stop smaller writes until the next tick.
+	}
+
+	b.log.Warn("the storage quota is exceeded", "bytes", size, "quota", b.limits.QuotaBytes)
 	if _, err := b.propose(ctx, b.system, alarm); err != nil {
 		b.log.Warn("failed to raise the NOSPACE alarm", "error", err)
 	}

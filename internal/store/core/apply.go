@@ -62,7 +62,9 @@ func (c *Core) apply(entries []replica.Entry) ([]replica.Decision, error) {
 		return nil, fmt.Errorf("core: apply: %w", err)
 	}
 	for _, space := range mvcc.Spaces() {
-		if events := out.Events[space]; len(events) > 0 {
+		if slices.Contains(out.Effects.Advanced, space) {
+			c.hubs[space].Reset(machine.Space(space).Revision()) // Open watches find the compaction.
+		} else if events := out.Events[space]; len(events) > 0 {
 			c.hubs[space].Dispatch(events, machine.Space(space).Revision())
 		}
 	}
@@ -114,6 +116,10 @@ func (c *Core) applyEffects(machine *state.Machine, logTime int64, e *state.Effe
 	}
 	if e.Level != 0 {
 		c.log.Info("feature level raised", "feature-level", e.Level)
+	}
+	if len(e.Advanced) > 0 { // As after a snapshot, a blocked lookup may have changed without an event.
+		c.installs.Add(1)
+		c.Lookups.recheck()
 	}
 	if len(e.Compacted) > 0 {
 		c.Janitor.sweepSoon()

@@ -59,6 +59,7 @@ type base struct {
 	backlog        backlog
 	lag            applyLag
 	meters         meters
+	quota          storeQuota
 	proposals      proposals
 	Callers        Callers
 	trust          trust
@@ -74,6 +75,7 @@ func newBase(env *common, o *Options) *base {
 	b.readRounds.consensus = log
 	b.confirmations.consensus, b.confirmations.confirmOnly = log, true
 	b.backlog.turn, b.backlog.hazards = make(chan struct{}, 1), newHazards()
+	b.quota = storeQuota{onDemand: o.Compaction.OnDemand, clears: o.ClearQuotaAlarm, turn: make(chan struct{}, 1)}
 	b.Callers = o.Caller
 	b.trust.limit = o.StaleTrust
 	b.delay.enabled = o.DelayRefusals

@@ -64,7 +64,7 @@ func (k *compactor) sample(now time.Time, leads bool) {
 	g.release()
 	if how.Revisions > 0 {
 		if !k.nextAt.IsZero() && leads && current-how.Revisions > k.last {
-			k.compact(current - how.Revisions)
+			k.compact(current-how.Revisions, now)
 		}
 		k.nextAt = now.Add(revisionInterval)
 		return
@@ -84,17 +84,37 @@ func (k *compactor) sample(now time.Time, leads bool) {
 	}
 	target := k.samples[old-1].revision
 	k.samples = k.samples[old-1:]
-	if !now.Before(k.compactAt) {
-		k.compactAt = now.Add(step)
-		if leads && target > k.last {
-			k.compact(target)
-		}
+	if now.Before(k.compactAt) {
+		return
 	}
+	if leads && target > k.last && !k.compact(target, now) {
+		return // The next sample tries again, because a whole step of further history might not fit.
+	}
+	k.compactAt = now.Add(step)
 }
 
-func (k *compactor) compact(revision int64) {
+// compact proposes a compaction at target. If an undo holds an earlier revision, it compacts only up to
+// that revision, and returns false.
+func (k *compactor) compact(target int64, now time.Time) bool {
+	g := k.acquire()
+	compaction, err := widestCompaction(g.machine, k.space, now)
+	g.release()
+	if err != nil {
+		k.log.Error("failed to read the revisions that undos hold", "error", err)
+		return false
+	}
+
+	compaction.Revision = min(compaction.Revision, target)
+	if compaction.Revision > k.last {
+		k.schedule(compaction)
+	}
+	return compaction.Revision == target
+}
+
+func (k *compactor) schedule(compaction *state.Compact) {
+	revision := compaction.Revision
 	k.log.Info("scheduled compaction", "space", k.space, "revision", revision)
-	k.proposeInternal(&state.Compact{Space: k.space, Revision: revision}, func(r state.Result) {
+	k.proposeInternal(compaction, func(r state.Result) {
 		if r.Err != nil && !errors.Is(r.Err, mvcc.ErrCompacted) {
 			k.log.Warn("scheduled compaction failed; the next compaction will cover these revisions", "space", k.space, "revision", revision, "error", r.Err)
 		}

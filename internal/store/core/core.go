@@ -122,6 +122,7 @@ type Options struct {
 	CheckpointInterval time.Duration // interval between lease checkpoints; 0 disables them
 	CorruptInterval    time.Duration // interval between the leader's hash comparisons; 0 disables them
 	Compaction         AutoCompaction
+	ClearQuotaAlarm    bool          // clear the quota's NOSPACE alarm when there is room, which etcd does not
 	SweepRows          int           // compacted rows per sweep step; 0 adapts to the write rate, or means 1000 if SweepPause is set
 	SweepPause         time.Duration // pause between sweep steps; if 0, the sweep pauses only briefly under write load
 	// DiskSize, if set, returns the size of the disk that holds the data directory, or 0 if unknown.
@@ -152,6 +153,8 @@ type Options struct {
 type AutoCompaction struct {
 	Period    time.Duration
 	Revisions int64
+	// OnDemand compacts the oldest history when a write would exceed a quota; see room.go.
+	OnDemand bool
 }
 
 // Core is the single entry point to the replicated state machine. Its own methods cover key-value
@@ -267,7 +270,7 @@ func New(o Options) (*Core, error) {
 	})
 	c.Lookups = newLookups(c.base, c.hubs)
 	c.Access = &Access{base: c.base, lookups: c.Lookups, changed: make(chan struct{})}
-	c.Alarms = &Alarms{base: c.base, freeDisk: o.FreeDisk, diskSize: o.DiskSize}
+	c.Alarms = &Alarms{base: c.base, freeDisk: o.FreeDisk, diskSize: o.DiskSize, absent: c.Membership.Disconnected}
 	c.Checksums = &Checksums{base: c.base, interval: o.CorruptInterval}
 	c.Janitor = newJanitor(c.base, &o, c.Checksums.compareIfDue, c.Alarms.short.Load)
 	c.compactors = newCompactors(c.base, o.Compaction)

@@ -83,7 +83,7 @@ func (h *hazards) forget(applied uint64) {
 func (h *hazards) add(index, proposer uint64, r state.Request) {
 	switch r := r.(type) {
 	case *state.Delete, *state.Compact, *state.AlarmChange, *state.Login,
-		*state.MemberPublish, *state.MemberProgress, *state.RaiseLevel:
+		*state.MemberPublish, *state.MemberProgress, *state.RaiseLevel, *state.AdvanceRevisions:
 	case *state.Put:
 		h.addPut(index, r.Space, r)
 	case *state.Txn:

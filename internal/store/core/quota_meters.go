@@ -34,9 +34,12 @@ type meter struct {
 	refused atomic.Int64
 
 	// meters.mu guards these fields.
-	written   int64 // size of all events since the meter was created
-	measured  bool  // a scan has finished
-	compacted int64 // the space's compact revision when that scan began
+	written   int64        // size of all events since the meter was created
+	measured  bool         // a scan has finished
+	compacted int64        // the space's compact revision when that scan began
+	wanted    *roomRequest // nil unless writes wait for room
+
+	short shortfall // used only by Prefixes.Measure
 }
 
 // meters holds a meter for each quota.
@@ -237,7 +240,7 @@ func checkPrefixQuotas(b *base, ctx context.Context, r state.Request) (reservati
 	if err := b.linearize(ctx); err != nil {
 		return nil, err
 	}
-	if held, full = b.meters.reserve(b, r); full == nil {
+	if held, full = reserveOnDemand(b, ctx, r); full == nil {
 		return held, nil
 	}
 	full.refused.Add(1)
@@ -249,8 +252,8 @@ func (x *meter) due(m *state.Machine) bool {
 	return !x.measured || x.compacted != m.Space(x.space).CompactRevision()
 }
 
-// Measure scans the prefixes that have quotas whenever that is due, until ctx is done. The caller runs
-// it in a goroutine.
+// Measure scans the prefixes that have quotas whenever that is due, and makes room for the writes that
+// wait for it, until ctx is done. The caller runs it in a goroutine.
 func (p *Prefixes) Measure(ctx context.Context) {
 	for {
 		select {
@@ -264,6 +267,9 @@ func (p *Prefixes) Measure(ctx context.Context) {
 				p.log.Error("failed to measure a prefix for its quota; retrying", "error", err)
 				wait.For(ctx, time.Second)
 				wait.Signal(p.meters.wake)
+			}
+			if err := p.serveRoom(ctx, x); err != nil && p.checkRunning(ctx) == nil {
+				p.log.Warn("failed to compact history for the quota of a prefix", "error", err)
 			}
 		}
 		wait.For(ctx, time.Since(began)) // frequent compactions must not occupy a processor

@@ -29,6 +29,7 @@ func (c *Core) Status(ctx context.Context, who policy.Principal) (Status, error)
 		Leader: raft.Leader, RaftIndex: max(raft.Committed, m.Applied()), AppliedIndex: m.Applied(), Learner: raft.Learner,
 		DBSizeInUse: space.BytesInUse(), Quota: max(c.limits.QuotaBytes, 0), FeatureLevel: m.FeatureLevel(), Alarms: m.Alarms(),
 		CASize: m.Space(mvcc.SpaceCA).Bytes(), Refusals: m.Refusals(), ReadOnly: m.ReadOnly(), AlarmCauses: m.AlarmCauses(),
+		OnDemand: c.quota.onDemand, ClearsQuota: c.quota.clears,
 	}
 	for _, id := range mvcc.Spaces() {
 		s.SpaceSizes[id] = m.Space(id).BytesInUse()
@@ -37,6 +38,7 @@ func (c *Core) Status(ctx context.Context, who policy.Principal) (Status, error)
 	if s.Upgrade, err = c.Levels.planned(m); err != nil {
 		return Status{}, err
 	}
+	s.Reclaimable = c.quota.reclaimable(m, c.clock())
 	// Include data that is only in memory, because this size is compared with the quota.
 	s.DBSize = max(m.Engine().DiskBytes(), space.Bytes())
 	if raft.Leader == 0 {

@@ -40,6 +40,7 @@ func (c *Core) Tick(now time.Time) {
 	}
 	c.Access.tick(now, s.Self)
 	c.Alarms.tickQuota(now)
+	c.Alarms.tickQuotaRoom(now, s.Self)
 	c.Alarms.tickDisk(now)
 	if c.Alarms.reclaimDue(now) {
 		c.Janitor.sweepSoon()

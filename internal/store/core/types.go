@@ -41,6 +41,9 @@ type Status struct {
 	CASize       int64                       // logical bytes of SpaceCA
 	SpaceSizes   [mvcc.SpaceSystem + 1]int64 // logical bytes of each space
 	Quota        int64
+	Reclaimable  int64 // the part of DBSizeInUse that gives way to writes
+	OnDemand     bool  // see AutoCompaction.OnDemand
+	ClearsQuota  bool  // see Options.ClearQuotaAlarm
 	FeatureLevel uint32
 	Upgrade      Upgrade
 	Alarms       []state.Alarm

@@ -39,7 +39,7 @@ type Undo struct{ c *Core }
 func UndoOf(c *Core) Undo { return Undo{c} }
 
 // read runs f on a state that has every acknowledged write, if who may read all keys with the prefix.
-func (u Undo) read(ctx context.Context, who policy.Principal, space mvcc.SpaceID, prefix []byte, f func(*state.Machine, storage.Reader) error) error {
+func (u Undo) read(ctx context.Context, who policy.Principal, space mvcc.SpaceID, prefix []byte, f func(*state.Machine, policy.Principal, storage.Reader) error) error {
 	if err := u.c.checkRead(ctx, false); err != nil {
 		return err
 	}
@@ -49,7 +49,7 @@ func (u Undo) read(ctx context.Context, who policy.Principal, space mvcc.SpaceID
 			if err := m.AuthorizePrefix(who, space, string(prefix)); err != nil {
 				return err
 			}
-			return f(m, storage.Metered(m.Engine(), work))
+			return f(m, who, storage.Metered(m.Engine(), work))
 		})
 	}
 	if err != nil {
@@ -60,7 +60,7 @@ func (u Undo) read(ctx context.Context, who policy.Principal, space mvcc.SpaceID
 
 // Locate finds a time or a revision in the history of a space.
 func (u Undo) Locate(ctx context.Context, who policy.Principal, space mvcc.SpaceID, t admintypes.UndoTarget) (p admintypes.UndoPoint, err error) {
-	err = u.read(ctx, who, space, t.Prefix, func(m *state.Machine, _ storage.Reader) (err error) {
+	err = u.read(ctx, who, space, t.Prefix, func(m *state.Machine, _ policy.Principal, _ storage.Reader) (err error) {
 		p = admintypes.UndoPoint{Cluster: admintypes.HexID(m.ClusterID()), Keyspace: space.Name(), Revision: t.Revision, Current: m.Space(space).Revision()}
 		switch now := u.c.clock(); {
 		case t.Revision > p.Current:
@@ -90,7 +90,7 @@ func revisionAt(m *state.Machine, space mvcc.SpaceID, t time.Time) (int64, time.
 
 // Read returns a page of the keys with a prefix.
 func (u Undo) Read(ctx context.Context, who policy.Principal, space mvcc.SpaceID, q admintypes.UndoRead) (page admintypes.UndoPage, err error) {
-	err = u.read(ctx, who, space, q.Prefix, func(m *state.Machine, from storage.Reader) (err error) {
+	err = u.read(ctx, who, space, q.Prefix, func(m *state.Machine, _ policy.Principal, from storage.Reader) (err error) {
 		page, err = ReadUndoPage(m, from, space, q)
 		return err
 	})
@@ -143,7 +143,7 @@ func (u Undo) Write(ctx context.Context, who policy.Principal, space mvcc.SpaceI
 	}
 	// A comparison in a transaction cannot see that a key was created and deleted again.
 	var unchanged []admintypes.UndoChange
-	err = u.read(ctx, who, space, w.Prefix, func(m *state.Machine, from storage.Reader) error {
+	err = u.read(ctx, who, space, w.Prefix, func(m *state.Machine, _ policy.Principal, from storage.Reader) error {
 		unchanged = nil
 		for _, c := range w.Changes {
 			last, err := m.Space(space).LastModified(from, storage.KeySpan(c.Key))
@@ -235,7 +235,7 @@ func (u Undo) commitEtcd(ctx context.Context, who policy.Principal, changes []ad
 func (u Undo) checkRoom(cost int64) error {
 	g := u.c.acquire()
 	defer g.release()
-	if quota := u.c.limits.QuotaBytes; quota >= 0 && cost > 0 && g.machine.Space(mvcc.SpaceEtcd).Bytes()+cost > quota-quota/20 {
+	if quota := u.c.limits.QuotaBytes; quota >= 0 && cost > 0 && u.c.quota.counted(g.machine)+cost > quota-quota/20 {
 		return state.ErrNoSpace.WithHint("an undo leaves 5%% of the store's quota to other applications; raise limits.quota-bytes")
 	}
 	return nil

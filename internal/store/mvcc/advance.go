@@ -29,3 +29,12 @@ func Advance(r storage.Reader, b *storage.Batch, id SpaceID, revision int64) err
 	b.Set(key, m.append(nil))
 	return nil
 }
+
+// Advance is like the function Advance, for a space that is open. It must be called between two
+// requests, with a revision above the current revision.
+func (w *Writer) Advance(revision int64) {
+	w.m.revision = revision
+	w.m.compacted = revision
+	w.m.freed = w.m.garbage
+	w.dirty = true
+}

@@ -1,6 +1,7 @@
 package mvcc
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 
@@ -26,15 +27,25 @@ func (w *Writer) Compact(rev int64) error {
 
 // garbageAt returns the total size of the versions that were obsolete at rev.
 func (w *Writer) garbageAt(rev int64) (int64, error) {
-	if i := rev - w.base.revision - 1; i >= 0 {
-		return w.history[i].garbage, nil
+	if rev > w.base.revision {
+		return w.history[w.position(rev)].garbage, nil
 	}
 	it, err := w.pointIter()
 	if err != nil {
 		return 0, err
 	}
-	w.seek = appendStampKey(w.seek[:0], w.s.id, tableLog, rev+1, 0)
-	if !it.SeekLT(w.seek) || !inTable(it.Key(), w.s.id, tableLog) {
+	return loggedGarbage(it, w.s.id, rev)
+}
+
+// position returns the index in w.history of a revision that the batch has written.
+func (w *Writer) position(rev int64) int {
+	i, _ := slices.BinarySearchFunc(w.history, rev, func(h revisionEnd, rev int64) int { return cmp.Compare(h.revision, rev) })
+	return i
+}
+
+// loggedGarbage is garbageAt for a stored revision above the compact revision.
+func loggedGarbage(it *storage.Iterator, id SpaceID, rev int64) (int64, error) {
+	if !it.SeekLT(appendStampKey(nil, id, tableLog, rev+1, 0)) || !inTable(it.Key(), id, tableLog) {
 		return 0, it.Err() // nothing was written up to rev
 	}
 	var row logRow
@@ -81,14 +92,14 @@ func (w *Writer) takeEvents() []RevisionEvents {
 	out := make([]RevisionEvents, len(w.history))
 	start := 0
 	for i, h := range w.history {
-		out[i] = RevisionEvents{Revision: w.base.revision + 1 + int64(i), Events: all[start:h.events:h.events]}
+		out[i] = RevisionEvents{Revision: h.revision, Events: all[start:h.events:h.events]}
 		start = h.events
 	}
 	if w.packed.n == 0 {
 		return out
 	}
 	for _, d := range w.packed.all() {
-		out[d.rev-out[0].Revision].Events[d.sub] = Event{Type: EventDelete, KV: KV{Key: d.key, ModRevision: d.rev}, PrevRevision: d.prevRev}
+		out[w.position(d.rev)].Events[d.sub] = Event{Type: EventDelete, KV: KV{Key: d.key, ModRevision: d.rev}, PrevRevision: d.prevRev}
 	}
 	for i := range all {
 		if all[i].KV.ModRevision == 0 {

@@ -16,6 +16,11 @@ type UsageScan struct {
 	Span     storage.Span
 	Revision int64 // later versions are ignored; if 0, each step uses the latest revision
 
+	// OnHistory, if set, is called for each version that is not current, with the lowest revision at
+	// which a compaction frees it.
+	OnHistory func(freedAt, size int64)
+
+	newer  int64  // the revision of the version that was visited last
 	next   []byte // the row at which the next step begins; nil before the first step
 	inside bool   // next is not the newest version of its key
 }
@@ -62,6 +67,7 @@ func (u *UsageScan) Step(s *Space, r storage.Reader, rows int, visit func(key []
 		}
 		if rec.live || rec.mod > now.compacted {
 			visit(key, versionBytes(key, rec.valueLen), rec.live && !inside)
+			u.noteVersion(&rec, versionBytes(key, rec.valueLen), inside)
 		}
 		if rec.mod > now.compacted {
 			ok = it.Next()
@@ -70,4 +76,16 @@ func (u *UsageScan) Step(s *Space, r storage.Reader, rows int, visit func(key []
 		}
 	}
 	return false, nil
+}
+
+// noteVersion passes a version to OnHistory if it is a tombstone or has been replaced.
+func (u *UsageScan) noteVersion(rec *record, size int64, replaced bool) {
+	switch {
+	case u.OnHistory == nil:
+	case !rec.live:
+		u.OnHistory(rec.mod, size)
+	case replaced:
+		u.OnHistory(u.newer, size)
+	}
+	u.newer = rec.mod
 }

@@ -34,7 +34,7 @@ type Writer struct {
 	overlay overlay
 	packed  packedDeletions
 	leases  map[int64]leaseState
-	history []revisionEnd // one element for each of the batch's consecutive revisions
+	history []revisionEnd // one element for each of the batch's revisions, which Advance may leave gaps between
 	events  []Event       // without those of packed deletions
 	lastLen int           // number of events in the previous batch, used as a capacity hint
 
@@ -50,8 +50,9 @@ type Writer struct {
 
 // revisionEnd marks the end of one revision in the batch.
 type revisionEnd struct {
-	events  int   // end offset of the revision's events
-	garbage int64 // meta.garbage after the revision
+	revision int64
+	events   int   // end offset of the revision's events
+	garbage  int64 // meta.garbage after the revision
 }
 
 // NewWriter returns a writer that starts from the engine's latest state and writes into b. A space
@@ -110,7 +111,7 @@ func (w *Writer) End() (revision int64) {
 	if w.sub > 0 {
 		w.sub = 0
 		w.m.revision++
-		w.history = append(w.history, revisionEnd{len(w.events) + w.packed.n, w.m.garbage})
+		w.history = append(w.history, revisionEnd{w.m.revision, len(w.events) + w.packed.n, w.m.garbage})
 	}
 	return w.m.revision
 }

@@ -19,8 +19,11 @@ var errNothingToForce = fault.New(fault.Conflict, "cannot force a new cluster fr
 //
 // The other members of the old cluster must never run again with their old data. To enforce this,
 // Force starts a new epoch. This member, and every member that joins later, rejects members from an
-// earlier epoch.
-func (s *Store) Force(changes []Change) error {
+// earlier epoch. If there are no changes, there are no such members, and the epoch stays.
+//
+// Each of the batches becomes an entry after the changes. All entries are in one record of the log,
+// so a crash leaves either all of them or none.
+func (s *Store) Force(changes []Change, batches ...[]byte) error {
 	hard := s.log.hard
 	last, err := s.log.LastIndex()
 	if err != nil {
@@ -29,7 +32,13 @@ func (s *Store) Force(changes []Change) error {
 	if last == 0 {
 		return errNothingToForce
 	}
-	hard.term, hard.vote = (epochOf(hard.term)+1)<<epochShift, 0
+	hard.vote = 0
+	if len(changes) > 0 {
+		hard.term = (epochOf(hard.term) + 1) << epochShift
+	} else {
+		hard.term++
+	}
+
 	var entries []*pb.Entry
 	for i, c := range changes {
 		kind, ok := confKind(c.Kind)
@@ -45,6 +54,11 @@ func (s *Store) Force(changes []Change) error {
 		index := last + uint64(i) + 1
 		entries = append(entries, &pb.Entry{Type: pb.EntryConfChangeV2.Enum(), Index: &index, Term: &hard.term, Data: data})
 	}
+	for _, data := range batches {
+		index := last + uint64(len(entries)) + 1
+		entries = append(entries, &pb.Entry{Type: pb.EntryNormal.Enum(), Index: &index, Term: &hard.term, Data: data})
+	}
+
 	hard.commit = last + uint64(len(entries))
 	if err := s.log.append(&hard, entries); err != nil {
 		return err

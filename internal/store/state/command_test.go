@@ -47,6 +47,8 @@ func examples() []example {
 		{&ConsulRestore{ACLs: &access.Change{Ops: []access.Op{{Verb: access.Clear}}}}, "130100050001090000"},
 		{&SetReadOnly{Guarded: true, Successor: "s"}, "11020173"},
 		{&SetReadOnly{On: true, Successor: "s"}, "11010173"},
+		{&AdvanceRevisions{Time: 2}, "1404"},
+		{&Compact{Space: mvcc.SpaceEtcd, Revision: 2, Guarded: true, Holds: 3}, "15010406"},
 	}
 }
 

@@ -189,6 +189,10 @@ func (d *decoder) request() Request {
 		return new(AccessChange).decode(d)
 	case kindConsulRestoreACLs:
 		return new(ConsulRestore).decodeWithACLs(d)
+	case kindAdvanceRevisions:
+		return new(AdvanceRevisions).decode(d)
+	case kindGuardedCompact:
+		return (&Compact{Guarded: true}).decode(d)
 	default:
 		d.Fail()
 		return nil

@@ -62,6 +62,7 @@ type Effects struct {
 	Unrevoked      []policy.Certificate        // certificates whose revocation record was deleted
 	Level          uint32                      // new feature level, or 0 if unchanged
 	Compacted      []Compaction
+	Advanced       []mvcc.SpaceID  // spaces whose revision has jumped; they are also in Compacted
 	Sessions       []SessionEffect // sessions that were created or destroyed
 	Refused        []Refusal       // commands rejected with ErrPoison, and skipped entries
 }

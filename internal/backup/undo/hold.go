@@ -1,0 +1,55 @@
+package undo
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"sync"
+	"time"
+
+	"holdfast.dev/holdfast/internal/api/admintypes"
+	"holdfast.dev/holdfast/internal/base/wait"
+)
+
+const (
+	// renewPeriod lets several renewals fail, as during an election, before a hold expires.
+	renewPeriod = admintypes.UndoHoldTTL / 6
+	// releaseTimeout is short, because a hold that is not released expires.
+	releaseTimeout = 3 * time.Second
+)
+
+// A HoldSender sends a hold to a member.
+type HoldSender func(context.Context, admintypes.UndoHold) (admintypes.UndoHeld, error)
+
+// Hold keeps automatic compactions from discarding a revision until release is called, also while the
+// command waits for a confirmation. release is never nil.
+func Hold(ctx context.Context, send HoldSender, scope admintypes.UndoScope, revision int64) (release func(), err error) {
+	hold := admintypes.UndoHold{UndoScope: scope, ID: rand.Text(), Revision: revision}
+	result, err := send(ctx, hold)
+	if errors.Is(err, admintypes.ErrNoRoute) {
+		return func() {}, nil // The member runs an earlier release.
+	}
+	if err != nil || !result.Held {
+		return func() {}, err
+	}
+
+	renewing, stop := context.WithCancel(ctx)
+	var renewer sync.WaitGroup
+	renewer.Go(func() {
+		for range wait.Every(renewing, renewPeriod) {
+			attempt, cancel := context.WithTimeout(renewing, renewPeriod)
+			_, _ = send(attempt, hold) // If the revision is lost, the next read reports it.
+			cancel()
+		}
+	})
+
+	return func() {
+		stop()
+		renewer.Wait()
+
+		ending, cancel := context.WithTimeout(context.WithoutCancel(ctx), releaseTimeout)
+		defer cancel()
+		hold.Revision = 0
+		_, _ = send(ending, hold)
+	}, nil
+}

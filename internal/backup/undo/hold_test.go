@@ -1,0 +1,48 @@
+package undo
+
+import (
+	"context"
+	"slices"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"holdfast.dev/holdfast/internal/api/admintypes"
+)
+
+func TestHoldIsRenewedUntilItIsReleased(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var revisions []int64
+		send := func(ctx context.Context, h admintypes.UndoHold) (admintypes.UndoHeld, error) {
+			if ctx.Err() == nil {
+				revisions = append(revisions, h.Revision)
+			}
+			return admintypes.UndoHeld{Held: true}, nil
+		}
+		ctx, interrupt := context.WithCancel(t.Context())
+		defer interrupt()
+
+		release, err := Hold(ctx, send, admintypes.UndoScope{}, 7)
+		if err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(2*renewPeriod + time.Second)
+		interrupt()
+		release()
+
+		if want := []int64{7, 7, 7, 0}; !slices.Equal(revisions, want) {
+			t.Errorf("sent the revisions %v, want %v", revisions, want)
+		}
+	})
+}
+
+func TestUndoContinuesWithoutAHoldOnAnEarlierRelease(t *testing.T) {
+	send := func(context.Context, admintypes.UndoHold) (admintypes.UndoHeld, error) {
+		return admintypes.UndoHeld{}, admintypes.ErrNoRoute
+	}
+	release, err := Hold(t.Context(), send, admintypes.UndoScope{}, 7)
+	if err != nil {
+		t.Fatal(err)
+	}
+	release()
+}
