@@ -83,6 +83,8 @@ func (p *player) play(e backupfile.Entry) error {
 		switch {
 		case !p.o.Time.IsZero() && batch.Time > p.o.Time.UnixMilli():
 			p.past = true
+		case p.m != nil && p.jumpsOverTarget(batch):
+			return ErrNothing.WithHint("a forced recovery has skipped revision %d; the last revision before it is %d", p.o.Revision, p.revision())
 		case p.m != nil && p.o.Revision != 0 && p.revision()+revisions(batch) > p.o.Revision:
 			return p.applyUpToRevision(e, batch)
 		default:
@@ -127,6 +129,17 @@ func (p *player) pick(batch state.Batch) {
 }
 
 func (p *player) revision() int64 { return p.m.Space(mvcc.SpaceEtcd).Revision() }
+
+// jumpsOverTarget reports whether a batch moves the revision from below the target to above it. If the
+// target ever existed, it was among the writes that the forced recovery lost.
+func (p *player) jumpsOverTarget(b state.Batch) bool {
+	for _, c := range b.Calls {
+		if r, ok := c.Request.(*state.AdvanceRevisions); ok {
+			return p.revision() < p.o.Revision && p.o.Revision < state.UnusedRevision(p.revision(), r.Time)
+		}
+	}
+	return false
+}
 
 // revisions returns the maximum number of revisions that a batch can create.
 func revisions(b state.Batch) int64 {

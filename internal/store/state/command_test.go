@@ -45,10 +45,10 @@ func examples() []example {
 		{&ConsulRestore{Ops: []catalog.Op{{Verb: catalog.KVSet, Pair: &catalog.Pair{Key: "k", Value: []byte("v"), LockIndex: 2}}}}, "100b0101016b01760000020000"},
 		{accessChange(access.Delete, access.Named(access.KindSubject, "s")), "120d00010300070173000000000000"},
 		{&ConsulRestore{ACLs: &access.Change{Ops: []access.Op{{Verb: access.Clear}}}}, "130100050001090000"},
-		{&SetReadOnly{Guarded: true, Successor: "s"}, "11020173"},
-		{&SetReadOnly{On: true, Successor: "s"}, "11010173"},
 		{&AdvanceRevisions{Time: 2}, "1404"},
 		{&Compact{Space: mvcc.SpaceEtcd, Revision: 2, Guarded: true, Holds: 3}, "15010406"},
+		{&SetReadOnly{Guarded: true, Successor: "s"}, "11020173"},
+		{&SetReadOnly{On: true, Successor: "s"}, "11010173"},
 	}
 }
 
