@@ -26,7 +26,7 @@ func TestHoldIsRenewedUntilItIsReleased(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		time.Sleep(2*renewPeriod + time.Second)
+		synctest.Sleep(2*renewPeriod + time.Second)
 		interrupt()
 		release()
 

@@ -20,7 +20,6 @@ import (
 	"holdfast.dev/holdfast/internal/server/membership"
 	"holdfast.dev/holdfast/internal/server/peerapi"
 	"holdfast.dev/holdfast/internal/store/core"
-	"holdfast.dev/holdfast/internal/store/mvcc"
 	"holdfast.dev/holdfast/internal/store/replica"
 	"holdfast.dev/holdfast/internal/store/state"
 )
@@ -105,9 +104,8 @@ func (s *ForcedStart) Run(ctx context.Context) error {
 	if !flag {
 		return nil
 	}
-	if data.Fresh() && s.Core.Header(mvcc.SpaceEtcd).Revision > 1 {
-		// The member was imported from etcd's files at this start, and is already alone.
-		if err := s.force(nil); err != nil {
+	if data.Fresh() {
+		if err := s.forceImported(); err != nil {
 			return err
 		}
 	}

@@ -3,6 +3,7 @@ package joining
 import (
 	"holdfast.dev/holdfast/internal/server/bootstrap"
 	"holdfast.dev/holdfast/internal/server/member"
+	"holdfast.dev/holdfast/internal/store/mvcc"
 	"holdfast.dev/holdfast/internal/store/replica"
 	"holdfast.dev/holdfast/internal/store/state"
 )
@@ -47,6 +48,20 @@ func (s *ForcedStart) force(changes []replica.Change) error {
 			"hint", "install this release on the standbys, and on each host before it joins")
 	}
 	return nil
+}
+
+// forceImported makes the revisions jump if a member that this start has created has data. Such a member
+// was imported from etcd's files, and is already alone.
+func (s *ForcedStart) forceImported() error {
+	var revision int64
+	err := s.Core.Examine(func(m *state.Machine) error {
+		revision = m.Space(mvcc.SpaceEtcd).Revision()
+		return nil
+	})
+	if err != nil || revision <= 1 {
+		return err
+	}
+	return s.force(nil)
 }
 
 // encodeEach returns one batch for each request, as a leader would append it.

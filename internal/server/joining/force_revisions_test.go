@@ -46,3 +46,25 @@ func TestWatchDoesNotResumeAtALostRevision(t *testing.T) {
 		t.Errorf("the revision is %d after a restart, want %d", now.Header.Revision, last.Header.Revision)
 	}
 }
+
+func TestForceMovesTheRevisionOfASoleMemberThatHasData(t *testing.T) {
+	t.Parallel()
+	sole := inprocess.NewEtcd(t, 1)[0]
+	sole.Config.Bootstrap.ForceNewCluster = true
+	sole.Start()
+	first, err := sole.Client().Put(inprocess.Context(t), "k", "v")
+	testkit.Check(t, err)
+	if first.Header.Revision != 2 {
+		t.Errorf("the first write to an empty member has revision %d, want 2", first.Header.Revision)
+	}
+	sole.Stop()
+
+	// Its directory may now be an older copy.
+	rearmForce(sole)
+	sole.Start()
+	now, err := sole.Client().Get(inprocess.Context(t), "k")
+	testkit.Check(t, err)
+	if len(now.Kvs) != 1 || now.Header.Revision < 1e9 {
+		t.Errorf("got %v at revision %d, want the key after a jump", now.Kvs, now.Header.Revision)
+	}
+}
