@@ -84,6 +84,31 @@ paths:
       security: [{}, {token: []}]
       summary: Explains whether an identity has a permission.
       tags: [Access and audit]
+  /holdfast/v1/access/declarations:
+    get:
+      description: 'Listeners: server (`access read`).'
+      operationId: ListDeclarations
+      responses:
+        "200":
+          content: {application/json: {schema: {$ref: '#/components/schemas/admin.Declarations'}}}
+          description: The request succeeded.
+        default: {$ref: '#/components/responses/Error'}
+      summary: Lists the files of `holdfast apply` that have declared each subject and grant.
+      tags: [Access and audit]
+  /holdfast/v1/access/declare:
+    post:
+      description: 'Listeners: server (`access manage`).'
+      operationId: SetDeclarations
+      requestBody:
+        content: {application/json: {schema: {$ref: '#/components/schemas/admin.Declarations'}}}
+        required: true
+      responses:
+        "200":
+          content: {application/json: {schema: {type: object}}}
+          description: The request succeeded.
+        default: {$ref: '#/components/responses/Error'}
+      summary: Records the files of `holdfast apply` that have declared some subjects and grants.
+      tags: [Access and audit]
   /holdfast/v1/access/remove:
     post:
       description: 'Listeners: server (`access manage`), etcd (the role `root`).'
@@ -1594,6 +1619,21 @@ paths:
         default: {$ref: '#/components/responses/Error'}
       summary: Returns the trust bundle for the issuer of the caller's certificate.
       tags: [Certificates]
+  /holdfast/v1/undo/hold:
+    post:
+      description: 'Listeners: server, etcd, Consul. The caller must be allowed to read all keys with the prefix. The hold takes effect only if it may also write them.'
+      operationId: HoldUndo
+      requestBody:
+        content: {application/json: {schema: {$ref: '#/components/schemas/admin.UndoHold'}}}
+        required: true
+      responses:
+        "200":
+          content: {application/json: {schema: {$ref: '#/components/schemas/admin.UndoHeld'}}}
+          description: The request succeeded.
+        default: {$ref: '#/components/responses/Error'}
+      security: [{}, {token: []}]
+      summary: Keeps automatic compactions from discarding a revision for one minute.
+      tags: [Cluster]
   /holdfast/v1/undo/locate:
     post:
       description: 'Listeners: server, etcd, Consul. The caller must be allowed to read all keys with the prefix.'
@@ -2118,6 +2158,21 @@ components:
         ocspURLs: {type: array, items: {type: string}}
         policy: {$ref: '#/components/schemas/certs.Policy'}
         subject: {type: string, description: /C=DE/O=Example/CN=name.}
+    admin.Declaration:
+      type: object
+      properties:
+        entry: {type: string, description: subjects.NAME or grants.ID.}
+        files: {type: array, nullable: true, description: empty if an admin keeps the entry without a file., items: {$ref: '#/components/schemas/admin.DeclaringFile'}}
+    admin.Declarations:
+      type: object
+      properties:
+        delete: {type: array, description: 'in a request, the entries whose records are deleted.', items: {type: string}}
+        entries: {type: array, nullable: true, items: {$ref: '#/components/schemas/admin.Declaration'}}
+    admin.DeclaringFile:
+      type: object
+      properties:
+        missing: {type: string, format: date-time, description: when a run first found that the file lacks the entry.}
+        name: {type: string}
     admin.DiagnosticFile:
       type: object
       required: [name]
@@ -2832,6 +2887,18 @@ components:
         key: {type: string, format: byte, nullable: true}
         modified: {type: integer, format: int64, description: 0 if the key must not exist.}
         value: {type: string, format: byte}
+    admin.UndoHeld:
+      type: object
+      required: [held]
+      properties:
+        held: {type: boolean, description: 'false if the hold has ended, or the caller may not write the prefix.'}
+    admin.UndoHold:
+      type: object
+      properties:
+        id: {type: string, description: chosen at random by the client; replaces the hold with this ID.}
+        keyspace: {type: string, description: 'etcd or consul-kv; the default is etcd, except on Consul servers.'}
+        prefix: {type: string, format: byte}
+        revision: {type: integer, format: int64, description: 0 ends the hold.}
     admin.UndoKey:
       type: object
       required: [key, modified]
@@ -2973,12 +3040,14 @@ components:
         progress: {$ref: '#/components/schemas/backup.Progress'}
         recovery: {$ref: '#/components/schemas/backup.RecoveryStatus'}
         schedule: {$ref: '#/components/schemas/backup.ScheduleView'}
+        suspended: {$ref: '#/components/schemas/backup.Suspended'}
     backup.DestinationReport:
       type: object
       required: [delete]
       properties:
         delete: {type: string, description: 'Known values: "allowed", "refused", "unknown".'}
         s3: {$ref: '#/components/schemas/backup.BucketReport'}
+        unchecked: {type: array, description: 'Unchecked names the voters that could not confirm that they share a directory, because they are stopped or run an earlier release.', items: {type: string}}
     backup.Gap:
       type: object
       required: [from, until, fromIndex, untilIndex]
@@ -3115,7 +3184,7 @@ components:
     backup.ScheduleRequest:
       type: object
       properties:
-        credentials: {type: object, description: 'Credentials holds environment variables. The variables are stored with the schedule if the cluster can store secrets. Otherwise, the variables must be set in the environment of each member.', additionalProperties: {type: string}}
+        credentials: {type: object, description: 'Credentials holds environment variables. The variables are stored with the schedule if the cluster can store secrets. Otherwise, the variables must be set in the environment of each member. A temporary key is rejected.', additionalProperties: {type: string}}
         every: {type: integer, format: int64}
         keep: {type: integer, format: int64}
         log: {type: integer, format: int64}
@@ -3137,6 +3206,7 @@ components:
         s3: {$ref: '#/components/schemas/backup.S3Summary'}
         schedule: {$ref: '#/components/schemas/backup.ScheduleView'}
         superseding: {type: boolean, description: see ScheduleChange.Supersede; false if nothing competes.}
+        suspended: {$ref: '#/components/schemas/backup.Suspended'}
     backup.ScheduleView:
       type: object
       required: [to, every, log, keep, by, created]
@@ -3175,6 +3245,13 @@ components:
         progress: {$ref: '#/components/schemas/backup.Progress'}
         recovery: {$ref: '#/components/schemas/backup.RecoveryStatus'}
         schedule: {$ref: '#/components/schemas/backup.ScheduleView'}
+        suspended: {$ref: '#/components/schemas/backup.Suspended'}
+    backup.Suspended:
+      type: object
+      required: [schedule, since]
+      properties:
+        schedule: {$ref: '#/components/schemas/backup.ScheduleView'}
+        since: {type: string, format: date-time, description: the time of the restore.}
     backup.UnusableFile:
       type: object
       required: [file, reason]
@@ -3189,6 +3266,7 @@ components:
     certs.Limits:
       type: object
       properties:
+        host-source: {type: string, description: 'HostSource is "list" if Hosts is complete, and "names" if SANs that match Names are also allowed. The cluster sets it. It is empty if an earlier release has stored the limits. Known values: "list", "names".'}
         hosts: {type: array, nullable: true, description: patterns as in Policy.SANs., items: {type: string}}
         max-life: {type: string, description: 'A duration, such as 12h or 90d.'}
         named: {type: boolean, description: Named is true if an admin chose Names. Otherwise Names contains only the requester's name.}
@@ -3341,6 +3419,7 @@ components:
         parent: {type: string, description: ISSUER/SERIAL of the creator's certificate.}
         removal: {type: string, description: 'how to remove an export target, as an instruction; empty for other kinds.'}
         renewable: {type: boolean}
+        renewalsOnly: {type: boolean, description: 'RenewalsOnly marks a grant that accepts no more requests, but whose certificates can be renewed.'}
         serial: {type: string, description: serial number of a standby's admin certificate.}
         shared: {type: boolean, description: whether every member can read the credential's secret.}
         subject: {type: string}

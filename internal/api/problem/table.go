@@ -11,7 +11,7 @@ var (
 	ClockSkew           = declare("clock-skew", Warning, "cluster/alerts.md#clock-skew", "The members' clocks differ")
 	OtherCluster        = declare("other-cluster", Critical, "cluster/alerts.md#another-cluster-contacts-this-member", "A member's address belongs to another cluster")
 	NoSpace             = declare("no-space", Critical, "cluster/disk-failures.md#full-disks", "Writes are rejected because a member has exceeded its quota or its disk is full")
-	StoreFills          = declare("store-fills", Warning, "cluster/disk-failures.md#full-disks", "The store uses more than 80% of its quota")
+	StoreFills          = declare("store-fills", Warning, "cluster/disk-failures.md#full-disks", "The store uses more than 80% of its quota, not counting history that gives way")
 	DiskFills           = declare("disk-fills", Warning, "cluster/disk-failures.md#full-disks", "The free space on a member's disk is close to the reserve")
 	DataDiffers         = declare("data-differs", Critical, "cluster/disk-failures.md#older-copies", "A member's data is inconsistent with the other members")
 	StateCorrupt        = declare("state-damaged", Critical, "cluster/disk-failures.md#automatic-repair", "A member's state is corrupt and has not been repaired from another member")

@@ -53,6 +53,7 @@ type undoCommand struct {
 	target  backupplan.Target
 	point   admintypes.UndoPoint
 	report  undoReport
+	release func() // ends the hold on the history; nil if there is none
 }
 
 // undoReport is the result of `holdfast undo`.
@@ -129,6 +130,7 @@ func (u *undoCommand) checkFlags() (err error) {
 }
 
 func (u *undoCommand) run(ctx context.Context) error {
+	defer u.endHold()
 	if err := u.locate(ctx); err != nil {
 		return err
 	}
@@ -142,6 +144,7 @@ func (u *undoCommand) run(ctx context.Context) error {
 	case found:
 		return u.finish(ctx)
 	}
+	u.endHold() // Reading the backups can take long.
 	return u.withBackups(ctx, func() error {
 		if err := u.locate(ctx); err != nil { // the previous revision may have been compacted by now
 			return err
@@ -149,7 +152,7 @@ func (u *undoCommand) run(ctx context.Context) error {
 		if u.point.Cluster != first.Cluster || u.point.Current < first.Current {
 			return cmdutil.WithHint(errors.New("the cluster was replaced while the backups were read"), "run the command again")
 		}
-		if err := u.preview(ctx); err != nil {
+		if err := u.preview(ctx, u.point.Current); err != nil {
 			return err
 		}
 		return u.finish(ctx)
@@ -182,7 +185,7 @@ func (u *undoCommand) previewHistory(ctx context.Context) (found bool, err error
 	}
 	u.report.Source, u.report.Revision, u.report.Time = "history", u.point.Revision, u.point.Time
 	u.job.Then = u.keysAt(u.point.Revision)
-	switch err = u.preview(ctx); {
+	switch err = u.preview(ctx, u.point.Revision); {
 	case errors.Is(err, mvcc.ErrCompacted):
 		return false, nil
 	case errors.Is(err, admintypes.ErrUndoEncrypted): // the backups have the encryption keys of that time
@@ -192,8 +195,24 @@ func (u *undoCommand) previewHistory(ctx context.Context) (found bool, err error
 	return true, err
 }
 
-// preview compares job.Then with the present.
-func (u *undoCommand) preview(ctx context.Context) (err error) {
+func (u *undoCommand) endHold() {
+	if u.release != nil {
+		u.release()
+		u.release = nil
+	}
+}
+
+// preview compares job.Then with the present. It holds the oldest revision that the undo reads.
+func (u *undoCommand) preview(ctx context.Context, oldest int64) (err error) {
+	send := func(ctx context.Context, h admintypes.UndoHold) (admintypes.UndoHeld, error) {
+		return api.HoldUndo.Call(ctx, u.members, h)
+	}
+	scope := admintypes.UndoScope{Keyspace: u.point.Keyspace, Prefix: []byte(u.job.Prefixes[0])}
+	u.release, err = undo.Hold(ctx, send, scope, oldest)
+	if err != nil {
+		return err
+	}
+
 	u.job.Now = u.keysAt(u.point.Current)
 	defer u.showProgress("compared").End()
 	u.report.Found, u.report.Planned, err = u.job.Preview(ctx)
@@ -327,7 +346,7 @@ func (u *undoCommand) finishCommand() string {
 		at = u.report.Time.UTC().Format(time.RFC3339Nano)
 	}
 	words := []string{"holdfast", "undo", "--at", at, "--keep-after", strconv.FormatInt(u.job.Since, 10)}
-	if h := u.target.History; h != nil { // a forced recovery reuses revisions
+	if h := u.target.History; h != nil { // histories can have the same revisions
 		words = append(words, "--history", h.String())
 	}
 	u.cmd.Flags().Visit(func(f *pflag.Flag) {

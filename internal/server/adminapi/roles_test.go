@@ -34,7 +34,7 @@ const (
 )
 
 // keyRoutes need permissions for the keys in the request instead of an action.
-var keyRoutes = []string{"GET usage/prefix", "POST undo/locate", "POST undo/read", "POST undo/write"}
+var keyRoutes = []string{"GET usage/prefix", "POST undo/locate", "POST undo/hold", "POST undo/read", "POST undo/write"}
 
 // routeCallers lists the routes that callers other than admins may use. Every other route must
 // refuse them, so a new route without a permission check fails the test.
@@ -50,7 +50,7 @@ var routeCallers = map[string]string{
 
 	"GET usage/prefix": "program", "GET quotas": allSubjects,
 
-	"POST undo/locate": "program", "POST undo/read": "program", "POST undo/write": "program",
+	"POST undo/locate": "program", "POST undo/hold": "program", "POST undo/read": "program", "POST undo/write": "program",
 
 	"GET kms/status": "kms", "POST kms/encrypt": "kms", "POST kms/decrypt": "kms", "POST kms/certificate": "kms",
 

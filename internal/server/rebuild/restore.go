@@ -146,7 +146,7 @@ func (r *Restored) origin() audit.Event {
 
 // Conversion describes how a new cluster differs from the previous cluster.
 type Conversion struct {
-	Gap         bool   // clients may have seen later revisions; see unusedRevision
+	Gap         bool   // clients may have seen later revisions; see state.UnusedRevision
 	ReadOnlyFor string // if not empty, the new cluster is read-only and names this successor
 	Successor   bool   // it replaces the previous cluster; otherwise it may be a test alongside it
 	Complete    bool   // it has every write of the previous cluster, including all revocations of grants
@@ -161,7 +161,7 @@ func (b *Builder) ConvertState(e *storage.Engine, f *bootstrap.Member, r *Restor
 	first := state.Member{ID: f.Member, Name: b.Config.Name, PeerURLs: b.Config.Advertise.Peer.Strings()}
 	var advance func(int64) int64
 	if now := b.Env.Now(); how.Gap {
-		advance = func(revision int64) int64 { return unusedRevision(revision, now) }
+		advance = func(revision int64) int64 { return state.UnusedRevision(revision, now.UnixMicro()) }
 	}
 	if err := state.NewCluster(e, f.Cluster, first, advance); err != nil {
 		return err

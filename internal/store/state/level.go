@@ -82,6 +82,10 @@ const (
 	// SubjectConsulLevel is the first level at which a subject cannot evade a rule for a service by
 	// another spelling, or end a session that holds keys which it may not write.
 	SubjectConsulLevel uint32 = 13
+	// AdvanceLevel is the first level with AdvanceRevisions.
+	AdvanceLevel uint32 = 13
+	// GuardedCompactLevel is the first level with Compact.Guarded.
+	GuardedCompactLevel uint32 = 13
 )
 
 const kindRaiseLevel requestKind = 11

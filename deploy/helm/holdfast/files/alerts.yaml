@@ -440,6 +440,22 @@ groups:
           description: "Run `holdfast status` for the affected members and the recommended action."
           runbook: docs/security/member-keys.md#re-encryption-is-blocked
 
+      - alert: HoldfastBackupSuspended
+        expr: max by (job) (holdfast_needs{reason="backup-suspended"}) > 0
+        labels:
+          severity: critical
+        annotations:
+          summary: "A restore has suspended the backups, and no admin has resumed or ended them"
+          description: "Run `holdfast status` for the affected members and the recommended action."
+          runbook: docs/cluster/restore.md#resume-the-backups
+      - alert: HoldfastBackupNotShared
+        expr: max by (job) (holdfast_needs{reason="backup-not-shared"}) > 0
+        labels:
+          severity: critical
+        annotations:
+          summary: "A member does not see the backup directory that the leader writes to"
+          description: "Run `holdfast status` for the affected members and the recommended action."
+          runbook: docs/cluster/backup-destinations.md#directories
       - alert: HoldfastAgentsCutOff # each agent reports only its own state
         expr: count by (job) (holdfast_needs{reason="no-servers"} > 0)
         for: 30s

@@ -1,4 +1,4 @@
-package rebuild
+package state
 
 import (
 	"testing"
@@ -20,7 +20,7 @@ func TestUnusedRevision(t *testing.T) {
 		"clock behind":            {restored + 9, now.Add(-time.Minute), 5e12 + restored - 6_000_000},
 		"clock not set":           {7, time.Unix(0, 0), 2_277_440_000_000},
 	} {
-		if got := unusedRevision(c.revision, c.now); got != c.want {
+		if got := UnusedRevision(c.revision, c.now.UnixMicro()); got != c.want {
 			t.Errorf("%s: got %d, want %d", name, got, c.want)
 		}
 	}
@@ -34,13 +34,13 @@ func TestSecondRestoreWithWrongClockUsesNewRevisions(t *testing.T) {
 		revision int64
 		now      time.Time
 	}{
-		"clock was ahead": {unusedRevision(7, now.AddDate(10, 0, 0)), now},
-		"clock behind":    {unusedRevision(7, now), now.AddDate(0, -6, 0)},
+		"clock was ahead": {UnusedRevision(7, now.AddDate(10, 0, 0).UnixMicro()), now},
+		"clock behind":    {UnusedRevision(7, now.UnixMicro()), now.AddDate(0, -6, 0)},
 		"clock not set":   {7, time.Unix(0, 0)},
 		"raised revision": {1 << 60, now},
 	} {
-		first := unusedRevision(c.revision+writes, c.now)
-		second := unusedRevision(c.revision, c.now.Add(time.Minute))
+		first := UnusedRevision(c.revision+writes, c.now.UnixMicro())
+		second := UnusedRevision(c.revision, c.now.Add(time.Minute).UnixMicro())
 		if first < c.revision+writes+1e9 || second < first+1e6 {
 			t.Errorf("%s: the restores start at %d and %d, too close to revision %d or to each other", name, first, second, c.revision)
 		}
