@@ -244,7 +244,7 @@ func (s *Service) writeSchedule(ctx context.Context, who policy.Principal, have 
 		}
 		settings = state.Op{Put: caspace.Put([]byte(caspace.BackupCredentialsRow), sealed)}
 	}
-	ops := []state.Op{{Put: caspace.Put([]byte(caspace.ScheduleRow), row)}, settings, caspace.Delete([]byte(SuspendedRow))}
+	ops := []state.Op{{Put: caspace.Put([]byte(caspace.ScheduleRow), row)}, settings, caspace.Delete([]byte(caspace.SuspendedScheduleRow))}
 	return s.space.Txn(ctx, have.unchanged, ops...)
 }
 
@@ -253,7 +253,7 @@ func (s *Service) removeSchedule(ctx context.Context, who policy.Principal) erro
 	if err := s.allow(who, policy.BackupManage, actionSchedule, "none"); err != nil {
 		return err
 	}
-	var ops []state.Op
+	ops := []state.Op{settle()}
 	for _, row := range ScheduleRows() {
 		ops = append(ops, caspace.Delete(row))
 	}
@@ -262,9 +262,9 @@ func (s *Service) removeSchedule(ctx context.Context, who policy.Principal) erro
 }
 
 // ScheduleRows returns the keys in SpaceCA that hold the schedule, its credentials, the name of its
-// newest full backup and a suspended schedule. A restore deletes these rows; see SuspendedRow.
+// newest full backup and a suspended schedule. A restore deletes these rows; see Suspension.
 func ScheduleRows() [][]byte {
-	return [][]byte{[]byte(caspace.ScheduleRow), []byte(caspace.BackupCredentialsRow), []byte(caspace.NewestBackupRow), []byte(SuspendedRow)}
+	return [][]byte{[]byte(caspace.ScheduleRow), []byte(caspace.BackupCredentialsRow), []byte(caspace.NewestBackupRow), []byte(caspace.SuspendedScheduleRow)}
 }
 
 // ScheduledTo returns the destination of the schedule stored in row.

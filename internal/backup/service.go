@@ -54,6 +54,8 @@ type Options struct {
 	// Reported returns the progress that the leader last reported to this member, or nil if it is
 	// unknown.
 	Reported func() *backuptypes.Progress
+	// Imported is the schedule in the etcd snapshot from which this member was created, or nil.
+	Imported *Suspension
 	// AskVoters calls AnswerProbe on the other voters, and returns their results by name.
 	AskVoters func(context.Context, SharedProbe) (map[string]error, error)
 	// Abandoned returns the value of backupfile.Info.Abandoned. It is nil in modes without failover.

@@ -164,9 +164,11 @@ func runImport(cmd *cobra.Command, c *config.Config, source string, load func(co
 	if err != nil {
 		return nil, 0, err
 	}
-	cluster, err = rebuild.Import(cmd.Context(), c, member.System(slog.New(log.Handler())), source, func(e *storage.Engine) (err error) {
-		r, err = load(cmd.Context(), e)
-		return err
+	cluster, err = rebuild.Import(cmd.Context(), c, member.System(slog.New(log.Handler())), source, func(e *storage.Engine) (schedule []byte, err error) {
+		if r, err = load(cmd.Context(), e); err != nil {
+			return nil, err
+		}
+		return r.BackupSchedule, nil
 	})
 	return r, cluster, err
 }
@@ -190,6 +192,9 @@ func printImported(w io.Writer, c *config.Config, cluster uint64, r *etcdimport.
 	}
 	if r.Keys == 0 {
 		fmt.Fprintln(w, "no keys were found; if this etcd was used with API version 2, note that v2 keys are not imported")
+	}
+	if r.BackupSchedule != nil {
+		fmt.Fprintln(w, "the backup schedule of the previous cluster is suspended; `holdfast status` shows how to resume or end it")
 	}
 	if r.Members > 1 {
 		fmt.Fprintf(w, "etcd had %d members, and only one member's data was imported; if another member stopped at a newer revision, import that member instead\n", r.Members)

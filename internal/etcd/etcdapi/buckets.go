@@ -15,6 +15,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"holdfast.dev/holdfast/internal/etcd/etcdfile"
+	"holdfast.dev/holdfast/internal/store/caspace"
 	"holdfast.dev/holdfast/internal/store/mvcc"
 	"holdfast.dev/holdfast/internal/store/state"
 )
@@ -239,5 +240,25 @@ func metaRows(s *state.StoreCopy) ([]etcdfile.Row, error) {
 		at := appendRevision(nil, s.CompactRevision, 0, false)
 		rows = append(rows, textRow("scheduledCompactRev", at), textRow("finishedCompactRev", at))
 	}
-	return rows, nil
+
+	schedule, err := backupSchedule(s)
+	if schedule != nil {
+		rows = append(rows, textRow(etcdfile.BackupScheduleKey, schedule))
+	}
+	return rows, err
+}
+
+// backupSchedule returns the row of the active or suspended backup schedule, or nil. The credentials
+// of the destination are in another row.
+func backupSchedule(s *state.StoreCopy) ([]byte, error) {
+	for _, key := range []string{caspace.ScheduleRow, caspace.SuspendedScheduleRow} {
+		page, err := s.ReadCA(caspace.Key([]byte(key)))
+		if err != nil {
+			return nil, err
+		}
+		if len(page.KVs) > 0 {
+			return page.KVs[0].Value, nil
+		}
+	}
+	return nil, nil
 }

@@ -18,6 +18,10 @@ import (
 	"io"
 )
 
+// BackupScheduleKey is the row of the bucket meta in which Holdfast records the backup schedule of
+// the cluster. etcd and etcdutl keep the row, and do not read it.
+const BackupScheduleKey = "holdfastBackupSchedule"
+
 // Bucket is a named bbolt bucket. Sizes and Rows must iterate over the same keys in ascending
 // order, and stop if add returns an error.
 type Bucket struct {

@@ -1,6 +1,7 @@
 package etcdimport
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -8,6 +9,7 @@ import (
 
 	bolt "go.etcd.io/bbolt"
 
+	"holdfast.dev/holdfast/internal/etcd/etcdfile"
 	"holdfast.dev/holdfast/internal/store/mvcc"
 	"holdfast.dev/holdfast/internal/store/state"
 	"holdfast.dev/holdfast/internal/store/storage"
@@ -35,6 +37,8 @@ type Imported struct {
 	Users, Roles        int
 	Authentication      bool // whether authentication is enabled
 	Members             int  // size of the source cluster, whose other members may have newer writes; 0 unless the source was a data directory
+
+	BackupSchedule []byte // see Database.BackupSchedule
 }
 
 // view runs f in a read transaction. A corrupt page can make bbolt panic or access unmapped memory,
@@ -102,6 +106,20 @@ func (d *Database) applied() (index uint64, err error) {
 	return index, err
 }
 
+// BackupSchedule returns the backup schedule of the Holdfast cluster that wrote the snapshot, or nil.
+// It is not part of the state that Load creates, because earlier releases must create the same state.
+func (d *Database) BackupSchedule() (row []byte, err error) {
+	err = d.view(func(tx *bolt.Tx) error {
+		value := tx.Bucket(bucketMeta).Get([]byte(etcdfile.BackupScheduleKey))
+		if len(value) > int(tx.Size()) {
+			return ErrCorrupt.WithHint("bucket %s: %v", bucketMeta, errRow)
+		}
+		row = bytes.Clone(value)
+		return nil
+	})
+	return row, err
+}
+
 // compactRevision returns the revision below which history has been discarded. etcd records this
 // revision both before and after removing the rows.
 func compactRevision(tx *bolt.Tx) int64 {
@@ -154,8 +172,13 @@ func (f *importer) finish() (*Imported, error) {
 // begin imports the database into e and leaves the key loader open so that more revisions can be
 // added.
 func (d *Database) begin(ctx context.Context, e *storage.Engine, progress func(int64)) (*importer, error) {
-	f := &importer{e: e}
-	err := d.db.View(func(tx *bolt.Tx) error {
+	schedule, err := d.BackupSchedule()
+	if err != nil {
+		return nil, err
+	}
+
+	f := &importer{e: e, BackupSchedule: schedule}
+	err = d.db.View(func(tx *bolt.Tx) error {
 		if err := f.users(tx); err != nil {
 			return err
 		}

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"time"
 
+	"holdfast.dev/holdfast/internal/backup"
 	"holdfast.dev/holdfast/internal/base/config"
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/server/datadir"
@@ -23,6 +24,8 @@ type EtcdRecord struct {
 	LogDir    string          `json:"logDir,omitempty"`    // directory of the imported write-ahead log
 	Peers     []string        `json:"peers,omitempty"`     // peer URLs of the other members
 	Rivals    []string        `json:"rivals,omitempty"`    // previous Peers of a restored member, while it runs alone
+
+	Suspended *backup.Suspension `json:"suspended,omitempty"` // the backup schedule in the imported snapshot
 }
 
 // Action is what `holdfast etcd` does with its data directory.

@@ -61,8 +61,12 @@ func (m *Monitor) checkBackups(ctx context.Context, a *assessment) {
 		}
 	case configured: // reported as a problem
 	case b.Suspended != nil:
+		resume := "`" + b.Suspended.Schedule.Command() + "`"
+		if b.Recovery.Code == "" && len(b.Suspended.Schedule.Recipients) == 0 { // an etcd snapshot has no backup keys
+			resume = "`holdfast backup recovery create` and then " + resume
+		}
 		a.Report(problem.BackupSuspended, "this cluster was restored, and has taken no scheduled backups since "+b.Suspended.Since.Format(time.RFC3339),
-			"if it replaces the previous cluster, and that cluster has stopped, run `"+b.Suspended.Schedule.Command()+"`\n"+
+			"if it replaces the previous cluster, and that cluster has stopped, run "+resume+"\n"+
 				"if it is a test or needs no backups, run `holdfast backup schedule none`")
 	case b.Recovery.Code == "":
 		a.Report(problem.NoBackupSchedule, "this cluster has no backups and no backup recovery code",

@@ -13,6 +13,7 @@ import (
 
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/api/problem"
+	"holdfast.dev/holdfast/internal/backup"
 	"holdfast.dev/holdfast/internal/base/config"
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/base/layout"
@@ -68,7 +69,7 @@ func (e *EtcdDir) open(ctx context.Context, create func(context.Context) (*boots
 	}
 	var record bootstrap.EtcdRecord
 	if f.Record != nil && f.Member != nil {
-		record = bootstrap.EtcdRecord{Origin: f.Record.Origin, LogDir: f.Record.LogDir, Peers: f.Record.Peers, Rivals: f.Record.Rivals}
+		record = bootstrap.EtcdRecord{Origin: f.Record.Origin, LogDir: f.Record.LogDir, Peers: f.Record.Peers, Rivals: f.Record.Rivals, Suspended: f.Record.Suspended}
 	}
 	switch action {
 	case bootstrap.Import:
@@ -80,7 +81,8 @@ func (e *EtcdDir) open(ctx context.Context, create func(context.Context) (*boots
 		if joined, err = create(ctx); err == nil {
 			err = e.setAside("this member was added again after it had been removed from its cluster")
 		}
-		create, record.Origin, record.Rivals = func(context.Context) (*bootstrap.Member, error) { return joined, nil }, nil, nil
+		create = func(context.Context) (*bootstrap.Member, error) { return joined, nil }
+		record.Origin, record.Rivals, record.Suspended = nil, nil, nil
 	case bootstrap.Open, bootstrap.Tolerate:
 		if f.Member != nil {
 			err = e.checkRecordedSplitBrain(admintypes.HexID(f.Member.Cluster))
@@ -214,7 +216,11 @@ func (e *EtcdDir) importFiles(ctx context.Context, f *bootstrap.Findings) (err e
 	if err := e.complete(ctx, &offer, db, f.Files.Path); err != nil {
 		return err
 	}
-	record := bootstrap.EtcdRecord{Importing: f.Files.Fingerprint, LogDir: m.LogDir}
+	schedule, err := db.BackupSchedule()
+	if err != nil {
+		return err
+	}
+	record := bootstrap.EtcdRecord{Importing: f.Files.Fingerprint, LogDir: m.LogDir, Suspended: backup.ImportedSuspension(schedule, e.Env.Now())}
 	snapshot := fmt.Sprint(f.Files.Fingerprint, "/", f.Files.Made.UnixNano()) // a repeated restore is a new decision
 	if offer.Alone && offer.Restored {
 		if err := e.checkRecordedSplitBrain(snapshot); err != nil {
@@ -246,8 +252,10 @@ func (e *EtcdDir) importFiles(ctx context.Context, f *bootstrap.Findings) (err e
 		if err := e.setAside("a snapshot was restored into the data directory"); err != nil {
 			return err
 		}
-		e.Env.Log.Warn("the restored cluster has no backup schedule, because snapshots do not contain the schedule",
-			"hint", "if the previous cluster had a schedule, run `holdfast backup recovery create` and `holdfast backup schedule TO` again")
+		if record.Suspended == nil { // the snapshot may predate the schedule, or come from an earlier release
+			e.Env.Log.Warn("the restored cluster has no backup schedule, and the snapshot records none",
+				"hint", "if the previous cluster had a schedule, run `holdfast backup recovery create` and `holdfast backup schedule TO` again")
+		}
 	}
 	if err := e.keep(record); err != nil {
 		return err
@@ -356,6 +364,9 @@ func (e *EtcdDir) NotePeers(s replica.State) {
 		return slices.ContainsFunc(s.Members, func(m replica.Peer) bool { return m.ID == id && m.Directory == 0 })
 	})
 }
+
+// ImportedSchedule returns the backup schedule in the snapshot that this member has imported, or nil.
+func (e *EtcdDir) ImportedSchedule() *backup.Suspension { return e.stored.Load().Suspended }
 
 // Advice returns recommendations about etcd's files in the data directory.
 func (e *EtcdDir) Advice() (advice []admintypes.StatusNeed) {

@@ -19,8 +19,9 @@ import (
 // starts at state.MaxLevel, which keeps out the releases that would ignore the row.
 
 // ApplyFirst applies the entry at the start of a new cluster's log, whose first member is given.
-func (d *Disk) ApplyFirst(e *storage.Engine, first uint64) error {
-	data, err := d.firstEntry(first)
+// The entry also writes rows.
+func (d *Disk) ApplyFirst(e *storage.Engine, first uint64, rows ...*state.Put) error {
+	data, err := d.firstEntry(first, rows...)
 	if err != nil {
 		return err
 	}
@@ -30,24 +31,36 @@ func (d *Disk) ApplyFirst(e *storage.Engine, first uint64) error {
 	}
 	out, err := m.Apply([]state.Entry{{Index: 1, Term: 1, Data: data}})
 	if err == nil && data != nil {
-		err = out.Batches[0].Results[0].Err
+		for _, result := range out.Batches[0].Results {
+			err = errors.Join(err, result.Err)
+		}
 	}
 	return errors.Join(err, m.Close())
 }
 
-// firstEntry returns a batch that stores the configured names, or nil if they are the defaults.
-func (d *Disk) firstEntry(first uint64) ([]byte, error) {
-	site := d.Config.Site().Or(config.DefaultSite())
-	if site == config.DefaultSite() {
+// firstEntry returns a batch that stores rows and the configured names, unless they are the defaults.
+// It returns nil if there is nothing to store.
+func (d *Disk) firstEntry(first uint64, rows ...*state.Put) ([]byte, error) {
+	var calls []state.Call
+	if site := d.Config.Site().Or(config.DefaultSite()); site != config.DefaultSite() {
+		row, err := json.Marshal(site)
+		if err := errors.Join(site.Validate(), err); err != nil {
+			return nil, err
+		}
+		calls = append(calls, state.Call{Who: Self, Request: caspace.Put([]byte(caspace.SiteRow), row)})
+	}
+	for _, row := range rows {
+		calls = append(calls, state.Call{Who: Self, Request: row})
+	}
+	if len(calls) == 0 {
 		return nil, nil
 	}
-	row, rowErr := json.Marshal(site)
-	boot, bootErr := d.Env.RandomID()
-	if err := errors.Join(site.Validate(), rowErr, bootErr); err != nil {
+
+	boot, err := d.Env.RandomID()
+	if err != nil {
 		return nil, err
 	}
-	put := &state.Put{Space: mvcc.SpaceCA, Key: []byte(caspace.SiteRow), Value: row}
-	data, err := state.EncodeBatch(state.Proposal{Member: first, Boot: boot, Seq: 1}, []state.Call{{Who: Self, Request: put}})
+	data, err := state.EncodeBatch(state.Proposal{Member: first, Boot: boot, Seq: 1}, calls)
 	if err == nil {
 		state.StampBatch(data, d.Env.Now().UnixMilli())
 	}

@@ -31,7 +31,9 @@ func (n *Node) openEtcdLog(ctx context.Context) error {
 
 // openEtcdServices creates the services without a cluster secret, so the CA stores nothing.
 func (n *Node) openEtcdServices(context.Context) error {
-	n.Authority, n.Backups = authority.New(n.authorityOptions()), backup.New(n.backupOptions())
+	backups := n.backupOptions()
+	backups.Imported = n.etcd.ImportedSchedule()
+	n.Authority, n.Backups = authority.New(n.authorityOptions()), backup.New(backups)
 	n.openAgent(noSecrets{})
 	n.kmsKeys, n.Health.Mode = kmskeys.New(n.kmsOptions()), health.EtcdMode(n.Config, n.etcd)
 	n.background(n.runBackups, func() { n.etcd.ExpireFiles(n.Health.Healthy) })

@@ -85,6 +85,9 @@ func (n *Node) runBackups() {
 	seeder := rebuild.Seeder{Runtime: n.Runtime(), Backups: n.Backups, Authority: n.Authority, DataDir: n.Data.Root()}
 	seeder.Run(n.Life.Ctx)
 	n.Life.Every(member.SlowPeriod, func(ctx context.Context) {
+		if err := n.Backups.SuspendImported(ctx); err != nil && ctx.Err() == nil {
+			n.Log.Debug("failed to store the backup schedule of the restored snapshot; retrying", "error", err) // the status reports it meanwhile
+		}
 		seeder.Run(ctx)
 		n.Backups.WatchDirectory(ctx)
 		if n.Backups.RunDue(ctx); n.pki == nil {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 
+	"holdfast.dev/holdfast/internal/backup"
 	"holdfast.dev/holdfast/internal/base/config"
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/security/audit"
@@ -16,9 +17,9 @@ import (
 )
 
 // Import creates the first member of a new cluster from the data of another store, which fill
-// writes into the new state. The source argument identifies that store in the audit log. Import
-// does not start the member.
-func Import(ctx context.Context, c *config.Config, env member.Env, source string, fill func(*storage.Engine) error) (cluster uint64, err error) {
+// writes into the new state. If fill returns that store's backup schedule, the new cluster suspends
+// it. The source argument identifies that store in the audit log. Import does not start the member.
+func Import(ctx context.Context, c *config.Config, env member.Env, source string, fill func(*storage.Engine) (schedule []byte, err error)) (cluster uint64, err error) {
 	b, err := openForFilling(c, env)
 	if err != nil {
 		return 0, err
@@ -32,10 +33,20 @@ func Import(ctx context.Context, c *config.Config, env member.Env, source string
 		if err := state.Bootstrap(e, f.Cluster, f.Members, f.Level, f.Secure); err != nil {
 			return err
 		}
-		if err := fill(e); err != nil {
+		schedule, err := fill(e)
+		if err != nil {
 			return err
 		}
-		return b.ApplyFirst(e, f.Member)
+
+		suspension := backup.ImportedSuspension(schedule, env.Now())
+		if suspension == nil {
+			return b.ApplyFirst(e, f.Member)
+		}
+		suspend, err := suspension.Put()
+		if err != nil {
+			return err
+		}
+		return b.ApplyFirst(e, f.Member, suspend)
 	}); err != nil {
 		return 0, err
 	}

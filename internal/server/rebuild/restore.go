@@ -236,7 +236,7 @@ func (r *Restored) describe(m *state.Machine, listed bool) error {
 	schedule, err1 := caspace.ValuesOf(m)([]byte(caspace.ScheduleRow))
 	recovery, err2 := caspace.ValuesOf(m)([]byte(caspace.RecoveryRow))
 	standbys, err3 := caspace.RowsOf(m)(caspace.Prefix(caspace.StandbyRows))
-	suspended, err4 := caspace.ValuesOf(m)([]byte(backup.SuspendedRow))
+	suspended, err4 := caspace.ValuesOf(m)([]byte(caspace.SuspendedScheduleRow))
 	if err := errors.Join(err1, err2, err3, err4); err != nil {
 		return err
 	}

@@ -123,3 +123,7 @@ var (
 	SuccessionRow        = declare("succession", Revert, "Holds the failover history, the ancestors, the relatives with lost writes, and a suspended backup schedule.")
 	DrillRow             = declare("drill", Revert, "Identifies the original cluster of a drill.")
 )
+
+// SuspendedScheduleRow holds the schedule that a restore has suspended. Earlier releases ignore the
+// row, because it has the prefix of the failover history.
+var SuspendedScheduleRow = SuccessionRow + "/suspended-schedule"

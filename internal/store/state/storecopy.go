@@ -20,6 +20,7 @@ type StoreCopy struct {
 
 	rows       *Snapshot
 	space      *mvcc.Space
+	ca         *mvcc.Space
 	history    *mvcc.History
 	encryption *Encryption
 }
@@ -42,14 +43,18 @@ func (s *Snapshot) StoreCopy() (*StoreCopy, error) {
 	if c.history, err = mvcc.OpenHistory(s.rows, mvcc.SpaceEtcd); err != nil {
 		return nil, err
 	}
-	authorities, err := mvcc.OpenSpace(s.rows, mvcc.SpaceCA)
-	if err != nil {
+	if c.ca, err = mvcc.OpenSpace(s.rows, mvcc.SpaceCA); err != nil {
 		return nil, err
 	}
 	// Load the configuration from the snapshot, because the machine's active configuration may have
 	// changed since.
-	c.encryption, err = s.machine.loadEncryption(func(q mvcc.Query) (mvcc.Page, error) { return authorities.Read(s.rows, q) }, cluster)
+	c.encryption, err = s.machine.loadEncryption(c.ReadCA, cluster)
 	return c, err
+}
+
+// ReadCA reads SpaceCA as of the snapshot. That keyspace contains secrets.
+func (c *StoreCopy) ReadCA(q mvcc.Query) (mvcc.Page, error) {
+	return c.ca.Read(c.rows.rows, q)
 }
 
 // Leases returns up to limit leases with ID >= from, sorted by ID.
