@@ -168,7 +168,7 @@ func runImport(cmd *cobra.Command, c *config.Config, source string, load func(co
 		if r, err = load(cmd.Context(), e); err != nil {
 			return nil, err
 		}
-		return r.BackupSchedule, nil
+		return []byte(r.BackupSchedule), nil
 	})
 	return r, cluster, err
 }
@@ -193,7 +193,7 @@ func printImported(w io.Writer, c *config.Config, cluster uint64, r *etcdimport.
 	if r.Keys == 0 {
 		fmt.Fprintln(w, "no keys were found; if this etcd was used with API version 2, note that v2 keys are not imported")
 	}
-	if r.BackupSchedule != nil {
+	if r.BackupSchedule != "" {
 		fmt.Fprintln(w, "the backup schedule of the previous cluster is suspended; `holdfast status` shows how to resume or end it")
 	}
 	if r.Members > 1 {

@@ -38,7 +38,7 @@ type Imported struct {
 	Authentication      bool // whether authentication is enabled
 	Members             int  // size of the source cluster, whose other members may have newer writes; 0 unless the source was a data directory
 
-	BackupSchedule []byte // see Database.BackupSchedule
+	BackupSchedule string // see Database.BackupSchedule
 }
 
 // view runs f in a read transaction. A corrupt page can make bbolt panic or access unmapped memory,
@@ -177,7 +177,7 @@ func (d *Database) begin(ctx context.Context, e *storage.Engine, progress func(i
 		return nil, err
 	}
 
-	f := &importer{e: e, BackupSchedule: schedule}
+	f := &importer{e: e, BackupSchedule: string(schedule)}
 	err = d.db.View(func(tx *bolt.Tx) error {
 		if err := f.users(tx); err != nil {
 			return err
