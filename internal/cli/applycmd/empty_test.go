@@ -27,7 +27,7 @@ var scalarKeys = strings.Fields(`
 	subjects.x.rules.0.space subjects.x.rules.0.name subjects.x.rules.0.prefix subjects.x.rules.0.all
 	subjects.x.rules.0.access
 	grants.x.ca grants.x.to grants.x.ttl grants.x.expires grants.x.client grants.x.subject grants.x.max-ttl
-	grants.x.uses grants.x.absent grants.x.oidc.issuer grants.x.oidc.audience grants.x.oidc.claims.x
+	grants.x.all-hosts grants.x.uses grants.x.absent grants.x.oidc.issuer grants.x.oidc.audience grants.x.oidc.claims.x
 	grants.x.oidc.ca grants.x.oidc.ca-file grants.x.oidc.jwks grants.x.oidc.jwks-file
 	quotas.etcd.x.size quotas.etcd.x.absent quotas.consul-kv.x.size quotas.consul-kv.x.absent
 	backup.to backup.every backup.log-every backup.keep backup.shorten-from backup.absent`)

@@ -63,9 +63,6 @@ func (p *pruneFlags) run(cmd *cobra.Command, destination string) error {
 	if id == 0 {
 		return cmdutil.UsageError(fmt.Errorf("--cluster is missing: run `holdfast backup list %s` to see the IDs", shell.Quote(destination)))
 	}
-	if history == nil && cmd.Flags().Changed("history") { // probably an unset variable in a script
-		return cmdutil.UsageError(errors.New("--history is empty: specify an ID, or omit the flag to delete all histories of the cluster"))
-	}
 	store, err := openDestination(ctx, destination)
 	if err != nil {
 		return err

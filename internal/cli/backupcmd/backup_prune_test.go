@@ -102,7 +102,7 @@ func pruneAfterFailover(t *testing.T, replaced bool, successor, previous string)
 	}{
 		{"--cluster 2", successor, 3},
 		{"--cluster 1", previous, 3},
-		{"--cluster 2 --force --history=", "--history is empty", 3},
+		{"--cluster 2 --force --history=", "must not be empty", 3},
 		{"--cluster 2 --force", "", 2},
 	} {
 		root := cmdutil.NewRoot(NewBackup())

@@ -154,17 +154,14 @@ func (o *sourceFlags) options(cmd *cobra.Command, from string, p *cmdutil.Progre
 	if out.Cluster, out.History, err = o.parse(); err != nil {
 		return out, err
 	}
-	if cmd.Flags().Changed("at") {
+	if o.at != "" {
 		now := time.Now()
 		at, err := backupplan.ParsePointInTime(o.at, now)
-		if err != nil && o.at != "" {
+		if err != nil {
 			return out, cmdutil.UsageError(fmt.Errorf("--at %q: %w", o.at, err))
 		}
-		if out.Revision, out.Time = at.Revision, at.Time; err == nil {
-			p.Note(fmt.Sprintf("--at %q is %s", o.at, describePointInTime(at, now)))
-		} else {
-			p.Note("--at is empty: using the newest state")
-		}
+		out.Revision, out.Time = at.Revision, at.Time
+		p.Note(fmt.Sprintf("--at %q is %s", o.at, describePointInTime(at, now)))
 	}
 	out.Keys, err = o.Keys(cmd, from == "-")
 	return out, err

@@ -80,8 +80,6 @@ func printAfterward(cmd *cobra.Command, flag string, p *Printer) {
 			}
 		})
 		switch {
-		case p.Directory && cmd.Flags().Changed("secret") && p.Secret == "":
-			return UsageError(errors.New("--secret must not be empty"))
 		case f.Value.String() == Stdout && other != "":
 			return UsageError(fmt.Errorf("only one of --%s and --%s can be -", other, flag))
 		case p.Secret != "" && f.Changed && f.Value.String() != Stdout:

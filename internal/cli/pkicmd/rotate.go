@@ -67,8 +67,8 @@ Other commands replace these secrets:
 			if !all && plan.keepRoots {
 				return cmdutil.UsageError(errors.New("--keep-roots requires --all"))
 			}
-			if cmd.Flags().Changed("confirm") && (!all || plan.confirm == "") {
-				return cmdutil.UsageError(errors.New("--confirm requires --all and a file"))
+			if !all && plan.confirm != "" {
+				return cmdutil.UsageError(errors.New("--confirm requires --all"))
 			}
 			if !all {
 				return cmd.Help()

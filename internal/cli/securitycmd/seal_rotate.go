@@ -184,9 +184,7 @@ func (r *sealRotation) run(cmd *cobra.Command) error {
 func (r *sealRotation) prepare(cmd *cobra.Command) (err error) {
 	r.kek = r.kek || r.to != "" || r.newKey != ""
 	problem := ""
-	switch f := cmd.Flags(); {
-	case f.Changed("to") && r.to == "", f.Changed("new-key") && r.newKey == "":
-		problem = "--to and --new-key must not be empty"
+	switch {
 	case r.to != "" && r.newKey != "":
 		problem = "specify only one of --to and --new-key"
 	case r.out != "" && (r.to == "" || r.service):
