@@ -170,7 +170,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "The last `holdfast apply` has failed or has skipped entries"
+          summary: "The last `holdfast apply` has failed, or has skipped or missing entries"
           description: "Run `holdfast status` for the affected members and the recommended action."
           runbook: docs/cluster/apply.md#failed-runs
       - alert: HoldfastRemovedHostAccess
