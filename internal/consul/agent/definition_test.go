@@ -139,6 +139,7 @@ func TestRefusedChecks(t *testing.T) {
 		`{"Name":"c","TTL":"1s","ServiceID":"none"}`:   `ServiceID "none" does not exist`,
 		`{"Name":"c","Args":["true"],"Interval":"1s"}`: "Scripts are disabled on this agent from remote calls; to enable, configure 'enable_script_checks' to true",
 		`{"Name":"serfHealth","TTL":"1s"}`:             `Invalid check: the ID "serfHealth" is reserved for the built-in node health check`,
+		`{"Name":"serfhealth","TTL":"1s"}`:             `Invalid check: the ID "serfhealth" is reserved for the built-in node health check`,
 		`{"Name":"c"}`:                                 "Invalid check: TTL must be > 0 for TTL checks",
 	} {
 		if err := a.RegisterCheck(t.Context(), configuration{}, checkOf(t, def)); err == nil || err.Error() != text {

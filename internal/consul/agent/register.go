@@ -198,7 +198,7 @@ func (a *Agent) registerCheck(by Requester, def CheckDefinition, local bool) err
 
 // addCheckLocked adds a validated definition and starts the check if the agent is running.
 func (a *Agent) addCheckLocked(def *CheckDefinition, local bool) error {
-	if def.ID == SerfHealth {
+	if catalog.IsSerfHealth(def.ID) {
 		return invalid("Invalid check: the ID %q is reserved for the built-in node health check", def.ID)
 	}
 	c := a.newCheck(def, local)

@@ -509,7 +509,7 @@ func (a *Agent) compareChecksLocked(existing []catalog.Check, partial bool) {
 		seen[remote.ID] = true
 		if local, ok := a.mu.checks[remote.ID]; ok {
 			local.synced = sameCheck(&local.c, remote, !local.deferUntil.IsZero())
-		} else if remote.ID != SerfHealth && remote.ServiceID != ConsulService {
+		} else if !catalog.IsSerfHealth(remote.ID) && remote.ServiceID != ConsulService {
 			if _, known := a.mu.goneChecks[remote.ID]; !known {
 				a.mu.goneChecks[remote.ID] = a.credentialOf("", true, false)
 			}

@@ -143,6 +143,25 @@ func TestAntiEntropy(t *testing.T) {
 	})
 }
 
+// TestAntiEntropyKeepsSerfHealthInAnySpelling matters because removing the check ends the node's sessions.
+func TestAntiEntropyKeepsSerfHealthInAnySpelling(t *testing.T) {
+	testkit.ParallelWithFakeClock(t)
+	d := openDirectory(t)
+	synctest.Test(t, func(t *testing.T) {
+		stop := start(t, build(t, options(t, d, "node-01")))
+		defer stop()
+		synctest.Wait()
+
+		d.do(catalog.Op{Verb: catalog.CheckSet, Check: &catalog.Check{Node: "node-01", ID: "serfhealth", Name: "x", Status: Passing}})
+		pass(2 * time.Minute)
+		synctest.Wait()
+
+		if d.check("node-01", "serfhealth") == nil {
+			t.Error("the agent has removed the leader's check")
+		}
+	})
+}
+
 // TestNodeWithNewID: the catalog takes a node's new id from the agent that had the former one, and from nobody else.
 func TestNodeWithNewID(t *testing.T) {
 	testkit.ParallelWithFakeClock(t)

@@ -17,6 +17,9 @@ const (
 // SerfHealth is the ID of the check through which gossip reports whether a node is alive.
 const SerfHealth = "serfHealth"
 
+// IsSerfHealth reports whether id names the check SerfHealth. The catalog ignores the case of IDs.
+func IsSerfHealth(id string) bool { return ascii.Lower(id) == ascii.Lower(SerfHealth) }
+
 func (a *application) nodeOp(op *Op, r *Result) (*Failure, error) {
 	n := *op.Node
 	if op.Verb == NodeGet {
@@ -360,6 +363,12 @@ func (a *application) setCheck(c, cur *Check, ok bool, r *Result) (*Failure, err
 	default:
 		return refused("Invalid check status '%s'", c.Status), nil
 	}
+
+	// An agent removes a service under its own identity, which would end the node's sessions too.
+	if a.mayFree != nil && c.ServiceID != "" && IsSerfHealth(c.ID) {
+		return refused("check %q belongs to its node, so a subject cannot assign it to a service", c.ID), nil
+	}
+
 	node, exists, err := a.node(c.Node)
 	if err != nil {
 		return nil, err

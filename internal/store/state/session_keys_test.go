@@ -90,6 +90,23 @@ func TestSubjectEndsSessionsThatHoldOnlyItsKeys(t *testing.T) {
 	b.discover(token, destroySession("empty"), destroySession("missing"))
 }
 
+func TestSubjectCannotAssignSerfHealthToAService(t *testing.T) {
+	t.Parallel()
+	for level, wantFailures := range map[uint32]int{SubjectConsulLevel - 1: 0, SubjectConsulLevel: 1} {
+		b, certificate, _ := subjectBench(t, level, append([]policy.Rule{mayWrite(policy.Service, "db")}, tofuRules...)...)
+		check := setCheck("other", "serfhealth", "db")
+		check.Check.Status = catalog.Passing
+
+		result := b.do(certificate, &ConsulTxn{Ops: []catalog.Op{check}})
+		if result.Err != nil {
+			t.Fatal(result.Err)
+		}
+		if got := result.Value.(*catalog.Outcome).Failures; len(got) != wantFailures {
+			t.Errorf("level %d: failures %+v, want %d", level, got, wantFailures)
+		}
+	}
+}
+
 func TestChosenCheckStillEndsItsSessions(t *testing.T) {
 	t.Parallel()
 	b, certificate, _ := subjectBench(t, SubjectConsulLevel, mayWrite(policy.Service, "db"))
