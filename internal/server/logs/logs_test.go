@@ -131,3 +131,17 @@ func TestRotatedLogMustBeWritable(t *testing.T) {
 		t.Error("a log below a regular file was opened, want an error at the start")
 	}
 }
+
+func TestRotationDoesNotRenameADirectory(t *testing.T) {
+	t.Parallel()
+	dir := filepath.Join(t.TempDir(), "log")
+	testkit.Check(t, os.Mkdir(dir, 0o700))
+
+	_, err := Open(config.Log{Outputs: []string{dir}, Rotate: true, Rotation: "{}"}, Streams{})
+	if err == nil {
+		t.Error("a directory was opened as a log, want an error at the start")
+	}
+	if info, err := os.Stat(dir); err != nil || !info.IsDir() {
+		t.Errorf("the directory is gone: %v", err)
+	}
+}

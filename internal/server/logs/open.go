@@ -143,7 +143,7 @@ func (l *Log) open(c config.Log, s Streams) ([]io.Writer, error) {
 			return nil, errors.New("log output systemd/journal is not supported in this build: use --log-outputs=stderr, which systemd forwards to the journal")
 		default:
 			var f io.WriteCloser
-			if c.Rotate {
+			if c.Rotate && canRotate(o) {
 				f, err = rotation.open(o)
 			} else {
 				f, err = os.OpenFile(o, os.O_APPEND|os.O_CREATE|os.O_WRONLY, 0o600)
@@ -181,6 +181,13 @@ type rotation struct {
 	MaxBackups int  `json:"maxbackups"`
 	LocalTime  bool `json:"localtime"`
 	Compress   bool `json:"compress"`
+}
+
+// canRotate reports whether path is a regular file or does not exist yet. The library renames whatever
+// it finds at the path, even a directory or a device.
+func canRotate(path string) bool {
+	info, err := os.Stat(path)
+	return err != nil || info.Mode().IsRegular()
 }
 
 // open opens a log file that is rotated by r.
