@@ -1,10 +1,14 @@
 package joining_test
 
 import (
+	"os"
+	"path/filepath"
 	"testing"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"holdfast.dev/holdfast/internal/base/layout"
+	"holdfast.dev/holdfast/internal/store/state"
 	"holdfast.dev/holdfast/internal/testutil/clustertest/inprocess"
 	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
@@ -66,5 +70,49 @@ func TestForceMovesTheRevisionOfASoleMemberThatHasData(t *testing.T) {
 	testkit.Check(t, err)
 	if len(now.Kvs) != 1 || now.Header.Revision < 1e9 {
 		t.Errorf("got %v at revision %d, want the key after a jump", now.Kvs, now.Header.Revision)
+	}
+}
+
+func featureLevel(t *testing.T, m *inprocess.Member) (level uint32) {
+	t.Helper()
+	testkit.Check(t, m.Node.Core.Examine(func(machine *state.Machine) error {
+		level = machine.FeatureLevel()
+		return nil
+	}))
+	return level
+}
+
+func TestForceFinishesAnUpgradeToMoveTheRevision(t *testing.T) {
+	t.Parallel()
+	// Like a member of an earlier release, a member that never starts keeps the level from rising.
+	members := inprocess.NewEtcd(t, 3)
+	survivor, other := members[0], members[1]
+	survivor.Launch()
+	other.Start()
+	survivor.AwaitReady()
+	inprocess.Put(t, survivor.Client(), "k", "kept")
+	if level := featureLevel(t, survivor); level >= state.AdvanceLevel {
+		t.Fatalf("the feature level is already %d", level)
+	}
+	other.Stop()
+	survivor.Stop()
+
+	survivor.Config.Bootstrap.ForceNewCluster = true
+	survivor.Start()
+	first, err := survivor.Client().Put(inprocess.Context(t), "after", "v")
+	testkit.Check(t, err)
+	if level := featureLevel(t, survivor); level < state.AdvanceLevel || first.Header.Revision < 1e9 {
+		t.Fatalf("level %d at revision %d, want level %d after a jump", level, first.Header.Revision, state.AdvanceLevel)
+	}
+
+	// A crash before the outcome is stored repeats the recovery, on a state that may lack the new level.
+	survivor.Stop()
+	testkit.Check(t, os.Remove(filepath.Join(survivor.Config.DataDir, layout.Sealed, layout.Forced)))
+	survivor.Start()
+	inprocess.WantKey(t, survivor.Client(), "k", "kept")
+	again, err := survivor.Client().Get(inprocess.Context(t), "after")
+	testkit.Check(t, err)
+	if len(again.Kvs) != 1 || again.Kvs[0].ModRevision != first.Header.Revision || again.Header.Revision <= first.Header.Revision {
+		t.Errorf("got %v at revision %d, want the write of revision %d and another jump", again.Kvs, again.Header.Revision, first.Header.Revision)
 	}
 }
