@@ -6,6 +6,7 @@ import (
 	"maps"
 	"os"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"sync"
@@ -91,7 +92,7 @@ func (r *Retired) List() (dirs []RetiredDir) {
 }
 
 // Unreachable returns the directories with etcd's files that only an admin can delete: those behind
-// symbolic links, and what a deletion has left, such as a mounted volume.
+// symbolic links, and what a deletion has left, such as a mounted volume or an admin's files.
 func (r *Retired) Unreachable() []string {
 	r.mu.Lock()
 	targets := slices.Clone(r.record.Linked)
@@ -168,10 +169,15 @@ func (r *Retired) delete(paths []string) error {
 
 	var failed error
 	for _, path := range r.find(deletingSuffix) {
+		remove := removeLogDir
+		if strings.HasPrefix(filepath.Base(path), layout.Deleting) {
+			remove = removeWithinVolume
+		}
+
 		parent := userfile.WithoutLinks(filepath.Dir(path))
 		err := fsync.Dir(parent)
 		if err == nil {
-			err = removeWithinVolume(filepath.Join(parent, filepath.Base(path)), r.mounts())
+			err = remove(filepath.Join(parent, filepath.Base(path)), r.mounts())
 		}
 		if _, gone := os.Lstat(path); errors.Is(gone, fs.ErrNotExist) {
 			r.d.env.Log.Info("deleted etcd's plaintext files after seven days of healthy service", "path", path)
@@ -179,6 +185,39 @@ func (r *Retired) delete(paths []string) error {
 		failed = errors.Join(failed, err)
 	}
 	return failed
+}
+
+// removeLogDir deletes etcd's files in a former --wal-dir, and the directory if nothing else is in it.
+// Unlike member/, that directory was chosen by an admin, who may keep other files there.
+func removeLogDir(path string, table mounts.Table) error {
+	info, err := os.Lstat(path)
+	if err != nil || !info.IsDir() || table.Of(path).Point == path {
+		return removeWithinVolume(path, table)
+	}
+
+	entries, err := os.ReadDir(path)
+	if err != nil {
+		return err
+	}
+	others := slices.DeleteFunc(slices.Clone(entries), isLogFile)
+	if len(others) == 0 {
+		return removeWithinVolume(path, table)
+	}
+
+	for _, entry := range entries {
+		if isLogFile(entry) {
+			err = errors.Join(err, removeWithinVolume(filepath.Join(path, entry.Name()), table))
+		}
+	}
+	return err
+}
+
+// logFileName matches a segment of etcd's write-ahead log, the copy that a repair leaves, and a
+// preallocated segment.
+var logFileName = regexp.MustCompile(`^([0-9a-f-]+\.wal(\.broken)?|\d+\.tmp)$`)
+
+func isLogFile(entry fs.DirEntry) bool {
+	return !entry.IsDir() && logFileName.MatchString(entry.Name())
 }
 
 // removeWithinVolume is like os.RemoveAll, which follows no symbolic link, but also leaves whatever

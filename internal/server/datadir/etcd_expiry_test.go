@@ -75,6 +75,31 @@ func TestRetiredFilesAreDeletedAfterSevenDaysOfService(t *testing.T) {
 	}
 }
 
+func TestDeletionKeepsOtherFilesInTheWALDirectory(t *testing.T) {
+	t.Parallel()
+	d, root := importedMember(t)
+	wal := filepath.Join(root, "fast")
+	const segment = "0000000000000000-000000000000000a.wal"
+	etcds := []string{segment, segment + ".broken", "0.tmp"}
+	others := []string{"notes.tmp", filepath.Join("events", segment)}
+	for _, name := range slices.Concat(etcds, others) {
+		makeFile(t, filepath.Join(wal+".imported-20270101T000000Z", name))
+	}
+
+	age(t, d.Retired(wal), RetiredLifetime)
+
+	rest := wal + ".deleting-20270101T000000Z"
+	for _, name := range etcds {
+		wantFiles(t, false, filepath.Join(rest, name))
+	}
+	for _, name := range others {
+		wantFiles(t, true, filepath.Join(rest, name))
+	}
+	if got := d.Retired(wal).Unreachable(); !slices.Equal(got, []string{rest}) {
+		t.Errorf("the status would name %v, want %s", got, rest)
+	}
+}
+
 func TestDeletionFollowsNoLink(t *testing.T) {
 	t.Parallel()
 	for _, link := range []string{importedName, filepath.Join(importedName, "snap")} {

@@ -85,8 +85,8 @@ func (e *EtcdDir) plaintextAdvice() (advice []admintypes.StatusNeed) {
 
 	if paths := e.retired().Unreachable(); len(paths) > 0 {
 		advice = append(advice, admintypes.Need(problem.EtcdFilesPlaintext,
-			"etcd's plaintext is also in "+strings.Join(paths, ", ")+", which the member cannot delete; it follows no symbolic link and enters no other mount",
-			"when you no longer need to roll back to etcd, delete etcd's files there"))
+			"etcd's plaintext may remain in "+strings.Join(paths, ", ")+"; the member follows no symbolic link, enters no other mount, and keeps other files in a --wal-dir",
+			"when you no longer need to roll back to etcd, delete etcd's files there, and move any other files elsewhere"))
 	}
 	return advice
 }
