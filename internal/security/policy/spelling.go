@@ -1,5 +1,7 @@
 package policy
 
+import "holdfast.dev/holdfast/internal/base/ascii"
+
 // memberService is the service whose instances are the members.
 const memberService = "consul"
 
@@ -53,20 +55,5 @@ func (r *Rule) moreSpecific(other *Rule) bool {
 
 // equalFold compares names as the catalog does: it ignores the case of ASCII letters only.
 func equalFold(a, b string) bool {
-	if len(a) != len(b) {
-		return false
-	}
-	for i := range len(a) {
-		if lower(a[i]) != lower(b[i]) {
-			return false
-		}
-	}
-	return true
-}
-
-func lower(c byte) byte {
-	if c >= 'A' && c <= 'Z' {
-		return c + ('a' - 'A')
-	}
-	return c
+	return len(a) == len(b) && ascii.Lower(a) == ascii.Lower(b)
 }

@@ -16,11 +16,11 @@ type Batch struct {
 	Level uint32 // the cluster's feature level
 	// DiskFull restricts the batch to deletions and changes of health. See doWithoutSpace.
 	DiskFull bool
-	// MayFree, if not nil, must allow every key of a session that the batch ends through the
+	// Guard, if not nil, must allow every key of a session that the batch ends through the
 	// session's node or its serfHealth check. Any other check ends its sessions regardless: their
 	// creators have chosen it as their failure detector, and a lock must not keep a check healthy.
 	// Such a batch also cannot assign serfHealth to a service.
-	MayFree func(key string) bool
+	Guard KeyGuard
 }
 
 // levelConsulRules is the first feature level at which lock-delays are capped at one minute, and at
@@ -45,7 +45,7 @@ const levelLiveNodes = 11
 func Apply(kv, cat *mvcc.Writer, b Batch, system bool) (Outcome, error) {
 	a := newApplication(kv, cat, b.Time, system)
 	a.level, a.diskFull = b.Level, b.DiskFull
-	a.mayFree = b.MayFree
+	a.guard = b.Guard
 	return a.run(b.Ops)
 }
 
@@ -116,13 +116,13 @@ type application struct {
 	level        uint32
 	system       bool
 	diskFull     bool
-	mayFree      func(key string) bool // see Batch.MayFree
-	topics       map[string]liveness   // topics touched by the batch, by key
-	changedNodes map[string]bool       // folded names of nodes whose changes affect service queries; true if the node's row changed
-	bytes        int                   // remaining size budget for results
-	visits       int                   // number of KV entries that may still be read
-	rows         int                   // number of catalog rows that may still be read
-	swept        []byte                // expired lock-delays before this key have been removed
+	guard        KeyGuard            // see Batch.Guard
+	topics       map[string]liveness // topics touched by the batch, by key
+	changedNodes map[string]bool     // folded names of nodes whose changes affect service queries; true if the node's row changed
+	bytes        int                 // remaining size budget for results
+	visits       int                 // number of KV entries that may still be read
+	rows         int                 // number of catalog rows that may still be read
+	swept        []byte              // expired lock-delays before this key have been removed
 }
 
 // liveness identifies the row that a topic depends on. The topic is deleted when that row is

@@ -7,9 +7,14 @@ import (
 	"holdfast.dev/holdfast/internal/store/storage"
 )
 
-// ErrHeldKey is the error of a batch that would free a key which Batch.MayFree refuses. The batch
+// ErrHeldKey is the error of a batch that would free a key which Batch.Guard refuses. The batch
 // has no effect.
 var ErrHeldKey = errors.New("the session holds a key that the batch may not free")
+
+// KeyGuard decides for which keys a caller may end a session.
+type KeyGuard interface {
+	MayFree(key string) bool
+}
 
 // RowSeeker finds rows of SpaceCatalog.
 type RowSeeker interface {

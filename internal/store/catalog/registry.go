@@ -365,7 +365,7 @@ func (a *application) setCheck(c, cur *Check, ok bool, r *Result) (*Failure, err
 	}
 
 	// An agent removes a service under its own identity, which would end the node's sessions too.
-	if a.mayFree != nil && c.ServiceID != "" && IsSerfHealth(c.ID) {
+	if a.guard != nil && c.ServiceID != "" && IsSerfHealth(c.ID) {
 		return refused("check %q belongs to its node, so a subject cannot assign it to a service", c.ID), nil
 	}
 

@@ -115,9 +115,9 @@ func (a *application) checksPass(s *Session) (*Failure, error) {
 
 // endSession invalidates a session. Depending on the session's behavior, its locks are released or
 // the locked KV entries are deleted. The keys cannot be locked again until the lock-delay expires.
-// endSession does nothing if the session does not exist. If mayFree is not nil, it must allow
+// endSession does nothing if the session does not exist. If guard is not nil, it must allow
 // every key that the session holds.
-func (a *application) endSession(id string, mayFree func(key string) bool) error {
+func (a *application) endSession(id string, guard KeyGuard) error {
 	key := rowKey(tableSession, id)
 	kv, ok, err := a.cat.get(key)
 	if err != nil || !ok {
@@ -134,7 +134,7 @@ func (a *application) endSession(id string, mayFree func(key string) bool) error
 		}
 	}
 	a.sessionChanged(&s)
-	if err := a.freeLocks(&s, mayFree); err != nil {
+	if err := a.freeLocks(&s, guard); err != nil {
 		return err
 	}
 	return a.dropExpiredDelays()
@@ -142,7 +142,7 @@ func (a *application) endSession(id string, mayFree func(key string) bool) error
 
 // freeLocks frees the locks of a session, one page at a time. Locks do not count against the row
 // limit until they are removed, so that a session with any number of locks can be invalidated.
-func (a *application) freeLocks(s *Session, mayFree func(key string) bool) error {
+func (a *application) freeLocks(s *Session, guard KeyGuard) error {
 	for span := rows(tableLock, s.ID); ; {
 		var locks [][]byte
 		err := a.cat.walk(span, true, func(kv *mvcc.KV) bool {
@@ -157,7 +157,7 @@ func (a *application) freeLocks(s *Session, mayFree func(key string) bool) error
 			if err != nil {
 				return err
 			}
-			if mayFree != nil && !mayFree(parts[1]) {
+			if guard != nil && !guard.MayFree(parts[1]) {
 				return ErrHeldKey
 			}
 			a.cat.remove(lock)
@@ -199,9 +199,9 @@ func (a *application) freeLock(s *Session, key string) error {
 // endSessionsOf invalidates the sessions whose IDs are the last key part of the matching index
 // rows.
 func (a *application) endSessionsOf(index byte, of ...string) error {
-	mayFree := a.mayFree
+	guard := a.guard
 	if index == tableCheckSess && of[1] != ascii.Lower(SerfHealth) {
-		mayFree = nil // See Batch.MayFree.
+		guard = nil // See Batch.Guard.
 	}
 
 	indexRows, err := a.cat.list(rows(index, of...))
@@ -213,7 +213,7 @@ func (a *application) endSessionsOf(index byte, of ...string) error {
 		if err != nil {
 			return err
 		}
-		if err := a.endSession(parts[len(of)], mayFree); err != nil {
+		if err := a.endSession(parts[len(of)], guard); err != nil {
 			return err
 		}
 	}

@@ -99,7 +99,7 @@ func (r *ConsulTxn) apply(a *application) (any, *fault.Error, error) {
 		return nil, f, nil
 	}
 	before := a.writer(mvcc.SpaceConsulKV).Revision()
-	batch := catalog.Batch{Ops: r.Ops, Time: a.clock.time, Level: a.cluster.level, DiskFull: a.cluster.diskMayBeFull(), MayFree: a.mayFree()}
+	batch := catalog.Batch{Ops: r.Ops, Time: a.clock.time, Level: a.cluster.level, DiskFull: a.cluster.diskMayBeFull(), Guard: a.keyGuard()}
 	outcome, err := catalog.Apply(a.writer(mvcc.SpaceConsulKV), a.writer(mvcc.SpaceCatalog), batch, a.who.Kind() == policy.System)
 	if errors.Is(err, catalog.ErrDiskFull) {
 		return nil, ErrNoSpace, nil

@@ -62,13 +62,16 @@ func (a *authorizer) heldKeys(who *policy.Principal, op *catalog.Op) (*fault.Err
 	}
 }
 
-// mayFree returns catalog.Batch.MayFree for the caller of the current request.
-func (a *application) mayFree() func(key string) bool {
+// keyGuard returns catalog.Batch.Guard for the caller of the current request.
+func (a *application) keyGuard() catalog.KeyGuard {
 	if authz := a.authorizer(); !authz.guardsHeldKeys(a.who) {
 		return nil
 	}
-	return func(key string) bool {
-		authz := a.authorizer()
-		return authz.writesConsulKey(a.who, key, false)
-	}
+	return a
+}
+
+// MayFree implements catalog.KeyGuard.
+func (a *application) MayFree(key string) bool {
+	authz := a.authorizer()
+	return authz.writesConsulKey(a.who, key, false)
 }
