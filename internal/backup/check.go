@@ -248,6 +248,7 @@ func (s *Service) checkAll(ctx context.Context, now time.Time) error {
 			return err
 		}
 	}
+	s.recordContinuedFull(ctx)
 	return s.confirmAll(ctx, plan, now)
 }
 

@@ -23,7 +23,7 @@ type newestFullRecord struct {
 	Missing  string `json:"missing,omitempty"` // the last file that disappeared
 }
 
-// recordFull records the name and size of the full backup that was just written.
+// recordFull records the name and size of the newest full backup.
 func (s *Service) recordFull(ctx context.Context, name string, bytes int64) {
 	row := newestFullRecord{Schedule: s.chain.schedule.revision}
 	var have newestFullRecord
@@ -37,6 +37,21 @@ func (s *Service) recordFull(ctx context.Context, name string, bytes int64) {
 	}
 	if err != nil && ctx.Err() == nil {
 		s.o.Log.Warn("cannot record the name of the full backup; its removal would not be reported", "name", name, "error", err)
+	}
+}
+
+// recordContinuedFull records the full backup that the chain continues, if none is recorded. That
+// happens when a schedule returns to a destination that already has a chain. Without the record, no
+// member would notice an unmounted directory until the next full backup.
+func (s *Service) recordContinuedFull(ctx context.Context) {
+	base := s.chain.base
+	if base.Index == 0 {
+		return
+	}
+	var have newestFullRecord
+	_, err := s.readJSON(ctx, caspace.NewestBackupRow, true, &have)
+	if err == nil && have.State == "" && have.Missing == "" {
+		s.recordFull(ctx, base.String(), 0)
 	}
 }
 

@@ -99,3 +99,29 @@ func TestFollowerNoticesUnmountedDirectory(t *testing.T) {
 		t.Errorf("after the mount: %q, want no problem", got)
 	}
 }
+
+func TestFollowerWatchesContinuedChain(t *testing.T) {
+	t.Parallel()
+	l := newLeader(t)
+	l.schedule(nil)
+	l.until("a backup", l.covered)
+	base := l.chain.base
+
+	testkit.Check(t, l.removeSchedule(t.Context(), l.o.System))
+	l.RunDue(t.Context())
+	l.schedule(nil)
+	l.writeCovered()
+	if l.chain.base != base {
+		t.Fatalf("the chain begins with %s, want it to continue %s", l.chain.base, base)
+	}
+
+	l.log.Depose()
+	l.store.clear()
+	for range 2 {
+		l.pass(watchEvery)
+		l.WatchDirectory(t.Context())
+	}
+	if l.DirectoryProblem() == "" {
+		t.Error("the follower does not report the missing backup")
+	}
+}
