@@ -2,6 +2,7 @@ package datadir
 
 import (
 	"fmt"
+	"os"
 	"path/filepath"
 	"slices"
 
@@ -45,7 +46,7 @@ func (d *Dir) requireKeyChoice(c *config.Config) error {
 	for _, k := range places {
 		switch p := d.knownPlacement(k); {
 		case p.Detached:
-			return d.keyChoiceError()
+			return d.keyChoiceError(places)
 		case !p.Denied:
 			return nil // The key will be created here.
 		}
@@ -53,12 +54,26 @@ func (d *Dir) requireKeyChoice(c *config.Config) error {
 	return nil
 }
 
-func (d *Dir) keyChoiceError() error {
+func (d *Dir) keyChoiceError(places []Key) error {
 	return ErrKeyChoice.WithHint("nothing was changed. Repeat the command with one of these flags (docs/security/encryption-at-rest.md#data-on-a-volume):"+
-		"\n  - --seal-kek %s keeps the key on this host; copy that file elsewhere, because another host needs it to open the volume"+
+		"\n  - %s; copy that file elsewhere, because another host needs it to open the volume"+
 		"\n  - --seal-kek %s keeps the key in the volume, which then opens anywhere, also for a thief"+
 		"\n  - --seal-kek kms:SOCKET or transit:URL keeps the key in a provider that a new host can reach too",
-		shell.Quote("file:"+d.dir+".kek"), shell.Quote("file:"+filepath.Join(d.dir, insideName)))
+		d.hostChoice(places), shell.Quote("file:"+filepath.Join(d.dir, insideName)))
+}
+
+// hostChoice describes the choice of a key file outside the volume. A service's user often cannot
+// write beside its data directory, so the choice names the first of places that this user can create.
+func (d *Dir) hostChoice(places []Key) string {
+	for _, k := range places {
+		if !d.knownPlacement(k).Denied {
+			return fmt.Sprintf("--seal-kek %s keeps the key on this host", shell.Quote(k.String()))
+		}
+	}
+
+	keys := d.dir + ".keys"
+	return fmt.Sprintf("--seal-kek %s keeps the key on this host, after root has run `install -d -m 700 -o %d %s`",
+		shell.Quote("file:"+filepath.Join(keys, "kek")), os.Getuid(), shell.Quote(keys))
 }
 
 // openIgnoringKey opens the keyring of a member that was created while its configured key was

@@ -95,6 +95,43 @@ func TestDefaultKeyDoesNotFallBackToAnotherVolume(t *testing.T) {
 	}
 }
 
+func TestKeyChoiceNamesAWritableLocation(t *testing.T) {
+	t.Parallel()
+	c, home := config.Etcd(), t.TempDir()
+	c.DataDir = filepath.Join(t.TempDir(), "data")
+
+	for writable, want := range map[string]string{
+		filepath.Dir(c.DataDir): "--seal-kek file:" + c.DataDir + ".kek ",
+		home:                    "--seal-kek file:" + home,
+		c.DataDir:               "`install -d",
+	} {
+		env := outsideData(Placement{})
+		env.UserConfigDir = home
+		env.Mounts = func(_, key string) (Placement, error) {
+			return Placement{Detached: true, Denied: !Within(writable, key)}, nil
+		}
+		if _, err := opened(t, c, env); !strings.Contains(hintOf(err), want) {
+			t.Errorf("only %s is writable: got the hint %q, want %q", writable, hintOf(err), want)
+		}
+	}
+}
+
+func TestForgottenFlagNamesTheKeyInTheVolume(t *testing.T) {
+	t.Parallel()
+	c, env := config.Etcd(), outsideData(Placement{Detached: true})
+	c.DataDir = filepath.Join(t.TempDir(), "data")
+	inside := "file:" + filepath.Join(c.DataDir, insideName)
+	c.Seal.KEK = inside
+	if _, err := opened(t, c, env); err != nil {
+		t.Fatal(err)
+	}
+
+	c.Seal.KEK = ""
+	if _, err := opened(t, c, env); !strings.Contains(hintOf(err), "--seal-kek "+inside) {
+		t.Errorf("got the hint %q, want it to name %s", hintOf(err), inside)
+	}
+}
+
 func TestMemberThatIgnoredItsKeyStillOpens(t *testing.T) {
 	t.Parallel()
 	c, env := config.Etcd(), outsideData(Placement{})

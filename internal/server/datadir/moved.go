@@ -7,6 +7,7 @@ import (
 
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/base/layout"
+	"holdfast.dev/holdfast/internal/base/shell"
 )
 
 var errKeyLeftBehind = fault.New(fault.Conflict, "the key file is not where the data directory expects it")
@@ -31,11 +32,14 @@ func (d *Dir) adviseMoved(err error) error {
 	was, missing := keyPath(d.Path(layout.Lock)), errors.Is(err, fs.ErrNotExist)
 	moved := filepath.IsAbs(was) && was != d.key.at
 	mayHaveMoved := was == "" && !d.key.configured && d.knownPlacement(d.key).Ephemeral == ""
+	inside := d.key.sibling(d.Path(insideName))
 	switch {
 	case moved && missing:
 		return fault.Advise(err, errKeyLeftBehind.WithHint("at the last start, the key file was %q; if the data directory was moved, copy that file to %s, with its owner and mode", was, d.key.at))
 	case moved: // a copy would overwrite another directory's key
 		return fault.Advise(err, errKeyLeftBehind.WithHint("at the last start, the key file was %q; name that file in --seal-kek file:PATH", was))
+	case mayHaveMoved && missing && inside.exists():
+		return fault.Advise(err, errKeyLeftBehind.WithHint("the data directory contains a key file; start with --seal-kek %s", shell.Quote(inside.String())))
 	case mayHaveMoved && missing:
 		return fault.Advise(err, errKeyLeftBehind.WithHint("if the data directory was moved, copy its key file to %s. The file is PREVIOUS-DIRECTORY.kek, or is in ~/.config/holdfast/kek of the previous user", d.key.at))
 	}
