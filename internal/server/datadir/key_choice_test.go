@@ -11,6 +11,7 @@ import (
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/api/problem"
 	"holdfast.dev/holdfast/internal/base/config"
+	"holdfast.dev/holdfast/internal/base/layout"
 )
 
 // adviceFor returns the directory's advice with the reason of p.
@@ -129,6 +130,25 @@ func TestForgottenFlagNamesTheKeyInTheVolume(t *testing.T) {
 	c.Seal.KEK = ""
 	if _, err := opened(t, c, env); !strings.Contains(hintOf(err), "--seal-kek "+inside) {
 		t.Errorf("got the hint %q, want it to name %s", hintOf(err), inside)
+	}
+}
+
+func TestForgottenFlagNamesThePreviousKey(t *testing.T) {
+	t.Parallel()
+	c, env := config.Etcd(), outsideData(Placement{Detached: true})
+	c.DataDir = filepath.Join(t.TempDir(), "data")
+	chosen := "file:" + filepath.Join(t.TempDir(), "chosen.key")
+	c.Seal.KEK = chosen
+	if _, err := opened(t, c, env); err != nil {
+		t.Fatal(err)
+	}
+	if keyPath(filepath.Join(c.DataDir, layout.Lock)) == "" {
+		t.Skip("the file system has no extended attributes")
+	}
+
+	c.Seal.KEK = ""
+	if _, err := opened(t, c, env); !strings.Contains(hintOf(err), "--seal-kek "+chosen) {
+		t.Errorf("got the hint %q, want it to name %s", hintOf(err), chosen)
 	}
 }
 

@@ -35,7 +35,8 @@ func (d *Dir) adviseMoved(err error) error {
 	inside := d.key.sibling(d.Path(insideName))
 	switch {
 	case moved && missing:
-		return fault.Advise(err, errKeyLeftBehind.WithHint("at the last start, the key file was %q; if the data directory was moved, copy that file to %s, with its owner and mode", was, d.key.at))
+		return fault.Advise(err, errKeyLeftBehind.WithHint("at the last start, the key file was %q; if the data directory was moved, copy that file to %s, with its owner and mode. Otherwise, pass --seal-kek %s",
+			was, d.key.at, shell.Quote("file:"+was)))
 	case moved: // a copy would overwrite another directory's key
 		return fault.Advise(err, errKeyLeftBehind.WithHint("at the last start, the key file was %q; name that file in --seal-kek file:PATH", was))
 	case mayHaveMoved && missing && inside.exists():
