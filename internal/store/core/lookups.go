@@ -25,7 +25,7 @@ const maxWait = 10*time.Minute + 10*time.Minute/16
 // If both MinIndex and Wait are set, the lookup blocks until the answer's index exceeds MinIndex or
 // Wait elapses. After Wait, it returns the current answer, whose index may be below MinIndex. If
 // the history since MinIndex has been compacted, a change cannot be ruled out, and the lookup
-// returns immediately.
+// returns immediately, with an index above MinIndex.
 type LookupRequest struct {
 	Query        catalog.Query
 	Serializable bool          // read this member's applied state without contacting the cluster
@@ -132,6 +132,16 @@ func (s *datedAnswer) index() uint64 {
 		return s.Index
 	}
 	return max(s.Index, s.compacted)
+}
+
+// indexAfter returns the index to report to a caller that has seen the given index. If that index was
+// compacted or lost in a forced recovery, the answer's own index can be lower. A caller that ignores
+// lower indexes would then miss the change, and repeat a query that never blocks.
+func (s *datedAnswer) indexAfter(seen uint64) uint64 {
+	if s.index() < seen && seen <= s.compacted {
+		return s.compacted
+	}
+	return s.index()
 }
 
 // newer reports whether the answer has changed, or may have changed, since index.
@@ -267,7 +277,7 @@ func readAnswer(m *state.Machine, work *turns.Work, q catalog.Query) (s datedAns
 // answerOf adds this member's information about the leader to an answer.
 func (l *Lookups) answerOf(s datedAnswer, r *LookupRequest) Answer {
 	f := Answer{Answer: s.Answer, Hidden: s.hidden, Filtered: s.filtered, cached: s.cached}
-	f.Index = s.index()
+	f.Index = s.indexAfter(r.MinIndex)
 	f.KnownLeader, f.LastContact = l.leaderContact(r.Serializable)
 	return f
 }

@@ -584,12 +584,12 @@ func TestCompactedStart(t *testing.T) {
 	system := policy.NewSystem("test")
 	_, err := m.Janitor.Compact(m.ctx, system, &state.Compact{Space: mvcc.SpaceConsulKV, Revision: int64(gone)}, true)
 	must(t, err)
-	// Its deletion is compacted, so there is no newer index; but it has changed since.
+	// Its deletion is compacted, so the compact revision stands for the index of that change.
 	f, err := m.Lookups.Lookup(m.ctx, m.anon, LookupRequest{Query: one, MinIndex: seen, Wait: time.Hour})
-	if err != nil || len(f.Pairs) != 0 {
+	if err != nil || len(f.Pairs) != 0 || f.Index != gone {
 		t.Fatalf("%+v %v", f, err)
 	}
-	wait := m.waitFor(one, max(f.Index, 1)) // a lookup with the new index waits
+	wait := m.waitFor(one, f.Index) // a lookup with the new index waits
 	if f, err = m.Lookups.Lookup(m.ctx, m.anon, LookupRequest{Query: prefix, MinIndex: last, Wait: time.Hour}); err != nil || f.Index <= last {
 		t.Fatalf("%+v %v", f, err)
 	}
@@ -613,6 +613,19 @@ func TestCompactedStart(t *testing.T) {
 	for _, w := range []func() (Answer, error){quiet, again} {
 		if f, err := w(); err != nil || f.Index != index {
 			t.Fatalf("%+v %v", f, err)
+		}
+	}
+}
+
+func TestLostIndexIsNotAnsweredWithALowerOne(t *testing.T) {
+	t.Parallel()
+	const own, compacted = 15, 1000
+	answer := datedAnswer{Answer: catalog.Answer{Index: own}, exact: true, compacted: compacted}
+
+	// An index above the compact revision is from another cluster, and Consul answers it with a lower one.
+	for seen, want := range map[uint64]uint64{0: own, own: own, own + 1: compacted, compacted: compacted, compacted + 1: own} {
+		if got := answer.indexAfter(seen); got != want {
+			t.Errorf("a caller at index %d gets index %d, want %d", seen, got, want)
 		}
 	}
 }
