@@ -20,7 +20,7 @@ func TestCertificateLogRevealsRestoreOfOlderBackup(t *testing.T) {
 	s.Admin.Refused(words("ca log checkpoint --client-cert bob/cert.pem --client-key bob/key.pem"), "permission denied")
 	s.Admin.Refused(words("ca log verify missing"), "holdfast ca log checkpoint")
 	s.Admin.Refused(words("ca log verify bob/cert.pem --update"), "not a signed checkpoint")
-	s.Admin.Refused(words("ca log prove bob/cert.pem --checkpoint="), "holdfast ca log checkpoint")
+	s.Admin.Refused(words("ca log prove bob/cert.pem --checkpoint="), "must not be empty")
 	save("early", "ca log checkpoint")
 	save("late", "ca log checkpoint")
 	save("code", "backup recovery create")

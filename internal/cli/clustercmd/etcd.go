@@ -12,7 +12,6 @@ import (
 	"github.com/spf13/cobra"
 
 	"holdfast.dev/holdfast/internal/base/config"
-	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/base/userfile"
 	"holdfast.dev/holdfast/internal/cli/cmdutil"
 	"holdfast.dev/holdfast/internal/etcd/etcdflags"
@@ -91,14 +90,9 @@ func RunEtcd(args []string, revision string) int {
 
 // logFatal logs the fatal error that makes the process exit, including its hint.
 func logFatal(ctx context.Context, log *slog.Logger, err error) {
-	attrs := []slog.Attr{slog.Any("error", err)}
 	if shadowed, ok := errors.AsType[*etcdflags.ShadowedError](err); ok {
 		log.LogAttrs(ctx, logs.LevelFatal, err.Error(), slog.String("environment-variable", shadowed.Variable))
 		return
 	}
-	var f *fault.Error
-	if errors.As(err, &f) && f.Hint != "" {
-		attrs = append(attrs, slog.String("hint", f.Hint))
-	}
-	log.LogAttrs(ctx, logs.LevelFatal, "stopping the server", attrs...)
+	logs.Fatal(ctx, log, "stopping the server", err)
 }

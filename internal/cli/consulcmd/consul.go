@@ -243,11 +243,7 @@ func runAgent(args []string, std streams, o consulconf.Options) error {
 		err = awaitConsul(a, result.Config.Consul, signals, log.Logger)
 	}
 	if err != nil {
-		attrs := []slog.Attr{slog.Any("error", err)}
-		if errors.As(err, &f) && f.Hint != "" {
-			attrs = append(attrs, slog.String("hint", f.Hint))
-		}
-		log.LogAttrs(context.Background(), logs.LevelFatal, "the agent is exiting", attrs...)
+		logs.Fatal(context.Background(), log.Logger, "the agent is exiting", err)
 		return cmdutil.ExitCode(1)
 	}
 	return nil

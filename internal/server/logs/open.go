@@ -142,12 +142,7 @@ func (l *Log) open(c config.Log, s Streams) ([]io.Writer, error) {
 		case "systemd/journal":
 			return nil, errors.New("log output systemd/journal is not supported in this build: use --log-outputs=stderr, which systemd forwards to the journal")
 		default:
-			var f io.WriteCloser
-			if c.Rotate && canRotate(o) {
-				f, err = rotation.open(o)
-			} else {
-				f, err = os.OpenFile(o, os.O_APPEND|os.O_CREATE|os.O_WRONLY, 0o600)
-			}
+			f, err := openFile(o, rotation)
 			if err != nil {
 				return nil, fmt.Errorf("opening the log: %w", err)
 			}
@@ -183,16 +178,21 @@ type rotation struct {
 	Compress   bool `json:"compress"`
 }
 
-// canRotate reports whether path is a regular file or does not exist yet. The library renames whatever
-// it finds at the path, even a directory or a device.
-func canRotate(path string) bool {
-	info, err := os.Stat(path)
-	return err != nil || info.Mode().IsRegular()
-}
+// openFile opens a log file, which is rotated by r unless r is nil.
+func openFile(path string, r *rotation) (io.WriteCloser, error) {
+	// A path that cannot be written must stop the start, but the library opens it only at the first write.
+	file, err := os.OpenFile(path, os.O_APPEND|os.O_CREATE|os.O_WRONLY, 0o600)
+	if err != nil {
+		return nil, err
+	}
+	if r == nil {
+		return file, nil
+	}
+	if info, err := file.Stat(); err != nil || !info.Mode().IsRegular() {
+		return file, nil // The library would rename even a device.
+	}
 
-// open opens a log file that is rotated by r.
-func (r rotation) open(path string) (io.WriteCloser, error) {
-	file := &lumberjack.Logger{
+	rotated := &lumberjack.Logger{
 		Filename:   path,
 		MaxSize:    r.MaxSize,
 		MaxAge:     r.MaxAge,
@@ -200,30 +200,29 @@ func (r rotation) open(path string) (io.WriteCloser, error) {
 		LocalTime:  r.LocalTime,
 		Compress:   r.Compress,
 	}
-
-	// The first write opens the file, and a path that cannot be written must stop the start.
-	_, err := file.Write(nil)
-	return file, err
+	return rotated, file.Close()
 }
 
-func parseRotation(c config.Log) (rotation, error) {
-	var r rotation
+// parseRotation returns nil if the log is not rotated.
+func parseRotation(c config.Log) (*rotation, error) {
 	if !c.Rotate {
-		return r, nil
+		return nil, nil
 	}
+
+	var r rotation
 	err := json.Unmarshal([]byte(c.Rotation), &r)
 	var syntax *json.SyntaxError
 	var kind *json.UnmarshalTypeError
 	switch {
 	case errors.As(err, &syntax):
-		return r, fmt.Errorf("improperly formatted log rotation config: %w", err)
+		return nil, fmt.Errorf("improperly formatted log rotation config: %w", err)
 	case errors.As(err, &kind):
-		return r, fmt.Errorf("invalid log rotation config: %w", err)
+		return nil, fmt.Errorf("invalid log rotation config: %w", err)
 	case err != nil:
-		return r, fmt.Errorf("fail to unmarshal log rotation config: %w", err)
+		return nil, fmt.Errorf("fail to unmarshal log rotation config: %w", err)
 	}
 	if r.MaxSize <= 0 {
 		r.MaxSize = 100
 	}
-	return r, nil
+	return &r, nil
 }
