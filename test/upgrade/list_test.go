@@ -36,12 +36,12 @@ func TestGoldenMemberList(t *testing.T) {
 			}
 			unchanged()
 
-			// The file still owns the entries that it has created.
+			// The file still owns the entries that it has created, including those that it has lost.
 			edited := "grants: {shop: {ca: web, client: true, hosts: [shop.example.com], ttl: 730d}}"
 			check(t, os.WriteFile(s.Path(applyFile), []byte(edited), 0o600))
-			if out := s.Must("apply", "-f", applyFile); !regexp.MustCompile(`(?m)^update\w* +grants\.shop`).MatchString(out) {
-				t.Errorf("want an update of the release's grant, but apply printed:\n%s", out)
-			}
+			s.Refused([]string{"apply", "-f", applyFile}, "update grants.shop", "missing subjects.kube")
+			s.Must("apply", "--forget", "subjects.kube", "--forget", "subjects.reduced", "--forget", "subjects.shop")
+			s.Must("apply", "-f", applyFile, "--check")
 		})
 		// In this data, the admin removed one subject and reduced the permissions of another.
 		t.Run("development/"+start, func(t *testing.T) {
