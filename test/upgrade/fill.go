@@ -134,12 +134,17 @@ func (g *golden) fillStore() error {
 }
 
 // fillQuota sets a quota on a prefix, and calls write in the next second, which leaves a time mark.
-// It asks for the quota, and for the revision before that write.
+// It asks for the quota, and for the revision before that write. It also leaves the hold of an undo.
 func (g *golden) fillQuota(port clustertest.Port, keyspace, prefix string, write func() error) error {
 	quota := map[string]any{"keyspace": keyspace, "prefix": prefix, "limitBytes": 64 << 20}
 	if err := g.Call(port, "POST /holdfast/v1/quotas", quota, nil); err != nil {
 		return err
 	}
+	hold := map[string]any{"keyspace": keyspace, "prefix": b64(prefix), "id": "golden", "revision": 1 << 20}
+	if err := g.Call(port, "POST /holdfast/v1/undo/hold", hold, nil); err != nil {
+		return err
+	}
+
 	before := time.Now().UTC().Truncate(time.Second).Add(time.Second)
 	g.ask(port, http.MethodGet, "/holdfast/v1/quotas", nil)
 	g.ask(port, http.MethodPost, "/holdfast/v1/undo/locate", map[string]any{"keyspace": keyspace, "prefix": b64(prefix), "time": before})

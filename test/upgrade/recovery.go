@@ -120,7 +120,7 @@ func (g *golden) fillRecovery(w Way) error {
 		standby.shutDown,
 		covered,
 		g.shutDown, // the chain continues in another term
-		func() error { return g.Open(w, &g.record) },
+		func() error { return g.force(w) },
 		func() error { return g.change("second") },
 		g.cli("ca", "revoke", "self", "--name", "late"),
 		g.fillKeys,
@@ -129,6 +129,15 @@ func (g *golden) fillRecovery(w Way) error {
 		func() error { return g.moment(w, momentLast) },
 		covered,
 	)
+}
+
+// force starts the member with a forced recovery, so that the backups contain a jump of the revisions.
+func (g *golden) force(w Way) error {
+	usual := g.Flags
+	defer func() { g.Flags = usual }()
+
+	g.Flags = append(slices.Clone(usual), "--force-new-cluster")
+	return g.Open(w, &g.record)
 }
 
 // change adds, overwrites and deletes etcd's keys, and adds a Consul KV entry.
