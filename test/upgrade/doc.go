@@ -12,5 +12,5 @@
 //
 // from the directory test, and never changed: docs/formats/README.md says which release wrote which.
 // Development builds wrote format-3 (commit bb19ef0c), format-4 (f79fb6b6), format-5 (27c76e9c),
-// format-6 (050f8c66), format-7 (99644691) and member-list.tar.gz (2a8bb135).
+// format-6 (050f8c66), format-7 (99644691), format-8 (3845f465) and member-list.tar.gz (2a8bb135).
 package upgrade
