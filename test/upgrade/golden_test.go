@@ -159,7 +159,9 @@ func compare(t *testing.T, s *Server, r *Record) {
 			if have.Status != want.Status {
 				return fmt.Errorf("status %d, want %d: %v", have.Status, want.Status, have.Answer)
 			}
-			return missing("", want.Answer, have.Answer)
+			// This field shows a default of the running release, and no stored data.
+			stored := lasting(want.Answer, []string{"automaticCompaction"})
+			return missing("", stored, have.Answer)
 		})
 		if err != nil {
 			t.Errorf("%s %s %s: %v", want.Method, want.Path, want.Body, err)

@@ -245,7 +245,6 @@ func passing(path string) []string {
 		fields = append(fields, "lastUsed")
 	case "/holdfast/v1/quotas":
 		fields = append(fields, "usedBytes", "measuring") // an estimate, which each start measures again
-		fields = append(fields, "automaticCompaction")    // the default of the running release
 	case "/v3/lease/timetolive":
 		fields = append(fields, "TTL")
 	case "/v3/cluster/member/list":
