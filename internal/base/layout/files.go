@@ -45,7 +45,7 @@ var (
 	LeftBehind    = sealed("left-behind", Drop, "Lists the members that a forced recovery removed, as JSON: `id`, `label`, `url` and `seen`.")
 	Encryption    = sealed("encryption", Recreate, "Has the [encryption configuration](encryption-configuration.md) that the member declares if it is started without one.")
 	EtcdImport    = sealed("etcd", Drop, "Has the state of an import from etcd: `origin`, `importing`, `tolerated`, `logDir`, `peers`, `rivals` and `suspended`.")
-	EtcdFiles     = sealed("etcd-files", Drop, "Tracks the deletion of etcd's renamed directories: `served` and `linked`.")
+	EtcdFiles     = sealed("etcd-files", Drop, "Tracks the deletion of etcd's renamed directories: `served`, `linked` and `owner`.")
 	SplitBrain    = sealed("rival", Drop, "Records that `holdfast etcd` refused to run as a second cluster: `data` (the snapshot or cluster ID) and `hint`.")
 	_             = sealed("{SIDE}-auto-tls.pem", Drop, "Has the auto-TLS certificate and key of the side `client` or `peer`, in PEM.")
 

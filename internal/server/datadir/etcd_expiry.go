@@ -37,6 +37,7 @@ type Retired struct {
 type retiredRecord struct {
 	Served map[string]time.Duration `json:"served,omitempty"` // by path
 	Linked []string                 `json:"linked,omitempty"` // where deleted symbolic links led
+	Owner  string                   `json:"owner,omitempty"`  // the data directory that may delete a --wal-dir
 }
 
 // RetiredDir is a renamed directory of etcd.
@@ -60,7 +61,26 @@ func (d *Dir) Retired(walDirs ...string) *Retired {
 		d.env.Log.Warn("the time until etcd's files are deleted starts again", "error", err)
 		r.record = retiredRecord{}
 	}
+
+	if d.isCopyOf(r.record.Owner) {
+		r.places = r.places[:1] // The original decides when its --wal-dir is deleted.
+	} else {
+		r.record.Owner = d.dir
+	}
 	return r
+}
+
+// isCopyOf reports whether dir is still a data directory, and is not d under another path.
+func (d *Dir) isCopyOf(dir string) bool {
+	if dir == "" {
+		return false
+	}
+	other, err := os.Stat(filepath.Join(dir, layout.Keyring))
+	if err != nil {
+		return !errors.Is(err, fs.ErrNotExist) // The directory of another user may be unreadable.
+	}
+	own, err := os.Stat(d.Path(layout.Keyring))
+	return err != nil || !os.SameFile(own, other)
 }
 
 // find returns the paths that consist of an original path, suffix and a time stamp.
@@ -135,7 +155,7 @@ func (r *Retired) Age(period time.Duration) error {
 	r.mu.Unlock()
 
 	// Each directory has its own time, because a restored snapshot adds another directory.
-	next := retiredRecord{Served: map[string]time.Duration{}, Linked: slices.Clone(before.Linked)}
+	next := retiredRecord{Served: map[string]time.Duration{}, Linked: slices.Clone(before.Linked), Owner: before.Owner}
 	var due []string
 	for _, path := range r.find(retiredSuffix) {
 		next.Served[path] = before.Served[path] + period

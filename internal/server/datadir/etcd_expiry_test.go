@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"holdfast.dev/holdfast/internal/base/config"
+	"holdfast.dev/holdfast/internal/base/layout"
 	"holdfast.dev/holdfast/internal/base/mounts"
 	"holdfast.dev/holdfast/internal/base/userfile"
 )
@@ -98,6 +99,37 @@ func TestDeletionKeepsOtherFilesInTheWALDirectory(t *testing.T) {
 	if got := d.Retired(wal).Unreachable(); !slices.Equal(got, []string{rest}) {
 		t.Errorf("the status would name %v, want %s", got, rest)
 	}
+}
+
+func TestCopyLeavesTheWALDirectoryToItsOriginal(t *testing.T) {
+	t.Parallel()
+	original, root := importedMember(t)
+	wal := filepath.Join(root, "wal")
+	segment := filepath.Join(wal+".imported-20270101T000000Z", "0000000000000000-0000000000000000.wal")
+	makeFile(t, segment)
+	age(t, original.Retired(wal), 0)
+
+	var record retiredRecord
+	if _, err := original.LoadJSON(layout.EtcdFiles, &record); err != nil {
+		t.Fatal(err)
+	}
+	clone, _ := importedMember(t)
+	if err := clone.StoreJSON(layout.EtcdFiles, record); err != nil {
+		t.Fatal(err)
+	}
+
+	age(t, clone.Retired(wal), RetiredLifetime)
+	wantFiles(t, true, segment)
+
+	// Without the original, the directory has only been moved.
+	if err := os.Remove(original.Path(layout.Keyring)); err != nil {
+		t.Fatal(err)
+	}
+	if err := clone.StoreJSON(layout.EtcdFiles, record); err != nil {
+		t.Fatal(err)
+	}
+	age(t, clone.Retired(wal), RetiredLifetime)
+	wantFiles(t, false, segment)
 }
 
 func TestDeletionFollowsNoLink(t *testing.T) {
